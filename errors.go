@@ -39,6 +39,9 @@ var (
 	// ErrTrimmed means that Trim or retention has removed the records. Error.To is the last trimmed
 	// LSN.
 	ErrTrimmed = failure.ErrTrimmed
+	// ErrHeld means that a [Hold] forbids a trim or a deletion. Nothing was removed. The message
+	// names the hold.
+	ErrHeld = failure.ErrHeld
 	// ErrDataLoss means that committed records are missing from both the nodes and the archive.
 	// Error.From and Error.To give the range. Alert an operator.
 	ErrDataLoss = failure.ErrDataLoss

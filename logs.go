@@ -73,6 +73,7 @@ type LogInfo struct {
 	Lost    []LostRange
 	Created time.Time
 	Updated time.Time
+	Holds   []Hold // sorted by name
 }
 
 // LostRange is an inclusive range of LSNs that was declared lost with [AcceptLoss].
@@ -110,6 +111,7 @@ func logInfo(l client.Log, err error) (LogInfo, error) {
 		Options:    logOptions(r.Options),
 		TrimBefore: LSN(r.TrimBefore),
 		Lost:       lostRanges(r.Lost),
+		Holds:      holdsOf(r),
 		Created:    r.Created,
 		Updated:    r.Updated,
 	}

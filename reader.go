@@ -173,3 +173,11 @@ func (r *Reader) WriterSilence(ctx context.Context) (time.Duration, error) {
 	silence, err := r.inner.WriterSilence(ctx)
 	return silence, public(err)
 }
+
+// Await waits until the record at lsn is committed, and returns the highest LSN that is known to
+// be. It transfers at most that one record, and needs no keys. Like [Reader.Follow], it outlasts
+// outages, and [Config.Timeout] does not apply. It returns [ErrNotFound] if the log was deleted,
+// [ErrUnavailable] when ctx ends, or [ErrClosed].
+func (r *Reader) Await(ctx context.Context, lsn LSN) (LSN, error) {
+	return lsnOf(r.inner.Await(ctx, protocol.LSN(lsn)))
+}

@@ -47,6 +47,14 @@ groups:
         annotations:
           summary: "Logs in {{ $labels.job }} are below their profile."
           runbook_url: https://github.com/btrlog/btrlog/blob/main/docs/runbooks/below-profile.md
+      - alert: BtrlogHoldStuck
+        expr: min by (job) (btrlog_cluster_findings{kind="hold_stuck"}) > 0
+        for: 1h
+        labels:
+          severity: ticket
+        annotations:
+          summary: "A hold keeps a log in {{ $labels.job }} from being trimmed, and does not move."
+          runbook_url: https://github.com/btrlog/btrlog/blob/main/docs/runbooks/hold-stuck.md
       - alert: BtrlogHealerWaiting
         expr: max by (job) (btrlog_heal_waiting) == 1
         for: 5m

@@ -74,6 +74,19 @@ tests:
       - {eval_time: 70m, expr: 'count by (alertstate) (ALERTS{alertname="BtrlogBelowProfile"})',
          exp_samples: [{labels: '{alertstate="firing"}', value: 1}]}
 
+  - name: BtrlogHoldStuck
+    interval: 1m
+    input_series:
+      - series: 'btrlog_cluster_findings{kind="hold_stuck",job="btrlog",instance="n1"}'
+        values: 0x9 1x61
+    promql_expr_test:
+      - {eval_time: 9m, expr: 'count by (alertstate) (ALERTS{alertname="BtrlogHoldStuck"})',
+         exp_samples: []}
+      - {eval_time: 69m, expr: 'count by (alertstate) (ALERTS{alertname="BtrlogHoldStuck"})',
+         exp_samples: [{labels: '{alertstate="pending"}', value: 1}]}
+      - {eval_time: 70m, expr: 'count by (alertstate) (ALERTS{alertname="BtrlogHoldStuck"})',
+         exp_samples: [{labels: '{alertstate="firing"}', value: 1}]}
+
   - name: BtrlogHealerWaiting
     interval: 1m
     input_series:

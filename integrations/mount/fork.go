@@ -149,18 +149,26 @@ func (p *replayer) pinFor(ctx context.Context, fork btrlog.LogInfo) error {
 // DeleteLog is like [btrlog.Client.Delete], and also deletes the log's checkpoints, if it has any.
 // It returns [ErrHasForks] and changes nothing while a fork needs them.
 func DeleteLog(ctx context.Context, client *btrlog.Client, name string) error {
+	return DeleteLogWith(ctx, client, name, client.Delete)
+}
+
+// DeleteLogWith is like [DeleteLog], with another way to delete the log itself, such as
+// [btrlog.Client.DeleteHeld].
+func DeleteLogWith(
+	ctx context.Context, client *btrlog.Client, name string, remove func(context.Context, string) error,
+) error {
 	info, err := client.Info(ctx, name)
 	if errors.Is(err, btrlog.ErrUnavailable) || errors.Is(err, btrlog.ErrOverloaded) {
 		return err
 	} else if err != nil {
-		return client.Delete(ctx, name)
+		return remove(ctx, name)
 	}
 	brief, cancel := context.WithTimeout(ctx, storePatience)
 	defer cancel()
 	o := objectsOf(client, info, nil)
 	x, _, err := o.loadIndex(brief)
 	if errors.Is(err, objstore.ErrDenied) { // The right to delete does not include the right to read.
-		return client.Delete(ctx, name)
+		return remove(ctx, name)
 	} else if err != nil {
 		if x, err = o.readIndex(brief); err != nil {
 			return err
@@ -174,7 +182,7 @@ func DeleteLog(ctx context.Context, client *btrlog.Client, name string) error {
 		return fmt.Errorf("log %s was not deleted: %w, which share its data: %s", name, ErrHasForks,
 			strings.Join(names, ", "))
 	}
-	if err := client.Delete(ctx, name); err != nil || x.Version == 0 {
+	if err := remove(ctx, name); err != nil || x.Version == 0 {
 		return err
 	}
 	x, err = o.updateIndex(brief, func(x *index) error {

@@ -194,6 +194,11 @@ func (c *Client) Logs(ctx context.Context, prefix string) iter.Seq2[Log, error] 
 
 // Delete implements btrlog.Client.Delete.
 func (c *Client) Delete(ctx context.Context, name string) error {
+	return c.DeleteIf(ctx, name, (*meta.LogRecord).Unheld)
+}
+
+// DeleteIf deletes a log if admit agrees, both before the fence and at the deletion.
+func (c *Client) DeleteIf(ctx context.Context, name string, admit func(*meta.LogRecord) error) error {
 	const op = "delete"
 	if c.Closed() {
 		return failure.Closed(op, name)
@@ -201,7 +206,7 @@ func (c *Client) Delete(ctx context.Context, name string) error {
 	ctx, done := c.CallContext(ctx)
 	defer done()
 	raised, err := c.Catalog.RaiseEpoch(ctx, name,
-		meta.Raise{Nonce: c.Catalog.Nonce(), Opener: c.Config.Opener + " (delete)"})
+		meta.Raise{Nonce: c.Catalog.Nonce(), Opener: c.Config.Opener + " (delete)", Admit: admit})
 	if err != nil {
 		return c.Finish(op, name, err)
 	}
@@ -219,7 +224,7 @@ func (c *Client) Delete(ctx context.Context, name string) error {
 	}
 	// Delete only if this call still owns the log. This call has not fenced a writer that acquired
 	// a later epoch.
-	if err := c.Catalog.Delete(ctx, name, rec.Owner()); errors.Is(err, meta.ErrFenced) {
+	if err := c.Catalog.DeleteIf(ctx, name, rec.Owner(), admit); errors.Is(err, meta.ErrFenced) {
 		return &failure.Error{
 			Kind:      failure.ErrUnavailable,
 			Op:        op,

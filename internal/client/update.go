@@ -66,3 +66,14 @@ func (c *Client) UpdateLog(ctx context.Context, name string, resize *Resize, cha
 	info, err := c.logInfo(ctx, &log.Record)
 	return info, c.Finish(op, name, err)
 }
+
+// Change runs one change of a log's metadata under the client's timeout.
+func (c *Client) Change(ctx context.Context, op, name string, change func(context.Context) (meta.Log, error)) error {
+	if c.Closed() {
+		return failure.Closed(op, name)
+	}
+	ctx, done := c.CallContext(ctx)
+	defer done()
+	_, err := change(ctx)
+	return c.Finish(op, name, err)
+}

@@ -25,6 +25,9 @@ func (r *LogRecord) validate() error {
 	if err := r.LostRanges().Validate(); err != nil {
 		return err
 	}
+	if err := r.validateHolds(); err != nil {
+		return err
+	}
 	last := r.History.Last()
 	switch {
 	case r.ID == 0:
@@ -104,7 +107,7 @@ func (r *LogRecord) follows(old *LogRecord) error {
 
 func (r *LogRecord) isNew() error {
 	if r.State != Live || r.Epoch != 0 || r.Ensemble != "" || len(r.History) != 0 || r.TrimBefore != 1 ||
-		len(r.Lost) != 0 || r.Wanted != (placement.Goal{}) {
+		len(r.Lost) != 0 || len(r.Holds) != 0 || r.Wanted != (placement.Goal{}) {
 		return fmt.Errorf("a new log has a state %q, epoch %d, ensemble %q, history of %d entries, trim point %d",
 			r.State, r.Epoch, r.Ensemble, len(r.History), r.TrimBefore)
 	}

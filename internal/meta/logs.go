@@ -288,6 +288,11 @@ func (c *Catalog) Logs(ctx context.Context, prefix string) iter.Seq2[Log, error]
 //
 // Errors: ErrNotFound (also if the log is already deleted), ErrFenced, ErrUnavailable, ErrUnknown.
 func (c *Catalog) Delete(ctx context.Context, name string, o Owner) error {
+	return c.DeleteIf(ctx, name, o, (*LogRecord).Unheld)
+}
+
+// DeleteIf is like Delete, but the function admit decides whether the log may go with its holds.
+func (c *Catalog) DeleteIf(ctx context.Context, name string, o Owner, admit func(*LogRecord) error) error {
 	w := logOperation("delete", name)
 	if err := CheckName(name); err != nil {
 		return w.err(ErrInvalid, err)
@@ -302,9 +307,12 @@ func (c *Catalog) Delete(ctx context.Context, name string, o Owner) error {
 		case o.Epoch != 0 && old.Owner() != o:
 			return nil, fenced(w, old)
 		}
+		if err := admit(old); err != nil {
+			return nil, err
+		}
 		tried = old.ID
 		next := old.clone()
-		next.State = Deleted
+		next.State, next.Holds = Deleted, nil
 		return next, nil
 	})
 	return err
@@ -505,6 +513,9 @@ func (c *Catalog) TrimOwned(
 		}
 		if owns != nil && !owns(next.LastUser()) {
 			refusal = fenced(w, next)
+			return false
+		}
+		if refusal = next.HeldBelow(before); refusal != nil {
 			return false
 		}
 		next.TrimBefore = before

@@ -51,7 +51,8 @@ import (
 //	2  a log with lost ranges; a node whose incarnation was used by two processes; a cluster
 //	   above format level 1 (see package release)
 //	3  a log that maintenance has opened, or that waits for a resize; a node with NodeNotes
-const FormatVersion = 3
+//	4  a log with holds
+const FormatVersion = 4
 
 const (
 	firstVersion = 1
@@ -59,6 +60,7 @@ const (
 	splitVersion = 2
 	levelVersion = 2
 	healVersion  = 3
+	holdVersion  = 4
 )
 
 // Limits.
@@ -89,6 +91,10 @@ var (
 	// ErrFenced means that another writer owns the log, so the caller must stop. Error.Epoch is the
 	// owner's epoch.
 	ErrFenced = errors.New("another writer owns the log")
+	// ErrHeld means that a hold forbids the trim or the deletion. Nothing was changed.
+	ErrHeld = errors.New("held")
+	// ErrTrimmed means that a hold came too late. Nothing was changed.
+	ErrTrimmed = errors.New("trimmed")
 	// ErrLongHistory means that the log's history has at least Raise.Longest entries. Nothing was
 	// changed.
 	ErrLongHistory = errors.New("the log's record lists too many takeovers")

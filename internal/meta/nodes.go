@@ -87,7 +87,7 @@ func (r *ClusterRecord) follows(old *ClusterRecord) error {
 // create it, all of them get the winner's record. Cluster refuses to nest one cluster's root inside
 // another's, because each would treat the other's objects as its own.
 func (c *Catalog) Cluster(ctx context.Context) (ClusterRecord, error) {
-	if r, err := c.LoadCluster(ctx); !errors.Is(err, ErrNotFound) {
+	if r, err := c.LoadLevel(ctx); !errors.Is(err, ErrNotFound) {
 		return r, err
 	}
 	if err := c.checkNotNested(ctx); err != nil {
@@ -168,12 +168,15 @@ func (c *Catalog) cluster(ctx context.Context, id uint64, level release.Level) (
 		if old != nil {
 			return nil, nil
 		}
-		return &ClusterRecord{ID: id, Level: level}, nil
+		return &ClusterRecord{ID: id, Level: recorded(level)}, nil
 	})
 	if err != nil {
 		return ClusterRecord{}, err
 	}
-	return v.Record, c.admit(w, v.Record.Level)
+	if v.Record.ID != id {
+		level = v.Record.Level // another process has founded the cluster
+	}
+	return c.markLevel(ctx, w, v.Record, level)
 }
 
 // RestoreCluster recreates a cluster's lost record and returns the stored result. The caller must
@@ -207,17 +210,17 @@ func (c *Catalog) RaiseLevel(ctx context.Context, to release.Level) (ClusterReco
 		switch {
 		case old == nil:
 			return nil, w.err(ErrNotFound, nil)
-		case old.Level >= to:
+		case old.Level >= recorded(to):
 			return nil, nil
 		}
 		next := *old
-		next.Level = to
+		next.Level = recorded(to)
 		return &next, nil
 	})
 	if err != nil {
 		return ClusterRecord{}, err
 	}
-	return v.Record, c.admit(w, v.Record.Level)
+	return c.markLevel(ctx, w, v.Record, to)
 }
 
 // admit remembers the cluster's format level, or returns ErrLevel if the level is unsupported.

@@ -95,6 +95,7 @@ type LogRecord struct {
 	// Lost lists the ranges whose loss the application accepted during an open (P5). They are
 	// ascending and disjoint. Ranges below the trim point are dropped.
 	Lost             []LostRange
+	Holds            []Hold // sorted by name; none is below the trim point
 	Created, Updated time.Time
 	Revision         int64  // number of writes of this object
 	Write            string // nonce of the last write (ME2)
@@ -238,6 +239,7 @@ type logJSON struct {
 	TrimBefore protocol.LSN     `json:"trim_before"`
 	TrimMark   protocol.Mark    `json:"trim_mark,omitzero"`
 	Lost       []lostJSON       `json:"lost,omitempty"`
+	Holds      []Hold           `json:"holds,omitempty"`
 	Created    time.Time        `json:"created"`
 	Updated    time.Time        `json:"updated"`
 	Revision   int64            `json:"revision"`
@@ -278,6 +280,8 @@ func (o *optionsJSON) UnmarshalJSON(body []byte) error {
 // version returns the lowest record version that can represent r.
 func (r *LogRecord) version() int {
 	switch {
+	case len(r.Holds) > 0:
+		return holdVersion
 	case r.Displaced != User{} || r.Wanted != placement.Goal{}:
 		return healVersion
 	case len(r.Lost) > 0:
@@ -296,7 +300,7 @@ func (r *LogRecord) encode() ([]byte, error) {
 		Format: r.version(), Lost: lost, Name: r.Name, ID: hex64(r.ID), State: r.State,
 		Epoch: r.Epoch, OpenNonce: r.OpenNonce, Opener: r.Opener, Displaced: r.Displaced, Wanted: r.Wanted,
 		Ensemble: r.Ensemble, History: r.History, TrimBefore: r.TrimBefore, Created: r.Created, Updated: r.Updated,
-		TrimMark: r.TrimMark, Revision: r.Revision, Write: r.Write,
+		TrimMark: r.TrimMark, Holds: r.Holds, Revision: r.Revision, Write: r.Write,
 		Options: optionsJSON{
 			plainOptions(o), o.FlushAge.Milliseconds(), o.Retention.Age.Milliseconds(), o.Retention.Bytes,
 		},
@@ -341,6 +345,7 @@ func (r *LogRecord) decode(body []byte) error {
 		History:    j.History,
 		TrimBefore: j.TrimBefore,
 		TrimMark:   j.TrimMark,
+		Holds:      j.Holds,
 		Created:    j.Created,
 		Updated:    j.Updated,
 		Revision:   j.Revision,
@@ -378,7 +383,7 @@ func (r *LogRecord) stamp(nonce string, c *Catalog, old *LogRecord) {
 // clone returns a copy that can be modified without affecting r.
 func (r *LogRecord) clone() *LogRecord {
 	n := *r
-	n.History, n.Lost = slices.Clone(r.History), slices.Clone(r.Lost)
+	n.History, n.Lost, n.Holds = slices.Clone(r.History), slices.Clone(r.Lost), slices.Clone(r.Holds)
 	return &n
 }
 

@@ -41,7 +41,7 @@ var classDirs = map[string]Class{
 // the root. Classify also returns the part of the path that follows the class's directory.
 func Classify(path string) (class Class, rest string) {
 	switch path {
-	case clusterName:
+	case clusterName, level3Name:
 		return ClusterObject, ""
 	case policyName:
 		return PolicyObject, ""
@@ -112,6 +112,8 @@ func (c *Catalog) Review(
 	class, file := Classify(path)
 	name, named := RecordName(file)
 	switch {
+	case path == level3Name:
+		return adminReview("finalize", "format level 3"), r.immutable(new(levelJSON).decode)
 	case class == ClusterObject:
 		return r.cluster()
 	case class == PolicyObject:
@@ -344,6 +346,12 @@ func (r *reviewer) log(name string) (steps []Step, err error) {
 		next.Options.Survive != old.Wanted.Survive {
 		// A writer may choose its log's nodes and quorum anyway.
 		steps = append(steps, Step{"resize", next.Goal().String(), auth.Append | auth.Create})
+	}
+	if change := holdChanges(old.Holds, next.Holds); change != "" {
+		if err := r.requireHolds(r.ctx); err != nil && len(old.Holds) == 0 {
+			return nil, err
+		}
+		steps = append(steps, Step{"change-holds", change, auth.Trim})
 	}
 	if next.version() >= healVersion || next.Options.Survive != old.Options.Survive {
 		if err := r.RequireHealing(r.ctx); err != nil {

@@ -20,7 +20,8 @@ const (
 // params holds the values that a seed draws before the run begins. A failure report starts with
 // them.
 type params struct {
-	seed uint64
+	holds bool // each log has a holder
+	seed  uint64
 
 	nodes, n, qw int
 	logs         int
@@ -253,6 +254,7 @@ func draw(seed uint64) *params {
 	if r := derive(seed, "replies of the store"); !p.calm && r.IntN(3) == 0 {
 		p.drawReplies(r)
 	}
+	p.holds = (p.trims || p.keepFor > 0 || p.keepBytes > 0) && p.logs <= 3 && derive(seed, "holds").IntN(4) == 0
 	return p
 }
 
@@ -428,6 +430,7 @@ type counters struct {
 	DownMoving, DownUnopened                         int
 	WellDegraded, WellMoved, WellStoreless           int // JudgedWell, by what was wrong
 	LostThenFound                                    int
+	Holds, HoldsExpired, TrimsHeld                   int
 	Trims, NoSpace, Restarts, OpenersKilled          int
 	RepairsCutShort, LeftBehind                      int
 	StoreRefusals                                    int
@@ -465,7 +468,7 @@ var required = []string{"Commits", "Takeovers", "OverlappingTakeovers", "PowerCu
 	"LiveReopens", "ManyLogs", "StatusEqual", "JudgedDown", "JudgedWell",
 	"Expired", "Collected", "TrimmedReads", "BroughtBack", "LogsDeleted", "Disasters", "LossesAccepted", "Skips",
 	"LossReads", "HistoriesShortened", "Unlisted", "MovesUnderLoss", "LogsLeft",
-	"Maintained", "Reclaims", "Resizes",
+	"Maintained", "Reclaims", "Resizes", "Holds", "HoldsExpired", "TrimsHeld",
 	"RecordLookups", "StraysRefused", "Clones", "TwinsRefused", "TwinsEnded", "BucketsEmptied",
 	"Rotten", "ClockJumps", "Stalls", "GarbageRemoved", "DamagesAtOnce", "FilesLost", "Scars", "Mended"}
 

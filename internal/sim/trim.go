@@ -44,6 +44,9 @@ func (w *world) trimmer(l *simLog) {
 			}
 			w.check.trimming(l.id, before)
 			rec, err := c.catalog.Trim(c.context(3*second), l.name, l.id, before)
+			if errors.Is(err, meta.ErrHeld) {
+				w.counters.add(&w.counters.TrimsHeld)
+			}
 			if err == nil {
 				w.counters.add(&w.counters.Trims)
 				w.tracef("%s: log %s trimmed before %d", c.name, l.name, rec.Record.TrimBefore)
@@ -234,6 +237,7 @@ func (w *world) stored(key string, created bool) {
 		return
 	}
 	rec, err := w.newBareCatalog().Load(context.Background(), strings.TrimSuffix(name, ".json"))
+	w.checkHolds(strings.TrimSuffix(name, ".json"), &rec.Record)
 	if err != nil {
 		return // a tombstone
 	}

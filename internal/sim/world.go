@@ -54,11 +54,12 @@ type world struct {
 	uploads          uploads
 	deletedObjects   map[string]bool // objects that were deleted
 	copies           copies
-	skew             time.Duration // error of the wall clocks of the store and the nodes
-	damageRand       *rand.Rand    // chooses the archived copies to damage
-	leaveRand        *rand.Rand    // delays what nodes learn about moves
-	killAfterRepairs int           // the next opener dies after this many repair messages; 0: never
-	repairSource     *node         // becomes unreachable when that opener dies
+	skew             time.Duration               // error of the wall clocks of the store and the nodes
+	damageRand       *rand.Rand                  // chooses the archived copies to damage
+	held             map[protocol.LogID]*promise // see holder
+	leaveRand        *rand.Rand                  // delays what nodes learn about moves
+	killAfterRepairs int                         // the next opener dies after this many repair messages; 0: never
+	repairSource     *node                       // becomes unreachable when that opener dies
 
 	failure *Failure
 	trace   *bytes.Buffer // nil unless asked for
@@ -102,6 +103,7 @@ func newWorld(seed uint64, m Mutant, verbose bool) *world {
 			born: map[string]time.Time{},
 		},
 		damageRand: derive(seed, "rot"),
+		held:       map[protocol.LogID]*promise{},
 		leaveRand:  derive(seed, "leave"),
 	}
 	if verbose {
@@ -135,7 +137,7 @@ func newWorld(seed uint64, m Mutant, verbose bool) *world {
 	w.catalog = w.newCatalog()
 	w.store.puts.stored, w.store.puts.wrote, w.store.puts.removed = w.stored, w.wrote, w.removed
 	w.check.record = w.onRecord
-	if p.maintainers > 0 || p.night { // maintenance checks the cluster's format level
+	if p.maintainers > 0 || p.night || p.holds { // they check the cluster's format level
 		if _, err := w.newBareCatalog().Cluster(context.Background()); err != nil {
 			panic(fmt.Sprintf("founding a cluster on a healthy store: %v", err))
 		}
@@ -182,6 +184,9 @@ func (w *world) startClients(l *simLog) {
 	}
 	for range w.params.maintainers {
 		w.startMaintainer(l)
+	}
+	if w.params.holds {
+		w.holder(l)
 	}
 	if w.params.trims {
 		w.trimmer(l)

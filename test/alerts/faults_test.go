@@ -42,6 +42,7 @@ var scenarios = []scenario{
 		{addBrokenDisk, []string{"BtrlogDiskLost"}},
 	}},
 	{name: "crash-loop", zones: "a", steps: []step{
+		{abandonHold, []string{"BtrlogHoldStuck"}},
 		{crashRepeatedly, []string{"BtrlogNodeRestarting"}},
 	}},
 	{name: "slow-disk", zones: "a", steps: []step{
@@ -305,4 +306,8 @@ func addBrokenDisk(c *cluster) {
 		c.t.Fatal(err)
 	}
 	c.restart(c.nodes[0], c.program, "--extra-dir", dir)
+}
+
+func abandonHold(c *cluster) {
+	must(c.t, c.client.SetHold(c.t.Context(), "steady", btrlog.Hold{Name: "export", From: 1, StuckAfter: time.Second}))
 }

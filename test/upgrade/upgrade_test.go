@@ -41,6 +41,8 @@ func TestUpgradeAndRollBackUnderLoad(t *testing.T) {
 	c.readBack(old)
 	c.readBack(current)
 
+	c.holdsAfterFinalize(old, current)
+
 	t.Log("nodes to the next release, and finalize")
 	c.underLoad(next, "finalize", func() {
 		c.refused("finalize with old nodes", c.start(next, "cluster finalize").Process)
@@ -61,6 +63,19 @@ func TestUpgradeAndRollBackUnderLoad(t *testing.T) {
 	first.MustStart(t)
 	c.readBack(next)
 	t.Logf("%d records were appended and read back", strings.Count(c.want["steady"]+c.want["turns"], "\n"))
+}
+
+// holdsAfterFinalize shows that level 3 costs an old client only the logs that have a hold.
+func (c *cluster) holdsAfterFinalize(old, current string) {
+	c.refused("finalize with old nodes", c.start(current, "cluster finalize").Process)
+	c.replaceNodes(current)
+	c.refused("a hold before finalize", c.start(current, "log hold steady audit").Process)
+	c.succeed(c.start(current, "cluster finalize"))
+	c.succeed(c.start(current, "log hold steady audit"))
+	c.refused("an old client's trim of a held log", c.start(old, "log trim --before 2 steady").Process)
+	c.succeed(c.start(old, "log fence turns"))
+	c.succeed(c.start(current, "log release steady audit"))
+	c.readBack(old)
 }
 
 // logs names a log that keeps its writer while nodes are replaced, and one that the clients take

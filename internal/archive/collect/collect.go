@@ -16,6 +16,7 @@ package collect
 import (
 	"context"
 	"errors"
+	"maps"
 	"sync/atomic"
 	"time"
 
@@ -119,6 +120,8 @@ type Collector struct {
 	blank map[protocol.LogID]protocol.Epoch
 	clock time.Time // the object store's time in this round; zero until read
 	ages  ages      // nil: not read yet
+	// holds has the time at which this process first saw each stamp of a hold.
+	holds map[protocol.LogID]map[string]time.Duration
 	round uint64
 	trims map[protocol.LogID]trimPoint // cached for merging
 	scrub string                       // where the next search for dead packs begins
@@ -148,6 +151,7 @@ func New(cfg Config) *Collector {
 		done:   make(map[protocol.LogID]protocol.LSN),
 		listed: make(map[protocol.LogID]protocol.LSN),
 		due:    make(map[protocol.LogID]bool),
+		holds:  make(map[protocol.LogID]map[string]time.Duration),
 		trims:  make(map[protocol.LogID]trimPoint),
 	}
 }
@@ -223,6 +227,7 @@ func (c *Collector) Round(ctx context.Context, round uint64, logs []Known) error
 			delete(c.due, id)
 		}
 	}
+	maps.DeleteFunc(c.holds, func(id protocol.LogID, _ map[string]time.Duration) bool { return !seen[id] })
 	for id := range c.ages {
 		if !seen[id] {
 			delete(c.ages, id)
@@ -325,6 +330,9 @@ func (c *Collector) log(ctx context.Context, l Known, thorough bool) error {
 	if age := rec.Settings().FlushAgeMS; age != l.FlushAgeMS && !l.Deleted {
 		c.cfg.FlushAge(l, age)
 	}
+	if err := c.expireHolds(ctx, &rec); err != nil {
+		return err
+	}
 	if rec.Options.Retention != (meta.Retention{}) {
 		want, err := c.retention(ctx, &rec)
 		if err != nil {
@@ -334,7 +342,7 @@ func (c *Collector) log(ctx context.Context, l Known, thorough bool) error {
 		if err != nil {
 			return err
 		}
-		if point > rec.TrimBefore {
+		if point = min(point, rec.HeldFrom()); point > rec.TrimBefore {
 			if protocol.Mutated(c.cfg.Rules.DeleteFirst) {
 				if _, err := c.below(ctx, id, point, time.Time{}); err != nil {
 					return err

@@ -37,12 +37,15 @@ const (
 	// Level2 (0.2.0) allows encrypted logs and logs with positions, including their metadata and
 	// archived objects. It also allows profiles, host ids, maintenance and forwarding.
 	Level2 Level = 2
+	// Level3 (0.3.0) allows holds. Release 0.2.0 does not see this level, so it goes on working and
+	// refuses only the logs that have a hold.
+	Level3 Level = 3
 
 	// Oldest is the lowest level that this program supports. A cluster below this level must first
 	// be finalized with an earlier release.
 	Oldest = Level1
 	// Newest is the highest level that this program supports.
-	Newest = Level2 + rehearsal
+	Newest = Level3 + rehearsal
 )
 
 // Check returns an error if this program does not support level l. The message explains what to do.

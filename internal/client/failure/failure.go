@@ -30,6 +30,7 @@ var (
 	ErrDenied       = transport.ErrDenied
 	ErrWindowFull   = errors.New("append window is full")
 	ErrTrimmed      = errors.New("trimmed")
+	ErrHeld         = errors.New("held")
 	ErrDataLoss     = errors.New("committed records are lost")
 	ErrTooLarge     = errors.New("too large")
 	ErrNotFound     = errors.New("not found")
@@ -139,7 +140,7 @@ func (e *Error) metadataText(m *meta.Error) string {
 		parts = append(parts, m.Object)
 	}
 	switch m.Kind {
-	case meta.ErrNotFound, meta.ErrExists, meta.ErrInvalid, meta.ErrFenced:
+	case meta.ErrNotFound, meta.ErrExists, meta.ErrInvalid, meta.ErrFenced, meta.ErrHeld, meta.ErrTrimmed:
 		if m.Kind.Error() != e.Kind.Error() && !errors.Is(e.Kind, ErrFenced) {
 			parts = append(parts, m.Kind.Error())
 		}
@@ -189,6 +190,10 @@ func KindOf(err error) (kind error, unknown, retryable bool) {
 		return ErrFenced, false, false
 	case errors.Is(err, meta.ErrNotFound), errors.Is(err, meta.ErrDeleted), errors.Is(err, protocol.ErrDeleted):
 		return ErrNotFound, false, false
+	case errors.Is(err, meta.ErrHeld):
+		return ErrHeld, false, true
+	case errors.Is(err, meta.ErrTrimmed):
+		return ErrTrimmed, false, false
 	case errors.Is(err, meta.ErrExists):
 		return ErrExists, false, false
 	case errors.Is(err, meta.ErrInvalid), errors.Is(err, protocol.ErrPosition):

@@ -301,7 +301,7 @@ func (r *Reader) followStored(ctx context.Context, from protocol.LSN) iter.Seq2[
 		if err != nil {
 			return err
 		}
-		p := pollState{reader: r, pause: minPoll}
+		p := pollState{reader: r, pause: minPoll, more: chunkRecords - 1}
 		for ctx.Err() == nil {
 			at := next
 			next, err = r.produce(ctx, op, next, protocol.MaxLSN, out)
@@ -352,6 +352,7 @@ const (
 type pollState struct {
 	reader   *Reader
 	pause    time.Duration // delay before the next poll if the node replies immediately
+	more     protocol.LSN  // records to ask for, behind the next one
 	inOutage bool
 	refresh  *refresh  // nil once its result has been seen
 	failedAt time.Time // when the last refresh failed; zero if it succeeded
@@ -400,7 +401,7 @@ func (p *pollState) wait(ctx context.Context, next protocol.LSN, out *sink) (pro
 	reply := r.ask(poll, v.Ensemble, i, protocol.Read{
 		Log:       r.id,
 		From:      next,
-		To:        next + chunkRecords - 1,
+		To:        next + p.more,
 		MaxBytes:  chunkBytes,
 		WaitAbove: next - 1,
 	}, holdTimeout)

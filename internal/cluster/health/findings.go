@@ -36,6 +36,8 @@ var logRules = []logRule{
 		func(l *Log) bool { return l.BlockedByZoneLoss(l.Goal) && !l.Down() }},
 	{SingleCopy, Notice, "would lose data with one node", "",
 		func(l *Log) bool { return l.Below == "" && !l.Archived && l.Data.Nodes == 0 }},
+	{HoldStuck, Notice, "has a hold that is stuck", "have a hold that is stuck",
+		func(l *Log) bool { return l.HoldStuck }},
 }
 
 func (a *Assessment) add(s Severity, k Kind, count int, format string, args ...any) {

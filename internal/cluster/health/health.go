@@ -61,8 +61,9 @@ type Log struct {
 	*protection.Result
 	// Opening means that an open has fenced the last writer and has not finished, although nothing
 	// is known to hinder it. Its client may have died, and then any other open will succeed.
-	Opening  bool
-	BelowFor time.Duration // zero if unknown
+	Opening   bool
+	BelowFor  time.Duration // zero if unknown
+	HoldStuck bool
 }
 
 // Store is the state of the object store. The zero Store works.
@@ -131,12 +132,13 @@ const (
 	HealerBlocked   Kind = "healer_blocked"
 	SingleCopy      Kind = "single_copy"
 	NodeDraining    Kind = "node_draining"
+	HoldStuck       Kind = "hold_stuck"
 )
 
 // Kinds lists all kinds. Findings of one severity have this order.
 var Kinds = []Kind{LogDown, DataUnreachable, StoreFailing, DataAtRisk, CannotOpen, OpenUnfinished, LogUnknown,
 	BelowProfile, LacksCopy, NodeAbsent, NodeNotReady, DiskLost, Credentials, ZoneLossBlocks, HealerWaiting,
-	HealerBlocked, SingleCopy, NodeDraining}
+	HealerBlocked, SingleCopy, NodeDraining, HoldStuck}
 
 // Finding is one thing that is wrong.
 type Finding struct {

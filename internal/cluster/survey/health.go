@@ -37,7 +37,9 @@ func (s *Survey) Health() *health.Assessment {
 		c.Nodes = append(c.Nodes, n)
 	}
 	for _, l := range s.Logs {
-		c.Logs = append(c.Logs, l.Health())
+		h := l.Health()
+		h.HoldStuck = slices.ContainsFunc(s.holdsOf(l), func(h Hold) bool { return h.Stuck })
+		c.Logs = append(c.Logs, h)
 	}
 	return health.Assess(&c)
 }

@@ -147,6 +147,7 @@ type Log struct {
 	updated  time.Time // of the metadata
 	moving   bool      // the latest open is a move
 	opening  bool      // see health.Log
+	holds    []meta.Hold
 }
 
 // recheckDelay is the wait before lagging nodes are queried again. It is longer than the client's
@@ -347,7 +348,7 @@ func (l *Log) set(ctx context.Context, c *meta.Catalog, r *meta.LogRecord) (err 
 	goal := r.Goal()
 	*l = Log{
 		Name: r.Name, ID: r.ID.String(), N: len(e), Qw: r.Options.Qw, Profile: goal.Survive, Goal: goal,
-		Takeovers: len(r.History), id: r.ID, ensemble: e, input: Input(r), updated: r.Updated,
+		Takeovers: len(r.History), id: r.ID, ensemble: e, input: Input(r), updated: r.Updated, holds: r.Holds,
 		moving: strings.HasPrefix(r.OpenNonce, meta.MaintenanceNonce) || strings.HasPrefix(r.OpenNonce,
 			meta.ReopenNonce),
 	}

@@ -102,7 +102,7 @@ var (
 // directory is new, Join creates the cluster (ID1).
 func (k *Keeper) Join(ctx context.Context) error {
 	d := &k.Dir
-	c, err := k.Catalog.LoadCluster(ctx)
+	c, err := k.Catalog.LoadLevel(ctx)
 	if errors.Is(err, meta.ErrNotFound) {
 		c, err = k.found(ctx)
 	}
@@ -135,7 +135,7 @@ func (k *Keeper) found(ctx context.Context) (meta.ClusterRecord, error) {
 	}
 	// Another node may have founded the cluster since the first read, and then written its own
 	// record.
-	c, err := k.Catalog.LoadCluster(ctx)
+	c, err := k.Catalog.LoadLevel(ctx)
 	if errors.Is(err, meta.ErrNotFound) {
 		err = fmt.Errorf("%w: it has records of nodes or logs, but no cluster.json. Start a node of their cluster "+
 			"first: it writes the file again", ErrStoreLost)
@@ -286,7 +286,7 @@ func (k *Keeper) Renew(ctx context.Context) error {
 // registered one. A running node calls it periodically. ErrStoreLost may be temporary. After
 // ErrTwin, the process must exit. Any other error means that the store could not be read.
 func (k *Keeper) Verify(ctx context.Context) error {
-	c, err := k.Catalog.LoadCluster(ctx)
+	c, err := k.Catalog.LoadLevel(ctx)
 	if errors.Is(err, meta.ErrNotFound) {
 		c, err = k.restored(ctx)
 	}

@@ -92,6 +92,7 @@ var fixes = map[health.Kind]string{
 	health.HealerWaiting:   "follow docs/runbooks/healer-waiting.md",
 	health.HealerBlocked:   "follow docs/runbooks/below-profile.md",
 	health.SingleCopy:      "give the log more nodes, unless it may lose its unarchived records",
+	health.HoldStuck:       "follow docs/runbooks/hold-stuck.md",
 	health.NodeDraining:    "wait until the node has no logs; 'btrlog cluster status' shows the progress",
 }
 

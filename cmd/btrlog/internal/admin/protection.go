@@ -40,7 +40,8 @@ func (rep *Report) fill(s *survey.Survey) {
 		rep.Unreadable = append(rep.Unreadable, cli.OneLine(s.Unreadable[name].Error()))
 	}
 	rep.Logs, rep.Each = len(s.Logs)+s.Unopened+len(s.Unreadable)+s.Unjudged, append(rep.Each, s.Logs...)
-	rep.Protection, rep.Health = s.Summary, s.Health()
+	rep.Protection, rep.Health, rep.Holds = s.Summary, s.Health(), s.Holds()
+	rep.CompareLevels()
 	for _, l := range s.Logs {
 		if w := cli.Crowded(l.Takeovers); w != "" {
 			rep.Crowded = append(rep.Crowded, fmt.Sprintf("log %s: %s", l.Name, w))

@@ -44,6 +44,8 @@ type Report struct {
 	// Crowded holds a warning for each log whose epoch history is very long. Unless archiving
 	// catches up, writers will eventually be unable to open these logs.
 	Crowded []string `json:"crowded_logs,omitempty"`
+	// Holds lists the holds of the logs that have been opened, those that keep the most first.
+	Holds []survey.Hold `json:"holds,omitempty"`
 	// Own holds a warning for each of the user's own credentials that expires soon.
 	Own []string `json:"own_credential_warnings,omitempty"`
 	// Healing is the healer's status. It is omitted if no node knows it.
@@ -323,6 +325,7 @@ func (rep *Report) Print(w io.Writer, all bool) error {
 		b.WriteString(rep.margins + "\n\n")
 	}
 	printHealing(&b, &rep.Healing)
+	rep.printHolds(&b, all)
 	if rep.Level != 0 {
 		fmt.Fprintf(&b, "format level %d\n", rep.Level)
 	}
@@ -382,8 +385,12 @@ func (rep *Report) CompareLevels() {
 	for _, n := range rep.Nodes {
 		rep.Level = max(rep.Level, n.clusterLevel)
 	}
+	needed := rep.Level
+	if needed == release.Level3 && len(rep.Holds) == 0 {
+		needed = release.Level2
+	}
 	for _, n := range rep.Nodes {
-		if n.Answers && n.Problem == "" && n.NewestLevel < rep.Level {
+		if n.Answers && n.Problem == "" && n.NewestLevel < needed {
 			n.Problem = fmt.Sprintf("btrlog %s knows format level %d, the cluster is at %d: upgrade it",
 				n.Version, n.NewestLevel, rep.Level)
 		}

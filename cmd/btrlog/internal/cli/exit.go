@@ -183,6 +183,9 @@ func Advice(err error) string {
 		if e.Log != "" && e.From == 0 {
 			return "give the log's key file with --key-file, or --key-file= if the log is not encrypted"
 		}
+	case btrlog.ErrHeld:
+		return "wait for the hold's owner, or see 'btrlog log release --help'" +
+			OrElse(e.Op == "delete", "; --despite-holds deletes the log anyway", "")
 	case btrlog.ErrTampered:
 		return "find out who can write to the nodes and the object store"
 	case btrlog.ErrFenced:

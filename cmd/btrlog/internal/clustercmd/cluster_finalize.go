@@ -21,7 +21,7 @@ const finalizeLong = `Finalize an upgrade by allowing nodes and clients to write
 Until you run this command, nodes and clients write only formats that the previous release
 can read. You can therefore upgrade or roll back one process at a time. Finalizing cannot
 be undone. Afterwards, nodes and clients that do not support the new formats refuse to
-start.
+start. Level 3 is milder: release 0.2.0 then refuses only the logs that have a hold.
 
 The command queries every node that is not retired. If a node runs an older release or
 does not reply, the command names that node and changes nothing. The command cannot check
@@ -80,7 +80,7 @@ func (f *finalized) print(w io.Writer) error {
 func finalize(
 	ctx context.Context, l *cli.Login, client *btrlog.Client, cat *meta.Catalog, limit time.Duration, skip bool,
 ) (*finalized, error) {
-	cluster, err := cat.LoadCluster(ctx)
+	cluster, err := cat.LoadLevel(ctx)
 	if err != nil {
 		return nil, err
 	}

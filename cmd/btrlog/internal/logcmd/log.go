@@ -32,6 +32,7 @@ where 'btrlog dev' listens.`,
 	c.Flags(cmd)
 	cli.Grouped(cmd, "Logs", logCreate(&c), logList(&c), logInfo(&c), logDelete(&c, remove))
 	cli.Grouped(cmd, "Records", logAppend(&c), logCat(&c), logExport(&c), logFollow(&c), logTrim(&c), logSet(&c))
+	cli.Grouped(cmd, "Holds", logHold(&c), logRelease(&c))
 	cli.Grouped(cmd, "Ownership and placement", logFence(&c), logReplace(&c), logRecover(&c))
 	return cmd
 }
@@ -242,6 +243,7 @@ type description struct {
 	Opener     string      `json:"opener,omitempty"`
 	Tail       *btrlog.LSN `json:"tail,omitempty"` // omitted if not requested or too few nodes replied
 	TrimBefore btrlog.LSN  `json:"trim_before"`
+	Holds      []hold      `json:"holds,omitempty"`
 	Nodes      []member    `json:"nodes"`
 	KeyRing    string      `json:"key_ring,omitempty"` // omitted if the log is not encrypted
 	optionKeys
@@ -325,6 +327,7 @@ func describe(i btrlog.LogInfo) description {
 		Epoch:      uint64(i.Epoch),
 		Opener:     i.Opener,
 		TrimBefore: i.TrimBefore,
+		Holds:      holdsOf(i.Holds),
 		Nodes:      membersOf(i.Nodes),
 		KeyRing:    i.KeyRing,
 		optionKeys: keysOf(o),

@@ -14,10 +14,10 @@ import (
 )
 
 // Remover deletes a log, and what other commands have stored beside it.
-type Remover func(ctx context.Context, client *btrlog.Client, name string) error
+type Remover func(ctx context.Context, client *btrlog.Client, name string, by func(context.Context, string) error) error
 
 func logDelete(c *cli.Connection, remove Remover) *cobra.Command {
-	var sure bool
+	var sure, held bool
 	cmd := &cobra.Command{
 		Use:   "delete NAME",
 		Short: "Permanently delete a log and all its records",
@@ -32,8 +32,9 @@ still exists, but its writer may already be fenced. Run the command again.`,
 		Args:    cli.OneArg("the log's name"), ValidArgsFunction: c.CompleteName,
 	}
 	cmd.Flags().BoolVar(&sure, "yes", false, "confirm the deletion; required")
+	cmd.Flags().BoolVar(&held, "despite-holds", false, "delete the log even if it has holds")
 	run := c.With(func(ctx context.Context, cmd *cobra.Command, client *btrlog.Client, args []string) error {
-		if err := remove(ctx, client, args[0]); err != nil {
+		if err := remove(ctx, client, args[0], cli.OrElse(held, client.DeleteHeld, client.Delete)); err != nil {
 			return err
 		}
 		_, err := fmt.Fprintf(cmd.OutOrStdout(), "deleted log %s\n", args[0])

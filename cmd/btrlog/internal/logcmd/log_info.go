@@ -39,6 +39,9 @@ func printInfo(w io.Writer, d description) error {
 		} else {
 			row("trimmed", "nothing")
 		}
+		for _, h := range d.Holds {
+			row("hold", "%s", h.words(d.Tail))
+		}
 		row("nodes", "%s", cli.OrDash(memberNames(d.Nodes, ", ")))
 		printDisks(row, d)
 		row("quorum", "%d of %d", d.WriteQuorum, d.Replicas)

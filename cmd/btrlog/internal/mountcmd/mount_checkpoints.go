@@ -84,8 +84,8 @@ func (o *mountOptions) fork(cmd *cobra.Command, cfg mount.Config, args []string)
 }
 
 // DeleteLog deletes a log, and its checkpoints if it is a mount's.
-func DeleteLog(ctx context.Context, client *btrlog.Client, name string) error {
-	err := mount.DeleteLog(ctx, client, name)
+func DeleteLog(ctx context.Context, client *btrlog.Client, name string, by func(context.Context, string) error) error {
+	err := mount.DeleteLogWith(ctx, client, name, by)
 	if errors.Is(err, mount.ErrHasForks) {
 		return cli.Hint(err, "keep this log for as long as you need one of them")
 	}

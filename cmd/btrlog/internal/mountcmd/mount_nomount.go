@@ -22,6 +22,6 @@ func Command() *cobra.Command {
 }
 
 // DeleteLog deletes a log. This build leaves a mount's checkpoints in the object store.
-func DeleteLog(ctx context.Context, client *btrlog.Client, name string) error {
-	return client.Delete(ctx, name)
+func DeleteLog(ctx context.Context, _ *btrlog.Client, name string, by func(context.Context, string) error) error {
+	return by(ctx, name)
 }

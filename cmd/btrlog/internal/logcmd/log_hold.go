@@ -1,0 +1,101 @@
+package logcmd
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
+)
+
+// hold is a hold as 'log info' prints it.
+type hold struct {
+	Name    string     `json:"name"`
+	From    btrlog.LSN `json:"from"`
+	Expiry  int64      `json:"expiry_ms,omitempty"`
+	Holder  string     `json:"holder"`
+	Renewed time.Time  `json:"renewed"`
+}
+
+func holdsOf(holds []btrlog.Hold) (all []hold) {
+	for _, h := range holds {
+		all = append(all, hold{h.Name, h.From, h.Expiry.Milliseconds(), h.Holder, h.Renewed})
+	}
+	return all
+}
+
+func (h hold) words(tail *btrlog.LSN) string {
+	kept := "the records"
+	if tail != nil {
+		kept = cli.Plural(int64(max(*tail+1, h.From)-h.From), "record")
+	}
+	return fmt.Sprintf("%s keeps %s from LSN %d on; set by %s at %s%s", h.Name, kept, h.From, h.Holder,
+		cli.Stamp(h.Renewed), cli.OrElse(h.Expiry > 0, ", for "+cli.Millis(h.Expiry), ""))
+}
+
+func logAndHold(_ *cobra.Command, args []string) error {
+	if len(args) != 2 {
+		return cli.Usagef("give two arguments: the log's name and the hold's")
+	}
+	return nil
+}
+
+func logHold(c *cli.Connection) *cobra.Command {
+	var h btrlog.Hold
+	cmd := &cobra.Command{
+		Use:   "hold NAME HOLD",
+		Short: "Keep a log from being trimmed past an LSN",
+		Long: `Set a named hold, or move and renew it. Retention stops at a hold. A trim past it fails,
+and so does a deletion. The command fails if the LSN is trimmed already.
+
+Holds need a cluster at format level 3. Programs of release 0.2.0 refuse a log while it
+has one, so upgrade its writer and its readers first.`,
+		Example: `  btrlog log hold orders audit
+  btrlog log hold --from 5000 --expiry 24h --stuck-after 1h orders indexer`,
+		Args: logAndHold, ValidArgsFunction: c.CompleteName,
+	}
+	f := cmd.Flags()
+	f.Uint64Var((*uint64)(&h.From), "from", 0,
+		"`LSN` of the first record to keep (default: where the hold is, or the oldest)")
+	f.DurationVar(&h.Expiry, "expiry", 0, "let the hold end if it is not renewed for this long (default: never)")
+	f.DurationVar(&h.StuckAfter, "stuck-after", 0, "raise an alert if it is not renewed for this long (default: never)")
+	cmd.RunE = c.With(func(ctx context.Context, cmd *cobra.Command, client *btrlog.Client, args []string) error {
+		h.Name = args[1]
+		if err := client.SetHold(ctx, args[0], h); err != nil {
+			return err
+		}
+		_, err := fmt.Fprintf(cmd.OutOrStdout(), "log %s has the hold %s\n", args[0], h.Name)
+		return err
+	})
+	return cmd
+}
+
+func logRelease(c *cli.Connection) *cobra.Command {
+	return &cobra.Command{
+		Use:   "release NAME HOLD",
+		Short: "Remove a hold",
+		Long: `Remove a hold; 'btrlog log info' lists them. Retention and trims may then remove records
+that the hold's owner has yet to read. An exporter that is running sets its hold again.`,
+		Example: "  btrlog log release orders audit",
+		Args:    logAndHold, ValidArgsFunction: c.CompleteName,
+		RunE: c.With(func(ctx context.Context, cmd *cobra.Command, client *btrlog.Client, args []string) error {
+			info, err := cli.InfoFor(ctx, client, "release", args[0])
+			if err != nil {
+				return err
+			}
+			i := slices.IndexFunc(info.Holds, func(h btrlog.Hold) bool { return h.Name == args[1] })
+			if i < 0 {
+				return cli.Hint(fmt.Errorf("log %s has no hold %q", info.Name, args[1]), "'btrlog log info' lists them")
+			}
+			if err := client.ReleaseHold(ctx, info.Name, info.Holds[i]); err != nil {
+				return err
+			}
+			_, err = fmt.Fprintf(cmd.OutOrStdout(), "released the hold %s of log %s\n", args[1], info.Name)
+			return err
+		}),
+	}
+}

@@ -1,0 +1,94 @@
+package client_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/internal/auth"
+	"github.com/btrlog/btrlog/internal/node"
+	"github.com/btrlog/btrlog/internal/testkit/cluster"
+	"github.com/btrlog/btrlog/internal/testkit/wait"
+)
+
+func failsWith(t *testing.T, kind, err error) {
+	t.Helper()
+	if e := new(btrlog.Error); !errors.As(err, &e) || e.Kind != kind || e.Unknown {
+		t.Fatalf("got %v, want a definite %v", err, kind)
+	}
+}
+
+func TestHoldsStopTrimsAndDeletions(t *testing.T) {
+	t.Parallel()
+	c, ctx := cluster.NewSecure(t), cluster.Patient(t)
+	with := func(ops auth.Ops) *btrlog.Client {
+		return c.Client(func(cfg *btrlog.Config) {
+			cfg.Store, cfg.Nodes = nil, []string{c.Address("n1")}
+			cfg.Credentials.Dir = c.CA.Token(t.TempDir(), "test", auth.Grant{Tenant: "a", Ops: ops}, time.Hour)
+		})
+	}
+	client, appender, hold := with(auth.AnyOnLog), with(auth.Append|auth.Read), btrlog.Hold{Name: "audit", From: 3}
+	id := c.Create(client, "a.log", btrlog.LogOptions{Positions: true}).ID
+	failsWith(t, btrlog.ErrDenied, appender.SetHold(ctx, "a.log", hold))
+	cluster.Must(t, client.SetHold(ctx, "a.log", hold))
+	failsWith(t, btrlog.ErrDenied, appender.ReleaseHold(ctx, "a.log", hold))
+	cluster.AppendAt(t, c.Writer(appender, "a.log"), 10, 20, 30, 40)
+	w := c.Writer(client, "a.log")
+	for _, err := range []error{w.Trim(ctx, 4), client.TrimPosition(ctx, "a.log", 31), client.Delete(ctx, "a.log")} {
+		failsWith(t, btrlog.ErrHeld, err)
+	}
+	cluster.Must(t, w.Trim(ctx, 3)) // the refused deletion has fenced nobody
+	failsWith(t, btrlog.ErrTrimmed, client.SetHold(ctx, "a.log", btrlog.Hold{Name: "late", From: 2}))
+	failsWith(t, btrlog.ErrInvalid, client.SetHold(ctx, "a.log", btrlog.Hold{Name: "a b"}))
+	failsWith(t, btrlog.ErrNotFound, client.SetHold(ctx, "a.log", btrlog.Hold{Name: "other", Log: id + 1}))
+	cluster.Must(t, errors.Join(client.ReleaseHold(ctx, "a.log", hold), w.Trim(ctx, 4)))
+	for i := range 64 {
+		cluster.Must(t, client.SetHold(ctx, "a.log", btrlog.Hold{Name: fmt.Sprint(i)}))
+	}
+	failsWith(t, btrlog.ErrInvalid, client.SetHold(ctx, "a.log", btrlog.Hold{Name: "more"}))
+	cluster.Must(t, client.DeleteHeld(ctx, "a.log"))
+	if holds := c.Create(client, "a.log", btrlog.LogOptions{}).Holds; holds != nil {
+		t.Errorf("the new log has %v", holds)
+	}
+}
+
+func TestRetentionStopsAtAHoldUntilItExpires(t *testing.T) {
+	t.Parallel()
+	c := cluster.NewPlain(t, func(cfg *node.Config) { cfg.CollectEvery = 50 * time.Millisecond }, cluster.Three...)
+	client, ctx := c.Client(), cluster.Patient(t)
+	c.Create(client, "log", btrlog.LogOptions{SegmentBytes: 64 << 10, RetainBytes: 1, Positions: true})
+	cluster.Must(t, client.SetHold(ctx, "log", btrlog.Hold{Name: "reader", From: 2}))
+	cluster.AppendSizes(ctx, t, c.Writer(client, "log"), 10, 10, 70_000, 70_000, 70_000, 70_000, 70_000)
+	info := func() btrlog.LogInfo {
+		info, err := client.Info(ctx, "log")
+		cluster.Must(t, err)
+		return info
+	}
+	wait.For(t, "retention reaches the hold", func() bool { return info().TrimBefore == 2 })
+	_, err := c.Reader(c.Client(), "log").Read(ctx, 2, nil)
+	cluster.Must(t, errors.Join(err, client.SetHold(ctx, "log", btrlog.Hold{Name: "reader", Expiry: time.Nanosecond})))
+	wait.For(t, "the hold expires", func() bool { return info().TrimBefore > 3 && info().Holds == nil })
+}
+
+func TestAwait(t *testing.T) {
+	t.Parallel()
+	c := cluster.New(t, cluster.Three...)
+	client, ctx := c.Client(), cluster.Patient(t)
+	c.Create(client, "log", btrlog.LogOptions{})
+	r, dying := c.Reader(client, "log"), c.Client()
+	brief, cancel := context.WithTimeout(ctx, 50*time.Millisecond)
+	defer cancel()
+	_, err := r.Await(brief, 1)
+	failsWith(t, btrlog.ErrUnavailable, err)
+	last := cluster.Fill(t, c.Writer(dying, "log"), 100)
+	cluster.Must(t, dying.Close())
+	if got, err := r.Await(ctx, last); got != last || err != nil {
+		t.Fatal(got, err)
+	}
+	cluster.Must(t, client.Delete(ctx, "log"))
+	_, err = r.Await(ctx, last+1)
+	failsWith(t, btrlog.ErrNotFound, err)
+}
