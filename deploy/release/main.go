@@ -38,14 +38,15 @@ func main() {
 	out := flag.String("out", "dist", "`directory` for the results; a previous release in it is replaced")
 	arches := flag.String("arch", "amd64,arm64", "comma-separated `list` of architectures")
 	tags := flag.String("tags", "disable_grpc_modules", "comma-separated `list` of build tags")
+	bindings := flag.String("bindings", "c,rust,python,java", "comma-separated `list` of libbtrlog's packages")
 	flag.Parse()
-	if err := run(*out, strings.Split(*arches, ","), *tags); err != nil {
+	if err := run(*out, strings.Split(*arches, ","), *tags, *bindings); err != nil {
 		fmt.Fprintln(os.Stderr, "release:", err)
 		os.Exit(1)
 	}
 }
 
-func run(out string, arches []string, tags string) error {
+func run(out string, arches []string, tags, bindings string) error {
 	b := &build{tags: tags, files: map[string][]byte{}}
 	if err := b.identify(); err != nil {
 		return err
@@ -54,7 +55,7 @@ func run(out string, arches []string, tags string) error {
 	if err != nil {
 		return err
 	}
-	if err := b.addChart(); err != nil {
+	if err := errors.Join(b.addChart(), b.addBindings(bindings, arches)); err != nil {
 		return err
 	}
 	var programs []*program

@@ -151,7 +151,8 @@ func checkout(t *testing.T, setup string) shell {
 	return s
 }
 
-const makeRelease = "make release RELEASE='-arch " + runtime.GOARCH + " -tags nos3,nogcs,noazure,nopg,nomount'"
+const makeRelease = "make release RELEASE='-arch " + runtime.GOARCH +
+	" -bindings= -tags nos3,nogcs,noazure,nopg,nomount,nostreams,nokafka'"
 
 // load appends the numbers from 1 to a new log until stop is called. stop checks that no append
 // failed, and that the log holds every number once. advance waits for more records to commit.

@@ -1,0 +1,189 @@
+package guest
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"time"
+
+	"github.com/btrlog/btrlog"
+)
+
+// OpCode is a btrlog_op_code.
+type OpCode uint64
+
+const (
+	opConnect OpCode = iota + 1
+	opClose
+	opState
+	opMetrics
+	opMessages
+	opUpdateKeys
+	opNodes
+	opCreate
+	opUpdate
+	opDelete
+	opInfo
+	opList
+	opTrim
+	opTrimPosition
+	opOpenWriter
+	opReopen
+	opAppend
+	opAppendAt
+	opSync
+	opOpenReader
+	opRead
+	opTail
+	opSeek
+	opWriterSilence
+	opAwait
+	opCodes
+)
+
+func (c OpCode) appends() bool { return c == opAppend || c == opAppendAt }
+
+// Op is a btrlog_op. No function keeps it, or its records.
+type Op struct {
+	Code    OpCode
+	Handle  Handle
+	Timeout time.Duration // negative for the default
+	Number  uint64
+	Text    string
+	Options [][2]string
+	Records [][]byte
+}
+
+// Result is a btrlog_result. Bytes is nil unless the operation returns some.
+type Result struct {
+	Number uint64
+	Handle Handle
+	Bytes  []byte
+}
+
+func number[N ~uint64 | ~int64](n N, err error) (Result, error) {
+	return Result{Number: uint64(n)}, err
+}
+
+// target returns the object of a valid operation.
+func (op *Op) target() (performer, error) {
+	mayNotWait := op.Code.appends() || op.Code == opSync || op.Code == opClose || op.Code == opAwait
+	switch {
+	case op.Code == 0 || op.Code >= opCodes:
+		return nil, Refuse(btrlog.ErrInvalid, "this version of the library has no operation %d", op.Code)
+	case op.Timeout == 0 && !mayNotWait:
+		return nil, Refuse(btrlog.ErrInvalid, "this operation must wait; pass a timeout above 0, or the default")
+	case op.Code == opConnect:
+		return newClient(), nil
+	}
+	o, err := find[performer](op.Handle)
+	if err == errClosed && op.Code == opSync {
+		e := *Details(err)
+		e.Unknown, e.To = true, btrlog.LSN(op.Number) // the record may well be in the log
+		return nil, &e
+	}
+	return o, err
+}
+
+// performer is an object that has operations.
+type performer interface {
+	object
+	perform(ctx context.Context, op *Op) (Result, error)
+}
+
+// Call implements btrlog_call. It takes at most one slice of time. If the error's code is negative,
+// pass the result's handle to Resume.
+func Call(op *Op) (Result, error) {
+	o, err := op.target()
+	if err != nil {
+		return Result{}, err
+	}
+	waits := o.base().waits.Load()
+	w, hot := o.(*writer)
+	if hot = hot && (op.Code.appends() || op.Code == opSync); hot {
+		if result, err := w.briefly(op); err != errAgain {
+			return result, err
+		}
+	}
+	c := &call{done: make(chan struct{})}
+	h, _ := register(c, nil) // it cannot fail without an owner
+	start(waits, o, op, func(result Result, err error) {
+		c.result, c.err = result, err
+		close(c.done)
+	})
+	if hot {
+		return Result{Handle: h}, errAgain
+	}
+	return Resume(h)
+}
+
+// call is a blocking operation in progress.
+type call struct {
+	common
+	done   chan struct{}
+	result Result
+	err    error
+}
+
+func (*call) release(context.Context) error { return nil }
+
+// Resume waits for another slice of time, and returns like Call.
+func Resume(h Handle) (Result, error) {
+	c, err := find[*call](h)
+	if err != nil {
+		return Result{}, err
+	}
+	select {
+	case <-c.done:
+		discard(h)
+		return c.result, c.err
+	case <-time.After(sliceLength):
+		return Result{Handle: h}, errAgain
+	}
+}
+
+// start runs a copy of an operation in the background.
+func start(ctx context.Context, o performer, borrowed *Op, done func(Result, error)) {
+	op := *borrowed
+	op.Records = make([][]byte, len(borrowed.Records))
+	for i, r := range borrowed.Records {
+		op.Records[i] = bytes.Clone(r)
+	}
+	// The client applies its default to each step of an operation, so a long listing can finish.
+	if c := o.base().client; op.Timeout < 0 && c != nil && (op.Code.appends() || op.Code == opAwait) {
+		op.Timeout = c.timeout
+	}
+	cancel := func() {}
+	if op.Timeout >= 0 {
+		ctx, cancel = context.WithTimeout(ctx, op.Timeout)
+	}
+	var place *turn
+	if w, ok := o.(*writer); ok && (op.Code.appends() || op.Code == opClose) {
+		place = w.line.join()
+	}
+	go func() {
+		defer cancel()
+		var result Result
+		err := place.await(ctx)
+		if op.Code == opClose {
+			err = closeObject(ctx, o)
+		} else if err == nil {
+			result, err = o.perform(ctx, &op)
+		}
+		place.leave()
+		if err != nil {
+			result = Result{}
+		}
+		done(result, blameClose(o, err))
+	}()
+}
+
+// blameClose names the true cause if a close has cancelled the wait.
+func blameClose(o object, err error) error {
+	if !errors.Is(err, context.Canceled) || !o.base().closed.Load() {
+		return err
+	}
+	e := *Details(err)
+	e.Kind, e.Retryable = btrlog.ErrClosed, false
+	return &e
+}

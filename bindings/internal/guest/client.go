@@ -1,0 +1,184 @@
+package guest
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"log/slog"
+	"sync"
+	"time"
+
+	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/metrics"
+)
+
+const keptMessages = 256
+
+type client struct {
+	common
+	*btrlog.Client
+	timeout  time.Duration
+	keys     *btrlog.KeyRing
+	children sync.Map // the keys are handles
+
+	mu       sync.Mutex
+	messages [][]byte
+}
+
+// newClient returns a client whose only operation is opConnect.
+func newClient() *client {
+	c := new(client)
+	c.cancel()
+	return c
+}
+
+func (c *client) connect(ctx context.Context, op *Op) (err error) {
+	cfg := btrlog.Config{Logger: slog.New(slog.NewTextHandler(c, nil))}
+	var keyFile, keys *string
+	switch err = clientOptions(&cfg, &keyFile, &keys).parse(op.Options); {
+	case err != nil:
+	case (len(cfg.Nodes) == 0) == (cfg.StoreURL == ""):
+		err = Refuse(btrlog.ErrInvalid, `set exactly one of the options "nodes" and "store"`)
+	case keyFile != nil && keys != nil:
+		err = Refuse(btrlog.ErrInvalid, `set only one of the options "key_file" and "keys"`)
+	case keyFile != nil:
+		cfg.Keys, err = btrlog.LoadKeyRing(*keyFile)
+	case keys != nil:
+		cfg.Keys, err = btrlog.ParseKeyRing([]byte(*keys))
+	}
+	if err == nil {
+		cfg.Timeout = cmp.Or(cfg.Timeout, 10*time.Second)
+		c.timeout, c.keys = cfg.Timeout, cfg.Keys
+		c.Client, err = btrlog.Connect(ctx, cfg)
+	}
+	return err
+}
+
+func (c *client) perform(ctx context.Context, op *Op) (r Result, err error) {
+	switch op.Code {
+	case opConnect:
+		return c.adopt(c, c.connect(ctx, op))
+	case opOpenWriter:
+		return c.openWriter(ctx, op)
+	case opOpenReader:
+		return c.openReader(ctx, op)
+	case opCreate:
+		var o btrlog.LogOptions
+		if err = logOptions(&o).parse(op.Options); err == nil {
+			_, err = c.Create(ctx, op.Text, o)
+		}
+		return r, err
+	case opUpdate:
+		return r, c.update(ctx, op)
+	case opDelete:
+		return r, c.Delete(ctx, op.Text)
+	case opTrim:
+		return r, c.Trim(ctx, op.Text, btrlog.LSN(op.Number))
+	case opTrimPosition:
+		return r, c.TrimPosition(ctx, op.Text, btrlog.Position(op.Number))
+	case opInfo:
+		info, err := c.Info(ctx, op.Text)
+		return describeLog(info), err
+	case opNodes:
+		nodes, err := c.Nodes(ctx)
+		return describeNodes(nodes), err
+	case opState:
+		return describeClient(c.Stats()), nil
+	case opList:
+		return c.list(ctx, op.Text)
+	case opMetrics:
+		var text bytes.Buffer
+		err := metrics.Write(&text, c.Metrics())
+		return Result{Bytes: text.Bytes()}, err
+	case opMessages:
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		r.Bytes, c.messages = bytes.Join(c.messages, nil), nil
+		return r, nil
+	case opUpdateKeys:
+		if c.keys == nil {
+			return r, Refuse(btrlog.ErrInvalid, `the client was connected without the option "keys"`)
+		}
+		return r, c.keys.Update([]byte(op.Text))
+	}
+	return r, errWrongKind
+}
+
+// adopt returns the handle of an object, unless opening it has failed.
+func (c *client) adopt(o object, err error) (r Result, _ error) {
+	if err == nil {
+		r.Handle, err = register(o, c)
+	}
+	return r, err
+}
+
+func (c *client) openWriter(ctx context.Context, op *Op) (Result, error) {
+	var o btrlog.WriterOptions
+	if err := writerOptions(&o).parse(op.Options); err != nil {
+		return Result{}, err
+	}
+	w, err := c.OpenWriter(ctx, op.Text, o)
+	return c.adopt(&writer{Writer: w, name: op.Text}, err)
+}
+
+func (c *client) openReader(ctx context.Context, op *Op) (Result, error) {
+	open, archiveOnly := c.OpenReader, false
+	if err := (fields{"archive_only": &archiveOnly}).parse(op.Options); err != nil {
+		return Result{}, err
+	}
+	if archiveOnly {
+		open = c.OpenArchiveReader
+	}
+	r, err := open(ctx, op.Text)
+	return c.adopt(&reader{Reader: r}, err)
+}
+
+func (c *client) update(ctx context.Context, op *Op) error {
+	u := btrlog.LogUpdate{Resize: new(btrlog.Resize)}
+	if err := updateOptions(&u).parse(op.Options); err != nil {
+		return err
+	}
+	if *u.Resize == (btrlog.Resize{}) {
+		u.Resize = nil
+	}
+	_, err := c.UpdateLog(ctx, op.Text, u)
+	return err
+}
+
+// list includes logs whose metadata is unusable. Any call on such a log says what is wrong.
+func (c *client) list(ctx context.Context, prefix string) (Result, error) {
+	names := []byte{}
+	for info, err := range c.Logs(ctx, prefix) {
+		if err != nil && (info.Name == "" || Details(err).Retryable) {
+			return Result{}, err
+		}
+		names = append(append(names, info.Name...), '\n')
+	}
+	return Result{Bytes: names}, nil
+}
+
+// Write keeps one line of the client's logger.
+func (c *client) Write(line []byte) (int, error) {
+	c.mu.Lock()
+	c.messages = append(c.messages[max(0, len(c.messages)+1-keptMessages):], bytes.Clone(line))
+	c.mu.Unlock()
+	c.watched()
+	return len(line), nil
+}
+
+func (c *client) watched() {
+	c.mu.Lock()
+	some := len(c.messages) > 0
+	c.mu.Unlock()
+	if some {
+		c.notify(Event{Kind: readable})
+	}
+}
+
+func (c *client) release(context.Context) error {
+	err := c.Close()
+	for h := range c.children.Range {
+		discard(h.(Handle))
+	}
+	return err
+}

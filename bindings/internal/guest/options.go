@@ -1,0 +1,112 @@
+package guest
+
+import (
+	"errors"
+	"maps"
+	"reflect"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/btrlog/btrlog"
+)
+
+// fields maps the names of options to pointers, or the names in a description to values.
+type fields map[string]any
+
+// clientOptions takes the keys as pointers, so that an empty one is an error and not a missing one.
+func clientOptions(c *btrlog.Config, keyFile, keys **string) fields {
+	return fields{
+		"nodes": &c.Nodes, "store": &c.StoreURL, "root": &c.Root, "credentials": &c.Credentials.Dir,
+		"token_file": &c.Credentials.TokenFile, "key_file": keyFile, "keys": keys, "zone": &c.Zone,
+		"no_forwarding": &c.NoForwarding, "opener": &c.Opener, "timeout": &c.Timeout,
+		"max_datagram_bytes": &c.MaxDatagramBytes, "listing_lag": &c.ListingLag,
+	}
+}
+
+func logOptions(o *btrlog.LogOptions) fields {
+	return fields{
+		"survive": &o.Survive, "replicas": &o.Replicas, "write_quorum": &o.WriteQuorum, "zones": &o.Zones,
+		"nodes": &o.Nodes, "window": &o.Window, "durability": &o.Durability, "segment_bytes": &o.SegmentBytes,
+		"flush_age": &o.FlushAge, "retain_age": &o.RetainAge, "retain_bytes": &o.RetainBytes, "positions": &o.Positions,
+	}
+}
+
+func updateOptions(u *btrlog.LogUpdate) fields {
+	return fields{
+		"flush_age": &u.FlushAge, "retain_age": &u.RetainAge, "retain_bytes": &u.RetainBytes, "zones": &u.Resize.Zones,
+		"survive": &u.Resize.Survive, "replicas": &u.Resize.Replicas, "write_quorum": &u.Resize.WriteQuorum,
+	}
+}
+
+func moveOptions(o *btrlog.WriterOptions) fields {
+	return fields{"nodes": &o.Nodes, "replace": &o.Replace, "write_quorum": &o.WriteQuorum}
+}
+
+func writerOptions(o *btrlog.WriterOptions) fields {
+	return moveOptions(o).with(fields{
+		"if_silent_for": &o.IfSilentFor, "window_bytes": &o.WindowBytes, "retain_records": &o.RetainRecords,
+		"retain_bytes": &o.RetainBytes, "no_appends": &o.NoAppends,
+	})
+}
+
+func (f fields) with(more fields) fields {
+	maps.Copy(f, more)
+	return f
+}
+
+func (f fields) names() []string { return slices.Sorted(maps.Keys(f)) }
+
+func (f fields) parse(options [][2]string) error {
+	for _, o := range options {
+		field, known := f[o[0]]
+		if !known {
+			return Refuse(btrlog.ErrInvalid, "unknown option %q; this call has %s", o[0], strings.Join(f.names(), ", "))
+		}
+		if want, err := set(field, o[1]); err != nil {
+			return Refuse(btrlog.ErrInvalid, "option %s is %q, but must be %s", o[0], o[1], want)
+		}
+	}
+	return nil
+}
+
+func items(list string) []string {
+	return strings.FieldsFunc(list, func(r rune) bool { return r == ',' || r == ' ' })
+}
+
+func set(field any, text string) (want string, err error) {
+	switch p := field.(type) {
+	case *time.Duration:
+		*p, err = time.ParseDuration(text)
+		return "a duration with a unit, such as 1.5s", err
+	case *int:
+		*p, err = strconv.Atoi(text)
+		return "a whole number", err
+	case *int64:
+		*p, err = strconv.ParseInt(text, 10, 64)
+		return "a whole number", err
+	case *bool:
+		*p, err = strconv.ParseBool(text)
+		return "true or false", err
+	case *[]string:
+		*p = items(text)
+	case *map[string]string:
+		*p = map[string]string{}
+		for _, pair := range items(text) {
+			key, value, ok := strings.Cut(pair, "=")
+			if !ok {
+				return "a list of old=new", errors.ErrUnsupported
+			}
+			(*p)[key] = value
+		}
+	default:
+		v := reflect.ValueOf(field).Elem()
+		if v.Kind() == reflect.Pointer {
+			v.Set(reflect.New(v.Type().Elem()))
+			return set(v.Interface(), text)
+		}
+		v.SetString(text)
+	}
+	return "", nil
+}

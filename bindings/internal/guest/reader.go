@@ -1,0 +1,184 @@
+package guest
+
+import (
+	"context"
+	"iter"
+	"sync"
+	"unsafe"
+
+	"github.com/btrlog/btrlog"
+)
+
+type reader struct {
+	common
+	*btrlog.Reader
+}
+
+func (*reader) release(context.Context) error { return nil }
+
+func (r *reader) perform(ctx context.Context, op *Op) (Result, error) {
+	switch op.Code {
+	case opRead:
+		data, err := r.Read(ctx, btrlog.LSN(op.Number), []byte{})
+		return Result{Bytes: data}, err
+	case opTail:
+		return number(r.Tail(ctx))
+	case opSeek:
+		return number(r.Seek(ctx, btrlog.Position(op.Number)))
+	case opWriterSilence:
+		return number(r.WriterSilence(ctx))
+	case opState:
+		return describeReader(r.Reader), nil
+	}
+	return Result{}, errWrongKind
+}
+
+// ScanMode is a btrlog_scan_mode.
+type ScanMode int
+
+const (
+	scan ScanMode = iota
+	follow
+	stored
+)
+
+// Record is a btrlog_record.
+type Record struct {
+	LSN, Epoch, Position uint64
+	Data, Size           uintptr
+}
+
+// aheadBytes and aheadRecords stop a cursor from reading ahead, until the host has taken
+// everything.
+const aheadBytes, aheadRecords = 256 << 10, 4096
+
+type cursor struct {
+	common
+	stop context.CancelFunc
+
+	mu      sync.Mutex
+	changed sync.Cond
+	records []Record // Data is an offset in data
+	data    []byte
+	taken   int
+	err     error // follows the records
+}
+
+// Scan implements btrlog_scan.
+func Scan(h Handle, from, to uint64, mode ScanMode) (Handle, error) {
+	r, err := find[*reader](h)
+	if err != nil {
+		return 0, err
+	}
+	if mode < scan || mode > stored || mode == follow && to != 0 {
+		return 0, Refuse(btrlog.ErrInvalid, "a scan cannot have mode %d and end at %d", mode, to)
+	}
+	ctx, stop := context.WithCancel(context.Background())
+	c := &cursor{stop: stop}
+	c.changed.L = &c.mu
+	switch mode {
+	case scan:
+		go c.fill(r.Scan(ctx, btrlog.LSN(from), btrlog.LSN(to)))
+	case follow:
+		go c.fill(r.Follow(ctx, btrlog.LSN(from)))
+	case stored:
+		go c.fill(r.ScanStored(ctx, btrlog.LSN(from), btrlog.LSN(to)))
+	}
+	return register(c, r.client)
+}
+
+func (c *cursor) fill(records iter.Seq2[btrlog.Record, error]) {
+	for r, err := range records {
+		if !c.add(r, err) {
+			return
+		}
+	}
+	c.add(btrlog.Record{}, errEnd)
+}
+
+// add adds a record or the final error, and reports whether more may follow.
+func (c *cursor) add(r btrlog.Record, err error) (more bool) {
+	c.mu.Lock()
+	for err == nil && c.err == nil && (len(c.data) >= aheadBytes || len(c.records) >= aheadRecords) {
+		c.changed.Wait()
+	}
+	news := !c.ready()
+	if c.err == nil {
+		c.err = err
+	}
+	if more = c.err == nil; more {
+		c.records = append(c.records,
+			Record{uint64(r.LSN), uint64(r.Epoch), uint64(r.Position), uintptr(len(c.data)), uintptr(len(r.Data))})
+		c.data = append(c.data, r.Data...)
+	}
+	c.changed.Broadcast()
+	c.mu.Unlock()
+	if news {
+		c.notify(Event{Kind: readable})
+	}
+	return more
+}
+
+func (c *cursor) ready() bool { return len(c.records) > 0 || c.err != nil }
+
+func (c *cursor) watched() { c.notify(Event{Kind: readable}) }
+
+func (c *cursor) release(context.Context) error {
+	c.add(btrlog.Record{}, errClosed)
+	c.stop()
+	return nil
+}
+
+func (c *cursor) perform(ctx context.Context, op *Op) (Result, error) {
+	if op.Code != opAwait {
+		return Result{}, errWrongKind
+	}
+	defer context.AfterFunc(ctx, func() {
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		c.changed.Broadcast()
+	})()
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for !c.ready() {
+		switch ctx.Err() {
+		case context.Canceled:
+			return Result{}, interrupted("next", ctx.Err())
+		case context.DeadlineExceeded:
+			return Result{}, nil
+		}
+		c.changed.Wait()
+	}
+	return Result{Number: 1}, nil
+}
+
+// Next implements btrlog_next without a wait. There must be room for one record.
+func Next(h Handle, buffer []byte, records []Record) (n int, err error) {
+	c, err := find[*cursor](h)
+	if err != nil {
+		return 0, err
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if len(c.records) == 0 {
+		return 0, c.err
+	}
+	for _, r := range c.records[c.taken:] {
+		if n == len(records) || int(r.Size) > len(buffer) {
+			break
+		}
+		records[n] = r
+		records[n].Data = uintptr(unsafe.Pointer(unsafe.SliceData(buffer)))
+		buffer = buffer[copy(buffer, c.data[r.Data:][:r.Size]):]
+		n++
+	}
+	if n == 0 {
+		records[0] = Record{Size: c.records[c.taken].Size}
+		return 0, errShort
+	}
+	if c.taken += n; c.taken == len(c.records) {
+		c.records, c.data, c.taken = c.records[:0], c.data[:0], 0
+		c.changed.Broadcast()
+	}
+	return n, nil
+}

@@ -1,0 +1,62 @@
+package guest
+
+import (
+	"context"
+	"sync"
+	"time"
+)
+
+// sliceLength limits how long a host's thread stays in Go, where its signals are blocked.
+const sliceLength = 50 * time.Millisecond
+
+// slice is a context with a timeout that allocates nothing, for Append and Sync. It serves one
+// goroutine, and its time starts when that goroutine first asks for it. Most calls never do.
+type slice struct {
+	length   time.Duration
+	deadline time.Time
+	timer    *time.Timer
+	done     chan struct{}
+}
+
+var spareSlices = sync.Pool{New: func() any {
+	done := make(chan struct{})
+	s := &slice{done: done, timer: time.AfterFunc(time.Hour, func() { close(done) })}
+	s.timer.Stop()
+	return s
+}}
+
+func newSlice(length time.Duration) *slice {
+	s := spareSlices.Get().(*slice)
+	s.length, s.deadline = length, time.Time{}
+	return s
+}
+
+func (s *slice) end() {
+	if s.deadline.IsZero() || s.timer.Stop() {
+		spareSlices.Put(s)
+	}
+}
+
+func (s *slice) Deadline() (time.Time, bool) {
+	if s.deadline.IsZero() {
+		s.deadline = time.Now().Add(s.length)
+		s.timer.Reset(s.length)
+	}
+	return s.deadline, true
+}
+
+func (s *slice) Done() <-chan struct{} {
+	s.Deadline()
+	return s.done
+}
+
+func (s *slice) Err() error {
+	select {
+	case <-s.done:
+		return context.DeadlineExceeded
+	default:
+		return nil
+	}
+}
+
+func (*slice) Value(any) any { return nil }

@@ -1,0 +1,136 @@
+package io.btrlog;
+
+import java.lang.foreign.MemorySegment;
+import java.lang.foreign.ValueLayout;
+import java.time.Duration;
+import java.util.List;
+
+/** A failed call. Look at {@link #unknown} before you assume that nothing happened. */
+public final class BtrLogException extends RuntimeException {
+  private static final long serialVersionUID = 1;
+
+  /** The size of a btrlog_error. */
+  static final long BYTES = 2376;
+
+  /** What went wrong, in the order of the codes in btrlog.h. */
+  public enum Kind {
+    /** A kind that a newer library has added. */
+    OTHER,
+    /** Another writer has opened the log: stop writing. */
+    FENCED,
+    /** The writer was not silent for long enough. Nothing changed. */
+    WRITER_ACTIVE,
+    /** The nodes or the object store did not reply in time. */
+    UNAVAILABLE,
+    /** A quota is used up: wait, and try again. */
+    OVERLOADED,
+    /** The credentials are missing, expired or insufficient. */
+    DENIED,
+    /** Too much is uncommitted: sync, and try again. */
+    WINDOW_FULL,
+    /** The records were removed by a trim or by retention. */
+    TRIMMED,
+    /** Committed records are missing: alert an operator. */
+    DATA_LOSS,
+    /** A record or a batch exceeds a limit. */
+    TOO_LARGE,
+    /** There is no such log, or the LSN is not committed yet. */
+    NOT_FOUND,
+    /** A log has this name already. */
+    EXISTS,
+    /** This process has closed the object or its client. */
+    CLOSED,
+    /** An argument or an option is not allowed. */
+    INVALID,
+    /** The client's keys do not match the log. */
+    KEY,
+    /** An encrypted record was changed: alert an operator. */
+    TAMPERED,
+    /** This process was forked from one that had used the library. */
+    FORKED,
+    /** A hold forbids the trim or the deletion. */
+    HELD,
+  }
+
+  /** A copy of the btrlog_error. */
+  private final long[] raw;
+
+  BtrLogException(MemorySegment error) {
+    super(error.getString(1352));
+    raw = error.asSlice(0, BYTES).toArray(ValueLayout.JAVA_LONG);
+  }
+
+  /** Returns what went wrong. */
+  public Kind kind() {
+    int code = MemorySegment.ofArray(raw).get(ValueLayout.JAVA_INT, 0);
+    return code == 19 ? Kind.HELD : Kind.values()[code <= Kind.FORKED.ordinal() ? code : 0];
+  }
+
+  /** Tells whether the operation may have taken effect, or may still. */
+  public boolean unknown() {
+    return flag(4);
+  }
+
+  /** Tells whether the same call may succeed later. */
+  public boolean retryable() {
+    return flag(5);
+  }
+
+  /** Tells whether the credentials are a cause, even if the kind is UNAVAILABLE. */
+  public boolean denied() {
+    return flag(6);
+  }
+
+  /** Returns the time until the quota allows the call. */
+  public Duration retryAfter() {
+    return Duration.ofNanos(raw[1]);
+  }
+
+  /** Returns the first affected LSN, or 0. */
+  public long from() {
+    return raw[2];
+  }
+
+  /** Returns the last affected LSN, or 0. */
+  public long to() {
+    return raw[3];
+  }
+
+  /** Returns the writer's epoch; after a fence, that of the new writer if it is known. */
+  public long epoch() {
+    return raw[4];
+  }
+
+  /** Returns the operation. */
+  public String op() {
+    return text(40);
+  }
+
+  /** Returns the log's name. */
+  public String log() {
+    return text(72);
+  }
+
+  /** Returns the nodes that did not reply. */
+  public List<String> missing() {
+    return text(328).replace(',', '\n').lines().toList();
+  }
+
+  /** Returns those of them that have lost their disk. */
+  public List<String> replaced() {
+    return text(584).replace(',', '\n').lines().toList();
+  }
+
+  /** Returns those that never will reply, as {@code node=reason}. */
+  public List<String> incompatible() {
+    return text(840).lines().toList();
+  }
+
+  private boolean flag(long offset) {
+    return MemorySegment.ofArray(raw).get(ValueLayout.JAVA_BYTE, offset) != 0;
+  }
+
+  private String text(long offset) {
+    return MemorySegment.ofArray(raw).getString(offset);
+  }
+}

@@ -1,0 +1,31 @@
+package io.btrlog;
+
+/** The operations, in the order of their codes in btrlog.h. */
+enum Op {
+  NONE,
+  CONNECT,
+  CLOSE,
+  STATE,
+  METRICS,
+  MESSAGES,
+  UPDATE_KEYS,
+  NODES,
+  CREATE,
+  UPDATE,
+  DELETE,
+  INFO,
+  LIST,
+  TRIM,
+  TRIM_POSITION,
+  OPEN_WRITER,
+  REOPEN,
+  APPEND,
+  APPEND_AT,
+  SYNC,
+  OPEN_READER,
+  READ,
+  TAIL,
+  SEEK,
+  WRITER_SILENCE,
+  AWAIT,
+}

@@ -1,0 +1,133 @@
+package io.btrlog;
+
+import static java.lang.foreign.ValueLayout.JAVA_BYTE;
+import static java.lang.foreign.ValueLayout.JAVA_LONG;
+
+import java.lang.foreign.Arena;
+import java.lang.foreign.MemorySegment;
+import java.time.Duration;
+import java.util.List;
+import java.util.Map;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.CompletionException;
+import java.util.concurrent.TimeUnit;
+import java.util.function.Function;
+
+/** A btrlog_op, and the two ways to run it. */
+final class Request<T> {
+  private final Op op;
+  private final long handle;
+  private final Function<Result, T> convert;
+  private long timeout = -1;
+  private long number;
+  private String text;
+  private Map<String, String> options = Map.of();
+  private List<byte[]> records = List.of();
+
+  Request(Op op, long handle, Function<Result, T> convert) {
+    this.op = op;
+    this.handle = handle;
+    this.convert = convert;
+  }
+
+  /** Refuses -1, which the library would take for the highest number, and trim everything. */
+  static long unsigned(long value) {
+    if (value < 0) {
+      throw new IllegalArgumentException(value + " is neither an LSN nor a position");
+    }
+    return value;
+  }
+
+  Request<T> timeout(Duration limit) {
+    timeout = limit == null ? -1 : Math.max(0, TimeUnit.NANOSECONDS.convert(limit));
+    return this;
+  }
+
+  Request<T> number(long value) {
+    number = unsigned(value);
+    return this;
+  }
+
+  Request<T> text(String value) {
+    text = value;
+    return this;
+  }
+
+  Request<T> options(Map<String, String> values) {
+    options = values;
+    return this;
+  }
+
+  Request<T> records(List<byte[]> values) {
+    records = values;
+    return this;
+  }
+
+  /** Blocks. A virtual thread waits for a future, because a native call would pin it. */
+  T run() {
+    if (!Thread.currentThread().isVirtual()) {
+      return call(timeout);
+    }
+    try {
+      return start().join();
+    } catch (CompletionException e) {
+      throw e.getCause() instanceof BtrLogException cause ? cause : e;
+    }
+  }
+
+  CompletableFuture<T> start() {
+    if (op == Op.APPEND || op == Op.APPEND_AT) {
+      try {
+        return CompletableFuture.completedFuture(call(0));
+      } catch (BtrLogException e) {
+        if (timeout == 0 || !e.retryable()) {
+          return CompletableFuture.failedFuture(e);
+        }
+      }
+    }
+    try (Arena arena = Arena.ofConfined()) {
+      return Dispatcher.get().submit(arena, encode(arena, timeout), convert);
+    } catch (BtrLogException e) {
+      return CompletableFuture.failedFuture(e);
+    }
+  }
+
+  private T call(long limit) {
+    try (Arena arena = Arena.ofConfined()) {
+      long raw = encode(arena, limit);
+      MemorySegment result = arena.allocate(JAVA_LONG, 4);
+      Native.check(arena, error -> (int) Native.CALL.invokeExact(raw, result.address(), error));
+      return convert.apply(Result.take(result));
+    }
+  }
+
+  private long encode(Arena arena, long limit) {
+    // One block holds the operation, its records' vectors, and the list of options.
+    int count = records.size();
+    MemorySegment block = arena.allocate(JAVA_LONG, 9 + 2L * (count + options.size()));
+    long vectors = block.address() + 64;
+    long name = text == null ? 0 : string(arena, text);
+    long[] head = {
+      op.ordinal(), handle, limit, number, name, vectors + 16L * count, vectors, count
+    };
+    MemorySegment.copy(head, 0, block, JAVA_LONG, 0, head.length);
+    int at = head.length;
+    for (int i = 0; i < count; i++) {
+      byte[] record = records.get(i);
+      block.setAtIndex(JAVA_LONG, at++, arena.allocateFrom(JAVA_BYTE, record).address());
+      block.setAtIndex(JAVA_LONG, at++, record.length);
+    }
+    for (var option : options.entrySet()) {
+      block.setAtIndex(JAVA_LONG, at++, string(arena, option.getKey()));
+      block.setAtIndex(JAVA_LONG, at++, string(arena, option.getValue()));
+    }
+    return block.address();
+  }
+
+  private static long string(Arena arena, String value) {
+    if (value.indexOf(0) >= 0) {
+      throw new IllegalArgumentException("a name or an option has a zero byte");
+    }
+    return arena.allocateFrom(value).address();
+  }
+}

@@ -1,0 +1,49 @@
+package io.btrlog;
+
+import java.time.Duration;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.atomic.AtomicBoolean;
+import java.util.function.Function;
+
+/** An object of the library. It lives until it is closed, or its client is. */
+public abstract sealed class Resource implements AutoCloseable
+    permits Client, LogWriter, LogReader, Cursor {
+  final long handle;
+  private final Duration timeout;
+  private final AtomicBoolean closed;
+
+  Resource(long handle) {
+    this.handle = handle;
+    timeout = null;
+    closed = new AtomicBoolean();
+  }
+
+  Resource(Resource same, Duration timeout) {
+    handle = same.handle;
+    this.timeout = timeout;
+    closed = same.closed;
+  }
+
+  <T> Request<T> request(Op op, Function<Result, T> convert) {
+    return new Request<>(op, handle, convert).timeout(timeout);
+  }
+
+  Request<Void> request(Op op) {
+    return request(op, Result::nothing);
+  }
+
+  /** Releases this object. A writer first waits for its records; a client does not. */
+  @Override
+  public void close() {
+    if (!closed.getAndSet(true)) {
+      request(Op.CLOSE).run();
+    }
+  }
+
+  /** Starts {@link #close}. */
+  public CompletableFuture<Void> closeAsync() {
+    return closed.getAndSet(true)
+        ? CompletableFuture.completedFuture(null)
+        : request(Op.CLOSE).start();
+  }
+}

@@ -1,0 +1,59 @@
+package io.btrlog;
+
+import java.time.Duration;
+import java.util.HashMap;
+import java.util.Map;
+
+/** The options of a writer. A reopen accepts the last three. */
+public final class WriterOptions {
+  final Map<String, String> values = new HashMap<>();
+
+  /** Starts with the defaults. */
+  public WriterOptions() {}
+
+  /** Sets an option as btrlog.h spells it, for example from a configuration file. */
+  public WriterOptions set(String name, String value) {
+    values.put(name, value);
+    return this;
+  }
+
+  /** For standbys: fails unless the writer has been silent this long. */
+  public WriterOptions ifSilentFor(Duration value) {
+    return set("if_silent_for", value.toNanos() + "ns");
+  }
+
+  /** The limit for uncommitted bytes; 16 MiB by default. */
+  public WriterOptions windowBytes(long value) {
+    return set("window_bytes", Long.toString(value));
+  }
+
+  /** Limits the cache of committed records. */
+  public WriterOptions retainRecords(long value) {
+    return set("retain_records", Long.toString(value));
+  }
+
+  /** Limits the size of that cache. */
+  public WriterOptions retainBytes(long value) {
+    return set("retain_bytes", Long.toString(value));
+  }
+
+  /** Only fences or moves the log. */
+  public WriterOptions noAppends(boolean value) {
+    return set("no_appends", Boolean.toString(value));
+  }
+
+  /** Moves the log to these nodes. */
+  public WriterOptions nodes(String... value) {
+    return set("nodes", String.join(",", value));
+  }
+
+  /** Replaces nodes; each item is {@code old=new}. */
+  public WriterOptions replace(String... value) {
+    return set("replace", String.join(",", value));
+  }
+
+  /** The quorum of the new nodes. */
+  public WriterOptions writeQuorum(long value) {
+    return set("write_quorum", Long.toString(value));
+  }
+}

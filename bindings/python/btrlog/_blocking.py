@@ -1,0 +1,191 @@
+"""The blocking classes. All but `Cursor` are safe for threads."""
+
+import contextlib
+import select
+from collections.abc import Sequence
+from typing import Self, Unpack
+
+from ._errors import Error, Exists
+from ._handles import ClientBase, CursorBase, Handle, Record, Stateful, WriterBase
+from ._native import Code, Data, Op, Queue, Result, lib, operation, unsigned
+from ._options import ClientOptions, LogOptions, LogUpdate, MoveOptions, WriterOptions
+
+# A sync is fastest inside the library, where Python handles no signal. It stays there this long at most.
+_SLICE = 0.05
+_SLICE_NS = int(_SLICE * 1e9)
+
+
+def _run(op: Op) -> Result:
+    """Waits in Python, so that Ctrl-C works. Closing the queue then cancels the operation."""
+    with contextlib.closing(Queue()) as queue:
+        queue.submit(op, 0)
+        poller = select.poll()
+        poller.register(queue.descriptor, select.POLLIN)
+        while not poller.poll(250):  # another thread may have received the signal
+            pass
+        [(_, outcome)] = queue.poll()
+    if isinstance(outcome, Error):
+        raise outcome
+    return outcome
+
+
+class _Closing(Handle):
+    def close(self, timeout: float | None = None) -> None:
+        """Releases this object. A writer first waits for its records; a client does not."""
+        if self._first_close():
+            _run(operation(Code.CLOSE, self._handle, timeout))
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, _kind: object, cause: BaseException | None, _traceback: object) -> None:
+        """Waits for nothing after an interrupt, and lets no second error hide the first."""
+        try:
+            self.close(None if cause is None or isinstance(cause, Exception) else 0)
+        except Error:
+            if cause is None:
+                raise
+
+
+class Cursor(CursorBase, _Closing):
+    """An iterator over records, for one consumer."""
+
+    def next(self, timeout: float | None = None) -> Record | None:
+        """Returns None if no record came in time, and at the end, which sets `ended`."""
+        record = self._take()
+        if record is None and not self.ended and timeout != 0:
+            _run(operation(Code.AWAIT, self._handle, timeout))
+            record = self._take()
+        return record
+
+    def __iter__(self) -> Self:
+        return self
+
+    def __next__(self) -> Record:
+        while not self.ended:
+            if record := self.next():
+                return record
+        raise StopIteration
+
+
+class _Readable(Stateful, _Closing):
+    def read(self, lsn: int, timeout: float | None = None) -> bytes:
+        """Returns one record. A writer also returns those in flight."""
+        return _run(operation(Code.READ, self._handle, timeout, number=lsn)).data
+
+
+class Reader(_Readable):
+    """Reads committed records, and fences nobody."""
+
+    def tail(self, timeout: float | None = None) -> int:
+        """Returns the highest committed LSN, or 0."""
+        return _run(operation(Code.TAIL, self._handle, timeout)).number
+
+    def seek(self, position: int, timeout: float | None = None) -> int:
+        """Returns the first LSN whose position is at least the given one."""
+        return _run(operation(Code.SEEK, self._handle, timeout, number=position)).number
+
+    def writer_silence(self, timeout: float | None = None) -> float:
+        """Returns how long the writer has been silent. A standby then opens with `if_silent_for`."""
+        return _run(operation(Code.WRITER_SILENCE, self._handle, timeout)).number / 1e9
+
+    def scan(self, first: int = 0, last: int = 0, *, stored: bool = False) -> Cursor:
+        """Includes both ends; 0 means the oldest and the newest record. `stored` leaves them encrypted."""
+        return Cursor(self, first, last, 2 if stored else 0)
+
+    def follow(self, first: int = 0) -> Cursor:
+        """Is like `scan`, but waits for more at the end."""
+        return Cursor(self, first, 0, 1)
+
+
+class Writer(WriterBase, _Readable):
+    """Owns a log until it is closed or fenced."""
+
+    def append(self, record: Data, *, position: int | None = None, timeout: float | None = None) -> int:
+        """Sends a record and returns its LSN. It waits only for room. After an `Error`, nothing was written."""
+        if position is None and (lsn := self._try_one(record)):
+            return lsn
+        return self.append_batch([record], position=position, timeout=timeout)
+
+    def append_batch(
+        self, records: Sequence[Data], *, position: int | None = None, timeout: float | None = None
+    ) -> int:
+        """Appends all of the records or none, and returns the last LSN."""
+        outcome = self._try_batch(records, position, timeout)
+        return outcome if isinstance(outcome, int) else _run(outcome).number
+
+    def sync(self, lsn: int, timeout: float | None = None) -> None:
+        """Waits until all records up to `lsn` are committed. After an error, they still may be."""
+        if timeout is None or timeout > _SLICE:
+            if not lib.btrlog_sync(self._handle, unsigned(lsn), _SLICE_NS, None):
+                return
+            timeout = timeout and timeout - _SLICE
+        _run(operation(Code.SYNC, self._handle, timeout, number=lsn))
+
+    def trim(self, before: int, timeout: float | None = None) -> None:
+        """Removes the records below an LSN for good."""
+        _run(operation(Code.TRIM, self._handle, timeout, number=before))
+
+    def trim_position(self, before: int, timeout: float | None = None) -> None:
+        """Removes the records below a position for good."""
+        _run(operation(Code.TRIM_POSITION, self._handle, timeout, number=before))
+
+    def reopen(self, timeout: float | None = None, **options: Unpack[MoveOptions]) -> None:
+        """Moves the log to other nodes."""
+        _run(operation(Code.REOPEN, self._handle, timeout, options=options))
+
+
+class Client(ClientBase, _Closing):
+    """A connection to a cluster, from `connect`. One can serve all logs of a process."""
+
+    def create(
+        self, log: str, timeout: float | None = None, *, exist_ok: bool = False, **options: Unpack[LogOptions]
+    ) -> None:
+        """Creates an empty log."""
+        try:
+            _run(operation(Code.CREATE, self._handle, timeout, log, options))
+        except Exists:
+            if not exist_ok:
+                raise
+
+    def update(self, log: str, timeout: float | None = None, **options: Unpack[LogUpdate]) -> None:
+        """Changes the given options of a log."""
+        _run(operation(Code.UPDATE, self._handle, timeout, log, options))
+
+    def delete(self, log: str, timeout: float | None = None) -> None:
+        """Fences the writer, and removes the log for good."""
+        _run(operation(Code.DELETE, self._handle, timeout, log))
+
+    def info(self, log: str, timeout: float | None = None) -> dict[str, str]:
+        """Returns a log's options, and `id`, `epoch`, `trim_before` and more."""
+        return _run(operation(Code.INFO, self._handle, timeout, log)).fields()
+
+    def logs(self, prefix: str = "", timeout: float | None = None) -> list[str]:
+        """Returns the names of the logs, sorted."""
+        return _run(operation(Code.LIST, self._handle, timeout, prefix)).lines()
+
+    def nodes(self, timeout: float | None = None) -> list[dict[str, str]]:
+        """Describes the cluster's nodes."""
+        return _run(operation(Code.NODES, self._handle, timeout)).blocks()
+
+    def trim(self, log: str, before: int, timeout: float | None = None) -> None:
+        """Is like `Writer.trim`, and fences nobody."""
+        _run(operation(Code.TRIM, self._handle, timeout, log, number=before))
+
+    def trim_position(self, log: str, before: int, timeout: float | None = None) -> None:
+        """Is like `Writer.trim_position`, and fences nobody."""
+        _run(operation(Code.TRIM_POSITION, self._handle, timeout, log, number=before))
+
+    def open_writer(self, log: str, timeout: float | None = None, **options: Unpack[WriterOptions]) -> Writer:
+        """Fences the previous writer, and recovers all committed records."""
+        return Writer(_run(operation(Code.OPEN_WRITER, self._handle, timeout, log, options)).handle, self)
+
+    def open_reader(self, log: str, timeout: float | None = None, *, archive_only: bool = False) -> Reader:
+        """With `archive_only`, the reader needs no node."""
+        op = operation(Code.OPEN_READER, self._handle, timeout, log, {"archive_only": archive_only})
+        return Reader(_run(op).handle, self)
+
+
+def connect(**options: Unpack[ClientOptions]) -> Client:
+    """Connects to a cluster."""
+    return Client(_run(operation(Code.CONNECT, 0, options=options)).handle)

@@ -1,0 +1,120 @@
+"""The methods that never wait. The blocking classes and those for asyncio share them."""
+
+import collections
+import ctypes
+import weakref
+from collections.abc import Sequence
+from ctypes import c_uint64
+from typing import NamedTuple, NoReturn
+
+from . import _native as native
+from ._native import Code, Data, call, check, lib, operation
+
+
+class Record(NamedTuple):
+    lsn: int
+    epoch: int
+    position: int
+    data: bytes
+
+
+class Handle:
+    """Keeps its client alive. The garbage collector closes it without waiting."""
+
+    def __init__(self, handle: int, owner: "Handle | None" = None) -> None:
+        self._handle, self._owner, self._closed = handle, owner, False
+        weakref.finalize(self, lib.btrlog_close, handle, 0, None).atexit = False
+
+    def __reduce__(self) -> NoReturn:
+        raise TypeError("a BtrLog object cannot be copied or sent to another process; connect there")
+
+    def _first_close(self) -> bool:
+        first, self._closed = not self._closed, True
+        return first
+
+
+class Stateful(Handle):
+    def state(self) -> dict[str, str]:
+        """Describes this object without a request."""
+        return call(operation(Code.STATE, self._handle)).fields()
+
+
+class ClientBase(Stateful):
+    def metrics(self) -> str:
+        """Returns the metrics in the text format of Prometheus."""
+        return call(operation(Code.METRICS, self._handle)).data.decode()
+
+    def messages(self) -> list[str]:
+        """Takes the messages for operators. The client keeps the last 256."""
+        return call(operation(Code.MESSAGES, self._handle)).lines()
+
+    def update_keys(self, keys: str) -> None:
+        """Replaces the option `keys` after a rotation."""
+        call(operation(Code.UPDATE_KEYS, self._handle, text=keys))
+
+
+class WriterBase(Stateful):
+    @property
+    def committed(self) -> int:
+        """The highest LSN that is known to be committed."""
+        return self._progress(0)
+
+    @property
+    def committed_position(self) -> int:
+        """The position of the last committed record."""
+        return self._progress(1)
+
+    def heartbeat(self) -> None:
+        """Keeps standbys away; call it about every 100 ms. It raises if the writer has ended."""
+        check("btrlog_heartbeat", self._handle)
+
+    def _progress(self, index: int) -> int:
+        words = (c_uint64 * 3)()
+        check("btrlog_progress", self._handle, words)
+        return int(words[index])
+
+    def _try_one(self, record: Data) -> int:
+        """Returns 0 after any failure. Nothing was written then, so the caller can take the general way."""
+        lsn, data = c_uint64(), native.as_bytes(record)
+        lib.btrlog_append(self._handle, data, len(data), 0, lsn, None)
+        return lsn.value
+
+    def _try_batch(self, records: Sequence[Data], position: int | None, timeout: float | None) -> int | native.Op:
+        """Returns the last LSN, or an operation that waits for room."""
+        kind = Code.APPEND if position is None else Code.APPEND_AT
+        op = operation(kind, self._handle, 0, number=position or 0, records=records)
+        result, error = native.RawResult(), native.RawError()
+        code = lib.btrlog_call(op, result, error)
+        op.timeout = native.nanoseconds(timeout)
+        if code in (native.WINDOW_FULL, native.OVERLOADED) and op.timeout:
+            return op
+        if code:
+            raise error.exception()
+        return int(result.number)
+
+
+class CursorBase(Handle):
+    def __init__(self, reader: Handle, first: int, last: int, mode: int) -> None:
+        handle = c_uint64()
+        check("btrlog_scan", reader._handle, native.unsigned(first), native.unsigned(last), mode, handle)
+        super().__init__(handle.value, reader)
+        self._buffer = ctypes.create_string_buffer(1 << 16)
+        self._ready: collections.deque[Record] = collections.deque()
+        self.ended = False
+
+    def _take(self) -> Record | None:
+        while not self._ready and not self.ended:
+            buffer, words, count, error = self._buffer, (c_uint64 * (5 * 256))(), c_uint64(), native.RawError()
+            code = lib.btrlog_next(self._handle, buffer, len(buffer), words, 256, 0, count, error)
+            if code == native.SHORT_BUFFER:
+                self._buffer = ctypes.create_string_buffer(words[4])
+            elif code == native.END:
+                self.ended = True
+            elif code:
+                raise error.exception()
+            elif not count.value:
+                break
+            for at in range(0, 5 * count.value, 5):
+                lsn, epoch, position, data, size = words[at : at + 5]
+                self._ready.append(Record(lsn, epoch, position, ctypes.string_at(data, size)))
+        return self._ready.popleft() if self._ready else None

@@ -1,0 +1,79 @@
+"""The keyword arguments that become options. btrlog.h explains each. Durations are seconds."""
+
+import os
+from collections.abc import Iterable, Mapping, Sequence
+from typing import Literal, TypedDict
+
+
+class ClientOptions(TypedDict, total=False):
+    """For `connect`. Set either `nodes` or `store`."""
+
+    nodes: str | Sequence[str]
+    store: str
+    root: str
+    credentials: str | os.PathLike[str]
+    token_file: str | os.PathLike[str]
+    key_file: str | os.PathLike[str]
+    keys: str
+    zone: str
+    no_forwarding: bool
+    opener: str
+    timeout: float
+    max_datagram_bytes: int
+    listing_lag: float
+
+
+class LogUpdate(TypedDict, total=False):
+    """For `Client.update`."""
+
+    survive: Literal["node", "zone", "zone+node", "zone+node-cheap"]
+    replicas: int
+    write_quorum: int
+    zones: int
+    flush_age: float
+    retain_age: float
+    retain_bytes: int
+
+
+class LogOptions(LogUpdate, total=False):
+    """For `Client.create`."""
+
+    nodes: Sequence[str]
+    window: int
+    durability: Literal["disk", "memory"]
+    segment_bytes: int
+    positions: bool
+
+
+class MoveOptions(TypedDict, total=False):
+    """For `Writer.reopen`."""
+
+    nodes: Sequence[str]
+    replace: Mapping[str, str]
+    write_quorum: int
+
+
+class WriterOptions(MoveOptions, total=False):
+    """For `Client.open_writer`."""
+
+    if_silent_for: float
+    window_bytes: int
+    retain_records: int
+    retain_bytes: int
+    no_appends: bool
+
+
+_DURATIONS = {"timeout", "listing_lag", "flush_age", "retain_age", "if_silent_for"}
+
+
+def spell(name: str, value: object) -> str:
+    """Returns an option's value as the library reads it."""
+    if isinstance(value, str | bytes | os.PathLike):
+        return os.fsdecode(value)
+    if isinstance(value, Mapping):
+        return ",".join(f"{old}={new}" for old, new in value.items())
+    if isinstance(value, Iterable):
+        return ",".join(value)
+    if isinstance(value, int | float):
+        return f"{value:.9f}s" if name in _DURATIONS else str(value)
+    raise TypeError(f"option {name} cannot be {value!r}")

@@ -1,0 +1,215 @@
+"""BtrLog for asyncio. Cancelling a task ends its wait, but an append or an open may still happen."""
+
+import asyncio
+import itertools
+import weakref
+from collections.abc import Sequence
+from typing import Self, Unpack
+
+from ._errors import Error, Exists
+from ._handles import ClientBase, CursorBase, Handle, Record, Stateful, WriterBase
+from ._native import Code, Data, Op, Queue, Result, lib, operation
+from ._options import ClientOptions, LogOptions, LogUpdate, MoveOptions, WriterOptions
+
+__all__ = ["Client", "Cursor", "Reader", "Writer", "connect"]
+
+
+class _Dispatcher:
+    """Completes the futures of one event loop, whose reader keeps it alive."""
+
+    def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
+        self.queue, self.tags = Queue(), itertools.count()
+        self.futures: dict[int, asyncio.Future[Result]] = {}
+        weakref.finalize(self, self.queue.close).atexit = False
+        loop.add_reader(self.queue.descriptor, self.dispatch)
+
+    def dispatch(self) -> None:
+        for tag, outcome in self.queue.poll():
+            future = self.futures.pop(tag, None)
+            if future is None or future.cancelled():
+                _discard(outcome)
+            elif isinstance(outcome, Error):
+                future.set_exception(outcome)
+            else:
+                future.set_result(outcome)
+
+
+_dispatchers: weakref.WeakValueDictionary[asyncio.AbstractEventLoop, _Dispatcher] = weakref.WeakValueDictionary()
+
+
+def _discard(outcome: object) -> None:
+    if isinstance(outcome, Result) and outcome.handle:
+        lib.btrlog_close(outcome.handle, 0, None)
+
+
+async def _run(op: Op) -> Result:
+    loop = asyncio.get_running_loop()
+    dispatcher = _dispatchers.get(loop) or _dispatchers.setdefault(loop, _Dispatcher(loop))
+    tag = next(dispatcher.tags)
+    dispatcher.queue.submit(op, tag)
+    future: asyncio.Future[Result] = loop.create_future()
+    dispatcher.futures[tag] = future
+    try:
+        return await future
+    except asyncio.CancelledError:
+        if future.done() and not future.cancelled():
+            _discard(future.exception() or future.result())
+        raise
+
+
+class _Closing(Handle):
+    async def close(self, timeout: float | None = None) -> None:
+        """Releases this object. A writer first waits for its records; a client does not."""
+        if self._first_close():
+            await _run(operation(Code.CLOSE, self._handle, timeout))
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(self, _kind: object, cause: BaseException | None, _traceback: object) -> None:
+        """Waits for nothing after an interrupt, and lets no second error hide the first."""
+        try:
+            await self.close(None if cause is None or isinstance(cause, Exception) else 0)
+        except Error:
+            if cause is None:
+                raise
+
+
+class Cursor(CursorBase, _Closing):
+    """An iterator over records, for one consumer."""
+
+    async def next(self, timeout: float | None = None) -> Record | None:
+        """Returns None if no record came in time, and at the end, which sets `ended`."""
+        record = self._take()
+        if record is None and not self.ended and timeout != 0:
+            await _run(operation(Code.AWAIT, self._handle, timeout))
+            record = self._take()
+        return record
+
+    def __aiter__(self) -> Self:
+        return self
+
+    async def __anext__(self) -> Record:
+        while not self.ended:
+            if record := await self.next():
+                return record
+        raise StopAsyncIteration
+
+
+class _Readable(Stateful, _Closing):
+    async def read(self, lsn: int, timeout: float | None = None) -> bytes:
+        """Returns one record. A writer also returns those in flight."""
+        return (await _run(operation(Code.READ, self._handle, timeout, number=lsn))).data
+
+
+class Reader(_Readable):
+    """Reads committed records, and fences nobody."""
+
+    async def tail(self, timeout: float | None = None) -> int:
+        """Returns the highest committed LSN, or 0."""
+        return (await _run(operation(Code.TAIL, self._handle, timeout))).number
+
+    async def seek(self, position: int, timeout: float | None = None) -> int:
+        """Returns the first LSN whose position is at least the given one."""
+        return (await _run(operation(Code.SEEK, self._handle, timeout, number=position))).number
+
+    async def writer_silence(self, timeout: float | None = None) -> float:
+        """Returns how long the writer has been silent. A standby then opens with `if_silent_for`."""
+        return (await _run(operation(Code.WRITER_SILENCE, self._handle, timeout))).number / 1e9
+
+    def scan(self, first: int = 0, last: int = 0, *, stored: bool = False) -> Cursor:
+        """Includes both ends; 0 means the oldest and the newest record. `stored` leaves them encrypted."""
+        return Cursor(self, first, last, 2 if stored else 0)
+
+    def follow(self, first: int = 0) -> Cursor:
+        """Is like `scan`, but waits for more at the end."""
+        return Cursor(self, first, 0, 1)
+
+
+class Writer(WriterBase, _Readable):
+    """Owns a log until it is closed or fenced."""
+
+    async def append(self, record: Data, *, position: int | None = None, timeout: float | None = None) -> int:
+        """Sends a record and returns its LSN. It waits only for room. After an `Error`, nothing was written."""
+        if position is None and (lsn := self._try_one(record)):
+            return lsn
+        return await self.append_batch([record], position=position, timeout=timeout)
+
+    async def append_batch(
+        self, records: Sequence[Data], *, position: int | None = None, timeout: float | None = None
+    ) -> int:
+        """Appends all of the records or none, and returns the last LSN."""
+        outcome = self._try_batch(records, position, timeout)
+        return outcome if isinstance(outcome, int) else (await _run(outcome)).number
+
+    async def sync(self, lsn: int, timeout: float | None = None) -> None:
+        """Waits until all records up to `lsn` are committed. After an error, they still may be."""
+        await _run(operation(Code.SYNC, self._handle, timeout, number=lsn))
+
+    async def trim(self, before: int, timeout: float | None = None) -> None:
+        """Removes the records below an LSN for good."""
+        await _run(operation(Code.TRIM, self._handle, timeout, number=before))
+
+    async def trim_position(self, before: int, timeout: float | None = None) -> None:
+        """Removes the records below a position for good."""
+        await _run(operation(Code.TRIM_POSITION, self._handle, timeout, number=before))
+
+    async def reopen(self, timeout: float | None = None, **options: Unpack[MoveOptions]) -> None:
+        """Moves the log to other nodes."""
+        await _run(operation(Code.REOPEN, self._handle, timeout, options=options))
+
+
+class Client(ClientBase, _Closing):
+    """A connection to a cluster, from `connect`. One can serve all logs of a process."""
+
+    async def create(
+        self, log: str, timeout: float | None = None, *, exist_ok: bool = False, **options: Unpack[LogOptions]
+    ) -> None:
+        """Creates an empty log."""
+        try:
+            await _run(operation(Code.CREATE, self._handle, timeout, log, options))
+        except Exists:
+            if not exist_ok:
+                raise
+
+    async def update(self, log: str, timeout: float | None = None, **options: Unpack[LogUpdate]) -> None:
+        """Changes the given options of a log."""
+        await _run(operation(Code.UPDATE, self._handle, timeout, log, options))
+
+    async def delete(self, log: str, timeout: float | None = None) -> None:
+        """Fences the writer, and removes the log for good."""
+        await _run(operation(Code.DELETE, self._handle, timeout, log))
+
+    async def info(self, log: str, timeout: float | None = None) -> dict[str, str]:
+        """Returns a log's options, and `id`, `epoch`, `trim_before` and more."""
+        return (await _run(operation(Code.INFO, self._handle, timeout, log))).fields()
+
+    async def logs(self, prefix: str = "", timeout: float | None = None) -> list[str]:
+        """Returns the names of the logs, sorted."""
+        return (await _run(operation(Code.LIST, self._handle, timeout, prefix))).lines()
+
+    async def nodes(self, timeout: float | None = None) -> list[dict[str, str]]:
+        """Describes the cluster's nodes."""
+        return (await _run(operation(Code.NODES, self._handle, timeout))).blocks()
+
+    async def trim(self, log: str, before: int, timeout: float | None = None) -> None:
+        """Is like `Writer.trim`, and fences nobody."""
+        await _run(operation(Code.TRIM, self._handle, timeout, log, number=before))
+
+    async def trim_position(self, log: str, before: int, timeout: float | None = None) -> None:
+        """Is like `Writer.trim_position`, and fences nobody."""
+        await _run(operation(Code.TRIM_POSITION, self._handle, timeout, log, number=before))
+
+    async def open_writer(self, log: str, timeout: float | None = None, **options: Unpack[WriterOptions]) -> Writer:
+        """Fences the previous writer, and recovers all committed records."""
+        return Writer((await _run(operation(Code.OPEN_WRITER, self._handle, timeout, log, options))).handle, self)
+
+    async def open_reader(self, log: str, timeout: float | None = None, *, archive_only: bool = False) -> Reader:
+        """With `archive_only`, the reader needs no node."""
+        op = operation(Code.OPEN_READER, self._handle, timeout, log, {"archive_only": archive_only})
+        return Reader((await _run(op)).handle, self)
+
+
+async def connect(**options: Unpack[ClientOptions]) -> Client:
+    """Connects to a cluster."""
+    return Client((await _run(operation(Code.CONNECT, 0, options=options))).handle)

@@ -1,0 +1,171 @@
+// Connects a Mirror with RocksDB. The mirror lives while the database holds its lock file.
+#include <rocksdb/utilities/object_registry.h>
+
+#include <atomic>
+
+#include "btrlog_rocksdb.h"
+#include "mirror.h"
+
+namespace btrlog_rocksdb {
+namespace {
+
+using namespace rocksdb;
+using Writable = std::unique_ptr<FSWritableFile>;
+
+// RocksDB is not safe for exceptions.
+template <class Work>
+IOStatus Guard(Work work) {
+  try {
+    work();
+    return IOStatus::OK();
+  } catch (const btrlog::Error& e) {
+    return e.code() == BTRLOG_FENCED ? IOStatus::IOFenced(e.what()) : IOStatus::IOError(e.what());
+  } catch (const std::exception& e) {
+    return IOStatus::IOError("btrlog", e.what());
+  }
+}
+
+// A WAL, or a manifest if its number is 0. A WAL's local copy is never synced.
+class MirroredFile : public FSWritableFileOwnerWrapper {
+ public:
+  MirroredFile(Writable local, std::shared_ptr<Mirror> mirror, uint64_t wal)
+      : FSWritableFileOwnerWrapper(std::move(local)), mirror_(std::move(mirror)), wal_(wal) {}
+
+  IOStatus Append(const Slice& data, const IOOptions& o, IODebugContext* d) override {
+    std::string_view bytes(data.data(), data.size());
+    if (!wal_) fingerprint_.Add(bytes);
+    IOStatus s = Guard([&] { wal_ ? mirror_->Write(wal_, bytes) : mirror_->Manifest(fingerprint_); });
+    if (!s.ok()) return s;
+    // RocksDB would resume after a full disk, and reuse the sequence numbers of a write that the log has.
+    s = target()->Append(data, o, d);
+    if (s.ok() || !wal_) return s;
+    return IOStatus::IOFenced("btrlog: open the database again", s.ToString());
+  }
+  IOStatus Append(const Slice& data, const IOOptions& o, const DataVerificationInfo&, IODebugContext* d) override {
+    return Append(data, o, d);
+  }
+  IOStatus Sync(const IOOptions& o, IODebugContext* d) override { return wal_ ? SyncLog() : target()->Sync(o, d); }
+  IOStatus Fsync(const IOOptions& o, IODebugContext* d) override { return wal_ ? SyncLog() : target()->Fsync(o, d); }
+  IOStatus Close(const IOOptions& o, IODebugContext* d) override {
+    IOStatus local = target()->Close(o, d);
+    return local.ok() ? SyncLog() : local;
+  }
+  bool IsSyncThreadSafe() const override { return true; }
+
+ private:
+  IOStatus SyncLog() {
+    return Guard([&] { mirror_->Sync(); });
+  }
+
+  const std::shared_ptr<Mirror> mirror_;
+  const uint64_t wal_;
+  Fingerprint fingerprint_;
+};
+
+class LogFileSystem : public FileSystemWrapper {
+ public:
+  explicit LogFileSystem(const std::string& uri) : FileSystemWrapper(FileSystem::Default()), log_(uri) {}
+  const char* Name() const override { return "btrlog"; }
+
+  IOStatus LockFile(const std::string& name, const IOOptions& o, FileLock** lock, IODebugContext* d) override {
+    if (locked_.exchange(true)) return IOStatus::IOError("btrlog: each open database needs a log of its own");
+    IOStatus s = target()->LockFile(name, o, lock, d);
+    if (s.ok()) {
+      has_wal_ = false;
+      s = Guard([&] { Attach(std::make_shared<Mirror>(log_, std::filesystem::canonical(name).parent_path())); });
+      if (!s.ok()) target()->UnlockFile(std::exchange(*lock, nullptr), o, d).PermitUncheckedError();
+    }
+    locked_ = s.ok();
+    return s;
+  }
+
+  IOStatus UnlockFile(FileLock* lock, const IOOptions& o, IODebugContext* d) override {
+    Attach(nullptr);
+    locked_ = false;
+    return target()->UnlockFile(lock, o, d);
+  }
+
+  // An open for reading takes no lock, and begins with CURRENT.
+  IOStatus NewSequentialFile(const std::string& name, const FileOptions& o, std::unique_ptr<FSSequentialFile>* file,
+                             IODebugContext* d) override {
+    IOStatus s;
+    if (!locked_ && name.ends_with("/CURRENT")) s = Guard([&] { log_.CatchUp(Path(name).parent_path()); });
+    return s.ok() ? target()->NewSequentialFile(name, o, file, d) : s;
+  }
+
+  IOStatus NewWritableFile(const std::string& name, const FileOptions& o, Writable* file, IODebugContext* d) override {
+    uint64_t wal = WalNumber(name);
+    auto mirror = wal || Path(name).filename().string().starts_with("MANIFEST-") ? MirrorOf(name) : nullptr;
+    // The first WAL is the database's. Later ones in other directories are copies for checkpoints.
+    if (wal && locked_ && !has_wal_.exchange(true) && !mirror) return IOStatus::NotSupported("btrlog: unset wal_dir");
+    IOStatus s;
+    if (mirror && wal) s = Guard([&] { mirror->Create(wal); });
+    if (s.ok()) s = target()->NewWritableFile(name, o, file, d);
+    if (s.ok() && mirror) *file = std::make_unique<MirroredFile>(std::move(*file), mirror, wal);
+    return s;
+  }
+
+  IOStatus ReuseWritableFile(const std::string& name, const std::string& old, const FileOptions& o, Writable* file,
+                             IODebugContext* d) override {
+    IOStatus s = DeleteFile(old, o.io_options, d);
+    if (!s.ok()) return s;
+    return NewWritableFile(name, o, file, d);
+  }
+
+  IOStatus DeleteFile(const std::string& name, const IOOptions& o, IODebugContext* d) override {
+    IOStatus s = target()->DeleteFile(name, o, d);
+    auto mirror = MirrorOf(name);
+    if (!s.ok() || !mirror) return s;
+    return Guard([&] { name.ends_with("/CURRENT") ? mirror->Destroy() : mirror->Forget(WalNumber(name)); });
+  }
+
+  // RocksDB writes its options at each open, and before it hands out a new column family.
+  IOStatus RenameFile(const std::string& from, const std::string& to, const IOOptions& o, IODebugContext* d) override {
+    IOStatus s = target()->RenameFile(from, to, o, d);
+    auto mirror = MirrorOf(from);
+    if (!s.ok() || !mirror) return s;
+    bool options = Path(to).filename().string().starts_with("OPTIONS-");
+    return Guard([&] { options ? mirror->Families() : mirror->Forget(WalNumber(from)); });
+  }
+
+ private:
+  void Attach(std::shared_ptr<Mirror> mirror) {
+    std::lock_guard lock(mutex_);
+    mirror_.swap(mirror);
+  }
+
+  // Returns null unless the file is in the open database's directory.
+  std::shared_ptr<Mirror> MirrorOf(const Path& file) {
+    std::unique_lock lock(mutex_);
+    auto mirror = mirror_;
+    lock.unlock();
+    std::error_code missing;
+    return mirror && std::filesystem::equivalent(file.parent_path(), mirror->directory(), missing) ? mirror : nullptr;
+  }
+
+  const Target log_;
+  std::atomic<bool> locked_ = false, has_wal_ = false;
+  std::mutex mutex_;
+  std::shared_ptr<Mirror> mirror_;
+};
+
+[[maybe_unused]] const auto& kRegistered =
+    ObjectLibrary::Default() -> AddFactory<FileSystem>(
+        ObjectLibrary::PatternEntry("btrlog", false).AddSeparator("://"),
+        [](const std::string& uri, std::unique_ptr<FileSystem>* result, std::string* message) {
+          IOStatus s = Guard([&] { *result = std::make_unique<LogFileSystem>(uri); });
+          if (!s.ok()) *message = s.ToString();
+          return result->get();
+        });
+
+}  // namespace
+
+rocksdb::Status NewFileSystem(const std::string& uri, std::shared_ptr<rocksdb::FileSystem>* result) {
+  return Guard([&] { *result = std::make_shared<LogFileSystem>(uri); });
+}
+
+rocksdb::Status Trim(const std::string& uri, const std::string& checkpoint_directory) {
+  return Guard([&] { Target(uri).Trim(checkpoint_directory); });
+}
+
+}  // namespace btrlog_rocksdb

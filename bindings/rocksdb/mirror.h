@@ -1,0 +1,64 @@
+// Keeps a database's WAL files in a log. The local ones are copies, which every open writes anew.
+//
+//  1. The log has a WAL's creation before the directory has the file. No later host can then reuse its number.
+//  2. The log has a manifest's fingerprint before the directory has those bytes. No table then holds a write that the
+//     log lacks. A directory is a state of this database exactly if the log has its fingerprint, which also tells
+//     where its replay begins. So the plugin need not understand manifests, whose format changes.
+#ifndef BTRLOG_ROCKSDB_MIRROR_H
+#define BTRLOG_ROCKSDB_MIRROR_H
+
+#include <filesystem>
+#include <mutex>
+
+#include "records.h"
+
+namespace btrlog_rocksdb {
+
+using Path = std::filesystem::path;
+
+// Returns the number in the name of a WAL, or 0.
+uint64_t WalNumber(const Path& file);
+
+// A parsed URI, and its client. Here and below, failures throw.
+struct Target {
+  explicit Target(const std::string& uri);
+  // Writes the WAL files of a checkpoint that has never been opened, and fences nobody.
+  void CatchUp(const Path& directory) const;
+  void Trim(const Path& checkpoint) const;
+
+  std::string log;
+  bool adopt = false, allow_gap = false;
+  std::optional<btrlog::Client> client;
+};
+
+class Mirror {
+ public:
+  // Fences the previous host, and writes the directory's WAL files. A directory that is refused fences nobody.
+  Mirror(const Target& target, Path directory);
+  const Path& directory() const { return directory_; }
+
+  void Create(uint64_t wal);
+  void Write(uint64_t wal, std::string_view bytes);
+  void Forget(uint64_t wal);
+  void Manifest(const Fingerprint& fingerprint);
+  void Families();
+  void Destroy();
+  void Sync();
+
+ private:
+  btrlog::Lsn Append(const Entry& entry);
+  btrlog::Lsn Needed() const { return live_.empty() ? last_ + 1 : live_.begin()->second; }
+  void Adopt(const Fingerprint& fingerprint);
+
+  const Path directory_;
+  btrlog::Writer writer_;
+  std::mutex mutex_;
+  std::optional<Fingerprint> state_;  // the last that RocksDB has written
+  bool is_new_ = false;
+  btrlog::Lsn last_ = 0;
+  std::map<uint64_t, btrlog::Lsn> live_;  // the WALs in the directory, and where each begins
+  std::exception_ptr failure_;            // after one, a further record would leave a hole in its WAL
+};
+
+}  // namespace btrlog_rocksdb
+#endif

@@ -1,0 +1,136 @@
+//! A database host for the tests and the benchmark: host NODES STORE-DIRECTORY COMMAND.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use btrlog::{Client, Config};
+use btrlog_slatedb::Wals;
+use slatedb::admin::{AdminBuilder, CloneSourceSpec};
+use slatedb::config::{CheckpointOptions, CheckpointScope, FlushOptions, FlushType, GarbageCollectorOptions};
+use slatedb::object_store::throttle::{ThrottleConfig, ThrottledStore};
+use slatedb::object_store::{ObjectStore, local::LocalFileSystem, memory::InMemory};
+use slatedb::wal::{WalAdmin, WalGc, WalReader};
+use slatedb::{Db, DbReader, Settings, WriteBatch};
+
+type Result<T = ()> = std::result::Result<T, Box<dyn std::error::Error>>;
+type Store = Arc<dyn ObjectStore>;
+
+fn value(i: u64) -> Vec<u8> {
+    vec![(i % 3) as u8; if i % 97 == 50 { 2_500_000 } else { (i * i % 5000) as usize }]
+}
+
+async fn collect(wals: &Wals, store: &Store, path: &str) -> Result {
+    let mut options = GarbageCollectorOptions::default();
+    options.wal_options.get_or_insert_default().min_age = Duration::ZERO;
+    Ok(AdminBuilder::new(path, store.clone())
+        .with_wal_admin(Arc::new(wals.clone()))
+        .build()
+        .run_gc_once(options)
+        .await?)
+}
+
+/// Checks all rows, prints their number, and then prints that of each new one when it is durable.
+async fn load(wals: Wals, store: Store) -> Result {
+    wals.at("db").create().await?;
+    let db = wals.at("db").db_builder(store.clone()).build().await?;
+    let (mut rows, mut count) = (db.scan("0".."a").await?, 0u64);
+    while let Some(row) = rows.next().await? {
+        count += 1;
+        assert!(row.key == format!("{count:09}") && row.value == value(count), "row {count} is wrong");
+    }
+    assert_eq!(db.get("count").await?.unwrap_or("0".into()), count.to_string());
+    loop {
+        println!("{count}");
+        count += 1;
+        let mut batch = WriteBatch::new();
+        batch.put(format!("{count:09}"), value(count));
+        batch.put("count", count.to_string());
+        db.write(batch).await?.await_durable().await?;
+        if count % 130 == 0 {
+            db.flush_with_options(FlushOptions { flush_type: FlushType::MemTable }).await?;
+            collect(&wals, &store, "db").await?;
+        }
+    }
+}
+
+/// Goes through readers, clones, collection and deletion.
+async fn traits(client: Client, wals: Wals, store: Store) -> Result {
+    let (wal, large) = (wals.at("a/b_c"), vec![7; 9 << 20]);
+    assert!(wal.db_builder(store.clone()).build().await.is_err(), "opening has created a log");
+    assert!(wal.create().await? && !wal.create().await?);
+    let db = wal.db_builder(store.clone()).build().await?;
+    db.put("gone", "1").await?;
+    db.put("large", &large).await?;
+    db.delete("gone").await?.await_durable().await?;
+    let batch = wal.iterator((5..12).into()).await?.next().await?.unwrap();
+    assert!(batch.last_consumed_wal_file_id == 11 && batch.rows[0].key == "large", "a range may begin in a batch");
+    assert!(wal.iterator((2..11).into()).await?.next().await?.is_none(), "a part of a batch is visible");
+
+    let reader = DbReader::builder("a/b_c", store.clone()).with_wal_reader(Arc::new(wal.clone())).build().await?;
+    assert!(reader.get("large").await?.unwrap() == large && reader.get("gone").await?.is_none());
+    reader.close().await?;
+
+    let checkpoint = db.create_checkpoint(CheckpointScope::Durable, &CheckpointOptions::default()).await?;
+    db.put("later", "1").await?.await_durable().await?;
+    let admin = AdminBuilder::new("clone", store.clone()).with_wal_admin(Arc::new(wals.clone())).build();
+    let source = CloneSourceSpec::with_checkpoint("a/b_c", checkpoint.id);
+    admin.create_clone_builder_from_source(source).with_wal_admin(Arc::new(wals.clone())).build().await?;
+    let clone = wals.at("clone").db_builder(store.clone()).build().await?;
+    assert!(clone.get("large").await?.unwrap() == large && clone.get("later").await?.is_none());
+    clone.close().await?;
+    assert!(!wals.is_empty(&"clone".into(), 0, 1).await? && wals.is_empty(&"clone".into(), 1, 2).await?);
+    for (dry_run, left) in [(true, 1), (false, 1), (false, 0)] {
+        assert_eq!(wals.delete_wal(&"clone".into(), dry_run).await?.len(), left);
+    }
+
+    // An opener that was overtaken takes the log late. The database must fail, and lose nothing.
+    client.open_writer(wal.name(), Default::default()).await?.close().await?;
+    assert!(async { db.put("refused", "1").await?.await_durable().await }.await.is_err());
+    let db = wal.db_builder(store.clone()).build().await?;
+    assert!(db.get("later").await?.is_some() && db.get("refused").await?.is_none());
+    db.close().await?;
+
+    for (age, dry_run, want) in [(0, true, "1"), (3600, false, "1"), (0, false, "12")] {
+        wal.collect(vec![(13..).into(), (12..13).into()], Duration::from_secs(age), dry_run).await?;
+        assert_eq!(client.info(wal.name()).await?["trim_before"], want);
+    }
+    let mut trimmed = wal.iterator((1..13).into()).await?;
+    assert!(trimmed.next().await.is_err() && trimmed.next().await.is_err(), "a trimmed range looks empty");
+    Ok(())
+}
+
+/// Prints the nanoseconds of durable writes, in turn with this WAL and with SlateDB's own.
+async fn time(wals: Wals) -> Result {
+    let wait = Duration::from_millis(20);
+    let slow = ThrottleConfig {
+        wait_put_per_call: wait,
+        wait_get_per_call: wait,
+        wait_list_per_call: wait,
+        ..Default::default()
+    };
+    let store: Store = Arc::new(ThrottledStore::new(InMemory::new(), slow));
+    wals.at("ours").create().await?;
+    let ours = wals.at("ours").db_builder(store.clone()).build().await?;
+    let eager = Settings { flush_interval: Some(Duration::from_millis(1)), ..Default::default() };
+    let own = Db::builder("own", store).with_settings(eager).build().await?;
+    for i in 0..200 {
+        for db in [&ours, &own] {
+            let began = Instant::now();
+            db.put(i.to_string(), [1; 128]).await?.await_durable().await?;
+            println!("{}", began.elapsed().as_nanos());
+        }
+    }
+    Ok(())
+}
+
+#[tokio::main]
+async fn main() -> Result {
+    let args = Vec::from_iter(std::env::args());
+    let client = Client::connect(Config::new().nodes(&[&args[1]]).timeout(Duration::from_secs(60))).await?;
+    let (wals, store) = (Wals::new(client.clone(), "slatedb."), Arc::new(LocalFileSystem::new_with_prefix(&args[2])?));
+    match args[3].as_str() {
+        "load" => load(wals, store).await,
+        "traits" => traits(client, wals, Arc::new(InMemory::new())).await,
+        _ => time(wals).await,
+    }
+}

@@ -1,0 +1,177 @@
+use std::task::{Context, Poll};
+use std::{ffi::CString, io::IoSlice, pin::Pin, ptr, slice, sync::Arc, time::Duration};
+
+use crate::error::check;
+use crate::{Error, ErrorKind, Fields, Result, queue::Pending, sys};
+
+/// Owns a handle of the library, and keeps its client open.
+#[derive(Debug, Default)]
+pub(crate) struct Handle {
+    pub raw: u64,
+    pub owner: Option<Arc<Handle>>,
+}
+
+impl Drop for Handle {
+    fn drop(&mut self) {
+        if self.raw != 0 {
+            // SAFETY: the error may be null.
+            unsafe { sys::btrlog_close(self.raw, sys::BTRLOG_NO_WAIT, ptr::null_mut()) };
+        }
+    }
+}
+
+/// A btrlog_result that releases what nobody takes.
+pub(crate) struct Outcome {
+    pub number: u64,
+    pub handle: Handle,
+    pub bytes: Vec<u8>,
+}
+
+impl Outcome {
+    /// The result must come from the library, and be taken once.
+    pub unsafe fn take(result: sys::btrlog_result) -> Self {
+        let mut bytes = Vec::new();
+        if !result.bytes.data.is_null() {
+            // SAFETY: the library has allocated this many bytes, and they are ours.
+            unsafe {
+                bytes.extend_from_slice(slice::from_raw_parts(result.bytes.data.cast(), result.bytes.size));
+                sys::btrlog_free(result.bytes.data.cast());
+            }
+        }
+        Outcome { number: result.number, handle: Handle { raw: result.handle, owner: None }, bytes }
+    }
+
+    pub fn text(self) -> String {
+        String::from_utf8_lossy(&self.bytes).into_owned()
+    }
+
+    pub fn lines(self) -> Vec<String> {
+        self.text().lines().map(String::from).collect()
+    }
+
+    pub fn fields(self) -> Fields {
+        fields(&self.text())
+    }
+}
+
+pub(crate) fn fields(text: &str) -> Fields {
+    text.lines().filter_map(|line| line.split_once('=')).map(|(name, value)| (name.into(), value.into())).collect()
+}
+
+pub(crate) fn nanoseconds(limit: Duration) -> i64 {
+    limit.as_nanos().try_into().unwrap_or(i64::MAX)
+}
+
+/// An operation that has not started. Use [`wait`](Self::wait) or `.await`.
+#[must_use = "a call does nothing without .wait() or .await"]
+pub struct Call<'a, T> {
+    pub(crate) code: u64,
+    pub(crate) on: Option<&'a Arc<Handle>>,
+    pub(crate) timeout: i64,
+    pub(crate) number: u64,
+    pub(crate) text: Option<&'a str>,
+    pub(crate) options: Vec<Vec<u8>>,
+    pub(crate) record: Option<IoSlice<'a>>,
+    pub(crate) batch: Vec<IoSlice<'a>>,
+    pub(crate) convert: fn(Outcome) -> T,
+}
+
+impl<'a, T> Call<'a, T> {
+    pub(crate) fn new(code: u64, on: impl Into<Option<&'a Arc<Handle>>>, convert: fn(Outcome) -> T) -> Self {
+        let (on, timeout) = (on.into(), sys::BTRLOG_DEFAULT);
+        Call { code, on, timeout, number: 0, text: None, options: vec![], record: None, batch: vec![], convert }
+    }
+
+    pub(crate) fn number(self, number: u64) -> Self {
+        Call { number, ..self }
+    }
+
+    pub(crate) fn text(self, text: &'a str) -> Self {
+        Call { text: Some(text), ..self }
+    }
+
+    pub(crate) fn options(self, options: Vec<Vec<u8>>) -> Self {
+        Call { options, ..self }
+    }
+
+    /// Replaces the client's timeout. With zero, an append fails with `WindowFull` instead of waiting.
+    pub fn timeout(self, limit: Duration) -> Self {
+        Call { timeout: nanoseconds(limit), ..self }
+    }
+
+    /// Runs the operation, and blocks this thread.
+    pub fn wait(self) -> Result<T> {
+        Ok(finish(self.run(self.timeout)?, self.on, self.convert))
+    }
+
+    fn run(&self, timeout: i64) -> Result<Outcome> {
+        self.with_op(timeout, |op| {
+            let mut result = Default::default();
+            // SAFETY: with_op keeps the operation's memory alive, and a success writes the result.
+            unsafe { check(|e| sys::btrlog_call(op, &mut result, e)).map(|()| Outcome::take(result)) }
+        })
+    }
+
+    /// Allocates nothing for an append of one record, or for a sync.
+    fn with_op<R>(&self, timeout: i64, use_op: impl FnOnce(&sys::btrlog_op) -> Result<R>) -> Result<R> {
+        let string = |s: &[u8]| CString::new(s).map_err(|e| Error::new(sys::BTRLOG_INVALID, e));
+        let text = self.text.map(|s| string(s.as_bytes())).transpose()?;
+        let strings = self.options.iter().map(|s| string(s)).collect::<Result<Vec<_>>>()?;
+        let options = strings.first().map(|_| Vec::from_iter(strings.iter().map(|s| s.as_ptr()).chain([ptr::null()])));
+        let records = if self.record.is_some() { self.record.as_slice() } else { &self.batch };
+        use_op(&sys::btrlog_op {
+            code: self.code,
+            handle: self.on.map_or(0, |h| h.raw),
+            timeout,
+            number: self.number,
+            text: text.as_ref().map_or(ptr::null(), |s| s.as_ptr()),
+            options: options.as_ref().map_or(ptr::null(), |list| list.as_ptr()),
+            records: records.as_ptr().cast(), // on Unix, IoSlice has the layout of an iovec
+            count: records.len(),
+        })
+    }
+
+    fn start(&self) -> Pending {
+        if matches!(self.code, sys::BTRLOG_OP_APPEND | sys::BTRLOG_OP_APPEND_AT) {
+            match self.run(sys::BTRLOG_NO_WAIT) {
+                Err(e) if self.timeout != 0 && matches!(e.kind, ErrorKind::WindowFull | ErrorKind::Overloaded) => {}
+                result => return Pending::Ready(Some(result)),
+            }
+        }
+        // SAFETY: with_op keeps the operation's memory alive.
+        self.with_op(self.timeout, |op| unsafe { Pending::submit(op) }).unwrap_or_else(|e| Pending::Ready(Some(Err(e))))
+    }
+}
+
+fn finish<T>(mut outcome: Outcome, on: Option<&Arc<Handle>>, convert: fn(Outcome) -> T) -> T {
+    if outcome.handle.raw != 0 {
+        outcome.handle.owner = on.cloned();
+    }
+    convert(outcome)
+}
+
+/// An operation in progress. It borrows nothing. Dropping it does not cancel the operation.
+#[must_use = "only the result tells whether the operation has happened"]
+pub struct CallFuture<T> {
+    pending: Pending,
+    on: Option<Arc<Handle>>,
+    convert: fn(Outcome) -> T,
+}
+
+impl<T> IntoFuture for Call<'_, T> {
+    type Output = Result<T>;
+    type IntoFuture = CallFuture<T>;
+
+    /// Starts the operation at once. A writer's appends get their LSNs in the order of these calls.
+    fn into_future(self) -> CallFuture<T> {
+        CallFuture { pending: self.start(), on: self.on.cloned(), convert: self.convert }
+    }
+}
+
+impl<T> Future for CallFuture<T> {
+    type Output = Result<T>;
+
+    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Result<T>> {
+        self.pending.poll(cx).map_ok(|outcome| finish(outcome, self.on.as_ref(), self.convert))
+    }
+}

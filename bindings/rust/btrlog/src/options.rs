@@ -1,0 +1,137 @@
+use std::{os::unix::ffi::OsStrExt, path::Path, time::Duration};
+
+/// A value as the library reads it.
+trait Spell {
+    fn spell(self) -> Vec<u8>;
+}
+
+macro_rules! spell {
+    ($($type:ty: |$v:ident| $text:expr;)*) => {$(
+        impl Spell for $type {
+            fn spell(self) -> Vec<u8> {
+                let $v = self;
+                $text.into()
+            }
+        }
+    )*};
+}
+
+spell! {
+    &str: |v| v;
+    &[&str]: |v| v.join(",");
+    &Path: |v| v.as_os_str().as_bytes();
+    bool: |v| v.to_string();
+    u64: |v| v.to_string();
+    Duration: |v| format!("{}ns", v.as_nanos());
+}
+
+macro_rules! options {
+    (#[$doc:meta] $name:ident { $(#[$about:meta] $option:ident: $type:ty,)* }) => {
+        #[$doc]
+        #[derive(Clone, Default)]
+        #[must_use]
+        pub struct $name(pub(crate) Vec<Vec<u8>>);
+
+        impl $name {
+            /// Returns the defaults.
+            pub fn new() -> Self {
+                Self::default()
+            }
+
+            /// Sets an option as btrlog.h spells it, for example from a configuration file.
+            pub fn set(mut self, name: &str, value: impl Into<Vec<u8>>) -> Self {
+                self.0.extend([name.into(), value.into()]);
+                self
+            }
+
+            $(#[$about]
+            pub fn $option(self, value: $type) -> Self {
+                self.set(stringify!($option), value.spell())
+            })*
+        }
+    };
+}
+
+options! {
+    /// The options of a client. Set either `nodes` or `store`.
+    Config {
+        /// The addresses (host:port) of some nodes. One that replies is enough.
+        nodes: &[&str],
+        /// The object store's URL.
+        store: &str,
+        /// The cluster's prefix in the store.
+        root: &str,
+        /// A directory from `btrlog cert issue` or `btrlog token issue`.
+        credentials: &Path,
+        /// A token outside that directory.
+        token_file: &Path,
+        /// A file from `btrlog key new`. Records are then encrypted.
+        key_file: &Path,
+        /// The content of such a file.
+        keys: &str,
+        /// This host's zone. A record then enters each other zone once.
+        zone: &str,
+        /// Sends to every node directly, even with a zone.
+        no_forwarding: bool,
+        /// A name for operators.
+        opener: &str,
+        /// The limit for each wait that has no other; 10 seconds by default.
+        timeout: Duration,
+        /// By default the path's MTU decides.
+        max_datagram_bytes: u64,
+        /// How late the store may list a new object.
+        listing_lag: Duration,
+    }
+}
+
+options! {
+    /// The options of a log. An update accepts those up to `retain_bytes`.
+    LogOptions {
+        /// One of node, zone, zone+node and zone+node-cheap, instead of the next three.
+        survive: &str,
+        /// The number of nodes; 3 by default.
+        replicas: u64,
+        /// A majority by default.
+        write_quorum: u64,
+        /// The least number of zones.
+        zones: u64,
+        /// The age at which records are archived; 5 minutes by default.
+        flush_age: Duration,
+        /// Trims older records.
+        retain_age: Duration,
+        /// Trims the log to this size.
+        retain_bytes: u64,
+        /// The names of the nodes, if the client shall not choose.
+        nodes: &[&str],
+        /// The limit for uncommitted records; 1024 by default.
+        window: u64,
+        /// Either disk, or memory: a power failure may then lose ten seconds.
+        durability: &str,
+        /// The size at which records are archived; 16 MiB by default.
+        segment_bytes: u64,
+        /// Gives each record a number of yours that never falls.
+        positions: bool,
+    }
+}
+
+options! {
+    /// The options of a writer. A reopen accepts the last three.
+    WriterOptions {
+        /// For standbys: fails unless the writer has been silent this long.
+        if_silent_for: Duration,
+        /// The limit for uncommitted bytes; 16 MiB by default.
+        window_bytes: u64,
+        /// Limits the cache of committed records.
+        retain_records: u64,
+        /// Limits the size of that cache.
+        retain_bytes: u64,
+        /// Only fences or moves the log.
+        no_appends: bool,
+        /// Moves the log to these nodes.
+        nodes: &[&str],
+        /// Replaces nodes; each item is `old=new`.
+        replace: &[&str],
+        /// The quorum of the new nodes.
+        write_quorum: u64,
+    }
+}

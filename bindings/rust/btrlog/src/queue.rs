@@ -1,0 +1,99 @@
+//! One thread wakes all futures of the process, so they need no particular runtime.
+
+use std::ffi::{c_int, c_short, c_ulong};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::task::{Context, Poll, Waker};
+
+use crate::call::{Handle, Outcome};
+use crate::{Error, Result, error::check, sys};
+
+#[derive(Default)]
+pub(crate) struct Slot {
+    result: Option<Result<Outcome>>,
+    waker: Option<Waker>,
+}
+
+pub(crate) enum Pending {
+    Ready(Option<Result<Outcome>>),
+    Submitted(Arc<Mutex<Slot>>),
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl Pending {
+    /// The operation's pointers must be valid during this call.
+    pub unsafe fn submit(op: &sys::btrlog_op) -> Result<Self> {
+        let (queue, slot) = (queue()?, Arc::<Mutex<Slot>>::default());
+        let tag = Arc::into_raw(slot.clone());
+        // SAFETY: the tag's reference is released once: here after a failure, or else by the one event.
+        unsafe {
+            check(|e| sys::btrlog_submit(queue, op, tag as u64, e)).inspect_err(|_| drop(Arc::from_raw(tag)))?;
+        }
+        Ok(Pending::Submitted(slot))
+    }
+
+    pub fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Result<Outcome>> {
+        let result = match self {
+            Pending::Ready(result) => result.take(),
+            Pending::Submitted(slot) => {
+                let mut slot = lock(slot);
+                slot.waker = Some(cx.waker().clone());
+                slot.result.take()
+            }
+        };
+        result.map_or(Poll::Pending, Poll::Ready)
+    }
+}
+
+fn queue() -> Result<u64> {
+    static QUEUE: Mutex<u64> = Mutex::new(0);
+    let mut queue = lock(&QUEUE);
+    if *queue == 0 {
+        let (mut raw, mut fd) = (0, 0);
+        // SAFETY: both outputs are valid.
+        check(|e| unsafe { sys::btrlog_queue_new(&mut raw, &mut fd, e) })?;
+        let handle = Handle { raw, owner: None };
+        let thread = std::thread::Builder::new().name("btrlog".into()).spawn(move || dispatch(&handle, fd));
+        thread.map_err(|e| Error::new(sys::BTRLOG_UNAVAILABLE, format!("cannot start a thread: {e}")))?;
+        *queue = raw;
+    }
+    Ok(*queue)
+}
+
+#[repr(C)]
+struct PollFd {
+    fd: c_int,
+    events: c_short,
+    revents: c_short,
+}
+
+unsafe extern "C" {
+    fn poll(fds: *mut PollFd, count: c_ulong, timeout: c_int) -> c_int;
+}
+
+fn dispatch(queue: &Handle, fd: c_int) {
+    let mut events = [sys::btrlog_event::default(); 64];
+    loop {
+        let mut count = 0;
+        // SAFETY: the buffers have the given lengths, and only Pending::submit uses this queue.
+        unsafe {
+            poll(&mut PollFd { fd, events: 1, revents: 0 }, 1, -1);
+            sys::btrlog_poll(queue.raw, events.as_mut_ptr(), events.len(), &mut count, std::ptr::null_mut());
+            for event in &events[..count] {
+                let result =
+                    event.error.as_ref().map(Error::from_raw).map_or_else(|| Ok(Outcome::take(event.result)), Err);
+                sys::btrlog_free(event.error.cast());
+                complete(&Arc::from_raw(event.tag as *const Mutex<Slot>), result);
+            }
+        }
+    }
+}
+
+fn complete(slot: &Mutex<Slot>, result: Result<Outcome>) {
+    let before = std::mem::replace(&mut *lock(slot), Slot { result: Some(result), waker: None });
+    if let Some(waker) = before.waker {
+        waker.wake();
+    }
+}

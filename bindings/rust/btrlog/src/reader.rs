@@ -1,0 +1,153 @@
+use std::{collections::VecDeque, ffi::c_int, sync::Arc, time::Duration};
+
+use crate::call::{Handle, Outcome, nanoseconds};
+use crate::{Call, CallFuture, Fields, Lsn, Result, error::check, sys};
+
+/// Reads committed records, and fences nobody.
+#[derive(Clone, Debug)]
+pub struct Reader(pub(crate) Arc<Handle>);
+
+impl Reader {
+    /// Returns one record.
+    pub fn read(&self, lsn: Lsn) -> Call<'_, Vec<u8>> {
+        Call::new(sys::BTRLOG_OP_READ, &self.0, |o| o.bytes).number(lsn)
+    }
+
+    /// Returns the highest committed LSN, or 0.
+    pub fn tail(&self) -> Call<'_, Lsn> {
+        Call::new(sys::BTRLOG_OP_TAIL, &self.0, |o| o.number)
+    }
+
+    /// Returns the first LSN whose position is at least the given one.
+    pub fn seek(&self, position: u64) -> Call<'_, Lsn> {
+        Call::new(sys::BTRLOG_OP_SEEK, &self.0, |o| o.number).number(position)
+    }
+
+    /// Returns how long the writer has been silent. A standby then opens with `if_silent_for`.
+    pub fn writer_silence(&self) -> Call<'_, Duration> {
+        Call::new(sys::BTRLOG_OP_WRITER_SILENCE, &self.0, |o| Duration::from_nanos(o.number))
+    }
+
+    /// Reads a range with both its ends. 0 means the oldest and the newest record.
+    pub fn scan(&self, from: Lsn, to: Lsn) -> Result<Cursor> {
+        self.cursor(from, to, sys::BTRLOG_SCAN)
+    }
+
+    /// Is like `scan`, but leaves the records encrypted.
+    pub fn scan_stored(&self, from: Lsn, to: Lsn) -> Result<Cursor> {
+        self.cursor(from, to, sys::BTRLOG_STORED)
+    }
+
+    /// Is like `scan`, but waits for more at the end.
+    pub fn follow(&self, from: Lsn) -> Result<Cursor> {
+        self.cursor(from, 0, sys::BTRLOG_FOLLOW)
+    }
+
+    /// Describes the reader without a request.
+    pub fn state(&self) -> Result<Fields> {
+        Call::new(sys::BTRLOG_OP_STATE, &self.0, Outcome::fields).wait()
+    }
+
+    fn cursor(&self, from: Lsn, to: Lsn, mode: c_int) -> Result<Cursor> {
+        let mut raw = 0;
+        // SAFETY: the output is valid.
+        check(|e| unsafe { sys::btrlog_scan(self.0.raw, from, to, mode, &mut raw, e) })?;
+        let handle = Handle { raw, owner: Some(self.0.clone()) }.into();
+        Ok(Cursor { handle, buffer: vec![0; 1 << 16], ready: VecDeque::new(), waiting: None, ended: false })
+    }
+}
+
+/// One record of a log.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Record {
+    /// Its number.
+    pub lsn: Lsn,
+    /// The epoch of its writer, or 0 if that is unknown.
+    pub epoch: u64,
+    /// Its position, or 0 if the log has none.
+    pub position: u64,
+    /// What was appended.
+    pub data: Vec<u8>,
+}
+
+/// A blocking iterator over records, with an async method too. It ends after its first error.
+pub struct Cursor {
+    handle: Arc<Handle>,
+    buffer: Vec<u8>,
+    ready: VecDeque<Record>,
+    waiting: Option<CallFuture<()>>,
+    ended: bool,
+}
+
+impl Cursor {
+    /// Returns `None` at the end. Dropping the future loses no record.
+    pub async fn next_async(&mut self) -> Result<Option<Record>> {
+        loop {
+            let record = self.fetch(sys::BTRLOG_NO_WAIT)?;
+            if record.is_some() || self.ended {
+                return Ok(record);
+            }
+            let start = || Call::new(sys::BTRLOG_OP_AWAIT, &self.handle, drop).into_future();
+            let result = self.waiting.get_or_insert_with(start).await;
+            self.waiting = None;
+            result?;
+        }
+    }
+
+    /// Returns `None` at the end, and if no record came in time.
+    pub fn next_timeout(&mut self, limit: Duration) -> Result<Option<Record>> {
+        self.fetch(nanoseconds(limit))
+    }
+
+    /// Tells whether no record will follow.
+    pub fn ended(&self) -> bool {
+        self.ended
+    }
+
+    fn fetch(&mut self, timeout: i64) -> Result<Option<Record>> {
+        while self.ready.is_empty() && !self.ended {
+            let (mut records, mut count) = ([sys::btrlog_record::default(); 128], 0);
+            let (buffer, size) = (self.buffer.as_mut_ptr(), self.buffer.len());
+            // SAFETY: both buffers have the given lengths.
+            let result = check(|e| unsafe {
+                sys::btrlog_next(
+                    self.handle.raw,
+                    buffer.cast(),
+                    size,
+                    records.as_mut_ptr(),
+                    128,
+                    timeout,
+                    &mut count,
+                    e,
+                )
+            });
+            match result {
+                Ok(()) if count == 0 => break,
+                Ok(()) => self.ready.extend(records[..count].iter().map(|r| {
+                    let data = self.buffer[r.data.addr() - buffer.addr()..][..r.size].to_vec();
+                    Record { lsn: r.lsn, epoch: r.epoch, position: r.position, data }
+                })),
+                Err(e) if e.code == sys::BTRLOG_SHORT_BUFFER => self.buffer.resize(records[0].size, 0),
+                Err(e) => {
+                    self.ended = true;
+                    return if e.code == sys::BTRLOG_END { Ok(None) } else { Err(e) };
+                }
+            }
+        }
+        Ok(self.ready.pop_front())
+    }
+}
+
+impl Iterator for Cursor {
+    type Item = Result<Record>;
+
+    fn next(&mut self) -> Option<Result<Record>> {
+        loop {
+            let next = self.fetch(sys::BTRLOG_DEFAULT).transpose();
+            if next.is_some() || self.ended {
+                return next;
+            }
+        }
+    }
+}

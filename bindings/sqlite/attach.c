@@ -1,0 +1,223 @@
+/* Makes the local file equal to the log when the first connection opens it.
+ *
+ * The marker, PATH-btrlog, says that the file is a copy of the log and may be overwritten. Its lock admits one process.
+ * After a clean close it also says how far the copy goes, and the next open replays only the rest. */
+#include <errno.h>
+#include <fcntl.h>
+#include <limits.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+#include <sys/file.h>
+#include <sys/stat.h>
+#include <unistd.h>
+
+#include "database.h"
+
+typedef struct {
+  uint64_t id, lsn, base; /* lsn is 0 while the file is in use */
+  int64_t logged, size, modified_ns;
+  uint64_t sweep_from; /* a sweep outlasts many short connections */
+  int64_t swept, logged_by_sweep;
+} Marker;
+
+typedef struct {
+  char text[PATH_MAX];
+} Path;
+
+static Path beside(const Database *db, const char *suffix) {
+  Path path;
+  (void)snprintf(path.text, sizeof path.text, "%s%s", db->path, suffix);
+  return path;
+}
+
+static bool has_journal(const Database *db) {
+  struct stat s;
+  return (stat(beside(db, "-wal").text, &s) == 0 && s.st_size > 0) ||
+         (stat(beside(db, "-journal").text, &s) == 0 && s.st_size > 0);
+}
+
+static int64_t modified_ns(const struct stat *s) { return s->st_mtim.tv_sec * 1000000000 + s->st_mtim.tv_nsec; }
+
+static int system_failure(const Database *db, const char *what) {
+  return fail(db, SQLITE_CANTOPEN, "cannot %s: %s", what, strerror(errno));
+}
+
+static int write_marker(const Database *db, Marker marker) {
+  bool written = pwrite(db->marker, &marker, sizeof marker, 0) == sizeof marker && fsync(db->marker) == 0;
+  return written ? SQLITE_OK : system_failure(db, "write the marker");
+}
+
+static int read_file(void *fd, const Extent *extent, char *into) {
+  return pread(*(int *)fd, into, extent->length, extent->offset) == extent->length ? SQLITE_OK : SQLITE_IOERR_READ;
+}
+
+/* Makes the file, which may be empty, the log's first transaction. */
+static int import(Database *db, int fd, int64_t size) {
+  int rc = SQLITE_OK;
+  db->base = db->lsn + 1;
+  for (int64_t at = 0; at < size && rc == SQLITE_OK; at += MAX_EXTENT) rc = add_extent(db, (Extent){at, MAX_EXTENT, 0});
+  if (rc == SQLITE_OK) rc = commit(db, size, false, read_file, &fd);
+  return rc == SQLITE_OK ? write_marker(db, (Marker){.id = db->id}) : rc;
+}
+
+/* Replays from the marker unless the base is later. */
+static int restore(Database *db, btrlog_handle reader, int fd, Marker marker, uint64_t base) {
+  /* The marker first. Otherwise a crash would leave a changed file that claims to be clean. */
+  int rc = write_marker(db, (Marker){.id = db->id});
+  if (rc != SQLITE_OK) return rc;
+  static const char *const journals[] = {"-wal", "-shm", "-journal"};
+  for (int i = 0; i < 3; i++) {
+    if (unlink(beside(db, journals[i]).text) != 0 && errno != ENOENT) return system_failure(db, "remove a journal");
+  }
+  if (marker.lsn && marker.lsn + 1 >= base) {
+    db->base = marker.base;
+    db->logged = marker.logged;
+    db->sweep_from = marker.lsn == db->lsn ? marker.sweep_from : 0;
+    db->swept = marker.swept;
+    db->logged_by_sweep = marker.logged_by_sweep;
+    return replay(db, reader, marker.lsn + 1, fd);
+  }
+  return ftruncate(fd, 0) == 0 ? replay(db, reader, base, fd) : system_failure(db, "empty the file");
+}
+
+static int open_log(Database *db, bool create, btrlog_handle *reader) {
+  btrlog_error e;
+  int code = btrlog_open_reader(db->client, db->log, NULL, BTRLOG_DEFAULT, reader, &e);
+  if (code == BTRLOG_NOT_FOUND && create) {
+    code = btrlog_create(db->client, db->log, NULL, BTRLOG_DEFAULT, &e);
+    if (!code || code == BTRLOG_EXISTS) return open_log(db, false, reader);
+  }
+  return code ? fail(db, SQLITE_CANTOPEN, "%s", e.message) : SQLITE_OK;
+}
+
+/* The name includes the line break before it, and the equals sign. */
+static uint64_t field(const btrlog_bytes *lines, const char *name, int base) {
+  const char *at = strstr(lines->data, name);
+  return at ? strtoull(at + strlen(name), NULL, base) : 0;
+}
+
+static int identify(Database *db, uint64_t *oldest) {
+  btrlog_error e;
+  btrlog_bytes lines;
+  if (btrlog_info(db->client, db->log, BTRLOG_DEFAULT, &lines, &e)) return fail(db, SQLITE_CANTOPEN, "%s", e.message);
+  db->id = field(&lines, "\nid=", 16);
+  *oldest = field(&lines, "\ntrim_before=", 10);
+  btrlog_free(lines.data);
+  return SQLITE_OK;
+}
+
+/* Finds the base of the last whole transaction up to "end", or 0 if there is none. */
+static int inspect(const Database *db, btrlog_handle reader, uint64_t end, uint64_t oldest, uint64_t *base) {
+  btrlog_error e;
+  btrlog_bytes bytes;
+  for (*base = 0; end >= oldest && !*base;) {
+    Header h;
+    if (btrlog_read(reader, end, BTRLOG_DEFAULT, &bytes, &e)) return fail(db, SQLITE_CANTOPEN, "%s", e.message);
+    bool ours = parse_header(bytes.data, bytes.size, &h) && h.first <= end;
+    btrlog_free(bytes.data);
+    if (!ours) return fail(db, SQLITE_NOTADB, "the log %s is not from this version of btrlog_sqlite", db->log);
+    if (h.last == end) *base = h.base;
+    end = h.first - 1;
+  }
+  if (oldest > 1 && *base < oldest) {
+    return fail(db, SQLITE_CORRUPT,
+                "the log %s was trimmed too far, by hand or by retention; keep any local copy, "
+                "and move it to a new log",
+                db->log);
+  }
+  return SQLITE_OK;
+}
+
+/* Refuses a file that has something which the log may lack. */
+static int check_file(const Database *db, int fd, const struct stat *file, const Marker *marker, bool filled) {
+  char start[16];
+  const char *problem = NULL;
+  if (file->st_size == 0) return SQLITE_OK;
+  if (!filled && (pread(fd, start, 16, 0) != 16 || memcmp(start, "SQLite format 3", 16) != 0)) {
+    problem = "the file is not a database";
+  } else if (!filled && has_journal(db)) {
+    problem = "the file has a journal; open and close it once without the extension";
+  } else if (filled && marker->id != db->id) {
+    problem = "the log holds a database, and the file is not its copy; move the file away, or choose a new log";
+  } else if (filled && marker->lsn &&
+             (marker->size != file->st_size || marker->modified_ns != modified_ns(file) || has_journal(db))) {
+    problem = "the file was changed without the extension; move it away to restore it from the log";
+  }
+  return problem ? fail(db, SQLITE_CANTOPEN, "%s", problem) : SQLITE_OK;
+}
+
+static int synchronize(Database *db, int flags, int fd, btrlog_handle *reader) {
+  Marker marker = {0};
+  struct stat file;
+  if (fstat(fd, &file) != 0 || pread(db->marker, &marker, sizeof marker, 0) < 0) return system_failure(db, "read");
+  if (file.st_size == 0) marker = (Marker){0};
+  int rc = open_log(db, (flags & SQLITE_OPEN_CREATE) && !marker.id, reader);
+  if (rc != SQLITE_OK) return rc;
+
+  /* Look twice: first so that a mistake fences nobody, and then at the end that the fence has fixed. Before the fence,
+   * that end may be undecided. */
+  btrlog_error e;
+  uint64_t oldest = 0, base = 0;
+  bool writes = !(flags & SQLITE_OPEN_READONLY);
+  rc = identify(db, &oldest); /* before the tail, because a writer may trim in between */
+  if (rc != SQLITE_OK) return rc;
+  int code = btrlog_tail(*reader, BTRLOG_DEFAULT, &db->lsn, &e);
+  if (code && !(writes && code == BTRLOG_UNAVAILABLE)) return fail(db, SQLITE_CANTOPEN, "%s", e.message);
+  if (!code) rc = inspect(db, *reader, db->lsn, oldest, &base);
+  if (!code && rc == SQLITE_OK) rc = check_file(db, fd, &file, &marker, base);
+  if (writes && rc == SQLITE_OK) {
+    btrlog_words words;
+    if (btrlog_open_writer(db->client, db->log, NULL, BTRLOG_DEFAULT, &db->writer, &e) ||
+        btrlog_progress(db->writer, &words, &e)) {
+      return fail(db, SQLITE_CANTOPEN, "%s", e.message);
+    }
+    db->lsn = words.committed;
+    rc = inspect(db, *reader, db->lsn, oldest, &base);
+    if (rc == SQLITE_OK) rc = check_file(db, fd, &file, &marker, base);
+  }
+  if (rc != SQLITE_OK) return rc;
+  if (marker.id && (marker.id != db->id || marker.lsn > db->lsn)) {
+    return fail(db, SQLITE_CANTOPEN, "the file is from another or a longer log; to move it to a new log, remove %s",
+                beside(db, "-btrlog").text);
+  }
+  if (!base) return writes ? import(db, fd, file.st_size) : fail(db, SQLITE_CANTOPEN, "the log holds no database");
+  rc = restore(db, *reader, fd, marker, base);
+  if (rc == SQLITE_OK && writes && base > oldest) btrlog_trim(db->writer, NULL, base, BTRLOG_DEFAULT, NULL);
+  return rc;
+}
+
+int attach(Database *db, int flags) {
+  db->writer = db->lsn = db->base = db->sweep_from = db->extent_count = 0;
+  db->logged = db->wal_end = db->wal_page = 0;
+  db->marker = open(beside(db, "-btrlog").text, O_RDWR | O_CREAT | O_CLOEXEC, 0644);
+  if (db->marker < 0) return system_failure(db, "open the marker");
+  int rc;
+  if (flock(db->marker, LOCK_EX | LOCK_NB) != 0) {
+    rc = fail(db, SQLITE_BUSY, "another process has the file open; give each process a path of its own");
+  } else {
+    btrlog_handle reader = 0;
+    int fd = open(db->path, O_RDWR | O_CREAT | O_CLOEXEC, 0644);
+    db->broken = false;
+    rc = fd < 0 ? system_failure(db, "open the file") : synchronize(db, flags, fd, &reader);
+    if (fd >= 0) close(fd);
+    btrlog_close(reader, BTRLOG_NO_WAIT, NULL);
+  }
+  db->broken = rc != SQLITE_OK;
+  if (db->broken) detach(db);
+  return rc;
+}
+
+/* A failure here only makes the next open replay everything. */
+void detach(Database *db) {
+  int code = db->writer ? btrlog_close(db->writer, db->broken ? BTRLOG_NO_WAIT : BTRLOG_DEFAULT, NULL) : BTRLOG_OK;
+  bool clean = code != BTRLOG_FORKED && !db->broken && db->extent_count == 0 && !has_journal(db);
+  int fd = clean ? open(db->path, O_RDONLY | O_CLOEXEC) : -1;
+  struct stat file;
+  if (fd >= 0 && fsync(fd) == 0 && fstat(fd, &file) == 0) {
+    write_marker(db, (Marker){db->id, db->lsn, db->base, db->logged, file.st_size, modified_ns(&file), db->sweep_from,
+                              db->swept, db->logged_by_sweep});
+  }
+  if (fd >= 0) close(fd);
+  close(db->marker);
+}

@@ -1,0 +1,120 @@
+/* Appends a transaction, and keeps the log short. */
+#include <stdlib.h>
+#include <string.h>
+
+#include "database.h"
+
+enum {
+  RECORD_BYTES = 1 << 20,
+  EXTENT_HEAD = 16,
+  SLACK_BYTES = 4 << 20, /* a sweep begins when the log has this much more than three times the file */
+  SWEEP_BYTES = 16 << 10 /* the least that each transaction then carries */
+};
+
+int add_extent(Database *db, Extent extent) {
+  if (db->extent_count == db->extent_room) {
+    size_t room = 2 * db->extent_room + 16;
+    Extent *grown = realloc(db->extents, room * sizeof *grown);
+    if (!grown) return SQLITE_IOERR_NOMEM;
+    db->extents = grown;
+    db->extent_room = room;
+  }
+  db->extents[db->extent_count++] = extent;
+  return SQLITE_OK;
+}
+
+/* Adds at least as many unchanged bytes as the transaction has, so that the sweep outruns a growing file. */
+static int sweep(Database *db, int64_t size, bool wal) {
+  if (!db->sweep_from) {
+    if (db->logged < 3 * size + SLACK_BYTES) return SQLITE_OK;
+    db->sweep_from = db->lsn + 1;
+    db->swept = db->logged_by_sweep = 0;
+  }
+  int64_t unit = wal ? db->wal_page : SWEEP_BYTES, end = db->swept + SWEEP_BYTES;
+  for (size_t i = 0; i < db->extent_count; i++) end += db->extents[i].length;
+  for (db->swept -= db->swept % unit; db->swept < end && db->swept < size; db->swept += unit) {
+    size_t page = db->swept / unit;
+    int rc = add_extent(db, (Extent){db->swept, unit, wal && page < db->in_wal_room ? db->in_wal[page] : 0});
+    if (rc != SQLITE_OK) return rc;
+  }
+  return SQLITE_OK;
+}
+
+/* Cuts the extents to the file's size, and returns the number of records and the size of the largest. */
+static uint64_t plan(Database *db, int64_t size, size_t *largest) {
+  uint64_t records = 1;
+  size_t kept = 0, used = sizeof(Header);
+  for (size_t i = 0; i < db->extent_count; i++) {
+    Extent e = db->extents[i];
+    if (e.length > size - e.offset) e.length = size - e.offset;
+    if (e.length <= 0) continue;
+    if (used + EXTENT_HEAD + e.length > RECORD_BYTES) {
+      records++;
+      used = sizeof(Header);
+    }
+    used += EXTENT_HEAD + e.length;
+    db->extents[kept++] = e;
+  }
+  db->extent_count = kept;
+  *largest = records > 1 ? RECORD_BYTES : used;
+  return records;
+}
+
+static int append(Database *db, const Header *h, char *record, ReadExtent *read, void *source) {
+  btrlog_error error;
+  memcpy(record, h, sizeof *h);
+  for (size_t i = 0; db->lsn < h->last;) {
+    int64_t used = sizeof *h;
+    for (; i < db->extent_count && used + EXTENT_HEAD + db->extents[i].length <= RECORD_BYTES; i++) {
+      memcpy(record + used, &db->extents[i], EXTENT_HEAD);
+      int rc = read(source, &db->extents[i], record + used + EXTENT_HEAD);
+      if (rc != SQLITE_OK) return fail(db, rc, "cannot read the transaction from the local disk");
+      used += EXTENT_HEAD + db->extents[i].length;
+    }
+    if (btrlog_append(db->writer, record, used, BTRLOG_DEFAULT, &db->lsn, &error)) {
+      return fail(db, SQLITE_IOERR_FSYNC, "not committed: %s", error.message);
+    }
+    db->logged += used;
+    db->logged_by_sweep += used;
+  }
+  if (btrlog_sync(db->writer, db->lsn, BTRLOG_DEFAULT, &error)) {
+    return fail(db, SQLITE_IOERR_FSYNC, "the commit's outcome is unknown: %s", error.message);
+  }
+  return SQLITE_OK;
+}
+
+static btrlog_handle trims;
+static void open_trims(void) { btrlog_queue_new(&trims, &(int){0}, NULL); }
+
+/* A trim writes to the object store, which no commit should wait for. The next open repeats one that fails. */
+static void trim_soon(const Database *db) {
+  static pthread_once_t once = PTHREAD_ONCE_INIT;
+  pthread_once(&once, open_trims);
+  btrlog_event event;
+  for (size_t count; btrlog_poll(trims, &event, 1, &count, NULL) == BTRLOG_OK && count; btrlog_free(event.error)) {
+    if (event.error) sqlite3_log(SQLITE_WARNING, "%s", event.error->message);
+  }
+  btrlog_op op = {.code = BTRLOG_OP_TRIM, .handle = db->writer, .timeout = BTRLOG_DEFAULT, .number = db->base};
+  btrlog_submit(trims, &op, 0, NULL);
+}
+
+int commit(Database *db, int64_t size, bool wal, ReadExtent *read, void *source) {
+  if (db->broken) return SQLITE_IOERR_FSYNC;
+  int rc = sweep(db, size, wal);
+  bool swept = db->sweep_from && db->swept >= size;
+  size_t largest;
+  Header h = {MAGIC, db->lsn + 1, db->lsn + plan(db, size, &largest), swept ? db->sweep_from : db->base, size};
+  char *record = malloc(largest);
+  if (rc == SQLITE_OK) rc = record ? append(db, &h, record, read, source) : SQLITE_IOERR_NOMEM;
+  free(record);
+  db->extent_count = 0;
+  if (rc != SQLITE_OK) {
+    db->broken = true;
+  } else if (swept) { /* only now: before the commit, the older records were still needed */
+    db->base = h.base;
+    db->logged = db->logged_by_sweep;
+    db->sweep_from = 0;
+    trim_soon(db);
+  }
+  return rc;
+}

@@ -1,0 +1,152 @@
+/* The open databases of the process, and the clients that they share. */
+#include "database.h"
+
+#include <stdarg.h>
+#include <stdlib.h>
+#include <string.h>
+
+static _Thread_local char failure[1536];
+
+/* A VFS can return only a code, so the cause goes to SQLite's error log and to btrlog_error(). */
+int fail(const Database *db, int code, const char *format, ...) {
+  va_list arguments;
+  va_start(arguments, format);
+  sqlite3_vsnprintf(sizeof failure, failure, format, arguments);
+  va_end(arguments);
+  sqlite3_log(code, "%s (%s)", failure, db->path);
+  return code;
+}
+
+const char *last_failure(void) { return *failure ? failure : NULL; }
+
+typedef struct Client {
+  struct Client *next;
+  char *key;
+  btrlog_handle handle;
+} Client;
+
+static pthread_mutex_t lists = PTHREAD_MUTEX_INITIALIZER;
+static Client *clients; /* they last as long as the process */
+static Database *databases;
+
+/* Returns the client for a key, or 0. If there is none, the offer becomes it. */
+static btrlog_handle shared_client(const char *key, Client *offer) {
+  pthread_mutex_lock(&lists);
+  Client *c = clients;
+  while (c && strcmp(c->key, key) != 0) c = c->next;
+  if (!c && offer) {
+    offer->next = clients;
+    c = clients = offer;
+  }
+  pthread_mutex_unlock(&lists);
+  return c ? c->handle : 0;
+}
+
+/* All parameters that SQLite does not know are the client's options, so a misspelled key_file is an error. */
+static int connect_for(const Database *db, const char *name, btrlog_handle *handle) {
+  static const char *const others[] = {"log", "vfs", "mode", "cache", "modeof", NULL};
+  const char *options[64] = {0}, *parameter;
+  sqlite3_str *key = sqlite3_str_new(NULL);
+  sqlite3_str_appendall(key, "?");
+  for (int i = 0, n = 0; n < 62 && (parameter = sqlite3_uri_key(name, i)); i++) {
+    const char *const *other = others;
+    while (*other && strcmp(*other, parameter) != 0) other++;
+    if (*other) continue;
+    options[n++] = parameter;
+    options[n++] = sqlite3_uri_parameter(name, parameter);
+    sqlite3_str_appendf(key, "%Q=%Q", parameter, options[n - 1]);
+  }
+  char *text = sqlite3_str_finish(key);
+  Client *offer = sqlite3_malloc(sizeof *offer);
+  int rc = text && offer ? SQLITE_OK : SQLITE_NOMEM;
+  if (rc == SQLITE_OK) *handle = shared_client(text, NULL);
+  if (rc == SQLITE_OK && !*handle) {
+    btrlog_error error;
+    offer->key = text;
+    if (btrlog_connect(options, BTRLOG_DEFAULT, &offer->handle, &error)) {
+      rc = fail(db, SQLITE_CANTOPEN, "%s", error.message);
+    } else {
+      *handle = shared_client(text, offer);
+      if (*handle == offer->handle) return SQLITE_OK;
+      btrlog_close(offer->handle, BTRLOG_NO_WAIT, NULL);
+    }
+  }
+  sqlite3_free(text);
+  sqlite3_free(offer);
+  return rc;
+}
+
+static Database *acquire(const char *path) {
+  pthread_mutex_lock(&lists);
+  Database *db = databases;
+  while (db && strcmp(db->path, path) != 0) db = db->next;
+  if (!db) {
+    db = calloc(1, sizeof *db + strlen(path) + 1);
+    if (db) {
+      db->path = memcpy(db + 1, path, strlen(path) + 1);
+      pthread_mutex_init(&db->opening, NULL);
+      db->next = databases;
+      databases = db;
+    }
+  }
+  if (db) db->users++;
+  pthread_mutex_unlock(&lists);
+  return db;
+}
+
+static void release(Database *db) {
+  pthread_mutex_lock(&lists);
+  if (--db->users == 0) {
+    Database **link = &databases;
+    while (*link != db) link = &(*link)->next;
+    *link = db->next;
+    free(db->log);
+    free(db->extents);
+    free(db->in_wal);
+    free(db);
+  }
+  pthread_mutex_unlock(&lists);
+}
+
+static int join(Database *db, const char *name, int flags) {
+  const char *log = sqlite3_uri_parameter(name, "log");
+  if (!log) return fail(db, SQLITE_CANTOPEN, "the URI lacks log=NAME; for a local file, write file:PATH?vfs=unix");
+  btrlog_handle client = 0;
+  int rc = connect_for(db, name, &client);
+  if (rc != SQLITE_OK) return rc;
+  if (db->connections == 0) {
+    free(db->log);
+    db->log = strdup(log);
+    db->client = client;
+    return db->log ? attach(db, flags) : SQLITE_NOMEM;
+  }
+  if (client != db->client || strcmp(log, db->log) != 0) {
+    return fail(db, SQLITE_CANTOPEN, "this process has opened the file with other parameters");
+  }
+  if (db->broken || (!db->writer && !(flags & SQLITE_OPEN_READONLY))) {
+    return fail(db, SQLITE_CANTOPEN, "the database %s; close all its connections first",
+                db->broken ? "has failed" : "is open read-only");
+  }
+  return SQLITE_OK;
+}
+
+int database_open(const char *uri_name, int flags, Database **database) {
+  Database *db = acquire(uri_name);
+  if (!db) return SQLITE_NOMEM;
+  pthread_mutex_lock(&db->opening);
+  int rc = join(db, uri_name, flags);
+  if (rc == SQLITE_OK) {
+    db->connections++;
+    *database = db;
+  }
+  pthread_mutex_unlock(&db->opening);
+  if (rc != SQLITE_OK) release(db);
+  return rc;
+}
+
+void database_close(Database *db) {
+  pthread_mutex_lock(&db->opening);
+  if (--db->connections == 0) detach(db);
+  pthread_mutex_unlock(&db->opening);
+  release(db);
+}

@@ -1,0 +1,85 @@
+/* Applies the log's transactions to the file. */
+#include <errno.h>
+#include <stdlib.h>
+#include <string.h>
+#include <unistd.h>
+
+#include "database.h"
+
+bool parse_header(const char *record, size_t size, Header *header) {
+  if (size < sizeof *header) return false;
+  memcpy(header, record, sizeof *header);
+  return memcmp(header->magic, MAGIC, sizeof header->magic) == 0 && 0 < header->base && header->base <= header->first &&
+         header->first <= header->last;
+}
+
+typedef struct {
+  Database *db;
+  btrlog_handle reader;
+  int fd;
+  uint64_t whole; /* the first LSN of the last transaction that was found whole */
+  uint64_t size, applied;
+} Replay;
+
+/* A writer that died in a transaction left only its first records. Its last LSN then belongs to another. */
+static int check_whole(Replay *r, const Header *h) {
+  Header end = *h;
+  if (h->last > r->db->lsn) return SQLITE_OK;
+  if (h->last > h->first) {
+    btrlog_bytes last;
+    btrlog_error e;
+    if (btrlog_read(r->reader, h->last, BTRLOG_DEFAULT, &last, &e)) return fail(r->db, SQLITE_IOERR, "%s", e.message);
+    if (!parse_header(last.data, last.size, &end)) end.first = 0;
+    btrlog_free(last.data);
+  }
+  if (end.first == h->first) r->whole = h->first;
+  return SQLITE_OK;
+}
+
+static int foreign(const Replay *r, uint64_t lsn) {
+  return fail(r->db, SQLITE_NOTADB, "LSN %llu of %s is not from this version of btrlog_sqlite", lsn, r->db->log);
+}
+
+static int apply(Replay *r, const btrlog_record *record) {
+  Header h;
+  if (!parse_header(record->data, record->size, &h)) return foreign(r, record->lsn);
+  int rc = record->lsn == h.first ? check_whole(r, &h) : SQLITE_OK;
+  r->db->logged += (int64_t)record->size;
+  if (rc != SQLITE_OK || r->whole != h.first) return rc;
+  bool written = h.size == r->size || ftruncate(r->fd, (off_t)h.size) == 0;
+  r->size = h.size;
+  r->applied = record->lsn;
+  r->db->base = h.base;
+  for (size_t at = sizeof h; written && at < record->size;) {
+    uint64_t extent[2];
+    if (record->size - at < sizeof extent) return foreign(r, record->lsn);
+    memcpy(extent, record->data + at, sizeof extent);
+    at += sizeof extent;
+    if (extent[1] > record->size - at || extent[0] > h.size) return foreign(r, record->lsn);
+    errno = ENOSPC; /* the cause of a short write */
+    written = pwrite(r->fd, record->data + at, extent[1], (off_t)extent[0]) == (ssize_t)extent[1];
+    at += extent[1];
+  }
+  return written ? SQLITE_OK : fail(r->db, SQLITE_IOERR_WRITE, "cannot restore the file: %s", strerror(errno));
+}
+
+int replay(Database *db, btrlog_handle reader, uint64_t from, int fd) {
+  if (from > db->lsn) return SQLITE_OK;
+  char *buffer = malloc(BTRLOG_MAX_RECORD_BYTES);
+  if (!buffer) return SQLITE_NOMEM;
+  Replay r = {db, reader, fd, 0, UINT64_MAX, 0};
+  btrlog_handle cursor = 0;
+  btrlog_error e;
+  int rc = SQLITE_OK, code = btrlog_scan(reader, from, db->lsn, BTRLOG_SCAN, &cursor, &e);
+  while (rc == SQLITE_OK && code == BTRLOG_OK) {
+    btrlog_record records[64];
+    size_t count = 0;
+    code = btrlog_next(cursor, buffer, BTRLOG_MAX_RECORD_BYTES, records, 64, BTRLOG_DEFAULT, &count, &e);
+    for (size_t i = 0; i < count && rc == SQLITE_OK; i++) rc = apply(&r, &records[i]);
+  }
+  btrlog_close(cursor, BTRLOG_NO_WAIT, NULL);
+  free(buffer);
+  /* Without a fence, the last transaction may yet be completed, so the next open must look at it again. */
+  if (!db->writer) db->lsn = r.applied ? r.applied : from - 1;
+  return rc != SQLITE_OK || code == BTRLOG_END ? rc : fail(db, SQLITE_IOERR, "%s", e.message);
+}

@@ -1,0 +1,75 @@
+# The programs of the tests and the benchmark. "make test-bindings" in the root installs what they need.
+
+BIN := $(OUT)/programs
+HEADERS := c/include/btrlog.h cpp/include/btrlog.hpp test/programs/check.h
+SHARED = -Werror -pthread -L$(TREE)/lib -lbtrlog -Wl,-rpath,$(TREE)/lib
+SANITIZE := -g -fsanitize=address,undefined -fno-sanitize-recover=all
+CARGO = BTRLOG_LIB_DIR=$(TREE)/lib CARGO_TARGET_DIR=$(OUT)/cargo cargo
+COMPILE_CXX = $(CXX) -std=c++17 -Wall -Wextra -Wpedantic -Ic/include -Icpp/include
+VPATH := test/programs bench
+
+.PHONY: programs rust-programs rocksdb-plugin installed musl-guest lint
+programs: rust-programs installed rocksdb-plugin musl-guest \
+	$(addprefix $(BIN)/,driver-c driver-cpp guest unload contracts sqlite_host btrlog_sqlite.so ycsb)
+
+$(BIN): library
+	@mkdir -p $@
+$(BIN)/driver-c: driver.c $(HEADERS) | $(BIN)
+	@$(COMPILE) $< $(SHARED) -o $@
+$(BIN)/guest: guest.c $(HEADERS) | $(BIN)
+	@$(COMPILE) $< $(SHARED) -o $@
+$(BIN)/unload: unload.c $(HEADERS) | $(BIN)
+	@$(COMPILE) $< -o $@
+$(WORK)/checked.o: SHIM_FLAGS := $(SANITIZE) -Werror
+$(BIN)/contracts: contracts.c $(WORK)/checked.o $(HEADERS) | $(BIN)
+	@$(COMPILE) $(SANITIZE) $< $(WORK)/checked.o -pthread -o $@
+$(BIN)/driver-cpp: driver.cc $(HEADERS) | $(BIN)
+	@$(COMPILE_CXX) $(SANITIZE) $< $(SHARED) -o $@
+$(BIN)/ycsb: ycsb.cc $(HEADERS) | $(BIN)
+	@$(COMPILE_CXX) -O2 $< $(SHARED) -o $@
+$(BIN)/sqlite_host: sqlite_host.c | $(BIN)
+	@$(COMPILE) $(SANITIZE) $< -lsqlite3 -o $@
+$(BIN)/btrlog_sqlite.so: $(wildcard sqlite/*.[ch]) | $(BIN)
+	@$(COMPILE) $(SANITIZE) -fvisibility=hidden -shared sqlite/*.c $(SHARED) -o $@
+
+musl-guest: | $(BIN)
+	@$(MAKE) static CC=musl-gcc OUT=$(OUT)/musl
+	@musl-gcc -D_GNU_SOURCE -Ic/include -static test/programs/guest.c $(OUT)/musl/$(ARCH)/tree/lib/libbtrlog.a \
+		-o $(BIN)/guest-musl
+
+# SlateDB takes minutes to optimize, so it is not.
+rust-programs: | $(BIN)
+	@cd rust && $(CARGO) build --quiet --locked --release -p btrlog --example driver && \
+		$(CARGO) build --quiet --locked -p btrlog-slatedb --example host
+	@cp -f $(OUT)/cargo/release/examples/driver $(BIN)/driver-rust && cp -f $(OUT)/cargo/debug/examples/host $(BIN)/slatedb_host
+
+rocksdb-plugin: library
+	@cmake --log-level=WARNING -S rocksdb -B $(OUT)/rocksdb -DCMAKE_PREFIX_PATH=$(TREE) >/dev/null
+	@$(MAKE) -s -C $(OUT)/rocksdb >/dev/null
+
+# The drivers of Python and Java use the packages.
+installed: sqlite | $(BIN)
+	@OUT=$(OUT) VERSION=$(VERSION) ARCHES=$(ARCH) ./package c rust python java >/dev/null
+	@rm -rf $(BIN)/btrlog && python3 -m zipfile -e $(OUT)/packages/*.whl $(BIN) && cp test/programs/*.py $(BIN)
+	@cp $(OUT)/packages/*.jar $(BIN)/btrlog.jar && ln -sfn "$$(java/find-jdk)" $(BIN)/jdk
+	@$(BIN)/jdk/bin/javac -Xlint:all -Werror -cp $(BIN)/btrlog.jar -d $(BIN) test/programs/Driver.java
+
+# TOOLS has ruff, mypy and the jars of Checkstyle.
+C_FILES := $(wildcard c/*.c sqlite/*.c test/programs/*.c)
+CXX_FILES := $(wildcard rocksdb/*.cc test/programs/*.cc bench/*.cc)
+lint: lint-rust lint-cpp lint-c lint-python lint-java lint-go
+lint-c: library
+	@clang-tidy --quiet $(C_FILES) -- -std=c11 -D_GNU_SOURCE -Ic/include -isystem $(WORK) '-DBTRLOG_VERSION=""' 2>/dev/null
+lint-cpp:
+	@clang-tidy --quiet $(CXX_FILES) -- -std=c++20 -Ic/include -Icpp/include \
+		-Xclang -analyzer-config -Xclang max-nodes=20000 2>/dev/null
+lint-rust: library
+	@cd rust && cargo fmt --check && $(CARGO) clippy --quiet --locked --lib --examples -- -D warnings
+lint-python:
+	@$(TOOLS)/bin/ruff check --quiet --no-cache . && $(TOOLS)/bin/ruff format --quiet --no-cache --check python/btrlog test
+	@$(TOOLS)/bin/mypy --strict --no-error-summary --cache-dir $(OUT)/mypy python/btrlog
+lint-java:
+	@"$$(java/find-jdk)/bin/java" -Dorg.checkstyle.google.severity=error -cp '$(TOOLS)/jars/*' \
+		com.puppycrawl.tools.checkstyle.Main -c /google_checks.xml java/src test/programs/Driver.java
+lint-go: library
+	@$(GO) vet ./...

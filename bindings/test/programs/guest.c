@@ -1,0 +1,155 @@
+/* The ways in which Go's runtime could harm its host. */
+#include <signal.h>
+#include <stdatomic.h>
+#include <sys/resource.h>
+#include <sys/time.h>
+#include <sys/wait.h>
+#include <ucontext.h>
+#include <unistd.h>
+
+#include "check.h"
+
+static int status_of(pid_t child) {
+  int status = -1;
+  CHECK(waitpid(child, &status, 0) == child);
+  return status;
+}
+
+/* This fails if a new Go starts at load again, or expects its arguments in another form. */
+static void late_start(void) {
+  CHECK(btrlog_abi() == BTRLOG_ABI && *btrlog_version() && entries("/proc/self/task") == 1);
+  CHECK(setenv("GOTRACEBACK", "crash", 1) == 0 && setenv("GODEBUG", "inittrace=1", 1) == 0);
+  FILE *trace = tmpfile();
+  int errors = dup(2);
+  CHECK(trace && dup2(fileno(trace), 2) == 2);
+  btrlog_cancel(0, NULL);
+  CHECK(dup2(errors, 2) == 2 && lseek(fileno(trace), 0, SEEK_END) > 0 && clearenv() == 0);
+  open_log("0");
+  CHECK(commit("x") == 1 && entries("/proc/self/task") > 1);
+}
+
+static void fork_before_use(void) {
+  for (uint64_t i = 1; i <= 3; i++) {
+    pid_t child = i < 3 ? fork() : 0;
+    if (child == 0) {
+      open_log("0");
+      CHECK(commit("x") == i);
+      exit(0);
+    }
+    CHECK(status_of(child) == 0);
+  }
+}
+
+static void fork_with_writer(void) {
+  open_log("0");
+  uint64_t lsn = commit("first");
+  pid_t child = fork();
+  if (child == 0) {
+    GIVES(FORKED, append, writer, "child", 5, T, &lsn);
+    GIVES(FORKED, heartbeat, writer);
+    GIVES(FORKED, close, writer, T);
+    CHECK(try_connect() == BTRLOG_FORKED);
+    exit(0);
+  }
+  CHECK(status_of(child) == 0 && system("true") == 0 && commit("parent") == 2);
+  open_log("0");
+  btrlog_bytes record;
+  OK(read, reader, 2, T, &record);
+  CHECK(strcmp(record.data, "parent") == 0);
+}
+
+static void signals_blocked_later(void) {
+  open_log("0");
+  const int signals[] = {SIGTERM, SIGINT, SIGHUP, SIGUSR1, SIGUSR2, SIGALRM, SIGQUIT};
+  for (size_t i = 0; i < sizeof signals / sizeof *signals; i++) {
+    sigset_t set, before;
+    int got;
+    sigemptyset(&set);
+    sigaddset(&set, signals[i]);
+    CHECK(pthread_sigmask(SIG_BLOCK, &set, &before) == 0 && !sigismember(&before, signals[i]));
+    CHECK(kill(getpid(), signals[i]) == 0);
+    commit("x");
+    CHECK(sigwait(&set, &got) == 0 && got == signals[i]);
+  }
+}
+
+static atomic_int handled;
+
+static void large_handler(int number) {
+  volatile char locals[60000];
+  for (size_t i = 0; i < sizeof locals; i += 8) locals[i] = (char)number;
+  handled++;
+}
+
+static void handler_without_onstack(void) {
+  open_log("0");
+  CHECK(sigaction(SIGALRM, &(struct sigaction){.sa_handler = large_handler}, NULL) == 0);
+  CHECK(setitimer(ITIMER_REAL, &(struct itimerval){{0, 500}, {0, 500}}, NULL) == 0);
+  while (handled < 500) commit("x");
+}
+
+static void signal_in_a_long_wait(void) {
+  pid_t child = fork();
+  if (child == 0) {
+    btrlog_handle cursor;
+    open_log("0");
+    OK(scan, reader, 0, 0, BTRLOG_FOLLOW, &cursor);
+    alarm(1);
+    _Exit(btrlog_next(cursor, NULL, 0, &(btrlog_record){0}, 1, HOUR, &(size_t){0}, NULL));
+  }
+  CHECK(WTERMSIG(status_of(child)) == SIGALRM);
+}
+
+static rlim_t limit(int resource, rlim_t soft) {
+  struct rlimit old;
+  CHECK(getrlimit(resource, &old) == 0 && setrlimit(resource, &(struct rlimit){soft, old.rlim_max}) == 0);
+  return old.rlim_cur;
+}
+
+static void limits(void) {
+  limit(RLIMIT_AS, 500 << 20);
+  CHECK(try_connect() == BTRLOG_UNAVAILABLE && strstr(e.message, "ulimit -v"));
+  limit(RLIMIT_AS, (rlim_t)3200 << 20);
+  limit(RLIMIT_NOFILE, 4);
+  CHECK(try_connect() == BTRLOG_UNAVAILABLE && strstr(e.message, "ulimit -n"));
+  limit(RLIMIT_NOFILE, 200);
+  open_log("0");
+  CHECK(commit("x") == 1 && limit(RLIMIT_NOFILE, 3) == 200);
+  CHECK(try_connect() == BTRLOG_UNAVAILABLE);
+  GIVES(UNAVAILABLE, queue_new, &client, &(int){0});
+}
+
+#ifdef __GLIBC__
+static void in_fiber(void) { commit("x"); }
+
+static void fibers(void) {
+  open_log("0");
+  static char stacks[8][16384];
+  for (volatile int i = 0; i < 200; i++) {
+    ucontext_t back, fiber;
+    CHECK(getcontext(&fiber) == 0);
+    fiber.uc_stack = (stack_t){.ss_sp = stacks[i % 8], .ss_size = sizeof *stacks};
+    fiber.uc_link = &back;
+    makecontext(&fiber, in_fiber, 0);
+    CHECK(swapcontext(&back, &fiber) == 0);
+  }
+  CHECK(commit("x") == 201);
+}
+#endif
+
+int main(int argc, char **argv) {
+  static const Case cases[] = {
+      {"late-start", late_start},
+      {"fork-before-use", fork_before_use},
+      {"fork-with-writer", fork_with_writer},
+      {"signals-blocked-later", signals_blocked_later},
+      {"handler-without-onstack", handler_without_onstack},
+      {"signal-in-a-long-wait", signal_in_a_long_wait},
+      {"limits", limits},
+#ifdef __GLIBC__
+      {"fibers", fibers},
+#endif
+      {0},
+  };
+  return run_case(argc, argv, cases);
+}

@@ -1,0 +1,110 @@
+package test
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"os"
+	"os/exec"
+	"strings"
+	"testing"
+
+	"github.com/btrlog/btrlog/bindings/internal/rig"
+	"github.com/btrlog/btrlog/internal/testkit/cluster"
+	"github.com/btrlog/btrlog/internal/testkit/process"
+)
+
+// rocks runs one of RocksDB's stock tools, with the plugin unless the log is "".
+func (n nodes) rocks(tool, log, dir string, args ...string) *exec.Cmd {
+	cmd := exec.Command(tool, append([]string{"--db=" + dir}, args...)...)
+	if log != "" {
+		cmd.Args = append(cmd.Args, "--fs_uri=btrlog://"+n.list+"/"+log)
+		cmd.Env = process.Environ("LD_PRELOAD=" + rig.Built("rocksdb/libbtrlog_rocksdb.so"))
+	}
+	return cmd
+}
+
+func (n nodes) checkpoint(t *testing.T, log, dir string) string {
+	saved := t.TempDir() + "/checkpoint"
+	run(t, n.rocks("ldb", log, dir, "checkpoint", "--checkpoint_dir="+saved))
+	return saved
+}
+
+func (n nodes) trimTo(t *testing.T, log, checkpoint string) {
+	run(t, exec.Command(rig.Built("rocksdb/btrlog-rocksdb-trim"), "btrlog://"+n.list+"/"+log, checkpoint))
+}
+
+func copyOf(t *testing.T, dir string) string {
+	to := t.TempDir()
+	cluster.Must(t, os.CopyFS(to, os.DirFS(dir)))
+	return to
+}
+
+// A second database without the plugin gets the same seeds and the acknowledged number of writes.
+func TestRocksDBLosesHosts(t *testing.T) {
+	n, dir, reference := startNodes(t, nil), t.TempDir(), t.TempDir()
+	random := rand.New(rand.NewPCG(*seed, 0))
+	run(t, n.rocks("db_bench", "db", dir, "--benchmarks=fillseq", "--num=100"))
+	run(t, n.rocks("db_bench", "", reference, "--benchmarks=fillseq", "--num=100"))
+	saved, total := n.checkpoint(t, "db", dir), 0
+	for round := range *rounds {
+		size := []int{100, 5000, 70000}[round%3]
+		load := strings.Fields(fmt.Sprintf("--benchmarks=overwrite --use_existing_db --num=1000000000000 --seed=%d "+
+			"--value_size=%d --write_buffer_size=200000", 1+random.Uint32N(1e9), size))
+		old := process.MustStart(t, n.rocks("db_bench", "db", dir, append(load, "--sync", "--stats_interval=1")...))
+		// The tool reports each write before it looks at the status, so its last report may be a
+		// failure.
+		acknowledged := func() int { return strings.Count(old.Stderr(), ") ops and (") - 1 }
+		enough := 10 + random.IntN(min(1000, 2e6/size))
+		cluster.Must(t, old.Await(t.Context(), "writes", func() bool { return acknowledged() > enough }))
+		old.Pause()
+		if node := n.Nodes[random.IntN(3)]; round%2 == 1 {
+			node.Kill()
+			node.MustStart(t)
+		}
+		dir = copyOf(t, saved)
+		newer := n.checkpoint(t, "db", dir)
+		returns(t, old)
+
+		total += acknowledged()
+		run(t, n.rocks("db_bench", "", reference, append(load, fmt.Sprint("--writes=", acknowledged()))...))
+		const lost = `export LC_ALL=C; scan() { ldb --db=$1 scan --key_hex | sort; }
+			scan $WANT >$WANT.txt; test -s $WANT.txt; scan $GOT | comm -23 $WANT.txt - | wc -l`
+		equal(t, run(t, shell("", lost, "WANT="+reference, "GOT="+newer)), "0")
+		if round%3 == 2 {
+			n.trimTo(t, "db", newer)
+			refused(t, "too old", n.rocks("ldb", "db", copyOf(t, saved), "put", "a", "b"))
+			saved = newer
+		}
+	}
+	t.Logf("%d hosts lost, and none of %d writes", *rounds, total)
+}
+
+func TestRocksDBNeverLeavesAGap(t *testing.T) {
+	n, dir := startNodes(t, nil), t.TempDir()
+	run(t, n.rocks("ldb", "", dir, "put", "a", "1", "--create_if_missing"))
+	early := n.checkpoint(t, "", dir)
+	run(t, n.rocks("ldb", "", dir, "put", "b", "2"))
+	refused(t, "adopt:true", n.rocks("ldb", "db", dir, "put", "c", "3"))
+	run(t, n.rocks("ldb", "db?adopt:true", dir, "put", "c", "3"))
+	saved := n.checkpoint(t, "db", dir)
+	run(t, n.rocks("ldb", "db", dir, "put", "d", "4"))
+	epoch, touched := n.info(t, "db").Epoch, copyOf(t, saved)
+	run(t, n.rocks("ldb", "", touched, "put", "x", "y"))
+	for _, wrong := range []string{early, touched} {
+		refused(t, "too old", n.rocks("ldb", "db?adopt:true", wrong, "put", "e", "5"))
+		refused(t, "too old", n.rocks("ldb", "db", wrong, "scan"))
+	}
+	refused(t, "holds a database", n.rocks("ldb", "db", t.TempDir(), "put", "e", "5", "--create_if_missing"))
+	equal(t, matches(`(\d)`, run(t, n.rocks("ldb", "db", copyOf(t, saved), "scan"))), "1 2 3 4")
+	equal(t, n.info(t, "db").Epoch, epoch)
+
+	const more = "--column_family=column_family_name_000001"
+	run(t, n.rocks("db_bench", "db", dir, "--benchmarks=stats", "--use_existing_db", "--num_column_families=2"))
+	refused(t, "lacks the column family", n.rocks("ldb", "db", copyOf(t, saved), "put", "e", "5"))
+	equal(t, run(t, n.rocks("ldb", "db?allow_gap:true", copyOf(t, saved), "get", "d")), "4")
+	saved = n.checkpoint(t, "db", dir)
+	n.trimTo(t, "db", saved)
+	run(t, n.rocks("ldb", "db", dir, more, "put", "f", "6"))
+	equal(t, run(t, n.rocks("ldb", "db", saved, more, "get", "f")), "6")
+	refused(t, "wal_dir", n.rocks("db_bench", "other", t.TempDir(), "--benchmarks=fillseq", "--wal_dir="+t.TempDir()))
+}

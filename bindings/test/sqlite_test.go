@@ -1,0 +1,115 @@
+package test
+
+import (
+	"os/exec"
+	"strings"
+	"testing"
+
+	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/bindings/internal/rig"
+	"github.com/btrlog/btrlog/internal/testkit/cluster"
+	"github.com/btrlog/btrlog/internal/testkit/process"
+)
+
+func (n nodes) sqliteURI(file, log string) string {
+	return "file:" + file + "?vfs=btrlog&timeout=1m&nodes=" + n.list + "&log=" + log
+}
+
+func (n nodes) sqliteHost(file, log string, args ...string) *exec.Cmd {
+	return rig.Command("sqlite_host", append([]string{rig.Built("programs/btrlog_sqlite"), n.sqliteURI(file, log)},
+		args...)...)
+}
+
+// sqlite runs the stock shell. If an open fails, that shell goes on with an empty database.
+func (n nodes) sqlite(file, log string, commands ...string) *exec.Cmd {
+	return exec.Command("sqlite3", append([]string{":memory:", ".log stderr", ".load " + rig.Library("btrlog_sqlite"),
+		".open " + n.sqliteURI(file, log)}, commands...)...)
+}
+
+func TestSQLiteLosesHosts(t *testing.T) {
+	t.Parallel()
+	for name, setup := range map[string]string{
+		"wal":     "PRAGMA journal_mode = WAL; PRAGMA synchronous = OFF",
+		"journal": "PRAGMA page_size = 1024; PRAGMA auto_vacuum = FULL",
+	} {
+		t.Run(name, func(t *testing.T) {
+			n := startNodes(t, nil)
+			loseHosts(t, n, func(dir string) *exec.Cmd { return n.sqliteHost(dir+"/db", "db", setup) })
+			equal(t, n.info(t, "db").TrimBefore > 1, true)
+		})
+	}
+}
+
+func TestSQLiteHoldsAThousandDatabases(t *testing.T) {
+	n := startNodes(t, nil)
+	for _, rows := range []string{"1000", "2000"} {
+		host := n.sqliteHost(t.TempDir()+"/%d", "db-%d", "PRAGMA journal_mode = WAL", "1000")
+		equal(t, run(t, exec.Command("prlimit", append([]string{"--nofile=4096"}, host.Args...)...)), rows)
+	}
+}
+
+func TestSQLiteImportsAndChangesModes(t *testing.T) {
+	n, dir := startNodes(t, nil), t.TempDir()
+	run(t, exec.Command("sqlite3", dir+"/a",
+		"CREATE TABLE t AS SELECT randomblob(3000) x FROM generate_series(1, 900)"))
+	for _, change := range []string{
+		"PRAGMA journal_mode = WAL; PRAGMA synchronous = FULL", "PRAGMA locking_mode = EXCLUSIVE",
+		"PRAGMA journal_mode = PERSIST; PRAGMA page_size = 65536; VACUUM", "PRAGMA journal_mode = OFF",
+		"PRAGMA page_size = 512; VACUUM; PRAGMA journal_mode = WAL", "DELETE FROM t WHERE rowid > 9; VACUUM",
+		"PRAGMA journal_mode = MEMORY; PRAGMA mmap_size = 9000000",
+	} {
+		out := strings.Fields(run(t, n.sqlite(dir+"/a", "db", change,
+			"UPDATE t SET x = randomblob(2000) WHERE rowid % 9 = 0", ".sha3sum")))
+		epoch := n.info(t, "db").Epoch
+		for _, file := range []string{dir + "/follower", t.TempDir() + "/new"} {
+			equal(t, run(t, n.sqlite(file, "db&mode=ro", "PRAGMA integrity_check", ".sha3sum")), "ok\n"+out[len(out)-1])
+		}
+		equal(t, n.info(t, "db").Epoch, epoch)
+	}
+}
+
+// The host dies between the records of a transaction.
+func TestSQLiteIgnoresHalfATransaction(t *testing.T) {
+	n, dir := startNodes(t, nil), t.TempDir()
+	run(t, n.sqlite(dir+"/a", "whole", "CREATE TABLE t(x)", "INSERT INTO t VALUES(randomblob(2500000))"))
+	client := n.client(t)
+	n.btrlog(t, "log", "create", "half")
+	r, err := client.OpenReader(cluster.Patient(t), "whole")
+	cluster.Must(t, err)
+	w, err := client.OpenWriter(cluster.Patient(t), "half", btrlog.WriterOptions{})
+	cluster.Must(t, err)
+	for record, err := range r.Scan(cluster.Patient(t), 1, 4) {
+		cluster.Must(t, err)
+		_, err = w.Append(cluster.Patient(t), record.Data)
+		cluster.Must(t, err)
+	}
+	cluster.Must(t, w.Close(cluster.Patient(t)))
+	for _, want := range []string{"1", "2", "3"} {
+		equal(t, run(t, n.sqlite(dir+"/"+want, "half", "INSERT INTO t VALUES(1)", "SELECT count(*) FROM t")), want)
+	}
+}
+
+func TestSQLiteRefusesMistakesAndFencesNobody(t *testing.T) {
+	n, dir := startNodes(t, nil), t.TempDir()
+	const create, query = "CREATE TABLE t AS SELECT 7", "SELECT * FROM t"
+	run(t, n.sqlite(dir+"/changed", "db", create))
+	run(t, exec.Command("sqlite3", dir+"/changed", "CREATE TABLE more(x)"))
+	run(t, exec.Command("sqlite3", dir+"/foreign", create))
+	connect(t, n, "c").do("create text", "writer text", "append 50 60000", "close")
+	host := process.MustStart(t, n.sqliteHost(dir+"/busy", "db", ""))
+	_, err := host.FirstLine(cluster.Patient(t))
+	cluster.Must(t, err)
+	host.Pause()
+	for _, mistake := range [][3]string{
+		{"changed", "db", "changed without the extension"}, {"foreign", "db", "not its copy"},
+		{"busy", "db", "another process"}, {"new", "text", "not from this version"}, {"changed", "typo", "not found"},
+		{"new", "db&keyfile=x", "unknown option"},
+	} {
+		refused(t, mistake[2], n.sqlite(dir+"/"+mistake[0], mistake[1], query))
+	}
+	equal(t, n.info(t, "db").Epoch+n.info(t, "text").Epoch, 3)
+	equal(t, run(t, exec.Command("sqlite3", dir+"/foreign", query)), "7")
+	run(t, n.sqlite(dir+"/short", "short", create, "INSERT INTO t VALUES(8)"))
+	cluster.Must(t, n.client(t).Trim(cluster.Patient(t), "short", 3))
+	refused(t, "trimmed too far", n.sqlite(dir+"/new", "short", query))
+}
