@@ -145,7 +145,7 @@ check-secure:
 .PHONY: build-mutants
 build-mutants: ## bin/btrlog-mutants, a test build that can break rules: for btrlog sim mutants
 	@mkdir -p bin
-	go build -C cmd/btrlog -tags btrlog_mutants,nos3,nogcs,noazure,nopg,nomount -o ../../bin/btrlog-mutants .
+	go build -C cmd/btrlog -tags btrlog_mutants,nos3,nogcs,noazure,nopg,nomount,nostreams,nokafka -o ../../bin/btrlog-mutants .
 
 # Seeds and explorations run on the production build. The tests of internal/sim/explore cover the default world of
 # "sim explore", so the command gets a tiny one here. A test that needs the tag belongs in a file mutants_test.go and
@@ -163,7 +163,7 @@ check-sim: build build-mutants ## Part of test: simulator, explorer and mutants;
 demo: ## Start three nodes, kill a writer, take over its log and verify every byte; SECURE=1 adds credentials
 	@mkdir -p bin
 	@echo 'compiling without the backends for clouds, which the demo does not use; with empty caches it takes a minute'
-	@go build -C cmd/btrlog -tags nos3,nogcs,noazure,nopg,nomount -o ../../bin/btrlog-small .
+	@go build -C cmd/btrlog -tags nos3,nogcs,noazure,nopg,nomount,nostreams,nokafka -o ../../bin/btrlog-small .
 	@go build -o bin/demo ./demo
 	bin/demo -bin bin/btrlog-small $(if $(filter-out 0,$(SECURE)),-secure)
 
@@ -459,6 +459,26 @@ MOUNT ?=
 test-mount bench-mount: export BTRLOG_PG_BIN := $(abspath $(PG_BIN))
 test-mount: ## Test btrlog mount; needs root and FUSE, and .ci/mount installs the rest
 	@cd integrations/mount && go vet ./... && go test -vet=off -count=1 -parallel 6 -timeout 0 . $(MOUNT)
+
+# STREAMS='-seeds 200 -duration 5m -kills 100' is the full form.
+STREAMS ?=
+.PHONY: test-streams bench-streams
+test-streams: ## Test groups, exports, filters and proofs; installs DuckDB and Rust for WebAssembly
+	@.ci/streams $(STREAMS)
+bench-streams: build ## Check the targets of groups and exports; 3 minutes
+	@go build -C integrations/streams -o ../../.cache/bench-streams ./cmd/bench
+	@BTRLOG_BIN=bin/btrlog unshare -n sh -c 'ip link set lo mtu 1500 up && exec .cache/bench-streams $(STREAMS)'
+
+# BINDINGS='-v -run SQLite -rounds 20' passes flags. See bindings/README.md.
+BINDINGS ?=
+.PHONY: test-bindings bench-bindings
+test-bindings: ## Lint and test libbtrlog, its five languages and three engines; installs what it needs
+	@.ci/bindings sh -c '$(MAKE) -C bindings -j2 --output-sync lint && \
+		go test -C bindings -vet=off -count=1 -parallel 3 -timeout 30m ./test $(BINDINGS) && \
+		go test -C bindings -vet=off ./internal/guest'
+bench-bindings: build ## Compare each language with Go, SlateDB with its own WAL, and run YCSB-A; 3 minutes
+	@go build -C bindings -o ../.cache/bench-bindings ./bench/compare
+	@BTRLOG_BIN=bin/btrlog .ci/bindings unshare -n sh -c 'ip link set lo mtu 1500 up && exec .cache/bench-bindings'
 
 .PHONY: test-doctor
 test-doctor: ## Test btrlog doctor on bad disks and networks; needs root, ip and nft

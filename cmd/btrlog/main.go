@@ -27,6 +27,7 @@ import (
 	"github.com/btrlog/btrlog/cmd/btrlog/internal/nodecmd"
 	"github.com/btrlog/btrlog/cmd/btrlog/internal/pgcmd"
 	"github.com/btrlog/btrlog/cmd/btrlog/internal/simcmd"
+	"github.com/btrlog/btrlog/cmd/btrlog/internal/streamcmd"
 	"github.com/btrlog/btrlog/cmd/btrlog/internal/watchcmd"
 )
 
@@ -57,6 +58,7 @@ func newRoot() *cobra.Command {
 	cli.Grouped(root, "Watch a cluster", watchcmd.DashboardCommand(), watchcmd.TopCommand(), watchcmd.EventsCommand())
 	cli.Grouped(root, "Control access", accesscmd.CertCommand(), accesscmd.TokenCommand(), accesscmd.TenantCommand(),
 		accesscmd.AuditCommand())
+	cli.Grouped(root, "Order, export and prove", streamcmd.Commands()...)
 	cli.Grouped(root, "Encrypt records", logcmd.KeyCommand())
 	cli.Grouped(root, "Inspect, estimate and test", lstcmd.Command(), archivecmd.CostCommand(), simcmd.Command())
 	cli.Grouped(root, "About this program", cli.VersionCommand(), cli.CompletionCommand())

@@ -218,7 +218,8 @@ var Table = []Row{
 		May: []string{"compress", "objstore",
 			commands + "cli", commands + "accesscmd", commands + "archivecmd", commands + "clustercmd",
 			commands + "logcmd", commands + "lstcmd", commands + "mountcmd", commands + "nodecmd", commands + "pgcmd",
-			commands + "simcmd", commands + "watchcmd"},
+			commands + "simcmd", commands + "watchcmd",
+			commands + "streamcmd"},
 		Why: "main only joins the groups of commands and registers the backends",
 	},
 	{Dir: "cmd/btrlog/internal", Why: "a new group of commands needs a commandGroup row in internal/lint/arrows.go"},
@@ -241,6 +242,7 @@ var Table = []Row{
 	commandGroup("nodecmd", commands+"discover"),
 	commandGroup("pgcmd", "integrations/postgres"),
 	commandGroup("simcmd"),
+	commandGroup("streamcmd", "integrations/streams"),
 	commandGroup("watchcmd"),
 	{
 		Dir: "examples", // their tests may start a node

@@ -24,6 +24,8 @@ var ProgramModules = []Module{
 		"archived records that are compressed; it brings github.com/klauspost/compress (BSD-3-Clause)"},
 	{"github.com/btrlog/btrlog/integrations/mount", "Apache-2.0", "the mount command; it brings go-fuse"},
 	{"github.com/btrlog/btrlog/integrations/postgres", "Apache-2.0", "the pg commands; it brings pgx"},
+	{"github.com/btrlog/btrlog/integrations/streams", "Apache-2.0", "groups, exports and proofs"},
+	{"golang.org/x/mod", "BSD-3-Clause", "keys for signed checkpoints"},
 	{"github.com/btrlog/btrlog/objstore/azure", "Apache-2.0", "az:// stores; it brings the official SDK"},
 	{"github.com/btrlog/btrlog/objstore/gcs", "Apache-2.0", "gs:// stores; it brings the official SDK"},
 	{"github.com/btrlog/btrlog/objstore/s3", "Apache-2.0", "s3:// stores; it brings the official SDK"},
@@ -53,6 +55,14 @@ var MountModules = []Module{
 	{"github.com/hanwen/go-fuse/v2", "BSD-3-Clause", "the messages of the kernel's FUSE protocol"},
 	{"github.com/klauspost/compress", "BSD-3-Clause", "zstd for checkpoints"},
 	{"golang.org/x/sys", "BSD-3-Clause", "system calls and constants that package syscall lacks"},
+}
+
+// StreamsModules lists the allowed direct dependencies of groups, exports and proofs.
+var StreamsModules = []Module{
+	{"github.com/btrlog/btrlog", "Apache-2.0", "the logs"},
+	{"github.com/parquet-go/parquet-go", "Apache-2.0", "the format Parquet"},
+	{"github.com/tetratelabs/wazero", "Apache-2.0", "runs WebAssembly without cgo"},
+	{"golang.org/x/mod", "BSD-3-Clause", "the trees and signed notes of transparency logs"},
 }
 
 // TortureModules lists the allowed direct dependencies of the torture test.

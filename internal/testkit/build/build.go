@@ -22,7 +22,7 @@ const (
 	// NoClouds lacks the cloud stores, which take most of the build time.
 	NoClouds = "nos3,nogcs,noazure"
 	// Small also lacks the commands for PostgreSQL and the mount.
-	Small = NoClouds + ",nopg,nomount"
+	Small = NoClouds + ",nopg,nomount,nostreams,nokafka"
 )
 
 // Options describes a build. The zero value is this checkout's command, without tags.

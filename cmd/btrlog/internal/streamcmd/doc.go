@@ -1,0 +1,2 @@
+// Package streamcmd has the commands group, export and proof.
+package streamcmd

@@ -1,0 +1,162 @@
+//go:build !nostreams
+
+package streamcmd
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
+	"github.com/btrlog/btrlog/integrations/streams/export"
+	"github.com/btrlog/btrlog/integrations/streams/files"
+	"github.com/btrlog/btrlog/integrations/streams/filter"
+	"github.com/btrlog/btrlog/internal/base/input"
+	"github.com/btrlog/btrlog/objstore"
+)
+
+// running holds the flags of a command that runs exporters.
+type running struct {
+	export.Options
+	batch cli.ByteSize
+}
+
+func (r *running) flags(cmd *cobra.Command) {
+	f := cmd.Flags()
+	r.batch = 16 << 20
+	f.BoolVar(&r.Follow, "follow", false, "wait for more records at the end, until stopped")
+	f.Var(&r.batch, "batch", "write when this many bytes of records have gathered")
+	f.DurationVar(&r.BatchAge, "batch-age", 10*time.Second, "write when a record has waited this long")
+	f.StringVar(&r.Hold.Name, "hold", "", "keep what is yet to be read from being trimmed, by a hold with this `name`")
+	f.DurationVar(&r.Hold.Expiry, "hold-expiry", 0,
+		"let the hold end after this long without progress (default: never)")
+}
+
+// run exports all logs at once. The first failure stops the others, so that a supervisor notices.
+func (r *running) run(
+	cmd *cobra.Command, client *btrlog.Client, logs []string, sink func(string) (export.Sink, error),
+) error {
+	switch twice := cli.Repeated(logs); {
+	case twice != "":
+		return cli.Usagef("log %s is named twice", twice)
+	case r.batch > 256<<20:
+		return cli.Usagef("--batch is at most 256MiB")
+	case r.Hold.Expiry != 0 && r.Hold.Name == "":
+		return cli.Usagef("--hold-expiry needs --hold")
+	}
+	r.BatchBytes, r.Logger = int(r.batch), cli.DaemonLogger(cmd, false, false, slog.LevelInfo)
+	r.Hold.StuckAfter = cli.OrElse(r.Follow, time.Hour+2*r.BatchAge, 2*cli.Day)
+	var mu sync.Mutex
+	var records, bytes int64
+	progress := cli.NewProgress(cmd.ErrOrStderr(), "", 0)
+	r.Written = func(b export.Batch) {
+		mu.Lock()
+		defer mu.Unlock()
+		for _, record := range b.Records {
+			records, bytes = records+1, bytes+int64(len(record.Data))
+		}
+		progress.Show(records, bytes)
+	}
+	ctx, fail := context.WithCancelCause(cmd.Context())
+	defer fail(nil)
+	var all sync.WaitGroup
+	for _, log := range logs {
+		all.Go(func() {
+			s, err := sink(log)
+			if err == nil {
+				err = export.Run(ctx, client, log, s, r.Options)
+			}
+			if errors.Is(err, btrlog.ErrTrimmed) {
+				fail(cli.Hint(err, "the output cannot be continued without a gap; begin a new one, with --hold"))
+			} else if err != nil {
+				fail(fmt.Errorf("log %s: %w", log, err))
+			}
+		})
+	}
+	all.Wait()
+	if progress.Done(); ctx.Err() != nil && (!r.Follow || cmd.Context().Err() == nil) {
+		return context.Cause(ctx)
+	}
+	_, err := fmt.Fprintf(cmd.OutOrStdout(), "processed %s, %s\n", cli.Plural(records, "new record"),
+		cli.HumanBytes(bytes))
+	return err
+}
+
+func exportCommand() *cobra.Command {
+	var c cli.Connection
+	var r running
+	var to, format, wasm string
+	var limits filter.Limits
+	cmd := &cobra.Command{
+		Use:   "export LOG...",
+		Short: "Write logs as Parquet or JSON Lines, each record once",
+		Long: `Write logs as Parquet or JSON Lines, for DuckDB or Spark. Each log gets a folder below
+--to. The command continues where that folder ends, so each record is written once, even
+after a crash or beside a second exporter. With --key-file, the files are not encrypted.
+
+A filter is a WebAssembly module that changes or drops records; see docs/STREAMS.md. If it
+fails, the export stops before that record. For a copy that can be appended to a log
+again, see 'btrlog log export'.`,
+		Example: `  btrlog export --to lake orders
+  btrlog export --to s3://bucket/lake --format jsonl --follow --hold lake orders payments`,
+		Args: atLeast(1, "a log"), ValidArgsFunction: c.CompleteName,
+	}
+	c.Flags(cmd)
+	r.flags(cmd)
+	f := cmd.Flags()
+	limits.MemoryBytes = 128 << 20
+	f.StringVar(&to, "to", "", "`destination`: a directory, or the URL of an object store")
+	f.StringVar(&format, "format", "parquet", "`format` of the files: parquet or jsonl")
+	f.StringVar(&wasm, "filter", "", "pass each record through the WebAssembly module in this `file`")
+	f.Var((*cli.ByteSize)(&limits.MemoryBytes), "filter-memory", "limit for the filter's memory")
+	f.DurationVar(&limits.Time, "filter-time", time.Second, "limit for the filter's time on one record")
+	cmd.RunE = c.With(func(ctx context.Context, cmd *cobra.Command, client *btrlog.Client, logs []string) error {
+		kind := files.Format(input.Word(format))
+		if to = input.Trim(to); to == "" || kind != files.Parquet && kind != files.JSONLines {
+			return cli.Usagef("give a destination with --to, and parquet or jsonl as the --format")
+		}
+		folder, err := destination(ctx, to)
+		if err != nil {
+			return err
+		}
+		wrap := func(s export.Sink) export.Sink { return s }
+		if cmd.Flags().Changed("filter") { // an empty name must not export unfiltered records
+			code, err := os.ReadFile(wasm)
+			if err != nil {
+				return fmt.Errorf("--filter: %w", err)
+			}
+			module, err := filter.Compile(ctx, code, limits)
+			if err != nil {
+				return err
+			}
+			wrap = module.Before
+		}
+		return r.run(cmd, client, logs, func(log string) (export.Sink, error) {
+			return wrap(files.New(folder(log), kind)), nil
+		})
+	})
+	return cmd
+}
+
+// destination returns each log's folder. A store stays open until the process ends.
+func destination(ctx context.Context, to string) (func(log string) files.Folder, error) {
+	if dir := strings.TrimPrefix(to, "file://"); !strings.Contains(dir, "://") {
+		return func(log string) files.Folder { return files.InDirectory(filepath.Join(dir, log)) }, nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, time.Minute)
+	defer cancel()
+	store, err := objstore.Open(ctx, to)
+	if err == nil {
+		err = objstore.Probe(ctx, store, "_probe/")
+	}
+	return func(log string) files.Folder { return files.InStore(store, log+"/") }, err
+}

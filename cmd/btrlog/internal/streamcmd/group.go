@@ -1,0 +1,192 @@
+//go:build !nostreams
+
+package streamcmd
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
+	"github.com/btrlog/btrlog/integrations/streams/order"
+)
+
+// Commands returns the package's commands.
+func Commands() []*cobra.Command {
+	return []*cobra.Command{groupCommand(), exportCommand(), proofCommand()}
+}
+
+func groupCommand() *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "group",
+		Short: "Give the records of many logs one order",
+		Long: `Give the records of many logs one order, in which each has a place, counted from 1.
+Writers append to their own logs as usual. 'btrlog group merge' must run for their
+records to get places. A group is a log too, and shares the names of logs.`,
+	}
+	cli.Group(cmd)
+	c := new(cli.Connection)
+	c.Flags(cmd)
+	cmd.AddCommand(groupCreate(c), groupJoin(c), groupLeave(c), groupMerge(c), groupInfo(c), groupCat(c), groupTrim(c),
+		groupDelete(c))
+	return cmd
+}
+
+func atLeast(n int, what string) cobra.PositionalArgs {
+	return func(_ *cobra.Command, args []string) error {
+		if len(args) < n {
+			return cli.Usagef("name %s", what)
+		}
+		return nil
+	}
+}
+
+// onGroup runs a change on the group in the first argument, and then shows the group.
+func onGroup(
+	c *cli.Connection, change func(context.Context, *order.Group, []string) error,
+) func(*cobra.Command, []string) error {
+	return c.With(func(ctx context.Context, cmd *cobra.Command, client *btrlog.Client, args []string) error {
+		g, err := order.Open(ctx, client, args[0])
+		if err == nil {
+			err = change(ctx, g, args[1:])
+		}
+		if err != nil {
+			return err
+		}
+		return showGroup(cmd, client, args[0], false)
+	})
+}
+
+func groupCreate(c *cli.Connection) *cobra.Command {
+	var o btrlog.LogOptions
+	cmd := &cobra.Command{
+		Use:     "create GROUP [LOG...]",
+		Short:   "Create a group",
+		Long:    "Create a group, and let existing logs join it; see 'btrlog group join --help'.",
+		Example: "  btrlog group create shop orders payments",
+		Args:    atLeast(1, "the group"),
+	}
+	cmd.Flags().StringVar((*string)(&o.Survive), "survive", "",
+		"`profile` of the order log; see 'btrlog log create --help'")
+	cmd.Flags().IntVar(&o.Replicas, "n", 0, "number of nodes that store the order log (default 3)")
+	cmd.RunE = c.With(func(ctx context.Context, cmd *cobra.Command, client *btrlog.Client, args []string) error {
+		for _, log := range args[1:] {
+			if _, err := cli.InfoFor(ctx, client, "join", log); err != nil {
+				return err
+			}
+		}
+		g, err := order.Create(ctx, client, args[0], o)
+		if err != nil {
+			return err
+		}
+		if err := g.Join(ctx, args[1:]...); err != nil {
+			return cli.Hint(err, "the group exists; add its logs with 'btrlog group join'")
+		}
+		return showGroup(cmd, client, args[0], false)
+	})
+	return cmd
+}
+
+func groupJoin(c *cli.Connection) *cobra.Command {
+	return &cobra.Command{
+		Use:   "join GROUP LOG...",
+		Short: "Add logs to a group",
+		Long: `Add logs to a group, with all their records that have no place yet. The order pauses for
+about a second. Each log gets a hold, which only 'btrlog group trim' moves. Programs of
+release 0.2.0 refuse a log that has a hold.`,
+		Example: "  btrlog group join shop refunds",
+		Args:    atLeast(2, "the group and a log"),
+		RunE: onGroup(c, func(ctx context.Context, g *order.Group, logs []string) error {
+			return g.Join(ctx, logs...)
+		}),
+	}
+}
+
+func groupLeave(c *cli.Connection) *cobra.Command {
+	return &cobra.Command{
+		Use:   "leave GROUP LOG...",
+		Short: "Remove logs from a group",
+		Long: `Order all that the logs have committed, and remove them from the group. Their records keep
+their places, and stay held until 'btrlog group trim' has passed them.`,
+		Example: "  btrlog group leave shop refunds",
+		Args:    atLeast(2, "the group and a log"),
+		RunE: onGroup(c, func(ctx context.Context, g *order.Group, logs []string) error {
+			return g.Leave(ctx, logs...)
+		}),
+	}
+}
+
+func groupTrim(c *cli.Connection) *cobra.Command {
+	var before uint64
+	cmd := &cobra.Command{
+		Use:   "trim GROUP",
+		Short: "Give up the oldest places of a group",
+		Long: `Give up the places below a given one, for good. A few more may stay. The command moves the
+group's holds, so that the members' own retention or trims can remove those records.`,
+		Example: "  btrlog group trim --before 1000 shop",
+		Args:    cli.OneArg("the group's name"),
+		RunE: onGroup(c, func(ctx context.Context, g *order.Group, _ []string) error {
+			if before == 0 {
+				return cli.Usagef("--before is missing: the first place that stays")
+			}
+			return g.Trim(ctx, order.Place(before))
+		}),
+	}
+	cmd.Flags().Uint64Var(&before, "before", 0, "first `place` to keep")
+	return cmd
+}
+
+func groupMerge(c *cli.Connection) *cobra.Command {
+	var o order.MergeOptions
+	cmd := &cobra.Command{
+		Use:   "merge GROUP",
+		Short: "Order a group's records, until stopped",
+		Long: `Order a group's records, until stopped. Run it on two hosts: one merges, and the other
+stands by. While none runs, records are still committed, and get their places later.`,
+		Example: "  btrlog group merge shop",
+		Args:    cli.OneArg("the group's name"),
+	}
+	cmd.Flags().DurationVar(&o.Takeover, "takeover", time.Second, "silence after which a standby takes over")
+	cmd.Flags().DurationVar(&o.Linger, "linger", 20*time.Millisecond, "interval at which busy logs are ordered")
+	cmd.RunE = c.With(func(ctx context.Context, cmd *cobra.Command, client *btrlog.Client, args []string) error {
+		g, err := order.Open(ctx, client, args[0])
+		if err != nil {
+			return err
+		}
+		o.Linger, o.Logger = cli.OrElse(o.Linger > 0, o.Linger, -1),
+			cli.DaemonLogger(cmd, c.Verbose, false, slog.LevelInfo)
+		o.Logger.Info("standing by", "group", args[0])
+		return g.Merge(ctx, o)
+	})
+	return cmd
+}
+
+func groupDelete(c *cli.Connection) *cobra.Command {
+	var sure bool
+	cmd := &cobra.Command{
+		Use:     "delete GROUP",
+		Short:   "Delete a group's order, and keep its logs",
+		Long:    "Release a group's holds, and delete its order for good. Its logs stay.",
+		Example: "  btrlog group delete --yes shop",
+		Args:    cli.OneArg("the group's name"),
+	}
+	cmd.Flags().BoolVar(&sure, "yes", false, "confirm the deletion; required")
+	cmd.RunE = c.With(func(ctx context.Context, cmd *cobra.Command, client *btrlog.Client, args []string) error {
+		if !sure {
+			return cli.Usagef("group %q was not deleted: this cannot be undone; to confirm, add --yes", args[0])
+		}
+		g, err := order.Open(ctx, client, args[0])
+		if err == nil {
+			err = g.Delete(ctx)
+		}
+		if err == nil {
+			_, err = fmt.Fprintf(cmd.OutOrStdout(), "deleted group %s\n", args[0])
+		}
+		return err
+	})
+	return cmd
+}

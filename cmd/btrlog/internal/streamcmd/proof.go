@@ -1,0 +1,158 @@
+//go:build !nostreams
+
+package streamcmd
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strings"
+
+	"github.com/spf13/cobra"
+	"golang.org/x/mod/sumdb/note"
+
+	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
+	"github.com/btrlog/btrlog/integrations/streams/export"
+	"github.com/btrlog/btrlog/integrations/streams/proof"
+	"github.com/btrlog/btrlog/internal/base/input"
+)
+
+func proofCommand() *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "proof",
+		Short: "Sign logs, and prove that they are unchanged",
+		Long: `Sign checkpoints of a log. With the public key and a checkpoint, anyone can then check a
+record or the whole log. Whoever can write to the object store cannot hide a change.`,
+	}
+	cli.Group(cmd)
+	c := new(cli.Connection)
+	c.Flags(cmd)
+	cmd.AddCommand(proofKey(), proofSign(c), proofRecord(c), proofVerify(c))
+	return cmd
+}
+
+// readText reads the file of a flag, and undoes what editors and mail programs do to text.
+func readText(flag, path string) (string, error) {
+	if path == "" {
+		return "", cli.Usagef("--%s is missing", flag)
+	}
+	read := cli.OrElse(flag == "record", os.ReadFile, input.ReadRaw) // only a record can be large
+	text, err := read(path)
+	if err == nil {
+		text, err = input.Text(text)
+	}
+	if err != nil {
+		return "", fmt.Errorf("--%s: %w", flag, err)
+	}
+	return input.Trim(strings.ReplaceAll(string(text), "\r\n", "\n")), nil
+}
+
+func createFile(path string, mode fs.FileMode, content string) error {
+	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, mode)
+	if err != nil {
+		return err
+	}
+	_, err = f.WriteString(content)
+	if err = errors.Join(err, f.Sync(), f.Close()); err != nil {
+		return errors.Join(err, os.Remove(path))
+	}
+	return nil
+}
+
+func proofKey() *cobra.Command {
+	var name string
+	cmd := &cobra.Command{
+		Use:     "key FILE",
+		Short:   "Create a key for signing",
+		Long:    "Write a secret key to FILE, and its public key to FILE.pub. No file is replaced.",
+		Example: "  btrlog proof key audit.key",
+		Args:    cli.OneArg("the key's file"),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			secret, public, err := note.GenerateKey(rand.Reader, name)
+			if _, invalid := proof.PublicKey(secret); err != nil || invalid != nil {
+				return cli.Usagef("--signer must be a word without '+'")
+			}
+			if err := createFile(args[0], 0o600, secret+"\n"); err != nil {
+				return err
+			}
+			if err := createFile(args[0]+".pub", 0o644, public+"\n"); err != nil {
+				return errors.Join(err, os.Remove(args[0]))
+			}
+			_, err = fmt.Fprintf(cmd.OutOrStdout(), "keep %s secret; %[1]s.pub has the public key\n", args[0])
+			return err
+		},
+	}
+	cmd.Flags().StringVar(&name, "signer", "btrlog", "`name` that appears in signatures")
+	return cmd
+}
+
+func proofSign(c *cli.Connection) *cobra.Command {
+	var r running
+	var keyFile, oldFile, keep string
+	cmd := &cobra.Command{
+		Use:   "sign LOG...",
+		Short: "Extend the trees of logs, and sign checkpoints",
+		Long: `Add a log's new records to its Merkle tree in the cluster's object store, and sign a
+checkpoint after each batch. An encrypted log is signed as it is stored, without its keys.
+
+The last checkpoint is also saved as LOG.checkpoint in the directory --keep. Give copies to
+those who verify. The command refuses a store that has fallen behind that file.
+
+To change the key, name the old public key once, with --old-key.`,
+		Example: "  btrlog proof sign --key audit.key --keep checkpoints --follow --hold proof orders",
+		Args:    atLeast(1, "a log"), ValidArgsFunction: c.CompleteName,
+	}
+	r.flags(cmd)
+	cmd.Flags().StringVar(&keyFile, "key", "", "`file` with the secret key")
+	cmd.Flags().StringVar(&oldFile, "old-key", "", "`file` with the public keys that have signed before")
+	cmd.Flags().StringVar(&keep, "keep", ".", "`directory` for the last checkpoints")
+	cmd.RunE = c.With(func(_ context.Context, cmd *cobra.Command, client *btrlog.Client, logs []string) error {
+		key, err := readText("key", keyFile)
+		if err == nil {
+			_, err = proof.PublicKey(key)
+		}
+		old := ""
+		if err == nil && oldFile != "" {
+			old, err = readText("old-key", oldFile)
+		}
+		if err != nil {
+			return err
+		}
+		r.Stored = true
+		err = r.run(cmd, client, logs, func(log string) (export.Sink, error) {
+			s := &proof.Signer{Client: client, Key: key, OldKeys: strings.Fields(old)}
+			return s, keepIn(s, filepath.Join(keep, filepath.Base(log)+".checkpoint"))
+		})
+		if errors.Is(err, proof.ErrMismatch) {
+			return cli.Hint(err, "after a change of keys, add --old-key; otherwise find out who has changed the store")
+		}
+		return err
+	})
+	return cmd
+}
+
+// keepIn makes a signer keep its checkpoint in a file.
+func keepIn(s *proof.Signer, path string) error {
+	s.Keep = func(signed []byte) error {
+		temporary := path + "." + rand.Text()
+		if err := createFile(temporary, 0o644, string(signed)); err != nil {
+			return err
+		}
+		dir, err := os.Open(filepath.Dir(path))
+		if err != nil {
+			return err
+		}
+		return errors.Join(os.Rename(temporary, path), dir.Sync(), dir.Close())
+	}
+	kept, err := readText("keep", path)
+	if errors.Is(err, fs.ErrNotExist) {
+		return os.MkdirAll(filepath.Dir(path), 0o777)
+	}
+	s.Kept = []byte(kept + "\n")
+	return err
+}

@@ -1,0 +1,197 @@
+// Package export delivers a log's records to a [Sink], in order, from the LSN that the sink
+// reports. A sink that stores that LSN atomically with its output gets each record once, across
+// crashes and takeovers. The exporter itself stores nothing.
+package export
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"time"
+
+	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/objstore"
+)
+
+// Sink takes the records of one log. An exporter makes one call at a time. After an error that is
+// an outage of BtrLog or of an object store, or wraps [ErrRetry], it begins again with Resume. Any
+// other error ends it.
+type Sink interface {
+	// Resume returns the first LSN that the sink lacks. An empty sink returns log.TrimBefore. It
+	// should refuse a log whose ID is not that of its earlier records.
+	Resume(ctx context.Context, log btrlog.LogInfo) (btrlog.LSN, error)
+	// Write makes a batch durable, so that Resume would return at least b.Last + 1. If several
+	// exporters may run, it must fail with ErrRetry unless the sink ends just before b.First. It
+	// must not keep the records.
+	Write(ctx context.Context, b Batch) error
+}
+
+// Batch covers the LSNs from First to Last. Behind a filter, it may lack some or all of their
+// records.
+type Batch struct {
+	First, Last btrlog.LSN
+	Records     []btrlog.Record
+}
+
+// ErrRetry asks the exporter to resume, for example because another one has written to the sink.
+var ErrRetry = errors.New("the sink must resume")
+
+// Options configures [Run].
+type Options struct {
+	// Follow waits for more at the end of the log, and outlasts outages.
+	Follow bool
+	// Stored delivers the records of an encrypted log as they are stored, without any key.
+	Stored bool
+	// A batch is written when it has BatchBytes, or when its first record has waited for BatchAge.
+	// The defaults are 16 MiB and 10 seconds. Two batches are in memory.
+	BatchBytes int
+	BatchAge   time.Duration
+	// Hold, if it has a name, is kept at the first record that the sink lacks. It stays when Run
+	// returns. Without one, a trim that overtakes the exporter ends it with [btrlog.ErrTrimmed].
+	Hold btrlog.Hold
+	// Written, if not nil, is called after each batch.
+	Written func(Batch)
+	// Logger receives outages. Nil means slog.Default().
+	Logger *slog.Logger
+}
+
+// sinkPatience limits each call of a sink.
+const sinkPatience = 10 * time.Minute
+
+// Run exports a log up to its present end or, with Follow, until ctx ends. It never skips a record.
+func Run(ctx context.Context, client *btrlog.Client, log string, sink Sink, o Options) error {
+	o.BatchBytes, o.BatchAge = cmp.Or(o.BatchBytes, 16<<20), cmp.Or(o.BatchAge, 10*time.Second)
+	if o.BatchBytes < 0 || o.BatchAge < 0 || o.Hold.Expiry != 0 && o.Hold.Expiry < 4*o.BatchAge {
+		return fmt.Errorf("%w: a batch needs positive limits, and a hold must outlast four batch ages",
+			btrlog.ErrInvalid)
+	}
+	reader, err := client.OpenReader(ctx, log)
+	if err != nil {
+		return err
+	}
+	e := &exporter{Options: o, client: client, reader: reader, sink: sink}
+	for failures := 0; ; failures++ {
+		before := e.next
+		if err = e.run(ctx); e.next > before {
+			failures = 0
+		}
+		if err == nil || ctx.Err() != nil || !passes(err) || !o.Follow && failures == 4 {
+			return err
+		}
+		cmp.Or(o.Logger, slog.Default()).Warn("the export will resume", "log", log, "error", err)
+		select {
+		case <-ctx.Done():
+		case <-time.After(100 * time.Millisecond << min(failures, 7)):
+		}
+	}
+}
+
+func passes(err error) bool {
+	if e, ok := errors.AsType[*btrlog.Error](err); ok {
+		return e.Retryable
+	}
+	return errors.Is(err, ErrRetry) || errors.Is(err, objstore.ErrUnknown) || objstore.Retryable(err)
+}
+
+type exporter struct {
+	Options
+	client  *btrlog.Client
+	reader  *btrlog.Reader
+	sink    Sink
+	next    btrlog.LSN
+	renewed time.Time
+}
+
+// resume sets e.next, and returns the end of the log.
+func (e *exporter) resume(ctx context.Context) (btrlog.LSN, error) {
+	// The hold first. Otherwise a new sink could choose a beginning that a trim is about to pass.
+	if e.renewed.IsZero() {
+		if err := e.hold(ctx); err != nil {
+			return 0, err
+		}
+	}
+	info, err := e.client.Info(ctx, e.reader.Name())
+	if err != nil {
+		return 0, err
+	}
+	if info.ID != e.reader.ID() {
+		return 0, fmt.Errorf("%w: log %s was deleted", btrlog.ErrNotFound, info.Name)
+	}
+	limited, cancel := context.WithTimeout(ctx, sinkPatience)
+	defer cancel()
+	next, err := e.sink.Resume(limited, info)
+	if err != nil {
+		return 0, err
+	}
+	tail, err := e.reader.Tail(ctx)
+	switch {
+	case err != nil:
+		return 0, err
+	case next == 0 || next > tail+1:
+		return 0, fmt.Errorf("the sink continues at LSN %d, but log %s ends at %d", next, info.Name, tail)
+	case next == e.next:
+		return tail, nil // a sink that keeps failing must leave its hold stuck
+	}
+	e.next = next
+	return tail, e.hold(ctx)
+}
+
+func (e *exporter) hold(ctx context.Context) error {
+	if e.Hold.Name == "" {
+		return nil
+	}
+	e.Hold.From, e.Hold.Log = e.next, e.reader.ID()
+	err := e.client.SetHold(ctx, e.reader.Name(), e.Hold)
+	if err == nil {
+		e.renewed = time.Now()
+	}
+	return err
+}
+
+// holdIsDue spares the log's metadata, which some stores let change only once a second.
+func (e *exporter) holdIsDue() bool {
+	every := min(cmp.Or(e.Hold.Expiry, time.Hour), cmp.Or(e.Hold.StuckAfter, time.Hour)) / 4
+	if e.Hold.From != e.next {
+		every = min(every, 10*time.Second)
+	}
+	return time.Since(e.renewed) >= every
+}
+
+func (e *exporter) run(ctx context.Context) error {
+	tail, err := e.resume(ctx)
+	if err != nil {
+		return err
+	}
+	for b, err := range e.batches(ctx, e.next, tail) {
+		if err == nil && len(b.Records) > 0 {
+			err = e.write(ctx, b)
+		}
+		if err == nil && e.holdIsDue() {
+			err = e.hold(ctx)
+		}
+		if errors.Is(err, btrlog.ErrTrimmed) { // another exporter may have moved the sink and the hold
+			before := e.next
+			if _, err := e.resume(ctx); err == nil && e.next > before {
+				return ErrRetry
+			}
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return e.hold(ctx)
+}
+
+func (e *exporter) write(ctx context.Context, b Batch) error {
+	ctx, cancel := context.WithTimeout(ctx, sinkPatience)
+	defer cancel()
+	if err := e.sink.Write(ctx, b); err != nil {
+		return err
+	}
+	if e.next = b.Last + 1; e.Written != nil {
+		e.Written(b)
+	}
+	return nil
+}

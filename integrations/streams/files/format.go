@@ -1,0 +1,91 @@
+package files
+
+import (
+	"bytes"
+	"encoding/base64"
+	"encoding/json"
+	"errors"
+	"strconv"
+	"unicode/utf8"
+
+	"github.com/parquet-go/parquet-go"
+
+	"github.com/btrlog/btrlog"
+)
+
+// Format is a kind of file, and its extension.
+type Format string
+
+const (
+	// Parquet has the columns lsn, position and data, and is compressed with Snappy.
+	Parquet Format = "parquet"
+	// JSONLines has the keys lsn, position, text and base64. A record that is UTF-8 is in text, any
+	// other in base64, and the unused key is null.
+	JSONLines Format = "jsonl"
+)
+
+const lastKey = "btrlog.last_lsn"
+
+type row struct {
+	LSN      uint64 `parquet:"lsn"`
+	Position uint64 `parquet:"position"`
+	Data     []byte `parquet:"data,plain"`
+}
+
+func (f Format) encode(out *bytes.Buffer, records []btrlog.Record) error {
+	if f == JSONLines {
+		for _, r := range records {
+			out.Grow(2*len(r.Data) + 100)
+			out.Write(appendLine(out.AvailableBuffer(), r))
+		}
+		return nil
+	}
+	w := parquet.NewGenericWriter[row](out, parquet.Compression(&parquet.Snappy), parquet.SkipPageBounds("data"),
+		parquet.SkipPageStatistics("data"), parquet.WriteBufferSize(0),
+		parquet.KeyValueMetadata(lastKey, strconv.FormatUint(uint64(records[len(records)-1].LSN), 10)))
+	var err error
+	rows := make([]row, 0, 256)
+	for i := 0; i < len(records) && err == nil; i++ {
+		r := &records[i]
+		if rows = append(rows, row{uint64(r.LSN), uint64(r.Position), r.Data}); len(rows) == cap(rows) ||
+			i+1 == len(records) {
+			_, err = w.Write(rows)
+			rows = rows[:0]
+		}
+	}
+	return errors.Join(err, w.Close())
+}
+
+func appendLine(b []byte, r btrlog.Record) []byte {
+	b = strconv.AppendUint(append(b, `{"lsn":`...), uint64(r.LSN), 10)
+	b = strconv.AppendUint(append(b, `,"position":`...), uint64(r.Position), 10)
+	if !utf8.Valid(r.Data) {
+		return append(base64.StdEncoding.AppendEncode(append(b, `,"text":null,"base64":"`...), r.Data), "\"}\n"...)
+	}
+	b = append(b, `,"text":"`...)
+	for _, c := range r.Data {
+		switch {
+		case c < ' ':
+			b = append(b, '\\', 'u', '0', '0', '0'+c>>4, "0123456789abcdef"[c&15])
+		case c == '"' || c == '\\':
+			b = append(b, '\\', c)
+		default:
+			b = append(b, c)
+		}
+	}
+	return append(b, "\",\"base64\":null}\n"...)
+}
+
+// lastLSN returns the LSN of a file's last row, or 0 if the file is damaged.
+func (f Format) lastLSN(body []byte) btrlog.LSN {
+	var last struct{ LSN uint64 }
+	if lines, whole := bytes.CutSuffix(body, []byte("\n")); f == JSONLines {
+		if !whole || json.Unmarshal(lines[bytes.LastIndexByte(lines, '\n')+1:], &last) != nil {
+			return 0
+		}
+	} else if file, err := parquet.OpenFile(bytes.NewReader(body), int64(len(body))); err == nil {
+		text, _ := file.Lookup(lastKey)
+		last.LSN, _ = strconv.ParseUint(text, 10, 64)
+	}
+	return btrlog.LSN(last.LSN)
+}

@@ -1,0 +1,187 @@
+// Package filter runs a WebAssembly module in front of a sink. The module exports its memory and
+//
+//	buffer(size: i32) -> i32
+//	filter(lsn: i64, position: i64, size: i32) -> i64
+//
+// For each record, the host asks buffer for the address of that many bytes, writes the record
+// there, and calls filter. That returns −1 to drop the record, or the output's address × 2³² + its
+// size. Any other negative number is an error. A module may import WASI, but gets no files,
+// network, environment, true time or true randomness from it. Its output must depend only on the
+// arguments, because an exporter starts it anew at any record.
+package filter
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/tetratelabs/wazero"
+	"github.com/tetratelabs/wazero/api"
+	wasi "github.com/tetratelabs/wazero/imports/wasi_snapshot_preview1"
+
+	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/integrations/streams/export"
+)
+
+// Limits bounds a module. The defaults are 128 MiB and one second.
+type Limits struct {
+	MemoryBytes int64         // at most 2 GiB
+	Time        time.Duration // for each record
+}
+
+const (
+	pageBytes = 64 << 10
+	// outputBytes is the size at which a batch is passed on early, because a filter may inflate it.
+	outputBytes = 64 << 20
+)
+
+// Filter is a compiled module. It can serve many sinks at once.
+type Filter struct {
+	runtime wazero.Runtime
+	module  wazero.CompiledModule
+	limits  Limits
+}
+
+// Compile checks and compiles a module. The caller must close the result.
+func Compile(ctx context.Context, wasm []byte, l Limits) (*Filter, error) {
+	l = Limits{cmp.Or(l.MemoryBytes, 128<<20), cmp.Or(l.Time, time.Second)}
+	if l.MemoryBytes < pageBytes || l.MemoryBytes > 2<<30 || l.Time < 0 {
+		return nil, fmt.Errorf("%w: a filter needs 64 KiB to 2 GiB of memory, and some time", btrlog.ErrInvalid)
+	}
+	f := &Filter{limits: l, runtime: wazero.NewRuntimeWithConfig(ctx, wazero.NewRuntimeConfig().
+		WithCloseOnContextDone(true).WithMemoryLimitPages(uint32(l.MemoryBytes/pageBytes)))}
+	wasm, err := boundTables(wasm)
+	if err == nil {
+		_, err = wasi.Instantiate(ctx, f.runtime)
+	}
+	if err == nil {
+		f.module, err = f.runtime.CompileModule(ctx, wasm)
+	}
+	if err == nil && (f.signature("buffer") != "i32 i32" || f.signature("filter") != "i64i64i32 i64" ||
+		len(f.module.ExportedMemories()) == 0) {
+		err = errors.New("it must export its memory, buffer(i32) -> i32 and filter(i64, i64, i32) -> i64")
+	}
+	if err != nil {
+		return nil, errors.Join(fmt.Errorf("the filter is unusable: %w", err), f.Close(ctx))
+	}
+	return f, nil
+}
+
+func (f *Filter) signature(name string) (text string) {
+	if d := f.module.ExportedFunctions()[name]; d != nil {
+		for _, types := range [][]api.ValueType{d.ParamTypes(), d.ResultTypes()} {
+			for _, t := range types {
+				text += api.ValueTypeName(t)
+			}
+			text += " "
+		}
+	}
+	return strings.TrimSpace(text)
+}
+
+// Close releases the module and all its instances.
+func (f *Filter) Close(ctx context.Context) error { return f.runtime.Close(ctx) }
+
+// Before returns a sink that passes the filter's output on. If the filter fails on a record, the
+// next sink gets all before that one, and the export ends there.
+func (f *Filter) Before(next export.Sink) export.Sink { return &sink{Filter: f, next: next} }
+
+type sink struct {
+	*Filter
+	next           export.Sink
+	instance       api.Module
+	buffer, filter api.Function
+	printed        firstBytes
+	records        []btrlog.Record
+	data           []byte
+}
+
+// firstBytes keeps the beginning of what a module prints about one record, such as a panic.
+type firstBytes []byte
+
+func (b *firstBytes) Write(p []byte) (int, error) {
+	*b = append(*b, p[:min(len(p), 200-len(*b))]...)
+	return len(p), nil
+}
+
+func (s *sink) Resume(ctx context.Context, log btrlog.LogInfo) (_ btrlog.LSN, err error) {
+	if s.instance != nil {
+		_ = s.instance.Close(ctx) // it has nothing to lose
+	}
+	limited, cancel := context.WithTimeout(ctx, max(s.limits.Time, 10*time.Second))
+	defer cancel()
+	instance, err := s.runtime.InstantiateModule(limited, s.module,
+		wazero.NewModuleConfig().WithName("").WithStartFunctions("_initialize").WithStderr(&s.printed))
+	if err != nil {
+		return 0, fmt.Errorf("the filter does not start: %s", s.explain(err))
+	}
+	s.instance, s.buffer, s.filter = instance, instance.ExportedFunction("buffer"), instance.ExportedFunction("filter")
+	return s.next.Resume(ctx, log)
+}
+
+func (s *sink) explain(err error) string {
+	cause, _, _ := strings.Cut(err.Error(), "\n")
+	if len(s.printed) > 0 {
+		cause += fmt.Sprintf(", after it printed %q", []byte(s.printed))
+	}
+	return fmt.Sprintf("%s; its limits are %v a record and %g MiB of memory", cause, s.limits.Time,
+		float64(s.limits.MemoryBytes)/(1<<20))
+}
+
+func (s *sink) Write(ctx context.Context, b export.Batch) error {
+	s.records, s.data = s.records[:0], s.data[:0]
+	for i, r := range b.Records {
+		var failure error
+		if len(s.data) < outputBytes {
+			if failure = s.apply(ctx, r); failure == nil {
+				continue
+			}
+		}
+		if r.LSN > b.First {
+			if err := s.next.Write(ctx, export.Batch{First: b.First, Last: r.LSN - 1, Records: s.records}); err != nil {
+				return err
+			}
+		}
+		if failure != nil {
+			return cmp.Or(ctx.Err(), fmt.Errorf("the filter fails on LSN %d: %s", r.LSN, s.explain(failure)))
+		}
+		return s.Write(ctx, export.Batch{First: r.LSN, Last: b.Last, Records: b.Records[i:]})
+	}
+	b.Records = s.records
+	return s.next.Write(ctx, b)
+}
+
+func (s *sink) apply(ctx context.Context, r btrlog.Record) error {
+	ctx, cancel := context.WithTimeoutCause(ctx, s.limits.Time, errTooSlow)
+	defer cancel()
+	s.printed = s.printed[:0]
+	stack := []uint64{uint64(len(r.Data)), 0, 0}
+	if err := s.buffer.CallWithStack(ctx, stack); err != nil {
+		return cmp.Or(context.Cause(ctx), err)
+	}
+	if !s.instance.Memory().Write(uint32(stack[0]), r.Data) {
+		return errors.New("its buffer is outside its memory")
+	}
+	stack[0], stack[1], stack[2] = uint64(r.LSN), uint64(r.Position), uint64(len(r.Data))
+	if err := s.filter.CallWithStack(ctx, stack); err != nil {
+		return cmp.Or(context.Cause(ctx), err)
+	}
+	result := int64(stack[0])
+	switch output, inside := s.instance.Memory().Read(uint32(result>>32), uint32(result)); {
+	case result == -1:
+	case result < 0:
+		return fmt.Errorf("it returned the error %d", result)
+	case !inside || len(output) > outputBytes:
+		return errors.New("its output is outside its memory, or above 64 MiB")
+	default:
+		s.data = append(s.data, output...)
+		r.Data = s.data[len(s.data)-len(output):]
+		s.records = append(s.records, r)
+	}
+	return nil
+}
+
+var errTooSlow = errors.New("it ran out of time")

@@ -1,0 +1,24 @@
+module github.com/btrlog/btrlog/integrations/streams
+
+go 1.26.0
+
+replace github.com/btrlog/btrlog => ../..
+
+require (
+	github.com/btrlog/btrlog v0.0.0-20261227075135-005f37228ad1
+	github.com/parquet-go/parquet-go v0.32.1
+	github.com/tetratelabs/wazero v1.12.0
+	golang.org/x/mod v0.43.0
+)
+
+require (
+	github.com/andybalholm/brotli v1.3.0 // indirect
+	github.com/google/uuid v1.6.0 // indirect
+	github.com/klauspost/compress v1.20.4 // indirect
+	github.com/parquet-go/bitpack v1.0.3 // indirect
+	github.com/parquet-go/jsonlite v1.5.5 // indirect
+	github.com/pierrec/lz4/v4 v4.1.33 // indirect
+	github.com/twpayne/go-geom v1.6.1 // indirect
+	golang.org/x/sys v0.48.0 // indirect
+	google.golang.org/protobuf v1.36.12 // indirect
+)

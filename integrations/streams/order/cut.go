@@ -1,0 +1,103 @@
+package order
+
+import (
+	"bytes"
+	"encoding/binary"
+	"fmt"
+	"slices"
+
+	"github.com/btrlog/btrlog"
+)
+
+// MaxMembers limits the logs of a group, including those that have left and still exist.
+const MaxMembers = 1024
+
+// Member is a log of a group.
+type Member struct {
+	Name string
+	ID   btrlog.LogID
+	// Ordered is its last record that has a place.
+	Ordered btrlog.LSN
+	Left    bool
+
+	joins uint64     // how often it has joined
+	count btrlog.LSN // of its records in this cut, which end with Ordered
+}
+
+func (m Member) first() btrlog.LSN { return m.Ordered - m.count + 1 }
+
+// cut is a record of the order log; see docs/format/STREAMS.md. It lists all members, so a reader
+// can begin at any cut.
+type cut struct {
+	lsn     btrlog.LSN
+	last    Place // the record's position
+	members []Member
+}
+
+const magic = "BtrCut1"
+
+func (c cut) encode() []byte {
+	b := binary.AppendUvarint([]byte(magic), uint64(c.last))
+	for _, m := range c.members {
+		state := m.joins << 1
+		if m.Left {
+			state++
+		}
+		for _, n := range []uint64{uint64(m.ID), uint64(m.Ordered), uint64(m.count), state, uint64(len(m.Name))} {
+			b = binary.AppendUvarint(b, n)
+		}
+		b = append(b, m.Name...)
+	}
+	return b
+}
+
+func decode(lsn btrlog.LSN, record []byte) (cut, error) {
+	b, ok := bytes.CutPrefix(record, []byte(magic))
+	number := func() uint64 {
+		v, n := binary.Uvarint(b)
+		b, ok = b[max(n, 0):], ok && n > 0
+		return v
+	}
+	c := cut{lsn: lsn, last: Place(number())}
+	for room := c.last; ok && len(b) > 0; {
+		m := Member{ID: btrlog.LogID(number()), Ordered: btrlog.LSN(number()), count: btrlog.LSN(number())}
+		state, length := number(), number()
+		if ok = ok && length <= uint64(len(b)) && m.count <= m.Ordered && Place(m.count) <= room; ok {
+			m.Name, m.joins, m.Left, b = string(b[:length]), state>>1, state&1 == 1, b[length:]
+			c.members, room = append(c.members, m), room-Place(m.count)
+		}
+	}
+	if !ok {
+		return c, fmt.Errorf("%w: LSN %d is not a cut of this version", ErrNotGroup, lsn)
+	}
+	return c, nil
+}
+
+func (c cut) index(id btrlog.LogID) int {
+	return slices.IndexFunc(c.members, func(m Member) bool { return m.ID == id })
+}
+
+// start returns the place of the first record that the cut has of member i and those behind it.
+func (c cut) start(i int) Place {
+	p := c.last + 1
+	for _, m := range c.members[i:] {
+		p -= Place(m.count)
+	}
+	return p
+}
+
+// successor returns a cut that orders nothing more.
+func (c cut) successor() cut {
+	c.lsn, c.members = c.lsn+1, slices.Clone(c.members)
+	for i := range c.members {
+		c.members[i].count = 0
+	}
+	return c
+}
+
+// extend orders member i through a committed LSN. A lower one changes nothing.
+func (c *cut) extend(i int, committed btrlog.LSN) {
+	m := &c.members[i]
+	more := max(committed, m.Ordered) - m.Ordered
+	m.Ordered, m.count, c.last = m.Ordered+more, m.count+more, c.last+Place(more)
+}

@@ -1,0 +1,199 @@
+// Package order gives the records of many logs one total order.
+//
+// Each writer keeps its own log, and commits in one round trip. A merger watches these members, and
+// appends cuts to the group's order log: how far each member is committed. The order is by cut,
+// then by member, then by LSN. It follows from committed records alone, so all readers agree on it.
+//
+//  1. Only the order log's writer appends a cut, and it continues the last one. So cuts never fall.
+//  2. A member's hold is set before a cut names it, and moves only after the cuts that need it are
+//     trimmed. So whatever has a place can be read.
+//
+// A record that had its place before another was appended comes first. Of two records that were
+// only committed, in different logs, either may.
+package order
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/btrlog/btrlog"
+)
+
+// Place is the number of a record in its group's order. Places are consecutive from 1.
+type Place uint64
+
+var (
+	// ErrNotGroup means that a log is not the order log of a group.
+	ErrNotGroup = errors.New("not the order log of a group")
+	// ErrNotMember means that a log has not joined the group, or has left it.
+	ErrNotMember = errors.New("not a member of the group")
+)
+
+// ownHold marks an order log, and keeps anything but Group.Trim from removing its cuts.
+const ownHold = "order"
+
+// Group is an order log and its members. It is safe for concurrent use. All logs of a group must be
+// readable with the client's keys.
+type Group struct {
+	client *btrlog.Client
+	cuts   *btrlog.Reader
+	recent recent
+}
+
+// Create creates a group without members, whose order log has the given name. It returns
+// [btrlog.ErrExists] if the group exists, and completes one whose creation was cut short.
+func Create(ctx context.Context, client *btrlog.Client, name string, o btrlog.LogOptions) (*Group, error) {
+	o.Positions = true
+	info, err := client.Create(ctx, name, o)
+	if errors.Is(err, btrlog.ErrExists) {
+		if info, _ = client.Info(ctx, name); info.Options.Positions && info.Epoch == 0 && info.Holds == nil {
+			err = nil
+		}
+	}
+	if err == nil {
+		err = client.SetHold(ctx, name, btrlog.Hold{Name: ownHold, Log: info.ID})
+	}
+	if err != nil {
+		return nil, err
+	}
+	return Open(ctx, client, name)
+}
+
+// Open opens a group. A Group that is not in use does no work, and needs no Close.
+func Open(ctx context.Context, client *btrlog.Client, name string) (*Group, error) {
+	info, err := client.Info(ctx, name)
+	if err != nil {
+		return nil, err
+	}
+	if !info.Options.Positions ||
+		!slices.ContainsFunc(info.Holds, func(h btrlog.Hold) bool { return h.Name == ownHold }) {
+		return nil, fmt.Errorf("log %s is %w: it lacks positions or the hold %q", name, ErrNotGroup, ownHold)
+	}
+	cuts, err := client.OpenReader(ctx, name)
+	if err != nil {
+		return nil, err
+	}
+	return &Group{client: client, cuts: cuts}, nil
+}
+
+// cutAt returns a committed cut. LSN 0 is the empty one before the first.
+func cutAt(ctx context.Context, r *btrlog.Reader, lsn btrlog.LSN) (cut, error) {
+	if lsn == 0 {
+		return cut{}, nil
+	}
+	record, err := r.Read(ctx, lsn, nil)
+	if err != nil {
+		return cut{}, err
+	}
+	return decode(lsn, record)
+}
+
+func (g *Group) lastCut(ctx context.Context) (cut, error) {
+	tail, err := g.cuts.Tail(ctx)
+	if err != nil {
+		return cut{}, err
+	}
+	return cutAt(ctx, g.cuts, tail)
+}
+
+func (g *Group) firstCut(ctx context.Context) (cut, error) {
+	info, err := g.client.Info(ctx, g.cuts.Name())
+	if err != nil {
+		return cut{}, err
+	}
+	return cutAt(ctx, g.cuts, info.TrimBefore)
+}
+
+// Info describes a group.
+type Info struct {
+	First, Last Place // that can be read; First is Last + 1 if there is none
+	Members     []Member
+}
+
+// Info returns the group's state. It covers every place that was known before the call.
+func (g *Group) Info(ctx context.Context) (Info, error) {
+	last, err := g.lastCut(ctx)
+	first := last
+	if err == nil && last.lsn > 0 {
+		first, err = g.firstCut(ctx)
+	}
+	return Info{first.start(0), last.last, last.members}, err
+}
+
+// holdPrefix is followed by the number of the join, so a trim cannot release a later join's hold.
+func (g *Group) holdPrefix() string { return "order." + g.cuts.ID().String() + "." }
+
+// Trim gives up the places below the given one, in whole cuts and except for the last cut. It moves
+// the group's holds, so that the members' own retention or trims can remove those records. It is
+// safe to repeat the call.
+func (g *Group) Trim(ctx context.Context, before Place) error {
+	c, err := g.lastCut(ctx)
+	if err != nil || c.lsn == 0 {
+		return err
+	}
+	if before > c.last+1 {
+		return fmt.Errorf("%w: cannot trim below place %d: the group ends at %d", btrlog.ErrInvalid, before, c.last)
+	}
+	if before <= c.last {
+		c.lsn, err = g.cuts.Seek(ctx, btrlog.Position(before))
+	}
+	if err == nil {
+		err = g.client.SetHold(ctx, g.cuts.Name(), btrlog.Hold{Name: ownHold, From: c.lsn, Log: g.cuts.ID()})
+	}
+	if err == nil {
+		err = g.client.Trim(ctx, g.cuts.Name(), c.lsn)
+	}
+	if err != nil && !errors.Is(err, btrlog.ErrTrimmed) {
+		return err
+	}
+	c, err = g.firstCut(ctx)
+	for _, m := range c.members {
+		err = errors.Join(err, g.moveHolds(ctx, m))
+	}
+	return err
+}
+
+// moveHolds lets a member keep only what its entry in the first cut needs.
+func (g *Group) moveHolds(ctx context.Context, m Member) error {
+	info, err := g.client.Info(ctx, m.Name)
+	if errors.Is(err, btrlog.ErrNotFound) || err == nil && info.ID != m.ID {
+		return nil
+	}
+	for _, h := range info.Holds {
+		suffix, ours := strings.CutPrefix(h.Name, g.holdPrefix())
+		switch joins, _ := strconv.ParseUint(suffix, 10, 64); {
+		case !ours || joins > m.joins:
+		case joins < m.joins || m.Left && m.count == 0:
+			err = errors.Join(err, g.client.ReleaseHold(ctx, m.Name, h))
+		case h.From < m.first():
+			h.From = m.first()
+			err = errors.Join(err, g.client.SetHold(ctx, m.Name, h))
+		}
+	}
+	return err
+}
+
+// Delete releases the group's holds, and deletes its order log. The members stay. It returns
+// [btrlog.ErrHeld] if somebody else holds the order log.
+func (g *Group) Delete(ctx context.Context) error {
+	info, err := g.client.Info(ctx, g.cuts.Name())
+	if err != nil {
+		return err
+	}
+	if len(info.Holds) > 1 {
+		return fmt.Errorf("%w: the order log has other holds than its own", btrlog.ErrHeld)
+	}
+	c, err := g.lastCut(ctx)
+	for _, m := range c.members {
+		m.joins += 2 // also that of a join which was cut short
+		err = errors.Join(err, g.moveHolds(ctx, m))
+	}
+	if err != nil {
+		return err
+	}
+	return g.client.DeleteHeld(ctx, g.cuts.Name())
+}

@@ -1,0 +1,148 @@
+package order
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sort"
+	"sync"
+	"time"
+
+	"github.com/btrlog/btrlog"
+)
+
+const (
+	recentCuts = 256
+	// followFor is how long the order log is followed after the last call of Place.
+	followFor = 10 * time.Second
+)
+
+// recent is the end of the order log, which all calls of Place share.
+type recent struct {
+	mu      sync.Mutex
+	cuts    []cut // consecutive; a slice that was handed out never changes
+	changed *change
+	idle    *time.Timer // nil unless a follower runs
+}
+
+// change is closed by the next cut, or by the follower's end.
+type change struct {
+	done chan struct{}
+	err  error
+}
+
+func (g *Group) recentCuts() ([]cut, *change) {
+	r := &g.recent
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.idle == nil {
+		ctx, cancel := context.WithCancel(context.Background())
+		r.idle, r.changed = time.AfterFunc(followFor, cancel), &change{done: make(chan struct{})}
+		go func() { r.add(cut{}, g.follow(ctx)) }()
+	}
+	r.idle.Reset(followFor)
+	return r.cuts, r.changed
+}
+
+func (r *recent) add(c cut, err error) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.cuts = append(r.cuts[max(0, len(r.cuts)-recentCuts):], c); err != nil {
+		r.cuts, r.idle, r.changed.err = nil, nil, err
+	}
+	close(r.changed.done)
+	r.changed = &change{done: make(chan struct{})}
+}
+
+// follow ends only with an error.
+func (g *Group) follow(ctx context.Context) error {
+	c, err := g.lastCut(ctx)
+	if err != nil {
+		return err
+	}
+	g.recent.add(c, nil)
+	for record, err := range g.cuts.Follow(ctx, c.lsn+1) {
+		if err == nil {
+			c, err = decode(record.LSN, record.Data)
+		}
+		if err != nil {
+			return err
+		}
+		g.recent.add(c, nil)
+	}
+	return context.Canceled
+}
+
+// Place waits until a member's record has its place, which also means that it is committed. The
+// member's ID is in [btrlog.WriterInfo]. If the record's writer was fenced before its Sync
+// returned, that LSN may belong to another record.
+//
+// Without a deadline, Place waits for 30 seconds. It returns [btrlog.ErrUnavailable] if the time
+// runs out, [ErrNotMember], or [btrlog.ErrTrimmed] if the place was trimmed.
+func (g *Group) Place(ctx context.Context, member btrlog.LogID, lsn btrlog.LSN) (Place, error) {
+	if _, has := ctx.Deadline(); !has {
+		var cancel func()
+		ctx, cancel = context.WithTimeout(ctx, 30*time.Second)
+		defer cancel()
+	}
+	for w := (wanted{member, lsn}); ; {
+		cuts, changed := g.recentCuts()
+		if i := sort.Search(len(cuts), func(i int) bool { return w.orderedBy(cuts[i]) }); i < len(cuts) {
+			return g.search(ctx, w, cuts[i])
+		}
+		if len(cuts) > 0 && w.outside(cuts[len(cuts)-1]) { // unless the follower has yet to see a join
+			if c, err := g.lastCut(ctx); err == nil && w.outside(c) {
+				return 0, fmt.Errorf("log %v is %w", member, ErrNotMember)
+			}
+		}
+		select {
+		case <-ctx.Done():
+			return 0, &btrlog.Error{Kind: btrlog.ErrUnavailable, Op: "place", Log: g.cuts.Name(), Unknown: true,
+				Retryable: true, Err: fmt.Errorf("LSN %d has no place yet; is a merger running? %w", lsn, ctx.Err())}
+		case <-changed.done:
+		}
+		switch err := changed.err; {
+		case err == nil, errors.Is(err, context.Canceled):
+		case passes(err), errors.Is(err, btrlog.ErrTrimmed):
+			pause(ctx, retryAfter)
+		default:
+			return 0, err
+		}
+	}
+}
+
+type wanted struct {
+	member btrlog.LogID
+	lsn    btrlog.LSN
+}
+
+func (w wanted) orderedBy(c cut) bool {
+	i := c.index(w.member)
+	return i >= 0 && c.members[i].Ordered >= w.lsn
+}
+
+func (w wanted) outside(c cut) bool {
+	i := c.index(w.member)
+	return i < 0 || c.members[i].Left && !w.orderedBy(c)
+}
+
+// search finds the place of a record that the given cut or an earlier one has ordered.
+func (g *Group) search(ctx context.Context, w wanted, c cut) (Place, error) {
+	for low := btrlog.LSN(1); ; {
+		if i := c.index(w.member); w.lsn >= c.members[i].first() {
+			return c.start(i) + Place(w.lsn-c.members[i].first()), nil
+		}
+		if low >= c.lsn {
+			return 0, fmt.Errorf("%w: the group %s no longer has LSN %d", btrlog.ErrTrimmed, g.cuts.Name(), w.lsn)
+		}
+		middle := low + (c.lsn-low)/2
+		switch earlier, err := cutAt(ctx, g.cuts, middle); {
+		case err == nil && w.orderedBy(earlier):
+			c = earlier
+		case err == nil || errors.Is(err, btrlog.ErrTrimmed):
+			low = middle + 1
+		default:
+			return 0, err
+		}
+	}
+}

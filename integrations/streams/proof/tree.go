@@ -1,0 +1,127 @@
+package proof
+
+import (
+	"context"
+	"errors"
+	"maps"
+
+	"golang.org/x/mod/sumdb/tlog"
+
+	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/objstore"
+)
+
+const (
+	// tileHeight makes a full tile 128 KiB, so a tree costs one PUT for 4,096 records.
+	tileHeight     = 12
+	checkpointName = "checkpoint"
+)
+
+// folder has one log's tree, in the cluster's object store.
+type folder struct {
+	store  objstore.Store
+	prefix string
+}
+
+func folderOf(client *btrlog.Client, id btrlog.LogID) folder {
+	store, root := client.ObjectStore()
+	return folder{store, root + "proofs/" + id.String() + "/"}
+}
+
+func (f folder) read(ctx context.Context, name string) ([]byte, objstore.Info, error) {
+	return objstore.ReadAll(ctx, f.store, f.prefix+name, tlog.HashSize<<tileHeight)
+}
+
+// Latest returns the newest signed checkpoint that the store shows. Pass it to [Open].
+func Latest(ctx context.Context, client *btrlog.Client, log btrlog.LogID) ([]byte, error) {
+	signed, _, err := folderOf(client, log).read(ctx, checkpointName)
+	return signed, err
+}
+
+// tree reads hashes, and checks each tile against its checkpoint.
+type tree struct {
+	ctx context.Context
+	folder
+	Checkpoint
+	tiles map[tlog.Tile][]byte // that were checked
+}
+
+func newTree(ctx context.Context, f folder, c Checkpoint) *tree {
+	return &tree{ctx, f, c, map[tlog.Tile][]byte{}}
+}
+
+func (*tree) Height() int { return tileHeight }
+
+func (t *tree) ReadTiles(tiles []tlog.Tile) (data [][]byte, err error) {
+	data = make([][]byte, len(tiles))
+	for i, tile := range tiles {
+		if data[i] = t.tiles[tile]; data[i] == nil {
+			if data[i], _, err = t.read(t.ctx, tile.Path()); err != nil {
+				return nil, err
+			}
+		}
+	}
+	return data, nil
+}
+
+// SaveTiles keeps the partial tiles for good, because the signer deletes them when the tree grows.
+func (t *tree) SaveTiles(tiles []tlog.Tile, data [][]byte) {
+	if len(t.tiles) > 32 {
+		maps.DeleteFunc(t.tiles, func(tile tlog.Tile, _ []byte) bool { return tile.W == 1<<tileHeight })
+	}
+	for i, tile := range tiles {
+		t.tiles[tile] = data[i]
+	}
+}
+
+func (t *tree) ReadHashes(indexes []int64) ([]tlog.Hash, error) {
+	if len(indexes) == 0 {
+		return nil, nil
+	}
+	hashes, err := tlog.TileHashReader(tlog.Tree{N: t.size(), Hash: t.Root}, t).ReadHashes(indexes)
+	if err != nil && !objstore.Retryable(err) && !errors.Is(err, objstore.ErrDenied) && t.ctx.Err() == nil {
+		return nil, mismatch("the tree under %s is changed or incomplete: %v", t.prefix, err)
+	}
+	return hashes, err
+}
+
+// extends fails unless the tree has everything that an earlier checkpoint has.
+func (t *tree) extends(earlier Checkpoint) error {
+	switch {
+	case t.origin() != earlier.origin():
+		return mismatch("the store has the tree %s instead of %s", t.origin(), earlier.origin())
+	case t.Last < earlier.Last:
+		return mismatch("the store was rolled back: its tree ends at LSN %d, the checkpoint at %d", t.Last,
+			earlier.Last)
+	}
+	root, err := tlog.TreeHash(earlier.size(), t)
+	if err == nil && root != earlier.Root {
+		return mismatch("the store has another history up to LSN %d", earlier.Last)
+	}
+	return err
+}
+
+// treeFor returns the store's tree, whose first part is the trusted checkpoint's. It need not check
+// who has signed the rest, so a checkpoint outlives its key.
+func treeFor(ctx context.Context, client *btrlog.Client, trusted Checkpoint) (t *tree, failure error) {
+	for range 10 { // the signer may replace the checkpoint, and delete its partial tiles
+		signed, err := Latest(ctx, client, trusted.ID)
+		if errors.Is(err, objstore.ErrNotFound) {
+			return nil, mismatch("the store was rolled back, or is another: it has no tree of log %s", trusted.Log)
+		} else if err != nil {
+			return nil, err
+		}
+		latest, err := Parse(signed)
+		if err != nil {
+			return nil, mismatch("the store's checkpoint is damaged")
+		}
+		if t != nil && latest == t.Checkpoint {
+			break
+		}
+		t = newTree(ctx, folderOf(client, trusted.ID), latest)
+		if failure = t.extends(trusted); failure == nil {
+			break
+		}
+	}
+	return t, failure
+}

@@ -1,0 +1,264 @@
+package test
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"io"
+	"math/rand/v2"
+	"os"
+	"os/exec"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/integrations/streams/order"
+	"github.com/btrlog/btrlog/internal/testkit/cluster"
+	"github.com/btrlog/btrlog/internal/testkit/process"
+	"github.com/btrlog/btrlog/internal/testkit/wait"
+)
+
+var members = strings.Fields("w0 w1 w2 w3 w4 w5 w6 w7")
+
+// write appends until it fails. Each record names a place that existed before it. For each that is
+// committed, write prints the record and its place, or 0 if it has not waited for that.
+func write(ctx context.Context, client *btrlog.Client, log string, out io.Writer) error {
+	g, err := order.Open(ctx, client, "group")
+	if err != nil {
+		return err
+	}
+	w, err := client.OpenWriter(ctx, log, btrlog.WriterOptions{})
+	for i, info, tick := 0, (order.Info{}), time.Tick(10*time.Millisecond); err == nil; i++ {
+		if <-tick; i%8 == 0 {
+			info, _ = g.Info(ctx)
+		}
+		record := fmt.Appendf(nil, "%d/%s/%d/%d", info.Last, log, w.Info().Epoch, i)
+		var lsn btrlog.LSN
+		if lsn, err = w.Append(ctx, record); err == nil {
+			err = w.Sync(ctx, lsn)
+		}
+		if err == nil {
+			_, err = fmt.Fprintf(out, "%s 0\n", record)
+		}
+		if err == nil && i%5 == 4 {
+			place, _ := g.Place(ctx, w.Info().ID, lsn)
+			_, err = fmt.Fprintf(out, "%s %d\n", record, place)
+		}
+	}
+	return err
+}
+
+func init() {
+	if log, store, ok := strings.Cut(os.Getenv("GROUP_WRITER"), " "); ok {
+		client, err := btrlog.Connect(context.Background(), btrlog.Config{StoreURL: store, Timeout: time.Minute})
+		if err == nil {
+			err = write(context.Background(), client, log, os.Stdout)
+		}
+		panic(err)
+	}
+}
+
+type output struct {
+	sync.Mutex
+	text []byte
+}
+
+func (o *output) Write(p []byte) (int, error) {
+	o.Lock()
+	defer o.Unlock()
+	o.text = append(o.text, p...)
+	return len(p), nil
+}
+
+func (o *output) lines() int {
+	o.Lock()
+	defer o.Unlock()
+	return bytes.Count(o.text, []byte("\n"))
+}
+
+// actor is started by a call, and killed by the result.
+type actor func() (kill func())
+
+// world is eight writers, two mergers, three nodes and three readers.
+type world struct {
+	writer func(log string, out io.Writer) actor
+	merger actor
+	node   func(i int) actor // the first call finds the node running
+	reader func(out io.Writer) actor
+}
+
+func (w world) shake(t *testing.T, client *btrlog.Client, seed uint64, more func(faults int) bool) {
+	ctx, random := t.Context(), rand.New(rand.NewPCG(seed, 0))
+	g := must(order.Create(ctx, client, "group", btrlog.LogOptions{}))(t)
+	var actors []actor
+	outputs := make([]output, 8+3)
+	for i, log := range members {
+		must(client.Create(ctx, log, btrlog.LogOptions{SegmentBytes: 64 << 10, FlushAge: time.Second}))(t)
+		actors = append(actors, w.writer(log, &outputs[i]))
+	}
+	cluster.Must(t, g.Join(ctx, members...))
+	actors = append(actors, w.merger, w.merger, w.node(0), w.node(1), w.node(2),
+		w.reader(&outputs[8]), w.reader(&outputs[9]), w.reader(&outputs[10]))
+	var kill []func()
+	for _, start := range actors {
+		kill = append(kill, start())
+	}
+	progress := func() {
+		enough := outputs[8].lines() + 1 + random.IntN(100)
+		wait.For(t, "more places", func() bool { return outputs[8].lines() > enough })
+	}
+	faults := 0
+	for ; more(faults); faults++ {
+		progress()
+		if log := members[random.IntN(8)]; random.IntN(8) == 0 {
+			wait.For(t, "a leave and a join", func() bool {
+				return g.Leave(ctx, log) == nil && g.Join(ctx, log) == nil
+			})
+		}
+		i := []int{random.IntN(8), 8 + random.IntN(2), 10 + random.IntN(3)}[(faults+int(seed))%3]
+		if kill[i](); random.IntN(2) == 0 {
+			progress()
+		}
+		kill[i] = actors[i]()
+	}
+	var reports []byte
+	for i, log := range members {
+		kill[i]()
+		add(t, client, log) // this decides what was in flight
+		if r := must(client.OpenReader(ctx, log))(t); must(r.Tail(ctx))(t) > 0 {
+			must(g.Place(cluster.Patient(t), r.ID(), r.Committed()))(t)
+		}
+		reports = append(reports, outputs[i].text[:bytes.LastIndexByte(outputs[i].text, '\n')+1]...)
+	}
+	var final output
+	cluster.Must(t, cat(ctx, g, order.ReadOptions{}, &final))
+	for i := range 3 {
+		wait.For(t, "a reader's end", func() bool { return outputs[8+i].lines() >= final.lines() })
+		kill[13+i]()
+		equal(t, bytes.Equal(outputs[8+i].text, final.text), true)
+	}
+	judge(t, string(final.text), string(reports))
+	t.Logf("%d kills, %d places", faults, final.lines())
+}
+
+func cat(ctx context.Context, g *order.Group, o order.ReadOptions, out io.Writer) error {
+	for r, err := range g.Read(ctx, o) {
+		if err == nil {
+			_, err = fmt.Fprintf(out, "%d\t%s\t%d\t%s\n", r.Place, r.Log, r.LSN, r.Data)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func judge(t *testing.T, ordered, reports string) {
+	var place, lsn, after int
+	var log, record string
+	places, lsns := map[string]int{}, map[string]int{}
+	for line := range strings.Lines(ordered) {
+		must(fmt.Sscan(line, &place, &log, &lsn, &record))(t)
+		must(fmt.Sscanf(record, "%d/", &after))(t)
+		if place != len(places)+1 || lsn != lsns[log]+1 || places[record] != 0 || place <= after {
+			t.Fatalf("out of order: %s", line)
+		}
+		places[record], lsns[log] = place, lsn
+	}
+	equal(t, reports != "", true)
+	for line := range strings.Lines(reports) {
+		if must(fmt.Sscan(line, &record, &place))(t); places[record] == 0 || place != 0 && place != places[record] {
+			t.Fatalf("a writer reports %q, but the record has place %d", line, places[record])
+		}
+	}
+}
+
+// A client that is closed says no goodbye, like one that is killed.
+func TestOrderUnderFaultsInProcess(t *testing.T) {
+	t.Parallel()
+	for s := *seed; s < *seed+*seeds; s++ {
+		t.Run(fmt.Sprint("seed", s), func(t *testing.T) {
+			t.Parallel()
+			c, ctx := cluster.NewPlain(t, cluster.OneShard, cluster.Three...), t.Context()
+			patient := func(cfg *btrlog.Config) { cfg.Timeout = time.Minute }
+			host := func(work func(*btrlog.Client, *order.Group) error) actor {
+				return func() func() {
+					client, done := c.Client(patient), make(chan error, 1)
+					g := must(order.Open(ctx, client, "group"))(t)
+					go func() { done <- work(client, g) }()
+					kill := sync.OnceFunc(func() {
+						if len(done) > 0 && ctx.Err() == nil {
+							t.Errorf("a client has given up: %v", <-done)
+							return
+						}
+						cluster.Must(t, client.Close())
+						<-done
+					})
+					t.Cleanup(kill)
+					return kill
+				}
+			}
+			world{
+				func(log string, out io.Writer) actor {
+					return host(func(client *btrlog.Client, _ *order.Group) error {
+						return write(ctx, client, log, out)
+					})
+				},
+				host(func(_ *btrlog.Client, g *order.Group) error {
+					return g.Merge(ctx, order.MergeOptions{Takeover: 300 * time.Millisecond, Logger: cluster.Logger(t)})
+				}),
+				func(i int) actor {
+					return func() func() {
+						if c.Nodes[cluster.Three[i]] == nil {
+							c.Start(cluster.Three[i])
+						}
+						return func() { c.Stop(cluster.Three[i]) }
+					}
+				},
+				func(out io.Writer) actor {
+					return host(func(_ *btrlog.Client, g *order.Group) error {
+						return cat(ctx, g, order.ReadOptions{Follow: true}, out)
+					})
+				},
+			}.shake(t, c.Client(patient), s, func(faults int) bool { return faults < 6 })
+		})
+	}
+}
+
+func TestOrderUnderFaultsWithProcesses(t *testing.T) {
+	n := startNodes(t)
+	program := func(command func() *exec.Cmd, out io.Writer) actor {
+		return func() func() {
+			cmd := command()
+			cmd.Stdout = out
+			p := process.MustStart(t, cmd)
+			return func() {
+				equal(t, p.Exited(), false)
+				p.Kill()
+			}
+		}
+	}
+	began := time.Now()
+	world{
+		func(log string, out io.Writer) actor {
+			return program(func() *exec.Cmd {
+				return exec.Command("env", "GROUP_WRITER="+log+" "+n.StoreURL(),
+					os.Args[0])
+			}, out)
+		},
+		program(func() *exec.Cmd { return n.command("group merge group") }, nil),
+		func(i int) actor {
+			return func() func() {
+				if !n.Nodes[i].Running() {
+					n.Nodes[i].MustStart(t)
+				}
+				return n.Nodes[i].Kill
+			}
+		},
+		func(out io.Writer) actor {
+			return program(func() *exec.Cmd { return n.command("group cat --follow group") }, out)
+		},
+	}.shake(t, n.client(t), *seed, func(faults int) bool { return faults < 3 || time.Since(began) < *duration })
+}
