@@ -92,3 +92,35 @@ func TestAwait(t *testing.T) {
 	_, err = r.Await(ctx, last+1)
 	failsWith(t, btrlog.ErrNotFound, err)
 }
+
+// One node's reply proves only the record that it carries.
+func TestAwaitReturnsTheEndOfABacklog(t *testing.T) {
+	t.Parallel()
+	c := cluster.New(t, cluster.Three...)
+	client, ctx := c.Client(), cluster.Patient(t)
+	c.Create(client, "log", btrlog.LogOptions{})
+	w := c.Writer(client, "log")
+	r, last := c.Reader(client, "log"), cluster.Fill(t, w, 1000)
+	var err error
+	for calls, known := 0, btrlog.LSN(0); known < last; calls++ {
+		if known, err = r.Await(ctx, known+1); err != nil || calls > 100 {
+			t.Fatalf("after %d calls: LSN %d, %v", calls, known, err)
+		}
+	}
+}
+
+func TestShortAwaitsFindADeadWritersLastRecord(t *testing.T) {
+	t.Parallel()
+	c := cluster.New(t, cluster.Three...)
+	client, dying, ctx := c.Client(), c.Client(), cluster.Patient(t)
+	c.Create(client, "log", btrlog.LogOptions{})
+	last := cluster.Fill(t, c.Writer(dying, "log"), 100)
+	cluster.Must(t, dying.Close())
+	for r := c.Reader(client, "log"); r.Committed() < last; {
+		brief, cancel := context.WithTimeout(ctx, 500*time.Millisecond)
+		_, err := r.Await(brief, last)
+		if cancel(); ctx.Err() != nil {
+			t.Fatal(err)
+		}
+	}
+}

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"time"
 
+	"github.com/btrlog/btrlog/internal/client/conn"
 	"github.com/btrlog/btrlog/internal/client/failure"
 	"github.com/btrlog/btrlog/internal/protocol"
 )
@@ -16,19 +17,25 @@ func (r *Reader) Await(ctx context.Context, lsn protocol.LSN) (protocol.LSN, err
 	defer cancel(nil)
 	defer context.AfterFunc(r.client.Ctx, func() { cancel(failure.ErrClosed) })()
 	p, nowhere := pollState{reader: r, pause: minPoll}, newSink(func(chunk) bool { return true })
-	for next, checked := lsn, time.Now(); next == lsn && r.Committed() < lsn; {
+	for next := lsn; next == lsn && r.Committed() < lsn; {
 		var err error
-		switch next, err = p.wait(ctx, lsn, nowhere); {
+		if now := time.Now(); r.awaited.Load() == nil {
+			r.awaited.Store(&now)
+		}
+		if !r.awaitedLong() {
+			next, err = p.wait(ctx, lsn, nowhere)
+		}
+		switch {
 		case err != nil || next > lsn || r.Committed() >= lsn:
 		case ctx.Err() != nil:
 			return 0, r.client.Finish(op, r.name, failure.Waited(op, r.name, ctx, "waiting for LSN %d", lsn))
-		case time.Since(checked) < reloadInterval:
+		case !r.awaitedLong():
 			next, err = r.produce(ctx, op, lsn, lsn, nowhere)
 		default: // a writer may have died before it told any node of its last commit
 			brief, done := context.WithTimeout(ctx, reloadInterval)
 			_, err = r.Tail(brief)
 			done()
-			checked = time.Now()
+			r.awaited.Store(nil)
 		}
 		switch {
 		case err == nil || ctx.Err() != nil:
@@ -40,5 +47,30 @@ func (r *Reader) Await(ctx context.Context, lsn protocol.LSN) (protocol.LSN, err
 			return 0, r.client.Finish(op, r.name, err)
 		}
 	}
+	r.awaited.Store(nil)
+	r.confirm(ctx, p.claimed)
 	return max(lsn, r.Committed()), nil
+}
+
+// awaitedLong counts across calls, whose deadlines may all be short.
+func (r *Reader) awaitedLong() bool {
+	since := r.awaited.Load()
+	return since != nil && time.Since(*since) >= reloadInterval
+}
+
+// confirm tries to raise Committed to a watermark that one node has claimed. By itself, a node is
+// believed only as far as the records that it sends (LY8).
+func (r *Reader) confirm(ctx context.Context, claimed protocol.LSN) {
+	if claimed <= r.Committed() {
+		return
+	}
+	v := r.View()
+	q := r.inquire(ctx, v.Ensemble, protocol.Read{Log: r.id}, conn.AskTimeout)
+	defer q.close()
+	q.sendRest()
+	for patience := time.Duration(0); !q.complete() && r.Committed() < claimed && q.next(patience) >= 0; {
+		if q.settle(); q.replied() >= v.Qw {
+			patience = stragglerWait
+		}
+	}
 }

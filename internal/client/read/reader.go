@@ -60,6 +60,8 @@ type Reader struct {
 
 	hotRecords, coldRecords atomic.Uint64
 	latency                 atomic.Int64 // duration of the last successful read from a node
+	// awaited is since when calls of Await have waited in vain, or nil.
+	awaited atomic.Pointer[time.Time]
 
 	metadata *meta.LogRecord // the metadata that merge uses; guarded by mu, and never modified
 }

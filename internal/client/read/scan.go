@@ -353,6 +353,7 @@ type pollState struct {
 	reader   *Reader
 	pause    time.Duration // delay before the next poll if the node replies immediately
 	more     protocol.LSN  // records to ask for, behind the next one
+	claimed  protocol.LSN  // the watermark in the last reply, which no other node has confirmed
 	inOutage bool
 	refresh  *refresh  // nil once its result has been seen
 	failedAt time.Time // when the last refresh failed; zero if it succeeded
@@ -409,6 +410,9 @@ func (p *pollState) wait(ctx context.Context, next protocol.LSN, out *sink) (pro
 		return next, p.watchMetadata()
 	}
 	cancel() // the witness is not needed while the consumer is slow
+	if reply != nil {
+		p.claimed = reply.CLSN
+	}
 	f, ok := r.acceptReply(reply, next, nil)
 	if ok && len(f.records) > 0 {
 		p.progress()
