@@ -42,7 +42,8 @@ type sink struct {
 	buffer bytes.Buffer
 }
 
-// New returns a sink for one log. Files other than the last may be deleted at any time.
+// New returns a sink for one log. Files other than the last may be deleted, unless a second
+// exporter may still run.
 func New(folder Folder, format Format) export.Sink { return &sink{folder: folder, format: format} }
 
 func (s *sink) name() string { return fmt.Sprintf("%020d.%s", s.chain, s.format) }
@@ -92,7 +93,8 @@ func (s *sink) Resume(ctx context.Context, log btrlog.LogInfo) (next btrlog.LSN,
 		} else if err == nil {
 			last := s.format.lastLSN(body)
 			if last < s.chain {
-				return 0, fmt.Errorf("%s in %v is damaged; delete it to have it written again", s.name(), s.folder)
+				return 0, fmt.Errorf("%s in %v is damaged; delete it and any %s* to have it written again",
+					s.name(), s.folder, skipPrefix)
 			}
 			s.chain = last + 1
 		}

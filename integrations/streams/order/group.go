@@ -47,6 +47,9 @@ type Group struct {
 // Create creates a group without members, whose order log has the given name. It returns
 // [btrlog.ErrExists] if the group exists, and completes one whose creation was cut short.
 func Create(ctx context.Context, client *btrlog.Client, name string, o btrlog.LogOptions) (*Group, error) {
+	if o.Durability == btrlog.Memory {
+		return nil, fmt.Errorf("%w: the order must be on disk, or a power failure could change it", btrlog.ErrInvalid)
+	}
 	o.Positions = true
 	info, err := client.Create(ctx, name, o)
 	if errors.Is(err, btrlog.ErrExists) {

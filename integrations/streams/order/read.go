@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"iter"
+	"time"
 
 	"github.com/btrlog/btrlog"
 )
@@ -116,9 +117,14 @@ func (r *reading) run(ctx context.Context, g *Group, yield func(Record, error) b
 type source struct {
 	reader *btrlog.Reader
 	end    btrlog.LSN
+	scans  int
 	next   func() (btrlog.Record, error, bool)
 	stop   func()
 }
+
+// lookAheadEvery is the number of scans after which a source asks how far its member is committed.
+// A scan does not find that out, and with one for each cut, a reader would never catch up.
+const lookAheadEvery = 8
 
 // fetch must be called with consecutive LSNs for each member.
 func (r *reading) fetch(ctx context.Context, m Member, lsn btrlog.LSN) (btrlog.Record, error) {
@@ -133,6 +139,11 @@ func (r *reading) fetch(ctx context.Context, m Member, lsn btrlog.LSN) (btrlog.R
 	}
 	if lsn > s.end {
 		s.stop()
+		if s.scans++; s.scans%lookAheadEvery == 1 && !r.ArchiveOnly {
+			brief, cancel := context.WithTimeout(ctx, 2*time.Second)
+			_, _ = s.reader.Await(brief, m.Ordered) // the scan reports what is wrong
+			cancel()
+		}
 		s.end = max(m.Ordered, s.reader.Committed())
 		s.next, s.stop = iter.Pull2(s.reader.Scan(ctx, lsn, s.end))
 	}

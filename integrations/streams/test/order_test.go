@@ -2,6 +2,7 @@ package test
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"strings"
 	"sync"
@@ -113,4 +114,11 @@ func TestAGoneRecordIsNeverSkipped(t *testing.T) {
 	}
 	_, err := read(t, g, cold)
 	fails(t, err, nil, "place 1")
+}
+
+func TestAnOrderInMemoryIsRefused(t *testing.T) {
+	t.Parallel()
+	client := cluster.NewPlain(t, cluster.OneShard, cluster.Three...).Client()
+	_, err := order.Create(t.Context(), client, "group", btrlog.LogOptions{Durability: btrlog.Memory})
+	equal(t, errors.Is(err, btrlog.ErrInvalid), true)
 }
