@@ -64,6 +64,16 @@ std::set<std::string> FamiliesOf(const Path& directory) {
   return {names.begin(), names.end()};
 }
 
+bool HasLog(const Target& target) {
+  try {
+    target.client->info(target.log);
+    return true;
+  } catch (const btrlog::Error& e) {
+    if (e.code() != BTRLOG_NOT_FOUND) throw;
+    return false;
+  }
+}
+
 // What the log says about a directory.
 class Survey {
  public:
@@ -200,10 +210,11 @@ Target::Target(const std::string& uri) {
 }
 
 void Target::CatchUp(const Path& directory) const {
-  if (adopt || fs::exists(directory / kOpened) || !fs::exists(directory / "CURRENT")) return;
+  if (fs::exists(directory / kOpened) || !fs::exists(directory / "CURRENT")) return;
+  if (adopt && !HasLog(*this)) return;
   Survey survey(*this, directory);
   survey.ReadTo(survey.Tail());
-  survey.Restore();
+  if (survey.needed) survey.Restore();
 }
 
 void Target::Trim(const Path& checkpoint) const {
@@ -251,6 +262,7 @@ void Mirror::Adopt(const Fingerprint& fingerprint) {
     Read(wal.second, WholeRecords(wal.second), [&](const std::string& block) { Write(wal.first, block); });
   }
   Manifest(fingerprint);
+  writer_.sync(Append({Kind::kData}));  // of no WAL; from here on, the log is not vacant
   state_.reset();  // DestroyDB may follow, and would delete WALs that this state needs
 }
 
@@ -260,7 +272,7 @@ btrlog::Lsn Mirror::Append(const Entry& entry) {
   bool begins = std::exchange(is_new_, false);  // not at the lock, which DestroyDB takes too
   lock.unlock();
   if (begins) Append({Kind::kNew});
-  thread_local std::string record;
+  std::string record;  // not thread_local: a static database may write after those are destroyed
   try {
     entry.Encode(&record);
     btrlog::Lsn lsn = writer_.append(record);

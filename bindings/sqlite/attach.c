@@ -31,10 +31,16 @@ static Path beside(const Database *db, const char *suffix) {
   return path;
 }
 
+/* With journal_mode=PERSIST, a finished journal stays, with a header of zeros. */
 static bool has_journal(const Database *db) {
   struct stat s;
-  return (stat(beside(db, "-wal").text, &s) == 0 && s.st_size > 0) ||
-         (stat(beside(db, "-journal").text, &s) == 0 && s.st_size > 0);
+  if (stat(beside(db, "-wal").text, &s) == 0 && s.st_size > 0) return true;
+  int fd = open(beside(db, "-journal").text, O_RDONLY | O_CLOEXEC);
+  if (fd < 0) return errno != ENOENT;
+  char first = 0;
+  bool unfinished = read(fd, &first, 1) < 0 || first != 0;
+  close(fd);
+  return unfinished;
 }
 
 static int64_t modified_ns(const struct stat *s) { return s->st_mtim.tv_sec * 1000000000 + s->st_mtim.tv_nsec; }

@@ -124,8 +124,13 @@ static int file_traits(sqlite3_file *file) {
   return SQLITE_IOCAP_POWERSAFE_OVERWRITE;
 }
 
-static int file_read(sqlite3_file *f, void *data, int size, sqlite3_int64 offset) {
-  return ((File *)f)->db->broken ? SQLITE_IOERR_READ : LOCAL(f, xRead, data, size, offset);
+/* After a commit frame, SQLite may still read its WAL and grow its index. If either fails, it rolls back a transaction
+ * that the log has. */
+static int file_read(sqlite3_file *file, void *data, int size, sqlite3_int64 offset) {
+  File *f = (File *)file;
+  int rc = f->db->broken ? SQLITE_IOERR_READ : LOCAL(f, xRead, data, size, offset);
+  if (f == f->wal && rc != SQLITE_OK && rc != SQLITE_IOERR_SHORT_READ) f->db->broken = true;
+  return rc;
 }
 static int shm_lock(sqlite3_file *f, int offset, int n, int flags) {
   return ((File *)f)->db->broken && flags & SQLITE_SHM_LOCK ? SQLITE_IOERR_SHMLOCK
@@ -138,7 +143,9 @@ static int file_unlock(sqlite3_file *f, int level) { return LOCAL(f, xUnlock, le
 static int file_reserved(sqlite3_file *f, int *result) { return LOCAL(f, xCheckReservedLock, result); }
 static int file_sector(sqlite3_file *f) { return LOCAL(f, xSectorSize); }
 static int shm_map(sqlite3_file *f, int page, int size, int extend, void volatile **at) {
-  return LOCAL(f, xShmMap, page, size, extend, at);
+  int rc = LOCAL(f, xShmMap, page, size, extend, at);
+  if (extend && page > 0 && rc != SQLITE_OK) ((File *)f)->db->broken = true;
+  return rc;
 }
 static void shm_barrier(sqlite3_file *f) { LOCAL(f, xShmBarrier); }
 static int shm_unmap(sqlite3_file *f, int remove) { return LOCAL(f, xShmUnmap, remove); }

@@ -85,6 +85,8 @@ func TestRocksDBNeverLeavesAGap(t *testing.T) {
 	early := n.checkpoint(t, "", dir)
 	run(t, n.rocks("ldb", "", dir, "put", "b", "2"))
 	refused(t, "adopt:true", n.rocks("ldb", "db", dir, "put", "c", "3"))
+	run(t, n.rocks("ldb", "db?adopt:true", dir, "compact"))
+	refused(t, "holds a database", n.rocks("ldb", "db", t.TempDir(), "put", "e", "5", "--create_if_missing"))
 	run(t, n.rocks("ldb", "db?adopt:true", dir, "put", "c", "3"))
 	saved := n.checkpoint(t, "db", dir)
 	run(t, n.rocks("ldb", "db", dir, "put", "d", "4"))
@@ -93,6 +95,7 @@ func TestRocksDBNeverLeavesAGap(t *testing.T) {
 	for _, wrong := range []string{early, touched} {
 		refused(t, "too old", n.rocks("ldb", "db?adopt:true", wrong, "put", "e", "5"))
 		refused(t, "too old", n.rocks("ldb", "db", wrong, "scan"))
+		refused(t, "too old", n.rocks("ldb", "db?adopt:true", wrong, "scan"))
 	}
 	refused(t, "holds a database", n.rocks("ldb", "db", t.TempDir(), "put", "e", "5", "--create_if_missing"))
 	equal(t, matches(`(\d)`, run(t, n.rocks("ldb", "db", copyOf(t, saved), "scan"))), "1 2 3 4")

@@ -92,7 +92,7 @@ func TestSQLiteIgnoresHalfATransaction(t *testing.T) {
 func TestSQLiteRefusesMistakesAndFencesNobody(t *testing.T) {
 	n, dir := startNodes(t, nil), t.TempDir()
 	const create, query = "CREATE TABLE t AS SELECT 7", "SELECT * FROM t"
-	run(t, n.sqlite(dir+"/changed", "db", create))
+	run(t, n.sqlite(dir+"/changed", "db", "PRAGMA journal_mode=PERSIST", create))
 	run(t, exec.Command("sqlite3", dir+"/changed", "CREATE TABLE more(x)"))
 	run(t, exec.Command("sqlite3", dir+"/foreign", create))
 	connect(t, n, "c").do("create text", "writer text", "append 50 60000", "close")
