@@ -4,4 +4,4 @@ go 1.25.0
 
 replace github.com/btrlog/btrlog => ..
 
-require github.com/btrlog/btrlog v0.0.0-20261227075135-005f37228ad1
+require github.com/btrlog/btrlog v0.0.0-20261227113410-cbbc543a806d

@@ -6,6 +6,6 @@ replace github.com/btrlog/btrlog => ..
 
 require (
 	github.com/anishathalye/porcupine v1.3.1
-	github.com/btrlog/btrlog v0.0.0-20261227075135-005f37228ad1
+	github.com/btrlog/btrlog v0.0.0-20261227113410-cbbc543a806d
 	golang.org/x/sys v0.47.0
 )

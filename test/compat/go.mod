@@ -5,7 +5,7 @@ go 1.26.0
 replace github.com/btrlog/btrlog => ../..
 
 require (
-	github.com/btrlog/btrlog v0.0.0-20261227075135-005f37228ad1
+	github.com/btrlog/btrlog v0.0.0-20261227113410-cbbc543a806d
 	golang.org/x/exp v0.0.0-20261211212107-2c960c75c82f
 )
 
