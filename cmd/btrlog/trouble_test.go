@@ -357,7 +357,8 @@ func TestBrokenPipe(t *testing.T) {
 func TestInterruptedCat(t *testing.T) {
 	t.Parallel()
 	name := newLog(t)
-	good(t, strings.Repeat(strings.Repeat("y", 1023)+"\n", 4096), onShared(t, "append", name)...)
+	// No record fits into the pipe, however early cat flushes.
+	good(t, strings.Repeat(strings.Repeat("y", 128<<10)+"\n", 32), onShared(t, "append", name)...)
 	r, w, err := os.Pipe()
 	if err != nil {
 		t.Fatal(err)

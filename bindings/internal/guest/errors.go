@@ -9,15 +9,15 @@ import (
 )
 
 var (
-	kindShort = errors.New("the buffer is too short")
-	kindEnd   = errors.New("the end of the scan")
+	errKindShort = errors.New("the buffer is too short")
+	errKindEnd   = errors.New("the end of the scan")
 
 	// errAgain makes the caller come back through Resume.
 	errAgain     = errors.New("the call is still in progress")
 	errClosed    = Refuse(btrlog.ErrClosed, "the handle, or its client, was closed")
 	errWrongKind = Refuse(btrlog.ErrInvalid, "this kind of handle does not have the operation")
-	errShort     = &btrlog.Error{Kind: kindShort, Op: "next"}
-	errEnd       = &btrlog.Error{Kind: kindEnd, Op: "next"}
+	errShort     = &btrlog.Error{Kind: errKindShort, Op: "next"}
+	errEnd       = &btrlog.Error{Kind: errKindEnd, Op: "next"}
 )
 
 // kinds is indexed by btrlog_code.
@@ -25,7 +25,7 @@ var kinds = []error{
 	1: btrlog.ErrFenced, btrlog.ErrWriterActive, btrlog.ErrUnavailable, btrlog.ErrOverloaded, btrlog.ErrDenied,
 	btrlog.ErrWindowFull, btrlog.ErrTrimmed, btrlog.ErrDataLoss, btrlog.ErrTooLarge, btrlog.ErrNotFound,
 	btrlog.ErrExists, btrlog.ErrClosed, btrlog.ErrInvalid, btrlog.ErrKey, btrlog.ErrTampered,
-	17: kindShort, kindEnd, btrlog.ErrHeld,
+	17: errKindShort, errKindEnd, btrlog.ErrHeld,
 }
 
 // Refuse returns the error of a call that had no effect.

@@ -175,12 +175,11 @@ func judge(t *testing.T, ordered, reports string) {
 	}
 }
 
-// A client that is closed says no goodbye, like one that is killed.
+// A client that is closed says no goodbye, like one that is killed. The seeds run in turn, because
+// under the race detector one of them fills two cores.
 func TestOrderUnderFaultsInProcess(t *testing.T) {
-	t.Parallel()
 	for s := *seed; s < *seed+*seeds; s++ {
 		t.Run(fmt.Sprint("seed", s), func(t *testing.T) {
-			t.Parallel()
 			c, ctx := cluster.NewPlain(t, cluster.OneShard, cluster.Three...), t.Context()
 			patient := func(cfg *btrlog.Config) { cfg.Timeout = time.Minute }
 			host := func(work func(*btrlog.Client, *order.Group) error) actor {
