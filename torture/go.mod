@@ -6,6 +6,6 @@ replace github.com/btrlog/btrlog => ..
 
 require (
 	github.com/anishathalye/porcupine v1.3.1
-	github.com/btrlog/btrlog v0.0.0-20261227113410-cbbc543a806d
+	github.com/btrlog/btrlog v0.0.0-20261227114559-2fd35e3e1cd1
 	golang.org/x/sys v0.47.0
 )
