@@ -6,6 +6,6 @@ replace github.com/btrlog/btrlog => ..
 
 require (
 	github.com/anishathalye/porcupine v1.3.1
-	github.com/btrlog/btrlog v0.0.0-20261227114559-2fd35e3e1cd1
+	github.com/btrlog/btrlog v0.0.0-20261227115734-7784aa642fed
 	golang.org/x/sys v0.47.0
 )

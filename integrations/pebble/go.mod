@@ -5,7 +5,7 @@ go 1.25.0
 replace github.com/btrlog/btrlog => ../..
 
 require (
-	github.com/btrlog/btrlog v0.0.0-20261227114559-2fd35e3e1cd1
+	github.com/btrlog/btrlog v0.0.0-20261227115734-7784aa642fed
 	github.com/cockroachdb/pebble/v2 v2.1.7
 )
 
