@@ -310,4 +310,11 @@ func addBrokenDisk(c *cluster) {
 
 func abandonHold(c *cluster) {
 	must(c.t, c.client.SetHold(c.t.Context(), "steady", btrlog.Hold{Name: "export", From: 1, StuckAfter: time.Second}))
+	// Without a viewer, a calm cluster is surveyed only every ten minutes.
+	viewer, url := http.Client{Timeout: 5 * time.Second}, "http://"+c.nodes[0].Address+"/btrlog/v1/assessment?viewer"
+	c.every(time.Second, func(context.Context) {
+		if reply, err := viewer.Get(url); err == nil { // later faults stop the node
+			_ = reply.Body.Close()
+		}
+	})
 }
