@@ -11,11 +11,11 @@ replace (
 )
 
 require (
-	github.com/btrlog/btrlog v0.0.0-20261227115858-89e36c231390
-	github.com/btrlog/btrlog/compress/zstd v0.0.0-20261227115858-89e36c231390
-	github.com/btrlog/btrlog/objstore/azure v0.0.0-20261227115858-89e36c231390
-	github.com/btrlog/btrlog/objstore/gcs v0.0.0-20261227115858-89e36c231390
-	github.com/btrlog/btrlog/objstore/s3 v0.0.0-20261227115858-89e36c231390
+	github.com/btrlog/btrlog v0.0.0-20261227120208-55c9b9888671
+	github.com/btrlog/btrlog/compress/zstd v0.0.0-20261227120208-55c9b9888671
+	github.com/btrlog/btrlog/objstore/azure v0.0.0-20261227120208-55c9b9888671
+	github.com/btrlog/btrlog/objstore/gcs v0.0.0-20261227120208-55c9b9888671
+	github.com/btrlog/btrlog/objstore/s3 v0.0.0-20261227120208-55c9b9888671
 )
 
 require (
