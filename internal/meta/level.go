@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 
 	"github.com/btrlog/btrlog/internal/base/release"
 	"github.com/btrlog/btrlog/objstore"
@@ -71,4 +72,35 @@ func (c *Catalog) requireHolds(ctx context.Context) error {
 	}
 	return operation{op: "hold a log of", object: "cluster"}.err(ErrInvalid, fmt.Errorf("holds need format level 3, "+
 		"and the cluster is at %d: upgrade all nodes, then run 'btrlog cluster finalize'", r.Level))
+}
+
+// knowsHolds ends the start nonce of a node that can read a log with holds. A new field would make
+// 0.2.0 refuse the node's record. The nonce is opaque to it, and a node that is rolled back
+// replaces it.
+const knowsHolds = "-holds"
+
+// StartNonce returns a new value for NodeRecord.Start.
+func (c *Catalog) StartNonce() string { return c.Nonce() + knowsHolds }
+
+// AdmitHold returns ErrInvalid if a log has no hold yet, and a node could not read it with one.
+// Level 3 does not rule that out, because 0.2.0 does not see it. A node that is down counts with
+// the release that it ran last.
+func (c *Catalog) AdmitHold(ctx context.Context, name string) error {
+	if log, err := c.Load(ctx, name); err != nil || len(log.Record.Holds) > 0 {
+		return err
+	}
+	var old []string
+	for n, err := range c.Nodes(ctx) {
+		if err != nil {
+			return err
+		}
+		if n.Record.State != Retired && !strings.HasSuffix(n.Record.Start, knowsHolds) {
+			old = append(old, string(n.Record.ID))
+		}
+	}
+	if len(old) == 0 {
+		return nil
+	}
+	return logOperation("hold", name).err(ErrInvalid, fmt.Errorf("a node older than release 0.3.0 cannot read a log "+
+		"that has a hold: first upgrade or retire %s", strings.Join(old, ", ")))
 }

@@ -33,7 +33,7 @@ func TestHoldsStopTrimsAndDeletions(t *testing.T) {
 	client, appender, hold := with(auth.AnyOnLog), with(auth.Append|auth.Read), btrlog.Hold{Name: "audit", From: 3}
 	id := c.Create(client, "a.log", btrlog.LogOptions{Positions: true}).ID
 	failsWith(t, btrlog.ErrDenied, appender.SetHold(ctx, "a.log", hold))
-	cluster.Must(t, client.SetHold(ctx, "a.log", hold))
+	cluster.Must(t, with(auth.Trim).SetHold(ctx, "a.log", hold))
 	failsWith(t, btrlog.ErrDenied, appender.ReleaseHold(ctx, "a.log", hold))
 	cluster.AppendAt(t, c.Writer(appender, "a.log"), 10, 20, 30, 40)
 	w := c.Writer(client, "a.log")

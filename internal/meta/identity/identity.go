@@ -252,7 +252,7 @@ func (k *Keeper) write(ctx context.Context, n meta.NodeRecord, recorded string,
 	// Write to the directory first. If the metadata record were written first, a crash between the
 	// two writes would make the directory look like an older copy of itself, and it would be
 	// refused.
-	k.Dir.Previous, k.Dir.Start = recorded, k.Catalog.Nonce()
+	k.Dir.Previous, k.Dir.Start = recorded, k.Catalog.StartNonce()
 	if err := k.Save(k.Dir); err != nil {
 		return err
 	}
