@@ -113,6 +113,29 @@ func (r *Reader) ScanStored(ctx context.Context, from, to LSN) iter.Seq2[Record,
 	return records(r.inner.ScanStored(ctx, protocol.LSN(from), protocol.LSN(to)))
 }
 
+// Copy is one stored copy of a record. Its Epoch may be zero.
+type Copy struct {
+	Record
+	// Object says where in the archive the copy is. It is empty if the record was not archived yet.
+	Object string
+}
+
+// Copies is [Reader.ScanStored] for an auditor, who knows that the records in [from, to] were
+// committed before the call. Archived objects may overlap, and a scan takes one copy of each
+// record. Copies yields every copy that the archive may give to any reader, in no particular order.
+// It reads from the nodes only what they have not archived.
+//
+// Each missing range is an [ErrTrimmed] or [ErrDataLoss] with Error.From and Error.To, and the
+// iteration goes on. An archived record that only a node still has counts as lost, once the store's
+// listing lag has passed. Any other error of [Reader.Scan] ends the iteration.
+func (r *Reader) Copies(ctx context.Context, from, to LSN) iter.Seq2[Copy, error] {
+	return func(yield func(Copy, error) bool) {
+		r.inner.Copies(ctx, protocol.LSN(from), protocol.LSN(to), func(r read.Record, object string, err error) bool {
+			return yield(Copy{Record{LSN(r.LSN), Epoch(r.Epoch), Position(r.Position), r.Data}, object}, public(err))
+		})
+	}
+}
+
 // Follow yields committed records, starting at the given LSN. At the end of the log, it waits for
 // new records. With from == 0, it starts at the oldest untrimmed record. [Record.Data] is valid
 // only until the next iteration.

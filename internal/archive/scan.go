@@ -165,6 +165,7 @@ type scan struct {
 	next    protocol.LSN // the next LSN to locate
 	ended   bool         // nothing is left to locate
 	located *ahead       // a located piece that did not fit into the previous span
+	given   []piece      // pieces that Copies has chosen
 	begun   int          // number of jobs started
 }
 
@@ -274,6 +275,11 @@ func (x *span) bytes() (n int64) {
 func (s *scan) locate() *ahead {
 	if h := s.located; h != nil {
 		s.located = nil
+		return h
+	}
+	if len(s.given) > 0 {
+		h := &ahead{piece: s.given[0]}
+		s.given = s.given[1:]
 		return h
 	}
 	if s.ended {
