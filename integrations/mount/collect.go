@@ -3,13 +3,13 @@ package mount
 import (
 	"context"
 	"errors"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
 	"syscall"
 	"time"
 
-	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/objstore"
 )
 
@@ -27,12 +27,13 @@ const (
 )
 
 // keepRetained bounds the log and the objects of a log with checkpoints, until the volume ends.
-func (v *volume) keepRetained(client *btrlog.Client) {
+func (v *volume) keepRetained(t *trimmer) {
 	var collected uint64
+	looked := time.Now()
 	for last := time.Now(); v.ctx.Err() == nil; {
 		floor, latest := v.floor()
 		if floor.Done != 0 && (floor.LSN > collected || time.Since(last) > collectEvery) {
-			listed, err := v.collect(client, floor)
+			listed, err := v.collect(t, floor)
 			rest := time.Duration(listed) * restPerObject
 			if err == nil {
 				collected, last = floor.LSN, time.Now()
@@ -43,6 +44,11 @@ func (v *volume) keepRetained(client *btrlog.Client) {
 				rest = renewInterval
 			}
 			_ = sleep(v.ctx, rest) // The loop checks the context.
+		} else if len(t.cuts) > 0 && time.Since(looked) >= heldInterval {
+			if err := t.trim(v, slices.Max(t.cuts)); err != nil && v.ctx.Err() == nil {
+				v.warn(cannotTrim, err)
+			}
+			looked = time.Now()
 		}
 		select {
 		case <-v.ctx.Done():
@@ -71,7 +77,9 @@ func (v *volume) floor() (floor mark, latest bool) {
 //  1. It reads the floor's manifest, or it could give up the last checkpoint that works.
 //  2. It commits the keep record, or a crash could leave a state whose chunks are gone.
 //  3. It raises the index's floor, or a fork could pin a checkpoint that is being deleted.
-func (v *volume) collect(client *btrlog.Client, floor mark) (listed int, err error) {
+//
+// A hold keeps only records. The checkpoints before the floor go in any case.
+func (v *volume) collect(t *trimmer, floor mark) (listed int, err error) {
 	live := map[string]bool{}
 	if err := v.objects.usedBy(v.ctx, floor.Checkpoint.Manifest, live); err != nil {
 		return 0, err
@@ -86,12 +94,12 @@ func (v *volume) collect(client *btrlog.Client, floor mark) (listed int, err err
 	}
 	x, err := v.publish(func(x *index) {
 		x.Floor = max(x.Floor, floor.LSN)
-		x.dropDeadPins(v.ctx, client)
+		x.dropDeadPins(v.ctx, t.client)
 	})
 	if err != nil {
 		return 0, err
 	}
-	if err := v.writer.Trim(v.ctx, btrlog.LSN(floor.LSN)); err != nil {
+	if err := t.trim(v, floor.LSN); err != nil {
 		return 0, err
 	}
 	for _, p := range x.Pins {

@@ -304,10 +304,10 @@ func (d *daemon) run(ctx context.Context) error {
 	case v.checkpoints:
 		go v.keepLease(d.guard.send)
 		go v.keepCheckpointed()
-		go v.keepRetained(d.client)
+		go v.keepRetained(newTrimmer(d.client, d.cfg.Log))
 	default:
 		go v.keepLease(d.guard.send)
-		go v.keepTrimmed()
+		go v.keepTrimmed(newTrimmer(d.client, d.cfg.Log))
 	}
 	go v.fill(v.ctx)
 	d.conn.serve()

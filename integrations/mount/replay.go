@@ -38,6 +38,7 @@ type replayer struct {
 
 	from   mark      // the checkpoint at which the replay has started, if any
 	loaded *manifest // of that checkpoint, until its record
+	floor  uint64    // the checkpoints before it are dead, even if a hold keeps their records
 	before uint64    // if set, search for a checkpoint before this LSN
 	damage error     // about the last manifest that was unreadable
 	// ahead is a checkpoint record that this replay could not apply, and tried the last such record

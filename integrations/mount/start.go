@@ -81,7 +81,7 @@ func markOf(lsn btrlog.LSN, data []byte) mark {
 
 func (p *replayer) hinted(ctx context.Context) (mark, error) {
 	x, err := p.objects.readIndex(ctx)
-	if err != nil || x.Latest == 0 {
+	if p.floor = x.Floor; err != nil || x.Latest == 0 {
 		return mark{}, err
 	}
 	data, err := p.reader.Read(ctx, btrlog.LSN(x.Latest), nil)
@@ -93,12 +93,13 @@ func (p *replayer) hinted(ctx context.Context) (mark, error) {
 
 // earlier returns the last kept checkpoint before Config.At, or none to start at the first record.
 func (p *replayer) earlier(marks []mark) (found mark, err error) {
+	oldest := max(uint64(p.info.TrimBefore), p.floor)
 	for _, m := range marks {
 		switch {
-		case m.Done == 0 || m.LSN < uint64(p.info.TrimBefore):
+		case m.Done == 0 || m.LSN < oldest:
 		case m.Checkpoint.Time <= p.until():
 			found = m
-		case found.Done == 0 && m.LSN == uint64(p.info.TrimBefore):
+		case found.Done == 0 && m.LSN == oldest:
 			return found, p.tooEarly("its history begins at " + stamp(m.Checkpoint.Time))
 		default:
 			return found, nil
@@ -126,7 +127,8 @@ func (p *replayer) search(ctx context.Context) (found mark, _ error) {
 			if first == 0 {
 				first = rec.LSN
 			}
-			if m := markOf(rec.LSN, rec.Data); m.LSN >= uint64(first) && m.Checkpoint.Time <= p.until() {
+			if m := markOf(rec.LSN, rec.Data); m.LSN >= max(uint64(first), p.floor) &&
+				m.Checkpoint.Time <= p.until() {
 				found = m
 			}
 			if time.Since(told) > warnInterval {

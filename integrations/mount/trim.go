@@ -1,7 +1,9 @@
 package mount
 
 import (
+	"errors"
 	"maps"
+	"math/rand/v2"
 	"slices"
 	"syscall"
 	"time"
@@ -21,6 +23,12 @@ const (
 	maxKeepBytes = 1 << 60
 	// carryScan limits how many extents are examined before the lock is released.
 	carryScan = 1024
+	// heldInterval is how often a mount looks whether a hold that is in its way has moved.
+	heldInterval = 5 * time.Second
+	// maxCuts limits the snapshots that it remembers meanwhile.
+	maxCuts = 4096
+
+	cannotTrim = "cannot trim the log; it grows until a trim succeeds"
 )
 
 // target returns how many of the newest bytes the log keeps. Callers hold mu.
@@ -56,21 +64,62 @@ func (v *volume) snapshot() record {
 
 func (v *volume) wakeTrimmer() { signalOnce(v.trimDue) }
 
+// trimmer trims the log as far as its holds allow. The log must begin with a snapshot, so the
+// trimmer remembers those that the tree has given up.
+type trimmer struct {
+	client  *btrlog.Client
+	log     string
+	trimmed uint64
+	cuts    []uint64 // ascending, and above trimmed
+}
+
+func newTrimmer(client *btrlog.Client, log string) *trimmer {
+	return &trimmer{client: client, log: log, trimmed: 1}
+}
+
+// trim tries to trim the log before cut. A hold is no error, but leaves t.trimmed below cut.
+func (t *trimmer) trim(v *volume, cut uint64) error {
+	if cut <= t.trimmed {
+		return nil
+	}
+	if !slices.Contains(t.cuts, cut) {
+		if len(t.cuts) == maxCuts { // Any may go; that only makes one step longer.
+			i := 1 + rand.N(maxCuts-1)
+			t.cuts = slices.Delete(t.cuts, i, i+1)
+		}
+		t.cuts = append(t.cuts, cut)
+	}
+	allowed, err := len(t.cuts), v.writer.Trim(v.ctx, btrlog.LSN(cut))
+	if errors.Is(err, btrlog.ErrHeld) {
+		var info btrlog.LogInfo
+		info, err = t.client.Info(v.ctx, t.log)
+		for _, h := range info.Holds {
+			allowed, _ = slices.BinarySearch(t.cuts[:allowed], uint64(h.From)+1)
+		}
+		if err != nil || allowed == 0 {
+			return err
+		}
+		err = v.writer.Trim(v.ctx, btrlog.LSN(t.cuts[allowed-1]))
+	}
+	if err == nil {
+		t.trimmed, t.cuts = t.cuts[allowed-1], t.cuts[allowed:]
+	}
+	return err
+}
+
 // keepTrimmed bounds the log until the volume ends. Writes never wait for it.
-func (v *volume) keepTrimmed() {
-	for trimmed := uint64(1); v.ctx.Err() == nil; {
+func (v *volume) keepTrimmed(t *trimmer) {
+	for v.ctx.Err() == nil {
 		cut, errno := v.advanceKeep()
 		if errno != 0 {
 			return
 		}
 		var retry <-chan time.Time
-		if cut > trimmed {
-			if err := v.writer.Trim(v.ctx, btrlog.LSN(cut)); err == nil {
-				trimmed = cut
-			} else if v.ctx.Err() == nil {
-				v.warn("cannot trim the log; it grows until a trim succeeds", err)
-				retry = time.After(time.Second)
-			}
+		if err := t.trim(v, cut); err != nil && v.ctx.Err() == nil {
+			v.warn(cannotTrim, err)
+			retry = time.After(time.Second)
+		} else if t.trimmed < cut {
+			retry = time.After(heldInterval)
 		}
 		select {
 		case <-v.ctx.Done():
