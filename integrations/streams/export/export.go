@@ -9,6 +9,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"slices"
 	"time"
 
 	"github.com/btrlog/btrlog"
@@ -50,6 +51,7 @@ type Options struct {
 	BatchAge   time.Duration
 	// Hold, if it has a name, is kept at the first record that the sink lacks. It stays when Run
 	// returns. Without one, a trim that overtakes the exporter ends it with [btrlog.ErrTrimmed].
+	// Only progress, the end of the log or a change of its times renews it; a restart does not.
 	Hold btrlog.Hold
 	// Written, if not nil, is called after each batch.
 	Written func(Batch)
@@ -59,6 +61,16 @@ type Options struct {
 
 // sinkPatience limits each call of a sink.
 const sinkPatience = 10 * time.Minute
+
+// Durable returns [btrlog.ErrInvalid] for a log that must not be exported. After a power failure, a
+// log in memory may have other records at LSNs that a sink has taken.
+func Durable(log btrlog.LogInfo) error {
+	if log.Options.Durability == btrlog.Disk {
+		return nil
+	}
+	return fmt.Errorf("%w: log %s is kept in memory, so a power failure could change records that were "+
+		"exported or signed; use a log with disk durability", btrlog.ErrInvalid, log.Name)
+}
 
 // Run exports a log up to its present end or, with Follow, until ctx ends. It never skips a record.
 func Run(ctx context.Context, client *btrlog.Client, log string, sink Sink, o Options) error {
@@ -102,23 +114,42 @@ type exporter struct {
 	sink    Sink
 	next    btrlog.LSN
 	renewed time.Time
+	began   bool // the hold was there once; if it expires, only progress sets it again
+}
+
+func (e *exporter) info(ctx context.Context) (btrlog.LogInfo, error) {
+	info, err := e.client.Info(ctx, e.reader.Name())
+	if err == nil && info.ID != e.reader.ID() {
+		err = fmt.Errorf("%w: log %s was deleted", btrlog.ErrNotFound, info.Name)
+	}
+	return info, cmp.Or(err, Durable(info))
+}
+
+// heldFrom returns where the log has the wanted hold, or 0.
+func (e *exporter) heldFrom(info btrlog.LogInfo) btrlog.LSN {
+	i := slices.IndexFunc(info.Holds, func(h btrlog.Hold) bool {
+		return h.Name == e.Hold.Name && // its times are stored in milliseconds
+			max((h.Expiry-e.Hold.Expiry).Abs(), (h.StuckAfter-e.Hold.StuckAfter).Abs()) < time.Millisecond
+	})
+	if i < 0 {
+		return 0
+	}
+	return info.Holds[i].From
 }
 
 // resume sets e.next, and returns the end of the log.
 func (e *exporter) resume(ctx context.Context) (btrlog.LSN, error) {
+	info, err := e.info(ctx)
 	// The hold first. Otherwise a new sink could choose a beginning that a trim is about to pass.
-	if e.renewed.IsZero() {
-		if err := e.hold(ctx); err != nil {
-			return 0, err
+	if err == nil && !e.began && e.Hold.Name != "" && e.heldFrom(info) == 0 {
+		if err = e.hold(ctx); err == nil {
+			info, err = e.info(ctx)
 		}
 	}
-	info, err := e.client.Info(ctx, e.reader.Name())
 	if err != nil {
 		return 0, err
 	}
-	if info.ID != e.reader.ID() {
-		return 0, fmt.Errorf("%w: log %s was deleted", btrlog.ErrNotFound, info.Name)
-	}
+	e.began = true
 	limited, cancel := context.WithTimeout(ctx, sinkPatience)
 	defer cancel()
 	next, err := e.sink.Resume(limited, info)
@@ -131,7 +162,8 @@ func (e *exporter) resume(ctx context.Context) (btrlog.LSN, error) {
 		return 0, err
 	case next == 0 || next > tail+1:
 		return 0, fmt.Errorf("the sink continues at LSN %d, but log %s ends at %d", next, info.Name, tail)
-	case next == e.next:
+	case next == e.next || next == e.heldFrom(info) && next <= tail:
+		e.next = next
 		return tail, nil // a sink that keeps failing must leave its hold stuck
 	}
 	e.next = next

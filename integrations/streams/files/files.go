@@ -1,17 +1,19 @@
 // Package files is a sink that writes a log as Parquet or JSON Lines, for DuckDB or Spark.
 //
 // A file is named by the LSN that follows the last row of the file before it, and is created only
-// if it is absent. So the files form one chain, to which neither a repeat nor a stale exporter can
-// add a record twice. docs/format/STREAMS.md has the details.
+// if neither it nor a later one exists. So the files form one chain, to which neither a repeat nor
+// a stale exporter can add a record twice. docs/format/STREAMS.md has the details.
 package files
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -22,8 +24,8 @@ import (
 // Query engines ignore names that begin with an underscore.
 const (
 	originName = "_origin"
-	// skipPrefix and an LSN say that a filter has dropped all records from the last row up to that
-	// LSN.
+	// skipPrefix and two LSNs say that a filter has dropped all records from the first up to the
+	// second. That counts only while the files end just before the first.
 	skipPrefix = "_next-"
 )
 
@@ -38,12 +40,11 @@ type sink struct {
 	folder Folder
 	format Format
 	chain  btrlog.LSN // names the next file
-	skip   string     // the newest marker, if any
+	skips  []string   // the markers that are known
 	buffer bytes.Buffer
 }
 
-// New returns a sink for one log. Files other than the last may be deleted, unless a second
-// exporter may still run.
+// New returns a sink for one log. Files other than the last may be deleted.
 func New(folder Folder, format Format) export.Sink { return &sink{folder: folder, format: format} }
 
 func (s *sink) name() string { return fmt.Sprintf("%020d.%s", s.chain, s.format) }
@@ -57,7 +58,7 @@ func (s *sink) begin(ctx context.Context, log btrlog.LogInfo) (btrlog.LSN, error
 	want, got := origin{1, log.ID.String(), s.format, log.TrimBefore}, origin{}
 	body, err := json.Marshal(want)
 	if err == nil {
-		err = s.folder.create(ctx, originName, body)
+		err = s.folder.create(ctx, originName, body, always)
 	}
 	if errors.Is(err, fs.ErrExist) {
 		body, err = s.folder.read(ctx, originName)
@@ -72,60 +73,115 @@ func (s *sink) begin(ctx context.Context, log btrlog.LogInfo) (btrlog.LSN, error
 	return got.First, nil
 }
 
+// number parses an LSN in a name, or returns 0.
+func number(digits string, found bool) btrlog.LSN {
+	n, err := strconv.ParseUint(digits, 10, 64)
+	if err != nil || !found || len(digits) != 20 {
+		return 0
+	}
+	return btrlog.LSN(n)
+}
+
+// look returns the LSNs of the first and the last file at or above from, or zeros. It also
+// collects the markers.
+func (s *sink) look(ctx context.Context, from btrlog.LSN) (first, last btrlog.LSN, err error) {
+	s.skips = s.skips[:0]
+	err = s.folder.list(ctx, fmt.Sprintf("%020d", from), func(name string) {
+		if n := number(strings.CutSuffix(name, "."+string(s.format))); n != 0 {
+			first, last = min(cmp.Or(first, n), n), max(last, n)
+		} else if strings.HasPrefix(name, skipPrefix) {
+			s.skips = append(s.skips, name)
+		}
+	})
+	return first, last, err
+}
+
+func (s *sink) markerPrefix() string { return fmt.Sprintf("%s%020d-", skipPrefix, s.chain) }
+
 func (s *sink) Resume(ctx context.Context, log btrlog.LogInfo) (next btrlog.LSN, err error) {
 	if s.chain, err = s.begin(ctx, log); err != nil {
 		return 0, err
 	}
-	err = s.folder.list(ctx, func(name string) {
-		digits, skips := strings.CutPrefix(strings.TrimSuffix(name, "."+string(s.format)), skipPrefix)
-		switch n, err := strconv.ParseUint(digits, 10, 64); {
-		case err != nil || len(digits) != 20 || digits == name:
-		case !skips:
-			s.chain = max(s.chain, btrlog.LSN(n))
-		case btrlog.LSN(n) > next:
-			next, s.skip = btrlog.LSN(n), name
+	// The last file decides. One that is no longer the last after it was read may be a stale one.
+	for read := btrlog.LSN(0); ; {
+		_, newest, err := s.look(ctx, read+1)
+		if err != nil {
+			return 0, err
 		}
+		s.chain = cmp.Or(newest, s.chain) // a listing may lag
+		body, err := s.folder.read(ctx, s.name())
+		if errors.Is(err, fs.ErrNotExist) {
+			break
+		} else if err != nil {
+			return 0, err
+		}
+		last := s.format.lastLSN(body)
+		if last < s.chain {
+			return 0, fmt.Errorf("%s in %v is damaged; delete it to have it written again", s.name(), s.folder)
+		}
+		read, s.chain = s.chain, last+1
+	}
+	for _, name := range s.skips {
+		next = max(next, number(strings.CutPrefix(name, s.markerPrefix())))
+	}
+	return max(next, s.chain), nil
+}
+
+// extend creates the next file, whose last row is given. That its name is free proves nothing,
+// because old files may be deleted.
+func (s *sink) extend(ctx context.Context, last btrlog.LSN) error {
+	created := s.folder.create(ctx, s.name(), s.buffer.Bytes(), func() error {
+		first, _, err := s.look(ctx, s.chain)
+		if first != 0 {
+			return fs.ErrExist
+		}
+		return err
 	})
-	for err == nil { // a listing may lag
-		var body []byte
-		if body, err = s.folder.read(ctx, s.name()); errors.Is(err, fs.ErrNotExist) {
-			return max(next, s.chain), nil
-		} else if err == nil {
-			last := s.format.lastLSN(body)
-			if last < s.chain {
-				return 0, fmt.Errorf("%s in %v is damaged; delete it and any %s* to have it written again",
-					s.name(), s.folder, skipPrefix)
-			}
-			s.chain = last + 1
+	// A store cannot tie a write to a listing, so another exporter may have passed by in between.
+	later, _, err := s.look(ctx, s.chain+1)
+	if later == 0 || err != nil {
+		return cmp.Or(created, err)
+	}
+	if later <= last { // no file of the chain reaches into a later one
+		body, err := s.folder.read(ctx, s.name())
+		if err == nil && s.format.lastLSN(body) >= later {
+			err = s.folder.remove(ctx, s.name())
+		}
+		if err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return err
 		}
 	}
-	return 0, err
+	return fs.ErrExist
 }
 
 func (s *sink) Write(ctx context.Context, b export.Batch) error {
 	if len(b.Records) > 0 {
 		s.buffer.Reset()
-		err := s.format.encode(&s.buffer, b.Records)
+		last, err := b.Records[len(b.Records)-1].LSN, s.format.encode(&s.buffer, b.Records)
 		if err == nil {
-			err = s.folder.create(ctx, s.name(), s.buffer.Bytes())
+			err = s.extend(ctx, last)
 		}
 		if errors.Is(err, fs.ErrExist) {
-			return fmt.Errorf("%w: %s exists already; is a second exporter running?", export.ErrRetry, s.name())
+			return fmt.Errorf("%w: %s or a later file exists; is a second exporter running?", export.ErrRetry, s.name())
 		} else if err != nil {
 			return err
 		}
-		s.chain = b.Records[len(b.Records)-1].LSN + 1
+		s.chain = last + 1
 	}
 	if s.chain > b.Last {
 		return nil
 	}
-	// After the file, or a crash would skip its rows.
-	old, marker := s.skip, fmt.Sprintf("%s%020d", skipPrefix, b.Last+1)
-	if err := s.folder.create(ctx, marker, nil); err != nil && !errors.Is(err, fs.ErrExist) {
+	marker := fmt.Sprintf("%s%020d", s.markerPrefix(), b.Last+1)
+	if err := s.folder.create(ctx, marker, nil, always); err != nil && !errors.Is(err, fs.ErrExist) {
 		return err
 	}
-	if s.skip = marker; old != "" {
-		_ = s.folder.remove(ctx, old) // an old marker does no harm
-	}
+	s.skips = slices.DeleteFunc(append(s.skips, marker), func(old string) bool {
+		if old < marker {
+			_ = s.folder.remove(ctx, old) // an old marker does no harm
+		}
+		return old < marker
+	})
 	return nil
 }
+
+func always() error { return nil }

@@ -1,6 +1,7 @@
 package files
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"errors"
@@ -12,6 +13,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/btrlog/btrlog/integrations/streams/export"
 	"github.com/btrlog/btrlog/objstore"
 )
 
@@ -19,9 +21,11 @@ import (
 type Folder interface {
 	fmt.Stringer
 	// create is atomic and durable. It fails with fs.ErrExist, and read with fs.ErrNotExist.
-	create(ctx context.Context, name string, body []byte) error
+	// It calls allowed as late as it can, and fails with its error.
+	create(ctx context.Context, name string, body []byte, allowed func() error) error
 	read(ctx context.Context, name string) ([]byte, error)
-	list(ctx context.Context, each func(name string)) error
+	// list yields the names that sort after one, in any order.
+	list(ctx context.Context, after string, each func(name string)) error
 	remove(ctx context.Context, name string) error
 }
 
@@ -36,7 +40,10 @@ func InStore(store objstore.Store, prefix string) Folder { return inStore{store,
 
 func (f inStore) String() string { return f.store.String() + "/" + f.prefix }
 
-func (f inStore) create(ctx context.Context, name string, body []byte) error {
+func (f inStore) create(ctx context.Context, name string, body []byte, allowed func() error) error {
+	if err := allowed(); err != nil {
+		return err
+	}
 	_, err := f.store.Put(ctx, f.prefix+name, body, nil, objstore.IfAbsent())
 	if errors.Is(err, objstore.ErrPrecondition) {
 		return fs.ErrExist
@@ -52,14 +59,17 @@ func (f inStore) read(ctx context.Context, name string) ([]byte, error) {
 	return body, err
 }
 
-func (f inStore) list(ctx context.Context, each func(string)) error {
-	for object, err := range objstore.All(ctx, f.store, f.prefix) {
-		if err != nil {
+func (f inStore) list(ctx context.Context, after string, each func(string)) error {
+	for after = f.prefix + after; ; {
+		page, err := f.store.List(ctx, f.prefix, after, 0)
+		for _, object := range page.Objects {
+			after = object.Key
+			each(strings.TrimPrefix(after, f.prefix))
+		}
+		if err != nil || !page.More || len(page.Objects) == 0 {
 			return err
 		}
-		each(strings.TrimPrefix(object.Key, f.prefix))
 	}
-	return nil
 }
 
 func (f inStore) remove(ctx context.Context, name string) error {
@@ -93,37 +103,57 @@ func makeDirectory(path string) error {
 	return errors.Join(makeDirectory(filepath.Dir(path)), os.MkdirAll(path, 0o777), syncPath(filepath.Dir(path)))
 }
 
-func (d directory) create(_ context.Context, name string, body []byte) error {
-	temporary := d.path(unfinished + rand.Text())
+// create writes a temporary file before it asks. Whoever goes on to a later name removes that file
+// first, in list. So the link of an exporter that was frozen meanwhile fails.
+func (d directory) create(_ context.Context, name string, body []byte, allowed func() error) error {
+	temporary := d.path(unfinished + name + "-" + rand.Text())
 	defer func() { _ = os.Remove(temporary) }() // list removes what is left
 	err := makeDirectory(d.path(""))
 	if err == nil {
 		err = os.WriteFile(temporary, body, 0o666)
 	}
-	if err == nil {
-		err = syncPath(temporary)
-	}
 	if err != nil {
 		return err
 	}
+	// A listing is not atomic, and could miss both this name and the one that has replaced it.
+	if _, err = os.Lstat(d.path(name)); err == nil {
+		err = fs.ErrExist
+	} else if err = cmp.Or(syncPath(temporary), allowed()); err == nil {
+		err = os.Link(temporary, d.path(name))
+	}
+	if errors.Is(err, fs.ErrNotExist) {
+		err = fmt.Errorf("%w: %w; is a second exporter running?", export.ErrRetry, err)
+	}
 	// Sync even if the name exists: its writer may have died before it did.
-	return errors.Join(os.Link(temporary, d.path(name)), syncPath(string(d)))
+	return cmp.Or(syncPath(string(d)), err)
 }
 
 func (d directory) read(_ context.Context, name string) ([]byte, error) {
 	return os.ReadFile(d.path(name))
 }
 
-func (d directory) list(ctx context.Context, each func(string)) error {
-	entries, err := os.ReadDir(string(d))
-	for _, entry := range entries {
-		if !strings.HasPrefix(entry.Name(), unfinished) {
-			each(entry.Name())
-		} else if info, err := entry.Info(); err == nil && time.Since(info.ModTime()) > time.Hour {
-			_ = d.remove(ctx, entry.Name()) // the next start tries again
+// list also removes the temporary files of earlier names, and any that are old.
+func (d directory) list(ctx context.Context, after string, each func(string)) error {
+	f, err := os.Open(string(d))
+	if err != nil {
+		return err
+	}
+	names, err := f.Readdirnames(0)
+	for _, name := range names {
+		if target, temporary := strings.CutPrefix(name, unfinished); !temporary && name > after {
+			each(name)
+		} else if temporary && (target < after || d.isOld(name)) {
+			if failure := d.remove(ctx, name); !errors.Is(failure, fs.ErrNotExist) {
+				err = cmp.Or(err, failure)
+			}
 		}
 	}
-	return err
+	return errors.Join(err, f.Close())
+}
+
+func (d directory) isOld(name string) bool {
+	info, err := os.Lstat(d.path(name))
+	return err == nil && time.Since(info.ModTime()) > time.Hour
 }
 
 func (d directory) remove(_ context.Context, name string) error { return os.Remove(d.path(name)) }

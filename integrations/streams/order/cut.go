@@ -20,8 +20,9 @@ type Member struct {
 	Ordered btrlog.LSN
 	Left    bool
 
-	joins uint64     // how often it has joined
-	count btrlog.LSN // of its records in this cut, which end with Ordered
+	joins     uint64     // rises when a join begins, and when it succeeds
+	applicant bool       // no join has succeeded yet
+	count     btrlog.LSN // of its records in this cut, which end with Ordered
 }
 
 func (m Member) first() btrlog.LSN { return m.Ordered - m.count + 1 }
@@ -39,7 +40,10 @@ const magic = "BtrCut1"
 func (c cut) encode() []byte {
 	b := binary.AppendUvarint([]byte(magic), uint64(c.last))
 	for _, m := range c.members {
-		state := m.joins << 1
+		state := m.joins << 2
+		if m.applicant {
+			state += 2
+		}
 		if m.Left {
 			state++
 		}
@@ -63,7 +67,8 @@ func decode(lsn btrlog.LSN, record []byte) (cut, error) {
 		m := Member{ID: btrlog.LogID(number()), Ordered: btrlog.LSN(number()), count: btrlog.LSN(number())}
 		state, length := number(), number()
 		if ok = ok && length <= uint64(len(b)) && m.count <= m.Ordered && Place(m.count) <= room; ok {
-			m.Name, m.joins, m.Left, b = string(b[:length]), state>>1, state&1 == 1, b[length:]
+			m.Name, m.joins, m.Left, b = string(b[:length]), state>>2, state&1 != 0, b[length:]
+			m.applicant = state&2 != 0
 			c.members, room = append(c.members, m), room-Place(m.count)
 		}
 	}

@@ -5,8 +5,10 @@
 // then by member, then by LSN. It follows from committed records alone, so all readers agree on it.
 //
 //  1. Only the order log's writer appends a cut, and it continues the last one. So cuts never fall.
-//  2. A member's hold is set before a cut names it, and moves only after the cuts that need it are
+//  2. A member's hold is set before a cut admits it, and moves only after the cuts that need it are
 //     trimmed. So whatever has a place can be read.
+//  3. A cut announces each join before its hold is set, and no other join uses that hold's name. So
+//     any later owner of the order log can find and release the hold of a join that has failed.
 //
 // A record that had its place before another was appended comes first. Of two records that were
 // only committed, in different logs, either may.
@@ -33,6 +35,9 @@ var (
 	ErrNotMember = errors.New("not a member of the group")
 )
 
+var errInMemory = fmt.Errorf("%w: the order log must be on disk, or a power failure could change the order; "+
+	"create the group under a new name, with disk durability", btrlog.ErrInvalid)
+
 // ownHold marks an order log, and keeps anything but Group.Trim from removing its cuts.
 const ownHold = "order"
 
@@ -48,7 +53,7 @@ type Group struct {
 // [btrlog.ErrExists] if the group exists, and completes one whose creation was cut short.
 func Create(ctx context.Context, client *btrlog.Client, name string, o btrlog.LogOptions) (*Group, error) {
 	if o.Durability == btrlog.Memory {
-		return nil, fmt.Errorf("%w: the order must be on disk, or a power failure could change it", btrlog.ErrInvalid)
+		return nil, errInMemory
 	}
 	o.Positions = true
 	info, err := client.Create(ctx, name, o)
@@ -56,6 +61,9 @@ func Create(ctx context.Context, client *btrlog.Client, name string, o btrlog.Lo
 		if info, _ = client.Info(ctx, name); info.Options.Positions && info.Epoch == 0 && info.Holds == nil {
 			err = nil
 		}
+	}
+	if err == nil && info.Options.Durability != btrlog.Disk {
+		err = errInMemory
 	}
 	if err == nil {
 		err = client.SetHold(ctx, name, btrlog.Hold{Name: ownHold, Log: info.ID})
@@ -75,6 +83,9 @@ func Open(ctx context.Context, client *btrlog.Client, name string) (*Group, erro
 	if !info.Options.Positions ||
 		!slices.ContainsFunc(info.Holds, func(h btrlog.Hold) bool { return h.Name == ownHold }) {
 		return nil, fmt.Errorf("log %s is %w: it lacks positions or the hold %q", name, ErrNotGroup, ownHold)
+	}
+	if info.Options.Durability != btrlog.Disk {
+		return nil, errInMemory
 	}
 	cuts, err := client.OpenReader(ctx, name)
 	if err != nil {
@@ -124,7 +135,8 @@ func (g *Group) Info(ctx context.Context) (Info, error) {
 	if err == nil && last.lsn > 0 {
 		first, err = g.firstCut(ctx)
 	}
-	return Info{first.start(0), last.last, last.members}, err
+	members := slices.DeleteFunc(slices.Clone(last.members), func(m Member) bool { return m.applicant })
+	return Info{first.start(0), last.last, members}, err
 }
 
 // holdPrefix is followed by the number of the join, so a trim cannot release a later join's hold.

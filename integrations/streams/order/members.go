@@ -1,6 +1,7 @@
 package order
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -17,8 +18,12 @@ import (
 //
 // Join and Leave take the order log from the merger, which delays the order by about
 // [MergeOptions.Takeover]. They need no merger to be running.
+//
+// If Join fails, it releases its holds. If it cannot, the next merger, Join or Leave does.
 func (g *Group) Join(ctx context.Context, logs ...string) error {
-	return g.change(ctx, func(c *cut, final bool) error {
+	var joining []int
+	return g.change(ctx, func(c *cut) error {
+		joining = nil
 		for _, name := range logs {
 			info, err := g.client.Info(ctx, name)
 			if err != nil {
@@ -27,22 +32,67 @@ func (g *Group) Join(ctx context.Context, logs ...string) error {
 			if err := g.admit(ctx, c, info); err != nil {
 				return err
 			}
-			m := &c.members[c.index(info.ID)]
-			if !m.Left {
-				continue
+			i := c.index(info.ID)
+			switch m := &c.members[i]; {
+			case !m.Left || slices.Contains(joining, i):
+			case !m.applicant && m.Ordered+1 < info.TrimBefore:
+				return fmt.Errorf("%w: log %s cannot return, because its LSNs %d to %d are gone and have no place; "+
+					"use a new log", btrlog.ErrTrimmed, name, m.Ordered+1, info.TrimBefore-1)
+			default:
+				m.joins, joining = m.joins+1, append(joining, i)
 			}
-			if m.Left, m.joins = false, m.joins+1; final {
-				h := btrlog.Hold{Name: fmt.Sprint(g.holdPrefix(), m.joins), From: m.Ordered + 1, Log: m.ID}
-				if err := g.client.SetHold(ctx, name, h); err != nil {
-					return err
-				}
+		}
+		return nil
+	}, func(c *cut) error {
+		for _, i := range joining {
+			if err := g.hold(ctx, &c.members[i]); err != nil {
+				return err
 			}
 		}
 		return nil
 	})
 }
 
-// admit gives a log an entry in the cut, as if it had left before its oldest record.
+// nextHold returns the hold of the join that an entry announces.
+func (g *Group) nextHold(m Member) btrlog.Hold {
+	return btrlog.Hold{Name: fmt.Sprint(g.holdPrefix(), m.joins+1), Log: m.ID}
+}
+
+// hold completes a join. A new member begins with the oldest record that its hold has caught.
+func (g *Group) hold(ctx context.Context, m *Member) error {
+	h := g.nextHold(*m)
+	if !m.applicant {
+		h.From = m.Ordered + 1
+	}
+	if err := g.client.SetHold(ctx, m.Name, h); err != nil {
+		return err
+	}
+	if m.applicant {
+		info, err := g.client.Info(ctx, m.Name)
+		if err != nil {
+			return err
+		}
+		m.Ordered = info.TrimBefore - 1
+	}
+	m.Left, m.applicant, m.joins = false, false, m.joins+1
+	return nil
+}
+
+// releaseFailedJoins needs a cut whose joins can no longer succeed: their writer has given up, or
+// is fenced. Otherwise it could leave a member without its hold.
+func (g *Group) releaseFailedJoins(ctx context.Context, c cut) (failures error) {
+	for _, m := range c.members {
+		if !m.Left {
+			continue
+		}
+		if err := g.client.ReleaseHold(ctx, m.Name, g.nextHold(m)); !errors.Is(err, btrlog.ErrNotFound) {
+			failures = cmp.Or(failures, err)
+		}
+	}
+	return failures
+}
+
+// admit gives a log an entry in the cut, which does not make it a member yet.
 func (g *Group) admit(ctx context.Context, c *cut, log btrlog.LogInfo) error {
 	if c.index(log.ID) >= 0 {
 		return nil
@@ -57,21 +107,28 @@ func (g *Group) admit(ctx context.Context, c *cut, log btrlog.LogInfo) error {
 	case len(c.members) >= MaxMembers:
 		return fmt.Errorf("%w: a group has at most %d logs; delete some that have left", btrlog.ErrInvalid, MaxMembers)
 	}
-	c.members = append(c.members, Member{Name: log.Name, ID: log.ID, Ordered: log.TrimBefore - 1, Left: true})
+	c.members = append(c.members, Member{Name: log.Name, ID: log.ID, Left: true, applicant: true})
 	return nil
 }
 
 // Leave orders all that the logs have committed, and then removes them from the group. Their holds
 // end when [Group.Trim] has passed their last places. It is safe to repeat the call.
 func (g *Group) Leave(ctx context.Context, logs ...string) error {
-	return g.change(ctx, func(c *cut, _ bool) error {
+	return g.change(ctx, func(c *cut) error {
 		for _, name := range logs {
 			if !slices.ContainsFunc(c.members, func(m Member) bool { return m.Name == name }) {
 				return fmt.Errorf("log %s is %w", name, ErrNotMember)
 			}
 		}
 		for i, m := range c.members {
-			if m.Left || !slices.Contains(logs, m.Name) {
+			if !slices.Contains(logs, m.Name) {
+				continue
+			}
+			if m.Left {
+				info, _ := g.client.Info(ctx, m.Name) // it may be deleted
+				if slices.ContainsFunc(info.Holds, func(h btrlog.Hold) bool { return h.Name == g.nextHold(m).Name }) {
+					c.members[i].joins++ // any change releases the hold of a failed join
+				}
 				continue
 			}
 			tail := m.Ordered
@@ -86,7 +143,7 @@ func (g *Group) Leave(ctx context.Context, logs ...string) error {
 			c.members[i].Left = true
 		}
 		return nil
-	})
+	}, func(*cut) error { return nil }) // a trim keeps the last cut, which must hold nobody who has left
 }
 
 type opener func(context.Context, string) (*btrlog.Reader, error)
@@ -100,13 +157,13 @@ func openMember(ctx context.Context, open opener, m Member) (*btrlog.Reader, err
 	return r, err
 }
 
-// change appends an edited cut. It first tries the edit without owning the order log, so that a
-// mistake or a repeat does not disturb the merger.
-func (g *Group) change(ctx context.Context, edit func(c *cut, final bool) error) error {
+// change appends two cuts, made by edit and by finish. It first tries the edit without owning the
+// order log, so that a mistake or a repeat does not disturb the merger.
+func (g *Group) change(ctx context.Context, edit, finish func(*cut) error) error {
 	if c, err := g.lastCut(ctx); err == nil {
 		next := c.successor()
 		g.forgetDeleted(ctx, &next)
-		if err := edit(&next, false); err != nil || slices.Equal(next.members, c.successor().members) {
+		if err := edit(&next); err != nil || slices.Equal(next.members, c.successor().members) {
 			return err
 		}
 	} else if !passes(err) {
@@ -114,12 +171,25 @@ func (g *Group) change(ctx context.Context, edit func(c *cut, final bool) error)
 	}
 	for attempt := 1; ; attempt++ {
 		err := g.own(ctx, btrlog.WriterOptions{}, func(ctx context.Context, w *btrlog.Writer, c cut) error {
-			c = c.successor()
-			g.forgetDeleted(ctx, &c)
-			if err := edit(&c, true); err != nil {
+			if err := g.releaseFailedJoins(ctx, c); err != nil && !errors.Is(err, btrlog.ErrDenied) {
 				return err
 			}
-			return commit(ctx, w, c, c.successor()) // a trim keeps the last cut, which must hold nobody who has left
+			c = c.successor()
+			g.forgetDeleted(ctx, &c)
+			if err := edit(&c); err != nil {
+				return err
+			}
+			if err := commit(ctx, w, c); err != nil {
+				return err
+			}
+			next := c.successor()
+			if err := finish(&next); err != nil {
+				brief, cancel := context.WithTimeout(context.WithoutCancel(ctx), 10*time.Second)
+				defer cancel()
+				_ = g.releaseFailedJoins(brief, c) // the next owner tries again
+				return err
+			}
+			return commit(ctx, w, next)
 		})
 		if !errors.Is(err, btrlog.ErrFenced) || attempt == 20 ||
 			!pause(ctx, rand.N(time.Duration(attempt)*retryAfter)) {

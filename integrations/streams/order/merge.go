@@ -110,12 +110,10 @@ func (g *Group) own(
 	return nil
 }
 
-func commit(ctx context.Context, w *btrlog.Writer, cuts ...cut) (err error) {
-	var lsn btrlog.LSN
-	for _, c := range cuts {
-		if lsn, err = w.AppendAt(ctx, btrlog.Position(c.last), c.encode()); err != nil {
-			return err
-		}
+func commit(ctx context.Context, w *btrlog.Writer, c cut) error {
+	lsn, err := w.AppendAt(ctx, btrlog.Position(c.last), c.encode())
+	if err != nil {
+		return err
 	}
 	return w.Sync(ctx, lsn)
 }
@@ -126,6 +124,8 @@ func (g *Group) merge(ctx context.Context, w *btrlog.Writer, c cut, o MergeOptio
 	defer watchers.Wait()
 	ctx, fail := context.WithCancelCause(ctx)
 	defer fail(nil)
+	last := c
+	watchers.Go(func() { _ = g.releaseFailedJoins(ctx, last) }) // a merger needs no right to trim
 	committed, news := make([]atomic.Uint64, len(c.members)), make(chan struct{}, 1)
 	for i, m := range c.members {
 		if m.Left {

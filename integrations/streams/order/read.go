@@ -1,6 +1,7 @@
 package order
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -28,18 +29,14 @@ type ReadOptions struct {
 }
 
 // Read yields the group's records in their order. An error ends it. If a record is trimmed, lost or
-// in a deleted log, that is an error at its place, never a skip.
+// in a deleted log, that is an error at its place, never a skip. Read keeps about 32 MiB and one
+// record for each member, and runs one [btrlog.Reader.Scan] of a member at a time.
 func (g *Group) Read(ctx context.Context, o ReadOptions) iter.Seq2[Record, error] {
 	return func(yield func(Record, error) bool) {
 		r := reading{ReadOptions: o, open: g.client.OpenReader, sources: map[btrlog.LogID]*source{}}
 		if o.ArchiveOnly {
 			r.open = g.client.OpenArchiveReader
 		}
-		defer func() {
-			for _, s := range r.sources {
-				s.stop()
-			}
-		}()
 		err := r.run(ctx, g, yield)
 		for o.Follow && passes(err) && pause(ctx, retryAfter) {
 			err = r.run(ctx, g, yield)
@@ -55,6 +52,7 @@ type reading struct {
 	ReadOptions
 	open    opener
 	sources map[btrlog.LogID]*source
+	share   int // of readAhead, for each member
 }
 
 // cuts begins at or before the cut that has the next place.
@@ -99,6 +97,7 @@ func (r *reading) run(ctx context.Context, g *Group, yield func(Record, error) b
 		} else if r.From < start {
 			return fmt.Errorf("%w: the order continues at place %d", btrlog.ErrTrimmed, start)
 		}
+		r.divide(c)
 		for _, m := range c.members {
 			for ; r.From < start+Place(m.count); r.From++ {
 				record, err := r.fetch(ctx, m, m.first()+btrlog.LSN(r.From-start))
@@ -112,14 +111,41 @@ func (r *reading) run(ctx context.Context, g *Group, yield func(Record, error) b
 	return nil
 }
 
-// source is a scan of one member, as far as it is known to be committed. So old records come in
-// long scans, and an idle member costs nothing.
+const (
+	// readAhead is the memory for records that have been read before their turn.
+	readAhead = 32 << 20
+	// recordBytes is what a record takes of it, beside its data.
+	recordBytes = 48
+)
+
+// divide shares readAhead among the members of a cut. A source that has too much reads again.
+func (r *reading) divide(c cut) {
+	active := 0
+	for _, m := range c.members {
+		if !m.Left || m.count > 0 {
+			active++
+		} else {
+			delete(r.sources, m.ID)
+		}
+	}
+	if share := readAhead / max(active, 1); share != r.share {
+		r.share = share
+		for _, s := range r.sources {
+			if s.bytes > share {
+				s.ahead = nil
+			}
+		}
+	}
+}
+
+// source has the next records of one member, from a scan that has ended. A scan that stayed open
+// would keep its own read-ahead, which is too much for each of many members.
 type source struct {
-	reader *btrlog.Reader
-	end    btrlog.LSN
-	scans  int
-	next   func() (btrlog.Record, error, bool)
-	stop   func()
+	reader  *btrlog.Reader
+	scans   int
+	ahead   []btrlog.Record
+	bytes   int // that the last scan has kept
+	average int // of its records
 }
 
 // lookAheadEvery is the number of scans after which a source asks how far its member is committed.
@@ -134,25 +160,53 @@ func (r *reading) fetch(ctx context.Context, m Member, lsn btrlog.LSN) (btrlog.R
 		if err != nil {
 			return btrlog.Record{}, err
 		}
-		s = &source{reader: reader, stop: func() {}}
+		s = &source{reader: reader, average: 64 << 10}
 		r.sources[m.ID] = s
 	}
-	if lsn > s.end {
-		s.stop()
-		if s.scans++; s.scans%lookAheadEvery == 1 && !r.ArchiveOnly {
-			brief, cancel := context.WithTimeout(ctx, 2*time.Second)
-			_, _ = s.reader.Await(brief, m.Ordered) // the scan reports what is wrong
-			cancel()
+	if len(s.ahead) == 0 {
+		if s.reader.Committed() < m.Ordered {
+			if s.scans++; s.scans%lookAheadEvery == 1 {
+				r.lookAhead(ctx, s.reader, m.Ordered)
+			}
 		}
-		s.end = max(m.Ordered, s.reader.Committed())
-		s.next, s.stop = iter.Pull2(s.reader.Scan(ctx, lsn, s.end))
+		// An error behind the first record comes again when it is that record's turn.
+		if err := s.fill(ctx, lsn, max(m.Ordered, s.reader.Committed()), r.share); len(s.ahead) == 0 {
+			return btrlog.Record{}, err
+		}
 	}
-	record, err, _ := s.next()
-	if err == nil && record.LSN != lsn {
-		err = fmt.Errorf("%w: it names LSN %d of %s out of turn", ErrNotGroup, lsn, m.Name)
+	record := s.ahead[0]
+	if s.ahead = s.ahead[1:]; len(s.ahead) == 0 {
+		s.ahead = nil
 	}
-	if err != nil {
-		s.end = 0
+	if record.LSN != lsn {
+		return record, fmt.Errorf("%w: it names LSN %d of %s out of turn", ErrNotGroup, lsn, m.Name)
 	}
-	return record, err
+	return record, nil
+}
+
+// lookAhead ignores errors, because the scan reports what is wrong.
+func (r *reading) lookAhead(ctx context.Context, member *btrlog.Reader, ordered btrlog.LSN) {
+	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
+	defer cancel()
+	if r.ArchiveOnly {
+		_, _ = member.Tail(ctx)
+	} else {
+		_, _ = member.Await(ctx, ordered)
+	}
+}
+
+// fill asks for as many records as seem to fit, and stops early if they turn out larger.
+func (s *source) fill(ctx context.Context, from, to btrlog.LSN, budget int) error {
+	s.bytes = 0
+	for record, err := range s.reader.Scan(ctx, from, min(to, from+btrlog.LSN(budget/s.average))) {
+		if err != nil {
+			return err
+		}
+		record.Data = bytes.Clone(record.Data)
+		s.ahead, s.bytes = append(s.ahead, record), s.bytes+recordBytes+len(record.Data)
+		if s.average = s.bytes / len(s.ahead); s.bytes >= budget {
+			break
+		}
+	}
+	return nil
 }

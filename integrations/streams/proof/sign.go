@@ -29,6 +29,10 @@ type Signer struct {
 	// Keep, if not nil, saves each new checkpoint outside the object store. Without it, a signer
 	// that starts after a rollback could sign a second history.
 	Keep func(signed []byte) error
+	// RestartAtGap accepts one gap, by its first LSN. If the tree ends just before it and that
+	// record is trimmed or lost, a new tree begins behind the gap. The old tree's checkpoints stay
+	// valid. Later ones have another First and do not cover its records, so keep its last one too.
+	RestartAtGap btrlog.LSN
 
 	tree      *tree
 	condition objstore.Condition
@@ -38,6 +42,9 @@ type Signer struct {
 func (s *Signer) Resume(ctx context.Context, log btrlog.LogInfo) (btrlog.LSN, error) {
 	own, err := PublicKey(s.Key)
 	if err != nil {
+		return 0, err
+	}
+	if err := export.Durable(log); err != nil {
 		return 0, err
 	}
 	f, keys := folderOf(s.Client, log.ID), append([]string{own}, s.OldKeys...)
@@ -61,14 +68,25 @@ func (s *Signer) Resume(ctx context.Context, log btrlog.LogInfo) (btrlog.LSN, er
 			return 0, fmt.Errorf("the kept checkpoint: %w", err)
 		}
 	}
+	if kept.ID == c.ID && kept.Last < c.First && kept.First < c.First { // of a tree that has ended
+		if _, err := treeFor(ctx, s.Client, kept); err != nil {
+			return 0, err
+		}
+		kept = c
+	}
 	if err := s.tree.extends(kept); err != nil {
 		return 0, s.unlessOvertaken(ctx, err)
 	}
 	// An empty checkpoint fixes the first LSN before there are tiles. A new key signs at once.
-	if _, err := Open(signed, own); err != nil {
-		return c.Last + 1, s.publish(ctx, c)
+	if _, err = Open(signed, own); err != nil {
+		err = s.publish(ctx, c)
+	} else {
+		err = s.keep(signed)
 	}
-	return c.Last + 1, s.keep(signed)
+	if err == nil && s.RestartAtGap == c.Last+1 {
+		err = s.restart(ctx)
+	}
+	return s.tree.Last + 1, err
 }
 
 // unlessOvertaken excuses tiles that another signer has deleted.
@@ -181,15 +199,16 @@ func (t *tree) putTiles(tiles []tlog.Tile, data [][]byte) error {
 		slots <- struct{}{}
 		puts.Go(func() {
 			defer func() { <-slots }()
-			_, errs[i] = t.store.Put(t.ctx, t.prefix+tile.Path(), data[i], nil, objstore.IfAbsent())
+			_, errs[i] = t.store.Put(t.ctx, t.prefix+t.own(tile.Path()), data[i], nil, objstore.IfAbsent())
 			if !errors.Is(errs[i], objstore.ErrPrecondition) {
 				return
 			}
-			stored, _, err := t.read(t.ctx, tile.Path())
+			stored, _, err := t.read(t.ctx, t.own(tile.Path()))
 			if errs[i] = err; errors.Is(err, objstore.ErrNotFound) {
 				errs[i] = export.ErrRetry
 			} else if err == nil && !bytes.Equal(stored, data[i]) {
-				errs[i] = mismatch("%s%s was written for other records than the log has now", t.prefix, tile.Path())
+				errs[i] = mismatch("%s%s was written for other records than the log has now", t.prefix,
+					t.own(tile.Path()))
 			}
 		})
 	}
@@ -203,7 +222,7 @@ func (t *tree) dropPartialTiles(size int64) {
 		if tile := (tlog.Tile{H: tileHeight, L: level, N: size >> tileHeight,
 			W: int(size % (1 << tileHeight))}); tile.W > 0 {
 			delete(t.tiles, tile)
-			_ = t.store.Delete(t.ctx, t.prefix+tile.Path()) // one that stays only takes space
+			_ = t.store.Delete(t.ctx, t.prefix+t.own(tile.Path())) // one that stays only takes space
 		}
 	}
 }

@@ -3,6 +3,7 @@ package proof
 import (
 	"context"
 	"errors"
+	"fmt"
 	"maps"
 
 	"golang.org/x/mod/sumdb/tlog"
@@ -17,7 +18,7 @@ const (
 	checkpointName = "checkpoint"
 )
 
-// folder has one log's tree, in the cluster's object store.
+// folder has one log's trees, in the cluster's object store.
 type folder struct {
 	store  objstore.Store
 	prefix string
@@ -50,13 +51,16 @@ func newTree(ctx context.Context, f folder, c Checkpoint) *tree {
 	return &tree{ctx, f, c, map[tlog.Tile][]byte{}}
 }
 
+// own returns the name of an object of this tree. A log gets a new tree after each gap.
+func (c Checkpoint) own(name string) string { return fmt.Sprintf("%d/%s", c.First, name) }
+
 func (*tree) Height() int { return tileHeight }
 
 func (t *tree) ReadTiles(tiles []tlog.Tile) (data [][]byte, err error) {
 	data = make([][]byte, len(tiles))
 	for i, tile := range tiles {
 		if data[i] = t.tiles[tile]; data[i] == nil {
-			if data[i], _, err = t.read(t.ctx, tile.Path()); err != nil {
+			if data[i], _, err = t.read(t.ctx, t.own(tile.Path())); err != nil {
 				return nil, err
 			}
 		}
@@ -80,7 +84,7 @@ func (t *tree) ReadHashes(indexes []int64) ([]tlog.Hash, error) {
 	}
 	hashes, err := tlog.TileHashReader(tlog.Tree{N: t.size(), Hash: t.Root}, t).ReadHashes(indexes)
 	if err != nil && !objstore.Retryable(err) && !errors.Is(err, objstore.ErrDenied) && t.ctx.Err() == nil {
-		return nil, mismatch("the tree under %s is changed or incomplete: %v", t.prefix, err)
+		return nil, mismatch("the tree under %s is changed or incomplete: %v", t.prefix+t.own(""), err)
 	}
 	return hashes, err
 }
@@ -106,8 +110,11 @@ func (t *tree) extends(earlier Checkpoint) error {
 func treeFor(ctx context.Context, client *btrlog.Client, trusted Checkpoint) (t *tree, failure error) {
 	for range 10 { // the signer may replace the checkpoint, and delete its partial tiles
 		signed, err := Latest(ctx, client, trusted.ID)
+		if now, invalid := Parse(signed); invalid == nil && now.First != trusted.First {
+			signed, _, err = folderOf(client, trusted.ID).read(ctx, trusted.own(checkpointName))
+		}
 		if errors.Is(err, objstore.ErrNotFound) {
-			return nil, mismatch("the store was rolled back, or is another: it has no tree of log %s", trusted.Log)
+			return nil, mismatch("the store was rolled back, or is another: it has no tree %s", trusted.origin())
 		} else if err != nil {
 			return nil, err
 		}

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 
 	"golang.org/x/mod/sumdb/tlog"
 
@@ -61,15 +62,18 @@ type AuditOptions struct {
 	From btrlog.LSN
 	// ArchiveOnly reads without the nodes. A record that is not archived yet is then missing.
 	ArchiveOnly bool
-	// Progress, if not nil, is called for each record.
+	// Progress, if not nil, is called for each copy of a record.
 	Progress func(btrlog.Record)
 }
 
 // maxFindings limits the differences that an audit names.
 const maxFindings = 100
 
-// Audit compares a log with a checkpoint. It needs no encryption key. If they differ, the error
-// wraps [ErrMismatch], with one line for each changed, swapped or missing record, up to a hundred.
+// Audit compares a log with a checkpoint. It checks every copy that the archive may give to a
+// reader, and asks the nodes for what they have not archived. It needs no encryption key.
+//
+// If they differ, the error wraps [ErrMismatch], with one line for each changed, swapped or missing
+// record, up to a hundred.
 func Audit(ctx context.Context, client *btrlog.Client, c Checkpoint, o AuditOptions) error {
 	if err := c.covers(o.From); err != nil && o.From != 0 {
 		return err
@@ -86,57 +90,64 @@ func Audit(ctx context.Context, client *btrlog.Client, c Checkpoint, o AuditOpti
 	if errors.Is(err, btrlog.ErrNotFound) || err == nil && r.ID() != c.ID {
 		return mismatch("all records are missing: log %s was deleted", c.Log)
 	}
-	a := audit{tree: t, next: cmp.Or(o.From, c.First), last: c.Last, progress: o.Progress}
-	for err == nil && a.next <= a.last && !a.enough() {
-		err = a.skipMissing(a.compare(r))
+	if err != nil {
+		return err
 	}
-	return errors.Join(append(a.findings(), err)...)
+	a := audit{tree: t, last: c.Last}
+	for found, err := range r.Copies(ctx, cmp.Or(o.From, c.First), c.Last) {
+		if err != nil {
+			err = a.noteMissing(err)
+		} else if err = a.compare(found); o.Progress != nil {
+			o.Progress(found.Record)
+		}
+		if err != nil || len(a.missing)+len(a.differing) >= maxFindings {
+			return errors.Join(append(a.findings(), err)...)
+		}
+	}
+	return errors.Join(a.findings()...)
 }
 
 type audit struct {
-	tree       *tree
-	next, last btrlog.LSN
-	progress   func(btrlog.Record)
-	missing    []error
-	differing  []difference
+	tree      *tree
+	last      btrlog.LSN
+	signed    []tlog.Hash // of one tile
+	base      int64       // the leaf of signed[0]
+	missing   []error
+	differing []difference
 }
 
 type difference struct {
 	found  leaf
 	signed tlog.Hash
+	where  string
 }
 
-func (a *audit) enough() bool { return len(a.missing)+len(a.differing) >= maxFindings }
-
-func (a *audit) compare(r *btrlog.Reader) error {
-	var signed []tlog.Hash
-	for record, err := range r.ScanStored(a.tree.ctx, a.next, a.last) {
-		if err == nil && len(signed) == 0 {
-			indexes := make([]int64, min(4<<tileHeight, a.last+1-a.next))
-			for i := range indexes {
-				indexes[i] = tlog.StoredHashIndex(0, int64(a.next-a.tree.First)+int64(i))
-			}
-			signed, err = a.tree.ReadHashes(indexes)
+func (a *audit) compare(found btrlog.Copy) (err error) {
+	n := int64(found.LSN - a.tree.First)
+	if base := n >> tileHeight << tileHeight; a.signed == nil || base != a.base {
+		indexes := make([]int64, min(1<<tileHeight, a.tree.size()-base))
+		for i := range indexes {
+			indexes[i] = tlog.StoredHashIndex(0, base+int64(i))
 		}
-		if err != nil || a.enough() {
+		if a.signed, err = a.tree.ReadHashes(indexes); err != nil {
 			return err
 		}
-		if l := leafOf(record); l.hash() != signed[0] {
-			a.differing = append(a.differing, difference{l, signed[0]})
-		}
-		if a.next, signed = a.next+1, signed[1:]; a.progress != nil {
-			a.progress(record)
-		}
+		a.base = base
+	}
+	d := difference{leafOf(found.Record), a.signed[n-a.base], cmp.Or(found.Object, "a node's copy")}
+	if d.found.hash() != d.signed && !slices.Contains(a.differing, d) {
+		a.differing = append(a.differing, d)
 	}
 	return nil
 }
 
-func (a *audit) skipMissing(err error) error {
+// noteMissing returns the errors that are no finding.
+func (a *audit) noteMissing(err error) error {
 	e, ok := errors.AsType[*btrlog.Error](err)
-	if !ok {
+	if !ok || e.From == 0 {
 		return err
 	}
-	to, why := min(max(e.To, a.next), a.last), "they are gone from the archive, or damaged"
+	to, why := min(e.To, a.last), "they are gone from the archive, or damaged"
 	switch e.Kind {
 	case btrlog.ErrDataLoss:
 	case btrlog.ErrTrimmed:
@@ -146,7 +157,7 @@ func (a *audit) skipMissing(err error) error {
 	default:
 		return err
 	}
-	a.missing, a.next = append(a.missing, mismatch("LSNs %d to %d are missing: %s", a.next, to, why)), to+1
+	a.missing = append(a.missing, mismatch("LSNs %d to %d are missing: %s", e.From, to, why))
 	return nil
 }
 
@@ -160,7 +171,7 @@ func (a *audit) findings() (all []error) {
 				}
 			}
 		}
-		all = append(all, finding)
+		all = append(all, fmt.Errorf("%w, in %s", finding, d.where))
 	}
 	return append(all, a.missing...)
 }

@@ -29,7 +29,12 @@ func TestTheManualsExamples(t *testing.T) {
 			"left"},
 		{"btrlog group delete --yes shop; btrlog log trim orders --before 3; ! " + verify + "mailed",
 			"LSNs 1 to 2 are missing"},
-		{"btrlog log info orders; btrlog log delete --yes --despite-holds orders", "lake keeps 0 records from LSN 4"},
+		{"seq 3 | btrlog log append orders; btrlog export --to lake --hold lake orders; " +
+			"btrlog log trim orders --before 6; ! btrlog proof sign --key audit.key orders 2>&1", "--restart-at-gap 4"},
+		{"btrlog proof sign --key audit.key --restart-at-gap 4 orders; " + verify + "orders.checkpoint",
+			"1 record, up to LSN 6"},
+		{verify + "orders.checkpoint.1-3 --record cake.json", "is as signed"},
+		{"btrlog log info orders; btrlog log delete --yes --despite-holds orders", "lake keeps 0 records from LSN 7"},
 	} {
 		cmd := exec.Command("bash", "-euo", "pipefail", "-c", step[0])
 		cmd.Dir, cmd.Env = n.Dir,

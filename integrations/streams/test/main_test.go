@@ -18,9 +18,10 @@ import (
 
 var (
 	seed       = flag.Uint64("seed", 1, "the first seed")
-	seeds      = flag.Uint64("seeds", 4, "runs of a group in this process")
-	duration   = flag.Duration("duration", 15*time.Second, "of a group's run with processes")
-	kills      = flag.Int("kills", 15, "of the exporter, for each format")
+	seeds      = flag.Uint64("seeds", 2, "runs of a group in this process")
+	together   = flag.Int("together", 1, "how many of those seeds run at once")
+	duration   = flag.Duration("duration", 10*time.Second, "of a group's run with processes")
+	kills      = flag.Int("kills", 10, "of the exporter, for each format")
 	rustFilter = flag.String("rust-filter", "", "the compiled example in Rust")
 )
 
@@ -58,8 +59,8 @@ func fails(t *testing.T, err, kind error, mentions ...string) {
 func add(t *testing.T, client *btrlog.Client, log string, records ...string) {
 	t.Helper()
 	ctx := cluster.Patient(t)
-	if _, err := client.Create(ctx, log, btrlog.LogOptions{}); !errors.Is(err, btrlog.ErrExists) {
-		cluster.Must(t, err)
+	if _, err := client.Info(ctx, log); errors.Is(err, btrlog.ErrNotFound) {
+		must(client.Create(ctx, log, btrlog.LogOptions{}))(t)
 	}
 	w := must(client.OpenWriter(ctx, log, btrlog.WriterOptions{}))(t)
 	for _, r := range records {

@@ -106,7 +106,7 @@ func (w world) shake(t *testing.T, client *btrlog.Client, seed uint64, more func
 		kill = append(kill, start())
 	}
 	progress := func() {
-		enough := outputs[8].lines() + 1 + random.IntN(100)
+		enough := outputs[8].lines() + 1 + random.IntN(50)
 		wait.For(t, "more places", func() bool { return outputs[8].lines() > enough })
 	}
 	faults := 0
@@ -175,11 +175,15 @@ func judge(t *testing.T, ordered, reports string) {
 	}
 }
 
-// A client that is closed says no goodbye, like one that is killed. The seeds run in turn, because
-// under the race detector one of them fills two cores.
+// A client that is closed says no goodbye, like one that is killed. Under the race detector, one
+// seed fills two cores.
 func TestOrderUnderFaultsInProcess(t *testing.T) {
+	slots := make(chan struct{}, max(*together, 1))
 	for s := *seed; s < *seed+*seeds; s++ {
 		t.Run(fmt.Sprint("seed", s), func(t *testing.T) {
+			t.Parallel()
+			slots <- struct{}{}
+			t.Cleanup(func() { <-slots })
 			c, ctx := cluster.NewPlain(t, cluster.OneShard, cluster.Three...), t.Context()
 			patient := func(cfg *btrlog.Config) { cfg.Timeout = time.Minute }
 			host := func(work func(*btrlog.Client, *order.Group) error) actor {

@@ -2,7 +2,6 @@ package test
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"strings"
 	"sync"
@@ -81,7 +80,9 @@ func TestPlacesHoldsAndTrims(t *testing.T) {
 	cluster.Must(t, g.Trim(ctx, 5))
 	add(t, client, "a", "a4")
 	cluster.Must(t, client.Trim(ctx, "a", 5))
+	epoch := must(client.Info(ctx, "group"))(t).Epoch
 	fails(t, g.Join(ctx, "a"), btrlog.ErrTrimmed)
+	equal(t, must(client.Info(ctx, "group"))(t).Epoch, epoch) // no merger was fenced
 	cluster.Must(t, g.Delete(ctx))
 	cluster.Must(t, client.Delete(ctx, "b"))
 }
@@ -114,11 +115,4 @@ func TestAGoneRecordIsNeverSkipped(t *testing.T) {
 	}
 	_, err := read(t, g, cold)
 	fails(t, err, nil, "place 1")
-}
-
-func TestAnOrderInMemoryIsRefused(t *testing.T) {
-	t.Parallel()
-	client := cluster.NewPlain(t, cluster.OneShard, cluster.Three...).Client()
-	_, err := order.Create(t.Context(), client, "group", btrlog.LogOptions{Durability: btrlog.Memory})
-	equal(t, errors.Is(err, btrlog.ErrInvalid), true)
 }

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"time"
 
 	"golang.org/x/mod/sumdb/note"
 
@@ -13,6 +14,7 @@ import (
 	"github.com/btrlog/btrlog/integrations/streams/export"
 	"github.com/btrlog/btrlog/integrations/streams/proof"
 	"github.com/btrlog/btrlog/internal/archive"
+	"github.com/btrlog/btrlog/internal/auth"
 	"github.com/btrlog/btrlog/internal/protocol"
 	"github.com/btrlog/btrlog/internal/testkit/cluster"
 	"github.com/btrlog/btrlog/internal/testkit/wait"
@@ -93,6 +95,11 @@ func erase(t *testing.T, store objstore.Store, prefix string) {
 // forge replaces the archive by one that BtrLog itself finds flawless. A record "-" is left out.
 func forge(t *testing.T, store objstore.Store, log btrlog.LogID, records string) {
 	erase(t, store, "arch/")
+	plant(t, store, log, records)
+}
+
+// plant adds an object for each record.
+func plant(t *testing.T, store objstore.Store, log btrlog.LogID, records string) {
 	for i, data := range strings.Fields(records) {
 		r := archive.Record{LSN: protocol.LSN(i + 1), Label: protocol.Epoch(1 + i/3), Data: []byte(data)}
 		plan := protocol.Segment{Log: protocol.LogID(log), Label: r.Label, SegStart: r.LSN, First: r.LSN, Last: r.LSN,
@@ -129,7 +136,7 @@ func TestWhoeverWritesTheBucketCannotHide(t *testing.T) {
 	fails(t, audit(store), proof.ErrMismatch, "LSN 1 is changed", "LSN 2 is swapped: it has the record of LSN 5",
 		"LSNs 3 to 3 are missing", "LSN 5 is swapped", "LSNs 6 to 6 are missing")
 
-	tile := keys(t, store, "proofs/")[1]
+	tile := keys(t, store, "proofs/")[0]
 	must(store.Put(ctx, tile, make([]byte, len(object(t, store, tile))), nil, objstore.Always()))(t)
 	s.Client = on(store)
 	fails(t, audit(store), proof.ErrMismatch, "the tree under")
@@ -152,4 +159,68 @@ func TestWhoeverWritesTheBucketCannotHide(t *testing.T) {
 	cluster.Must(t, forger.Write(ctx, batch))
 	fails(t, audit(store), proof.ErrMismatch, "another history")
 	fails(t, sign(t, s), proof.ErrMismatch, "another key")
+}
+
+func TestAnAuditChecksEveryCopy(t *testing.T) {
+	t.Parallel()
+	c, ctx := cluster.New(t, cluster.Three...), cluster.Patient(t)
+	s, key := newSigner(t, c.Client())
+	addNumbers(t, s.Client, 1, 3)
+	wait.For(t, "the archive", func() bool { return c.ArchivedOf("log") == 3 })
+	c.NodeStore.ArchiveDown.Store(true)
+	cluster.Fill(t, c.Writer(s.Client, "log"), 3)
+	cluster.Must(t, sign(t, s))
+	point := must(proof.Open(s.Kept, key))(t)
+	cluster.Must(t, proof.Audit(ctx, s.Client, point, proof.AuditOptions{}))
+	for records, finding := range map[string]string{"- x": "LSN 2 is changed", "- - - - x": "LSN 5 is changed"} {
+		for _, cold := range []bool{false, true} {
+			t.Run(fmt.Sprint(finding, cold), func(t *testing.T) {
+				store := copyStore(t, c.Store)
+				plant(t, store, point.ID, records)
+				client := c.Client(func(cfg *btrlog.Config) { cfg.Store = store })
+				fails(t, proof.Audit(ctx, client, point, proof.AuditOptions{ArchiveOnly: cold}), proof.ErrMismatch,
+					finding, "arch/")
+			})
+		}
+	}
+	erase(t, c.Store, "arch/")
+	fails(t, proof.Audit(ctx, s.Client, point, proof.AuditOptions{}), proof.ErrMismatch, "LSNs 1 to 3 are missing")
+}
+
+// The signer goes through a node, with no more rights than the manual names.
+func TestSigningRestartsBehindAGap(t *testing.T) {
+	t.Parallel()
+	c, ctx := cluster.NewSecure(t), cluster.Patient(t)
+	admin := c.Client()
+	s, key := newSigner(t, c.Client(func(cfg *btrlog.Config) {
+		cfg.Store, cfg.Nodes = nil, []string{c.Address("n1")}
+		cfg.Credentials.Dir = c.CA.Token(t.TempDir(), "test", auth.Grant{Tenant: "a", Ops: auth.Read | auth.Append},
+			time.Hour)
+	}))
+	sign := func(gap btrlog.LSN) error {
+		s.RestartAtGap = gap
+		return export.Run(ctx, s.Client, "a.log", s, export.Options{Stored: true})
+	}
+	add(t, admin, "a.log", "1", "2")
+	cluster.Must(t, sign(1)) // there is no gap
+	before, early := copyStore(t, c.Store), s.Kept
+	add(t, admin, "a.log", "3", "4", "5", "6")
+	cluster.Must(t, admin.Trim(ctx, "a.log", 5))
+	fails(t, sign(0), btrlog.ErrTrimmed)
+	fails(t, sign(4), btrlog.ErrTrimmed)
+	cluster.Must(t, sign(3))
+	s.Kept = early // as after a crash before Keep
+	cluster.Must(t, sign(0))
+	old, point := must(proof.Open(early, key))(t), must(proof.Open(s.Kept, key))(t)
+	equal(t, fmt.Sprint(old.First, old.Last, point.First, point.Last), "1 2 5 6")
+	cluster.Must(t, proof.Audit(ctx, s.Client, point, proof.AuditOptions{}))
+	must(proof.Prove(ctx, s.Client, old, btrlog.Record{LSN: 2, Data: []byte("2")}))(t)
+
+	add(t, admin, "a.log", "7")
+	cluster.Must(t, admin.Trim(ctx, "a.log", 8))
+	fails(t, sign(3), btrlog.ErrTrimmed)
+	cluster.Must(t, sign(7))
+	s.Client = c.Client(func(cfg *btrlog.Config) { cfg.Store = before })
+	fails(t, sign(3), proof.ErrMismatch)
+	fails(t, proof.Audit(ctx, s.Client, point, proof.AuditOptions{}), proof.ErrMismatch, "rolled back")
 }

@@ -20,6 +20,7 @@ import (
 	"github.com/btrlog/btrlog/integrations/streams/export"
 	"github.com/btrlog/btrlog/integrations/streams/files"
 	"github.com/btrlog/btrlog/integrations/streams/filter"
+	"github.com/btrlog/btrlog/integrations/streams/proof"
 	"github.com/btrlog/btrlog/internal/base/input"
 	"github.com/btrlog/btrlog/objstore"
 )
@@ -75,8 +76,8 @@ func (r *running) run(
 			if err == nil {
 				err = export.Run(ctx, client, log, s, r.Options)
 			}
-			if errors.Is(err, btrlog.ErrTrimmed) {
-				fail(cli.Hint(err, "the output cannot be continued without a gap; begin a new one, with --hold"))
+			if errors.Is(err, btrlog.ErrTrimmed) || errors.Is(err, btrlog.ErrDataLoss) {
+				fail(gapHint(err, s))
 			} else if err != nil {
 				fail(fmt.Errorf("log %s: %w", log, err))
 			}
@@ -89,6 +90,18 @@ func (r *running) run(
 	_, err := fmt.Fprintf(cmd.OutOrStdout(), "processed %s, %s\n", cli.Plural(records, "new record"),
 		cli.HumanBytes(bytes))
 	return err
+}
+
+// gapHint says how to go on after records that are trimmed or lost.
+func gapHint(err error, sink export.Sink) error {
+	if s, ok := sink.(*proof.Signer); ok {
+		if c, invalid := proof.Parse(s.Kept); invalid == nil {
+			return cli.Hint(err, fmt.Sprintf("these records were never signed; if you know why they are gone, "+
+				"begin a new tree with --restart-at-gap %d", c.Last+1))
+		}
+	}
+	return cli.OrElse(errors.Is(err, btrlog.ErrTrimmed),
+		cli.Hint(err, "the output cannot be continued without a gap; begin a new one, with --hold"), err)
 }
 
 func exportCommand() *cobra.Command {

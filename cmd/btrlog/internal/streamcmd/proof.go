@@ -94,6 +94,7 @@ func proofKey() *cobra.Command {
 func proofSign(c *cli.Connection) *cobra.Command {
 	var r running
 	var keyFile, oldFile, keep string
+	var gap uint64
 	cmd := &cobra.Command{
 		Use:   "sign LOG...",
 		Short: "Extend the trees of logs, and sign checkpoints",
@@ -103,7 +104,11 @@ checkpoint after each batch. An encrypted log is signed as it is stored, without
 The last checkpoint is also saved as LOG.checkpoint in the directory --keep. Give copies to
 those who verify. The command refuses a store that has fallen behind that file.
 
-To change the key, name the old public key once, with --old-key.`,
+To change the key, name the old public key once, with --old-key.
+
+If records are trimmed or lost before they are signed, the command stops. With
+--restart-at-gap, it begins a new tree behind them, and saves the old tree's checkpoint as
+LOG.checkpoint.FIRST-LAST.`,
 		Example: "  btrlog proof sign --key audit.key --keep checkpoints --follow --hold proof orders",
 		Args:    atLeast(1, "a log"), ValidArgsFunction: c.CompleteName,
 	}
@@ -111,6 +116,7 @@ To change the key, name the old public key once, with --old-key.`,
 	cmd.Flags().StringVar(&keyFile, "key", "", "`file` with the secret key")
 	cmd.Flags().StringVar(&oldFile, "old-key", "", "`file` with the public keys that have signed before")
 	cmd.Flags().StringVar(&keep, "keep", ".", "`directory` for the last checkpoints")
+	cmd.Flags().Uint64Var(&gap, "restart-at-gap", 0, "begin a new tree behind the gap that starts at this `LSN`")
 	cmd.RunE = c.With(func(_ context.Context, cmd *cobra.Command, client *btrlog.Client, logs []string) error {
 		key, err := readText("key", keyFile)
 		if err == nil {
@@ -125,7 +131,7 @@ To change the key, name the old public key once, with --old-key.`,
 		}
 		r.Stored = true
 		err = r.run(cmd, client, logs, func(log string) (export.Sink, error) {
-			s := &proof.Signer{Client: client, Key: key, OldKeys: strings.Fields(old)}
+			s := &proof.Signer{Client: client, Key: key, OldKeys: strings.Fields(old), RestartAtGap: btrlog.LSN(gap)}
 			return s, keepIn(s, filepath.Join(keep, filepath.Base(log)+".checkpoint"))
 		})
 		if errors.Is(err, proof.ErrMismatch) {
@@ -136,23 +142,38 @@ To change the key, name the old public key once, with --old-key.`,
 	return cmd
 }
 
-// keepIn makes a signer keep its checkpoint in a file.
+// replaceFile is atomic and durable.
+func replaceFile(path string, content []byte) error {
+	temporary := path + "." + rand.Text()
+	if err := createFile(temporary, 0o644, string(content)); err != nil {
+		return err
+	}
+	dir, err := os.Open(filepath.Dir(path))
+	if err != nil {
+		return err
+	}
+	return errors.Join(os.Rename(temporary, path), dir.Sync(), dir.Close())
+}
+
+// keepIn makes a signer keep its checkpoint in a file, and that of each ended tree beside it.
 func keepIn(s *proof.Signer, path string) error {
+	var last []byte
 	s.Keep = func(signed []byte) error {
-		temporary := path + "." + rand.Text()
-		if err := createFile(temporary, 0o644, string(signed)); err != nil {
-			return err
+		next, err := proof.Parse(signed)
+		if old, none := proof.Parse(last); err == nil && none == nil && old.First != next.First {
+			err = replaceFile(fmt.Sprintf("%s.%d-%d", path, old.First, old.Last), last)
 		}
-		dir, err := os.Open(filepath.Dir(path))
 		if err != nil {
 			return err
 		}
-		return errors.Join(os.Rename(temporary, path), dir.Sync(), dir.Close())
+		last = signed
+		return replaceFile(path, signed)
 	}
 	kept, err := readText("keep", path)
 	if errors.Is(err, fs.ErrNotExist) {
 		return os.MkdirAll(filepath.Dir(path), 0o777)
 	}
-	s.Kept = []byte(kept + "\n")
+	last = []byte(kept + "\n")
+	s.Kept = last
 	return err
 }

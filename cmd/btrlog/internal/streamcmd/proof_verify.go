@@ -143,6 +143,6 @@ func verifyLog(cmd *cobra.Command, client *btrlog.Client, point proof.Checkpoint
 		return err
 	}
 	_, err = fmt.Fprintf(cmd.OutOrStdout(), "log %s is as signed: %s, up to LSN %d\n", point.Log,
-		cli.Plural(records, "record"), point.Last)
+		cli.Plural(int64(point.Last+1-max(o.From, point.First)), "record"), point.Last)
 	return err
 }

@@ -15,7 +15,7 @@ import (
 	"github.com/btrlog/btrlog/internal/testkit/wait"
 )
 
-const shortRecords, recordBytes = 200_000, 1000
+const recordBytes = 1000
 
 func (b *bench) fill(log string, records int) {
 	w, data := b.newLog(log), make([]byte, recordBytes)
@@ -52,14 +52,14 @@ func (b *bench) measure(cmd *exec.Cmd) (seconds, peak float64) {
 
 // export compares with 'log cat' of an archived log, whose output is discarded.
 func (b *bench) export() {
-	fmt.Println("filling 2.2 GB of logs")
+	shortRecords, megabytes := *shortMB*1e6/recordBytes, float64(*shortMB*10)
+	fmt.Printf("filling %d MB of logs\n", *shortMB*11)
 	b.fill("short", shortRecords)
 	b.fill("long", 10*shortRecords)
-	const megabytes = 10 * shortRecords * recordBytes / 1e6
 	for _, format := range []string{"parquet", "jsonl"} {
 		fmt.Println("measuring", format)
 		var exports, scans, long, short []float64
-		for range 3 {
+		for range *rounds {
 			scan, _ := b.measure(b.command("log cat long"))
 			took, peak := b.measure(b.command("export long --to lake --format " + format))
 			_, small := b.measure(b.command("export short --to lake --format " + format))
@@ -69,6 +69,6 @@ func (b *bench) export() {
 		r := stats.Compare(exports, scans)
 		b.rows.AtLeast(fmt.Sprintf("%s over a cold scan: %.0f and %.0f MB/s", format, r.A, r.B), r, 0.5, 0)
 		r = stats.Compare(long, short)
-		b.rows.AtMost(fmt.Sprintf("%s, memory for 2 GB over 0.2 GB: %.0f and %.0f MiB", format, r.A, r.B), r, 1.2, 0)
+		b.rows.AtMost(fmt.Sprintf("%s, memory for ten times the log: %.0f and %.0f MiB", format, r.A, r.B), r, 1.2, 0)
 	}
 }

@@ -9,11 +9,18 @@ import (
 	"os"
 	"os/exec"
 	"strings"
+	"time"
 
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/internal/testkit/build"
 	"github.com/btrlog/btrlog/internal/testkit/process"
 	"github.com/btrlog/btrlog/internal/testkit/stats"
+)
+
+var (
+	rounds    = flag.Int("rounds", 3, "of each export; the order gets twice as many, and one more")
+	roundTime = flag.Duration("round-time", time.Second, "of one measurement of the writers' rate")
+	shortMB   = flag.Int("mb", 150, "size of the short log to export; the long one has ten times as much")
 )
 
 type bench struct {
@@ -46,6 +53,9 @@ func main() {
 }
 
 func run(dir, only string) (err error) {
+	if *rounds < 1 || *roundTime <= 0 || *shortMB < 1 {
+		return errors.New("-rounds, -round-time and -mb must be positive")
+	}
 	b := &bench{ctx: context.Background()}
 	defer build.Cleanup()
 	b.Program, b.Dir = must(build.Program(build.NoClouds)), must(os.MkdirTemp(dir, "btrlog-streams"))
@@ -75,9 +85,9 @@ func (b *bench) newLog(name string) *btrlog.Writer {
 }
 
 // inTurn compares two measurements, after one round that does not count.
-func inTurn(rounds int, first, second func() float64) stats.Ratio {
+func inTurn(first, second func() float64) stats.Ratio {
 	var a, b []float64
-	for range rounds + 1 {
+	for range 2 * (*rounds + 1) {
 		a, b = append(a, first()), append(b, second())
 	}
 	return stats.Compare(a[1:], b[1:])

@@ -32,10 +32,10 @@ func (b *bench) order() {
 		check(ordered.group.Join(b.ctx, fmt.Sprint(i)))
 	}
 	defer must(process.Start(b.command("group merge group"))).Kill()
-	r := inTurn(9, ordered.latency, plain.latency)
+	r := inTurn(ordered.latency, plain.latency)
 	b.rows.AtMost(fmt.Sprintf("from append to place, over a lone append: %.0f and %.0f µs", r.A, r.B), r, 10, 4)
 	for _, depth := range []int{1, 256} {
-		r = inTurn(9, func() float64 { return ordered.rate(depth) }, func() float64 { return plain.rate(depth) })
+		r = inTurn(func() float64 { return ordered.rate(depth) }, func() float64 { return plain.rate(depth) })
 		b.rows.AtLeast(fmt.Sprintf("8 ordered writers over 8 plain, %d in flight: %.0f and %.0f a second", depth, r.A,
 			r.B), r, 0.9, 0)
 	}
@@ -65,7 +65,7 @@ func (ws writers) rate(depth int) float64 {
 	for _, w := range ws.logs {
 		all.Go(func() {
 			var lsn btrlog.LSN
-			for ; time.Since(began) < 2*time.Second; count.Add(int64(depth)) {
+			for ; time.Since(began) < *roundTime; count.Add(int64(depth)) {
 				for range depth {
 					lsn = must(w.Append(ws.ctx, record))
 				}
