@@ -25,6 +25,16 @@ IOStatus Guard(Work work) {
   }
 }
 
+// Tells whether bytes of a manifest may have the tag that adds or drops a column family: 201 or 202, as a varint that
+// the end of a block can split. To know it, RocksDB must read the whole manifest, which is too slow for every flush.
+bool MayChangeFamilies(std::string_view bytes, uint64_t offset) {
+  for (size_t next = 1; next <= bytes.size(); next++) {
+    if (bytes[next - 1] != '\xc9' && bytes[next - 1] != '\xca') continue;
+    if (next == bytes.size() || bytes[next] == 1 || (offset + next) % kBlockBytes == 0) return true;
+  }
+  return false;
+}
+
 // A WAL, or a manifest if its number is 0. A WAL's local copy is never synced.
 class MirroredFile : public FSWritableFileOwnerWrapper {
  public:
@@ -33,7 +43,10 @@ class MirroredFile : public FSWritableFileOwnerWrapper {
 
   IOStatus Append(const Slice& data, const IOOptions& o, IODebugContext* d) override {
     std::string_view bytes(data.data(), data.size());
-    if (!wal_) fingerprint_.Add(bytes);
+    if (!wal_) {
+      families_due_ |= MayChangeFamilies(bytes, fingerprint_.length());
+      fingerprint_.Add(bytes);
+    }
     IOStatus s = Guard([&] { wal_ ? mirror_->Write(wal_, bytes) : mirror_->Manifest(fingerprint_); });
     if (!s.ok()) return s;
     // RocksDB would resume after a full disk, and reuse the sequence numbers of a write that the log has.
@@ -44,8 +57,12 @@ class MirroredFile : public FSWritableFileOwnerWrapper {
   IOStatus Append(const Slice& data, const IOOptions& o, const DataVerificationInfo&, IODebugContext* d) override {
     return Append(data, o, d);
   }
-  IOStatus Sync(const IOOptions& o, IODebugContext* d) override { return wal_ ? SyncLog() : target()->Sync(o, d); }
-  IOStatus Fsync(const IOOptions& o, IODebugContext* d) override { return wal_ ? SyncLog() : target()->Fsync(o, d); }
+  IOStatus Sync(const IOOptions& o, IODebugContext* d) override {
+    return wal_ ? SyncLog() : AfterSync(target()->Sync(o, d));
+  }
+  IOStatus Fsync(const IOOptions& o, IODebugContext* d) override {
+    return wal_ ? SyncLog() : AfterSync(target()->Fsync(o, d));
+  }
   IOStatus Close(const IOOptions& o, IODebugContext* d) override {
     IOStatus local = target()->Close(o, d);
     return local.ok() ? SyncLog() : local;
@@ -57,9 +74,18 @@ class MirroredFile : public FSWritableFileOwnerWrapper {
     return Guard([&] { mirror_->Sync(); });
   }
 
+  // RocksDB syncs its manifest before it hands out a new column family, or confirms a drop.
+  IOStatus AfterSync(const IOStatus& local) {
+    if (!local.ok() || !std::exchange(families_due_, false)) return local;
+    return Guard([&] {
+      if (std::filesystem::exists(mirror_->directory() / "CURRENT")) mirror_->Families();
+    });
+  }
+
   const std::shared_ptr<Mirror> mirror_;
   const uint64_t wal_;
   Fingerprint fingerprint_;
+  bool families_due_ = false;
 };
 
 class LogFileSystem : public FileSystemWrapper {
@@ -71,7 +97,7 @@ class LogFileSystem : public FileSystemWrapper {
     if (locked_.exchange(true)) return IOStatus::IOError("btrlog: each open database needs a log of its own");
     IOStatus s = target()->LockFile(name, o, lock, d);
     if (s.ok()) {
-      has_wal_ = false;
+      has_wal_ = has_table_ = false;
       s = Guard([&] { Attach(std::make_shared<Mirror>(log_, std::filesystem::canonical(name).parent_path())); });
       if (!s.ok()) target()->UnlockFile(std::exchange(*lock, nullptr), o, d).PermitUncheckedError();
     }
@@ -85,11 +111,12 @@ class LogFileSystem : public FileSystemWrapper {
     return target()->UnlockFile(lock, o, d);
   }
 
-  // An open for reading takes no lock, and begins with CURRENT.
+  // An open for reading takes no lock, and begins with CURRENT. A checkpoint or a backup reads the last WAL.
   IOStatus NewSequentialFile(const std::string& name, const FileOptions& o, std::unique_ptr<FSSequentialFile>* file,
                              IODebugContext* d) override {
     IOStatus s;
     if (!locked_ && name.ends_with("/CURRENT")) s = Guard([&] { log_.CatchUp(Path(name).parent_path()); });
+    if (auto mirror = WalNumber(name) ? MirrorOf(name) : nullptr) s = Guard([&] { mirror->Sync(); });
     return s.ok() ? target()->NewSequentialFile(name, o, file, d) : s;
   }
 
@@ -98,11 +125,16 @@ class LogFileSystem : public FileSystemWrapper {
     auto mirror = wal || Path(name).filename().string().starts_with("MANIFEST-") ? MirrorOf(name) : nullptr;
     // The first WAL is the database's. Later ones in other directories are copies for checkpoints.
     if (wal && locked_ && !has_wal_.exchange(true) && !mirror) return IOStatus::NotSupported("btrlog: unset wal_dir");
-    IOStatus s;
+    IOStatus s = NoteTable(name);
     if (mirror && wal) s = Guard([&] { mirror->Create(wal); });
     if (s.ok()) s = target()->NewWritableFile(name, o, file, d);
     if (s.ok() && mirror) *file = std::make_unique<MirroredFile>(std::move(*file), mirror, wal);
     return s;
+  }
+
+  IOStatus LinkFile(const std::string& from, const std::string& to, const IOOptions& o, IODebugContext* d) override {
+    IOStatus s = NoteTable(to);
+    return s.ok() ? target()->LinkFile(from, to, o, d) : s;
   }
 
   IOStatus ReuseWritableFile(const std::string& name, const std::string& old, const FileOptions& o, Writable* file,
@@ -119,13 +151,12 @@ class LogFileSystem : public FileSystemWrapper {
     return Guard([&] { name.ends_with("/CURRENT") ? mirror->Destroy() : mirror->Forget(WalNumber(name)); });
   }
 
-  // RocksDB writes its options at each open, and before it hands out a new column family.
+  // A new manifest counts only once CURRENT names it.
   IOStatus RenameFile(const std::string& from, const std::string& to, const IOOptions& o, IODebugContext* d) override {
     IOStatus s = target()->RenameFile(from, to, o, d);
     auto mirror = MirrorOf(from);
     if (!s.ok() || !mirror) return s;
-    bool options = Path(to).filename().string().starts_with("OPTIONS-");
-    return Guard([&] { options ? mirror->Families() : mirror->Forget(WalNumber(from)); });
+    return Guard([&] { to.ends_with("/CURRENT") ? mirror->Families() : mirror->Forget(WalNumber(from)); });
   }
 
  private:
@@ -134,17 +165,30 @@ class LogFileSystem : public FileSystemWrapper {
     mirror_.swap(mirror);
   }
 
+  std::shared_ptr<Mirror> Attached() {
+    std::lock_guard lock(mutex_);
+    return mirror_;
+  }
+
+  // Ingestion and writes without a WAL fill a database too. With db_paths, its tables are in other directories.
+  IOStatus NoteTable(const std::string& name) {
+    auto mirror = !has_table_ && name.ends_with(".sst") ? Attached() : nullptr;
+    if (!mirror) return IOStatus::OK();
+    return Guard([&] {
+      mirror->Occupy();
+      has_table_ = true;
+    });
+  }
+
   // Returns null unless the file is in the open database's directory.
   std::shared_ptr<Mirror> MirrorOf(const Path& file) {
-    std::unique_lock lock(mutex_);
-    auto mirror = mirror_;
-    lock.unlock();
+    auto mirror = Attached();
     std::error_code missing;
     return mirror && std::filesystem::equivalent(file.parent_path(), mirror->directory(), missing) ? mirror : nullptr;
   }
 
   const Target log_;
-  std::atomic<bool> locked_ = false, has_wal_ = false;
+  std::atomic<bool> locked_ = false, has_wal_ = false, has_table_ = false;
   std::mutex mutex_;
   std::shared_ptr<Mirror> mirror_;
 };

@@ -1,6 +1,9 @@
 #include "mirror.h"
 
+#include <fcntl.h>
 #include <rocksdb/db.h>
+#include <sys/file.h>
+#include <unistd.h>
 
 #include <cerrno>
 #include <charconv>
@@ -13,11 +16,53 @@ namespace {
 namespace fs = std::filesystem;
 using btrlog::detail::split;
 
-// This file is in a directory that has been opened for writing, and never in a checkpoint.
+// This file is in a directory that has been opened for writing, and never in a checkpoint. It begins with
+// the log's ID.
 constexpr const char* kOpened = "BTRLOG";
 
 void Check(const std::ios& stream, const Path& file) {
   if (!stream) throw std::system_error(errno, std::generic_category(), file);
+}
+
+void Check(const rocksdb::Status& status) {
+  if (!status.ok()) throw std::runtime_error(status.ToString());
+}
+
+// Held while WALs are replaced. RocksDB's own lock will not do, because an open for reading must not fail a writer.
+class DirectoryLock {
+ public:
+  explicit DirectoryLock(const Path& directory) : fd_(open(directory.c_str(), O_RDONLY | O_CLOEXEC)) {
+    while (fd_ < 0 || flock(fd_, LOCK_EX) != 0) {
+      int cause = errno;
+      if (fd_ >= 0 && cause == EINTR) continue;
+      if (fd_ >= 0) close(fd_);
+      throw std::system_error(cause, std::generic_category(), "cannot lock " + directory.string());
+    }
+  }
+  DirectoryLock(const DirectoryLock&) = delete;
+  ~DirectoryLock() {
+    flock(fd_, LOCK_UN);  // a forked child may share the descriptor
+    close(fd_);
+  }
+
+ private:
+  const int fd_;
+};
+
+// Returns "" if the file is missing.
+std::string FirstWord(const Path& file) {
+  std::string word;
+  if (fs::exists(file) && !(std::ifstream(file) >> word)) {
+    throw std::runtime_error(file.string() + " is empty or unreadable; check its permissions, or restore a checkpoint");
+  }
+  return word;
+}
+
+std::map<uint64_t, Path> WalsOf(const Path& directory) {
+  std::map<uint64_t, Path> wals;
+  for (const auto& file : fs::directory_iterator(directory)) wals[WalNumber(file)] = file;
+  wals.erase(0);
+  return wals;
 }
 
 // Calls use with the pieces of a file's first bytes.
@@ -25,7 +70,7 @@ template <class Use>
 void Read(const Path& file, uint64_t size, Use use) {
   std::ifstream in(file, std::ios::binary);
   for (std::string block; size > 0; size -= block.size()) {
-    block.resize(std::min<uint64_t>(size, 32768));  // the block of RocksDB's log format
+    block.resize(std::min<uint64_t>(size, kBlockBytes));
     Check(in.read(block.data(), static_cast<std::streamsize>(block.size())), file);
     use(block);
   }
@@ -49,9 +94,8 @@ uint64_t WholeRecords(const Path& file) {
 }
 
 std::optional<Fingerprint> FingerprintOf(const Path& directory) {
-  if (!fs::exists(directory / "CURRENT")) return std::nullopt;
-  std::string name;
-  Check(std::ifstream(directory / "CURRENT") >> name, directory / "CURRENT");
+  std::string name = FirstWord(directory / "CURRENT");
+  if (name.empty()) return std::nullopt;
   Fingerprint result;
   Read(directory / name, WholeRecords(directory / name), [&](const std::string& block) { result.Add(block); });
   return result;
@@ -59,8 +103,7 @@ std::optional<Fingerprint> FingerprintOf(const Path& directory) {
 
 std::set<std::string> FamiliesOf(const Path& directory) {
   std::vector<std::string> names;
-  rocksdb::Status status = rocksdb::DB::ListColumnFamilies({}, directory, &names);
-  if (!status.ok()) throw std::runtime_error(status.ToString());
+  Check(rocksdb::DB::ListColumnFamilies({}, directory, &names));
   return {names.begin(), names.end()};
 }
 
@@ -81,12 +124,16 @@ class Survey {
       : fingerprint(FingerprintOf(directory)),
         target_(target),
         directory_(directory),
+        owner_(FirstWord(directory / kOpened)),
         reader_(target.client->open_reader(target.log)),
         oldest_(std::stoull(target.client->info(target.log)["trim_before"])),
         next_(oldest_),
         begun_(oldest_ > 1),
-        has_data_(oldest_ > 1) {}
+        has_data_(oldest_ > 1) {
+    if (!target.adopt) CheckOwner();
+  }
 
+  std::string LogId() const { return reader_.state()["id"]; }
   btrlog::Lsn Tail() const { return reader_.tail(); }
 
   // Reads on to an LSN, and throws if the directory cannot be opened.
@@ -94,6 +141,7 @@ class Survey {
     if (next_ <= end) {
       for (const auto& record : reader_.scan(next_, end)) Note(Entry::Of(record));
       next_ = end + 1;
+      if (needed && (HasOtherOwner() || !WalsAgree())) needed = 0;
     }
     std::string where = directory_.string(), log = "the log " + target_.log;
     bool vacant = !has_data_ || destroyed_;
@@ -101,14 +149,19 @@ class Survey {
       throw std::runtime_error(log + " holds a database; copy one of its checkpoints to " + where +
                                ", or use a new log");
     }
+    if (!vacant) CheckOwner();
     if (fingerprint && !needed && !(vacant && target_.adopt)) {
       throw std::runtime_error(
           where + " is too old for " + log + ", is from another database, or was opened without the plugin; " +
           (vacant ? "to move it into this empty log, add ?adopt:true" : "restore a newer checkpoint"));
     }
-    if (!new_family_.empty() && !target_.allow_gap) {
+    if (needed && !new_family_.empty() && !target_.allow_gap) {
       throw std::runtime_error(where + " is too old: it lacks the column family " + new_family_ +
                                "; restore a newer checkpoint, or add ?allow_gap:true to lose that family");
+    }
+    if (needed && !dropped_family_.empty() && !target_.allow_gap) {
+      throw std::runtime_error(where + " is too old: it has the dropped column family " + dropped_family_ +
+                               "; restore a newer checkpoint, or add ?allow_gap:true and drop that family again");
     }
   }
 
@@ -151,12 +204,49 @@ class Survey {
     return directory_ / (std::string(6 - std::min<size_t>(6, digits.size()), '0') + digits + suffix);
   }
 
+  bool HasOtherOwner() const { return fingerprint && !owner_.empty() && owner_ != LogId(); }
+
+  void CheckOwner() const {
+    if (!HasOtherOwner()) return;
+    throw std::runtime_error(directory_.string() + " belongs to another log than " + target_.log + ", with the ID " +
+                             owner_ + "; correct the URI, or move the database into a new log with ?adopt:true");
+  }
+
+  // Tells whether Restore would destroy nothing. Only a former host may have more than the log: its unsynced writes.
+  bool WalsAgree() const {
+    struct Unread {
+      std::ifstream in;
+      uint64_t bytes;
+    };
+    std::map<uint64_t, Unread> wals;
+    for (const auto& [wal, file] : WalsOf(directory_)) {
+      if (uint64_t bytes = WholeRecords(file)) wals[wal] = {std::ifstream(file, std::ios::binary), bytes};
+    }
+    bool first = true;
+    for (const auto& record : reader_.scan(needed, next_ - 1)) {
+      if (wals.empty()) break;
+      Entry e = Entry::Of(record);
+      // Tables have all that is in older WALs.
+      if (e.kind == Kind::kCreate && std::exchange(first, false)) wals.erase(wals.begin(), wals.lower_bound(e.number));
+      if (e.kind != Kind::kData || first || !wals.contains(e.number)) continue;
+      Unread& wal = wals[e.number];
+      std::string local(std::min<uint64_t>(wal.bytes, e.body.size()), 0);
+      Check(wal.in.read(local.data(), static_cast<std::streamsize>(local.size())), Name(e.number, ".log"));
+      auto same = [](char ours, char logged) { return ours == logged || ours == 0; };  // a power failure leaves zeros
+      if (!e.body.starts_with(local) && !std::equal(local.begin(), local.end(), e.body.begin(), same)) return false;
+      wal.bytes -= local.size();
+      if (wal.bytes == 0) wals.erase(e.number);
+    }
+    return wals.empty() || !owner_.empty();
+  }
+
   void Note(const Entry& e) {
     destroyed_ = e.kind == Kind::kDestroy;
     if (e.kind == Kind::kNew) {
       needed = 0;
       begun_ = has_data_ = false;
       new_family_.clear();
+      dropped_family_.clear();
     } else if (e.kind == Kind::kData) {
       has_data_ = begun_;  // an adoption that was cut short has no manifest
     } else if (e.kind == Kind::kManifest) {
@@ -168,19 +258,22 @@ class Survey {
     } else if (e.kind == Kind::kFamilies && needed) {
       auto names = split(std::string(e.body), {"\0", 1});
       for (const auto& name : names) {
-        if (!families_.contains(name)) new_family_ = name;
+        if (families_.erase(name) == 0) new_family_ = name;
       }
+      if (!families_.empty()) dropped_family_ = *families_.begin();
       families_ = {names.begin(), names.end()};
     }
   }
 
   const Target& target_;
   const Path directory_;
+  const std::string owner_;  // the ID of the directory's log, or "" for a checkpoint
   btrlog::Reader reader_;
   btrlog::Lsn oldest_, next_;
   bool begun_, has_data_, destroyed_ = false;
   std::set<std::string> families_;
-  std::string new_family_;  // RocksDB would silently skip its writes
+  std::string new_family_;      // RocksDB would silently skip its writes
+  std::string dropped_family_;  // it would return
 };
 
 }  // namespace
@@ -210,8 +303,9 @@ Target::Target(const std::string& uri) {
 }
 
 void Target::CatchUp(const Path& directory) const {
-  if (fs::exists(directory / kOpened) || !fs::exists(directory / "CURRENT")) return;
-  if (adopt && !HasLog(*this)) return;
+  if (!fs::exists(directory / "CURRENT")) return;  // first, because a new database gets its mark before that file
+  DirectoryLock lock(directory);
+  if (fs::exists(directory / kOpened) || (adopt && !HasLog(*this))) return;
   Survey survey(*this, directory);
   survey.ReadTo(survey.Tail());
   if (survey.needed) survey.Restore();
@@ -234,7 +328,9 @@ Mirror::Mirror(const Target& target, Path directory) : directory_(std::move(dire
     }
     target.client->create(target.log);
   }
+  DirectoryLock lock(directory_);
   Survey survey(target, directory_);
+  log_id_ = survey.LogId();
   std::optional<btrlog::Lsn> tail;
   try {
     tail = survey.Tail();
@@ -248,21 +344,29 @@ Mirror::Mirror(const Target& target, Path directory) : directory_(std::move(dire
   is_new_ = !survey.needed;
   if (survey.needed) {
     live_ = survey.Restore();
+    Mark();
   } else if (survey.fingerprint) {
     Adopt(*survey.fingerprint);
   }
 }
 
+// RocksDB syncs the directory before it accepts a write.
+void Mirror::Mark() const {
+  Path mark = directory_ / kOpened, draft = mark.string() + ".new";
+  if (FirstWord(mark) == log_id_) return;
+  std::string text = log_id_ + " is the ID of this database's log. Open it only through btrlog_rocksdb.\n";
+  Check(rocksdb::WriteStringToFile(rocksdb::Env::Default(), text, draft, /*should_sync=*/true));
+  fs::rename(draft, mark);
+}
+
 void Mirror::Adopt(const Fingerprint& fingerprint) {
-  std::map<uint64_t, Path> wals;
-  for (const auto& file : fs::directory_iterator(directory_)) wals[WalNumber(file)] = file;
-  wals.erase(0);
-  for (const auto& wal : wals) {
+  for (const auto& wal : WalsOf(directory_)) {
     Create(wal.first);
     Read(wal.second, WholeRecords(wal.second), [&](const std::string& block) { Write(wal.first, block); });
   }
   Manifest(fingerprint);
-  writer_.sync(Append({Kind::kData}));  // of no WAL; from here on, the log is not vacant
+  Occupy();
+  Sync();
   state_.reset();  // DestroyDB may follow, and would delete WALs that this state needs
 }
 
@@ -271,9 +375,12 @@ btrlog::Lsn Mirror::Append(const Entry& entry) {
   if (failure_) std::rethrow_exception(failure_);
   bool begins = std::exchange(is_new_, false);  // not at the lock, which DestroyDB takes too
   lock.unlock();
-  if (begins) Append({Kind::kNew});
   std::string record;  // not thread_local: a static database may write after those are destroyed
   try {
+    if (begins) {
+      Mark();
+      Append({Kind::kNew});
+    }
     entry.Encode(&record);
     btrlog::Lsn lsn = writer_.append(record);
     lock.lock();
@@ -302,7 +409,6 @@ void Mirror::Create(uint64_t wal) {
     live_[wal] = last_ + 1;
   }
   writer_.sync(Append({Kind::kCreate, wal}));
-  Check(std::ofstream(directory_ / kOpened) << "Open this database only through btrlog_rocksdb.\n", directory_);
 }
 
 void Mirror::Write(uint64_t wal, std::string_view bytes) {
@@ -331,8 +437,11 @@ void Mirror::Manifest(const Fingerprint& fingerprint) {
 void Mirror::Families() {
   std::string names;
   for (const auto& name : FamiliesOf(directory_)) names += name + '\0';
-  writer_.sync(Append({Kind::kFamilies, 0, names}));
+  if (names != families_) writer_.sync(Append({Kind::kFamilies, 0, names}));
+  families_ = names;
 }
+
+void Mirror::Occupy() { Append({Kind::kData}); }
 
 void Mirror::Destroy() {
   writer_.sync(Append({Kind::kDestroy}));

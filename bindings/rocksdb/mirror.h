@@ -2,8 +2,11 @@
 //
 //  1. The log has a WAL's creation before the directory has the file. No later host can then reuse its number.
 //  2. The log has a manifest's fingerprint before the directory has those bytes. No table then holds a write that the
-//     log lacks. A directory is a state of this database exactly if the log has its fingerprint, which also tells
+//     log lacks. A directory is a state of this database only if the log has its fingerprint, which also tells
 //     where its replay begins. So the plugin need not understand manifests, whose format changes.
+//  3. Young databases have equal manifests. So a directory must also name no other log, and its WALs must agree with
+//     the log's. For that, the log has a WAL's bytes before a checkpoint has them.
+//  4. A directory is marked before RocksDB writes to it, and an open for reading replaces no WAL in a marked one.
 #ifndef BTRLOG_ROCKSDB_MIRROR_H
 #define BTRLOG_ROCKSDB_MIRROR_H
 
@@ -15,6 +18,9 @@
 namespace btrlog_rocksdb {
 
 using Path = std::filesystem::path;
+
+// The block of RocksDB's format for WALs and manifests.
+constexpr size_t kBlockBytes = 32768;
 
 // Returns the number in the name of a WAL, or 0.
 uint64_t WalNumber(const Path& file);
@@ -41,16 +47,21 @@ class Mirror {
   void Write(uint64_t wal, std::string_view bytes);
   void Forget(uint64_t wal);
   void Manifest(const Fingerprint& fingerprint);
+  // Logs a change of the column families. Only the thread that writes the manifest may call it.
   void Families();
+  // Says that the database has data outside its WALs, so that no new one may take the log.
+  void Occupy();
   void Destroy();
   void Sync();
 
  private:
   btrlog::Lsn Append(const Entry& entry);
   btrlog::Lsn Needed() const { return live_.empty() ? last_ + 1 : live_.begin()->second; }
+  void Mark() const;
   void Adopt(const Fingerprint& fingerprint);
 
   const Path directory_;
+  std::string log_id_, families_;
   btrlog::Writer writer_;
   std::mutex mutex_;
   std::optional<Fingerprint> state_;  // the last that RocksDB has written

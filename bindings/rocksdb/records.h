@@ -10,7 +10,7 @@ namespace btrlog_rocksdb {
 enum class Kind : char {
   kNew = 'N',       // a database begins, and nothing before belongs to it
   kCreate = 'C',    // the WAL with this number begins
-  kData = 'D',      // the body is appended to it
+  kData = 'D',      // the body is appended to it; with the number 0, the database has a table
   kManifest = 'M',  // the body is a manifest's fingerprint, and that state needs the LSNs from the number on
   kFamilies = 'F',  // the body has the names of all column families, each with a zero byte behind it
   kDestroy = 'X',   // the database was destroyed, so a new one may begin
@@ -43,6 +43,7 @@ class Fingerprint {
     length_ += bytes.size();
     for (char byte : bytes) hash_ = (hash_ ^ static_cast<unsigned char>(byte)) * 0x100000001b3;
   }
+  uint64_t length() const { return length_; }
   std::string Text() const { return std::to_string(length_) + ":" + std::to_string(hash_); }
 
  private:

@@ -75,3 +75,6 @@ func equal[T comparable](t *testing.T, got, want T) {
 		t.Fatalf("got %+v, want %+v", got, want)
 	}
 }
+
+// checksums describes the files of a directory that match a pattern.
+func checksums(t *testing.T, dir, pattern string) string { return run(t, shell(dir, "cksum "+pattern)) }

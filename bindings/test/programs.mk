@@ -10,7 +10,7 @@ VPATH := test/programs bench
 
 .PHONY: programs rust-programs rocksdb-plugin installed musl-guest lint
 programs: rust-programs installed rocksdb-plugin musl-guest \
-	$(addprefix $(BIN)/,driver-c driver-cpp guest unload contracts sqlite_host btrlog_sqlite.so ycsb)
+	$(addprefix $(BIN)/,driver-c driver-cpp guest unload contracts sqlite_host btrlog_sqlite.so rocksdb_host ycsb)
 
 $(BIN): library
 	@mkdir -p $@
@@ -46,6 +46,8 @@ rust-programs: | $(BIN)
 rocksdb-plugin: library
 	@cmake --log-level=WARNING -S rocksdb -B $(OUT)/rocksdb -DCMAKE_PREFIX_PATH=$(TREE) >/dev/null
 	@$(MAKE) -s -C $(OUT)/rocksdb >/dev/null
+$(BIN)/rocksdb_host: rocksdb_host.cc | rocksdb-plugin $(BIN)
+	@$(COMPILE_CXX) -fsanitize=address $< -L$(OUT)/rocksdb -Wl,-rpath,$(OUT)/rocksdb -lbtrlog_rocksdb -lrocksdb -o $@
 
 # The drivers of Python and Java use the packages.
 installed: sqlite | $(BIN)

@@ -5,7 +5,9 @@ import (
 	"math/rand/v2"
 	"os"
 	"os/exec"
+	"regexp"
 	"strings"
+	"syscall"
 	"testing"
 
 	"github.com/btrlog/btrlog/bindings/internal/rig"
@@ -110,4 +112,111 @@ func TestRocksDBNeverLeavesAGap(t *testing.T) {
 	run(t, n.rocks("ldb", "db", dir, more, "put", "f", "6"))
 	equal(t, run(t, n.rocks("ldb", "db", saved, more, "get", "f")), "6")
 	refused(t, "wal_dir", n.rocks("db_bench", "other", t.TempDir(), "--benchmarks=fillseq", "--wal_dir="+t.TempDir()))
+}
+
+func (n nodes) rocksHost(log, dir, steps string) *exec.Cmd {
+	return rig.Command("rocksdb_host", append([]string{"btrlog://" + n.list + "/" + log, dir},
+		strings.Fields(steps)...)...)
+}
+
+// Until their first flush, all databases have the same manifest.
+func TestRocksDBTellsYoungDatabasesApart(t *testing.T) {
+	n, dir := startNodes(t, nil), t.TempDir()+"/db"
+	run(t, n.rocksHost("db", dir, "open put put save"))
+	run(t, n.rocksHost("shorter", t.TempDir(), "open put"))
+	run(t, n.rocksHost("different", t.TempDir(), "open put put-at-exit"))
+	run(t, n.rocksHost("empty", t.TempDir(), "open"))
+	for _, log := range []string{"shorter", "different", "empty"} {
+		t.Run(log, func(t *testing.T) {
+			own, saved := copyOf(t, dir), copyOf(t, dir+".saved")
+			refused(t, "another log", n.rocksHost(log, own, "open"))
+			refused(t, "another database", n.rocksHost(log, saved, "open"))
+			refused(t, "another database", n.rocks("ldb", log, saved, "scan"))
+			equal(t, checksums(t, own, "*.log"), checksums(t, dir, "*.log"))
+			equal(t, checksums(t, saved, "*.log"), checksums(t, dir, "*.log"))
+			equal(t, n.info(t, log).Epoch, 1)
+		})
+	}
+	moved := copyOf(t, dir)
+	run(t, n.rocksHost("empty?adopt:true", moved, "open"))
+	run(t, n.rocksHost("empty", moved, "open"))
+	equal(t, run(t, n.rocks("ldb", "empty", moved, "get", "key")), "value")
+
+	// A power failure leaves zeros in a file that was never synced.
+	run(t, shell(dir, `dd if=/dev/zero of="$(echo *.log)" bs=1 seek=8 count=20 conv=notrunc`))
+	run(t, n.rocksHost("db", dir, "open"))
+	equal(t, run(t, n.rocks("ldb", "db", dir, "get", "key")), "value")
+}
+
+func TestRocksDBSavesOnlyWhatTheLogHas(t *testing.T) {
+	n := startNodes(t, nil)
+	old, err := process.Options{Pipes: true}.Start(n.rocksHost("db", t.TempDir()+"/db", "open pause put-unsynced save"))
+	cluster.Must(t, err)
+	t.Cleanup(old.Kill)
+	cluster.Must(t, old.Await(cluster.Patient(t), "the open", func() bool { return old.Stderr() != "" }))
+	old.Pause()
+	run(t, n.rocksHost("db", t.TempDir(), "open"))
+	cluster.Must(t, old.In.Close())
+	returns(t, old)
+}
+
+// Without the lock, a reader could replace a WAL that a writer has just begun to use.
+func TestRocksDBOpensInTurn(t *testing.T) {
+	n, dir := startNodes(t, nil), t.TempDir()+"/db"
+	run(t, n.rocksHost("db", dir, "open put save put"))
+	saved := dir + ".saved"
+	lock, err := os.Open(saved)
+	cluster.Must(t, err)
+	cluster.Must(t, syscall.Flock(int(lock.Fd()), syscall.LOCK_EX))
+	waiting := func(cmd *exec.Cmd) *process.Process {
+		p := process.MustStart(t, cmd)
+		waits := regexp.MustCompile(fmt.Sprintf(`-> FLOCK\D+%d `, p.Pid))
+		cluster.Must(t, p.Await(cluster.Patient(t), "a wait for the lock", func() bool {
+			locks, err := os.ReadFile("/proc/locks")
+			return err == nil && waits.Match(locks)
+		}))
+		return p
+	}
+	waiting(n.rocksHost("db", saved, "open")).Kill()
+	reader, wals := waiting(n.rocks("ldb", "db", saved, "scan")), checksums(t, saved, "*.log")
+	cluster.Must(t, os.Link(dir+"/BTRLOG", saved+"/BTRLOG")) // as a writer that came first leaves it
+	cluster.Must(t, lock.Close())
+	cluster.Must(t, reader.Wait())
+	equal(t, checksums(t, saved, "*.log"), wals)
+}
+
+func TestRocksDBNoticesColumnFamilies(t *testing.T) {
+	n := startNodes(t, nil)
+	for log, c := range map[string]struct{ steps, reason string }{
+		"created":      {"open save block-options create put", "lacks the column family more"},
+		"new-manifest": {"tiny-manifests open save block-options create put", "lacks the column family more"},
+		"dropped":      {"open create put save drop", "has the dropped column family more"},
+		"replaced":     {"open create put save block-options drop create", "lacks the column family more"},
+	} {
+		t.Run(log, func(t *testing.T) {
+			dir := t.TempDir() + "/db"
+			run(t, n.rocksHost(log, dir, c.steps))
+			refused(t, c.reason, n.rocksHost(log, dir+".saved", "open"))
+			run(t, n.rocksHost(log, dir, "open"))
+			run(t, n.rocksHost(log+"?allow_gap:true", dir+".saved", "open"))
+			run(t, n.rocksHost(log, dir+".saved", "open"))
+		})
+	}
+}
+
+func TestRocksDBWithOnlyTablesIsNotVacant(t *testing.T) {
+	n := startNodes(t, nil)
+	run(t, n.rocksHost("copied", t.TempDir(), "open ingest-copy"))
+	run(t, n.rocksHost("linked", t.TempDir(), "open ingest-link"))
+	run(t, n.rocks("db_bench", "flushed", t.TempDir(), "--benchmarks=fillseq,flush", "--num=9", "--disable_wal"))
+	for _, log := range []string{"copied", "linked", "flushed"} {
+		t.Run(log, func(t *testing.T) { refused(t, "holds a database", n.rocksHost(log, t.TempDir(), "open")) })
+	}
+}
+
+// The thread's own variables are destroyed by then.
+func TestRocksDBWritesAtExit(t *testing.T) {
+	n, dir := startNodes(t, nil), t.TempDir()+"/db"
+	equal(t, run(t, n.rocksHost("db", dir, "open save put put-at-exit")), "")
+	equal(t, run(t, n.rocks("ldb", "db", dir+".saved", "get", "end")), "value")
 }

@@ -1,0 +1,93 @@
+// Does what RocksDB's stock tools cannot: rocksdb_host URI DIRECTORY STEP...
+#include <rocksdb/db.h>
+#include <rocksdb/sst_file_writer.h>
+#include <rocksdb/utilities/checkpoint.h>
+#include <sys/stat.h>
+
+#include <cstdio>
+
+#include "../../rocksdb/btrlog_rocksdb.h"
+
+namespace {
+
+using namespace rocksdb;
+
+Options* options;
+DB* db;
+std::vector<ColumnFamilyHandle*> families;
+
+void Check(const Status& status) {
+  if (status.ok()) return;
+  std::fprintf(stderr, "%s\n", status.ToString().c_str());
+  std::_Exit(1);
+}
+
+void Open(const std::string& directory) {
+  std::vector<std::string> names;
+  if (!DB::ListColumnFamilies({}, directory, &names).ok()) names = {"default"};
+  std::vector<ColumnFamilyDescriptor> all(names.size());
+  for (size_t i = 0; i < names.size(); i++) all[i].name = names[i];
+  Check(DB::Open(*options, directory, all, &families, &db));
+}
+
+void Put(const char* key) {
+  WriteOptions durable;
+  durable.sync = true;
+  Check(db->Put(durable, families.back(), key, "value"));
+}
+
+void Ingest(const std::string& file, const IngestExternalFileOptions& how) {
+  SstFileWriter table({}, {});
+  Check(table.Open(file));
+  Check(table.Put("key", "value"));
+  Check(table.Finish());
+  Check(db->IngestExternalFile({file}, how));
+}
+
+// Directories take the names of the next files of options.
+void BlockOptions(const std::string& directory) {
+  for (int i = 100; i < 200; i++) {
+    mkdir((directory + "/OPTIONS-0000" + std::to_string(i).substr(1) + ".dbtmp").c_str(), 0700);
+  }
+}
+
+// The checkpoint has a copy of the WAL, because nothing is flushed.
+void Save(const std::string& directory) {
+  Checkpoint* checkpoint = nullptr;
+  Check(Checkpoint::Create(db, &checkpoint));
+  Check(std::unique_ptr<Checkpoint>(checkpoint)->CreateCheckpoint(directory, UINT64_MAX));
+}
+
+void PutAtExit() {
+  Put("end");
+  std::_Exit(0);
+}
+
+void Obey(const std::string& step, const std::string& directory) {
+  IngestExternalFileOptions how;
+  how.move_files = step == "ingest-link";
+  if (step == "tiny-manifests") options->max_manifest_file_size = 1;
+  if (step == "open") Open(directory);
+  if (step == "put") Put("key");
+  if (step == "put-unsynced") Check(db->Put({}, "key", "value"));
+  if (step == "ingest-copy" || step == "ingest-link") Ingest(directory + ".sst", how);
+  if (step == "block-options") BlockOptions(directory);
+  if (step == "create") Check(db->CreateColumnFamily({}, "more", &families.emplace_back()));
+  if (step == "drop") Check(db->DropColumnFamily(families.back()));
+  if (step == "save") Save(directory + ".saved");
+  if (step == "pause" && std::fputs("paused\n", stderr) >= 0) std::getchar();
+  if (step == "put-at-exit") std::exit(std::atexit(PutAtExit));
+}
+
+}  // namespace
+
+int main(int argc, char** argv) {
+  std::shared_ptr<FileSystem> files;
+  Check(btrlog_rocksdb::NewFileSystem(argv[1], &files));
+  options = new Options;
+  options->env = NewCompositeEnv(files).release();
+  options->create_if_missing = true;
+  options->fail_if_options_file_error = false;
+  for (int i = 3; i < argc; i++) Obey(argv[i], argv[2]);
+  std::_Exit(0);
+}
