@@ -9,6 +9,7 @@
 #include <stdlib.h>
 #include <string.h>
 #include <sys/file.h>
+#include <sys/sendfile.h>
 #include <sys/stat.h>
 #include <unistd.h>
 
@@ -67,8 +68,8 @@ static int import(Database *db, int fd, int64_t size) {
   return rc == SQLITE_OK ? write_marker(db, (Marker){.id = db->id}) : rc;
 }
 
-/* Replays from the marker unless the base is later. */
-static int restore(Database *db, btrlog_handle reader, int fd, Marker marker, uint64_t base) {
+/* The local files may be all that is left of the database, so call this only when the log has proved readable. */
+static int give_up_files(const Database *db) {
   /* The marker first. Otherwise a crash would leave a changed file that claims to be clean. */
   int rc = write_marker(db, (Marker){.id = db->id});
   if (rc != SQLITE_OK) return rc;
@@ -76,15 +77,47 @@ static int restore(Database *db, btrlog_handle reader, int fd, Marker marker, ui
   for (int i = 0; i < 3; i++) {
     if (unlink(beside(db, journals[i]).text) != 0 && errno != ENOENT) return system_failure(db, "remove a journal");
   }
-  if (marker.lsn && marker.lsn + 1 >= base) {
-    db->base = marker.base;
-    db->logged = marker.logged;
-    db->sweep_from = marker.lsn == db->lsn ? marker.sweep_from : 0;
-    db->swept = marker.swept;
-    db->logged_by_sweep = marker.logged_by_sweep;
-    return replay(db, reader, marker.lsn + 1, fd);
+  return SQLITE_OK;
+}
+
+/* Replays what follows the marker. A rehearsal reads that twice, which costs less than a copy of the file. */
+static int catch_up(Database *db, btrlog_handle reader, int fd, Marker marker) {
+  db->sweep_from = marker.lsn == db->lsn ? marker.sweep_from : 0;
+  int rc = replay(db, reader, marker.lsn + 1, NO_FILE);
+  if (rc == SQLITE_OK) rc = give_up_files(db);
+  db->base = marker.base;
+  db->logged = marker.logged;
+  db->swept = marker.swept;
+  db->logged_by_sweep = marker.logged_by_sweep;
+  return rc == SQLITE_OK ? replay(db, reader, marker.lsn + 1, fd) : rc;
+}
+
+/* Unlike a rename, this keeps the file's owner and permissions. The file grows first, in case the disk is full. */
+static int overwrite(const Database *db, int fd, int draft) {
+  off_t size = lseek(draft, 0, SEEK_END), at = 0;
+  int rc = write_marker(db, (Marker){.id = db->id}); /* or else a grown file would look changed by others */
+  if (rc != SQLITE_OK) return rc;
+  errno = size ? posix_fallocate(fd, 0, size) : 0;
+  rc = errno == ENOSPC || errno == EDQUOT ? system_failure(db, "grow the file") : give_up_files(db);
+  if (rc != SQLITE_OK) return rc;
+  while (at < size && sendfile(fd, draft, &at, size - at) > 0) continue;
+  return at == size && ftruncate(fd, size) == 0 ? SQLITE_OK : system_failure(db, "restore the file");
+}
+
+/* Replays everything. Unless the file is empty, that goes through a temporary one. */
+static int restore(Database *db, btrlog_handle reader, int fd, const struct stat *file, uint64_t base) {
+  if (file->st_size == 0) {
+    int rc = give_up_files(db);
+    return rc == SQLITE_OK ? replay(db, reader, base, fd) : rc;
   }
-  return ftruncate(fd, 0) == 0 ? replay(db, reader, base, fd) : system_failure(db, "empty the file");
+  Path name = beside(db, "-XXXXXX");
+  int draft = mkostemp(name.text, O_CLOEXEC);
+  if (draft < 0) return system_failure(db, "create a temporary file");
+  unlink(name.text);
+  int rc = replay(db, reader, base, draft);
+  if (rc == SQLITE_OK) rc = overwrite(db, fd, draft);
+  close(draft);
+  return rc;
 }
 
 static int open_log(Database *db, bool create, btrlog_handle *reader) {
@@ -188,7 +221,7 @@ static int synchronize(Database *db, int flags, int fd, btrlog_handle *reader) {
                 beside(db, "-btrlog").text);
   }
   if (!base) return writes ? import(db, fd, file.st_size) : fail(db, SQLITE_CANTOPEN, "the log holds no database");
-  rc = restore(db, *reader, fd, marker, base);
+  rc = marker.lsn && marker.lsn + 1 >= base ? catch_up(db, *reader, fd, marker) : restore(db, *reader, fd, &file, base);
   if (rc == SQLITE_OK && writes && base > oldest) btrlog_trim(db->writer, NULL, base, BTRLOG_DEFAULT, NULL);
   return rc;
 }
@@ -216,8 +249,9 @@ int attach(Database *db, int flags) {
 
 /* A failure here only makes the next open replay everything. */
 void detach(Database *db) {
-  int code = db->writer ? btrlog_close(db->writer, db->broken ? BTRLOG_NO_WAIT : BTRLOG_DEFAULT, NULL) : BTRLOG_OK;
-  bool clean = code != BTRLOG_FORKED && !db->broken && db->extent_count == 0 && !has_journal(db);
+  if (db->marker < 0) return; /* this is a forked child */
+  if (db->writer) btrlog_close(db->writer, db->broken ? BTRLOG_NO_WAIT : BTRLOG_DEFAULT, NULL);
+  bool clean = !db->broken && db->extent_count == 0 && !has_journal(db);
   int fd = clean ? open(db->path, O_RDONLY | O_CLOEXEC) : -1;
   struct stat file;
   if (fd >= 0 && fsync(fd) == 0 && fstat(fd, &file) == 0) {
@@ -225,5 +259,11 @@ void detach(Database *db) {
                               db->swept, db->logged_by_sweep});
   }
   if (fd >= 0) close(fd);
-  close(db->marker);
+  flock(db->marker, LOCK_UN); /* a child may not have closed its descriptor yet */
+  close_marker(db);
+}
+
+void close_marker(Database *db) {
+  int marker = atomic_exchange(&db->marker, -1);
+  if (marker >= 0) close(marker);
 }

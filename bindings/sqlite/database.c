@@ -29,6 +29,17 @@ static pthread_mutex_t lists = PTHREAD_MUTEX_INITIALIZER;
 static Client *clients; /* they last as long as the process */
 static Database *databases;
 
+static void before_fork(void) { pthread_mutex_lock(&lists); }
+static void in_parent(void) { pthread_mutex_unlock(&lists); }
+
+/* A child shares the locks on the markers, and would keep them after its parent's death. */
+static void in_child(void) {
+  for (Database *db = databases; db; db = db->next) close_marker(db);
+  pthread_mutex_unlock(&lists);
+}
+
+void watch_forks(void) { pthread_atfork(before_fork, in_parent, in_child); }
+
 /* Returns the client for a key, or 0. If there is none, the offer becomes it. */
 static btrlog_handle shared_client(const char *key, Client *offer) {
   pthread_mutex_lock(&lists);
@@ -85,6 +96,7 @@ static Database *acquire(const char *path) {
     if (db) {
       db->path = memcpy(db + 1, path, strlen(path) + 1);
       pthread_mutex_init(&db->opening, NULL);
+      db->marker = -1;
       db->next = databases;
       databases = db;
     }

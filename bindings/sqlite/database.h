@@ -37,7 +37,8 @@ typedef struct Database {
   char *path, *log;
   int users;               /* guarded by the list's lock */
   pthread_mutex_t opening; /* guards connections, and attaching and detaching */
-  int connections, marker;
+  int connections;
+  atomic_int marker;            /* a descriptor, or -1 */
   btrlog_handle client, writer; /* no writer if the database was opened read-only */
   uint64_t id;
   atomic_bool broken; /* the file may differ from the log, so nothing works until all connections are closed */
@@ -60,18 +61,21 @@ typedef int ReadExtent(void *source, const Extent *extent, char *into);
 /* database.c */
 int database_open(const char *uri_name, int flags, Database **database);
 void database_close(Database *db);
+void watch_forks(void);
 int fail(const Database *db, int code, const char *format, ...);
 const char *last_failure(void);
 
 /* attach.c */
 int attach(Database *db, int flags);
 void detach(Database *db);
+void close_marker(Database *db);
 
 /* commit.c */
 int add_extent(Database *db, Extent extent);
 int commit(Database *db, int64_t size, bool wal, ReadExtent *read, void *source);
 
 /* replay.c */
+enum { NO_FILE = -1 }; /* only check that the records can be read */
 bool parse_header(const char *record, size_t size, Header *header);
 int replay(Database *db, btrlog_handle reader, uint64_t from, int fd);
 

@@ -46,7 +46,7 @@ static int apply(Replay *r, const btrlog_record *record) {
   int rc = record->lsn == h.first ? check_whole(r, &h) : SQLITE_OK;
   r->db->logged += (int64_t)record->size;
   if (rc != SQLITE_OK || r->whole != h.first) return rc;
-  bool written = h.size == r->size || ftruncate(r->fd, (off_t)h.size) == 0;
+  bool written = r->fd == NO_FILE || h.size == r->size || ftruncate(r->fd, (off_t)h.size) == 0;
   r->size = h.size;
   r->applied = record->lsn;
   r->db->base = h.base;
@@ -57,7 +57,7 @@ static int apply(Replay *r, const btrlog_record *record) {
     at += sizeof extent;
     if (extent[1] > record->size - at || extent[0] > h.size) return foreign(r, record->lsn);
     errno = ENOSPC; /* the cause of a short write */
-    written = pwrite(r->fd, record->data + at, extent[1], (off_t)extent[0]) == (ssize_t)extent[1];
+    written = r->fd == NO_FILE || pwrite(r->fd, record->data + at, extent[1], (off_t)extent[0]) == (ssize_t)extent[1];
     at += extent[1];
   }
   return written ? SQLITE_OK : fail(r->db, SQLITE_IOERR_WRITE, "cannot restore the file: %s", strerror(errno));

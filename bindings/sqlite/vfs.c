@@ -197,6 +197,7 @@ static void register_vfs(void) {
   vfs.zName = "btrlog";
   vfs.szOsFile += (int)sizeof(File);
   vfs.xOpen = vfs_open;
+  watch_forks();
   sqlite3_vfs_register(&vfs, 0);
 }
 

@@ -1,6 +1,8 @@
 package test
 
 import (
+	"errors"
+	"os"
 	"os/exec"
 	"strings"
 	"testing"
@@ -9,6 +11,7 @@ import (
 	"github.com/btrlog/btrlog/bindings/internal/rig"
 	"github.com/btrlog/btrlog/internal/testkit/cluster"
 	"github.com/btrlog/btrlog/internal/testkit/process"
+	"github.com/btrlog/btrlog/internal/testkit/wait"
 )
 
 func (n nodes) sqliteURI(file, log string) string {
@@ -112,4 +115,48 @@ func TestSQLiteRefusesMistakesAndFencesNobody(t *testing.T) {
 	run(t, n.sqlite(dir+"/short", "short", create, "INSERT INTO t VALUES(8)"))
 	cluster.Must(t, n.client(t).Trim(cluster.Patient(t), "short", 3))
 	refused(t, "trimmed too far", n.sqlite(dir+"/new", "short", query))
+}
+
+// The local files may be all that is left of the database.
+func TestSQLiteKeepsItsFilesIfTheLogIsUnreadable(t *testing.T) {
+	n, dir := startNodes(t, nil), t.TempDir()
+	run(t, n.sqlite(dir+"/closed", "db", "CREATE TABLE t(x)"))
+	run(t, n.sqliteHost(dir+"/crashed", "db", "PRAGMA journal_mode = WAL", "1"))
+	w, err := n.client(t).OpenWriter(cluster.Patient(t), "db", btrlog.WriterOptions{})
+	cluster.Must(t, err)
+	last := byte(w.Committed() + 2)
+	empty := append([]byte("BtrSQL1\x00"), []byte{0: last, 8: last, 16: 1, 31: 0}...)
+	_, _, err = w.AppendBatch(cluster.Patient(t), [][]byte{[]byte("no transaction"), empty})
+	cluster.Must(t, errors.Join(err, w.Close(cluster.Patient(t))))
+	for _, file := range []string{"closed", "crashed"} {
+		t.Run(file, func(t *testing.T) {
+			before := checksums(t, dir, "*")
+			refused(t, "of db is not from this version", n.sqlite(dir+"/"+file, "db", "SELECT * FROM t"))
+			equal(t, checksums(t, dir, "*"), before)
+		})
+	}
+}
+
+func TestSQLiteLeavesNoLockWithAChild(t *testing.T) {
+	n, file := startNodes(t, nil), t.TempDir()+"/db"
+	input, keep, err := os.Pipe()
+	cluster.Must(t, err)
+	defer func() { cluster.Must(t, errors.Join(input.Close(), keep.Close())) }()
+	host := n.sqliteHost(file, "db", "", "fork")
+	host.Stdin, host.WaitDelay = input, wait.Patience
+	out, err := host.CombinedOutput()
+	equal(t, string(out), "child\nchild\n")
+	cluster.Must(t, err)
+	equal(t, run(t, n.sqlite(file, "db", "SELECT count(*) FROM kept")), "0")
+}
+
+// SQLite rolls back a transaction that the log has. Nobody may see that state.
+func TestSQLiteFailsAfterItsCommitFrame(t *testing.T) {
+	n := startNodes(t, nil)
+	for fault, cache := range map[string]string{"fail-map": "20000", "fail-read": "10"} {
+		t.Run(fault, func(t *testing.T) {
+			setup := "PRAGMA page_size = 512; PRAGMA journal_mode = WAL; PRAGMA cache_size = " + cache
+			equal(t, run(t, n.sqliteHost(t.TempDir()+"/db", fault, setup, fault)), "1 1 1")
+		})
+	}
 }
