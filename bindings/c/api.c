@@ -27,6 +27,14 @@ static int finish(int code, btrlog_result *result, btrlog_error *error) {
   return code;
 }
 
+/* A sync or a close that cannot reach its writer says nothing about the records, which may well be in the log. */
+static int doubt(const btrlog_op *op, int code, btrlog_error *error) {
+  if (!error || (code != BTRLOG_CLOSED && code != BTRLOG_FORKED)) return code;
+  if (op->code == BTRLOG_OP_SYNC || op->code == BTRLOG_OP_CLOSE) error->unknown = 1;
+  if (op->code == BTRLOG_OP_SYNC && !error->to) error->to = op->number;
+  return code;
+}
+
 int btrlog_call(const btrlog_op *op, btrlog_result *result, btrlog_error *error) {
   NEED(op && result);
   btrlog_result own = {0};
@@ -34,7 +42,7 @@ int btrlog_call(const btrlog_op *op, btrlog_result *result, btrlog_error *error)
   GO(goCall((btrlog_op *)op, &own, error));
   code = finish(code, &own, error);
   if (code == BTRLOG_OK) *result = own;
-  return code;
+  return doubt(op, code, error);
 }
 
 static int run(const btrlog_op *op, btrlog_error *error) {
@@ -233,7 +241,7 @@ int btrlog_submit(btrlog_handle queue, const btrlog_op *op, uint64_t tag, btrlog
   NEED(op);
   int code;
   GO(goSubmit(queue, (btrlog_op *)op, tag, error));
-  return code;
+  return doubt(op, code, error);
 }
 
 int btrlog_watch(btrlog_handle queue, btrlog_handle handle, uint64_t tag, btrlog_error *error) {

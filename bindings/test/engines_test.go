@@ -79,3 +79,7 @@ func TestSlateDBLosesHosts(t *testing.T) {
 func TestSlateDBReadersClonesAndCollection(t *testing.T) {
 	equal(t, run(t, rig.Command("slatedb_host", startNodes(t, nil).list, t.TempDir(), "traits")), "")
 }
+
+func TestSlateDBKeepsTheCollectorsSettings(t *testing.T) {
+	equal(t, run(t, rig.Command("slatedb_host", startNodes(t, nil).list, t.TempDir(), "collector")), "")
+}

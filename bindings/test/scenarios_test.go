@@ -3,6 +3,7 @@ package test
 import (
 	"errors"
 	"fmt"
+	"os/exec"
 	"strings"
 	"testing"
 	"time"
@@ -189,5 +190,28 @@ func TestHostsWithRuntimes(t *testing.T) {
 	d.do("create @ window 2", "writer @", "abandon 50", "close", "reader @")
 	for lsn := 1; lsn <= 50; lsn++ {
 		d.do(fmt.Sprintf("read %d = %[1]d", lsn))
+	}
+}
+
+func TestCtrlCSkipsNoRecord(t *testing.T) {
+	n := startNodes(t, nil)
+	connect(t, n, "c").do("create log", "writer log", "time 1 3000", "close")
+	connect(t, n, "python").do("reader log", "restless-scan = 3000")
+}
+
+// The commands that end with "-later" need a new queue, and there is no descriptor for one.
+func TestWaitsWithoutAQueue(t *testing.T) {
+	n := startNodes(t, nil)
+	for _, language := range []string{"rust", "python", "python-async", "java"} {
+		t.Run(language, func(t *testing.T) {
+			d := connect(t, n, language)
+			d.do("create @", "create @ ! exists", "writer @", "append 1 60000")
+			run(t, exec.Command("prlimit", fmt.Sprint("--pid=", d.Pid), "--nofile=3:"))
+			equal(t, d.do("sync-later 1 ~ too many open files ! unavailable"),
+				rig.Failure{Kind: "unavailable", Unknown: true, Retryable: true, To: 1, Op: "new queue"})
+			equal(t, d.do("close-later ~ too many open files ! unavailable"),
+				rig.Failure{Kind: "unavailable", Unknown: true, Op: "new queue"})
+			d.do("heartbeat ! closed")
+		})
 	}
 }

@@ -106,7 +106,7 @@ const char *btrlog_code_name(int code);
 int btrlog_connect(btrlog_options options, int64_t timeout, btrlog_handle *client, btrlog_error *error);
 
 /* Releases any handle, even if it fails. A writer first waits for its records, and error->unknown tells that some
- * were left in flight. A client does not wait: it closes its writers, readers and cursors at once. A queue cancels
+ * may be left in flight. A client does not wait: it closes its writers, readers and cursors at once. A queue cancels
  * the operations that were submitted to it. */
 int btrlog_close(btrlog_handle handle, int64_t timeout, btrlog_error *error);
 

@@ -76,13 +76,7 @@ func (op *Op) target() (performer, error) {
 	case op.Code == opConnect:
 		return newClient(), nil
 	}
-	o, err := find[performer](op.Handle)
-	if err == errClosed && op.Code == opSync {
-		e := *Details(err)
-		e.Unknown, e.To = true, btrlog.LSN(op.Number) // the record may well be in the log
-		return nil, &e
-	}
-	return o, err
+	return find[performer](op.Handle)
 }
 
 // performer is an object that has operations.

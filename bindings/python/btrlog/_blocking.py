@@ -17,7 +17,7 @@ _SLICE_NS = int(_SLICE * 1e9)
 
 def _run(op: Op) -> Result:
     """Waits in Python, so that Ctrl-C works. Closing the queue then cancels the operation."""
-    with contextlib.closing(Queue()) as queue:
+    with contextlib.closing(Queue(op)) as queue:
         queue.submit(op, 0)
         poller = select.poll()
         poller.register(queue.descriptor, select.POLLIN)

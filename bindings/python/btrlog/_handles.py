@@ -1,6 +1,5 @@
 """The methods that never wait. The blocking classes and those for asyncio share them."""
 
-import collections
 import ctypes
 import weakref
 from collections.abc import Sequence
@@ -99,22 +98,27 @@ class CursorBase(Handle):
         check("btrlog_scan", reader._handle, native.unsigned(first), native.unsigned(last), mode, handle)
         super().__init__(handle.value, reader)
         self._buffer = ctypes.create_string_buffer(1 << 16)
-        self._ready: collections.deque[Record] = collections.deque()
+        self._words, self._count, self._taken = (c_uint64 * (5 * 256))(), c_uint64(), 0
         self.ended = False
 
     def _take(self) -> Record | None:
-        while not self._ready and not self.ended:
-            buffer, words, count, error = self._buffer, (c_uint64 * (5 * 256))(), c_uint64(), native.RawError()
-            code = lib.btrlog_next(self._handle, buffer, len(buffer), words, 256, 0, count, error)
+        """Ctrl-C can strike after any call, so the library writes straight into this object, and no call may stand
+        between the counting of a record and its arrival at the consumer."""
+        while self._taken >= self._count.value:
+            if self.ended:
+                return None
+            self._count.value = self._taken = 0
+            buffer, error = self._buffer, native.RawError()
+            code = lib.btrlog_next(self._handle, buffer, len(buffer), self._words, 256, 0, self._count, error)
             if code == native.SHORT_BUFFER:
-                self._buffer = ctypes.create_string_buffer(words[4])
+                self._buffer = ctypes.create_string_buffer(self._words[4])
             elif code == native.END:
                 self.ended = True
             elif code:
                 raise error.exception()
-            elif not count.value:
-                break
-            for at in range(0, 5 * count.value, 5):
-                lsn, epoch, position, data, size = words[at : at + 5]
-                self._ready.append(Record(lsn, epoch, position, ctypes.string_at(data, size)))
-        return self._ready.popleft() if self._ready else None
+            elif not self._count.value:
+                return None
+        lsn, epoch, position, data, size = self._words[5 * self._taken : 5 * self._taken + 5]
+        record = Record(lsn, epoch, position, ctypes.string_at(data, size))
+        self._taken += 1
+        return record

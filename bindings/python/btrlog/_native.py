@@ -202,9 +202,16 @@ def call(op: Op) -> Result:
 
 
 class Queue:
-    def __init__(self) -> None:
-        self.handle, descriptor = c_uint64(), c_int()
-        check("btrlog_queue_new", self.handle, descriptor)
+    def __init__(self, first: Op) -> None:
+        """A failure is that of the first operation: its records may still commit, and a close releases its handle."""
+        self.handle, descriptor, error = c_uint64(), c_int(), RawError()
+        if lib.btrlog_queue_new(self.handle, descriptor, error):
+            if first.code == Code.SYNC:
+                error.unknown, error.last = True, first.number
+            elif first.code == Code.CLOSE:
+                error.unknown, error.retryable = True, False
+                lib.btrlog_close(first.handle, 0, None)
+            raise error.exception()
         self.descriptor = descriptor.value
 
     def submit(self, op: Op, tag: int) -> None:

@@ -17,8 +17,8 @@ __all__ = ["Client", "Cursor", "Reader", "Writer", "connect"]
 class _Dispatcher:
     """Completes the futures of one event loop, whose reader keeps it alive."""
 
-    def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
-        self.queue, self.tags = Queue(), itertools.count()
+    def __init__(self, loop: asyncio.AbstractEventLoop, queue: Queue) -> None:
+        self.queue, self.tags = queue, itertools.count()
         self.futures: dict[int, asyncio.Future[Result]] = {}
         weakref.finalize(self, self.queue.close).atexit = False
         loop.add_reader(self.queue.descriptor, self.dispatch)
@@ -44,7 +44,7 @@ def _discard(outcome: object) -> None:
 
 async def _run(op: Op) -> Result:
     loop = asyncio.get_running_loop()
-    dispatcher = _dispatchers.get(loop) or _dispatchers.setdefault(loop, _Dispatcher(loop))
+    dispatcher = _dispatchers.get(loop) or _dispatchers.setdefault(loop, _Dispatcher(loop, Queue(op)))
     tag = next(dispatcher.tags)
     dispatcher.queue.submit(op, tag)
     future: asyncio.Future[Result] = loop.create_future()

@@ -78,6 +78,8 @@ final class Driver {
       case "silence" -> show(reader.writerSilence().toNanos());
       case "scan" -> scan(reader.scan(number(1), number(2)), -1);
       case "follow" -> scan(reader.follow(number(1)), number(2));
+      case "sync-later" -> await(writer.syncAsync(number(1)));
+      case "close-later" -> await(writer.closeAsync());
       case "time" -> time();
       case "faults" -> faults();
       default -> throw new IllegalArgumentException(words[0]);
@@ -102,6 +104,12 @@ final class Driver {
     List<Long> lsns = appends.stream().map(CompletableFuture::join).toList();
     writer.syncAsync(200).thenRun(() -> client.nodesAsync().join()).join();
     show(List.of(caught, lsns.equals(lsns.stream().sorted().toList())));
+  }
+
+  private static void await(CompletableFuture<Void> future) {
+    if (future.handle((unused, error) -> error).join() instanceof RuntimeException e) {
+      throw e;
+    }
   }
 
   private static int descend(String text) {

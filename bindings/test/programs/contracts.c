@@ -3,6 +3,8 @@
 #include <poll.h>
 #include <sched.h>
 #include <stdatomic.h>
+#include <sys/wait.h>
+#include <unistd.h>
 
 #include "check.h"
 
@@ -87,6 +89,22 @@ static void close_races(void) {
     for (int i = 0; i < 8; i++) pthread_join(threads[i], NULL);
     GIVES(CLOSED, close, reader, T);
   }
+}
+
+/* However a sync or a close is refused, the records that it would wait for may commit. */
+static void refused_waits(void) {
+  open_log("0");
+  btrlog_op waits[] = {{BTRLOG_OP_SYNC, writer, T, .number = commit("x")}, {BTRLOG_OP_CLOSE, writer, .timeout = T}};
+  OK(queue_new, &queue, &descriptor);
+  OK(close, queue, T);
+  pid_t child = fork();
+  int code = child ? BTRLOG_CLOSED : BTRLOG_FORKED, status = 0;
+  if (child) OK(close, client, T);
+  for (int i = 0; i < 2; i++) CHECK(btrlog_call(&waits[i], &(btrlog_result){0}, &e) == code && e.unknown);
+  for (int i = 0; i < 2; i++) CHECK(btrlog_submit(queue, &waits[i], 0, &e) == code && e.unknown);
+  CHECK(btrlog_append(writer, "x", 1, T, &(uint64_t){0}, &e) == code && !e.unknown);
+  if (!child) _Exit(0);
+  CHECK(waitpid(child, &status, 0) == child && status == 0);
 }
 
 static void cancel(void) {
@@ -209,6 +227,7 @@ static void endurance(void) {
 int main(int argc, char **argv) {
   static const Case cases[] = {{"bad-arguments", bad_arguments},
                                {"close-races", close_races},
+                               {"refused-waits", refused_waits},
                                {"cancel", cancel},
                                {"events", events},
                                {"endurance", endurance},

@@ -11,10 +11,11 @@ import btrlog.aio
 
 PATTERN = bytes(range(251)) * 33500
 api = btrlog.aio if sys.argv[1:] else btrlog
-runner = asyncio.Runner()
+runner, unused = asyncio.Runner(), asyncio.Runner()
+unused.get_loop()
 
 
-def done(value):
+def done(value, runner=runner):
     return runner.run(value) if inspect.iscoroutine(value) else value
 
 
@@ -49,6 +50,30 @@ def scan(cursor, limit):
         print(f"{r.lsn}:{r.position}:{checked(r.data)}")
         limit -= 1
     return cursor.close()
+
+
+def scan_with_interrupts(reader):
+    """Gets a Ctrl-C at ever new places in the package, and returns the numbers of records that its scans yield."""
+
+    def interrupt(_signal, frame):
+        if frame.f_globals.get("__package__") == "btrlog":
+            raise KeyboardInterrupt
+
+    counts, interrupts, previous = set(), 0, signal.signal(signal.SIGALRM, interrupt)
+    while interrupts < 200:
+        with reader.scan() as cursor:
+            count = int(bool(cursor.next()))
+            signal.setitimer(signal.ITIMER_REAL, 0.0003, 0.0003)
+            while not cursor.ended:
+                try:
+                    for _ in cursor:
+                        count += 1
+                except KeyboardInterrupt:
+                    interrupts += 1
+            signal.setitimer(signal.ITIMER_REAL, 0)
+        counts.add(count)
+    signal.signal(signal.SIGALRM, previous)
+    return sorted(counts)
 
 
 def timed(writer, record=PATTERN[:128]):
@@ -91,6 +116,9 @@ def obey(held, w):
         "silence": lambda: int(done(reader.writer_silence()) * 1e9),
         "scan": lambda: scan(reader.scan(n[1], n[2]), -1),
         "follow": lambda: scan(reader.follow(n[1]), n[2]),
+        "sync-later": lambda: done(writer.sync(n[1], 0), unused),
+        "close-later": lambda: done(writer.close(), unused),
+        "restless-scan": lambda: scan_with_interrupts(reader),
         "time": lambda: [timed(writer) for _ in range(n[1])],
     }[w[0]]()
 
@@ -119,3 +147,5 @@ def main():
 
 
 main()
+runner.close()
+unused.close()

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use btrlog::{Client, Config};
-use btrlog_slatedb::Wals;
+use btrlog_slatedb::{Wal, Wals};
 use slatedb::admin::{AdminBuilder, CloneSourceSpec};
 use slatedb::config::{CheckpointOptions, CheckpointScope, FlushOptions, FlushType, GarbageCollectorOptions};
 use slatedb::object_store::throttle::{ThrottleConfig, ThrottledStore};
@@ -32,7 +32,7 @@ async fn collect(wals: &Wals, store: &Store, path: &str) -> Result {
 /// Checks all rows, prints their number, and then prints that of each new one when it is durable.
 async fn load(wals: Wals, store: Store) -> Result {
     wals.at("db").create().await?;
-    let db = wals.at("db").db_builder(store.clone()).build().await?;
+    let db = wals.at("db").db_builder(store.clone(), Settings::default()).build().await?;
     let (mut rows, mut count) = (db.scan("0".."a").await?, 0u64);
     while let Some(row) = rows.next().await? {
         count += 1;
@@ -56,9 +56,9 @@ async fn load(wals: Wals, store: Store) -> Result {
 /// Goes through readers, clones, collection and deletion.
 async fn traits(client: Client, wals: Wals, store: Store) -> Result {
     let (wal, large) = (wals.at("a/b_c"), vec![7; 9 << 20]);
-    assert!(wal.db_builder(store.clone()).build().await.is_err(), "opening has created a log");
+    assert!(wal.db_builder(store.clone(), Settings::default()).build().await.is_err(), "opening has created a log");
     assert!(wal.create().await? && !wal.create().await?);
-    let db = wal.db_builder(store.clone()).build().await?;
+    let db = wal.db_builder(store.clone(), Settings::default()).build().await?;
     db.put("gone", "1").await?;
     db.put("large", &large).await?;
     db.delete("gone").await?.await_durable().await?;
@@ -75,7 +75,7 @@ async fn traits(client: Client, wals: Wals, store: Store) -> Result {
     let admin = AdminBuilder::new("clone", store.clone()).with_wal_admin(Arc::new(wals.clone())).build();
     let source = CloneSourceSpec::with_checkpoint("a/b_c", checkpoint.id);
     admin.create_clone_builder_from_source(source).with_wal_admin(Arc::new(wals.clone())).build().await?;
-    let clone = wals.at("clone").db_builder(store.clone()).build().await?;
+    let clone = wals.at("clone").db_builder(store.clone(), Settings::default()).build().await?;
     assert!(clone.get("large").await?.unwrap() == large && clone.get("later").await?.is_none());
     clone.close().await?;
     assert!(!wals.is_empty(&"clone".into(), 0, 1).await? && wals.is_empty(&"clone".into(), 1, 2).await?);
@@ -86,7 +86,7 @@ async fn traits(client: Client, wals: Wals, store: Store) -> Result {
     // An opener that was overtaken takes the log late. The database must fail, and lose nothing.
     client.open_writer(wal.name(), Default::default()).await?.close().await?;
     assert!(async { db.put("refused", "1").await?.await_durable().await }.await.is_err());
-    let db = wal.db_builder(store.clone()).build().await?;
+    let db = wal.db_builder(store.clone(), Settings::default()).build().await?;
     assert!(db.get("later").await?.is_some() && db.get("refused").await?.is_none());
     db.close().await?;
 
@@ -97,6 +97,23 @@ async fn traits(client: Client, wals: Wals, store: Store) -> Result {
     let mut trimmed = wal.iterator((1..13).into()).await?;
     assert!(trimmed.next().await.is_err() && trimmed.next().await.is_err(), "a trimmed range looks empty");
     Ok(())
+}
+
+/// Ends when the database's own collector has trimmed the log. By default, that would take minutes.
+async fn eager_collector(client: Client, wal: Wal, store: Store) -> Result {
+    let mut settings = Settings::default();
+    let options = settings.garbage_collector_options.get_or_insert_default().wal_options.get_or_insert_default();
+    (options.min_age, options.interval) = (Duration::ZERO, Some(Duration::from_millis(20)));
+    wal.create().await?;
+    let (db, began) = (wal.db_builder(store, settings).build().await?, Instant::now());
+    let mut pace = tokio::time::interval(Duration::from_millis(200));
+    while client.info(wal.name()).await?["trim_before"] == "1" {
+        assert!(began.elapsed() < Duration::from_secs(50), "the collector ignores its settings");
+        db.put("key", "value").await?.await_durable().await?;
+        db.flush_with_options(FlushOptions { flush_type: FlushType::MemTable }).await?;
+        pace.tick().await;
+    }
+    Ok(db.close().await?)
 }
 
 /// Prints the nanoseconds of durable writes, in turn with this WAL and with SlateDB's own.
@@ -110,7 +127,7 @@ async fn time(wals: Wals) -> Result {
     };
     let store: Store = Arc::new(ThrottledStore::new(InMemory::new(), slow));
     wals.at("ours").create().await?;
-    let ours = wals.at("ours").db_builder(store.clone()).build().await?;
+    let ours = wals.at("ours").db_builder(store.clone(), Settings::default()).build().await?;
     let eager = Settings { flush_interval: Some(Duration::from_millis(1)), ..Default::default() };
     let own = Db::builder("own", store).with_settings(eager).build().await?;
     for i in 0..200 {
@@ -131,6 +148,7 @@ async fn main() -> Result {
     match args[3].as_str() {
         "load" => load(wals, store).await,
         "traits" => traits(client, wals, Arc::new(InMemory::new())).await,
+        "collector" => eager_collector(client, wals.at("db"), Arc::new(InMemory::new())).await,
         _ => time(wals).await,
     }
 }

@@ -14,7 +14,7 @@ use std::time::{Duration, SystemTime};
 
 use btrlog::{Client, ErrorKind, LogOptions};
 use slatedb::object_store::{ObjectStore, path::Path};
-use slatedb::{Db, DbBuilder, GarbageCollectorBuilder, wal::WalError};
+use slatedb::{Db, DbBuilder, GarbageCollectorBuilder, Settings, wal::WalError};
 
 /// The logs of all databases in one object store. It is a [`slatedb::wal::WalAdmin`].
 #[derive(Clone)]
@@ -78,11 +78,16 @@ impl Wal {
         }
     }
 
-    /// Returns a builder whose database writes to this log, and whose collector trims it.
-    pub fn db_builder(&self, store: Arc<dyn ObjectStore>) -> DbBuilder<Path> {
-        let collector =
-            GarbageCollectorBuilder::new(self.path.clone(), store.clone()).with_wal_gc(Arc::new(self.clone()));
-        Db::builder(self.path.clone(), store).with_wal_writer(Box::new(self.clone())).with_gc_builder(collector)
+    /// Returns a builder whose database writes to this log. Its collector, if the settings have one, trims the log.
+    /// Pass the settings here: a later `with_settings` does not reach that collector.
+    pub fn db_builder(&self, store: Arc<dyn ObjectStore>, mut settings: Settings) -> DbBuilder<Path> {
+        let options = settings.garbage_collector_options.take().filter(|options| !options.is_empty());
+        let builder = Db::builder(self.path.clone(), store.clone())
+            .with_settings(settings)
+            .with_wal_writer(Box::new(self.clone()));
+        let Some(options) = options else { return builder };
+        let collector = GarbageCollectorBuilder::new(self.path.clone(), store).with_options(options);
+        builder.with_gc_builder(collector.with_wal_gc(Arc::new(self.clone())))
     }
 
     async fn reader(&self) -> Result<btrlog::Reader, WalError> {

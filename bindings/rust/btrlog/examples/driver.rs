@@ -96,6 +96,8 @@ impl Driver {
             "silence" => println!("{}", run(reader().writer_silence())?.as_nanos()),
             "scan" => self.scan(reader().scan(n(1), n(2))?, u64::MAX)?,
             "follow" => self.scan(reader().follow(n(1))?, n(2))?,
+            "sync-later" => block_on(writer().sync(n(1)).into_future())?,
+            "close-later" => block_on(writer().close().into_future())?,
             "abandon" => {
                 (1..=n(1) as usize).for_each(|size| drop(writer().append(&self.pattern[..size]).into_future()))
             }

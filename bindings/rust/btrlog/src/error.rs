@@ -76,7 +76,7 @@ impl ErrorKind {
 
 /// A failed call. It has the fields of [`ErrorDetails`].
 #[derive(Clone, Debug)]
-pub struct Error(Box<ErrorDetails>);
+pub struct Error(pub(crate) Box<ErrorDetails>);
 
 /// The fields of an [`Error`].
 #[derive(Clone, Debug)]

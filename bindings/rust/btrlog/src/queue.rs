@@ -25,7 +25,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 impl Pending {
     /// The operation's pointers must be valid during this call.
     pub unsafe fn submit(op: &sys::btrlog_op) -> Result<Self> {
-        let (queue, slot) = (queue()?, Arc::<Mutex<Slot>>::default());
+        let (queue, slot) = (queue().map_err(|e| abandon(op, e))?, Arc::<Mutex<Slot>>::default());
         let tag = Arc::into_raw(slot.clone());
         // SAFETY: the tag's reference is released once: here after a failure, or else by the one event.
         unsafe {
@@ -45,6 +45,17 @@ impl Pending {
         };
         result.map_or(Poll::Pending, Poll::Ready)
     }
+}
+
+/// Fails an operation that has no queue. Its records may still commit, and a close releases its handle.
+fn abandon(op: &sys::btrlog_op, mut error: Error) -> Error {
+    if op.code == sys::BTRLOG_OP_SYNC {
+        (error.0.unknown, error.0.to) = (true, op.number);
+    } else if op.code == sys::BTRLOG_OP_CLOSE {
+        (error.0.unknown, error.0.retryable) = (true, false);
+        drop(Handle { raw: op.handle, owner: None });
+    }
+    error
 }
 
 fn queue() -> Result<u64> {

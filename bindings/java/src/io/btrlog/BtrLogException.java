@@ -60,6 +60,15 @@ public final class BtrLogException extends RuntimeException {
     raw = error.asSlice(0, BYTES).toArray(ValueLayout.JAVA_LONG);
   }
 
+  /** Returns this failure as that of a sync up to an LSN, or of a close. */
+  BtrLogException inDoubt(Op op, long lsn) {
+    MemorySegment copy = MemorySegment.ofArray(raw.clone());
+    copy.set(ValueLayout.JAVA_BOOLEAN, 4, true);
+    copy.set(ValueLayout.JAVA_BOOLEAN, 5, op == Op.SYNC && retryable());
+    copy.setAtIndex(ValueLayout.JAVA_LONG, 3, lsn);
+    return new BtrLogException(copy);
+  }
+
   /** Returns what went wrong. */
   public Kind kind() {
     int code = MemorySegment.ofArray(raw).get(ValueLayout.JAVA_INT, 0);

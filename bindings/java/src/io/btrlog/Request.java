@@ -86,9 +86,21 @@ final class Request<T> {
       }
     }
     try (Arena arena = Arena.ofConfined()) {
-      return Dispatcher.get().submit(arena, encode(arena, timeout), convert);
+      return dispatcher().submit(arena, encode(arena, timeout), convert);
     } catch (BtrLogException e) {
       return CompletableFuture.failedFuture(e);
+    }
+  }
+
+  /** Without a queue, the records may still commit, and a close releases its handle. */
+  private Dispatcher dispatcher() {
+    try {
+      return Dispatcher.get();
+    } catch (BtrLogException e) {
+      if (op == Op.CLOSE) {
+        Native.discard(handle);
+      }
+      throw op == Op.SYNC || op == Op.CLOSE ? e.inDoubt(op, number) : e;
     }
   }
 
