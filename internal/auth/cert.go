@@ -76,6 +76,12 @@ type Request struct {
 	Life time.Duration
 }
 
+// GatewayOps is what a gateway needs. It is a client that has Hosts, and clients of its own.
+const GatewayOps = Read | Append | Create | Trim | Delete | Monitor
+
+// Serves reports whether the holder accepts connections and checks tokens.
+func (r Request) Serves() bool { return r.Node || len(r.Hosts) > 0 }
+
 // Issue returns a new certificate and its private key in PEM form.
 func (a *Authority) Issue(r Request, now time.Time) (certPEM, keyPEM []byte, err error) {
 	if err := checkSubject(r.Subject); err != nil {
@@ -96,9 +102,10 @@ func (a *Authority) Issue(r Request, now time.Time) (certPEM, keyPEM []byte, err
 	// NotBefore is backdated, so record the true time of issue separately. Revocation by age
 	// depends on it.
 	role, query := "node", url.Values{"issued": {strconv.FormatInt(now.Unix(), 10)}}
-	if r.Node {
+	if r.Serves() {
 		c.ExtKeyUsage = append(c.ExtKeyUsage, x509.ExtKeyUsageServerAuth)
-	} else {
+	}
+	if !r.Node {
 		if err := r.Grant.Check(); err != nil {
 			return nil, nil, err
 		}

@@ -163,11 +163,13 @@ nodes/NAME or clients/NAME in the CA directory, unless you give --out. Copy the
 credentials directory to the holder's host.
 
 A node's name must equal its --id. BtrLog checks that name, not the node's address. Add
-host names or IP addresses only for other programs, such as curl and Prometheus.
+host names or IP addresses only for other programs, such as curl and Prometheus. A gateway
+is a client with all operations but admin. Kafka's clients check its host names.
 
 ` + grantHelp
 
 type issueFlags struct {
+	gateways []string
 	ca.Authority
 	grantFlags
 	nodes         []string
@@ -192,6 +194,7 @@ func certIssue() *cobra.Command {
 	f := cmd.Flags()
 	cli.Configurable(f, "")
 	f.StringSliceVar(&o.nodes, "node", nil, "issue a certificate to this node, as `NAME[=HOST]`; repeatable")
+	f.StringSliceVar(&o.gateways, "gateway", nil, "issue a certificate for 'btrlog kafka', as `NAME=HOST`; repeatable")
 	f.StringVar(&o.client, "client", "", "issue a certificate to the client with this `name`, which audit logs show")
 	o.grantFlags.flags(cmd)
 	f.StringVar(&o.out, "out", "", "credentials `directory` to write, for a single holder")
@@ -230,9 +233,13 @@ var hostName = regexp.MustCompile(`^(\*\.)?[\w-]+(\.[\w-]+)*$`)
 
 // requests validates the flags and returns one request for each holder.
 func (o *issueFlags) requests(cmd *cobra.Command) (all []auth.Request, err error) {
+	flag, servers, server := "--node", o.nodes, auth.Request{Node: true}
+	if len(o.gateways) > 0 {
+		flag, servers, server = "--gateway", o.gateways, auth.Request{Grant: auth.Grant{Ops: auth.GatewayOps}}
+	}
 	switch {
-	case (len(o.nodes) == 0) == (o.client == ""):
-		return nil, cli.Usagef("give either --node or --client")
+	case (len(servers) == 0) == (o.client == ""), len(o.nodes) > 0 && len(o.gateways) > 0:
+		return nil, cli.Usagef("give either --node or --client or --gateway")
 	case o.client != "":
 		if err := meta.CheckName(o.client); err != nil { // it becomes a directory name
 			return nil, cli.Usagef("--client: %w", err)
@@ -242,18 +249,19 @@ func (o *issueFlags) requests(cmd *cobra.Command) (all []auth.Request, err error
 	case o.grantFlags != grantFlags{}:
 		return nil, cli.Usagef("--tenant, --prefix, --ops and --class are only for --client")
 	}
-	for _, n := range o.nodes {
+	for _, n := range servers {
 		name, host, hasHost := strings.Cut(n, "=")
 		if err := meta.CheckName(name); err != nil {
-			return nil, cli.Usagef("--node: %w", err)
+			return nil, cli.Usagef("%s: %w", flag, err)
 		}
 		i := slices.IndexFunc(all, func(r auth.Request) bool { return r.Subject == name })
 		if i < 0 {
-			i, all = len(all), append(all, auth.Request{Subject: name, Node: true})
+			server.Subject = name
+			i, all = len(all), append(all, server)
 		}
-		if hasHost {
+		if hasHost || !server.Node {
 			if net.ParseIP(host) == nil && !hostName.MatchString(host) {
-				return nil, cli.Usagef("--node %s: %q is not a host name or an IP address without a port", name, host)
+				return nil, cli.Usagef("%s %s: %q is not a host name or an IP address without a port", flag, name, host)
 			}
 			all[i].Hosts = append(all[i].Hosts, host)
 		}

@@ -130,7 +130,7 @@ func (a *Authority) Issue(dir string, r auth.Request) (*Credential, error) {
 		return nil, err
 	}
 	files := []File{{Name: auth.CAFile, Content: bundle}}
-	if r.Node {
+	if r.Serves() {
 		keys, err := a.Read(auth.TokenKeysFile)
 		if err != nil {
 			return nil, err
