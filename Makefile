@@ -469,6 +469,14 @@ bench-streams: build ## Check the targets of groups and exports; 3 minutes
 	@go build -C integrations/streams -o ../../.cache/bench-streams ./cmd/bench
 	@BTRLOG_BIN=bin/btrlog unshare -n sh -c 'ip link set lo mtu 1500 up && exec .cache/bench-streams $(STREAMS)'
 
+# KAFKA='-v -duration 10m -scale 10' FUZZ=100s is the full form.
+KAFKA ?=
+.PHONY: test-kafka bench-kafka
+test-kafka: ## Test the Kafka gateway; needs root, and installs Kafka and its clients
+	@.ci/kafka test $(KAFKA)
+bench-kafka: ## Compare the gateway with Kafka, and check its other targets; 7 minutes
+	@.ci/kafka bench $(KAFKA)
+
 # BINDINGS='-v -run SQLite -rounds 20' passes flags. See bindings/README.md.
 BINDINGS ?=
 .PHONY: test-bindings bench-bindings

@@ -6,6 +6,7 @@ go 1.26.0
 require (
 	github.com/btrlog/btrlog v0.0.0-20261227120208-55c9b9888671
 	github.com/btrlog/btrlog/compress/zstd v0.0.0-20261227120208-55c9b9888671
+	github.com/btrlog/btrlog/integrations/kafka v0.0.0-20261227120208-55c9b9888671
 	github.com/btrlog/btrlog/integrations/mount v0.0.0-20261227120208-55c9b9888671
 	github.com/btrlog/btrlog/integrations/postgres v0.0.0-20261227120208-55c9b9888671
 	github.com/btrlog/btrlog/integrations/streams v0.0.0-20261227120208-55c9b9888671
@@ -82,6 +83,8 @@ require (
 	github.com/planetscale/vtprotobuf v0.6.1-0.20240319094008-0393e58bdf10 // indirect
 	github.com/spiffe/go-spiffe/v2 v2.7.0 // indirect
 	github.com/tetratelabs/wazero v1.12.0 // indirect
+	github.com/twmb/franz-go v1.22.3 // indirect
+	github.com/twmb/franz-go/pkg/kmsg v1.15.1 // indirect
 	github.com/twpayne/go-geom v1.6.1 // indirect
 	github.com/xdg-go/scram v1.4.1 // indirect
 	github.com/xdg-go/stringprep v1.0.5 // indirect

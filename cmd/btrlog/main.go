@@ -21,6 +21,7 @@ import (
 	"github.com/btrlog/btrlog/cmd/btrlog/internal/archivecmd"
 	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
 	"github.com/btrlog/btrlog/cmd/btrlog/internal/clustercmd"
+	"github.com/btrlog/btrlog/cmd/btrlog/internal/kafkacmd"
 	"github.com/btrlog/btrlog/cmd/btrlog/internal/logcmd"
 	"github.com/btrlog/btrlog/cmd/btrlog/internal/lstcmd"
 	"github.com/btrlog/btrlog/cmd/btrlog/internal/mountcmd"
@@ -49,8 +50,8 @@ func init() { cli.NewTree = newRoot }
 // newRoot returns the tree of all commands.
 func newRoot() *cobra.Command {
 	root := cli.BareRoot()
-	cli.Grouped(root, "Getting started", nodecmd.DevCommand(), logcmd.Command(mountcmd.DeleteLog), pgcmd.Command(),
-		mountcmd.Command())
+	cli.Grouped(root, "Getting started", nodecmd.DevCommand(kafkacmd.Dev), logcmd.Command(mountcmd.DeleteLog),
+		pgcmd.Command(), mountcmd.Command(), kafkacmd.Command())
 	cli.Grouped(root, "Run and monitor a cluster", nodecmd.Command(), clustercmd.Command(), clustercmd.NodesCommand(),
 		archivecmd.Command(),
 		cli.ConfigCommand())

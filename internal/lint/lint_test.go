@@ -53,6 +53,7 @@ var rules = map[string]func(*Tree) []string{
 	"TortureGoMod":  func(t *Tree) []string { return GoMod(t, "torture/go.mod", TortureModules) },
 	"PostgresGoMod": func(t *Tree) []string { return GoMod(t, "integrations/postgres/go.mod", PostgresModules) },
 	"MountGoMod":    func(t *Tree) []string { return GoMod(t, "integrations/mount/go.mod", MountModules) },
+	"KafkaGoMod":    func(t *Tree) []string { return GoMod(t, "integrations/kafka/go.mod", KafkaModules) },
 	"StreamsGoMod":  func(t *Tree) []string { return GoMod(t, "integrations/streams/go.mod", StreamsModules) },
 	"ReleaseGoMod":  func(t *Tree) []string { return GoMod(t, "deploy/release/go.mod", ReleaseModules) },
 	"RaftGoMod":     func(t *Tree) []string { return GoMod(t, "integrations/raft/go.mod", RaftModules) },

@@ -22,6 +22,7 @@ var ProgramModules = []Module{
 	{"github.com/btrlog/btrlog", "Apache-2.0", "the library that the command exposes"},
 	{"github.com/btrlog/btrlog/compress/zstd", "Apache-2.0",
 		"archived records that are compressed; it brings github.com/klauspost/compress (BSD-3-Clause)"},
+	{"github.com/btrlog/btrlog/integrations/kafka", "Apache-2.0", "the gateway; it brings franz-go's codec"},
 	{"github.com/btrlog/btrlog/integrations/mount", "Apache-2.0", "the mount command; it brings go-fuse"},
 	{"github.com/btrlog/btrlog/integrations/postgres", "Apache-2.0", "the pg commands; it brings pgx"},
 	{"github.com/btrlog/btrlog/integrations/streams", "Apache-2.0", "groups, exports and proofs"},
@@ -63,6 +64,16 @@ var StreamsModules = []Module{
 	{"github.com/parquet-go/parquet-go", "Apache-2.0", "the format Parquet"},
 	{"github.com/tetratelabs/wazero", "Apache-2.0", "runs WebAssembly without cgo"},
 	{"golang.org/x/mod", "BSD-3-Clause", "the trees and signed notes of transparency logs"},
+}
+
+// KafkaModules lists the allowed direct dependencies of the gateway.
+var KafkaModules = []Module{
+	{"github.com/btrlog/btrlog", "Apache-2.0", "the logs"},
+	{"github.com/klauspost/compress", "BSD-3-Clause", "gzip, Snappy and zstd in batches"},
+	{"github.com/pierrec/lz4/v4", "BSD-3-Clause", "LZ4 in batches"},
+	{"github.com/twmb/franz-go", "BSD-3-Clause", "Kafka's error codes, and the tests' client"},
+	{"github.com/twmb/franz-go/pkg/kmsg", "BSD-3-Clause", "Kafka's messages"},
+	{"golang.org/x/sync", "BSD-3-Clause", "semaphores with weights, and bounded groups"},
 }
 
 // TortureModules lists the allowed direct dependencies of the torture test.

@@ -24,6 +24,8 @@ import (
 const (
 	// DefaultListen is the default address of a node, and of the first node of 'btrlog dev'.
 	DefaultListen = "127.0.0.1:4460"
+	// DefaultKafka is the default address of a gateway.
+	DefaultKafka = "127.0.0.1:9092"
 
 	EnvStore = "BTRLOG_STORE" // sets --store
 	envNodes = "BTRLOG_NODES"

@@ -53,6 +53,13 @@ type source struct {
 // prefixed with the section name. The flags listed as shared get no prefix, because they mean the
 // same for every command.
 func Configurable(flags *pflag.FlagSet, section string, shared ...string) {
+	Section(flags, section, shared...)
+	flags.String(ConfigName, "", "configuration `file` (environment: "+EnvConfig+"; default: "+
+		strings.Join(configPlaces(), " if it exists, otherwise ")+")")
+}
+
+// Section is like Configurable, for a command that gets --config from its Connection.
+func Section(flags *pflag.FlagSet, section string, shared ...string) {
 	flags.VisitAll(func(f *pflag.Flag) {
 		key := f.Name
 		if section != "" && !slices.Contains(shared, key) {
@@ -60,8 +67,6 @@ func Configurable(flags *pflag.FlagSet, section string, shared ...string) {
 		}
 		mark(f, keyMark, key)
 	})
-	flags.String(ConfigName, "", "configuration `file` (environment: "+EnvConfig+"; default: "+
-		strings.Join(configPlaces(), " if it exists, otherwise ")+")")
 }
 
 func mark(f *pflag.Flag, name string, values ...string) {

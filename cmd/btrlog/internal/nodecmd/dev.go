@@ -57,13 +57,14 @@ type devFlags struct {
 	insecure bool
 	verbose  bool
 	json     bool
+	kafka    devKafka
 }
 
 const devDefaultNodes = 3
 
 // DevCommand returns the command 'btrlog dev'.
-func DevCommand() *cobra.Command {
-	var o devFlags
+func DevCommand(gateway Gateway) *cobra.Command {
+	o := devFlags{kafka: devKafka{run: gateway}}
 	cmd := &cobra.Command{
 		Use:   "dev",
 		Short: "Run a development cluster in one process",
@@ -71,6 +72,7 @@ func DevCommand() *cobra.Command {
 		Example: `  btrlog dev
   btrlog dev --nodes 5 --dir /tmp/five --listen 127.0.0.1:0
   btrlog dev --nodes 6 --zones 3
+  btrlog dev --kafka
   btrlog dev --secure`,
 		Args: cli.NoArgs,
 	}
@@ -84,6 +86,8 @@ func DevCommand() *cobra.Command {
 	f.IntVar(&o.shards, "shards", 1, "number of shards that each node uses for new logs")
 	f.BoolVar(&o.secure, "secure", false, "create certificates, encrypt all traffic, and require credentials")
 	f.BoolVar(&o.insecure, "insecure", false, "run without credentials even if other hosts can reach --listen")
+	f.BoolVar(&o.kafka.wanted, "kafka", false, "also run a gateway for Kafka's clients; see 'btrlog kafka'")
+	f.StringVar(&o.kafka.listen, "kafka-listen", cli.DefaultKafka, "host:port of that gateway")
 	storageFlags(cmd, &o.buffered, &o.segment)
 	f.DurationVar(&o.collect, "collect-every", 10*time.Minute,
 		"interval at which the nodes apply retention and delete garbage from the archive; 0 turns that off")
@@ -137,23 +141,30 @@ func (o *devFlags) run(ctx context.Context, cmd *cobra.Command) error {
 	if err != nil {
 		return cli.Interrupted(ctx, explainStart(err))
 	}
+	failed := make(chan error, len(nodes)+1)
+	stopKafka, err := o.startKafka(ctx, base, failed)
+	if err != nil {
+		_ = closeAll(nodes) // report the original failure
+		return cli.Interrupted(ctx, err)
+	}
 	if o.json {
 		_ = cli.PrintJSON(cmd.OutOrStdout(), o.connection(ready)) // keep serving even if nobody reads the output
 	} else {
 		o.print(cmd.OutOrStdout(), ready)
 	}
-	failed := make(chan error, len(nodes))
 	for _, n := range nodes {
 		go func() { failed <- <-n.Failed() }() // until the process ends
 	}
 	select {
 	case <-ctx.Done():
+		stopKafka()
 		if err := closeAll(nodes); err != nil {
 			return err
 		}
 		cli.Stopped(cmd.ErrOrStderr())
 		return nil
 	case err := <-failed:
+		stopKafka()
 		_ = closeAll(nodes) // report the original failure
 		return err
 	}
@@ -328,6 +339,8 @@ type devConnection struct {
 	Nodes     []readiness `json:"nodes"`
 	// Dashboard is the URL of the dashboard. With --secure it is empty; use 'btrlog dashboard'.
 	Dashboard string `json:"dashboard,omitempty"`
+	// Kafka is the gateway's address, with --kafka.
+	Kafka string `json:"kafka,omitempty"`
 	// With --secure, CA is the CA directory, and Credentials is the administrator's directory.
 	CA          string `json:"ca,omitempty"`
 	Credentials string `json:"credentials,omitempty"`
@@ -336,7 +349,7 @@ type devConnection struct {
 func (o *devFlags) connection(ready []readiness) devConnection {
 	abs := cli.Absolute(o.dir)
 	u := url.URL{Scheme: "file", Path: filepath.Join(abs, cli.DevStore)}
-	c := devConnection{Store: u.String(), Dir: abs, PID: os.Getpid(), Nodes: ready}
+	c := devConnection{Store: u.String(), Dir: abs, PID: os.Getpid(), Nodes: ready, Kafka: o.kafka.address}
 	for _, r := range ready {
 		c.Addresses = append(c.Addresses, r.Address)
 	}
@@ -383,7 +396,8 @@ In a browser:
   %[6]s
 In Go:
   client, err := btrlog.Connect(ctx, btrlog.Config{Nodes: []string{%[2]s}%[4]s})
-%[5]s
+%[7]s%[5]s
 Ctrl-C stops the cluster; its data stays.
-`, flag, strings.Join(quoted, ", "), export, field, tenant, cmp.Or(c.Dashboard, "btrlog dashboard"+flag))
+`, flag, strings.Join(quoted, ", "), export, field, tenant, cmp.Or(c.Dashboard, "btrlog dashboard"+flag),
+		o.kafka.advice(o.secure))
 }

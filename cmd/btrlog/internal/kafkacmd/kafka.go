@@ -1,0 +1,105 @@
+//go:build !nokafka
+
+package kafkacmd
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"os/signal"
+	"strings"
+	"syscall"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
+	"github.com/btrlog/btrlog/integrations/kafka"
+	"github.com/btrlog/btrlog/internal/auth"
+)
+
+const long = `Run a gateway for Kafka's clients. Each partition is a log, and an acknowledgement means
+that a quorum has the batch on disk. The gateway keeps nothing on its own disk. Gateways with
+the same --name and different --id share the partitions, and take over from each other.
+
+With --credentials from 'btrlog cert issue --gateway', clients need TLS, and SASL with a
+token. Without, the gateway listens only on loopback. docs/KAFKA.md says what is supported.`
+
+// Command returns the command 'btrlog kafka'.
+func Command() *cobra.Command {
+	var cfg kafka.Config
+	var conn cli.Connection
+	cmd := &cobra.Command{Use: "kafka", Short: "Run a gateway for Kafka's clients", Long: long, Args: cli.NoArgs,
+		Example: `  btrlog kafka
+  btrlog kafka --id 2 --listen 10.0.0.2:9092 --credentials /etc/btrlog/kafka`}
+	f := cmd.Flags()
+	f.StringVar(&cfg.Name, "name", "kafka", "`name` of this cluster of gateways, and of its logs")
+	f.Int32Var(&cfg.ID, "id", 0, "broker id; each gateway needs its own")
+	f.StringVar(&cfg.Listen, "listen", cli.DefaultKafka, "`host:port` for clients; port 0 picks a free one")
+	f.StringVar(&cfg.Advertise, "advertise", "", "`host` or host:port by which clients reach --listen")
+	f.StringVar(&cfg.Metrics, "metrics", "", "serve /metrics and /readyz at this `host:port`")
+	f.BoolVar(&cfg.Insecure, "insecure", false, "run without credentials even if other hosts can reach --listen")
+	f.StringVar(&cfg.TokenAudience, "token-audience", auth.DefaultAudience,
+		"the `name` that the nodes have for this flag")
+	cfg.TokenMaxLife = auth.DefaultTokenLife
+	f.Var((*cli.LongDuration)(&cfg.TokenMaxLife), "token-max-life", "the value that the nodes have for this flag")
+	f.StringVar((*string)(&cfg.Survive), "survive", "", "`profile` of new logs, as in 'btrlog log create'")
+	f.IntVar(&cfg.Replicas, "replicas", 0, "nodes of each new log (default 3, or as --survive says)")
+	f.Int32Var(&cfg.Partitions, "partitions", 1, "partitions of a topic whose creator does not say")
+	f.BoolVar(&cfg.NoAutoCreate, "no-auto-create", false, "do not create a topic because a client asks about it")
+	f.DurationVar(&cfg.Takeover, "takeover", 2*time.Second, "silence after which another gateway is replaced")
+	f.DurationVar(&cfg.MaintainEvery, "maintain-every", 5*time.Minute, "interval of retention and compaction")
+	cli.Section(f, "kafka")
+	conn.Flags(cmd)
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		signal.Ignore(syscall.SIGPIPE) // keep serving if nobody reads the output
+		level := cli.OrElse(conn.Verbose, slog.LevelDebug, slog.LevelWarn)
+		cfg.Logger = slog.New(slog.NewTextHandler(cmd.ErrOrStderr(), &slog.HandlerOptions{Level: level}))
+		cfg.Credentials, conn.Logger = conn.Credentials.Dir, slog.New(quiet{cfg.Logger.Handler()})
+		cfg.Ready = func(address string) {
+			_, _ = fmt.Fprintf(cmd.OutOrStdout(), "btrlog kafka: gateway %d serves at %s\n", cfg.ID, address)
+		}
+		return conn.With(func(ctx context.Context, _ *cobra.Command, client *btrlog.Client, _ []string) error {
+			return explain(kafka.Run(ctx, client, cfg), "--credentials", "--listen or --metrics")
+		})(cmd, args)
+	}
+	return cmd
+}
+
+// quiet drops the client's warnings about fenced writers. Gateways fence each other all the time.
+type quiet struct{ slog.Handler }
+
+func (q quiet) WithAttrs(attrs []slog.Attr) slog.Handler { return quiet{q.Handler.WithAttrs(attrs)} }
+
+func (q quiet) Handle(ctx context.Context, r slog.Record) error {
+	for a := range r.Attrs {
+		if strings.HasPrefix(a.Value.String(), "fenced by") && !q.Enabled(ctx, slog.LevelDebug) {
+			return nil
+		}
+	}
+	return q.Handler.Handle(ctx, r)
+}
+
+func explain(err error, secureFlag, listenFlag string) error {
+	switch {
+	case errors.Is(err, kafka.ErrExposed):
+		return cli.Hint(err, "add "+secureFlag+"; on a trusted network, --insecure runs without")
+	case errors.Is(err, syscall.EADDRINUSE):
+		return cli.Hint(err, "choose another port with "+listenFlag)
+	}
+	return err
+}
+
+// Dev runs the gateway of a development cluster until ctx ends.
+func Dev(ctx context.Context, to btrlog.Config, listen string, insecure bool, nodes int, ready func(string)) error {
+	to.Logger = slog.New(quiet{to.Logger.Handler()})
+	client, err := btrlog.Connect(ctx, to)
+	if err != nil {
+		return err
+	}
+	cfg := kafka.Config{Listen: listen, Credentials: to.Credentials.Dir, Insecure: insecure, Logger: to.Logger,
+		Replicas: cli.OrElse(nodes < 3, nodes, 0), MaintainEvery: 10 * time.Second, Ready: ready}
+	return errors.Join(explain(kafka.Run(ctx, client, cfg), "--secure", "--kafka-listen"), client.Close())
+}

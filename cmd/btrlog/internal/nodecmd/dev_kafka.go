@@ -1,0 +1,64 @@
+package nodecmd
+
+import (
+	"context"
+	"fmt"
+	"net"
+
+	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/cmd/btrlog/internal/ca"
+	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
+	"github.com/btrlog/btrlog/internal/auth"
+	"github.com/btrlog/btrlog/internal/node"
+)
+
+// Gateway runs a gateway for Kafka's clients until ctx ends. It calls ready with its address.
+type Gateway func(
+	ctx context.Context, to btrlog.Config, listen string, insecure bool, nodes int, ready func(address string),
+) error
+
+type devKafka struct {
+	run             Gateway
+	wanted          bool
+	listen, address string
+}
+
+// startKafka waits until the gateway serves. Call stop before the nodes are closed.
+func (o *devFlags) startKafka(ctx context.Context, base node.Config, failed chan<- error) (stop func(), err error) {
+	if !o.kafka.wanted {
+		return func() {}, nil
+	}
+	to := btrlog.Config{Store: base.Store, Logger: base.Logger.With("gateway", 0)}
+	if host, _, _ := net.SplitHostPort(o.kafka.listen); o.secure {
+		to.Credentials.Dir = o.authority().Path(ca.ClientsDir, "kafka")
+		request := auth.Request{Subject: "kafka", Grant: auth.Grant{Ops: auth.GatewayOps},
+			Hosts: []string{host, "localhost"},
+			Life:  ca.DefaultCertLife}
+		if _, err := o.authority().Issue(to.Credentials.Dir, request); err != nil {
+			return nil, err
+		}
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	ready, ended := make(chan string, 1), make(chan error, 1)
+	go func() {
+		defer cancel()
+		err := o.kafka.run(ctx, to, o.kafka.listen, o.insecure, o.nodes, func(address string) { ready <- address })
+		if ended <- err; ctx.Err() == nil {
+			failed <- err
+		}
+	}()
+	select {
+	case o.kafka.address = <-ready:
+		return func() { cancel(); <-ended }, nil
+	case err := <-ended:
+		return func() {}, err
+	}
+}
+
+func (k *devKafka) advice(secure bool) string {
+	if k.address == "" {
+		return ""
+	}
+	return fmt.Sprintf("In Kafka's clients%s:\n  bootstrap.servers=%s\n",
+		cli.OrElse(secure, ", with TLS, and a token as the password of SASL PLAIN", ""), k.address)
+}

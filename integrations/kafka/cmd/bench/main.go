@@ -1,0 +1,106 @@
+// Command bench checks the gateway's targets. "make bench-kafka" runs it.
+package main
+
+import (
+	"context"
+	"flag"
+	"fmt"
+	"os"
+	"strings"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/btrlog/btrlog/integrations/kafka/internal/lab"
+	"github.com/btrlog/btrlog/internal/testkit/build"
+	"github.com/btrlog/btrlog/internal/testkit/stats"
+	"github.com/btrlog/btrlog/internal/testkit/wait"
+)
+
+var (
+	dir  = flag.String("dir", "/var/tmp", "`directory` for the nodes and the brokers")
+	only = flag.String("only", "speed,takeover,idle", "`parts` to run")
+	ctx  = context.Background()
+)
+
+// check panics, so that the servers are still stopped.
+func check(err error) { must(0, err) }
+
+func must[T any](value T, err error) T {
+	if err != nil {
+		panic(err)
+	}
+	return value
+}
+
+func main() {
+	flag.Parse()
+	var rows stats.Rows
+	for _, part := range []struct {
+		name     string
+		gateways int
+		run      func(*bench)
+	}{{"speed", 3, (*bench).speed}, {"takeover", 3, (*bench).takeover}, {"idle", 1, (*bench).idle}} {
+		if strings.Contains(*only, part.name) {
+			(&bench{rows: &rows}).run(part.gateways, part.run)
+		}
+	}
+	fmt.Print(rows.Table())
+	if err := rows.Missed(); err != nil {
+		fmt.Fprintln(os.Stderr, "bench:", err)
+		os.Exit(1)
+	}
+}
+
+// bench is three nodes on disk, with their archive on tmpfs, and gateways.
+type bench struct {
+	lab.Lab
+	gateways []*lab.Gateway
+	seeds    []string
+	rows     *stats.Rows
+}
+
+func (b *bench) run(gateways int, part func(*bench)) {
+	defer build.Cleanup()
+	store := must(os.MkdirTemp("/dev/shm", "btrlog-kafka"))
+	b.Program, b.Dir, b.Store = must(build.Program(build.NoClouds)), must(os.MkdirTemp(*dir, "btrlog-kafka")),
+		"file://"+store
+	defer func() { b.Close(); check(os.RemoveAll(b.Dir)); check(os.RemoveAll(store)) }()
+	check(b.Start(ctx, 3))
+	for i := range gateways {
+		g := must(b.AddGateway(i, "--store", b.Store))
+		check(g.Start(ctx))
+		b.gateways, b.seeds = append(b.gateways, g), append(b.seeds, g.Address)
+	}
+	part(b)
+}
+
+// producer has the same settings for all servers: acks=all, idempotence, no linger and no
+// compression.
+type producer struct {
+	*kgo.Client
+	topic      string
+	partitions int32
+}
+
+// newProducer creates a topic, and writes to each partition.
+func newProducer(seeds []string, topic string, partitions int32, settings ...string) producer {
+	p := producer{must(kgo.NewClient(kgo.SeedBrokers(seeds...), kgo.DefaultProduceTopic(topic), kgo.ProducerLinger(0),
+		kgo.ProducerBatchCompression(kgo.NoCompression()), kgo.RecordPartitioner(kgo.ManualPartitioner()),
+		kgo.MaxBufferedRecords(32<<10), kgo.UnknownTopicRetries(-1), kgo.MetadataMinAge(100*time.Millisecond),
+		kgo.RetryBackoffFn(func(int) time.Duration { return 100 * time.Millisecond }))), topic, partitions}
+	check(kerr.ErrorForCode(must(lab.NewTopic(topic, partitions, settings...).RequestWith(ctx, p)).Topics[0].ErrorCode))
+	p.touch()
+	return p
+}
+
+func (p producer) touch() {
+	ctx, cancel := context.WithTimeout(ctx, wait.Patience)
+	defer cancel()
+	var all []*kgo.Record
+	for i := range p.partitions {
+		all = append(all, &kgo.Record{Partition: i, Value: value(int(i))})
+	}
+	check(p.ProduceSync(ctx, all...).FirstErr())
+}

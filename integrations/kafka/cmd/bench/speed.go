@@ -1,0 +1,91 @@
+package main
+
+import (
+	"context"
+	"crypto/rand"
+	"fmt"
+	"syscall"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/btrlog/btrlog/internal/testkit/stats"
+	"github.com/btrlog/btrlog/internal/testkit/wait"
+)
+
+var values = func() []byte {
+	all := make([]byte, 4<<20)
+	must(rand.Read(all))
+	return all
+}()
+
+func value(i int) []byte { return values[i<<10%len(values):][:1<<10] }
+
+// latency returns the median of lone records, in microseconds.
+func (p producer) latency(ctx context.Context) float64 {
+	var times []float64
+	for i := range 1500 {
+		began := time.Now()
+		check(p.ProduceSync(ctx, &kgo.Record{Value: value(i)}).FirstErr())
+		times = append(times, float64(time.Since(began).Microseconds()))
+	}
+	return stats.Median(times)
+}
+
+// rate returns MB/s.
+func (p producer) rate(ctx context.Context) float64 {
+	const records = 256 << 10
+	began := time.Now()
+	for i := range records {
+		p.Produce(ctx, &kgo.Record{Partition: int32(i) % p.partitions, Value: value(i)},
+			func(_ *kgo.Record, err error) { check(err) })
+	}
+	check(p.Flush(ctx))
+	return records << 10 / 1e6 / time.Since(began).Seconds()
+}
+
+// kafkaSettings lets the kernel size the sockets' buffers, as it does for the gateway.
+const kafkaSettings = `default.replication.factor=3
+min.insync.replicas=2
+socket.send.buffer.bytes=-1
+socket.receive.buffer.bytes=-1
+replica.socket.receive.buffer.bytes=-1
+`
+
+func (b *bench) speed() {
+	kafka := must(b.StartKafka(ctx, 3, kafkaSettings, "-Xms1g", "-XX:+AlwaysPreTouch",
+		"-XX:CompileThresholdScaling=0.05"))
+	sides := []producer{newProducer(b.seeds, "gateway", 16), newProducer(kafka, "synced", 16, "flush.messages=1"),
+		newProducer(kafka, "default", 16)}
+	inTurn := func(unit string, measure func(producer, context.Context) float64) (synced, usual stats.Ratio) {
+		const warmUp, rounds = 2, 5
+		var all [3][]float64
+		for range warmUp + rounds {
+			for i, p := range sides {
+				settle()
+				ctx, cancel := context.WithTimeout(ctx, wait.Patience)
+				all[i] = append(all[i], measure(p, ctx))
+				cancel()
+			}
+		}
+		for i, p := range sides {
+			fmt.Printf("%s: %.0f %s\n", p.topic, all[i][warmUp:], unit)
+		}
+		return stats.Compare(all[0][warmUp:], all[1][warmUp:]), stats.Compare(all[0][warmUp:], all[2][warmUp:])
+	}
+	synced, usual := inTurn("µs", producer.latency)
+	b.rows.AtMost("p50 of a produce over Kafka's with flush.messages=1", synced, 0.6, 0.4)
+	b.rows.Printed("the same over Kafka's default", usual.Ratio)
+	synced, usual = inTurn("MB/s", producer.rate)
+	b.rows.AtLeast("MB/s over Kafka's with flush.messages=1", synced, 1, 0)
+	b.rows.Printed("the same over Kafka's default", usual.Ratio)
+	for _, p := range sides {
+		p.Close()
+	}
+}
+
+// settle keeps one side's background writes out of the other's time.
+func settle() {
+	syscall.Sync()
+	time.Sleep(time.Second)
+}

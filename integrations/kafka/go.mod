@@ -1,0 +1,14 @@
+module github.com/btrlog/btrlog/integrations/kafka
+
+go 1.26.0
+
+replace github.com/btrlog/btrlog => ../..
+
+require (
+	github.com/btrlog/btrlog v0.0.0-20261227120208-55c9b9888671
+	github.com/klauspost/compress v1.20.4
+	github.com/pierrec/lz4/v4 v4.1.33
+	github.com/twmb/franz-go v1.22.3
+	github.com/twmb/franz-go/pkg/kmsg v1.15.1
+	golang.org/x/sync v0.24.0
+)

@@ -1,0 +1,112 @@
+package kafka
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/btrlog/btrlog/integrations/kafka/internal/group"
+	"github.com/btrlog/btrlog/internal/auth"
+)
+
+const maxOffsetMetadata = 4096
+
+// consumed returns a partition for a group's offsets, or an error code.
+func (c *call) consumed(topic string, index int32, ops auth.Ops) (group.Partition, int16) {
+	t, err := c.topic(topic, ops)
+	if err != nil || index < 0 || index >= t.Partitions {
+		code, _ := c.explain(err, nil)
+		return group.Partition{}, cmp.Or(code, kerr.UnknownTopicOrPartition.Code)
+	}
+	return group.Partition{Topic: t.ID, Index: index}, 0
+}
+
+func (c *call) offsetCommit(req *kmsg.OffsetCommitRequest) *kmsg.OffsetCommitResponse {
+	r, offsets := kmsg.NewPtrOffsetCommitResponse(), map[group.Partition]group.Offset{}
+	for _, topic := range req.Topics {
+		out := kmsg.OffsetCommitResponseTopic{Topic: topic.Topic}
+		for _, in := range topic.Partitions {
+			p, code := c.consumed(topic.Topic, in.Partition, auth.Read)
+			if metadata := *cmp.Or(in.Metadata, new("")); len(metadata) > maxOffsetMetadata {
+				code = cmp.Or(code, kerr.OffsetMetadataTooLarge.Code)
+			} else if code == 0 {
+				offsets[p] = group.Offset{Offset: in.Offset, Epoch: in.LeaderEpoch, Metadata: []byte(metadata)}
+			}
+			out.Partitions = append(out.Partitions,
+				kmsg.OffsetCommitResponseTopicPartition{Partition: in.Partition, ErrorCode: code})
+		}
+		r.Topics = append(r.Topics, out)
+	}
+	c.charge(auth.Rates{Appends: 1})
+	code := c.codeOf(req.Group, auth.Read, func(s *group.Shard) int16 { return s.Commit(req, offsets) })
+	for _, topic := range r.Topics {
+		for i, p := range topic.Partitions {
+			topic.Partitions[i].ErrorCode = cmp.Or(p.ErrorCode, code)
+		}
+	}
+	return r
+}
+
+// allOf lists the partitions that have an offset, as a request would.
+func (c *call) allOf(offsets map[group.Partition]group.Offset) (all []kmsg.OffsetFetchRequestTopic) {
+	indexes := map[string][]int32{}
+	for p := range offsets {
+		if t, err := c.topicByID(p.Topic, mayDescribe); err == nil {
+			indexes[t.Name] = append(indexes[t.Name], p.Index)
+		}
+	}
+	for _, name := range slices.Sorted(maps.Keys(indexes)) {
+		slices.Sort(indexes[name])
+		all = append(all, kmsg.OffsetFetchRequestTopic{Topic: name, Partitions: indexes[name]})
+	}
+	return all
+}
+
+func (c *call) offsetFetch(req *kmsg.OffsetFetchRequest) *kmsg.OffsetFetchResponse {
+	r := kmsg.NewPtrOffsetFetchResponse()
+	var offsets map[group.Partition]group.Offset
+	r.ErrorCode = c.onGroup(req.Group, mayDescribe, func(s *group.Shard) { offsets = s.Offsets(req.Group) })
+	if req.Topics == nil && r.ErrorCode == 0 {
+		req.Topics = c.allOf(offsets)
+	}
+	for _, topic := range req.Topics {
+		out := kmsg.OffsetFetchResponseTopic{Topic: topic.Topic}
+		for _, index := range topic.Partitions {
+			p, code := c.consumed(topic.Topic, index, mayDescribe)
+			if code == kerr.UnknownTopicOrPartition.Code {
+				code = 0
+			}
+			o, committed := offsets[p]
+			if code = cmp.Or(r.ErrorCode, code); code != 0 || !committed {
+				o = group.Offset{Offset: -1, Epoch: -1}
+			}
+			out.Partitions = append(out.Partitions,
+				kmsg.OffsetFetchResponseTopicPartition{Partition: index, Offset: o.Offset, LeaderEpoch: o.Epoch,
+					Metadata: new(string(o.Metadata)), ErrorCode: code})
+		}
+		r.Topics = append(r.Topics, out)
+	}
+	return r
+}
+
+func (c *call) offsetDelete(req *kmsg.OffsetDeleteRequest) *kmsg.OffsetDeleteResponse {
+	r, only := kmsg.NewPtrOffsetDeleteResponse(), map[group.Partition]bool{}
+	for _, topic := range req.Topics {
+		out := kmsg.OffsetDeleteResponseTopic{Topic: topic.Topic}
+		for _, in := range topic.Partitions {
+			p, code := c.consumed(topic.Topic, in.Partition, auth.Read)
+			only[p] = code == 0
+			out.Partitions = append(out.Partitions,
+				kmsg.OffsetDeleteResponseTopicPartition{Partition: in.Partition, ErrorCode: code})
+		}
+		r.Topics = append(r.Topics, out)
+	}
+	if code := c.codeOf(req.Group, auth.Delete,
+		func(s *group.Shard) int16 { return s.Delete(req.Group, only) }); code != 0 {
+		return &kmsg.OffsetDeleteResponse{ErrorCode: code}
+	}
+	return r
+}

@@ -1,0 +1,169 @@
+// Package access applies BtrLog's tokens, tenants and quotas to Kafka's clients. The name of a
+// topic or a group stands where that of a log would.
+package access
+
+import (
+	"cmp"
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"math"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/internal/auth"
+	"github.com/btrlog/btrlog/internal/auth/quota"
+	"github.com/btrlog/btrlog/internal/meta"
+)
+
+// Guard is nil if the gateway has no credentials.
+type Guard struct {
+	files    *auth.Files
+	rules    auth.TokenRules
+	catalog  *meta.Catalog
+	policy   atomic.Pointer[auth.Policy]
+	buckets  sync.Map // by account
+	revision int64    // of the policy; only Refresh uses it
+}
+
+// Open reads a gateway's credentials, and the cluster's policy.
+func Open(ctx context.Context, client *btrlog.Client, dir string, rules auth.TokenRules) (g *Guard, err error) {
+	g = &Guard{rules: rules}
+	if g.files, err = auth.OpenFiles(dir, ""); err != nil {
+		return nil, err
+	}
+	if own := g.files.Current().Certificate; own == nil || !isGateway(own.Leaf) {
+		return nil, fmt.Errorf("%s has no gateway's certificate; get one with 'btrlog cert issue --gateway NAME=HOST'",
+			dir)
+	}
+	store, root := client.ObjectStore()
+	g.catalog, err = meta.New(store,
+		meta.Config{Root: strings.TrimSuffix(root, "/"), Now: time.Now, Random: rand.Uint64,
+			Sleep: func(context.Context,
+				time.Duration) error {
+				return context.DeadlineExceeded
+			}}) // the caller repeats
+	if err != nil {
+		return nil, err
+	}
+	return g, g.Refresh(ctx)
+}
+
+func isGateway(c *x509.Certificate) bool {
+	id, err := auth.IdentityOf(c)
+	return err == nil && !id.Node && slices.Contains(c.ExtKeyUsage, x509.ExtKeyUsageServerAuth)
+}
+
+// Refresh reads the tenants and the revocations. After an error, the last ones stay in force.
+func (g *Guard) Refresh(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
+	defer cancel()
+	r, err := g.catalog.LoadPolicy(ctx)
+	if err == nil && r.Revision < g.revision {
+		return errors.New("the object store has lost the policy, or has an older one")
+	} else if err == nil {
+		g.revision = r.Revision
+		g.policy.Store(&r.Policy)
+	}
+	return err
+}
+
+// TLS returns the configuration of the gateway's listeners.
+func (g *Guard) TLS() *tls.Config {
+	c := g.files.ServerTLS()
+	c.NextProtos, c.ClientAuth = nil, tls.NoClientCert
+	return c
+}
+
+// MaxLogs returns the quota of a topic's tenant, or 0.
+func (g *Guard) MaxLogs(topic string) int64 {
+	if g == nil {
+		return 0
+	}
+	return g.policy.Load().Tenants[auth.TenantOf(topic)].Logs
+}
+
+// User is the holder of a token. A nil User may do everything, without a limit.
+type User struct {
+	*auth.Identity
+	guard    *Guard
+	token    string
+	material *auth.Material
+}
+
+// Login verifies a token.
+func (g *Guard) Login(token string) (*User, error) { return (&User{guard: g, token: token}).Recheck() }
+
+// Recheck fails if the token has expired, was revoked, or its key is no longer trusted.
+func (u *User) Recheck() (_ *User, err error) {
+	if m := u.guard.files.Current(); m != u.material {
+		u = &User{guard: u.guard, token: u.token, material: m}
+		if u.Identity, err = m.VerifyToken(u.token, u.guard.rules, time.Now()); err != nil {
+			return nil, err
+		}
+	}
+	if err := u.guard.policy.Load().Admits(u.Identity, time.Now()); err != nil {
+		return nil, err
+	}
+	return u, nil
+}
+
+// May reports whether the user has one of the operations on a topic or a group.
+func (u *User) May(ops auth.Ops, name string) bool { return u == nil || u.Allows(ops, name) }
+
+// account is what shares a quota. New rates make a new one.
+type account struct {
+	tenant, class string
+	auth.Rates
+}
+
+func (u *User) account() account {
+	tenant := u.guard.policy.Load().Tenants[u.Tenant]
+	if rates, known := tenant.Classes[u.Class]; known {
+		return account{u.Tenant, u.Class, rates}
+	}
+	return account{u.Tenant, "", tenant.Rates}
+}
+
+// ReadBytes returns what the user may read in a second. A larger reply would be delayed for too
+// long.
+func (u *User) ReadBytes() int64 {
+	if u == nil {
+		return math.MaxInt64
+	}
+	return cmp.Or(u.account().ReadBytes, math.MaxInt64)
+}
+
+var began = time.Now()
+
+// Charge pays for work, and returns how long the user must wait before the next.
+func (u *User) Charge(cost auth.Rates) (wait time.Duration) {
+	if u == nil || u.Tenant == "" {
+		return 0
+	}
+	key, now := u.account(), time.Since(began)
+	buckets, ok := u.guard.buckets.Load(key)
+	if !ok {
+		fresh := new([4]quota.Bucket)
+		for i, rate := range each(key.Rates) {
+			fresh[i].SetRate(rate, now)
+		}
+		buckets, _ = u.guard.buckets.LoadOrStore(key, fresh)
+	}
+	for i, amount := range each(cost) {
+		if b := &buckets.(*[4]quota.Bucket)[i]; amount > 0 {
+			b.Charge(amount, now)
+			wait = max(wait, b.Take(0, now))
+		}
+	}
+	return wait
+}
+
+func each(r auth.Rates) [4]int64 { return [4]int64{r.Appends, r.Bytes, r.Opens, r.ReadBytes} }

@@ -1,0 +1,215 @@
+// Package batch reads and checks Kafka's record batches of version 2, in place.
+package batch
+
+import (
+	"encoding/binary"
+	"fmt"
+	"hash/crc32"
+	"math"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+)
+
+// Batch is one batch with its header. All methods but Check need a batch from Split.
+type Batch []byte
+
+// The offsets of the header's fields. The checksum covers everything from the attributes on.
+const (
+	atLength, atEpoch, atMagic, atCRC, atAttributes, atLastDelta = 8, 12, 16, 17, 21, 23
+	atFirstTime, atMaxTime, atProducer, atProducerEpoch          = 27, 35, 43, 51
+	atSequence, atCount, headerBytes                             = 53, 57, 61
+)
+
+const codecBits, appendTimeBit, transactionBit, controlBit = 0x07, 0x08, 0x10, 0x20
+
+var (
+	order      = binary.BigEndian
+	castagnoli = crc32.MakeTable(crc32.Castagnoli)
+)
+
+func (b Batch) i32(at int) int32 { return int32(order.Uint32(b[at:])) }
+func (b Batch) i64(at int) int64 { return int64(order.Uint64(b[at:])) }
+func (b Batch) flags() byte      { return b[atAttributes+1] }
+
+// Split returns the first batch, or nil if there is no whole one.
+func Split(data []byte) (first Batch, rest []byte) {
+	if len(data) >= headerBytes {
+		if n := int(Batch(data).i32(atLength)) + atEpoch; n >= headerBytes && n <= len(data) {
+			return data[:n:n], data[n:]
+		}
+	}
+	return nil, data
+}
+
+// Base returns the first offset.
+func (b Batch) Base() int64 { return b.i64(0) }
+
+// Offsets returns how many offsets the batch spans. After a compaction, it has fewer records.
+func (b Batch) Offsets() int64 { return int64(b.i32(atLastDelta)) + 1 }
+
+// End returns the offset behind the batch.
+func (b Batch) End() int64 { return b.Base() + b.Offsets() }
+
+// Empty reports whether a compaction has left no record.
+func (b Batch) Empty() bool { return b.i32(atCount) == 0 }
+
+// MaxTime returns the highest timestamp.
+func (b Batch) MaxTime() int64 { return b.i64(atMaxTime) }
+
+// LeaderEpoch returns what Place has set.
+func (b Batch) LeaderEpoch() int32 { return b.i32(atEpoch) }
+
+// Producer returns a negative id if the producer is not idempotent.
+func (b Batch) Producer() (id int64, epoch int16, sequence int32) {
+	return b.i64(atProducer), int16(order.Uint16(b[atProducerEpoch:])), b.i32(atSequence)
+}
+
+// Place sets the two fields that the checksum excludes.
+func (b Batch) Place(base int64, leaderEpoch int32) {
+	order.PutUint64(b, uint64(base))
+	order.PutUint32(b[atEpoch:], uint32(leaderEpoch))
+}
+
+func (b Batch) checksum() uint32 { return crc32.Checksum(b[atAttributes:], castagnoli) }
+
+// Intact reports whether the checksum matches.
+func (b Batch) Intact() bool { return b.checksum() == order.Uint32(b[atCRC:]) }
+
+func (b Batch) seal(maxTime int64) {
+	order.PutUint64(b[atMaxTime:], uint64(maxTime))
+	order.PutUint32(b[atLength:], uint32(len(b)-atEpoch))
+	order.PutUint32(b[atCRC:], b.checksum())
+}
+
+// Rules are a topic's demands on a batch.
+type Rules struct {
+	MaxBytes  int64
+	NeedsKeys bool
+	// AppendTime, if not zero, replaces the timestamps. Otherwise they must be within these bounds.
+	AppendTime, Earliest, Latest int64
+}
+
+func invalid(why string) error { return fmt.Errorf("%w %s", kerr.InvalidRecord, why) }
+
+// Check validates what a producer has sent for one partition, and corrects its highest timestamp.
+func (b Batch) Check(rules Rules) error {
+	switch first, rest := Split(b); {
+	case first == nil || len(rest) > 0 || b[atMagic] != 2:
+		return invalid("Send exactly one batch of version 2.")
+	case int64(len(b)) > rules.MaxBytes:
+		return fmt.Errorf("%w The topic's max.message.bytes is %d", kerr.MessageTooLarge, rules.MaxBytes)
+	case !b.Intact():
+		return kerr.CorruptMessage
+	case b.flags()&(transactionBit|controlBit) != 0:
+		return invalid("This gateway has no transactions.")
+	case b.Offsets() != int64(b.i32(atCount)) || b.Offsets() < 1:
+		return invalid("The count does not match the offsets.")
+	case b.flags()&appendTimeBit != 0 && rules.AppendTime == 0:
+		return kerr.InvalidTimestamp
+	}
+	if id, epoch, sequence := b.Producer(); id >= 0 && (sequence < 0 || epoch < 0) {
+		return invalid("The sequence or the epoch is negative.")
+	}
+	next, latest := b.Base(), int64(math.MinInt64)
+	err := b.Each(func(r Record) error {
+		switch {
+		case r.Offset != next:
+			return invalid("The offsets are not consecutive.")
+		case r.Key == nil && rules.NeedsKeys:
+			return invalid("A compacted topic needs keys.")
+		case rules.AppendTime == 0 && r.Time != -1 && (r.Time < rules.Earliest || r.Time > rules.Latest):
+			return kerr.InvalidTimestamp
+		}
+		next, latest = next+1, max(latest, r.Time)
+		return nil
+	})
+	if err == nil && rules.AppendTime != 0 {
+		b[atAttributes+1] |= appendTimeBit
+		b.seal(rules.AppendTime)
+	} else if err == nil && latest != b.MaxTime() {
+		b.seal(latest)
+	}
+	return err
+}
+
+// Record is valid during the call that gets it. A key or a value that is null is nil.
+type Record struct {
+	Offset, Time int64
+	Key, Value   []byte
+	raw          []byte
+}
+
+// cursor reads varints. After the first fault, it stays bad.
+type cursor struct {
+	rest []byte
+	bad  bool
+}
+
+func (c *cursor) number(maxBytes int) int64 {
+	v, n := binary.Varint(c.rest)
+	c.rest, c.bad = c.rest[max(n, 0):], c.bad || n <= 0 || n > maxBytes
+	return v
+}
+
+func (c *cursor) bytes() (field []byte) {
+	n := c.number(binary.MaxVarintLen32)
+	if c.bad = c.bad || n < -1 || n > int64(len(c.rest)); !c.bad && n >= 0 {
+		field, c.rest = c.rest[:n], c.rest[n:]
+	}
+	return field
+}
+
+// Each calls visit for each record, until that fails.
+func (b Batch) Each(visit func(Record) error) error {
+	data, done, err := decompress(b.flags()&codecBits, b[headerBytes:])
+	defer done()
+	all := cursor{rest: data}
+	for left := b.i32(atCount); left > 0 && err == nil; left-- {
+		start := all.rest
+		body := all.bytes()
+		if len(body) == 0 {
+			return invalid("It has fewer records than its count.")
+		}
+		c := cursor{rest: body[1:]}
+		r := Record{Time: b.i64(atFirstTime) + c.number(binary.MaxVarintLen64),
+			Offset: b.Base() + c.number(binary.MaxVarintLen32),
+			Key:    c.bytes(), Value: c.bytes(), raw: start[:len(start)-len(all.rest)]}
+		headers := c.number(binary.MaxVarintLen32)
+		for ; headers > 0 && c.bytes() != nil; headers-- {
+			c.bytes()
+		}
+		if c.bad || headers != 0 || len(c.rest) > 0 {
+			return invalid("A record is malformed.")
+		}
+		if b.flags()&appendTimeBit != 0 {
+			r.Time = b.MaxTime()
+		}
+		err = visit(r)
+	}
+	if err == nil && len(all.rest) > 0 {
+		return invalid("It has more records than its count.")
+	}
+	return err
+}
+
+// Filter returns a batch with the same offsets and compression, and only some of the records.
+func (b Batch) Filter(keep func(Record) bool) (Batch, error) {
+	var kept []byte
+	count, latest := int32(0), int64(-1)
+	err := b.Each(func(r Record) error {
+		if keep(r) {
+			kept, count, latest = append(kept, r.raw...), count+1, max(latest, r.Time)
+		}
+		return nil
+	})
+	if err != nil || count == b.i32(atCount) {
+		return b, err
+	}
+	out := append(Batch(nil), b[:headerBytes]...)
+	if order.PutUint32(out[atCount:], uint32(count)); count == 0 {
+		out[atAttributes+1] &^= codecBits
+	}
+	out, err = compress(out.flags()&codecBits, out, kept)
+	out.seal(latest)
+	return out, err
+}

@@ -1,0 +1,274 @@
+// Package catalog is what the gateways share: the topics, and who leads what.
+//
+// All gateways follow the catalog's log. One that wants to change it takes the log over, so there
+// is no controller. Each partition and each shard of groups belongs to a slot, and each slot to one
+// gateway's session. A session is one open of that gateway's membership log.
+//
+//  1. A slot changes hands only if its owner has stopped using it, or after its session was fenced.
+//  2. So a commit in the membership log proves that the session still had its slots when that
+//     began.
+package catalog
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"log/slog"
+	"maps"
+	"math/rand/v2"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/integrations/kafka/internal/table"
+)
+
+const rosterKey, topicKey, orphanKey = "gateways", "topic/", "orphan/"
+
+// View is the catalog after one LSN. It never changes.
+type View struct {
+	Roster
+	Topics  map[string]*Topic
+	ByID    map[[16]byte]*Topic
+	orphans map[string]*orphan
+	lsn     btrlog.LSN
+	// Outdated is closed when there is a newer view.
+	Outdated chan struct{}
+}
+
+// Catalog is safe for concurrent use.
+type Catalog struct {
+	Client  *btrlog.Client
+	Name    string            // begins the names of the gateways' own logs
+	Options btrlog.LogOptions // for all new logs
+	Logger  *slog.Logger
+
+	reader *btrlog.Reader
+	view   atomic.Pointer[View]
+	mu     sync.Mutex // guards table
+	table  table.Table
+	turn   chan struct{} // guards writer
+	writer *btrlog.Writer
+}
+
+// Create creates a log unless it exists.
+func (c *Catalog) Create(ctx context.Context, log string, o btrlog.LogOptions) error {
+	if _, err := c.Client.Create(ctx, log, o); !errors.Is(err, btrlog.ErrExists) {
+		return err
+	}
+	return nil
+}
+
+// GroupLog names the log of a shard of groups.
+func (c *Catalog) GroupLog(shard int) string { return fmt.Sprint(c.Name, "-groups-", shard) }
+
+// Open reads the catalog, or founds it. The logs of the groups are created only then, so that a
+// lost one is an error instead of a fresh start.
+func (c *Catalog) Open(ctx context.Context) (err error) {
+	log := c.Name + "-catalog"
+	if c.reader, err = c.Client.OpenReader(ctx, log); errors.Is(err, btrlog.ErrNotFound) {
+		if err = c.createAll(ctx, 0, GroupShards, c.GroupLog, c.Options); err == nil {
+			err = c.Create(ctx, log, c.Options)
+		}
+		if err == nil {
+			c.reader, err = c.Client.OpenReader(ctx, log)
+		}
+	}
+	if c.turn = make(chan struct{}, 1); err != nil {
+		return err
+	}
+	// Only a writer can always tell where the log ends.
+	if c.writer, err = c.Client.OpenWriter(ctx, log, btrlog.WriterOptions{}); err != nil &&
+		!errors.Is(err, btrlog.ErrFenced) {
+		return err
+	}
+	return c.reload(ctx)
+}
+
+// ID identifies the gateways' cluster.
+func (c *Catalog) ID() string { return "btrlog" + c.reader.ID().String() }
+
+// View returns the newest view that this process has.
+func (c *Catalog) View() *View { return c.view.Load() }
+
+func (c *Catalog) reload(ctx context.Context) error {
+	t, err := table.Load(ctx, c.reader)
+	if err != nil {
+		return err
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.table = t
+	return c.publish(View{Topics: map[string]*Topic{}, orphans: map[string]*orphan{}}, t.Values)
+}
+
+func set[T any](all map[string]*T, name string, value json.RawMessage) error {
+	if delete(all, name); value == nil {
+		return nil
+	}
+	all[name] = new(T)
+	return json.Unmarshal(value, all[name])
+}
+
+func (c *Catalog) publish(v View, changes map[string]json.RawMessage) (err error) {
+	v.Topics, v.orphans, v.ByID = maps.Clone(v.Topics), maps.Clone(v.orphans), map[[16]byte]*Topic{}
+	for key, value := range changes {
+		if name, ok := strings.CutPrefix(key, topicKey); ok {
+			err = set(v.Topics, name, value)
+		} else if name, ok := strings.CutPrefix(key, orphanKey); ok {
+			err = set(v.orphans, name, value)
+		} else if key == rosterKey {
+			v.Roster = Roster{}
+			err = json.Unmarshal(value, &v.Roster)
+		}
+		if err != nil {
+			return fmt.Errorf("the catalog's entry %s: %w", key, err)
+		}
+	}
+	for _, t := range v.Topics {
+		v.ByID[t.ID] = t
+	}
+	v.lsn, v.Outdated = c.table.LSN, make(chan struct{})
+	if old := c.view.Swap(&v); old != nil {
+		close(old.Outdated)
+	}
+	return nil
+}
+
+// Follow keeps the view up to date until ctx ends, or the catalog cannot be read any more.
+func (c *Catalog) Follow(ctx context.Context) error {
+	for {
+		err := c.catchUp(ctx)
+		if errors.Is(err, btrlog.ErrTrimmed) {
+			err = c.reload(ctx)
+		}
+		if err != nil && (!Passes(err) || !Pause(ctx, beatEvery)) {
+			return err
+		}
+	}
+}
+
+// catchUp uses Await, which also finds the last change of a gateway that has died.
+func (c *Catalog) catchUp(ctx context.Context) error {
+	next := c.View().lsn + 1
+	last, err := c.reader.Await(ctx, next)
+	if err != nil {
+		return err
+	}
+	for r, err := range c.reader.Scan(ctx, next, last) {
+		if err == nil {
+			err = c.apply(r)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (c *Catalog) apply(r btrlog.Record) error {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	changes, err := c.table.Apply(r.LSN, r.Data)
+	if err != nil {
+		return err
+	}
+	return c.publish(*c.View(), changes)
+}
+
+// Passes reports whether an error comes from an outage or a race, and so is worth another try.
+func Passes(err error) bool {
+	e, ok := errors.AsType[*btrlog.Error](err)
+	return ok && (e.Retryable || e.Kind == btrlog.ErrFenced || e.Kind == btrlog.ErrTrimmed) ||
+		errors.Is(err, context.DeadlineExceeded)
+}
+
+// Pause reports whether ctx has outlasted the time.
+func Pause(ctx context.Context, d time.Duration) bool {
+	select {
+	case <-ctx.Done():
+	case <-time.After(d):
+	}
+	return ctx.Err() == nil
+}
+
+func (c *Catalog) await(ctx context.Context, lsn btrlog.LSN) (*View, error) {
+	for {
+		v := c.View()
+		if v.lsn >= lsn {
+			return v, nil
+		}
+		select {
+		case <-v.Outdated:
+		case <-ctx.Done():
+			return nil, ctx.Err()
+		}
+	}
+}
+
+// change commits what decide returns for the true state, and waits until the view has it. A refusal
+// is committed too, as an empty change, so it is never stale. Decide may run again after its
+// changes took effect.
+func (c *Catalog) change(ctx context.Context, decide func(*View) (table.Changes, error)) error {
+	ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
+	defer cancel()
+	select {
+	case c.turn <- struct{}{}:
+		defer func() { <-c.turn }()
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+	for attempt := time.Duration(0); ; attempt++ {
+		var refusal error
+		err := c.attempt(ctx, func(v *View) (changes table.Changes) {
+			if changes, refusal = decide(v); refusal != nil || len(changes) == 0 {
+				return table.Changes{"": nil}
+			}
+			return changes
+		})
+		if err == nil {
+			return refusal
+		}
+		if !errors.Is(err, btrlog.ErrFenced) || !Pause(ctx, rand.N(1+attempt*50*time.Millisecond)) {
+			return err
+		}
+	}
+}
+
+func (c *Catalog) attempt(ctx context.Context, decide func(*View) table.Changes) (err error) {
+	if c.writer == nil || c.writer.Err() != nil || c.View().lsn >= c.writer.Info().Next {
+		if c.writer != nil {
+			go func(old *btrlog.Writer) { _ = old.Close(ctx) }(c.writer) // it is fenced
+		}
+		if c.writer, err = c.Client.OpenWriter(ctx, c.reader.Name(), btrlog.WriterOptions{}); err != nil {
+			return err
+		}
+	}
+	before := c.writer.Info().Next - 1
+	v, err := c.commit(ctx, before, nil)
+	if err != nil {
+		return err
+	}
+	c.mu.Lock()
+	snapshot := c.table.Snapshot()
+	c.mu.Unlock()
+	if _, err = c.commit(ctx, before, append(snapshot, table.Encode(decide(v))...)); err == nil && snapshot != nil {
+		_ = c.writer.Trim(ctx, before+1) // the next snapshot tries again
+	}
+	return err
+}
+
+func (c *Catalog) commit(ctx context.Context, lsn btrlog.LSN, records [][]byte) (_ *View, err error) {
+	for _, r := range records {
+		if lsn, err = c.writer.Append(ctx, r); err != nil {
+			return nil, err
+		}
+	}
+	if err := c.writer.Sync(ctx, lsn); err != nil {
+		return nil, err
+	}
+	return c.await(ctx, lsn)
+}

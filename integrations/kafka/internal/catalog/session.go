@@ -1,0 +1,202 @@
+package catalog
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/integrations/kafka/internal/table"
+)
+
+const (
+	beatEvery = 250 * time.Millisecond
+	// lease is how long a commit in the membership log vouches for answers that may lag. It is far
+	// below the shortest silence after which a session is fenced.
+	lease = 2 * beatEvery
+	// MinSilence is that shortest silence.
+	MinSilence = 2 * lease
+	// settleAfter is how long the others wait for a gateway that has left, before they even out.
+	settleAfter = time.Minute
+)
+
+// Session is this gateway's membership, until it is fenced.
+type Session struct {
+	Gateway
+	catalog   *Catalog
+	silence   time.Duration
+	log       *btrlog.Writer
+	confirmed atomic.Pointer[time.Time]
+	yielded   [Slots]atomic.Int32 // the terms below this one are given up
+	producers atomic.Int64
+}
+
+func (c *Catalog) memberLog(id int32) string { return fmt.Sprint(c.Name, "-gateway-", id) }
+
+// Join begins a session. It returns btrlog.ErrWriterActive until the last one with this ID has
+// left, or has been silent for long enough.
+func (c *Catalog) Join(ctx context.Context, g Gateway, silence time.Duration) (*Session, error) {
+	o := c.Options
+	o.RetainBytes = 1 // its records are empty
+	if err := c.Create(ctx, c.memberLog(g.ID), o); err != nil {
+		return nil, err
+	}
+	var open btrlog.WriterOptions
+	if slices.ContainsFunc(c.View().Gateways, func(member Gateway) bool { return member.ID == g.ID }) {
+		open.IfSilentFor = silence
+	}
+	log, err := c.Client.OpenWriter(ctx, c.memberLog(g.ID), open)
+	if err != nil {
+		return nil, err
+	}
+	g.Epoch = log.Info().Epoch
+	s := &Session{Gateway: g, catalog: c, silence: silence, log: log}
+	s.confirmed.Store(new(time.Time))
+	go func() {
+		for log.Err() == nil && Pause(ctx, beatEvery) {
+			log.Heartbeat()
+		}
+	}()
+	if err = c.replace(ctx, g, true); err == nil {
+		for _, member := range c.View().Gateways {
+			if member.ID == g.ID && member.Epoch == g.Epoch {
+				s.Gateway = member
+				return s, nil
+			}
+		}
+		err = &btrlog.Error{Kind: btrlog.ErrFenced, Op: "join"}
+	}
+	_ = log.Close(ctx) // it has no records
+	return nil, err
+}
+
+func (c *Catalog) replace(ctx context.Context, g Gateway, joins bool) error {
+	return c.change(ctx, func(v *View) (table.Changes, error) {
+		return table.Changes{rosterKey: v.replace(g, joins)}, nil
+	})
+}
+
+// Leave ends the session, and hands its slots to the others at once.
+func (s *Session) Leave(ctx context.Context) error {
+	_ = s.log.Close(ctx) // whatever the result, nothing is confirmed any more
+	return s.catalog.replace(ctx, Gateway{ID: s.ID, Epoch: s.Epoch + 1}, false)
+}
+
+// Term returns a slot's term if this session has it, as far as it knows, and otherwise −1.
+func (s *Session) Term(slot int) int32 {
+	select {
+	case <-s.log.Done():
+	default:
+		if v := s.catalog.View(); v.Owners[slot] == s.Session && v.Terms[slot] >= s.yielded[slot].Load() {
+			return v.Terms[slot]
+		}
+	}
+	return -1
+}
+
+// Confirm proves that the session was alive after the call began. What was read before the call is
+// then not stale, if Term is still the same after it.
+func (s *Session) Confirm(ctx context.Context) error {
+	began := time.Now()
+	lsn, err := s.log.Append(ctx, nil)
+	if err == nil {
+		err = s.log.Sync(ctx, lsn)
+	}
+	if err == nil {
+		s.confirmed.Store(&began)
+	}
+	return err
+}
+
+// Renew is like Confirm, but relies on a recent confirmation and the clock.
+func (s *Session) Renew(ctx context.Context) error {
+	if time.Since(*s.confirmed.Load()) < lease {
+		return nil
+	}
+	return s.Confirm(ctx)
+}
+
+// ProducerID returns an id that no session has ever returned, or −1 if this one has used up its
+// own.
+func (s *Session) ProducerID() int64 {
+	if n := s.producers.Add(1); n < 1<<32 {
+		return int64(s.Session)<<32 | n
+	}
+	return -1
+}
+
+// Run replaces silent gateways and evens out the shares, until the session or ctx ends.
+func (s *Session) Run(ctx context.Context) {
+	readers := map[int32]*btrlog.Reader{}
+	var members int
+	var quietUntil time.Time
+	for s.log.Err() == nil && Pause(ctx, beatEvery) {
+		v := s.catalog.View()
+		var checks sync.WaitGroup
+		for _, g := range v.Gateways {
+			if readers[g.ID] == nil && g.ID != s.ID {
+				readers[g.ID], _ = s.catalog.Client.OpenReader(ctx, s.catalog.memberLog(g.ID)) // or next time
+			}
+			if r := readers[g.ID]; r != nil {
+				checks.Go(func() { s.replaceIfSilent(ctx, g, r) })
+			}
+		}
+		checks.Wait()
+		if v = s.catalog.View(); len(v.Gateways) != members {
+			if quietUntil = time.Now(); len(v.Gateways) < members {
+				quietUntil = quietUntil.Add(settleAfter)
+			}
+			members = len(v.Gateways)
+		}
+		if err := s.yield(ctx, v, time.Now().After(quietUntil)); err != nil && ctx.Err() == nil {
+			s.catalog.Logger.Warn("cannot hand over partitions; trying again", "error", err)
+		}
+	}
+}
+
+func (s *Session) replaceIfSilent(ctx context.Context, g Gateway, r *btrlog.Reader) {
+	if silence, err := r.WriterSilence(ctx); err != nil || silence < s.silence {
+		return
+	}
+	w, err := s.catalog.Client.OpenWriter(ctx, r.Name(), btrlog.WriterOptions{IfSilentFor: s.silence})
+	if err == nil {
+		g.Epoch = w.Info().Epoch
+		err = s.catalog.replace(ctx, g, false)
+		_ = w.Close(ctx) // the open has fenced the session
+	}
+	if err == nil {
+		s.catalog.Logger.Warn("a gateway fell silent, and its partitions were dealt out", "gateway", g.ID)
+	} else if !errors.Is(err, btrlog.ErrWriterActive) && !errors.Is(err, btrlog.ErrFenced) && ctx.Err() == nil {
+		s.catalog.Logger.Warn("cannot replace a silent gateway", "gateway", g.ID, "error", err)
+	}
+}
+
+// yield gives away the slots that should be another's. It stops using them only once it has the
+// catalog's log, so an outage of the object store does not leave them without a leader.
+func (s *Session) yield(ctx context.Context, v *View, evenOut bool) error {
+	due := func(v *View, slot int) bool {
+		return v.Owner(slot).Session == s.Session &&
+			(evenOut && v.fair(slot) != s.Session || v.Terms[slot] < s.yielded[slot].Load())
+	}
+	some := false
+	for slot := range Slots {
+		some = some || due(v, slot)
+	}
+	if !some {
+		return nil
+	}
+	return s.catalog.change(ctx, func(v *View) (table.Changes, error) {
+		r := v.Roster
+		for slot := range Slots {
+			if due(v, slot) {
+				s.yielded[slot].Store(r.Terms[slot] + 1)
+				r.give(slot, r.fair(slot))
+			}
+		}
+		return table.Changes{rosterKey: r}, nil
+	})
+}

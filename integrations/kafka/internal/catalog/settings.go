@@ -1,0 +1,137 @@
+package catalog
+
+import (
+	"fmt"
+	"math"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/btrlog/btrlog/integrations/kafka/internal/batch"
+	"github.com/btrlog/btrlog/integrations/kafka/internal/partition"
+)
+
+// Settings holds what was set for a topic.
+type Settings map[string]string
+
+// Setting describes one of Kafka's settings for topics.
+type Setting struct {
+	Default     string
+	Type        kmsg.ConfigType
+	least, most int64
+	choices     string
+}
+
+const forever = "9223372036854775807"
+
+func long(value string, least int64) Setting {
+	return Setting{value, kmsg.ConfigTypeLong, least, math.MaxInt64, ""}
+}
+
+func integer(value string, least, most int64) Setting {
+	return Setting{value, kmsg.ConfigTypeInt, least, most, ""}
+}
+
+func choice(kind kmsg.ConfigType, choices string) Setting {
+	return Setting{Default: strings.Fields(choices)[0], Type: kind, choices: choices}
+}
+
+// Known has Kafka's defaults.
+var Known = map[string]Setting{
+	"cleanup.policy":                  choice(kmsg.ConfigTypeList, "delete compact"),
+	"retention.ms":                    long("604800000", -1),
+	"retention.bytes":                 long("-1", math.MinInt64),
+	"max.message.bytes":               integer("1048588", 0, math.MaxInt32),
+	"message.timestamp.type":          choice(kmsg.ConfigTypeString, "CreateTime LogAppendTime"),
+	"message.timestamp.before.max.ms": long(forever, 0),
+	"message.timestamp.after.max.ms":  long("3600000", 0),
+	"delete.retention.ms":             long("86400000", 0),
+	"min.compaction.lag.ms":           long("0", 0),
+	"max.compaction.lag.ms":           long(forever, 1),
+	"min.cleanable.dirty.ratio":       {Default: "0.5", Type: kmsg.ConfigTypeDouble},
+	// Applications set the rest, which have no effect here.
+	"compression.type":               choice(kmsg.ConfigTypeString, "producer uncompressed gzip snappy lz4 zstd"),
+	"min.insync.replicas":            integer("1", 1, math.MaxInt32),
+	"unclean.leader.election.enable": choice(kmsg.ConfigTypeBoolean, "false true"),
+	"preallocate":                    choice(kmsg.ConfigTypeBoolean, "false true"),
+	"segment.bytes":                  integer("1073741824", 14, math.MaxInt32),
+	"segment.index.bytes":            integer("10485760", 4, math.MaxInt32),
+	"index.interval.bytes":           integer("4096", 0, math.MaxInt32),
+	"segment.ms":                     long("604800000", 1),
+	"segment.jitter.ms":              long("0", 0),
+	"file.delete.delay.ms":           long("60000", 0),
+	"flush.messages":                 long(forever, 1),
+	"flush.ms":                       long(forever, 0),
+}
+
+// Items splits a value of the type list.
+func Items(list string) []string { return strings.Fields(strings.ReplaceAll(list, ",", " ")) }
+
+// Set checks a value, and stores it.
+func (s Settings) Set(name string, value *string) error {
+	k, known := Known[name]
+	if !known || value == nil {
+		return fmt.Errorf("%w The setting %.100q is unknown, or has no value", kerr.InvalidConfig, name)
+	}
+	text, valid := strings.TrimSpace(*value), false
+	switch words := Items(text); {
+	case len(text) > 100:
+	case k.choices != "":
+		unknown := func(word string) bool { return !slices.Contains(Items(k.choices), word) }
+		text, valid = strings.Join(words, ","), !slices.ContainsFunc(words, unknown) &&
+			(len(words) == 1 || k.Type == kmsg.ConfigTypeList)
+	case k.Type == kmsg.ConfigTypeDouble:
+		n, err := strconv.ParseFloat(text, 64)
+		valid = err == nil && n >= 0 && n <= 1
+	default:
+		n, err := strconv.ParseInt(text, 10, 64)
+		valid = err == nil && n >= k.least && n <= k.most
+	}
+	if !valid {
+		return fmt.Errorf("%w The setting %s cannot be %.100q", kerr.InvalidConfig, name, *value)
+	}
+	s[name] = text
+	return nil
+}
+
+// Get returns a value or its default.
+func (s Settings) Get(name string) string {
+	if value, set := s[name]; set {
+		return value
+	}
+	return Known[name].Default
+}
+
+func (s Settings) number(name string) int64 {
+	n, _ := strconv.ParseInt(s.Get(name), 10, 64) // Set has checked it
+	return n
+}
+
+// Rules returns the demands on a batch that arrives now.
+func (s Settings) Rules(now int64) batch.Rules {
+	r := batch.Rules{
+		MaxBytes:  min(s.number("max.message.bytes"), batch.MaxBytes),
+		NeedsKeys: strings.Contains(s.Get("cleanup.policy"), "compact"),
+		Earliest:  now - s.number("message.timestamp.before.max.ms"),
+		Latest:    now + min(s.number("message.timestamp.after.max.ms"), math.MaxInt64-now),
+	}
+	if s.Get("message.timestamp.type") == "LogAppendTime" {
+		r.AppendTime = now
+	}
+	return r
+}
+
+// Policy returns the settings for retention and compaction.
+func (s Settings) Policy() partition.Policy {
+	cleanup := s.Get("cleanup.policy")
+	ratio, _ := strconv.ParseFloat(s.Get("min.cleanable.dirty.ratio"), 64) // Set has checked it
+	return partition.Policy{
+		Delete: strings.Contains(cleanup, "delete"), Compact: strings.Contains(cleanup, "compact"),
+		KeepTime: s.number("retention.ms"), KeepBytes: s.number("retention.bytes"),
+		MinLag: s.number("min.compaction.lag.ms"), MaxLag: s.number("max.compaction.lag.ms"),
+		KeepTombstones: s.number("delete.retention.ms"), DirtyRatio: ratio,
+	}
+}

@@ -1,0 +1,188 @@
+package catalog
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"maps"
+	"strings"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"golang.org/x/sync/errgroup"
+
+	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/integrations/kafka/internal/partition"
+	"github.com/btrlog/btrlog/integrations/kafka/internal/table"
+	"github.com/btrlog/btrlog/internal/auth"
+	"github.com/btrlog/btrlog/objstore"
+)
+
+// MaxPartitions limits a topic.
+const MaxPartitions = 10_000
+
+// Topic is a topic whose logs exist.
+type Topic struct {
+	Name       string   `json:"name"`
+	ID         [16]byte `json:"id"`
+	Logs       string   `json:"logs"` // the prefix of their names
+	Partitions int32    `json:"partitions"`
+	Settings   Settings `json:"settings,omitempty"`
+}
+
+// Log names a partition's log.
+func (t *Topic) Log(partition int) string { return fmt.Sprint(t.Logs, partition) }
+
+// Slot returns a partition's slot.
+func (t *Topic) Slot(partition int32) int { return (int(t.ID[15]) + int(partition)) % Slots }
+
+// orphan is an entry for logs that no topic has: those of a deleted topic, or of one whose creation
+// is under way in a session. They are deleted once that session has ended.
+type orphan struct {
+	Session int32 `json:"session"`
+}
+
+// CheckName applies Kafka's rules for the name of a topic.
+func CheckName(name string) error {
+	const allowed = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789._-"
+	if name == "" || name == "." || name == ".." || len(name) > 249 || strings.Trim(name, allowed) != "" {
+		return fmt.Errorf("%w A name has 1 to 249 letters, digits, '.', '_' and '-'", kerr.InvalidTopicException)
+	}
+	return nil
+}
+
+func (c *Catalog) createAll(ctx context.Context, from, to int, name func(int) string, o btrlog.LogOptions) error {
+	all, ctx := errgroup.WithContext(ctx)
+	all.SetLimit(16)
+	for i := from; i < to; i++ {
+		all.Go(func() error { return c.Create(ctx, name(i), o) })
+	}
+	return all.Wait()
+}
+
+func (c *Catalog) createPartitions(ctx context.Context, t *Topic, from, to int32) error {
+	o := c.Options
+	o.Positions = true
+	return c.createAll(ctx, int(from), int(to), t.Log, o)
+}
+
+// Admit may refuse further partitions, given the true state.
+type Admit func(v *View, more int32) error
+
+// CreateTopic sets the topic's ID, creates its logs, and only then announces it.
+func (s *Session) CreateTopic(ctx context.Context, t *Topic, admit Admit) error {
+	c := s.catalog
+	_, _ = rand.Read(t.ID[:]) // it never fails
+	t.ID[0] &= 0x7f           // Kafka's tools would take an ID that begins with '-' for a flag
+	t.Logs = fmt.Sprintf("%s-%x-", c.Name, t.ID)
+	if tenant := auth.TenantOf(t.Name); auth.CheckLabel("tenant", tenant) == nil {
+		t.Logs = tenant + "." + t.Logs
+	}
+	step := func(changes table.Changes) error {
+		return c.change(ctx, func(v *View) (table.Changes, error) {
+			switch o := v.orphans[t.Logs]; {
+			case v.ByID[t.ID] != nil:
+				return nil, nil
+			case v.Topics[t.Name] != nil:
+				return nil, kerr.TopicAlreadyExists
+			case v.session(s.Session).ID < 0 || len(changes) > 1 && (o == nil || o.Session != s.Session):
+				return nil, kerr.NotController
+			}
+			return changes, admit(v, t.Partitions)
+		})
+	}
+	if err := step(table.Changes{orphanKey + t.Logs: orphan{s.Session}}); err != nil {
+		return err
+	}
+	err := c.createPartitions(ctx, t, 0, t.Partitions)
+	if err == nil {
+		err = step(table.Changes{orphanKey + t.Logs: nil, topicKey + t.Name: t})
+	}
+	if err != nil { // if this fails too, the logs go when the session ends
+		_ = c.change(ctx, func(v *View) (table.Changes, error) {
+			if v.orphans[t.Logs] == nil {
+				return nil, nil
+			}
+			return table.Changes{orphanKey + t.Logs: orphan{}}, nil
+		})
+	}
+	return err
+}
+
+// Edit changes a topic. The function may run again after its change took effect.
+func (c *Catalog) Edit(ctx context.Context, id [16]byte, edit func(*View, *Topic) error) error {
+	return c.change(ctx, func(v *View) (table.Changes, error) {
+		if v.ByID[id] == nil {
+			return nil, kerr.UnknownTopicOrPartition
+		}
+		t := *v.ByID[id]
+		t.Settings = Settings{}
+		maps.Copy(t.Settings, v.ByID[id].Settings)
+		return table.Changes{topicKey + t.Name: &t}, edit(v, &t)
+	})
+}
+
+// Grow gives a topic at least so many partitions.
+func (c *Catalog) Grow(ctx context.Context, t *Topic, partitions int32, admit Admit) error {
+	if err := c.createPartitions(ctx, t, t.Partitions, partitions); err != nil {
+		return err
+	}
+	return c.Edit(ctx, t.ID, func(v *View, t *Topic) error {
+		more := max(0, partitions-t.Partitions)
+		t.Partitions += more
+		return admit(v, more)
+	})
+}
+
+// Delete removes a topic. Sweep deletes its logs.
+func (c *Catalog) Delete(ctx context.Context, t *Topic) error {
+	return c.change(ctx, func(v *View) (table.Changes, error) {
+		if v.ByID[t.ID] == nil {
+			return nil, nil
+		}
+		return table.Changes{topicKey + t.Name: nil, orphanKey + t.Logs: orphan{}}, nil
+	})
+}
+
+// Sweep deletes the logs that no topic has, or ever will. A log with a hold stays until that ends.
+func (c *Catalog) Sweep(ctx context.Context) (errs error) {
+	v := c.View()
+	for prefix, o := range v.orphans {
+		if v.session(o.Session).ID >= 0 {
+			continue
+		}
+		var failure error
+		for log, err := range c.Client.Logs(ctx, prefix) {
+			if err == nil {
+				err = c.deleteLog(ctx, log)
+			}
+			if !errors.Is(err, btrlog.ErrNotFound) && failure == nil {
+				failure = err
+			}
+		}
+		if failure == nil {
+			failure = c.change(ctx, func(*View) (table.Changes, error) {
+				return table.Changes{orphanKey + prefix: nil}, nil
+			})
+		}
+		errs = errors.Join(errs, failure)
+	}
+	return errs
+}
+
+// deleteLog deletes the chunks first, because only the log's ID leads to them.
+func (c *Catalog) deleteLog(ctx context.Context, log btrlog.LogInfo) error {
+	ctx, cancel := context.WithTimeout(ctx, time.Minute)
+	defer cancel()
+	store, prefix := partition.Objects(c.Client, log.ID)
+	for object, err := range objstore.All(ctx, store, prefix) {
+		if err == nil {
+			err = store.Delete(ctx, object.Key)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return c.Client.Delete(ctx, log.Name)
+}

@@ -1,0 +1,232 @@
+package group
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/btrlog/btrlog/integrations/kafka/internal/table"
+)
+
+// The states have Kafka's names.
+const (
+	empty      = "Empty"
+	preparing  = "PreparingRebalance"  // waiting for the members to join
+	completing = "CompletingRebalance" // waiting for the leader's assignment
+	stable     = "Stable"
+)
+
+// group is guarded by its shard's lock. Its exported fields are stored.
+type group struct {
+	State      string    `json:"state"`
+	Generation int32     `json:"generation"`
+	Type       string    `json:"type"`
+	Protocol   string    `json:"protocol"`
+	Members    []*member `json:"members"` // the first leads
+	Changed    int64     `json:"changed"`
+
+	shard    *Shard
+	name     string
+	offsets  map[Partition]Offset
+	invited  map[string]time.Time // ids that were handed out, until they expire
+	deadline time.Time            // of the present step of a rebalance
+	timer    *time.Timer
+}
+
+type protocol struct {
+	Name     string `json:"name"`
+	Metadata []byte `json:"metadata"`
+}
+
+type member struct {
+	ID         string     `json:"id"`
+	Instance   *string    `json:"instance,omitempty"`
+	Client     string     `json:"client"`
+	Host       string     `json:"host"`
+	Session    int32      `json:"session_ms"`
+	Rebalance  int32      `json:"rebalance_ms"`
+	Protocols  []protocol `json:"protocols"`
+	Assignment []byte     `json:"assignment"`
+
+	heard   time.Time
+	joining chan *kmsg.JoinGroupResponse
+	syncing chan *kmsg.SyncGroupResponse
+}
+
+func millis(n int32) time.Duration { return time.Duration(n) * time.Millisecond }
+
+func (m *member) metadata(name string) ([]byte, bool) {
+	for _, p := range m.Protocols {
+		if p.Name == name {
+			return p.Metadata, true
+		}
+	}
+	return nil, false
+}
+
+func (m *member) answerJoin(r *kmsg.JoinGroupResponse) {
+	if m.joining != nil {
+		m.joining <- r
+		m.joining, m.heard = nil, time.Now()
+	}
+}
+
+func (m *member) answerSync(r *kmsg.SyncGroupResponse) {
+	if m.syncing != nil {
+		m.syncing <- r
+		m.syncing, m.heard = nil, time.Now()
+	}
+}
+
+// dismiss ends the member's waiting requests.
+func (m *member) dismiss(why *kerr.Error) {
+	m.answerJoin(RefuseJoin(m.ID, why.Code))
+	m.answerSync(&kmsg.SyncGroupResponse{ErrorCode: why.Code})
+}
+
+// find returns a member, or the code that says why there is none. The group may be nil.
+func (g *group) find(id string, instance *string) (*member, int16) {
+	for i := 0; g != nil && i < len(g.Members); i++ {
+		switch m := g.Members[i]; {
+		case instance == nil && m.ID != id, instance != nil && (m.Instance == nil || *m.Instance != *instance):
+		case m.ID != id:
+			return m, kerr.FencedInstanceID.Code
+		default:
+			return m, 0
+		}
+	}
+	return nil, kerr.UnknownMemberID.Code
+}
+
+// hear is like find, for a request that must be of the present generation.
+func (g *group) hear(id string, instance *string, generation int32) (*member, int16) {
+	m, code := g.find(id, instance)
+	if code == 0 && generation != g.Generation {
+		return nil, kerr.IllegalGeneration.Code
+	} else if code == 0 {
+		m.heard = time.Now()
+	}
+	return m, code
+}
+
+func (g *group) save() {
+	g.Changed = time.Now().UnixMilli()
+	g.shard.put(table.Changes{groupKey + g.name: g})
+}
+
+func (g *group) resume() {
+	for _, m := range g.Members {
+		m.heard = time.Now()
+	}
+	if g.State == preparing || g.State == completing {
+		g.enter(preparing)
+	}
+	g.advance()
+}
+
+func (g *group) enter(state string) {
+	longest := int32(0)
+	for _, m := range g.Members {
+		longest = max(longest, m.Rebalance)
+	}
+	g.State, g.deadline = state, time.Now().Add(millis(longest))
+}
+
+func (g *group) rebalance() {
+	if g.State != preparing {
+		g.enter(preparing)
+		for _, m := range g.Members {
+			m.answerSync(&kmsg.SyncGroupResponse{ErrorCode: kerr.RebalanceInProgress.Code})
+		}
+	}
+}
+
+func (g *group) remove(gone func(*member) bool) {
+	before := len(g.Members)
+	g.Members = slices.DeleteFunc(g.Members, func(m *member) bool {
+		if !gone(m) {
+			return false
+		}
+		m.dismiss(kerr.UnknownMemberID)
+		return true
+	})
+	if len(g.Members) < before {
+		g.rebalance()
+	}
+}
+
+// advance drops the members that are late, completes a join if all are there, and sets the timer.
+func (g *group) advance() {
+	now := time.Now()
+	overdue := g.State != stable && now.After(g.deadline)
+	maps.DeleteFunc(g.invited, func(_ string, until time.Time) bool { return now.After(until) })
+	g.remove(func(m *member) bool {
+		return m.joining == nil && m.syncing == nil && (overdue || now.Sub(m.heard) > millis(m.Session))
+	})
+	if g.State == preparing && !slices.ContainsFunc(g.Members, func(m *member) bool { return m.joining == nil }) {
+		g.completeJoin()
+	}
+	if len(g.Members)+len(g.invited) > 0 && g.timer == nil {
+		g.timer = time.AfterFunc(250*time.Millisecond, g.tick)
+	}
+}
+
+func (g *group) tick() {
+	s := g.shard
+	s.mu.Lock()
+	if g.timer = nil; s.writer.Err() == nil && s.groups[g.name] == g {
+		g.advance()
+	}
+	changed := len(s.queue) > 0
+	if s.mu.Unlock(); changed {
+		_ = s.Settle(context.Background()) // the next request meets the error
+	}
+}
+
+// supports reports whether all members but one have a protocol.
+func (g *group) supports(name string, except *member) bool {
+	return !slices.ContainsFunc(g.Members, func(m *member) bool {
+		_, has := m.metadata(name)
+		return !has && m != except
+	})
+}
+
+// vote returns the common protocol that most members prefer.
+func (g *group) vote() (winner string) {
+	votes := map[string]int{}
+	for _, m := range g.Members {
+		if i := slices.IndexFunc(m.Protocols, func(p protocol) bool { return g.supports(p.Name, nil) }); i >= 0 {
+			if votes[m.Protocols[i].Name]++; votes[m.Protocols[i].Name] > votes[winner] {
+				winner = m.Protocols[i].Name
+			}
+		}
+	}
+	return winner
+}
+
+func (g *group) completeJoin() {
+	g.Generation, g.Protocol = g.Generation+1, g.vote()
+	if g.enter(completing); len(g.Members) == 0 {
+		g.State = empty
+	}
+	for _, m := range g.Members {
+		m.answerJoin(g.joined(m))
+	}
+	g.save()
+}
+
+func (g *group) joined(m *member) *kmsg.JoinGroupResponse {
+	r := &kmsg.JoinGroupResponse{Generation: g.Generation, ProtocolType: new(g.Type), Protocol: new(g.Protocol),
+		LeaderID: g.Members[0].ID, MemberID: m.ID}
+	for i := 0; m == g.Members[0] && i < len(g.Members); i++ {
+		other := g.Members[i]
+		metadata, _ := other.metadata(g.Protocol)
+		r.Members = append(r.Members,
+			kmsg.JoinGroupResponseMember{MemberID: other.ID, InstanceID: other.Instance, ProtocolMetadata: metadata})
+	}
+	return r
+}

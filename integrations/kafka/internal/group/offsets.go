@@ -1,0 +1,127 @@
+package group
+
+import (
+	"encoding/json"
+	"fmt"
+	"maps"
+	"strings"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/btrlog/btrlog/integrations/kafka/internal/table"
+)
+
+// keepOffsets is how long a group without members keeps an offset.
+const keepOffsets = 7 * 24 * time.Hour
+
+// Partition names its topic by ID, so a new topic of the same name has no offsets.
+type Partition struct {
+	Topic [16]byte
+	Index int32
+}
+
+// Offset is what a consumer has committed.
+type Offset struct {
+	Offset   int64  `json:"offset"`
+	Epoch    int32  `json:"epoch"`
+	Metadata []byte `json:"metadata,omitempty"`
+	Time     int64  `json:"time"`
+}
+
+func (g *group) key(p Partition) string {
+	return fmt.Sprintf("%s%x/%d/%s", offsetKey, p.Topic, p.Index, g.name)
+}
+
+func (s *Shard) loadOffset(key string, value []byte) error {
+	var topic []byte
+	var p Partition
+	var o Offset
+	if _, err := fmt.Sscanf(key, offsetKey+"%x/%d/", &topic, &p.Index); err != nil {
+		return err
+	}
+	copy(p.Topic[:], topic)
+	err := json.Unmarshal(value, &o)
+	s.make(strings.SplitN(key, "/", 4)[3]).offsets[p] = o
+	return err
+}
+
+// Commit stores offsets for the sender of a request, and returns an error code.
+func (s *Shard) Commit(from *kmsg.OffsetCommitRequest, offsets map[Partition]Offset) int16 {
+	defer s.lock()()
+	g := s.groups[from.Group]
+	if g == nil && from.Generation >= 0 {
+		return kerr.IllegalGeneration.Code
+	}
+	if from.Generation >= 0 || g != nil && g.State != empty {
+		if _, code := g.hear(from.MemberID, from.InstanceID, from.Generation); code != 0 {
+			return code
+		} else if g.State == completing {
+			return kerr.RebalanceInProgress.Code
+		}
+	}
+	changes := table.Changes{}
+	for p, o := range offsets {
+		g, o.Time = s.make(from.Group), time.Now().UnixMilli()
+		g.offsets[p], changes[g.key(p)] = o, o
+	}
+	s.put(changes)
+	return 0
+}
+
+// Offsets returns a copy of a group's offsets.
+func (s *Shard) Offsets(name string) map[Partition]Offset {
+	defer s.lock()()
+	if g := s.groups[name]; g != nil {
+		return maps.Clone(g.offsets)
+	}
+	return nil
+}
+
+func (g *group) dropOffsets(selects func(Partition, Offset) bool) {
+	changes := table.Changes{}
+	for p, o := range g.offsets {
+		if selects(p, o) {
+			delete(g.offsets, p)
+			changes[g.key(p)] = nil
+		}
+	}
+	g.shard.put(changes)
+}
+
+func (g *group) drop() {
+	delete(g.shard.groups, g.name)
+	g.shard.put(table.Changes{groupKey + g.name: nil})
+}
+
+// Delete removes some offsets of a group without members, or with nil the whole group. It returns
+// an error code.
+func (s *Shard) Delete(name string, only map[Partition]bool) int16 {
+	defer s.lock()()
+	switch g := s.groups[name]; {
+	case g == nil:
+		return kerr.GroupIDNotFound.Code
+	case g.State != empty:
+		return kerr.NonEmptyGroup.Code
+	default:
+		if g.dropOffsets(func(p Partition, _ Offset) bool { return only == nil || only[p] }); only == nil {
+			g.drop()
+		}
+	}
+	return 0
+}
+
+// Expire removes the offsets of deleted topics, and what a group has left a week ago.
+func (s *Shard) Expire(now time.Time, exists func(topic [16]byte) bool) {
+	defer s.lock()()
+	old := func(millis int64, age time.Duration) bool { return now.Sub(time.UnixMilli(millis)) > age }
+	for _, g := range s.groups {
+		g.dropOffsets(func(p Partition, o Offset) bool {
+			return !exists(p.Topic) || g.State == empty && old(max(g.Changed, o.Time), keepOffsets)
+		})
+		if g.State == empty && len(g.offsets)+len(g.invited) == 0 && old(g.Changed, 10*time.Minute) {
+			g.drop()
+		}
+	}
+}

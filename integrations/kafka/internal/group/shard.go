@@ -1,0 +1,120 @@
+// Package group coordinates consumer groups by Kafka's classic protocol, and keeps their offsets.
+//
+// A shard appends each change to its log as it makes it. Its caller must call Settle before it
+// passes any result on, so no client sees a generation or an offset that a takeover could undo.
+package group
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/integrations/kafka/internal/table"
+)
+
+// groupKey and offsetKey begin the keys "group/NAME" and "offset/TOPIC ID/PARTITION/NAME".
+const groupKey, offsetKey = "group/", "offset/"
+
+// Shard has some of the groups. It is safe for concurrent use.
+type Shard struct {
+	writer *btrlog.Writer
+
+	mu      sync.Mutex
+	table   table.Table
+	groups  map[string]*group
+	started bool
+	queue   [][]byte   // records that the table has, and the writer has yet to get
+	trimTo  btrlog.LSN // the beginning of a snapshot in the queue, or 0
+
+	appending sync.Mutex // keeps the queue's order, so that mu is never held across I/O
+}
+
+// Open reads a log whose writer was just opened. It writes nothing.
+func Open(ctx context.Context, w *btrlog.Writer, r *btrlog.Reader) (s *Shard, err error) {
+	s = &Shard{writer: w, groups: map[string]*group{}}
+	if s.table, err = table.Load(ctx, r); err != nil {
+		return nil, err
+	}
+	if s.table.LSN != w.Committed() {
+		return nil, fmt.Errorf("log %s was taken over, or trimmed by hand", r.Name())
+	}
+	for key, value := range s.table.Values {
+		if name, ok := strings.CutPrefix(key, groupKey); ok {
+			err = json.Unmarshal(value, s.make(name))
+		} else {
+			err = s.loadOffset(key, value)
+		}
+		if err != nil {
+			return nil, fmt.Errorf("log %s, entry %q: %w", r.Name(), key, err)
+		}
+	}
+	return s, nil
+}
+
+// lock also starts the groups' clocks at the first use, when the caller is sure to own the shard.
+func (s *Shard) lock() (unlock func()) {
+	if s.mu.Lock(); !s.started {
+		s.started = true
+		for _, g := range s.groups {
+			g.resume()
+		}
+	}
+	return s.mu.Unlock
+}
+
+func (s *Shard) make(name string) *group {
+	if s.groups[name] == nil {
+		s.groups[name] = &group{shard: s, name: name, State: empty, Changed: time.Now().UnixMilli(),
+			offsets: map[Partition]Offset{}, invited: map[string]time.Time{}}
+	}
+	return s.groups[name]
+}
+
+func (s *Shard) put(changes table.Changes) {
+	snapshot := s.table.Snapshot()
+	if snapshot != nil {
+		s.trimTo = s.table.LSN + 1
+	}
+	for _, record := range append(snapshot, table.Encode(changes)...) {
+		_, _ = s.table.Apply(s.table.LSN+1, record) // it has just been encoded
+		s.queue = append(s.queue, record)
+	}
+}
+
+// Settle waits until all changes so far are committed.
+func (s *Shard) Settle(ctx context.Context) error {
+	s.appending.Lock()
+	s.mu.Lock()
+	queue, last, trimTo := s.queue, s.table.LSN, s.trimTo
+	s.queue, s.trimTo = nil, 0
+	s.mu.Unlock()
+	var err error
+	for i := 0; i < len(queue) && err == nil; i++ {
+		if _, err = s.writer.Append(context.WithoutCancel(ctx), queue[i]); err != nil {
+			_ = s.writer.Close(ctx) // memory is ahead of the log, so the shard must be opened again
+		}
+	}
+	if s.appending.Unlock(); err == nil {
+		err = s.writer.Sync(ctx, last)
+	}
+	if err == nil && trimTo != 0 {
+		go func() { _ = s.writer.Trim(context.WithoutCancel(ctx), trimTo) }() // the next snapshot tries again
+	}
+	return err
+}
+
+// await returns the reply to a request that has waited for other members, or nil if the shard or
+// ctx has ended.
+func await[T any](ctx context.Context, s *Shard, reply <-chan *T) *T {
+	select {
+	case r := <-reply:
+		return r
+	case <-ctx.Done():
+	case <-s.writer.Done():
+	}
+	return nil
+}

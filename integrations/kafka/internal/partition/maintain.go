@@ -1,0 +1,88 @@
+package partition
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+
+	"github.com/btrlog/btrlog"
+)
+
+// Policy is a topic's settings for retention and compaction. Times are milliseconds.
+type Policy struct {
+	Delete, Compact     bool
+	KeepTime, KeepBytes int64 // negative for no limit
+	MinLag, MaxLag      int64
+	KeepTombstones      int64
+	DirtyRatio          float64
+}
+
+// DeleteBefore moves the first offset, which may then be inside a batch. Maintain frees the space.
+func (p *Partition) DeleteBefore(ctx context.Context, offset int64) error {
+	switch {
+	case offset < 0 || offset > p.End():
+		return kerr.OffsetOutOfRange
+	case offset <= p.Start():
+		return nil
+	}
+	return p.change(ctx, func(s *state) { s.Start = max(s.Start, offset) })
+}
+
+// Maintain applies a policy, and frees what is no longer needed. Only one call may run at a time.
+func (p *Partition) Maintain(ctx context.Context, policy Policy, now time.Time) (err error) {
+	if policy.Delete {
+		err = p.DeleteBefore(ctx, min(p.view().expired(policy, now.UnixMilli()), p.End()))
+	}
+	if err == nil && policy.Compact {
+		err = p.compact(ctx, policy, now.UnixMilli())
+	}
+	return errors.Join(err, p.clean(ctx))
+}
+
+// expired returns the first offset that retention keeps.
+func (s *state) expired(policy Policy, now int64) (start int64) {
+	left := size(s.all())
+	for _, span := range s.all() {
+		written := span.MaxTime
+		if written < 0 {
+			written = span.Begun + spanMillis
+		}
+		left -= span.Bytes
+		if (policy.KeepTime < 0 || now-written <= policy.KeepTime) &&
+			(policy.KeepBytes < 0 || left < policy.KeepBytes) {
+			break
+		}
+		start = span.End
+	}
+	return start
+}
+
+// clean trims the log, and deletes the chunks that no state from now on can name.
+func (p *Partition) clean(ctx context.Context) error {
+	if err := p.takeTurn(ctx); err != nil {
+		return err
+	}
+	view, stateAt, last, due := p.view(), p.stateAt, p.last, p.changed
+	p.changed = false
+	ended := p.writer.Err() // a change may have ended it, and be in the log but not in the view
+	if <-p.turn; ended != nil || !due && !p.unclean {
+		return ended
+	}
+	p.unclean = true
+	keep, err := stateAt, p.writer.Sync(ctx, last)
+	if err == nil && view.inLog() < view.End {
+		keep, err = p.seek(ctx, view.inLog())
+	}
+	if err == nil {
+		err = p.deleteChunks(ctx, view.Chunks, last)
+	}
+	if err == nil {
+		err = p.writer.Trim(ctx, min(keep, stateAt))
+	}
+	if p.unclean = err != nil; errors.Is(err, btrlog.ErrHeld) {
+		return nil
+	}
+	return err
+}

@@ -1,0 +1,205 @@
+// Package partition keeps a Kafka partition in a log. A record's position is the offset behind its
+// batch, so the committed position is the high watermark.
+//
+//  1. Every record names the last state before it, and the log is never trimmed past that state. An
+//     open reads the last record, and replays from there.
+//  2. A deletion or a compaction counts once its state is committed. Only then do readers see it,
+//     and
+//     only then are records trimmed or objects deleted.
+package partition
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/integrations/kafka/internal/batch"
+)
+
+// replayBytes is about how much an open replays. Each batch counts as a kibibyte more than it has.
+const replayBytes = 4 << 20
+
+// Partition is safe for concurrent use.
+type Partition struct {
+	client *btrlog.Client
+	writer *btrlog.Writer
+	reader *btrlog.Reader
+	epoch  int32
+
+	// turn is held by the one goroutine that appends. It guards these fields.
+	turn                 chan struct{}
+	last, stateAt        btrlog.LSN
+	unsaved, stateLength int
+	changed              bool // since the last cleanup
+
+	// mu guards the rest, and is never held across I/O. A change of state needs the turn too.
+	mu      sync.Mutex
+	state   state   // with the batches in flight
+	recent  []place // of the last batches
+	hints   [4]place
+	hinted  int
+	waiters map[chan<- struct{}]struct{}
+
+	unclean bool // a cleanup is owed; only Maintain uses it
+}
+
+// Open reads the state of a log whose writer was just opened. It writes nothing.
+func Open(
+	ctx context.Context, client *btrlog.Client, w *btrlog.Writer, r *btrlog.Reader, leaderEpoch int32,
+) (*Partition, error) {
+	p := &Partition{client: client, writer: w, reader: r, epoch: leaderEpoch, turn: make(chan struct{}, 1),
+		last: w.Committed(), stateAt: 1}
+	if p.last == 0 {
+		return p, nil
+	}
+	h, err := p.headAt(ctx, p.last)
+	if err != nil {
+		return nil, err
+	}
+	p.stateAt = h.state
+	for e, err := range entries(r.Scan(ctx, h.state, p.last)) {
+		switch b, _ := batch.Split(e.body); {
+		case err != nil:
+			return nil, err
+		case e.kind == kindBatch && b != nil && b.Base() == p.state.End:
+			p.note(b, e.first, 0)
+		case e.kind != kindState || e.first != h.state || !p.state.load(e.body):
+			return nil, foreign(e.first)
+		}
+	}
+	if p.state.End != p.End() {
+		return nil, fmt.Errorf("log %s ends at offset %d, but its batches at %d", r.Name(), p.End(), p.state.End)
+	}
+	p.unclean = p.state.inLog() > 0
+	return p, nil
+}
+
+// End returns the high watermark.
+func (p *Partition) End() int64 { return int64(p.writer.CommittedPosition()) }
+
+// Start returns the first offset that was not deleted.
+func (p *Partition) Start() int64 {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.state.Start
+}
+
+func (p *Partition) takeTurn(ctx context.Context) error {
+	select {
+	case p.turn <- struct{}{}:
+		return nil
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
+// Receipt has a batch's offset and highest timestamp, and the LSN for Sync. A repeated batch gets
+// the values of its first copy.
+type Receipt struct {
+	Base, Time int64
+	LSN        btrlog.LSN
+	Repeated   bool
+}
+
+// Append takes a batch that was checked. After an error, this call has added nothing.
+func (p *Partition) Append(ctx context.Context, b batch.Batch) (Receipt, error) {
+	if err := p.takeTurn(ctx); err != nil {
+		return Receipt{}, err
+	}
+	defer func() { <-p.turn }()
+	if old, err := p.state.admit(b); err != nil {
+		return Receipt{}, err
+	} else if old != nil {
+		return Receipt{old.Base, old.Time, p.last, true}, nil
+	}
+	if p.unsaved > max(replayBytes, 8*p.stateLength) {
+		p.mu.Lock()
+		p.state.forget(time.Now().UnixMilli())
+		p.mu.Unlock()
+		if err := p.save(ctx, &p.state); err != nil {
+			return Receipt{}, err
+		}
+	}
+	b.Place(p.state.End, p.epoch)
+	first, err := p.write(ctx, kindBatch, b, b.End())
+	if err != nil {
+		return Receipt{}, err
+	}
+	p.note(b, first, time.Now().UnixMilli())
+	return Receipt{b.Base(), b.MaxTime(), p.last, false}, nil
+}
+
+func (p *Partition) note(b batch.Batch, lsn btrlog.LSN, written int64) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.unsaved += len(b) + 1024
+	p.state.add(b, time.Now().UnixMilli())
+	if len(p.recent) == recentBatches {
+		p.recent = slices.Delete(p.recent, 0, recentBatches/4)
+	}
+	p.recent = append(p.recent, place{b.Base(), lsn, written})
+}
+
+func (p *Partition) save(ctx context.Context, s *state) error {
+	body, err := json.Marshal(s)
+	if err == nil {
+		_, err = p.write(ctx, kindState, body, s.End)
+	}
+	if err == nil {
+		p.unsaved, p.stateLength = 0, len(body)
+	}
+	return err
+}
+
+// change commits an edited state, which must not alter the slices in place. Appends wait meanwhile.
+func (p *Partition) change(ctx context.Context, edit func(*state)) error {
+	if err := p.takeTurn(ctx); err != nil {
+		return err
+	}
+	defer func() { <-p.turn }()
+	next := p.state
+	edit(&next)
+	next.Chunks = after(next.Chunks, next.Start)
+	next.Spans = after(next.Spans, next.inLog())
+	if err := p.save(ctx, &next); err != nil {
+		return err
+	}
+	if err := p.Sync(ctx, p.last); err != nil {
+		_ = p.writer.Close(ctx) // only the next open can tell which state counts
+		return err
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.state, p.changed = next, true
+	return nil
+}
+
+// Sync waits for a commit, and wakes the watchers. After an error, the outcome is unknown.
+func (p *Partition) Sync(ctx context.Context, lsn btrlog.LSN) error {
+	err := p.writer.Sync(ctx, lsn)
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for waiter := range p.waiters {
+		select {
+		case waiter <- struct{}{}:
+		default:
+		}
+	}
+	return err
+}
+
+// Watch signals a buffered channel after each Sync, until it is called with on set to false.
+func (p *Partition) Watch(news chan<- struct{}, on bool) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.waiters == nil {
+		p.waiters = map[chan<- struct{}]struct{}{}
+	}
+	if delete(p.waiters, news); on {
+		p.waiters[news] = struct{}{}
+	}
+}

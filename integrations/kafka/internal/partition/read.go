@@ -1,0 +1,244 @@
+package partition
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"iter"
+	"math"
+	"slices"
+	"sort"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+
+	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/integrations/kafka/internal/batch"
+	"github.com/btrlog/btrlog/objstore"
+)
+
+// The writer still has the last batches in memory, unless it was idle or is very busy.
+const (
+	recentBatches = 256
+	cachedMillis  = 20_000
+)
+
+// place says that a scan from an LSN on finds the batch with an offset first.
+type place struct {
+	offset  int64
+	lsn     btrlog.LSN
+	written int64 // when this process appended it, or 0
+}
+
+// locate returns where a committed offset is: a chunk's name, or else a place, which may be
+// unknown. It also returns the average size of the batches there.
+func (p *Partition) locate(offset int64) (object string, at place, average int64) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if chunks := after(p.state.Chunks, offset); len(chunks) > 0 {
+		return chunks[0].Object, at, 0
+	}
+	if spans := after(p.state.Spans, offset); len(spans) > 0 {
+		average = spans[0].Bytes / max(1, spans[0].Batches)
+	}
+	if i := sort.Search(len(p.recent), func(i int) bool { return p.recent[i].offset > offset }); i > 0 {
+		return "", p.recent[i-1], average
+	}
+	for _, hint := range p.hints {
+		if hint.offset == offset && offset > p.state.inLog() { // at that offset, a trim may have passed the hint
+			at = hint
+		}
+	}
+	return "", at, average
+}
+
+// seek returns the first LSN of the batch that has an offset.
+func (p *Partition) seek(ctx context.Context, offset int64) (btrlog.LSN, error) {
+	lsn, err := p.reader.Seek(ctx, btrlog.Position(offset+1))
+	if err != nil {
+		return 0, err
+	}
+	h, err := p.headAt(ctx, lsn)
+	return lsn - btrlog.LSN(h.index), err
+}
+
+// records reads up to the last committed record, in scans of a given length. A longer scan would
+// fetch much that the caller does not want.
+func (p *Partition) records(ctx context.Context, at place, length btrlog.LSN) iter.Seq2[btrlog.Record, error] {
+	return func(yield func(btrlog.Record, error) bool) {
+		lsn, last := at.lsn, p.writer.Info().Committed // unlike Committed, it never lags behind End
+		if time.Now().UnixMilli()-at.written < cachedMillis {
+			buffer := scratch.Get().(*[]byte)
+			defer scratch.Put(buffer)
+			for ; lsn <= last; lsn++ {
+				data, err := p.writer.Read(ctx, lsn, (*buffer)[:0])
+				if *buffer = data; !yield(btrlog.Record{LSN: lsn, Data: data}, err) {
+					return
+				}
+			}
+		}
+		for ; lsn <= last; lsn += length {
+			for r, err := range p.reader.Scan(ctx, lsn, min(last, lsn+length-1)) {
+				if !yield(r, err) {
+					return
+				}
+			}
+		}
+	}
+}
+
+// errEnough ends a walk early.
+var errEnough = errors.New("enough")
+
+// walk visits the batches that have offsets from "from" up to "end", which must be committed. The
+// caller expects to want about the given number of bytes.
+func (p *Partition) walk(ctx context.Context, from, end, bytes int64, visit func(batch.Batch) error) (err error) {
+	step := func(b batch.Batch) error {
+		switch {
+		case b.End() <= from:
+			return nil
+		case b.Base() >= end:
+			return errEnough
+		}
+		if err := visit(b); err != nil {
+			return err
+		}
+		if from = b.End(); from >= end {
+			return errEnough
+		}
+		return nil
+	}
+	for from < end && err == nil {
+		before := from
+		object, at, average := p.locate(from)
+		if object != "" {
+			err = p.walkChunk(ctx, object, step)
+		} else {
+			at.offset = from
+			err = p.walkLog(ctx, at, btrlog.LSN(2+bytes/max(1, average)), step)
+		}
+		if now, _, _ := p.locate(from); now != object &&
+			(errors.Is(err, objstore.ErrNotFound) || errors.Is(err, btrlog.ErrTrimmed)) {
+			err = nil // a compaction came between
+		} else if err == nil && from == before {
+			err = fmt.Errorf("log %s lacks offset %d", p.reader.Name(), from)
+		}
+	}
+	if err == errEnough {
+		return nil
+	}
+	return err
+}
+
+func (p *Partition) walkLog(
+	ctx context.Context, at place, length btrlog.LSN, visit func(batch.Batch) error,
+) (err error) {
+	if at.lsn == 0 {
+		if at.lsn, err = p.seek(ctx, at.offset); err != nil {
+			return err
+		}
+	}
+	defer func() {
+		p.mu.Lock()
+		defer p.mu.Unlock()
+		p.hinted = (p.hinted + 1) % len(p.hints)
+		p.hints[p.hinted] = place{offset: at.offset, lsn: at.lsn}
+	}()
+	for e, err := range entries(p.records(ctx, at, length)) {
+		if err == nil && e.kind == kindBatch {
+			b, _ := batch.Split(e.body)
+			if b == nil || b.Base() > at.offset {
+				return foreign(e.first)
+			}
+			if err = visit(b); err == nil {
+				at.offset, at.lsn = b.End(), e.last+1
+			}
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// Read returns whole batches, from the one that has an offset. It stops before the first for which
+// take returns false. Only deleted and future offsets are out of range; an outage or a loss never
+// is.
+func (p *Partition) Read(ctx context.Context, offset, about int64, take func(bytes int) bool) (out []byte, err error) {
+	if end := p.End(); offset >= p.Start() && offset <= end {
+		err = p.walk(ctx, offset, end, about, func(b batch.Batch) error {
+			if !take(len(b)) {
+				return errEnough
+			}
+			out = append(out, b...)
+			return nil
+		})
+		if len(out) > 0 {
+			return out, nil // the next fetch meets the error
+		} else if offset >= p.Start() {
+			return nil, err
+		}
+	}
+	return nil, kerr.OffsetOutOfRange
+}
+
+// Found is a record's offset, timestamp and leader epoch. All are −1 if there is no such record.
+type Found struct {
+	Offset, Time int64
+	Epoch        int32
+}
+
+// AtTime returns the first record whose timestamp is at least the given one.
+func (p *Partition) AtTime(ctx context.Context, least int64) (Found, error) {
+	return p.search(ctx, least, errEnough)
+}
+
+// Latest returns the first record with the highest timestamp.
+func (p *Partition) Latest(ctx context.Context) (Found, error) {
+	highest := int64(0)
+	for _, s := range p.view().all() {
+		highest = max(highest, s.MaxTime)
+	}
+	if found, err := p.AtTime(ctx, highest); err != nil || found.Offset >= 0 {
+		return found, err
+	}
+	return p.search(ctx, 0, nil) // that record is deleted, or in flight
+}
+
+// search looks for ever higher timestamps, or stops at the first if onHit is errEnough.
+func (p *Partition) search(ctx context.Context, least int64, onHit error) (found Found, err error) {
+	end, found := p.End(), Found{-1, -1, -1}
+	view := p.view()
+	from := view.Start
+	for _, s := range view.all() {
+		if s.MaxTime >= least {
+			err = p.walk(ctx, from, min(s.End, end), s.Bytes, func(b batch.Batch) error {
+				if b.MaxTime() < least {
+					return nil
+				}
+				return b.Each(func(r batch.Record) error {
+					if r.Time < least || r.Offset < from {
+						return nil
+					}
+					found, least = Found{r.Offset, r.Time, b.LeaderEpoch()}, min(r.Time, math.MaxInt64-1)+1
+					return onHit
+				})
+			})
+		}
+		if from = s.End; err != nil || onHit != nil && found.Offset >= 0 {
+			break
+		}
+	}
+	return found, err
+}
+
+// view returns a copy of the state, without the producers.
+func (p *Partition) view() *state {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	s := p.state
+	s.Spans, s.Producers = slices.Clone(s.Spans), nil
+	return &s
+}
+
+func (s *state) all() []span { return slices.Concat(s.Chunks, s.Spans) }

@@ -1,0 +1,161 @@
+package partition
+
+import (
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"math"
+	"slices"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+
+	"github.com/btrlog/btrlog/integrations/kafka/internal/batch"
+)
+
+const (
+	spanBytes, spanMillis = 256 << 10, 60_000
+	maxSpans              = 512
+	maxProducers          = 10_000
+	producerLife          = 24 * time.Hour
+	// remembered is how many batches a producer may have in flight.
+	remembered = 5
+)
+
+// state is all that a partition knows beside its batches.
+type state struct {
+	Start int64 `json:"start"` // the first offset that was not deleted
+	End   int64 `json:"end"`
+	// Chunks are the compacted offsets, in the object store. Spans are those behind them, in the
+	// log.
+	Chunks    []span              `json:"chunks,omitempty"`
+	Spans     []span              `json:"spans,omitempty"`
+	Graves    []grave             `json:"tombstones,omitempty"`
+	Producers map[int64]*producer `json:"producers,omitempty"`
+	// Forgotten is above the id of every producer that has been dropped.
+	Forgotten int64 `json:"forgotten,omitempty"`
+}
+
+// load reports whether a stored state is usable. A tenant can write to its logs past the gateway.
+func (s *state) load(stored []byte) bool {
+	return json.Unmarshal(stored, s) == nil && !slices.Contains(slices.Collect(maps.Values(s.Producers)), nil)
+}
+
+// span sums up the batches since the span before it, for retention and for searches by time.
+type span struct {
+	End     int64  `json:"end"`
+	Bytes   int64  `json:"bytes"`
+	Batches int64  `json:"batches"`
+	MaxTime int64  `json:"max_time"`
+	Begun   int64  `json:"begun"` // on the gateway's clock
+	Object  string `json:"object,omitempty"`
+}
+
+func (s *span) absorb(o span) {
+	s.End, s.Bytes, s.Batches, s.MaxTime = o.End, s.Bytes+o.Bytes, s.Batches+o.Batches, max(s.MaxTime, o.MaxTime)
+}
+
+func spanOf(b batch.Batch, now int64) span {
+	return span{b.End(), int64(len(b)), 1, b.MaxTime(), now, ""}
+}
+
+// after returns the spans that have an offset from the given one on.
+func after(spans []span, offset int64) []span {
+	i, _ := slices.BinarySearchFunc(spans, offset+1, func(s span, end int64) int { return cmp.Compare(s.End, end) })
+	return spans[i:]
+}
+
+func size(spans []span) (bytes int64) {
+	for _, s := range spans {
+		bytes += s.Bytes
+	}
+	return bytes
+}
+
+// inLog returns the first offset that the log must have.
+func (s *state) inLog() int64 {
+	if len(s.Chunks) == 0 {
+		return s.Start
+	}
+	return s.Chunks[len(s.Chunks)-1].End
+}
+
+type producer struct {
+	Epoch   int16  `json:"epoch"`
+	Seen    int64  `json:"seen"`
+	Batches []sent `json:"batches"`
+}
+
+type sent struct {
+	Sequence int32 `json:"sequence"`
+	Count    int32 `json:"count"`
+	Base     int64 `json:"base"`
+	Time     int64 `json:"time"`
+}
+
+// admit returns what is known of a batch that was appended before, or nil if the batch is next.
+func (s *state) admit(b batch.Batch) (*sent, error) {
+	id, epoch, sequence := b.Producer()
+	want := int32(0)
+	switch p := s.Producers[id]; {
+	case id < 0, p == nil && id < s.Forgotten:
+		return nil, nil
+	case p == nil || epoch > p.Epoch: // accepting a later batch would lose the first, if that was refused
+	case epoch < p.Epoch:
+		return nil, kerr.InvalidProducerEpoch
+	default:
+		for i, old := range p.Batches {
+			if old.Sequence == sequence && int64(old.Count) == b.Offsets() {
+				return &p.Batches[i], nil
+			}
+			want = (old.Sequence + old.Count) & math.MaxInt32
+		}
+	}
+	if sequence != want {
+		return nil, fmt.Errorf("%w Expected %d, got %d", kerr.OutOfOrderSequenceNumber, want, sequence)
+	}
+	return nil, nil
+}
+
+func (s *state) add(b batch.Batch, now int64) {
+	s.End = b.End()
+	if n := len(s.Spans); n > 0 && s.Spans[n-1].Bytes < spanBytes && now-s.Spans[n-1].Begun < spanMillis {
+		s.Spans[n-1].absorb(spanOf(b, now))
+	} else if s.Spans = append(s.Spans, spanOf(b, now)); n >= maxSpans {
+		least := 0
+		for i := range n - 1 {
+			if size(s.Spans[i:i+2]) < size(s.Spans[least:least+2]) {
+				least = i
+			}
+		}
+		s.Spans[least].absorb(s.Spans[least+1])
+		s.Spans[least].Begun = s.Spans[least+1].Begun
+		s.Spans = slices.Delete(s.Spans, least+1, least+2)
+	}
+	id, epoch, sequence := b.Producer()
+	if id < 0 {
+		return
+	}
+	p := s.Producers[id]
+	if p == nil || p.Epoch != epoch {
+		if p = (&producer{Epoch: epoch}); s.Producers == nil {
+			s.Producers = map[int64]*producer{}
+		}
+		s.Producers[id] = p
+	}
+	p.Batches = slices.Delete(p.Batches, 0, max(0, len(p.Batches)+1-remembered))
+	p.Batches, p.Seen = append(p.Batches, sent{sequence, int32(b.Offsets()), b.Base(), b.MaxTime()}), now
+}
+
+// forget drops the producers that were idle for a day, and the longest idle beyond the limit.
+func (s *state) forget(now int64) {
+	oldestFirst := func(a, b int64) int { return cmp.Compare(s.Producers[a].Seen, s.Producers[b].Seen) }
+	for _, id := range slices.SortedFunc(maps.Keys(s.Producers), oldestFirst) {
+		if len(s.Producers) <= maxProducers && now-s.Producers[id].Seen < producerLife.Milliseconds() {
+			return
+		}
+		delete(s.Producers, id)
+		s.Forgotten = max(s.Forgotten, id+1)
+	}
+}

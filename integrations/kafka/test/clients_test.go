@@ -1,0 +1,85 @@
+package test
+
+import (
+	"fmt"
+	"io/fs"
+	"os"
+	"os/exec"
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/btrlog/btrlog/integrations/kafka/internal/lab"
+	"github.com/btrlog/btrlog/internal/testkit/cluster"
+	"github.com/btrlog/btrlog/internal/testkit/process"
+	"github.com/btrlog/btrlog/internal/testkit/wait"
+)
+
+// TestFranzGo leaves out the test of transactions. Others leave themselves out: they need share
+// groups, the new consumer protocol, SCRAM, unsigned tokens, or a broker that does not list Produce
+// 2.
+func TestFranzGo(t *testing.T) {
+	f := startFleet(t, 3)
+	cmd := exec.Command(os.Getenv("KGO_TESTS"), "-test.v", "-test.parallel=8", "-test.skip=TestTxnEtl")
+	cmd.Dir = run(t, exec.Command("go", "list", "-f", "{{.Dir}}", "github.com/twmb/franz-go/pkg/kgo"), "")
+	cmd.Env = process.Environ("KGO_SEEDS="+f.seeds(), fmt.Sprint("KGO_TEST_RECORDS=", 5000**scale))
+	p := process.MustStart(t, cmd)
+	if err := p.WaitWithin(5 * wait.Patience); err != nil {
+		t.Fatal(err, regexp.MustCompile(`(.*\n){0,6}.*--- FAIL.*`).FindAllString(p.Stdout(), -1))
+	}
+	left := regexp.MustCompile(`--- SKIP: \S+`).FindAllString(p.Stdout(), -1)
+	for _, name := range left {
+		equal(t, regexp.MustCompile(`Share|848|SCRAM|OAuth|BrokerTooOld`).MatchString(name), true)
+	}
+	t.Log(strings.Count(p.Stdout(), "\n--- PASS"), "passed;", left)
+}
+
+func (f *fleet) kcat(args, input string) string {
+	return run(f.t, exec.Command("kcat", strings.Fields("-b "+f.seeds()+" "+args)...), input)
+}
+
+func TestLibrdkafka(t *testing.T) {
+	f := startFleet(t, 2)
+	text := strings.Repeat("a line that repeats ", 5000) + "\nand another"
+	for _, codec := range []string{"gzip", "snappy", "lz4", "zstd"} {
+		f.kcat("-P -X compression.codec="+codec+" -t "+codec, text+"\n")
+		equal(t, f.kcat("-C -e -t "+codec, ""), text)
+		stored := f.dial(int(f.dial(0).describe(codec).Partitions[0].Leader)).fetch(codec, 0, 1<<20).RecordBatches
+		equal(t, len(stored) > 0 && len(stored) < len(text)/10, true)
+	}
+	contains(t, run(t, exec.Command("python3", "testdata/confluent.py", f.seeds()), ""), "True ", "has no transactions")
+}
+
+func TestKafkasTools(t *testing.T) {
+	f := startFleet(t, 2)
+	line := strings.Repeat("tea", 999)
+	for _, step := range [][2]string{
+		{"TopicCommand --create --topic t --partitions 2 --replication-factor 3 --config retention.ms=-1",
+			"Created topic t"},
+		{"ConsoleProducer --topic t --compression-codec snappy", ""},
+		{"TopicCommand --alter --topic t --partitions 3", ""},
+		{"TopicCommand --describe", "PartitionCount: 3\tReplicationFactor: 1\tConfigs: retention.ms=-1"},
+		{"consumer.ConsoleConsumer --topic t --group g --from-beginning --max-messages 1", line},
+		{"consumer.group.ConsumerGroupCommand --describe --all-groups", "1               1               0"},
+		{"TopicCommand --delete --topic t", ""},
+	} {
+		args := strings.Fields("org.apache.kafka.tools." + step[0] + " --bootstrap-server " + f.seeds())
+		contains(t, run(t, lab.Java(args...), line), step[1])
+	}
+}
+
+func TestStreamsRestoresItsCountsFromACompactedTopic(t *testing.T) {
+	f := startFleet(t, 2, "--maintain-every=500ms", "--partitions=2", "--takeover=2s")
+	for round := 1; round <= 2; round++ {
+		f.kcat("-P -t words", strings.Repeat("tea\ncake\ntea\n", 100))
+		p := process.MustStart(t, lab.Java("testdata/Count.java", f.seeds(), t.TempDir()))
+		for word, n := range map[string]int{"tea": 200 * round, "cake": 100 * round} {
+			cluster.Must(t, p.Await(t.Context(), word, func() bool {
+				return strings.Contains(p.Stdout(), fmt.Sprintf("<%s %d>", word, n))
+			}))
+		}
+		_ = p.Stop() // Java's exit code names the signal
+		wait.For(t, "a compaction", func() bool { return len(must(fs.Glob(os.DirFS(f.Dir), "store/kafka.d/*/*"))) > 0 })
+		f.gateways[0].Kill()
+	}
+}

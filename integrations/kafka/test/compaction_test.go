@@ -1,0 +1,90 @@
+package test
+
+import (
+	"fmt"
+	"io/fs"
+	"maps"
+	"math/rand/v2"
+	"os"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"testing"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+
+	"github.com/btrlog/btrlog/internal/testkit/cluster"
+	"github.com/btrlog/btrlog/internal/testkit/wait"
+	"github.com/btrlog/btrlog/objstore"
+)
+
+func TestCompactionKeepsOffsetsAndLastValuesAcrossKills(t *testing.T) {
+	f, random := startFleet(t, 1, "--takeover=1s", "--maintain-every=10ms"), rand.New(rand.NewPCG(*seed, 0))
+	w := f.dial(0)
+	w.create("t", 1, "cleanup.policy=compact", "min.cleanable.dirty.ratio=0")
+	var sent []string
+	want := map[string]string{}
+	check := func() int {
+		all, got := w.readAll("t"), map[string]string{}
+		for _, r := range all {
+			offset, pair, _ := strings.Cut(r, " ")
+			equal(t, pair, sent[must(strconv.Atoi(offset))])
+			key, value, _ := strings.Cut(pair, "=")
+			got[key] = value
+		}
+		for _, state := range []map[string]string{got, want} {
+			maps.DeleteFunc(state, func(_, value string) bool { return value == "" })
+		}
+		equal(t, got, want)
+		return len(all)
+	}
+	for range 4 * *scale {
+		for range 20 + random.IntN(60) {
+			first := len(sent)
+			for range 1 + random.IntN(9) {
+				key := fmt.Sprint(random.IntN(400))
+				want[key] = strings.Repeat(fmt.Sprintf("%07d,", len(sent)), pick(random, 0, 1, 9, 9000))
+				sent = append(sent, key+"="+want[key])
+			}
+			b := batchOf(sent[first:]...)
+			if random.IntN(3) == 0 {
+				b = compressed(b, pick(random, codecs...))
+			}
+			if equal(t, w.produce("t", b), int64(first)); random.IntN(30) == 0 {
+				check()
+			}
+		}
+		f.gateways[0].Kill()
+		cluster.Must(t, f.gateways[0].Start(t.Context()))
+		w = f.dial(0)
+		check()
+	}
+	w.ask(alter("t", "delete.retention.ms", "0"))
+	wait.For(t, "one record for each key", func() bool { return check() == len(want) })
+	wait.For(t, "a single snapshot in the store", func() bool {
+		snapshots := map[string]bool{}
+		for _, chunk := range must(fs.Glob(os.DirFS(f.Dir), "store/kafka.d/*/*")) {
+			snapshots[filepath.Base(chunk)[:16]] = true
+		}
+		return len(snapshots) == 1
+	})
+}
+
+func TestTombstonesStayAndALostSnapshotIsAnError(t *testing.T) {
+	l := startLocal(t)
+	l.create("young", 1, "cleanup.policy=compact", "min.compaction.lag.ms=86400000")
+	l.create("t", 1, "cleanup.policy=compact")
+	for _, topic := range []string{"young", "t"} {
+		l.produce(topic, batchOf("a=1", "b=1", "a=2", "b="))
+	}
+	l.awaitTrim("t")
+	l.restart()
+	equal(t, l.readAll("t"), []string{"2 a=2", "3 b="})
+	equal(t, len(l.readAll("young")), 4)
+	for chunk, err := range objstore.All(t.Context(), l.nodes.Store, "kafka/") {
+		must(l.nodes.Store.Put(t.Context(), must(chunk, err).Key, make([]byte, chunk.Size), nil, objstore.Condition{}))
+		code(t, l.fetch("t", 0, 999).ErrorCode, kerr.KafkaStorageError)
+		cluster.Must(t, l.nodes.Store.Delete(t.Context(), chunk.Key))
+	}
+	code(t, l.fetch("t", 0, 999).ErrorCode, kerr.KafkaStorageError)
+}

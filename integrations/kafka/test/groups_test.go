@@ -1,0 +1,103 @@
+package test
+
+import (
+	"io"
+	"net/http"
+	"strings"
+	"testing"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/btrlog/btrlog/internal/testkit/cluster"
+	"github.com/btrlog/btrlog/internal/testkit/wait"
+)
+
+func (w *wire) heartbeat(m *kmsg.JoinGroupResponse) int16 {
+	return w.ask(&kmsg.HeartbeatRequest{Group: "g", MemberID: m.MemberID,
+		Generation: m.Generation}).(*kmsg.HeartbeatResponse).ErrorCode
+}
+
+func (w *wire) members() int {
+	req := &kmsg.DescribeGroupsRequest{Groups: []string{"g"}}
+	return len(w.ask(req).(*kmsg.DescribeGroupsResponse).Groups[0].Members)
+}
+
+func TestConcurrentJoinsForgetNoMember(t *testing.T) {
+	l := startLocal(t)
+	first := l.ask(join("g", "")).(*kmsg.JoinGroupResponse)
+	var others []*wire
+	for i := range 30 {
+		others = append(others, dial(t, l.cfg.Listen))
+		others[i].send(join("g", ""))
+	}
+	wait.For(t, "the joins", func() bool { return l.members() == 31 })
+	code(t, l.heartbeat(first), kerr.RebalanceInProgress)
+	leader := l.ask(join("g", first.MemberID)).(*kmsg.JoinGroupResponse)
+	equal(t, len(leader.Members), 31)
+	l.ask(assign("g", leader.MemberID, leader.Generation))
+	all := []*kmsg.JoinGroupResponse{leader}
+	for _, w := range others {
+		all = append(all, w.reply(join("g", "")).(*kmsg.JoinGroupResponse))
+	}
+	l.restart()
+	for _, m := range all {
+		code(t, l.heartbeat(m), nil)
+	}
+	code(t, l.heartbeat(first), kerr.IllegalGeneration)
+}
+
+func TestASilentMemberIsDroppedAndCannotCommit(t *testing.T) {
+	l, req := startLocal(t), join("g", "")
+	l.create("t", 1)
+	req.SessionTimeoutMillis = 6000
+	silent := l.ask(req).(*kmsg.JoinGroupResponse)
+	l.ask(assign("g", silent.MemberID, silent.Generation))
+	l.restart()
+	next := l.ask(join("g", "")).(*kmsg.JoinGroupResponse)
+	equal(t, len(next.Members) == 1 && next.Generation > silent.Generation, true)
+	late := commit("g", "t", 1, "")
+	late.MemberID, late.Generation = silent.MemberID, silent.Generation
+	code(t, l.commit(late), kerr.UnknownMemberID)
+}
+
+func TestOffsetsAndTheirNotesSurviveSnapshots(t *testing.T) {
+	l, note := startLocal(t), strings.Repeat("ü", 2000)
+	for _, topic := range []string{"idle", "busy"} {
+		l.create(topic, 1)
+		code(t, l.commit(commit("a/b c", topic, 7, "first")), nil)
+	}
+	for i := range int64(200) {
+		code(t, l.commit(commit("a/b c", "busy", i, note)), nil)
+	}
+	client := l.nodes.Client()
+	wait.For(t, "a trim", func() (trimmed bool) {
+		for log, err := range client.Logs(t.Context(), "kafka-groups-") {
+			trimmed = trimmed || must(log, err).TrimBefore > 1
+		}
+		return trimmed
+	})
+	l.restart()
+	idle, busy := l.committed("a/b c", "idle"), l.committed("a/b c", "busy")
+	equal(t, []any{idle.Offset, *idle.Metadata, busy.Offset, *busy.Metadata},
+		[]any{int64(7), "first", int64(199), note})
+}
+
+func get(t *testing.T, client *http.Client, url, token string) string {
+	req := must(http.NewRequestWithContext(cluster.Patient(t), "GET", url, nil))
+	req.Header.Set("Authorization", "Bearer "+token)
+	r := must(client.Do(req))
+	defer func() { _ = r.Body.Close() }()
+	return r.Status + "\n" + string(must(io.ReadAll(r.Body)))
+}
+
+func TestLagIsKnownWhoeverLeadsThePartition(t *testing.T) {
+	f := startFleet(t, 2)
+	f.dial(int(f.dial(0).describe("spread").Partitions[0].Leader)).produce("spread", batchOf("a", "b", "c", "d"))
+	for i, g := range f.gateways {
+		group := f.groupAt(i)
+		code(t, f.dial(i).commit(commit(group, "spread", 1, "")), nil)
+		contains(t, get(t, http.DefaultClient, "http://"+g.Metrics+"/metrics", ""), "btrlog_kafka_gateways 2\n",
+			`btrlog_kafka_consumer_lag{group="`+group+`",topic="spread",partition="0"} 3`)
+	}
+}

@@ -1,0 +1,181 @@
+package test
+
+import (
+	"bytes"
+	"fmt"
+	"math"
+	"math/rand/v2"
+	"os"
+	"reflect"
+	"regexp"
+	"strconv"
+	"strings"
+	"testing"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/btrlog/btrlog/internal/testkit/cluster"
+)
+
+func (w *wire) versions() []kmsg.ApiVersionsResponseApiKey {
+	return w.ask(kmsg.NewPtrApiVersionsRequest()).(*kmsg.ApiVersionsResponse).ApiKeys
+}
+
+func TestVersions(t *testing.T) {
+	l := startLocal(t)
+	l.create("t", 1)
+	equal(t, l.versions()[0].MinVersion, 0)
+	old := produce("t", batchOf("a"))
+	old.Version = 2
+	_, c := l.produced(l.ask(old))
+	code(t, c, kerr.UnsupportedVersion)
+	l.send(&kmsg.ApiVersionsRequest{Version: 99})
+	r := l.reply(kmsg.NewPtrApiVersionsRequest()).(*kmsg.ApiVersionsResponse)
+	code(t, r.ErrorCode, kerr.UnsupportedVersion)
+	equal(t, r.ApiKeys[0].ApiKey, kmsg.ApiVersions.Int16())
+}
+
+func TestTransactionsAreRefused(t *testing.T) {
+	l := startLocal(t)
+	l.create("t", 1)
+	for _, v := range l.versions() {
+		equal(t, strings.Contains(kmsg.NameForKey(v.ApiKey), "Txn"), false)
+	}
+	_, _, err := newClient(t, l.cfg.Listen, kgo.TransactionalID("x")).ProducerID(cluster.Patient(t))
+	contains(t, fmt.Sprint(err), "UNSUPPORTED_VERSION")
+	for _, flag := range []int16{0x10, 0x20} {
+		b := batchOf("aborted")
+		b.Attributes = flag
+		code(t, l.tryProduce("t", b), kerr.InvalidRecord)
+	}
+	equal(t, l.offset("t", latest).Offset, 0)
+	equal(t, l.hangsUp(kmsg.NewPtrTxnOffsetCommitRequest()), true)
+}
+
+func TestBadBatchesAddNothing(t *testing.T) {
+	l := startLocal(t)
+	l.create("t", 1, "max.message.bytes=200", "cleanup.policy=compact")
+	equal(t, *l.ask(settings("t", "max.message.bytes")).(*kmsg.DescribeConfigsResponse).Resources[0].Configs[0].Value,
+		"200")
+	code(t, l.tryProduce("t", batchOf("k="+strings.Repeat("x", 200))), kerr.MessageTooLarge)
+	code(t, l.tryProduce("t", batchOf("k=v", "no key")), kerr.InvalidRecord)
+	for _, d := range damages {
+		b := batchOf("k=v", "l=w")
+		d.do(&b)
+		code(t, l.tryProduce("t", b), d.want)
+	}
+	equal(t, l.offset("t", latest).Offset, 0)
+}
+
+var damages = []struct {
+	want error
+	do   func(*kmsg.RecordBatch)
+}{
+	{kerr.CorruptMessage, func(b *kmsg.RecordBatch) { b.CRC++ }},
+	{kerr.InvalidRecord, func(b *kmsg.RecordBatch) { b.NumRecords++ }},
+	{kerr.InvalidRecord, func(b *kmsg.RecordBatch) { b.NumRecords++; b.LastOffsetDelta++ }},
+	{kerr.InvalidRecord, func(b *kmsg.RecordBatch) { b.NumRecords--; b.LastOffsetDelta-- }},
+	{kerr.InvalidRecord, func(b *kmsg.RecordBatch) { b.Records = b.Records[:len(b.Records)-1] }},
+	{kerr.InvalidTimestamp, func(b *kmsg.RecordBatch) { b.FirstTimestamp *= 2 }},
+}
+
+var codecs = []kgo.CompressionCodec{kgo.GzipCompression(), kgo.SnappyCompression(), kgo.Lz4Compression(),
+	kgo.ZstdCompression()}
+
+func compressed(b kmsg.RecordBatch, codec kgo.CompressionCodec) kmsg.RecordBatch {
+	data, kind := must(kgo.DefaultCompressor(codec)).Compress(new(bytes.Buffer), b.Records)
+	b.Records, b.Attributes = data, int16(kind)
+	return b
+}
+
+func TestBombsAndOversizedRequests(t *testing.T) {
+	f := startFleet(t, 1)
+	f.dial(0).create("t", 1, "max.message.bytes=99000000")
+	zeros := batchOf("x")
+	zeros.Records = make([]byte, 1<<20)
+	for _, codec := range codecs {
+		bomb := compressed(zeros, codec)
+		if bomb.Records = bytes.Repeat(bomb.Records, 1000); codec == kgo.SnappyCompression() {
+			bomb.Records = []byte("\xff\xff\xff\xff\x07")
+		}
+		var all []*wire
+		for i := range 8 {
+			all = append(all, f.dial(0))
+			all[i].send(produce("t", bomb))
+		}
+		for _, w := range all {
+			_, c := w.produced(w.reply(produce("t", batchOf())))
+			code(t, c, kerr.MessageTooLarge)
+		}
+	}
+	for _, start := range []string{"\x7f\xff\xff\xff\x00\x00", "\xff\xff\xff\xff\x00\x03", "GET / HTTP/1.1\r\n",
+		"\x00\x00\x00\x00",
+		string(frame(&kmsg.DescribeGroupsRequest{Groups: make([]string, 900_000)})),
+		string(frame(&kmsg.ProduceRequest{Version: 9, Topics: make([]kmsg.ProduceRequestTopic, 900_000)})),
+	} {
+		w := f.dial(0)
+		_, _ = w.Write([]byte(start))
+		equal(t, w.hangsUp(metadata("t")), true)
+	}
+	equal(t, f.dial(0).produce("t", batchOf("fine")), 0)
+	status := must(os.ReadFile(fmt.Sprintf("/proc/%d/status", f.gateways[0].Pid)))
+	peak := must(strconv.Atoi(string(regexp.MustCompile(`VmHWM:\s*(\d+)`).FindSubmatch(status)[1]))) >> 10
+	t.Logf("peak memory %d MiB", peak)
+	equal(t, peak < 1024, true)
+}
+
+func pick[T any](random *rand.Rand, from ...T) T { return from[random.IntN(len(from))] }
+
+// scramble fills a request with values that name real things, or lie at the edges. It asks for no
+// waits.
+func scramble(random *rand.Rand, v reflect.Value, name string) {
+	switch {
+	case !v.CanSet(), name == "MaxWaitMillis":
+	case name == "RebalanceTimeoutMillis", name == "Acks":
+		v.SetInt(1)
+	case name == "SessionTimeoutMillis":
+		v.SetInt(pick[int64](random, 0, 6000))
+	case v.CanInt():
+		v.SetInt(pick[int64](random, 0, 0, 0, 1, 2, 2, -1, -1, -2, -3, math.MaxInt32, math.MinInt32, math.MaxInt64,
+			math.MinInt64))
+	case v.Kind() == reflect.Bool:
+		v.SetBool(random.IntN(2) == 0)
+	case v.Kind() == reflect.String:
+		v.SetString(pick(random, "t", "t", "t", "a.b", "", "", "\xff/\x00", "a/b\n\"", "cleanup.policy", "compact"))
+	case v.Type() == reflect.TypeFor[[]byte]():
+		v.SetBytes(pick(random, nil, []byte{0}, produce("", batchOf("k=v")).Topics[0].Partitions[0].Records))
+	case v.Kind() == reflect.Pointer && random.IntN(2) == 0:
+		v.Set(reflect.New(v.Type().Elem()))
+		scramble(random, v.Elem(), name)
+	case v.Kind() == reflect.Slice:
+		for i := range random.IntN(3) {
+			v.Set(reflect.Append(v, reflect.Zero(v.Type().Elem())))
+			scramble(random, v.Index(i), name)
+		}
+	case v.Kind() == reflect.Struct:
+		for field, value := range v.Fields() {
+			scramble(random, value, field.Name)
+		}
+	}
+}
+
+func TestEveryOddRequestGetsAReply(t *testing.T) {
+	l, random := startLocal(t), rand.New(rand.NewPCG(*seed, 0))
+	versions := l.versions()
+	for range 2000 * *scale {
+		v := pick(random, versions...)
+		req := kmsg.RequestForKey(v.ApiKey)
+		scramble(random, reflect.ValueOf(req).Elem(), "")
+		req.SetVersion(v.MinVersion + int16(random.IntN(int(v.MaxVersion-v.MinVersion+1))))
+		if l.hangsUp(req) {
+			t.Fatalf("no reply to %#v", req)
+		}
+	}
+	l.restart()
+	code(t, l.ask(kmsg.NewPtrListGroupsRequest()).(*kmsg.ListGroupsResponse).ErrorCode, nil)
+	for _, topic := range l.ask(&kmsg.MetadataRequest{Version: 12}).(*kmsg.MetadataResponse).Topics {
+		code(t, l.offset(*topic.Topic, latest).ErrorCode, nil)
+	}
+}

@@ -1,0 +1,194 @@
+package test
+
+import (
+	"crypto/tls"
+	"crypto/x509"
+	"encoding/json"
+	"net"
+	"net/http"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/btrlog/btrlog/internal/testkit/build"
+	"github.com/btrlog/btrlog/internal/testkit/cluster"
+	"github.com/btrlog/btrlog/internal/testkit/process"
+	"github.com/btrlog/btrlog/internal/testkit/recipe"
+	"github.com/btrlog/btrlog/internal/testkit/testport"
+	"github.com/btrlog/btrlog/internal/testkit/wait"
+)
+
+// dev is 'btrlog dev', and a shell that is set up for it.
+type dev struct {
+	*process.Process
+	t                      *testing.T
+	home                   string
+	env                    []string
+	Addresses              []string
+	Kafka, CA, Credentials string
+}
+
+func startDev(t *testing.T, flags string) *dev {
+	t.Parallel()
+	d := &dev{t: t, home: t.TempDir(),
+		env: process.Environ("PATH=" + filepath.Dir(must(build.Program(build.NoClouds))) + ":" + os.Getenv("PATH"))}
+	d.Process = d.serve("btrlog dev --json --listen 127.0.0.1:0 --kafka-listen 127.0.0.1:0 " + flags)
+	cluster.Must(t, json.Unmarshal([]byte(d.Stdout()), d))
+	d.env = append(d.env, "BTRLOG_NODES="+d.Addresses[0], "BTRLOG_CA="+d.CA, "BTRLOG_CREDENTIALS="+d.Credentials)
+	return d
+}
+
+func (d *dev) command(script string) *exec.Cmd {
+	cmd := exec.Command("bash", "-euo", "pipefail", "-c", script)
+	cmd.Dir, cmd.Env = d.home, d.env
+	return cmd
+}
+
+func (d *dev) run(script string) string {
+	d.t.Helper()
+	return run(d.t, d.command(script), "")
+}
+
+func (d *dev) serve(line string) *process.Process {
+	p := process.MustStart(d.t, d.command("exec "+line))
+	must(p.FirstLine(d.t.Context()))
+	return p
+}
+
+func (d *dev) tls() *tls.Config {
+	roots := x509.NewCertPool()
+	roots.AppendCertsFromPEM(must(os.ReadFile(d.CA + "/ca.crt")))
+	return &tls.Config{RootCAs: roots, ServerName: "localhost"}
+}
+
+func (d *dev) dial() *wire { return &wire{tls.Client(dial(d.t, d.Kafka), d.tls()), d.t} }
+
+func (d *dev) token(name, flags string) string {
+	return d.run("btrlog token issue " + name + " --out " + name + " " + flags + " >&2; cat " + name + "/token")
+}
+
+func (w *wire) tryLogin(token string) int16 {
+	w.ask(&kmsg.SASLHandshakeRequest{Version: 1, Mechanism: "OAUTHBEARER"})
+	req := &kmsg.SASLAuthenticateRequest{SASLAuthBytes: []byte("n,,\x01auth=Bearer " + token + "\x01\x01")}
+	return w.ask(req).(*kmsg.SASLAuthenticateResponse).ErrorCode
+}
+
+func (d *dev) login(name, flags string) *wire {
+	token, w := d.token(name, flags), d.dial()
+	code(d.t, w.tryLogin(token), nil)
+	return w
+}
+
+func TestTheManualsFirstSteps(t *testing.T) {
+	d := startDev(t, "--kafka")
+	first := recipe.Take(t, "docs/KAFKA.md", "-G kitchen", "127.0.0.1:9092", d.Kafka)
+	equal(t, d.run(first), "tea\ncake")
+	second := d.serve(recipe.Take(t, "docs/KAFKA.md", "--listen 127.0.0.1:9093", ":9093", ":0"))
+	contains(t, d.run(first), "tea\ncake")
+	cluster.Must(t, second.Stop())
+	cluster.Must(t, d.Stop())
+}
+
+func TestTheManualsCredentialsWithEncryption(t *testing.T) {
+	d, metrics := startDev(t, "--secure"), testport.Address(t)
+	d.Kafka = testport.Address(t)
+	_, port, _ := net.SplitHostPort(d.Kafka)
+	issue, serve, _ := strings.Cut(recipe.Take(t, "docs/KAFKA.md", "--gateway k1", "9093", port), "\n")
+	d.run(issue + "; btrlog cert renew k1; btrlog key new keys")
+	contains(t, d.run("! btrlog kafka --listen 127.0.0.1:0 2>&1"), "--gateway NAME=HOST")
+	d.serve(strings.TrimSpace(serve) + " --key-file keys --maintain-every 100ms --metrics " + metrics)
+	d.run(recipe.Take(t, "docs/KAFKA.md", "sasl.password", "9093", port))
+	w := d.login("other", "--tenant acme")
+	equal(t, w.readAll("acme.orders"), []string{"0 =tea"})
+	w.create("acme.state", 1, "cleanup.policy=compact")
+	w.produce("acme.state", batchOf("k=old", "k=a plain secret"))
+	wait.For(t, "a compaction", func() bool { return len(w.readAll("acme.state")) == 1 })
+	equal(t, d.run("grep -rl 'a plain secret' . || true"), "")
+	w.ask(deleteTopic("acme.state"))
+	wait.For(t, "the chunk's deletion", func() bool {
+		return d.run("find . -path '*/kafka.d/*' -type f || echo busy") == ""
+	})
+
+	client, url := &http.Client{Transport: &http.Transport{TLSClientConfig: d.tls()}}, "https://"+metrics
+	contains(t, get(t, client, url+"/readyz", ""), "200 OK")
+	contains(t, get(t, client, url+"/metrics", d.run("cat app/token")), "401 Un")
+	contains(t, get(t, client, url+"/metrics", d.token("watch", "--ops monitor")), "btrlog_kafka_partitions 2")
+}
+
+func TestEveryRequestNeedsItsRight(t *testing.T) {
+	d := startDev(t, "--kafka --secure")
+	const name = "acme.t"
+	owner, reader, stranger := d.login("owner", "--tenant acme"), d.login("reader", "--tenant acme --ops read"),
+		d.login("stranger", "--tenant other")
+	owner.create(name, 1)
+	owner.produce(name, batchOf("secret"))
+	code(t, reader.commit(commit(name, name, 1, "secret")), nil)
+	byID, id := fetch("", 0, 99), owner.describe(name).TopicID
+	byID.Version, byID.Topics[0].TopicID = 13, id
+	reads := []kmsg.Request{fetch(name, 0, 99), byID, metadata(name), listOffset(name, latest), settings(name),
+		committed(name, name),
+		commit(name, name, 1, ""), join(name, ""), assign(name, "", 0), &kmsg.HeartbeatRequest{Group: name},
+		&kmsg.LeaveGroupRequest{Group: name},
+		&kmsg.FindCoordinatorRequest{CoordinatorKey: name}, &kmsg.DescribeGroupsRequest{Groups: []string{name}},
+		&kmsg.MetadataRequest{Version: 12, Topics: []kmsg.MetadataRequestTopic{{TopicID: id}}},
+		&kmsg.OffsetForLeaderEpochRequest{Version: 2,
+			Topics: []kmsg.OffsetForLeaderEpochRequestTopic{{Topic: name,
+				Partitions: make([]kmsg.OffsetForLeaderEpochRequestTopicPartition, 1)}}}}
+	writes := []kmsg.Request{produce(name, batchOf("x")), deleteRecords(name, 1), alter(name, "retention.ms", "1"),
+		deleteTopic(name),
+		&kmsg.DeleteTopicsRequest{Version: 6, Topics: []kmsg.DeleteTopicsRequestTopic{{TopicID: id}}},
+		&kmsg.CreatePartitionsRequest{Topics: []kmsg.CreatePartitionsRequestTopic{{Topic: name, Count: 2}}},
+		&kmsg.AlterConfigsRequest{Resources: []kmsg.AlterConfigsRequestResource{{
+			ResourceType: kmsg.ConfigResourceTypeTopic, ResourceName: name}}},
+		&kmsg.DeleteGroupsRequest{Groups: []string{name}}, &kmsg.OffsetDeleteRequest{Group: name},
+		commit("other.g", name, 1, "")}
+	denied := func(w *wire, req kmsg.Request) bool {
+		reply := string(must(json.Marshal(w.ask(req))))
+		return strings.Contains(reply, `"ErrorCode":29`) || strings.Contains(reply, `"ErrorCode":30`)
+	}
+	for i, req := range append(reads, writes...) {
+		if !denied(stranger, req) || denied(reader, req) != (i >= len(reads)) || !d.dial().hangsUp(req) {
+			t.Errorf("wrong rights for %+v", req)
+		}
+	}
+	code(t, reader.tryCreate("acme.new", 1), kerr.TopicAuthorizationFailed)
+	equal(t, len(stranger.ask(&kmsg.MetadataRequest{Version: 12}).(*kmsg.MetadataResponse).Topics), 0)
+	equal(t, len(stranger.ask(kmsg.NewPtrListGroupsRequest()).(*kmsg.ListGroupsResponse).Groups), 0)
+	equal(t, reader.readAll(name), []string{"0 =secret"})
+	equal(t, dial(t, d.Kafka).hangsUp(metadata(name)), true)
+	code(t, d.dial().tryLogin(d.run("btrlog cert init --ca foreign >&2")+d.token("forged", "--ca foreign --ops admin")),
+		kerr.SaslAuthenticationFailed)
+
+	brief := d.login("brief", "--tenant acme --life 8s")
+	d.run("btrlog token revoke reader; btrlog tenant set other --disable")
+	for _, w := range []*wire{reader, stranger, brief} {
+		wait.For(t, "the end of an open connection", func() bool { return w.hangsUp(metadata(name)) })
+	}
+	equal(t, owner.hangsUp(metadata(name)), false)
+}
+
+func TestQuotas(t *testing.T) {
+	d := startDev(t, "--kafka --secure")
+	d.run("btrlog tenant set acme --logs 4 --bytes 100000 --read-bytes 100000; btrlog log create acme.plain")
+	w := d.login("app", "--tenant acme")
+	w.create("acme.t", 2)
+	grow := &kmsg.CreatePartitionsRequest{ValidateOnly: true,
+		Topics: []kmsg.CreatePartitionsRequestTopic{{Topic: "acme.t", Count: 4}}}
+	awaitCode(t, kerr.PolicyViolation, func() int16 {
+		return w.ask(grow).(*kmsg.CreatePartitionsResponse).Topics[0].ErrorCode
+	})
+	code(t, w.tryCreate("acme.u", 2), kerr.PolicyViolation)
+	w.create("acme.u", 1)
+	for _, work := range []func(){func() { w.produce("acme.t", batchOf(strings.Repeat("x", 400_000))) },
+		func() { w.readAll("acme.t") }} {
+		started := time.Now()
+		work()
+		equal(t, time.Since(started) > 2*time.Second, true) // a busy machine only adds to it
+	}
+}

@@ -1,0 +1,172 @@
+package test
+
+import (
+	"fmt"
+	"net"
+	"os/exec"
+	"strings"
+	"testing"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/btrlog/btrlog/internal/testkit/wait"
+)
+
+// groupAt returns a group that a gateway coordinates.
+func (f *fleet) groupAt(gateway int) string {
+	for i, w := 0, f.dial(gateway); ; i++ {
+		if group := fmt.Sprint("g", i); w.coordinator(group) == gateway {
+			return group
+		}
+	}
+}
+
+func (w *wire) coordinator(group string) int {
+	return int(w.ask(&kmsg.FindCoordinatorRequest{CoordinatorKey: group}).(*kmsg.FindCoordinatorResponse).NodeID)
+}
+
+// cut makes some addresses unreachable for the senders that a selector of "ip rule" names.
+func (f *fleet) cut(senders string, addresses ...string) (heal func()) {
+	if rules := run(f.t, exec.Command("ip", "rule"), ""); !strings.Contains(rules, "100:\tfrom all lookup local") {
+		f.t.Fatal("this test changes routes; 'make test-kafka' gives it a network namespace")
+	}
+	var rules string
+	for _, address := range addresses {
+		_, port, _ := net.SplitHostPort(address)
+		rules += fmt.Sprintf("rule add pref 10 %s dport %s unreachable\n", senders, port)
+	}
+	run(f.t, exec.Command("ip", "-batch", "-"), rules)
+	return func() { run(f.t, exec.Command("ip", "-batch", "-"), strings.ReplaceAll(rules, "add", "del")) }
+}
+
+// cutFromNodes leaves a gateway reachable for its clients.
+func (f *fleet) cutFromNodes(gateway int) (heal func()) {
+	return f.cut(fmt.Sprintf("uidrange %d-%[1]d", firstUser+gateway), f.Addresses()...)
+}
+
+func (f *fleet) freeze(gateway int) (heal func()) {
+	f.gateways[gateway].Pause()
+	return f.gateways[gateway].Resume
+}
+
+// replaceAtOnce restarts the other of two gateways with little patience, and connects to it.
+func (f *fleet) replaceAtOnce(old int) *wire {
+	g := f.gateways[1-old]
+	equal(f.t, g.Stop(), nil)
+	g.Args = append(g.Args, "--takeover=3s")
+	equal(f.t, g.Start(f.t.Context()), nil)
+	return f.dial(1 - old)
+}
+
+func TestAReplacedGatewayGivesNoStaleAnswer(t *testing.T) {
+	t.Parallel()
+	for name, fault := range map[string]func(*fleet, int) func(){"frozen": (*fleet).freeze,
+		"cut off": (*fleet).cutFromNodes} {
+		t.Run(name, func(t *testing.T) {
+			// Only the successor is impatient. The old gateway would otherwise just hang up.
+			f := startFleet(t, 2, "--timeout=5s")
+			before := f.dial(0).describe("spread").Partitions[0]
+			old := int(before.Leader)
+			w, group := f.dial(old), f.groupAt(old)
+			id := w.newProducer()
+			w.produce("spread", from(id, 0, "a"))
+			code(t, w.commit(commit(group, "spread", 1, "")), nil)
+
+			heal := fault(f, old)
+			next := f.replaceAtOnce(old)
+			awaitCode(t, nil, func() int16 { return next.tryProduce("spread", from(id, 1, "b")) })
+			awaitCode(t, nil, func() int16 { return next.commit(commit(group, "spread", 2, "")) })
+			equal(t, next.describe("spread").Partitions[0].LeaderEpoch > before.LeaderEpoch, true)
+			again := produce("spread", from(id, 1, "b"))
+			again.TimeoutMillis = 1
+			questions := map[kmsg.Request]*wire{}
+			for _, req := range []kmsg.Request{listOffset("spread", latest), committed(group, "spread"),
+				fetch("spread", 2, 99), fetch("spread", 1, 99),
+				again} {
+				questions[req] = f.dial(old)
+				questions[req].send(req)
+			}
+			if name == "frozen" {
+				heal()
+			}
+			for req, w := range questions {
+				r, err := w.receive(req)
+				if err != nil {
+					continue // hanging up is no answer
+				}
+				if right, c := isFresh(r); !right && !kerr.IsRetriable(errorOf(c)) {
+					t.Errorf("a stale answer to %T: %v", req, errorOf(c))
+				}
+			}
+			if name != "frozen" {
+				heal()
+			}
+			wait.For(t, "its return", func() bool { w = f.dial(old); return !w.hangsUp(metadata("spread")) })
+			awaitCode(t, nil, func() int16 { return w.offset("spread", latest).ErrorCode })
+			equal(t, w.readAll("spread"), []string{"0 =a", "1 =b"})
+		})
+	}
+}
+
+// isFresh reports whether a reply knows of the second record. A gateway that has joined again does.
+func isFresh(r kmsg.Response) (bool, int16) {
+	switch r := r.(type) {
+	case *kmsg.ListOffsetsResponse:
+		return r.Topics[0].Partitions[0].Offset == 2, r.Topics[0].Partitions[0].ErrorCode
+	case *kmsg.OffsetFetchResponse:
+		return r.Topics[0].Partitions[0].Offset == 2, r.ErrorCode
+	case *kmsg.FetchResponse:
+		return r.Topics[0].Partitions[0].HighWatermark == 2, r.Topics[0].Partitions[0].ErrorCode
+	}
+	p := r.(*kmsg.ProduceResponse).Topics[0].Partitions[0]
+	return p.BaseOffset == 1, p.ErrorCode
+}
+
+func TestABatchWithAnUnknownOutcomeAppearsOnce(t *testing.T) {
+	f := startFleet(t, 2, "--timeout=5s")
+	old := int(f.dial(0).describe("spread").Partitions[0].Leader)
+	w := f.dial(old)
+	id := w.newProducer()
+	w.produce("spread", from(id, 0, "a"))
+	f.Nodes[0].Pause()
+	f.Nodes[1].Pause()
+	req := produce("spread", from(id, 1, "b"))
+	req.TimeoutMillis = 1
+	for range 2 {
+		_, c := w.produced(w.ask(req))
+		code(t, c, kerr.RequestTimedOut)
+	}
+	equal(t, kerr.IsRetriable(errorOf(w.fetch("spread", 2, 99).ErrorCode)), true)
+	f.gateways[old].Kill()
+	f.Nodes[0].Resume()
+	f.Nodes[1].Resume()
+	next := f.replaceAtOnce(old)
+	wait.For(t, "the first offset", func() bool {
+		base, c := next.produced(next.ask(req))
+		equal(t, base == 1 || kerr.IsRetriable(errorOf(c)), true)
+		return base == 1
+	})
+	equal(t, next.readAll("spread"), []string{"0 =a", "1 =b"})
+}
+
+func TestAStoppedGatewayHandsOverAtOnce(t *testing.T) {
+	f := startFleet(t, 2, "--takeover=1h")
+	old := int(f.dial(0).describe("spread").Partitions[0].Leader)
+	f.dial(old).produce("spread", batchOf("a"))
+	equal(t, f.gateways[old].Stop(), nil)
+	next := f.dial(1 - old)
+	awaitCode(t, nil, func() int16 { return next.offset("spread", latest).ErrorCode })
+	equal(t, next.readAll("spread"), []string{"0 =a"})
+	equal(t, f.gateways[old].Start(t.Context()), nil)
+}
+
+func TestACutOffGatewaySendsItsClientsAway(t *testing.T) {
+	f := startFleet(t, 1, "--takeover=1s")
+	w := f.dial(0)
+	w.produce("spread", batchOf("a"))
+	heal := f.cutFromNodes(0)
+	equal(t, w.hangsUp(produce("spread", batchOf("b"))), true)
+	heal()
+	wait.For(t, "its return", func() bool { return !f.dial(0).hangsUp(metadata("spread")) })
+}
