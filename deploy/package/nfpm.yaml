@@ -18,6 +18,9 @@ contents:
   - {src: "${STAGE}/btrlog", dst: /usr/bin/btrlog, expand: true, file_info: {mode: 0755}}
   - {src: "${STAGE}/btrlog.1.gz", dst: /usr/share/man/man1/btrlog.1.gz, expand: true, file_info: {mode: 0644}}
   - {src: deploy/package/btrlog.service, dst: /usr/lib/systemd/system/btrlog.service, file_info: {mode: 0644}}
+  - src: deploy/package/btrlog-kafka.service
+    dst: /usr/lib/systemd/system/btrlog-kafka.service
+    file_info: {mode: 0644}
   - {src: deploy/package/sysusers.conf, dst: /usr/lib/sysusers.d/btrlog.conf, file_info: {mode: 0644}}
   - {dst: /etc/btrlog, type: dir, file_info: {mode: 0755}}
   - {src: deploy/package/btrlog.conf, dst: /etc/btrlog/btrlog.conf, type: config|noreplace, file_info: {mode: 0644}}

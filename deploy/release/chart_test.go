@@ -214,6 +214,7 @@ func TestChart(t *testing.T) {
 	checkUpgrade(lab, admin)
 	checkReplacement(lab)
 	checkScaling(lab)
+	checkGatewayPods(lab)
 
 	lab.await(`[ "$(kubectl get pdb btrlog -o jsonpath='{.status.disruptionsAllowed}')" = 1 ]`)
 	lab.prints("kubectl get pdb btrlog -o jsonpath='{.spec.unhealthyPodEvictionPolicy}'", "IfHealthyBudget")
@@ -306,6 +307,7 @@ func checkOptions(lab shell) {
 hostNetwork: true
 credentials: {insecure: true}
 storeSecret: keys
+kafka: {replicas: 1, extraArgs: [--partitions=6]}
 storage: {budget: 90GiB}
 image: {digest: sha256:` + strings.Repeat("0", 64) + `, pullSecrets: [registry]}
 serviceAccount: {annotations: {eks.amazonaws.com/role-arn: role}}

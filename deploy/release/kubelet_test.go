@@ -235,6 +235,7 @@ func (k *kubelet) launch(spec *pod) error {
 	}
 	fields := map[string]string{
 		"metadata.name": spec.Metadata.Name, "status.podIP": p.address, "spec.nodeName": spec.Spec.NodeName,
+		"metadata.labels['apps.kubernetes.io/pod-index']": spec.Metadata.Labels["apps.kubernetes.io/pod-index"],
 	}
 	var variables []string // a value may refer only to earlier ones
 	expand := func(s string) string { return strings.NewReplacer(variables...).Replace(s) }
@@ -242,7 +243,7 @@ func (k *kubelet) launch(spec *pod) error {
 		value := expand(e.Value) + fields[e.ValueFrom.FieldRef.FieldPath]
 		variables, args = append(variables, "$("+e.Name+")", value), append(args, "--setenv", e.Name, value)
 	}
-	target := map[bool]string{false: "btrlog-admin", true: spec.Metadata.Name}[p.isNode]
+	target := map[bool]string{false: spec.Metadata.Labels["app.kubernetes.io/name"], true: spec.Metadata.Name}[p.isNode]
 	options := []byte(strings.Join(args, "\n"))
 	if err := os.WriteFile(filepath.Join(k.lab.dir, "exec-"+target), options, 0o644); err != nil {
 		return err

@@ -115,6 +115,7 @@ func TestPackages(t *testing.T) {
 	variables, _, _ := strings.Cut(step("6. Try it"), "\n")
 	operator.setup += "\ncd /srv/new\n" + variables
 	checkUnit(nodes[0])
+	checkGatewayUnit(operator, nodes[1])
 
 	advance, stop := load(operator)
 	advance()

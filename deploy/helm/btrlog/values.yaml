@@ -43,6 +43,14 @@ credentials:
 admin:
   enabled: false
 
+# Gateways for Kafka's clients. They share a Secret, whose name is RELEASE-kafka plus credentials.secretSuffix.
+kafka:
+  replicas: 0
+  # More flags of "btrlog kafka", such as --partitions=6.
+  extraArgs: []
+  # Requests, without limits.
+  resources: {cpu: 500m, memory: 1Gi}
+
 # The name of a Secret whose keys become environment variables, such as AWS_SECRET_ACCESS_KEY.
 storeSecret: ""
 

@@ -10,6 +10,11 @@ app.kubernetes.io/name: btrlog-admin
 app.kubernetes.io/instance: {{ .Release.Name | quote }}
 {{- end }}
 
+{{- define "btrlog.kafkaSelector" -}}
+app.kubernetes.io/name: btrlog-kafka
+app.kubernetes.io/instance: {{ .Release.Name | quote }}
+{{- end }}
+
 {{- define "btrlog.address" -}}
 {{ .Release.Name }}.{{ .Release.Namespace }}.svc:{{ .Values.port }}
 {{- end }}

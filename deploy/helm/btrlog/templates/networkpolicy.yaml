@@ -18,6 +18,10 @@ spec:
         - podSelector:
             matchLabels: {{- include "btrlog.adminSelector" . | nindent 14 }}
         {{- end }}
+        {{- if (.Values.kafka).replicas }}
+        - podSelector:
+            matchLabels: {{- include "btrlog.kafkaSelector" . | nindent 14 }}
+        {{- end }}
         {{- with .Values.networkPolicy.from }}{{ toYaml . | nindent 8 }}{{ end }}
       ports:
         - {protocol: TCP, port: {{ .Values.port }}}
