@@ -134,7 +134,8 @@ class LogFileSystem : public FileSystemWrapper {
 
   IOStatus LinkFile(const std::string& from, const std::string& to, const IOOptions& o, IODebugContext* d) override {
     IOStatus s = NoteTable(to);
-    return s.ok() ? target()->LinkFile(from, to, o, d) : s;
+    if (!s.ok()) return s;
+    return target()->LinkFile(from, to, o, d);
   }
 
   IOStatus ReuseWritableFile(const std::string& name, const std::string& old, const FileOptions& o, Writable* file,

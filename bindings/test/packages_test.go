@@ -46,7 +46,7 @@ func TestPackagesRunTheirExamples(t *testing.T) {
 			// Cargo may reuse SlateDB's objects.
 			out := run(t, shell(dir, local.Replace(c.commands),
 				"PATH="+rig.Built("programs/jdk/bin")+":"+os.Getenv("PATH"),
-				"CARGO_TARGET_DIR="+rig.Built("cargo"), "CARGO_PROFILE_DEV_DEBUG=false"))
+				"CARGO_TARGET_DIR="+rig.Built("cargo"), "CARGO_PROFILE_DEV_DEBUG=false", "CARGO_INCREMENTAL=0"))
 			if !strings.Contains(out, c.want) {
 				t.Errorf("want %q in:\n%s", c.want, out)
 			}

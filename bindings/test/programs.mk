@@ -4,11 +4,11 @@ BIN := $(OUT)/programs
 HEADERS := c/include/btrlog.h cpp/include/btrlog.hpp test/programs/check.h
 SHARED = -Werror -pthread -L$(TREE)/lib -lbtrlog -Wl,-rpath,$(TREE)/lib
 SANITIZE := -g -fsanitize=address,undefined -fno-sanitize-recover=all
-CARGO = BTRLOG_LIB_DIR=$(TREE)/lib CARGO_TARGET_DIR=$(OUT)/cargo cargo
+CARGO = CARGO_INCREMENTAL=0 BTRLOG_LIB_DIR=$(TREE)/lib CARGO_TARGET_DIR=$(OUT)/cargo cargo
 COMPILE_CXX = $(CXX) -std=c++17 -Wall -Wextra -Wpedantic -Ic/include -Icpp/include
 VPATH := test/programs bench
 
-.PHONY: programs rust-programs rocksdb-plugin installed musl-guest lint
+.PHONY: programs rust-programs rocksdb-plugin installed musl-guest lint clippy
 programs: rust-programs installed rocksdb-plugin musl-guest \
 	$(addprefix $(BIN)/,driver-c driver-cpp guest unload contracts sqlite_host btrlog_sqlite.so rocksdb_host ycsb)
 
@@ -38,9 +38,10 @@ musl-guest: | $(BIN)
 		-o $(BIN)/guest-musl
 
 # SlateDB takes minutes to optimize, so it is not.
-rust-programs: | $(BIN)
-	@cd rust && $(CARGO) build --quiet --locked --release -p btrlog --example driver && \
-		$(CARGO) build --quiet --locked -p btrlog-slatedb --example host
+clippy: library
+	@cd rust && RUSTC_WORKSPACE_WRAPPER=$(abspath test/clippy) $(CARGO) build --quiet --locked --lib --examples
+rust-programs: clippy | $(BIN)
+	@cd rust && $(CARGO) build --quiet --locked --release -p btrlog --example driver
 	@cp -f $(OUT)/cargo/release/examples/driver $(BIN)/driver-rust && cp -f $(OUT)/cargo/debug/examples/host $(BIN)/slatedb_host
 
 rocksdb-plugin: library
@@ -51,27 +52,28 @@ $(BIN)/rocksdb_host: rocksdb_host.cc | rocksdb-plugin $(BIN)
 
 # The drivers of Python and Java use the packages.
 installed: sqlite | $(BIN)
-	@OUT=$(OUT) VERSION=$(VERSION) ARCHES=$(ARCH) ./package c rust python java >/dev/null
+	@OUT=$(OUT) VERSION=$(VERSION) ARCHES=$(ARCH) QUICK=1 ./package c rust python java >/dev/null
 	@rm -rf $(BIN)/btrlog && python3 -m zipfile -e $(OUT)/packages/*.whl $(BIN) && cp test/programs/*.py $(BIN)
 	@cp $(OUT)/packages/*.jar $(BIN)/btrlog.jar && ln -sfn "$$(java/find-jdk)" $(BIN)/jdk
-	@$(BIN)/jdk/bin/javac -Xlint:all -Werror -cp $(BIN)/btrlog.jar -d $(BIN) test/programs/Driver.java
+	@$(BIN)/jdk/bin/javac -J-XX:TieredStopAtLevel=1 -Xlint:all -Werror -cp $(BIN)/btrlog.jar -d $(BIN) test/programs/Driver.java
 
-# TOOLS has ruff, mypy and the jars of Checkstyle.
-C_FILES := $(wildcard c/*.c sqlite/*.c test/programs/*.c)
-CXX_FILES := $(wildcard rocksdb/*.cc test/programs/*.cc bench/*.cc)
-lint: lint-rust lint-cpp lint-c lint-python lint-java lint-go
+# TOOLS has ruff, mypy and the jars of Checkstyle. "make check-new-code" in the root lints the Go code.
+# tidy FILES,STEPS limits the analyzer's steps in each function. Test programs get few: their checks branch endlessly.
+tidy = clang-tidy --quiet $(1) 2>/dev/null -- -D_GNU_SOURCE -Ic/include -Icpp/include \
+	-Xclang -analyzer-config -Xclang max-nodes=$(2)
+lint: lint-plugin lint-cpp lint-c lint-rust lint-python lint-java
 lint-c: library
-	@clang-tidy --quiet $(C_FILES) -- -std=c11 -D_GNU_SOURCE -Ic/include -isystem $(WORK) '-DBTRLOG_VERSION=""' 2>/dev/null
+	@$(call tidy,c/*.c sqlite/*.c,50000) -std=c11 -isystem $(WORK) '-DBTRLOG_VERSION=""'
+	@$(call tidy,test/programs/*.c,5000) -std=c11
+lint-plugin:
+	@$(call tidy,rocksdb/*.cc,20000) -std=c++20
 lint-cpp:
-	@clang-tidy --quiet $(CXX_FILES) -- -std=c++20 -Ic/include -Icpp/include \
-		-Xclang -analyzer-config -Xclang max-nodes=20000 2>/dev/null
-lint-rust: library
-	@cd rust && cargo fmt --check && $(CARGO) clippy --quiet --locked --lib --examples -- -D warnings
+	@$(call tidy,test/programs/*.cc bench/*.cc,5000) -std=c++17
+lint-rust: clippy
+	@cd rust && cargo fmt --check
 lint-python:
 	@$(TOOLS)/bin/ruff check --quiet --no-cache . && $(TOOLS)/bin/ruff format --quiet --no-cache --check python/btrlog test
 	@$(TOOLS)/bin/mypy --strict --no-error-summary --cache-dir $(OUT)/mypy python/btrlog
 lint-java:
-	@"$$(java/find-jdk)/bin/java" -Dorg.checkstyle.google.severity=error -cp '$(TOOLS)/jars/*' \
+	@"$$(java/find-jdk)/bin/java" -XX:TieredStopAtLevel=1 -Dorg.checkstyle.google.severity=error -cp '$(TOOLS)/jars/*' \
 		com.puppycrawl.tools.checkstyle.Main -c /google_checks.xml java/src test/programs/Driver.java
-lint-go: library
-	@$(GO) vet ./...
