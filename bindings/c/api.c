@@ -141,6 +141,19 @@ int btrlog_trim_position(btrlog_handle handle, const char *log, uint64_t before,
   return run(OP(TRIM_POSITION, handle, timeout, .text = log, .number = before), error);
 }
 
+int btrlog_set_hold(btrlog_handle client, const char *log, btrlog_options hold, int64_t timeout, btrlog_error *error) {
+  return run(OP(SET_HOLD, client, timeout, .text = log, .options = hold), error);
+}
+
+int btrlog_release_hold(btrlog_handle client, const char *log, btrlog_options hold, int64_t timeout,
+                        btrlog_error *error) {
+  return run(OP(RELEASE_HOLD, client, timeout, .text = log, .options = hold), error);
+}
+
+int btrlog_delete_held(btrlog_handle client, const char *log, int64_t timeout, btrlog_error *error) {
+  return run(OP(DELETE_HELD, client, timeout, .text = log), error);
+}
+
 int btrlog_open_writer(btrlog_handle client, const char *log, btrlog_options options, int64_t timeout,
                        btrlog_handle *writer, btrlog_error *error) {
   return for_word(OP(OPEN_WRITER, client, timeout, .text = log, .options = options), writer, error);

@@ -57,7 +57,7 @@ func TestOnlyTheHeadersSymbolsAreVisible(t *testing.T) {
 func TestEveryLanguageHasEveryOption(t *testing.T) {
 	want := matches(`"(\w+)": +(?:&|key)`, source(t, "internal/guest/options.go"))
 	java := ""
-	for _, class := range []string{"Config", "LogOptions", "WriterOptions"} {
+	for _, class := range []string{"Config", "Hold", "LogOptions", "WriterOptions"} {
 		java += source(t, "java/src/io/btrlog/"+class+".java")
 	}
 	equal(t, matches(`set\("(\w+)"`, java), want)

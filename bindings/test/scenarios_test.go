@@ -90,9 +90,14 @@ func TestRecordsPositionsAndTrims(t *testing.T) {
 			"reopen", "state ~ epoch=2", "append 5 60000 = 7", "follow 6 2 = 6:20:70000 7:20:5",
 			"metrics ~ # TYPE btrlog_client", "messages", "trim 3", "trim-position @ 20", "reader @")
 		equal(t, d.do("scan 1 0 ! trimmed").To, 4)
-		n.btrlog(t, "log", "hold", language, "audit")
-		d.do("trim 6 ~ audit ! held", "delete @ ! held", "info @ ~ holds=audit:5")
-		n.btrlog(t, "log", "release", language, "audit")
+		d.do("set-hold @ ~ name ! invalid", "set-hold @ name audit from_lsn 2 ! trimmed",
+			"set-hold @ name audit from_lsn -1 ! invalid", "set-hold @ name audit log_id ab ! notfound",
+			"set-hold @ name audit", "trim 6 ~ audit ! held", "delete @ ! held", "info @ ~ holds=audit:5",
+			"set-hold @ name audit from_lsn 6 expiry 7200000ms stuck_after 3600000ms log_id "+
+				n.info(t, language).ID.String())
+		hold := n.info(t, language).Holds[0]
+		equal(t, fmt.Sprint(hold.From, hold.Expiry, hold.StuckAfter), "6 2h0m0s 1h0m0s")
+		d.do("release-hold @ name audit", "create @.2", "set-hold @.2 name a", "delete-held @.2", "info @.2 ! notfound")
 		d.do("follow 0 1 = 5:20:0", "close", "append 1 0 ! closed", "delete @", "info @ ! notfound")
 	})
 }

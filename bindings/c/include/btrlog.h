@@ -147,7 +147,7 @@ int btrlog_update(btrlog_handle client, const char *log, btrlog_options options,
 /* Fences the writer, and removes the log for good. */
 int btrlog_delete(btrlog_handle client, const char *log, int64_t timeout, btrlog_error *error);
 
-/* Lines of "name=value": the options, and id, epoch, opener, trim_before, key_ring, history, lost and created. */
+/* Lines of "name=value": the options, and id, epoch, opener, trim_before, key_ring, history, holds, lost and created. */
 int btrlog_info(btrlog_handle client, const char *log, int64_t timeout, btrlog_bytes *lines, btrlog_error *error);
 
 /* The names that start with a prefix, sorted, one in each line. */
@@ -157,6 +157,22 @@ int btrlog_list(btrlog_handle client, const char *prefix, int64_t timeout, btrlo
  * A writer that was fenced trims nothing. */
 int btrlog_trim(btrlog_handle handle, const char *log, uint64_t before, int64_t timeout, btrlog_error *error);
 int btrlog_trim_position(btrlog_handle handle, const char *log, uint64_t before, int64_t timeout, btrlog_error *error);
+
+/* Adds a hold, or replaces the one of the same name. Retention stops at a hold, and a trim past it or a deletion gives
+ * BTRLOG_HELD. It needs format level 3 and the right to trim. It fences nobody, and is safe to repeat.
+ *   name         required; like that of a log
+ *   from_lsn     the first record to keep; by default a hold stays where it is, and a new one keeps all
+ *   expiry       the hold may end if it is not set again for this long
+ *   stuck_after  raise an alert if it keeps records, and is not set again for this long
+ *   log_id       the id from btrlog_info; it protects a new log of the same name */
+int btrlog_set_hold(btrlog_handle client, const char *log, btrlog_options hold, int64_t timeout, btrlog_error *error);
+
+/* Removes the hold with this name and log_id, if there is one. */
+int btrlog_release_hold(btrlog_handle client, const char *log, btrlog_options hold, int64_t timeout,
+                        btrlog_error *error);
+
+/* Is like btrlog_delete, even if the log has holds. */
+int btrlog_delete_held(btrlog_handle client, const char *log, int64_t timeout, btrlog_error *error);
 
 /* ---- Writers ---- */
 
@@ -269,7 +285,10 @@ enum btrlog_op_code {
   BTRLOG_OP_TAIL = 22,
   BTRLOG_OP_SEEK = 23,
   BTRLOG_OP_WRITER_SILENCE = 24,
-  BTRLOG_OP_AWAIT = 25 /* waits until btrlog_next would not; the result's number is 0 if the time ran out */
+  BTRLOG_OP_AWAIT = 25, /* waits until btrlog_next would not; the result's number is 0 if the time ran out */
+  BTRLOG_OP_SET_HOLD = 26,
+  BTRLOG_OP_RELEASE_HOLD = 27,
+  BTRLOG_OP_DELETE_HELD = 28
 };
 
 typedef struct btrlog_op {

@@ -260,6 +260,15 @@ class Client {
   void trim_position(const std::string& log, uint64_t before, Timeout t = {}) const {
     detail::check(btrlog_trim_position, handle(), detail::c_str(log), before, detail::ns(t));
   }
+  void set_hold(const std::string& log, const Options& hold, Timeout t = {}) const {
+    detail::check(btrlog_set_hold, handle(), detail::c_str(log), detail::flat(hold).data(), detail::ns(t));
+  }
+  void release_hold(const std::string& log, const Options& hold, Timeout t = {}) const {
+    detail::check(btrlog_release_hold, handle(), detail::c_str(log), detail::flat(hold).data(), detail::ns(t));
+  }
+  void delete_held(const std::string& log, Timeout t = {}) const {
+    detail::check(btrlog_delete_held, handle(), detail::c_str(log), detail::ns(t));
+  }
   Writer open_writer(const std::string& log, const Options& o = {}, Timeout t = {}) const {
     return Writer(detail::get(btrlog_open_writer, handle(), detail::c_str(log), detail::flat(o).data(), detail::ns(t)),
                   self_);

@@ -38,6 +38,9 @@ const (
 	opSeek
 	opWriterSilence
 	opAwait
+	opSetHold
+	opReleaseHold
+	opDeleteHeld
 	opCodes
 )
 

@@ -72,6 +72,10 @@ func (c *client) perform(ctx context.Context, op *Op) (r Result, err error) {
 		return r, c.update(ctx, op)
 	case opDelete:
 		return r, c.Delete(ctx, op.Text)
+	case opDeleteHeld:
+		return r, c.DeleteHeld(ctx, op.Text)
+	case opSetHold, opReleaseHold:
+		return r, c.hold(ctx, op)
 	case opTrim:
 		return r, c.Trim(ctx, op.Text, btrlog.LSN(op.Number))
 	case opTrimPosition:
@@ -143,6 +147,20 @@ func (c *client) update(ctx context.Context, op *Op) error {
 	}
 	_, err := c.UpdateLog(ctx, op.Text, u)
 	return err
+}
+
+func (c *client) hold(ctx context.Context, op *Op) error {
+	var h btrlog.Hold
+	if err := holdOptions(&h).parse(op.Options); err != nil {
+		return err
+	}
+	if h.Name == "" {
+		return Refuse(btrlog.ErrInvalid, `a hold needs the option "name"`)
+	}
+	if op.Code == opReleaseHold {
+		return c.ReleaseHold(ctx, op.Text, h)
+	}
+	return c.SetHold(ctx, op.Text, h)
 }
 
 // list includes logs whose metadata is unusable. Any call on such a log says what is wrong.

@@ -40,6 +40,12 @@ func updateOptions(u *btrlog.LogUpdate) fields {
 	}
 }
 
+func holdOptions(h *btrlog.Hold) fields {
+	return fields{
+		"name": &h.Name, "from_lsn": &h.From, "expiry": &h.Expiry, "stuck_after": &h.StuckAfter, "log_id": &h.Log,
+	}
+}
+
 func moveOptions(o *btrlog.WriterOptions) fields {
 	return fields{"nodes": &o.Nodes, "replace": &o.Replace, "write_quorum": &o.WriteQuorum}
 }
@@ -86,6 +92,12 @@ func set(field any, text string) (want string, err error) {
 	case *int64:
 		*p, err = strconv.ParseInt(text, 10, 64)
 		return "a whole number", err
+	case *btrlog.LSN:
+		*(*uint64)(p), err = strconv.ParseUint(text, 10, 64)
+		return "an LSN", err
+	case *btrlog.LogID:
+		*(*uint64)(p), err = strconv.ParseUint(text, 16, 64)
+		return "a log's id, in hexadecimal digits", err
 	case *bool:
 		*p, err = strconv.ParseBool(text)
 		return "true or false", err

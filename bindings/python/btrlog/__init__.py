@@ -25,7 +25,7 @@ from ._errors import (
     WrongKey,
 )
 from ._handles import Record
-from ._options import ClientOptions, LogOptions, LogUpdate, MoveOptions, WriterOptions
+from ._options import ClientOptions, Hold, LogOptions, LogUpdate, MoveOptions, WriterOptions
 
 __all__ = [
     "Client",
@@ -39,6 +39,7 @@ __all__ = [
     "Fenced",
     "Forked",
     "Held",
+    "Hold",
     "Invalid",
     "LogOptions",
     "LogUpdate",

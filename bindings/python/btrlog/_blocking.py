@@ -8,7 +8,7 @@ from typing import Self, Unpack
 from ._errors import Error, Exists
 from ._handles import ClientBase, CursorBase, Handle, Record, Stateful, WriterBase
 from ._native import Code, Data, Op, Queue, Result, lib, operation, unsigned
-from ._options import ClientOptions, LogOptions, LogUpdate, MoveOptions, WriterOptions
+from ._options import ClientOptions, Hold, LogOptions, LogUpdate, MoveOptions, WriterOptions
 
 # A sync is fastest inside the library, where Python handles no signal. It stays there this long at most.
 _SLICE = 0.05
@@ -175,6 +175,18 @@ class Client(ClientBase, _Closing):
     def trim_position(self, log: str, before: int, timeout: float | None = None) -> None:
         """Is like `Writer.trim_position`, and fences nobody."""
         _run(operation(Code.TRIM_POSITION, self._handle, timeout, log, number=before))
+
+    def set_hold(self, log: str, timeout: float | None = None, **hold: Unpack[Hold]) -> None:
+        """Keeps records from trims, retention and deletion. It replaces a hold of the same name."""
+        _run(operation(Code.SET_HOLD, self._handle, timeout, log, hold))
+
+    def release_hold(self, log: str, timeout: float | None = None, **hold: Unpack[Hold]) -> None:
+        """Removes a hold, if it is there."""
+        _run(operation(Code.RELEASE_HOLD, self._handle, timeout, log, hold))
+
+    def delete_held(self, log: str, timeout: float | None = None) -> None:
+        """Deletes a log even if it has holds."""
+        _run(operation(Code.DELETE_HELD, self._handle, timeout, log))
 
     def open_writer(self, log: str, timeout: float | None = None, **options: Unpack[WriterOptions]) -> Writer:
         """Fences the previous writer, and recovers all committed records."""

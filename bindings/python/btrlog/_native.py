@@ -40,6 +40,9 @@ class Code(enum.IntEnum):
     SEEK = 23
     WRITER_SILENCE = 24
     AWAIT = 25
+    SET_HOLD = 26
+    RELEASE_HOLD = 27
+    DELETE_HELD = 28
 
 
 class RawError(ctypes.Structure):

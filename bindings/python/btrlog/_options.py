@@ -2,7 +2,7 @@
 
 import os
 from collections.abc import Iterable, Mapping, Sequence
-from typing import Literal, TypedDict
+from typing import Literal, Required, TypedDict
 
 
 class ClientOptions(TypedDict, total=False):
@@ -45,6 +45,16 @@ class LogOptions(LogUpdate, total=False):
     positions: bool
 
 
+class Hold(TypedDict, total=False):
+    """For `Client.set_hold` and `Client.release_hold`."""
+
+    name: Required[str]
+    from_lsn: int
+    expiry: float
+    stuck_after: float
+    log_id: str
+
+
 class MoveOptions(TypedDict, total=False):
     """For `Writer.reopen`."""
 
@@ -63,7 +73,7 @@ class WriterOptions(MoveOptions, total=False):
     no_appends: bool
 
 
-_DURATIONS = {"timeout", "listing_lag", "flush_age", "retain_age", "if_silent_for"}
+_DURATIONS = {"timeout", "listing_lag", "flush_age", "retain_age", "if_silent_for", "expiry", "stuck_after"}
 
 
 def spell(name: str, value: object) -> str:

@@ -9,7 +9,7 @@ from typing import Self, Unpack
 from ._errors import Error, Exists
 from ._handles import ClientBase, CursorBase, Handle, Record, Stateful, WriterBase
 from ._native import Code, Data, Op, Queue, Result, lib, operation
-from ._options import ClientOptions, LogOptions, LogUpdate, MoveOptions, WriterOptions
+from ._options import ClientOptions, Hold, LogOptions, LogUpdate, MoveOptions, WriterOptions
 
 __all__ = ["Client", "Cursor", "Reader", "Writer", "connect"]
 
@@ -199,6 +199,18 @@ class Client(ClientBase, _Closing):
     async def trim_position(self, log: str, before: int, timeout: float | None = None) -> None:
         """Is like `Writer.trim_position`, and fences nobody."""
         await _run(operation(Code.TRIM_POSITION, self._handle, timeout, log, number=before))
+
+    async def set_hold(self, log: str, timeout: float | None = None, **hold: Unpack[Hold]) -> None:
+        """Keeps records from trims, retention and deletion. It replaces a hold of the same name."""
+        await _run(operation(Code.SET_HOLD, self._handle, timeout, log, hold))
+
+    async def release_hold(self, log: str, timeout: float | None = None, **hold: Unpack[Hold]) -> None:
+        """Removes a hold, if it is there."""
+        await _run(operation(Code.RELEASE_HOLD, self._handle, timeout, log, hold))
+
+    async def delete_held(self, log: str, timeout: float | None = None) -> None:
+        """Deletes a log even if it has holds."""
+        await _run(operation(Code.DELETE_HELD, self._handle, timeout, log))
 
     async def open_writer(self, log: str, timeout: float | None = None, **options: Unpack[WriterOptions]) -> Writer:
         """Fences the previous writer, and recovers all committed records."""

@@ -2,6 +2,7 @@ import io.btrlog.BtrLogException;
 import io.btrlog.Client;
 import io.btrlog.Config;
 import io.btrlog.Cursor;
+import io.btrlog.Hold;
 import io.btrlog.LogOptions;
 import io.btrlog.LogReader;
 import io.btrlog.LogRecord;
@@ -49,11 +50,15 @@ final class Driver {
     Config config = new Config();
     LogOptions log = new LogOptions();
     WriterOptions open = new WriterOptions();
+    Hold hold = new Hold();
     switch (words[0]) {
       case "connect" -> client = Client.connect(options(1, config, config::set));
       case "create" -> client.create(words[1], options(2, log, log::set));
       case "update" -> client.update(words[1], options(2, log, log::set));
       case "delete" -> client.delete(words[1]);
+      case "set-hold" -> client.setHold(words[1], options(2, hold, hold::set));
+      case "release-hold" -> client.releaseHold(words[1], options(2, hold, hold::set));
+      case "delete-held" -> client.deleteHeld(words[1]);
       case "info" -> show(client.info(words[1]));
       case "list" -> show(client.logs(words[1]));
       case "nodes" -> show(client.nodes());

@@ -57,6 +57,9 @@ static int obey(uint64_t *n, btrlog_bytes *text) {
   if (is("create")) return btrlog_create(client, word[1], word + 2, t, &e);
   if (is("update")) return btrlog_update(client, word[1], word + 2, t, &e);
   if (is("delete")) return btrlog_delete(client, word[1], t, &e);
+  if (is("set-hold")) return btrlog_set_hold(client, word[1], word + 2, t, &e);
+  if (is("release-hold")) return btrlog_release_hold(client, word[1], word + 2, t, &e);
+  if (is("delete-held")) return btrlog_delete_held(client, word[1], t, &e);
   if (is("info")) return btrlog_info(client, word[1], t, text, &e);
   if (is("list")) return btrlog_list(client, word[1], t, text, &e);
   if (is("nodes")) return btrlog_nodes(client, t, text, &e);

@@ -53,6 +53,9 @@ struct Driver {
     if (c == "create") client->create(w[1], Options(2));
     if (c == "update") client->update(w[1], Options(2));
     if (c == "delete") client->remove(w[1]);
+    if (c == "set-hold") client->set_hold(w[1], Options(2));
+    if (c == "release-hold") client->release_hold(w[1], Options(2));
+    if (c == "delete-held") client->delete_held(w[1]);
     if (c == "info") Print(client->info(w[1]));
     if (c == "list") Print(client->list(w[1]));
     if (c == "nodes") Print(client->nodes());

@@ -63,6 +63,9 @@ pub const BTRLOG_OP_TAIL: u64 = 22;
 pub const BTRLOG_OP_SEEK: u64 = 23;
 pub const BTRLOG_OP_WRITER_SILENCE: u64 = 24;
 pub const BTRLOG_OP_AWAIT: u64 = 25;
+pub const BTRLOG_OP_SET_HOLD: u64 = 26;
+pub const BTRLOG_OP_RELEASE_HOLD: u64 = 27;
+pub const BTRLOG_OP_DELETE_HELD: u64 = 28;
 
 pub const BTRLOG_DONE: u64 = 1;
 pub const BTRLOG_COMMITTED: u64 = 2;
@@ -215,6 +218,26 @@ unsafe extern "C" {
         handle: btrlog_handle,
         log: *const c_char,
         before: u64,
+        timeout: i64,
+        error: *mut btrlog_error,
+    ) -> c_int;
+    pub fn btrlog_set_hold(
+        client: btrlog_handle,
+        log: *const c_char,
+        hold: btrlog_options,
+        timeout: i64,
+        error: *mut btrlog_error,
+    ) -> c_int;
+    pub fn btrlog_release_hold(
+        client: btrlog_handle,
+        log: *const c_char,
+        hold: btrlog_options,
+        timeout: i64,
+        error: *mut btrlog_error,
+    ) -> c_int;
+    pub fn btrlog_delete_held(
+        client: btrlog_handle,
+        log: *const c_char,
         timeout: i64,
         error: *mut btrlog_error,
     ) -> c_int;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll, Wake, Waker};
 use std::time::{Duration, Instant};
 
-use btrlog::{Call, Client, Config, Cursor, Fields, LogOptions, Reader, Result, Writer, WriterOptions};
+use btrlog::{Call, Client, Config, Cursor, Fields, Hold, LogOptions, Reader, Result, Writer, WriterOptions};
 
 struct Unpark(std::thread::Thread);
 
@@ -72,6 +72,9 @@ impl Driver {
             "create" => run(client().create(w[1], options(&w[2..], LogOptions::set)))?,
             "update" => run(client().update(w[1], options(&w[2..], LogOptions::set)))?,
             "delete" => run(client().delete(w[1]))?,
+            "set-hold" => run(client().set_hold(w[1], options(&w[2..], Hold::set)))?,
+            "release-hold" => run(client().release_hold(w[1], options(&w[2..], Hold::set)))?,
+            "delete-held" => run(client().delete_held(w[1]))?,
             "info" => show(run(client().info(w[1]))?),
             "list" => println!("{}", run(client().logs(w[1]))?.join(" ")),
             "nodes" => run(client().nodes())?.into_iter().for_each(show),

@@ -1,7 +1,7 @@
 use std::sync::Arc;
 
 use crate::call::{Handle, Outcome, fields};
-use crate::{Call, Config, Fields, LogOptions, Lsn, Reader, Result, Writer, WriterOptions, sys};
+use crate::{Call, Config, Fields, Hold, LogOptions, Lsn, Reader, Result, Writer, WriterOptions, sys};
 
 /// A connection to a cluster. One can serve all logs of a process, and clones share it.
 #[derive(Clone, Debug)]
@@ -51,6 +51,21 @@ impl Client {
     /// Is like [`Writer::trim_position`], and fences nobody.
     pub fn trim_position<'a>(&'a self, log: &'a str, before: u64) -> Call<'a, ()> {
         Call::new(sys::BTRLOG_OP_TRIM_POSITION, &self.0, drop).text(log).number(before)
+    }
+
+    /// Keeps records from trims, retention and deletion. It replaces a hold of the same name.
+    pub fn set_hold<'a>(&'a self, log: &'a str, hold: Hold) -> Call<'a, ()> {
+        Call::new(sys::BTRLOG_OP_SET_HOLD, &self.0, drop).text(log).options(hold.0)
+    }
+
+    /// Removes a hold, if it is there.
+    pub fn release_hold<'a>(&'a self, log: &'a str, hold: Hold) -> Call<'a, ()> {
+        Call::new(sys::BTRLOG_OP_RELEASE_HOLD, &self.0, drop).text(log).options(hold.0)
+    }
+
+    /// Deletes a log even if it has holds.
+    pub fn delete_held<'a>(&'a self, log: &'a str) -> Call<'a, ()> {
+        Call::new(sys::BTRLOG_OP_DELETE_HELD, &self.0, drop).text(log)
     }
 
     /// Fences the previous writer, and recovers all committed records.

@@ -16,7 +16,7 @@ use btrlog_sys as sys;
 pub use call::{Call, CallFuture};
 pub use client::Client;
 pub use error::{Error, ErrorDetails, ErrorKind, Result};
-pub use options::{Config, LogOptions, WriterOptions};
+pub use options::{Config, Hold, LogOptions, WriterOptions};
 pub use reader::{Cursor, Reader, Record};
 pub use writer::Writer;
 

@@ -135,3 +135,19 @@ options! {
         write_quorum: u64,
     }
 }
+
+options! {
+    /// Keeps a log's records from an LSN on.
+    Hold {
+        /// Required; like the name of a log.
+        name: &str,
+        /// The first record to keep. By default a hold stays where it is, and a new one keeps all.
+        from_lsn: u64,
+        /// Lets the hold end if it is not set again for this long.
+        expiry: Duration,
+        /// Raises an alert if the hold keeps records, and is not set again for this long.
+        stuck_after: Duration,
+        /// The id from the log's info. It protects a new log of the same name.
+        log_id: &str,
+    }
+}

@@ -118,6 +118,36 @@ public final class Client extends Resource {
     return request(Op.TRIM_POSITION).text(log).number(before).start();
   }
 
+  /** Keeps records from trims, retention and deletion. It replaces a hold of the same name. */
+  public void setHold(String log, Hold hold) {
+    request(Op.SET_HOLD).text(log).options(hold.values).run();
+  }
+
+  /** Starts {@link #setHold}. */
+  public CompletableFuture<Void> setHoldAsync(String log, Hold hold) {
+    return request(Op.SET_HOLD).text(log).options(hold.values).start();
+  }
+
+  /** Removes a hold, if it is there. */
+  public void releaseHold(String log, Hold hold) {
+    request(Op.RELEASE_HOLD).text(log).options(hold.values).run();
+  }
+
+  /** Starts {@link #releaseHold}. */
+  public CompletableFuture<Void> releaseHoldAsync(String log, Hold hold) {
+    return request(Op.RELEASE_HOLD).text(log).options(hold.values).start();
+  }
+
+  /** Deletes a log even if it has holds. */
+  public void deleteHeld(String log) {
+    request(Op.DELETE_HELD).text(log).run();
+  }
+
+  /** Starts {@link #deleteHeld}. */
+  public CompletableFuture<Void> deleteHeldAsync(String log) {
+    return request(Op.DELETE_HELD).text(log).start();
+  }
+
   /** Fences the previous writer, and recovers all committed records. */
   public LogWriter openWriter(String log, WriterOptions options) {
     return request(Op.OPEN_WRITER, LogWriter::new).text(log).options(options.values).run();

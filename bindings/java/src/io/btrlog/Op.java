@@ -28,4 +28,7 @@ enum Op {
   SEEK,
   WRITER_SILENCE,
   AWAIT,
+  SET_HOLD,
+  RELEASE_HOLD,
+  DELETE_HELD,
 }
