@@ -54,8 +54,11 @@ func (c *call) describeResource(in kmsg.DescribeConfigsRequestResource) (all []d
 }
 
 func (c *call) describeConfigs(req *kmsg.DescribeConfigsRequest) *kmsg.DescribeConfigsResponse {
-	r := kmsg.NewPtrDescribeConfigsResponse()
+	r, seen := kmsg.NewPtrDescribeConfigsResponse(), once[string]{}
 	for _, in := range req.Resources {
+		if !seen.first(fmt.Sprint(in.ResourceType, in.ResourceName)) {
+			continue
+		}
 		all, err := c.describeResource(in)
 		out := kmsg.DescribeConfigsResponseResource{ResourceType: in.ResourceType, ResourceName: in.ResourceName}
 		out.ErrorCode, out.ErrorMessage = c.explain(err, nil)
@@ -80,7 +83,9 @@ func (c *call) alter(
 	case err == nil && dryRun:
 		err = edit(maps.Collect(maps.All(t.Settings)))
 	case err == nil:
-		c.charge(auth.Rates{Opens: 1})
+		if err = c.pay(auth.Rates{Opens: 1}); err != nil {
+			break
+		}
 		err = c.catalog.Edit(c.ctx, t.ID, func(_ *catalog.View, t *catalog.Topic) error { return edit(t.Settings) })
 	}
 	return c.explain(err, kerr.RequestTimedOut)

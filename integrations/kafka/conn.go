@@ -12,6 +12,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/btrlog/btrlog/integrations/kafka/internal/access"
@@ -69,6 +70,7 @@ type call struct {
 	request
 	ctx  context.Context // ends with the connection
 	user *access.User
+	size int64
 	// finish returns the reply, or nil if there is none.
 	finish    func() kmsg.Response
 	cleanups  []func()
@@ -132,11 +134,12 @@ func (c *call) read() ([]byte, error) {
 	}
 	buffer := new([]byte)
 	if size > smallRequest {
-		if err := c.requestMemory.Acquire(c.ctx, size); err != nil {
-			return nil, err
+		user := c.login
+		if !c.requestMemory.Try(user, size) && !c.requestMemory.Take(c.limited(c.ctx, 2*patience), user, size) {
+			return nil, fmt.Errorf("%w: other requests have taken all memory", errRefused)
 		}
 		buffer = buffers.Get().(*[]byte)
-		c.cleanups = append(c.cleanups, func() { buffers.Put(buffer); c.requestMemory.Release(size) })
+		c.cleanups = append(c.cleanups, func() { buffers.Put(buffer); c.requestMemory.Return(user, size) })
 		_ = c.socket.SetReadDeadline(time.Now().Add(patience))
 	}
 	*buffer = slices.Grow((*buffer)[:0], int(4+size))[:4+size]
@@ -161,7 +164,7 @@ func (c *call) begin() error {
 		}
 	}
 	c.counters.requests[c.body.Key()].Add(1)
-	c.user = c.login
+	c.user, c.size = c.login, int64(len(frame))
 	c.finish = a.begin(c)
 	return nil
 }
@@ -191,14 +194,27 @@ func (c *call) limited(parent context.Context, limit time.Duration) context.Cont
 	return ctx
 }
 
-// charge delays the call until the tenant's quota has paid for it. A client that ignored a throttle
-// in the reply, or connected again, would escape.
-func (c *call) charge(cost auth.Rates) {
-	if wait := c.user.Charge(cost); wait > 0 {
-		c.counters.throttled.Add(int64(wait))
-		catalog.Pause(c.ctx, wait)
+// afford waits until the tenant has paid off its debts of some kinds, and returns false if ctx ends
+// first. A client that ignored a throttle in the reply, or connected again, would escape.
+func (c *call) afford(ctx context.Context, kinds auth.Rates) bool {
+	for wait := c.user.Debt(kinds); wait > 0 && ctx.Err() == nil; wait = c.user.Debt(kinds) {
+		began := time.Now()
+		catalog.Pause(ctx, min(wait, time.Second)) // the quota may be raised
+		c.counters.throttled.Add(int64(time.Since(began)))
 	}
+	return ctx.Err() == nil
 }
+
+// pay is for work whose cost is known before.
+func (c *call) pay(cost auth.Rates) error {
+	if !c.afford(c.limited(c.ctx, patience/2), cost) {
+		return errQuota
+	}
+	c.user.Charge(cost)
+	return nil
+}
+
+var errQuota = fmt.Errorf("%w The tenant has used up its quota", kerr.RequestTimedOut)
 
 // confirm proves that a session was alive after this request arrived, with one commit for the whole
 // call.

@@ -59,7 +59,7 @@ func (c *call) fetch(req *kmsg.FetchRequest) *kmsg.FetchResponse {
 	}
 	c.cleanUp() // the request's bytes are not needed during the wait
 	f.gather(int64(req.MinBytes), min(time.Duration(req.MaxWaitMillis)*time.Millisecond, patience))
-	c.charge(auth.Rates{ReadBytes: f.bytes})
+	c.user.Charge(auth.Rates{ReadBytes: f.bytes})
 	c.counters.bytesOut.Add(f.bytes)
 	leased := c.session.Load().Renew(c.ctx) == nil
 	for i := range f.parts {
@@ -82,12 +82,15 @@ func (c *call) fetch(req *kmsg.FetchRequest) *kmsg.FetchResponse {
 // gather reads until there are enough bytes, a partition has an error, or the time is up.
 func (f *fetching) gather(enough int64, wait time.Duration) {
 	timeout, ctx, news := time.After(wait), f.limited(f.ctx, max(wait, 0)+patience/2), make(chan struct{}, 1)
-	f.cleanups = append(f.cleanups, func() { f.fetchMemory.Release(f.bytes) })
+	f.cleanups = append(f.cleanups, func() { f.fetchMemory.Return(f.user, f.bytes) })
 	for i := range f.parts {
 		if p := &f.parts[i]; p.ready(ctx) {
 			p.value.Watch(news, true)
 			defer p.value.Watch(news, false)
 		}
+	}
+	if !f.afford(f.limited(ctx, max(wait, 5*time.Second)), auth.Rates{ReadBytes: 1}) {
+		return
 	}
 	for outdated := f.catalog.View().Outdated; !f.readAll(ctx) && f.bytes < enough; {
 		select {
@@ -132,12 +135,12 @@ func (f *fetching) read(ctx context.Context, p *fetched) {
 	var data []byte
 	data, p.err = p.value.Read(ctx, p.next, max(about, 0), func(bytes int) bool {
 		n := int64(bytes)
-		if first && f.fetchMemory.Acquire(ctx, n) != nil { // a fetch waits only while it has nothing
+		if first && !f.fetchMemory.Take(ctx, f.user, n) { // a fetch waits only while it has nothing
 			return false
 		}
 		f.mu.Lock()
 		defer f.mu.Unlock()
-		if !first && n <= p.room && (f.bytes+n > f.limit || !f.fetchMemory.TryAcquire(n)) {
+		if !first && n <= p.room && (f.bytes+n > f.limit || !f.fetchMemory.Try(f.user, n)) {
 			f.spent, p.full = true, true
 		}
 		if p.full = p.full || !first && n > p.room; !p.full {

@@ -12,12 +12,11 @@ import (
 	"fmt"
 	"log/slog"
 	"net"
+	"runtime"
 	"strconv"
 	"sync"
 	"sync/atomic"
 	"time"
-
-	"golang.org/x/sync/semaphore"
 
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/integrations/kafka/internal/access"
@@ -74,7 +73,8 @@ type gateway struct {
 	opening    chan struct{}
 	// requestMemory and fetchMemory are apart, because a fetch may wait for one while it has the
 	// other.
-	requestMemory, fetchMemory *semaphore.Weighted
+	requestMemory, fetchMemory *access.Budget
+	checks, searches           *access.Budget // of batches, and by time
 	decoding                   sync.Mutex
 	counters                   counters
 	warned                     sync.Map
@@ -140,7 +140,8 @@ func Run(ctx context.Context, client *btrlog.Client, cfg Config) (err error) {
 	serving, stop := context.WithCancelCause(ctx)
 	defer stop(nil)
 	g := &gateway{Config: cfg, ctx: serving, client: client, opening: make(chan struct{}, 32),
-		requestMemory: semaphore.NewWeighted(256 << 20), fetchMemory: semaphore.NewWeighted(512 << 20),
+		requestMemory: access.NewBudget(384<<20, 128<<20), fetchMemory: access.NewBudget(512<<20, 128<<20),
+		checks: access.NewBudget(maxConnections, int64(runtime.GOMAXPROCS(0)+1)/2), searches: access.NewBudget(64, 4),
 		catalog: &catalog.Catalog{Client: client, Name: cfg.Name, Logger: cfg.Logger,
 			Options: btrlog.LogOptions{Survive: cfg.Survive, Replicas: cfg.Replicas}}}
 	if cfg.Credentials != "" {

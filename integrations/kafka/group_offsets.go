@@ -40,7 +40,6 @@ func (c *call) offsetCommit(req *kmsg.OffsetCommitRequest) *kmsg.OffsetCommitRes
 		}
 		r.Topics = append(r.Topics, out)
 	}
-	c.charge(auth.Rates{Appends: 1})
 	code := c.codeOf(req.Group, auth.Read, func(s *group.Shard) int16 { return s.Commit(req, offsets) })
 	for _, topic := range r.Topics {
 		for i, p := range topic.Partitions {
@@ -66,7 +65,7 @@ func (c *call) allOf(offsets map[group.Partition]group.Offset) (all []kmsg.Offse
 }
 
 func (c *call) offsetFetch(req *kmsg.OffsetFetchRequest) *kmsg.OffsetFetchResponse {
-	r := kmsg.NewPtrOffsetFetchResponse()
+	r, seen := kmsg.NewPtrOffsetFetchResponse(), once[group.Partition]{}
 	var offsets map[group.Partition]group.Offset
 	r.ErrorCode = c.onGroup(req.Group, mayDescribe, func(s *group.Shard) { offsets = s.Offsets(req.Group) })
 	if req.Topics == nil && r.ErrorCode == 0 {
@@ -80,6 +79,9 @@ func (c *call) offsetFetch(req *kmsg.OffsetFetchRequest) *kmsg.OffsetFetchRespon
 				code = 0
 			}
 			o, committed := offsets[p]
+			if committed && !seen.first(p) {
+				continue
+			}
 			if code = cmp.Or(r.ErrorCode, code); code != 0 || !committed {
 				o = group.Offset{Offset: -1, Epoch: -1}
 			}

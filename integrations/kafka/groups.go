@@ -27,6 +27,12 @@ func (c *call) onGroup(name string, ops auth.Ops, use func(*group.Shard)) int16 
 	case name == "" || len(name) > 1024 || !utf8.ValidString(name):
 		return kerr.InvalidGroupID.Code
 	}
+	switch kmsg.Key(c.body.Key()) {
+	case kmsg.JoinGroup, kmsg.SyncGroup, kmsg.OffsetCommit:
+		if c.pay(auth.Rates{Appends: 1, Bytes: c.size}) != nil {
+			return kerr.CoordinatorLoadInProgress.Code
+		}
+	}
 	return c.onShard(c.shard(shardOf(name)), use)
 }
 
@@ -99,9 +105,9 @@ func (c *call) leaveGroup(req *kmsg.LeaveGroupRequest) *kmsg.LeaveGroupResponse 
 }
 
 func (c *call) describeGroups(req *kmsg.DescribeGroupsRequest) *kmsg.DescribeGroupsResponse {
-	r, seen := kmsg.NewPtrDescribeGroupsResponse(), map[string]bool{}
+	r, seen := kmsg.NewPtrDescribeGroupsResponse(), once[string]{}
 	for _, name := range req.Groups {
-		if seen[name] {
+		if !seen.first(name) {
 			continue
 		}
 		var d kmsg.DescribeGroupsResponseGroup
@@ -109,7 +115,7 @@ func (c *call) describeGroups(req *kmsg.DescribeGroupsRequest) *kmsg.DescribeGro
 			d = kmsg.NewDescribeGroupsResponseGroup()
 			d.Group, d.ErrorCode = name, code
 		}
-		r.Groups, seen[name] = append(r.Groups, d), true
+		r.Groups = append(r.Groups, d)
 	}
 	return r
 }

@@ -21,37 +21,41 @@ type leader[T any] struct {
 	slot    int
 	term    int32
 
-	opened chan struct{} // closed when the rest is set
-	writer *btrlog.Writer
-	value  T
-	err    error
-	retry  time.Time // after a failure
+	// waitUntil ends the wait of a request, whose other partitions may be open.
+	waitUntil time.Time
+	opened    chan struct{} // closed when the rest is set
+	writer    *btrlog.Writer
+	value     T
+	err       error
+	retry     time.Time // after a failure
 }
 
 // current reports whether the term goes on. After a confirmation of the session, that is certain.
 func (l *leader[T]) current() bool { return l.session.Term(l.slot) == l.term }
 
-func (l *leader[T]) ended() bool {
+func (l *leader[T]) isOpened() bool {
 	select {
 	case <-l.opened:
-		return l.err != nil && time.Now().After(l.retry) || l.err == nil && l.writer.Err() != nil || !l.current()
+		return true
 	default:
-		return !l.current()
+		return false
 	}
+}
+
+func (l *leader[T]) ended() bool {
+	return !l.current() || l.isOpened() &&
+		(l.err != nil && time.Now().After(l.retry) || l.err == nil && l.writer.Err() != nil)
 }
 
 func (l *leader[T]) await(ctx context.Context) error {
 	select {
 	case <-l.opened:
-		return l.err
-	default:
-	}
-	select {
-	case <-l.opened:
-		return l.err
 	case <-ctx.Done():
+	}
+	if !l.isOpened() {
 		return ctx.Err()
 	}
+	return l.err
 }
 
 func (l *leader[T]) close(ctx context.Context) {
@@ -87,7 +91,10 @@ func (ls *leaders[T]) get(g *gateway, key group.Partition, o opener[T]) *leader[
 	if ls.all == nil {
 		ls.all = map[group.Partition]*leader[T]{}
 	}
-	ls.all[key] = l
+	ls.all[key], l.waitUntil = l, time.Now().Add(patience/3)
+	if old != nil && old.isOpened() && old.err != nil {
+		l.waitUntil = time.Now().Add(300 * time.Millisecond)
+	}
 	go func() {
 		defer close(l.opened)
 		if old != nil {

@@ -43,7 +43,7 @@ func (c *call) metadata(req *kmsg.MetadataRequest) *kmsg.MetadataResponse {
 			}
 		}
 	}
-	seen := map[[16]byte]bool{}
+	seen := once[[16]byte]{}
 	for _, in := range req.Topics {
 		t, err := c.topicByID(in.TopicID, mayDescribe)
 		if in.Topic != nil && in.TopicID == [16]byte{} {
@@ -54,8 +54,8 @@ func (c *call) metadata(req *kmsg.MetadataRequest) *kmsg.MetadataResponse {
 			out.Topic, out.TopicID = in.Topic, in.TopicID
 			out.ErrorCode, _ = c.explain(err, kerr.LeaderNotAvailable)
 			r.Topics = append(r.Topics, out)
-		} else if !seen[t.ID] {
-			r.Topics, seen[t.ID] = append(r.Topics, describeTopic(v, t)), true
+		} else if seen.first(t.ID) {
+			r.Topics = append(r.Topics, describeTopic(v, t))
 		}
 	}
 	return r

@@ -1,6 +1,7 @@
 package kafka
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 
@@ -33,18 +34,25 @@ func (c *call) query(all []query) {
 	}
 }
 
-func (t *target) offsetAt(ctx context.Context, time int64) (partition.Found, error) {
+// searchBytes is about what a search by time reads.
+const searchBytes = 256 << 10
+
+func (c *call) offsetAt(ctx context.Context, t *target, time int64) (partition.Found, error) {
 	switch {
-	case time >= 0:
-		return t.value.AtTime(ctx, time)
 	case time == -1:
 		return partition.Found{Offset: t.value.End(), Time: -1, Epoch: t.term}, nil
 	case time == -2:
 		return partition.Found{Offset: t.value.Start(), Time: -1}, nil
-	case time == -3:
+	case time < -3:
+		return partition.Found{}, kerr.UnsupportedVersion
+	case !c.afford(ctx, auth.Rates{ReadBytes: 1}) || !c.searches.Take(ctx, c.user, 1):
+		return partition.Found{}, kerr.RequestTimedOut
+	}
+	defer c.searches.Return(c.user, 1)
+	if c.user.Charge(auth.Rates{ReadBytes: searchBytes}); time == -3 {
 		return t.value.Latest(ctx)
 	}
-	return partition.Found{}, kerr.UnsupportedVersion
+	return t.value.AtTime(ctx, time)
 }
 
 func (c *call) listOffsets(req *kmsg.ListOffsetsRequest) *kmsg.ListOffsetsResponse {
@@ -55,7 +63,9 @@ func (c *call) listOffsets(req *kmsg.ListOffsetsRequest) *kmsg.ListOffsetsRespon
 		r.Topics = append(r.Topics, kmsg.ListOffsetsResponseTopic{Topic: topic.Topic, Partitions: outs})
 		for i, in := range topic.Partitions {
 			all = append(all, query{c.target(t, err, in.Partition, in.CurrentLeaderEpoch),
-				func(ctx context.Context, t *target) (partition.Found, error) { return t.offsetAt(ctx, in.Timestamp) },
+				func(ctx context.Context, t *target) (partition.Found, error) {
+					return c.offsetAt(ctx, t, in.Timestamp)
+				},
 				func(f partition.Found, code int16) {
 					outs[i] = kmsg.ListOffsetsResponseTopicPartition{Partition: in.Partition, ErrorCode: code,
 						Offset: f.Offset, Timestamp: f.Time, LeaderEpoch: f.Epoch}
@@ -96,7 +106,8 @@ func (c *call) deleteRecords(req *kmsg.DeleteRecordsRequest) *kmsg.DeleteRecords
 	r, all := kmsg.NewPtrDeleteRecordsResponse(), []query{}
 	for _, topic := range req.Topics {
 		t, err := c.topic(topic.Topic, auth.Trim)
-		if c.charge(auth.Rates{Opens: 1}); err == nil && t.Settings.Policy().Compact && !t.Settings.Policy().Delete {
+		if err = cmp.Or(err, c.pay(auth.Rates{Opens: 1})); err == nil && t.Settings.Policy().Compact &&
+			!t.Settings.Policy().Delete {
 			err = fmt.Errorf("%w The topic is only compacted", kerr.PolicyViolation)
 		}
 		outs := make([]kmsg.DeleteRecordsResponseTopicPartition, len(topic.Partitions))

@@ -33,12 +33,19 @@ type produced struct {
 	out     *kmsg.ProduceResponseTopicPartition
 }
 
-func (c *call) checkBatches(req *kmsg.ProduceRequest, r *kmsg.ProduceResponse) (all []produced, cost auth.Rates) {
+func (c *call) checkBatches(ctx context.Context, req *kmsg.ProduceRequest, r *kmsg.ProduceResponse) (all []produced) {
+	cost := auth.Rates{Bytes: c.size}
+	admitted := c.afford(ctx, auth.Rates{Appends: 1, Bytes: 1}) && c.checks.Take(ctx, c.user, 1)
+	if admitted {
+		defer func() { c.checks.Return(c.user, 1); c.user.Charge(cost) }()
+	}
 	began := time.Now()
 	for _, topic := range req.Topics {
 		t, err := c.topic(topic.Topic, auth.Append)
 		var rules batch.Rules
 		switch {
+		case !admitted:
+			err = errQuota
 		case req.Version < 3:
 			err = kerr.UnsupportedVersion
 		case req.TransactionID != nil:
@@ -63,24 +70,21 @@ func (c *call) checkBatches(req *kmsg.ProduceRequest, r *kmsg.ProduceResponse) (
 			}
 			if p.err == nil {
 				cost.Appends += p.batch.Offsets()
-				cost.Bytes += int64(len(p.batch))
 			}
 			all = append(all, p)
 		}
 	}
-	return all, cost
+	return all
 }
 
 // produce appends at once. Its result waits for the commits, whatever acks says.
 func (c *call) produce() func() kmsg.Response {
 	req, r := c.body.(*kmsg.ProduceRequest), kmsg.NewPtrProduceResponse()
-	all, cost := c.checkBatches(req, r)
-	c.charge(cost)
-	began := time.Now()
 	// Not the connection's context: a producer with acks=0 may hang up, and consumers must still be
 	// woken.
 	ctx, cancel := context.WithTimeout(c.gateway.ctx,
 		min(max(time.Duration(req.TimeoutMillis)*time.Millisecond, time.Second), patience))
+	all, began := c.checkBatches(ctx, req, r), time.Now()
 	for i := range all {
 		if p := &all[i]; p.ready(ctx) {
 			p.Receipt, p.err = p.value.Append(ctx, p.batch)

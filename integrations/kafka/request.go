@@ -61,6 +61,15 @@ func parse(frame []byte, decoding *sync.Mutex) (r request, _ error) {
 	return r, nil
 }
 
+// once drops repeated items, with which a small request could ask for a huge reply.
+type once[K comparable] map[K]bool
+
+func (o once[K]) first(item K) bool {
+	seen := o[item]
+	o[item] = true
+	return !seen
+}
+
 func count(v reflect.Value) (items int) {
 	switch {
 	case v.Kind() == reflect.Struct:

@@ -65,6 +65,11 @@ func (c *call) target(t *catalog.Topic, err error, index, epoch int32) target {
 
 // ready waits for the open.
 func (t *target) ready(ctx context.Context) bool {
+	if t.err == nil && !t.isOpened() {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithDeadline(ctx, t.waitUntil)
+		defer cancel()
+	}
 	if t.err == nil {
 		t.err = t.await(ctx)
 	}

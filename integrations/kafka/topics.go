@@ -12,7 +12,10 @@ import (
 	"github.com/btrlog/btrlog/internal/auth"
 )
 
+const maxNewTopics = 1000
+
 var (
+	errManyTopics = fmt.Errorf("%w A request creates at most %d topics", kerr.PolicyViolation, maxNewTopics)
 	errAssignment = fmt.Errorf("%w The gateways choose the leaders", kerr.InvalidReplicaAssignment)
 	errPartitions = fmt.Errorf("%w A topic has 1 to %d partitions, and can only grow", kerr.InvalidPartitions,
 		catalog.MaxPartitions)
@@ -38,12 +41,11 @@ func (c *call) logQuota(topic string, more int32) (catalog.Admit, error) {
 	if limit == 0 {
 		return admitAll, nil
 	}
-	for log, err := range c.client.Logs(c.ctx, tenant) {
+	for _, err := range c.client.Logs(c.ctx, tenant) {
 		if err != nil {
 			return nil, err
-		} else if !strings.HasPrefix(log.Name, tenant+c.Name+"-") {
-			others++
 		}
+		others++
 	}
 	admit := func(v *catalog.View, more int32) error {
 		logs := others + int64(more)
@@ -62,8 +64,8 @@ func (c *call) logQuota(topic string, more int32) (catalog.Admit, error) {
 
 // create goes on if the client hangs up, so that a large topic is there when it asks again.
 func (c *call) create(t *catalog.Topic, dryRun bool) error {
-	if c.charge(auth.Rates{Opens: int64(t.Partitions)}); c.ctx.Err() != nil {
-		return c.ctx.Err()
+	if err := c.pay(auth.Rates{Opens: int64(t.Partitions)}); err != nil {
+		return err
 	}
 	admit, err := c.logQuota(t.Name, t.Partitions)
 	if (err != nil || dryRun) && c.catalog.View().Topics[t.Name] != nil {
@@ -104,7 +106,9 @@ func (c *call) createTopics(req *kmsg.CreateTopicsRequest) *kmsg.CreateTopicsRes
 	for _, in := range req.Topics {
 		out := kmsg.NewCreateTopicsResponseTopic()
 		t, err := c.plan(in)
-		if out.Topic = in.Topic; err == nil {
+		if out.Topic = in.Topic; len(r.Topics) >= maxNewTopics {
+			err = errManyTopics
+		} else if err == nil {
 			err = c.create(t, req.ValidateOnly)
 		} else if old, _ := c.topic(in.Topic, auth.Create); old != nil {
 			err = kerr.TopicAlreadyExists
@@ -131,7 +135,9 @@ func (c *call) grow(in kmsg.CreatePartitionsRequestTopic, dryRun bool) error {
 	case len(in.Assignment) > 0:
 		return errAssignment
 	}
-	c.charge(auth.Rates{Opens: int64(in.Count - t.Partitions)})
+	if err := c.pay(auth.Rates{Opens: int64(in.Count - t.Partitions)}); err != nil {
+		return err
+	}
 	admit, err := c.logQuota(t.Name, in.Count-t.Partitions)
 	if err != nil || dryRun {
 		return err

@@ -70,9 +70,12 @@ type local struct {
 
 func startLocal(t *testing.T) *local {
 	t.Parallel()
-	l := &local{nodes: cluster.NewForLargeRecords(t), stop: func() {},
-		cfg: kafka.Config{Listen: testport.Address(t), Metrics: testport.Address(t),
-			Takeover: time.Minute, MaintainEvery: 200 * time.Millisecond, Logger: cluster.Logger(t)}}
+	return startOn(cluster.NewForLargeRecords(t), kafka.Config{MaintainEvery: 200 * time.Millisecond})
+}
+
+func startOn(nodes *cluster.Cluster, cfg kafka.Config) *local {
+	cfg.Listen, cfg.Takeover, cfg.Logger = testport.Address(nodes.T), time.Minute, cluster.Logger(nodes.T)
+	l := &local{nodes: nodes, cfg: cfg, stop: func() {}}
 	l.restart()
 	return l
 }
@@ -131,15 +134,19 @@ func startFleet(t *testing.T, gateways int, flags ...string) *fleet {
 	}
 	f.dial(0).create("spread", int32(gateways))
 	for i := range gateways {
-		wait.For(t, "even shares", func() bool {
-			leaders := map[int32]bool{}
-			for _, p := range f.dial(i).describe("spread").Partitions {
-				leaders[p.Leader] = true
-			}
-			return len(leaders) == gateways
-		})
+		f.dial(i).awaitLeaders(gateways)
 	}
 	return f
+}
+
+func (w *wire) awaitLeaders(gateways int) {
+	wait.For(w.t, "even shares", func() bool {
+		leaders := map[int32]bool{}
+		for _, p := range w.describe("spread").Partitions {
+			leaders[p.Leader] = true
+		}
+		return len(leaders) == gateways
+	})
 }
 
 func (f *fleet) dial(gateway int) *wire { return dial(f.t, f.gateways[gateway].Address) }

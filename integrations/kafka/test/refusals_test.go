@@ -8,6 +8,7 @@ import (
 	"os"
 	"reflect"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 	"testing"
@@ -177,5 +178,18 @@ func TestEveryOddRequestGetsAReply(t *testing.T) {
 	code(t, l.ask(kmsg.NewPtrListGroupsRequest()).(*kmsg.ListGroupsResponse).ErrorCode, nil)
 	for _, topic := range l.ask(&kmsg.MetadataRequest{Version: 12}).(*kmsg.MetadataResponse).Topics {
 		code(t, l.offset(*topic.Topic, latest).ErrorCode, nil)
+	}
+}
+
+func TestSmallRequestsCannotAskForMuch(t *testing.T) {
+	w := startFleet(t, 1).dial(0)
+	w.commit(commit("g", "spread", 0, strings.Repeat("x", 4096)))
+	offsets, configs, long := committed("g", "spread"), settings("spread"), join("g", "")
+	offsets.Topics[0].Partitions, configs.Resources = make([]int32, 1000), slices.Repeat(configs.Resources, 1000)
+	long.Version, long.InstanceID, long.Protocols[0].Name = 6, new("i"), strings.Repeat("<", 600_000)
+	for _, req := range []kmsg.Request{offsets, configs, long} {
+		if n := len(w.ask(req).AppendTo(nil)); n > 5000 {
+			t.Errorf("the reply to %T has %d bytes", req, n)
+		}
 	}
 }

@@ -4,6 +4,8 @@ import (
 	"crypto/tls"
 	"crypto/x509"
 	"encoding/json"
+	"fmt"
+	"hash/crc32"
 	"net"
 	"net/http"
 	"os"
@@ -185,10 +187,46 @@ func TestQuotas(t *testing.T) {
 	})
 	code(t, w.tryCreate("acme.u", 2), kerr.PolicyViolation)
 	w.create("acme.u", 1)
-	for _, work := range []func(){func() { w.produce("acme.t", batchOf(strings.Repeat("x", 400_000))) },
-		func() { w.readAll("acme.t") }} {
-		started := time.Now()
-		work()
-		equal(t, time.Since(started) > 2*time.Second, true) // a busy machine only adds to it
-	}
+	started := time.Now()
+	w.produce("acme.t", batchOf(strings.Repeat("x", 400_000)))
+	w.produce("acme.t", batchOf(strings.Repeat("x", 1000_000)))
+	equal(t, time.Since(started) > 2*time.Second, true) // a busy machine only adds to it
+
+	// A request that cannot be paid in its time is not appended later.
+	late := produce("acme.t", batchOf("late"))
+	late.TimeoutMillis = 1
+	_, c := w.produced(w.ask(late))
+	code(t, c, kerr.RequestTimedOut)
+	started = time.Now()
+	w.fetch("acme.t", 0, 1)
+	equal(t, w.fetch("acme.t", 0, 1).HighWatermark, 2)
+	equal(t, time.Since(started) > 2*time.Second, true)
+}
+
+func TestOneTenantCannotTakeAllRoom(t *testing.T) {
+	d := startDev(t, "--kafka --secure")
+	greedy, other := d.login("greedy", "--tenant acme"), d.login("other", "--tenant other")
+	other.create("other.t", 1)
+	t.Run("logs", func(t *testing.T) { equal(t, d.run("btrlog log list --credentials other --json"), "") })
+	t.Run("groups", func(t *testing.T) {
+		var c int16
+		for i, joined := 0, 0; c == 0 && joined < 20; i++ {
+			if req := join(fmt.Sprint("acme.", i),
+				""); crc32.ChecksumIEEE([]byte(req.Group))%12 == crc32.ChecksumIEEE([]byte("other.g"))%12 {
+				req.Protocols[0].Metadata = make([]byte, 2_000_000)
+				c, joined = greedy.ask(req).(*kmsg.JoinGroupResponse).ErrorCode, joined+1
+			}
+		}
+		code(t, c, kerr.GroupMaxSizeReached)
+		code(t, other.commit(commit("other.g", "other.t", 0, "")), nil)
+	})
+	t.Run("requests", func(t *testing.T) {
+		token := d.run("cat greedy/token")
+		for range 40 { // Each would be waited for, for half a minute.
+			w := d.dial()
+			code(t, w.tryLogin(token), nil)
+			must(w.Write([]byte("\x06\x00\x00\x00\x00\x00")))
+		}
+		equal(t, other.hangsUp(produce("other.t", batchOf(strings.Repeat("x", 100_000)))), false)
+	})
 }

@@ -143,10 +143,18 @@ func (u *User) ReadBytes() int64 {
 
 var began = time.Now()
 
-// Charge pays for work, and returns how long the user must wait before the next.
-func (u *User) Charge(cost auth.Rates) (wait time.Duration) {
+// Charge pays for work, and may leave a debt.
+func (u *User) Charge(cost auth.Rates) { u.forBuckets(cost, (*quota.Bucket).Charge) }
+
+// Debt returns how long the user must wait before more work of the kinds that are not zero.
+func (u *User) Debt(kinds auth.Rates) (wait time.Duration) {
+	u.forBuckets(kinds, func(b *quota.Bucket, _ int64, now time.Duration) { wait = max(wait, b.Take(0, now)) })
+	return wait
+}
+
+func (u *User) forBuckets(cost auth.Rates, use func(b *quota.Bucket, amount int64, now time.Duration)) {
 	if u == nil || u.Tenant == "" {
-		return 0
+		return
 	}
 	key, now := u.account(), time.Since(began)
 	buckets, ok := u.guard.buckets.Load(key)
@@ -158,12 +166,10 @@ func (u *User) Charge(cost auth.Rates) (wait time.Duration) {
 		buckets, _ = u.guard.buckets.LoadOrStore(key, fresh)
 	}
 	for i, amount := range each(cost) {
-		if b := &buckets.(*[4]quota.Bucket)[i]; amount > 0 {
-			b.Charge(amount, now)
-			wait = max(wait, b.Take(0, now))
+		if amount > 0 {
+			use(&buckets.(*[4]quota.Bucket)[i], amount, now)
 		}
 	}
-	return wait
 }
 
 func each(r auth.Rates) [4]int64 { return [4]int64{r.Appends, r.Bytes, r.Opens, r.ReadBytes} }

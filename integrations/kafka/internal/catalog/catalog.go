@@ -223,6 +223,7 @@ func (c *Catalog) change(ctx context.Context, decide func(*View) (table.Changes,
 	}
 	for attempt := time.Duration(0); ; attempt++ {
 		var refusal error
+		began := time.Now()
 		err := c.attempt(ctx, func(v *View) (changes table.Changes) {
 			if changes, refusal = decide(v); refusal != nil || len(changes) == 0 {
 				return table.Changes{"": nil}
@@ -232,7 +233,9 @@ func (c *Catalog) change(ctx context.Context, decide func(*View) (table.Changes,
 		if err == nil {
 			return refusal
 		}
-		if !errors.Is(err, btrlog.ErrFenced) || !Pause(ctx, rand.N(1+attempt*50*time.Millisecond)) {
+		// A rival needs about as long as this attempt took, which is seconds on some stores.
+		pause := min(attempt*50*time.Millisecond+3*(attempt+1)*time.Since(began), 8*time.Second)
+		if !errors.Is(err, btrlog.ErrFenced) || !Pause(ctx, rand.N(1+pause)) {
 			return err
 		}
 	}

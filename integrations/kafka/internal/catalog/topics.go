@@ -77,7 +77,8 @@ func (s *Session) CreateTopic(ctx context.Context, t *Topic, admit Admit) error 
 	t.ID[0] &= 0x7f           // Kafka's tools would take an ID that begins with '-' for a flag
 	t.Logs = fmt.Sprintf("%s-%x-", c.Name, t.ID)
 	if tenant := auth.TenantOf(t.Name); auth.CheckLabel("tenant", tenant) == nil {
-		t.Logs = tenant + "." + t.Logs
+		// With a dot, the tenant's tokens would reach these logs past the gateway's checks.
+		t.Logs = fmt.Sprintf("%s-%s-%x-", c.Name, tenant, t.ID)
 	}
 	step := func(changes table.Changes) error {
 		return c.change(ctx, func(v *View) (table.Changes, error) {

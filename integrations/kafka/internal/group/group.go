@@ -35,6 +35,7 @@ type group struct {
 	invited  map[string]time.Time // ids that were handed out, until they expire
 	deadline time.Time            // of the present step of a rebalance
 	timer    *time.Timer
+	counted  int // bytes
 }
 
 type protocol struct {
@@ -115,6 +116,7 @@ func (g *group) hear(id string, instance *string, generation int32) (*member, in
 
 func (g *group) save() {
 	g.Changed = time.Now().UnixMilli()
+	g.recount()
 	g.shard.put(table.Changes{groupKey + g.name: g})
 }
 
@@ -170,7 +172,7 @@ func (g *group) advance() {
 	if g.State == preparing && !slices.ContainsFunc(g.Members, func(m *member) bool { return m.joining == nil }) {
 		g.completeJoin()
 	}
-	if len(g.Members)+len(g.invited) > 0 && g.timer == nil {
+	if g.recount(); len(g.Members)+len(g.invited) > 0 && g.timer == nil {
 		g.timer = time.AfterFunc(250*time.Millisecond, g.tick)
 	}
 }

@@ -15,6 +15,7 @@ import (
 
 const (
 	minSession, maxSession = 6 * time.Second, 30 * time.Minute
+	maxName                = 255
 	maxMembers             = 2000
 	// maxGroupBytes leaves room for the assignments in the group's one record.
 	maxGroupBytes = 3 << 20
@@ -79,10 +80,17 @@ func (s *Shard) join(req *kmsg.JoinGroupRequest, m *member) int16 {
 	if millis(m.Session) < minSession || millis(m.Session) > maxSession {
 		return kerr.InvalidSessionTimeout.Code
 	}
+	if len(req.ProtocolType) > maxName || m.Instance != nil && len(*m.Instance) > maxName ||
+		slices.ContainsFunc(m.Protocols, func(p protocol) bool { return len(p.Name) > maxName }) {
+		return kerr.InvalidRequest.Code
+	}
 	g := s.groups[req.Group]
 	old, code := g.find(m.ID, m.Instance)
 	if code != 0 && m.ID != "" && (g == nil || old != nil || g.invited[m.ID].IsZero()) {
 		return code
+	}
+	if g == nil && s.full(req.Group, 1) || s.full(req.Group, 2) { // old groups keep room for their members
+		return kerr.GroupMaxSizeReached.Code
 	}
 	g = s.make(req.Group)
 	defer g.advance()
@@ -145,7 +153,7 @@ func (g *group) sync(req *kmsg.SyncGroupRequest, reply chan *kmsg.SyncGroupRespo
 		return code
 	case req.ProtocolType != nil && *req.ProtocolType != g.Type, req.Protocol != nil && *req.Protocol != g.Protocol:
 		return kerr.InconsistentGroupProtocol.Code
-	case g.State == preparing:
+	case g.State == preparing, g.shard.full(g.name, 3):
 		return kerr.RebalanceInProgress.Code
 	}
 	m.dismiss(kerr.RebalanceInProgress)

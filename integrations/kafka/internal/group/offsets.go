@@ -43,7 +43,7 @@ func (s *Shard) loadOffset(key string, value []byte) error {
 	}
 	copy(p.Topic[:], topic)
 	err := json.Unmarshal(value, &o)
-	s.make(strings.SplitN(key, "/", 4)[3]).offsets[p] = o
+	s.make(strings.SplitN(key, "/", 4)[3]).setOffset(p, o)
 	return err
 }
 
@@ -61,10 +61,16 @@ func (s *Shard) Commit(from *kmsg.OffsetCommitRequest, offsets map[Partition]Off
 			return kerr.RebalanceInProgress.Code
 		}
 	}
+	for p, o := range offsets {
+		if s.full(from.Group, 1) && (g == nil || g.growth(p, o) > 0) {
+			return kerr.InvalidCommitOffsetSize.Code
+		}
+	}
 	changes := table.Changes{}
 	for p, o := range offsets {
 		g, o.Time = s.make(from.Group), time.Now().UnixMilli()
-		g.offsets[p], changes[g.key(p)] = o, o
+		g.setOffset(p, o)
+		changes[g.key(p)] = o
 	}
 	s.put(changes)
 	return 0
@@ -83,6 +89,7 @@ func (g *group) dropOffsets(selects func(Partition, Offset) bool) {
 	changes := table.Changes{}
 	for p, o := range g.offsets {
 		if selects(p, o) {
+			g.grow(-g.sizeOf(o))
 			delete(g.offsets, p)
 			changes[g.key(p)] = nil
 		}
@@ -91,6 +98,7 @@ func (g *group) dropOffsets(selects func(Partition, Offset) bool) {
 }
 
 func (g *group) drop() {
+	g.grow(-g.counted)
 	delete(g.shard.groups, g.name)
 	g.shard.put(table.Changes{groupKey + g.name: nil})
 }

@@ -23,19 +23,21 @@ const groupKey, offsetKey = "group/", "offset/"
 type Shard struct {
 	writer *btrlog.Writer
 
-	mu      sync.Mutex
-	table   table.Table
-	groups  map[string]*group
-	started bool
-	queue   [][]byte   // records that the table has, and the writer has yet to get
-	trimTo  btrlog.LSN // the beginning of a snapshot in the queue, or 0
+	mu       sync.Mutex
+	table    table.Table
+	groups   map[string]*group
+	started  bool
+	bytes    int // see room.go
+	byTenant map[string]int
+	queue    [][]byte   // records that the table has, and the writer has yet to get
+	trimTo   btrlog.LSN // the beginning of a snapshot in the queue, or 0
 
 	appending sync.Mutex // keeps the queue's order, so that mu is never held across I/O
 }
 
 // Open reads a log whose writer was just opened. It writes nothing.
 func Open(ctx context.Context, w *btrlog.Writer, r *btrlog.Reader) (s *Shard, err error) {
-	s = &Shard{writer: w, groups: map[string]*group{}}
+	s = &Shard{writer: w, groups: map[string]*group{}, byTenant: map[string]int{}}
 	if s.table, err = table.Load(ctx, r); err != nil {
 		return nil, err
 	}
@@ -70,6 +72,7 @@ func (s *Shard) make(name string) *group {
 	if s.groups[name] == nil {
 		s.groups[name] = &group{shard: s, name: name, State: empty, Changed: time.Now().UnixMilli(),
 			offsets: map[Partition]Offset{}, invited: map[string]time.Time{}}
+		s.groups[name].recount()
 	}
 	return s.groups[name]
 }

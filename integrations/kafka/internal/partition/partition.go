@@ -14,6 +14,7 @@ import (
 	"fmt"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/btrlog/btrlog"
@@ -40,11 +41,11 @@ type Partition struct {
 	mu      sync.Mutex
 	state   state   // with the batches in flight
 	recent  []place // of the last batches
-	hints   [4]place
-	hinted  int
+	hints   []place // where lagging consumers have stopped
 	waiters map[chan<- struct{}]struct{}
 
-	unclean bool // a cleanup is owed; only Maintain uses it
+	failed  atomic.Int64 // when a read last failed
+	unclean bool         // a cleanup is owed; only Maintain uses it
 }
 
 // Open reads the state of a log whose writer was just opened. It writes nothing.
@@ -117,10 +118,7 @@ func (p *Partition) Append(ctx context.Context, b batch.Batch) (Receipt, error) 
 		return Receipt{old.Base, old.Time, p.last, true}, nil
 	}
 	if p.unsaved > max(replayBytes, 8*p.stateLength) {
-		p.mu.Lock()
-		p.state.forget(time.Now().UnixMilli())
-		p.mu.Unlock()
-		if err := p.save(ctx, &p.state); err != nil {
+		if err := p.save(ctx, p.pruned()); err != nil {
 			return Receipt{}, err
 		}
 	}
@@ -144,6 +142,14 @@ func (p *Partition) note(b batch.Batch, lsn btrlog.LSN, written int64) {
 	p.recent = append(p.recent, place{b.Base(), lsn, written})
 }
 
+// pruned returns the state, after dropping idle producers. Callers have the turn.
+func (p *Partition) pruned() *state {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.state.forget(time.Now().UnixMilli())
+	return &p.state
+}
+
 func (p *Partition) save(ctx context.Context, s *state) error {
 	body, err := json.Marshal(s)
 	if err == nil {
@@ -161,7 +167,7 @@ func (p *Partition) change(ctx context.Context, edit func(*state)) error {
 		return err
 	}
 	defer func() { <-p.turn }()
-	next := p.state
+	next := *p.pruned()
 	edit(&next)
 	next.Chunks = after(next.Chunks, next.Start)
 	next.Spans = after(next.Spans, next.inLog())

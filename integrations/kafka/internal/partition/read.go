@@ -23,6 +23,12 @@ const (
 	cachedMillis  = 20_000
 )
 
+const maxHints = 64
+
+// suspectMillis is how long reads are impatient after one has failed. A fetch's other partitions
+// would otherwise wait for each timeout of the object store.
+const suspectMillis = 60_000
+
 // place says that a scan from an LSN on finds the batch with an offset first.
 type place struct {
 	offset  int64
@@ -138,12 +144,7 @@ func (p *Partition) walkLog(
 			return err
 		}
 	}
-	defer func() {
-		p.mu.Lock()
-		defer p.mu.Unlock()
-		p.hinted = (p.hinted + 1) % len(p.hints)
-		p.hints[p.hinted] = place{offset: at.offset, lsn: at.lsn}
-	}()
+	defer func(from int64) { p.moveHint(from, at) }(at.offset)
 	for e, err := range entries(p.records(ctx, at, length)) {
 		if err == nil && e.kind == kindBatch {
 			b, _ := batch.Split(e.body)
@@ -161,10 +162,27 @@ func (p *Partition) walkLog(
 	return nil
 }
 
+func (p *Partition) moveHint(from int64, to place) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if i := slices.IndexFunc(p.hints, func(h place) bool { return h.offset == from }); i >= 0 {
+		p.hints = slices.Delete(p.hints, i, i+1)
+	}
+	if len(p.recent) == 0 || to.offset < p.recent[0].offset {
+		p.hints = append(p.hints[max(0, len(p.hints)+1-maxHints):], place{offset: to.offset, lsn: to.lsn})
+	}
+}
+
 // Read returns whole batches, from the one that has an offset. It stops before the first for which
 // take returns false. Only deleted and future offsets are out of range; an outage or a loss never
 // is.
 func (p *Partition) Read(ctx context.Context, offset, about int64, take func(bytes int) bool) (out []byte, err error) {
+	suspect := time.Now().UnixMilli()-p.failed.Load() < suspectMillis
+	if suspect {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, time.Second)
+		defer cancel()
+	}
 	if end := p.End(); offset >= p.Start() && offset <= end {
 		err = p.walk(ctx, offset, end, about, func(b batch.Batch) error {
 			if !take(len(b)) {
@@ -173,6 +191,9 @@ func (p *Partition) Read(ctx context.Context, offset, about int64, take func(byt
 			out = append(out, b...)
 			return nil
 		})
+		if err != nil && !suspect && ctx.Err() != context.Canceled {
+			p.failed.Store(time.Now().UnixMilli())
+		}
 		if len(out) > 0 {
 			return out, nil // the next fetch meets the error
 		} else if offset >= p.Start() {

@@ -18,6 +18,7 @@ const (
 	spanBytes, spanMillis = 256 << 10, 60_000
 	maxSpans              = 512
 	maxProducers          = 10_000
+	maxSessions           = 256
 	producerLife          = 24 * time.Hour
 	// remembered is how many batches a producer may have in flight.
 	remembered = 5
@@ -33,11 +34,12 @@ type state struct {
 	Spans     []span              `json:"spans,omitempty"`
 	Graves    []grave             `json:"tombstones,omitempty"`
 	Producers map[int64]*producer `json:"producers,omitempty"`
-	// Forgotten is above the id of every producer that has been dropped.
-	Forgotten int64 `json:"forgotten,omitempty"`
+	// Forgotten has, for the last sessions, an id above that of every producer that has been
+	// dropped. Ids rise with time only within a session, which is their upper half.
+	Forgotten map[int64]int64 `json:"forgotten,omitempty"`
 }
 
-// load reports whether a stored state is usable. A tenant can write to its logs past the gateway.
+// load reports whether a stored state is usable.
 func (s *state) load(stored []byte) bool {
 	return json.Unmarshal(stored, s) == nil && !slices.Contains(slices.Collect(maps.Values(s.Producers)), nil)
 }
@@ -99,7 +101,7 @@ func (s *state) admit(b batch.Batch) (*sent, error) {
 	id, epoch, sequence := b.Producer()
 	want := int32(0)
 	switch p := s.Producers[id]; {
-	case id < 0, p == nil && id < s.Forgotten:
+	case id < 0, p == nil && id < s.Forgotten[id>>32]:
 		return nil, nil
 	case p == nil || epoch > p.Epoch: // accepting a later batch would lose the first, if that was refused
 	case epoch < p.Epoch:
@@ -156,6 +158,11 @@ func (s *state) forget(now int64) {
 			return
 		}
 		delete(s.Producers, id)
-		s.Forgotten = max(s.Forgotten, id+1)
+		if s.Forgotten == nil {
+			s.Forgotten = map[int64]int64{}
+		}
+		if s.Forgotten[id>>32] = max(s.Forgotten[id>>32], id+1); len(s.Forgotten) > maxSessions {
+			delete(s.Forgotten, slices.Min(slices.Collect(maps.Keys(s.Forgotten))))
+		}
 	}
 }

@@ -1,0 +1,45 @@
+package group
+
+import "github.com/btrlog/btrlog/internal/auth"
+
+// A shard's groups stop growing at these sizes: all of them, and those of one tenant.
+const shardBytes, tenantBytes = 256 << 20, 32 << 20
+
+// full reports whether a group's tenant or shard has used so many times its room.
+func (s *Shard) full(name string, times int) bool {
+	tenant := auth.TenantOf(name)
+	return s.bytes > times*shardBytes || tenant != "" && s.byTenant[tenant] > times*tenantBytes
+}
+
+func (g *group) grow(bytes int) {
+	s, tenant := g.shard, auth.TenantOf(g.name)
+	s.bytes += bytes
+	if s.byTenant[tenant] += bytes; s.byTenant[tenant] == 0 {
+		delete(s.byTenant, tenant)
+	}
+}
+
+// recount covers all but the offsets.
+func (g *group) recount() {
+	bytes := 1000 + len(g.name) + 300*len(g.invited)
+	for _, m := range g.Members {
+		bytes += m.bytes() + len(m.Assignment)
+	}
+	g.grow(bytes - g.counted)
+	g.counted = bytes
+}
+
+func (g *group) sizeOf(o Offset) int { return 300 + len(g.name) + len(o.Metadata) }
+
+// growth returns what an offset would add.
+func (g *group) growth(p Partition, o Offset) int {
+	if old, had := g.offsets[p]; had {
+		return g.sizeOf(o) - g.sizeOf(old)
+	}
+	return g.sizeOf(o)
+}
+
+func (g *group) setOffset(p Partition, o Offset) {
+	g.grow(g.growth(p, o))
+	g.offsets[p] = o
+}
