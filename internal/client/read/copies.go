@@ -77,7 +77,7 @@ func (c *copies) run(ctx context.Context, e extent) error {
 	}
 	// Metadata that was rolled back can hide an intact archive from readers.
 	for _, err := range r.ScanStored(ctx, e.to, e.to) {
-		if end, ok := errors.AsType[*failure.Error](err); ok && errors.Is(err, failure.ErrNotFound) {
+		if end := new(failure.Error); errors.As(err, &end) && errors.Is(err, failure.ErrNotFound) {
 			end.From = min(max(e.from, r.Committed()+1), e.to)
 			return end
 		}
@@ -164,11 +164,11 @@ func (c *copies) cold(ctx context.Context, e extent) (runs []extent, _ error) {
 func (c *copies) scan(ctx context.Context, e extent) error {
 	for e.from <= e.to {
 		for rec, err := range c.reader.ScanStored(ctx, e.from, e.to) {
-			gap, ok := errors.AsType[*failure.Error](err)
+			var gap *failure.Error
 			switch {
 			case err == nil:
 				e.from++
-			case ok && (errors.Is(err, failure.ErrTrimmed) || errors.Is(err, failure.ErrDataLoss)):
+			case errors.As(err, &gap) && (errors.Is(err, failure.ErrTrimmed) || errors.Is(err, failure.ErrDataLoss)):
 				gap.From, gap.To = e.from, min(max(gap.To, e.from), e.to)
 				e.from = gap.To + 1
 			default:
