@@ -175,59 +175,64 @@ func judge(t *testing.T, ordered, reports string) {
 	}
 }
 
-// A client that is closed says no goodbye, like one that is killed. Under the race detector, one
-// seed fills two cores.
+// The seeds do not call t.Parallel, which would keep all their clusters in memory to the end.
 func TestOrderUnderFaultsInProcess(t *testing.T) {
+	var runs sync.WaitGroup
 	slots := make(chan struct{}, max(*together, 1))
 	for s := *seed; s < *seed+*seeds; s++ {
-		t.Run(fmt.Sprint("seed", s), func(t *testing.T) {
-			t.Parallel()
-			slots <- struct{}{}
-			t.Cleanup(func() { <-slots })
-			c, ctx := cluster.NewPlain(t, cluster.OneShard, cluster.Three...), t.Context()
-			patient := func(cfg *btrlog.Config) { cfg.Timeout = time.Minute }
-			host := func(work func(*btrlog.Client, *order.Group) error) actor {
-				return func() func() {
-					client, done := c.Client(patient), make(chan error, 1)
-					g := must(order.Open(ctx, client, "group"))(t)
-					go func() { done <- work(client, g) }()
-					kill := sync.OnceFunc(func() {
-						if len(done) > 0 && ctx.Err() == nil {
-							t.Errorf("a client has given up: %v", <-done)
-							return
-						}
-						cluster.Must(t, client.Close())
-						<-done
-					})
-					t.Cleanup(kill)
-					return kill
-				}
-			}
-			world{
-				func(log string, out io.Writer) actor {
-					return host(func(client *btrlog.Client, _ *order.Group) error {
-						return write(ctx, client, log, out)
-					})
-				},
-				host(func(_ *btrlog.Client, g *order.Group) error {
-					return g.Merge(ctx, order.MergeOptions{Takeover: 300 * time.Millisecond, Logger: cluster.Logger(t)})
-				}),
-				func(i int) actor {
-					return func() func() {
-						if c.Nodes[cluster.Three[i]] == nil {
-							c.Start(cluster.Three[i])
-						}
-						return func() { c.Stop(cluster.Three[i]) }
-					}
-				},
-				func(out io.Writer) actor {
-					return host(func(_ *btrlog.Client, g *order.Group) error {
-						return cat(ctx, g, order.ReadOptions{Follow: true}, out)
-					})
-				},
-			}.shake(t, c.Client(patient), s, func(faults int) bool { return faults < 6 })
+		slots <- struct{}{}
+		runs.Go(func() {
+			t.Run(fmt.Sprint("seed", s), func(t *testing.T) { shakeInProcess(t, s) })
+			<-slots
 		})
 	}
+	runs.Wait()
+}
+
+// A client that is closed says no goodbye, like one that is killed.
+func shakeInProcess(t *testing.T, s uint64) {
+	c, ctx := cluster.NewPlain(t, cluster.OneShard, cluster.Three...), t.Context()
+	patient := func(cfg *btrlog.Config) { cfg.Timeout = time.Minute }
+	host := func(work func(*btrlog.Client, *order.Group) error) actor {
+		return func() func() {
+			client, done := c.Client(patient), make(chan error, 1)
+			g := must(order.Open(ctx, client, "group"))(t)
+			go func() { done <- work(client, g) }()
+			kill := sync.OnceFunc(func() {
+				if len(done) > 0 && ctx.Err() == nil {
+					t.Errorf("a client has given up: %v", <-done)
+					return
+				}
+				cluster.Must(t, client.Close())
+				<-done
+			})
+			t.Cleanup(kill)
+			return kill
+		}
+	}
+	world{
+		func(log string, out io.Writer) actor {
+			return host(func(client *btrlog.Client, _ *order.Group) error {
+				return write(ctx, client, log, out)
+			})
+		},
+		host(func(_ *btrlog.Client, g *order.Group) error {
+			return g.Merge(ctx, order.MergeOptions{Takeover: 300 * time.Millisecond, Logger: cluster.Logger(t)})
+		}),
+		func(i int) actor {
+			return func() func() {
+				if c.Nodes[cluster.Three[i]] == nil {
+					c.Start(cluster.Three[i])
+				}
+				return func() { c.Stop(cluster.Three[i]) }
+			}
+		},
+		func(out io.Writer) actor {
+			return host(func(_ *btrlog.Client, g *order.Group) error {
+				return cat(ctx, g, order.ReadOptions{Follow: true}, out)
+			})
+		},
+	}.shake(t, c.Client(patient), s, func(faults int) bool { return faults < 6 })
 }
 
 func TestOrderUnderFaultsWithProcesses(t *testing.T) {
