@@ -29,8 +29,8 @@ func (n nodes) info(t *testing.T, log string) btrlog.LogInfo {
 func returns(t *testing.T, old *process.Process) {
 	t.Helper()
 	old.Resume()
-	if old.Wait() == nil || !strings.Contains(strings.ToLower(old.Stderr()), "fenced") {
-		t.Fatalf("the old host was not fenced: %s", old.Tail())
+	if err := old.Wait(); err == nil || !strings.Contains(strings.ToLower(old.Stderr()), "fenced") {
+		t.Fatalf("the old host was not fenced, but ended with %v: %s", err, old.Tail())
 	}
 }
 
