@@ -189,7 +189,7 @@ func TestOrderUnderFaultsInProcess(t *testing.T) {
 	runs.Wait()
 }
 
-// A client that is closed says no goodbye, like one that is killed.
+// shakeInProcess closes clients, which then say no goodbye, like ones that are killed.
 func shakeInProcess(t *testing.T, s uint64) {
 	c, ctx := cluster.NewPlain(t, cluster.OneShard, cluster.Three...), t.Context()
 	patient := func(cfg *btrlog.Config) { cfg.Timeout = time.Minute }
