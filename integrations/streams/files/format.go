@@ -19,8 +19,8 @@ type Format string
 const (
 	// Parquet has the columns lsn, position and data, and is compressed with Snappy.
 	Parquet Format = "parquet"
-	// JSONLines has the keys lsn, position, text and base64. A record that is UTF-8 is in text, any
-	// other in base64, and the unused key is null.
+	// JSONLines has the keys lsn, position, text and base64. A record that is UTF-8 without a zero
+	// byte is in text, any other in base64, and the unused key is null.
 	JSONLines Format = "jsonl"
 )
 
@@ -59,21 +59,22 @@ func (f Format) encode(out *bytes.Buffer, records []btrlog.Record) error {
 func appendLine(b []byte, r btrlog.Record) []byte {
 	b = strconv.AppendUint(append(b, `{"lsn":`...), uint64(r.LSN), 10)
 	b = strconv.AppendUint(append(b, `,"position":`...), uint64(r.Position), 10)
-	if !utf8.Valid(r.Data) {
+	if bytes.IndexByte(r.Data, 0) >= 0 || !utf8.Valid(r.Data) { // as text, each zero would take six bytes
 		return append(base64.StdEncoding.AppendEncode(append(b, `,"text":null,"base64":"`...), r.Data), "\"}\n"...)
 	}
 	b = append(b, `,"text":"`...)
-	for _, c := range r.Data {
-		switch {
-		case c < ' ':
+	plain := 0
+	for i, c := range r.Data {
+		if c >= ' ' && c != '"' && c != '\\' {
+			continue
+		}
+		if b, plain = append(b, r.Data[plain:i]...), i+1; c < ' ' {
 			b = append(b, '\\', 'u', '0', '0', '0'+c>>4, "0123456789abcdef"[c&15])
-		case c == '"' || c == '\\':
+		} else {
 			b = append(b, '\\', c)
-		default:
-			b = append(b, c)
 		}
 	}
-	return append(b, "\",\"base64\":null}\n"...)
+	return append(append(b, r.Data[plain:]...), "\",\"base64\":null}\n"...)
 }
 
 // lastLSN returns the LSN of a file's last row, or 0 if the file is damaged.

@@ -30,7 +30,7 @@ func mixed(t *testing.T, client *btrlog.Client, random *rand.Rand, before string
 	for i, first := 0, strings.Count(before, "\n")+1; i < count; i++ {
 		b := make([]byte, []int{0, 1, 100, 8192, 30_000}[random.IntN(5)])
 		if realdata.Fill(b, realdata.Kind(random.IntN(int(realdata.Kinds))), random.Uint64()); i%7 == 0 {
-			b = []byte("\"grüße\\\n\x00\x1f\x7f\u2028😀")
+			b = []byte("\"grüße\\\n\x01\x1f\x7f\u2028😀")
 		}
 		records[i], before = string(b), before+fmt.Sprintf("%d %.8x\n", first+i, sha256.Sum256(b))
 	}
