@@ -227,6 +227,7 @@ func TestOneTenantCannotTakeAllRoom(t *testing.T) {
 			code(t, w.tryLogin(token), nil)
 			must(w.Write([]byte("\x06\x00\x00\x00\x00\x00")))
 		}
-		equal(t, other.hangsUp(produce("other.t", batchOf(strings.Repeat("x", 100_000)))), false)
+		other.t = t
+		equal(t, other.produce("other.t", batchOf(strings.Repeat("x", 100_000))), 0)
 	})
 }

@@ -6,6 +6,7 @@ import (
 	"hash/crc32"
 	"io"
 	"net"
+	"os"
 	"strings"
 	"testing"
 	"time"
@@ -78,8 +79,8 @@ func (w *wire) ask(req kmsg.Request) kmsg.Response {
 func (w *wire) hangsUp(req kmsg.Request) bool {
 	w.send(req)
 	_, err := w.receive(req)
-	timeout, ok := err.(net.Error)
-	return err != nil && (!ok || !timeout.Timeout())
+	equal(w.t, os.IsTimeout(err), false)
+	return err != nil
 }
 
 func (w *wire) tryCreate(topic string, partitions int32, settings ...string) int16 {
