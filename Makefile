@@ -460,7 +460,7 @@ test-mount bench-mount: export BTRLOG_PG_BIN := $(abspath $(PG_BIN))
 test-mount: ## Test btrlog mount; needs root and FUSE, and .ci/mount installs the rest
 	@cd integrations/mount && go vet ./... && go test -vet=off -count=1 -parallel 6 -timeout 0 . $(MOUNT)
 
-# STREAMS='-seeds 200 -duration 5m -kills 100' is the full form.
+# STREAMS='-seeds 200 -duration 5m -kills 100' is the full form, which runs without the race detector.
 STREAMS ?=
 .PHONY: test-streams bench-streams
 test-streams: ## Test groups, exports, filters and proofs; installs DuckDB and Rust for WebAssembly
