@@ -4,4 +4,4 @@ go 1.25.0
 
 replace github.com/btrlog/btrlog => ..
 
-require github.com/btrlog/btrlog v0.0.0-20261227120208-55c9b9888671
+require github.com/btrlog/btrlog v0.0.0-20261227150446-e74d0e211123

@@ -6,6 +6,6 @@ replace github.com/btrlog/btrlog => ..
 
 require (
 	github.com/anishathalye/porcupine v1.3.1
-	github.com/btrlog/btrlog v0.0.0-20261227120208-55c9b9888671
+	github.com/btrlog/btrlog v0.0.0-20261227150446-e74d0e211123
 	golang.org/x/sys v0.47.0
 )

@@ -6,7 +6,7 @@ replace github.com/btrlog/btrlog => ../..
 
 require (
 	github.com/CycloneDX/cyclonedx-go v0.11.0
-	github.com/btrlog/btrlog v0.0.0-20261227120208-55c9b9888671
+	github.com/btrlog/btrlog v0.0.0-20261227150446-e74d0e211123
 	github.com/goreleaser/nfpm/v2 v2.46.3
 	github.com/opencontainers/go-digest v1.0.0
 	github.com/opencontainers/image-spec v1.1.1
