@@ -3,6 +3,7 @@ package kafka
 import (
 	"bufio"
 	"context"
+	"crypto/tls"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -124,7 +125,9 @@ func (c *call) read() ([]byte, error) {
 	}
 	_ = c.socket.SetReadDeadline(deadline) // if it is closed, the read says so
 	start, err := c.in.Peek(6)
-	if err != nil {
+	if _, plain := errors.AsType[tls.RecordHeaderError](err); plain {
+		return nil, fmt.Errorf("%w: the client must use TLS", errRefused)
+	} else if err != nil {
 		return nil, err
 	}
 	size := int64(binary.BigEndian.Uint32(start))

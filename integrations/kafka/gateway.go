@@ -103,7 +103,7 @@ var ErrExposed = errors.New("without credentials, a gateway listens only on loop
 func (g *gateway) listen(address string) (net.Listener, error) {
 	at, err := net.ResolveTCPAddr("tcp", address)
 	if err != nil {
-		return nil, err
+		return nil, fmt.Errorf("%w; give HOST:PORT to listen at", err)
 	}
 	if g.guard == nil && !g.Insecure && !at.IP.IsLoopback() {
 		return nil, fmt.Errorf("%s: %w", address, ErrExposed)
@@ -127,6 +127,9 @@ func (g *gateway) identity(at *net.TCPAddr) (catalog.Gateway, error) {
 	number, err := strconv.ParseUint(port, 10, 16)
 	if err != nil || number == 0 || host == "" || net.ParseIP(host).IsUnspecified() {
 		err = fmt.Errorf("clients cannot connect to %s; name an address to advertise", net.JoinHostPort(host, port))
+	}
+	if g.guard != nil && err == nil {
+		g.warn("clients will refuse this gateway's certificate; advertise one of its hosts", g.guard.Covers(host))
 	}
 	return catalog.Gateway{ID: g.ID, Host: host, Port: int32(number)}, err
 }
@@ -191,7 +194,7 @@ func (g *gateway) join(self catalog.Gateway) error {
 		case taken && time.Now().After(giveUp):
 			return fmt.Errorf("another gateway has the id %d; choose another: %v", self.ID, err)
 		case taken:
-			g.warn("waiting for the last gateway with this id to fall silent", err)
+			g.warn("a gateway with this id has not fallen silent yet; if it still runs, choose another --id", err)
 		case catalog.Passes(err):
 			giveUp = time.Now().Add(10 * g.Takeover)
 			g.warn("waiting for the cluster", err)

@@ -2,6 +2,7 @@ package kafka
 
 import (
 	"errors"
+	"fmt"
 	"slices"
 	"strings"
 	"time"
@@ -44,7 +45,7 @@ func (c *call) saslAuthenticate(req *kmsg.SASLAuthenticateRequest) *kmsg.SASLAut
 	if c.login, c.mechanism, c.loginBy = user, "", time.Now().Add(time.Second); err != nil {
 		c.hangUp = true
 		c.counters.refused.Add(1)
-		c.warn("refused a login", err)
+		c.warn("refused a login", fmt.Errorf("%v: %w", c.socket.RemoteAddr(), err))
 		return &kmsg.SASLAuthenticateResponse{ErrorCode: kerr.SaslAuthenticationFailed.Code,
 			ErrorMessage: new(err.Error())}
 	}

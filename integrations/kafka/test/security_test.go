@@ -173,6 +173,7 @@ func TestEveryRequestNeedsItsRight(t *testing.T) {
 		wait.For(t, "the end of an open connection", func() bool { return w.hangsUp(metadata(name)) })
 	}
 	equal(t, owner.hangsUp(metadata(name)), false)
+	contains(t, d.Stderr(), `"refused a login" gateway=0 error="127.0.0.1:`)
 }
 
 func TestQuotas(t *testing.T) {

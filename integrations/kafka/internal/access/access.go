@@ -82,6 +82,11 @@ func (g *Guard) TLS() *tls.Config {
 	return c
 }
 
+// Covers returns an error unless the certificate names a host.
+func (g *Guard) Covers(host string) error {
+	return g.files.Current().Certificate.Leaf.VerifyHostname(host)
+}
+
 // MaxLogs returns the quota of a topic's tenant, or 0.
 func (g *Guard) MaxLogs(topic string) int64 {
 	if g == nil {

@@ -169,9 +169,9 @@ func (s *Session) replaceIfSilent(ctx context.Context, g Gateway, r *btrlog.Read
 		_ = w.Close(ctx) // the open has fenced the session
 	}
 	if err == nil {
-		s.catalog.Logger.Warn("a gateway fell silent, and its partitions were dealt out", "gateway", g.ID)
+		s.catalog.Logger.Warn("a gateway fell silent, and its partitions were dealt out", "silent", g.ID)
 	} else if !errors.Is(err, btrlog.ErrWriterActive) && !errors.Is(err, btrlog.ErrFenced) && ctx.Err() == nil {
-		s.catalog.Logger.Warn("cannot replace a silent gateway", "gateway", g.ID, "error", err)
+		s.catalog.Logger.Warn("cannot replace a silent gateway", "silent", g.ID, "error", err)
 	}
 }
 

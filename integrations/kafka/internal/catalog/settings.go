@@ -1,6 +1,7 @@
 package catalog
 
 import (
+	"cmp"
 	"fmt"
 	"math"
 	"slices"
@@ -91,7 +92,8 @@ func (s Settings) Set(name string, value *string) error {
 		valid = err == nil && n >= k.least && n <= k.most
 	}
 	if !valid {
-		return fmt.Errorf("%w The setting %s cannot be %.100q", kerr.InvalidConfig, name, *value)
+		return fmt.Errorf("%w The setting %s cannot be %.100q; it takes %s", kerr.InvalidConfig, name, *value,
+			cmp.Or(strings.ReplaceAll(k.choices, " ", " or "), "a number such as "+k.Default))
 	}
 	s[name] = text
 	return nil
