@@ -30,22 +30,29 @@ const (
 )
 
 type origin struct {
-	Version int        `json:"version"`
-	Log     string     `json:"log_id"`
-	Format  Format     `json:"format"`
-	First   btrlog.LSN `json:"first"`
+	Version  int        `json:"version"`
+	Log      string     `json:"log_id"`
+	Format   Format     `json:"format"`
+	First    btrlog.LSN `json:"first"`
+	Filtered bool       `json:"filtered,omitempty"`
 }
 
 type sink struct {
-	folder Folder
-	format Format
-	chain  btrlog.LSN // names the next file
-	skips  []string   // the markers that are known
-	buffer bytes.Buffer
+	folder   Folder
+	format   Format
+	filtered bool
+	chain    btrlog.LSN // names the next file
+	skips    []string   // the markers that are known
+	buffer   bytes.Buffer
 }
 
 // New returns a sink for one log. Files other than the last may be deleted.
 func New(folder Folder, format Format) export.Sink { return &sink{folder: folder, format: format} }
+
+// NewFiltered is like New, for records that pass a filter. Neither continues the other's folder.
+func NewFiltered(folder Folder, format Format) export.Sink {
+	return &sink{folder: folder, format: format, filtered: true}
+}
 
 func (s *sink) name() string { return fmt.Sprintf("%020d.%s", s.chain, s.format) }
 
@@ -55,7 +62,7 @@ func (s *sink) begin(ctx context.Context, log btrlog.LogInfo) (btrlog.LSN, error
 	if s.format != Parquet && s.format != JSONLines {
 		return 0, fmt.Errorf("%w: the format is %q; choose %s or %s", btrlog.ErrInvalid, s.format, Parquet, JSONLines)
 	}
-	want, got := origin{1, log.ID.String(), s.format, log.TrimBefore}, origin{}
+	want, got := origin{1, log.ID.String(), s.format, log.TrimBefore, s.filtered}, origin{}
 	body, err := json.Marshal(want)
 	if err == nil {
 		err = s.folder.create(ctx, originName, body, always)
@@ -67,6 +74,10 @@ func (s *sink) begin(ctx context.Context, log btrlog.LogInfo) (btrlog.LSN, error
 		return 0, err
 	}
 	err = json.Unmarshal(body, &got)
+	if err == nil && got.Filtered != want.Filtered {
+		return 0, fmt.Errorf("%v would mix records with and without a filter; repeat its first export's choice, "+
+			"or choose another destination", s.folder)
+	}
 	if want.First = got.First; err != nil || got != want {
 		return 0, fmt.Errorf("%v has another log or format: %.200s; choose another destination", s.folder, body)
 	}

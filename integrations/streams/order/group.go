@@ -203,6 +203,9 @@ func (g *Group) Delete(ctx context.Context) error {
 		return fmt.Errorf("%w: the order log has other holds than its own", btrlog.ErrHeld)
 	}
 	c, err := g.lastCut(ctx)
+	for errors.Is(err, ErrNotGroup) { // a program has appended other records
+		c, err = cutAt(ctx, g.cuts, c.lsn-1)
+	}
 	for _, m := range c.members {
 		m.joins += 2 // also that of a join which was cut short
 		err = errors.Join(err, g.moveHolds(ctx, m))

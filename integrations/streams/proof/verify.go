@@ -152,6 +152,9 @@ func (a *audit) noteMissing(err error) error {
 	case btrlog.ErrDataLoss:
 	case btrlog.ErrTrimmed:
 		why = fmt.Sprintf("they were trimmed; if that was meant, verify from LSN %d", to+1)
+		if to == a.last {
+			why = "they were trimmed, so only a later checkpoint can be verified against the log"
+		}
 	case btrlog.ErrNotFound:
 		to, why = a.last, "the log ends before them, as it does after a rollback"
 	default:

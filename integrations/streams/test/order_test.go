@@ -116,3 +116,13 @@ func TestAGoneRecordIsNeverSkipped(t *testing.T) {
 	_, err := read(t, g, cold)
 	fails(t, err, nil, "place 1")
 }
+
+func TestAGroupWithAStrayRecordCanBeDeleted(t *testing.T) {
+	client, ctx := cluster.New(t, cluster.Three...).Client(), cluster.Patient(t)
+	g := must(order.Create(ctx, client, "group", btrlog.LogOptions{}))(t)
+	add(t, client, "member")
+	cluster.Must(t, g.Join(ctx, "member"))
+	add(t, client, "group", "stray")
+	cluster.Must(t, g.Delete(ctx))
+	equal(t, len(must(client.Info(ctx, "member"))(t).Holds), 0)
+}

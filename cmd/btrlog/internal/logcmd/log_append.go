@@ -64,6 +64,11 @@ func logAppend(c *cli.Connection) *cobra.Command {
 		if err != nil {
 			return err
 		}
+		for _, h := range info.Holds {
+			if h.Name == "order" && info.Options.Positions { // see docs/format/STREAMS.md
+				return cli.Usagef("%s is a group; append to one of its members", args[0])
+			}
+		}
 		in := cmd.InOrStdin()
 		if cli.IsTerminal(in) {
 			fmt.Fprintf(cmd.ErrOrStderr(), "reading %s from the terminal, end with Ctrl-D\n", o.unit())

@@ -20,6 +20,7 @@ import (
 	"github.com/btrlog/btrlog/integrations/streams/export"
 	"github.com/btrlog/btrlog/integrations/streams/files"
 	"github.com/btrlog/btrlog/integrations/streams/filter"
+	"github.com/btrlog/btrlog/integrations/streams/order"
 	"github.com/btrlog/btrlog/integrations/streams/proof"
 	"github.com/btrlog/btrlog/internal/base/input"
 	"github.com/btrlog/btrlog/objstore"
@@ -141,7 +142,7 @@ again, see 'btrlog log export'.`,
 		if err != nil {
 			return err
 		}
-		wrap := func(s export.Sink) export.Sink { return s }
+		sink := files.New
 		if cmd.Flags().Changed("filter") { // an empty name must not export unfiltered records
 			code, err := os.ReadFile(wasm)
 			if err != nil {
@@ -151,10 +152,15 @@ again, see 'btrlog log export'.`,
 			if err != nil {
 				return err
 			}
-			wrap = module.Before
+			sink = func(f files.Folder, kind files.Format) export.Sink {
+				return module.Before(files.NewFiltered(f, kind))
+			}
 		}
 		return r.run(cmd, client, logs, func(log string) (export.Sink, error) {
-			return wrap(files.New(folder(log), kind)), nil
+			if _, err := order.Open(ctx, client, log); err == nil {
+				return nil, errors.New("it is a group; export its members, or read it with 'btrlog group cat'")
+			}
+			return sink(folder(log), kind), nil
 		})
 	})
 	return cmd
