@@ -11,11 +11,11 @@ replace (
 )
 
 require (
-	github.com/btrlog/btrlog v0.0.0-20261227150446-e74d0e211123
-	github.com/btrlog/btrlog/compress/zstd v0.0.0-20261227150446-e74d0e211123
-	github.com/btrlog/btrlog/objstore/azure v0.0.0-20261227150446-e74d0e211123
-	github.com/btrlog/btrlog/objstore/gcs v0.0.0-20261227150446-e74d0e211123
-	github.com/btrlog/btrlog/objstore/s3 v0.0.0-20261227150446-e74d0e211123
+	github.com/btrlog/btrlog v0.0.0-20261227151818-f5dce12733af
+	github.com/btrlog/btrlog/compress/zstd v0.0.0-20261227151818-f5dce12733af
+	github.com/btrlog/btrlog/objstore/azure v0.0.0-20261227151818-f5dce12733af
+	github.com/btrlog/btrlog/objstore/gcs v0.0.0-20261227151818-f5dce12733af
+	github.com/btrlog/btrlog/objstore/s3 v0.0.0-20261227151818-f5dce12733af
 )
 
 require (
