@@ -2,7 +2,7 @@ package group
 
 import "github.com/btrlog/btrlog/internal/auth"
 
-// A shard's groups stop growing at these sizes: all of them, and those of one tenant.
+// shardBytes and tenantBytes are where a shard's groups stop growing: all, and one tenant's.
 const shardBytes, tenantBytes = 256 << 20, 32 << 20
 
 // full reports whether a group's tenant or shard has used so many times its room.
