@@ -5,7 +5,7 @@ go 1.26.0
 replace github.com/btrlog/btrlog => ../..
 
 require (
-	github.com/btrlog/btrlog v0.0.0-20261227151818-f5dce12733af
+	github.com/btrlog/btrlog v0.0.0-20261227152849-ea51319ce340
 	golang.org/x/exp v0.0.0-20261211212107-2c960c75c82f
 )
 
