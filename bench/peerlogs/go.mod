@@ -9,8 +9,8 @@ replace (
 )
 
 require (
-	github.com/btrlog/btrlog v0.0.0-20261227152849-ea51319ce340
-	github.com/btrlog/btrlog/bench v0.0.0-20261227152849-ea51319ce340
+	github.com/btrlog/btrlog v0.0.0-20261227153151-b29db7dd9fd0
+	github.com/btrlog/btrlog/bench v0.0.0-20261227153151-b29db7dd9fd0
 	github.com/nats-io/nats-server/v2 v2.15.2
 	github.com/nats-io/nats.go v1.55.0
 	go.etcd.io/etcd/client/v3 v3.7.3
