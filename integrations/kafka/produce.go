@@ -42,7 +42,7 @@ func (c *call) checkBatches(ctx context.Context, req *kmsg.ProduceRequest, r *km
 	began := time.Now()
 	for _, topic := range req.Topics {
 		t, err := c.topic(topic.Topic, auth.Append)
-		var rules batch.Rules
+		var limits batch.Limits
 		switch {
 		case !admitted:
 			err = errQuota
@@ -55,17 +55,17 @@ func (c *call) checkBatches(ctx context.Context, req *kmsg.ProduceRequest, r *km
 		case err == nil && t.Name == offsetsTopic:
 			err = kerr.InvalidTopicException
 		case err == nil:
-			rules = t.Settings.Rules(time.Now().UnixMilli())
+			limits = t.Settings.Limits(time.Now().UnixMilli())
 		}
 		outs := make([]kmsg.ProduceResponseTopicPartition, len(topic.Partitions))
 		r.Topics = append(r.Topics, kmsg.ProduceResponseTopic{Topic: topic.Topic, Partitions: outs})
 		for i, in := range topic.Partitions {
 			p := produced{target: c.target(t, err, in.Partition, -1), batch: in.Records, out: &outs[i],
-				stamped: rules.AppendTime != 0}
+				stamped: limits.AppendTime != 0}
 			p.out.Default()
 			if p.out.Partition, p.out.BaseOffset = in.Partition, -1; p.err == nil {
 				if p.err = kerr.RequestTimedOut; time.Since(began) < checkFor {
-					p.err = p.batch.Check(rules)
+					p.err = p.batch.Check(limits)
 				}
 			}
 			if p.err == nil {

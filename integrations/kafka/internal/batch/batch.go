@@ -81,8 +81,8 @@ func (b Batch) seal(maxTime int64) {
 	order.PutUint32(b[atCRC:], b.checksum())
 }
 
-// Rules are a topic's demands on a batch.
-type Rules struct {
+// Limits are a topic's demands on a batch.
+type Limits struct {
 	MaxBytes  int64
 	NeedsKeys bool
 	// AppendTime, if not zero, replaces the timestamps. Otherwise they must be within these bounds.
@@ -92,19 +92,19 @@ type Rules struct {
 func invalid(why string) error { return fmt.Errorf("%w %s", kerr.InvalidRecord, why) }
 
 // Check validates what a producer has sent for one partition, and corrects its highest timestamp.
-func (b Batch) Check(rules Rules) error {
+func (b Batch) Check(limits Limits) error {
 	switch first, rest := Split(b); {
 	case first == nil || len(rest) > 0 || b[atMagic] != 2:
 		return invalid("Send exactly one batch of version 2.")
-	case int64(len(b)) > rules.MaxBytes:
-		return fmt.Errorf("%w The topic's max.message.bytes is %d", kerr.MessageTooLarge, rules.MaxBytes)
+	case int64(len(b)) > limits.MaxBytes:
+		return fmt.Errorf("%w The topic's max.message.bytes is %d", kerr.MessageTooLarge, limits.MaxBytes)
 	case !b.Intact():
 		return kerr.CorruptMessage
 	case b.flags()&(transactionBit|controlBit) != 0:
 		return invalid("This gateway has no transactions.")
 	case b.Offsets() != int64(b.i32(atCount)) || b.Offsets() < 1:
 		return invalid("The count does not match the offsets.")
-	case b.flags()&appendTimeBit != 0 && rules.AppendTime == 0:
+	case b.flags()&appendTimeBit != 0 && limits.AppendTime == 0:
 		return kerr.InvalidTimestamp
 	}
 	if id, epoch, sequence := b.Producer(); id >= 0 && (sequence < 0 || epoch < 0) {
@@ -115,17 +115,17 @@ func (b Batch) Check(rules Rules) error {
 		switch {
 		case r.Offset != next:
 			return invalid("The offsets are not consecutive.")
-		case r.Key == nil && rules.NeedsKeys:
+		case r.Key == nil && limits.NeedsKeys:
 			return invalid("A compacted topic needs keys.")
-		case rules.AppendTime == 0 && r.Time != -1 && (r.Time < rules.Earliest || r.Time > rules.Latest):
+		case limits.AppendTime == 0 && r.Time != -1 && (r.Time < limits.Earliest || r.Time > limits.Latest):
 			return kerr.InvalidTimestamp
 		}
 		next, latest = next+1, max(latest, r.Time)
 		return nil
 	})
-	if err == nil && rules.AppendTime != 0 {
+	if err == nil && limits.AppendTime != 0 {
 		b[atAttributes+1] |= appendTimeBit
-		b.seal(rules.AppendTime)
+		b.seal(limits.AppendTime)
 	} else if err == nil && latest != b.MaxTime() {
 		b.seal(latest)
 	}

@@ -10,12 +10,12 @@ import (
 // FuzzBatch checks that whatever a producer gets in can be compacted.
 func FuzzBatch(f *testing.F) {
 	const records = "\x10\x00\x00\x00\x02k\x02v\x00" + "\x14\x00\x02\x02\x01\x01\x02\x02h\x02x"
-	rules := Rules{MaxBytes: MaxBytes, Earliest: math.MinInt64, Latest: math.MaxInt64}
+	limits := Limits{MaxBytes: MaxBytes, Earliest: math.MinInt64, Latest: math.MaxInt64}
 	for codec := range byte(codecZstd + 1) {
 		header := kmsg.RecordBatch{Magic: 2, Attributes: int16(codec), LastOffsetDelta: 1, NumRecords: 2}
 		data, _ := compress(codec, header.AppendTo(nil), []byte(records))
-		if Batch(data).seal(1); Batch(data).Check(rules) != nil {
-			f.Fatal(Batch(data).Check(rules))
+		if Batch(data).seal(1); Batch(data).Check(limits) != nil {
+			f.Fatal(Batch(data).Check(limits))
 		}
 		f.Add(data)
 	}
@@ -24,7 +24,7 @@ func FuzzBatch(f *testing.F) {
 		if len(b) >= headerBytes {
 			b.seal(0)
 		}
-		if b.Check(rules) != nil {
+		if b.Check(limits) != nil {
 			return
 		}
 		left := int64(0)

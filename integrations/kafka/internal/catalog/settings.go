@@ -112,9 +112,9 @@ func (s Settings) number(name string) int64 {
 	return n
 }
 
-// Rules returns the demands on a batch that arrives now.
-func (s Settings) Rules(now int64) batch.Rules {
-	r := batch.Rules{
+// Limits returns the demands on a batch that arrives now.
+func (s Settings) Limits(now int64) batch.Limits {
+	r := batch.Limits{
 		MaxBytes:  min(s.number("max.message.bytes"), batch.MaxBytes),
 		NeedsKeys: strings.Contains(s.Get("cleanup.policy"), "compact"),
 		Earliest:  now - s.number("message.timestamp.before.max.ms"),
