@@ -55,8 +55,7 @@ func Command() *cobra.Command {
 	conn.Flags(cmd)
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		signal.Ignore(syscall.SIGPIPE) // keep serving if nobody reads the output
-		level := cli.OrElse(conn.Verbose, slog.LevelDebug, slog.LevelWarn)
-		cfg.Logger = slog.New(slog.NewTextHandler(cmd.ErrOrStderr(), &slog.HandlerOptions{Level: level}))
+		cfg.Logger = cli.DaemonLogger(cmd, conn.Verbose, false, slog.LevelWarn)
 		cfg.Credentials, conn.Logger = conn.Credentials.Dir, slog.New(quiet{cfg.Logger.Handler()})
 		cfg.Ready = func(address string) {
 			_, _ = fmt.Fprintf(cmd.OutOrStdout(), "btrlog kafka: gateway %d serves at %s\n", cfg.ID, address)
