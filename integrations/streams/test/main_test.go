@@ -19,10 +19,10 @@ import (
 
 var (
 	seed       = flag.Uint64("seed", 1, "the first seed")
-	seeds      = flag.Uint64("seeds", 2, "runs of a group in this process")
+	seeds      = flag.Uint64("seeds", 4, "runs of a group in this process")
 	together   = flag.Int("together", 1, "how many of those seeds run at once")
-	duration   = flag.Duration("duration", 10*time.Second, "of a group's run with processes")
-	kills      = flag.Int("kills", 10, "of the exporter, for each format")
+	duration   = flag.Duration("duration", 15*time.Second, "of a group's run with processes")
+	kills      = flag.Int("kills", 15, "of the exporter, for each format")
 	rustFilter = flag.String("rust-filter", "", "the compiled example in Rust")
 )
 
