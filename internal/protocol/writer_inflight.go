@@ -20,6 +20,8 @@ package protocol
 //     datagrams are uncommitted. A busy writer then makes a few large sends. With less data in
 //     flight, records would wait too long for such a send to fill. With far more, the limit doubles
 //     (FL5).
+//   - In a burst, only one send is in flight under FL1, and FL5's limit applies at once. The driver
+//     declares a burst while records come quickly and nobody waits for them (FL7).
 //
 // This is Minshall's variant of Nagle's algorithm (RFC 896), with K small sends in flight instead
 // of one. A record waits for at most about 1/K of a round trip, and each round trip has at most K
@@ -35,6 +37,7 @@ type inFlight struct {
 	heldBytes int             // encoded size of the held records
 	count     int             // number of sends in flight that did not fill a datagram
 	ends      [maxFlights]LSN // last LSN of each such send, oldest first
+	burst     bool
 }
 
 const (
@@ -66,11 +69,27 @@ func (f *inFlight) dropCommitted(committed LSN) {
 // Held returns the number of records that have an LSN but have not been sent yet.
 func (w *Writer) Held() int { return int(w.next - 1 - w.inFlight.lastSent) }
 
+// InBurst reports whether rule FL7 applies.
+func (w *Writer) InBurst() bool { return w.inFlight.burst }
+
+// SetBurst begins or ends a burst (FL7). At its end, the held records are sent if FL1 allows it.
+func (w *Writer) SetBurst(now Time, on bool) {
+	ends := w.inFlight.burst && !on
+	if w.inFlight.burst = on; ends && w.err == nil {
+		w.sendAfterCommit(now)
+	}
+}
+
+// maySend reports whether another small send may be in flight.
+func (w *Writer) maySend() bool {
+	return w.inFlight.count == 0 || w.inFlight.count < w.cfg.Flights && !w.inFlight.burst
+}
+
 // fits reports whether further records, with the given count and total size in bytes, fit into one
 // datagram with the held records.
 func (w *Writer) fits(count, size int) bool {
 	limit := w.cfg.BlockBytes
-	if w.wideBlockBytes > limit && w.uncommittedBytes > widenAbove*limit {
+	if w.wideBlockBytes > limit && (w.inFlight.burst || w.uncommittedBytes > widenAbove*limit) {
 		limit = min(max(w.wideBlockBytes, w.uncommittedBytes/8), 2*w.wideBlockBytes)
 	}
 	return w.inFlight.heldBytes+size <= limit && w.Held()+count <= MaxBatchRecords
@@ -88,7 +107,7 @@ func (w *Writer) sendHeldIfFull(now Time, count, size int) {
 func (w *Writer) sendOrHold(now Time, count, size int) {
 	w.inFlight.heldBytes += size
 	switch {
-	case w.inFlight.count < w.cfg.Flights:
+	case w.maySend():
 		w.sendHeld(now)
 		w.inFlight.begin(w.inFlight.lastSent, w.committed)
 	case !w.fits(count, size): // another one of this size would not fit
@@ -99,7 +118,7 @@ func (w *Writer) sendOrHold(now Time, count, size int) {
 // sendAfterCommit sends the held records if a send in flight has committed (FL2).
 func (w *Writer) sendAfterCommit(now Time) {
 	w.inFlight.dropCommitted(w.committed)
-	if w.inFlight.heldBytes > 0 && w.inFlight.count < w.cfg.Flights {
+	if w.inFlight.heldBytes > 0 && w.maySend() {
 		w.sendHeld(now)
 		w.inFlight.begin(w.inFlight.lastSent, w.committed)
 	}

@@ -168,3 +168,24 @@ func TestWideSendsGrowWithTheBytesInFlight(t *testing.T) {
 		t.Errorf("the sends have %v records", runs)
 	}
 }
+
+// This test covers FL7.
+func TestBurst(t *testing.T) {
+	const now, size = Millisecond, 100
+	w := testWriter(t, 3, 2, func(c *WriterConfig) {
+		c.Flights, c.BlockBytes, c.Settings.Window, c.Settings.SegmentBytes = 4, 2*EncodedSize(size), 1000, 1<<20
+	})
+	w.Widen(10 * EncodedSize(size))
+	w.SetBurst(now, true)
+	appendN(t, w, now, 14, size)
+	flightSends(t, w, Range{1, 1}, Range{2, 11})
+	w.HandleAck(now, okAck(1, 1, 1))
+	w.HandleAck(now, okAck(2, 1, 1))
+	flightSends(t, w, Range{12, 14})
+	appendN(t, w, now, 3, size)
+	flightSends(t, w)
+	w.SetBurst(now, false)
+	flightSends(t, w, Range{15, 17})
+	appendN(t, w, now, 1, size)
+	flightSends(t, w, Range{18, 18})
+}

@@ -213,7 +213,10 @@ func (w *Writer) Sync(ctx context.Context, lsn protocol.LSN) error {
 		w.mu.Unlock()
 		return w.lost(op, lsn)
 	}
+	var out transport.Outbox
+	w.endBurst(&out)
 	w.mu.Unlock()
+	w.client.Transport.Send(&out)
 
 	if w.client.Transport.ReceiveUntil(func() bool { return w.Committed() >= lsn }) {
 		return nil

@@ -73,6 +73,7 @@ type Writer struct {
 	closeErr    *failure.Error // the result of the first Close
 	sealed      bool
 	reopening   bool // Reopen has acquired an epoch but not yet activated it
+	burst       burst
 	progress    progress
 	mending     mending
 	account     account
@@ -191,8 +192,11 @@ func (w *Writer) append(
 	var out transport.Outbox
 	w.mu.Lock()
 	first, last, err = w.appendLocked(&out, pos, rec, recs, 0, by)
-	if err == errNoSpace && w.machine.Full() {
-		w.windowFull.Store(true)
+	if err == errNoSpace {
+		w.endBurst(&out)
+		if w.machine.Full() {
+			w.windowFull.Store(true)
+		}
 	}
 	w.mu.Unlock()
 	w.client.Transport.Send(&out)
@@ -242,6 +246,7 @@ func (w *Writer) appendLocked(
 	w.tracer.begin(w.id, w.machine.Epoch(), first, last, now, stamp.queued)
 	w.client.Counters.Appended[w.mode].Add(uint64(last - first + 1))
 	w.unsentBytes += size
+	w.machine.SetBurst(now, w.burst.note(now) && w.callbacks.fns == nil)
 	w.account.granted = 0
 	w.settle()
 	w.sendOrDefer(now, out)
