@@ -486,7 +486,7 @@ test-bindings: ## Lint and test libbtrlog, its five languages and three engines;
 		go test -C bindings -vet=off ./internal/guest'
 bench-bindings: build ## Compare each language with Go, SlateDB with its own WAL, and run YCSB-A; 3 minutes
 	@go build -C bindings -o ../.cache/bench-bindings ./bench/compare
-	@BTRLOG_BIN=bin/btrlog .ci/bindings unshare -n sh -c 'ip link set lo mtu 1500 up && exec .cache/bench-bindings'
+	@BTRLOG_BIN=bin/btrlog .ci/bindings unshare -n sh -c 'ip link set lo mtu 1500 up && exec .cache/bench-bindings $(BINDINGS)'
 
 .PHONY: test-doctor
 test-doctor: ## Test btrlog doctor on bad disks and networks; needs root, ip and nft

@@ -41,13 +41,15 @@ $(WORK)/go.a: always
 	@$(GO) build -buildmode=c-archive -trimpath -buildvcs=false -ldflags=-w $(TAGS) -o $(WORK)/exports.a ./internal/exports
 	@cmp -s $(WORK)/exports.a $@ || cp $(WORK)/exports.a $@
 
-# c/gate.c starts the runtime, through the only entry of .init_array.
-$(WORK)/go.o: $(WORK)/go.a
+# c/gate.c starts the runtime, through the only entry of .init_array, and edits its table of signals.
+$(WORK)/go.o: $(WORK)/go.a Makefile
 	@$(CROSS)ld -r -d -S --whole-archive $< -o $@
 	@[ "$$($(CROSS)size -A $@ | awk '/^\.((pre)?init_array|ctors)/ { print $$1, $$2 }')" = '.init_array 8' ] || \
 		{ echo 'this version of Go starts its runtime in another way; c/gate.c must be adapted'; exit 1; }
-	@$(CROSS)objcopy --rename-section .init_array=.data.rel.ro.go_entry $@
-	@$(CROSS)objcopy --add-symbol go_entry=.data.rel.ro.go_entry:0,global,object $@
+	@[ "$$($(CROSS)nm -P $@ | awk '$$1 == "runtime.sigtable" { print $$2, $$4 }')" = 'd 618' ] || \
+		{ echo 'this version of Go has another table of signals; c/gate.c must be adapted'; exit 1; }
+	@$(CROSS)objcopy --rename-section .init_array=.data.rel.ro.go_entry --redefine-sym runtime.sigtable=go_signals $@
+	@$(CROSS)objcopy --add-symbol go_entry=.data.rel.ro.go_entry:0,global,object --globalize-symbol go_signals $@
 
 # One object, in which only the header's functions are global. SHIM_FLAGS is for sanitizers.
 $(WORK)/btrlog.o $(WORK)/checked.o: $(WORK)/go.o $(wildcard c/*.[ch] c/include/*.h)

@@ -20,10 +20,18 @@
 
 extern void (*const go_entry)(int argc, char **argv);
 
+/* The runtime's sigtable, by signal number. The Makefile exposes it, and checks its size. */
+enum { SIGNALS = 65 };
+extern struct {
+  int32_t flags;
+  GoString name;
+} go_signals[SIGNALS];
+
 enum { IDLE, RUNNING, FORKED };
 static atomic_int state = IDLE;
 static pthread_once_t once = PTHREAD_ONCE_INIT;
 static sigset_t asynchronous;
+static _Thread_local int blocked_for_good;
 static char **volatile arguments; /* the runtime reads them for ever */
 
 int gate_refuse(btrlog_error *error, int code, const char *message) {
@@ -76,6 +84,12 @@ static void start(void) {
   sigfillset(&asynchronous);
   for (size_t i = 0; i < sizeof needed / sizeof *needed; i++) sigdelset(&asynchronous, needed[i]);
 
+  /* Go leaves a signal without flags alone. Otherwise it would move the host's handler to a stack of 32 KiB, and its
+   * threads would unblock SIGCHLD, SIGPROF and SIGRTMIN. */
+  for (int number = 1; number < SIGNALS; number++) {
+    if (sigismember(&asynchronous, number) == 1) go_signals[number].flags = 0;
+  }
+
   /* Go's threads inherit this mask, so they take no signal that the host waits for. */
   sigset_t all, saved;
   sigfillset(&all);
@@ -122,9 +136,18 @@ int gate_enter(sigset_t *saved, btrlog_error *error) {
                          "fork before the first call, or exec a new program");
     default:
       /* A handler without SA_ONSTACK would run on a goroutine's small stack. */
-      pthread_sigmask(SIG_BLOCK, &asynchronous, saved);
+      if (!blocked_for_good) pthread_sigmask(SIG_BLOCK, &asynchronous, saved);
       return BTRLOG_OK;
   }
 }
 
-void gate_leave(const sigset_t *saved) { pthread_sigmask(SIG_SETMASK, saved, NULL); }
+void gate_leave(const sigset_t *saved) {
+  if (!blocked_for_good) pthread_sigmask(SIG_SETMASK, saved, NULL);
+}
+
+int btrlog_block_signals(btrlog_error *error) {
+  sigset_t saved;
+  int code = gate_enter(&saved, error);
+  if (code == BTRLOG_OK) blocked_for_good = 1;
+  return code;
+}

@@ -22,12 +22,16 @@ var (
 	tmpfs  = flag.String("tmpfs", "/dev/shm", "`directory` for the nodes that the languages use")
 	disk   = flag.String("disk", "/var/tmp", "`directory` for the nodes that the engines use")
 	blocks = flag.Int("blocks", 21, "interleaved blocks for each language")
+	only   = flag.String("only", "", "measure one `part`: blocking, pipelined or engines")
 )
 
 func main() {
 	flag.Parse()
 	var rows stats.Rows
-	err := errors.Join(withNodes(*tmpfs, &rows, languages), withNodes(*disk, &rows, engines))
+	err := withNodes(*tmpfs, &rows, languages)
+	if err == nil && wanted("engines") {
+		err = withNodes(*disk, &rows, engines)
+	}
 	build.Cleanup()
 	fmt.Print(rows.Table())
 	if err = errors.Join(err, rows.Missed()); err != nil {
@@ -35,6 +39,8 @@ func main() {
 		os.Exit(1)
 	}
 }
+
+func wanted(part string) bool { return *only == "" || *only == part }
 
 func withNodes(parent string, rows *stats.Rows, measure func(*process.Group, *stats.Rows) error) (err error) {
 	var g process.Group
@@ -65,6 +71,16 @@ func languages(g *process.Group, rows *stats.Rows) (err error) {
 	if err != nil {
 		return err
 	}
+	if wanted("blocking") {
+		err = blocking(g, w, rows)
+	}
+	if err == nil && wanted("pipelined") {
+		err = pipelined(g, w, rows)
+	}
+	return err
+}
+
+func blocking(g *process.Group, w *btrlog.Writer, rows *stats.Rows) error {
 	for _, l := range []struct {
 		name      string
 		must, aim float64
@@ -77,14 +93,26 @@ func languages(g *process.Group, rows *stats.Rows) (err error) {
 		rows.AtMost(fmt.Sprintf("append and sync, %s over Go: %.0f and %.0f µs", l.name, r.A/1e3, r.B/1e3), r, l.must,
 			l.aim)
 	}
-	other, own, err := interleave(g, w, "c", 1, 50_000)
-	rows.AtLeast("pipelined appends a second, c over Go", stats.Compare(own, other), 0.6, 0.9)
-	return err
+	return nil
+}
+
+func pipelined(g *process.Group, w *btrlog.Writer, rows *stats.Rows) error {
+	const appends = 50_000
+	for _, setup := range [][]string{nil, {"block-signals"}} {
+		other, own, err := interleave(g, w, "c", 1, appends, setup...)
+		if err != nil {
+			return err
+		}
+		r := stats.Compare(own, other)
+		rows.AtLeast(fmt.Sprintf("pipelined appends, %s over Go: %.0f and %.0f a second",
+			strings.Join(append([]string{"c"}, setup...), " after "), appends*1e9/r.B, appends*1e9/r.A), r, 0.6, 0.9)
+	}
+	return nil
 }
 
 // interleave returns each block's median time for some appends and one sync.
 func interleave(
-	g *process.Group, w *btrlog.Writer, language string, rounds, appends int,
+	g *process.Group, w *btrlog.Writer, language string, rounds, appends int, setup ...string,
 ) (other, own []float64, _ error) {
 	const warmUp = 10 // blocks, for Java's compiler
 	fmt.Println("measuring", language)
@@ -93,8 +121,8 @@ func interleave(
 		return nil, nil, err
 	}
 	defer d.Kill()
-	log := fmt.Sprint(language, appends)
-	for _, command := range []string{"connect nodes " + g.Nodes[0].Address, "create " + log, "writer " + log} {
+	log := fmt.Sprint(language, d.Pid)
+	for _, command := range append(setup, "connect nodes "+g.Nodes[0].Address, "create "+log, "writer "+log) {
 		if _, err := d.Do(command); err != nil {
 			return nil, nil, err
 		}

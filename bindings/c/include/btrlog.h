@@ -89,6 +89,11 @@ uint32_t btrlog_abi(void);
 const char *btrlog_version(void);
 const char *btrlog_code_name(int code);
 
+/* Each call blocks its thread's signals and restores them, which takes longer than a small append. This blocks them for
+ * the rest of the thread's life instead, except for faults, SIGPIPE and SIGURG. It suits the workers of a program that
+ * has another thread for signals. Never unblock them. Threads and processes that this thread starts inherit its mask. */
+int btrlog_block_signals(btrlog_error *error);
+
 /* ---- Clients. One can serve all logs of a process. ---- */
 
 /* Set either "nodes" or "store".

@@ -94,6 +94,8 @@ inline Fields fields(const std::string& text) {
 
 }  // namespace detail
 
+inline void block_signals() { detail::check(btrlog_block_signals); }
+
 // Owns one handle.
 class Handle {
  public:

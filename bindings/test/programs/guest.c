@@ -1,7 +1,10 @@
 /* The ways in which Go's runtime could harm its host. */
 #include <signal.h>
 #include <stdatomic.h>
+#include <sys/auxv.h>
+#include <sys/mman.h>
 #include <sys/resource.h>
+#include <sys/syscall.h>
 #include <sys/time.h>
 #include <sys/wait.h>
 #include <ucontext.h>
@@ -60,7 +63,7 @@ static void fork_with_writer(void) {
 
 static void signals_blocked_later(void) {
   open_log("0");
-  const int signals[] = {SIGTERM, SIGINT, SIGHUP, SIGUSR1, SIGUSR2, SIGALRM, SIGQUIT};
+  const int signals[] = {SIGTERM, SIGINT, SIGHUP, SIGUSR1, SIGUSR2, SIGALRM, SIGQUIT, SIGCHLD, SIGPROF, SIGRTMIN};
   for (size_t i = 0; i < sizeof signals / sizeof *signals; i++) {
     sigset_t set, before;
     int got;
@@ -86,6 +89,64 @@ static void handler_without_onstack(void) {
   CHECK(sigaction(SIGALRM, &(struct sigaction){.sa_handler = large_handler}, NULL) == 0);
   CHECK(setitimer(ITIMER_REAL, &(struct itimerval){{0, 500}, {0, 500}}, NULL) == 0);
   while (handled < 500) commit("x");
+}
+
+static void handler_on_own_stack(int number) {
+  stack_t stack;
+  if (sigaltstack(NULL, &stack) != 0 || stack.ss_flags & SS_ONSTACK) _Exit(3);
+  large_handler(number);
+}
+
+/* Go gives each calling thread a signal stack of 32 KiB, and would move all existing handlers to it. */
+static void handler_before_start(void) {
+  CHECK(sigaction(SIGUSR1, &(struct sigaction){.sa_handler = handler_on_own_stack}, NULL) == 0);
+  open_log("0");
+  CHECK(raise(SIGUSR1) == 0 && handled == 1 && commit("x") == 1);
+}
+
+static void *without_signals(void *unused) {
+  CHECK(btrlog_block_signals(&e) == BTRLOG_OK && btrlog_block_signals(&e) == BTRLOG_OK);
+  CHECK(raise(SIGUSR1) == 0 && raise(SIGPROF) == 0 && commit("x") == 1 && handled == 0);
+  pid_t child = fork();
+  if (child == 0) _Exit(btrlog_heartbeat(writer, NULL));
+  CHECK(WEXITSTATUS(status_of(child)) == BTRLOG_FORKED);
+  return unused;
+}
+
+static void signals_blocked_for_good(void) {
+  open_log("0");
+  const struct sigaction large = {.sa_handler = large_handler};
+  CHECK(sigaction(SIGUSR1, &large, NULL) == 0 && sigaction(SIGPROF, &large, NULL) == 0);
+  pthread_t thread;
+  CHECK(pthread_create(&thread, NULL, without_signals, NULL) == 0 && pthread_join(thread, NULL) == 0);
+  int before = handled;
+  CHECK(commit("x") == 2 && raise(SIGUSR1) == 0 && handled > before);
+}
+
+/* Like a thread of Rust, this one has a small signal stack, and frees it before Go hears of its end. */
+static void *short_lived(void *id) {
+  size_t size = getauxval(AT_MINSIGSTKSZ) > 8192 ? getauxval(AT_MINSIGSTKSZ) : 8192, guard = getpagesize();
+  char *stack = mmap(NULL, guard + size, PROT_READ | PROT_WRITE, MAP_PRIVATE | MAP_ANONYMOUS, -1, 0);
+  CHECK(stack != MAP_FAILED && mprotect(stack, guard, PROT_NONE) == 0);
+  CHECK(sigaltstack(&(stack_t){.ss_sp = stack + guard, .ss_size = size}, NULL) == 0);
+  *(atomic_int *)id = gettid();
+  OK(append, writer, "x", 1, T, &(uint64_t){0});
+  CHECK(sigaltstack(&(stack_t){.ss_flags = SS_DISABLE, .ss_size = size}, NULL) == 0);
+  CHECK(munmap(stack, guard + size) == 0);
+  return NULL;
+}
+
+/* Go's request to preempt a thread can arrive at any time, also after the call. */
+static void threads_end(void) {
+  open_log("0");
+  for (int i = 0; i < 1000; i++) {
+    pthread_t thread;
+    atomic_int id = 0;
+    CHECK(pthread_create(&thread, NULL, short_lived, &id) == 0);
+    for (int tries = 0; tries < 100 && (!id || syscall(SYS_tgkill, getpid(), id, SIGURG) == 0); tries++) usleep(1);
+    CHECK(pthread_join(thread, NULL) == 0);
+  }
+  CHECK(commit("x") == 1001);
 }
 
 static void signal_in_a_long_wait(void) {
@@ -144,6 +205,9 @@ int main(int argc, char **argv) {
       {"fork-with-writer", fork_with_writer},
       {"signals-blocked-later", signals_blocked_later},
       {"handler-without-onstack", handler_without_onstack},
+      {"handler-before-start", handler_before_start},
+      {"signals-blocked-for-good", signals_blocked_for_good},
+      {"threads-end", threads_end},
       {"signal-in-a-long-wait", signal_in_a_long_wait},
       {"limits", limits},
 #ifdef __GLIBC__

@@ -160,6 +160,7 @@ unsafe extern "C" {
     pub fn btrlog_abi() -> u32;
     pub fn btrlog_version() -> *const c_char;
     pub fn btrlog_code_name(code: c_int) -> *const c_char;
+    pub fn btrlog_block_signals(error: *mut btrlog_error) -> c_int;
     pub fn btrlog_connect(
         options: btrlog_options,
         timeout: i64,

@@ -28,3 +28,13 @@ pub type Fields = std::collections::BTreeMap<String, String>;
 
 /// The limit for a record or a batch. A position takes 8 of these bytes, and encryption 41.
 pub const MAX_RECORD_BYTES: usize = sys::BTRLOG_MAX_RECORD_BYTES;
+
+/// Blocks this thread's signals for the rest of its life, which saves each of its calls two system calls. Another
+/// thread must receive them. Threads and processes that this thread starts inherit its mask.
+///
+/// # Safety
+/// Nothing may unblock signals on this thread afterwards.
+pub unsafe fn block_signals() -> Result<()> {
+    // SAFETY: the error is valid.
+    error::check(|e| unsafe { sys::btrlog_block_signals(e) })
+}
