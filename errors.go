@@ -40,7 +40,7 @@ var (
 	// LSN.
 	ErrTrimmed = failure.ErrTrimmed
 	// ErrHeld means that a [Hold] forbids a trim or a deletion. Nothing was removed. The message
-	// names the hold.
+	// names the hold, and [Error.From] is the first record that it keeps.
 	ErrHeld = failure.ErrHeld
 	// ErrDataLoss means that committed records are missing from both the nodes and the archive.
 	// Error.From and Error.To give the range. Alert an operator.

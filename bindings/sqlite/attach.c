@@ -222,7 +222,10 @@ static int synchronize(Database *db, int flags, int fd, btrlog_handle *reader) {
   }
   if (!base) return writes ? import(db, fd, file.st_size) : fail(db, SQLITE_CANTOPEN, "the log holds no database");
   rc = marker.lsn && marker.lsn + 1 >= base ? catch_up(db, *reader, fd, marker) : restore(db, *reader, fd, &file, base);
-  if (rc == SQLITE_OK && writes && base > oldest) btrlog_trim(db->writer, NULL, base, BTRLOG_DEFAULT, NULL);
+  if (rc == SQLITE_OK && writes && base > oldest &&
+      btrlog_trim(db->writer, NULL, base, BTRLOG_DEFAULT, &e) == BTRLOG_HELD) {
+    btrlog_trim(db->writer, NULL, e.from, BTRLOG_DEFAULT, NULL);
+  }
   return rc;
 }
 

@@ -51,6 +51,23 @@ func TestSQLiteHoldsAThousandDatabases(t *testing.T) {
 	}
 }
 
+// An exporter's hold is always somewhat behind. It must not stop the trims altogether.
+func TestSQLiteTrimsUpToAHold(t *testing.T) {
+	n, file := startNodes(t, nil), t.TempDir()+"/db"
+	client := n.client(t)
+	n.btrlog(t, "log", "create", "db")
+	cluster.Must(t, client.SetHold(cluster.Patient(t), "db", btrlog.Hold{Name: "export", From: 2}))
+	host := process.MustStart(t, n.sqliteHost(file, "db", ""))
+	cluster.Must(t, host.Await(t.Context(), "a trim", func() bool {
+		info, err := client.Info(cluster.Patient(t), "db")
+		return err == nil && info.TrimBefore == 2
+	}))
+	host.Kill()
+	cluster.Must(t, client.SetHold(cluster.Patient(t), "db", btrlog.Hold{Name: "export", From: 3}))
+	equal(t, run(t, n.sqlite(file, "db", "PRAGMA integrity_check")), "ok")
+	equal(t, n.info(t, "db").TrimBefore, 3)
+}
+
 func TestSQLiteImportsAndChangesModes(t *testing.T) {
 	n, dir := startNodes(t, nil), t.TempDir()
 	run(t, exec.Command("sqlite3", dir+"/a",

@@ -353,7 +353,7 @@ func (fs *FS) Needed() btrlog.LSN {
 // before you took that checkpoint. Store the checkpoint safely before you trim, or losing the host
 // will also lose the trimmed writes.
 //
-// Trim never removes a file that Pebble still uses. It returns the same errors as
+// Trim never removes a file that Pebble still uses or that a btrlog.Hold keeps. It can fail like
 // btrlog.Writer.Trim, and it is safe to repeat the call.
 func (fs *FS) Trim(ctx context.Context, before btrlog.LSN) error {
 	before = min(before, fs.Needed())
@@ -369,6 +369,9 @@ func (fs *FS) Trim(ctx context.Context, before btrlog.LSN) error {
 		return nil
 	}
 	if err := fs.writer.Trim(ctx, cut); err != nil {
+		if e := new(btrlog.Error); errors.As(err, &e) && e.Kind == btrlog.ErrHeld && e.From < cut {
+			return fs.Trim(ctx, e.From)
+		}
 		return err
 	}
 	fs.mu.Lock()

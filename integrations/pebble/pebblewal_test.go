@@ -101,6 +101,23 @@ func TestTrimKeepsWhatACheckpointNeeds(t *testing.T) {
 	expect(t, db, 1200)
 }
 
+func TestTrimGoesUpToAHold(t *testing.T) {
+	c, disk := newCluster(t), vfs.NewMem()
+	db, fs := c.open(disk)
+	fill(t, db, 0, 300)
+	check(t, db.Flush())
+	file := fs.Needed()
+	check(t, c.client.SetHold(t.Context(), logName, btrlog.Hold{Name: "export", From: file + 1}))
+	fill(t, db, 300, 1200)
+	check(t, errors.Join(db.Flush(), fs.Trim(t.Context(), fs.Needed()), db.Close()))
+	info, err := c.client.Info(t.Context(), logName)
+	if check(t, err); info.TrimBefore != file || file <= 1 {
+		t.Fatalf("the log is trimmed below %d, and the held file begins at %d", info.TrimBefore, file)
+	}
+	db, _ = c.open(disk)
+	expect(t, db, 1200)
+}
+
 func TestTrimSparesUnflushedWrites(t *testing.T) {
 	c, disk := newCluster(t), vfs.NewMem()
 	db, fs := c.open(disk)

@@ -150,6 +150,23 @@ func TestRetentionTrimsOnlyBelowTheOldestKeptBackup(t *testing.T) {
 	v.restores("1 99", "--timeline=1")
 }
 
+func TestRetentionTrimsUpToAHold(t *testing.T) {
+	v := newVault(t, pgtest.Options{})
+	v.insert(1)
+	v.follow(v.db)
+	v.insert(2)
+	s := v.snapshot()
+	v.follow(v.db)
+	v.backup()
+	for _, from := range []btrlog.LSN{1, s.end.catalogAt + 1} {
+		v.check(v.client.SetHold(v.ctx, s.info.Name, btrlog.Hold{Name: "export", From: from}))
+		if v.prune(Retention{Keep: 1}, 0); v.snapshot().info.TrimBefore != max(from-1, 1) {
+			t.Fatalf("with a hold at %d, the log begins at %d", from, v.snapshot().info.TrimBefore)
+		}
+	}
+	v.restores("1 2")
+}
+
 func TestRetentionSparesABackupInProgress(t *testing.T) {
 	v := newVault(t, pgtest.Options{})
 	await, release := v.stall(isBackupPart)

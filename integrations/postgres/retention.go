@@ -73,7 +73,7 @@ func pruneAt(ctx context.Context, client *btrlog.Client, log string, r Retention
 	if err != nil || r == (Retention{}) || len(index.Backups) == 0 || s.end.endPosition() == 0 {
 		return expired, err
 	}
-	return expired, s.trimBefore(ctx, s.neededBy(index))
+	return expired, s.trimUnheld(ctx, s.neededBy(index))
 }
 
 // discard spares the expired backups on which a kept or a running one builds.

@@ -108,6 +108,19 @@ func (s *Snapshot) neededBy(index *backupIndex) btrlog.Position {
 	return needed
 }
 
+// trimUnheld is like trimBefore, but goes only as far as the log's holds allow.
+func (s *Snapshot) trimUnheld(ctx context.Context, position btrlog.Position) error {
+	var e *btrlog.Error
+	if err := s.trimBefore(ctx, position); !errors.As(err, &e) || e.Kind != btrlog.ErrHeld {
+		return err
+	}
+	end, _, err := s.record(ctx, e.From)
+	if err != nil || end == 0 {
+		return err
+	}
+	return s.trimBefore(ctx, min(position, end-1))
+}
+
 func (s *Snapshot) trimBefore(ctx context.Context, position btrlog.Position) error {
 	// Keep the catalog of the first kept chunk, not just the latest one. If the nodes are lost, any
 	// chunk may become the end of the log.

@@ -71,8 +71,10 @@ func (r *LogRecord) HeldBelow(point protocol.LSN) error {
 		return nil
 	}
 	h := slices.MinFunc(r.Holds, func(a, b Hold) int { return cmp.Compare(a.From, b.From) })
-	return logOperation("remove records of", r.Name).err(ErrHeld,
+	err := logOperation("remove records of", r.Name).err(ErrHeld,
 		fmt.Errorf("the hold %s, set by %s, keeps the records from LSN %d on", h.Name, h.Holder, h.From))
+	err.Held = h.From
+	return err
 }
 
 // Unheld returns ErrHeld if the log has any hold.

@@ -123,6 +123,7 @@ type Error struct {
 	Object string         // log "orders", node "n1", …
 	Kind   error          // one of the Err variables
 	Epoch  protocol.Epoch // the owner's epoch, set with ErrFenced
+	Held   protocol.LSN   // the first held record, set with ErrHeld
 	Err    error          // the cause; may be nil
 }
 

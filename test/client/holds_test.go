@@ -39,6 +39,9 @@ func TestHoldsStopTrimsAndDeletions(t *testing.T) {
 	w := c.Writer(client, "a.log")
 	for _, err := range []error{w.Trim(ctx, 4), client.TrimPosition(ctx, "a.log", 31), client.Delete(ctx, "a.log")} {
 		failsWith(t, btrlog.ErrHeld, err)
+		if e := new(btrlog.Error); !errors.As(err, &e) || e.From != hold.From {
+			t.Errorf("From is %d: %v", e.From, err)
+		}
 	}
 	cluster.Must(t, w.Trim(ctx, 3)) // the refused deletion has fenced nobody
 	failsWith(t, btrlog.ErrTrimmed, client.SetHold(ctx, "a.log", btrlog.Hold{Name: "late", From: 2}))

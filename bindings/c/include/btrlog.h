@@ -56,7 +56,7 @@ enum btrlog_code {
   BTRLOG_FORKED = 16,       /* this process was forked from one that had used the library */
   BTRLOG_SHORT_BUFFER = 17, /* see btrlog_next */
   BTRLOG_END = 18,          /* the scan is complete */
-  BTRLOG_HELD = 19          /* a hold forbids the trim or the deletion; nothing was removed */
+  BTRLOG_HELD = 19          /* a hold keeps the records from "from" on; nothing was removed */
 };
 
 /* The strings end with a zero byte. One that does not fit ends with "...". */

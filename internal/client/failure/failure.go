@@ -236,7 +236,7 @@ func Wrap(op, log string, err error) error {
 		RetryAfter: RetryAfter(err)}
 	var m *meta.Error
 	if errors.As(err, &m) {
-		out.Epoch = m.Epoch
+		out.Epoch, out.From = m.Epoch, m.Held
 	}
 	if e != nil {
 		out.From, out.To, out.Epoch, out.Missing, out.Replaced = e.From, e.To, e.Epoch, e.Missing, e.Replaced

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use btrlog::{Client, Config};
+use btrlog::{Client, Config, Hold};
 use btrlog_slatedb::{Wal, Wals};
 use slatedb::admin::{AdminBuilder, CloneSourceSpec};
 use slatedb::config::{CheckpointOptions, CheckpointScope, FlushOptions, FlushType, GarbageCollectorOptions};
@@ -90,7 +90,10 @@ async fn traits(client: Client, wals: Wals, store: Store) -> Result {
     assert!(db.get("later").await?.is_some() && db.get("refused").await?.is_none());
     db.close().await?;
 
-    for (age, dry_run, want) in [(0, true, "1"), (3600, false, "1"), (0, false, "12")] {
+    for (age, dry_run, hold, want) in
+        [(0, true, 5, "1"), (3600, false, 5, "1"), (0, false, 5, "5"), (0, false, 13, "12")]
+    {
+        client.set_hold(wal.name(), Hold::new().name("export").from_lsn(hold)).await?;
         wal.collect(vec![(13..).into(), (12..13).into()], Duration::from_secs(age), dry_run).await?;
         assert_eq!(client.info(wal.name()).await?["trim_before"], want);
     }

@@ -19,7 +19,11 @@ impl WalGc for Wal {
             Err(e) if e.kind == ErrorKind::Trimmed => return Ok(()),
             Err(e) => return Err(convert(e)),
         };
-        self.wals.client.trim(&self.log, before).await.map_err(convert)
+        match self.wals.client.trim(&self.log, before).await {
+            Err(e) if e.kind == ErrorKind::Held => self.wals.client.trim(&self.log, e.from.min(before)).await,
+            result => result,
+        }
+        .map_err(convert)
     }
 }
 
