@@ -51,6 +51,7 @@ type params struct {
 	maxRecord                 int
 	blockBytes                int
 	flights                   int           // limit on a writer's sends in flight
+	bursts                    bool          // writers spend half of their records in bursts (FL7)
 	think                     protocol.Time // a writer's pause between actions
 	life                      protocol.Time // typical time for which a writer keeps a log
 	faultEvery                protocol.Time
@@ -222,6 +223,7 @@ func draw(seed uint64) *params {
 	}
 	p.drawMore(derive(seed, "more"))
 	p.flights = pick(derive(seed, "flights"), 1, 2, 4, 8)
+	p.bursts = seed%5 == 1 && seed > plainSeeds
 	p.entries = pick(derive(seed, "history"), 1, 4, protocol.DefaultHistoryLimit)
 	if r := derive(seed, "addresses"); r.IntN(6) == 0 {
 		p.addresses = true

@@ -87,7 +87,7 @@ func (a *writerActor) openLog(o openOptions) error {
 func (a *writerActor) write(until protocol.Time) {
 	w := a.world
 	for !a.ended() && w.now < until && !w.healed {
-		a.writer.SetBurst(w.now, a.writer.Next()%64 >= 48)
+		a.writer.SetBurst(w.now, w.params.bursts && a.writer.Next()%32 >= 16)
 		switch r := a.rng.IntN(100); {
 		case r < 55:
 			a.appendOne()
