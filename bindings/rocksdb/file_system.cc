@@ -1,4 +1,5 @@
-// Connects a Mirror with RocksDB. The mirror lives while the database holds its lock file.
+// Connects a Mirror with RocksDB. An open locks its directory and then looks for CURRENT. The mirror lives from that
+// look until the unlock. DestroyDB takes the lock too, but only deletes, and so leaves the log alone.
 #include <rocksdb/utilities/object_registry.h>
 
 #include <atomic>
@@ -23,6 +24,13 @@ IOStatus Guard(Work work) {
   } catch (const std::exception& e) {
     return IOStatus::IOError("btrlog", e.what());
   }
+}
+
+bool IsManifest(const Path& file) { return file.filename().string().starts_with("MANIFEST-"); }
+
+IOStatus SkipsLog() {
+  return IOStatus::NotSupported(
+      "btrlog: best_efforts_recovery and RepairDB would skip writes that the log has; restore a checkpoint instead");
 }
 
 // Tells whether bytes of a manifest may have the tag that adds or drops a column family: 201 or 202, as a varint that
@@ -94,37 +102,42 @@ class LogFileSystem : public FileSystemWrapper {
   const char* Name() const override { return "btrlog"; }
 
   IOStatus LockFile(const std::string& name, const IOOptions& o, FileLock** lock, IODebugContext* d) override {
-    if (locked_.exchange(true)) return IOStatus::IOError("btrlog: each open database needs a log of its own");
     IOStatus s = target()->LockFile(name, o, lock, d);
-    if (s.ok()) {
-      has_wal_ = has_table_ = false;
-      s = Guard([&] { Attach(std::make_shared<Mirror>(log_, std::filesystem::canonical(name).parent_path())); });
-      if (!s.ok()) target()->UnlockFile(std::exchange(*lock, nullptr), o, d).PermitUncheckedError();
-    }
-    locked_ = s.ok();
+    std::lock_guard guard(mutex_);
+    if (s.ok()) unopened_[Path(name).parent_path()] = *lock;
     return s;
   }
 
+  IOStatus FileExists(const std::string& name, const IOOptions& o, IODebugContext* d) override {
+    IOStatus s = name.ends_with("/CURRENT") ? OpenBeside(name) : IOStatus::OK();
+    return s.ok() ? target()->FileExists(name, o, d) : s;
+  }
+
   IOStatus UnlockFile(FileLock* lock, const IOOptions& o, IODebugContext* d) override {
-    Attach(nullptr);
-    locked_ = false;
+    Forget(lock);
+    if (lock == open_) {
+      Attach(nullptr);
+      open_ = nullptr;
+    }
     return target()->UnlockFile(lock, o, d);
   }
 
   // An open for reading takes no lock, and begins with CURRENT. A checkpoint or a backup reads the last WAL.
   IOStatus NewSequentialFile(const std::string& name, const FileOptions& o, std::unique_ptr<FSSequentialFile>* file,
                              IODebugContext* d) override {
+    if (Unopened(name)) return SkipsLog();
     IOStatus s;
-    if (!locked_ && name.ends_with("/CURRENT")) s = Guard([&] { log_.CatchUp(Path(name).parent_path()); });
+    if (!open_ && name.ends_with("/CURRENT")) s = Guard([&] { log_.CatchUp(Path(name).parent_path()); });
     if (auto mirror = WalNumber(name) ? MirrorOf(name) : nullptr) s = Guard([&] { mirror->Sync(); });
     return s.ok() ? target()->NewSequentialFile(name, o, file, d) : s;
   }
 
   IOStatus NewWritableFile(const std::string& name, const FileOptions& o, Writable* file, IODebugContext* d) override {
+    if (Unopened(name)) return SkipsLog();
     uint64_t wal = WalNumber(name);
-    auto mirror = wal || Path(name).filename().string().starts_with("MANIFEST-") ? MirrorOf(name) : nullptr;
+    auto mirror = wal || IsManifest(name) ? MirrorOf(name) : nullptr;
     // The first WAL is the database's. Later ones in other directories are copies for checkpoints.
-    if (wal && locked_ && !has_wal_.exchange(true) && !mirror) return IOStatus::NotSupported("btrlog: unset wal_dir");
+    if (wal && open_ && !has_wal_.exchange(true) && !mirror) return IOStatus::NotSupported("btrlog: unset wal_dir");
     IOStatus s = NoteTable(name);
     if (mirror && wal) s = Guard([&] { mirror->Create(wal); });
     if (s.ok()) s = target()->NewWritableFile(name, o, file, d);
@@ -146,7 +159,9 @@ class LogFileSystem : public FileSystemWrapper {
   }
 
   IOStatus DeleteFile(const std::string& name, const IOOptions& o, IODebugContext* d) override {
-    IOStatus s = target()->DeleteFile(name, o, d);
+    IOStatus s = log_.destroy ? OpenBeside(name) : IOStatus::OK();
+    if (s.ok()) s = target()->DeleteFile(name, o, d);
+    if (s.ok() && name.ends_with("/CURRENT")) s = Guard([&] { Unmark(Path(name).parent_path()); });
     auto mirror = MirrorOf(name);
     if (!s.ok() || !mirror) return s;
     return Guard([&] { name.ends_with("/CURRENT") ? mirror->Destroy() : mirror->Forget(WalNumber(name)); });
@@ -154,6 +169,7 @@ class LogFileSystem : public FileSystemWrapper {
 
   // A new manifest counts only once CURRENT names it.
   IOStatus RenameFile(const std::string& from, const std::string& to, const IOOptions& o, IODebugContext* d) override {
+    if (IsManifest(from) && Unopened(from)) return SkipsLog();
     IOStatus s = target()->RenameFile(from, to, o, d);
     auto mirror = MirrorOf(from);
     if (!s.ok() || !mirror) return s;
@@ -161,6 +177,34 @@ class LogFileSystem : public FileSystemWrapper {
   }
 
  private:
+  // Returns the lock of the file's directory, if that is locked but has no mirror.
+  FileLock* Unopened(const Path& file) {
+    std::lock_guard guard(mutex_);
+    auto found = unopened_.find(file.parent_path());
+    return found == unopened_.end() ? nullptr : found->second;
+  }
+
+  void Forget(FileLock* lock) {
+    std::lock_guard guard(mutex_);
+    std::erase_if(unopened_, [&](const auto& entry) { return entry.second == lock; });
+  }
+
+  // Gives the file's directory the mirror, if it is locked.
+  IOStatus OpenBeside(const Path& file) {
+    FileLock *lock = Unopened(file), *none = nullptr;
+    if (!lock) return IOStatus::OK();
+    if (!open_.compare_exchange_strong(none, lock)) {
+      return IOStatus::IOError("btrlog: each open database needs a log of its own");
+    }
+    has_wal_ = has_table_ = false;
+    IOStatus s = Guard([&] {
+      Attach(std::make_shared<Mirror>(log_, std::filesystem::canonical(file.parent_path())));
+      Forget(lock);
+    });
+    if (!s.ok()) open_ = nullptr;
+    return s;
+  }
+
   void Attach(std::shared_ptr<Mirror> mirror) {
     std::lock_guard lock(mutex_);
     mirror_.swap(mirror);
@@ -189,8 +233,10 @@ class LogFileSystem : public FileSystemWrapper {
   }
 
   const Target log_;
-  std::atomic<bool> locked_ = false, has_wal_ = false, has_table_ = false;
+  std::atomic<FileLock*> open_ = nullptr;  // of the directory that has the mirror
+  std::atomic<bool> has_wal_ = false, has_table_ = false;
   std::mutex mutex_;
+  std::map<Path, FileLock*> unopened_;
   std::shared_ptr<Mirror> mirror_;
 };
 

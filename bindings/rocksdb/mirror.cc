@@ -161,7 +161,7 @@ class Survey {
     }
     if (needed && !dropped_family_.empty() && !target_.allow_gap) {
       throw std::runtime_error(where + " is too old: it has the dropped column family " + dropped_family_ +
-                               "; restore a newer checkpoint, or add ?allow_gap:true and drop that family again");
+                               "; restore a newer checkpoint, or add ?allow_gap:true to open it with that family");
     }
   }
 
@@ -284,6 +284,8 @@ uint64_t WalNumber(const Path& file) {
   return std::string_view(std::from_chars(name.data(), name.data() + name.size(), number).ptr) == ".log" ? number : 0;
 }
 
+void Unmark(const Path& directory) { fs::remove(directory / kOpened); }
+
 // RocksDB takes a URI with an equals sign for a list of its own options, so a colon stands in.
 Target::Target(const std::string& uri) {
   size_t start = std::strlen("btrlog://"), query = std::min(uri.find('?'), uri.size()), slash = uri.find('/', start);
@@ -295,7 +297,7 @@ Target::Target(const std::string& uri) {
     if (colon == std::string::npos) throw std::runtime_error("write the option " + pair + " as NAME:VALUE");
     options[pair.substr(0, colon)] = pair.substr(colon + 1);
   }
-  for (auto [name, flag] : {std::pair{"adopt", &adopt}, {"allow_gap", &allow_gap}}) {
+  for (auto [name, flag] : {std::pair{"adopt", &adopt}, {"allow_gap", &allow_gap}, {"destroy", &destroy}}) {
     *flag = options[name] == "true";
     options.erase(name);
   }
@@ -324,7 +326,8 @@ Mirror::Mirror(const Target& target, Path directory) : directory_(std::move(dire
   } catch (const btrlog::Error& e) {
     if (e.code() != BTRLOG_NOT_FOUND) throw;
     if (fs::exists(directory_ / "CURRENT") && !target.adopt) {
-      throw std::runtime_error(std::string(e.what()) + "; to move this database into a new log, add ?adopt:true");
+      throw std::runtime_error("there is no log " + target.log +
+                               "; to move this database into a new log, add ?adopt:true");
     }
     target.client->create(target.log);
   }
@@ -373,7 +376,7 @@ void Mirror::Adopt(const Fingerprint& fingerprint) {
 btrlog::Lsn Mirror::Append(const Entry& entry) {
   std::unique_lock lock(mutex_);
   if (failure_) std::rethrow_exception(failure_);
-  bool begins = std::exchange(is_new_, false);  // not at the lock, which DestroyDB takes too
+  bool begins = std::exchange(is_new_, false);  // not in the constructor, which DestroyDB may call too
   lock.unlock();
   std::string record;  // not thread_local: a static database may write after those are destroyed
   try {
@@ -443,9 +446,6 @@ void Mirror::Families() {
 
 void Mirror::Occupy() { Append({Kind::kData}); }
 
-void Mirror::Destroy() {
-  writer_.sync(Append({Kind::kDestroy}));
-  fs::remove(directory_ / kOpened);
-}
+void Mirror::Destroy() { writer_.sync(Append({Kind::kDestroy})); }
 
 }  // namespace btrlog_rocksdb

@@ -25,6 +25,9 @@ constexpr size_t kBlockBytes = 32768;
 // Returns the number in the name of a WAL, or 0.
 uint64_t WalNumber(const Path& file);
 
+// Removes the mark of rule 4, when the database is gone.
+void Unmark(const Path& directory);
+
 // A parsed URI, and its client. Here and below, failures throw.
 struct Target {
   explicit Target(const std::string& uri);
@@ -33,7 +36,7 @@ struct Target {
   void Trim(const Path& checkpoint) const;
 
   std::string log;
-  bool adopt = false, allow_gap = false;
+  bool adopt = false, allow_gap = false, destroy = false;
   std::optional<btrlog::Client> client;
 };
 

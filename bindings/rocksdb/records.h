@@ -28,7 +28,8 @@ struct Entry {
 
   static Entry Of(const btrlog::Record& r) {
     if (r.data.size() < 13 || !r.data.starts_with("BRK1") || r.data.find_first_of("NCDMFX") != 4) {
-      throw std::runtime_error("LSN " + std::to_string(r.lsn) + " is not from this version of btrlog_rocksdb");
+      throw std::runtime_error("LSN " + std::to_string(r.lsn) +
+                               " is from another program, or not from this version of btrlog_rocksdb");
     }
     Entry entry{static_cast<Kind>(r.data[4]), 0, r.data.substr(13)};
     std::memcpy(&entry.number, r.data.data() + 5, sizeof entry.number);

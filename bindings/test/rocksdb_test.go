@@ -220,3 +220,31 @@ func TestRocksDBWritesAtExit(t *testing.T) {
 	equal(t, run(t, n.rocksHost("db", dir, "open save put put-at-exit")), "")
 	equal(t, run(t, n.rocks("ldb", "db", dir+".saved", "get", "end")), "value")
 }
+
+// Without --use_existing_db, db_bench begins with DestroyDB.
+func TestRocksDBDestroysOnlyADirectory(t *testing.T) {
+	n, dir := startNodes(t, nil), t.TempDir()+"/db"
+	run(t, n.rocksHost("db", dir, "open save put"))
+	saved, former := copyOf(t, dir+".saved"), copyOf(t, dir)
+	for _, scratch := range []string{copyOf(t, saved), former} {
+		refused(t, "holds a database", n.rocks("db_bench", "db", scratch, "--benchmarks=readrandom", "--num=1"))
+	}
+	equal(t, n.info(t, "db").Epoch, 1)
+	run(t, n.rocksHost("db", dir, "open destroy-saved put-at-exit"))
+	run(t, exec.Command("cp", "-rT", saved, former))
+	equal(t, matches(`(key|end)`, run(t, n.rocks("ldb", "db", former, "scan"))), "end key")
+
+	run(t, n.rocks("db_bench", "db?destroy:true", dir, "--benchmarks=fillseq,fillrandom", "--num=9"))
+	refused(t, "NotFound", n.rocks("ldb", "db", dir, "get", "key"))
+}
+
+func TestRocksDBRefusesRecoveriesThatSkipTheLog(t *testing.T) {
+	n, dir := startNodes(t, nil), t.TempDir()+"/db"
+	run(t, n.rocksHost("db", dir, "open save put"))
+	for _, steps := range []string{"best-efforts open", "repair"} {
+		refused(t, "best_efforts_recovery", n.rocksHost("db", dir+".saved", steps))
+	}
+	refused(t, "best_efforts_recovery", n.rocksHost("db", t.TempDir(), "best-efforts open"))
+	equal(t, n.info(t, "db").Epoch, 1)
+	equal(t, run(t, n.rocks("ldb", "db", dir+".saved", "get", "key")), "value")
+}
