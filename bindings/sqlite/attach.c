@@ -20,6 +20,7 @@ typedef struct {
   int64_t logged, size, modified_ns;
   uint64_t sweep_from; /* a sweep outlasts many short connections */
   int64_t swept, logged_by_sweep;
+  uint64_t guarded; /* see guard.c; a recovery by SQLite alone may remove the guard */
 } Marker;
 
 typedef struct {
@@ -56,7 +57,9 @@ static int write_marker(const Database *db, Marker marker) {
 }
 
 static int read_file(void *fd, const Extent *extent, char *into) {
-  return pread(*(int *)fd, into, extent->length, extent->offset) == extent->length ? SQLITE_OK : SQLITE_IOERR_READ;
+  if (pread(*(int *)fd, into, extent->length, extent->offset) != extent->length) return SQLITE_IOERR_READ;
+  hide_guard(into, extent->length, extent->offset);
+  return SQLITE_OK;
 }
 
 /* Makes the file, which may be empty, the log's first transaction. */
@@ -120,12 +123,16 @@ static int restore(Database *db, btrlog_handle reader, int fd, const struct stat
   return rc;
 }
 
-static int open_log(Database *db, bool create, btrlog_handle *reader) {
+static int open_log(Database *db, bool create, bool had_log, btrlog_handle *reader) {
   btrlog_error e;
   int code = btrlog_open_reader(db->client, db->log, NULL, BTRLOG_DEFAULT, reader, &e);
+  if (code == BTRLOG_NOT_FOUND && had_log) {
+    return fail(db, SQLITE_CANTOPEN, "%s; check the name and the nodes, or remove %s to start a new log from the file",
+                e.message, beside(db, "-btrlog").text);
+  }
   if (code == BTRLOG_NOT_FOUND && create) {
     code = btrlog_create(db->client, db->log, NULL, BTRLOG_DEFAULT, &e);
-    if (!code || code == BTRLOG_EXISTS) return open_log(db, false, reader);
+    if (!code || code == BTRLOG_EXISTS) return open_log(db, false, false, reader);
   }
   return code ? fail(db, SQLITE_CANTOPEN, "%s", e.message) : SQLITE_OK;
 }
@@ -155,7 +162,9 @@ static int inspect(const Database *db, btrlog_handle reader, uint64_t end, uint6
     if (btrlog_read(reader, end, BTRLOG_DEFAULT, &bytes, &e)) return fail(db, SQLITE_CANTOPEN, "%s", e.message);
     bool ours = parse_header(bytes.data, bytes.size, &h) && h.first <= end;
     btrlog_free(bytes.data);
-    if (!ours) return fail(db, SQLITE_NOTADB, "the log %s is not from this version of btrlog_sqlite", db->log);
+    if (!ours)
+      return fail(db, SQLITE_NOTADB, "the log %s is from another program, or not from this version of btrlog_sqlite",
+                  db->log);
     if (h.last == end) *base = h.base;
     end = h.first - 1;
   }
@@ -170,18 +179,19 @@ static int inspect(const Database *db, btrlog_handle reader, uint64_t end, uint6
 
 /* Refuses a file that has something which the log may lack. */
 static int check_file(const Database *db, int fd, const struct stat *file, const Marker *marker, bool filled) {
-  char start[16];
   const char *problem = NULL;
   if (file->st_size == 0) return SQLITE_OK;
-  if (!filled && (pread(fd, start, 16, 0) != 16 || memcmp(start, "SQLite format 3", 16) != 0)) {
+  if (!filled && !is_database(fd)) {
     problem = "the file is not a database";
   } else if (!filled && has_journal(db)) {
-    problem = "the file has a journal; open and close it once without the extension";
+    problem = "the file has a journal; run one query on it without the extension";
   } else if (filled && marker->id != db->id) {
     problem = "the log holds a database, and the file is not its copy; move the file away, or choose a new log";
   } else if (filled && marker->lsn &&
              (marker->size != file->st_size || marker->modified_ns != modified_ns(file) || has_journal(db))) {
-    problem = "the file was changed without the extension; move it away to restore it from the log";
+    problem = "the file was copied, or changed without the extension; move it away to restore it from the log";
+  } else if (filled && marker->guarded && lacks_guard(fd)) {
+    problem = "the file was replaced, or opened without the extension; move it away to restore it from the log";
   }
   return problem ? fail(db, SQLITE_CANTOPEN, "%s", problem) : SQLITE_OK;
 }
@@ -190,8 +200,12 @@ static int synchronize(Database *db, int flags, int fd, btrlog_handle *reader) {
   Marker marker = {0};
   struct stat file;
   if (fstat(fd, &file) != 0 || pread(db->marker, &marker, sizeof marker, 0) < 0) return system_failure(db, "read");
+  struct flock others = {.l_type = F_WRLCK};
+  if (fcntl(fd, F_GETLK, &others) == 0 && others.l_type != F_UNLCK) {
+    return fail(db, SQLITE_BUSY, "process %d uses the file without the extension; let it close the file", others.l_pid);
+  }
   if (file.st_size == 0) marker = (Marker){0};
-  int rc = open_log(db, (flags & SQLITE_OPEN_CREATE) && !marker.id, reader);
+  int rc = open_log(db, flags & SQLITE_OPEN_CREATE, marker.id != 0, reader);
   if (rc != SQLITE_OK) return rc;
 
   /* Look twice: first so that a mistake fences nobody, and then at the end that the fence has fixed. Before the fence,
@@ -242,6 +256,8 @@ int attach(Database *db, int flags) {
     int fd = open(db->path, O_RDWR | O_CREAT | O_CLOEXEC, 0644);
     db->broken = false;
     rc = fd < 0 ? system_failure(db, "open the file") : synchronize(db, flags, fd, &reader);
+    if (rc == SQLITE_OK && !set_guard(fd, true)) rc = system_failure(db, "write the file");
+    if (rc == SQLITE_OK) rc = write_marker(db, (Marker){.id = db->id, .guarded = 1});
     if (fd >= 0) close(fd);
     btrlog_close(reader, BTRLOG_NO_WAIT, NULL);
   }
@@ -255,11 +271,12 @@ void detach(Database *db) {
   if (db->marker < 0) return; /* this is a forked child */
   if (db->writer) btrlog_close(db->writer, db->broken ? BTRLOG_NO_WAIT : BTRLOG_DEFAULT, NULL);
   bool clean = !db->broken && db->extent_count == 0 && !has_journal(db);
-  int fd = clean ? open(db->path, O_RDONLY | O_CLOEXEC) : -1;
+  int fd = clean ? open(db->path, O_RDWR | O_CLOEXEC) : -1;
   struct stat file;
-  if (fd >= 0 && fsync(fd) == 0 && fstat(fd, &file) == 0) {
+  if (fd >= 0 && write_marker(db, (Marker){.id = db->id}) == SQLITE_OK && set_guard(fd, false) &&
+      fstat(fd, &file) == 0) {
     write_marker(db, (Marker){db->id, db->lsn, db->base, db->logged, file.st_size, modified_ns(&file), db->sweep_from,
-                              db->swept, db->logged_by_sweep});
+                              db->swept, db->logged_by_sweep, 0});
   }
   if (fd >= 0) close(fd);
   flock(db->marker, LOCK_UN); /* a child may not have closed its descriptor yet */

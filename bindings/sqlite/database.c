@@ -13,7 +13,9 @@ int fail(const Database *db, int code, const char *format, ...) {
   va_start(arguments, format);
   sqlite3_vsnprintf(sizeof failure, failure, format, arguments);
   va_end(arguments);
-  sqlite3_log(code, "%s (%s)", failure, db->path);
+  size_t used = strlen(failure);
+  sqlite3_snprintf((int)(sizeof failure - used), failure + used, " (%s)", db->path);
+  sqlite3_log(code, "%s", failure);
   return code;
 }
 

@@ -74,6 +74,13 @@ void close_marker(Database *db);
 int add_extent(Database *db, Extent extent);
 int commit(Database *db, int64_t size, bool wal, ReadExtent *read, void *source);
 
+/* guard.c */
+bool is_database(int fd);
+bool lacks_guard(int fd);
+bool set_guard(int fd, bool on); /* it also syncs the file */
+void hide_guard(void *data, int64_t size, int64_t offset);
+int write_guarded(sqlite3_file *file, const char *data, int size, int64_t offset);
+
 /* replay.c */
 enum { NO_FILE = -1 }; /* only check that the records can be read */
 bool parse_header(const char *record, size_t size, Header *header);

@@ -37,7 +37,9 @@ static int check_whole(Replay *r, const Header *h) {
 }
 
 static int foreign(const Replay *r, uint64_t lsn) {
-  return fail(r->db, SQLITE_NOTADB, "LSN %llu of %s is not from this version of btrlog_sqlite", lsn, r->db->log);
+  return fail(r->db, SQLITE_NOTADB,
+              "LSN %llu of %s is not from this version of btrlog_sqlite; has another program appended it?", lsn,
+              r->db->log);
 }
 
 static int apply(Replay *r, const btrlog_record *record) {

@@ -1,4 +1,4 @@
-/* The VFS "btrlog". It passes everything to the default VFS, and finds the commits on the way.
+/* The VFS "btrlog". It passes everything to "unix-excl", which locks other processes out, and finds the commits.
  *
  * With a rollback journal, a commit is SQLITE_FCNTL_SYNC on the main file. In WAL mode, it is the write of a page whose
  * frame has the commit mark. SQLite does both whatever PRAGMA synchronous says, and before any reader sees the change.
@@ -32,6 +32,7 @@ static int read_extent(void *main_file, const Extent *e, char *into) {
   File *f = main_file;
   if (e->in_wal) return LOCAL(f->wal, xRead, into, (int)e->length, e->in_wal);
   int rc = LOCAL(f, xRead, into, (int)e->length, e->offset);
+  hide_guard(into, e->length, e->offset);
   return rc == SQLITE_IOERR_SHORT_READ ? SQLITE_OK : rc; /* SQLite has never written that page */
 }
 
@@ -82,7 +83,7 @@ static int wrote_wal(File *wal, const void *data, int size, int64_t offset) {
 static int file_write(sqlite3_file *file, const void *data, int size, sqlite3_int64 offset) {
   File *f = (File *)file;
   if (f->db->broken) return SQLITE_IOERR_WRITE;
-  int rc = LOCAL(f, xWrite, data, size, offset);
+  int rc = f == f->main ? write_guarded(f->local, data, size, offset) : LOCAL(f, xWrite, data, size, offset);
   if (f == f->wal) {
     bool logged = offset > 0 && offset < f->db->wal_end; /* SQLite corrects checksums after the commit frame */
     if (rc != SQLITE_OK && !logged) return rc;
@@ -129,6 +130,7 @@ static int file_traits(sqlite3_file *file) {
 static int file_read(sqlite3_file *file, void *data, int size, sqlite3_int64 offset) {
   File *f = (File *)file;
   int rc = f->db->broken ? SQLITE_IOERR_READ : LOCAL(f, xRead, data, size, offset);
+  if (f == f->main) hide_guard(data, size, offset);
   if (f == f->wal && rc != SQLITE_OK && rc != SQLITE_IOERR_SHORT_READ) f->db->broken = true;
   return rc;
 }
@@ -155,6 +157,14 @@ static const sqlite3_io_methods methods = {
     file_lock, file_unlock, file_reserved, file_control, file_sector,   file_traits, shm_map,
     shm_lock,  shm_barrier, shm_unmap,     NULL,         NULL};
 
+/* The process gets its lock with a file's first one. A read-only file would give it up again. */
+static int open_main(File *f, const char *name, int flags, int *granted) {
+  int rc = local_vfs->xOpen(local_vfs, name, f->local, (flags & ~SQLITE_OPEN_READONLY) | SQLITE_OPEN_READWRITE, NULL);
+  if (rc == SQLITE_OK && LOCAL(f, xLock, SQLITE_LOCK_SHARED) == SQLITE_OK) rc = LOCAL(f, xUnlock, SQLITE_LOCK_NONE);
+  if (granted) *granted = flags;
+  return rc;
+}
+
 static int vfs_open(sqlite3_vfs *vfs, const char *name, sqlite3_file *file, int flags, int *granted) {
   (void)vfs;
   if (!name || !(flags & (SQLITE_OPEN_MAIN_DB | SQLITE_OPEN_MAIN_JOURNAL | SQLITE_OPEN_WAL))) {
@@ -173,7 +183,8 @@ static int vfs_open(sqlite3_vfs *vfs, const char *name, sqlite3_file *file, int 
       f->wal = main_file->wal = f;
     }
   }
-  int rc = local_vfs->xOpen(local_vfs, name, f->local, flags, granted);
+  int rc =
+      f == f->main ? open_main(f, name, flags, granted) : local_vfs->xOpen(local_vfs, name, f->local, flags, granted);
   if (rc == SQLITE_OK) {
     file->pMethods = &methods;
   } else {
@@ -188,10 +199,10 @@ static void sql_error(sqlite3_context *context, int count, sqlite3_value **value
   sqlite3_result_text(context, last_failure(), -1, SQLITE_TRANSIENT);  // NOLINT(performance-no-int-to-ptr)
 }
 
-/* The methods of "unix" other than xOpen do not use their VFS, so a copy can keep them. */
+/* The methods of "unix-excl" other than xOpen do not use their VFS, so a copy can keep them. */
 static void register_vfs(void) {
   static sqlite3_vfs vfs;
-  local_vfs = sqlite3_vfs_find("unix");
+  local_vfs = sqlite3_vfs_find("unix-excl");
   if (!local_vfs) return;
   vfs = *local_vfs;
   vfs.zName = "btrlog";
@@ -205,8 +216,8 @@ __attribute__((visibility("default"))) int sqlite3_btrlogsqlite_init(sqlite3 *co
                                                                      const sqlite3_api_routines *api) {
   static pthread_once_t once = PTHREAD_ONCE_INIT;
   SQLITE_EXTENSION_INIT2(api);
-  if (sqlite3_libversion_number() < 3032000 || !sqlite3_vfs_find("unix")) {
-    *message = sqlite3_mprintf("btrlog_sqlite needs SQLite 3.32 or later, with the VFS \"unix\"");
+  if (sqlite3_libversion_number() < 3032000 || !sqlite3_vfs_find("unix-excl")) {
+    *message = sqlite3_mprintf("btrlog_sqlite needs SQLite 3.32 or later, with the VFS \"unix-excl\"");
     return SQLITE_ERROR;
   }
   /* Even if this fails, the VFS must stay loaded. */

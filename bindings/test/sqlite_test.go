@@ -115,6 +115,8 @@ func TestSQLiteRefusesMistakesAndFencesNobody(t *testing.T) {
 	run(t, n.sqlite(dir+"/changed", "db", "PRAGMA journal_mode=PERSIST", create))
 	run(t, exec.Command("sqlite3", dir+"/changed", "CREATE TABLE more(x)"))
 	run(t, exec.Command("sqlite3", dir+"/foreign", create))
+	run(t, n.sqliteHost(dir+"/replaced", "crashed", "", "1"))
+	run(t, exec.Command("cp", dir+"/foreign", dir+"/replaced"))
 	connect(t, n, "c").do("create text", "writer text", "append 50 60000", "close")
 	host := process.MustStart(t, n.sqliteHost(dir+"/busy", "db", ""))
 	_, err := host.FirstLine(cluster.Patient(t))
@@ -123,7 +125,7 @@ func TestSQLiteRefusesMistakesAndFencesNobody(t *testing.T) {
 	for _, mistake := range [][3]string{
 		{"changed", "db", "changed without the extension"}, {"foreign", "db", "not its copy"},
 		{"busy", "db", "another process"}, {"new", "text", "not from this version"}, {"changed", "typo", "not found"},
-		{"new", "db&keyfile=x", "unknown option"},
+		{"new", "db&keyfile=x", "unknown option"}, {"replaced", "crashed", "without the extension"},
 	} {
 		refused(t, mistake[2], n.sqlite(dir+"/"+mistake[0], mistake[1], query))
 	}
@@ -132,6 +134,43 @@ func TestSQLiteRefusesMistakesAndFencesNobody(t *testing.T) {
 	run(t, n.sqlite(dir+"/short", "short", create, "INSERT INTO t VALUES(8)"))
 	cluster.Must(t, n.client(t).Trim(cluster.Patient(t), "short", 3))
 	refused(t, "trimmed too far", n.sqlite(dir+"/new", "short", query))
+}
+
+// The log would lack such a write, so a restore would drop it or mix its pages with others.
+func TestSQLiteWithoutTheExtensionCannotWrite(t *testing.T) {
+	n := startNodes(t, nil)
+	for _, mode := range []string{"DELETE", "WAL"} {
+		t.Run(mode, func(t *testing.T) {
+			file, setup := t.TempDir()+"/db", "PRAGMA journal_mode = "+mode
+			const write, count = "INSERT INTO kept(body) VALUES(0)", "SELECT count(*) FROM kept"
+			run(t, n.sqliteHost(file, mode, setup, "1")) // it does not close
+			intrude := ".shell sqlite3 " + file + " '" + write + "' || true"
+			live := run(t,
+				n.sqlite(file, mode, intrude, write, ".connection 1", ".open "+n.sqliteURI(file, mode+"&mode=ro"),
+					count, ".open", ".connection 0", intrude, count))
+			equal(t, matches(`(?m)(locked|readonly|^\d$)`, live), "2 locked")
+			refused(t, "readonly", n.sqlite(file, mode+"&mode=ro", write))
+
+			run(t, n.sqliteHost(file, mode, setup+"; CREATE TABLE more(x)", "1"))
+			if mode == "WAL" {
+				run(t, exec.Command("sqlite3", file, "DROP TABLE more"))
+				refused(t, "without the extension", n.sqlite(file, mode, count))
+			} else {
+				refused(t, "readonly", exec.Command("sqlite3", file, write))
+			}
+			run(t, exec.Command("sqlite3", file, "VACUUM INTO '"+file+"-copy'"))
+			equal(t, run(t, exec.Command("sqlite3", file+"-copy", write, count)), "4")
+
+			refused(t, "remove "+file+"-btrlog", n.sqlite(file, mode+"-new", count))
+			cluster.Must(t, os.Remove(file+"-btrlog"))
+			equal(t, run(t, n.sqlite(file, mode+"-new", count)), "3")
+			equal(t, run(t, n.sqlite(file+"2", mode+"-new", write, count)), "4")
+			equal(t, run(t, exec.Command("sqlite3", file+"2", write, count)), "5")
+			second := ".shell '" + strings.Join(n.sqlite(file, mode+"-new").Args, "' '") + "'"
+			equal(t, matches(`(uses the file)`, run(t, exec.Command("sqlite3", file, "BEGIN", count, second))),
+				"uses the file")
+		})
+	}
 }
 
 // The local files may be all that is left of the database.

@@ -2,10 +2,10 @@
  * argument, it checks all rows, prints how many there are, and prints the number of each new one after its commit. */
 #include <errno.h>
 #include <sqlite3.h>
+#include <stdbool.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
-#include <sys/mman.h>
 #include <unistd.h>
 
 static sqlite3 *loader;
@@ -92,24 +92,27 @@ static int with_children(const char *uri, const char *setup) {
   _exit(0);
 }
 
-/* SQLite maps more of its index, and reads whole frames to correct their checksums, after the commit frame. */
-static void *map_only_start(void *at, size_t size, int access, int flags, int fd, off_t offset) {
-  errno = ENOMEM;
-  return offset ? MAP_FAILED : mmap(at, size, access, flags, fd, offset);  // NOLINT(performance-no-int-to-ptr)
-}
+/* SQLite allocates more of its index, and reads whole frames to correct their checksums, after the commit frame. */
+static sqlite3_mem_methods memory;
+static bool index_is_full;
+static void *allocate(int size) { return index_is_full && size == 32768 ? NULL : memory.xMalloc(size); }
 static ssize_t read_no_frame(int fd, void *into, size_t size, off_t offset) {
   errno = EIO;
   return size % 512 == 24 ? -1 : pread(fd, into, size, offset);
 }
 
-/* Commits while a system call fails. It prints whether the commit and a query fail, and the rows after a new open. */
-static int fail_late(const char *uri, const char *setup, const char *call, sqlite3_syscall_ptr failing) {
+/* Commits while a read or the index fails. It prints whether the commit and a query fail, and the rows after a new
+ * open. */
+static int fail_late(const char *uri, const char *setup, bool reading) {
   sqlite3 *db = open_database(uri, setup);
   sqlite3_vfs *local = sqlite3_vfs_find("unix");
   run(db, "BEGIN; INSERT INTO kept VALUES(1, zeroblob(2500000)); UPDATE kept SET body = randomblob(2500000)");
-  local->xSetSystemCall(local, call, failing);
+  const char *call = local->xGetSystemCall(local, "pread") ? "pread" : "pread64";
+  if (reading) local->xSetSystemCall(local, call, (sqlite3_syscall_ptr)read_no_frame);
+  index_is_full = !reading;
   printf("%d ", sqlite3_exec(db, "COMMIT", NULL, NULL, NULL) != SQLITE_OK);
   local->xSetSystemCall(local, NULL, NULL);
+  index_is_full = false;
   printf("%d ", sqlite3_exec(db, "SELECT count(*) FROM kept", NULL, NULL, NULL) != SQLITE_OK);
   sqlite3_close(db);
   db = open_database(uri, setup);
@@ -119,16 +122,16 @@ static int fail_late(const char *uri, const char *setup, const char *call, sqlit
 
 int main(int argc, char **argv) {
   char *message = "too few arguments";
+  sqlite3_config(SQLITE_CONFIG_GETMALLOC, &memory);
+  sqlite3_mem_methods own = memory;
+  own.xMalloc = allocate;
+  sqlite3_config(SQLITE_CONFIG_MALLOC, &own);
   sqlite3_open(":memory:", &loader);
   sqlite3_enable_load_extension(loader, 1);
   if (argc < 4 || sqlite3_load_extension(loader, argv[1], NULL, &message)) return fputs(message, stderr) >= 0;
   if (argc == 4) return load(argv[2], argv[3]);
   if (strcmp(argv[4], "fork") == 0) return with_children(argv[2], argv[3]);
-  if (strcmp(argv[4], "fail-map") == 0) return fail_late(argv[2], argv[3], "mmap", (sqlite3_syscall_ptr)map_only_start);
-  if (strcmp(argv[4], "fail-read") == 0) {
-    sqlite3_vfs *local = sqlite3_vfs_find("unix");
-    const char *call = local->xGetSystemCall(local, "pread") ? "pread" : "pread64";
-    return fail_late(argv[2], argv[3], call, (sqlite3_syscall_ptr)read_no_frame);
-  }
+  if (strcmp(argv[4], "fail-map") == 0) return fail_late(argv[2], argv[3], false);
+  if (strcmp(argv[4], "fail-read") == 0) return fail_late(argv[2], argv[3], true);
   crowd(argv[2], argv[3], strtol(argv[4], NULL, 10));
 }
