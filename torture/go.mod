@@ -6,6 +6,6 @@ replace github.com/btrlog/btrlog => ..
 
 require (
 	github.com/anishathalye/porcupine v1.3.1
-	github.com/btrlog/btrlog v0.0.0-20261227154410-44dd28bf3d21
+	github.com/btrlog/btrlog v0.0.0-20261227192646-46c8cb7ff578
 	golang.org/x/sys v0.47.0
 )
