@@ -34,9 +34,13 @@ static Database *databases;
 static void before_fork(void) { pthread_mutex_lock(&lists); }
 static void in_parent(void) { pthread_mutex_unlock(&lists); }
 
-/* A child shares the locks on the markers, and would keep them after its parent's death. */
+/* A child shares the locks on the markers, and would keep them after its parent's death. It also believes that it has
+ * its parent's lock on each file, and would checkpoint and delete the WAL. */
 static void in_child(void) {
-  for (Database *db = databases; db; db = db->next) close_marker(db);
+  for (Database *db = databases; db; db = db->next) {
+    close_marker(db);
+    db->broken = true;
+  }
   pthread_mutex_unlock(&lists);
 }
 

@@ -138,9 +138,13 @@ static int shm_lock(sqlite3_file *f, int offset, int n, int flags) {
   return ((File *)f)->db->broken && flags & SQLITE_SHM_LOCK ? SQLITE_IOERR_SHMLOCK
                                                             : LOCAL(f, xShmLock, offset, n, flags);
 }
-static int file_truncate(sqlite3_file *f, sqlite3_int64 size) { return LOCAL(f, xTruncate, size); }
+static int file_truncate(sqlite3_file *f, sqlite3_int64 size) {
+  return ((File *)f)->db->broken ? SQLITE_IOERR_TRUNCATE : LOCAL(f, xTruncate, size);
+}
 static int file_size(sqlite3_file *f, sqlite3_int64 *size) { return LOCAL(f, xFileSize, size); }
-static int file_lock(sqlite3_file *f, int level) { return LOCAL(f, xLock, level); }
+static int file_lock(sqlite3_file *f, int level) {
+  return ((File *)f)->db->broken ? SQLITE_IOERR_LOCK : LOCAL(f, xLock, level);
+}
 static int file_unlock(sqlite3_file *f, int level) { return LOCAL(f, xUnlock, level); }
 static int file_reserved(sqlite3_file *f, int *result) { return LOCAL(f, xCheckReservedLock, result); }
 static int file_sector(sqlite3_file *f) { return LOCAL(f, xSectorSize); }

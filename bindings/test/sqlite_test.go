@@ -206,6 +206,11 @@ func TestSQLiteLeavesNoLockWithAChild(t *testing.T) {
 	equal(t, run(t, n.sqlite(file, "db", "SELECT count(*) FROM kept")), "0")
 }
 
+func TestSQLiteKeepsAChildFromItsFiles(t *testing.T) {
+	host := startNodes(t, nil).sqliteHost(t.TempDir()+"/db", "db", "PRAGMA journal_mode = WAL", "fork-close")
+	equal(t, run(t, host), "2")
+}
+
 // SQLite rolls back a transaction that the log has. Nobody may see that state.
 func TestSQLiteFailsAfterItsCommitFrame(t *testing.T) {
 	n := startNodes(t, nil)

@@ -6,6 +6,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <sys/wait.h>
 #include <unistd.h>
 
 static sqlite3 *loader;
@@ -92,6 +93,20 @@ static int with_children(const char *uri, const char *setup) {
   _exit(0);
 }
 
+/* A child closes the connection that it has inherited, as Python does at its exit. The WAL must stay, even if empty. */
+static int closed_by_children(const char *uri, const char *setup) {
+  sqlite3 *db = open_database(uri, setup);
+  for (int i = 0; i < 2; i++) {
+    if (i == 1) run(db, "PRAGMA wal_checkpoint(TRUNCATE)");
+    if (fork() == 0) _exit(sqlite3_close(db));
+    wait(NULL);
+    run(db, "INSERT INTO kept(body) VALUES(1)");
+  }
+  sqlite3 *second = open_database(uri, "");
+  puts(run(second, "SELECT count(*) FROM kept"));
+  return sqlite3_close(second) || sqlite3_close(db);
+}
+
 /* SQLite allocates more of its index, and reads whole frames to correct their checksums, after the commit frame. */
 static sqlite3_mem_methods memory;
 static bool index_is_full;
@@ -131,6 +146,7 @@ int main(int argc, char **argv) {
   if (argc < 4 || sqlite3_load_extension(loader, argv[1], NULL, &message)) return fputs(message, stderr) >= 0;
   if (argc == 4) return load(argv[2], argv[3]);
   if (strcmp(argv[4], "fork") == 0) return with_children(argv[2], argv[3]);
+  if (strcmp(argv[4], "fork-close") == 0) return closed_by_children(argv[2], argv[3]);
   if (strcmp(argv[4], "fail-map") == 0) return fail_late(argv[2], argv[3], false);
   if (strcmp(argv[4], "fail-read") == 0) return fail_late(argv[2], argv[3], true);
   crowd(argv[2], argv[3], strtol(argv[4], NULL, 10));
