@@ -15,8 +15,8 @@ type burst struct {
 
 const (
 	burstGap     = protocol.Millisecond / 50 // about the cost of one send
-	burstLead    = 32 * burstGap
-	maxBurstLead = 8 * burstLead // outlasts a time slice of another thread
+	burstLead    = 128 * burstGap            // shorter runs are cheaper in datagrams
+	maxBurstLead = 3 * burstLead             // outlasts a time slice of another thread
 )
 
 // note counts an append, and reports whether it is part of a burst.

@@ -17,10 +17,10 @@ func TestBurstNeedsManyQuickAppends(t *testing.T) {
 		want    bool
 	}{
 		{"a steady 40,000 a second", 10_000, 25 * microsecond, false},
-		{"one transaction", 30, microsecond, false},
+		{"one transaction", 128, microsecond, false},
 		{"a bulk load", 100_000, 5 * microsecond, true},
 		{"another thread's time slice", 1, 3 * protocol.Millisecond, true},
-		{"a pause", 1, 5 * protocol.Millisecond, false},
+		{"a pause", 1, 6 * protocol.Millisecond, false},
 	} {
 		var got bool
 		for range step.appends {
