@@ -6,6 +6,6 @@ replace github.com/btrlog/btrlog => ..
 
 require (
 	github.com/anishathalye/porcupine v1.3.1
-	github.com/btrlog/btrlog v0.0.0-20261227193653-1947700fc384
+	github.com/btrlog/btrlog v0.0.0-20261227194500-f60bb02c6bdc
 	golang.org/x/sys v0.47.0
 )
