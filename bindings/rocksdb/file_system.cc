@@ -110,7 +110,8 @@ class LogFileSystem : public FileSystemWrapper {
 
   IOStatus FileExists(const std::string& name, const IOOptions& o, IODebugContext* d) override {
     IOStatus s = name.ends_with("/CURRENT") ? OpenBeside(name) : IOStatus::OK();
-    return s.ok() ? target()->FileExists(name, o, d) : s;
+    if (!s.ok()) return s;
+    return target()->FileExists(name, o, d);
   }
 
   IOStatus UnlockFile(FileLock* lock, const IOOptions& o, IODebugContext* d) override {
