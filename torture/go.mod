@@ -6,6 +6,6 @@ replace github.com/btrlog/btrlog => ..
 
 require (
 	github.com/anishathalye/porcupine v1.3.1
-	github.com/btrlog/btrlog v0.0.0-20261227194500-f60bb02c6bdc
+	github.com/btrlog/btrlog v0.0.0-20261227194648-336bed934e90
 	golang.org/x/sys v0.47.0
 )

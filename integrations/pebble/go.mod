@@ -5,7 +5,7 @@ go 1.25.0
 replace github.com/btrlog/btrlog => ../..
 
 require (
-	github.com/btrlog/btrlog v0.0.0-20261227194500-f60bb02c6bdc
+	github.com/btrlog/btrlog v0.0.0-20261227194648-336bed934e90
 	github.com/cockroachdb/pebble/v2 v2.1.7
 )
 
