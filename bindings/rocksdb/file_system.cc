@@ -109,7 +109,8 @@ class LogFileSystem : public FileSystemWrapper {
   }
 
   IOStatus FileExists(const std::string& name, const IOOptions& o, IODebugContext* d) override {
-    IOStatus s = name.ends_with("/CURRENT") ? OpenBeside(name) : IOStatus::OK();
+    IOStatus s;
+    if (name.ends_with("/CURRENT")) s = OpenBeside(name);
     if (!s.ok()) return s;
     return target()->FileExists(name, o, d);
   }
@@ -160,7 +161,8 @@ class LogFileSystem : public FileSystemWrapper {
   }
 
   IOStatus DeleteFile(const std::string& name, const IOOptions& o, IODebugContext* d) override {
-    IOStatus s = log_.destroy ? OpenBeside(name) : IOStatus::OK();
+    IOStatus s;
+    if (log_.destroy) s = OpenBeside(name);
     if (s.ok()) s = target()->DeleteFile(name, o, d);
     if (s.ok() && name.ends_with("/CURRENT")) s = Guard([&] { Unmark(Path(name).parent_path()); });
     auto mirror = MirrorOf(name);
