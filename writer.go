@@ -109,8 +109,7 @@ func (w *Writer) Info() WriterInfo {
 //   - While four of this writer's sends are waiting to commit, further records are queued. They are
 //     sent together when the oldest send commits, or when they fill a datagram.
 //   - In a burst of more than 50,000 appends a second, one waiting send is enough for that. Sync
-//     and
-//     a full window end the burst at once, and a writer with [Writer.OnCommit] has none.
+//     and a full window end the burst at once, and a writer with [Writer.OnCommit] has none.
 //   - Each node serves the log on one thread, called a shard. If the shards that serve this log are
 //     busy with other logs of the same Client, a record waits for the next reply from those shards.
 //     The record then shares a packet with the records of the other logs. The wait lasts about a
