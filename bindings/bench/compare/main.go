@@ -27,6 +27,10 @@ var (
 
 func main() {
 	flag.Parse()
+	if !wanted("blocking") && !wanted("pipelined") && !wanted("engines") {
+		fmt.Fprintln(os.Stderr, "compare: -only takes blocking, pipelined or engines")
+		os.Exit(2)
+	}
 	var rows stats.Rows
 	err := withNodes(*tmpfs, &rows, languages)
 	if err == nil && wanted("engines") {
