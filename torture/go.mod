@@ -6,6 +6,6 @@ replace github.com/btrlog/btrlog => ..
 
 require (
 	github.com/anishathalye/porcupine v1.3.1
-	github.com/btrlog/btrlog v0.0.0-20261227194842-dc10e386f7f6
+	github.com/btrlog/btrlog v0.0.0-20261227203507-23be2f9bad33
 	golang.org/x/sys v0.47.0
 )

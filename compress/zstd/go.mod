@@ -5,6 +5,6 @@ go 1.25.0
 replace github.com/btrlog/btrlog => ../..
 
 require (
-	github.com/btrlog/btrlog v0.0.0-20261227194842-dc10e386f7f6
+	github.com/btrlog/btrlog v0.0.0-20261227203507-23be2f9bad33
 	github.com/klauspost/compress v1.20.4
 )
