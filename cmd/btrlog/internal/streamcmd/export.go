@@ -9,7 +9,6 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
-	"strings"
 	"sync"
 	"time"
 
@@ -108,7 +107,7 @@ func gapHint(err error, sink export.Sink) error {
 func exportCommand() *cobra.Command {
 	var c cli.Connection
 	var r running
-	var to, format, wasm string
+	var format, wasm string
 	var limits filter.Limits
 	cmd := &cobra.Command{
 		Use:   "export LOG...",
@@ -128,17 +127,21 @@ again, see 'btrlog log export'.`,
 	r.flags(cmd)
 	f := cmd.Flags()
 	limits.MemoryBytes = 128 << 20
-	f.StringVar(&to, "to", "", "`destination`: a directory, or the URL of an object store")
+	f.String("to", "", "`destination`: a directory, or the URL of an object store")
 	f.StringVar(&format, "format", "parquet", "`format` of the files: parquet or jsonl")
 	f.StringVar(&wasm, "filter", "", "pass each record through the WebAssembly module in this `file`")
 	f.Var((*cli.ByteSize)(&limits.MemoryBytes), "filter-memory", "limit for the filter's memory")
 	f.DurationVar(&limits.Time, "filter-time", time.Second, "limit for the filter's time on one record")
 	cmd.RunE = c.With(func(ctx context.Context, cmd *cobra.Command, client *btrlog.Client, logs []string) error {
 		kind := files.Format(input.Word(format))
-		if to = input.Trim(to); to == "" || kind != files.Parquet && kind != files.JSONLines {
-			return cli.Usagef("give a destination with --to, and parquet or jsonl as the --format")
+		if kind != files.Parquet && kind != files.JSONLines {
+			return cli.Usagef("--format is %q; choose parquet or jsonl", format)
 		}
-		folder, err := destination(ctx, to)
+		to, err := cli.ReadDestination(cmd, "to")
+		if err != nil {
+			return err
+		}
+		folder, err := foldersAt(ctx, to)
 		if err != nil {
 			return err
 		}
@@ -166,16 +169,20 @@ again, see 'btrlog log export'.`,
 	return cmd
 }
 
-// destination returns each log's folder. A store stays open until the process ends.
-func destination(ctx context.Context, to string) (func(log string) files.Folder, error) {
-	if dir := strings.TrimPrefix(to, "file://"); !strings.Contains(dir, "://") {
-		return func(log string) files.Folder { return files.InDirectory(filepath.Join(dir, log)) }, nil
+// foldersAt returns each log's folder. A store stays open until the process ends.
+func foldersAt(ctx context.Context, to cli.Destination) (func(log string) files.Folder, error) {
+	if to.Directory != "" {
+		return func(log string) files.Folder { return files.InDirectory(filepath.Join(to.Directory, log)) }, nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
-	store, err := objstore.Open(ctx, to)
-	if err == nil {
-		err = objstore.Probe(ctx, store, "_probe/")
+	store, err := objstore.Open(ctx, to.StoreURL)
+	if err != nil {
+		return nil, fmt.Errorf("--to: %w", err)
 	}
-	return func(log string) files.Folder { return files.InStore(store, log+"/") }, err
+	// Query engines ignore names that begin with an underscore.
+	if err := objstore.Probe(ctx, store, "_probe"); err != nil {
+		return nil, errors.Join(fmt.Errorf("--to: %w", err), store.Close())
+	}
+	return func(log string) files.Folder { return files.InStore(store, log+"/") }, nil
 }
