@@ -11,9 +11,10 @@ import (
 var (
 	// ErrNotFound means that the store itself says that the object does not exist.
 	ErrNotFound = errors.New("object not found")
-	// ErrPrecondition means that the condition failed and the request was not applied (412). If an
-	// earlier attempt had an unknown outcome, the condition may have failed because that attempt
-	// was applied. Read the object to find out.
+	// ErrPrecondition means that the condition failed and the request was not applied (412). From
+	// Put, that is only the store's word, which a bucket's policy can cause too; [Write] checks it.
+	// If an earlier attempt had an unknown outcome, the condition may have failed because that
+	// attempt was applied. Read the object to find out.
 	ErrPrecondition = errors.New("condition does not hold")
 	// ErrConflict means that another write to the key is in flight (409). The request was not
 	// applied, and the object may or may not exist. Retry.

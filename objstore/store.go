@@ -50,7 +50,8 @@ const (
 // concurrently. All errors are *[Error].
 type Store interface {
 	// Put writes an object if cond holds, and returns the object's Info. The store does not modify
-	// or retain body or meta. The meta argument may be nil; see [CheckMetadata].
+	// or retain body or meta. The meta argument may be nil; see [CheckMetadata]. To act on
+	// a failed condition, call Put through [Write] or [Create].
 	//
 	// Errors: ErrPrecondition (also for IfMatch on an absent key), ErrConflict, ErrUnavailable,
 	// ErrUnknown, ErrInvalid, ErrTooLarge, ErrDenied.

@@ -85,17 +85,14 @@ func (a *Archive) Look(
 func (a *Archive) create(
 	ctx context.Context, plan protocol.Segment, k Key, body []byte, s shape,
 ) (protocol.ArchivedObject, error) {
-	created, info, err := a.createIfAbsent(ctx, a.KeyString(k), body, metadata(plan, s.compression),
-		k.Kind == Committed)
+	info, created, err := a.createIfAbsent(ctx, a.KeyString(k), body, metadata(plan, s.compression))
 	switch {
 	case err != nil:
 		return protocol.ArchivedObject{}, err
 	case created:
 		return archived(k, plan.CLSN), nil
-	case info == nil:
-		return archived(k, k.Last), nil
 	}
-	return a.described(k, *info, s.plainSize)
+	return a.described(k, info, s.plainSize)
 }
 
 func archived(k Key, clsn protocol.LSN) protocol.ArchivedObject {

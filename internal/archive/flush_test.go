@@ -249,13 +249,13 @@ func TestBackoffAndBounds(t *testing.T) {
 }
 
 // Another node writes the segment while this one reads its records, which takes long: this one asks
-// before it puts. Only rank 0 in good time does not ask: nobody else writes then.
+// before it puts. Only rank 0 in good time puts first, as nobody else writes then, and asks after.
 func TestNoPutOfWhatWasWrittenMeanwhile(t *testing.T) {
 	for _, late := range []struct {
 		rank       int
 		late       bool
 		puts, asks int
-	}{{0, false, 2, 0}, {0, true, 1, 1}, {1, false, 1, 1}} {
+	}{{0, false, 2, 1}, {0, true, 1, 1}, {1, false, 1, 1}} {
 		s := newFaulty()
 		a, other := newArchive(t, s, Options{}), newArchive(t, s, Options{})
 		p := plan(1, 1, 1, 10, 10, late.rank)

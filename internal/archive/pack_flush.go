@@ -96,65 +96,52 @@ func (a *Archive) FlushPack(ctx context.Context, plans []PackPlan) []PackResult 
 // createPack writes a pack if it is absent.
 func (a *Archive) createPack(ctx context.Context, k packKey, body []byte) error {
 	key := a.packName(k)
-	_, info, err := a.createIfAbsent(ctx, key, body, nil, true)
-	if err == nil && info != nil && info.Size != int64(len(body)) {
+	info, created, err := a.createIfAbsent(ctx, key, body, nil)
+	if err == nil && !created && info.Size != int64(len(body)) {
 		err = fmt.Errorf("%w: %q has %d bytes, expected %d from its members", ErrDamaged, key, info.Size, len(body))
 	}
 	return err
 }
 
 // createIfAbsent creates an object whose key determines its content, unless the object exists. It
-// never guesses the outcome (AR4). If the "named" flag is set, a failed precondition normally
-// suffices as proof that the object exists. In other cases, createIfAbsent sends a HEAD and returns
-// the reply in the info result. If it sent no HEAD, info is nil.
+// never guesses the outcome (AR4). If it did not create the object, it has seen it, and returns its
+// description. The node drops its own copy of the records on the strength of this result.
 func (a *Archive) createIfAbsent(
-	ctx context.Context, key string, body []byte, meta map[string]string, named bool,
-) (created bool, info *objstore.Info, err error) {
-	unknown := false // an earlier attempt may have been applied, or may still be
+	ctx context.Context, key string, body []byte, meta map[string]string,
+) (info objstore.Info, created bool, err error) {
 	for i := range a.options.Attempts {
 		if i > 0 {
 			if e := a.pause(ctx, i); e != nil {
-				return false, nil, unavailable(i, errors.Join(e, err))
+				return info, false, unavailable(i, errors.Join(e, err))
 			}
 		}
-		err = a.put(ctx, key, body, meta)
-		check := false
+		info, created, err = objstore.Create(ctx, counted{Store: a.store, counts: &a.counts}, key, body, meta)
+		if errors.Is(err, objstore.ErrUnknown) {
+			// If the object is absent, retrying is safe even if the first write still arrives,
+			// because both writes create the same object (AR4).
+			var unseen error
+			info, unseen = a.head(ctx, key)
+			if errors.Is(unseen, ErrUnavailable) {
+				return info, false, unseen
+			}
+			if !errors.Is(unseen, objstore.ErrNotFound) {
+				err = unseen
+			}
+		}
 		switch {
-		case err == nil:
+		case created:
 			a.counts.flushed.Add(1)
-			return true, nil, nil
-		case errors.Is(err, objstore.ErrPrecondition):
-			// The object exists, and its key determines its content (AR1, AP1). If an earlier
-			// attempt had an unknown outcome, still confirm that the object exists. The conflict
-			// could come from a write that is still in flight, and the node must not drop its data
-			// before the object is stored.
-			if named && !unknown {
-				a.counts.found.Add(1)
-				return false, nil, nil
-			}
-			check = true
-		case errors.Is(err, objstore.ErrUnknown):
-			unknown, check = true, true
-		case !objstore.Retryable(err):
-			return false, nil, err
-		}
-		if check {
-			info, e := a.head(ctx, key)
-			switch {
-			case e == nil:
-				a.counts.found.Add(1)
-				return false, &info, nil
-			case errors.Is(e, objstore.ErrDamaged):
-				return false, nil, fmt.Errorf("%w: %q: %w", ErrDamaged, key, e)
-			case !errors.Is(e, objstore.ErrNotFound):
-				return false, nil, e
-			}
-			// The object is absent. Retrying is safe even if the first write still arrives, because
-			// both writes create the same object (AR4).
-		}
-		if ctx.Err() != nil {
-			return false, nil, unavailable(i+1, err)
+			return info, true, nil
+		case err == nil:
+			a.counts.found.Add(1)
+			return info, false, nil
+		case errors.Is(err, objstore.ErrDamaged):
+			return info, false, fmt.Errorf("%w: %q: %w", ErrDamaged, key, err)
+		case !transient(err):
+			return info, false, err
+		case ctx.Err() != nil:
+			return info, false, unavailable(i+1, err)
 		}
 	}
-	return false, nil, unavailable(a.options.Attempts, err)
+	return info, false, unavailable(a.options.Attempts, err)
 }

@@ -104,3 +104,33 @@ func TestAnswerGivesUpOnlyWhatIsDamaged(t *testing.T) {
 		}
 	}
 }
+
+func TestNoRefusalArchivesARecord(t *testing.T) {
+	for layout, write := range map[string]func(*Archive) error{
+		"committed": func(a *Archive) error {
+			p := packPlan(testLog, 1, 1, 10)
+			_, err := a.Flush(t.Context(), p.Plan, p.Source)
+			return err
+		},
+		"packed": func(a *Archive) error {
+			return a.FlushPack(t.Context(), []PackPlan{packPlan(testLog, 1, 1, 10)})[0].Err
+		},
+	} {
+		for _, reply := range faulty.Refusals() {
+			store := newFaulty()
+			a := newArchive(t, store, Options{})
+			store.Add(faulty.Rule{Ops: faulty.Puts, Fault: faulty.Refused, Reply: reply})
+			if write(a) == nil {
+				t.Errorf("%s, %v: the records count as archived, but no object exists", layout, reply)
+			}
+			store.Heal()
+			if err := write(a); err != nil {
+				t.Errorf("%s, after %v: %v", layout, reply, err)
+			}
+			store.Add(faulty.Rule{Ops: faulty.Puts, Fault: faulty.Refused, Reply: faulty.Refusal(412)})
+			if err := write(a); err != nil {
+				t.Errorf("%s: the object exists, but a 412 gives %v", layout, err)
+			}
+		}
+	}
+}

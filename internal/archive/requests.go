@@ -75,10 +75,24 @@ func unavailable(tries int, err error) error {
 	return fmt.Errorf("%w: gave up after %d tries: %w", ErrUnavailable, tries, err)
 }
 
-func (a *Archive) put(ctx context.Context, key string, body []byte, meta map[string]string) error {
-	_, err := a.store.Put(ctx, key, body, meta, objstore.IfAbsent())
-	a.counts.add(opPut, err, len(body))
-	return err
+// counted counts the requests that objstore.Create makes.
+type counted struct {
+	objstore.Store
+	counts *counts
+}
+
+func (c counted) Put(
+	ctx context.Context, key string, body []byte, meta map[string]string, cond objstore.Condition,
+) (objstore.Info, error) {
+	info, err := c.Store.Put(ctx, key, body, meta, cond)
+	c.counts.add(opPut, err, len(body))
+	return info, err
+}
+
+func (c counted) Head(ctx context.Context, key string) (objstore.Info, error) {
+	info, err := c.Store.Head(ctx, key)
+	c.counts.add(opHead, err, 0)
+	return info, err
 }
 
 func (a *Archive) head(ctx context.Context, key string) (info objstore.Info, err error) {

@@ -90,12 +90,10 @@ func (c *Catalog) createOnce(ctx context.Context, w operation, key string, v any
 	}
 	for try := 1; ; try++ {
 		c.creates.Add(1)
-		_, err := c.store.Put(ctx, key, body, nil, objstore.IfAbsent())
+		_, created, err := objstore.Create(ctx, c.store, key, body, nil)
 		switch {
 		case err == nil:
-			return true, nil
-		case errors.Is(err, objstore.ErrPrecondition):
-			return false, nil
+			return created, nil
 		case !objstore.Retryable(err) && !errors.Is(err, objstore.ErrUnknown), ctx.Err() != nil, try == maxAttempts:
 			return false, w.err(ErrUnavailable, err)
 		}

@@ -1,6 +1,6 @@
 // Package faulty wraps an object store and injects realistic failures: lost requests, lost replies,
-// late writes, delays, and the error replies of the clouds. It also counts all requests by type and
-// outcome, even if no faults are configured.
+// late writes, delays, stalled replies, and the error replies of the clouds. It also counts all
+// requests by type and outcome, even if no faults are configured.
 //
 // The wrapper starts no goroutines and reads no clock. It is deterministic for a given seed and
 // order of requests.
@@ -84,6 +84,14 @@ const (
 	// Replied answers the request with Rule.Reply, and returns the error that a cloud backend makes
 	// of it. If that error is ErrUnknown, the write is applied half of the time.
 	Replied
+	// Refused is like Replied, but never applies the request. It is what a bucket's policy or quota
+	// does, whatever the state of the object; see [Refusals].
+	Refused
+	// Stalled applies the request, and sends the headers of the reply but not all of its body. The
+	// reader of a Get stalls halfway through. Any other request stalls itself, except a Head, whose
+	// reply has no body. When the stall ends (see Config.Stall), a write fails with ErrUnknown and a
+	// read with ErrUnavailable.
+	Stalled
 )
 
 // Rule injects a fault into matching requests. The first applicable rule wins.
@@ -97,8 +105,15 @@ type Rule struct {
 	Skip int
 	// Count is the number of faults to inject before the rule expires. Zero means no limit.
 	Count int
-	// Reply is the reply for the fault Replied. Zero means a random one of [Replies] each time.
+	// Reply is the reply for the faults Replied and Refused. Zero means a random one of [Replies] or
+	// [Refusals] each time.
 	Reply Reply
+	// While limits the rule to requests whose object is absent, or present.
+	While Presence
+}
+
+func (r *Rule) covers(op Op, key string) bool {
+	return r.Ops&op != 0 && strings.HasPrefix(key, r.Prefix)
 }
 
 // Config configures a Store.
@@ -107,6 +122,9 @@ type Config struct {
 	// Delay, if not nil, is called before each request with no lock held. It may block, but should
 	// return when ctx ends. If it returns an error, the request fails with ErrUnavailable.
 	Delay func(ctx context.Context, op Op, key string) error
+	// Stall, if not nil, is called with no lock held when a reply stalls, and the stall ends when it
+	// returns. By default, a stall lasts until the request's context ends or its reader is closed.
+	Stall func(ctx context.Context, op Op, key string)
 }
 
 // Count identifies a counter by request type and outcome. Outcome is "ok" or the text of the error
@@ -120,6 +138,7 @@ type Count struct {
 type Store struct {
 	inner objstore.Store
 	delay func(context.Context, Op, string) error
+	stall func(context.Context, Op, string)
 
 	mu     sync.Mutex
 	rng    *rand.Rand
@@ -133,6 +152,7 @@ func New(inner objstore.Store, c Config) *Store {
 	return &Store{
 		inner:  inner,
 		delay:  c.Delay,
+		stall:  c.Stall,
 		rng:    rand.New(rand.NewPCG(c.Seed, 0xfa017)),
 		counts: make(map[Count]int),
 	}
@@ -198,12 +218,14 @@ func (s *Store) String() string { return s.inner.String() }
 // Close closes the inner store.
 func (s *Store) Close() error { return s.inner.Close() }
 
-// draw selects the fault for a request, or returns 0 for none. The reply is set for Replied.
-func (s *Store) draw(op Op, key string) (Fault, Reply) {
+// draw selects the fault for a request, or returns 0 for none. The reply is set for Replied and
+// Refused.
+func (s *Store) draw(ctx context.Context, op Op, key string) (Fault, Reply) {
+	state := s.presence(ctx, op, key)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for i, r := range s.rules {
-		if r.Ops&op == 0 || !strings.HasPrefix(key, r.Prefix) {
+		if !r.covers(op, key) || r.While != AbsentOrPresent && r.While != state {
 			continue
 		}
 		if r.Skip > 0 {
@@ -220,6 +242,9 @@ func (s *Store) draw(op Op, key string) (Fault, Reply) {
 		}
 		if r.Fault == Replied && r.Reply == (Reply{}) {
 			return Replied, replies[s.rng.IntN(len(replies))]
+		}
+		if r.Fault == Refused && r.Reply == (Reply{}) {
+			return Refused, refusals[s.rng.IntN(len(refusals))]
 		}
 		return r.Fault, r.Reply
 	}
@@ -267,7 +292,12 @@ func (s *Store) write(ctx context.Context, op Op, name, key string, apply func(c
 	if err := s.wait(ctx, op, name, key); err != nil {
 		return err
 	}
-	switch f, reply := s.draw(op, key); f {
+	switch f, reply := s.draw(ctx, op, key); f {
+	case Refused:
+		return s.replied(reply, op, name, key)
+	case Stalled:
+		_ = apply(ctx) // the outcome is in the part of the reply that never comes
+		return s.stalled(ctx, op, name, key, objstore.ErrUnknown, nil)
 	case Replied:
 		err := s.replied(reply, op, name, key)
 		if errors.Is(err, objstore.ErrUnknown) && s.heads() {
@@ -335,10 +365,15 @@ func (s *Store) read(ctx context.Context, op Op, key string, apply func() error)
 	if err := s.wait(ctx, op, op.String(), key); err != nil {
 		return 0, err
 	}
-	f, reply := s.draw(op, key)
+	f, reply := s.draw(ctx, op, key)
 	switch f {
-	case Replied:
+	case Replied, Refused:
 		return f, s.replied(reply, op, op.String(), key)
+	case Stalled:
+		if op == List {
+			return f, s.stalled(ctx, op, op.String(), key, objstore.ErrUnavailable, nil)
+		}
+		return f, apply()
 	case 0, CutBody, HiddenRetry:
 		return f, apply()
 	case Denied:
@@ -358,6 +393,13 @@ func (s *Store) Get(
 	if err == nil && f == CutBody {
 		from, to, _ := r.Resolve(info.Size)
 		rc = &cutReader{ReadCloser: rc, left: (to - from) / 2, err: s.fault("get", key, objstore.ErrUnavailable)}
+	}
+	if err == nil && f == Stalled {
+		from, to, _ := r.Resolve(info.Size)
+		stall := func(closed <-chan struct{}) error {
+			return s.stalled(ctx, Get, "get", key, objstore.ErrUnavailable, closed)
+		}
+		rc = &stalledReader{ReadCloser: rc, left: (to - from) / 2, stall: stall, closed: make(chan struct{})}
 	}
 	return rc, info, err
 }
