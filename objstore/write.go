@@ -12,7 +12,8 @@ import (
 // is the one place that decides what a refused write means: it looks at the object.
 
 // ErrRefused is the cause of an ErrUnavailable from [Write]. The store said that the condition
-// failed, but the object shows that it holds. Retry with backoff, and tell the operator if it lasts.
+// failed, but the object shows that it holds. Retry with backoff, and tell the operator if it
+// lasts.
 var ErrRefused = errors.New("the store refused the write although its condition holds; " +
 	"check the bucket's policies, such as those for encryption and retention")
 

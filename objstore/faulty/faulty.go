@@ -89,8 +89,8 @@ const (
 	Refused
 	// Stalled applies the request, and sends the headers of the reply but not all of its body. The
 	// reader of a Get stalls halfway through. Any other request stalls itself, except a Head, whose
-	// reply has no body. When the stall ends (see Config.Stall), a write fails with ErrUnknown and a
-	// read with ErrUnavailable.
+	// reply has no body. When the stall ends (see Config.Stall), a write fails with ErrUnknown and
+	// a read with ErrUnavailable.
 	Stalled
 )
 
@@ -105,8 +105,8 @@ type Rule struct {
 	Skip int
 	// Count is the number of faults to inject before the rule expires. Zero means no limit.
 	Count int
-	// Reply is the reply for the faults Replied and Refused. Zero means a random one of [Replies] or
-	// [Refusals] each time.
+	// Reply is the reply for the faults Replied and Refused. Zero means a random one of [Replies]
+	// or [Refusals] each time.
 	Reply Reply
 	// While limits the rule to requests whose object is absent, or present.
 	While Presence
@@ -122,8 +122,9 @@ type Config struct {
 	// Delay, if not nil, is called before each request with no lock held. It may block, but should
 	// return when ctx ends. If it returns an error, the request fails with ErrUnavailable.
 	Delay func(ctx context.Context, op Op, key string) error
-	// Stall, if not nil, is called with no lock held when a reply stalls, and the stall ends when it
-	// returns. By default, a stall lasts until the request's context ends or its reader is closed.
+	// Stall, if not nil, is called with no lock held when a reply stalls, and the stall ends when
+	// it returns. By default, a stall lasts until the request's context ends or its reader is
+	// closed.
 	Stall func(ctx context.Context, op Op, key string)
 }
 

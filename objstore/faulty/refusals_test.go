@@ -37,7 +37,8 @@ func TestStalledReplies(t *testing.T) {
 	s := faulty.New(memory.New(memory.Options{}),
 		faulty.Config{Stall: func(context.Context, faulty.Op, string) { stalls++ }})
 	s.Add(faulty.Rule{Fault: faulty.Stalled})
-	if _, err := s.Put(t.Context(), "k", make([]byte, 10), nil, objstore.Always()); !errors.Is(err, objstore.ErrUnknown) {
+	_, err := s.Put(t.Context(), "k", make([]byte, 10), nil, objstore.Always())
+	if !errors.Is(err, objstore.ErrUnknown) {
 		t.Errorf("put: %v, want an unknown outcome", err)
 	}
 	if _, err := s.Head(t.Context(), "k"); err != nil {
