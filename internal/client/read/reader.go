@@ -206,11 +206,8 @@ func (r *Reader) Counted(x protocol.LSN) {
 
 // AskArchived asks the nodes how far the log is archived. Trimmed records count as archived.
 func (r *Reader) AskArchived(ctx context.Context) protocol.LSN {
-	v := r.View()
-	q := r.inquire(ctx, v.Ensemble, protocol.Read{Log: r.id}, conn.AskTimeout)
-	defer q.close()
-	q.askAll(func() bool { return false })
-	return max(r.archived(), v.TrimBefore-1)
+	through, _ := r.askArchived(ctx)
+	return through
 }
 
 // Read implements btrlog.Reader.Read.
