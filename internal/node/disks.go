@@ -38,7 +38,6 @@ type shardStore struct {
 // when it begins, and a shard ignores reads from before its own change.
 type diskChanges struct {
 	made, announced atomic.Uint64
-	wake            chan struct{}
 }
 
 // errBeforeLoss is the result of a read that a shard must ignore.
@@ -144,10 +143,7 @@ func (t *thread) surviveDisk(err error) error {
 		o.Post(report.Query{Answer: func(protocol.Time) { o.core.Forgot() }, Abandon: func() {}})
 	}
 	t.change = n.changes.made.Add(1)
-	select {
-	case n.changes.wake <- struct{}{}:
-	default:
-	}
+	n.guard.wantRenewal()
 	return nil
 }
 
@@ -173,35 +169,17 @@ func (t *thread) abandonStore() {
 // announceChanges records a new start after a store was replaced (DK3), and then has the shard
 // restore its logs.
 func (n *Node) announceChanges(ctx context.Context) {
-	for {
-		select {
-		case <-ctx.Done():
+	made := n.changes.made.Load()
+	n.logDisks(datadir.Lost)
+	for err := n.renew(ctx); err != nil; err = n.renew(ctx) {
+		if sleep(ctx, min(time.Second, n.cfg.IdentityCheckEvery)) != nil {
 			return
-		case <-n.changes.wake:
 		}
-		made := n.changes.made.Load()
-		n.logDisks(datadir.Lost)
-		for err := n.renew(ctx); err != nil; err = n.renew(ctx) {
-			if sleep(ctx, min(time.Second, n.cfg.IdentityCheckEvery)) != nil {
-				return
-			}
-			n.log.Repeat(slog.LevelWarn, "", "cannot record the loss of a disk in the object store; its logs "+
-				"wait for that", "error", err)
-		}
-		n.changes.announced.Store(made)
-		n.repairer.wg.Go(func() { n.recall(ctx) })
+		n.log.Repeat(slog.LevelWarn, "", "cannot record the loss of a disk in the object store; its logs "+
+			"wait for that", "error", err)
 	}
-}
-
-func (n *Node) renew(ctx context.Context) error {
-	n.guard.turn.Lock()
-	defer n.guard.turn.Unlock()
-	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
-	defer cancel()
-	if err := n.guard.keeper.Verify(ctx); err != nil {
-		return err
-	}
-	return n.guard.keeper.Renew(ctx)
+	n.changes.announced.Store(made)
+	n.repairer.wg.Go(func() { n.recall(ctx) })
 }
 
 // logDisks logs what the operator must know about the disks in one condition, or about all.

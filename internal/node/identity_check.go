@@ -37,20 +37,36 @@ const (
 	maxCheckAge = time.Second
 	// checkTimeout bounds one check.
 	checkTimeout = 5 * time.Second
+	// renewTimeout bounds one renewal. Nothing but the next renewal waits for it.
+	renewTimeout = time.Minute
 )
 
 // guard holds the node's identity.Keeper and the result of its last check.
 type guard struct {
 	keeper identity.Keeper
 
-	turn sync.Mutex // held during a check
+	// renewal wakes keepRenewing, the only goroutine that records new starts. A renewal waits for
+	// the disks and for the store, so nothing else may wait for it.
+	renewal chan struct{}
+	// refreshing is set during a check for freshProblem, so that many callers cause only one.
+	refreshing atomic.Bool
+
 	mu   sync.Mutex
-	lost error // why the store is not the cluster's; nil if it is, as far as is known
-	at   time.Time
+	lost error     // why the store is not the cluster's; nil if it is, as far as is known
+	at   time.Time // when the check that found this began
+}
+
+// wantRenewal makes keepRenewing look for work now. Any goroutine may call it.
+func (g *guard) wantRenewal() {
+	select {
+	case g.renewal <- struct{}{}:
+	default:
+	}
 }
 
 func (n *Node) makeKeeper() {
 	d := n.dir
+	n.guard.renewal = make(chan struct{}, 1)
 	n.guard.keeper = identity.Keeper{Catalog: n.catalog, Dir: d.Identity(), Save: d.Save, Ask: n.whoIs,
 		Sleep: n.settle, Settle: settleChecks * n.cfg.IdentityCheckEvery}
 }
@@ -70,20 +86,25 @@ func (g *guard) problem() error {
 	return g.lost
 }
 
-// recordCheck stores the result of a check, and logs a change.
-func (n *Node) recordCheck(err error) error {
+// recordCheck stores the result of a check that began at the given time, and logs a change. It
+// returns why the store is not the cluster's, according to that check or the latest one.
+func (n *Node) recordCheck(began time.Time, err error) error {
 	g := &n.guard
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	switch was := g.lost; {
+	case began.Before(g.at): // checks overlap, and a later one has ended first
+		if errors.Is(err, identity.ErrStoreLost) {
+			return err
+		}
 	case errors.Is(err, identity.ErrStoreLost):
-		g.lost, g.at = err, time.Now()
+		g.lost, g.at = err, began
 		if was == nil {
 			n.cfg.Logger.Error("the object store does not belong to this cluster: no log can be opened, nothing is "+
 				"archived or deleted; open writers continue", "store", n.cfg.Store.String(), "error", err)
 		}
 	case err == nil:
-		g.lost, g.at = nil, time.Now()
+		g.lost, g.at = nil, began
 		if was != nil {
 			n.cfg.Logger.Warn("the object store belongs to this cluster again", "store", n.cfg.Store.String())
 		}
@@ -94,9 +115,8 @@ func (n *Node) recordCheck(err error) error {
 // confirm checks that the store still belongs to the cluster. It also returns nil if the store is
 // unreachable, because other requests will detect that.
 func (n *Node) confirm(ctx context.Context) error {
-	n.guard.turn.Lock()
-	defer n.guard.turn.Unlock()
-	return n.recordCheck(n.guard.keeper.Verify(ctx))
+	began := time.Now()
+	return n.recordCheck(began, n.guard.keeper.VerifyStore(ctx))
 }
 
 // freshProblem is like guard.problem, but first repeats a check that is older than maxCheckAge.
@@ -105,47 +125,78 @@ func (n *Node) freshProblem() error {
 	g.mu.Lock()
 	lost, old := g.lost, time.Since(g.at) > maxCheckAge
 	g.mu.Unlock()
-	if !old || !n.serving() || !g.turn.TryLock() {
+	if !old || !n.serving() || !g.refreshing.CompareAndSwap(false, true) {
 		return lost
 	}
-	defer g.turn.Unlock()
+	defer g.refreshing.Store(false)
 	ctx, cancel := context.WithTimeout(n.lookups.ctx, maxCheckAge)
 	defer cancel()
-	return n.recordCheck(g.keeper.Verify(ctx))
+	return n.confirm(ctx)
 }
 
 // watchIdentity periodically checks that the store belongs to the cluster and that no other process
 // has replaced this node.
 func (n *Node) watchIdentity(ctx context.Context) {
-	renewed := time.Now()
 	for sleep(ctx, n.cfg.IdentityCheckEvery) == nil {
-		_, refusal := n.requests.health.Refusing() // a renewal shows whether writes still fail
-		err := n.checkIdentity(ctx, time.Since(renewed) >= renewEvery || refusal != nil)
+		err := n.checkIdentity(ctx)
 		if errors.Is(err, identity.ErrTwin) {
 			n.fail(fmt.Errorf("node: %w", err))
 			return
 		}
-		if err == nil && time.Since(renewed) >= renewEvery {
-			renewed = time.Now()
+		if err == nil {
+			n.guard.wantRenewal()
 		}
 	}
 }
 
-func (n *Node) checkIdentity(ctx context.Context, renew bool) error {
-	n.guard.turn.Lock()
-	defer n.guard.turn.Unlock()
+func (n *Node) checkIdentity(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
 	defer cancel()
+	began := time.Now()
 	err := n.guard.keeper.Verify(ctx)
-	n.recordCheck(err)
-	// A renewal is a sign of life, so a node with a hung disk must not give it.
-	if err == nil && renew && len(n.reporter.Unhealthy()) == 0 {
-		err = n.guard.keeper.Renew(ctx)
-	}
+	n.recordCheck(began, err)
 	if err != nil && !errors.Is(err, identity.ErrStoreLost) && ctx.Err() == nil {
 		n.log.Repeat(slog.LevelWarn, "", "cannot check the node's record in the object store", "error", err)
 	}
 	return err
+}
+
+// keepRenewing records a new start whenever one is due (ID4), and at once after a shard has changed
+// disks (DK3). Each successful check of watchIdentity wakes it, so a failure is tried again then.
+func (n *Node) keepRenewing(ctx context.Context) {
+	renewed := time.Now()
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-n.guard.renewal:
+		}
+		if n.changes.made.Load() > n.changes.announced.Load() {
+			n.announceChanges(ctx)
+			continue
+		}
+		_, refusal := n.requests.health.Refusing() // a renewal shows whether writes still fail
+		due := time.Since(renewed) >= renewEvery || refusal != nil
+		// A renewal is a sign of life, so a node with a hung disk must not give it.
+		if !due || len(n.reporter.Unhealthy()) > 0 {
+			continue
+		}
+		if err := n.renew(ctx); err == nil {
+			renewed = time.Now()
+		} else if ctx.Err() == nil {
+			n.log.Repeat(slog.LevelWarn, "", "cannot renew the node's record in the object store", "error", err)
+		}
+	}
+}
+
+// renew records a new start, in the directories and then in the object store.
+func (n *Node) renew(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, renewTimeout)
+	defer cancel()
+	if err := n.guard.keeper.VerifyStore(ctx); err != nil {
+		return err
+	}
+	return n.guard.keeper.Renew(ctx)
 }
 
 // ownStore prevents writes to an object store that does not belong to the cluster. It checks again

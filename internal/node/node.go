@@ -185,7 +185,6 @@ func Start(ctx context.Context, cfg Config) (*Node, error) {
 	n.repairer.wants = make(chan repairJob, 4*repairWorkers)
 	n.reviewer.wake = make(chan struct{}, 1)
 	n.owners.Init(n.active, nil)
-	n.changes.wake = make(chan struct{}, 1)
 	n.makeThreads()
 	if err := n.start(ctx, background); err != nil {
 		n.abandon()
@@ -247,7 +246,7 @@ func (n *Node) start(ctx, background context.Context) error {
 	worker := n.newWorker()
 	n.flusher.start(background, n, worker, n.cfg.FlushWorkers)
 	n.repairer.start(background, n)
-	n.repairer.wg.Go(func() { n.announceChanges(background) })
+	n.repairer.wg.Go(func() { n.keepRenewing(background) })
 	n.collector.Collector = n.newCollector()
 	n.collector.wg.Go(func() { n.collectLoop(background) })
 	n.collector.wg.Go(func() { n.reviewLoop(background) })

@@ -26,6 +26,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync"
 	"time"
 
 	"github.com/btrlog/btrlog/internal/meta"
@@ -66,7 +67,8 @@ type Rules struct {
 	BesideTwin bool
 }
 
-// Keeper applies the rules to one directory. Only one goroutine may use it at a time.
+// Keeper applies the rules to one directory. Only one goroutine may use it at a time, except that
+// any number may call Verify and VerifyStore after Register. Neither waits for a Renew.
 type Keeper struct {
 	Catalog *meta.Catalog
 	Dir     Directory
@@ -86,6 +88,22 @@ type Keeper struct {
 	Former *meta.NodeRecord
 
 	record meta.NodeRecord // what Register wrote
+	mu     sync.Mutex      // guards the parts of Dir that a renewal changes; never held across I/O
+}
+
+// directory returns a copy of Dir.
+func (k *Keeper) directory() Directory {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	return k.Dir
+}
+
+// save changes Dir, and then makes it durable.
+func (k *Keeper) save(change func(*Directory)) error {
+	k.mu.Lock()
+	change(&k.Dir)
+	k.mu.Unlock()
+	return k.Save(k.directory())
 }
 
 // Errors from a Keeper may wrap these values.
@@ -176,7 +194,7 @@ func (k *Keeper) Check(ctx context.Context) error {
 	case err != nil:
 		return err
 	}
-	return k.check(&old.Record)
+	return k.check(k.directory(), &old.Record)
 }
 
 // StartAnew is the advice for a data directory that must not serve. It destroys nothing, because
@@ -184,9 +202,8 @@ func (k *Keeper) Check(ctx context.Context) error {
 const StartAnew = "Start the node on a new, empty directory, and let the logs adopt it. " +
 	"Keep the old data until 'btrlog cluster status --check' succeeds"
 
-// check returns an error if this directory must not serve, given its node's record r.
-func (k *Keeper) check(r *meta.NodeRecord) error {
-	d := &k.Dir
+// check returns an error if directory d must not serve, given its node's record r.
+func (k *Keeper) check(d Directory, r *meta.NodeRecord) error {
 	switch {
 	case r.Incarnation != d.Incarnation || protocol.Mutated(k.Rules.BesideTwin):
 		return nil // another directory had the name; RegisterNode checks whether its process runs
@@ -217,7 +234,7 @@ func (k *Keeper) Register(ctx context.Context, n meta.NodeRecord,
 	case err != nil:
 		return err
 	case old.Record.Incarnation == k.Dir.Incarnation:
-		if err := k.check(&old.Record); err != nil {
+		if err := k.check(k.directory(), &old.Record); err != nil {
 			return err
 		}
 		recorded = old.Record.Start
@@ -248,26 +265,25 @@ func (k *Keeper) Register(ctx context.Context, n meta.NodeRecord,
 // write stores a new start nonce in the directory and then in the node's metadata record.
 func (k *Keeper) write(ctx context.Context, n meta.NodeRecord, recorded string,
 	alive func(context.Context, meta.NodeRecord) bool) error {
-	before := k.Dir
+	before := k.directory()
 	// Write to the directory first. If the metadata record were written first, a crash between the
 	// two writes would make the directory look like an older copy of itself, and it would be
 	// refused.
-	k.Dir.Previous, k.Dir.Start = recorded, k.Catalog.StartNonce()
-	if err := k.Save(k.Dir); err != nil {
-		return err
-	}
-	n.Start = k.Dir.Start
-	v, err := k.Catalog.RegisterNode(ctx, meta.Registration{Node: n, Alive: alive,
-		Check: func(r meta.NodeRecord) error {
-			now := *k
-			now.Dir = before
-			return now.check(&r)
-		}})
+	n.Start = k.Catalog.StartNonce()
+	err := k.save(func(d *Directory) {
+		d.Previous = recorded
+		d.Start = n.Start
+	})
 	if err != nil {
 		return err
 	}
-	k.record, k.Dir.Revision = n, v.Record.Revision
-	return k.Save(k.Dir)
+	v, err := k.Catalog.RegisterNode(ctx, meta.Registration{Node: n, Alive: alive,
+		Check: func(r meta.NodeRecord) error { return k.check(before, &r) }})
+	if err != nil {
+		return err
+	}
+	k.record = n
+	return k.save(func(d *Directory) { d.Revision = v.Record.Revision })
 }
 
 // Renew records a new start nonce, so that earlier copies of the directory can be detected (ID4).
@@ -276,36 +292,53 @@ func (k *Keeper) Renew(ctx context.Context) error {
 	if err != nil || old.Record.Incarnation != k.Dir.Incarnation {
 		return err // another directory has taken the name over, and keeps it
 	}
-	if err := k.check(&old.Record); err != nil {
+	if err := k.check(k.directory(), &old.Record); err != nil {
 		return err
 	}
 	return k.write(ctx, k.record, old.Record.Start, nil)
 }
 
-// Verify checks that the store still belongs to the cluster and that this process is still the
-// registered one. A running node calls it periodically. ErrStoreLost may be temporary. After
-// ErrTwin, the process must exit. Any other error means that the store could not be read.
-func (k *Keeper) Verify(ctx context.Context) error {
+// VerifyStore checks that the store still belongs to the cluster. ErrStoreLost may be temporary.
+// Any other error means that the store could not be read.
+func (k *Keeper) VerifyStore(ctx context.Context) error {
+	_, err := k.loadOwn(ctx)
+	return err
+}
+
+// loadOwn returns the node's record, if the store belongs to the cluster.
+func (k *Keeper) loadOwn(ctx context.Context) (meta.NodeRecord, error) {
 	c, err := k.Catalog.LoadLevel(ctx)
 	if errors.Is(err, meta.ErrNotFound) {
 		c, err = k.restored(ctx)
 	}
 	if err != nil {
-		return err
+		return meta.NodeRecord{}, err
 	}
 	if c.ID != k.Dir.Cluster {
-		return fmt.Errorf("%w: it belongs to cluster %016x, and this node to cluster %016x. Restore the bucket, or "+
-			"give the other cluster a store or root of its own", ErrStoreLost, c.ID, k.Dir.Cluster)
+		return meta.NodeRecord{}, fmt.Errorf("%w: it belongs to cluster %016x, and this node to cluster %016x. "+
+			"Restore the bucket, or give the other cluster a store or root of its own",
+			ErrStoreLost, c.ID, k.Dir.Cluster)
 	}
 	r, err := k.Catalog.LoadNode(ctx, k.Dir.Node)
 	if errors.Is(err, meta.ErrNotFound) {
-		return k.emptied("nodes/" + string(k.Dir.Node) + ".json")
+		err = k.emptied("nodes/" + string(k.Dir.Node) + ".json")
 	}
+	return r.Record, err
+}
+
+// Verify is like VerifyStore, and also checks that this process is still the registered one. A
+// running node calls it periodically. After ErrTwin, the process must exit.
+func (k *Keeper) Verify(ctx context.Context) error {
+	d := k.directory()
+	r, err := k.loadOwn(ctx)
 	if err != nil {
 		return err
 	}
-	if err = k.check(&r.Record); !errors.Is(err, ErrTwin) || r.Record.Split {
+	if err = k.check(d, &r); !errors.Is(err, ErrTwin) || r.Split {
 		return err
+	}
+	if k.directory().Start != d.Start {
+		return k.Verify(ctx) // the unknown start may be that of this process's own renewal
 	}
 	if err := k.Catalog.SplitNode(ctx, k.Dir.Node, k.Dir.Incarnation); err != nil {
 		// Do not exit until the conflict is recorded, or the other process would keep running. The
@@ -314,5 +347,5 @@ func (k *Keeper) Verify(ctx context.Context) error {
 	}
 	return fmt.Errorf("%w: another process has registered as node %s with a copy of data directory %s, at %s. Neither "+
 		"copy has all records acknowledged since, so both processes end. %s",
-		ErrTwin, k.Dir.Node, k.Dir.Path, r.Record.UDP, StartAnew)
+		ErrTwin, k.Dir.Node, k.Dir.Path, r.UDP, StartAnew)
 }
