@@ -200,10 +200,6 @@ static int synchronize(Database *db, int flags, int fd, btrlog_handle *reader) {
   Marker marker = {0};
   struct stat file;
   if (fstat(fd, &file) != 0 || pread(db->marker, &marker, sizeof marker, 0) < 0) return system_failure(db, "read");
-  struct flock others = {.l_type = F_WRLCK};
-  if (fcntl(fd, F_GETLK, &others) == 0 && others.l_type != F_UNLCK) {
-    return fail(db, SQLITE_BUSY, "process %d uses the file without the extension; let it close the file", others.l_pid);
-  }
   if (file.st_size == 0) marker = (Marker){0};
   int rc = open_log(db, flags & SQLITE_OPEN_CREATE, marker.id != 0, reader);
   if (rc != SQLITE_OK) return rc;
@@ -243,24 +239,32 @@ static int synchronize(Database *db, int flags, int fd, btrlog_handle *reader) {
   return rc;
 }
 
-int attach(Database *db, int flags) {
-  db->writer = db->lsn = db->base = db->sweep_from = db->extent_count = 0;
-  db->logged = db->wal_end = db->wal_page = 0;
+static void unlock_marker(Database *db) {
+  flock(db->marker, LOCK_UN); /* a child may not have closed its descriptor yet */
+  close_marker(db);
+}
+
+static int lock_both(Database *db) {
   db->marker = open(beside(db, "-btrlog").text, O_RDWR | O_CREAT | O_CLOEXEC, 0644);
   if (db->marker < 0) return system_failure(db, "open the marker");
-  int rc;
-  if (flock(db->marker, LOCK_EX | LOCK_NB) != 0) {
-    rc = fail(db, SQLITE_BUSY, "another process has the file open; give each process a path of its own");
-  } else {
-    btrlog_handle reader = 0;
-    int fd = open(db->path, O_RDWR | O_CREAT | O_CLOEXEC, 0644);
-    db->broken = false;
-    rc = fd < 0 ? system_failure(db, "open the file") : synchronize(db, flags, fd, &reader);
-    if (rc == SQLITE_OK && !set_guard(fd, true)) rc = system_failure(db, "write the file");
-    if (rc == SQLITE_OK) rc = write_marker(db, (Marker){.id = db->id, .guarded = 1});
-    if (fd >= 0) close(fd);
-    btrlog_close(reader, BTRLOG_NO_WAIT, NULL);
-  }
+  int rc = flock(db->marker, LOCK_EX | LOCK_NB) == 0
+               ? lock_file(db)
+               : fail(db, SQLITE_BUSY, "another process has the file open; give each process a path of its own");
+  if (rc != SQLITE_OK) unlock_marker(db);
+  return rc;
+}
+
+int attach(Database *db, int flags) {
+  db->writer = db->lsn = db->base = db->sweep_from = db->extent_count = 0;
+  db->logged = db->wal.page_bytes = 0;
+  int rc = lock_both(db);
+  if (rc != SQLITE_OK) return rc;
+  btrlog_handle reader = 0;
+  db->broken = false;
+  rc = synchronize(db, flags, db->file, &reader);
+  if (rc == SQLITE_OK && !set_guard(db->file, true)) rc = system_failure(db, "write the file");
+  if (rc == SQLITE_OK) rc = write_marker(db, (Marker){.id = db->id, .guarded = 1});
+  btrlog_close(reader, BTRLOG_NO_WAIT, NULL);
   db->broken = rc != SQLITE_OK;
   if (db->broken) detach(db);
   return rc;
@@ -271,16 +275,14 @@ void detach(Database *db) {
   if (db->marker < 0) return; /* this is a forked child */
   if (db->writer) btrlog_close(db->writer, db->broken ? BTRLOG_NO_WAIT : BTRLOG_DEFAULT, NULL);
   bool clean = !db->broken && db->extent_count == 0 && !has_journal(db);
-  int fd = clean ? open(db->path, O_RDWR | O_CLOEXEC) : -1;
   struct stat file;
-  if (fd >= 0 && write_marker(db, (Marker){.id = db->id}) == SQLITE_OK && set_guard(fd, false) &&
-      fstat(fd, &file) == 0) {
+  if (clean && write_marker(db, (Marker){.id = db->id}) == SQLITE_OK && set_guard(db->file, false) &&
+      fstat(db->file, &file) == 0) {
     write_marker(db, (Marker){db->id, db->lsn, db->base, db->logged, file.st_size, modified_ns(&file), db->sweep_from,
                               db->swept, db->logged_by_sweep, 0});
   }
-  if (fd >= 0) close(fd);
-  flock(db->marker, LOCK_UN); /* a child may not have closed its descriptor yet */
-  close_marker(db);
+  unlock_file(db);
+  unlock_marker(db);
 }
 
 void close_marker(Database *db) {

@@ -30,11 +30,11 @@ static int sweep(Database *db, int64_t size, bool wal) {
     db->sweep_from = db->lsn + 1;
     db->swept = db->logged_by_sweep = 0;
   }
-  int64_t unit = wal ? db->wal_page : SWEEP_BYTES, end = db->swept + SWEEP_BYTES;
+  int64_t unit = wal ? db->wal.page_bytes : SWEEP_BYTES, end = db->swept + SWEEP_BYTES;
   for (size_t i = 0; i < db->extent_count; i++) end += db->extents[i].length;
   for (db->swept -= db->swept % unit; db->swept < end && db->swept < size; db->swept += unit) {
     size_t page = db->swept / unit;
-    int rc = add_extent(db, (Extent){db->swept, unit, wal && page < db->in_wal_room ? db->in_wal[page] : 0});
+    int rc = add_extent(db, (Extent){db->swept, unit, wal && page < db->wal.page_room ? db->wal.pages[page] : 0});
     if (rc != SQLITE_OK) return rc;
   }
   return SQLITE_OK;

@@ -34,11 +34,13 @@ static Database *databases;
 static void before_fork(void) { pthread_mutex_lock(&lists); }
 static void in_parent(void) { pthread_mutex_unlock(&lists); }
 
-/* A child shares the locks on the markers, and would keep them after its parent's death. It also believes that it has
- * its parent's lock on each file, and would checkpoint and delete the WAL. */
+/* A child shares the locks on the markers and the files, and would keep them after its parent's death. It would also
+ * checkpoint and delete the WAL. */
 static void in_child(void) {
   for (Database *db = databases; db; db = db->next) {
     close_marker(db);
+    close_file(db);
+    pthread_mutex_init(&db->locks.mutex, NULL); /* its owner may not exist here */
     db->broken = true;
   }
   pthread_mutex_unlock(&lists);
@@ -102,7 +104,9 @@ static Database *acquire(const char *path) {
     if (db) {
       db->path = memcpy(db + 1, path, strlen(path) + 1);
       pthread_mutex_init(&db->opening, NULL);
+      pthread_mutex_init(&db->locks.mutex, NULL);
       db->marker = -1;
+      db->file = -1;
       db->next = databases;
       databases = db;
     }
@@ -114,13 +118,13 @@ static Database *acquire(const char *path) {
 
 static void release(Database *db) {
   pthread_mutex_lock(&lists);
-  if (--db->users == 0) {
+  if (--db->users == 0 && db->file < 0) { /* see lock_file */
     Database **link = &databases;
     while (*link != db) link = &(*link)->next;
     *link = db->next;
     free(db->log);
     free(db->extents);
-    free(db->in_wal);
+    free(db->wal.pages);
     free(db);
   }
   pthread_mutex_unlock(&lists);

@@ -32,16 +32,46 @@ typedef struct {
   int64_t in_wal; /* where the WAL has the bytes, or 0 for the main file */
 } Extent;
 
+/* What one connection holds. */
+typedef struct {
+  int level;                   /* SQLITE_LOCK_NONE to SQLITE_LOCK_EXCLUSIVE */
+  int slots[SQLITE_SHM_NLOCK]; /* of the wal-index: 1 if shared, -1 if exclusive */
+  bool maps;
+} Holder;
+
+/* What all connections of a database hold together. */
+typedef struct {
+  pthread_mutex_t mutex;
+  int readers;
+  const Holder *writer;
+  int slots[SQLITE_SHM_NLOCK]; /* the sum of the holders' */
+  int mappers;
+  void **regions; /* of the wal-index */
+  int region_count;
+} Locks;
+
+/* The WAL since its header was last written. */
+typedef struct {
+  int64_t page_bytes;  /* 0 until there is a header */
+  int64_t logged_end;  /* of the last commit frame */
+  int64_t written_end; /* of the frame that was written last */
+  enum { ORDER_UNKNOWN, HEAD_FIRST, PAGE_FIRST } order;
+  char salt[8];
+  int64_t *pages; /* for each page, where the WAL has its last committed version, or 0 */
+  size_t page_room;
+} Wal;
+
 typedef struct Database {
   struct Database *next;
   char *path, *log;
   int users;               /* guarded by the list's lock */
   pthread_mutex_t opening; /* guards connections, and attaching and detaching */
   int connections;
-  atomic_int marker;            /* a descriptor, or -1 */
+  atomic_int marker, file;      /* descriptors, or -1 */
   btrlog_handle client, writer; /* no writer if the database was opened read-only */
   uint64_t id;
   atomic_bool broken; /* the file may differ from the log, so nothing works until all connections are closed */
+  Locks locks;
 
   /* SQLite's write lock guards the rest. */
   uint64_t lsn, base;             /* the log's last record, and the first that is needed */
@@ -50,13 +80,21 @@ typedef struct Database {
   int64_t swept, logged_by_sweep; /* how far it is in the file, and the bytes since it began */
   Extent *extents;                /* of the transaction in progress */
   size_t extent_count, extent_room;
-  int64_t wal_end, wal_page; /* the end of the WAL's last transaction, and its page size */
-  int64_t *in_wal;           /* for each page, where the WAL has its last version, or 0 */
-  size_t in_wal_room;
+  Wal wal;
 } Database;
 
 /* Reads an extent of the transaction that is being committed. */
 typedef int ReadExtent(void *source, const Extent *extent, char *into);
+
+/* One connection's writes to the WAL. */
+typedef struct {
+  sqlite3_file *local;
+  ReadExtent *read;
+  void *source;
+  int64_t begun;   /* the frame of which the last write may have been the first half, or 0 */
+  bool unfinished; /* it can have been nothing else */
+  bool commits;    /* the last head had the commit mark */
+} WalFile;
 
 /* database.c */
 int database_open(const char *uri_name, int flags, Database **database);
@@ -73,6 +111,24 @@ void close_marker(Database *db);
 /* commit.c */
 int add_extent(Database *db, Extent extent);
 int commit(Database *db, int64_t size, bool wal, ReadExtent *read, void *source);
+
+/* locks.c */
+int lock_file(Database *db); /* it opens db->file */
+void unlock_file(Database *db);
+void close_file(Database *db);
+int raise_lock(Locks *all, Holder *own, int level);
+void lower_lock(Locks *all, Holder *own, int level);
+bool has_writer(Locks *all);
+int lock_index(Locks *all, Holder *own, int first, int count, int flags);
+int map_index(Locks *all, Holder *own, int region, int bytes, bool extend, void volatile **at);
+void unmap_index(Locks *all, Holder *own);
+const void *index_header(Locks *all); /* or NULL */
+
+/* wal.c */
+int write_wal(Database *db, WalFile *file, const void *data, int size, int64_t offset);
+int check_frames(Database *db, const WalFile *file);
+int check_index(Database *db); /* it needs the WAL's write lock */
+int misunderstood(Database *db, const char *what);
 
 /* guard.c */
 bool is_database(int fd);

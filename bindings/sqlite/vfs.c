@@ -1,32 +1,33 @@
-/* The VFS "btrlog". It passes everything to "unix-excl", which locks other processes out, and finds the commits.
+/* The VFS "btrlog". It passes reads and writes to "unix-none", takes its own locks, and finds the commits.
  *
- * With a rollback journal, a commit is SQLITE_FCNTL_SYNC on the main file. In WAL mode, it is the write of a page whose
- * frame has the commit mark. SQLite does both whatever PRAGMA synchronous says, and before any reader sees the change.
- */
+ * With a rollback journal, a commit is SQLITE_FCNTL_SYNC on the main file. In WAL mode, it is a frame with the commit
+ * mark. SQLite does both whatever PRAGMA synchronous says, and before any reader sees the change. Its last step in a
+ * commit is SQLITE_FCNTL_COMMIT_PHASETWO, which succeeds only if the log has everything. */
 #include <stdlib.h>
 #include <string.h>
 
 #include "database.h"
 SQLITE_EXTENSION_INIT1
 
-enum { WAL_HEADER = 32, FRAME_HEADER = 24 };
+#ifndef SQLITE_FCNTL_CKPT_START
+#error "btrlog_sqlite needs the headers of SQLite 3.32 or later"
+#endif
+
+enum { WAL_WRITE_LOCK = 0 };
 
 typedef struct File {
   sqlite3_file base;
   Database *db;
   struct File *main, *wal; /* of this connection; a journal has neither */
-  int64_t commit_page;     /* where the page of a commit frame is about to be written */
+  Holder holder;           /* of a main file */
+  bool in_checkpoint;      /* of a main file */
+  WalFile frames;          /* of a WAL */
   sqlite3_file local[];
 } File;
 
 static sqlite3_vfs *local_vfs;
 
 #define LOCAL(file, method, ...) ((File *)(file))->local->pMethods->method(((File *)(file))->local, ##__VA_ARGS__)
-
-static int64_t big_endian(const void *bytes, int at) {
-  const unsigned char *b = (const unsigned char *)bytes + at;
-  return (int64_t)b[0] << 24 | b[1] << 16 | b[2] << 8 | b[3];
-}
 
 static int read_extent(void *main_file, const Extent *e, char *into) {
   File *f = main_file;
@@ -36,80 +37,56 @@ static int read_extent(void *main_file, const Extent *e, char *into) {
   return rc == SQLITE_IOERR_SHORT_READ ? SQLITE_OK : rc; /* SQLite has never written that page */
 }
 
-static int note_frame(Database *db, size_t page, int64_t in_wal) {
-  if (page >= db->in_wal_room) {
-    size_t room = 2 * page + 16;
-    int64_t *grown = realloc(db->in_wal, room * sizeof *grown);
-    if (!grown) return SQLITE_IOERR_NOMEM;
-    memset(grown + db->in_wal_room, 0, (room - db->in_wal_room) * sizeof *grown);
-    db->in_wal = grown;
-    db->in_wal_room = room;
-  }
-  db->in_wal[page] = in_wal;
-  return add_extent(db, (Extent){(int64_t)page * db->wal_page, db->wal_page, in_wal});
-}
-
-/* Reads the frames back, because SQLite overwrites some of them within a transaction, and abandons others. */
-static int commit_frames(File *wal, int64_t end) {
-  Database *db = wal->db;
-  unsigned char head[8] = {0};
-  int rc = SQLITE_OK;
-  for (; db->wal_end < end && rc == SQLITE_OK; db->wal_end += FRAME_HEADER + db->wal_page) {
-    rc = LOCAL(wal, xRead, head, sizeof head, db->wal_end);
-    if (rc == SQLITE_OK && big_endian(head, 0) == 0) rc = SQLITE_CORRUPT;
-    if (rc == SQLITE_OK) rc = note_frame(db, big_endian(head, 0) - 1, db->wal_end + FRAME_HEADER);
-  }
-  return rc == SQLITE_OK ? commit(db, big_endian(head, 4) * db->wal_page, true, read_extent, wal->main) : rc;
-}
-
-static int wrote_wal(File *wal, const void *data, int size, int64_t offset) {
-  Database *db = wal->db;
-  bool commits = offset == wal->commit_page;
-  wal->commit_page = -1;
-  if (offset == 0 && size == WAL_HEADER) {
-    db->wal_end = WAL_HEADER;
-    db->wal_page = big_endian(data, 8);
-    if (db->in_wal) memset(db->in_wal, 0, db->in_wal_room * sizeof *db->in_wal);
-  } else if (size == FRAME_HEADER) {
-    if (big_endian(data, 4) && offset >= db->wal_end) wal->commit_page = offset + size;
-  } else if (size != db->wal_page || offset < db->wal_end) {
-    return fail(db, SQLITE_IOERR_WRITE, "the local WAL differs from the log; close all connections, and open again");
-  } else if (commits) {
-    return commit_frames(wal, offset + size);
-  }
-  return SQLITE_OK;
+static int write_main(File *f, const void *data, int size, int64_t offset) {
+  if (f->wal && !f->in_checkpoint) return misunderstood(f->db, "writes past its WAL");
+  int rc = write_guarded(f->local, data, size, offset);
+  if (rc != SQLITE_OK || f->wal) return rc; /* a checkpoint copies only what the log has */
+  rc = add_extent(f->db, (Extent){offset, size, 0});
+  if (rc != SQLITE_OK) f->db->broken = true;
+  return rc;
 }
 
 static int file_write(sqlite3_file *file, const void *data, int size, sqlite3_int64 offset) {
   File *f = (File *)file;
   if (f->db->broken) return SQLITE_IOERR_WRITE;
-  int rc = f == f->main ? write_guarded(f->local, data, size, offset) : LOCAL(f, xWrite, data, size, offset);
-  if (f == f->wal) {
-    bool logged = offset > 0 && offset < f->db->wal_end; /* SQLite corrects checksums after the commit frame */
-    if (rc != SQLITE_OK && !logged) return rc;
-    if (rc == SQLITE_OK) rc = wrote_wal(f, data, size, offset);
-    if (rc != SQLITE_OK) f->db->broken = true;
-  } else if (f == f->main && !f->wal && rc == SQLITE_OK) { /* a checkpoint copies only what the log has */
-    rc = add_extent(f->db, (Extent){offset, size, 0});
-  }
-  return rc;
+  if (f == f->main) return write_main(f, data, size, offset);
+  if (f == f->wal) return write_wal(f->db, &f->frames, data, size, offset);
+  return LOCAL(f, xWrite, data, size, offset);
+}
+
+/* Logs what was written to the main file under a rollback journal. */
+static int commit_main(File *f) {
+  if (f->db->extent_count == 0) return SQLITE_OK;
+  sqlite3_int64 size;
+  int rc = LOCAL(f, xFileSize, &size);
+  return rc == SQLITE_OK ? commit(f->db, size, false, read_extent, f) : rc;
+}
+
+/* In WAL mode, SQLite has released its write lock by now, and the index was checked then. */
+static int confirm_commit(File *f) {
+  if (f->db->broken) return SQLITE_IOERR_FSYNC;
+  return f->wal ? check_frames(f->db, &f->wal->frames) : commit_main(f);
 }
 
 static int file_control(sqlite3_file *file, int op, void *argument) {
   File *f = (File *)file;
-  if (op != SQLITE_FCNTL_SYNC || f != f->main || f->wal || f->db->extent_count == 0) {
-    return LOCAL(f, xFileControl, op, argument);
-  }
-  sqlite3_int64 size;
-  int rc = LOCAL(f, xFileSize, &size);
-  return rc == SQLITE_OK ? commit(f->db, size, false, read_extent, f) : rc;
+  if (f != f->main) return LOCAL(f, xFileControl, op, argument);
+  if (op == SQLITE_FCNTL_COMMIT_PHASETWO) return confirm_commit(f);
+  if (op == SQLITE_FCNTL_SYNC && !f->wal) return commit_main(f);
+  if (op == SQLITE_FCNTL_CKPT_START) f->in_checkpoint = true;
+  if (op == SQLITE_FCNTL_CKPT_DONE) f->in_checkpoint = false;
+  return LOCAL(f, xFileControl, op, argument);
 }
 
 static int file_close(sqlite3_file *file) {
   File *f = (File *)file;
   int rc = f->local->pMethods ? LOCAL(f, xClose) : SQLITE_OK;
   if (f == f->wal) f->main->wal = NULL;
-  if (f == f->main) database_close(f->db);
+  if (f == f->main) {
+    unmap_index(&f->db->locks, &f->holder);
+    lower_lock(&f->db->locks, &f->holder, SQLITE_LOCK_NONE);
+    database_close(f->db);
+  }
   return rc;
 }
 
@@ -134,37 +111,66 @@ static int file_read(sqlite3_file *file, void *data, int size, sqlite3_int64 off
   if (f == f->wal && rc != SQLITE_OK && rc != SQLITE_IOERR_SHORT_READ) f->db->broken = true;
   return rc;
 }
-static int shm_lock(sqlite3_file *f, int offset, int n, int flags) {
-  return ((File *)f)->db->broken && flags & SQLITE_SHM_LOCK ? SQLITE_IOERR_SHMLOCK
-                                                            : LOCAL(f, xShmLock, offset, n, flags);
-}
+
 static int file_truncate(sqlite3_file *f, sqlite3_int64 size) {
   return ((File *)f)->db->broken ? SQLITE_IOERR_TRUNCATE : LOCAL(f, xTruncate, size);
 }
+
 static int file_size(sqlite3_file *f, sqlite3_int64 *size) { return LOCAL(f, xFileSize, size); }
-static int file_lock(sqlite3_file *f, int level) {
-  return ((File *)f)->db->broken ? SQLITE_IOERR_LOCK : LOCAL(f, xLock, level);
-}
-static int file_unlock(sqlite3_file *f, int level) { return LOCAL(f, xUnlock, level); }
-static int file_reserved(sqlite3_file *f, int *result) { return LOCAL(f, xCheckReservedLock, result); }
 static int file_sector(sqlite3_file *f) { return LOCAL(f, xSectorSize); }
-static int shm_map(sqlite3_file *f, int page, int size, int extend, void volatile **at) {
-  int rc = LOCAL(f, xShmMap, page, size, extend, at);
-  if (extend && page > 0 && rc != SQLITE_OK) ((File *)f)->db->broken = true;
+
+static int file_lock(sqlite3_file *file, int level) {
+  File *f = (File *)file;
+  return f->db->broken ? SQLITE_IOERR_LOCK : raise_lock(&f->db->locks, &f->holder, level);
+}
+
+static int file_unlock(sqlite3_file *file, int level) {
+  File *f = (File *)file;
+  lower_lock(&f->db->locks, &f->holder, level);
+  return SQLITE_OK;
+}
+
+static int file_reserved(sqlite3_file *file, int *result) {
+  *result = has_writer(&((File *)file)->db->locks);
+  return SQLITE_OK;
+}
+
+static int shm_map(sqlite3_file *file, int region, int size, int extend, void volatile **at) {
+  File *f = (File *)file;
+  int rc = map_index(&f->db->locks, &f->holder, region, size, extend, at);
+  if (region > 0 && rc != SQLITE_OK) f->db->broken = true;
   return rc;
 }
-static void shm_barrier(sqlite3_file *f) { LOCAL(f, xShmBarrier); }
-static int shm_unmap(sqlite3_file *f, int remove) { return LOCAL(f, xShmUnmap, remove); }
+
+static int shm_lock(sqlite3_file *file, int first, int count, int flags) {
+  File *f = (File *)file;
+  if (f->db->broken && flags & SQLITE_SHM_LOCK) return SQLITE_IOERR_SHMLOCK;
+  /* SQLite ignores the result of an unlock, so a failure shows in confirm_commit. */
+  bool ends_write = flags & SQLITE_SHM_UNLOCK && first == WAL_WRITE_LOCK && f->holder.slots[WAL_WRITE_LOCK] < 0;
+  if (ends_write && !f->db->broken) check_index(f->db);
+  return lock_index(&f->db->locks, &f->holder, first, count, flags);
+}
+
+static void shm_barrier(sqlite3_file *file) {
+  (void)file;
+  atomic_thread_fence(memory_order_seq_cst);
+}
+
+static int shm_unmap(sqlite3_file *file, int remove) {
+  (void)remove;
+  File *f = (File *)file;
+  unmap_index(&f->db->locks, &f->holder);
+  return SQLITE_OK;
+}
 
 static const sqlite3_io_methods methods = {
     2,         file_close,  file_read,     file_write,   file_truncate, file_sync,   file_size,
     file_lock, file_unlock, file_reserved, file_control, file_sector,   file_traits, shm_map,
     shm_lock,  shm_barrier, shm_unmap,     NULL,         NULL};
 
-/* The process gets its lock with a file's first one. A read-only file would give it up again. */
+/* The last connection to close makes a checkpoint, even if it is read-only. */
 static int open_main(File *f, const char *name, int flags, int *granted) {
   int rc = local_vfs->xOpen(local_vfs, name, f->local, (flags & ~SQLITE_OPEN_READONLY) | SQLITE_OPEN_READWRITE, NULL);
-  if (rc == SQLITE_OK && LOCAL(f, xLock, SQLITE_LOCK_SHARED) == SQLITE_OK) rc = LOCAL(f, xUnlock, SQLITE_LOCK_NONE);
   if (granted) *granted = flags;
   return rc;
 }
@@ -185,6 +191,7 @@ static int vfs_open(sqlite3_vfs *vfs, const char *name, sqlite3_file *file, int 
     if (flags & SQLITE_OPEN_WAL) {
       f->main = main_file;
       f->wal = main_file->wal = f;
+      f->frames = (WalFile){.local = f->local, .read = read_extent, .source = main_file};
     }
   }
   int rc =
@@ -203,10 +210,10 @@ static void sql_error(sqlite3_context *context, int count, sqlite3_value **value
   sqlite3_result_text(context, last_failure(), -1, SQLITE_TRANSIENT);  // NOLINT(performance-no-int-to-ptr)
 }
 
-/* The methods of "unix-excl" other than xOpen do not use their VFS, so a copy can keep them. */
+/* The methods of "unix-none" other than xOpen do not use their VFS, so a copy can keep them. */
 static void register_vfs(void) {
   static sqlite3_vfs vfs;
-  local_vfs = sqlite3_vfs_find("unix-excl");
+  local_vfs = sqlite3_vfs_find("unix-none");
   if (!local_vfs) return;
   vfs = *local_vfs;
   vfs.zName = "btrlog";
@@ -220,8 +227,8 @@ __attribute__((visibility("default"))) int sqlite3_btrlogsqlite_init(sqlite3 *co
                                                                      const sqlite3_api_routines *api) {
   static pthread_once_t once = PTHREAD_ONCE_INIT;
   SQLITE_EXTENSION_INIT2(api);
-  if (sqlite3_libversion_number() < 3032000 || !sqlite3_vfs_find("unix-excl")) {
-    *message = sqlite3_mprintf("btrlog_sqlite needs SQLite 3.32 or later, with the VFS \"unix-excl\"");
+  if (sqlite3_libversion_number() < 3032000 || !sqlite3_vfs_find("unix-none")) {
+    *message = sqlite3_mprintf("btrlog_sqlite needs SQLite 3.32 or later, with the VFS \"unix-none\"");
     return SQLITE_ERROR;
   }
   /* Even if this fails, the VFS must stay loaded. */

@@ -8,8 +8,8 @@ CARGO = CARGO_INCREMENTAL=0 BTRLOG_LIB_DIR=$(TREE)/lib CARGO_TARGET_DIR=$(OUT)/c
 COMPILE_CXX = $(CXX) -std=c++17 -Wall -Wextra -Wpedantic -Ic/include -Icpp/include
 VPATH := test/programs bench
 
-.PHONY: programs rust-programs rocksdb-plugin installed musl-guest lint clippy
-programs: rust-programs installed rocksdb-plugin musl-guest \
+.PHONY: programs rust-programs rocksdb-plugin installed musl-guest sqlite-versions lint clippy
+programs: rust-programs installed rocksdb-plugin musl-guest sqlite-versions $(BIN)/sql_driver \
 	$(addprefix $(BIN)/,driver-c driver-cpp guest unload contracts sqlite_host btrlog_sqlite.so rocksdb_host ycsb)
 
 $(BIN): library
@@ -27,10 +27,15 @@ $(BIN)/driver-cpp: driver.cc $(HEADERS) | $(BIN)
 	@$(COMPILE_CXX) $(SANITIZE) $< $(SHARED) -o $@
 $(BIN)/ycsb: ycsb.cc $(HEADERS) | $(BIN)
 	@$(COMPILE_CXX) -O2 $< $(SHARED) -o $@
-$(BIN)/sqlite_host: sqlite_host.c | $(BIN)
-	@$(COMPILE) $(SANITIZE) $< -lsqlite3 -o $@
+$(BIN)/sqlite_host $(BIN)/sql_driver: $(BIN)/%: %.c | $(BIN)
+	@$(COMPILE) $(SANITIZE) $< -pthread -lsqlite3 -o $@
 $(BIN)/btrlog_sqlite.so: $(wildcard sqlite/*.[ch]) | $(BIN)
 	@$(COMPILE) $(SANITIZE) -fvisibility=hidden -shared sqlite/*.c $(SHARED) -o $@
+
+# The first has SQLite 3.32. The second is not pinned, because SQLite may change how it writes with any release.
+sqlite-versions:
+	@test/build-sqlite v1.14.0 $(OUT)/sqlite-oldest
+	@test/build-sqlite latest $(OUT)/sqlite-newest
 
 musl-guest: | $(BIN)
 	@$(MAKE) static CC=musl-gcc OUT=$(OUT)/musl

@@ -1,6 +1,8 @@
-/* A database host: sqlite_host EXTENSION URI SETUP [DATABASES | fork | fail-map | fail-read]. Without the last
- * argument, it checks all rows, prints how many there are, and prints the number of each new one after its commit. */
+/* A database host: sqlite_host EXTENSION URI SETUP [DATABASES | fork | threads | fail-map | fail-read]. Without the
+ * last argument, it checks all rows, prints how many there are, and prints the number of each new one after its commit.
+ */
 #include <errno.h>
+#include <pthread.h>
 #include <sqlite3.h>
 #include <stdbool.h>
 #include <stdio.h>
@@ -72,6 +74,31 @@ static int load(const char *uri, const char *setup) {
     if (i % 53 == 0) run(db, "PRAGMA wal_checkpoint(TRUNCATE)");
     if (i % 401 == 400) run(db, "VACUUM");
   }
+}
+
+/* Each row's ID comes from a read, so two transactions that overlap fail. */
+static void *add_rows(void *db) {
+  sqlite3_busy_timeout(db, 60000);
+  const char *sql = "INSERT INTO kept SELECT count(*) + 1, zeroblob(5000) FROM kept; SELECT max(body) FROM kept";
+  int rc = SQLITE_OK;
+  for (int i = 0; i < 50 && rc == SQLITE_OK; i++) rc = sqlite3_exec(db, sql, NULL, NULL, NULL);
+  if (rc != SQLITE_OK) puts(sqlite3_errmsg(db));
+  return NULL;
+}
+
+static int in_threads(const char *uri, const char *setup) {
+  enum { THREADS = 4 };
+  sqlite3 *all[THREADS];
+  pthread_t threads[THREADS];
+  for (int i = 0; i < THREADS; i++) {
+    all[i] = open_database(uri, setup);
+    run(all[i], "PRAGMA wal_autocheckpoint = 5");
+  }
+  for (int i = 0; i < THREADS; i++) pthread_create(&threads[i], NULL, add_rows, all[i]);
+  for (int i = 0; i < THREADS; i++) pthread_join(threads[i], NULL);
+  puts(run(all[0], "SELECT count(*) FROM kept, pragma_integrity_check WHERE integrity_check = 'ok'"));
+  for (int i = 0; i < THREADS; i++) sqlite3_close(all[i]);
+  return 0;
 }
 
 /* The child lives until the input ends. */
@@ -147,6 +174,7 @@ int main(int argc, char **argv) {
   if (argc == 4) return load(argv[2], argv[3]);
   if (strcmp(argv[4], "fork") == 0) return with_children(argv[2], argv[3]);
   if (strcmp(argv[4], "fork-close") == 0) return closed_by_children(argv[2], argv[3]);
+  if (strcmp(argv[4], "threads") == 0) return in_threads(argv[2], argv[3]);
   if (strcmp(argv[4], "fail-map") == 0) return fail_late(argv[2], argv[3], false);
   if (strcmp(argv[4], "fail-read") == 0) return fail_late(argv[2], argv[3], true);
   crowd(argv[2], argv[3], strtol(argv[4], NULL, 10));
