@@ -130,6 +130,7 @@ func New(_ context.Context, o Options) (objstore.Store, error) {
 	if o.Transport != nil {
 		base = o.Transport
 	}
+	base = remote.Watchful{Base: base}
 	s.transport = &http.Client{Transport: remote.Tracker{Base: base}, CheckRedirect: remote.NoRedirect}
 	if err := s.connect(o); err != nil {
 		return nil, err

@@ -112,7 +112,7 @@ func New(ctx context.Context, o Options) (objstore.Store, error) {
 	if o.Transport != nil {
 		base = o.Transport
 	}
-	base = remote.Tracker{Base: base}
+	base = remote.Tracker{Base: remote.Watchful{Base: base}}
 	if endpoint == nil || endpoint.Scheme == "https" {
 		if base, err = authenticated(ctx, base, o.Credentials); err != nil {
 			return nil, fmt.Errorf("objstore: %s: looking for credentials: %w", s.name, err)

@@ -197,7 +197,10 @@ func (s *Store) unread(op, key, path string, err error) error {
 func (s *Store) openObject(op, key, path string, full bool) (*os.File, *header, error) {
 	f, err := os.Open(path)
 	if errors.Is(err, fs.ErrNotExist) {
-		return nil, nil, s.err(op, key, objstore.ErrNotFound, nil)
+		// The store may have been unmounted since the request began. That proves nothing missing.
+		if err = s.checkSameDir(); err == nil {
+			return nil, nil, s.err(op, key, objstore.ErrNotFound, nil)
+		}
 	}
 	if err != nil {
 		return nil, nil, s.err(op, key, objstore.ErrUnavailable, err)
@@ -278,6 +281,11 @@ func (s *Store) Head(ctx context.Context, key string) (objstore.Info, error) {
 	if err := objstore.CheckKey(key); err != nil {
 		return objstore.Info{}, s.err("head", key, objstore.ErrInvalid, err)
 	}
+	return watch(ctx, s, request{op: "head", key: key},
+		func(ctx context.Context) (objstore.Info, error) { return s.head(ctx, key) }, nil)
+}
+
+func (s *Store) head(ctx context.Context, key string) (objstore.Info, error) {
 	if err := s.start(ctx, "head", key); err != nil {
 		return objstore.Info{}, err
 	}
@@ -294,27 +302,38 @@ func (s *Store) Get(ctx context.Context, key string, r objstore.Range) (io.ReadC
 	if err := objstore.CheckKey(key); err != nil {
 		return nil, objstore.Info{}, s.err("get", key, objstore.ErrInvalid, err)
 	}
-	if err := s.start(ctx, "get", key); err != nil {
+	body, err := watch(ctx, s, request{op: "get", key: key},
+		func(ctx context.Context) (*bodyReader, error) { return s.open(ctx, key, r) },
+		func(late *bodyReader) { _ = late.Close() }) // it was only read
+	if err != nil {
 		return nil, objstore.Info{}, err
+	}
+	body.ctx = ctx
+	return body, body.h.info(), nil
+}
+
+func (s *Store) open(ctx context.Context, key string, r objstore.Range) (*bodyReader, error) {
+	if err := s.start(ctx, "get", key); err != nil {
+		return nil, err
 	}
 	path := s.path(key)
 	f, h, err := s.openObject("get", key, path, true)
 	if err != nil {
-		return nil, objstore.Info{}, err
+		return nil, err
 	}
 	if !objstore.IsReplacing(ctx) {
 		if err := s.syncName("get", key, path, h); err != nil {
 			f.Close()
-			return nil, objstore.Info{}, err
+			return nil, err
 		}
 	}
 	from, to, ok := r.Resolve(h.size)
 	if !ok {
 		f.Close()
-		return nil, objstore.Info{}, s.err("get", key, objstore.ErrInvalid,
+		return nil, s.err("get", key, objstore.ErrInvalid,
 			fmt.Errorf("range at %d of %d bytes does not fit an object of %d bytes", r.Offset, r.Length, h.size))
 	}
-	return &bodyReader{s: s, ctx: ctx, f: f, h: h, path: path, at: from, end: to}, h.info(), nil
+	return &bodyReader{s: s, f: f, h: h, path: path, at: from, end: to}, nil
 }
 
 // bodyReader reads and verifies whole blocks, and returns the requested part.
@@ -327,11 +346,15 @@ type bodyReader struct {
 	at, end int64 // next and last offset in the body
 	buf     []byte
 	rest    []byte // checked bytes not handed out yet
+	failed  error  // once it is set, an abandoned fill may still use the fields above
 }
 
 func (r *bodyReader) Read(p []byte) (int, error) {
 	if len(p) == 0 {
 		return 0, nil
+	}
+	if r.failed != nil {
+		return 0, r.failed
 	}
 	if len(r.rest) == 0 {
 		if r.at >= r.end {
@@ -340,8 +363,10 @@ func (r *bodyReader) Read(p []byte) (int, error) {
 		if err := objstore.CheckContext(r.ctx, r.s.String(), "get", r.h.key); err != nil {
 			return 0, err
 		}
-		if err := r.fill(); err != nil {
-			return 0, err
+		_, r.failed = watch(r.ctx, r.s, request{op: "get", key: r.h.key},
+			func(context.Context) (struct{}, error) { return struct{}{}, r.fill() }, nil)
+		if r.failed != nil {
+			return 0, r.failed
 		}
 	}
 	n := copy(p, r.rest)
@@ -349,23 +374,33 @@ func (r *bodyReader) Read(p []byte) (int, error) {
 	return n, nil
 }
 
+// fillBytes is the most that one fill reads. It spreads the cost of watch over several blocks.
+const fillBytes = 8 * blockBytes
+
+// fill reads the next blocks. It keeps those before a damaged one, which the next call reports.
 func (r *bodyReader) fill() error {
-	block := r.at / blockBytes
-	start := block * blockBytes
-	stop := min(start+blockBytes, r.h.size)
+	start := r.at / blockBytes * blockBytes
+	stop := min(start+fillBytes, (r.end+blockBytes-1)/blockBytes*blockBytes, r.h.size)
 	if r.buf == nil {
-		r.buf = make([]byte, min(blockBytes, r.h.size))
+		r.buf = make([]byte, stop-start)
 	}
 	b := r.buf[:stop-start]
 	offset := fixedBytes + int64(r.h.descLen) + start
 	if _, err := r.f.ReadAt(b, offset); err != nil {
 		return r.s.unread("get", r.h.key, r.path, fmt.Errorf("read of %d bytes at offset %d: %w", len(b), offset, err))
 	}
-	if crc32.Checksum(b, castagnoli) != r.h.blocks[block] {
-		return r.s.damaged("get", r.h.key, r.path,
-			fmt.Errorf("checksum of the %d bytes at offset %d does not match", len(b), offset))
+	sound := start
+	for block := range slices.Chunk(b, blockBytes) {
+		if crc32.Checksum(block, castagnoli) != r.h.blocks[sound/blockBytes] {
+			break
+		}
+		sound += int64(len(block))
 	}
-	r.rest = b[r.at-start : min(stop, r.end)-start]
+	if sound == start {
+		return r.s.damaged("get", r.h.key, r.path,
+			fmt.Errorf("checksum of the %d bytes at offset %d does not match", min(len(b), blockBytes), offset))
+	}
+	r.rest = b[r.at-start : min(sound, r.end)-start]
 	r.at += int64(len(r.rest))
 	return nil
 }

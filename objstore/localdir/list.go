@@ -20,6 +20,11 @@ func (s *Store) List(ctx context.Context, prefix, startAfter string, limit int) 
 	if err != nil {
 		return objstore.Page{}, err
 	}
+	return watch(ctx, s, request{op: "list", key: prefix},
+		func(ctx context.Context) (objstore.Page, error) { return s.list(ctx, prefix, startAfter, limit) }, nil)
+}
+
+func (s *Store) list(ctx context.Context, prefix, startAfter string, limit int) (objstore.Page, error) {
 	if err := s.start(ctx, "list", prefix); err != nil {
 		return objstore.Page{}, err
 	}
@@ -41,7 +46,7 @@ func (s *Store) List(ctx context.Context, prefix, startAfter string, limit int) 
 		return objstore.Page{}, err
 	}
 	if page.More && len(page.Objects) == 0 { // all deleted concurrently; an empty page would end the listing
-		return s.List(ctx, prefix, w.found[limit-1].key, limit)
+		return s.list(ctx, prefix, w.found[limit-1].key, limit)
 	}
 	return page, nil
 }

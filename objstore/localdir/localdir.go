@@ -27,12 +27,15 @@
 package localdir
 
 import (
+	"bytes"
+	"cmp"
 	"context"
 	"crypto/rand"
 	"encoding/hex"
 	"errors"
 	"fmt"
 	"io/fs"
+	"maps"
 	"net/url"
 	"os"
 	"path/filepath"
@@ -60,7 +63,11 @@ type Store struct {
 	self        os.FileInfo // the directory that was opened
 	lockTimeout time.Duration
 	locks       lockTable
-	replaced    sync.WaitGroup // files of replaced objects that are being closed
+
+	stallTimeout time.Duration
+	abandoned    atomic.Int64 // requests that are still stuck after their callers have left
+
+	replaced sync.WaitGroup // files of replaced objects that are being closed
 
 	// failed holds the error of the first failed directory sync. The kernel may drop the unwritten
 	// data and let the next sync succeed, so no later sync can be trusted.
@@ -79,6 +86,9 @@ type Options struct {
 	// LockTimeout limits the wait for another process's lock. The default is 30 s. A lock is
 	// normally held for milliseconds, so a timeout indicates a stopped process or a stuck disk.
 	LockTimeout time.Duration
+	// StallTimeout limits the wait for the disk in one request, or in one read of a body. A write
+	// also gets LockTimeout, and a second for each MiB. The default is one minute.
+	StallTimeout time.Duration
 }
 
 func init() {
@@ -110,7 +120,7 @@ func Open(dir string, o Options) (*Store, error) {
 	if o.LockTimeout == 0 {
 		o.LockTimeout = 30 * time.Second
 	}
-	s := &Store{dir: abs, lockTimeout: o.LockTimeout,
+	s := &Store{dir: abs, lockTimeout: o.LockTimeout, stallTimeout: cmp.Or(o.StallTimeout, defaultStallTimeout),
 		durable: make(map[string]uint64), madeDir: make(map[string]bool), step: func(string) {}}
 	s.locks.init(filepath.Join(abs, lockDir))
 	if err := s.prepare(); err != nil {
@@ -223,8 +233,11 @@ func (s *Store) String() string { return "file://" + s.dir }
 // ListsPromptly implements objstore.PromptLister. Listings read the directory, so they never lag.
 func (*Store) ListsPromptly() {}
 
-// Close closes the lock files.
+// Close closes the lock files, unless a request that is stuck on the disk may hold one.
 func (s *Store) Close() error {
+	if s.abandoned.Load() > 0 {
+		return nil
+	}
 	s.replaced.Wait()
 	return s.locks.close()
 }
@@ -256,6 +269,19 @@ func (s *Store) Put(
 	if err := objstore.CheckPut(s.String(), key, body, meta); err != nil {
 		return objstore.Info{}, err
 	}
+	// Abandoned work must not touch what the caller owns. A large body is only passed to the
+	// kernel.
+	if len(body) <= smallBytes {
+		body = bytes.Clone(body)
+	}
+	h := newHeader(key, body, maps.Clone(meta), time.Now())
+	return watch(ctx, s, request{op: "put", key: key, bytes: len(body)},
+		func(ctx context.Context) (objstore.Info, error) { return s.write(ctx, key, h, body, cond) }, nil)
+}
+
+func (s *Store) write(
+	ctx context.Context, key string, h *header, body []byte, cond objstore.Condition,
+) (objstore.Info, error) {
 	if err := s.start(ctx, "put", key); err != nil {
 		return objstore.Info{}, err
 	}
@@ -269,7 +295,6 @@ func (s *Store) Put(
 		}
 		s.closeAsync(replaced)
 	}
-	h := newHeader(key, body, meta, time.Now())
 	for try := 1; ; try++ {
 		err := s.put(ctx, key, path, h, body, cond)
 		// The rename failed with ENOENT, so nothing was applied. Either another process's Open
@@ -336,6 +361,10 @@ func (s *Store) put(ctx context.Context, key, path string, h *header, body []byt
 		return s.err("put", key, objstore.ErrUnavailable, err)
 	}
 	s.step("dirs-made")
+	// If the write was abandoned, its caller may have reused the body while the file was written.
+	if err := objstore.CheckContext(ctx, s.String(), "put", key); err != nil {
+		return err
+	}
 	// The file was synced before this rename. Otherwise a power failure could replace the old
 	// object with an empty file.
 	if err := os.Rename(temp, path); err != nil {
@@ -472,6 +501,12 @@ func (s *Store) Delete(ctx context.Context, key string) error {
 	if err := objstore.CheckKey(key); err != nil {
 		return s.err("delete", key, objstore.ErrInvalid, err)
 	}
+	_, err := watch(ctx, s, request{op: "delete", key: key},
+		func(ctx context.Context) (struct{}, error) { return struct{}{}, s.remove(ctx, key) }, nil)
+	return err
+}
+
+func (s *Store) remove(ctx context.Context, key string) error {
 	if err := s.start(ctx, "delete", key); err != nil {
 		return err
 	}

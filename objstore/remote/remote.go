@@ -1,5 +1,5 @@
 // Package remote contains helpers for backends that use a third-party SDK over HTTP. The helpers
-// parse store URLs, track whether a request was sent, and detect truncated bodies.
+// parse store URLs, track whether a request was sent, and detect truncated and stalled bodies.
 package remote
 
 import (
@@ -17,7 +17,8 @@ import (
 	"github.com/btrlog/btrlog/objstore"
 )
 
-// Limits of the HTTP client. A request as a whole is bounded by its context.
+// Limits of the HTTP client. A request as a whole is bounded by its context, and each of its steps
+// by [Watchful].
 const (
 	DialTimeout   = 5 * time.Second
 	HeaderTimeout = 30 * time.Second

@@ -165,12 +165,22 @@ func New(ctx context.Context, o Options) (objstore.Store, error) {
 			// AWS_CA_BUNDLE.
 			so.HTTPClient = &http.Client{Transport: o.Transport, CheckRedirect: remote.NoRedirect}
 		}
+		so.HTTPClient = watchful{remote.Watchful{Base: viaClient{so.HTTPClient}}}
 		if o.Endpoint != "" {
 			so.BaseEndpoint = aws.String(o.Endpoint)
 		}
 	})
 	return s, nil
 }
+
+// The SDK's HTTP client is no http.RoundTripper. These two types put remote.Watchful around it.
+type (
+	watchful  struct{ remote.Watchful }
+	viaClient struct{ s3.HTTPClient }
+)
+
+func (w watchful) Do(req *http.Request) (*http.Response, error)         { return w.RoundTrip(req) }
+func (c viaClient) RoundTrip(req *http.Request) (*http.Response, error) { return c.Do(req) }
 
 // once disables SDK retries for a write. After a lost reply, a retry would conflict with the first
 // attempt and look like a lost race. The caller gets ErrUnknown instead and checks the object.
