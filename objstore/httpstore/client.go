@@ -23,7 +23,7 @@ type Options struct {
 	// DialTimeout limits the time to connect and complete the first exchange. The default is 2 s.
 	DialTimeout time.Duration
 	// RequestTimeout limits how long each attempt waits for a node's response headers. The default
-	// is 10 s. A PUT gets one extra second per MiB of body. If all n nodes hang, a request takes n
+	// is 10 s. A PUT gets one extra second per MiB of body. If all n nodes hang, a write may take n
 	// times as long.
 	RequestTimeout time.Duration
 	// IdleTimeout limits the wait for the next bytes of a response body. The default is 10 s.
@@ -49,11 +49,12 @@ const maxResumes = 3
 // All nodes must serve the same store. New does not connect to them.
 //
 // The Store uses one node until that node fails, and then moves to the next node that replies
-// promptly. To spread the load, give each client the URLs in a different order. A failed read moves
-// on to the next node, and tries each node at most once. A failed write is sent to the next node
-// only if the write was certainly not applied. If the write may have been applied, it fails with
-// ErrUnknown. If a node denies a request, the Store also tries the next node. The request fails
-// with ErrDenied only if a majority of the nodes deny it, or if it exceeds a quota.
+// promptly. To spread the load, give each client the URLs in a different order. A read that fails
+// or takes over a second moves on to the next node, and tries each node at most once. A failed
+// write is sent to the next node only if the write was certainly not applied. If the write may have
+// been applied, it fails with ErrUnknown. If a node denies a request, the Store also tries the next
+// node. The request fails with ErrDenied only if a majority of the nodes deny it, or if it exceeds
+// a quota.
 //
 // For http URLs, the Store uses unencrypted HTTP/2 if the node supports it, and HTTP/1.1 otherwise.
 // The Store does not use proxies or follow redirects. The nodes enforce the limits in
@@ -119,6 +120,8 @@ type Store struct {
 	http1, http2, tls Transport
 	dialer            Dialer
 	closed            atomic.Bool
+	// slowest is the time.Duration that the winner of the last race took; see patience.
+	slowest atomic.Int64
 }
 
 type node struct {

@@ -50,35 +50,36 @@ var (
 func (s *Store) send(ctx context.Context, r request) (*response, error) {
 	s.choose(ctx)
 	nodes, first := s.inTurn()
+	nodes = slices.Concat(nodes[first:], nodes[:first])
+	if !r.write {
+		a, _, err := s.read(ctx, nodes, r)
+		return a, err
+	}
 	var failures []*failure
-	for i := range nodes {
-		n := nodes[(first+i)%len(nodes)]
-		a, f := s.try(ctx, n, r)
+	for i, n := range nodes {
+		a, f := s.tryWrite(ctx, nodes[i:], r)
 		if f == nil {
 			return a, nil
 		}
 		failures = append(failures, f)
-		if f.next {
+		if f.next || f.kind == objstore.ErrUnknown {
 			s.avoid(n)
 		}
-		if ctx.Err() != nil {
-			if !errors.Is(f.err, ctx.Err()) { // avoid wrapping it twice
-				f.err = fmt.Errorf("%w (%w)", f.err, ctx.Err())
-			}
-			break
-		}
-		if !f.next {
+		if ctx.Err() != nil || !f.next {
 			break
 		}
 	}
-	return nil, s.failed(r, failures)
+	return nil, s.failed(ctx, r, failures)
 }
 
 // failed returns the error of a request whose attempts have all failed.
-func (s *Store) failed(r request, failures []*failure) error {
+func (s *Store) failed(ctx context.Context, r request, failures []*failure) error {
 	// The last failure determines the kind, because all earlier attempts were certainly not
 	// applied.
 	last := failures[len(failures)-1]
+	if ctx.Err() != nil && !errors.Is(last.err, ctx.Err()) { // avoid wrapping it twice
+		last.err = fmt.Errorf("%w (%w)", last.err, ctx.Err())
+	}
 	kind := last.kind
 	if last.next {
 		// The caller does not retry after a denial, so report one only if a majority of the nodes
@@ -179,7 +180,6 @@ func (s *Store) try(ctx context.Context, n *node, r request) (*response, *failur
 		if sent && r.write {
 			// Never resend the write, even if it is conditional. This attempt may have been
 			// applied, or may still be applied later.
-			s.avoid(n)
 			f.kind, f.next = objstore.ErrUnknown, false
 		}
 		return nil, f
@@ -189,13 +189,19 @@ func (s *Store) try(ctx context.Context, n *node, r request) (*response, *failur
 		a.Close()
 		return nil, f
 	}
-	if r.accept != nil {
-		if err := r.accept(a); err != nil {
-			a.Close()
-			return nil, &failure{node: n, kind: objstore.ErrUnavailable, err: a.malformed(err), next: true}
-		}
-	}
 	return a, nil
+}
+
+// validate applies r.accept to a successful reply. If that fails, it closes the reply.
+func (a *response) validate(r request) *failure {
+	if r.accept == nil {
+		return nil
+	}
+	if err := r.accept(a); err != nil {
+		a.Close()
+		return &failure{node: a.n, kind: objstore.ErrUnavailable, err: a.malformed(err), next: true}
+	}
+	return nil
 }
 
 // protocol returns the transport for n. For a new or failed node, it detects the protocol with a
@@ -264,7 +270,7 @@ func (s *Store) roundTrip(
 	resp, err := t.RoundTrip(req)
 	timer.Stop()
 	if err != nil {
-		if cause := context.Cause(tryCtx); errors.Is(cause, errNoReply) {
+		if cause := context.Cause(tryCtx); errors.Is(cause, errNoReply) || errors.Is(cause, errOvertaken) {
 			err = cause
 		}
 		cancel(nil)
@@ -288,6 +294,8 @@ type response struct {
 	ctx    context.Context
 	cancel context.CancelCauseFunc
 	timer  *time.Timer
+	// release, if not nil, ends the context in which the request was made.
+	release func()
 }
 
 // Read waits at most IdleTimeout. The time between two calls does not count.
@@ -316,6 +324,9 @@ func (a *response) Close() {
 	a.timer.Stop()
 	a.resp.Body.Close()
 	a.cancel(nil)
+	if a.release != nil {
+		a.release()
+	}
 	if a.s.closed.Load() {
 		a.s.closeIdle()
 	}
