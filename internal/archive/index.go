@@ -7,7 +7,6 @@ import (
 	"slices"
 	"sort"
 	"strings"
-	"sync"
 	"sync/atomic"
 
 	"github.com/btrlog/btrlog/internal/base/timelimit"
@@ -87,7 +86,9 @@ type index struct {
 	a   *Archive
 	log protocol.LogID
 
-	mu      sync.Mutex // held during a refresh, so that concurrent misses share one listing
+	// turn is full during a refresh, so that concurrent misses share one listing. It is no mutex,
+	// because a reader must be able to stop waiting for the listing of another.
+	turn    chan struct{}
 	current atomic.Pointer[window]
 }
 
@@ -123,7 +124,8 @@ func cutObjects(objects []*object, upper protocol.LSN, limit int) ([]*object, pr
 }
 
 // load builds a window that starts at the LSN "from". The window combines the objects in the keep
-// slice with a listing of the objects that end above the LSN "after". The caller must hold mu.
+// slice with a listing of the objects that end above the LSN "after". The caller must have the
+// turn.
 func (x *index) load(ctx context.Context, from, after protocol.LSN, keep []*object) (*window, error) {
 	objects := slices.Clone(keep)
 	upper := protocol.MaxLSN
@@ -154,20 +156,34 @@ func (x *index) load(ctx context.Context, from, after protocol.LSN, keep []*obje
 	return w, nil
 }
 
-// lock acquires mu. It pauses the time limit of ctx, because the reader that holds mu does not
-// report progress to ctx.
-func (x *index) lock(ctx context.Context) {
+// lock takes the turn. It pauses the time limit of ctx, because the reader that has the turn does
+// not report progress to ctx.
+func (x *index) lock(ctx context.Context) error {
+	select {
+	case x.turn <- struct{}{}:
+		return nil // even if ctx has ended; a random choice would make simulations differ
+	default:
+	}
 	defer timelimit.Pause(ctx)()
-	x.mu.Lock()
+	select {
+	case x.turn <- struct{}{}:
+		return nil
+	case <-ctx.Done():
+		return fmt.Errorf("%w: waiting for another listing of log %v: %w", ErrUnavailable, x.log, ctx.Err())
+	}
 }
+
+func (x *index) unlock() { <-x.turn }
 
 // at returns a window that covers lsn.
 func (x *index) at(ctx context.Context, lsn protocol.LSN) (*window, error) {
 	if w := x.current.Load(); w.covers(lsn) {
 		return w, nil
 	}
-	x.lock(ctx)
-	defer x.mu.Unlock()
+	if err := x.lock(ctx); err != nil {
+		return nil, err
+	}
+	defer x.unlock()
 	w := x.current.Load()
 	if w.covers(lsn) {
 		return w, nil
@@ -193,8 +209,10 @@ func (w *window) covers(lsn protocol.LSN) bool { return w != nil && w.from <= ls
 // It reuses the result of a concurrent refresh if possible. If the "all" flag is set, it also
 // relists the settled range, to find alternatives to an unreadable object.
 func (x *index) refresh(ctx context.Context, seen *window, lsn protocol.LSN, all bool) (*window, error) {
-	x.lock(ctx)
-	defer x.mu.Unlock()
+	if err := x.lock(ctx); err != nil {
+		return nil, err
+	}
+	defer x.unlock()
 	w := x.current.Load()
 	if w != seen && w.covers(lsn) {
 		return w, nil

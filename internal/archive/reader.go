@@ -69,7 +69,12 @@ type Reader struct {
 
 // Reader returns a Reader for a log. The Reader makes no requests until the first read.
 func (a *Archive) Reader(log protocol.LogID) *Reader {
-	return &Reader{a: a, log: log, index: index{a: a, log: log}, footers: footers{tails: make(map[location]*tail)}}
+	return &Reader{
+		a:       a,
+		log:     log,
+		index:   index{a: a, log: log, turn: make(chan struct{}, 1)},
+		footers: footers{tails: make(map[location]*tail)},
+	}
 }
 
 // Refresh adds newly archived objects to the index. Reads refresh automatically after a miss, but a

@@ -28,6 +28,9 @@ import (
 const (
 	defaultThorough = 61
 	defaultOrphans  = 128
+	// maxUnavailable logs in a row must fail before a round takes the store for unreachable. One
+	// object that always stalls, or that a policy locks, must not keep the later logs uncollected.
+	maxUnavailable = 3
 )
 
 // all is the value used as the trim point of a deleted log. It is above every record.
@@ -125,6 +128,8 @@ type Collector struct {
 	round uint64
 	trims map[protocol.LogID]trimPoint // cached for merging
 	scrub string                       // where the next search for dead packs begins
+	// unavailable counts the logs that have just failed for lack of the store, in a row.
+	unavailable int
 
 	rounds, deleted, expired, failed, forgotten atomic.Uint64
 }
@@ -421,14 +426,19 @@ func (c *Collector) below(
 // returns an error, the round must end.
 func (c *Collector) Note(ctx context.Context, id protocol.LogID, err error) error {
 	if err == nil || ctx.Err() != nil {
+		c.unavailable = 0
 		return ctx.Err()
 	}
 	c.failed.Add(1)
 	c.cfg.Failed(id, err)
-	if errors.Is(err, archive.ErrUnavailable) || errors.Is(err, meta.ErrUnavailable) {
-		return err
+	if !errors.Is(err, archive.ErrUnavailable) && !errors.Is(err, meta.ErrUnavailable) {
+		return nil
 	}
-	return nil
+	c.unavailable++
+	if id != 0 && c.unavailable < maxUnavailable {
+		return nil
+	}
+	return err
 }
 
 // ListArchived lists a log's archived objects above the given LSN.

@@ -78,7 +78,7 @@ type Store struct {
 
 	mu       sync.Mutex
 	names    map[protocol.LogID]string // a cache, or nil; an id never changes its name
-	creating map[string]*sync.Mutex    // by tenant
+	creating map[string]chan struct{}  // by tenant; full while it creates a log
 }
 
 const (
@@ -95,7 +95,8 @@ func New(store objstore.Store, root string, catalog *meta.Catalog, a *archive.Ar
 	if root != "" {
 		root += "/"
 	}
-	return &Store{Store: ownStore{store}, root: root, catalog: catalog, archive: a, creating: map[string]*sync.Mutex{}}
+	return &Store{Store: ownStore{store}, root: root, catalog: catalog, archive: a,
+		creating: map[string]chan struct{}{}}
 }
 
 // request is one call with a caller.
@@ -468,7 +469,11 @@ func (r *request) change(body []byte, cond objstore.Condition, put func() error)
 	if limit := r.by.MaxLogs(); limit > 0 && review.Steps[0].Action == meta.ActionCreate {
 		// Count the tenant's logs and create the new one in a single step. Otherwise concurrent
 		// creations could all see room for one more log and exceed the limit.
-		defer r.lockCreations()()
+		unlock, err := r.lockCreations()
+		if err != nil {
+			return r.as(objstore.ErrUnavailable, err)
+		}
+		defer unlock()
 		if full, err := r.catalog.HasLogs(r.ctx, r.id.Tenant+".", limit); err != nil {
 			return r.fail(err)
 		} else if full {
@@ -479,15 +484,20 @@ func (r *request) change(body []byte, cond objstore.Condition, put func() error)
 	return r.audited(events, put)
 }
 
-func (r *request) lockCreations() (unlock func()) {
+// lockCreations waits for the tenant's other creations, but only as long as the caller does.
+func (r *request) lockCreations() (unlock func(), err error) {
 	r.mu.Lock()
 	if r.creating[r.id.Tenant] == nil {
-		r.creating[r.id.Tenant] = new(sync.Mutex)
+		r.creating[r.id.Tenant] = make(chan struct{}, 1)
 	}
 	tenant := r.creating[r.id.Tenant]
 	r.mu.Unlock()
-	tenant.Lock()
-	return tenant.Unlock
+	select {
+	case tenant <- struct{}{}:
+		return func() { <-tenant }, nil
+	case <-r.ctx.Done():
+		return nil, fmt.Errorf("another log of tenant %q is being created: %w", r.id.Tenant, r.ctx.Err())
+	}
 }
 
 // audited records the events before it calls apply. If it recorded them afterwards, a crash between
