@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog/internal/client/failure"
+	"github.com/btrlog/btrlog/internal/meta"
 	"github.com/btrlog/btrlog/internal/protocol"
 )
 
@@ -60,6 +61,12 @@ var (
 	// and retrying does not help.
 	ErrInvalid = failure.ErrInvalid
 )
+
+// ErrDeleted matches an [ErrNotFound] for a log whose deletion is on record. It is never the Kind
+// of an error. ErrNotFound alone may also mean that the object store lacks some of the log's
+// metadata, as after an incomplete restore. So test for ErrDeleted before you remove anything
+// because a log is gone.
+var ErrDeleted = meta.ErrTombstone
 
 // Error is the type of every error that this package returns.
 type Error struct {

@@ -68,6 +68,15 @@ func Retryable(err error) bool {
 	return errors.Is(err, ErrConflict) || errors.Is(err, ErrUnavailable)
 }
 
+// MayBeLifted reports whether the store has turned a write away in a way that lasts until an
+// operator acts, as a policy, a quota or a missing bucket does. The write was not applied. A
+// command should fail with the error. A program that is under way should report it, and retry
+// slowly.
+func MayBeLifted(err error) bool {
+	var e *Error
+	return errors.As(err, &e) && (e.Op == "put" || e.Op == "delete") && (e.Kind == ErrDenied || e.Kind == ErrInvalid)
+}
+
 // Lost reports whether the error of a read proves that the object is missing or damaged. After any
 // other error the object may be intact, and nothing may be given up or deleted on its account.
 func Lost(err error) bool {

@@ -1,11 +1,13 @@
 package objstore
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
 	"slices"
+	"sync"
 	"time"
 )
 
@@ -187,12 +189,14 @@ func (p *prober) pages() error {
 }
 
 // deletion removes the scratch objects.
-func (p *prober) deletion() (err error) {
-	for _, k := range p.keys {
-		if e := p.s.Delete(p.ctx, k); err == nil {
-			err = e
-		}
+func (p *prober) deletion() error {
+	var wg sync.WaitGroup
+	failed := make([]error, len(p.keys))
+	for i, k := range p.keys {
+		wg.Go(func() { failed[i] = p.s.Delete(p.ctx, k) })
 	}
+	wg.Wait()
+	err := cmp.Or(failed...)
 	if err == nil && slices.Contains(p.keys, p.sample()) {
 		err = p.wantAbsent(p.sample())
 	}

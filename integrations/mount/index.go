@@ -82,7 +82,7 @@ func (o objects) updateIndex(ctx context.Context, change func(*index) error) (x 
 			return nil
 		}
 		x.Nonce = rand.Text()
-		_, err = o.store.Put(ctx, o.key(indexName), x.encode(), nil, unchanged)
+		_, err = objstore.Write(ctx, o.store, o.key(indexName), x.encode(), nil, unchanged)
 		return err
 	})
 	return x, err
@@ -98,6 +98,6 @@ func (x *index) encode() []byte {
 func (x *index) dropDeadPins(ctx context.Context, client *btrlog.Client) {
 	x.Pins = slices.DeleteFunc(x.Pins, func(p pin) bool {
 		info, err := client.Info(ctx, p.Fork)
-		return errors.Is(err, btrlog.ErrNotFound) || err == nil && uint64(info.ID) != p.ID
+		return errors.Is(err, btrlog.ErrDeleted) || err == nil && uint64(info.ID) != p.ID
 	})
 }

@@ -118,9 +118,13 @@ func TakeBackup(ctx context.Context, client *btrlog.Client, config BackupConfig)
 			ErrWrongServer, minIncrementalMajor, j.conn.host.address, j.server.Major)
 	}
 	j.store, j.Backup.Standby = j.log.backupStore(j.Patience), config.Standby
+	j.store.waiting = func(err error) {
+		j.Logger.Warn("the object store fails; the backup waits for it", "at_most", j.store.patience, "error", err)
+	}
 	if err := j.takeLease(ctx); err != nil {
 		return Backup{}, err
 	}
+	j.store.underWay = true
 	if err := j.run(ctx); err != nil {
 		j.abandon(ctx)
 		return Backup{}, fmt.Errorf("backup of %s: %w", j.conn.host.address, err)

@@ -93,8 +93,11 @@ func TestBackupThatFailsLeavesNothing(t *testing.T) {
 
 	store := faulty.New(v.Store, faulty.Config{})
 	v.client = v.Client(func(c *btrlog.Config) { c.Root, c.Store = vaultRoot, store })
-	store.Add(faulty.Rule{Ops: faulty.PutAlways, Fault: faulty.Denied, Skip: 1, Count: 1})
-	fails(v.backupConfig(), objstore.ErrDenied, "")
+	store.Add(faulty.Rule{Ops: faulty.PutAlways, Fault: faulty.Denied, Skip: 1})
+	config = v.backupConfig()
+	config.Patience = time.Second
+	fails(config, objstore.ErrDenied, "")
+	store.Heal()
 
 	config = v.backupConfig()
 	config.Patience, config.Progress = time.Second, func(_, _ int64) { v.unfollow() }

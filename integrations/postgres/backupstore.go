@@ -161,11 +161,21 @@ type backupStore struct {
 	prefix   string
 	patience time.Duration
 	log      *btrlog.Reader // has the keys, if the log is encrypted
+	// waiting, if not nil, learns of the first failure of each request that is repeated.
+	waiting func(error)
+	// underWay is set once a write has succeeded. The credentials are then right, so a refusal may
+	// be lifted like any outage.
+	underWay bool
 }
 
 func (s *Snapshot) backupStore(patience time.Duration) backupStore {
 	store, root := s.client.ObjectStore()
-	return backupStore{store, fmt.Sprintf("%spg/%v/", root, s.info.ID), cmp.Or(patience, DefaultPatience), s.reader}
+	return backupStore{
+		store:    store,
+		prefix:   fmt.Sprintf("%spg/%v/", root, s.info.ID),
+		patience: cmp.Or(patience, DefaultPatience),
+		log:      s.reader,
+	}
 }
 
 // Backups returns the log's current backups, oldest first.
@@ -186,12 +196,16 @@ func (b backupStore) retry(ctx context.Context, request func(context.Context) er
 		brief, cancel := context.WithTimeout(ctx, requestTimeout)
 		err := request(brief)
 		cancel()
-		if !objstore.Retryable(err) && !errors.Is(err, objstore.ErrUnknown) &&
-			!errors.Is(err, objstore.ErrPrecondition) {
+		raced := errors.Is(err, objstore.ErrPrecondition)
+		refused := b.underWay && objstore.MayBeLifted(err)
+		if !raced && !refused && !objstore.Retryable(err) && !errors.Is(err, objstore.ErrUnknown) {
 			return err
 		}
 		if giveUp.IsZero() {
 			giveUp = time.Now().Add(b.patience)
+			if b.waiting != nil && !raced && ctx.Err() == nil {
+				b.waiting(err)
+			}
 		}
 		if time.Now().After(giveUp) || !sleep(ctx, pause) {
 			return fmt.Errorf("the object store is %w: %w", btrlog.ErrUnavailable, err)
@@ -271,7 +285,7 @@ func (b backupStore) update(ctx context.Context, change func(*backupIndex) error
 		index.Version, index.Nonce = index.version(), rand.Text()
 		body, err := seal(index)
 		if err == nil {
-			_, err = b.store.Put(ctx, b.prefix+indexKey, body, nil, unchanged)
+			_, err = objstore.Write(ctx, b.store, b.prefix+indexKey, body, nil, unchanged)
 		}
 		return err
 	})
@@ -285,7 +299,7 @@ func (b backupStore) put(ctx context.Context, key string, body []byte) (err erro
 		}
 	}
 	return b.retry(ctx, func(ctx context.Context) error {
-		_, err := b.store.Put(ctx, b.prefix+key, body, nil, objstore.Always())
+		_, err := objstore.Write(ctx, b.store, b.prefix+key, body, nil, objstore.Always())
 		return err
 	})
 }

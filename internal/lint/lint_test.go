@@ -40,6 +40,7 @@ var rules = map[string]func(*Tree) []string{
 	"FileLength":    FileLength,
 	"TestManners":   TestManners,
 	"Markers":       Markers,
+	"Writes":        ConditionalWrites,
 	"MachinePaths":  func(t *Tree) []string { return MachinePaths(t, exampleCheckout) },
 	"DocComments":   DocComments,
 	"NamedTests":    NamedTests,

@@ -169,7 +169,9 @@ func (c *Catalog) Load(ctx context.Context, name string) (Log, error) {
 		return Log{}, err
 	}
 	if !ok || v.Record.State == Deleted {
-		return Log{}, w.err(ErrNotFound, nil)
+		missing := w.err(ErrNotFound, nil)
+		missing.tombstone = ok
+		return Log{}, missing
 	}
 	if v.Record.Name != name {
 		return Log{}, w.err(ErrCorrupt,

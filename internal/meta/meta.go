@@ -125,6 +125,17 @@ type Error struct {
 	Epoch  protocol.Epoch // the owner's epoch, set with ErrFenced
 	Held   protocol.LSN   // the first held record, set with ErrHeld
 	Err    error          // the cause; may be nil
+
+	tombstone bool // ErrNotFound is for a log whose record says that it was deleted
+}
+
+// ErrTombstone is no kind. It matches an error that rests on the record of a log's deletion, and
+// not merely on a missing object.
+var ErrTombstone = errors.New("the log's deletion is on record")
+
+// Is lets errors.Is match ErrTombstone.
+func (e *Error) Is(target error) bool {
+	return target == ErrTombstone && (e.tombstone || e.Kind == ErrDeleted)
 }
 
 func (e *Error) Error() string {

@@ -191,7 +191,7 @@ func writeOnce[T any, P recordOf[T]](
 	} else {
 		c.creates.Add(1)
 	}
-	info, err := c.store.Put(ctx, key, body, nil, cond)
+	info, err := objstore.Write(ctx, c.store, key, body, nil, cond)
 	if err != nil {
 		return Versioned[T]{}, err
 	}

@@ -89,7 +89,9 @@ func Run(ctx context.Context, client *btrlog.Client, log string, sink Sink, o Op
 		if err = e.run(ctx); e.next > before {
 			failures = 0
 		}
-		if err == nil || ctx.Err() != nil || !passes(err) || !o.Follow && failures == 4 {
+		// An export that has begun has the right destination, so it outlasts a policy or a quota.
+		refused := e.next != 0 && objstore.MayBeLifted(err)
+		if err == nil || ctx.Err() != nil || !passes(err) && !refused || !o.Follow && failures == 4 {
 			return err
 		}
 		cmp.Or(o.Logger, slog.Default()).Warn("the export will resume", "log", log, "error", err)

@@ -44,7 +44,7 @@ func (f inStore) create(ctx context.Context, name string, body []byte, allowed f
 	if err := allowed(); err != nil {
 		return err
 	}
-	_, err := f.store.Put(ctx, f.prefix+name, body, nil, objstore.IfAbsent())
+	_, err := objstore.Write(ctx, f.store, f.prefix+name, body, nil, objstore.IfAbsent())
 	if errors.Is(err, objstore.ErrPrecondition) {
 		return fs.ErrExist
 	}

@@ -146,13 +146,15 @@ func (g *Group) Leave(ctx context.Context, logs ...string) error {
 	}, func(*cut) error { return nil }) // a trim keeps the last cut, which must hold nobody who has left
 }
 
+var errReplaced = errors.New("the group's member was deleted, and this is a new log")
+
 type opener func(context.Context, string) (*btrlog.Reader, error)
 
 func openMember(ctx context.Context, open opener, m Member) (*btrlog.Reader, error) {
 	r, err := open(ctx, m.Name)
 	if err == nil && r.ID() != m.ID {
 		return nil, &btrlog.Error{Kind: btrlog.ErrNotFound, Op: "read", Log: m.Name,
-			Err: errors.New("the group's member was deleted, and this is a new log")}
+			Err: errReplaced}
 	}
 	return r, err
 }
@@ -204,6 +206,6 @@ func (g *Group) forgetDeleted(ctx context.Context, c *cut) {
 			return false
 		}
 		_, err := openMember(ctx, g.client.OpenReader, m)
-		return errors.Is(err, btrlog.ErrNotFound)
+		return errors.Is(err, btrlog.ErrDeleted) || errors.Is(err, errReplaced)
 	})
 }

@@ -61,7 +61,7 @@ func (s *Signer) end(ctx context.Context) error {
 	} else if !errors.Is(err, objstore.ErrNotFound) {
 		return err
 	}
-	_, err = t.store.Put(ctx, t.prefix+t.own(checkpointName), s.Kept, nil, condition)
+	_, err = objstore.Write(ctx, t.store, t.prefix+t.own(checkpointName), s.Kept, nil, condition)
 	if errors.Is(err, objstore.ErrPrecondition) {
 		return fmt.Errorf("%w: another signer has ended the tree", export.ErrRetry)
 	}

@@ -114,7 +114,7 @@ func (s *Signer) publish(ctx context.Context, c Checkpoint) error {
 	if err != nil {
 		return err
 	}
-	info, err := s.tree.store.Put(ctx, s.tree.prefix+checkpointName, signed, nil, s.condition)
+	info, err := objstore.Write(ctx, s.tree.store, s.tree.prefix+checkpointName, signed, nil, s.condition)
 	if errors.Is(err, objstore.ErrPrecondition) {
 		return fmt.Errorf("%w: the checkpoint has changed; is a second signer running?", export.ErrRetry)
 	} else if err != nil {
@@ -199,7 +199,8 @@ func (t *tree) putTiles(tiles []tlog.Tile, data [][]byte) error {
 		slots <- struct{}{}
 		puts.Go(func() {
 			defer func() { <-slots }()
-			_, errs[i] = t.store.Put(t.ctx, t.prefix+t.own(tile.Path()), data[i], nil, objstore.IfAbsent())
+			key := t.prefix + t.own(tile.Path())
+			_, errs[i] = objstore.Write(t.ctx, t.store, key, data[i], nil, objstore.IfAbsent())
 			if !errors.Is(errs[i], objstore.ErrPrecondition) {
 				return
 			}

@@ -96,7 +96,10 @@ func (s Store) latency(ctx context.Context) (Finding, error) {
 	body := make([]byte, 1024)
 	for i := 0; i < storeRounds && err == nil; i++ {
 		key := path.Join(s.Root, "probe-"+rand.Text()) // some stores limit the rate of writes to one key
-		timed(&puts, func() error { _, err := s.Put(ctx, key, body, nil, objstore.IfAbsent()); return err })
+		timed(&puts, func() error {
+			_, err := objstore.Write(ctx, s, key, body, nil, objstore.IfAbsent())
+			return err
+		})
 		timed(&gets, func() error { _, _, err := objstore.ReadAll(ctx, s.Store, key, int64(len(body))); return err })
 		timed(&lists, func() error { _, err := s.List(ctx, key, "", 1); return err })
 		if deleted := s.Delete(ctx, key); err == nil {

@@ -4,7 +4,6 @@ import (
 	"context"
 	"crypto/rand"
 	"encoding/binary"
-	"errors"
 	"fmt"
 	"hash/crc32"
 	"strings"
@@ -60,10 +59,9 @@ func (s *snapshot) add(ctx context.Context, b batch.Batch, last bool) error {
 	defer cancel()
 	store, prefix := Objects(s.client, s.reader.ID())
 	for attempt := 1; ; attempt++ {
-		_, err = store.Put(ctx, prefix+chunk.Object, body, nil, objstore.IfAbsent())
-		if err == nil || errors.Is(err, objstore.ErrPrecondition) { // only an earlier attempt knows the name
-			return nil
-		} else if attempt == 3 {
+		// An object that exists is complete, because only an earlier attempt knows the name.
+		_, _, err = objstore.Create(ctx, store, prefix+chunk.Object, body, nil)
+		if err == nil || attempt == 3 {
 			return err
 		}
 	}
