@@ -47,7 +47,9 @@ type Config struct {
 	//
 	// Deprecated: Use Opener.
 	Name string
-	// Timeout limits each wait whose context has no deadline. Zero means 10 seconds.
+	// Timeout limits each wait whose context has no deadline. Zero means 10 seconds. Connect, an
+	// open and a change of a log make several requests to the object store. Their limit restarts
+	// with each answer of a slow store, and Logger is told.
 	Timeout time.Duration
 	// MaxDatagramBytes limits the size of the UDP packets that the client sends. Larger messages
 	// travel over TCP. Zero means that each path's MTU sets the limit. Any other value must be at

@@ -50,7 +50,7 @@ func (c *Client) Create(ctx context.Context, name string, opts meta.Options, sha
 	if c.Closed() {
 		return Log{}, failure.Closed(op, name)
 	}
-	ctx, done := c.CallContext(ctx)
+	ctx, done := c.StepsContext(ctx, op, name)
 	defer done()
 	opts.KeyRing = c.KeyRingID()
 	if err := c.checkNewLog(ctx, shape, nodes, &opts); err != nil {
@@ -122,7 +122,7 @@ func (c *Client) Info(ctx context.Context, name string) (Log, error) {
 	if c.Closed() {
 		return Log{}, failure.Closed(op, name)
 	}
-	ctx, done := c.CallContext(ctx)
+	ctx, done := c.StepsContext(ctx, op, name)
 	defer done()
 	log, err := c.Catalog.Load(ctx, name)
 	if err != nil {
@@ -203,7 +203,7 @@ func (c *Client) DeleteIf(ctx context.Context, name string, admit func(*meta.Log
 	if c.Closed() {
 		return failure.Closed(op, name)
 	}
-	ctx, done := c.CallContext(ctx)
+	ctx, done := c.StepsContext(ctx, op, name)
 	defer done()
 	raised, err := c.Catalog.RaiseEpoch(ctx, name,
 		meta.Raise{Nonce: c.Catalog.Nonce(), Opener: c.Config.Opener + " (delete)", Admit: admit})

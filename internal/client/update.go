@@ -52,7 +52,7 @@ func (c *Client) UpdateLog(ctx context.Context, name string, resize *Resize, cha
 	if c.Closed() {
 		return Log{}, failure.Closed(op, name)
 	}
-	ctx, done := c.CallContext(ctx)
+	ctx, done := c.StepsContext(ctx, op, name)
 	defer done()
 	if resize != nil {
 		if err := c.resize(ctx, name, *resize); err != nil {
@@ -72,7 +72,7 @@ func (c *Client) Change(ctx context.Context, op, name string, change func(contex
 	if c.Closed() {
 		return failure.Closed(op, name)
 	}
-	ctx, done := c.CallContext(ctx)
+	ctx, done := c.StepsContext(ctx, op, name)
 	defer done()
 	_, err := change(ctx)
 	return c.Finish(op, name, err)

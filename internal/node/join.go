@@ -5,13 +5,32 @@ import (
 	"errors"
 	"fmt"
 	"path"
+	"sync/atomic"
 	"time"
 
 	"github.com/btrlog/btrlog/internal/auth"
+	"github.com/btrlog/btrlog/internal/base/timelimit"
 	"github.com/btrlog/btrlog/internal/meta"
 	"github.com/btrlog/btrlog/internal/node/report"
 	"github.com/btrlog/btrlog/objstore"
 )
+
+// progressEvery separates two messages of a start that the object store makes slow.
+const progressEvery = 10 * time.Second
+
+// startContext limits a part of the start. The limit restarts with each answer of a slow store,
+// because a start takes some forty requests, and a node that was let stop must be able to return.
+func (n *Node) startContext(ctx context.Context, limit time.Duration) (context.Context, context.CancelFunc) {
+	var shown atomic.Int64 // the duration of the work at the last message; requests run concurrently
+	return timelimit.Patient(ctx, limit, func(request, work time.Duration) {
+		last := shown.Load()
+		due := last == 0 || work-time.Duration(last) >= progressEvery
+		if due && shown.CompareAndSwap(last, int64(work)) {
+			n.cfg.Logger.Warn("the object store is slow, but it answers, so the start goes on",
+				"last_request", request.Round(time.Millisecond), "so_far", work.Round(time.Second))
+		}
+	})
+}
 
 // probe verifies that the store enforces conditional writes. Without them, the loser of a race
 // could overwrite the cluster's metadata. It tests the store's other properties too.
@@ -59,7 +78,7 @@ func (n *Node) tolerate(lacks []*objstore.Lack) error {
 // deadline, because recovering the shards may take longer than Config.StartTimeout. The deadline
 // includes extra time to wait for another process.
 func (n *Node) register(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, n.cfg.StartTimeout+aliveTimeout+n.guard.keeper.Settle)
+	ctx, cancel := n.startContext(ctx, n.cfg.StartTimeout+aliveTimeout+n.guard.keeper.Settle)
 	defer cancel()
 	err := n.guard.keeper.Register(ctx, meta.NodeRecord{ID: n.cfg.ID, Incarnation: n.dir.Inc, UDP: n.advertise,
 		HTTP: n.advertise, Zone: n.cfg.Zone, NodeNotes: meta.NodeNotes{Host: n.cfg.Host},
@@ -118,7 +137,7 @@ func (n *Node) writeScratch(ctx context.Context) error {
 	store := n.requests.probe.Wrap(n.cfg.Store)
 	for try := 1; ; try++ {
 		key := path.Join(n.cfg.Root, fmt.Sprintf("probe-%016x", random64()))
-		_, err := store.Put(ctx, key, []byte("start"), nil, objstore.IfAbsent())
+		_, err := objstore.Write(ctx, store, key, []byte("start"), nil, objstore.IfAbsent())
 		unknown := errors.Is(err, objstore.ErrUnknown)
 		if err == nil || unknown {
 			cleanup, done := context.WithTimeout(context.WithoutCancel(ctx), aliveTimeout)

@@ -23,6 +23,7 @@ import (
 
 	"github.com/btrlog/btrlog/internal/auth"
 	"github.com/btrlog/btrlog/internal/base/sparselog"
+	"github.com/btrlog/btrlog/internal/base/timelimit"
 	"github.com/btrlog/btrlog/internal/client/encrypt"
 	"github.com/btrlog/btrlog/internal/client/failure"
 	"github.com/btrlog/btrlog/internal/meta"
@@ -36,6 +37,9 @@ import (
 )
 
 const defaultTimeout = 10 * time.Second
+
+// SlowStore is the message by which a call shows its progress; see Conn.StepsContext.
+const SlowStore = "btrlog: the object store is slow, but it answers, so the call goes on"
 
 // minDatagram is the lowest Config.MaxDatagramBytes. Every small message of an open must fit.
 const minDatagram = 512
@@ -110,9 +114,9 @@ func Connect(ctx context.Context, cfg Config) (*Conn, error) {
 	if err != nil {
 		return nil, &failure.Error{Kind: failure.ErrInvalid, Op: op, Err: err}
 	}
-	ctx, done := bounded(ctx, cfg.Timeout)
-	defer done()
 	c := &Conn{Config: cfg, Credentials: credentials, Log: sparselog.New(cfg.Logger), OptionsTTL: 10 * time.Minute}
+	ctx, done := c.patient(ctx, op, "")
+	defer done()
 	c.Ctx, c.cancel = context.WithCancelCause(context.Background())
 	c.Requests.Metadata = storecount.New("metadata", &c.Requests.Health)
 	c.Requests.Archive = storecount.New("archive", &c.Requests.Health)
@@ -379,10 +383,33 @@ func (c *Conn) Now() protocol.Time { return c.Transport.Now() }
 // CallContext returns the context for one call. It ends when the client closes, or after
 // Config.Timeout if ctx has no deadline.
 func (c *Conn) CallContext(ctx context.Context) (context.Context, context.CancelFunc) {
+	ctx, release := c.untilClosed(ctx)
 	ctx, done := bounded(ctx, c.Config.Timeout)
+	return ctx, func() { done(); release() }
+}
+
+// StepsContext is like CallContext, for a call that makes several requests to the object store in
+// a row. If ctx has no deadline, Config.Timeout restarts with each answer of a slow store.
+func (c *Conn) StepsContext(ctx context.Context, op, log string) (context.Context, context.CancelFunc) {
+	ctx, release := c.untilClosed(ctx)
+	ctx, done := c.patient(ctx, op, log)
+	return ctx, func() { done(); release() }
+}
+
+func (c *Conn) patient(ctx context.Context, op, log string) (context.Context, context.CancelFunc) {
+	if _, has := ctx.Deadline(); has {
+		return ctx, func() {}
+	}
+	return timelimit.Patient(ctx, c.Config.Timeout, func(request, work time.Duration) {
+		c.Log.Warn(SlowStore, "call", op, "log", log,
+			"last_request", request.Round(time.Millisecond), "so_far", work.Round(time.Second))
+	})
+}
+
+func (c *Conn) untilClosed(ctx context.Context) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	stop := context.AfterFunc(c.Ctx, func() { cancel(failure.ErrClosed) })
-	return ctx, func() { stop(); cancel(nil); done() }
+	return ctx, func() { stop(); cancel(nil) }
 }
 
 func bounded(ctx context.Context, d time.Duration) (context.Context, context.CancelFunc) {

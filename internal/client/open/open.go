@@ -350,6 +350,7 @@ type openCall struct {
 	nonce    protocol.Nonce
 	endpoint *transport.Endpoint
 	cancel   context.CancelFunc
+	deadline func() (time.Time, bool) // of the call; a slow object store postpones it
 	limit    int
 	nodes    map[protocol.NodeID]*transport.Peer
 	notify   chan struct{} // wakes drive
@@ -395,6 +396,7 @@ func (c *Client) newOpenCall(ctx context.Context, op string, rec *meta.LogRecord
 	}
 	inner, cancel := context.WithCancel(ctx)
 	call.cancel = cancel
+	call.deadline = ctx.Deadline
 	call.limit = wire.MaxDatagramBytes
 	for _, p := range call.endpoint.Connect(ctx, inner, call.members) {
 		call.nodes[p.Node.ID] = p
@@ -638,7 +640,9 @@ func (call *openCall) noteReply(h wire.Header) {
 }
 
 func (call *openCall) Tick(now protocol.Time, out *transport.Outbox) {
+	deadline, _ := call.deadline()
 	call.mu.Lock()
+	call.opener.Postpone(protocol.Time(deadline.Sub(call.client.Transport.Began())))
 	call.opener.Tick(now)
 	call.mu.Unlock()
 	call.reportWaiting()

@@ -97,7 +97,7 @@ func Open(ctx context.Context, c *conn.Conn, name string) (*Reader, error) {
 	if c.Closed() {
 		return nil, failure.Closed(op, name)
 	}
-	ctx, done := c.CallContext(ctx)
+	ctx, done := c.StepsContext(ctx, op, name)
 	defer done()
 	r, err := Load(ctx, c, name)
 	if err != nil {

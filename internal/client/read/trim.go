@@ -24,7 +24,7 @@ func Trim(ctx context.Context, c *conn.Conn, name string, before protocol.LSN) e
 	if c.Closed() {
 		return failure.Closed(op, name)
 	}
-	ctx, done := c.CallContext(ctx)
+	ctx, done := c.StepsContext(ctx, op, name)
 	defer done()
 	r, err := Load(ctx, c, name)
 	if err != nil {
@@ -50,7 +50,7 @@ func TrimPosition(
 	if c.Closed() {
 		return failure.Closed(op, name)
 	}
-	ctx, done := c.CallContext(ctx)
+	ctx, done := c.StepsContext(ctx, op, name)
 	defer done()
 	r, err := open(ctx)
 	if err != nil {

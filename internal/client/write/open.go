@@ -19,7 +19,7 @@ func Open(ctx context.Context, c *open.Client, name string, o open.Options) (*Wr
 	if c.Closed() {
 		return nil, failure.Closed(op, name)
 	}
-	ctx, done := c.CallContext(ctx)
+	ctx, done := c.StepsContext(ctx, op, name)
 	defer done()
 	if err := o.Check(op, name); err != nil {
 		return nil, err
@@ -42,7 +42,7 @@ func MoveLog(ctx context.Context, c *open.Client, name string, to open.Options) 
 	if c.Closed() {
 		return failure.Closed(op, name)
 	}
-	ctx, done := c.CallContext(ctx)
+	ctx, done := c.StepsContext(ctx, op, name)
 	defer done()
 	o := open.Options{Nodes: to.Nodes, WriteQuorum: to.WriteQuorum, IfSilentFor: to.IfSilentFor, NoAppends: true,
 		Automatic: true, Maintenance: true}

@@ -16,7 +16,7 @@ func (w *Writer) Reopen(ctx context.Context, to open.Options) error {
 		return failure.Invalid(op, w.name, "AcceptLoss needs OpenWriter; a live writer has lost no records")
 	}
 	o := open.Options{Nodes: to.Nodes, Replace: to.Replace, WriteQuorum: to.WriteQuorum}
-	ctx, done := w.client.CallContext(ctx)
+	ctx, done := w.client.StepsContext(ctx, op, w.name)
 	defer done()
 	select {
 	case w.reopen <- struct{}{}:

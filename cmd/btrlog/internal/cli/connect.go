@@ -265,11 +265,11 @@ func Interrupted(ctx context.Context, err error) error {
 	return err
 }
 
-// logger returns the client's logger. Without verbose it discards everything, because the one-line
-// error is enough.
+// logger returns the client's logger. Without verbose it shows only the progress on a slow store,
+// because the one-line error is enough.
 func logger(cmd *cobra.Command, verbose bool) *slog.Logger {
 	if !verbose {
-		return slog.New(slog.DiscardHandler)
+		return slog.New(slowStoreHandler{out: cmd.ErrOrStderr()})
 	}
 	return slog.New(slog.NewTextHandler(cmd.ErrOrStderr(), &slog.HandlerOptions{Level: slog.LevelDebug}))
 }
