@@ -6,6 +6,7 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/btrlog/btrlog/internal/cluster/protection"
 )
@@ -238,10 +239,44 @@ func (a *Assessment) addStore(c *Cluster) {
 		if a.FromNodes {
 			effect += " This is what the nodes know; a log may be missing if none of its nodes answers."
 		}
-		a.Store = Store{found.Fault, Brief(found.Why)}
+		a.Store = Store{Fault: found.Fault, Why: Brief(found.Why)}
+		if where != "" && w.fault == StoreDown {
+			a.add(severity, StoreFailing, len(seenBy), "%s %s cannot reach the object store. The cause: %s.%s",
+				agree(len(seenBy), "Node", "Nodes"), some(seenBy, 6), a.Store.Why, next)
+			return
+		}
 		a.add(severity, StoreFailing, max(1, len(seenBy)), "The object store %s%s.%s The cause: %s.%s", w.is, where,
 			effect, a.Store.Why, next)
 		return
+	}
+	a.addSlowStore(c)
+}
+
+// addSlowStore names the nodes that wait long for the store. If all do, no node is at fault.
+func (a *Assessment) addSlowStore(c *Cluster) {
+	var slow []string
+	var longest time.Duration
+	present := 0
+	for i := range c.Nodes {
+		n := &c.Nodes[i]
+		if n.Absent != "" {
+			continue
+		}
+		present++
+		if n.Store.SlowMS > 0 {
+			slow = append(slow, n.Name)
+			longest = max(longest, time.Duration(n.Store.SlowMS)*time.Millisecond)
+		}
+	}
+	longest = longest.Round(100 * time.Millisecond)
+	switch len(slow) {
+	case 0:
+	case present:
+		a.add(Notice, StoreFailing, len(slow), "The object store is slow: a read takes %v. "+
+			"Starts and takeovers take several times as long.", longest)
+	default:
+		a.add(Warning, StoreFailing, len(slow), "The object store is slow for %s %s: a read takes %v.",
+			agree(len(slow), "node", "nodes"), some(slow, 6), longest)
 	}
 }
 

@@ -10,7 +10,7 @@ import (
 func TestTheStoreFindingHasTheCauseTheEffectAndTheNextStep(t *testing.T) {
 	why := "operation error S3:\n" + strings.Repeat("ü ", 400) + "connect: connection refused"
 	for _, appends := range []int{1, protection.Gone} {
-		a := Assess(&Cluster{Nodes: []Node{{Name: "n1", Store: Store{StoreDown, why}}},
+		a := Assess(&Cluster{Nodes: []Node{{Name: "n1", Store: Store{Fault: StoreDown, Why: why}}},
 			Logs: []Log{{Name: "orders", Result: &protection.Result{Appends: protection.Margin{Nodes: appends}}}}})
 		var text string
 		for _, f := range a.Findings {

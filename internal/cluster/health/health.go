@@ -70,6 +70,9 @@ type Log struct {
 type Store struct {
 	Fault StoreFault `json:"fault,omitempty"`
 	Why   string     `json:"why,omitempty"`
+	// SlowMS, if not zero, is the least time that one node's latest reads took. Slowness is no
+	// Fault, because older nodes would take any other fault for an outage.
+	SlowMS int64 `json:"slow_ms,omitempty"`
 }
 
 // StoreFault says how the object store fails. More faults may be added.

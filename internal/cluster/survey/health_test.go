@@ -70,7 +70,14 @@ func TestHealthAsksWhetherALogCanCommit(t *testing.T) {
 			"warning: Nodes a, b have credentials that need attention. On a: soon."},
 		{"one node without the store", func(s *Survey) {
 			s.Answers["c"].Store = health.Store{Fault: health.StoreDown, Why: "why"}
-		}, "warning: The object store is down for node c. The cause: why."},
+		}, "warning: Node c cannot reach the object store. The cause: why."},
+		{"one node with a slow store", func(s *Survey) { s.Answers["c"].Store.SlowMS = 2000 },
+			"warning: The object store is slow for node c: a read takes 2s."},
+		{"a slow store", func(s *Survey) {
+			for _, a := range s.Answers {
+				a.Store.SlowMS = 2000
+			}
+		}, "notice: The object store is slow: a read takes 2s."},
 	} {
 		s := surveyOf(t, placement.Goal{N: 3, Qw: 2}, []int{9, 9, 9})
 		c.change(s)
