@@ -17,6 +17,13 @@ import (
 // [ErrUnavailable] if no node answers, and can also fail with [ErrNotFound] or [ErrClosed].
 func (r *Reader) Archived(ctx context.Context) (LSN, error) { return lsnOf(r.inner.Archived(ctx)) }
 
+// AwaitArchived returns when [Reader.Archived] has reached lsn. In a quiet log, that takes
+// [LogOptions.FlushAge] and a little more. It outlasts outages, and [Config.Timeout] does not
+// apply. It returns [ErrUnavailable] when ctx ends, [ErrNotFound] or [ErrClosed].
+func (r *Reader) AwaitArchived(ctx context.Context, lsn LSN) error {
+	return public(r.inner.AwaitArchived(ctx, protocol.LSN(lsn), nil))
+}
+
 // Archived is like [Reader.Archived]. It also works after the writer has ended.
 func (w *Writer) Archived(ctx context.Context) (LSN, error) { return lsnOf(w.inner.Archived(ctx)) }
 
@@ -25,13 +32,9 @@ func (w *Writer) Archived(ctx context.Context) (LSN, error) { return lsnOf(w.inn
 // empty, if records are in flight, or if the writer has ended. Each segment may cost an object.
 func (w *Writer) EndSegment() bool { return w.inner.EndSegment() }
 
-// Archive returns when [Writer.Archived] has reached lsn, and calls [Writer.EndSegment] to hasten
-// that. Appends go on meanwhile. A short segment waits for its node's next pack, which by default
-// takes up to 40 seconds.
-//
-// Archive outlasts outages and the end of the writer, and [Config.Timeout] does not apply: it
-// returns [ErrUnavailable] when ctx ends. It returns [ErrInvalid] if lsn is not committed, and can
-// also fail with [ErrNotFound] or [ErrClosed].
+// Archive is like [Reader.AwaitArchived], and ends the segment of lsn to hasten that. Appends go on
+// meanwhile. A short segment waits for its node's next pack, which by default takes up to 40
+// seconds. Archive outlasts the end of the writer. It returns [ErrInvalid] if lsn is not committed.
 func (w *Writer) Archive(ctx context.Context, lsn LSN) error {
 	return public(w.inner.Archive(ctx, protocol.LSN(lsn)))
 }

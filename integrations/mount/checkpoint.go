@@ -176,6 +176,7 @@ func (v *volume) keepCheckpointed() {
 			continue
 		}
 		err := v.takeCheckpoint(reply != nil)
+		v.trouble.note(takingCheckpoint, err)
 		if last = time.Now(); err == nil {
 			pause = 0
 		} else if pause = min(2*pause+time.Second, time.Minute); v.ctx.Err() == nil {

@@ -34,6 +34,7 @@ func (v *volume) keepRetained(t *trimmer) {
 		floor, latest := v.floor()
 		if floor.Done != 0 && (floor.LSN > collected || time.Since(last) > collectEvery) {
 			listed, err := v.collect(t, floor)
+			v.trouble.note(trimmingLog, err)
 			rest := time.Duration(listed) * restPerObject
 			if err == nil {
 				collected, last = floor.LSN, time.Now()
@@ -76,7 +77,8 @@ func (v *volume) floor() (floor mark, latest bool) {
 //
 //  1. It reads the floor's manifest, or it could give up the last checkpoint that works.
 //  2. It commits the keep record, or a crash could leave a state whose chunks are gone.
-//  3. It raises the index's floor, or a fork could pin a checkpoint that is being deleted.
+//  3. It has that record archived, or the loss of all nodes could.
+//  4. It raises the index's floor, or a fork could pin a checkpoint that is being deleted.
 //
 // A hold keeps only records. The checkpoints before the floor go in any case.
 func (v *volume) collect(t *trimmer, floor mark) (listed int, err error) {
@@ -91,6 +93,9 @@ func (v *volume) collect(t *trimmer, floor mark) (listed int, err error) {
 		return 0
 	}); errno != 0 {
 		return 0, errno
+	}
+	if err := v.archiveKeep(); err != nil {
+		return 0, err
 	}
 	x, err := v.publish(func(x *index) {
 		x.Floor = max(x.Floor, floor.LSN)

@@ -24,6 +24,7 @@ const (
 	controlRestart    = controlStatus + 1
 	controlReplace    = controlStatus + 2 | 1<<30 // _IOWR; the argument is a JSON object
 	controlCheckpoint = controlStatus + 3
+	controlArchive    = controlStatus + 4
 
 	// replaceTimeout limits the copying of records to new nodes, and the wait for a checkpoint.
 	replaceTimeout = 5 * time.Minute
@@ -38,6 +39,10 @@ type Status struct {
 	Version string   `json:"version"`
 	// Serving is false while the mount has no lease. During that time, requests wait.
 	Serving bool `json:"serving"`
+	// Waiting says which requests wait, and for what. It is empty if none are known to.
+	Waiting string `json:"waiting,omitempty"`
+	// StoreError is why the mount's work with the object store fails, until that succeeds again.
+	StoreError string `json:"store_error,omitempty"`
 	// FileBytes is the size of all files, each rounded up to 64 KiB. MaxBytes is the limit on
 	// FileBytes.
 	FileBytes int64 `json:"file_bytes"`
@@ -65,6 +70,11 @@ type StoredStatus struct {
 	// Last is the time of the last checkpoint, and ChunkBytes the size of its chunks.
 	Last       time.Time `json:"last,omitzero"`
 	ChunkBytes int64     `json:"chunk_bytes"`
+	// Archived is whether the last checkpoint would survive the loss of all nodes. It is nil if the
+	// daemon is of release 0.3.0. LastArchived is the time of the newest checkpoint that is known
+	// to, if the mount still keeps it.
+	Archived     *bool     `json:"archived,omitempty"`
+	LastArchived time.Time `json:"last_archived,omitzero"`
 	// TailBytes is what a new host would replay. Running means that a checkpoint is being written.
 	TailBytes int64 `json:"tail_bytes"`
 	Running   bool  `json:"running"`
@@ -125,6 +135,20 @@ func Checkpoint(ctx context.Context, dir string) (Status, error) {
 	return ask(ctx, dir, controlCheckpoint, nil)
 }
 
+// ArchivedCheckpoint is like [Checkpoint], and then waits at most three more minutes until the
+// checkpoint is safe in the bucket: until it would survive the loss of all nodes.
+func ArchivedCheckpoint(ctx context.Context, dir string) (Status, error) {
+	s, err := Checkpoint(ctx, dir)
+	if err != nil {
+		return s, err
+	}
+	if s.Stored.Archived == nil {
+		return s, fmt.Errorf("the checkpoint is taken, but the daemon of version %s cannot wait for the bucket; "+
+			"upgrade it with 'btrlog mount --restart'", s.Version)
+	}
+	return ask(ctx, dir, controlArchive, nil)
+}
+
 func ask(ctx context.Context, dir string, command uintptr, argument []byte) (Status, error) {
 	var reply controlReply
 	done := make(chan error, 1)
@@ -167,7 +191,7 @@ func decodeControl(message []byte, v any) error {
 func (d *daemon) control(in *fuse.IoctlIn, argument []byte) {
 	switch {
 	case in.NodeId != rootIno || in.Cmd != controlStatus && in.Cmd != controlRestart && in.Cmd != controlReplace &&
-		in.Cmd != controlCheckpoint:
+		in.Cmd != controlCheckpoint && in.Cmd != controlArchive:
 		d.conn.reply(make([]byte, outHeaderSize), in.Unique, syscall.ENOTTY)
 	case in.Cmd == controlStatus:
 		d.replyControl(in.Unique, nil)
@@ -177,6 +201,8 @@ func (d *daemon) control(in *fuse.IoctlIn, argument []byte) {
 		d.replyControl(in.Unique, errors.New("the mount is read-only"))
 	case in.Cmd == controlCheckpoint:
 		d.replyControl(in.Unique, d.volume.checkpointNow(in.Pid))
+	case in.Cmd == controlArchive:
+		d.replyControl(in.Unique, d.volume.archiveLastCheckpoint(in.Pid))
 	case in.Cmd == controlReplace:
 		d.replyControl(in.Unique, d.replaceNodes(argument))
 	default:
@@ -205,11 +231,23 @@ func (d *daemon) replaceNodes(argument []byte) error {
 func (d *daemon) replyControl(unique uint64, err error) {
 	reply := controlReply{Status: d.status()}
 	if err != nil {
-		reply.Error = fmt.Sprintf("%.400s", err) // Escaped, it must still fit in the reply.
+		reply.Error = clipped(err.Error())
 	}
 	text, _ := json.Marshal(reply) // These types always encode.
 	message := make([]byte, outHeaderSize+int(unsafe.Sizeof(fuse.IoctlOut{})))
 	d.conn.reply(append(message, text...), unique, 0)
+}
+
+// clipped shortens a message, so that two of them fit in a reply beside the status.
+func clipped(message string) string {
+	const maxEncodedBytes = controlSize / 4
+	for characters := maxEncodedBytes; ; characters /= 2 {
+		message = fmt.Sprintf("%.*s", characters, message)
+		encoded, _ := json.Marshal(message) // Strings always encode.
+		if len(encoded) <= maxEncodedBytes {
+			return message
+		}
+	}
 }
 
 func (d *daemon) status() Status {
@@ -232,6 +270,7 @@ func (d *daemon) status() Status {
 		CommittedLSN: uint64(info.Committed), HistoryFiles: t.History.Count, KeepBytes: v.keep, Counters: v.counters,
 		HistorySince: timeOf(t.History.Since), ReadOnly: v.writer == nil, SyncWrites: v.settings.SyncWrites,
 		Mappings: allowsMappings(d.conn.init), Stored: v.storedStatus(),
+		Waiting: v.whyRequestsWait(), StoreError: clipped(v.trouble.describe()),
 	}
 }
 
@@ -253,6 +292,10 @@ func (v *volume) storedStatus() *StoredStatus {
 		Oldest: timeOf(t.Marks[0].Checkpoint.Time), KeepForMS: v.settings.KeepFor.Milliseconds(),
 		CachedBytes: t.Cache.held(), DirtyBytes: int64(t.Cache.pinned) * extentSize, CacheBytes: v.settings.CacheSize,
 	}
+	archived := v.lastArchivedCheckpoint()
+	safe := last.Done != 0 && archived.Done == last.Done
+	s.Archived = &safe
+	s.LastArchived = timeOf(archived.Checkpoint.Time)
 	for _, k := range t.Chunks {
 		s.ChunkBytes += int64(k.Size)
 	}

@@ -310,6 +310,7 @@ func (d *daemon) run(ctx context.Context) error {
 		go v.keepTrimmed(newTrimmer(d.client, d.cfg.Log))
 	}
 	go v.fill(v.ctx)
+	go v.watchArchive()
 	d.conn.serve()
 	var sent syscall.Signal
 	for stop, restarts := ctx.Done(), d.restarts; ; {

@@ -28,6 +28,7 @@ type files struct {
 	objects objects
 	logger  *slog.Logger
 	warned  sync.Map // the last time.Time of each warning
+	trouble storeTrouble
 	// ctx ends when the mount fails or is closed. Its cause is the reason.
 	ctx  context.Context
 	fail context.CancelCauseFunc
@@ -43,7 +44,10 @@ func newFiles(o objects, logger *slog.Logger, t *tree) *files {
 	s := &files{objects: o, logger: logger, tree: t, fetches: map[frameAt]*fetch{}}
 	s.ctx, s.fail = context.WithCancelCause(context.Background())
 	s.objects.waiting = func(err error) {
-		s.warn("the object store fails; checkpoints and reads of uncached blocks wait", err)
+		s.trouble.note(repeatingRequest, err)
+		if err != nil {
+			s.warn("the object store fails; checkpoints and reads of uncached blocks wait", err)
+		}
 	}
 	return s
 }

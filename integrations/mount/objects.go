@@ -35,7 +35,8 @@ type objects struct {
 	// keys encrypts the manifests, if the log is encrypted.
 	keys      *btrlog.Reader
 	encrypted bool
-	// waiting, if set, learns of each failure after which a request is repeated.
+	// waiting, if set, learns of each failure after which a request is repeated. It gets nil when
+	// the repeats end.
 	waiting func(error)
 }
 
@@ -54,6 +55,12 @@ func (o objects) key(name string) string { return fmt.Sprintf("%smount/%016x/%s"
 
 // retry repeats an idempotent request until it succeeds, fails for good, or ctx ends.
 func (o objects) retry(ctx context.Context, request func(context.Context) error) error {
+	reported := false
+	defer func() {
+		if reported {
+			o.waiting(nil)
+		}
+	}()
 	for pause := 10 * time.Millisecond; ; pause = min(2*pause, time.Second) {
 		brief, cancel := context.WithTimeout(ctx, requestTimeout)
 		err := request(brief)
@@ -63,6 +70,7 @@ func (o objects) retry(ctx context.Context, request func(context.Context) error)
 		case objstore.Retryable(err), errors.Is(err, objstore.ErrUnknown), errors.Is(err, objstore.ErrDenied):
 			if o.waiting != nil && ctx.Err() == nil {
 				o.waiting(err)
+				reported = true
 			}
 		default:
 			return err

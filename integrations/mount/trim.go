@@ -89,6 +89,9 @@ func (t *trimmer) trim(v *volume, cut uint64) error {
 		}
 		t.cuts = append(t.cuts, cut)
 	}
+	if err := v.archiveKeep(); err != nil {
+		return err
+	}
 	allowed, err := len(t.cuts), v.writer.Trim(v.ctx, btrlog.LSN(cut))
 	if errors.Is(err, btrlog.ErrHeld) {
 		var info btrlog.LogInfo
@@ -115,7 +118,9 @@ func (v *volume) keepTrimmed(t *trimmer) {
 			return
 		}
 		var retry <-chan time.Time
-		if err := t.trim(v, cut); err != nil && v.ctx.Err() == nil {
+		err := t.trim(v, cut)
+		v.trouble.note(trimmingLog, err)
+		if err != nil && v.ctx.Err() == nil {
 			v.warn(cannotTrim, err)
 			retry = time.After(time.Second)
 		} else if t.trimmed < cut {
@@ -132,8 +137,8 @@ func (v *volume) keepTrimmed(t *trimmer) {
 // advanceKeep makes the log independent of its oldest part, and returns the LSN of the snapshot
 // before which it may be trimmed.
 //
-// The carried blocks and the keep record must be committed before the trim. Otherwise a crash loses
-// them, along with the only other copy of their content.
+// The carried blocks and the keep record must be archived before the trim. Otherwise the loss of
+// the nodes takes them, when the only other copy of their content is gone.
 func (v *volume) advanceKeep() (uint64, syscall.Errno) {
 	v.mu.Lock()
 	t := v.tree

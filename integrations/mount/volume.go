@@ -54,12 +54,14 @@ type volume struct {
 	trimDue         chan struct{} // signalled after each snapshot
 	rebuilds        chan struct{} // a semaphore
 	uploading       atomic.Bool
+	archived        atomic.Uint64 // the log is known to be archived up to this LSN
 	checkpointDue   chan struct{}
 	checkpointAsked chan chan<- error
 
 	// mu guards the rest.
 	ended         bool          // the unmount record was appended
 	changed       uint64        // the LSN of the last change that a caller made
+	kept          uint64        // an LSN at or after the last keep record
 	starved       time.Duration // since when a write waits for a checkpoint, by bootClock
 	manifestBytes int64         // of this process's last checkpoint
 	pending       record        // reused by every change, like the buffers
@@ -86,6 +88,7 @@ func (v *volume) configure(cfg *Config) {
 	defer v.mu.Unlock()
 	t := v.tree
 	v.keep, v.settings, v.checkpoints = t.KeepBytes, cfg.settings(t), t.Cache.Partial
+	v.kept = t.Last
 	v.uptimeZero, t.Cache.limit = bootClock()-t.lastCheckpoint().Checkpoint.Uptime, v.settings.cacheSlots()
 }
 
@@ -321,7 +324,9 @@ func (v *volume) commit(r *record) (uint64, syscall.Errno) {
 		v.counters.CarriedBytes += int64(len(v.encoded))
 	case kindUnmount:
 		v.ended = true
-	case kindSnapshot, kindLease, kindKeep, kindCheckpoint:
+	case kindKeep:
+		v.kept = uint64(lsn)
+	case kindSnapshot, kindLease, kindCheckpoint:
 	default:
 		v.changed = uint64(lsn)
 	}

@@ -10,9 +10,14 @@ import (
 	"github.com/btrlog/btrlog/internal/protocol"
 )
 
-// archivedViewAge is how long Archived relies on the log's metadata. Nodes that have all been
-// replaced may go on answering, and nothing in their replies shows that.
-const archivedViewAge = time.Minute
+const (
+	// archivedViewAge is how long Archived relies on the log's metadata. Nodes that have all been
+	// replaced may go on answering, and nothing in their replies shows that.
+	archivedViewAge = time.Minute
+	// AwaitArchived asks at intervals that grow from the first of these to the second.
+	minArchivePoll = 10 * time.Millisecond
+	maxArchivePoll = time.Second
+)
 
 // Archived implements btrlog.Reader.Archived.
 func (r *Reader) Archived(ctx context.Context) (protocol.LSN, error) {
@@ -24,6 +29,29 @@ func (r *Reader) Archived(ctx context.Context) (protocol.LSN, error) {
 	defer done()
 	through, err := r.archivedNow(ctx)
 	return through, r.client.Finish(op, r.name, err)
+}
+
+// AwaitArchived implements btrlog.Reader.AwaitArchived. It calls hasten, if that is not nil, each
+// time that it finds lsn unarchived.
+func (r *Reader) AwaitArchived(ctx context.Context, lsn protocol.LSN, hasten func()) error {
+	var archived protocol.LSN
+	for pause := minArchivePoll; ; pause = min(2*pause, maxArchivePoll) {
+		through, err := r.Archived(ctx)
+		if err != nil && ctx.Err() == nil && !failure.IsUnavailable(err) {
+			return err
+		}
+		archived = max(archived, through)
+		if archived >= lsn {
+			return nil
+		}
+		if hasten != nil {
+			hasten()
+		}
+		if conn.Sleep(ctx, pause) != nil {
+			return failure.Waited("archive", r.name, ctx,
+				"waiting for the nodes to archive LSN %d; they have archived up to %d", lsn, archived)
+		}
+	}
 }
 
 func (r *Reader) archivedNow(ctx context.Context) (protocol.LSN, error) {

@@ -9,11 +9,9 @@ import (
 	"github.com/btrlog/btrlog/internal/protocol"
 )
 
-// Archive asks the nodes at intervals that grow from the first of these to the second.
-const (
-	minArchivePoll = 10 * time.Millisecond
-	maxArchivePoll = time.Second
-)
+// fillPatience is how long Archive lets a busy writer fill its segment. A short segment would wait
+// for a pack, and the nodes could not free the full ones behind it meanwhile.
+const fillPatience = time.Second
 
 // Archived implements btrlog.Writer.Archived.
 func (w *Writer) Archived(ctx context.Context) (protocol.LSN, error) {
@@ -32,33 +30,29 @@ func (w *Writer) Archive(ctx context.Context, lsn protocol.LSN) error {
 	if committed := w.Committed(); lsn > committed {
 		return failure.Invalid(op, w.name, "cannot archive LSN %d: the log is committed up to %d", lsn, committed)
 	}
-	var archived protocol.LSN
-	sealed := false
-	for pause := minArchivePoll; ; pause = min(2*pause, maxArchivePoll) {
-		through, err := w.Archived(ctx)
-		if err != nil && ctx.Err() == nil && !failure.IsUnavailable(err) {
-			return err
-		}
-		archived = max(archived, through)
-		if archived >= lsn {
-			return nil
-		}
-		// A segment cannot end while records are in flight. A writer that always has some soon
-		// fills the segment anyway.
-		if !sealed {
-			sealed = w.EndSegment()
-		}
-		if conn.Sleep(ctx, pause) != nil {
-			return failure.Waited(op, w.name, ctx,
-				"waiting for the nodes to archive LSN %d; they have archived up to %d", lsn, archived)
-		}
+	r, err := w.reader.get(ctx, w)
+	for err != nil && failure.IsUnavailable(err) && conn.Sleep(ctx, time.Second) == nil {
+		r, err = w.reader.get(ctx, w)
 	}
+	if err != nil {
+		return w.client.Finish(op, w.name, err)
+	}
+	began, committed := time.Now(), w.Committed()
+	return r.AwaitArchived(ctx, lsn, func() {
+		if w.Committed() == committed || time.Since(began) > fillPatience {
+			w.endSegmentOf(lsn)
+		}
+	})
+}
+
+// endSegmentOf ends the segment that has lsn, unless it has ended or records are in flight. A
+// writer that always has some in flight soon fills the segment anyway.
+func (w *Writer) endSegmentOf(lsn protocol.LSN) bool {
+	w.mu.Lock()
+	ended := w.err == nil && !w.closing && w.machine.SegmentStart() <= lsn && w.machine.Seal()
+	w.advanceAndUnlock()
+	return ended
 }
 
 // EndSegment implements btrlog.Writer.EndSegment.
-func (w *Writer) EndSegment() bool {
-	w.mu.Lock()
-	sealed := w.err == nil && !w.closing && w.machine.Seal()
-	w.advanceAndUnlock()
-	return sealed
-}
+func (w *Writer) EndSegment() bool { return w.endSegmentOf(protocol.MaxLSN) }

@@ -40,6 +40,8 @@ was at the time of --at. It shares the stored data, and fences nobody.
 
 With --status, --restart, --replace or --checkpoint-now, the only argument is DIR. A restart
 executes the program file again, so it also upgrades the daemon. Open files stay valid.
+A checkpoint survives the loss of all nodes once they have archived its record. The status
+says whether they have, and --checkpoint-now --wait returns only then.
 
 If the --exec command fails, mount exits with that command's code. Additional exit codes:
   3  the log is mounted elsewhere, or another writer is active
@@ -67,6 +69,7 @@ type mountOptions struct {
 	keepFor                  cli.LongDuration
 	at, backupTime           cli.Moment
 	checkpoint, syncWrites   bool
+	waitForBucket            bool
 	cacheSize, keep, maxSize cli.ByteSize
 	stopSignal               string
 	replace                  []string
@@ -126,6 +129,8 @@ func (o *mountOptions) checkArgs(cmd *cobra.Command, args []string) error {
 		return cli.Usagef("use only one of --status, --restart and --replace")
 	case o.checkpoint && (o.status || o.restart || o.replace != nil):
 		return cli.Usagef("--checkpoint-now goes with none of --status, --restart and --replace")
+	case o.waitForBucket && !o.checkpoint:
+		return cli.Usagef("--wait goes only with --checkpoint-now")
 	case o.controls():
 		for _, name := range mountFlags {
 			if cmd.Flag(name).Changed {
@@ -195,6 +200,8 @@ func (o *mountOptions) control(cmd *cobra.Command, dir string) error {
 	ask, timeout := mount.ReadStatus, o.Timeout
 	if o.restart {
 		ask, timeout = mount.Restart, mountControlTimeout
+	} else if o.waitForBucket {
+		ask, timeout = mount.ArchivedCheckpoint, 2*mountControlTimeout
 	} else if o.checkpoint {
 		ask, timeout = mount.Checkpoint, mountControlTimeout
 	} else if o.replace != nil {
@@ -207,7 +214,12 @@ func (o *mountOptions) control(cmd *cobra.Command, dir string) error {
 	}
 	ctx, cancel := context.WithTimeout(cmd.Context(), timeout)
 	defer cancel()
+	answered := func() {}
+	if o.waitForBucket {
+		answered = cli.SlowNotice(cmd.ErrOrStderr(), "waiting for the checkpoint to reach the bucket")
+	}
 	s, err := ask(ctx, dir)
+	answered()
 	if errors.Is(err, os.ErrNotExist) {
 		return cli.Hint(err, "pass the mounted directory, not the log's name")
 	} else if err != nil {
@@ -217,7 +229,9 @@ func (o *mountOptions) control(cmd *cobra.Command, dir string) error {
 		return cli.PrintJSON(cmd.OutOrStdout(), s)
 	}
 	state := "serving"
-	if s.ReadOnly {
+	if s.Waiting != "" {
+		state = s.Waiting
+	} else if s.ReadOnly {
 		state = "serving a fixed state, read-only"
 	} else if !s.Serving {
 		state = "requests wait for a quorum of nodes, a quota or valid credentials"
@@ -225,6 +239,9 @@ func (o *mountOptions) control(cmd *cobra.Command, dir string) error {
 	return cli.Table(cmd.OutOrStdout(), func(w io.Writer) {
 		owner := fmt.Sprintf(", epoch %d, on %s", s.Epoch, strings.Join(s.Nodes, ", "))
 		fmt.Fprintf(w, "log\t%s%s\nstate\t%s\n", s.Log, cli.OrElse(s.ReadOnly, "", owner), state)
+		if s.StoreError != "" {
+			fmt.Fprintf(w, "store error\t%s\n", cli.OneLine(s.StoreError))
+		}
 		fmt.Fprintf(w, "daemon\tprocess %d, version %s, %s\n", s.PID, s.Version, cli.Plural(int64(s.Restarts),
 			"restart"))
 		fmt.Fprintf(w, "files\t%s of at most %s\n", cli.HumanBytes(s.FileBytes), cli.HumanBytes(s.MaxBytes))

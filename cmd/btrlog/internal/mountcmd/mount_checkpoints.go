@@ -39,6 +39,8 @@ func (o *mountOptions) checkpointFlags(cmd *cobra.Command) {
 	f.DurationVar(&o.mount.CheckpointEvery, "checkpoint-every", 0,
 		"longest time between a change and the next checkpoint (default: as in the previous mount, or 5m)")
 	f.BoolVar(&o.checkpoint, "checkpoint-now", false, "take a checkpoint of the mount at DIR")
+	f.BoolVar(&o.waitForBucket, "wait", false,
+		"with --checkpoint-now, return only when the checkpoint is safe in the bucket")
 	f.BoolVar(&o.syncWrites, "sync-writes", false,
 		"make every change wait for its commit, for programs that never sync")
 	f.BoolVar(&o.mount.ReadOnly, "read-only", false, "mount the present state without fencing anybody")
@@ -110,10 +112,25 @@ func printStored(w io.Writer, s mount.Status) {
 	row("checkpoint\t%s, %s in chunks, %s of changes since%s",
 		cli.OrElse(k.Last.IsZero(), "none yet", cli.Stamp(k.Last)),
 		cli.HumanBytes(k.ChunkBytes), cli.HumanBytes(k.TailBytes), cli.OrElse(k.Running, "; one is running", ""))
+	if k.Archived != nil && !k.Last.IsZero() {
+		row("in the bucket\t%s", describeArchived(k))
+	}
 	row("past states\tsince %s (--keep-for is %s)",
 		cli.OrElse(k.Oldest.IsZero(), "the start of the log", after(k.Oldest)),
 		cli.Millis(k.KeepForMS))
 	row("cache\t%s%s, %s in no checkpoint, %s fetched", cli.HumanBytes(k.CachedBytes),
 		cli.OrElse(k.CacheBytes == 0, "", " of "+cli.HumanBytes(k.CacheBytes)), cli.HumanBytes(k.DirtyBytes),
 		cli.HumanBytes(s.FetchedBytes))
+}
+
+// describeArchived says whether the last checkpoint would survive the loss of all nodes.
+func describeArchived(k *mount.StoredStatus) string {
+	const advice = "; --checkpoint-now --wait waits for it"
+	switch {
+	case *k.Archived:
+		return "yes, the last checkpoint survives the loss of all nodes"
+	case k.LastArchived.IsZero():
+		return "not yet" + advice
+	}
+	return "not yet, only the checkpoint of " + cli.Stamp(k.LastArchived) + advice
 }

@@ -140,7 +140,7 @@ func NewCluster(t T, dir string) *Cluster {
 		Check(t, store.Close())
 	})
 	c.group = &process.Group{Program: Program(t), Dir: dir, Store: server.URL,
-		Flags: []string{"--segment-file", "20MiB"}}
+		Flags: []string{"--segment-file", "20MiB", "--pack-every", "100ms"}}
 	c.group.MustStart(t, 3)
 	c.Nodes = c.group.Nodes
 	return c
