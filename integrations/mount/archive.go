@@ -40,10 +40,17 @@ func (v *volume) archive(ctx context.Context, lsn uint64) error {
 }
 
 // archiveKeep returns when the last keep record is archived.
-func (v *volume) archiveKeep() error {
+func (t *trimmer) archiveKeep(v *volume) error {
 	v.mu.Lock()
 	kept := v.kept
 	v.mu.Unlock()
+	if v.archived.Load() >= kept {
+		return nil
+	}
+	// If the store is away, this says so at once. The wait below would take minutes to.
+	if _, err := t.client.Info(v.ctx, t.log); err != nil {
+		return err
+	}
 	return v.archive(v.ctx, kept)
 }
 

@@ -94,7 +94,7 @@ func (v *volume) collect(t *trimmer, floor mark) (listed int, err error) {
 	}); errno != 0 {
 		return 0, errno
 	}
-	if err := v.archiveKeep(); err != nil {
+	if err := t.archiveKeep(v); err != nil {
 		return 0, err
 	}
 	x, err := v.publish(func(x *index) {

@@ -89,7 +89,7 @@ func (t *trimmer) trim(v *volume, cut uint64) error {
 		}
 		t.cuts = append(t.cuts, cut)
 	}
-	if err := v.archiveKeep(); err != nil {
+	if err := t.archiveKeep(v); err != nil {
 		return err
 	}
 	allowed, err := len(t.cuts), v.writer.Trim(v.ctx, btrlog.LSN(cut))
