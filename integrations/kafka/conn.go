@@ -131,9 +131,8 @@ func (c *call) read() ([]byte, error) {
 		return nil, err
 	}
 	size := int64(binary.BigEndian.Uint32(start))
-	if size > maxSize(kmsg.Key(binary.BigEndian.Uint16(start[4:]))) || anonymous && size > smallRequest {
-		return nil, fmt.Errorf("%w: it announces %d bytes; does the client expect TLS or another protocol?", errRefused,
-			size)
+	if err := checkSize(size, kmsg.Key(binary.BigEndian.Uint16(start[4:])), anonymous); err != nil {
+		return nil, err
 	}
 	buffer := new([]byte)
 	if size > smallRequest {

@@ -176,7 +176,7 @@ func (g *gateway) partition(t *catalog.Topic, index int32) *leader[*partition.Pa
 
 func (g *gateway) shard(index int) *leader[*group.Shard] {
 	load := func(w *btrlog.Writer, r *btrlog.Reader, _ int32) (*group.Shard, error) {
-		return group.Open(g.ctx, w, r)
+		return group.Open(g.ctx, g.client, w, r)
 	}
 	return g.shards.get(g, group.Partition{Index: int32(index)}, opener[*group.Shard]{index, g.catalog.GroupLog, load})
 }

@@ -25,6 +25,29 @@ func maxSize(key kmsg.Key) int64 {
 	return 2 << 20
 }
 
+// tlsHandshake is how a client that expects TLS begins, in place of the upper half of a size.
+const tlsHandshake = 0x1603
+
+// checkSize refuses a request by its first bytes, which need not be Kafka's at all. Anonymous means
+// that the client has yet to log in.
+func checkSize(size int64, key kmsg.Key, anonymous bool) error {
+	const printable = ' ' << 24 // a size from here on may be the text of a protocol such as HTTP
+	switch limit := maxSize(key); {
+	case size <= limit && (!anonymous || size <= smallRequest):
+		return nil
+	case size>>16 == tlsHandshake:
+		return fmt.Errorf("%w: the client expects TLS, but this gateway has no credentials", errRefused)
+	case key.Request() == nil || size >= printable && key != kmsg.Produce:
+		return fmt.Errorf("%w: it announces %d bytes; does the client speak another protocol?", errRefused, size)
+	case anonymous:
+		return fmt.Errorf("%w: a %s request of %d bytes came before the login; the client must use SASL",
+			errRefused, key.Name(), size)
+	default:
+		return fmt.Errorf("%w: a %s request has %d bytes, and the limit is %d MiB; let the client send smaller ones",
+			errRefused, key.Name(), size, limit>>20)
+	}
+}
+
 type request struct {
 	correlation int32
 	clientID    string

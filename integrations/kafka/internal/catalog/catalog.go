@@ -46,12 +46,13 @@ type Catalog struct {
 	Options btrlog.LogOptions // for all new logs
 	Logger  *slog.Logger
 
-	reader *btrlog.Reader
-	view   atomic.Pointer[View]
-	mu     sync.Mutex // guards table
-	table  table.Table
-	turn   chan struct{} // guards writer
-	writer *btrlog.Writer
+	reader  *btrlog.Reader
+	view    atomic.Pointer[View]
+	mu      sync.Mutex // guards table
+	table   table.Table
+	turn    chan struct{} // guards writer
+	writer  *btrlog.Writer
+	trimmer table.Trimmer
 }
 
 // Create creates a log unless it exists.
@@ -259,7 +260,8 @@ func (c *Catalog) attempt(ctx context.Context, decide func(*View) table.Changes)
 	snapshot := c.table.Snapshot()
 	c.mu.Unlock()
 	if _, err = c.commit(ctx, before, append(snapshot, table.Encode(decide(v))...)); err == nil && snapshot != nil {
-		_ = c.writer.Trim(ctx, before+1) // the next snapshot tries again
+		last := before + btrlog.LSN(len(snapshot))
+		c.trimmer.Schedule(c.Client, table.Written{First: before + 1, Last: last, Writer: c.writer})
 	}
 	return err
 }

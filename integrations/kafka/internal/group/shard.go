@@ -21,7 +21,9 @@ const groupKey, offsetKey = "group/", "offset/"
 
 // Shard has some of the groups. It is safe for concurrent use.
 type Shard struct {
-	writer *btrlog.Writer
+	client  *btrlog.Client
+	writer  *btrlog.Writer
+	trimmer table.Trimmer
 
 	mu       sync.Mutex
 	table    table.Table
@@ -36,8 +38,8 @@ type Shard struct {
 }
 
 // Open reads a log whose writer was just opened. It writes nothing.
-func Open(ctx context.Context, w *btrlog.Writer, r *btrlog.Reader) (s *Shard, err error) {
-	s = &Shard{writer: w, groups: map[string]*group{}, byTenant: map[string]int{}}
+func Open(ctx context.Context, client *btrlog.Client, w *btrlog.Writer, r *btrlog.Reader) (s *Shard, err error) {
+	s = &Shard{client: client, writer: w, groups: map[string]*group{}, byTenant: map[string]int{}}
 	if s.table, err = table.Load(ctx, r); err != nil {
 		return nil, err
 	}
@@ -105,7 +107,7 @@ func (s *Shard) Settle(ctx context.Context) error {
 		err = s.writer.Sync(ctx, last)
 	}
 	if err == nil && trimTo != 0 {
-		go func() { _ = s.writer.Trim(context.WithoutCancel(ctx), trimTo) }() // the next snapshot tries again
+		s.trimmer.Schedule(s.client, table.Written{First: trimTo, Last: last, Writer: s.writer})
 	}
 	return err
 }

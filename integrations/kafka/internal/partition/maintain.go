@@ -6,8 +6,6 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
-
-	"github.com/btrlog/btrlog"
 )
 
 // Policy is a topic's settings for retention and compaction. Times are milliseconds.
@@ -57,32 +55,4 @@ func (s *state) expired(policy Policy, now int64) (start int64) {
 		start = span.End
 	}
 	return start
-}
-
-// clean trims the log, and deletes the chunks that no state from now on can name.
-func (p *Partition) clean(ctx context.Context) error {
-	if err := p.takeTurn(ctx); err != nil {
-		return err
-	}
-	view, stateAt, last, due := p.view(), p.stateAt, p.last, p.changed
-	p.changed = false
-	ended := p.writer.Err() // a change may have ended it, and be in the log but not in the view
-	if <-p.turn; ended != nil || !due && !p.unclean {
-		return ended
-	}
-	p.unclean = true
-	keep, err := stateAt, p.writer.Sync(ctx, last)
-	if err == nil && view.inLog() < view.End {
-		keep, err = p.seek(ctx, view.inLog())
-	}
-	if err == nil {
-		err = p.deleteChunks(ctx, view.Chunks, last)
-	}
-	if err == nil {
-		err = p.writer.Trim(ctx, min(keep, stateAt))
-	}
-	if p.unclean = err != nil; errors.Is(err, btrlog.ErrHeld) {
-		return nil
-	}
-	return err
 }

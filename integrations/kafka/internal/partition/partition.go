@@ -3,9 +3,8 @@
 //
 //  1. Every record names the last state before it, and the log is never trimmed past that state. An
 //     open reads the last record, and replays from there.
-//  2. A deletion or a compaction counts once its state is committed. Only then do readers see it,
-//     and
-//     only then are records trimmed or objects deleted.
+//  2. A deletion or a compaction counts once its state is committed. Only then do readers see it.
+//     Records are trimmed and objects deleted only when that state is archived too.
 package partition
 
 import (
@@ -34,6 +33,7 @@ type Partition struct {
 	// turn is held by the one goroutine that appends. It guards these fields.
 	turn                 chan struct{}
 	last, stateAt        btrlog.LSN
+	stateEnd             btrlog.LSN // the last record of the state that begins at stateAt
 	unsaved, stateLength int
 	changed              bool // since the last cleanup
 
@@ -44,8 +44,11 @@ type Partition struct {
 	hints   []place // where lagging consumers have stopped
 	waiters map[chan<- struct{}]struct{}
 
-	failed  atomic.Int64 // when a read last failed
-	unclean bool         // a cleanup is owed; only Maintain uses it
+	failed atomic.Int64 // when a read last failed
+
+	// Only Maintain uses these.
+	unclean bool     // a cleanup is owed
+	waiting *cleanup // for its state to be archived
 }
 
 // Open reads the state of a log whose writer was just opened. It writes nothing.
@@ -70,6 +73,8 @@ func Open(
 			p.note(b, e.first, 0)
 		case e.kind != kindState || e.first != h.state || !p.state.load(e.body):
 			return nil, foreign(e.first)
+		default:
+			p.stateEnd = e.last
 		}
 	}
 	if p.state.End != p.End() {
@@ -157,6 +162,7 @@ func (p *Partition) save(ctx context.Context, s *state) error {
 	}
 	if err == nil {
 		p.unsaved, p.stateLength = 0, len(body)
+		p.stateEnd = p.last
 	}
 	return err
 }

@@ -82,8 +82,8 @@ func Encode[V any](changes map[string]V) (records [][]byte) {
 	return records
 }
 
-// Snapshot returns nil unless one is due. When its records are committed, trim the log to the
-// first.
+// Snapshot returns nil unless one is due. When its records are committed, pass them to a
+// [Trimmer].
 func (t *Table) Snapshot() [][]byte {
 	if t.logged < 3*t.bytes+slack {
 		return nil
