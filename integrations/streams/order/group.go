@@ -21,6 +21,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/btrlog/btrlog"
 )
@@ -145,6 +146,9 @@ func (g *Group) holdPrefix() string { return "order." + g.cuts.ID().String() + "
 // Trim gives up the places below the given one, in whole cuts and except for the last cut. It moves
 // the group's holds, so that the members' own retention or trims can remove those records. It is
 // safe to repeat the call.
+//
+// Trim first waits until the first cut that stays is archived. If that cut is recent, this takes the
+// order log's flush age. After eight minutes, Trim gives up with [btrlog.ErrUnavailable].
 func (g *Group) Trim(ctx context.Context, before Place) error {
 	c, err := g.lastCut(ctx)
 	if err != nil || c.lsn == 0 {
@@ -155,6 +159,9 @@ func (g *Group) Trim(ctx context.Context, before Place) error {
 	}
 	if before <= c.last {
 		c.lsn, err = g.cuts.Seek(ctx, btrlog.Position(before))
+	}
+	if err == nil {
+		err = g.awaitArchived(ctx, c.lsn)
 	}
 	if err == nil {
 		err = g.client.SetHold(ctx, g.cuts.Name(), btrlog.Hold{Name: ownHold, From: c.lsn, Log: g.cuts.ID()})
@@ -170,6 +177,23 @@ func (g *Group) Trim(ctx context.Context, before Place) error {
 		err = errors.Join(err, g.moveHolds(ctx, m))
 	}
 	return err
+}
+
+// archivePatience covers the default flush age, and the nodes' turns at writing a pack.
+const archivePatience = 8 * time.Minute
+
+// awaitArchived must precede a trim up to a cut. Only the cuts know the members and the places, so
+// the loss of all nodes must leave one.
+func (g *Group) awaitArchived(ctx context.Context, cut btrlog.LSN) error {
+	if cut == 1 { // nothing lies before it
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, archivePatience)
+	defer cancel()
+	if err := g.cuts.AwaitArchived(ctx, cut); err != nil {
+		return fmt.Errorf("nothing was trimmed: %w", err)
+	}
+	return nil
 }
 
 // moveHolds lets a member keep only what its entry in the first cut needs.

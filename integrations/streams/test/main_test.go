@@ -77,7 +77,8 @@ type nodes struct{ *process.Group }
 
 func startNodes(t *testing.T) nodes {
 	t.Parallel()
-	g := &process.Group{Program: must(build.Program(build.NoClouds))(t), Dir: t.TempDir()}
+	g := &process.Group{Program: must(build.Program(build.NoClouds))(t), Dir: t.TempDir(),
+		Flags: []string{"--pack-every", "100ms"}}
 	g.MustStart(t, 3)
 	return nodes{g}
 }

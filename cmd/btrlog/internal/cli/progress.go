@@ -100,6 +100,11 @@ func SlowNotice(w io.Writer, what string) (done func()) {
 	return NoticeAfter(w, what, time.Second)
 }
 
+// ArchiveNotice is like SlowNotice, for a command that may wait until records are archived.
+func ArchiveNotice(w io.Writer, what string) (done func()) {
+	return SlowNotice(w, "waiting until "+what+" is archived, which can take the log's flush age")
+}
+
 // NoticeAfter prints what, unless done is called within the limit.
 func NoticeAfter(w io.Writer, what string, limit time.Duration) (done func()) {
 	t := time.AfterFunc(limit, func() { fmt.Fprintf(w, "%s …\n", what) })

@@ -126,16 +126,18 @@ func groupTrim(c *cli.Connection) *cobra.Command {
 		Use:   "trim GROUP",
 		Short: "Give up the oldest places of a group",
 		Long: `Give up the places below a given one, for good. A few more may stay. The command moves the
-group's holds, so that the members' own retention or trims can remove those records.`,
+group's holds, so that the members' own retention or trims can remove those records. If the
+place is recent, the command first waits until the order log is archived up to it.`,
 		Example: "  btrlog group trim --before 1000 shop",
 		Args:    cli.OneArg("the group's name"),
-		RunE: onGroup(c, func(ctx context.Context, g *order.Group, _ []string) error {
-			if before == 0 {
-				return cli.Usagef("--before is missing: the first place that stays")
-			}
-			return g.Trim(ctx, order.Place(before))
-		}),
 	}
+	cmd.RunE = onGroup(c, func(ctx context.Context, g *order.Group, _ []string) error {
+		if before == 0 {
+			return cli.Usagef("give the first place that stays with --before; places are counted from 1")
+		}
+		defer cli.ArchiveNotice(cmd.ErrOrStderr(), "the order log")()
+		return g.Trim(ctx, order.Place(before))
+	})
 	cmd.Flags().Uint64Var(&before, "before", 0, "first `place` to keep")
 	return cmd
 }
