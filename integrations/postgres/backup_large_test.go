@@ -250,7 +250,9 @@ func TestTrimStopsAtItsLimitAndAtBackups(t *testing.T) {
 		v.write(2)
 		v.follow(v.db)
 		v.write(2)
-		return v.insert(0)
+		lsn := v.insert(0)
+		v.archived(lsn) // or a trim would wait for the flush age
+		return lsn
 	}
 	first, lsn := start(), restart()
 	v.says(v.exits(1, "/", "pg", "trim", "--before", "FF/0"), "ends at")

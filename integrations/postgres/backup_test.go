@@ -28,6 +28,12 @@ func (v *vault) hasBackups(want int) []Backup {
 
 func (v *vault) prune(r Retention, after time.Duration) {
 	v.t.Helper()
+	if r.Keep > 0 { // a new backup displaces others only when its WAL is archived
+		backups, err := v.snapshot().Backups(v.ctx)
+		v.check(err)
+		v.write(2)
+		v.check(AwaitArchived(v.ctx, v.client, vaultLog, backups[len(backups)-1]))
+	}
 	_, err := pruneAt(v.ctx, v.client, vaultLog, r, time.Now().Add(after))
 	v.check(err)
 }
@@ -231,7 +237,7 @@ func TestRetentionRules(t *testing.T) {
 			windows = append(windows, RestoreWindow{Backup: Backup{Finished: now.Add(time.Duration(i-3) * time.Hour)},
 				To: map[rune]LSN{'g': 1, 'c': 2}[kind], Complete: kind == 'c'})
 		}
-		got := c.rule.expired(windows, now)
+		got := c.rule.expired(windows, now, func(Backup) bool { return true })
 		if len(got) != c.expired || len(got) > 0 && got[0] != windows[c.expired-1].Backup {
 			t.Errorf("%+v: expired %v", c, got)
 		}

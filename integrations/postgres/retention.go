@@ -22,15 +22,17 @@ type Retention struct {
 
 // expired returns the backups that no rule keeps. Only backups that can restore the latest timeline
 // count, so a backup that is damaged or on an abandoned branch never displaces a useful one.
-func (r Retention) expired(windows []RestoreWindow, now time.Time) (expired []Backup) {
+// One of the kept backups must have its WAL archived, or the loss of all nodes would leave none.
+func (r Retention) expired(windows []RestoreWindow, now time.Time, archived func(Backup) bool) (expired []Backup) {
 	var kept int
-	var complete, oldEnough bool
+	var complete, oldEnough, durable bool
 	for _, w := range slices.Backward(windows) {
-		if r != (Retention{}) && complete && oldEnough && kept >= r.Keep {
+		if r != (Retention{}) && complete && oldEnough && durable && kept >= r.Keep {
 			expired = append(expired, w.Backup)
 		} else if w.To != 0 && !w.Backup.Damaged {
 			kept++
 			complete = complete || w.Complete
+			durable = durable || archived(w.Backup)
 			oldEnough = r.KeepFor == 0 || now.Sub(w.Backup.Finished) >= r.KeepFor
 		}
 	}
@@ -40,6 +42,9 @@ func (r Retention) expired(windows []RestoreWindow, now time.Time) (expired []Ba
 // Prune deletes the backups that the retention does not keep, and returns them. It trims the WAL
 // that no remaining backup needs, and removes what killed backup processes left behind. It may run
 // concurrently with backups and with itself. After a failure, the next call finishes the work.
+//
+// Prune always keeps a backup whose WAL is archived, if there is one. To let a new backup displace
+// all others, call [AwaitArchived] first.
 func Prune(ctx context.Context, client *btrlog.Client, log string, r Retention) ([]Backup, error) {
 	return pruneAt(ctx, client, log, r, time.Now().UTC())
 }
@@ -56,9 +61,17 @@ func pruneAt(ctx context.Context, client *btrlog.Client, log string, r Retention
 	if err != nil {
 		return nil, err
 	}
+	archivedEnd, err := s.archivedEnd(ctx)
+	if err != nil {
+		return nil, err
+	}
+	archived := func(b Backup) bool {
+		end, found := s.endOf(b)
+		return found && end <= archivedEnd
+	}
 	// Delete the descriptors first, then the parts, and then the WAL. If the descriptors were
 	// deleted later, a crash would leave a listed backup that cannot be restored.
-	expired, store := r.expired(windows, s.present(now)), s.backupStore(DefaultPatience)
+	expired, store := r.expired(windows, s.present(now), archived), s.backupStore(DefaultPatience)
 	var index *backupIndex
 	err = store.update(ctx, func(x *backupIndex) error {
 		index = x
@@ -70,10 +83,10 @@ func pruneAt(ctx context.Context, client *btrlog.Client, log string, r Retention
 	}
 	expired = slices.DeleteFunc(expired, func(b Backup) bool { return index.has(b.ID) })
 	err = store.collect(ctx, index, now)
-	if err != nil || r == (Retention{}) || len(index.Backups) == 0 || s.end.endPosition() == 0 {
+	if err != nil || r == (Retention{}) || len(index.Backups) == 0 || archivedEnd == 0 {
 		return expired, err
 	}
-	return expired, s.trimUnheld(ctx, s.neededBy(index))
+	return expired, s.trimUnheld(ctx, min(s.neededBy(index), archivedEnd-1))
 }
 
 // discard spares the expired backups on which a kept or a running one builds.

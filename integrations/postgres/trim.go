@@ -20,6 +20,8 @@ type TrimLimit struct {
 
 // Trim removes old WAL, for users whose base backups come from another tool. It never removes WAL
 // that a backup of TakeBackup needs, and reports whether such a backup has held it back.
+//
+// Trim first waits until the first WAL that stays is archived, as [AwaitArchived] does.
 func Trim(ctx context.Context, client *btrlog.Client, log string, limit TrimLimit) (heldBack bool, err error) {
 	if (limit.Before == 0) == (limit.OlderThan == 0) || limit.OlderThan < 0 {
 		return false, errors.New("a trim needs either an LSN or a positive age")
@@ -130,6 +132,10 @@ func (s *Snapshot) trimBefore(ctx context.Context, position btrlog.Position) err
 	}
 	if err != nil || first.catalog <= s.info.TrimBefore {
 		return err
+	}
+	// Otherwise the loss of all nodes would leave neither WAL nor a catalog.
+	if err := s.awaitArchived(ctx, position); err != nil {
+		return fmt.Errorf("nothing was trimmed: %w", err)
 	}
 	return s.client.Trim(ctx, s.info.Name, min(first.catalog, s.end.catalogAt))
 }
