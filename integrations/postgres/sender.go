@@ -94,9 +94,13 @@ func (s *Sender) readUsers() (login.Users, error) {
 	if err != nil {
 		return nil, err
 	}
-	users, err := login.ParseUsers(string(text))
+	users, warnings, err := login.ParseUsers(string(text))
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", s.config.UsersFile, err)
+	}
+	for _, warning := range warnings {
+		s.logger.Repeat(slog.LevelWarn, warning, "check the file of users", "file", s.config.UsersFile,
+			"reason", warning)
 	}
 	return users, nil
 }

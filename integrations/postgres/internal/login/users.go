@@ -22,26 +22,42 @@ var verifierForm = regexp.MustCompile(`^SCRAM-SHA-256\$(\d+):([^$]+)\$([^:]+):(.
 
 // ParseUsers reads lines of the form NAME:SECRET. A secret is a password, or a SCRAM verifier as in
 // pg_authid. Empty lines and lines that start with '#' are skipped. No error quotes a secret.
-func ParseUsers(text string) (Users, error) {
-	users := Users{}
+//
+// A line whose secret is of another kind admits nobody. It gets a warning, so that it does not lock
+// the other users out. A line that is probably mistyped gets one too.
+func ParseUsers(text string) (users Users, warnings []string, _ error) {
+	users = Users{}
 	for i, line := range strings.Split(strings.TrimPrefix(text, "\ufeff"), "\n") {
 		if line = strings.TrimSuffix(line, "\r"); strings.TrimSpace(line) == "" || line[0] == '#' {
 			continue
 		}
 		name, secret, _ := strings.Cut(line, ":")
 		if _, twice := users[name]; name == "" || secret == "" || twice {
-			return nil, fmt.Errorf("line %d must have the form NAME:PASSWORD, with a name of its own", i+1)
+			return nil, nil, fmt.Errorf("line %d must have the form NAME:PASSWORD, with a name of its own", i+1)
+		}
+		if why := whyUnusable(name, secret); why != "" {
+			warnings = append(warnings, fmt.Sprintf("line %d is skipped: %s", i+1, why))
+			continue
+		}
+		if verifierForm.MatchString(bare(secret)) {
+			secret = bare(secret)
+		}
+		if why := whyDoubtful(name, secret); why != "" {
+			warnings = append(warnings, fmt.Sprintf("line %d: %s", i+1, why))
 		}
 		credentials, err := parseSecret(name, secret)
 		if err != nil {
-			return nil, fmt.Errorf("line %d: %w", i+1, err)
+			return nil, nil, fmt.Errorf("line %d: %w", i+1, err)
 		}
 		users[name] = credentials
 	}
-	if len(users) == 0 {
-		return nil, errors.New("there is no line of the form NAME:PASSWORD")
+	if len(users) == 0 && len(warnings) > 0 {
+		return nil, nil, fmt.Errorf("there is no usable line; %s", warnings[0])
 	}
-	return users, nil
+	if len(users) == 0 {
+		return nil, nil, errors.New("there is no line of the form NAME:PASSWORD")
+	}
+	return users, warnings, nil
 }
 
 func parseSecret(name, secret string) (c scram.StoredCredentials, err error) {
