@@ -1,6 +1,7 @@
 package main_test
 
 import (
+	"context"
 	"os"
 	"path/filepath"
 	"strings"
@@ -14,10 +15,15 @@ const firstExportedFile = "00000000000000000001.jsonl"
 // runIn runs the binary in a directory, which is also the parent of its home directory.
 func runIn(t *testing.T, dir string, args ...string) result {
 	t.Helper()
-	cmd := command(t.Context(), args...)
+	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	defer cancel()
+	cmd := command(ctx, args...)
 	cmd.Dir = dir
 	cmd.Env = append(cmd.Env, "HOME="+filepath.Join(dir, "home"))
-	return mustStart(t, cmd).wait()
+	var out, errs strings.Builder
+	cmd.Stdout, cmd.Stderr = &out, &errs
+	err := cmd.Run()
+	return resultOf(cmd, err, out.String(), errs.String())
 }
 
 // exportsTo exports a log of the given nodes to a store twice, and expects each record there once.
@@ -52,11 +58,6 @@ func exportsTo(t *testing.T, nodes, log, storeURL string) {
 	}
 }
 
-func TestExportToAStore(t *testing.T) {
-	t.Parallel()
-	exportsTo(t, sharedNodes(t), newLog(t), newStoreServer(t).url)
-}
-
 func TestExportDestinationAsTyped(t *testing.T) {
 	t.Parallel()
 	log := newLog(t)
@@ -75,7 +76,7 @@ func TestExportDestinationAsTyped(t *testing.T) {
 		{to: "file://localhostDIR/lake", want: "lake"},
 		{to: "FILE:DIR/lake", want: "lake"},
 		{to: "file://DIR/a%20lake", want: "a lake"},
-		{to: "", says: "give a directory"},
+		{to: "", says: "it is empty"},
 		{to: "$LAKE/x", says: "only ~ and $HOME"},
 		{to: "file://lake", says: "three slashes"},
 		{to: "s3:/bucket/lake", says: "s3://bucket/prefix"},

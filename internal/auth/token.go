@@ -1,6 +1,7 @@
 package auth
 
 import (
+	"bytes"
 	"crypto"
 	"crypto/ecdsa"
 	"crypto/ed25519"
@@ -87,16 +88,31 @@ func (h *header) UnmarshalJSON(text []byte) error {
 
 // decodeMembers decodes the named members of an object. Decoding into a struct would ignore case,
 // and so let somebody's private claim "Sub" replace "sub" (RFC 7519, section 7.3).
+// A named member that is there twice is an error, because readers differ in which one they take.
 func decodeMembers(text []byte, into map[string]any) error {
-	var members map[string]json.RawMessage
-	if err := json.Unmarshal(text, &members); err != nil {
-		return err
+	d := json.NewDecoder(bytes.NewReader(text))
+	if first, err := d.Token(); err != nil || first != json.Delim('{') {
+		return errors.New("it is not a JSON object")
 	}
-	for name, v := range into {
-		if member, ok := members[name]; ok {
-			if err := json.Unmarshal(member, v); err != nil {
-				return fmt.Errorf("%s: %w", name, err)
-			}
+	seen := map[string]bool{}
+	var skipped json.RawMessage
+	for d.More() {
+		token, err := d.Token()
+		if err != nil {
+			return err
+		}
+		name, _ := token.(string) // in an object, the decoder returns nothing else here
+		v, named := into[name]
+		switch {
+		case !named:
+			v = &skipped
+		case seen[name]:
+			return fmt.Errorf("%s: it is there twice", name)
+		default:
+			seen[name] = true
+		}
+		if err := d.Decode(v); err != nil {
+			return fmt.Errorf("%s: %w", name, err)
 		}
 	}
 	return nil

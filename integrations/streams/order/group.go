@@ -147,8 +147,8 @@ func (g *Group) holdPrefix() string { return "order." + g.cuts.ID().String() + "
 // the group's holds, so that the members' own retention or trims can remove those records. It is
 // safe to repeat the call.
 //
-// Trim first waits until the first cut that stays is archived. If that cut is recent, this takes the
-// order log's flush age. After eight minutes, Trim gives up with [btrlog.ErrUnavailable].
+// Trim first waits until the first cut that stays is archived. If that cut is recent, this takes
+// the order log's flush age. After eight minutes, Trim gives up with [btrlog.ErrUnavailable].
 func (g *Group) Trim(ctx context.Context, before Place) error {
 	c, err := g.lastCut(ctx)
 	if err != nil || c.lsn == 0 {

@@ -62,6 +62,9 @@ func Parse(signed []byte) (c Checkpoint, err error) {
 
 // Open returns a checkpoint if one of the public keys has signed it.
 func Open(signed []byte, publicKeys ...string) (Checkpoint, error) {
+	if len(publicKeys) == 0 {
+		return Checkpoint{}, fmt.Errorf("%w: no public key was given", btrlog.ErrInvalid)
+	}
 	var verifiers []note.Verifier
 	seen := map[string]bool{} // package note refuses a key that it gets twice
 	for _, key := range publicKeys {

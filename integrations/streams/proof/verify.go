@@ -12,7 +12,8 @@ import (
 	"github.com/btrlog/btrlog"
 )
 
-// Inclusion shows that a record is among those that a checkpoint fixes.
+// Inclusion shows that a record is among those that a checkpoint fixes. Write it with
+// encoding/json, and read it with [ParseInclusion].
 type Inclusion struct {
 	LSN      btrlog.LSN      `json:"lsn"`
 	Position btrlog.Position `json:"position"`

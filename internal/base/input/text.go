@@ -116,7 +116,8 @@ func mixed(raw []byte, width int, order binary.ByteOrder) bool {
 	return raw[len(raw)-1] == '\n' && unit(raw[len(raw)-width:], width, order) != '\n'
 }
 
-// JSON decodes exactly one value, and refuses unknown fields. Errors name the line if they can.
+// JSON decodes exactly one value, and refuses unknown fields, and keys that are repeated in any
+// case. Errors name the line if they can.
 func JSON(text []byte, into any) error {
 	line := func(offset int64) int { return 1 + bytes.Count(text[:min(offset, int64(len(text)))], []byte("\n")) }
 	d := json.NewDecoder(bytes.NewReader(text))
@@ -137,7 +138,7 @@ func JSON(text []byte, into any) error {
 	if rest := bytes.TrimLeftFunc(text[d.InputOffset():], blank); len(rest) > 0 {
 		return fmt.Errorf("line %d: there is text after the end of the JSON value", line(int64(len(text)-len(rest))))
 	}
-	return nil
+	return checkKeys(text)
 }
 
 // Steers reports whether a terminal takes r as a command, or reorders or breaks a line for it.

@@ -195,6 +195,7 @@ func certIssue() *cobra.Command {
 	cli.Configurable(f, "")
 	f.StringSliceVar(&o.nodes, "node", nil, "issue a certificate to this node, as `NAME[=HOST]`; repeatable")
 	f.StringSliceVar(&o.gateways, "gateway", nil, "issue a certificate for 'btrlog kafka', as `NAME=HOST`; repeatable")
+	cli.RefuseZero(f, "gateway")
 	f.StringVar(&o.client, "client", "", "issue a certificate to the client with this `name`, which audit logs show")
 	o.grantFlags.flags(cmd)
 	f.StringVar(&o.out, "out", "", "credentials `directory` to write, for a single holder")

@@ -96,7 +96,7 @@ with BTRLOG_ are listed at the end, because they may be typos.`,
 			} else if err := f.Value.Set(value); err != nil {
 				return Usagef("%s: %s", from.Place, badValue(value, err))
 			}
-			if isPath(f) {
+			if IsPath(f) {
 				if value, err = SettlePath(cmd, f.Name, c.Reading(KeyOf(f), f.DefValue)); err != nil {
 					return err
 				}

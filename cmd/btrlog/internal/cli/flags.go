@@ -23,7 +23,7 @@ var (
 	// wordFlags take members of an enumeration.
 	wordFlags = []string{"action", "auth", "by", "compress", "durability", "kind", "sort", "stop-signal", "survive"}
 	// addressFlags take a host, or host:port.
-	addressFlags = []string{"advertise", "listen", "metrics"}
+	addressFlags = []string{"advertise", "kafka-listen", "listen", "metrics"}
 	// sizeFlags are plain numbers that count bytes.
 	sizeFlags = []string{"bytes", "size"}
 )
@@ -38,6 +38,13 @@ var spoken = map[string]map[string]string{
 	"cost flush-age":        {"never": "0"},
 	"replace-after":         {"never": "-1s"},
 	"replace-stopped-after": {"never": "-1s"},
+	"expiry":                {"never": "0"},
+	"hold-expiry":           {"never": "0"},
+	"stuck-after":           {"never": "0"},
+	"balance-every":         {"never": "-1s"},
+	"dev collect-every":     {"never": "0"},
+	"archive-cache":         {"none": "0"},
+	"cache-size":            {"none": "0"},
 	"node shards":           {"auto": fmt.Sprint(Auto)},
 	"retain-age":            {"any age": "0", "any": "0"},
 	"create retain":         {"any size": "0", "any": "0"},
@@ -74,6 +81,9 @@ func ReadAllAsTyped(cmd *cobra.Command) {
 func ReadAsTyped(command string, flags *pflag.FlagSet) {
 	flags.VisitAll(func(f *pflag.Flag) {
 		plain := plainFormOf(f)
+		if ZeroRuleOf(f) == ZeroRefused {
+			plain = refusingZero(f, plain)
+		}
 		if _, done := f.Value.(*plainValue); done || plain == nil {
 			return
 		}
@@ -110,7 +120,7 @@ func plainFormOf(f *pflag.Flag) func(string) (string, error) {
 	case kind == "string" && slices.Contains(wordFlags, f.Name):
 		return func(s string) (string, error) { return input.Word(s), nil }
 	case kind == "string" && slices.Contains(addressFlags, f.Name):
-		return plainAddress
+		return plainSingleAddress
 	case kind == "stringArray" && f.Name == "id": // any id can be revoked, so a stray CR would go unnoticed
 		return func(s string) (string, error) { return input.Trim(s), nil }
 	default:
@@ -139,6 +149,20 @@ func plainAddress(s string) (string, error) {
 		return "", errors.New("an address cannot contain spaces or control characters")
 	}
 	return s, nil
+}
+
+// plainSingleAddress also refuses the forms of Kafka's and PostgreSQL's settings, which would pass
+// for a host's name.
+func plainSingleAddress(s string) (string, error) {
+	switch s = input.Unquote(s); {
+	case strings.Contains(s, ","):
+		return "", errors.New("only one address is allowed")
+	case strings.Contains(s, "://"):
+		return "", errors.New("write the address without a protocol, as HOST:PORT")
+	case strings.HasPrefix(s, "*"):
+		return "", errors.New("write :PORT for all of this host's addresses")
+	}
+	return plainAddress(s)
 }
 
 func plainList(flag, s string) (string, error) {

@@ -34,7 +34,8 @@ type reading struct {
 // pathFlags name a path although their help does not call it `file` or `directory`.
 var pathFlags = []string{"cache", "dir", "out", "output", "prices", "read"}
 
-func isPath(f *pflag.Flag) bool {
+// IsPath reports whether a flag gets its value settled as a path.
+func IsPath(f *pflag.Flag) bool {
 	kind, _ := pflag.UnquoteUsage(f)
 	return f.Value.Type() == "string" && (kind == "file" || kind == "directory" || slices.Contains(pathFlags, f.Name))
 }
@@ -89,10 +90,16 @@ func settleArguments(cmd *cobra.Command, args []string) (err error) {
 	names := slices.DeleteFunc(strings.Fields(cmd.Use)[1:], func(s string) bool { return s == "...]" })
 	for i := 0; i < len(args) && len(names) > 0 && err == nil; i++ {
 		if name := pathArgument.FindStringSubmatch(names[min(i, len(names)-1)]); name != nil {
-			args[i], err = SettlePath(cmd, "", reading{args[i], input.Unquote(args[i]), source{FromFlag, name[1]}})
+			args[i], err = SettleArgument(cmd, name[1], args[i])
 		}
 	}
 	return err
+}
+
+// SettleArgument settles a path among the arguments. A command needs it only if its usage line has
+// another name at that place.
+func SettleArgument(cmd *cobra.Command, name, typed string) (string, error) {
+	return SettlePath(cmd, "", reading{typed, input.Unquote(typed), source{FromFlag, name}})
 }
 
 // clusterPlace is where the metadata of a cluster is.
@@ -162,8 +169,8 @@ func settle(cmd *cobra.Command, c *config) (err error) {
 			return
 		}
 		switch r := c.readingOf(cmd, f); {
-		case isPath(f):
-			if r.meant, err = SettlePath(cmd, f.Name, r); err == nil {
+		case IsPath(f):
+			if r.meant, err = SettlePath(cmd, f.Name, r); err == nil && r.meant != f.Value.String() {
 				err = f.Value.Set(r.meant)
 			}
 		case strings.HasSuffix(f.Name, "audience") && r.literal != r.meant && r.from.Rank != FromFlag &&

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"log/slog"
 	"os/signal"
+	"strconv"
 	"strings"
 	"syscall"
 	"time"
@@ -51,9 +52,14 @@ func Command() *cobra.Command {
 	f.BoolVar(&cfg.NoAutoCreate, "no-auto-create", false, "do not create a topic because a client asks about it")
 	f.DurationVar(&cfg.Takeover, "takeover", 2*time.Second, "silence after which another gateway is replaced")
 	f.DurationVar(&cfg.MaintainEvery, "maintain-every", 5*time.Minute, "interval of retention and compaction")
+	cli.RefuseZero(f, "name", "listen", "partitions", "takeover", "maintain-every", "token-max-life")
+	cli.AllowZero(f, "id", "advertise", "metrics", "survive", "replicas", "token-audience")
 	cli.Section(f, "kafka")
 	conn.Flags(cmd)
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		if err := checkAddresses(&cfg); err != nil {
+			return err
+		}
 		signal.Ignore(syscall.SIGPIPE) // keep serving if nobody reads the output
 		cfg.Logger = cli.DaemonLogger(cmd, conn.Verbose, false, slog.LevelWarn)
 		cfg.Credentials, conn.Logger = conn.Credentials.Dir, slog.New(quiet{cfg.Logger.Handler()})
@@ -65,6 +71,23 @@ func Command() *cobra.Command {
 		})(cmd, args)
 	}
 	return cmd
+}
+
+func checkAddresses(cfg *kafka.Config) error {
+	if err := cli.CheckHostPort(cfg.Listen); err != nil {
+		return cli.Usagef("--listen: %w", err)
+	}
+	if err := cli.CheckHostPort(cfg.Metrics); err != nil && cfg.Metrics != "" {
+		return cli.Usagef("--metrics: %w", err)
+	}
+	// A port alone would pass for the name of a host.
+	if _, err := strconv.ParseUint(cfg.Advertise, 10, 16); err == nil {
+		return cli.Usagef("--advertise %q lacks a host; write HOST or HOST:PORT", cfg.Advertise)
+	}
+	if strings.HasPrefix(cfg.Advertise, "[") && strings.HasSuffix(cfg.Advertise, "]") {
+		cfg.Advertise = strings.Trim(cfg.Advertise, "[]") // an IPv6 address without a port
+	}
+	return nil
 }
 
 // quiet drops the client's warnings about fenced writers. Gateways fence each other all the time.

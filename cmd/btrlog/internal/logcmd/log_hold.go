@@ -14,16 +14,18 @@ import (
 
 // hold is a hold as 'log info' prints it.
 type hold struct {
-	Name    string     `json:"name"`
-	From    btrlog.LSN `json:"from"`
-	Expiry  int64      `json:"expiry_ms,omitempty"`
-	Holder  string     `json:"holder"`
-	Renewed time.Time  `json:"renewed"`
+	Name       string     `json:"name"`
+	From       btrlog.LSN `json:"from"`
+	Expiry     int64      `json:"expiry_ms,omitempty"`
+	StuckAfter int64      `json:"stuck_after_ms,omitempty"`
+	Holder     string     `json:"holder"`
+	Renewed    time.Time  `json:"renewed"`
 }
 
 func holdsOf(holds []btrlog.Hold) (all []hold) {
 	for _, h := range holds {
-		all = append(all, hold{h.Name, h.From, h.Expiry.Milliseconds(), h.Holder, h.Renewed})
+		all = append(all, hold{Name: h.Name, From: h.From, Expiry: h.Expiry.Milliseconds(),
+			StuckAfter: h.StuckAfter.Milliseconds(), Holder: h.Holder, Renewed: h.Renewed})
 	}
 	return all
 }
@@ -50,7 +52,8 @@ func logHold(c *cli.Connection) *cobra.Command {
 		Use:   "hold NAME HOLD",
 		Short: "Keep a log from being trimmed past an LSN",
 		Long: `Set a named hold, or move and renew it. Retention stops at a hold. A trim past it fails,
-and so does a deletion. The command fails if the LSN is trimmed already.
+and so does a deletion. The command fails if the LSN is trimmed already. A hold that exists
+keeps its LSN and its times, except for those that you give.
 
 Holds need a cluster at format level 3. Programs of release 0.2.0 refuse a log while it
 has one, so upgrade its writer and its readers first.`,
@@ -61,10 +64,16 @@ has one, so upgrade its writer and its readers first.`,
 	f := cmd.Flags()
 	f.Uint64Var((*uint64)(&h.From), "from", 0,
 		"`LSN` of the first record to keep (default: where the hold is, or the oldest)")
-	f.DurationVar(&h.Expiry, "expiry", 0, "let the hold end if it is not renewed for this long (default: never)")
-	f.DurationVar(&h.StuckAfter, "stuck-after", 0, "raise an alert if it is not renewed for this long (default: never)")
+	f.DurationVar(&h.Expiry, "expiry", 0,
+		"let the hold end if it is not renewed for this long, or never (default: as it is, or never)")
+	f.DurationVar(&h.StuckAfter, "stuck-after", 0,
+		"raise an alert if it is not renewed for this long, or never (default: as it is, or never)")
+	cli.AllowZero(f, "from", "expiry", "stuck-after")
 	cmd.RunE = c.With(func(ctx context.Context, cmd *cobra.Command, client *btrlog.Client, args []string) error {
 		h.Name = args[1]
+		if err := keepTimes(ctx, client, args[0], &h, f.Changed); err != nil {
+			return err
+		}
 		if err := client.SetHold(ctx, args[0], h); err != nil {
 			return err
 		}
@@ -72,6 +81,25 @@ has one, so upgrade its writer and its readers first.`,
 		return err
 	})
 	return cmd
+}
+
+// keepTimes gives h the times of the hold that it replaces, except those whose flags are given.
+func keepTimes(ctx context.Context, client *btrlog.Client, log string, h *btrlog.Hold, given func(string) bool) error {
+	info, err := cli.InfoFor(ctx, client, "hold", log)
+	if err != nil {
+		return err
+	}
+	i := slices.IndexFunc(info.Holds, func(old btrlog.Hold) bool { return old.Name == h.Name })
+	if i < 0 {
+		return nil
+	}
+	if !given("expiry") {
+		h.Expiry = info.Holds[i].Expiry
+	}
+	if !given("stuck-after") {
+		h.StuckAfter = info.Holds[i].StuckAfter
+	}
+	return nil
 }
 
 func logRelease(c *cli.Connection) *cobra.Command {

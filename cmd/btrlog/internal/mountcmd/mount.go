@@ -150,7 +150,11 @@ func (o *mountOptions) checkArgs(cmd *cobra.Command, args []string) error {
 
 func (o *mountOptions) run(cmd *cobra.Command, args []string) error {
 	if o.controls() {
-		return o.control(cmd, args[0])
+		dir, err := cli.SettleArgument(cmd, "DIR", args[0])
+		if err != nil {
+			return err
+		}
+		return o.control(cmd, dir)
 	}
 	cfg := o.config(cmd)
 	cfg.Log, cfg.Dir = args[0], args[1]

@@ -47,6 +47,8 @@ func (o *mountOptions) checkpointFlags(cmd *cobra.Command) {
 	f.Var(&o.at, "at", "like --read-only, for a past state: 2030-01-31T14:00:00Z, or an age such as 10m")
 	f.BoolVar(&o.mount.Standby, "standby", false, "follow the log, and mount it when the active mount falls silent")
 	f.Var(&o.backupTime, "backup-time", "fail if .history may lack a file that was deleted since this time")
+	cli.RefuseZero(f, "keep-for", "checkpoint-every", "at", "backup-time")
+	cli.AllowZero(f, "cache-size")
 }
 
 // config leaves out the settings that were not given, so that the log's own apply.

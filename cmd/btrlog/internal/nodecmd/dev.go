@@ -92,6 +92,8 @@ func DevCommand(gateway Gateway) *cobra.Command {
 	f.DurationVar(&o.collect, "collect-every", 10*time.Minute,
 		"interval at which the nodes apply retention and delete garbage from the archive; 0 turns that off")
 	f.BoolVarP(&o.verbose, "verbose", "v", false, "log routine activity to standard error, in addition to warnings")
+	cli.RefuseZero(f, "kafka-listen")
+	cli.AllowZero(f, "zones", "collect-every")
 	cli.Configurable(f, "dev")
 	cli.JSONFlag(cmd, &o.json, "the connection details as one JSON object")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error { return o.run(cmd.Context(), cmd) }
@@ -177,6 +179,9 @@ func (o *devFlags) check(cmd *cobra.Command) error {
 	if o.zones < 0 || o.zones > protocol.MaxEnsemble || o.nodes > 0 && o.zones > o.nodes {
 		return cli.Usagef("--zones is %d; 0 to %d are allowed, because each zone needs a node", o.zones,
 			cmp.Or(o.nodes, protocol.MaxEnsemble))
+	}
+	if err := cli.CheckHostPort(o.kafka.listen); err != nil {
+		return cli.Usagef("--kafka-listen: %w", err)
 	}
 	if err := cli.CheckHostPort(o.listen); err != nil {
 		return cli.Usagef("--listen: %w", err)

@@ -112,7 +112,7 @@ func Command() *cobra.Command {
 	f.DurationVar(&o.cfg.PackEvery, "pack-every", 40*time.Second,
 		"minimum interval between packs (objects that combine the short tails of many logs); negative disables packs")
 	f.DurationVar(&o.cfg.BalanceEvery, "balance-every", time.Second,
-		"how often the shards' loads are compared, to hand busy logs over to less busy shards; negative disables that")
+		"how often the shards' loads are compared, to hand busy logs over to less busy shards; 0 disables that")
 	f.Var((*cli.ByteSize)(&o.cfg.BalanceAbove), "balance-above",
 		"load per second below which a shard keeps its logs; an append counts as its size plus 4KiB (default 1MiB)")
 	f.StringVar(&o.compress, "compress", "none", "compression of archived records: none or zstd. "+
@@ -131,6 +131,8 @@ func Command() *cobra.Command {
 		"new `file` for a CPU profile of the whole run, for 'go tool pprof'; it is complete when the node has stopped")
 	f.DurationVar(&o.cfg.StartTimeout, "start-timeout", 30*time.Second, "maximum wait for the object store at startup")
 	f.BoolVarP(&o.verbose, "verbose", "v", false, "log routine activity to standard error, besides warnings and events")
+	cli.RefuseZero(f, "engine")
+	cli.AllowZero(f, "extra-dir", "mtu", "archive-cache", "balance-every", "balance-above", "cpu-profile")
 	cli.Configurable(f, "node", "store", "root")
 	cli.JSONFlag(cmd, &o.json, "the ready message as a JSON object")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error { return o.run(cmd.Context(), cmd) }
@@ -175,6 +177,7 @@ func (o *nodeFlags) run(ctx context.Context, cmd *cobra.Command) error {
 	o.cfg.SegmentBytes, o.cfg.DiskBudgetBytes, o.cfg.MemoryBudgetBytes =
 		int64(o.segment), int64(o.budget), int64(o.memory)
 	o.cfg.ArchiveCacheBytes = int64(o.archiveCache)
+	o.takeZerosLiterally(cmd.Flags().Changed)
 	o.cfg.Logger = serverLogger(cmd, o.verbose, events.LevelNotice)
 	if err := checkSegmentFile(o.segment); err != nil {
 		return err
@@ -244,6 +247,20 @@ func (o *nodeFlags) run(ctx context.Context, cmd *cobra.Command) error {
 	}
 	cli.Stopped(cmd.ErrOrStderr())
 	return nil
+}
+
+// takeZerosLiterally keeps a 0 that the user gave from selecting a default of node.Config.
+func (o *nodeFlags) takeZerosLiterally(given func(string) bool) {
+	const nextToNothing = 1 // byte
+	if given("archive-cache") {
+		o.cfg.ArchiveCacheBytes = max(o.cfg.ArchiveCacheBytes, nextToNothing)
+	}
+	if given("balance-above") {
+		o.cfg.BalanceAbove = max(o.cfg.BalanceAbove, nextToNothing)
+	}
+	if o.cfg.BalanceEvery == 0 {
+		o.cfg.BalanceEvery = -1
+	}
 }
 
 func (o *nodeFlags) check() error {

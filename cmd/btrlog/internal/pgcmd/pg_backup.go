@@ -24,7 +24,8 @@ backup's WAL stays in the log, so 'btrlog pg run' must be running.
 Without --keep or --keep-for, all backups and all WAL are kept. With either flag, the
 command cleans up after a successful backup. It deletes the backups that neither flag
 keeps, and trims the WAL before the oldest remaining backup. Backups from other tools do
-not protect WAL from this trim.
+not protect WAL from this trim. One backup whose WAL is archived always stays, so with
+--keep 1 the command first waits for the new backup's WAL, up to the log's flush age.
 
 Each of --compress, --incremental, --resume, --standby and --allow-bad-pages stores a format
 that release 0.2.0 cannot read. Upgrade every host that runs 'btrlog pg' first.`
@@ -40,8 +41,8 @@ func pgBackup(o *pgOptions) *cobra.Command {
 		Example: `  btrlog pg backup 'host=db1 user=btrlog' --keep 2 --keep-for 168h
   btrlog pg backup 'host=db1,db2 user=btrlog' --standby --compress --resume --jobs 8`,
 		Args: func(cmd *cobra.Command, args []string) error {
-			if retention.Keep < 0 || retention.KeepFor < 0 || config.Patience <= 0 || config.Jobs <= 0 {
-				return cli.Usagef("--keep, --keep-for, --wait and --jobs must be positive")
+			if retention.Keep < 0 || retention.KeepFor < 0 || config.Patience <= 0 {
+				return cli.Usagef("--keep, --keep-for and --wait must be positive")
 			}
 			return optionalDSN(cmd, args)
 		},
@@ -65,6 +66,9 @@ func pgBackup(o *pgOptions) *cobra.Command {
 			if notes := backupNotes(b); notes != "" {
 				fmt.Fprintf(out, "it is %s\n", notes)
 			}
+			if retention == (postgres.Retention{Keep: 1}) && !b.Damaged {
+				awaitSuccessor(ctx, stderr, client, o.log, b)
+			}
 			deleted, err := postgres.Prune(ctx, client, o.log, retention)
 			for _, old := range deleted {
 				fmt.Fprintf(out, "deleted backup %s\n", old.ID)
@@ -82,6 +86,7 @@ func pgBackup(o *pgOptions) *cobra.Command {
 	f.BoolVar(&config.Compress, "compress", false, "compress the backup with zstd")
 	f.IntVar(&config.Jobs, "jobs", postgres.DefaultJobs,
 		"`number` of parts, of 16 MiB each, to compress and upload at once")
+	cli.RefuseZero(f, "jobs")
 	f.BoolVar(&config.Resume, "resume", false,
 		"keep the upload if the backup fails, and reuse the upload of such a backup")
 	f.BoolVar(&config.Standby, "standby", false, "copy the first standby among the DSN's hosts instead of the primary")
@@ -93,6 +98,21 @@ func pgBackup(o *pgOptions) *cobra.Command {
 		"maximum wait for an absent receiver or a failing object store")
 	f.BoolVar(&list, "list", false, "only list the backups, with the point each can restore to on the latest timeline")
 	return cmd
+}
+
+// awaitSuccessor waits until a new backup may displace all others, if there are any.
+func awaitSuccessor(ctx context.Context, stderr io.Writer, client *btrlog.Client, log string, b postgres.Backup) {
+	s, err := postgres.OpenSnapshot(ctx, client, log)
+	if err != nil {
+		return // Prune reports it
+	}
+	if all, err := s.Backups(ctx); err != nil || len(all) < 2 {
+		return
+	}
+	defer cli.ArchiveNotice(stderr, "the backup's WAL")()
+	if err := postgres.AwaitArchived(ctx, client, log, b); err != nil {
+		_, _ = fmt.Fprintf(stderr, "an older backup stays until the next cleanup: %v\n", err)
+	}
 }
 
 func listPGBackups(ctx context.Context, out io.Writer, client *btrlog.Client, log string) error {

@@ -43,16 +43,14 @@ func pgPromote(o *pgOptions) *cobra.Command {
 			if len(args) == 0 || args[0] == "" {
 				return cli.Usagef("name the standby's data directory")
 			}
-			if config.ReplaceAfter < 0 || config.Patience <= 0 {
-				return cli.Usagef("--replace-after and --wait must be positive")
-			}
 			if err := optionalDSN(cmd, args[1:]); err != nil {
 				return err
 			}
 			config.Dir, config.DSN, config.Log = args[0], dsnOf(args[1:]), o.log
 			return cli.AsUsage(config.Check())
 		},
-		RunE: o.With(func(ctx context.Context, cmd *cobra.Command, client *btrlog.Client, _ []string) error {
+		RunE: o.With(func(ctx context.Context, cmd *cobra.Command, client *btrlog.Client, args []string) error {
+			config.Dir = args[0] // only now is the path settled
 			out, stderr := cmd.OutOrStdout(), cmd.ErrOrStderr()
 			meter := newByteMeter(stderr, "written and replayed")
 			config.Progress, config.Logger = meter.show, slog.New(slog.NewTextHandler(stderr, nil))
@@ -81,6 +79,8 @@ func pgPromote(o *pgOptions) *cobra.Command {
 	f.BoolVar(&config.AcceptUnprotected, "accept-unprotected", false,
 		"go on although commits did not have to wait for the log; such commits may be lost")
 	f.DurationVar(&config.Patience, "wait", postgres.DefaultPatience, "how long the standby's replay may stand still")
+	cli.RefuseZero(f, "slot", "name", "replace-after", "wait")
+	cli.AllowZero(f, "candidate", "replace")
 	cli.JSONFlag(cmd, &asJSON, "one JSON object")
 	return cmd
 }

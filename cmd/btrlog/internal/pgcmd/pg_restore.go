@@ -103,6 +103,7 @@ func pgRestore(shared *pgOptions) *cobra.Command {
 	f.BoolVar(&o.noStart, "no-start", false, "only write the files; the server recovers when you start it")
 	f.BoolVar(&o.restore.Standby, "standby", false, "make the server a standby")
 	f.StringVar(&o.restore.Primary, "primary", "", "the standby's primary_conninfo, a `DSN` without a password")
+	cli.AllowZero(f, "primary") // none
 	o.serverFlags(cmd)
 	return cmd
 }
@@ -114,6 +115,7 @@ func (o *pgRestoreOptions) serverFlags(cmd *cobra.Command) {
 	f.StringVar(&o.pgBin, "pg-bin", "", "`directory` that contains pg_ctl (default: PATH, then the usual places)")
 	f.StringVar(&o.user, "user", "", "`name` of the system user who owns the restored server; only for root")
 	f.IntVar(&o.restore.Jobs, "jobs", postgres.DefaultJobs, "`number` of parts, of 16 MiB each, to download at once")
+	cli.RefuseZero(f, "jobs")
 	f.DurationVar(&o.restore.Patience, "wait", postgres.DefaultPatience,
 		"maximum wait for a failing object store during the download")
 }
@@ -150,9 +152,6 @@ func (o *pgRestoreOptions) parseTarget(cmd *cobra.Command) (err error) {
 }
 
 func (o *pgRestoreOptions) parseLists() error {
-	if o.restore.Jobs <= 0 {
-		return cli.Usagef("--jobs must be positive")
-	}
 	o.restore.Tablespaces, o.restore.Settings = map[string]string{}, map[string]string{}
 	for _, pair := range o.tablespaces {
 		from, to, _ := strings.Cut(pair, "=")

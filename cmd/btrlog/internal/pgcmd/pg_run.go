@@ -64,6 +64,7 @@ func pgRun(shared *pgOptions) *cobra.Command {
 	f.StringVar(&o.servers, "servers", "", "`file` that lists logs and their servers, in place of --log and the DSN")
 	f.StringVar(&o.metrics, "metrics", "",
 		"`address` (host:port) that serves /readyz and Prometheus metrics at /metrics")
+	cli.AllowZero(f, "metrics", "servers") // none
 	cli.JSONFlag(cmd, &o.json, "log messages as lines of JSON")
 	return cmd
 }

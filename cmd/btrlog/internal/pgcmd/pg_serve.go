@@ -20,8 +20,9 @@ then live, and follows every new timeline. It costs the primary nothing and need
 The command keeps no state, so you may run it on several hosts.
 
 Clients log in with SCRAM. Each line of the file --users has the form NAME:PASSWORD. In
-place of the password, it may have a SCRAM verifier from pg_authid. With --ssl-cert and
---ssl-key, TLS is required. All three files are read again for each connection.`
+place of the password, it may have a SCRAM verifier from pg_authid. A line with an md5
+verifier is skipped with a warning. With --ssl-cert and --ssl-key, TLS is required. All
+three files are read again for each connection.`
 
 func pgServe(o *pgOptions) *cobra.Command {
 	var config postgres.SenderConfig
@@ -36,6 +37,9 @@ func pgServe(o *pgOptions) *cobra.Command {
 		RunE: func(cmd *cobra.Command, args []string) error {
 			o.Logger = cli.DaemonLogger(cmd, o.Verbose, asJSON, slog.LevelWarn)
 			config.Log, config.Logger = o.log, cli.DaemonLogger(cmd, o.Verbose, asJSON, slog.LevelInfo)
+			if err := cli.CheckHostPort(listen); err != nil {
+				return cli.Usagef("--listen: %w", err)
+			}
 			sender, err := postgres.NewSender(config)
 			if err != nil {
 				return cli.AsUsage(err)
@@ -60,6 +64,7 @@ func pgServe(o *pgOptions) *cobra.Command {
 	f.StringVar(&config.CertFile, "ssl-cert", "", "`file` with the server's certificate and its chain, as PEM")
 	f.StringVar(&config.KeyFile, "ssl-key", "", "`file` with the certificate's key, as PEM")
 	f.IntVar(&config.MaxClients, "max-clients", postgres.DefaultMaxClients, "highest `number` of sessions at once")
+	cli.RefuseZero(f, "listen", "users", "ssl-cert", "ssl-key", "max-clients")
 	cli.JSONFlag(cmd, &asJSON, "log messages as lines of JSON")
 	return cmd
 }

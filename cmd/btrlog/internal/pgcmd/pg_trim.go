@@ -11,11 +11,13 @@ import (
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
 	"github.com/btrlog/btrlog/integrations/postgres"
+	"github.com/btrlog/btrlog/internal/base/input"
 )
 
 const pgTrimLong = `Remove old WAL for good, if another tool takes your base backups. Give --before the start
 LSN of the oldest backup that you keep, or give --older-than more than that backup's age.
-The command never removes WAL that a backup of 'btrlog pg backup' needs.`
+The command never removes WAL that a backup of 'btrlog pg backup' needs. If the first
+WAL that stays is recent, the command waits until it is archived.`
 
 func pgTrim(o *pgOptions) *cobra.Command {
 	var limit postgres.TrimLimit
@@ -29,8 +31,11 @@ func pgTrim(o *pgOptions) *cobra.Command {
 		Args: cobra.NoArgs,
 		PreRunE: func(*cobra.Command, []string) (err error) {
 			if before != "" {
-				if limit.Before, err = postgres.ParseLSN(before); err != nil {
+				if limit.Before, err = postgres.ParseLSN(input.Unquote(before)); err != nil {
 					return cli.Usagef("--before: %w", err)
+				}
+				if limit.Before == 0 {
+					return cli.Usagef("--before is 0/0, which is PostgreSQL's way to say that it has no LSN")
 				}
 			}
 			if (limit.Before == 0) == (limit.OlderThan == 0) || limit.OlderThan < 0 {
@@ -39,7 +44,9 @@ func pgTrim(o *pgOptions) *cobra.Command {
 			return nil
 		},
 		RunE: o.With(func(ctx context.Context, cmd *cobra.Command, client *btrlog.Client, _ []string) error {
+			trimmed := cli.ArchiveNotice(cmd.ErrOrStderr(), "the first WAL that stays")
 			heldBack, err := postgres.Trim(ctx, client, o.log, limit)
+			trimmed()
 			if err != nil {
 				return err
 			}
@@ -64,5 +71,6 @@ func pgTrim(o *pgOptions) *cobra.Command {
 	f := cmd.Flags()
 	f.StringVar(&before, "before", "", "keep the WAL from the segment of this `LSN` on")
 	f.DurationVar(&limit.OlderThan, "older-than", 0, "keep the WAL of this much time, such as 360h")
+	cli.RefuseZero(f, "before", "older-than")
 	return cmd
 }

@@ -86,6 +86,8 @@ func pgVerify(shared *pgOptions) *cobra.Command {
 	f.Lookup("scratch").DefValue = "$TMPDIR or /tmp"
 	f.StringVar(&config.Backup, "backup", "", "`ID` of the backup to verify (default: the newest)")
 	f.StringVar(&config.Superuser, "superuser", "postgres", "`name` of a superuser in the database")
+	cli.RefuseZero(f, "scratch", "backup", "superuser", "set", "wait")
+	cli.AllowZero(f, "pg-bin", "user")
 	cli.JSONFlag(cmd, &asJSON, "one JSON object")
 	return cmd
 }

@@ -40,6 +40,8 @@ func (r *running) flags(cmd *cobra.Command) {
 	f.StringVar(&r.Hold.Name, "hold", "", "keep what is yet to be read from being trimmed, by a hold with this `name`")
 	f.DurationVar(&r.Hold.Expiry, "hold-expiry", 0,
 		"let the hold end after this long without progress (default: never)")
+	cli.RefuseZero(f, "batch", "batch-age", "hold")
+	cli.AllowZero(f, "hold-expiry")
 }
 
 // run exports all logs at once. The first failure stops the others, so that a supervisor notices.
@@ -51,6 +53,8 @@ func (r *running) run(
 		return cli.Usagef("log %s is named twice", twice)
 	case r.batch > 256<<20:
 		return cli.Usagef("--batch is at most 256MiB")
+	case r.Hold.Expiry < 0:
+		return cli.Usagef("--hold-expiry must not be negative; write never for a hold that does not end")
 	case r.Hold.Expiry != 0 && r.Hold.Name == "":
 		return cli.Usagef("--hold-expiry needs --hold")
 	}
@@ -72,6 +76,9 @@ func (r *running) run(
 	var all sync.WaitGroup
 	for _, log := range logs {
 		all.Go(func() {
+			if !cmd.Flags().Changed("hold-expiry") {
+				r.warnOfDroppedExpiry(ctx, client, log)
+			}
 			s, err := sink(log)
 			if err == nil {
 				err = export.Run(ctx, client, log, s, r.Options)
@@ -90,6 +97,20 @@ func (r *running) run(
 	_, err := fmt.Fprintf(cmd.OutOrStdout(), "processed %s, %s\n", cli.Plural(records, "new record"),
 		cli.HumanBytes(bytes))
 	return err
+}
+
+// warnOfDroppedExpiry tells the user if the exporter is about to make an expiring hold permanent.
+func (r *running) warnOfDroppedExpiry(ctx context.Context, client *btrlog.Client, log string) {
+	if r.Hold.Name == "" {
+		return
+	}
+	info, _ := client.Info(ctx, log) // the export reports a failure
+	for _, h := range info.Holds {
+		if h.Name == r.Hold.Name && h.Expiry != 0 {
+			r.Logger.Warn("the hold will no longer expire; to keep its expiry, give --hold-expiry",
+				"log", log, "hold", h.Name, "expiry", h.Expiry)
+		}
+	}
 }
 
 // gapHint says how to go on after records that are trimmed or lost.
@@ -132,8 +153,12 @@ again, see 'btrlog log export'.`,
 	f.StringVar(&wasm, "filter", "", "pass each record through the WebAssembly module in this `file`")
 	f.Var((*cli.ByteSize)(&limits.MemoryBytes), "filter-memory", "limit for the filter's memory")
 	f.DurationVar(&limits.Time, "filter-time", time.Second, "limit for the filter's time on one record")
+	cli.RefuseZero(f, "to", "format", "filter", "filter-memory", "filter-time")
 	cmd.RunE = c.With(func(ctx context.Context, cmd *cobra.Command, client *btrlog.Client, logs []string) error {
 		kind := files.Format(input.Word(format))
+		if kind == "ndjson" || kind == "jsonlines" {
+			kind = files.JSONLines
+		}
 		if kind != files.Parquet && kind != files.JSONLines {
 			return cli.Usagef("--format is %q; choose parquet or jsonl", format)
 		}
@@ -146,7 +171,7 @@ again, see 'btrlog log export'.`,
 			return err
 		}
 		sink := files.New
-		if cmd.Flags().Changed("filter") { // an empty name must not export unfiltered records
+		if wasm != "" {
 			code, err := os.ReadFile(wasm)
 			if err != nil {
 				return fmt.Errorf("--filter: %w", err)

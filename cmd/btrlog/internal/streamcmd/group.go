@@ -73,6 +73,7 @@ func groupCreate(c *cli.Connection) *cobra.Command {
 	cmd.Flags().StringVar((*string)(&o.Survive), "survive", "",
 		"`profile` of the order log; see 'btrlog log create --help'")
 	cmd.Flags().IntVar(&o.Replicas, "n", 0, "number of nodes that store the order log (default 3)")
+	cli.AllowZero(cmd.Flags(), "survive", "n") // as in 'btrlog log create'
 	cmd.RunE = c.With(func(ctx context.Context, cmd *cobra.Command, client *btrlog.Client, args []string) error {
 		for _, log := range args[1:] {
 			if _, err := cli.InfoFor(ctx, client, "join", log); err != nil {
@@ -133,12 +134,13 @@ place is recent, the command first waits until the order log is archived up to i
 	}
 	cmd.RunE = onGroup(c, func(ctx context.Context, g *order.Group, _ []string) error {
 		if before == 0 {
-			return cli.Usagef("give the first place that stays with --before; places are counted from 1")
+			return cli.Usagef("--before is missing: the first place that stays")
 		}
 		defer cli.ArchiveNotice(cmd.ErrOrStderr(), "the order log")()
 		return g.Trim(ctx, order.Place(before))
 	})
 	cmd.Flags().Uint64Var(&before, "before", 0, "first `place` to keep")
+	cli.RefuseZero(cmd.Flags(), "before")
 	return cmd
 }
 
@@ -154,6 +156,8 @@ stands by. While none runs, records are still committed, and get their places la
 	}
 	cmd.Flags().DurationVar(&o.Takeover, "takeover", time.Second, "silence after which a standby takes over")
 	cmd.Flags().DurationVar(&o.Linger, "linger", 20*time.Millisecond, "interval at which busy logs are ordered")
+	cli.RefuseZero(cmd.Flags(), "takeover")
+	cli.AllowZero(cmd.Flags(), "linger")
 	cmd.RunE = c.With(func(ctx context.Context, cmd *cobra.Command, client *btrlog.Client, args []string) error {
 		g, err := order.Open(ctx, client, args[0])
 		if err != nil {

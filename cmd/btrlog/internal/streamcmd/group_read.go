@@ -111,6 +111,8 @@ record's bytes, with tabs between them. For records that are not text, use --jso
 	f := cmd.Flags()
 	f.Uint64Var((*uint64)(&o.From), "from", 0, "first `place` to print (default: the oldest)")
 	f.Uint64Var(&count, "count", 0, "stop after this many records")
+	cli.AllowZero(f, "from")
+	cli.RefuseZero(f, "count")
 	f.BoolVar(&o.Follow, "follow", false, "wait for more records at the end")
 	f.BoolVar(&o.ArchiveOnly, "archive-only", false, "read only the object store, without the nodes")
 	cli.JSONFlag(cmd, &asJSON, "one JSON object for each record, with its data in base64")

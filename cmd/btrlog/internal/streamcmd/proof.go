@@ -49,7 +49,49 @@ func readText(flag, path string) (string, error) {
 	if err != nil {
 		return "", fmt.Errorf("--%s: %w", flag, err)
 	}
-	return input.Trim(strings.ReplaceAll(string(text), "\r\n", "\n")), nil
+	content := input.Trim(string(text))
+	if content == "" && flag != "old-key" {
+		return "", fmt.Errorf("--%s: %s is empty", flag, path)
+	}
+	return content, nil
+}
+
+// readPublicKeys never quotes the file, which may hold a secret key.
+func readPublicKeys(flag, path string) ([]string, error) {
+	text, err := readText(flag, path)
+	if err != nil {
+		return nil, err
+	}
+	keys := strings.Fields(text)
+	for _, key := range keys {
+		if _, err := proof.PublicKey(key); err == nil {
+			return nil, fmt.Errorf("--%s: %s has a secret key; name the file that ends in .pub", flag, path)
+		}
+		if _, err := note.NewVerifier(key); err != nil {
+			return nil, fmt.Errorf("--%s: %s must have only public keys from 'btrlog proof key', "+
+				"in the form NAME+ID+KEY", flag, path)
+		}
+	}
+	return keys, nil
+}
+
+// readCheckpoint returns a checkpoint's text, and what it claims. It does not check the signature.
+func readCheckpoint(flag, path string) ([]byte, proof.Checkpoint, error) {
+	text, err := readText(flag, path)
+	if err != nil {
+		return nil, proof.Checkpoint{}, err
+	}
+	// Spaces at the end of a line are never signed, but terminals and mail programs add them.
+	var signed []byte
+	for line := range strings.Lines(text) {
+		signed = append(signed, strings.TrimRight(line, " \t\n")+"\n"...)
+	}
+	claimed, err := proof.Parse(signed)
+	if err != nil {
+		return nil, claimed, fmt.Errorf("--%s: %s is no checkpoint from 'btrlog proof sign', or it is damaged",
+			flag, path)
+	}
+	return signed, claimed, nil
 }
 
 func createFile(path string, mode fs.FileMode, content string) error {
@@ -88,6 +130,7 @@ func proofKey() *cobra.Command {
 		},
 	}
 	cmd.Flags().StringVar(&name, "signer", "btrlog", "`name` that appears in signatures")
+	cli.RefuseZero(cmd.Flags(), "signer")
 	return cmd
 }
 
@@ -117,21 +160,26 @@ LOG.checkpoint.FIRST-LAST.`,
 	cmd.Flags().StringVar(&oldFile, "old-key", "", "`file` with the public keys that have signed before")
 	cmd.Flags().StringVar(&keep, "keep", ".", "`directory` for the last checkpoints")
 	cmd.Flags().Uint64Var(&gap, "restart-at-gap", 0, "begin a new tree behind the gap that starts at this `LSN`")
+	cli.RefuseZero(cmd.Flags(), "key", "keep")
+	cli.AllowZero(cmd.Flags(), "old-key", "restart-at-gap") // none
 	cmd.RunE = c.With(func(_ context.Context, cmd *cobra.Command, client *btrlog.Client, logs []string) error {
 		key, err := readText("key", keyFile)
-		if err == nil {
-			_, err = proof.PublicKey(key)
+		if err != nil {
+			return err
 		}
-		old := ""
-		if err == nil && oldFile != "" {
-			old, err = readText("old-key", oldFile)
+		if _, err := proof.PublicKey(key); err != nil {
+			return fmt.Errorf("--key: %s is no secret key from 'btrlog proof key'", keyFile)
+		}
+		var old []string
+		if oldFile != "" {
+			old, err = readPublicKeys("old-key", oldFile)
 		}
 		if err != nil {
 			return err
 		}
 		r.Stored = true
 		err = r.run(cmd, client, logs, func(log string) (export.Sink, error) {
-			s := &proof.Signer{Client: client, Key: key, OldKeys: strings.Fields(old), RestartAtGap: btrlog.LSN(gap)}
+			s := &proof.Signer{Client: client, Key: key, OldKeys: old, RestartAtGap: btrlog.LSN(gap)}
 			return s, keepIn(s, filepath.Join(keep, filepath.Base(log)+".checkpoint"))
 		})
 		if errors.Is(err, proof.ErrMismatch) {
@@ -169,11 +217,11 @@ func keepIn(s *proof.Signer, path string) error {
 		last = signed
 		return replaceFile(path, signed)
 	}
-	kept, err := readText("keep", path)
+	kept, _, err := readCheckpoint("keep", path)
 	if errors.Is(err, fs.ErrNotExist) {
 		return os.MkdirAll(filepath.Dir(path), 0o777)
 	}
-	last = []byte(kept + "\n")
+	last = kept
 	s.Kept = last
 	return err
 }

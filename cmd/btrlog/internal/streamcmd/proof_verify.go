@@ -7,11 +7,9 @@ import (
 	"cmp"
 	"context"
 	"crypto/sha256"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"os"
-	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -36,14 +34,14 @@ record. If the record is trimmed, give a copy of it with --data and --position.`
 	f.Uint64Var((*uint64)(&r.LSN), "lsn", 0, "`LSN` of the record")
 	f.StringVar(&copied, "data", "", "`file` with the record's stored bytes (default: read the log)")
 	f.Uint64Var((*uint64)(&r.Position), "position", 0, "`position` of the record in --data")
+	cli.RefuseZero(f, "checkpoint", "lsn", "data")
+	cli.AllowZero(f, "position")
 	cmd.RunE = c.With(func(ctx context.Context, cmd *cobra.Command, client *btrlog.Client, _ []string) error {
-		signed, err := readText("checkpoint", checkpoint)
+		_, point, err := readCheckpoint("checkpoint", checkpoint)
 		if err != nil {
 			return err
 		}
-		point, err := proof.Parse([]byte(signed))
 		switch {
-		case err != nil:
 		case r.LSN < point.First || r.LSN > point.Last:
 			return cli.Usagef("--lsn must be one that the checkpoint covers: %d to %d", point.First, point.Last)
 		case copied != "":
@@ -94,11 +92,19 @@ you pass over them with --from. The exit code is 0 only if all is as it was sign
 	f.StringVar(&record, "record", "", "`file` with the proof of one record")
 	f.Uint64Var((*uint64)(&o.From), "from", 0, "first `LSN` that must be there (default: the checkpoint's first)")
 	f.BoolVar(&o.ArchiveOnly, "archive-only", false, "read only the object store, without the nodes")
+	cli.RefuseZero(f, "public-key", "checkpoint", "record")
+	cli.AllowZero(f, "from")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
-		keys, err1 := readText("public-key", keyFile)
-		signed, err2 := readText("checkpoint", checkpoint)
-		point, err3 := proof.Open([]byte(signed+"\n"), strings.Fields(keys)...)
-		if err := cmp.Or(err1, err2, err3); err != nil {
+		keys, err := readPublicKeys("public-key", keyFile)
+		if err != nil {
+			return err
+		}
+		signed, _, err := readCheckpoint("checkpoint", checkpoint)
+		if err != nil {
+			return err
+		}
+		point, err := proof.Open(signed, keys...)
+		if err != nil {
 			return err
 		}
 		if f.Changed("record") {
@@ -116,8 +122,8 @@ func verifyRecord(cmd *cobra.Command, point proof.Checkpoint, path string) error
 	if err != nil {
 		return err
 	}
-	var p proof.Inclusion
-	if err := json.Unmarshal([]byte(text), &p); err != nil {
+	p, err := proof.ParseInclusion([]byte(text))
+	if err != nil {
 		return fmt.Errorf("%s is no proof from 'btrlog proof record': %w", path, err)
 	}
 	if err := p.Verify(point); err != nil {
