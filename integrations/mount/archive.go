@@ -10,9 +10,9 @@ import (
 	"github.com/btrlog/btrlog"
 )
 
-// A checkpoint's chunks are in the object store at once, but its records are only on the nodes until
-// those archive them. If all nodes are lost meanwhile, a new host needs the state before. So nothing
-// is trimmed or deleted until the keep record that gives it up is archived.
+// A checkpoint's chunks are in the object store at once, but its records are only on the nodes
+// until those archive them. If all nodes are lost meanwhile, a new host needs the state before. So
+// nothing is trimmed or deleted until the keep record that gives it up is archived.
 
 const (
 	// archivePatience is how long the nodes may take before the mount warns. It covers the turns

@@ -1,0 +1,29 @@
+package test
+
+import (
+	"slices"
+	"testing"
+
+	"github.com/btrlog/btrlog/integrations/kafka/internal/lab"
+	"github.com/btrlog/btrlog/internal/testkit/build"
+	"github.com/btrlog/btrlog/internal/testkit/cluster"
+	"github.com/btrlog/btrlog/internal/testkit/process"
+	"github.com/btrlog/btrlog/internal/testkit/wait"
+)
+
+// make test-s3, test-gcs and test-azure run this on their servers.
+func TestProgramsOnAStore(t *testing.T) {
+	t.Parallel()
+	l := &lab.Lab{Group: process.Group{Program: must(build.Program(build.NoClouds)), Dir: t.TempDir()}}
+	l.Store = must(process.StoreBelow(l.Dir, "kafka"))
+	l.MustStart(t, 3)
+	t.Cleanup(l.Close)
+	g := must(l.AddGateway(0, "--store", l.Store, "--timeout=1m", "--takeover=1m", "--maintain-every=100ms"))
+	cluster.Must(t, g.Start(t.Context()))
+	w := dial(t, g.Address)
+	w.create("t", 1, "cleanup.policy=compact")
+	w.produce("t", batchOf("a=1", "b=1", "a=2"))
+	wait.For(t, "the compacted records, which only a chunk in the store has", func() bool {
+		return slices.Equal(w.readAll("t"), []string{"1 b=1", "2 a=2"})
+	})
+}
