@@ -24,7 +24,7 @@ func TestProgramsOnAStore(t *testing.T) {
 		t.Helper()
 		res := runIn(t, dir, append(strings.Fields(line), "--store", store, "--timeout", "1m")...)
 		if res.code != 0 || !strings.Contains(res.out, want) {
-			t.Fatalf("btrlog %s: want code 0 and %q, got %+v", line, want, res)
+			t.Errorf("btrlog %s: want code 0 and %q, got %+v", line, want, res)
 		}
 		return res.out
 	}
@@ -40,9 +40,10 @@ func TestProgramsOnAStore(t *testing.T) {
 		{"cluster ok-to-stop n1", "n1"},
 		{"events", "node-started"},
 		{"tenant set shop --logs 5", "shop"},
-		{"tenant ls", "shop"},
+		{"tenant show", "shop"},
 		{"log hold orders audit", "has the hold"},
-		{"group create order orders", "the places 1 to 2"},
+		{"group create order orders", "member"},
+		{"group leave order orders", "the places 1 to 2"},
 		{"group cat order", "cake"},
 		{"export --to lake orders", "processed 2 new records"},
 		{"proof sign --key key orders", "processed 2 new records"},
@@ -55,7 +56,7 @@ func TestProgramsOnAStore(t *testing.T) {
 		expect(step[0], step[1])
 	}
 	// The doctor may find fault with this machine, but must reach the store.
-	if res := runIn(t, dir, "doctor", "--store", store); !strings.Contains(res.out, "conditional") {
+	if res := runIn(t, dir, "doctor", "--store", store); !strings.Contains(res.out, "enforced create-if-absent") {
 		t.Errorf("the doctor has not tested the store: %+v", res)
 	}
 
