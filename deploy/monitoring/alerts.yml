@@ -151,12 +151,12 @@ groups:
           summary: "{{ $labels.instance }} runs without the disk of {{ $labels.dir }}."
           runbook_url: https://github.com/btrlog/btrlog/blob/main/docs/runbooks/disk-failing.md
       - alert: BtrlogNodeUnhealthy
-        expr: btrlog_node_healthy == 0
+        expr: btrlog_node_healthy == 0 or max without (dir) (btrlog_node_disk_hung) == 1
         for: 2m
         labels:
           severity: page
         annotations:
-          summary: "A shard of {{ $labels.instance }} has stopped, or hangs in a disk write."
+          summary: "A shard of {{ $labels.instance }} has stopped, or its disk hangs."
           runbook_url: https://github.com/btrlog/btrlog/blob/main/docs/runbooks/disk-failing.md
       - alert: BtrlogDamageNotRepaired
         expr: btrlog_node_damaged_logs > 0

@@ -275,6 +275,21 @@ tests:
       - {eval_time: 12m, expr: 'count by (alertstate) (ALERTS{alertname="BtrlogNodeUnhealthy"})',
          exp_samples: [{labels: '{alertstate="firing"}', value: 1}]}
 
+  - name: BtrlogNodeUnhealthy for one disk of two
+    interval: 1m
+    input_series:
+      - series: 'btrlog_node_healthy{job="btrlog",instance="n1"}'
+        values: 1x13
+      - series: 'btrlog_node_disk_hung{job="btrlog",instance="n1",dir="/mnt/a"}'
+        values: 0x13
+      - series: 'btrlog_node_disk_hung{job="btrlog",instance="n1",dir="/mnt/b"}'
+        values: 0x9 1x3
+    promql_expr_test:
+      - {eval_time: 9m, expr: 'count by (alertstate) (ALERTS{alertname="BtrlogNodeUnhealthy"})',
+         exp_samples: []}
+      - {eval_time: 12m, expr: 'count by (alertstate) (ALERTS{alertname="BtrlogNodeUnhealthy"})',
+         exp_samples: [{labels: '{alertstate="firing"}', value: 1}]}
+
   - name: BtrlogDamageNotRepaired
     interval: 1m
     input_series:

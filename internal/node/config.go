@@ -17,6 +17,7 @@ import (
 	"github.com/btrlog/btrlog/internal/cluster/heal"
 	"github.com/btrlog/btrlog/internal/meta"
 	"github.com/btrlog/btrlog/internal/node/engine"
+	"github.com/btrlog/btrlog/internal/node/report"
 	"github.com/btrlog/btrlog/internal/ops/cost"
 	"github.com/btrlog/btrlog/internal/protocol"
 	"github.com/btrlog/btrlog/lst"
@@ -98,8 +99,12 @@ type Config struct {
 	// lock file are always real files.
 	FS vfs.FS
 
-	// FlushWorkers is the number of segments that the node archives concurrently. Each segment is
-	// kept in memory while it is being archived. Default 2.
+	// StuckAfter is how long one operation on a disk may take before the disk counts as hung.
+	// Default 10 s.
+	StuckAfter time.Duration
+
+	// FlushWorkers is the number of segments that the node archives concurrently from each disk.
+	// Each segment is kept in memory while it is being archived. Default 2.
 	FlushWorkers int
 	// FlushGrace is how long this node gives its predecessor in rank order to archive a segment.
 	// After that, this node archives the segment itself. Default 2 s.
@@ -198,6 +203,7 @@ func (c *Config) fill() error {
 	setInt(&c.FlushWorkers, 2)
 	setInt(&c.InboxMessages, 4096)
 	setInt(&c.InboxBytes, 64<<20)
+	setDuration(&c.StuckAfter, report.StuckAfter)
 	setDuration(&c.FlushGrace, 2*time.Second)
 	setDuration(&c.PackEvery, 40*time.Second)
 	setDuration(&c.PackSettled, 5*time.Minute)
@@ -260,7 +266,7 @@ func (c *Config) fill() error {
 		return fmt.Errorf("node: packs every %v; at least 1 ms", c.PackEvery)
 	case c.FlushGrace < 0 || c.IdleRelease < 0 || c.StoreGrace < 0 || c.StoreProbe < 0 || c.IdentityCheckEvery < 0 ||
 		c.StartTimeout < 0 || c.InboxMessages < 1 || c.InboxBytes < 1 || c.PolicyEvery < 0 || c.SessionLife < 0 ||
-		c.Tokens.MaxLife < 0 || c.BalanceAbove < 0:
+		c.Tokens.MaxLife < 0 || c.BalanceAbove < 0 || c.StuckAfter < 0:
 		return errors.New("node: limits and intervals must not be negative")
 	}
 	if err := meta.CheckName(string(c.ID)); err != nil {

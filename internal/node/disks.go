@@ -3,6 +3,7 @@ package node
 import (
 	"context"
 	"errors"
+	"fmt"
 	"log/slog"
 	"os"
 	"path/filepath"
@@ -16,6 +17,7 @@ import (
 	"github.com/btrlog/btrlog/internal/shard"
 	"github.com/btrlog/btrlog/internal/shard/archiver/work"
 	"github.com/btrlog/btrlog/lst"
+	"github.com/btrlog/btrlog/lst/vfs"
 )
 
 // A shard whose disk is lost keeps its thread, its port and its logs, and gets an empty store on
@@ -28,6 +30,7 @@ type shardStore struct {
 	datadir.Store
 	core     *shard.Core
 	recovery lst.RecoveryReport
+	crew     *crew
 }
 
 // diskChanges numbers the stores that were replaced while the node runs.
@@ -63,27 +66,90 @@ func (n *Node) arrangeDisks() error {
 
 // openStore gives the thread its core. It tries other disks while they fail.
 func (t *thread) openStore() error {
+	_, err := t.tryDisks()
+	return err
+}
+
+// tryDisks is like openStore. After an error, it returns the last store that it tried, if any.
+func (t *thread) tryDisks() (*shardStore, error) {
 	n := t.node
 	for {
 		place, err := n.dir.Store(t.index)
 		if err != nil {
-			return err
+			return nil, err
 		}
-		st, opt := &shardStore{Store: place}, n.cfg.storeOptions(len(n.threads))
-		if st.Existed {
-			st.core, st.recovery, err = shard.Reopen(st.Dir, opt, n.dir.Inc, st.Loss, protocol.Rules{}, n.now())
-		} else {
-			st.core, st.recovery, err = shard.Open(st.Dir, opt, n.dir.Inc, protocol.Rules{}, n.now())
-		}
+		st, err := n.openWatched(place)
 		if err == nil {
 			t.core = st.core
 			t.store.Store(st)
-			return nil
+			return st, nil
 		}
-		if !n.dir.Lose(st.Disk, err) {
-			return err
+		if !n.dir.Lose(place.Disk, err) {
+			return st, err
 		}
 	}
+}
+
+// open opens the store at a place. The result is not nil even after an error.
+func (n *Node) open(place datadir.Store, opt lst.Options) (*shardStore, error) {
+	st := &shardStore{Store: place, crew: n.crews[place.Disk]}
+	var err error
+	if st.Existed {
+		st.core, st.recovery, err = shard.Reopen(st.Dir, opt, n.dir.Inc, st.Loss, protocol.Rules{}, n.now())
+	} else {
+		st.core, st.recovery, err = shard.Open(st.Dir, opt, n.dir.Inc, protocol.Rules{}, n.now())
+	}
+	return st, err
+}
+
+// openWatched opens the store at a place. A recovery may take long, so it has no deadline. But
+// while the node starts, it fails if one of several disks stops answering its probes. The next
+// start then finds that disk hung, and can go on without it.
+func (n *Node) openWatched(place datadir.Store) (*shardStore, error) {
+	opt := n.cfg.storeOptions(len(n.threads))
+	if n.serving() || len(n.dir.Working()) == 1 {
+		return n.open(place, opt)
+	}
+	type outcome struct {
+		store *shardStore
+		err   error
+	}
+	opened := make(chan outcome, 1)
+	go func() {
+		st, err := n.open(place, opt)
+		opened <- outcome{store: st, err: err}
+	}()
+	probes := time.NewTicker(n.probeEvery())
+	defer probes.Stop()
+	for place.Disk.HungFor() < n.cfg.StartTimeout {
+		select {
+		case o := <-opened:
+			return o.store, o.err
+		case <-probes.C:
+			n.dir.Probe(place.Disk)
+		}
+	}
+	return nil, fmt.Errorf("the disk of %s has begun to hang during the start; start the node again", place.Dir)
+}
+
+// openFirstStore is openStore for a node that starts. If the shard has lost its store, and no disk
+// has space for a new one, the node starts all the same. The shard gets an empty stand-in in
+// memory, which serves no request, and its thread waits for space.
+func (t *thread) openFirstStore() error {
+	n := t.node
+	tried, err := t.tryDisks()
+	if !errors.Is(err, lst.ErrNoSpace) || !tried.Existed || !tried.recovery.Created {
+		return err
+	}
+	inMemory := lst.Options{FS: vfs.NewMem(vfs.MemOptions{}), SegmentBytes: 1 << 20, Salvage: true}
+	standIn, err := n.open(tried.Store, inMemory)
+	if err != nil {
+		return err
+	}
+	t.core = standIn.core
+	t.store.Store(standIn)
+	t.storeless.Store(int64(n.now()))
+	return nil
 }
 
 // useStore points the thread's helpers at its core.
@@ -127,20 +193,46 @@ func (t *thread) surviveDisk(err error) error {
 	if disk.Lost() == nil && (err == nil || !n.dir.Lose(disk, err)) {
 		return err
 	}
-	t.abandonStore()
-	old := t.core
-	if err := t.openStore(); err != nil {
+	if err := t.replaceStore(); err != nil {
 		return errors.Join(disk.Lost(), err)
 	}
+	return nil
+}
+
+// replaceStore gives the thread an empty store. While no disk can take one, the shard is stalled.
+// If the thread must stop meanwhile, it returns nil and leaves the shard storeless.
+func (t *thread) replaceStore() error {
+	n := t.node
+	t.abandonStore()
+	old := t.core
+	for err := t.openStore(); err != nil; err = t.openStore() {
+		if !errors.Is(err, lst.ErrNoSpace) && !datadir.IsTrouble(err) {
+			return err
+		}
+		t.storeless.CompareAndSwap(0, int64(n.now()))
+		n.log.Repeat(slog.LevelWarn, "", "a shard has lost its store, and waits until a disk can take a new one",
+			"shard", t.index, "error", err)
+		select {
+		case <-n.done:
+			t.stopping.Store(true)
+			return nil
+		case <-time.After(n.probeEvery()):
+		}
+	}
 	go func() { _ = old.Close() }() // its disk has failed, and may hang
-	if err := n.dir.SetLoss(t.index, t.core.Loss()); err != nil {
+	// If no disk takes the loss now, the renewal writes it, and the shard waits for that (DK3).
+	if err := n.dir.SetLoss(t.index, t.core.Loss()); err != nil && !datadir.IsTrouble(err) {
 		return err
 	}
+	t.beat.Store(int64(n.now()))
+	t.storeless.Store(0)
 	t.useStore()
 	t.startEngine()
 	t.alive.Store(true)
 	for _, o := range n.threads {
-		o.Post(report.Query{Answer: func(protocol.Time) { o.core.Forgot() }, Abandon: func() {}})
+		// Not by Post, because a shard that hangs must learn of the loss when it goes on.
+		o.inbox.ask(report.Query{Answer: func(protocol.Time) { o.core.Forgot() }, Abandon: func() {}})
+		o.socket.Wake()
 	}
 	t.change = n.changes.made.Add(1)
 	n.guard.wantRenewal()

@@ -32,7 +32,7 @@ const (
 	// watchEvery is the shortest interval at which a shard looks for logs that need a failure
 	// snapshot.
 	watchEvery = protocol.Time(time.Second) / 4
-	// maxJobs bounds the jobs that wait for a worker. The planner offers any further jobs again
+	// maxJobs bounds the jobs that wait for one crew. The planner offers any further jobs again
 	// later.
 	maxJobs = 256
 )
@@ -61,7 +61,7 @@ type workReport struct {
 	leave *protocol.Activate
 }
 
-// flusher holds the archiving workers and their counters.
+// flusher holds what the crews share: their goroutines and counters.
 type flusher struct {
 	wg          sync.WaitGroup
 	flushed     atomic.Uint64 // jobs carried out
@@ -79,39 +79,14 @@ type flusher struct {
 	unwritten bool      // one of those failures was a write
 }
 
-// newWorker returns the worker that carries out the node's jobs. The node must already have its
+// newWorker returns the worker that carries out a crew's jobs. The node must already have its
 // catalog and its archive.
-func (n *Node) newWorker() *work.Worker {
+func (n *Node) newWorker(c *crew) *work.Worker {
 	return &work.Worker{Archive: n.archive, Catalog: n.catalog, Now: n.now, Sleep: sleep, Yield: n.yieldUnlessUrgent,
 		Bound: func(ctx context.Context) (context.Context, context.CancelFunc) {
 			return context.WithTimeout(ctx, flushTimeout)
 		},
-		Spread: n.cfg.FlushGrace / work.PaceShare, Waiting: func() int { return len(n.jobs) }}
-}
-
-func (f *flusher) start(ctx context.Context, n *Node, w *work.Worker, workers int) {
-	f.wg.Go(func() { n.askForTails(ctx) })
-	for range workers {
-		f.wg.Go(func() {
-			lowerPriority()
-			for {
-				select {
-				case <-ctx.Done():
-					return
-				case j := <-n.jobs:
-					f.running.Add(1)
-					var r work.Result
-					n.atFittingPriority(func() {
-						objects, err := w.Do(ctx, j.Job, j.view)
-						r = work.ResultOfJob(&j.Job, objects, err)
-					})
-					f.running.Add(-1)
-					f.note(n, &r)
-					j.thread.notify(workReport{Report: r.Report})
-				}
-			}
-		})
-	}
+		Spread: n.cfg.FlushGrace / work.PaceShare, Waiting: func() int { return len(c.jobs) }}
 }
 
 // note counts the outcome of a job.
@@ -201,7 +176,7 @@ func (t *thread) archive(now protocol.Time) {
 	world := archiver.World{Answered: t.node.flusher.flushed.Load(), Living: w.living.Load(), Monitor: t.plan.monitor,
 		Short: t.relieve(now), Lacks: t.plan.lacks, Written: uint64(t.core.Store().Stats().WrittenBytes)}
 	if t.plan.Tick(now, world, t.plan.dispatch) {
-		t.node.packer.want()
+		signal(t.crew().wake)
 	}
 	t.core.Store().ResizeTailCache(int(t.plan.CacheBytes()))
 	if t.plan.CacheTight() {
@@ -218,7 +193,7 @@ func (t *thread) archive(now protocol.Time) {
 // dispatch passes a job to the workers. It returns false if their queue is full.
 func (t *thread) dispatch(j archiver.Job) bool {
 	select {
-	case t.node.jobs <- job{Job: j, thread: t, view: t.core.View()}:
+	case t.crew().jobs <- job{Job: j, thread: t, view: t.core.View()}:
 		return true
 	default:
 		return false

@@ -23,6 +23,7 @@ import (
 type balancing struct {
 	balance.Balancer
 	ceded   atomic.Uint64 // rises before a source deletes a log's records
+	frozen  atomic.Uint64 // the protocol.LogID whose requests wait for a handover, or zero
 	stop    context.CancelFunc
 	stopped chan struct{} // nil if the balancer does not run
 }
@@ -133,6 +134,7 @@ func (t *thread) handOver(log protocol.LogID, h *shard.Handover, route func()) (
 			h.Abort(shard.ErrUnsettled)
 		}
 		t.backlog.freeze(log)
+		t.node.balancing.frozen.Store(uint64(log))
 	case shard.StepDrop:
 		t.node.balancing.ceded.Add(1)
 	}
@@ -146,6 +148,7 @@ func (t *thread) handOver(log protocol.LogID, h *shard.Handover, route func()) (
 		route()
 		t.resume(log, func(*parkedRead) bool { return true })
 		t.backlog.thaw()
+		t.node.balancing.frozen.Store(0)
 		t.dropHeard(log)
 		for _, r := range t.postponed {
 			t.notify(r)

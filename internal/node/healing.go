@@ -168,12 +168,26 @@ func (n healHost) Peers() []heal.Peer {
 	for i := range peers {
 		p := &peers[i]
 		silence, heard := n.Silence(p.Incarnation)
-		n.watcher.mu.Lock()
-		p.Answers = heard && n.watcher.problem[p.ID] == "" && silence < min(n.cfg.PeerTimeout, 3*n.cfg.PeerInterval)
-		n.watcher.mu.Unlock()
+		b := n.latestBeat(p.ID)
+		p.Answers = heard && b.problem == "" && silence < min(n.cfg.PeerTimeout, 3*n.cfg.PeerInterval)
+		p.Doubts = b.doubts
+		if b.stalls != nil {
+			p.Stalled = b.stalls.Logs
+			p.StalledFor = time.Duration(b.stalls.ForMS) * time.Millisecond
+		}
 		p.Silence, p.Full = silence, p.Full || p.ID == n.cfg.ID && n.full()
 	}
 	return peers
+}
+
+// latestBeat returns what a node's latest heartbeat has said, or what this node's own would say.
+func (n healHost) latestBeat(id protocol.NodeID) beat {
+	if id == n.cfg.ID {
+		return beat{stalls: n.stalls(), doubts: n.reporter.HasDamagedLogs()}
+	}
+	n.watcher.mu.Lock()
+	defer n.watcher.mu.Unlock()
+	return n.watcher.beats[id]
 }
 
 func (n healHost) Silence(inc protocol.Incarnation) (time.Duration, bool) {
@@ -251,7 +265,9 @@ func (n healHost) Usage(ctx context.Context, address string) (map[protocol.LogID
 			var id protocol.LogID
 			if _, err := fmt.Sscanf(l.Log, "%x", (*uint64)(&id)); err == nil {
 				records := max(l.Highest, l.ArchivedThrough) - l.ArchivedThrough
-				out[id] = heal.Usage{Bytes: l.Unarchived, Records: uint64(records), Highest: l.Highest}
+				out[id] = heal.Usage{Bytes: l.Unarchived, Records: uint64(records), Highest: l.Highest,
+					Name: l.Name, Activated: l.Activated, Members: l.Members(), Qw: l.Qw,
+					Unsure: l.Unsure, InDoubt: l.InDoubt()}
 			}
 		}
 	}

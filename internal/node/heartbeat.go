@@ -17,6 +17,7 @@ import (
 	"github.com/btrlog/btrlog/internal/auth"
 	"github.com/btrlog/btrlog/internal/cluster/events"
 	"github.com/btrlog/btrlog/internal/meta"
+	"github.com/btrlog/btrlog/internal/node/respond"
 	"github.com/btrlog/btrlog/internal/protocol"
 	"github.com/btrlog/btrlog/metrics"
 )
@@ -24,11 +25,37 @@ import (
 // Heartbeats (P12, paper 4.3). Once per interval, every node requests the identity of every other
 // node over HTTP, even if no client is writing. A reply counts only for the incarnation that it
 // names. So if a node returns with an empty disk, its replies do not make its previous incarnation
-// appear alive. A node fails the heartbeat if a shard hangs or a store has failed. The address from
-// which a reply came does not matter, because a node may move to another node's old address.
+// appear alive. A node fails the heartbeat if all its disks hang or a store has failed. If only
+// some shards are stalled, the reply names their logs; see stalls.go. The address from which a
+// reply came does not matter, because a node may move to another node's old address.
 
 // HeartbeatPath serves the node's Identity while all shards are healthy, and status 503 otherwise.
 const HeartbeatPath = "/v1/heartbeat"
+
+// stallsParameter is a parameter of HeartbeatPath. It says that the caller understands a reply with
+// stalls. For any other caller, a node with a stalled shard is down.
+const stallsParameter = "stalls"
+
+// doubtsHeader marks the heartbeat of a node that has damaged logs, which the healer may have to
+// open.
+const doubtsHeader = "Btrlog-Doubts"
+
+// maxHeartbeatBytes bounds a reply. Its stalls may list every log that has changed shards.
+const maxHeartbeatBytes = 32 << 20
+
+// heartbeatReply is the body of a heartbeat.
+type heartbeatReply struct {
+	Identity
+	Stalls *stalls `json:"stalls,omitempty"`
+}
+
+// beat is the outcome of one heartbeat.
+type beat struct {
+	inc     protocol.Incarnation // of the node that replied; 0 if no node of this cluster did
+	problem string               // empty if the expected node replied and is healthy
+	stalls  *stalls              // nil if it serves all its logs
+	doubts  bool                 // see doubtsHeader
+}
 
 // registryEvery is the number of heartbeat intervals between reloads of the node list.
 const registryEvery = 60
@@ -45,10 +72,10 @@ type watcher struct {
 	detector *protocol.Detector
 	nodes    []meta.NodeRecord // the other nodes
 	self     meta.NodeRecord
-	stale    bool                     // the list lacks a needed node, or has an outdated address
-	finder   protocol.Finder          // decides when an unexpected reply makes the list stale
-	asked    map[protocol.NodeID]bool // a heartbeat is in flight
-	problem  map[protocol.NodeID]string
+	stale    bool                              // the list lacks a needed node, or has an outdated address
+	finder   protocol.Finder                   // decides when an unexpected reply makes the list stale
+	asked    map[protocol.NodeID]bool          // a heartbeat is in flight
+	beats    map[protocol.NodeID]beat          // the latest
 	rtt      map[protocol.NodeID]time.Duration // smoothed round trip of the heartbeats
 }
 
@@ -56,15 +83,19 @@ func (n *Node) startWatcher(ctx context.Context) {
 	w := &n.watcher
 	w.detector = protocol.NewDetector(protocol.Time(n.cfg.PeerTimeout))
 	w.finder.Slowest = registryEvery * protocol.Time(n.cfg.PeerInterval) // then it is read anyway
-	w.asked, w.problem = make(map[protocol.NodeID]bool), make(map[protocol.NodeID]string)
+	w.asked, w.beats = make(map[protocol.NodeID]bool), make(map[protocol.NodeID]beat)
 	w.rtt = make(map[protocol.NodeID]time.Duration)
-	// Use no proxy, because a proxy could reply for a node that is gone.
-	transport := n.peerTransport(&http.Transport{MaxIdleConnsPerHost: 2, IdleConnTimeout: 2 * time.Minute})
-	w.client = &http.Client{Transport: transport}
+	w.client = n.newPeerClient()
 	w.wg.Go(func() {
-		defer transport.CloseIdleConnections()
+		defer w.client.CloseIdleConnections()
 		n.watch(ctx)
 	})
+}
+
+func (n *Node) newPeerClient() *http.Client {
+	// Use no proxy, because a proxy could reply for a node that is gone.
+	transport := n.peerTransport(&http.Transport{MaxIdleConnsPerHost: 2, IdleConnTimeout: 2 * time.Minute})
+	return &http.Client{Transport: transport}
 }
 
 func (n *Node) watch(ctx context.Context) {
@@ -120,7 +151,7 @@ func (n *Node) watch(ctx context.Context) {
 			switch {
 			case is && !was:
 				n.cfg.Logger.Warn("node is down: it does not reply to heartbeats", "node", string(r.ID),
-					"incarnation", r.Incarnation.String(), "for", n.cfg.PeerTimeout, "problem", w.problem[r.ID])
+					"incarnation", r.Incarnation.String(), "for", n.cfg.PeerTimeout, "problem", w.beats[r.ID].problem)
 				n.Record(events.Event{Kind: events.NodeDown, Node: string(r.ID), Key: r.Incarnation.String(),
 					Reason: "it has not replied to heartbeats for " + n.cfg.PeerTimeout.String()})
 			case was && !is:
@@ -198,14 +229,16 @@ func sameButRenewed(a, b meta.NodeRecord) bool {
 
 func (n *Node) askPeer(ctx context.Context, r meta.NodeRecord) {
 	began := time.Now()
-	inc, problem := n.heartbeat(ctx, &r)
+	b := n.heartbeat(ctx, n.watcher.client, &r)
+	inc, problem := b.inc, b.problem
 	w, took := &n.watcher, time.Since(began)
 	if inc != 0 {
 		n.healing.noteHeard(inc)
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.asked[r.ID], w.problem[r.ID] = false, problem
+	w.asked[r.ID] = false
+	w.noteBeat(&r, b)
 	if problem == "" {
 		w.roundTrips.Observe(took, 1)
 		w.rtt[r.ID] = min(took, (3*cmp.Or(w.rtt[r.ID], took)+took)/4) // one slow reply says little
@@ -218,47 +251,64 @@ func (n *Node) askPeer(ctx context.Context, r meta.NodeRecord) {
 	}
 }
 
-// heartbeat contacts the address in r. It returns the incarnation of the node that replies, or 0 if
-// no node of this cluster does. The string describes any problem.
-func (n *Node) heartbeat(ctx context.Context, r *meta.NodeRecord) (protocol.Incarnation, string) {
+// noteBeat keeps the outcome of a heartbeat. Callers hold mu.
+func (w *watcher) noteBeat(r *meta.NodeRecord, b beat) {
+	var stalled protocol.LogSet
+	if b.stalls != nil {
+		if old := w.beats[r.ID].stalls; old != nil && old.Logs.Equal(b.stalls.Logs) {
+			b.stalls.Logs = old.Logs // a new pointer would be news to the detector
+		}
+		stalled = b.stalls.Logs
+	}
+	if b.problem == "" {
+		w.detector.HeardOfStalls(b.inc, stalled)
+	}
+	w.beats[r.ID] = b
+}
+
+// heartbeat contacts the address in r.
+func (n *Node) heartbeat(ctx context.Context, client *http.Client, r *meta.NodeRecord) beat {
 	ctx, cancel := context.WithTimeout(ctx, n.cfg.PeerTimeout)
 	defer cancel()
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+r.HTTP+HeartbeatPath, nil)
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+r.HTTP+HeartbeatPath+"?"+stallsParameter, nil)
 	if err != nil {
-		return 0, err.Error()
+		return beat{problem: err.Error()}
 	}
 	sent := time.Now()
-	resp, err := n.watcher.client.Do(req)
+	resp, err := client.Do(req)
 	if err != nil {
-		return 0, err.Error()
+		return beat{problem: err.Error()}
 	}
 	defer resp.Body.Close()
-	body, err := io.ReadAll(io.LimitReader(resp.Body, 64<<10))
-	switch {
-	case err != nil:
-		return 0, err.Error()
-	case resp.StatusCode != http.StatusOK:
-		return 0, resp.Status + ": " + string(body)
+	if resp.StatusCode != http.StatusOK {
+		text, _ := io.ReadAll(io.LimitReader(resp.Body, 64<<10)) // only for the message
+		return beat{problem: resp.Status + ": " + string(text)}
 	}
-	var who Identity
+	body, err := io.ReadAll(io.LimitReader(resp.Body, maxHeartbeatBytes))
+	if err != nil {
+		return beat{problem: err.Error()}
+	}
+	var who heartbeatReply
 	if err := json.Unmarshal(body, &who); err != nil {
-		return 0, "the reply is not from a log node: " + err.Error()
+		return beat{problem: "the reply is not from a log node: " + err.Error()}
 	}
 	inc, err := strconv.ParseUint(who.Incarnation, 16, 64)
 	switch {
 	case err != nil:
-		return 0, err.Error()
+		return beat{problem: err.Error()}
 	case who.Cluster != n.cluster.String():
-		return 0, "node " + string(who.Node) + " of cluster " + who.Cluster + " answers there"
+		return beat{problem: "node " + string(who.Node) + " of cluster " + who.Cluster + " answers there"}
 	case resp.TLS != nil && auth.CheckNode(resp.TLS, string(who.Node)) != nil:
-		return 0, "the reply does not match the certificate of its sender"
+		return beat{problem: "the reply does not match the certificate of its sender"}
 	case who.Node != r.ID:
-		return protocol.Incarnation(inc), "node " + string(who.Node) + " answers there"
+		return beat{inc: protocol.Incarnation(inc), problem: "node " + string(who.Node) + " answers there"}
+	case who.Stalls != nil && who.Stalls.Logs == nil:
+		return beat{problem: "the node has stalled logs, and does not say which"}
 	}
 	n.healing.noteFull(r.ID, resp.Header.Get(fullHeader) != "")
 	n.reporter.NoteSigns(r.ID, resp.Header)
 	n.reporter.NoteClock(r.ID, resp.Header, sent, time.Now())
-	return protocol.Incarnation(inc), ""
+	return beat{inc: protocol.Incarnation(inc), stalls: who.Stalls, doubts: resp.Header.Get(doubtsHeader) != ""}
 }
 
 func (n *Node) serveHeartbeat(w http.ResponseWriter, r *http.Request) {
@@ -266,9 +316,18 @@ func (n *Node) serveHeartbeat(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, err.Error(), http.StatusServiceUnavailable)
 		return
 	}
+	reply := heartbeatReply{Identity: n.identity(), Stalls: n.stalls()}
+	if reply.Stalls != nil && !r.URL.Query().Has(stallsParameter) {
+		http.Error(w, "a shard is stalled; its disk may hang", http.StatusServiceUnavailable)
+		return
+	}
 	if n.full() {
 		w.Header().Set(fullHeader, "1")
 	}
+	if n.reporter.HasDamagedLogs() {
+		w.Header().Set(doubtsHeader, "1")
+	}
 	n.reporter.AddSigns(w.Header())
-	n.serveIdentity(w, r)
+	n.sign(w)
+	respond.JSON(w, reply)
 }

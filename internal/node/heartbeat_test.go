@@ -15,10 +15,10 @@ func TestHeartbeatFromAnotherAddress(t *testing.T) {
 	asker := &Node{cfg: Config{ID: "a", PeerTimeout: waitFor}, cluster: c.cluster, base: c.base}
 	w := &asker.watcher
 	w.client, w.detector = &http.Client{}, protocol.NewDetector(protocol.Millisecond)
-	w.asked, w.problem = map[protocol.NodeID]bool{}, map[protocol.NodeID]string{}
+	w.asked, w.beats = map[protocol.NodeID]bool{}, map[protocol.NodeID]beat{}
 	b := meta.NodeRecord{ID: "b", Incarnation: 7, HTTP: c.advertise}
-	if inc, problem := asker.heartbeat(t.Context(), &b); inc != c.Incarnation() || problem == "" {
-		t.Errorf("at the address of b, where c is, answers %v: %q", inc, problem)
+	if got := asker.heartbeat(t.Context(), w.client, &b); got.inc != c.Incarnation() || got.problem == "" {
+		t.Errorf("at the address of b, where c is, answers %v: %q", got.inc, got.problem)
 	}
 	asker.askPeer(t.Context(), b)
 	living := w.detector.Living(asker.now())
@@ -32,7 +32,7 @@ func TestHeartbeatFromAnotherAddress(t *testing.T) {
 		t.Error("the list of nodes is not read again")
 	}
 	asker.cluster++
-	if inc, _ := asker.heartbeat(t.Context(), &b); inc != 0 {
+	if asker.heartbeat(t.Context(), w.client, &b).inc != 0 {
 		t.Error("a node of another cluster gives a sign of life")
 	}
 }

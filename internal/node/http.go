@@ -83,6 +83,9 @@ const (
 	headerTimeout = 10 * time.Second
 	// replyTimeout bounds the wait for a shard. A longer wait suggests a hung disk.
 	replyTimeout = 30 * time.Second
+	// stuckReplyTimeout applies instead to a shard that is known to be stuck. Its waiting requests
+	// would otherwise use up the slots and the memory that all shards share.
+	stuckReplyTimeout = 100 * time.Millisecond
 	// longPoll is the longest that a read waits for the watermark to rise.
 	longPoll = time.Second
 )
@@ -335,7 +338,11 @@ func (n *Node) ask(w http.ResponseWriter, r *http.Request, m protocol.Request) (
 		return m.Refusal(protocol.StatusOverloaded, 0, n.dir.Inc), 0
 	}
 	t.socket.Wake()
-	timer := time.NewTimer(replyTimeout)
+	patience := replyTimeout
+	if t.stuckFor() > 0 {
+		patience = stuckReplyTimeout
+	}
+	timer := time.NewTimer(patience)
 	defer timer.Stop()
 	select {
 	case <-c.done:
@@ -343,7 +350,7 @@ func (n *Node) ask(w http.ResponseWriter, r *http.Request, m protocol.Request) (
 		return nil, 0 // the client has left; the effect is that of a lost reply
 	case <-timer.C:
 		n.traffic.timeouts.Add(1)
-		http.Error(w, fmt.Sprintf("shard %d did not answer within %v; its disk may hang", t.index, replyTimeout),
+		http.Error(w, fmt.Sprintf("shard %d did not answer within %v; its disk may hang", t.index, patience),
 			http.StatusGatewayTimeout)
 		return nil, 0
 	}

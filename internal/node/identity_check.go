@@ -57,12 +57,7 @@ type guard struct {
 }
 
 // wantRenewal makes keepRenewing look for work now. Any goroutine may call it.
-func (g *guard) wantRenewal() {
-	select {
-	case g.renewal <- struct{}{}:
-	default:
-	}
-}
+func (g *guard) wantRenewal() { signal(g.renewal) }
 
 func (n *Node) makeKeeper() {
 	d := n.dir
@@ -177,8 +172,9 @@ func (n *Node) keepRenewing(ctx context.Context) {
 		}
 		_, refusal := n.requests.health.Refusing() // a renewal shows whether writes still fail
 		due := time.Since(renewed) >= renewEvery || refusal != nil
-		// A renewal is a sign of life, so a node with a hung disk must not give it.
-		if !due || len(n.reporter.Unhealthy()) > 0 {
+		// A renewal is a sign of life. A healer of an earlier release moves the logs of a hung disk
+		// only if their node gives none.
+		if !due || len(n.reporter.Unhealthy()) > 0 || n.hasHungDisk() {
 			continue
 		}
 		if err := n.renew(ctx); err == nil {

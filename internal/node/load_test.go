@@ -85,6 +85,9 @@ func TestStuckShardIsNotReady(t *testing.T) {
 	if err := n.reporter.Ready(); err != nil {
 		t.Fatal(err)
 	}
+	if s := n.Status(); s.Detail[0].Problem == "" {
+		t.Fatalf("status of a shard that does not answer: %+v", s.Detail[0])
+	}
 	n.threads[0].beat.Add(-int64(report.StuckAfter + time.Second))
 	if err := n.reporter.Ready(); err == nil || !strings.Contains(err.Error(), "disk may hang") {
 		t.Fatalf("ready: %v", err)
@@ -94,8 +97,7 @@ func TestStuckShardIsNotReady(t *testing.T) {
 	}
 	says(t, n.Address(), HealthPath, report.ShardStuck)
 	says(t, n.Address(), ReadyPath, report.ShardStuck)
-	n.threads[0].beat.Add(-int64(report.StuckAfter + time.Second))
-	if s := n.Status(); !strings.Contains(s.Detail[0].Problem, "no answer") {
+	if s := n.Status(); !strings.Contains(s.Detail[0].Problem, "hangs") {
 		t.Fatalf("status of a shard that hangs: %+v", s.Detail[0])
 	}
 	close(release)

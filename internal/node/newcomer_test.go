@@ -75,7 +75,7 @@ func TestCrashBetweenStartAndItsRecord(t *testing.T) {
 	n := startNode(t, cfg)
 	recorded := n.dir.Identity().Start
 	stopNode(t, n)
-	dir, err := datadir.Open([]string{cfg.Dir}, cfg.ID)
+	dir, err := datadir.Open([]string{cfg.Dir}, cfg.ID, datadir.Options{HungAfter: waitFor})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -16,7 +16,8 @@
 //     count would lose the log's promise. Busy logs change shards; see handover.go.
 //   - If a shard fails, the whole node stops and Run returns the error (ND3, P14). A partly working
 //     node would leave its clients hanging. Only if its disk has failed, and another one works,
-//     does the shard go on there with an empty store. See disks.go.
+//     does the shard go on there with an empty store. See disks.go. A disk that hangs or is
+//     full stalls only its own shards. See stalls.go.
 //   - Queues are bounded, and a request that does not fit is refused immediately (ND4, P15).
 package node
 
@@ -87,7 +88,7 @@ type Node struct {
 	base       time.Time
 	started    time.Time
 	registered atomic.Bool
-	jobs       chan job
+	crews      map[*datadir.Disk]*crew
 	flusher    flusher
 	collector  collector
 	packer     packer
@@ -105,11 +106,12 @@ type Node struct {
 
 	stop       context.CancelFunc
 	background sync.WaitGroup // flusher's context: reclaimers, HTTP
-	running    sync.WaitGroup // threads
 	failed     chan error     // the first error of a part
 	closing    sync.Once
 	closed     error
 	done       chan struct{} // closed when Close has begun
+
+	stopWatchingDisks func() // Close needs the probes until its very end
 }
 
 // Run runs a node until ctx ends or a component fails. It returns nil after a clean shutdown. After
@@ -163,12 +165,13 @@ func Start(ctx context.Context, cfg Config) (*Node, error) {
 	if err := secure.loadCredentials(&cfg, udp); err != nil {
 		return nil, err
 	}
-	dir, err := datadir.Open(append([]string{cfg.Dir}, cfg.ExtraDirs...), cfg.ID)
+	dir, err := datadir.Open(append([]string{cfg.Dir}, cfg.ExtraDirs...), cfg.ID,
+		datadir.Options{FS: cfg.FS, HungAfter: cfg.StuckAfter})
 	if err != nil {
 		return nil, err
 	}
 	n := &Node{cfg: cfg, dir: dir, process: random64(), active: cfg.Shards, udp: *udp, base: time.Now(),
-		security: secure, started: time.Now(), jobs: make(chan job, maxJobs),
+		security: secure, started: time.Now(), crews: newCrews(dir.Disks()),
 		flusher: flusher{lacking: make(chan protocol.LogID, maxLacking)},
 		failed:  make(chan error, 1), done: make(chan struct{})}
 	background, stop := context.WithCancel(context.Background())
@@ -181,7 +184,6 @@ func Start(ctx context.Context, cfg Config) (*Node, error) {
 	n.requests.init()
 	n.traffic.limit()
 	n.streams = intake.NewSlots("streams", maxStreams, maxStreams/2)
-	n.packer.init()
 	n.repairer.wants = make(chan repairJob, 4*repairWorkers)
 	n.reviewer.wake = make(chan struct{}, 1)
 	n.owners.Init(n.active, nil)
@@ -220,6 +222,9 @@ func (n *Node) start(ctx, background context.Context) error {
 	if err := n.startSecurity(joining); err != nil {
 		return err
 	}
+	if err := n.mayAbandonDisks(ctx); err != nil {
+		return err
+	}
 	if err := n.openShards(); err != nil {
 		return err
 	}
@@ -237,22 +242,20 @@ func (n *Node) start(ctx, background context.Context) error {
 		t.alive.Store(true)
 		t.reclaim = make(chan struct{}, 1)
 		n.background.Go(func() { n.reclaimer(background, t) })
-		n.running.Go(func() {
+		go func() {
+			defer close(t.ended)
 			if err := t.run(); err != nil {
 				n.fail(err)
 			}
-		})
+		}()
 	}
-	worker := n.newWorker()
-	n.flusher.start(background, n, worker, n.cfg.FlushWorkers)
+	n.stopWatchingDisks = n.watchDisks()
+	n.startArchiving(background)
 	n.repairer.start(background, n)
 	n.repairer.wg.Go(func() { n.keepRenewing(background) })
 	n.collector.Collector = n.newCollector()
 	n.collector.wg.Go(func() { n.collectLoop(background) })
 	n.collector.wg.Go(func() { n.reviewLoop(background) })
-	if n.packing() {
-		n.flusher.wg.Go(func() { n.packLoop(background, worker) })
-	}
 	n.background.Go(func() { n.prober(background) })
 	n.background.Go(func() { n.watchIdentity(background) })
 	if n.security.files != nil {
@@ -316,45 +319,6 @@ func (n *Node) fail(err error) {
 // must close the node and exit the process (ND3).
 func (n *Node) Failed() <-chan error { return n.failed }
 
-// Close stops receiving, finishes the batches in progress and closes the stores. Queued requests
-// get an error or no reply. Acknowledged records are preserved.
-func (n *Node) Close() error {
-	n.closing.Do(func() {
-		close(n.done)
-		n.stopBalancing()
-		ctx, cancel := context.WithTimeout(context.Background(), closeTimeout)
-		defer cancel()
-		for _, t := range n.threads {
-			t.stop()
-		}
-		n.running.Wait()
-		n.stop()
-		err := n.server.Shutdown(ctx)
-		if errors.Is(err, context.DeadlineExceeded) {
-			err = n.server.Close() // clients that read slowly are cut off
-		}
-		n.background.Wait()
-		n.flusher.wg.Wait()
-		n.repairer.wg.Wait()
-		n.collector.wg.Wait()
-		n.watcher.wg.Wait()
-		n.relay.Close()
-		n.Record(events.Event{Kind: events.NodeStopped, Node: string(n.cfg.ID), Reason: "it was shut down"})
-		n.reporter.SaveEvents()
-		errs := []error{err, n.security.close()}
-		for _, t := range n.threads {
-			if err := t.core.Close(); t.store.Load().Disk.Lost() == nil {
-				errs = append(errs, err)
-			}
-		}
-		n.closed = errors.Join(append(errs, n.dir.Close())...)
-	})
-	return n.closed
-}
-
-// closeTimeout bounds how long Close waits for HTTP clients.
-const closeTimeout = 5 * time.Second
-
 // now returns the time since the node started. It is the shards' only clock.
 func (n *Node) now() protocol.Time { return protocol.Time(time.Since(n.base)) + 1 }
 
@@ -408,6 +372,7 @@ func (n *Node) makeThreads() {
 		t := &thread{node: n, index: i, parked: make(map[protocol.LogID][]parkedRead),
 			gate:     protocol.NewGate[origin](protocol.Rules{}),
 			hold:     n.cfg.holdFunc(),
+			ended:    make(chan struct{}),
 			maxBatch: int(min(maxBatchBytes, n.cfg.SegmentBytes/4))}
 		t.hearing.logs = make(map[protocol.LogID]*heard)
 		t.tracer.every = stagetrace.Interval(n.cfg.TraceEvery)
@@ -432,7 +397,7 @@ func (n *Node) openShards() error {
 	errs := make([]error, total)
 	var wg sync.WaitGroup
 	for i, t := range n.threads {
-		wg.Go(func() { errs[i] = t.openStore() })
+		wg.Go(func() { errs[i] = t.openFirstStore() })
 	}
 	wg.Wait()
 	err := errors.Join(errs...)

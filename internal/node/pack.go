@@ -13,22 +13,9 @@ import (
 	"github.com/btrlog/btrlog/internal/shard/archiver/work"
 )
 
-// packer is the state of the packing goroutine, and its counters. Package archiver decides what to
-// pack, and when.
+// packer counts the work of all crews' packers. Package archiver decides what to pack, and when.
 type packer struct {
-	wake chan struct{}
-	// hurry starts a round immediately, so that a full shard can drop the archived records.
-	hurry chan struct{}
-
 	packs, packed, merged, deleted atomic.Uint64
-}
-
-// full reports that a shard is out of disk space. Any thread may call it.
-func (p *packer) full() {
-	select {
-	case p.hurry <- struct{}{}:
-	default:
-	}
 }
 
 func (p *packer) status() report.PackStatus {
@@ -36,27 +23,17 @@ func (p *packer) status() report.PackStatus {
 		Deleted: p.deleted.Load()}
 }
 
-func (p *packer) init() { p.wake, p.hurry = make(chan struct{}, 1), make(chan struct{}, 1) }
-
-// want asks the packer to run a round soon. Any thread may call it.
-func (p *packer) want() {
-	select {
-	case p.wake <- struct{}{}:
-	default:
-	}
-}
-
 func (n *Node) packing() bool { return n.cfg.PackEvery > 0 }
 
-// packLoop runs until ctx ends.
-func (n *Node) packLoop(ctx context.Context, w *work.Worker) {
+// packLoop packs for one crew until ctx ends.
+func (n *Node) packLoop(ctx context.Context, c *crew, w *work.Worker) {
 	lowerPriority()
 	p := work.Packer{Worker: w, Owner: n.owner, Wall: time.Now, Wrote: func(ranges int) {
 		n.packer.packs.Add(1)
 		n.packer.packed.Add(uint64(ranges))
 	}}
 	for _, t := range n.threads {
-		p.Shards = append(p.Shards, packedShard{t})
+		p.Shards = append(p.Shards, packedShard{thread: t, crew: c})
 	}
 	rounds := archiver.Rounds{Every: protocol.Time(n.cfg.PackEvery)}
 	pause := time.NewTimer(0)
@@ -65,9 +42,9 @@ func (n *Node) packLoop(ctx context.Context, w *work.Worker) {
 		select {
 		case <-ctx.Done():
 			return
-		case <-n.packer.hurry:
+		case <-c.hurry:
 			rounds.Hurry()
-		case <-n.packer.wake:
+		case <-c.wake:
 			rounds.Want()
 		case <-pause.C:
 		}
@@ -92,12 +69,19 @@ func (n *Node) packRound(ctx context.Context, p *work.Packer) (now protocol.Time
 	return n.now(), more, pause
 }
 
-// packedShard is the packer's view of a shard.
-type packedShard struct{ thread *thread }
+// packedShard is a packer's view of a shard. A shard on another disk looks empty, because the
+// packer must not wait for it.
+type packedShard struct {
+	thread *thread
+	crew   *crew
+}
 
 // Report sends results to the shard in portions, and waits until each is processed. A large portion
 // would delay the appends of the same batch.
 func (s packedShard) Report(ctx context.Context, results []work.Result) {
+	if s.thread.crew() != s.crew {
+		return
+	}
 	for portion := range slices.Chunk(results, archiver.PackSlice) {
 		taken := make(chan struct{})
 		for i := range portion {
@@ -121,6 +105,9 @@ func (s packedShard) Report(ctx context.Context, results []work.Result) {
 
 // Gather asks the shard for the ranges that may be packed.
 func (s packedShard) Gather(ctx context.Context) work.Gathered {
+	if s.thread.crew() != s.crew {
+		return work.Gathered{}
+	}
 	answer := make(gathering, 1)
 	s.thread.notify(workReport{gather: answer})
 	select {
@@ -136,6 +123,10 @@ func (s packedShard) Gather(ctx context.Context) work.Gathered {
 type gathering chan work.Gathered
 
 func (t *thread) beginGathering(answer gathering) {
+	if t.plan.gather != nil { // the shard has just changed disks, and both packers ask
+		answer <- work.Gathered{More: true}
+		return
+	}
 	t.plan.gather, t.plan.gathered = answer, work.Gathered{}
 	t.plan.Gather()
 	t.nextTick = 0

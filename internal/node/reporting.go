@@ -65,7 +65,7 @@ func (n *Node) ExpectedMemory() int64 {
 		logs += t.metrics.Logs.Load()
 	}
 	sessions := int64(n.security.sessions.count() * len(n.threads))
-	archiving := int64(n.cfg.FlushWorkers)*protocol.DefaultSegmentBytes + n.cfg.ArchiveCacheBytes
+	archiving := int64(n.cfg.FlushWorkers*len(n.crews))*protocol.DefaultSegmentBytes + n.cfg.ArchiveCacheBytes
 	return n.cfg.MemoryBudgetBytes + archiving + baseMemory + logs*logMemory + sessions*sessionMemory
 }
 
@@ -118,10 +118,14 @@ func (n *Node) addVitals(v *report.Snapshot) {
 	v.Incarnation, v.Cluster, v.Address, v.Living = n.dir.Inc, n.cluster, n.advertise, n.watcher.living.Load()
 	v.Shards = make([]report.ShardSnapshot, len(n.threads))
 	for i, t := range n.threads {
-		silent := time.Duration(v.Now - protocol.Time(t.beat.Load()))
-		latched := t.store.Load().core.Store().Err()
-		v.Shards[i] = report.ShardSnapshot{Latched: latched, Alive: t.alive.Load(), Silent: silent}
+		store := t.store.Load()
+		v.Shards[i] = report.ShardSnapshot{Dir: store.Disk.Path, Alive: t.alive.Load(), StuckFor: t.stuckFor(),
+			Stalled: t.stalledFor() > 0, Storeless: t.storeless.Load() != 0}
+		if store.Disk.Lost() == nil { // otherwise the shard is getting another store
+			v.Shards[i].Latched = store.core.Store().Err()
+		}
 	}
+	v.Disks = n.diskStates()
 }
 
 func (n *Node) addWatch(v *report.Snapshot) {
@@ -135,7 +139,7 @@ func (n *Node) addWatch(v *report.Snapshot) {
 	v.Self, v.Living, v.Peers = w.self, w.living.Load(), make([]report.Peer, len(w.nodes))
 	for i, r := range w.nodes {
 		down, _ := v.Living.Down(r.Incarnation)
-		v.Peers[i] = report.Peer{NodeRecord: r, Down: down, Problem: w.problem[r.ID], RTT: w.rtt[r.ID]}
+		v.Peers[i] = report.Peer{NodeRecord: r, Down: down, Problem: w.beats[r.ID].problem, RTT: w.rtt[r.ID]}
 	}
 }
 
@@ -145,10 +149,9 @@ func (n *Node) addWork(v *report.Snapshot) {
 	if h := n.healing.healer; h != nil {
 		v.ReplaceIn = h.Countdowns()
 	}
-	v.Disks = n.dir.States()
 	v.Pack, v.Collect, v.Repairs = n.packer.status(), n.collector.status(), n.repairer.status()
 	v.HandedOver, v.HandoversAborted, v.HandoverBytes = n.balancing.Counts()
-	v.Forgotten, v.FlushWaiting = n.collector.Counts().Forgotten, int64(len(n.jobs))
+	v.Forgotten, v.FlushWaiting = n.collector.Counts().Forgotten, n.waitingJobs()
 	f, t := &n.flusher, &n.traffic
 	v.Flush = report.FlushStatus{Done: f.flushed.Load(), Failed: f.failed.Load(), Running: f.running.Load(),
 		Snapshots: v.FailureSnapshots, Store: n.cfg.Store.String(), Archive: n.archive.Counters()}
@@ -202,12 +205,12 @@ func (h host) EachRefusal(visit func(tenant, limit string, refused uint64)) {
 }
 
 func (h host) FreeBytes() map[int]int64 {
-	shares, disks, sharing := map[int]int64{}, h.n.dir.States(), map[string]int64{}
+	shares, disks, sharing := map[int]int64{}, h.n.diskStates(), map[string]int64{}
 	for _, d := range disks {
 		sharing[d.Mount] += int64(len(d.Shards))
 	}
 	for _, d := range disks {
-		if len(d.Shards) == 0 { // a lost disk may hang
+		if len(d.Shards) == 0 || d.HungForMS > 0 { // a lost disk may hang too
 			continue
 		}
 		if free, known := freeBytes(d.Dir); known {
@@ -221,7 +224,7 @@ func (h host) FreeBytes() map[int]int64 {
 
 // Post implements report.Thread.
 func (t *thread) Post(q report.Query) {
-	if !t.inbox.ask(q) {
+	if t.stuckFor() > 0 || !t.inbox.ask(q) { // queries would pile up at a thread that hangs
 		q.Abandon()
 	}
 	t.socket.Wake()

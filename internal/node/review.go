@@ -96,7 +96,8 @@ func (n *Node) reviewLoop(ctx context.Context) {
 func (n *Node) logsToReview(ctx context.Context) []collect.Known {
 	for {
 		logs, complete := n.reporter.KnownLogs()
-		if complete || sleep(ctx, reviewRetry) != nil {
+		// A stalled shard may never answer. Its logs get a review when its disk does.
+		if complete || n.stalls() != nil || sleep(ctx, reviewRetry) != nil {
 			logs = slices.DeleteFunc(logs, func(l collect.Known) bool { return l.Left || l.Deleted })
 			slices.SortStableFunc(logs, func(a, b collect.Known) int { return cmp.Compare(b.Unarchived, a.Unarchived) })
 			return logs

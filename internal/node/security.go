@@ -18,6 +18,7 @@ import (
 	"github.com/btrlog/btrlog/internal/auth/audit"
 	"github.com/btrlog/btrlog/internal/auth/renew"
 	"github.com/btrlog/btrlog/internal/auth/seal"
+	"github.com/btrlog/btrlog/internal/base/timelimit"
 	"github.com/btrlog/btrlog/internal/meta"
 	"github.com/btrlog/btrlog/internal/node/report"
 )
@@ -59,6 +60,8 @@ type security struct {
 	sessions sessionTable
 	tenants  tenantTable
 
+	// auditCalls keeps requests from waiting for an audit log whose disk hangs.
+	auditCalls timelimit.Calls
 	// promises carries audit events from the shards' threads, which must not write files.
 	promises chan audit.Event
 
@@ -263,7 +266,7 @@ func (n *Node) keepSecure(ctx context.Context) {
 		for _, warning := range n.credentialWarnings() {
 			n.log.Repeat(slog.LevelWarn, warning, "credentials need attention", "problem", warning)
 		}
-		n.auditFailed(s.audit.Sync())
+		n.auditFailed(s.auditCalls.Do(n.cfg.StuckAfter/2, s.audit.Sync))
 	}
 }
 
@@ -315,12 +318,14 @@ func (s *security) invalid(now time.Time) error {
 }
 
 // record writes an audit event. If the write fails, the audited action still proceeds, because a
-// takeover must work on a full disk (R15). The event then goes to the node's log instead.
+// takeover must work on a full disk (R15), and beside one that hangs. The event then goes to the
+// node's log instead.
 func (n *Node) record(e audit.Event) {
 	if e.Node = string(n.cfg.ID); e.Time.IsZero() {
 		e.Time = time.Now().UTC()
 	}
-	if err := n.security.audit.Write(e); err != nil {
+	write := func() error { return n.security.audit.Write(e) }
+	if err := n.security.auditCalls.Do(n.cfg.StuckAfter/4, write); err != nil {
 		n.auditFailed(err)
 		n.cfg.Logger.Warn("audit event", "action", e.Action, "log", e.Log, "detail", e.Detail, "subject", e.Subject,
 			"credential", e.Credential, "from", e.From, "failure", e.Failure)

@@ -31,7 +31,7 @@ func (t *thread) relieve(now protocol.Time) (short bool) {
 	t.node.flusher.urgentUntil.Store(int64(now + urgentFor))
 	if now >= t.plan.nextHurry && !t.plan.Gathering() && !t.plan.Idle() {
 		t.plan.nextHurry = now + hurryEvery
-		t.node.packer.full()
+		signal(t.crew().hurry)
 	}
 	t.wakeReclaimer()
 	return true

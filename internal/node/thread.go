@@ -58,6 +58,9 @@ type thread struct {
 	stopping atomic.Bool
 	alive    atomic.Bool  // the loop is running and the store has not failed
 	beat     atomic.Int64 // protocol.Time of the last turn
+	// storeless is the protocol.Time since which the shard has been waiting for a store, or zero.
+	storeless atomic.Int64
+	ended     chan struct{} // closed when run has returned
 
 	// The shard's thread owns the remaining fields.
 	reader   wire.Reader
@@ -140,10 +143,18 @@ func (t *thread) run() error {
 		}
 	}
 	t.startEngine()
-	for !t.stopping.Load() {
-		if err := t.surviveDisk(t.turn()); err != nil {
-			return fmt.Errorf("node: shard %d: %w", t.index, err)
-		}
+	var err error
+	if t.storeless.Load() != 0 {
+		err = t.replaceStore()
+	}
+	for err == nil && !t.stopping.Load() {
+		err = t.surviveDisk(t.turn())
+	}
+	if err != nil {
+		return fmt.Errorf("node: shard %d: %w", t.index, err)
+	}
+	if t.storeless.Load() != 0 {
+		return nil // it has stopped while it waited for a store
 	}
 	if err := t.land(0); err != nil {
 		return fmt.Errorf("node: shard %d: %w", t.index, err)

@@ -1,5 +1,7 @@
 package protocol
 
+import "maps"
+
 // Detector considers a node down when its heartbeats stop (P12, paper 4.3). Nodes exchange
 // heartbeats whether or not there are clients. The driver reports each heartbeat with Heard and
 // gets the result from Living. Wrongly considering a node down costs only an unnecessary PUT to the
@@ -9,7 +11,15 @@ package protocol
 type Detector struct {
 	after Time // a node that is silent for longer is down
 	heard map[Incarnation]Time
-	last  *Living
+	// stalled is shared with the latest Living, so a change replaces the map.
+	stalled map[Incarnation]LogSet
+	changed bool // stalled differs from that of last
+	last    *Living
+}
+
+// LogSet is an immutable set of logs. Its dynamic type must be comparable.
+type LogSet interface {
+	Has(LogID) bool
 }
 
 // NewDetector returns a Detector that knows no nodes yet. It considers a node down once the node
@@ -20,6 +30,22 @@ func NewDetector(after Time) *Detector {
 
 // Heard notes a heartbeat.
 func (d *Detector) Heard(inc Incarnation, now Time) { d.heard[inc] = now }
+
+// HeardOfStalls notes the logs that a node cannot serve although it answers, because their disk
+// hangs. For those logs, the node counts as down. Nil means that it serves all its logs.
+func (d *Detector) HeardOfStalls(inc Incarnation, logs LogSet) {
+	if d.stalled[inc] == logs {
+		return
+	}
+	next := map[Incarnation]LogSet{}
+	maps.Copy(next, d.stalled)
+	next[inc] = logs
+	if logs == nil {
+		delete(next, inc)
+	}
+	d.stalled = next
+	d.changed = true
+}
 
 // Monitor starts monitoring a node that a log depends on, and reports whether the node was
 // previously unknown. A previously unknown node is treated as if it had just sent a heartbeat.
@@ -48,7 +74,7 @@ func (d *Detector) Stalled(gap, now Time) {
 // Living returns the current state of all known nodes. It returns the same pointer until a state
 // changes.
 func (d *Detector) Living(now Time) *Living {
-	changed := len(d.heard) != len(d.last.down)
+	changed := d.changed || len(d.heard) != len(d.last.down)
 	for inc, at := range d.heard {
 		if was, known := d.last.down[inc]; !known || was != (now-at > d.after) {
 			changed = true
@@ -59,13 +85,17 @@ func (d *Detector) Living(now Time) *Living {
 		for inc, at := range d.heard {
 			down[inc] = now-at > d.after
 		}
-		d.last = &Living{down: down}
+		d.last = &Living{down: down, stalled: d.stalled}
+		d.changed = false
 	}
 	return d.last
 }
 
 // Living is an immutable view of which nodes are up. A nil or zero Living knows no nodes.
-type Living struct{ down map[Incarnation]bool }
+type Living struct {
+	down    map[Incarnation]bool
+	stalled map[Incarnation]LogSet
+}
 
 // Down reports whether a node is considered down. The result "known" is false if the Detector does
 // not monitor the node.
@@ -75,6 +105,15 @@ func (l *Living) Down(inc Incarnation) (down, known bool) {
 	}
 	down, known = l.down[inc]
 	return down, known
+}
+
+// DownFor reports whether a node is down, or has said that it cannot serve the log.
+func (l *Living) DownFor(inc Incarnation, log LogID) bool {
+	if l == nil {
+		return false
+	}
+	stalled := l.stalled[inc]
+	return l.down[inc] || stalled != nil && stalled.Has(log)
 }
 
 // Endangered visits each log that one more node failure could stall or damage. A log is endangered
@@ -96,7 +135,7 @@ func (s *Shard) Endangered(
 		if !known {
 			unknown(p)
 		}
-		some = some || down
+		some = some || down || known && living.stalled[p] != nil
 	}
 	if !some {
 		return
@@ -113,9 +152,8 @@ func (s *Shard) Endangered(
 			if p == s.incarnation {
 				continue
 			}
-			down, _ := living.Down(p)
 			switch w := weight(p, l.id, 0); {
-			case down:
+			case living.DownFor(p, l.id):
 				n++
 				absent ^= w
 			case w > mine || w == mine && p > s.incarnation:

@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"syscall"
 	"testing"
@@ -25,7 +26,8 @@ import (
 // failingDisk is the real file system, except that no file below one directory can be written.
 type failingDisk struct {
 	vfs.FS
-	below atomic.Pointer[string]
+	below   atomic.Pointer[string]
+	replace sync.Once // for a test that puts another FS below this one
 }
 
 func (d *failingDisk) Create(name string, flag vfs.Flag) (vfs.File, error) {
@@ -80,9 +82,10 @@ type disks struct {
 	store   *frozenRecords
 	logs    []string // by shard
 	writers []*btrlog.Writer
+	client  *btrlog.Client // of the writers
 }
 
-func newDisks(t *testing.T, shards int) *disks {
+func newDisks(t *testing.T, shards int, more ...func(*node.Config)) *disks {
 	t.Parallel()
 	d := &disks{Cluster: cluster.New(t), shards: shards, fs: &failingDisk{FS: vfs.OS}, a: t.TempDir(), b: t.TempDir(),
 		logs: make([]string, shards), writers: make([]*btrlog.Writer, shards)}
@@ -91,11 +94,15 @@ func newDisks(t *testing.T, shards int) *disks {
 		if cluster.OneShard(cfg); cfg.ID == "n1" {
 			cfg.Dir, cfg.ExtraDirs, cfg.Shards, cfg.FS, cfg.Store = d.dirs[0], d.dirs[1:], d.shards, d.fs, d.store
 		}
+		for _, change := range more {
+			change(cfg)
+		}
 	}
 	for _, name := range []string{"n1", "n2", "n3"} {
 		d.Start(name)
 	}
 	client := d.Client()
+	d.client = client
 	for i := 0; slices.Contains(d.logs, ""); i++ {
 		log := fmt.Sprint("log", i)
 		d.Create(client, log, btrlog.LogOptions{FlushAge: -time.Second})

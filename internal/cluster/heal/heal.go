@@ -8,6 +8,9 @@
 //	leader ── order ──► every node ── reply to a waiting request ──► the log's live writer (P11)
 //	   └───── no writer claims the order ──► the leader opens the log as maintenance (P16)
 //
+// The logs of a disk that hangs move in the same way. The leader also has logs opened where they
+// are, to end a node's doubt; see doubts.go.
+//
 // The leader keeps nothing that matters in memory. Drains and failures are in the nodes' records,
 // resizes are in the logs' records, and the lease notes a rebalance, so any other node can take
 // over. No rule of safety depends on this package, because every move is an open.
@@ -107,13 +110,32 @@ type Peer struct {
 	Silence, Unrenewed time.Duration
 	// Full means that the node has used up its disk budget.
 	Full bool
+	// Doubts means that the node has damaged logs.
+	Doubts bool
+	// Stalled, if not nil, holds the logs that the node has been unable to serve for StalledFor,
+	// although it answers.
+	Stalled    protocol.LogSet
+	StalledFor time.Duration
 }
 
-// Usage is what a node knows about the size of a log.
+// stalls reports whether the node has said that it cannot serve a log.
+func (p *Peer) stalls(log protocol.LogID) bool { return p.Stalled != nil && p.Stalled.Has(log) }
+
+// Usage is what a node knows about a log.
 type Usage struct {
 	Bytes   uint64 // stored and not archived
 	Records uint64 // the number of records in Bytes
 	Highest protocol.LSN
+
+	// Name, Members and Qw are those of the Activated epoch. Releases before 0.3.0 omit the last
+	// two.
+	Name      string
+	Activated protocol.Epoch
+	Members   []protocol.Incarnation
+	Qw        int
+	// InDoubt means that the node cannot tell where the log ends (D1), and Unsure that it has yet
+	// to read the log's metadata (D2).
+	InDoubt, Unsure bool
 }
 
 // Host is the node in which a Healer runs. All methods may be called concurrently.

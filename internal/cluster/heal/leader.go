@@ -65,6 +65,7 @@ type leader struct {
 	scanAt              time.Time // when the last scan ended
 
 	tasks            map[string]*task
+	doubts           map[protocol.LogID]*doubt
 	running          int
 	unread           int       // tasks whose log has not been read yet
 	nextMove         time.Time // the earliest time for the next move
@@ -95,6 +96,7 @@ func (l *leader) run() {
 		Reason: "this node now leads the healing of the cluster"})
 	l.work.Go(l.resumeRebalance)
 	l.work.Go(l.noteEnd)
+	l.work.Go(l.watchDoubts)
 	timer := time.NewTimer(0)
 	defer timer.Stop()
 	for {
@@ -239,7 +241,8 @@ func (l *leader) look() {
 	var states strings.Builder
 	var nodes []placement.Node
 	for _, p := range peers {
-		fmt.Fprintln(&states, p.ID, p.Incarnation, p.Zone, p.Host, p.State, p.Failed, p.Successor)
+		fmt.Fprintln(&states, p.ID, p.Incarnation, p.Zone, p.Host, p.State, p.Failed, p.Successor,
+			l.cfg.stalledTooLong(&p))
 		nodes = append(nodes, describe(p))
 		l.returned = l.returned || p.Answers && slices.ContainsFunc(l.peers, func(was Peer) bool {
 			return was.ID == p.ID && !was.Answers && was.Silence > time.Second
@@ -252,11 +255,12 @@ func (l *leader) look() {
 			nodes = append(nodes, placement.Node{Member: m, Condition: placement.Away})
 		}
 	}
-	if states.String() != l.states {
+	changed := states.String() != l.states
+	if changed {
 		l.states = states.String()
 		l.wantedScan++
 	}
-	changed := !slices.Equal(nodes, l.nodes)
+	changed = changed || !slices.Equal(nodes, l.nodes)
 	if l.peers, l.nodes = peers, nodes; changed {
 		for _, t := range l.tasks {
 			l.reconsider(t)
@@ -267,6 +271,26 @@ func (l *leader) look() {
 			l.host.Record(events.Event{Kind: events.HealWaiting, Reason: waiting})
 		}
 	}
+}
+
+// nodesFor returns the nodes as one log must see them. A node on which that log is stalled is away,
+// and dead once that has lasted as long as a node may be silent. Callers hold mu, and must not
+// change the result.
+func (l *leader) nodesFor(log protocol.LogID) []placement.Node {
+	nodes := l.nodes
+	for i := range l.peers {
+		p := &l.peers[i]
+		if !p.stalls(log) {
+			continue
+		}
+		condition := placement.Away
+		if l.cfg.stalledTooLong(p) {
+			condition = placement.Dead
+		}
+		nodes = slices.Clone(nodes)
+		nodes[i].Condition = max(nodes[i].Condition, condition)
+	}
+	return nodes
 }
 
 // mayReturn reports whether to keep waiting for a disk that its node no longer has. The node may

@@ -119,7 +119,7 @@ func (l *leader) feasible(from *logState, to placement.Layout) error {
 	silent := func(e protocol.Ensemble) []string {
 		return slices.DeleteFunc(slices.Clone(e), func(m protocol.Member) bool {
 			return slices.ContainsFunc(l.peers, func(p Peer) bool {
-				return p.Incarnation == m.Incarnation && p.Answers
+				return p.Incarnation == m.Incarnation && p.Answers && !p.stalls(from.id)
 			})
 		}).Names()
 
@@ -216,7 +216,14 @@ func (l *leader) maintain(t *task, to placement.Layout, limit time.Duration) err
 
 // moved does the bookkeeping after a log was opened. Callers hold mu.
 func (l *leader) moved(t *task, from *logState, byWriter bool) error {
-	if t.Equal(from.Layout) && t.resizing == from.resizing {
+	unmoved := t.Equal(from.Layout) && t.resizing == from.resizing
+	if d := l.doubts[t.id]; d != nil {
+		d.postpone() // the next reports show whether the open has ended the doubt
+	}
+	if _, moves, _ := l.place(t); unmoved && !moves {
+		return nil
+	}
+	if unmoved {
 		return errors.New("it was opened again on the same nodes; it will move shortly")
 	}
 	if l.moves++; byWriter {

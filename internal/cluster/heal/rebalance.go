@@ -130,6 +130,7 @@ func (l *leader) balanceable() []placement.Node {
 		if p.Full && p.Answers && nodes[i].Condition == placement.Away {
 			nodes[i].Condition, nodes[i].Full = placement.Up, true
 		}
+		nodes[i].Full = nodes[i].Full || p.Stalled != nil // a log might land on the disk that hangs
 	}
 	return nodes
 }

@@ -152,9 +152,10 @@ const maxRunning = 8
 // unwanted returns the nodes that a log must leave, including those that an order in flight would
 // still take it to. Callers hold mu.
 func (l *leader) unwanted(t *task) (ids []protocol.NodeID) {
+	nodes := l.nodesFor(t.id)
 	for _, m := range slices.Concat(t.Ensemble, t.ordered) {
 		i := slices.IndexFunc(l.peers, func(p Peer) bool { return p.Incarnation == m.Incarnation })
-		if (i < 0 || l.nodes[i].Condition >= placement.Leaving) && !slices.Contains(ids, m.Node) {
+		if (i < 0 || nodes[i].Condition >= placement.Leaving) && !slices.Contains(ids, m.Node) {
 			ids = append(ids, m.Node)
 		}
 	}

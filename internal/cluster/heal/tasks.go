@@ -161,9 +161,22 @@ func (l *leader) weigh() {
 
 // usage asks all nodes about their logs. For each log, the node that has the most records counts.
 func (h *Healer) usage(ctx context.Context) map[protocol.LogID]Usage {
+	all := map[protocol.LogID]Usage{}
+	for _, logs := range h.usageByNode(ctx) {
+		for id, u := range logs {
+			if cmp.Or(cmp.Compare(u.Highest, all[id].Highest), cmp.Compare(u.Bytes, all[id].Bytes)) > 0 {
+				all[id] = u
+			}
+		}
+	}
+	return all
+}
+
+// usageByNode asks all nodes about their logs. A node that does not answer reports none.
+func (h *Healer) usageByNode(ctx context.Context) map[protocol.Incarnation]map[protocol.LogID]Usage {
 	ctx, cancel := context.WithTimeout(ctx, 2*callTimeout)
 	defer cancel()
-	all := map[protocol.LogID]Usage{}
+	all := map[protocol.Incarnation]map[protocol.LogID]Usage{}
 	var mu sync.Mutex
 	var wg sync.WaitGroup
 	for _, p := range h.host.Peers() {
@@ -171,14 +184,10 @@ func (h *Healer) usage(ctx context.Context) map[protocol.LogID]Usage {
 			continue
 		}
 		wg.Go(func() {
-			logs, _ := h.host.Usage(ctx, p.HTTP) // the logs' other nodes know as much
+			logs, _ := h.host.Usage(ctx, p.HTTP)
 			mu.Lock()
 			defer mu.Unlock()
-			for id, u := range logs {
-				if cmp.Or(cmp.Compare(u.Highest, all[id].Highest), cmp.Compare(u.Bytes, all[id].Bytes)) > 0 {
-					all[id] = u
-				}
-			}
+			all[p.Incarnation] = logs
 		})
 	}
 	wg.Wait()
@@ -229,6 +238,15 @@ func (l *leader) reconsider(t *task) {
 // target returns where a log should be, and whether getting there takes an open. If it takes none,
 // the last result says what is wrong with the log's place, if anything is. Callers hold mu.
 func (l *leader) target(t *task) (to placement.Layout, moves bool, problem string) {
+	to, moves, problem = l.place(t)
+	if !moves && l.inDoubt(t) {
+		return t.Layout, true, ""
+	}
+	return to, moves, problem
+}
+
+// place is like target, but considers only where the log is. Callers hold mu.
+func (l *leader) place(t *task) (to placement.Layout, moves bool, problem string) {
 	if len(t.Ensemble) == 0 {
 		return to, false, "" // its first writer chooses
 	}
@@ -243,7 +261,7 @@ func (l *leader) target(t *task) (to placement.Layout, moves bool, problem strin
 	if len(unwanted) == 0 && missed == nil && !t.resizing && !l.changedZone(t.Ensemble) {
 		return t.Layout, false, ""
 	}
-	to = placement.Improve(t.id, t.goal, t.Layout, l.nodes)
+	to = placement.Improve(t.id, t.goal, t.Layout, l.nodesFor(t.id))
 	switch {
 	case !to.Equal(t.Layout) || t.resizing && missed == nil:
 		return to, true, ""
@@ -272,6 +290,9 @@ func (l *leader) dispatch() bool {
 	since := time.Since(l.scanAt)
 	// While a node was silent, a writer may have left it, and died before it could tell the healer.
 	soon := l.returned && since > l.cfg.term()
+	// Clients may put new logs on a disk that hangs, and no notice tells of that.
+	stalled := slices.ContainsFunc(l.peers, func(p Peer) bool { return l.cfg.stalledTooLong(&p) })
+	soon = soon || stalled && since > max(l.cfg.ReplaceAfter, l.cfg.term())
 	if l.scanned == l.wantedScan && (soon || since > scanEvery) {
 		l.wantedScan, l.returned = l.wantedScan+1, false
 	}
@@ -304,7 +325,7 @@ func (l *leader) dispatch() bool {
 // urgency returns 0 for a log that lacks a copy, and 1 for any other. Callers hold mu.
 func (l *leader) urgency(t *task) int {
 	living := 0
-	for _, n := range l.nodes {
+	for _, n := range l.nodesFor(t.id) {
 		if n.Condition < placement.Dead && t.Ensemble.Index(n.Incarnation) >= 0 {
 			living++
 		}

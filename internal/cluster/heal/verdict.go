@@ -41,11 +41,16 @@ func (c *Config) overdue(silence time.Duration, stopped bool) bool {
 	return c.limit(stopped) >= 0 && silence >= c.limit(stopped)
 }
 
+// stalledTooLong reports whether a node's stalled logs are due to move.
+func (c *Config) stalledTooLong(p *Peer) bool {
+	return p.Stalled != nil && c.overdue(p.StalledFor, false)
+}
+
 // judge decides which nodes to give up. Many silent nodes more likely mean a partition or a bad
 // deployment than as many dead machines. Moving their logs would then pile all data on the few
 // nodes that are left, just before the others return.
 func (c *Config) judge(peers []Peer) (v verdict) {
-	var expected, silent []Peer
+	var expected, silent, stalled []Peer
 	for _, p := range peers {
 		due := !p.Answers && c.overdue(min(p.Silence, p.Unrenewed), p.Stopped)
 		switch {
@@ -62,10 +67,13 @@ func (c *Config) judge(peers []Peer) (v verdict) {
 		}
 		if expected = append(expected, p); c.silent(&p) {
 			silent = append(silent, p)
+		} else if p.Stalled != nil {
+			stalled = append(stalled, p)
 		}
 	}
 	v.majority = 2*len(silent) < len(expected)
-	switch failed := failures(expected, silent); {
+	// Many disks that hang at once suggest an outage of the volumes, which will pass.
+	switch failed := failures(expected, slices.Concat(silent, stalled)); {
 	case len(failed) > c.MaxFailed:
 		v.waiting = fmt.Sprintf("%d failures at once (%s) are more than --max-failed %d",
 			len(failed), strings.Join(failed, ", "), c.MaxFailed)

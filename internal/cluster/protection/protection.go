@@ -7,6 +7,8 @@
 //   - Copies are counted per record, over the committed records that are not archived.
 //   - A record counts as committed unless the reports show that no write quorum has stored it.
 //   - A copy counts only if it is not void, not damaged, and on a node that answers.
+//   - A node that cannot tell where the log ends counts for no margin, because it cannot help to
+//     open the log after the next failure.
 //   - Nodes of one host fail together. A node without a zone may fail with any zone.
 package protection
 
@@ -176,6 +178,9 @@ func Assess(l *Log) Result {
 	for _, h := range c.holders {
 		r.Data, r.Fewest = r.Data.Min(d.margin(h, 1)), min(r.Fewest, h.size())
 	}
+	if knowing != answering {
+		r.countOnly(knowing, l, &d, accepting, c.holders)
+	}
 	for i := range l.Members {
 		if answering.has(i) && c.lacks[i].ranges == 0 {
 			r.Copies++
@@ -184,12 +189,22 @@ func Assess(l *Log) Result {
 			r.Problems = append(r.Problems, p)
 		}
 	}
-	r.Below = below(l, &r, &d, accepting, c.holders)
+	r.Below = below(l, &r, &d, accepting&knowing, c.holders)
 	return r
 }
 
+// countOnly lowers the margins to those that the given members have alone. The others still store
+// and accept records, so no margin becomes Gone through this.
+func (r *Result) countOnly(members set, l *Log, d *domains, accepting set, holders []set) {
+	lower := func(m, to Margin) Margin { return m.Min(Margin{Nodes: max(to.Nodes, 0), Zones: max(to.Zones, 0)}) }
+	r.Appends = lower(r.Appends, d.margin(accepting&members, l.Qw))
+	for _, h := range holders {
+		r.Data = lower(r.Data, d.margin(h&members, 1))
+	}
+}
+
 // UnknownEnd describes a member that has lost data, and has nothing left to repair.
-const UnknownEnd = "cannot tell where the log ends, until its writer goes on; without a writer, run 'btrlog log fence'"
+const UnknownEnd = "cannot tell where the log ends, until the healer, a writer or 'btrlog log fence' opens it again"
 
 func problemOf(m *Member, l lack, top protocol.LSN) Problem {
 	p := Problem{Node: m.Node}

@@ -114,7 +114,8 @@ func (w *truth) enumerate(zones bool, living set, ok func(left set) bool) int {
 	return best
 }
 
-func (w *truth) margins() (data, appends Margin) {
+// margins returns the margins that the given members have alone.
+func (w *truth) margins(counted set) (data, appends Margin) {
 	var living set
 	for i, m := range w.Members {
 		if m.Absent == "" {
@@ -123,13 +124,13 @@ func (w *truth) margins() (data, appends Margin) {
 	}
 	keeps := func(left set) bool {
 		for x := w.archived + 1; x <= w.committed; x++ {
-			if w.good[x]&left == 0 {
+			if w.good[x]&left&counted == 0 {
 				return false
 			}
 		}
 		return true
 	}
-	writes := func(left set) bool { return (left & w.accepting).size() >= w.Qw }
+	writes := func(left set) bool { return (left & counted & w.accepting).size() >= w.Qw }
 	return Margin{w.enumerate(false, living, keeps), w.enumerate(true, living, keeps)},
 		Margin{w.enumerate(false, living, writes), w.enumerate(true, living, writes)}
 }
@@ -140,7 +141,18 @@ func TestAgainstEnumeration(t *testing.T) {
 		calm := seed%2 == 0
 		w := draw(rand.New(rand.NewPCG(seed, 1)), calm)
 		got := Assess(&w.Log)
-		data, appends := w.margins()
+		data, appends := w.margins(1<<len(w.Members) - 1)
+		// A member that cannot tell where the log ends counts for no margin, but does no harm
+		// either.
+		var knowing set
+		for i, m := range w.Members {
+			if m.DoubtFrom == 0 && !m.abstainsOn(got.Top+1) {
+				knowing |= 1 << i
+			}
+		}
+		knownData, knownAppends := w.margins(knowing)
+		data = data.Min(Margin{max(knownData.Nodes, 0), max(knownData.Zones, 0)})
+		appends = appends.Min(Margin{max(knownAppends.Nodes, 0), max(knownAppends.Zones, 0)})
 		if got.Appends != appends || got.Data.Min(data) != got.Data || calm && got.Data != data {
 			t.Fatalf("seed %d: data %#v, appends %#v; the truth is %#v and %#v\n%+v", seed, got.Data, got.Appends,
 				data, appends, w)

@@ -26,6 +26,8 @@ type Answer struct {
 	Other protection.Report
 	// Incomplete means that a shard did not reply, so the node may store logs that are not in Logs.
 	Incomplete bool
+	// Stalled means that the answer is incomplete because of a disk.
+	Stalled bool
 	// Cached is how long the node may repeat this answer.
 	Cached time.Duration
 	// NotReady says why the node is not ready. It is empty if the node is ready.
@@ -421,7 +423,11 @@ func (s *Survey) absence(m protocol.Member, log protocol.LogID) string {
 	if why := s.nodeAbsence(n); why != "" {
 		return why
 	}
-	if _, ok := a.Logs[log]; !ok && a.Incomplete {
+	switch _, reported := a.Logs[log]; {
+	case reported:
+	case a.Stalled:
+		return "waits for a disk"
+	case a.Incomplete:
 		return "sent an incomplete report"
 	}
 	return ""

@@ -26,7 +26,7 @@ const (
 var ErrStopped = errors.New("the node stops")
 
 // Host is a node's shards. Its methods wait for a shard's thread. They have no deadline, because
-// the outcome of a step must be known, and a hung shard makes the whole node unhealthy anyway.
+// the outcome of a step must be known. While a shard hangs, the loads therefore stay uneven.
 type Host interface {
 	// Load returns shard.Core.Load.
 	Load(index int) (shard.Load, error)

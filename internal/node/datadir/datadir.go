@@ -3,6 +3,7 @@
 //
 //	LOCK           held by the process that runs the node
 //	node.json      the node's identity; with several directories, also the layout of all
+//	ballast        space for the next node.json, in case the disk fills up
 //	shard-0 …      the stores
 //	old-shard-0-…  a store that the node has gone on without; never read, and never deleted
 //
@@ -24,6 +25,8 @@
 //     (D1, D2). A store that is replaced is never used again, or it would revive older promises.
 //   - A shard that has changed disks serves only after the node has recorded a new start (DK3).
 //     Otherwise the lost disk, started alone, would pass for whole. See identity.Keeper.
+//   - A disk that is full, or hangs while the node runs, is not lost (DK4). The rounds that it
+//     cannot take do not count as missed; see writeRound.
 package datadir
 
 import (
@@ -43,6 +46,7 @@ import (
 	"github.com/btrlog/btrlog/internal/meta/identity"
 	"github.com/btrlog/btrlog/internal/network/wire"
 	"github.com/btrlog/btrlog/internal/protocol"
+	"github.com/btrlog/btrlog/lst/vfs"
 )
 
 // Set is the data directories of a node. It is safe for concurrent use once SetShards has returned.
@@ -53,27 +57,34 @@ type Set struct {
 	// has had longest, among those that worked at startup.
 	Home string
 
-	disks  []*Disk  // the home comes before all that work
-	absent []member // disks of the last run that no given directory holds
-	losing sync.Mutex
-	places atomic.Pointer[[]*Disk] // by shard; a change replaces the slice
+	options Options
+	disks   []*Disk  // the home comes before all that work
+	absent  []member // disks of the last run that no given directory holds
+	losing  sync.Mutex
+	places  atomic.Pointer[[]*Disk] // by shard; a change replaces the slice
 
-	mu  sync.Mutex // held while writing
+	// mu is held while writing. Once the node serves, only a renewal and a shard that has lost its
+	// disk take it, and a disk that hangs holds them up for Options.HungAfter at most.
+	mu  sync.Mutex
 	rec record
 
 	step func() // lets tests crash the process after each durable change
 }
 
 // Open locks the directories and reads their identity. It creates missing directories, and writes
-// only lock files. A directory that is unusable counts as lost if another one has the identity.
-func Open(paths []string, node protocol.NodeID) (*Set, error) {
-	s := &Set{step: func() {}}
+// only lock files and probes. A directory that is unusable or hangs counts as lost if another one
+// has the identity.
+func Open(paths []string, node protocol.NodeID, options Options) (*Set, error) {
+	if options.FS == nil {
+		options.FS = vfs.OS
+	}
+	s := &Set{options: options, step: func() {}}
 	for _, p := range paths {
 		abs, err := filepath.Abs(p)
 		if err != nil {
 			return nil, fmt.Errorf("node: data directory %s: %w", p, err)
 		}
-		s.disks = append(s.disks, &Disk{given: p, member: member{Path: abs, Mount: mountOf(abs)},
+		s.disks = append(s.disks, &Disk{given: p, member: member{Path: abs},
 			unlock: func() error { return nil }})
 	}
 	err := s.open(node)
@@ -94,6 +105,9 @@ func Open(paths []string, node protocol.NodeID) (*Set, error) {
 // mistake in the configuration reaches all nodes, and would make them all give up their copies.
 func (s *Set) checkNoneForgotten() error {
 	for _, m := range s.absent {
+		if slices.ContainsFunc(s.disks, func(d *Disk) bool { return d.Path == m.Path }) {
+			continue // it is given, and may hang
+		}
 		if r, err := readRecord(m.Path); err == nil && r.Layout.Disk == m.ID {
 			return fmt.Errorf("node: data directory %s holds shards of this node, but is not given: add it with "+
 				"--extra-dir. To remove that disk, unmount it first, on one node at a time", m.Path)
@@ -106,7 +120,12 @@ func (s *Set) open(node protocol.NodeID) error {
 	var blank []*Disk
 	var failed error
 	for _, d := range s.disks {
-		if _, err := os.Stat(filepath.Join(d.given, IdentityName)); errors.Is(err, fs.ErrNotExist) {
+		if err := s.greet(d); err != nil {
+			if !s.Lose(d, err) {
+				return err
+			}
+			failed = cmp.Or(failed, err)
+		} else if _, err := os.Stat(filepath.Join(d.given, IdentityName)); errors.Is(err, fs.ErrNotExist) {
 			blank = append(blank, d)
 		} else if err := d.open(node, s.disks); err != nil && !s.Lose(d, err) {
 			return err
@@ -261,10 +280,17 @@ func (s *Set) write() error {
 
 // writeRound returns the disk on which it has failed. New disks come last. If one came first, a
 // crash could leave the newest record beside a directory that an earlier release still runs on.
+//
+// A disk that is full or hangs lags behind (DK4). Its write may still land at any time, so it holds
+// either the round before or this one. Both count as whole. Later records therefore keep this
+// round's nonce until every disk has taken one.
 func (s *Set) writeRound() (*Disk, error) {
 	l, disks := &s.rec.Layout, s.working()
 	if s.Several() {
-		l.Rounds, l.Round, l.Disks, l.Places = l.Rounds+1, nonce(), nil, []string{}
+		l.Rounds, l.Disks, l.Places = l.Rounds+1, nil, []string{}
+		if !slices.ContainsFunc(disks, func(d *Disk) bool { return d.lagging }) {
+			l.Round = nonce()
+		}
 		for _, d := range s.disks {
 			if slices.Contains(disks, d) {
 				l.Disks = append(l.Disks, d.member)
@@ -276,27 +302,53 @@ func (s *Set) writeRound() (*Disk, error) {
 			l.Places = append(l.Places, d.ID)
 		}
 	}
+	var passed []error // why disks lag
 	for _, d := range disks {
-		l.Disk = d.ID
-		body, err := json.MarshalIndent(s.rec, "", " ")
-		if err == nil && s.Several() {
-			err = d.checkStillThere()
-		}
-		if err == nil {
-			err = d.writeFile(IdentityName, append(body, '\n'))
-		}
-		if err != nil {
+		err := s.writeTo(d)
+		switch {
+		case err == nil:
+			d.Before = l.Round
+			d.lagging = false
+			s.step()
+		case IsTrouble(err) && d.Before != "":
+			d.lagging = true
+			passed = append(passed, err)
+		case IsTrouble(err) && d.found == nil && s.Several():
+			return d, errUnusable{err} // a new disk holds no records
+		default:
 			return d, err
 		}
-		d.Before = l.Round
-		s.step()
+	}
+	if len(passed) == len(disks) {
+		return disks[0], errors.Join(passed...)
 	}
 	return nil, nil
 }
 
+// writeTo writes the record to one disk.
+func (s *Set) writeTo(d *Disk) error {
+	s.rec.Layout.Disk = d.ID
+	body, err := json.MarshalIndent(s.rec, "", " ")
+	if err != nil {
+		return err
+	}
+	several := s.Several()
+	return s.call(d, func() error {
+		if several {
+			if err := d.checkStillThere(); err != nil {
+				return err
+			}
+		}
+		return d.writeRecord(append(body, '\n'))
+	})
+}
+
 // WriteFile replaces a file in the home directory atomically and durably. If the home is lost, the
 // directory that will succeed it gets the file.
-func (s *Set) WriteFile(name string, body []byte) error { return s.working()[0].writeFile(name, body) }
+func (s *Set) WriteFile(name string, body []byte) error {
+	home := s.working()[0]
+	return s.call(home, func() error { return home.writeFile(name, body) })
+}
 
 // Working returns the directories that are not lost.
 func (s *Set) Working() (paths []string) {
@@ -306,11 +358,14 @@ func (s *Set) Working() (paths []string) {
 	return paths
 }
 
-// Close releases the directories.
-func (s *Set) Close() error {
+// Close releases the directories, except those on which a write may still be under way: the given
+// ones, and those that hang. They stay locked until the process ends.
+func (s *Set) Close(busy ...*Disk) error {
 	var errs []error
 	for _, d := range s.working() {
-		errs = append(errs, d.unlock())
+		if d.HungFor() == 0 && !slices.Contains(busy, d) {
+			errs = append(errs, d.unlock())
+		}
 	}
 	return errors.Join(errs...)
 }

@@ -10,7 +10,11 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+	"time"
 )
+
+// patient are the options of the tests in which no disk hangs.
+var patient = Options{HungAfter: time.Minute}
 
 func check(t *testing.T, err error) {
 	t.Helper()
@@ -37,7 +41,7 @@ func TestIdentityFile(t *testing.T) {
 `
 	path := filepath.Join(dir, IdentityName)
 	check(t, os.WriteFile(path, []byte(strings.Replace(golden, ": 2", ": 1", 1)), 0o600))
-	s, err := Open([]string{dir}, "a")
+	s, err := Open([]string{dir}, "a", patient)
 	if err != nil || s.Inc != 0xabc01 || s.Cluster != 0xc1001 || s.Shards() != 1 {
 		t.Fatalf("%+v, %v", s, err)
 	}
@@ -56,7 +60,7 @@ func TestIdentityFile(t *testing.T) {
 		"empty":     "",
 	} {
 		check(t, os.WriteFile(path, []byte(bad), 0o600))
-		if s, err := Open([]string{dir}, "a"); err == nil {
+		if s, err := Open([]string{dir}, "a", patient); err == nil {
 			check(t, s.Close())
 			t.Errorf("%s: opened", name)
 		} else if !strings.Contains(err.Error(), path) {
@@ -75,7 +79,7 @@ func TestLayoutFile(t *testing.T) {
 	for dir, text := range map[string]string{a: fmt.Sprintf(golden, "a", "r5"), b: fmt.Sprintf(golden, "b", "r4")} {
 		check(t, errors.Join(os.Mkdir(dir, 0o755), os.WriteFile(filepath.Join(dir, IdentityName), []byte(text), 0o600)))
 	}
-	s, err := Open([]string{a, b}, "n")
+	s, err := Open([]string{a, b}, "n", patient)
 	check(t, err)
 	if !slices.Equal(s.rec.Losses, []uint32{0, 7}) || s.placed()[0].Path != b || s.placed()[1].Path != a {
 		t.Errorf("losses %v, %+v", s.rec.Losses, s.States())
@@ -118,7 +122,7 @@ func boot(t *testing.T, s *Set, shards int) string {
 // run starts and stops a node, and checks the result of boot.
 func run(t *testing.T, want string, shards int, dirs ...string) (states map[string]State) {
 	t.Helper()
-	s, err := Open(dirs, "n")
+	s, err := Open(dirs, "n", patient)
 	check(t, err)
 	if got := boot(t, s, shards); got != want {
 		t.Fatalf("the shards are on %q, want %q", got, want)
@@ -133,7 +137,7 @@ func run(t *testing.T, want string, shards int, dirs ...string) (states map[stri
 
 func refused(t *testing.T, want string, dirs ...string) {
 	t.Helper()
-	if s, err := Open(dirs, "n"); err == nil {
+	if s, err := Open(dirs, "n", patient); err == nil {
 		check(t, s.Close())
 		t.Errorf("opened, want an error with %q", want)
 	} else if !strings.Contains(err.Error(), want) {
@@ -147,7 +151,7 @@ func TestOrderAndPathsDoNotMatter(t *testing.T) {
 	run(t, "a b a b", 4, b, a)
 	check(t, os.Rename(a, c))
 	run(t, "c b c b", 4, b, c)
-	s, err := Open([]string{b, c}, "n")
+	s, err := Open([]string{b, c}, "n", patient)
 	if check(t, err); s.Home != c {
 		t.Errorf("the home is %s", s.Home)
 	}
@@ -188,7 +192,7 @@ func TestEmptyDiskAndItsPredecessor(t *testing.T) {
 
 func TestBareMountPointStaysEmpty(t *testing.T) {
 	a, b, c := newDirs(t)
-	s, err := Open([]string{a, b}, "n")
+	s, err := Open([]string{a, b}, "n", patient)
 	check(t, err)
 	s.disks[1].Mount = b
 	boot(t, s, 2)
@@ -213,7 +217,7 @@ func TestOlderCopyOfEitherDisk(t *testing.T) {
 		run(t, "a b", 2, a, b)
 		check(t, errors.Join(os.RemoveAll(dir), os.Rename(c, dir)))
 		// A crash after the first round has made the copy look recent must not hide the loss.
-		s, err := Open([]string{a, b}, "n")
+		s, err := Open([]string{a, b}, "n", patient)
 		check(t, err)
 		check(t, errors.Join(s.write(), s.Close()))
 		run(t, want, 2, a, b)
@@ -252,7 +256,7 @@ func TestWrongDirectories(t *testing.T) {
 	refused(t, "are the same", a, c, c)
 	check(t, os.Symlink(a, a+"-link"))
 	refused(t, "are the same", a, a+"-link")
-	other, err := Open([]string{c}, "other")
+	other, err := Open([]string{c}, "other", patient)
 	check(t, err)
 	boot(t, other, 1)
 	refused(t, "in use by another process", a, c)
@@ -266,7 +270,7 @@ func TestWrongDirectories(t *testing.T) {
 
 func TestOnlyAFailedDeviceIsLost(t *testing.T) {
 	a, b, _ := newDirs(t)
-	s, err := Open([]string{a, b}, "n")
+	s, err := Open([]string{a, b}, "n", patient)
 	check(t, err)
 	boot(t, s, 2)
 	for _, err := range []error{syscall.EMFILE, syscall.ENOSPC, os.ErrNotExist, errors.New("a bug")} {
@@ -286,7 +290,7 @@ func TestOnlyAFailedDeviceIsLost(t *testing.T) {
 
 // crashAt boots, and stops at a step. It reports whether there was such a step.
 func crashAt(t *testing.T, step, shards int, dirs ...string) (crashed bool) {
-	s, err := Open(dirs, "n")
+	s, err := Open(dirs, "n", patient)
 	check(t, err)
 	s.step = func() {
 		if step--; step < 0 {

@@ -16,6 +16,7 @@ import (
 	"sync/atomic"
 
 	"github.com/btrlog/btrlog/internal/auth/seal"
+	"github.com/btrlog/btrlog/internal/base/timelimit"
 	"github.com/btrlog/btrlog/internal/meta/identity"
 	"github.com/btrlog/btrlog/internal/protocol"
 	"github.com/btrlog/btrlog/lst/vfs"
@@ -94,6 +95,10 @@ type Disk struct {
 
 	unlock func() error
 	lost   atomic.Pointer[error]
+
+	calls   timelimit.Calls
+	full    atomic.Bool // the latest probe found no space
+	lagging bool        // it has not taken the latest round; guarded by Set.mu
 }
 
 // Lost returns why the node no longer uses the disk, or nil.

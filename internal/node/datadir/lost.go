@@ -53,9 +53,13 @@ type State struct {
 	Mount string `json:"mount,omitempty"`
 	// Kept lists the older stores in it. The node does not use them, and the operator deletes them.
 	Kept []string `json:"kept,omitempty"`
+	// HungForMS, if not zero, is how long the disk has not answered. Full means that its file
+	// system has no space left. The disk stays in use in both cases.
+	HungForMS int64 `json:"hung_for_ms,omitempty"`
+	Full      bool  `json:"full,omitempty"`
 }
 
-// States describes all directories. It does not wait for any disk.
+// States describes all directories, beginning with those of Disks. It does not wait for any disk.
 func (s *Set) States() (states []State) {
 	for _, d := range s.disks {
 		st := State{Dir: d.Path, Condition: InUse, Mount: d.Mount, Kept: d.kept}
@@ -66,6 +70,9 @@ func (s *Set) States() (states []State) {
 		}
 		if err := d.Lost(); err != nil {
 			st.Condition, st.Why, st.Kept = Lost, strings.TrimPrefix(firstLine(err), "node: "), nil
+		} else {
+			st.HungForMS = d.HungFor().Milliseconds()
+			st.Full = d.Full()
 		}
 		states = append(states, st)
 	}

@@ -97,9 +97,14 @@ func count(places []*Disk, d *Disk) (n int) {
 	return n
 }
 
-// emptiest returns the first of the working disks with the fewest of the given shards.
+// emptiest returns the first of the working disks with the fewest of the given shards. It chooses
+// one that is full or hangs only if all are in trouble.
 func (s *Set) emptiest(places []*Disk) *Disk {
-	return slices.MinFunc(s.working(), func(a, b *Disk) int { return count(places, a) - count(places, b) })
+	candidates := slices.DeleteFunc(s.working(), (*Disk).inTrouble)
+	if len(candidates) == 0 {
+		candidates = s.working()
+	}
+	return slices.MinFunc(candidates, func(a, b *Disk) int { return count(places, a) - count(places, b) })
 }
 
 // Arrange gives each shard a disk, and spreads the active ones, which accept new logs, evenly. It

@@ -30,7 +30,8 @@ var (
 	mOverloaded = counter("btrlog_node_overloaded_total", "requests",
 		"Requests that were refused because a queue was full. Refusals because of a quota are not counted.", "shard")
 
-	alertDescs = []*ours.Desc{mPeerDown, mSkew, mLatchedAge, mArchiveFailing, mAvailable, mOverloaded, mDiskLost}
+	alertDescs = []*ours.Desc{mPeerDown, mSkew, mLatchedAge, mArchiveFailing, mAvailable, mOverloaded, mDiskLost,
+		mDiskHung}
 )
 
 const (

@@ -25,6 +25,7 @@ func (s *Status) Answer() *survey.Answer {
 	for i := range s.Detail {
 		d := &s.Detail[i]
 		a.Incomplete, a.Other.Full = a.Incomplete || d.Problem != "", a.Other.Full || d.Core.Full
+		a.Stalled = a.Stalled || d.Stalled
 		if d.Forgetful {
 			a.Other.DoubtFrom = 1
 		}
@@ -113,10 +114,16 @@ func (l *LogStatus) copy(full, old bool) survey.Copy {
 	if old {
 		c.FencedFor = time.Duration(l.IdleMS) * time.Millisecond
 	}
-	for text := range strings.FieldsSeq(l.Peers) {
-		c.Peers = append(c.Peers, parseIncarnation(text))
-	}
+	c.Peers = l.Members()
 	return c
+}
+
+// Members returns the incarnations in Peers.
+func (l *LogStatus) Members() (members []protocol.Incarnation) {
+	for text := range strings.FieldsSeq(l.Peers) {
+		members = append(members, parseIncarnation(text))
+	}
+	return members
 }
 
 func (l *LogStatus) report(full bool) protection.Report {

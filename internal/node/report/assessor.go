@@ -127,6 +127,13 @@ func (a *assessor) noteLogs(s logSigns) {
 	a.logs = s
 }
 
+// HasDamagedLogs reports whether the node's latest view of its logs has found a damaged one.
+func (rep *Reporter) HasDamagedLogs() bool {
+	rep.assessor.mu.Lock()
+	defer rep.assessor.mu.Unlock()
+	return rep.assessor.logs.damaged
+}
+
 // renewSigns digests what is wrong with this node.
 func (rep *Reporter) renewSigns() {
 	v, a := rep.host.Snapshot(Readiness), &rep.assessor

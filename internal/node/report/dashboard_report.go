@@ -95,7 +95,7 @@ func (t *Shard) rank(id protocol.LogID, now protocol.Time) {
 	}
 	living, up := r.living, 0
 	for _, p := range g.Peers {
-		if down, _ := living.Down(p); !down {
+		if !living.DownFor(p, id) {
 			up++
 		}
 	}

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/btrlog/btrlog/internal/node/datadir"
 	"github.com/btrlog/btrlog/internal/ops/doctor"
@@ -13,10 +14,14 @@ import (
 var mDiskLost = gauge("btrlog_node_disk_lost", "1", "1 if the data directory has failed or is not mounted, "+
 	"and the node goes on without it; otherwise 0.", "dir")
 
+var mDiskHung = gauge("btrlog_node_disk_hung", "1", "1 while the disk of the data directory does not answer, "+
+	"so that its shards are stalled; otherwise 0.", "dir")
+
 func addDiskMetrics(l *ours.List, disks []datadir.State) {
 	for _, d := range disks {
 		if works(d) {
 			l.Add(mDiskLost, 0, d.Dir)
+			l.Add(mDiskHung, truth(d.HungForMS > 0), d.Dir)
 		} else if d.Condition == datadir.Lost {
 			l.Add(mDiskLost, 1, d.Dir)
 		}
@@ -25,6 +30,56 @@ func addDiskMetrics(l *ours.List, disks []datadir.State) {
 
 func works(d datadir.State) bool {
 	return d.Condition == datadir.InUse || d.Condition == datadir.Replaced
+}
+
+// allHang reports whether the node has disks, and every one that is in use hangs.
+func allHang(disks []datadir.State) bool {
+	answers := func(d datadir.State) bool { return works(d) && d.HungForMS == 0 }
+	return len(disks) > 0 && !slices.ContainsFunc(disks, answers)
+}
+
+func describeHang(d datadir.State) string {
+	hung := time.Duration(d.HungForMS) * time.Millisecond
+	return fmt.Sprintf("the disk of %s has not answered for %v, so its shards wait", d.Dir, hung.Round(time.Second))
+}
+
+// hungDisks returns a problem for each disk that hangs.
+func hungDisks(disks []datadir.State) (ps []Problem) {
+	for _, d := range disks {
+		if d.HungForMS > 0 {
+			ps = append(ps, Problem{Part: "disk", Kind: DiskHung, Detail: describeHang(d)})
+		}
+	}
+	return ps
+}
+
+func describeFull(d datadir.State) string {
+	return fmt.Sprintf("the disk of %s is full; it keeps and serves its records", d.Dir)
+}
+
+// fullDisks returns a problem for each disk without space, and for each shard that waits for some.
+func fullDisks(v *Snapshot) (ps []Problem) {
+	for i, s := range v.Shards {
+		if s.Storeless {
+			ps = append(ps, Problem{Part: fmt.Sprintf("shard %d", i), Kind: DiskFull, Detail: storeless})
+		}
+	}
+	for _, d := range v.Disks {
+		if d.Full {
+			ps = append(ps, Problem{Part: "disk", Kind: DiskFull, Detail: describeFull(d)})
+		}
+	}
+	return ps
+}
+
+const storeless = "it has lost its store, and no other disk has space for a new one"
+
+// stallOf says why a shard is stalled.
+func stallOf(s *ShardSnapshot) string {
+	if s.Storeless {
+		return storeless
+	}
+	return "the disk of " + s.Dir + " hangs"
 }
 
 // lostDisks names the lost disks, each with the reason.
@@ -59,6 +114,12 @@ func JudgeDisks(disks []datadir.State) (findings []doctor.Finding) {
 		}
 		if !works(d) {
 			continue
+		}
+		if d.HungForMS > 0 {
+			add(doctor.Problem, runbook, "%s", describeHang(d))
+		}
+		if d.Full {
+			add(doctor.Problem, "follow docs/runbooks/disk-full.md", "%s", describeFull(d))
 		}
 		if len(d.Shards) == 0 {
 			add(doctor.Warning, "give the node at least one shard for each disk", "%s holds no shard", d.Dir)

@@ -38,6 +38,10 @@ const (
 	Starting        ProblemKind = "starting"          // not ready: recovering, or waiting for the object store
 	Stopping        ProblemKind = "stopping"          // not ready
 	DiskReserveOnly ProblemKind = "disk_reserve_only" // not ready: out of disk space, so appends are refused
+	// DiskHung and DiskFull mean that the node is not ready, although it serves the shards of its
+	// other disks. If all its disks hang, it is not healthy either.
+	DiskHung ProblemKind = "disk_hung"
+	DiskFull ProblemKind = "disk_full"
 	// StoreLost means that the node is not ready because the store does not belong to its cluster.
 	StoreLost        ProblemKind = "object_store_lost"
 	StoreUnreachable ProblemKind = "object_store_unreachable" // not ready: no answer for Config.StoreGrace
@@ -50,13 +54,15 @@ const (
 	CredentialsRevoked ProblemKind = "credentials_revoked"
 )
 
-// StuckAfter is how long one turn may take before the shard counts as stuck.
+// StuckAfter is how long one turn may take before the shard counts as stuck, by default.
 const StuckAfter = 10 * time.Second
 
 // Unhealthy lists the problems that require a restart. It takes none of the node's locks.
 func (rep *Reporter) Unhealthy() []Problem { return unhealthy(rep.host.Snapshot(Vitals)) }
 
 func unhealthy(v *Snapshot) (ps []Problem) {
+	// While one disk works, a restart would only cost the logs on that disk their node too.
+	helpless := allHang(v.Disks) && !v.Stopping
 	for i, t := range v.Shards {
 		part := fmt.Sprintf("shard %d", i)
 		switch err := t.Latched; {
@@ -64,12 +70,15 @@ func unhealthy(v *Snapshot) (ps []Problem) {
 			ps = append(ps, Problem{part, StoreLatched, err.Error()})
 		case !t.Alive && !v.Stopping:
 			ps = append(ps, Problem{part, ShardDead, part + " does not run"})
-		case t.Silent > StuckAfter && !v.Stopping:
+		case t.StuckFor > 0 && !t.Storeless && helpless:
 			ps = append(ps, Problem{
-				part, ShardStuck, fmt.Sprintf("%s has been in one write for %v; its disk may hang",
-					part, t.Silent.Round(time.Second)),
+				part, ShardStuck, fmt.Sprintf("%s has been in one write to %s for %v; its disk may hang",
+					part, t.Dir, t.StuckFor.Round(time.Second)),
 			})
 		}
+	}
+	if helpless && len(ps) == 0 {
+		return hungDisks(v.Disks)
 	}
 	return ps
 }
@@ -85,6 +94,10 @@ func (rep *Reporter) unready(v *Snapshot) (ps []Problem) {
 		ps = append(ps, Problem{"node", Stopping, "the node is stopping"})
 	}
 	ps = append(ps, unhealthy(v)...)
+	if !allHang(v.Disks) {
+		ps = append(ps, hungDisks(v.Disks)...)
+	}
+	ps = append(ps, fullDisks(v)...)
 	if err := v.Credentials; err != nil {
 		kind := CredentialsExpired
 		if r := (*auth.Refusal)(nil); errors.As(err, &r) && r.Reason == auth.Revoked {

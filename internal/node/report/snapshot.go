@@ -41,6 +41,7 @@ type Snapshot struct {
 	Address     string
 	Living      *protocol.Living
 	Shards      []ShardSnapshot
+	Disks       []datadir.State
 
 	// Readiness; always
 
@@ -69,7 +70,6 @@ type Snapshot struct {
 
 	Identity                                    Identity
 	ShardDiskBudget, ShardCache                 int64 // in bytes, for each shard
-	Disks                                       []datadir.State
 	Flush                                       FlushStatus
 	FlushWaiting                                int64 // jobs that wait for a worker
 	Pack                                        PackStatus
@@ -92,9 +92,13 @@ func (v *Snapshot) Serving() bool { return v.Phase == "" }
 type ShardSnapshot struct {
 	// Vitals
 
-	Latched error         // why its store has failed for good
-	Alive   bool          // its goroutine runs
-	Silent  time.Duration // the time since its last turn began
+	Latched error  // why its store has failed for good
+	Alive   bool   // its goroutine runs
+	Dir     string // its data directory
+	// StuckFor, if not zero, is how long its goroutine has been unable to serve. Stalled means that
+	// it is stuck, or that its disk hangs. Storeless means that it waits for space for a new store.
+	StuckFor           time.Duration
+	Stalled, Storeless bool
 
 	// Everything
 

@@ -87,6 +87,8 @@ type ShardStatus struct {
 	Logs     []LogStatus  `json:"logs"`
 	// Forgetful means that the shard's disk has lost data, perhaps whole logs.
 	Forgetful bool `json:"forgetful,omitempty"`
+	// Stalled means that the shard's disk hangs, or that it waits for a store. Problem says which.
+	Stalled bool `json:"stalled,omitempty"`
 	// MoreLogs is the HTTP path of the next page of logs, if there is one.
 	MoreLogs string `json:"more_logs,omitempty"`
 
@@ -165,6 +167,12 @@ type LogStatus struct {
 	id       protocol.LogID
 	peers    []protocol.Incarnation
 	flushAge uint32 // in milliseconds
+}
+
+// InDoubt reports whether the node has lost data, and cannot tell where the log ends (D1).
+func (l *LogStatus) InDoubt() bool {
+	beyondEnd := func(r protocol.Range) bool { return r.To > max(l.Committed, l.Highest, l.ArchivedThrough) }
+	return l.DoubtFrom != 0 || slices.ContainsFunc(l.Damaged, beyondEnd)
 }
 
 // status returns the shard's status without the logs, which logWalk adds. It runs on the shard's
@@ -266,6 +274,12 @@ func (rep *Reporter) status(q statusQuery) Status {
 	}
 	answers := make([]chan ShardStatus, len(rep.shards))
 	for i, t := range rep.shards {
+		if i < len(v.Shards) && v.Shards[i].Stalled {
+			// An idle shard would answer, but its copies must not count.
+			answers[i] = make(chan ShardStatus, 1)
+			answers[i] <- ShardStatus{Shard: i, Problem: stallOf(&v.Shards[i]), Stalled: true}
+			continue
+		}
 		answers[i] = t.ask(q)
 	}
 	timeout := time.After(statusTimeout)
@@ -310,7 +324,7 @@ func (t *Shard) ask(q statusQuery) chan ShardStatus {
 }
 
 func (t *Shard) failStatus(c chan<- ShardStatus) {
-	c <- ShardStatus{Shard: t.index, Problem: "the shard has stopped"}
+	c <- ShardStatus{Shard: t.index, Problem: "the shard has stopped or hangs"}
 }
 
 // encodedStatus briefly caches the reply of StatusPath if a shard has many logs. The shard's own

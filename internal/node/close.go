@@ -1,0 +1,128 @@
+package node
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/btrlog/btrlog/internal/cluster/events"
+	"github.com/btrlog/btrlog/internal/node/datadir"
+)
+
+// closeTimeout bounds how long Close waits for HTTP clients.
+const closeTimeout = 5 * time.Second
+
+// Close stops receiving, finishes the batches in progress and closes the stores. Queued requests
+// get an error or no reply. Acknowledged records are preserved.
+//
+// Close does not wait for a disk that hangs, and returns an error that names it. The kernel keeps
+// the process until that disk answers, so Close releases all ports and the other directories. A new
+// process can then take over.
+func (n *Node) Close() error {
+	n.closing.Do(func() { n.closed = n.close() })
+	return n.closed
+}
+
+func (n *Node) close() error {
+	close(n.done)
+	n.stopBalancing()
+	for _, t := range n.threads {
+		t.stop()
+	}
+	for _, t := range n.threads {
+		n.awaitUnlessHung(t.ended, t.store.Load().Disk)
+	}
+	n.stop()
+	ctx, cancel := context.WithTimeout(context.Background(), closeTimeout)
+	defer cancel()
+	serverErr := n.server.Shutdown(ctx)
+	if errors.Is(serverErr, context.DeadlineExceeded) {
+		serverErr = n.server.Close() // clients that read slowly are cut off
+	}
+	n.finishUnlessHung(func() {
+		n.background.Wait()
+		n.flusher.wg.Wait()
+		n.repairer.wg.Wait()
+		n.collector.wg.Wait()
+		n.watcher.wg.Wait()
+	})
+	n.relay.Close()
+	n.Record(events.Event{Kind: events.NodeStopped, Node: string(n.cfg.ID), Reason: "it was shut down"})
+	return errors.Join(serverErr, n.closeFiles())
+}
+
+// closeFiles closes the stores and the node's own files, and releases the directories.
+func (n *Node) closeFiles() error {
+	errs := make([]error, len(n.threads))
+	closed := make([]chan struct{}, len(n.threads))
+	for i, t := range n.threads {
+		closed[i] = make(chan struct{})
+		go func() {
+			defer close(closed[i])
+			<-t.ended
+			errs[i] = t.core.Close()
+		}()
+	}
+	var failures []error
+	var ownErr error
+	closeOwn := func() {
+		n.reporter.SaveEvents()
+		ownErr = n.security.close()
+	}
+	if n.finishUnlessHung(closeOwn) {
+		failures = append(failures, ownErr)
+	}
+	var busy []*datadir.Disk
+	for i, t := range n.threads {
+		store := t.store.Load()
+		switch {
+		case store.Disk.Lost() != nil: // its errors are known, and it may hang unnoticed
+		case n.awaitUnlessHung(closed[i], store.Disk):
+			failures = append(failures, errs[i])
+		default:
+			_ = t.socket.Close() // only to free its port; the thread may have done so already
+			busy = append(busy, store.Disk)
+			failures = append(failures, fmt.Errorf("node: %s was not closed, because its disk hangs. Nothing is "+
+				"lost; the next start recovers it", store.Dir))
+		}
+	}
+	n.stopWatchingDisks()
+	if len(busy) > 0 {
+		go func() {
+			for _, c := range closed {
+				<-c
+			}
+			_ = n.dir.Close() // nobody is left to tell
+		}()
+	}
+	return errors.Join(append(failures, n.dir.Close(busy...))...)
+}
+
+// finishUnlessHung calls f, which may need any disk, and reports whether it has returned.
+func (n *Node) finishUnlessHung(f func()) bool {
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		f()
+	}()
+	return n.awaitUnlessHung(done, n.dir.Disks()...)
+}
+
+// awaitUnlessHung waits for done, and reports whether it was closed. It gives up if one of the
+// disks hangs, but not before the work on the other disks has had a moment to end.
+func (n *Node) awaitUnlessHung(done <-chan struct{}, disks ...*datadir.Disk) bool {
+	checks := time.NewTicker(time.Second)
+	defer checks.Stop()
+	for {
+		select {
+		case <-done:
+			return true
+		case <-checks.C:
+		}
+		if slices.ContainsFunc(disks, func(d *datadir.Disk) bool { return n.hungFor(d) > 0 }) {
+			return false
+		}
+	}
+}

@@ -1,0 +1,86 @@
+package node
+
+import (
+	"context"
+
+	"github.com/btrlog/btrlog/internal/node/datadir"
+	"github.com/btrlog/btrlog/internal/shard/archiver/work"
+)
+
+// crew archives the shards of one disk, with its own queue, workers and packer. They all read that
+// disk and wait for its shards. If the disks shared them, one that hangs would soon hold them all.
+type crew struct {
+	jobs chan job
+	// wake asks the packer for a round soon. hurry starts one at once, so that a full shard can
+	// drop the archived records.
+	wake, hurry chan struct{}
+}
+
+// newCrews returns a crew for each disk.
+func newCrews(disks []*datadir.Disk) map[*datadir.Disk]*crew {
+	crews := map[*datadir.Disk]*crew{}
+	for _, d := range disks {
+		crews[d] = &crew{
+			jobs:  make(chan job, maxJobs),
+			wake:  make(chan struct{}, 1),
+			hurry: make(chan struct{}, 1),
+		}
+	}
+	return crews
+}
+
+// signal wakes whoever waits at c, which must be buffered. It never blocks.
+func signal(c chan<- struct{}) {
+	select {
+	case c <- struct{}{}:
+	default:
+	}
+}
+
+// startArchiving starts the goroutines of all crews. They end with ctx.
+func (n *Node) startArchiving(ctx context.Context) {
+	f := &n.flusher
+	f.wg.Go(func() { n.askForTails(ctx) })
+	for _, c := range n.crews {
+		worker := n.newWorker(c)
+		for range n.cfg.FlushWorkers {
+			f.wg.Go(func() { n.flushLoop(ctx, c, worker) })
+		}
+		if n.packing() {
+			f.wg.Go(func() { n.packLoop(ctx, c, worker) })
+		}
+	}
+}
+
+// flushLoop carries out a crew's jobs until ctx ends.
+func (n *Node) flushLoop(ctx context.Context, c *crew, w *work.Worker) {
+	lowerPriority()
+	f := &n.flusher
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case j := <-c.jobs:
+			f.running.Add(1)
+			var r work.Result
+			n.atFittingPriority(func() {
+				objects, err := w.Do(ctx, j.Job, j.view)
+				r = work.ResultOfJob(&j.Job, objects, err)
+			})
+			f.running.Add(-1)
+			f.note(n, &r)
+			j.thread.notify(workReport{Report: r.Report})
+		}
+	}
+}
+
+// waitingJobs returns the number of jobs that wait for a worker.
+func (n *Node) waitingJobs() (jobs int64) {
+	for _, c := range n.crews {
+		jobs += int64(len(c.jobs))
+	}
+	return jobs
+}
+
+// crew returns the crew of the disk that has the thread's store now.
+func (t *thread) crew() *crew { return t.store.Load().crew }
