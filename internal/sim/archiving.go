@@ -157,9 +157,11 @@ func (n *node) tick() {
 func (n *node) listen() *protocol.Living {
 	w := n.world
 	for _, o := range w.nodes {
-		if o != n && o.state == nodeUp && !o.hung && !w.net.isBlocked(n.endpoint, o.endpoint) &&
+		replies, stalled := o.heartbeat()
+		if o != n && o.state == nodeUp && replies && !w.net.isBlocked(n.endpoint, o.endpoint) &&
 			!w.net.isBlocked(o.endpoint, n.endpoint) {
 			n.detector.Heard(o.inc, w.now)
+			n.detector.HeardOfStalls(o.inc, stalled)
 		}
 	}
 	return n.detector.Living(w.now)

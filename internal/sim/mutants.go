@@ -80,6 +80,15 @@ type Mutant struct {
 	// AckNeighbour credits all acks in a shared packet to the log named in the packet's first
 	// message (P9).
 	AckNeighbour bool
+	// BelieveRefusals takes a create that was refused with 412 for proof that the object exists.
+	BelieveRefusals bool
+	// HideStalls leaves the logs of a hung disk out of a node's heartbeats (P12).
+	HideStalls bool
+	// FullIsLost gives up the store on a full disk when the node starts (DK4).
+	FullIsLost bool
+	// LeaveInDoubt never opens a log to end a node's doubt (D3). CountDoubters hides such a doubt
+	// from the margins.
+	LeaveInDoubt, CountDoubters bool
 }
 
 // mutants returns all mutants.
@@ -107,6 +116,15 @@ func mutants() []Mutant {
 	return []Mutant{
 		{Name: "status-by-highest", Breaks: "status: a node counts as a copy of all records up to its highest",
 			StatusByHighest: true},
+		{Name: "status-counts-doubters", Breaks: "status: a node counts although it cannot tell where the log ends",
+			CountDoubters: true, focus: diskWorld},
+		{Name: "leave-in-doubt", Breaks: "D3, P16: nobody opens an idle log that a lost disk has left in doubt",
+			LeaveInDoubt: true, focus: diskWorld},
+		{Name: "hide-stalls", Breaks: "P12: the logs of a hung disk get no failure snapshot while their node answers",
+			HideStalls: true, focus: diskWorld},
+		{Name: "full-is-lost", Breaks: "DK4: a node gives up a disk that is full", FullIsLost: true, focus: diskWorld},
+		{Name: "believe-refusals", Breaks: "P13: a refused upload counts as archived, although nobody saw the object",
+			BelieveRefusals: true, focus: refusingStores},
 		{Name: "health-from-survivors", Breaks: "health: a log vanishes with its last node",
 			FromSurvivors: true, focus: nightWorld},
 		{Name: "health-by-former-members", Breaks: "health: a log is judged by nodes that it has left",

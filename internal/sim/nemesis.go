@@ -163,6 +163,8 @@ func (w *world) fault(name string) {
 		w.trade(n, w.nodes[w.faultRand.IntN(len(w.nodes))])
 	case "noStore":
 		n.noStore = w.now + length
+	case "refuse", "stallReplies":
+		w.beginPolicy(name, n, length)
 	case "restart":
 		if n.state == nodeUp && !n.busy {
 			n.restart()

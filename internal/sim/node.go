@@ -161,12 +161,14 @@ func (n *node) boot() {
 		n.id, n.inc, report.ReplayedRecords, report.CutBytes, report.CutReason)
 	n.core, n.state, n.busy, n.formatted, n.loss = core, nodeUp, false, true, core.Loss()
 	n.checkDamage(&report)
-	w.net.hosts[n.endpoint] = n.receive
+	w.net.hosts[n.endpoint] = n.deliver
 	n.serve()
 	if n.second != nil {
 		n.second.state = nodeUp
 		n.second.checkDamage(&lst.RecoveryReport{})
 		n.second.serve()
+	}
+	if w.params.handovers {
 		n.balancer = w.spawn(string(n.id)+" balancer", n.balance)
 	}
 }
@@ -209,6 +211,8 @@ func (n *node) stop() {
 	}
 	if n.balancer != nil {
 		n.balancer.kill()
+	}
+	if n.second != nil && n.second.core != nil {
 		n.second.stop()
 	}
 	n.balancer, n.frozen, n.held, n.written = nil, 0, nil, nil
@@ -603,9 +607,9 @@ func (n *node) runs(p *proc) bool {
 		(p == n.collector || p == n.repairer || p == n.packer || slices.Contains(n.workers, p))
 }
 
-// sharding is the part of a node that matters in worlds with handovers. There, a second node value
-// is the other shard of the same process, on the same disk. Faults hit the first, which takes the
-// second with it. Only the first one's store is ever damaged.
+// sharding is the part of a node that matters in worlds with handovers or several disks. There, a
+// second node value is the other shard of the same process, in the same file system. Faults hit the
+// first, which takes the second with it. Only the first one's store is ever damaged.
 type sharding struct {
 	first, second *node // second is nil in other worlds, and in the second shard itself
 	owners        map[protocol.LogID]int
@@ -616,7 +620,7 @@ type sharding struct {
 }
 
 func (n *node) makeShards() {
-	if n.first = n; n.world.params.handovers {
+	if n.first = n; n.world.params.handovers || n.world.params.disks {
 		n.second = &node{world: n.world, id: n.id, endpoint: n.endpoint, sharding: sharding{first: n},
 			rng: derive(n.world.params.seed, string(n.id)+" second")}
 	}

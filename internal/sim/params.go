@@ -74,6 +74,7 @@ type params struct {
 	crowded      bool          // many logs share small disks (crowd.go)
 	eagerMoves   bool          // a writer appends while it moves its log
 	night        bool          // faults last, and the health assessment is judged (night.go)
+	disks        bool          // nodes have two disks, which hang, fill up and vanish (disks.go)
 	slowStore    bool          // the object store of a calm world is slow
 	disasters    int           // how often a log may lose more disks than it tolerates
 	entries      int           // length above which an epoch history is shortened
@@ -144,6 +145,9 @@ func draw(seed uint64) *params {
 	}
 	if seed%17 == 13 && seed > 60 {
 		return nightWorld.draw(seed)
+	}
+	if seed%29 == 7 && seed > plainSeeds {
+		return diskWorld.draw(seed)
 	}
 	r := derive(seed, "params")
 	p := &params{seed: seed, eagerMoves: seed%2 == 0 && seed > 60}
@@ -256,6 +260,10 @@ func draw(seed uint64) *params {
 	if r := derive(seed, "replies of the store"); !p.calm && r.IntN(3) == 0 {
 		p.drawReplies(r)
 	}
+	// These remainders avoid the seeds that once found a bug, so that those keep their worlds.
+	if !p.calm && seed > plainSeeds && slices.Contains([]uint64{0, 2, 5, 9, 14, 18, 30, 37}, seed%41) {
+		p.faults = append(p.faults, policyFaults...)
+	}
 	p.holds = (p.trims || p.keepFor > 0 || p.keepBytes > 0) && p.logs <= 3 && derive(seed, "holds").IntN(4) == 0
 	return p
 }
@@ -364,6 +372,9 @@ func (p *params) String() string {
 	if p.night {
 		f += "; a night of lasting faults"
 	}
+	if p.disks {
+		f += "; two disks that hang, fill up and vanish"
+	}
 	if p.moveLoss > 0 {
 		f += fmt.Sprintf("; logs move under %.0f %% loss", 100*p.moveLoss)
 	}
@@ -428,30 +439,32 @@ type counters struct {
 	StatusChecks, StatusEqual                        int // comparisons with the truth: all, and calm ones
 	JudgedDown,
 	JudgedWell int // logs whose assessment was compared with the truth; see pager.go
-	DownDark, DownHung, DownWiped, DownFull          int // JudgedDown, by what was wrong
-	DownMoving, DownUnopened                         int
-	WellDegraded, WellMoved, WellStoreless           int // JudgedWell, by what was wrong
-	LostThenFound                                    int
-	Holds, HoldsExpired, TrimsHeld                   int
-	Trims, NoSpace, Restarts, OpenersKilled          int
-	RepairsCutShort, LeftBehind                      int
-	StoreRefusals                                    int
-	StoreDenials                                     int // error replies that a retry does not cure
-	ManyLogs                                         int // worlds with eight logs or more
-	Disasters, CalledGone, LossesAccepted            int
-	LostRanges, Skips, LossReads                     int
-	Expired, Collected, TrimmedReads, BroughtBack    int
-	HistoriesShortened, Unlisted                     int // Unlisted: archived records not yet in a listing
-	Rotten, ClockJumps, Stalls, GarbageRemoved       int
-	LogsDeleted, LateForDeleted                      int
-	Maintained, Reclaims, Resizes                    int // see maintenance.go
-	LogsLeft                                         int // by a node, after a move
-	MovesUnderLoss                                   int
-	RecordLookups, NotOnRecord                       int
-	Strays, StraysRefused                            int
-	Clones, TwinsRefused, TwinsEnded, BucketsEmptied int // see clones.go
-	Events                                           int
-	VirtualMS                                        int
+	DownDark, DownHung, DownWiped, DownFull             int // JudgedDown, by what was wrong
+	DownMoving, DownUnopened                            int
+	WellDegraded, WellMoved, WellStoreless              int // JudgedWell, by what was wrong
+	LostThenFound                                       int
+	Holds, HoldsExpired, TrimsHeld                      int
+	Trims, NoSpace, Restarts, OpenersKilled             int
+	RepairsCutShort, LeftBehind                         int
+	StoreRefusals                                       int
+	StoreDenials                                        int // error replies that a retry does not cure
+	Refusing, Stalling, PoliciesForOne                  int // see policies.go
+	DisksHung, DisksFilled, DisksVanished, DoubtsMended int // see disks.go
+	ManyLogs                                            int // worlds with eight logs or more
+	Disasters, CalledGone, LossesAccepted               int
+	LostRanges, Skips, LossReads                        int
+	Expired, Collected, TrimmedReads, BroughtBack       int
+	HistoriesShortened, Unlisted                        int // Unlisted: archived records not yet in a listing
+	Rotten, ClockJumps, Stalls, GarbageRemoved          int
+	LogsDeleted, LateForDeleted                         int
+	Maintained, Reclaims, Resizes                       int // see maintenance.go
+	LogsLeft                                            int // by a node, after a move
+	MovesUnderLoss                                      int
+	RecordLookups, NotOnRecord                          int
+	Strays, StraysRefused                               int
+	Clones, TwinsRefused, TwinsEnded, BucketsEmptied    int // see clones.go
+	Events                                              int
+	VirtualMS                                           int
 }
 
 func (c *counters) add(n *int) { *n++ }

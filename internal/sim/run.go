@@ -82,6 +82,9 @@ func runSeed(seed uint64, m Mutant, verbose bool) (o outcome) {
 	if w.params.night {
 		w.startNight()
 	}
+	if w.params.disks {
+		w.startDiskTrouble()
+	}
 	w.nemesis()
 	w.strays()
 	w.twins()

@@ -32,7 +32,7 @@ type statusCheck struct {
 // checks of those rules.
 func (w *world) checkStatus() {
 	s := &w.status
-	if w.steps < s.next || w.failure != nil || w.mutant.Name != "" && !w.mutant.StatusByHighest {
+	if w.steps < s.next || w.failure != nil || w.mutant.Name != "" && !w.mutant.breaksStatus() {
 		return
 	}
 	flying := func(s *node) bool { return s.core != nil && s.core.InFlight() > 0 }
@@ -81,15 +81,21 @@ func (n *node) report(log protocol.LogID, h protocol.History) protection.Report 
 	if n.world.mutant.StatusByHighest && s.Highest > s.ArchivedThrough {
 		r.Held = []protocol.Extent{{From: s.ArchivedThrough + 1, To: s.Highest, Label: h.Last().Epoch}}
 	}
+	if n.world.mutant.CountDoubters {
+		r.DoubtFrom = 0
+		r.Damaged = nil
+	}
 	return r
 }
+
+func (m *Mutant) breaksStatus() bool { return m.StatusByHighest || m.CountDoubters }
 
 func (w *world) compareStatus(l *simLog, in *protection.Log, lost protocol.LostRanges) {
 	got := protection.Assess(in)
 	archived := w.archivedThrough(l)
 	committed := max(w.check.log(l.id).acked, in.History.Last().Start-1, archived)
 	holders := map[protocol.LSN]uint{}
-	var living, accepting, intact uint
+	var living, accepting, intact, knowing uint
 	var knownArchived, knownCommitted protocol.LSN
 	unknown, damaged := 0, false
 	for i, m := range in.Members {
@@ -108,6 +114,9 @@ func (w *world) compareStatus(l *simLog, in *protection.Log, lost protocol.LostR
 			intact |= 1 << i
 		}
 		n := w.byID[protocol.NodeID(m.Node)]
+		if n.knowsEnd(l.id, got.Top) {
+			knowing |= 1 << i
+		}
 		n.eachCopy(l.id, archived, in.History, func(x protocol.LSN) { holders[x] |= 1 << i })
 	}
 	sets := map[uint]bool{}
@@ -120,7 +129,7 @@ func (w *world) compareStatus(l *simLog, in *protection.Log, lost protocol.LostR
 			}
 		}
 	}
-	data := marginOf(in.Members, living, func(left uint) bool {
+	data := marginWithout(in.Members, living, knowing, func(left uint) bool {
 		for s := range sets {
 			if s&left == 0 {
 				return false
@@ -128,7 +137,9 @@ func (w *world) compareStatus(l *simLog, in *protection.Log, lost protocol.LostR
 		}
 		return true
 	})
-	appends := marginOf(in.Members, living, func(left uint) bool { return bits.OnesCount(left&accepting) >= in.Qw })
+	appends := marginWithout(in.Members, living, knowing, func(left uint) bool {
+		return bits.OnesCount(left&accepting) >= in.Qw
+	})
 	calm := knownArchived == archived && knownCommitted == committed && got.Top == committed && unknown < in.Qw &&
 		!damaged
 	if w.counters.add(&w.counters.StatusChecks); calm && len(sets) > 0 {
@@ -165,6 +176,25 @@ func (n *node) eachCopy(log protocol.LogID, floor protocol.LSN, h protocol.Histo
 		}
 		return true
 	})
+}
+
+// knowsEnd reports whether the node would tell an open that the LSN after top is absent.
+func (n *node) knowsEnd(log protocol.LogID, top protocol.LSN) bool {
+	core := n.of(log).core
+	s, ok := core.Log(log)
+	if !ok {
+		return !n.core.Forgetful()
+	}
+	hidesEnd := func(r protocol.Range) bool { return r.From <= top+1 && top+1 <= r.To }
+	return !s.Unsure && s.Doubt == 0 && !slices.ContainsFunc(s.Damaged, hidesEnd)
+}
+
+// marginWithout is like marginOf, but no failure is allowed that relies on a member outside the set
+// "knowing". Such a member cannot help to open the log.
+func marginWithout(members []protection.Member, living, knowing uint, ok func(left uint) bool) protection.Margin {
+	without := marginOf(members, living, func(left uint) bool { return ok(left & knowing) })
+	without = protection.Margin{Nodes: max(without.Nodes, 0), Zones: max(without.Zones, 0)}
+	return marginOf(members, living, ok).Min(without)
 }
 
 // marginOf tries every set of failed members. It returns how many hosts, and how many zones, may

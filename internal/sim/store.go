@@ -29,6 +29,7 @@ type store struct {
 	slow     protocol.Time // end of the current slow phase
 	late     protocol.Time // every listing lags until this time
 	readOnly bool          // writes are refused
+	policies []policy      // the spells in force; see policies.go
 	healed   bool
 
 	clock  func() time.Time // provides the modification times of objects
@@ -110,10 +111,12 @@ func (t *store) latency() protocol.Time {
 
 // request runs the "apply" callback at the store and returns when the reply arrives. It takes no
 // time if ctx has no proc, as is the case for the checkers.
-func (t *store) request(ctx context.Context, op, key string, apply func(context.Context) error) error {
+func (t *store) request(
+	ctx context.Context, op, key string, apply func(context.Context, objstore.Store) error,
+) error {
 	p := procOf(ctx)
 	if p == nil {
-		return apply(ctx)
+		return apply(ctx, t.faulty)
 	}
 	if p.dead {
 		panic(killed{})
@@ -132,6 +135,7 @@ func (t *store) request(ctx context.Context, op, key string, apply func(context.
 	}
 	t.sched.after(t.latency()+stall(), func() {
 		t.counters.add(&t.counters.StoreRequests)
+		policy := t.policyFor(p)
 		if t.sched.now < t.down || t.cutOff(p) {
 			t.counters.add(&t.counters.StoreOutages)
 			err = &objstore.Error{Store: t.String(), Op: op, Key: key, Kind: objstore.ErrUnavailable}
@@ -144,14 +148,14 @@ func (t *store) request(ctx context.Context, op, key string, apply func(context.
 				t.killNode(p) // the request is lost with the node
 				return
 			}
-			if err = apply(context.Background()); errors.Is(err, objstore.ErrDenied) {
+			if err = apply(context.Background(), policy.store); errors.Is(err, objstore.ErrDenied) {
 				t.counters.add(&t.counters.StoreDenials)
 			}
 			if kill {
 				t.killNode(p)
 			}
 		}
-		t.sched.after(t.latency()+stall(), func() {
+		t.sched.after(t.latency()+stall()+policy.stall, func() {
 			done = true
 			p.wake()
 		})
@@ -167,9 +171,9 @@ func (t *store) Put(
 ) (objstore.Info, error) {
 	body = append([]byte(nil), body...)
 	var info objstore.Info
-	err := t.request(ctx, "put", key, func(ctx context.Context) (err error) {
+	err := t.request(ctx, "put", key, func(ctx context.Context, s objstore.Store) (err error) {
 		before := t.puts.applied
-		info, err = t.faulty.Put(ctx, key, body, meta, cond)
+		info, err = s.Put(ctx, key, body, meta, cond)
 		switch applied := t.puts.applied > before; {
 		case applied && errors.Is(err, objstore.ErrUnknown):
 			t.counters.add(&t.counters.AppliedButUnknown)
@@ -193,24 +197,24 @@ func (t *store) Put(
 func (t *store) Get(
 	ctx context.Context, key string, r objstore.Range,
 ) (rc io.ReadCloser, info objstore.Info, err error) {
-	err = t.request(ctx, "get", key, func(ctx context.Context) (err error) {
-		rc, info, err = t.faulty.Get(ctx, key, r)
+	err = t.request(ctx, "get", key, func(ctx context.Context, s objstore.Store) (err error) {
+		rc, info, err = s.Get(ctx, key, r)
 		return err
 	})
 	return rc, info, err
 }
 
 func (t *store) Head(ctx context.Context, key string) (info objstore.Info, err error) {
-	err = t.request(ctx, "head", key, func(ctx context.Context) (err error) {
-		info, err = t.faulty.Head(ctx, key)
+	err = t.request(ctx, "head", key, func(ctx context.Context, s objstore.Store) (err error) {
+		info, err = s.Head(ctx, key)
 		return err
 	})
 	return info, err
 }
 
 func (t *store) List(ctx context.Context, prefix, startAfter string, limit int) (page objstore.Page, err error) {
-	err = t.request(ctx, "list", prefix, func(ctx context.Context) (err error) {
-		page, err = t.faulty.List(ctx, prefix, startAfter, limit)
+	err = t.request(ctx, "list", prefix, func(ctx context.Context, s objstore.Store) (err error) {
+		page, err = s.List(ctx, prefix, startAfter, limit)
 		if err == nil && !t.healed && t.params.storeStale > 0 &&
 			(t.rng.Float64() < t.params.storeStale || t.sched.now < t.late) {
 			t.lag(&page)
@@ -236,7 +240,9 @@ func (t *store) lag(page *objstore.Page) {
 }
 
 func (t *store) Delete(ctx context.Context, key string) error {
-	return t.request(ctx, "delete", key, func(ctx context.Context) error { return t.faulty.Delete(ctx, key) })
+	return t.request(ctx, "delete", key, func(ctx context.Context, s objstore.Store) error {
+		return s.Delete(ctx, key)
+	})
 }
 
 func (t *store) String() string { return "mem://sim" }

@@ -42,7 +42,7 @@ type world struct {
 	ids       *rand.Rand // ids, nonces, salts
 	clients   endpoint   // the last endpoint assigned to a client
 	actors    []*client  // live clients that the nemesis may kill or pause
-	over      bool       // a crowded world or a night is ready to heal
+	over      bool       // a world with its own faults is ready to heal
 	healed    bool
 	opening   map[protocol.LogID]int // number of unfinished opens that hold a token
 	targets   map[*client]protocol.Ensemble
@@ -137,7 +137,7 @@ func newWorld(seed uint64, m Mutant, verbose bool) *world {
 	w.catalog = w.newCatalog()
 	w.store.puts.stored, w.store.puts.wrote, w.store.puts.removed = w.stored, w.wrote, w.removed
 	w.check.record = w.onRecord
-	if p.maintainers > 0 || p.night || p.holds { // they check the cluster's format level
+	if p.maintainers > 0 || p.night || p.holds || p.disks { // they check the cluster's format level
 		if _, err := w.newBareCatalog().Cluster(context.Background()); err != nil {
 			panic(fmt.Sprintf("founding a cluster on a healthy store: %v", err))
 		}
