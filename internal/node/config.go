@@ -152,8 +152,8 @@ type Config struct {
 	// copy of the data directory. Default 5 s.
 	IdentityCheckEvery time.Duration
 
-	// StartTimeout bounds the wait for the object store at startup. It applies separately to
-	// joining the cluster and to registering the node. Default 30 s.
+	// StartTimeout bounds the wait for the next answer of the object store at startup. It applies
+	// separately to joining the cluster and to registering the node. Default 30 s.
 	StartTimeout time.Duration
 	// InboxMessages and InboxBytes bound each shard's inbox, which queues the requests that arrive
 	// over HTTP or from other shards. The defaults are 4096 and 64 MiB.

@@ -170,8 +170,8 @@ func (n *Node) keepRenewing(ctx context.Context) {
 			n.announceChanges(ctx)
 			continue
 		}
-		_, refusal := n.requests.health.Refusing() // a renewal shows whether writes still fail
-		due := time.Since(renewed) >= renewEvery || refusal != nil
+		doubted := n.requests.health.DoubtsWrites() // a renewal shows whether writes fail
+		due := time.Since(renewed) >= renewEvery || doubted
 		// A renewal is a sign of life. A healer of an earlier release moves the logs of a hung disk
 		// only if their node gives none.
 		if !due || len(n.reporter.Unhealthy()) > 0 || n.hasHungDisk() {
@@ -301,7 +301,8 @@ func (n *Node) prober(ctx context.Context) {
 	for sleep(ctx, pause) == nil {
 		if d, _ := n.requests.health.Failing(); d > 0 || n.requests.health.Quiet() >= n.cfg.StoreProbe {
 			ask, cancel := context.WithTimeout(ctx, max(n.cfg.StoreProbe, time.Second))
-			_, _ = store.Head(ask, key) // its outcome is in the counters
+			// Read the body, which may stall after good headers. The outcome is in the counters.
+			_, _, _ = objstore.ReadAll(ask, store, key, 1<<20)
 			cancel()
 		}
 		switch d, err := n.requests.health.Failing(); {

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"path"
-	"sync/atomic"
 	"time"
 
 	"github.com/btrlog/btrlog/internal/auth"
@@ -15,20 +14,12 @@ import (
 	"github.com/btrlog/btrlog/objstore"
 )
 
-// progressEvery separates two messages of a start that the object store makes slow.
-const progressEvery = 10 * time.Second
-
 // startContext limits a part of the start. The limit restarts with each answer of a slow store,
 // because a start takes some forty requests, and a node that was let stop must be able to return.
 func (n *Node) startContext(ctx context.Context, limit time.Duration) (context.Context, context.CancelFunc) {
-	var shown atomic.Int64 // the duration of the work at the last message; requests run concurrently
 	return timelimit.Patient(ctx, limit, func(request, work time.Duration) {
-		last := shown.Load()
-		due := last == 0 || work-time.Duration(last) >= progressEvery
-		if due && shown.CompareAndSwap(last, int64(work)) {
-			n.cfg.Logger.Warn("the object store is slow, but it answers, so the start goes on",
-				"last_request", request.Round(time.Millisecond), "so_far", work.Round(time.Second))
-		}
+		n.cfg.Logger.Warn("the object store is slow, but it answers, so the start goes on",
+			"last_request", request.Round(time.Millisecond), "so_far", work.Round(time.Second))
 	})
 }
 

@@ -196,7 +196,7 @@ func Start(ctx context.Context, cfg Config) (*Node, error) {
 }
 
 func (n *Node) start(ctx, background context.Context) error {
-	joining, cancel := context.WithTimeout(ctx, n.cfg.StartTimeout)
+	joining, cancel := n.startContext(ctx, n.cfg.StartTimeout)
 	defer cancel()
 	// Set a phase before serving HTTP, because a node without a phase counts as started.
 	n.enter("waiting for the object store")

@@ -95,6 +95,7 @@ func (h host) Snapshot(depth report.Depth) *report.Snapshot {
 		v.StoreLost = n.guard.problem()
 		v.StoreFailing, v.StoreError = n.requests.health.Failing()
 		v.StoreRefusing, v.StoreRefusal = n.requests.health.Refusing()
+		v.StoreSlow = n.requests.health.Slow()
 		v.ArchiveFailing, v.ArchiveError = n.flusher.failing()
 		v.Credentials = n.security.invalid(time.Now())
 	}

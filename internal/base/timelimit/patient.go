@@ -21,15 +21,16 @@ var errExpired = errors.New("the limit has expired")
 // a slow service makes the work slow, and only a silent one makes it fail. Quick requests restart
 // nothing, because even maxRestarts of them fit into the limit.
 //
-// Once the work has taken half of the limit, each restart calls slow with the duration of the
-// request and that of the work so far. Unlike [WithoutProgress], the context has a Deadline, and
-// ends with context.DeadlineExceeded.
+// Once the work has taken half of the limit, restarts call slow with the duration of the
+// request and that of the work so far, at most three times per limit. Unlike [WithoutProgress], the
+// context has a Deadline, and ends with context.DeadlineExceeded.
 func Patient(
 	parent context.Context, limit time.Duration, slow func(request, work time.Duration),
 ) (_ context.Context, stop func()) {
 	inner, cancel := context.WithCancelCause(parent)
 	p := &patient{parent: parent, inner: inner, limit: limit, began: time.Now(), slow: slow}
 	p.deadline = p.began.Add(limit)
+	p.showAt = p.began.Add(limit / 2)
 	p.timer = time.AfterFunc(limit, func() { cancel(errExpired) })
 	return p, func() {
 		p.timer.Stop()
@@ -47,8 +48,8 @@ func Answered(ctx context.Context, took time.Duration) {
 	if p == nil || took < p.limit/maxRestarts || !p.restart(took) {
 		return
 	}
-	if work := time.Since(p.began); work > p.limit/2 {
-		p.slow(took, work)
+	if p.dueToShow() {
+		p.slow(took, time.Since(p.began))
 	}
 }
 
@@ -67,6 +68,7 @@ type patient struct {
 	deadline time.Time
 	restarts int       // requests that ran at the same time count as one
 	counted  time.Time // when restarts last grew
+	showAt   time.Time // the earliest time for the next call of slow
 }
 
 func (p *patient) restart(took time.Duration) bool {
@@ -82,6 +84,17 @@ func (p *patient) restart(took time.Duration) bool {
 	}
 	p.deadline = now.Add(p.limit)
 	p.timer.Reset(p.limit)
+	return true
+}
+
+func (p *patient) dueToShow() bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	now := time.Now()
+	if now.Before(p.showAt) {
+		return false
+	}
+	p.showAt = now.Add(p.limit / 3)
 	return true
 }
 

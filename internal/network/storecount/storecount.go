@@ -1,15 +1,15 @@
 // Package storecount counts a process's object store requests by kind and outcome. It also tracks
-// how long the store has been failing.
+// how long the store has been failing, and reports its answers to a timelimit.Patient context.
 package storecount
 
 import (
 	"context"
 	"errors"
 	"io"
-	"sync"
 	"sync/atomic"
 	"time"
 
+	"github.com/btrlog/btrlog/internal/base/timelimit"
 	"github.com/btrlog/btrlog/metrics"
 	"github.com/btrlog/btrlog/objstore"
 )
@@ -94,85 +94,6 @@ func outcomeOf(err error) int {
 	return outcomeOther
 }
 
-// Health tracks a store's availability across all its users. The zero Health has seen no failure.
-type Health struct {
-	mu     sync.Mutex
-	latest time.Time // last answer
-	since  time.Time // first failure after the last answer; zero while it answers
-	err    error     // the latest failure
-
-	// These describe the failed writes since the last one that succeeded.
-	firstRefusal, lastRefusal time.Time
-	refusal                   error
-}
-
-func (h *Health) noteWrite(err error) {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	switch outcome := outcomes[outcomeOf(err)].err; {
-	case err == nil:
-		h.refusal = nil
-	case errors.Is(err, context.Canceled):
-	case outcome == objstore.ErrDenied, outcome == objstore.ErrUnavailable, outcome == objstore.ErrUnknown:
-		if h.lastRefusal = time.Now(); h.refusal == nil {
-			h.firstRefusal = h.lastRefusal
-		}
-		h.refusal = err
-	}
-}
-
-// Refusing returns the time between the first and the last write that have failed since one
-// succeeded, and the last error. It returns 0 and nil while writes succeed. Only the counters for
-// which WatchWrites was called contribute.
-func (h *Health) Refusing() (time.Duration, error) {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	if h.refusal == nil {
-		return 0, nil
-	}
-	return h.lastRefusal.Sub(h.firstRefusal), h.refusal
-}
-
-func (h *Health) note(err error) {
-	if errors.Is(err, context.Canceled) {
-		return
-	}
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	now := time.Now()
-	switch {
-	case objstore.Answered(err):
-		h.latest, h.since, h.err = now, time.Time{}, nil
-	case h.since.IsZero():
-		h.since, h.err = now, err
-	default:
-		h.err = err
-	}
-}
-
-// Failing returns how long all requests have been failing, and the latest error. It returns 0 and
-// nil while the store is available.
-func (h *Health) Failing() (time.Duration, error) {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	if h.since.IsZero() {
-		return 0, nil
-	}
-	return time.Since(h.since), h.err
-}
-
-// Quiet returns the time since the store's last reply. During an outage, it returns the time since
-// the outage began.
-func (h *Health) Quiet() time.Duration {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	last := h.latest
-	if h.since.After(last) {
-		last = h.since
-	}
-	return time.Since(last)
-}
-
 // Counter counts the requests of one user of a store.
 type Counter struct {
 	user    string
@@ -191,7 +112,9 @@ func (c *Counter) WatchWrites() { c.writes = true }
 
 // Wrap returns a store that counts its requests and forwards them to s. Closing the returned store
 // closes s.
-func (c *Counter) Wrap(s objstore.Store) objstore.Store { return &store{s, c} }
+func (c *Counter) Wrap(s objstore.Store) objstore.Store {
+	return confirming{&store{s, c}}
+}
 
 // Collect adds the counters to l. It omits outcomes with a zero count, except "ok".
 func (c *Counter) Collect(l *metrics.List) {
@@ -229,12 +152,42 @@ func (c *Counter) Sent(kind string) (n uint64) {
 	return n
 }
 
-func (c *Counter) note(o op, began time.Time, err error) {
+func (c *Counter) note(ctx context.Context, o op, began time.Time, err error) {
+	took := time.Since(began)
 	c.byOp[o][outcomeOf(err)].Add(1)
-	c.seconds[o].Observe(time.Since(began), 1)
-	if c.health.note(err); o == opPut && c.writes {
-		c.health.noteWrite(err)
+	c.seconds[o].Observe(took, 1)
+	if (o == opGet || o == opHead) && objstore.Answered(err) {
+		c.health.noteRead(took)
 	}
+	if o != opGet || err != nil { // see reader
+		c.judge(ctx, began, err)
+	}
+}
+
+// judge records what a request that has ended shows about the store.
+func (c *Counter) judge(ctx context.Context, began time.Time, err error) {
+	took := time.Since(began)
+	if errors.Is(err, context.DeadlineExceeded) && c.health.expects(took) {
+		return // the caller has not given a slow store its usual time
+	}
+	c.health.note(err)
+	if objstore.Answered(err) {
+		timelimit.Answered(ctx, took)
+	}
+}
+
+// confirming writes through objstore.Write, because Health must tell a refusal from a failed
+// condition. A caller that uses Write too makes no second request.
+type confirming struct{ *store }
+
+func (s confirming) Put(
+	ctx context.Context, key string, body []byte, meta map[string]string, cond objstore.Condition,
+) (objstore.Info, error) {
+	info, err := objstore.Write(ctx, s.store, key, body, meta, cond)
+	if err == nil || objstore.CheckPut("", key, body, meta) == nil { // else the caller is at fault
+		s.c.health.noteWrite(err, s.c.writes)
+	}
+	return info, err
 }
 
 type store struct {
@@ -247,7 +200,7 @@ func (s *store) Put(
 ) (objstore.Info, error) {
 	began := time.Now()
 	info, err := s.Store.Put(ctx, key, body, meta, cond)
-	s.c.note(opPut, began, err)
+	s.c.note(ctx, opPut, began, err)
 	if err == nil {
 		s.c.bytes[opPut].Add(uint64(len(body)))
 	}
@@ -257,43 +210,62 @@ func (s *store) Put(
 func (s *store) Get(ctx context.Context, key string, r objstore.Range) (io.ReadCloser, objstore.Info, error) {
 	began := time.Now()
 	body, info, err := s.Store.Get(ctx, key, r)
-	s.c.note(opGet, began, err)
+	s.c.note(ctx, opGet, began, err)
 	if err != nil {
 		return nil, info, err
 	}
-	return &reader{body, s.c}, info, nil
+	return &reader{ReadCloser: body, c: s.c, ctx: ctx, began: began}, info, nil
 }
 
 func (s *store) Head(ctx context.Context, key string) (objstore.Info, error) {
 	began := time.Now()
 	info, err := s.Store.Head(ctx, key)
-	s.c.note(opHead, began, err)
+	s.c.note(ctx, opHead, began, err)
 	return info, err
 }
 
 func (s *store) List(ctx context.Context, prefix, startAfter string, limit int) (objstore.Page, error) {
 	began := time.Now()
 	page, err := s.Store.List(ctx, prefix, startAfter, limit)
-	s.c.note(opList, began, err)
+	s.c.note(ctx, opList, began, err)
 	return page, err
 }
 
 func (s *store) Delete(ctx context.Context, key string) error {
 	began := time.Now()
 	err := s.Store.Delete(ctx, key)
-	s.c.note(opDelete, began, err)
+	s.c.note(ctx, opDelete, began, err)
 	return err
 }
 
-// reader counts the bytes of a body as they are read. Read errors do not affect Health, because the
-// caller's next request will show the store's state.
+// reader counts the bytes of a body as they are read. A Get shows the store's state only when its
+// body ends. Otherwise a store that stalls after each reply's headers would count as healthy.
 type reader struct {
 	io.ReadCloser
-	c *Counter
+	c     *Counter
+	ctx   context.Context
+	began time.Time
+	ended atomic.Bool
 }
 
 func (r *reader) Read(p []byte) (int, error) {
 	n, err := r.ReadCloser.Read(p)
 	r.c.bytes[opGet].Add(uint64(n))
+	if err == io.EOF {
+		r.end(nil)
+	} else if err != nil {
+		r.end(err)
+	}
 	return n, err
+}
+
+func (r *reader) Close() error {
+	r.end(nil)
+	return r.ReadCloser.Close()
+}
+
+func (r *reader) end(err error) {
+	if !r.ended.Swap(true) {
+		r.c.judge(r.ctx, r.began, err)
+	}
 }

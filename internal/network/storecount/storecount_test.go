@@ -67,7 +67,7 @@ func TestEveryRequestCountsOnce(t *testing.T) {
 		{"test", "put", "denied"}:       1,
 		{"test", "put", "other"}:        1,
 		{"test", "get", "ok"}:           1,
-		{"test", "head", "ok"}:          0,
+		{"test", "head", "ok"}:          1, // it confirms the failed condition
 		{"test", "head", "not_found"}:   1,
 		{"test", "list", "ok"}:          1,
 		{"test", "delete", "ok"}:        1,

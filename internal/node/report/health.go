@@ -147,7 +147,7 @@ func (rep *Reporter) storeOf(v *Snapshot) health.Store {
 	case v.ArchiveFailing > rep.cfg.StoreGrace:
 		return health.Store{Fault: health.NotArchiving, Why: v.ArchiveError}
 	}
-	return health.Store{}
+	return health.Store{SlowMS: v.StoreSlow.Milliseconds()}
 }
 
 // Ready returns the first reason why the node should get no work, or nil.

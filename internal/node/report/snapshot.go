@@ -50,6 +50,7 @@ type Snapshot struct {
 	StoreError     error
 	StoreRefusing  time.Duration // how long writes of metadata have been failing
 	StoreRefusal   error
+	StoreSlow      time.Duration // how long its reads take, if they are slow
 	Credentials    error         // why others must refuse the node's credentials
 	ArchiveFailing time.Duration // how long nothing could be archived
 	ArchiveError   string

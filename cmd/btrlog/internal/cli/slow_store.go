@@ -5,9 +5,14 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"time"
 
 	"github.com/btrlog/btrlog/internal/client/conn"
 )
+
+// slowRequest is the least time that is worth a line. With a short --timeout, even a quick store
+// takes a noticeable part of it.
+const slowRequest = time.Second
 
 // slowStoreHandler prints the progress of a call that a slow object store takes beyond half of
 // --timeout. It drops all other messages.
@@ -24,6 +29,9 @@ func (h slowStoreHandler) Handle(_ context.Context, r slog.Record) error {
 	values := map[string]slog.Value{}
 	for a := range r.Attrs {
 		values[a.Key] = a.Value
+	}
+	if values["last_request"].Duration() < slowRequest {
+		return nil
 	}
 	_, err := fmt.Fprintf(h.out, "the object store is slow, and took %v for a request; %q goes on after %v\n",
 		values["last_request"], values["call"], values["so_far"])

@@ -129,7 +129,8 @@ func Command() *cobra.Command {
 		"GOGC overrides the default, and GOMEMLIMIT still applies")
 	f.StringVar(&o.profile, "cpu-profile", "",
 		"new `file` for a CPU profile of the whole run, for 'go tool pprof'; it is complete when the node has stopped")
-	f.DurationVar(&o.cfg.StartTimeout, "start-timeout", 30*time.Second, "maximum wait for the object store at startup")
+	f.DurationVar(&o.cfg.StartTimeout, "start-timeout", 30*time.Second,
+		"maximum wait for each answer of the object store at startup")
 	f.BoolVarP(&o.verbose, "verbose", "v", false, "log routine activity to standard error, besides warnings and events")
 	cli.RefuseZero(f, "engine")
 	cli.AllowZero(f, "extra-dir", "mtu", "archive-cache", "balance-every", "balance-above", "cpu-profile")

@@ -22,6 +22,8 @@ import (
 	"github.com/btrlog/btrlog/integrations/streams/order"
 	"github.com/btrlog/btrlog/integrations/streams/proof"
 	"github.com/btrlog/btrlog/internal/base/input"
+	"github.com/btrlog/btrlog/internal/base/timelimit"
+	"github.com/btrlog/btrlog/internal/network/storecount"
 	"github.com/btrlog/btrlog/objstore"
 )
 
@@ -166,7 +168,7 @@ again, see 'btrlog log export'.`,
 		if err != nil {
 			return err
 		}
-		folder, err := foldersAt(ctx, to)
+		folder, err := foldersAt(cmd, to)
 		if err != nil {
 			return err
 		}
@@ -195,18 +197,24 @@ again, see 'btrlog log export'.`,
 }
 
 // foldersAt returns each log's folder. A store stays open until the process ends.
-func foldersAt(ctx context.Context, to cli.Destination) (func(log string) files.Folder, error) {
+func foldersAt(cmd *cobra.Command, to cli.Destination) (func(log string) files.Folder, error) {
 	if to.Directory != "" {
 		return func(log string) files.Folder { return files.InDirectory(filepath.Join(to.Directory, log)) }, nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, time.Minute)
+	// The probe makes some thirty requests in a row. The counter reports each answer to the limit.
+	ctx, cancel := timelimit.Patient(cmd.Context(), time.Minute, func(request, _ time.Duration) {
+		_, _ = fmt.Fprintf(cmd.ErrOrStderr(),
+			"the store of --to is slow, and took %v for a request; its test goes on\n",
+			request.Round(time.Millisecond))
+	})
 	defer cancel()
 	store, err := objstore.Open(ctx, to.StoreURL)
 	if err != nil {
 		return nil, fmt.Errorf("--to: %w", err)
 	}
 	// Query engines ignore names that begin with an underscore.
-	if err := objstore.Probe(ctx, store, "_probe"); err != nil {
+	counted := storecount.New("probe", new(storecount.Health)).Wrap(store)
+	if err := objstore.Probe(ctx, counted, "_probe"); err != nil {
 		return nil, errors.Join(fmt.Errorf("--to: %w", err), store.Close())
 	}
 	return func(log string) files.Folder { return files.InStore(store, log+"/") }, nil
