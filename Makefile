@@ -460,6 +460,16 @@ test-mount bench-mount: export BTRLOG_PG_BIN := $(abspath $(PG_BIN))
 test-mount: ## Test btrlog mount; needs root and FUSE, and .ci/mount installs the rest
 	@cd integrations/mount && go vet ./... && go test -vet=off -count=1 -parallel 6 -timeout 0 . $(MOUNT)
 
+# The short forms of these tests run with the other tests of their modules. The cases wait more than they compute.
+REFUSALS ?= -refuse-for 30s
+.PHONY: test-refusals
+test-refusals: export BTRLOG_PG_BIN := $(abspath $(PG_BIN))
+test-refusals: ## Run each program that writes objects against each refusal; needs root, FUSE and PostgreSQL; 15 minutes
+	@go test -count=1 -parallel 5 -v ./test/store $(REFUSALS)
+	@for dir in kafka/test mount postgres; do \
+		go test -C integrations/$$dir -count=1 -parallel 5 -v -run TestRefusalsOf . $(REFUSALS) || exit; \
+	done
+
 # STREAMS='-seeds 200 -duration 5m -kills 100' is the full form, which runs without the race detector.
 STREAMS ?=
 .PHONY: test-streams bench-streams
