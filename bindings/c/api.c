@@ -215,6 +215,14 @@ int btrlog_tail(btrlog_handle reader, int64_t timeout, uint64_t *lsn, btrlog_err
   return for_word(OP(TAIL, reader, timeout), lsn, error);
 }
 
+int btrlog_archived(btrlog_handle handle, int64_t timeout, uint64_t *lsn, btrlog_error *error) {
+  return for_word(OP(ARCHIVED, handle, timeout), lsn, error);
+}
+
+int btrlog_archive(btrlog_handle writer, uint64_t lsn, int64_t timeout, btrlog_error *error) {
+  return run(OP(ARCHIVE, writer, timeout, .number = lsn), error);
+}
+
 int btrlog_seek(btrlog_handle reader, uint64_t position, int64_t timeout, uint64_t *lsn, btrlog_error *error) {
   return for_word(OP(SEEK, reader, timeout, .number = position), lsn, error);
 }

@@ -100,6 +100,7 @@ static void start(void) {
   goReady();
   if (have_limit) setrlimit(RLIMIT_NOFILE, &files); /* Go has raised it, which endangers select(2) */
   state = RUNNING;
+  (void)atexit(btrlog_before_exit); /* it fails only without memory */
   pthread_sigmask(SIG_SETMASK, &saved, NULL);
 }
 
@@ -143,6 +144,13 @@ int gate_enter(sigset_t *saved, btrlog_error *error) {
 
 void gate_leave(const sigset_t *saved) {
   if (!blocked_for_good) pthread_sigmask(SIG_SETMASK, saved, NULL);
+}
+
+void btrlog_before_exit(void) {
+  sigset_t saved;
+  if (state != RUNNING || gate_enter(&saved, NULL) != BTRLOG_OK) return;
+  goBeforeExit();
+  gate_leave(&saved);
 }
 
 int btrlog_block_signals(btrlog_error *error) {

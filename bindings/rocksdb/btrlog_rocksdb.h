@@ -5,6 +5,7 @@
 
 #include <rocksdb/file_system.h>
 
+#include <functional>
 #include <memory>
 #include <string>
 
@@ -14,7 +15,12 @@ namespace btrlog_rocksdb {
 rocksdb::Status NewFileSystem(const std::string& uri, std::shared_ptr<rocksdb::FileSystem>* result);
 
 // Removes the records that a checkpoint does not need. Older checkpoints can then no longer be restored.
+// It first syncs the checkpoint, and waits up to ten minutes for the log to be archived as far as the checkpoint goes.
 rocksdb::Status Trim(const std::string& uri, const std::string& checkpoint_directory);
+
+// Is like the other, and describes its wait every ten seconds.
+using Progress = std::function<void(const std::string& message)>;
+rocksdb::Status Trim(const std::string& uri, const std::string& checkpoint_directory, const Progress& progress);
 
 }  // namespace btrlog_rocksdb
 #endif

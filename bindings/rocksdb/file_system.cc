@@ -33,6 +33,11 @@ IOStatus SkipsLog() {
       "btrlog: best_efforts_recovery and RepairDB would skip writes that the log has; restore a checkpoint instead");
 }
 
+// RocksDB does without the calls that a file system lacks, or reports the failure.
+IOStatus Unlogged(const std::string& call) {
+  return IOStatus::NotSupported("btrlog: the log cannot follow this change of a WAL or a manifest", call);
+}
+
 // Tells whether bytes of a manifest may have the tag that adds or drops a column family: 201 or 202, as a varint that
 // the end of a block can split. To know it, RocksDB must read the whole manifest, which is too slow for every flush.
 bool MayChangeFamilies(std::string_view bytes, uint64_t offset) {
@@ -59,11 +64,23 @@ class MirroredFile : public FSWritableFileOwnerWrapper {
     if (!s.ok()) return s;
     // RocksDB would resume after a full disk, and reuse the sequence numbers of a write that the log has.
     s = target()->Append(data, o, d);
+    if (s.ok()) size_ += data.size();
     if (s.ok() || !wal_) return s;
     return IOStatus::IOFenced("btrlog: open the database again", s.ToString());
   }
   IOStatus Append(const Slice& data, const IOOptions& o, const DataVerificationInfo&, IODebugContext* d) override {
     return Append(data, o, d);
+  }
+  IOStatus PositionedAppend(const Slice&, uint64_t, const IOOptions&, IODebugContext*) override {
+    return Unlogged("PositionedAppend");
+  }
+  IOStatus PositionedAppend(const Slice&, uint64_t, const IOOptions&, const DataVerificationInfo&,
+                            IODebugContext*) override {
+    return Unlogged("PositionedAppend");
+  }
+  // A cut at the end only frees space that was reserved.
+  IOStatus Truncate(uint64_t size, const IOOptions& o, IODebugContext* d) override {
+    return size == size_ ? target()->Truncate(size, o, d) : Unlogged("Truncate");
   }
   IOStatus Sync(const IOOptions& o, IODebugContext* d) override {
     return wal_ ? SyncLog() : AfterSync(target()->Sync(o, d));
@@ -92,6 +109,7 @@ class MirroredFile : public FSWritableFileOwnerWrapper {
 
   const std::shared_ptr<Mirror> mirror_;
   const uint64_t wal_;
+  uint64_t size_ = 0;
   Fingerprint fingerprint_;
   bool families_due_ = false;
 };
@@ -136,6 +154,7 @@ class LogFileSystem : public FileSystemWrapper {
 
   IOStatus NewWritableFile(const std::string& name, const FileOptions& o, Writable* file, IODebugContext* d) override {
     if (Unopened(name)) return SkipsLog();
+    if (name.ends_with("/CURRENT") && Guards(name)) return Unlogged("NewWritableFile of " + name);
     uint64_t wal = WalNumber(name);
     auto mirror = wal || IsManifest(name) ? MirrorOf(name) : nullptr;
     // The first WAL is the database's. Later ones in other directories are copies for checkpoints.
@@ -147,8 +166,44 @@ class LogFileSystem : public FileSystemWrapper {
     return s;
   }
 
+  // Recovery reopens its last WAL only to free reserved space, and a restored WAL has none.
+  IOStatus ReopenWritableFile(const std::string& name, const FileOptions& o, Writable* file,
+                              IODebugContext* d) override {
+    IOStatus s = Admit("ReopenWritableFile", name);
+    if (!s.ok()) return s;
+    return target()->ReopenWritableFile(name, o, file, d);
+  }
+
+  IOStatus NewRandomRWFile(const std::string& name, const FileOptions& o, std::unique_ptr<FSRandomRWFile>* file,
+                           IODebugContext* d) override {
+    IOStatus s = Admit("NewRandomRWFile", name);
+    if (!s.ok()) return s;
+    return target()->NewRandomRWFile(name, o, file, d);
+  }
+
+  IOStatus NewMemoryMappedFileBuffer(const std::string& name, std::unique_ptr<MemoryMappedFileBuffer>* map) override {
+    IOStatus s = Admit("NewMemoryMappedFileBuffer", name);
+    if (!s.ok()) return s;
+    return target()->NewMemoryMappedFileBuffer(name, map);
+  }
+
+  IOStatus NewLogger(const std::string& name, const IOOptions& o, std::shared_ptr<Logger>* logger,
+                     IODebugContext* d) override {
+    IOStatus s = Admit("NewLogger", name);
+    if (!s.ok()) return s;
+    return target()->NewLogger(name, o, logger, d);
+  }
+
+  IOStatus Truncate(const std::string& name, size_t size, const IOOptions& o, IODebugContext* d) override {
+    IOStatus s = Admit("Truncate", name);
+    if (!s.ok()) return s;
+    return target()->Truncate(name, size, o, d);
+  }
+
+  // A checkpoint links the WALs before the last.
   IOStatus LinkFile(const std::string& from, const std::string& to, const IOOptions& o, IODebugContext* d) override {
-    IOStatus s = NoteTable(to);
+    IOStatus s = Admit("LinkFile", to);
+    if (auto mirror = s.ok() && WalNumber(from) ? MirrorOf(from) : nullptr) s = Guard([&] { mirror->Sync(); });
     if (!s.ok()) return s;
     return target()->LinkFile(from, to, o, d);
   }
@@ -173,13 +228,26 @@ class LogFileSystem : public FileSystemWrapper {
   // A new manifest counts only once CURRENT names it.
   IOStatus RenameFile(const std::string& from, const std::string& to, const IOOptions& o, IODebugContext* d) override {
     if (IsManifest(from) && Unopened(from)) return SkipsLog();
-    IOStatus s = target()->RenameFile(from, to, o, d);
-    auto mirror = MirrorOf(from);
+    bool switches = to.ends_with("/CURRENT");
+    IOStatus s = switches ? IOStatus::OK() : Admit("RenameFile", to);
+    if (s.ok()) s = target()->RenameFile(from, to, o, d);
+    auto mirror = MirrorOf(switches ? to : from);
     if (!s.ok() || !mirror) return s;
-    return Guard([&] { to.ends_with("/CURRENT") ? mirror->Families() : mirror->Forget(WalNumber(from)); });
+    return Guard([&] { switches ? mirror->Families() : mirror->Forget(WalNumber(from)); });
   }
 
  private:
+  // Tells whether the log must know of every change to a file.
+  bool Guards(const Path& file) {
+    bool logged = WalNumber(file) != 0 || IsManifest(file) || file.filename() == "CURRENT";
+    return logged && (Unopened(file) || MirrorOf(file));
+  }
+
+  // Precedes each call that writes a file in a way that the log cannot follow.
+  IOStatus Admit(const std::string& call, const std::string& name) {
+    return Guards(name) ? Unlogged(call + " of " + name) : NoteTable(name);
+  }
+
   // Returns the lock of the file's directory, if that is locked but has no mirror.
   FileLock* Unopened(const Path& file) {
     std::lock_guard guard(mutex_);
@@ -259,7 +327,11 @@ rocksdb::Status NewFileSystem(const std::string& uri, std::shared_ptr<rocksdb::F
 }
 
 rocksdb::Status Trim(const std::string& uri, const std::string& checkpoint_directory) {
-  return Guard([&] { Target(uri).Trim(checkpoint_directory); });
+  return Trim(uri, checkpoint_directory, [](const std::string&) {});
+}
+
+rocksdb::Status Trim(const std::string& uri, const std::string& checkpoint_directory, const Progress& progress) {
+  return Guard([&] { Target(uri).Trim(checkpoint_directory, progress); });
 }
 
 }  // namespace btrlog_rocksdb

@@ -10,6 +10,8 @@
 #include <fstream>
 #include <set>
 
+#include "history.h"
+
 namespace btrlog_rocksdb {
 namespace {
 
@@ -117,6 +119,23 @@ bool HasLog(const Target& target) {
   }
 }
 
+void SyncFile(const Path& file) {
+  int fd = open(file.c_str(), O_RDONLY | O_CLOEXEC);
+  bool synced = fd >= 0 && (fsync(fd) == 0 || errno == EINVAL || errno == EROFS);  // a read-only mount may refuse
+  int cause = errno;
+  if (fd >= 0) close(fd);
+  if (!synced) throw std::system_error(cause, std::generic_category(), "cannot sync " + file.string());
+}
+
+// A copy of a checkpoint may still be in the page cache.
+void SyncDirectory(const Path& directory) {
+  for (const auto& file : fs::directory_iterator(directory)) {
+    if (file.is_regular_file()) SyncFile(file);
+  }
+  SyncFile(directory);
+  SyncFile(directory / "..");
+}
+
 // What the log says about a directory.
 class Survey {
  public:
@@ -125,21 +144,24 @@ class Survey {
         target_(target),
         directory_(directory),
         owner_(FirstWord(directory / kOpened)),
-        reader_(target.client->open_reader(target.log)),
-        oldest_(std::stoull(target.client->info(target.log)["trim_before"])),
-        next_(oldest_),
-        begun_(oldest_ > 1),
-        has_data_(oldest_ > 1) {
+        history_(*target.client, target.log),
+        next_(history_.oldest()),
+        begun_(next_ > 1),
+        has_data_(next_ > 1) {
     if (!target.adopt) CheckOwner();
   }
 
-  std::string LogId() const { return reader_.state()["id"]; }
-  btrlog::Lsn Tail() const { return reader_.tail(); }
+  const History& history() const { return history_; }
+  std::string LogId() const { return history_.reader().state()["id"]; }
+  btrlog::Lsn Tail() const { return history_.reader().tail(); }
 
   // Reads on to an LSN, and throws if the directory cannot be opened.
   void ReadTo(btrlog::Lsn end) {
     if (next_ <= end) {
-      for (const auto& record : reader_.scan(next_, end)) Note(Entry::Of(record));
+      history_.Scan(next_, end, [&](const btrlog::Record& record) {
+        Note(Entry::Of(record), record.lsn);
+        return true;
+      });
       next_ = end + 1;
       if (needed && (HasOtherOwner() || !WalsAgree())) needed = 0;
     }
@@ -150,6 +172,10 @@ class Survey {
                                ", or use a new log");
     }
     if (!vacant) CheckOwner();
+    if (fingerprint && !needed && !vacant && history_.HasLossFrom(1)) {
+      throw std::runtime_error(where + " may have writes that " + log + " has lost; restore a checkpoint from before " +
+                               "the loss, or keep them by moving it into a new log with ?adopt:true");
+    }
     if (fingerprint && !needed && !(vacant && target_.adopt)) {
       throw std::runtime_error(
           where + " is too old for " + log + ", is from another database, or was opened without the plugin; " +
@@ -174,17 +200,18 @@ class Survey {
       if (open != 0) out.close();
       Check(out, Name(open, ".restoring"));
     };
-    for (const auto& record : reader_.scan(needed, next_ - 1)) {
+    history_.Scan(needed, next_ - 1, [&](const btrlog::Record& record) {
       Entry e = Entry::Of(record);
       bool creates = e.kind == Kind::kCreate;
       if (creates) starts[e.number] = record.lsn;
-      if (!creates && (e.kind != Kind::kData || !starts.contains(e.number))) continue;
+      if (!creates && (e.kind != Kind::kData || !starts.contains(e.number))) return true;
       if (creates || open != e.number) {
         close();
         out.open(Name(open = e.number, ".restoring"), std::ios::binary | (creates ? std::ios::trunc : std::ios::app));
       }
       Check(out << e.body, Name(open, ".restoring"));
-    }
+      return true;
+    });
     close();
     for (const auto& start : starts) {
       // RocksDB may silently ignore all WALs behind a torn record. The rename spares a checkpoint's hard links.
@@ -197,6 +224,7 @@ class Survey {
 
   const std::optional<Fingerprint> fingerprint;
   btrlog::Lsn needed = 0;  // 0 unless the log has the directory's state
+  btrlog::Lsn proven = 0;  // the last record without which the directory would be refused
 
  private:
   Path Name(uint64_t wal, const char* suffix) const {
@@ -213,7 +241,8 @@ class Survey {
   }
 
   // Tells whether Restore would destroy nothing. Only a former host may have more than the log: its unsynced writes.
-  bool WalsAgree() const {
+  // After a loss they may have been synced, and the directory is then their only copy.
+  bool WalsAgree() {
     struct Unread {
       std::ifstream in;
       uint64_t bytes;
@@ -223,24 +252,27 @@ class Survey {
       if (uint64_t bytes = WholeRecords(file)) wals[wal] = {std::ifstream(file, std::ios::binary), bytes};
     }
     bool first = true;
-    for (const auto& record : reader_.scan(needed, next_ - 1)) {
-      if (wals.empty()) break;
+    bool agree = true;
+    history_.Scan(needed, next_ - 1, [&](const btrlog::Record& record) {
+      if (wals.empty()) return false;
+      proven = std::max(proven, record.lsn);
       Entry e = Entry::Of(record);
       // Tables have all that is in older WALs.
       if (e.kind == Kind::kCreate && std::exchange(first, false)) wals.erase(wals.begin(), wals.lower_bound(e.number));
-      if (e.kind != Kind::kData || first || !wals.contains(e.number)) continue;
+      if (e.kind != Kind::kData || first || !wals.contains(e.number)) return true;
       Unread& wal = wals[e.number];
       std::string local(std::min<uint64_t>(wal.bytes, e.body.size()), 0);
       Check(wal.in.read(local.data(), static_cast<std::streamsize>(local.size())), Name(e.number, ".log"));
       auto same = [](char ours, char logged) { return ours == logged || ours == 0; };  // a power failure leaves zeros
-      if (!e.body.starts_with(local) && !std::equal(local.begin(), local.end(), e.body.begin(), same)) return false;
+      agree = e.body.starts_with(local) || std::equal(local.begin(), local.end(), e.body.begin(), same);
       wal.bytes -= local.size();
       if (wal.bytes == 0) wals.erase(e.number);
-    }
-    return wals.empty() || !owner_.empty();
+      return agree;
+    });
+    return agree && (wals.empty() || (!owner_.empty() && !history_.HasLossFrom(needed)));
   }
 
-  void Note(const Entry& e) {
+  void Note(const Entry& e, btrlog::Lsn lsn) {
     destroyed_ = e.kind == Kind::kDestroy;
     if (e.kind == Kind::kNew) {
       needed = 0;
@@ -251,8 +283,9 @@ class Survey {
       has_data_ = begun_;  // an adoption that was cut short has no manifest
     } else if (e.kind == Kind::kManifest) {
       begun_ = true;
-      if (fingerprint && e.number >= oldest_ && e.body == fingerprint->Text()) {
+      if (fingerprint && e.number >= history_.oldest() && e.body == fingerprint->Text()) {
         if (!needed) families_ = FamiliesOf(directory_);
+        if (e.number > needed) proven = std::max(proven, lsn);
         needed = std::max(needed, e.number);
       }
     } else if (e.kind == Kind::kFamilies && needed) {
@@ -268,8 +301,8 @@ class Survey {
   const Target& target_;
   const Path directory_;
   const std::string owner_;  // the ID of the directory's log, or "" for a checkpoint
-  btrlog::Reader reader_;
-  btrlog::Lsn oldest_, next_;
+  const History history_;
+  btrlog::Lsn next_;
   bool begun_, has_data_, destroyed_ = false;
   std::set<std::string> families_;
   std::string new_family_;      // RocksDB would silently skip its writes
@@ -313,11 +346,14 @@ void Target::CatchUp(const Path& directory) const {
   if (survey.needed) survey.Restore();
 }
 
-void Target::Trim(const Path& checkpoint) const {
+void Target::Trim(const Path& checkpoint, const Progress& progress) const {
   Survey survey(*this, checkpoint);
   if (!survey.fingerprint) throw std::runtime_error(checkpoint.string() + " is not a checkpoint: it has no CURRENT");
   survey.ReadTo(survey.Tail());
-  if (survey.needed) client->trim(log, survey.needed);
+  if (survey.needed <= survey.history().oldest()) return;
+  SyncDirectory(checkpoint);
+  survey.history().AwaitArchive(survey.proven, progress);
+  client->trim(log, survey.needed);
 }
 
 Mirror::Mirror(const Target& target, Path directory) : directory_(std::move(directory)) {

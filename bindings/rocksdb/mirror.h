@@ -7,12 +7,15 @@
 //  3. Young databases have equal manifests. So a directory must also name no other log, and its WALs must agree with
 //     the log's. For that, the log has a WAL's bytes before a checkpoint has them.
 //  4. A directory is marked before RocksDB writes to it, and an open for reading replaces no WAL in a marked one.
+//  5. A checkpoint opens only with the records of rules 2 and 3. So the archive has them before a trim gives up older
+//     checkpoints. Otherwise the loss of the nodes would leave none that opens.
 #ifndef BTRLOG_ROCKSDB_MIRROR_H
 #define BTRLOG_ROCKSDB_MIRROR_H
 
 #include <filesystem>
 #include <mutex>
 
+#include "btrlog_rocksdb.h"
 #include "records.h"
 
 namespace btrlog_rocksdb {
@@ -33,7 +36,7 @@ struct Target {
   explicit Target(const std::string& uri);
   // Writes the WAL files of a checkpoint that has never been opened, and fences nobody.
   void CatchUp(const Path& directory) const;
-  void Trim(const Path& checkpoint) const;
+  void Trim(const Path& checkpoint, const Progress& progress) const;
 
   std::string log;
   bool adopt = false, allow_gap = false, destroy = false;

@@ -10,7 +10,8 @@ int main(int argc, char** argv) {
         stderr);
     return 2;
   }
-  rocksdb::Status status = btrlog_rocksdb::Trim(argv[1], argv[2]);
+  auto print = [](const std::string& message) { std::fprintf(stderr, "%s\n", message.c_str()); };
+  rocksdb::Status status = btrlog_rocksdb::Trim(argv[1], argv[2], print);
   if (!status.ok()) std::fprintf(stderr, "%s\n", status.ToString().c_str());
   return status.ok() ? 0 : 1;
 }

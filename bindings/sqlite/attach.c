@@ -16,7 +16,7 @@
 #include "database.h"
 
 typedef struct {
-  uint64_t id, lsn, base; /* lsn is 0 while the file is in use */
+  uint64_t id, lsn, base; /* while the file is in use, lsn is 0, and base is where the log ended at the open */
   int64_t logged, size, modified_ns;
   uint64_t sweep_from; /* a sweep outlasts many short connections */
   int64_t swept, logged_by_sweep;
@@ -51,6 +51,8 @@ static int system_failure(const Database *db, const char *what) {
   return fail(db, SQLITE_CANTOPEN, "cannot %s: %s", what, strerror(errno));
 }
 
+static Marker in_use(const Database *db) { return (Marker){.id = db->id, .base = db->lsn}; }
+
 static int write_marker(const Database *db, Marker marker) {
   bool written = pwrite(db->marker, &marker, sizeof marker, 0) == sizeof marker && fsync(db->marker) == 0;
   return written ? SQLITE_OK : system_failure(db, "write the marker");
@@ -68,13 +70,13 @@ static int import(Database *db, int fd, int64_t size) {
   db->base = db->lsn + 1;
   for (int64_t at = 0; at < size && rc == SQLITE_OK; at += MAX_EXTENT) rc = add_extent(db, (Extent){at, MAX_EXTENT, 0});
   if (rc == SQLITE_OK) rc = commit(db, size, false, read_file, &fd);
-  return rc == SQLITE_OK ? write_marker(db, (Marker){.id = db->id}) : rc;
+  return rc == SQLITE_OK ? write_marker(db, in_use(db)) : rc;
 }
 
 /* The local files may be all that is left of the database, so call this only when the log has proved readable. */
 static int give_up_files(const Database *db) {
   /* The marker first. Otherwise a crash would leave a changed file that claims to be clean. */
-  int rc = write_marker(db, (Marker){.id = db->id});
+  int rc = write_marker(db, in_use(db));
   if (rc != SQLITE_OK) return rc;
   static const char *const journals[] = {"-wal", "-shm", "-journal"};
   for (int i = 0; i < 3; i++) {
@@ -98,7 +100,7 @@ static int catch_up(Database *db, btrlog_handle reader, int fd, Marker marker) {
 /* Unlike a rename, this keeps the file's owner and permissions. The file grows first, in case the disk is full. */
 static int overwrite(const Database *db, int fd, int draft) {
   off_t size = lseek(draft, 0, SEEK_END), at = 0;
-  int rc = write_marker(db, (Marker){.id = db->id}); /* or else a grown file would look changed by others */
+  int rc = write_marker(db, in_use(db)); /* or else a grown file would look changed by others */
   if (rc != SQLITE_OK) return rc;
   errno = size ? posix_fallocate(fd, 0, size) : 0;
   rc = errno == ENOSPC || errno == EDQUOT ? system_failure(db, "grow the file") : give_up_files(db);
@@ -138,36 +140,28 @@ static int open_log(Database *db, bool create, bool had_log, btrlog_handle *read
 }
 
 /* The name includes the line break before it, and the equals sign. */
-static uint64_t field(const btrlog_bytes *lines, const char *name, int base) {
+static const char *value_of(const btrlog_bytes *lines, const char *name) {
   const char *at = strstr(lines->data, name);
-  return at ? strtoull(at + strlen(name), NULL, base) : 0;
+  return at ? at + strlen(name) : "";
 }
 
 static int identify(Database *db, uint64_t *oldest) {
   btrlog_error e;
   btrlog_bytes lines;
   if (btrlog_info(db->client, db->log, BTRLOG_DEFAULT, &lines, &e)) return fail(db, SQLITE_CANTOPEN, "%s", e.message);
-  db->id = field(&lines, "\nid=", 16);
-  *oldest = field(&lines, "\ntrim_before=", 10);
+  db->id = strtoull(value_of(&lines, "\nid="), NULL, 16);
+  *oldest = strtoull(value_of(&lines, "\ntrim_before="), NULL, 10);
+  const char *lost = value_of(&lines, "\nlost_ends=");
+  free(db->lost_ends);
+  db->lost_ends = strndup(lost, strcspn(lost, "\n"));
   btrlog_free(lines.data);
-  return SQLITE_OK;
+  return db->lost_ends ? SQLITE_OK : SQLITE_NOMEM;
 }
 
-/* Finds the base of the last whole transaction up to "end", or 0 if there is none. */
+/* Is like find_base, and fails if the log lacks that base. */
 static int inspect(const Database *db, btrlog_handle reader, uint64_t end, uint64_t oldest, uint64_t *base) {
-  btrlog_error e;
-  btrlog_bytes bytes;
-  for (*base = 0; end >= oldest && !*base;) {
-    Header h;
-    if (btrlog_read(reader, end, BTRLOG_DEFAULT, &bytes, &e)) return fail(db, SQLITE_CANTOPEN, "%s", e.message);
-    bool ours = parse_header(bytes.data, bytes.size, &h) && h.first <= end;
-    btrlog_free(bytes.data);
-    if (!ours)
-      return fail(db, SQLITE_NOTADB, "the log %s is from another program, or not from this version of btrlog_sqlite",
-                  db->log);
-    if (h.last == end) *base = h.base;
-    end = h.first - 1;
-  }
+  int rc = find_base(db, reader, end, oldest, base);
+  if (rc != SQLITE_OK) return rc;
   if (oldest > 1 && *base < oldest) {
     return fail(db, SQLITE_CORRUPT,
                 "the log %s was trimmed too far, by hand or by retention; keep any local copy, "
@@ -175,6 +169,12 @@ static int inspect(const Database *db, btrlog_handle reader, uint64_t end, uint6
                 db->log);
   }
   return SQLITE_OK;
+}
+
+/* A file that was in use may have any commit since its open. */
+static bool may_have_lost_commits(const Database *db, const Marker *marker) {
+  if (marker->lsn) return next_lost_end(db, marker->lsn + 1).from <= marker->lsn;
+  return next_lost_end(db, marker->base + 1).from != UINT64_MAX;
 }
 
 /* Refuses a file that has something which the log may lack. */
@@ -192,6 +192,10 @@ static int check_file(const Database *db, int fd, const struct stat *file, const
     problem = "the file was copied, or changed without the extension; move it away to restore it from the log";
   } else if (filled && marker->guarded && lacks_guard(fd)) {
     problem = "the file was replaced, or opened without the extension; move it away to restore it from the log";
+  } else if (filled && may_have_lost_commits(db, marker)) {
+    problem =
+        "the file may have commits that the log has lost; move it to a new log to keep them, or move it away to "
+        "restore it from the log";
   }
   return problem ? fail(db, SQLITE_CANTOPEN, "%s", problem) : SQLITE_OK;
 }
@@ -232,10 +236,7 @@ static int synchronize(Database *db, int flags, int fd, btrlog_handle *reader) {
   }
   if (!base) return writes ? import(db, fd, file.st_size) : fail(db, SQLITE_CANTOPEN, "the log holds no database");
   rc = marker.lsn && marker.lsn + 1 >= base ? catch_up(db, *reader, fd, marker) : restore(db, *reader, fd, &file, base);
-  if (rc == SQLITE_OK && writes && base > oldest &&
-      btrlog_trim(db->writer, NULL, base, BTRLOG_DEFAULT, &e) == BTRLOG_HELD) {
-    btrlog_trim(db->writer, NULL, e.from, BTRLOG_DEFAULT, NULL);
-  }
+  if (rc == SQLITE_OK && writes) trim_at_open(db, *reader, oldest);
   return rc;
 }
 
@@ -263,7 +264,7 @@ int attach(Database *db, int flags) {
   db->broken = false;
   rc = synchronize(db, flags, db->file, &reader);
   if (rc == SQLITE_OK && !set_guard(db->file, true)) rc = system_failure(db, "write the file");
-  if (rc == SQLITE_OK) rc = write_marker(db, (Marker){.id = db->id, .guarded = 1});
+  if (rc == SQLITE_OK) rc = write_marker(db, (Marker){.id = db->id, .base = db->lsn, .guarded = 1});
   btrlog_close(reader, BTRLOG_NO_WAIT, NULL);
   db->broken = rc != SQLITE_OK;
   if (db->broken) detach(db);
@@ -273,11 +274,11 @@ int attach(Database *db, int flags) {
 /* A failure here only makes the next open replay everything. */
 void detach(Database *db) {
   if (db->marker < 0) return; /* this is a forked child */
-  if (db->writer) btrlog_close(db->writer, db->broken ? BTRLOG_NO_WAIT : BTRLOG_DEFAULT, NULL);
+  btrlog_error known;         /* records are in flight only after a commit that SQLite has reported as failed */
+  if (db->writer) btrlog_close(db->writer, db->broken ? BTRLOG_NO_WAIT : BTRLOG_DEFAULT, &known);
   bool clean = !db->broken && db->extent_count == 0 && !has_journal(db);
   struct stat file;
-  if (clean && write_marker(db, (Marker){.id = db->id}) == SQLITE_OK && set_guard(db->file, false) &&
-      fstat(db->file, &file) == 0) {
+  if (clean && write_marker(db, in_use(db)) == SQLITE_OK && set_guard(db->file, false) && fstat(db->file, &file) == 0) {
     write_marker(db, (Marker){db->id, db->lsn, db->base, db->logged, file.st_size, modified_ns(&file), db->sweep_from,
                               db->swept, db->logged_by_sweep, 0});
   }

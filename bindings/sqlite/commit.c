@@ -83,29 +83,6 @@ static int append(Database *db, const Header *h, char *record, ReadExtent *read,
   return SQLITE_OK;
 }
 
-static btrlog_handle trims;
-static void open_trims(void) { btrlog_queue_new(&trims, &(int){0}, NULL); }
-
-static void submit_trim(btrlog_handle writer, uint64_t before) {
-  btrlog_op op = {.code = BTRLOG_OP_TRIM, .handle = writer, .timeout = BTRLOG_DEFAULT, .number = before};
-  btrlog_submit(trims, &op, writer, NULL);
-}
-
-/* A trim writes to the object store, which no commit should wait for. The next open repeats one that fails. */
-static void trim_soon(const Database *db) {
-  static pthread_once_t once = PTHREAD_ONCE_INIT;
-  pthread_once(&once, open_trims);
-  btrlog_event event;
-  for (size_t count; btrlog_poll(trims, &event, 1, &count, NULL) == BTRLOG_OK && count; btrlog_free(event.error)) {
-    if (event.error && event.error->code == BTRLOG_HELD) {
-      submit_trim(event.tag, event.error->from);
-    } else if (event.error) {
-      sqlite3_log(SQLITE_WARNING, "%s", event.error->message);
-    }
-  }
-  submit_trim(db->writer, db->base);
-}
-
 int commit(Database *db, int64_t size, bool wal, ReadExtent *read, void *source) {
   if (db->broken) return SQLITE_IOERR_FSYNC;
   int rc = sweep(db, size, wal);

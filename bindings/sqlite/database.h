@@ -32,6 +32,10 @@ typedef struct {
   int64_t in_wal; /* where the WAL has the bytes, or 0 for the main file */
 } Extent;
 
+typedef struct {
+  uint64_t from, to; /* both included */
+} Range;
+
 /* What one connection holds. */
 typedef struct {
   int level;                   /* SQLITE_LOCK_NONE to SQLITE_LOCK_EXCLUSIVE */
@@ -70,6 +74,7 @@ typedef struct Database {
   atomic_int marker, file;      /* descriptors, or -1 */
   btrlog_handle client, writer; /* no writer if the database was opened read-only */
   uint64_t id;
+  char *lost_ends;    /* as btrlog_info lists them */
   atomic_bool broken; /* the file may differ from the log, so nothing works until all connections are closed */
   Locks locks;
 
@@ -130,6 +135,10 @@ int check_frames(Database *db, const WalFile *file);
 int check_index(Database *db); /* it needs the WAL's write lock */
 int misunderstood(Database *db, const char *what);
 
+/* trim.c */
+void trim_soon(const Database *db);
+void trim_at_open(const Database *db, btrlog_handle reader, uint64_t oldest);
+
 /* guard.c */
 bool is_database(int fd);
 bool lacks_guard(int fd);
@@ -140,6 +149,8 @@ int write_guarded(sqlite3_file *file, const char *data, int size, int64_t offset
 /* replay.c */
 enum { NO_FILE = -1 }; /* only check that the records can be read */
 bool parse_header(const char *record, size_t size, Header *header);
+Range next_lost_end(const Database *db, uint64_t lsn);
+int find_base(const Database *db, btrlog_handle reader, uint64_t end, uint64_t oldest, uint64_t *base);
 int replay(Database *db, btrlog_handle reader, uint64_t from, int fd);
 
 #endif

@@ -13,6 +13,41 @@ bool parse_header(const char *record, size_t size, Header *header) {
          header->first <= header->last;
 }
 
+/* Returns the first lost end of the log that has the LSN or follows it. Without one, both LSNs are UINT64_MAX. The
+ * writer after such a loss began from the last whole transaction before it, so a replay skips it. */
+Range next_lost_end(const Database *db, uint64_t lsn) {
+  for (char *at = db->lost_ends; *at; at += *at == ',') {
+    Range lost;
+    lost.from = strtoull(at, &at, 10);
+    lost.to = strtoull(at + 1, &at, 10);
+    if (lost.to >= lsn) return lost;
+  }
+  return (Range){UINT64_MAX, UINT64_MAX};
+}
+
+/* Finds the base of the last whole transaction up to "end", or 0 if there is none. */
+int find_base(const Database *db, btrlog_handle reader, uint64_t end, uint64_t oldest, uint64_t *base) {
+  btrlog_error e;
+  btrlog_bytes bytes;
+  for (*base = 0; end >= oldest && !*base;) {
+    Range lost = next_lost_end(db, end);
+    if (lost.from <= end) {
+      end = lost.from - 1;
+      continue;
+    }
+    Header h;
+    if (btrlog_read(reader, end, BTRLOG_DEFAULT, &bytes, &e)) return fail(db, SQLITE_CANTOPEN, "%s", e.message);
+    bool ours = parse_header(bytes.data, bytes.size, &h) && h.first <= end;
+    btrlog_free(bytes.data);
+    if (!ours)
+      return fail(db, SQLITE_NOTADB, "the log %s is from another program, or not from this version of btrlog_sqlite",
+                  db->log);
+    if (h.last == end) *base = h.base;
+    end = h.first - 1;
+  }
+  return SQLITE_OK;
+}
+
 typedef struct {
   Database *db;
   btrlog_handle reader;
@@ -24,7 +59,7 @@ typedef struct {
 /* A writer that died in a transaction left only its first records. Its last LSN then belongs to another. */
 static int check_whole(Replay *r, const Header *h) {
   Header end = *h;
-  if (h->last > r->db->lsn) return SQLITE_OK;
+  if (h->last > r->db->lsn || h->last >= next_lost_end(r->db, h->first).from) return SQLITE_OK;
   if (h->last > h->first) {
     btrlog_bytes last;
     btrlog_error e;
@@ -65,23 +100,34 @@ static int apply(Replay *r, const btrlog_record *record) {
   return written ? SQLITE_OK : fail(r->db, SQLITE_IOERR_WRITE, "cannot restore the file: %s", strerror(errno));
 }
 
+static int replay_range(Replay *r, Range range, char *buffer) {
+  btrlog_handle cursor = 0;
+  btrlog_error e;
+  int rc = SQLITE_OK, code = btrlog_scan(r->reader, range.from, range.to, BTRLOG_SCAN, &cursor, &e);
+  while (rc == SQLITE_OK && code == BTRLOG_OK) {
+    btrlog_record records[64];
+    size_t count = 0;
+    code = btrlog_next(cursor, buffer, BTRLOG_MAX_RECORD_BYTES, records, 64, BTRLOG_DEFAULT, &count, &e);
+    for (size_t i = 0; i < count && rc == SQLITE_OK; i++) rc = apply(r, &records[i]);
+  }
+  btrlog_close(cursor, BTRLOG_NO_WAIT, NULL);
+  return rc != SQLITE_OK || code == BTRLOG_END ? rc : fail(r->db, SQLITE_IOERR, "%s", e.message);
+}
+
 int replay(Database *db, btrlog_handle reader, uint64_t from, int fd) {
   if (from > db->lsn) return SQLITE_OK;
   char *buffer = malloc(BTRLOG_MAX_RECORD_BYTES);
   if (!buffer) return SQLITE_NOMEM;
   Replay r = {db, reader, fd, 0, UINT64_MAX, 0};
-  btrlog_handle cursor = 0;
-  btrlog_error e;
-  int rc = SQLITE_OK, code = btrlog_scan(reader, from, db->lsn, BTRLOG_SCAN, &cursor, &e);
-  while (rc == SQLITE_OK && code == BTRLOG_OK) {
-    btrlog_record records[64];
-    size_t count = 0;
-    code = btrlog_next(cursor, buffer, BTRLOG_MAX_RECORD_BYTES, records, 64, BTRLOG_DEFAULT, &count, &e);
-    for (size_t i = 0; i < count && rc == SQLITE_OK; i++) rc = apply(&r, &records[i]);
+  int rc = SQLITE_OK;
+  for (uint64_t next = from; next <= db->lsn && rc == SQLITE_OK;) {
+    Range lost = next_lost_end(db, next);
+    bool interrupts = lost.from <= db->lsn;
+    if (next < lost.from) rc = replay_range(&r, (Range){next, interrupts ? lost.from - 1 : db->lsn}, buffer);
+    next = (interrupts ? lost.to : db->lsn) + 1;
   }
-  btrlog_close(cursor, BTRLOG_NO_WAIT, NULL);
   free(buffer);
   /* Without a fence, the last transaction may yet be completed, so the next open must look at it again. */
   if (!db->writer) db->lsn = r.applied ? r.applied : from - 1;
-  return rc != SQLITE_OK || code == BTRLOG_END ? rc : fail(db, SQLITE_IOERR, "%s", e.message);
+  return rc;
 }

@@ -34,6 +34,7 @@ func startNodes(t *testing.T, configure func(int, *process.Node)) nodes {
 	program, err := build.Program(build.Small)
 	cluster.Must(t, err)
 	g := &process.Group{Program: program, Dir: t.TempDir(), Configure: configure}
+	g.Flags = []string{"--pack-every", "200ms"} // trims wait for the archive
 	g.MustStart(t, 3)
 	return nodes{g, strings.Join(g.Addresses(), ",")}
 }

@@ -31,9 +31,11 @@ func (n nodes) checkpoint(t *testing.T, log, dir string) string {
 	return saved
 }
 
-func (n nodes) trimTo(t *testing.T, log, checkpoint string) {
-	run(t, exec.Command(rig.Built("rocksdb/btrlog-rocksdb-trim"), "btrlog://"+n.list+"/"+log, checkpoint))
+func (n nodes) trimCommand(log, checkpoint string) *exec.Cmd {
+	return exec.Command(rig.Built("rocksdb/btrlog-rocksdb-trim"), "btrlog://"+n.list+"/"+log, checkpoint)
 }
+
+func (n nodes) trimTo(t *testing.T, log, checkpoint string) { run(t, n.trimCommand(log, checkpoint)) }
 
 func copyOf(t *testing.T, dir string) string {
 	to := t.TempDir()

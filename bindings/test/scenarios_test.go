@@ -211,6 +211,10 @@ func TestWaitsWithoutAQueue(t *testing.T) {
 		t.Run(language, func(t *testing.T) {
 			d := connect(t, n, language)
 			d.do("create @", "create @ ! exists", "writer @", "append 1 60000")
+			wait.For(t, "the record is committed", func() bool {
+				progress, _ := d.try("committed")
+				return progress == "1 0"
+			})
 			run(t, exec.Command("prlimit", fmt.Sprint("--pid=", d.Pid), "--nofile=3:"))
 			equal(t, d.do("sync-later 1 ~ too many open files ! unavailable"),
 				rig.Failure{Kind: "unavailable", Unknown: true, Retryable: true, To: 1, Op: "new queue"})

@@ -13,8 +13,9 @@
  *           Lists have commas, durations have a unit (ns, us, ms, s, m, h), and flags are "true" or "false".
  *           An unknown name is an error.
  *
- * The library starts its threads in the first call. It never prints and never calls back. A signal handler must not
- * call it. Within one BTRLOG_ABI, functions, codes and options are only added, and no struct changes.
+ * The library starts its threads in the first call. It never calls back, and prints only what btrlog_close says. A
+ * signal handler must not call it. Within one BTRLOG_ABI, functions, codes and options are only added, and no struct
+ * changes.
  */
 #ifndef BTRLOG_H
 #define BTRLOG_H
@@ -110,10 +111,16 @@ int btrlog_block_signals(btrlog_error *error);
  *   listing_lag         how late the store may list a new object */
 int btrlog_connect(btrlog_options options, int64_t timeout, btrlog_handle *client, btrlog_error *error);
 
-/* Releases any handle, even if it fails. A writer first waits for its records, and error->unknown tells that some
- * may be left in flight. A client does not wait: it closes its writers, readers and cursors at once. A queue cancels
- * the operations that were submitted to it. */
+/* Releases any handle, even if it fails. A writer first waits for its records. A client waits for those of its writers,
+ * and then closes its writers, readers and cursors. A queue cancels the operations that were submitted to it.
+ *
+ * If records are left in flight, error->unknown is set, and the message says how many. The next open of their log
+ * decides whether they are in it. If that news would reach nobody, as when error is NULL, it goes to standard error. */
 int btrlog_close(btrlog_handle handle, int64_t timeout, btrlog_error *error);
+
+/* Waits up to a second for the records of all open writers, and prints how many are left in flight. It closes nothing.
+ * exit() calls it, so only a program that ends in another way needs to. */
+void btrlog_before_exit(void);
 
 /* Ends the waits that are in progress on a handle, within 50 ms. The handle stays usable. */
 int btrlog_cancel(btrlog_handle handle, btrlog_error *error);
@@ -152,7 +159,8 @@ int btrlog_update(btrlog_handle client, const char *log, btrlog_options options,
 /* Fences the writer, and removes the log for good. */
 int btrlog_delete(btrlog_handle client, const char *log, int64_t timeout, btrlog_error *error);
 
-/* Lines of "name=value": the options, and id, epoch, opener, trim_before, key_ring, history, holds, lost and created. */
+/* Lines of "name=value": the options, and id, epoch, opener, trim_before, key_ring, history, holds, lost and created.
+ * lost_ends has those ranges of lost that were the log's end when the loss was accepted; a replay may skip them. */
 int btrlog_info(btrlog_handle client, const char *log, int64_t timeout, btrlog_bytes *lines, btrlog_error *error);
 
 /* The names that start with a prefix, sorted, one in each line. */
@@ -162,6 +170,14 @@ int btrlog_list(btrlog_handle client, const char *prefix, int64_t timeout, btrlo
  * A writer that was fenced trims nothing. */
 int btrlog_trim(btrlog_handle handle, const char *log, uint64_t before, int64_t timeout, btrlog_error *error);
 int btrlog_trim_position(btrlog_handle handle, const char *log, uint64_t before, int64_t timeout, btrlog_error *error);
+
+/* The LSN up to which a writer's or a reader's log is in the object store, and so survives the loss of all its nodes.
+ * If a snapshot in the log replaces older records, trim them only when this has reached the snapshot's last record. */
+int btrlog_archived(btrlog_handle handle, int64_t timeout, uint64_t *lsn, btrlog_error *error);
+
+/* Has the committed records up to lsn archived before their flush_age, and waits for that. It may take 40 seconds, so
+ * pass a longer timeout. BTRLOG_OP_TRIM on a writer does this first if its option "once_archived" has such an LSN. */
+int btrlog_archive(btrlog_handle writer, uint64_t lsn, int64_t timeout, btrlog_error *error);
 
 /* Adds a hold, or replaces the one of the same name. Retention stops at a hold, and a trim past it or a deletion gives
  * BTRLOG_HELD. It needs format level 3 and the right to trim. It fences nobody, and is safe to repeat.
@@ -293,7 +309,9 @@ enum btrlog_op_code {
   BTRLOG_OP_AWAIT = 25, /* waits until btrlog_next would not; the result's number is 0 if the time ran out */
   BTRLOG_OP_SET_HOLD = 26,
   BTRLOG_OP_RELEASE_HOLD = 27,
-  BTRLOG_OP_DELETE_HELD = 28
+  BTRLOG_OP_DELETE_HELD = 28,
+  BTRLOG_OP_ARCHIVED = 29,
+  BTRLOG_OP_ARCHIVE = 30
 };
 
 typedef struct btrlog_op {

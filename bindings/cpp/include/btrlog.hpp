@@ -108,7 +108,7 @@ class Handle {
     std::swap(client_, previous.client_);
     return *this;
   }
-  // Ignores errors. To learn whether a writer's last records were committed, call close.
+  // Waits for a writer's records, and prints how many are left undecided. To get that as an Error, call close.
   ~Handle() {
     if (handle_ != 0) btrlog_close(handle_, BTRLOG_DEFAULT, nullptr);
   }
@@ -158,6 +158,8 @@ class Writer : public Handle {
   void trim_position(uint64_t before, Timeout t = {}) {
     detail::check(btrlog_trim_position, handle_, nullptr, before, detail::ns(t));
   }
+  Lsn archived(Timeout t = {}) const { return detail::get(btrlog_archived, handle_, detail::ns(t)); }
+  void archive(Lsn lsn, Timeout t = {}) { detail::check(btrlog_archive, handle_, lsn, detail::ns(t)); }
   void reopen(const Options& o, Timeout t = {}) {
     detail::check(btrlog_reopen, handle_, detail::flat(o).data(), detail::ns(t));
   }
@@ -221,6 +223,7 @@ class Reader : public Handle {
   using Handle::Handle;
   std::string read(Lsn lsn, Timeout t = {}) const { return detail::text(btrlog_read, handle_, lsn, detail::ns(t)); }
   Lsn tail(Timeout t = {}) const { return detail::get(btrlog_tail, handle_, detail::ns(t)); }
+  Lsn archived(Timeout t = {}) const { return detail::get(btrlog_archived, handle_, detail::ns(t)); }
   Lsn seek(uint64_t position, Timeout t = {}) const {
     return detail::get(btrlog_seek, handle_, position, detail::ns(t));
   }

@@ -101,12 +101,18 @@ func putEvent(out *C.btrlog_event, event guest.Event) {
 	}
 }
 
-// report returns the code for an error, and describes the error in out if that is not nil.
+// report returns the code for an error, and describes the error in out if that is not nil. It
+// prints news of undecided records that would otherwise reach nobody.
 func report(out *C.btrlog_error, err error) C.int {
 	code := C.int(guest.Code(err))
-	if code <= 0 || out == nil {
+	if code <= 0 {
 		return code
 	}
+	if out == nil {
+		guest.Announce(err)
+		return code
+	}
+	guest.Told(err)
 	e := guest.Details(err)
 	*out = C.btrlog_error{
 		code: code, unknown: flag(e.Unknown), retryable: flag(e.Retryable),

@@ -23,6 +23,9 @@ func goReady() {
 	time.Sleep(time.Nanosecond)                    // the poller takes its descriptors while there are some
 }
 
+//export goBeforeExit
+func goBeforeExit() { guest.BeforeExit() }
+
 //export goCall
 func goCall(in *C.btrlog_op, out *C.btrlog_result, e *C.btrlog_error) C.int {
 	op, err := borrowOp(in)

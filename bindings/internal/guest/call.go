@@ -41,6 +41,8 @@ const (
 	opSetHold
 	opReleaseHold
 	opDeleteHeld
+	opArchived
+	opArchive
 	opCodes
 )
 
@@ -80,6 +82,12 @@ func (op *Op) target() (performer, error) {
 		return newClient(), nil
 	}
 	return find[performer](op.Handle)
+}
+
+// limitedAsAWhole reports whether the client's timeout is for the operation, and not for each step.
+func (op *Op) limitedAsAWhole() bool {
+	archives := op.Code == opArchive || op.Code == opTrim && len(op.Options) > 0
+	return op.Code.appends() || op.Code == opAwait || op.Code == opClose || archives
 }
 
 // performer is an object that has operations.
@@ -147,7 +155,7 @@ func start(ctx context.Context, o performer, borrowed *Op, done func(Result, err
 		op.Records[i] = bytes.Clone(r)
 	}
 	// The client applies its default to each step of an operation, so a long listing can finish.
-	if c := o.base().client; op.Timeout < 0 && c != nil && (op.Code.appends() || op.Code == opAwait) {
+	if c := o.base().client; op.Timeout < 0 && c != nil && op.limitedAsAWhole() {
 		op.Timeout = c.timeout
 	}
 	cancel := func() {}
@@ -164,14 +172,17 @@ func start(ctx context.Context, o performer, borrowed *Op, done func(Result, err
 		err := place.await(ctx)
 		if op.Code == opClose {
 			err = closeObject(ctx, o)
-		} else if err == nil {
-			result, err = o.perform(ctx, &op)
+		} else {
+			if err == nil {
+				result, err = o.perform(ctx, &op)
+			}
+			err = blameClose(o, err)
 		}
 		place.leave()
 		if err != nil {
 			result = Result{}
 		}
-		done(result, blameClose(o, err))
+		done(result, err)
 	}()
 }
 

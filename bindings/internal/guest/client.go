@@ -121,8 +121,13 @@ func (c *client) openWriter(ctx context.Context, op *Op) (Result, error) {
 	if err := writerOptions(&o).parse(op.Options); err != nil {
 		return Result{}, err
 	}
-	w, err := c.OpenWriter(ctx, op.Text, o)
-	return c.adopt(&writer{Writer: w, name: op.Text}, err)
+	opened, err := c.OpenWriter(ctx, op.Text, o)
+	w := &writer{Writer: opened, name: op.Text}
+	result, err := c.adopt(w, err)
+	if err == nil {
+		w.enrol()
+	}
+	return result, err
 }
 
 func (c *client) openReader(ctx context.Context, op *Op) (Result, error) {
@@ -193,10 +198,16 @@ func (c *client) watched() {
 	}
 }
 
-func (c *client) release(context.Context) error {
+// release does not report records that other threads append meanwhile. Their own syncs fail.
+func (c *client) release(ctx context.Context) error {
+	writers := writersOf(c)
+	left := summarize(settle(ctx, writers))
+	for _, w := range writers {
+		w.retire()
+	}
 	err := c.Close()
 	for h := range c.children.Range {
 		discard(h.(Handle))
 	}
-	return err
+	return cmp.Or(left, err)
 }

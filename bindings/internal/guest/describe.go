@@ -3,6 +3,7 @@ package guest
 import (
 	"fmt"
 	"reflect"
+	"slices"
 	"strings"
 	"time"
 
@@ -34,8 +35,25 @@ func describeLog(l btrlog.LogInfo) Result {
 		"created": l.Created.UTC().Format(time.RFC3339), "updated": l.Updated.UTC().Format(time.RFC3339),
 		"history": join(l.History, func(e btrlog.EpochStart) string { return fmt.Sprintf("%d:%d", e.Epoch, e.Start) }),
 		"holds":   join(l.Holds, func(h btrlog.Hold) string { return fmt.Sprintf("%s:%d", h.Name, h.From) }),
-		"lost":    join(l.Lost, func(r btrlog.LostRange) string { return fmt.Sprintf("%d-%d", r.From, r.To) }),
+		"lost":    join(l.Lost, rangeText),
+
+		"lost_ends": join(lostEnds(l.Lost), rangeText),
 	}).lines()
+}
+
+func rangeText(r btrlog.LostRange) string { return fmt.Sprintf("%d-%d", r.From, r.To) }
+
+// lostEnds returns the losses that took the end of the log, each with those that directly precede
+// it. Unlike after a hole, no later record depends on them.
+func lostEnds(lost []btrlog.LostRange) (ends []btrlog.LostRange) {
+	for _, r := range slices.Backward(lost) {
+		if len(ends) > 0 && ends[0].From == r.To+1 {
+			ends[0].From = r.From
+		} else if r.Skipped {
+			ends = slices.Insert(ends, 0, r)
+		}
+	}
+	return ends
 }
 
 func describeWriter(w btrlog.WriterInfo) Result {

@@ -129,7 +129,7 @@ func discard(h Handle) {
 	if o, err := find[object](h); err == nil {
 		ctx, cancel := context.WithTimeout(context.Background(), 0)
 		defer cancel()
-		_ = closeObject(ctx, o) // nobody is left to hear of it
+		Announce(closeObject(ctx, o))
 	}
 }
 

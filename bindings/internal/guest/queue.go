@@ -132,6 +132,7 @@ func Submit(h Handle, op *Op, tag uint64) error {
 		cancel()
 		if !q.push(Event{Kind: done, Tag: tag, Result: r, Err: err}) {
 			discard(r.Handle)
+			Announce(err)
 		}
 	})
 	return nil
@@ -169,6 +170,7 @@ func (q *queue) release(context.Context) error {
 	q.mu.Unlock()
 	for _, e := range left {
 		discard(e.Result.Handle)
+		Announce(e.Err)
 	}
 	return os.NewSyscallError("close", syscall.Close(q.fd))
 }

@@ -23,6 +23,8 @@ func (r *reader) perform(ctx context.Context, op *Op) (Result, error) {
 		return Result{Bytes: data}, err
 	case opTail:
 		return number(r.Tail(ctx))
+	case opArchived:
+		return number(r.Archived(ctx))
 	case opSeek:
 		return number(r.Seek(ctx, btrlog.Position(op.Number)))
 	case opWriterSilence:

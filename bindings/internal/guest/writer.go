@@ -58,7 +58,15 @@ func (w *writer) perform(ctx context.Context, op *Op) (Result, error) {
 	case opAppend, opAppendAt:
 		return number(w.append(ctx, op))
 	case opSync:
-		return Result{}, w.Sync(ctx, btrlog.LSN(op.Number))
+		err := w.Sync(ctx, btrlog.LSN(op.Number))
+		if err != nil {
+			w.noteFailedSync(err)
+		}
+		return Result{}, err
+	case opArchived:
+		return number(w.Archived(ctx))
+	case opArchive:
+		return Result{}, w.Archive(ctx, btrlog.LSN(op.Number))
 	case opRead:
 		data, err := w.Read(ctx, btrlog.LSN(op.Number), []byte{})
 		return Result{Bytes: data}, err
@@ -67,7 +75,7 @@ func (w *writer) perform(ctx context.Context, op *Op) (Result, error) {
 			return Result{}, Refuse(btrlog.ErrInvalid, "the writer of %q cannot trim %q", w.name, op.Text)
 		}
 		if op.Code == opTrim {
-			return Result{}, w.Trim(ctx, btrlog.LSN(op.Number))
+			return Result{}, w.trim(ctx, op)
 		}
 		return Result{}, w.TrimPosition(ctx, btrlog.Position(op.Number))
 	case opReopen:
@@ -80,6 +88,20 @@ func (w *writer) perform(ctx context.Context, op *Op) (Result, error) {
 		return describeWriter(w.Info()), nil
 	}
 	return Result{}, errWrongKind
+}
+
+// trim first waits for the archive, if the host has named the records that replace the trimmed ones.
+func (w *writer) trim(ctx context.Context, op *Op) error {
+	var replacement btrlog.LSN
+	if err := (fields{"once_archived": &replacement}).parse(op.Options); err != nil {
+		return err
+	}
+	if replacement != 0 {
+		if err := w.Archive(ctx, replacement); err != nil {
+			return err
+		}
+	}
+	return w.Trim(ctx, btrlog.LSN(op.Number))
 }
 
 func (w *writer) append(ctx context.Context, op *Op) (last btrlog.LSN, err error) {
@@ -119,7 +141,8 @@ func (w *writer) paySpace() {
 }
 
 func (w *writer) release(ctx context.Context) error {
-	err := w.Close(ctx)
+	_, err := w.count(blameClose(w, w.Close(ctx)))
+	w.retire()
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.store(w.words)

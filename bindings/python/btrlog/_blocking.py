@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from typing import Self, Unpack
 
 from ._errors import Error, Exists
-from ._handles import ClientBase, CursorBase, Handle, Record, Stateful, WriterBase
+from ._handles import ClientBase, CursorBase, Handle, Record, Stateful, WriterBase, announce, closing_time, is_raised
 from ._native import Code, Data, Op, Queue, Result, lib, operation, unsigned
 from ._options import ClientOptions, Hold, LogOptions, LogUpdate, MoveOptions, WriterOptions
 
@@ -31,7 +31,7 @@ def _run(op: Op) -> Result:
 
 class _Closing(Handle):
     def close(self, timeout: float | None = None) -> None:
-        """Releases this object. A writer first waits for its records; a client does not."""
+        """Releases this object. A writer or a client first waits for its records."""
         if self._first_close():
             _run(operation(Code.CLOSE, self._handle, timeout))
 
@@ -39,12 +39,12 @@ class _Closing(Handle):
         return self
 
     def __exit__(self, _kind: object, cause: BaseException | None, _traceback: object) -> None:
-        """Waits for nothing after an interrupt, and lets no second error hide the first."""
         try:
-            self.close(None if cause is None or isinstance(cause, Exception) else 0)
-        except Error:
-            if cause is None:
+            self.close(closing_time(cause))
+        except Error as error:
+            if is_raised(error, cause):
                 raise
+            announce(error)
 
 
 class Cursor(CursorBase, _Closing):
@@ -72,6 +72,10 @@ class _Readable(Stateful, _Closing):
     def read(self, lsn: int, timeout: float | None = None) -> bytes:
         """Returns one record. A writer also returns those in flight."""
         return _run(operation(Code.READ, self._handle, timeout, number=lsn)).data
+
+    def archived(self, timeout: float | None = None) -> int:
+        """Returns the LSN up to which the log is in the object store, and so survives the loss of all its nodes."""
+        return _run(operation(Code.ARCHIVED, self._handle, timeout)).number
 
 
 class Reader(_Readable):
@@ -129,6 +133,10 @@ class Writer(WriterBase, _Readable):
     def trim_position(self, before: int, timeout: float | None = None) -> None:
         """Removes the records below a position for good."""
         _run(operation(Code.TRIM_POSITION, self._handle, timeout, number=before))
+
+    def archive(self, lsn: int, timeout: float | None = None) -> None:
+        """Has the records up to an LSN archived soon, and waits for that. Give it a timeout of a minute or more."""
+        _run(operation(Code.ARCHIVE, self._handle, timeout, number=lsn))
 
     def reopen(self, timeout: float | None = None, **options: Unpack[MoveOptions]) -> None:
         """Moves the log to other nodes."""

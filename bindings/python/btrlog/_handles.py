@@ -1,13 +1,41 @@
 """The methods that never wait. The blocking classes and those for asyncio share them."""
 
 import ctypes
+import sys
 import weakref
 from collections.abc import Sequence
 from ctypes import c_uint64
 from typing import NamedTuple, NoReturn
 
 from . import _native as native
+from ._errors import Error
 from ._native import Code, Data, call, check, lib, operation
+
+# Seconds that a close waits if nobody has asked for it, because Ctrl-C may be the reason.
+_BRIEFLY = 1.0
+
+
+def closing_time(cause: BaseException | None) -> float | None:
+    """Returns the timeout of the close with which a `with` block ends."""
+    if cause is None or isinstance(cause, Exception):
+        return None
+    if isinstance(cause, GeneratorExit):
+        return _BRIEFLY
+    if isinstance(cause, SystemExit) and not isinstance(cause.__context__, KeyboardInterrupt):
+        return None
+    return 0
+
+
+def is_raised(error: Error, cause: BaseException | None) -> bool:
+    """Tells whether a failed close replaces the way in which its block has ended. It hides no other failure."""
+    succeeds = isinstance(cause, GeneratorExit) or (isinstance(cause, SystemExit) and cause.code in (0, None))
+    return cause is None or (succeeds and error.unknown)
+
+
+def announce(error: Error) -> None:
+    """Prints an error that is not raised, if it leaves records undecided."""
+    if error.op == "close" and error.first:
+        print(error, file=sys.stderr)
 
 
 class Record(NamedTuple):
@@ -18,11 +46,11 @@ class Record(NamedTuple):
 
 
 class Handle:
-    """Keeps its client alive. The garbage collector closes it without waiting."""
+    """Keeps its client alive. The garbage collector closes it, and the library prints what is left undecided."""
 
     def __init__(self, handle: int, owner: "Handle | None" = None) -> None:
         self._handle, self._owner, self._closed = handle, owner, False
-        weakref.finalize(self, lib.btrlog_close, handle, 0, None).atexit = False
+        weakref.finalize(self, lib.btrlog_close, handle, native.nanoseconds(_BRIEFLY), None).atexit = False
 
     def __reduce__(self) -> NoReturn:
         raise TypeError("a BtrLog object cannot be copied or sent to another process; connect there")

@@ -1,5 +1,6 @@
 """The parts of btrlog.h that this package uses."""
 
+import atexit
 import ctypes
 import enum
 import os
@@ -43,6 +44,8 @@ class Code(enum.IntEnum):
     SET_HOLD = 26
     RELEASE_HOLD = 27
     DELETE_HELD = 28
+    ARCHIVED = 29
+    ARCHIVE = 30
 
 
 class RawError(ctypes.Structure):
@@ -144,10 +147,13 @@ def _load() -> ctypes.CDLL:
         getattr(library, "btrlog_" + name).argtypes = (*arguments, POINTER(RawError))
     library.btrlog_free.argtypes, library.btrlog_free.restype = (c_void_p,), None
     library.btrlog_code_name.restype = c_char_p
+    library.btrlog_before_exit.restype = None
     return library
 
 
 lib = _load()
+# After Ctrl-C, Python ends by the signal, and so skips the library's own handler.
+atexit.register(lib.btrlog_before_exit)
 
 
 def check(function: str, *arguments: object) -> None:

@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from typing import Self, Unpack
 
 from ._errors import Error, Exists
-from ._handles import ClientBase, CursorBase, Handle, Record, Stateful, WriterBase
+from ._handles import ClientBase, CursorBase, Handle, Record, Stateful, WriterBase, announce, closing_time, is_raised
 from ._native import Code, Data, Op, Queue, Result, lib, operation
 from ._options import ClientOptions, Hold, LogOptions, LogUpdate, MoveOptions, WriterOptions
 
@@ -38,7 +38,9 @@ _dispatchers: weakref.WeakValueDictionary[asyncio.AbstractEventLoop, _Dispatcher
 
 
 def _discard(outcome: object) -> None:
-    if isinstance(outcome, Result) and outcome.handle:
+    if isinstance(outcome, Error):
+        announce(outcome)
+    elif isinstance(outcome, Result) and outcome.handle:
         lib.btrlog_close(outcome.handle, 0, None)
 
 
@@ -59,7 +61,7 @@ async def _run(op: Op) -> Result:
 
 class _Closing(Handle):
     async def close(self, timeout: float | None = None) -> None:
-        """Releases this object. A writer first waits for its records; a client does not."""
+        """Releases this object. A writer or a client first waits for its records."""
         if self._first_close():
             await _run(operation(Code.CLOSE, self._handle, timeout))
 
@@ -67,12 +69,12 @@ class _Closing(Handle):
         return self
 
     async def __aexit__(self, _kind: object, cause: BaseException | None, _traceback: object) -> None:
-        """Waits for nothing after an interrupt, and lets no second error hide the first."""
         try:
-            await self.close(None if cause is None or isinstance(cause, Exception) else 0)
-        except Error:
-            if cause is None:
+            await self.close(closing_time(cause))
+        except Error as error:
+            if is_raised(error, cause):
                 raise
+            announce(error)
 
 
 class Cursor(CursorBase, _Closing):
@@ -100,6 +102,10 @@ class _Readable(Stateful, _Closing):
     async def read(self, lsn: int, timeout: float | None = None) -> bytes:
         """Returns one record. A writer also returns those in flight."""
         return (await _run(operation(Code.READ, self._handle, timeout, number=lsn))).data
+
+    async def archived(self, timeout: float | None = None) -> int:
+        """Returns the LSN up to which the log is in the object store, and so survives the loss of all its nodes."""
+        return (await _run(operation(Code.ARCHIVED, self._handle, timeout))).number
 
 
 class Reader(_Readable):
@@ -153,6 +159,10 @@ class Writer(WriterBase, _Readable):
     async def trim_position(self, before: int, timeout: float | None = None) -> None:
         """Removes the records below a position for good."""
         await _run(operation(Code.TRIM_POSITION, self._handle, timeout, number=before))
+
+    async def archive(self, lsn: int, timeout: float | None = None) -> None:
+        """Has the records up to an LSN archived soon, and waits for that. Give it a timeout of a minute or more."""
+        await _run(operation(Code.ARCHIVE, self._handle, timeout, number=lsn))
 
     async def reopen(self, timeout: float | None = None, **options: Unpack[MoveOptions]) -> None:
         """Moves the log to other nodes."""

@@ -79,6 +79,9 @@ final class Driver {
       case "reader" -> reader = client.openReader(words[1]);
       case "read" -> show(checked(reader.read(number(1))));
       case "tail" -> show(reader.tail());
+      case "archived" -> show(reader.archived());
+      case "archive" -> limited().archive(number(1));
+      case "close-client" -> client.close();
       case "seek" -> show(reader.seek(number(1)));
       case "silence" -> show(reader.writerSilence().toNanos());
       case "scan" -> scan(reader.scan(number(1), number(2)), -1);

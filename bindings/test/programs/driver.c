@@ -78,6 +78,9 @@ static int obey(uint64_t *n, btrlog_bytes *text) {
   if (is("reader")) return btrlog_open_reader(client, word[1], NULL, t, &reader, &e);
   if (is("read")) return btrlog_read(reader, first, t, text, &e);
   if (is("tail")) return btrlog_tail(reader, t, n, &e);
+  if (is("archived")) return btrlog_archived(reader, t, n, &e);
+  if (is("archive")) return btrlog_archive(writer, first, limit, &e);
+  if (is("exit")) exit(0);
   if (is("seek")) return btrlog_seek(reader, first, t, n, &e);
   if (is("silence")) return btrlog_writer_silence(reader, t, n, &e);
   if (is("scan")) return scan(first, number(2), BTRLOG_SCAN, UINT64_MAX);

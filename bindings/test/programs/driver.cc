@@ -76,6 +76,8 @@ struct Driver {
     if (c == "reader") reader = client->open_reader(w[1]);
     if (c == "read") cout << Checked(reader.read(Number(1)));
     if (c == "tail") cout << reader.tail();
+    if (c == "archived") cout << reader.archived();
+    if (c == "archive") writer.archive(Number(1), Limit());
     if (c == "seek") cout << reader.seek(Number(1));
     if (c == "silence") cout << reader.writer_silence().count();
     if (c == "scan") Print(reader.scan(Number(1), Number(2)), UINT64_MAX);

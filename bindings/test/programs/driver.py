@@ -115,6 +115,8 @@ def obey(held, w):
         "reader": lambda: client.open_reader(w[1]),
         "read": lambda: checked(done(reader.read(n[1]))),
         "tail": lambda: reader.tail(),
+        "archived": lambda: reader.archived(),
+        "archive": lambda: writer.archive(n[1], n[2] / 1000),
         "seek": lambda: reader.seek(n[1]),
         "silence": lambda: int(done(reader.writer_silence()) * 1e9),
         "scan": lambda: scan(reader.scan(n[1], n[2]), -1),

@@ -58,6 +58,50 @@ void Save(const std::string& directory) {
   Check(std::unique_ptr<Checkpoint>(checkpoint)->CreateCheckpoint(directory, UINT64_MAX));
 }
 
+void ExpectRefusal(const std::string& call, const std::string& file, const IOStatus& status) {
+  if (!status.IsNotSupported())
+    std::fprintf(stderr, "%s of %s: %s\n", call.c_str(), file.c_str(), status.ToString().c_str());
+}
+
+void TamperWith(FileSystem& files, const std::string& file, const std::string& other) {
+  std::unique_ptr<FSWritableFile> writable;
+  std::unique_ptr<FSRandomRWFile> random;
+  std::unique_ptr<MemoryMappedFileBuffer> mapped;
+  std::shared_ptr<Logger> logger;
+  ExpectRefusal("ReopenWritableFile", file, files.ReopenWritableFile(file, {}, &writable, nullptr));
+  ExpectRefusal("NewRandomRWFile", file, files.NewRandomRWFile(file, {}, &random, nullptr));
+  ExpectRefusal("NewMemoryMappedFileBuffer", file, files.NewMemoryMappedFileBuffer(file, &mapped));
+  ExpectRefusal("NewLogger", file, files.NewLogger(file, {}, &logger, nullptr));
+  ExpectRefusal("Truncate", file, files.Truncate(file, 1, {}, nullptr));
+  ExpectRefusal("LinkFile", file, files.LinkFile(other, file, {}, nullptr));
+  if (file.find("CURRENT") == std::string::npos) {
+    ExpectRefusal("RenameFile", file, files.RenameFile(other, file, {}, nullptr));
+  } else {
+    ExpectRefusal("NewWritableFile", file, files.NewWritableFile(file, {}, &writable, nullptr));
+  }
+}
+
+// Tries each way of changing a WAL or a manifest, other than an append.
+void Tamper(const std::string& directory) {
+  FileSystem& files = *options->env->GetFileSystem();
+  const std::string other = directory + "/other", fresh = directory + "/999999.log";
+  std::unique_ptr<FSWritableFile> writable;
+  Check(files.ReopenWritableFile(other, {}, &writable, nullptr));
+  VectorLogPtr wals;
+  Check(db->GetSortedWalFiles(wals));
+  std::string manifest;
+  Check(ReadFileToString(Env::Default(), directory + "/CURRENT", &manifest));
+  manifest.pop_back();
+  for (const auto& name : {wals.back()->PathName(), manifest, std::string("CURRENT"), std::string("999999.log")}) {
+    TamperWith(files, (directory + "/").append(name), other);
+  }
+  Check(files.NewWritableFile(fresh, {}, &writable, nullptr));
+  ExpectRefusal("PositionedAppend", fresh, writable->PositionedAppend("x", 0, {}, nullptr));
+  ExpectRefusal("PositionedAppend", fresh, writable->PositionedAppend("x", 0, {}, {}, nullptr));
+  ExpectRefusal("Truncate", fresh, writable->Truncate(1, {}, nullptr));
+  Check(writable->Truncate(0, {}, nullptr));
+}
+
 void PutAtExit() {
   Put("end");
   std::_Exit(0);
@@ -78,6 +122,7 @@ void Obey(const std::string& step, const std::string& directory) {
   if (step == "create") Check(db->CreateColumnFamily({}, "more", &families.emplace_back()));
   if (step == "drop") Check(db->DropColumnFamily(families.back()));
   if (step == "save") Save(directory + ".saved");
+  if (step == "tamper") Tamper(directory);
   if (step == "pause" && std::fputs("paused\n", stderr) >= 0) std::getchar();
   if (step == "put-at-exit") std::exit(std::atexit(PutAtExit));
 }

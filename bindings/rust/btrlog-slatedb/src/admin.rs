@@ -43,15 +43,17 @@ impl WalAdmin for Wals {
     }
 
     async fn is_empty(&self, path: &Path, after: u64, last: u64) -> Result<bool, WalError> {
+        let wal = self.at(path.clone());
         Ok(last <= after
-            || Batches::new(self.at(path.clone()).reader().await?, after + 1, Some(last)).next().await?.is_none())
+            || Batches::new(wal.clone(), wal.reader().await?, after + 1, Some(last)).next().await?.is_none())
     }
 
     /// A repeated call copies again, behind what the earlier one has left.
     async fn clone_wal(&self, from: &Path, manifest: VersionedManifest, to: &Path) -> Result<(u64, u64), WalError> {
-        let (source, target) = (self.at(from.clone()).reader().await?, self.at(to.clone()));
+        let (source, target) = (self.at(from.clone()), self.at(to.clone()));
         let last = manifest.next_wal_sst_id().saturating_sub(1);
-        let mut batches = Batches::new(source, manifest.replay_after_wal_id() + 1, Some(last));
+        let mut batches =
+            Batches::new(source.clone(), source.reader().await?, manifest.replay_after_wal_id() + 1, Some(last));
         target.create().await.map_err(convert)?;
         let log = self.client.open_writer(&target.log, WriterOptions::new()).await.map_err(convert)?;
         let start = log.committed().map_err(convert)?;

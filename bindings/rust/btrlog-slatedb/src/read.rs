@@ -1,7 +1,7 @@
-use std::ops::Bound;
+use std::ops::{Bound, RangeInclusive};
 
 use async_trait::async_trait;
-use btrlog::{Cursor, Lsn, Reader};
+use btrlog::{Cursor, ErrorKind, Lsn, Reader};
 use slatedb::wal::{WalError, WalFileRange, WalIterator, WalReader, WalRows};
 
 use crate::{Wal, bad_data, convert, format};
@@ -22,8 +22,14 @@ pub fn last(range: &WalFileRange) -> Option<Lsn> {
     }
 }
 
+fn parse_range(text: &str) -> Option<RangeInclusive<Lsn>> {
+    let (from, to) = text.split_once('-')?;
+    Some(from.parse().ok()?..=to.parse().ok()?)
+}
+
 /// The batches whose last record is in a range.
 pub struct Batches {
+    wal: Wal,
     reader: Reader,
     next: Lsn,
     last: Option<Lsn>,
@@ -34,8 +40,23 @@ pub struct Batches {
 }
 
 impl Batches {
-    pub fn new(reader: Reader, next: Lsn, last: Option<Lsn>) -> Self {
-        Batches { reader, next, last, cursor: None, batch: Vec::new(), expected: None }
+    pub fn new(wal: Wal, reader: Reader, next: Lsn, last: Option<Lsn>) -> Self {
+        Batches { wal, reader, next, last, cursor: None, batch: Vec::new(), expected: None }
+    }
+
+    /// Skips an end of the log whose loss was accepted. The next writer began from what precedes it.
+    async fn surviving_record(&mut self) -> btrlog::Result<Option<btrlog::Record>> {
+        loop {
+            let error = match self.record().await {
+                Err(e) if e.kind == ErrorKind::DataLoss => e,
+                result => return result,
+            };
+            let info = self.wal.wals.client.info(&self.wal.log).await?;
+            let mut ends = info.get("lost_ends").into_iter().flat_map(|list| list.split(',')).filter_map(parse_range);
+            let lost = ends.find(|lost| lost.contains(&self.next)).ok_or(error)?;
+            self.next = lost.end() + 1;
+            self.expected = Some(0);
+        }
     }
 
     /// After an error, the next call tries again. It never mistakes that for the end.
@@ -53,7 +74,7 @@ impl Batches {
 #[async_trait]
 impl WalIterator for Batches {
     async fn next(&mut self) -> Result<Option<WalRows>, WalError> {
-        while let Some(record) = self.record().await.map_err(convert)? {
+        while let Some(record) = self.surviving_record().await.map_err(convert)? {
             let foreign = || bad_data(format!("LSN {} is not from this version of btrlog-slatedb", record.lsn));
             let (index, count, part) = format::part(&record.data).ok_or_else(foreign)?;
             match self.expected {
@@ -79,7 +100,7 @@ impl WalIterator for Batches {
 #[async_trait]
 impl WalReader for Wal {
     async fn iterator(&self, range: WalFileRange) -> Result<Box<dyn WalIterator>, WalError> {
-        Ok(Box::new(Batches::new(self.reader().await?, first(&range), last(&range))))
+        Ok(Box::new(Batches::new(self.clone(), self.reader().await?, first(&range), last(&range))))
     }
 
     async fn last_wal_file_id(&self, replay_after_wal_id: u64) -> Result<u64, WalError> {

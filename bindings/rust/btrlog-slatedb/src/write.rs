@@ -43,7 +43,7 @@ impl WriterInit for Wal {
         let patience = self.wals.patience;
         tokio::spawn(shared.clone().report_commits(log.clone(), patience));
         Ok(WriterInitResult {
-            replay_iterator: Box::new(Batches::new(reader, after + 1, Some(end))),
+            replay_iterator: Box::new(Batches::new(self.clone(), reader, after + 1, Some(end))),
             wal_writer: Box::new(Appender { log, shared, patience, position, last: end }),
         })
     }

@@ -66,6 +66,8 @@ pub const BTRLOG_OP_AWAIT: u64 = 25;
 pub const BTRLOG_OP_SET_HOLD: u64 = 26;
 pub const BTRLOG_OP_RELEASE_HOLD: u64 = 27;
 pub const BTRLOG_OP_DELETE_HELD: u64 = 28;
+pub const BTRLOG_OP_ARCHIVED: u64 = 29;
+pub const BTRLOG_OP_ARCHIVE: u64 = 30;
 
 pub const BTRLOG_DONE: u64 = 1;
 pub const BTRLOG_COMMITTED: u64 = 2;
@@ -168,6 +170,7 @@ unsafe extern "C" {
         error: *mut btrlog_error,
     ) -> c_int;
     pub fn btrlog_close(handle: btrlog_handle, timeout: i64, error: *mut btrlog_error) -> c_int;
+    pub fn btrlog_before_exit();
     pub fn btrlog_cancel(handle: btrlog_handle, error: *mut btrlog_error) -> c_int;
     pub fn btrlog_state(handle: btrlog_handle, lines: *mut btrlog_bytes, error: *mut btrlog_error) -> c_int;
     pub fn btrlog_metrics(client: btrlog_handle, text: *mut btrlog_bytes, error: *mut btrlog_error) -> c_int;
@@ -293,6 +296,8 @@ unsafe extern "C" {
         error: *mut btrlog_error,
     ) -> c_int;
     pub fn btrlog_tail(reader: btrlog_handle, timeout: i64, lsn: *mut u64, error: *mut btrlog_error) -> c_int;
+    pub fn btrlog_archived(handle: btrlog_handle, timeout: i64, lsn: *mut u64, error: *mut btrlog_error) -> c_int;
+    pub fn btrlog_archive(writer: btrlog_handle, lsn: u64, timeout: i64, error: *mut btrlog_error) -> c_int;
     pub fn btrlog_seek(
         reader: btrlog_handle,
         position: u64,

@@ -11,11 +11,14 @@ pub(crate) struct Handle {
     pub owner: Option<Arc<Handle>>,
 }
 
+/// How long a drop waits for a writer's records. It is short, because it may block an executor, or follow Ctrl-C.
+const DROP_PATIENCE: Duration = Duration::from_secs(1);
+
 impl Drop for Handle {
     fn drop(&mut self) {
         if self.raw != 0 {
-            // SAFETY: the error may be null.
-            unsafe { sys::btrlog_close(self.raw, sys::BTRLOG_NO_WAIT, ptr::null_mut()) };
+            // SAFETY: the error may be null. The library then prints how many records are left undecided.
+            unsafe { sys::btrlog_close(self.raw, nanoseconds(DROP_PATIENCE), ptr::null_mut()) };
         }
     }
 }

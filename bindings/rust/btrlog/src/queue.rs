@@ -1,6 +1,7 @@
 //! One thread wakes all futures of the process, so they need no particular runtime.
 
 use std::ffi::{c_int, c_short, c_ulong};
+use std::io::Write;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker};
 
@@ -11,6 +12,18 @@ use crate::{Error, Result, error::check, sys};
 pub(crate) struct Slot {
     result: Option<Result<Outcome>>,
     waker: Option<Waker>,
+}
+
+impl Drop for Slot {
+    /// The future of a close was dropped, so nobody else can say that records are undecided.
+    fn drop(&mut self) {
+        if let Some(Err(e)) = &self.result
+            && e.op == "close"
+            && e.from != 0
+        {
+            let _ = writeln!(std::io::stderr(), "{e}"); // there is no other place to say it
+        }
+    }
 }
 
 pub(crate) enum Pending {
@@ -103,8 +116,8 @@ fn dispatch(queue: &Handle, fd: c_int) {
 }
 
 fn complete(slot: &Mutex<Slot>, result: Result<Outcome>) {
-    let before = std::mem::replace(&mut *lock(slot), Slot { result: Some(result), waker: None });
-    if let Some(waker) = before.waker {
+    let mut before = std::mem::replace(&mut *lock(slot), Slot { result: Some(result), waker: None });
+    if let Some(waker) = before.waker.take() {
         waker.wake();
     }
 }

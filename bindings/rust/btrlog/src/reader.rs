@@ -18,6 +18,11 @@ impl Reader {
         Call::new(sys::BTRLOG_OP_TAIL, &self.0, |o| o.number)
     }
 
+    /// Returns the LSN up to which the log is in the object store, and so survives the loss of all its nodes.
+    pub fn archived(&self) -> Call<'_, Lsn> {
+        Call::new(sys::BTRLOG_OP_ARCHIVED, &self.0, |o| o.number)
+    }
+
     /// Returns the first LSN whose position is at least the given one.
     pub fn seek(&self, position: u64) -> Call<'_, Lsn> {
         Call::new(sys::BTRLOG_OP_SEEK, &self.0, |o| o.number).number(position)

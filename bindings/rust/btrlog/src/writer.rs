@@ -3,7 +3,8 @@ use std::{io::IoSlice, sync::Arc};
 use crate::call::{Handle, Outcome};
 use crate::{Call, Fields, Lsn, Result, WriterOptions, error::check, sys};
 
-/// Owns a log until it is closed or fenced. Dropping the last clone does not wait for records in flight.
+/// Owns a log until it is closed or fenced. Dropping the last clone waits up to a second for records in flight, and
+/// prints how many are left undecided.
 #[derive(Clone, Debug)]
 pub struct Writer(pub(crate) Arc<Handle>);
 
@@ -69,6 +70,16 @@ impl Writer {
     /// Removes the records below a position for good.
     pub fn trim_position(&self, before: u64) -> Call<'_, ()> {
         Call::new(sys::BTRLOG_OP_TRIM_POSITION, &self.0, drop).number(before)
+    }
+
+    /// Returns the LSN up to which the log is in the object store, and so survives the loss of all its nodes.
+    pub fn archived(&self) -> Call<'_, Lsn> {
+        Call::new(sys::BTRLOG_OP_ARCHIVED, &self.0, |o| o.number)
+    }
+
+    /// Has the records up to an LSN archived soon, and waits for that. Give it a timeout of a minute or more.
+    pub fn archive(&self, lsn: Lsn) -> Call<'_, ()> {
+        Call::new(sys::BTRLOG_OP_ARCHIVE, &self.0, drop).number(lsn)
     }
 
     /// Moves the log to other nodes.

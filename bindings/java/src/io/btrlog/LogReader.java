@@ -36,6 +36,16 @@ public final class LogReader extends Resource {
     return request(Op.READ, Result::bytes).number(lsn).start();
   }
 
+  /** Returns the LSN up to which the log is in the object store, and survives its nodes. */
+  public long archived() {
+    return request(Op.ARCHIVED, Result::number).run();
+  }
+
+  /** Starts {@link #archived}. */
+  public CompletableFuture<Long> archivedAsync() {
+    return request(Op.ARCHIVED, Result::number).start();
+  }
+
   /** Returns the highest committed LSN, or 0. */
   public long tail() {
     return request(Op.TAIL, Result::number).run();

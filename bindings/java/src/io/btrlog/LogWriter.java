@@ -100,6 +100,26 @@ public final class LogWriter extends Resource {
     return request(Op.TRIM_POSITION).number(before).start();
   }
 
+  /** Returns the LSN up to which the log is in the object store, and survives its nodes. */
+  public long archived() {
+    return request(Op.ARCHIVED, Result::number).run();
+  }
+
+  /** Starts {@link #archived}. */
+  public CompletableFuture<Long> archivedAsync() {
+    return request(Op.ARCHIVED, Result::number).start();
+  }
+
+  /** Has the records up to an LSN archived soon, and waits. Give it a minute or more. */
+  public void archive(long lsn) {
+    request(Op.ARCHIVE).number(lsn).run();
+  }
+
+  /** Starts {@link #archive}. */
+  public CompletableFuture<Void> archiveAsync(long lsn) {
+    return request(Op.ARCHIVE).number(lsn).start();
+  }
+
   /** Moves the log to other nodes. */
   public void reopen(WriterOptions options) {
     request(Op.REOPEN).options(options.values).run();

@@ -31,4 +31,6 @@ enum Op {
   SET_HOLD,
   RELEASE_HOLD,
   DELETE_HELD,
+  ARCHIVED,
+  ARCHIVE,
 }

@@ -32,7 +32,7 @@ public abstract sealed class Resource implements AutoCloseable
     return request(op, Result::nothing);
   }
 
-  /** Releases this object. A writer first waits for its records; a client does not. */
+  /** Releases this object. A writer or a client first waits for its records, or else throws. */
   @Override
   public void close() {
     if (!closed.getAndSet(true)) {

@@ -1,0 +1,114 @@
+package test
+
+import (
+	"os"
+	"os/exec"
+	"strings"
+	"testing"
+
+	"github.com/btrlog/btrlog/bindings/internal/rig"
+	"github.com/btrlog/btrlog/internal/testkit/cluster"
+	"github.com/btrlog/btrlog/internal/testkit/process"
+)
+
+// loseAll leaves only the object store, and accepts the loss of a log's end.
+func (n nodes) loseAll(t *testing.T, log string) {
+	n.Kill()
+	for _, node := range n.Nodes {
+		cluster.Must(t, node.Wipe())
+		node.MustStart(t)
+	}
+	n.btrlog(t, "log", "recover", "--accept-loss", "--gone", "n1,n2,n3", "--wait", "1s", log)
+}
+
+// runUntilTrim kills a host as soon as it has trimmed its log.
+func (n nodes) runUntilTrim(t *testing.T, log string, cmd *exec.Cmd) {
+	client, host := n.client(t), process.MustStart(t, cmd)
+	cluster.Must(t, host.Await(t.Context(), "a trim", func() bool {
+		info, err := client.Info(cluster.Patient(t), log)
+		return err == nil && info.TrimBefore > 1
+	}))
+	host.Kill()
+}
+
+// continuesAfterLoss starts two hosts in turn, which check their rows as in loseHosts. The first
+// must find some, and the second those of the first.
+func continuesAfterLoss(t *testing.T, host func() *exec.Cmd) {
+	least := int64(1)
+	for range 2 {
+		p := process.MustStart(t, host())
+		cluster.Must(t, p.Await(t.Context(), "commits", func() bool { return strings.Count(p.Stdout(), "\n") > 3 }))
+		p.Kill()
+		rows := rig.Numbers(p.Stdout())
+		if rows[0] < least {
+			t.Fatalf("want at least %d rows, got %d", least, rows[0])
+		}
+		least = rows[len(rows)-1]
+	}
+}
+
+func TestSQLiteSurvivesItsNodes(t *testing.T) {
+	n, file := startNodes(t, nil), t.TempDir()+"/db"
+	n.runUntilTrim(t, "db", n.sqliteHost(file, "db", ""))
+	n.loseAll(t, "db")
+	continuesAfterLoss(t, func() *exec.Cmd { return n.sqliteHost(t.TempDir()+"/db", "db", "") })
+}
+
+// Nothing but the file has the last commit, because its segment is not due for minutes.
+func TestSQLiteKeepsAFileWithLostCommits(t *testing.T) {
+	n, dir := startNodes(t, nil), t.TempDir()
+	const query = "SELECT sum(x) FROM t"
+	run(t, n.sqlite(dir+"/older", "db", "CREATE TABLE t AS SELECT 1 x"))
+	c := connect(t, n, "c")
+	c.do("writer db", "archive 2 60000", "close")
+	host := startSQL(t, "newest")
+	host.do("0 .open "+n.sqliteURI(dir+"/ahead", "db"), "0 INSERT INTO t VALUES(2)")
+	host.Kill()
+	n.loseAll(t, "db")
+
+	refused(t, "commits that the log has lost", n.sqlite(dir+"/ahead", "db", query))
+	equal(t, run(t, n.sqlite(dir+"/older", "db", "INSERT INTO t VALUES(4)", query)), "5")
+	equal(t, run(t, n.sqlite(dir+"/new", "db&mode=ro", query)), "5")
+	cluster.Must(t, os.Remove(dir+"/ahead-btrlog"))
+	equal(t, run(t, n.sqlite(dir+"/ahead", "moved", query)), "3")
+}
+
+func TestRocksDBSurvivesItsNodes(t *testing.T) {
+	n, dir := startNodes(t, nil), t.TempDir()+"/db"
+	run(t, n.rocksHost("db", dir, "open put"))
+	run(t, n.rocksHost("db", dir, "open put save"))
+	trim := process.MustStart(t, n.trimCommand("db", dir+".saved"))
+	cluster.Must(t, trim.Await(cluster.Patient(t), "a wait for the archive", func() bool {
+		return strings.Contains(trim.Stderr(), "waiting for the archive")
+	}))
+	equal(t, n.info(t, "db").TrimBefore, 1)
+	n.btrlog(t, "log", "fence", "db") // this ends the segment
+	cluster.Must(t, trim.Wait())
+	equal(t, n.info(t, "db").TrimBefore > 1, true)
+
+	run(t, n.rocksHost("db", dir, "open put-at-exit"))
+	n.loseAll(t, "db")
+	refused(t, "has lost", n.rocksHost("db", dir, "open"))
+	run(t, n.rocks("ldb", "db", copyOf(t, dir+".saved"), "put", "after", "loss"))
+	equal(t, matches(`(key|end|after)`, run(t, n.rocks("ldb", "db", copyOf(t, dir+".saved"), "scan"))), "after key")
+	equal(t, run(t, n.rocks("ldb", "moved?adopt:true", dir, "put", "a", "b")), "OK")
+	equal(t, run(t, n.rocks("ldb", "moved", dir, "get", "end")), "value")
+}
+
+func TestSlateDBSurvivesItsNodes(t *testing.T) {
+	n, store := startNodes(t, nil), t.TempDir()
+	host := func() *exec.Cmd { return rig.Command("slatedb_host", n.list, store, "load") }
+	n.runUntilTrim(t, "slatedb.db", host())
+	n.loseAll(t, "slatedb.db")
+	continuesAfterLoss(t, host)
+}
+
+func TestEveryLanguageWaitsForTheArchive(t *testing.T) {
+	n := startNodes(t, nil)
+	for _, language := range []string{"c", "cpp", "rust", "python", "python-async", "java"} {
+		t.Run(language, func(t *testing.T) {
+			connect(t, n, language).do("create @", "writer @", "append 1 60000", "sync 1 60000", "reader @",
+				"archived = 0", "archive 2 60000 ! invalid", "archive 1 60000", "archived = 1")
+		})
+	}
+}
