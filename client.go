@@ -144,7 +144,8 @@ func (cfg Config) inner() conn.Config {
 
 // Close stops all writers and background work, interrupts blocked calls, and closes the client's
 // connections. It does not wait for uncommitted records, so call [Writer.Close] on each writer
-// first. Later operations return [ErrClosed].
+// first. If a writer has some, [Config.Logger] gets a warning with their number. Later operations
+// return [ErrClosed].
 //
 // Close is idempotent. It returns an error only if closing the object store fails.
 func (c *Client) Close() error { return public(c.inner.Close()) }

@@ -229,7 +229,8 @@ class LogFileSystem : public FileSystemWrapper {
   IOStatus RenameFile(const std::string& from, const std::string& to, const IOOptions& o, IODebugContext* d) override {
     if (IsManifest(from) && Unopened(from)) return SkipsLog();
     bool switches = to.ends_with("/CURRENT");
-    IOStatus s = switches ? IOStatus::OK() : Admit("RenameFile", to);
+    IOStatus s;
+    if (!switches) s = Admit("RenameFile", to);
     if (s.ok()) s = target()->RenameFile(from, to, o, d);
     auto mirror = MirrorOf(switches ? to : from);
     if (!s.ok() || !mirror) return s;
@@ -245,7 +246,8 @@ class LogFileSystem : public FileSystemWrapper {
 
   // Precedes each call that writes a file in a way that the log cannot follow.
   IOStatus Admit(const std::string& call, const std::string& name) {
-    return Guards(name) ? Unlogged(call + " of " + name) : NoteTable(name);
+    if (Guards(name)) return Unlogged(call + " of " + name);
+    return NoteTable(name);
   }
 
   // Returns the lock of the file's directory, if that is locked but has no mirror.
