@@ -167,6 +167,10 @@ demo: ## Start three nodes, kill a writer, take over its log and verify every by
 	@go build -o bin/demo ./demo
 	bin/demo -bin bin/btrlog-small $(if $(filter-out 0,$(SECURE)),-secure)
 
+.PHONY: test-hot-backups
+test-hot-backups: ## Copy the files of a running lst 1,000 times, and check each copy; a few minutes
+	go test -vet=off -count=1 -timeout 30m -v ./lst -run '^TestHotBackupsBesideAWriter$$' -lst.backups 1000
+
 # These are the long forms of the seeded tests in make test. Each takes 20 to 50 minutes of one core.
 .PHONY: test-long long-model long-sim long-fuzz
 test-long: long-model long-sim long-fuzz ## 5,000 seeds of the models and the simulator, and fuzzing of stored formats; 90 minutes
@@ -489,11 +493,13 @@ bench-kafka: ## Compare the gateway with Kafka, and check its other targets; 7 m
 
 # BINDINGS='-v -run SQLite -rounds 20' passes flags. See bindings/README.md.
 BINDINGS ?=
-.PHONY: test-bindings bench-bindings
+.PHONY: test-bindings test-sqlite bench-bindings
 test-bindings: ## Lint and test libbtrlog, its five languages and three engines; installs what it needs
 	@.ci/bindings sh -c '$(MAKE) -C bindings -j2 --output-sync lint && \
 		go test -C bindings -vet=off -count=1 -parallel 3 -timeout 30m ./test $(BINDINGS) && \
 		go test -C bindings -vet=off ./internal/guest'
+test-sqlite: ## Random SQL with 240 kills, on the oldest and the newest SQLite, in every journal mode; minutes
+	@.ci/bindings go test -C bindings -vet=off -count=1 -timeout 60m -v ./test -run MatchesALedger -sql-rounds 20 $(BINDINGS)
 bench-bindings: build ## Compare each language with Go, SlateDB with its own WAL, and run YCSB-A; 3 minutes
 	@go build -C bindings -o ../.cache/bench-bindings ./bench/compare
 	@BTRLOG_BIN=bin/btrlog .ci/bindings unshare -n sh -c 'ip link set lo mtu 1500 up && exec .cache/bench-bindings $(BINDINGS)'

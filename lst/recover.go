@@ -68,6 +68,8 @@ type recovery struct {
 	closeRootEnd pos    // end of the newest root, if Close wrote it
 	clean        bool   // nothing was written after that root
 	nextIn       uint32 // the newest scanned segment that names its successor
+	gap          *gap   // of a copy; see hideGap
+	keepsGap     bool   // Options.Salvage: a gap counts as damage, so that the frames behind it are kept
 }
 
 type recSegment struct {
@@ -88,6 +90,9 @@ type recSegment struct {
 // at the first used segment.
 func (r *recovery) open() error {
 	if err := r.list(); err != nil {
+		return err
+	}
+	if err := r.hideGap(); err != nil {
 		return err
 	}
 	for i := len(r.numbers) - 1; i >= 0 && r.last == nil; i-- {
@@ -584,6 +589,7 @@ func (r *recovery) run() error {
 	if later {
 		r.endsEarly()
 	}
+	r.reportGap()
 	if err := r.checkNext(); err != nil {
 		return err
 	}

@@ -20,7 +20,7 @@ func (s *Store) recover(rep *RecoveryReport, copied bool) error {
 	count := &countFS{FS: s.options.FS}
 	r := &recovery{
 		fs: count, dir: s.dir, index: s.index, report: rep, existing: s.options.Existing, copied: copied,
-		lazy: !s.options.Inline || s.options.lazyInline, deferZeros: !s.options.Inline,
+		lazy: !s.options.Inline || s.options.lazyInline, deferZeros: !s.options.Inline, keepsGap: s.options.Salvage,
 	}
 	err := r.run()
 	var damage *Corruption
@@ -31,6 +31,11 @@ func (s *Store) recover(rep *RecoveryReport, copied bool) error {
 	rep.BoundBytes = restartBound(rep)
 	if err != nil {
 		return err
+	}
+	if r.gap != nil {
+		if err := s.eraseGap(r.gap); err != nil {
+			return err
+		}
 	}
 	if r.last == nil {
 		return s.startNew(r, rep)
