@@ -13,6 +13,7 @@ import (
 	"github.com/btrlog/btrlog/internal/testkit/bucket"
 	"github.com/btrlog/btrlog/internal/testkit/build"
 	"github.com/btrlog/btrlog/internal/testkit/process"
+	"github.com/btrlog/btrlog/internal/testkit/wait"
 	"github.com/btrlog/btrlog/objstore"
 )
 
@@ -106,8 +107,15 @@ func TestRefusalsOfNodesExportsAndProofs(t *testing.T) {
 
 		r.Begin("")
 		write(records(1001, 3000))
-		for _, prefix := range []string{"arch/", "lake/", "proofs/"} {
-			r.AwaitTrouble(prefix)
+		r.AwaitTrouble("arch/")
+		if r.Fault.Stall { // the followers may be stuck in a read, before they write
+			wait.For(t, "the followers to report the stall", func() bool {
+				return strings.Contains(exporter.Stderr(), "will resume") &&
+					strings.Contains(signer.Stderr(), "will resume")
+			})
+		} else {
+			r.AwaitTrouble("lake/")
+			r.AwaitTrouble("proofs/")
 		}
 		r.AwaitAlarm()
 		r.AwaitWarning(exporter)
