@@ -164,6 +164,8 @@ var Table = []Row{
 			"and carry it out in internal/shard/archiver/work"},
 	{Dir: "internal/node/balance", May: []string{"internal/protocol", "internal/shard", "internal/cluster/events"},
 		Why: "it reaches the shards' threads only through balance.Host"},
+	{Dir: "internal/sparselog", May: []string{"internal/base/sparselog"},
+		Why: "it only keeps an import path of release 0.2.0 alive"},
 	{Dir: "internal/node/mover", May: []string{".", "internal/cluster/heal", "internal/node"},
 		Why: "it only joins the client to the node"},
 	{Dir: "internal/cluster/heal",

@@ -54,7 +54,8 @@ func TestStoredMount(t *testing.T) {
 		session(head, compare)
 		session(old, compare)
 
-		// A running daemon passes from one release to the other, unless its log has checkpoints.
+		// A running daemon passes from one release to the other, unless its log has checkpoints and
+		// the other release knows none.
 		link := &tree{name: "a link", btrlog: c.path("btrlog")}
 		install := func(tr *tree) {
 			check(t, os.RemoveAll(link.btrlog))
@@ -76,8 +77,21 @@ func TestStoredMount(t *testing.T) {
 				change(fmt.Sprint("restart", i))()
 			}
 		})
-		session(head, compare, "--checkpoints")
+		knowsCheckpoints := old.has("integrations/mount/checkpoint.go")
 		install(head)
+		if knowsCheckpoints {
+			// Each side restores from the other's checkpoint.
+			for i, tr := range []*tree{old, head, old} {
+				session(tr, func() {
+					compare()
+					change(fmt.Sprint("checkpoint", i))()
+					says(tr, "mount --checkpoint-now "+mounted, "in chunks")
+				}, "--checkpoints")
+			}
+			session(head, compare)
+			return
+		}
+		session(head, compare, "--checkpoints")
 		session(link, func() {
 			compare()
 			says(head, "mount --checkpoint-now "+mounted, "in chunks")

@@ -3,22 +3,17 @@
 package upgrade
 
 import (
-	"errors"
 	"slices"
 	"strings"
 	"testing"
 
-	"github.com/btrlog/btrlog/internal/testkit/build"
 	"github.com/btrlog/btrlog/internal/testkit/process"
 )
 
-// A directory of the last release gets a second disk. That release's clients go on, but its node
+// A directory of release 0.2.0 gets a second disk. That release's clients go on, but its node
 // starts on neither directory: it would take the other one's logs for absent.
-func TestLastReleaseRefusesOneDiskOfSeveral(t *testing.T) {
-	t.Cleanup(build.Cleanup)
-	old, err1 := build.LastRelease()
-	current, err2 := build.Program(build.NoClouds)
-	check(t, errors.Join(err1, err2))
+func TestOldReleaseRefusesOneDiskOfSeveral(t *testing.T) {
+	old, current := programs(t, beforeHolds)
 	c := &cluster{t: t, clients: []string{old}, want: map[string]string{}}
 	c.Group = process.Group{Program: old, Dir: t.TempDir(), Flags: []string{"--segment-file", "20MiB", "--shards", "2"}}
 	c.MustStart(t, 3)
@@ -37,7 +32,29 @@ func TestLastReleaseRefusesOneDiskOfSeveral(t *testing.T) {
 		n.Program, n.Flags, n.Dir = old, flags, dir
 		n.MustLaunch(t)
 		if err := n.Wait(); err == nil || !strings.Contains(n.Tail(), "has format 2") {
-			t.Errorf("the last release on %s: %v\n%s", dir, err, n.Tail())
+			t.Errorf("release 0.2.0 on %s: %v\n%s", dir, err, n.Tail())
 		}
 	}
+}
+
+// Release 0.3.0 and this checkout take turns on the directories of a node with two disks. Neither
+// may find a store outdated that the other has left.
+func TestSeveralDisksGoBackAndForth(t *testing.T) {
+	old, current := programs(t, "0.3.0")
+	c := &cluster{t: t, clients: []string{old, current}, want: map[string]string{}}
+	c.Group = process.Group{Program: old, Dir: t.TempDir(), Flags: []string{"--segment-file", "20MiB"}}
+	c.Configure = func(_ int, n *process.Node) { n.Flags = append(n.Flags, "--extra-dir", t.TempDir()) }
+	c.MustStart(t, 3)
+	for _, log := range logs {
+		c.succeed(c.start(old, "log create "+log))
+	}
+	for _, program := range []string{current, old, current} {
+		c.replaceNodes(program)
+		for _, n := range c.Nodes {
+			if strings.Contains(n.Stderr(), "damaged disk") {
+				t.Fatalf("%s takes a store of %s for outdated:\n%s", program, n.ID, n.Stderr())
+			}
+		}
+	}
+	c.readBack(old)
 }

@@ -3,25 +3,22 @@
 package upgrade
 
 import (
-	"errors"
 	"io"
 	"net/http"
 	"slices"
 	"strings"
 	"testing"
 
-	"github.com/btrlog/btrlog/internal/testkit/build"
 	"github.com/btrlog/btrlog/internal/testkit/process"
 	"github.com/btrlog/btrlog/internal/testkit/wait"
 )
 
-// Writers and followers of the last release keep working while their logs change shards. The lines
+// Writers and followers of a release keep working while their logs change shards. The lines
 // need datagrams and streams. Nodes of that release then serve the directories.
-func TestLastReleaseFollowsHandovers(t *testing.T) {
-	t.Cleanup(build.Cleanup)
-	old, err1 := build.LastRelease()
-	current, err2 := build.Program(build.NoClouds)
-	check(t, errors.Join(err1, err2))
+func TestReleasesFollowHandovers(t *testing.T) { eachRelease(t, followHandovers) }
+
+func followHandovers(t *testing.T, version string) {
+	old, current := programs(t, version)
 	c := &cluster{t: t, clients: []string{old}, want: map[string]string{}}
 	c.Group = process.Group{Program: old, Dir: t.TempDir(), Flags: []string{"--segment-file", "20MiB"}}
 	c.MustStart(t, 3)

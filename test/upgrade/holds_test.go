@@ -3,19 +3,14 @@
 package upgrade
 
 import (
-	"errors"
 	"testing"
 
-	"github.com/btrlog/btrlog/internal/testkit/build"
 	"github.com/btrlog/btrlog/internal/testkit/process"
 )
 
 // A new cluster is at level 3, which does not keep a node of 0.2.0 out.
 func TestNoHoldBesideAnOldNode(t *testing.T) {
-	t.Cleanup(build.Cleanup)
-	old, err1 := build.LastRelease()
-	current, err2 := build.Program(build.NoClouds)
-	check(t, errors.Join(err1, err2))
+	old, current := programs(t, beforeHolds)
 	c := &cluster{t: t, Group: process.Group{Program: current, Dir: t.TempDir()}}
 	c.MustStart(t, 3)
 	c.succeed(c.start(current, "log create log"))

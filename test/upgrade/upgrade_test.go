@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"os/exec"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -16,11 +17,37 @@ import (
 	"github.com/btrlog/btrlog/internal/testkit/process"
 )
 
-func TestUpgradeAndRollBackUnderLoad(t *testing.T) {
-	t.Cleanup(build.Cleanup)
-	old, err1 := build.LastRelease()
+// beforeHolds is the last release without holds and without several disks. It is also the first one
+// that must work together with all later ones.
+const beforeHolds = "0.2.0"
+
+func TestMain(m *testing.M) {
+	defer build.Cleanup()
+	m.Run()
+}
+
+// programs returns the commands of a release and of this checkout.
+func programs(t *testing.T, version string) (old, current string) {
+	old, err1 := build.ReleaseProgram(version)
 	current, err2 := build.Program(build.NoClouds)
 	check(t, errors.Join(err1, err2))
+	return old, current
+}
+
+// eachRelease runs a test for every release from beforeHolds on.
+func eachRelease(t *testing.T, test func(t *testing.T, version string)) {
+	releases, err := build.Releases()
+	check(t, err)
+	first := slices.IndexFunc(releases, func(r build.Release) bool { return r.Version == beforeHolds })
+	for _, r := range releases[first:] {
+		t.Run(r.Version, func(t *testing.T) { test(t, r.Version) })
+	}
+}
+
+func TestUpgradeAndRollBackUnderLoad(t *testing.T) { eachRelease(t, upgradeAndRollBack) }
+
+func upgradeAndRollBack(t *testing.T, version string) {
+	old, current := programs(t, version)
 	// This checkout as if it were the next release, with one more format level.
 	next := build.Must(t, build.Options{Tags: build.Small + ",btrlog_rehearsal"})
 
@@ -32,16 +59,18 @@ func TestUpgradeAndRollBackUnderLoad(t *testing.T) {
 		c.succeed(c.start(old, "log create --segment 64KiB --flush-age 2s "+log))
 	}
 
-	t.Log("nodes to this checkout, under load of the last release")
+	t.Log("nodes to this checkout, under load of the release")
 	c.underLoad(old, "upgrade", func() { c.replaceNodes(current) })
 	c.readBack(old)
 
-	t.Log("nodes back to the last release, under load of this checkout")
+	t.Log("nodes back to the release, under load of this checkout")
 	c.underLoad(current, "way back", func() { c.replaceNodes(old) })
 	c.readBack(old)
 	c.readBack(current)
 
-	c.holdsAfterFinalize(old, current)
+	if version == beforeHolds {
+		c.holdsAfterFinalize(old, current)
+	}
 
 	t.Log("nodes to the next release, and finalize")
 	c.underLoad(next, "finalize", func() {

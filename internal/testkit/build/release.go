@@ -6,6 +6,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 )
 
@@ -49,12 +50,26 @@ func (r Release) Build() (source, program string, err error) {
 	return filepath.Join(dir, "src"), filepath.Join(dir, "btrlog"), nil
 }
 
+// ReleaseProgram returns the command of the release with the given version.
+func ReleaseProgram(version string) (string, error) {
+	releases, err := Releases()
+	if err != nil {
+		return "", err
+	}
+	for _, r := range slices.Backward(releases) {
+		if r.Version == version {
+			_, program, err := r.Build()
+			return program, err
+		}
+	}
+	return "", fmt.Errorf(".ci/releases lists no release %s", version)
+}
+
 // LastRelease returns the command of the newest release.
 func LastRelease() (string, error) {
 	releases, err := Releases()
 	if err != nil {
 		return "", err
 	}
-	_, program, err := releases[len(releases)-1].Build()
-	return program, err
+	return ReleaseProgram(releases[len(releases)-1].Version)
 }

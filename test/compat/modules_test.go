@@ -1,0 +1,55 @@
+package compat
+
+import (
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+)
+
+// A program may upgrade the client, and keep the integrations that it has. Some of those import
+// internal packages of the client, which no comparison of the public API covers.
+func TestIntegrationsBuildWithThisClient(t *testing.T) {
+	eachReleaseWith(t, "integrations/postgres", func(t *testing.T, old *tree) {
+		built := 0
+		for _, file := range old.files(t, "go.mod") {
+			if strings.HasPrefix(file, "integrations/") || strings.HasPrefix(file, "compress/") {
+				built += buildWithHead(t, filepath.Join(old.src, filepath.Dir(file)))
+			}
+		}
+		atLeast(t, 6, built, "packages")
+	})
+}
+
+// buildWithHead builds the importable packages of a module against this checkout's client, and
+// returns their number.
+func buildWithHead(t *testing.T, module string) int {
+	scratch := t.TempDir()
+	for _, name := range []string{"go.mod", "go.sum"} {
+		check(t, os.WriteFile(filepath.Join(scratch, name), []byte(readFile(t, module, name)), 0o600))
+	}
+	goCommand := func(args ...string) string {
+		cmd := exec.Command("go", args...)
+		cmd.Dir = module
+		cmd.Env = append(os.Environ(), "GOWORK=off", "CGO_ENABLED=0",
+			"GOFLAGS=-mod=mod -buildvcs=false -modfile="+filepath.Join(scratch, "go.mod"))
+		var problems strings.Builder
+		cmd.Stderr = &problems
+		out, err := cmd.Output()
+		if err != nil {
+			t.Fatalf("go %s in %s: %v\n%s", strings.Join(args, " "), module, err, problems.String())
+		}
+		return string(out)
+	}
+	goCommand("mod", "edit", "-replace", modulePath+"="+head.src)
+	libraries := goCommand("list", "-e", "-find", "-f", `{{if ne .Name "main"}}{{.ImportPath}}{{end}}`, "./...")
+	var importable []string
+	for path := range strings.FieldsSeq(libraries) {
+		if !strings.Contains(path, "/internal/") {
+			importable = append(importable, path)
+		}
+	}
+	goCommand(append([]string{"build"}, importable...)...)
+	return len(importable)
+}
