@@ -509,10 +509,13 @@ test-doctor: ## Test btrlog doctor on bad disks and networks; needs root, ip and
 	@[ "$$(id -u)" = 0 ] || { echo "make test-doctor needs root: it mounts file systems and makes namespaces"; exit 1; }
 	@cd cmd/btrlog && unshare -m go test -count=1 -tags btrlog_root,nos3,nogcs,noazure -run '^TestRoot' .
 
+# BAD_DISKS='-v -full' is the full form, which takes five minutes on an idle machine.
+BAD_DISKS ?=
 .PHONY: test-disks
-test-disks: ## Test the storage engine on disks that fail or have large sectors; needs root
+test-disks: ## Test the storage engine and nodes on disks that fail, hang, fill up or vanish; needs root
 	@[ "$$(id -u)" = 0 ] || { echo "make test-disks needs root: it mounts file systems"; exit 1; }
 	@unshare -m go test -count=1 -tags disks -run '^TestDisk(Fails|With)' ./lst
+	@unshare -m go test -count=1 -tags disks -parallel 6 -timeout 1200s ./test/disks $(BAD_DISKS)
 
 # BENCH_MOUNT='-only fsync -nodes-dir /dev/shm' passes flags.
 BENCH_MOUNT ?=

@@ -88,9 +88,12 @@ func (n *Node) register(ctx context.Context) error {
 // aliveTimeout bounds the check for another process running under this node's name.
 const aliveTimeout = 2 * time.Second
 
-// checkStart tries what a start needs from outside the data directory: an object store that is the
+// checkStart tries what a start needs: a disk that takes node.json, an object store that is the
 // cluster's and takes writes, and credentials, as they are on disk now, that the cluster accepts.
 func (n *Node) checkStart(ctx context.Context) (c report.StartCheck) {
+	if err := n.dir.CheckSpace(); err != nil {
+		c.Disks = fmt.Sprintf("a start must write to its data directory: %v", err)
+	}
 	var policy meta.PolicyRecord
 	err := n.writeScratch(ctx)
 	if err == nil {

@@ -163,6 +163,8 @@ func (n *Node) mayAbandonDisks(ctx context.Context) error {
 		beat := n.heartbeat(ctx, client, peer)
 		if beat.stalls != nil {
 			beat.problem = "one of its disks hangs too"
+		} else if beat.doubts {
+			beat.problem = "it has damaged logs"
 		}
 		if beat.problem != "" {
 			return fmt.Errorf("node: the disk of %s hangs. The node does not start without its records while node %s "+

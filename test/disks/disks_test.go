@@ -125,6 +125,15 @@ func TestRestartWithTheOnlyDiskFull(t *testing.T) {
 		s.fill()
 		n4.MustStart(t)
 	}
+	if out, ok := s.btrlog("cluster", "ok-to-stop", "n4"); !ok {
+		t.Errorf("n4 can start again, but may not be stopped:\n%s", out)
+	}
+
+	cluster.Must(t, os.Remove(filepath.Join(n4.Dir, "ballast")))
+	s.fill()
+	if out, ok := s.btrlog("cluster", "ok-to-stop", "n4"); ok || !strings.Contains(out, "no space left") {
+		t.Errorf("n4 could not start again for lack of space, but ok-to-stop says:\n%s", out)
+	}
 }
 
 // The kernel keeps a process for as long as one of its threads waits for a frozen file system. Its

@@ -316,6 +316,7 @@ func TestLostDiskBesideAFullOne(t *testing.T) {
 				fs.fill(d.a)
 				d.dirs = []string{d.a}
 				unmounted(t, func() { d.Start("n1") }, d.b)
+				d.restartWithoutB() // a shard that waits for space must stop, and start again
 			} else {
 				fs.fill(d.a)
 				d.awaitProblem(report.DiskFull, d.a)

@@ -151,6 +151,25 @@ func (s *Set) Abandoned() (paths []string) {
 	return paths
 }
 
+// CheckSpace returns an error if no disk could take node.json, because all are full and have no
+// ballast left. A disk that hangs does not count.
+func (s *Set) CheckSpace() error {
+	var failures []error
+	for _, d := range s.working() {
+		err := s.call(d, func() error {
+			if info, err := os.Stat(filepath.Join(d.given, ballastName)); err == nil && info.Size() >= probeBytes {
+				return nil
+			}
+			return tryWrite(vfs.OS, filepath.Join(d.given, startProbeName))
+		})
+		if !IsTrouble(err) {
+			return nil
+		}
+		failures = append(failures, fmt.Errorf("%s: %w", d.given, err))
+	}
+	return errors.Join(failures...)
+}
+
 // writeRecord replaces node.json, and uses the ballast's space if there is no other.
 func (d *Disk) writeRecord(body []byte) error {
 	ballast := filepath.Join(d.given, ballastName)

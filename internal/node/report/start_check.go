@@ -28,6 +28,7 @@ const (
 type StartCheck struct {
 	Store       string `json:"store,omitempty"`
 	Credentials string `json:"credentials,omitempty"`
+	Disks       string `json:"disks,omitempty"`
 }
 
 // ServeStartCheck checks whether the node could start again.
@@ -88,7 +89,7 @@ func (rep *Reporter) forbidLastStops(ctx context.Context, s *survey.Survey, v *s
 	}
 	wg.Wait()
 	for i, c := range checks {
-		if why := cmp.Or(c.Store, c.Credentials); why != "" {
+		if why := cmp.Or(c.Store, c.Credentials, c.Disks); why != "" {
 			v.ForbidNode(v.Nodes[i].Name, why)
 		}
 	}
