@@ -69,6 +69,7 @@ type recovery struct {
 	clean        bool   // nothing was written after that root
 	nextIn       uint32 // the newest scanned segment that names its successor
 	gap          *gap   // of a copy; see hideGap
+	gapSearch    int64  // the bytes that hideGap has read
 	keepsGap     bool   // Options.Salvage: a gap counts as damage, so that the frames behind it are kept
 }
 

@@ -10,8 +10,8 @@ import (
 )
 
 // A tool that copies a running store reads each file from front to back. It may read zeros that lie
-// ahead of the writer, be overtaken, and then read frames again. The copy has a gap. Everything that
-// was acknowledged before the copying began precedes that gap, so the store ends there.
+// ahead of the writer, be overtaken, and then read frames again. The copy has a gap. Everything
+// that was acknowledged before the copying began precedes that gap, so the store ends there.
 //
 // Damage can leave zeros too, and cutting there would lose acknowledged records. So zeros count as
 // a gap only if all of this holds:
@@ -40,7 +40,9 @@ func (r *recovery) hideGap() error {
 	if !r.copied || r.partial || r.keepsGap || len(r.numbers) == 0 {
 		return nil
 	}
-	probe := rereader(r.fs, r.dir)
+	count := &countFS{FS: r.fs}
+	defer func() { r.gapSearch = count.bytes.Load() }()
+	probe := rereader(count, r.dir)
 	probe.numbers = r.numbers
 	newest := r.numbers[len(r.numbers)-1]
 	g, empty, err := probe.gapIn(newest, r.exists(newest-1))
@@ -128,8 +130,9 @@ func (r *recovery) wasUnwritten(s *recSegment, f vfs.File, off int64) (bool, err
 	return false, nil
 }
 
-// writerRanOn reports whether the frames from an offset on claim that end was durable, and come from
-// a store that was still open. Without such a claim, the gap is like a tear, which recovery cuts anyway.
+// writerRanOn reports whether the frames from an offset on claim that end was durable, and come
+// from a store that was still open. Without such a claim, the gap is like a tear, which recovery
+// cuts anyway.
 func (r *recovery) writerRanOn(s *recSegment, f vfs.File, end, from int64) (bool, error) {
 	var frames []pos
 	claimed := pos(0)
@@ -160,8 +163,8 @@ func (r *recovery) reportGap() {
 	}
 }
 
-// eraseGap must precede any write. The directory has a lock file by now, so the next Open would take
-// the gap for damage, and new frames could lead up to the old ones behind it.
+// eraseGap must precede any write. The directory has a lock file by now, so the next Open would
+// take the gap for damage, and new frames could lead up to the old ones behind it.
 func (s *Store) eraseGap(g *gap) error {
 	return s.withSegment(g.number, func(f vfs.File) error {
 		for off := g.from; off < g.size; off += int64(len(fillZeros())) {

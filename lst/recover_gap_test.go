@@ -104,7 +104,7 @@ func checkHotCopy(t *testing.T, dir string, opt Options, acknowledged uint64) bo
 	return gap
 }
 
-// copyNewestFirst copies a store's segments as docs/format/LST.md says. It calls pause after each read.
+// copyNewestFirst copies a store's segments as docs/format/LST.md says. It pauses after each read.
 func copyNewestFirst(from vfs.FS, dir string, chunk int, pause func()) (_ map[string][]byte, err error) {
 	names, err := from.List(dir)
 	if err != nil {

@@ -268,6 +268,7 @@ func TestDamageBehindTheWindowIsFound(t *testing.T) {
 			t.Fatal(err)
 		}
 		c.WriteFile("/db/"+segmentName(1), raw)
+		c.WriteFile("/db/"+lockName, nil) // in a copy, such a hole is a gap
 		if err := s.Close(); err != nil {
 			t.Fatal(err)
 		}

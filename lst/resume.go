@@ -32,6 +32,7 @@ func (s *Store) recover(rep *RecoveryReport, copied bool) error {
 	if err != nil {
 		return err
 	}
+	rep.BoundBytes += r.gapSearch // the first open of a copy reads its newest files whole
 	if r.gap != nil {
 		if err := s.eraseGap(r.gap); err != nil {
 			return err
