@@ -33,7 +33,7 @@ func TestRocksDBHasNoCallThatThePluginOverlooks(t *testing.T) {
 		equal(t, slices.Contains(calls, "Truncate"), true)
 		for _, call := range calls {
 			if !slices.Contains(handled, call) && !slices.Contains(harmless, call) {
-				t.Errorf("%s::%s: override it in %s, or list it here if it changes no file's content", class, call, ours)
+				t.Errorf("%s::%s: override it in %s, or list it here if it changes no content", class, call, ours)
 			}
 		}
 	}

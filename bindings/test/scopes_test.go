@@ -56,7 +56,8 @@ func TestLeavingAScopeInPythonWaits(t *testing.T) {
 			code := end(t, p)
 			kept, said := n.recordsIn(t, how), strings.Contains(p.Stderr(), "undecided")
 			if kept != scopeRecords && (!brief || !said) || code != 0 && how != "exception" && !said {
-				t.Fatalf("the log has %d of %d records, after exit code %d and: %s", kept, scopeRecords, code, p.Stderr())
+				t.Fatalf("the log has %d of %d records, after exit code %d and: %s",
+					kept, scopeRecords, code, p.Stderr())
 			}
 		})
 	}
@@ -71,8 +72,9 @@ func TestLeavingAScopeInPythonSaysWhatIsUndecided(t *testing.T) {
 		code         int
 		also         string
 	}{
-		{"exit", "3", 1, ""}, {"exception", "3", 1, "LookupError"}, {"only-client", "3", 1, ""}, {"async-exit", "3", 1, ""},
-		{"generator", "3600", 1, ""}, {"async-generator", "3600", 1, ""}, {"async-cancel", "3600", 1, "CancelledError"},
+		{"exit", "3", 1, ""}, {"exception", "3", 1, "LookupError"}, {"only-client", "3", 1, ""},
+		{"async-exit", "3", 1, ""}, {"generator", "3600", 1, ""}, {"async-generator", "3600", 1, ""},
+		{"async-cancel", "3600", 1, "CancelledError"},
 		{"collected", "3600", 0, ""}, {"unclosed", "3600", 0, ""}, {"interrupt", "3600", interrupted, ""},
 		{"unclosed-interrupt", "3600", interrupted, ""}, {"interrupted-close", "3600", interrupted, ""},
 	}
@@ -92,7 +94,8 @@ func TestLeavingAScopeInPythonSaysWhatIsUndecided(t *testing.T) {
 				way.code, way.also = code, "KeyboardInterrupt"
 			}
 			if code != way.code || !strings.Contains(said, allUndecided) || !strings.Contains(said, way.also) {
-				t.Fatalf("want exit code %d with %q and %q, got %d with: %s", way.code, allUndecided, way.also, code, said)
+				t.Fatalf("want exit code %d with %q and %q, got %d with: %s",
+					way.code, allUndecided, way.also, code, said)
 			}
 		})
 	}

@@ -20,7 +20,8 @@ func TestSQLiteLogsEachCommitOfAWAL(t *testing.T) {
 		}
 		host.Kill()
 		for _, file := range []string{"/new", "/db"} {
-			equal(t, startSQL(t, version).do("0 .open "+n.sqliteURI(dir+file, version), "0 SELECT count(*) FROM t"), "10")
+			next := startSQL(t, version)
+			equal(t, next.do("0 .open "+n.sqliteURI(dir+file, version), "0 SELECT count(*) FROM t"), "10")
 		}
 	})
 }

@@ -44,8 +44,8 @@ type sqlStep struct {
 	committed table
 }
 
-// sqlScript makes up the commands of one host. Connections 0 and 1 write, 2 is a database in memory,
-// and 3 holds a snapshot.
+// sqlScript makes up the commands of one host. Connections 0 and 1 write, 2 is a database in
+// memory, and 3 holds a snapshot.
 type sqlScript struct {
 	random    *rand.Rand
 	mode      string
@@ -237,7 +237,7 @@ func TestSQLiteMatchesALedger(t *testing.T) {
 							script.steps[answered-1].command, found, rows)
 					}
 				}
-				t.Logf("SQLite %s: %d commands, %d kills, and every restore equals the ledger", number, steps, *sqlRounds)
+				t.Logf("SQLite %s: %d commands, %d kills, each restore equal to the ledger", number, steps, *sqlRounds)
 			})
 		}
 	})

@@ -90,7 +90,7 @@ func (w *writer) perform(ctx context.Context, op *Op) (Result, error) {
 	return Result{}, errWrongKind
 }
 
-// trim first waits for the archive, if the host has named the records that replace the trimmed ones.
+// trim first waits for the archive, if the host has named the records that replace the others.
 func (w *writer) trim(ctx context.Context, op *Op) error {
 	var replacement btrlog.LSN
 	if err := (fields{"once_archived": &replacement}).parse(op.Options); err != nil {

@@ -351,7 +351,7 @@ func (w *Writer) clientClosed() {
 		e.From, e.To, e.Unknown = w.machine.Committed()+1, next-1, true
 	}
 	if e.Unknown && w.err == nil {
-		w.client.Log.Warn("btrlog: the client was closed before its writer; the next open decides the records in flight",
+		w.client.Log.Warn("btrlog: the client was closed before its writer; the next open decides the last records",
 			"log", w.name, "undecided_records", uint64(e.To-e.From+1), "from", uint64(e.From), "to", uint64(e.To))
 	}
 	w.end(e)
