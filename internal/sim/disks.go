@@ -83,8 +83,8 @@ func (t *diskTrouble) apply(a *writerActor, busy bool) {
 	}
 }
 
-// hang stops one shard of n. Its logs must get failure snapshots. In half of the spells another node
-// dies too, so that the other shard's logs can commit only if n still serves them.
+// hang stops one shard of n. Its logs must get failure snapshots. In half of the spells another
+// node dies too, so that the other shard's logs can commit only if n still serves them.
 func (t *diskTrouble) hang(n *node, index int) {
 	hung, alone := n.shards()[index], t.rng.IntN(2) == 0
 	t.tracef("fault: the disk of shard %d of %s hangs; no node dies: %v", index, n.id, alone)
@@ -185,8 +185,8 @@ func (n *node) emptyFirstShard() {
 	n.addDamage(0, diskDamage{any: true})
 }
 
-// mendDoubts does what the healer does: it opens each log that one node is in doubt about, if enough
-// others know where the log ends (P16).
+// mendDoubts does what the healer does: it opens each log that one node is in doubt about, if
+// enough others know where the log ends (P16).
 func (t *diskTrouble) mendDoubts(c *client) {
 	for c.proc.sleep(mendEvery); !t.healed; c.proc.sleep(mendEvery) {
 		for _, l := range t.logs {

@@ -11,9 +11,9 @@ import (
 	"github.com/btrlog/btrlog/objstore/faulty"
 )
 
-// A policy is a spell in which the object store misbehaves in one way, for everybody or for one node
-// alone. It refuses requests with one status, whatever that status seems to say about the object. Or
-// it sends the headers of its replies, and never their end.
+// A policy is a spell in which the object store misbehaves in one way, for everybody or for one
+// node alone. It refuses requests with one status, whatever that status seems to say about the
+// object. Or it sends the headers of its replies, and never their end.
 
 // policy is one such spell.
 type policy struct {

@@ -170,7 +170,8 @@ func TestIdleLogsOutliveANewDiskAndADeadNode(t *testing.T) {
 	s := newSite(t, 1)
 	var logs []string
 	for i := range 4 {
-		logs = append(logs, s.logOn(1, fmt.Sprintf("idle%d-", i), btrlog.LogOptions{Survive: btrlog.SurviveNode}).Info().Log)
+		w := s.logOn(1, fmt.Sprintf("idle%d-", i), btrlog.LogOptions{Survive: btrlog.SurviveNode})
+		logs = append(logs, w.Info().Log)
 	}
 	cluster.Must(t, s.client.Close()) // the application crashes
 	cluster.Must(t, s.n1.Stop())
