@@ -18,7 +18,7 @@ static int keep(void *unused, int count, char **values, char **names) {
   (void)unused;
   (void)names;
   sqlite3_free(value);
-  value = sqlite3_mprintf("%s", values[count - 1]);
+  value = count > 0 ? sqlite3_mprintf("%s", values[count - 1]) : NULL; /* incremental_vacuum has no column */
   return 0;
 }
 
