@@ -145,7 +145,7 @@ func (n *Node) watchIdentity(ctx context.Context) {
 }
 
 func (n *Node) checkIdentity(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
+	ctx, cancel := n.storeContext(ctx, checkTimeout)
 	defer cancel()
 	began := time.Now()
 	err := n.guard.keeper.Verify(ctx)

@@ -2,9 +2,12 @@ package node
 
 import (
 	"context"
+	"errors"
 	"log/slog"
+	"sync/atomic"
 	"time"
 
+	"github.com/btrlog/btrlog/internal/base/timelimit"
 	"github.com/btrlog/btrlog/internal/protocol"
 	"github.com/btrlog/btrlog/internal/shard/archiver"
 )
@@ -17,6 +20,8 @@ const (
 	// lookupTimeout bounds the read of a log's metadata. On a timeout, the node temporarily refuses
 	// to open the log, and the client retries.
 	lookupTimeout = 5 * time.Second
+	// maxLookupExtra bounds what timeouts add to that. A backend gives a request up after 30 s.
+	maxLookupExtra = 25 * time.Second
 	// maxLookups bounds a node's concurrent metadata reads.
 	maxLookups = 64
 )
@@ -32,6 +37,17 @@ type found struct {
 type lookups struct {
 	ctx   context.Context
 	turns chan struct{}
+	extra atomic.Int64 // a time.Duration that is added to lookupTimeout; see adapt
+}
+
+// adapt runs when a lookup ends that had the given extra time. After a timeout, the next lookups get
+// more, because the store may only have become slow. The client repeats its request meanwhile.
+func (l *lookups) adapt(ctx context.Context, began time.Time, extra time.Duration) {
+	if errors.Is(ctx.Err(), context.DeadlineExceeded) {
+		l.extra.Store(int64(min(2*extra+lookupTimeout, maxLookupExtra)))
+	} else if time.Since(began) < lookupTimeout {
+		l.extra.Store(0)
+	}
 }
 
 func (l *lookups) init(ctx context.Context) { l.ctx, l.turns = ctx, make(chan struct{}, maxLookups) }
@@ -49,9 +65,19 @@ func (t *thread) lookUp() {
 	}
 }
 
+// storeContext limits a few requests to the object store. The limit grows with the time that the
+// store is known to need, and restarts with each slow answer. So a slow store makes the work slow,
+// and only a silent one makes it fail.
+func (n *Node) storeContext(ctx context.Context, limit time.Duration) (context.Context, context.CancelFunc) {
+	quiet := func(_, _ time.Duration) {} // the client that waits for the work shows its progress
+	return timelimit.Patient(ctx, limit+2*n.requests.health.Slow(), quiet)
+}
+
 func (n *Node) onRecord(l protocol.Lookup) (f found) {
-	ctx, cancel := context.WithTimeout(n.lookups.ctx, lookupTimeout)
+	extra := time.Duration(n.lookups.extra.Load())
+	ctx, cancel := n.storeContext(n.lookups.ctx, lookupTimeout+extra)
 	defer cancel()
+	defer n.lookups.adapt(ctx, time.Now(), extra)
 	select {
 	case n.lookups.turns <- struct{}{}:
 		defer func() { <-n.lookups.turns }()

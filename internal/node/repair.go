@@ -156,7 +156,7 @@ func (t *thread) repair(now protocol.Time) {
 
 // repair makes one repair request. It does not report a failure to the shard, which retries anyway.
 func (n *Node) repair(ctx context.Context, j *repairJob) {
-	ctx, cancel := context.WithTimeout(ctx, repairTimeout)
+	ctx, cancel := n.storeContext(ctx, repairTimeout)
 	defer cancel()
 	got := &repairResult{log: j.want.Log, asOf: n.changes.announced.Load()}
 	var err error

@@ -84,3 +84,20 @@ func TestTakeoverOnASlowStore(t *testing.T) {
 	}
 	t.Logf("the takeover took %v", time.Since(began).Round(time.Second))
 }
+
+// A node gives the store 5 s to confirm an open, until it has learnt that the store needs longer.
+// The client has a quick path of its own, which keeps the test short.
+func TestTakeoverOnNodesWithAVerySlowStore(t *testing.T) {
+	t.Parallel()
+	var nodesPath *bucket.Bucket
+	s := bucket.NewSite(t, func(b *bucket.Bucket, i int, n *process.Node) {
+		if i == 0 {
+			nodesPath = b.OtherPath(t)
+		}
+		n.Store = nodesPath.URL("")
+	})
+	s.Run("", "log", "create", "orders")
+	s.Run("a\n", "log", "append", "orders")
+	nodesPath.Set(bucket.Fault{Delay: 6 * time.Second})
+	s.Run("", "log", "fence", "--store", s.URL(""), "--timeout", "60s", "orders")
+}
