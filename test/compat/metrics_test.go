@@ -23,7 +23,7 @@ var (
 	sampleLabel = regexp.MustCompile(`(\w+)="(.*?)"`)
 	// variableLabel matches the labels whose values differ from run to run, or from release to
 	// release.
-	variableLabel = regexp.MustCompile(`^(incarnation|cluster|version|go|revision|log|id|engine)$`)
+	variableLabel = regexp.MustCompile(`^(dir|incarnation|cluster|version|go|revision|log|id|engine)$`)
 	// sparseSample matches the series that exist only once they have counted something, which
 	// depends on timing.
 	sparseSample = regexp.MustCompile(`(?m)^btrlog_node_refusals_total\{.*\} [1-9].*$`)

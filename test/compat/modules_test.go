@@ -43,7 +43,8 @@ func buildWithHead(t *testing.T, module string) int {
 		return string(out)
 	}
 	goCommand("mod", "edit", "-replace", modulePath+"="+head.src)
-	libraries := goCommand("list", "-e", "-find", "-f", `{{if ne .Name "main"}}{{.ImportPath}}{{end}}`, "./...")
+	const ifLibrary = `{{if and .GoFiles (ne .Name "main")}}{{.ImportPath}}{{end}}`
+	libraries := goCommand("list", "-e", "-find", "-f", ifLibrary, "./...")
 	var importable []string
 	for path := range strings.FieldsSeq(libraries) {
 		if !strings.Contains(path, "/internal/") {

@@ -61,9 +61,11 @@ func TestMixedPostgreSQLReceivers(t *testing.T) {
 
 // A receiver that knows no seals must not go on confirming the old primary's commits. Its release
 // still restores the plain backups of this checkout, once a new primary has ended the seal.
-func TestReceiverOfTheLastReleaseStopsAtASeal(t *testing.T) {
+func TestReceiverWithoutSealsStopsAtOne(t *testing.T) {
 	t.Parallel()
-	old, c := releases[len(releases)-1], newCluster(t)
+	const lastWithoutSeals = "9683b9b"
+	old := releases[slices.IndexFunc(releases, func(tr *tree) bool { return tr.name == lastWithoutSeals })]
+	c := newCluster(t)
 	pg := newPostgres(c.shell)
 	c.up(old, "")
 	dsn, receiver := pg.protect(c, old)
