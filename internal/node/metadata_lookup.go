@@ -40,8 +40,8 @@ type lookups struct {
 	extra atomic.Int64 // a time.Duration that is added to lookupTimeout; see adapt
 }
 
-// adapt runs when a lookup ends that had the given extra time. After a timeout, the next lookups get
-// more, because the store may only have become slow. The client repeats its request meanwhile.
+// adapt runs when a lookup ends that had the given extra time. After a timeout, the next lookups
+// get more, because the store may only have become slow. The client repeats its request meanwhile.
 func (l *lookups) adapt(ctx context.Context, began time.Time, extra time.Duration) {
 	if errors.Is(ctx.Err(), context.DeadlineExceeded) {
 		l.extra.Store(int64(min(2*extra+lookupTimeout, maxLookupExtra)))
