@@ -5,6 +5,7 @@ import (
 	"log/slog"
 	"time"
 
+	"github.com/btrlog/btrlog/internal/node/datadir"
 	"github.com/btrlog/btrlog/internal/node/engine"
 	"github.com/btrlog/btrlog/internal/protocol"
 	"github.com/btrlog/btrlog/internal/shard"
@@ -189,10 +190,11 @@ func (t *thread) noteFull(full bool) {
 	if full == t.metrics.Full.Load() {
 		return
 	}
+	t.diskRefuses.Store(full && datadir.IsNoSpace(t.core.Store().Stats().NoSpace))
 	t.metrics.Full.Store(full)
 	if full {
 		t.node.cfg.Logger.Warn("disk budget used up, or disk full: appends are refused until space stays available",
-			"shard", t.index)
+			"shard", t.index, "dir", t.store.Load().Disk.Path)
 	} else {
 		t.node.cfg.Logger.Warn("appends are accepted again", "shard", t.index)
 	}

@@ -51,6 +51,13 @@ func (n *Node) hungFor(d *datadir.Disk) time.Duration {
 	return hung
 }
 
+// isFull reports whether a disk lacks space. The last few blocks suffice for its probe, but not for
+// the next file of a shard.
+func (n *Node) isFull(d *datadir.Disk) bool {
+	refused := func(t *thread) bool { return t.diskRefuses.Load() && t.store.Load().Disk == d }
+	return d.Full() || slices.ContainsFunc(n.threads, refused)
+}
+
 func (n *Node) hasHungDisk() bool {
 	return slices.ContainsFunc(n.dir.Disks(), func(d *datadir.Disk) bool { return d.Lost() == nil && n.hungFor(d) > 0 })
 }
@@ -90,6 +97,7 @@ func (n *Node) diskStates() []datadir.State {
 	for i, d := range n.dir.Disks() {
 		if d.Lost() == nil {
 			states[i].HungForMS = n.hungFor(d).Milliseconds()
+			states[i].Full = n.isFull(d)
 		}
 	}
 	return states
@@ -130,7 +138,7 @@ func (n *Node) watchDisk(ctx context.Context, d *datadir.Disk) {
 			logger.Warn("the disk answers again")
 			n.ReviewLogs() // its logs may have moved meanwhile
 		}
-		full := d.Full()
+		full := n.isFull(d)
 		if full && !wasFull {
 			logger.Warn("a disk is full; it keeps its records, and takes appends while its files have room")
 		} else if wasFull && !full {

@@ -60,7 +60,9 @@ type thread struct {
 	beat     atomic.Int64 // protocol.Time of the last turn
 	// storeless is the protocol.Time since which the shard has been waiting for a store, or zero.
 	storeless atomic.Int64
-	ended     chan struct{} // closed when run has returned
+	// diskRefuses means that the shard is full because of its file system, not of its budget.
+	diskRefuses atomic.Bool
+	ended       chan struct{} // closed when run has returned
 
 	// The shard's thread owns the remaining fields.
 	reader   wire.Reader

@@ -15,6 +15,7 @@ type fullness struct {
 	since          protocol.Time
 	tried          protocol.Time // time of the last space check while full
 	reserveChecked protocol.Time // time of the last check of the repair reserve
+	tookAppend     bool          // since the start; see recallFullness
 
 	refuses bool          // see Stats.Full
 	differs protocol.Time // since when refuses has been out of date; 0 if it is not
@@ -59,14 +60,14 @@ func (c *Core) checkSpace(now protocol.Time, a *protocol.Append) {
 	need := c.bytesWith(a)
 	if c.space == protocol.SpaceFree {
 		if c.store.HasRoom(need) {
+			f.tookAppend = true
 			return
 		}
 		if need > f.half {
 			c.machine.SetSpace(protocol.SpaceNone) // for this append
 			return
 		}
-		c.setSpace(now, protocol.SpaceRepairs)
-		f.largest, f.since, f.tried = need, 0, now
+		c.becomeFull(now, need)
 	} else {
 		f.largest = max(f.largest, min(need, f.half))
 		c.recheckSpace(now)
@@ -83,6 +84,21 @@ func (c *Core) checkSpace(now protocol.Time, a *protocol.Append) {
 	if c.space == protocol.SpaceFree && !c.store.HasRoom(need) { // larger than the space just checked
 		c.machine.SetSpace(protocol.SpaceNone)
 	}
+}
+
+// recallFullness makes a shard full that has taken no append since its start, and lacks the space
+// with which a full one recovers. A restart would otherwise hide a full disk until the next append.
+func (c *Core) recallFullness(now protocol.Time) {
+	if c.space == protocol.SpaceFree && !c.full.tookAppend && !c.store.HasRoom(c.full.wanted()) {
+		c.becomeFull(now, 0)
+	}
+}
+
+func (c *Core) becomeFull(now protocol.Time, need int64) {
+	c.setSpace(now, protocol.SpaceRepairs)
+	c.full.largest = need
+	c.full.since = 0
+	c.full.tried = now
 }
 
 // bytesWith returns the size that the batch would have if the given append were added.

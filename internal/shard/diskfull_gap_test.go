@@ -131,3 +131,28 @@ func TestFullShardListsTheArchiveForAnUncommittedTail(t *testing.T) {
 		t.Fatal("the shard still lists the archive, which now covers the tail")
 	}
 }
+
+// An idle shard that seemed to have space would let the operator stop another node of its logs.
+func TestRestartedShardKnowsThatItIsFull(t *testing.T) {
+	opt := options(vfs.NewMem(vfs.MemOptions{Seed: 8}), lst.Direct)
+	opt.SegmentBytes = smallReserve / 2
+	opt.MaxRecordBytes = 32 << 10
+	opt.DiskBudgetBytes = 4 * opt.SegmentBytes
+	reopen := func() *Core {
+		c, _, err := Open(testDir, opt, testInc, protocol.Rules{}, 1)
+		if err != nil {
+			t.Fatal(err)
+		}
+		c.Relieve(protocol.Millisecond, false)
+		commit(t, c)
+		return c
+	}
+	c := reopen()
+	fillUp(t, c)
+	if err := c.Close(); err != nil {
+		t.Fatal(err)
+	}
+	if c = reopen(); !c.Stats().Full {
+		t.Errorf("the shard must report that it is full before any append arrives: %+v", c.store.Room())
+	}
+}

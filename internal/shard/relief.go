@@ -65,6 +65,9 @@ func (c *Core) Relieve(now protocol.Time, archiving bool) (short bool) {
 	}
 	r, s, file := &c.relief, c.store.Room(), 2*c.full.half
 	r.archiving, r.rationLeft = archiving, s.FreeBytes+s.ReserveBytes/3
+	if s.FreeBytes < c.shortBelow() {
+		c.recallFullness(now)
+	}
 	wasShort := now < r.shortUntil
 	if c.space != protocol.SpaceFree || s.FreeBytes < c.shortBelow() {
 		r.shortUntil = now + shortFor

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
@@ -376,4 +377,29 @@ func TestHealerEndsTheDoubtAboutAnIdleLog(t *testing.T) {
 			cluster.Check(t, d.Reader(client, d.logs[1]), 1, tail)
 		})
 	}
+}
+
+// The last blocks of a file system are enough for the probe, but not for a shard's next file.
+func TestDiskWithoutRoomForAShardIsNamed(t *testing.T) {
+	d, fs := newTroubledDisks(t)
+	d.NodeStore.ArchiveDown.Store(true) // so that no file becomes free
+	fs.fill(filepath.Join(d.b, "shard-1"))
+	wait.For(t, "n1 refuses appends", func() bool {
+		cluster.AppendSizes(cluster.Patient(t), t, d.writers[1], 64<<10)
+		return d.Nodes["n1"].Status().Detail[1].Core.Full
+	})
+	d.awaitProblem(report.DiskFull, d.b)
+	d.awaitProblem(report.DiskReserveOnly, "its file system is full")
+
+	cluster.Must(t, d.client.Close()) // no append tells the restarted node that it is full
+	d.Stop("n1")
+	d.Start("n1")
+	d.awaitProblem(report.DiskFull, d.b)
+	if l := d.protection(d.logs[1]); l.Appends.Nodes != 0 {
+		t.Errorf("the log cannot lose a node while n1 is full, but the status says %+v", l.Result)
+	}
+
+	fs.fill("")
+	d.NodeStore.ArchiveDown.Store(false)
+	d.awaitReady()
 }

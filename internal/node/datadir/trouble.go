@@ -43,13 +43,14 @@ type Options struct {
 	HungAfter time.Duration
 }
 
-func isNoSpace(err error) bool {
+// IsNoSpace reports whether err comes from a file system that is full.
+func IsNoSpace(err error) bool {
 	return errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT)
 }
 
 // IsTrouble reports whether err comes from a disk that is full or hangs, so that a later try may
 // succeed.
-func IsTrouble(err error) bool { return isNoSpace(err) || errors.Is(err, timelimit.ErrHung) }
+func IsTrouble(err error) bool { return IsNoSpace(err) || errors.Is(err, timelimit.ErrHung) }
 
 // HungFor returns how long the disk has left a probe or a write of node.json unanswered, or zero.
 func (d *Disk) HungFor() time.Duration { return d.calls.HungFor() }
@@ -87,7 +88,7 @@ func (s *Set) Probe(d *Disk) {
 	if errors.Is(err, timelimit.ErrHung) {
 		return
 	}
-	d.full.Store(isNoSpace(err))
+	d.full.Store(IsNoSpace(err))
 	if err != nil {
 		s.Lose(d, err)
 	}
@@ -129,7 +130,7 @@ func (s *Set) greet(d *Disk) error {
 	err := d.calls.Do(limit, func() error {
 		mount = mountOf(d.Path)
 		_, _ = readRecord(d.given)
-		full = isNoSpace(tryWrite(s.options.FS, filepath.Join(d.given, startProbeName)))
+		full = IsNoSpace(tryWrite(s.options.FS, filepath.Join(d.given, startProbeName)))
 		return nil
 	})
 	if err != nil {
@@ -174,7 +175,7 @@ func (s *Set) CheckSpace() error {
 func (d *Disk) writeRecord(body []byte) error {
 	ballast := filepath.Join(d.given, ballastName)
 	err := d.writeFile(IdentityName, body)
-	if isNoSpace(err) && os.Remove(ballast) == nil {
+	if IsNoSpace(err) && os.Remove(ballast) == nil {
 		err = d.writeFile(IdentityName, body)
 	}
 	if err != nil {

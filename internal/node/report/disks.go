@@ -72,6 +72,16 @@ func fullDisks(v *Snapshot) (ps []Problem) {
 	return ps
 }
 
+// whyRefusing says why a full shard refuses appends.
+func whyRefusing(v *Snapshot, shard int) string {
+	onFullDisk := func(d datadir.State) bool { return d.Full && slices.Contains(d.Shards, shard) }
+	if slices.ContainsFunc(v.Disks, onFullDisk) {
+		return "its file system is full; appends are refused until it has space"
+	}
+	return "the disk budget is used up, except for a reserve for promises and archiving; " +
+		"appends are refused until segments are archived"
+}
+
 const storeless = "it has lost its store, and no other disk has space for a new one"
 
 // stallOf says why a shard is stalled.

@@ -108,9 +108,7 @@ func (rep *Reporter) unready(v *Snapshot) (ps []Problem) {
 	if v.Serving() {
 		for _, t := range rep.shards {
 			if t.metrics.Full.Load() {
-				ps = append(ps, Problem{fmt.Sprintf("shard %d", t.index), DiskReserveOnly,
-					"the disk budget is used up, except for a reserve for promises and archiving; " +
-						"appends are refused until segments are archived"})
+				ps = append(ps, Problem{fmt.Sprintf("shard %d", t.index), DiskReserveOnly, whyRefusing(v, t.index)})
 			}
 		}
 	}

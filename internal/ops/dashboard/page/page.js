@@ -151,7 +151,7 @@ function storeTile() {
 function diskTile() {
   const name = 'Disk budget', share = n => n.disk_bytes / n.disk_budget_bytes;
   const [n] = view.nodes.filter(n => n.answers && n.disk_budget_bytes).sort((a, b) => share(b) - share(a));
-  const full = view.nodes.find(n => n.problem?.includes('disk budget is used up'));
+  const full = view.nodes.find(n => /disk budget is used up|is full;/.test(n.problem));
   return full ? tile(name, 'used up', '', `${full.name} refuses appends`, 'bad')
     : n ? tile(name, `${count(100 * share(n))} %`, `of ${bytes(n.disk_budget_bytes)}`, `on ${n.name}, the fullest node`)
       : tile(name, 'no limit', '', 'the nodes may fill their disks');
