@@ -1,6 +1,7 @@
 package faults_test
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -259,9 +260,14 @@ func TestLogsOfAHungDiskGetSnapshotsAndMove(t *testing.T) {
 	wait.For(t, "a failure snapshot of the hung disk's log", func() bool { return d.archivedOn("n2", d.logs[1]) == 10 })
 
 	d.Start("n4")
-	wait.For(t, "the hung disk's log moves to n4", func() bool {
+	wait.Until(t, wait.Patience, func() string {
 		nodes := cluster.NodesOf(t, client, d.logs[1])
-		return strings.Contains(nodes, "n4") && !strings.Contains(nodes, "n1")
+		if strings.Contains(nodes, "n4") && !strings.Contains(nodes, "n1") {
+			return ""
+		}
+		leader := d.Nodes[string(cmp.Or(d.Nodes["n2"].Status().Heal.Leader, "n2"))]
+		return fmt.Sprintf("the hung disk's log to move to n4; it is on %s, and the healer says %+v",
+			nodes, leader.Status().Heal)
 	})
 	cluster.Check(t, d.Reader(client, d.logs[1]), 1, cluster.Fill(t, d.writers[1], 10))
 	if nodes := cluster.NodesOf(t, client, d.logs[0]); !strings.Contains(nodes, "n1") {

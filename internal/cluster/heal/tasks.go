@@ -220,10 +220,12 @@ func (l *leader) reconsider(t *task) {
 		return
 	}
 	to, moves, problem := l.target(t)
+	// Parking has replaced the backoff with a far longer wait, which must not outlast its reason.
+	backsOff := t.failures > 0 && !t.parked
 	t.misplaced, t.parked = moves || problem != "", !moves && problem != ""
 	switch {
 	case t.running:
-	case moves && t.failures > 0 && to.Equal(t.tried): // the same move keeps its backoff
+	case moves && backsOff && to.Equal(t.tried): // the same move keeps its backoff
 	case moves:
 		t.why, t.retryAt = "", time.Time{}
 	case t.opening():
