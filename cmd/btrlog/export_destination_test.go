@@ -80,6 +80,7 @@ func TestExportDestinationAsTyped(t *testing.T) {
 		{to: "$LAKE/x", says: "only ~ and $HOME"},
 		{to: "file://lake", says: "three slashes"},
 		{to: "s3:/bucket/lake", says: "s3://bucket/prefix"},
+		{to: "s3//bucket/lake", says: "s3://bucket/lake"},
 		{to: "s3:bucket", says: "s3://bucket/prefix"},
 		{to: "s3a://bucket/lake", says: "written s3://"},
 		{to: "hdfs://host/lake", says: "no backend"},

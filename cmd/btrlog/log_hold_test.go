@@ -33,6 +33,10 @@ func TestRenewingAHoldKeepsItsTimes(t *testing.T) {
 			t.Errorf("after 'log hold %s', the holds are %+v; want %+v", step.flags, info.Holds, step.want)
 		}
 	}
+	renewal := good(t, "", onShared(t, "hold", log, "audit", "--stuck-after", "1h")...)
+	if !strings.Contains(renewal, "from LSN 2 on") || !strings.Contains(renewal, "stuck after 1h") {
+		t.Errorf("a renewal must show the hold's LSN and times, so that a typo is seen: %q", renewal)
+	}
 	res := run(t, "", "export", "--nodes", sharedNodes(t), "--to", t.TempDir(), "--hold", "audit", log)
 	if res.code != 0 || !strings.Contains(res.err, "will no longer expire") {
 		t.Errorf("an export that drops its hold's expiry must say so: %+v", res)

@@ -97,7 +97,8 @@ func TestNodeProcesses(t *testing.T) {
 	}
 	in.Close()
 	bad(t, p.wait(), 1, `log "orders": unavailable`, "no answer from node-0, node-1",
-		"committed: LSN 4; outcome unknown: LSN 5..6; nothing else was appended", "start the missing nodes")
+		"committed: LSN 4; outcome unknown: LSN 5..6; nothing else was appended", "start the missing nodes",
+		"only the input that the log lacks")
 	res := timesOut(t, time.Second, "", log("info", "orders"), "unavailable", "node-0", "node-1")
 	if !strings.Contains(res.out, "tail        unknown\n") ||
 		!strings.Contains(res.out, "nodes       node-0@z0, node-1@z1, node-2@z2\n") {

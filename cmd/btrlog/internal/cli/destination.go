@@ -43,6 +43,10 @@ func ReadDestination(cmd *cobra.Command, flag string) (Destination, error) {
 	if r.meant == "" {
 		return Destination{}, Usagef("give a directory or the URL of an object store with --%s", flag)
 	}
+	if scheme, rest, ok := strings.Cut(r.meant, "//"); ok && clouds[scheme].form != "" && !Exists(r.literal) {
+		return Destination{}, Usagef("--%s: %q lacks a colon; write %s://%s, or ./%s for a directory",
+			flag, r.meant, scheme, rest, r.meant)
+	}
 	if looksLikeURL(r.meant) {
 		err := CheckStoreURL(r.meant)
 		if err != nil && Exists(r.literal) && !strings.Contains(r.literal, "://") {

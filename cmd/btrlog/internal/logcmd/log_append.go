@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -240,7 +241,7 @@ func (a *appender) finish(ctx context.Context, out io.Writer, asJSON bool, cause
 		return nil
 	}
 	res.Error = cli.OneLine(cause.Error())
-	err := error(cli.Hint(fmt.Errorf("%w; %s", cause, a.statement(committed)), cli.Advice(cause)))
+	err := error(cli.Hint(fmt.Errorf("%w; %s", cause, a.statement(committed)), a.advice(cause)))
 	if asJSON {
 		err = errors.Join(err, cli.PrintJSON(out, res))
 	}
@@ -296,6 +297,17 @@ func (a *appender) committed() string {
 		return "committed in memory"
 	}
 	return "committed"
+}
+
+// advice says what to do after a failure. Running the command again would repeat every record that
+// has reached the log, and that may include those of unknown outcome.
+func (a *appender) advice(cause error) string {
+	advice := cli.Advice(cause)
+	if a.records == 0 || !strings.Contains(advice, "run the command again") {
+		return advice
+	}
+	return advice + fmt.Sprintf("; first run 'btrlog log fence' and read from LSN %d on, "+
+		"then append only the input that the log lacks", a.first)
 }
 
 // statement reports, after a failure, which records are committed and which have an unknown

@@ -35,8 +35,9 @@ func (h hold) words(tail *btrlog.LSN) string {
 	if tail != nil {
 		kept = cli.Plural(int64(max(*tail+1, h.From)-h.From), "record")
 	}
-	return fmt.Sprintf("%s keeps %s from LSN %d on; set by %s at %s%s", h.Name, kept, h.From, h.Holder,
-		cli.Stamp(h.Renewed), cli.OrElse(h.Expiry > 0, ", for "+cli.Millis(h.Expiry), ""))
+	return fmt.Sprintf("%s keeps %s from LSN %d on; set by %s at %s%s%s", h.Name, kept, h.From, h.Holder,
+		cli.Stamp(h.Renewed), cli.OrElse(h.Expiry > 0, ", for "+cli.Millis(h.Expiry), ""),
+		cli.OrElse(h.StuckAfter > 0, ", stuck after "+cli.Millis(h.StuckAfter), ""))
 }
 
 func logAndHold(_ *cobra.Command, args []string) error {
@@ -77,10 +78,26 @@ has one, so upgrade its writer and its readers first.`,
 		if err := client.SetHold(ctx, args[0], h); err != nil {
 			return err
 		}
-		_, err := fmt.Fprintf(cmd.OutOrStdout(), "log %s has the hold %s\n", args[0], h.Name)
+		_, err := fmt.Fprintf(cmd.OutOrStdout(), "log %s has the hold %s\n%s", args[0], h.Name,
+			recordedHold(ctx, client, args[0], h.Name))
 		return err
 	})
 	return cmd
+}
+
+// recordedHold returns a line about a hold as it is on record, so that the user sees a mistyped LSN
+// or time. It returns nothing if the record cannot be read, because the hold is set all the same.
+func recordedHold(ctx context.Context, client *btrlog.Client, log, name string) string {
+	info, err := cli.InfoFor(ctx, client, "hold", log)
+	if err != nil {
+		return ""
+	}
+	for _, h := range holdsOf(info.Holds) {
+		if h.Name == name {
+			return h.words(nil) + "\n"
+		}
+	}
+	return ""
 }
 
 // keepTimes gives h the times of the hold that it replaces, except those whose flags are given.
