@@ -395,7 +395,7 @@ func TestDiskWithoutRoomForAShardIsNamed(t *testing.T) {
 		return d.Nodes["n1"].Status().Detail[1].Core.Full
 	})
 	d.awaitProblem(report.DiskFull, d.b)
-	d.awaitProblem(report.DiskReserveOnly, "its file system is full")
+	d.awaitProblem(report.DiskReserveOnly, d.b+" is full; appends are refused")
 
 	cluster.Must(t, d.client.Close()) // no append tells the restarted node that it is full
 	d.Stop("n1")

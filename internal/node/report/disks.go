@@ -75,8 +75,8 @@ func fullDisks(v *Snapshot) (ps []Problem) {
 // whyRefusing says why a full shard refuses appends.
 func whyRefusing(v *Snapshot, shard int) string {
 	onFullDisk := func(d datadir.State) bool { return d.Full && slices.Contains(d.Shards, shard) }
-	if slices.ContainsFunc(v.Disks, onFullDisk) {
-		return "its file system is full; appends are refused until it has space"
+	if i := slices.IndexFunc(v.Disks, onFullDisk); i >= 0 {
+		return fmt.Sprintf("the disk of %s is full; appends are refused until it has space", v.Disks[i].Dir)
 	}
 	return "the disk budget is used up, except for a reserve for promises and archiving; " +
 		"appends are refused until segments are archived"

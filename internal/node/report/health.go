@@ -97,7 +97,6 @@ func (rep *Reporter) unready(v *Snapshot) (ps []Problem) {
 	if !allHang(v.Disks) {
 		ps = append(ps, hungDisks(v.Disks)...)
 	}
-	ps = append(ps, fullDisks(v)...)
 	if err := v.Credentials; err != nil {
 		kind := CredentialsExpired
 		if r := (*auth.Refusal)(nil); errors.As(err, &r) && r.Reason == auth.Revoked {
@@ -112,6 +111,7 @@ func (rep *Reporter) unready(v *Snapshot) (ps []Problem) {
 			}
 		}
 	}
+	ps = append(ps, fullDisks(v)...) // after the shards, because a refusal matters more than its cause
 	if err := v.StoreLost; err != nil {
 		ps = append(ps, Problem{"object store", StoreLost, fmt.Sprintf("%s: %v. No log can be opened, "+
 			"and nothing is archived", rep.cfg.Store, err)})
