@@ -174,7 +174,7 @@ func (t *diskTrouble) vanish(n *node, _ int) {
 
 // emptyFirstShard removes the store of the first shard of a node that is down.
 func (n *node) emptyFirstShard() {
-	files, err := n.disk.Mem.List(shardDir)
+	files, err := n.disk.List(shardDir)
 	for i := 0; err == nil && i < len(files); i++ {
 		err = n.disk.Mem.Remove(filepath.Join(shardDir, files[i]))
 	}
