@@ -11,11 +11,11 @@ replace (
 )
 
 require (
-	github.com/btrlog/btrlog v0.0.0-20261227203507-23be2f9bad33
-	github.com/btrlog/btrlog/compress/zstd v0.0.0-20261227203507-23be2f9bad33
-	github.com/btrlog/btrlog/objstore/azure v0.0.0-20261227203507-23be2f9bad33
-	github.com/btrlog/btrlog/objstore/gcs v0.0.0-20261227203507-23be2f9bad33
-	github.com/btrlog/btrlog/objstore/s3 v0.0.0-20261227203507-23be2f9bad33
+	github.com/btrlog/btrlog v0.0.0-20261228092712-7a676ae4edad
+	github.com/btrlog/btrlog/compress/zstd v0.0.0-20261228092712-7a676ae4edad
+	github.com/btrlog/btrlog/objstore/azure v0.0.0-20261228092712-7a676ae4edad
+	github.com/btrlog/btrlog/objstore/gcs v0.0.0-20261228092712-7a676ae4edad
+	github.com/btrlog/btrlog/objstore/s3 v0.0.0-20261228092712-7a676ae4edad
 )
 
 require (

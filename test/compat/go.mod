@@ -5,7 +5,7 @@ go 1.26.0
 replace github.com/btrlog/btrlog => ../..
 
 require (
-	github.com/btrlog/btrlog v0.0.0-20261227203507-23be2f9bad33
+	github.com/btrlog/btrlog v0.0.0-20261228092712-7a676ae4edad
 	golang.org/x/exp v0.0.0-20261211212107-2c960c75c82f
 )
 
