@@ -204,3 +204,21 @@ func (r *Reader) WriterSilence(ctx context.Context) (time.Duration, error) {
 func (r *Reader) Await(ctx context.Context, lsn LSN) (LSN, error) {
 	return lsnOf(r.inner.Await(ctx, protocol.LSN(lsn)))
 }
+
+// Archived returns the LSN up to which the log is in the object store, and so survives the loss of
+// all its nodes. Trimmed records count as archived. The result may lag, but is never too high.
+//
+// A program that replaces old records by a checkpoint in the log should trim them only when
+// its last record is archived. Until then, the loss of all nodes would take the checkpoint, and
+// leave nothing to begin from.
+//
+// A call sends one small request to each node, and rarely one to the object store. It returns
+// [ErrUnavailable] if no node answers, and can also fail with [ErrNotFound] or [ErrClosed].
+func (r *Reader) Archived(ctx context.Context) (LSN, error) { return lsnOf(r.inner.Archived(ctx)) }
+
+// AwaitArchived returns when [Reader.Archived] has reached lsn. In a quiet log, that takes
+// [LogOptions.FlushAge] and a little more. It outlasts outages, and [Config.Timeout] does not
+// apply. It returns [ErrUnavailable] when ctx ends, [ErrNotFound] or [ErrClosed].
+func (r *Reader) AwaitArchived(ctx context.Context, lsn LSN) error {
+	return public(r.inner.AwaitArchived(ctx, protocol.LSN(lsn), nil))
+}

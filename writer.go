@@ -336,3 +336,18 @@ func (w *Writer) Err() error { return w.ended.public(w.inner.Err()) }
 //   - [ErrFenced] or [ErrNotFound]: the writer had already ended for that reason.
 //   - [ErrClosed]: the client was closed first.
 func (w *Writer) Close(ctx context.Context) error { return w.closed.public(w.inner.Close(ctx)) }
+
+// Archived is like [Reader.Archived]. It also works after the writer has ended.
+func (w *Writer) Archived(ctx context.Context) (LSN, error) { return lsnOf(w.inner.Archived(ctx)) }
+
+// EndSegment ends the current segment, so that the nodes archive it without waiting for
+// [LogOptions.FlushAge]. It does not block. It returns false and does nothing if the segment is
+// empty, if records are in flight, or if the writer has ended. Each segment may cost an object.
+func (w *Writer) EndSegment() bool { return w.inner.EndSegment() }
+
+// Archive is like [Reader.AwaitArchived], and ends the segment of lsn to hasten that. Appends go on
+// meanwhile. A short segment waits for its node's next pack, which by default takes up to 40
+// seconds. Archive outlasts the end of the writer. It returns [ErrInvalid] if lsn is not committed.
+func (w *Writer) Archive(ctx context.Context, lsn LSN) error {
+	return public(w.inner.Archive(ctx, protocol.LSN(lsn)))
+}
