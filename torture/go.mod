@@ -6,6 +6,6 @@ replace github.com/btrlog/btrlog => ..
 
 require (
 	github.com/anishathalye/porcupine v1.3.1
-	github.com/btrlog/btrlog v0.0.0-20261228092712-7a676ae4edad
+	github.com/btrlog/btrlog v0.0.0-20261228093502-4647c6cc4dab
 	golang.org/x/sys v0.47.0
 )
