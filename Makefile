@@ -27,9 +27,13 @@ export CGO_ENABLED := 0
 
 # cmd/btrlog/default.pgo guides the compiler, which then compiles every package a second time. Only "make build", the
 # benchmarks, the release and "go install" pay for that. .ci/stage does without it too.
-ifeq ($(filter build bench-%,$(MAKECMDGOALS)),)
+ifeq ($(filter build bench bench-%,$(MAKECMDGOALS)),)
 export GOFLAGS := $(GOFLAGS) -pgo=off
 endif
+
+# PG_BIN is the directory that contains PostgreSQL's initdb.
+PG_BIN ?= $(BTRLOG_PG_BIN)
+export BTRLOG_PG_BIN := $(abspath $(PG_BIN))
 
 STAGE := .ci/stage
 
@@ -45,7 +49,6 @@ help:
 		END { print "To begin"; k = split(first, f, " "); for (i = 1; i <= k; i++) show(f[i]); \
 			group("Tests; .ci/run runs make test and most of these, and installs what they need", \
 				"^(test|check|demo|drill|fuzz|torture|powercut)"); \
-			group("Benchmarks; they need root, for a network namespace with an MTU of 1,500, unless given -mtu 0", "^bench"); \
 			group("Others", "") }' Makefile
 
 # Google's SDK links gRPC extensions that the backend does not use. They slow down each build and each start.
@@ -195,34 +198,21 @@ fuzz: ## Run each fuzz target for FUZZTIME, by default ten minutes
 	[ "$$found" -gt 0 ] || { echo "no fuzz target found"; exit 1; }; \
 	echo "$$found fuzz targets, nothing found"
 
-# The benchmarks are a separate module, which keeps the compared engines out of users' module graphs. They are one
-# program; "go run -C bench ." lists its subcommands.
-BUILD_BENCH := go build -C bench -o ../.cache/bench .
+# bench/run has the list of benchmarks. ARGS='-quick -only curve' passes flags to one.
+WHAT ?=
+ARGS ?=
+.PHONY: bench
+bench: ## List the benchmarks; WHAT=name runs one, and ARGS='...' passes flags
+	@bench/run $(WHAT) $(ARGS)
 
-.PHONY: bench-lst
-bench-lst: ## Compare the storage engine with others; writes docs/BENCHMARKS.md; a few minutes
-	@mkdir -p .cache
-	go run -C bench . lstpeers -json ../.cache/lstpeers.json
-
-.PHONY: bench-raft
-bench-raft: ## Compare the store for hashicorp/raft with raft-wal and raft-boltdb; 3 minutes
-	go run -C bench . raft
-
-.PHONY: bench-manylogs
-bench-manylogs: build ## Measure memory, fairness, takeover, listing and attacks with many logs; 30 minutes
-	$(BUILD_BENCH)
-	.cache/bench manylogs idle -btrlog bin/btrlog
-	.cache/bench manylogs takeover -btrlog bin/btrlog
-	.cache/bench manylogs neighbour -btrlog bin/btrlog
-	.cache/bench manylogs list -btrlog bin/btrlog
-	.cache/bench manylogs attacked -btrlog bin/btrlog
-
-# DASHBOARD='-rate 50000 -blocks 20' passes flags.
-DASHBOARD ?=
-.PHONY: bench-dashboard
-bench-dashboard: build ## Data size and CPU time of the dashboard with 10,000 logs; 3 minutes
-	$(BUILD_BENCH)
-	.cache/bench manylogs dashboard -btrlog bin/btrlog $(DASHBOARD)
+# "make bench-NAME" is "make bench WHAT=NAME". It also takes its flags from a variable of its own, such as SIZES.
+bench-%:
+	@bench/run $* $(ARGS) $($(or $(flags-of-$*),$(shell tr a-z A-Z <<<$*)))
+flags-of-release := AGAINST
+flags-of-readback := BUSY
+flags-of-peer-targets := PEERS
+flags-of-pg := BENCH_PG
+flags-of-mount := BENCH_MOUNT
 
 .PHONY: test-dashboard screenshots
 test-dashboard: ## Test the dashboard in Chromium, with an accessibility checker; needs Node.js
@@ -230,135 +220,9 @@ test-dashboard: ## Test the dashboard in Chromium, with an accessibility checker
 screenshots: ## Photograph the dashboard of nine nodes under load; writes docs/figures
 	@.ci/browser/run screenshots.js
 
-# ARCHIVE='-only cold -stores embedded' passes flags.
-ARCHIVE ?=
-.PHONY: bench-archive
-bench-archive: build ## Measure archiving cost and read speed; needs versitygw (make test-s3); 20 minutes
-	go run -C bench . archive -btrlog ../bin/btrlog $(ARCHIVE)
-
-.PHONY: bench-latency
-bench-latency: build ## Compare append latency with the hardware floor, on tmpfs and on disk; 2 minutes
-	go run -C bench . latency -btrlog ../bin/btrlog
-
-.PHONY: bench-append
-bench-append: build ## Measure pipelining, packet loss, overload, memory durability and many logs
-	$(BUILD_BENCH)
-	for what in pipeline loss overload logs callers; do .cache/bench appendpath $$what -btrlog bin/btrlog; done
-	.cache/bench appendpath overload -btrlog bin/btrlog -dir .cache
-	.cache/bench appendpath memory -btrlog bin/btrlog -dir .cache
-	.cache/bench appendpath memory -btrlog bin/btrlog -dir .cache -node-flags --buffered
-
-# SIZES='-quick -only curve,hole -mtu 9001' passes flags. The parts with loss need nft.
-SIZES ?=
-.PHONY: bench-sizes
-bench-sizes: build ## Check the targets for records of 64 bytes to 1 MiB, also on bad networks; 15 minutes
-	@mkdir -p .cache
-	go run -C bench . appendpath sizes -btrlog ../bin/btrlog -json ../.cache/sizes.json $(SIZES)
-
-# SHARING='-dir /dev/shm -rounds 1' passes flags.
-SHARING ?=
-.PHONY: bench-sharing
-bench-sharing: build ## Latency and highest rate of 64 and 1,000 logs, compared with one log; five minutes
-	go run -C bench . sharing -btrlog ../bin/btrlog $(SHARING)
-
-.PHONY: bench-encryption
-bench-encryption: build ## Compare appends to an encrypted and an unencrypted log; a minute
-	go test -run '^$$' -bench . ./internal/client/encrypt
-	go run -C bench . encryption -btrlog ../bin/btrlog
-
-# SECURITY='-only latency,rate' passes flags.
-SECURITY ?=
-.PHONY: bench-security
-bench-security: build ## Check the targets for encryption, rotation and quotas; 20 minutes
-	$(BUILD_BENCH)
-	.cache/bench security -btrlog bin/btrlog -disk .cache $(SECURITY)
-
-# ZONES='-between 2ms -inside 1ms' passes flags.
-ZONES ?=
-.PHONY: bench-zones
-bench-zones: build ## Bytes across zones and latency, forwarded against direct appends; 90 seconds
-	go run -C bench . zones -btrlog ../bin/btrlog $(ZONES)
-
-# HEAL='-only replace -logs 100' passes flags.
-HEAL ?=
-.PHONY: bench-heal
-bench-heal: build ## Zone outage, dead node, drains and idle writers, with real nodes; five minutes
-	go run -C bench . heal -btrlog ../bin/btrlog $(HEAL)
-
-# AGAINST='-only small' passes flags.
-AGAINST ?=
-.PHONY: bench-release
-bench-release: build ## Latency, rate and CPU time of one log, compared with the last release; 3 minutes
-	go run -C bench . release -btrlog ../bin/btrlog $(AGAINST)
-
 .PHONY: profile
 profile: ## Renew cmd/btrlog/default.pgo, the CPU profile that guides the compiler; needs root; 2 minutes
 	go run -C bench . profile
-
-# BUSY='-rounds 1' passes flags.
-BUSY ?=
-.PHONY: bench-busy
-bench-busy: build ## Rate and memory of up to 512 logs that append as fast as they may; 4 minutes
-	go run -C bench . busy -btrlog ../bin/btrlog $(BUSY)
-
-HANDOVER ?=
-.PHONY: bench-handover
-bench-handover: build ## How soon two busy logs get a shard each, and how long they pause; a minute
-	go run -C bench . handover -btrlog ../bin/btrlog $(HANDOVER)
-
-DISKS ?=
-.PHONY: bench-disks
-bench-disks: build ## Nodes with two loop devices of 20 MB/s over nodes with one; 2 minutes
-	go run -C bench . disks -btrlog ../bin/btrlog $(DISKS)
-
-OVERLAP ?=
-.PHONY: bench-overlap
-bench-overlap: build ## Latency with several writes in flight, for each engine; 90 seconds
-	go run -C bench . overlap -btrlog ../bin/btrlog $(OVERLAP)
-
-.PHONY: bench-readback
-bench-readback: build ## What a node reads back from its disk, and its CPU time, for each byte appended; 90 seconds
-	go run -C bench . busy -btrlog ../bin/btrlog -readback /dev/shm $(BUSY)
-
-# FULL='-length 1m' passes flags.
-FULL ?=
-.PHONY: bench-full
-bench-full: build ## How long busy and quiet logs wait on nodes with the smallest disk budget; 6 minutes
-	go run -C bench . full -btrlog ../bin/btrlog $(FULL)
-
-# READS='-rounds 20' passes flags.
-READS ?=
-.PHONY: bench-reads
-bench-reads: build ## A follower while the object store fails, and Tail while a node hangs; 2 minutes
-	go run -C bench . reads -btrlog ../bin/btrlog $(READS)
-
-.PHONY: bench-failover
-bench-failover: ## Time each stage of 1,000 takeovers and compare with the floor
-	go run -C bench . failover
-
-# Pass flags with PEERS='-quick', PEERS='-bytes 8192 -first 100' or PAPER='-quick -only failure'. The peers are a
-# separate module because their dependencies are large. BookKeeper, Kafka and Aeron need a JDK and Maven, and the
-# durability check needs strace. The command reports missing tools.
-PEERS ?=
-.PHONY: bench-peers bench-peer-targets
-bench-peers: build ## Compare with etcd, NATS, BookKeeper, Kafka and Aeron; writes docs/BENCHMARKS.md; 50 minutes
-	@mkdir -p .cache
-	cd bench/peerlogs && go run ./cmd/peers -btrlog ../../bin/btrlog -json ../../.cache/peers.json $(PEERS)
-bench-peer-targets: ## Only the highest rate and the lone append, against the best of those peers; 5 minutes
-	@$(MAKE) bench-peers PEERS='-targets $(PEERS)'
-
-PAPER ?=
-.PHONY: bench-paper
-bench-paper: build ## Reproduce the paper; writes docs/BENCHMARKS.md and docs/figures; 20 minutes
-	@mkdir -p .cache
-	go run -C bench . paper -btrlog ../bin/btrlog -json ../.cache/paper.json $(PAPER)
-
-# This checks ratios to the floor of the same run. It needs an idle machine, so it is not part of make test.
-.PHONY: bench-check
-bench-check: build ## Fail if latency is far above the floor, or busy logs are slow; needs an idle machine; 5 minutes
-	go run -C bench . latency -btrlog ../bin/btrlog -check
-	go run -C bench . busy -btrlog ../bin/btrlog -quick
-	go run -C bench . release -btrlog ../bin/btrlog -only large -rounds 3
 
 # VULNDB is auto, live (vuln.go.dev), pinned (a Go module with the same reports) or a URL. auto takes the live database
 # if it answers. MODULES='objstore/s3' limits the scan.
@@ -391,24 +255,18 @@ check-pebble: ## Test the WAL for Pebble
 test-pebble-upstream: build ## Run the crash tests of Pebble itself with the WAL in a log; a few minutes
 	@integrations/pebble/testdata/upstream/run
 
-# These two need root, FUSE, and the servers that ".ci/databases install" installs. BookKeeper also needs a JDK and
-# Maven. DRILL='-only etcd -seed 7' and DATABASES='-only ycsb' pass flags. AS_ROOT=sudo builds without root.
+# The drill needs root, FUSE, and the servers that ".ci/databases install" installs. DRILL='-only etcd -seed 7' passes
+# flags. AS_ROOT=sudo builds without root.
 DRILL ?=
-DATABASES ?=
 AS_ROOT ?=
-.PHONY: drill-databases bench-databases
+.PHONY: drill-databases
 drill-databases: build ## Destroy the hosts of nine databases 20 times each; needs root
-	@$(BUILD_BENCH)
+	@go build -C bench -o ../.cache/bench .
 	$(AS_ROOT) .cache/bench drill -btrlog bin/btrlog $(DRILL)
-bench-databases: build ## pgbench and YCSB-A by where the log is; writes docs/BENCHMARKS.md; 6 minutes
-	@$(BUILD_BENCH)
-	$(AS_ROOT) .cache/bench databases -btrlog bin/btrlog $(DATABASES)
 
-# The PostgreSQL integration is a separate module. PG_BIN is the directory that contains initdb. The test of pgtest runs
-# first, so that a missing server causes one message. Go's test cache cannot see changes to the server or the command.
-PG_BIN ?= $(BTRLOG_PG_BIN)
+# The PostgreSQL integration is a separate module. The test of pgtest runs first, so that a missing server causes one
+# message. Go's test cache cannot see changes to the server or the command.
 .PHONY: test-pg
-test-pg: export BTRLOG_PG_BIN := $(abspath $(PG_BIN))
 test-pg: ## Test btrlog pg on real PostgreSQL servers; PG_BIN=DIR selects the version
 	@cd integrations/postgres && go test -vet=off -count=1 ./internal/pgtest && go vet ./... && \
 		go test -vet=off -count=1 -p 1 -parallel 4 -timeout 1500s $$(go list ./... | grep -v /pgtest)
@@ -426,7 +284,6 @@ test-pg-versions: ## Run test-pg on PostgreSQL 17 and 18, which micromamba insta
 # DEMO_PG='-rounds 100 -seed 7' passes flags.
 DEMO_PG ?=
 .PHONY: demo-pg
-demo-pg demo-pg-failover bench-pg: export BTRLOG_PG_BIN := $(abspath $(PG_BIN))
 demo-pg: ## Destroy a PostgreSQL server under load, restore it and find every commit
 	@mkdir -p bin
 	@echo 'compiling; with empty caches it takes a minute'
@@ -444,13 +301,6 @@ demo-pg-failover: ## Kill the primary of a Patroni cluster while its replica lag
 	@tools=$$($(if $(filter -rounds%,$(FAILOVER)),true,.ci/patroni)) && \
 		BTRLOG_BIN=bin/btrlog-pg bin/demo-pg-failover $$tools $(FAILOVER)
 
-# BENCH_PG='-only commits,bulk -rivals three' passes flags. It needs root, ip, ss, nft, pgbackrest and 15 GB.
-BENCH_PG ?=
-.PHONY: bench-pg
-bench-pg: build ## Check the targets of btrlog pg: commits, takeovers, promote, serve, backups; 25 minutes
-	go build -C integrations/postgres -o ../../bin/bench-pg ./cmd/bench
-	BTRLOG_BIN=bin/btrlog bin/bench-pg $(BENCH_PG)
-
 # The file system is a separate module. The tests of its records need neither root nor FUSE.
 .PHONY: check-mount
 check-mount:
@@ -460,14 +310,12 @@ check-mount:
 # compute, so several run at a time.
 MOUNT ?=
 .PHONY: test-mount
-test-mount bench-mount: export BTRLOG_PG_BIN := $(abspath $(PG_BIN))
 test-mount: ## Test btrlog mount; needs root and FUSE, and .ci/mount installs the rest
 	@cd integrations/mount && go vet ./... && go test -vet=off -count=1 -parallel 6 -timeout 0 . $(MOUNT)
 
 # The short forms of these tests run with the other tests of their modules. The cases wait more than they compute.
 REFUSALS ?= -refuse-for 30s
 .PHONY: test-refusals
-test-refusals: export BTRLOG_PG_BIN := $(abspath $(PG_BIN))
 test-refusals: ## Run each program that writes objects against each refusal; needs root, FUSE and PostgreSQL; 15 minutes
 	@go test -count=1 -parallel 5 -v ./test/store $(REFUSALS)
 	@for dir in kafka/test mount postgres; do \
@@ -476,33 +324,25 @@ test-refusals: ## Run each program that writes objects against each refusal; nee
 
 # STREAMS='-seeds 200 -duration 5m -kills 100' is the full form, which runs without the race detector.
 STREAMS ?=
-.PHONY: test-streams bench-streams
+.PHONY: test-streams
 test-streams: ## Test groups, exports, filters and proofs; installs DuckDB and Rust for WebAssembly
 	@.ci/streams $(STREAMS)
-bench-streams: build ## Check the targets of groups and exports; 3 minutes
-	@go build -C integrations/streams -o ../../.cache/bench-streams ./cmd/bench
-	@BTRLOG_BIN=bin/btrlog unshare -n sh -c 'ip link set lo mtu 1500 up && exec .cache/bench-streams $(STREAMS)'
 
 # KAFKA='-v -duration 10m -scale 10' FUZZ=100s is the full form.
 KAFKA ?=
-.PHONY: test-kafka bench-kafka
+.PHONY: test-kafka
 test-kafka: ## Test the Kafka gateway; needs root, and installs Kafka and its clients
 	@.ci/kafka test $(KAFKA)
-bench-kafka: ## Compare the gateway with Kafka, and check its other targets; 7 minutes
-	@.ci/kafka bench $(KAFKA)
 
 # BINDINGS='-v -run SQLite -rounds 20' passes flags. See bindings/README.md.
 BINDINGS ?=
-.PHONY: test-bindings test-sqlite bench-bindings
+.PHONY: test-bindings test-sqlite
 test-bindings: ## Lint and test libbtrlog, its five languages and three engines; installs what it needs
 	@.ci/bindings sh -c '$(MAKE) -C bindings -j2 --output-sync lint && \
 		go test -C bindings -vet=off -count=1 -parallel 3 -timeout 30m ./test $(BINDINGS) && \
 		go test -C bindings -vet=off ./internal/guest'
 test-sqlite: ## Random SQL with 240 kills, on the oldest and the newest SQLite, in every journal mode; minutes
 	@.ci/bindings go test -C bindings -vet=off -count=1 -timeout 60m -v ./test -run MatchesALedger -sql-rounds 20 $(BINDINGS)
-bench-bindings: build ## Compare each language with Go, SlateDB with its own WAL, and run YCSB-A; 3 minutes
-	@go build -C bindings -o ../.cache/bench-bindings ./bench/compare
-	@BTRLOG_BIN=bin/btrlog .ci/bindings unshare -n sh -c 'ip link set lo mtu 1500 up && exec .cache/bench-bindings $(BINDINGS)'
 
 .PHONY: test-doctor
 test-doctor: ## Test btrlog doctor on bad disks and networks; needs root, ip and nft
@@ -517,13 +357,6 @@ test-disks: ## Test the storage engine and nodes on disks that fail, hang, fill 
 	@unshare -m go test -count=1 -tags disks -run '^TestDisk(Fails|With)' ./lst
 	@unshare -m go test -count=1 -tags disks -parallel 6 -timeout 1200s ./test/disks $(BAD_DISKS)
 
-# BENCH_MOUNT='-only fsync -nodes-dir /dev/shm' passes flags.
-BENCH_MOUNT ?=
-.PHONY: bench-mount
-bench-mount: ## Check the targets of btrlog mount: fsync, checkpoints, cold starts, restarts; 15 minutes, 30 GB
-	go build -C integrations/mount -o ../../bin/bench-mount ./cmd/bench
-	unshare -n sh -c 'ip link set lo mtu 1500 up && exec bin/bench-mount $(BENCH_MOUNT)'
-
 .PHONY: check-bench
 check-bench: ## Vet and test the benchmark program
 	@cd bench && go vet ./... && go test -vet=off -timeout 240s ./...
@@ -531,7 +364,6 @@ check-bench: ## Vet and test the benchmark program
 
 # The torture test is a separate module, which keeps its checker out of users' module graphs. It needs root, Linux,
 # nft and ip. Pass flags with ARGS='--seed 7 --json'.
-ARGS ?=
 .PHONY: torture
 torture: ## Run real processes under seeded faults for DURATION; needs root; SECURE=1 adds credentials
 	@[ "$$(uname -s)" = Linux ] || { echo "make torture needs Linux: network namespaces, TAP devices, nft"; exit 1; }
@@ -553,7 +385,6 @@ test-upgrade: build ## Build the previous release, upgrade from it under load, a
 # The comparison is a separate module. COMPAT='-v -run Stored/9683b9b' passes flags.
 COMPAT ?=
 .PHONY: test-compat check-new-code
-test-compat: export BTRLOG_PG_BIN := $(abspath $(PG_BIN))
 test-compat: ## Compare API, commands and stored data with every release; .ci/compat gets PostgreSQL first
 	@cd test/compat && go test -count=1 -parallel 4 -timeout 1500s . $(COMPAT)
 check-new-code: ## Run golangci-lint on the files that release 0.2.0 did not have

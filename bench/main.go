@@ -127,5 +127,5 @@ func usage() string {
 	}
 	return fmt.Sprintf("Usage: go run -C bench . SUBCOMMAND [FLAGS]\n\n%s\n"+
 		"-h after a subcommand lists its flags. Most subcommands need root, for a network namespace.\n"+
-		"Three benchmarks live in other modules: make bench-peers, make bench-pg and make bench-mount.\n", t)
+		"\"make bench\" also lists the benchmarks that live in other modules.\n", t)
 }
