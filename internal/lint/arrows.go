@@ -61,6 +61,8 @@ var Table = []Row{
 		Why: "the store is usable on its own; code that knows about logs belongs in internal/archive or internal/meta"},
 	{Dir: "metrics", Tests: true, Std: []string{"net", "os"},
 		Why: "it only stores and formats values; callers define and serve the metrics"},
+	{Dir: "retry", Tests: true, Std: []string{"net", "os"},
+		Why: "it paces any loop in any module, so it depends on none of them"},
 	{Dir: "internal/network/storecount", May: []string{"metrics", "objstore", "internal/base/timelimit"},
 		Why: "it counts requests to any store for any user"},
 	{Dir: "internal/testkit/testport", Tests: true,
