@@ -48,7 +48,8 @@ type shape struct{ replicas, writeQuorum int }
 
 // fillDeprecated reports each option under both names, and remembers what it has reported.
 func (o *LogOptions) fillDeprecated() {
-	o.N, o.Qw = o.Replicas, o.WriteQuorum
+	o.N = o.Replicas
+	o.Qw = o.WriteQuorum
 	o.reported = shape{o.Replicas, o.WriteQuorum}
 }
 

@@ -14,7 +14,8 @@ const tearBytes = 512
 
 // place decides the position of the frame at p.buf[start:], and moves the frame there.
 func (p *pending) place(kind frameKind, start int) (int, pos) {
-	block, end := int(p.seg.head.block), len(p.buf)
+	block := int(p.seg.head.block)
+	end := len(p.buf)
 	next := int(alignUp(int64(start), int64(block)))
 	// A frame that reaches into the next block cannot vanish unnoticed.
 	if end <= next && (start < p.unguardedTo || allZero(p.buf[start&^(tearBytes-1):start])) {

@@ -41,7 +41,9 @@ func checkLargeRecords(t *testing.T, dir string, opt Options, end uint64) {
 // The disk is thinly provisioned: its free blocks cannot be written while the pool is full.
 func TestDiskFailsAWriteBack(t *testing.T) {
 	top := t.TempDir()
-	sh, dir, opt := shellIn(t, top), top+"/fs/store", Options{SegmentBytes: 8 << 20}
+	sh := shellIn(t, top)
+	dir := top + "/fs/store"
+	opt := Options{SegmentBytes: 8 << 20}
 	sh(`mkdir pool fs; mount -t tmpfs -o size=140m pool pool; truncate -s 128m pool/disk
 		mkfs.ext4 -q -b 4096 pool/disk; fallocate -l 128m pool/disk; mount -o loop pool/disk fs; fstrim fs`)
 	defer sh("umount -l fs; umount -l pool")
@@ -71,7 +73,8 @@ func TestDiskFailsAWriteBack(t *testing.T) {
 
 func TestDiskWithLargerSectors(t *testing.T) {
 	top := t.TempDir()
-	sh, opt := shellIn(t, top), Options{Mode: Direct}
+	sh := shellIn(t, top)
+	opt := Options{Mode: Direct}
 	for _, size := range []int{512, 4096} {
 		sh(fmt.Sprintf(`n=%d; truncate -s 64m $n.img; loop=$(losetup -f --show --sector-size $n $n.img)
 			trap 'losetup -d $loop' EXIT; mkfs.ext4 -q -b 4096 $loop; mkdir $n; mount $loop $n`, size))

@@ -61,7 +61,8 @@ func FuzzSegment(f *testing.F) {
 	f.Add([]byte{}, false, false)
 	f.Fuzz(func(t *testing.T, data []byte, last, sealed bool) {
 		defer boundAllocation(t, 64<<20+500*len(data))()
-		if data = append([]byte(nil), data...); sealed {
+		data = append([]byte(nil), data...)
+		if sealed {
 			reseal(data, 2)
 		}
 		disk := s.disk.Clone()
@@ -72,7 +73,8 @@ func FuzzSegment(f *testing.F) {
 			}
 		}
 		opt := s.opt
-		opt.FS, opt.TailCacheBytes = disk, -1
+		opt.FS = disk
+		opt.TailCacheBytes = -1
 		if r, err := OpenReadOnly("/db", opt); err == nil {
 			readAll(r.View())
 			_, _ = r.Snapshots(0)
@@ -83,7 +85,8 @@ func FuzzSegment(f *testing.F) {
 			in.Close()
 		}
 		st, _, err := Open("/db", opt)
-		if opt.Salvage = true; err != nil {
+		opt.Salvage = true
+		if err != nil {
 			if st, _, err = Open("/db", opt); err != nil {
 				return
 			}

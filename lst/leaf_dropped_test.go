@@ -91,7 +91,8 @@ func TestReplayOnALeafInADroppedFile(t *testing.T) {
 				h := newLeafWithHole(t)
 				h.mu.Lock()
 				h.snapshot.wantBase = true
-				for h.snapBegin(); !h.encodeStep(); {
+				h.snapBegin()
+				for !h.encodeStep() {
 				}
 				h.snapshot.rootDue = 1 << 10 // keep the root out of the next write
 				p := h.newPending(indexRoomBytes)

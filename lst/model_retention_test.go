@@ -38,7 +38,8 @@ type retentionRun struct {
 func (m *retentionRun) write() {
 	id := sid(1000 + m.r.IntN(3)) // after the idle streams, so that retention takes a while to get here
 	st, _ := m.s.View().Stat(id)
-	born, seq := maps.Clone(m.born[id]), st.EOF
+	born := maps.Clone(m.born[id])
+	seq := st.EOF
 	within := st.Trim + m.r.Uint64N(st.EOF-st.Trim+1)
 	var b Batch
 	switch m.r.IntN(10) {
@@ -48,7 +49,8 @@ func (m *retentionRun) write() {
 		seq = within
 	case 1:
 		b.DeleteStream(id)
-		born, seq = nil, 0
+		born = nil
+		seq = 0
 	case 2:
 		seq = within // a replacement, or the filling of a hole
 	case 3:
@@ -61,7 +63,8 @@ func (m *retentionRun) write() {
 	realdata.Fill(value, realdata.Kind(m.r.IntN(int(realdata.Kinds))), m.r.Uint64())
 	for range 1 + m.r.IntN(4) {
 		b.Replace(id, seq, value)
-		born[seq], seq = m.clock.now(), seq+1
+		born[seq] = m.clock.now()
+		seq++
 	}
 	var err error
 	if m.r.IntN(3) > 0 {
@@ -115,7 +118,8 @@ func (m *retentionRun) restart() {
 		m.t.Fatal(err)
 	}
 	m.clock.pass(time.Duration(m.r.IntN(40)) * time.Minute)
-	m.disk, m.s = m.opt.FS.(*vfs.Mem), mustOpen(m.t, "/db", m.opt)
+	m.disk = m.opt.FS.(*vfs.Mem)
+	m.s = mustOpen(m.t, "/db", m.opt)
 }
 
 func (m *retentionRun) checkYoungRecords(step int) {

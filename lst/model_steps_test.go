@@ -36,7 +36,8 @@ func (m *modelRun) emptyLeaves() (ops []mop) {
 		if ms == nil || len(ms.recs) == 0 {
 			continue
 		}
-		seqs, before := slices.Sorted(maps.Keys(ms.recs)), ms.eof
+		seqs := slices.Sorted(maps.Keys(ms.recs))
+		before := ms.eof
 		for i := len(seqs) - 1; i > 0 && len(seqs)-i < 40; i-- {
 			if seqs[i-1]>>leafShift != seqs[i]>>leafShift && seqs[i-1]+1 < seqs[i] {
 				before = seqs[i-1] + 1
@@ -64,8 +65,10 @@ func (m *modelRun) stopSoon() {
 
 // moveToAnotherDisk kills the process, and copies its directory to a disk with other sectors.
 func (m *modelRun) moveToAnotherDisk() {
-	m.shape.Seed, m.shape.NoDirect = m.r.Uint64(), m.r.IntN(4) == 0
-	m.shape.BlockBytes, m.shape.PhysicalBytes = 512<<m.r.IntN(4), 512<<m.r.IntN(4)
+	m.shape.Seed = m.r.Uint64()
+	m.shape.NoDirect = m.r.IntN(4) == 0
+	m.shape.BlockBytes = 512 << m.r.IntN(4)
+	m.shape.PhysicalBytes = 512 << m.r.IntN(4)
 	m.disk = copyToDisk(m.t, m.disk, "/db/store", m.shape)
 	m.open()
 }

@@ -125,11 +125,13 @@ func (p *Pipeline) Next(wait bool) (durable bool, err error) {
 		if !ok {
 			return false, nil
 		}
-		p.slots[r.Slot].done, p.slots[r.Slot].err = true, r.Err
+		p.slots[r.Slot].done = true
+		p.slots[r.Slot].err = r.Err
 	}
 	err = p.store.Complete(oldest.write, oldest.err)
 	*oldest = overlapped{}
-	p.first, p.n = (p.first+1)%len(p.slots), p.n-1
+	p.first = (p.first + 1) % len(p.slots)
+	p.n--
 	return err == nil, err
 }
 

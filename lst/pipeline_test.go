@@ -35,7 +35,8 @@ func (q *heldQueue) Start(slot int, f vfs.File, p []byte, off int64) {
 func (q *heldQueue) finish(i int) {
 	w := q.held[i]
 	_, err := w.file.WriteAt(w.data, w.off)
-	q.held, q.finished = slices.Delete(q.held, i, i+1), append(q.finished, vfs.Result{Slot: w.slot, Err: err})
+	q.held = slices.Delete(q.held, i, i+1)
+	q.finished = append(q.finished, vfs.Result{Slot: w.slot, Err: err})
 }
 
 func (q *heldQueue) Next(wait bool) (r vfs.Result, ok bool) {
@@ -43,7 +44,8 @@ func (q *heldQueue) Next(wait bool) (r vfs.Result, ok bool) {
 		q.finish(q.r.IntN(len(q.held)))
 	}
 	if ok = len(q.finished) > 0; ok {
-		r, q.finished = q.finished[0], q.finished[1:]
+		r = q.finished[0]
+		q.finished = q.finished[1:]
 	}
 	return r, ok
 }
@@ -82,8 +84,10 @@ func (m *modelRun) commitOverlapped() {
 			id := sid(20 + m.r.IntN(3))
 			ops := []mop{{code: opAppend, id: id, seq: max(next[id], m.h.latest.eof(id)),
 				val: m.realValue(m.r.IntN(1 << m.r.IntN(12)))}}
-			if fill(&m.b, ops); p.Start(&m.b) {
-				flying, next[id] = append(flying, ops), ops[0].seq+1
+			fill(&m.b, ops)
+			if p.Start(&m.b) {
+				flying = append(flying, ops)
+				next[id] = ops[0].seq + 1
 			}
 		case len(q.held) > 0:
 			q.finish(m.r.IntN(len(q.held)))
@@ -100,7 +104,8 @@ func (m *modelRun) commitOverlapped() {
 				break
 			}
 			m.h.commit(flying[0], true)
-			flying, m.ops = flying[1:], m.ops+1
+			flying = flying[1:]
+			m.ops++
 		}
 	}
 }
@@ -125,7 +130,8 @@ func newOverlapRig(t *testing.T, shape vfs.MemOptions, segmentBytes int64) *over
 }
 
 func (r *overlapRig) must(err error) {
-	if r.Helper(); err != nil {
+	r.Helper()
+	if err != nil {
 		r.Fatal(err)
 	}
 }
@@ -264,7 +270,8 @@ func TestPipelineDeclines(t *testing.T) {
 		"a record that exists": func(r *overlapRig) { r.next-- },
 	} {
 		r := newOverlapRig(t, vfs.MemOptions{}, 128<<10)
-		if change(r); r.start(1, 100) != 0 {
+		change(r)
+		if r.start(1, 100) != 0 {
 			t.Errorf("a write overlaps %s", name)
 		}
 	}
@@ -275,7 +282,8 @@ func TestPipelineDeclines(t *testing.T) {
 	}
 	r := newOverlapRig(t, vfs.MemOptions{}, 128<<10)
 	b := r.batch(1)
-	if b.Trim(sid(1), 1); r.pipe.Start(b) {
+	b.Trim(sid(1), 1)
+	if r.pipe.Start(b) {
 		t.Error("a trim overlaps")
 	}
 	if n := r.start(100, 1); n != vfs.QueueDepth {

@@ -20,9 +20,12 @@ func (o overtakingFS) List(dir string) ([]string, error) {
 // A Reader opens even if the writer drops the listed files many times in a row.
 func TestReaderOutlastsDrops(t *testing.T) {
 	disk, opt := memStore(61, Buffered)
-	s, seq, drops := mustOpen(t, "/db", opt), uint64(0), 0
+	s := mustOpen(t, "/db", opt)
+	seq := uint64(0)
+	drops := 0
 	moveOn := func() {
-		if drops++; drops > 5*readerTries {
+		drops++
+		if drops > 5*readerTries {
 			return
 		}
 		for range 20 {
@@ -49,9 +52,12 @@ func TestReaderOutlastsDrops(t *testing.T) {
 // The same holds if the writer begins a new file after each listing, and drops none.
 func TestReaderOutlastsNewFiles(t *testing.T) {
 	disk, opt := memStore(62, Buffered)
-	s, seq, listings := mustOpen(t, "/db", opt), uint64(0), 0
+	s := mustOpen(t, "/db", opt)
+	seq := uint64(0)
+	listings := 0
 	moveOn := func() {
-		if listings++; listings > 5*readerTries {
+		listings++
+		if listings > 5*readerTries {
 			return
 		}
 		for range 20 {

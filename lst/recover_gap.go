@@ -158,8 +158,10 @@ func (r *recovery) writerRanOn(s *recSegment, f vfs.File, end, from int64) (bool
 
 func (r *recovery) reportGap() {
 	if g := r.gap; g != nil {
-		r.report.CutFile, r.report.CutOffset = segmentPath(r.dir, g.number), g.from
-		r.report.CutBytes, r.report.CutReason = g.size-g.from, overtaken
+		r.report.CutFile = segmentPath(r.dir, g.number)
+		r.report.CutOffset = g.from
+		r.report.CutBytes = g.size - g.from
+		r.report.CutReason = overtaken
 	}
 }
 

@@ -76,7 +76,8 @@ func checkHotCopy(t *testing.T, dir string, opt Options, acknowledged uint64) bo
 	t.Helper()
 	r, err := OpenReadOnly(dir, opt)
 	succeed(t, err)
-	count, gap := batchesIn(t, r.View()), r.Report().CutReason == overtaken
+	count := batchesIn(t, r.View())
+	gap := r.Report().CutReason == overtaken
 	succeed(t, r.Close())
 	if count < acknowledged {
 		t.Fatalf("the copy has %d batches, but %d were acknowledged before it began", count, acknowledged)
@@ -120,7 +121,8 @@ func copyNewestFirst(from vfs.FS, dir string, chunk int, pause func()) (_ map[st
 		defer func() { err = errors.Join(err, f.Close()) }()
 		open[name] = f
 	}
-	files, buf := map[string][]byte{}, make([]byte, chunk)
+	files := map[string][]byte{}
+	buf := make([]byte, chunk)
 	for _, name := range slices.Backward(names) {
 		for ; ; pause() {
 			n, err := open[name].ReadAt(buf, int64(len(files[name])))
@@ -270,13 +272,15 @@ func TestDamageInACopyIsNoGap(t *testing.T) {
 // backUpBesideWriter makes copies of real files. The writer commits in bursts, which begin before
 // and during each copy.
 func backUpBesideWriter(t *testing.T, mode Mode, copies int) {
-	dir, to := t.TempDir(), filepath.Join(t.TempDir(), "copy")
+	dir := t.TempDir()
+	to := filepath.Join(t.TempDir(), "copy")
 	opt := Options{Mode: mode, SegmentBytes: 64 << 10, SnapshotRecords: 200}
 	s := mustOpen(t, dir, opt)
 	succeed(t, commitNumber(s, 0, Forced))
 	var acknowledged atomic.Uint64
 	acknowledged.Store(1)
-	bursts, done := make(chan int), make(chan error, 1)
+	bursts := make(chan int)
+	done := make(chan error, 1)
 	go func() {
 		var err error
 		for burst := range bursts {
@@ -295,13 +299,16 @@ func backUpBesideWriter(t *testing.T, mode Mode, copies int) {
 
 	random := rand.New(rand.NewPCG(1, uint64(mode)))
 	perFile := map[Mode]int{Buffered: 150, Direct: 14}[mode] // commits
-	gaps, restarts := 0, 0
+	gaps := 0
+	restarts := 0
 	for made := 0; made < copies; {
 		bursts <- 1 + random.IntN(2*perFile)
 		if random.IntN(4) > 0 {
 			bursts <- 1 // it waits for the burst before it
 		}
-		before, reads, stall := acknowledged.Load(), 0, random.IntN(6)
+		before := acknowledged.Load()
+		reads := 0
+		stall := random.IntN(6)
 		files, err := copyNewestFirst(vfs.OS, dir, 4096<<random.IntN(4), func() {
 			if reads == stall {
 				bursts <- random.IntN(perFile)

@@ -95,7 +95,8 @@ func (s *Store) rewriteCloseRoot(r *recovery) bool {
 	if r.last.head.block > 1 {
 		return true // a direct write leaves nothing in the cache
 	}
-	at, frame := r.root.at, make([]byte, r.root.length)
+	at := r.root.at
+	frame := make([]byte, r.root.length)
 	return s.withSegment(at.seg(), func(f vfs.File) error {
 		if _, err := f.ReadAt(frame, at.off()); err != nil {
 			return err

@@ -57,7 +57,9 @@ func TestErasedSuccessorStaysErased(t *testing.T) {
 		var at []Location
 		for len(at) == 0 || at[len(at)-1].Segment == 1 {
 			at = append(at, appendOne(t, s, sid(1), uint64(len(at)), payload(1, len(at), 100), Acknowledged))
-			s.sinceRecords, s.sinceBytes = 0, 0 // no snapshot, and so no sync
+			// No snapshot, and so no sync.
+			s.sinceRecords = 0
+			s.sinceBytes = 0
 		}
 		first, _ := disk.ReadFile(segmentPath("/db", 1))
 		disk = disk.Clone()
@@ -97,7 +99,8 @@ func TestTearOnAFullDiskWithoutASpare(t *testing.T) {
 			opt.FS = disk
 			_, _, _ = Open("/db", opt)
 			disk = disk.Crash()
-			if opt.FS = disk; mode == Direct { // a crashed Mem forgets the space of a growing file
+			opt.FS = disk
+			if mode == Direct { // a crashed Mem forgets the space of a growing file
 				disk.SetCapacity(disk.UsedBytes())
 			}
 			s = mustOpen(t, "/db", opt)

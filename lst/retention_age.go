@@ -18,7 +18,8 @@ func (s *Store) retainAge() error {
 		return err
 	}
 	s.mu.Lock()
-	done, undated := s.expiry.aged, s.expiry.undated && s.snapshot.taken == 0 && len(s.inflight) == 0
+	done := s.expiry.aged
+	undated := s.expiry.undated && s.snapshot.taken == 0 && len(s.inflight) == 0
 	s.mu.Unlock()
 	if to > done {
 		if err := s.expire(cutoff{to, expiredOnly}); err != nil {
@@ -94,20 +95,23 @@ func (s *Store) lastRecordBeforeOpen(f *segFile, due int64) (int64, error) {
 // snapshot that began after its last record. The result is not below atLeast.
 func (s *Store) dateByRoots(number uint32, atLeast int64) (int64, error) {
 	opened := s.startWall.UnixMilli()
-	date, record := opened, pos(0) // record is the position of the last batch with records
+	date := opened
+	record := pos(0) // record is the position of the last batch with records
 	r := rereader(s.options.FS, s.dir)
 	whole, err := r.walkRange(mkpos(number, 0), s.resumedAt, func(h frameHead, body []byte, at pos) error {
 		switch {
 		case h.kind == kindBatch && at.seg() == number:
 			return decodeOps(body, func(op *batchOp) error {
 				if op.isRecord() {
-					date, record = opened, at
+					date = opened
+					record = at
 				}
 				return nil
 			})
 		case h.kind == kindRoot && record != 0:
 			if root, err := decodeRoot(body, at); err == nil && root.replay > record {
-				date, record = min(max(root.unixMS, atLeast), opened), 0
+				date = min(max(root.unixMS, atLeast), opened)
+				record = 0
 			}
 		}
 		return nil

@@ -16,7 +16,8 @@ type expiry struct {
 // retain applies DropOldest and RetainAge once. The caller holds reclaimMu.
 func (s *Store) retain() error {
 	s.mu.Lock()
-	salvaged, forSpace := s.salvaged != 0, s.overBudgetTo()
+	salvaged := s.salvaged != 0
+	forSpace := s.overBudgetTo()
 	s.mu.Unlock()
 	if salvaged {
 		return nil
@@ -45,7 +46,8 @@ func (s *Store) overBudgetTo() (to pos) {
 	list := *s.index.files.list.Load()
 	over := s.index.files.totalBytes.Load() + s.nextSize() - s.options.DiskBudgetBytes
 	for i := 0; i < len(list)-1 && over > 0; i++ {
-		to, over = mkpos(list[i].number+1, 0), over-s.index.files.sizeOf(list[i])
+		to = mkpos(list[i].number+1, 0)
+		over -= s.index.files.sizeOf(list[i])
 	}
 	return to
 }
@@ -93,7 +95,9 @@ func (s *Store) expire(c cutoff) (err error) {
 	}
 	if err == nil {
 		s.mu.Lock()
-		if e, last := &s.expiry, c.before.seg()-1; last > e.upTo {
+		e := &s.expiry
+		last := c.before.seg() - 1
+		if last > e.upTo {
 			e.segments += uint64(last - max(e.upTo, s.index.files.first()-1))
 			e.upTo = last
 		}
@@ -140,7 +144,8 @@ func (x *index) expiredTo(st *stream, c cutoff) (before uint64, err error) {
 				return 0, err
 			}
 		}
-		found, kept := false, false
+		found := false
+		kept := false
 		o.all(func(i int, s slot) {
 			switch seq := l.base + uint64(i); {
 			case seq < trim:

@@ -30,7 +30,8 @@ func (s *Store) Room() Room {
 	if s.active == nil { // read-only
 		return Room{}
 	}
-	active, keep := s.active.head.number, s.keepFree(roomRecords)
+	active := s.active.head.number
+	keep := s.keepFree(roomRecords)
 	out := Room{FreeBytes: s.roomSoon() - keep, ReserveBytes: keep - s.keepFree(roomReserve)}
 	_, out.FinishedBytes = s.index.files.below(active)
 	for seg, v := range s.index.live {
@@ -38,11 +39,14 @@ func (s *Store) Room() Room {
 			continue
 		}
 		bytes := v.bytes + recordFraming*v.records
-		if out.LiveBytes += bytes; out.Oldest == 0 || seg < out.Oldest {
-			out.Oldest, out.OldestBytes = seg, bytes
+		out.LiveBytes += bytes
+		if out.Oldest == 0 || seg < out.Oldest {
+			out.Oldest = seg
+			out.OldestBytes = bytes
 		}
 	}
-	used, budget := s.index.files.totalBytes.Load(), s.options.DiskBudgetBytes
+	used := s.index.files.totalBytes.Load()
+	budget := s.options.DiskBudgetBytes
 	if s.spare != nil {
 		used += int64(s.spare.head.size)
 		out.FreeBytes += int64(s.spare.head.size)

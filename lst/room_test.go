@@ -28,9 +28,12 @@ func TestRewritingPinsFreesTheStore(t *testing.T) {
 		_, err := s.Commit(&b, lst.Acknowledged)
 		return err
 	}
-	quiet, busy, pin := lst.StreamID{1}, lst.StreamID{2}, []byte("not trimmed")
+	quiet := lst.StreamID{1}
+	busy := lst.StreamID{2}
+	pin := []byte("not trimmed")
 	ok(commit(func(b *lst.Batch) { b.Append(quiet, 700, pin) }))
-	promised, next := s.Room().FreeBytes, uint64(0)
+	promised := s.Room().FreeBytes
+	next := uint64(0)
 	for ; err == nil; next++ {
 		err = commit(func(b *lst.Batch) { b.Append(busy, next, make([]byte, 4000)) })
 	}

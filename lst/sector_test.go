@@ -44,11 +44,13 @@ func TestMoveToADiskWithOtherSectors(t *testing.T) {
 					if err := s.Close(); err != nil {
 						t.Fatal(err)
 					}
-					opt.FS, opt.Inline = copyToDisk(t, disk, "/db", shape), inline
+					opt.FS = copyToDisk(t, disk, "/db", shape)
+					opt.Inline = inline
 					s = mustOpen(t, "/db", opt)
 					for seq := 1; seq < 400; seq++ {
 						appendOne(t, s, sid(1), uint64(seq), payload(1, seq, 700), Forced)
-						st, want := s.Stats(), max(shape.BlockBytes, shape.PhysicalBytes)
+						st := s.Stats()
+						want := max(shape.BlockBytes, shape.PhysicalBytes)
 						if st.BlockBytes > 1 && st.BlockBytes < want {
 							t.Fatalf("record %d is in blocks of %d bytes, a sector has %d", seq, st.BlockBytes, want)
 						}

@@ -31,7 +31,8 @@ func closeAndOpenWith(t *testing.T, mode Mode, value []byte, records uint64) {
 	opt := Options{FS: vfs.NewMem(vfs.MemOptions{}), Mode: mode, Inline: true, TailCacheBytes: -1}
 	s := mustOpen(t, "/db", opt)
 	for seq := range records {
-		if appendOne(t, s, sid(1), seq, value, Forced); seq == 0 {
+		appendOne(t, s, sid(1), seq, value, Forced)
+		if seq == 0 {
 			if err := s.Snapshot(); err != nil {
 				t.Fatal(err)
 			}
@@ -98,7 +99,8 @@ func TestMovedFramesWithLargeBlocks(t *testing.T) {
 			SnapshotRecords: 3, TailCacheBytes: -1}
 		s := mustOpen(t, "/db", opt)
 		appendOne(t, s, sid(9), 0, nil, Forced)
-		opt.FS, opt.BlockBytes = opt.FS.(*vfs.Mem).Clone(), block
+		opt.FS = opt.FS.(*vfs.Mem).Clone()
+		opt.BlockBytes = block
 		s = mustOpen(t, "/db", opt)
 		s.spare = nil // built again, with the new blocks
 		const rounds, width = 60, 12

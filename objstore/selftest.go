@@ -171,14 +171,17 @@ func (p *prober) listing() error {
 
 func (p *prober) pages() error {
 	// The archive also starts listings after keys that do not exist.
-	after, want := p.sample()+"~", slices.Sorted(slices.Values(p.keys))[1:]
+	after := p.sample() + "~"
+	want := slices.Sorted(slices.Values(p.keys))[1:]
 	var got []string
 	for more := true; more; {
 		keys, again, err := p.list(after, len(want)/2+1)
 		if err != nil {
 			return err
 		}
-		if got, more = append(got, keys...), again && len(keys) > 0; more {
+		got = append(got, keys...)
+		more = again && len(keys) > 0
+		if more {
 			after = keys[len(keys)-1]
 		}
 	}

@@ -40,7 +40,8 @@ func (t *trial) takeDown(ctx context.Context, f fault) (undo func() error, err e
 		cut(net.Host("store"))
 	case fullAndDead:
 		cut(net.Host("store")) // or the node would free itself
-		dead, free = f.Nodes[1:], c.nodes[f.Nodes[0]].free
+		dead = f.Nodes[1:]
+		free = c.nodes[f.Nodes[0]].free
 		if err := t.fillUp(ctx, f.Nodes[0]); err != nil {
 			return nil, err
 		}

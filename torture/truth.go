@@ -64,7 +64,8 @@ func progressOf(logs []*activeLog, histories [][]history.Event, hosts []string) 
 	for _, l := range logs {
 		p := &progress{name: l.Name, written: span{history.Forever, cmp.Or(l.Stopped, history.Forever)},
 			appends: map[string][]span{}}
-		all, byName[l.Name] = append(all, p), p
+		all = append(all, p)
+		byName[l.Name] = p
 	}
 	for i, events := range histories {
 		calls := map[uint64]int64{}
@@ -76,7 +77,8 @@ func progressOf(logs []*activeLog, histories [][]history.Event, hosts []string) 
 			default: // an append without a return died with its client
 				p.appends[hosts[i]] = append(p.appends[hosts[i]], span{calls[e.ID], e.T})
 				if e.Out == history.OK {
-					p.commits, p.written.From = append(p.commits, span{e.T, e.T}), min(p.written.From, e.T)
+					p.commits = append(p.commits, span{e.T, e.T})
+					p.written.From = min(p.written.From, e.T)
 				}
 			}
 		}
@@ -153,7 +155,8 @@ func (r *result) judgeStatus(w *watch, s status, logs []*progress, at float64) {
 		switch {
 		case !p.down(period, cutOff):
 			if assessed && period.filledBy(p.commits) {
-				if up = true; calledDown {
+				up = true
+				if calledDown {
 					r.violate("%s: at %.1fs it had committed throughout %v, but cluster status calls it down: %s",
 						p.name, at, noticeTime, s.Headline)
 				}
@@ -161,7 +164,8 @@ func (r *result) judgeStatus(w *watch, s status, logs []*progress, at float64) {
 		case s.Fails && s.Unsure && !assessed:
 			unsure = true
 		default:
-			if down = true; !s.Fails || !calledDown {
+			down = true
+			if !s.Fails || !calledDown {
 				r.violate("%s: at %.1fs it had committed nothing for %v, but cluster status --check passes or "+
 					"does not call it down: %s", p.name, at, noticeTime, s.Headline)
 			}
@@ -188,7 +192,8 @@ func (r *result) judgeScrape(w *watch, s scrape, logs []*progress, at float64) {
 	if len(down) == 0 {
 		return
 	}
-	if r.Judged.DownByMetric++; s.Counts[health.LogDown] < len(down) {
+	r.Judged.DownByMetric++
+	if s.Counts[health.LogDown] < len(down) {
 		r.violate("at %.1fs %v had committed nothing for %v, but the alert counts %d logs as down",
 			at, down, noticeTime, s.Counts[health.LogDown])
 	}
@@ -208,7 +213,8 @@ func (r *result) judgePages(scrapes []scrape, windows []window, logs []*progress
 	healed := slices.ContainsFunc(windows, func(w window) bool {
 		return w.Kind == control && minute.contains(span{w.Start, w.End})
 	})
-	committing, excused := 0, 0
+	committing := 0
+	excused := 0
 	for _, p := range logs {
 		written := span{max(p.written.From, minute.From), min(p.written.To, minute.To)}
 		switch idle := written.From >= written.To; {

@@ -37,7 +37,9 @@ func newNight() *night {
 		for i, log := range []string{"hit", "spared"} {
 			e := history.Event{T: at, ID: uint64(at) + uint64(i), Op: history.Append, Log: log}
 			n.events = append(n.events, e)
-			if e.T, e.Out = at+sec/100, history.OK; dark && log == "hit" {
+			e.T = at + sec/100
+			e.Out = history.OK
+			if dark && log == "hit" {
 				e.Out = history.Unknown
 			}
 			n.events = append(n.events, e)
@@ -64,7 +66,8 @@ func (n *night) green() {
 }
 
 func (n *night) judge() *result {
-	r, logs := new(result), []*activeLog{{Name: "hit"}, {Name: "spared"}}
+	r := new(result)
+	logs := []*activeLog{{Name: "hit"}, {Name: "spared"}}
 	r.assessments(&n.watch, n.windows, progressOf(logs, [][]history.Event{n.events}, []string{"c1"}), 0)
 	return r
 }
@@ -75,13 +78,23 @@ func TestAssessmentIsJudgedByCommits(t *testing.T) {
 		change func(*night, *status)
 		want   string // empty: no violation
 	}{
-		"the truth":            {func(*night, *status) {}, ""},
-		"called healthy":       {func(_ *night, s *status) { s.Down["hit"] = false }, missed},
-		"left out":             {func(_ *night, s *status) { delete(s.Down, "hit") }, missed},
-		"the check passes":     {func(_ *night, s *status) { s.Fails = false }, missed},
-		"cannot tell":          {func(_ *night, s *status) { s.Down, s.Unsure = nil, true }, ""},
-		"cannot tell, passes":  {func(_ *night, s *status) { s.Down, s.Unsure, s.Fails = nil, true, false }, missed},
-		"unsure about another": {func(_ *night, s *status) { s.Down["hit"], s.Unsure = false, true }, missed},
+		"the truth":        {func(*night, *status) {}, ""},
+		"called healthy":   {func(_ *night, s *status) { s.Down["hit"] = false }, missed},
+		"left out":         {func(_ *night, s *status) { delete(s.Down, "hit") }, missed},
+		"the check passes": {func(_ *night, s *status) { s.Fails = false }, missed},
+		"cannot tell": {func(_ *night, s *status) {
+			s.Down = nil
+			s.Unsure = true
+		}, ""},
+		"cannot tell, passes": {func(_ *night, s *status) {
+			s.Down = nil
+			s.Unsure = true
+			s.Fails = false
+		}, missed},
+		"unsure about another": {func(_ *night, s *status) {
+			s.Down["hit"] = false
+			s.Unsure = true
+		}, missed},
 		"the metric misses it": {func(n *night, _ *status) { n.count(health.LogDown, 0, 0, 200) }, "counts 0 logs"},
 		"its client is cut off": {func(n *night, _ *status) {
 			n.green()
@@ -120,8 +133,10 @@ func TestAssessmentIsJudgedByCommits(t *testing.T) {
 
 func TestIdleLogExcusesAPageOnlyDuringFaults(t *testing.T) {
 	for _, healed := range []bool{false, true} {
-		n, r := newNight(), new(result)
-		if n.count(health.LogDown, 1, 10, 75); !healed {
+		n := newNight()
+		r := new(result)
+		n.count(health.LogDown, 1, 10, 75)
+		if !healed {
 			n.windows = nil
 		}
 		logs := []*activeLog{{Name: "hit", Stopped: 5 * sec}, {Name: "spared"}}
@@ -133,15 +148,19 @@ func TestIdleLogExcusesAPageOnlyDuringFaults(t *testing.T) {
 }
 
 func TestLongRunMustJudgeAssessments(t *testing.T) {
-	p, n := plan{Kinds: []kind{quorumDead}}, newNight()
+	p := plan{Kinds: []kind{quorumDead}}
+	n := newNight()
 	r := n.judge()
 	want := judged{DownByCommand: 1, DownByMetric: 1, UpByCommand: 1, UpByMetric: 28}
-	if r.coversAssessment(p); r.Judged != want || len(r.Violations) > 0 {
+	r.coversAssessment(p)
+	if r.Judged != want || len(r.Violations) > 0 {
 		t.Errorf("judged %+v, want %+v; violations %q", r.Judged, want, r.Violations)
 	}
-	n.watch.Statuses[0].Down, n.watch.Statuses[0].Unsure = nil, true
+	n.watch.Statuses[0].Down = nil
+	n.watch.Statuses[0].Unsure = true
 	r = n.judge()
-	if r.coversAssessment(p); r.Judged.CannotTell != 1 || len(r.Violations) != 1 {
+	r.coversAssessment(p)
+	if r.Judged.CannotTell != 1 || len(r.Violations) != 1 {
 		t.Errorf("a command that never knows: judged %+v; violations %q", r.Judged, r.Violations)
 	}
 }

@@ -120,7 +120,8 @@ func pagingCounts(texts []string) map[health.Kind]int {
 		if rule.kind == health.DataAtRisk {
 			own = min(own, 1) // bytes, of at least one log
 		}
-		if counts[rule.kind] = own; len(assessed) > 0 {
+		counts[rule.kind] = own
+		if len(assessed) > 0 {
 			counts[rule.kind] = slices.Min(assessed)
 		}
 	}
@@ -135,7 +136,8 @@ func (t *trial) look(ctx context.Context) error {
 		return nil
 	}
 	var wg sync.WaitGroup
-	seen, errs := make([]status, statusRounds), make([]error, statusRounds)
+	seen := make([]status, statusRounds)
+	errs := make([]error, statusRounds)
 	for round := range statusRounds { // they overlap, because the command waits for silent nodes
 		pause(ctx, time.Duration(round)*time.Second)
 		wg.Go(func() { t.scrape(ctx) })
@@ -161,7 +163,9 @@ func (t *trial) status(ctx context.Context) (status, error) {
 	}
 	var out, complaint bytes.Buffer
 	cmd := exec.CommandContext(ctx, c.binary, args...)
-	cmd.Stdout, cmd.Stderr, cmd.SysProcAttr = &out, &complaint, &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
+	cmd.Stdout = &out
+	cmd.Stderr = &complaint
+	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	began := history.Now()
 	err := c.net.Host(operator).Launch(cmd)
 	if err == nil {
@@ -171,7 +175,8 @@ func (t *trial) status(ctx context.Context) (status, error) {
 		return status{}, fmt.Errorf("cluster status: %w: %s", err, &complaint)
 	}
 	s := parseStatus(out.Bytes(), err != nil)
-	s.span, s.Headline = span{began, history.Now()}, cmp.Or(s.Headline, strings.TrimSpace(complaint.String()))
+	s.span = span{began, history.Now()}
+	s.Headline = cmp.Or(s.Headline, strings.TrimSpace(complaint.String()))
 	return s, nil
 }
 

@@ -50,13 +50,15 @@ type Metric struct{ Sum, Max float64 }
 
 // Metrics returns the metrics of the nodes at the given addresses, by name.
 func (c *Cluster) Metrics(ctx context.Context, addresses ...string) (map[string]Metric, error) {
-	client, scheme := http.DefaultClient, "http://"
+	client := http.DefaultClient
+	scheme := "http://"
 	if c.cfg.Secure {
 		files, err := auth.OpenFiles(c.InCA("admin"), "")
 		if err != nil {
 			return nil, err
 		}
-		client, scheme = &http.Client{Transport: auth.NewTransport(files, new(http.Transport))}, "https://"
+		client = &http.Client{Transport: auth.NewTransport(files, new(http.Transport))}
+		scheme = "https://"
 		defer client.CloseIdleConnections()
 	}
 	all := map[string]Metric{}

@@ -47,7 +47,8 @@ func (o Installation) Fetch(ctx context.Context, peer fs.FS) error {
 	if err != nil {
 		return err
 	}
-	stamp, sum := o.path("installed"), fmt.Appendf(nil, "%x\n", sha256.Sum256(fmt.Appendf(nil, "%q", files)))
+	stamp := o.path("installed")
+	sum := fmt.Appendf(nil, "%x\n", sha256.Sum256(fmt.Appendf(nil, "%q", files)))
 	if old, err := os.ReadFile(stamp); bytes.Equal(old, sum) {
 		return nil
 	} else if err == nil { // jars of another version must not stay on the class path
@@ -107,7 +108,8 @@ func (o Installation) Fill(name, dir string, pairs ...string) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	path, filled := filepath.Join(dir, name), strings.NewReplacer(append(pairs, "@DIR@", dir)...).Replace(string(text))
+	path := filepath.Join(dir, name)
+	filled := strings.NewReplacer(append(pairs, "@DIR@", dir)...).Replace(string(text))
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return "", err
 	}
@@ -132,7 +134,8 @@ func Serve(dir string, words []string) (*load.Process, error) {
 	}
 	defer func() { _ = f.Close() }() // the child writes through its own descriptor
 	cmd := exec.Command(words[0], words[1:]...)
-	cmd.Stderr, cmd.Dir = f, dir
+	cmd.Stderr = f
+	cmd.Dir = dir
 	return load.Start(cmd)
 }
 

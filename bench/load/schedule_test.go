@@ -16,7 +16,8 @@ func TestOfferKeepsItsScheduleThroughAStall(t *testing.T) {
 		var dues, sent []int64
 		began := time.Now()
 		err := Offer(t.Context(), began, Even(100, 60*time.Millisecond), Timers(0), func(due, _ time.Duration) error {
-			dues, sent = append(dues, due.Milliseconds()), append(sent, time.Since(began).Milliseconds())
+			dues = append(dues, due.Milliseconds())
+			sent = append(sent, time.Since(began).Milliseconds())
 			if len(dues) == 2 {
 				<-time.After(25 * time.Millisecond)
 			}
@@ -34,7 +35,8 @@ func TestOfferEndsWithItsContext(t *testing.T) {
 	defer cancel()
 	sent := 0
 	err := Offer(ctx, time.Now(), Even(1, Forever), func(time.Duration) {}, func(_, _ time.Duration) error {
-		if sent++; sent == 3 {
+		sent++
+		if sent == 3 {
 			cancel()
 		}
 		return nil

@@ -40,7 +40,8 @@ func returns(t *testing.T, old *process.Process) {
 func loseHosts(t *testing.T, n nodes, host func(dir string) *exec.Cmd) {
 	random := rand.New(rand.NewPCG(*seed, 0))
 	start := func(dir string) *process.Process {
-		p, commits := process.MustStart(t, host(dir)), 20+random.IntN(150)
+		p := process.MustStart(t, host(dir))
+		commits := 20 + random.IntN(150)
 		cluster.Must(t, p.Await(t.Context(), "commits",
 			func() bool { return strings.Count(p.Stdout(), "\n") > commits }))
 		p.Pause()
@@ -48,21 +49,24 @@ func loseHosts(t *testing.T, n nodes, host func(dir string) *exec.Cmd) {
 	}
 	old := start(t.TempDir())
 	succeeds := func(next *process.Process) {
-		acknowledged, found := rig.Numbers(old.Stdout()), rig.Numbers(next.Stdout())[0]
+		acknowledged := rig.Numbers(old.Stdout())
+		found := rig.Numbers(next.Stdout())[0]
 		if last := acknowledged[len(acknowledged)-1]; found != last && found != last+1 {
 			t.Fatalf("seed %d: %d rows were acknowledged, and %d are there", *seed, last, found)
 		}
 		old = next
 	}
 	for round := range *rounds {
-		if node := n.Nodes[random.IntN(3)]; round%2 == 1 {
+		node := n.Nodes[random.IntN(3)]
+		if round%2 == 1 {
 			node.Kill()
 			node.MustStart(t)
 		}
 		dir := t.TempDir()
 		next := start(dir)
 		returns(t, old)
-		if succeeds(next); round%2 == 1 {
+		succeeds(next)
+		if round%2 == 1 {
 			old.Kill()
 			succeeds(start(dir))
 		}
@@ -71,7 +75,8 @@ func loseHosts(t *testing.T, n nodes, host func(dir string) *exec.Cmd) {
 }
 
 func TestSlateDBLosesHosts(t *testing.T) {
-	n, store := startNodes(t, nil), t.TempDir()
+	n := startNodes(t, nil)
+	store := t.TempDir()
 	loseHosts(t, n, func(string) *exec.Cmd { return rig.Command("slatedb_host", n.list, store, "load") })
 	equal(t, n.info(t, "slatedb.db").TrimBefore > 1, true)
 }

@@ -23,7 +23,8 @@ func (n nodes) loseAll(t *testing.T, log string) {
 
 // runUntilTrim kills a host as soon as it has trimmed its log.
 func (n nodes) runUntilTrim(t *testing.T, log string, cmd *exec.Cmd) {
-	client, host := n.client(t), process.MustStart(t, cmd)
+	client := n.client(t)
+	host := process.MustStart(t, cmd)
 	cluster.Must(t, host.Await(t.Context(), "a trim", func() bool {
 		info, err := client.Info(cluster.Patient(t), log)
 		return err == nil && info.TrimBefore > 1
@@ -48,7 +49,8 @@ func continuesAfterLoss(t *testing.T, host func() *exec.Cmd) {
 }
 
 func TestSQLiteSurvivesItsNodes(t *testing.T) {
-	n, file := startNodes(t, nil), t.TempDir()+"/db"
+	n := startNodes(t, nil)
+	file := t.TempDir() + "/db"
 	n.runUntilTrim(t, "db", n.sqliteHost(file, "db", ""))
 	n.loseAll(t, "db")
 	continuesAfterLoss(t, func() *exec.Cmd { return n.sqliteHost(t.TempDir()+"/db", "db", "") })
@@ -56,7 +58,8 @@ func TestSQLiteSurvivesItsNodes(t *testing.T) {
 
 // Nothing but the file has the last commit, because its segment is not due for minutes.
 func TestSQLiteKeepsAFileWithLostCommits(t *testing.T) {
-	n, dir := startNodes(t, nil), t.TempDir()
+	n := startNodes(t, nil)
+	dir := t.TempDir()
 	const query = "SELECT sum(x) FROM t"
 	run(t, n.sqlite(dir+"/older", "db", "CREATE TABLE t AS SELECT 1 x"))
 	c := connect(t, n, "c")
@@ -74,7 +77,8 @@ func TestSQLiteKeepsAFileWithLostCommits(t *testing.T) {
 }
 
 func TestRocksDBSurvivesItsNodes(t *testing.T) {
-	n, dir := startNodes(t, nil), t.TempDir()+"/db"
+	n := startNodes(t, nil)
+	dir := t.TempDir() + "/db"
 	run(t, n.rocksHost("db", dir, "open put"))
 	run(t, n.rocksHost("db", dir, "open put save"))
 	trim := process.MustStart(t, n.trimCommand("db", dir+".saved"))
@@ -96,7 +100,8 @@ func TestRocksDBSurvivesItsNodes(t *testing.T) {
 }
 
 func TestSlateDBSurvivesItsNodes(t *testing.T) {
-	n, store := startNodes(t, nil), t.TempDir()
+	n := startNodes(t, nil)
+	store := t.TempDir()
 	host := func() *exec.Cmd { return rig.Command("slatedb_host", n.list, store, "load") }
 	n.runUntilTrim(t, "slatedb.db", host())
 	n.loseAll(t, "slatedb.db")

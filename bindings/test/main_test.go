@@ -66,7 +66,8 @@ func refused(t *testing.T, reason string, cmd *exec.Cmd) {
 
 func shell(dir, script string, env ...string) *exec.Cmd {
 	cmd := exec.Command("bash", "-euo", "pipefail", "-c", script)
-	cmd.Dir, cmd.Env = dir, process.Environ(env...)
+	cmd.Dir = dir
+	cmd.Env = process.Environ(env...)
 	return cmd
 }
 

@@ -9,7 +9,8 @@ import (
 
 // The host tries each call on the files of an open database, and prints those that succeed.
 func TestRocksDBRefusesWritesThatTheLogWouldLack(t *testing.T) {
-	n, dir := startNodes(t, nil), t.TempDir()+"/db"
+	n := startNodes(t, nil)
+	dir := t.TempDir() + "/db"
 	equal(t, run(t, n.rocksHost("db", dir, "open save put tamper put-at-exit")), "")
 	equal(t, matches(`(key|end)`, run(t, n.rocks("ldb", "db", dir+".saved", "scan"))), "end key")
 }
@@ -25,7 +26,8 @@ func TestRocksDBHasNoCallThatThePluginOverlooks(t *testing.T) {
 		RegisterDbPaths SanitizeFileOptions SetIOPriority SetPreallocationBlockSize SetWriteLifeTimeHint
 		UnregisterDbPaths use_direct_io`)
 	compiler := exec.Command("c++", "-std=c++17", "-E", "-P", "-include", "rocksdb/file_system.h", "-xc++", "/dev/null")
-	header, plugin := run(t, compiler), source(t, "rocksdb/file_system.cc")
+	header := run(t, compiler)
+	plugin := source(t, "rocksdb/file_system.cc")
 	for class, ours := range map[string]string{"FileSystem": "LogFileSystem", "FSWritableFile": "MirroredFile"} {
 		body := func(text, name string) string { return matches(`(?s)\nclass `+name+` [:{](.*?)\n};`, text) }
 		calls := strings.Fields(matches(`virtual [^(~]*?(\w+)\(`, body(header, class)))

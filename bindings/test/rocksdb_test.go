@@ -45,11 +45,14 @@ func copyOf(t *testing.T, dir string) string {
 
 // A second database without the plugin gets the same seeds and the acknowledged number of writes.
 func TestRocksDBLosesHosts(t *testing.T) {
-	n, dir, reference := startNodes(t, nil), t.TempDir(), t.TempDir()
+	n := startNodes(t, nil)
+	dir := t.TempDir()
+	reference := t.TempDir()
 	random := rand.New(rand.NewPCG(*seed, 0))
 	run(t, n.rocks("db_bench", "db", dir, "--benchmarks=fillseq", "--num=100"))
 	run(t, n.rocks("db_bench", "", reference, "--benchmarks=fillseq", "--num=100"))
-	saved, total := n.checkpoint(t, "db", dir), 0
+	saved := n.checkpoint(t, "db", dir)
+	total := 0
 	for round := range *rounds {
 		size := []int{100, 5000, 70000}[round%3]
 		load := strings.Fields(fmt.Sprintf("--benchmarks=overwrite --use_existing_db --num=1000000000000 --seed=%d "+
@@ -61,7 +64,8 @@ func TestRocksDBLosesHosts(t *testing.T) {
 		enough := 10 + random.IntN(min(1000, 2e6/size))
 		cluster.Must(t, old.Await(t.Context(), "writes", func() bool { return acknowledged() > enough }))
 		old.Pause()
-		if node := n.Nodes[random.IntN(3)]; round%2 == 1 {
+		node := n.Nodes[random.IntN(3)]
+		if round%2 == 1 {
 			node.Kill()
 			node.MustStart(t)
 		}
@@ -84,7 +88,8 @@ func TestRocksDBLosesHosts(t *testing.T) {
 }
 
 func TestRocksDBNeverLeavesAGap(t *testing.T) {
-	n, dir := startNodes(t, nil), t.TempDir()
+	n := startNodes(t, nil)
+	dir := t.TempDir()
 	run(t, n.rocks("ldb", "", dir, "put", "a", "1", "--create_if_missing"))
 	early := n.checkpoint(t, "", dir)
 	run(t, n.rocks("ldb", "", dir, "put", "b", "2"))
@@ -94,7 +99,8 @@ func TestRocksDBNeverLeavesAGap(t *testing.T) {
 	run(t, n.rocks("ldb", "db?adopt:true", dir, "put", "c", "3"))
 	saved := n.checkpoint(t, "db", dir)
 	run(t, n.rocks("ldb", "db", dir, "put", "d", "4"))
-	epoch, touched := n.info(t, "db").Epoch, copyOf(t, saved)
+	epoch := n.info(t, "db").Epoch
+	touched := copyOf(t, saved)
 	run(t, n.rocks("ldb", "", touched, "put", "x", "y"))
 	for _, wrong := range []string{early, touched} {
 		refused(t, "too old", n.rocks("ldb", "db?adopt:true", wrong, "put", "e", "5"))
@@ -123,7 +129,8 @@ func (n nodes) rocksHost(log, dir, steps string) *exec.Cmd {
 
 // Until their first flush, all databases have the same manifest.
 func TestRocksDBTellsYoungDatabasesApart(t *testing.T) {
-	n, dir := startNodes(t, nil), t.TempDir()+"/db"
+	n := startNodes(t, nil)
+	dir := t.TempDir() + "/db"
 	run(t, n.rocksHost("db", dir, "open put put save"))
 	run(t, n.rocksHost("shorter", t.TempDir(), "open put"))
 	run(t, n.rocksHost("different", t.TempDir(), "open put put-at-exit"))
@@ -164,7 +171,8 @@ func TestRocksDBSavesOnlyWhatTheLogHas(t *testing.T) {
 
 // Without the lock, a reader could replace a WAL that a writer has just begun to use.
 func TestRocksDBOpensInTurn(t *testing.T) {
-	n, dir := startNodes(t, nil), t.TempDir()+"/db"
+	n := startNodes(t, nil)
+	dir := t.TempDir() + "/db"
 	run(t, n.rocksHost("db", dir, "open put save put"))
 	saved := dir + ".saved"
 	lock, err := os.Open(saved)
@@ -180,7 +188,8 @@ func TestRocksDBOpensInTurn(t *testing.T) {
 		return p
 	}
 	waiting(n.rocksHost("db", saved, "open")).Kill()
-	reader, wals := waiting(n.rocks("ldb", "db", saved, "scan")), checksums(t, saved, "*.log")
+	reader := waiting(n.rocks("ldb", "db", saved, "scan"))
+	wals := checksums(t, saved, "*.log")
 	cluster.Must(t, os.Link(dir+"/BTRLOG", saved+"/BTRLOG")) // as a writer that came first leaves it
 	cluster.Must(t, lock.Close())
 	cluster.Must(t, reader.Wait())
@@ -218,14 +227,16 @@ func TestRocksDBWithOnlyTablesIsNotVacant(t *testing.T) {
 
 // The thread's own variables are destroyed by then.
 func TestRocksDBWritesAtExit(t *testing.T) {
-	n, dir := startNodes(t, nil), t.TempDir()+"/db"
+	n := startNodes(t, nil)
+	dir := t.TempDir() + "/db"
 	equal(t, run(t, n.rocksHost("db", dir, "open save put put-at-exit")), "")
 	equal(t, run(t, n.rocks("ldb", "db", dir+".saved", "get", "end")), "value")
 }
 
 // Without --use_existing_db, db_bench begins with DestroyDB.
 func TestRocksDBDestroysOnlyADirectory(t *testing.T) {
-	n, dir := startNodes(t, nil), t.TempDir()+"/db"
+	n := startNodes(t, nil)
+	dir := t.TempDir() + "/db"
 	run(t, n.rocksHost("db", dir, "open save put"))
 	saved, former := copyOf(t, dir+".saved"), copyOf(t, dir)
 	for _, scratch := range []string{copyOf(t, saved), former} {
@@ -241,7 +252,8 @@ func TestRocksDBDestroysOnlyADirectory(t *testing.T) {
 }
 
 func TestRocksDBRefusesRecoveriesThatSkipTheLog(t *testing.T) {
-	n, dir := startNodes(t, nil), t.TempDir()+"/db"
+	n := startNodes(t, nil)
+	dir := t.TempDir() + "/db"
 	run(t, n.rocksHost("db", dir, "open save put"))
 	for _, steps := range []string{"best-efforts open", "repair"} {
 		refused(t, "best_efforts_recovery", n.rocksHost("db", dir+".saved", steps))

@@ -105,7 +105,8 @@ func TestRecordsPositionsAndTrims(t *testing.T) {
 func TestStandbysFencesAndKills(t *testing.T) {
 	n := startNodes(t, nil)
 	each(t, func(t *testing.T, language string) {
-		old, standby := connect(t, n, language, "opener first"), connect(t, n, language)
+		old := connect(t, n, language, "opener first")
+		standby := connect(t, n, language)
 		old.do("create @", "writer @", "append 1 60000", "sync 1 60000", "heartbeat")
 		standby.do("reader @", "writer @ if_silent_for 3600000ms ~ first ! writeractive")
 		wait.For(t, "the writer is silent", func() bool {
@@ -158,7 +159,8 @@ func TestUnknownOutcomesAndFullWindows(t *testing.T) {
 }
 
 func TestCredentialsKeysAndQuotas(t *testing.T) {
-	ca, keys := authtest.New(), t.TempDir()+"/keys"
+	ca := authtest.New()
+	keys := t.TempDir() + "/keys"
 	n := startNodes(t, func(_ int, n *process.Node) { n.Flags = []string{"--credentials", ca.Node(t.TempDir(), n.ID)} })
 	n.btrlog(t, "key", "new", keys)
 	n.btrlog(t, "tenant", "set", "slow", "--appends", "20", "--store", n.StoreURL())

@@ -54,7 +54,8 @@ func TestLeavingAScopeInPythonWaits(t *testing.T) {
 			p := startScope(t, n, how, "60")
 			cluster.Must(t, p.In.Close())
 			code := end(t, p)
-			kept, said := n.recordsIn(t, how), strings.Contains(p.Stderr(), "undecided")
+			kept := n.recordsIn(t, how)
+			said := strings.Contains(p.Stderr(), "undecided")
 			if kept != scopeRecords && (!brief || !said) || code != 0 && how != "exception" && !said {
 				t.Fatalf("the log has %d of %d records, after exit code %d and: %s",
 					kept, scopeRecords, code, p.Stderr())
@@ -89,9 +90,11 @@ func TestLeavingAScopeInPythonSaysWhatIsUndecided(t *testing.T) {
 	}
 	for i, way := range ways {
 		t.Run(way.how, func(t *testing.T) {
-			code, said := end(t, programs[i]), programs[i].Stderr()
+			code := end(t, programs[i])
+			said := programs[i].Stderr()
 			if way.code == interrupted {
-				way.code, way.also = code, "KeyboardInterrupt"
+				way.code = code
+				way.also = "KeyboardInterrupt"
 			}
 			if code != way.code || !strings.Contains(said, allUndecided) || !strings.Contains(said, way.also) {
 				t.Fatalf("want exit code %d with %q and %q, got %d with: %s",

@@ -10,7 +10,8 @@ import (
 func TestSQLiteLogsEachCommitOfAWAL(t *testing.T) {
 	n := startNodes(t, nil)
 	eachSQLite(t, func(t *testing.T, version string) {
-		dir, host := t.TempDir(), startSQL(t, version)
+		dir := t.TempDir()
+		host := startSQL(t, version)
 		host.do("0 .open "+n.sqliteURI(dir+"/db", version), "0 CREATE TABLE t(x); PRAGMA journal_mode = WAL")
 		number := host.do("0 SELECT sqlite_version()")
 		t.Log("SQLite", number)
@@ -36,7 +37,8 @@ func TestSQLiteFailsACommitThatItDoesNotUnderstand(t *testing.T) {
 			"no-write":       {"withheld", "NORMAL", "other frames as committed"},
 		} {
 			t.Run(name, func(t *testing.T) {
-				host, open := startSQL(t, version), "0 .open "+n.sqliteURI(t.TempDir()+"/db", version+name)
+				host := startSQL(t, version)
+				open := "0 .open " + n.sqliteURI(t.TempDir()+"/db", version+name)
 				host.do(open, "0 PRAGMA locking_mode = "+c.locking, "0 PRAGMA journal_mode = WAL",
 					"0 PRAGMA synchronous = OFF; CREATE TABLE t AS SELECT 1", "0 .quirk "+c.quirk)
 				host.refuses(c.reason, "0 INSERT INTO t VALUES(2)")
@@ -62,7 +64,8 @@ func TestSQLiteLocksOutAPlainConnectionOfItsProcess(t *testing.T) {
 		for _, mode := range []string{"WAL", "DELETE"} {
 			t.Run(mode, func(t *testing.T) {
 				const write, count = "INSERT INTO t VALUES(1)", "SELECT count(*) FROM t"
-				host, file := startSQL(t, version), t.TempDir()+"/db"
+				host := startSQL(t, version)
+				file := t.TempDir() + "/db"
 				logged := "0 .open " + n.sqliteURI(file, version+mode)
 
 				// The plain connection comes first. The first refusal must not release its lock.
@@ -84,7 +87,8 @@ func TestSQLiteLocksOutAPlainConnectionOfItsProcess(t *testing.T) {
 func TestSQLiteConnectionsTakeTurns(t *testing.T) {
 	n := startNodes(t, nil)
 	const write, count = "INSERT INTO t VALUES(1)", "SELECT count(*) FROM t"
-	host, open := startSQL(t, "newest"), " .open "+n.sqliteURI(t.TempDir()+"/db", "db")
+	host := startSQL(t, "newest")
+	open := " .open " + n.sqliteURI(t.TempDir()+"/db", "db")
 	host.do("0"+open, "1"+open, "2"+open, "0 CREATE TABLE t(x); BEGIN; "+write, "1 BEGIN; "+count)
 	host.refuses("locked", "2 "+write)
 	host.refuses("locked", "0 COMMIT") // a reader is left

@@ -208,12 +208,14 @@ func TestSQLiteMatchesALedger(t *testing.T) {
 		for i, mode := range journalModes {
 			t.Run(mode, func(t *testing.T) {
 				random := rand.New(rand.NewPCG(*seed, uint64(i)))
-				dir, log := t.TempDir(), version+mode
+				dir := t.TempDir()
+				log := version + mode
 				uri := n.sqliteURI(dir+"/db", log)
 				host := startSQL(t, version)
 				number := host.do("0 .open "+uri, "0 CREATE TABLE t(id INTEGER PRIMARY KEY, stamp, size, body)",
 					"0 CREATE INDEX stamps ON t(stamp)", "0 SELECT sqlite_version()")
-				rows, steps := table{}, 0
+				rows := table{}
+				steps := 0
 				for round := range *sqlRounds {
 					script := sqlScript{random: random, mode: mode, exclusive: round%3 == 1, committed: rows}
 					killAfter := 20 + random.IntN(60)

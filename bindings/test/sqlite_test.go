@@ -53,7 +53,8 @@ func TestSQLiteHoldsAThousandDatabases(t *testing.T) {
 
 // An exporter's hold is always somewhat behind. It must not stop the trims altogether.
 func TestSQLiteTrimsUpToAHold(t *testing.T) {
-	n, file := startNodes(t, nil), t.TempDir()+"/db"
+	n := startNodes(t, nil)
+	file := t.TempDir() + "/db"
 	client := n.client(t)
 	n.btrlog(t, "log", "create", "db")
 	cluster.Must(t, client.SetHold(cluster.Patient(t), "db", btrlog.Hold{Name: "export", From: 2}))
@@ -69,7 +70,8 @@ func TestSQLiteTrimsUpToAHold(t *testing.T) {
 }
 
 func TestSQLiteImportsAndChangesModes(t *testing.T) {
-	n, dir := startNodes(t, nil), t.TempDir()
+	n := startNodes(t, nil)
+	dir := t.TempDir()
 	run(t, exec.Command("sqlite3", dir+"/a",
 		"CREATE TABLE t AS SELECT randomblob(3000) x FROM generate_series(1, 900)"))
 	for _, change := range []string{
@@ -90,7 +92,8 @@ func TestSQLiteImportsAndChangesModes(t *testing.T) {
 
 // The host dies between the records of a transaction.
 func TestSQLiteIgnoresHalfATransaction(t *testing.T) {
-	n, dir := startNodes(t, nil), t.TempDir()
+	n := startNodes(t, nil)
+	dir := t.TempDir()
 	run(t, n.sqlite(dir+"/a", "whole", "CREATE TABLE t(x)", "INSERT INTO t VALUES(randomblob(2500000))"))
 	client := n.client(t)
 	n.btrlog(t, "log", "create", "half")
@@ -110,7 +113,8 @@ func TestSQLiteIgnoresHalfATransaction(t *testing.T) {
 }
 
 func TestSQLiteRefusesMistakesAndFencesNobody(t *testing.T) {
-	n, dir := startNodes(t, nil), t.TempDir()
+	n := startNodes(t, nil)
+	dir := t.TempDir()
 	const create, query = "CREATE TABLE t AS SELECT 7", "SELECT * FROM t"
 	run(t, n.sqlite(dir+"/changed", "db", "PRAGMA journal_mode=PERSIST", create))
 	run(t, exec.Command("sqlite3", dir+"/changed", "CREATE TABLE more(x)"))
@@ -141,7 +145,8 @@ func TestSQLiteWithoutTheExtensionCannotWrite(t *testing.T) {
 	n := startNodes(t, nil)
 	for _, mode := range []string{"DELETE", "WAL"} {
 		t.Run(mode, func(t *testing.T) {
-			file, setup := t.TempDir()+"/db", "PRAGMA journal_mode = "+mode
+			file := t.TempDir() + "/db"
+			setup := "PRAGMA journal_mode = " + mode
 			const write, count = "INSERT INTO kept(body) VALUES(0)", "SELECT count(*) FROM kept"
 			run(t, n.sqliteHost(file, mode, setup, "1")) // it does not close
 			intrude := ".shell sqlite3 " + file + " '" + write + "' || true"
@@ -175,7 +180,8 @@ func TestSQLiteWithoutTheExtensionCannotWrite(t *testing.T) {
 
 // The local files may be all that is left of the database.
 func TestSQLiteKeepsItsFilesIfTheLogIsUnreadable(t *testing.T) {
-	n, dir := startNodes(t, nil), t.TempDir()
+	n := startNodes(t, nil)
+	dir := t.TempDir()
 	run(t, n.sqlite(dir+"/closed", "db", "CREATE TABLE t(x)"))
 	run(t, n.sqliteHost(dir+"/crashed", "db", "PRAGMA journal_mode = WAL", "1"))
 	w, err := n.client(t).OpenWriter(cluster.Patient(t), "db", btrlog.WriterOptions{})
@@ -194,12 +200,14 @@ func TestSQLiteKeepsItsFilesIfTheLogIsUnreadable(t *testing.T) {
 }
 
 func TestSQLiteLeavesNoLockWithAChild(t *testing.T) {
-	n, file := startNodes(t, nil), t.TempDir()+"/db"
+	n := startNodes(t, nil)
+	file := t.TempDir() + "/db"
 	input, keep, err := os.Pipe()
 	cluster.Must(t, err)
 	defer func() { cluster.Must(t, errors.Join(input.Close(), keep.Close())) }()
 	host := n.sqliteHost(file, "db", "", "fork")
-	host.Stdin, host.WaitDelay = input, wait.Patience
+	host.Stdin = input
+	host.WaitDelay = wait.Patience
 	out, err := host.CombinedOutput()
 	equal(t, string(out), "child\nchild\n")
 	cluster.Must(t, err)

@@ -22,7 +22,8 @@ func healthNodes(t *testing.T, store string, count int) (procs []*background, ad
 	for i := range count {
 		name := fmt.Sprint("n", i+1)
 		p, address := nodeProcess(t, name, filepath.Join(t.TempDir(), name), store, "--host-id", name)
-		procs, addresses = append(procs, p), append(addresses, address)
+		procs = append(procs, p)
+		addresses = append(addresses, address)
 	}
 	return procs, addresses
 }

@@ -14,7 +14,9 @@ import (
 func TestNodeWithSeveralDisks(t *testing.T) {
 	t.Parallel()
 	root := t.TempDir()
-	a, b, c := filepath.Join(root, "a"), filepath.Join(root, "b,1"), filepath.Join(root, "c")
+	a := filepath.Join(root, "a")
+	b := filepath.Join(root, "b,1")
+	c := filepath.Join(root, "c")
 	start := func(env []string, flags ...string) (*process.Node, *background) {
 		n := &process.Node{ID: "n1", Dir: a, Store: "file://" + root + "/store", Env: env,
 			Flags: append(flags, "--buffered", "--segment-file", "20MiB")}

@@ -45,7 +45,8 @@ func TestReleasedProofsVerifyHoweverTheyAreSaved(t *testing.T) {
 
 func TestAProofHasOnlyOneReading(t *testing.T) {
 	t.Parallel()
-	key, checkpoint := releasedProof(t, "key.pub"), releasedProof(t, "two.checkpoint")
+	key := releasedProof(t, "key.pub")
+	checkpoint := releasedProof(t, "two.checkpoint")
 	record := releasedProof(t, "real.json")
 	before := func(member string) string { return strings.Replace(record, "{", "{"+member+",", 1) }
 	for _, c := range []struct{ record, says string }{
@@ -69,7 +70,8 @@ func TestAProofHasOnlyOneReading(t *testing.T) {
 
 func TestAWrongFileIsNoForgery(t *testing.T) {
 	t.Parallel()
-	key, checkpoint := releasedProof(t, "key.pub"), releasedProof(t, "two.checkpoint")
+	key := releasedProof(t, "key.pub")
+	checkpoint := releasedProof(t, "two.checkpoint")
 	record := releasedProof(t, "real.json")
 	secretFile := filepath.Join(t.TempDir(), "key")
 	good(t, "", "proof", "key", secretFile)

@@ -30,7 +30,9 @@ func TestANodeFollowsItsIssuersKeys(t *testing.T) {
 		}
 	}))
 	defer issuer.Close()
-	ca, data, store := authtest.New(), t.TempDir(), storeURL(t)
+	ca := authtest.New()
+	data := t.TempDir()
+	store := storeURL(t)
 	credentials := ca.Node(t.TempDir(), "n1")
 	authtest.Trust(credentials, issuer.URL, "")
 	authtest.Write(credentials, auth.DiscoveryFile, fmt.Appendf(nil, `[{"issuer": %q}]`, issuer.URL))

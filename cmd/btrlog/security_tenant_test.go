@@ -38,7 +38,8 @@ func TestRotationLeavesOutTheRevoked(t *testing.T) {
 		"left out client noted", "left out client elsewhere", "left out client leaky")
 	c.good("cert", "rotate", "drop")
 	res := c.run("cert", "renew", "--all")
-	if hasAll(t, res.err, "left out client leaky"); res.code != 0 {
+	hasAll(t, res.err, "left out client leaky")
+	if res.code != 0 {
 		t.Errorf("renewing the others: %+v", res)
 	}
 	for name, id := range before {
@@ -54,7 +55,8 @@ func TestTenantSeesItsOwnArchive(t *testing.T) {
 	c := &secureCluster{testCA: initCA(t), store: storeURL(t)}
 	c.good("cert", "issue", "--node", "n1")
 	_, address := nodeProcess(t, "n1", t.TempDir(), c.store, "--credentials", c.path("nodes/n1"), "--pack-every", "1s")
-	c.admin, c.addresses = c.path("admin"), []string{address}
+	c.admin = c.path("admin")
+	c.addresses = []string{address}
 	c.good("cert", "issue", "--client", "app", "--tenant", "acme")
 	for _, log := range []string{"acme.orders", "rival.plans"} {
 		c.do(c.admin, "log create --n 1 --qw 1 --flush-age 1s "+log)

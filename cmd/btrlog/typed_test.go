@@ -58,7 +58,8 @@ func TestOthersTextStaysText(t *testing.T) {
 	if _, err := client.OpenWriter(t.Context(), name, btrlog.WriterOptions{}); err != nil {
 		t.Fatal(err)
 	}
-	text, asJSON := good(t, "", onShared(t, "info", name)...), good(t, "", onShared(t, "info", "--json", name)...)
+	text := good(t, "", onShared(t, "info", name)...)
+	asJSON := good(t, "", onShared(t, "info", "--json", name)...)
 	var d struct{ Opener string }
 	if err := json.Unmarshal([]byte(asJSON), &d); err != nil || d.Opener != opener ||
 		!strings.Contains(text, `host\u202egnol`) || strings.Contains(text+asJSON, "\u202e") {
@@ -68,7 +69,8 @@ func TestOthersTextStaysText(t *testing.T) {
 		t.Errorf("'log fence' says %+q", got)
 	}
 	res := run(t, "", "node", "--store", storeURL(t), "--advertise", "a\x1b[2Jb")
-	if bad(t, res, 2, "--advertise", "control characters"); strings.Contains(res.err, "\x1b") {
+	bad(t, res, 2, "--advertise", "control characters")
+	if strings.Contains(res.err, "\x1b") {
 		t.Errorf("stderr %q", res.err)
 	}
 }
@@ -140,7 +142,8 @@ func (n typedNode) same(what string, first, res result, warns bool) {
 func TestNodeFindsItsDirectory(t *testing.T) {
 	t.Parallel()
 	n := typedNode{t, t.TempDir()}
-	store, data := "store = file://"+n.dir+"/store\n", n.dir+"/data"
+	store := "store = file://" + n.dir + "/store\n"
+	data := n.dir + "/data"
 	first := n.start(store + "node.dir = " + data)
 	for _, c := range []struct{ conf, env, literal string }{
 		{"node.dir = '" + data + "'", "", "'" + data + "'"},
@@ -177,7 +180,8 @@ func TestNodeFindsItsCluster(t *testing.T) {
 			start := func(conf string, env ...string) result {
 				return n.start(strings.Replace(conf, "URL", "file://"+n.dir+"/store", 1), env...)
 			}
-			used, other := c.meant, c.literal
+			used := c.meant
+			other := c.literal
 			if literal {
 				used, other = other, used
 			}

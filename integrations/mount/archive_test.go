@@ -28,12 +28,14 @@ func TestArchivedStateStaysUntilALaterOneIsArchived(t *testing.T) {
 	for _, flag := range []string{"--keep=0", "--keep-for=1s"} {
 		t.Run(flag[2:], func(t *testing.T) {
 			c, m := mounted(t, flag)
-			client, old := c.Client(), noise(1, 300_000)
+			client := c.Client()
+			old := noise(1, 300_000)
 			check(t, put(m.Path("old"), old))
 			written := m.Status().LastLSN
 			// moveOn makes the mount give up all its records.
 			moveOn := func() {
-				last, seed := m.Status().LastLSN, uint64(1)
+				last := m.Status().LastLSN
+				seed := uint64(1)
 				await(t, "the mount to move on", func() bool {
 					seed++
 					check(t, put(m.Path("filler"), noise(last+seed, 500_000)))

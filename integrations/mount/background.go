@@ -38,7 +38,8 @@ func startInBackground(ctx context.Context) error {
 	if n, _ := ours.Read(make([]byte, 1)); n == 1 && ctx.Err() == nil {
 		return nil
 	}
-	if err := cmd.Wait(); cmd.ProcessState.ExitCode() <= 0 {
+	err = cmd.Wait()
+	if cmd.ProcessState.ExitCode() <= 0 {
 		return fmt.Errorf("the daemon ended while it was starting: %w", cmp.Or(ctx.Err(), err, os.ErrProcessDone))
 	}
 	os.Exit(cmd.ProcessState.ExitCode()) // The daemon has reported its error.

@@ -67,7 +67,8 @@ func (t *tree) lastCheckpoint() mark {
 // staleEdge finds a block that r changes in part, and that no record since the last cut holds
 // whole.
 func (t *tree) staleEdge(r *record) (block uint64, found bool) {
-	f, edges := t.Inodes[r.ino], [2]uint64{}
+	f := t.Inodes[r.ino]
+	edges := [2]uint64{}
 	switch {
 	case r.kind == kindAttr && r.size < f.Size:
 		edges[0] = r.size
@@ -157,7 +158,8 @@ func (v *volume) backlog() float64 {
 func (v *volume) keepCheckpointed() {
 	ticker := time.NewTicker(beatInterval)
 	defer ticker.Stop()
-	last, pause := time.Now(), time.Duration(0)
+	last := time.Now()
+	pause := time.Duration(0)
 	for {
 		var reply chan<- error
 		select {
@@ -177,10 +179,14 @@ func (v *volume) keepCheckpointed() {
 		}
 		err := v.takeCheckpoint(reply != nil)
 		v.trouble.note(takingCheckpoint, err)
-		if last = time.Now(); err == nil {
+		last = time.Now()
+		if err == nil {
 			pause = 0
-		} else if pause = min(2*pause+time.Second, time.Minute); v.ctx.Err() == nil {
-			v.warn("cannot take a checkpoint; the log grows until one succeeds", err)
+		} else {
+			pause = min(2*pause+time.Second, time.Minute)
+			if v.ctx.Err() == nil {
+				v.warn("cannot take a checkpoint; the log grows until one succeeds", err)
+			}
 		}
 		if reply != nil {
 			reply <- err
@@ -214,11 +220,14 @@ func (v *volume) takeCheckpoint(hurry bool) error {
 		return err
 	}
 	if _, errno := v.change(noCaller, func(r *record) syscall.Errno {
-		r.kind, r.checkpoint, r.manifest = kindCheckpoint, checkpoint{r.time, v.uptime(), name}, &u.manifest
+		r.kind = kindCheckpoint
+		r.checkpoint = checkpoint{r.time, v.uptime(), name}
+		r.manifest = &u.manifest
 		r.applied = func() {
 			v.counters.Checkpoints++
 			v.counters.UploadedBytes += u.chunkTotal + u.manifestBytes
-			v.manifestBytes, v.starved = u.manifestBytes, 0
+			v.manifestBytes = u.manifestBytes
+			v.starved = 0
 		}
 		return 0
 	}); errno != 0 {
@@ -234,7 +243,8 @@ func (v *volume) uptime() time.Duration { return bootClock() - v.uptimeZero }
 // publish notes the last checkpoint in the index, once its record is committed.
 func (v *volume) publish(change func(*index)) (index, error) {
 	v.mu.Lock()
-	latest, last := v.tree.lastCheckpoint(), v.tree.Last
+	latest := v.tree.lastCheckpoint()
+	last := v.tree.Last
 	v.mu.Unlock()
 	if errno := v.sync(noCaller, last); errno != 0 {
 		return index{}, errno
@@ -245,7 +255,8 @@ func (v *volume) publish(change func(*index)) (index, error) {
 			v.logger.Warn("the list of forks is lost, so no object that exists now will be collected",
 				"object", v.objects.key(indexName))
 		}
-		if x.Latest = max(x.Latest, latest.Done); change != nil {
+		x.Latest = max(x.Latest, latest.Done)
+		if change != nil {
 			change(x)
 		}
 		return nil

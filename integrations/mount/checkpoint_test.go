@@ -23,8 +23,10 @@ import (
 func stored(t *testing.T, c *testbed.Cluster, text string) (keys []string, size int64) {
 	t.Helper()
 	for info, err := range objstore.All(t.Context(), c.Store, "") {
-		if check(t, err); strings.Contains(info.Key, "mount/") && strings.Contains(info.Key[len(info.Key)-6:], text) {
-			keys, size = append(keys, info.Key), size+info.Size
+		check(t, err)
+		if strings.Contains(info.Key, "mount/") && strings.Contains(info.Key[len(info.Key)-6:], text) {
+			keys = append(keys, info.Key)
+			size += info.Size
 		}
 	}
 	return keys, size
@@ -57,7 +59,8 @@ func refuseArchiving(c *testbed.Cluster) {
 // expire waits until a mount with a short --keep-for has only its present state.
 func expire(t *testing.T, c *testbed.Cluster, m *testbed.Mount) {
 	t.Helper()
-	before, client := m.Status().LastLSN, c.Client()
+	before := m.Status().LastLSN
+	client := c.Client()
 	s := m.Checkpoint()
 	await(t, "the trim", func() bool {
 		info, err := client.Info(t.Context(), s.Log)
@@ -150,7 +153,8 @@ func TestDamagedChunkGivesNoWrongByte(t *testing.T) {
 	flipped[300_000] ^= 1
 	replace := func(body []byte) {
 		_, err := c.Store.Put(t.Context(), keys[0], body, nil, objstore.Always())
-		if check(t, err); body == nil {
+		check(t, err)
+		if body == nil {
 			check(t, c.Store.Delete(t.Context(), keys[0]))
 		}
 	}
@@ -161,7 +165,8 @@ func TestDamagedChunkGivesNoWrongByte(t *testing.T) {
 		replace(body)
 		m = c.Mount("log", m.Dir, "--force")
 		got, err := os.ReadFile(m.Path("victim"))
-		if wantError(t, what, err, syscall.EIO); !bytes.HasPrefix(noise(0, 500_000), got) {
+		wantError(t, what, err, syscall.EIO)
+		if !bytes.HasPrefix(noise(0, 500_000), got) {
 			t.Errorf("%s: wrong bytes", what)
 		}
 		_, err = open(t, m.Path("victim"), 0).WriteAt([]byte("x"), 300_000)
@@ -189,7 +194,8 @@ func TestLostManifestOrIndex(t *testing.T) {
 		m.Kill()
 		keys, _ := stored(t, c, text)
 		_, err := c.Store.Put(t.Context(), keys[len(keys)-1], []byte("damage"), nil, objstore.Always())
-		if check(t, err); describe(t, c.Mount("log", testbed.Mountpoint(t), "--read-only").Dir) != want {
+		check(t, err)
+		if describe(t, c.Mount("log", testbed.Mountpoint(t), "--read-only").Dir) != want {
 			t.Errorf("the files differ after damage to %s", text)
 		}
 		m = c.Mount("log", m.Dir, "--force")
@@ -219,7 +225,8 @@ func TestObjectsAreBounded(t *testing.T) {
 		t.Errorf("the removed file has %d bytes, %v", len(got), err)
 	}
 	want := describe(t, m.Dir)
-	if m.Kill(); describe(t, c.Mount("log", m.Dir, "--force").Dir) != want {
+	m.Kill()
+	if describe(t, c.Mount("log", m.Dir, "--force").Dir) != want {
 		t.Error("a replay differs from the mount")
 	}
 }
@@ -334,7 +341,8 @@ func TestCheckpointCoversAnAcceptedLoss(t *testing.T) {
 	keys, _ := stored(t, c, ".json")
 	check(t, c.Store.Delete(t.Context(), keys[0]))
 	m = c.Mount("log", m.Dir, "--force")
-	if wantContent(t, m.Path("f"), bytes.Repeat([]byte("x"), 5000)); !strings.Contains(m.Output(), "searching") {
+	wantContent(t, m.Path("f"), bytes.Repeat([]byte("x"), 5000))
+	if !strings.Contains(m.Output(), "searching") {
 		t.Errorf("the replay has met no loss:\n%s", m.Output())
 	}
 }
@@ -346,7 +354,8 @@ func TestNothingIsTrimmedForALostManifest(t *testing.T) {
 	m.Checkpoint()
 	await(t, "the collector", arrived)
 	keys, _ := stored(t, c, "-m")
-	if check(t, c.Store.Delete(t.Context(), keys[0])); m.Status().FirstLSN != 1 {
+	check(t, c.Store.Delete(t.Context(), keys[0]))
+	if m.Status().FirstLSN != 1 {
 		t.Error("the log was given up before its checkpoint was read")
 	}
 	release()
@@ -381,7 +390,8 @@ func TestCacheShrinksAfterALargeReplay(t *testing.T) {
 	m.Kill()
 	m = c.Mount("log", m.Dir, "--force", "--cache-size", "2MiB")
 	m.Checkpoint()
-	if wantContent(t, m.Path("f"), noise(1, 10<<20)); m.Status().Stored.CachedBytes > 2<<20 {
+	wantContent(t, m.Path("f"), noise(1, 10<<20))
+	if m.Status().Stored.CachedBytes > 2<<20 {
 		t.Errorf("%+v", m.Status().Stored)
 	}
 }

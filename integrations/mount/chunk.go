@@ -68,7 +68,8 @@ func (r frameRef) in(table []chunk) frameAt {
 
 func (k *chunk) fields(c *codec) {
 	c.uints(&k.Owner, &k.Cut, &k.Nonce, &k.Number, &k.Size)
-	if c.string(&k.Key); k.Key != "" && len(k.Key) != keyBytes {
+	c.string(&k.Key)
+	if k.Key != "" && len(k.Key) != keyBytes {
 		c.fail(errMalformed)
 	}
 }
@@ -118,7 +119,8 @@ func (f *framer) decode(frame []byte, offset uint32, scratch *[extentSize]byte) 
 	if end < 0 || f.sum(frame[:end]) != binary.LittleEndian.Uint32(frame[end:]) {
 		return nil, errDamaged
 	}
-	if frame = frame[:end]; f.aead != nil {
+	frame = frame[:end]
+	if f.aead != nil {
 		frame, err = f.aead.Open(frame[:0], f.place[8:], frame, nil)
 	}
 	if err != nil || len(frame) == 0 || frame[0] > methodZstd {

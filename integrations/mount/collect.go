@@ -37,9 +37,13 @@ func (v *volume) keepRetained(t *trimmer) {
 			v.trouble.note(trimmingLog, err)
 			rest := time.Duration(listed) * restPerObject
 			if err == nil {
-				collected, last = floor.LSN, time.Now()
-			} else if rest += warnInterval; v.ctx.Err() == nil {
-				v.warn("cannot trim the log or delete old checkpoints; they stay until that succeeds", err)
+				collected = floor.LSN
+				last = time.Now()
+			} else {
+				rest += warnInterval
+				if v.ctx.Err() == nil {
+					v.warn("cannot trim the log or delete old checkpoints; they stay until that succeeds", err)
+				}
 			}
 			if latest && errors.Is(err, errManifest) && v.checkpointNow(noCaller) == nil {
 				rest = renewInterval
@@ -63,7 +67,8 @@ func (v *volume) keepRetained(t *trimmer) {
 func (v *volume) floor() (floor mark, latest bool) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	t, horizon := v.tree, v.uptime()-v.settings.KeepFor
+	t := v.tree
+	horizon := v.uptime() - v.settings.KeepFor
 	floor = t.Marks[0]
 	for _, m := range t.Marks {
 		if m.Done != 0 && m.Checkpoint.Uptime <= horizon && t.Position-m.Position >= v.keep {
@@ -88,7 +93,8 @@ func (v *volume) collect(t *trimmer, floor mark) (listed int, err error) {
 	}
 	if _, errno := v.change(noCaller, func(r *record) syscall.Errno {
 		if floor.LSN > v.tree.Keep {
-			r.kind, r.keep = kindKeep, floor.LSN
+			r.kind = kindKeep
+			r.keep = floor.LSN
 		}
 		return 0
 	}); errno != 0 {
@@ -147,7 +153,8 @@ func (o objects) sweep(ctx context.Context, dead func(name string) bool) (listed
 			err = o.deleteDead(brief, page.Objects, dead)
 		}
 		cancel()
-		if listed += len(page.Objects); err != nil || !page.More {
+		listed += len(page.Objects)
+		if err != nil || !page.More {
 			return listed, err
 		}
 		after = page.Objects[len(page.Objects)-1].Key

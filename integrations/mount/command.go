@@ -27,9 +27,11 @@ func checkCommand(ctx context.Context, command, dir string) error {
 		return &refusedCommand{fmt.Sprintf("cannot run the command, so the log was not mounted: %s", reason), code}
 	}
 	syntax := exec.CommandContext(ctx, "/bin/sh", "-n", "-c", command)
-	if out, err := syntax.CombinedOutput(); syntax.ProcessState.ExitCode() > 0 {
+	out, err := syntax.CombinedOutput()
+	if syntax.ProcessState.ExitCode() > 0 {
 		return refuse(exitSyntax, strings.TrimSpace(string(out)))
-	} else if err != nil {
+	}
+	if err != nil {
 		return fmt.Errorf("checking the command: %w", err)
 	}
 	inMount := func(path string) bool {
@@ -93,7 +95,8 @@ func programsOf(command string) (programs []string) {
 	}
 	for len(words) > 0 && words[0][0] != '-' {
 		program := words[0]
-		if words = words[1:]; strings.Contains(program, "=") {
+		words = words[1:]
+		if strings.Contains(program, "=") {
 			continue
 		}
 		programs = append(programs, program)

@@ -21,7 +21,10 @@ type owner struct {
 // findOwners derives the state of all slots from the tree, and makes the cache partial.
 func (t *tree) findOwners() {
 	c := &t.Cache
-	c.Partial, c.owners, c.extents, c.pinned = true, make([]owner, c.Slots), 0, 0
+	c.Partial = true
+	c.owners = make([]owner, c.Slots)
+	c.extents = 0
+	c.pinned = 0
 	for _, f := range t.Inodes {
 		c.extents += len(f.Extents)
 		for i := range f.Extents {
@@ -54,7 +57,8 @@ func (c *cache) release(extents []extent) {
 }
 
 func (c *cache) free(slot uint32) {
-	if c.Free = append(c.Free, slot); c.Partial {
+	c.Free = append(c.Free, slot)
+	if c.Partial {
 		c.pin(slot, false)
 		c.owners[slot] = owner{}
 	}
@@ -117,7 +121,9 @@ func (c *cache) place(f *inode, index int) bool {
 		return false
 	}
 	last := len(c.Free) - 1
-	e.Slot, e.Vacant, c.Free = c.Free[last], false, c.Free[:last]
+	e.Slot = c.Free[last]
+	e.Vacant = false
+	c.Free = c.Free[:last]
 	c.owners[e.Slot] = owner{file: f, index: index}
 	return true
 }

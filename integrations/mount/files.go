@@ -88,12 +88,14 @@ func (s *files) gather(wants []want, f *inode, offset uint64, dst []byte) ([]wan
 		return nil, err
 	}
 	for len(dst) > 0 && offset < f.Size {
-		index, start := int(offset/extentSize), int(offset%extentSize)
+		index := int(offset / extentSize)
+		start := int(offset % extentSize)
 		n := min(len(dst), extentSize-start)
 		blocks := 2<<((start+n-1)/blockSize) - 1<<(start/blockSize)
 		if int(f.Extents[index].missing())&blocks != 0 {
 			w := s.want(f, index)
-			w.start, w.dst = start, dst[:n]
+			w.start = start
+			w.dst = dst[:n]
 			wants = append(wants, w)
 		}
 		offset, dst = offset+uint64(n), dst[n:]
@@ -106,7 +108,8 @@ func (w *want) finish() error {
 	<-w.fetch.done
 	for at := 0; at < len(w.dst) && w.fetch.err == nil; {
 		n := inBlock(uint64(w.start+at), len(w.dst)-at)
-		if content := w.fetch.content; w.absent>>((w.start+at)/blockSize)&1 != 0 {
+		content := w.fetch.content
+		if w.absent>>((w.start+at)/blockSize)&1 != 0 {
 			copy(w.dst[at:at+n], content[min(w.start+at, len(content)):]) // gather has left zeros
 		}
 		at += n
@@ -126,7 +129,8 @@ func (s *files) request(wants []want) {
 	for i := range wants {
 		w := &wants[i]
 		if w.fetch = s.fetches[w.at]; w.fetch == nil {
-			frames, fresh = append(frames, w.at), append(fresh, w)
+			frames = append(frames, w.at)
+			fresh = append(fresh, w)
 		} else if w.dst != nil {
 			w.fetch.awaited = true
 		}
@@ -139,7 +143,8 @@ func (s *files) request(wants []want) {
 		}
 		s.requests++
 		go s.fetchRun(frames[:n])
-		frames, fresh = frames[n:], fresh[n:]
+		frames = frames[n:]
+		fresh = fresh[n:]
 	}
 }
 
@@ -147,15 +152,19 @@ func (s *files) fetchRun(run []frameAt) {
 	s.objects.readRun(s.ctx, run, func(i int, content *[extentSize]byte, err error) {
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		t, x := s.tree, s.fetches[run[i]]
+		t := s.tree
+		x := s.fetches[run[i]]
 		defer close(x.done)
-		if delete(s.fetches, run[i]); i == len(run)-1 {
+		delete(s.fetches, run[i])
+		if i == len(run)-1 {
 			s.requests--
 		}
-		if x.err = err; err != nil {
+		x.err = err
+		if err != nil {
 			return
 		}
-		if s.counters.FetchedBytes += int64(run[i].length); x.awaited {
+		s.counters.FetchedBytes += int64(run[i].length)
+		if x.awaited {
 			x.content = slices.Clone(content[:usedLength(content[:])])
 		}
 		if f := x.file; s.stillAt(f, x.index, run[i]) {
@@ -202,11 +211,14 @@ type stream struct{ first, last, ahead int32 }
 
 // readAhead fetches in proportion to what was read in sequence so far. Callers hold mu.
 func (s *files) readAhead(f *inode, offset uint64, n int) {
-	r, first, last := &f.stream, int32(offset/extentSize), int32((offset+uint64(n))/extentSize)
+	r := &f.stream
+	first := int32(offset / extentSize)
+	last := int32((offset + uint64(n)) / extentSize)
 	if first < r.last-2 || first > r.last+2 { // Parallel readers arrive slightly out of order.
 		*r = stream{first: first}
 	}
-	r.last, r.ahead = last, max(r.ahead, last)
+	r.last = last
+	r.ahead = max(r.ahead, last)
 	window := int32(min(8*int(last-r.first), maxAhead, s.tree.Cache.capacity()/4))
 	if window <= 0 || r.ahead > last+window*3/4 {
 		return
@@ -250,7 +262,8 @@ func (s *files) fill(ctx context.Context) {
 		for scanned, c := 0, &s.tree.Cache; len(queue) > 0 && len(wants) < growExtents && scanned < 1<<14; scanned++ {
 			switch f := s.tree.Inodes[queue[0]]; {
 			case f == nil || index >= len(f.Extents):
-				queue, index = queue[1:], -1
+				queue = queue[1:]
+				index = -1
 			case f.Extents[index].missing() == 0:
 			case len(c.Free) <= len(wants) && !c.growIfSpare():
 				queue = nil

@@ -24,7 +24,8 @@ var errExpired = errors.New("retention has removed that state meanwhile; try aga
 // later changes are stored again. It inherits the settings that cfg does not give.
 func Fork(ctx context.Context, client *btrlog.Client, cfg Config, name string) error {
 	cfg.setDefaults()
-	cfg.NoCreate, cfg.Checkpoints = true, true
+	cfg.NoCreate = true
+	cfg.Checkpoints = true
 	if err := cfg.checkRanges(); err != nil {
 		return err
 	}
@@ -40,7 +41,9 @@ func Fork(ctx context.Context, client *btrlog.Client, cfg Config, name string) e
 	like := p.info.Options
 	options := btrlog.LogOptions{Survive: like.Survive, SegmentBytes: like.SegmentBytes, FlushAge: like.FlushAge}
 	if like.Survive == "" {
-		options.Replicas, options.WriteQuorum, options.Zones = like.Replicas, like.WriteQuorum, like.Zones
+		options.Replicas = like.Replicas
+		options.WriteQuorum = like.WriteQuorum
+		options.Zones = like.Zones
 	}
 	info, err := client.Create(ctx, name, options)
 	if err != nil {
@@ -87,14 +90,19 @@ func (p *replayer) forkInto(ctx context.Context, client *btrlog.Client, info btr
 	if err != nil {
 		return err
 	}
-	t, now := p.tree, time.Now().UnixNano()
+	t := p.tree
+	now := time.Now().UnixNano()
 	for name := range t.Inodes[historyIno].Entries {
 		t.forgetAll(t.Inodes[historyIno], name)
 	}
-	if t.findOwners(); p.cfg.Keep != nil {
+	t.findOwners()
+	if p.cfg.Keep != nil {
 		t.KeepBytes = *p.cfg.Keep
 	}
-	t.Marks, t.Keep, t.Settings, t.History.Since = []mark{{LSN: 1}}, 1, s, now
+	t.Marks = []mark{{LSN: 1}}
+	t.Keep = 1
+	t.Settings = s
+	t.History.Since = now
 	u := &upload{draft: t.draft(), from: p.files, to: objectsOf(client, info, keys), calm: func() bool { return false }}
 	u.to.waiting = p.objects.waiting
 	name, err := u.run(ctx)
@@ -118,7 +126,8 @@ func (p *replayer) forkInto(ctx context.Context, client *btrlog.Client, info btr
 func (p *replayer) pinFor(ctx context.Context, fork btrlog.LogInfo) error {
 	ctx, cancel := context.WithTimeout(ctx, storePatience)
 	defer cancel()
-	owners, base := map[uint64]bool{}, p.tree.lastCheckpoint()
+	owners := map[uint64]bool{}
+	base := p.tree.lastCheckpoint()
 	for _, k := range p.tree.Chunks {
 		owners[k.Owner] = true
 	}
@@ -174,7 +183,8 @@ func DeleteLogWith(
 			return err
 		}
 	}
-	if x.dropDeadPins(ctx, client); len(x.Pins) > 0 {
+	x.dropDeadPins(ctx, client)
+	if len(x.Pins) > 0 {
 		var names []string
 		for _, p := range x.Pins {
 			names = append(names, p.Fork)

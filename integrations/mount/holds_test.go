@@ -12,13 +12,15 @@ func TestTrimsFollowAHoldThatLags(t *testing.T) {
 	for _, flag := range []string{"--keep=0", "--keep-for=1s"} {
 		t.Run(flag[2:], func(t *testing.T) {
 			c, m := mounted(t, flag)
-			client, hold := c.Client(), btrlog.Hold{Name: "export"}
+			client := c.Client()
+			hold := btrlog.Hold{Name: "export"}
 			check(t, client.SetHold(t.Context(), "log", hold))
 			// advance makes the mount give up all its records, and returns its new beginning.
 			advance := func() btrlog.LSN {
 				last := m.Status().LastLSN
 				await(t, "the mount to move on", func() bool {
-					if check(t, put(m.Path("f"), noise(rand.Uint64(), 500_000))); m.Status().Stored != nil {
+					check(t, put(m.Path("f"), noise(rand.Uint64(), 500_000)))
+					if m.Status().Stored != nil {
 						m.Checkpoint()
 					}
 					return m.Status().FirstLSN > last
@@ -31,17 +33,20 @@ func TestTrimsFollowAHoldThatLags(t *testing.T) {
 					return err == nil && info.TrimBefore >= to
 				})
 			}
-			first, expired := advance(), now()
+			first := advance()
+			expired := now()
 			second := advance()
 			hold.From = first + 1
 			check(t, client.SetHold(t.Context(), "log", hold))
-			if trimmed(first); m.Status().Stored != nil {
+			trimmed(first)
+			if m.Status().Stored != nil {
 				await(t, "the collection", func() bool { _, size := stored(t, c, ""); return size < 600_000 })
 				wantExit(t, testbed.Start(t, c.Command("mount", "log", testbed.Mountpoint(t), "--at", expired)), 5,
 					"has no state of")
 			}
 			want := describe(t, m.Dir)
-			if m.Kill(); describe(t, c.Mount("log", m.Dir, "--force").Dir) != want {
+			m.Kill()
+			if describe(t, c.Mount("log", m.Dir, "--force").Dir) != want {
 				t.Error("a replay differs from the mount")
 			}
 			check(t, client.ReleaseHold(t.Context(), "log", hold))

@@ -78,7 +78,8 @@ func (o objects) updateIndex(ctx context.Context, change func(*index) error) (x 
 		if err := change(&x); err != nil {
 			return err
 		}
-		if x.Version = indexVersion; slices.Equal(x.encode(), before) {
+		x.Version = indexVersion
+		if slices.Equal(x.encode(), before) {
 			return nil
 		}
 		x.Nonce = rand.Text()

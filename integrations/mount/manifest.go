@@ -30,7 +30,8 @@ type manifest struct {
 
 func (m *mark) fields(c *codec) {
 	c.uints(&m.LSN, &m.Done)
-	if c.int(&m.Position); m.Done != 0 {
+	c.int(&m.Position)
+	if m.Done != 0 {
 		m.Checkpoint.fields(c)
 	}
 }
@@ -38,7 +39,8 @@ func (m *mark) fields(c *codec) {
 // list encodes or decodes a count and that many elements.
 func list[T any](c *codec, elements *[]T, each func(*T, *codec)) {
 	n := uint64(len(*elements))
-	if c.uints(&n); n > uint64(len(c.buf)) && c.decoding {
+	c.uints(&n)
+	if n > uint64(len(c.buf)) && c.decoding {
 		c.fail(errMalformed)
 		return
 	} else if c.decoding {
@@ -52,7 +54,8 @@ func list[T any](c *codec, elements *[]T, each func(*T, *codec)) {
 func (m *manifest) fields(c *codec) {
 	c.bytes(&m.snapshot)
 	c.bytes(&m.history)
-	if list(c, &m.marks, (*mark).fields); len(m.marks) == 0 {
+	list(c, &m.marks, (*mark).fields)
+	if len(m.marks) == 0 {
 		c.fail(errMalformed)
 	}
 	list(c, &m.chunks, (*chunk).fields)
@@ -63,14 +66,18 @@ func (m *manifest) fields(c *codec) {
 		frames := m.frames[*ino]
 		list(c, &frames, func(r *frameRef, c *codec) {
 			// Most frames follow the one before. These fields are then zero, which compresses well.
-			length, end := uint64(r.Length), before.Offset+before.Length
-			index, offset := uint64(r.Chunk^before.Chunk), uint64(r.Offset^end)
-			if c.uints(&length); length == 0 {
+			length := uint64(r.Length)
+			end := before.Offset + before.Length
+			index := uint64(r.Chunk ^ before.Chunk)
+			offset := uint64(r.Offset ^ end)
+			c.uints(&length)
+			if length == 0 {
 				return
 			}
 			c.uints(&index, &offset)
 			*r = frameRef{uint32(index) ^ before.Chunk, uint32(offset) ^ end, uint32(length)}
-			if before = *r; length > maxFrame || r.Chunk == 0 || int(r.Chunk) > len(m.chunks) ||
+			before = *r
+			if length > maxFrame || r.Chunk == 0 || int(r.Chunk) > len(m.chunks) ||
 				r.Offset > 2*chunkBytes {
 				c.fail(errMalformed)
 			}
@@ -80,8 +87,10 @@ func (m *manifest) fields(c *codec) {
 }
 
 func decodeManifest(data []byte) (*manifest, error) {
-	m, c := &manifest{frames: map[uint64][]frameRef{}}, codec{buf: data, decoding: true}
-	if m.fields(&c); len(c.buf) > 0 {
+	m := &manifest{frames: map[uint64][]frameRef{}}
+	c := codec{buf: data, decoding: true}
+	m.fields(&c)
+	if len(c.buf) > 0 {
 		c.fail(errMalformed)
 	}
 	return m, c.err
@@ -130,14 +139,17 @@ func (t *tree) restore(m *manifest, reserve func(extents int) error) error {
 	if err := t.load(&r, reserve); err != nil {
 		return err
 	}
-	t.Marks, t.Last, t.Position = slices.Clone(m.marks), m.cut(), m.marks[len(m.marks)-1].Position
+	t.Marks = slices.Clone(m.marks)
+	t.Last = m.cut()
+	t.Position = m.marks[len(m.marks)-1].Position
 	t.adopt(m)
 	for _, f := range t.Inodes {
 		f.Written = t.Last // It may have changed since the checkpoint before, from which .history may start.
 		for i := range f.Extents {
 			if e := &f.Extents[i]; e.Frame.Chunk != 0 {
 				for block := range (bytesIn(f.Size, i) + blockSize - 1) / blockSize {
-					e.Needs[block], e.Absent = storedOnly, e.Absent|1<<block
+					e.Needs[block] = storedOnly
+					e.Absent = e.Absent | 1<<block
 				}
 			}
 		}
@@ -151,12 +163,14 @@ func bytesIn(size uint64, index int) int { return int(min(size-uint64(index)*ext
 // adopt points all extents at the frames of a checkpoint. An absent block has not changed since
 // an earlier cut, so the new frame has the same bytes for it.
 func (t *tree) adopt(m *manifest) {
-	t.Base, t.Chunks = m.cut(), m.chunks
+	t.Base = m.cut()
+	t.Chunks = m.chunks
 	for ino, f := range t.Inodes {
 		frames := m.frames[ino]
 		for i := range f.Extents {
 			e := &f.Extents[i]
-			if e.Frame = (frameRef{}); i < len(frames) {
+			e.Frame = frameRef{}
+			if i < len(frames) {
 				e.Frame = frames[i]
 			}
 			if !e.Vacant && e.Changed < t.Base {
@@ -170,7 +184,8 @@ func (t *tree) adopt(m *manifest) {
 func (f *inode) historyFields(c *codec) {
 	c.uints(&f.Ino, &f.Parent)
 	c.string(&f.Name)
-	if f.fields(c); f.isDir() {
+	f.fields(c)
+	if f.isDir() {
 		return
 	}
 	if c.decoding {
@@ -197,8 +212,10 @@ func (t *tree) saveHistory() []byte {
 }
 
 func (t *tree) loadHistory(data []byte) error {
-	c, h := codec{buf: data, decoding: true}, &t.History
-	for c.int(&h.Since); len(c.buf) > 0; {
+	c := codec{buf: data, decoding: true}
+	h := &t.History
+	c.int(&h.Since)
+	for len(c.buf) > 0 {
 		f := new(inode)
 		f.historyFields(&c)
 		dir := t.Inodes[f.Parent]
@@ -206,9 +223,12 @@ func (t *tree) loadHistory(data []byte) error {
 			t.child(dir, f.Name) != nil {
 			return errMalformed
 		}
-		t.Inodes[f.Ino], h.NextIno = f, f.Ino+1
-		if t.attach(dir, f.Name, f); f.Past != nil {
-			h.Files, h.Count = append(h.Files, f.Ino), h.Count+1
+		t.Inodes[f.Ino] = f
+		h.NextIno = f.Ino + 1
+		t.attach(dir, f.Name, f)
+		if f.Past != nil {
+			h.Files = append(h.Files, f.Ino)
+			h.Count++
 		}
 	}
 	return c.err

@@ -25,7 +25,8 @@ func sampleManifest(t testing.TB) (cut, encoded []byte) {
 	tr.remember(tr.Inodes[2], "old", tr.Inodes[3], 12)
 	var c codec
 	d := tr.draft()
-	d.chunks, d.frames[3][0] = []chunk{sampleChunk}, frameRef{1, 30, 28}
+	d.chunks = []chunk{sampleChunk}
+	d.frames[3][0] = frameRef{1, 30, 28}
 	d.fields(&c)
 	return r.encode(nil), c.buf
 }

@@ -61,7 +61,8 @@ func TestSyncsCoverMappedWrites(t *testing.T) {
 	c, m := mounted(t, "--checkpoints")
 	check(t, put(m.Path("f"), make([]byte, 300_000)))
 	for i, how := range []string{"msync", "fsync", "fdatasync"} {
-		fd, other := int(open(t, m.Path("f"), 0).Fd()), int(open(t, m.Path("f"), 0).Fd())
+		fd := int(open(t, m.Path("f"), 0).Fd())
+		other := int(open(t, m.Path("f"), 0).Fd())
 		want := noise(uint64(i), 300_000)
 		check(t, writeMapped(fd, 0, want, func(whole []byte) error {
 			defer m.Kill() // while the pages are still mapped

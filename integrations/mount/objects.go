@@ -47,7 +47,8 @@ func objectsOf(client *btrlog.Client, info btrlog.LogInfo, keys *btrlog.Reader) 
 
 // of returns the objects of another log, whose manifests it cannot read.
 func (o objects) of(log uint64) objects {
-	o.log, o.keys = log, nil
+	o.log = log
+	o.keys = nil
 	return o
 }
 
@@ -103,7 +104,8 @@ func (o objects) writeManifest(ctx context.Context, m *manifest, nonce uint64) (
 		if err != nil {
 			return name, 0, err
 		}
-		name.Parts, size = name.Parts+1, size+int64(len(body))
+		name.Parts++
+		size += int64(len(body))
 	}
 	return name, size, c.err
 }
@@ -138,7 +140,8 @@ func (o objects) readManifest(ctx context.Context, name manifestName) (m *manife
 // runLength returns how many of the first frames one request can read.
 func runLength(frames []frameAt) (n int) {
 	for n = 1; n < len(frames); n++ {
-		next, end := frames[n], frames[n-1].offset+frames[n-1].length
+		next := frames[n]
+		end := frames[n-1].offset + frames[n-1].length
 		if next.chunk != frames[0].chunk || next.offset < end || next.offset > end+maxGap {
 			break
 		}
@@ -158,8 +161,11 @@ var frameBufferPool = sync.Pool{New: func() any { return new(frameBuffers) }}
 func (o objects) readRun(ctx context.Context, run []frameAt, deliver func(int, *[extentSize]byte, error)) {
 	b := frameBufferPool.Get().(*frameBuffers)
 	defer frameBufferPool.Put(b)
-	k, last, next := run[0].chunk, run[len(run)-1], 0
-	key, framer := o.of(k.Owner).key(k.name()), k.framer()
+	k := run[0].chunk
+	last := run[len(run)-1]
+	next := 0
+	key := o.of(k.Owner).key(k.name())
+	framer := k.framer()
 	named := func(err error) error {
 		return fmt.Errorf("reading the chunk %s at offset %d: %w", key, run[next].offset, err)
 	}
@@ -180,7 +186,8 @@ func (o objects) readRun(ctx context.Context, run []frameAt, deliver func(int, *
 				return err
 			}
 			content, err := framer.decode(b.stored[:at.length], at.offset, &b.content)
-			if position = at.offset + at.length; err != nil {
+			position = at.offset + at.length
+			if err != nil {
 				err = named(err)
 			}
 			deliver(next, content, err)
@@ -202,7 +209,8 @@ func (o objects) copyFile(ctx context.Context, out io.WriterAt, name manifestNam
 	var offsets []int64
 	for i, r := range m.frames[ino] {
 		if r.Chunk != 0 {
-			frames, offsets = append(frames, r.in(m.chunks)), append(offsets, int64(i)*extentSize)
+			frames = append(frames, r.in(m.chunks))
+			offsets = append(offsets, int64(i)*extentSize)
 		}
 	}
 	for len(frames) > 0 && err == nil {
@@ -215,7 +223,8 @@ func (o objects) copyFile(ctx context.Context, out io.WriterAt, name manifestNam
 				err = failure
 			}
 		})
-		frames, offsets = frames[n:], offsets[n:]
+		frames = frames[n:]
+		offsets = offsets[n:]
 	}
 	return err
 }

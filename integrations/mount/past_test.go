@@ -35,7 +35,9 @@ func TestRandomOperationsWithCheckpoints(t *testing.T) {
 	}
 	c.Intercept(testbed.Distant) // Many operations then fall into a checkpoint.
 	var points []point
-	forks, view, client := 0, testbed.Mountpoint(t), c.Client()
+	forks := 0
+	view := testbed.Mountpoint(t)
+	client := c.Client()
 	r.between = func() {
 		wantContent(t, r.mount.Path("constant"), noise(1, 3<<20)) // evicts the rest
 		if forks%2 == 0 && r.random.IntN(3) == 0 {
@@ -67,7 +69,8 @@ func TestRandomOperationsWithCheckpoints(t *testing.T) {
 		check(t, exec.Command("find", r.mount.Dir, "-mindepth", "1", "-delete").Run())
 		expire(t, c, r.mount)
 		expire(t, c, r.mount)
-		if r.mount.Kill(); forks%2 == 0 {
+		r.mount.Kill()
+		if forks%2 == 0 {
 			check(t, client.Delete(t.Context(), parent))
 		}
 		r.mount = c.Mount(r.log, r.mount.Dir, "--force")
@@ -112,8 +115,11 @@ func TestExpiredPastIsRefused(t *testing.T) {
 		t.Run(flag[2:], func(t *testing.T) {
 			c, m := mounted(t, flag)
 			check(t, put(m.Path("wal"), []byte("wal")))
-			backup, dir, client := now(), testbed.Mountpoint(t), c.Client()
-			if check(t, os.Remove(m.Path("wal"))); m.Status().Stored != nil {
+			backup := now()
+			dir := testbed.Mountpoint(t)
+			client := c.Client()
+			check(t, os.Remove(m.Path("wal")))
+			if m.Status().Stored != nil {
 				expire(t, c, m)
 			}
 			await(t, "a trim", func() bool {
@@ -137,7 +143,8 @@ func TestForksOutliveTheirAncestors(t *testing.T) {
 	check(t, put(m.Path("shared"), noise(1, 2<<20)))
 	m.Checkpoint()
 	run("mount", "fork", "log", "child").Succeed()
-	if run("mount", "fork", "child", "grandchild").Succeed(); size() > 2<<20+100_000 {
+	run("mount", "fork", "child", "grandchild").Succeed()
+	if size() > 2<<20+100_000 {
 		t.Errorf("three logs take %d bytes", size())
 	}
 	wantExit(t, run("log", "delete", "--yes", "log"), 1, "child, grandchild")
@@ -154,7 +161,8 @@ func TestForksOutliveTheirAncestors(t *testing.T) {
 	expire(t, c, m)
 	await(t, "the pinned chunks to go", func() bool { return size() < 100_000 })
 	m.Stop()
-	if run("log", "delete", "--yes", "log").Succeed(); size() != 0 {
+	run("log", "delete", "--yes", "log").Succeed()
+	if size() != 0 {
 		t.Errorf("%d bytes are left", size())
 	}
 }
@@ -179,7 +187,9 @@ func TestEncryptedCheckpointsOfATenant(t *testing.T) {
 	mount := func(args ...string) *exec.Cmd {
 		return command(append([]string{"mount", "--nodes", node, "--credentials=token", "--key-file=keys"}, args...)...)
 	}
-	dir, secret, name := testbed.Mountpoint(t), noise(1, 200_000), fmt.Sprintf("%x", noise(2, 8))
+	dir := testbed.Mountpoint(t)
+	secret := noise(1, 200_000)
+	name := fmt.Sprintf("%x", noise(2, 8))
 	m := testbed.StartMount(t, dir, mount("acme.db", dir, "--checkpoints"))
 	check(t, put(m.Path(name), secret))
 	m.Checkpoint()
@@ -190,7 +200,8 @@ func TestEncryptedCheckpointsOfATenant(t *testing.T) {
 	check(t, filepath.WalkDir(command().Dir, func(path string, entry fs.DirEntry, _ error) error {
 		if strings.Contains(path, "/mount") && !entry.IsDir() {
 			body, _ := os.ReadFile(path)
-			if objects++; bytes.Contains(body, secret[:16]) || bytes.Contains(body, []byte("\x28\xb5\x2f\xfd\x00")) ||
+			objects++
+			if bytes.Contains(body, secret[:16]) || bytes.Contains(body, []byte("\x28\xb5\x2f\xfd\x00")) ||
 				bytes.Contains(body, []byte(name)) {
 				t.Errorf("%s is not encrypted", path)
 			}

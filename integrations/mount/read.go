@@ -18,7 +18,8 @@ func (v *volume) tryRead(caller uint32, ino, offset uint64, dst []byte) (int, sy
 		v.mu.Unlock()
 		return 0, syscall.ESTALE
 	}
-	if dst = dst[:min(uint64(len(dst)), f.Size-min(offset, f.Size))]; f.Past != nil {
+	dst = dst[:min(uint64(len(dst)), f.Size-min(offset, f.Size))]
+	if f.Past != nil {
 		v.mu.Unlock()
 		return len(dst), v.readPast(caller, f, offset, dst)
 	}
@@ -31,7 +32,8 @@ func (v *volume) tryRead(caller uint32, ino, offset uint64, dst []byte) (int, sy
 		v.request(wants)
 		v.readAhead(f, offset, len(dst))
 	}
-	if v.mu.Unlock(); err != nil {
+	v.mu.Unlock()
+	if err != nil {
 		return 0, syscall.EIO
 	}
 	for i := range wants {

@@ -51,7 +51,11 @@ type replayer struct {
 func (p *replayer) reset() error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.tree, p.start, p.next, p.foreign, p.from = newTree(p.cache, p.root), 0, 0, nil, mark{}
+	p.tree = newTree(p.cache, p.root)
+	p.start = 0
+	p.next = 0
+	p.foreign = nil
+	p.from = mark{}
 	return p.cache.Truncate(0)
 }
 
@@ -149,7 +153,8 @@ func (p *replayer) advance(ctx context.Context, last btrlog.LSN) error {
 				"so choose a larger disk with --cache", err)
 		case p.ahead > p.tried && p.ahead > p.tree.Last &&
 			(err == nil || errors.Is(err, errReached) || errors.Is(err, errSkipAhead)):
-			p.before, p.tried = p.ahead+1, p.ahead
+			p.before = p.ahead + 1
+			p.tried = p.ahead
 		case errors.Is(err, errStepBack):
 			p.before = p.from.Done
 		case errors.Is(err, errNoTree) && p.before == 0:
@@ -192,7 +197,8 @@ func (p *replayer) scan(ctx context.Context, last btrlog.LSN) error {
 				} else if uint64(p.next) <= p.from.Done {
 					return errStepBack
 				}
-				p.next, p.tree.broken = next, true
+				p.next = next
+				p.tree.broken = true
 				break
 			}
 			if err := p.apply(ctx, rec.LSN, rec.Data); err != nil {
@@ -212,21 +218,25 @@ func (p *replayer) scan(ctx context.Context, last btrlog.LSN) error {
 
 func (p *replayer) apply(ctx context.Context, lsn btrlog.LSN, data []byte) error {
 	var r record
-	t, err := p.tree, r.decode(data)
+	t := p.tree
+	err := r.decode(data)
 	if err == nil {
 		if err := p.admit(ctx, lsn, &r); err != nil {
 			return err
 		}
 		p.mu.Lock()
-		if err = t.replayRecord(uint64(lsn), r, len(data), t.Cache.reserve); r.kind == kindSnapshot {
+		err = t.replayRecord(uint64(lsn), r, len(data), t.Cache.reserve)
+		if r.kind == kindSnapshot {
 			p.limitCache()
 		}
 		p.mu.Unlock()
 	}
-	p.start, p.next = cmp.Or(p.start, lsn), lsn+1
+	p.start = cmp.Or(p.start, lsn)
+	p.next = lsn + 1
 	switch {
 	case isForeign(err) && len(t.Marks) > 0 && !decodes(data):
-		t.broken, p.foreign = true, cmp.Or(p.foreign, replayError(p.cfg.Log, lsn, err))
+		t.broken = true
+		p.foreign = cmp.Or(p.foreign, replayError(p.cfg.Log, lsn, err))
 	case err != nil:
 		return replayError(p.cfg.Log, lsn, err)
 	case !t.broken:

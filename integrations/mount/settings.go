@@ -28,7 +28,8 @@ var defaultSettings = settings{MaxSize: DefaultMaxSize, KeepFor: DefaultKeepFor,
 
 func (s *settings) fields(c *codec) {
 	for _, v := range []*int64{&s.MaxSize, &s.CacheSize, (*int64)(&s.KeepFor), (*int64)(&s.Every)} {
-		if c.int(v); *v < 0 {
+		c.int(v)
+		if *v < 0 {
 			c.fail(errMalformed)
 		}
 	}

@@ -78,7 +78,8 @@ func (p *replayer) followUntilSilent(parent context.Context) error {
 			stop(errSilent)
 		}
 	}
-	if follower.Wait(); errors.Is(context.Cause(ctx), errSilent) {
+	follower.Wait()
+	if errors.Is(context.Cause(ctx), errSilent) {
 		return nil
 	}
 	return context.Cause(ctx)

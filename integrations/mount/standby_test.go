@@ -28,10 +28,13 @@ func TestStandby(t *testing.T) {
 	check(t, put(active.Path("cold"), noise(0, 1<<20)))
 	active.Checkpoint()
 	standbys := []*testbed.Mount{standby(t, c), standby(t, c)}
-	f, data, began := open(t, active.Path("bulk"), 0), noise(1, 1<<20), time.Now()
+	f := open(t, active.Path("bulk"), 0)
+	data := noise(1, 1<<20)
+	began := time.Now()
 	for range *bulk {
 		_, err := f.Write(data)
-		if check(t, err); !active.Status().Serving {
+		check(t, err)
+		if !active.Status().Serving {
 			t.Fatal("the lease has lapsed")
 		}
 	}

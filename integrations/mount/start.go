@@ -49,7 +49,8 @@ func (p *replayer) begin(ctx context.Context) (err error) {
 			defer p.mu.Unlock()
 			p.start, p.next = btrlog.LSN(p.from.LSN), btrlog.LSN(p.from.LSN+1)
 			if err = p.tree.restore(p.loaded, p.tree.Cache.reserve); err != nil {
-				p.damage, err = fmt.Errorf("loading the checkpoint of LSN %d: %w", p.from.Done, err), errStepBack
+				p.damage = fmt.Errorf("loading the checkpoint of LSN %d: %w", p.from.Done, err)
+				err = errStepBack
 			}
 			p.limitCache()
 			break
@@ -65,7 +66,8 @@ func (p *replayer) manifest(ctx context.Context, name manifestName) (*manifest, 
 	defer cancel()
 	m, err := p.objects.readManifest(ctx, name)
 	if err != nil && !isPassing(err) && !errors.Is(err, btrlog.ErrKey) {
-		p.damage, err = err, errStepBack
+		p.damage = err
+		err = errStepBack
 		p.warn("passing over a checkpoint that has expired or is damaged", p.damage)
 	}
 	return m, err
@@ -81,7 +83,8 @@ func markOf(lsn btrlog.LSN, data []byte) mark {
 
 func (p *replayer) hinted(ctx context.Context) (mark, error) {
 	x, err := p.objects.readIndex(ctx)
-	if p.floor = x.Floor; err != nil || x.Latest == 0 {
+	p.floor = x.Floor
+	if err != nil || x.Latest == 0 {
 		return mark{}, err
 	}
 	data, err := p.reader.Read(ctx, btrlog.LSN(x.Latest), nil)
@@ -166,16 +169,19 @@ func (p *replayer) admit(ctx context.Context, lsn btrlog.LSN, r *record) (err er
 		return fmt.Errorf("%w past the last readable checkpoint", btrlog.ErrTrimmed)
 	case r.kind != kindCheckpoint:
 	case uint64(lsn) == p.from.Done:
-		r.manifest, p.loaded = p.loaded, nil
+		r.manifest = p.loaded
+		p.loaded = nil
 	default:
 		if r.manifest, err = p.manifest(ctx, r.checkpoint.Manifest); errors.Is(err, errStepBack) {
-			*r, err = record{kind: kindLease}, nil
+			*r = record{kind: kindLease}
+			err = nil
 		} else if err == nil && slices.ContainsFunc(r.manifest.marks, func(m mark) bool {
 			return m.LSN == t.Base && m.Done == 0
 		}) {
 			// Its writer has passed over the checkpoint before, which must never decide what is
 			// dead.
-			p.ahead, err = uint64(lsn), errSkipAhead
+			p.ahead = uint64(lsn)
+			err = errSkipAhead
 		}
 	}
 	return err

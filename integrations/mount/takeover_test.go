@@ -60,7 +60,9 @@ func TestForceChecksBeforeItFences(t *testing.T) {
 	c, m := mounted(t)
 	check(t, errors.Join(put(m.Path("gone"), nil), os.Truncate(m.Path("gone"), 64<<20), os.Remove(m.Path("gone")),
 		put(m.Path("live"), noise(1, 1<<20))))
-	small, dir, epoch := testbed.Mountpoint(t), testbed.Mountpoint(t), m.Status().Epoch
+	small := testbed.Mountpoint(t)
+	dir := testbed.Mountpoint(t)
+	epoch := m.Status().Epoch
 	check(t, syscall.Mount("tmpfs", small, "tmpfs", 0, "size=32M"))
 	force := func(flags ...string) *testbed.Process {
 		return testbed.Start(t, c.Command(append([]string{"mount", "log", dir, "--force"}, flags...)...))

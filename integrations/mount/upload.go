@@ -42,7 +42,8 @@ func (t *tree) draft() *draft {
 				d.changed[ino] = append(d.changed[ino], i)
 			}
 		}
-		d.frames[ino], d.sizes[ino] = frames, f.Size
+		d.frames[ino] = frames
+		d.sizes[ino] = f.Size
 	}
 	return d
 }
@@ -59,13 +60,15 @@ type item struct {
 // that, one live frame could keep a whole chunk. Another log's chunks are left alone, because a pin
 // holds them anyway.
 func (d *draft) items(log uint64) (all []item) {
-	budget, sparse := int64(4*chunkBytes), make([]bool, 1+len(d.chunks))
+	budget := int64(4 * chunkBytes)
+	sparse := make([]bool, 1+len(d.chunks))
 	for _, changed := range d.changed {
 		budget += int64(len(changed)) * extentSize / 2
 	}
 	for i, live := range d.liveBytes() {
 		if k := d.chunks[i]; k.Owner == log && live < k.Size/2 && budget > 0 {
-			sparse[i+1], budget = true, budget-int64(live)
+			sparse[i+1] = true
+			budget -= int64(live)
 		}
 	}
 	for _, ino := range smallFirst(d.frames, func(frames []frameRef) int { return len(frames) }) {
@@ -99,7 +102,8 @@ type upload struct {
 func (u *upload) run(ctx context.Context) (name manifestName, err error) {
 	var random [8 + keyBytes]byte
 	_, _ = rand.Read(random[:]) // It never fails.
-	if u.next = (chunk{Owner: u.to.log, Cut: u.cut(), Nonce: binary.LittleEndian.Uint64(random[:])}); u.to.encrypted {
+	u.next = chunk{Owner: u.to.log, Cut: u.cut(), Nonce: binary.LittleEndian.Uint64(random[:])}
+	if u.to.encrypted {
 		u.next.Key = string(random[8:])
 	}
 	if err := u.storeChunks(ctx); err != nil {
@@ -139,7 +143,8 @@ func (u *upload) storeChunks(ctx context.Context) error {
 				}
 			}
 		})
-		if items = items[n:]; time.Since(told) > warnInterval {
+		items = items[n:]
+		if time.Since(told) > warnInterval {
 			told = time.Now()
 			u.from.logger.Info("writing a checkpoint", "stored_bytes", u.chunkTotal, "extents_left", len(items))
 		}
@@ -157,7 +162,8 @@ func (u *upload) read(items []item, plain []byte) (err error) {
 		it := &items[i]
 		s.mu.Lock()
 		if f := s.tree.Inodes[it.ino]; f != nil {
-			it.content, plain = plain[:it.length], plain[it.length:]
+			it.content = plain[:it.length]
+			plain = plain[it.length:]
 			wants, err = s.gather(wants, f, uint64(it.index)*extentSize, it.content)
 		}
 		s.mu.Unlock()
@@ -181,23 +187,29 @@ func (u *upload) read(items []item, plain []byte) (err error) {
 
 // pack encodes the next chunk, and enters it in the manifest.
 func (u *upload) pack(body []byte, items []item) []byte {
-	framer, calm, worked := u.next.framer(), u.calm(), 0
+	framer := u.next.framer()
+	calm := u.calm()
+	worked := 0
 	for _, it := range items {
 		if it.content == nil {
 			continue
 		}
 		var r frameRef
-		if used, start := usedLength(it.content), len(body); used > 0 {
+		used := usedLength(it.content)
+		start := len(body)
+		if used > 0 {
 			body = framer.append(body, it.content[:used])
 			r = frameRef{uint32(len(u.chunks) + 1), uint32(start), uint32(len(body) - start)}
 			worked += used
 		}
-		if u.frames[it.ino][it.index] = r; calm && worked >= extentSize/2 {
+		u.frames[it.ino][it.index] = r
+		if calm && worked >= extentSize/2 {
 			worked = 0
 			time.Sleep(restPerExtent)
 		}
 	}
-	u.next.Size, u.chunkTotal = uint64(len(body)), u.chunkTotal+int64(len(body))
+	u.next.Size = uint64(len(body))
+	u.chunkTotal += int64(len(body))
 	u.chunks = append(u.chunks, u.next)
 	u.next.Number++
 	return body

@@ -16,7 +16,10 @@ func TestRecipesRestoreALostHost(t *testing.T) {
 	recipe.Copied(t, recipe.Take(t, "docs/DATABASES.md", "pebblewal.Open("), "recipes_test.go")
 	recipe.Copied(t, recipe.Take(t, "integrations/pebble/README.md", "pebblewal.Open("), "recipes_test.go")
 	c := newCluster(t)
-	ctx, client, dir, backup := c.context(), c.client, "orders-db", "backup"
+	ctx := c.context()
+	client := c.client
+	dir := "orders-db"
+	backup := "backup"
 	_, err := client.Create(ctx, "orders", btrlog.LogOptions{})
 	check(t, err)
 	t.Chdir(t.TempDir())

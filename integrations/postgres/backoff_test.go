@@ -74,7 +74,8 @@ func TestReceiversBackOffIfTheStoreIsTheCause(t *testing.T) {
 	one := b.run(b.nodes.Client(), config).awaitState(StandingBy)
 	other := b.run(b.nodes.Client(), config).awaitState(StandingBy)
 	pgtest.Eventually(t, "all nodes to drop the latest catalog", func() bool {
-		catalog, dropped := b.snapshot().end.catalogAt, 0
+		catalog := b.snapshot().end.catalogAt
+		dropped := 0
 		for _, n := range b.nodes.Nodes {
 			for _, shard := range n.Status().Detail {
 				if len(shard.Logs) == 1 && btrlog.LSN(shard.Logs[0].DroppedThrough) >= catalog {
@@ -99,7 +100,8 @@ func TestReceiversBackOffIfTheStoreIsTheCause(t *testing.T) {
 }
 
 func TestBackoffGrowsAndIsForgotten(t *testing.T) {
-	b, now := backoff{confirmed: 7}, time.Unix(1e9, 0)
+	b := backoff{confirmed: 7}
+	now := time.Unix(1e9, 0)
 	for _, seconds := range []time.Duration{5, 10, 20, 30, 30} {
 		b.begin(now, afterReplacement, errReplaced)
 		if now = now.Add(seconds * time.Second); !b.holds(now.Add(-1), slotUse{}) || b.holds(now, slotUse{}) {
@@ -107,7 +109,8 @@ func TestBackoffGrowsAndIsForgotten(t *testing.T) {
 		}
 	}
 	now = now.Add(forgetAfter + 1)
-	if b.begin(now, afterReplacement, errReplaced); b.pause != afterReplacement.first {
+	b.begin(now, afterReplacement, errReplaced)
+	if b.pause != afterReplacement.first {
 		t.Errorf("after a quiet time, the backoff is %v", b.pause)
 	}
 	for slot, want := range map[slotUse]bool{{"", 7}: true, {"1", 8}: true, {"", 8}: false} {

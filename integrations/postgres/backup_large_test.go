@@ -67,7 +67,12 @@ func TestCompressedBackupResumesAndLeavesOldReadersAnIndexTheyKnow(t *testing.T)
 		return op == "put" && strings.Contains(key, "/pg/") && !strings.HasSuffix(key, ".json") &&
 			puts.Add(1) > limit.Load()
 	})
-	resumable := func(c *BackupConfig) { c.Compress, c.Resume, c.Jobs, c.Patience = true, true, 1, time.Millisecond }
+	resumable := func(c *BackupConfig) {
+		c.Compress = true
+		c.Resume = true
+		c.Jobs = 1
+		c.Patience = time.Millisecond
+	}
 	_, err := v.backupWith(resumable)
 	v.fails(err, btrlog.ErrUnavailable)
 	v.hasBackups(0)
@@ -117,7 +122,8 @@ func TestKilledBackupIsResumedAndCannotReturn(t *testing.T) {
 	var home string
 	v.check(v.snapshot().backupStore(0).update(v.ctx, func(x *backupIndex) error {
 		for id, lease := range x.Running {
-			home, lease.Stopped = lease.Home, true
+			home = lease.Home
+			lease.Stopped = true
 			x.Running[id] = lease
 		}
 		return nil
@@ -140,7 +146,10 @@ func TestBackupOfAStandbyKeepsItsOlderWAL(t *testing.T) {
 	v.write(3)
 	v.insert(1)
 	standby.CatchUp(v.db)
-	b := v.mustBackUp(func(c *BackupConfig) { c.Standby, c.DSN = true, pgtest.DSN(v.db.Port, standby.Port) })
+	b := v.mustBackUp(func(c *BackupConfig) {
+		c.Standby = true
+		c.DSN = pgtest.DSN(v.db.Port, standby.Port)
+	})
 	if !b.Standby || b.End-b.Start < 3<<20 {
 		t.Fatalf("%+v does not begin at an old restartpoint", b)
 	}
@@ -154,7 +163,10 @@ func TestBackupOfAStandbyKeepsItsOlderWAL(t *testing.T) {
 
 func TestIncrementalBackupsRestoreAndKeepTheirAncestors(t *testing.T) {
 	v := newVault(t, pgtest.Options{})
-	incremental := func(c *BackupConfig) { c.Incremental, c.Compress = true, true }
+	incremental := func(c *BackupConfig) {
+		c.Incremental = true
+		c.Compress = true
+	}
 	if v.snapshot().Identity().Major < minIncrementalMajor {
 		_, err := v.backupWith(incremental)
 		v.fails(err, ErrWrongServer)
@@ -205,7 +217,8 @@ func TestIncrementalBackupsRestoreAndKeepTheirAncestors(t *testing.T) {
 }
 
 func TestRetentionKeepsTheAncestorsOfKeptAndRunningBackups(t *testing.T) {
-	x, now := newBackupIndex(), time.Now()
+	x := newBackupIndex()
+	now := time.Now()
 	x.Backups = []Backup{{ID: "a"}, {ID: "b", Parent: "a"}, {ID: "c"}, {ID: "d", Parent: "c", Home: "h"}, {ID: "e"},
 		{ID: "f", Parent: "b"}}
 	x.Running["g"] = backupLease{Renewed: now, Parent: "e"}
@@ -254,7 +267,8 @@ func TestTrimStopsAtItsLimitAndAtBackups(t *testing.T) {
 		v.archived(lsn) // or a trim would wait for the flush age
 		return lsn
 	}
-	first, lsn := start(), restart()
+	first := start()
+	lsn := restart()
 	v.says(v.exits(1, "/", "pg", "trim", "--before", "FF/0"), "ends at")
 	v.exits(2, "/", "pg", "trim")
 	v.exits(0, "/", "pg", "trim", "--older-than", "1h")
@@ -293,7 +307,9 @@ func TestSealsAndBackupsOfVersion2AreStable(t *testing.T) {
 	if got, err := json.Marshal([]any{contents, lease}); string(got) != want {
 		t.Errorf("got %s, %v\nwant %s", got, err, want)
 	}
-	if part, key := contents.key(baseStream, 3, "ab"), contents.Backup.contentsKey(); key != "h/b.json" ||
+	part := contents.key(baseStream, 3, "ab")
+	key := contents.Backup.contentsKey()
+	if key != "h/b.json" ||
 		part != fmt.Sprintf("h/%x", sha256.Sum256([]byte("szstdab"))) {
 		t.Errorf("a part has the key %s, and the contents have %s", part, key)
 	}

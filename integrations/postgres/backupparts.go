@@ -62,13 +62,16 @@ func (b backupStore) download(
 	var wg sync.WaitGroup
 	ctx, fail := context.WithCancelCause(ctx)
 	defer fail(nil)
-	buffers, turn := make(chan []byte, jobs), make(chan struct{})
+	buffers := make(chan []byte, jobs)
+	turn := make(chan struct{})
 	for range jobs {
 		buffers <- nil
 	}
 	close(turn)
 	for i := 0; i < len(stream.Parts) && ctx.Err() == nil; i++ {
-		buffer, mine, next := <-buffers, turn, make(chan struct{})
+		buffer := <-buffers
+		mine := turn
+		next := make(chan struct{})
 		turn = next
 		wg.Go(func() {
 			key := c.key(stream.Name, i, stream.Parts[i])
@@ -82,7 +85,8 @@ func (b backupStore) download(
 			if err == nil && checksum(part) != stream.Parts[i] {
 				err = b.damaged(key)
 			}
-			if <-mine; err == nil && ctx.Err() == nil {
+			<-mine
+			if err == nil && ctx.Err() == nil {
 				_, err = w.Write(part)
 			}
 			if err != nil {
@@ -193,11 +197,14 @@ func (u *uploader) write(ctx context.Context, data []byte) {
 			u.part = <-u.free
 			u.part.plain = slices.Grow(u.part.plain[:0], partBytes)
 		}
-		n, cut := min(len(data), partBytes-len(u.part.plain)), false
+		n := min(len(data), partBytes-len(u.part.plain))
+		cut := false
 		if u.cutter != nil {
 			n, cut = u.cutter.take(data[:n])
 		}
-		if u.part.plain, data = append(u.part.plain, data[:n]...), data[n:]; cut || len(u.part.plain) == partBytes {
+		u.part.plain = append(u.part.plain, data[:n]...)
+		data = data[n:]
+		if cut || len(u.part.plain) == partBytes {
 			u.flush(ctx)
 		}
 	}
@@ -209,10 +216,12 @@ func (u *uploader) flush(ctx context.Context) {
 	}
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	part, stream := u.part, len(u.contents.Streams)-1
+	part := u.part
+	stream := len(u.contents.Streams) - 1
 	parts := &u.contents.Streams[stream].Parts
 	index := len(*parts)
-	u.part, *parts = nil, append(*parts, "")
+	u.part = nil
+	*parts = append(*parts, "")
 	u.uploads.Go(func() {
 		if err := u.upload(ctx, stream, index, part); err != nil {
 			u.fail(err)
@@ -222,13 +231,15 @@ func (u *uploader) flush(ctx context.Context) {
 }
 
 func (u *uploader) upload(ctx context.Context, stream, index int, part *partBuffer) error {
-	body, sum := part.plain, checksum(part.plain)
+	body := part.plain
+	sum := checksum(part.plain)
 	u.mu.Lock()
 	u.contents.Streams[stream].Parts[index] = sum
 	key := u.contents.key(u.contents.Streams[stream].Name, index, sum)
 	size, exists := u.earlier[key]
 	twice := u.used[key]
-	if u.used[key] = true; exists {
+	u.used[key] = true
+	if exists {
 		u.reused += int64(len(body))
 	}
 	u.mu.Unlock()
@@ -241,7 +252,8 @@ func (u *uploader) upload(ctx context.Context, stream, index int, part *partBuff
 			part.compressed = u.encoder.EncodeAll(body, part.compressed[:0])
 			body = part.compressed
 		}
-		size, err = int64(len(body)), u.store.put(ctx, key, body)
+		size = int64(len(body))
+		err = u.store.put(ctx, key, body)
 	}
 	u.mu.Lock()
 	defer u.mu.Unlock()
@@ -275,6 +287,8 @@ func (t *tarCutter) take(data []byte) (n int, cut bool) {
 	}
 	// Only a file of 8 GiB has a size that is not octal, and PostgreSQL's have at most 1 GiB.
 	size, _ := strconv.ParseInt(strings.Trim(string(t.header[124:136]), " \x00"), 8, 64)
-	t.filled, t.body, t.large = 0, (size+511)&^511, size >= ownPartsBytes
+	t.filled = 0
+	t.body = (size + 511) &^ 511
+	t.large = size >= ownPartsBytes
 	return n, t.large
 }

@@ -89,7 +89,8 @@ type logState struct {
 func (d *delay) explain(ctx context.Context, view *serverView, name string, log logState) Finding {
 	f := Finding{Severity: Problem, Check: "commits"}
 	names, _ := view.syncNames() // Doctor reports a value that it cannot parse.
-	effect, count := commitsBlocked, ""
+	effect := commitsBlocked
+	count := ""
 	if d.waiting > 0 {
 		count = fmt.Sprintf(" (%d waiting)", d.waiting)
 	} else if !names.needs(name) {
@@ -101,7 +102,8 @@ func (d *delay) explain(ctx context.Context, view *serverView, name string, log 
 	case d.last.Confirmed >= d.first.Flushed:
 		cause, f.Fix = d.blameOthers(names)
 	case d.last.Confirmed > d.first.Confirmed:
-		f.Severity, effect = Warning, "the log is slow"
+		f.Severity = Warning
+		effect = "the log is slow"
 		cause = "WAL has waited for the receiver, which makes progress but is " + behind + " behind"
 		f.Fix = "watch it with 'btrlog pg status', and the nodes with 'btrlog top'"
 	default:

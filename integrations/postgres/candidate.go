@@ -71,7 +71,8 @@ func (m *member) checkHistory(ctx context.Context, s *Snapshot) error {
 // lastRecordEnd returns the end of the log's last complete record, or from if there is none after
 // it. A record must start at from.
 func (s *Snapshot) lastRecordEnd(ctx context.Context, from LSN) (LSN, error) {
-	last, end := s.end.last(), from
+	last := s.end.last()
+	end := from
 	if from >= last.End {
 		return from, nil
 	}
@@ -180,7 +181,8 @@ func (c *candidate) catchUp(
 	ctx context.Context, s *Snapshot, patience time.Duration, progress func(done, total int64),
 ) error {
 	// Each byte counts twice, once when it is written and once when it is replayed.
-	from, missing := c.replayed, int64(max(s.end.last().End, c.replayed)-c.replayed)
+	from := c.replayed
+	missing := int64(max(s.end.last().End, c.replayed) - c.replayed)
 	if err := c.supply(ctx, s, func(at LSN) { progress(int64(at-from), 2*missing) }); err != nil {
 		return err
 	}
@@ -189,7 +191,9 @@ func (c *candidate) catchUp(
 	if err != nil {
 		return err
 	}
-	advanced, woken, pause := time.Now(), time.Now(), retryAfter
+	advanced := time.Now()
+	woken := time.Now()
+	pause := retryAfter
 	for before := from; c.replayed < goal; before = c.replayed {
 		if !sleep(ctx, retryAfter/2) {
 			return ctx.Err()
@@ -199,7 +203,9 @@ func (c *candidate) catchUp(
 		}
 		switch {
 		case c.replayed > before:
-			advanced, woken, pause = time.Now(), time.Now(), retryAfter
+			advanced = time.Now()
+			woken = time.Now()
+			pause = retryAfter
 			progress(missing+int64(min(c.replayed, goal)-from), 2*missing)
 		case time.Since(advanced) > patience:
 			return fmt.Errorf("the standby has stood at %v for %v, but must reach %v; "+
@@ -212,7 +218,8 @@ func (c *candidate) catchUp(
 				}
 			}
 			c.dir.Wake()
-			woken, pause = time.Now(), min(2*pause, maxPause)
+			woken = time.Now()
+			pause = min(2*pause, maxPause)
 		}
 	}
 	// The server may have preferred WAL of its own, past the end of an old timeline.
@@ -224,7 +231,8 @@ func (c *candidate) catchUp(
 
 // supply writes the log's history files, and its WAL from the candidate's position on.
 func (c *candidate) supply(ctx context.Context, s *Snapshot, written func(LSN)) error {
-	id, last := s.Identity(), s.end.last()
+	id := s.Identity()
+	last := s.end.last()
 	lineage, err := s.Lineage(last.Timeline)
 	if err != nil {
 		return err

@@ -22,7 +22,10 @@ func TestProgramsOnAStore(t *testing.T) {
 		return cmd
 	}
 	nodes.Configure = func(_ int, n *process.Node) { // a directory must belong to the server's user
-		n.Prepare = func(cmd *exec.Cmd) { cmd.Dir, cmd.SysProcAttr = "/", command().SysProcAttr }
+		n.Prepare = func(cmd *exec.Cmd) {
+			cmd.Dir = "/"
+			cmd.SysProcAttr = command().SysProcAttr
+		}
 	}
 	nodes.MustStart(t, 3)
 	run := func(args ...string) {

@@ -29,7 +29,8 @@ func writeCertificate(t *testing.T, dir, name string) (certificate, key string) 
 	pgtest.Check(t, err)
 	secret, err := x509.MarshalPKCS8PrivateKey(private)
 	pgtest.Check(t, err)
-	certificate, key = filepath.Join(dir, "server.crt"), filepath.Join(dir, "server.key")
+	certificate = filepath.Join(dir, "server.crt")
+	key = filepath.Join(dir, "server.key")
 	for path, block := range map[string]*pem.Block{
 		certificate: {Type: "CERTIFICATE", Bytes: der}, key: {Type: "PRIVATE KEY", Bytes: secret},
 	} {
@@ -73,7 +74,8 @@ func TestDSNsWorkAsInPsql(t *testing.T) {
 		c, err := connectPrimary(pgtest.Context(t), dsn, modeSQL)
 		if err == nil {
 			row, err := c.queryRow(t.Context(), 1, "SHOW idle_session_timeout")
-			if c.close(); err != nil || row[0] != "0" {
+			c.close()
+			if err != nil || row[0] != "0" {
 				t.Errorf("%s: the idle timeout is %q, %v", dsn, row, err)
 			}
 		}

@@ -61,7 +61,8 @@ func (e *examiner) checkFreshness(f Freshness) {
 	} else {
 		e.add(Note, "backup_age", "the last backup is %v old", age.Round(time.Second))
 	}
-	latest, age := f.Verifications.Latest, f.age(f.Verifications.Passed.Time)
+	latest := f.Verifications.Latest
+	age := f.age(f.Verifications.Passed.Time)
 	switch {
 	case latest.Failed != "":
 		e.add(Problem, "verification", "the verification at %s failed in its step %q",

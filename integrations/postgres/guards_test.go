@@ -18,9 +18,12 @@ func TestWALGetKeepsALongerCopy(t *testing.T) {
 	v.unfollow()
 	v.db.SQL("SET synchronous_commit = local", "INSERT INTO t VALUES (2)")
 	v.db.Kill()
-	name, dir := v.snapshot().Identity().SegmentName(1, end), pgtest.TempDir(t)
-	own, padded := v.read(v.db.Dir, "pg_wal", name), v.walGet(dir, name)
-	shorter, recycled := own[:100]+strings.Repeat("\x00", len(own)-100), strings.Repeat("x", len(own))
+	name := v.snapshot().Identity().SegmentName(1, end)
+	dir := pgtest.TempDir(t)
+	own := v.read(v.db.Dir, "pg_wal", name)
+	padded := v.walGet(dir, name)
+	shorter := own[:100] + strings.Repeat("\x00", len(own)-100)
+	recycled := strings.Repeat("x", len(own))
 	for i, c := range [][2]string{{own, own}, {shorter, padded}, {recycled, padded}, {own[:100], padded}} {
 		v.check(os.WriteFile(filepath.Join(dir, name), []byte(c[0]), 0o644))
 		if v.walGet(dir, name) != c[1] {
@@ -34,7 +37,8 @@ func TestWALGetKeepsALongerCopy(t *testing.T) {
 func TestCopyNeverWritesIntoALiveTablespace(t *testing.T) {
 	v := newVault(t, pgtest.Options{})
 	v.backup()
-	plain, space := v.plainBackup(), pgtest.TempDir(t)
+	plain := v.plainBackup()
+	space := pgtest.TempDir(t)
 	v.insert(1)
 	before := v.db.SQL("SELECT now()")
 	v.write(2) // The prefetcher reads the next segment.
@@ -66,11 +70,13 @@ func TestCopyNeverWritesIntoALiveTablespace(t *testing.T) {
 
 func TestTablespaceRecordAcrossTwoSegments(t *testing.T) {
 	t.Parallel()
-	db, space := pgtest.StartDB(t, pgtest.Options{Settings: []string{"wal_keep_size = 1GB"}}), pgtest.TempDir(t)
+	db := pgtest.StartDB(t, pgtest.Options{Settings: []string{"wal_keep_size = 1GB"}})
+	space := pgtest.TempDir(t)
 	top := space
 	space = filepath.Join(top, strings.Repeat("a", 250), strings.Repeat("b", 250), strings.Repeat("c", 250))
 	pgtest.Check(t, errors.Join(os.MkdirAll(space, 0o700), pgtest.Chown(top)))
-	create, id := "CREATE TABLESPACE s LOCATION '"+space+"'", Identity{SegmentBytes: 1 << 20, PageBytes: 8 << 10}
+	create := "CREATE TABLESPACE s LOCATION '" + space + "'"
+	id := Identity{SegmentBytes: 1 << 20, PageBytes: 8 << 10}
 	db.SQL(create, "DROP TABLESPACE s", "SELECT pg_switch_wal()") // Later changes log no whole pages.
 	for attempt := 0; ; attempt++ {
 		end, err := ParseLSN(db.SQL(`DO $$ DECLARE room int; BEGIN LOOP
@@ -79,7 +85,8 @@ func TestTablespaceRecordAcrossTwoSegments(t *testing.T) {
 			PERFORM pg_logical_emit_message(false, '', repeat('x', greatest(room / 2 - 1000, 0)));
 		END LOOP; END $$`, create, "DROP TABLESPACE s", "SELECT pg_current_wal_flush_lsn()"))
 		pgtest.Check(t, err)
-		name, wal := id.SegmentName(1, end), db.Dir+"/pg_wal"
+		name := id.SegmentName(1, end)
+		wal := db.Dir + "/pg_wal"
 		created, err := tablespacesIn(name, filepath.Join(wal, name), wal)
 		pgtest.Check(t, err)
 		if len(created) > 0 && created[0].location == space && created[0].at < id.SegmentStart(end) {
@@ -121,7 +128,8 @@ func TestRestoreToBeforeDropDatabase(t *testing.T) {
 func TestRestoreSkipsARefusedTimeline(t *testing.T) {
 	v := newVault(t, pgtest.Options{Settings: []string{"wal_log_hints = on"}})
 	v.backup()
-	plain, refused := v.plainBackup(), v.db.Standby()
+	plain := v.plainBackup()
+	refused := v.db.Standby()
 	refused.Stop()
 	early := v.db.SQL("SELECT now()")
 	v.insert(1)
@@ -155,7 +163,8 @@ func TestWALGetKeepsAContradictingHistory(t *testing.T) {
 	v.fork(v.db.Standby())
 	v.insert(1)
 	const name = "00000002.history"
-	dir, theirs := pgtest.TempDir(t), v.read(v.db.Dir, "pg_wal", name)
+	dir := pgtest.TempDir(t)
+	theirs := v.read(v.db.Dir, "pg_wal", name)
 	for _, own := range []string{theirs, placeholderHistory} {
 		v.check(os.WriteFile(filepath.Join(dir, name), []byte(own), 0o644))
 		v.says(v.walGet(dir, name), theirs)

@@ -43,7 +43,8 @@ func (x *backupIndex) parentFor(server Lineage, flushed LSN) (parent Backup) {
 func (x *backupIndex) ancestors(parent string) (chain []Backup) {
 	for _, b := range slices.Backward(x.Backups) { // A parent was complete before its child.
 		if b.ID == parent {
-			chain, parent = append(chain, b), b.Parent
+			chain = append(chain, b)
+			parent = b.Parent
 		}
 	}
 	slices.Reverse(chain)
@@ -85,7 +86,8 @@ func patchIn(root *os.Root, name string, blockBytes int64, r io.Reader) (err err
 	if err := binary.Read(r, binary.NativeEndian, numbers); err != nil {
 		return err
 	}
-	if size := int64(binary.Size(header) + 4*len(numbers)); len(numbers) > 0 {
+	size := int64(binary.Size(header) + 4*len(numbers))
+	if len(numbers) > 0 {
 		if _, err := io.CopyN(io.Discard, r, (blockBytes-size%blockBytes)%blockBytes); err != nil {
 			return err
 		}

@@ -65,7 +65,8 @@ func Promote(ctx context.Context, client *btrlog.Client, config PromoteConfig) (
 	if err := cmp.Or(err, config.Check()); err != nil {
 		return Promotion{}, err
 	}
-	config.Source, config.Logger = config.withDefaults(), cmp.Or(config.Logger, slog.Default())
+	config.Source = config.withDefaults()
+	config.Logger = cmp.Or(config.Logger, slog.Default())
 	if config.Progress == nil {
 		config.Progress = func(int64, int64) {}
 	}
@@ -125,7 +126,8 @@ func (p *promoter) run(ctx context.Context, s *Snapshot) (result Promotion, err 
 			return Promotion{}, err
 		}
 	}
-	result.Seal, result.From = s.end.Seal, c.replayed
+	result.Seal = s.end.Seal
+	result.From = c.replayed
 	err = c.catchUp(ctx, s, cmp.Or(p.Patience, DefaultPatience), p.Progress)
 	if err == nil {
 		err = c.reserve(s, result.Seal.Next)

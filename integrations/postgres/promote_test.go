@@ -81,11 +81,13 @@ func TestPromotedStandbyHasEveryCommitOfALivingPrimary(t *testing.T) {
 		r.awaitProblem("sealed")
 	}
 	record, err := b.snapshot().reader.Read(b.ctx(), b.snapshot().tail, nil)
-	if b.check(err); !isKind(record, kindSeal) {
+	b.check(err)
+	if !isKind(record, kindSeal) {
 		t.Fatalf("the last record begins with %q, which a receiver without seals would accept", record[:prefixBytes])
 	}
 	findings, err := Doctor(b.ctx(), b.client, Source{DSN: pgtest.DSN(b.db.Port, standby.Port), Log: testbedLog})
-	if b.check(err); !strings.HasPrefix(findingsText(findings), "problem seal: commits are blocked") {
+	b.check(err)
+	if !strings.HasPrefix(findingsText(findings), "problem seal: commits are blocked") {
 		t.Errorf("doctor finds:\n%s", findingsText(findings))
 	}
 
@@ -161,7 +163,9 @@ func TestOnlyOneCandidateWinsAndCanBeReplaced(t *testing.T) {
 	if errs[0] != nil || !errors.Is(errs[1], ErrSealed) {
 		t.Fatalf("the candidates got %v", errs)
 	}
-	winner, other, first := standbys[0], standbys[1], b.snapshot().end.Seal
+	winner := standbys[0]
+	other := standbys[1]
+	first := b.snapshot().end.Seal
 	b.refusesPromotion(other, ErrSealed, "--replace "+first.Candidate, replacing("somebody else"),
 		func(c *PromoteConfig) { c.ReplaceAfter = time.Hour })
 
@@ -246,7 +250,8 @@ func TestPromoteRefusesAStandbyOfAnotherHistory(t *testing.T) {
 	t.Parallel()
 	b := newTestbed(t)
 	b.db.Stop()
-	twin, follower := b.db.Clone().Start(), b.db.Clone()
+	twin := b.db.Clone().Start()
+	follower := b.db.Clone()
 	b.db.Start()
 	rogue := b.candidate(b.db.Port)
 	b.detach(rogue)

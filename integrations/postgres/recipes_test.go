@@ -184,7 +184,8 @@ func TestRecipeToPromoteAStandby(t *testing.T) {
 			v := newVault(t, pgtest.Options{})
 			standby := v.db.Standby()
 			v.insert(1)
-			if standby.CatchUp(v.db); ahead == "log" {
+			standby.CatchUp(v.db)
+			if ahead == "log" {
 				standby.Set("primary_conninfo", "")
 				standby.Await("SELECT count(*) FROM pg_stat_wal_receiver", "0")
 				v.insert(2)

@@ -122,7 +122,8 @@ func TestRestoredStandbyCrossesSeveralTimelinesInOneSegment(t *testing.T) {
 func TestRestoreNamesDebiansWayToStart(t *testing.T) {
 	v := newVault(t, pgtest.Options{})
 	v.backup()
-	root, db := pgtest.TempDir(t), pgtest.BlankDB(t)
+	root := pgtest.TempDir(t)
+	db := pgtest.BlankDB(t)
 	conf := filepath.Join(root, fmt.Sprint(v.snapshot().Identity().Major), "shop")
 	v.check(os.MkdirAll(conf, 0o755))
 	v.check(os.WriteFile(filepath.Join(conf, "postgresql.conf"), []byte("data_directory = '"+db.Dir+"'\t# x\n"), 0o644))

@@ -64,14 +64,16 @@ func (j *restoreJob) originalDirs(files []string) (dirs []string) {
 	for _, name := range files {
 		text, _ := j.roots[0].ReadFile(name) // movePaths reports a failure.
 		for _, m := range pathSettings.FindAllStringSubmatch(string(text), -1) {
-			setting, path := strings.ToLower(m[1]), m[2]
+			setting := strings.ToLower(m[1])
+			path := m[2]
 			switch dir := filepath.Dir(path); {
 			case setting == "data_directory":
 				add(path)
 			case pathExists(filepath.Join(dir, controlFile)):
 				add(dir)
 			case j.contents.DataDir == "" && !pathExists(path) && slices.Contains(files, filepath.Base(path)):
-				if add(dir); j.Notify != nil {
+				add(dir)
+				if j.Notify != nil {
 					j.Notify(fmt.Sprintf("%s was %s, which does not exist here, so it now names the backup's file; "+
 						"check that file", setting, path))
 				}

@@ -18,7 +18,8 @@ const copyBufferBytes = 1 << 20
 
 // Write counts the progress.
 func (j *restoreJob) Write(data []byte) (int, error) {
-	if j.done += int64(len(data)); j.Progress != nil {
+	j.done += int64(len(data))
+	if j.Progress != nil {
 		j.Progress(j.done, j.total)
 	}
 	return len(data), nil
@@ -33,9 +34,11 @@ func (j *restoreJob) unpackAll(ctx context.Context, places []*os.Root) error {
 		if err != nil {
 			return fmt.Errorf("its ancestor %s: %w", ancestor.ID, err)
 		}
-		layers, j.total = append(layers, contents), j.total+ancestor.Bytes
+		layers = append(layers, contents)
+		j.total += ancestor.Bytes
 	}
-	layers, j.total = append(layers, &j.contents), j.total+j.plan.Backup.Bytes
+	layers = append(layers, &j.contents)
+	j.total += j.plan.Backup.Bytes
 	for i, stream := range j.contents.Streams {
 		if stream.Name == manifestStream && len(layers) > 1 {
 			continue // It describes the incremental files, and not their result.
@@ -59,7 +62,8 @@ func (j *restoreJob) unpack(ctx context.Context, layer *backupContents, stream b
 		return j.store.download(ctx, layer, stream, max(1, cmp.Or(j.Jobs, DefaultJobs)), w)
 	}
 	return piped(ctx, download, func(r io.Reader) error {
-		if r = io.TeeReader(r, j); stream.Name == manifestStream {
+		r = io.TeeReader(r, j)
+		if stream.Name == manifestStream {
 			return createIn(t.root, manifestStream, r)
 		}
 		return t.untar(r, layer.Backup.Parent != "")

@@ -42,7 +42,8 @@ func (s *Snapshot) Seal() (Seal, bool) { return s.end.Seal, s.end.Seal != Seal{}
 // checkSeal refuses a primary that a seal has excluded. An operator may still accept a replaced
 // candidate, but never the sealed timeline.
 func (r *resumption) checkSeal() error {
-	seal, timeline := r.log.end.Seal, r.server.timeline
+	seal := r.log.end.Seal
+	timeline := r.server.timeline
 	switch {
 	case timeline >= seal.Next, timeline > seal.Timeline && timeline == r.config.AcceptTimeline:
 		return nil

@@ -305,13 +305,15 @@ func (s *session) sendRow(pairs ...any) {
 		field := pgproto3.FieldDescription{Name: fmt.Append(nil, pair[0]), DataTypeOID: textOID, DataTypeSize: -1,
 			TypeModifier: -1}
 		if _, isNumber := pair[1].(Timeline); isNumber {
-			field.DataTypeOID, field.DataTypeSize = bigintOID, 8
+			field.DataTypeOID = bigintOID
+			field.DataTypeSize = 8
 		}
 		var value []byte
 		if pair[1] != nil {
 			value = fmt.Append([]byte{}, pair[1])
 		}
-		description.Fields, row.Values = append(description.Fields, field), append(row.Values, value)
+		description.Fields = append(description.Fields, field)
+		row.Values = append(row.Values, value)
 	}
 	s.Send(&description)
 	s.Send(&row)

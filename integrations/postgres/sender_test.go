@@ -19,7 +19,9 @@ import (
 // serve runs a Sender on a port until stop is called.
 func (b *testbed) serve(port int, config SenderConfig) (stop func()) {
 	b.Helper()
-	config.Log, config.Insecure, config.Logger = testbedLog, config.UsersFile == "", pgtest.Logger(b, slog.LevelInfo)
+	config.Log = testbedLog
+	config.Insecure = config.UsersFile == ""
+	config.Logger = pgtest.Logger(b, slog.LevelInfo)
 	sender, err := NewSender(config)
 	b.check(err)
 	listener, err := net.Listen("tcp", fmt.Sprint("127.0.0.1:", port))
@@ -77,7 +79,8 @@ func TestSenderServesThePrimarysBytesAcrossTimelinesAndARestart(t *testing.T) {
 		primary.Kill()
 		b.mustPromote(next)
 		next.Promote()
-		if primary = next; next == second {
+		primary = next
+		if next == second {
 			stop()
 			b.commit(primary)
 			b.serve(port, SenderConfig{})

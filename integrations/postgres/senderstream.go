@@ -86,7 +86,8 @@ const walHeaderBytes = 5 + 1 + 3*8
 
 func (o *outflow) run(ctx context.Context) error {
 	o.message = make([]byte, walHeaderBytes, 16<<10)
-	if o.Send(&pgproto3.CopyBothResponse{}); o.Flush() != nil {
+	o.Send(&pgproto3.CopyBothResponse{})
+	if o.Flush() != nil {
 		return io.EOF
 	}
 	ctx, stop := context.WithCancelCause(ctx)
@@ -125,7 +126,8 @@ func (o *outflow) run(ctx context.Context) error {
 		_ = o.Socket.Close() // This ends listen.
 	}
 	o.sending.Unlock()
-	if background.Wait(); err == nil && !errors.Is(heard, errClientDone) {
+	background.Wait()
+	if err == nil && !errors.Is(heard, errClientDone) {
 		return heard
 	}
 	return err
@@ -218,7 +220,8 @@ func (o *outflow) follow(ctx context.Context) error {
 // Write adds a chunk's WAL to the next message. A message thus ends where one of the primary's did.
 func (o *outflow) Write(wal []byte) (int, error) {
 	o.sending.Lock()
-	o.message, o.sent = append(o.message, wal...), o.sent+LSN(len(wal))
+	o.message = append(o.message, wal...)
+	o.sent += LSN(len(wal))
 	full := len(o.message) >= batchBytes
 	o.sending.Unlock()
 	if full {
@@ -231,7 +234,8 @@ func (o *outflow) flush() error {
 	o.sending.Lock()
 	defer o.sending.Unlock()
 	b := o.message
-	if o.message = b[:walHeaderBytes]; len(b) == walHeaderBytes {
+	o.message = b[:walHeaderBytes]
+	if len(b) == walHeaderBytes {
 		return nil
 	}
 	b[5] = 'w'

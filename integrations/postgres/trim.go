@@ -74,7 +74,8 @@ func (s *Snapshot) sentAfter(ctx context.Context, t time.Time) (LSN, error) {
 		case err != nil:
 			return 0, err
 		default:
-			found, high = c.start, middle
+			found = c.start
+			high = middle
 		}
 	}
 	return found, nil
@@ -83,7 +84,8 @@ func (s *Snapshot) sentAfter(ctx context.Context, t time.Time) (LSN, error) {
 // firstPosition returns where the given extents begin to hold the segment of an LSN, or later WAL.
 // It is at most the position of the log's last byte.
 func (s *Snapshot) firstPosition(extents []extent, lsn LSN) btrlog.Position {
-	first, from := s.end.endPosition()-1, s.Identity().SegmentStart(lsn)
+	first := s.end.endPosition() - 1
+	from := s.Identity().SegmentStart(lsn)
 	for _, e := range extents {
 		if e.End > from {
 			first = min(first, e.position(max(from, e.Start)))

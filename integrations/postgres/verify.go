@@ -129,7 +129,9 @@ func (v *verifier) run(ctx context.Context) error {
 		return err
 	}
 	plan.WAL.Until = plan.End // A busy primary could keep the replay going for ever.
-	v.result.Backup, v.result.Timeline, v.result.End = plan.Backup.ID, plan.Timeline, plan.End
+	v.result.Backup = plan.Backup.ID
+	v.result.Timeline = plan.Timeline
+	v.result.End = plan.End
 	v.begin(StepRestore)
 	if err := v.restore(ctx, plan); err != nil {
 		return err
@@ -163,8 +165,11 @@ func (v *verifier) restore(ctx context.Context, plan RestorePlan) (err error) {
 	c := RestoreConfig{Dir: filepath.Join(v.home, "data"), Owner: v.Owner, Jobs: v.Jobs, Patience: v.Patience,
 		Tablespaces: map[string]string{}, Settings: maps.Clone(isolation),
 		Progress: func(done, total int64) { v.Progress(StepRestore, done, total) }}
-	hba, ident := filepath.Join(v.socket, "pg_hba.conf"), filepath.Join(v.socket, "pg_ident.conf")
-	c.Settings["unix_socket_directories"], c.Settings["hba_file"], c.Settings["ident_file"] = v.socket, hba, ident
+	hba := filepath.Join(v.socket, "pg_hba.conf")
+	ident := filepath.Join(v.socket, "pg_ident.conf")
+	c.Settings["unix_socket_directories"] = v.socket
+	c.Settings["hba_file"] = hba
+	c.Settings["ident_file"] = ident
 	maps.Copy(c.Settings, v.Settings)
 	if c.Command, err = v.Command(plan.WAL); err != nil {
 		return err
@@ -250,7 +255,8 @@ func (s *Snapshot) Verifications(ctx context.Context) (v Verifications, err erro
 // recordVerification needs no condition: if two verifications end together, either may stand.
 func (s *Snapshot) recordVerification(ctx context.Context, result Verification) error {
 	v, err := s.Verifications(ctx)
-	if v.Latest = result; result.Failed == "" {
+	v.Latest = result
+	if result.Failed == "" {
 		v.Passed = result
 	}
 	if err == nil || errors.Is(err, objstore.ErrDamaged) {

@@ -80,7 +80,8 @@ func (c *copyWalk) window(ctx context.Context, from, to protocol.LSN) (protocol.
 		}
 	}
 	s := newScan(ctx, c.Reader, from, to, c.wm)
-	s.given, s.ended = pieces, true
+	s.given = pieces
+	s.ended = true
 	defer s.stop()
 	go s.plan()
 	for j := range s.jobs {
@@ -97,7 +98,8 @@ func (c *copyWalk) window(ctx context.Context, from, to protocol.LSN) (protocol.
 }
 
 func (c *copyWalk) job(ctx context.Context, j *job) error {
-	if <-j.done; j.err == nil {
+	<-j.done
+	if j.err == nil {
 		return c.unit(ctx, &j.unit, *j.buf)
 	}
 	if j.buf == nil || !Lost(j.err) {
@@ -120,7 +122,8 @@ func (c *copyWalk) job(ctx context.Context, j *job) error {
 func (c *copyWalk) unit(ctx context.Context, u *unit, b []byte) error {
 	defer timelimit.Pause(ctx)() // waiting for the consumer does not count
 	proven, _ := u.o.provenEnd()
-	name, more := c.a.nameOf(u.o), true
+	name := c.a.nameOf(u.o)
+	more := true
 	err := u.records(b, func(rec Record) bool {
 		if rec.LSN <= proven || rec.LSN >= c.wm.History.Floor() {
 			more = c.yield(Copy{rec, name, rec.LSN <= proven}, nil)

@@ -11,12 +11,14 @@ import (
 // copiesOf counts the distinct LSNs of each label. It calls during at the first copy.
 func copiesOf(t *testing.T, a *Archive, wm Watermark, during func()) map[protocol.Epoch]int {
 	t.Helper()
-	counts, seen := map[protocol.Epoch]int{}, map[[2]uint64]bool{}
+	counts := map[protocol.Epoch]int{}
+	seen := map[[2]uint64]bool{}
 	for c, err := range a.Reader(plan(1, 1, 1, 1, 1, 0).Log).Copies(t.Context(), 1, 10_000, wm) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if checkRecord(t, c.Record, c.Label, c.LSN); len(seen) == 0 {
+		checkRecord(t, c.Record, c.Label, c.LSN)
+		if len(seen) == 0 {
 			during()
 		}
 		if id := [2]uint64{uint64(c.Label), uint64(c.LSN)}; !seen[id] {
@@ -59,7 +61,8 @@ func TestCopiesGoOnBehindDamage(t *testing.T) {
 	if _, err := a.store.Put(t.Context(), key, body, info.Metadata, objstore.Always()); err != nil {
 		t.Fatal(err)
 	}
-	readable, r := 0, a.Reader(p.Log)
+	readable := 0
+	r := a.Reader(p.Log)
 	for lsn := range p.Last {
 		if _, err := r.Read(t.Context(), lsn+1, Watermark{}, nil); err == nil {
 			readable++

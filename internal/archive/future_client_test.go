@@ -27,9 +27,12 @@ func TestFuturePackIsNoLossToAClient(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()
 	c := cluster.NewPlain(t, func(cfg *node.Config) {
-		cfg.Shards, cfg.FlushGrace, cfg.IdleRelease = 1, 20*time.Millisecond, 20*time.Millisecond
+		cfg.Shards = 1
+		cfg.FlushGrace = 20 * time.Millisecond
+		cfg.IdleRelease = 20 * time.Millisecond
 	}, "n1")
-	store, client := c.Store, c.Client()
+	store := c.Store
+	client := c.Client()
 	c.Create(client, "log", btrlog.LogOptions{Replicas: 1, WriteQuorum: 1})
 	w := c.Writer(client, "log")
 	_, err := w.Append(ctx, []byte("record"))

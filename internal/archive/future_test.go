@@ -16,9 +16,11 @@ func fromTheFuture(t *testing.T, s objstore.Store, key string, moved bool) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	tail, version := b[len(b)-tailBytes:], 36
+	tail := b[len(b)-tailBytes:]
+	version := 36
 	if string(b[len(b)-len(packTailMagic):]) == packTailMagic {
-		tail, version = b[len(b)-packTailBytes:], 44
+		tail = b[len(b)-packTailBytes:]
+		version = 44
 	}
 	binary.LittleEndian.PutUint16(b[8:], 100)
 	binary.LittleEndian.PutUint16(tail[version:], 100)
@@ -56,7 +58,8 @@ func TestFutureFormatIsNeitherLostNorGarbage(t *testing.T) {
 		"packed":    func(a *Archive) { flushPack(t, a, packPlan(testLog, 1, 1, 10)) },
 	} {
 		for _, moved := range []bool{false, true} {
-			ctx, store := t.Context(), newFaulty()
+			ctx := t.Context()
+			store := newFaulty()
 			write(newArchive(t, store, Options{}))
 			page, err := store.List(ctx, "", "", 0)
 			if err != nil || len(page.Objects) != 1 {

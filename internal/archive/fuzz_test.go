@@ -54,12 +54,14 @@ func FuzzDecode(f *testing.F) {
 
 // withChecksums corrects the checksums of a segment object or a pack, as far as they can be found.
 func withChecksums(b []byte) []byte {
-	le, size := binary.LittleEndian, int64(len(b))
+	le := binary.LittleEndian
+	size := int64(len(b))
 	if size >= headBytes && string(b[:8]) == headMagic {
 		le.PutUint32(b[68:], crc(b[:68]))
 	}
 	if n, err := tailSize(b, size); err == nil {
-		index, end := b[size-n:], b[size-tailBytes:]
+		index := b[size-n:]
+		end := b[size-tailBytes:]
 		le.PutUint32(end[28:], crc(index[:n-tailBytes+28]))
 		if t, err := parseTail(index, uint64(protocol.MaxLSN)); err == nil && t.compression == NoCompression {
 			entry := int(entrySize(NoCompression, t.positions != nil))
@@ -88,7 +90,8 @@ func packKeyOf(b []byte) packKey {
 	k := packKey{level: 1, lowest: 1, highest: ^protocol.LogID(0), members: 1}
 	if len(b) >= packTailBytes {
 		end := b[len(b)-packTailBytes:]
-		k.hash, k.members = [HashBytes]byte(end), min(max(binary.LittleEndian.Uint32(end[16:]), 1), maxPackMembers)
+		k.hash = [HashBytes]byte(end)
+		k.members = min(max(binary.LittleEndian.Uint32(end[16:]), 1), maxPackMembers)
 	}
 	return k
 }
@@ -168,7 +171,8 @@ func readEveryWay(t *testing.T, a *Archive, log protocol.LogID) {
 	if len(c.Stored) == 0 {
 		return
 	}
-	s, r := &c.Stored[0], a.Reader(log)
+	s := &c.Stored[0]
+	r := a.Reader(log)
 	sound := a.Verify(ctx, s) == nil
 	_, err = r.Read(ctx, s.Key.Last, Watermark{}, nil)
 	for _, failed := range r.Scan(ctx, s.Key.First, s.Key.Last, Watermark{}) {

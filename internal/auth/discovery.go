@@ -108,7 +108,8 @@ func (m *Material) WithKeys(issuer string, set []byte) (*Material, error) {
 	next := *m
 	next.issuers = slices.Clone(m.issuers)
 	s := next.issuer(issuer)
-	s.keys, s.keyIDs = keys, ids
+	s.keys = keys
+	s.keyIDs = ids
 	return &next, nil
 }
 

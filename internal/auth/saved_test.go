@@ -56,7 +56,8 @@ func TestCredentialsAsPeopleSaveThem(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	token, public := changed(nil), string(encodePEM("PUBLIC KEY", der))
+	token := changed(nil)
+	public := string(encodePEM("PUBLIC KEY", der))
 	const issuers = `[
 {"issuer": "k8s", "algorithm": "EdDSA", "keys": "k8s.pem", "rules": [{"subject": "a", "ops": "Read, append"}]}
 ]

@@ -88,7 +88,8 @@ func (c *Catalog) SetHold(ctx context.Context, name string, id protocol.LogID, h
 		return Log{}, err
 	}
 	w := logOperation("hold", name)
-	h.Stamp, h.Renewed = c.Nonce(), c.cfg.Now().UTC()
+	h.Stamp = c.Nonce()
+	h.Renewed = c.cfg.Now().UTC()
 	var refusal error
 	log, err := c.change(ctx, w, name, id, func(next *LogRecord) bool {
 		i, found := slices.BinarySearchFunc(next.Holds, h, func(a, b Hold) int { return cmp.Compare(a.Name, b.Name) })
@@ -96,7 +97,8 @@ func (c *Catalog) SetHold(ctx context.Context, name string, id protocol.LogID, h
 			next.Holds = slices.Insert(next.Holds, i, Hold{From: next.TrimBefore})
 		}
 		old := next.Holds[i]
-		next.Holds[i], refusal = h, nil
+		next.Holds[i] = h
+		refusal = nil
 		if next.Holds[i].From = cmp.Or(h.From, old.From); next.Holds[i].From < next.TrimBefore {
 			refusal = w.err(ErrTrimmed, fmt.Errorf("LSN %d is gone; the log begins at %d", h.From, next.TrimBefore))
 		} else if err := next.validateHolds(); err != nil {

@@ -8,7 +8,8 @@ import (
 )
 
 func TestGoldenRecordWithAHold(t *testing.T) {
-	r, back := sampleRecord(), LogRecord{}
+	r := sampleRecord()
+	back := LogRecord{}
 	r.Holds = []Hold{{"lake", 4, 2000, 1000, "host-2", r.Updated, "s1"}}
 	body, err1 := r.encode()
 	want, err2 := os.ReadFile("testdata/log-held.json")

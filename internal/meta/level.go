@@ -41,7 +41,8 @@ func (c *Catalog) LoadLevel(ctx context.Context) (ClusterRecord, error) {
 func (c *Catalog) markLevel(
 	ctx context.Context, w operation, r ClusterRecord, wanted release.Level,
 ) (ClusterRecord, error) {
-	switch key := c.cfg.Root + level3Name; {
+	key := c.cfg.Root + level3Name
+	switch {
 	case r.Level != release.Level2:
 		return r, c.admit(w, r.Level)
 	case wanted == release.Level3:

@@ -23,7 +23,8 @@ type listedLog struct {
 // Refresh brings the list up to date, and calls progress after each request. After an error, the
 // list keeps what it has. Errors: ErrUnavailable.
 func (l *LogList) Refresh(ctx context.Context, c *Catalog, progress func()) error {
-	w, base := operation{op: "list", object: "logs"}, c.cfg.Root+logDir
+	w := operation{op: "list", object: "logs"}
+	base := c.cfg.Root + logDir
 	listed := make(map[string]string, len(l.entries))
 	for after, more := "", true; more; progress() {
 		page, err := c.listPage(ctx, w, base, after, 0)

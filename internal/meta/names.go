@@ -21,7 +21,9 @@ const maxNames = 20_000_000
 func (c *Catalog) names(ctx context.Context, w operation, dir, prefix string) iter.Seq2[string, error] {
 	return func(yield func(string, error) bool) {
 		base := c.cfg.Root + dir
-		after, last, seen := "", "", 0
+		after := ""
+		last := ""
+		seen := 0
 		probed := map[string]bool{}
 		for more := true; more; {
 			page, err := c.listPage(ctx, w, base+prefix, after, 0)
@@ -64,7 +66,8 @@ func (c *Catalog) names(ctx context.Context, w operation, dir, prefix string) it
 				if name <= last {
 					continue // found ahead of its page
 				}
-				if last = name; !yield(name, nil) {
+				last = name
+				if !yield(name, nil) {
 					return
 				}
 			}

@@ -26,7 +26,8 @@ type pace struct {
 // failed counts a failed write. It returns the argument for Catalog.pause, or 0 for no pause.
 func (p *pace) failed(err error) (step int) {
 	waited := p.refused > 0
-	if p.refused++; !objstore.Retryable(err) {
+	p.refused++
+	if !objstore.Retryable(err) {
 		p.refused = 0
 	}
 	if p.urgent && p.refused > 0 && p.refused <= maxPolls && p.tries >= pollStep {

@@ -50,7 +50,9 @@ func (t *thread) stopEngine() {
 		t.origins = append(t.origins, t.flights[i].origins...)
 	}
 	clear(t.flights[:])
-	t.oldest, t.recorded, t.walking = 0, 0, false
+	t.oldest = 0
+	t.recorded = 0
+	t.walking = false
 }
 
 // commit ends the batch that began at the given time, and returns the current time. If it can, it
@@ -65,19 +67,26 @@ func (t *thread) commit(turn protocol.Time, messages int) (protocol.Time, error)
 	before := t.core.Stats()
 	b := batch{began: turn, ended: t.node.now(), messages: messages, appends: t.metrics.Appends,
 		records: int(before.Records - t.recorded), sampled: t.tracer.sampled, beside: flying > 0}
-	t.metrics.Appends, t.recorded, t.tracer.lsn = 0, before.Records, 0
+	t.metrics.Appends = 0
+	t.recorded = before.Records
+	t.tracer.lsn = 0
 	if b.records > 0 {
 		b.load = engine.Load(b.records, t.core.BatchBytes())
-		appends, load := b.appends, b.load
+		appends := b.appends
+		load := b.load
 		for i := range flying {
 			f := &t.flights[(t.oldest+i)%len(t.flights)]
-			appends, load = appends+f.appends, load+f.load
+			appends += f.appends
+			load += f.load
 		}
 		t.policy.Batch(appends, load)
 	}
 	if !t.walking && t.policy.Overlaps() && t.core.Start() {
 		f := &t.flights[(t.oldest+flying)%len(t.flights)]
-		b.origins, t.origins, b.forced, b.wrote = t.origins, f.origins[:0], true, b.records > 0
+		b.origins = t.origins
+		t.origins = f.origins[:0]
+		b.forced = true
+		b.wrote = b.records > 0
 		*f = b
 		return b.ended, t.outbox.queue()
 	}
@@ -86,7 +95,9 @@ func (t *thread) commit(turn protocol.Time, messages int) (protocol.Time, error)
 		if err := t.land(0); err != nil {
 			return turn, err
 		}
-		before, began, b.beside = t.core.Stats(), t.node.now(), false
+		before = t.core.Stats()
+		began = t.node.now()
+		b.beside = false
 	}
 	answers, err := t.core.Commit(began)
 	if err != nil {
@@ -96,7 +107,8 @@ func (t *thread) commit(turn protocol.Time, messages int) (protocol.Time, error)
 	t.noteFull(after.Full)
 	// A batch that wrote nothing, such as a batch of duplicates, counts as forced.
 	b.wrote = after.ForcedCommits > before.ForcedCommits
-	b.forced, b.origins = b.wrote || after.Commits == before.Commits, t.origins
+	b.forced = b.wrote || after.Commits == before.Commits
+	b.origins = t.origins
 	t.origins = t.origins[:0]
 	return t.answer(&b, answers, began)
 }

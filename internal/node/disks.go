@@ -189,7 +189,8 @@ func (n *Node) dropOvertaken() error {
 // surviveDisk takes the outcome of a turn. If the shard's disk is lost, it replaces the store.
 // Otherwise it returns the error, which stops the node.
 func (t *thread) surviveDisk(err error) error {
-	n, disk := t.node, t.store.Load().Disk
+	n := t.node
+	disk := t.store.Load().Disk
 	if disk.Lost() == nil && (err == nil || !n.dir.Lose(disk, err)) {
 		return err
 	}
@@ -248,14 +249,17 @@ func (t *thread) abandonStore() {
 		}
 	}
 	clear(t.origins)
-	t.origins, t.metrics.Appends = t.origins[:0], 0
+	t.origins = t.origins[:0]
+	t.metrics.Appends = 0
 	for _, w := range t.walks {
 		w.Abandon()
 	}
 	if t.plan.gather != nil {
 		t.plan.gather <- work.Gathered{}
 	}
-	t.plan.gather, t.plan.gathered, t.plan.snapshots = nil, work.Gathered{}, 0
+	t.plan.gather = nil
+	t.plan.gathered = work.Gathered{}
+	t.plan.snapshots = 0
 }
 
 // announceChanges records a new start after a store was replaced (DK3), and then has the shard

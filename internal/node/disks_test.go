@@ -63,7 +63,8 @@ func TestDiskFailsDuringHandover(t *testing.T) {
 func TestNewStoreIgnoresEarlierReads(t *testing.T) {
 	cfg := testConfig(t, "a", newStore())
 	cfg.ExtraDirs = []string{t.TempDir()}
-	n, w := startNode(t, cfg), newWriter(1)
+	n := startNode(t, cfg)
+	w := newWriter(1)
 	installed := w.activate(n.Incarnation(), 1, 1)
 	installed.Settings.Peers = []protocol.Incarnation{n.Incarnation()}
 	restores := func(asOf uint64) bool {

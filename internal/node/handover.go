@@ -53,8 +53,11 @@ func (n *Node) settleOwners() error {
 }
 
 func (n *Node) startBalancing() {
-	b, every := &n.balancing, n.cfg.BalanceEvery
-	b.Host, b.Owners, b.Logger = shardHost{n}, &n.owners, n.cfg.Logger
+	b := &n.balancing
+	every := n.cfg.BalanceEvery
+	b.Host = shardHost{n}
+	b.Owners = &n.owners
+	b.Logger = n.cfg.Logger
 	if every < 0 || len(n.threads) < 2 {
 		return
 	}
@@ -86,10 +89,12 @@ type shardHost struct{ n *Node }
 
 // on calls f on a shard's thread, and waits for that. It returns false if the thread has stopped.
 func (s shardHost) on(index int, f func(*thread)) bool {
-	t, called := s.n.threads[index], make(chan bool, 1)
+	t := s.n.threads[index]
+	called := make(chan bool, 1)
 	q := report.Query{Answer: func(protocol.Time) { f(t); called <- true }, Abandon: func() { called <- false }}
 	for t.inbox.ask(q) {
-		if t.socket.Wake(); <-called {
+		t.socket.Wake()
+		if <-called {
 			return true
 		}
 	}
@@ -104,7 +109,8 @@ func (s shardHost) Load(index int) (load shard.Load, err error) {
 }
 
 func (s shardHost) Run(c balance.Choice, h *shard.Handover, route func()) (durable bool, err error) {
-	index, ended := c.From, newCall()
+	index := c.From
+	ended := newCall()
 	if h.Next().InTarget() {
 		index = c.To
 	}

@@ -38,7 +38,9 @@ type handing struct {
 
 func startHanding(t *testing.T) *handing {
 	h := &handing{t: t, cfg: testConfig(t, "n1", newStore())}
-	h.cfg.Shards, h.cfg.SegmentBytes, h.cfg.BalanceEvery = 2, 1<<20, -1
+	h.cfg.Shards = 2
+	h.cfg.SegmentBytes = 1 << 20
+	h.cfg.BalanceEvery = -1
 	h.start()
 	log := protocol.LogID(1)
 	for balance.Home(log, 2) != 0 {

@@ -51,7 +51,10 @@ func TestNothingIsAnsweredBehindAFailedWrite(t *testing.T) {
 func failHeldWrite(t *testing.T, extraDirs []string) {
 	disk := &heldDisk{Mem: vfs.NewMem(vfs.MemOptions{}), held: make(chan struct{}), result: make(chan error, 1)}
 	cfg := testConfig(t, "a", newStore())
-	cfg.FS, cfg.Buffered, cfg.Engine, cfg.ExtraDirs = disk, false, engine.Threads, extraDirs
+	cfg.FS = disk
+	cfg.Buffered = false
+	cfg.Engine = engine.Threads
+	cfg.ExtraDirs = extraDirs
 	n := startNode(t, cfg)
 	c, w := dial(t, n), newWriter(9)
 	c.begin(w)
@@ -94,7 +97,9 @@ func failHeldWrite(t *testing.T, extraDirs []string) {
 func TestEveryEngineAcknowledgesInOrder(t *testing.T) {
 	for _, kind := range []engine.Kind{engine.Auto, engine.Plain, engine.URing, engine.Threads} {
 		cfg := testConfig(t, "a", newStore())
-		cfg.Buffered, cfg.Engine, cfg.SegmentBytes = false, kind, 1<<20
+		cfg.Buffered = false
+		cfg.Engine = kind
+		cfg.SegmentBytes = 1 << 20
 		n := startNode(t, cfg)
 		c, w := dial(t, n), newWriter(9)
 		c.begin(w)

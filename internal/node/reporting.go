@@ -104,10 +104,13 @@ func (h host) Snapshot(depth report.Depth) *report.Snapshot {
 	}
 	if depth >= report.Everything {
 		r := &n.requests
-		v.ExpectedMemory, v.Requests = n.ExpectedMemory(), []*storecount.Counter{r.metadata, r.archive, r.proxy,
+		v.ExpectedMemory = n.ExpectedMemory()
+		v.Requests = []*storecount.Counter{r.metadata, r.archive, r.proxy,
 			r.probe}
 		if v.Serving() {
-			v.StartPuts, v.StartGets, v.StartLists = r.startPuts.Load(), r.startGets.Load(), r.startLists.Load()
+			v.StartPuts = r.startPuts.Load()
+			v.StartGets = r.startGets.Load()
+			v.StartLists = r.startLists.Load()
 			n.addWork(v)
 			n.addShardCounts(v)
 		}
@@ -116,7 +119,10 @@ func (h host) Snapshot(depth report.Depth) *report.Snapshot {
 }
 
 func (n *Node) addVitals(v *report.Snapshot) {
-	v.Incarnation, v.Cluster, v.Address, v.Living = n.dir.Inc, n.cluster, n.advertise, n.watcher.living.Load()
+	v.Incarnation = n.dir.Inc
+	v.Cluster = n.cluster
+	v.Address = n.advertise
+	v.Living = n.watcher.living.Load()
 	v.Shards = make([]report.ShardSnapshot, len(n.threads))
 	for i, t := range n.threads {
 		store := t.store.Load()
@@ -137,7 +143,9 @@ func (n *Node) addWatch(v *report.Snapshot) {
 	w := &n.watcher
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	v.Self, v.Living, v.Peers = w.self, w.living.Load(), make([]report.Peer, len(w.nodes))
+	v.Self = w.self
+	v.Living = w.living.Load()
+	v.Peers = make([]report.Peer, len(w.nodes))
 	for i, r := range w.nodes {
 		down, _ := v.Living.Down(r.Incarnation)
 		v.Peers[i] = report.Peer{NodeRecord: r, Down: down, Problem: w.beats[r.ID].problem, RTT: w.rtt[r.ID]}
@@ -146,18 +154,25 @@ func (n *Node) addWatch(v *report.Snapshot) {
 
 func (n *Node) addWork(v *report.Snapshot) {
 	v.Identity = n.identity() // its level before the healer's status, or a finalize could cause a false warning
-	v.Heal, v.Security, v.RoundTrips = n.HealStatus(), n.securityStatus(), &n.watcher.roundTrips
+	v.Heal = n.HealStatus()
+	v.Security = n.securityStatus()
+	v.RoundTrips = &n.watcher.roundTrips
 	if h := n.healing.healer; h != nil {
 		v.ReplaceIn = h.Countdowns()
 	}
-	v.Pack, v.Collect, v.Repairs = n.packer.status(), n.collector.status(), n.repairer.status()
+	v.Pack = n.packer.status()
+	v.Collect = n.collector.status()
+	v.Repairs = n.repairer.status()
 	v.HandedOver, v.HandoversAborted, v.HandoverBytes = n.balancing.Counts()
-	v.Forgotten, v.FlushWaiting = n.collector.Counts().Forgotten, n.waitingJobs()
-	f, t := &n.flusher, &n.traffic
+	v.Forgotten = n.collector.Counts().Forgotten
+	v.FlushWaiting = n.waitingJobs()
+	f := &n.flusher
+	t := &n.traffic
 	v.Flush = report.FlushStatus{Done: f.flushed.Load(), Failed: f.failed.Load(), Running: f.running.Load(),
 		Snapshots: v.FailureSnapshots, Store: n.cfg.Store.String(), Archive: n.archive.Counters()}
 	if text, at := f.last(); text != "" {
-		v.Flush.LastError, v.Flush.LastErrorAt = text, &at
+		v.Flush.LastError = text
+		v.Flush.LastErrorAt = &at
 	}
 	v.HTTP = report.HTTPStatus{Running: int64(t.requests.Used()), Bytes: t.bodies.Bytes(), Served: t.served.Load(),
 		Refused: t.refused.Load(), Malformed: t.malformed.Load(), Timeouts: t.timeouts.Load()}
@@ -169,7 +184,8 @@ func (n *Node) addWork(v *report.Snapshot) {
 
 func (n *Node) addShardCounts(v *report.Snapshot) {
 	options := n.cfg.storeOptions(len(n.threads))
-	v.ShardDiskBudget, v.ShardCache = options.DiskBudgetBytes, int64(options.TailCacheBytes)
+	v.ShardDiskBudget = options.DiskBudgetBytes
+	v.ShardCache = int64(options.TailCacheBytes)
 	for i, t := range n.threads {
 		s := &v.Shards[i]
 		s.Counts = t.counts()
@@ -206,7 +222,9 @@ func (h host) EachRefusal(visit func(tenant, limit string, refused uint64)) {
 }
 
 func (h host) FreeBytes() map[int]int64 {
-	shares, disks, sharing := map[int]int64{}, h.n.diskStates(), map[string]int64{}
+	shares := map[int]int64{}
+	disks := h.n.diskStates()
+	sharing := map[string]int64{}
 	for _, d := range disks {
 		sharing[d.Mount] += int64(len(d.Shards))
 	}

@@ -22,7 +22,10 @@ import (
 // A stateful firewall passes only the replies that come from the address and port that were asked.
 func TestRepliesLeaveFromTheAddressThatWasAsked(t *testing.T) {
 	cfg := testConfig(t, "n1", memory.New(memory.Options{}))
-	cfg.Listen, cfg.Advertise, cfg.Insecure, cfg.Shards = ":0", "127.0.0.7", true, 2
+	cfg.Listen = ":0"
+	cfg.Advertise = "127.0.0.7"
+	cfg.Insecure = true
+	cfg.Shards = 2
 	n := startNode(t, cfg)
 	c := dial(t, n)
 	check := func(err error) {
@@ -35,7 +38,8 @@ func TestRepliesLeaveFromTheAddressThatWasAsked(t *testing.T) {
 		t.Helper()
 		check(c.conn.SetReadDeadline(time.Now().Add(waitFor)))
 		_, from, err := c.conn.ReadFromUDPAddrPort(c.buf)
-		if check(err); from.String() != c.address {
+		check(err)
+		if from.String() != c.address {
 			t.Errorf("%s: %s was asked, and %v replied", what, c.address, from)
 		}
 	}

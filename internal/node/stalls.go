@@ -125,7 +125,8 @@ func (n *Node) probeEvery() time.Duration { return n.cfg.StuckAfter / 4 }
 // watchDisk probes one disk, and tells the operator of each change.
 func (n *Node) watchDisk(ctx context.Context, d *datadir.Disk) {
 	logger := n.cfg.Logger.With("dir", d.Path)
-	wasHung, wasFull := false, false
+	wasHung := false
+	wasFull := false
 	for sleep(ctx, n.probeEvery()) == nil {
 		n.dir.Probe(d)
 		if d.Lost() != nil {
@@ -144,7 +145,8 @@ func (n *Node) watchDisk(ctx context.Context, d *datadir.Disk) {
 		} else if wasFull && !full {
 			logger.Warn("the disk has space again")
 		}
-		wasHung, wasFull = hung, full
+		wasHung = hung
+		wasFull = full
 	}
 }
 

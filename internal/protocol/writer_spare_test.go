@@ -21,7 +21,8 @@ func TestWriterOfMixedSizesKeepsItsRation(t *testing.T) {
 		t.Fatal(err)
 	}
 	w.Ration(ration)
-	data, sizes := make([]byte, 64<<10), []int{10, 100, 1024, 1025, 0, 8192, 64 << 10}
+	data := make([]byte, 64<<10)
+	sizes := []int{10, 100, 1024, 1025, 0, 8192, 64 << 10}
 	var sends []Send
 	appendAll := func(sizes []int) {
 		for i := range 3000 {

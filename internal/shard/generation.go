@@ -128,7 +128,8 @@ func Settle(cores []*Core, now protocol.Time) (owners map[protocol.LogID]int, dr
 // A copy that is in doubt and holds no record knows nothing that the metadata cannot tell. It gives
 // way to an older store that an operator has put back, which may have the last copies.
 func choose(cores []*Core, log protocol.LogID, a, b int) (keep, lose int, err error) {
-	ga, gb := cores[a].generationOf(log), cores[b].generationOf(log)
+	ga := cores[a].generationOf(log)
+	gb := cores[b].generationOf(log)
 	if protocol.Mutated(cores[a].rules.KeepEarlierCopy) {
 		ga, gb = gb, ga
 	}

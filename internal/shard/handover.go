@@ -153,7 +153,8 @@ func (h *Handover) Run(c *Core) {
 	case StepDiscard:
 		// The log stays marked as arriving, in case this batch is rolled back.
 		c.dropStreams(h.log)
-		c.out.Forgotten, c.out.NeedForce = append(c.out.Forgotten, h.log), true
+		c.out.Forgotten = append(c.out.Forgotten, h.log)
+		c.out.NeedForce = true
 	}
 }
 
@@ -171,7 +172,8 @@ func (h *Handover) Ended(durable bool) {
 		h.step = StepAdopt
 		return
 	case h.step == StepDiscard:
-		h.begun, h.offered = false, false
+		h.begun = false
+		h.offered = false
 	case !durable:
 		h.Abort(ErrNotWritten)
 	case h.err == nil:
@@ -196,7 +198,8 @@ func (h *Handover) Ended(durable bool) {
 func (h *Handover) proceed() {
 	switch {
 	case h.offered:
-		h.step, h.decided = StepDrop, true
+		h.step = StepDrop
+		h.decided = true
 	case h.step != StepStore || len(h.todo) > 0:
 		h.step = StepStore
 		h.stores++
@@ -217,8 +220,11 @@ func (h *Handover) list() error {
 	if state == nil || h.state != nil && state.Epoch != h.state.Epoch {
 		return ErrUnsettled
 	}
-	h.state, h.generation = state, h.from.generationOf(h.log)
-	h.todo, h.rounds, h.stores = nil, h.rounds+1, 0
+	h.state = state
+	h.generation = h.from.generationOf(h.log)
+	h.todo = nil
+	h.rounds++
+	h.stores = 0
 	if h.frozen && protocol.Mutated(h.from.rules.HandOverPart) {
 		return nil
 	}
@@ -229,8 +235,10 @@ func (h *Handover) list() error {
 // read fills the parcel. The source may have archived and dropped listed records meanwhile. That is
 // an error only in the last round, whose list the target is going to vouch for.
 func (h *Handover) read() error {
-	p, limit := &h.parcel, min(maxParcelBytes, int(h.from.full.half/2))
-	p.records, p.data = p.records[:0], p.data[:0]
+	p := &h.parcel
+	limit := min(maxParcelBytes, int(h.from.full.half/2))
+	p.records = p.records[:0]
+	p.data = p.data[:0]
 	for ; len(h.todo) > 0; h.todo = h.todo[1:] {
 		e := &h.todo[0]
 		it := h.from.View().Range(streamID(h.log, e.Label), uint64(e.From), uint64(e.To)+1)
@@ -256,7 +264,8 @@ func (h *Handover) read() error {
 
 // store adds the parcel to the target's batch. With the last one, the copy becomes whole.
 func (h *Handover) store() error {
-	c, p := h.to, &h.parcel
+	c := h.to
+	p := &h.parcel
 	if _, known := c.machine.Name(h.log); known {
 		return ErrUnsettled
 	}
@@ -270,7 +279,8 @@ func (h *Handover) store() error {
 		return ErrNoRoom
 	}
 	if !h.begun {
-		h.begun, c.arriving = true, h.log
+		h.begun = true
+		c.arriving = h.log
 		c.putGeneration(h.log, h.generation.partial())
 	}
 	at := 0

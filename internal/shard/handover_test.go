@@ -30,7 +30,8 @@ const handedBytes = 30 << 10
 // newPair stores records under two labels, with void copies and a hole: several parcels in all.
 func newPair(t *testing.T, mode lst.Mode, seed uint64) *pair {
 	p := &pair{t: t, mode: mode, w: newWriter(testLog), acked: map[protocol.LSN]protocol.Epoch{}}
-	p.w.set.Window, p.w.set.SegmentBytes = 2, 16<<20
+	p.w.set.Window = 2
+	p.w.set.SegmentBytes = 16 << 20
 	for i := range p.disks {
 		p.disks[i] = vfs.NewMem(vfs.MemOptions{Seed: seed + uint64(i)})
 	}
@@ -57,7 +58,8 @@ func (p *pair) start() error {
 	p.cores = nil
 	for i, disk := range p.disks {
 		opt := options(disk, p.mode)
-		opt.Salvage, opt.DiskBudgetBytes = true, int64(i)*p.budget
+		opt.Salvage = true
+		opt.DiskBudgetBytes = int64(i) * p.budget
 		c, _, err := Open(testDir, opt, testInc, protocol.Rules{}, 1)
 		if err != nil {
 			return err
@@ -81,7 +83,8 @@ func (p *pair) cutPower() {
 }
 
 func (p *pair) append(n int) error {
-	a, c := p.w.append(n, handedBytes), p.cores[p.owner]
+	a := p.w.append(n, handedBytes)
+	c := p.cores[p.owner]
 	c.Step(1, 5, a)
 	answers, err := c.Commit(1)
 	if err == nil {
@@ -237,7 +240,8 @@ func TestACrashAtAnyPointOfAHandoverLeavesOneWholeCopy(t *testing.T) {
 				for again := int64(0); ; again++ {
 					p.disks[again%2].CrashAfter(again / 2)
 					err := p.start()
-					if p.cutPower(); err == nil && again%2 == 1 {
+					p.cutPower()
+					if err == nil && again%2 == 1 {
 						break
 					} else if err != nil && !errors.Is(err, vfs.ErrCrashed) {
 						t.Fatal(err)
@@ -267,7 +271,8 @@ func (p *pair) at(step Step, f func()) func(int, Step) error {
 func TestASourceThatLosesItsDropDoesNotGetTheLogBack(t *testing.T) {
 	p := newPair(t, lst.Direct, 1)
 	for range 2 {
-		from, old := p.owner, (*vfs.Mem)(nil)
+		from := p.owner
+		old := (*vfs.Mem)(nil)
 		_, err := p.handOver(p.at(StepDrop, func() { old = p.disks[from].Clone() }))
 		p.must(errors.Join(err, p.append(2)))
 		p.cutPower()
@@ -349,7 +354,8 @@ func TestAHandoverGivesWayToWhatChangesTheLog(t *testing.T) {
 func TestAHandoverCanBeAbortedUntilTheCopyIsWhole(t *testing.T) {
 	for at, aborted := 0, true; aborted; at++ {
 		p := newPair(t, lst.Direct, 1)
-		h, why := NewHandover(testLog), errors.New("enough")
+		h := NewHandover(testLog)
+		why := errors.New("enough")
 		for n := 0; h.Next() != StepDone; n++ {
 			if n == at {
 				aborted = h.Next() != StepDrop
@@ -455,8 +461,11 @@ func TestAHandoverEndsIfAShardGetsANewStore(t *testing.T) {
 			}
 			if _, known := p.cores[p.owner].Log(testLog); known {
 				p.wantWhole()
-			} else if p.wantNothing(1 - p.owner); p.owner != lost || !p.cores[lost].Forgetful() {
-				t.Fatalf("shard %d is lost before step %d, and shard %d lacks the log", lost, at, p.owner)
+			} else {
+				p.wantNothing(1 - p.owner)
+				if p.owner != lost || !p.cores[lost].Forgetful() {
+					t.Fatalf("shard %d is lost before step %d, and shard %d lacks the log", lost, at, p.owner)
+				}
 			}
 		}
 	}

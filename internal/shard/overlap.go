@@ -40,7 +40,8 @@ func (c *Core) Overlap(q vfs.Queue) { c.overlap.pipeline = c.store.Pipeline(q) }
 // EndOverlap waits for the writes in flight, discards their replies and closes the queue.
 func (c *Core) EndOverlap() error {
 	p := c.overlap.pipeline
-	if c.overlap = (overlap{}); p == nil {
+	c.overlap = overlap{}
+	if p == nil {
 		return nil
 	}
 	return p.Close()
@@ -71,7 +72,8 @@ func (c *Core) Start() bool {
 	if o.pipeline == nil || o.alone || o.n == MaxInFlight || c.err != nil || c.relief.carry {
 		return false
 	}
-	if c.machine.Finish(&c.out); !c.statesFit() {
+	c.machine.Finish(&c.out)
+	if !c.statesFit() {
 		return false
 	}
 	c.addStatesToBatch()
@@ -85,7 +87,8 @@ func (c *Core) Start() bool {
 	f := &o.flights[(o.first+o.n)%MaxInFlight]
 	f.Acks, c.out.Acks = c.out.Acks, f.Acks
 	f.Replies, c.out.Replies = c.out.Replies, f.Replies
-	f.writes, c.batchEnded = writes, true
+	f.writes = writes
+	c.batchEnded = true
 	o.n++
 	return true
 }
@@ -98,7 +101,9 @@ func (c *Core) Landed(wait bool) (a Answers, ok bool, err error) {
 		return Answers{}, false, c.err
 	}
 	a = o.flights[o.first].Answers
-	o.first, o.n, o.durable = (o.first+1)%MaxInFlight, o.n-1, o.durable-1
+	o.first = (o.first + 1) % MaxInFlight
+	o.n--
+	o.durable--
 	return a, true, nil
 }
 

@@ -34,7 +34,8 @@ func (q *backwards) Next(wait bool) (r vfs.Result, ok bool) {
 		q.finish()
 	}
 	if ok = len(q.finished) > 0; ok {
-		r, q.finished = q.finished[0], q.finished[1:]
+		r = q.finished[0]
+		q.finished = q.finished[1:]
 	}
 	return r, ok
 }
@@ -44,7 +45,9 @@ func (q *backwards) Close() error { return nil }
 // overlapping returns a shard with the appends of LSN 1 and 2 in flight. Only the second is
 // written.
 func overlapping(t *testing.T) (c *Core, disk *vfs.Mem, w *writer, first *protocol.Append) {
-	disk, w, q := vfs.NewMem(vfs.MemOptions{}), newWriter(testLog), new(backwards)
+	disk = vfs.NewMem(vfs.MemOptions{})
+	w = newWriter(testLog)
+	q := new(backwards)
 	c = open(t, disk, lst.Direct)
 	c.Overlap(q)
 	do(t, c, w.open(1), w.activate(1, 1))
@@ -57,7 +60,8 @@ func overlapping(t *testing.T) (c *Core, disk *vfs.Mem, w *writer, first *protoc
 
 func startBatch(t *testing.T, c *Core, m protocol.Request) {
 	t.Helper()
-	if c.Step(1, 5, m); !c.Start() {
+	c.Step(1, 5, m)
+	if !c.Start() {
 		t.Fatalf("a batch with %T does not overlap", m)
 	}
 }

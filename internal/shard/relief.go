@@ -63,8 +63,11 @@ func (c *Core) Relieve(now protocol.Time, archiving bool) (short bool) {
 	if c.err != nil {
 		return false
 	}
-	r, s, file := &c.relief, c.store.Room(), 2*c.full.half
-	r.archiving, r.rationLeft = archiving, s.FreeBytes+s.ReserveBytes/3
+	r := &c.relief
+	s := c.store.Room()
+	file := 2 * c.full.half
+	r.archiving = archiving
+	r.rationLeft = s.FreeBytes + s.ReserveBytes/3
 	if s.FreeBytes < c.shortBelow() {
 		c.recallFullness(now)
 	}
@@ -78,7 +81,8 @@ func (c *Core) Relieve(now protocol.Time, archiving bool) (short bool) {
 		c.Release(now, 0)
 	}
 	if !short || s.Oldest != r.oldest {
-		r.oldest, r.since = s.Oldest, now
+		r.oldest = s.Oldest
+		r.since = now
 	}
 	patience := carryAfter
 	if s.FreeBytes <= 0 {
@@ -113,7 +117,8 @@ func (c *Core) admitRation(now protocol.Time, a *protocol.Append) bool {
 // record that the batch has trimmed could return. The contents of the store do not change, so a
 // crash at any point loses nothing.
 func (c *Core) carry() error {
-	r, v := &c.relief, c.store.View()
+	r := &c.relief
+	v := c.store.View()
 	r.batch.Reset()
 	limit := min(carryBytes, int(c.full.half/2))
 	err := c.store.Pins(r.oldest, func(id lst.StreamID, seq uint64) bool {
@@ -121,7 +126,8 @@ func (c *Core) carry() error {
 		if err != nil {
 			return true // a damaged record must be repaired instead; see admitGap
 		}
-		if r.record = data; r.batch.Len() > 0 && r.batch.Bytes()+len(data) > limit {
+		r.record = data
+		if r.batch.Len() > 0 && r.batch.Bytes()+len(data) > limit {
 			return false
 		}
 		r.batch.Replace(id, seq, data)
@@ -134,7 +140,10 @@ func (c *Core) carry() error {
 			return nil
 		}
 	}
-	r.carry, r.batch, r.record = false, lst.Batch{}, nil // the next tick decides again
+	// The next tick decides again.
+	r.carry = false
+	r.batch = lst.Batch{}
+	r.record = nil
 	if errors.Is(err, lst.ErrNoSpace) {
 		return nil
 	}

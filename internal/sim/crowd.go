@@ -20,13 +20,23 @@ var crowdedWorld = &focus{name: "crowded", adjust: (*params).crowd}
 // crowd turns a plain world into a crowded one.
 func (p *params) crowd() {
 	r := derive(p.seed, "crowd")
-	p.crowded, p.chaos = true, 60*second // it ends sooner; see awaitRoom
-	p.logs, p.writers, p.readers = 12+r.IntN(12), 0, 0
-	p.budget, p.reserve = 3*p.lstSegment, 3*p.lstSegment
-	p.segment, p.maxRecord, p.blockBytes = p.lstSegment*4/5, int(p.lstSegment/10), 1200
-	p.flushAge, p.segmentAge, p.releaseIdle = 0, 0, 15*second
-	p.netJitter, p.netLoss = between(r, millisecond, 8*millisecond), pick(r, 0, 0.01, 0.05)
-	p.storeDelay, p.packs = scaled(between(r, 5*millisecond, 50*millisecond)), pick(r, 0, 0.5)
+	p.crowded = true
+	p.chaos = 60 * second // it ends sooner; see awaitRoom
+	p.logs = 12 + r.IntN(12)
+	p.writers = 0
+	p.readers = 0
+	p.budget = 3 * p.lstSegment
+	p.reserve = 3 * p.lstSegment
+	p.segment = p.lstSegment * 4 / 5
+	p.maxRecord = int(p.lstSegment / 10)
+	p.blockBytes = 1200
+	p.flushAge = 0
+	p.segmentAge = 0
+	p.releaseIdle = 15 * second
+	p.netJitter = between(r, millisecond, 8*millisecond)
+	p.netLoss = pick(r, 0, 0.01, 0.05)
+	p.storeDelay = scaled(between(r, 5*millisecond, 50*millisecond))
+	p.packs = pick(r, 0, 0.5)
 	p.packEvery = scaled(40 * second)
 }
 
@@ -55,7 +65,8 @@ func (w *world) startCrowd() {
 			default:
 				a.jostle(i%2 == 0, &back)
 			}
-			if writing--; writing == 0 {
+			writing--
+			if writing == 0 {
 				a.awaitRoom()
 			}
 		})
@@ -68,7 +79,8 @@ func (a *writerActor) awaitRoom() {
 	end := w.now + commitWithin
 	for _, n := range w.nodes {
 		for n.core.Store().Room().FreeBytes <= 0 {
-			if a.pump(w.now + 50*millisecond); w.now > end {
+			a.pump(w.now + 50*millisecond)
+			if w.now > end {
 				w.fail("L4", "%s has no room, %s after the last commit: %s", n.id, ms(commitWithin),
 					n.core.Store().Retention().Reason)
 				return
@@ -82,12 +94,16 @@ func (a *writerActor) awaitRoom() {
 // jostle appends in bursts, or now and then, and checks that the log keeps committing.
 func (a *writerActor) jostle(busy bool, storeBack *protocol.Time) {
 	w := a.world
-	committed, since, next := a.writer.Committed(), w.now, w.now
+	committed := a.writer.Committed()
+	since := w.now
+	next := w.now
 	for !a.ended() && (w.now < crowdedFor || committed != a.writer.Next()-1) {
 		if w.now >= next && w.now < crowdedFor {
 			records := 1
-			if next = w.now + between(a.rng, 0, 4*second); busy {
-				records, next = w.params.window, w.now+between(a.rng, 0, 400*millisecond)
+			next = w.now + between(a.rng, 0, 4*second)
+			if busy {
+				records = w.params.window
+				next = w.now + between(a.rng, 0, 400*millisecond)
 			}
 			for range records {
 				data := makePayload(a.rng.Uint64(), 0, 1, pick(a.rng, payloadHead, 1000, w.params.maxRecord))
@@ -99,7 +115,8 @@ func (a *writerActor) jostle(busy bool, storeBack *protocol.Time) {
 		a.pump(w.now + 20*millisecond)
 		switch now := a.writer.Committed(); {
 		case now > committed || now == a.writer.Next()-1:
-			committed, since = now, w.now
+			committed = now
+			since = w.now
 		case w.now-max(since, *storeBack) > commitWithin:
 			w.fail("L4", "log %s has committed nothing after LSN %d for %s, although the store works",
 				a.log.name, now, ms(w.now-since))

@@ -29,8 +29,11 @@ var diskWorld = &focus{name: "disks", adjust: func(p *params) {
 	p.disks = true
 	p.chaos = forever // it ends sooner
 	p.logs = 6
-	p.writers, p.readers = 0, 0
-	p.flushAge, p.segmentAge = 0, 0 // so that only a failure snapshot archives an idle log
+	p.writers = 0
+	p.readers = 0
+	// So that only a failure snapshot archives an idle log.
+	p.flushAge = 0
+	p.segmentAge = 0
 	p.maxRecord = pick(r, 400, 4000)
 	p.think = 50 * millisecond
 	p.packs = pick(r, 0, 0.5)
@@ -86,7 +89,8 @@ func (t *diskTrouble) apply(a *writerActor, busy bool) {
 // hang stops one shard of n. Its logs must get failure snapshots. In half of the spells another
 // node dies too, so that the other shard's logs can commit only if n still serves them.
 func (t *diskTrouble) hang(n *node, index int) {
-	hung, alone := n.shards()[index], t.rng.IntN(2) == 0
+	hung := n.shards()[index]
+	alone := t.rng.IntN(2) == 0
 	t.tracef("fault: the disk of shard %d of %s hangs; no node dies: %v", index, n.id, alone)
 	t.counters.add(&t.counters.DisksHung)
 	committed := t.acked()
@@ -188,9 +192,11 @@ func (n *node) emptyFirstShard() {
 // mendDoubts does what the healer does: it opens each log that one node is in doubt about, if
 // enough others know where the log ends (P16).
 func (t *diskTrouble) mendDoubts(c *client) {
-	for c.proc.sleep(mendEvery); !t.healed; c.proc.sleep(mendEvery) {
+	c.proc.sleep(mendEvery)
+	for ; !t.healed; c.proc.sleep(mendEvery) {
 		for _, l := range t.logs {
-			doubting, knowing := 0, 0
+			doubting := 0
+			knowing := 0
 			for _, n := range t.nodes {
 				if n.state != nodeUp || n.of(l.id).hung {
 					continue

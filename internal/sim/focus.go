@@ -40,64 +40,116 @@ func (f *focus) draw(seed uint64) *params {
 
 var (
 	cutsAfterAcks = &focus{name: "cuts-after-acks", adjust: func(p *params) {
-		p.diskWrite, p.life, p.faultEvery = 10*millisecond, 500*millisecond, 200*millisecond
+		p.diskWrite = 10 * millisecond
+		p.life = 500 * millisecond
+		p.faultEvery = 200 * millisecond
 		p.faults = []weighted{{"powerAfterAck", 1}}
 	}}
 	cutsInOverlap = &focus{name: "cuts-in-overlap", adjust: func(p *params) {
-		p.direct, p.overlap, p.logs, p.writers, p.readers, p.think = true, true, 3, 1, 0, 4*millisecond
-		p.diskWrite, p.life, p.faultEvery, p.chaos = 10*millisecond, 500*millisecond, 100*millisecond, 8*second
+		p.direct = true
+		p.overlap = true
+		p.logs = 3
+		p.writers = 1
+		p.readers = 0
+		p.think = 4 * millisecond
+		p.diskWrite = 10 * millisecond
+		p.life = 500 * millisecond
+		p.faultEvery = 100 * millisecond
+		p.chaos = 8 * second
 		p.faults = []weighted{{"powerAfterAck", 1}}
 	}}
 	cutsAfterPromises = &focus{name: "cuts-after-promises", adjust: func(p *params) {
-		p.writers, p.storeDelay, p.chaos = 2, 20*millisecond, 3*second
-		p.faults, p.faultEvery = []weighted{{"powerAfterPromise", 1}}, 100*millisecond
+		p.writers = 2
+		p.storeDelay = 20 * millisecond
+		p.chaos = 3 * second
+		p.faults = []weighted{{"powerAfterPromise", 1}}
+		p.faultEvery = 100 * millisecond
 	}}
 	cutsAfterUnlinks = &focus{name: "cuts-after-unlinks", adjust: func(p *params) {
-		p.maxRecord, p.think, p.readers = 16000, 10*millisecond, 0
-		p.faults, p.faultEvery = []weighted{{"powerAfterUnlink", 1}}, 100*millisecond
+		p.maxRecord = 16000
+		p.think = 10 * millisecond
+		p.readers = 0
+		p.faults = []weighted{{"powerAfterUnlink", 1}}
+		p.faultEvery = 100 * millisecond
 	}}
 	unlistedDisasters = &focus{name: "unlisted-disasters", adjust: func(p *params) {
-		p.storeStale, p.listLag, p.disasters = 1, 3*second, 2
-		p.faults, p.faultEvery = []weighted{{"disaster", 1}}, 1500*millisecond
+		p.storeStale = 1
+		p.listLag = 3 * second
+		p.disasters = 2
+		p.faults = []weighted{{"disaster", 1}}
+		p.faultEvery = 1500 * millisecond
 	}}
 	zombieDisasters = &focus{name: "zombie-disasters", adjust: func(p *params) {
-		p.nodes, p.disasters, p.steady = 5, 3, false
+		p.nodes = 5
+		p.disasters = 3
+		p.steady = false
 		p.faults = []weighted{{"disaster", 1}}
 	}}
 	lostFiles = &focus{name: "lost-files", adjust: func(p *params) {
-		p.writers, p.life, p.flushEvery, p.chaos = 2, 500*millisecond, forever, 8*second
+		p.writers = 2
+		p.life = 500 * millisecond
+		p.flushEvery = forever
+		p.chaos = 8 * second
 		p.faults = []weighted{{"loseFile", 2}, {"isolate", 1}, {"cutOff", 1}}
 		p.faultEvery = 200 * millisecond
 	}}
 	lostStores = &focus{name: "lost-stores", adjust: func(p *params) {
 		lostFiles.adjust(p)
-		p.logs, p.faults = 2, []weighted{{"loseStore", 2}, {"isolate", 1}, {"cutOff", 1}}
+		p.logs = 2
+		p.faults = []weighted{{"loseStore", 2}, {"isolate", 1}, {"cutOff", 1}}
 	}}
 	lossyMoves = &focus{name: "lossy-moves", adjust: func(p *params) {
-		p.nodes, p.moveLoss, p.chaos, p.blockBytes = 5, 0.1, second, 1200
-		p.flushAge, p.segmentAge = 0, 0 // so that the nodes, not the archive, have the records to move
+		p.nodes = 5
+		p.moveLoss = 0.1
+		p.chaos = second
+		p.blockBytes = 1200
+		// So that the nodes, not the archive, have the records to move.
+		p.flushAge = 0
+		p.segmentAge = 0
 	}}
 	calmWorld      = &focus{name: "calm", adjust: (*params).calmDown}
 	unlistedCovers = &focus{name: "unlisted-covers", adjust: func(p *params) {
-		p.storeStale, p.listLag, p.listedCovers = 0.5, second, true
-		p.netLoss, p.segmentAge, p.storeDelay = 0.1, second, 20*millisecond
-		p.steady, p.chaos, p.operators = false, 15*second, 1
+		p.storeStale = 0.5
+		p.listLag = second
+		p.listedCovers = true
+		p.netLoss = 0.1
+		p.segmentAge = second
+		p.storeDelay = 20 * millisecond
+		p.steady = false
+		p.chaos = 15 * second
+		p.operators = 1
 		p.faults = []weighted{{"isolate", 1}, {"noStore", 1}}
 	}}
 	contestedDeletions = &focus{name: "contested-deletions", adjust: func(p *params) {
-		p.deletes, p.logs, p.readers, p.chaos = true, 3, 0, 2*second
+		p.deletes = true
+		p.logs = 3
+		p.readers = 0
+		p.chaos = 2 * second
 	}}
 	rottenPacks = &focus{name: "rotten-packs", adjust: func(p *params) {
-		p.logs, p.readers, p.think = 4, 0, 100*millisecond
-		p.packs, p.rot, p.operators = 1, 0.4, 1
+		p.logs = 4
+		p.readers = 0
+		p.think = 100 * millisecond
+		p.packs = 1
+		p.rot = 0.4
+		p.operators = 1
 	}}
 	handoverWorld = &focus{name: "handovers", adjust: func(p *params) {
 		r := derive(p.seed, "handovers")
-		p.handovers, p.logs, p.nodes, p.writers = true, 2, 3+r.IntN(2), 1+r.IntN(2)
-		p.steady, p.deletes, p.think, p.chaos = r.IntN(2) == 0, r.IntN(4) == 0, 10*millisecond, 3*second
-		p.netLoss, p.packs, p.maxRecord = pick(r, 0, 0.05), pick(r, 0, 0.5), pick(r, 400, 7000)
+		p.handovers = true
+		p.logs = 2
+		p.nodes = 3 + r.IntN(2)
+		p.writers = 1 + r.IntN(2)
+		p.steady = r.IntN(2) == 0
+		p.deletes = r.IntN(4) == 0
+		p.think = 10 * millisecond
+		p.chaos = 3 * second
+		p.netLoss = pick(r, 0, 0.05)
+		p.packs = pick(r, 0, 0.5)
+		p.maxRecord = pick(r, 400, 7000)
 		if r.IntN(3) == 0 {
-			p.budget, p.reserve = 6*p.lstSegment, 3*p.lstSegment
+			p.budget = 6 * p.lstSegment
+			p.reserve = 3 * p.lstSegment
 		}
 		if r.IntN(3) == 0 {
 			p.drawMaintenance(r)
@@ -106,13 +158,16 @@ var (
 			{"killOpener", 1}, {"wipe", 1}, {"damage", 1}, {"loseFile", 1}, {"scar", 1}, {"storeDown", 1}}
 	}}
 	missedEpochs = &focus{name: "missed-epochs", plot: (*writerActor).missEpochs, adjust: func(p *params) {
-		p.writers, p.entries = 0, 1
+		p.writers = 0
+		p.entries = 1
 	}}
 	voidedUploads = &focus{name: "voided-uploads", plot: (*writerActor).voidUploads, adjust: func(p *params) {
-		p.writers, p.chaos = 0, 10*second
+		p.writers = 0
+		p.chaos = 10 * second
 	}}
 	lateUploads = &focus{name: "late-uploads", plot: (*writerActor).uploadLate, adjust: func(p *params) {
-		p.writers, p.readers = 0, 0
+		p.writers = 0
+		p.readers = 0
 	}}
 )
 
@@ -223,7 +278,8 @@ func (a *writerActor) voidUploads() {
 // uploadLate has the store apply a delayed duplicate of an upload after the object was trimmed and
 // collected (A4).
 func (a *writerActor) uploadLate() {
-	w, ctx := a.world, context.Background()
+	w := a.world
+	ctx := context.Background()
 	if !a.takeOver() || !a.commitOne() || !a.close() {
 		return
 	}

@@ -22,7 +22,8 @@ func (w *world) holder(l *simLog) {
 	w.held[l.id] = p
 	w.newClient("holder", func(c *client) {
 		for ; !l.deleted; c.proc.sleep(between(c.rng, 50*millisecond, 2*second)) {
-			if p.alone = false; c.rng.IntN(5) == 0 {
+			p.alone = false
+			if c.rng.IntN(5) == 0 {
 				*p = promise{}
 				_, _ = c.catalog.ReleaseHolds(c.context(3*second), l.name, l.id, func(meta.Hold) bool { return true })
 				continue
@@ -33,7 +34,8 @@ func (w *world) holder(l *simLog) {
 				next.until = w.now + protocol.Time(h.ExpiryMS)*millisecond
 			}
 			// Until the call has succeeded, either hold may be the one in the record.
-			p.from, p.until = max(p.from, next.from), min(p.until, next.until)
+			p.from = max(p.from, next.from)
+			p.until = min(p.until, next.until)
 			if _, err := c.catalog.SetHold(c.context(3*second), l.name, l.id, h); err == nil {
 				w.counters.add(&w.counters.Holds)
 				*p = next

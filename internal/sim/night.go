@@ -20,12 +20,22 @@ const spellsPerNight = 7
 var nightWorld = &focus{name: "night", adjust: func(p *params) {
 	r := derive(p.seed, "night's shape")
 	s := pick(r, shape{3, 2}, shape{3, 2}, shape{3, 2}, shape{4, 3}, shape{2, 2})
-	p.night, p.chaos = true, forever // it ends sooner
-	p.nodes, p.zones, p.n, p.qw = 6, pick(r, 2, 3), s.n, s.qw
-	p.logs, p.writers, p.readers = 4, 0, 0
-	p.budget, p.reserve = 3*p.lstSegment, 3*p.lstSegment
-	p.flushAge, p.segmentAge, p.releaseIdle = 5*second, 5*second, 15*second
-	p.flushEvery, p.collectEvery = 300*millisecond, pick(r, 5*second, 15*second)
+	p.night = true
+	p.chaos = forever // it ends sooner
+	p.nodes = 6
+	p.zones = pick(r, 2, 3)
+	p.n = s.n
+	p.qw = s.qw
+	p.logs = 4
+	p.writers = 0
+	p.readers = 0
+	p.budget = 3 * p.lstSegment
+	p.reserve = 3 * p.lstSegment
+	p.flushAge = 5 * second
+	p.segmentAge = 5 * second
+	p.releaseIdle = 15 * second
+	p.flushEvery = 300 * millisecond
+	p.collectEvery = pick(r, 5*second, 15*second)
 }}
 
 // night is the state of such a world.
@@ -49,7 +59,8 @@ func (w *world) startNight() {
 			t.inflict(nightFaults[i])
 			changed := w.now
 			p.sleep(pick(t.rng, noticeWithin, noticeWithin, wellFor) + between(t.rng, 5*second, 10*second))
-			if t.pager.judge(changed); t.rng.IntN(3) > 0 {
+			t.pager.judge(changed)
+			if t.rng.IntN(3) > 0 {
 				t.mend()
 				p.sleep(between(t.rng, 0, 5*second))
 			}
@@ -107,7 +118,9 @@ func (t *night) inflict(name string) {
 		killAll(slices.DeleteFunc(slices.Clone(t.nodes), func(n *node) bool { return n.zone() != some[0].zone() }))
 	case "hung":
 		for _, n := range some {
-			n.hung, n.hungAt, n.noStore = n.state == nodeUp, t.now, forever
+			n.hung = n.state == nodeUp
+			n.hungAt = t.now
+			n.noStore = forever
 		}
 	case "wiped":
 		if t.store.down == 0 && !t.store.readOnly && t.mayLose(members[0]) { // a new disk must register
@@ -148,9 +161,14 @@ func (t *night) inflict(name string) {
 // mend ends all faults. A wiped disk stays empty.
 func (t *night) mend() {
 	t.tracef("all faults end")
-	t.flood, t.store.down, t.store.readOnly = false, 0, false
+	t.flood = false
+	t.store.down = 0
+	t.store.readOnly = false
 	for _, n := range t.nodes {
-		if n.hung, n.noStore, n.refusedAt = false, 0, 0; n.state == nodeUp {
+		n.hung = false
+		n.noStore = 0
+		n.refusedAt = 0
+		if n.state == nodeUp {
 			n.schedule()
 		} else {
 			n.boot()

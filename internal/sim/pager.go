@@ -74,11 +74,13 @@ func (w *world) startPager() *pager {
 		if err != nil {
 			panic(err)
 		}
-		for p.sleep(second); !w.healed; p.sleep(surveyPause) {
+		p.sleep(second)
+		for ; !w.healed; p.sleep(surveyPause) {
 			if w.mutant.FormerMembers && len(g.shown) == 0 {
 				cat = w.catalogOn(w.copied())
 			}
-			if patience = w.now; w.store.down == 0 || !g.shown[len(g.shown)-1].FromNodes {
+			patience = w.now
+			if w.store.down == 0 || !g.shown[len(g.shown)-1].FromNodes {
 				patience += storePatience // a node does not wait for a store that it knows to be down
 			}
 			a := g.assess(p.context(forever), cat)
@@ -109,7 +111,8 @@ func (g *pager) assess(ctx context.Context, cat *meta.Catalog) *health.Assessmen
 	if err != nil {
 		panic(err) // ask does not fail
 	}
-	if g.known = s.Nodes; g.mutant.FromSurvivors {
+	g.known = s.Nodes
+	if g.mutant.FromSurvivors {
 		s.Logs = slices.DeleteFunc(slices.Clone(s.Logs), func(l *survey.Log) bool { return l.Answering == 0 })
 	}
 	return s.Health()
@@ -117,7 +120,8 @@ func (g *pager) assess(ctx context.Context, cat *meta.Catalog) *health.Assessmen
 
 // ask queries the nodes. A node that has just begun to hang costs the whole timeout.
 func (g *pager) ask(ctx context.Context, nodes []meta.NodeRecord) (survey.Answers, error) {
-	answers, wait := survey.Answers{}, g.params.netDelay
+	answers := survey.Answers{}
+	wait := g.params.netDelay
 	for _, r := range nodes {
 		if n := g.byID[r.ID]; n.hung && g.now < n.hungAt+peerDown {
 			wait = askTimeout
@@ -131,7 +135,8 @@ func (g *pager) ask(ctx context.Context, nodes []meta.NodeRecord) (survey.Answer
 // answer returns what a real node's status would say.
 func (g *pager) answer(n *node) *survey.Answer {
 	a := &survey.Answer{Logs: map[protocol.LogID]survey.Copy{}, Other: n.report(0, nil)}
-	if a.Other.Full = a.Other.Full && !g.mutant.IgnoreFull; n.noticesRefusals() {
+	a.Other.Full = a.Other.Full && !g.mutant.IgnoreFull
+	if n.noticesRefusals() {
 		a.Store = health.Store{Fault: health.StoreReadOnly, Why: "access denied"}
 	}
 	for _, l := range n.core.Logs() {
@@ -141,7 +146,9 @@ func (g *pager) answer(n *node) *survey.Answer {
 		c := survey.Copy{Report: n.report(l.Log, nil), Activated: l.Activated, Promised: l.Promised,
 			FencedFor: time.Duration(g.fencedFor(n, l.Log)), Name: l.Settings.Name, Start: l.Start,
 			Peers: slices.Clone(l.Settings.Peers), Qw: int(l.Settings.Qw), Profile: l.Settings.Survive}
-		if c.Bytes, c.Full = l.Unarchived, a.Other.Full; g.mutant.IgnoreFences {
+		c.Bytes = l.Unarchived
+		c.Full = a.Other.Full
+		if g.mutant.IgnoreFences {
 			c.Promised = c.Activated
 		}
 		a.Logs[l.Log] = c
@@ -174,7 +181,8 @@ func (g *pager) fencedFor(n *node, log protocol.LogID) protocol.Time {
 // since the given time.
 func (g *pager) judge(changed protocol.Time) {
 	for _, l := range g.logs {
-		down, well := false, false
+		down := false
+		well := false
 		for i, s := range g.shown {
 			until := g.now
 			if i+1 < len(g.shown) {
@@ -185,13 +193,15 @@ func (g *pager) judge(changed protocol.Time) {
 				said = s.Worst[j]
 			}
 			if since := max(changed, l.lastCommit(until)); until > since+noticeWithin {
-				if down = true; !said.Down && (l.held || s.Count(health.StoreFailing) == 0 && !g.hiddenRefusals(s)) {
+				down = true
+				if !said.Down && (l.held || s.Count(health.StoreFailing) == 0 && !g.hiddenRefusals(s)) {
 					g.fail("health", "log %s has committed nothing from %s to %s, but the assessment of %s says: %s",
 						l.name, ms(since), ms(until), ms(s.at), s.Headline())
 				}
 			}
 			if l.committedAround(s.at-wellFor, s.at+stopsWithin) {
-				if well = true; said.Severity == health.Critical || said.AtRiskBytes > 0 {
+				well = true
+				if said.Severity == health.Critical || said.AtRiskBytes > 0 {
 					g.fail("health", "log %s has committed for a minute, but the assessment of %s pages for it: %+v",
 						l.name, ms(s.at), said)
 				}
@@ -255,7 +265,9 @@ func (g *pager) count(l *simLog, down, well bool) {
 			}
 		}
 	}
-	c, absent, storeless := &g.counters, dead+hung+wiped, g.store.down != 0 || g.store.readOnly
+	c := &g.counters
+	absent := dead + hung + wiped
+	storeless := g.store.down != 0 || g.store.readOnly
 	for counter, applies := range map[*int]bool{
 		&c.JudgedDown: down, &c.DownDark: down && dead == len(e), &c.DownHung: down && hung > 0,
 		&c.DownWiped: down && wiped > 0, &c.DownFull: down && l.held && absent == 0 && full > 0,

@@ -102,7 +102,10 @@ func (q *uring) attach(p *uringParams) (err error) {
 		return os.NewSyscallError("mmap of an io_uring", err)
 	}
 	word := func(off uint32) *atomic.Uint32 { return (*atomic.Uint32)(unsafe.Pointer(&q.rings[off])) }
-	q.sqHead, q.sqTail, q.cqHead, q.cqTail = word(p.sq.head), word(p.sq.tail), word(p.cq.head), word(p.cq.tail)
+	q.sqHead = word(p.sq.head)
+	q.sqTail = word(p.sq.tail)
+	q.cqHead = word(p.cq.head)
+	q.cqTail = word(p.cq.tail)
 	q.sq = unsafe.Slice((*submission)(unsafe.Pointer(&q.entries[0])), p.sqEntries)
 	q.cq = unsafe.Slice((*completion)(unsafe.Pointer(&q.rings[p.cq.cqes])), p.cqEntries)
 	for i := range p.sqEntries {
@@ -119,7 +122,8 @@ func (q *uring) attach(p *uringParams) (err error) {
 func (q *uring) Start(slot int, f File, p []byte, off int64) {
 	// The kernel delivers a result on the thread that started the write. That thread must not go to
 	// another goroutine meanwhile, which could block it or end it.
-	if q.inFlight++; q.inFlight == 1 {
+	q.inFlight++
+	if q.inFlight == 1 {
 		runtime.LockOSThread()
 	}
 	q.writes[slot] = queuedWrite{slot, f, p, off}
@@ -132,7 +136,8 @@ func (q *uring) Start(slot int, f File, p []byte, off int64) {
 // submit reports whether the kernel has taken the write.
 func (q *uring) submit(fd int, w *queuedWrite) bool {
 	first := q.sqTail.Load()
-	tail, mask := first, uint32(len(q.sq)-1)
+	tail := first
+	mask := uint32(len(q.sq) - 1)
 	if q.delay.Nano() != 0 {
 		q.sq[tail&mask] = submission{op: opTimeout, flags: sqeLink | sqeSilent, opFlags: timeoutIsSuccess,
 			addr: uint64(uintptr(unsafe.Pointer(&q.delay))), length: 1, user: QueueDepth}
@@ -153,7 +158,8 @@ func (q *uring) Next(wait bool) (Result, bool) {
 	if !ok {
 		return Result{}, false
 	}
-	w, r := &q.writes[slot], Result{Slot: slot}
+	w := &q.writes[slot]
+	r := Result{Slot: slot}
 	switch errno := syscall.Errno(-result); {
 	case int(result) == len(w.p):
 	case result >= 0 || errno == syscall.EAGAIN || errno == syscall.EINTR || errno == syscall.ECANCELED:
@@ -162,7 +168,8 @@ func (q *uring) Next(wait bool) (Result, bool) {
 		r.Err = os.NewSyscallError("write by io_uring", errno)
 	}
 	*w = queuedWrite{}
-	if q.inFlight--; q.inFlight == 0 {
+	q.inFlight--
+	if q.inFlight == 0 {
 		runtime.UnlockOSThread()
 	}
 	return r, true
@@ -172,13 +179,15 @@ func (q *uring) Next(wait bool) (Result, bool) {
 // error number.
 func (q *uring) reap(wait bool) (slot int, result int32, ok bool) {
 	if n := len(q.refused); n > 0 {
-		slot, q.refused = q.refused[n-1], q.refused[:n-1]
+		slot = q.refused[n-1]
+		q.refused = q.refused[:n-1]
 		return slot, 0, true
 	}
 	for {
 		if head := q.cqHead.Load(); head != q.cqTail.Load() {
 			c := q.cq[head&uint32(len(q.cq)-1)]
-			if q.cqHead.Store(head + 1); c.user < QueueDepth {
+			q.cqHead.Store(head + 1)
+			if c.user < QueueDepth {
 				return int(c.user), c.result, true
 			}
 		} else if !wait {

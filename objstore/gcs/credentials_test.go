@@ -38,7 +38,8 @@ func TestTokensAreRenewed(t *testing.T) {
 	t.Setenv("GOOGLE_APPLICATION_CREDENTIALS", file)
 	ctx, cancel := context.WithCancel(context.WithValue(t.Context(), oauth2.HTTPClient, srv.Client()))
 	s, err := New(ctx, Options{Bucket: "b", Endpoint: srv.URL, Transport: srv.Client().Transport})
-	if cancel(); err != nil {
+	cancel()
+	if err != nil {
 		t.Fatal(err)
 	}
 	for _, c := range []struct {

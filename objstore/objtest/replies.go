@@ -136,13 +136,16 @@ func OverTLS(t *testing.T, endpoint string, keepHost bool) (string, http.RoundTr
 	}
 	back := &http.Transport{DisableCompression: true}
 	front := httptest.NewTLSServer(&httputil.ReverseProxy{Transport: back, Rewrite: func(r *httputil.ProxyRequest) {
-		if r.Out.URL.Scheme, r.Out.URL.Host = u.Scheme, u.Host; !keepHost {
+		r.Out.URL.Scheme = u.Scheme
+		r.Out.URL.Host = u.Host
+		if !keepHost {
 			r.Out.Host = u.Host
 		}
 	}})
 	t.Cleanup(back.CloseIdleConnections)
 	t.Cleanup(front.Close)
 	transport := front.Client().Transport.(*http.Transport)
-	transport.DisableCompression, transport.MaxIdleConnsPerHost = true, 64
+	transport.DisableCompression = true
+	transport.MaxIdleConnsPerHost = 64
 	return front.URL + u.Path, transport
 }

@@ -65,7 +65,8 @@ var byCodeOfPut = map[string]error{
 // ErrUnavailable is reserved for requests that were certainly not applied, because callers simply
 // resend those.
 func (r Reply) Kind() error {
-	put, write := r.Op == "put", r.Op == "put" || r.Op == "delete"
+	put := r.Op == "put"
+	write := r.Op == "put" || r.Op == "delete"
 	if kind := byCode[r.Code]; kind != nil {
 		return kind
 	}
@@ -125,11 +126,14 @@ func ConfirmAbsent(ctx context.Context, s objstore.Store, op, key string) error 
 	var failed *objstore.Error
 	switch {
 	case errors.As(err, &failed):
-		e.Kind, e.Err = failed.Kind, fmt.Errorf("404, and the bucket cannot be listed: %w", failed.Err)
+		e.Kind = failed.Kind
+		e.Err = fmt.Errorf("404, and the bucket cannot be listed: %w", failed.Err)
 	case err != nil:
-		e.Kind, e.Err = objstore.ErrUnavailable, err
+		e.Kind = objstore.ErrUnavailable
+		e.Err = err
 	case len(page.Objects) > 0 && page.Objects[0].Key == key:
-		e.Kind, e.Err = objstore.ErrUnavailable, errors.New("404, but the bucket lists the object")
+		e.Kind = objstore.ErrUnavailable
+		e.Err = errors.New("404, but the bucket lists the object")
 	case op == "put":
 		e.Kind = objstore.ErrPrecondition
 	}

@@ -117,7 +117,8 @@ func TestCredentialsAreRenewed(t *testing.T) {
 		})
 		var issued atomic.Int64
 		o.Credentials = aws.CredentialsProviderFunc(func(ctx context.Context) (aws.Credentials, error) {
-			n, life := issued.Add(1), time.Hour
+			n := issued.Add(1)
+			life := time.Hour
 			if n == 1 {
 				life = c.life
 			}
@@ -126,7 +127,8 @@ func TestCredentialsAreRenewed(t *testing.T) {
 		})
 		ctx, cancel := context.WithCancel(t.Context())
 		s, err := New(ctx, o)
-		if cancel(); err != nil {
+		cancel()
+		if err != nil {
 			t.Fatal(err)
 		}
 		if _, err := s.List(t.Context(), "", "", 0); objstore.Retryable(err) != c.refused {

@@ -55,7 +55,8 @@ func (w *worker) overlap() error {
 		e := Event{Kind: "ack", Stream: stream, From: next[stream], To: end, Forced: true, Segment: at.Active,
 			Offset: at.ActiveOffset}
 		if p.Start(&b) {
-			flying, next[stream] = append(flying, e), end
+			flying = append(flying, e)
+			next[stream] = end
 			continue
 		}
 		if err := land(0); err != nil {
@@ -66,7 +67,10 @@ func (w *worker) overlap() error {
 			time.Sleep(time.Millisecond) // the next segment is being made
 			continue
 		}
-		if e.Segment, e.Offset, next[stream] = loc.Segment, loc.Offset, end; err == nil {
+		e.Segment = loc.Segment
+		e.Offset = loc.Offset
+		next[stream] = end
+		if err == nil {
 			err = w.report(e)
 		}
 		if err != nil {

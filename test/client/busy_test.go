@@ -58,7 +58,8 @@ func TestLogsOfAClientShareOneBudget(t *testing.T) {
 // Some records exceed a log's share, so their logs queue. A node that is down changes nothing.
 func TestBusyLogsOfMixedSizesAllCommit(t *testing.T) {
 	c := cluster.NewForLargeRecords(t)
-	ctx, client := cluster.Patient(t), c.Client()
+	ctx := cluster.Patient(t)
+	client := c.Client()
 	writers := openLogs(c, client, "log", 24)
 	c.Stop("n3")
 	sizes := []int{1 << 20, 100, 8192, 1500, 200_000, 0, 8192}

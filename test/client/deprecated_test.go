@@ -19,18 +19,36 @@ import (
 func TestDeprecatedOptions(t *testing.T) {
 	t.Parallel()
 	c := cluster.New(t, "n1", "n2", "n3")
-	client := c.Client(func(cfg *btrlog.Config) { cfg.Opener, cfg.Name = "", "stand\tby" })
+	client := c.Client(func(cfg *btrlog.Config) {
+		cfg.Opener = ""
+		cfg.Name = "stand\tby"
+	})
 	info := c.Create(client, "orders", btrlog.LogOptions{N: 2, Qw: 1})
 	for i, edit := range []struct {
 		change func(*btrlog.LogOptions)
 		n, qw  int
 	}{
 		{func(*btrlog.LogOptions) {}, 2, 1},
-		{func(o *btrlog.LogOptions) { o.N, o.Qw = 3, 3 }, 3, 3},
-		{func(o *btrlog.LogOptions) { o.Replicas, o.WriteQuorum = 3, 3 }, 3, 3},
-		{func(o *btrlog.LogOptions) { o.N, o.WriteQuorum = 3, 2 }, 3, 2},
-		{func(o *btrlog.LogOptions) { o.N, o.Qw = 0, 0 }, 3, 2},
-		{func(o *btrlog.LogOptions) { o.Replicas, o.WriteQuorum = 0, 0 }, 3, 2},
+		{func(o *btrlog.LogOptions) {
+			o.N = 3
+			o.Qw = 3
+		}, 3, 3},
+		{func(o *btrlog.LogOptions) {
+			o.Replicas = 3
+			o.WriteQuorum = 3
+		}, 3, 3},
+		{func(o *btrlog.LogOptions) {
+			o.N = 3
+			o.WriteQuorum = 2
+		}, 3, 2},
+		{func(o *btrlog.LogOptions) {
+			o.N = 0
+			o.Qw = 0
+		}, 3, 2},
+		{func(o *btrlog.LogOptions) {
+			o.Replicas = 0
+			o.WriteQuorum = 0
+		}, 3, 2},
 	} {
 		o := info.Options
 		edit.change(&o)
@@ -109,7 +127,8 @@ func (c upgraded) remove(name string, files ...string) {
 func (c upgraded) exposed(name, why string, change ...func(*node.Config)) {
 	c.T.Helper()
 	cfg := c.NodeConfig(name)
-	cfg.Listen, cfg.Advertise = fmt.Sprint("0.0.0.0:", c.Ports[name]), "127.0.0.1"
+	cfg.Listen = fmt.Sprint("0.0.0.0:", c.Ports[name])
+	cfg.Advertise = "127.0.0.1"
 	for _, f := range change {
 		f(&cfg)
 	}
@@ -176,7 +195,9 @@ func TestUpgradedNodeAsksItsPeers(t *testing.T) {
 func TestLogOnNodesWithoutZonesOpens(t *testing.T) {
 	t.Parallel()
 	c := cluster.New(t)
-	c.Zones["n1"], c.Zones["n2"], c.Zones["n3"] = "a", "b", "b"
+	c.Zones["n1"] = "a"
+	c.Zones["n2"] = "b"
+	c.Zones["n3"] = "b"
 	for name := range c.Zones {
 		c.Start(name)
 	}

@@ -23,14 +23,18 @@ func failsWith(t *testing.T, kind, err error) {
 
 func TestHoldsStopTrimsAndDeletions(t *testing.T) {
 	t.Parallel()
-	c, ctx := cluster.NewSecure(t), cluster.Patient(t)
+	c := cluster.NewSecure(t)
+	ctx := cluster.Patient(t)
 	with := func(ops auth.Ops) *btrlog.Client {
 		return c.Client(func(cfg *btrlog.Config) {
-			cfg.Store, cfg.Nodes = nil, []string{c.Address("n1")}
+			cfg.Store = nil
+			cfg.Nodes = []string{c.Address("n1")}
 			cfg.Credentials.Dir = c.CA.Token(t.TempDir(), "test", auth.Grant{Tenant: "a", Ops: ops}, time.Hour)
 		})
 	}
-	client, appender, hold := with(auth.AnyOnLog), with(auth.Append|auth.Read), btrlog.Hold{Name: "audit", From: 3}
+	client := with(auth.AnyOnLog)
+	appender := with(auth.Append | auth.Read)
+	hold := btrlog.Hold{Name: "audit", From: 3}
 	id := c.Create(client, "a.log", btrlog.LogOptions{Positions: true}).ID
 	failsWith(t, btrlog.ErrDenied, appender.SetHold(ctx, "a.log", hold))
 	cluster.Must(t, with(auth.Trim).SetHold(ctx, "a.log", hold))
@@ -61,7 +65,8 @@ func TestHoldsStopTrimsAndDeletions(t *testing.T) {
 func TestRetentionStopsAtAHoldUntilItExpires(t *testing.T) {
 	t.Parallel()
 	c := cluster.NewPlain(t, func(cfg *node.Config) { cfg.CollectEvery = 50 * time.Millisecond }, cluster.Three...)
-	client, ctx := c.Client(), cluster.Patient(t)
+	client := c.Client()
+	ctx := cluster.Patient(t)
 	c.Create(client, "log", btrlog.LogOptions{SegmentBytes: 64 << 10, RetainBytes: 1, Positions: true})
 	cluster.Must(t, client.SetHold(ctx, "log", btrlog.Hold{Name: "reader", From: 2}))
 	cluster.AppendSizes(ctx, t, c.Writer(client, "log"), 10, 10, 70_000, 70_000, 70_000, 70_000, 70_000)
@@ -79,9 +84,11 @@ func TestRetentionStopsAtAHoldUntilItExpires(t *testing.T) {
 func TestAwait(t *testing.T) {
 	t.Parallel()
 	c := cluster.New(t, cluster.Three...)
-	client, ctx := c.Client(), cluster.Patient(t)
+	client := c.Client()
+	ctx := cluster.Patient(t)
 	c.Create(client, "log", btrlog.LogOptions{})
-	r, dying := c.Reader(client, "log"), c.Client()
+	r := c.Reader(client, "log")
+	dying := c.Client()
 	brief, cancel := context.WithTimeout(ctx, 50*time.Millisecond)
 	defer cancel()
 	_, err := r.Await(brief, 1)
@@ -100,10 +107,12 @@ func TestAwait(t *testing.T) {
 func TestAwaitReturnsTheEndOfABacklog(t *testing.T) {
 	t.Parallel()
 	c := cluster.New(t, cluster.Three...)
-	client, ctx := c.Client(), cluster.Patient(t)
+	client := c.Client()
+	ctx := cluster.Patient(t)
 	c.Create(client, "log", btrlog.LogOptions{})
 	w := c.Writer(client, "log")
-	r, last := c.Reader(client, "log"), cluster.Fill(t, w, 1000)
+	r := c.Reader(client, "log")
+	last := cluster.Fill(t, w, 1000)
 	var err error
 	for calls, known := 0, btrlog.LSN(0); known < last; calls++ {
 		if known, err = r.Await(ctx, known+1); err != nil || calls > 100 {
@@ -115,14 +124,17 @@ func TestAwaitReturnsTheEndOfABacklog(t *testing.T) {
 func TestShortAwaitsFindADeadWritersLastRecord(t *testing.T) {
 	t.Parallel()
 	c := cluster.New(t, cluster.Three...)
-	client, dying, ctx := c.Client(), c.Client(), cluster.Patient(t)
+	client := c.Client()
+	dying := c.Client()
+	ctx := cluster.Patient(t)
 	c.Create(client, "log", btrlog.LogOptions{})
 	last := cluster.Fill(t, c.Writer(dying, "log"), 100)
 	cluster.Must(t, dying.Close())
 	for r := c.Reader(client, "log"); r.Committed() < last; {
 		brief, cancel := context.WithTimeout(ctx, 500*time.Millisecond)
 		_, err := r.Await(brief, last)
-		if cancel(); ctx.Err() != nil {
+		cancel()
+		if ctx.Err() != nil {
 			t.Fatal(err)
 		}
 	}

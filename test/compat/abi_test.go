@@ -24,7 +24,8 @@ func TestCInterface(t *testing.T) {
 	check(t, err)
 	listed, err := os.ReadFile("testdata/libbtrlog-abi-1.txt")
 	check(t, err)
-	is, was := declarations(string(header)), strings.Split(strings.TrimSpace(string(listed)), "\n")
+	is := declarations(string(header))
+	was := strings.Split(strings.TrimSpace(string(listed)), "\n")
 	for _, d := range was {
 		if !slices.Contains(is, d) {
 			t.Errorf("removed or changed: %s", d)

@@ -10,7 +10,8 @@ import (
 // A name counts only while the help shows it. That goes for a deprecated name too.
 func TestCommandsFlagsAndKeys(t *testing.T) {
 	offered := once(func(t *testing.T, tr *tree) facts {
-		s, found := newShell(t), facts{}
+		s := newShell(t)
+		found := facts{}
 		walkCommands(s, tr, "", found)
 		addSettings(s, tr, found)
 		return found

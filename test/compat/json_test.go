@@ -82,11 +82,13 @@ var declaredObjects = once(func(t *testing.T, tr *tree) []*object {
 func objectsOf(files ...*ast.File) (all []*object) {
 	byName := map[string]*object{}
 	for _, f := range files {
-		names, declared := map[ast.Node]string{}, map[ast.Node]bool{}
+		names := map[ast.Node]string{}
+		declared := map[ast.Node]bool{}
 		for n := range ast.Preorder(f) {
 			switch n := n.(type) {
 			case *ast.TypeSpec:
-				names[n.Type], declared[n.Type] = n.Name.Name, true
+				names[n.Type] = n.Name.Name
+				declared[n.Type] = true
 				if base, ok := n.Type.(*ast.Ident); ok { // a type that sheds the methods of another
 					o := &object{name: f.Name.Name + "." + n.Name.Name, keys: map[string]bool{},
 						embedded: []string{f.Name.Name + "." + base.Name}}
@@ -100,7 +102,8 @@ func objectsOf(files ...*ast.File) (all []*object) {
 				}
 			case *ast.StructType:
 				o := newObject(f.Name.Name, names[n], n)
-				if all = append(all, o); byName[o.name] == nil || declared[n] {
+				all = append(all, o)
+				if byName[o.name] == nil || declared[n] {
 					byName[o.name] = o
 				}
 			}
@@ -182,7 +185,8 @@ func (s *shape) add(v any) {
 	switch v := v.(type) {
 	case nil:
 	case map[string]any:
-		if s.kind = "object"; s.keys == nil {
+		s.kind = "object"
+		if s.keys == nil {
 			s.keys = map[string]*shape{}
 		}
 		for key, inner := range v {
@@ -192,7 +196,8 @@ func (s *shape) add(v any) {
 			s.keys[key].add(inner)
 		}
 	case []any:
-		if s.kind = "array"; s.elements == nil {
+		s.kind = "array"
+		if s.elements == nil {
 			s.elements = new(shape)
 		}
 		for _, inner := range v {

@@ -36,7 +36,9 @@ func (s *shell) path(name string) string { return filepath.Join(s.dir, name) }
 
 func (s *shell) command(ctx context.Context, program string, args ...string) *exec.Cmd {
 	cmd := exec.CommandContext(ctx, program, args...)
-	cmd.Dir, cmd.Env, cmd.WaitDelay = s.dir, s.env, time.Second
+	cmd.Dir = s.dir
+	cmd.Env = s.env
+	cmd.WaitDelay = time.Second
 	return cmd
 }
 
@@ -53,8 +55,11 @@ func (s *shell) try(input, program, line string) result {
 	defer cancel()
 	var stdout, stderr strings.Builder
 	cmd := s.command(ctx, program, strings.Fields(line)...)
-	cmd.Stdin, cmd.Stdout, cmd.Stderr = strings.NewReader(input), &stdout, &stderr
-	if err := cmd.Run(); cmd.ProcessState == nil || ctx.Err() != nil {
+	cmd.Stdin = strings.NewReader(input)
+	cmd.Stdout = &stdout
+	cmd.Stderr = &stderr
+	err := cmd.Run()
+	if cmd.ProcessState == nil || ctx.Err() != nil {
 		s.t.Fatalf("%s %s: %v\n%s", program, line, err, &stderr)
 	}
 	return result{cmd.ProcessState.ExitCode(), stdout.String(), stderr.String()}
@@ -145,8 +150,12 @@ func (c *cluster) tryUp(tr *tree, flags string) error {
 	c.t.Helper()
 	c.nodes = &process.Group{Program: tr.btrlog, Dir: c.dir, Configure: func(i int, n *process.Node) {
 		line := fmt.Sprintf("--json --zone z%d --shards %d --segment-file 20MiB --pack-every 1s %s", i+1, 1+i/2, flags)
-		n.Listen, n.Flags = "127.0.0.1:0", strings.Fields(strings.ReplaceAll(line, "NODE", n.ID))
-		n.Prepare = func(cmd *exec.Cmd) { cmd.Dir, cmd.Env = c.dir, c.env }
+		n.Listen = "127.0.0.1:0"
+		n.Flags = strings.Fields(strings.ReplaceAll(line, "NODE", n.ID))
+		n.Prepare = func(cmd *exec.Cmd) {
+			cmd.Dir = c.dir
+			cmd.Env = c.env
+		}
 	}}
 	c.nodes.CloseAfter(c.t)
 	if err := c.nodes.Start(c.t.Context(), 3); err != nil {

@@ -136,7 +136,8 @@ func filesIn(t *testing.T, dir string) facts {
 		}
 		info, err := d.Info()
 		check(t, err)
-		if found[path] = info.Mode().String(); !d.IsDir() {
+		found[path] = info.Mode().String()
+		if !d.IsDir() {
 			found[path] += readFile(t, dir, path)
 		}
 		return nil

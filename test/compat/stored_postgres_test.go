@@ -45,7 +45,8 @@ func TestStoredPostgreSQL(t *testing.T) {
 // Receivers of the last release and of this checkout take over from each other.
 func TestMixedPostgreSQLReceivers(t *testing.T) {
 	t.Parallel()
-	old, c := releases[len(releases)-1], newCluster(t)
+	old := releases[len(releases)-1]
+	c := newCluster(t)
 	pg := newPostgres(c.shell)
 	c.up(old, "")
 	dsn, active := pg.protect(c, old)
@@ -152,7 +153,8 @@ func (pg *postgres) try(program string, args ...string) ([]byte, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), wait.Patience)
 	defer cancel()
 	cmd := pg.s.command(ctx, program, args...)
-	cmd.Dir, cmd.SysProcAttr = pg.dir, &syscall.SysProcAttr{Credential: pg.user}
+	cmd.Dir = pg.dir
+	cmd.SysProcAttr = &syscall.SysProcAttr{Credential: pg.user}
 	cmd.Env = append(slices.Clone(cmd.Env), "HOME="+pg.dir)
 	return cmd.CombinedOutput()
 }

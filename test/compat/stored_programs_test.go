@@ -13,7 +13,8 @@ import (
 // With "write ROUND", the program adds to a store and prints what it added, from its input and not
 // from the store. With "read", it prints everything that the store has, in the same form.
 func handOver(s *shell, old *tree, module, name string, between func()) {
-	writer, reader := old.program(s.t, module, name), head.program(s.t, module, name)
+	writer := old.program(s.t, module, name)
+	reader := head.program(s.t, module, name)
 	want := s.run(writer, "write 0") + s.run(writer, "write 1")
 	atLeast(s.t, 1000, strings.Count(want, "\n"), "entries")
 	between()
@@ -24,7 +25,8 @@ func handOver(s *shell, old *tree, module, name string, between func()) {
 
 func TestStoredEngine(t *testing.T) {
 	eachRelease(t, func(t *testing.T, old *tree) {
-		writer, reader := old.program(t, ".", "engine"), head.program(t, ".", "engine")
+		writer := old.program(t, ".", "engine")
+		reader := head.program(t, ".", "engine")
 		s := newShell(t)
 		for _, store := range []string{"buffered", "direct", "buffered-unclosed", "direct-unclosed"} {
 			want := s.run(writer, "write "+store)
@@ -40,7 +42,8 @@ func TestStoredEngine(t *testing.T) {
 // A release with the same format recovers what a power failure leaves of overlapped writes.
 func TestStoredOverlappedWrites(t *testing.T) {
 	eachReleaseWith(t, "lst/segment_successor.go", func(t *testing.T, old *tree) {
-		writer, reader := head.program(t, ".", "overlap"), old.program(t, ".", "engine")
+		writer := head.program(t, ".", "overlap")
+		reader := old.program(t, ".", "engine")
 		s := newShell(t)
 		for seed := range 6 {
 			store := fmt.Sprint("direct-", seed)

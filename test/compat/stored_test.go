@@ -63,7 +63,8 @@ func (l *logs) trim(tr *tree, before int, name string) {
 // abandon appends lines with a writer that never closes, and kills it once they are committed.
 func (l *logs) abandon(tr *tree, name string) {
 	l.t.Helper()
-	writer, input := l.start(tr.btrlog, "log append "+name), lines("abandoned", 300)
+	writer := l.start(tr.btrlog, "log append "+name)
+	input := lines("abandoned", 300)
 	writer.send(input)
 	l.want[name] += input
 	wait.For(l.t, "the records of the writer", func() bool {
@@ -169,7 +170,8 @@ func storeLogs(l *logs, old *tree) {
 // keepsValues checks that the later JSON has every value of the earlier. It may have more keys.
 func keepsValues(t *testing.T, what, was, is string) {
 	t.Helper()
-	before, now := facts{}, facts{}
+	before := facts{}
+	now := facts{}
 	flatten("", decodeAll[any](t, was), before)
 	flatten("", decodeAll[any](t, is), now)
 	if lost := before.lostIn(now); len(before) < 2 || len(lost) > 0 {

@@ -229,7 +229,9 @@ func (s *site) load(w *btrlog.Writer) (stop func() (commits, uploads time.Durati
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
-		committedAt, uploadedAt, uploaded := time.Now(), time.Now(), s.uploads()
+		committedAt := time.Now()
+		uploadedAt := time.Now()
+		uploaded := s.uploads()
 		for ; ctx.Err() == nil; pause(ctx) {
 			lsn, err := w.Append(ctx, make([]byte, 32<<10))
 			if err == nil {

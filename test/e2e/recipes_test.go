@@ -45,7 +45,8 @@ func (o *operator) command(script string) *exec.Cmd {
 }
 
 func (o *operator) prepare(cmd *exec.Cmd) {
-	cmd.Dir, cmd.WaitDelay = o.dir, time.Second
+	cmd.Dir = o.dir
+	cmd.WaitDelay = time.Second
 	cmd.Env = []string{
 		"PATH=" + filepath.Dir(binary) + ":" + os.Getenv("PATH"), "BTRLOG_CONFIG=" + os.DevNull,
 		"BTRLOG_STORE=" + o.store.url, "BTRLOG_TIMEOUT=1m", "BTRLOG_NODE_SEGMENT_FILE=20MiB",
@@ -100,7 +101,9 @@ func (o *operator) disk() string {
 func (o *operator) launch(number int, line string) {
 	o.t.Helper()
 	n := o.node(number)
-	n.Program, n.Args, n.Prepare = "bash", []string{"-ec", "exec " + line + " --listen " + n.Listen}, o.prepare
+	n.Program = "bash"
+	n.Args = []string{"-ec", "exec " + line + " --listen " + n.Listen}
+	n.Prepare = o.prepare
 	n.MustLaunch(o.t)
 	o.awaitReady(n)
 }
@@ -129,7 +132,8 @@ func (o *operator) works(nodes string) {
 			names = append(names, n.Name)
 		}
 	}
-	if slices.Sort(names); err != nil || strings.Join(names, " ") != nodes {
+	slices.Sort(names)
+	if err != nil || strings.Join(names, " ") != nodes {
 		o.t.Fatalf("the log is on %v (%v), want %s", names, err, nodes)
 	}
 }

@@ -65,7 +65,8 @@ func below(name, dir string) bool { return dir != "" && strings.HasPrefix(name, 
 
 func (fs *troubledFS) await(name string, read bool) {
 	fs.mu.Lock()
-	hangs, thawed := below(name, fs.hung), fs.thawed
+	hangs := below(name, fs.hung)
+	thawed := fs.thawed
 	if hangs && read {
 		fs.waiting++
 	}

@@ -89,10 +89,16 @@ func newDisks(t *testing.T, shards int, more ...func(*node.Config)) *disks {
 	t.Parallel()
 	d := &disks{Cluster: cluster.New(t), shards: shards, fs: &failingDisk{FS: vfs.OS}, a: t.TempDir(), b: t.TempDir(),
 		logs: make([]string, shards), writers: make([]*btrlog.Writer, shards)}
-	d.dirs, d.store = []string{d.a, d.b}, &frozenRecords{CountingStore: d.NodeStore}
+	d.dirs = []string{d.a, d.b}
+	d.store = &frozenRecords{CountingStore: d.NodeStore}
 	d.Configure = func(cfg *node.Config) {
-		if cluster.OneShard(cfg); cfg.ID == "n1" {
-			cfg.Dir, cfg.ExtraDirs, cfg.Shards, cfg.FS, cfg.Store = d.dirs[0], d.dirs[1:], d.shards, d.fs, d.store
+		cluster.OneShard(cfg)
+		if cfg.ID == "n1" {
+			cfg.Dir = d.dirs[0]
+			cfg.ExtraDirs = d.dirs[1:]
+			cfg.Shards = d.shards
+			cfg.FS = d.fs
+			cfg.Store = d.store
 		}
 		for _, change := range more {
 			change(cfg)
@@ -109,7 +115,8 @@ func newDisks(t *testing.T, shards int, more ...func(*node.Config)) *disks {
 		w := d.Writer(client, log)
 		d.fillAll(w, log, 10)
 		if _, at := d.state(log); d.logs[at] == "" {
-			d.logs[at], d.writers[at] = log, w
+			d.logs[at] = log
+			d.writers[at] = w
 		}
 	}
 	return d
@@ -182,7 +189,8 @@ func unmounted(t *testing.T, start func(), dirs ...string) {
 // expectAbstention needs n1 and n3 running, and the last records of shard 1's log only on n2. The
 // log must not open without n2, while the log of shard 0 does.
 func (d *disks) expectAbstention(tails []btrlog.LSN) {
-	t, client := d.T, d.Client()
+	t := d.T
+	client := d.Client()
 	t.Helper()
 	if next := d.Writer(client, d.logs[0]).Info().Next; next != tails[0]+1 {
 		t.Fatalf("the log on the sound disk goes on at LSN %d, want %d", next, tails[0]+1)
@@ -221,7 +229,8 @@ func TestDiskLostAtStartCostsOnlyItsLogs(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			d, olderCopy := newDisks(t, 2), filepath.Join(t.TempDir(), "copy")
+			d := newDisks(t, 2)
+			olderCopy := filepath.Join(t.TempDir(), "copy")
 			d.Stop("n1")
 			if err := os.CopyFS(olderCopy, os.DirFS(d.b)); err != nil {
 				t.Fatal(err)
@@ -260,7 +269,8 @@ func TestReturningDiskRevivesNothing(t *testing.T) {
 
 // An older copy holds a log that has gone on in another shard.
 func TestOlderCopyOfALogThatChangedShards(t *testing.T) {
-	d, aside := newDisks(t, 2), filepath.Join(t.TempDir(), "aside")
+	d := newDisks(t, 2)
+	aside := filepath.Join(t.TempDir(), "aside")
 	d.Stop("n1")
 	if err := os.Rename(d.b, aside); err != nil {
 		t.Fatal(err)
@@ -371,11 +381,15 @@ func TestStoresThatWereSetAsideHoldTheLastCopies(t *testing.T) {
 
 func putStoresBack(t *testing.T, between int) {
 	t.Parallel()
-	c, names := cluster.New(t), []string{"n1", "n2", "n3"}
-	extra, both := map[string]string{}, true
+	c := cluster.New(t)
+	names := []string{"n1", "n2", "n3"}
+	extra := map[string]string{}
+	both := true
 	c.Configure = func(cfg *node.Config) {
-		if cfg.Shards = between; both {
-			cfg.Shards, cfg.ExtraDirs = 2, []string{extra[string(cfg.ID)]}
+		cfg.Shards = between
+		if both {
+			cfg.Shards = 2
+			cfg.ExtraDirs = []string{extra[string(cfg.ID)]}
 		}
 	}
 	restartAll := func(start func(name string)) {
@@ -389,7 +403,8 @@ func putStoresBack(t *testing.T, between int) {
 		}
 	}
 	restartAll(func(name string) { extra[name] = t.TempDir(); c.Start(name) })
-	client, d := c.Client(func(cfg *btrlog.Config) { cfg.ListingLag = time.Millisecond }), &disks{Cluster: c}
+	client := c.Client(func(cfg *btrlog.Config) { cfg.ListingLag = time.Millisecond })
+	d := &disks{Cluster: c}
 	var log string
 	var tail btrlog.LSN
 	for i, shard := 0, 0; shard != 1; i++ { // all nodes put a log on the same shard

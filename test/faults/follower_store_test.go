@@ -27,7 +27,8 @@ func (s *absentStore) Get(ctx context.Context, key string, r objstore.Range) (io
 	if !s.away.Load() {
 		return s.Store.Get(ctx, key, r)
 	}
-	if s.missed.Add(1); s.hangs {
+	s.missed.Add(1)
+	if s.hangs {
 		select {
 		case <-s.back:
 		case <-ctx.Done():
@@ -45,7 +46,8 @@ func TestFollowerDoesWithoutTheStore(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			c := cluster.New(t, "n1", "n2", "n3", "n4", "n5")
-			client, ctx := c.Client(), cluster.Patient(t)
+			client := c.Client()
+			ctx := cluster.Patient(t)
 			c.Create(client, "orders", btrlog.LogOptions{Nodes: []string{"n1", "n2", "n3"}})
 			w := c.Writer(client, "orders")
 			store := &absentStore{Store: c.Store, hangs: hangs, back: make(chan struct{})}

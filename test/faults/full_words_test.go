@@ -33,7 +33,9 @@ func TestFullNodesAreNotCalledSilent(t *testing.T) {
 	c := cluster.New(t)
 	slow := make(lateReplies)
 	c.Configure = func(cfg *node.Config) {
-		cfg.Shards, cfg.SegmentBytes, cfg.DiskBudgetBytes = 1, 1<<20, 4<<20
+		cfg.Shards = 1
+		cfg.SegmentBytes = 1 << 20
+		cfg.DiskBudgetBytes = 4 << 20
 		if cfg.ID == "n3" {
 			cfg.Observer = slow
 		}

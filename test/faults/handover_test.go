@@ -35,7 +35,8 @@ func spreadBusyLogs(t *testing.T, c *cluster.Cluster) {
 		}
 	}
 	restart(cluster.OneShard)
-	client, ctx := c.Client(), cluster.Patient(t)
+	client := c.Client()
+	ctx := cluster.Patient(t)
 	writers := make([]*btrlog.Writer, 4)
 	for i := range writers {
 		c.Create(client, fmt.Sprint("log", i), btrlog.LogOptions{SegmentBytes: 1 << 20})
@@ -43,12 +44,16 @@ func spreadBusyLogs(t *testing.T, c *cluster.Cluster) {
 		cluster.AppendSizes(ctx, t, writers[i], len(handedRecord(1)))
 		wait.For(t, "every node to store the log", func() bool { return allStore(c, i+1) })
 	}
-	restart(func(cfg *node.Config) { cfg.BalanceEvery, cfg.BalanceAbove = 250*time.Millisecond, 1 })
+	restart(func(cfg *node.Config) {
+		cfg.BalanceEvery = 250 * time.Millisecond
+		cfg.BalanceAbove = 1
+	})
 
 	var stop atomic.Bool
 	var wg sync.WaitGroup
 	for _, w := range writers {
-		r, last := c.Reader(client, w.Info().Log), atomic.Uint64{}
+		r := c.Reader(client, w.Info().Log)
+		last := atomic.Uint64{}
 		wg.Go(func() {
 			for lsn := w.Info().Next; last.Load() == 0; lsn++ {
 				if stop.Load() {
@@ -90,7 +95,8 @@ func spreadBusyLogs(t *testing.T, c *cluster.Cluster) {
 		t.Error("a node has lost a log, doubts one, or has one twice")
 	}
 	for _, old := range writers {
-		name, tail := old.Info().Log, old.Committed()
+		name := old.Info().Log
+		tail := old.Committed()
 		if next := c.Writer(client, name).Info().Next; next != tail+1 {
 			t.Errorf("%s goes on at LSN %d, want %d", name, next, tail+1)
 		}

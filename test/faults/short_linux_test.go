@@ -36,7 +36,8 @@ func TestShortNodeArchivesAtNormalPriority(t *testing.T) {
 	cluster.Must(t, err)
 	var puts atomic.Int64
 	c := smallDisks(t, func(cfg *node.Config) {
-		cfg.Store, cfg.PackEvery = priorityStore{cfg.Store, normal, &puts}, -1
+		cfg.Store = priorityStore{cfg.Store, normal, &puts}
+		cfg.PackEvery = -1
 	})
 	client := c.Client()
 	c.Create(client, "busy", btrlog.LogOptions{FlushAge: -1}) // Only a lack of space starts the archiving.

@@ -21,8 +21,12 @@ var ageless = btrlog.LogOptions{FlushAge: -1}
 func smallDisks(t *testing.T, change ...func(*node.Config)) *cluster.Cluster {
 	c := cluster.New(t)
 	c.Configure = func(cfg *node.Config) {
-		cfg.Shards, cfg.SegmentBytes, cfg.DiskBudgetBytes, cfg.PackEvery = 1, 1<<20, 3<<20, time.Hour
-		cfg.IdleRelease, cfg.FlushGrace = time.Hour, 400*time.Millisecond
+		cfg.Shards = 1
+		cfg.SegmentBytes = 1 << 20
+		cfg.DiskBudgetBytes = 3 << 20
+		cfg.PackEvery = time.Hour
+		cfg.IdleRelease = time.Hour
+		cfg.FlushGrace = 400 * time.Millisecond
 		for _, f := range change {
 			f(cfg)
 		}
@@ -117,7 +121,8 @@ func TestUncommittedRecordIsCarried(t *testing.T) {
 func TestShortNodeHasItsHolesArchived(t *testing.T) {
 	t.Parallel()
 	c := smallDisks(t, func(cfg *node.Config) {
-		if cfg.PeerTimeout = time.Hour; cfg.ID != "n1" { // no failure snapshots
+		cfg.PeerTimeout = time.Hour // no failure snapshots
+		if cfg.ID != "n1" {
 			cfg.DiskBudgetBytes = 0
 		}
 	})

@@ -28,7 +28,10 @@ import (
 // namedCluster starts three nodes that advertise the name localhost, and writes 50 records to the
 // log "orders".
 func namedCluster(t *testing.T) (*cluster.Cluster, *btrlog.Writer) {
-	c := cluster.NewPlain(t, func(cfg *node.Config) { cfg.Advertise, cfg.Shards = "localhost", 1 }, "n1", "n2", "n3")
+	c := cluster.NewPlain(t, func(cfg *node.Config) {
+		cfg.Advertise = "localhost"
+		cfg.Shards = 1
+	}, "n1", "n2", "n3")
 	client := c.Client(resolvesTo("127.0.0.1"))
 	c.Create(client, "orders", btrlog.LogOptions{})
 	w := c.Writer(client, "orders")
@@ -61,7 +64,8 @@ func gate(t *testing.T, at, behind string, hold func(*http.Request)) {
 	h2.SetUnencryptedHTTP2(true)
 	back := &http.Transport{Protocols: &h2}
 	proxy := httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: behind})
-	proxy.Transport, proxy.ErrorLog = back, log.New(io.Discard, "", 0)
+	proxy.Transport = back
+	proxy.ErrorLog = log.New(io.Discard, "", 0)
 	s := &http.Server{Protocols: &h2, Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		hold(r)
 		proxy.ServeHTTP(w, r)
@@ -190,7 +194,8 @@ func TestSlowNodesAreHeardInTheEnd(t *testing.T) {
 	t.Parallel()
 	c, _ := namedCluster(t)
 	client := gatedClient(c, func(ctx context.Context, _ string) { _ = conn.Sleep(ctx, conn.AskTimeout*11/10) })
-	tailer, tail := c.Reader(client, "orders"), make(chan btrlog.LSN, 1)
+	tailer := c.Reader(client, "orders")
+	tail := make(chan btrlog.LSN, 1)
 	ctx := cluster.Patient(t)
 	go func() {
 		lsn, _ := tailer.Tail(ctx) // zero if it fails
@@ -215,7 +220,8 @@ func TestNameLeadsToAFrozenNode(t *testing.T) {
 	_, port, _ := net.SplitHostPort(frozen.Addr().String())
 	gate(t, "127.0.0.12:"+port, c.Address("n1"), func(*http.Request) {})
 	client := c.Client(resolvesTo("127.0.0.1", "127.0.0.12"), func(cfg *btrlog.Config) {
-		cfg.Store, cfg.Nodes = nil, []string{"localhost:" + port}
+		cfg.Store = nil
+		cfg.Nodes = []string{"localhost:" + port}
 	})
 	if nodes, err := client.Nodes(cluster.Patient(t)); len(nodes) != 1 {
 		t.Errorf("%d nodes: %v", len(nodes), err)
@@ -234,7 +240,10 @@ func TestIdleClientOutlivesItsFirstNode(t *testing.T) {
 			panic(http.ErrAbortHandler)
 		}
 	})
-	client := c.Client(func(cfg *btrlog.Config) { cfg.Store, cfg.Nodes = nil, []string{first} })
+	client := c.Client(func(cfg *btrlog.Config) {
+		cfg.Store = nil
+		cfg.Nodes = []string{first}
+	})
 	gone.Store(true)
 	wait.For(t, "the client uses another address", func() bool {
 		_, err := client.Nodes(t.Context())

@@ -54,7 +54,8 @@ func TestNoStopWithoutAStoreToStartOn(t *testing.T) {
 			}
 			return ctx.Err()
 		}})
-		cfg.Store, cfg.StoreGrace = store, time.Second
+		cfg.Store = store
+		cfg.StoreGrace = time.Second
 	}
 	c.Start("n2")
 	for _, begin := range []func(){
@@ -103,7 +104,8 @@ func TestUncheckedNodeCountsForNothing(t *testing.T) {
 			c := cluster.New(t, cluster.Three...)
 			client := c.Client()
 			c.Create(client, "orders", btrlog.LogOptions{})
-			w, r := c.Writer(client, "orders"), c.Reader(c.Client(), "orders")
+			w := c.Writer(client, "orders")
+			r := c.Reader(c.Client(), "orders")
 			cluster.Fill(t, w, 3)
 			c.Stop("n2")
 			c.Stop("n3")
@@ -134,7 +136,8 @@ func second[T any](_ T, err error) error { return err }
 // function that it returns lets the start finish.
 func startHeld(c *cluster.Cluster, name string, ops faulty.Op, prefix string) (release func()) {
 	var held atomic.Bool
-	released, started := make(chan struct{}), make(chan error, 1)
+	released := make(chan struct{})
+	started := make(chan error, 1)
 	cfg := c.NodeConfig(name)
 	cfg.StartTimeout = wait.Patience
 	cfg.Store = faulty.New(cfg.Store, faulty.Config{Delay: func(ctx context.Context, op faulty.Op, key string) error {

@@ -74,7 +74,8 @@ func (s *lateInstall) Put(
 	ctx context.Context, key string, body []byte, m map[string]string, cond objstore.Condition,
 ) (objstore.Info, error) {
 	if strings.HasPrefix(key, "logs/") {
-		if s.writes++; s.writes%2 == 0 {
+		s.writes++
+		if s.writes%2 == 0 {
 			s.during()
 		}
 	}
@@ -83,7 +84,8 @@ func (s *lateInstall) Put(
 
 func TestAnOpenerThatWaitsForItsTurnIsNotSilent(t *testing.T) {
 	t.Parallel()
-	c, store := cluster.New(t, cluster.Three...), new(lateInstall)
+	c := cluster.New(t, cluster.Three...)
+	store := new(lateInstall)
 	_, r := watched(c)
 	opener := c.Client(func(cfg *btrlog.Config) { store.Store, cfg.Store = cfg.Store, store })
 	heard := false

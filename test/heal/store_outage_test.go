@@ -59,7 +59,8 @@ func eachOutage(t *testing.T, test func(*testing.T, *cluster.Cluster, *outage, *
 			}})
 			client := c.Client(func(cfg *btrlog.Config) { cfg.Store = o })
 			info := c.Create(client, "log", btrlog.LogOptions{Nodes: []string{"n1", "n2", "n3"}})
-			o.client, o.log = client, protocol.LogID(info.ID)
+			o.client = client
+			o.log = protocol.LogID(info.ID)
 			w := c.Writer(client, "log")
 			cluster.Fill(t, w, 3)
 			test(t, c, o, w)
@@ -135,7 +136,8 @@ func TestWriterOutlastsItsFailedReopen(t *testing.T) {
 		failed := make(chan error, 1)
 		go func() { failed <- w.Reopen(ctx, btrlog.ReopenOptions{Replace: map[string]string{"n1": "n4"}}) }()
 		wait.For(t, "the move meets the outage", o.began.Load)
-		if cancel(); <-failed == nil {
+		cancel()
+		if <-failed == nil {
 			t.Fatal("the move has succeeded without the store")
 		}
 		isStopped(t, w, "move to n2, n3, n4", o.String())

@@ -48,9 +48,11 @@ func TestOneNodeWithABadPathToTheStore(t *testing.T) {
 // -refuse-for asks for the full form. Either way, the start takes far longer than its limit.
 func TestStartOnASlowStore(t *testing.T) {
 	t.Parallel()
-	delay, startTimeout := 400*time.Millisecond, 6*time.Second
+	delay := 400 * time.Millisecond
+	startTimeout := 6 * time.Second
 	if bucket.Full() {
-		delay, startTimeout = 2*time.Second, 30*time.Second
+		delay = 2 * time.Second
+		startTimeout = 30 * time.Second
 	}
 	s := bucket.NewSite(t, nil)
 	s.Run("", "log", "create", "orders")

@@ -21,15 +21,20 @@ func TestOldReleaseRefusesOneDiskOfSeveral(t *testing.T) {
 		c.succeed(c.start(old, "log create "+log))
 	}
 	n := c.Nodes[0]
-	flags, extra := slices.Clip(n.Flags), t.TempDir()
+	flags := slices.Clip(n.Flags)
+	extra := t.TempDir()
 	c.underLoad(old, "second disk", func() {
-		n.Program, n.Flags, n.Listen = current, append(flags, "--extra-dir", extra), n.Address
+		n.Program = current
+		n.Flags = append(flags, "--extra-dir", extra)
+		n.Listen = n.Address
 		check(t, n.Restart(t.Context()))
 	})
 	c.readBack(old)
 	check(t, n.Stop())
 	for _, dir := range []string{n.Dir, extra} {
-		n.Program, n.Flags, n.Dir = old, flags, dir
+		n.Program = old
+		n.Flags = flags
+		n.Dir = dir
 		n.MustLaunch(t)
 		if err := n.Wait(); err == nil || !strings.Contains(n.Tail(), "has format 2") {
 			t.Errorf("release 0.2.0 on %s: %v\n%s", dir, err, n.Tail())

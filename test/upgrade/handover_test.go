@@ -25,7 +25,8 @@ func followHandovers(t *testing.T, version string) {
 	restart := func(program string, flags ...string) {
 		for _, n := range c.Nodes {
 			check(t, n.Stop())
-			n.Program, n.Flags = program, slices.Concat(c.Flags, flags)
+			n.Program = program
+			n.Flags = slices.Concat(c.Flags, flags)
 			n.MustStart(t)
 		}
 	}

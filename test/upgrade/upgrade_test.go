@@ -148,7 +148,8 @@ func (c *cluster) succeed(p client) string {
 
 func (c *cluster) refused(what string, p *process.Process) {
 	c.t.Helper()
-	if err := p.Wait(); p.ExitCode() <= 0 || !strings.Contains(p.Output(), "upgrade") {
+	err := p.Wait()
+	if p.ExitCode() <= 0 || !strings.Contains(p.Output(), "upgrade") {
 		c.t.Fatalf("%s is not refused with a reason (%v): %s", what, err, p.Tail())
 	}
 	c.t.Logf("%s: %s", what, p.Tail())
@@ -162,7 +163,9 @@ func (c *cluster) committed(writer client, log, lines string) {
 		CommittedTo int `json:"committed_to"`
 	}
 	check(c.t, json.Unmarshal([]byte(c.succeed(writer)), &result))
-	if got, fed := result.CommittedTo-result.First+1, strings.Count(lines, "\n"); got != fed {
+	got := result.CommittedTo - result.First + 1
+	fed := strings.Count(lines, "\n")
+	if got != fed {
 		c.t.Fatalf("%d of %d records were committed: %s", got, fed, writer.Tail())
 	}
 	c.want[log] += lines
@@ -177,7 +180,8 @@ func (c *cluster) replaceNodes(program string) {
 		n.MustStart(c.t)
 		for _, program := range c.clients {
 			c.turn++
-			writer, lines := c.start(program, "log append --json turns"), numbered(fmt.Sprint("turn ", c.turn), 0, 300)
+			writer := c.start(program, "log append --json turns")
+			lines := numbered(fmt.Sprint("turn ", c.turn), 0, 300)
 			_, err := io.WriteString(writer.input, lines)
 			check(c.t, err)
 			c.committed(writer, "turns", lines)
@@ -191,7 +195,8 @@ func (c *cluster) underLoad(program, phase string, work func()) {
 	writer := c.start(program, "log append --json steady")
 	follower := c.start(program, "log follow --from 1 --lines steady")
 	var fed strings.Builder
-	stop, stopped := make(chan struct{}), make(chan error, 1)
+	stop := make(chan struct{})
+	stopped := make(chan error, 1)
 	go func() {
 		for k, tick := 0, time.Tick(50*time.Millisecond); ; k += 100 {
 			lines := numbered(phase+": the writer goes on while nodes are replaced, with", k, 100)
@@ -228,7 +233,8 @@ func (c *cluster) readBack(program string) {
 
 func (c *cluster) same(reader, log, got string) {
 	c.t.Helper()
-	want, at := c.want[log], 0
+	want := c.want[log]
+	at := 0
 	for at < min(len(got), len(want)) && got[at] == want[at] {
 		at++
 	}

@@ -39,7 +39,8 @@ type Network struct {
 // Connect creates the namespaces of at most 256 hosts, and starts the switch. It needs root,
 // /dev/net/tun and iproute2.
 func Connect(ctx context.Context, seed uint64, hosts []*Host) (_ *Network, err error) {
-	n, interfaces := &Network{Hosts: hosts}, []string{Inside}
+	n := &Network{Hosts: hosts}
+	interfaces := []string{Inside}
 	if slices.ContainsFunc(hosts, func(h *Host) bool { return h.Zone != hosts[0].Zone }) {
 		interfaces = append(interfaces, Between)
 	}
@@ -65,7 +66,8 @@ func Connect(ctx context.Context, seed uint64, hosts []*Host) (_ *Network, err e
 		fmt.Fprintf(&b, "address add %s/32 dev %s\n", h.IP, Inside)
 		for _, other := range hosts {
 			// Neighbours are static, because lost ARP packets would be a fault of their own.
-			if side := h.side(other); other != h {
+			side := h.side(other)
+			if other != h {
 				to := other.IP + " dev " + interfaces[side]
 				fmt.Fprintf(&b, "route add %s src %s\nneighbour add %[1]s lladdr %[3]v nud permanent\n",
 					to, h.IP, other.mac(side))

@@ -16,7 +16,8 @@ func TestTrimmedRecordsCompleteTheFinalScan(t *testing.T) {
 		"two versions":             {[]Event{trimmed(1, 10), trimmed(2, 20), trimmed(2, 21)}, false},
 	} {
 		var f found
-		if Merge([][]Event{c.events, scan})[0].finals(&f); (len(f.list) == 0) != c.sound {
+		Merge([][]Event{c.events, scan})[0].finals(&f)
+		if (len(f.list) == 0) != c.sound {
 			t.Errorf("%s: %v", name, f.list)
 		}
 	}

@@ -53,9 +53,11 @@ func Main(args []string) error {
 	if *readBack != "" {
 		return readBackRows(ctx, cfg, *readBack, *length, *rounds)
 	}
-	sizes, counts := []int{2 << 10, 8 << 10, 128 << 10}, []int{1, 8, 64, 512}
+	sizes := []int{2 << 10, 8 << 10, 128 << 10}
+	counts := []int{1, 8, 64, 512}
 	if *quick {
-		sizes, counts = []int{8 << 10}, []int{1, 64}
+		sizes = []int{8 << 10}
+		counts = []int{1, 64}
 	}
 	var rows stats.Rows
 	var peak, failed int64
@@ -70,7 +72,9 @@ func Main(args []string) error {
 				}
 				fmt.Fprintf(os.Stderr, "%d logs of %d KiB: %.0f MB/s, %d MiB, %d failed calls %s\n",
 					logs, size>>10, o.Rate, o.PeakBytes>>20, o.Failed, o.FirstError)
-				rates[i], peak, failed = append(rates[i], o.Rate), max(peak, o.PeakBytes), failed+o.Failed
+				rates[i] = append(rates[i], o.Rate)
+				peak = max(peak, o.PeakBytes)
+				failed += o.Failed
 			}
 		}
 		rows.Printed(fmt.Sprintf("MB/s of one log, %d KiB", size>>10), stats.Median(rates[0]))

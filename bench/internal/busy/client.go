@@ -70,7 +70,8 @@ func (p plan) run(ctx context.Context) (o outcome, err error) {
 	o.Rate = float64(to-from) * float64(p.Bytes) / 1e6 / ended.Sub(began).Seconds()
 	for _, err := range errs {
 		if err != nil {
-			if o.Failed++; o.Failed == 1 {
+			o.Failed++
+			if o.Failed == 1 {
 				o.FirstError = err.Error()
 			}
 		}
@@ -80,12 +81,14 @@ func (p plan) run(ctx context.Context) (o outcome, err error) {
 }
 
 func (p plan) open(ctx context.Context, clients []*btrlog.Client) ([]*btrlog.Writer, error) {
-	writers, errs := make([]*btrlog.Writer, p.Logs), make([]error, opens)
+	writers := make([]*btrlog.Writer, p.Logs)
+	errs := make([]error, opens)
 	var wg sync.WaitGroup
 	for k := range opens {
 		wg.Go(func() {
 			for i := k; i < p.Logs && errs[k] == nil; i += opens {
-				c, name := clients[i%len(clients)], fmt.Sprint("log", i)
+				c := clients[i%len(clients)]
+				name := fmt.Sprint("log", i)
 				if _, errs[k] = c.Create(ctx, name, btrlog.LogOptions{}); errs[k] == nil {
 					writers[i], errs[k] = c.OpenWriter(ctx, name, btrlog.WriterOptions{})
 				}

@@ -59,7 +59,8 @@ func Disks(args []string) (err error) {
 	for range *rounds {
 		for extra := range rates {
 			cfg.Configure = func(i int, n *process.Node) {
-				n.Dir, n.Wrapper = slow.dirs[2*i], slow.wrapper()
+				n.Dir = slow.dirs[2*i]
+				n.Wrapper = slow.wrapper()
 				if extra > 0 {
 					n.Flags = append(n.Flags, "--extra-dir", slow.dirs[2*i+1])
 				}
@@ -73,7 +74,8 @@ func Disks(args []string) (err error) {
 			}
 			fmt.Fprintf(os.Stderr, "%d disk(s): %.1f MB/s, %d failed calls %s\n", 1+extra, o.Rate, o.Failed,
 				o.FirstError)
-			rates[extra], failed = append(rates[extra], o.Rate), failed+o.Failed
+			rates[extra] = append(rates[extra], o.Rate)
+			failed += o.Failed
 		}
 	}
 	var rows stats.Rows
@@ -92,9 +94,13 @@ type slowDisks struct {
 }
 
 func (s *slowDisks) create(parent string, count int) error {
-	root, file, limit := "/sys/fs/cgroup/blkio", "blkio.throttle.write_bps_device", "%s %d"
+	root := "/sys/fs/cgroup/blkio"
+	file := "blkio.throttle.write_bps_device"
+	limit := "%s %d"
 	if _, err := os.Stat(root); err != nil { // version 2
-		root, file, limit = "/sys/fs/cgroup", "io.max", "%s wbps=%d"
+		root = "/sys/fs/cgroup"
+		file = "io.max"
+		limit = "%s wbps=%d"
 	}
 	var err error
 	if s.cgroup, err = s.mkdir(root, os.Remove); err != nil {

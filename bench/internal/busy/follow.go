@@ -79,7 +79,8 @@ func follow(ctx context.Context, w *btrlog.Writer, r *btrlog.Reader, length time
 ) {
 	ctx, stop := context.WithCancelCause(ctx)
 	defer stop(nil)
-	arrived, from := make(chan time.Time, 1), w.Committed()+1
+	arrived := make(chan time.Time, 1)
+	from := w.Committed() + 1
 	go func() {
 		for _, err := range r.Follow(ctx, from) {
 			if err != nil {
@@ -97,7 +98,8 @@ func follow(ctx context.Context, w *btrlog.Writer, r *btrlog.Reader, length time
 		synced := time.Now()
 		select {
 		case at := <-arrived:
-			appends, delays = append(appends, synced.Sub(began)), append(delays, at.Sub(synced))
+			appends = append(appends, synced.Sub(began))
+			delays = append(delays, at.Sub(synced))
 		case <-ctx.Done():
 			return nil, nil, context.Cause(ctx)
 		}

@@ -35,7 +35,9 @@ func readBackRows(ctx context.Context, cfg cluster.Config, storeDir string, leng
 			}
 			fmt.Fprintf(os.Stderr, "%d logs: %.0f MB/s, %.3f read back, %.2f s/GB, %d MiB\n",
 				logs, c.rate, c.readBack, c.seconds, c.peakBytes>>20)
-			rates, reads, seconds = append(rates, c.rate), append(reads, c.readBack), append(seconds, c.seconds)
+			rates = append(rates, c.rate)
+			reads = append(reads, c.readBack)
+			seconds = append(seconds, c.seconds)
 			peak = max(peak, c.peakBytes)
 		}
 		of := fmt.Sprintf(", %d logs", logs)

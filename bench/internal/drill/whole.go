@@ -48,7 +48,8 @@ func whole(name, server string, open func(*site) directory) kind {
 
 func library(name, version string, processes int) kind {
 	k := whole(name, "", func(s *site) directory { return scripted{s, name} })
-	k.version, k.clients = []string{python, "-c", version}, processes
+	k.version = []string{python, "-c", version}
+	k.clients = processes
 	return k
 }
 
@@ -56,7 +57,8 @@ func library(name, version string, processes int) kind {
 func (s *site) noteCheckpoint(ctx context.Context) error {
 	var status struct{ Stored struct{ Running bool } }
 	out, err := exec.CommandContext(ctx, s.binary, "mount", "--status", "--json", s.Path("log")).Output()
-	if err = cmp.Or(err, json.Unmarshal(out, &status)); status.Stored.Running {
+	err = cmp.Or(err, json.Unmarshal(out, &status))
+	if status.Stored.Running {
 		s.duringCheckpoint++
 	}
 	return err

@@ -48,7 +48,8 @@ func Main(args []string) (err error) {
 	cluster.Flag(f, &cfg.Binary)
 	f.StringVar(&cfg.Dir, "dir", "/var/tmp", "directory of the nodes and the store, which grows by tens of MB a second")
 	length := f.Duration("length", 5*time.Minute, "how long the store works")
-	busy, quiet := f.Int("busy", 10, "busy logs"), f.Int("quiet", 100, "quiet logs")
+	busy := f.Int("busy", 10, "busy logs")
+	quiet := f.Int("quiet", 100, "quiet logs")
 	mtu := network.Flag(f)
 	if err := f.Parse(args); err != nil {
 		return err
@@ -100,7 +101,8 @@ func (c *crowd) open(ctx context.Context, store string, busy, quiet int) error {
 			}
 			c.clients = append(c.clients, client)
 		}
-		client, name := c.clients[len(c.clients)-1], fmt.Sprint("log", i)
+		client := c.clients[len(c.clients)-1]
+		name := fmt.Sprint("log", i)
 		if _, err := client.Create(ctx, name, btrlog.LogOptions{}); err != nil {
 			return err
 		}
@@ -180,7 +182,8 @@ func (c *crowd) watch(ctx context.Context, length time.Duration) (longest [2]tim
 		now := <-tick.C
 		for _, l := range c.logs {
 			if info := l.Info(); info.Committed > l.committed || info.Committed == info.Next-1 {
-				l.committed, l.since = info.Committed, now
+				l.committed = info.Committed
+				l.since = now
 			} else if l.busy {
 				longest[1] = max(longest[1], now.Sub(l.since))
 			} else {

@@ -105,7 +105,9 @@ func measure(ctx context.Context, cfg cluster.Config, g group) (o outcome, err e
 	}
 	var stop atomic.Bool
 	var wg sync.WaitGroup
-	commits, errs, began := make([][]time.Time, len(writers)), make([]error, len(writers)), time.Now()
+	commits := make([][]time.Time, len(writers))
+	errs := make([]error, len(writers))
+	began := time.Now()
 	for i, w := range writers {
 		wg.Go(func() { commits[i], errs[i] = g.write(ctx, w, &stop) })
 	}
@@ -166,10 +168,12 @@ func await(ctx context.Context, waiting []string) (first, last time.Time, err er
 		}
 		waiting = slices.DeleteFunc(waiting, func(address string) bool {
 			text, failed := cluster.Get(ctx, "http://"+address+"/metrics")
-			if err = errors.Join(err, failed); bytes.Contains(text, []byte(`handovers_total{outcome="done"} 0`)) {
+			err = errors.Join(err, failed)
+			if bytes.Contains(text, []byte(`handovers_total{outcome="done"} 0`)) {
 				return false
 			}
-			if last = time.Now(); first.IsZero() {
+			last = time.Now()
+			if first.IsZero() {
 				first = last
 			}
 			return true

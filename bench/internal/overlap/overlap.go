@@ -74,7 +74,8 @@ func Main(args []string) error {
 }
 
 func (o options) delayedRows(rows *stats.Rows, dir string, delay time.Duration, rate float64) error {
-	o.cfg.Dir, o.cfg.Delay = dir, delay
+	o.cfg.Dir = dir
+	o.cfg.Delay = delay
 	kinds := []engine.Kind{engine.Plain, engine.Threads, engine.URing, engine.Auto}
 	all, err := o.measure(kinds, rate)
 	if err != nil {
@@ -94,7 +95,8 @@ func (o options) delayedRows(rows *stats.Rows, dir string, delay time.Duration, 
 }
 
 func (o options) defaultRows(rows *stats.Rows, dir string, rates ...float64) error {
-	o.cfg.Dir, o.cfg.Nodes = dir, 3
+	o.cfg.Dir = dir
+	o.cfg.Nodes = 3
 	all, err := o.measure([]engine.Kind{engine.Auto, engine.Plain}, rates...)
 	if err != nil {
 		return err

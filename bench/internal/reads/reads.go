@@ -126,7 +126,8 @@ func (b *bench) measure(ctx context.Context, rounds int) error {
 	}
 	r := stats.Compare(tails[1], tails[0])
 	t.Add("Tail, one node hung\t%.2f ms\t%.2f ms\t%+.1f ms\t≤ %d ms more", r.A, r.B, r.A-r.B, mostExtraMS)
-	if fmt.Print(t); missed || r.A-r.B > mostExtraMS {
+	fmt.Print(t)
+	if missed || r.A-r.B > mostExtraMS {
 		return errors.New("a target is missed")
 	}
 	return nil
@@ -134,7 +135,8 @@ func (b *bench) measure(ctx context.Context, rounds int) error {
 
 // write appends until ctx ends.
 func (b *bench) write(ctx context.Context) error {
-	record, start := make([]byte, recordBytes), time.Now()
+	record := make([]byte, recordBytes)
+	start := time.Now()
 	return load.Offer(ctx, start, load.Even(rate, load.Forever), load.Timers(0), func(due, _ time.Duration) error {
 		binary.BigEndian.PutUint64(record, uint64(start.Sub(b.began)+due))
 		_, err := b.writer.Append(ctx, record)
@@ -150,29 +152,34 @@ func (b *bench) follow(ctx context.Context, rounds int) (p99 [cluster.ReadOnly +
 	defer cancel()
 	defer b.store.Set(cluster.NoOutage)
 	var delays []time.Duration
-	block, from := -1, time.Since(b.began) // block -1 warms up
+	block := -1 // block -1 warms up
+	from := time.Since(b.began)
 	for rec, err := range b.reader.Follow(ctx, 1) {
 		if err != nil {
 			return p99, err
 		}
-		now, due := time.Since(b.began), time.Duration(binary.BigEndian.Uint64(rec.Data))
+		now := time.Since(b.began)
+		due := time.Duration(binary.BigEndian.Uint64(rec.Data))
 		if due < from {
 			continue
 		}
-		if delays = append(delays, now-due); due < from+followBlock {
+		delays = append(delays, now-due)
+		if due < from+followBlock {
 			continue
 		}
 		if block >= 0 {
 			p99[block%len(p99)] = append(p99[block%len(p99)], milliseconds(stats.At(delays, 0.99)))
 		}
-		if block++; block == rounds*len(p99) {
+		block++
+		if block == rounds*len(p99) {
 			break
 		}
 		if block%len(p99) == 0 {
 			fmt.Fprintf(os.Stderr, "round %d of %d\n", block/len(p99)+1, rounds)
 		}
 		b.store.Set(cluster.Outage(block % len(p99)))
-		delays, from = delays[:0], now
+		delays = delays[:0]
+		from = now
 	}
 	return p99, nil
 }
@@ -185,9 +192,11 @@ func (b *bench) tails(ctx context.Context, hung bool, node int) (float64, error)
 	}
 	var took []time.Duration
 	for block := time.Now(); time.Since(block) < tailBlock; time.Sleep(2 * time.Millisecond) {
-		committed, began := b.writer.Committed(), time.Now()
+		committed := b.writer.Committed()
+		began := time.Now()
 		tail, err := b.reader.Tail(ctx)
-		if took = append(took, time.Since(began)); err != nil {
+		took = append(took, time.Since(began))
+		if err != nil {
 			return 0, err
 		}
 		if tail < committed {

@@ -166,7 +166,8 @@ func compare(sides [2]programs, dir string, rounds int, b block) (c comparison, 
 	}
 	for round := range rounds + 1 {
 		for i := range sides {
-			client, all := clients[i].CPUTime(), nodes[i].CPUTime()
+			client := clients[i].CPUTime()
+			all := nodes[i].CPUTime()
 			var o outcome
 			if err := clients[i].Ask(b, &o); err != nil {
 				return c, err

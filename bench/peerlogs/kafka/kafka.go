@@ -34,7 +34,8 @@ func Start(ctx context.Context, o jvm.Installation, dir, setup string) (*jvm.Clu
 		for i, port := range ports[3:] {
 			voters = append(voters, fmt.Sprintf("%d@127.0.0.1:%d", i, port))
 		}
-		confs, errs := make([]string, 3), make([]error, 3)
+		confs := make([]string, 3)
+		errs := make([]error, 3)
 		var wg sync.WaitGroup
 		for i := range confs {
 			wg.Go(func() {
@@ -67,9 +68,11 @@ func Start(ctx context.Context, o jvm.Installation, dir, setup string) (*jvm.Clu
 				return err
 			}
 		}
-		linger, batch := "0", 2<<20
+		linger := "0"
+		batch := 2 << 20
 		if setup == "one" {
-			linger, batch = "5", 4<<20
+			linger = "5"
+			batch = 4 << 20
 		}
 		producer, err := o.Fill("producer.properties", dir, "@PORT@", strconv.Itoa(ports[0]),
 			"@LINGER@", linger, "@BATCH@", strconv.Itoa(batch))

@@ -137,18 +137,21 @@ func interleave(
 		if err := errors.Join(err1, err2); err != nil {
 			return nil, nil, err
 		}
-		other, own = append(other, float64(stats.Median(rig.Numbers(text)))), append(own, float64(stats.Median(times)))
+		other = append(other, float64(stats.Median(rig.Numbers(text))))
+		own = append(own, float64(stats.Median(times)))
 	}
 	return other[warmUp:], own[warmUp:], nil
 }
 
 func timeGo(w *btrlog.Writer, rounds, appends int) (times []time.Duration, err error) {
-	ctx, record := context.Background(), make([]byte, 128)
+	ctx := context.Background()
+	record := make([]byte, 128)
 	for i := range record {
 		record[i] = byte(i)
 	}
 	for ; rounds > 0 && err == nil; rounds-- {
-		began, lsn := time.Now(), btrlog.LSN(0)
+		began := time.Now()
+		lsn := btrlog.LSN(0)
 		for i := 0; i < appends && err == nil; i++ {
 			lsn, err = w.Append(ctx, record)
 		}
@@ -181,8 +184,8 @@ func engines(g *process.Group, rows *stats.Rows) error {
 	r, err := inTurn("slatedb_host", []string{nodes, g.Dir, "time"})
 	rows.AtMost(fmt.Sprintf("SlateDB's durable write over its own WAL: %.2f and %.1f ms", r.A/1e6, r.B/1e6), r, 0.1, 0)
 	for workers := 1; workers <= 64 && err == nil; workers *= 4 {
-		logs, files := []string{fmt.Sprint(workers), "2", "btrlog", nodes},
-			[]string{fmt.Sprint(workers), "2", "files", g.Dir}
+		logs := []string{fmt.Sprint(workers), "2", "btrlog", nodes}
+		files := []string{fmt.Sprint(workers), "2", "files", g.Dir}
 		r, err = inTurn("ycsb", logs, files, logs, files, logs, files)
 		rows.Printed(fmt.Sprintf("YCSB-A, %d workers, over local files: %.0f and %.0f a second", workers, r.A, r.B),
 			r.Ratio)

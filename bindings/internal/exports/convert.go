@@ -57,7 +57,8 @@ func borrowRecords(op *guest.Op, in *C.btrlog_op) error {
 	case in.count > btrlog.MaxBatchRecords:
 		return guest.Refuse(btrlog.ErrTooLarge, "a batch has at most %d records", btrlog.MaxBatchRecords)
 	}
-	records, room := view[C.struct_iovec](in.records, in.count), C.size_t(btrlog.MaxRecordBytes)
+	records := view[C.struct_iovec](in.records, in.count)
+	room := C.size_t(btrlog.MaxRecordBytes)
 	for i := range records {
 		switch r := &records[i]; {
 		case r.iov_len == 0:
@@ -76,13 +77,16 @@ func borrowRecords(op *guest.Op, in *C.btrlog_op) error {
 
 func returnOp(op *guest.Op) {
 	clear(op.Records)
-	op.Text, op.Options = "", nil // they may hold keys
+	// They may hold keys.
+	op.Text = ""
+	op.Options = nil
 	ops.Put(op)
 }
 
 func putResult(out *C.btrlog_result, r guest.Result) {
 	wipe(out)
-	out.number, out.handle = C.uint64_t(r.Number), C.btrlog_handle(r.Handle)
+	out.number = C.uint64_t(r.Number)
+	out.handle = C.btrlog_handle(r.Handle)
 	if r.Bytes != nil {
 		out.bytes.size = C.size_t(len(r.Bytes))
 		out.bytes.data = (*C.char)(C.malloc(out.bytes.size + 1))

@@ -90,7 +90,8 @@ func goNext(
 func goNewQueue(out *C.btrlog_handle, descriptor *C.int, e *C.btrlog_error) C.int {
 	q, fd, err := guest.NewQueue()
 	if err == nil {
-		*out, *descriptor = C.btrlog_handle(q), C.int(fd)
+		*out = C.btrlog_handle(q)
+		*descriptor = C.int(fd)
 	}
 	return report(e, err)
 }

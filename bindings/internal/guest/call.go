@@ -113,7 +113,8 @@ func Call(op *Op) (Result, error) {
 	c := &call{done: make(chan struct{})}
 	h, _ := register(c, nil) // it cannot fail without an owner
 	start(waits, o, op, func(result Result, err error) {
-		c.result, c.err = result, err
+		c.result = result
+		c.err = err
 		close(c.done)
 	})
 	if hot {
@@ -192,6 +193,7 @@ func blameClose(o object, err error) error {
 		return err
 	}
 	e := *Details(err)
-	e.Kind, e.Retryable = btrlog.ErrClosed, false
+	e.Kind = btrlog.ErrClosed
+	e.Retryable = false
 	return &e
 }

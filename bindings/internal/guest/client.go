@@ -48,7 +48,8 @@ func (c *client) connect(ctx context.Context, op *Op) (err error) {
 	}
 	if err == nil {
 		cfg.Timeout = cmp.Or(cfg.Timeout, 10*time.Second)
-		c.timeout, c.keys = cfg.Timeout, cfg.Keys
+		c.timeout = cfg.Timeout
+		c.keys = cfg.Keys
 		c.Client, err = btrlog.Connect(ctx, cfg)
 	}
 	return err
@@ -97,7 +98,8 @@ func (c *client) perform(ctx context.Context, op *Op) (r Result, err error) {
 	case opMessages:
 		c.mu.Lock()
 		defer c.mu.Unlock()
-		r.Bytes, c.messages = bytes.Join(c.messages, nil), nil
+		r.Bytes = bytes.Join(c.messages, nil)
+		c.messages = nil
 		return r, nil
 	case opUpdateKeys:
 		if c.keys == nil {
@@ -131,7 +133,8 @@ func (c *client) openWriter(ctx context.Context, op *Op) (Result, error) {
 }
 
 func (c *client) openReader(ctx context.Context, op *Op) (Result, error) {
-	open, archiveOnly := c.OpenReader, false
+	open := c.OpenReader
+	archiveOnly := false
 	if err := (fields{"archive_only": &archiveOnly}).parse(op.Options); err != nil {
 		return Result{}, err
 	}

@@ -66,7 +66,8 @@ func (h Handle) part() *part { return &table[h%Handle(len(table))] }
 // register gives an object its handle. If the owner was closed meanwhile, so is the object.
 func register(o object, owner *client) (Handle, error) {
 	c := o.base()
-	c.handle, c.client = Handle(firstHandle+issued.Add(1)), owner
+	c.handle = Handle(firstHandle + issued.Add(1))
+	c.client = owner
 	c.cancel()
 	p := c.handle.part()
 	p.Lock()

@@ -81,7 +81,8 @@ func (q *queue) push(e Event) bool {
 
 func (c *common) notify(e Event) {
 	if w := c.watch.Load(); w != nil {
-		e.Tag, e.watch = w.tag, w
+		e.Tag = w.tag
+		e.watch = w
 		w.queue.push(e)
 	}
 }
@@ -107,7 +108,8 @@ func Poll(h Handle, limit int, put func(int, Event)) (n int, err error) {
 	if 2*q.taken >= len(q.events) {
 		left := copy(q.events, q.events[q.taken:])
 		clear(q.events[left:])
-		q.events, q.taken = q.events[:left], 0
+		q.events = q.events[:left]
+		q.taken = 0
 	}
 	if n > 0 && len(q.events) == 0 {
 		_, _ = syscall.Read(q.fd, make([]byte, 8)) // it fails only if the host has read the descriptor
@@ -166,7 +168,8 @@ func (*queue) perform(context.Context, *Op) (Result, error) { return Result{}, e
 func (q *queue) release(context.Context) error {
 	q.mu.Lock()
 	left := q.events[q.taken:]
-	q.events, q.taken = nil, 0
+	q.events = nil
+	q.taken = 0
 	q.mu.Unlock()
 	for _, e := range left {
 		discard(e.Result.Handle)

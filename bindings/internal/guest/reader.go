@@ -179,7 +179,9 @@ func Next(h Handle, buffer []byte, records []Record) (n int, err error) {
 		return 0, errShort
 	}
 	if c.taken += n; c.taken == len(c.records) {
-		c.records, c.data, c.taken = c.records[:0], c.data[:0], 0
+		c.records = c.records[:0]
+		c.data = c.data[:0]
+		c.taken = 0
 		c.changed.Broadcast()
 	}
 	return n, nil

@@ -27,7 +27,8 @@ var spareSlices = sync.Pool{New: func() any {
 
 func newSlice(length time.Duration) *slice {
 	s := spareSlices.Get().(*slice)
-	s.length, s.deadline = length, time.Time{}
+	s.length = length
+	s.deadline = time.Time{}
 	return s
 }
 

@@ -81,7 +81,8 @@ func (w *writer) count(err error) (news bool, _ error) {
 	if !e.Unknown || e.From == 0 {
 		return false, err
 	}
-	e.Op, e.Retryable = "close", false
+	e.Op = "close"
+	e.Retryable = false
 	e.Err = undecided{records: e.To - e.From + 1, cause: e.Err}
 	untold.Lock()
 	defer untold.Unlock()

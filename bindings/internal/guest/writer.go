@@ -105,7 +105,8 @@ func (w *writer) trim(ctx context.Context, op *Op) error {
 }
 
 func (w *writer) append(ctx context.Context, op *Op) (last btrlog.LSN, err error) {
-	at, waits := btrlog.Position(op.Number), op.Timeout != 0
+	at := btrlog.Position(op.Number)
+	waits := op.Timeout != 0
 	switch {
 	case op.Code == opAppendAt && waits:
 		_, last, err = w.AppendBatchAt(ctx, at, op.Records)

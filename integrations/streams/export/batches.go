@@ -31,7 +31,8 @@ func (e *exporter) batches(ctx context.Context, from, tail btrlog.LSN) iter.Seq2
 		var err error
 		go func() {
 			defer close(b.out)
-			if err = b.read(ctx, from, tail); len(b.buffers[0].records) > 0 {
+			err = b.read(ctx, from, tail)
+			if len(b.buffers[0].records) > 0 {
 				b.flush()
 			}
 		}()
@@ -74,7 +75,8 @@ func (b *batcher) read(ctx context.Context, next, tail btrlog.LSN) error {
 		}
 		limited, cancel := context.WithDeadline(ctx, b.due)
 		known, err := b.reader.Await(limited, next)
-		if cancel(); err != nil && (ctx.Err() != nil || !passes(err)) {
+		cancel()
+		if err != nil && (ctx.Err() != nil || !passes(err)) {
 			return err
 		}
 		tail = max(tail, known)
@@ -98,12 +100,16 @@ func (b *batcher) add(r btrlog.Record) {
 }
 
 func (b *batcher) flush() {
-	full, free := b.buffers[0], b.buffers[1]
+	full := b.buffers[0]
+	free := b.buffers[1]
 	batch := Batch{Records: full.records}
 	if n := len(full.records); n > 0 {
 		batch.First, batch.Last = full.records[0].LSN, full.records[n-1].LSN
 	}
 	b.out <- batch
-	free.records, free.data = free.records[:0], free.data[:0]
-	b.buffers[0], b.buffers[1], b.due = free, full, time.Now().Add(b.BatchAge)
+	free.records = free.records[:0]
+	free.data = free.data[:0]
+	b.buffers[0] = free
+	b.buffers[1] = full
+	b.due = time.Now().Add(b.BatchAge)
 }

@@ -74,7 +74,8 @@ func Durable(log btrlog.LogInfo) error {
 
 // Run exports a log up to its present end or, with Follow, until ctx ends. It never skips a record.
 func Run(ctx context.Context, client *btrlog.Client, log string, sink Sink, o Options) error {
-	o.BatchBytes, o.BatchAge = cmp.Or(o.BatchBytes, 16<<20), cmp.Or(o.BatchAge, 10*time.Second)
+	o.BatchBytes = cmp.Or(o.BatchBytes, 16<<20)
+	o.BatchAge = cmp.Or(o.BatchAge, 10*time.Second)
 	if o.BatchBytes < 0 || o.BatchAge < 0 || o.Hold.Expiry != 0 && o.Hold.Expiry < 4*o.BatchAge {
 		return fmt.Errorf("%w: a batch needs positive limits, and a hold must outlast four batch ages",
 			btrlog.ErrInvalid)
@@ -86,7 +87,8 @@ func Run(ctx context.Context, client *btrlog.Client, log string, sink Sink, o Op
 	e := &exporter{Options: o, client: client, reader: reader, sink: sink}
 	for failures := 0; ; failures++ {
 		before := e.next
-		if err = e.run(ctx); e.next > before {
+		err = e.run(ctx)
+		if e.next > before {
 			failures = 0
 		}
 		// An export that has begun has the right destination, so it outlasts a policy or a quota.
@@ -176,7 +178,8 @@ func (e *exporter) hold(ctx context.Context) error {
 	if e.Hold.Name == "" {
 		return nil
 	}
-	e.Hold.From, e.Hold.Log = e.next, e.reader.ID()
+	e.Hold.From = e.next
+	e.Hold.Log = e.reader.ID()
 	err := e.client.SetHold(ctx, e.reader.Name(), e.Hold)
 	if err == nil {
 		e.renewed = time.Now()
@@ -224,7 +227,8 @@ func (e *exporter) write(ctx context.Context, b Batch) error {
 	if err := e.sink.Write(ctx, b); err != nil {
 		return err
 	}
-	if e.next = b.Last + 1; e.Written != nil {
+	e.next = b.Last + 1
+	if e.Written != nil {
 		e.Written(b)
 	}
 	return nil

@@ -62,7 +62,8 @@ func (s *sink) begin(ctx context.Context, log btrlog.LogInfo) (btrlog.LSN, error
 	if s.format != Parquet && s.format != JSONLines {
 		return 0, fmt.Errorf("%w: the format is %q; choose %s or %s", btrlog.ErrInvalid, s.format, Parquet, JSONLines)
 	}
-	want, got := origin{1, log.ID.String(), s.format, log.TrimBefore, s.filtered}, origin{}
+	want := origin{1, log.ID.String(), s.format, log.TrimBefore, s.filtered}
+	got := origin{}
 	body, err := json.Marshal(want)
 	if err == nil {
 		err = s.folder.create(ctx, originName, body, always)
@@ -78,7 +79,8 @@ func (s *sink) begin(ctx context.Context, log btrlog.LogInfo) (btrlog.LSN, error
 		return 0, fmt.Errorf("%v would mix records with and without a filter; repeat its first export's choice, "+
 			"or choose another destination", s.folder)
 	}
-	if want.First = got.First; err != nil || got != want {
+	want.First = got.First
+	if err != nil || got != want {
 		return 0, fmt.Errorf("%v has another log or format: %.200s; choose another destination", s.folder, body)
 	}
 	return got.First, nil
@@ -130,7 +132,8 @@ func (s *sink) Resume(ctx context.Context, log btrlog.LogInfo) (next btrlog.LSN,
 		if last < s.chain {
 			return 0, fmt.Errorf("%s in %v is damaged; delete it to have it written again", s.name(), s.folder)
 		}
-		read, s.chain = s.chain, last+1
+		read = s.chain
+		s.chain = last + 1
 	}
 	for _, name := range s.skips {
 		next = max(next, number(strings.CutPrefix(name, s.markerPrefix())))
@@ -168,7 +171,8 @@ func (s *sink) extend(ctx context.Context, last btrlog.LSN) error {
 func (s *sink) Write(ctx context.Context, b export.Batch) error {
 	if len(b.Records) > 0 {
 		s.buffer.Reset()
-		last, err := b.Records[len(b.Records)-1].LSN, s.format.encode(&s.buffer, b.Records)
+		last := b.Records[len(b.Records)-1].LSN
+		err := s.format.encode(&s.buffer, b.Records)
 		if err == nil {
 			err = s.extend(ctx, last)
 		}

@@ -68,7 +68,9 @@ func appendLine(b []byte, r btrlog.Record) []byte {
 		if c >= ' ' && c != '"' && c != '\\' {
 			continue
 		}
-		if b, plain = append(b, r.Data[plain:i]...), i+1; c < ' ' {
+		b = append(b, r.Data[plain:i]...)
+		plain = i + 1
+		if c < ' ' {
 			b = append(b, '\\', 'u', '0', '0', '0'+c>>4, "0123456789abcdef"[c&15])
 		} else {
 			b = append(b, '\\', c)
@@ -80,7 +82,8 @@ func appendLine(b []byte, r btrlog.Record) []byte {
 // lastLSN returns the LSN of a file's last row, or 0 if the file is damaged.
 func (f Format) lastLSN(body []byte) btrlog.LSN {
 	var last struct{ LSN uint64 }
-	if lines, whole := bytes.CutSuffix(body, []byte("\n")); f == JSONLines {
+	lines, whole := bytes.CutSuffix(body, []byte("\n"))
+	if f == JSONLines {
 		if !whole || json.Unmarshal(lines[bytes.LastIndexByte(lines, '\n')+1:], &last) != nil {
 			return 0
 		}

@@ -118,7 +118,9 @@ func (s *sink) Resume(ctx context.Context, log btrlog.LogInfo) (_ btrlog.LSN, er
 	if err != nil {
 		return 0, fmt.Errorf("the filter does not start: %s", s.explain(err))
 	}
-	s.instance, s.buffer, s.filter = instance, instance.ExportedFunction("buffer"), instance.ExportedFunction("filter")
+	s.instance = instance
+	s.buffer = instance.ExportedFunction("buffer")
+	s.filter = instance.ExportedFunction("filter")
 	return s.next.Resume(ctx, log)
 }
 
@@ -132,7 +134,8 @@ func (s *sink) explain(err error) string {
 }
 
 func (s *sink) Write(ctx context.Context, b export.Batch) error {
-	s.records, s.data = s.records[:0], s.data[:0]
+	s.records = s.records[:0]
+	s.data = s.data[:0]
 	for i, r := range b.Records {
 		var failure error
 		if len(s.data) < outputBytes {
@@ -165,7 +168,9 @@ func (s *sink) apply(ctx context.Context, r btrlog.Record) error {
 	if !s.instance.Memory().Write(uint32(stack[0]), r.Data) {
 		return errors.New("its buffer is outside its memory")
 	}
-	stack[0], stack[1], stack[2] = uint64(r.LSN), uint64(r.Position), uint64(len(r.Data))
+	stack[0] = uint64(r.LSN)
+	stack[1] = uint64(r.Position)
+	stack[2] = uint64(len(r.Data))
 	if err := s.filter.CallWithStack(ctx, stack); err != nil {
 		return cmp.Or(context.Cause(ctx), err)
 	}

@@ -19,7 +19,8 @@ func boundTables(wasm []byte) ([]byte, error) {
 	rest, ok := bytes.CutPrefix(wasm, []byte("\x00asm\x01\x00\x00\x00"))
 	number := func(b *[]byte) uint64 {
 		v, n := binary.Uvarint(*b)
-		*b, ok = (*b)[max(n, 0):], ok && n > 0
+		*b = (*b)[max(n, 0):]
+		ok = ok && n > 0
 		return v
 	}
 	for ok && len(rest) > 0 {
@@ -29,13 +30,17 @@ func boundTables(wasm []byte) ([]byte, error) {
 			break
 		}
 		section := rest[:size]
-		if rest = rest[size:]; id != tableSection {
+		rest = rest[size:]
+		if id != tableSection {
 			continue
 		}
 		count := number(&section)
 		bounded := binary.AppendUvarint(nil, count)
 		for range count {
-			kind, hasMax, least, most := number(&section), number(&section), number(&section), uint64(maxTableEntries)
+			kind := number(&section)
+			hasMax := number(&section)
+			least := number(&section)
+			most := uint64(maxTableEntries)
 			if hasMax != 0 {
 				most = min(most, number(&section))
 			}

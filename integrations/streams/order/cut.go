@@ -59,7 +59,8 @@ func decode(lsn btrlog.LSN, record []byte) (cut, error) {
 	b, ok := bytes.CutPrefix(record, []byte(magic))
 	number := func() uint64 {
 		v, n := binary.Uvarint(b)
-		b, ok = b[max(n, 0):], ok && n > 0
+		b = b[max(n, 0):]
+		ok = ok && n > 0
 		return v
 	}
 	c := cut{lsn: lsn, last: Place(number())}
@@ -67,9 +68,13 @@ func decode(lsn btrlog.LSN, record []byte) (cut, error) {
 		m := Member{ID: btrlog.LogID(number()), Ordered: btrlog.LSN(number()), count: btrlog.LSN(number())}
 		state, length := number(), number()
 		if ok = ok && length <= uint64(len(b)) && m.count <= m.Ordered && Place(m.count) <= room; ok {
-			m.Name, m.joins, m.Left, b = string(b[:length]), state>>2, state&1 != 0, b[length:]
+			m.Name = string(b[:length])
+			m.joins = state >> 2
+			m.Left = state&1 != 0
+			b = b[length:]
 			m.applicant = state&2 != 0
-			c.members, room = append(c.members, m), room-Place(m.count)
+			c.members = append(c.members, m)
+			room -= Place(m.count)
 		}
 	}
 	if !ok {
@@ -94,7 +99,8 @@ func (c cut) start(i int) Place {
 
 // successor returns a cut that orders nothing more.
 func (c cut) successor() cut {
-	c.lsn, c.members = c.lsn+1, slices.Clone(c.members)
+	c.lsn++
+	c.members = slices.Clone(c.members)
 	for i := range c.members {
 		c.members[i].count = 0
 	}
@@ -105,5 +111,7 @@ func (c cut) successor() cut {
 func (c *cut) extend(i int, committed btrlog.LSN) {
 	m := &c.members[i]
 	more := max(committed, m.Ordered) - m.Ordered
-	m.Ordered, m.count, c.last = m.Ordered+more, m.count+more, c.last+Place(more)
+	m.Ordered += more
+	m.count += more
+	c.last += Place(more)
 }

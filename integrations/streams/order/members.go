@@ -39,7 +39,8 @@ func (g *Group) Join(ctx context.Context, logs ...string) error {
 				return fmt.Errorf("%w: log %s cannot return, because its LSNs %d to %d are gone and have no place; "+
 					"use a new log", btrlog.ErrTrimmed, name, m.Ordered+1, info.TrimBefore-1)
 			default:
-				m.joins, joining = m.joins+1, append(joining, i)
+				m.joins++
+				joining = append(joining, i)
 			}
 		}
 		return nil
@@ -74,7 +75,9 @@ func (g *Group) hold(ctx context.Context, m *Member) error {
 		}
 		m.Ordered = info.TrimBefore - 1
 	}
-	m.Left, m.applicant, m.joins = false, false, m.joins+1
+	m.Left = false
+	m.applicant = false
+	m.joins++
 	return nil
 }
 

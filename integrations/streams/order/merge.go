@@ -50,7 +50,8 @@ func passes(err error) bool {
 // run: one is active, and the others stand by. Merge outlasts outages. It fails if the group is
 // deleted, or the client is closed or lacks a right.
 func (g *Group) Merge(ctx context.Context, o MergeOptions) error {
-	o.Takeover, o.Linger = cmp.Or(o.Takeover, time.Second), cmp.Or(o.Linger, 20*time.Millisecond)
+	o.Takeover = cmp.Or(o.Takeover, time.Second)
+	o.Linger = cmp.Or(o.Linger, 20*time.Millisecond)
 	if o.Takeover < 2*beatEvery {
 		return fmt.Errorf("%w: the time for a takeover must be at least %v", btrlog.ErrInvalid, 2*beatEvery)
 	}
@@ -126,7 +127,8 @@ func (g *Group) merge(ctx context.Context, w *btrlog.Writer, c cut, o MergeOptio
 	defer fail(nil)
 	last := c
 	watchers.Go(func() { _ = g.releaseFailedJoins(ctx, last) }) // a merger needs no right to trim
-	committed, news := make([]atomic.Uint64, len(c.members)), make(chan struct{}, 1)
+	committed := make([]atomic.Uint64, len(c.members))
+	news := make(chan struct{}, 1)
 	for i, m := range c.members {
 		if m.Left {
 			continue
@@ -174,7 +176,8 @@ func (g *Group) watch(ctx context.Context, m Member, linger time.Duration, repor
 			break
 		}
 		// Busy members wake at the same moments, so that they share a cut.
-		if report(known); known > before+1 && linger > 0 {
+		report(known)
+		if known > before+1 && linger > 0 {
 			pause(ctx, linger-time.Duration(time.Now().UnixNano())%linger)
 		}
 	}

@@ -37,7 +37,8 @@ func (g *Group) recentCuts() ([]cut, *change) {
 	defer r.mu.Unlock()
 	if r.idle == nil {
 		ctx, cancel := context.WithCancel(context.Background())
-		r.idle, r.changed = time.AfterFunc(followFor, cancel), &change{done: make(chan struct{})}
+		r.idle = time.AfterFunc(followFor, cancel)
+		r.changed = &change{done: make(chan struct{})}
 		go func() { r.add(cut{}, g.follow(ctx)) }()
 	}
 	r.idle.Reset(followFor)
@@ -47,8 +48,11 @@ func (g *Group) recentCuts() ([]cut, *change) {
 func (r *recent) add(c cut, err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.cuts = append(r.cuts[max(0, len(r.cuts)-recentCuts):], c); err != nil {
-		r.cuts, r.idle, r.changed.err = nil, nil, err
+	r.cuts = append(r.cuts[max(0, len(r.cuts)-recentCuts):], c)
+	if err != nil {
+		r.cuts = nil
+		r.idle = nil
+		r.changed.err = err
 	}
 	close(r.changed.done)
 	r.changed = &change{done: make(chan struct{})}

@@ -65,7 +65,8 @@ func (r *reading) cuts(ctx context.Context, g *Group) (iter.Seq2[btrlog.Record, 
 	if err == nil && r.From > 0 {
 		if from, err = log.Tail(ctx); err == nil { // first, because the place may appear after the search
 			if found, missing := log.Seek(ctx, btrlog.Position(r.From)); !errors.Is(missing, btrlog.ErrNotFound) {
-				from, err = found, missing
+				from = found
+				err = missing
 			}
 		}
 	}
@@ -165,12 +166,14 @@ func (r *reading) fetch(ctx context.Context, m Member, lsn btrlog.LSN) (btrlog.R
 	}
 	if len(s.ahead) == 0 {
 		if s.reader.Committed() < m.Ordered {
-			if s.scans++; s.scans%lookAheadEvery == 1 {
+			s.scans++
+			if s.scans%lookAheadEvery == 1 {
 				r.lookAhead(ctx, s.reader, m.Ordered)
 			}
 		}
 		// An error behind the first record comes again when it is that record's turn.
-		if err := s.fill(ctx, lsn, max(m.Ordered, s.reader.Committed()), r.share); len(s.ahead) == 0 {
+		err := s.fill(ctx, lsn, max(m.Ordered, s.reader.Committed()), r.share)
+		if len(s.ahead) == 0 {
 			return btrlog.Record{}, err
 		}
 	}
@@ -203,8 +206,10 @@ func (s *source) fill(ctx context.Context, from, to btrlog.LSN, budget int) erro
 			return err
 		}
 		record.Data = bytes.Clone(record.Data)
-		s.ahead, s.bytes = append(s.ahead, record), s.bytes+recordBytes+len(record.Data)
-		if s.average = s.bytes / len(s.ahead); s.bytes >= budget {
+		s.ahead = append(s.ahead, record)
+		s.bytes += recordBytes + len(record.Data)
+		s.average = s.bytes / len(s.ahead)
+		if s.bytes >= budget {
 			break
 		}
 	}

@@ -50,7 +50,8 @@ func Parse(signed []byte) (c Checkpoint, err error) {
 	var root string
 	_, err = fmt.Sscanf(strings.ReplaceAll(origin, "/", " ")+" "+rest, "btrlog %s %x %d %d\n%s", &c.Log, &c.ID,
 		&c.First, &size, &root)
-	if c.Last = c.First + size - 1; err == nil {
+	c.Last = c.First + size - 1
+	if err == nil {
 		c.Root, err = tlog.ParseHash(root)
 	}
 	if err != nil || c.First == 0 || c.First > 1<<62 || size > 1<<60 ||
@@ -73,7 +74,8 @@ func Open(signed []byte, publicKeys ...string) (Checkpoint, error) {
 			return Checkpoint{}, fmt.Errorf("%w: a public key has the form NAME+ID+KEY", btrlog.ErrInvalid)
 		}
 		if !seen[key] {
-			verifiers, seen[key] = append(verifiers, v), true
+			verifiers = append(verifiers, v)
+			seen[key] = true
 		}
 	}
 	if _, err := note.Open(signed, note.VerifierList(verifiers...)); err != nil {

@@ -51,7 +51,8 @@ func (s *Signer) behindGap(ctx context.Context) (btrlog.LSN, error) {
 
 // end stores the tree's last checkpoint beside its tiles. It never replaces a later one.
 func (s *Signer) end(ctx context.Context) error {
-	t, condition := s.tree, objstore.IfAbsent()
+	t := s.tree
+	condition := objstore.IfAbsent()
 	stored, info, err := t.read(ctx, t.own(checkpointName))
 	if err == nil {
 		if c, invalid := Parse(stored); invalid == nil && c.Last >= t.Last {

@@ -47,10 +47,12 @@ func (s *Signer) Resume(ctx context.Context, log btrlog.LogInfo) (btrlog.LSN, er
 	if err := export.Durable(log); err != nil {
 		return 0, err
 	}
-	f, keys := folderOf(s.Client, log.ID), append([]string{own}, s.OldKeys...)
+	f := folderOf(s.Client, log.ID)
+	keys := append([]string{own}, s.OldKeys...)
 	c := Checkpoint{Log: log.Name, ID: log.ID, First: log.TrimBefore, Last: log.TrimBefore - 1}
 	signed, info, err := f.read(ctx, checkpointName)
-	if s.condition = objstore.IfAbsent(); err == nil {
+	s.condition = objstore.IfAbsent()
+	if err == nil {
 		s.condition = objstore.IfMatch(info.ETag)
 		c, err = Open(signed, keys...)
 	} else if errors.Is(err, objstore.ErrNotFound) {
@@ -63,7 +65,8 @@ func (s *Signer) Resume(ctx context.Context, log btrlog.LogInfo) (btrlog.LSN, er
 		return 0, err
 	}
 	kept := c
-	if s.tree = newTree(ctx, f, c); s.Kept != nil {
+	s.tree = newTree(ctx, f, c)
+	if s.Kept != nil {
 		if kept, err = Open(s.Kept, keys...); err != nil {
 			return 0, fmt.Errorf("the kept checkpoint: %w", err)
 		}
@@ -99,7 +102,8 @@ func (s *Signer) unlessOvertaken(ctx context.Context, err error) error {
 }
 
 func (s *Signer) keep(signed []byte) error {
-	if s.Kept = signed; s.Keep != nil {
+	s.Kept = signed
+	if s.Keep != nil {
 		return s.Keep(signed)
 	}
 	return nil
@@ -120,7 +124,8 @@ func (s *Signer) publish(ctx context.Context, c Checkpoint) error {
 	} else if err != nil {
 		return err
 	}
-	s.tree.Checkpoint, s.condition = c, objstore.IfMatch(info.ETag)
+	s.tree.Checkpoint = c
+	s.condition = objstore.IfMatch(info.ETag)
 	return s.keep(signed)
 }
 
@@ -145,7 +150,8 @@ func (g *growth) ReadHashes(indexes []int64) ([]tlog.Hash, error) {
 	hashes := make([]tlog.Hash, len(indexes))
 	for i, x := range indexes {
 		if x < g.stored {
-			hashes[i], old = old[0], old[1:]
+			hashes[i] = old[0]
+			old = old[1:]
 		} else {
 			hashes[i] = g.added[x-g.stored]
 		}
@@ -194,7 +200,8 @@ func (s *Signer) Write(ctx context.Context, b export.Batch) (err error) {
 // putTiles never replaces a tile, so a stale signer cannot harm a newer tree.
 func (t *tree) putTiles(tiles []tlog.Tile, data [][]byte) error {
 	var puts sync.WaitGroup
-	errs, slots := make([]error, len(tiles)), make(chan struct{}, 8)
+	errs := make([]error, len(tiles))
+	slots := make(chan struct{}, 8)
 	for i, tile := range tiles {
 		slots <- struct{}{}
 		puts.Go(func() {
@@ -205,7 +212,8 @@ func (t *tree) putTiles(tiles []tlog.Tile, data [][]byte) error {
 				return
 			}
 			stored, _, err := t.read(t.ctx, t.own(tile.Path()))
-			if errs[i] = err; errors.Is(err, objstore.ErrNotFound) {
+			errs[i] = err
+			if errors.Is(err, objstore.ErrNotFound) {
 				errs[i] = export.ErrRetry
 			} else if err == nil && !bytes.Equal(stored, data[i]) {
 				errs[i] = mismatch("%s%s was written for other records than the log has now", t.prefix,

@@ -98,8 +98,11 @@ func Audit(ctx context.Context, client *btrlog.Client, c Checkpoint, o AuditOpti
 	for found, err := range r.Copies(ctx, cmp.Or(o.From, c.First), c.Last) {
 		if err != nil {
 			err = a.noteMissing(err)
-		} else if err = a.compare(found); o.Progress != nil {
-			o.Progress(found.Record)
+		} else {
+			err = a.compare(found)
+			if o.Progress != nil {
+				o.Progress(found.Record)
+			}
 		}
 		if err != nil || len(a.missing)+len(a.differing) >= maxFindings {
 			return errors.Join(append(a.findings(), err)...)
@@ -148,7 +151,8 @@ func (a *audit) noteMissing(err error) error {
 	if !ok || e.From == 0 {
 		return err
 	}
-	to, why := min(e.To, a.last), "they are gone from the archive, or damaged"
+	to := min(e.To, a.last)
+	why := "they are gone from the archive, or damaged"
 	switch e.Kind {
 	case btrlog.ErrDataLoss:
 	case btrlog.ErrTrimmed:
@@ -157,7 +161,8 @@ func (a *audit) noteMissing(err error) error {
 			why = "they were trimmed, so only a later checkpoint can be verified against the log"
 		}
 	case btrlog.ErrNotFound:
-		to, why = a.last, "the log ends before them, as it does after a rollback"
+		to = a.last
+		why = "the log ends before them, as it does after a rollback"
 	default:
 		return err
 	}

@@ -40,8 +40,8 @@ func TestTheManualsExamples(t *testing.T) {
 		{"btrlog log info orders; btrlog log delete --yes --despite-holds orders", "lake keeps 0 records from LSN 7"},
 	} {
 		cmd := exec.Command("bash", "-euo", "pipefail", "-c", step[0])
-		cmd.Dir, cmd.Env = n.Dir,
-			append(n.command("").Env, "CGO_ENABLED=0", "PATH="+filepath.Dir(n.Program)+":"+os.Getenv("PATH"))
+		cmd.Dir = n.Dir
+		cmd.Env = append(n.command("").Env, "CGO_ENABLED=0", "PATH="+filepath.Dir(n.Program)+":"+os.Getenv("PATH"))
 		if out := run(t, cmd); !strings.Contains(out, step[1]) {
 			t.Fatalf("want %q in:\n%s", step[1], out)
 		}

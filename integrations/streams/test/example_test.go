@@ -25,12 +25,15 @@ type counter struct {
 }
 
 func (c *counter) Resume(ctx context.Context, log btrlog.LogInfo) (btrlog.LSN, error) {
-	c.Next, c.Counts, c.condition = log.TrimBefore, map[string]int{}, objstore.IfAbsent()
+	c.Next = log.TrimBefore
+	c.Counts = map[string]int{}
+	c.condition = objstore.IfAbsent()
 	body, info, err := objstore.ReadAll(ctx, c.store, "counts", 1<<20)
 	if errors.Is(err, objstore.ErrNotFound) {
 		return c.Next, nil
 	} else if err == nil {
-		c.condition, err = objstore.IfMatch(info.ETag), json.Unmarshal(body, c)
+		c.condition = objstore.IfMatch(info.ETag)
+		err = json.Unmarshal(body, c)
 	}
 	return c.Next, err
 }
@@ -45,7 +48,8 @@ func (c *counter) Write(ctx context.Context, b export.Batch) error {
 		return err
 	}
 	info, err := c.store.Put(ctx, "counts", body, nil, c.condition)
-	if c.condition = objstore.IfMatch(info.ETag); errors.Is(err, objstore.ErrPrecondition) {
+	c.condition = objstore.IfMatch(info.ETag)
+	if errors.Is(err, objstore.ErrPrecondition) {
 		return export.ErrRetry // another exporter was faster
 	}
 	return err
@@ -53,8 +57,8 @@ func (c *counter) Write(ctx context.Context, b export.Batch) error {
 
 func TestASinkOfYourOwn(t *testing.T) {
 	t.Parallel()
-	client, store := cluster.New(t, cluster.Three...).Client(),
-		faulty.New(memory.New(memory.Options{}), faulty.Config{})
+	client := cluster.New(t, cluster.Three...).Client()
+	store := faulty.New(memory.New(memory.Options{}), faulty.Config{})
 	store.Add(faulty.Rule{Ops: faulty.PutIfMatch, Fault: faulty.LostReply})
 	for round := 1; round <= 2; round++ {
 		add(t, client, "orders", "tea", "cake", "tea")

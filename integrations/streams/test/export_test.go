@@ -29,10 +29,12 @@ func mixed(t *testing.T, client *btrlog.Client, random *rand.Rand, before string
 	records := make([]string, count)
 	for i, first := 0, strings.Count(before, "\n")+1; i < count; i++ {
 		b := make([]byte, []int{0, 1, 100, 8192, 30_000}[random.IntN(5)])
-		if realdata.Fill(b, realdata.Kind(random.IntN(int(realdata.Kinds))), random.Uint64()); i%7 == 0 {
+		realdata.Fill(b, realdata.Kind(random.IntN(int(realdata.Kinds))), random.Uint64())
+		if i%7 == 0 {
 			b = []byte("\"grüße\\\n\x01\x1f\x7f\u2028😀")
 		}
-		records[i], before = string(b), before+fmt.Sprintf("%d %.8x\n", first+i, sha256.Sum256(b))
+		records[i] = string(b)
+		before = before + fmt.Sprintf("%d %.8x\n", first+i, sha256.Sum256(b))
 	}
 	add(t, client, "log", records...)
 	return before
@@ -57,8 +59,11 @@ func TestKilledExportersWriteEachRecordOnce(t *testing.T) {
 	t.Parallel()
 	for _, format := range []files.Format{files.Parquet, files.JSONLines} {
 		t.Run(string(format), func(t *testing.T) {
-			n, random, want := startNodes(t), rand.New(rand.NewPCG(*seed, 0)), ""
-			client, command := n.client(t), "export log --to lake --hold lake --batch-age 5ms --format "+string(format)
+			n := startNodes(t)
+			random := rand.New(rand.NewPCG(*seed, 0))
+			want := ""
+			client := n.client(t)
+			command := "export log --to lake --hold lake --batch-age 5ms --format " + string(format)
 			written := func() int { return len(must(filepath.Glob(n.Dir + "/lake/log/0*"))(t)) }
 			var stale *process.Process
 			for round := range *kills {
@@ -72,7 +77,8 @@ func TestKilledExportersWriteEachRecordOnce(t *testing.T) {
 				<-time.After(time.Duration(random.IntN(20e6))) // the random point
 				equal(t, p.Exited() || stale != nil && stale.Exited(), false)
 				stale.Kill()
-				if stale = nil; round%3 == 0 {
+				stale = nil
+				if round%3 == 0 {
 					p.Pause()
 					stale = p
 				} else {
@@ -104,9 +110,10 @@ func object(t *testing.T, store objstore.Store, key string) []byte {
 
 func TestRivalExportersOnAFailingStore(t *testing.T) {
 	t.Parallel()
-	client, bucket := cluster.New(t, cluster.Three...).Client(), memory.New(memory.Options{})
-	store, want := faulty.New(bucket, faulty.Config{Seed: *seed}),
-		mixed(t, client, rand.New(rand.NewPCG(*seed, 0)), "", 300)
+	client := cluster.New(t, cluster.Three...).Client()
+	bucket := memory.New(memory.Options{})
+	store := faulty.New(bucket, faulty.Config{Seed: *seed})
+	want := mixed(t, client, rand.New(rand.NewPCG(*seed, 0)), "", 300)
 	store.Add(faulty.Rule{Ops: faulty.PutIfAbsent, Fault: faulty.LostReply, Probability: 0.1})
 	store.Add(faulty.Rule{Fault: faulty.Unavailable, Probability: 0.05})
 	ctx, stop := context.WithCancel(t.Context())
@@ -140,7 +147,9 @@ func TestRivalExportersOnAFailingStore(t *testing.T) {
 
 func TestAnExportRefusesGapsAndStrangers(t *testing.T) {
 	t.Parallel()
-	client, dir, ctx := cluster.New(t, cluster.Three...).Client(), t.TempDir(), cluster.Patient(t)
+	client := cluster.New(t, cluster.Three...).Client()
+	dir := t.TempDir()
+	ctx := cluster.Patient(t)
 	to := func(format files.Format) error {
 		return export.Run(ctx, client, "log", files.New(files.InDirectory(dir), format), export.Options{})
 	}

@@ -36,7 +36,9 @@ func filtered(t *testing.T, client *btrlog.Client, dir string, wasm []byte) (str
 // The manual's test runs the example in Go.
 func TestDroppedRecordsMayBeTrimmed(t *testing.T) {
 	t.Parallel()
-	client, dir, wasm := cluster.New(t, cluster.Three...).Client(), t.TempDir(), must(os.ReadFile(*rustFilter))(t)
+	client := cluster.New(t, cluster.Three...).Client()
+	dir := t.TempDir()
+	wasm := must(os.ReadFile(*rustFilter))(t)
 	large := strings.Repeat("x", 8<<10)
 	for i, round := range [][3]string{{"#", "#", ""}, {"a1", "#", "a*"}, {"#", "#", "a*"},
 		{"", large, "a*,," + large}} {

@@ -85,7 +85,8 @@ func startNodes(t *testing.T) nodes {
 
 func (n nodes) command(line string) *exec.Cmd {
 	cmd := exec.Command(n.Program, strings.Fields(line)...)
-	cmd.Dir, cmd.Env = n.Dir, process.Environ("BTRLOG_NODES="+strings.Join(n.Addresses(), ","), "BTRLOG_TIMEOUT=1m")
+	cmd.Dir = n.Dir
+	cmd.Env = process.Environ("BTRLOG_NODES="+strings.Join(n.Addresses(), ","), "BTRLOG_TIMEOUT=1m")
 	return cmd
 }
 

@@ -21,13 +21,15 @@ import (
 // cut off, none of its later writes reaches the store either.
 func failedJoin(t *testing.T, cutOff bool) (client *btrlog.Client, g *order.Group, released func() bool) {
 	t.Parallel()
-	c, ctx := cluster.NewPlain(t, cluster.OneShard, cluster.Three...), cluster.Patient(t)
+	c := cluster.NewPlain(t, cluster.OneShard, cluster.Three...)
+	ctx := cluster.Patient(t)
 	client = c.Client()
 	g = must(order.Create(ctx, client, "group", btrlog.LogOptions{}))(t)
 	add(t, client, "a", "a1", "a2")
 	add(t, client, "b", "b1")
 	store := faulty.New(c.Store, faulty.Config{})
-	if store.Add(faulty.Rule{Ops: faulty.PutIfMatch, Prefix: "logs/b", Fault: faulty.Denied}); cutOff {
+	store.Add(faulty.Rule{Ops: faulty.PutIfMatch, Prefix: "logs/b", Fault: faulty.Denied})
+	if cutOff {
 		store.Add(faulty.Rule{Ops: faulty.PutIfMatch, Prefix: "logs/a", Fault: faulty.Denied, Skip: 1})
 	}
 	joiner := must(order.Open(ctx, c.Client(func(cfg *btrlog.Config) { cfg.Store = store }), "group"))(t)
@@ -91,7 +93,9 @@ func liveMiB() int {
 // measures the heap, so it runs alone.
 func TestAReadersMemoryDoesNotGrowWithTheMembers(t *testing.T) {
 	c := cluster.NewPlain(t, func(cfg *node.Config) { cfg.IdleRelease = 100 * time.Millisecond }, "n1")
-	client, ctx, alone := c.Client(), t.Context(), btrlog.LogOptions{Replicas: 1}
+	client := c.Client()
+	ctx := t.Context()
+	alone := btrlog.LogOptions{Replicas: 1}
 	g := must(order.Create(ctx, client, "group", alone))(t)
 	for _, log := range members {
 		c.Create(client, log, alone)
@@ -116,13 +120,16 @@ func TestAReadersMemoryDoesNotGrowWithTheMembers(t *testing.T) {
 			return r.Stats().ColdRecords > 0
 		})
 	}
-	before, most, last := liveMiB(), 0, order.Place(0)
+	before := liveMiB()
+	most := 0
+	last := order.Place(0)
 	for r, err := range g.Read(ctx, order.ReadOptions{}) {
 		if last = must(r.Place, err)(t); last%100 == 0 {
 			most = max(most, liveMiB()-before)
 		}
 	}
-	if equal(t, last, 8*129); most > 48 {
+	equal(t, last, 8*129)
+	if most > 48 {
 		t.Errorf("the reader keeps %d MiB", most)
 	}
 }

@@ -12,7 +12,8 @@ import (
 
 func TestAGroupIsTrimmedOnlyUpToAnArchivedCut(t *testing.T) {
 	t.Parallel()
-	c, ctx := cluster.New(t, cluster.Three...), cluster.Patient(t)
+	c := cluster.New(t, cluster.Three...)
+	ctx := cluster.Patient(t)
 	client := c.Client()
 	c.NodeStore.ArchiveDown.Store(true)
 	g := must(order.Create(ctx, client, "group", btrlog.LogOptions{}))(t)

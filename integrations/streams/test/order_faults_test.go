@@ -31,7 +31,8 @@ func write(ctx context.Context, client *btrlog.Client, log string, out io.Writer
 	}
 	w, err := client.OpenWriter(ctx, log, btrlog.WriterOptions{})
 	for i, info, tick := 0, (order.Info{}), time.Tick(30*time.Millisecond); err == nil; i++ {
-		if <-tick; i%8 == 0 {
+		<-tick
+		if i%8 == 0 {
 			info, _ = g.Info(ctx)
 		}
 		record := fmt.Appendf(nil, "%d/%s/%d/%d", info.Last, log, w.Info().Epoch, i)
@@ -90,7 +91,8 @@ type world struct {
 }
 
 func (w world) shake(t *testing.T, client *btrlog.Client, seed uint64, more func(faults int) bool) {
-	ctx, random := t.Context(), rand.New(rand.NewPCG(seed, 0))
+	ctx := t.Context()
+	random := rand.New(rand.NewPCG(seed, 0))
 	g := must(order.Create(ctx, client, "group", btrlog.LogOptions{}))(t)
 	var actors []actor
 	outputs := make([]output, 8+3)
@@ -112,13 +114,15 @@ func (w world) shake(t *testing.T, client *btrlog.Client, seed uint64, more func
 	faults := 0
 	for ; more(faults); faults++ {
 		progress()
-		if log := members[random.IntN(8)]; random.IntN(8) == 0 {
+		log := members[random.IntN(8)]
+		if random.IntN(8) == 0 {
 			wait.For(t, "a leave and a join", func() bool {
 				return g.Leave(ctx, log) == nil && g.Join(ctx, log) == nil
 			})
 		}
 		i := []int{random.IntN(8), 8 + random.IntN(2), 10 + random.IntN(3)}[(faults+int(seed))%3]
-		if kill[i](); random.IntN(2) == 0 {
+		kill[i]()
+		if random.IntN(2) == 0 {
 			progress()
 		}
 		kill[i] = actors[i]()
@@ -158,18 +162,21 @@ func cat(ctx context.Context, g *order.Group, o order.ReadOptions, out io.Writer
 func judge(t *testing.T, ordered, reports string) {
 	var place, lsn, after int
 	var log, record string
-	places, lsns := map[string]int{}, map[string]int{}
+	places := map[string]int{}
+	lsns := map[string]int{}
 	for line := range strings.Lines(ordered) {
 		must(fmt.Sscan(line, &place, &log, &lsn, &record))(t)
 		must(fmt.Sscanf(record, "%d/", &after))(t)
 		if place != len(places)+1 || lsn != lsns[log]+1 || places[record] != 0 || place <= after {
 			t.Fatalf("out of order: %s", line)
 		}
-		places[record], lsns[log] = place, lsn
+		places[record] = place
+		lsns[log] = lsn
 	}
 	equal(t, reports != "", true)
 	for line := range strings.Lines(reports) {
-		if must(fmt.Sscan(line, &record, &place))(t); places[record] == 0 || place != 0 && place != places[record] {
+		must(fmt.Sscan(line, &record, &place))(t)
+		if places[record] == 0 || place != 0 && place != places[record] {
 			t.Fatalf("a writer reports %q, but the record has place %d", line, places[record])
 		}
 	}
@@ -191,11 +198,13 @@ func TestOrderUnderFaultsInProcess(t *testing.T) {
 
 // shakeInProcess closes clients, which then say no goodbye, like ones that are killed.
 func shakeInProcess(t *testing.T, s uint64) {
-	c, ctx := cluster.NewPlain(t, cluster.OneShard, cluster.Three...), t.Context()
+	c := cluster.NewPlain(t, cluster.OneShard, cluster.Three...)
+	ctx := t.Context()
 	patient := func(cfg *btrlog.Config) { cfg.Timeout = time.Minute }
 	host := func(work func(*btrlog.Client, *order.Group) error) actor {
 		return func() func() {
-			client, done := c.Client(patient), make(chan error, 1)
+			client := c.Client(patient)
+			done := make(chan error, 1)
 			g := must(order.Open(ctx, client, "group"))(t)
 			go func() { done <- work(client, g) }()
 			kill := sync.OnceFunc(func() {

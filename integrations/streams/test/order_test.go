@@ -28,7 +28,8 @@ func read(t *testing.T, g *order.Group, o order.ReadOptions) (string, error) {
 // smallGroup returns the order a1 a2 b1 a3, without a merger. Only b is still a member.
 func smallGroup(t *testing.T) (*cluster.Cluster, *btrlog.Client, *order.Group) {
 	t.Parallel()
-	c, ctx := cluster.New(t, cluster.Three...), cluster.Patient(t)
+	c := cluster.New(t, cluster.Three...)
+	ctx := cluster.Patient(t)
 	client := c.Client()
 	g := must(order.Create(ctx, client, "group", btrlog.LogOptions{}))(t)
 	add(t, client, "a", "a1", "a2")
@@ -47,7 +48,9 @@ func smallGroup(t *testing.T) (*cluster.Cluster, *btrlog.Client, *order.Group) {
 
 func TestPlacesHoldsAndTrims(t *testing.T) {
 	c, client, g := smallGroup(t)
-	ctx, a, b := cluster.Patient(t), c.Reader(client, "a").ID(), c.Reader(client, "b").ID()
+	ctx := cluster.Patient(t)
+	a := c.Reader(client, "a").ID()
+	b := c.Reader(client, "b").ID()
 	for from, want := range []string{"1=a1 2=a2 3=b1 4=a3", "1=a1 2=a2 3=b1 4=a3", "2=a2 3=b1 4=a3", "3=b1 4=a3",
 		"4=a3", "", ""} {
 		equal(t, must(read(t, g, order.ReadOptions{From: order.Place(from)}))(t), want)
@@ -89,7 +92,8 @@ func TestPlacesHoldsAndTrims(t *testing.T) {
 
 func TestAGoneRecordIsNeverSkipped(t *testing.T) {
 	c, client, g := smallGroup(t)
-	ctx, cold := cluster.Patient(t), order.ReadOptions{ArchiveOnly: true}
+	ctx := cluster.Patient(t)
+	cold := order.ReadOptions{ArchiveOnly: true}
 	wait.For(t, "all is archived", func() bool { got, _ := read(t, g, cold); return got == "1=a1 2=a2 3=b1 4=a3" })
 	endsAtThree := func(kind error) {
 		t.Helper()
@@ -118,7 +122,8 @@ func TestAGoneRecordIsNeverSkipped(t *testing.T) {
 }
 
 func TestAGroupWithAStrayRecordCanBeDeleted(t *testing.T) {
-	client, ctx := cluster.New(t, cluster.Three...).Client(), cluster.Patient(t)
+	client := cluster.New(t, cluster.Three...).Client()
+	ctx := cluster.Patient(t)
 	g := must(order.Create(ctx, client, "group", btrlog.LogOptions{}))(t)
 	add(t, client, "member")
 	cluster.Must(t, g.Join(ctx, "member"))

@@ -42,7 +42,8 @@ func addNumbers(t *testing.T, client *btrlog.Client, first, last int) {
 
 func TestProofsOutlastTrimsAndKeys(t *testing.T) {
 	t.Parallel()
-	c, ctx := cluster.New(t, cluster.Three...), cluster.Patient(t)
+	c := cluster.New(t, cluster.Three...)
+	ctx := cluster.Patient(t)
 	client := c.Client()
 	addNumbers(t, client, 1, 4098)
 	cluster.Must(t, client.Trim(ctx, "log", 3))
@@ -51,7 +52,8 @@ func TestProofsOutlastTrimsAndKeys(t *testing.T) {
 	addNumbers(t, client, 4099, 9000)
 	second, newKey := newSigner(t, client)
 	fails(t, sign(t, second), proof.ErrMismatch, "another key")
-	second.OldKeys, second.Kept = []string{oldKey}, first.Kept
+	second.OldKeys = []string{oldKey}
+	second.Kept = first.Kept
 	cluster.Must(t, sign(t, second))
 	_, err := proof.Open(second.Kept, oldKey)
 	fails(t, err, proof.ErrMismatch)
@@ -68,7 +70,10 @@ func TestProofsOutlastTrimsAndKeys(t *testing.T) {
 			p := must(proof.Prove(ctx, client, point, btrlog.Record{LSN: lsn, Data: fmt.Append(nil, lsn)}))(t)
 			cluster.Must(t, p.Verify(point))
 			forged := [4]proof.Inclusion{p, p, p, p}
-			forged[0].LSN, forged[1].Position, forged[2].Data, forged[3].Path = lsn-1, 1, nil, p.Path[1:]
+			forged[0].LSN = lsn - 1
+			forged[1].Position = 1
+			forged[2].Data = nil
+			forged[3].Path = p.Path[1:]
 			for _, f := range forged {
 				fails(t, f.Verify(point), proof.ErrMismatch)
 			}
@@ -113,7 +118,8 @@ func plant(t *testing.T, store objstore.Store, log btrlog.LogID, records string)
 
 func TestWhoeverWritesTheBucketCannotHide(t *testing.T) {
 	t.Parallel()
-	c, ctx := cluster.New(t, cluster.Three...), cluster.Patient(t)
+	c := cluster.New(t, cluster.Three...)
+	ctx := cluster.Patient(t)
 	s, key := newSigner(t, c.Client())
 	var stores []objstore.Store
 	for _, last := range []int{3, 6} {
@@ -163,7 +169,8 @@ func TestWhoeverWritesTheBucketCannotHide(t *testing.T) {
 
 func TestAnAuditChecksEveryCopy(t *testing.T) {
 	t.Parallel()
-	c, ctx := cluster.New(t, cluster.Three...), cluster.Patient(t)
+	c := cluster.New(t, cluster.Three...)
+	ctx := cluster.Patient(t)
 	s, key := newSigner(t, c.Client())
 	addNumbers(t, s.Client, 1, 3)
 	wait.For(t, "the archive", func() bool { return c.ArchivedOf("log") == 3 })
@@ -190,10 +197,12 @@ func TestAnAuditChecksEveryCopy(t *testing.T) {
 // The signer goes through a node, with no more rights than the manual names.
 func TestSigningRestartsBehindAGap(t *testing.T) {
 	t.Parallel()
-	c, ctx := cluster.NewSecure(t), cluster.Patient(t)
+	c := cluster.NewSecure(t)
+	ctx := cluster.Patient(t)
 	admin := c.Client()
 	s, key := newSigner(t, c.Client(func(cfg *btrlog.Config) {
-		cfg.Store, cfg.Nodes = nil, []string{c.Address("n1")}
+		cfg.Store = nil
+		cfg.Nodes = []string{c.Address("n1")}
 		cfg.Credentials.Dir = c.CA.Token(t.TempDir(), "test", auth.Grant{Tenant: "a", Ops: auth.Read | auth.Append},
 			time.Hour)
 	}))
@@ -203,7 +212,8 @@ func TestSigningRestartsBehindAGap(t *testing.T) {
 	}
 	add(t, admin, "a.log", "1", "2")
 	cluster.Must(t, sign(1)) // there is no gap
-	before, early := copyStore(t, c.Store), s.Kept
+	before := copyStore(t, c.Store)
+	early := s.Kept
 	add(t, admin, "a.log", "3", "4", "5", "6")
 	cluster.Must(t, admin.Trim(ctx, "a.log", 5))
 	fails(t, sign(0), btrlog.ErrTrimmed)
@@ -211,7 +221,8 @@ func TestSigningRestartsBehindAGap(t *testing.T) {
 	cluster.Must(t, sign(3))
 	s.Kept = early // as after a crash before Keep
 	cluster.Must(t, sign(0))
-	old, point := must(proof.Open(early, key))(t), must(proof.Open(s.Kept, key))(t)
+	old := must(proof.Open(early, key))(t)
+	point := must(proof.Open(s.Kept, key))(t)
 	equal(t, fmt.Sprint(old.First, old.Last, point.First, point.Last), "1 2 5 6")
 	cluster.Must(t, proof.Audit(ctx, s.Client, point, proof.AuditOptions{}))
 	must(proof.Prove(ctx, s.Client, old, btrlog.Record{LSN: 2, Data: []byte("2")}))(t)

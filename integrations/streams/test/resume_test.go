@@ -66,7 +66,8 @@ func TestAStaleExporterBringsNoDeletedFileBack(t *testing.T) {
 				}
 				return nil
 			}})
-			stale, rows := resumed(t, files.InStore(slow, ""), 1), batch(1, 3)
+			stale := resumed(t, files.InStore(slow, ""), 1)
+			rows := batch(1, 3)
 			switch when {
 			case "before the write":
 				rows = batch(1, 1)
@@ -81,7 +82,8 @@ func TestAStaleExporterBringsNoDeletedFileBack(t *testing.T) {
 }
 
 func TestAMarkerSkipsNoDeletedFile(t *testing.T) {
-	dir, b := t.TempDir(), batch(1, 2)
+	dir := t.TempDir()
+	b := batch(1, 2)
 	b.Last = 5
 	cluster.Must(t, resumed(t, files.InDirectory(dir), 1).Write(t.Context(), b))
 	resumed(t, files.InDirectory(dir), 6)
@@ -91,7 +93,9 @@ func TestAMarkerSkipsNoDeletedFile(t *testing.T) {
 
 func TestRestartsLeaveAStuckHoldStuck(t *testing.T) {
 	t.Parallel()
-	client, dir, ctx := cluster.New(t, cluster.Three...).Client(), t.TempDir(), cluster.Patient(t)
+	client := cluster.New(t, cluster.Three...).Client()
+	dir := t.TempDir()
+	ctx := cluster.Patient(t)
 	add(t, client, "log", "a", "b", "c")
 	const trap = "\x00"
 	start := func(code string, expiry time.Duration) btrlog.Hold {
@@ -114,8 +118,10 @@ func TestRestartsLeaveAStuckHoldStuck(t *testing.T) {
 
 func TestLogsInMemoryAreRefused(t *testing.T) {
 	t.Parallel()
-	c, ctx := cluster.NewPlain(t, cluster.OneShard, cluster.Three...), cluster.Patient(t)
-	client, o := c.Client(), btrlog.LogOptions{Durability: btrlog.Memory, Positions: true}
+	c := cluster.NewPlain(t, cluster.OneShard, cluster.Three...)
+	ctx := cluster.Patient(t)
+	client := c.Client()
+	o := btrlog.LogOptions{Durability: btrlog.Memory, Positions: true}
 	info := c.Create(client, "log", o)
 	s, _ := newSigner(t, client)
 	var errs [5]error

@@ -11,8 +11,10 @@ import (
 // expireHolds removes the holds that this process has seen unrenewed for their whole expiry, and
 // updates rec. No wall clock takes part, so a jump or a restart can only make a hold last longer.
 func (c *Collector) expireHolds(ctx context.Context, rec *meta.LogRecord) error {
-	before, now := c.holds[rec.ID], c.cfg.Elapsed()
-	if delete(c.holds, rec.ID); len(rec.Holds) == 0 {
+	before := c.holds[rec.ID]
+	now := c.cfg.Elapsed()
+	delete(c.holds, rec.ID)
+	if len(rec.Holds) == 0 {
 		return nil
 	}
 	c.holds[rec.ID] = map[string]time.Duration{}

@@ -104,7 +104,8 @@ func (k *Keeper) follow(sources []auth.Discovery) {
 		if s := k.issuers[d.Issuer]; s == nil {
 			k.issuers[d.Issuer] = &issuer{source: d, done: make(chan struct{})}
 		} else if s.source != d {
-			s.source, s.due = d, time.Time{}
+			s.source = d
+			s.due = time.Time{}
 		}
 	}
 }
@@ -116,7 +117,8 @@ func (k *Keeper) Run(ctx context.Context) {
 	ticker := time.NewTicker(filesEvery)
 	defer ticker.Stop()
 	for ctx.Err() == nil {
-		sources, now := k.cfg.Files.Current().Discovery, time.Now()
+		sources := k.cfg.Files.Current().Discovery
+		now := time.Now()
 		k.mu.Lock()
 		k.follow(sources)
 		for _, s := range k.issuers {
@@ -127,8 +129,10 @@ func (k *Keeper) Run(ctx context.Context) {
 			if demanded {
 				s.demanded = now
 			}
-			source, asked := s.source, s.asked
-			s.fetching, s.asked = true, nil
+			source := s.source
+			asked := s.asked
+			s.fetching = true
+			s.asked = nil
 			fetches.Go(func() { k.renew(ctx, s, source, asked) })
 		}
 		k.mu.Unlock()
@@ -164,16 +168,19 @@ func (s *issuer) finish(now time.Time, asked []string, err error) {
 	if s.problem == nil {
 		s.failingSince = now
 	}
-	if s.problem = err; err != nil {
+	s.problem = err
+	if err != nil {
 		s.due = now.Add(retryEvery)
 		s.failures++
 	} else {
-		s.due, s.hasKeys = now.Add(renewEvery), true
+		s.due = now.Add(renewEvery)
+		s.hasKeys = true
 		s.checked = slices.DeleteFunc(s.checked, func(id string) bool { return slices.Contains(asked, id) })
 		s.checked = append(s.checked[max(0, len(s.checked)+len(asked)-maxAsked):], asked...)
 	}
 	close(s.done)
-	s.fetching, s.done = false, make(chan struct{})
+	s.fetching = false
+	s.done = make(chan struct{})
 }
 
 func (k *Keeper) save(name, set string) {
@@ -216,7 +223,8 @@ func (k *Keeper) Await(ctx context.Context, key *auth.UnknownKey, known func() b
 			s.asked = append(s.asked, key.KeyID)
 			k.wakeUp()
 		}
-		done, checked := s.done, slices.Contains(s.checked, key.KeyID)
+		done := s.done
+		checked := slices.Contains(s.checked, key.KeyID)
 		k.mu.Unlock()
 		if checked || known() {
 			return nil

@@ -82,7 +82,8 @@ func (w *world) present(token string) string {
 	if !known() && w.keeper.Await(w.Context(), unknown, known) != nil {
 		return "pending"
 	}
-	if known(); err != nil {
+	known()
+	if err != nil {
 		return "refused"
 	}
 	return "accepted"
@@ -114,7 +115,8 @@ func TestRotationNeedsNoOperator(t *testing.T) {
 		w.expect("c", "accepted")
 
 		same := w.files.Current()
-		if w.pass(renewEvery + filesEvery); w.files.Current() != same {
+		w.pass(renewEvery + filesEvery)
+		if w.files.Current() != same {
 			w.Error("unchanged keys made a new version")
 		}
 		w.publish(authtest.KeySet("c"))
@@ -155,7 +157,8 @@ func TestKeysSurviveAnOutage(t *testing.T) {
 		w.restart()
 		w.expect("file", "accepted")
 		w.expect("a", "pending")
-		if w.pass(fetchTimeout); !w.warns() {
+		w.pass(fetchTimeout)
+		if !w.warns() {
 			w.Error("no warning although nothing was ever fetched")
 		}
 		w.publish(authtest.KeySet("a"))
@@ -172,7 +175,8 @@ func TestKeysSurviveAnOutage(t *testing.T) {
 		if _, failures := w.keeper.Status(); w.warns() || failures[url] == 0 {
 			w.Errorf("after a short outage: warning %v, failures %v", w.warns(), failures)
 		}
-		if w.pass(staleAfter); !w.warns() {
+		w.pass(staleAfter)
+		if !w.warns() {
 			w.Error("no warning after a long outage")
 		}
 		w.expect("a", "accepted")
@@ -191,7 +195,8 @@ func TestDiscoveryFollowsTheFiles(t *testing.T) {
 		w.publish(authtest.KeySet("a"))
 		w.restart()
 		w.expect("file", "accepted")
-		if w.expect("a", "refused"); w.fetches.Load() != 0 {
+		w.expect("a", "refused")
+		if w.fetches.Load() != 0 {
 			w.Error("keys were fetched for an issuer that is not listed")
 		}
 		authtest.Write(w.dir, auth.DiscoveryFile, fmt.Appendf(nil, `[{"issuer": %q}]`, url))

@@ -200,7 +200,8 @@ func Duration(s string) (time.Duration, error) {
 		if err != nil || n > math.MaxInt64-sum {
 			return 0, errors.New("it is longer than 292 years")
 		}
-		sum, rest = sum+n, after
+		sum += n
+		rest = after
 	}
 	if negative {
 		sum = -sum

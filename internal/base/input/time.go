@@ -76,7 +76,8 @@ func inZone(wall time.Time, zone *time.Location) (found time.Time, err error) {
 			return time.Time{}, fmt.Errorf("the clocks of %s show that time twice; give the offset, %s or %s",
 				zone, found.Format("-07:00"), t.Format("-07:00"))
 		}
-		found, err = t, nil
+		found = t
+		err = nil
 	}
 	return found, err
 }

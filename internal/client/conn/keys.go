@@ -35,7 +35,9 @@ func (c *Conn) watchKeys() {
 // unencrypted log. Otherwise whoever can change the metadata could turn the encryption off.
 func (c *Conn) CheckKeys(rec *meta.LogRecord) error {
 	var why error
-	switch need, have := rec.Options.KeyRing, c.KeyRingID(); {
+	need := rec.Options.KeyRing
+	have := c.KeyRingID()
+	switch {
 	case need == have:
 		return nil
 	case have == 0:

@@ -50,7 +50,8 @@ func (r *replacing) rest(log protocol.LogID, recorded protocol.Ensemble, swap ma
 	}
 	rest := make(map[string]string)
 	for _, node := range swap {
-		if rest[node] = node; !has(node) {
+		rest[node] = node
+		if !has(node) {
 			return swap
 		}
 	}

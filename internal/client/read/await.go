@@ -16,10 +16,12 @@ func (r *Reader) Await(ctx context.Context, lsn protocol.LSN) (protocol.LSN, err
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	defer context.AfterFunc(r.client.Ctx, func() { cancel(failure.ErrClosed) })()
-	p, nowhere := pollState{reader: r, pause: minPoll}, newSink(func(chunk) bool { return true })
+	p := pollState{reader: r, pause: minPoll}
+	nowhere := newSink(func(chunk) bool { return true })
 	for next := lsn; next == lsn && r.Committed() < lsn; {
 		var err error
-		if now := time.Now(); r.awaited.Load() == nil {
+		now := time.Now()
+		if r.awaited.Load() == nil {
 			r.awaited.Store(&now)
 		}
 		if !r.awaitedLong() {
@@ -69,7 +71,8 @@ func (r *Reader) confirm(ctx context.Context, claimed protocol.LSN) {
 	defer q.close()
 	q.sendRest()
 	for patience := time.Duration(0); !q.complete() && r.Committed() < claimed && q.next(patience) >= 0; {
-		if q.settle(); q.replied() >= v.Qw {
+		q.settle()
+		if q.replied() >= v.Qw {
 			patience = stragglerWait
 		}
 	}

@@ -87,7 +87,8 @@ func (c *copies) run(ctx context.Context, e extent) error {
 
 // cover yields the archive's copies of e, and then accounts for each gap between them.
 func (c *copies) cover(ctx context.Context, e extent) error {
-	r, final := c.reader, !time.Now().Before(c.settled)
+	r := c.reader
+	final := !time.Now().Before(c.settled)
 	runs, err := c.cold(ctx, e)
 	if err == nil {
 		err = c.reload(ctx) // a trim may explain a gap
@@ -136,7 +137,8 @@ func (c *copies) cold(ctx context.Context, e extent) (runs []extent, _ error) {
 		defer stop()
 	}
 	// The history was read after the commits, so it shows which copies are void.
-	v, wm := r.View(), archive.Watermark{}
+	v := r.View()
+	wm := archive.Watermark{}
 	if len(v.History) > 0 {
 		wm = archive.Watermark{LSN: e.to, Epoch: v.History.Last().Epoch, History: v.History}
 	}

@@ -87,7 +87,8 @@ func (q *inquiry) next(patience time.Duration) int {
 	}
 	select {
 	case a := <-q.results:
-		q.open, q.ended = q.open&^(1<<a.member), q.ended|1<<a.member
+		q.open = q.open &^ (1 << a.member)
+		q.ended = q.ended | 1<<a.member
 		if a.reply != nil {
 			q.replies[a.member] = a.reply
 		}
@@ -134,7 +135,8 @@ func (q *inquiry) settle() {
 
 // askAll asks all members, and waits until all requests have ended or enough returns true.
 func (q *inquiry) askAll(enough func() bool) {
-	for q.sendRest(); !q.complete() && !enough(); {
+	q.sendRest()
+	for !q.complete() && !enough() {
 		q.next(0)
 	}
 	q.settle()
@@ -146,7 +148,8 @@ func (q *inquiry) askAll(enough func() bool) {
 // It gives up on the remaining members if a quorum has replied and needless returns true.
 func (q *inquiry) hedge(quorum int, accept func(*protocol.ReadReply) bool, needless func() bool) bool {
 	r := q.reader
-	first, began := r.preferred(len(q.members)), time.Now()
+	first := r.preferred(len(q.members))
+	began := time.Now()
 	patience := r.patience()
 	if q.ctx.Value(insistKey{}) != nil {
 		patience = 0
@@ -160,13 +163,17 @@ func (q *inquiry) hedge(quorum int, accept func(*protocol.ReadReply) bool, needl
 			return true
 		}
 		q.sendRest()
-		if patience = 0; q.replied() < quorum {
+		patience = 0
+		if q.replied() < quorum {
 			continue
 		}
 		if i >= 0 {
 			patience = stragglerWait
-		} else if q.settle(); needless() {
-			break
+		} else {
+			q.settle()
+			if needless() {
+				break
+			}
 		}
 	}
 	if i := slices.IndexFunc(q.replies, func(r *protocol.ReadReply) bool { return r != nil }); i >= 0 &&

@@ -26,13 +26,15 @@ func (r *Reader) startRefresh() *refresh {
 		return r.refreshing
 	}
 	news, announce := context.WithCancel(context.Background())
-	f, before := &refresh{done: make(chan struct{}), news: news}, r.merge.View().Ensemble
+	f := &refresh{done: make(chan struct{}), news: news}
+	before := r.merge.View().Ensemble
 	run := func() {
 		ctx, done := r.client.CallContext(context.Background())
 		defer done()
 		f.err = r.reload(ctx)
 		r.mu.Lock()
-		r.refreshing, f.ended = nil, time.Now()
+		r.refreshing = nil
+		f.ended = time.Now()
 		moved := !r.merge.View().Ensemble.Equal(before)
 		r.mu.Unlock()
 		close(f.done)
@@ -92,14 +94,16 @@ func (p *pollState) watchMetadata() error {
 			return nil
 		}
 		err := p.refresh.err
-		if p.refresh = nil; err != nil && !followerOutlasts(err) {
+		p.refresh = nil
+		if err != nil && !followerOutlasts(err) {
 			return err
 		}
 		if err != nil && p.failedAt.IsZero() {
 			r.client.Log.Warn("btrlog: follower cannot read the log's metadata; it stays with the known nodes",
 				"log", r.name, "error", err)
 		}
-		if p.failedAt = (time.Time{}); err != nil {
+		p.failedAt = time.Time{}
+		if err != nil {
 			p.failedAt = time.Now()
 		}
 	}

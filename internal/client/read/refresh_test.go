@@ -7,7 +7,8 @@ import (
 
 // An old result could hide a trim, or report a refusal that no longer holds.
 func TestOldRefreshIsNotUsed(t *testing.T) {
-	r, ended := Reader{unseen: &refresh{}}, time.Now()
+	r := Reader{unseen: &refresh{}}
+	ended := time.Now()
 	if r.unseenAt(ended.Add(time.Hour)) == nil {
 		t.Error("a refresh that still runs is dropped")
 	}

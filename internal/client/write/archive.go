@@ -37,7 +37,8 @@ func (w *Writer) Archive(ctx context.Context, lsn protocol.LSN) error {
 	if err != nil {
 		return w.client.Finish(op, w.name, err)
 	}
-	began, committed := time.Now(), w.Committed()
+	began := time.Now()
+	committed := w.Committed()
 	return r.AwaitArchived(ctx, lsn, func() {
 		if w.Committed() == committed || time.Since(began) > fillPatience {
 			w.endSegmentOf(lsn)

@@ -73,7 +73,8 @@ func (w *Writer) settle() {
 	for i, p := range w.peers {
 		bytes := 0
 		if w.err == nil {
-			if bytes = w.account.granted; w.machine.WaitsFor(i) {
+			bytes = w.account.granted
+			if w.machine.WaitsFor(i) {
 				bytes += w.account.uncommitted
 			}
 		}
@@ -86,7 +87,8 @@ func (w *Writer) pace(now protocol.Time, committed protocol.LSN) {
 	if len(w.stamps.ring) == 0 {
 		return
 	}
-	bytes, took := max(0, w.account.uncommitted-w.machine.UncommittedBytes()), now-w.stamps.at(committed).assigned
+	bytes := max(0, w.account.uncommitted-w.machine.UncommittedBytes())
+	took := now - w.stamps.at(committed).assigned
 	for _, p := range w.peers {
 		p.Committed(bytes, took)
 	}

@@ -28,7 +28,8 @@ func (b *burst) note(now protocol.Time) bool {
 // endBurst sends what a burst has held back, because the caller must now wait for a commit. Callers
 // hold mu.
 func (w *Writer) endBurst(out *transport.Outbox) {
-	if w.burst = (burst{}); w.machine.InBurst() {
+	w.burst = burst{}
+	if w.machine.InBurst() {
 		now := w.client.Now()
 		w.machine.SetBurst(now, false)
 		w.sendOrDefer(now, out)

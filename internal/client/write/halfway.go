@@ -28,8 +28,11 @@ func (w *Writer) Reached(step open.Step, epoch protocol.Epoch, to protocol.Ensem
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if p := &w.progress; w.reopening && epoch == w.owner.Epoch && step > p.step { // calls may overtake each other
-		if p.to, p.step = to, step; step >= open.Fenced {
-			p.fenced, p.err = true, nil
+		p.to = to
+		p.step = step
+		if step >= open.Fenced {
+			p.fenced = true
+			p.err = nil
 		}
 	}
 }

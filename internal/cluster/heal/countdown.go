@@ -10,7 +10,8 @@ import (
 // Countdowns returns the time until each silent node is given up, by this node's heartbeats and
 // settings. It is empty while the healer waits or is off.
 func (h *Healer) Countdowns() map[protocol.NodeID]time.Duration {
-	peers, left := h.host.Peers(), map[protocol.NodeID]time.Duration{}
+	peers := h.host.Peers()
+	left := map[protocol.NodeID]time.Duration{}
 	if h.catalog.Level() < meta.HealingLevel || h.cfg.judge(peers).waiting != "" {
 		return left
 	}

@@ -87,7 +87,8 @@ func findDoubts(peers []Peer, reports map[protocol.Incarnation]map[protocol.LogI
 func openHelps(
 	id protocol.LogID, log Usage, peers []Peer, reports map[protocol.Incarnation]map[protocol.LogID]Usage,
 ) bool {
-	doubting, knowing := 0, 0
+	doubting := 0
+	knowing := 0
 	for _, member := range log.Members {
 		if !slices.ContainsFunc(peers, func(p Peer) bool { return p.Incarnation == member }) {
 			return false // the open would adopt that node's new disk before the wait for the old one is over
@@ -109,7 +110,8 @@ func (l *leader) setDoubts(found map[protocol.LogID]*doubt) {
 	l.mu.Lock()
 	for id, d := range found {
 		if old := l.doubts[id]; old != nil {
-			d.dueAt, d.pause = old.dueAt, old.pause
+			d.dueAt = old.dueAt
+			d.pause = old.pause
 		} else {
 			d.pause = doubtsEvery
 			d.dueAt = time.Now().Add(doubtsEvery / 2)

@@ -54,7 +54,8 @@ func (a *Assessment) addLogs(c *Cluster) {
 		var worst *logRule
 		for r := range logRules {
 			if rule := &logRules[r]; rule.applies(l) {
-				names[r], worst = append(names[r], l.Name), cmp.Or(worst, rule)
+				names[r] = append(names[r], l.Name)
+				worst = cmp.Or(worst, rule)
 			}
 		}
 		if worst != nil && worst.severity.Fails() {
@@ -120,10 +121,12 @@ func (a *Assessment) addNodes(nodes []Node) {
 		}
 		a.ByNode[n.Name] = new(protection.Summary)
 		if n.NotReady != "" {
-			unready, whyUnready = append(unready, n.Name), cmp.Or(whyUnready, n.NotReady)
+			unready = append(unready, n.Name)
+			whyUnready = cmp.Or(whyUnready, n.NotReady)
 		}
 		if len(n.Warnings) > 0 {
-			warned, warning = append(warned, n.Name), cmp.Or(warning, n.Warnings[0])
+			warned = append(warned, n.Name)
+			warning = cmp.Or(warning, n.Warnings[0])
 		}
 		for _, disk := range n.LostDisks {
 			lost = append(lost, disk+" of "+n.Name)
@@ -211,7 +214,8 @@ func (a *Assessment) addStore(c *Cluster) {
 		found := Store{}
 		for i := range c.Nodes {
 			if n := &c.Nodes[i]; n.Absent == "" && n.Store.Fault == w.fault {
-				seenBy, found = append(seenBy, n.Name), cmp.Or(found, n.Store)
+				seenBy = append(seenBy, n.Name)
+				found = cmp.Or(found, n.Store)
 			}
 		}
 		if c.Store.Fault == w.fault {
@@ -220,14 +224,17 @@ func (a *Assessment) addStore(c *Cluster) {
 		if found.Fault == "" {
 			continue
 		}
-		severity, where, effect := Critical, "", w.effect
+		severity := Critical
+		where := ""
+		effect := w.effect
 		if c.Store.Fault == "" && w.fault != StoreReadOnly && len(seenBy) < len(a.ByNode) {
 			where = " for " + agree(len(seenBy), "node ", "nodes ") + some(seenBy, 6)
 		}
 		if w.fault == NotArchiving {
 			severity = Warning
 		} else if where != "" {
-			severity, effect = Warning, ""
+			severity = Warning
+			effect = ""
 		}
 		if effect == noOpens && a.Count(LogDown) == 0 {
 			effect += writersGo

@@ -26,12 +26,16 @@ func (s *Survey) Health() *health.Assessment {
 		n := health.Node{Name: string(r.ID), Zone: r.Zone, Absent: s.nodeAbsence(r),
 			Draining: r.State == meta.Draining}
 		if a := s.Answers[r.ID]; a != nil {
-			n.Store, n.Warnings, n.Expires, n.LostDisks = a.Store, a.Warnings, a.Expires, a.LostDisks
+			n.Store = a.Store
+			n.Warnings = a.Warnings
+			n.Expires = a.Expires
+			n.LostDisks = a.LostDisks
 			if !a.OnlyStore {
 				n.NotReady = a.NotReady
 			}
 			if a.Leads || !led && c.Healer == (health.Healer{}) {
-				c.Healer, led = a.Healer, a.Leads
+				c.Healer = a.Healer
+				led = a.Leads
 			}
 		}
 		c.Nodes = append(c.Nodes, n)
@@ -50,7 +54,8 @@ func (l *Log) Health() health.Log {
 		BelowFor: time.Duration(l.BelowForMS) * time.Millisecond}
 	var zones []string
 	for _, m := range l.input.Members {
-		if h.Members = append(h.Members, m.Node); m.Zone != "" && !slices.Contains(zones, m.Zone) {
+		h.Members = append(h.Members, m.Node)
+		if m.Zone != "" && !slices.Contains(zones, m.Zone) {
 			zones = append(zones, m.Zone)
 		}
 	}
@@ -62,7 +67,8 @@ func (l *Log) Health() health.Log {
 
 // nodeAbsence says why a node serves no log, or returns "".
 func (s *Survey) nodeAbsence(n *meta.NodeRecord) string {
-	a, revoked := s.Answers[n.ID], ""
+	a := s.Answers[n.ID]
+	revoked := ""
 	if s.refused[n.ID] == Revoked {
 		revoked = Revoked
 	}
@@ -115,14 +121,16 @@ func (s *Survey) storeFails() bool {
 // promised a newer epoch refuses the writer's appends, and takes others only once it is activated.
 // It needs l.input.Members.
 func (s *Survey) judgeOpen(l *Log) {
-	l.input.Stalled, l.opening = "", false
+	l.input.Stalled = ""
+	l.opening = false
 	var active protocol.Epoch
 	for i, m := range l.ensemble {
 		if l.input.Members[i].Absent == "" {
 			active = max(active, s.Answers[m.Node].Logs[l.id].Activated)
 		}
 	}
-	free, stuck := 0, false
+	free := 0
+	stuck := false
 	for i, m := range l.ensemble {
 		if l.input.Members[i].Absent != "" {
 			continue

@@ -29,7 +29,10 @@ func TestHealthAsksWhetherALogCanCommit(t *testing.T) {
 	}
 	fenced := func(d time.Duration, moving bool) func(*Survey) {
 		return func(s *Survey) {
-			two(func(_ *Answer, c *Copy) { c.Promised, c.FencedFor = 2, d })(s)
+			two(func(_ *Answer, c *Copy) {
+				c.Promised = 2
+				c.FencedFor = d
+			})(s)
 			s.Logs[0].moving = moving
 		}
 	}
@@ -63,7 +66,8 @@ func TestHealthAsksWhetherALogCanCommit(t *testing.T) {
 		}, "ok: "},
 		{"two of its three zones on one host, without a profile", func(s *Survey) {
 			for i, name := range []protocol.NodeID{"a", "b", "c"} {
-				s.byID[name].Zone, s.byID[name].Host = string(name), fmt.Sprint("h", i/2)
+				s.byID[name].Zone = string(name)
+				s.byID[name].Host = fmt.Sprint("h", i/2)
 			}
 		}, "notice: The only log, log, would stop with a zone."},
 		{"expiring", two(func(a *Answer, _ *Copy) { a.Warnings = []string{"soon"} }),
@@ -132,7 +136,8 @@ func TestASurveyWithMemoryReadsOnlyWhatHasChanged(t *testing.T) {
 		t.Helper()
 		before := c.Requests().Reads
 		s, err := Take(ctx, cfg)
-		if must(nil, err); s.Unopened != logs || c.Requests().Reads-before != reads {
+		must(nil, err)
+		if s.Unopened != logs || c.Requests().Reads-before != reads {
 			t.Errorf("%d logs in %d reads, want %d in %d", s.Unopened, c.Requests().Reads-before, logs, reads)
 		}
 	}

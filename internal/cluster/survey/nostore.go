@@ -18,7 +18,8 @@ import (
 // the newest epoch names the members. FromNodes fails only if cfg.Ask does.
 func FromNodes(ctx context.Context, cfg Config, nodes []meta.NodeRecord, fault health.Store) (*Survey, error) {
 	s := newSurvey(&cfg)
-	s.Nodes, s.Store = nodes, fault
+	s.Nodes = nodes
+	s.Store = fault
 	for i := range nodes {
 		s.byID[nodes[i].ID] = &nodes[i]
 	}
@@ -29,7 +30,8 @@ func FromNodes(ctx context.Context, cfg Config, nodes []meta.NodeRecord, fault h
 	if cfg.Memory != nil {
 		known = cfg.Memory.logs
 	}
-	if s.gather(known); s.assessAll(ctx) {
+	s.gather(known)
+	if s.assessAll(ctx) {
 		tops := map[protocol.LogID]protocol.LSN{}
 		for _, l := range s.Logs {
 			tops[l.id] = l.Top
@@ -50,10 +52,13 @@ func FromNodes(ctx context.Context, cfg Config, nodes []meta.NodeRecord, fault h
 
 // gather sets s.Logs from the answers, and from logs whose metadata was read earlier.
 func (s *Survey) gather(known []*Log) {
-	logs, newest := map[protocol.LogID]*Log{}, map[protocol.LogID]Copy{}
+	logs := map[protocol.LogID]*Log{}
+	newest := map[protocol.LogID]Copy{}
 	for _, l := range known {
 		copied := *l
-		copied.input.Through, copied.moving = nil, false // the open that was under way may be long over
+		// The open that was under way may be long over.
+		copied.input.Through = nil
+		copied.moving = false
 		logs[l.id] = &copied
 	}
 	for _, a := range s.Answers {
@@ -95,7 +100,8 @@ func (s *Survey) claimed(id protocol.LogID, c *Copy) *Log {
 	for _, inc := range c.Peers {
 		m := protocol.Member{Node: protocol.NodeID(inc.String()), Incarnation: inc}
 		if i := slices.IndexFunc(s.Nodes, func(r meta.NodeRecord) bool { return r.Incarnation == inc }); i >= 0 {
-			m.Node, m.Zone = s.Nodes[i].ID, s.Nodes[i].Zone
+			m.Node = s.Nodes[i].ID
+			m.Zone = s.Nodes[i].Zone
 		}
 		l.ensemble = append(l.ensemble, m)
 	}

@@ -27,7 +27,8 @@ func (b *backlog) add(p []byte) {
 	for b.bytes += len(p); len(p) > 0; {
 		if b.last == nil || len(b.last.buf) == chunkBytes {
 			c := b.spare
-			if b.spare = nil; c == nil {
+			b.spare = nil
+			if c == nil {
 				c = chunks.Get().(*chunk)
 			}
 			if b.last == nil {
@@ -38,7 +39,8 @@ func (b *backlog) add(p []byte) {
 			b.last = c
 		}
 		n := min(len(p), chunkBytes-len(b.last.buf))
-		b.last.buf, p = append(b.last.buf, p[:n]...), p[n:]
+		b.last.buf = append(b.last.buf, p[:n]...)
+		p = p[n:]
 	}
 }
 
@@ -48,15 +50,18 @@ func (b *backlog) oldest() []byte { return b.first.buf[b.first.sent:] }
 // drop removes the first n bytes of what oldest has returned.
 func (b *backlog) drop(n int) {
 	c := b.first
-	c.sent, b.bytes = c.sent+n, b.bytes-n
+	c.sent += n
+	b.bytes -= n
 	if c.sent < len(c.buf) {
 		return
 	}
-	b.first, *c = c.next, chunk{buf: c.buf[:0]}
+	b.first = c.next
+	*c = chunk{buf: c.buf[:0]}
 	if b.spare != nil {
 		chunks.Put(b.spare)
 	}
-	if b.spare = c; b.first == nil {
+	b.spare = c
+	if b.first == nil {
 		chunks.Put(c)
 		*b = backlog{}
 	}

@@ -30,10 +30,13 @@ func TestRepliesLeaveFromTheDestination(t *testing.T) {
 	if slices.Contains(loopbacks(t), "[::1]:0") {
 		cases = append(cases, cases[0], cases[0])
 		cases[1].wildcard = "[::]:0"
-		cases[2].wildcard, cases[2].client, cases[2].asked = "[::]:0", "[::1]:0", "::1"
+		cases[2].wildcard = "[::]:0"
+		cases[2].client = "[::1]:0"
+		cases[2].asked = "::1"
 	}
 	for _, c := range cases {
-		server, client := listen(t, c.wildcard, Config{Destinations: true}), listen(t, c.client, Config{})
+		server := listen(t, c.wildcard, Config{Destinations: true})
+		client := listen(t, c.client, Config{})
 		asked := AddrFrom(netip.AddrPortFrom(netip.MustParseAddr(c.asked), server.LocalAddr().Port()))
 		data := []byte("ping")
 		// exchange returns the source of a reply.

@@ -21,9 +21,11 @@ func (c *control) bytes() []byte { return unsafe.Slice((*byte)(unsafe.Pointer(c)
 
 // reportDestinations makes the kernel add a control message to each received datagram.
 func reportDestinations(fd uintptr, v6 bool) error {
-	level, option := syscall.IPPROTO_IP, syscall.IP_PKTINFO
+	level := syscall.IPPROTO_IP
+	option := syscall.IP_PKTINFO
 	if v6 {
-		level, option = syscall.IPPROTO_IPV6, syscall.IPV6_RECVPKTINFO
+		level = syscall.IPPROTO_IPV6
+		option = syscall.IPV6_RECVPKTINFO
 	}
 	return os.NewSyscallError("setsockopt", syscall.SetsockoptInt(int(fd), level, option, 1))
 }
@@ -47,10 +49,13 @@ func (c *control) setSource(from Addr, v6 bool) []byte {
 	*c = control{}
 	size := syscall.SizeofInet4Pktinfo
 	if v6 {
-		c.header.Level, c.header.Type, size = syscall.IPPROTO_IPV6, syscall.IPV6_PKTINFO, syscall.SizeofInet6Pktinfo
+		c.header.Level = syscall.IPPROTO_IPV6
+		c.header.Type = syscall.IPV6_PKTINFO
+		size = syscall.SizeofInet6Pktinfo
 		(*syscall.Inet6Pktinfo)(unsafe.Pointer(&c.data)).Addr = from.ip
 	} else {
-		c.header.Level, c.header.Type = syscall.IPPROTO_IP, syscall.IP_PKTINFO
+		c.header.Level = syscall.IPPROTO_IP
+		c.header.Type = syscall.IP_PKTINFO
 		(*syscall.Inet4Pktinfo)(unsafe.Pointer(&c.data)).Spec_dst = [4]byte(from.ip[12:])
 	}
 	c.header.SetLen(syscall.CmsgLen(size))

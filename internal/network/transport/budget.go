@@ -48,7 +48,8 @@ func (b *budget) limit() int64 {
 // Charge sets how many of the log's bytes the node has yet to acknowledge.
 func (p *Peer) Charge(bytes int) {
 	charge := int64(min(bytes, fullBudget) &^ (chargeUnit - 1))
-	before, b := p.charged, &p.Node.budget
+	before := p.charged
+	b := &p.Node.budget
 	if charge == before {
 		return
 	}
@@ -84,7 +85,9 @@ func (p *Peer) Committed(bytes int, took protocol.Time) {
 // hasRoom reports whether a log with "own" bytes in flight may send the node "size" more.
 func (p *Peer) hasRoom(own, size int64) bool {
 	b := &p.Node.budget
-	load, logs, limit := b.load.Load(), b.logs.Load(), b.limit()
+	load := b.load.Load()
+	logs := b.logs.Load()
+	limit := b.limit()
 	if load == p.charged {
 		return true // a lone log has the window that its options promise
 	}
@@ -104,7 +107,8 @@ func (e *Endpoint) HasRoom(own, size int) bool {
 }
 
 func (e *Endpoint) inQuorum(holds func(*Peer) bool) bool {
-	q, count := e.quorum.Load(), 0
+	q := e.quorum.Load()
+	count := 0
 	for _, p := range q.peers {
 		if holds(p) {
 			count++
@@ -140,7 +144,8 @@ func (e *Endpoint) Await(c Claimant) {
 	q := &e.transport.queue
 	q.mu.Lock()
 	if e.claimant == nil {
-		e.claimant, q.waiting = c, append(q.waiting, e)
+		e.claimant = c
+		q.waiting = append(q.waiting, e)
 		q.length.Add(1)
 	}
 	q.mu.Unlock()
@@ -187,6 +192,7 @@ func (q *roomQueue) remove(e *Endpoint) (c Claimant) {
 	i := slices.Index(q.waiting, e)
 	q.waiting = slices.Delete(q.waiting, i, i+1)
 	q.length.Add(-1)
-	c, e.claimant = e.claimant, nil
+	c = e.claimant
+	e.claimant = nil
 	return c
 }

@@ -55,7 +55,8 @@ func (c *claimant) Grant() {
 
 func TestLogsShareANodesBudgetEqually(t *testing.T) {
 	logs := newRig(t).claimants(8, 8192, nil, &Node{}, &Node{}, &Node{})
-	if logs[0].fill(); logs[0].own != 16<<20 {
+	logs[0].fill()
+	if logs[0].own != 16<<20 {
 		t.Fatalf("a lone log has %d bytes in flight, want its window", logs[0].own)
 	}
 	for range 3 {
@@ -87,23 +88,29 @@ func TestBudgetFollowsWhatANodeDrains(t *testing.T) {
 	if took := run(1 << 20); took > slowCommit || took < slowCommit/4 {
 		t.Errorf("a commit on a slow node takes %v ns, want about %v", took, slowCommit)
 	}
-	if run(200 << 20); node.budget.load.Load() != fullBudget {
+	run(200 << 20)
+	if node.budget.load.Load() != fullBudget {
 		t.Errorf("%d bytes are in flight after the node has recovered", node.budget.load.Load())
 	}
 	for _, l := range logs {
 		l.commit(10 * slowCommit)
 	}
-	if logs[0].fill(); logs[0].own != 16<<20 {
+	logs[0].fill()
+	if logs[0].own != 16<<20 {
 		t.Errorf("a lone log has %d bytes in flight after a slow commit, want its window", logs[0].own)
 	}
 }
 
 func TestLargeAppendsTakeTurns(t *testing.T) {
-	r, a, b, c := newRig(t), &Node{}, &Node{}, &Node{}
+	r := newRig(t)
+	a := &Node{}
+	b := &Node{}
+	c := &Node{}
 	var grants, queued []*claimant
 	logs := r.claimants(100, 1<<20, &grants, a, b, c)
 	for _, l := range logs {
-		if l.fill(); l.own == 0 {
+		l.fill()
+		if l.own == 0 {
 			l.Await(l)
 			queued = append(queued, l)
 		}
@@ -124,7 +131,10 @@ func TestLargeAppendsTakeTurns(t *testing.T) {
 }
 
 func TestDeadNodesBlockNoLogWithAQuorum(t *testing.T) {
-	r, dead, alsoDead, alive := newRig(t), &Node{}, &Node{}, &Node{}
+	r := newRig(t)
+	dead := &Node{}
+	alsoDead := &Node{}
+	alive := &Node{}
 	var grants []*claimant
 	stuck := r.claimants(20, 1<<20, &grants, dead, alsoDead, alive)
 	for _, l := range stuck {
@@ -132,7 +142,8 @@ func TestDeadNodesBlockNoLogWithAQuorum(t *testing.T) {
 		l.peers[2].Charge(0)
 	}
 	l := r.claimants(1, 1<<20, nil, dead, alive, &Node{})[0]
-	if l.fill(); l.own != 16<<20 {
+	l.fill()
+	if l.own != 16<<20 {
 		t.Errorf("a log with a quorum has %d bytes in flight, want its window", l.own)
 	}
 	for _, l := range stuck[10:] {
@@ -140,7 +151,8 @@ func TestDeadNodesBlockNoLogWithAQuorum(t *testing.T) {
 	}
 	r.serveQueue(testNow, nil)
 	before := len(grants)
-	if r.serveQueue(testNow+queueStall, nil); len(grants) != before+1 {
+	r.serveQueue(testNow+queueStall, nil)
+	if len(grants) != before+1 {
 		t.Errorf("a queue that stands still has granted %d appends, want 1", len(grants)-before)
 	}
 }

@@ -106,7 +106,8 @@ func (b *Balancer) HandOver(ctx context.Context, c Choice) error {
 		if step == shard.StepResume {
 			pause = time.Since(frozen)
 		}
-		if h.Ended(durable); !durable && h.Next() == step {
+		h.Ended(durable)
+		if !durable && h.Next() == step {
 			time.Sleep(retryPause)
 		}
 	}

@@ -44,7 +44,8 @@ func (o *Owners) Of(log protocol.LogID) int {
 // does not wait for that.
 func (o *Owners) prepare(log protocol.LogID, to int) (publish func()) {
 	next := maps.Clone(*o.elsewhere.Load())
-	if next[log] = to; Home(log, o.active) == to {
+	next[log] = to
+	if Home(log, o.active) == to {
 		delete(next, log)
 	}
 	return func() { o.elsewhere.Store(&next) }

@@ -52,7 +52,8 @@ func (p *Policy) Choose(loads []shard.Load) (Choice, bool) {
 		return Choice{}, false
 	}
 	p.recent = p.recent[len(p.recent)-patience:]
-	totals, order := make([]uint64, len(loads)), make([]int, len(loads))
+	totals := make([]uint64, len(loads))
+	order := make([]int, len(loads))
 	for i := range loads {
 		order[i] = i
 		for _, period := range p.recent {
@@ -69,7 +70,8 @@ func (p *Policy) Choose(loads []shard.Load) (Choice, bool) {
 				if p.resting == nil {
 					p.resting = make(map[protocol.LogID]int)
 				}
-				p.resting[log], p.recent = p.period+rest, nil
+				p.resting[log] = p.period + rest
+				p.recent = nil
 				return Choice{log, from, to}, true
 			}
 		}
@@ -87,7 +89,8 @@ func (p *Policy) overloaded(from, to int) bool {
 // best returns the log of a shard that comes closest to halving the gap. It must have been busy in
 // every recent period, and fit into the room twice, because it grows while it is copied.
 func (p *Policy) best(from int, total, gap uint64, room int64) (best protocol.LogID, ok bool) {
-	sums, periods := map[protocol.LogID]uint64{}, map[protocol.LogID]int{}
+	sums := map[protocol.LogID]uint64{}
+	periods := map[protocol.LogID]int{}
 	for _, period := range p.recent {
 		for _, w := range period[from].Logs {
 			sums[w.Log] += w.Load
@@ -102,7 +105,9 @@ func (p *Policy) best(from int, total, gap uint64, room int64) (best protocol.Lo
 			continue
 		}
 		if after := max(gap, 2*load) - min(gap, 2*load); after < left {
-			best, left, ok = w.Log, after, true
+			best = w.Log
+			left = after
+			ok = true
 		}
 	}
 	return best, ok

@@ -17,7 +17,8 @@ func play(p Policy, room int64, noise float64, shards ...[]uint64) (handovers in
 	var rates []uint64
 	var owners []int
 	for i, logs := range shards {
-		rates, owners = append(rates, logs...), append(owners, slices.Repeat([]int{i}, len(logs))...)
+		rates = append(rates, logs...)
+		owners = append(owners, slices.Repeat([]int{i}, len(logs))...)
 	}
 	r := rand.New(rand.NewPCG(1, 2))
 	for range 3 * rest {
@@ -26,8 +27,10 @@ func play(p Policy, room int64, noise float64, shards ...[]uint64) (handovers in
 			loads[i].Room = room
 		}
 		for log, rate := range rates {
-			l, load := &loads[owners[log]], uint64(float64(rate)*(1+noise*(2*r.Float64()-1)))
-			l.Total, l.Logs = l.Total+load, append(l.Logs, shard.Weight{Log: protocol.LogID(log), Load: load,
+			l := &loads[owners[log]]
+			load := uint64(float64(rate) * (1 + noise*(2*r.Float64()-1)))
+			l.Total += load
+			l.Logs = append(l.Logs, shard.Weight{Log: protocol.LogID(log), Load: load,
 				Bytes: 10})
 		}
 		if c, ok := p.Choose(loads); ok {

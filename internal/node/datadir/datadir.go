@@ -96,7 +96,8 @@ func Open(paths []string, node protocol.NodeID, options Options) (*Set, error) {
 		_ = s.Close() // the first error is the one that counts
 		return nil, err
 	}
-	s.Inc, s.Cluster = protocol.Incarnation(hexID(s.rec.Incarnation)), wire.ClusterID(hexID(s.rec.Cluster))
+	s.Inc = protocol.Incarnation(hexID(s.rec.Incarnation))
+	s.Cluster = wire.ClusterID(hexID(s.rec.Cluster))
 	s.Home = s.working()[0].given
 	return s, nil
 }
@@ -227,7 +228,10 @@ func (s *Set) Save(id identity.Directory) error {
 	if s.Several() && id.Revision != s.rec.Revision {
 		s.rec.Layout.Registrations++
 	}
-	s.rec.Cluster, s.rec.Start, s.rec.Previous, s.rec.Revision = s.Cluster.String(), id.Start, id.Previous, id.Revision
+	s.rec.Cluster = s.Cluster.String()
+	s.rec.Start = id.Start
+	s.rec.Previous = id.Previous
+	s.rec.Revision = id.Revision
 	return s.write()
 }
 
@@ -285,9 +289,12 @@ func (s *Set) write() error {
 // either the round before or this one. Both count as whole. Later records therefore keep this
 // round's nonce until every disk has taken one.
 func (s *Set) writeRound() (*Disk, error) {
-	l, disks := &s.rec.Layout, s.working()
+	l := &s.rec.Layout
+	disks := s.working()
 	if s.Several() {
-		l.Rounds, l.Disks, l.Places = l.Rounds+1, nil, []string{}
+		l.Rounds++
+		l.Disks = nil
+		l.Places = []string{}
 		if !slices.ContainsFunc(disks, func(d *Disk) bool { return d.lagging }) {
 			l.Round = nonce()
 		}

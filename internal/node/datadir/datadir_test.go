@@ -103,10 +103,12 @@ func boot(t *testing.T, s *Set, shards int) string {
 	for i := range losses {
 		st, err := s.Store(i)
 		check(t, err)
-		word, file := filepath.Base(filepath.Dir(st.Dir))[:1], filepath.Join(st.Dir, "store")
+		word := filepath.Base(filepath.Dir(st.Dir))[:1]
+		file := filepath.Join(st.Dir, "store")
 		losses[i] = st.Loss
 		if has, _ := os.ReadFile(file); st.Existed && string(has) != fmt.Sprint(i, st.Loss) {
-			word, losses[i] = word+"!", uint32(random())|1
+			word += "!"
+			losses[i] = uint32(random()) | 1
 		}
 		check(t, errors.Join(os.MkdirAll(st.Dir, 0o755), os.WriteFile(file, fmt.Append(nil, i, losses[i]), 0o600)))
 		words = append(words, word)
@@ -152,7 +154,8 @@ func TestOrderAndPathsDoNotMatter(t *testing.T) {
 	check(t, os.Rename(a, c))
 	run(t, "c b c b", 4, b, c)
 	s, err := Open([]string{b, c}, "n", patient)
-	if check(t, err); s.Home != c {
+	check(t, err)
+	if s.Home != c {
 		t.Errorf("the home is %s", s.Home)
 	}
 	check(t, s.Close())
@@ -293,13 +296,15 @@ func crashAt(t *testing.T, step, shards int, dirs ...string) (crashed bool) {
 	s, err := Open(dirs, "n", patient)
 	check(t, err)
 	s.step = func() {
-		if step--; step < 0 {
+		step--
+		if step < 0 {
 			crashed = true
 			panic("crash")
 		}
 	}
 	defer func() {
-		if check(t, s.Close()); crashed {
+		check(t, s.Close())
+		if crashed {
 			_ = recover()
 		}
 	}()
@@ -317,7 +322,8 @@ func TestCrashesWhileAddingADisk(t *testing.T) {
 			more = crashAt(t, first, 4, b, a)
 			var r record
 			text, err := os.ReadFile(filepath.Join(a, IdentityName))
-			if check(t, errors.Join(err, json.Unmarshal(text, &r))); r.Format == formatOne {
+			check(t, errors.Join(err, json.Unmarshal(text, &r)))
+			if r.Format == formatOne {
 				t.Fatalf("step %d: an earlier release would run on the first disk alone", first)
 			}
 			crashAt(t, second, 4, a, b)

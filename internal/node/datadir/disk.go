@@ -147,7 +147,9 @@ func (d *Disk) open(node protocol.NodeID, others []*Disk) (err error) {
 		return fmt.Errorf("node: data directory %s belongs to node %q, not to %q: give this node its own directory",
 			d.given, r.Node, node)
 	}
-	d.found, d.ID, d.Before = r, r.Layout.Disk, r.Layout.Round
+	d.found = r
+	d.ID = r.Layout.Disk
+	d.Before = r.Layout.Round
 	return nil
 }
 

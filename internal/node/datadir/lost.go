@@ -69,7 +69,9 @@ func (s *Set) States() (states []State) {
 			}
 		}
 		if err := d.Lost(); err != nil {
-			st.Condition, st.Why, st.Kept = Lost, strings.TrimPrefix(firstLine(err), "node: "), nil
+			st.Condition = Lost
+			st.Why = strings.TrimPrefix(firstLine(err), "node: ")
+			st.Kept = nil
 		} else {
 			st.HungForMS = d.HungFor().Milliseconds()
 			st.Full = d.Full()

@@ -48,7 +48,8 @@ func (s *Set) resolve() {
 	for _, d := range s.disks {
 		d.ID = cmp.Or(d.ID, nonce())
 		if d.found != nil && !s.Several() { // the node's only disk so far
-			l.Disks, l.Places = []member{d.member}, slices.Repeat([]string{d.ID}, s.rec.Shards)
+			l.Disks = []member{d.member}
+			l.Places = slices.Repeat([]string{d.ID}, s.rec.Shards)
 		}
 	}
 	s.rec.Format = formatSeveral

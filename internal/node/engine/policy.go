@@ -41,7 +41,8 @@ func Load(records, bytes int) int { return records + bytes/loadBytes }
 func (p *Policy) Batch(appends, load int) {
 	p.load += min(load, 4*mostLoad) - p.load/loadBatches
 	p.rest = max(p.rest-1, 0)
-	if p.company = max(p.company-1, 0); appends > 1 {
+	p.company = max(p.company-1, 0)
+	if appends > 1 {
 		p.company = companyBatches
 	}
 }
@@ -67,8 +68,10 @@ func (p *Policy) Wrote(took time.Duration, load int, beside bool) {
 	if p.beside == 0 {
 		p.beside = p.alone
 	}
-	if p.beside.add(took); p.beside > p.alone+p.alone/2 {
-		p.rest, p.beside = restBatches, 0
+	p.beside.add(took)
+	if p.beside > p.alone+p.alone/2 {
+		p.rest = restBatches
+		p.beside = 0
 	}
 }
 

@@ -23,7 +23,8 @@ func TestAutoOverlapsOnlyWhereItPays(t *testing.T) {
 		{"large records", 2, 2, 256 << 10, disk, disk, false},
 		{"a device that takes one write at a time", 3, 3, 400, disk, 3 * disk, false},
 	} {
-		p, overlapped := NewPolicy(Auto), 0
+		p := NewPolicy(Auto)
+		overlapped := 0
 		const batches = 10_000
 		for i := range batches {
 			p.Batch(c.appends, Load(c.records, c.bytes))

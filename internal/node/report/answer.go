@@ -74,7 +74,8 @@ func (s *Status) addReadiness(a *survey.Answer) {
 }
 
 func (s *Status) addCredentials(a *survey.Answer) {
-	a.Warnings, a.Refuses = s.Security.Warnings, map[protocol.NodeID]string{}
+	a.Warnings = s.Security.Warnings
+	a.Refuses = map[protocol.NodeID]string{}
 	for _, at := range s.Security.Expires {
 		if a.Expires.IsZero() || at.Before(a.Expires) {
 			a.Expires = at
@@ -98,7 +99,8 @@ func (s *Status) addHealer(a *survey.Answer) {
 		return
 	}
 	h := &s.Heal
-	a.Leads, a.Healer = h.Leader == s.Node, health.Healer{Waiting: h.Waiting, Blocked: h.Blocked, Stuck: h.Stuck}
+	a.Leads = h.Leader == s.Node
+	a.Healer = health.Healer{Waiting: h.Waiting, Blocked: h.Blocked, Stuck: h.Stuck}
 	if len(h.Blockers) > 0 {
 		a.Healer.Blocker = h.Blockers[0].Log + ": " + h.Blockers[0].Why
 	}

@@ -72,10 +72,12 @@ type Assessed struct {
 // that are down: it was made without the list of logs, or before the node was cut off. The alerts
 // take the minimum over the nodes, so such a node must report no findings.
 func (a *Assessed) blind(v *Snapshot) bool {
-	nodes, heard := 1, 1
+	nodes := 1
+	heard := 1
 	for i := range v.Peers {
 		if p := &v.Peers[i]; p.State != meta.Retired {
-			if nodes++; !p.Down {
+			nodes++
+			if !p.Down {
 				heard++
 			}
 		}
@@ -136,14 +138,16 @@ func (rep *Reporter) HasDamagedLogs() bool {
 
 // renewSigns digests what is wrong with this node.
 func (rep *Reporter) renewSigns() {
-	v, a := rep.host.Snapshot(Readiness), &rep.assessor
+	v := rep.host.Snapshot(Readiness)
+	a := &rep.assessor
 	troubles := string(rep.storeOf(v).Fault)
 	for _, p := range rep.unready(v) {
 		troubles += string(p.Kind)
 	}
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if a.own = noSigns; troubles != "" || a.logs != (logSigns{}) {
+	a.own = noSigns
+	if troubles != "" || a.logs != (logSigns{}) {
 		h := fnv.New64a()
 		_, _ = fmt.Fprint(h, troubles, a.logs) // a hash cannot fail
 		a.own = fmt.Sprintf("%016x", h.Sum64())
@@ -185,12 +189,14 @@ func (a *assessor) clusterSigns(v *Snapshot) (signs string, calm bool) {
 
 // pause returns how long the latest assessment is good for. It needs a.mu.
 func (rep *Reporter) pause(v *Snapshot) time.Duration {
-	a, beat := &rep.assessor, rep.cfg.PeerInterval
+	a := &rep.assessor
+	beat := rep.cfg.PeerInterval
 	if a.latest == nil {
 		return 0
 	}
 	signs, calm := a.clusterSigns(v)
-	changed, viewed := signs != a.signs || a.latest.Outdated, time.Since(a.viewed) < viewInterest
+	changed := signs != a.signs || a.latest.Outdated
+	viewed := time.Since(a.viewed) < viewInterest
 	calm = calm && !a.latest.Severity.Fails()
 	if a.latest.By != rep.cfg.ID { // a copy costs next to nothing
 		if changed || viewed || !calm {
@@ -214,11 +220,14 @@ func (rep *Reporter) pause(v *Snapshot) time.Duration {
 
 // stale reports whether somebody needs a new assessment, and returns the cluster's signs.
 func (rep *Reporter) stale() (stale bool, signs string) {
-	v, a := rep.host.Snapshot(Watch), &rep.assessor
+	v := rep.host.Snapshot(Watch)
+	a := &rep.assessor
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if !a.wanted() {
-		a.latest, a.due = nil, time.Time{} // the next caller must not get an old one
+		// The next caller must not get an old one.
+		a.latest = nil
+		a.due = time.Time{}
 		return false, ""
 	}
 	if !v.Serving() || time.Since(a.at) < rep.pause(v) {
@@ -274,7 +283,9 @@ func (rep *Reporter) ServeAssessment(w http.ResponseWriter, r *http.Request) {
 		respond.JSON(w, Assessed{By: rep.cfg.ID}) // the caller should not begin a survey of its own
 		return
 	}
-	reply, v, a := *latest, rep.host.Snapshot(Watch), &rep.assessor
+	reply := *latest
+	v := rep.host.Snapshot(Watch)
+	a := &rep.assessor
 	a.mu.Lock()
 	signs, _ := a.clusterSigns(v)
 	reply.Outdated = reply.Outdated || signs != a.signs
@@ -307,7 +318,11 @@ func (rep *Reporter) keepAssessing(ctx context.Context) {
 		}
 		a.mu.Lock()
 		close(a.renewed)
-		a.latest, a.signs, a.at, a.due, a.renewed = next, signs, time.Now(), time.Time{}, make(chan struct{})
+		a.latest = next
+		a.signs = signs
+		a.at = time.Now()
+		a.due = time.Time{}
+		a.renewed = make(chan struct{})
 		a.mu.Unlock()
 	}
 }
@@ -315,7 +330,9 @@ func (rep *Reporter) keepAssessing(ctx context.Context) {
 // assess copies the assessment of the first node that has one to give, or else makes it. It returns
 // nil if the node stops.
 func (rep *Reporter) assess(ctx context.Context) *Assessed {
-	v, a, path := rep.host.Snapshot(Watch), &rep.assessor, AssessmentPath
+	v := rep.host.Snapshot(Watch)
+	a := &rep.assessor
+	path := AssessmentPath
 	a.mu.Lock()
 	if time.Since(a.viewed) < viewInterest {
 		path += "?viewer"
@@ -354,12 +371,15 @@ func (rep *Reporter) surveyAnyhow(ctx context.Context, v *Snapshot) (*survey.Sur
 			rep.host.SawNodes(len(s.Nodes))
 			return s, nil
 		}
-		if fault = (health.Store{Fault: health.StoreDown, Why: err.Error()}); !errors.Is(err, meta.ErrUnavailable) {
+		fault = health.Store{Fault: health.StoreDown, Why: err.Error()}
+		if !errors.Is(err, meta.ErrUnavailable) {
 			fault.Fault = health.StoreDamaged
 		}
 	}
 	self := v.Self
-	self.ID, self.Incarnation = rep.cfg.ID, v.Incarnation // the record may never have been read
+	// The record may never have been read.
+	self.ID = rep.cfg.ID
+	self.Incarnation = v.Incarnation
 	nodes := []meta.NodeRecord{self}
 	for _, p := range v.Peers {
 		nodes = append(nodes, p.NodeRecord)

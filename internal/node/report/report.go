@@ -127,8 +127,11 @@ type Reporter struct {
 
 // Init reads what earlier runs have left in the data directory.
 func (rep *Reporter) Init(cfg Config, host Host) {
-	rep.cfg, rep.host, rep.surveying = cfg, host, make(chan struct{}, 1)
-	rep.assessor.wake, rep.assessor.renewed = make(chan struct{}, 1), make(chan struct{})
+	rep.cfg = cfg
+	rep.host = host
+	rep.surveying = make(chan struct{}, 1)
+	rep.assessor.wake = make(chan struct{}, 1)
+	rep.assessor.renewed = make(chan struct{})
 	rep.openEvents()
 	rep.alerting.readLatched(cfg.Dir)
 }
@@ -138,7 +141,9 @@ func (rep *Reporter) Init(cfg Config, host Host) {
 func (rep *Reporter) Start(
 	ctx context.Context, wg *sync.WaitGroup, cluster wire.ClusterID, catalog *meta.Catalog, peers *http.Client,
 ) {
-	rep.background, rep.catalog, rep.client = wg, catalog, peers
+	rep.background = wg
+	rep.catalog = catalog
+	rep.client = peers
 	rep.startDashboard(ctx, cluster)
 	wg.Go(func() { rep.watchProtection(ctx) })
 	wg.Go(func() { rep.keepAssessing(ctx) })
@@ -181,7 +186,9 @@ func (t *Shard) Open(core *shard.Core, dir string, recovery *lst.RecoveryReport)
 	if t.core != nil {
 		t.earlierRecords += t.core.Stats().Records
 	}
-	t.core, t.dir, t.recovery = core, dir, recovery
+	t.core = core
+	t.dir = dir
+	t.recovery = recovery
 	t.makeWalks()
 	return []Walk{&t.statuses, &t.ids, &t.ranker, &t.samples}
 }

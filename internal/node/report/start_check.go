@@ -52,7 +52,8 @@ func (rep *Reporter) checkStart() StartCheck {
 		c.next = sync.OnceValue(func() StartCheck {
 			time.Sleep(time.Until(due))
 			c.mu.Lock()
-			c.next, c.began = nil, time.Now()
+			c.next = nil
+			c.began = time.Now()
 			c.mu.Unlock()
 			ctx, cancel := context.WithTimeout(context.Background(), min(startCheckTimeout, rep.cfg.StoreGrace))
 			defer cancel()

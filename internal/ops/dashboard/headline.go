@@ -53,10 +53,12 @@ var levels = map[health.Severity]Level{
 // present adds an assessment, which may be nil, to a view that has its nodes.
 func (v *View) present(a *health.Assessment) {
 	v.Headline = Headline{Unknown, "It is not yet known whether anything is at risk.", []string{}}
-	h, silent := &v.Headline, false
+	h := &v.Headline
+	silent := false
 	for _, n := range v.Nodes {
 		if !n.Answers && (a == nil || a.ByNode[n.Name] != nil || a.Count(health.NodeAbsent) == 0) {
-			h.Notes, silent = append(h.Notes, fmt.Sprintf("Node %s does not answer.", n.Name)), true
+			h.Notes = append(h.Notes, fmt.Sprintf("Node %s does not answer.", n.Name))
+			silent = true
 		}
 	}
 	if a == nil {
@@ -64,10 +66,12 @@ func (v *View) present(a *health.Assessment) {
 	}
 	shown := *a
 	shown.ByNode = nil
-	v.Health, v.Protection = &shown, Protection{!silent, a.Protection, a.BelowForMS}
+	v.Health = &shown
+	v.Protection = Protection{!silent, a.Protection, a.BelowForMS}
 	findings := a.Findings
 	if !silent || a.Severity == health.Critical {
-		h.Level, h.Sentence = cmp.Or(levels[a.Severity], Warning), a.Headline()
+		h.Level = cmp.Or(levels[a.Severity], Warning)
+		h.Sentence = a.Headline()
 		findings = findings[min(1, len(findings)):]
 	}
 	for _, f := range findings {

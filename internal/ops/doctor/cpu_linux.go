@@ -87,7 +87,8 @@ func cpuGroup(groups, mountinfo string) (top, group string, ok bool) {
 		switch f := strings.SplitN(strings.TrimSpace(line), ":", 3); {
 		case len(f) < 3:
 		case hasCPU(f[1]):
-			kind, group = "cgroup", f[2]
+			kind = "cgroup"
+			group = f[2]
 		case f[1] == "" && kind == "cgroup2":
 			group = f[2]
 		}

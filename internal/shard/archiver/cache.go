@@ -45,7 +45,8 @@ func (p *Planner) planCache() {
 	if c.longest > 0 { // leave room for the writes until the next tick, which may be late
 		c.need = max(c.need, c.longest+max(p.cfg.CacheBytes/2, 2*(p.world.Written-c.written)))
 	}
-	c.written, c.ticked = p.world.Written, p.now
+	c.written = p.world.Written
+	c.ticked = p.now
 }
 
 // busySpan returns the span of a range. It returns 0 if the log has so small a share of the writes

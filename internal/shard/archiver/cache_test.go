@@ -20,7 +20,9 @@ func TestCacheFollowsBusyLogs(t *testing.T) {
 		for log := range c.logs {
 			writers = append(writers, f.write(protocol.LogID(log+1), set))
 		}
-		now, began, reads := protocol.Time(1), map[Key]int64{}, 0
+		now := protocol.Time(1)
+		began := map[Key]int64{}
+		reads := 0
 		written := func() int64 { return f.core.Store().Stats().WrittenBytes }
 		for range 2*perSegment + 1 {
 			for _, w := range writers {
@@ -48,7 +50,8 @@ func TestCacheFollowsBusyLogs(t *testing.T) {
 				r := Report{Key: j.Key, Outcome: Hashed}
 				if !j.HashOnly {
 					r = done(j.Key)
-					r.Objects[0].Last, r.Objects[0].CLSN = j.Segment.Last, j.Segment.Last
+					r.Objects[0].Last = j.Segment.Last
+					r.Objects[0].CLSN = j.Segment.Last
 				}
 				f.Reported(now, r)
 			}

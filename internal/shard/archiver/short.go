@@ -56,13 +56,15 @@ type health struct {
 }
 
 func (h *health) began(now protocol.Time) {
-	if h.running++; h.running == 1 {
+	h.running++
+	if h.running == 1 {
 		h.since = now
 	}
 }
 
 func (h *health) ended(now protocol.Time, r *Report) {
-	h.running, h.since = max(h.running-1, 0), now
+	h.running = max(h.running-1, 0)
+	h.since = now
 	switch {
 	case r.Outcome == Unreachable || r.Outcome == Failed:
 		h.failedAt = now
@@ -74,7 +76,8 @@ func (h *health) ended(now protocol.Time, r *Report) {
 // Works reports whether the object store seems to work: no job has failed lately, and the running
 // ones do not hang. A shard that is short of space retries often, which keeps this up to date.
 func (p *Planner) Works(now protocol.Time) bool {
-	h, lately := &p.health, patience*p.cfg.Grace
+	h := &p.health
+	lately := patience * p.cfg.Grace
 	failing := h.failedAt != 0 && now-h.failedAt <= max(lately, 3*p.cfg.FirstPause) // until the next try has ended
 	return !failing && (h.running == 0 || now-h.since < lately)
 }

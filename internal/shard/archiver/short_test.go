@@ -13,7 +13,8 @@ func TestStoreDoesNotWorkBetweenFailedTries(t *testing.T) {
 	if p.Works(1 + p.cfg.FirstPause) {
 		t.Error("the store counts as working before the next try")
 	}
-	if p.health.ended(2, &Report{Outcome: Done, Key: Key{Label: 1, First: 1}}); !p.Works(2) {
+	p.health.ended(2, &Report{Outcome: Done, Key: Key{Label: 1, First: 1}})
+	if !p.Works(2) {
 		t.Error("the store counts as failing after a write")
 	}
 }

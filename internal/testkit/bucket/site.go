@@ -85,7 +85,8 @@ func (s *Site) Try(input string, args ...string) *process.Process {
 		s.t.Fatal(err)
 	}
 	defer p.Kill()
-	if err := p.Wait(); !p.Exited() {
+	err = p.Wait()
+	if !p.Exited() {
 		s.t.Fatal(err)
 	}
 	return p

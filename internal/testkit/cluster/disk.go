@@ -23,7 +23,10 @@ func (c *Cluster) SegmentFiles(name string) []string {
 }
 
 // OneShard gives a node one shard with small files.
-func OneShard(cfg *node.Config) { cfg.Shards, cfg.SegmentBytes = 1, 2<<20 }
+func OneShard(cfg *node.Config) {
+	cfg.Shards = 1
+	cfg.SegmentBytes = 2 << 20
+}
 
 // RestartWithoutFiles restarts a node whose disk has lost all segment files.
 func (c *Cluster) RestartWithoutFiles(name string) {

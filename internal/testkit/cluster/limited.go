@@ -32,7 +32,8 @@ func NewLimitedStore(s objstore.Store) *LimitedStore {
 // LimitWrites puts a LimitedStore below the stores of a cluster that has no nodes or clients yet.
 func (c *Cluster) LimitWrites() *LimitedStore {
 	s := NewLimitedStore(c.Store.Store)
-	c.Store.Store, c.NodeStore.Store = s, s
+	c.Store.Store = s
+	c.NodeStore.Store = s
 	return s
 }
 

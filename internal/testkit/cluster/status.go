@@ -39,7 +39,8 @@ func NodesOf(t *testing.T, client *btrlog.Client, log string) string {
 	}
 	var names []string
 	for _, n := range info.Nodes {
-		if names = append(names, n.Name); n.Replaced {
+		names = append(names, n.Name)
+		if n.Replaced {
 			names = append(names, "(old disk)")
 		}
 	}

@@ -62,7 +62,8 @@ func (g *Group) Add() (*Node, error) {
 		if err != nil {
 			return nil, err
 		}
-		n.Listen, g.releases = fmt.Sprint("127.0.0.1:", port), append(g.releases, release)
+		n.Listen = fmt.Sprint("127.0.0.1:", port)
+		g.releases = append(g.releases, release)
 	}
 	g.Nodes = append(g.Nodes, n)
 	return n, nil

@@ -77,7 +77,8 @@ func (n *Node) Ready(ctx context.Context) error {
 	return n.Await(ctx, "node "+n.ID+" to be ready", func() bool {
 		for line := range strings.Lines(n.Stdout()) {
 			if line, complete := strings.CutSuffix(line, "\n"); complete && addressIn(line) != "" {
-				n.Address, n.ReadyLine = addressIn(line), line
+				n.Address = addressIn(line)
+				n.ReadyLine = line
 				return true
 			}
 		}

@@ -70,10 +70,13 @@ func (o Options) Start(cmd *exec.Cmd) (*Process, error) {
 			return nil, err
 		}
 		defer func() { _ = childsEnd.Close() }() // the child has its own copy
-		p.In, p.Out, cmd.Stdout = in, bufio.NewReaderSize(out, 1<<16), childsEnd
+		p.In = in
+		p.Out = bufio.NewReaderSize(out, 1<<16)
+		cmd.Stdout = childsEnd
 	}
 	var err1, err2 error
-	if p.stdout, err1 = capture(&cmd.Stdout); o.Merge {
+	p.stdout, err1 = capture(&cmd.Stdout)
+	if o.Merge {
 		cmd.Stderr = cmd.Stdout
 	}
 	if p.stderr, err2 = capture(&cmd.Stderr); err1 != nil || err2 != nil {
@@ -104,7 +107,8 @@ func (p *Process) attend(o Options, started chan<- error) {
 	}
 	if err := o.Launch(p.Cmd); err != nil {
 		if p.Cmd.Process != nil { // Launch failed after the start
-			_, _ = p.Cmd.Process.Kill(), p.Cmd.Wait()
+			_ = p.Cmd.Process.Kill()
+			_ = p.Cmd.Wait()
 		}
 		started <- err
 		return

@@ -33,7 +33,8 @@ func shell(script string) *exec.Cmd { return exec.Command("sh", "-c", script) }
 
 func TestOutputAndExitCodeAreKept(t *testing.T) {
 	const script = "echo a; echo b >&2; echo c; exit 3"
-	apart, merged := MustStart(t, shell(script)), Options{Merge: true}.MustStart(t, shell(script))
+	apart := MustStart(t, shell(script))
+	merged := Options{Merge: true}.MustStart(t, shell(script))
 	if apart.Wait() == nil || apart.ExitCode() != 3 || apart.Stdout() != "a\nc\n" || apart.Stderr() != "b\n" {
 		t.Errorf("code %d, stdout %q, stderr %q", apart.ExitCode(), apart.Stdout(), apart.Stderr())
 	}
@@ -77,11 +78,13 @@ func TestNodesKeepTheirAddressesAndReportTheirFailures(t *testing.T) {
 		Flags: []string{"--segment-file", "20MiB"},
 		Configure: func(i int, n *Node) {
 			if i == 1 {
-				n.Wrapper, n.Flags = []string{"env"}, append(n.Flags, "--json")
+				n.Wrapper = []string{"env"}
+				n.Flags = append(n.Flags, "--json")
 			}
 		}}
 	g.MustStart(t, 2)
-	first, second := g.Nodes[0], g.Nodes[1]
+	first := g.Nodes[0]
+	second := g.Nodes[1]
 	first.Pause()
 	check(t, first.Restart(t.Context()))
 	check(t, second.Wipe())

@@ -69,7 +69,8 @@ func (p *Process) finish(t T) {
 	if p == nil || p.finished.Swap(true) {
 		return
 	}
-	if p.Kill(); !p.Exited() {
+	p.Kill()
+	if !p.Exited() {
 		t.Fatalf("%v outlives SIGKILL:\n%s", p.Cmd, p.Tail())
 	}
 	if t.Failed() && p.Tail() != "" {
@@ -78,7 +79,8 @@ func (p *Process) finish(t T) {
 }
 
 func check(t T, err error) {
-	if t.Helper(); err != nil {
+	t.Helper()
+	if err != nil {
 		t.Fatalf("%v", err)
 	}
 }

@@ -68,7 +68,9 @@ func lookalike(r *rand.PCG) []byte {
 	const headBytes, kinds, version = 24, 6, 2
 	b := make([]byte, headBytes+x>>8%64)
 	random(b[headBytes:], r)
-	b[0], b[1], b[2] = byte(1+x>>16%kinds), version, byte(x>>24&1)
+	b[0] = byte(1 + x>>16%kinds)
+	b[1] = version
+	b[2] = byte(x >> 24 & 1)
 	binary.LittleEndian.PutUint32(b[4:], uint32(len(b)-headBytes))
 	binary.LittleEndian.PutUint64(b[8:], x>>32%1000<<32) // a claim that is probably beyond the end
 	binary.LittleEndian.PutUint32(b[16:], crc32.Checksum(b[headBytes:], castagnoli))

@@ -21,7 +21,8 @@ func TestFill(t *testing.T) {
 			if want := kind != Random && kind != Frames; bytes.Contains(a, emptyPage) != want {
 				t.Errorf("kind %d, %d bytes: has 4 KiB of zeros: %v", kind, size, !want)
 			}
-			if Fill(b, kind, 8); bytes.Equal(a, b) != (kind == Zeros) {
+			Fill(b, kind, 8)
+			if bytes.Equal(a, b) != (kind == Zeros) {
 				t.Errorf("kind %d, %d bytes: another seed gives the same contents: %v", kind, size, kind != Zeros)
 			}
 		}

@@ -49,14 +49,16 @@ func TestEveryRecipeIsRun(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	pages, code := map[string]string{}, ""
+	pages := map[string]string{}
+	code := ""
 	err = fs.WalkDir(os.DirFS(top), ".", func(path string, entry fs.DirEntry, err error) error {
 		if err == nil && entry.IsDir() && path != "." && entry.Name()[0] == '.' {
 			return fs.SkipDir
 		}
 		if ext := filepath.Ext(path); err == nil && (ext == ".md" || ext == ".go") {
 			var text []byte
-			if text, err = os.ReadFile(filepath.Join(top, path)); ext == ".md" {
+			text, err = os.ReadFile(filepath.Join(top, path))
+			if ext == ".md" {
 				pages[path] = string(text)
 			} else if strings.Contains(string(text), "recipe.") || strings.HasPrefix(path, "deploy/release/") {
 				code += string(text)

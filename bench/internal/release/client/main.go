@@ -80,7 +80,8 @@ func (b block) run(ctx context.Context, w *btrlog.Writer) (o outcome, err error)
 			}
 		}
 		took := time.Since(began)
-		gaps, o.Took = append(gaps, took-o.Took), took
+		gaps = append(gaps, took-o.Took)
+		o.Took = took
 	}
 	ending := time.Now()
 	err = w.Sync(ctx, last)

@@ -89,7 +89,8 @@ func (o *options) lone(ctx context.Context, sides [2]side, out *result) error {
 		return err
 	})
 	if err == nil {
-		out.P50, out.P99 = new(stats.Compare(p50[0], p50[1])), new(stats.Compare(p99[0], p99[1]))
+		out.P50 = new(stats.Compare(p50[0], p50[1]))
+		out.P99 = new(stats.Compare(p99[0], p99[1]))
 	}
 	return err
 }

@@ -11,8 +11,10 @@ func (r *report) targets(o *options) (rows stats.Rows) {
 	all := func(*result) bool { return true }
 	spinning := func(s *result) bool { return s.Peer == aeronPeer }
 	sleeping := func(s *result) bool { return !spinning(s) }
-	flood, p50 := func(s *result) *stats.Ratio { return s.Flood }, func(s *result) *stats.Ratio { return s.P50 }
-	lower, higher := func(a, b float64) bool { return a < b }, func(a, b float64) bool { return a > b }
+	flood := func(s *result) *stats.Ratio { return s.Flood }
+	p50 := func(s *result) *stats.Ratio { return s.P50 }
+	lower := func(a, b float64) bool { return a < b }
+	higher := func(a, b float64) bool { return a > b }
 
 	v, name := r.hardest(all, flood, lower)
 	rows.AtLeast(fmt.Sprintf("highest rate of 8 KiB records, %d logs, over the best peer (%s), "+
@@ -40,7 +42,8 @@ func (r *report) hardest(
 			return stats.Ratio{}, s.Name + " failed, or its syncs were not proven"
 		}
 		if v := ratio(s); v != nil && (worst.Ratio == 0 || worse(v.Ratio, worst.Ratio)) {
-			worst, name = *v, s.Name
+			worst = *v
+			name = s.Name
 		}
 	}
 	return worst, name

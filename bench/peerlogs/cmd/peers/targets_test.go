@@ -30,6 +30,7 @@ func TestTargetsTakeTheBestPeer(t *testing.T) {
 	check("aeron: missed", "etcd: reached", "aeron: aim reached")
 	aeron.Error = "records were lost"
 	check("aeron: void", "etcd: reached", "aeron: void")
-	aeron.Error, kafka.Class.Proven = "", false
+	aeron.Error = ""
+	kafka.Class.Proven = false
 	check("kafka: void", "kafka: void", "aeron: aim reached")
 }

@@ -71,10 +71,12 @@ those.`,
 		}
 		var all []*ca.Credential
 		for _, path := range paths {
-			isDir, hasOwn := cli.Exists(path, auth.CAFile), cli.Exists(path, auth.CertFile)
+			isDir := cli.Exists(path, auth.CAFile)
+			hasOwn := cli.Exists(path, auth.CertFile)
 			if hasOwn || !isDir {
 				c, chain, err := ca.ReadCertificate(path)
-				if isDir = isDir || errors.Is(err, ca.ErrIsCA); err == nil {
+				isDir = isDir || errors.Is(err, ca.ErrIsCA)
+				if err == nil {
 					a.Verify(c, chain, cli.SourceOf(cmd, "ca").Rank == cli.FromFlag)
 					all = append(all, c)
 				} else if !errors.Is(err, ca.ErrIsCA) {

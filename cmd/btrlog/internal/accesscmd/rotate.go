@@ -92,7 +92,8 @@ func rotateCommand(r *ca.Rotation) *cobra.Command {
 		if err := r.Run(step, args[1:]); err != nil {
 			return err
 		}
-		r.Result.Step, r.Result.Next = step, r.Next[step]
+		r.Result.Step = step
+		r.Result.Next = r.Next[step]
 		if i := slices.Index(steps, step) + 1; i < len(steps) {
 			r.Result.Next += fmt.Sprintf("; then run 'btrlog %s rotate %s%s'", r.Command, steps[i], caArgument(cmd,
 				&r.Authority))

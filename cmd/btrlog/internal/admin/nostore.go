@@ -82,7 +82,8 @@ func (o *Outage) refresh(ctx context.Context, c *cli.Connection) {
 			if r.State == meta.Retired || c.GetJSON(ctx, r.HTTP, node.StatusPath+"?log=0", &s) != nil {
 				return
 			}
-			if s.Peers = nil; s.Node == r.ID && s.Cluster == o.cluster && s.Incarnation != r.Incarnation.String() {
+			s.Peers = nil
+			if s.Node == r.ID && s.Cluster == o.cluster && s.Incarnation != r.Incarnation.String() {
 				o.Nodes[i] = s.Registry()[0]
 			}
 		})
@@ -124,7 +125,9 @@ func outageAt(ctx context.Context, c *cli.Connection, address string, cause erro
 	}
 	for _, n := range view.Nodes {
 		if i := slices.IndexFunc(o.Nodes, func(r meta.NodeRecord) bool { return string(r.ID) == n.Name }); i >= 0 {
-			o.Nodes[i].Zone, o.Nodes[i].UDP, o.Nodes[i].HTTP = n.Zone, n.Address, n.Address
+			o.Nodes[i].Zone = n.Zone
+			o.Nodes[i].UDP = n.Address
+			o.Nodes[i].HTTP = n.Address
 		}
 	}
 	o.Nodes = slices.DeleteFunc(o.Nodes, func(r meta.NodeRecord) bool { return r.HTTP == "" }) // retired

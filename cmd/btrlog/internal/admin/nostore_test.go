@@ -27,7 +27,10 @@ func TestOutageHasTheNodesThatAnyNodeKnows(t *testing.T) {
 
 // n1 never reads the list again, so it remembers n2's old disk.
 func TestOutageKnowsOfANewDisk(t *testing.T) {
-	c := cluster.NewPlain(t, func(cfg *node.Config) { cfg.PeerInterval, cfg.PeerTimeout = time.Hour, 5*time.Hour },
+	c := cluster.NewPlain(t, func(cfg *node.Config) {
+		cfg.PeerInterval = time.Hour
+		cfg.PeerTimeout = 5 * time.Hour
+	},
 		"n2", "n1")
 	nodes := func() []meta.NodeRecord {
 		o := findOutage(t.Context(), &cli.Connection{Timeout: time.Minute}, []string{c.Address("n1")},

@@ -180,11 +180,13 @@ func settle(cmd *cobra.Command, c *config) (err error) {
 			err = f.Value.Set(r.literal)
 		}
 	})
-	store, root := cmd.Flags().Lookup("store"), cmd.Flags().Lookup("root")
+	store := cmd.Flags().Lookup("store")
+	root := cmd.Flags().Lookup("root")
 	if err != nil || store == nil || root == nil {
 		return err
 	}
-	storeReading, rootReading := c.readingOf(cmd, store), c.readingOf(cmd, root)
+	storeReading := c.readingOf(cmd, store)
+	rootReading := c.readingOf(cmd, root)
 	if SourceOf(cmd, "nodes").Rank > storeReading.from.Rank || storeReading.meant == "" {
 		mark(root, literalMark, rootReading.literal) // only the nodes can tell; see connection.connect
 		return root.Value.Set(strings.Trim(rootReading.meant, "/"))
@@ -195,7 +197,8 @@ func settle(cmd *cobra.Command, c *config) (err error) {
 
 // readingOf returns both readings of a flag that ApplySettings has filled in.
 func (c *config) readingOf(cmd *cobra.Command, f *pflag.Flag) reading {
-	value, from := f.Value.String(), SourceOf(cmd, f.Name)
+	value := f.Value.String()
+	from := SourceOf(cmd, f.Name)
 	if KeyOf(f) == "" || from.Rank == FromFlag {
 		return reading{value, input.Unquote(value), source{FromFlag, "--" + f.Name}}
 	}

@@ -79,7 +79,8 @@ func TestKeys(t *testing.T) {
 		ctx, cancel := context.WithTimeout(hanging, 3*time.Minute)
 		set, err := Keys(ctx, auth.Discovery{Issuer: server.URL + "/" + c.path,
 			CAFile: filepath.Join(dir, c.ca), TokenFile: filepath.Join(dir, c.token)})
-		if cancel(); !strings.Contains(fmt.Sprint(string(set), err), c.want) {
+		cancel()
+		if !strings.Contains(fmt.Sprint(string(set), err), c.want) {
 			t.Errorf("%+v: %.50q, %v", c, set, err)
 		}
 	}

@@ -29,10 +29,12 @@ var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
 // Head returns the header of a log's export.
 func Head(id btrlog.LogID, positions, encrypted bool) []byte {
-	version, flags := uint16(versionPlain), byte(0)
+	version := uint16(versionPlain)
+	flags := byte(0)
 	switch {
 	case encrypted && positions:
-		version, flags = versionEncrypted, 1
+		version = versionEncrypted
+		flags = 1
 	case encrypted:
 		version = versionEncrypted
 	case positions:
@@ -102,7 +104,8 @@ func Read(r io.Reader, visit func(*Scan, btrlog.Record) error) (s Scan, err erro
 		return s, fmt.Errorf("the export has format version %d, this program reads up to %d", v, versionEncrypted)
 	}
 	s.Encrypted = v == versionEncrypted
-	s.ID, s.Good = btrlog.LogID(binary.LittleEndian.Uint64(head[12:])), HeadBytes
+	s.ID = btrlog.LogID(binary.LittleEndian.Uint64(head[12:]))
+	s.Good = HeadBytes
 	var frame [frameBytes]byte
 	var data []byte
 	for {

@@ -53,8 +53,10 @@ func (o *mountOptions) checkpointFlags(cmd *cobra.Command) {
 
 // config leaves out the settings that were not given, so that the log's own apply.
 func (o *mountOptions) config(cmd *cobra.Command) mount.Config {
-	cfg, given := o.mount, cmd.Flags().Changed
-	cfg.At, cfg.BackupTime = o.at.Time, o.backupTime.Time
+	cfg := o.mount
+	given := cmd.Flags().Changed
+	cfg.At = o.at.Time
+	cfg.BackupTime = o.backupTime.Time
 	cfg.MaxSize = cli.OrElse(given("max-size") || o.maxSize != mount.DefaultMaxSize, int64(o.maxSize), 0)
 	cfg.Keep = cli.OrElse(given("keep"), (*int64)(&o.keep), nil)
 	cfg.KeepFor = cli.OrElse(given("keep-for"), (*time.Duration)(&o.keepFor), nil)

@@ -19,7 +19,8 @@ the others, and repairs that disk's logs from the other nodes.`
 
 // settleDisks completes the list of directories, and then the number of shards.
 func (o *nodeFlags) settleDisks(cmd *cobra.Command) error {
-	dirs, from := o.cfg.ExtraDirs, cli.SourceOf(cmd, "extra-dir")
+	dirs := o.cfg.ExtraDirs
+	from := cli.SourceOf(cmd, "extra-dir")
 	if from.Rank != cli.FromFlag && len(dirs) == 1 { // a variable or a key can be given only once
 		dirs = filepath.SplitList(dirs[0])
 	}

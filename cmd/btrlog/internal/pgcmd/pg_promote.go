@@ -46,16 +46,20 @@ func pgPromote(o *pgOptions) *cobra.Command {
 			if err := optionalDSN(cmd, args[1:]); err != nil {
 				return err
 			}
-			config.Dir, config.DSN, config.Log = args[0], dsnOf(args[1:]), o.log
+			config.Dir = args[0]
+			config.DSN = dsnOf(args[1:])
+			config.Log = o.log
 			return cli.AsUsage(config.Check())
 		},
 		RunE: o.With(func(ctx context.Context, cmd *cobra.Command, client *btrlog.Client, args []string) error {
 			config.Dir = args[0] // only now is the path settled
 			out, stderr := cmd.OutOrStdout(), cmd.ErrOrStderr()
 			meter := newByteMeter(stderr, "written and replayed")
-			config.Progress, config.Logger = meter.show, slog.New(slog.NewTextHandler(stderr, nil))
+			config.Progress = meter.show
+			config.Logger = slog.New(slog.NewTextHandler(stderr, nil))
 			p, err := postgres.Promote(ctx, client, config)
-			switch meter.done(); {
+			meter.done()
+			switch {
 			case err != nil:
 			case asJSON:
 				err = cli.PrintJSON(out, p)

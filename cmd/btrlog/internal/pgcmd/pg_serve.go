@@ -36,7 +36,8 @@ func pgServe(o *pgOptions) *cobra.Command {
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			o.Logger = cli.DaemonLogger(cmd, o.Verbose, asJSON, slog.LevelWarn)
-			config.Log, config.Logger = o.log, cli.DaemonLogger(cmd, o.Verbose, asJSON, slog.LevelInfo)
+			config.Log = o.log
+			config.Logger = cli.DaemonLogger(cmd, o.Verbose, asJSON, slog.LevelInfo)
 			if err := cli.CheckHostPort(listen); err != nil {
 				return cli.Usagef("--listen: %w", err)
 			}

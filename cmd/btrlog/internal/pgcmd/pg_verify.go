@@ -55,8 +55,11 @@ func pgVerify(shared *pgOptions) *cobra.Command {
 				return err
 			}
 			config.Command = func(wal postgres.WALOptions) ([]string, error) { return o.restoreCommand(cmd, wal) }
-			config.Owner, config.Env, config.Settings = o.restore.Owner, o.launcher.Env, o.restore.Settings
-			config.Jobs, config.Patience = o.restore.Jobs, o.restore.Patience
+			config.Owner = o.restore.Owner
+			config.Env = o.launcher.Env
+			config.Settings = o.restore.Settings
+			config.Jobs = o.restore.Jobs
+			config.Patience = o.restore.Patience
 			stderr := cmd.ErrOrStderr()
 			meter := newByteMeter(stderr, "done")
 			config.Progress = func(step string, done, total int64) {
@@ -69,7 +72,8 @@ func pgVerify(shared *pgOptions) *cobra.Command {
 				_, _ = fmt.Fprintln(stderr, verifySteps[step])
 			}
 			v, err := s.Verify(ctx, config)
-			switch meter.done(); {
+			meter.done()
+			switch {
 			case asJSON && !v.Time.IsZero():
 				err = cmp.Or(err, cli.PrintJSON(cmd.OutOrStdout(), v))
 			case err == nil:

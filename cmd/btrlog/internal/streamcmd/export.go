@@ -60,7 +60,8 @@ func (r *running) run(
 	case r.Hold.Expiry != 0 && r.Hold.Name == "":
 		return cli.Usagef("--hold-expiry needs --hold")
 	}
-	r.BatchBytes, r.Logger = int(r.batch), cli.DaemonLogger(cmd, false, false, slog.LevelInfo)
+	r.BatchBytes = int(r.batch)
+	r.Logger = cli.DaemonLogger(cmd, false, false, slog.LevelInfo)
 	r.Hold.StuckAfter = cli.OrElse(r.Follow, time.Hour+2*r.BatchAge, 2*cli.Day)
 	var mu sync.Mutex
 	var records, bytes int64
@@ -69,7 +70,8 @@ func (r *running) run(
 		mu.Lock()
 		defer mu.Unlock()
 		for _, record := range b.Records {
-			records, bytes = records+1, bytes+int64(len(record.Data))
+			records++
+			bytes += int64(len(record.Data))
 		}
 		progress.Show(records, bytes)
 	}
@@ -93,7 +95,8 @@ func (r *running) run(
 		})
 	}
 	all.Wait()
-	if progress.Done(); ctx.Err() != nil && (!r.Follow || cmd.Context().Err() == nil) {
+	progress.Done()
+	if ctx.Err() != nil && (!r.Follow || cmd.Context().Err() == nil) {
 		return context.Cause(ctx)
 	}
 	_, err := fmt.Fprintf(cmd.OutOrStdout(), "processed %s, %s\n", cli.Plural(records, "new record"),

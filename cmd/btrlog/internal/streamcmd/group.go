@@ -163,8 +163,8 @@ stands by. While none runs, records are still committed, and get their places la
 		if err != nil {
 			return err
 		}
-		o.Linger, o.Logger = cli.OrElse(o.Linger > 0, o.Linger, -1),
-			cli.DaemonLogger(cmd, c.Verbose, false, slog.LevelInfo)
+		o.Linger = cli.OrElse(o.Linger > 0, o.Linger, -1)
+		o.Logger = cli.DaemonLogger(cmd, c.Verbose, false, slog.LevelInfo)
 		o.Logger.Info("standing by", "group", args[0])
 		return g.Merge(ctx, o)
 	})

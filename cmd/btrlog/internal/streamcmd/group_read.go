@@ -74,8 +74,8 @@ func showGroup(cmd *cobra.Command, client *btrlog.Client, name string, asJSON bo
 	if err != nil {
 		return err
 	}
-	report, rows := groupReport{name, info.First, info.Last, []memberReport{}},
-		[][]string{{"LOG", "ORDERED", "WAITING", "STATE"}}
+	report := groupReport{name, info.First, info.Last, []memberReport{}}
+	rows := [][]string{{"LOG", "ORDERED", "WAITING", "STATE"}}
 	for _, member := range info.Members {
 		m := describeMember(ctx, client, member)
 		report.Members = append(report.Members, m)
@@ -131,7 +131,8 @@ record's bytes, with tabs between them. For records that are not text, use --jso
 			if err == nil && o.Follow {
 				err = out.Flush()
 			}
-			if count--; err != nil || count == 0 {
+			count--
+			if err != nil || count == 0 {
 				return cmp.Or(cli.OrElse(o.Follow && ctx.Err() != nil, nil, err), out.Flush())
 			}
 		}

@@ -138,11 +138,13 @@ func verifyLog(cmd *cobra.Command, client *btrlog.Client, point proof.Checkpoint
 	var records, size int64
 	progress := cli.NewProgress(cmd.ErrOrStderr(), "", 0)
 	o.Progress = func(r btrlog.Record) {
-		records, size = records+1, size+int64(len(r.Data))
+		records++
+		size += int64(len(r.Data))
 		progress.Show(records, size)
 	}
 	err := proof.Audit(cmd.Context(), client, point, o)
-	if progress.Done(); errors.Is(err, proof.ErrMismatch) {
+	progress.Done()
+	if errors.Is(err, proof.ErrMismatch) {
 		_, err = fmt.Fprintln(cmd.OutOrStdout(), err)
 		return cmp.Or(err, fmt.Errorf("log %s is %w", point.Log, proof.ErrMismatch))
 	} else if err != nil {

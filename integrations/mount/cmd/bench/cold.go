@@ -37,8 +37,10 @@ func (r *run) overwrite(path string, size, each int) {
 // large grows a PostgreSQL database to 0.5 and 5 GB, and measures a new host's start and the cost
 // of small changes.
 func large(r *run) {
-	c, dir := r.cluster(), testbed.Mountpoint(r)
-	logs, pg := []string{"small", "large"}, [2]*testbed.Postgres{}
+	c := r.cluster()
+	dir := testbed.Mountpoint(r)
+	logs := []string{"small", "large"}
+	pg := [2]*testbed.Postgres{}
 	for i, rows := range []int{450_000, 4_500_000} {
 		m := c.Mount(logs[i], dir, "--checkpoints", "--cache-size", "1GiB")
 		pg[i] = testbed.InitWholePostgres(r, m)
@@ -54,7 +56,8 @@ func large(r *run) {
 	c.Intercept(testbed.Distant)
 	var seconds [2][]float64
 	for i := range 2 * rounds {
-		began, db := time.Now(), pg[i%2]
+		began := time.Now()
+		db := pg[i%2]
 		m := c.Mount(logs[i%2], dir, append(db.ServerFlags("autovacuum=off"), "--force")...)
 		db.AwaitReady()
 		db.Number("select i from t where ctid = '(50000,1)'")
@@ -82,14 +85,17 @@ func large(r *run) {
 
 // coldRead compares reading a file on a new host with a download of its chunks into a local file.
 func coldRead(r *run) {
-	c, dir, ctx := r.cluster(), testbed.Mountpoint(r), context.Background()
+	c := r.cluster()
+	dir := testbed.Mountpoint(r)
+	ctx := context.Background()
 	m := c.Mount("log", dir, "--checkpoints")
 	r.overwrite(m.Path("f"), 1e9, 1<<20)
 	m.Checkpoint()
 	m.Stop()
 	var chunks []objstore.Info
 	for info, err := range objstore.All(ctx, c.Store, "") {
-		if check(r, err); strings.Contains(info.Key, "mount/") {
+		check(r, err)
+		if strings.Contains(info.Key, "mount/") {
 			chunks = append(chunks, info)
 		}
 	}
@@ -104,7 +110,8 @@ func coldRead(r *run) {
 		for buffer := make([]byte, 1<<20); err == nil; {
 			_, err = f.Read(buffer)
 		}
-		if mounted = append(mounted, 1e3/time.Since(began).Seconds()); err != io.EOF {
+		mounted = append(mounted, 1e3/time.Since(began).Seconds())
+		if err != io.EOF {
 			check(r, err)
 		}
 		check(r, f.Close())
@@ -120,7 +127,8 @@ func (r *run) download(store objstore.Store, objects []objstore.Info) time.Durat
 	out, err := os.CreateTemp("/var/tmp", "btrlog-download-")
 	check(r, err)
 	check(r, os.Remove(out.Name()))
-	began, failures := time.Now(), make([]error, workers)
+	began := time.Now()
+	failures := make([]error, workers)
 	var all sync.WaitGroup
 	var end atomic.Int64
 	for w := range workers {
@@ -144,7 +152,8 @@ func (r *run) download(store objstore.Store, objects []objstore.Info) time.Durat
 
 // manyFiles compares mounts of 100,000 and 10,000 small files.
 func manyFiles(r *run) {
-	c, dir := r.cluster(), testbed.Mountpoint(r)
+	c := r.cluster()
+	dir := testbed.Mountpoint(r)
 	counts := []int{10_000, 100_000}
 	for _, count := range counts {
 		m := c.Mount(fmt.Sprint("log", count), dir, "--checkpoints", "--cache-size", "1GiB")

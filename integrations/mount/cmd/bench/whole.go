@@ -17,7 +17,8 @@ func duringCheckpoint(r *run) {
 	for i := range 4 {
 		segments = append(segments, r.segment(m.Path(fmt.Sprint(i))))
 	}
-	times, data := map[bool][]time.Duration{}, make([]byte, 8192)
+	times := map[bool][]time.Duration{}
+	data := make([]byte, 8192)
 	for block, before := 0, m.Status(); before.Checkpoints < 11; block++ {
 		var some [20]time.Duration
 		for i := range some {
@@ -27,7 +28,8 @@ func duringCheckpoint(r *run) {
 			some[i] = time.Since(began)
 		}
 		after := m.Status()
-		if running := before.Stored.Running || after.Stored.Running; before.Checkpoints > 0 {
+		running := before.Stored.Running || after.Stored.Running
+		if before.Checkpoints > 0 {
 			times[running] = append(times[running], some[:]...)
 		}
 		before = after

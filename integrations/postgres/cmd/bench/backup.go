@@ -116,8 +116,10 @@ func (t *backupTool) measure(ctx context.Context, dir string) error {
 		}
 		return err
 	})
-	t.backups, t.restores = append(t.backups, backup), append(t.restores, restore)
-	t.sizes, err = append(t.sizes, float64(size)/1e6), errors.Join(err, errSize, os.RemoveAll(dir))
+	t.backups = append(t.backups, backup)
+	t.restores = append(t.restores, restore)
+	t.sizes = append(t.sizes, float64(size)/1e6)
+	err = errors.Join(err, errSize, os.RemoveAll(dir))
 	_, errSync := tool(ctx, "sync", "--file-system", t.repository)
 	return errors.Join(err, errSync)
 }

@@ -121,7 +121,8 @@ func (b *bench) serve(ctx context.Context, site *drill.Site) (err error) {
 func measureLags(ctx context.Context, primary *pgconn.PgConn, standbys []*pgconn.PgConn, n int) ([][]float64, error) {
 	ctx, cancel := context.WithTimeout(ctx, 5*pgtest.Patience)
 	defer cancel()
-	lags, errs := make([][]float64, len(standbys)), make([]error, len(standbys))
+	lags := make([][]float64, len(standbys))
+	errs := make([]error, len(standbys))
 	for range n {
 		lsn, err := pgtest.Exec(ctx, primary,
 			"SET synchronous_commit = local; SELECT pg_logical_emit_message(true, '', '')")

@@ -45,7 +45,8 @@ func (c *cluster) startEtcd(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
-	clients, peers := "http://"+c.etcdAddress, "http://"+peer
+	clients := "http://" + c.etcdAddress
+	peers := "http://" + peer
 	return c.startProgram("etcd", func() *exec.Cmd {
 		return c.site.Command(ctx, c.etcd, "--name", "e", "--data-dir", dir, "--listen-client-urls", clients,
 			"--advertise-client-urls", clients, "--listen-peer-urls", peers, "--initial-advertise-peer-urls", peers,

@@ -51,7 +51,8 @@ func (c *cluster) btrlog(ctx context.Context, args ...string) error {
 }
 
 func (c *cluster) setUp(ctx context.Context, primary, replica *member) error {
-	c.site.Server, c.site.Ports = primary.Server, []int{primary.Port, replica.Port}
+	c.site.Server = primary.Server
+	c.site.Ports = []int{primary.Port, replica.Port}
 	return inOrder(
 		primary.patroni.Start,
 		func() error { return primary.awaitSays(ctx, "initialized a new cluster") },
@@ -87,7 +88,8 @@ func (c *cluster) failOver(ctx context.Context, old, replica *member) error {
 		},
 		old.kill,
 	)
-	if stop(); err != nil {
+	stop()
+	if err != nil {
 		return err
 	}
 	missing, err := c.ledger.Lost(ctx, replica.Server)

@@ -54,7 +54,9 @@ func (d *demo) runRounds(ctx context.Context) (err error) {
 		return err
 	}
 	for random := rand.New(rand.NewPCG(d.seed, 0)); d.failovers < d.rounds; {
-		r, began, before := d.draw(random), time.Now(), d.ledger.Acknowledged()
+		r := d.draw(random)
+		began := time.Now()
+		before := d.ledger.Acknowledged()
 		faults := fmt.Sprintf("replica %s, primary %s, %s killed too, winner %s",
 			r.replica, r.primaryFault, r.alsoKilled, r.winnerFault)
 		if err := r.run(ctx); err != nil {
@@ -105,7 +107,8 @@ func (r *round) run(ctx context.Context) (err error) {
 	if err := errors.Join(err, r.old.Kill()); err != nil {
 		return err
 	}
-	if stopOld(); <-probe == nil {
+	stopOld()
+	if <-probe == nil {
 		return errors.New("the old primary has acknowledged a commit that began after the seal")
 	}
 	return errors.Join(r.checkLedger(ctx, r.site.Server), r.startAll(r.site.Nodes), r.site.AwaitNodes(ctx))
@@ -125,7 +128,9 @@ func (r *round) addStandbys(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		standby.Port, standby.Env, r.standbys = port, r.site.Env, append(r.standbys, standby)
+		standby.Port = port
+		standby.Env = r.site.Env
+		r.standbys = append(r.standbys, standby)
 		if err := errors.Join(standby.Follow(r.old.Port), standby.Start(ctx)); err != nil {
 			return err
 		}

@@ -91,7 +91,8 @@ func takeKeywords(settings map[string]string) (versions [2]uint16, err error) {
 	known := map[string]uint16{"": 0, "tlsv1": tls.VersionTLS10, "tlsv1.1": tls.VersionTLS11,
 		"tlsv1.2": tls.VersionTLS12, "tlsv1.3": tls.VersionTLS13}
 	for i, name := range []string{"ssl_min_protocol_version", "ssl_max_protocol_version"} {
-		value, ok := cmp.Or(take(name), os.Getenv("PG"+strings.ToUpper(strings.ReplaceAll(name, "_", "")))), false
+		value := cmp.Or(take(name), os.Getenv("PG"+strings.ToUpper(strings.ReplaceAll(name, "_", ""))))
+		ok := false
 		if versions[i], ok = known[strings.ToLower(value)]; !ok {
 			return versions, fmt.Errorf("%s is %q, but must be a version such as TLSv1.2", name, value)
 		}

@@ -14,7 +14,9 @@ func adjustTLS(config *tls.Config, host string, versions [2]uint16) {
 	if config == nil {
 		return
 	}
-	if config.MinVersion, config.MaxVersion = versions[0], versions[1]; config.InsecureSkipVerify {
+	config.MinVersion = versions[0]
+	config.MaxVersion = versions[1]
+	if config.InsecureSkipVerify {
 		return
 	}
 	roots := config.RootCAs
@@ -71,7 +73,8 @@ func constrained(chains [][]*x509.Certificate) bool {
 // matchesOldStyle accepts an IP address among the DNS names, and the common name of a certificate
 // that has no alternative name of the host's type. PostgreSQL's manual creates such certificates.
 func matchesOldStyle(leaf *x509.Certificate, host string) bool {
-	names, isIP := leaf.DNSNames, net.ParseIP(host) != nil
+	names := leaf.DNSNames
+	isIP := net.ParseIP(host) != nil
 	if isIP && len(leaf.IPAddresses) == 0 || !isIP && len(names) == 0 {
 		names = append([]string{leaf.Subject.CommonName}, names...)
 	}

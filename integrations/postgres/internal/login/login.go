@@ -60,7 +60,8 @@ func (c *Conn) Refuse(err error) {
 }
 
 func (c *Conn) use(socket net.Conn) {
-	c.Socket, c.Backend = socket, pgproto3.NewBackend(socket, socket)
+	c.Socket = socket
+	c.Backend = pgproto3.NewBackend(socket, socket)
 	c.SetMaxBodyLen(maxMessageBytes)
 }
 
@@ -155,9 +156,11 @@ func (c *Conn) authenticate(config Config) error {
 	if err != nil {
 		return err
 	}
-	talk, mechanisms := server.NewConversation(), []string{mechanism}
+	talk := server.NewConversation()
+	mechanisms := []string{mechanism}
 	if binding, err := c.binding(); err == nil {
-		talk, mechanisms = server.NewConversationWithChannelBinding(binding), []string{withBinding, mechanism}
+		talk = server.NewConversationWithChannelBinding(binding)
+		mechanisms = []string{withBinding, mechanism}
 	}
 	failed := Fatal(statePassword, "password authentication failed for user %q", name)
 	message, err := c.ask(&pgproto3.AuthenticationSASL{AuthMechanisms: mechanisms}, pgproto3.AuthTypeSASL)

@@ -78,7 +78,9 @@ func parseSecret(name, secret string) (c scram.StoredCredentials, err error) {
 			return data
 		}
 		c.Iters, err = strconv.Atoi(parts[1])
-		c.Salt, c.StoredKey, c.ServerKey = string(decode(parts[2])), decode(parts[3]), decode(parts[4])
+		c.Salt = string(decode(parts[2]))
+		c.StoredKey = decode(parts[3])
+		c.ServerKey = decode(parts[4])
 	}
 	if err != nil || c.Iters < 1 || len(c.StoredKey) != sha256.Size || len(c.ServerKey) != sha256.Size {
 		return c, errors.New("the SCRAM verifier is incomplete; copy all of rolpassword from pg_authid")

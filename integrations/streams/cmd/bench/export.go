@@ -18,7 +18,8 @@ import (
 const recordBytes = 1000
 
 func (b *bench) fill(log string, records int) {
-	w, data := b.newLog(log), make([]byte, recordBytes)
+	w := b.newLog(log)
+	data := make([]byte, recordBytes)
 	for i := range records {
 		realdata.Fill(data, realdata.Kind(i%int(realdata.Kinds)), uint64(i))
 		must(w.Append(b.ctx, data))
@@ -38,7 +39,8 @@ var peakLine = regexp.MustCompile(`VmHWM:\s*(\d+)`)
 func (b *bench) measure(cmd *exec.Cmd) (seconds, peak float64) {
 	check(os.RemoveAll(b.Dir + "/lake"))
 	cmd.Stdout = must(os.OpenFile(os.DevNull, os.O_WRONLY, 0))
-	began, p := time.Now(), must(process.Start(cmd))
+	began := time.Now()
+	p := must(process.Start(cmd))
 	for tick := time.Tick(5 * time.Millisecond); !p.Exited(); <-tick {
 		status, _ := os.ReadFile(fmt.Sprintf("/proc/%d/status", p.Pid)) // it may just have ended
 		if m := peakLine.FindSubmatch(status); m != nil {
@@ -52,7 +54,8 @@ func (b *bench) measure(cmd *exec.Cmd) (seconds, peak float64) {
 
 // export compares with 'log cat' of an archived log, whose output is discarded.
 func (b *bench) export() {
-	shortRecords, megabytes := *shortMB*1e6/recordBytes, float64(*shortMB*10)
+	shortRecords := *shortMB * 1e6 / recordBytes
+	megabytes := float64(*shortMB * 10)
 	fmt.Printf("filling %d MB of logs\n", *shortMB*11)
 	b.fill("short", shortRecords)
 	b.fill("long", 10*shortRecords)
@@ -63,8 +66,10 @@ func (b *bench) export() {
 			scan, _ := b.measure(b.command("log cat long"))
 			took, peak := b.measure(b.command("export long --to lake --format " + format))
 			_, small := b.measure(b.command("export short --to lake --format " + format))
-			exports, scans = append(exports, megabytes/took), append(scans, megabytes/scan)
-			long, short = append(long, peak), append(short, small)
+			exports = append(exports, megabytes/took)
+			scans = append(scans, megabytes/scan)
+			long = append(long, peak)
+			short = append(short, small)
 		}
 		r := stats.Compare(exports, scans)
 		b.rows.AtLeast(fmt.Sprintf("%s over a cold scan: %.0f and %.0f MB/s", format, r.A, r.B), r, 0.5, 0)

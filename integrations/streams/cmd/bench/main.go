@@ -58,7 +58,8 @@ func run(dir, only string) (err error) {
 	}
 	b := &bench{ctx: context.Background()}
 	defer build.Cleanup()
-	b.Program, b.Dir = must(build.Program(build.NoClouds)), must(os.MkdirTemp(dir, "btrlog-streams"))
+	b.Program = must(build.Program(build.NoClouds))
+	b.Dir = must(os.MkdirTemp(dir, "btrlog-streams"))
 	defer func() { err = errors.Join(err, os.RemoveAll(b.Dir)) }()
 	defer b.Close()
 	check(b.Start(b.ctx, 3))
@@ -75,7 +76,8 @@ func run(dir, only string) (err error) {
 
 func (b *bench) command(line string) *exec.Cmd {
 	cmd := exec.Command(b.Program, strings.Fields(line)...)
-	cmd.Dir, cmd.Env = b.Dir, process.Environ("BTRLOG_STORE="+b.StoreURL())
+	cmd.Dir = b.Dir
+	cmd.Env = process.Environ("BTRLOG_STORE=" + b.StoreURL())
 	return cmd
 }
 

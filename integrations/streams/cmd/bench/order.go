@@ -24,11 +24,11 @@ var record = make([]byte, 128)
 // order runs the merger as a process of its own.
 func (b *bench) order() {
 	fmt.Println("measuring the order")
-	plain, ordered := writers{bench: b},
-		writers{bench: b, group: must(order.Create(b.ctx, b.client, "group", btrlog.LogOptions{}))}
+	plain := writers{bench: b}
+	ordered := writers{bench: b, group: must(order.Create(b.ctx, b.client, "group", btrlog.LogOptions{}))}
 	for i := range 8 {
-		plain.logs, ordered.logs = append(plain.logs, b.newLog(fmt.Sprint("plain", i))),
-			append(ordered.logs, b.newLog(fmt.Sprint(i)))
+		plain.logs = append(plain.logs, b.newLog(fmt.Sprint("plain", i)))
+		ordered.logs = append(ordered.logs, b.newLog(fmt.Sprint(i)))
 		check(ordered.group.Join(b.ctx, fmt.Sprint(i)))
 	}
 	defer must(process.Start(b.command("group merge group"))).Kill()
@@ -42,7 +42,8 @@ func (b *bench) order() {
 }
 
 func (ws writers) finish(w *btrlog.Writer, lsn btrlog.LSN) {
-	if check(w.Sync(ws.ctx, lsn)); ws.group != nil {
+	check(w.Sync(ws.ctx, lsn))
+	if ws.group != nil {
 		must(ws.group.Place(ws.ctx, w.Info().ID, lsn))
 	}
 }
