@@ -80,6 +80,12 @@ func TestComparerOfMetrics(t *testing.T) {
 	const kept = "# TYPE m counter\nm{call=\"send\",log=\"1\"} 0\n"
 	was := kept + "m{call=\"enter\"} 0\nbtrlog_node_refusals_total{reason=\"rare\"} 2\n# TYPE g gauge\n"
 	expect(t, lostMetrics(was, strings.Replace(kept, `"1"`, `"2"`, 1)), "g: removed", `m{call="enter"}: removed`)
+
+	const requests = "btrlog_object_store_requests_total"
+	const ok = requests + "{request=\"get\",outcome=\"ok\"} 9\n"
+	expect(t, lostMetrics(ok+requests+"{request=\"get\",outcome=\"unavailable\"} 1\n", ok))
+	expect(t, lostMetrics(ok+requests+"{request=\"get\",outcome=\"not_found\"} 1\n", ok),
+		requests+`{outcome="not_found"}: removed`)
 }
 
 func TestComparerOfExceptions(t *testing.T) {

@@ -25,8 +25,10 @@ var (
 	// release.
 	variableLabel = regexp.MustCompile(`^(dir|incarnation|cluster|version|go|revision|log|id|engine)$`)
 	// sparseSample matches the series that exist only once they have counted something, which
-	// depends on timing.
-	sparseSample = regexp.MustCompile(`(?m)^btrlog_node_refusals_total\{.*\} [1-9].*$`)
+	// depends on timing: a refusal, or a store request that was cancelled or lost a race. The tests
+	// of package storecount pin the names of those outcomes.
+	sparseSample = regexp.MustCompile(`(?m)^(btrlog_node_refusals_total\{.*\}|btrlog_object_store_requests_total` +
+		`\{.*outcome="(unavailable|unknown|conflict|precondition|other)".*\}) [1-9].*$`)
 )
 
 func documentedMetrics(page string) facts {
