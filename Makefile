@@ -1,5 +1,5 @@
-# Building needs Go, git and make. "make test" also needs a C compiler, for the race detector. Both download only
-# the modules listed in go.sum.
+# Building and "make test" need Go, git and make, and download only the modules listed in go.sum. The race detector
+# also needs a C compiler. internal/ci/stages.go says which targets CI runs, and what else they need.
 
 SHELL := bash
 .SHELLFLAGS := -eu -o pipefail -c
@@ -26,7 +26,7 @@ endif
 export CGO_ENABLED := 0
 
 # cmd/btrlog/default.pgo guides the compiler, which then compiles every package a second time. Only "make build", the
-# benchmarks, the release and "go install" pay for that. .ci/stage does without it too.
+# benchmarks, the release and "go install" pay for that. .ci/checks does without it too.
 ifeq ($(filter build bench bench-%,$(MAKECMDGOALS)),)
 export GOFLAGS := $(GOFLAGS) -pgo=off
 endif
@@ -35,45 +35,49 @@ endif
 PG_BIN ?= $(BTRLOG_PG_BIN)
 export BTRLOG_PG_BIN := $(abspath $(PG_BIN))
 
-STAGE := .ci/stage
-
-# "make help" prints the text behind each "##": first the targets in FIRST, then the others by kind.
-FIRST := build demo test check-lint clean
-.PHONY: help
+# "make help" prints the text behind "##" for the targets in FIRST. "make help-all" prints it for all targets.
+FIRST := build demo test check check-lint stress bench torture fuzz release clean help-all
+DESCRIBE := sed -nE 's/^([a-z0-9-]+):.*\#\# (.*)/\1\t\2/p' Makefile | expand -t 24
+.PHONY: help help-all
 help:
-	@awk -F ':.*## ' -v first='$(FIRST)' ' \
-		function show(name) { printf "  %-22s %s\n", name, text[name]; delete text[name] } \
-		function group(title, pattern, i) { \
-			print "\n" title; for (i = 1; i <= n; i++) if (names[i] in text && names[i] ~ pattern) show(names[i]) } \
-		/^[a-z0-9-]+:.*## / { names[++n] = $$1; text[$$1] = $$2 } \
-		END { print "To begin"; k = split(first, f, " "); for (i = 1; i <= k; i++) show(f[i]); \
-			group("Tests; .ci/run runs make test and most of these, and installs what they need", \
-				"^(test|check|demo|drill|fuzz|torture|powercut)"); \
-			group("Others", "") }' Makefile
+	@for target in $(FIRST); do $(DESCRIBE) | grep "^$$target "; done
+help-all: ## List all targets; ".ci/checks list" lists the stages of CI
+	@$(DESCRIBE) | sort
 
 # Google's SDK links gRPC extensions that the backend does not use. They slow down each build and each start.
 LEAN := -tags disable_grpc_modules
 
 .PHONY: build
-build: ## bin/btrlog, one static binary
+build: ## Build bin/btrlog, one static binary
 	@mkdir -p bin
 	@echo 'compiling; with empty caches it takes minutes'
 	go build -C cmd/btrlog $(LEAN) -o ../../bin/btrlog .
 
-# The cheap stages run first. The limits, in seconds, are for a stage that hangs, not for one that is slow: on two idle
-# cores and with empty caches all of it together takes a little over ten minutes.
-.PHONY: test
-test: ## Formatting, vet, lint, the simulator and the tests of the main module, the command and zstd; ten minutes
-	@rm -f .cache/stages
-	@$(STAGE) fmt 60 $(MAKE) check-fmt
-	@$(STAGE) build 600 $(MAKE) build
-	@$(STAGE) vet 600 $(MAKE) check-vet
-	@$(STAGE) lint 300 $(MAKE) check-lint
-	@$(STAGE) tests 3000 $(MAKE) -j2 --output-sync=line $(TESTS)
-	@$(STAGE)
+.PHONY: test check
+test: ## Format, lint, and the tests of the log, the storage engine and the command; a few minutes
+	@.ci/checks quick
 
-# Two of these run at a time. Those that often wait come first, so that those that only compute fill the gaps.
-TESTS := check-race check-command check-secure check-portable check-sequential check-sim check-zstd
+BASE ?=
+check: ## Run the stages of CI that your unpushed changes touch; BASE=COMMIT compares with that commit
+	@.ci/checks changed $(BASE)
+
+# The command's workspace has the main module too, so one "go test" can keep all cores busy with the packages of both.
+# Most cluster tests wait more than they compute, so several run at a time. The slowest packages start first.
+MODULE := github.com/btrlog/btrlog
+SLOWEST := $(addprefix $(MODULE)/,cmd/btrlog test/faults test/client lst internal/node test/e2e test/heal test/security)
+QUICK = $(SLOWEST) ./... $(MODULE)/compress/zstd $(shell go list ./... | grep -v $(patsubst %,-e '/%$$',$(ELSEWHERE)))
+.PHONY: check-quick
+check-quick:
+	@echo 'compiling; with empty caches it takes minutes'
+	@go test -C cmd/btrlog -json -vet=off -tags nogcs,noazure -p 5 -parallel 4 -timeout 60m -skip '$(LONG_TESTS)' \
+		$(QUICK) | .ci/checks progress
+
+# STRESS='-run TestTakeover ./test/client' selects other tests. ROUNDS=10 repeats them more often.
+STRESS ?= $(SLOWEST)
+ROUNDS ?= 3
+.PHONY: stress
+stress: ## Repeat the cluster tests in random order beside busy loops, to find flaky ones; ROUNDS=3
+	@.ci/stress $(ROUNDS) -skip '$(LONG_TESTS)' $(patsubst ./%,$(MODULE)/%,$(STRESS))
 
 .PHONY: check-fmt
 check-fmt:
@@ -94,13 +98,13 @@ check-vet:
 
 # The lint reads the whole tree and runs go list, so its result must not come from the test cache.
 .PHONY: check-lint
-check-lint: ## The project's own rules: imports, widths, names in the docs; seconds
+check-lint: ## Check the project's own rules: imports, widths, names in the docs; seconds
 	@go test -count=1 -timeout 240s ./internal/lint
 
-# Some packages and their tests start no goroutines. The race detector would find nothing in them and take ten times as
-# long, so they run without it. The storage engine runs both ways; without the detector its crash tests try ten times as
-# many cases. Most cluster tests wait more than they compute, so several run at a time.
+# CI repeats the tests of "make test" under the race detector, except in these packages. They start no goroutines, so
+# the detector would find nothing in them and take ten times as long.
 SEQUENTIAL := demo/pgwal internal/shard/archiver internal/ops/cost internal/protocol internal/shard internal/network/wire
+# These packages have stages of their own.
 ELSEWHERE := internal/lint internal/sim internal/sim/explore
 # These long tests of the storage engine start no goroutines either. Only check-sequential runs them.
 SEQUENTIAL_TESTS := AgeRetentionAndClockJumps BackupBehindATear BackupHoldsTheView BudgetCountsFilesOfOtherSizes \
@@ -109,12 +113,13 @@ SEQUENTIAL_TESTS := AgeRetentionAndClockJumps BackupBehindATear BackupHoldsTheVi
 	KVsReadOneMoment LargeRootCompletes ReadOnlyChangesNothing RestartFlatInStreams \
 	SegmentsGrowWithTheStore SlotsModel ZerosInPayloads RetainAgeKeepsADay LostBatchDoesNotLookLikePadding \
 	MovedFramesWithLargeBlocks ReaderOutlastsDrops ReaderOutlastsNewFiles
+LONG_TESTS := ^Test($(shell tr ' ' '|' <<<'$(SEQUENTIAL_TESTS)'))$$
 # By default, the detector sleeps for a second at each exit and remaps its shadow memory for every large allocation.
 check-race check-command check-portable check-zstd: export GORACE := atexit_sleep_ms=0 clear_shadow_mmap_threshold=67108864
 .PHONY: check-race
-check-race: ## Part of test: the main module under the race detector
+check-race: ## Test the main module under the race detector
 	@CGO_ENABLED=1 go test -race -vet=off -p 3 -parallel 4 -timeout 1800s \
-		-skip "^Test($$(tr ' ' '|' <<<'$(SEQUENTIAL_TESTS)'))$$" ./lst \
+		-skip '$(LONG_TESTS)' ./lst \
 		$$(go list ./... | grep -v $(patsubst %,-e '/%$$',$(SEQUENTIAL) $(ELSEWHERE)))
 	@CGO_ENABLED=1 go test -race -vet=off -timeout 600s -run '^TestSeeds$$' ./internal/sim
 
@@ -123,12 +128,12 @@ check-zstd:
 	@cd compress/zstd && CGO_ENABLED=1 go test -race -vet=off -timeout 240s ./...
 
 .PHONY: check-command
-check-command: ## Part of test: the command's tests
+check-command: ## Test the command under the race detector
 	@cd cmd/btrlog && CGO_ENABLED=1 go test -race -vet=off -tags nogcs,noazure -parallel 4 -timeout 1200s ./...
 
 .PHONY: check-sequential
-check-sequential: ## Part of test: the storage engine and the pure packages, without the race detector
-	@go test -vet=off -p 2 -timeout 1800s ./lst $(addprefix ./,$(SEQUENTIAL))
+check-sequential: ## Run the long tests of the storage engine
+	@go test -vet=off -timeout 60m -run '$(LONG_TESTS)' ./lst
 
 # Outside Linux the client uses a portable socket (internal/network/ring). The build tag selects it on Linux too. This target
 # runs some of the client's tests; "go test -tags btrlog_portable ./test/..." runs them all.
@@ -144,29 +149,36 @@ check-secure:
 	@go test -vet=off -parallel 4 -timeout 600s -run '^Test($(PORTABLE)|SteadyStateAllocates|Replace|CloseLeaves)' \
 		./test/client ./test/faults -secure
 
+# The simulator has a program of its own, because its stage runs beside others that build bin/btrlog.
+SMALL := nos3,nogcs,noazure,nopg,nomount,nostreams,nokafka
+.PHONY: build-sim
+build-sim:
+	@mkdir -p bin
+	@go build -C cmd/btrlog -tags $(SMALL) -o ../../bin/btrlog-sim .
+
 # Code that breaks a rule on purpose exists only under the build tag btrlog_mutants. Never deploy this program.
 .PHONY: build-mutants
 build-mutants: ## bin/btrlog-mutants, a test build that can break rules: for btrlog sim mutants
 	@mkdir -p bin
-	go build -C cmd/btrlog -tags btrlog_mutants,nos3,nogcs,noazure,nopg,nomount,nostreams,nokafka -o ../../bin/btrlog-mutants .
+	go build -C cmd/btrlog -tags btrlog_mutants,$(SMALL) -o ../../bin/btrlog-mutants .
 
 # Seeds and explorations run on the production build. The tests of internal/sim/explore cover the default world of
 # "sim explore", so the command gets a tiny one here. A test that needs the tag belongs in a file mutants_test.go and
 # has "Mutant" in its name. Only those tests run with the tag.
 .PHONY: check-sim
-check-sim: build build-mutants ## Part of test: simulator, explorer and mutants; SEEDS=10000 FROM=1 runs more
-	@go test -vet=off -p 2 -timeout 1800s ./internal/sim ./internal/sim/explore
-	@bin/btrlog sim run --seeds $(SEEDS) --from $(FROM)
-	@bin/btrlog sim explore --nodes 2
+check-sim: build-sim build-mutants ## Run the simulator, the explorer and the mutants; SEEDS=10000 FROM=1 runs more
+	@go test -vet=off -p 2 -timeout 60m ./internal/sim ./internal/sim/explore
+	@bin/btrlog-sim sim run --seeds $(SEEDS) --from $(FROM)
+	@bin/btrlog-sim sim explore --nodes 2
 	@mkdir -p .cache && bin/btrlog-mutants sim mutants | tee .cache/mutants.txt
 	@BTRLOG_MUTANTS_REPORT="$(CURDIR)/.cache/mutants.txt" \
-		go test -vet=off -p 2 -timeout 600s -tags btrlog_mutants -run Mutant $(dir $(wildcard ./internal/*/mutants_test.go ./internal/*/*/mutants_test.go))
+		go test -vet=off -p 2 -timeout 60m -tags btrlog_mutants -run Mutant $(dir $(wildcard ./internal/*/mutants_test.go ./internal/*/*/mutants_test.go))
 
 .PHONY: demo
 demo: ## Start three nodes, kill a writer, take over its log and verify every byte; SECURE=1 adds credentials
 	@mkdir -p bin
 	@echo 'compiling without the backends for clouds, which the demo does not use; with empty caches it takes a minute'
-	@go build -C cmd/btrlog -tags nos3,nogcs,noazure,nopg,nomount,nostreams,nokafka -o ../../bin/btrlog-small .
+	@go build -C cmd/btrlog -tags $(SMALL) -o ../../bin/btrlog-small .
 	@go build -o bin/demo ./demo
 	bin/demo -bin bin/btrlog-small $(if $(filter-out 0,$(SECURE)),-secure)
 
@@ -174,13 +186,13 @@ demo: ## Start three nodes, kill a writer, take over its log and verify every by
 test-hot-backups: ## Copy the files of a running lst 1,000 times, and check each copy; a few minutes
 	go test -vet=off -count=1 -timeout 30m -v ./lst -run '^TestHotBackupsBesideAWriter$$' -lst.backups 1000
 
-# These are the long forms of the seeded tests in make test. Each takes 20 to 50 minutes of one core.
+# These are the long forms of the seeded tests in CI. Each takes 20 to 50 minutes of one core.
 .PHONY: test-long long-model long-sim long-fuzz
 test-long: long-model long-sim long-fuzz ## 5,000 seeds of the models and the simulator, and fuzzing of stored formats; 90 minutes
 long-model:
 	go test -count=1 -timeout 0 ./lst -run '^TestModel(OfRetention)?$$' -lst.seeds 5000
-long-sim: build
-	bin/btrlog sim run --seeds 5000 --from $(FROM)
+long-sim: build-sim
+	bin/btrlog-sim sim run --seeds 5000 --from $(FROM)
 long-fuzz:
 	@$(MAKE) fuzz FUZZTIME=5m FUZZ='^./(internal/archive|lst|integrations/[a-z]*)/'
 
@@ -231,6 +243,10 @@ MODULES ?=
 .PHONY: check-vulnerabilities
 check-vulnerabilities: ## Scan the shipped modules with govulncheck; VULNDB=pinned needs only a module proxy
 	@go run ./internal/lint/vulnerabilities -db '$(VULNDB)' $(LEAN) $(MODULES)
+
+.PHONY: check-workflows
+check-workflows: ## Check the hosted workflows with actionlint
+	@GOWORK=off go run github.com/rhysd/actionlint/cmd/actionlint@v1.7.12 .github/workflows/*.yml
 
 # The Prometheus adapter is a separate module.
 .PHONY: check-prometheus
@@ -385,7 +401,7 @@ test-upgrade: build ## Build the previous release, upgrade from it under load, a
 # The comparison is a separate module. COMPAT='-v -run Stored/9683b9b' passes flags.
 COMPAT ?=
 .PHONY: test-compat check-new-code
-test-compat: ## Compare API, commands and stored data with every release; .ci/compat gets PostgreSQL first
+test-compat: ## Compare API, commands and stored data with every release; needs PostgreSQL
 	@cd test/compat && go test -count=1 -parallel 4 -timeout 1500s . $(COMPAT)
 check-new-code: ## Run golangci-lint on the files that release 0.2.0 did not have
 	@.ci/lint-new
@@ -408,7 +424,7 @@ test-alerts: ## Raise every alert by a real fault; .ci/alerts gets Prometheus an
 RELEASE ?=
 RELEASE_TEST ?=
 .PHONY: release check-release test-packages test-helm test-pods
-release: ## Packages, image, Helm chart, SBOM and checksums in dist
+release: ## Build packages, image, Helm chart, bills of materials and checksums in dist
 	@go build -C deploy/release -o ../../.cache/release .
 	@.cache/release $(RELEASE)
 check-release: ## Build a release twice, and compare

@@ -83,23 +83,24 @@ func (s *unhurried) List(ctx context.Context, prefix, after string, limit int) (
 // progress.
 func TestRetireNodeWithALongListing(t *testing.T) {
 	t.Parallel()
-	c := cluster.New(t, "n1")
-	setup := c.Client()
-	for _, name := range []string{"a", "b", "c"} {
-		c.Create(setup, name, btrlog.LogOptions{Replicas: 1})
-	}
-	// A stall looks like a lack of progress, so a busy machine needs a larger time scale.
+	// A stall looks like a lack of progress, so a busy machine needs a larger time scale. An attempt
+	// that timed out may have retired the node all the same, so each has a cluster of its own.
 	for timeout := time.Second; ; timeout *= 2 {
+		c := cluster.New(t, "n1")
+		setup := c.Client()
+		for _, name := range []string{"a", "b", "c"} {
+			c.Create(setup, name, btrlog.LogOptions{Replicas: 1})
+		}
 		slow := &unhurried{Store: c.Store, delay: timeout * 2 / 5}
 		client := c.Client(func(cfg *btrlog.Config) { cfg.Store, cfg.Timeout = slow, timeout })
 		slow.slow.Store(3)
-		began := time.Now()
 		err := client.RetireNode(t.Context(), "n1")
 		if errors.Is(err, btrlog.ErrUnavailable) && timeout < 20*time.Second {
 			continue
 		}
-		if took := time.Since(began); err != nil || took < timeout {
-			t.Errorf("after %v: %v; want success after more than %v", took, err, timeout)
+		// The three slow pages take longer than the timeout together.
+		if unread := slow.slow.Load(); err != nil || unread > 0 {
+			t.Errorf("got %v, with %d slow pages unread; want success after all three", err, max(unread, 0))
 		}
 		return
 	}

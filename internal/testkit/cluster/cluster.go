@@ -10,6 +10,7 @@ import (
 	"io"
 	"log/slog"
 	"path/filepath"
+	"runtime"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -52,6 +53,9 @@ var secure bool
 func init() {
 	if testing.Testing() { // some programs use this package too, and have flags of their own
 		flag.BoolVar(&secure, "secure", false, "run the clusters of all tests with authentication")
+		// A node archives on threads of low priority. On a busy machine, two of them would take all
+		// of Go's processors, and stall the other nodes and the clients in this process.
+		runtime.GOMAXPROCS(max(8, runtime.GOMAXPROCS(0)))
 	}
 }
 

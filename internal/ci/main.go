@@ -1,0 +1,158 @@
+// Command ci runs the project's checks. The table in stages.go declares each stage once, and "make
+// test", "make check", .ci/run and the hosted workflows all select their stages from it.
+//
+// Call it through .ci/checks, which builds it and starts it in the root of the checkout.
+package main
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"os/signal"
+	"slices"
+	"strconv"
+	"strings"
+	"syscall"
+)
+
+const usage = `Usage: .ci/checks COMMAND
+
+  list            shows the stages
+  run STAGE...    runs these stages, and fails if the machine lacks what one needs
+  quick           runs the stages of "make test"
+  rest            runs the other stages of .ci/run
+  changed [BASE]  runs the stages that the changes since BASE touch; by default, those not yet pushed
+  prepare STAGE   installs what a stage needs
+  matrix GROUP... prints the names of the stages in these groups, as JSON
+  progress        reads the output of "go test -json", and prints a line for each package
+
+LIMITS=3 in the environment triples the time limits, for a slow or busy machine.
+`
+
+// errUsage ends the program with exit code 2.
+var errUsage = errors.New("unknown command or wrong arguments")
+
+func main() {
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM, syscall.SIGHUP)
+	err := execute(ctx, os.Args[1:])
+	stop()
+	if errors.Is(err, errUsage) {
+		fmt.Fprint(os.Stderr, usage)
+		os.Exit(2)
+	}
+	if err != nil {
+		fmt.Fprintln(os.Stderr, "checks:", err)
+		os.Exit(1)
+	}
+}
+
+func execute(ctx context.Context, args []string) error {
+	if len(args) == 0 {
+		return errUsage
+	}
+	verb := args[0]
+	args = args[1:]
+	r, err := newRunner()
+	if err != nil {
+		return err
+	}
+	switch {
+	case verb == "list" && len(args) == 0:
+		list(os.Stdout, stages)
+		return nil
+	case verb == "run" && len(args) > 0:
+		chosen, err := named(stages, args)
+		if err != nil {
+			return err
+		}
+		r.strict = true
+		return r.runAll(ctx, chosen)
+	case (verb == quick || verb == rest) && len(args) == 0:
+		return r.runAll(ctx, inGroups(stages, verb))
+	case verb == "changed" && len(args) <= 1:
+		chosen, err := touched(ctx, ".", inGroups(stages, quick, rest), strings.Join(args, ""))
+		if err != nil {
+			return err
+		}
+		if len(chosen) == 0 {
+			fmt.Println(`Nothing has changed. "make check BASE=HEAD~1" checks the last commit.`)
+			return nil
+		}
+		return r.runAll(ctx, chosen)
+	case verb == "prepare" && len(args) == 1:
+		chosen, err := named(stages, args)
+		if err != nil {
+			return err
+		}
+		return r.machine.provide(ctx, chosen[0].needs)
+	case verb == "matrix" && len(args) > 0:
+		return json.NewEncoder(os.Stdout).Encode(names(inGroups(stages, args...)))
+	case verb == "progress" && len(args) == 0:
+		return progress(os.Stdin, os.Stdout)
+	}
+	return errUsage
+}
+
+func newRunner() (*runner, error) {
+	r := &runner{
+		out:      os.Stdout,
+		logs:     ".cache/stages.d",
+		patience: 1,
+		machine:  &machine{installer: ".ci/debian"},
+	}
+	if text := os.Getenv("LIMITS"); text != "" {
+		factor, err := strconv.Atoi(text)
+		if err != nil || factor < 1 {
+			return nil, fmt.Errorf("LIMITS is %q; it must be a whole number of at least 1", text)
+		}
+		r.patience = factor
+	}
+	return r, nil
+}
+
+// named returns the stages with the given names, in the order of those names.
+func named(table []stage, wanted []string) ([]stage, error) {
+	var chosen []stage
+	for _, name := range wanted {
+		i := slices.Index(names(table), name)
+		if i < 0 {
+			return nil, fmt.Errorf(`there is no stage %q; ".ci/checks list" shows them`, name)
+		}
+		chosen = append(chosen, table[i])
+	}
+	return chosen, nil
+}
+
+func inGroups(table []stage, groups ...string) []stage {
+	var chosen []stage
+	for _, s := range table {
+		if slices.Contains(groups, s.group) {
+			chosen = append(chosen, s)
+		}
+	}
+	return chosen
+}
+
+func names(table []stage) []string {
+	var all []string
+	for _, s := range table {
+		all = append(all, s.name)
+	}
+	return all
+}
+
+func list(out io.Writer, table []stage) {
+	const row = "%-14s %-8s %s\n"
+	say(out, row, "STAGE", "GROUP", "COMMAND")
+	for _, s := range table {
+		say(out, row, s.name, s.group, s.command)
+	}
+}
+
+// say prints for a person. If that fails, there is nobody left to tell.
+func say(out io.Writer, format string, args ...any) {
+	_, _ = fmt.Fprintf(out, format, args...)
+}
