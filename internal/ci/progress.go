@@ -28,7 +28,7 @@ type testLog struct {
 }
 
 // progress prints a line for each package when it ends, and all output of the tests that fail.
-// Without -json, "go test" keeps the order of its arguments, so one slow package hides all progress.
+// Plain "go test" keeps the order of its arguments, so one slow package would hide all progress.
 //
 // It returns an error if a test or a build failed, or if no test ran.
 func progress(in io.Reader, out io.Writer) error {

@@ -25,8 +25,8 @@ func (t *terminal) Write(p []byte) (int, error) {
 	return t.text.Write(p)
 }
 
-// newTestRunner returns a runner in an empty directory. Its installer makes a file for each package,
-// and fails for the package "broken".
+// newTestRunner returns a runner in an empty directory. Its installer makes a file for each
+// package, and fails for the package "broken".
 func newTestRunner(t *testing.T) (*runner, *terminal) {
 	t.Chdir(t.TempDir())
 	write(t, "install", "#!/bin/sh\nfor p; do [ $p != broken ] && touch $p || exit 1; done\n")
