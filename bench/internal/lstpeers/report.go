@@ -50,18 +50,28 @@ var headlines = []struct{ row, phrase, label string }{
 	{"append-streams", "", "append rate with 10,000 streams, relative to one"},
 	{"read-cached", "", "cached read, relative to `pread`"},
 	{"read-cold", "", "cold read, relative to `pread`"},
-	{"peers-reopen", "", "open, first read and first append, relative to bbolt: buffered; direct"},
-	{"raft-read", "", "Raft's read, relative to raft-wal: buffered; direct"},
-	{"raft-append", "", "Raft's append, likewise"},
-	{"raft-delete-first", "", "Raft's deletion of the oldest entries, likewise"},
-	{"commit-tail", "", "p99 of a commit during index snapshots, relative to a control: disk; tmpfs"},
+	{"peers-reopen", "", "open, first read and first append, relative to bbolt"},
+	{"raft-read", "", "Raft's read, relative to raft-wal"},
+	{"raft-append", "", "Raft's append, relative to raft-wal"},
+	{"raft-delete-first", "", "Raft's deletion of the oldest entries, relative to raft-wal"},
+	{"commit-tail", "", "p99 of a commit during index snapshots, relative to a control that writes as much"},
 	{"recovery", "", "recovery after a kill, million records/s"},
 	{"open-size", "bytes read", "bytes read to open a store of ten times the size, relative"},
 	{"index-dense", "", "index bytes per record, one stream"},
 	{"index-streams", "", "index bytes per record, 10,000 streams"},
 	{"space-held", "bytes written", "write amplification, 10,000 keys overwritten 70 times"},
-	{"space-held", "live data", "space amplification, likewise"},
-	{"space-steady", "", "dead and index bytes, %: under a disk budget; with the caller's trims"},
+	{"space-held", "live data", "space amplification, 10,000 keys overwritten 70 times"},
+	{"space-steady", "", "dead and index bytes, %"},
+}
+
+// variants names the results of each row that has several, in the order of their measurement.
+var variants = map[string][]string{
+	"peers-reopen":      {"buffered", "direct"},
+	"raft-read":         {"buffered", "direct"},
+	"raft-append":       {"buffered", "direct"},
+	"raft-delete-first": {"buffered", "direct"},
+	"commit-tail":       {"disk", "tmpfs"},
+	"space-steady":      {"under a disk budget", "with the caller's trims"},
 }
 
 func failed(x lstbench.Result) bool {
@@ -84,16 +94,23 @@ func (r *report) targets() *stats.Table {
 	t := stats.NewTable("what\tresult\ttarget")
 	rest := slices.DeleteFunc(slices.Clone(r.Results), func(x lstbench.Result) bool { return x.Must == nil })
 	for _, h := range headlines {
-		var cells, musts []string
+		var covered []lstbench.Result
 		rest = slices.DeleteFunc(rest, func(x lstbench.Result) bool {
-			covered := x.Row == h.row && strings.Contains(x.What, h.phrase)
-			if covered {
-				cells, musts = append(cells, cell(x)), append(musts, x.Must.String())
+			match := x.Row == h.row && strings.Contains(x.What, h.phrase)
+			if match {
+				covered = append(covered, x)
 			}
-			return covered
+			return match
 		})
-		if cells != nil {
-			t.Add("%s\t%s\t%s", h.label, strings.Join(cells, "; "), strings.Join(slices.Compact(musts), "; "))
+		for i, x := range covered {
+			label := x.What // if the results are not the expected ones, each describes itself
+			switch names := variants[h.row]; {
+			case len(covered) == len(names):
+				label = h.label + ": " + names[i]
+			case len(covered) == 1:
+				label = h.label
+			}
+			t.Add("%s\t%s\t%s", label, cell(x), x.Must)
 		}
 	}
 	for _, x := range rest {

@@ -18,7 +18,8 @@ func TestTheDocumentHidesNoMissedTarget(t *testing.T) {
 	}}
 	const want = "| what | result | target |\n|---|---|---|\n" +
 		"| cold read, relative to `pread` | 0.5 | ≤ 1 |\n" +
-		"| Raft's read, relative to raft-wal: buffered; direct | 0.5; 3 (2–4), **missed** | ≤ 1 |\n" +
+		"| Raft's read, relative to raft-wal: buffered | 0.5 | ≤ 1 |\n" +
+		"| Raft's read, relative to raft-wal: direct | 3 (2–4), **missed** | ≤ 1 |\n" +
 		"| a minor miss | 2, **missed** | ≤ 1 |\n" +
 		"| a void one | 1, **void** | ≤ 1 |\n"
 	if got := r.targets().Markdown(); got != want {
