@@ -23,7 +23,7 @@ import (
 //     the highest epoch in which the node can have acknowledged a lost record. See clearDamageFrom.
 //   - Only committed records are restored from other nodes (D4). They keep their labels and may be
 //     served directly (P8). One commit stores the records, and a later commit removes their LSNs
-//     from the damage list.
+//     from the damage list. A copy that an open may have voided ends no damage (pruneDamage).
 //   - A node that may have forgotten whole logs reads the metadata of all logs (D5). It restores
 //     the logs that list it as a member. If it waited for an open instead, unrelated failures over
 //     months could destroy the copies of an idle log one by one.
@@ -249,9 +249,18 @@ func (l *nodeLog) missingDamage() []Range {
 
 // pruneDamage clears the damage of LSNs that are archived, or committed and stored again. It
 // reports whether anything changed.
+//
+// While the node has not activated lossEpoch, only the archive clears damage (D4). The lost copy
+// may be a repair by an open that has since been installed. That open has voided the older copies,
+// although this node's history does not show it. If such a copy ended the damage, the next opener
+// would ignore the copy and count this node as a witness that a committed record is absent.
 func (l *nodeLog) pruneDamage() bool {
-	missing := l.missingDamage()
-	known := max(l.watermark, l.archived)
+	var missing []Range
+	known := l.archived
+	if l.lossEpoch <= l.activated {
+		missing = l.missingDamage()
+		known = l.committed()
+	}
 	damaged := make([]Range, 0, len(l.damaged)+1)
 	for _, m := range missing {
 		if l.doubt == 0 || m.From < l.doubt {
