@@ -134,15 +134,13 @@ func (g *pager) ask(ctx context.Context, nodes []meta.NodeRecord) (survey.Answer
 
 // answer returns what a real node's status would say.
 func (g *pager) answer(n *node) *survey.Answer {
-	a := &survey.Answer{Logs: map[protocol.LogID]survey.Copy{}, Other: n.report(0, nil)}
+	a := &survey.Answer{Logs: map[protocol.LogID]survey.Copy{}, Left: map[protocol.LogID]survey.Copy{},
+		Other: n.report(0, nil)}
 	a.Other.Full = a.Other.Full && !g.mutant.IgnoreFull
 	if n.noticesRefusals() {
 		a.Store = health.Store{Fault: health.StoreReadOnly, Why: "access denied"}
 	}
 	for _, l := range n.core.Logs() {
-		if l.Left {
-			continue
-		}
 		c := survey.Copy{Report: n.report(l.Log, nil), Activated: l.Activated, Promised: l.Promised,
 			FencedFor: time.Duration(g.fencedFor(n, l.Log)), Name: l.Settings.Name, Start: l.Start,
 			Peers: slices.Clone(l.Settings.Peers), Qw: int(l.Settings.Qw), Profile: l.Settings.Survive}
@@ -151,7 +149,11 @@ func (g *pager) answer(n *node) *survey.Answer {
 		if g.mutant.IgnoreFences {
 			c.Promised = c.Activated
 		}
-		a.Logs[l.Log] = c
+		if !l.Left {
+			a.Logs[l.Log] = c
+		} else if g.store.down != 0 || n.noticesRefusals() {
+			a.Left[l.Log] = c
+		}
 	}
 	return a
 }

@@ -46,3 +46,32 @@ func TestRecordsThatAMoveLeftInTheArchive(t *testing.T) {
 		}
 	}
 }
+
+// A move from node a to node b was installed, and a has left the log. Node b has not activated the
+// new epoch, or is silent. The log is down, whether or not an earlier survey saw it on a.
+func TestFromNodesFollowsAMoveThatOnlyFormerMembersKnow(t *testing.T) {
+	nodes := []meta.NodeRecord{{ID: "a", Incarnation: 1}, {ID: "b", Incarnation: 2}}
+	before := Copy{Name: "moved", Activated: 1, Promised: 1, Qw: 1, Peers: []protocol.Incarnation{1}}
+	after := Copy{Name: "moved", Activated: 2, Promised: 2, Qw: 1, Peers: []protocol.Incarnation{2}}
+	former := &Answer{Left: map[protocol.LogID]Copy{1: after}}
+	waiting := &Answer{Logs: map[protocol.LogID]Copy{1: {Promised: 2, FencedFor: OpenGrace}}}
+	survey := func(memory *Memory, answers Answers) *Survey {
+		ask := func(context.Context, []meta.NodeRecord) (Answers, error) { return answers, nil }
+		s, err := FromNodes(t.Context(), Config{Ask: ask, Memory: memory}, nodes, health.Store{Fault: health.StoreDown})
+		if err != nil {
+			t.Fatal(err)
+		}
+		return s
+	}
+	earlier := survey(nil, Answers{"a": {Logs: map[protocol.LogID]Copy{1: before}}})
+	for name, answers := range map[string]Answers{
+		"the new member waits":     {"a": former, "b": waiting},
+		"the new member is silent": {"a": former},
+	} {
+		for _, memory := range []*Memory{nil, {logs: earlier.Logs}} {
+			if a := survey(memory, answers).Health(); a.Count(health.LogDown) != 1 {
+				t.Errorf("%s (seen before: %v): want the log to be down, got %+v", name, memory != nil, a.Findings)
+			}
+		}
+	}
+}

@@ -61,12 +61,17 @@ func (s *Survey) gather(known []*Log) {
 		copied.moving = false
 		logs[l.id] = &copied
 	}
-	for _, a := range s.Answers {
-		for id, c := range a.Logs {
+	consider := func(copies map[protocol.LogID]Copy) {
+		for id, c := range copies {
 			if o := newest[id]; c.Activated > o.Activated || c.Activated == o.Activated && len(c.Peers) > 0 {
 				newest[id] = c
 			}
 		}
+	}
+	for _, a := range s.Answers {
+		consider(a.Logs)
+		// Only the nodes that left may know new members that are silent or were never activated.
+		consider(a.Left)
 	}
 	for _, a := range s.Answers {
 		for _, id := range a.Deleted {

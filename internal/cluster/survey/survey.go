@@ -22,6 +22,9 @@ import (
 // Answer is one node's reply to a survey.
 type Answer struct {
 	Logs map[protocol.LogID]Copy
+	// Left describes the logs that have moved to other nodes, by the epoch that moved them (P17). A
+	// node tells this only while its object store fails, and only FromNodes needs it.
+	Left map[protocol.LogID]Copy
 	// Other is the report for a log that is not in Logs.
 	Other protection.Report
 	// Incomplete means that a shard did not reply, so the node may store logs that are not in Logs.

@@ -18,7 +18,7 @@ import (
 // Answer converts a status into the input of a survey.
 func (s *Status) Answer() *survey.Answer {
 	a := &survey.Answer{Logs: map[protocol.LogID]survey.Copy{}, Uptime: time.Duration(s.UptimeMS) * time.Millisecond,
-		Process: s.Process, LostDisks: lostDisks(s.Disks)}
+		Left: map[protocol.LogID]survey.Copy{}, Process: s.Process, LostDisks: lostDisks(s.Disks)}
 	s.addReadiness(a)
 	s.addCredentials(a)
 	s.addHealer(a)
@@ -41,6 +41,12 @@ func (s *Status) Answer() *survey.Answer {
 				a.Deleted = append(a.Deleted, protocol.LogID(id))
 			} else if err == nil {
 				a.Logs[protocol.LogID(id)] = l.copy(d.Core.Full, s.Store == nil)
+			}
+		}
+		for j := range d.LeftLogs {
+			l := &d.LeftLogs[j]
+			if id, err := strconv.ParseUint(l.Log, 16, 64); err == nil {
+				a.Left[protocol.LogID(id)] = l.copy(false, false)
 			}
 		}
 	}

@@ -115,14 +115,13 @@ func (w *logWalk[A]) Forget(now protocol.Time) {
 
 // makeWalks makes the thread's walks.
 func (t *Shard) makeWalks() {
-	var logs chunks[LogStatus]
-	var left chunks[protocol.LogID]
+	var logs, left chunks[LogStatus]
 	t.statuses = logWalk[ShardStatus]{
 		begin: func() { logs, left = nil, nil },
 		fail:  t.failStatus,
 		visit: func(id protocol.LogID, now protocol.Time) {
 			if l, ok := t.core.Log(id); l.Left {
-				left.add(id)
+				left.add(t.describeLog(&l, now))
 			} else if ok { // else it was forgotten meanwhile
 				logs.add(t.describeLog(&l, now))
 			}

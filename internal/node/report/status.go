@@ -89,13 +89,17 @@ type ShardStatus struct {
 	Forgetful bool `json:"forgetful,omitempty"`
 	// Stalled means that the shard's disk hangs, or that it waits for a store. Problem says which.
 	Stalled bool `json:"stalled,omitempty"`
+	// LeftLogs lists the logs that have moved to other nodes, but only while the node finds the
+	// object store failing. A survey may then have no other way to learn where they went. At other
+	// times the list is omitted, because it grows with every move.
+	LeftLogs []LogStatus `json:"left_logs,omitempty"`
 	// MoreLogs is the HTTP path of the next page of logs, if there is one.
 	MoreLogs string `json:"more_logs,omitempty"`
 
 	// These hold the result of a logWalk, in any order. Other callers may share them.
 	ids  chunks[protocol.LogID]
 	logs chunks[LogStatus]
-	left chunks[protocol.LogID] // logs that have moved to other nodes; the other lists omit them
+	left chunks[LogStatus] // logs that have moved to other nodes; the other lists omit them
 }
 
 // ShardCounts holds a shard's counters. The counts begin when the node starts.
@@ -249,6 +253,9 @@ func (rep *Reporter) Status() Status {
 		d.Logs, d.logs = slices.Concat(d.logs...), nil
 		slices.SortFunc(d.Logs, func(a, b LogStatus) int { return cmp.Compare(a.id, b.id) })
 		d.Logs = slices.CompactFunc(d.Logs, func(a, b LogStatus) bool { return a.id == b.id }) // see LogIDs
+		if s.Store.Fault != "" {
+			d.LeftLogs = slices.Concat(d.left...)
+		}
 	}
 	return s
 }
@@ -555,8 +562,8 @@ func (rep *Reporter) KnownLogs() (known []collect.Known, complete bool) {
 				Blank:      l.Activated == 0 && l.Highest == 0 && !l.Deleted,
 			})
 		}
-		for _, id := range slices.Concat(s.left...) {
-			known = append(known, collect.Known{Shard: s.Shard, ID: id, Left: true})
+		for _, l := range slices.Concat(s.left...) {
+			known = append(known, collect.Known{Shard: s.Shard, ID: l.id, Left: true})
 		}
 	}
 	return known, complete
