@@ -334,13 +334,16 @@ func (w *world) objects(log protocol.LogID) iter.Seq2[storedObject, error] {
 }
 
 // archivedThrough returns the highest LSN up to which every record is trimmed, lost, or archived
-// with proof of its commit.
-func (w *world) archivedThrough(l *simLog) protocol.LSN {
+// with proof of its commit. The records in the excused ranges count as archived.
+func (w *world) archivedThrough(l *simLog, excused ...protocol.Range) protocol.LSN {
 	before, lost := w.onRecord(l.id)
 	objects, err := w.newArchive(true, w.ids).ListObjects(context.Background(), l.id, before-1)
 	if err != nil {
 		w.fail("archive", "listing a healthy store: %v", err)
 		return 0
+	}
+	for _, r := range excused {
+		objects = append(objects, protocol.ArchivedObject{First: r.From, Last: r.To, CLSN: r.To})
 	}
 	return provenThrough(before-1, objects, lost)
 }

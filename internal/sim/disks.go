@@ -104,10 +104,15 @@ func (t *diskTrouble) hang(n *node, index int) {
 	before := t.acked()
 	t.proc.sleep(spellLength)
 	for i, l := range t.logs {
+		var unreachable []protocol.Range
+		if !alone {
+			unreachable = t.missedByLastNode(l, n, other)
+		}
+		archived := t.archivedThrough(l, unreachable...)
 		switch stalled := n.of(l.id) == hung; {
-		case stalled && t.archivedThrough(l) < committed[i]:
+		case stalled && archived < committed[i]:
 			t.fail("P12", "log %s is archived through %d, %s after its disk on %s began to hang; it had %d records",
-				l.name, t.archivedThrough(l), ms(spellLength), n.id, committed[i])
+				l.name, archived, ms(spellLength), n.id, committed[i])
 		case !stalled && isBusy(i) && t.acked()[i] == before[i]:
 			t.fail("DK4", "log %s has committed nothing for %s, because the other disk of %s hangs",
 				l.name, ms(spellLength), n.id)
@@ -118,6 +123,19 @@ func (t *diskTrouble) hang(n *node, index int) {
 	if !alone {
 		other.boot()
 	}
+}
+
+// missedByLastNode returns the holes in the copy of the only node that still serves a log. A node
+// does not fetch what it missed in an earlier spell (P15), and a snapshot holds only what the
+// survivors store (P12). These records are on the two failed nodes alone, so nobody can archive
+// them. The records before and behind each hole must still be archived.
+func (t *diskTrouble) missedByLastNode(l *simLog, failed ...*node) []protocol.Range {
+	serving := slices.DeleteFunc(t.members(l), func(n *node) bool { return slices.Contains(failed, n) })
+	if len(serving) != 1 {
+		return nil
+	}
+	status, _ := serving[0].of(l.id).core.Log(l.id)
+	return status.Missing
 }
 
 // acked returns the last acknowledged LSN of each log.
