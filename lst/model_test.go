@@ -82,8 +82,16 @@ func (m *modelRun) open() {
 	if err := m.h.recovered(v); err != nil {
 		m.fatal("%v", err)
 	}
+	m.compareCounters(v)
 	if s.index.cold.Load() != nil {
 		m.cold++
+	}
+}
+
+func (m *modelRun) compareCounters(v View) {
+	m.t.Helper()
+	if err := checkCounters(v.index); err != nil {
+		m.fatal("%v", err)
 	}
 }
 
@@ -509,6 +517,7 @@ func runModel(t *testing.T, seed uint64, steps int, sum *modelTotals) *modelRun 
 			m.disk = m.disk.Crash() // while a full disk hid it
 			m.open()
 		}
+		m.compareCounters(m.s.View())
 		if m.step%16 == 0 {
 			if m.s.index.cold.Load() != nil && r.IntN(2) == 0 {
 				if d := m.h.latest.differsNamed(m.s.View()); d != "" {
