@@ -46,7 +46,7 @@ func TestRandomOperationsWithCheckpoints(t *testing.T) {
 			points = append(points, point{r.log, now(), describe(t, r.current)})
 		}
 	}
-	for checked := 0; r.done < *operations/5 || forks < 2; {
+	for checked := 0; r.done < *operations/3 || forks < 2; {
 		for range 3 {
 			r.round()
 		}

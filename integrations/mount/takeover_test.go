@@ -2,10 +2,13 @@ package mount_test
 
 import (
 	"errors"
+	"net/http"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"syscall"
 	"testing"
 
@@ -172,5 +175,45 @@ func TestRecipesToMountAndFailOver(t *testing.T) {
 	for _, dir := range []string{before, undo} {
 		daemon(dir)
 		wantContent(t, dir+"/f", []byte("right"))
+	}
+}
+
+// Other mounts attach first, but a standby attaches only when it has won the log. Until then,
+// others may use the mount point.
+func TestMountpointChangesDuringTakeover(t *testing.T) {
+	t.Parallel()
+	for text, change := range map[string]func(*testing.T, *testbed.Cluster, string){
+		"is not empty":    func(t *testing.T, _ *testbed.Cluster, dir string) { check(t, put(dir+"/wal", nil)) },
+		"already mounted": func(_ *testing.T, c *testbed.Cluster, dir string) { c.Mount("other", dir) },
+	} {
+		t.Run(text, func(t *testing.T) {
+			t.Parallel()
+			c, active := mounted(t, "--keep-for", "10s")
+			next := standby(t, c)
+			// The takeover's first write to the metadata follows the check that precedes the fence.
+			var takingOver atomic.Bool
+			changed := make(chan struct{})
+			resume := sync.OnceFunc(func() { close(changed) })
+			defer resume()
+			c.Intercept(func(r *http.Request) {
+				if r.Method == http.MethodPut && strings.HasSuffix(r.URL.Path, "logs/log.json") &&
+					strings.Contains(next.Output(), "taking over") {
+					takingOver.Store(true)
+					<-changed
+				}
+			})
+			active.Kill()
+			await(t, "the takeover", takingOver.Load)
+			change(t, c, next.Dir)
+			resume()
+			await(t, "the outcome", func() bool {
+				return next.Exited() || strings.Contains(next.Output(), "msg=mounted")
+			})
+			if !next.Exited() {
+				_ = syscall.Unmount(next.Dir, syscall.MNT_DETACH) // The cleanup removes only one mount.
+				t.Fatal("the mount hides what was there")
+			}
+			wantExit(t, next.Process, 1, text)
+		})
 	}
 }
