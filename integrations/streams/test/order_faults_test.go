@@ -30,7 +30,7 @@ func write(ctx context.Context, client *btrlog.Client, log string, out io.Writer
 		return err
 	}
 	w, err := client.OpenWriter(ctx, log, btrlog.WriterOptions{})
-	for i, info, tick := 0, (order.Info{}), time.Tick(30*time.Millisecond); err == nil; i++ {
+	for i, info, tick := 0, (order.Info{}), time.Tick(10*time.Millisecond); err == nil; i++ {
 		<-tick
 		if i%8 == 0 {
 			info, _ = g.Info(ctx)
