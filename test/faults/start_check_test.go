@@ -86,6 +86,13 @@ func TestNoStopWithARevokedCertificate(t *testing.T) {
 	})
 	cluster.Must(t, err)
 	awaitVerdict(c, "n2", "n2", "was revoked")
+
+	// A peer that knows of the revocation refuses to talk to n2, so it cannot ask n2 for a check.
+	wait.For(t, "n1 to refuse the certificate of n2", func() bool {
+		status := c.Nodes["n1"].Status()
+		return status.Answer().Refuses["n2"] == survey.Revoked
+	})
+	awaitVerdict(c, "n1", "n2", "was revoked")
 }
 
 // A node that waits at any step of its identity checks counts for no quorum: its acknowledgement

@@ -107,6 +107,9 @@ func (s *Survey) noteRefusals() {
 	}
 }
 
+// Refusal returns Revoked or Expired if other nodes refuse a node's credentials, and otherwise "".
+func (s *Survey) Refusal(id protocol.NodeID) string { return s.refused[id] }
+
 // storeFails reports whether the survey or a node has found that the metadata cannot be written.
 func (s *Survey) storeFails() bool {
 	for _, a := range s.Answers {

@@ -65,9 +65,16 @@ func (rep *Reporter) checkStart() StartCheck {
 	return check()
 }
 
+// refusedCredentials words a survey's refusal as the reason why a node could not start again.
+var refusedCredentials = map[string]string{
+	survey.Revoked: "its certificate was revoked, so the other nodes refuse it",
+	survey.Expired: "its credentials have expired, so the other nodes refuse it",
+}
+
 // forbidLastStops adds the named nodes that could not start again to the verdict. Each checks for
 // itself, because it has its own credentials and its own way to the store. This node's view of the
-// store stands in for a node that is silent or of an earlier release.
+// store stands in for a node that is silent or of an earlier release. A node whose credentials are
+// refused cannot be asked, so the refusal stands in for its check.
 func (rep *Reporter) forbidLastStops(ctx context.Context, s *survey.Survey, v *survey.Verdict) {
 	own := sync.OnceValue(rep.checkStart)
 	checks := make([]StartCheck, len(v.Nodes))
@@ -84,7 +91,7 @@ func (rep *Reporter) forbidLastStops(ctx context.Context, s *survey.Survey, v *s
 				*c = own()
 			case s.Answers[id] == nil ||
 				rep.callPeerWithin(ctx, startCheckTimeout+askTimeout, r, StartCheckPath, nil, c) != nil:
-				*c = StartCheck{Store: own().Store}
+				*c = StartCheck{Store: own().Store, Credentials: refusedCredentials[s.Refusal(id)]}
 			}
 		})
 	}
