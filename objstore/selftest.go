@@ -9,6 +9,8 @@ import (
 	"slices"
 	"sync"
 	"time"
+
+	"github.com/btrlog/btrlog/retry"
 )
 
 // Lack is a property that a store did not show in [SelfTest].
@@ -40,7 +42,8 @@ func SelfTest(ctx context.Context, s Store, prefix string) ([]*Lack, error) {
 	var lacks []*Lack
 	test := func(property string, needed bool, run func() error) bool {
 		err := run()
-		for try := 1; try < propertyTries && mayPass(err) && p.wait(time.Duration(try)*propertyPause); try++ {
+		pauses := retry.Backoff{First: propertyPause, Longest: (propertyTries - 1) * propertyPause}
+		for try := 1; try < propertyTries && mayPass(err) && retry.Sleep(p.ctx, pauses.Next()) == nil; try++ {
 			err = run()
 		}
 		if err != nil {

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/retry"
 )
 
 // A checkpoint's chunks are in the object store at once, but its records are only on the nodes
@@ -74,7 +75,7 @@ func (v *volume) watchArchive() {
 			through, _ := v.reader.Archived(v.ctx) // After a failure, the status claims too little.
 			v.noteArchived(uint64(through))
 		}
-		if sleep(v.ctx, archivePoll) != nil {
+		if retry.Sleep(v.ctx, archivePoll) != nil {
 			return
 		}
 	}

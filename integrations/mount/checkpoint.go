@@ -5,6 +5,8 @@ import (
 	"slices"
 	"syscall"
 	"time"
+
+	"github.com/btrlog/btrlog/retry"
 )
 
 // A checkpoint takes these steps, while programs keep writing:
@@ -159,7 +161,8 @@ func (v *volume) keepCheckpointed() {
 	ticker := time.NewTicker(beatInterval)
 	defer ticker.Stop()
 	last := time.Now()
-	pause := time.Duration(0)
+	pauses := retry.Backoff{First: time.Second, Longest: time.Minute}
+	var pause time.Duration // after a failure
 	for {
 		var reply chan<- error
 		select {
@@ -182,8 +185,9 @@ func (v *volume) keepCheckpointed() {
 		last = time.Now()
 		if err == nil {
 			pause = 0
+			pauses.Reset()
 		} else {
-			pause = min(2*pause+time.Second, time.Minute)
+			pause = pauses.Next()
 			if v.ctx.Err() == nil {
 				v.warn("cannot take a checkpoint; the log grows until one succeeds", err)
 			}

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog/objstore"
+	"github.com/btrlog/btrlog/retry"
 )
 
 // A keep record that names a checkpoint declares dead every object of an earlier cut that this
@@ -48,7 +49,7 @@ func (v *volume) keepRetained(t *trimmer) {
 			if latest && errors.Is(err, errManifest) && v.checkpointNow(noCaller) == nil {
 				rest = renewInterval
 			}
-			_ = sleep(v.ctx, rest) // The loop checks the context.
+			_ = retry.Sleep(v.ctx, rest) // The loop checks the context.
 		} else if len(t.cuts) > 0 && time.Since(looked) >= heldInterval {
 			if err := t.trim(v, slices.Max(t.cuts)); err != nil && v.ctx.Err() == nil {
 				v.warn(cannotTrim, err)

@@ -10,6 +10,8 @@ import (
 	"slices"
 	"sync"
 	"time"
+
+	"github.com/btrlog/btrlog/retry"
 )
 
 const (
@@ -274,13 +276,13 @@ func (s *files) fill(ctx context.Context) {
 		}
 		s.mu.Unlock()
 		s.fetchAll(ctx, wants)
-		_ = sleep(ctx, min(time.Since(began), time.Second)) // The loop checks ctx.
+		_ = retry.Sleep(ctx, min(time.Since(began), time.Second)) // The loop checks ctx.
 	}
 }
 
 // fetchAll leaves most requests to the readers.
 func (s *files) fetchAll(ctx context.Context, wants []want) {
-	for len(wants) > 0 && sleep(ctx, time.Millisecond) == nil {
+	for len(wants) > 0 && retry.Sleep(ctx, time.Millisecond) == nil {
 		s.mu.Lock()
 		if s.requests < maxRequests/4 {
 			s.request(wants)

@@ -12,6 +12,7 @@ import (
 
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/objstore"
+	"github.com/btrlog/btrlog/retry"
 )
 
 const (
@@ -62,7 +63,8 @@ func (o objects) retry(ctx context.Context, request func(context.Context) error)
 			o.waiting(nil)
 		}
 	}()
-	for pause := 10 * time.Millisecond; ; pause = min(2*pause, time.Second) {
+	pauses := retry.Backoff{First: 10 * time.Millisecond, Longest: time.Second}
+	for {
 		brief, cancel := context.WithTimeout(ctx, requestTimeout)
 		err := request(brief)
 		cancel()
@@ -76,7 +78,7 @@ func (o objects) retry(ctx context.Context, request func(context.Context) error)
 		default:
 			return err
 		}
-		if stopped := sleep(ctx, pause); stopped != nil {
+		if stopped := retry.Sleep(ctx, pauses.Next()); stopped != nil {
 			return fmt.Errorf("the object store is %w (%w): %w", btrlog.ErrUnavailable, stopped, err)
 		}
 	}

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/retry"
 )
 
 // following is the last LSN of a replay that waits for new records.
@@ -49,7 +50,7 @@ func (p *replayer) standBy(ctx context.Context, client *btrlog.Client, ready fun
 			return writer, err
 		}
 		p.warn("the standby tries again", err)
-		if err := sleep(ctx, renewInterval); err != nil {
+		if err := retry.Sleep(ctx, renewInterval); err != nil {
 			return nil, err
 		}
 	}
@@ -62,11 +63,12 @@ func (p *replayer) followUntilSilent(parent context.Context) error {
 	var follower sync.WaitGroup
 	follower.Go(func() { stop(p.advance(ctx, following)) })
 	go func() {
-		for ; ctx.Err() == nil; _ = sleep(ctx, time.Minute) { // A replay that starts anew empties the cache.
+		for ctx.Err() == nil { // A replay that starts anew empties the cache.
 			p.fill(ctx)
+			_ = retry.Sleep(ctx, time.Minute) // The loop checks ctx.
 		}
 	}()
-	for ; ctx.Err() == nil; _ = sleep(ctx, 2*beatInterval) {
+	for ctx.Err() == nil {
 		switch silence, err := p.reader.WriterSilence(ctx); {
 		case p.ctx.Err() != nil:
 			stop(context.Cause(p.ctx))
@@ -77,6 +79,7 @@ func (p *replayer) followUntilSilent(parent context.Context) error {
 		case silence >= TakeoverAfter+beatInterval:
 			stop(errSilent)
 		}
+		_ = retry.Sleep(ctx, 2*beatInterval) // The loop checks ctx.
 	}
 	follower.Wait()
 	if errors.Is(context.Cause(ctx), errSilent) {

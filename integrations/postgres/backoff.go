@@ -4,6 +4,8 @@ import (
 	"errors"
 	"fmt"
 	"time"
+
+	"github.com/btrlog/btrlog/retry"
 )
 
 // backoffRange is the first and the longest of a series of backoffs.
@@ -27,7 +29,7 @@ const forgetAfter = time.Minute
 // receivers cannot commit either, the cause is probably in the nodes or the object store, and each
 // takeover would only undo another receiver's work.
 type backoff struct {
-	pause  time.Duration
+	pauses retry.Backoff
 	until  time.Time
 	reason error
 	// confirmed is the most WAL that the slot is known to have had at the end of this receiver's
@@ -38,10 +40,11 @@ type backoff struct {
 // begin starts a backoff that is twice as long as a recent one.
 func (b *backoff) begin(now time.Time, within backoffRange, failure error) {
 	if now.Sub(b.until) > forgetAfter {
-		b.pause = 0
+		b.pauses.Reset()
 	}
-	b.pause = min(max(2*b.pause, within.first), within.longest)
-	b.until = now.Add(b.pause)
+	b.pauses.First = within.first
+	b.pauses.Longest = within.longest
+	b.until = now.Add(b.pauses.Next())
 	b.reason = fmt.Errorf("the log's writer is silent, but this receiver backs off after a failure: %w", failure)
 }
 

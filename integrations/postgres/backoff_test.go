@@ -104,14 +104,16 @@ func TestBackoffGrowsAndIsForgotten(t *testing.T) {
 	now := time.Unix(1e9, 0)
 	for _, seconds := range []time.Duration{5, 10, 20, 30, 30} {
 		b.begin(now, afterReplacement, errReplaced)
-		if now = now.Add(seconds * time.Second); !b.holds(now.Add(-1), slotUse{}) || b.holds(now, slotUse{}) {
-			t.Fatalf("got a backoff of %v, want %d s", b.pause, seconds)
+		pause := b.until.Sub(now)
+		now = now.Add(seconds * time.Second)
+		if !b.holds(now.Add(-1), slotUse{}) || b.holds(now, slotUse{}) {
+			t.Fatalf("got a backoff of %v, want %d s", pause, seconds)
 		}
 	}
 	now = now.Add(forgetAfter + 1)
 	b.begin(now, afterReplacement, errReplaced)
-	if b.pause != afterReplacement.first {
-		t.Errorf("after a quiet time, the backoff is %v", b.pause)
+	if pause := b.until.Sub(now); pause != afterReplacement.first {
+		t.Errorf("after a quiet time, the backoff is %v, want %v", pause, afterReplacement.first)
 	}
 	for slot, want := range map[slotUse]bool{{"", 7}: true, {"1", 8}: true, {"", 8}: false} {
 		if b.holds(now, slot) != want {

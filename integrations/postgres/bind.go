@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/retry"
 )
 
 // bindWait is how long bind waits for another opener. A receiver or another Init reserves the log
@@ -32,7 +33,7 @@ func bind(ctx context.Context, client *btrlog.Client, log string, id Identity) e
 			return fmt.Errorf("%w: log %q is empty, but %q has opened it and may still use it; choose another --log, "+
 				"or, if nothing uses it, run 'btrlog log delete %[2]s' and try again", ErrWrongLog, log, s.info.Opener)
 		}
-		if !sleep(ctx, tickEvery) {
+		if retry.Sleep(ctx, tickEvery) != nil {
 			return ctx.Err()
 		}
 	}

@@ -7,6 +7,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/btrlog/btrlog/retry"
 )
 
 const (
@@ -63,7 +65,7 @@ func (c *conn) watchCommits(ctx context.Context, view *serverView, slot string) 
 	}
 	waiting := slices.Clone(first.Waiting)
 	for last, began := first, time.Now(); last.Confirmed < first.Flushed || len(waiting) > 0; {
-		if !sleep(ctx, pollEvery) {
+		if retry.Sleep(ctx, pollEvery) != nil {
 			return nil, ctx.Err()
 		}
 		late := time.Since(began) >= blockedAfter // Only a sample from after the limit can prove a delay.

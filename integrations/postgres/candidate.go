@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog/integrations/postgres/internal/pgdata"
+	"github.com/btrlog/btrlog/retry"
 )
 
 // A candidate gets the missing WAL as files in its pg_wal, where a standby looks whenever its
@@ -193,9 +194,10 @@ func (c *candidate) catchUp(
 	}
 	advanced := time.Now()
 	woken := time.Now()
-	pause := retryAfter
+	pauses := retry.Backoff{First: retryAfter, Longest: maxPause}
+	pause := pauses.Next()
 	for before := from; c.replayed < goal; before = c.replayed {
-		if !sleep(ctx, retryAfter/2) {
+		if retry.Sleep(ctx, retryAfter/2) != nil {
 			return ctx.Err()
 		}
 		if err := c.look(ctx); err != nil {
@@ -205,7 +207,8 @@ func (c *candidate) catchUp(
 		case c.replayed > before:
 			advanced = time.Now()
 			woken = time.Now()
-			pause = retryAfter
+			pauses.Reset()
+			pause = pauses.Next()
 			progress(missing+int64(min(c.replayed, goal)-from), 2*missing)
 		case time.Since(advanced) > patience:
 			return fmt.Errorf("the standby has stood at %v for %v, but must reach %v; "+
@@ -219,7 +222,7 @@ func (c *candidate) catchUp(
 			}
 			c.dir.Wake()
 			woken = time.Now()
-			pause = min(2*pause, maxPause)
+			pause = pauses.Next()
 		}
 	}
 	// The server may have preferred WAL of its own, past the end of an old timeline.

@@ -8,6 +8,7 @@ import (
 
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/metrics"
+	"github.com/btrlog/btrlog/retry"
 )
 
 // The ages from which doctor warns. They are those of deploy/monitoring/postgres-alerts.yml.
@@ -105,7 +106,7 @@ func (r *Receiver) watchFreshness(ctx context.Context) {
 		} else if ctx.Err() == nil {
 			r.logger.Repeat(slog.LevelWarn, "", "cannot read the age of the backups", "error", err)
 		}
-		sleep(ctx, freshnessEvery)
+		_ = retry.Sleep(ctx, freshnessEvery) // The loop ends with ctx.
 	}
 }
 

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/retry"
 )
 
 // Fencing alone does not end a primary, because receivers reopen a silent log. A seal does:
@@ -62,9 +63,10 @@ func (r *resumption) checkSeal() error {
 func commitSeal(
 	ctx context.Context, client *btrlog.Client, log string, decide func(*Snapshot) (Seal, error),
 ) (*Snapshot, error) {
-	for pause := retryAfter; ; pause = min(2*pause, maxPause) {
+	pauses := retry.Backoff{First: retryAfter, Longest: maxPause}
+	for {
 		s, err := trySeal(ctx, client, log, decide)
-		if !errors.Is(err, btrlog.ErrFenced) || !sleep(ctx, rand.N(pause)) {
+		if !errors.Is(err, btrlog.ErrFenced) || retry.Sleep(ctx, rand.N(pauses.Next())) != nil {
 			return s, err
 		}
 	}

@@ -23,6 +23,7 @@ import (
 	"github.com/btrlog/btrlog/integrations/postgres/internal/login"
 	"github.com/btrlog/btrlog/internal/base/input"
 	"github.com/btrlog/btrlog/internal/base/sparselog"
+	"github.com/btrlog/btrlog/retry"
 )
 
 const (
@@ -131,7 +132,7 @@ func (s *Sender) Serve(ctx context.Context, client *btrlog.Client, listener net.
 			return err
 		case err != nil: // for example, too many open files
 			s.logger.Repeat(slog.LevelWarn, "", "cannot accept a client", "error", err)
-			sleep(ctx, tickEvery)
+			_ = retry.Sleep(ctx, tickEvery) // The loop ends with ctx.
 			<-connections
 			continue
 		}

@@ -14,6 +14,7 @@ import (
 
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/integrations/postgres/internal/login"
+	"github.com/btrlog/btrlog/retry"
 )
 
 const (
@@ -99,7 +100,7 @@ func (o *outflow) run(ctx context.Context) error {
 		stop(heard)
 	})
 	background.Go(func() {
-		for sleep(ctx, keepaliveEvery) {
+		for retry.Sleep(ctx, keepaliveEvery) == nil {
 			if err := o.keepalive(pleaseReply); err != nil {
 				stop(err)
 			}

@@ -28,7 +28,7 @@ const lightClient = "the client must stay light for the databases that embed it:
 func belowClient() []string {
 	return []string{"internal/client/failure", "internal/client/encrypt", "internal/protocol", "internal/network",
 		"internal/meta", "internal/meta/placement", "internal/archive", "internal/base", "internal/auth", "metrics",
-		"objstore"}
+		"objstore", "retry"}
 }
 
 // Table has a row for each package. A package may import only lower layers.
@@ -57,7 +57,7 @@ var Table = []Row{
 	{Dir: "lst", Tests: true, May: []string{"internal/testkit/realdata"}, Std: []string{"net"},
 		Why: "the engine is usable on its own and knows nothing about replication; pass what it needs as an argument " +
 			"or an option"},
-	{Dir: "objstore", Tests: true, May: []string{"internal/base/intake"},
+	{Dir: "objstore", Tests: true, May: []string{"internal/base/intake", "retry"},
 		Why: "the store is usable on its own; code that knows about logs belongs in internal/archive or internal/meta"},
 	{Dir: "metrics", Tests: true, Std: []string{"net", "os"},
 		Why: "it only stores and formats values; callers define and serve the metrics"},
@@ -173,20 +173,20 @@ var Table = []Row{
 	{Dir: "internal/cluster/heal",
 		May: []string{"internal/protocol", "internal/meta/placement", "internal/meta", "internal/network/wire",
 			"internal/cluster/events",
-			"internal/base/sparselog", "internal/base/timelimit"},
+			"internal/base/sparselog", "internal/base/timelimit", "retry"},
 		Why: "the healer reaches its node through heal.Host, and the client through heal.Client"},
 	{Dir: "internal/node/report", Tests: true,
 		May: []string{"internal/protocol", "internal/auth", "internal/auth/seal", "internal/base", "internal/meta",
 			"internal/meta/placement", "internal/network", "internal/archive", "internal/archive/collect",
 			"internal/shard", "internal/cluster", "internal/ops", "internal/node/respond", "lst", "metrics",
-			"objstore", "internal/node/datadir"},
+			"objstore", "internal/node/datadir", "retry"},
 		Why: "it sees the node only as a report.Host; add what it needs to report.Snapshot"},
 	{Dir: "internal/node/datadir", Tests: true,
 		May: []string{"internal/protocol", "internal/auth/seal", "internal/meta/identity", "internal/network/wire",
 			"internal/base/timelimit", "internal/testkit/wait", "lst/vfs"},
 		Why: "it says where the stores are; opening them belongs in internal/node"},
 	{Dir: "internal/node/respond", Tests: true, Why: "it writes any reply, for the node and for its reports"},
-	{Dir: "internal/node", May: []string{"internal", "lst", "metrics", "objstore"},
+	{Dir: "internal/node", May: []string{"internal", "lst", "metrics", "objstore", "retry"},
 		Why: "a node serves the client and must not be one"},
 	{Dir: "internal/sim/simkit", May: []string{"internal/protocol"},
 		Why: "it holds only the helpers that the simulator and the explorer share"},

@@ -18,6 +18,7 @@ import (
 	"github.com/btrlog/btrlog/internal/shard/archiver/work"
 	"github.com/btrlog/btrlog/lst"
 	"github.com/btrlog/btrlog/lst/vfs"
+	"github.com/btrlog/btrlog/retry"
 )
 
 // A shard whose disk is lost keeps its thread, its port and its logs, and gets an empty store on
@@ -268,7 +269,7 @@ func (n *Node) announceChanges(ctx context.Context) {
 	made := n.changes.made.Load()
 	n.logDisks(datadir.Lost)
 	for err := n.renew(ctx); err != nil; err = n.renew(ctx) {
-		if sleep(ctx, min(time.Second, n.cfg.IdentityCheckEvery)) != nil {
+		if retry.Sleep(ctx, min(time.Second, n.cfg.IdentityCheckEvery)) != nil {
 			return
 		}
 		n.log.Repeat(slog.LevelWarn, "", "cannot record the loss of a disk in the object store; its logs "+

@@ -12,6 +12,7 @@ import (
 	"github.com/btrlog/btrlog/internal/node/balance"
 	"github.com/btrlog/btrlog/internal/node/datadir"
 	"github.com/btrlog/btrlog/internal/protocol"
+	"github.com/btrlog/btrlog/retry"
 )
 
 // A shard is stalled while its disk hangs, or while it waits for space for a new store. It keeps
@@ -127,7 +128,7 @@ func (n *Node) watchDisk(ctx context.Context, d *datadir.Disk) {
 	logger := n.cfg.Logger.With("dir", d.Path)
 	wasHung := false
 	wasFull := false
-	for sleep(ctx, n.probeEvery()) == nil {
+	for retry.Sleep(ctx, n.probeEvery()) == nil {
 		n.dir.Probe(d)
 		if d.Lost() != nil {
 			return // its shards move at their next turn, and announceChanges tells the operator

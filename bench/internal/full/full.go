@@ -29,6 +29,7 @@ import (
 	"github.com/btrlog/btrlog/bench/network"
 	"github.com/btrlog/btrlog/internal/testkit/realdata"
 	"github.com/btrlog/btrlog/internal/testkit/stats"
+	"github.com/btrlog/btrlog/retry"
 )
 
 const (
@@ -159,10 +160,8 @@ func (c *crowd) measure(ctx context.Context, s *cluster.Store, length time.Durat
 func (c *crowd) write(ctx context.Context, l *log, r *rand.Rand, data []byte) error {
 	for {
 		if !l.busy {
-			select {
-			case <-ctx.Done():
+			if retry.Sleep(ctx, time.Duration(r.ExpFloat64()*float64(quietEvery))) != nil {
 				return nil
-			case <-time.After(time.Duration(r.ExpFloat64() * float64(quietEvery))):
 			}
 		}
 		size := int(smallest * math.Pow(float64(largest)/smallest, r.Float64()))

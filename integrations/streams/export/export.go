@@ -14,6 +14,7 @@ import (
 
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/objstore"
+	"github.com/btrlog/btrlog/retry"
 )
 
 // Sink takes the records of one log. An exporter makes one call at a time. After an error that is
@@ -85,11 +86,13 @@ func Run(ctx context.Context, client *btrlog.Client, log string, sink Sink, o Op
 		return err
 	}
 	e := &exporter{Options: o, client: client, reader: reader, sink: sink}
+	pauses := retry.Backoff{First: 100 * time.Millisecond, Longest: 12800 * time.Millisecond}
 	for failures := 0; ; failures++ {
 		before := e.next
 		err = e.run(ctx)
 		if e.next > before {
 			failures = 0
+			pauses.Reset()
 		}
 		// An export that has begun has the right destination, so it outlasts a policy or a quota.
 		refused := e.next != 0 && objstore.MayBeLifted(err)
@@ -97,10 +100,7 @@ func Run(ctx context.Context, client *btrlog.Client, log string, sink Sink, o Op
 			return err
 		}
 		cmp.Or(o.Logger, slog.Default()).Warn("the export will resume", "log", log, "error", err)
-		select {
-		case <-ctx.Done():
-		case <-time.After(100 * time.Millisecond << min(failures, 7)):
-		}
+		_ = retry.Sleep(ctx, pauses.Next()) // if ctx has ended, the next attempt fails at once
 	}
 }
 

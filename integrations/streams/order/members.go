@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/retry"
 )
 
 // Join adds logs to the group, with all their records that have no place yet. Each gets a
@@ -162,6 +163,9 @@ func openMember(ctx context.Context, open opener, m Member) (*btrlog.Reader, err
 	return r, err
 }
 
+// maxAttempts limits how often a change is made again after another owner has fenced it.
+const maxAttempts = 20
+
 // change appends two cuts, made by edit and by finish. It first tries the edit without owning the
 // order log, so that a mistake or a repeat does not disturb the merger.
 func (g *Group) change(ctx context.Context, edit, finish func(*cut) error) error {
@@ -174,6 +178,7 @@ func (g *Group) change(ctx context.Context, edit, finish func(*cut) error) error
 	} else if !passes(err) {
 		return err
 	}
+	pauses := retry.Backoff{First: retryAfter, Longest: (maxAttempts - 1) * retryAfter}
 	for attempt := 1; ; attempt++ {
 		err := g.own(ctx, btrlog.WriterOptions{}, func(ctx context.Context, w *btrlog.Writer, c cut) error {
 			if err := g.releaseFailedJoins(ctx, c); err != nil && !errors.Is(err, btrlog.ErrDenied) {
@@ -196,8 +201,8 @@ func (g *Group) change(ctx context.Context, edit, finish func(*cut) error) error
 			}
 			return commit(ctx, w, next)
 		})
-		if !errors.Is(err, btrlog.ErrFenced) || attempt == 20 ||
-			!pause(ctx, rand.N(time.Duration(attempt)*retryAfter)) {
+		if !errors.Is(err, btrlog.ErrFenced) || attempt == maxAttempts ||
+			retry.Sleep(ctx, rand.N(pauses.Next())) != nil {
 			return err
 		}
 	}

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/retry"
 )
 
 // MergeOptions configures [Group.Merge].
@@ -31,15 +32,6 @@ const (
 	beatEvery  = 50 * time.Millisecond
 )
 
-// pause reports whether ctx has outlasted the time.
-func pause(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-ctx.Done():
-	case <-time.After(d):
-	}
-	return ctx.Err() == nil
-}
-
 // passes reports whether an error is an outage or an overload.
 func passes(err error) bool {
 	e, ok := errors.AsType[*btrlog.Error](err)
@@ -57,7 +49,7 @@ func (g *Group) Merge(ctx context.Context, o MergeOptions) error {
 	}
 	o.Logger = cmp.Or(o.Logger, slog.Default()).With("group", g.cuts.Name())
 	var warned time.Time
-	for ; ; pause(ctx, o.Takeover/8) {
+	for {
 		silence, err := g.cuts.WriterSilence(ctx)
 		if err == nil && silence >= o.Takeover {
 			err = g.own(ctx, btrlog.WriterOptions{IfSilentFor: o.Takeover},
@@ -77,6 +69,7 @@ func (g *Group) Merge(ctx context.Context, o MergeOptions) error {
 			o.Logger.Warn("the merger waits for the cluster", "error", err)
 			warned = time.Now()
 		}
+		_ = retry.Sleep(ctx, o.Takeover/8) // the next round checks ctx
 	}
 }
 
@@ -97,7 +90,7 @@ func (g *Group) own(
 	defer cancel()
 	go func() {
 		defer cancel()
-		for w.Err() == nil && pause(owned, beatEvery) {
+		for w.Err() == nil && retry.Sleep(owned, beatEvery) == nil {
 			w.Heartbeat()
 		}
 	}()
@@ -178,7 +171,7 @@ func (g *Group) watch(ctx context.Context, m Member, linger time.Duration, repor
 		// Busy members wake at the same moments, so that they share a cut.
 		report(known)
 		if known > before+1 && linger > 0 {
-			pause(ctx, linger-time.Duration(time.Now().UnixNano())%linger)
+			_ = retry.Sleep(ctx, linger-time.Duration(time.Now().UnixNano())%linger) // Await checks ctx
 		}
 	}
 	return err

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/retry"
 )
 
 const (
@@ -108,7 +109,7 @@ func (g *Group) Place(ctx context.Context, member btrlog.LogID, lsn btrlog.LSN) 
 		switch err := changed.err; {
 		case err == nil, errors.Is(err, context.Canceled):
 		case passes(err), errors.Is(err, btrlog.ErrTrimmed):
-			pause(ctx, retryAfter)
+			_ = retry.Sleep(ctx, retryAfter) // the next round checks ctx
 		default:
 			return 0, err
 		}

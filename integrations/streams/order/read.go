@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/retry"
 )
 
 // Record is a member's record with its place. Its Data is valid only until the next iteration.
@@ -38,7 +39,7 @@ func (g *Group) Read(ctx context.Context, o ReadOptions) iter.Seq2[Record, error
 			r.open = g.client.OpenArchiveReader
 		}
 		err := r.run(ctx, g, yield)
-		for o.Follow && passes(err) && pause(ctx, retryAfter) {
+		for o.Follow && passes(err) && retry.Sleep(ctx, retryAfter) == nil {
 			err = r.run(ctx, g, yield)
 		}
 		if err != nil {

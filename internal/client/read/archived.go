@@ -8,6 +8,7 @@ import (
 	"github.com/btrlog/btrlog/internal/client/conn"
 	"github.com/btrlog/btrlog/internal/client/failure"
 	"github.com/btrlog/btrlog/internal/protocol"
+	"github.com/btrlog/btrlog/retry"
 )
 
 const (
@@ -35,7 +36,8 @@ func (r *Reader) Archived(ctx context.Context) (protocol.LSN, error) {
 // time that it finds lsn unarchived.
 func (r *Reader) AwaitArchived(ctx context.Context, lsn protocol.LSN, hasten func()) error {
 	var archived protocol.LSN
-	for pause := minArchivePoll; ; pause = min(2*pause, maxArchivePoll) {
+	pauses := retry.Backoff{First: minArchivePoll, Longest: maxArchivePoll}
+	for {
 		through, err := r.Archived(ctx)
 		if err != nil && ctx.Err() == nil && !failure.IsUnavailable(err) {
 			return err
@@ -47,7 +49,7 @@ func (r *Reader) AwaitArchived(ctx context.Context, lsn protocol.LSN, hasten fun
 		if hasten != nil {
 			hasten()
 		}
-		if conn.Sleep(ctx, pause) != nil {
+		if retry.Sleep(ctx, pauses.Next()) != nil {
 			return failure.Waited("archive", r.name, ctx,
 				"waiting for the nodes to archive LSN %d; they have archived up to %d", lsn, archived)
 		}

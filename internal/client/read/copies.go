@@ -9,9 +9,9 @@ import (
 
 	"github.com/btrlog/btrlog/internal/archive"
 	"github.com/btrlog/btrlog/internal/base/timelimit"
-	"github.com/btrlog/btrlog/internal/client/conn"
 	"github.com/btrlog/btrlog/internal/client/failure"
 	"github.com/btrlog/btrlog/internal/protocol"
+	"github.com/btrlog/btrlog/retry"
 )
 
 const copiesOp = "read copies"
@@ -106,7 +106,9 @@ func (c *copies) cover(ctx context.Context, e extent) error {
 			case gap.from > c.archived:
 				err = c.scan(ctx, part)
 			case !final:
-				if err = conn.Sleep(ctx, min(maxListingPause, time.Until(c.settled))); err == nil {
+				if retry.Sleep(ctx, min(maxListingPause, time.Until(c.settled))) != nil {
+					err = ctx.Err()
+				} else {
 					err = c.cover(ctx, part)
 				}
 			default:

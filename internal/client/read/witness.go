@@ -6,6 +6,7 @@ import (
 
 	"github.com/btrlog/btrlog/internal/client/conn"
 	"github.com/btrlog/btrlog/internal/protocol"
+	"github.com/btrlog/btrlog/retry"
 )
 
 // A node that hangs looks to a long poll like a log that is idle. So a follower whose poll stays
@@ -19,15 +20,16 @@ func (r *Reader) callWitness(
 ) *time.Timer {
 	watch := func() {
 		j := witnessOf(e, i)
-		for pause := minHedge; j != i; pause = min(2*pause, maxPoll) {
+		pauses := retry.Backoff{First: minHedge, Longest: maxPoll}
+		for j != i {
 			reply := r.ask(ctx, e, j, protocol.Read{Log: r.id, WaitAbove: next - 1}, conn.AskTimeout)
 			if reply != nil && reply.CLSN >= next {
-				if conn.Sleep(ctx, r.patience()) == nil {
+				if retry.Sleep(ctx, r.patience()) == nil {
 					giveUp()
 				}
 				return
 			}
-			if conn.Sleep(ctx, pause) != nil {
+			if retry.Sleep(ctx, pauses.Next()) != nil {
 				return
 			}
 			if reply == nil {

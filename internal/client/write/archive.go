@@ -4,9 +4,9 @@ import (
 	"context"
 	"time"
 
-	"github.com/btrlog/btrlog/internal/client/conn"
 	"github.com/btrlog/btrlog/internal/client/failure"
 	"github.com/btrlog/btrlog/internal/protocol"
+	"github.com/btrlog/btrlog/retry"
 )
 
 // fillPatience is how long Archive lets a busy writer fill its segment. A short segment would wait
@@ -31,7 +31,7 @@ func (w *Writer) Archive(ctx context.Context, lsn protocol.LSN) error {
 		return failure.Invalid(op, w.name, "cannot archive LSN %d: the log is committed up to %d", lsn, committed)
 	}
 	r, err := w.reader.get(ctx, w)
-	for err != nil && failure.IsUnavailable(err) && conn.Sleep(ctx, time.Second) == nil {
+	for err != nil && failure.IsUnavailable(err) && retry.Sleep(ctx, time.Second) == nil {
 		r, err = w.reader.get(ctx, w)
 	}
 	if err != nil {

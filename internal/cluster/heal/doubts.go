@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog/internal/protocol"
+	"github.com/btrlog/btrlog/retry"
 )
 
 // A node that has lost a disk cannot tell where its open logs end (D1). A busy log settles that by
@@ -26,36 +27,35 @@ type doubt struct {
 	name    string
 	members []protocol.Incarnation
 	// dueAt is the earliest time for an open. The first wait lets a busy log repair itself.
-	dueAt time.Time
-	pause time.Duration // the wait that led to dueAt
+	dueAt  time.Time
+	pauses retry.Backoff // between the opens
 }
 
 // postpone doubles the wait before the next open.
 func (d *doubt) postpone() {
-	d.pause = min(2*d.pause, longestDoubtPause)
-	d.dueAt = time.Now().Add(d.pause)
+	d.dueAt = time.Now().Add(d.pauses.Next())
 }
 
 // watchDoubts keeps l.doubts up to date until the term ends. It asks the nodes only while a
 // heartbeat says that one of them has damaged logs.
 func (l *leader) watchDoubts() {
-	pause := doubtsEvery
-	for sleep(l.ctx, pause) {
+	pauses := retry.Backoff{First: doubtsEvery, Longest: doubtsAtLeastEvery}
+	pause := pauses.Next()
+	for retry.Sleep(l.ctx, pause) == nil {
 		peers := l.host.Peers()
 		if !slices.ContainsFunc(peers, func(p Peer) bool { return p.Answers && p.Doubts }) {
 			l.setDoubts(nil)
-			pause = doubtsEvery
+			pauses.Reset()
+			pause = pauses.Next()
 			continue
 		}
 		began := time.Now()
 		found := findDoubts(peers, l.usageByNode(l.ctx))
 		l.setDoubts(found)
 		if len(found) > 0 {
-			pause = doubtsEvery
-		} else {
-			pause = min(2*pause, doubtsAtLeastEvery)
+			pauses.Reset()
 		}
-		pause = max(pause, 4*time.Since(began)) // many logs make the answers large
+		pause = max(pauses.Next(), 4*time.Since(began)) // many logs make the answers large
 	}
 }
 
@@ -111,9 +111,9 @@ func (l *leader) setDoubts(found map[protocol.LogID]*doubt) {
 	for id, d := range found {
 		if old := l.doubts[id]; old != nil {
 			d.dueAt = old.dueAt
-			d.pause = old.pause
+			d.pauses = old.pauses
 		} else {
-			d.pause = doubtsEvery
+			d.pauses = retry.Backoff{First: 2 * doubtsEvery, Longest: longestDoubtPause}
 			d.dueAt = time.Now().Add(doubtsEvery / 2)
 		}
 		if time.Now().After(d.dueAt) {

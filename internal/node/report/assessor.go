@@ -17,6 +17,7 @@ import (
 	"github.com/btrlog/btrlog/internal/meta"
 	"github.com/btrlog/btrlog/internal/node/respond"
 	"github.com/btrlog/btrlog/internal/protocol"
+	"github.com/btrlog/btrlog/retry"
 )
 
 // The metrics and the dashboard of every node show one assessment of the whole cluster.
@@ -403,7 +404,7 @@ func (rep *Reporter) callLiving(ctx context.Context, r *meta.NodeRecord, path st
 	defer cancel()
 	go func() {
 		defer cancel()
-		for sleep(ctx, rep.cfg.PeerInterval/4) == nil {
+		for retry.Sleep(ctx, rep.cfg.PeerInterval/4) == nil {
 			if rep.silent(r) {
 				return
 			}

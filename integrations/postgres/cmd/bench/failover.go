@@ -13,6 +13,7 @@ import (
 	"github.com/btrlog/btrlog/integrations/postgres/internal/drill"
 	"github.com/btrlog/btrlog/integrations/postgres/internal/pgtest"
 	"github.com/btrlog/btrlog/internal/testkit/stats"
+	"github.com/btrlog/btrlog/retry"
 )
 
 // standbyOf starts a copy of the site's server that streams from a port.
@@ -135,7 +136,7 @@ func measureLags(ctx context.Context, primary *pgconn.PgConn, standbys []*pgconn
 			wg.Go(func() {
 				for shown := ""; shown != "t" && errs[i] == nil; {
 					if shown != "" {
-						_ = drill.Sleep(ctx, 100*time.Microsecond) // The query fails too if ctx has ended.
+						_ = retry.Sleep(ctx, 100*time.Microsecond) // The query fails too if ctx has ended.
 					}
 					shown, errs[i] = pgtest.Exec(ctx, standby, "SELECT pg_last_wal_replay_lsn() > '"+lsn+"'")
 				}
@@ -143,7 +144,7 @@ func measureLags(ctx context.Context, primary *pgconn.PgConn, standbys []*pgconn
 			})
 		}
 		wg.Wait()
-		if err := drill.Sleep(ctx, 10*time.Millisecond); err != nil {
+		if err := retry.Sleep(ctx, 10*time.Millisecond); err != nil {
 			return nil, err
 		}
 	}

@@ -12,6 +12,7 @@ import (
 
 	"github.com/btrlog/btrlog/integrations/postgres/internal/drill"
 	"github.com/btrlog/btrlog/integrations/postgres/internal/pgtest"
+	"github.com/btrlog/btrlog/retry"
 )
 
 // round is one failover. All its choices are drawn first, so they depend only on the seed.
@@ -92,7 +93,7 @@ func (r *round) run(ctx context.Context) (err error) {
 		func() error { // The old primary and the receivers get their chance to go on.
 			r.resume()
 			probe = r.probe(ctx)
-			return errors.Join(r.startAll(r.site.Receivers), drill.Sleep(ctx, r.pauses[1]+r.pauses[2]))
+			return errors.Join(r.startAll(r.site.Receivers), retry.Sleep(ctx, r.pauses[1]+r.pauses[2]))
 		},
 		func() error { return r.replaceWinner(ctx) },
 		func() error { return r.standbys[0].Promote(ctx) },
