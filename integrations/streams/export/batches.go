@@ -11,15 +11,22 @@ import (
 // recordBytes is what a record adds to a batch, beside its data.
 const recordBytes = 48
 
-// batcher fills one batch while the sink has the other.
+// batcher fills one batch while the sink has the other. It belongs to the goroutine that reads the
+// log.
 type batcher struct {
-	*exporter
-	out     chan Batch // unbuffered: when the consumer takes a batch, it is done with the one before
-	buffers [2]struct {
-		records []btrlog.Record
-		data    []byte
-	}
-	due time.Time
+	Options
+	reader *btrlog.Reader
+	// out is unbuffered. When the consumer takes a batch, it is thus done with the one before.
+	out     chan Batch
+	filling buffer
+	lent    buffer    // the consumer may be reading it
+	due     time.Time // when filling goes out, even if it is not full
+}
+
+// buffer is the memory of one batch.
+type buffer struct {
+	records []btrlog.Record
+	data    []byte // of the records, one after the other
 }
 
 // batches yields the records from an LSN on. While the log is idle, it yields empty batches. All
@@ -27,18 +34,18 @@ type batcher struct {
 func (e *exporter) batches(ctx context.Context, from, tail btrlog.LSN) iter.Seq2[Batch, error] {
 	return func(yield func(Batch, error) bool) {
 		ctx, cancel := context.WithCancel(ctx)
-		b := &batcher{exporter: e, out: make(chan Batch)}
-		var err error
+		b := &batcher{Options: e.Options, reader: e.reader, out: make(chan Batch)}
+		var err error // set before out is closed
 		go func() {
 			defer close(b.out)
 			err = b.read(ctx, from, tail)
-			if len(b.buffers[0].records) > 0 {
+			if len(b.filling.records) > 0 {
 				b.flush()
 			}
 		}()
 		defer func() {
 			cancel()
-			for range b.out {
+			for range b.out { // the goroutine may be blocked in flush
 			}
 		}()
 		for batch := range b.out {
@@ -52,6 +59,7 @@ func (e *exporter) batches(ctx context.Context, from, tail btrlog.LSN) iter.Seq2
 	}
 }
 
+// read adds the records from next to tail. With Follow, it then waits for more until it fails.
 func (b *batcher) read(ctx context.Context, next, tail btrlog.LSN) error {
 	scan := b.reader.Scan
 	if b.Stored {
@@ -76,6 +84,7 @@ func (b *batcher) read(ctx context.Context, next, tail btrlog.LSN) error {
 		limited, cancel := context.WithDeadline(ctx, b.due)
 		known, err := b.reader.Await(limited, next)
 		cancel()
+		// The deadline only says that the batch is due, and counts as an error that passes.
 		if err != nil && (ctx.Err() != nil || !passes(err)) {
 			return err
 		}
@@ -83,8 +92,9 @@ func (b *batcher) read(ctx context.Context, next, tail btrlog.LSN) error {
 	}
 }
 
+// add copies a record, whose data is valid only during this step of the scan.
 func (b *batcher) add(r btrlog.Record) {
-	f := &b.buffers[0]
+	f := &b.filling
 	if len(f.records) > 0 && len(f.data)+len(r.Data)+recordBytes*len(f.records) > b.BatchBytes {
 		b.flush()
 	}
@@ -99,17 +109,17 @@ func (b *batcher) add(r btrlog.Record) {
 	f.records = append(f.records, r)
 }
 
+// flush hands the batch over, even an empty one. It blocks until the consumer takes it.
 func (b *batcher) flush() {
-	full := b.buffers[0]
-	free := b.buffers[1]
+	full := b.filling
 	batch := Batch{Records: full.records}
 	if n := len(full.records); n > 0 {
-		batch.First, batch.Last = full.records[0].LSN, full.records[n-1].LSN
+		batch.First = full.records[0].LSN
+		batch.Last = full.records[n-1].LSN
 	}
 	b.out <- batch
-	free.records = free.records[:0]
-	free.data = free.data[:0]
-	b.buffers[0] = free
-	b.buffers[1] = full
+	// Only now is the batch before free to be overwritten.
+	b.filling = buffer{records: b.lent.records[:0], data: b.lent.data[:0]}
+	b.lent = full
 	b.due = time.Now().Add(b.BatchAge)
 }

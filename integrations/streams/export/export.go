@@ -63,6 +63,9 @@ type Options struct {
 // sinkPatience limits each call of a sink.
 const sinkPatience = 10 * time.Minute
 
+// maxResumes is how often an export without Follow begins again without progress, before it fails.
+const maxResumes = 4
+
 // Durable returns [btrlog.ErrInvalid] for a log that must not be exported. After a power failure, a
 // log in memory may have other records at LSNs that a sink has taken.
 func Durable(log btrlog.LogInfo) error {
@@ -96,7 +99,12 @@ func Run(ctx context.Context, client *btrlog.Client, log string, sink Sink, o Op
 		}
 		// An export that has begun has the right destination, so it outlasts a policy or a quota.
 		refused := e.next != 0 && objstore.MayBeLifted(err)
-		if err == nil || ctx.Err() != nil || !passes(err) && !refused || !o.Follow && failures == 4 {
+		switch {
+		case err == nil || ctx.Err() != nil:
+			return err
+		case !passes(err) && !refused:
+			return err
+		case !o.Follow && failures == maxResumes:
 			return err
 		}
 		cmp.Or(o.Logger, slog.Default()).Warn("the export will resume", "log", log, "error", err)
@@ -104,6 +112,7 @@ func Run(ctx context.Context, client *btrlog.Client, log string, sink Sink, o Op
 	}
 }
 
+// passes reports whether an error of the log or of the sink may be gone at the next attempt.
 func passes(err error) bool {
 	if e, ok := errors.AsType[*btrlog.Error](err); ok {
 		return e.Retryable
@@ -111,16 +120,18 @@ func passes(err error) bool {
 	return errors.Is(err, ErrRetry) || errors.Is(err, objstore.ErrUnknown) || objstore.Retryable(err)
 }
 
+// exporter is the state of one call of Run, and only that call's goroutine uses it.
 type exporter struct {
 	Options
 	client  *btrlog.Client
 	reader  *btrlog.Reader
 	sink    Sink
-	next    btrlog.LSN
-	renewed time.Time
-	began   bool // the hold was there once; if it expires, only progress sets it again
+	next    btrlog.LSN // the first that the sink lacks, or 0 until the sink has said
+	renewed time.Time  // when this exporter last set the hold
+	began   bool       // the hold was there once; if it expires, only progress sets it again
 }
 
+// info returns the log's metadata. It fails if the name now belongs to another log.
 func (e *exporter) info(ctx context.Context) (btrlog.LogInfo, error) {
 	info, err := e.client.Info(ctx, e.reader.Name())
 	if err == nil && info.ID != e.reader.ID() {
@@ -174,6 +185,7 @@ func (e *exporter) resume(ctx context.Context) (btrlog.LSN, error) {
 	return tail, e.hold(ctx)
 }
 
+// hold sets or renews the hold at e.next, if the options ask for one.
 func (e *exporter) hold(ctx context.Context) error {
 	if e.Hold.Name == "" {
 		return nil
@@ -196,6 +208,7 @@ func (e *exporter) holdIsDue() bool {
 	return time.Since(e.renewed) >= every
 }
 
+// run is one attempt: it asks the sink where to continue, and delivers batches from there.
 func (e *exporter) run(ctx context.Context) error {
 	tail, err := e.resume(ctx)
 	if err != nil {
@@ -205,6 +218,8 @@ func (e *exporter) run(ctx context.Context) error {
 		if err == nil && len(b.Records) > 0 {
 			err = e.write(ctx, b)
 		}
+		// The hold follows the sink. If it went ahead, a trim could take records that the sink
+		// lacks.
 		if err == nil && e.holdIsDue() {
 			err = e.hold(ctx)
 		}
@@ -221,6 +236,7 @@ func (e *exporter) run(ctx context.Context) error {
 	return e.hold(ctx)
 }
 
+// write advances e.next only when the sink has made the batch durable.
 func (e *exporter) write(ctx context.Context, b Batch) error {
 	ctx, cancel := context.WithTimeout(ctx, sinkPatience)
 	defer cancel()

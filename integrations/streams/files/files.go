@@ -29,6 +29,8 @@ const (
 	skipPrefix = "_next-"
 )
 
+// origin is the content of the file originName. It is written once, and ties a folder to one log,
+// one format and one first LSN.
 type origin struct {
 	Version  int        `json:"version"`
 	Log      string     `json:"log_id"`
@@ -37,6 +39,7 @@ type origin struct {
 	Filtered bool       `json:"filtered,omitempty"`
 }
 
+// sink stores nothing but its folder. Resume finds chain and skips there again.
 type sink struct {
 	folder   Folder
 	format   Format
@@ -54,6 +57,7 @@ func NewFiltered(folder Folder, format Format) export.Sink {
 	return &sink{folder: folder, format: format, filtered: true}
 }
 
+// name returns the name of the next file. The zeros make names sort like their LSNs.
 func (s *sink) name() string { return fmt.Sprintf("%020d.%s", s.chain, s.format) }
 
 // begin returns the first LSN of the folder, which exporters must agree on even if a trim comes
@@ -62,7 +66,7 @@ func (s *sink) begin(ctx context.Context, log btrlog.LogInfo) (btrlog.LSN, error
 	if s.format != Parquet && s.format != JSONLines {
 		return 0, fmt.Errorf("%w: the format is %q; choose %s or %s", btrlog.ErrInvalid, s.format, Parquet, JSONLines)
 	}
-	want := origin{1, log.ID.String(), s.format, log.TrimBefore, s.filtered}
+	want := origin{Version: 1, Log: log.ID.String(), Format: s.format, First: log.TrimBefore, Filtered: s.filtered}
 	got := origin{}
 	body, err := json.Marshal(want)
 	if err == nil {
@@ -79,7 +83,7 @@ func (s *sink) begin(ctx context.Context, log btrlog.LogInfo) (btrlog.LSN, error
 		return 0, fmt.Errorf("%v would mix records with and without a filter; repeat its first export's choice, "+
 			"or choose another destination", s.folder)
 	}
-	want.First = got.First
+	want.First = got.First // the first exporter has decided it
 	if err != nil || got != want {
 		return 0, fmt.Errorf("%v has another log or format: %.200s; choose another destination", s.folder, body)
 	}
@@ -101,7 +105,8 @@ func (s *sink) look(ctx context.Context, from btrlog.LSN) (first, last btrlog.LS
 	s.skips = s.skips[:0]
 	err = s.folder.list(ctx, fmt.Sprintf("%020d", from), func(name string) {
 		if n := number(strings.CutSuffix(name, "."+string(s.format))); n != 0 {
-			first, last = min(cmp.Or(first, n), n), max(last, n)
+			first = min(cmp.Or(first, n), n)
+			last = max(last, n)
 		} else if strings.HasPrefix(name, skipPrefix) {
 			s.skips = append(s.skips, name)
 		}
@@ -109,14 +114,17 @@ func (s *sink) look(ctx context.Context, from btrlog.LSN) (first, last btrlog.LS
 	return first, last, err
 }
 
+// markerPrefix begins the names of the markers that count for the present end of the chain.
 func (s *sink) markerPrefix() string { return fmt.Sprintf("%s%020d-", skipPrefix, s.chain) }
 
+// Resume follows the chain to its end, and then skips what a marker says was dropped.
 func (s *sink) Resume(ctx context.Context, log btrlog.LogInfo) (next btrlog.LSN, err error) {
 	if s.chain, err = s.begin(ctx, log); err != nil {
 		return 0, err
 	}
 	// The last file decides. One that is no longer the last after it was read may be a stale one.
-	for read := btrlog.LSN(0); ; {
+	var read btrlog.LSN // names the file that was read last
+	for {
 		_, newest, err := s.look(ctx, read+1)
 		if err != nil {
 			return 0, err
@@ -156,7 +164,8 @@ func (s *sink) extend(ctx context.Context, last btrlog.LSN) error {
 	if later == 0 || err != nil {
 		return cmp.Or(created, err)
 	}
-	if later <= last { // no file of the chain reaches into a later one
+	// No file of the chain reaches into a later one. One that does repeats its rows, and must go.
+	if later <= last {
 		body, err := s.folder.read(ctx, s.name())
 		if err == nil && s.format.lastLSN(body) >= later {
 			err = s.folder.remove(ctx, s.name())
@@ -168,6 +177,8 @@ func (s *sink) extend(ctx context.Context, last btrlog.LSN) error {
 	return fs.ErrExist
 }
 
+// Write returns when the batch's file is durable, and also its marker if its last records were
+// dropped.
 func (s *sink) Write(ctx context.Context, b export.Batch) error {
 	if len(b.Records) > 0 {
 		s.buffer.Reset()
@@ -186,7 +197,13 @@ func (s *sink) Write(ctx context.Context, b export.Batch) error {
 	if s.chain > b.Last {
 		return nil
 	}
-	marker := fmt.Sprintf("%s%020d", s.markerPrefix(), b.Last+1)
+	return s.skipTo(ctx, b.Last+1)
+}
+
+// skipTo records that a filter has dropped all records between the last file and next. The older
+// markers go only when the new one is durable, or a crash would make the export step back.
+func (s *sink) skipTo(ctx context.Context, next btrlog.LSN) error {
+	marker := fmt.Sprintf("%s%020d", s.markerPrefix(), next)
 	if err := s.folder.create(ctx, marker, nil, always); err != nil && !errors.Is(err, fs.ErrExist) {
 		return err
 	}
@@ -199,4 +216,5 @@ func (s *sink) Write(ctx context.Context, b export.Batch) error {
 	return nil
 }
 
+// always is the condition of a create that needs only a free name.
 func always() error { return nil }

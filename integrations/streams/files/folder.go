@@ -76,8 +76,10 @@ func (f inStore) remove(ctx context.Context, name string) error {
 	return f.store.Delete(ctx, f.prefix+name)
 }
 
+// directory is a Folder of plain files.
 type directory string
 
+// unfinished begins the name of a temporary file.
 const unfinished = ".unfinished-"
 
 // InDirectory returns plain files in a directory, which is created if need be. Its file system must
@@ -96,11 +98,14 @@ func syncPath(path string) error {
 	return errors.Join(f.Sync(), f.Close())
 }
 
+// makeDirectory creates a directory and its parents. It syncs the parent of each, or a power
+// failure could take a new directory with all its files.
 func makeDirectory(path string) error {
 	if _, err := os.Stat(path); !errors.Is(err, fs.ErrNotExist) || filepath.Dir(path) == path {
 		return err
 	}
-	return errors.Join(makeDirectory(filepath.Dir(path)), os.MkdirAll(path, 0o777), syncPath(filepath.Dir(path)))
+	parent := filepath.Dir(path)
+	return errors.Join(makeDirectory(parent), os.MkdirAll(path, 0o777), syncPath(parent))
 }
 
 // create writes a temporary file before it asks. Whoever goes on to a later name removes that file
@@ -119,7 +124,7 @@ func (d directory) create(_ context.Context, name string, body []byte, allowed f
 	if _, err = os.Lstat(d.path(name)); err == nil {
 		err = fs.ErrExist
 	} else if err = cmp.Or(syncPath(temporary), allowed()); err == nil {
-		err = os.Link(temporary, d.path(name))
+		err = os.Link(temporary, d.path(name)) // unlike a rename, it never replaces a file
 	}
 	if errors.Is(err, fs.ErrNotExist) {
 		err = fmt.Errorf("%w: %w; is a second exporter running?", export.ErrRetry, err)
@@ -140,7 +145,8 @@ func (d directory) list(ctx context.Context, after string, each func(string)) er
 	}
 	names, err := f.Readdirnames(0)
 	for _, name := range names {
-		if target, temporary := strings.CutPrefix(name, unfinished); !temporary && name > after {
+		target, temporary := strings.CutPrefix(name, unfinished)
+		if !temporary && name > after {
 			each(name)
 		} else if temporary && (target < after || d.isOld(name)) {
 			if failure := d.remove(ctx, name); !errors.Is(failure, fs.ErrNotExist) {

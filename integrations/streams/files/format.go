@@ -24,6 +24,8 @@ const (
 	JSONLines Format = "jsonl"
 )
 
+// lastKey names the LSN of the last row in a Parquet file's footer, so that a resume decodes no
+// row.
 const lastKey = "btrlog.last_lsn"
 
 type row struct {
@@ -32,6 +34,7 @@ type row struct {
 	Data     []byte `parquet:"data,plain"`
 }
 
+// encode appends a whole file to out. There must be at least one record.
 func (f Format) encode(out *bytes.Buffer, records []btrlog.Record) error {
 	if f == JSONLines {
 		for _, r := range records {
@@ -47,8 +50,8 @@ func (f Format) encode(out *bytes.Buffer, records []btrlog.Record) error {
 	rows := make([]row, 0, 256)
 	for i := 0; i < len(records) && err == nil; i++ {
 		r := &records[i]
-		if rows = append(rows, row{uint64(r.LSN), uint64(r.Position), r.Data}); len(rows) == cap(rows) ||
-			i+1 == len(records) {
+		rows = append(rows, row{LSN: uint64(r.LSN), Position: uint64(r.Position), Data: r.Data})
+		if len(rows) == cap(rows) || i+1 == len(records) {
 			_, err = w.Write(rows)
 			rows = rows[:0]
 		}
@@ -56,14 +59,19 @@ func (f Format) encode(out *bytes.Buffer, records []btrlog.Record) error {
 	return errors.Join(err, w.Close())
 }
 
+// appendLine appends a record as one line of JSON.
 func appendLine(b []byte, r btrlog.Record) []byte {
-	b = strconv.AppendUint(append(b, `{"lsn":`...), uint64(r.LSN), 10)
-	b = strconv.AppendUint(append(b, `,"position":`...), uint64(r.Position), 10)
+	b = append(b, `{"lsn":`...)
+	b = strconv.AppendUint(b, uint64(r.LSN), 10)
+	b = append(b, `,"position":`...)
+	b = strconv.AppendUint(b, uint64(r.Position), 10)
 	if bytes.IndexByte(r.Data, 0) >= 0 || !utf8.Valid(r.Data) { // as text, each zero would take six bytes
-		return append(base64.StdEncoding.AppendEncode(append(b, `,"text":null,"base64":"`...), r.Data), "\"}\n"...)
+		b = append(b, `,"text":null,"base64":"`...)
+		b = base64.StdEncoding.AppendEncode(b, r.Data)
+		return append(b, "\"}\n"...)
 	}
 	b = append(b, `,"text":"`...)
-	plain := 0
+	plain := 0 // where the bytes begin that need no escape and are not copied yet
 	for i, c := range r.Data {
 		if c >= ' ' && c != '"' && c != '\\' {
 			continue
@@ -76,15 +84,17 @@ func appendLine(b []byte, r btrlog.Record) []byte {
 			b = append(b, '\\', c)
 		}
 	}
-	return append(append(b, r.Data[plain:]...), "\",\"base64\":null}\n"...)
+	b = append(b, r.Data[plain:]...)
+	return append(b, "\",\"base64\":null}\n"...)
 }
 
 // lastLSN returns the LSN of a file's last row, or 0 if the file is damaged.
 func (f Format) lastLSN(body []byte) btrlog.LSN {
 	var last struct{ LSN uint64 }
-	lines, whole := bytes.CutSuffix(body, []byte("\n"))
 	if f == JSONLines {
-		if !whole || json.Unmarshal(lines[bytes.LastIndexByte(lines, '\n')+1:], &last) != nil {
+		lines, whole := bytes.CutSuffix(body, []byte("\n"))
+		lastLine := lines[bytes.LastIndexByte(lines, '\n')+1:]
+		if !whole || json.Unmarshal(lastLine, &last) != nil {
 			return 0
 		}
 	} else if file, err := parquet.OpenFile(bytes.NewReader(body), int64(len(body))); err == nil {

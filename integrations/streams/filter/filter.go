@@ -34,6 +34,8 @@ type Limits struct {
 
 const (
 	pageBytes = 64 << 10
+	// dropped is what the module returns for a record that has no output.
+	dropped = -1
 	// outputBytes is the size at which a batch is passed on early, because a filter may inflate it.
 	outputBytes = 64 << 20
 )
@@ -47,12 +49,14 @@ type Filter struct {
 
 // Compile checks and compiles a module. The caller must close the result.
 func Compile(ctx context.Context, wasm []byte, l Limits) (*Filter, error) {
-	l = Limits{cmp.Or(l.MemoryBytes, 128<<20), cmp.Or(l.Time, time.Second)}
+	l = Limits{MemoryBytes: cmp.Or(l.MemoryBytes, 128<<20), Time: cmp.Or(l.Time, time.Second)}
 	if l.MemoryBytes < pageBytes || l.MemoryBytes > 2<<30 || l.Time < 0 {
 		return nil, fmt.Errorf("%w: a filter needs 64 KiB to 2 GiB of memory, and some time", btrlog.ErrInvalid)
 	}
-	f := &Filter{limits: l, runtime: wazero.NewRuntimeWithConfig(ctx, wazero.NewRuntimeConfig().
-		WithCloseOnContextDone(true).WithMemoryLimitPages(uint32(l.MemoryBytes/pageBytes)))}
+	config := wazero.NewRuntimeConfig().
+		WithCloseOnContextDone(true). // or a module in an endless loop would outlast its time
+		WithMemoryLimitPages(uint32(l.MemoryBytes / pageBytes))
+	f := &Filter{limits: l, runtime: wazero.NewRuntimeWithConfig(ctx, config)}
 	wasm, err := boundTables(wasm)
 	if err == nil {
 		_, err = wasi.Instantiate(ctx, f.runtime)
@@ -70,6 +74,8 @@ func Compile(ctx context.Context, wasm []byte, l Limits) (*Filter, error) {
 	return f, nil
 }
 
+// signature spells the types of an exported function's parameters and results, such as "i64i32
+// i64". It returns "" if there is no such function.
 func (f *Filter) signature(name string) (text string) {
 	if d := f.module.ExportedFunctions()[name]; d != nil {
 		for _, types := range [][]api.ValueType{d.ParamTypes(), d.ResultTypes()} {
@@ -89,14 +95,15 @@ func (f *Filter) Close(ctx context.Context) error { return f.runtime.Close(ctx) 
 // next sink gets all before that one, and the export ends there.
 func (f *Filter) Before(next export.Sink) export.Sink { return &sink{Filter: f, next: next} }
 
+// sink has an instance of its own, so sinks of one Filter share no memory.
 type sink struct {
 	*Filter
 	next           export.Sink
 	instance       api.Module
 	buffer, filter api.Function
 	printed        firstBytes
-	records        []btrlog.Record
-	data           []byte
+	records        []btrlog.Record // the output for the batch in progress
+	data           []byte          // of records
 }
 
 // firstBytes keeps the beginning of what a module prints about one record, such as a panic.
@@ -107,6 +114,8 @@ func (b *firstBytes) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
+// Resume starts a new instance, because a timeout closes the old one, and a trap may leave it in
+// any state.
 func (s *sink) Resume(ctx context.Context, log btrlog.LogInfo) (_ btrlog.LSN, err error) {
 	if s.instance != nil {
 		_ = s.instance.Close(ctx) // it has nothing to lose
@@ -124,6 +133,7 @@ func (s *sink) Resume(ctx context.Context, log btrlog.LogInfo) (_ btrlog.LSN, er
 	return s.next.Resume(ctx, log)
 }
 
+// explain describes a failure of the module without its stack trace.
 func (s *sink) explain(err error) string {
 	cause, _, _ := strings.Cut(err.Error(), "\n")
 	if len(s.printed) > 0 {
@@ -133,6 +143,8 @@ func (s *sink) explain(err error) string {
 		float64(s.limits.MemoryBytes)/(1<<20))
 }
 
+// Write passes the batch on with the same range of LSNs, so that the next sink also makes progress
+// over dropped records. It may split the batch.
 func (s *sink) Write(ctx context.Context, b export.Batch) error {
 	s.records = s.records[:0]
 	s.data = s.data[:0]
@@ -143,6 +155,8 @@ func (s *sink) Write(ctx context.Context, b export.Batch) error {
 				continue
 			}
 		}
+		// The filter has failed on r, or the output is large. What precedes r is complete either
+		// way.
 		if r.LSN > b.First {
 			if err := s.next.Write(ctx, export.Batch{First: b.First, Last: r.LSN - 1, Records: s.records}); err != nil {
 				return err
@@ -157,10 +171,12 @@ func (s *sink) Write(ctx context.Context, b export.Batch) error {
 	return s.next.Write(ctx, b)
 }
 
+// apply runs the module on one record, and adds its output to s.records.
 func (s *sink) apply(ctx context.Context, r btrlog.Record) error {
 	ctx, cancel := context.WithTimeoutCause(ctx, s.limits.Time, errTooSlow)
 	defer cancel()
 	s.printed = s.printed[:0]
+	// A call takes its arguments from the stack, and leaves its result in stack[0].
 	stack := []uint64{uint64(len(r.Data)), 0, 0}
 	if err := s.buffer.CallWithStack(ctx, stack); err != nil {
 		return cmp.Or(context.Cause(ctx), err)
@@ -175,14 +191,15 @@ func (s *sink) apply(ctx context.Context, r btrlog.Record) error {
 		return cmp.Or(context.Cause(ctx), err)
 	}
 	result := int64(stack[0])
-	switch output, inside := s.instance.Memory().Read(uint32(result>>32), uint32(result)); {
-	case result == -1:
+	output, inside := s.instance.Memory().Read(uint32(result>>32), uint32(result))
+	switch {
+	case result == dropped:
 	case result < 0:
 		return fmt.Errorf("it returned the error %d", result)
 	case !inside || len(output) > outputBytes:
 		return errors.New("its output is outside its memory, or above 64 MiB")
 	default:
-		s.data = append(s.data, output...)
+		s.data = append(s.data, output...) // the next call may overwrite the module's memory
 		r.Data = s.data[len(s.data)-len(output):]
 		s.records = append(s.records, r)
 	}

@@ -11,6 +11,10 @@ const (
 	tableSection    = 4
 	maxTables       = 4
 	maxTableEntries = 1 << 18
+
+	// These are the two types that a table's entries can have.
+	funcRef   = 0x70
+	externRef = 0x6f
 )
 
 // boundTables gives each table of a module a maximum. The runtime limits only linear memory, and a
@@ -25,8 +29,10 @@ func boundTables(wasm []byte) ([]byte, error) {
 	}
 	for ok && len(rest) > 0 {
 		before := wasm[:len(wasm)-len(rest)]
-		id, size := number(&rest), number(&rest)
-		if ok = ok && size <= uint64(len(rest)); !ok {
+		id := number(&rest)
+		size := number(&rest)
+		ok = ok && size <= uint64(len(rest))
+		if !ok {
 			break
 		}
 		section := rest[:size]
@@ -44,11 +50,14 @@ func boundTables(wasm []byte) ([]byte, error) {
 			if hasMax != 0 {
 				most = min(most, number(&section))
 			}
-			if !ok || count > maxTables || least > most || kind != 0x70 && kind != 0x6f {
+			if !ok || count > maxTables || least > most || kind != funcRef && kind != externRef {
 				return nil, errors.New("its tables are malformed or too large")
 			}
-			bounded = binary.AppendUvarint(binary.AppendUvarint(append(bounded, byte(kind), 1), least), most)
+			bounded = append(bounded, byte(kind), 1) // the 1 says that a maximum follows
+			bounded = binary.AppendUvarint(bounded, least)
+			bounded = binary.AppendUvarint(bounded, most)
 		}
+		// So few tables take less than 128 bytes, so the section's size is one byte.
 		wasm = slices.Concat(before, []byte{tableSection, byte(len(bounded))}, bounded, rest)
 	}
 	if !ok {

@@ -18,17 +18,23 @@ type Member struct {
 	ID   btrlog.LogID
 	// Ordered is its last record that has a place.
 	Ordered btrlog.LSN
-	Left    bool
+	// Left means that the group orders none of its further records.
+	Left bool
 
 	joins     uint64     // rises when a join begins, and when it succeeds
 	applicant bool       // no join has succeeded yet
 	count     btrlog.LSN // of its records in this cut, which end with Ordered
 }
 
+// first returns the LSN of the member's first record in this cut, or Ordered + 1 if it has none.
 func (m Member) first() btrlog.LSN { return m.Ordered - m.count + 1 }
 
-// cut is a record of the order log; see docs/format/STREAMS.md. It lists all members, so a reader
-// can begin at any cut.
+// cut is a record of the order log. It gives the next places to the records that the members have
+// committed since the cut before: first to those of members[0], then to those of members[1], and so
+// on. For example, if the cut before ends at place 10, and this one has two records of a and one of
+// b, then a's get the places 11 and 12, and b's gets 13.
+//
+// A cut lists all members, so a reader can begin at any cut. docs/format/STREAMS.md has the format.
 type cut struct {
 	lsn     btrlog.LSN
 	last    Place // the record's position
@@ -37,15 +43,22 @@ type cut struct {
 
 const magic = "BtrCut1"
 
+// A member's state is stored as one number: two flags, and the count of its joins above them.
+const (
+	leftFlag      = 1
+	applicantFlag = 2
+	joinsShift    = 2
+)
+
 func (c cut) encode() []byte {
 	b := binary.AppendUvarint([]byte(magic), uint64(c.last))
 	for _, m := range c.members {
-		state := m.joins << 2
+		state := m.joins << joinsShift
 		if m.applicant {
-			state += 2
+			state |= applicantFlag
 		}
 		if m.Left {
-			state++
+			state |= leftFlag
 		}
 		for _, n := range []uint64{uint64(m.ID), uint64(m.Ordered), uint64(m.count), state, uint64(len(m.Name))} {
 			b = binary.AppendUvarint(b, n)
@@ -55,6 +68,8 @@ func (c cut) encode() []byte {
 	return b
 }
 
+// decode parses a record of the order log. Even after an error, the result has its LSN, from which
+// Delete steps back.
 func decode(lsn btrlog.LSN, record []byte) (cut, error) {
 	b, ok := bytes.CutPrefix(record, []byte(magic))
 	number := func() uint64 {
@@ -64,18 +79,22 @@ func decode(lsn btrlog.LSN, record []byte) (cut, error) {
 		return v
 	}
 	c := cut{lsn: lsn, last: Place(number())}
-	for room := c.last; ok && len(b) > 0; {
+	room := c.last // the members' records must fit between place 1 and the last
+	for ok && len(b) > 0 {
 		m := Member{ID: btrlog.LogID(number()), Ordered: btrlog.LSN(number()), count: btrlog.LSN(number())}
-		state, length := number(), number()
-		if ok = ok && length <= uint64(len(b)) && m.count <= m.Ordered && Place(m.count) <= room; ok {
-			m.Name = string(b[:length])
-			m.joins = state >> 2
-			m.Left = state&1 != 0
-			b = b[length:]
-			m.applicant = state&2 != 0
-			c.members = append(c.members, m)
-			room -= Place(m.count)
+		state := number()
+		length := number()
+		if !ok || length > uint64(len(b)) || m.count > m.Ordered || Place(m.count) > room {
+			ok = false
+			break
 		}
+		m.Name = string(b[:length])
+		b = b[length:]
+		m.joins = state >> joinsShift
+		m.Left = state&leftFlag != 0
+		m.applicant = state&applicantFlag != 0
+		c.members = append(c.members, m)
+		room -= Place(m.count)
 	}
 	if !ok {
 		return c, fmt.Errorf("%w: LSN %d is not a cut of this version; if a program has appended it by mistake, "+
@@ -84,6 +103,7 @@ func decode(lsn btrlog.LSN, record []byte) (cut, error) {
 	return c, nil
 }
 
+// index returns the position of a log in c.members, or -1.
 func (c cut) index(id btrlog.LogID) int {
 	return slices.IndexFunc(c.members, func(m Member) bool { return m.ID == id })
 }
@@ -97,7 +117,8 @@ func (c cut) start(i int) Place {
 	return p
 }
 
-// successor returns a cut that orders nothing more.
+// successor returns a cut that orders nothing more. It has its own list of members, so the caller
+// may edit it while others read c.
 func (c cut) successor() cut {
 	c.lsn++
 	c.members = slices.Clone(c.members)

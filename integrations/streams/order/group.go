@@ -10,8 +10,8 @@
 //  3. A cut announces each join before its hold is set, and no other join uses that hold's name. So
 //     any later owner of the order log can find and release the hold of a join that has failed.
 //
-// A record that had its place before another was appended comes first. Of two records that were
-// only committed, in different logs, either may.
+// If record A had its place before record B was appended, A comes first. If A was only committed by
+// then, and B is in another log, either may come first.
 package order
 
 import (
@@ -46,7 +46,7 @@ const ownHold = "order"
 // readable with the client's keys.
 type Group struct {
 	client *btrlog.Client
-	cuts   *btrlog.Reader
+	cuts   *btrlog.Reader // of the order log
 	recent recent
 }
 
@@ -59,7 +59,9 @@ func Create(ctx context.Context, client *btrlog.Client, name string, o btrlog.Lo
 	o.Positions = true
 	info, err := client.Create(ctx, name, o)
 	if errors.Is(err, btrlog.ErrExists) {
-		if info, _ = client.Info(ctx, name); info.Options.Positions && info.Epoch == 0 && info.Holds == nil {
+		// An earlier Create may have ended before it set the hold. If Info fails, ErrExists stands.
+		info, _ = client.Info(ctx, name)
+		if info.Options.Positions && info.Epoch == 0 && info.Holds == nil {
 			err = nil
 		}
 	}
@@ -107,6 +109,7 @@ func cutAt(ctx context.Context, r *btrlog.Reader, lsn btrlog.LSN) (cut, error) {
 	return decode(lsn, record)
 }
 
+// lastCut asks the nodes for the newest committed cut.
 func (g *Group) lastCut(ctx context.Context) (cut, error) {
 	tail, err := g.cuts.Tail(ctx)
 	if err != nil {
@@ -115,6 +118,7 @@ func (g *Group) lastCut(ctx context.Context) (cut, error) {
 	return cutAt(ctx, g.cuts, tail)
 }
 
+// firstCut returns the oldest cut that is not trimmed.
 func (g *Group) firstCut(ctx context.Context) (cut, error) {
 	info, err := g.client.Info(ctx, g.cuts.Name())
 	if err != nil {
@@ -137,7 +141,7 @@ func (g *Group) Info(ctx context.Context) (Info, error) {
 		first, err = g.firstCut(ctx)
 	}
 	members := slices.DeleteFunc(slices.Clone(last.members), func(m Member) bool { return m.applicant })
-	return Info{first.start(0), last.last, members}, err
+	return Info{First: first.start(0), Last: last.last, Members: members}, err
 }
 
 // holdPrefix is followed by the number of the join, so a trim cannot release a later join's hold.
@@ -157,19 +161,9 @@ func (g *Group) Trim(ctx context.Context, before Place) error {
 	if before > c.last+1 {
 		return fmt.Errorf("%w: cannot trim below place %d: the group ends at %d", btrlog.ErrInvalid, before, c.last)
 	}
-	if before <= c.last {
-		c.lsn, err = g.cuts.Seek(ctx, btrlog.Position(before))
-	}
-	if err == nil {
-		err = g.awaitArchived(ctx, c.lsn)
-	}
-	if err == nil {
-		err = g.client.SetHold(ctx, g.cuts.Name(), btrlog.Hold{Name: ownHold, From: c.lsn, Log: g.cuts.ID()})
-	}
-	if err == nil {
-		err = g.client.Trim(ctx, g.cuts.Name(), c.lsn)
-	}
-	if err != nil && !errors.Is(err, btrlog.ErrTrimmed) {
+	// The cuts go first (rule 2). Otherwise a record could be trimmed while it still has a place.
+	// If an earlier call has trimmed further, it may not have come to the holds.
+	if err := g.trimCuts(ctx, c, before); err != nil && !errors.Is(err, btrlog.ErrTrimmed) {
 		return err
 	}
 	c, err = g.firstCut(ctx)
@@ -177,6 +171,24 @@ func (g *Group) Trim(ctx context.Context, before Place) error {
 		err = errors.Join(err, g.moveHolds(ctx, m))
 	}
 	return err
+}
+
+// trimCuts removes the cuts before the one that has the given place, and keeps at least the last.
+func (g *Group) trimCuts(ctx context.Context, last cut, before Place) (err error) {
+	kept := last.lsn
+	if before <= last.last {
+		if kept, err = g.cuts.Seek(ctx, btrlog.Position(before)); err != nil {
+			return err
+		}
+	}
+	if err := g.awaitArchived(ctx, kept); err != nil {
+		return err
+	}
+	hold := btrlog.Hold{Name: ownHold, From: kept, Log: g.cuts.ID()}
+	if err := g.client.SetHold(ctx, g.cuts.Name(), hold); err != nil {
+		return err
+	}
+	return g.client.Trim(ctx, g.cuts.Name(), kept)
 }
 
 // archivePatience covers the default flush age, and the nodes' turns at writing a pack.
@@ -204,9 +216,12 @@ func (g *Group) moveHolds(ctx context.Context, m Member) error {
 	}
 	for _, h := range info.Holds {
 		suffix, ours := strings.CutPrefix(h.Name, g.holdPrefix())
-		switch joins, _ := strconv.ParseUint(suffix, 10, 64); {
+		joins, _ := strconv.ParseUint(suffix, 10, 64)
+		switch {
 		case !ours || joins > m.joins:
+			// The hold is somebody else's, or belongs to a join after this cut.
 		case joins < m.joins || m.Left && m.count == 0:
+			// It belongs to an earlier join, or the member has left before this cut.
 			err = errors.Join(err, g.client.ReleaseHold(ctx, m.Name, h))
 		case h.From < m.first():
 			h.From = m.first()

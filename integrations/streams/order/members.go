@@ -22,9 +22,10 @@ import (
 //
 // If Join fails, it releases its holds. If it cannot, the next merger, Join or Leave does.
 func (g *Group) Join(ctx context.Context, logs ...string) error {
-	var joining []int
-	return g.change(ctx, func(c *cut) error {
-		joining = nil
+	var joining []int // indexes into the cut's members
+	// The first cut announces the joins (rule 3), and the second admits the logs (rule 2).
+	announce := func(c *cut) error {
+		joining = nil // this may be a repeat
 		for _, name := range logs {
 			info, err := g.client.Info(ctx, name)
 			if err != nil {
@@ -34,8 +35,10 @@ func (g *Group) Join(ctx context.Context, logs ...string) error {
 				return err
 			}
 			i := c.index(info.ID)
-			switch m := &c.members[i]; {
+			m := &c.members[i]
+			switch {
 			case !m.Left || slices.Contains(joining, i):
+				// The log is a member already, or was named twice.
 			case !m.applicant && m.Ordered+1 < info.TrimBefore:
 				return fmt.Errorf("%w: log %s cannot return, because its LSNs %d to %d are gone and have no place; "+
 					"use a new log", btrlog.ErrTrimmed, name, m.Ordered+1, info.TrimBefore-1)
@@ -45,14 +48,16 @@ func (g *Group) Join(ctx context.Context, logs ...string) error {
 			}
 		}
 		return nil
-	}, func(c *cut) error {
+	}
+	complete := func(c *cut) error {
 		for _, i := range joining {
 			if err := g.hold(ctx, &c.members[i]); err != nil {
 				return err
 			}
 		}
 		return nil
-	})
+	}
+	return g.change(ctx, announce, complete)
 }
 
 // nextHold returns the hold of the join that an entry announces.
@@ -118,7 +123,7 @@ func (g *Group) admit(ctx context.Context, c *cut, log btrlog.LogInfo) error {
 // Leave orders all that the logs have committed, and then removes them from the group. Their holds
 // end when [Group.Trim] has passed their last places. It is safe to repeat the call.
 func (g *Group) Leave(ctx context.Context, logs ...string) error {
-	return g.change(ctx, func(c *cut) error {
+	remove := func(c *cut) error {
 		for _, name := range logs {
 			if !slices.ContainsFunc(c.members, func(m Member) bool { return m.Name == name }) {
 				return fmt.Errorf("log %s is %w", name, ErrNotMember)
@@ -147,13 +152,18 @@ func (g *Group) Leave(ctx context.Context, logs ...string) error {
 			c.members[i].Left = true
 		}
 		return nil
-	}, func(*cut) error { return nil }) // a trim keeps the last cut, which must hold nobody who has left
+	}
+	// The second cut orders nothing. A trim keeps the last cut, and if that one had the final
+	// records of these logs, their holds could not end.
+	return g.change(ctx, remove, func(*cut) error { return nil })
 }
 
 var errReplaced = errors.New("the group's member was deleted, and this is a new log")
 
+// opener is the client's OpenReader or OpenArchiveReader.
 type opener func(context.Context, string) (*btrlog.Reader, error)
 
+// openMember returns [btrlog.ErrNotFound] also if the member's name now belongs to another log.
 func openMember(ctx context.Context, open opener, m Member) (*btrlog.Reader, error) {
 	r, err := open(ctx, m.Name)
 	if err == nil && r.ID() != m.ID {
@@ -166,8 +176,11 @@ func openMember(ctx context.Context, open opener, m Member) (*btrlog.Reader, err
 // maxAttempts limits how often a change is made again after another owner has fenced it.
 const maxAttempts = 20
 
-// change appends two cuts, made by edit and by finish. It first tries the edit without owning the
-// order log, so that a mistake or a repeat does not disturb the merger.
+// change appends two cuts. edit makes the first, and finish makes the second once the first is
+// committed. Both may be called several times.
+//
+// change first tries the edit without owning the order log, so that a mistake or a repeat does not
+// disturb the merger.
 func (g *Group) change(ctx context.Context, edit, finish func(*cut) error) error {
 	if c, err := g.lastCut(ctx); err == nil {
 		next := c.successor()
@@ -181,25 +194,7 @@ func (g *Group) change(ctx context.Context, edit, finish func(*cut) error) error
 	pauses := retry.Backoff{First: retryAfter, Longest: (maxAttempts - 1) * retryAfter}
 	for attempt := 1; ; attempt++ {
 		err := g.own(ctx, btrlog.WriterOptions{}, func(ctx context.Context, w *btrlog.Writer, c cut) error {
-			if err := g.releaseFailedJoins(ctx, c); err != nil && !errors.Is(err, btrlog.ErrDenied) {
-				return err
-			}
-			c = c.successor()
-			g.forgetDeleted(ctx, &c)
-			if err := edit(&c); err != nil {
-				return err
-			}
-			if err := commit(ctx, w, c); err != nil {
-				return err
-			}
-			next := c.successor()
-			if err := finish(&next); err != nil {
-				brief, cancel := context.WithTimeout(context.WithoutCancel(ctx), 10*time.Second)
-				defer cancel()
-				_ = g.releaseFailedJoins(brief, c) // the next owner tries again
-				return err
-			}
-			return commit(ctx, w, next)
+			return g.commitChange(ctx, w, c, edit, finish)
 		})
 		if !errors.Is(err, btrlog.ErrFenced) || attempt == maxAttempts ||
 			retry.Sleep(ctx, rand.N(pauses.Next())) != nil {
@@ -208,6 +203,32 @@ func (g *Group) change(ctx context.Context, edit, finish func(*cut) error) error
 	}
 }
 
+// commitChange is one attempt of change, by the owner of the order log.
+func (g *Group) commitChange(ctx context.Context, w *btrlog.Writer, last cut, edit, finish func(*cut) error) error {
+	// This comes first, because the edit may announce another join, and so hide the failed one.
+	if err := g.releaseFailedJoins(ctx, last); err != nil && !errors.Is(err, btrlog.ErrDenied) {
+		return err
+	}
+	first := last.successor()
+	g.forgetDeleted(ctx, &first)
+	if err := edit(&first); err != nil {
+		return err
+	}
+	if err := commit(ctx, w, first); err != nil {
+		return err
+	}
+	second := first.successor()
+	if err := finish(&second); err != nil {
+		brief, cancel := context.WithTimeout(context.WithoutCancel(ctx), 10*time.Second)
+		defer cancel()
+		_ = g.releaseFailedJoins(brief, first) // the next owner tries again
+		return err
+	}
+	return commit(ctx, w, second)
+}
+
+// forgetDeleted removes the entries of logs that have left and were deleted since. An entry stays
+// as long as its log exists, because it says from which LSN that log could return.
 func (g *Group) forgetDeleted(ctx context.Context, c *cut) {
 	c.members = slices.DeleteFunc(c.members, func(m Member) bool {
 		if !m.Left {

@@ -28,8 +28,10 @@ type MergeOptions struct {
 }
 
 const (
+	// retryAfter is the pause after a failure that may pass.
 	retryAfter = 100 * time.Millisecond
-	beatEvery  = 50 * time.Millisecond
+	// beatEvery is the interval of the heartbeats that keep the standbys from taking over.
+	beatEvery = 50 * time.Millisecond
 )
 
 // passes reports whether an error is an outage or an overload.
@@ -63,6 +65,7 @@ func (g *Group) Merge(ctx context.Context, o MergeOptions) error {
 		case ctx.Err() != nil:
 			return nil
 		case err == nil, errors.Is(err, btrlog.ErrFenced), errors.Is(err, btrlog.ErrWriterActive):
+			// Another merger, or a change of the members, has the order log.
 		case !errors.Is(err, btrlog.ErrUnavailable) && !errors.Is(err, btrlog.ErrOverloaded):
 			return err
 		case time.Since(warned) > time.Minute:
@@ -73,8 +76,8 @@ func (g *Group) Merge(ctx context.Context, o MergeOptions) error {
 	}
 }
 
-// own takes the order log, and calls use with its last cut. That call's context ends with the
-// writer.
+// own takes the order log, which fences its previous owner, and calls use with its last cut. That
+// call's context ends with the writer. Heartbeats go out until use returns.
 func (g *Group) own(
 	ctx context.Context, o btrlog.WriterOptions, use func(context.Context, *btrlog.Writer, cut) error,
 ) error {
@@ -99,11 +102,14 @@ func (g *Group) own(
 		err = use(owned, w, c)
 	}
 	if err != nil {
+		// If the writer has ended, err may only say that the context was cancelled.
 		return cmp.Or(w.Err(), err)
 	}
 	return nil
 }
 
+// commit returns when a cut is durable. The record's position is the cut's last place, so that Seek
+// finds the cut that has a given place.
 func commit(ctx context.Context, w *btrlog.Writer, c cut) error {
 	lsn, err := w.AppendAt(ctx, btrlog.Position(c.last), c.encode())
 	if err != nil {
@@ -112,14 +118,16 @@ func commit(ctx context.Context, w *btrlog.Writer, c cut) error {
 	return w.Sync(ctx, lsn)
 }
 
-// merge keeps one cut in flight, which gathers whatever was committed during the last.
+// merge appends cuts after c until it fails. It keeps one cut in flight, which gathers whatever was
+// committed during the one before. The members are fixed meanwhile, because Join and Leave fence w.
 func (g *Group) merge(ctx context.Context, w *btrlog.Writer, c cut, o MergeOptions) error {
 	var watchers sync.WaitGroup
 	defer watchers.Wait()
 	ctx, fail := context.WithCancelCause(ctx)
 	defer fail(nil)
-	last := c
+	last := c                                                   // the loop below changes c
 	watchers.Go(func() { _ = g.releaseFailedJoins(ctx, last) }) // a merger needs no right to trim
+	// Each watcher writes its own element of committed, and then signals news.
 	committed := make([]atomic.Uint64, len(c.members))
 	news := make(chan struct{}, 1)
 	for i, m := range c.members {
@@ -163,16 +171,19 @@ func (g *Group) merge(ctx context.Context, w *btrlog.Writer, c cut, o MergeOptio
 // watch reports a member's commits until it fails.
 func (g *Group) watch(ctx context.Context, m Member, linger time.Duration, report func(btrlog.LSN)) error {
 	r, err := openMember(ctx, g.client.OpenReader, m)
-	for known := m.Ordered; err == nil; {
+	if err != nil {
+		return err
+	}
+	known := m.Ordered
+	for {
 		before := known
 		if known, err = r.Await(ctx, known+1); err != nil {
-			break
+			return err
 		}
-		// Busy members wake at the same moments, so that they share a cut.
 		report(known)
+		// Busy members wake at the same moments, so that they share a cut.
 		if known > before+1 && linger > 0 {
 			_ = retry.Sleep(ctx, linger-time.Duration(time.Now().UnixNano())%linger) // Await checks ctx
 		}
 	}
-	return err
 }

@@ -13,12 +13,15 @@ import (
 )
 
 const (
+	// recentCuts is about how many cuts stay in memory. An older place costs reads of the order
+	// log.
 	recentCuts = 256
 	// followFor is how long the order log is followed after the last call of Place.
 	followFor = 10 * time.Second
 )
 
-// recent is the end of the order log, which all calls of Place share.
+// recent is the end of the order log, which all calls of Place share. One goroutine, the follower,
+// adds to it. mu guards all fields.
 type recent struct {
 	mu      sync.Mutex
 	cuts    []cut // consecutive; a slice that was handed out never changes
@@ -29,9 +32,11 @@ type recent struct {
 // change is closed by the next cut, or by the follower's end.
 type change struct {
 	done chan struct{}
-	err  error
+	err  error // why the follower has ended; read it only after done is closed
 }
 
+// recentCuts returns the known cuts, and the change that will follow them. It starts the follower,
+// or keeps it running.
 func (g *Group) recentCuts() ([]cut, *change) {
 	r := &g.recent
 	r.mu.Lock()
@@ -46,6 +51,8 @@ func (g *Group) recentCuts() ([]cut, *change) {
 	return r.cuts, r.changed
 }
 
+// add publishes a cut or, with an error, the end of the follower. That drops the cuts, because the
+// next follower begins at the end of the log and would leave a gap.
 func (r *recent) add(c cut, err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -90,9 +97,11 @@ func (g *Group) Place(ctx context.Context, member btrlog.LogID, lsn btrlog.LSN) 
 		ctx, cancel = context.WithTimeout(ctx, 30*time.Second)
 		defer cancel()
 	}
-	for w := (wanted{member, lsn}); ; {
+	w := wanted{member: member, lsn: lsn}
+	for {
 		cuts, changed := g.recentCuts()
-		if i := sort.Search(len(cuts), func(i int) bool { return w.orderedBy(cuts[i]) }); i < len(cuts) {
+		i := sort.Search(len(cuts), func(i int) bool { return w.orderedBy(cuts[i]) })
+		if i < len(cuts) {
 			return g.search(ctx, w, cuts[i])
 		}
 		if len(cuts) > 0 && w.outside(cuts[len(cuts)-1]) { // unless the follower has yet to see a join
@@ -108,6 +117,8 @@ func (g *Group) Place(ctx context.Context, member btrlog.LogID, lsn btrlog.LSN) 
 		}
 		switch err := changed.err; {
 		case err == nil, errors.Is(err, context.Canceled):
+			// There is a new cut, or the follower has stopped as idle and the next round starts
+			// one.
 		case passes(err), errors.Is(err, btrlog.ErrTrimmed):
 			_ = retry.Sleep(ctx, retryAfter) // the next round checks ctx
 		default:
@@ -116,16 +127,19 @@ func (g *Group) Place(ctx context.Context, member btrlog.LogID, lsn btrlog.LSN) 
 	}
 }
 
+// wanted is the record whose place is asked for.
 type wanted struct {
 	member btrlog.LogID
 	lsn    btrlog.LSN
 }
 
+// orderedBy reports whether c or an earlier cut has given the record a place.
 func (w wanted) orderedBy(c cut) bool {
 	i := c.index(w.member)
 	return i >= 0 && c.members[i].Ordered >= w.lsn
 }
 
+// outside reports whether the record can get no place after c, unless its log joins the group.
 func (w wanted) outside(c cut) bool {
 	i := c.index(w.member)
 	return i < 0 || c.members[i].Left && !w.orderedBy(c)
@@ -133,7 +147,9 @@ func (w wanted) outside(c cut) bool {
 
 // search finds the place of a record that the given cut or an earlier one has ordered.
 func (g *Group) search(ctx context.Context, w wanted, c cut) (Place, error) {
-	for low := btrlog.LSN(1); ; {
+	// This is a binary search. The cut that has the record lies between low and c.
+	low := btrlog.LSN(1)
+	for {
 		if i := c.index(w.member); w.lsn >= c.members[i].first() {
 			return c.start(i) + Place(w.lsn-c.members[i].first()), nil
 		}
@@ -141,7 +157,8 @@ func (g *Group) search(ctx context.Context, w wanted, c cut) (Place, error) {
 			return 0, fmt.Errorf("%w: the group %s no longer has LSN %d", btrlog.ErrTrimmed, g.cuts.Name(), w.lsn)
 		}
 		middle := low + (c.lsn-low)/2
-		switch earlier, err := cutAt(ctx, g.cuts, middle); {
+		earlier, err := cutAt(ctx, g.cuts, middle)
+		switch {
 		case err == nil && w.orderedBy(earlier):
 			c = earlier
 		case err == nil || errors.Is(err, btrlog.ErrTrimmed):

@@ -62,24 +62,40 @@ func (r *reading) cuts(ctx context.Context, g *Group) (iter.Seq2[btrlog.Record, 
 		return nil, fmt.Errorf("%w: the archive cannot be followed", btrlog.ErrInvalid)
 	}
 	log, err := openMember(ctx, r.open, Member{Name: g.cuts.Name(), ID: g.cuts.ID()})
-	var from btrlog.LSN
-	if err == nil && r.From > 0 {
-		if from, err = log.Tail(ctx); err == nil { // first, because the place may appear after the search
-			if found, missing := log.Seek(ctx, btrlog.Position(r.From)); !errors.Is(missing, btrlog.ErrNotFound) {
-				from = found
-				err = missing
-			}
-		}
-	}
-	switch {
-	case err != nil:
+	if err != nil {
 		return nil, err
-	case r.Follow:
+	}
+	from, err := startingCut(ctx, log, r.From)
+	if err != nil {
+		return nil, err
+	}
+	if r.Follow {
 		return log.Follow(ctx, from), nil
 	}
 	return log.Scan(ctx, from, 0), nil
 }
 
+// startingCut returns the LSN of the cut that has a place, or the end of the order log if no cut
+// has it yet. Place 0 gives LSN 0, which stands for the oldest cut.
+func startingCut(ctx context.Context, log *btrlog.Reader, place Place) (btrlog.LSN, error) {
+	if place == 0 {
+		return 0, nil
+	}
+	// The tail comes first. If the place appeared just after the search, a later tail could be past
+	// it.
+	tail, err := log.Tail(ctx)
+	if err != nil {
+		return 0, err
+	}
+	found, err := log.Seek(ctx, btrlog.Position(place))
+	if errors.Is(err, btrlog.ErrNotFound) {
+		return tail, nil
+	}
+	return found, err
+}
+
+// run yields records from r.From on, and advances r.From with each. After an error, another call
+// therefore continues without a gap or a repeat.
 func (r *reading) run(ctx context.Context, g *Group, yield func(Record, error) bool) error {
 	cuts, err := r.cuts(ctx, g)
 	if err != nil {
@@ -100,11 +116,14 @@ func (r *reading) run(ctx context.Context, g *Group, yield func(Record, error) b
 			return fmt.Errorf("%w: the order continues at place %d", btrlog.ErrTrimmed, start)
 		}
 		r.divide(c)
-		for _, m := range c.members {
+		for _, m := range c.members { // start is the place of m's first record in this cut
 			for ; r.From < start+Place(m.count); r.From++ {
 				record, err := r.fetch(ctx, m, m.first()+btrlog.LSN(r.From-start))
-				if err != nil || !yield(Record{r.From, m.Name, record}, nil) {
+				if err != nil {
 					return err
+				}
+				if !yield(Record{Place: r.From, Log: m.Name, Record: record}, nil) {
+					return nil
 				}
 			}
 			start += Place(m.count)
@@ -179,8 +198,9 @@ func (r *reading) fetch(ctx context.Context, m Member, lsn btrlog.LSN) (btrlog.R
 		}
 	}
 	record := s.ahead[0]
-	if s.ahead = s.ahead[1:]; len(s.ahead) == 0 {
-		s.ahead = nil
+	s.ahead = s.ahead[1:]
+	if len(s.ahead) == 0 {
+		s.ahead = nil // or the empty slice would keep the records' memory
 	}
 	if record.LSN != lsn {
 		return record, fmt.Errorf("%w: it names LSN %d of %s out of turn", ErrNotGroup, lsn, m.Name)

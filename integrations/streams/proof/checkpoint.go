@@ -37,10 +37,14 @@ type Checkpoint struct {
 	Root        tlog.Hash
 }
 
+// size returns the number of leaves. Leaf 0 is the record First.
 func (c Checkpoint) size() int64 { return int64(c.Last + 1 - c.First) }
 
+// origin names the tree. It has the log's ID, so a checkpoint says nothing about a later log of the
+// same name.
 func (c Checkpoint) origin() string { return fmt.Sprintf("btrlog/%s/%v/%d", c.Log, c.ID, c.First) }
 
+// text returns what is signed.
 func (c Checkpoint) text() string { return fmt.Sprintf("%s\n%d\n%v\n", c.origin(), c.size(), c.Root) }
 
 // Parse reads a signed checkpoint without checking its signature.
@@ -54,6 +58,7 @@ func Parse(signed []byte) (c Checkpoint, err error) {
 	if err == nil {
 		c.Root, err = tlog.ParseHash(root)
 	}
+	// Only the one spelling that a signer writes is accepted.
 	if err != nil || c.First == 0 || c.First > 1<<62 || size > 1<<60 ||
 		!bytes.HasPrefix(signed, []byte(c.text()+"\n")) {
 		return Checkpoint{}, mismatch("this is no checkpoint of a log")
@@ -90,6 +95,8 @@ func PublicKey(secret string) (string, error) {
 	if err != nil {
 		return "", fmt.Errorf("%w: this is no secret key for checkpoints", btrlog.ErrInvalid)
 	}
+	// A secret key is PRIVATE+KEY+NAME+ID+DATA. The data is one byte for the algorithm, and the
+	// seed.
 	seed, err := base64.StdEncoding.DecodeString(strings.SplitN(secret, "+", 5)[4])
 	if err != nil {
 		return "", err
@@ -104,9 +111,13 @@ type leaf struct {
 	digest   [sha256.Size]byte
 }
 
-func leafOf(r btrlog.Record) leaf { return leaf{r.LSN, r.Position, sha256.Sum256(r.Data)} }
+func leafOf(r btrlog.Record) leaf {
+	return leaf{lsn: r.LSN, position: r.Position, digest: sha256.Sum256(r.Data)}
+}
 
 func (l leaf) hash() tlog.Hash {
 	b := binary.BigEndian.AppendUint64(make([]byte, 0, 48), uint64(l.lsn))
-	return tlog.RecordHash(append(binary.BigEndian.AppendUint64(b, uint64(l.position)), l.digest[:]...))
+	b = binary.BigEndian.AppendUint64(b, uint64(l.position))
+	b = append(b, l.digest[:]...)
+	return tlog.RecordHash(b)
 }

@@ -15,8 +15,11 @@ import (
 // restart begins a new tree, if a gap follows the present one.
 func (s *Signer) restart(ctx context.Context) (err error) {
 	c := s.tree.Checkpoint
-	if c.First, err = s.behindGap(ctx); err != nil || c.First == c.Last+1 {
+	if c.First, err = s.behindGap(ctx); err != nil {
 		return err
+	}
+	if c.First == c.Last+1 { // there is no gap
+		return nil
 	}
 	// The old checkpoint first, or nothing would lead to the tiles at the old tree's edge.
 	if err := s.end(ctx); err != nil {
@@ -37,7 +40,7 @@ func (s *Signer) behindGap(ctx context.Context) (btrlog.LSN, error) {
 		return 0, err
 	}
 	for next := s.tree.Last + 1; ; {
-		var failure error
+		var failure error // of the scan's first step
 		for _, failure = range r.ScanStored(ctx, next, 0) {
 			break
 		}

@@ -34,7 +34,10 @@ type Signer struct {
 	// valid. Later ones have another First and do not cover its records, so keep its last one too.
 	RestartAtGap btrlog.LSN
 
-	tree      *tree
+	// tree is as large as the last checkpoint that this signer has read or published.
+	tree *tree
+	// condition lets a write succeed only while the store has that checkpoint, so that of two
+	// signers only one can extend it.
 	condition objstore.Condition
 }
 
@@ -64,21 +67,9 @@ func (s *Signer) Resume(ctx context.Context, log btrlog.LogInfo) (btrlog.LSN, er
 	if err != nil {
 		return 0, err
 	}
-	kept := c
 	s.tree = newTree(ctx, f, c)
-	if s.Kept != nil {
-		if kept, err = Open(s.Kept, keys...); err != nil {
-			return 0, fmt.Errorf("the kept checkpoint: %w", err)
-		}
-	}
-	if kept.ID == c.ID && kept.Last < c.First && kept.First < c.First { // of a tree that has ended
-		if _, err := treeFor(ctx, s.Client, kept); err != nil {
-			return 0, err
-		}
-		kept = c
-	}
-	if err := s.tree.extends(kept); err != nil {
-		return 0, s.unlessOvertaken(ctx, err)
+	if err := s.checkKept(ctx, keys); err != nil {
+		return 0, err
 	}
 	// An empty checkpoint fixes the first LSN before there are tiles. A new key signs at once.
 	if _, err = Open(signed, own); err != nil {
@@ -92,7 +83,31 @@ func (s *Signer) Resume(ctx context.Context, log btrlog.LogInfo) (btrlog.LSN, er
 	return s.tree.Last + 1, err
 }
 
-// unlessOvertaken excuses tiles that another signer has deleted.
+// checkKept fails unless the store still has everything that s.Kept fixes. It thus notices a
+// rollback, which the signatures in the store cannot show.
+func (s *Signer) checkKept(ctx context.Context, keys []string) (err error) {
+	stored := s.tree.Checkpoint
+	kept := stored
+	if s.Kept != nil {
+		if kept, err = Open(s.Kept, keys...); err != nil {
+			return fmt.Errorf("the kept checkpoint: %w", err)
+		}
+	}
+	if kept.ID == stored.ID && kept.Last < stored.First && kept.First < stored.First { // of a tree that has ended
+		if _, err := treeFor(ctx, s.Client, kept); err != nil {
+			return err
+		}
+		kept = stored
+	}
+	if err := s.tree.extends(kept); err != nil {
+		return s.unlessOvertaken(ctx, err)
+	}
+	return nil
+}
+
+// unlessOvertaken returns [export.ErrRetry] in place of err if another signer has extended the
+// tree. That signer has deleted the partial tiles that this one needs, which is no sign of
+// tampering.
 func (s *Signer) unlessOvertaken(ctx context.Context, err error) error {
 	signed, _, _ := s.tree.read(ctx, checkpointName)
 	if now, _ := Parse(signed); now.Last > s.tree.Last {
@@ -109,6 +124,8 @@ func (s *Signer) keep(signed []byte) error {
 	return nil
 }
 
+// publish signs c and makes it the store's checkpoint. It calls Keep only after that. A kept
+// checkpoint that the store lacks would look like a rollback.
 func (s *Signer) publish(ctx context.Context, c Checkpoint) error {
 	signer, err := note.NewSigner(s.Key)
 	if err != nil {
@@ -136,6 +153,7 @@ type growth struct {
 	added  []tlog.Hash
 }
 
+// ReadHashes implements [tlog.HashReader]. It asks the old tree for all its hashes at once.
 func (g *growth) ReadHashes(indexes []int64) ([]tlog.Hash, error) {
 	var earlier []int64
 	for _, x := range indexes {
@@ -159,14 +177,14 @@ func (g *growth) ReadHashes(indexes []int64) ([]tlog.Hash, error) {
 	return hashes, nil
 }
 
-// Write implements [export.Sink].
+// Write implements [export.Sink]. It returns when the store has a signed checkpoint up to b.Last.
 func (s *Signer) Write(ctx context.Context, b export.Batch) (err error) {
 	t := s.tree
 	if b.First != t.Last+1 || len(b.Records) != int(b.Last-t.Last) {
 		return fmt.Errorf("%w: a tree needs every record, so it cannot stand behind a filter", btrlog.ErrInvalid)
 	}
 	t.ctx = ctx
-	g := &growth{t, tlog.StoredHashCount(t.size()), make([]tlog.Hash, 0, 2*len(b.Records)+64)}
+	g := &growth{old: t, stored: tlog.StoredHashCount(t.size()), added: make([]tlog.Hash, 0, 2*len(b.Records)+64)}
 	for i, r := range b.Records {
 		hashes, err := tlog.StoredHashesForRecordHash(t.size()+int64(i), leafOf(r).hash(), g)
 		if err != nil {
@@ -185,19 +203,21 @@ func (s *Signer) Write(ctx context.Context, b export.Batch) (err error) {
 	if err != nil {
 		return s.unlessOvertaken(ctx, err)
 	}
-	// The tiles first, or a checkpoint could be left without its proofs.
+	// The new tiles come first, and the old ones go last. In any other order, a crash could leave a
+	// checkpoint without its proofs.
 	before := t.size()
-	if err = t.putTiles(tiles, data); err == nil {
-		err = s.publish(ctx, next)
+	if err := t.putTiles(tiles, data); err != nil {
+		return err
 	}
-	if err == nil {
-		t.SaveTiles(tiles, data)
-		t.dropPartialTiles(before)
+	if err := s.publish(ctx, next); err != nil {
+		return err
 	}
-	return err
+	t.SaveTiles(tiles, data)
+	t.dropPartialTiles(before)
+	return nil
 }
 
-// putTiles never replaces a tile, so a stale signer cannot harm a newer tree.
+// putTiles stores several tiles at once, and returns when all requests have ended.
 func (t *tree) putTiles(tiles []tlog.Tile, data [][]byte) error {
 	var puts sync.WaitGroup
 	errs := make([]error, len(tiles))
@@ -206,32 +226,44 @@ func (t *tree) putTiles(tiles []tlog.Tile, data [][]byte) error {
 		slots <- struct{}{}
 		puts.Go(func() {
 			defer func() { <-slots }()
-			key := t.prefix + t.own(tile.Path())
-			_, errs[i] = objstore.Write(t.ctx, t.store, key, data[i], nil, objstore.IfAbsent())
-			if !errors.Is(errs[i], objstore.ErrPrecondition) {
-				return
-			}
-			stored, _, err := t.read(t.ctx, t.own(tile.Path()))
-			errs[i] = err
-			if errors.Is(err, objstore.ErrNotFound) {
-				errs[i] = export.ErrRetry
-			} else if err == nil && !bytes.Equal(stored, data[i]) {
-				errs[i] = mismatch("%s%s was written for other records than the log has now", t.prefix,
-					t.own(tile.Path()))
-			}
+			errs[i] = t.putTile(tile, data[i])
 		})
 	}
 	puts.Wait()
 	return errors.Join(errs...)
 }
 
+// putTile never replaces a tile, so a stale signer cannot harm a newer tree. It accepts an existing
+// tile with the same content, which an earlier attempt or another signer has written.
+func (t *tree) putTile(tile tlog.Tile, data []byte) error {
+	name := t.own(tile.Path())
+	_, err := objstore.Write(t.ctx, t.store, t.prefix+name, data, nil, objstore.IfAbsent())
+	if !errors.Is(err, objstore.ErrPrecondition) {
+		return err
+	}
+	stored, _, err := t.read(t.ctx, name)
+	switch {
+	case errors.Is(err, objstore.ErrNotFound): // a signer that is ahead has dropped it
+		return export.ErrRetry
+	case err != nil:
+		return err
+	case !bytes.Equal(stored, data):
+		return mismatch("%s%s was written for other records than the log has now", t.prefix, name)
+	}
+	return nil
+}
+
 // dropPartialTiles deletes the tiles at the edge of an earlier size, where the tree has grown.
-func (t *tree) dropPartialTiles(size int64) {
-	for level, now := 0, t.size(); size != now; level, size, now = level+1, size>>tileHeight, now>>tileHeight {
-		if tile := (tlog.Tile{H: tileHeight, L: level, N: size >> tileHeight,
-			W: int(size % (1 << tileHeight))}); tile.W > 0 {
+func (t *tree) dropPartialTiles(before int64) {
+	// Both numbers count the hashes of one level. A level has one for each full tile below it.
+	now := t.size()
+	for level := 0; before != now; level++ {
+		tile := tlog.Tile{H: tileHeight, L: level, N: before >> tileHeight, W: int(before % (1 << tileHeight))}
+		if tile.W > 0 {
 			delete(t.tiles, tile)
 			_ = t.store.Delete(t.ctx, t.prefix+t.own(tile.Path())) // one that stays only takes space
 		}
+		before >>= tileHeight
+		now >>= tileHeight
 	}
 }

@@ -39,30 +39,37 @@ func Latest(ctx context.Context, client *btrlog.Client, log btrlog.LogID) ([]byt
 	return signed, err
 }
 
-// tree reads hashes, and checks each tile against its checkpoint.
+// tree reads hashes, and checks each tile against its checkpoint. A tile is an object with up to
+// 4,096 neighbouring hashes of one level. Those at the tree's right edge are partial, and have
+// their width in their name. So no tile ever changes.
 type tree struct {
-	ctx context.Context
+	ctx context.Context // of the call in progress, because package tlog passes none
 	folder
 	Checkpoint
 	tiles map[tlog.Tile][]byte // that were checked
 }
 
 func newTree(ctx context.Context, f folder, c Checkpoint) *tree {
-	return &tree{ctx, f, c, map[tlog.Tile][]byte{}}
+	return &tree{ctx: ctx, folder: f, Checkpoint: c, tiles: map[tlog.Tile][]byte{}}
 }
 
 // own returns the name of an object of this tree. A log gets a new tree after each gap.
 func (c Checkpoint) own(name string) string { return fmt.Sprintf("%d/%s", c.First, name) }
 
+// Height implements [tlog.TileReader].
 func (*tree) Height() int { return tileHeight }
 
+// ReadTiles returns tiles from the cache or the store. Package tlog checks them, and only then
+// passes them to SaveTiles.
 func (t *tree) ReadTiles(tiles []tlog.Tile) (data [][]byte, err error) {
 	data = make([][]byte, len(tiles))
 	for i, tile := range tiles {
-		if data[i] = t.tiles[tile]; data[i] == nil {
-			if data[i], _, err = t.read(t.ctx, t.own(tile.Path())); err != nil {
-				return nil, err
-			}
+		data[i] = t.tiles[tile]
+		if data[i] != nil {
+			continue
+		}
+		if data[i], _, err = t.read(t.ctx, t.own(tile.Path())); err != nil {
+			return nil, err
 		}
 	}
 	return data, nil
@@ -78,6 +85,8 @@ func (t *tree) SaveTiles(tiles []tlog.Tile, data [][]byte) {
 	}
 }
 
+// ReadHashes returns only hashes that lead to the checkpoint's root. A tile that is wrong or
+// missing gives [ErrMismatch]; an outage or a refusal does not.
 func (t *tree) ReadHashes(indexes []int64) ([]tlog.Hash, error) {
 	if len(indexes) == 0 {
 		return nil, nil
@@ -111,6 +120,8 @@ func treeFor(ctx context.Context, client *btrlog.Client, trusted Checkpoint) (t 
 	for range 10 { // the signer may replace the checkpoint, and delete its partial tiles
 		signed, err := Latest(ctx, client, trusted.ID)
 		if now, invalid := Parse(signed); invalid == nil && now.First != trusted.First {
+			// The log has a new tree. The trusted one has ended, and has its last checkpoint beside
+			// it.
 			signed, _, err = folderOf(client, trusted.ID).read(ctx, trusted.own(checkpointName))
 		}
 		if errors.Is(err, objstore.ErrNotFound) {
@@ -123,7 +134,7 @@ func treeFor(ctx context.Context, client *btrlog.Client, trusted Checkpoint) (t 
 			return nil, mismatch("the store's checkpoint is damaged")
 		}
 		if t != nil && latest == t.Checkpoint {
-			break
+			break // nothing has changed, so the failure was no race with the signer
 		}
 		t = newTree(ctx, folderOf(client, trusted.ID), latest)
 		if failure = t.extends(trusted); failure == nil {

@@ -111,6 +111,7 @@ func Audit(ctx context.Context, client *btrlog.Client, c Checkpoint, o AuditOpti
 	return errors.Join(a.findings()...)
 }
 
+// audit collects the findings of one call of Audit.
 type audit struct {
 	tree      *tree
 	last      btrlog.LSN
@@ -120,12 +121,14 @@ type audit struct {
 	differing []difference
 }
 
+// difference is a copy of a record that does not have the signed hash.
 type difference struct {
 	found  leaf
 	signed tlog.Hash
 	where  string
 }
 
+// compare notes a copy that differs. It fails only if the tree cannot be read.
 func (a *audit) compare(found btrlog.Copy) (err error) {
 	n := int64(found.LSN - a.tree.First)
 	if base := n >> tileHeight << tileHeight; a.signed == nil || base != a.base {
@@ -138,14 +141,15 @@ func (a *audit) compare(found btrlog.Copy) (err error) {
 		}
 		a.base = base
 	}
-	d := difference{leafOf(found.Record), a.signed[n-a.base], cmp.Or(found.Object, "a node's copy")}
+	where := cmp.Or(found.Object, "a node's copy")
+	d := difference{found: leafOf(found.Record), signed: a.signed[n-a.base], where: where}
 	if d.found.hash() != d.signed && !slices.Contains(a.differing, d) {
 		a.differing = append(a.differing, d)
 	}
 	return nil
 }
 
-// noteMissing returns the errors that are no finding.
+// noteMissing notes an error that means missing records. It returns any other error.
 func (a *audit) noteMissing(err error) error {
 	e, ok := errors.AsType[*btrlog.Error](err)
 	if !ok || e.From == 0 {
@@ -170,12 +174,15 @@ func (a *audit) noteMissing(err error) error {
 	return nil
 }
 
+// findings describes what was noted. A record counts as swapped if its data was signed for another
+// LSN that differs too. Its position may or may not have moved with it.
 func (a *audit) findings() (all []error) {
 	for _, d := range a.differing {
 		finding := mismatch("LSN %d is changed", d.found.lsn)
 		for _, other := range a.differing {
 			for _, position := range []btrlog.Position{d.found.position, other.found.position} {
-				if (leaf{other.found.lsn, position, d.found.digest}).hash() == other.signed {
+				moved := leaf{lsn: other.found.lsn, position: position, digest: d.found.digest}
+				if moved.hash() == other.signed {
 					finding = mismatch("LSN %d is swapped: it has the record of LSN %d", d.found.lsn, other.found.lsn)
 				}
 			}
