@@ -55,12 +55,14 @@ func (t *trimmer) archiveKeep(v *volume) error {
 	return v.archive(v.ctx, kept)
 }
 
+// noteArchived raises v.archived. Several goroutines call it, and a late one must not lower it.
 func (v *volume) noteArchived(lsn uint64) {
 	for known := v.archived.Load(); known < lsn; known = v.archived.Load() {
 		v.archived.CompareAndSwap(known, lsn)
 	}
 }
 
+// lastCheckpointRecord returns the LSN of the last checkpoint's record, or 0.
 func (v *volume) lastCheckpointRecord() uint64 {
 	v.mu.Lock()
 	defer v.mu.Unlock()

@@ -70,6 +70,7 @@ func (t *tree) lastCheckpoint() mark {
 // whole.
 func (t *tree) staleEdge(r *record) (block uint64, found bool) {
 	f := t.Inodes[r.ino]
+	// Only the blocks in which a change begins or ends can be changed in part.
 	edges := [2]uint64{}
 	switch {
 	case r.kind == kindAttr && r.size < f.Size:
@@ -78,10 +79,12 @@ func (t *tree) staleEdge(r *record) (block uint64, found bool) {
 		edges = [2]uint64{r.offset, r.offset + r.length}
 	}
 	for _, edge := range edges {
-		if block = edge &^ (blockSize - 1); block != edge {
-			if needs := f.needsAt(block); needs != 0 && needs <= t.Marks[len(t.Marks)-1].LSN {
-				return block, true
-			}
+		block = edge &^ (blockSize - 1)
+		if block == edge {
+			continue
+		}
+		if needs := f.needsAt(block); needs != 0 && needs <= t.Marks[len(t.Marks)-1].LSN {
+			return block, true
 		}
 	}
 	return 0, false
@@ -90,8 +93,9 @@ func (t *tree) staleEdge(r *record) (block uint64, found bool) {
 var errCacheFull = errors.New("it is full of changes that no checkpoint has yet")
 
 // prepare makes sure that the cache can take r, and that a replay from the last cut can apply it.
-// EAGAIN means that the caller must wait, for *held if that is set, and then build r again. Callers
-// hold mu.
+// EAGAIN means that the caller must wait, for *held if that is set, and then build r again.
+// ERESTART means that another record was appended first, and that the caller must build r again at
+// once. Callers hold mu.
 func (v *volume) prepare(r *record, held *want) (uint64, syscall.Errno) {
 	t := v.tree
 	block, stale := t.staleEdge(r)
@@ -114,19 +118,28 @@ func (v *volume) prepare(r *record, held *want) (uint64, syscall.Errno) {
 	if !stale {
 		return 0, 0
 	}
+	return v.carryBlock(r, block, held)
+}
+
+// carryBlock appends the present content of a block that r would change in part, and overwrites r
+// to do so. It returns like prepare. Callers hold mu.
+func (v *volume) carryBlock(r *record, block uint64, held *want) (uint64, syscall.Errno) {
 	content := v.old[:blockSize]
-	wants, err := v.gather(nil, t.Inodes[r.ino], block, content)
+	wants, err := v.gather(nil, v.tree.Inodes[r.ino], block, content)
 	switch {
 	case err != nil:
 		return 0, syscall.EIO
 	case len(wants) == 0:
+		// The cache has the block.
 	case held.at == wants[0].at:
+		// The caller has waited for this frame. Its fetch has a copy, even if the cache had no
+		// room.
 		wants[0].fetch = held.fetch
 		_ = wants[0].finish() // The caller has seen it succeed.
 	default:
 		v.request(wants)
 		*held = wants[0]
-		held.dst = nil
+		held.dst = nil // Other changes reuse v.old while the caller waits.
 		return 0, syscall.EAGAIN
 	}
 	v.body = appendPiece(v.body[:0], block, content)
@@ -137,6 +150,7 @@ func (v *volume) prepare(r *record, held *want) (uint64, syscall.Errno) {
 	return 0, syscall.ERESTART
 }
 
+// signalOnce never blocks. A signal that is still pending stands for this one too.
 func signalOnce(c chan<- struct{}) {
 	select {
 	case c <- struct{}{}:
@@ -152,11 +166,14 @@ func (v *volume) backlog() float64 {
 		return 2
 	}
 	tail := float64(t.Position - t.lastCheckpoint().Position)
-	urge := max(tail/checkpointBytes, 2*float64(t.Cache.pinned)/float64(t.Cache.capacity()))
-	return min(urge, tail/float64(8*v.manifestBytes+1)) // Manifests must stay small beside the log.
+	byLog := tail / checkpointBytes
+	byCache := 2 * float64(t.Cache.pinned) / float64(t.Cache.capacity()) // 1 when half of it is pinned
+	affordable := tail / float64(8*v.manifestBytes+1)                    // Manifests must stay small beside the log.
+	return min(max(byLog, byCache), affordable)
 }
 
-// keepCheckpointed takes checkpoints until the volume ends.
+// keepCheckpointed takes checkpoints until the volume ends. Nothing else takes one, so two never
+// overlap.
 func (v *volume) keepCheckpointed() {
 	ticker := time.NewTicker(beatInterval)
 	defer ticker.Stop()
@@ -164,7 +181,7 @@ func (v *volume) keepCheckpointed() {
 	pauses := retry.Backoff{First: time.Second, Longest: time.Minute}
 	var pause time.Duration // after a failure
 	for {
-		var reply chan<- error
+		var reply chan<- error // nil unless somebody has asked for this checkpoint
 		select {
 		case <-v.ctx.Done():
 			return
@@ -174,8 +191,8 @@ func (v *volume) keepCheckpointed() {
 		}
 		v.mu.Lock()
 		t := v.tree
-		due := v.backlog() >= 1 ||
-			time.Since(last) >= v.settings.Every && (t.Changed > t.Base || t.Last-t.Base >= idleRecords)
+		worthwhile := t.Changed > t.Base || t.Last-t.Base >= idleRecords
+		due := v.backlog() >= 1 || worthwhile && time.Since(last) >= v.settings.Every
 		v.mu.Unlock()
 		if reply == nil && (!due || time.Since(last) < pause) {
 			continue
@@ -198,6 +215,9 @@ func (v *volume) keepCheckpointed() {
 	}
 }
 
+// takeCheckpoint runs the steps at the top of this file. After a success, the checkpoint's record
+// is committed and the index names it, but that record need not be archived yet. A failure may
+// leave objects behind, which a later collection deletes.
 func (v *volume) takeCheckpoint(hurry bool) error {
 	v.uploading.Store(true)
 	defer v.uploading.Store(false)
@@ -212,20 +232,23 @@ func (v *volume) takeCheckpoint(hurry bool) error {
 		defer v.mu.Unlock()
 		return !hurry && v.backlog() < 1.75
 	}}
-	if _, errno := v.change(noCaller, func(r *record) syscall.Errno {
+	// Step 1. The draft is made under the same lock as the cut, so no change comes between them.
+	_, errno := v.change(noCaller, func(r *record) syscall.Errno {
 		*r = v.snapshot()
 		r.applied = func() { u.draft = v.tree.draft() }
 		return 0
-	}); errno != 0 {
+	})
+	if errno != 0 {
 		return errno
 	}
+	// Steps 2 and 3. The objects come before the record, or a replay could miss what it names.
 	name, err := u.run(v.ctx)
 	if err != nil {
 		return err
 	}
-	if _, errno := v.change(noCaller, func(r *record) syscall.Errno {
+	_, errno = v.change(noCaller, func(r *record) syscall.Errno {
 		r.kind = kindCheckpoint
-		r.checkpoint = checkpoint{r.time, v.uptime(), name}
+		r.checkpoint = checkpoint{Time: r.time, Uptime: v.uptime(), Manifest: name}
 		r.manifest = &u.manifest
 		r.applied = func() {
 			v.counters.Checkpoints++
@@ -234,7 +257,8 @@ func (v *volume) takeCheckpoint(hurry bool) error {
 			v.starved = 0
 		}
 		return 0
-	}); errno != 0 {
+	})
+	if errno != 0 {
 		return errno
 	}
 	defer v.wakeTrimmer()
@@ -242,9 +266,13 @@ func (v *volume) takeCheckpoint(hurry bool) error {
 	return err
 }
 
+// uptime continues from that of the last checkpoint which this mount has found; see
+// checkpoint.Uptime.
 func (v *volume) uptime() time.Duration { return bootClock() - v.uptimeZero }
 
-// publish notes the last checkpoint in the index, once its record is committed.
+// publish notes the last checkpoint in the index, and applies change if it is not nil. It first
+// waits until all records so far are committed. Otherwise a takeover could give the LSN in the
+// index to another record.
 func (v *volume) publish(change func(*index)) (index, error) {
 	v.mu.Lock()
 	latest := v.tree.lastCheckpoint()
@@ -267,16 +295,19 @@ func (v *volume) publish(change func(*index)) (index, error) {
 	})
 }
 
-// checkpointNow takes a checkpoint at full speed.
+// checkpointNow has keepCheckpointed take a checkpoint at full speed, and waits for it. If the wait
+// ends early, the checkpoint goes on.
 func (v *volume) checkpointNow(caller uint32) error {
 	if !v.checkpoints {
 		return errors.New("the log has no checkpoints; mount it with --checkpoints")
 	}
 	reply := make(chan error, 1)
-	for ask, began := v.checkpointAsked, time.Now(); time.Since(began) < replaceTimeout && v.giveUp(caller) == 0; {
+	ask := v.checkpointAsked
+	began := time.Now()
+	for time.Since(began) < replaceTimeout && v.giveUp(caller) == 0 {
 		select {
 		case ask <- reply:
-			ask = nil
+			ask = nil // From now on, only wait.
 		case err := <-reply:
 			return err
 		case <-v.beat().Done():

@@ -20,6 +20,7 @@ const (
 	maxFrame = extentSize + 1 + 16 + crc32.Size
 	keyBytes = 32
 
+	// The first byte of a frame's content says how the rest is compressed.
 	methodPlain = 0
 	methodZstd  = 1
 )
@@ -59,11 +60,12 @@ type frameAt struct {
 	offset, length uint32
 }
 
+// in looks the chunk up in a table. The result stays valid when a checkpoint replaces that table.
 func (r frameRef) in(table []chunk) frameAt {
 	if r.Chunk == 0 {
 		return frameAt{}
 	}
-	return frameAt{table[r.Chunk-1], r.Offset, r.Length}
+	return frameAt{chunk: table[r.Chunk-1], offset: r.Offset, length: r.Length}
 }
 
 func (k *chunk) fields(c *codec) {
@@ -74,9 +76,10 @@ func (k *chunk) fields(c *codec) {
 	}
 }
 
+// name begins with the cut, from which a collection can tell whether the object may be dead.
 func (k chunk) name() string { return fmt.Sprintf("%016x-%016x-c%d", k.Cut, k.Nonce, k.Number) }
 
-// framer encodes and decodes the frames of one chunk.
+// framer encodes and decodes the frames of one chunk. It serves one goroutine.
 type framer struct {
 	aead cipher.AEAD // nil without encryption
 	// place is the checkpoint's nonce, the chunk's number and the frame's offset. The checksum
@@ -103,16 +106,21 @@ func (f *framer) sum(frame []byte) uint32 {
 func (f *framer) append(body, content []byte) []byte {
 	start := len(body)
 	binary.LittleEndian.PutUint32(f.place[16:], uint32(start))
-	if body = compressor().EncodeAll(content, append(body, methodZstd)); len(body)-start > len(content) {
-		body = append(append(body[:start], methodPlain), content...)
+	body = append(body, methodZstd)
+	body = compressor().EncodeAll(content, body)
+	if len(body)-start > len(content) { // Compression has gained nothing.
+		body = append(body[:start], methodPlain)
+		body = append(body, content...)
 	}
 	if f.aead != nil {
+		// Each checkpoint has its own key, so the chunk's number and the offset are a unique nonce.
 		body = f.aead.Seal(body[:start], f.place[8:], body[start:], nil)
 	}
 	return binary.LittleEndian.AppendUint32(body, f.sum(body[start:]))
 }
 
-// decode returns the content of the frame at an offset. The result is a part of frame, or scratch.
+// decode returns the content of the frame at an offset. It may overwrite frame. The result is a
+// part of frame, or scratch.
 func (f *framer) decode(frame []byte, offset uint32, scratch *[extentSize]byte) (_ *[extentSize]byte, err error) {
 	binary.LittleEndian.PutUint32(f.place[16:], offset)
 	end := len(frame) - crc32.Size
@@ -136,6 +144,7 @@ func (f *framer) decode(frame []byte, offset uint32, scratch *[extentSize]byte) 
 	case len(content) == extentSize:
 		return (*[extentSize]byte)(content), nil
 	}
-	clear(scratch[copy(scratch[:], content):])
+	n := copy(scratch[:], content)
+	clear(scratch[n:]) // A frame omits the zeros at the end of its extent.
 	return scratch, nil
 }

@@ -24,14 +24,16 @@ const (
 	restPerObject = 10 * time.Millisecond
 	// collectEvery is how often a mount looks for deleted forks and late uploads.
 	collectEvery = time.Hour
-	maxDeletes   = 8
+	// maxDeletes limits the requests that a collection has in flight.
+	maxDeletes = 8
 )
 
 // keepRetained bounds the log and the objects of a log with checkpoints, until the volume ends.
 func (v *volume) keepRetained(t *trimmer) {
-	var collected uint64
-	looked := time.Now()
-	for last := time.Now(); v.ctx.Err() == nil; {
+	var collected uint64 // the floor of the last collection that succeeded
+	last := time.Now()   // when it did
+	looked := time.Now() // when a trim that a hold has stopped was last tried again
+	for v.ctx.Err() == nil {
 		floor, latest := v.floor()
 		if floor.Done != 0 && (floor.LSN > collected || time.Since(last) > collectEvery) {
 			listed, err := v.collect(t, floor)
@@ -46,6 +48,7 @@ func (v *volume) keepRetained(t *trimmer) {
 					v.warn("cannot trim the log or delete old checkpoints; they stay until that succeeds", err)
 				}
 			}
+			// If the newest manifest is unreadable, only a new checkpoint lets the floor move on.
 			if latest && errors.Is(err, errManifest) && v.checkpointNow(noCaller) == nil {
 				rest = renewInterval
 			}
@@ -65,6 +68,8 @@ func (v *volume) keepRetained(t *trimmer) {
 }
 
 // floor returns the oldest snapshot that retention needs, and whether it has the last checkpoint.
+// That is the newest checkpoint behind which lie both the time and the bytes that the mount must
+// keep.
 func (v *volume) floor() (floor mark, latest bool) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -92,13 +97,14 @@ func (v *volume) collect(t *trimmer, floor mark) (listed int, err error) {
 	if err := v.objects.usedBy(v.ctx, floor.Checkpoint.Manifest, live); err != nil {
 		return 0, err
 	}
-	if _, errno := v.change(noCaller, func(r *record) syscall.Errno {
+	_, errno := v.change(noCaller, func(r *record) syscall.Errno {
 		if floor.LSN > v.tree.Keep {
 			r.kind = kindKeep
 			r.keep = floor.LSN
 		}
 		return 0
-	}); errno != 0 {
+	})
+	if errno != 0 {
 		return 0, errno
 	}
 	if err := t.archiveKeep(v); err != nil {
@@ -147,10 +153,11 @@ func (o objects) sweep(ctx context.Context, dead func(name string) bool) (listed
 	for after := ""; ; {
 		var page objstore.Page
 		brief, cancel := context.WithTimeout(ctx, 5*storePatience)
-		if err = o.retry(brief, func(ctx context.Context) (err error) {
+		err = o.retry(brief, func(ctx context.Context) (err error) {
 			page, err = o.store.List(ctx, o.key(""), after, 0)
 			return err
-		}); err == nil {
+		})
+		if err == nil {
 			err = o.deleteDead(brief, page.Objects, dead)
 		}
 		cancel()
@@ -162,6 +169,7 @@ func (o objects) sweep(ctx context.Context, dead func(name string) bool) (listed
 	}
 }
 
+// deleteDead deletes the dead objects of one page of a listing. It stops at the first failure.
 func (o objects) deleteDead(ctx context.Context, page []objstore.Info, dead func(name string) bool) error {
 	ctx, fail := context.WithCancelCause(ctx)
 	defer fail(nil)
@@ -169,11 +177,13 @@ func (o objects) deleteDead(ctx context.Context, page []objstore.Info, dead func
 	for first := range maxDeletes {
 		workers.Go(func() {
 			for i := first; i < len(page) && ctx.Err() == nil; i += maxDeletes {
-				if key := page[i].Key; dead(strings.TrimPrefix(key, o.key(""))) {
-					err := o.retry(ctx, func(ctx context.Context) error { return o.store.Delete(ctx, key) })
-					if err != nil {
-						fail(err)
-					}
+				key := page[i].Key
+				if !dead(strings.TrimPrefix(key, o.key(""))) {
+					continue
+				}
+				err := o.retry(ctx, func(ctx context.Context) error { return o.store.Delete(ctx, key) })
+				if err != nil {
+					fail(err)
 				}
 			}
 		})

@@ -9,6 +9,7 @@ import (
 
 // With checkpoints, the cache is partial: an extent gets a slot when it is written or fetched. A
 // slot is pinned from a write until a checkpoint covers that write. Any other slot can be reused.
+// The cache belongs to its tree, so the lock of the tree's files guards everything here.
 
 // owner says what a slot holds.
 type owner struct {
@@ -36,8 +37,10 @@ func (t *tree) findOwners() {
 	}
 }
 
+// pin pins or unpins a slot, and keeps their count. A repeat changes nothing.
 func (c *cache) pin(slot uint32, pinned bool) {
-	if o := &c.owners[slot]; pinned && !o.pinned {
+	o := &c.owners[slot]
+	if pinned && !o.pinned {
 		o.pinned = true
 		c.pinned++
 	} else if !pinned && o.pinned {
@@ -87,15 +90,26 @@ func (c *cache) growIfSpare() bool {
 	var disk syscall.Statfs_t
 	known := syscall.Fstatfs(int(c.file.Fd()), &disk) == nil && disk.Blocks > 0
 	spare := min(disk.Blocks*uint64(disk.Bsize)/10, 1<<30)
-	c.tight = known && disk.Bavail*uint64(disk.Bsize) < spare+uint64(n)*extentSize || c.grow(n) != nil
+	if known && disk.Bavail*uint64(disk.Bsize) < spare+uint64(n)*extentSize {
+		c.tight = true
+		return false
+	}
+	c.tight = c.grow(n) != nil
 	return !c.tight
 }
 
 // admit reports whether n more slots can be pinned without a failure.
 func (c *cache) admit(n int) bool {
 	missing := func() int { return c.pinned + n - int(c.Slots) }
-	return missing() <= 0 || c.growIfSpare() && missing() <= 0 ||
-		(c.limit == 0 || c.pinned+n <= c.limit) && c.grow(missing()) == nil
+	if missing() <= 0 {
+		return true
+	}
+	if c.growIfSpare() && missing() <= 0 {
+		return true
+	}
+	// Unlike a fetch, a write may take the disk's spare room.
+	withinLimit := c.limit == 0 || c.pinned+n <= c.limit
+	return withinLimit && c.grow(missing()) == nil
 }
 
 // ensureCache gives the cache room for the largest write.
@@ -143,7 +157,8 @@ func (c *cache) claim(f *inode, index int) error {
 	return nil
 }
 
-// evict frees a slot that was not read lately. No slot may be free.
+// evict frees a slot that was not read lately. It goes round the slots, and spares a used one once.
+// It fails if all are pinned. No slot may be free.
 func (c *cache) evict() bool {
 	for c.pinned < len(c.owners) {
 		c.hand = (c.hand + 1) % len(c.owners)
@@ -158,6 +173,8 @@ func (c *cache) evict() bool {
 	return false
 }
 
+// vacate takes a slot from its extent. The slot must not be pinned, so that the extent's frame has
+// all its blocks.
 func (c *cache) vacate(slot uint32) {
 	o := c.owners[slot]
 	e := &o.file.Extents[o.index]
@@ -176,6 +193,8 @@ func (c *cache) install(f *inode, index int, content *[extentSize]byte) error {
 	if e.Absent == 0 || !c.place(f, index) {
 		return nil
 	}
+	// Each run of absent blocks is one write. The other blocks may be newer than the stored
+	// content.
 	for from := 0; from < blocksPerExtent; from++ {
 		to := from
 		for to < blocksPerExtent && e.Absent>>to&1 != 0 {

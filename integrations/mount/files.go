@@ -22,6 +22,8 @@ const (
 	// smallFile is the most extents of the files that are stored together and fetched first. A
 	// database reads many of them when it starts.
 	smallFile = 16
+	// maxScanned limits the extents that fill looks at while it holds the lock.
+	maxScanned = 1 << 14
 )
 
 // files is a tree whose content may be in the object store. It is safe for concurrent use, and
@@ -35,11 +37,12 @@ type files struct {
 	ctx  context.Context
 	fail context.CancelCauseFunc
 
+	// mu guards the rest, and the fetches until they are done.
 	mu       sync.Mutex
 	tree     *tree
 	counters Counters
-	fetches  map[frameAt]*fetch
-	requests int
+	fetches  map[frameAt]*fetch // in progress; readers of the same frame share one
+	requests int                // to the object store; one carries a run of fetches
 }
 
 func newFiles(o objects, logger *slog.Logger, t *tree) *files {
@@ -71,7 +74,7 @@ type want struct {
 	file   *inode
 	index  int
 	at     frameAt
-	absent uint16
+	absent uint16 // a bit for each block that the cache lacked when the want was made
 	start  int    // of dst in the extent
 	dst    []byte // nil when reading ahead
 	fetch  *fetch
@@ -93,14 +96,17 @@ func (s *files) gather(wants []want, f *inode, offset uint64, dst []byte) ([]wan
 		index := int(offset / extentSize)
 		start := int(offset % extentSize)
 		n := min(len(dst), extentSize-start)
-		blocks := 2<<((start+n-1)/blockSize) - 1<<(start/blockSize)
+		first := start / blockSize
+		last := (start + n - 1) / blockSize
+		blocks := 2<<last - 1<<first // the bits from first to last
 		if int(f.Extents[index].missing())&blocks != 0 {
 			w := s.want(f, index)
 			w.start = start
 			w.dst = dst[:n]
 			wants = append(wants, w)
 		}
-		offset, dst = offset+uint64(n), dst[n:]
+		offset += uint64(n)
+		dst = dst[n:]
 	}
 	return wants, nil
 }
@@ -130,7 +136,8 @@ func (s *files) request(wants []want) {
 	var fresh []*want
 	for i := range wants {
 		w := &wants[i]
-		if w.fetch = s.fetches[w.at]; w.fetch == nil {
+		w.fetch = s.fetches[w.at]
+		if w.fetch == nil {
 			frames = append(frames, w.at)
 			fresh = append(fresh, w)
 		} else if w.dst != nil {
@@ -150,11 +157,11 @@ func (s *files) request(wants []want) {
 	}
 }
 
+// fetchRun reads neighbouring frames with one request, and ends each fetch as its frame arrives.
 func (s *files) fetchRun(run []frameAt) {
 	s.objects.readRun(s.ctx, run, func(i int, content *[extentSize]byte, err error) {
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		t := s.tree
 		x := s.fetches[run[i]]
 		defer close(x.done)
 		delete(s.fetches, run[i])
@@ -169,8 +176,9 @@ func (s *files) fetchRun(run []frameAt) {
 		if x.awaited {
 			x.content = slices.Clone(content[:usedLength(content[:])])
 		}
-		if f := x.file; s.stillAt(f, x.index, run[i]) {
-			if err := t.Cache.install(f, x.index, content); err != nil {
+		// The lock was not held during the request, so the file may have changed.
+		if s.stillAt(x.file, x.index, run[i]) {
+			if err := s.tree.Cache.install(x.file, x.index, content); err != nil {
 				s.fail(err)
 			}
 		}
@@ -209,7 +217,11 @@ func (t *tree) pathOf(f *inode) string {
 }
 
 // stream tracks the sequential reading of a file, in extents.
-type stream struct{ first, last, ahead int32 }
+type stream struct {
+	first int32 // where the sequence began
+	last  int32 // where the latest read ended
+	ahead int32 // the next extent to request
+}
 
 // readAhead fetches in proportion to what was read in sequence so far. Callers hold mu.
 func (s *files) readAhead(f *inode, offset uint64, n int) {
@@ -233,13 +245,14 @@ func (s *files) readAhead(f *inode, offset uint64, n int) {
 	}
 	s.request(wants)
 	for _, w := range wants {
-		if w.fetch == nil {
+		if w.fetch == nil { // Too many requests were running, so the next read asks again.
 			r.ahead = min(r.ahead, int32(w.index))
 		}
 	}
 }
 
-// smallFirst returns the inode numbers of files with the given numbers of extents.
+// smallFirst returns the inode numbers of the files: those of the small ones, and then the rest,
+// each in ascending order.
 func smallFirst[T any](files map[uint64]T, extents func(T) int) []uint64 {
 	var small, large []uint64
 	for _, ino := range slices.Sorted(maps.Keys(files)) {
@@ -257,18 +270,22 @@ func (s *files) fill(ctx context.Context) {
 	s.mu.Lock()
 	queue := smallFirst(s.tree.Inodes, func(f *inode) int { return len(f.Extents) })
 	s.mu.Unlock()
-	for index := 0; len(queue) > 0 && ctx.Err() == nil; {
+	index := 0 // the next extent of the file queue[0]
+	for len(queue) > 0 && ctx.Err() == nil {
 		var wants []want
 		began := time.Now()
 		s.mu.Lock()
-		for scanned, c := 0, &s.tree.Cache; len(queue) > 0 && len(wants) < growExtents && scanned < 1<<14; scanned++ {
-			switch f := s.tree.Inodes[queue[0]]; {
+		c := &s.tree.Cache
+		for scanned := 0; len(queue) > 0 && len(wants) < growExtents && scanned < maxScanned; scanned++ {
+			f := s.tree.Inodes[queue[0]]
+			switch {
 			case f == nil || index >= len(f.Extents):
 				queue = queue[1:]
-				index = -1
+				index = 0
+				continue
 			case f.Extents[index].missing() == 0:
 			case len(c.Free) <= len(wants) && !c.growIfSpare():
-				queue = nil
+				queue = nil // The cache is full, and filling must evict nothing.
 			default:
 				wants = append(wants, s.want(f, index))
 			}
@@ -280,7 +297,8 @@ func (s *files) fill(ctx context.Context) {
 	}
 }
 
-// fetchAll leaves most requests to the readers.
+// fetchAll returns when each want is fetched or has failed, or ctx ends. It leaves most requests to
+// the readers.
 func (s *files) fetchAll(ctx context.Context, wants []want) {
 	for len(wants) > 0 && retry.Sleep(ctx, time.Millisecond) == nil {
 		s.mu.Lock()
@@ -304,6 +322,7 @@ func (s *files) fetchAll(ctx context.Context, wants []want) {
 const unreadable = "cannot read stored content, so programs get EIO; put the object back or delete the file, " +
 	"or mount again if this mount is read-only and its state has expired"
 
+// warn logs a message at most once in warnInterval.
 func (s *files) warn(message string, err error) {
 	if last, ok := s.warned.Load(message); !ok || time.Since(last.(time.Time)) >= warnInterval {
 		s.warned.Store(message, time.Now())

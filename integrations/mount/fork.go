@@ -77,6 +77,7 @@ func (p *replayer) forkInto(ctx context.Context, client *btrlog.Client, info btr
 	if err := commit(record{kind: kindSnapshot, settings: &s}); err != nil {
 		return err
 	}
+	// The parent keeps running, and may give up the checkpoint before the pin is there.
 	err := p.pinFor(ctx, info)
 	for try := 0; errors.Is(err, errExpired) && try < 5; try++ {
 		if err = p.view(ctx); err == nil {
@@ -90,6 +91,7 @@ func (p *replayer) forkInto(ctx context.Context, client *btrlog.Client, info btr
 	if err != nil {
 		return err
 	}
+	// The tree becomes that of the new log: without a history, and with its cut at LSN 1.
 	t := p.tree
 	now := time.Now().UnixNano()
 	for name := range t.Inodes[historyIno].Entries {
@@ -109,10 +111,11 @@ func (p *replayer) forkInto(ctx context.Context, client *btrlog.Client, info btr
 	if err != nil {
 		return err
 	}
-	if _, err := u.to.updateIndex(ctx, func(x *index) error {
-		x.Latest = 2
+	_, err = u.to.updateIndex(ctx, func(x *index) error {
+		x.Latest = 2 // the LSN that the checkpoint's record is about to get
 		return nil
-	}); err != nil {
+	})
+	if err != nil {
 		return err
 	}
 	if err := commit(record{kind: kindCheckpoint, checkpoint: checkpoint{Time: now, Manifest: name}}); err != nil {
@@ -132,8 +135,8 @@ func (p *replayer) pinFor(ctx context.Context, fork btrlog.LogInfo) error {
 		owners[k.Owner] = true
 	}
 	for owner := range owners {
-		if _, err := p.objects.of(owner).updateIndex(ctx, func(x *index) error {
-			own := pin{fork.Name, uint64(fork.ID), base.Checkpoint.Manifest}
+		_, err := p.objects.of(owner).updateIndex(ctx, func(x *index) error {
+			own := pin{Fork: fork.Name, ID: uint64(fork.ID), Manifest: base.Checkpoint.Manifest}
 			inherited := slices.IndexFunc(x.Pins, func(q pin) bool { return q.ID == p.objects.log })
 			switch {
 			case x.Version == 0:
@@ -148,7 +151,8 @@ func (p *replayer) pinFor(ctx context.Context, fork btrlog.LogInfo) error {
 			}
 			x.Pins = append(slices.DeleteFunc(x.Pins, func(q pin) bool { return q.ID == own.ID }), own)
 			return nil
-		}); err != nil {
+		})
+		if err != nil {
 			return err
 		}
 	}
@@ -192,9 +196,15 @@ func DeleteLogWith(
 		return fmt.Errorf("log %s was not deleted: %w, which share its data: %s", name, ErrHasForks,
 			strings.Join(names, ", "))
 	}
-	if err := remove(ctx, name); err != nil || x.Version == 0 {
+	// The log goes before its objects, or a failure would leave a log whose chunks are gone.
+	if err := remove(ctx, name); err != nil {
 		return err
 	}
+	if x.Version == 0 { // Without an index, the log is not known to have checkpoints.
+		return nil
+	}
+	// The highest floor refuses new forks. A pin that came since the check above shows in the
+	// result.
 	x, err = o.updateIndex(brief, func(x *index) error {
 		x.Floor = math.MaxInt64
 		x.dropDeadPins(ctx, client)

@@ -38,7 +38,8 @@ type pin struct {
 	Manifest manifestName `json:"manifest"`
 }
 
-// loadIndex also returns the condition under which the index may be replaced.
+// loadIndex returns the index, and the condition under which it may be replaced. A missing or
+// damaged index is no error, and has version 0.
 func (o objects) loadIndex(ctx context.Context) (index, objstore.Condition, error) {
 	var x index
 	text, info, err := objstore.ReadAll(ctx, o.store, o.key(indexName), partBytes)
@@ -57,6 +58,7 @@ func (o objects) loadIndex(ctx context.Context) (index, objstore.Condition, erro
 	return x, objstore.IfMatch(info.ETag), err
 }
 
+// readIndex is like loadIndex, and outlasts an outage of up to storePatience.
 func (o objects) readIndex(ctx context.Context) (x index, err error) {
 	ctx, cancel := context.WithTimeout(ctx, storePatience)
 	defer cancel()
@@ -67,7 +69,8 @@ func (o objects) readIndex(ctx context.Context) (x index, err error) {
 	return x, err
 }
 
-// updateIndex applies change, which must be idempotent, and returns the stored result.
+// updateIndex applies change, and returns the stored result. After a conflict or a lost reply, it
+// reads the index and calls change again, which must therefore be idempotent.
 func (o objects) updateIndex(ctx context.Context, change func(*index) error) (x index, err error) {
 	err = o.retry(ctx, func(ctx context.Context) (err error) {
 		var unchanged objstore.Condition

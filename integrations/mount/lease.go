@@ -4,8 +4,10 @@ import "time"
 
 // extendLease notes that a record which was appended after began has been committed.
 func (v *volume) extendLease(began time.Duration) {
+	wanted := int64(began + Lease)
 	for {
-		if end := v.leaseEnd.Load(); end >= int64(began+Lease) || v.leaseEnd.CompareAndSwap(end, int64(began+Lease)) {
+		end := v.leaseEnd.Load()
+		if end >= wanted || v.leaseEnd.CompareAndSwap(end, wanted) {
 			return
 		}
 	}
@@ -19,7 +21,8 @@ func (v *volume) followCommits(renewed func(end time.Duration)) {
 		last uint64 // all later records were appended after that time
 	}
 	samples := make([]sample, 0, Lease/beatInterval)
-	for told := int64(0); v.ctx.Err() == nil; <-v.beat().Done() {
+	var told int64
+	for v.ctx.Err() == nil {
 		for _, s := range samples {
 			if uint64(v.writer.Committed()) > s.last {
 				v.extendLease(s.at)
@@ -33,7 +36,8 @@ func (v *volume) followCommits(renewed func(end time.Duration)) {
 			samples = append(samples[:0], samples[1:]...)
 		}
 		v.mu.Lock()
-		samples = append(samples, sample{bootClock(), v.tree.Last})
+		samples = append(samples, sample{at: bootClock(), last: v.tree.Last})
 		v.mu.Unlock()
+		<-v.beat().Done()
 	}
 }

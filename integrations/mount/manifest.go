@@ -8,10 +8,10 @@ import (
 
 // manifestName identifies the objects of a manifest.
 type manifestName struct {
-	Cut   uint64 `json:"cut"` // the LSN of the snapshot at which the checkpoint began
-	Nonce uint64 `json:"nonce"`
-	Parts uint64 `json:"parts"`
-	Sum   uint64 `json:"sum"`
+	Cut   uint64 `json:"cut"`   // the LSN of the snapshot at which the checkpoint began
+	Nonce uint64 `json:"nonce"` // random, because a fenced mount may use the same LSN
+	Parts uint64 `json:"parts"` // the number of objects
+	Sum   uint64 `json:"sum"`   // the CRC-32C of the whole manifest, before compression
 }
 
 func (n *manifestName) fields(c *codec) { c.uints(&n.Cut, &n.Nonce, &n.Parts, &n.Sum) }
@@ -40,10 +40,11 @@ func (m *mark) fields(c *codec) {
 func list[T any](c *codec, elements *[]T, each func(*T, *codec)) {
 	n := uint64(len(*elements))
 	c.uints(&n)
-	if n > uint64(len(c.buf)) && c.decoding {
-		c.fail(errMalformed)
-		return
-	} else if c.decoding {
+	if c.decoding {
+		if n > uint64(len(c.buf)) { // An element takes at least a byte, which bounds the allocation.
+			c.fail(errMalformed)
+			return
+		}
 		*elements = make([]T, n)
 	}
 	for i := range *elements {
@@ -51,6 +52,8 @@ func list[T any](c *codec, elements *[]T, each func(*T, *codec)) {
 	}
 }
 
+// fields encodes or decodes the manifest, as the codec says. One function does both, so that the
+// two cannot disagree.
 func (m *manifest) fields(c *codec) {
 	c.bytes(&m.snapshot)
 	c.bytes(&m.history)
@@ -71,14 +74,13 @@ func (m *manifest) fields(c *codec) {
 			index := uint64(r.Chunk ^ before.Chunk)
 			offset := uint64(r.Offset ^ end)
 			c.uints(&length)
-			if length == 0 {
+			if length == 0 { // The extent is all zeros, and has no frame.
 				return
 			}
 			c.uints(&index, &offset)
-			*r = frameRef{uint32(index) ^ before.Chunk, uint32(offset) ^ end, uint32(length)}
+			*r = frameRef{Chunk: uint32(index) ^ before.Chunk, Offset: uint32(offset) ^ end, Length: uint32(length)}
 			before = *r
-			if length > maxFrame || r.Chunk == 0 || int(r.Chunk) > len(m.chunks) ||
-				r.Offset > 2*chunkBytes {
+			if length > maxFrame || r.Chunk == 0 || int(r.Chunk) > len(m.chunks) || r.Offset > 2*chunkBytes {
 				c.fail(errMalformed)
 			}
 		})
@@ -149,7 +151,7 @@ func (t *tree) restore(m *manifest, reserve func(extents int) error) error {
 			if e := &f.Extents[i]; e.Frame.Chunk != 0 {
 				for block := range (bytesIn(f.Size, i) + blockSize - 1) / blockSize {
 					e.Needs[block] = storedOnly
-					e.Absent = e.Absent | 1<<block
+					e.Absent |= 1 << block
 				}
 			}
 		}
@@ -174,7 +176,7 @@ func (t *tree) adopt(m *manifest) {
 				e.Frame = frames[i]
 			}
 			if !e.Vacant && e.Changed < t.Base {
-				t.Cache.pin(e.Slot, false)
+				t.Cache.pin(e.Slot, false) // The checkpoint has all that the slot has.
 			}
 		}
 	}
@@ -211,6 +213,7 @@ func (t *tree) saveHistory() []byte {
 	return c.buf
 }
 
+// loadHistory adds what saveHistory has encoded. It refuses an entry whose parent is not there yet.
 func (t *tree) loadHistory(data []byte) error {
 	c := codec{buf: data, decoding: true}
 	h := &t.History

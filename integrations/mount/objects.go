@@ -70,6 +70,7 @@ func (o objects) retry(ctx context.Context, request func(context.Context) error)
 		cancel()
 		switch {
 		case errors.Is(err, objstore.ErrPrecondition):
+			// Somebody else has changed the index, which is no trouble of the store.
 		case objstore.Retryable(err), errors.Is(err, objstore.ErrUnknown), errors.Is(err, objstore.ErrDenied):
 			if o.waiting != nil && ctx.Err() == nil {
 				o.waiting(err)
@@ -92,7 +93,8 @@ func (o objects) put(ctx context.Context, name string, body []byte) error {
 	})
 }
 
-// writeManifest returns the name and the stored size.
+// writeManifest returns the manifest's name and its stored size, when all its parts are in the
+// store.
 func (o objects) writeManifest(ctx context.Context, m *manifest, nonce uint64) (manifestName, int64, error) {
 	var c codec
 	var size int64
@@ -112,6 +114,7 @@ func (o objects) writeManifest(ctx context.Context, m *manifest, nonce uint64) (
 	return name, size, c.err
 }
 
+// readManifest reads and checks all parts. Every error wraps errManifest.
 func (o objects) readManifest(ctx context.Context, name manifestName) (m *manifest, err error) {
 	var whole []byte
 	for i := uint64(0); i < name.Parts && err == nil; i++ {
@@ -151,6 +154,7 @@ func runLength(frames []frameAt) (n int) {
 	return n
 }
 
+// frameBuffers is the memory that one readRun needs, however long its run is.
 type frameBuffers struct {
 	stored  [maxFrame]byte
 	content [extentSize]byte
@@ -165,7 +169,7 @@ func (o objects) readRun(ctx context.Context, run []frameAt, deliver func(int, *
 	defer frameBufferPool.Put(b)
 	k := run[0].chunk
 	last := run[len(run)-1]
-	next := 0
+	next := 0 // the first frame that is not delivered; a repeated request begins there
 	key := o.of(k.Owner).key(k.name())
 	framer := k.framer()
 	named := func(err error) error {
@@ -196,7 +200,7 @@ func (o objects) readRun(ctx context.Context, run []frameAt, deliver func(int, *
 		}
 		return nil
 	})
-	for ; next < len(run); next++ {
+	for ; next < len(run); next++ { // Frames are left only after a failure.
 		deliver(next, nil, named(err))
 	}
 }

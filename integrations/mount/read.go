@@ -11,6 +11,8 @@ func (v *volume) read(caller uint32, ino, offset uint64, dst []byte) (int, sysca
 	}
 }
 
+// tryRead takes what the cache has under the lock, and waits for the rest without it. ERESTART
+// means that a frame was gone when it was fetched, and that the file now uses another.
 func (v *volume) tryRead(caller uint32, ino, offset uint64, dst []byte) (int, syscall.Errno) {
 	v.mu.Lock()
 	f := v.tree.Inodes[ino]
@@ -47,8 +49,11 @@ func (v *volume) tryRead(caller uint32, ino, offset uint64, dst []byte) (int, sy
 // await finishes a want, however long the object store is away. ERESTART means that the content is
 // elsewhere by now.
 func (v *volume) await(caller uint32, w *want) syscall.Errno {
-	if errno := v.waitFor(caller, w.fetch.done); errno != 0 || w.finish() == nil {
+	if errno := v.waitFor(caller, w.fetch.done); errno != 0 {
 		return errno
+	}
+	if w.finish() == nil {
+		return 0
 	}
 	err := v.explain(w)
 	if err == nil {
@@ -74,6 +79,7 @@ func (v *volume) waitFor(caller uint32, done <-chan struct{}) syscall.Errno {
 	}
 }
 
+// readPast reads a file under .history.
 func (v *volume) readPast(caller uint32, f *inode, offset uint64, dst []byte) syscall.Errno {
 	file, errno := v.historyFile(caller, f)
 	if errno != 0 {

@@ -45,8 +45,9 @@ func (p *replayer) standBy(ctx context.Context, client *btrlog.Client, ready fun
 				err = p.reset()
 			}
 		}
-		if ctx.Err() != nil || !isPassing(err) && !errors.Is(err, btrlog.ErrWriterActive) &&
-			!errors.Is(err, btrlog.ErrFenced) && !errors.Is(err, btrlog.ErrTrimmed) {
+		overtaken := errors.Is(err, btrlog.ErrWriterActive) || errors.Is(err, btrlog.ErrFenced)
+		again := isPassing(err) || overtaken || errors.Is(err, btrlog.ErrTrimmed)
+		if !again || ctx.Err() != nil {
 			return writer, err
 		}
 		p.warn("the standby tries again", err)
@@ -56,7 +57,8 @@ func (p *replayer) standBy(ctx context.Context, client *btrlog.Client, ready fun
 	}
 }
 
-// followUntilSilent keeps the cache up to date, and fills it.
+// followUntilSilent keeps the cache up to date, and fills it. It returns nil when the writer has
+// been silent for long enough. The replay has stopped by then, so the caller may continue it.
 func (p *replayer) followUntilSilent(parent context.Context) error {
 	errSilent := errors.New("the writer is silent")
 	ctx, stop := context.WithCancelCause(parent)
@@ -69,7 +71,8 @@ func (p *replayer) followUntilSilent(parent context.Context) error {
 		}
 	}()
 	for ctx.Err() == nil {
-		switch silence, err := p.reader.WriterSilence(ctx); {
+		silence, err := p.reader.WriterSilence(ctx)
+		switch {
 		case p.ctx.Err() != nil:
 			stop(context.Cause(p.ctx))
 		case isPassing(err) && ctx.Err() == nil:
@@ -99,14 +102,16 @@ func (d *daemon) standBy(ctx context.Context, root attrs) (err error) {
 	if err != nil {
 		return err
 	}
-	writer, err := p.standBy(ctx, d.client, sync.OnceFunc(func() {
+	ready := sync.OnceFunc(func() {
 		cfg.Logger.Info("standing by", "log", cfg.Log, "dir", cfg.Dir, "pid", os.Getpid())
 		notifyReady()
 		d.starter.release()
-	}), func() error {
+	})
+	check := func() error {
 		_, err := checkMountpoint(cfg.Dir)
 		return err
-	})
+	}
+	writer, err := p.standBy(ctx, d.client, ready, check)
 	if err == nil {
 		d.volume, err = p.own(ctx, writer)
 	}

@@ -45,19 +45,27 @@ func (p *replayer) begin(ctx context.Context) (err error) {
 			break
 		}
 		if p.from.Checkpoint.Time <= p.until() {
-			p.mu.Lock()
-			defer p.mu.Unlock()
-			p.start, p.next = btrlog.LSN(p.from.LSN), btrlog.LSN(p.from.LSN+1)
-			if err = p.tree.restore(p.loaded, p.tree.Cache.reserve); err != nil {
-				p.damage = fmt.Errorf("loading the checkpoint of LSN %d: %w", p.from.Done, err)
-				err = errStepBack
-			}
-			p.limitCache()
-			break
+			return p.restoreLoaded()
 		}
+		// This checkpoint is too late, but its manifest lists the ones before it.
 		p.from, err = p.earlier(append(p.loaded.marks, p.from))
 	}
 	return err
+}
+
+// restoreLoaded fills the tree from p.loaded, and makes the replay continue after its cut.
+func (p *replayer) restoreLoaded() error {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.start = btrlog.LSN(p.from.LSN)
+	p.next = p.start + 1
+	err := p.tree.restore(p.loaded, p.tree.Cache.reserve)
+	p.limitCache()
+	if err != nil {
+		p.damage = fmt.Errorf("loading the checkpoint of LSN %d: %w", p.from.Done, err)
+		return errStepBack
+	}
+	return nil
 }
 
 // manifest returns errStepBack if the manifest is missing or damaged.
@@ -73,6 +81,7 @@ func (p *replayer) manifest(ctx context.Context, name manifestName) (*manifest, 
 	return m, err
 }
 
+// markOf returns the mark of a checkpoint record, or the zero mark for any other data.
 func markOf(lsn btrlog.LSN, data []byte) mark {
 	var r record
 	if r.decode(data) != nil || r.kind != kindCheckpoint {
@@ -81,6 +90,8 @@ func markOf(lsn btrlog.LSN, data []byte) mark {
 	return mark{LSN: r.checkpoint.Manifest.Cut, Done: uint64(lsn), Checkpoint: r.checkpoint}
 }
 
+// hinted returns the checkpoint that the index names. The index is only a hint, so the result is
+// the zero mark if that LSN is gone or holds another record.
 func (p *replayer) hinted(ctx context.Context) (mark, error) {
 	x, err := p.objects.readIndex(ctx)
 	p.floor = x.Floor
@@ -100,6 +111,7 @@ func (p *replayer) earlier(marks []mark) (found mark, err error) {
 	for _, m := range marks {
 		switch {
 		case m.Done == 0 || m.LSN < oldest:
+			// This snapshot has no checkpoint, or retention has given it up.
 		case m.Checkpoint.Time <= p.until():
 			found = m
 		case found.Done == 0 && m.LSN == oldest:
@@ -118,7 +130,8 @@ func (p *replayer) tooEarly(reason string) error {
 // search returns the last checkpoint whose record lies before p.before.
 func (p *replayer) search(ctx context.Context) (found mark, _ error) {
 	var first, next btrlog.LSN
-	for told, again := (time.Time{}), true; again; {
+	var told time.Time
+	for again := true; again; { // A scan ends at each accepted loss, and the next begins behind it.
 		again = false
 		for rec, err := range p.reader.Scan(ctx, next, 0) {
 			if next, again = afterLoss(err); again {
@@ -130,8 +143,9 @@ func (p *replayer) search(ctx context.Context) (found mark, _ error) {
 			if first == 0 {
 				first = rec.LSN
 			}
-			if m := markOf(rec.LSN, rec.Data); m.LSN >= max(uint64(first), p.floor) &&
-				m.Checkpoint.Time <= p.until() {
+			// A checkpoint is usable only with all records since its cut.
+			m := markOf(rec.LSN, rec.Data)
+			if m.LSN >= max(uint64(first), p.floor) && m.Checkpoint.Time <= p.until() {
 				found = m
 			}
 			if time.Since(told) > warnInterval {
@@ -154,8 +168,9 @@ func afterLoss(err error) (btrlog.LSN, bool) {
 }
 
 // admit looks at a record before it is replayed, and gives a checkpoint its manifest.
-func (p *replayer) admit(ctx context.Context, lsn btrlog.LSN, r *record) (err error) {
-	switch t := p.tree; {
+func (p *replayer) admit(ctx context.Context, lsn btrlog.LSN, r *record) error {
+	t := p.tree
+	switch {
 	case uint64(lsn) > p.from.Done && r.time > p.until():
 		return errReached
 	case t.broken && r.kind == kindCheckpoint:
@@ -172,19 +187,28 @@ func (p *replayer) admit(ctx context.Context, lsn btrlog.LSN, r *record) (err er
 		r.manifest = p.loaded
 		p.loaded = nil
 	default:
-		if r.manifest, err = p.manifest(ctx, r.checkpoint.Manifest); errors.Is(err, errStepBack) {
-			*r = record{kind: kindLease}
-			err = nil
-		} else if err == nil && slices.ContainsFunc(r.manifest.marks, func(m mark) bool {
-			return m.LSN == t.Base && m.Done == 0
-		}) {
-			// Its writer has passed over the checkpoint before, which must never decide what is
-			// dead.
-			p.ahead = uint64(lsn)
-			err = errSkipAhead
-		}
+		return p.admitCheckpoint(ctx, lsn, r)
 	}
-	return err
+	return nil
+}
+
+// admitCheckpoint reads the manifest of a checkpoint that follows the one at which the replay
+// began.
+func (p *replayer) admitCheckpoint(ctx context.Context, lsn btrlog.LSN, r *record) (err error) {
+	r.manifest, err = p.manifest(ctx, r.checkpoint.Manifest)
+	if errors.Is(err, errStepBack) {
+		*r = record{kind: kindLease} // The replay passes over it, as a record that changes nothing.
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	if slices.ContainsFunc(r.manifest.marks, func(m mark) bool { return m.LSN == p.tree.Base && m.Done == 0 }) {
+		// Its writer has passed over the checkpoint before, which must never decide what is dead.
+		p.ahead = uint64(lsn)
+		return errSkipAhead
+	}
+	return nil
 }
 
 // limitCache applies Config.CacheSize or the log's setting. Callers hold mu.
@@ -197,7 +221,8 @@ func (p *replayer) view(ctx context.Context) error {
 	for range 4 {
 		start := p.start
 		tail, err := quickTail(ctx, p.reader)
-		if e := (*btrlog.Error)(nil); isUndecided(err) && errors.As(err, &e) && !p.cfg.At.IsZero() {
+		var e *btrlog.Error
+		if isUndecided(err) && errors.As(err, &e) && !p.cfg.At.IsZero() {
 			// The undecided records do not matter if the time lies before them.
 			if failure := p.advance(ctx, e.From-1); failure != nil {
 				err = failure
@@ -207,7 +232,8 @@ func (p *replayer) view(ctx context.Context) error {
 		} else if err == nil {
 			err = p.advance(ctx, tail)
 		}
-		switch t := p.tree; {
+		t := p.tree
+		switch {
 		case err != nil && !errors.Is(err, errReached):
 			return err
 		case p.start == 1 && p.from.Done == 0 && t.Inodes[rootIno].Ctime > p.until():

@@ -15,8 +15,8 @@ const maxUploads = 4
 // draft is a manifest whose changed extents are not stored yet.
 type draft struct {
 	manifest
-	sizes   map[uint64]uint64
-	changed map[uint64][]int // the extents of each inode, in order
+	sizes   map[uint64]uint64 // of each inode at the cut
+	changed map[uint64][]int  // the extents of each inode, in order
 }
 
 // draft describes the tree at its last snapshot, which must be the last record. The frames include
@@ -36,9 +36,10 @@ func (t *tree) draft() *draft {
 		}
 		frames := make([]frameRef, len(f.Extents))
 		for i := range f.Extents {
-			if e := &f.Extents[i]; e.Changed <= t.Base {
+			e := &f.Extents[i]
+			if e.Changed <= t.Base { // The checkpoint before has it.
 				frames[i] = e.Frame
-			} else if e.Needs != [blocksPerExtent]uint64{} {
+			} else if e.Needs != [blocksPerExtent]uint64{} { // Otherwise it is a hole.
 				d.changed[ino] = append(d.changed[ino], i)
 			}
 		}
@@ -60,8 +61,9 @@ type item struct {
 // that, one live frame could keep a whole chunk. Another log's chunks are left alone, because a pin
 // holds them anyway.
 func (d *draft) items(log uint64) (all []item) {
+	// The bytes that are only moved stay in proportion to those that have changed.
 	budget := int64(4 * chunkBytes)
-	sparse := make([]bool, 1+len(d.chunks))
+	sparse := make([]bool, 1+len(d.chunks)) // by frameRef.Chunk
 	for _, changed := range d.changed {
 		budget += int64(len(changed)) * extentSize / 2
 	}
@@ -85,7 +87,7 @@ func (d *draft) items(log uint64) (all []item) {
 	return all
 }
 
-// upload writes one checkpoint.
+// upload writes one checkpoint. It owns its draft, and reads the live files only under their lock.
 type upload struct {
 	*draft
 	from *files
@@ -93,8 +95,8 @@ type upload struct {
 	// calm reports whether there is time to rest between frames, which spares the commits.
 	calm func() bool
 
-	next          chunk
-	chunkTotal    int64
+	next          chunk // the one that pack fills next
+	chunkTotal    int64 // the bytes of all chunks so far
 	manifestBytes int64
 }
 
@@ -114,27 +116,32 @@ func (u *upload) run(ctx context.Context) (name manifestName, err error) {
 	return name, err
 }
 
+// storeChunks reads and packs one chunk after the other, while the earlier ones are on their way.
+// After a success, all are in the store.
 func (u *upload) storeChunks(ctx context.Context) error {
 	ctx, fail := context.WithCancelCause(ctx)
 	defer fail(nil)
 	var puts sync.WaitGroup
 	var plain []byte
+	// A chunk takes one of these buffers, and returns it after its request. That bounds the
+	// requests.
 	bodies := make(chan []byte, maxUploads)
 	for range maxUploads {
 		bodies <- nil
 	}
-	for items, told := u.items(u.to.log), time.Now(); len(items) > 0 && ctx.Err() == nil; {
-		n, size := 0, 0
-		for ; n < min(len(items), chunkFrames) && size+items[n].length <= chunkBytes; n++ {
-			size += items[n].length
-		}
+	items := u.items(u.to.log)
+	told := time.Now()
+	for len(items) > 0 && ctx.Err() == nil {
+		n, size := fitInChunk(items)
 		plain = slices.Grow(plain[:0], size)[:size]
 		if err := u.read(items[:n], plain); err != nil {
 			fail(err)
 			break
 		}
-		name := u.next.name()
-		body := u.pack(slices.Grow(<-bodies, size+n*(maxFrame-extentSize)), items[:n])
+		name := u.next.name() // before pack moves on to the next chunk
+		body := <-bodies
+		body = slices.Grow(body, size+n*(maxFrame-extentSize))
+		body = u.pack(body, items[:n])
 		puts.Go(func() {
 			defer func() { bodies <- body[:0] }()
 			if len(body) > 0 {
@@ -153,6 +160,15 @@ func (u *upload) storeChunks(ctx context.Context) error {
 	return context.Cause(ctx)
 }
 
+// fitInChunk returns how many of the first items go into one chunk, and their bytes.
+func fitInChunk(items []item) (n, size int) {
+	for n < min(len(items), chunkFrames) && size+items[n].length <= chunkBytes {
+		size += items[n].length
+		n++
+	}
+	return n, size
+}
+
 // read sets the content of the items, as parts of plain. An extent that was removed since the cut
 // may get any content, because a replay removes it too.
 func (u *upload) read(items []item, plain []byte) (err error) {
@@ -160,6 +176,7 @@ func (u *upload) read(items []item, plain []byte) (err error) {
 	s := u.from
 	for i := 0; i < len(items) && err == nil; i++ {
 		it := &items[i]
+		// The lock is taken for each extent, so that a write waits for only one.
 		s.mu.Lock()
 		if f := s.tree.Inodes[it.ino]; f != nil {
 			it.content = plain[:it.length]
@@ -199,7 +216,7 @@ func (u *upload) pack(body []byte, items []item) []byte {
 		start := len(body)
 		if used > 0 {
 			body = framer.append(body, it.content[:used])
-			r = frameRef{uint32(len(u.chunks) + 1), uint32(start), uint32(len(body) - start)}
+			r = frameRef{Chunk: uint32(len(u.chunks) + 1), Offset: uint32(start), Length: uint32(len(body) - start)}
 			worked += used
 		}
 		u.frames[it.ino][it.index] = r
