@@ -15,9 +15,11 @@
     }                                 \
   } while (0)
 
+/* Returns from the calling function if an argument is missing. */
 #define NEED(condition) \
   if (!(condition)) return gate_refuse(error, BTRLOG_INVALID, "an argument is NULL or 0: " #condition)
 
+/* Is a pointer to a btrlog_op that lives until the end of the calling block. */
 #define OP(name, on, limit, ...) \
   (&(btrlog_op){.code = BTRLOG_OP_##name, .handle = (on), .timeout = (limit), __VA_ARGS__})
 
@@ -37,7 +39,7 @@ static int doubt(const btrlog_op *op, int code, btrlog_error *error) {
 
 int btrlog_call(const btrlog_op *op, btrlog_result *result, btrlog_error *error) {
   NEED(op && result);
-  btrlog_result own = {0};
+  btrlog_result own = {0}; /* the caller's stays untouched after a failure */
   int code;
   GO(goCall((btrlog_op *)op, &own, error));
   code = finish(code, &own, error);
@@ -45,6 +47,7 @@ int btrlog_call(const btrlog_op *op, btrlog_result *result, btrlog_error *error)
   return doubt(op, code, error);
 }
 
+/* Runs an operation that has no output. */
 static int run(const btrlog_op *op, btrlog_error *error) {
   btrlog_result result;
   return btrlog_call(op, &result, error);
@@ -243,6 +246,7 @@ int btrlog_next(btrlog_handle cursor, void *buffer, size_t capacity, btrlog_reco
                 int64_t timeout, size_t *count, btrlog_error *error) {
   NEED(records && max && count && (buffer || !capacity));
   if (!capacity) buffer = records; /* Go rejects the small addresses that some hosts give to empty buffers */
+  /* goNext never waits. If it has no record, wait once, and ask again. */
   int code;
   GO(goNext(cursor, buffer, capacity, records, max, count, error));
   if (code != BTRLOG_OK || *count > 0 || timeout == BTRLOG_NO_WAIT) return code;

@@ -49,8 +49,10 @@ static void in_child(void) { state = FORKED; }
 /* Returns what the kernel gives a new program: arguments, environment and auxiliary vector, one after the other. */
 static char **copy_arguments(void) {
   enum { TYPES = 64 };
-  size_t variables = 0, bytes = 0;
+  size_t variables = 0;
+  size_t bytes = 0;
   for (; environ && environ[variables]; variables++) bytes += strlen(environ[variables]) + 1;
+  /* The three are the program's name, and the NULL that ends each of the two lists. The texts follow the words. */
   size_t words = variables + 3 + (size_t)2 * TYPES;
   char **block = calloc(1, words * sizeof *block + bytes);
   if (!block) return NULL;
@@ -74,6 +76,7 @@ static char **copy_arguments(void) {
   return block;
 }
 
+/* Starts the runtime, once in a process. If that fails, the state is not RUNNING afterwards. */
 static void start(void) {
   if (state == FORKED || pthread_atfork(NULL, NULL, in_child) != 0) return;
   arguments = copy_arguments();
@@ -110,12 +113,14 @@ static const char *shortage(void) {
   void *room = mmap(NULL, needed, PROT_NONE, MAP_PRIVATE | MAP_ANONYMOUS | MAP_NORESERVE, -1, 0);
   if (room == MAP_FAILED) return "the library needs 3 GiB of free address space; raise 'ulimit -v'";
   munmap(room, needed);
-  int files[6], opened = 0;
+  int files[6];
+  int opened = 0;
   while (opened < 6 && pipe2(files + opened, O_CLOEXEC) == 0) opened += 2;
   for (int i = 0; i < opened; i++) close(files[i]);
   return opened < 6 ? "too many open files; raise 'ulimit -n'" : NULL;
 }
 
+/* Another thread may hold this lock during a fork, and does not exist in the child. So the child gets a new lock. */
 static pthread_mutex_t probing = PTHREAD_MUTEX_INITIALIZER;
 static void forget_probe(void) { pthread_mutex_init(&probing, NULL); }
 __attribute__((constructor)) static void loaded(void) { pthread_atfork(NULL, NULL, forget_probe); }

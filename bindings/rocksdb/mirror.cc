@@ -80,7 +80,10 @@ void Read(const Path& file, uint64_t size, Use use) {
 
 // Returns the end of the last whole record in a WAL or a manifest.
 uint64_t WholeRecords(const Path& file) {
-  uint64_t start = 0, end = 0;
+  // A fragment's header has a checksum in 4 bytes, the length in 2 and the type in 1. In a recyclable file, the WAL's
+  // number follows in 4 more. A record that spans blocks has first and middle fragments before its last.
+  uint64_t start = 0;
+  uint64_t end = 0;
   Read(file, fs::file_size(file), [&](const std::string& block) {
     auto byte = [&](size_t at) -> size_t { return static_cast<unsigned char>(block[at]); };
     for (size_t at = 0; at + 7 <= block.size() && byte(at + 6) != 0;) {
@@ -165,7 +168,8 @@ class Survey {
       next_ = end + 1;
       if (needed && (HasOtherOwner() || !WalsAgree())) needed = 0;
     }
-    std::string where = directory_.string(), log = "the log " + target_.log;
+    std::string where = directory_.string();
+    std::string log = "the log " + target_.log;
     bool vacant = !has_data_ || destroyed_;
     if (!fingerprint && !vacant) {
       throw std::runtime_error(log + " holds a database; copy one of its checkpoints to " + where +
@@ -207,7 +211,8 @@ class Survey {
       if (!creates && (e.kind != Kind::kData || !starts.contains(e.number))) return true;
       if (creates || open != e.number) {
         close();
-        out.open(Name(open = e.number, ".restoring"), std::ios::binary | (creates ? std::ios::trunc : std::ios::app));
+        open = e.number;
+        out.open(Name(open, ".restoring"), std::ios::binary | (creates ? std::ios::trunc : std::ios::app));
       }
       Check(out << e.body, Name(open, ".restoring"));
       return true;
@@ -258,7 +263,10 @@ class Survey {
       proven = std::max(proven, record.lsn);
       Entry e = Entry::Of(record);
       // Tables have all that is in older WALs.
-      if (e.kind == Kind::kCreate && std::exchange(first, false)) wals.erase(wals.begin(), wals.lower_bound(e.number));
+      if (e.kind == Kind::kCreate && first) {
+        first = false;
+        wals.erase(wals.begin(), wals.lower_bound(e.number));
+      }
       if (e.kind != Kind::kData || first || !wals.contains(e.number)) return true;
       Unread& wal = wals[e.number];
       std::string local(std::min<uint64_t>(wal.bytes, e.body.size()), 0);
@@ -272,6 +280,7 @@ class Survey {
     return agree && (wals.empty() || (!owner_.empty() && !history_.HasLossFrom(needed)));
   }
 
+  // Takes the next record of the log into account.
   void Note(const Entry& e, btrlog::Lsn lsn) {
     destroyed_ = e.kind == Kind::kDestroy;
     if (e.kind == Kind::kNew) {
@@ -321,7 +330,9 @@ void Unmark(const Path& directory) { fs::remove(directory / kOpened); }
 
 // RocksDB takes a URI with an equals sign for a list of its own options, so a colon stands in.
 Target::Target(const std::string& uri) {
-  size_t start = std::strlen("btrlog://"), query = std::min(uri.find('?'), uri.size()), slash = uri.find('/', start);
+  size_t start = std::strlen("btrlog://");
+  size_t query = std::min(uri.find('?'), uri.size());
+  size_t slash = uri.find('/', start);
   if (!uri.starts_with("btrlog://") || slash >= query) throw std::runtime_error("write btrlog://HOST:PORT/LOG");
   log = uri.substr(slash + 1, query - slash - 1);
   btrlog::Options options{{"nodes", uri.substr(start, slash - start)}, {"timeout", "1m"}};
@@ -351,6 +362,7 @@ void Target::Trim(const Path& checkpoint, const Progress& progress) const {
   if (!survey.fingerprint) throw std::runtime_error(checkpoint.string() + " is not a checkpoint: it has no CURRENT");
   survey.ReadTo(survey.Tail());
   if (survey.needed <= survey.history().oldest()) return;
+  // The checkpoint must outlast a power failure, and its records the loss of the nodes (rule 5), before older ones go.
   SyncDirectory(checkpoint);
   survey.history().AwaitArchive(survey.proven, progress);
   client->trim(log, survey.needed);
@@ -370,6 +382,7 @@ Mirror::Mirror(const Target& target, Path directory) : directory_(std::move(dire
   DirectoryLock lock(directory_);
   Survey survey(target, directory_);
   log_id_ = survey.LogId();
+  // Read twice: first so that a directory that is refused fences nobody, and then up to the end that the fence fixes.
   std::optional<btrlog::Lsn> tail;
   try {
     tail = survey.Tail();
@@ -391,13 +404,15 @@ Mirror::Mirror(const Target& target, Path directory) : directory_(std::move(dire
 
 // RocksDB syncs the directory before it accepts a write.
 void Mirror::Mark() const {
-  Path mark = directory_ / kOpened, draft = mark.string() + ".new";
+  Path mark = directory_ / kOpened;
+  Path draft = mark.string() + ".new";
   if (FirstWord(mark) == log_id_) return;
   std::string text = log_id_ + " is the ID of this database's log. Open it only through btrlog_rocksdb.\n";
   Check(rocksdb::WriteStringToFile(rocksdb::Env::Default(), text, draft, /*should_sync=*/true));
   fs::rename(draft, mark);
 }
 
+// Copies the WALs and the state of an existing database into an empty log.
 void Mirror::Adopt(const Fingerprint& fingerprint) {
   for (const auto& wal : WalsOf(directory_)) {
     Create(wal.first);
@@ -409,6 +424,7 @@ void Mirror::Adopt(const Fingerprint& fingerprint) {
   state_.reset();  // DestroyDB may follow, and would delete WALs that this state needs
 }
 
+// Does not wait for the commit. The lock is not held during the append, which may wait for room.
 btrlog::Lsn Mirror::Append(const Entry& entry) {
   std::unique_lock lock(mutex_);
   if (failure_) std::rethrow_exception(failure_);

@@ -49,6 +49,8 @@ class Mirror {
   Mirror(const Target& target, Path directory);
   const Path& directory() const { return directory_; }
 
+  // Create, Manifest, Families and Destroy return when their record is committed. Write, Forget and Occupy only append,
+  // and Sync waits for all records so far.
   void Create(uint64_t wal);
   void Write(uint64_t wal, std::string_view bytes);
   void Forget(uint64_t wal);
@@ -69,7 +71,7 @@ class Mirror {
   const Path directory_;
   std::string log_id_, families_;
   btrlog::Writer writer_;
-  std::mutex mutex_;
+  std::mutex mutex_;                  // guards the rest
   std::optional<Fingerprint> state_;  // the last that RocksDB has written
   bool is_new_ = false;
   btrlog::Lsn last_ = 0;

@@ -51,6 +51,7 @@ static int system_failure(const Database *db, const char *what) {
   return fail(db, SQLITE_CANTOPEN, "cannot %s: %s", what, strerror(errno));
 }
 
+/* The marker of a file that may be changing. If an open finds it, it replays everything. */
 static Marker in_use(const Database *db) { return (Marker){.id = db->id, .base = db->lsn}; }
 
 static int write_marker(const Database *db, Marker marker) {
@@ -99,12 +100,13 @@ static int catch_up(Database *db, btrlog_handle reader, int fd, Marker marker) {
 
 /* Unlike a rename, this keeps the file's owner and permissions. The file grows first, in case the disk is full. */
 static int overwrite(const Database *db, int fd, int draft) {
-  off_t size = lseek(draft, 0, SEEK_END), at = 0;
+  off_t size = lseek(draft, 0, SEEK_END);
   int rc = write_marker(db, in_use(db)); /* or else a grown file would look changed by others */
   if (rc != SQLITE_OK) return rc;
   errno = size ? posix_fallocate(fd, 0, size) : 0;
   rc = errno == ENOSPC || errno == EDQUOT ? system_failure(db, "grow the file") : give_up_files(db);
   if (rc != SQLITE_OK) return rc;
+  off_t at = 0;
   while (at < size && sendfile(fd, draft, &at, size - at) > 0) continue;
   return at == size && ftruncate(fd, size) == 0 ? SQLITE_OK : system_failure(db, "restore the file");
 }
@@ -145,6 +147,7 @@ static const char *value_of(const btrlog_bytes *lines, const char *name) {
   return at ? at + strlen(name) : "";
 }
 
+/* Reads the log's ID, its oldest LSN and its lost ends. */
 static int identify(Database *db, uint64_t *oldest) {
   btrlog_error e;
   btrlog_bytes lines;
@@ -200,6 +203,7 @@ static int check_file(const Database *db, int fd, const struct stat *file, const
   return problem ? fail(db, SQLITE_CANTOPEN, "%s", problem) : SQLITE_OK;
 }
 
+/* Opens the log, and makes it and the file equal. An empty log gets the file. Otherwise the log prevails. */
 static int synchronize(Database *db, int flags, int fd, btrlog_handle *reader) {
   Marker marker = {0};
   struct stat file;
@@ -211,7 +215,8 @@ static int synchronize(Database *db, int flags, int fd, btrlog_handle *reader) {
   /* Look twice: first so that a mistake fences nobody, and then at the end that the fence has fixed. Before the fence,
    * that end may be undecided. */
   btrlog_error e;
-  uint64_t oldest = 0, base = 0;
+  uint64_t oldest = 0;
+  uint64_t base = 0; /* it stays 0 if the log holds no database */
   bool writes = !(flags & SQLITE_OPEN_READONLY);
   rc = identify(db, &oldest); /* before the tail, because a writer may trim in between */
   if (rc != SQLITE_OK) return rc;
@@ -235,7 +240,8 @@ static int synchronize(Database *db, int flags, int fd, btrlog_handle *reader) {
                 beside(db, "-btrlog").text);
   }
   if (!base) return writes ? import(db, fd, file.st_size) : fail(db, SQLITE_CANTOPEN, "the log holds no database");
-  rc = marker.lsn && marker.lsn + 1 >= base ? catch_up(db, *reader, fd, marker) : restore(db, *reader, fd, &file, base);
+  bool continues = marker.lsn && marker.lsn + 1 >= base; /* the file was closed cleanly, and not too long ago */
+  rc = continues ? catch_up(db, *reader, fd, marker) : restore(db, *reader, fd, &file, base);
   if (rc == SQLITE_OK && writes) trim_at_open(db, *reader, oldest);
   return rc;
 }
@@ -256,8 +262,13 @@ static int lock_both(Database *db) {
 }
 
 int attach(Database *db, int flags) {
-  db->writer = db->lsn = db->base = db->sweep_from = db->extent_count = 0;
-  db->logged = db->wal.page_bytes = 0;
+  db->writer = 0;
+  db->lsn = 0;
+  db->base = 0;
+  db->sweep_from = 0;
+  db->extent_count = 0;
+  db->logged = 0;
+  db->wal.page_bytes = 0;
   int rc = lock_both(db);
   if (rc != SQLITE_OK) return rc;
   btrlog_handle reader = 0;
@@ -279,8 +290,16 @@ void detach(Database *db) {
   bool clean = !db->broken && db->extent_count == 0 && !has_journal(db);
   struct stat file;
   if (clean && write_marker(db, in_use(db)) == SQLITE_OK && set_guard(db->file, false) && fstat(db->file, &file) == 0) {
-    write_marker(db, (Marker){db->id, db->lsn, db->base, db->logged, file.st_size, modified_ns(&file), db->sweep_from,
-                              db->swept, db->logged_by_sweep, 0});
+    /* set_guard has synced the file, so the marker may now say that it is complete. */
+    write_marker(db, (Marker){.id = db->id,
+                              .lsn = db->lsn,
+                              .base = db->base,
+                              .logged = db->logged,
+                              .size = file.st_size,
+                              .modified_ns = modified_ns(&file),
+                              .sweep_from = db->sweep_from,
+                              .swept = db->swept,
+                              .logged_by_sweep = db->logged_by_sweep});
   }
   unlock_file(db);
   unlock_marker(db);

@@ -28,13 +28,17 @@ static int sweep(Database *db, int64_t size, bool wal) {
   if (!db->sweep_from) {
     if (db->logged < 3 * size + SLACK_BYTES) return SQLITE_OK;
     db->sweep_from = db->lsn + 1;
-    db->swept = db->logged_by_sweep = 0;
+    db->swept = 0;
+    db->logged_by_sweep = 0;
   }
-  int64_t unit = wal ? db->wal.page_bytes : SWEEP_BYTES, end = db->swept + SWEEP_BYTES;
+  int64_t unit = wal ? db->wal.page_bytes : SWEEP_BYTES;
+  int64_t end = db->swept + SWEEP_BYTES;
   for (size_t i = 0; i < db->extent_count; i++) end += db->extents[i].length;
-  for (db->swept -= db->swept % unit; db->swept < end && db->swept < size; db->swept += unit) {
+  db->swept -= db->swept % unit; /* the journal mode, and with it the unit, may have changed */
+  for (; db->swept < end && db->swept < size; db->swept += unit) {
     size_t page = db->swept / unit;
-    int rc = add_extent(db, (Extent){db->swept, unit, wal && page < db->wal.page_room ? db->wal.pages[page] : 0});
+    int64_t in_wal = wal && page < db->wal.page_room ? db->wal.pages[page] : 0;
+    int rc = add_extent(db, (Extent){.offset = db->swept, .length = unit, .in_wal = in_wal});
     if (rc != SQLITE_OK) return rc;
   }
   return SQLITE_OK;
@@ -43,7 +47,8 @@ static int sweep(Database *db, int64_t size, bool wal) {
 /* Cuts the extents to the file's size, and returns the number of records and the size of the largest. */
 static uint64_t plan(Database *db, int64_t size, size_t *largest) {
   uint64_t records = 1;
-  size_t kept = 0, used = sizeof(Header);
+  size_t kept = 0;
+  size_t used = sizeof(Header);
   for (size_t i = 0; i < db->extent_count; i++) {
     Extent e = db->extents[i];
     if (e.length > size - e.offset) e.length = size - e.offset;
@@ -60,6 +65,7 @@ static uint64_t plan(Database *db, int64_t size, size_t *largest) {
   return records;
 }
 
+/* Fills and appends the records that plan has counted, and waits until all are committed. */
 static int append(Database *db, const Header *h, char *record, ReadExtent *read, void *source) {
   btrlog_error error;
   memcpy(record, h, sizeof *h);
@@ -83,12 +89,19 @@ static int append(Database *db, const Header *h, char *record, ReadExtent *read,
   return SQLITE_OK;
 }
 
+/* Returns SQLITE_OK when the log has committed the extents. After a failure the log may or may not have them, so the
+ * database is broken until it is opened again. */
 int commit(Database *db, int64_t size, bool wal, ReadExtent *read, void *source) {
   if (db->broken) return SQLITE_IOERR_FSYNC;
   int rc = sweep(db, size, wal);
   bool swept = db->sweep_from && db->swept >= size;
   size_t largest;
-  Header h = {MAGIC, db->lsn + 1, db->lsn + plan(db, size, &largest), swept ? db->sweep_from : db->base, size};
+  uint64_t records = plan(db, size, &largest);
+  Header h = {.magic = MAGIC,
+              .first = db->lsn + 1,
+              .last = db->lsn + records,
+              .base = swept ? db->sweep_from : db->base,
+              .size = size};
   char *record = malloc(largest);
   if (rc == SQLITE_OK) rc = record ? append(db, &h, record, read, source) : SQLITE_IOERR_NOMEM;
   free(record);

@@ -52,8 +52,9 @@ typedef struct {
   Database *db;
   btrlog_handle reader;
   int fd;
-  uint64_t whole; /* the first LSN of the last transaction that was found whole */
-  uint64_t size, applied;
+  uint64_t whole;   /* the first LSN of the last transaction that was found whole */
+  uint64_t size;    /* that the file was last given */
+  uint64_t applied; /* the last LSN of a whole transaction so far */
 } Replay;
 
 /* A writer that died in a transaction left only its first records. Its last LSN then belongs to another. */
@@ -77,6 +78,7 @@ static int foreign(const Replay *r, uint64_t lsn) {
               r->db->log);
 }
 
+/* Writes the extents of one record to the file, unless its transaction is incomplete. */
 static int apply(Replay *r, const btrlog_record *record) {
   Header h;
   if (!parse_header(record->data, record->size, &h)) return foreign(r, record->lsn);
@@ -88,7 +90,7 @@ static int apply(Replay *r, const btrlog_record *record) {
   r->applied = record->lsn;
   r->db->base = h.base;
   for (size_t at = sizeof h; written && at < record->size;) {
-    uint64_t extent[2];
+    uint64_t extent[2]; /* its offset and its length */
     if (record->size - at < sizeof extent) return foreign(r, record->lsn);
     memcpy(extent, record->data + at, sizeof extent);
     at += sizeof extent;
@@ -103,7 +105,8 @@ static int apply(Replay *r, const btrlog_record *record) {
 static int replay_range(Replay *r, Range range, char *buffer) {
   btrlog_handle cursor = 0;
   btrlog_error e;
-  int rc = SQLITE_OK, code = btrlog_scan(r->reader, range.from, range.to, BTRLOG_SCAN, &cursor, &e);
+  int rc = SQLITE_OK;
+  int code = btrlog_scan(r->reader, range.from, range.to, BTRLOG_SCAN, &cursor, &e);
   while (rc == SQLITE_OK && code == BTRLOG_OK) {
     btrlog_record records[64];
     size_t count = 0;
@@ -114,11 +117,12 @@ static int replay_range(Replay *r, Range range, char *buffer) {
   return rc != SQLITE_OK || code == BTRLOG_END ? rc : fail(r->db, SQLITE_IOERR, "%s", e.message);
 }
 
+/* Applies the records from an LSN up to db->lsn, and skips the lost ends among them. */
 int replay(Database *db, btrlog_handle reader, uint64_t from, int fd) {
   if (from > db->lsn) return SQLITE_OK;
   char *buffer = malloc(BTRLOG_MAX_RECORD_BYTES);
   if (!buffer) return SQLITE_NOMEM;
-  Replay r = {db, reader, fd, 0, UINT64_MAX, 0};
+  Replay r = {.db = db, .reader = reader, .fd = fd, .size = UINT64_MAX};
   int rc = SQLITE_OK;
   for (uint64_t next = from; next <= db->lsn && rc == SQLITE_OK;) {
     Range lost = next_lost_end(db, next);

@@ -24,20 +24,24 @@ static void submit_trim(btrlog_handle writer, uint64_t before, uint64_t once_arc
 void trim_soon(const Database *db) {
   static pthread_once_t once = PTHREAD_ONCE_INIT;
   pthread_once(&once, open_trims);
+  /* First take the outcomes of earlier trims. All databases share the queue, and an event's tag is its writer. */
   btrlog_event event;
-  for (size_t count; btrlog_poll(trims, &event, 1, &count, NULL) == BTRLOG_OK && count; btrlog_free(event.error)) {
+  size_t count;
+  while (btrlog_poll(trims, &event, 1, &count, NULL) == BTRLOG_OK && count) {
     if (event.error && event.error->code == BTRLOG_HELD) {
       submit_trim(event.tag, event.error->from, 0); /* that trim has waited already, and went further */
     } else if (event.error && event.error->code != BTRLOG_CLOSED) {
       sqlite3_log(SQLITE_WARNING, "%s", event.error->message);
     }
+    btrlog_free(event.error);
   }
   submit_trim(db->writer, db->base, db->lsn);
 }
 
 /* A host may close before any trim of its own is due, so this one does not wait. */
 void trim_at_open(const Database *db, btrlog_handle reader, uint64_t oldest) {
-  uint64_t archived = 0, base = 0;
+  uint64_t archived = 0;
+  uint64_t base = 0; /* of the last transaction that the archive has */
   if (db->base <= oldest) return;
   if (btrlog_archived(reader, BTRLOG_DEFAULT, &archived, NULL) == BTRLOG_OK) {
     find_base(db, reader, archived < db->lsn ? archived : db->lsn, oldest, &base);

@@ -40,12 +40,14 @@ class Error : public std::runtime_error {
 
 namespace detail {
 
+// Calls a function of btrlog.h, whose last argument is the error, and throws that error.
 template <class Function, class... Args>
 void check(Function function, Args... args) {
   btrlog_error error;
   if (function(args..., &error) != BTRLOG_OK) throw Error(error);
 }
 
+// Is like check, for a function whose last argument before the error is its output.
 template <class Output = uint64_t, class Function, class... Args>
 Output get(Function function, Args... args) {
   Output output{};
@@ -53,6 +55,7 @@ Output get(Function function, Args... args) {
   return output;
 }
 
+// Copies bytes from the library, and frees them.
 inline std::string take(btrlog_bytes bytes) {
   std::unique_ptr<char, void (*)(void*)> owned(bytes.data, btrlog_free);
   return bytes.data ? std::string(bytes.data, bytes.size) : std::string();
@@ -71,6 +74,7 @@ inline const char* c_str(const std::string& s) {
   return s.c_str();
 }
 
+// Returns a btrlog_options, which points into the argument.
 inline std::vector<const char*> flat(const Options& options) {
   std::vector<const char*> list;
   for (const auto& option : options) list.insert(list.end(), {c_str(option.first), c_str(option.second)});
@@ -192,7 +196,8 @@ class Cursor : public Handle {
     const Record& operator*() const { return *record; }
     bool operator!=(End) const { return record.has_value(); }
     Iterator& operator++() {
-      for (record.reset(); !record && !cursor->ended();) record = cursor->next();
+      record.reset();
+      while (!record && !cursor->ended()) record = cursor->next();
       return *this;
     }
   };
@@ -200,15 +205,17 @@ class Cursor : public Handle {
   End end() const { return {}; }
 
  private:
+  // Overwrites the buffer, and with it the data of all records so far.
   void fill(Timeout t) {
     btrlog_error error;
     taken_ = count_ = 0;
-    for (;; buffer_.resize(records_[0].size)) {
+    for (;;) {
       int code = btrlog_next(handle_, buffer_.data(), buffer_.size(), records_.data(), records_.size(), detail::ns(t),
                              &count_, &error);
       ended_ = code == BTRLOG_END;
       if (code == BTRLOG_OK || ended_) return;
       if (code != BTRLOG_SHORT_BUFFER) throw Error(error);
+      buffer_.resize(records_[0].size);  // the library has put the next record's size there
     }
   }
 

@@ -26,9 +26,11 @@ func view[To, From any](p *From, n C.size_t) []To {
 // collector, which ends the process if that value is garbage.
 func wipe[T any](p *T) { clear(view[byte](p, C.size_t(unsafe.Sizeof(*p)))) }
 
+// ops keeps an append from allocating.
 var ops = sync.Pool{New: func() any { return new(guest.Op) }}
 
-// borrowOp converts an operation. Its records stay in the host's memory until returnOp.
+// borrowOp converts an operation. Its records stay in the host's memory. The caller must pass the
+// result to returnOp, even after an error.
 func borrowOp(in *C.btrlog_op) (*guest.Op, error) {
 	op := ops.Get().(*guest.Op)
 	*op = guest.Op{
@@ -36,6 +38,7 @@ func borrowOp(in *C.btrlog_op) (*guest.Op, error) {
 		Number: uint64(in.number), Text: C.GoString(in.text), Records: op.Records[:0],
 	}
 	if in.options != nil {
+		// The list ends with NULL. The view is longer than that, and is never read beyond it.
 		for rest := view[*C.char](in.options, 1<<20); len(rest) > 0 && rest[0] != nil; rest = rest[2:] {
 			if rest[1] == nil {
 				return op, guest.Refuse(btrlog.ErrInvalid, "option %q has no value", C.GoString(rest[0]))
@@ -60,7 +63,8 @@ func borrowRecords(op *guest.Op, in *C.btrlog_op) error {
 	records := view[C.struct_iovec](in.records, in.count)
 	room := C.size_t(btrlog.MaxRecordBytes)
 	for i := range records {
-		switch r := &records[i]; {
+		r := &records[i]
+		switch {
 		case r.iov_len == 0:
 			op.Records = append(op.Records, nil)
 		case r.iov_base == nil:
@@ -75,6 +79,7 @@ func borrowRecords(op *guest.Op, in *C.btrlog_op) error {
 	return nil
 }
 
+// returnOp drops every pointer into the host's memory, and keeps the operation for another call.
 func returnOp(op *guest.Op) {
 	clear(op.Records)
 	// They may hold keys.
@@ -83,6 +88,7 @@ func returnOp(op *guest.Op) {
 	ops.Put(op)
 }
 
+// putResult copies the bytes into memory from malloc, which the host then owns.
 func putResult(out *C.btrlog_result, r guest.Result) {
 	wipe(out)
 	out.number = C.uint64_t(r.Number)
@@ -91,13 +97,16 @@ func putResult(out *C.btrlog_result, r guest.Result) {
 		out.bytes.size = C.size_t(len(r.Bytes))
 		out.bytes.data = (*C.char)(C.malloc(out.bytes.size + 1))
 		data := view[byte](out.bytes.data, out.bytes.size+1)
-		data[copy(data, r.Bytes)] = 0
+		copy(data, r.Bytes)
+		data[len(r.Bytes)] = 0
 	}
 }
 
+// putEvent is like putResult. The host also owns the event's error.
 func putEvent(out *C.btrlog_event, event guest.Event) {
 	wipe(out)
-	out.kind, out.tag = C.uint64_t(event.Kind), C.uint64_t(event.Tag)
+	out.kind = C.uint64_t(event.Kind)
+	out.tag = C.uint64_t(event.Tag)
 	putResult(&out.result, event.Result)
 	if event.Err != nil {
 		out.error = (*C.btrlog_error)(C.malloc(C.sizeof_btrlog_error))
@@ -109,7 +118,7 @@ func putEvent(out *C.btrlog_event, event guest.Event) {
 // prints news of undecided records that would otherwise reach nobody.
 func report(out *C.btrlog_error, err error) C.int {
 	code := C.int(guest.Code(err))
-	if code <= 0 {
+	if code <= 0 { // a success, or a call that api.c must resume
 		return code
 	}
 	if out == nil {

@@ -66,6 +66,7 @@ type Result struct {
 	Bytes  []byte
 }
 
+// number makes a result of what a method of the client has returned.
 func number[N ~uint64 | ~int64](n N, err error) (Result, error) {
 	return Result{Number: uint64(n)}, err
 }
@@ -103,9 +104,11 @@ func Call(op *Op) (Result, error) {
 	if err != nil {
 		return Result{}, err
 	}
+	// This is loaded before the first slice, so that a Cancel during that slice also ends the rest.
 	waits := o.base().waits.Load()
-	w, hot := o.(*writer)
-	if hot = hot && (op.Code.appends() || op.Code == opSync); hot {
+	w, isWriter := o.(*writer)
+	hot := isWriter && (op.Code.appends() || op.Code == opSync)
+	if hot {
 		if result, err := w.briefly(op); err != errAgain {
 			return result, err
 		}
@@ -117,13 +120,14 @@ func Call(op *Op) (Result, error) {
 		c.err = err
 		close(c.done)
 	})
-	if hot {
+	if hot { // briefly may have used up this slice
 		return Result{Handle: h}, errAgain
 	}
 	return Resume(h)
 }
 
-// call is a blocking operation in progress.
+// call is a blocking operation in progress. It has a handle, so that the host's thread can leave Go
+// between two slices. result and err are set before done is closed.
 type call struct {
 	common
 	done   chan struct{}
@@ -148,7 +152,9 @@ func Resume(h Handle) (Result, error) {
 	}
 }
 
-// start runs a copy of an operation in the background.
+// start runs an operation in the background, and calls done once with its outcome. It copies the
+// records first, because they are in the host's memory, which is valid only until this call
+// returns.
 func start(ctx context.Context, o performer, borrowed *Op, done func(Result, error)) {
 	op := *borrowed
 	op.Records = make([][]byte, len(borrowed.Records))
@@ -163,6 +169,7 @@ func start(ctx context.Context, o performer, borrowed *Op, done func(Result, err
 	if op.Timeout >= 0 {
 		ctx, cancel = context.WithTimeout(ctx, op.Timeout)
 	}
+	// The place is taken before the goroutine starts, or appends would get their LSNs in any order.
 	var place *turn
 	if w, ok := o.(*writer); ok && (op.Code.appends() || op.Code == opClose) {
 		place = w.line.join()
@@ -172,7 +179,7 @@ func start(ctx context.Context, o performer, borrowed *Op, done func(Result, err
 		var result Result
 		err := place.await(ctx)
 		if op.Code == opClose {
-			err = closeObject(ctx, o)
+			err = closeObject(ctx, o) // even if its time ran out in the line
 		} else {
 			if err == nil {
 				result, err = o.perform(ctx, &op)

@@ -14,15 +14,17 @@ import (
 
 const keptMessages = 256
 
+// client is the object behind a handle from btrlog_connect. connect sets Client, timeout and keys
+// before the handle exists, and they never change. mu guards messages.
 type client struct {
 	common
 	*btrlog.Client
 	timeout  time.Duration
 	keys     *btrlog.KeyRing
-	children sync.Map // the keys are handles
+	children sync.Map // its keys are the handles that close with the client
 
 	mu       sync.Mutex
-	messages [][]byte
+	messages [][]byte // the logger's lines that the host has not taken
 }
 
 // newClient returns a client whose only operation is opConnect.
@@ -35,7 +37,8 @@ func newClient() *client {
 func (c *client) connect(ctx context.Context, op *Op) (err error) {
 	cfg := btrlog.Config{Logger: slog.New(slog.NewTextHandler(c, nil))}
 	var keyFile, keys *string
-	switch err = clientOptions(&cfg, &keyFile, &keys).parse(op.Options); {
+	err = clientOptions(&cfg, &keyFile, &keys).parse(op.Options)
+	switch {
 	case err != nil:
 	case (len(cfg.Nodes) == 0) == (cfg.StoreURL == ""):
 		err = Refuse(btrlog.ErrInvalid, `set exactly one of the options "nodes" and "store"`)
@@ -173,12 +176,13 @@ func (c *client) hold(ctx context.Context, op *Op) error {
 
 // list includes logs whose metadata is unusable. Any call on such a log says what is wrong.
 func (c *client) list(ctx context.Context, prefix string) (Result, error) {
-	names := []byte{}
+	names := []byte{} // not nil, which would give the host a null pointer
 	for info, err := range c.Logs(ctx, prefix) {
 		if err != nil && (info.Name == "" || Details(err).Retryable) {
 			return Result{}, err
 		}
-		names = append(append(names, info.Name...), '\n')
+		names = append(names, info.Name...)
+		names = append(names, '\n')
 	}
 	return Result{Bytes: names}, nil
 }
@@ -201,7 +205,8 @@ func (c *client) watched() {
 	}
 }
 
-// release does not report records that other threads append meanwhile. Their own syncs fail.
+// release waits for the records of all writers, and only then closes the client, which ends them.
+// It does not report records that other threads append meanwhile. Their own syncs fail.
 func (c *client) release(ctx context.Context) error {
 	writers := writersOf(c)
 	left := summarize(settle(ctx, writers))

@@ -1,5 +1,14 @@
 // Package guest implements btrlog.h over the public client, without cgo. The header has the
-// contracts and the meaning of all numbers.
+// contracts and the meaning of all numbers. The host is the program that has loaded the library.
+//
+// A call passes through c/api.c and package exports, and arrives here as an [Op].
+//
+//  1. The host holds no Go pointer, only a [Handle]. So a call after a close cannot crash.
+//  2. The host's memory is borrowed until the call returns. Only [Publish] keeps a pointer to it.
+//  3. The host's signals are blocked while its thread is in Go. So [Call] returns after one slice
+//     of time, and api.c comes back through [Resume] until the operation has ended.
+//  4. The library never calls the host. [Submit] and [Watch] put events into a queue instead, whose
+//     descriptor the host polls.
 package guest
 
 import (
@@ -23,12 +32,13 @@ type object interface {
 	release(ctx context.Context) error
 }
 
+// common is what all objects have. register sets handle and client, which then never change.
 type common struct {
 	handle Handle
-	client *client // the owner, or the client itself; nil for queues and calls
-	waits  atomic.Pointer[waits]
+	client *client               // the owner, or the client itself; nil for queues and calls
+	waits  atomic.Pointer[waits] // replaced by each cancel
 	closed atomic.Bool
-	watch  atomic.Pointer[watch]
+	watch  atomic.Pointer[watch] // set at most once
 }
 
 // waits is the context of the calls on one handle between two cancellations.
@@ -39,9 +49,11 @@ type waits struct {
 
 func (c *common) base() *common { return c }
 
+// cancel ends the waits in progress, and gives later ones a new context. That of a closed object
+// has ended too.
 func (c *common) cancel() {
 	ctx, cancel := context.WithCancel(context.Background())
-	if old := c.waits.Swap(&waits{ctx, cancel}); old != nil {
+	if old := c.waits.Swap(&waits{Context: ctx, cancel: cancel}); old != nil {
 		old.cancel()
 	}
 	if c.closed.Load() {
@@ -50,15 +62,17 @@ func (c *common) cancel() {
 }
 
 var (
+	// issued counts the handles so far, which tells a closed one from a number that never was one.
 	issued atomic.Uint64
 	// table is split, so that threads with one log each share no cache line.
 	table [251]part
 )
 
+// part holds some of the open handles.
 type part struct {
 	sync.RWMutex
 	objects map[Handle]object
-	_       [32]byte
+	_       [32]byte // fills the cache line
 }
 
 func (h Handle) part() *part { return &table[h%Handle(len(table))] }
@@ -77,6 +91,8 @@ func register(o object, owner *client) (Handle, error) {
 	p.objects[c.handle] = o
 	p.Unlock()
 	if owner != nil {
+		// The owner sets closed before it walks its children. So it finds this one, or the check
+		// does.
 		owner.children.Store(c.handle, nil)
 		if owner.closed.Load() {
 			discard(c.handle)
@@ -86,6 +102,7 @@ func register(o object, owner *client) (Handle, error) {
 	return c.handle, nil
 }
 
+// find returns the object of an open handle, if it is of the wanted kind.
 func find[T object](h Handle) (found T, err error) {
 	p := h.part()
 	p.RLock()
@@ -121,6 +138,7 @@ func closeObject(ctx context.Context, o object) error {
 	if c.client != nil {
 		c.client.children.Delete(c.handle)
 	}
+	// Other waits end only after the release, so a Sync beside a close still sees its commit.
 	defer c.cancel()
 	return o.release(ctx)
 }

@@ -12,16 +12,17 @@ import (
 type line struct {
 	mu     sync.Mutex
 	turns  list.List
-	length atomic.Int64
+	length atomic.Int64 // of turns; the hot path reads it without the lock
 }
 
 // turn is a place in a line. A nil turn never waits.
 type turn struct {
 	line  *line
 	place *list.Element
-	first chan struct{}
+	first chan struct{} // closed when no turn is ahead of this one
 }
 
+// join takes the last place. The caller must call leave in the end, even if await fails.
 func (l *line) join() *turn {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -33,10 +34,12 @@ func (l *line) join() *turn {
 	return t
 }
 
+// await returns nil when all earlier turns have left.
 func (t *turn) await(ctx context.Context) error {
 	if t == nil {
 		return nil
 	}
+	// A turn that is first proceeds even if ctx has ended, as it has with a timeout of 0.
 	select {
 	case <-t.first:
 		return nil
@@ -50,6 +53,8 @@ func (t *turn) await(ctx context.Context) error {
 	}
 }
 
+// leave gives the place up. Only the first turn wakes the next, because one that gives up early
+// still has others ahead of it.
 func (t *turn) leave() {
 	if t == nil {
 		return

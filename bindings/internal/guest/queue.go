@@ -34,8 +34,8 @@ type Event struct {
 type watch struct {
 	queue     *queue
 	tag       uint64
-	queued    [eventKinds]bool
-	committed uint64
+	queued    [eventKinds]bool // the queue has at most one event of each kind for a watch
+	committed uint64           // the highest LSN so far, which Poll puts into the queued event
 }
 
 // queue uses its eventfd under its lock, so that the descriptor is readable exactly while there are
@@ -45,7 +45,7 @@ type queue struct {
 	mu     sync.Mutex
 	fd     int
 	events []Event
-	taken  int
+	taken  int // the events at the front that Poll has delivered
 }
 
 // NewQueue implements btrlog_queue_new.
@@ -58,7 +58,8 @@ func NewQueue() (h Handle, descriptor int, err error) {
 	return h, int(fd), err
 }
 
-// push reports whether the queue is still open.
+// push adds an event, or merges it into a queued one of the same watch and kind. It reports whether
+// the queue is still open.
 func (q *queue) push(e Event) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -73,12 +74,15 @@ func (q *queue) push(e Event) bool {
 		}
 		w.queued[e.Kind] = true
 	}
-	if q.events = append(q.events, e); len(q.events) == 1 {
+	q.events = append(q.events, e)
+	if len(q.events) == 1 {
+		// An eventfd takes a counter of eight bytes.
 		_, _ = syscall.Write(q.fd, []byte{1, 7: 0}) // it fails only if the host has closed the descriptor
 	}
 	return true
 }
 
+// notify sends an event to the queue that watches the object, if there is one.
 func (c *common) notify(e Event) {
 	if w := c.watch.Load(); w != nil {
 		e.Tag = w.tag
@@ -87,7 +91,7 @@ func (c *common) notify(e Event) {
 	}
 }
 
-// Poll implements btrlog_poll.
+// Poll implements btrlog_poll. It calls put for each event while it holds the queue's lock.
 func Poll(h Handle, limit int, put func(int, Event)) (n int, err error) {
 	q, err := find[*queue](h)
 	if err != nil {
@@ -95,7 +99,7 @@ func Poll(h Handle, limit int, put func(int, Event)) (n int, err error) {
 	}
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	for ; n < limit && q.taken < len(q.events); n, q.taken = n+1, q.taken+1 {
+	for n < limit && q.taken < len(q.events) {
 		e := q.events[q.taken]
 		if e.watch != nil {
 			e.watch.queued[e.Kind] = false
@@ -104,7 +108,11 @@ func Poll(h Handle, limit int, put func(int, Event)) (n int, err error) {
 			e.Result.Number = e.watch.committed
 		}
 		put(n, e)
+		n++
+		q.taken++
 	}
+	// The rest moves to the front only when half are taken, so that a long queue drains in linear
+	// time.
 	if 2*q.taken >= len(q.events) {
 		left := copy(q.events, q.events[q.taken:])
 		clear(q.events[left:])
@@ -127,12 +135,14 @@ func Submit(h Handle, op *Op, tag uint64) error {
 	if err != nil {
 		return err
 	}
+	// A cancel or a close of either the object or the queue ends the operation.
 	ctx, cancel := context.WithCancel(o.base().waits.Load())
 	forget := context.AfterFunc(q.waits.Load(), cancel)
 	start(ctx, o, op, func(r Result, err error) {
 		forget()
 		cancel()
 		if !q.push(Event{Kind: done, Tag: tag, Result: r, Err: err}) {
+			// Nobody will receive the outcome, so nobody else could close what was opened.
 			discard(r.Handle)
 			Announce(err)
 		}
@@ -165,6 +175,7 @@ func Watch(h, of Handle, tag uint64) error {
 
 func (*queue) perform(context.Context, *Op) (Result, error) { return Result{}, errWrongKind }
 
+// release drops the events that the host has not taken, and closes the handles in them.
 func (q *queue) release(context.Context) error {
 	q.mu.Lock()
 	left := q.events[q.taken:]

@@ -54,15 +54,17 @@ type Record struct {
 // everything.
 const aheadBytes, aheadRecords = 256 << 10, 4096
 
+// cursor lets the host pull records from an iterator. A goroutine runs fill, and Next copies from
+// what it has read ahead. mu guards the fields below it.
 type cursor struct {
 	common
 	stop context.CancelFunc
 
 	mu      sync.Mutex
-	changed sync.Cond
-	records []Record // Data is an offset in data
+	changed sync.Cond // wakes the goroutine when there is room, and the host when there is a record
+	records []Record  // Data is an offset in data
 	data    []byte
-	taken   int
+	taken   int   // the records at the front that the host has
 	err     error // follows the records
 }
 
@@ -98,7 +100,8 @@ func (c *cursor) fill(records iter.Seq2[btrlog.Record, error]) {
 	c.add(btrlog.Record{}, errEnd)
 }
 
-// add adds a record or the final error, and reports whether more may follow.
+// add adds a record or the final error, and reports whether more may follow. A record waits for
+// room. The first error stays.
 func (c *cursor) add(r btrlog.Record, err error) (more bool) {
 	c.mu.Lock()
 	for err == nil && c.err == nil && (len(c.data) >= aheadBytes || len(c.records) >= aheadRecords) {
@@ -108,9 +111,12 @@ func (c *cursor) add(r btrlog.Record, err error) (more bool) {
 	if c.err == nil {
 		c.err = err
 	}
-	if more = c.err == nil; more {
-		c.records = append(c.records,
-			Record{uint64(r.LSN), uint64(r.Epoch), uint64(r.Position), uintptr(len(c.data)), uintptr(len(r.Data))})
+	more = c.err == nil
+	if more {
+		c.records = append(c.records, Record{
+			LSN: uint64(r.LSN), Epoch: uint64(r.Epoch), Position: uint64(r.Position),
+			Data: uintptr(len(c.data)), Size: uintptr(len(r.Data)),
+		})
 		c.data = append(c.data, r.Data...)
 	}
 	c.changed.Broadcast()
@@ -131,15 +137,19 @@ func (c *cursor) release(context.Context) error {
 	return nil
 }
 
+// perform waits until Next would return something, and then gives the number 1. A timeout is no
+// error, and gives 0.
 func (c *cursor) perform(ctx context.Context, op *Op) (Result, error) {
 	if op.Code != opAwait {
 		return Result{}, errWrongKind
 	}
-	defer context.AfterFunc(ctx, func() {
+	// A condition cannot wait for a context, so the context's end wakes it.
+	stop := context.AfterFunc(ctx, func() {
 		c.mu.Lock()
 		defer c.mu.Unlock()
 		c.changed.Broadcast()
-	})()
+	})
+	defer stop()
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for !c.ready() {
@@ -171,14 +181,16 @@ func Next(h Handle, buffer []byte, records []Record) (n int, err error) {
 		}
 		records[n] = r
 		records[n].Data = uintptr(unsafe.Pointer(unsafe.SliceData(buffer)))
-		buffer = buffer[copy(buffer, c.data[r.Data:][:r.Size]):]
+		copy(buffer, c.data[r.Data:][:r.Size])
+		buffer = buffer[r.Size:]
 		n++
 	}
 	if n == 0 {
-		records[0] = Record{Size: c.records[c.taken].Size}
+		records[0] = Record{Size: c.records[c.taken].Size} // the host learns how much it needs
 		return 0, errShort
 	}
-	if c.taken += n; c.taken == len(c.records) {
+	c.taken += n
+	if c.taken == len(c.records) {
 		c.records = c.records[:0]
 		c.data = c.data[:0]
 		c.taken = 0

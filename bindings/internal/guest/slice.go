@@ -25,6 +25,7 @@ var spareSlices = sync.Pool{New: func() any {
 	return s
 }}
 
+// newSlice returns a context that the caller must end, and must not use after that.
 func newSlice(length time.Duration) *slice {
 	s := spareSlices.Get().(*slice)
 	s.length = length
@@ -32,6 +33,8 @@ func newSlice(length time.Duration) *slice {
 	return s
 }
 
+// end keeps the slice for another call unless its timer has fired, because a closed channel cannot
+// be used again.
 func (s *slice) end() {
 	if s.deadline.IsZero() || s.timer.Stop() {
 		spareSlices.Put(s)

@@ -12,8 +12,10 @@ import (
 	"github.com/btrlog/btrlog"
 )
 
-// No record is left in flight in silence. The error of a close says how many there are. If that
-// error reaches nobody, or if the process exits without a close, it goes to standard error.
+// A record is undecided if its writer has ended before it knew of the commit. The next open of the
+// log keeps or drops it. That must never happen in silence, so the error of a close says how many
+// such records there are. If that error reaches nobody, or if the process exits without a close, it
+// goes to standard error.
 
 // exitPatience is short, because a program may be exiting after Ctrl-C.
 const exitPatience = time.Second
@@ -45,6 +47,7 @@ func (u undecided) Error() string {
 
 func (u undecided) Unwrap() error { return u.cause }
 
+// enrol makes an exit, or the close of the client, wait for the writer's records. retire ends that.
 func (w *writer) enrol() {
 	untold.Lock()
 	defer untold.Unlock()
@@ -106,7 +109,8 @@ func settle(ctx context.Context, writers []*writer) (failures []error) {
 		if last <= w.Committed() {
 			continue
 		}
-		if news, err := w.count(w.Sync(ctx, last)); news {
+		news, err := w.count(w.Sync(ctx, last))
+		if news {
 			failures = append(failures, err)
 		}
 	}
@@ -142,6 +146,7 @@ func Told(err error) { deliver(err, false) }
 // Announce prints an error that nobody will receive, if it is news of undecided records.
 func Announce(err error) { deliver(err, true) }
 
+// deliver takes an error off the list of untold ones, so that each is reported once.
 func deliver(err error, printed bool) {
 	e, ok := err.(*btrlog.Error)
 	if !ok || !e.Unknown {

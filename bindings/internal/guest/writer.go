@@ -10,16 +10,19 @@ import (
 	"github.com/btrlog/btrlog"
 )
 
+// writer is the object behind a handle from btrlog_open_writer.
 type writer struct {
 	common
 	*btrlog.Writer
 	name string
 	line line
 
-	reporting sync.Once
+	reporting sync.Once   // registers report with the writer
 	refused   atomic.Bool // an append could not wait, and the watcher is owed an event
-	mu        sync.Mutex
-	words     *Words // the host's memory, or nil
+	// mu is held during each store to words, so that none follows release, after which the host may
+	// free that memory.
+	mu    sync.Mutex
+	words *Words // the host's memory, or nil
 }
 
 // Words is a btrlog_words.
@@ -31,6 +34,7 @@ func (w *writer) briefly(op *Op) (Result, error) {
 	if op.Timeout < 0 {
 		op.Timeout = w.client.timeout
 	}
+	// An append must not overtake those that wait in the background.
 	if op.Code.appends() && w.line.length.Load() > 0 {
 		if op.Timeout > 0 {
 			return Result{}, errAgain
@@ -45,9 +49,11 @@ func (w *writer) briefly(op *Op) (Result, error) {
 	switch {
 	case err == nil || op.Timeout <= sliceLength:
 		return result, err
-	case is(err, btrlog.ErrUnavailable) && ctx.Err() != nil:
+	case is(err, btrlog.ErrUnavailable) && ctx.Err() != nil: // only the slice has run out
 		op.Timeout -= sliceLength
-	case !is(err, btrlog.ErrOverloaded):
+	case is(err, btrlog.ErrOverloaded):
+		// A quota's pause may outlast the slice, and yet end within the operation's timeout.
+	default:
 		return result, err
 	}
 	return Result{}, errAgain
@@ -104,6 +110,8 @@ func (w *writer) trim(ctx context.Context, op *Op) error {
 	return w.Trim(ctx, btrlog.LSN(op.Number))
 }
 
+// append chooses the client's method for the operation. A timeout of 0 selects those that never
+// wait.
 func (w *writer) append(ctx context.Context, op *Op) (last btrlog.LSN, err error) {
 	at := btrlog.Position(op.Number)
 	waits := op.Timeout != 0
@@ -135,6 +143,7 @@ func (w *writer) oweSpace(after time.Duration) {
 	}
 }
 
+// paySpace sends the event that oweSpace has promised, unless it is sent already.
 func (w *writer) paySpace() {
 	if w.refused.Swap(false) {
 		w.notify(Event{Kind: space})
@@ -142,7 +151,8 @@ func (w *writer) paySpace() {
 }
 
 func (w *writer) release(ctx context.Context) error {
-	_, err := w.count(blameClose(w, w.Close(ctx)))
+	err := blameClose(w, w.Close(ctx))
+	_, err = w.count(err) // before retire, which forgets what the host has been told
 	w.retire()
 	w.mu.Lock()
 	defer w.mu.Unlock()

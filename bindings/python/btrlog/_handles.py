@@ -14,6 +14,10 @@ from ._native import Code, Data, call, check, lib, operation
 # Seconds that a close waits if nobody has asked for it, because Ctrl-C may be the reason.
 _BRIEFLY = 1.0
 
+# A cursor takes so many records at once. Each btrlog_record is five words, of which the last is its size.
+_RECORDS = 256
+_RECORD_WORDS = 5
+
 
 def closing_time(cause: BaseException | None) -> float | None:
     """Returns the timeout of the close with which a `with` block ends."""
@@ -49,7 +53,9 @@ class Handle:
     """Keeps its client alive. The garbage collector closes it, and the library prints what is left undecided."""
 
     def __init__(self, handle: int, owner: "Handle | None" = None) -> None:
-        self._handle, self._owner, self._closed = handle, owner, False
+        self._handle = handle
+        self._owner = owner
+        self._closed = False
         weakref.finalize(self, lib.btrlog_close, handle, native.nanoseconds(_BRIEFLY), None).atexit = False
 
     def __reduce__(self) -> NoReturn:
@@ -102,7 +108,8 @@ class WriterBase(Stateful):
 
     def _try_one(self, record: Data) -> int:
         """Returns 0 after any failure. Nothing was written then, so the caller can take the general way."""
-        lsn, data = c_uint64(), native.as_bytes(record)
+        lsn = c_uint64()
+        data = native.as_bytes(record)
         lib.btrlog_append(self._handle, data, len(data), 0, lsn, None)
         return lsn.value
 
@@ -110,7 +117,8 @@ class WriterBase(Stateful):
         """Returns the last LSN, or an operation that waits for room."""
         kind = Code.APPEND if position is None else Code.APPEND_AT
         op = operation(kind, self._handle, 0, number=position or 0, records=records)
-        result, error = native.RawResult(), native.RawError()
+        result = native.RawResult()
+        error = native.RawError()
         code = lib.btrlog_call(op, result, error)
         op.timeout = native.nanoseconds(timeout)
         if code in (native.WINDOW_FULL, native.OVERLOADED) and op.timeout:
@@ -126,7 +134,9 @@ class CursorBase(Handle):
         check("btrlog_scan", reader._handle, native.unsigned(first), native.unsigned(last), mode, handle)
         super().__init__(handle.value, reader)
         self._buffer = ctypes.create_string_buffer(1 << 16)
-        self._words, self._count, self._taken = (c_uint64 * (5 * 256))(), c_uint64(), 0
+        self._words = (c_uint64 * (_RECORD_WORDS * _RECORDS))()  # the records, whose data is in the buffer
+        self._count = c_uint64()
+        self._taken = 0
         self.ended = False
 
     def _take(self) -> Record | None:
@@ -136,17 +146,19 @@ class CursorBase(Handle):
             if self.ended:
                 return None
             self._count.value = self._taken = 0
-            buffer, error = self._buffer, native.RawError()
-            code = lib.btrlog_next(self._handle, buffer, len(buffer), self._words, 256, 0, self._count, error)
+            buffer = self._buffer
+            error = native.RawError()
+            code = lib.btrlog_next(self._handle, buffer, len(buffer), self._words, _RECORDS, 0, self._count, error)
             if code == native.SHORT_BUFFER:
-                self._buffer = ctypes.create_string_buffer(self._words[4])
+                self._buffer = ctypes.create_string_buffer(self._words[_RECORD_WORDS - 1])
             elif code == native.END:
                 self.ended = True
             elif code:
                 raise error.exception()
             elif not self._count.value:
                 return None
-        lsn, epoch, position, data, size = self._words[5 * self._taken : 5 * self._taken + 5]
+        start = _RECORD_WORDS * self._taken
+        lsn, epoch, position, data, size = self._words[start : start + _RECORD_WORDS]
         record = Record(lsn, epoch, position, ctypes.string_at(data, size))
         self._taken += 1
         return record

@@ -12,7 +12,17 @@ from ._errors import BY_CODE, Error
 from ._options import spell
 
 Data = bytes | bytearray | memoryview
-OVERLOADED, WINDOW_FULL, SHORT_BUFFER, END = 4, 6, 17, 18
+
+# The values of btrlog_code that this package handles itself.
+OVERLOADED = 4
+WINDOW_FULL = 6
+SHORT_BUFFER = 17
+END = 18
+
+# The values of btrlog_scan_mode.
+SCAN = 0
+FOLLOW = 1
+STORED = 2
 
 
 class Code(enum.IntEnum):
@@ -48,7 +58,13 @@ class Code(enum.IntEnum):
     ARCHIVE = 30
 
 
+def _names(with_commas: bytes) -> tuple[str, ...]:
+    return tuple(with_commas.decode().replace(",", " ").split())
+
+
 class RawError(ctypes.Structure):
+    """A btrlog_error."""
+
     _fields_ = (
         ("code", c_int),
         *((name, ctypes.c_bool) for name in ("unknown", "retryable", "denied", "reserved")),
@@ -61,10 +77,18 @@ class RawError(ctypes.Structure):
 
     def exception(self) -> Error:
         e = BY_CODE.get(self.code, Error)(self.message.decode())
-        e.kind, e.op, e.log = lib.btrlog_code_name(self.code).decode(), self.op.decode(), self.log.decode()
-        e.unknown, e.retryable, e.denied = self.unknown, self.retryable, self.denied
-        e.retry_after, e.first, e.last, e.epoch = self.retry_after / 1e9, self.first, self.last, self.epoch
-        e.missing, e.replaced = (tuple(s.decode().replace(",", " ").split()) for s in (self.missing, self.replaced))
+        e.kind = lib.btrlog_code_name(self.code).decode()
+        e.op = self.op.decode()
+        e.log = self.log.decode()
+        e.unknown = self.unknown
+        e.retryable = self.retryable
+        e.denied = self.denied
+        e.retry_after = self.retry_after / 1e9
+        e.first = self.first
+        e.last = self.last
+        e.epoch = self.epoch
+        e.missing = _names(self.missing)
+        e.replaced = _names(self.replaced)
         e.incompatible = tuple(self.incompatible.decode().splitlines())
         return e
 
@@ -105,6 +129,7 @@ class RawResult(ctypes.Structure):
     _fields_ = (("number", c_uint64), ("handle", c_uint64), ("data", c_void_p), ("size", c_size_t))
 
     def take(self) -> Result:
+        """Copies the library's memory and frees it, so call it once."""
         data = b""
         if self.data:
             data = ctypes.string_at(self.data, self.size)
@@ -116,6 +141,7 @@ class Event(ctypes.Structure):
     _fields_ = (("kind", c_uint64), ("tag", c_uint64), ("result", RawResult), ("error", POINTER(RawError)))
 
     def take(self) -> Result | Error:
+        """Is like `RawResult.take`."""
         if not self.error:
             return RawResult.take(self.result)
         error = RawError.exception(self.error.contents)
@@ -129,7 +155,8 @@ def _load() -> ctypes.CDLL:
         library = ctypes.CDLL("libbtrlog.so.1", mode=os.RTLD_NOLOAD)
     except OSError:
         library = ctypes.CDLL(os.path.join(os.path.dirname(__file__), "libbtrlog.so.1"))
-    word, output = c_uint64, POINTER(c_uint64)
+    word = c_uint64
+    output = POINTER(c_uint64)
     signatures: dict[str, tuple[type, ...]] = {
         "call": (POINTER(Op), POINTER(RawResult)),
         "close": (word, c_int64),
@@ -145,7 +172,8 @@ def _load() -> ctypes.CDLL:
     }
     for name, arguments in signatures.items():
         getattr(library, "btrlog_" + name).argtypes = (*arguments, POINTER(RawError))
-    library.btrlog_free.argtypes, library.btrlog_free.restype = (c_void_p,), None
+    library.btrlog_free.argtypes = (c_void_p,)
+    library.btrlog_free.restype = None
     library.btrlog_code_name.restype = c_char_p
     library.btrlog_before_exit.restype = None
     return library
@@ -157,6 +185,7 @@ atexit.register(lib.btrlog_before_exit)
 
 
 def check(function: str, *arguments: object) -> None:
+    """Calls a function whose last argument is the error, and raises that error."""
     error = RawError()
     if getattr(lib, function)(*arguments, error):
         raise error.exception()
@@ -193,6 +222,7 @@ def operation(
     number: int = 0,
     records: Sequence[Data] = (),
 ) -> Op:
+    """Builds a btrlog_op. ctypes keeps the texts and the records alive as long as the result."""
     op = Op(code, handle, nanoseconds(timeout), unsigned(number), _string(text))
     if options:
         flat = [_string(part) for name, value in options.items() for part in (name, spell(name, value))]
@@ -211,14 +241,20 @@ def call(op: Op) -> Result:
 
 
 class Queue:
+    """Runs operations in the background. Its descriptor is readable while `poll` has an outcome."""
+
     def __init__(self, first: Op) -> None:
         """A failure is that of the first operation: its records may still commit, and a close releases its handle."""
-        self.handle, descriptor, error = c_uint64(), c_int(), RawError()
+        self.handle = c_uint64()
+        descriptor = c_int()
+        error = RawError()
         if lib.btrlog_queue_new(self.handle, descriptor, error):
             if first.code == Code.SYNC:
-                error.unknown, error.last = True, first.number
+                error.unknown = True
+                error.last = first.number
             elif first.code == Code.CLOSE:
-                error.unknown, error.retryable = True, False
+                error.unknown = True
+                error.retryable = False
                 lib.btrlog_close(first.handle, 0, None)
             raise error.exception()
         self.descriptor = descriptor.value
@@ -227,7 +263,8 @@ class Queue:
         check("btrlog_submit", self.handle, op, tag)
 
     def poll(self) -> list[tuple[int, Result | Error]]:
-        events, count = (Event * 64)(), c_uint64()
+        events = (Event * 64)()
+        count = c_uint64()
         check("btrlog_poll", self.handle, events, len(events), count)
         return [(event.tag, event.take()) for event in events[: count.value]]
 

@@ -8,7 +8,7 @@ from typing import Self, Unpack
 
 from ._errors import Error, Exists
 from ._handles import ClientBase, CursorBase, Handle, Record, Stateful, WriterBase, announce, closing_time, is_raised
-from ._native import Code, Data, Op, Queue, Result, lib, operation
+from ._native import FOLLOW, SCAN, STORED, Code, Data, Op, Queue, Result, lib, operation
 from ._options import ClientOptions, Hold, LogOptions, LogUpdate, MoveOptions, WriterOptions
 
 __all__ = ["Client", "Cursor", "Reader", "Writer", "connect"]
@@ -18,7 +18,8 @@ class _Dispatcher:
     """Completes the futures of one event loop, whose reader keeps it alive."""
 
     def __init__(self, loop: asyncio.AbstractEventLoop, queue: Queue) -> None:
-        self.queue, self.tags = queue, itertools.count()
+        self.queue = queue
+        self.tags = itertools.count()
         self.futures: dict[int, asyncio.Future[Result]] = {}
         weakref.finalize(self, self.queue.close).atexit = False
         loop.add_reader(self.queue.descriptor, self.dispatch)
@@ -38,6 +39,7 @@ _dispatchers: weakref.WeakValueDictionary[asyncio.AbstractEventLoop, _Dispatcher
 
 
 def _discard(outcome: object) -> None:
+    """Disposes of an outcome whose task was cancelled. Nobody else could close a writer that it has opened."""
     if isinstance(outcome, Error):
         announce(outcome)
     elif isinstance(outcome, Result) and outcome.handle:
@@ -54,7 +56,7 @@ async def _run(op: Op) -> Result:
     try:
         return await future
     except asyncio.CancelledError:
-        if future.done() and not future.cancelled():
+        if future.done() and not future.cancelled():  # the outcome came just before the cancellation
             _discard(future.exception() or future.result())
         raise
 
@@ -125,11 +127,11 @@ class Reader(_Readable):
 
     def scan(self, first: int = 0, last: int = 0, *, stored: bool = False) -> Cursor:
         """Includes both ends; 0 means the oldest and the newest record. `stored` leaves them encrypted."""
-        return Cursor(self, first, last, 2 if stored else 0)
+        return Cursor(self, first, last, STORED if stored else SCAN)
 
     def follow(self, first: int = 0) -> Cursor:
         """Is like `scan`, but waits for more at the end."""
-        return Cursor(self, first, 0, 1)
+        return Cursor(self, first, 0, FOLLOW)
 
 
 class Writer(WriterBase, _Readable):

@@ -44,9 +44,13 @@ pub fn decode(mut batch: Bytes) -> Option<Vec<RowEntry>> {
         let length = b.try_get_u32_le().ok()? as usize;
         (length <= b.len()).then(|| b.split_to(length))
     }
-    let (mut rows, b) = (Vec::new(), &mut batch);
+    let mut rows = Vec::new();
+    let b = &mut batch;
     while let Ok(kind) = b.try_get_u8() {
-        let (seq, create_ts, expire_ts, key) = (b.try_get_u64_le().ok()?, time(b)?, time(b)?, bytes(b)?);
+        let seq = b.try_get_u64_le().ok()?;
+        let create_ts = time(b)?;
+        let expire_ts = time(b)?;
+        let key = bytes(b)?;
         let value = match (kind, bytes(b)?) {
             (0, v) => ValueDeletable::Value(v),
             (1, v) => ValueDeletable::Merge(v),
@@ -66,6 +70,7 @@ pub fn records(batch: &[u8]) -> Vec<Vec<u8>> {
 /// Returns a record's index, the count and the part.
 pub fn part(record: &[u8]) -> Option<(u32, u32, &[u8])> {
     let mut rest = record.strip_prefix(MAGIC)?;
-    let (index, count) = (rest.try_get_u32_le().ok()?, rest.try_get_u32_le().ok()?);
+    let index = rest.try_get_u32_le().ok()?;
+    let count = rest.try_get_u32_le().ok()?;
     (index < count).then_some((index, count, rest))
 }

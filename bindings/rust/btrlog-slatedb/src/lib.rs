@@ -43,7 +43,8 @@ impl Wals {
 
     /// Returns the log of the database at a path.
     pub fn at(&self, path: impl Into<Path>) -> Wal {
-        let (path, mut log) = (path.into(), self.prefix.clone());
+        let path = path.into();
+        let mut log = self.prefix.clone();
         for byte in path.as_ref().bytes() {
             match byte {
                 b'/' => log.push('.'),

@@ -23,7 +23,8 @@ impl WriterInit for Wal {
         let reader = self.reader().await?;
         manifest.refresh().await?;
         let log = self.wals.client.open_writer(&self.log, WriterOptions::new()).await.map_err(convert)?;
-        let (end, position) = (log.committed().map_err(convert)?, log.committed_position().map_err(convert)?);
+        let end = log.committed().map_err(convert)?;
+        let position = log.committed_position().map_err(convert)?;
         let after = manifest.replay_after_wal_id();
         if end < after {
             let name = &self.log;
@@ -49,6 +50,7 @@ impl WriterInit for Wal {
     }
 }
 
+/// A write batch that is appended but not committed. It counts as flushed only with its last record, `lsn`.
 struct Flying {
     lsn: Lsn,
     seq: u64,
@@ -64,6 +66,7 @@ struct State {
     reported: Lsn,
 }
 
+/// The appender adds batches to the state, and the task `report_commits` takes them off.
 #[derive(Clone)]
 struct Shared(watch::Sender<State>);
 
@@ -99,6 +102,7 @@ impl Shared {
         self.announce(WalEvent::WalClosed, |s| s.status.closed_reason = Some(reason));
     }
 
+    /// Runs until the WAL is closed. A sync that fails closes it.
     async fn report_commits(self, log: Writer, patience: Duration) {
         let oldest = |s: &State| s.flying.front().filter(|_| s.status.closed_reason.is_none()).map(|batch| batch.lsn);
         while let Ok(lsn) = self.wait(oldest).await {
@@ -108,7 +112,8 @@ impl Shared {
                     for batch in s.flying.drain(..s.flying.partition_point(|batch| batch.lsn <= committed)) {
                         s.status.estimated_bytes -= batch.bytes;
                         s.status.buffered_wal_entries_count -= batch.rows;
-                        (s.status.last_flushed_wal_id, s.status.last_flushed_seq) = (batch.lsn, Some(batch.seq));
+                        s.status.last_flushed_wal_id = batch.lsn;
+                        s.status.last_flushed_seq = Some(batch.seq);
                     }
                 }),
             }
@@ -141,7 +146,9 @@ impl WalWriter for Appender {
     async fn append(&mut self, rows: &[RowEntry]) -> Result<(), WalError> {
         self.status()?;
         let Some(seq) = rows.last().map(|row| row.seq) else { return Ok(()) };
-        let (records, mut lsn, mut bytes) = (format::records(&format::encode(rows)), 0, 0);
+        let records = format::records(&format::encode(rows));
+        let mut lsn = 0;
+        let mut bytes = 0;
         self.position = self.position.max(position_of(Duration::ZERO));
         for record in records {
             let result = self.log.append_at(self.position, &record).timeout(self.patience).await;

@@ -81,7 +81,8 @@ pub struct Call<'a, T> {
 
 impl<'a, T> Call<'a, T> {
     pub(crate) fn new(code: u64, on: impl Into<Option<&'a Arc<Handle>>>, convert: fn(Outcome) -> T) -> Self {
-        let (on, timeout) = (on.into(), sys::BTRLOG_DEFAULT);
+        let on = on.into();
+        let timeout = sys::BTRLOG_DEFAULT;
         Call { code, on, timeout, number: 0, text: None, options: vec![], record: None, batch: vec![], convert }
     }
 
@@ -134,6 +135,7 @@ impl<'a, T> Call<'a, T> {
         })
     }
 
+    /// An append that finds room ends here, without the queue and its thread.
     fn start(&self) -> Pending {
         if matches!(self.code, sys::BTRLOG_OP_APPEND | sys::BTRLOG_OP_APPEND_AT) {
             match self.run(sys::BTRLOG_NO_WAIT) {
@@ -146,6 +148,7 @@ impl<'a, T> Call<'a, T> {
     }
 }
 
+/// Converts an outcome. A handle in it keeps the object that has opened it alive.
 fn finish<T>(mut outcome: Outcome, on: Option<&Arc<Handle>>, convert: fn(Outcome) -> T) -> T {
     if outcome.handle.raw != 0 {
         outcome.handle.owner = on.cloned();

@@ -8,6 +8,7 @@ use std::task::{Context, Poll, Waker};
 use crate::call::{Handle, Outcome};
 use crate::{Error, Result, error::check, sys};
 
+/// Where the thread leaves an outcome for its future. Both own it, so either may end first.
 #[derive(Default)]
 pub(crate) struct Slot {
     result: Option<Result<Outcome>>,
@@ -38,7 +39,8 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 impl Pending {
     /// The operation's pointers must be valid during this call.
     pub unsafe fn submit(op: &sys::btrlog_op) -> Result<Self> {
-        let (queue, slot) = (queue().map_err(|e| abandon(op, e))?, Arc::<Mutex<Slot>>::default());
+        let queue = queue().map_err(|e| abandon(op, e))?;
+        let slot = Arc::<Mutex<Slot>>::default();
         let tag = Arc::into_raw(slot.clone());
         // SAFETY: the tag's reference is released once: here after a failure, or else by the one event.
         unsafe {
@@ -63,19 +65,23 @@ impl Pending {
 /// Fails an operation that has no queue. Its records may still commit, and a close releases its handle.
 fn abandon(op: &sys::btrlog_op, mut error: Error) -> Error {
     if op.code == sys::BTRLOG_OP_SYNC {
-        (error.0.unknown, error.0.to) = (true, op.number);
+        error.0.unknown = true;
+        error.0.to = op.number;
     } else if op.code == sys::BTRLOG_OP_CLOSE {
-        (error.0.unknown, error.0.retryable) = (true, false);
+        error.0.unknown = true;
+        error.0.retryable = false;
         drop(Handle { raw: op.handle, owner: None });
     }
     error
 }
 
+/// Returns the queue of this process. The first call that succeeds starts its thread, which owns it and never ends.
 fn queue() -> Result<u64> {
     static QUEUE: Mutex<u64> = Mutex::new(0);
     let mut queue = lock(&QUEUE);
     if *queue == 0 {
-        let (mut raw, mut fd) = (0, 0);
+        let mut raw = 0;
+        let mut fd = 0;
         // SAFETY: both outputs are valid.
         check(|e| unsafe { sys::btrlog_queue_new(&mut raw, &mut fd, e) })?;
         let handle = Handle { raw, owner: None };
@@ -97,17 +103,21 @@ unsafe extern "C" {
     fn poll(fds: *mut PollFd, count: c_ulong, timeout: c_int) -> c_int;
 }
 
+const POLLIN: c_short = 1;
+
 fn dispatch(queue: &Handle, fd: c_int) {
     let mut events = [sys::btrlog_event::default(); 64];
     loop {
         let mut count = 0;
         // SAFETY: the buffers have the given lengths, and only Pending::submit uses this queue.
         unsafe {
-            poll(&mut PollFd { fd, events: 1, revents: 0 }, 1, -1);
+            poll(&mut PollFd { fd, events: POLLIN, revents: 0 }, 1, -1);
             sys::btrlog_poll(queue.raw, events.as_mut_ptr(), events.len(), &mut count, std::ptr::null_mut());
             for event in &events[..count] {
-                let result =
-                    event.error.as_ref().map(Error::from_raw).map_or_else(|| Ok(Outcome::take(event.result)), Err);
+                let result = match event.error.as_ref() {
+                    Some(error) => Err(Error::from_raw(error)),
+                    None => Ok(Outcome::take(event.result)),
+                };
                 sys::btrlog_free(event.error.cast());
                 complete(&Arc::from_raw(event.tag as *const Mutex<Slot>), result);
             }
@@ -115,6 +125,7 @@ fn dispatch(queue: &Handle, fd: c_int) {
     }
 }
 
+/// Wakes the future only after the lock is released, because a waker may poll it at once.
 fn complete(slot: &Mutex<Slot>, result: Result<Outcome>) {
     let mut before = std::mem::replace(&mut *lock(slot), Slot { result: Some(result), waker: None });
     if let Some(waker) = before.waker.take() {

@@ -81,6 +81,7 @@ pub struct Cursor {
     handle: Arc<Handle>,
     buffer: Vec<u8>,
     ready: VecDeque<Record>,
+    /// It outlives a dropped `next_async`, so that the next call continues this wait and starts no second one.
     waiting: Option<CallFuture<()>>,
     ended: bool,
 }
@@ -112,8 +113,10 @@ impl Cursor {
 
     fn fetch(&mut self, timeout: i64) -> Result<Option<Record>> {
         while self.ready.is_empty() && !self.ended {
-            let (mut records, mut count) = ([sys::btrlog_record::default(); 128], 0);
-            let (buffer, size) = (self.buffer.as_mut_ptr(), self.buffer.len());
+            let mut records = [sys::btrlog_record::default(); 128];
+            let mut count = 0;
+            let buffer = self.buffer.as_mut_ptr();
+            let size = self.buffer.len();
             // SAFETY: both buffers have the given lengths.
             let result = check(|e| unsafe {
                 sys::btrlog_next(

@@ -18,6 +18,12 @@ public final class Cursor extends Resource implements Iterable<LogRecord> {
   private static final int SHORT_BUFFER = 17;
   private static final int END = 18;
 
+  // A btrlog_record has the LSN, the epoch, the position, and the address and size of the data.
+  private static final long RECORD_WORDS = 5;
+  private static final long RECORD_BYTES = RECORD_WORDS * Long.BYTES;
+  private static final int DATA_WORD = 3;
+  private static final int SIZE_WORD = 4;
+
   private final Queue<LogRecord> ready = new ArrayDeque<>();
   private MemorySegment buffer = Arena.ofAuto().allocate(1 << 16);
   private boolean ended;
@@ -73,25 +79,27 @@ public final class Cursor extends Resource implements Iterable<LogRecord> {
       return true;
     }
     try (Arena arena = Arena.ofConfined()) {
-      MemorySegment records = arena.allocate(JAVA_LONG, 5 * RECORDS);
+      MemorySegment records = arena.allocate(JAVA_LONG, RECORD_WORDS * RECORDS);
       MemorySegment count = arena.allocate(JAVA_LONG);
       Native.check(arena, error -> take(records, count.address(), error));
       for (long i = 0; i < Native.word(count, 0); i++) {
-        long[] r = records.asSlice(40 * i, 40).toArray(JAVA_LONG);
-        byte[] data = buffer.asSlice(r[3] - buffer.address(), r[4]).toArray(JAVA_BYTE);
+        long[] r = records.asSlice(RECORD_BYTES * i, RECORD_BYTES).toArray(JAVA_LONG);
+        long offset = r[DATA_WORD] - buffer.address();
+        byte[] data = buffer.asSlice(offset, r[SIZE_WORD]).toArray(JAVA_BYTE);
         ready.add(new LogRecord(r[0], r[1], r[2], data));
       }
     }
     return ended || !ready.isEmpty();
   }
 
+  /** Calls btrlog_next without a wait, and grows the buffer if the next record needs that. */
   private int take(MemorySegment records, long count, long error) throws Throwable {
     long data = buffer.address();
     long size = buffer.byteSize();
     long list = records.address();
     int code = (int) Native.NEXT.invokeExact(handle, data, size, list, RECORDS, 0L, count, error);
     if (code == SHORT_BUFFER) {
-      buffer = Arena.ofAuto().allocate(Math.max(2 * size, Native.word(records, 4)));
+      buffer = Arena.ofAuto().allocate(Math.max(2 * size, Native.word(records, SIZE_WORD)));
       return take(records, count, error);
     }
     ended = code == END;

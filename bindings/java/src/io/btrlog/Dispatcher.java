@@ -15,7 +15,14 @@ import java.util.function.Function;
 /** The queue of this process, and the thread that takes its events. */
 final class Dispatcher {
   private static final long EVENTS = 64;
+  private static final short POLLIN = 1;
+
+  // The layout of a btrlog_event.
   private static final long EVENT_BYTES = 56;
+  private static final long TAG_WORD = 1;
+  private static final long RESULT_AT = 16;
+  private static final long ERROR_WORD = 6;
+
   private static Dispatcher instance;
 
   private final Map<Long, Pending<?>> pending = new ConcurrentHashMap<>();
@@ -28,7 +35,7 @@ final class Dispatcher {
       if (error != null) {
         future.completeExceptionally(error);
       } else if (!future.complete(convert.apply(result)) && result.handle() != 0) {
-        Native.discard(result.handle());
+        Native.discard(result.handle()); // The future was cancelled, so nobody would close it.
       }
     }
   }
@@ -40,7 +47,8 @@ final class Dispatcher {
           arena, e -> (int) Native.QUEUE_NEW.invokeExact(handle.address(), pollfd.address(), e));
       queue = Native.word(handle, 0);
     }
-    pollfd.set(JAVA_SHORT, 4, (short) 1);
+    // The library has written the descriptor into the struct pollfd. The wanted events follow it.
+    pollfd.set(JAVA_SHORT, Integer.BYTES, POLLIN);
     Thread.ofPlatform().name("btrlog").daemon().start(this::run);
   }
 
@@ -54,6 +62,7 @@ final class Dispatcher {
   <T> CompletableFuture<T> submit(Arena arena, long op, Function<Result, T> convert) {
     long tag = tags.incrementAndGet();
     CompletableFuture<T> future = new CompletableFuture<>();
+    // The event may arrive before the submission returns.
     pending.put(tag, new Pending<>(future, convert));
     try {
       Native.check(arena, error -> (int) Native.SUBMIT.invokeExact(queue, op, tag, error));
@@ -80,11 +89,11 @@ final class Dispatcher {
 
   /** Completes on another thread, so that a stage which waits for a second future cannot hang. */
   private void dispatch(MemorySegment event) {
-    long raw = Native.word(event, 6);
+    long raw = Native.word(event, ERROR_WORD);
     var error = raw == 0 ? null : new BtrLogException(Native.at(raw, BtrLogException.BYTES));
     Native.free(raw);
-    Result result = Result.take(event.asSlice(16));
-    Pending<?> waiter = pending.remove(Native.word(event, 1));
+    Result result = Result.take(event.asSlice(RESULT_AT));
+    Pending<?> waiter = pending.remove(Native.word(event, TAG_WORD));
     Thread.startVirtualThread(() -> waiter.complete(result, error));
   }
 }

@@ -8,6 +8,11 @@ import java.util.concurrent.CompletableFuture;
 
 /** Reads committed records, and fences nobody. */
 public final class LogReader extends Resource {
+  // The values of btrlog_scan_mode.
+  private static final int SCAN = 0;
+  private static final int FOLLOW = 1;
+  private static final int STORED = 2;
+
   LogReader(Result result) {
     super(result.handle());
   }
@@ -78,17 +83,17 @@ public final class LogReader extends Resource {
 
   /** Reads a range with both its ends. 0 means the oldest and the newest record. */
   public Cursor scan(long from, long to) {
-    return cursor(from, to, 0);
+    return cursor(from, to, SCAN);
   }
 
   /** Is like {@link #scan}, but waits for more at the end. */
   public Cursor follow(long from) {
-    return cursor(from, 0, 1);
+    return cursor(from, 0, FOLLOW);
   }
 
   /** Is like {@link #scan}, but leaves the records encrypted. */
   public Cursor scanStored(long from, long to) {
-    return cursor(from, to, 2);
+    return cursor(from, to, STORED);
   }
 
   private Cursor cursor(long from, long to, int mode) {

@@ -67,6 +67,7 @@ final class Native {
     return Linker.nativeLinker().downcallHandle(LIBRARY.find(name).orElseThrow(), type);
   }
 
+  /** Links a function that returns an int. Each letter is an argument: i for int, l for long. */
   private static MethodHandle function(String name, String arguments) {
     var layouts = arguments.chars().mapToObj(c -> c == 'i' ? JAVA_INT : JAVA_LONG);
     return link(name, FunctionDescriptor.of(JAVA_INT, layouts.toArray(MemoryLayout[]::new)));
@@ -77,6 +78,7 @@ final class Native {
     int run(long error) throws Throwable;
   }
 
+  /** Runs a call and returns its code. With the address 0, the library describes no error. */
   static int code(long error, Downcall call) {
     try {
       return call.run(error);

@@ -15,6 +15,9 @@ import java.util.function.Function;
 
 /** A btrlog_op, and the two ways to run it. */
 final class Request<T> {
+  private static final long OP_WORDS = 8;
+  private static final long IOVEC_BYTES = 16;
+
   private final Op op;
   private final long handle;
   private final Function<Result, T> convert;
@@ -75,6 +78,7 @@ final class Request<T> {
     }
   }
 
+  /** Never blocks. An append that finds room ends here, without the dispatcher. */
   CompletableFuture<T> start() {
     if (op == Op.APPEND || op == Op.APPEND_AT) {
       try {
@@ -114,14 +118,14 @@ final class Request<T> {
   }
 
   private long encode(Arena arena, long limit) {
-    // One block holds the operation, its records' vectors, and the list of options.
+    // One block holds the operation, its records' vectors, and the list of options. The last word
+    // stays zero, and ends that list.
     int count = records.size();
-    MemorySegment block = arena.allocate(JAVA_LONG, 9 + 2L * (count + options.size()));
-    long vectors = block.address() + 64;
+    MemorySegment block = arena.allocate(JAVA_LONG, OP_WORDS + 2L * (count + options.size()) + 1);
+    long vectors = block.address() + OP_WORDS * Long.BYTES;
+    long optionList = vectors + IOVEC_BYTES * count;
     long name = text == null ? 0 : string(arena, text);
-    long[] head = {
-      op.ordinal(), handle, limit, number, name, vectors + 16L * count, vectors, count
-    };
+    long[] head = {op.ordinal(), handle, limit, number, name, optionList, vectors, count};
     MemorySegment.copy(head, 0, block, JAVA_LONG, 0, head.length);
     int at = head.length;
     for (int i = 0; i < count; i++) {

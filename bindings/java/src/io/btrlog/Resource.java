@@ -18,6 +18,7 @@ public abstract sealed class Resource implements AutoCloseable
     closed = new AtomicBoolean();
   }
 
+  /** Makes another view of the same object, with its own timeout. Closing one closes all. */
   Resource(Resource same, Duration timeout) {
     handle = same.handle;
     this.timeout = timeout;

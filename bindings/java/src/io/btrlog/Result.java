@@ -10,14 +10,20 @@ import java.util.TreeMap;
 
 /** A btrlog_result. */
 record Result(long number, long handle, byte[] bytes) {
+  private static final long NUMBER_WORD = 0;
+  private static final long HANDLE_WORD = 1;
+  private static final long DATA_WORD = 2;
+  private static final long SIZE_WORD = 3;
+
+  /** Copies the library's memory and frees it, so call it once. */
   static Result take(MemorySegment raw) {
     byte[] bytes = null;
-    long data = Native.word(raw, 2);
+    long data = Native.word(raw, DATA_WORD);
     if (data != 0) {
-      bytes = Native.at(data, Native.word(raw, 3)).toArray(ValueLayout.JAVA_BYTE);
+      bytes = Native.at(data, Native.word(raw, SIZE_WORD)).toArray(ValueLayout.JAVA_BYTE);
       Native.free(data);
     }
-    return new Result(Native.word(raw, 0), Native.word(raw, 1), bytes);
+    return new Result(Native.word(raw, NUMBER_WORD), Native.word(raw, HANDLE_WORD), bytes);
   }
 
   Void nothing() {
