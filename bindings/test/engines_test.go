@@ -78,7 +78,7 @@ func TestSlateDBLosesHosts(t *testing.T) {
 	n := startNodes(t, nil)
 	store := t.TempDir()
 	loseHosts(t, n, func(string) *exec.Cmd { return rig.Command("slatedb_host", n.list, store, "load") })
-	equal(t, n.info(t, "slatedb.db").TrimBefore > 1, true)
+	n.wantTrimmed(t, "slatedb.db")
 }
 
 func TestSlateDBReadersClonesAndCollection(t *testing.T) {

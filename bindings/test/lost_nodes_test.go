@@ -63,7 +63,7 @@ func TestSQLiteKeepsAFileWithLostCommits(t *testing.T) {
 	const query = "SELECT sum(x) FROM t"
 	run(t, n.sqlite(dir+"/older", "db", "CREATE TABLE t AS SELECT 1 x"))
 	c := connect(t, n, "c")
-	c.do("writer db", "archive 2 60000", "close")
+	c.do("writer db", archiveTo(2, patiently), "close")
 	host := startSQL(t, "newest")
 	host.do("0 .open "+n.sqliteURI(dir+"/ahead", "db"), "0 INSERT INTO t VALUES(2)")
 	host.Kill()
@@ -88,7 +88,7 @@ func TestRocksDBSurvivesItsNodes(t *testing.T) {
 	equal(t, n.info(t, "db").TrimBefore, 1)
 	n.btrlog(t, "log", "fence", "db") // this ends the segment
 	cluster.Must(t, trim.Wait())
-	equal(t, n.info(t, "db").TrimBefore > 1, true)
+	n.wantTrimmed(t, "db")
 
 	run(t, n.rocksHost("db", dir, "open put-at-exit"))
 	n.loseAll(t, "db")
@@ -112,8 +112,12 @@ func TestEveryLanguageWaitsForTheArchive(t *testing.T) {
 	n := startNodes(t, nil)
 	for _, language := range []string{"c", "cpp", "rust", "python", "python-async", "java"} {
 		t.Run(language, func(t *testing.T) {
-			connect(t, n, language).do("create @", "writer @", "append 1 60000", "sync 1 60000", "reader @",
-				"archived = 0", "archive 2 60000 ! invalid", "archive 1 60000", "archived = 1")
+			d := connect(t, n, language)
+			d.do("create @", "writer @", appendBytes(1, patiently), syncTo(1, patiently), "reader @")
+			d.returnsLSN("archived", 0)
+			d.fails(archiveTo(2, patiently), "invalid") // nothing has that LSN yet
+			d.do(archiveTo(1, patiently))
+			d.returnsLSN("archived", 1)
 		})
 	}
 }

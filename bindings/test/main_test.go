@@ -46,6 +46,13 @@ func (n nodes) btrlog(t *testing.T, args ...string) string {
 	return run(t, cmd)
 }
 
+func (n nodes) wantTrimmed(t *testing.T, log string) {
+	t.Helper()
+	if first := n.info(t, log).TrimBefore; first <= 1 {
+		t.Fatalf("want log %s to have been trimmed, but it still begins at LSN %d", log, first)
+	}
+}
+
 // run returns the output of a command that must succeed.
 func run(t *testing.T, cmd *exec.Cmd) string {
 	t.Helper()

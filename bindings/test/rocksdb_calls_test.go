@@ -32,7 +32,9 @@ func TestRocksDBHasNoCallThatThePluginOverlooks(t *testing.T) {
 		body := func(text, name string) string { return matches(`(?s)\nclass `+name+` [:{](.*?)\n};`, text) }
 		calls := strings.Fields(matches(`virtual [^(~]*?(\w+)\(`, body(header, class)))
 		handled := strings.Fields(matches(`(\w+)\([^()]*\)[\s\w]*override`, body(plugin, ours)))
-		equal(t, slices.Contains(calls, "Truncate"), true)
+		if !slices.Contains(calls, "Truncate") {
+			t.Fatalf("want Truncate among the calls in RocksDB's header, or the pattern misses some; got %v", calls)
+		}
 		for _, call := range calls {
 			if !slices.Contains(handled, call) && !slices.Contains(harmless, call) {
 				t.Errorf("%s::%s: override it in %s, or list it here if it changes no content", class, call, ours)

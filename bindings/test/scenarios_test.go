@@ -1,73 +1,21 @@
 package test
 
 import (
-	"errors"
 	"fmt"
 	"os/exec"
 	"strings"
 	"testing"
 	"time"
 
+	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/bindings/internal/rig"
 	"github.com/btrlog/btrlog/internal/auth"
 	"github.com/btrlog/btrlog/internal/auth/authtest"
-	"github.com/btrlog/btrlog/internal/testkit/cluster"
 	"github.com/btrlog/btrlog/internal/testkit/process"
 	"github.com/btrlog/btrlog/internal/testkit/wait"
 )
 
 var languages = strings.Fields("c cpp cpp-async rust rust-async python python-async java java-async")
-
-// driver replaces "@" in commands and results by its language, which thus names its log.
-type driver struct {
-	rig.Driver
-	t        *testing.T
-	language string
-}
-
-func connect(t *testing.T, n nodes, language string, options ...string) driver {
-	p, err := rig.Start(language)
-	cluster.Must(t, err)
-	t.Cleanup(func() {
-		if !p.Exited() {
-			if err := errors.Join(p.In.Close(), p.Wait()); err != nil || p.Stderr() != "" {
-				t.Errorf("%s ended with %v, and printed: %s", language, err, p.Tail())
-			}
-		}
-	})
-	d := driver{p, t, language}
-	d.do(strings.Join(append([]string{"connect timeout 60000ms nodes", n.list}, options...), " "))
-	return d
-}
-
-func (d driver) named(text string) string { return strings.ReplaceAll(text, "@", d.language) }
-
-func (d driver) try(command string) (string, rig.Failure) {
-	d.t.Helper()
-	result, err := d.Do(d.named(command))
-	if f, ok := errors.AsType[*rig.Failure](err); ok {
-		return result, *f
-	}
-	cluster.Must(d.t, err)
-	return result, rig.Failure{}
-}
-
-// do runs steps such as "COMMAND", "COMMAND = RESULT", "COMMAND ~ PART" and "COMMAND ! KIND". It
-// returns the last failure without its message.
-func (d driver) do(steps ...string) (f rig.Failure) {
-	d.t.Helper()
-	for _, step := range steps {
-		command, kind, _ := strings.Cut(d.named(step), " ! ")
-		command, part, _ := strings.Cut(command, " ~ ")
-		command, want, exact := strings.Cut(command, " = ")
-		var got string
-		if got, f = d.try(command); f.Kind != kind || exact && got != want || !strings.Contains(got+f.Message, part) {
-			d.t.Fatalf("%s: %s: got %q and %#v", d.language, step, got, f)
-		}
-	}
-	f.Message = ""
-	return f
-}
 
 func each(t *testing.T, scenario func(t *testing.T, language string)) {
 	for _, language := range languages {
@@ -79,27 +27,96 @@ func TestRecordsPositionsAndTrims(t *testing.T) {
 	n := startNodes(t, nil)
 	each(t, func(t *testing.T, language string) {
 		d := connect(t, n, language)
-		d.do("writer @ ! notfound", "create @ windwo 1 ~ window ! invalid", "create @ flush_age soon ~ unit ! invalid",
-			"create @ positions true", "create @ ! exists", "update @ retain_age 7200000ms",
-			"info @ ~ retain_age=2h0m0s",
-			"list @ = @", "nodes ~ name=n3", "writer @", "reader @", "tail = 0", "scan 0 0 = ",
-			"append 0 60000 = 1", "batch 10 0 1400 8192 = 3", "append 8388600 60000 = 4", "batch 20 60000 0 70000 = 6",
-			"append 8388609 60000 ! toolarge", "batch 19 60000 1 1 ! invalid", "sync 7 60000 ! invalid", "sync 6 60000",
-			"committed = 6 20", "tail = 6", "read 1 = 0", "read 4 = 8388600", "read 7 ! notfound", "seek 11 = 5",
-			"scan 0 0 = 1:0:0 2:10:1400 3:10:8192 4:10:8388600 5:20:0 6:20:70000", "scan 6 7 = 6:20:70000 ! notfound",
-			"reopen", "state ~ epoch=2", "append 5 60000 = 7", "follow 6 2 = 6:20:70000 7:20:5",
-			"metrics ~ # TYPE btrlog_client", "messages", "trim 3", "trim-position @ 20", "reader @")
-		equal(t, d.do("scan 1 0 ! trimmed").To, 4)
-		d.do("set-hold @ ~ name ! invalid", "set-hold @ name audit from_lsn 2 ! trimmed",
-			"set-hold @ name audit from_lsn -1 ! invalid", "set-hold @ name audit log_id ab ! notfound",
-			"set-hold @ name audit", "trim 6 ~ audit ! held", "delete @ ! held", "info @ ~ holds=audit:5",
-			"set-hold @ name audit from_lsn 6 expiry 7200000ms stuck_after 3600000ms log_id "+
-				n.info(t, language).ID.String())
-		hold := n.info(t, language).Holds[0]
-		equal(t, fmt.Sprint(hold.From, hold.Expiry, hold.StuckAfter), "6 2h0m0s 1h0m0s")
-		d.do("release-hold @ name audit", "create @.2", "set-hold @.2 name a", "delete-held @.2", "info @.2 ! notfound")
-		d.do("follow 0 1 = 5:20:0", "close", "append 1 0 ! closed", "delete @", "info @ ! notfound")
+		createsAndDescribes(d)
+		appendsAndReads(d)
+		trimsAndHolds(t, n, d)
+
+		d.yields("follow 0 1", record{lsn: 5, position: 20, size: 0})
+		d.do("close")
+		d.fails(appendBytes(1, noWait), "closed")
+		d.do("delete @")
+		d.fails("info @", "notfound")
 	})
+}
+
+func createsAndDescribes(d driver) {
+	d.fails("writer @", "notfound")
+	d.fails("create @ windwo 1", "invalid", "window") // the error names the option that was meant
+	d.fails("create @ flush_age soon", "invalid", "unit")
+	d.do("create @ positions true")
+	d.fails("create @", "exists")
+	d.do("update @ retain_age 7200000ms")
+	d.mentions("info @", "retain_age=2h0m0s")
+	d.returns("list @", "the list of logs", "@")
+	d.mentions("nodes", "name=n3")
+}
+
+// appendsAndReads leaves seven records in the empty log, and a writer and a reader open.
+func appendsAndReads(d driver) {
+	const largest = btrlog.MaxRecordBytes - 8 // the position takes the rest
+	d.do("writer @", "reader @")
+	d.returnsLSN("tail", 0)
+	d.yields("scan 0 0")
+
+	d.returnsLSN(appendBytes(0, patiently), 1)
+	d.returnsLSN(appendBatch(batch{position: 10, sizes: [2]int{1400, 8192}}, noWait), 3)
+	d.returnsLSN(appendBytes(largest, patiently), 4)
+	d.returnsLSN(appendBatch(batch{position: 20, sizes: [2]int{0, 70000}}, patiently), 6)
+	d.fails(appendBytes(btrlog.MaxRecordBytes+1, patiently), "toolarge")
+	d.fails(appendBatch(batch{position: 19, sizes: [2]int{1, 1}}, patiently), "invalid") // positions never fall
+	d.fails(syncTo(7, patiently), "invalid")                                             // nothing has that LSN yet
+	d.do(syncTo(6, patiently))
+	d.hasCommitted(6, 20)
+
+	d.returnsLSN("tail", 6)
+	d.reads(1, 0)
+	d.reads(4, largest)
+	d.fails("read 7", "notfound")
+	d.returnsLSN("seek 11", 5)
+	sixth := record{lsn: 6, position: 20, size: 70000}
+	d.yields("scan 0 0",
+		record{lsn: 1, position: 0, size: 0},
+		record{lsn: 2, position: 10, size: 1400},
+		record{lsn: 3, position: 10, size: 8192},
+		record{lsn: 4, position: 10, size: largest},
+		record{lsn: 5, position: 20, size: 0},
+		sixth)
+	d.yieldsAndFails("scan 6 7", "notfound", sixth)
+
+	d.do("reopen")
+	d.mentions("state", "epoch=2")
+	d.returnsLSN(appendBytes(5, patiently), 7)
+	d.yields("follow 6 2", sixth, record{lsn: 7, position: 20, size: 5})
+	d.mentions("metrics", "# TYPE btrlog_client")
+	d.do("messages")
+}
+
+// trimsAndHolds leaves the log with LSN 5 as its first, and without a hold.
+func trimsAndHolds(t *testing.T, n nodes, d driver) {
+	d.do("trim 3", "trim-position @ 20", "reader @")
+	if f := d.fails("scan 1 0", "trimmed"); f.To != 4 {
+		t.Fatalf("want the error to say that the records up to LSN 4 are trimmed, got %+v", f)
+	}
+
+	d.fails("set-hold @", "invalid", "name")
+	d.fails("set-hold @ name audit from_lsn 2", "trimmed")
+	d.fails("set-hold @ name audit from_lsn -1", "invalid")
+	d.fails("set-hold @ name audit log_id ab", "notfound")
+	d.do("set-hold @ name audit")
+	d.fails("trim 6", "held", "audit")
+	d.fails("delete @", "held")
+	d.mentions("info @", "holds=audit:5")
+
+	id := n.info(t, d.language).ID.String()
+	d.do("set-hold @ name audit from_lsn 6 expiry 7200000ms stuck_after 3600000ms log_id " + id)
+	hold := n.info(t, d.language).Holds[0]
+	if hold.From != 6 || hold.Expiry != 2*time.Hour || hold.StuckAfter != time.Hour {
+		t.Fatalf("want a hold from LSN 6 that expires after 2h and is stuck after 1h, got %+v", hold)
+	}
+	d.do("release-hold @ name audit")
+
+	d.do("create @.2", "set-hold @.2 name a", "delete-held @.2")
+	d.fails("info @.2", "notfound")
 }
 
 func TestStandbysFencesAndKills(t *testing.T) {
@@ -107,20 +124,34 @@ func TestStandbysFencesAndKills(t *testing.T) {
 	each(t, func(t *testing.T, language string) {
 		old := connect(t, n, language, "opener first")
 		standby := connect(t, n, language)
-		old.do("create @", "writer @", "append 1 60000", "sync 1 60000", "heartbeat")
-		standby.do("reader @", "writer @ if_silent_for 3600000ms ~ first ! writeractive")
+		old.do("create @", "writer @", appendBytes(1, patiently), syncTo(1, patiently), "heartbeat")
+		standby.do("reader @")
+		standby.fails("writer @ if_silent_for 3600000ms", "writeractive", "first")
 		wait.For(t, "the writer is silent", func() bool {
 			silence, f := standby.try("silence")
 			return f.Kind == "" && rig.Numbers(silence)[0] > 4e8
 		})
-		standby.do("writer @ if_silent_for 1ms", "append 2 60000 = 2", "sync 2 60000")
-		if _, f := old.try("append 9 60000"); f.Kind == "" {
-			equal(t, old.do("sync 2 60000 ! fenced"),
+		standby.do("writer @ if_silent_for 1ms")
+		standby.returnsLSN(appendBytes(2, patiently), 2)
+		standby.do(syncTo(2, patiently))
+
+		// The old writer may learn of the fence only through its next record.
+		if _, f := old.try(appendBytes(9, patiently)); f.Kind == "" {
+			equal(t, old.fails(syncTo(2, patiently), "fenced"),
 				rig.Failure{Kind: "fenced", Unknown: true, From: 2, To: 2, Epoch: 1, Op: "sync", Log: language})
 		}
-		equal(t, old.do("heartbeat ! fenced", "trim 2 ! fenced", "append 9 60000 ! fenced").Unknown, false)
+		old.fails("heartbeat", "fenced")
+		old.fails("trim 2", "fenced")
+		if f := old.fails(appendBytes(9, patiently), "fenced"); f.Unknown {
+			t.Fatalf("want an append after a known fence to have no effect for certain, got %+v", f)
+		}
+
 		standby.Kill()
-		old.do("close ! fenced", "writer @", "committed = 2 0", "reader @", "scan 0 0 = 1:0:1 2:0:2")
+		old.fails("close", "fenced")
+		old.do("writer @")
+		old.hasCommitted(2, 0)
+		old.do("reader @")
+		old.yields("scan 0 0", record{lsn: 1, size: 1}, record{lsn: 2, size: 2})
 	})
 }
 
@@ -133,28 +164,41 @@ func TestUnknownOutcomesAndFullWindows(t *testing.T) {
 	}
 	n.Nodes[2].Kill()
 	for _, d := range all {
-		d.do("append 1 60000 = 1", "sync 1 60000", "append 100000 60000 = 2", "sync 2 60000")
+		d.returnsLSN(appendBytes(1, patiently), 1)
+		d.do(syncTo(1, patiently))
+		d.returnsLSN(appendBytes(100000, patiently), 2)
+		d.do(syncTo(2, patiently))
 	}
 	n.Nodes[1].Kill()
 	for _, d := range all {
-		d.do("append 3 60000 = 3", "batch 0 60000 4 5 = 5")
-		equal(t, d.do("append 9 0 ! windowfull", "batch 0 0 9 9 ! windowfull", "append 9 120 ! unavailable").Unknown,
-			false)
+		// Without a quorum, these three records fill the window.
+		d.returnsLSN(appendBytes(3, patiently), 3)
+		d.returnsLSN(appendBatch(batch{sizes: [2]int{4, 5}}, patiently), 5)
+		d.fails(appendBytes(9, noWait), "windowfull")
+		d.fails(appendBatch(batch{sizes: [2]int{9, 9}}, noWait), "windowfull")
+		if f := d.fails(appendBytes(9, briefly), "unavailable"); f.Unknown {
+			t.Fatalf("%s: want an append that found no room to have no effect for certain, got %+v", d.language, f)
+		}
 		var f rig.Failure
 		wait.For(t, "both nodes are missed", func() bool {
-			f = d.do("sync 5 0 ! unavailable", "sync 5 120 ! unavailable")
+			d.fails(syncTo(5, noWait), "unavailable")
+			f = d.fails(syncTo(5, briefly), "unavailable")
 			return f.Missing == "n2,n3" || f.Missing == "n3,n2"
 		})
 		equal(t, f, rig.Failure{Kind: "unavailable", Unknown: true, Retryable: true, From: 3, To: 5, Epoch: 1,
-			Op:  "sync",
-			Log: d.language, Missing: f.Missing})
+			Op: "sync", Log: d.language, Missing: f.Missing})
 		if strings.HasPrefix(d.language, "python") {
-			d.do("interrupted sync 5 3600000 = KeyboardInterrupt", "interrupted follow 9 1 = KeyboardInterrupt")
+			d.returns("interrupted "+syncTo(5, time.Hour), "the exception after Ctrl-C", "KeyboardInterrupt")
+			d.returns("interrupted follow 9 1", "the exception after Ctrl-C", "KeyboardInterrupt")
 		}
 	}
 	n.Nodes[1].MustStart(t)
 	for _, d := range all {
-		d.do("append 6 60000 = 6", "sync 6 60000", "scan 3 0 = 3:0:3 4:0:4 5:0:5 6:0:6", "close")
+		d.returnsLSN(appendBytes(6, patiently), 6)
+		d.do(syncTo(6, patiently))
+		d.yields("scan 3 0",
+			record{lsn: 3, size: 3}, record{lsn: 4, size: 4}, record{lsn: 5, size: 5}, record{lsn: 6, size: 6})
+		d.do("close")
 	}
 }
 
@@ -168,22 +212,31 @@ func TestCredentialsKeysAndQuotas(t *testing.T) {
 	each(t, func(t *testing.T, language string) {
 		own := token(auth.Grant{Prefix: language, Ops: auth.AnyOnLog})
 		d := connect(t, n, language, own, "key_file", keys)
-		d.do("create @", "writer @", "append 5000 60000", "close", "reader @", "read 1 = 5000", "keys nonsense ! key")
-		equal(t, d.do("create other ! denied").Denied, true)
+		d.do("create @", "writer @", appendBytes(5000, patiently), "close", "reader @")
+		d.reads(1, 5000)
+		d.fails("keys nonsense", "key")
+		if f := d.fails("create other", "denied"); !f.Denied {
+			t.Fatalf("want the error's flag Denied for a log outside the grant, got %+v", f)
+		}
+
 		again := "connect timeout 60000ms nodes " + n.list
-		d.do(again+" ! denied", again+" "+own, "writer @ ! key", "reader @", "read 1 ! key")
+		d.fails(again, "denied") // without credentials
+		d.do(again + " " + own)  // without keys
+		d.fails("writer @", "key")
+		d.do("reader @")
+		d.fails("read 1", "key")
 
 		d.do(again+" "+token(auth.Grant{Tenant: "slow", Ops: auth.AnyOnLog}), "create slow.@", "writer slow.@")
 		var f rig.Failure
 		wait.For(t, "the quota is used up", func() bool {
 			for i := 0; i < 5 && f.Kind == ""; i++ {
-				_, f = d.try("append 1 0")
+				_, f = d.try(appendBytes(1, noWait))
 			}
 			return f.Kind != ""
 		})
 		equal(t, f, rig.Failure{Kind: "overloaded", Retryable: true, RetryAfter: max(f.RetryAfter, 1), Op: "append",
 			Log: "slow." + language, Message: f.Message})
-		d.do("append 1 60000", "close")
+		d.do(appendBytes(1, patiently), "close")
 	})
 }
 
@@ -191,19 +244,24 @@ func TestHostsWithRuntimes(t *testing.T) {
 	n := startNodes(t, nil)
 	equal(t, run(t, rig.Command("guest.py", n.list)), "")
 	for _, language := range []string{"java", "java-async"} {
-		connect(t, n, language).do("create @ window 2", "writer @", "faults = 200 true")
+		d := connect(t, n, language)
+		d.do("create @ window 2", "writer @")
+		d.returns("faults", "the number of faults that Java has caught, and whether its appends kept their order",
+			"200 true")
 	}
 	d := connect(t, n, "rust-async")
 	d.do("create @ window 2", "writer @", "abandon 50", "close", "reader @")
 	for lsn := 1; lsn <= 50; lsn++ {
-		d.do(fmt.Sprintf("read %d = %[1]d", lsn))
+		d.reads(lsn, lsn) // the size of each abandoned append is its number
 	}
 }
 
 func TestCtrlCSkipsNoRecord(t *testing.T) {
 	n := startNodes(t, nil)
 	connect(t, n, "c").do("create log", "writer log", "time 1 3000", "close")
-	connect(t, n, "python").do("reader log", "restless-scan = 3000")
+	d := connect(t, n, "python")
+	d.do("reader log")
+	d.returns("restless-scan", "the number of records in every interrupted scan", 3000)
 }
 
 // The commands that end with "-later" need a new queue, and there is no descriptor for one.
@@ -212,17 +270,19 @@ func TestWaitsWithoutAQueue(t *testing.T) {
 	for _, language := range []string{"rust", "python", "python-async", "java"} {
 		t.Run(language, func(t *testing.T) {
 			d := connect(t, n, language)
-			d.do("create @", "create @ ! exists", "writer @", "append 1 60000")
+			d.do("create @")
+			d.fails("create @", "exists")
+			d.do("writer @", appendBytes(1, patiently))
 			wait.For(t, "the record is committed", func() bool {
 				progress, _ := d.try("committed")
 				return progress == "1 0"
 			})
 			run(t, exec.Command("prlimit", fmt.Sprint("--pid=", d.Pid), "--nofile=3:"))
-			equal(t, d.do("sync-later 1 ~ too many open files ! unavailable"),
+			equal(t, d.fails("sync-later 1", "unavailable", "too many open files"),
 				rig.Failure{Kind: "unavailable", Unknown: true, Retryable: true, To: 1, Op: "new queue"})
-			equal(t, d.do("close-later ~ too many open files ! unavailable"),
+			equal(t, d.fails("close-later", "unavailable", "too many open files"),
 				rig.Failure{Kind: "unavailable", Unknown: true, Op: "new queue"})
-			d.do("heartbeat ! closed")
+			d.fails("heartbeat", "closed")
 		})
 	}
 }

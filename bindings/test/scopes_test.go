@@ -127,7 +127,7 @@ func TestLeavingAScopeSaysWhatIsUndecided(t *testing.T) {
 	n.Kill()
 	for _, d := range drivers {
 		for range scopeRecords {
-			d.do("append 1 60000")
+			d.do(appendBytes(1, patiently))
 		}
 	}
 	for i, way := range ways {
@@ -138,8 +138,10 @@ func TestLeavingAScopeSaysWhatIsUndecided(t *testing.T) {
 		cluster.Must(t, drivers[i].In.Close())
 	}
 	// A program that gets the error hears of the records only once.
-	f := drivers[len(ways)].do("close-client ~ " + allUndecided + " ! unavailable")
-	equal(t, fmt.Sprint(f.Unknown, f.From, f.To), "true 1 20")
+	f := drivers[len(ways)].fails("close-client", "unavailable", allUndecided)
+	if !f.Unknown || f.From != 1 || f.To != scopeRecords {
+		t.Fatalf("want the close to report an unknown outcome for LSNs 1 to %d, got %+v", scopeRecords, f)
+	}
 	for i, way := range ways {
 		t.Run(way.language+"-"+way.last, func(t *testing.T) {
 			equal(t, end(t, drivers[i].Process), 0)
@@ -156,7 +158,7 @@ func TestLeavingAScopeWaits(t *testing.T) {
 		t.Run(language, func(t *testing.T) {
 			d := connect(t, n, language)
 			d.do("create @", "writer @")
-			_, err := fmt.Fprint(d.In, strings.Repeat("append 500000 60000\n", scopeRecords))
+			_, err := fmt.Fprint(d.In, strings.Repeat(appendBytes(500000, patiently)+"\n", scopeRecords))
 			cluster.Must(t, err)
 			cluster.Must(t, d.In.Close())
 			equal(t, end(t, d.Process), 0)

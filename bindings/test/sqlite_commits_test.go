@@ -15,7 +15,9 @@ func TestSQLiteLogsEachCommitOfAWAL(t *testing.T) {
 		host.do("0 .open "+n.sqliteURI(dir+"/db", version), "0 CREATE TABLE t(x); PRAGMA journal_mode = WAL")
 		number := host.do("0 SELECT sqlite_version()")
 		t.Log("SQLite", number)
-		equal(t, strings.HasPrefix(number, "3.32."), version == "oldest")
+		if strings.HasPrefix(number, "3.32.") != (version == "oldest") {
+			t.Fatalf("the %s SQLite is %s; want 3.32 as the oldest, and another as the newest", version, number)
+		}
 		for range 10 {
 			host.do("0 INSERT INTO t VALUES(1)")
 		}

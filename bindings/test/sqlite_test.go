@@ -38,7 +38,7 @@ func TestSQLiteLosesHosts(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			n := startNodes(t, nil)
 			loseHosts(t, n, func(dir string) *exec.Cmd { return n.sqliteHost(dir+"/db", "db", setup) })
-			equal(t, n.info(t, "db").TrimBefore > 1, true)
+			n.wantTrimmed(t, "db")
 		})
 	}
 }

@@ -43,8 +43,9 @@ func TestCopiesOverlapUnlessVoid(t *testing.T) {
 	flush(t, a, plan(7, 12, 12, 13, 13, 0))
 	packAlone(t, a, plan(8, 25, 25, 27, 27, 0))
 	wm := Watermark{30, 2, protocol.History{{Epoch: 1, Start: 1}, {Epoch: 2, Start: 11}}}
-	if got := copiesOf(t, a, wm, func() {}); !maps.Equal(got, map[protocol.Epoch]int{1: 10, 2: 20, 7: 2, 8: 3}) {
-		t.Error(got)
+	want := map[protocol.Epoch]int{1: 10, 2: 20, 7: 2, 8: 3}
+	if got := copiesOf(t, a, wm, func() {}); !maps.Equal(got, want) {
+		t.Errorf("got %v copies by label, want %v", got, want)
 	}
 }
 
@@ -84,6 +85,6 @@ func TestCopiesFollowAnObjectIntoAPack(t *testing.T) {
 		}
 		packAlone(t, a, plan(1, 100, 100, 100, 100, 0))
 	}); got[1] != 100 {
-		t.Error(got)
+		t.Errorf("got %v copies by label, want all 100 of label 1, although the last has moved to a pack", got)
 	}
 }

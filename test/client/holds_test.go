@@ -96,7 +96,7 @@ func TestAwait(t *testing.T) {
 	last := cluster.Fill(t, c.Writer(dying, "log"), 100)
 	cluster.Must(t, dying.Close())
 	if got, err := r.Await(ctx, last); got != last || err != nil {
-		t.Fatal(got, err)
+		t.Fatalf("Await returned %d and %v; want LSN %d, the last of the closed writer", got, err, last)
 	}
 	cluster.Must(t, client.Delete(ctx, "log"))
 	_, err = r.Await(ctx, last+1)

@@ -75,7 +75,9 @@ func TestKilledExportersWriteEachRecordOnce(t *testing.T) {
 					stale.Resume()
 				}
 				<-time.After(time.Duration(random.IntN(20e6))) // the random point
-				equal(t, p.Exited() || stale != nil && stale.Exited(), false)
+				if p.Exited() || stale != nil && stale.Exited() {
+					t.Fatal("an exporter has ended by itself; want each to run until it is killed")
+				}
 				stale.Kill()
 				stale = nil
 				if round%3 == 0 {
@@ -90,7 +92,7 @@ func TestKilledExportersWriteEachRecordOnce(t *testing.T) {
 				}
 			}
 			run(t, n.command(command))
-			equal(t, rows(t, n.Dir+"/lake/log", format) == want, true)
+			sameLines(t, "the exported rows", rows(t, n.Dir+"/lake/log", format), want)
 			t.Logf("%d records in %d files", strings.Count(want, "\n"), written())
 		})
 	}
@@ -142,7 +144,7 @@ func TestRivalExportersOnAFailingStore(t *testing.T) {
 	for _, key := range keys(t, bucket, "lake/") {
 		cluster.Must(t, os.WriteFile(dir+"/"+filepath.Base(key), object(t, bucket, key), 0o644))
 	}
-	equal(t, rows(t, dir, files.Parquet) == want, true)
+	sameLines(t, "the exported rows", rows(t, dir, files.Parquet), want)
 }
 
 func TestAnExportRefusesGapsAndStrangers(t *testing.T) {

@@ -50,6 +50,21 @@ func equal[T comparable](t *testing.T, got, want T) {
 	}
 }
 
+// sameLines compares two long texts, and shows only their first difference.
+func sameLines(t *testing.T, what, got, want string) {
+	t.Helper()
+	if got == want {
+		return
+	}
+	gotLines := append(strings.SplitAfter(got, "\n"), "(the end)")
+	wantLines := append(strings.SplitAfter(want, "\n"), "(the end)")
+	i := 0
+	for i < min(len(gotLines), len(wantLines))-1 && gotLines[i] == wantLines[i] {
+		i++
+	}
+	t.Fatalf("%s: line %d is %q, want %q", what, i+1, gotLines[i], wantLines[i])
+}
+
 func fails(t *testing.T, err, kind error, mentions ...string) {
 	t.Helper()
 	for _, part := range append(mentions, "") {

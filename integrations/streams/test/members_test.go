@@ -35,7 +35,9 @@ func failedJoin(t *testing.T, cutOff bool) (client *btrlog.Client, g *order.Grou
 	joiner := must(order.Open(ctx, c.Client(func(cfg *btrlog.Config) { cfg.Store = store }), "group"))(t)
 	fails(t, joiner.Join(ctx, "a", "b"), nil)
 	released = func() bool { return must(client.Info(ctx, "a"))(t).Holds == nil }
-	equal(t, released(), !cutOff)
+	if got := released(); got == cutOff {
+		t.Fatalf("the failed join's hold is released: %v; want that unless the joiner is cut off (%v)", got, cutOff)
+	}
 	equal(t, len(must(g.Info(ctx))(t).Members), 0)
 	return client, g, released
 }
@@ -57,17 +59,21 @@ func TestAFailedJoinLeavesNoHold(t *testing.T) {
 		cluster.Must(t, client.Trim(ctx, "a", 2))
 		cluster.Must(t, g.Join(ctx, "a", "b", "a"))
 		cluster.Must(t, g.Leave(ctx, "a", "b"))
-		equal(t, must(read(t, g, order.ReadOptions{}))(t), "1=a2 2=b1")
+		sameOrder(t, must(read(t, g, order.ReadOptions{}))(t), "1=a2 2=b1")
 	})
 	t.Run("leave", func(t *testing.T) {
 		_, g, released := failedJoin(t, true)
 		cluster.Must(t, g.Leave(ctx, "a"))
-		equal(t, released(), true)
+		if !released() {
+			t.Fatal("want Leave to release the hold of the failed join, but it is still there")
+		}
 	})
 	t.Run("delete", func(t *testing.T) {
 		_, g, released := failedJoin(t, true)
 		cluster.Must(t, g.Delete(ctx))
-		equal(t, released(), true)
+		if !released() {
+			t.Fatal("want Delete to release the hold of the failed join, but it is still there")
+		}
 	})
 	t.Run("again", func(t *testing.T) {
 		client, g, _ := failedJoin(t, true)

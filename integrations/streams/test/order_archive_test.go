@@ -30,6 +30,8 @@ func TestAGroupIsTrimmedOnlyUpToAnArchivedCut(t *testing.T) {
 	c.NodeStore.ArchiveDown.Store(false)
 	cluster.Must(t, g.Trim(ctx, 3))
 	first := must(client.Info(ctx, "group"))(t).TrimBefore
-	equal(t, first > 1, true)
+	if first <= 1 {
+		t.Fatalf("want the order log trimmed once the archive is back, but it begins at LSN %d", first)
+	}
 	must(must(client.OpenArchiveReader(ctx, "group"))(t).Read(ctx, first, nil))(t)
 }

@@ -141,7 +141,7 @@ func (w world) shake(t *testing.T, client *btrlog.Client, seed uint64, more func
 	for i := range 3 {
 		wait.For(t, "a reader's end", func() bool { return outputs[8+i].lines() >= final.lines() })
 		kill[13+i]()
-		equal(t, bytes.Equal(outputs[8+i].text, final.text), true)
+		sameLines(t, "the order that a follower has seen", string(outputs[8+i].text), string(final.text))
 	}
 	judge(t, string(final.text), string(reports))
 	t.Logf("%d kills, %d places", faults, final.lines())
@@ -173,7 +173,9 @@ func judge(t *testing.T, ordered, reports string) {
 		places[record] = place
 		lsns[log] = lsn
 	}
-	equal(t, reports != "", true)
+	if reports == "" {
+		t.Fatal("want the writers to have reported some records, or nothing is checked")
+	}
 	for line := range strings.Lines(reports) {
 		must(fmt.Sscan(line, &record, &place))(t)
 		if places[record] == 0 || place != 0 && place != places[record] {
@@ -252,7 +254,9 @@ func TestOrderUnderFaultsWithProcesses(t *testing.T) {
 			cmd.Stdout = out
 			p := process.MustStart(t, cmd)
 			return func() {
-				equal(t, p.Exited(), false)
+				if p.Exited() {
+					t.Fatalf("%v has ended by itself; want it to run until it is killed: %s", cmd.Args, p.Tail())
+				}
 				p.Kill()
 			}
 		}

@@ -14,6 +14,15 @@ import (
 	"github.com/btrlog/btrlog/internal/testkit/wait"
 )
 
+// sameOrder compares a result of read with the records that a group should have.
+func sameOrder(t *testing.T, got, want string) {
+	t.Helper()
+	if got != want {
+		t.Fatalf("the group's records differ; each is shown as PLACE=DATA\nwant: %s\n got: %s", want, got)
+	}
+}
+
+// read returns the records that a group yields, as "PLACE=DATA" with spaces between them.
 func read(t *testing.T, g *order.Group, o order.ReadOptions) (string, error) {
 	var all []string
 	for r, err := range g.Read(cluster.Patient(t), o) {
@@ -53,7 +62,7 @@ func TestPlacesHoldsAndTrims(t *testing.T) {
 	b := c.Reader(client, "b").ID()
 	for from, want := range []string{"1=a1 2=a2 3=b1 4=a3", "1=a1 2=a2 3=b1 4=a3", "2=a2 3=b1 4=a3", "3=b1 4=a3",
 		"4=a3", "", ""} {
-		equal(t, must(read(t, g, order.ReadOptions{From: order.Place(from)}))(t), want)
+		sameOrder(t, must(read(t, g, order.ReadOptions{From: order.Place(from)}))(t), want)
 	}
 	equal(t, must(g.Place(ctx, b, 1))(t), 3)
 	_, err := g.Place(ctx, a, 4)
@@ -74,7 +83,7 @@ func TestPlacesHoldsAndTrims(t *testing.T) {
 	cluster.Must(t, g.Trim(ctx, 4))
 	cluster.Must(t, client.Trim(ctx, "a", 3))
 	fails(t, client.Trim(ctx, "a", 4), btrlog.ErrHeld)
-	equal(t, must(read(t, g, order.ReadOptions{}))(t), "4=a3")
+	sameOrder(t, must(read(t, g, order.ReadOptions{}))(t), "4=a3")
 	_, err = read(t, g, order.ReadOptions{From: 3})
 	fails(t, err, btrlog.ErrTrimmed)
 	_, err = g.Place(ctx, a, 2)
@@ -99,7 +108,7 @@ func TestAGoneRecordIsNeverSkipped(t *testing.T) {
 		t.Helper()
 		got, err := read(t, g, order.ReadOptions{Follow: true})
 		fails(t, err, kind, "place 3")
-		equal(t, got, "1=a1 2=a2")
+		sameOrder(t, got, "1=a1 2=a2")
 	}
 	for _, h := range must(client.Info(ctx, "b"))(t).Holds {
 		cluster.Must(t, client.ReleaseHold(ctx, "b", h))

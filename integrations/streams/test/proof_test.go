@@ -223,7 +223,10 @@ func TestSigningRestartsBehindAGap(t *testing.T) {
 	cluster.Must(t, sign(0))
 	old := must(proof.Open(early, key))(t)
 	point := must(proof.Open(s.Kept, key))(t)
-	equal(t, fmt.Sprint(old.First, old.Last, point.First, point.Last), "1 2 5 6")
+	if old.First != 1 || old.Last != 2 || point.First != 5 || point.Last != 6 {
+		t.Fatalf("want checkpoints of LSNs 1 to 2 before the gap and 5 to 6 behind it, got %d to %d and %d to %d",
+			old.First, old.Last, point.First, point.Last)
+	}
 	cluster.Must(t, proof.Audit(ctx, s.Client, point, proof.AuditOptions{}))
 	must(proof.Prove(ctx, s.Client, old, btrlog.Record{LSN: 2, Data: []byte("2")}))(t)
 

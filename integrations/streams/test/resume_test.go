@@ -102,7 +102,9 @@ func TestRestartsLeaveAStuckHoldStuck(t *testing.T) {
 		f := must(filter.Compile(ctx, module(code), filter.Limits{Time: time.Minute}))(t)
 		err := export.Run(ctx, client, "log", f.Before(files.New(files.InDirectory(dir), files.JSONLines)),
 			export.Options{Hold: btrlog.Hold{Name: "lake", Expiry: expiry}})
-		equal(t, err != nil, code == trap)
+		if (err != nil) != (code == trap) {
+			t.Fatalf("the export with the filter %q returned %v; want an error exactly if the filter traps", code, err)
+		}
 		cluster.Must(t, f.Close(ctx))
 		return must(client.Info(ctx, "log"))(t).Holds[0]
 	}
@@ -113,7 +115,9 @@ func TestRestartsLeaveAStuckHoldStuck(t *testing.T) {
 	equal(t, start(trap, 0).Expiry, 0)
 	atEnd := start("", 0)
 	equal(t, atEnd.From, 4)
-	equal(t, start("", 0) != atEnd, true)
+	if start("", 0) == atEnd {
+		t.Fatalf("want a restart at the end of the log to renew the hold, but it is still %+v", atEnd)
+	}
 }
 
 func TestLogsInMemoryAreRefused(t *testing.T) {

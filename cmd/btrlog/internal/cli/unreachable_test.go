@@ -46,6 +46,6 @@ func TestASilentServerIsNotAWrongServer(t *testing.T) {
 	c := Connection{Timeout: 50 * time.Millisecond}
 	lost := errors.Join(errors.New("http2: client connection lost"), context.DeadlineExceeded)
 	if got := c.adviceOnNodes(t.Context(), []string{l.Addr().String()}, lost); !strings.Contains(got, "--store URL") {
-		t.Error(got)
+		t.Errorf("the advice is %q; want it to suggest --store URL", got)
 	}
 }
