@@ -120,12 +120,16 @@ func TestManners(t *Tree) []string {
 		if f.AST == nil || !f.Test() && importName(f.AST, "testing") == "" {
 			continue
 		}
-		selectors(f.AST, importName(f.AST, "time"), func(s *ast.SelectorExpr) {
+		refuseSleep := func(s *ast.SelectorExpr) {
 			if s.Sel.Name == "Sleep" {
 				problems = append(problems, t.at(s, "a test must not sleep: wait for the condition, "+
 					"with a deadline and a message, or use testing/synctest"))
 			}
-		})
+		}
+		selectors(f.AST, importName(f.AST, "time"), refuseSleep)
+		if f.Dir() != "retry" {
+			selectors(f.AST, importName(f.AST, t.Module+"/retry"), refuseSleep)
+		}
 		ast.Inspect(f.AST, func(n ast.Node) bool {
 			call, ok := n.(*ast.CallExpr)
 			if !ok {
