@@ -41,7 +41,8 @@ func (w *Writer) countCommit(now protocol.Time, from, through protocol.LSN) {
 	for x := from + 1; x <= through; {
 		// The records of a batch have the same stamp, so count them together.
 		t, n := *w.stamps.at(x), uint64(1)
-		for x++; x <= through && *w.stamps.at(x) == t; x++ {
+		x++
+		for ; x <= through && *w.stamps.at(x) == t; x++ {
 			n++
 		}
 		wait := time.Duration(max(0, now-t.assigned))

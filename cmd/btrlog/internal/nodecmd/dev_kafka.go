@@ -29,7 +29,8 @@ func (o *devFlags) startKafka(ctx context.Context, base node.Config, failed chan
 		return func() {}, nil
 	}
 	to := btrlog.Config{Store: base.Store, Logger: base.Logger.With("gateway", 0)}
-	if host, _, _ := net.SplitHostPort(o.kafka.listen); o.secure {
+	host, _, _ := net.SplitHostPort(o.kafka.listen)
+	if o.secure {
 		to.Credentials.Dir = o.authority().Path(ca.ClientsDir, "kafka")
 		request := auth.Request{Subject: "kafka", Grant: auth.Grant{Ops: auth.GatewayOps},
 			Hosts: []string{host, "localhost"},
@@ -39,11 +40,13 @@ func (o *devFlags) startKafka(ctx context.Context, base node.Config, failed chan
 		}
 	}
 	ctx, cancel := context.WithCancel(ctx)
-	ready, ended := make(chan string, 1), make(chan error, 1)
+	ready := make(chan string, 1)
+	ended := make(chan error, 1)
 	go func() {
 		defer cancel()
 		err := o.kafka.run(ctx, to, o.kafka.listen, o.insecure, o.nodes, func(address string) { ready <- address })
-		if ended <- err; ctx.Err() == nil {
+		ended <- err
+		if ctx.Err() == nil {
 			failed <- err
 		}
 	}()
