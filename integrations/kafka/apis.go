@@ -10,36 +10,62 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
+// api is one kind of request, and its handler.
 type api struct {
-	min, max int16
-	// begin runs as soon as the request is read. Its result runs after the replies to all earlier
-	// ones.
-	begin       func(*call) func() kmsg.Response
+	min, max int16 // the versions
+	// begin runs in the reading goroutine, as soon as the request is read. Its result runs in the
+	// replying goroutine, after the replies to all earlier requests.
+	begin       func(*call) (finish func() kmsg.Response)
 	beforeLogin bool
+}
+
+// pipelined returns an API whose handler divides its work between the two goroutines itself.
+func pipelined[Q kmsg.Request](least, most int16, handle func(*call, Q) func() kmsg.Response) api {
+	begin := func(c *call) func() kmsg.Response {
+		return handle(c, c.request.body.(Q))
+	}
+	return api{min: least, max: most, begin: begin}
 }
 
 // inTurn returns an API that does all its work after the earlier replies.
 func inTurn[Q kmsg.Request, R kmsg.Response](least, most int16, handle func(*call, Q) R) api {
-	return api{least, most, func(c *call) func() kmsg.Response {
-		return func() kmsg.Response { return handle(c, c.body.(Q)) }
-	}, false}
+	begin := func(c *call) func() kmsg.Response {
+		return func() kmsg.Response { return handle(c, c.request.body.(Q)) }
+	}
+	return api{min: least, max: most, begin: begin}
 }
 
-// greeting returns an API that needs no login, and runs in the reading goroutine.
+// greeting returns an API that needs no login. It does all its work in the reading goroutine, which
+// owns the login, and needs it for the next request.
 func greeting[Q kmsg.Request, R kmsg.Response](least, most int16, handle func(*call, Q) R) api {
-	return api{least, most, func(c *call) func() kmsg.Response {
-		response := handle(c, c.body.(Q))
+	begin := func(c *call) func() kmsg.Response {
+		response := handle(c, c.request.body.(Q))
 		return func() kmsg.Response { return response }
-	}, true}
+	}
+	return api{min: least, max: most, begin: begin, beforeLogin: true}
 }
 
+// advice is like inTurn, for an API that answers from the catalog. A gateway that is cut off or
+// replaced hangs up instead, because its outdated advice would keep a client from the others.
+func advice[Q kmsg.Request, R kmsg.Response](least, most int16, handle func(*call, Q) R) api {
+	return inTurn(least, most, func(c *call, req Q) kmsg.Response {
+		if c.gateway.session.Load().Renew(c.ctx) != nil {
+			c.hangUp = true
+			return nil
+		}
+		return handle(c, req)
+	})
+}
+
+// apis has all requests that the gateway answers. It is set in init, because apiVersions both is in
+// it and reads it.
 var apis map[kmsg.Key]api
 
 func init() {
 	apis = map[kmsg.Key]api{
 		// librdkafka compresses only if Produce begins at version 0, and logs in only if
 		// SASLHandshake does. Those versions are refused.
-		kmsg.Produce:                 {0, 11, (*call).produce, false},
+		kmsg.Produce:                 pipelined(0, 11, (*call).produce),
 		kmsg.SASLHandshake:           greeting(0, 1, (*call).saslHandshake),
 		kmsg.SASLAuthenticate:        greeting(0, 2, (*call).saslAuthenticate),
 		kmsg.ApiVersions:             greeting(0, 4, (*call).apiVersions),
@@ -70,34 +96,45 @@ func init() {
 	}
 }
 
+// apiVersions answers ApiVersions, versions 0 to 4, with the table apis.
+//
+// A client begins with the newest version that it has. If that is too new, it gets an error and
+// only the versions of ApiVersions itself, and asks again.
 func (c *call) apiVersions(*kmsg.ApiVersionsRequest) *kmsg.ApiVersionsResponse {
 	r := kmsg.NewPtrApiVersionsResponse()
-	for _, key := range slices.Sorted(maps.Keys(apis)) {
-		if !c.tooNew || key == kmsg.ApiVersions {
-			r.ApiKeys = append(r.ApiKeys,
-				kmsg.ApiVersionsResponseApiKey{ApiKey: key.Int16(), MinVersion: apis[key].min,
-					MaxVersion: apis[key].max})
-		}
-	}
-	if c.tooNew {
+	keys := slices.Sorted(maps.Keys(apis))
+	if c.request.tooNew {
 		r.ErrorCode = kerr.UnsupportedVersion.Code
+		keys = []kmsg.Key{kmsg.ApiVersions}
+	}
+	for _, key := range keys {
+		r.ApiKeys = append(r.ApiKeys, kmsg.ApiVersionsResponseApiKey{
+			ApiKey:     key.Int16(),
+			MinVersion: apis[key].min,
+			MaxVersion: apis[key].max,
+		})
 	}
 	return r
 }
 
-// explain returns the code and the message for an error. One from BtrLog gets the given code, and
-// is logged instead of sent, because it names the cluster's nodes and store.
-func (g *gateway) explain(err error, otherwise *kerr.Error) (int16, *string) {
-	e, ours := errors.AsType[*kerr.Error](err)
-	switch {
-	case err == nil:
+// explain returns the code and the message with which a reply reports an error.
+//
+// The gateway's own refusals are Kafka's errors from kerr. Some are wrapped as "%w A sentence", and
+// that sentence is the message. Any other error comes from BtrLog, and gets the code of otherwise.
+// It is logged instead of sent, because it names the cluster's nodes and store. A caller that has
+// only refusals passes nil for otherwise.
+func (g *gateway) explain(err error, otherwise *kerr.Error) (code int16, message *string) {
+	if err == nil {
 		return 0, nil
-	case !ours:
+	}
+	refusal, ours := errors.AsType[*kerr.Error](err)
+	if !ours {
 		g.counters.failures.Add(1)
 		g.warn("a request has failed with "+otherwise.Message, err)
 		return otherwise.Code, new("The gateway's log has the cause.")
-	case err == e:
-		return e.Code, nil
 	}
-	return e.Code, new(strings.TrimPrefix(err.Error(), e.Error()+" "))
+	if err == refusal {
+		return refusal.Code, nil
+	}
+	return refusal.Code, new(strings.TrimPrefix(err.Error(), refusal.Error()+" "))
 }

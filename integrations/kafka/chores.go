@@ -19,9 +19,10 @@ func (g *gateway) startChores(work *sync.WaitGroup) {
 		})
 	}
 	every(500*time.Millisecond, "cut off or replaced, and so closing all connections", g.watchSession())
-	every(g.MaintainEvery, "retention or compaction has failed, and will be repeated", g.maintain)
-	every(min(g.MaintainEvery, 10*time.Second), "cannot delete a topic's logs yet", func(ctx context.Context) error {
-		if g.session.Load().Term(0) < 0 {
+	every(g.cfg.MaintainEvery, "retention or compaction has failed, and will be repeated", g.maintain)
+	sweepEvery := min(g.cfg.MaintainEvery, 10*time.Second)
+	every(sweepEvery, "cannot delete a topic's logs yet", func(ctx context.Context) error {
+		if g.session.Load().Term(0) < 0 { // one gateway is enough, so the owner of slot 0 does it
 			return nil
 		}
 		return g.catalog.Sweep(ctx)
@@ -29,16 +30,19 @@ func (g *gateway) startChores(work *sync.WaitGroup) {
 	if g.guard != nil {
 		every(5*time.Second, "cannot read tenants and revocations; the last ones stay in force", g.guard.Refresh)
 	}
-	work.Go(func() {
-		for g.ctx.Err() == nil {
-			v := g.catalog.View()
-			g.release(g.ctx)
-			select {
-			case <-v.Outdated:
-			case <-g.ctx.Done():
-			}
+	work.Go(g.releaseOnChange)
+}
+
+// releaseOnChange closes the logs that this gateway has lost, after each change of the catalog.
+func (g *gateway) releaseOnChange() {
+	for g.ctx.Err() == nil {
+		v := g.catalog.View() // first, so that a change during the release is not missed
+		g.release(g.ctx)
+		select {
+		case <-v.Outdated:
+		case <-g.ctx.Done():
 		}
-	})
+	}
 }
 
 // watchSession returns a chore that keeps clients away while this gateway cannot commit. They then
@@ -49,12 +53,12 @@ func (g *gateway) watchSession() func(context.Context) error {
 		g.online.Store(&ctx)
 		return cancel
 	}
-	hangUp := open()
+	hangUp := open() // nil while clients are kept away
 	return func(ctx context.Context) error {
 		if hangUp != nil && g.counters.connections.Load() == 0 {
-			return nil
+			return nil // an idle gateway commits nothing
 		}
-		ctx, cancel := context.WithTimeout(ctx, max(g.Takeover, 5*time.Second))
+		ctx, cancel := context.WithTimeout(ctx, max(g.cfg.Takeover, 5*time.Second))
 		defer cancel()
 		err := g.session.Load().Renew(ctx)
 		if err == nil && hangUp == nil {
@@ -67,26 +71,48 @@ func (g *gateway) watchSession() func(context.Context) error {
 	}
 }
 
+// maintain applies retention and compaction to this gateway's partitions, one after another, and
+// expires old offsets in its shards. It opens the logs that no request has used yet, and goes on
+// after a failure.
 func (g *gateway) maintain(ctx context.Context) (failure error) {
+	exists := func(topic [16]byte) bool { return g.catalog.View().ByID[topic] != nil }
 	for id, t := range g.catalog.View().ByID {
-		for i := int32(0); i < t.Partitions && ctx.Err() == nil && g.catalog.View().ByID[id] != nil; i++ {
-			l := g.partition(t, i)
-			if l == nil || l.await(ctx) != nil {
-				continue
-			}
-			if now := g.catalog.View().ByID[id]; now != nil { // a pass may take long, and settings change
-				if err := l.value.Maintain(ctx, now.Settings.Policy(), time.Now()); err != nil && !l.ended() {
-					g.counters.maintenanceFailures.Add(1)
-					failure = err
-				}
+		for i := int32(0); i < t.Partitions && ctx.Err() == nil && exists(id); i++ {
+			if err := g.maintainPartition(ctx, t, i); err != nil {
+				g.counters.maintenanceFailures.Add(1)
+				failure = err
 			}
 		}
 	}
 	for i := range catalog.GroupShards {
-		if l := g.shard(i); l != nil && l.await(ctx) == nil {
-			l.value.Expire(time.Now(), func(topic [16]byte) bool { return g.catalog.View().ByID[topic] != nil })
-			failure = errors.Join(failure, l.value.Settle(ctx))
+		l := g.leadShard(i)
+		if l == nil {
+			continue
+		}
+		if shard, err := l.await(ctx); err == nil {
+			shard.Expire(time.Now(), exists)
+			failure = errors.Join(failure, shard.Settle(ctx))
 		}
 	}
 	return failure
+}
+
+// maintainPartition does nothing for another gateway's partition.
+func (g *gateway) maintainPartition(ctx context.Context, t *catalog.Topic, index int32) error {
+	l := g.leadPartition(t, index)
+	if l == nil {
+		return nil
+	}
+	p, err := l.await(ctx)
+	if err != nil {
+		return nil // a failed open is logged where it happens
+	}
+	t = g.catalog.View().ByID[t.ID] // a pass may take long, and settings change
+	if t == nil {
+		return nil
+	}
+	if err := p.Maintain(ctx, t.Settings.Policy(), time.Now()); err != nil && !l.ended() {
+		return err
+	}
+	return nil
 }

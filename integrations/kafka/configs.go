@@ -18,6 +18,7 @@ type described = kmsg.DescribeConfigsResponseResourceConfig
 
 var errNotTopic = fmt.Errorf("%w Only topics have settings that can change", kerr.InvalidRequest)
 
+// describeSettings lists all known settings with their values, and says which are defaults.
 func describeSettings(s catalog.Settings) (all []described) {
 	for _, name := range slices.Sorted(maps.Keys(catalog.Known)) {
 		d := described{Name: name, Value: new(s.Get(name)), Source: kmsg.ConfigSourceDefaultConfig,
@@ -40,9 +41,11 @@ func (c *call) describeResource(in kmsg.DescribeConfigsRequestResource) (all []d
 		return describeSettings(t.Settings), nil
 	case kmsg.ConfigResourceTypeBroker:
 		for name, value := range map[string]any{
-			"broker.id": c.ID, "num.partitions": c.Partitions, "auto.create.topics.enable": !c.NoAutoCreate,
-			"message.max.bytes": catalog.Known["max.message.bytes"].Default,
-			"log.retention.ms":  catalog.Known["retention.ms"].Default,
+			"broker.id":                 c.gateway.cfg.ID,
+			"num.partitions":            c.gateway.cfg.Partitions,
+			"auto.create.topics.enable": !c.gateway.cfg.NoAutoCreate,
+			"message.max.bytes":         catalog.Known["max.message.bytes"].Default,
+			"log.retention.ms":          catalog.Known["retention.ms"].Default,
 		} {
 			all = append(all,
 				described{Name: name, Value: new(fmt.Sprint(value)), ReadOnly: true,
@@ -53,15 +56,19 @@ func (c *call) describeResource(in kmsg.DescribeConfigsRequestResource) (all []d
 	return nil, errNotTopic
 }
 
+// describeConfigs answers DescribeConfigs, versions 1 to 4, with all settings of a resource or the
+// named ones. A topic has those in catalog.Known. Any broker has a few read-only ones, which are
+// this gateway's.
 func (c *call) describeConfigs(req *kmsg.DescribeConfigsRequest) *kmsg.DescribeConfigsResponse {
-	r, seen := kmsg.NewPtrDescribeConfigsResponse(), once[string]{}
+	r := kmsg.NewPtrDescribeConfigsResponse()
+	seen := once[string]{}
 	for _, in := range req.Resources {
 		if !seen.first(fmt.Sprint(in.ResourceType, in.ResourceName)) {
 			continue
 		}
 		all, err := c.describeResource(in)
 		out := kmsg.DescribeConfigsResponseResource{ResourceType: in.ResourceType, ResourceName: in.ResourceName}
-		out.ErrorCode, out.ErrorMessage = c.explain(err, nil)
+		out.ErrorCode, out.ErrorMessage = c.gateway.explain(err, nil)
 		out.Configs = slices.DeleteFunc(all, func(d described) bool {
 			return len(in.ConfigNames) > 0 && !slices.Contains(in.ConfigNames, d.Name)
 		})
@@ -70,61 +77,74 @@ func (c *call) describeConfigs(req *kmsg.DescribeConfigsRequest) *kmsg.DescribeC
 	return r
 }
 
-// alter needs the right to trim, because settings decide what is deleted.
-func (c *call) alter(
-	kind kmsg.ConfigResourceType, name string, dryRun bool, edit func(catalog.Settings) error,
-) (int16, *string) {
-	t, err := c.topic(name, auth.Trim)
-	switch {
-	case kind != kmsg.ConfigResourceTypeTopic:
-		err = errNotTopic
-	case err == kerr.UnknownTopicOrPartition:
-		err = cmp.Or(edit(catalog.Settings{}), err)
-	case err == nil && dryRun:
-		err = edit(maps.Collect(maps.All(t.Settings)))
-	case err == nil:
-		if err = c.pay(auth.Rates{Opens: 1}); err != nil {
-			break
-		}
-		err = c.catalog.Edit(c.ctx, t.ID, func(_ *catalog.View, t *catalog.Topic) error { return edit(t.Settings) })
+// alter edits a topic's settings. It needs the right to trim, because settings decide what is
+// deleted. An error from edit leaves all settings as they were.
+func (c *call) alter(kind kmsg.ConfigResourceType, name string, dryRun bool, edit func(catalog.Settings) error) error {
+	if kind != kmsg.ConfigResourceTypeTopic {
+		return errNotTopic
 	}
-	return c.explain(err, kerr.RequestTimedOut)
+	t, err := c.topic(name, auth.Trim)
+	if err == kerr.UnknownTopicOrPartition {
+		return cmp.Or(edit(catalog.Settings{}), err) // a bad setting is reported first
+	}
+	if err != nil {
+		return err
+	}
+	if dryRun {
+		return edit(maps.Collect(maps.All(t.Settings))) // a copy that is never nil
+	}
+	if err := c.pay(auth.Rates{Opens: 1}); err != nil {
+		return err
+	}
+	return c.gateway.catalog.Edit(c.ctx, t.ID, func(_ *catalog.View, t *catalog.Topic) error {
+		return edit(t.Settings)
+	})
 }
 
+// alterConfigs answers AlterConfigs, versions 0 to 2. It replaces all settings of a topic, so those
+// that the request leaves out return to their defaults.
 func (c *call) alterConfigs(req *kmsg.AlterConfigsRequest) *kmsg.AlterConfigsResponse {
 	r := kmsg.NewPtrAlterConfigsResponse()
 	for _, in := range req.Resources {
-		out := kmsg.AlterConfigsResponseResource{ResourceType: in.ResourceType, ResourceName: in.ResourceName}
-		out.ErrorCode, out.ErrorMessage = c.alter(in.ResourceType, in.ResourceName, req.ValidateOnly,
-			func(s catalog.Settings) (err error) {
-				clear(s)
-				for i := 0; i < len(in.Configs) && err == nil; i++ {
-					err = s.Set(in.Configs[i].Name, in.Configs[i].Value)
+		err := c.alter(in.ResourceType, in.ResourceName, req.ValidateOnly, func(s catalog.Settings) error {
+			clear(s)
+			for _, setting := range in.Configs {
+				if err := s.Set(setting.Name, setting.Value); err != nil {
+					return err
 				}
-				return err
-			})
+			}
+			return nil
+		})
+		out := kmsg.AlterConfigsResponseResource{ResourceType: in.ResourceType, ResourceName: in.ResourceName}
+		out.ErrorCode, out.ErrorMessage = c.gateway.explain(err, kerr.RequestTimedOut)
 		r.Resources = append(r.Resources, out)
 	}
 	return r
 }
 
+// incrementalAlterConfigs answers IncrementalAlterConfigs, versions 0 to 1. It changes only the
+// settings that the request names, and for each topic either all of them or none.
 func (c *call) incrementalAlterConfigs(req *kmsg.IncrementalAlterConfigsRequest) *kmsg.IncrementalAlterConfigsResponse {
 	r := kmsg.NewPtrIncrementalAlterConfigsResponse()
 	for _, in := range req.Resources {
+		err := c.alter(in.ResourceType, in.ResourceName, req.ValidateOnly, func(s catalog.Settings) error {
+			for _, setting := range in.Configs {
+				if err := alterOne(s, setting); err != nil {
+					return err
+				}
+			}
+			return nil
+		})
 		out := kmsg.IncrementalAlterConfigsResponseResource{ResourceType: in.ResourceType,
 			ResourceName: in.ResourceName}
-		out.ErrorCode, out.ErrorMessage = c.alter(in.ResourceType, in.ResourceName, req.ValidateOnly,
-			func(s catalog.Settings) (err error) {
-				for i := 0; i < len(in.Configs) && err == nil; i++ {
-					err = alterOne(s, in.Configs[i])
-				}
-				return err
-			})
+		out.ErrorCode, out.ErrorMessage = c.gateway.explain(err, kerr.RequestTimedOut)
 		r.Resources = append(r.Resources, out)
 	}
 	return r
 }
 
+// alterOne sets or deletes a setting, or adds items to a list or removes them. It may run twice
+// for one request, so an added item first leaves the list.
 func alterOne(s catalog.Settings, in kmsg.IncrementalAlterConfigsRequestResourceConfig) error {
 	switch {
 	case in.Op == kmsg.IncrementalAlterConfigOpDelete:
@@ -132,8 +152,9 @@ func alterOne(s catalog.Settings, in kmsg.IncrementalAlterConfigsRequestResource
 		return nil
 	case in.Op == kmsg.IncrementalAlterConfigOpSet || in.Value == nil:
 		return s.Set(in.Name, in.Value)
-	case catalog.Known[in.Name].Type != kmsg.ConfigTypeList || in.Op > kmsg.IncrementalAlterConfigOpSubtract ||
-		in.Op < 0:
+	case in.Op != kmsg.IncrementalAlterConfigOpAppend && in.Op != kmsg.IncrementalAlterConfigOpSubtract:
+		return kerr.InvalidConfig
+	case catalog.Known[in.Name].Type != kmsg.ConfigTypeList:
 		return kerr.InvalidConfig
 	}
 	given := catalog.Items(*in.Value)

@@ -1,7 +1,3 @@
-// Package kafka is a gateway that speaks Kafka's protocol, and keeps everything in BtrLog. One
-// partition is one log, and an acknowledgement means that a quorum has the batch on disk. Any
-// number of gateways share the partitions, and take over from each other by fencing. docs/KAFKA.md
-// says what is supported.
 package kafka
 
 import (
@@ -59,31 +55,13 @@ type Config struct {
 	Ready func(address string)
 }
 
-type gateway struct {
-	Config
-	ctx     context.Context // ends when the gateway stops serving
-	client  *btrlog.Client
-	catalog *catalog.Catalog
-	guard   *access.Guard
-	session atomic.Pointer[catalog.Session]
-	online  atomic.Pointer[context.Context] // ends the connections; see watchSession
-
-	partitions leaders[*partition.Partition]
-	shards     leaders[*group.Shard]
-	opening    chan struct{}
-	// requestMemory and fetchMemory are apart, because a fetch may wait for one while it has the
-	// other.
-	requestMemory, fetchMemory *access.Budget
-	checks, searches           *access.Budget // of batches, and by time
-	decoding                   sync.Mutex
-	counters                   counters
-	warned                     sync.Map
-}
-
+// complete fills in the defaults, and checks the result.
 func (c *Config) complete() error {
-	c.Name, c.Listen, c.Partitions = cmp.Or(c.Name, "kafka"), cmp.Or(c.Listen, "127.0.0.1:9092"),
-		cmp.Or(c.Partitions, 1)
-	c.Takeover, c.MaintainEvery = cmp.Or(c.Takeover, 2*time.Second), cmp.Or(c.MaintainEvery, 5*time.Minute)
+	c.Name = cmp.Or(c.Name, "kafka")
+	c.Listen = cmp.Or(c.Listen, "127.0.0.1:9092")
+	c.Partitions = cmp.Or(c.Partitions, 1)
+	c.Takeover = cmp.Or(c.Takeover, 2*time.Second)
+	c.MaintainEvery = cmp.Or(c.MaintainEvery, 5*time.Minute)
 	c.Logger = cmp.Or(c.Logger, slog.Default())
 	switch {
 	case len(c.Name) > 20 || auth.CheckLabel("name", c.Name) != nil:
@@ -96,42 +74,54 @@ func (c *Config) complete() error {
 	return nil
 }
 
-// ErrExposed means that a gateway without credentials was asked to listen beyond loopback.
-var ErrExposed = errors.New("without credentials, a gateway listens only on loopback")
+// gateway is what all connections share. It has no lock: each field is either set before the first
+// connection, or safe for concurrent use.
+type gateway struct {
+	cfg     Config
+	ctx     context.Context // ends when the gateway stops serving
+	client  *btrlog.Client
+	catalog *catalog.Catalog
+	guard   *access.Guard // nil without credentials
 
-// listen returns a listener that is closed when the gateway stops.
-func (g *gateway) listen(address string) (net.Listener, error) {
-	at, err := net.ResolveTCPAddr("tcp", address)
-	if err != nil {
-		return nil, fmt.Errorf("%w; give HOST:PORT to listen at", err)
-	}
-	if g.guard == nil && !g.Insecure && !at.IP.IsLoopback() {
-		return nil, fmt.Errorf("%s: %w", address, ErrExposed)
-	}
-	l, err := net.ListenTCP("tcp", at)
-	if err != nil {
-		return nil, err
-	}
-	if context.AfterFunc(g.ctx, func() { _ = l.Close() }); g.guard != nil {
-		return tls.NewListener(l, g.guard.TLS()), nil
-	}
-	return l, nil
+	// session is nil until the first join. Only Run's goroutine replaces it.
+	session atomic.Pointer[catalog.Session]
+	// online is the parent of each connection's context. Only watchSession ends and replaces it.
+	online atomic.Pointer[context.Context]
+
+	partitions leaders[*partition.Partition]
+	shards     leaders[*group.Shard]
+	opening    chan struct{} // limits how many logs are being opened at once
+
+	// requestMemory and fetchMemory are apart, because a fetch may wait for one while it has the
+	// other.
+	requestMemory *access.Budget // bytes of large requests
+	fetchMemory   *access.Budget // bytes of batches in replies
+	checks        *access.Budget // produce requests whose batches are being checked
+	searches      *access.Budget // searches for an offset by time
+	decoding      sync.Mutex     // held while a large request is decoded; see parse
+
+	counters counters
+	warned   sync.Map // when each message was last logged; see warn
 }
 
-func (g *gateway) identity(at *net.TCPAddr) (catalog.Gateway, error) {
-	listening, _, _ := net.SplitHostPort(g.Listen)
-	host, port, err := net.SplitHostPort(g.Advertise)
-	if err != nil {
-		host, port = cmp.Or(g.Advertise, listening), strconv.Itoa(at.Port)
+func newGateway(ctx context.Context, client *btrlog.Client, cfg Config) *gateway {
+	halfOfCores := int64(runtime.GOMAXPROCS(0)+1) / 2
+	return &gateway{
+		cfg:    cfg,
+		ctx:    ctx,
+		client: client,
+		catalog: &catalog.Catalog{
+			Client:  client,
+			Name:    cfg.Name,
+			Logger:  cfg.Logger,
+			Options: btrlog.LogOptions{Survive: cfg.Survive, Replicas: cfg.Replicas},
+		},
+		opening:       make(chan struct{}, 32),
+		requestMemory: access.NewBudget(384<<20, 128<<20),
+		fetchMemory:   access.NewBudget(512<<20, 128<<20),
+		checks:        access.NewBudget(maxConnections, halfOfCores),
+		searches:      access.NewBudget(64, 4),
 	}
-	number, err := strconv.ParseUint(port, 10, 16)
-	if err != nil || number == 0 || host == "" || net.ParseIP(host).IsUnspecified() {
-		err = fmt.Errorf("clients cannot connect to %s; name an address to advertise", net.JoinHostPort(host, port))
-	}
-	if g.guard != nil && err == nil {
-		g.warn("clients will refuse this gateway's certificate; advertise one of its hosts", g.guard.Covers(host))
-	}
-	return catalog.Gateway{ID: g.ID, Host: host, Port: int32(number)}, err
 }
 
 // Run serves until ctx ends. It then hands its partitions to the other gateways, and returns nil.
@@ -142,11 +132,7 @@ func Run(ctx context.Context, client *btrlog.Client, cfg Config) (err error) {
 	}
 	serving, stop := context.WithCancelCause(ctx)
 	defer stop(nil)
-	g := &gateway{Config: cfg, ctx: serving, client: client, opening: make(chan struct{}, 32),
-		requestMemory: access.NewBudget(384<<20, 128<<20), fetchMemory: access.NewBudget(512<<20, 128<<20),
-		checks: access.NewBudget(maxConnections, int64(runtime.GOMAXPROCS(0)+1)/2), searches: access.NewBudget(64, 4),
-		catalog: &catalog.Catalog{Client: client, Name: cfg.Name, Logger: cfg.Logger,
-			Options: btrlog.LogOptions{Survive: cfg.Survive, Replicas: cfg.Replicas}}}
+	g := newGateway(serving, client, cfg)
 	if cfg.Credentials != "" {
 		rules := auth.TokenRules{Audience: cmp.Or(cfg.TokenAudience, auth.DefaultAudience), MaxLife: cfg.TokenMaxLife}
 		if g.guard, err = access.Open(ctx, client, cfg.Credentials, rules); err != nil {
@@ -158,56 +144,116 @@ func Run(ctx context.Context, client *btrlog.Client, cfg Config) (err error) {
 		return err
 	}
 	self, err := g.identity(listener.Addr().(*net.TCPAddr))
-	if err = cmp.Or(err, g.serveMetrics()); err == nil {
-		err = g.catalog.Open(ctx)
-	}
 	if err != nil {
 		return err
 	}
+	if err := g.serveMetrics(); err != nil {
+		return err
+	}
+	if err := g.catalog.Open(ctx); err != nil {
+		return err
+	}
+
 	var work sync.WaitGroup
 	defer work.Wait()
-	following, unfollow := context.WithCancel(context.WithoutCancel(ctx)) // leaving needs the catalog
+	// The catalog is followed beyond the end of ctx, because leaving the cluster changes it.
+	following, unfollow := context.WithCancel(context.WithoutCancel(ctx))
 	defer unfollow()
 	work.Go(func() { stop(g.catalog.Follow(following)) })
-	if err = g.join(self); err == nil {
+
+	err = g.join(self)
+	if err == nil {
 		g.reserveOffsetsTopic()
-		g.startChores(&work)
-		if work.Go(func() { g.accept(listener) }); cfg.Ready != nil {
+		g.startChores(&work) // sets g.online, which connections need
+		work.Go(func() { g.accept(listener) })
+		if cfg.Ready != nil {
 			cfg.Ready(net.JoinHostPort(self.Host, fmt.Sprint(self.Port)))
 		}
 		err = g.stayMember(self)
 	}
-	if stop(err); ctx.Err() != nil {
+	stop(err)
+	if ctx.Err() != nil {
 		return nil
 	}
-	return context.Cause(serving)
+	return context.Cause(serving) // err, unless following the catalog failed first
 }
 
-// join outlasts outages, but not another process with the same id.
+// ErrExposed means that a gateway without credentials was asked to listen beyond loopback.
+var ErrExposed = errors.New("without credentials, a gateway listens only on loopback")
+
+// listen returns a listener that is closed when the gateway stops.
+func (g *gateway) listen(address string) (net.Listener, error) {
+	at, err := net.ResolveTCPAddr("tcp", address)
+	if err != nil {
+		return nil, fmt.Errorf("%w; give HOST:PORT to listen at", err)
+	}
+	if g.guard == nil && !g.cfg.Insecure && !at.IP.IsLoopback() {
+		return nil, fmt.Errorf("%s: %w", address, ErrExposed)
+	}
+	l, err := net.ListenTCP("tcp", at)
+	if err != nil {
+		return nil, err
+	}
+	context.AfterFunc(g.ctx, func() { _ = l.Close() })
+	if g.guard != nil {
+		return tls.NewListener(l, g.guard.TLS()), nil
+	}
+	return l, nil
+}
+
+// identity returns the id and the address that clients are told. What Advertise leaves out comes
+// from the listener, whose port the system may have chosen.
+func (g *gateway) identity(listener *net.TCPAddr) (catalog.Gateway, error) {
+	host, port, err := net.SplitHostPort(g.cfg.Advertise)
+	if err != nil { // it is empty, or only a host
+		listening, _, _ := net.SplitHostPort(g.cfg.Listen)
+		host = cmp.Or(g.cfg.Advertise, listening)
+		port = strconv.Itoa(listener.Port)
+	}
+	number, err := strconv.ParseUint(port, 10, 16)
+	if err != nil || number == 0 || host == "" || net.ParseIP(host).IsUnspecified() {
+		address := net.JoinHostPort(host, port)
+		return catalog.Gateway{}, fmt.Errorf("clients cannot connect to %s; name an address to advertise", address)
+	}
+	if g.guard != nil {
+		g.warn("clients will refuse this gateway's certificate; advertise one of its hosts", g.guard.Covers(host))
+	}
+	return catalog.Gateway{ID: g.cfg.ID, Host: host, Port: int32(number)}, nil
+}
+
+// join begins a new session. It outlasts outages, but not another process with the same id.
 func (g *gateway) join(self catalog.Gateway) error {
-	for giveUp := time.Now().Add(10 * g.Takeover); g.ctx.Err() == nil; catalog.Pause(g.ctx, 100*time.Millisecond) {
-		s, err := g.catalog.Join(g.ctx, self, g.Takeover)
-		switch taken := errors.Is(err, btrlog.ErrWriterActive); {
+	giveUp := time.Now().Add(10 * g.cfg.Takeover)
+	for g.ctx.Err() == nil {
+		session, err := g.catalog.Join(g.ctx, self, g.cfg.Takeover)
+		taken := errors.Is(err, btrlog.ErrWriterActive)
+		switch {
 		case err == nil:
-			g.session.Store(s)
+			g.session.Store(session)
 			return nil
 		case taken && time.Now().After(giveUp):
 			return fmt.Errorf("another gateway has the id %d; choose another: %v", self.ID, err)
 		case taken:
 			g.warn("a gateway with this id has not fallen silent yet; if it still runs, choose another --id", err)
 		case catalog.Passes(err):
-			giveUp = time.Now().Add(10 * g.Takeover)
+			giveUp = time.Now().Add(10 * g.cfg.Takeover) // an outage does not count against the id
 			g.warn("waiting for the cluster", err)
 		default:
 			return err
 		}
+		catalog.Pause(g.ctx, 100*time.Millisecond)
 	}
 	return g.ctx.Err()
 }
 
+// stayMember runs one session after another until the gateway stops, and then leaves the cluster.
 func (g *gateway) stayMember(self catalog.Gateway) error {
-	for g.session.Load().Run(g.ctx); g.ctx.Err() == nil; g.session.Load().Run(g.ctx) {
-		g.Logger.Warn("this gateway was replaced, and joins again")
+	for {
+		g.session.Load().Run(g.ctx)
+		if g.ctx.Err() != nil {
+			break
+		}
+		g.cfg.Logger.Warn("this gateway was replaced, and joins again")
 		if err := g.join(self); err != nil {
 			return err
 		}
@@ -215,19 +261,20 @@ func (g *gateway) stayMember(self catalog.Gateway) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(g.ctx), 10*time.Second)
 	defer cancel()
 	if err := g.session.Load().Leave(ctx); err != nil {
-		g.Logger.Warn("cannot hand over the partitions; the others will take them", "error", err)
+		g.cfg.Logger.Warn("cannot hand over the partitions; the others will take them", "error", err)
 	}
-	g.release(ctx)
+	g.release(ctx) // all terms have ended, so this closes all logs
 	return nil
 }
 
-// warn logs each message at most once in ten seconds.
+// warn logs each message at most once in ten seconds. It does nothing without an error, after a
+// cancellation, or while the gateway stops.
 func (g *gateway) warn(message string, err error) {
 	if err == nil || g.ctx.Err() != nil || errors.Is(err, context.Canceled) {
 		return
 	}
 	if last, ok := g.warned.Load(message); !ok || time.Since(last.(time.Time)) > 10*time.Second {
 		g.warned.Store(message, time.Now())
-		g.Logger.Warn(message, "error", err)
+		g.cfg.Logger.Warn(message, "error", err)
 	}
 }

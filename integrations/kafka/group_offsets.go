@@ -12,20 +12,28 @@ import (
 	"github.com/btrlog/btrlog/internal/auth"
 )
 
+// maxOffsetMetadata limits the note that a consumer may store with an offset.
 const maxOffsetMetadata = 4096
 
-// consumed returns a partition for a group's offsets, or an error code.
+// consumed returns the key under which a group keeps a partition's offset, or an error code.
 func (c *call) consumed(topic string, index int32, ops auth.Ops) (group.Partition, int16) {
 	t, err := c.topic(topic, ops)
-	if err != nil || index < 0 || index >= t.Partitions {
-		code, _ := c.explain(err, nil)
-		return group.Partition{}, cmp.Or(code, kerr.UnknownTopicOrPartition.Code)
+	if err != nil {
+		code, _ := c.gateway.explain(err, nil)
+		return group.Partition{}, code
+	}
+	if index < 0 || index >= t.Partitions {
+		return group.Partition{}, kerr.UnknownTopicOrPartition.Code
 	}
 	return group.Partition{Topic: t.ID, Index: index}, 0
 }
 
+// offsetCommit answers OffsetCommit, versions 2 to 8. It stores the offsets of all valid
+// partitions, and replies once they are committed in the shard's log. While a group has members,
+// only those may commit. The retention time of older versions is ignored.
 func (c *call) offsetCommit(req *kmsg.OffsetCommitRequest) *kmsg.OffsetCommitResponse {
-	r, offsets := kmsg.NewPtrOffsetCommitResponse(), map[group.Partition]group.Offset{}
+	r := kmsg.NewPtrOffsetCommitResponse()
+	offsets := map[group.Partition]group.Offset{}
 	for _, topic := range req.Topics {
 		out := kmsg.OffsetCommitResponseTopic{Topic: topic.Topic}
 		for _, in := range topic.Partitions {
@@ -41,6 +49,7 @@ func (c *call) offsetCommit(req *kmsg.OffsetCommitRequest) *kmsg.OffsetCommitRes
 		r.Topics = append(r.Topics, out)
 	}
 	code := c.codeOf(req.Group, auth.Read, func(s *group.Shard) int16 { return s.Commit(req, offsets) })
+	// A partition's own error goes before that of the group.
 	for _, topic := range r.Topics {
 		for i, p := range topic.Partitions {
 			topic.Partitions[i].ErrorCode = cmp.Or(p.ErrorCode, code)
@@ -64,8 +73,12 @@ func (c *call) allOf(offsets map[group.Partition]group.Offset) (all []kmsg.Offse
 	return all
 }
 
+// offsetFetch answers OffsetFetch, versions 1 to 7, with a group's committed offsets: those of the
+// named partitions, or all if the list of topics is null. A partition without one gets −1 and no
+// error, also if it does not exist.
 func (c *call) offsetFetch(req *kmsg.OffsetFetchRequest) *kmsg.OffsetFetchResponse {
-	r, seen := kmsg.NewPtrOffsetFetchResponse(), once[group.Partition]{}
+	r := kmsg.NewPtrOffsetFetchResponse()
+	seen := once[group.Partition]{}
 	var offsets map[group.Partition]group.Offset
 	r.ErrorCode = c.onGroup(req.Group, mayDescribe, func(s *group.Shard) { offsets = s.Offsets(req.Group) })
 	if req.Topics == nil && r.ErrorCode == 0 {
@@ -82,7 +95,8 @@ func (c *call) offsetFetch(req *kmsg.OffsetFetchRequest) *kmsg.OffsetFetchRespon
 			if committed && !seen.first(p) {
 				continue
 			}
-			if code = cmp.Or(r.ErrorCode, code); code != 0 || !committed {
+			code = cmp.Or(r.ErrorCode, code) // version 1 has no code for the group
+			if code != 0 || !committed {
 				o = group.Offset{Offset: -1, Epoch: -1}
 			}
 			out.Partitions = append(out.Partitions,
@@ -94,8 +108,11 @@ func (c *call) offsetFetch(req *kmsg.OffsetFetchRequest) *kmsg.OffsetFetchRespon
 	return r
 }
 
+// offsetDelete answers OffsetDelete, version 0. It removes some offsets of a group. Unlike Kafka,
+// it does so only if the group has no members at all.
 func (c *call) offsetDelete(req *kmsg.OffsetDeleteRequest) *kmsg.OffsetDeleteResponse {
-	r, only := kmsg.NewPtrOffsetDeleteResponse(), map[group.Partition]bool{}
+	r := kmsg.NewPtrOffsetDeleteResponse()
+	only := map[group.Partition]bool{}
 	for _, topic := range req.Topics {
 		out := kmsg.OffsetDeleteResponseTopic{Topic: topic.Topic}
 		for _, in := range topic.Partitions {
@@ -106,8 +123,8 @@ func (c *call) offsetDelete(req *kmsg.OffsetDeleteRequest) *kmsg.OffsetDeleteRes
 		}
 		r.Topics = append(r.Topics, out)
 	}
-	if code := c.codeOf(req.Group, auth.Delete,
-		func(s *group.Shard) int16 { return s.Delete(req.Group, only) }); code != 0 {
+	code := c.codeOf(req.Group, auth.Delete, func(s *group.Shard) int16 { return s.Delete(req.Group, only) })
+	if code != 0 {
 		return &kmsg.OffsetDeleteResponse{ErrorCode: code}
 	}
 	return r

@@ -16,10 +16,10 @@ import (
 	"github.com/btrlog/btrlog/internal/auth"
 )
 
+// shardOf returns the shard that has a group. It is part of the stored format.
 func shardOf(name string) int { return int(crc32.ChecksumIEEE([]byte(name)) % catalog.GroupShards) }
 
-// onGroup returns 0 if what use has done and seen is committed and not stale. Otherwise it returns
-// the code that replaces use's results.
+// onGroup checks the user's right to a group, and then runs use on its shard, as onShard does.
 func (c *call) onGroup(name string, ops auth.Ops, use func(*group.Shard)) int16 {
 	switch {
 	case !c.user.May(ops, name):
@@ -27,25 +27,29 @@ func (c *call) onGroup(name string, ops auth.Ops, use func(*group.Shard)) int16 
 	case name == "" || len(name) > 1024 || !utf8.ValidString(name):
 		return kerr.InvalidGroupID.Code
 	}
-	switch kmsg.Key(c.body.Key()) {
-	case kmsg.JoinGroup, kmsg.SyncGroup, kmsg.OffsetCommit:
+	switch kmsg.Key(c.request.body.Key()) {
+	case kmsg.JoinGroup, kmsg.SyncGroup, kmsg.OffsetCommit: // the log keeps what these send
 		if c.pay(auth.Rates{Appends: 1, Bytes: c.size}) != nil {
-			return kerr.CoordinatorLoadInProgress.Code
+			return kerr.CoordinatorLoadInProgress.Code // the client tries again
 		}
 	}
-	return c.onShard(c.shard(shardOf(name)), use)
+	return c.onShard(c.gateway.leadShard(shardOf(name)), use)
 }
 
-func (c *call) onShard(l *leader[*group.Shard], use func(*group.Shard)) int16 {
+// onShard runs use, and returns 0 if what that has done and seen is committed and not stale.
+// Otherwise it returns the code that must replace use's results. The leader may be nil.
+func (c *call) onShard(l *shardLeader, use func(*group.Shard)) int16 {
 	if l == nil {
 		return kerr.NotCoordinator.Code
 	}
-	if l.await(c.ctx) != nil {
+	shard, err := l.await(c.ctx)
+	if err != nil {
 		return kerr.CoordinatorNotAvailable.Code
 	}
-	use(l.value)
-	if err := l.value.Settle(c.ctx); err != nil {
-		code, _ := c.explain(err, kerr.CoordinatorNotAvailable)
+	use(shard)
+	// Even a request that only reads must settle. It may have seen another's change in flight.
+	if err := shard.Settle(c.ctx); err != nil {
+		code, _ := c.gateway.explain(err, kerr.CoordinatorNotAvailable)
 		return code
 	}
 	if !c.confirm(l.session) || l.ended() {
@@ -54,40 +58,57 @@ func (c *call) onShard(l *leader[*group.Shard], use func(*group.Shard)) int16 {
 	return 0
 }
 
-func (c *call) joinGroup(req *kmsg.JoinGroupRequest) (r *kmsg.JoinGroupResponse) {
-	host, _, _ := net.SplitHostPort(c.socket.RemoteAddr().String())
-	for i, p := range req.Protocols {
-		req.Protocols[i].Metadata = slices.Clone(p.Metadata)
-	}
-	c.cleanUp() // the wait may be long
-	code := c.onGroup(req.Group, auth.Read, func(s *group.Shard) { r = s.Join(c.ctx, req, c.clientID, "/"+host) })
-	if code != 0 || r == nil {
-		return group.RefuseJoin(req.MemberID, cmp.Or(code, kerr.NotCoordinator.Code))
-	}
-	return r
-}
-
-func (c *call) syncGroup(req *kmsg.SyncGroupRequest) (r *kmsg.SyncGroupResponse) {
-	if req.Version >= 5 && (req.ProtocolType == nil || req.Protocol == nil) {
-		return &kmsg.SyncGroupResponse{ErrorCode: kerr.InconsistentGroupProtocol.Code}
-	}
-	if code := c.onGroup(req.Group, auth.Read, func(s *group.Shard) { r = s.Sync(c.ctx, req) }); code != 0 || r == nil {
-		return &kmsg.SyncGroupResponse{ErrorCode: cmp.Or(code, kerr.NotCoordinator.Code)}
-	}
-	return r
-}
-
 // codeOf is like onGroup, for a result that is only a code.
 func (c *call) codeOf(name string, ops auth.Ops, use func(*group.Shard) int16) (result int16) {
 	code := c.onGroup(name, ops, func(s *group.Shard) { result = use(s) })
 	return cmp.Or(code, result)
 }
 
+// joinGroup answers JoinGroup, versions 0 to 9, the first step of a rebalance. The reply waits
+// until all members have joined or run out of time. It names the new generation, and tells the
+// group's leader about all members.
+//
+// From version 4 on, a new member first gets only its id, and joins again with that. Version 5 adds
+// static members, which skip this step, and keep their assignment when they restart.
+func (c *call) joinGroup(req *kmsg.JoinGroupRequest) (r *kmsg.JoinGroupResponse) {
+	host, _, _ := net.SplitHostPort(c.conn.socket.RemoteAddr().String())
+	// The wait may be long, so the request's buffer is given back before it.
+	for i, p := range req.Protocols {
+		req.Protocols[i].Metadata = slices.Clone(p.Metadata)
+	}
+	c.cleanUp()
+	code := c.onGroup(req.Group, auth.Read, func(s *group.Shard) {
+		r = s.Join(c.ctx, req, c.request.clientID, "/"+host)
+	})
+	if code != 0 || r == nil {
+		return group.RefuseJoin(req.MemberID, cmp.Or(code, kerr.NotCoordinator.Code))
+	}
+	return r
+}
+
+// syncGroup answers SyncGroup, versions 0 to 5, the second step of a rebalance. The request of the
+// group's leader has all assignments. Each member's reply waits for that, and has its own. Version
+// 5 must repeat the protocol that the join has chosen.
+func (c *call) syncGroup(req *kmsg.SyncGroupRequest) (r *kmsg.SyncGroupResponse) {
+	if req.Version >= 5 && (req.ProtocolType == nil || req.Protocol == nil) {
+		return &kmsg.SyncGroupResponse{ErrorCode: kerr.InconsistentGroupProtocol.Code}
+	}
+	code := c.onGroup(req.Group, auth.Read, func(s *group.Shard) { r = s.Sync(c.ctx, req) })
+	if code != 0 || r == nil {
+		return &kmsg.SyncGroupResponse{ErrorCode: cmp.Or(code, kerr.NotCoordinator.Code)}
+	}
+	return r
+}
+
+// heartbeat answers Heartbeat, versions 0 to 4. It keeps a member in its group, and its error code
+// tells the member when to join again.
 func (c *call) heartbeat(req *kmsg.HeartbeatRequest) *kmsg.HeartbeatResponse {
 	code := c.codeOf(req.Group, auth.Read, func(s *group.Shard) int16 { return s.Heartbeat(req) })
 	return &kmsg.HeartbeatResponse{ErrorCode: code}
 }
 
+// leaveGroup answers LeaveGroup, versions 0 to 5. It removes a member, and makes the others
+// rebalance. From version 3 on, a request names several members, and each gets its own code.
 func (c *call) leaveGroup(req *kmsg.LeaveGroupRequest) *kmsg.LeaveGroupResponse {
 	r := kmsg.NewPtrLeaveGroupResponse()
 	r.ErrorCode = c.codeOf(req.Group, auth.Read, func(s *group.Shard) int16 {
@@ -104,8 +125,11 @@ func (c *call) leaveGroup(req *kmsg.LeaveGroupRequest) *kmsg.LeaveGroupResponse 
 	return r
 }
 
+// describeGroups answers DescribeGroups, versions 0 to 5, with each group's state and members. A
+// group that does not exist has the state "Dead" and no error.
 func (c *call) describeGroups(req *kmsg.DescribeGroupsRequest) *kmsg.DescribeGroupsResponse {
-	r, seen := kmsg.NewPtrDescribeGroupsResponse(), once[string]{}
+	r := kmsg.NewPtrDescribeGroupsResponse()
+	seen := once[string]{}
 	for _, name := range req.Groups {
 		if !seen.first(name) {
 			continue
@@ -113,18 +137,26 @@ func (c *call) describeGroups(req *kmsg.DescribeGroupsRequest) *kmsg.DescribeGro
 		var d kmsg.DescribeGroupsResponseGroup
 		if code := c.onGroup(name, mayDescribe, func(s *group.Shard) { d = s.Describe(name) }); code != 0 {
 			d = kmsg.NewDescribeGroupsResponseGroup()
-			d.Group, d.ErrorCode = name, code
+			d.Group = name
+			d.ErrorCode = code
 		}
 		r.Groups = append(r.Groups, d)
 	}
 	return r
 }
 
+// listGroups answers ListGroups, versions 0 to 5, with the groups that this gateway coordinates and
+// the user may describe. A client asks every gateway. Version 4 adds a filter for states, and
+// version 5 one for types.
 func (c *call) listGroups(req *kmsg.ListGroupsRequest) *kmsg.ListGroupsResponse {
 	r := kmsg.NewPtrListGroupsResponse()
 	for i := range catalog.GroupShards {
-		if l := c.shard(i); l != nil &&
-			c.onShard(l, func(s *group.Shard) { r.Groups = append(r.Groups, s.List()...) }) != 0 {
+		l := c.gateway.leadShard(i)
+		if l == nil {
+			continue
+		}
+		code := c.onShard(l, func(s *group.Shard) { r.Groups = append(r.Groups, s.List()...) })
+		if code != 0 { // a partial list would pass for a whole one
 			return &kmsg.ListGroupsResponse{ErrorCode: kerr.CoordinatorNotAvailable.Code}
 		}
 	}
@@ -140,6 +172,8 @@ func (c *call) listGroups(req *kmsg.ListGroupsRequest) *kmsg.ListGroupsResponse 
 	return r
 }
 
+// deleteGroups answers DeleteGroups, versions 0 to 2. It removes groups that have no members,
+// together with their offsets.
 func (c *call) deleteGroups(req *kmsg.DeleteGroupsRequest) *kmsg.DeleteGroupsResponse {
 	r := kmsg.NewPtrDeleteGroupsResponse()
 	for _, name := range req.Groups {

@@ -15,19 +15,48 @@ import (
 )
 
 // leader is a log that this gateway has opened, or is opening, in one term. Logs are opened at
-// their first use.
+// their first use. T is what the log holds. A leader never recovers; a new one replaces it.
 type leader[T any] struct {
 	session *catalog.Session
 	slot    int
 	term    int32
-
-	// waitUntil ends the wait of a request, whose other partitions may be open.
+	// waitUntil is when awaitBriefly stops waiting for the open.
 	waitUntil time.Time
-	opened    chan struct{} // closed when the rest is set
-	writer    *btrlog.Writer
-	value     T
-	err       error
-	retry     time.Time // after a failure
+
+	// opened is closed when the open has ended, whether or not it succeeded. Until then, only the
+	// opening goroutine may use the fields below. Afterwards they never change.
+	opened  chan struct{}
+	writer  *btrlog.Writer
+	value   T
+	openErr error
+	retryAt time.Time // when a failed open may be repeated
+}
+
+type (
+	partitionLeader = leader[*partition.Partition]
+	shardLeader     = leader[*group.Shard]
+)
+
+// leadPartition returns nil unless this gateway leads the partition. It does not wait for the open.
+func (g *gateway) leadPartition(t *catalog.Topic, index int32) *partitionLeader {
+	return g.partitions.get(g, group.Partition{Topic: t.ID, Index: index}, opener[*partition.Partition]{
+		slot: t.Slot(index),
+		name: t.Log,
+		load: func(w *btrlog.Writer, r *btrlog.Reader, term int32) (*partition.Partition, error) {
+			return partition.Open(g.ctx, g.client, w, r, term)
+		},
+	})
+}
+
+// leadShard is like leadPartition, for a shard of consumer groups.
+func (g *gateway) leadShard(index int) *shardLeader {
+	return g.shards.get(g, group.Partition{Index: int32(index)}, opener[*group.Shard]{
+		slot: index,
+		name: g.catalog.GroupLog,
+		load: func(w *btrlog.Writer, r *btrlog.Reader, _ int32) (*group.Shard, error) {
+			return group.Open(g.ctx, g.client, w, r)
+		},
+	})
 }
 
 // current reports whether the term goes on. After a confirmation of the session, that is certain.
@@ -42,74 +71,112 @@ func (l *leader[T]) isOpened() bool {
 	}
 }
 
+// ended reports whether the leader is due to be replaced.
 func (l *leader[T]) ended() bool {
-	return !l.current() || l.isOpened() &&
-		(l.err != nil && time.Now().After(l.retry) || l.err == nil && l.writer.Err() != nil)
+	switch {
+	case !l.current():
+		return true
+	case !l.isOpened():
+		return false
+	case l.openErr != nil:
+		return time.Now().After(l.retryAt)
+	}
+	return l.writer.Err() != nil
 }
 
-func (l *leader[T]) await(ctx context.Context) error {
+// await waits for the open, and returns what the log holds.
+func (l *leader[T]) await(ctx context.Context) (T, error) {
 	select {
 	case <-l.opened:
 	case <-ctx.Done():
 	}
-	if !l.isOpened() {
-		return ctx.Err()
+	if !l.isOpened() { // if both have happened, the open counts
+		var none T
+		return none, ctx.Err()
 	}
-	return l.err
+	return l.value, l.openErr
+}
+
+// awaitBriefly is like await, but gives up on a slow open, which goes on in the background. So one
+// partition does not hold up the others of a request for long.
+func (l *leader[T]) awaitBriefly(ctx context.Context) (T, error) {
+	if !l.isOpened() {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithDeadline(ctx, l.waitUntil)
+		defer cancel()
+	}
+	return l.await(ctx)
 }
 
 func (l *leader[T]) close(ctx context.Context) {
-	if <-l.opened; l.err == nil {
+	<-l.opened
+	if l.openErr == nil {
 		_ = l.writer.Close(ctx) // whoever waits for a record hears of a failure
 	}
 }
 
-// leaders has partitions, or shards of groups, whose topic is zero.
+// leaders has the latest leader of each log of one kind. A shard's key has a topic of zero.
 type leaders[T any] struct {
-	mu  sync.Mutex
+	mu  sync.Mutex // guards all, and is not held while a log is opened or closed
 	all map[group.Partition]*leader[T]
 }
 
+// opener says how to open a log.
 type opener[T any] struct {
 	slot int
-	name func(int) string
+	name func(index int) string
+	// load rebuilds what the log holds, once its writer is open.
 	load func(w *btrlog.Writer, r *btrlog.Reader, term int32) (T, error)
 }
 
-// get returns nil unless this gateway has the slot. It does not wait for the open.
+// get returns a log's leader, or nil unless this gateway has the slot. If there is none yet, or the
+// last one has ended, it makes one and opens the log in the background.
 func (ls *leaders[T]) get(g *gateway, key group.Partition, o opener[T]) *leader[T] {
 	ls.mu.Lock()
 	defer ls.mu.Unlock()
-	old, session := ls.all[key], g.session.Load()
+	old := ls.all[key]
 	if old != nil && !old.ended() {
 		return old
 	}
-	l := &leader[T]{session: session, slot: o.slot, term: session.Term(o.slot), opened: make(chan struct{})}
-	if l.term < 0 {
+	session := g.session.Load()
+	term := session.Term(o.slot)
+	if term < 0 {
 		return nil
+	}
+	wait := patience / 3
+	if old != nil && old.isOpened() && old.openErr != nil {
+		wait = 300 * time.Millisecond // this open is likely to fail too
+	}
+	l := &leader[T]{
+		session:   session,
+		slot:      o.slot,
+		term:      term,
+		waitUntil: time.Now().Add(wait),
+		opened:    make(chan struct{}),
 	}
 	if ls.all == nil {
 		ls.all = map[group.Partition]*leader[T]{}
 	}
-	ls.all[key], l.waitUntil = l, time.Now().Add(patience/3)
-	if old != nil && old.isOpened() && old.err != nil {
-		l.waitUntil = time.Now().Add(300 * time.Millisecond)
-	}
+	ls.all[key] = l
 	go func() {
 		defer close(l.opened)
 		if old != nil {
-			old.close(g.ctx)
+			old.close(g.ctx) // first, or an open that is still under way could fence this one
 		}
-		if l.err = l.open(g, o.name(int(key.Index)), o); l.err != nil && l.current() {
-			l.retry = time.Now().Add(200 * time.Millisecond)
-			g.warn("cannot open a log", l.err)
+		l.openErr = l.open(g, o.name(int(key.Index)), o)
+		if l.openErr != nil && l.current() {
+			l.retryAt = time.Now().Add(200 * time.Millisecond)
+			g.warn("cannot open a log", l.openErr)
 		}
 	}()
 	return l
 }
 
-// open confirms the session after it has fenced. A gateway that was frozen may take a log from its
-// successor, but it then writes nothing, so the successor's state stays true.
+// open takes the log over, and sets l.writer and l.value.
+//
+// It checks the session twice. The first check spares a successor most needless fencing, but a
+// gateway may be frozen right after it, and then still take the log. The second check comes after
+// the fencing. It keeps such a gateway from writing, so the successor's state stays true.
 func (l *leader[T]) open(g *gateway, log string, o opener[T]) error {
 	g.opening <- struct{}{}
 	defer func() { <-g.opening }()
@@ -139,7 +206,8 @@ func (ls *leaders[T]) release(ctx context.Context, c *catalog.Catalog) {
 	var gone []*leader[T]
 	ls.mu.Lock()
 	for key, l := range ls.all {
-		if !l.current() || key.Topic != [16]byte{} && c.View().ByID[key.Topic] == nil {
+		topicGone := key.Topic != [16]byte{} && c.View().ByID[key.Topic] == nil
+		if topicGone || !l.current() {
 			delete(ls.all, key)
 			gone = append(gone, l)
 		}
@@ -153,6 +221,7 @@ func (g *gateway) release(ctx context.Context) {
 	g.partitions.release(ctx, g.catalog)
 }
 
+// inParallel calls work for 0 to n−1, up to 16 at once, and waits for all.
 func inParallel(n int, work func(int)) {
 	if n == 1 {
 		work(0)
@@ -161,22 +230,10 @@ func inParallel(n int, work func(int)) {
 	var all errgroup.Group
 	all.SetLimit(16)
 	for i := range n {
-		all.Go(func() error { work(i); return nil })
+		all.Go(func() error {
+			work(i)
+			return nil
+		})
 	}
 	_ = all.Wait() // no function fails
-}
-
-func (g *gateway) partition(t *catalog.Topic, index int32) *leader[*partition.Partition] {
-	load := func(w *btrlog.Writer, r *btrlog.Reader, term int32) (*partition.Partition, error) {
-		return partition.Open(g.ctx, g.client, w, r, term)
-	}
-	return g.partitions.get(g, group.Partition{Topic: t.ID, Index: index},
-		opener[*partition.Partition]{t.Slot(index), t.Log, load})
-}
-
-func (g *gateway) shard(index int) *leader[*group.Shard] {
-	load := func(w *btrlog.Writer, r *btrlog.Reader, _ int32) (*group.Shard, error) {
-		return group.Open(g.ctx, g.client, w, r)
-	}
-	return g.shards.get(g, group.Partition{Index: int32(index)}, opener[*group.Shard]{index, g.catalog.GroupLog, load})
 }

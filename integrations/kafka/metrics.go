@@ -17,11 +17,16 @@ import (
 	"github.com/btrlog/btrlog/metrics"
 )
 
+// counters are updated by all goroutines, without a lock.
 type counters struct {
-	connections, refused, failures, maintenanceFailures atomic.Int64
-	bytesIn, bytesOut, throttled                        atomic.Int64
-	requests                                            [128]atomic.Int64 // by key
-	produceTime                                         metrics.Histogram
+	connections         atomic.Int64 // open now
+	refused             atomic.Int64 // connections that were closed for a request or a token
+	failures            atomic.Int64 // errors from BtrLog in replies
+	maintenanceFailures atomic.Int64
+	bytesIn, bytesOut   atomic.Int64
+	throttled           atomic.Int64      // nanoseconds
+	requests            [128]atomic.Int64 // by key
+	produceTime         metrics.Histogram
 }
 
 func desc(kind metrics.Kind, name, unit, help string, labels ...string) *metrics.Desc {
@@ -42,13 +47,12 @@ var (
 	mProduce   = desc(metrics.Distribution, "produce_seconds", "seconds", "Time from an append to its reply.")
 )
 
-// serveMetrics needs a token that may monitor, if the gateway has credentials. The labels name all
-// tenants' topics.
+// serveMetrics serves /readyz and /metrics in the background, until the gateway stops.
 func (g *gateway) serveMetrics() error {
-	if g.Metrics == "" {
+	if g.cfg.Metrics == "" {
 		return nil
 	}
-	l, err := g.listen(g.Metrics)
+	l, err := g.listen(g.cfg.Metrics)
 	if err != nil {
 		return err
 	}
@@ -59,12 +63,9 @@ func (g *gateway) serveMetrics() error {
 		}
 	})
 	mux.HandleFunc("GET /metrics", func(w http.ResponseWriter, r *http.Request) {
-		if g.guard != nil {
-			if u, err := g.guard.Login(strings.TrimPrefix(r.Header.Get("Authorization"), "Bearer ")); err != nil ||
-				!u.Has(auth.Monitor) || !u.CoversAll() {
-				http.Error(w, "send a bearer token that may monitor", http.StatusUnauthorized)
-				return
-			}
+		if !g.mayScrape(r) {
+			http.Error(w, "send a bearer token that may monitor", http.StatusUnauthorized)
+			return
 		}
 		ctx, cancel := context.WithTimeout(r.Context(), 8*time.Second)
 		defer cancel()
@@ -72,7 +73,7 @@ func (g *gateway) serveMetrics() error {
 		_ = metrics.Write(w, append(g.measure(ctx), g.client.Metrics()...)) // it fails only if the scraper has left
 	})
 	server := &http.Server{Handler: mux, ReadTimeout: patience, WriteTimeout: patience,
-		ErrorLog: slog.NewLogLogger(g.Logger.Handler(), slog.LevelDebug)}
+		ErrorLog: slog.NewLogLogger(g.cfg.Logger.Handler(), slog.LevelDebug)}
 	go func() {
 		g.warn("no longer serving metrics", server.Serve(l))
 		_ = server.Close() // the listener is closed already
@@ -80,9 +81,21 @@ func (g *gateway) serveMetrics() error {
 	return nil
 }
 
+// mayScrape needs a token that may monitor everything, if the gateway has credentials. The labels
+// name all tenants' topics.
+func (g *gateway) mayScrape(r *http.Request) bool {
+	if g.guard == nil {
+		return true
+	}
+	user, err := g.guard.Login(strings.TrimPrefix(r.Header.Get("Authorization"), "Bearer "))
+	return err == nil && user.Has(auth.Monitor) && user.CoversAll()
+}
+
+// measure returns nothing before the gateway has joined.
 func (g *gateway) measure(ctx context.Context) []metrics.Family {
 	var l metrics.List
-	n, session := &g.counters, g.session.Load()
+	n := &g.counters
+	session := g.session.Load()
 	if session == nil {
 		return nil
 	}
@@ -98,7 +111,8 @@ func (g *gateway) measure(ctx context.Context) []metrics.Family {
 	}
 	l.Add(mThrottled, time.Duration(n.throttled.Load()).Seconds())
 	l.AddHistogram(mProduce, n.produceTime.Snapshot())
-	v, led := g.catalog.View(), 0
+	v := g.catalog.View()
+	led := 0
 	for _, t := range v.Topics {
 		for i := range t.Partitions {
 			if session.Term(t.Slot(i)) >= 0 {
@@ -112,16 +126,21 @@ func (g *gateway) measure(ctx context.Context) []metrics.Family {
 	return l.Families()
 }
 
-// addLag leaves out a partition whose end cannot be found in time.
+// addLag adds how far the groups of this gateway's shards are behind each partition's end. It
+// leaves out a partition whose end cannot be found in time.
 func (g *gateway) addLag(ctx context.Context, l *metrics.List) {
-	committed := map[group.Partition]map[string]int64{}
+	committed := map[group.Partition]map[string]int64{} // each group's offset
 	for i := range catalog.GroupShards {
-		s := g.shard(i)
-		if s == nil || s.await(ctx) != nil {
+		leader := g.leadShard(i)
+		if leader == nil {
 			continue
 		}
-		for _, listed := range s.value.List() {
-			for p, o := range s.value.Offsets(listed.Group) {
+		shard, err := leader.await(ctx)
+		if err != nil {
+			continue
+		}
+		for _, listed := range shard.List() {
+			for p, o := range shard.Offsets(listed.Group) {
 				if committed[p] == nil {
 					committed[p] = map[string]int64{}
 				}
@@ -129,7 +148,9 @@ func (g *gateway) addLag(ctx context.Context, l *metrics.List) {
 			}
 		}
 	}
-	v, partitions, ends := g.catalog.View(), slices.Collect(maps.Keys(committed)), make([]int64, len(committed))
+	v := g.catalog.View()
+	partitions := slices.Collect(maps.Keys(committed))
+	ends := make([]int64, len(committed))
 	inParallel(len(partitions), func(i int) {
 		ends[i] = g.endOf(ctx, v.ByID[partitions[i].Topic], partitions[i].Index)
 	})
@@ -148,20 +169,25 @@ func (g *gateway) endOf(ctx context.Context, t *catalog.Topic, index int32) int6
 	if t == nil {
 		return -1
 	}
-	if l := g.partition(t, index); l != nil && l.await(ctx) == nil {
-		return l.value.End()
+	if l := g.leadPartition(t, index); l != nil {
+		if p, err := l.await(ctx); err == nil {
+			return p.End()
+		}
 	}
 	r, err := g.client.OpenReader(ctx, t.Log(int(index)))
 	if err != nil {
 		return -1
 	}
-	if tail, err := r.Tail(ctx); err == nil && tail == 0 {
+	tail, err := r.Tail(ctx)
+	if err != nil {
+		return -1
+	}
+	if tail == 0 {
 		return 0
-	} else if err == nil {
-		for last, err := range r.ScanStored(ctx, tail, tail) {
-			if err == nil {
-				return int64(last.Position)
-			}
+	}
+	for last, err := range r.ScanStored(ctx, tail, tail) {
+		if err == nil {
+			return int64(last.Position)
 		}
 	}
 	return -1

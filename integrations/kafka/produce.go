@@ -10,9 +10,240 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/btrlog/btrlog/integrations/kafka/internal/batch"
+	"github.com/btrlog/btrlog/integrations/kafka/internal/catalog"
 	"github.com/btrlog/btrlog/integrations/kafka/internal/partition"
 	"github.com/btrlog/btrlog/internal/auth"
 )
+
+// produce answers Produce, versions 3 to 11. It appends one batch to each partition that the
+// request names, and returns the function that waits for the commits and makes the reply.
+//
+//   - Each partition succeeds or fails alone.
+//   - A quorum has a batch before it is acknowledged, also with acks=1. With acks=0 there is no
+//     reply, and a failure ends the connection.
+//   - A batch that an idempotent producer repeats gets the offset of its first copy.
+//   - Transactions are refused. So are versions 0 to 2, which have an older format of batches.
+func (c *call) produce(req *kmsg.ProduceRequest) (finish func() kmsg.Response) {
+	// The context is not the connection's: a producer with acks=0 may hang up, and consumers must
+	// still be woken.
+	timeout := time.Duration(req.TimeoutMillis) * time.Millisecond
+	ctx, cancel := context.WithTimeout(c.gateway.ctx, min(max(timeout, time.Second), patience))
+
+	p := &production{call: c, req: req, reply: kmsg.NewPtrProduceResponse()}
+	checked := p.checkAll(ctx)
+	began := time.Now()
+	p.appendAll(ctx, checked)
+	c.cleanUp() // the writers have copied the batches
+
+	return func() kmsg.Response {
+		defer cancel()
+		p.finish(ctx)
+		c.gateway.counters.produceTime.Observe(time.Since(began), 1)
+		if req.Acks == 0 {
+			return nil
+		}
+		return p.reply
+	}
+}
+
+// production is a produce in progress. Its parts go through checkAll, appendAll and finish. A step
+// that fails for a part writes the error to the reply, and does not pass that part on.
+type production struct {
+	call  *call
+	req   *kmsg.ProduceRequest
+	reply *kmsg.ProduceResponse
+
+	// appendAll leaves these for finish.
+	inFlight []producePart // appended, but perhaps not committed
+	doubted  []producePart // refused by what this gateway remembers of their producer
+}
+
+// producePart is the batch for one partition.
+type producePart struct {
+	leader  *partitionLeader
+	batch   batch.Batch                         // its bytes are valid only until the append
+	stamped bool                                // the topic replaces the producer's timestamps
+	out     *kmsg.ProduceResponseTopicPartition // its place in the reply
+
+	// The append sets these.
+	partition *partition.Partition
+	receipt   partition.Receipt
+}
+
+// checkFor limits the work on a request, which could hold thousands of decompression bombs.
+const checkFor = 5 * time.Second
+
+// checkAll gives each partition its place in the reply, and returns the parts that may be appended.
+// It charges the tenant for all bytes of the request, and for the records of those parts.
+func (p *production) checkAll(ctx context.Context) (checked []producePart) {
+	c := p.call
+	cost := auth.Rates{Bytes: c.size}
+	// Checks decompress, so a tenant may run only a few at once.
+	admitted := c.awaitQuota(ctx, auth.Rates{Appends: 1, Bytes: 1}) == nil && c.gateway.checks.Take(ctx, c.user, 1)
+	deadline := time.Now().Add(checkFor)
+	for _, in := range p.req.Topics {
+		outs := p.addTopic(in)
+		topic, err := p.findTopic(in.Topic)
+		if !admitted {
+			err = errQuota
+		}
+		if err != nil {
+			for i := range outs {
+				p.fail(&outs[i], err, kerr.NotLeaderForPartition)
+			}
+			continue
+		}
+		limits := topic.Settings.Limits(time.Now().UnixMilli())
+		for i := range outs {
+			part, err := p.check(topic, in.Partitions[i], limits, deadline)
+			if err != nil {
+				p.fail(&outs[i], err, kerr.NotLeaderForPartition)
+				continue
+			}
+			part.out = &outs[i]
+			checked = append(checked, part)
+			cost.Appends += part.batch.Offsets()
+		}
+	}
+	if admitted {
+		c.gateway.checks.Return(c.user, 1)
+		c.user.Charge(cost)
+	}
+	return checked
+}
+
+// addTopic adds a topic to the reply, and returns the places of its partitions there.
+func (p *production) addTopic(in kmsg.ProduceRequestTopic) []kmsg.ProduceResponseTopicPartition {
+	outs := make([]kmsg.ProduceResponseTopicPartition, len(in.Partitions))
+	for i := range outs {
+		outs[i].Default()
+		outs[i].Partition = in.Partitions[i].Partition
+		outs[i].BaseOffset = -1 // 0 would be a real offset
+	}
+	p.reply.Topics = append(p.reply.Topics, kmsg.ProduceResponseTopic{Topic: in.Topic, Partitions: outs})
+	return outs
+}
+
+// findTopic returns a topic that this request may append to. It also reports the faults of the
+// request as a whole, because the reply has error codes only for partitions.
+func (p *production) findTopic(name string) (*catalog.Topic, error) {
+	switch {
+	case p.req.Version < 3:
+		return nil, kerr.UnsupportedVersion
+	case p.req.TransactionID != nil:
+		return nil, errNoTransactions
+	case p.req.Acks < -1 || p.req.Acks > 1:
+		return nil, kerr.InvalidRequiredAcks
+	}
+	topic, err := p.call.topic(name, auth.Append)
+	if err != nil {
+		return nil, err
+	}
+	if topic.Name == offsetsTopic {
+		return nil, kerr.InvalidTopicException
+	}
+	return topic, nil
+}
+
+// check finds a partition's leader, and validates its batch. If the log is not open yet, it opens
+// meanwhile.
+func (p *production) check(
+	topic *catalog.Topic, in kmsg.ProduceRequestTopicPartition, limits batch.Limits, deadline time.Time,
+) (producePart, error) {
+	leader, err := p.call.leaderOf(topic, in.Partition, anyEpoch)
+	if err != nil {
+		return producePart{}, err
+	}
+	if !time.Now().Before(deadline) {
+		return producePart{}, kerr.RequestTimedOut
+	}
+	b := batch.Batch(in.Records)
+	if err := b.Check(limits); err != nil {
+		return producePart{}, err
+	}
+	return producePart{leader: leader, batch: b, stamped: limits.AppendTime != 0}, nil
+}
+
+// appendAll passes the batches to their logs. It runs in the reading goroutine, so a connection's
+// batches get their offsets in the order in which they were sent.
+func (p *production) appendAll(ctx context.Context, checked []producePart) {
+	p.inFlight = checked[:0] // filters in place
+	for _, part := range checked {
+		err := part.appendToLog(ctx)
+		if err == nil {
+			p.inFlight = append(p.inFlight, part)
+			continue
+		}
+		// Nothing was added. On this code, the producer looks for the leader and tries again.
+		p.fail(part.out, err, kerr.NotLeaderForPartition)
+		if errors.Is(err, kerr.InvalidProducerEpoch) || errors.Is(err, kerr.OutOfOrderSequenceNumber) {
+			p.doubted = append(p.doubted, part)
+		}
+	}
+}
+
+// appendToLog waits until the partition's log is open, but not for the commit.
+func (part *producePart) appendToLog(ctx context.Context) (err error) {
+	part.partition, err = part.leader.awaitBriefly(ctx)
+	if err != nil {
+		return err
+	}
+	part.receipt, err = part.partition.Append(ctx, part.batch)
+	return err
+}
+
+// finish waits for the commits, and completes the reply. It runs in the replying goroutine.
+func (p *production) finish(ctx context.Context) {
+	for _, part := range p.inFlight {
+		if err := part.partition.Sync(ctx, part.receipt.LSN); err != nil {
+			p.fail(part.out, err, kerr.RequestTimedOut) // the batch may still be committed
+			continue
+		}
+		part.out.BaseOffset = part.receipt.Base
+		part.out.LogStartOffset = part.partition.Start()
+		if part.stamped || part.receipt.Repeated {
+			part.out.LogAppendTime = part.receipt.Time
+		}
+		p.call.gateway.counters.bytesIn.Add(int64(len(part.batch)))
+	}
+	// A gateway that was replaced does not know the producer's latest batches. Its refusal may be
+	// wrong, so it sends the producer to the new leader instead.
+	for _, part := range p.doubted {
+		if err := p.call.vouch(part.leader); err != nil {
+			p.fail(part.out, err, kerr.NotLeaderForPartition)
+		}
+	}
+}
+
+// fail writes one partition's error to the reply. An error from BtrLog gets the code of otherwise.
+func (p *production) fail(out *kmsg.ProduceResponseTopicPartition, err error, otherwise *kerr.Error) {
+	out.ErrorCode, out.ErrorMessage = p.call.gateway.explain(err, otherwise)
+	if p.req.Acks == 0 {
+		p.call.hangUp = true // the only way to tell that producer
+	}
+}
+
+// initProducerID answers InitProducerID, versions 0 to 5. It gives an idempotent producer the id by
+// which partitions recognise its repeated batches.
+//
+// The id is always new and has epoch 0, also if the request names an old one. A transactional id is
+// refused.
+func (c *call) initProducerID(req *kmsg.InitProducerIDRequest) *kmsg.InitProducerIDResponse {
+	r := &kmsg.InitProducerIDResponse{ProducerID: -1, ProducerEpoch: -1}
+	switch {
+	case req.TransactionalID != nil:
+		r.ErrorCode, _ = c.gateway.explain(errNoTransactions, nil)
+	case c.user != nil && !c.user.Has(auth.Append):
+		r.ErrorCode = kerr.ClusterAuthorizationFailed.Code
+	default:
+		r.ProducerID = c.gateway.session.Load().ProducerID()
+		r.ProducerEpoch = 0
+		if r.ProducerID < 0 {
+			r.ErrorCode = kerr.CoordinatorNotAvailable.Code
+		}
+	}
+	return r
+}
 
 func noTransactions(code *kerr.Error) error {
 	return fmt.Errorf("%w This gateway has no transactions; unset transactional.id", code)
@@ -20,119 +251,3 @@ func noTransactions(code *kerr.Error) error {
 
 // errNoTransactions has a code on which clients give up, instead of trying for ever.
 var errNoTransactions = noTransactions(kerr.UnsupportedVersion)
-
-// checkFor limits the work on a request, which could hold thousands of decompression bombs.
-const checkFor = 5 * time.Second
-
-// produced is one partition's part of a request.
-type produced struct {
-	target
-	batch batch.Batch
-	partition.Receipt
-	stamped bool // with the time of its append
-	out     *kmsg.ProduceResponseTopicPartition
-}
-
-func (c *call) checkBatches(ctx context.Context, req *kmsg.ProduceRequest, r *kmsg.ProduceResponse) (all []produced) {
-	cost := auth.Rates{Bytes: c.size}
-	admitted := c.afford(ctx, auth.Rates{Appends: 1, Bytes: 1}) && c.checks.Take(ctx, c.user, 1)
-	if admitted {
-		defer func() { c.checks.Return(c.user, 1); c.user.Charge(cost) }()
-	}
-	began := time.Now()
-	for _, topic := range req.Topics {
-		t, err := c.topic(topic.Topic, auth.Append)
-		var limits batch.Limits
-		switch {
-		case !admitted:
-			err = errQuota
-		case req.Version < 3:
-			err = kerr.UnsupportedVersion
-		case req.TransactionID != nil:
-			err = errNoTransactions
-		case req.Acks < -1 || req.Acks > 1:
-			err = kerr.InvalidRequiredAcks
-		case err == nil && t.Name == offsetsTopic:
-			err = kerr.InvalidTopicException
-		case err == nil:
-			limits = t.Settings.Limits(time.Now().UnixMilli())
-		}
-		outs := make([]kmsg.ProduceResponseTopicPartition, len(topic.Partitions))
-		r.Topics = append(r.Topics, kmsg.ProduceResponseTopic{Topic: topic.Topic, Partitions: outs})
-		for i, in := range topic.Partitions {
-			p := produced{target: c.target(t, err, in.Partition, -1), batch: in.Records, out: &outs[i],
-				stamped: limits.AppendTime != 0}
-			p.out.Default()
-			if p.out.Partition, p.out.BaseOffset = in.Partition, -1; p.err == nil {
-				if p.err = kerr.RequestTimedOut; time.Since(began) < checkFor {
-					p.err = p.batch.Check(limits)
-				}
-			}
-			if p.err == nil {
-				cost.Appends += p.batch.Offsets()
-			}
-			all = append(all, p)
-		}
-	}
-	return all
-}
-
-// produce appends at once. Its result waits for the commits, whatever acks says.
-func (c *call) produce() func() kmsg.Response {
-	req, r := c.body.(*kmsg.ProduceRequest), kmsg.NewPtrProduceResponse()
-	// Not the connection's context: a producer with acks=0 may hang up, and consumers must still be
-	// woken.
-	ctx, cancel := context.WithTimeout(c.gateway.ctx,
-		min(max(time.Duration(req.TimeoutMillis)*time.Millisecond, time.Second), patience))
-	all, began := c.checkBatches(ctx, req, r), time.Now()
-	for i := range all {
-		if p := &all[i]; p.ready(ctx) {
-			p.Receipt, p.err = p.value.Append(ctx, p.batch)
-		}
-	}
-	c.cleanUp() // the writers have copied the batches
-	return func() kmsg.Response {
-		defer cancel()
-		for i := range all {
-			c.settle(ctx, &all[i])
-			c.hangUp = c.hangUp || req.Acks == 0 && all[i].err != nil // the only way to tell that producer
-		}
-		c.counters.produceTime.Observe(time.Since(began), 1)
-		if req.Acks == 0 {
-			return nil
-		}
-		return r
-	}
-}
-
-func (c *call) settle(ctx context.Context, p *produced) {
-	// Without a batch in flight, the failure is definite.
-	otherwise := kerr.NotLeaderForPartition
-	if p.err == nil {
-		p.err, otherwise = p.value.Sync(ctx, p.LSN), kerr.RequestTimedOut
-	} else if errors.Is(p.err, kerr.InvalidProducerEpoch) || errors.Is(p.err, kerr.OutOfOrderSequenceNumber) {
-		c.vouch(&p.target) // the refusal comes from this gateway's memory of the producer
-	}
-	if p.out.ErrorCode, p.out.ErrorMessage = c.explain(p.err, otherwise); p.err == nil {
-		p.out.BaseOffset, p.out.LogStartOffset = p.Base, p.value.Start()
-		if p.stamped || p.Repeated {
-			p.out.LogAppendTime = p.Time
-		}
-		c.counters.bytesIn.Add(int64(len(p.batch)))
-	}
-}
-
-func (c *call) initProducerID(req *kmsg.InitProducerIDRequest) *kmsg.InitProducerIDResponse {
-	r := &kmsg.InitProducerIDResponse{ProducerID: -1, ProducerEpoch: -1}
-	switch {
-	case req.TransactionalID != nil:
-		r.ErrorCode, _ = c.explain(errNoTransactions, nil)
-	case c.user != nil && !c.user.Has(auth.Append):
-		r.ErrorCode = kerr.ClusterAuthorizationFailed.Code
-	default:
-		if r.ProducerID, r.ProducerEpoch = c.session.Load().ProducerID(), 0; r.ProducerID < 0 {
-			r.ErrorCode = kerr.CoordinatorNotAvailable.Code
-		}
-	}
-	return r
-}

@@ -16,83 +16,69 @@ var errRefused = errors.New("a request was refused")
 // maxItems limits the topics, partitions and other elements of one request.
 const maxItems = 50_000
 
-// maxSize is small for most requests, because the codec may take a hundred bytes of memory for
-// each.
-func maxSize(key kmsg.Key) int64 {
-	if key == kmsg.Produce {
-		return 100 << 20
-	}
-	return 2 << 20
-}
-
-// tlsHandshake is how a client that expects TLS begins, in place of the upper half of a size.
-const tlsHandshake = 0x1603
-
-// checkSize refuses a request by its first bytes, which need not be Kafka's at all. Anonymous means
-// that the client has yet to log in.
-func checkSize(size int64, key kmsg.Key, anonymous bool) error {
-	const printable = ' ' << 24 // a size from here on may be the text of a protocol such as HTTP
-	switch limit := maxSize(key); {
-	case size <= limit && (!anonymous || size <= smallRequest):
-		return nil
-	case size>>16 == tlsHandshake:
-		return fmt.Errorf("%w: the client expects TLS, but this gateway has no credentials", errRefused)
-	case key.Request() == nil || size >= printable && key != kmsg.Produce:
-		return fmt.Errorf("%w: it announces %d bytes; does the client speak another protocol?", errRefused, size)
-	case anonymous:
-		return fmt.Errorf("%w: a %s request of %d bytes came before the login; the client must use SASL",
-			errRefused, key.Name(), size)
-	default:
-		return fmt.Errorf("%w: a %s request has %d bytes, and the limit is %d MiB; let the client send smaller ones",
-			errRefused, key.Name(), size, limit>>20)
-	}
-}
-
+// request is a decoded frame. The body's byte slices, such as batches, point into that frame.
 type request struct {
-	correlation int32
+	correlation int32 // the reply repeats it
 	clientID    string
 	body        kmsg.Request
 	tooNew      bool // an ApiVersions request, which is answered in version 0
 }
 
-// parse lets only one large request at a time into the codec, unless its counts are known to be
-// sane.
-func parse(frame []byte, decoding *sync.Mutex) (r request, _ error) {
-	b := kbin.Reader{Src: frame}
-	key, version := kmsg.Key(b.Int16()), b.Int16()
-	if r.correlation = b.Int32(); key == kmsg.ApiVersions && version > apis[key].max {
-		r.body, r.tooNew = key.Request(), true
+// parse decodes a frame, and refuses an API or a version that is not in the table apis.
+func parse(frame []byte, decoding *sync.Mutex) (request, error) {
+	header := kbin.Reader{Src: frame}
+	key := kmsg.Key(header.Int16())
+	version := header.Int16()
+	r := request{correlation: header.Int32(), body: key.Request()}
+	if key == kmsg.ApiVersions && version > apis[key].max {
+		r.tooNew = true
 		return r, nil
 	}
 	if a, known := apis[key]; !known || version < a.min || version > a.max {
 		return r, fmt.Errorf("%w: version %d of %s (key %d) is not supported", errRefused, version, key.Name(), key)
 	}
-	if id := b.NullableString(); id != nil {
+	if id := header.NullableString(); id != nil {
 		r.clientID = *id
 	}
-	r.body = key.Request()
 	r.body.SetVersion(version)
-	w := walker{b, r.body.IsFlexible(), 0}
-	if w.tags(); key != kmsg.Produce && len(frame) > smallRequest {
+	w := walker{Reader: header, flexible: r.body.IsFlexible()}
+	w.tags() // those of the header
+
+	// The codec allocates before its items can be counted. So only one large request at a time
+	// enters it, except for produces, which are counted first.
+	if key != kmsg.Produce && len(frame) > smallRequest {
 		decoding.Lock()
 		defer decoding.Unlock()
 	}
-	if !w.Ok() || key == kmsg.Produce && !w.produce(version) || r.body.ReadFrom(w.Src) != nil ||
-		key != kmsg.Produce && len(frame) > maxItems && count(reflect.ValueOf(r.body).Elem()) > maxItems {
+	if !w.Ok() || !decode(r.body, w, len(frame)) {
 		return r, fmt.Errorf("%w: its %s is malformed, or has more than %d items", errRefused, key.Name(), maxItems)
 	}
 	return r, nil
 }
 
+// decode reads a body from where w is, and reports whether it is well-formed and within maxItems.
+func decode(body kmsg.Request, w walker, frameBytes int) bool {
+	if body.Key() == kmsg.Produce.Int16() {
+		return w.produce(body.GetVersion()) && body.ReadFrom(w.Src) == nil
+	}
+	if body.ReadFrom(w.Src) != nil {
+		return false
+	}
+	// An item has at least one byte, so a short frame needs no count.
+	return frameBytes <= maxItems || count(reflect.ValueOf(body).Elem()) <= maxItems
+}
+
 // once drops repeated items, with which a small request could ask for a huge reply.
 type once[K comparable] map[K]bool
 
+// first notes an item, and reports whether it is new.
 func (o once[K]) first(item K) bool {
 	seen := o[item]
 	o[item] = true
 	return !seen
 }
 
+// count returns how many elements the arrays of a decoded value have. It stops beyond maxItems.
 func count(v reflect.Value) (items int) {
 	switch {
 	case v.Kind() == reflect.Struct:
@@ -125,8 +111,10 @@ func (w *walker) length(bytes int) int64 {
 	return max(0, int64(w.Int32()))
 }
 
+// each passes over the n items of an array.
 func (w *walker) each(n int64, item func()) {
-	if w.items += n; w.items > maxItems {
+	w.items += n
+	if w.items > maxItems {
 		w.Span(len(w.Src) + 1) // marks the reader as bad
 	}
 	for ; n > 0 && w.Ok(); n-- {
@@ -134,21 +122,31 @@ func (w *walker) each(n int64, item func()) {
 	}
 }
 
+// tags passes over the tagged fields that end each structure in a flexible version.
 func (w *walker) tags() {
-	if w.flexible {
-		w.each(int64(w.Uvarint()), func() { w.Uvarint(); w.Span(int(w.Uvarint())) })
+	if !w.flexible {
+		return
 	}
+	w.each(int64(w.Uvarint()), func() {
+		w.Uvarint()              // the tag
+		w.Span(int(w.Uvarint())) // its value
+	})
 }
 
-// produce checks a body, and leaves the caller's walker where it is.
+// produce checks the body of a produce. It works on a copy, so the caller's walker stays where it
+// is.
 func (w walker) produce(version int16) bool {
 	if version >= 3 {
-		w.Span(int(w.length(2)))
+		w.Span(int(w.length(2))) // the transactional id
 	}
-	w.Span(6)
+	w.Span(2 + 4) // acks and the timeout
 	w.each(w.length(4), func() {
-		w.Span(int(w.length(2)))
-		w.each(w.length(4), func() { w.Int32(); w.Span(int(w.length(4))); w.tags() })
+		w.Span(int(w.length(2))) // a topic's name
+		w.each(w.length(4), func() {
+			w.Int32()                // a partition's index
+			w.Span(int(w.length(4))) // its batch
+			w.tags()
+		})
 		w.tags()
 	})
 	w.tags()

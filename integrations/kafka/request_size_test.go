@@ -23,7 +23,8 @@ func TestSizeRefusalsNameTheirCause(t *testing.T) {
 		{start: "GET / ", want: "another protocol"},
 	} {
 		start := []byte(c.start)
-		size, key := binary.BigEndian.Uint32(start), binary.BigEndian.Uint16(start[4:])
+		size := binary.BigEndian.Uint32(start)
+		key := binary.BigEndian.Uint16(start[4:])
 		err := checkSize(int64(size), kmsg.Key(key), c.anonymous)
 		if c.want == "" && err == nil ||
 			c.want != "" && errors.Is(err, errRefused) && strings.Contains(err.Error(), c.want) {

@@ -15,7 +15,8 @@ func FuzzRequest(f *testing.F) {
 	for key, a := range apis {
 		for _, version := range []int16{a.min, a.max} {
 			req := key.Request()
-			if req.SetVersion(version); key == kmsg.Produce {
+			req.SetVersion(version)
+			if key == kmsg.Produce {
 				req.(*kmsg.ProduceRequest).Topics = []kmsg.ProduceRequestTopic{
 					{Partitions: make([]kmsg.ProduceRequestTopicPartition, 2)}}
 			}

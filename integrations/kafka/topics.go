@@ -3,7 +3,6 @@ package kafka
 import (
 	"errors"
 	"fmt"
-	"strings"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -25,41 +24,13 @@ var (
 const offsetsTopic = "__consumer_offsets"
 
 func (g *gateway) reserveOffsetsTopic() {
-	if g.catalog.View().Topics[offsetsTopic] == nil {
-		err := g.session.Load().CreateTopic(g.ctx, &catalog.Topic{Name: offsetsTopic, Partitions: 1}, admitAll)
-		if !errors.Is(err, kerr.TopicAlreadyExists) {
-			g.warn("cannot create "+offsetsTopic, err)
-		}
+	if g.catalog.View().Topics[offsetsTopic] != nil {
+		return
 	}
-}
-
-func admitAll(*catalog.View, int32) error { return nil }
-
-// logQuota counts a tenant's partitions and its other logs against its limit for logs.
-func (c *call) logQuota(topic string, more int32) (catalog.Admit, error) {
-	limit, tenant, others := c.guard.MaxLogs(topic), auth.TenantOf(topic)+".", int64(0)
-	if limit == 0 {
-		return admitAll, nil
+	err := g.session.Load().CreateTopic(g.ctx, &catalog.Topic{Name: offsetsTopic, Partitions: 1}, admitAll)
+	if !errors.Is(err, kerr.TopicAlreadyExists) {
+		g.warn("cannot create "+offsetsTopic, err)
 	}
-	for _, err := range c.client.Logs(c.ctx, tenant) {
-		if err != nil {
-			return nil, err
-		}
-		others++
-	}
-	admit := func(v *catalog.View, more int32) error {
-		logs := others + int64(more)
-		for name, t := range v.Topics {
-			if strings.HasPrefix(name, tenant) {
-				logs += int64(t.Partitions)
-			}
-		}
-		if logs > limit {
-			return fmt.Errorf("%w The tenant may have %d partitions and logs", kerr.PolicyViolation, limit)
-		}
-		return nil
-	}
-	return admit, admit(c.catalog.View(), more)
 }
 
 // create goes on if the client hangs up, so that a large topic is there when it asks again.
@@ -68,18 +39,21 @@ func (c *call) create(t *catalog.Topic, dryRun bool) error {
 		return err
 	}
 	admit, err := c.logQuota(t.Name, t.Partitions)
-	if (err != nil || dryRun) && c.catalog.View().Topics[t.Name] != nil {
-		return kerr.TopicAlreadyExists
-	} else if err != nil || dryRun {
-		return err
+	if err == nil && !dryRun {
+		return c.gateway.session.Load().CreateTopic(c.gateway.ctx, t, admit)
 	}
-	return c.session.Load().CreateTopic(c.gateway.ctx, t, admit)
+	// The catalog is not asked, so the view must tell. A topic that exists needs no more room.
+	if c.gateway.catalog.View().Topics[t.Name] != nil {
+		return kerr.TopicAlreadyExists
+	}
+	return err
 }
 
+// plan checks the request for one topic, and returns that topic without creating it.
 func (c *call) plan(in kmsg.CreateTopicsRequestTopic) (*catalog.Topic, error) {
 	t := &catalog.Topic{Name: in.Topic, Partitions: in.NumPartitions, Settings: catalog.Settings{}}
 	if t.Partitions == -1 {
-		t.Partitions = c.Partitions
+		t.Partitions = c.gateway.cfg.Partitions
 	}
 	switch err := catalog.CheckName(t.Name); {
 	case !c.user.May(auth.Create, t.Name):
@@ -101,20 +75,24 @@ func (c *call) plan(in kmsg.CreateTopicsRequestTopic) (*catalog.Topic, error) {
 	return t, nil
 }
 
+// createTopics answers CreateTopics, versions 2 to 7. The reply waits until all logs of a topic
+// exist and the catalog has it, whatever the request's timeout is.
+//
+// Any valid replication factor is accepted, and reported as 1, because the log nodes keep the
+// copies. An assignment of replicas is refused.
 func (c *call) createTopics(req *kmsg.CreateTopicsRequest) *kmsg.CreateTopicsResponse {
 	r := kmsg.NewPtrCreateTopicsResponse()
-	for _, in := range req.Topics {
+	for i, in := range req.Topics {
 		out := kmsg.NewCreateTopicsResponseTopic()
-		t, err := c.plan(in)
-		if out.Topic = in.Topic; len(r.Topics) >= maxNewTopics {
-			err = errManyTopics
-		} else if err == nil {
-			err = c.create(t, req.ValidateOnly)
-		} else if old, _ := c.topic(in.Topic, auth.Create); old != nil {
-			err = kerr.TopicAlreadyExists
-		}
-		if out.ErrorCode, out.ErrorMessage = c.explain(err, kerr.RequestTimedOut); err == nil {
-			out.TopicID, out.NumPartitions, out.ReplicationFactor = t.ID, t.Partitions, 1
+		out.Topic = in.Topic
+		if i >= maxNewTopics {
+			out.ErrorCode, out.ErrorMessage = c.gateway.explain(errManyTopics, nil)
+		} else if t, err := c.createTopic(in, req.ValidateOnly); err != nil {
+			out.ErrorCode, out.ErrorMessage = c.gateway.explain(err, kerr.RequestTimedOut)
+		} else {
+			out.TopicID = t.ID
+			out.NumPartitions = t.Partitions
+			out.ReplicationFactor = 1
 			for _, s := range describeSettings(t.Settings) {
 				out.Configs = append(out.Configs,
 					kmsg.CreateTopicsResponseTopicConfig{Name: s.Name, Value: s.Value, Source: int8(s.Source)})
@@ -123,6 +101,18 @@ func (c *call) createTopics(req *kmsg.CreateTopicsRequest) *kmsg.CreateTopicsRes
 		r.Topics = append(r.Topics, out)
 	}
 	return r
+}
+
+// createTopic reports that a topic exists in preference to a fault of the request.
+func (c *call) createTopic(in kmsg.CreateTopicsRequestTopic, dryRun bool) (*catalog.Topic, error) {
+	t, err := c.plan(in)
+	if err == nil {
+		return t, c.create(t, dryRun)
+	}
+	if old, _ := c.topic(in.Topic, auth.Create); old != nil {
+		return nil, kerr.TopicAlreadyExists
+	}
+	return nil, err
 }
 
 func (c *call) grow(in kmsg.CreatePartitionsRequestTopic, dryRun bool) error {
@@ -142,22 +132,26 @@ func (c *call) grow(in kmsg.CreatePartitionsRequestTopic, dryRun bool) error {
 	if err != nil || dryRun {
 		return err
 	}
-	return c.catalog.Grow(c.ctx, t, in.Count, admit)
+	return c.gateway.catalog.Grow(c.ctx, t, in.Count, admit)
 }
 
+// createPartitions answers CreatePartitions, versions 0 to 3. It grows each topic to the given
+// number of partitions. An assignment of replicas is refused.
 func (c *call) createPartitions(req *kmsg.CreatePartitionsRequest) *kmsg.CreatePartitionsResponse {
 	r := kmsg.NewPtrCreatePartitionsResponse()
 	for _, in := range req.Topics {
-		code, message := c.explain(c.grow(in, req.ValidateOnly), kerr.RequestTimedOut)
+		code, message := c.gateway.explain(c.grow(in, req.ValidateOnly), kerr.RequestTimedOut)
 		r.Topics = append(r.Topics,
 			kmsg.CreatePartitionsResponseTopic{Topic: in.Topic, ErrorCode: code, ErrorMessage: message})
 	}
 	return r
 }
 
+// deleteTopics answers DeleteTopics, versions 1 to 6. It removes topics from the catalog, and a
+// chore deletes their logs later. Version 6 may name a topic by its id.
 func (c *call) deleteTopics(req *kmsg.DeleteTopicsRequest) *kmsg.DeleteTopicsResponse {
 	r := kmsg.NewPtrDeleteTopicsResponse()
-	for _, name := range req.TopicNames {
+	for _, name := range req.TopicNames { // before version 6
 		req.Topics = append(req.Topics, kmsg.DeleteTopicsRequestTopic{Topic: &name})
 	}
 	for _, in := range req.Topics {
@@ -166,9 +160,11 @@ func (c *call) deleteTopics(req *kmsg.DeleteTopicsRequest) *kmsg.DeleteTopicsRes
 			t, err = c.topic(*in.Topic, auth.Delete)
 		}
 		if err == nil {
-			in.Topic, in.TopicID, err = &t.Name, t.ID, c.catalog.Delete(c.ctx, t)
+			in.Topic = &t.Name // the reply has both the name and the id
+			in.TopicID = t.ID
+			err = c.gateway.catalog.Delete(c.ctx, t)
 		}
-		code, message := c.explain(err, kerr.RequestTimedOut)
+		code, message := c.gateway.explain(err, kerr.RequestTimedOut)
 		r.Topics = append(r.Topics,
 			kmsg.DeleteTopicsResponseTopic{Topic: in.Topic, TopicID: in.TopicID, ErrorCode: code,
 				ErrorMessage: message})

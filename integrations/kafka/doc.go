@@ -1,0 +1,42 @@
+// Package kafka is a gateway that speaks Kafka's protocol, and keeps everything in BtrLog. One
+// partition is one log, and an acknowledgement means that a quorum has the batch on disk. Any
+// number of gateways share the partitions, and take over from each other by fencing. docs/KAFKA.md
+// says what is supported. A program needs only [Run].
+//
+// # The path of a produce
+//
+// Each connection has two goroutines (conn.go). The first reads requests and begins them:
+//
+//  1. conn.readFrame (frame.go) takes a request's bytes from the socket, and parse (request.go)
+//     decodes them.
+//  2. call.begin (call.go) checks the login, and finds the handler in the table apis (apis.go).
+//  3. call.produce (produce.go) waits for the tenant's quota (quota.go), finds the leader of each
+//     partition (targets.go), and checks each batch (internal/batch). A partition's log is opened
+//     at its first use (leaders.go).
+//  4. Partition.Append (internal/partition) recognises a repeated batch, or gives the batch its
+//     offsets and passes it to [btrlog.Writer.AppendAt]. It does not wait for the commit, so the
+//     goroutine goes on to the next request.
+//
+// The second goroutine finishes the requests, in the order in which they came:
+//
+//  5. production.finish (produce.go) calls Partition.Sync for each batch. That waits in
+//     [btrlog.Writer.Sync] until a quorum has the batch, and wakes the fetches that wait for it.
+//  6. conn.writeFrame (frame.go) sends the reply.
+//
+// # Who owns which state
+//
+//   - The catalog (internal/catalog) has the topics, and says which gateway leads what. It is a
+//     log that all gateways follow. A handler reads it through a View, which never changes.
+//   - A session (internal/catalog) is this gateway's membership. Partitions and groups are dealt
+//     out to sessions in slots, and a term is the time for which one session has one slot.
+//   - A leader (leaders.go) is the writer of one log, for one term. It holds a Partition
+//     (internal/partition) or a Shard of consumer groups (internal/group). Each has its own locks,
+//     and is rebuilt from its log in the next term.
+//   - The gateway (gateway.go) has what the connections share: the above, the budgets of memory
+//     and the counters.
+//   - A conn (conn.go) has a socket and a login, and a call (call.go) has one request.
+//
+// A gateway can be replaced without knowing it. An append then fails, because the successor has
+// fenced the log. But an answer from memory could be stale, so handlers first prove that the
+// session is alive; see call.confirm.
+package kafka
