@@ -36,7 +36,8 @@ func TestCompactionFreesNothingUntilItsStateIsArchived(t *testing.T) {
 	}
 	compact()
 	l.awaitTrim("t")
-	archivedChunk, trimmed := chunks()[0], trimPoint(t, client, l.logOf("t"))
+	archivedChunk := chunks()[0]
+	trimmed := trimPoint(t, client, l.logOf("t"))
 
 	l.nodes.NodeStore.ArchiveDown.Store(true)
 	compact()
@@ -66,7 +67,8 @@ func TestTablesAreTrimmedOnlyBehindAnArchivedSnapshot(t *testing.T) {
 		code(t, l.commit(commit("g", topic, i, strings.Repeat("x", 4000))), nil)
 	}
 	const endOfSnapshot = "\x01{}"
-	catalog, next := l.nodes.Reader(client, "kafka-catalog"), btrlog.LSN(0)
+	catalog := l.nodes.Reader(client, "kafka-catalog")
+	next := btrlog.LSN(0)
 	for round, snapshot := 0, false; !snapshot; round++ {
 		for i := range 100 {
 			l.ask(alter(topic, "retention.ms", fmt.Sprint(1_000_000+100*round+i)))

@@ -19,13 +19,15 @@ import (
 )
 
 func TestCompactionKeepsOffsetsAndLastValuesAcrossKills(t *testing.T) {
-	f, random := startFleet(t, 1, "--takeover=1s", "--maintain-every=10ms"), rand.New(rand.NewPCG(*seed, 0))
+	f := startFleet(t, 1, "--takeover=1s", "--maintain-every=10ms")
+	random := rand.New(rand.NewPCG(*seed, 0))
 	w := f.dial(0)
 	w.create("t", 1, "cleanup.policy=compact", "min.cleanable.dirty.ratio=0")
 	var sent []string
 	want := map[string]string{}
 	check := func() int {
-		all, got := w.readAll("t"), map[string]string{}
+		all := w.readAll("t")
+		got := map[string]string{}
 		for _, r := range all {
 			offset, pair, _ := strings.Cut(r, " ")
 			equal(t, pair, sent[must(strconv.Atoi(offset))])
@@ -50,7 +52,8 @@ func TestCompactionKeepsOffsetsAndLastValuesAcrossKills(t *testing.T) {
 			if random.IntN(3) == 0 {
 				b = compressed(b, pick(random, codecs...))
 			}
-			if equal(t, w.produce("t", b), int64(first)); random.IntN(30) == 0 {
+			equal(t, w.produce("t", b), int64(first))
+			if random.IntN(30) == 0 {
 				check()
 			}
 		}

@@ -31,7 +31,8 @@ func plain(v any) any {
 			return errorOf(int16(c)).Error()
 		}
 		for key := range v {
-			if v[key] = plain(v[key]); slices.Contains(ownFields, key) {
+			v[key] = plain(v[key])
+			if slices.Contains(ownFields, key) {
 				delete(v, key)
 			}
 		}
@@ -55,14 +56,16 @@ type pair struct {
 func (p *pair) ask(request func(member string) kmsg.Request, least int16) (_ string, r kmsg.Response) {
 	v := p.versions[request("").Key()]
 	least = max(least, v[0])
-	version, texts := least+int16(p.IntN(int(v[1]-least+1))), [2]string{}
+	version := least + int16(p.IntN(int(v[1]-least+1)))
+	texts := [2]string{}
 	for i, w := range p.sides {
 		req := request(p.members[i])
 		req.SetVersion(version)
 		r = w.ask(req)
 		switch r := r.(type) {
 		case *kmsg.JoinGroupResponse:
-			p.members[i], p.generation = r.MemberID, r.Generation
+			p.members[i] = r.MemberID
+			p.generation = r.Generation
 		case *kmsg.CreateTopicsResponse:
 			r.Topics[0].Configs = nil // Kafka has more settings
 		}
@@ -70,7 +73,8 @@ func (p *pair) ask(request func(member string) kmsg.Request, least int16) (_ str
 		equal(p.t, json.Unmarshal(must(json.Marshal(r)), &tree), nil)
 		texts[i] = fmt.Sprint(plain(tree))
 	}
-	if p.replies++; texts[0] == texts[1] {
+	p.replies++
+	if texts[0] == texts[1] {
 		return "", r
 	}
 	return fmt.Sprintf("%T %.500s\nKafka:   %.900s\ngateway: %.900s", r, must(json.Marshal(request(""))), texts[0],
@@ -153,10 +157,12 @@ func (p *pair) read(topic string) {
 }
 
 func (p *pair) coordinate() {
-	generation, choice := p.generation-pick[int32](p.Rand, 0, 0, 0, 1), p.IntN(10)
+	generation := p.generation - pick[int32](p.Rand, 0, 0, 0, 1)
+	choice := p.IntN(10)
 	p.asMember(func(member string) kmsg.Request {
 		offsets := commit("g", "fixed", 1, "")
-		offsets.MemberID, offsets.Generation = member, generation
+		offsets.MemberID = member
+		offsets.Generation = generation
 		return []kmsg.Request{
 			&kmsg.LeaveGroupRequest{Group: "g", MemberID: member,
 				Members: []kmsg.LeaveGroupRequestMember{{MemberID: member}}},
@@ -187,7 +193,9 @@ func TestRepliesEqualKafkas(t *testing.T) {
 	p.soon(&kmsg.FindCoordinatorRequest{CoordinatorKey: "g", CoordinatorKeys: []string{"g"}}, 0)
 	p.soon(committed("g", "fixed"), 0)
 	for range 1500 * *scale {
-		switch topic, n := pick(p.Rand, "a", "b", "c"), p.IntN(20); {
+		topic := pick(p.Rand, "a", "b", "c")
+		n := p.IntN(20)
+		switch {
 		case n < 2:
 			p.administer(topic)
 		case n < 8:

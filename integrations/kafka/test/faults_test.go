@@ -55,12 +55,14 @@ func (h *history) follow(tool string) (stop func()) {
 			if in.Decode(&e) != nil {
 				return
 			}
-			switch h.Lock(); e.Name {
+			h.Lock()
+			switch e.Name {
 			case "producer_send_error":
 				h.t.Errorf("the producer gave up on %s: %s", e.Value, e.Message)
 			case "producer_send_success":
 				h.see(e.place, e.Value)
-				h.acks, h.acked[e.Partition] = h.acks+1, max(h.acked[e.Partition], e.Offset+1)
+				h.acks++
+				h.acked[e.Partition] = max(h.acked[e.Partition], e.Offset+1)
 			case "partitions_assigned":
 				clear(next)
 			case "record_data":
@@ -68,7 +70,8 @@ func (h *history) follow(tool string) (stop func()) {
 					h.t.Errorf("a consumer jumped to %v", e.place)
 				}
 				h.see(e.place, e.Value)
-				next[e.Partition], h.consumed[e.Partition] = e.Offset+1, max(h.consumed[e.Partition], e.Offset+1)
+				next[e.Partition] = e.Offset + 1
+				h.consumed[e.Partition] = max(h.consumed[e.Partition], e.Offset+1)
 			}
 			h.Unlock()
 		}
@@ -96,9 +99,11 @@ func (h *history) advance(what string, records int64) {
 }
 
 func TestVerifiableClientsWithFaults(t *testing.T) {
-	f, random := startFleet(t, 3, "--takeover=2s"), rand.New(rand.NewPCG(*seed, 0))
+	f := startFleet(t, 3, "--takeover=2s")
+	random := rand.New(rand.NewPCG(*seed, 0))
 	f.dial(0).create("t", faultPartitions)
-	h, to := &history{t: t, values: map[place]string{}}, " --topic t --bootstrap-server "+f.seeds()
+	h := &history{t: t, values: map[place]string{}}
+	to := " --topic t --bootstrap-server " + f.seeds()
 	to += " --command-config testdata/client.properties"
 	stop := h.follow("VerifiableProducer --acks -1 --throughput 500 --repeating-keys 60" + to)
 	for range 2 {
@@ -118,11 +123,14 @@ func TestVerifiableClientsWithFaults(t *testing.T) {
 	rounds := 0
 	for end := time.Now().Add(*duration); (rounds < 3 || time.Now().Before(end)) && !t.Failed(); rounds++ {
 		// Each round hits a gateway and a node at once. Nine rounds have all pairs of faults.
-		gateway, ofNode := random.IntN(3), 3+(rounds+rounds/3)%3
+		gateway := random.IntN(3)
+		ofNode := 3 + (rounds+rounds/3)%3
 		if rounds%2 == 0 {
 			gateway = f.dial(gateway).coordinator("g")
 		}
-		started, healGateway, healNode := time.Now(), faults[rounds%3](gateway), faults[ofNode](random.IntN(3))
+		started := time.Now()
+		healGateway := faults[rounds%3](gateway)
+		healNode := faults[ofNode](random.IntN(3))
 		h.advance(fmt.Sprint("round ", rounds), 50)
 		t.Logf("faults %d and %d: all partitions flow after %.1f s", rounds%3, ofNode, time.Since(started).Seconds())
 		healGateway()
@@ -150,11 +158,14 @@ func (h *history) reread(c *kgo.Client) {
 		cluster.Must(h.t, fetches.Err())
 		for r := range fetches.RecordsAll() {
 			n := must(strconv.Atoi(string(r.Value)))
-			if h.see(place{r.Partition, r.Offset}, string(r.Value)); r.Offset != next[r.Partition] ||
+			h.see(place{r.Partition, r.Offset}, string(r.Value))
+			if r.Offset != next[r.Partition] ||
 				n < least[r.Partition] || numbers[n] || n >= h.acks {
 				h.t.Fatalf("partition %d has %d at offset %d", r.Partition, n, r.Offset)
 			}
-			next[r.Partition], least[r.Partition], numbers[n] = r.Offset+1, n+1, true
+			next[r.Partition] = r.Offset + 1
+			least[r.Partition] = n + 1
+			numbers[n] = true
 		}
 	}
 	equal(h.t, len(numbers), h.acks)

@@ -27,7 +27,8 @@ type storedLog struct {
 }
 
 func (l *local) writeGolden() {
-	ctx, client := l.t.Context(), l.nodes.Client()
+	ctx := l.t.Context()
+	client := l.nodes.Client()
 	l.create("t", 1, "cleanup.policy=compact", "delete.retention.ms=9223372036854775807")
 	cluster.Must(l.t, client.SetHold(ctx, l.logOf("t"), btrlog.Hold{Name: "golden", From: 1}))
 	l.produce("t", from(9, 0, "a=1", "b=", "a=2"))
@@ -40,7 +41,8 @@ func (l *local) writeGolden() {
 	for log, err := range client.Logs(ctx, "") {
 		s := storedLog{Name: must(log, err).Name, Chunks: map[string][]byte{}}
 		for r, err := range l.nodes.Reader(client, s.Name).Scan(ctx, 0, 0) {
-			if s.Records = append(s.Records, append([]byte{}, must(r, err).Data...)); log.Options.Positions {
+			s.Records = append(s.Records, append([]byte{}, must(r, err).Data...))
+			if log.Options.Positions {
 				s.Positions = append(s.Positions, r.Position)
 			}
 		}
@@ -54,13 +56,15 @@ func (l *local) writeGolden() {
 }
 
 func TestTheStoredFormatOpens(t *testing.T) {
-	l, ctx := startLocal(t), t.Context()
+	l := startLocal(t)
+	ctx := t.Context()
 	if *rewrite {
 		l.writeGolden()
 	}
 	l.stop()
 	l.nodes = cluster.New(t, cluster.Three...)
-	client, all := l.nodes.Client(), []storedLog{}
+	client := l.nodes.Client()
+	all := []storedLog{}
 	cluster.Must(t, json.Unmarshal(must(os.ReadFile(golden)), &all))
 	for _, s := range all {
 		id := l.nodes.Create(client, s.Name, btrlog.LogOptions{Positions: s.Positions != nil}).ID

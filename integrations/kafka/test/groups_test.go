@@ -48,7 +48,8 @@ func TestConcurrentJoinsForgetNoMember(t *testing.T) {
 }
 
 func TestASilentMemberIsDroppedAndCannotCommit(t *testing.T) {
-	l, req := startLocal(t), join("g", "")
+	l := startLocal(t)
+	req := join("g", "")
 	l.create("t", 1)
 	req.SessionTimeoutMillis = 6000
 	silent := l.ask(req).(*kmsg.JoinGroupResponse)
@@ -57,12 +58,14 @@ func TestASilentMemberIsDroppedAndCannotCommit(t *testing.T) {
 	next := l.ask(join("g", "")).(*kmsg.JoinGroupResponse)
 	equal(t, len(next.Members) == 1 && next.Generation > silent.Generation, true)
 	late := commit("g", "t", 1, "")
-	late.MemberID, late.Generation = silent.MemberID, silent.Generation
+	late.MemberID = silent.MemberID
+	late.Generation = silent.Generation
 	code(t, l.commit(late), kerr.UnknownMemberID)
 }
 
 func TestOffsetsAndTheirNotesSurviveSnapshots(t *testing.T) {
-	l, note := startLocal(t), strings.Repeat("ü", 2000)
+	l := startLocal(t)
+	note := strings.Repeat("ü", 2000)
 	for _, topic := range []string{"idle", "busy"} {
 		l.create(topic, 1)
 		code(t, l.commit(commit("a/b c", topic, 7, "first")), nil)
@@ -78,7 +81,8 @@ func TestOffsetsAndTheirNotesSurviveSnapshots(t *testing.T) {
 		return trimmed
 	})
 	l.restart()
-	idle, busy := l.committed("a/b c", "idle"), l.committed("a/b c", "busy")
+	idle := l.committed("a/b c", "idle")
+	busy := l.committed("a/b c", "busy")
 	equal(t, []any{idle.Offset, *idle.Metadata, busy.Offset, *busy.Metadata},
 		[]any{int64(7), "first", int64(199), note})
 }

@@ -74,7 +74,9 @@ func startLocal(t *testing.T) *local {
 }
 
 func startOn(nodes *cluster.Cluster, cfg kafka.Config) *local {
-	cfg.Listen, cfg.Takeover, cfg.Logger = testport.Address(nodes.T), time.Minute, cluster.Logger(nodes.T)
+	cfg.Listen = testport.Address(nodes.T)
+	cfg.Takeover = time.Minute
+	cfg.Logger = cluster.Logger(nodes.T)
 	l := &local{nodes: nodes, cfg: cfg, stop: func() {}}
 	l.restart()
 	return l
@@ -126,8 +128,8 @@ func startFleet(t *testing.T, gateways int, flags ...string) *fleet {
 			append([]string{"--takeover=1m", "--nodes", strings.Join(f.Addresses(), ",")}, flags...)...))
 		g.Prepare = func(cmd *exec.Cmd) {
 			cmd.Env = append(cmd.Env, "GOMAXPROCS=2") // the bounds on memory depend on it
-			cmd.Dir, cmd.SysProcAttr = "/",
-				&syscall.SysProcAttr{Credential: &syscall.Credential{Uid: uint32(firstUser + i), Gid: firstUser}}
+			cmd.Dir = "/"
+			cmd.SysProcAttr = &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: uint32(firstUser + i), Gid: firstUser}}
 		}
 		cluster.Must(t, g.Start(t.Context()))
 		f.gateways = append(f.gateways, g)

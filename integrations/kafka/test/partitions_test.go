@@ -46,7 +46,8 @@ func TestNoOffsetIsZeroByAccident(t *testing.T) {
 
 func (l *local) awaitTrim(topic string) {
 	l.t.Helper()
-	client, log := l.nodes.Client(), l.logOf(topic)
+	client := l.nodes.Client()
+	log := l.logOf(topic)
 	wait.For(l.t, "a trim", func() bool { return must(client.Info(l.t.Context(), log)).TrimBefore > 1 })
 }
 
@@ -129,7 +130,8 @@ func TestProducersAreRememberedAcrossTrimsAndRestarts(t *testing.T) {
 	l.create("t", 1)
 	id := l.newProducer()
 	for i := range int32(8) {
-		if l.produce("t", from(id, 2*i, "a", "b")); i == 5 {
+		l.produce("t", from(id, 2*i, "a", "b"))
+		if i == 5 {
 			l.ask(deleteRecords("t", -1))
 			l.awaitTrim("t")
 		}
@@ -145,7 +147,8 @@ func TestProducersAreRememberedAcrossTrimsAndRestarts(t *testing.T) {
 }
 
 func TestOffsetsByTimesThatFall(t *testing.T) {
-	l, random := startLocal(t), rand.New(rand.NewPCG(*seed, 0))
+	l := startLocal(t)
+	random := rand.New(rand.NewPCG(*seed, 0))
 	l.create("t", 1)
 	var times []int64
 	for i := range int64(100) {

@@ -87,7 +87,8 @@ var codecs = []kgo.CompressionCodec{kgo.GzipCompression(), kgo.SnappyCompression
 
 func compressed(b kmsg.RecordBatch, codec kgo.CompressionCodec) kmsg.RecordBatch {
 	data, kind := must(kgo.DefaultCompressor(codec)).Compress(new(bytes.Buffer), b.Records)
-	b.Records, b.Attributes = data, int16(kind)
+	b.Records = data
+	b.Attributes = int16(kind)
 	return b
 }
 
@@ -98,7 +99,8 @@ func TestBombsAndOversizedRequests(t *testing.T) {
 	zeros.Records = make([]byte, 1<<20)
 	for _, codec := range codecs {
 		bomb := compressed(zeros, codec)
-		if bomb.Records = bytes.Repeat(bomb.Records, 1000); codec == kgo.SnappyCompression() {
+		bomb.Records = bytes.Repeat(bomb.Records, 1000)
+		if codec == kgo.SnappyCompression() {
 			bomb.Records = []byte("\xff\xff\xff\xff\x07")
 		}
 		var all []*wire
@@ -163,7 +165,8 @@ func scramble(random *rand.Rand, v reflect.Value, name string) {
 }
 
 func TestEveryOddRequestGetsAReply(t *testing.T) {
-	l, random := startLocal(t), rand.New(rand.NewPCG(*seed, 0))
+	l := startLocal(t)
+	random := rand.New(rand.NewPCG(*seed, 0))
 	versions := l.versions()
 	for range 2000 * *scale {
 		v := pick(random, versions...)
@@ -184,9 +187,14 @@ func TestEveryOddRequestGetsAReply(t *testing.T) {
 func TestSmallRequestsCannotAskForMuch(t *testing.T) {
 	w := startFleet(t, 1).dial(0)
 	w.commit(commit("g", "spread", 0, strings.Repeat("x", 4096)))
-	offsets, configs, long := committed("g", "spread"), settings("spread"), join("g", "")
-	offsets.Topics[0].Partitions, configs.Resources = make([]int32, 1000), slices.Repeat(configs.Resources, 1000)
-	long.Version, long.InstanceID, long.Protocols[0].Name = 6, new("i"), strings.Repeat("<", 600_000)
+	offsets := committed("g", "spread")
+	configs := settings("spread")
+	long := join("g", "")
+	offsets.Topics[0].Partitions = make([]int32, 1000)
+	configs.Resources = slices.Repeat(configs.Resources, 1000)
+	long.Version = 6
+	long.InstanceID = new("i")
+	long.Protocols[0].Name = strings.Repeat("<", 600_000)
 	for _, req := range []kmsg.Request{offsets, configs, long} {
 		if n := len(w.ask(req).AppendTo(nil)); n > 5000 {
 			t.Errorf("the reply to %T has %d bytes", req, n)

@@ -48,7 +48,8 @@ func startDev(t *testing.T, flags string) *dev {
 
 func (d *dev) command(script string) *exec.Cmd {
 	cmd := exec.Command("bash", "-euo", "pipefail", "-c", script)
-	cmd.Dir, cmd.Env = d.home, d.env
+	cmd.Dir = d.home
+	cmd.Env = d.env
 	return cmd
 }
 
@@ -82,7 +83,8 @@ func (w *wire) tryLogin(token string) int16 {
 }
 
 func (d *dev) login(name, flags string) *wire {
-	token, w := d.token(name, flags), d.dial()
+	token := d.token(name, flags)
+	w := d.dial()
 	code(d.t, w.tryLogin(token), nil)
 	return w
 }
@@ -98,7 +100,8 @@ func TestTheManualsFirstSteps(t *testing.T) {
 }
 
 func TestTheManualsCredentialsWithEncryption(t *testing.T) {
-	d, metrics := startDev(t, "--secure"), testport.Address(t)
+	d := startDev(t, "--secure")
+	metrics := testport.Address(t)
 	d.Kafka = testport.Address(t)
 	_, port, _ := net.SplitHostPort(d.Kafka)
 	issue, serve, _ := strings.Cut(recipe.Take(t, "docs/KAFKA.md", "--gateway k1", "9093", port), "\n")
@@ -117,7 +120,8 @@ func TestTheManualsCredentialsWithEncryption(t *testing.T) {
 		return d.run("find . -path '*/kafka.d/*' -type f || echo busy") == ""
 	})
 
-	client, url := &http.Client{Transport: &http.Transport{TLSClientConfig: d.tls()}}, "https://"+metrics
+	client := &http.Client{Transport: &http.Transport{TLSClientConfig: d.tls()}}
+	url := "https://" + metrics
 	contains(t, get(t, client, url+"/readyz", ""), "200 OK")
 	contains(t, get(t, client, url+"/metrics", d.run("cat app/token")), "401 Un")
 	contains(t, get(t, client, url+"/metrics", d.token("watch", "--ops monitor")), "btrlog_kafka_partitions 2")
@@ -126,13 +130,16 @@ func TestTheManualsCredentialsWithEncryption(t *testing.T) {
 func TestEveryRequestNeedsItsRight(t *testing.T) {
 	d := startDev(t, "--kafka --secure")
 	const name = "acme.t"
-	owner, reader, stranger := d.login("owner", "--tenant acme"), d.login("reader", "--tenant acme --ops read"),
-		d.login("stranger", "--tenant other")
+	owner := d.login("owner", "--tenant acme")
+	reader := d.login("reader", "--tenant acme --ops read")
+	stranger := d.login("stranger", "--tenant other")
 	owner.create(name, 1)
 	owner.produce(name, batchOf("secret"))
 	code(t, reader.commit(commit(name, name, 1, "secret")), nil)
-	byID, id := fetch("", 0, 99), owner.describe(name).TopicID
-	byID.Version, byID.Topics[0].TopicID = 13, id
+	byID := fetch("", 0, 99)
+	id := owner.describe(name).TopicID
+	byID.Version = 13
+	byID.Topics[0].TopicID = id
 	reads := []kmsg.Request{fetch(name, 0, 99), byID, metadata(name), listOffset(name, latest), settings(name),
 		committed(name, name),
 		commit(name, name, 1, ""), join(name, ""), assign(name, "", 0), &kmsg.HeartbeatRequest{Group: name},
@@ -206,7 +213,8 @@ func TestQuotas(t *testing.T) {
 
 func TestOneTenantCannotTakeAllRoom(t *testing.T) {
 	d := startDev(t, "--kafka --secure")
-	greedy, other := d.login("greedy", "--tenant acme"), d.login("other", "--tenant other")
+	greedy := d.login("greedy", "--tenant acme")
+	other := d.login("other", "--tenant other")
 	other.create("other.t", 1)
 	t.Run("logs", func(t *testing.T) { equal(t, d.run("btrlog log list --credentials other --json"), "") })
 	t.Run("groups", func(t *testing.T) {
@@ -215,7 +223,8 @@ func TestOneTenantCannotTakeAllRoom(t *testing.T) {
 			if req := join(fmt.Sprint("acme.", i),
 				""); crc32.ChecksumIEEE([]byte(req.Group))%12 == crc32.ChecksumIEEE([]byte("other.g"))%12 {
 				req.Protocols[0].Metadata = make([]byte, 2_000_000)
-				c, joined = greedy.ask(req).(*kmsg.JoinGroupResponse).ErrorCode, joined+1
+				c = greedy.ask(req).(*kmsg.JoinGroupResponse).ErrorCode
+				joined++
 			}
 		}
 		code(t, c, kerr.GroupMaxSizeReached)

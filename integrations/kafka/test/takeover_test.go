@@ -68,7 +68,8 @@ func TestAReplacedGatewayGivesNoStaleAnswer(t *testing.T) {
 			f := startFleet(t, 2, "--timeout=5s")
 			before := f.dial(0).describe("spread").Partitions[0]
 			old := int(before.Leader)
-			w, group := f.dial(old), f.groupAt(old)
+			w := f.dial(old)
+			group := f.groupAt(old)
 			id := w.newProducer()
 			w.produce("spread", from(id, 0, "a"))
 			code(t, w.commit(commit(group, "spread", 1, "")), nil)

@@ -52,7 +52,8 @@ func (w *wire) receive(req kmsg.Request) (kmsg.Response, error) {
 	if err := binary.Read(w, binary.BigEndian, &size); err != nil {
 		return nil, err
 	}
-	body, r := make([]byte, size), req.ResponseKind()
+	body := make([]byte, size)
+	r := req.ResponseKind()
 	if _, err := io.ReadFull(w, body); err != nil {
 		return nil, err
 	}
@@ -138,7 +139,9 @@ func batchOf(records ...string) kmsg.RecordBatch {
 
 func from(producer int64, sequence int32, records ...string) kmsg.RecordBatch {
 	b := batchOf(records...)
-	b.ProducerID, b.ProducerEpoch, b.FirstSequence = producer, 0, sequence
+	b.ProducerID = producer
+	b.ProducerEpoch = 0
+	b.FirstSequence = sequence
 	return b
 }
 
@@ -150,7 +153,8 @@ func (w *wire) newProducer() int64 {
 
 // produce adds the true checksum to the batch's field, so that any value there damages it.
 func produce(topic string, b kmsg.RecordBatch) *kmsg.ProduceRequest {
-	b.Length, b.MaxTimestamp = int32(49+len(b.Records)), b.FirstTimestamp+int64(b.LastOffsetDelta)
+	b.Length = int32(49 + len(b.Records))
+	b.MaxTimestamp = b.FirstTimestamp + int64(b.LastOffsetDelta)
 	b.CRC += int32(crc32.Checksum(b.AppendTo(nil)[21:], crc32.MakeTable(crc32.Castagnoli)))
 	return &kmsg.ProduceRequest{Version: 11, Acks: -1, TimeoutMillis: 30_000,
 		Topics: []kmsg.ProduceRequestTopic{{Topic: topic,
@@ -178,10 +182,13 @@ func (w *wire) produce(topic string, b kmsg.RecordBatch) int64 {
 }
 
 func fetch(topic string, offset int64, bytes int32) *kmsg.FetchRequest {
-	r, p := kmsg.NewPtrFetchRequest(), kmsg.NewFetchRequestTopicPartition()
-	p.FetchOffset, p.PartitionMaxBytes = offset, bytes
-	r.Version, r.MaxBytes, r.Topics = 12, bytes,
-		[]kmsg.FetchRequestTopic{{Topic: topic, Partitions: []kmsg.FetchRequestTopicPartition{p}}}
+	r := kmsg.NewPtrFetchRequest()
+	p := kmsg.NewFetchRequestTopicPartition()
+	p.FetchOffset = offset
+	p.PartitionMaxBytes = bytes
+	r.Version = 12
+	r.MaxBytes = bytes
+	r.Topics = []kmsg.FetchRequestTopic{{Topic: topic, Partitions: []kmsg.FetchRequestTopicPartition{p}}}
 	return r
 }
 
@@ -206,7 +213,8 @@ func (w *wire) readAll(topic string) (all []string) {
 		code(w.t, p.ErrorCode, nil)
 		some, next := records(p, offset)
 		equal(w.t, next > offset, true)
-		all, offset = append(all, some...), next
+		all = append(all, some...)
+		offset = next
 	}
 	return all
 }

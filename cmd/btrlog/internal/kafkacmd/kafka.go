@@ -62,7 +62,8 @@ func Command() *cobra.Command {
 		}
 		signal.Ignore(syscall.SIGPIPE) // keep serving if nobody reads the output
 		cfg.Logger = cli.DaemonLogger(cmd, conn.Verbose, false, slog.LevelWarn)
-		cfg.Credentials, conn.Logger = conn.Credentials.Dir, slog.New(quiet{cfg.Logger.Handler()})
+		cfg.Credentials = conn.Credentials.Dir
+		conn.Logger = slog.New(quiet{cfg.Logger.Handler()})
 		cfg.Ready = func(address string) {
 			_, _ = fmt.Fprintf(cmd.OutOrStdout(), "btrlog kafka: gateway %d serves at %s\n", cfg.ID, address)
 		}
@@ -73,6 +74,7 @@ func Command() *cobra.Command {
 	return cmd
 }
 
+// checkAddresses reports a malformed address by the name of its flag, and normalises --advertise.
 func checkAddresses(cfg *kafka.Config) error {
 	if err := cli.CheckHostPort(cfg.Listen); err != nil {
 		return cli.Usagef("--listen: %w", err)
@@ -104,6 +106,7 @@ func (q quiet) Handle(ctx context.Context, r slog.Record) error {
 	return q.Handler.Handle(ctx, r)
 }
 
+// explain adds a hint to an error of the gateway. The flags differ between kafka and dev.
 func explain(err error, secureFlag, listenFlag string) error {
 	switch {
 	case errors.Is(err, kafka.ErrExposed):
@@ -123,5 +126,6 @@ func Dev(ctx context.Context, to btrlog.Config, listen string, insecure bool, no
 	}
 	cfg := kafka.Config{Listen: listen, Credentials: to.Credentials.Dir, Insecure: insecure, Logger: to.Logger,
 		Replicas: cli.OrElse(nodes < 3, nodes, 0), MaintainEvery: 10 * time.Second, Ready: ready}
-	return errors.Join(explain(kafka.Run(ctx, client, cfg), "--secure", "--kafka-listen"), client.Close())
+	err = explain(kafka.Run(ctx, client, cfg), "--secure", "--kafka-listen")
+	return errors.Join(err, client.Close())
 }

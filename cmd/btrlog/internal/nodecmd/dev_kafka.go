@@ -29,8 +29,8 @@ func (o *devFlags) startKafka(ctx context.Context, base node.Config, failed chan
 		return func() {}, nil
 	}
 	to := btrlog.Config{Store: base.Store, Logger: base.Logger.With("gateway", 0)}
-	host, _, _ := net.SplitHostPort(o.kafka.listen)
 	if o.secure {
+		host, _, _ := net.SplitHostPort(o.kafka.listen)
 		to.Credentials.Dir = o.authority().Path(ca.ClientsDir, "kafka")
 		request := auth.Request{Subject: "kafka", Grant: auth.Grant{Ops: auth.GatewayOps},
 			Hosts: []string{host, "localhost"},
@@ -52,7 +52,10 @@ func (o *devFlags) startKafka(ctx context.Context, base node.Config, failed chan
 	}()
 	select {
 	case o.kafka.address = <-ready:
-		return func() { cancel(); <-ended }, nil
+		return func() {
+			cancel()
+			<-ended
+		}, nil
 	case err := <-ended:
 		return func() {}, err
 	}

@@ -64,14 +64,20 @@ type bench struct {
 func (b *bench) run(gateways int, part func(*bench)) {
 	defer build.Cleanup()
 	store := must(os.MkdirTemp("/dev/shm", "btrlog-kafka"))
-	b.Program, b.Dir, b.Store = must(build.Program(build.NoClouds)), must(os.MkdirTemp(*dir, "btrlog-kafka")),
-		"file://"+store
-	defer func() { b.Close(); check(os.RemoveAll(b.Dir)); check(os.RemoveAll(store)) }()
+	b.Program = must(build.Program(build.NoClouds))
+	b.Dir = must(os.MkdirTemp(*dir, "btrlog-kafka"))
+	b.Store = "file://" + store
+	defer func() {
+		b.Close()
+		check(os.RemoveAll(b.Dir))
+		check(os.RemoveAll(store))
+	}()
 	check(b.Start(ctx, 3))
 	for i := range gateways {
 		g := must(b.AddGateway(i, "--store", b.Store))
 		check(g.Start(ctx))
-		b.gateways, b.seeds = append(b.gateways, g), append(b.seeds, g.Address)
+		b.gateways = append(b.gateways, g)
+		b.seeds = append(b.seeds, g.Address)
 	}
 	part(b)
 }
@@ -95,6 +101,7 @@ func newProducer(seeds []string, topic string, partitions int32, settings ...str
 	return p
 }
 
+// touch writes one record to each partition, and waits for all.
 func (p producer) touch() {
 	ctx, cancel := context.WithTimeout(ctx, wait.Patience)
 	defer cancel()

@@ -19,7 +19,8 @@ func (b *bench) takeover() {
 	var worst float64
 	for id, g := range b.gateways {
 		check(wait.Poll(ctx, "even shares", func() (bool, error) {
-			req, led := kmsg.MetadataRequest{Topics: []kmsg.MetadataRequestTopic{{Topic: &p.topic}}}, 0
+			req := kmsg.MetadataRequest{Topics: []kmsg.MetadataRequestTopic{{Topic: &p.topic}}}
+			led := 0
 			for _, partition := range must(req.RequestWith(ctx, p)).Topics[0].Partitions {
 				if partition.Leader == int32(id) {
 					led++
@@ -57,7 +58,8 @@ func usage(pids ...int) (memory float64, cpu time.Duration) {
 func (b *bench) idle() {
 	const quiet, window = 15 * time.Second, 45 * time.Second
 	var memory, cpu []float64
-	gateway, nodes := b.gateways[0].Pid, []int{b.Nodes[0].Pid, b.Nodes[1].Pid, b.Nodes[2].Pid}
+	gateway := b.gateways[0].Pid
+	nodes := []int{b.Nodes[0].Pid, b.Nodes[1].Pid, b.Nodes[2].Pid}
 	for i, more := range []int32{1000, 9000} {
 		began := time.Now()
 		newProducer(b.seeds, fmt.Sprint("t", i), more).Close()
@@ -68,7 +70,8 @@ func (b *bench) idle() {
 		time.Sleep(window)
 		resident, after := usage(gateway)
 		nodesResident, nodesAfter := usage(nodes...)
-		memory, cpu = append(memory, resident), append(cpu, 100*float64(after-before)/float64(window))
+		memory = append(memory, resident)
+		cpu = append(cpu, 100*float64(after-before)/float64(window))
 		fmt.Printf("the gateway: %.0f MiB, %.2f %% of a core; all nodes: %.0f MiB, %.2f %%\n", resident, cpu[i],
 			nodesResident,
 			100*float64(nodesAfter-nodesBefore)/float64(window))

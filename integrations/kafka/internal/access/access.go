@@ -23,13 +23,14 @@ import (
 	"github.com/btrlog/btrlog/internal/meta"
 )
 
-// Guard is nil if the gateway has no credentials.
+// Guard verifies tokens, and keeps the tenants' rates. It is safe for concurrent use, except that
+// only one Refresh may run at a time. It is nil if the gateway has no credentials.
 type Guard struct {
 	files    *auth.Files
 	rules    auth.TokenRules
 	catalog  *meta.Catalog
 	policy   atomic.Pointer[auth.Policy]
-	buckets  sync.Map // by account
+	buckets  sync.Map // from an account to its four buckets, in the order of each
 	revision int64    // of the policy; only Refresh uses it
 }
 
@@ -44,12 +45,13 @@ func Open(ctx context.Context, client *btrlog.Client, dir string, rules auth.Tok
 			dir)
 	}
 	store, root := client.ObjectStore()
-	g.catalog, err = meta.New(store,
-		meta.Config{Root: strings.TrimSuffix(root, "/"), Now: time.Now, Random: rand.Uint64,
-			Sleep: func(context.Context,
-				time.Duration) error {
-				return context.DeadlineExceeded
-			}}) // the caller repeats
+	g.catalog, err = meta.New(store, meta.Config{
+		Root:   strings.TrimSuffix(root, "/"),
+		Now:    time.Now,
+		Random: rand.Uint64,
+		// A read fails instead of waiting for another try, because Refresh is called again anyway.
+		Sleep: func(context.Context, time.Duration) error { return context.DeadlineExceeded },
+	})
 	if err != nil {
 		return nil, err
 	}
@@ -66,19 +68,22 @@ func (g *Guard) Refresh(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
 	r, err := g.catalog.LoadPolicy(ctx)
-	if err == nil && r.Revision < g.revision {
-		return errors.New("the object store has lost the policy, or has an older one")
-	} else if err == nil {
-		g.revision = r.Revision
-		g.policy.Store(&r.Policy)
+	if err != nil {
+		return err
 	}
-	return err
+	if r.Revision < g.revision { // going back would undo revocations
+		return errors.New("the object store has lost the policy, or has an older one")
+	}
+	g.revision = r.Revision
+	g.policy.Store(&r.Policy)
+	return nil
 }
 
 // TLS returns the configuration of the gateway's listeners.
 func (g *Guard) TLS() *tls.Config {
 	c := g.files.ServerTLS()
-	c.NextProtos, c.ClientAuth = nil, tls.NoClientCert
+	c.NextProtos = nil
+	c.ClientAuth = tls.NoClientCert // clients show a token instead
 	return c
 }
 
@@ -100,13 +105,14 @@ type User struct {
 	*auth.Identity
 	guard    *Guard
 	token    string
-	material *auth.Material
+	material *auth.Material // the keys with which the token was verified
 }
 
 // Login verifies a token.
 func (g *Guard) Login(token string) (*User, error) { return (&User{guard: g, token: token}).Recheck() }
 
-// Recheck fails if the token has expired, was revoked, or its key is no longer trusted.
+// Recheck fails if the token has expired, was revoked, or its key is no longer trusted. It verifies
+// the signature again only after the keys have changed, and then returns a new User.
 func (u *User) Recheck() (_ *User, err error) {
 	if m := u.guard.files.Current(); m != u.material {
 		u = &User{guard: u.guard, token: u.token, material: m}
@@ -146,6 +152,7 @@ func (u *User) ReadBytes() int64 {
 	return cmp.Or(u.account().ReadBytes, math.MaxInt64)
 }
 
+// began is the zero of the buckets' clock.
 var began = time.Now()
 
 // Charge pays for work, and may leave a debt.
@@ -157,11 +164,14 @@ func (u *User) Debt(kinds auth.Rates) (wait time.Duration) {
 	return wait
 }
 
+// forBuckets calls use for each rate that is not zero in cost. A user without a tenant has no
+// limits. The buckets are this gateway's own, so each gateway grants the full rates.
 func (u *User) forBuckets(cost auth.Rates, use func(b *quota.Bucket, amount int64, now time.Duration)) {
 	if u == nil || u.Tenant == "" {
 		return
 	}
-	key, now := u.account(), time.Since(began)
+	key := u.account()
+	now := time.Since(began)
 	buckets, ok := u.guard.buckets.Load(key)
 	if !ok {
 		fresh := new([4]quota.Bucket)

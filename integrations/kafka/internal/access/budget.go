@@ -11,12 +11,13 @@ import (
 type Budget struct {
 	all     *semaphore.Weighted
 	part    int64
-	tenants sync.Map
+	tenants sync.Map // from a name to the semaphore of its part
 }
 
 // NewBudget needs a part that suffices for the largest request.
 func NewBudget(all, part int64) *Budget { return &Budget{all: semaphore.NewWeighted(all), part: part} }
 
+// of returns the part of a user's tenant, or nil if there is no tenant.
 func (b *Budget) of(u *User) *semaphore.Weighted {
 	if u == nil || u.Tenant == "" {
 		return nil
@@ -28,6 +29,8 @@ func (b *Budget) of(u *User) *semaphore.Weighted {
 	return own.(*semaphore.Weighted)
 }
 
+// take goes to the tenant's part first. A tenant that has used that up then waits without holding
+// anything that the others need.
 func (b *Budget) take(u *User, n int64, from func(*semaphore.Weighted) bool) bool {
 	own := b.of(u)
 	if own != nil && !from(own) {

@@ -15,12 +15,28 @@ type Batch []byte
 
 // The offsets of the header's fields. The checksum covers everything from the attributes on.
 const (
-	atLength, atEpoch, atMagic, atCRC, atAttributes, atLastDelta = 8, 12, 16, 17, 21, 23
-	atFirstTime, atMaxTime, atProducer, atProducerEpoch          = 27, 35, 43, 51
-	atSequence, atCount, headerBytes                             = 53, 57, 61
+	atLength        = 8 // of all that follows this field
+	atEpoch         = 12
+	atMagic         = 16 // the version
+	atCRC           = 17
+	atAttributes    = 21
+	atLastDelta     = 23 // the last offset less the first
+	atFirstTime     = 27
+	atMaxTime       = 35
+	atProducer      = 43
+	atProducerEpoch = 51
+	atSequence      = 53
+	atCount         = 57
+	headerBytes     = 61
 )
 
-const codecBits, appendTimeBit, transactionBit, controlBit = 0x07, 0x08, 0x10, 0x20
+// The bits of the attributes' lower byte.
+const (
+	codecBits      = 0x07
+	appendTimeBit  = 0x08 // all records have the batch's highest timestamp
+	transactionBit = 0x10
+	controlBit     = 0x20 // a marker of a transaction
+)
 
 var (
 	order      = binary.BigEndian
@@ -75,6 +91,7 @@ func (b Batch) checksum() uint32 { return crc32.Checksum(b[atAttributes:], casta
 // Intact reports whether the checksum matches.
 func (b Batch) Intact() bool { return b.checksum() == order.Uint32(b[atCRC:]) }
 
+// seal completes the header of a batch that was changed. The checksum goes last.
 func (b Batch) seal(maxTime int64) {
 	order.PutUint64(b[atMaxTime:], uint64(maxTime))
 	order.PutUint32(b[atLength:], uint32(len(b)-atEpoch))
@@ -93,7 +110,8 @@ func invalid(why string) error { return fmt.Errorf("%w %s", kerr.InvalidRecord, 
 
 // Check validates what a producer has sent for one partition, and corrects its highest timestamp.
 func (b Batch) Check(limits Limits) error {
-	switch first, rest := Split(b); {
+	first, rest := Split(b)
+	switch {
 	case first == nil || len(rest) > 0 || b[atMagic] != 2:
 		return invalid("Send exactly one batch of version 2.")
 	case int64(len(b)) > limits.MaxBytes:
@@ -110,7 +128,8 @@ func (b Batch) Check(limits Limits) error {
 	if id, epoch, sequence := b.Producer(); id >= 0 && (sequence < 0 || epoch < 0) {
 		return invalid("The sequence or the epoch is negative.")
 	}
-	next, latest := b.Base(), int64(math.MinInt64)
+	next := b.Base()
+	latest := int64(math.MinInt64)
 	err := b.Each(func(r Record) error {
 		switch {
 		case r.Offset != next:
@@ -120,23 +139,27 @@ func (b Batch) Check(limits Limits) error {
 		case limits.AppendTime == 0 && r.Time != -1 && (r.Time < limits.Earliest || r.Time > limits.Latest):
 			return kerr.InvalidTimestamp
 		}
-		next, latest = next+1, max(latest, r.Time)
+		next++
+		latest = max(latest, r.Time)
 		return nil
 	})
-	if err == nil && limits.AppendTime != 0 {
+	if err != nil {
+		return err
+	}
+	if limits.AppendTime != 0 {
 		b[atAttributes+1] |= appendTimeBit
 		b.seal(limits.AppendTime)
-	} else if err == nil && latest != b.MaxTime() {
-		b.seal(latest)
+	} else if latest != b.MaxTime() {
+		b.seal(latest) // retention and searches by time read only the header
 	}
-	return err
+	return nil
 }
 
 // Record is valid during the call that gets it. A key or a value that is null is nil.
 type Record struct {
 	Offset, Time int64
 	Key, Value   []byte
-	raw          []byte
+	raw          []byte // the whole record, for Filter
 }
 
 // cursor reads varints. After the first fault, it stays bad.
@@ -147,14 +170,20 @@ type cursor struct {
 
 func (c *cursor) number(maxBytes int) int64 {
 	v, n := binary.Varint(c.rest)
-	c.rest, c.bad = c.rest[max(n, 0):], c.bad || n <= 0 || n > maxBytes
+	c.rest = c.rest[max(n, 0):]
+	c.bad = c.bad || n <= 0 || n > maxBytes
 	return v
 }
 
+// bytes reads a length and so many bytes. The length −1 gives nil.
 func (c *cursor) bytes() (field []byte) {
 	n := c.number(binary.MaxVarintLen32)
-	if c.bad = c.bad || n < -1 || n > int64(len(c.rest)); !c.bad && n >= 0 {
-		field, c.rest = c.rest[:n], c.rest[n:]
+	if n < -1 || n > int64(len(c.rest)) {
+		c.bad = true
+	}
+	if !c.bad && n >= 0 {
+		field = c.rest[:n]
+		c.rest = c.rest[n:]
 	}
 	return field
 }
@@ -170,13 +199,18 @@ func (b Batch) Each(visit func(Record) error) error {
 		if len(body) == 0 {
 			return invalid("It has fewer records than its count.")
 		}
-		c := cursor{rest: body[1:]}
-		r := Record{Time: b.i64(atFirstTime) + c.number(binary.MaxVarintLen64),
-			Offset: b.Base() + c.number(binary.MaxVarintLen32),
-			Key:    c.bytes(), Value: c.bytes(), raw: start[:len(start)-len(all.rest)]}
+		c := cursor{rest: body[1:]} // the first byte has unused attributes
+		r := Record{raw: start[:len(start)-len(all.rest)]}
+		r.Time = b.i64(atFirstTime) + c.number(binary.MaxVarintLen64)
+		r.Offset = b.Base() + c.number(binary.MaxVarintLen32)
+		r.Key = c.bytes()
+		r.Value = c.bytes()
 		headers := c.number(binary.MaxVarintLen32)
-		for ; headers > 0 && c.bytes() != nil; headers-- {
-			c.bytes()
+		for ; headers > 0; headers-- {
+			if key := c.bytes(); key == nil {
+				break
+			}
+			c.bytes() // its value
 		}
 		if c.bad || headers != 0 || len(c.rest) > 0 {
 			return invalid("A record is malformed.")
@@ -195,10 +229,13 @@ func (b Batch) Each(visit func(Record) error) error {
 // Filter returns a batch with the same offsets and compression, and only some of the records.
 func (b Batch) Filter(keep func(Record) bool) (Batch, error) {
 	var kept []byte
-	count, latest := int32(0), int64(-1)
+	count := int32(0)
+	latest := int64(-1)
 	err := b.Each(func(r Record) error {
 		if keep(r) {
-			kept, count, latest = append(kept, r.raw...), count+1, max(latest, r.Time)
+			kept = append(kept, r.raw...)
+			count++
+			latest = max(latest, r.Time)
 		}
 		return nil
 	})
@@ -206,7 +243,8 @@ func (b Batch) Filter(keep func(Record) bool) (Batch, error) {
 		return b, err
 	}
 	out := append(Batch(nil), b[:headerBytes]...)
-	if order.PutUint32(out[atCount:], uint32(count)); count == 0 {
+	order.PutUint32(out[atCount:], uint32(count))
+	if count == 0 {
 		out[atAttributes+1] &^= codecBits
 	}
 	out, err = compress(out.flags()&codecBits, out, kept)

@@ -14,7 +14,8 @@ func FuzzBatch(f *testing.F) {
 	for codec := range byte(codecZstd + 1) {
 		header := kmsg.RecordBatch{Magic: 2, Attributes: int16(codec), LastOffsetDelta: 1, NumRecords: 2}
 		data, _ := compress(codec, header.AppendTo(nil), []byte(records))
-		if Batch(data).seal(1); Batch(data).Check(limits) != nil {
+		Batch(data).seal(1)
+		if Batch(data).Check(limits) != nil {
 			f.Fatal(Batch(data).Check(limits))
 		}
 		f.Add(data)

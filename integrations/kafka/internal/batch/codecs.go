@@ -26,6 +26,7 @@ const (
 // MaxBytes limits a batch, both as it is sent and without its compression.
 const MaxBytes = 64 << 20
 
+// usualBytes is how far a decoder's buffer grows step by step.
 const usualBytes = 4 << 20
 
 var errBomb = fmt.Errorf("%w A batch has at most %d bytes without its compression", kerr.MessageTooLarge, MaxBytes)
@@ -58,19 +59,26 @@ func decompress(codec byte, in []byte) (_ []byte, done func(), err error) {
 	if err = d.decode(codec, in); err != nil && err != errBomb {
 		err = fmt.Errorf("%w It cannot be decompressed: %v", kerr.InvalidRecord, err)
 	}
-	return d.out.Bytes(), func() { decoders.Put(d); <-decoding }, err
+	done = func() {
+		decoders.Put(d)
+		<-decoding
+	}
+	return d.out.Bytes(), done, err
 }
 
+// decode fills d.out, and stops as soon as that exceeds MaxBytes.
 func (d *decoder) decode(codec byte, in []byte) (err error) {
 	var r io.Reader
 	switch codec {
 	case codecGzip:
-		r, err = &d.gzip, d.gzip.Reset(bytes.NewReader(in))
+		r = &d.gzip
+		err = d.gzip.Reset(bytes.NewReader(in))
 	case codecLZ4:
 		d.lz4.Reset(bytes.NewReader(in))
 		r = d.lz4
 	case codecZstd:
-		r, err = d.zstd, d.zstd.Reset(bytes.NewReader(in))
+		r = d.zstd
+		err = d.zstd.Reset(bytes.NewReader(in))
 	case codecSnappy:
 		return d.unframeSnappy(in)
 	default:

@@ -26,7 +26,12 @@ import (
 	"github.com/btrlog/btrlog/integrations/kafka/internal/table"
 )
 
-const rosterKey, topicKey, orphanKey = "gateways", "topic/", "orphan/"
+// The keys of the catalog's table.
+const (
+	rosterKey = "gateways"
+	topicKey  = "topic/"  // and a topic's name
+	orphanKey = "orphan/" // and the prefix of some logs' names
+)
 
 // View is the catalog after one LSN. It never changes.
 type View struct {
@@ -46,12 +51,16 @@ type Catalog struct {
 	Options btrlog.LogOptions // for all new logs
 	Logger  *slog.Logger
 
-	reader  *btrlog.Reader
-	view    atomic.Pointer[View]
-	mu      sync.Mutex // guards table
-	table   table.Table
-	turn    chan struct{} // guards writer
-	writer  *btrlog.Writer
+	reader *btrlog.Reader
+	// After Open, only Follow replaces the view. This gateway's own changes also come back that
+	// way.
+	view atomic.Pointer[View]
+
+	mu    sync.Mutex // guards table
+	table table.Table
+
+	turn    chan struct{}  // is held during a change, and guards writer
+	writer  *btrlog.Writer // may be nil, or fenced by another gateway
 	trimmer table.Trimmer
 }
 
@@ -69,24 +78,32 @@ func (c *Catalog) GroupLog(shard int) string { return fmt.Sprint(c.Name, "-group
 // Open reads the catalog, or founds it. The logs of the groups are created only then, so that a
 // lost one is an error instead of a fresh start.
 func (c *Catalog) Open(ctx context.Context) (err error) {
+	c.turn = make(chan struct{}, 1)
 	log := c.Name + "-catalog"
-	if c.reader, err = c.Client.OpenReader(ctx, log); errors.Is(err, btrlog.ErrNotFound) {
-		if err = c.createAll(ctx, 0, GroupShards, c.GroupLog, c.Options); err == nil {
-			err = c.Create(ctx, log, c.Options)
-		}
-		if err == nil {
-			c.reader, err = c.Client.OpenReader(ctx, log)
-		}
+	c.reader, err = c.Client.OpenReader(ctx, log)
+	if errors.Is(err, btrlog.ErrNotFound) {
+		c.reader, err = c.found(ctx, log)
 	}
-	if c.turn = make(chan struct{}, 1); err != nil {
+	if err != nil {
 		return err
 	}
 	// Only a writer can always tell where the log ends.
-	if c.writer, err = c.Client.OpenWriter(ctx, log, btrlog.WriterOptions{}); err != nil &&
-		!errors.Is(err, btrlog.ErrFenced) {
+	c.writer, err = c.Client.OpenWriter(ctx, log, btrlog.WriterOptions{})
+	if err != nil && !errors.Is(err, btrlog.ErrFenced) {
 		return err
 	}
 	return c.reload(ctx)
+}
+
+// found creates the catalog's log last, so that it proves that the logs of the groups were made.
+func (c *Catalog) found(ctx context.Context, log string) (*btrlog.Reader, error) {
+	if err := c.createAll(ctx, 0, GroupShards, c.GroupLog, c.Options); err != nil {
+		return nil, err
+	}
+	if err := c.Create(ctx, log, c.Options); err != nil {
+		return nil, err
+	}
+	return c.Client.OpenReader(ctx, log)
 }
 
 // ID identifies the gateways' cluster.
@@ -95,6 +112,7 @@ func (c *Catalog) ID() string { return "btrlog" + c.reader.ID().String() }
 // View returns the newest view that this process has.
 func (c *Catalog) View() *View { return c.view.Load() }
 
+// reload builds the table and the view anew from all records that the log has.
 func (c *Catalog) reload(ctx context.Context) error {
 	t, err := table.Load(ctx, c.reader)
 	if err != nil {
@@ -107,15 +125,19 @@ func (c *Catalog) reload(ctx context.Context) error {
 }
 
 func set[T any](all map[string]*T, name string, value json.RawMessage) error {
-	if delete(all, name); value == nil {
+	delete(all, name)
+	if value == nil {
 		return nil
 	}
 	all[name] = new(T)
 	return json.Unmarshal(value, all[name])
 }
 
+// publish makes the next view from an earlier one, and wakes those who wait. Callers hold mu.
 func (c *Catalog) publish(v View, changes map[string]json.RawMessage) (err error) {
-	v.Topics, v.orphans, v.ByID = maps.Clone(v.Topics), maps.Clone(v.orphans), map[[16]byte]*Topic{}
+	v.Topics = maps.Clone(v.Topics)
+	v.orphans = maps.Clone(v.orphans)
+	v.ByID = map[[16]byte]*Topic{}
 	for key, value := range changes {
 		if name, ok := strings.CutPrefix(key, topicKey); ok {
 			err = set(v.Topics, name, value)
@@ -132,7 +154,8 @@ func (c *Catalog) publish(v View, changes map[string]json.RawMessage) (err error
 	for _, t := range v.Topics {
 		v.ByID[t.ID] = t
 	}
-	v.lsn, v.Outdated = c.table.LSN, make(chan struct{})
+	v.lsn = c.table.LSN
+	v.Outdated = make(chan struct{})
 	if old := c.view.Swap(&v); old != nil {
 		close(old.Outdated)
 	}
@@ -143,7 +166,7 @@ func (c *Catalog) publish(v View, changes map[string]json.RawMessage) (err error
 func (c *Catalog) Follow(ctx context.Context) error {
 	for {
 		err := c.catchUp(ctx)
-		if errors.Is(err, btrlog.ErrTrimmed) {
+		if errors.Is(err, btrlog.ErrTrimmed) { // a snapshot has replaced what this gateway missed
 			err = c.reload(ctx)
 		}
 		if err != nil && (!Passes(err) || !Pause(ctx, beatEvery)) {
@@ -196,6 +219,7 @@ func Pause(ctx context.Context, d time.Duration) bool {
 	return ctx.Err() == nil
 }
 
+// await returns the first view that has an LSN. It relies on Follow.
 func (c *Catalog) await(ctx context.Context, lsn btrlog.LSN) (*View, error) {
 	for {
 		v := c.View()
@@ -226,8 +250,9 @@ func (c *Catalog) change(ctx context.Context, decide func(*View) (table.Changes,
 		var refusal error
 		began := time.Now()
 		err := c.attempt(ctx, func(v *View) (changes table.Changes) {
-			if changes, refusal = decide(v); refusal != nil || len(changes) == 0 {
-				return table.Changes{"": nil}
+			changes, refusal = decide(v)
+			if refusal != nil || len(changes) == 0 {
+				return table.Changes{"": nil} // deletes a key that never exists
 			}
 			return changes
 		})
@@ -242,6 +267,8 @@ func (c *Catalog) change(ctx context.Context, decide func(*View) (table.Changes,
 	}
 }
 
+// attempt takes the log over if another gateway has written to it, and commits one change. It
+// fails with btrlog.ErrFenced if a rival takes the log meanwhile. Callers have the turn.
 func (c *Catalog) attempt(ctx context.Context, decide func(*View) table.Changes) (err error) {
 	if c.writer == nil || c.writer.Err() != nil || c.View().lsn >= c.writer.Info().Next {
 		if c.writer != nil {
@@ -251,6 +278,7 @@ func (c *Catalog) attempt(ctx context.Context, decide func(*View) table.Changes)
 			return err
 		}
 	}
+	// The decision must see all that the log has, so the view first catches up with the writer.
 	before := c.writer.Info().Next - 1
 	v, err := c.commit(ctx, before, nil)
 	if err != nil {
@@ -259,13 +287,18 @@ func (c *Catalog) attempt(ctx context.Context, decide func(*View) table.Changes)
 	c.mu.Lock()
 	snapshot := c.table.Snapshot()
 	c.mu.Unlock()
-	if _, err = c.commit(ctx, before, append(snapshot, table.Encode(decide(v))...)); err == nil && snapshot != nil {
+	records := append(snapshot, table.Encode(decide(v))...)
+	if _, err := c.commit(ctx, before, records); err != nil {
+		return err
+	}
+	if snapshot != nil {
 		last := before + btrlog.LSN(len(snapshot))
 		c.trimmer.Schedule(c.Client, table.Written{First: before + 1, Last: last, Writer: c.writer})
 	}
-	return err
+	return nil
 }
 
+// commit appends records behind an LSN, and returns a view that has them and that LSN.
 func (c *Catalog) commit(ctx context.Context, lsn btrlog.LSN, records [][]byte) (_ *View, err error) {
 	for _, r := range records {
 		if lsn, err = c.writer.Append(ctx, r); err != nil {

@@ -36,6 +36,7 @@ type Roster struct {
 // Owner returns a slot's gateway. Its ID is −1 if there is none.
 func (r *Roster) Owner(slot int) Gateway { return r.session(r.Owners[slot]) }
 
+// session returns the gateway that has a session. Its ID is −1 if that has ended.
 func (r *Roster) session(number int32) Gateway {
 	for _, g := range r.Gateways {
 		if g.Session == number {
@@ -48,6 +49,7 @@ func (r *Roster) session(number int32) Gateway {
 // fair returns the session that should have a slot. Neighbouring partitions get different gateways.
 func (r *Roster) fair(slot int) int32 { return r.Gateways[slot%len(r.Gateways)].Session }
 
+// give begins a slot's next term. Its first owner has term 0.
 func (r *Roster) give(slot int, session int32) {
 	if r.Owners[slot] != 0 {
 		r.Terms[slot]++

@@ -14,6 +14,7 @@ import (
 )
 
 const (
+	// beatEvery is how often a session shows that it is alive, and looks at the others.
 	beatEvery = 250 * time.Millisecond
 	// lease is how long a commit in the membership log vouches for answers that may lag. It is far
 	// below the shortest silence after which a session is fenced.
@@ -24,15 +25,15 @@ const (
 	settleAfter = time.Minute
 )
 
-// Session is this gateway's membership, until it is fenced.
+// Session is this gateway's membership, until it is fenced. It is safe for concurrent use.
 type Session struct {
 	Gateway
 	catalog   *Catalog
-	silence   time.Duration
-	log       *btrlog.Writer
-	confirmed atomic.Pointer[time.Time]
-	yielded   [Slots]atomic.Int32 // the terms below this one are given up
-	producers atomic.Int64
+	silence   time.Duration             // after which another gateway is replaced
+	log       *btrlog.Writer            // of the membership log; the session ends with it
+	confirmed atomic.Pointer[time.Time] // when a confirmation that succeeded had begun
+	yielded   [Slots]atomic.Int32       // the terms below this one are given up
+	producers atomic.Int64              // how many ids were handed out
 }
 
 func (c *Catalog) memberLog(id int32) string { return fmt.Sprint(c.Name, "-gateway-", id) }
@@ -56,6 +57,7 @@ func (c *Catalog) Join(ctx context.Context, g Gateway, silence time.Duration) (*
 	g.Epoch = log.Info().Epoch
 	s := &Session{Gateway: g, catalog: c, silence: silence, log: log}
 	s.confirmed.Store(new(time.Time))
+	// The heartbeats begin before the roster has the session, or the others would find it silent.
 	go func() {
 		for log.Err() == nil && Pause(ctx, beatEvery) {
 			log.Heartbeat()
@@ -82,6 +84,7 @@ func (c *Catalog) replace(ctx context.Context, g Gateway, joins bool) error {
 
 // Leave ends the session, and hands its slots to the others at once.
 func (s *Session) Leave(ctx context.Context) error {
+	// The log is closed first, so the slots are out of use before they change hands.
 	_ = s.log.Close(ctx) // whatever the result, nothing is confirmed any more
 	return s.catalog.replace(ctx, Gateway{ID: s.ID, Epoch: s.Epoch + 1}, false)
 }
@@ -90,12 +93,14 @@ func (s *Session) Leave(ctx context.Context) error {
 func (s *Session) Term(slot int) int32 {
 	select {
 	case <-s.log.Done():
+		return -1
 	default:
-		if v := s.catalog.View(); v.Owners[slot] == s.Session && v.Terms[slot] >= s.yielded[slot].Load() {
-			return v.Terms[slot]
-		}
 	}
-	return -1
+	v := s.catalog.View()
+	if v.Owners[slot] != s.Session || v.Terms[slot] < s.yielded[slot].Load() {
+		return -1
+	}
+	return v.Terms[slot]
 }
 
 // Confirm proves that the session was alive after the call began. What was read before the call is
@@ -103,13 +108,14 @@ func (s *Session) Term(slot int) int32 {
 func (s *Session) Confirm(ctx context.Context) error {
 	began := time.Now()
 	lsn, err := s.log.Append(ctx, nil)
-	if err == nil {
-		err = s.log.Sync(ctx, lsn)
+	if err != nil {
+		return err
 	}
-	if err == nil {
-		s.confirmed.Store(&began)
+	if err := s.log.Sync(ctx, lsn); err != nil {
+		return err
 	}
-	return err
+	s.confirmed.Store(&began)
+	return nil
 }
 
 // Renew is like Confirm, but relies on a recent confirmation and the clock.
@@ -131,7 +137,7 @@ func (s *Session) ProducerID() int64 {
 
 // Run replaces silent gateways and evens out the shares, until the session or ctx ends.
 func (s *Session) Run(ctx context.Context) {
-	readers := map[int32]*btrlog.Reader{}
+	readers := map[int32]*btrlog.Reader{} // of the others' membership logs
 	var members int
 	var quietUntil time.Time
 	for s.log.Err() == nil && Pause(ctx, beatEvery) {
@@ -146,8 +152,11 @@ func (s *Session) Run(ctx context.Context) {
 			}
 		}
 		checks.Wait()
-		if v = s.catalog.View(); len(v.Gateways) != members {
-			if quietUntil = time.Now(); len(v.Gateways) < members {
+		// A new gateway gets its share at once. One that has gone may only be restarting.
+		v = s.catalog.View()
+		if len(v.Gateways) != members {
+			quietUntil = time.Now()
+			if len(v.Gateways) < members {
 				quietUntil = quietUntil.Add(settleAfter)
 			}
 			members = len(v.Gateways)
@@ -158,6 +167,8 @@ func (s *Session) Run(ctx context.Context) {
 	}
 }
 
+// replaceIfSilent fences a silent gateway's membership log, and only then deals out its slots. In
+// the other order, that gateway could still confirm answers that its successor has made stale.
 func (s *Session) replaceIfSilent(ctx context.Context, g Gateway, r *btrlog.Reader) {
 	if silence, err := r.WriterSilence(ctx); err != nil || silence < s.silence {
 		return
@@ -178,6 +189,7 @@ func (s *Session) replaceIfSilent(ctx context.Context, g Gateway, r *btrlog.Read
 // yield gives away the slots that should be another's. It stops using them only once it has the
 // catalog's log, so an outage of the object store does not leave them without a leader.
 func (s *Session) yield(ctx context.Context, v *View, evenOut bool) error {
+	// A slot that was given up in a change that then failed is due too.
 	due := func(v *View, slot int) bool {
 		return v.Owner(slot).Session == s.Session &&
 			(evenOut && v.fair(slot) != s.Session || v.Terms[slot] < s.yielded[slot].Load())

@@ -29,13 +29,14 @@ type Setting struct {
 const forever = "9223372036854775807"
 
 func long(value string, least int64) Setting {
-	return Setting{value, kmsg.ConfigTypeLong, least, math.MaxInt64, ""}
+	return Setting{Default: value, Type: kmsg.ConfigTypeLong, least: least, most: math.MaxInt64}
 }
 
 func integer(value string, least, most int64) Setting {
-	return Setting{value, kmsg.ConfigTypeInt, least, most, ""}
+	return Setting{Default: value, Type: kmsg.ConfigTypeInt, least: least, most: most}
 }
 
+// choice takes the allowed words, of which the first is the default.
 func choice(kind kmsg.ConfigType, choices string) Setting {
 	return Setting{Default: strings.Fields(choices)[0], Type: kind, choices: choices}
 }
@@ -77,12 +78,15 @@ func (s Settings) Set(name string, value *string) error {
 	if !known || value == nil {
 		return fmt.Errorf("%w The setting %.100q is unknown, or has no value", kerr.InvalidConfig, name)
 	}
-	text, valid := strings.TrimSpace(*value), false
-	switch words := Items(text); {
-	case len(text) > 100:
+	text := strings.TrimSpace(*value)
+	valid := false
+	words := Items(text)
+	switch {
+	case len(text) > 100: // never valid
 	case k.choices != "":
 		unknown := func(word string) bool { return !slices.Contains(Items(k.choices), word) }
-		text, valid = strings.Join(words, ","), !slices.ContainsFunc(words, unknown) &&
+		text = strings.Join(words, ",")
+		valid = !slices.ContainsFunc(words, unknown) &&
 			(len(words) == 1 || k.Type == kmsg.ConfigTypeList)
 	case k.Type == kmsg.ConfigTypeDouble:
 		n, err := strconv.ParseFloat(text, 64)

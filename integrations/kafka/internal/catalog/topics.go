@@ -34,7 +34,7 @@ type Topic struct {
 // Log names a partition's log.
 func (t *Topic) Log(partition int) string { return fmt.Sprint(t.Logs, partition) }
 
-// Slot returns a partition's slot.
+// Slot returns a partition's slot. The ID is random, so not all topics begin at one gateway.
 func (t *Topic) Slot(partition int32) int { return (int(t.ID[15]) + int(partition)) % Slots }
 
 // orphan is an entry for logs that no topic has: those of a deleted topic, or of one whose creation
@@ -80,27 +80,32 @@ func (s *Session) CreateTopic(ctx context.Context, t *Topic, admit Admit) error 
 		// With a dot, the tenant's tokens would reach these logs past the gateway's checks.
 		t.Logs = fmt.Sprintf("%s-%s-%x-", c.Name, tenant, t.ID)
 	}
-	step := func(changes table.Changes) error {
+	// step commits changes, unless the topic can no longer be created.
+	step := func(changes table.Changes, needsOrphan bool) error {
 		return c.change(ctx, func(v *View) (table.Changes, error) {
-			switch o := v.orphans[t.Logs]; {
-			case v.ByID[t.ID] != nil:
+			o := v.orphans[t.Logs]
+			switch {
+			case v.ByID[t.ID] != nil: // an earlier attempt took effect
 				return nil, nil
 			case v.Topics[t.Name] != nil:
 				return nil, kerr.TopicAlreadyExists
-			case v.session(s.Session).ID < 0 || len(changes) > 1 && (o == nil || o.Session != s.Session):
-				return nil, kerr.NotController
+			case v.session(s.Session).ID < 0, needsOrphan && (o == nil || o.Session != s.Session):
+				return nil, kerr.NotController // Sweep may be deleting the logs
 			}
 			return changes, admit(v, t.Partitions)
 		})
 	}
-	if err := step(table.Changes{orphanKey + t.Logs: orphan{s.Session}}); err != nil {
+	// The logs are listed as orphans before they exist, or a crash would leave them for ever.
+	if err := step(table.Changes{orphanKey + t.Logs: orphan{Session: s.Session}}, false); err != nil {
 		return err
 	}
 	err := c.createPartitions(ctx, t, 0, t.Partitions)
 	if err == nil {
-		err = step(table.Changes{orphanKey + t.Logs: nil, topicKey + t.Name: t})
+		err = step(table.Changes{orphanKey + t.Logs: nil, topicKey + t.Name: t}, true)
 	}
-	if err != nil { // if this fails too, the logs go when the session ends
+	if err != nil {
+		// An orphan without a session is swept at once. If this fails too, the logs go when the
+		// session ends.
 		_ = c.change(ctx, func(v *View) (table.Changes, error) {
 			if v.orphans[t.Logs] == nil {
 				return nil, nil

@@ -12,7 +12,8 @@ import (
 	"github.com/btrlog/btrlog/integrations/kafka/internal/table"
 )
 
-// The states have Kafka's names.
+// The states have Kafka's names. A rebalance leads from empty or stable through preparing and
+// completing to stable, and begins again whenever a member comes or goes.
 const (
 	empty      = "Empty"
 	preparing  = "PreparingRebalance"  // waiting for the members to join
@@ -34,8 +35,8 @@ type group struct {
 	offsets  map[Partition]Offset
 	invited  map[string]time.Time // ids that were handed out, until they expire
 	deadline time.Time            // of the present step of a rebalance
-	timer    *time.Timer
-	counted  int // bytes
+	timer    *time.Timer          // is set while a tick is to come
+	counted  int                  // the bytes that recount has charged to the shard
 }
 
 type protocol struct {
@@ -43,6 +44,7 @@ type protocol struct {
 	Metadata []byte `json:"metadata"`
 }
 
+// member is guarded by its shard's lock. Its exported fields are stored.
 type member struct {
 	ID         string     `json:"id"`
 	Instance   *string    `json:"instance,omitempty"`
@@ -53,7 +55,9 @@ type member struct {
 	Protocols  []protocol `json:"protocols"`
 	Assignment []byte     `json:"assignment"`
 
-	heard   time.Time
+	heard time.Time // its session counts from here
+	// Each is set while such a request waits. It has room for the one reply, so a send under the
+	// lock never blocks.
 	joining chan *kmsg.JoinGroupResponse
 	syncing chan *kmsg.SyncGroupResponse
 }
@@ -72,14 +76,16 @@ func (m *member) metadata(name string) ([]byte, bool) {
 func (m *member) answerJoin(r *kmsg.JoinGroupResponse) {
 	if m.joining != nil {
 		m.joining <- r
-		m.joining, m.heard = nil, time.Now()
+		m.joining = nil
+		m.heard = time.Now()
 	}
 }
 
 func (m *member) answerSync(r *kmsg.SyncGroupResponse) {
 	if m.syncing != nil {
 		m.syncing <- r
-		m.syncing, m.heard = nil, time.Now()
+		m.syncing = nil
+		m.heard = time.Now()
 	}
 }
 
@@ -91,14 +97,21 @@ func (m *member) dismiss(why *kerr.Error) {
 
 // find returns a member, or the code that says why there is none. The group may be nil.
 func (g *group) find(id string, instance *string) (*member, int16) {
-	for i := 0; g != nil && i < len(g.Members); i++ {
-		switch m := g.Members[i]; {
-		case instance == nil && m.ID != id, instance != nil && (m.Instance == nil || *m.Instance != *instance):
-		case m.ID != id:
-			return m, kerr.FencedInstanceID.Code
-		default:
-			return m, 0
+	if g == nil {
+		return nil, kerr.UnknownMemberID.Code
+	}
+	for _, m := range g.Members {
+		matches := m.ID == id
+		if instance != nil { // a static member goes by its instance
+			matches = m.Instance != nil && *m.Instance == *instance
 		}
+		if !matches {
+			continue
+		}
+		if m.ID != id {
+			return m, kerr.FencedInstanceID.Code // the id is not that of the instance's latest process
+		}
+		return m, 0
 	}
 	return nil, kerr.UnknownMemberID.Code
 }
@@ -106,20 +119,25 @@ func (g *group) find(id string, instance *string) (*member, int16) {
 // hear is like find, for a request that must be of the present generation.
 func (g *group) hear(id string, instance *string, generation int32) (*member, int16) {
 	m, code := g.find(id, instance)
-	if code == 0 && generation != g.Generation {
-		return nil, kerr.IllegalGeneration.Code
-	} else if code == 0 {
-		m.heard = time.Now()
+	if code != 0 {
+		return m, code
 	}
-	return m, code
+	if generation != g.Generation {
+		return nil, kerr.IllegalGeneration.Code
+	}
+	m.heard = time.Now()
+	return m, 0
 }
 
+// save queues the group's record for the next Settle.
 func (g *group) save() {
 	g.Changed = time.Now().UnixMilli()
 	g.recount()
 	g.shard.put(table.Changes{groupKey + g.name: g})
 }
 
+// resume starts a group that was read from the log. Its members get a full session to find this
+// gateway. A rebalance begins again, because the waiting requests were at the old one.
 func (g *group) resume() {
 	for _, m := range g.Members {
 		m.heard = time.Now()
@@ -130,14 +148,17 @@ func (g *group) resume() {
 	g.advance()
 }
 
+// enter begins a step of a rebalance, with as much time as the slowest member has asked for.
 func (g *group) enter(state string) {
 	longest := int32(0)
 	for _, m := range g.Members {
 		longest = max(longest, m.Rebalance)
 	}
-	g.State, g.deadline = state, time.Now().Add(millis(longest))
+	g.State = state
+	g.deadline = time.Now().Add(millis(longest))
 }
 
+// rebalance makes all members join again. Those that do not wait hear of it by their heartbeats.
 func (g *group) rebalance() {
 	if g.State != preparing {
 		g.enter(preparing)
@@ -172,19 +193,23 @@ func (g *group) advance() {
 	if g.State == preparing && !slices.ContainsFunc(g.Members, func(m *member) bool { return m.joining == nil }) {
 		g.completeJoin()
 	}
-	if g.recount(); len(g.Members)+len(g.invited) > 0 && g.timer == nil {
+	g.recount()
+	if len(g.Members)+len(g.invited) > 0 && g.timer == nil {
 		g.timer = time.AfterFunc(250*time.Millisecond, g.tick)
 	}
 }
 
+// tick lets time pass in a group that gets no requests. It runs in the timer's goroutine.
 func (g *group) tick() {
 	s := g.shard
 	s.mu.Lock()
-	if g.timer = nil; s.writer.Err() == nil && s.groups[g.name] == g {
+	g.timer = nil
+	if s.writer.Err() == nil && s.groups[g.name] == g {
 		g.advance()
 	}
 	changed := len(s.queue) > 0
-	if s.mu.Unlock(); changed {
+	s.mu.Unlock()
+	if changed {
 		_ = s.Settle(context.Background()) // the next request meets the error
 	}
 }
@@ -202,7 +227,8 @@ func (g *group) vote() (winner string) {
 	votes := map[string]int{}
 	for _, m := range g.Members {
 		if i := slices.IndexFunc(m.Protocols, func(p protocol) bool { return g.supports(p.Name, nil) }); i >= 0 {
-			if votes[m.Protocols[i].Name]++; votes[m.Protocols[i].Name] > votes[winner] {
+			votes[m.Protocols[i].Name]++
+			if votes[m.Protocols[i].Name] > votes[winner] {
 				winner = m.Protocols[i].Name
 			}
 		}
@@ -210,9 +236,13 @@ func (g *group) vote() (winner string) {
 	return winner
 }
 
+// completeJoin begins the next generation. It may answer before it saves, because each waiting
+// request calls Settle, which needs the lock that is held here.
 func (g *group) completeJoin() {
-	g.Generation, g.Protocol = g.Generation+1, g.vote()
-	if g.enter(completing); len(g.Members) == 0 {
+	g.Generation++
+	g.Protocol = g.vote()
+	g.enter(completing)
+	if len(g.Members) == 0 {
 		g.State = empty
 	}
 	for _, m := range g.Members {
@@ -221,11 +251,14 @@ func (g *group) completeJoin() {
 	g.save()
 }
 
+// joined returns the reply to a member's join. Only the leader's lists the members.
 func (g *group) joined(m *member) *kmsg.JoinGroupResponse {
 	r := &kmsg.JoinGroupResponse{Generation: g.Generation, ProtocolType: new(g.Type), Protocol: new(g.Protocol),
 		LeaderID: g.Members[0].ID, MemberID: m.ID}
-	for i := 0; m == g.Members[0] && i < len(g.Members); i++ {
-		other := g.Members[i]
+	if m != g.Members[0] {
+		return r
+	}
+	for _, other := range g.Members {
 		metadata, _ := other.metadata(g.Protocol)
 		r.Members = append(r.Members,
 			kmsg.JoinGroupResponseMember{MemberID: other.ID, InstanceID: other.Instance, ProtocolMetadata: metadata})

@@ -36,11 +36,12 @@ func (s *Shard) Join(ctx context.Context, req *kmsg.JoinGroupRequest, client, ho
 		m.Rebalance = m.Session
 	}
 	for _, p := range req.Protocols {
-		m.Protocols = append(m.Protocols, protocol{p.Name, append([]byte{}, p.Metadata...)})
+		m.Protocols = append(m.Protocols, protocol{Name: p.Name, Metadata: append([]byte{}, p.Metadata...)})
 	}
 	unlock := s.lock()
 	code := s.join(req, m)
-	if unlock(); code != 0 {
+	unlock()
+	if code != 0 {
 		return RefuseJoin(m.ID, code)
 	}
 	return await(ctx, s, reply)
@@ -60,13 +61,16 @@ func (m *member) bytes() int {
 
 // admits checks a member that would replace another, or none.
 func (g *group) admits(m, old *member, kind string) int16 {
-	bytes, others := m.bytes()+5*len(kind), 0
+	bytes := m.bytes() + 5*len(kind)
+	others := 0
 	for _, other := range g.Members {
 		if other != old {
-			bytes, others = bytes+other.bytes(), others+1
+			bytes += other.bytes()
+			others++
 		}
 	}
-	switch common := func(p protocol) bool { return g.supports(p.Name, old) }; {
+	common := func(p protocol) bool { return g.supports(p.Name, old) }
+	switch {
 	case bytes > maxGroupBytes || old == nil && others+len(g.invited) >= maxMembers:
 		return kerr.GroupMaxSizeReached.Code
 	case kind == "" || len(g.Members) > 0 && kind != g.Type || len(m.Protocols) > 32 ||
@@ -76,6 +80,7 @@ func (g *group) admits(m, old *member, kind string) int16 {
 	return 0
 }
 
+// join adds or replaces a member, or returns an error code. The reply goes to m.joining.
 func (s *Shard) join(req *kmsg.JoinGroupRequest, m *member) int16 {
 	if millis(m.Session) < minSession || millis(m.Session) > maxSession {
 		return kerr.InvalidSessionTimeout.Code
@@ -86,7 +91,9 @@ func (s *Shard) join(req *kmsg.JoinGroupRequest, m *member) int16 {
 	}
 	g := s.groups[req.Group]
 	old, code := g.find(m.ID, m.Instance)
-	if code != 0 && m.ID != "" && (g == nil || old != nil || g.invited[m.ID].IsZero()) {
+	// A request with an id must come from a member, or from one that was invited with that id.
+	invited := g != nil && old == nil && !g.invited[m.ID].IsZero()
+	if code != 0 && m.ID != "" && !invited {
 		return code
 	}
 	if g == nil && s.full(req.Group, 1) || s.full(req.Group, 2) { // old groups keep room for their members
@@ -99,14 +106,18 @@ func (s *Shard) join(req *kmsg.JoinGroupRequest, m *member) int16 {
 		return code
 	}
 	if m.ID == "" {
-		if m.ID = m.Client + "-" + rand.Text(); m.Instance != nil {
+		m.ID = m.Client + "-" + rand.Text()
+		if m.Instance != nil {
 			m.ID = *m.Instance + "-" + rand.Text() // some clients know a static leader by this prefix
 		} else if req.Version >= 4 {
+			// The member must come back with its id. So a join that is repeated adds no second
+			// member.
 			g.invited[m.ID] = time.Now().Add(millis(m.Session))
 			return kerr.MemberIDRequired.Code
 		}
 	}
-	if g.Type = req.ProtocolType; old == nil {
+	g.Type = req.ProtocolType
+	if old == nil {
 		g.Members = append(g.Members, m)
 		g.rebalance()
 	} else {
@@ -115,37 +126,56 @@ func (s *Shard) join(req *kmsg.JoinGroupRequest, m *member) int16 {
 	return 0
 }
 
-// rejoin replaces a member by its own request, or by a new process of the same static instance.
+// rejoin replaces a member by its own request, or by a new process of the same static instance. It
+// spares the group a rebalance where it can.
 func (g *group) rejoin(old, m *member, version int16) {
-	at, same := slices.Index(g.Members, old), reflect.DeepEqual(old.Protocols, m.Protocols)
-	g.Members[at], m.Assignment, m.Instance = m, old.Assignment, old.Instance
+	at := slices.Index(g.Members, old)
+	leads := at == 0
+	g.Members[at] = m
+	m.Assignment = old.Assignment
+	m.Instance = old.Instance
+
 	if m.ID == old.ID {
-		if old.dismiss(kerr.RebalanceInProgress); same && (g.State == completing || g.State == stable && at > 0) {
+		old.dismiss(kerr.RebalanceInProgress)
+		// It may only have missed its reply. But a stable group's leader joins to assign anew.
+		same := reflect.DeepEqual(old.Protocols, m.Protocols)
+		if same && (g.State == completing || g.State == stable && !leads) {
 			m.answerJoin(g.joined(m))
-			return
+		} else {
+			g.rebalance()
 		}
-	} else if old.dismiss(kerr.FencedInstanceID); g.State == stable && g.vote() == g.Protocol {
-		r := g.joined(m)
-		if r.SkipAssignment = at == 0; at == 0 && version < 9 { // an older client assigns if it is the leader
-			r.LeaderID, r.Members = old.ID, nil
-		}
-		g.save()
-		m.answerJoin(r)
 		return
 	}
-	g.rebalance()
+
+	old.dismiss(kerr.FencedInstanceID)
+	if g.State != stable || g.vote() != g.Protocol {
+		g.rebalance()
+		return
+	}
+	r := g.joined(m)
+	r.SkipAssignment = leads
+	if leads && version < 9 { // an older client assigns if it is the leader
+		r.LeaderID = old.ID
+		r.Members = nil
+	}
+	g.save()
+	m.answerJoin(r)
 }
 
 // Sync waits for the leader's assignment. It returns nil if the shard or ctx ends first.
 func (s *Shard) Sync(ctx context.Context, req *kmsg.SyncGroupRequest) *kmsg.SyncGroupResponse {
-	reply, unlock := make(chan *kmsg.SyncGroupResponse, 1), s.lock()
+	reply := make(chan *kmsg.SyncGroupResponse, 1)
+	unlock := s.lock()
 	code := s.groups[req.Group].sync(req, reply)
-	if unlock(); code != 0 {
+	unlock()
+	if code != 0 {
 		return &kmsg.SyncGroupResponse{ErrorCode: code}
 	}
 	return await(ctx, s, reply)
 }
 
+// sync takes the leader's assignments, and answers all who wait once the group is stable. It
+// returns an error code if there will be no reply. The group may be nil.
 func (g *group) sync(req *kmsg.SyncGroupRequest, reply chan *kmsg.SyncGroupResponse) int16 {
 	m, code := g.hear(req.MemberID, req.InstanceID, req.Generation)
 	switch {
@@ -156,8 +186,9 @@ func (g *group) sync(req *kmsg.SyncGroupRequest, reply chan *kmsg.SyncGroupRespo
 	case g.State == preparing, g.shard.full(g.name, 3):
 		return kerr.RebalanceInProgress.Code
 	}
-	m.dismiss(kerr.RebalanceInProgress)
-	if m.syncing = reply; g.State == completing && m == g.Members[0] {
+	m.dismiss(kerr.RebalanceInProgress) // this request replaces an earlier one that still waits
+	m.syncing = reply
+	if g.State == completing && m == g.Members[0] {
 		for _, each := range g.Members {
 			each.Assignment = nil
 		}
@@ -178,7 +209,7 @@ func (g *group) sync(req *kmsg.SyncGroupRequest, reply chan *kmsg.SyncGroupRespo
 	return 0
 }
 
-// Heartbeat returns an error code.
+// Heartbeat renews a member's session. It returns an error code, also if the member must rejoin.
 func (s *Shard) Heartbeat(req *kmsg.HeartbeatRequest) int16 {
 	defer s.lock()()
 	g := s.groups[req.Group]
@@ -205,15 +236,20 @@ func (s *Shard) Leave(name, id string, instance *string) int16 {
 // Describe returns a group that does not exist as "Dead".
 func (s *Shard) Describe(name string) kmsg.DescribeGroupsResponseGroup {
 	defer s.lock()()
-	d, g := kmsg.NewDescribeGroupsResponseGroup(), s.groups[name]
-	if d.Group, d.State = name, "Dead"; g == nil {
+	d := kmsg.NewDescribeGroupsResponseGroup()
+	g := s.groups[name]
+	d.Group = name
+	d.State = "Dead"
+	if g == nil {
 		return d
 	}
-	d.State, d.ProtocolType = g.State, g.Type
+	d.State = g.State
+	d.ProtocolType = g.Type
 	for _, m := range g.Members {
 		out := kmsg.DescribeGroupsResponseGroupMember{MemberID: m.ID, InstanceID: m.Instance, ClientID: m.Client,
 			ClientHost: m.Host}
-		if out.MemberAssignment = m.Assignment; g.State == stable {
+		out.MemberAssignment = m.Assignment
+		if g.State == stable {
 			d.Protocol = g.Protocol
 			out.ProtocolMetadata, _ = m.metadata(g.Protocol)
 		}

@@ -43,7 +43,8 @@ func (s *Shard) loadOffset(key string, value []byte) error {
 	}
 	copy(p.Topic[:], topic)
 	err := json.Unmarshal(value, &o)
-	s.make(strings.SplitN(key, "/", 4)[3]).setOffset(p, o)
+	name := strings.SplitN(key, "/", 4)[3] // it comes last, because it may have slashes
+	s.make(name).setOffset(p, o)
 	return err
 }
 
@@ -54,13 +55,16 @@ func (s *Shard) Commit(from *kmsg.OffsetCommitRequest, offsets map[Partition]Off
 	if g == nil && from.Generation >= 0 {
 		return kerr.IllegalGeneration.Code
 	}
+	// A consumer that chooses its own partitions has no generation. It may use an empty group.
 	if from.Generation >= 0 || g != nil && g.State != empty {
 		if _, code := g.hear(from.MemberID, from.InstanceID, from.Generation); code != 0 {
 			return code
-		} else if g.State == completing {
+		}
+		if g.State == completing {
 			return kerr.RebalanceInProgress.Code
 		}
 	}
+	// In a full shard, offsets may still move as long as they need no more room.
 	for p, o := range offsets {
 		if s.full(from.Group, 1) && (g == nil || g.growth(p, o) > 0) {
 			return kerr.InvalidCommitOffsetSize.Code
@@ -68,7 +72,8 @@ func (s *Shard) Commit(from *kmsg.OffsetCommitRequest, offsets map[Partition]Off
 	}
 	changes := table.Changes{}
 	for p, o := range offsets {
-		g, o.Time = s.make(from.Group), time.Now().UnixMilli()
+		g = s.make(from.Group)
+		o.Time = time.Now().UnixMilli()
 		g.setOffset(p, o)
 		changes[g.key(p)] = o
 	}
@@ -107,15 +112,16 @@ func (g *group) drop() {
 // an error code.
 func (s *Shard) Delete(name string, only map[Partition]bool) int16 {
 	defer s.lock()()
-	switch g := s.groups[name]; {
-	case g == nil:
+	g := s.groups[name]
+	if g == nil {
 		return kerr.GroupIDNotFound.Code
-	case g.State != empty:
+	}
+	if g.State != empty {
 		return kerr.NonEmptyGroup.Code
-	default:
-		if g.dropOffsets(func(p Partition, _ Offset) bool { return only == nil || only[p] }); only == nil {
-			g.drop()
-		}
+	}
+	g.dropOffsets(func(p Partition, _ Offset) bool { return only == nil || only[p] })
+	if only == nil {
+		g.drop()
 	}
 	return 0
 }

@@ -11,15 +11,17 @@ func (s *Shard) full(name string, times int) bool {
 	return s.bytes > times*shardBytes || tenant != "" && s.byTenant[tenant] > times*tenantBytes
 }
 
+// grow charges memory to the shard and the tenant, or with a negative number gives it back.
 func (g *group) grow(bytes int) {
-	s, tenant := g.shard, auth.TenantOf(g.name)
+	s := g.shard
+	tenant := auth.TenantOf(g.name)
 	s.bytes += bytes
 	if s.byTenant[tenant] += bytes; s.byTenant[tenant] == 0 {
 		delete(s.byTenant, tenant)
 	}
 }
 
-// recount covers all but the offsets.
+// recount estimates the group's memory anew, without its offsets, and charges the difference.
 func (g *group) recount() {
 	bytes := 1000 + len(g.name) + 300*len(g.invited)
 	for _, m := range g.Members {

@@ -25,16 +25,20 @@ type Shard struct {
 	writer  *btrlog.Writer
 	trimmer table.Trimmer
 
+	// mu guards the fields below, and all groups and members. Unexported methods of the three types
+	// expect it to be held, except for lock and tick.
 	mu       sync.Mutex
-	table    table.Table
+	table    table.Table // what the log will have once the queue is appended
 	groups   map[string]*group
-	started  bool
-	bytes    int // see room.go
+	started  bool // see lock
+	bytes    int  // see room.go
 	byTenant map[string]int
 	queue    [][]byte   // records that the table has, and the writer has yet to get
 	trimTo   btrlog.LSN // the beginning of a snapshot in the queue, or 0
 
-	appending sync.Mutex // keeps the queue's order, so that mu is never held across I/O
+	// appending keeps the queue's order, so that mu is never held across I/O. It is taken before
+	// mu.
+	appending sync.Mutex
 }
 
 // Open reads a log whose writer was just opened. It writes nothing.
@@ -61,7 +65,8 @@ func Open(ctx context.Context, client *btrlog.Client, w *btrlog.Writer, r *btrlo
 
 // lock also starts the groups' clocks at the first use, when the caller is sure to own the shard.
 func (s *Shard) lock() (unlock func()) {
-	if s.mu.Lock(); !s.started {
+	s.mu.Lock()
+	if !s.started {
 		s.started = true
 		for _, g := range s.groups {
 			g.resume()
@@ -70,6 +75,7 @@ func (s *Shard) lock() (unlock func()) {
 	return s.mu.Unlock
 }
 
+// make returns a group, which it adds in memory if there is none.
 func (s *Shard) make(name string) *group {
 	if s.groups[name] == nil {
 		s.groups[name] = &group{shard: s, name: name, State: empty, Changed: time.Now().UnixMilli(),
@@ -79,6 +85,7 @@ func (s *Shard) make(name string) *group {
 	return s.groups[name]
 }
 
+// put applies changes to the table, and queues their records, behind a snapshot if one is due.
 func (s *Shard) put(changes table.Changes) {
 	snapshot := s.table.Snapshot()
 	if snapshot != nil {
@@ -94,16 +101,22 @@ func (s *Shard) put(changes table.Changes) {
 func (s *Shard) Settle(ctx context.Context) error {
 	s.appending.Lock()
 	s.mu.Lock()
-	queue, last, trimTo := s.queue, s.table.LSN, s.trimTo
-	s.queue, s.trimTo = nil, 0
+	queue := s.queue
+	last := s.table.LSN
+	trimTo := s.trimTo
+	s.queue = nil
+	s.trimTo = 0
 	s.mu.Unlock()
 	var err error
 	for i := 0; i < len(queue) && err == nil; i++ {
-		if _, err = s.writer.Append(context.WithoutCancel(ctx), queue[i]); err != nil {
+		// The queue has other requests' changes too, so this one's end must not drop them.
+		_, err = s.writer.Append(context.WithoutCancel(ctx), queue[i])
+		if err != nil {
 			_ = s.writer.Close(ctx) // memory is ahead of the log, so the shard must be opened again
 		}
 	}
-	if s.appending.Unlock(); err == nil {
+	s.appending.Unlock()
+	if err == nil {
 		err = s.writer.Sync(ctx, last)
 	}
 	if err == nil && trimTo != 0 {

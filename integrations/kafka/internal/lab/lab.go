@@ -59,7 +59,8 @@ func (l *Lab) AddGateway(id int, flags ...string) (*Gateway, error) {
 // Start waits until the gateway serves.
 func (g *Gateway) Start(ctx context.Context) (err error) {
 	cmd := exec.Command(g.Args[0], g.Args[1:]...)
-	if cmd.Env = process.Environ(); g.Prepare != nil {
+	cmd.Env = process.Environ()
+	if g.Prepare != nil {
 		g.Prepare(cmd)
 	}
 	if g.Process, err = process.Start(cmd); err == nil {
@@ -92,7 +93,9 @@ log.cleaner.dedupe.buffer.size=2097152
 func (l *Lab) StartKafka(
 	ctx context.Context, count int, settings string, options ...string,
 ) (addresses []string, err error) {
-	ports, voters, brokers := make([]int, count), make([]string, count), make([]*process.Process, count)
+	ports := make([]int, count)
+	voters := make([]string, count)
+	brokers := make([]*process.Process, count)
 	for i := range ports {
 		if ports[i], err = l.ports(); err != nil {
 			return nil, err
@@ -101,7 +104,8 @@ func (l *Lab) StartKafka(
 	}
 	for i, port := range ports {
 		dir := filepath.Join(l.Dir, fmt.Sprint("kafka-", port))
-		file, text := dir+".properties", fmt.Sprintf(brokerSettings, i, strings.Join(voters, ","), port, port+1, dir)
+		file := dir + ".properties"
+		text := fmt.Sprintf(brokerSettings, i, strings.Join(voters, ","), port, port+1, dir)
 		if err := os.WriteFile(file, []byte(text+settings), 0o600); err != nil {
 			return nil, err
 		}
@@ -114,11 +118,12 @@ func (l *Lab) StartKafka(
 		if err != nil {
 			return nil, err
 		}
-		l.cleanups, addresses = append(l.cleanups, brokers[i].Kill), append(addresses, fmt.Sprint("127.0.0.1:", port))
+		l.cleanups = append(l.cleanups, brokers[i].Kill)
+		addresses = append(addresses, fmt.Sprint("127.0.0.1:", port))
 	}
 	for _, b := range brokers {
-		if err := b.Await(ctx, "Kafka",
-			func() bool { return strings.Contains(b.Output(), "Server started") }); err != nil {
+		started := func() bool { return strings.Contains(b.Output(), "Server started") }
+		if err := b.Await(ctx, "Kafka", started); err != nil {
 			return nil, err
 		}
 	}

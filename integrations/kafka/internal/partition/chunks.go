@@ -30,34 +30,38 @@ func generation(lsn btrlog.LSN) string { return fmt.Sprintf("%016x", uint64(lsn)
 
 // snapshot gathers batches in chunks, whose names are never used again.
 type snapshot struct {
-	*Partition
-	name   string
-	now    int64
-	chunks []span
-	data   []byte // of the last chunk, until it is written
+	partition *Partition
+	name      string
+	now       int64
+	chunks    []span
+	data      []byte // of the last chunk, until it is written
 }
 
 func (p *Partition) newSnapshot(now int64) *snapshot {
-	return &snapshot{Partition: p, name: generation(p.writer.Committed()) + "-" + rand.Text()[:12], now: now}
+	name := generation(p.writer.Committed()) + "-" + rand.Text()[:12]
+	return &snapshot{partition: p, name: name, now: now}
 }
 
+// add appends a batch to the last chunk, and stores that when it is full or has the last batch.
 func (s *snapshot) add(ctx context.Context, b batch.Batch, last bool) error {
 	if len(s.data) == 0 {
 		s.chunks = append(s.chunks, span{MaxTime: -1, Begun: s.now, Object: fmt.Sprint(s.name, "-", len(s.chunks))})
 	}
 	chunk := &s.chunks[len(s.chunks)-1]
 	chunk.absorb(spanOf(b, s.now))
-	if s.data = append(s.data, b...); len(s.data) < chunkBytes && !last {
+	s.data = append(s.data, b...)
+	if len(s.data) < chunkBytes && !last {
 		return nil
 	}
 	sum := crc32.ChecksumIEEE(s.data) // a batch's own checksum leaves out its offset
-	body, err := s.reader.EncryptObject(chunk.Object, binary.LittleEndian.AppendUint32(s.data, sum))
-	if s.data = s.data[:0]; err != nil {
+	body, err := s.partition.reader.EncryptObject(chunk.Object, binary.LittleEndian.AppendUint32(s.data, sum))
+	s.data = s.data[:0]
+	if err != nil {
 		return err
 	}
 	ctx, cancel := context.WithTimeout(ctx, storePatience)
 	defer cancel()
-	store, prefix := Objects(s.client, s.reader.ID())
+	store, prefix := Objects(s.partition.client, s.partition.reader.ID())
 	for attempt := 1; ; attempt++ {
 		// An object that exists is complete, because only an earlier attempt knows the name.
 		_, _, err = objstore.Create(ctx, store, prefix+chunk.Object, body, nil)
@@ -72,11 +76,15 @@ func (p *Partition) walkChunk(ctx context.Context, name string, visit func(batch
 	defer cancel()
 	store, prefix := Objects(p.client, p.reader.ID())
 	data, _, err := objstore.ReadAll(ctx, store, prefix+name, 2*batch.MaxBytes)
-	if err == nil {
-		data, err = p.reader.DecryptObject(name, data)
+	if err != nil {
+		return err
 	}
-	if n := len(data) - 4; err == nil &&
-		(n < 0 || crc32.ChecksumIEEE(data[:n]) != binary.LittleEndian.Uint32(data[n:])) {
+	data, err = p.reader.DecryptObject(name, data)
+	if err != nil {
+		return err
+	}
+	n := len(data) - crc32.Size
+	if n < 0 || crc32.ChecksumIEEE(data[:n]) != binary.LittleEndian.Uint32(data[n:]) {
 		return fmt.Errorf("the object %s%s is damaged", prefix, name)
 	}
 	for b, rest := batch.Split(data); b != nil && err == nil; b, rest = batch.Split(rest) {

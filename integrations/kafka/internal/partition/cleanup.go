@@ -42,7 +42,7 @@ func (p *Partition) planCleanup(ctx context.Context) error {
 	p.unclean = p.unclean || p.changed
 	p.changed = false
 	ended := p.writer.Err() // a change may have ended it, and be in the log but not in the view
-	<-p.turn
+	p.endTurn()
 	if ended != nil || !p.unclean {
 		return ended
 	}

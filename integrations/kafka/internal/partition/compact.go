@@ -28,17 +28,23 @@ func digestOf(key []byte) digest {
 
 // compact writes the surviving records as a new snapshot, and then commits it.
 func (p *Partition) compact(ctx context.Context, policy Policy, now int64) error {
-	view, buried := p.view(), int64(0)
+	view := p.view()
+	buried := int64(0) // the tombstones below this offset were kept for long enough
 	graves := slices.Clone(view.Graves)
 	for ; len(graves) > 0 && now-graves[0].Since >= policy.KeepTombstones; graves = graves[1:] {
 		buried = graves[0].End
 	}
 	dirty := size(view.Spans)
-	if buried == 0 && (dirty == 0 || float64(dirty) < policy.DirtyRatio*float64(size(view.all())) &&
-		now-view.Spans[0].Begun < policy.MaxLag) {
+	canWait := dirty == 0 ||
+		float64(dirty) < policy.DirtyRatio*float64(size(view.all())) && now-view.Spans[0].Begun < policy.MaxLag
+	if buried == 0 && canWait {
 		return nil
 	}
-	latest, end, tombstones := map[digest]int64{}, view.inLog(), false
+
+	// The first walk finds each key's latest offset among the batches that are new, up to end.
+	latest := map[digest]int64{}
+	end := view.inLog()
+	tombstones := false
 	err := p.walk(ctx, end, p.End(), math.MaxInt32, func(b batch.Batch) error {
 		if len(latest) >= maxKeys || policy.MinLag > 0 && now-b.MaxTime() < policy.MinLag {
 			return errEnough
@@ -46,7 +52,8 @@ func (p *Partition) compact(ctx context.Context, policy Policy, now int64) error
 		end = b.End()
 		return b.Each(func(r batch.Record) error {
 			if r.Key != nil {
-				latest[digestOf(r.Key)], tombstones = r.Offset, tombstones || r.Value == nil
+				latest[digestOf(r.Key)] = r.Offset
+				tombstones = tombstones || r.Value == nil
 			}
 			return nil
 		})
@@ -55,16 +62,25 @@ func (p *Partition) compact(ctx context.Context, policy Policy, now int64) error
 		return err
 	}
 	if tombstones {
-		graves = append(graves, grave{end, now})
+		graves = append(graves, grave{End: end, Since: now})
 	}
-	p.unclean = true
+
+	survives := func(r batch.Record) bool {
+		switch {
+		case r.Offset < view.Start:
+			return false
+		case r.Key == nil: // it is from before the topic was compacted, and nothing replaces it
+			return true
+		case r.Offset < latest[digestOf(r.Key)]:
+			return false
+		}
+		return r.Value != nil || r.Offset >= buried
+	}
+	// The second walk copies what survives, from the old chunks too.
+	p.unclean = true // a failure from here on leaves chunks behind
 	out := p.newSnapshot(now)
 	err = p.walk(ctx, view.Start, end, math.MaxInt32, func(b batch.Batch) error {
-		// A record without a key is from before the topic was compacted. Nothing replaces it.
-		b, err := b.Filter(func(r batch.Record) bool {
-			return r.Offset >= view.Start &&
-				(r.Key == nil || r.Offset >= latest[digestOf(r.Key)] && (r.Value != nil || r.Offset >= buried))
-		})
+		b, err := b.Filter(survives)
 		if err != nil || b.Empty() && b.End() < end { // the last batch stays, so that consumers reach the end
 			return err
 		}
@@ -73,5 +89,8 @@ func (p *Partition) compact(ctx context.Context, policy Policy, now int64) error
 	if err != nil {
 		return err
 	}
-	return p.change(ctx, func(s *state) { s.Chunks, s.Graves = out.chunks, graves })
+	return p.change(ctx, func(s *state) {
+		s.Chunks = out.chunks
+		s.Graves = graves
+	})
 }

@@ -24,16 +24,32 @@ const (
 type head struct {
 	kind         byte
 	state        btrlog.LSN // where the last whole state begins, or 1
-	index, count uint16
+	index, count uint16     // this record's place among those of its entry
 }
 
-func parseHead(lsn btrlog.LSN, record []byte) (h head, _ error) {
-	if le := binary.LittleEndian; len(record) >= headBytes {
-		h = head{record[0], btrlog.LSN(le.Uint64(record[1:])), le.Uint16(record[9:]), le.Uint16(record[11:])}
+func (h head) appendTo(b []byte) []byte {
+	b = append(b, h.kind)
+	b = binary.LittleEndian.AppendUint64(b, uint64(h.state))
+	b = binary.LittleEndian.AppendUint16(b, h.index)
+	return binary.LittleEndian.AppendUint16(b, h.count)
+}
+
+// parseHead refuses a head that the record with this LSN cannot have.
+func parseHead(lsn btrlog.LSN, record []byte) (head, error) {
+	if len(record) < headBytes {
+		return head{}, foreign(lsn)
 	}
-	if h.kind != kindBatch && h.kind != kindState || h.index >= h.count || h.count > maxParts || h.state == 0 ||
-		h.state > lsn ||
-		btrlog.LSN(h.index) >= lsn {
+	h := head{
+		kind:  record[0],
+		state: btrlog.LSN(binary.LittleEndian.Uint64(record[1:])),
+		index: binary.LittleEndian.Uint16(record[9:]),
+		count: binary.LittleEndian.Uint16(record[11:]),
+	}
+	switch {
+	case h.kind != kindBatch && h.kind != kindState,
+		h.index >= h.count || h.count > maxParts,
+		h.state == 0 || h.state > lsn,
+		btrlog.LSN(h.index) >= lsn: // the entry would begin before the log
 		return h, foreign(lsn)
 	}
 	return h, nil
@@ -61,27 +77,31 @@ func (p *Partition) write(ctx context.Context, kind byte, body []byte, end int64
 	}
 	buffer := scratch.Get().(*[]byte)
 	defer scratch.Put(buffer)
-	first, state, position := p.last+1, p.stateAt, p.state.End
-	for i, count := 0, (len(body)+partBytes-1)/partBytes; i < count; i++ {
-		if i == count-1 {
-			if position = end; kind == kindState {
-				state = first
+	first = p.last + 1
+	parts := (len(body) + partBytes - 1) / partBytes
+	h := head{kind: kind, state: p.stateAt, count: uint16(parts)}
+	position := p.state.End
+	for i := range parts {
+		h.index = uint16(i)
+		if i == parts-1 {
+			position = end
+			if kind == kindState {
+				h.state = first // only now is it whole
 			}
 		}
-		le := binary.LittleEndian
-		b := le.AppendUint16(le.AppendUint16(le.AppendUint64(append((*buffer)[:0], kind), uint64(state)), uint16(i)),
-			uint16(count))
-		*buffer = append(b, body[i*partBytes:min(len(body), (i+1)*partBytes)]...)
+		part := body[i*partBytes : min(len(body), (i+1)*partBytes)]
+		*buffer = append(h.appendTo((*buffer)[:0]), part...)
 		lsn, err := p.writer.AppendAt(ctx, btrlog.Position(position), *buffer)
 		if err != nil {
 			return 0, err
 		}
 		p.last = lsn
 	}
-	p.stateAt = state
+	p.stateAt = h.state
 	return first, nil
 }
 
+// entry is a whole batch or state, and the records that have it.
 type entry struct {
 	kind        byte
 	first, last btrlog.LSN
@@ -107,7 +127,8 @@ func entries(records iter.Seq2[btrlog.Record, error]) iter.Seq2[entry, error] {
 				yield(e, err)
 				return
 			}
-			if e.last = r.LSN; h.count == 1 {
+			e.last = r.LSN
+			if h.count == 1 {
 				e.body = r.Data[headBytes:]
 			} else {
 				e.body = append(e.body, r.Data[headBytes:]...)

@@ -15,7 +15,8 @@ func FuzzReplay(f *testing.F) {
 	f.Add([]byte(head + "\x00\x00\x02\x00" + `{"end":2,"spans":[{"end":2}],` + "\n" +
 		head + "\x01\x00\x02\x00" + `"producers":{"0":{"batches":[{}]}}}`))
 	f.Fuzz(func(t *testing.T, log []byte) {
-		lines, last := bytes.Split(log, []byte("\n")), btrlog.LSN(0)
+		lines := bytes.Split(log, []byte("\n"))
+		last := btrlog.LSN(0)
 		for e, err := range entries(func(yield func(btrlog.Record, error) bool) {
 			for i, line := range lines {
 				if !yield(btrlog.Record{LSN: btrlog.LSN(i + 1), Data: line}, nil) {
@@ -27,7 +28,8 @@ func FuzzReplay(f *testing.F) {
 				t.Fatalf("an entry ends at %d, after one that ends at %d", e.last, last)
 			}
 			var s state
-			if last = e.last; err == nil && s.load(e.body) {
+			last = e.last
+			if err == nil && s.load(e.body) {
 				s.forget(0)
 				s.expired(Policy{}, 0)
 				s.add(make(batch.Batch, 61), 0)

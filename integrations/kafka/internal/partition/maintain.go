@@ -44,12 +44,13 @@ func (s *state) expired(policy Policy, now int64) (start int64) {
 	left := size(s.all())
 	for _, span := range s.all() {
 		written := span.MaxTime
-		if written < 0 {
+		if written < 0 { // its records have no timestamps
 			written = span.Begun + spanMillis
 		}
 		left -= span.Bytes
-		if (policy.KeepTime < 0 || now-written <= policy.KeepTime) &&
-			(policy.KeepBytes < 0 || left < policy.KeepBytes) {
+		tooOld := policy.KeepTime >= 0 && now-written > policy.KeepTime
+		tooMuch := policy.KeepBytes >= 0 && left >= policy.KeepBytes
+		if !tooOld && !tooMuch {
 			break
 		}
 		start = span.End

@@ -1,6 +1,9 @@
 // Package partition keeps a Kafka partition in a log. A record's position is the offset behind its
 // batch, so the committed position is the high watermark.
 //
+// The log has two kinds of entries: batches, and now and then a state, which has all else that the
+// partition knows. Compaction moves the oldest batches to chunks in the object store.
+//
 //  1. Every record names the last state before it, and the log is never trimmed past that state. An
 //     open reads the last record, and replays from there.
 //  2. A deletion or a compaction counts once its state is committed. Only then do readers see it.
@@ -23,21 +26,25 @@ import (
 // replayBytes is about how much an open replays. Each batch counts as a kibibyte more than it has.
 const replayBytes = 4 << 20
 
-// Partition is safe for concurrent use.
+// Partition is safe for concurrent use. It lasts as long as its writer.
 type Partition struct {
 	client *btrlog.Client
 	writer *btrlog.Writer
 	reader *btrlog.Reader
-	epoch  int32
+	epoch  int32 // Kafka's leader epoch, for new batches
 
-	// turn is held by the one goroutine that appends. It guards these fields.
-	turn                 chan struct{}
-	last, stateAt        btrlog.LSN
-	stateEnd             btrlog.LSN // the last record of the state that begins at stateAt
-	unsaved, stateLength int
-	changed              bool // since the last cleanup
+	// turn is held by the one goroutine that appends. It is a channel, so that the wait for it can
+	// end with a context. It guards these fields, and is taken before mu.
+	turn        chan struct{}
+	last        btrlog.LSN // the last record appended, which may be in flight
+	stateAt     btrlog.LSN // where the last whole state begins, or 1
+	stateEnd    btrlog.LSN // the last record of the state that begins at stateAt
+	stateLength int        // the bytes of the last state that this Partition has written
+	unsaved     int        // what an open would replay behind that state; see replayBytes
+	changed     bool       // since the last cleanup
 
-	// mu guards the rest, and is never held across I/O. A change of state needs the turn too.
+	// mu guards the rest, and is never held across I/O. A change of state needs the turn too, so
+	// either one is enough to read it.
 	mu      sync.Mutex
 	state   state   // with the batches in flight
 	recent  []place // of the last batches
@@ -66,22 +73,36 @@ func Open(
 	}
 	p.stateAt = h.state
 	for e, err := range entries(r.Scan(ctx, h.state, p.last)) {
-		switch b, _ := batch.Split(e.body); {
-		case err != nil:
+		if err != nil {
 			return nil, err
-		case e.kind == kindBatch && b != nil && b.Base() == p.state.End:
-			p.note(b, e.first, 0)
-		case e.kind != kindState || e.first != h.state || !p.state.load(e.body):
-			return nil, foreign(e.first)
-		default:
-			p.stateEnd = e.last
+		}
+		if err := p.replay(e); err != nil {
+			return nil, err
 		}
 	}
 	if p.state.End != p.End() {
 		return nil, fmt.Errorf("log %s ends at offset %d, but its batches at %d", r.Name(), p.End(), p.state.End)
 	}
-	p.unclean = p.state.inLog() > 0
+	p.unclean = p.state.inLog() > 0 // the last leader may not have finished its cleanup
 	return p, nil
+}
+
+// replay applies an entry during Open. Only the first may be a state, and each batch must follow
+// the one before without a gap.
+func (p *Partition) replay(e entry) error {
+	if e.kind == kindState {
+		if e.first != p.stateAt || !p.state.load(e.body) {
+			return foreign(e.first)
+		}
+		p.stateEnd = e.last
+		return nil
+	}
+	b, _ := batch.Split(e.body)
+	if b == nil || b.Base() != p.state.End {
+		return foreign(e.first)
+	}
+	p.note(b, e.first, 0)
+	return nil
 }
 
 // End returns the high watermark.
@@ -103,6 +124,8 @@ func (p *Partition) takeTurn(ctx context.Context) error {
 	}
 }
 
+func (p *Partition) endTurn() { <-p.turn }
+
 // Receipt has a batch's offset and highest timestamp, and the LSN for Sync. A repeated batch gets
 // the values of its first copy.
 type Receipt struct {
@@ -111,17 +134,25 @@ type Receipt struct {
 	Repeated   bool
 }
 
-// Append takes a batch that was checked. After an error, this call has added nothing.
+// Append gives a batch the next offsets, and queues it in the log. The batch must have passed
+// [batch.Batch.Check]. Append changes its header, and does not keep its bytes.
+//
+// The batch is durable, and visible to consumers, only once it is committed; call Sync with the
+// receipt's LSN. After an error, this call has added no batch.
 func (p *Partition) Append(ctx context.Context, b batch.Batch) (Receipt, error) {
 	if err := p.takeTurn(ctx); err != nil {
 		return Receipt{}, err
 	}
-	defer func() { <-p.turn }()
-	if old, err := p.state.admit(b); err != nil {
+	defer p.endTurn()
+	earlier, err := p.state.admit(b)
+	if err != nil {
 		return Receipt{}, err
-	} else if old != nil {
-		return Receipt{old.Base, old.Time, p.last, true}, nil
 	}
+	if earlier != nil {
+		// The first copy may still be in flight, so the caller must wait for all that is.
+		return Receipt{Base: earlier.Base, Time: earlier.Time, LSN: p.last, Repeated: true}, nil
+	}
+	// A new state keeps the next open short. A large one is written less often.
 	if p.unsaved > max(replayBytes, 8*p.stateLength) {
 		if err := p.save(ctx, p.pruned()); err != nil {
 			return Receipt{}, err
@@ -133,9 +164,10 @@ func (p *Partition) Append(ctx context.Context, b batch.Batch) (Receipt, error) 
 		return Receipt{}, err
 	}
 	p.note(b, first, time.Now().UnixMilli())
-	return Receipt{b.Base(), b.MaxTime(), p.last, false}, nil
+	return Receipt{Base: b.Base(), Time: b.MaxTime(), LSN: p.last}, nil
 }
 
+// note adds a batch that begins at an LSN to the state in memory.
 func (p *Partition) note(b batch.Batch, lsn btrlog.LSN, written int64) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -144,7 +176,7 @@ func (p *Partition) note(b batch.Batch, lsn btrlog.LSN, written int64) {
 	if len(p.recent) == recentBatches {
 		p.recent = slices.Delete(p.recent, 0, recentBatches/4)
 	}
-	p.recent = append(p.recent, place{b.Base(), lsn, written})
+	p.recent = append(p.recent, place{offset: b.Base(), lsn: lsn, written: written})
 }
 
 // pruned returns the state, after dropping idle producers. Callers have the turn.
@@ -155,16 +187,19 @@ func (p *Partition) pruned() *state {
 	return &p.state
 }
 
+// save appends a state, without waiting for its commit. Callers have the turn.
 func (p *Partition) save(ctx context.Context, s *state) error {
 	body, err := json.Marshal(s)
-	if err == nil {
-		_, err = p.write(ctx, kindState, body, s.End)
+	if err != nil {
+		return err
 	}
-	if err == nil {
-		p.unsaved, p.stateLength = 0, len(body)
-		p.stateEnd = p.last
+	if _, err := p.write(ctx, kindState, body, s.End); err != nil {
+		return err
 	}
-	return err
+	p.unsaved = 0
+	p.stateLength = len(body)
+	p.stateEnd = p.last
+	return nil
 }
 
 // change commits an edited state, which must not alter the slices in place. Appends wait meanwhile.
@@ -172,7 +207,7 @@ func (p *Partition) change(ctx context.Context, edit func(*state)) error {
 	if err := p.takeTurn(ctx); err != nil {
 		return err
 	}
-	defer func() { <-p.turn }()
+	defer p.endTurn()
 	next := *p.pruned()
 	edit(&next)
 	next.Chunks = after(next.Chunks, next.Start)
@@ -186,7 +221,8 @@ func (p *Partition) change(ctx context.Context, edit func(*state)) error {
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.state, p.changed = next, true
+	p.state = next
+	p.changed = true
 	return nil
 }
 
@@ -198,7 +234,7 @@ func (p *Partition) Sync(ctx context.Context, lsn btrlog.LSN) error {
 	for waiter := range p.waiters {
 		select {
 		case waiter <- struct{}{}:
-		default:
+		default: // it has a signal already
 		}
 	}
 	return err
@@ -211,7 +247,8 @@ func (p *Partition) Watch(news chan<- struct{}, on bool) {
 	if p.waiters == nil {
 		p.waiters = map[chan<- struct{}]struct{}{}
 	}
-	if delete(p.waiters, news); on {
+	delete(p.waiters, news)
+	if on {
 		p.waiters[news] = struct{}{}
 	}
 }

@@ -23,6 +23,7 @@ const (
 	cachedMillis  = 20_000
 )
 
+// maxHints is how many lagging consumers can go on without a seek.
 const maxHints = 64
 
 // suspectMillis is how long reads are impatient after one has failed. A fetch's other partitions
@@ -72,13 +73,15 @@ func (p *Partition) seek(ctx context.Context, offset int64) (btrlog.LSN, error) 
 // fetch much that the caller does not want.
 func (p *Partition) records(ctx context.Context, at place, length btrlog.LSN) iter.Seq2[btrlog.Record, error] {
 	return func(yield func(btrlog.Record, error) bool) {
-		lsn, last := at.lsn, p.writer.Info().Committed // unlike Committed, it never lags behind End
+		lsn := at.lsn
+		last := p.writer.Info().Committed // unlike Committed, it never lags behind End
 		if time.Now().UnixMilli()-at.written < cachedMillis {
 			buffer := scratch.Get().(*[]byte)
 			defer scratch.Put(buffer)
 			for ; lsn <= last; lsn++ {
 				data, err := p.writer.Read(ctx, lsn, (*buffer)[:0])
-				if *buffer = data; !yield(btrlog.Record{LSN: lsn, Data: data}, err) {
+				*buffer = data
+				if !yield(btrlog.Record{LSN: lsn, Data: data}, err) {
 					return
 				}
 			}
@@ -109,7 +112,8 @@ func (p *Partition) walk(ctx context.Context, from, end, bytes int64, visit func
 		if err := visit(b); err != nil {
 			return err
 		}
-		if from = b.End(); from >= end {
+		from = b.End()
+		if from >= end {
 			return errEnough
 		}
 		return nil
@@ -136,6 +140,7 @@ func (p *Partition) walk(ctx context.Context, from, end, bytes int64, visit func
 	return err
 }
 
+// walkLog visits the batches in the log from a place on, and leaves a hint where it stops.
 func (p *Partition) walkLog(
 	ctx context.Context, at place, length btrlog.LSN, visit func(batch.Batch) error,
 ) (err error) {
@@ -152,7 +157,8 @@ func (p *Partition) walkLog(
 				return foreign(e.first)
 			}
 			if err = visit(b); err == nil {
-				at.offset, at.lsn = b.End(), e.last+1
+				at.offset = b.End()
+				at.lsn = e.last + 1
 			}
 		}
 		if err != nil {
@@ -162,6 +168,7 @@ func (p *Partition) walkLog(
 	return nil
 }
 
+// moveHint replaces the hint that a walk began at. A place among the recent batches needs none.
 func (p *Partition) moveHint(from int64, to place) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -183,24 +190,27 @@ func (p *Partition) Read(ctx context.Context, offset, about int64, take func(byt
 		ctx, cancel = context.WithTimeout(ctx, time.Second)
 		defer cancel()
 	}
-	if end := p.End(); offset >= p.Start() && offset <= end {
-		err = p.walk(ctx, offset, end, about, func(b batch.Batch) error {
-			if !take(len(b)) {
-				return errEnough
-			}
-			out = append(out, b...)
-			return nil
-		})
-		if err != nil && !suspect && ctx.Err() != context.Canceled {
-			p.failed.Store(time.Now().UnixMilli())
-		}
-		if len(out) > 0 {
-			return out, nil // the next fetch meets the error
-		} else if offset >= p.Start() {
-			return nil, err
-		}
+	end := p.End()
+	if offset < p.Start() || offset > end {
+		return nil, kerr.OffsetOutOfRange
 	}
-	return nil, kerr.OffsetOutOfRange
+	err = p.walk(ctx, offset, end, about, func(b batch.Batch) error {
+		if !take(len(b)) {
+			return errEnough
+		}
+		out = append(out, b...)
+		return nil
+	})
+	if err != nil && !suspect && ctx.Err() != context.Canceled {
+		p.failed.Store(time.Now().UnixMilli())
+	}
+	if len(out) > 0 {
+		return out, nil // the next fetch meets the error
+	}
+	if offset < p.Start() { // it was deleted during the walk
+		return nil, kerr.OffsetOutOfRange
+	}
+	return nil, err
 }
 
 // Found is a record's offset, timestamp and leader epoch. All are −1 if there is no such record.
@@ -228,7 +238,8 @@ func (p *Partition) Latest(ctx context.Context) (Found, error) {
 
 // search looks for ever higher timestamps, or stops at the first if onHit is errEnough.
 func (p *Partition) search(ctx context.Context, least int64, onHit error) (found Found, err error) {
-	end, found := p.End(), Found{-1, -1, -1}
+	end := p.End()
+	found = Found{Offset: -1, Time: -1, Epoch: -1}
 	view := p.view()
 	from := view.Start
 	for _, s := range view.all() {
@@ -241,12 +252,14 @@ func (p *Partition) search(ctx context.Context, least int64, onHit error) (found
 					if r.Time < least || r.Offset < from {
 						return nil
 					}
-					found, least = Found{r.Offset, r.Time, b.LeaderEpoch()}, min(r.Time, math.MaxInt64-1)+1
+					found = Found{Offset: r.Offset, Time: r.Time, Epoch: b.LeaderEpoch()}
+					least = min(r.Time, math.MaxInt64-1) + 1
 					return onHit
 				})
 			})
 		}
-		if from = s.End; err != nil || onHit != nil && found.Offset >= 0 {
+		from = s.End
+		if err != nil || onHit != nil && found.Offset >= 0 {
 			break
 		}
 	}
@@ -258,7 +271,8 @@ func (p *Partition) view() *state {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	s := p.state
-	s.Spans, s.Producers = slices.Clone(s.Spans), nil
+	s.Spans = slices.Clone(s.Spans)
+	s.Producers = nil
 	return &s
 }
 

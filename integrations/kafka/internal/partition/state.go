@@ -15,11 +15,13 @@ import (
 )
 
 const (
-	spanBytes, spanMillis = 256 << 10, 60_000
-	maxSpans              = 512
-	maxProducers          = 10_000
-	maxSessions           = 256
-	producerLife          = 24 * time.Hour
+	// A span takes further batches until it has spanBytes, or is spanMillis old.
+	spanBytes    = 256 << 10
+	spanMillis   = 60_000
+	maxSpans     = 512
+	maxProducers = 10_000
+	maxSessions  = 256
+	producerLife = 24 * time.Hour
 	// remembered is how many batches a producer may have in flight.
 	remembered = 5
 )
@@ -55,11 +57,14 @@ type span struct {
 }
 
 func (s *span) absorb(o span) {
-	s.End, s.Bytes, s.Batches, s.MaxTime = o.End, s.Bytes+o.Bytes, s.Batches+o.Batches, max(s.MaxTime, o.MaxTime)
+	s.End = o.End
+	s.Bytes += o.Bytes
+	s.Batches += o.Batches
+	s.MaxTime = max(s.MaxTime, o.MaxTime)
 }
 
 func spanOf(b batch.Batch, now int64) span {
-	return span{b.End(), int64(len(b)), 1, b.MaxTime(), now, ""}
+	return span{End: b.End(), Bytes: int64(len(b)), Batches: 1, MaxTime: b.MaxTime(), Begun: now}
 }
 
 // after returns the spans that have an offset from the given one on.
@@ -83,12 +88,14 @@ func (s *state) inLog() int64 {
 	return s.Chunks[len(s.Chunks)-1].End
 }
 
+// producer is what a partition remembers of an idempotent producer, to recognise a repeated batch.
 type producer struct {
 	Epoch   int16  `json:"epoch"`
 	Seen    int64  `json:"seen"`
 	Batches []sent `json:"batches"`
 }
 
+// sent is one of a producer's last batches. A producer numbers its records; Sequence is the first.
 type sent struct {
 	Sequence int32 `json:"sequence"`
 	Count    int32 `json:"count"`
@@ -100,10 +107,14 @@ type sent struct {
 func (s *state) admit(b batch.Batch) (*sent, error) {
 	id, epoch, sequence := b.Producer()
 	want := int32(0)
-	switch p := s.Producers[id]; {
-	case id < 0, p == nil && id < s.Forgotten[id>>32]:
+	p := s.Producers[id]
+	switch {
+	case id < 0: // it is not idempotent
 		return nil, nil
-	case p == nil || epoch > p.Epoch: // accepting a later batch would lose the first, if that was refused
+	case p == nil && id < s.Forgotten[id>>32]: // it may have been dropped, and goes on from anywhere
+		return nil, nil
+	case p == nil || epoch > p.Epoch:
+		// It must begin with 0. Accepting a later batch would lose the first, if that was refused.
 	case epoch < p.Epoch:
 		return nil, kerr.InvalidProducerEpoch
 	default:
@@ -111,7 +122,7 @@ func (s *state) admit(b batch.Batch) (*sent, error) {
 			if old.Sequence == sequence && int64(old.Count) == b.Offsets() {
 				return &p.Batches[i], nil
 			}
-			want = (old.Sequence + old.Count) & math.MaxInt32
+			want = (old.Sequence + old.Count) & math.MaxInt32 // sequences wrap around
 		}
 	}
 	if sequence != want {
@@ -120,34 +131,52 @@ func (s *state) admit(b batch.Batch) (*sent, error) {
 	return nil, nil
 }
 
+// add takes note of the next batch.
 func (s *state) add(b batch.Batch, now int64) {
 	s.End = b.End()
-	if n := len(s.Spans); n > 0 && s.Spans[n-1].Bytes < spanBytes && now-s.Spans[n-1].Begun < spanMillis {
+	s.addToSpans(b, now)
+	s.addToProducer(b, now)
+}
+
+func (s *state) addToSpans(b batch.Batch, now int64) {
+	n := len(s.Spans)
+	if n > 0 && s.Spans[n-1].Bytes < spanBytes && now-s.Spans[n-1].Begun < spanMillis {
 		s.Spans[n-1].absorb(spanOf(b, now))
-	} else if s.Spans = append(s.Spans, spanOf(b, now)); n >= maxSpans {
-		least := 0
-		for i := range n - 1 {
-			if size(s.Spans[i:i+2]) < size(s.Spans[least:least+2]) {
-				least = i
-			}
-		}
-		s.Spans[least].absorb(s.Spans[least+1])
-		s.Spans[least].Begun = s.Spans[least+1].Begun
-		s.Spans = slices.Delete(s.Spans, least+1, least+2)
+		return
 	}
+	s.Spans = append(s.Spans, spanOf(b, now))
+	if n < maxSpans {
+		return
+	}
+	// The state must stay small, so the two smallest neighbours among the old spans become one.
+	least := 0
+	for i := range n - 1 {
+		if size(s.Spans[i:i+2]) < size(s.Spans[least:least+2]) {
+			least = i
+		}
+	}
+	s.Spans[least].absorb(s.Spans[least+1])
+	s.Spans[least].Begun = s.Spans[least+1].Begun
+	s.Spans = slices.Delete(s.Spans, least+1, least+2)
+}
+
+func (s *state) addToProducer(b batch.Batch, now int64) {
 	id, epoch, sequence := b.Producer()
 	if id < 0 {
 		return
 	}
+	if s.Producers == nil {
+		s.Producers = map[int64]*producer{}
+	}
 	p := s.Producers[id]
 	if p == nil || p.Epoch != epoch {
-		if p = (&producer{Epoch: epoch}); s.Producers == nil {
-			s.Producers = map[int64]*producer{}
-		}
+		p = &producer{Epoch: epoch}
 		s.Producers[id] = p
 	}
 	p.Batches = slices.Delete(p.Batches, 0, max(0, len(p.Batches)+1-remembered))
-	p.Batches, p.Seen = append(p.Batches, sent{sequence, int32(b.Offsets()), b.Base(), b.MaxTime()}), now
+	latest := sent{Sequence: sequence, Count: int32(b.Offsets()), Base: b.Base(), Time: b.MaxTime()}
+	p.Batches = append(p.Batches, latest)
+	p.Seen = now
 }
 
 // forget drops the producers that were idle for a day, and the longest idle beyond the limit.
@@ -161,7 +190,9 @@ func (s *state) forget(now int64) {
 		if s.Forgotten == nil {
 			s.Forgotten = map[int64]int64{}
 		}
-		if s.Forgotten[id>>32] = max(s.Forgotten[id>>32], id+1); len(s.Forgotten) > maxSessions {
+		session := id >> 32
+		s.Forgotten[session] = max(s.Forgotten[session], id+1)
+		if len(s.Forgotten) > maxSessions {
 			delete(s.Forgotten, slices.Min(slices.Collect(maps.Keys(s.Forgotten))))
 		}
 	}

@@ -12,7 +12,8 @@ import (
 )
 
 func TestOnlyAForgottenProducerMayBeginAnywhere(t *testing.T) {
-	nodes, ctx := cluster.New(t, cluster.Three...), cluster.Patient(t)
+	nodes := cluster.New(t, cluster.Three...)
+	ctx := cluster.Patient(t)
 	client := nodes.Client()
 	nodes.Create(client, "p", btrlog.LogOptions{Positions: true})
 	p, err := Open(ctx, client, nodes.Writer(client, "p"), nodes.Reader(client, "p"), 0)

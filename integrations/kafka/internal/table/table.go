@@ -25,7 +25,8 @@ type Table struct {
 	Values map[string]json.RawMessage
 	LSN    btrlog.LSN
 
-	bytes, logged int
+	bytes  int // of all keys and values
+	logged int // bytes of the records applied since the load, or since Snapshot last returned one
 }
 
 // Apply takes the next record, and returns the changes. A deleted key has the value nil.
@@ -44,10 +45,12 @@ func (t *Table) Apply(lsn btrlog.LSN, record []byte) (changes map[string]json.Ra
 			delete(t.Values, key)
 			changes[key] = nil
 		} else {
-			t.Values[key], t.bytes = value, t.bytes+len(key)+len(value)
+			t.Values[key] = value
+			t.bytes += len(key) + len(value)
 		}
 	}
-	t.LSN, t.logged = lsn, t.logged+len(record)
+	t.LSN = lsn
+	t.logged += len(record)
 	return changes, nil
 }
 
@@ -73,6 +76,7 @@ func Encode[V any](changes map[string]V) (records [][]byte) {
 			panic(err) // a type that JSON lacks
 		}
 		if last := len(records) - 1; last >= 0 && len(records[last])+len(pair) <= recordBytes {
+			// Two objects become one: {a} and {b} give {a,b}.
 			pair[0] = ','
 			records[last] = append(records[last][:len(records[last])-1], pair...)
 		} else {
@@ -89,5 +93,5 @@ func (t *Table) Snapshot() [][]byte {
 		return nil
 	}
 	t.logged = 0
-	return append(Encode(t.Values), []byte{version, '{', '}'})
+	return append(Encode(t.Values), []byte{version, '{', '}'}) // an empty table needs a record too
 }
