@@ -26,10 +26,12 @@ func TestSizeRefusalsNameTheirCause(t *testing.T) {
 		size := binary.BigEndian.Uint32(start)
 		key := binary.BigEndian.Uint16(start[4:])
 		err := checkSize(int64(size), kmsg.Key(key), c.anonymous)
-		if c.want == "" && err == nil ||
-			c.want != "" && errors.Is(err, errRefused) && strings.Contains(err.Error(), c.want) {
-			continue
+		if c.want == "" {
+			if err != nil {
+				t.Errorf("a request that begins with %q got %v, want it accepted", c.start, err)
+			}
+		} else if !errors.Is(err, errRefused) || !strings.Contains(err.Error(), c.want) {
+			t.Errorf("a request that begins with %q got %v, want a refusal that says %q", c.start, err, c.want)
 		}
-		t.Errorf("a request that begins with %q got %v, want %q", c.start, err, c.want)
 	}
 }

@@ -25,8 +25,14 @@ func FuzzRequest(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, frame []byte) {
 		r, err := parse(frame, new(sync.Mutex))
-		if err != nil && !errors.Is(err, errRefused) || err == nil && count(reflect.ValueOf(r.body).Elem()) > maxItems {
-			t.Fatalf("got %v, %v", r.body, err)
+		if err != nil {
+			if !errors.Is(err, errRefused) {
+				t.Fatalf("got the error %v, want a refusal", err)
+			}
+			return
+		}
+		if count(reflect.ValueOf(r.body).Elem()) > maxItems {
+			t.Fatalf("a %T with more than %d items was accepted", r.body, maxItems)
 		}
 	})
 }
@@ -35,7 +41,7 @@ func TestOnlyLoopbackWithoutCredentials(t *testing.T) {
 	client := cluster.New(t, "n1").Client()
 	for _, cfg := range []Config{{Listen: ":0"}, {Listen: "0.0.0.0:0"}, {Listen: "127.0.0.1:0", Metrics: "[::]:0"}} {
 		if err := Run(t.Context(), client, cfg); !errors.Is(err, ErrExposed) {
-			t.Errorf("%+v: got %v", cfg, err)
+			t.Errorf("listening at %q, with metrics at %q: got %v, want ErrExposed", cfg.Listen, cfg.Metrics, err)
 		}
 	}
 }

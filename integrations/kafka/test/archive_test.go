@@ -25,7 +25,7 @@ func TestCompactionFreesNothingUntilItsStateIsArchived(t *testing.T) {
 	l.create("t", 1, "cleanup.policy=compact", "min.cleanable.dirty.ratio=0")
 	compact := func() {
 		base := l.produce("t", batchOf("a=old", "a=new"))
-		want := []string{fmt.Sprint(base+1, " a=new")}
+		want := []record{{offset: base + 1, key: "a", value: "new"}}
 		wait.For(t, "a compaction", func() bool { return slices.Equal(l.readAll("t"), want) })
 	}
 	chunks := func() (keys []string) {
@@ -54,7 +54,7 @@ func TestCompactionFreesNothingUntilItsStateIsArchived(t *testing.T) {
 		return len(chunks()) == 1 && trimPoint(t, client, l.logOf("t")) > trimmed
 	})
 	l.restart()
-	equal(t, l.readAll("t"), []string{"5 a=new"})
+	equal(t, "the records after a restart", l.readAll("t"), []record{{offset: 5, key: "a", value: "new"}})
 }
 
 func TestTablesAreTrimmedOnlyBehindAnArchivedSnapshot(t *testing.T) {
@@ -64,12 +64,13 @@ func TestTablesAreTrimmedOnlyBehindAnArchivedSnapshot(t *testing.T) {
 	topic := strings.Repeat("t", 249) // large entries bring snapshots sooner
 	l.create(topic, 1)
 	for i := range int64(200) {
-		code(t, l.commit(commit("g", topic, i, strings.Repeat("x", 4000))), nil)
+		code(t, "committing an offset", l.commit(commit("g", topic, i, strings.Repeat("x", 4000))), nil)
 	}
 	const endOfSnapshot = "\x01{}"
 	catalog := l.nodes.Reader(client, "kafka-catalog")
 	next := btrlog.LSN(0)
-	for round, snapshot := 0, false; !snapshot; round++ {
+	snapshot := false
+	for round := 0; !snapshot; round++ {
 		for i := range 100 {
 			l.ask(alter(topic, "retention.ms", fmt.Sprint(1_000_000+100*round+i)))
 		}
@@ -90,5 +91,5 @@ func TestTablesAreTrimmedOnlyBehindAnArchivedSnapshot(t *testing.T) {
 		wait.For(t, "a trim of "+table, func() bool { return trimPoint(t, client, table) > 1 })
 	}
 	l.restart()
-	equal(t, l.committed("g", topic).Offset, 199)
+	equal(t, "the committed offset after a restart", l.committed("g", topic).Offset, 199)
 }

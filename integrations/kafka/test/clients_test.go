@@ -29,7 +29,9 @@ func TestFranzGo(t *testing.T) {
 	}
 	left := regexp.MustCompile(`--- SKIP: \S+`).FindAllString(p.Stdout(), -1)
 	for _, name := range left {
-		equal(t, regexp.MustCompile(`Share|848|SCRAM|OAuth|BrokerTooOld`).MatchString(name), true)
+		if !regexp.MustCompile(`Share|848|SCRAM|OAuth|BrokerTooOld`).MatchString(name) {
+			t.Fatalf("franz-go left out a test of something that the gateway should support: %s", name)
+		}
 	}
 	t.Log(strings.Count(p.Stdout(), "\n--- PASS"), "passed;", left)
 }
@@ -43,9 +45,13 @@ func TestLibrdkafka(t *testing.T) {
 	text := strings.Repeat("a line that repeats ", 5000) + "\nand another"
 	for _, codec := range []string{"gzip", "snappy", "lz4", "zstd"} {
 		f.kcat("-P -X compression.codec="+codec+" -t "+codec, text+"\n")
-		equal(t, f.kcat("-C -e -t "+codec, ""), text)
-		stored := f.dial(int(f.dial(0).describe(codec).Partitions[0].Leader)).fetch(codec, 0, 1<<20).RecordBatches
-		equal(t, len(stored) > 0 && len(stored) < len(text)/10, true)
+		equal(t, "what kcat reads back from "+codec, f.kcat("-C -e -t "+codec, ""), text)
+		leader := int(f.dial(0).describe(codec).Partitions[0].Leader)
+		stored := f.dial(leader).fetch(codec, 0, 1<<20).RecordBatches
+		if len(stored) == 0 || len(stored) >= len(text)/10 {
+			t.Fatalf("%s: %d bytes of text are stored as %d; want them compressed to less than a tenth",
+				codec, len(text), len(stored))
+		}
 	}
 	contains(t, run(t, exec.Command("python3", "testdata/confluent.py", f.seeds()), ""), "True ", "has no transactions")
 }
@@ -53,18 +59,20 @@ func TestLibrdkafka(t *testing.T) {
 func TestKafkasTools(t *testing.T) {
 	f := startFleet(t, 2)
 	line := strings.Repeat("tea", 999)
-	for _, step := range [][2]string{
-		{"TopicCommand --create --topic t --partitions 2 --replication-factor 3 --config retention.ms=-1",
-			"Created topic t"},
-		{"ConsoleProducer --topic t --compression-codec snappy", ""},
-		{"TopicCommand --alter --topic t --partitions 3", ""},
-		{"TopicCommand --describe", "PartitionCount: 3\tReplicationFactor: 1\tConfigs: retention.ms=-1"},
-		{"consumer.ConsoleConsumer --topic t --group g --from-beginning --max-messages 1", line},
-		{"consumer.group.ConsumerGroupCommand --describe --all-groups", "1               1               0"},
-		{"TopicCommand --delete --topic t", ""},
+	for _, step := range []struct{ tool, prints string }{
+		{tool: "TopicCommand --create --topic t --partitions 2 --replication-factor 3 --config retention.ms=-1",
+			prints: "Created topic t"},
+		{tool: "ConsoleProducer --topic t --compression-codec snappy"},
+		{tool: "TopicCommand --alter --topic t --partitions 3"},
+		{tool: "TopicCommand --describe",
+			prints: "PartitionCount: 3\tReplicationFactor: 1\tConfigs: retention.ms=-1"},
+		{tool: "consumer.ConsoleConsumer --topic t --group g --from-beginning --max-messages 1", prints: line},
+		{tool: "consumer.group.ConsumerGroupCommand --describe --all-groups",
+			prints: "1               1               0"},
+		{tool: "TopicCommand --delete --topic t"},
 	} {
-		args := strings.Fields("org.apache.kafka.tools." + step[0] + " --bootstrap-server " + f.seeds())
-		contains(t, run(t, lab.Java(args...), line), step[1])
+		args := strings.Fields("org.apache.kafka.tools." + step.tool + " --bootstrap-server " + f.seeds())
+		contains(t, run(t, lab.Java(args...), line), step.prints)
 	}
 }
 

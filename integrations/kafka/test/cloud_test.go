@@ -24,6 +24,9 @@ func TestProgramsOnAStore(t *testing.T) {
 	w.create("t", 1, "cleanup.policy=compact")
 	w.produce("t", batchOf("a=1", "b=1", "a=2"))
 	wait.For(t, "the compacted records, which only a chunk in the store has", func() bool {
-		return slices.Equal(w.readAll("t"), []string{"1 b=1", "2 a=2"})
+		return slices.Equal(w.readAll("t"), []record{
+			{offset: 1, key: "b", value: "1"},
+			{offset: 2, key: "a", value: "2"},
+		})
 	})
 }

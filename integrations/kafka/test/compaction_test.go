@@ -7,7 +7,6 @@ import (
 	"math/rand/v2"
 	"os"
 	"path/filepath"
-	"strconv"
 	"strings"
 	"testing"
 
@@ -23,21 +22,20 @@ func TestCompactionKeepsOffsetsAndLastValuesAcrossKills(t *testing.T) {
 	random := rand.New(rand.NewPCG(*seed, 0))
 	w := f.dial(0)
 	w.create("t", 1, "cleanup.policy=compact", "min.cleanable.dirty.ratio=0")
-	var sent []string
+	var sent []string // KEY=VALUE, by offset
 	want := map[string]string{}
+	// check compares the topic with what was sent, and returns how many records it has.
 	check := func() int {
 		all := w.readAll("t")
 		got := map[string]string{}
 		for _, r := range all {
-			offset, pair, _ := strings.Cut(r, " ")
-			equal(t, pair, sent[must(strconv.Atoi(offset))])
-			key, value, _ := strings.Cut(pair, "=")
-			got[key] = value
+			equal(t, fmt.Sprint("the key and value at offset ", r.offset), r.key+"="+r.value, sent[r.offset])
+			got[r.key] = r.value
 		}
 		for _, state := range []map[string]string{got, want} {
 			maps.DeleteFunc(state, func(_, value string) bool { return value == "" })
 		}
-		equal(t, got, want)
+		equal(t, "each key's last value", got, want)
 		return len(all)
 	}
 	for range 4 * *scale {
@@ -52,7 +50,7 @@ func TestCompactionKeepsOffsetsAndLastValuesAcrossKills(t *testing.T) {
 			if random.IntN(3) == 0 {
 				b = compressed(b, pick(random, codecs...))
 			}
-			equal(t, w.produce("t", b), int64(first))
+			equal(t, "a new batch's offset", w.produce("t", b), int64(first))
 			if random.IntN(30) == 0 {
 				check()
 			}
@@ -82,12 +80,15 @@ func TestTombstonesStayAndALostSnapshotIsAnError(t *testing.T) {
 	}
 	l.awaitTrim("t")
 	l.restart()
-	equal(t, l.readAll("t"), []string{"2 a=2", "3 b="})
-	equal(t, len(l.readAll("young")), 4)
+	equal(t, "the compacted records, with their tombstone", l.readAll("t"), []record{
+		{offset: 2, key: "a", value: "2"},
+		{offset: 3, key: "b"},
+	})
+	equal(t, "the number of records that are too young to be compacted", len(l.readAll("young")), 4)
 	for chunk, err := range objstore.All(t.Context(), l.nodes.Store, "kafka/") {
 		must(l.nodes.Store.Put(t.Context(), must(chunk, err).Key, make([]byte, chunk.Size), nil, objstore.Condition{}))
-		code(t, l.fetch("t", 0, 999).ErrorCode, kerr.KafkaStorageError)
+		code(t, "fetching from a damaged chunk", l.fetch("t", 0, 999).ErrorCode, kerr.KafkaStorageError)
 		cluster.Must(t, l.nodes.Store.Delete(t.Context(), chunk.Key))
 	}
-	code(t, l.fetch("t", 0, 999).ErrorCode, kerr.KafkaStorageError)
+	code(t, "fetching from a deleted chunk", l.fetch("t", 0, 999).ErrorCode, kerr.KafkaStorageError)
 }

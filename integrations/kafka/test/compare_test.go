@@ -12,6 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/btrlog/btrlog/integrations/kafka/internal/lab"
+	"github.com/btrlog/btrlog/internal/testkit/cluster"
 	"github.com/btrlog/btrlog/internal/testkit/wait"
 )
 
@@ -44,7 +45,7 @@ func plain(v any) any {
 type pair struct {
 	*rand.Rand
 	t          *testing.T
-	sides      [2]*wire
+	sides      [2]*wire           // Kafka, then the gateway
 	versions   map[int16][2]int16 // that both have
 	members    [2]string
 	generation int32
@@ -70,7 +71,7 @@ func (p *pair) ask(request func(member string) kmsg.Request, least int16) (_ str
 			r.Topics[0].Configs = nil // Kafka has more settings
 		}
 		var tree any
-		equal(p.t, json.Unmarshal(must(json.Marshal(r)), &tree), nil)
+		cluster.Must(p.t, json.Unmarshal(must(json.Marshal(r)), &tree))
 		texts[i] = fmt.Sprint(plain(tree))
 	}
 	p.replies++
@@ -148,7 +149,8 @@ func (p *pair) write(topic string) {
 }
 
 func (p *pair) read(topic string) {
-	start, end := p.sides[1].offset(topic, earliest).Offset, p.sides[1].offset(topic, latest).Offset
+	start := p.sides[1].offset(topic, earliest).Offset
+	end := p.sides[1].offset(topic, latest).Offset
 	offset := max(0, start-1+p.Int64N(end-start+3))
 	p.same(pick[kmsg.Request](p.Rand, fetch(topic, offset, 1), fetch(topic, offset, 1<<20),
 		deleteRecords(topic, pick(p.Rand, (start+offset)/2, 0, end+1)),

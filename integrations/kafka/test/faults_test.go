@@ -36,7 +36,7 @@ type history struct {
 
 func (h *history) see(at place, value string) {
 	if old, seen := h.values[at]; seen && old != value {
-		h.t.Errorf("%v was %s, and is now %s", at, old, value)
+		h.t.Errorf("the record at %+v was %s, and is now %s", at, old, value)
 	}
 	h.values[at] = value
 }
@@ -67,7 +67,7 @@ func (h *history) follow(tool string) (stop func()) {
 				clear(next)
 			case "record_data":
 				if want, known := next[e.Partition]; known && e.Offset != want || e.Offset > h.consumed[e.Partition] {
-					h.t.Errorf("a consumer jumped to %v", e.place)
+					h.t.Errorf("a consumer jumped to %+v, instead of reading each offset in turn", e.place)
 				}
 				h.see(e.place, e.Value)
 				next[e.Partition] = e.Offset + 1
@@ -76,8 +76,14 @@ func (h *history) follow(tool string) (stop func()) {
 			h.Unlock()
 		}
 	})
-	h.t.Cleanup(func() { p.Kill(); reading.Wait() })
-	return func() { _ = p.Stop(); reading.Wait() } // Java's exit code names the signal
+	h.t.Cleanup(func() {
+		p.Kill()
+		reading.Wait()
+	})
+	return func() {
+		_ = p.Stop() // Java's exit code names the signal
+		reading.Wait()
+	}
 }
 
 // advance waits until the consumers are so far beyond what is acknowledged now, in every partition.
@@ -109,14 +115,21 @@ func TestVerifiableClientsWithFaults(t *testing.T) {
 	for range 2 {
 		h.follow("VerifiableConsumer --group-id g --verbose" + to)
 	}
+	// The first three hit a gateway, and the others a node.
 	faults := []func(i int) (heal func()){
 		func(i int) func() {
 			f.gateways[i].Kill()
 			return func() { cluster.Must(t, f.gateways[i].Start(t.Context())) }
 		},
 		f.freeze, f.cutFromNodes,
-		func(i int) func() { f.Nodes[i].Kill(); return func() { f.Nodes[i].MustStart(t) } },
-		func(i int) func() { f.Nodes[i].Pause(); return f.Nodes[i].Resume },
+		func(i int) func() {
+			f.Nodes[i].Kill()
+			return func() { f.Nodes[i].MustStart(t) }
+		},
+		func(i int) func() {
+			f.Nodes[i].Pause()
+			return f.Nodes[i].Resume
+		},
 		func(i int) func() { return f.cut("", f.Nodes[i].Address) },
 	}
 	h.advance("the start", 20)
@@ -158,15 +171,22 @@ func (h *history) reread(c *kgo.Client) {
 		cluster.Must(h.t, fetches.Err())
 		for r := range fetches.RecordsAll() {
 			n := must(strconv.Atoi(string(r.Value)))
-			h.see(place{r.Partition, r.Offset}, string(r.Value))
-			if r.Offset != next[r.Partition] ||
-				n < least[r.Partition] || numbers[n] || n >= h.acks {
-				h.t.Fatalf("partition %d has %d at offset %d", r.Partition, n, r.Offset)
+			h.see(place{Partition: r.Partition, Offset: r.Offset}, string(r.Value))
+			at := fmt.Sprintf("partition %d has the number %d at offset %d", r.Partition, n, r.Offset)
+			switch {
+			case r.Offset != next[r.Partition]:
+				h.t.Fatalf("%s; want offset %d next", at, next[r.Partition])
+			case n < least[r.Partition]:
+				h.t.Fatalf("%s; want at least %d, as the numbers rise", at, least[r.Partition])
+			case numbers[n]:
+				h.t.Fatalf("%s; want each number only once", at)
+			case n >= h.acks:
+				h.t.Fatalf("%s; want only the %d numbers that were acknowledged", at, h.acks)
 			}
 			next[r.Partition] = r.Offset + 1
 			least[r.Partition] = n + 1
 			numbers[n] = true
 		}
 	}
-	equal(h.t, len(numbers), h.acks)
+	equal(h.t, "the number of records, which must be that of the acknowledgements", len(numbers), h.acks)
 }

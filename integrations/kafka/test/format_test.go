@@ -82,7 +82,12 @@ func TestTheStoredFormatOpens(t *testing.T) {
 		cluster.Must(t, w.Close(ctx))
 	}
 	l.restart()
-	equal(t, l.produce("t", from(9, 0, "a=1", "b=", "a=2")), 0)
-	equal(t, l.readAll("t"), []string{"1 b=", "2 a=2", "3 c=3"})
-	equal(t, []any{l.committed("g", "t").Offset, l.members()}, []any{int64(2), 1})
+	equal(t, "the offset of a batch that is repeated", l.produce("t", from(9, 0, "a=1", "b=", "a=2")), 0)
+	equal(t, "the stored records", l.readAll("t"), []record{
+		{offset: 1, key: "b"},
+		{offset: 2, key: "a", value: "2"},
+		{offset: 3, key: "c", value: "3"},
+	})
+	equal(t, "the stored offset of the group", l.committed("g", "t").Offset, 2)
+	equal(t, "the stored members of the group", l.members(), 1)
 }

@@ -32,9 +32,9 @@ func TestConcurrentJoinsForgetNoMember(t *testing.T) {
 		others[i].send(join("g", ""))
 	}
 	wait.For(t, "the joins", func() bool { return l.members() == 31 })
-	code(t, l.heartbeat(first), kerr.RebalanceInProgress)
+	code(t, "a heartbeat while others join", l.heartbeat(first), kerr.RebalanceInProgress)
 	leader := l.ask(join("g", first.MemberID)).(*kmsg.JoinGroupResponse)
-	equal(t, len(leader.Members), 31)
+	equal(t, "the members in the leader's reply", len(leader.Members), 31)
 	l.ask(assign("g", leader.MemberID, leader.Generation))
 	all := []*kmsg.JoinGroupResponse{leader}
 	for _, w := range others {
@@ -42,9 +42,9 @@ func TestConcurrentJoinsForgetNoMember(t *testing.T) {
 	}
 	l.restart()
 	for _, m := range all {
-		code(t, l.heartbeat(m), nil)
+		code(t, "a heartbeat after a restart", l.heartbeat(m), nil)
 	}
-	code(t, l.heartbeat(first), kerr.IllegalGeneration)
+	code(t, "a heartbeat of an old generation", l.heartbeat(first), kerr.IllegalGeneration)
 }
 
 func TestASilentMemberIsDroppedAndCannotCommit(t *testing.T) {
@@ -56,11 +56,14 @@ func TestASilentMemberIsDroppedAndCannotCommit(t *testing.T) {
 	l.ask(assign("g", silent.MemberID, silent.Generation))
 	l.restart()
 	next := l.ask(join("g", "")).(*kmsg.JoinGroupResponse)
-	equal(t, len(next.Members) == 1 && next.Generation > silent.Generation, true)
+	if len(next.Members) != 1 || next.Generation <= silent.Generation {
+		t.Fatalf("the group has %d members in generation %d; want only the new one, in a generation after %d",
+			len(next.Members), next.Generation, silent.Generation)
+	}
 	late := commit("g", "t", 1, "")
 	late.MemberID = silent.MemberID
 	late.Generation = silent.Generation
-	code(t, l.commit(late), kerr.UnknownMemberID)
+	code(t, "a commit of the dropped member", l.commit(late), kerr.UnknownMemberID)
 }
 
 func TestOffsetsAndTheirNotesSurviveSnapshots(t *testing.T) {
@@ -68,10 +71,10 @@ func TestOffsetsAndTheirNotesSurviveSnapshots(t *testing.T) {
 	note := strings.Repeat("ü", 2000)
 	for _, topic := range []string{"idle", "busy"} {
 		l.create(topic, 1)
-		code(t, l.commit(commit("a/b c", topic, 7, "first")), nil)
+		code(t, "the first commit", l.commit(commit("a/b c", topic, 7, "first")), nil)
 	}
 	for i := range int64(200) {
-		code(t, l.commit(commit("a/b c", "busy", i, note)), nil)
+		code(t, "a commit with a long note", l.commit(commit("a/b c", "busy", i, note)), nil)
 	}
 	client := l.nodes.Client()
 	wait.For(t, "a trim", func() (trimmed bool) {
@@ -83,8 +86,10 @@ func TestOffsetsAndTheirNotesSurviveSnapshots(t *testing.T) {
 	l.restart()
 	idle := l.committed("a/b c", "idle")
 	busy := l.committed("a/b c", "busy")
-	equal(t, []any{idle.Offset, *idle.Metadata, busy.Offset, *busy.Metadata},
-		[]any{int64(7), "first", int64(199), note})
+	equal(t, "the idle topic's offset", idle.Offset, 7)
+	equal(t, "the idle topic's note", *idle.Metadata, "first")
+	equal(t, "the busy topic's offset", busy.Offset, 199)
+	equal(t, "the busy topic's note", *busy.Metadata, note)
 }
 
 func get(t *testing.T, client *http.Client, url, token string) string {
@@ -100,7 +105,7 @@ func TestLagIsKnownWhoeverLeadsThePartition(t *testing.T) {
 	f.dial(int(f.dial(0).describe("spread").Partitions[0].Leader)).produce("spread", batchOf("a", "b", "c", "d"))
 	for i, g := range f.gateways {
 		group := f.groupAt(i)
-		code(t, f.dial(i).commit(commit(group, "spread", 1, "")), nil)
+		code(t, "committing an offset", f.dial(i).commit(commit(group, "spread", 1, "")), nil)
 		contains(t, get(t, http.DefaultClient, "http://"+g.Metrics+"/metrics", ""), "btrlog_kafka_gateways 2\n",
 			`btrlog_kafka_consumer_lag{group="`+group+`",topic="spread",partition="0"} 3`)
 	}

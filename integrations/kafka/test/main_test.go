@@ -44,10 +44,11 @@ func must[T any](value T, err error) T {
 	return value
 }
 
-func equal[T any](t *testing.T, got, want T) {
+// equal ends the test unless got and want are deeply equal. The text what names the value.
+func equal[T any](t *testing.T, what string, got, want T) {
 	t.Helper()
 	if !reflect.DeepEqual(got, want) {
-		t.Fatalf("got %.600s, want %.600s", fmt.Sprint(got), fmt.Sprint(want))
+		t.Fatalf("%s:\n got %.600s\nwant %.600s", what, fmt.Sprint(got), fmt.Sprint(want))
 	}
 }
 
@@ -82,15 +83,20 @@ func startOn(nodes *cluster.Cluster, cfg kafka.Config) *local {
 	return l
 }
 
+// restart replaces the gateway by one that knows only what the logs have.
 func (l *local) restart() {
 	l.stop()
-	t, client := l.nodes.T, l.nodes.Client(func(c *btrlog.Config) { c.Timeout = time.Minute })
+	t := l.nodes.T
+	client := l.nodes.Client(func(c *btrlog.Config) { c.Timeout = time.Minute })
 	ctx, cancel := context.WithCancel(context.Background())
 	news := make(chan error, 2)
 	l.cfg.Ready = func(string) { news <- nil }
 	go func() { news <- kafka.Run(ctx, client, l.cfg) }()
 	cluster.Must(t, <-news)
-	l.stop = sync.OnceFunc(func() { cancel(); cluster.Must(t, <-news) })
+	l.stop = sync.OnceFunc(func() {
+		cancel()
+		cluster.Must(t, <-news)
+	})
 	t.Cleanup(l.stop)
 	l.wire = dial(t, l.cfg.Listen)
 }
@@ -110,6 +116,7 @@ type fleet struct {
 // firstUser runs gateway 0. Each has its own user, by which a routing rule can cut it off.
 const firstUser = 60000
 
+// startFleet also creates the topic "spread", and waits until each gateway leads one partition.
 func startFleet(t *testing.T, gateways int, flags ...string) *fleet {
 	t.Parallel()
 	f := &fleet{t: t, Lab: &lab.Lab{Group: process.Group{Program: must(build.Program(build.NoClouds)),
@@ -129,7 +136,8 @@ func startFleet(t *testing.T, gateways int, flags ...string) *fleet {
 		g.Prepare = func(cmd *exec.Cmd) {
 			cmd.Env = append(cmd.Env, "GOMAXPROCS=2") // the bounds on memory depend on it
 			cmd.Dir = "/"
-			cmd.SysProcAttr = &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: uint32(firstUser + i), Gid: firstUser}}
+			user := &syscall.Credential{Uid: uint32(firstUser + i), Gid: firstUser}
+			cmd.SysProcAttr = &syscall.SysProcAttr{Credential: user}
 		}
 		cluster.Must(t, g.Start(t.Context()))
 		f.gateways = append(f.gateways, g)
@@ -169,11 +177,11 @@ func newClient(t *testing.T, seeds string, options ...kgo.Opt) *kgo.Client {
 }
 
 // awaitCode repeats a request, as clients do after a takeover.
-func awaitCode(t *testing.T, want error, request func() int16) {
+func awaitCode(t *testing.T, what string, want error, request func() int16) {
 	t.Helper()
 	wait.Until(t, wait.Patience, func() string {
 		if got := errorOf(request()); got != want {
-			return fmt.Sprintf("got %v, want %v", got, want)
+			return fmt.Sprintf("%s: got the error %v, want %v", what, got, want)
 		}
 		return ""
 	})

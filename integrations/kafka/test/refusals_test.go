@@ -27,59 +27,74 @@ func (w *wire) versions() []kmsg.ApiVersionsResponseApiKey {
 func TestVersions(t *testing.T) {
 	l := startLocal(t)
 	l.create("t", 1)
-	equal(t, l.versions()[0].MinVersion, 0)
+	equal(t, "the lowest listed version of Produce", l.versions()[0].MinVersion, 0)
 	old := produce("t", batchOf("a"))
 	old.Version = 2
 	_, c := l.produced(l.ask(old))
-	code(t, c, kerr.UnsupportedVersion)
+	code(t, "a produce of version 2", c, kerr.UnsupportedVersion)
 	l.send(&kmsg.ApiVersionsRequest{Version: 99})
 	r := l.reply(kmsg.NewPtrApiVersionsRequest()).(*kmsg.ApiVersionsResponse)
-	code(t, r.ErrorCode, kerr.UnsupportedVersion)
-	equal(t, r.ApiKeys[0].ApiKey, kmsg.ApiVersions.Int16())
+	code(t, "ApiVersions of version 99", r.ErrorCode, kerr.UnsupportedVersion)
+	equal(t, "the API that this refusal lists", r.ApiKeys[0].ApiKey, kmsg.ApiVersions.Int16())
 }
 
 func TestTransactionsAreRefused(t *testing.T) {
 	l := startLocal(t)
 	l.create("t", 1)
 	for _, v := range l.versions() {
-		equal(t, strings.Contains(kmsg.NameForKey(v.ApiKey), "Txn"), false)
+		if name := kmsg.NameForKey(v.ApiKey); strings.Contains(name, "Txn") {
+			t.Fatalf("the gateway lists %s; want no request of transactions", name)
+		}
 	}
 	_, _, err := newClient(t, l.cfg.Listen, kgo.TransactionalID("x")).ProducerID(cluster.Patient(t))
 	contains(t, fmt.Sprint(err), "UNSUPPORTED_VERSION")
 	for _, flag := range []int16{0x10, 0x20} {
 		b := batchOf("aborted")
 		b.Attributes = flag
-		code(t, l.tryProduce("t", b), kerr.InvalidRecord)
+		code(t, "a batch of a transaction", l.tryProduce("t", b), kerr.InvalidRecord)
 	}
-	equal(t, l.offset("t", latest).Offset, 0)
-	equal(t, l.hangsUp(kmsg.NewPtrTxnOffsetCommitRequest()), true)
+	equal(t, "the end after refused batches", l.offset("t", latest).Offset, 0)
+	if !l.hangsUp(kmsg.NewPtrTxnOffsetCommitRequest()) {
+		t.Fatal("TxnOffsetCommit got a reply; want the connection closed")
+	}
 }
 
 func TestBadBatchesAddNothing(t *testing.T) {
 	l := startLocal(t)
 	l.create("t", 1, "max.message.bytes=200", "cleanup.policy=compact")
-	equal(t, *l.ask(settings("t", "max.message.bytes")).(*kmsg.DescribeConfigsResponse).Resources[0].Configs[0].Value,
-		"200")
-	code(t, l.tryProduce("t", batchOf("k="+strings.Repeat("x", 200))), kerr.MessageTooLarge)
-	code(t, l.tryProduce("t", batchOf("k=v", "no key")), kerr.InvalidRecord)
+	described := l.ask(settings("t", "max.message.bytes")).(*kmsg.DescribeConfigsResponse)
+	equal(t, "the topic's max.message.bytes", *described.Resources[0].Configs[0].Value, "200")
+	code(t, "an oversized batch", l.tryProduce("t", batchOf("k="+strings.Repeat("x", 200))), kerr.MessageTooLarge)
+	code(t, "a record without a key", l.tryProduce("t", batchOf("k=v", "no key")), kerr.InvalidRecord)
 	for _, d := range damages {
 		b := batchOf("k=v", "l=w")
 		d.do(&b)
-		code(t, l.tryProduce("t", b), d.want)
+		code(t, "a batch with "+d.name, l.tryProduce("t", b), d.want)
 	}
-	equal(t, l.offset("t", latest).Offset, 0)
+	equal(t, "the end after refused batches", l.offset("t", latest).Offset, 0)
 }
 
 var damages = []struct {
+	name string
 	want error
 	do   func(*kmsg.RecordBatch)
 }{
-	{kerr.CorruptMessage, func(b *kmsg.RecordBatch) { b.CRC++ }},
-	{kerr.InvalidRecord, func(b *kmsg.RecordBatch) { b.NumRecords++ }},
-	{kerr.InvalidRecord, func(b *kmsg.RecordBatch) { b.NumRecords++; b.LastOffsetDelta++ }},
-	{kerr.InvalidRecord, func(b *kmsg.RecordBatch) { b.NumRecords--; b.LastOffsetDelta-- }},
-	{kerr.InvalidRecord, func(b *kmsg.RecordBatch) { b.Records = b.Records[:len(b.Records)-1] }},
-	{kerr.InvalidTimestamp, func(b *kmsg.RecordBatch) { b.FirstTimestamp *= 2 }},
+	{name: "a wrong checksum", want: kerr.CorruptMessage, do: func(b *kmsg.RecordBatch) { b.CRC++ }},
+	{name: "a count above its offsets", want: kerr.InvalidRecord, do: func(b *kmsg.RecordBatch) { b.NumRecords++ }},
+	{name: "fewer records than its count", want: kerr.InvalidRecord, do: func(b *kmsg.RecordBatch) {
+		b.NumRecords++
+		b.LastOffsetDelta++
+	}},
+	{name: "more records than its count", want: kerr.InvalidRecord, do: func(b *kmsg.RecordBatch) {
+		b.NumRecords--
+		b.LastOffsetDelta--
+	}},
+	{name: "a record that is cut short", want: kerr.InvalidRecord, do: func(b *kmsg.RecordBatch) {
+		b.Records = b.Records[:len(b.Records)-1]
+	}},
+	{name: "a time in the future", want: kerr.InvalidTimestamp, do: func(b *kmsg.RecordBatch) {
+		b.FirstTimestamp *= 2
+	}},
 }
 
 var codecs = []kgo.CompressionCodec{kgo.GzipCompression(), kgo.SnappyCompression(), kgo.Lz4Compression(),
@@ -110,7 +125,7 @@ func TestBombsAndOversizedRequests(t *testing.T) {
 		}
 		for _, w := range all {
 			_, c := w.produced(w.reply(produce("t", batchOf())))
-			code(t, c, kerr.MessageTooLarge)
+			code(t, "a decompression bomb", c, kerr.MessageTooLarge)
 		}
 	}
 	for _, start := range []string{"\x7f\xff\xff\xff\x00\x00", "\xff\xff\xff\xff\x00\x03", "GET / HTTP/1.1\r\n",
@@ -120,13 +135,17 @@ func TestBombsAndOversizedRequests(t *testing.T) {
 	} {
 		w := f.dial(0)
 		_, _ = w.Write([]byte(start))
-		equal(t, w.hangsUp(metadata("t")), true)
+		if !w.hangsUp(metadata("t")) {
+			t.Fatalf("a connection that began with %.20q got a reply; want it closed", start)
+		}
 	}
-	equal(t, f.dial(0).produce("t", batchOf("fine")), 0)
+	equal(t, "the offset of the first good batch", f.dial(0).produce("t", batchOf("fine")), 0)
 	status := must(os.ReadFile(fmt.Sprintf("/proc/%d/status", f.gateways[0].Pid)))
 	peak := must(strconv.Atoi(string(regexp.MustCompile(`VmHWM:\s*(\d+)`).FindSubmatch(status)[1]))) >> 10
 	t.Logf("peak memory %d MiB", peak)
-	equal(t, peak < 1024, true)
+	if peak >= 1024 {
+		t.Fatalf("the gateway took %d MiB; want less than 1024", peak)
+	}
 }
 
 func pick[T any](random *rand.Rand, from ...T) T { return from[random.IntN(len(from))] }
@@ -178,9 +197,10 @@ func TestEveryOddRequestGetsAReply(t *testing.T) {
 		}
 	}
 	l.restart()
-	code(t, l.ask(kmsg.NewPtrListGroupsRequest()).(*kmsg.ListGroupsResponse).ErrorCode, nil)
+	groups := l.ask(kmsg.NewPtrListGroupsRequest()).(*kmsg.ListGroupsResponse)
+	code(t, "listing the groups after a restart", groups.ErrorCode, nil)
 	for _, topic := range l.ask(&kmsg.MetadataRequest{Version: 12}).(*kmsg.MetadataResponse).Topics {
-		code(t, l.offset(*topic.Topic, latest).ErrorCode, nil)
+		code(t, "asking for the end of "+*topic.Topic, l.offset(*topic.Topic, latest).ErrorCode, nil)
 	}
 }
 
@@ -197,7 +217,7 @@ func TestSmallRequestsCannotAskForMuch(t *testing.T) {
 	long.Protocols[0].Name = strings.Repeat("<", 600_000)
 	for _, req := range []kmsg.Request{offsets, configs, long} {
 		if n := len(w.ask(req).AppendTo(nil)); n > 5000 {
-			t.Errorf("the reply to %T has %d bytes", req, n)
+			t.Errorf("the reply to %T has %d bytes; want at most 5000", req, n)
 		}
 	}
 }

@@ -70,7 +70,7 @@ func (d *dev) tls() *tls.Config {
 	return &tls.Config{RootCAs: roots, ServerName: "localhost"}
 }
 
-func (d *dev) dial() *wire { return &wire{tls.Client(dial(d.t, d.Kafka), d.tls()), d.t} }
+func (d *dev) dial() *wire { return &wire{Conn: tls.Client(dial(d.t, d.Kafka), d.tls()), t: d.t} }
 
 func (d *dev) token(name, flags string) string {
 	return d.run("btrlog token issue " + name + " --out " + name + " " + flags + " >&2; cat " + name + "/token")
@@ -85,14 +85,14 @@ func (w *wire) tryLogin(token string) int16 {
 func (d *dev) login(name, flags string) *wire {
 	token := d.token(name, flags)
 	w := d.dial()
-	code(d.t, w.tryLogin(token), nil)
+	code(d.t, "logging in as "+name, w.tryLogin(token), nil)
 	return w
 }
 
 func TestTheManualsFirstSteps(t *testing.T) {
 	d := startDev(t, "--kafka")
 	first := recipe.Take(t, "docs/KAFKA.md", "-G kitchen", "127.0.0.1:9092", d.Kafka)
-	equal(t, d.run(first), "tea\ncake")
+	equal(t, "what the manual's consumer prints", d.run(first), "tea\ncake")
 	second := d.serve(recipe.Take(t, "docs/KAFKA.md", "--listen 127.0.0.1:9093", ":9093", ":0"))
 	contains(t, d.run(first), "tea\ncake")
 	cluster.Must(t, second.Stop())
@@ -110,11 +110,11 @@ func TestTheManualsCredentialsWithEncryption(t *testing.T) {
 	d.serve(strings.TrimSpace(serve) + " --key-file keys --maintain-every 100ms --metrics " + metrics)
 	d.run(recipe.Take(t, "docs/KAFKA.md", "sasl.password", "9093", port))
 	w := d.login("other", "--tenant acme")
-	equal(t, w.readAll("acme.orders"), []string{"0 =tea"})
+	equal(t, "the records of the manual's producer", w.readAll("acme.orders"), []record{{offset: 0, value: "tea"}})
 	w.create("acme.state", 1, "cleanup.policy=compact")
 	w.produce("acme.state", batchOf("k=old", "k=a plain secret"))
 	wait.For(t, "a compaction", func() bool { return len(w.readAll("acme.state")) == 1 })
-	equal(t, d.run("grep -rl 'a plain secret' . || true"), "")
+	equal(t, "the files that have the secret in plain", d.run("grep -rl 'a plain secret' . || true"), "")
 	w.ask(deleteTopic("acme.state"))
 	wait.For(t, "the chunk's deletion", func() bool {
 		return d.run("find . -path '*/kafka.d/*' -type f || echo busy") == ""
@@ -135,7 +135,7 @@ func TestEveryRequestNeedsItsRight(t *testing.T) {
 	stranger := d.login("stranger", "--tenant other")
 	owner.create(name, 1)
 	owner.produce(name, batchOf("secret"))
-	code(t, reader.commit(commit(name, name, 1, "secret")), nil)
+	code(t, "a reader's commit", reader.commit(commit(name, name, 1, "secret")), nil)
 	byID := fetch("", 0, 99)
 	id := owner.describe(name).TopicID
 	byID.Version = 13
@@ -159,27 +159,41 @@ func TestEveryRequestNeedsItsRight(t *testing.T) {
 		commit("other.g", name, 1, "")}
 	denied := func(w *wire, req kmsg.Request) bool {
 		reply := string(must(json.Marshal(w.ask(req))))
-		return strings.Contains(reply, `"ErrorCode":29`) || strings.Contains(reply, `"ErrorCode":30`)
+		has := func(e *kerr.Error) bool { return strings.Contains(reply, fmt.Sprint(`"ErrorCode":`, e.Code)) }
+		return has(kerr.TopicAuthorizationFailed) || has(kerr.GroupAuthorizationFailed)
 	}
 	for i, req := range append(reads, writes...) {
-		if !denied(stranger, req) || denied(reader, req) != (i >= len(reads)) || !d.dial().hangsUp(req) {
-			t.Errorf("wrong rights for %+v", req)
+		if !denied(stranger, req) {
+			t.Errorf("another tenant was not denied %T %+[1]v", req)
+		}
+		writing := i >= len(reads)
+		if got := denied(reader, req); got != writing {
+			t.Errorf("a reader was denied: %t, want %t, for %T %+[3]v", got, writing, req)
+		}
+		if !d.dial().hangsUp(req) {
+			t.Errorf("a client without a login got a reply to %T %+[1]v", req)
 		}
 	}
-	code(t, reader.tryCreate("acme.new", 1), kerr.TopicAuthorizationFailed)
-	equal(t, len(stranger.ask(&kmsg.MetadataRequest{Version: 12}).(*kmsg.MetadataResponse).Topics), 0)
-	equal(t, len(stranger.ask(kmsg.NewPtrListGroupsRequest()).(*kmsg.ListGroupsResponse).Groups), 0)
-	equal(t, reader.readAll(name), []string{"0 =secret"})
-	equal(t, dial(t, d.Kafka).hangsUp(metadata(name)), true)
-	code(t, d.dial().tryLogin(d.run("btrlog cert init --ca foreign >&2")+d.token("forged", "--ca foreign --ops admin")),
-		kerr.SaslAuthenticationFailed)
+	code(t, "a reader creating a topic", reader.tryCreate("acme.new", 1), kerr.TopicAuthorizationFailed)
+	topics := stranger.ask(&kmsg.MetadataRequest{Version: 12}).(*kmsg.MetadataResponse).Topics
+	equal(t, "the number of topics that another tenant sees", len(topics), 0)
+	groups := stranger.ask(kmsg.NewPtrListGroupsRequest()).(*kmsg.ListGroupsResponse).Groups
+	equal(t, "the number of groups that another tenant sees", len(groups), 0)
+	equal(t, "the records after all refused writes", reader.readAll(name), []record{{offset: 0, value: "secret"}})
+	if !dial(t, d.Kafka).hangsUp(metadata(name)) {
+		t.Fatal("a client without TLS got a reply; want the connection closed")
+	}
+	forged := d.run("btrlog cert init --ca foreign >&2") + d.token("forged", "--ca foreign --ops admin")
+	code(t, "a login with a token of another authority", d.dial().tryLogin(forged), kerr.SaslAuthenticationFailed)
 
 	brief := d.login("brief", "--tenant acme --life 8s")
 	d.run("btrlog token revoke reader; btrlog tenant set other --disable")
 	for _, w := range []*wire{reader, stranger, brief} {
 		wait.For(t, "the end of an open connection", func() bool { return w.hangsUp(metadata(name)) })
 	}
-	equal(t, owner.hangsUp(metadata(name)), false)
+	if owner.hangsUp(metadata(name)) {
+		t.Fatal("the owner's connection was closed, although its token is still valid")
+	}
 	contains(t, d.Stderr(), `"refused a login" gateway=0 error="127.0.0.1:`)
 }
 
@@ -190,25 +204,29 @@ func TestQuotas(t *testing.T) {
 	w.create("acme.t", 2)
 	grow := &kmsg.CreatePartitionsRequest{ValidateOnly: true,
 		Topics: []kmsg.CreatePartitionsRequestTopic{{Topic: "acme.t", Count: 4}}}
-	awaitCode(t, kerr.PolicyViolation, func() int16 {
+	awaitCode(t, "growing beyond the tenant's logs", kerr.PolicyViolation, func() int16 {
 		return w.ask(grow).(*kmsg.CreatePartitionsResponse).Topics[0].ErrorCode
 	})
-	code(t, w.tryCreate("acme.u", 2), kerr.PolicyViolation)
+	code(t, "creating beyond the tenant's logs", w.tryCreate("acme.u", 2), kerr.PolicyViolation)
 	w.create("acme.u", 1)
 	started := time.Now()
 	w.produce("acme.t", batchOf(strings.Repeat("x", 400_000)))
 	w.produce("acme.t", batchOf(strings.Repeat("x", 1000_000)))
-	equal(t, time.Since(started) > 2*time.Second, true) // a busy machine only adds to it
+	if took := time.Since(started); took <= 2*time.Second { // a busy machine only adds to it
+		t.Fatalf("a produce behind 400 kB at 100 kB/s took %v; want it throttled for over 2s", took)
+	}
 
 	// A request that cannot be paid in its time is not appended later.
 	late := produce("acme.t", batchOf("late"))
 	late.TimeoutMillis = 1
 	_, c := w.produced(w.ask(late))
-	code(t, c, kerr.RequestTimedOut)
+	code(t, "a produce that cannot wait for its quota", c, kerr.RequestTimedOut)
 	started = time.Now()
 	w.fetch("acme.t", 0, 1)
-	equal(t, w.fetch("acme.t", 0, 1).HighWatermark, 2)
-	equal(t, time.Since(started) > 2*time.Second, true)
+	equal(t, "the high watermark after that refusal", w.fetch("acme.t", 0, 1).HighWatermark, 2)
+	if took := time.Since(started); took <= 2*time.Second {
+		t.Fatalf("a fetch behind 400 kB at 100 kB/s took %v; want it throttled for over 2s", took)
+	}
 }
 
 func TestOneTenantCannotTakeAllRoom(t *testing.T) {
@@ -216,28 +234,33 @@ func TestOneTenantCannotTakeAllRoom(t *testing.T) {
 	greedy := d.login("greedy", "--tenant acme")
 	other := d.login("other", "--tenant other")
 	other.create("other.t", 1)
-	t.Run("logs", func(t *testing.T) { equal(t, d.run("btrlog log list --credentials other --json"), "") })
+	t.Run("logs", func(t *testing.T) {
+		equal(t, "the logs that a tenant's token can list", d.run("btrlog log list --credentials other --json"), "")
+	})
 	t.Run("groups", func(t *testing.T) {
 		var c int16
-		for i, joined := 0, 0; c == 0 && joined < 20; i++ {
-			if req := join(fmt.Sprint("acme.", i),
-				""); crc32.ChecksumIEEE([]byte(req.Group))%12 == crc32.ChecksumIEEE([]byte("other.g"))%12 {
+		shardOf := func(group string) uint32 { return crc32.ChecksumIEEE([]byte(group)) % 12 }
+		joined := 0
+		for i := 0; c == 0 && joined < 20; i++ {
+			req := join(fmt.Sprint("acme.", i), "")
+			if shardOf(req.Group) == shardOf("other.g") {
 				req.Protocols[0].Metadata = make([]byte, 2_000_000)
 				c = greedy.ask(req).(*kmsg.JoinGroupResponse).ErrorCode
 				joined++
 			}
 		}
-		code(t, c, kerr.GroupMaxSizeReached)
-		code(t, other.commit(commit("other.g", "other.t", 0, "")), nil)
+		code(t, "the greedy tenant's last join", c, kerr.GroupMaxSizeReached)
+		code(t, "the other tenant's commit in the same shard", other.commit(commit("other.g", "other.t", 0, "")), nil)
 	})
 	t.Run("requests", func(t *testing.T) {
 		token := d.run("cat greedy/token")
 		for range 40 { // Each would be waited for, for half a minute.
 			w := d.dial()
-			code(t, w.tryLogin(token), nil)
-			must(w.Write([]byte("\x06\x00\x00\x00\x00\x00")))
+			code(t, "another login of the greedy tenant", w.tryLogin(token), nil)
+			must(w.Write([]byte("\x06\x00\x00\x00\x00\x00"))) // announces a produce of 96 MiB
 		}
 		other.t = t
-		equal(t, other.produce("other.t", batchOf(strings.Repeat("x", 100_000))), 0)
+		large := batchOf(strings.Repeat("x", 100_000))
+		equal(t, "the offset of the other tenant's large batch", other.produce("other.t", large), 0)
 	})
 }

@@ -23,17 +23,18 @@ func TestRefusalsOfSnapshots(t *testing.T) {
 		gateway, w := start()
 		w.create("t", 1, "cleanup.policy=compact", "min.cleanable.dirty.ratio=0")
 		// Each round gives one key its only value, and replaces the value of another.
-		var want []string
+		var want []record
 		produce := func(round int) {
 			offset := w.produce("t", batchOf(fmt.Sprint("key", round, "=only"), fmt.Sprint("last=", round)))
-			want = append(want[:round], fmt.Sprint(offset, " key", round, "=only"),
-				fmt.Sprint(offset+1, " last=", round))
+			want = append(want[:round],
+				record{offset: offset, key: fmt.Sprint("key", round), value: "only"},
+				record{offset: offset + 1, key: "last", value: fmt.Sprint(round)})
 		}
 		awaitCompaction := func() {
 			t.Helper()
 			wait.Until(t, wait.Patience, func() string {
 				if got := w.readAll("t"); !slices.Equal(got, want) {
-					return fmt.Sprintf("the topic has %q, want %q", got, want)
+					return fmt.Sprintf("the topic has %v, want %v", got, want)
 				}
 				return ""
 			})

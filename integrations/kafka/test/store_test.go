@@ -47,10 +47,10 @@ func TestOpenPartitionsOutlastAHangingStore(t *testing.T) {
 	both := fetch("closed", 0, 999)
 	both.Topics = append(both.Topics, fetch("open", l.produce("open", batchOf("new")), 999).Topics...)
 	r := l.ask(both).(*kmsg.FetchResponse)
-	code(t, r.Topics[0].Partitions[0].ErrorCode, kerr.KafkaStorageError)
+	code(t, "fetching a partition that must be opened", r.Topics[0].Partitions[0].ErrorCode, kerr.KafkaStorageError)
 	got, _ := records(&r.Topics[1].Partitions[0], 0)
-	equal(t, got, []string{"400 =new"})
-	code(t, l.fetch("open", 1, 1).ErrorCode, nil) // the first of the lagging consumers goes on
+	equal(t, "the records of the open partition in the same fetch", got, []record{{offset: 400, value: "new"}})
+	code(t, "the next fetch of the first lagging consumer", l.fetch("open", 1, 1).ErrorCode, nil)
 }
 
 func TestGatewaysAgreeOnAStoreWithOneWriteASecond(t *testing.T) {

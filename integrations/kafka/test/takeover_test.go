@@ -10,12 +10,14 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/btrlog/btrlog/internal/testkit/cluster"
 	"github.com/btrlog/btrlog/internal/testkit/wait"
 )
 
 // groupAt returns a group that a gateway coordinates.
 func (f *fleet) groupAt(gateway int) string {
-	for i, w := 0, f.dial(gateway); ; i++ {
+	w := f.dial(gateway)
+	for i := 0; ; i++ {
 		if group := fmt.Sprint("g", i); w.coordinator(group) == gateway {
 			return group
 		}
@@ -53,9 +55,9 @@ func (f *fleet) freeze(gateway int) (heal func()) {
 // replaceAtOnce restarts the other of two gateways with little patience, and connects to it.
 func (f *fleet) replaceAtOnce(old int) *wire {
 	g := f.gateways[1-old]
-	equal(f.t, g.Stop(), nil)
+	cluster.Must(f.t, g.Stop())
 	g.Args = append(g.Args, "--takeover=3s")
-	equal(f.t, g.Start(f.t.Context()), nil)
+	cluster.Must(f.t, g.Start(f.t.Context()))
 	return f.dial(1 - old)
 }
 
@@ -72,13 +74,19 @@ func TestAReplacedGatewayGivesNoStaleAnswer(t *testing.T) {
 			group := f.groupAt(old)
 			id := w.newProducer()
 			w.produce("spread", from(id, 0, "a"))
-			code(t, w.commit(commit(group, "spread", 1, "")), nil)
+			code(t, "a commit at the old gateway", w.commit(commit(group, "spread", 1, "")), nil)
 
 			heal := fault(f, old)
 			next := f.replaceAtOnce(old)
-			awaitCode(t, nil, func() int16 { return next.tryProduce("spread", from(id, 1, "b")) })
-			awaitCode(t, nil, func() int16 { return next.commit(commit(group, "spread", 2, "")) })
-			equal(t, next.describe("spread").Partitions[0].LeaderEpoch > before.LeaderEpoch, true)
+			awaitCode(t, "a produce at the successor", nil, func() int16 {
+				return next.tryProduce("spread", from(id, 1, "b"))
+			})
+			awaitCode(t, "a commit at the successor", nil, func() int16 {
+				return next.commit(commit(group, "spread", 2, ""))
+			})
+			if epoch := next.describe("spread").Partitions[0].LeaderEpoch; epoch <= before.LeaderEpoch {
+				t.Fatalf("the successor has the leader epoch %d; want one above %d", epoch, before.LeaderEpoch)
+			}
 			again := produce("spread", from(id, 1, "b"))
 			again.TimeoutMillis = 1
 			questions := map[kmsg.Request]*wire{}
@@ -97,15 +105,24 @@ func TestAReplacedGatewayGivesNoStaleAnswer(t *testing.T) {
 					continue // hanging up is no answer
 				}
 				if right, c := isFresh(r); !right && !kerr.IsRetriable(errorOf(c)) {
-					t.Errorf("a stale answer to %T: %v", req, errorOf(c))
+					t.Errorf("the answer to %T lacks the second record, and its error %v is not retriable",
+						req, errorOf(c))
 				}
 			}
 			if name != "frozen" {
 				heal()
 			}
-			wait.For(t, "its return", func() bool { w = f.dial(old); return !w.hangsUp(metadata("spread")) })
-			awaitCode(t, nil, func() int16 { return w.offset("spread", latest).ErrorCode })
-			equal(t, w.readAll("spread"), []string{"0 =a", "1 =b"})
+			wait.For(t, "its return", func() bool {
+				w = f.dial(old)
+				return !w.hangsUp(metadata("spread"))
+			})
+			awaitCode(t, "asking the returned gateway for the end", nil, func() int16 {
+				return w.offset("spread", latest).ErrorCode
+			})
+			equal(t, "the records at the returned gateway", w.readAll("spread"), []record{
+				{offset: 0, value: "a"},
+				{offset: 1, value: "b"},
+			})
 		})
 	}
 }
@@ -136,30 +153,40 @@ func TestABatchWithAnUnknownOutcomeAppearsOnce(t *testing.T) {
 	req.TimeoutMillis = 1
 	for range 2 {
 		_, c := w.produced(w.ask(req))
-		code(t, c, kerr.RequestTimedOut)
+		code(t, "a produce without a quorum", c, kerr.RequestTimedOut)
 	}
-	equal(t, kerr.IsRetriable(errorOf(w.fetch("spread", 2, 99).ErrorCode)), true)
+	if err := errorOf(w.fetch("spread", 2, 99).ErrorCode); !kerr.IsRetriable(err) {
+		t.Fatalf("a fetch behind the uncommitted batch got the error %v; want one that is retriable", err)
+	}
 	f.gateways[old].Kill()
 	f.Nodes[0].Resume()
 	f.Nodes[1].Resume()
 	next := f.replaceAtOnce(old)
 	wait.For(t, "the first offset", func() bool {
 		base, c := next.produced(next.ask(req))
-		equal(t, base == 1 || kerr.IsRetriable(errorOf(c)), true)
+		if base != 1 && !kerr.IsRetriable(errorOf(c)) {
+			t.Fatalf("the repeated batch got the offset %d and the error %v; want offset 1, or a retriable error",
+				base, errorOf(c))
+		}
 		return base == 1
 	})
-	equal(t, next.readAll("spread"), []string{"0 =a", "1 =b"})
+	equal(t, "the records at the successor", next.readAll("spread"), []record{
+		{offset: 0, value: "a"},
+		{offset: 1, value: "b"},
+	})
 }
 
 func TestAStoppedGatewayHandsOverAtOnce(t *testing.T) {
 	f := startFleet(t, 2, "--takeover=1h")
 	old := int(f.dial(0).describe("spread").Partitions[0].Leader)
 	f.dial(old).produce("spread", batchOf("a"))
-	equal(t, f.gateways[old].Stop(), nil)
+	cluster.Must(t, f.gateways[old].Stop())
 	next := f.dial(1 - old)
-	awaitCode(t, nil, func() int16 { return next.offset("spread", latest).ErrorCode })
-	equal(t, next.readAll("spread"), []string{"0 =a"})
-	equal(t, f.gateways[old].Start(t.Context()), nil)
+	awaitCode(t, "asking the successor for the end", nil, func() int16 {
+		return next.offset("spread", latest).ErrorCode
+	})
+	equal(t, "the records at the successor", next.readAll("spread"), []record{{offset: 0, value: "a"}})
+	cluster.Must(t, f.gateways[old].Start(t.Context()))
 }
 
 func TestACutOffGatewaySendsItsClientsAway(t *testing.T) {
@@ -167,7 +194,9 @@ func TestACutOffGatewaySendsItsClientsAway(t *testing.T) {
 	w := f.dial(0)
 	w.produce("spread", batchOf("a"))
 	heal := f.cutFromNodes(0)
-	equal(t, w.hangsUp(produce("spread", batchOf("b"))), true)
+	if !w.hangsUp(produce("spread", batchOf("b"))) {
+		t.Fatal("a gateway that is cut off answered a produce; want the connection closed")
+	}
 	heal()
 	wait.For(t, "its return", func() bool { return !f.dial(0).hangsUp(metadata("spread")) })
 }

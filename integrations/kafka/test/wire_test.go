@@ -29,14 +29,17 @@ type wire struct {
 func dial(t *testing.T, address string) *wire {
 	c := must(net.Dial("tcp", address))
 	t.Cleanup(func() { _ = c.Close() })
-	return &wire{c, t}
+	return &wire{Conn: c, t: t}
 }
 
 var errorOf = kerr.ErrorForCode
 
-func code(t *testing.T, got int16, want error) {
+// code ends the test unless a reply's error code means want. The text what names the request.
+func code(t *testing.T, what string, got int16, want error) {
 	t.Helper()
-	equal(t, errorOf(got), want)
+	if err := errorOf(got); err != want {
+		t.Fatalf("%s: got the error %v, want %v", what, err, want)
+	}
 }
 
 func frame(req kmsg.Request) []byte {
@@ -80,7 +83,9 @@ func (w *wire) ask(req kmsg.Request) kmsg.Response {
 func (w *wire) hangsUp(req kmsg.Request) bool {
 	w.send(req)
 	_, err := w.receive(req)
-	equal(w.t, os.IsTimeout(err), false)
+	if os.IsTimeout(err) {
+		w.t.Fatalf("%T got no reply, and its connection stayed open: %v", req, err)
+	}
 	return err != nil
 }
 
@@ -90,7 +95,7 @@ func (w *wire) tryCreate(topic string, partitions int32, settings ...string) int
 
 func (w *wire) create(topic string, partitions int32, settings ...string) {
 	w.t.Helper()
-	code(w.t, w.tryCreate(topic, partitions, settings...), nil)
+	code(w.t, "creating the topic "+topic, w.tryCreate(topic, partitions, settings...), nil)
 }
 
 func deleteTopic(topic string) *kmsg.DeleteTopicsRequest {
@@ -129,7 +134,8 @@ func batchOf(records ...string) kmsg.RecordBatch {
 	for i, text := range records {
 		r := kmsg.Record{OffsetDelta: int32(i), TimestampDelta64: int64(i), Value: []byte(text)}
 		if key, value, ok := strings.Cut(text, "="); ok {
-			r.Key, r.Value = []byte(key), append([]byte(nil), value...)
+			r.Key = []byte(key)
+			r.Value = append([]byte(nil), value...) // null if it is empty
 		}
 		r.Length = int32(len(r.AppendTo(nil)) - 1)
 		b.Records = r.AppendTo(b.Records)
@@ -137,6 +143,7 @@ func batchOf(records ...string) kmsg.RecordBatch {
 	return b
 }
 
+// from is like batchOf, for an idempotent producer.
 func from(producer int64, sequence int32, records ...string) kmsg.RecordBatch {
 	b := batchOf(records...)
 	b.ProducerID = producer
@@ -147,7 +154,7 @@ func from(producer int64, sequence int32, records ...string) kmsg.RecordBatch {
 
 func (w *wire) newProducer() int64 {
 	r := w.ask(kmsg.NewPtrInitProducerIDRequest()).(*kmsg.InitProducerIDResponse)
-	code(w.t, r.ErrorCode, nil)
+	code(w.t, "asking for a producer id", r.ErrorCode, nil)
 	return r.ProducerID
 }
 
@@ -165,7 +172,10 @@ func produce(topic string, b kmsg.RecordBatch) *kmsg.ProduceRequest {
 func (w *wire) produced(r kmsg.Response) (int64, int16) {
 	w.t.Helper()
 	p := r.(*kmsg.ProduceResponse).Topics[0].Partitions[0]
-	equal(w.t, p.BaseOffset == -1, p.ErrorCode != 0)
+	if (p.BaseOffset == -1) != (p.ErrorCode != 0) {
+		w.t.Fatalf("a produce got the offset %d and the error %v; want -1 exactly if there is an error",
+			p.BaseOffset, errorOf(p.ErrorCode))
+	}
 	return p.BaseOffset, p.ErrorCode
 }
 
@@ -177,7 +187,7 @@ func (w *wire) tryProduce(topic string, b kmsg.RecordBatch) int16 {
 func (w *wire) produce(topic string, b kmsg.RecordBatch) int64 {
 	w.t.Helper()
 	base, c := w.produced(w.ask(produce(topic, b)))
-	code(w.t, c, nil)
+	code(w.t, "producing to "+topic, c, nil)
 	return base
 }
 
@@ -196,29 +206,49 @@ func (w *wire) fetch(topic string, offset int64, bytes int32) *kmsg.FetchRespons
 	return &w.ask(fetch(topic, offset, bytes)).(*kmsg.FetchResponse).Topics[0].Partitions[0]
 }
 
-// records decodes with the client's code, which checks the checksums. Each is "OFFSET KEY=VALUE".
-func records(p *kmsg.FetchResponseTopicPartition, offset int64) (all []string, next int64) {
+// record is what a consumer gets. A key or a value that is null is empty.
+type record struct {
+	offset     int64
+	key, value string
+}
+
+func (r record) String() string {
+	if len(r.value) > 40 {
+		sum := crc32.ChecksumIEEE([]byte(r.value))
+		return fmt.Sprintf("{offset %d, key %q, value of %d bytes with CRC %08x}", r.offset, r.key, len(r.value), sum)
+	}
+	return fmt.Sprintf("{offset %d, key %q, value %q}", r.offset, r.key, r.value)
+}
+
+// records returns those of a reply from an offset on. It decodes with the client's code, which
+// checks the checksums.
+func records(p *kmsg.FetchResponseTopicPartition, offset int64) (all []record, next int64) {
 	decoded, next := kgo.ProcessFetchPartition(kgo.ProcessFetchPartitionOpts{Offset: offset}, p,
 		kgo.DefaultDecompressor(), nil)
 	for _, r := range must(decoded, decoded.Err).Records {
-		all = append(all, fmt.Sprintf("%d %s=%s", r.Offset, r.Key, r.Value))
+		all = append(all, record{offset: r.Offset, key: string(r.Key), value: string(r.Value)})
 	}
 	return all, next
 }
 
-func (w *wire) readAll(topic string) (all []string) {
+func (w *wire) readAll(topic string) (all []record) {
 	w.t.Helper()
-	for offset, end := w.offset(topic, earliest).Offset, w.offset(topic, latest).Offset; offset < end; {
+	offset := w.offset(topic, earliest).Offset
+	end := w.offset(topic, latest).Offset
+	for offset < end {
 		p := w.fetch(topic, offset, 1<<20)
-		code(w.t, p.ErrorCode, nil)
+		code(w.t, fmt.Sprintf("fetching %s at offset %d", topic, offset), p.ErrorCode, nil)
 		some, next := records(p, offset)
-		equal(w.t, next > offset, true)
+		if next <= offset {
+			w.t.Fatalf("a fetch of %s at offset %d did not get on, although the topic ends at %d", topic, offset, end)
+		}
 		all = append(all, some...)
 		offset = next
 	}
 	return all
 }
 
+// These stand in the place of a time, in a request for an offset.
 const latest, earliest, highestTime = -1, -2, -3
 
 func listOffset(topic string, time int64) *kmsg.ListOffsetsRequest {

@@ -15,8 +15,8 @@ func FuzzBatch(f *testing.F) {
 		header := kmsg.RecordBatch{Magic: 2, Attributes: int16(codec), LastOffsetDelta: 1, NumRecords: 2}
 		data, _ := compress(codec, header.AppendTo(nil), []byte(records))
 		Batch(data).seal(1)
-		if Batch(data).Check(limits) != nil {
-			f.Fatal(Batch(data).Check(limits))
+		if err := Batch(data).Check(limits); err != nil {
+			f.Fatalf("the seed with codec %d is refused: %v", codec, err)
 		}
 		f.Add(data)
 	}
@@ -28,11 +28,24 @@ func FuzzBatch(f *testing.F) {
 		if b.Check(limits) != nil {
 			return
 		}
-		left := int64(0)
 		out, err := b.Filter(func(r Record) bool { return r.Offset != b.Base() })
-		if err != nil || out.Each(func(Record) error { left++; return nil }) != nil || left != b.Offsets()-1 ||
-			!out.Intact() || out.End() != b.End() {
-			t.Fatalf("%x became %x: %v", b, out, err)
+		if err != nil {
+			t.Fatalf("cannot drop the first record of %x: %v", b, err)
+		}
+		left := int64(0)
+		err = out.Each(func(Record) error {
+			left++
+			return nil
+		})
+		switch {
+		case err != nil:
+			t.Fatalf("%x became %x, which cannot be read: %v", b, out, err)
+		case left != b.Offsets()-1:
+			t.Fatalf("%x became %x with %d records, want %d", b, out, left, b.Offsets()-1)
+		case !out.Intact():
+			t.Fatalf("%x became %x, whose checksum is wrong", b, out)
+		case out.End() != b.End():
+			t.Fatalf("%x became %x, which ends at offset %d, want %d", b, out, out.End(), b.End())
 		}
 	})
 }

@@ -18,14 +18,21 @@ func TestOnlyAForgottenProducerMayBeginAnywhere(t *testing.T) {
 	nodes.Create(client, "p", btrlog.LogOptions{Positions: true})
 	p, err := Open(ctx, client, nodes.Writer(client, "p"), nodes.Reader(client, "p"), 0)
 	cluster.Must(t, err)
-	const idle = 3<<32 | 5
+	const idle = 3<<32 | 5 // the fifth producer of session 3
 	p.state.Producers = map[int64]*producer{idle: {}}
 	cluster.Must(t, p.change(ctx, func(*state) {}))
-	for id, want := range map[int64]error{idle: nil, idle + 1: kerr.OutOfOrderSequenceNumber,
-		1<<32 | 9: kerr.OutOfOrderSequenceNumber} {
-		if _, err := p.state.admit((&kmsg.RecordBatch{ProducerID: id, FirstSequence: 7}).AppendTo(nil)); !errors.Is(err,
-			want) {
-			t.Errorf("producer %x: got %v, want %v", id, err, want)
+	for _, c := range []struct {
+		producer string
+		id       int64
+		want     error
+	}{
+		{producer: "the forgotten producer", id: idle},
+		{producer: "a later producer of its session", id: idle + 1, want: kerr.OutOfOrderSequenceNumber},
+		{producer: "a producer of an earlier session", id: 1<<32 | 9, want: kerr.OutOfOrderSequenceNumber},
+	} {
+		b := kmsg.RecordBatch{ProducerID: c.id, FirstSequence: 7}
+		if _, err := p.state.admit(b.AppendTo(nil)); !errors.Is(err, c.want) {
+			t.Errorf("%s begins with sequence 7: got the error %v, want %v", c.producer, err, c.want)
 		}
 	}
 }
