@@ -7,13 +7,14 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog/integrations/kafka/internal/catalog"
+	"github.com/btrlog/btrlog/retry"
 )
 
 // startChores runs the work that no request asks for.
 func (g *gateway) startChores(work *sync.WaitGroup) {
 	every := func(interval time.Duration, failure string, chore func(context.Context) error) {
 		work.Go(func() {
-			for catalog.Pause(g.ctx, interval) {
+			for retry.Sleep(g.ctx, interval) == nil {
 				g.warn(failure, chore(g.ctx))
 			}
 		})

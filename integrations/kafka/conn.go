@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog/integrations/kafka/internal/access"
-	"github.com/btrlog/btrlog/integrations/kafka/internal/catalog"
+	"github.com/btrlog/btrlog/retry"
 )
 
 const (
@@ -31,7 +31,7 @@ func (g *gateway) accept(l net.Listener) {
 		socket, err := l.Accept()
 		if err != nil {
 			g.warn("cannot accept a connection", err)
-			catalog.Pause(g.ctx, 100*time.Millisecond)
+			_ = retry.Sleep(g.ctx, 100*time.Millisecond) // the loop checks the context
 			continue
 		}
 		all.Go(func() {

@@ -20,6 +20,7 @@ import (
 	"github.com/btrlog/btrlog/integrations/kafka/internal/group"
 	"github.com/btrlog/btrlog/integrations/kafka/internal/partition"
 	"github.com/btrlog/btrlog/internal/auth"
+	"github.com/btrlog/btrlog/retry"
 )
 
 // Config configures a gateway. A zero field selects the default.
@@ -241,7 +242,7 @@ func (g *gateway) join(self catalog.Gateway) error {
 		default:
 			return err
 		}
-		catalog.Pause(g.ctx, 100*time.Millisecond)
+		_ = retry.Sleep(g.ctx, 100*time.Millisecond) // the loop checks the context
 	}
 	return g.ctx.Err()
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/btrlog/btrlog/integrations/kafka/internal/access"
 	"github.com/btrlog/btrlog/integrations/kafka/internal/catalog"
 	"github.com/btrlog/btrlog/internal/auth"
+	"github.com/btrlog/btrlog/retry"
 )
 
 // A tenant's rates work on credit. A request waits until the tenant has no debt, and is then
@@ -30,7 +31,8 @@ func (c *call) awaitQuota(ctx context.Context, kinds auth.Rates) error {
 			return nil
 		}
 		began := time.Now()
-		catalog.Pause(ctx, min(debt, time.Second)) // the quota may be raised
+		// It sleeps in steps, because the quota may be raised.
+		_ = retry.Sleep(ctx, min(debt, time.Second)) // the loop checks the context
 		c.gateway.counters.throttled.Add(int64(time.Since(began)))
 	}
 	return errQuota

@@ -24,6 +24,7 @@ import (
 
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/integrations/kafka/internal/table"
+	"github.com/btrlog/btrlog/retry"
 )
 
 // The keys of the catalog's table.
@@ -169,7 +170,7 @@ func (c *Catalog) Follow(ctx context.Context) error {
 		if errors.Is(err, btrlog.ErrTrimmed) { // a snapshot has replaced what this gateway missed
 			err = c.reload(ctx)
 		}
-		if err != nil && (!Passes(err) || !Pause(ctx, beatEvery)) {
+		if err != nil && (!Passes(err) || retry.Sleep(ctx, beatEvery) != nil) {
 			return err
 		}
 	}
@@ -210,15 +211,6 @@ func Passes(err error) bool {
 		errors.Is(err, context.DeadlineExceeded)
 }
 
-// Pause reports whether ctx has outlasted the time.
-func Pause(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-ctx.Done():
-	case <-time.After(d):
-	}
-	return ctx.Err() == nil
-}
-
 // await returns the first view that has an LSN. It relies on Follow.
 func (c *Catalog) await(ctx context.Context, lsn btrlog.LSN) (*View, error) {
 	for {
@@ -246,7 +238,8 @@ func (c *Catalog) change(ctx context.Context, decide func(*View) (table.Changes,
 	case <-ctx.Done():
 		return ctx.Err()
 	}
-	for attempt := time.Duration(0); ; attempt++ {
+	pauses := retry.Backoff{Longest: 8 * time.Second}
+	for {
 		var refusal error
 		began := time.Now()
 		err := c.attempt(ctx, func(v *View) (changes table.Changes) {
@@ -259,9 +252,12 @@ func (c *Catalog) change(ctx context.Context, decide func(*View) (table.Changes,
 		if err == nil {
 			return refusal
 		}
+		if !errors.Is(err, btrlog.ErrFenced) {
+			return err
+		}
 		// A rival needs about as long as this attempt took, which is seconds on some stores.
-		pause := min(attempt*50*time.Millisecond+3*(attempt+1)*time.Since(began), 8*time.Second)
-		if !errors.Is(err, btrlog.ErrFenced) || !Pause(ctx, rand.N(1+pause)) {
+		pauses.First = 3 * time.Since(began)
+		if retry.Sleep(ctx, rand.N(1+pauses.Next())) != nil {
 			return err
 		}
 	}

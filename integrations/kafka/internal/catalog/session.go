@@ -11,6 +11,7 @@ import (
 
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/integrations/kafka/internal/table"
+	"github.com/btrlog/btrlog/retry"
 )
 
 const (
@@ -59,7 +60,7 @@ func (c *Catalog) Join(ctx context.Context, g Gateway, silence time.Duration) (*
 	s.confirmed.Store(new(time.Time))
 	// The heartbeats begin before the roster has the session, or the others would find it silent.
 	go func() {
-		for log.Err() == nil && Pause(ctx, beatEvery) {
+		for log.Err() == nil && retry.Sleep(ctx, beatEvery) == nil {
 			log.Heartbeat()
 		}
 	}()
@@ -140,7 +141,7 @@ func (s *Session) Run(ctx context.Context) {
 	readers := map[int32]*btrlog.Reader{} // of the others' membership logs
 	var members int
 	var quietUntil time.Time
-	for s.log.Err() == nil && Pause(ctx, beatEvery) {
+	for s.log.Err() == nil && retry.Sleep(ctx, beatEvery) == nil {
 		v := s.catalog.View()
 		var checks sync.WaitGroup
 		for _, g := range v.Gateways {
