@@ -61,8 +61,8 @@ func (c *call) begin() error {
 }
 
 // cleanUp returns the memory that the call has borrowed so far, and ends its contexts from limited.
-// It runs after the reply. A handler that may wait for long also calls it before the wait, and must
-// not read the request's byte slices after that.
+// It runs after the reply. A handler may also call it before a long wait, and must not read the
+// request's byte slices after that.
 func (c *call) cleanUp() {
 	for _, f := range c.cleanups {
 		f()
@@ -78,8 +78,8 @@ func (c *call) limited(parent context.Context, limit time.Duration) context.Cont
 }
 
 // confirm reports whether a session was alive after this request arrived. If so, and if a term
-// still goes on afterwards, no other gateway has acknowledged anything in that term's logs before
-// the request. The proof takes one commit, which serves all partitions and groups of the call.
+// still goes on afterwards, no other gateway can have taken that slot before the request. The proof
+// takes one commit, which serves all partitions and groups of the call.
 func (c *call) confirm(s *catalog.Session) bool {
 	if c.confirmed != s {
 		c.confirmed = s

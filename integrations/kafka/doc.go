@@ -36,7 +36,7 @@
 //     and the counters.
 //   - A conn (conn.go) has a socket and a login, and a call (call.go) has one request.
 //
-// A gateway can be replaced without knowing it. An append then fails, because the successor has
-// fenced the log. But an answer from memory could be stale, so handlers first prove that the
-// session is alive; see call.confirm.
+// A gateway can be replaced without knowing it. Its appends stay safe, because the successor fences
+// a log before it uses it, and then sees all that was committed. But an answer from memory could be
+// stale, so a handler proves that the session is alive before it sends one; see call.confirm.
 package kafka

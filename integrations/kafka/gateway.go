@@ -75,8 +75,8 @@ func (c *Config) complete() error {
 	return nil
 }
 
-// gateway is what all connections share. It has no lock: each field is either set before the first
-// connection, or safe for concurrent use.
+// gateway is what all connections share. Each field is either set before the first connection, or
+// safe for concurrent use.
 type gateway struct {
 	cfg     Config
 	ctx     context.Context // ends when the gateway stops serving

@@ -248,7 +248,7 @@ func (w *wire) readAll(topic string) (all []record) {
 	return all
 }
 
-// These stand in the place of a time, in a request for an offset.
+// latest, earliest and highestTime stand in the place of a time, in a request for an offset.
 const latest, earliest, highestTime = -1, -2, -3
 
 func listOffset(topic string, time int64) *kmsg.ListOffsetsRequest {

@@ -30,7 +30,7 @@ type Guard struct {
 	rules    auth.TokenRules
 	catalog  *meta.Catalog
 	policy   atomic.Pointer[auth.Policy]
-	buckets  sync.Map // from an account to its four buckets, in the order of each
+	buckets  sync.Map // from an account to its buckets, one for each rate
 	revision int64    // of the policy; only Refresh uses it
 }
 
