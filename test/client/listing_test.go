@@ -84,7 +84,7 @@ func (s *unhurried) List(ctx context.Context, prefix, after string, limit int) (
 func TestRetireNodeWithALongListing(t *testing.T) {
 	t.Parallel()
 	// A stall looks like a lack of progress, so a busy machine needs a larger time scale. An
-	// attempt that timed out may have retired the node all the same, so each has a cluster of its own.
+	// attempt that timed out may have retired the node all the same, so each has its own cluster.
 	for timeout := time.Second; ; timeout *= 2 {
 		c := cluster.New(t, "n1")
 		setup := c.Client()
