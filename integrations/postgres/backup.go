@@ -208,11 +208,17 @@ func (j *backupJob) findInterrupted(ctx context.Context) (latest string, err err
 	return "", nil
 }
 
-func (j *backupJob) run(ctx context.Context) error {
+func (j *backupJob) run(ctx context.Context) (err error) {
 	var background sync.WaitGroup
 	defer background.Wait()
 	ctx, fail := context.WithCancelCause(ctx)
 	defer fail(nil)
+	defer func() {
+		// A step that was cancelled blames whatever it was waiting for.
+		if err != nil && ctx.Err() != nil {
+			err = context.Cause(ctx)
+		}
+	}()
 	background.Go(func() {
 		every := renewEvery
 		if j.Resume {

@@ -138,6 +138,32 @@ func TestKilledBackupIsResumedAndCannotReturn(t *testing.T) {
 	v.restores("1")
 }
 
+// A backup learns that it was discarded when it renews its lease. That cancels the request that it
+// is retrying, and the store must not get the blame.
+func TestBackupThatIsDiscardedDuringARequestSaysSo(t *testing.T) {
+	v := newVault(t, pgtest.Options{})
+	var refused atomic.Bool
+	v.Store.Fail(func(op, key string) bool {
+		if op != "put" || !strings.HasSuffix(key, saltKey) {
+			return false
+		}
+		refused.Store(true)
+		return true
+	})
+	waiting := make(chan error, 1)
+	go func() {
+		_, err := v.backupWith(func(c *BackupConfig) { c.Resume = true })
+		waiting <- err
+	}()
+	pgtest.Eventually(t, "the backup's first upload", refused.Load)
+	v.check(v.snapshot().backupStore(0).update(v.ctx, func(x *backupIndex) error {
+		clear(x.Running)
+		return nil
+	}))
+	v.says(<-waiting, "discarded")
+	v.hasBackups(0)
+}
+
 func TestBackupOfAStandbyKeepsItsOlderWAL(t *testing.T) {
 	v := newVault(t, pgtest.Options{})
 	standby := v.db.Standby()

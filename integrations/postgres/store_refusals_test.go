@@ -3,6 +3,7 @@ package postgres
 import (
 	"os/exec"
 	"testing"
+	"time"
 
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/integrations/postgres/internal/pgtest"
@@ -14,7 +15,9 @@ import (
 func TestRefusalsOfBackups(t *testing.T) {
 	bucket.EachRefusal(t, []int{400}, func(t *testing.T, r *bucket.Trial) {
 		v := &vault{t: t, ctx: t.Context(), client: r.Client(), unfollow: func() {}}
-		_, err := v.client.Create(v.ctx, vaultLog, btrlog.LogOptions{Positions: true})
+		// The first backup goes only when the WAL of the second is archived.
+		options := btrlog.LogOptions{Positions: true, FlushAge: time.Second}
+		_, err := v.client.Create(v.ctx, vaultLog, options)
 		v.check(err)
 		v.follow(pgtest.StartDB(t, pgtest.Options{Settings: []string{
 			"synchronous_standby_names = 'btrlog'", "wal_keep_size = 1GB", "unix_socket_directories = ''",
