@@ -406,6 +406,11 @@ test-compat: ## Compare API, commands and stored data with every release; needs 
 check-new-code: ## Run golangci-lint on the files that release 0.2.0 did not have
 	@.ci/lint-new
 
+VERSION ?=
+.PHONY: tag
+tag: ## Tag every module of a release; VERSION=v0.4.0
+	@.ci/tag '$(VERSION)'
+
 .PHONY: pin test-install
 pin: ## Commit the module versions that go install builds; the last step before a push
 	@.ci/pin

@@ -78,6 +78,11 @@ var stages = []stage{
 		command: "make test-install",
 	},
 	{
+		name: "tags", group: rest, limit: 5 * time.Minute, computes: true,
+		paths:   "*go.mod .ci/tag .ci/try-tags .ci/pin",
+		command: lowest + ".ci/try-tags",
+	},
+	{
 		name: "vet", group: rest, limit: 20 * time.Minute, computes: true,
 		paths:   core + command + "test demo examples compress",
 		command: lowest + "make check-vet",
