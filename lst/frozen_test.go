@@ -180,13 +180,18 @@ func TestOpenViewHoldsSpace(t *testing.T) {
 	for err == nil && seq < 3000 {
 		err = commit()
 	}
-	st, r := s.Stats(), s.Retention()
+	st := s.Stats()
 	if !errors.Is(err, ErrNoSpace) || st.FrozenViews != 1 || st.HeldSegments == 0 {
 		t.Fatalf("%d records, %v, %+v", seq, err, st)
 	}
-	if r.State < RetentionHeld || !strings.Contains(r.Reason, "held by 1 open frozen view") {
-		t.Fatalf("%+v", r)
-	}
+	// The state is "reclaiming" until the background goroutine has found that it can drop nothing.
+	eventually(t, func() error {
+		r := s.Retention()
+		if r.State < RetentionHeld || !strings.Contains(r.Reason, "held by 1 open frozen view") {
+			return fmt.Errorf("the status does not blame the view: %+v", r)
+		}
+		return nil
+	})
 	if got := shown(t, v.View); got != want {
 		t.Fatalf("the view: %s", differs(got, want))
 	}
