@@ -88,6 +88,9 @@ func TestNoStopWithARevokedCertificate(t *testing.T) {
 	awaitVerdict(c, "n2", "n2", "was revoked")
 
 	// A peer that knows of the revocation refuses to talk to n2, so it cannot ask n2 for a check.
+	// The restart spares the wait for the end of a session that began before the revocation.
+	c.Stop("n1")
+	c.Start("n1")
 	wait.For(t, "n1 to refuse the certificate of n2", func() bool {
 		status := c.Nodes["n1"].Status()
 		return status.Answer().Refuses["n2"] == survey.Revoked
