@@ -112,8 +112,13 @@ func (d *daemon) standBy(ctx context.Context, root attrs) (err error) {
 		return err
 	}
 	writer, err := p.standBy(ctx, d.client, ready, check)
-	if err == nil {
-		d.volume, err = p.own(ctx, writer)
+	if err != nil {
+		return err
 	}
-	return err
+	d.volume, err = p.own(ctx, writer)
+	if err != nil {
+		return err
+	}
+	// A database or another mount may have begun to use the directory during the takeover.
+	return check()
 }

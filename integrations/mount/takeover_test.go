@@ -187,7 +187,6 @@ func TestMountpointChangesDuringTakeover(t *testing.T) {
 		"already mounted": func(_ *testing.T, c *testbed.Cluster, dir string) { c.Mount("other", dir) },
 	} {
 		t.Run(text, func(t *testing.T) {
-			t.Parallel()
 			c, active := mounted(t, "--keep-for", "10s")
 			next := standby(t, c)
 			// The takeover's first write to the metadata follows the check that precedes the fence.
