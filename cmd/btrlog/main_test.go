@@ -141,7 +141,11 @@ func bad(t *testing.T, res result, code int, parts ...string) {
 func timesOut(t *testing.T, limit time.Duration, stdin string, args []string, parts ...string) result {
 	t.Helper()
 	for ; ; limit *= 2 {
+		start := time.Now()
 		res := run(t, stdin, append(slices.Clone(args), "--timeout", limit.String())...)
+		if took := time.Since(start); took > limit+time.Minute {
+			t.Errorf("%v took %v with a --timeout of %v", args, took, limit)
+		}
 		want, complete := make([]string, len(parts)), true
 		for i, part := range parts {
 			want[i] = strings.ReplaceAll(part, "$TIMEOUT", limit.String())

@@ -71,13 +71,15 @@ func (h *Healer) Reachable(ctx context.Context) (string, heal.Status, error) {
 func (h *Healer) Send(ctx context.Context, cmd *cobra.Command, req heal.Request) (*heal.Reply, error) {
 	defer cli.SlowNotice(cmd.ErrOrStderr(), "waiting for the healer")()
 	limit := max(h.Timeout, verbTimeout)
+	// A context with a deadline would take the place of --timeout in the listing of the nodes.
+	listing := ctx
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 	var leaseLeft time.Duration
 	for redirected, told := false, false; ; {
 		if !redirected {
 			var err error
-			if h.leader, _, err = h.Reachable(ctx); err != nil {
+			if h.leader, _, err = h.Reachable(listing); err != nil {
 				return nil, err
 			}
 		}
