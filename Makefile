@@ -242,7 +242,7 @@ VULNDB ?= auto
 MODULES ?=
 .PHONY: check-vulnerabilities
 check-vulnerabilities: ## Scan the shipped modules with govulncheck; VULNDB=pinned needs only a module proxy
-	@go run ./internal/lint/vulnerabilities -db '$(VULNDB)' $(LEAN) $(MODULES)
+	@GOGC=400 GOMEMLIMIT=4GiB go run ./internal/lint/vulnerabilities -db '$(VULNDB)' $(LEAN) $(MODULES)
 
 .PHONY: check-workflows
 check-workflows: ## Check the hosted workflows with actionlint
