@@ -40,6 +40,9 @@ type Config struct {
 	// NoForwarding makes a client with a Zone send to every node directly. The client still counts
 	// the bytes that it sends to each zone.
 	NoForwarding bool
+	// NoMarks makes the client create logs without a [Mark]. Set it while programs older than
+	// release 0.4.0 must use those logs too.
+	NoMarks bool
 	// Opener identifies this client to operators, in LogInfo.Opener. It is limited to 256 bytes,
 	// without control characters. The default is the host name and the process ID.
 	Opener string
@@ -99,7 +102,10 @@ type Credentials struct {
 
 // Client is a connection to a cluster. All its logs share one UDP socket and a few TCP connections
 // to each node, so a process normally needs only one Client. It is safe for concurrent use.
-type Client struct{ inner *client.Client }
+type Client struct {
+	inner *client.Client
+	mark  Mark // see As
+}
 
 // Connect opens the object store, reads the cluster's metadata and returns a Client. The caller
 // must close the Client. ctx limits only this call, not the lifetime of the Client.
@@ -115,7 +121,7 @@ func Connect(ctx context.Context, cfg Config) (*Client, error) {
 	if err != nil {
 		return nil, public(err)
 	}
-	return &Client{c}, nil
+	return &Client{inner: c}, nil
 }
 
 func (cfg Config) inner() conn.Config {
@@ -128,6 +134,7 @@ func (cfg Config) inner() conn.Config {
 		Credentials:      conn.Credentials(cfg.Credentials),
 		Zone:             cfg.Zone,
 		NoForwarding:     cfg.NoForwarding,
+		NoMarks:          cfg.NoMarks,
 		Opener:           cfg.Opener,
 		Timeout:          cfg.Timeout,
 		MaxDatagramBytes: cfg.MaxDatagramBytes,

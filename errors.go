@@ -68,6 +68,15 @@ var (
 // because a log is gone.
 var ErrDeleted = meta.ErrTombstone
 
+// ErrWrongKind matches an [ErrInvalid] for a log whose [Mark] names another kind of program. It is
+// never the Kind of an error. Nothing was changed, and nobody was fenced.
+var ErrWrongKind = meta.ErrWrongKind
+
+// ErrUndecided matches an [ErrUnavailable] for a log whose writer failed during an append, so that
+// the nodes that reply cannot tell where it ends. It is never the Kind of an error. Error.From and
+// Error.To are the LSNs in doubt. The next [Client.OpenWriter] decides them.
+var ErrUndecided = failure.ErrUndecided
+
 // Error is the type of every error that this package returns.
 type Error struct {
 	// Kind is one of the Err variables.

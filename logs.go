@@ -74,6 +74,7 @@ type LogInfo struct {
 	Created time.Time
 	Updated time.Time
 	Holds   []Hold // sorted by name
+	Mark    Mark   // zero if any program may open the log
 }
 
 // LostRange is an inclusive range of LSNs that was declared lost with [AcceptLoss].
@@ -112,6 +113,7 @@ func logInfo(l client.Log, err error) (LogInfo, error) {
 		TrimBefore: LSN(r.TrimBefore),
 		Lost:       lostRanges(r.Lost),
 		Holds:      holdsOf(r),
+		Mark:       Mark(r.Mark),
 		Created:    r.Created,
 		Updated:    r.Updated,
 	}
@@ -144,7 +146,7 @@ func logInfo(l client.Log, err error) (LogInfo, error) {
 func (c *Client) Create(ctx context.Context, name string, o LogOptions) (LogInfo, error) {
 	o.takeDeprecated()
 	shape := Resize{o.Survive, o.Replicas, o.WriteQuorum, o.Zones}
-	return logInfo(c.inner.Create(ctx, name, o.options(), *shape.inner(), o.Nodes))
+	return logInfo(c.inner.Create(ctx, name, o.options(), *shape.inner(), o.Nodes, meta.Mark(c.mark)))
 }
 
 // Info returns a log's metadata. It also reads the metadata of the log's nodes to set
@@ -184,7 +186,7 @@ func (c *Client) Logs(ctx context.Context, prefix string) iter.Seq2[LogInfo, err
 //
 // UpdateLog can fail with [ErrNotFound], [ErrInvalid], [ErrUnavailable] or [ErrClosed].
 func (c *Client) UpdateLog(ctx context.Context, name string, u LogUpdate) (LogInfo, error) {
-	return logInfo(c.inner.UpdateLog(ctx, name, u.Resize.inner(), func(r *meta.Options) {
+	return logInfo(c.inner.UpdateLog(ctx, name, c.mark.Kind, u.Resize.inner(), func(r *meta.Options) {
 		o, added := logOptions(*r), r.AddedOptions
 		u.apply(&o)
 		*r = o.options()
@@ -206,15 +208,15 @@ func (c *Client) MoveLog(ctx context.Context, name string, to MoveOptions) error
 }
 
 // Trim is like [Writer.Trim], but does not need a writer and does not fence the current one. It
-// first finds the end of the log, so it can also fail like [Reader.Tail].
+// first finds the end of the log, so it can also fail like [Reader.Tail]. A [Mark] may forbid it.
 func (c *Client) Trim(ctx context.Context, name string, before LSN) error {
-	return public(read.Trim(ctx, c.inner.Conn, name, protocol.LSN(before)))
+	return public(read.Trim(ctx, c.inner.Conn, name, protocol.LSN(before), c.mark.Kind))
 }
 
 // TrimPosition is like [Writer.TrimPosition], but does not need a writer and does not fence the
 // log's current writer.
 func (c *Client) TrimPosition(ctx context.Context, name string, before Position) error {
-	return public(c.inner.TrimPosition(ctx, name, protocol.Position(before)))
+	return public(c.inner.TrimPosition(ctx, name, protocol.Position(before), c.mark.Kind))
 }
 
 // Delete permanently removes a log. It fences the writer, records the deletion in the metadata, and
@@ -227,4 +229,47 @@ func (c *Client) TrimPosition(ctx context.Context, name string, before Position)
 // or may not exist. It is safe to repeat the call.
 func (c *Client) Delete(ctx context.Context, name string) error {
 	return public(c.inner.Delete(ctx, name))
+}
+
+// Mark says which program owns a log. It protects that program from mistakes, such as an append to
+// the wrong log. It is no access control: anybody may name any kind.
+//
+// Only a client of the same kind can open a marked log for appends, trim it, or give it a retention
+// limit; see [Client.As]. Others get [ErrWrongKind]. Anybody can still read the log, hold it, move
+// it, delete it, and open it with [WriterOptions.NoAppends].
+//
+// Marks need a cluster at format level 4. Programs older than release 0.4.0 refuse a marked log.
+type Mark struct {
+	// Kind names the format of the records, such as "mount". It has up to 64 lower-case letters,
+	// digits, '.' and '-'.
+	Kind string
+	// Label is the owner's own name for the log, such as a topic and a partition. It is only shown
+	// to operators, and has at most 512 bytes. It is not encrypted, so Create gives an encrypted
+	// log no label.
+	Label string
+	// Trimmable means that the owner does not mind where the log begins. Anybody may then trim it,
+	// or set a retention limit.
+	Trimmable bool
+}
+
+// String returns the kind and the label, or "none".
+func (m Mark) String() string { return meta.Mark(m).String() }
+
+// As returns a client that acts as a program of the mark's kind. It can use the logs of that kind,
+// and those without a mark. Both clients share one connection, so closing either closes both.
+//
+// The logs that it creates get the mark. They get none if [Config.NoMarks] is set, if the cluster
+// is below format level 4, or if a node is older than release 0.4.0. [LogInfo.Mark] tells.
+func (c *Client) As(m Mark) *Client { return &Client{inner: c.inner, mark: m} }
+
+// SetMark replaces the mark of an existing log, and the zero Mark removes it. It fences nobody, and
+// needs the right to delete the log. If id is not zero, it must be the log's.
+//
+// Stop or upgrade all programs older than release 0.4.0 that use the log first. SetMark returns
+// [ErrInvalid] if the cluster does not allow marks, or if the log has a retention limit and the
+// mark is not Trimmable. It can also fail like [Client.UpdateLog], and is safe to repeat.
+func (c *Client) SetMark(ctx context.Context, name string, id LogID, m Mark) error {
+	return public(c.inner.Change(ctx, "mark", name, func(ctx context.Context) (meta.Log, error) {
+		return c.inner.Catalog.SetMark(ctx, name, protocol.LogID(id), meta.Mark(m))
+	}))
 }

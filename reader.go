@@ -12,7 +12,10 @@ import (
 // Reader reads the committed records of a log, from the nodes or from the archive. It never fences
 // a writer. An idle Reader does no background work and does not need to be closed. It is safe for
 // concurrent use.
-type Reader struct{ inner *read.Reader }
+type Reader struct {
+	inner *read.Reader
+	onGap func(LostRange) error // see CrossingGaps
+}
 
 // Record is one record of a log.
 type Record struct {
@@ -52,7 +55,7 @@ func newReader(r *read.Reader, err error) (*Reader, error) {
 	if err != nil {
 		return nil, public(err)
 	}
-	return &Reader{r}, nil
+	return &Reader{inner: r}, nil
 }
 
 // Name returns the log's name.
@@ -72,8 +75,8 @@ func (r *Reader) Committed() LSN { return LSN(r.inner.Committed()) }
 //
 // If a writer failed during an append, it may be undecided whether the last LSNs are in the log.
 // Tail then waits for the nodes that have not replied, or for the next open of the log. If the wait
-// times out, Tail returns [ErrUnavailable] with the undecided range. It can also fail with
-// [ErrNotFound], [ErrOverloaded] or [ErrClosed].
+// times out, Tail returns [ErrUnavailable] with the undecided range, which matches [ErrUndecided].
+// It can also fail with [ErrNotFound], [ErrOverloaded] or [ErrClosed].
 func (r *Reader) Tail(ctx context.Context) (LSN, error) { return lsnOf(r.inner.Tail(ctx)) }
 
 // Read appends the committed record at lsn to dst and returns the extended slice, which the caller
@@ -104,13 +107,17 @@ func (r *Reader) Read(ctx context.Context, lsn LSN, dst []byte) ([]byte, error) 
 //   - [ErrKey] or [ErrTampered]: the next record cannot be decrypted.
 //   - [ErrUnavailable], [ErrOverloaded] or [ErrClosed].
 func (r *Reader) Scan(ctx context.Context, from, to LSN) iter.Seq2[Record, error] {
-	return records(r.inner.Scan(ctx, protocol.LSN(from), protocol.LSN(to)))
+	return r.records(from, to, func(from protocol.LSN) iter.Seq2[read.Record, error] {
+		return r.inner.Scan(ctx, from, protocol.LSN(to))
+	})
 }
 
 // ScanStored is like [Reader.Scan], but yields the records of an encrypted log without decrypting
 // or authenticating them. It needs no keys, so a backup job can use it.
 func (r *Reader) ScanStored(ctx context.Context, from, to LSN) iter.Seq2[Record, error] {
-	return records(r.inner.ScanStored(ctx, protocol.LSN(from), protocol.LSN(to)))
+	return r.records(from, to, func(from protocol.LSN) iter.Seq2[read.Record, error] {
+		return r.inner.ScanStored(ctx, from, protocol.LSN(to))
+	})
 }
 
 // Copy is one stored copy of a record. Its Epoch may be zero.
@@ -151,7 +158,31 @@ func (r *Reader) Copies(ctx context.Context, from, to LSN) iter.Seq2[Copy, error
 //   - [ErrKey] or [ErrTampered]: the next record cannot be decrypted.
 //   - [ErrClosed].
 func (r *Reader) Follow(ctx context.Context, from LSN) iter.Seq2[Record, error] {
-	return records(r.inner.Follow(ctx, protocol.LSN(from)))
+	return r.records(from, 0, func(from protocol.LSN) iter.Seq2[read.Record, error] {
+		return r.inner.Follow(ctx, from)
+	})
+}
+
+// CrossingGaps returns a Reader of the same log whose Scan, ScanStored and Follow go on behind a
+// range that an operator has given up with [AcceptLoss]. They call report with the whole range,
+// after the records before it and before those behind it. If report returns an error, the iteration
+// ends with it. The range has no time. Any other loss still ends the iteration with [ErrDataLoss].
+//
+// The gap may cut a transaction, and records in it may have been acknowledged. If the caller has
+// seen one of them, its state is ahead of the log, and it must not append changes on top of that.
+func (r *Reader) CrossingGaps(report func(LostRange) error) *Reader {
+	return &Reader{inner: r.inner, onGap: report}
+}
+
+func (r *Reader) records(
+	from, to LSN, run func(from protocol.LSN) iter.Seq2[read.Record, error],
+) iter.Seq2[Record, error] {
+	if r.onGap == nil {
+		return records(run(protocol.LSN(from)))
+	}
+	return records(r.inner.Crossing(protocol.LSN(from), protocol.LSN(to), run, func(l protocol.Lost) error {
+		return r.onGap(LostRange{From: LSN(l.From), To: LSN(l.To), Epoch: Epoch(l.Epoch), Skipped: l.Skipped})
+	}))
 }
 
 func records(inner iter.Seq2[read.Record, error]) iter.Seq2[Record, error] {

@@ -26,6 +26,7 @@ type Writer struct {
 //   - [ErrFenced]: a newer open has taken over the log.
 //   - [ErrWriterActive]: [WriterOptions.IfSilentFor] was not met. Nothing was changed.
 //   - [ErrKey]: [Config.Keys] does not match the log. Nothing was changed.
+//   - [ErrWrongKind]: the log has the [Mark] of another program. Nothing was changed.
 //   - [ErrUnavailable]: the object store or the nodes in Error.Missing did not reply. No data is
 //     lost, but the previous writer may already be fenced.
 //   - [ErrDataLoss]: the log has positions, and its last record is unreadable. Opening such a log
@@ -36,7 +37,9 @@ type Writer struct {
 // It is safe to repeat a failed call. If the call used [AcceptLoss], get the new epoch from
 // [Client.Info] before you repeat it.
 func (c *Client) OpenWriter(ctx context.Context, name string, o WriterOptions) (*Writer, error) {
-	w, err := write.Open(ctx, c.inner.Client, name, o.inner())
+	options := o.inner()
+	options.Kind = c.mark.Kind
+	w, err := write.Open(ctx, c.inner.Client, name, options)
 	if err != nil {
 		return nil, public(err)
 	}

@@ -44,8 +44,9 @@ type Log struct {
 }
 
 // Create implements btrlog.Client.Create. A profile in shape overrides the shape in opts.
-func (c *Client) Create(ctx context.Context, name string, opts meta.Options, shape Resize, nodes []string) (Log,
-	error) {
+func (c *Client) Create(
+	ctx context.Context, name string, opts meta.Options, shape Resize, nodes []string, mark meta.Mark,
+) (Log, error) {
 	const op = "create"
 	if c.Closed() {
 		return Log{}, failure.Closed(op, name)
@@ -56,13 +57,19 @@ func (c *Client) Create(ctx context.Context, name string, opts meta.Options, sha
 	if err := c.checkNewLog(ctx, shape, nodes, &opts); err != nil {
 		return Log{}, c.Finish(op, name, err)
 	}
-	log, err := c.Catalog.Create(ctx, name, opts)
+	if opts.KeyRing != 0 {
+		mark.Label = "" // the metadata is not encrypted
+	}
+	if c.Config.NoMarks {
+		mark = meta.Mark{}
+	}
+	log, err := c.Catalog.CreateMarked(ctx, name, opts, mark)
 	if err != nil {
 		return Log{}, c.Finish(op, name, err)
 	}
 	if len(nodes) > 0 {
 		// Only an open can record an ensemble (P7), so open the log once to save the chosen nodes.
-		first := &open.Options{Nodes: nodes, WriteQuorum: opts.Qw, OnlyPlaces: true}
+		first := &open.Options{Nodes: nodes, WriteQuorum: opts.Qw, OnlyPlaces: true, Kind: mark.Kind}
 		if _, err := c.Takeover(ctx, op, name, first, nil); err != nil {
 			return Log{}, c.Finish(op, name, err)
 		}
@@ -307,8 +314,9 @@ func (c *Client) fence(ctx context.Context, op string, rec *meta.LogRecord, memb
 }
 
 // TrimPosition implements btrlog.Client.TrimPosition.
-func (c *Client) TrimPosition(ctx context.Context, name string, before protocol.Position) error {
-	return read.TrimPosition(ctx, c.Conn, name, before, nil, func(ctx context.Context) (*read.Reader, error) {
+func (c *Client) TrimPosition(ctx context.Context, name string, before protocol.Position, kind string) error {
+	by := read.Trimmer{Kind: kind}
+	return read.TrimPosition(ctx, c.Conn, name, before, by, func(ctx context.Context) (*read.Reader, error) {
 		return read.Load(ctx, c.Conn, name)
 	})
 }

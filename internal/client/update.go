@@ -47,7 +47,9 @@ func (c *Client) resize(ctx context.Context, name string, r Resize) error {
 
 // UpdateLog implements btrlog.Client.UpdateLog. A nil resize keeps the shape. The function change
 // edits the options, and may run more than once.
-func (c *Client) UpdateLog(ctx context.Context, name string, resize *Resize, change func(*meta.Options)) (Log, error) {
+func (c *Client) UpdateLog(
+	ctx context.Context, name, kind string, resize *Resize, change func(*meta.Options),
+) (Log, error) {
 	const op = "update"
 	if c.Closed() {
 		return Log{}, failure.Closed(op, name)
@@ -59,7 +61,7 @@ func (c *Client) UpdateLog(ctx context.Context, name string, resize *Resize, cha
 			return Log{}, c.Finish(op, name, err)
 		}
 	}
-	log, err := c.Catalog.SetOptions(ctx, name, 0, change)
+	log, err := c.Catalog.SetOptionsAs(ctx, name, kind, change)
 	if err != nil {
 		return Log{}, c.Finish(op, name, err)
 	}

@@ -28,6 +28,9 @@ func (r *LogRecord) validate() error {
 	if err := r.validateHolds(); err != nil {
 		return err
 	}
+	if err := r.Mark.Check(); err != nil {
+		return err
+	}
 	last := r.History.Last()
 	switch {
 	case r.ID == 0:

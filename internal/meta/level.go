@@ -10,9 +10,15 @@ import (
 	"github.com/btrlog/btrlog/objstore"
 )
 
-// level3Name is a marker beside a cluster's record of level 2. In that record, level 3 would lock
-// the clients of 0.2.0 out of every log, although only logs with holds have a new format.
-const level3Name = "level-3.json"
+// Levels 3 and 4 are markers beside a cluster's record of level 2. In that record, they would lock
+// older clients out of every log, although only logs with holds or a mark have a new format. A
+// cluster at level 4 has both markers, because 0.3.0 looks for the first.
+const (
+	level3Name = "level-3.json"
+	level4Name = "level-4.json"
+)
+
+var markerNames = map[release.Level]string{release.Level3: level3Name, release.Level4: level4Name}
 
 type levelJSON struct {
 	Format int `json:"format"`
@@ -22,13 +28,13 @@ func (j *levelJSON) decode(body []byte) error { return decodeStrict(body, j, &j.
 
 // recorded returns the level that the cluster's record has at level l.
 func recorded(l release.Level) release.Level {
-	if l == release.Level3 {
+	if markerNames[l] != "" {
 		return release.Level2
 	}
 	return l
 }
 
-// LoadLevel is like LoadCluster, but also finds level 3. That may cost a second request.
+// LoadLevel is like LoadCluster, but also finds levels 3 and 4. That may cost two more requests.
 func (c *Catalog) LoadLevel(ctx context.Context) (ClusterRecord, error) {
 	r, err := c.LoadCluster(ctx)
 	if err != nil {
@@ -37,51 +43,59 @@ func (c *Catalog) LoadLevel(ctx context.Context) (ClusterRecord, error) {
 	return c.markLevel(ctx, operation{op: "load", object: "cluster"}, r, r.Level)
 }
 
-// markLevel writes the marker if the wanted level needs it, and returns r with its true level.
+// markLevel writes the markers that the wanted level needs, and returns r with its true level.
 func (c *Catalog) markLevel(
 	ctx context.Context, w operation, r ClusterRecord, wanted release.Level,
 ) (ClusterRecord, error) {
-	key := c.cfg.Root + level3Name
-	switch {
-	case r.Level != release.Level2:
+	if r.Level != release.Level2 {
 		return r, c.admit(w, r.Level)
-	case wanted == release.Level3:
-		if _, err := c.createOnce(ctx, w, key, levelJSON{firstVersion}); err != nil {
+	}
+	known := max(r.Level, min(c.Level(), release.Level4))
+	for l := release.Level3; l <= min(wanted, release.Level4); l++ {
+		if _, err := c.createOnce(ctx, w, c.cfg.Root+markerNames[l], levelJSON{firstVersion}); err != nil {
 			return r, err
 		}
-	case c.Level() < release.Level3:
-		// A node of 0.2.0 denies the key to most clients.
-		if _, err := c.store.Head(ctx, key); errors.Is(err, objstore.ErrNotFound) ||
-			errors.Is(err, objstore.ErrDenied) {
-			return r, c.admit(w, r.Level)
-		} else if err != nil {
+		known = max(known, l)
+	}
+	for l := release.Level4; l > known; l-- {
+		// An older node denies the key to most clients.
+		if _, err := c.store.Head(ctx, c.cfg.Root+markerNames[l]); err == nil {
+			known = l
+		} else if !errors.Is(err, objstore.ErrNotFound) && !errors.Is(err, objstore.ErrDenied) {
 			return r, w.err(ErrUnavailable, err)
 		}
 	}
-	r.Level = release.Level3
+	r.Level = known
 	return r, c.admit(w, r.Level)
 }
 
 // requireHolds returns ErrInvalid if the cluster's level does not allow holds.
 func (c *Catalog) requireHolds(ctx context.Context) error {
-	if c.Level() >= release.Level3 {
+	return c.requireLevel(ctx, "hold a log of", "holds", release.Level3)
+}
+
+func (c *Catalog) requireLevel(ctx context.Context, op, feature string, level release.Level) error {
+	if c.Level() >= level {
 		return nil
 	}
 	r, err := c.LoadLevel(ctx)
-	if err != nil || r.Level >= release.Level3 {
+	if err != nil || r.Level >= level {
 		return err
 	}
-	return operation{op: "hold a log of", object: "cluster"}.err(ErrInvalid, fmt.Errorf("holds need format level 3, "+
-		"and the cluster is at %d: upgrade all nodes, then run 'btrlog cluster finalize'", r.Level))
+	return operation{op: op, object: "cluster"}.err(ErrInvalid, fmt.Errorf("%s need format level %d, "+
+		"and the cluster is at %d: upgrade all nodes, then run 'btrlog cluster finalize'", feature, level, r.Level))
 }
 
 // knowsHolds ends the start nonce of a node that can read a log with holds. A new field would make
 // 0.2.0 refuse the node's record. The nonce is opaque to it, and a node that is rolled back
-// replaces it.
-const knowsHolds = "-holds"
+// replaces it. knowsMarks does the same for marks.
+const (
+	knowsHolds = "-holds"
+	knowsMarks = "-marks" + knowsHolds
+)
 
 // StartNonce returns a new value for NodeRecord.Start.
-func (c *Catalog) StartNonce() string { return c.Nonce() + knowsHolds }
+func (c *Catalog) StartNonce() string { return c.Nonce() + knowsMarks }
 
 // AdmitHold returns ErrInvalid if a log has no hold yet, and a node could not read it with one.
 // Level 3 does not rule that out, because 0.2.0 does not see it. A node that is down counts with
@@ -90,18 +104,23 @@ func (c *Catalog) AdmitHold(ctx context.Context, name string) error {
 	if log, err := c.Load(ctx, name); err != nil || len(log.Record.Holds) > 0 {
 		return err
 	}
-	var old []string
-	for n, err := range c.Nodes(ctx) {
-		if err != nil {
-			return err
-		}
-		if n.Record.State != Retired && !strings.HasSuffix(n.Record.Start, knowsHolds) {
-			old = append(old, string(n.Record.ID))
-		}
-	}
-	if len(old) == 0 {
-		return nil
+	old, err := c.nodesWithout(ctx, knowsHolds)
+	if err != nil || len(old) == 0 {
+		return err
 	}
 	return logOperation("hold", name).err(ErrInvalid, fmt.Errorf("a node older than release 0.3.0 cannot read a log "+
 		"that has a hold: first upgrade or retire %s", strings.Join(old, ", ")))
+}
+
+// nodesWithout names the nodes that are not retired, and whose start nonce lacks a suffix.
+func (c *Catalog) nodesWithout(ctx context.Context, suffix string) (old []string, _ error) {
+	for n, err := range c.Nodes(ctx) {
+		if err != nil {
+			return nil, err
+		}
+		if n.Record.State != Retired && !strings.HasSuffix(n.Record.Start, suffix) {
+			old = append(old, string(n.Record.ID))
+		}
+	}
+	return old, nil
 }

@@ -34,13 +34,20 @@ func logOperation(op, name string) operation {
 // name. After ErrUnknown, call Load to find out whether the log was created. Other errors:
 // ErrInvalid, ErrUnavailable.
 func (c *Catalog) Create(ctx context.Context, name string, o Options) (Log, error) {
+	return c.CreateMarked(ctx, name, o, Mark{})
+}
+
+// CreateMarked is like Create, and gives the log a mark if the cluster admits marks. Otherwise the
+// log gets none.
+func (c *Catalog) CreateMarked(ctx context.Context, name string, o Options, mark Mark) (Log, error) {
 	w := logOperation("create", name)
 	if checkLevel(o.AddedOptions, c.Level()) != nil { // the cluster may have been finalized meanwhile
 		if _, err := c.LoadCluster(ctx); err != nil {
 			return Log{}, err
 		}
 	}
-	if err := errors.Join(CheckName(name), o.Check(), checkLevel(o.AddedOptions, c.Level())); err != nil {
+	if err := errors.Join(CheckName(name), o.Check(), mark.Check(),
+		checkLevel(o.AddedOptions, c.Level())); err != nil {
 		return Log{}, w.err(ErrInvalid, err)
 	}
 	// Check the name first, so that no id is wasted if the name is in use.
@@ -50,6 +57,14 @@ func (c *Catalog) Create(ctx context.Context, name string, o Options) (Log, erro
 	}
 	if ok && cur.Record.State == Live {
 		return Log{}, w.err(ErrExists, nil)
+	}
+	if mark != (Mark{}) {
+		err := c.admitMarks(ctx, w)
+		if errors.Is(err, ErrInvalid) {
+			mark = Mark{}
+		} else if err != nil {
+			return Log{}, err
+		}
 	}
 	// Claim the id before a record refers to it. Otherwise two creators could draw the same id, and
 	// the data of their logs would be mixed up.
@@ -77,7 +92,7 @@ func (c *Catalog) Create(ctx context.Context, name string, o Options) (Log, erro
 				return nil, err
 			}
 		}
-		return &LogRecord{Name: name, ID: id, State: Live, Options: o, TrimBefore: 1, Created: now}, nil
+		return &LogRecord{Name: name, ID: id, State: Live, Options: o, Mark: mark, TrimBefore: 1, Created: now}, nil
 	})
 }
 
@@ -313,6 +328,7 @@ func (c *Catalog) DeleteIf(ctx context.Context, name string, o Owner, admit func
 		tried = old.ID
 		next := old.clone()
 		next.State, next.Holds = Deleted, nil
+		next.Mark = Mark{} // so that any release can reuse the name
 		return next, nil
 	})
 	return err
@@ -497,13 +513,15 @@ func (c *Catalog) Trim(ctx context.Context, name string, id protocol.LogID, befo
 func (c *Catalog) TrimMarked(
 	ctx context.Context, name string, id protocol.LogID, before protocol.LSN, mark protocol.Mark,
 ) (Log, error) {
-	return c.TrimOwned(ctx, name, id, before, mark, nil)
+	return c.TrimOwned(ctx, name, id, before, mark, nil, nil)
 }
 
-// TrimOwned is TrimMarked for a writer. It returns ErrFenced unless the function owns, if not nil,
-// recognizes the last user in the version of the record that the trim would replace.
+// TrimOwned is TrimMarked for a client. It returns ErrFenced unless the function owns, if not nil,
+// recognizes the last user in the version of the record that the trim would replace. The function
+// admit, if not nil, may refuse that version too.
 func (c *Catalog) TrimOwned(
-	ctx context.Context, name string, id protocol.LogID, before protocol.LSN, mark protocol.Mark, owns func(User) bool,
+	ctx context.Context, name string, id protocol.LogID, before protocol.LSN, mark protocol.Mark,
+	owns func(User) bool, admit func(*LogRecord) error,
 ) (Log, error) {
 	w := logOperation("trim", name)
 	var refusal error
@@ -515,7 +533,10 @@ func (c *Catalog) TrimOwned(
 			refusal = fenced(w, next)
 			return false
 		}
-		if refusal = next.HeldBelow(before); refusal != nil {
+		if refusal = next.HeldBelow(before); refusal == nil && admit != nil {
+			refusal = admit(next)
+		}
+		if refusal != nil {
 			return false
 		}
 		next.TrimBefore = before

@@ -52,7 +52,8 @@ import (
 //	   above format level 1 (see package release)
 //	3  a log that maintenance has opened, or that waits for a resize; a node with NodeNotes
 //	4  a log with holds
-const FormatVersion = 4
+//	5  a log with a mark
+const FormatVersion = 5
 
 const (
 	firstVersion = 1
@@ -61,6 +62,7 @@ const (
 	levelVersion = 2
 	healVersion  = 3
 	holdVersion  = 4
+	markVersion  = 5
 )
 
 // Limits.

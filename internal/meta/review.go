@@ -41,7 +41,7 @@ var classDirs = map[string]Class{
 // the root. Classify also returns the part of the path that follows the class's directory.
 func Classify(path string) (class Class, rest string) {
 	switch path {
-	case clusterName, level3Name:
+	case clusterName, level3Name, level4Name:
 		return ClusterObject, ""
 	case policyName:
 		return PolicyObject, ""
@@ -114,6 +114,8 @@ func (c *Catalog) Review(
 	switch {
 	case path == level3Name:
 		return adminReview("finalize", "format level 3"), r.immutable(new(levelJSON).decode)
+	case path == level4Name:
+		return adminReview("finalize", "format level 4"), r.immutable(new(levelJSON).decode)
 	case class == ClusterObject:
 		return r.cluster()
 	case class == PolicyObject:
@@ -353,6 +355,13 @@ func (r *reviewer) log(name string) (steps []Step, err error) {
 		}
 		steps = append(steps, Step{"change-holds", change, auth.Trim})
 	}
+	if next.Mark != old.Mark {
+		if err := r.requireMarks(r.ctx); err != nil && old.Mark == (Mark{}) {
+			return nil, err
+		}
+		// A mark locks the log's programs out, or lets strangers in. Either can end its use.
+		steps = append(steps, Step{"change-mark", next.Mark.String(), auth.Delete})
+	}
 	if next.version() >= healVersion || next.Options.Survive != old.Options.Survive {
 		if err := r.RequireHealing(r.ctx); err != nil {
 			return nil, err
@@ -402,6 +411,9 @@ func (r *reviewer) creation(tombstone, next *LogRecord) error {
 	}
 	if err := checkLevel(next.Options.AddedOptions, r.Level()); err != nil {
 		return r.invalid("%w", err)
+	}
+	if next.Mark != (Mark{}) {
+		return r.requireMarks(r.ctx)
 	}
 	return nil
 }

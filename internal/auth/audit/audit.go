@@ -55,6 +55,7 @@ var Actions = []string{
 	"create", "open", "take-over", "install", "accept-loss", "promise", "trim", "set-retention", "set-flush-age",
 	"delete", "delete-object", "change-rights", "apply-rights", "set-node-state", "finalize",
 	"maintain", "resize", "drain", "undrain", "replace", "retire", "rebalance", "cancel-rebalance",
+	"change-holds", "change-mark",
 }
 
 const (

@@ -40,12 +40,15 @@ const (
 	// Level3 (0.3.0) allows holds. Release 0.2.0 does not see this level, so it goes on working and
 	// refuses only the logs that have a hold.
 	Level3 Level = 3
+	// Level4 (0.4.0) allows marks, which name the kind of program that owns a log. Earlier releases
+	// do not see this level either, and refuse only the logs that have a mark.
+	Level4 Level = 4
 
 	// Oldest is the lowest level that this program supports. A cluster below this level must first
 	// be finalized with an earlier release.
 	Oldest = Level1
 	// Newest is the highest level that this program supports.
-	Newest = Level3 + rehearsal
+	Newest = Level4 + rehearsal
 )
 
 // Check returns an error if this program does not support level l. The message explains what to do.

@@ -64,6 +64,7 @@ type Config struct {
 	Credentials      Credentials
 	Zone             string
 	NoForwarding     bool
+	NoMarks          bool
 	Opener           string
 	Timeout          time.Duration
 	MaxDatagramBytes int

@@ -41,6 +41,9 @@ var (
 	ErrTampered     = encrypt.ErrTampered
 )
 
+// ErrUndecided is a cause of ErrUnavailable. Package btrlog documents it.
+var ErrUndecided = errors.New("the end of the log is undecided")
+
 // Error is the inner form of btrlog.Error, which documents the exported fields.
 type Error struct {
 	Kind         error

@@ -68,6 +68,7 @@ type Options struct {
 	IfSilentFor                time.Duration
 	NoAppends                  bool
 
+	Kind        string     // of the program that opens; see meta.Mark
 	Automatic   bool       // no user has named the nodes, so they may be below the log's profile
 	rescues     bool       // the nodes come from Client.Rescue
 	Maintenance bool       // see write.MoveLog
@@ -130,8 +131,8 @@ func (c *Client) takeoverOnce(
 	}
 	raise := meta.Raise{Nonce: o.noncePrefix() + c.Catalog.Nonce(), Opener: c.Config.Opener, From: o.from,
 		Maintenance: o.Maintenance}
-	if live == nil && !o.NoAppends {
-		raise.Admit = c.CheckKeys // a client that cannot append must not fence one that can
+	if live == nil {
+		raise.Admit = func(rec *meta.LogRecord) error { return c.admit(rec, o.Kind, o.NoAppends) }
 	}
 	if raise.Known, err = c.checkTakeover(ctx, name, o, raise.Admit); err != nil {
 		return nil, err
@@ -223,6 +224,18 @@ func (c *Client) takeoverOnce(
 		Limit:    call.limit,
 		Times:    call.clock.times,
 	}, nil
+}
+
+// admit keeps a client that may not append from fencing one that may. An open without appends and
+// without a kind is an operator's, and is for any log.
+func (c *Client) admit(rec *meta.LogRecord, kind string, noAppends bool) error {
+	if noAppends && kind == "" {
+		return nil
+	}
+	if err := rec.AdmitOpen(kind); err != nil || noAppends {
+		return err
+	}
+	return c.CheckKeys(rec)
 }
 
 // checkTakeover checks the options before an epoch is acquired, so that a typo cannot cause the

@@ -70,7 +70,7 @@ func (r *Reader) tail(ctx context.Context, op string) (protocol.LSN, error) {
 			last.Missing = append(last.Missing, string(n))
 		}
 		if why != "" {
-			last.From, last.To, last.Err = tail+1, bound.highest, errors.New(why)
+			last.From, last.To, last.Err = tail+1, bound.highest, failure.Reworded(why, failure.ErrUndecided)
 		}
 		if conn.Sleep(ctx, retryPause) != nil {
 			return 0, last

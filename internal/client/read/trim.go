@@ -18,8 +18,14 @@ type Owner interface {
 	TrimRefused()
 }
 
+// Trimmer says who trims.
+type Trimmer struct {
+	Kind   string // see meta.Mark
+	Writer Owner  // nil unless a writer trims
+}
+
 // Trim implements btrlog.Client.Trim.
-func Trim(ctx context.Context, c *conn.Conn, name string, before protocol.LSN) error {
+func Trim(ctx context.Context, c *conn.Conn, name string, before protocol.LSN, kind string) error {
 	const op = "trim"
 	if c.Closed() {
 		return failure.Closed(op, name)
@@ -37,13 +43,12 @@ func Trim(ctx context.Context, c *conn.Conn, name string, before protocol.LSN) e
 	if before > tail+1 {
 		return failure.Invalid(op, name, "cannot trim below LSN %d: the log is committed up to %d", before, tail)
 	}
-	return c.Finish(op, name, r.Trim(ctx, op, before, nil))
+	return c.Finish(op, name, r.Trim(ctx, op, before, Trimmer{Kind: kind}))
 }
 
-// TrimPosition trims the records below a position, with the reader that open returns. The argument
-// "by" is nil unless a writer trims.
+// TrimPosition trims the records below a position, with the reader that open returns.
 func TrimPosition(
-	ctx context.Context, c *conn.Conn, name string, before protocol.Position, by Owner,
+	ctx context.Context, c *conn.Conn, name string, before protocol.Position, by Trimmer,
 	open func(context.Context) (*Reader, error),
 ) error {
 	const op = "trim"
@@ -66,7 +71,7 @@ func TrimPosition(
 // Trim moves the trim point. In a log with positions, it saves the position of the last trimmed
 // record. Damage must not prevent a trim, so if that record is unreadable, trim may save the
 // position of the last readable record instead.
-func (r *Reader) Trim(ctx context.Context, op string, before protocol.LSN, by Owner) (err error) {
+func (r *Reader) Trim(ctx context.Context, op string, before protocol.LSN, by Trimmer) (err error) {
 	var mark protocol.Mark
 	if r.positions && before > 1 {
 		if mark, err = r.MarkAt(ctx, op, before-1, true); err != nil {
@@ -79,18 +84,19 @@ func (r *Reader) Trim(ctx context.Context, op string, before protocol.LSN, by Ow
 // RecordTrim writes the trim point. If a writer trims, it must still own the log at that write.
 func RecordTrim(
 	ctx context.Context, c *conn.Conn, name string, id protocol.LogID, before protocol.LSN, mark protocol.Mark,
-	by Owner,
+	by Trimmer,
 ) error {
 	var owns func(meta.User) bool
-	if by != nil {
-		owns = by.Owns
+	if by.Writer != nil {
+		owns = by.Writer.Owns
 	}
-	log, err := c.Catalog.TrimOwned(ctx, name, id, before, mark, owns)
+	admit := func(r *meta.LogRecord) error { return r.AdmitTrim(by.Kind) }
+	log, err := c.Catalog.TrimOwned(ctx, name, id, before, mark, owns, admit)
 	switch {
 	case err == nil:
 		c.NoteTrim(id, log.Record.TrimBefore)
-	case by != nil && errors.Is(err, meta.ErrFenced):
-		by.TrimRefused()
+	case by.Writer != nil && errors.Is(err, meta.ErrFenced):
+		by.Writer.TrimRefused()
 	}
 	return err
 }

@@ -91,6 +91,7 @@ func newWriter(ctx context.Context, c *open.Client, name string, t *open.Result,
 	}
 	w := &Writer{
 		noAppends:   o.NoAppends,
+		kind:        o.Kind,
 		maintenance: o.Maintenance,
 		decrypter:   c.Decrypter(cfg.Log),
 		client:      c.Conn,

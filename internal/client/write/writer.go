@@ -30,6 +30,7 @@ type Writer struct {
 	ErrFull  error // TryAppend's ErrWindowFull, preallocated so that overload creates no garbage
 
 	noAppends   bool               // see WriterOptions.NoAppends
+	kind        string             // see meta.Mark
 	maintenance bool               // see Client.MoveLog
 	decrypter   *encrypt.Decrypter // nil if the client has no keys
 
@@ -393,12 +394,12 @@ func (w *Writer) Trim(ctx context.Context, before protocol.LSN) error {
 	positions := w.metadata.Options.Positions
 	w.mu.Unlock()
 	if !positions {
-		err := read.RecordTrim(ctx, w.client, w.name, w.id, before, protocol.Mark{}, w)
+		err := read.RecordTrim(ctx, w.client, w.name, w.id, before, protocol.Mark{}, w.trimmer())
 		return w.client.Finish(op, w.name, err)
 	}
 	r, err := w.reader.get(ctx, w)
 	if err == nil {
-		err = r.Trim(ctx, op, before, w)
+		err = r.Trim(ctx, op, before, w.trimmer())
 	}
 	return w.client.Finish(op, w.name, err)
 }
@@ -432,3 +433,5 @@ func (w *Writer) TrimRefused() {
 	w.mending.due = true // the writer reads the metadata, and ends
 	w.advanceAndUnlock()
 }
+
+func (w *Writer) trimmer() read.Trimmer { return read.Trimmer{Kind: w.kind, Writer: w} }

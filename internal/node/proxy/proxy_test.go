@@ -75,7 +75,7 @@ func newWorld(t testing.TB) *world {
 	must(w.catalog.Cluster(ctx))
 	must(w.catalog.UpdatePolicy(ctx, func(p *auth.Policy) error { p.Tenants["x"] = auth.Tenant{Logs: 1}; return nil }))
 	w.put("nodes/n1.json", `{"format":1,"node":"n1","incarnation":"0000000000000001","udp":"a:1","http":"a:1",
-		"shards":1,"state":"active","start":"s","revision":1,"write":"w"}`)
+		"shards":1,"state":"active","start":"s-marks-holds","revision":1,"write":"w"}`)
 	w.ensemble, _, _ = w.catalog.PutEnsemble(ctx, protocol.Ensemble{{Node: "n1", Incarnation: 1}})
 	for name, into := range map[string]*meta.LogRecord{"acme.a": &w.mine, "other.a": &w.theirs} {
 		must(w.create(ctx, name))
@@ -246,6 +246,12 @@ func TestOperations(t *testing.T) {
 		})
 		check(t, "retention of "+log, allowed("trim"), func(ctx context.Context, w *world) error {
 			return only(w.catalog.SetOptions(ctx, log, 0, func(o *meta.Options) { o.Retention.Bytes = 1 }))
+		})
+		check(t, "hold "+log, allowed("trim"), func(ctx context.Context, w *world) error {
+			return only(w.catalog.SetHold(ctx, log, 0, meta.Hold{Name: "reader"}))
+		})
+		check(t, "mark "+log, allowed("delete"), func(ctx context.Context, w *world) error {
+			return only(w.catalog.SetMark(ctx, log, 0, meta.Mark{Kind: "mount"}))
 		})
 		check(t, "delete "+log, allowed("delete"), func(ctx context.Context, w *world) error {
 			return w.catalog.Delete(ctx, log, meta.Owner{})

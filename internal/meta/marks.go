@@ -1,0 +1,141 @@
+package meta
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"unicode"
+	"unicode/utf8"
+
+	"github.com/btrlog/btrlog/internal/base/release"
+	"github.com/btrlog/btrlog/internal/protocol"
+)
+
+const (
+	maxKindBytes  = 64
+	maxLabelBytes = 512
+)
+
+// ErrWrongKind is the cause of an ErrInvalid for a log that another kind of program owns.
+var ErrWrongKind = errors.New("it belongs to another program")
+
+// Mark is the inner form of btrlog.Mark, which documents the fields. It is part of the log's
+// record, so one compare-and-swap orders it against every open and every trim.
+type Mark struct {
+	Kind      string `json:"kind"`
+	Label     string `json:"label,omitempty"`
+	Trimmable bool   `json:"trimmable,omitempty"`
+}
+
+// Check accepts the zero Mark too.
+func (m Mark) Check() error {
+	const allowed = "abcdefghijklmnopqrstuvwxyz0123456789.-"
+	switch {
+	case m == Mark{}:
+		return nil
+	case m.Kind == "" || len(m.Kind) > maxKindBytes || strings.Trim(m.Kind, allowed) != "":
+		return fmt.Errorf("the kind is %.80q; it must have 1 to %d lower-case letters, digits, '.' and '-'",
+			m.Kind, maxKindBytes)
+	case len(m.Label) > maxLabelBytes || !utf8.ValidString(m.Label) || strings.ContainsFunc(m.Label, unicode.IsControl):
+		// An operator's terminal would take control characters for commands.
+		return fmt.Errorf("the label is %.80q; it must be text of at most %d bytes, without control characters",
+			m.Label, maxLabelBytes)
+	}
+	return nil
+}
+
+// String returns the kind and the label, or "none".
+func (m Mark) String() string {
+	switch {
+	case m.Kind == "":
+		return "none"
+	case m.Label == "":
+		return m.Kind
+	}
+	return fmt.Sprintf("%s (%s)", m.Kind, m.Label)
+}
+
+// AdmitOpen refuses a writer of another kind than the log's. The empty kind is one too.
+func (r *LogRecord) AdmitOpen(kind string) error {
+	if r.Mark.Kind == "" || r.Mark.Kind == kind {
+		return nil
+	}
+	return r.wrongKind("open", "nobody was fenced; check the name of the log")
+}
+
+// AdmitTrim refuses a trim or a retention limit that could take records from the log's owner.
+func (r *LogRecord) AdmitTrim(kind string) error {
+	if r.Mark.Kind == "" || r.Mark.Kind == kind || r.Mark.Trimmable {
+		return nil
+	}
+	return r.wrongKind("trim", "only that program knows which records it needs, so let it trim the log")
+}
+
+func (r *LogRecord) wrongKind(op, advice string) error {
+	return logOperation(op, r.Name).err(ErrInvalid, fmt.Errorf("%w, of kind %v: %s", ErrWrongKind, r.Mark, advice))
+}
+
+func (c *Catalog) requireMarks(ctx context.Context) error {
+	return c.requireLevel(ctx, "mark a log of", "marks", release.Level4)
+}
+
+// admitMarks returns ErrInvalid unless every node can read a log with a mark. Level 4 alone does
+// not show that, because older nodes do not see it and may still join.
+func (c *Catalog) admitMarks(ctx context.Context, w operation) error {
+	if err := c.requireMarks(ctx); err != nil {
+		return err
+	}
+	old, err := c.nodesWithout(ctx, knowsMarks)
+	if err != nil || len(old) == 0 {
+		return err
+	}
+	return w.err(ErrInvalid, fmt.Errorf("a node older than release 0.4.0 cannot read a log that has a mark: "+
+		"first upgrade or retire %s", strings.Join(old, ", ")))
+}
+
+// SetMark replaces a log's mark. The zero Mark removes it. Errors are those of Trim.
+func (c *Catalog) SetMark(ctx context.Context, name string, id protocol.LogID, mark Mark) (Log, error) {
+	w := logOperation("mark", name)
+	if err := mark.Check(); err != nil {
+		return Log{}, w.err(ErrInvalid, err)
+	}
+	if mark != (Mark{}) {
+		if err := c.admitMarks(ctx, w); err != nil {
+			return Log{}, err
+		}
+	}
+	var refusal error
+	log, err := c.change(ctx, w, name, id, func(next *LogRecord) bool {
+		refusal = nil
+		if next.Mark == mark {
+			return false
+		}
+		if mark.Kind != "" && !mark.Trimmable && next.Options.Retention != (Retention{}) {
+			refusal = w.err(ErrInvalid, errors.New("the log has a retention limit, which would go on removing "+
+				"records that its owner needs: remove the limit first"))
+			return false
+		}
+		next.Mark = mark
+		return true
+	})
+	return log, cmp.Or(err, refusal)
+}
+
+// SetOptionsAs is SetOptions for a client of the given kind. Anybody may remove a retention limit,
+// but a new one is checked like a trim.
+func (c *Catalog) SetOptionsAs(ctx context.Context, name, kind string, update func(*Options)) (Log, error) {
+	var refusal error
+	log, err := c.change(ctx, logOperation("set options of", name), name, 0, func(next *LogRecord) bool {
+		old := next.Options
+		update(&next.Options)
+		refusal = nil
+		limit := next.Options.Retention
+		if limit.Age != 0 && limit.Age != old.Retention.Age || limit.Bytes != 0 && limit.Bytes != old.Retention.Bytes {
+			refusal = next.AdmitTrim(kind)
+		}
+		return refusal == nil && next.Options != old
+	})
+	return log, cmp.Or(err, refusal)
+}
