@@ -64,12 +64,13 @@ check: ## Run the stages of CI that your unpushed changes touch; BASE=COMMIT com
 # The command's workspace has the main module too, so one "go test" can keep all cores busy with the packages of both.
 # Most cluster tests wait more than they compute, so several run at a time. The slowest packages start first.
 MODULE := github.com/btrlog/btrlog
-SLOWEST := $(addprefix $(MODULE)/,cmd/btrlog test/faults test/client lst internal/node test/e2e test/heal test/security)
+SLOWEST := $(addprefix $(MODULE)/,cmd/btrlog test/faults test/client lst internal/node test/e2e test/store test/heal \
+	test/security examples/kv own)
 QUICK = $(SLOWEST) ./... $(MODULE)/compress/zstd $(shell go list ./... | grep -v $(patsubst %,-e '/%$$',$(ELSEWHERE)))
 .PHONY: check-quick
 check-quick:
 	@echo 'compiling; with empty caches it takes minutes'
-	@go test -C cmd/btrlog -json -vet=off -tags nogcs,noazure -p 5 -parallel 4 -timeout 60m -skip '$(LONG_TESTS)' \
+	@go test -C cmd/btrlog -json -vet=off -tags nogcs,noazure -p 6 -parallel 4 -timeout 60m -skip '$(LONG_TESTS)' \
 		$(QUICK) | .ci/checks progress
 
 # STRESS='-run TestTakeover ./test/client' selects other tests. ROUNDS=10 repeats them more often.

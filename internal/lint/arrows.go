@@ -53,6 +53,10 @@ var Table = []Row{
 	{Dir: "internal/client/failure", May: belowClient(), Why: "every package of the client returns its errors"},
 	{Dir: "internal/testkit/cluster", May: []string{".", "internal", "metrics", "objstore"},
 		Why: "it runs real nodes and clients in the process of a test"},
+	{Dir: "own", May: []string{".", "retry"},
+		Why: "it is built on the public client alone, as a stranger's program is"},
+	{Dir: "own/owntest", May: []string{".", "objstore", "internal/testkit"},
+		Why: "it drives any program through its Program interface, on the nodes of the test rig"},
 	{Dir: "test", Why: "it holds only tests, which may import anything but the simulator"},
 	{Dir: "lst", Tests: true, May: []string{"internal/testkit/realdata"}, Std: []string{"net"},
 		Why: "the engine is usable on its own and knows nothing about replication; pass what it needs as an argument " +
@@ -209,7 +213,7 @@ var Table = []Row{
 		Tests: true,
 		May: []string{
 			"metrics", "objstore", "internal/node", "internal/archive", "internal/protocol",
-			"internal/testkit", ".",
+			"internal/testkit", "internal/base/inorder", ".",
 		},
 		Why: "it runs nodes as processes and observes them and their store from outside",
 	},
@@ -256,7 +260,7 @@ var Table = []Row{
 	commandGroup("watchcmd"),
 	{
 		Dir: "examples", // their tests may start a node
-		May: []string{".", "metrics", "objstore"},
+		May: []string{".", "metrics", "objstore", "own"},
 		Why: "an example shows what a user can do with the public packages",
 	},
 	{

@@ -1,0 +1,135 @@
+package own
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"sync/atomic"
+	"time"
+
+	"github.com/btrlog/btrlog"
+)
+
+const (
+	// A Log sends beatsPerTakeover heartbeats within Config.TakeoverAfter, and at least one in each
+	// slowestBeat.
+	beatsPerTakeover = 20
+	slowestBeat      = 100 * time.Millisecond
+	// closeTimeout limits the orderly end of a writer. The next open mends what that leaves undone.
+	closeTimeout = 2 * time.Second
+)
+
+// Log is a log that this program owns, until its Writer ends. It is safe for concurrent use.
+type Log struct {
+	*btrlog.Writer
+
+	serving atomic.Bool           // the replay is complete, so Config.Healthy counts
+	gaveUp  atomic.Pointer[error] // why Commit has closed the Writer
+}
+
+func newLog(w *btrlog.Writer, cfg *Config) *Log {
+	l := &Log{Writer: w}
+	go l.beat(min(slowestBeat, cfg.TakeoverAfter/beatsPerTakeover), cfg.Healthy)
+	return l
+}
+
+func (l *Log) beat(every time.Duration, healthy func() bool) {
+	ticker := time.NewTicker(every)
+	defer ticker.Stop()
+	for {
+		select {
+		case <-l.Done():
+			return
+		case <-ticker.C:
+		}
+		if healthy == nil || !l.serving.Load() || healthy() {
+			l.Heartbeat()
+		}
+	}
+}
+
+// Commit appends a record, and waits until it is committed. Cancelling ctx ends only the wait for
+// room in the window. The wait for the commit lasts at most [btrlog.Config.Timeout].
+//
+// If Commit fails after the record has got its LSN, only the next takeover can tell whether the log
+// has it. Commit then ends the Log, so that nothing is built on a state that may lack the record.
+func (l *Log) Commit(ctx context.Context, record []byte) (btrlog.LSN, error) {
+	lsn, err := l.Append(ctx, record)
+	if err != nil {
+		return 0, err
+	}
+	if err := l.Sync(context.WithoutCancel(ctx), lsn); err != nil {
+		l.giveUp(ctx, err)
+		return 0, err
+	}
+	return lsn, nil
+}
+
+func (l *Log) giveUp(ctx context.Context, cause error) {
+	l.gaveUp.CompareAndSwap(nil, &cause)
+	l.release(ctx)
+}
+
+// Err returns why the Log has ended, or nil while the program owns it.
+func (l *Log) Err() error {
+	if cause := l.gaveUp.Load(); cause != nil {
+		return *cause
+	}
+	return l.Writer.Err()
+}
+
+// Serve calls serve with a context that also ends when the Log does. When serve returns, it closes
+// the Log without waiting long, so serve must sync the records that count. If serve fails after the
+// Log has ended, Serve returns [Log.Err], which is the true cause.
+func (l *Log) Serve(ctx context.Context, serve func(context.Context) error) error {
+	defer l.release(ctx)
+	owned, cancel := context.WithCancel(ctx)
+	defer cancel()
+	go func() {
+		select {
+		case <-l.Done():
+			cancel()
+		case <-owned.Done():
+		}
+	}()
+	if err := serve(owned); err != nil {
+		return cmp.Or(l.Err(), err)
+	}
+	return nil
+}
+
+func (l *Log) release(ctx context.Context) {
+	brief, cancel := context.WithTimeout(context.WithoutCancel(ctx), closeTimeout)
+	defer cancel()
+	_ = l.Close(brief) // see closeTimeout
+}
+
+// Trim removes the records below an LSN as far as the log's holds allow. It returns the LSN below
+// which it has trimmed, or zero if it has trimmed nothing. A hold is no error.
+//
+// If the log must begin at certain records, pass a function that returns the last such LSN that is
+// not above its argument, or zero. With nil, the log may begin anywhere.
+//
+// If a checkpoint in the log replaces the records, first wait for it with [btrlog.Writer.Archive].
+// Otherwise the loss of all nodes could take the checkpoint, and leave nothing to begin from.
+func Trim(
+	ctx context.Context, w *btrlog.Writer, before btrlog.LSN, boundary func(btrlog.LSN) btrlog.LSN,
+) (btrlog.LSN, error) {
+	for {
+		if boundary != nil {
+			before = boundary(before)
+		}
+		if before <= 1 {
+			return 0, nil
+		}
+		err := w.Trim(ctx, before)
+		if err == nil {
+			return before, nil
+		}
+		var held *btrlog.Error
+		if !errors.As(err, &held) || !errors.Is(held.Kind, btrlog.ErrHeld) || held.From >= before {
+			return 0, err
+		}
+		before = held.From
+	}
+}

@@ -1,0 +1,258 @@
+package owntest
+
+import (
+	"context"
+	"errors"
+	"io"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/internal/testkit/cluster"
+	"github.com/btrlog/btrlog/internal/testkit/wait"
+	"github.com/btrlog/btrlog/objstore"
+)
+
+const logName = "owned"
+
+// world is a cluster, the processes of the program, and a ledger of what they have confirmed. Only
+// the goroutine of the test uses it.
+type world struct {
+	*cluster.Cluster
+	operator   *btrlog.Client // of no kind
+	newProgram func(*btrlog.Client, string) Program
+	processes  []*process
+
+	tried     int   // the entries up to this one were given to the program
+	confirmed []int // ascending
+}
+
+type process struct {
+	Program
+	crash func() // ends it without an orderly close
+	ended chan struct{}
+	err   error // of Run; read it only after ended is closed
+}
+
+func newWorld(t *testing.T, newProgram func(*btrlog.Client, string) Program) *world {
+	c := cluster.New(t, cluster.Three...)
+	return &world{Cluster: c, operator: c.Client(), newProgram: newProgram}
+}
+
+// start starts a process with a client of its own.
+func (w *world) start() *process {
+	client := w.Client()
+	ctx, cancel := context.WithCancel(context.Background())
+	p := &process{Program: w.newProgram(client, logName), ended: make(chan struct{})}
+	p.crash = func() {
+		_ = client.Close() // the store is not the client's, so this cannot fail
+		cancel()
+		<-p.ended
+		w.processes = slices.DeleteFunc(w.processes, func(other *process) bool { return other == p })
+	}
+	go func() {
+		defer close(p.ended)
+		p.err = p.Run(ctx)
+	}()
+	w.T.Cleanup(p.crash)
+	w.processes = append(w.processes, p)
+	return p
+}
+
+func (w *world) crashAll() {
+	for _, p := range slices.Clone(w.processes) {
+		p.crash()
+	}
+}
+
+// withOwner tries an action on each process until it succeeds. On a busy machine, the log may
+// change hands at any time.
+func (w *world) withOwner(what string, action func(context.Context, Program) error) {
+	w.T.Helper()
+	ctx := cluster.Patient(w.T)
+	wait.Until(w.T, wait.Patience, func() string {
+		var failures error
+		for _, p := range w.processes {
+			select {
+			case <-p.ended:
+				w.T.Fatalf("before it could %s, the program has ended: %v", what, p.err)
+			default:
+			}
+			err := action(ctx, p.Program)
+			if err == nil {
+				return ""
+			}
+			failures = errors.Join(failures, err)
+		}
+		return "no process can " + what + ": " + failures.Error()
+	})
+}
+
+// owners returns the processes that serve.
+func (w *world) owners() []*process {
+	return slices.DeleteFunc(slices.Clone(w.processes), func(p *process) bool {
+		_, err := p.Entries(w.T.Context())
+		return err != nil
+	})
+}
+
+func (w *world) newEntry() int {
+	w.tried++
+	return w.tried
+}
+
+// add has so many new entries confirmed. An entry is never repeated, because a failed one may be in
+// the log.
+func (w *world) add(count int) {
+	w.T.Helper()
+	for range count {
+		w.withOwner("add an entry", func(ctx context.Context, p Program) error { return p.Add(ctx, w.newEntry()) })
+		w.confirmed = append(w.confirmed, w.tried)
+	}
+}
+
+func (w *world) checkpoint() {
+	w.T.Helper()
+	w.withOwner("make a checkpoint", func(ctx context.Context, p Program) error { return p.Checkpoint(ctx) })
+}
+
+func (w *world) wantAll() {
+	w.T.Helper()
+	w.wantPrefix(len(w.confirmed))
+}
+
+// wantPrefix checks that the program has the confirmed entries up to some point, and at least the
+// first safe ones. The ledger then forgets those that are lost.
+func (w *world) wantPrefix(safe int) {
+	w.T.Helper()
+	var entries []int
+	w.withOwner("list its entries", func(ctx context.Context, p Program) (err error) {
+		// A commit shows that the process is still the owner, so its entries are not stale.
+		if err := p.Add(ctx, w.newEntry()); err != nil {
+			return err
+		}
+		entries, err = p.Entries(ctx)
+		return err
+	})
+	if slices.ContainsFunc(entries, func(entry int) bool { return entry < 1 || entry > w.tried }) {
+		w.T.Fatalf("the program has entries that nobody has added: %v", entries)
+	}
+	missing := func(entry int) bool { return !slices.Contains(entries, entry) }
+	kept := slices.DeleteFunc(slices.Clone(w.confirmed), missing)
+	if len(kept) < safe || !slices.Equal(kept, w.confirmed[:len(kept)]) {
+		w.T.Fatalf("want a prefix of the confirmed entries %v with %d or more, got %v", w.confirmed, safe, kept)
+	}
+	w.confirmed = kept
+	w.confirmed = append(w.confirmed, w.tried)
+}
+
+// wantWritesToLast checks that the state after a disaster, and the writes on top of it, survive a
+// new host and a second disaster. It fails if the program has built on records that the log lacks.
+func (w *world) wantWritesToLast() {
+	w.T.Helper()
+	w.add(2)
+	w.crashAll()
+	w.start()
+	w.wantAll()
+	w.archive()
+	w.loseDisks(cluster.Three...)
+	w.acceptLoss(cluster.Three...)
+	w.start()
+	w.wantAll()
+}
+
+func (w *world) info() btrlog.LogInfo {
+	w.T.Helper()
+	info, err := w.operator.Info(cluster.Patient(w.T), logName)
+	cluster.Must(w.T, err)
+	return info
+}
+
+func (w *world) tail() btrlog.LSN {
+	w.T.Helper()
+	tail, err := w.Reader(w.operator, logName).Tail(cluster.Patient(w.T))
+	cluster.Must(w.T, err)
+	return tail
+}
+
+// archive ends all processes, and returns when the whole log is in the bucket.
+func (w *world) archive() {
+	w.T.Helper()
+	w.crashAll()
+	ctx := cluster.Patient(w.T)
+	writer, err := w.operator.OpenWriter(ctx, logName, btrlog.WriterOptions{NoAppends: true})
+	cluster.Must(w.T, err)
+	cluster.Must(w.T, writer.Archive(ctx, writer.Committed()))
+	cluster.Must(w.T, writer.Close(ctx))
+}
+
+// loseDisks stops nodes for good. Their names return with empty disks in acceptLoss.
+func (w *world) loseDisks(nodes ...string) {
+	for _, name := range nodes {
+		w.Stop(name)
+		w.Wipe(name)
+	}
+}
+
+// acceptLoss does what the runbooks for a loss and for a restore do.
+func (w *world) acceptLoss(gone ...string) {
+	w.T.Helper()
+	w.NodeStore.ArchiveDown.Store(false)
+	replace := map[string]string{}
+	for _, name := range gone {
+		w.Start(name)
+		replace[name] = name
+	}
+	w.operator = w.Client() // the old one remembers trims that an older bucket lacks
+	wait.Until(w.T, wait.Patience, func() string {
+		// A standby that tries to take over meanwhile voids the consent.
+		info := w.info()
+		consent := &btrlog.AcceptLoss{Log: info.ID, Epoch: info.Epoch, Gone: gone, Wait: 500 * time.Millisecond}
+		ctx := cluster.Patient(w.T)
+		writer, err := w.operator.OpenWriter(ctx, logName,
+			btrlog.WriterOptions{Replace: replace, AcceptLoss: consent, NoAppends: true})
+		if err != nil {
+			return "cannot accept the loss: " + err.Error()
+		}
+		_ = writer.Close(ctx) // the open has recorded the loss, even if a standby fences this writer
+		return ""
+	})
+}
+
+// object is an object of the bucket.
+type object struct {
+	key  string
+	body []byte
+	meta map[string]string
+}
+
+func (w *world) copyBucket() (objects []object) {
+	w.T.Helper()
+	ctx := cluster.Patient(w.T)
+	for listed, err := range objstore.All(ctx, w.Store, "") {
+		cluster.Must(w.T, err)
+		r, info, err := w.Store.Get(ctx, listed.Key, objstore.Range{})
+		if errors.Is(err, objstore.ErrNotFound) { // a node has deleted it meanwhile
+			continue
+		}
+		cluster.Must(w.T, err)
+		body, err := io.ReadAll(r)
+		cluster.Must(w.T, errors.Join(err, r.Close()))
+		objects = append(objects, object{key: listed.Key, body: body, meta: info.Metadata})
+	}
+	return objects
+}
+
+// restoreBucket replaces the bucket's content. All nodes must be stopped.
+func (w *world) restoreBucket(objects []object) {
+	w.T.Helper()
+	ctx := cluster.Patient(w.T)
+	for _, o := range w.copyBucket() {
+		cluster.Must(w.T, w.Store.Delete(ctx, o.key))
+	}
+	for _, o := range objects {
+		_, err := w.Store.Put(ctx, o.key, o.body, o.meta, objstore.Always())
+		cluster.Must(w.T, err)
+	}
+}

@@ -1,0 +1,147 @@
+package own
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"iter"
+	"slices"
+
+	"github.com/btrlog/btrlog"
+)
+
+// State is what a program builds from its log. Its methods are called one at a time, and never
+// while the program owns the log.
+type State interface {
+	// Reset forgets all records, and returns the LSN at which the replay must begin. Zero means the
+	// oldest record. A program that keeps checkpoints outside the log loads the newest one here.
+	Reset(ctx context.Context) (next btrlog.LSN, err error)
+	// Apply takes the next committed record. Its Data is valid only during the call. Return an
+	// error for a record that the program does not know.
+	Apply(record btrlog.Record) error
+	// Gap says that the next records were given up by an operator. The gap may cut a transaction,
+	// and the records behind it may build on lost ones. It may also begin before the LSN that Reset
+	// has returned, if that checkpoint is ahead of the log.
+	//
+	// The safe answer is to ignore all changes until the next checkpoint, and to write a checkpoint
+	// before any change if none has come. A program that cannot go on returns an error.
+	Gap(lost btrlog.LostRange) error
+}
+
+// errAhead means that the state has records that the log has lost since.
+var errAhead = errors.New("the state is ahead of the log")
+
+// maxFruitless limits the replays in a row that a trim overtakes before their first record.
+const maxFruitless = 3
+
+// replay feeds a State. It is used by one goroutine at a time.
+type replay struct {
+	cfg    *Config
+	reader *btrlog.Reader
+
+	begun       bool         // the State was reset, and has had every record since
+	next        btrlog.LSN   // zero means the oldest record
+	first, last btrlog.LSN   // that were applied since the reset; zero if none
+	crossed     []btrlog.LSN // the beginnings of the gaps that the State knows of
+}
+
+type records = iter.Seq2[btrlog.Record, error]
+
+// through replays the committed records up to an LSN.
+func (p *replay) through(ctx context.Context, end btrlog.LSN) error {
+	return p.run(ctx, func(r *btrlog.Reader) records {
+		if end == 0 || p.next > end { // Scan would take 0 for the tail
+			return func(func(btrlog.Record, error) bool) {}
+		}
+		return r.Scan(ctx, p.next, end)
+	})
+}
+
+// follow replays records as they are committed. It ends only with an error.
+func (p *replay) follow(ctx context.Context) error {
+	return p.run(ctx, func(r *btrlog.Reader) records { return r.Follow(ctx, p.next) })
+}
+
+// finish completes the state after a takeover that has found the log to end at an LSN.
+func (p *replay) finish(ctx context.Context, info btrlog.LogInfo, end btrlog.LSN) error {
+	// With memory durability, a power failure can take committed records without leaving a gap.
+	if info.Options.Durability == btrlog.Memory || slices.ContainsFunc(info.Lost, p.hasApplied) {
+		p.begun = false
+	}
+	if err := p.through(ctx, end); err != nil {
+		return err
+	}
+	return p.checkEnd(end)
+}
+
+// checkEnd refuses a state that goes beyond the end of the log.
+func (p *replay) checkEnd(end btrlog.LSN) error {
+	if p.next > end+1 {
+		return fmt.Errorf("%w: the program's checkpoint has LSN %d, but log %s ends at %d; "+
+			"check that the checkpoint belongs to this log", btrlog.ErrInvalid, p.next-1, p.cfg.Log, end)
+	}
+	return nil
+}
+
+// hasApplied reports whether the state has records of a range that was lost later.
+func (p *replay) hasApplied(lost btrlog.LostRange) bool {
+	return lost.From <= p.last && lost.To >= p.first && !slices.Contains(p.crossed, lost.From)
+}
+
+// run applies what read yields. It begins anew if a trim overtakes it, or a loss undoes records.
+func (p *replay) run(ctx context.Context, read func(*btrlog.Reader) records) error {
+	for fruitless := 0; ; {
+		if !p.begun {
+			next, err := p.cfg.State.Reset(ctx)
+			if err != nil {
+				return err
+			}
+			*p = replay{cfg: p.cfg, reader: p.reader, begun: true, next: next}
+		}
+		err := p.apply(read(p.reader.CrossingGaps(p.cross)))
+		if !errors.Is(err, btrlog.ErrTrimmed) && !errors.Is(err, errAhead) {
+			return err
+		}
+		p.begun = false
+		fruitless++
+		if p.last != 0 {
+			fruitless = 0
+		}
+		if fruitless == maxFruitless {
+			return err
+		}
+	}
+}
+
+func (p *replay) apply(all records) error {
+	for record, err := range all {
+		if err != nil {
+			return err
+		}
+		if err := p.cfg.State.Apply(record); err != nil {
+			p.begun = false // the record may be applied in part
+			return fmt.Errorf("LSN %d of log %s: %w", record.LSN, p.cfg.Log, err)
+		}
+		if p.first == 0 {
+			p.first = record.LSN
+		}
+		p.last = record.LSN
+		p.next = record.LSN + 1
+	}
+	return nil
+}
+
+func (p *replay) cross(lost btrlog.LostRange) error {
+	if p.hasApplied(lost) {
+		return errAhead
+	}
+	p.cfg.Logger.Warn("crossing records that an operator has given up", "log", p.cfg.Log,
+		"from", uint64(lost.From), "to", uint64(lost.To), "skipped", lost.Skipped)
+	if err := p.cfg.State.Gap(lost); err != nil {
+		p.begun = false
+		return err
+	}
+	p.crossed = append(p.crossed, lost.From)
+	p.next = lost.To + 1
+	return nil
+}

@@ -1,0 +1,209 @@
+package own
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"time"
+
+	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/retry"
+)
+
+// undecidedAfter is how long Tail waits for the nodes that could decide the end of a log.
+const undecidedAfter = time.Second
+
+// Tail is [btrlog.Reader.Tail] for a program that is about to take the log over. It returns
+// [btrlog.ErrUndecided] after a second, instead of waiting for the nodes that are down. The log's
+// writer has then failed during an append, and the takeover will decide where the log ends.
+func Tail(ctx context.Context, r *btrlog.Reader) (btrlog.LSN, error) {
+	brief, cancel := context.WithTimeout(ctx, undecidedAfter)
+	defer cancel()
+	tail, err := r.Tail(brief)
+	if errors.Is(err, btrlog.ErrUnavailable) && !errors.Is(err, btrlog.ErrUndecided) {
+		return r.Tail(ctx)
+	}
+	return tail, err
+}
+
+// candidate is a program on its way to owning a log.
+type candidate struct {
+	cfg    *Config
+	client *btrlog.Client // acts as the program's kind
+	reader *btrlog.Reader
+	replay *replay // nil without Config.State
+}
+
+// newCandidate finds or creates the log, and checks it.
+func newCandidate(ctx context.Context, client *btrlog.Client, cfg *Config) (*candidate, error) {
+	c := &candidate{cfg: cfg, client: client.As(cfg.Mark)}
+	info, err := c.find(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if err := c.check(info); err != nil {
+		return nil, err
+	}
+	c.reader, err = c.client.OpenReader(ctx, cfg.Log)
+	if err != nil {
+		return nil, err
+	}
+	if c.reader.ID() != info.ID {
+		return nil, c.replaced()
+	}
+	if cfg.State != nil {
+		c.replay = &replay{cfg: cfg, reader: c.reader}
+	}
+	return c, nil
+}
+
+func (c *candidate) find(ctx context.Context) (btrlog.LogInfo, error) {
+	info, err := c.client.Info(ctx, c.cfg.Log)
+	if !errors.Is(err, btrlog.ErrNotFound) || c.cfg.Create == nil || c.cfg.ID != 0 {
+		return info, err
+	}
+	info, err = c.client.Create(ctx, c.cfg.Log, *c.cfg.Create)
+	if errors.Is(err, btrlog.ErrExists) { // another program was faster
+		return c.client.Info(ctx, c.cfg.Log)
+	}
+	return info, err
+}
+
+// check finds what would make the takeover fail. A standby must not learn of that only when it is
+// needed.
+func (c *candidate) check(info btrlog.LogInfo) error {
+	limited := info.Options.RetainAge != 0 || info.Options.RetainBytes != 0
+	switch {
+	case c.cfg.ID != 0 && info.ID != c.cfg.ID:
+		return c.replaced()
+	case info.Mark.Kind != "" && info.Mark.Kind != c.cfg.Mark.Kind:
+		return c.refusal(btrlog.ErrInvalid,
+			fmt.Errorf("%w, of kind %v: check the name of the log", btrlog.ErrWrongKind, info.Mark))
+	case limited && !c.cfg.Mark.Trimmable:
+		return c.refusal(btrlog.ErrInvalid,
+			errors.New("its retention limit would remove records that the program needs: remove the limit"))
+	}
+	return nil
+}
+
+func (c *candidate) refusal(kind, cause error) error {
+	return &btrlog.Error{Kind: kind, Op: "takeover", Log: c.cfg.Log, Err: cause}
+}
+
+func (c *candidate) replaced() error {
+	return c.refusal(btrlog.ErrNotFound, errors.New("it was deleted, and this is a new log of the same name"))
+}
+
+// rehearse replays what is committed, before anybody is fenced (rule 1). An outage does not stop
+// it, because a takeover may be what makes the log readable.
+func (c *candidate) rehearse(ctx context.Context) error {
+	if c.replay == nil {
+		return nil
+	}
+	tail, err := Tail(ctx, c.reader)
+	if err == nil {
+		err = c.replay.through(ctx, tail)
+	}
+	if err == nil && c.replay.next > tail+1 {
+		// The owner may have made the checkpoint since, so only a later tail can refute it.
+		tail, err = Tail(ctx, c.reader)
+		err = cmp.Or(err, c.replay.checkEnd(tail))
+	}
+	if isOutage(err) && ctx.Err() == nil {
+		return nil
+	}
+	return err
+}
+
+// awaitSilence returns nil when the writer has been silent for long enough, or at the given time,
+// if that is not zero.
+func (c *candidate) awaitSilence(ctx context.Context, until time.Time) error {
+	for {
+		silence, err := c.reader.WriterSilence(ctx)
+		if err != nil || silence >= c.cfg.TakeoverAfter {
+			return err
+		}
+		if !until.IsZero() && time.Now().After(until) {
+			return nil
+		}
+		if err := retry.Sleep(ctx, c.cfg.TakeoverAfter/looksPerTakeover); err != nil {
+			return err
+		}
+	}
+}
+
+// standBy keeps the state up to date until it wins the log. A lost race or an outage keeps the
+// state too, so that the next takeover is still quick.
+func (c *candidate) standBy(ctx context.Context) (*Log, error) {
+	if err := c.rehearse(ctx); err != nil {
+		return nil, err
+	}
+	var log *Log
+	err := c.cfg.persist(ctx, func() (err error) {
+		if err := c.followUntilSilent(ctx); err != nil {
+			return err
+		}
+		log, err = c.takeOver(ctx)
+		return err
+	})
+	return log, err
+}
+
+// followUntilSilent returns only when the replay has stopped, so the caller may continue it.
+func (c *candidate) followUntilSilent(parent context.Context) error {
+	errSilent := errors.New("the writer is silent")
+	ctx, stop := context.WithCancelCause(parent)
+	defer stop(nil)
+	var follower sync.WaitGroup
+	if c.replay != nil {
+		follower.Go(func() { stop(c.replay.follow(ctx)) })
+	}
+	err := c.awaitSilence(ctx, time.Time{})
+	if err == nil {
+		err = errSilent
+	}
+	stop(err) // the first cause stays
+	follower.Wait()
+	if cause := context.Cause(ctx); !errors.Is(cause, errSilent) {
+		return cause
+	}
+	return nil
+}
+
+// takeOver fences the previous writer, and replays the rest of the log.
+func (c *candidate) takeOver(ctx context.Context) (*Log, error) {
+	options := c.cfg.Writer
+	options.IfSilentFor = c.cfg.TakeoverAfter
+	if c.cfg.Force {
+		options.IfSilentFor = 0
+	}
+	w, err := c.client.OpenWriter(ctx, c.cfg.Log, options)
+	if err != nil {
+		return nil, err
+	}
+	// The heartbeats begin at once. Otherwise a long replay would look like a failure.
+	log := newLog(w, c.cfg)
+	if err := c.catchUp(ctx, w.Info()); err != nil {
+		log.release(ctx)
+		return nil, err
+	}
+	log.serving.Store(true)
+	return log, nil
+}
+
+func (c *candidate) catchUp(ctx context.Context, opened btrlog.WriterInfo) error {
+	if opened.ID != c.reader.ID() {
+		return c.replaced()
+	}
+	if c.replay == nil {
+		return nil
+	}
+	// This is read after the fence, so no loss can be accepted without fencing this writer.
+	info, err := c.client.Info(ctx, c.cfg.Log)
+	if err != nil {
+		return err
+	}
+	return c.replay.finish(ctx, info, opened.Recovered)
+}
