@@ -225,7 +225,11 @@ func (b *board) Detail(ctx context.Context, name string) (*dashboard.Detail, err
 	}
 	d := &dashboard.Detail{Name: r.Name, ID: r.ID.String(), Epoch: uint64(r.Epoch), Nodes: r.Options.N,
 		Quorum: r.Options.Qw, TrimBefore: uint64(r.TrimBefore), Epochs: []dashboard.Epoch{},
-		Copies: make([]dashboard.Copy, len(ensemble))}
+		Copies: make([]dashboard.Copy, len(ensemble)), Kind: r.Mark.Kind, Label: r.Mark.Label}
+	for _, h := range r.Holds {
+		hold := dashboard.Hold{Name: h.Name, From: uint64(h.From), Holder: h.Holder, Renewed: h.Renewed}
+		d.Holds = append(d.Holds, hold)
+	}
 	for _, e := range slices.Backward(r.History[max(0, len(r.History)-detailRows):]) {
 		d.Epochs = append(d.Epochs, dashboard.Epoch{Epoch: uint64(e.Epoch), Start: uint64(e.Start)})
 	}

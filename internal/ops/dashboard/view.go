@@ -177,6 +177,17 @@ type Detail struct {
 	Tail       uint64  `json:"tail"`
 	Epochs     []Epoch `json:"epochs"` // the latest, newest first
 	Copies     []Copy  `json:"ensemble"`
+	Kind       string  `json:"kind,omitempty"` // this and Label are from the log's mark
+	Label      string  `json:"label,omitempty"`
+	Holds      []Hold  `json:"holds,omitempty"`
+}
+
+// Hold keeps a log's records from an LSN on.
+type Hold struct {
+	Name    string    `json:"name"`
+	From    uint64    `json:"from"`
+	Holder  string    `json:"holder"`
+	Renewed time.Time `json:"renewed"`
 }
 
 // Epoch is an entry of a log's history.

@@ -341,11 +341,14 @@ function describe(l) {
   return [
     h('p.soft', null, `Epoch ${l.epoch}. A record is committed when ${l.qw} of ${plural(l.n, 'node')} have it. ` +
       `The id is ${l.id}.`),
+    Boolean(l.kind) && h('p', null, `It belongs to a program of kind ${l.kind}${l.label ? `: ${l.label}` : ''}.`),
     h('svg.offsets', {viewBox: '0 0 100 1', preserveAspectRatio: 'none', 'aria-hidden': true}, parts.toReversed()
       .map(([kind, , end]) => h(`rect.${tail ? kind : 'trimmed'}`, {width: tail ? 100 * end / tail : 100, height: 1}))),
     h('dl.marks', null, parts.map(([kind, name, end]) => plain([
       h('svg.swatch', {viewBox: '0 0 1 1', 'aria-hidden': true}, h(`rect.${kind}`, {width: 1, height: 1})), name],
     `LSN ${count(end)}`))),
+    l.holds?.length > 0 && table('Holds', ['Name', 'Set by', 'Last set', '>First LSN'],
+      l.holds.map(x => [x.name, x.holder, new Date(x.renewed).toLocaleString(), count(x.from)]), true),
     l.ensemble.length > 0 && table('Ensemble',
       ['Node', 'Zone', 'State', '>Epoch', '>Archived', '>Committed', '>Highest'],
       l.ensemble.map(c => [c.node, c.zone ?? '–', ...copy(c)]), true),
