@@ -50,6 +50,7 @@ func (o *operator) prepare(cmd *exec.Cmd) {
 	cmd.Env = []string{
 		"PATH=" + filepath.Dir(binary) + ":" + os.Getenv("PATH"), "BTRLOG_CONFIG=" + os.DevNull,
 		"BTRLOG_STORE=" + o.store.url, "BTRLOG_TIMEOUT=1m", "BTRLOG_NODE_SEGMENT_FILE=20MiB",
+		"BTRLOG_NODE_PACK_EVERY=2s",
 	}
 }
 
@@ -164,7 +165,8 @@ func TestRecipeToRestoreIntoANewCluster(t *testing.T) {
 		o.launch(number, recipe.Take(t, "docs/runbooks/restore-into-new-cluster.md", "btrlog node --id",
 			"n4", fmt.Sprint("n", number), "/var/lib/btrlog", o.disk(), "s3://bucket/prefix", o.store.url))
 	}
-	o.run(recipe.Take(t, "docs/runbooks/restore-into-new-cluster.md", "--accept-loss", "--gone", shortWait))
+	o.run(recipe.Take(t, "docs/runbooks/restore-into-new-cluster.md", "--dry-run"))
+	o.run(recipe.Take(t, "docs/runbooks/restore-into-new-cluster.md", "--accept-loss", "--gone", "--timeout 9s --gone"))
 	for _, name := range []string{"n1", "n2", "n3"} {
 		o.run(recipe.Take(t, "docs/runbooks/restore-into-new-cluster.md", "cluster retire", "n1", name))
 	}

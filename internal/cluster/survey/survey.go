@@ -138,6 +138,7 @@ type Log struct {
 	N       int              `json:"n"`
 	Qw      int              `json:"qw"`
 	Profile protocol.Profile `json:"profile,omitempty"`
+	Mark    meta.Mark        `json:"mark,omitzero"`
 	protection.Result
 	// BelowForMS is how long the log has been below its profile. It is zero if no node knows.
 	BelowForMS int64 `json:"below_profile_for_ms,omitempty"`
@@ -352,7 +353,7 @@ func (l *Log) set(ctx context.Context, c *meta.Catalog, r *meta.LogRecord) (err 
 	timelimit.Progress(ctx)
 	goal := r.Goal()
 	*l = Log{
-		Name: r.Name, ID: r.ID.String(), N: len(e), Qw: r.Options.Qw, Profile: goal.Survive, Goal: goal,
+		Name: r.Name, ID: r.ID.String(), N: len(e), Qw: r.Options.Qw, Profile: goal.Survive, Goal: goal, Mark: r.Mark,
 		Takeovers: len(r.History), id: r.ID, ensemble: e, input: Input(r), updated: r.Updated, holds: r.Holds,
 		moving: strings.HasPrefix(r.OpenNonce, meta.MaintenanceNonce) || strings.HasPrefix(r.OpenNonce,
 			meta.ReopenNonce),

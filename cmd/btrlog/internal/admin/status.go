@@ -386,6 +386,10 @@ func (rep *Report) CompareLevels() {
 		rep.Level = max(rep.Level, n.clusterLevel)
 	}
 	needed := rep.Level
+	marked := slices.ContainsFunc(rep.Each, func(l *survey.Log) bool { return l.Mark.Kind != "" })
+	if needed == release.Level4 && !marked {
+		needed = release.Level3
+	}
 	if needed == release.Level3 && len(rep.Holds) == 0 {
 		needed = release.Level2
 	}

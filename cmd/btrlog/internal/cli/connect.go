@@ -43,8 +43,9 @@ type Connection struct {
 	KeyFile string
 	zone    string
 	direct  bool
+	noMarks bool
 	// Lag is the maximum listing lag of the object store. If it is 0, the store or the nodes supply
-	// the value. Only 'log recover' has a flag for it.
+	// the value. Only 'log recover' and 'cluster restore' have a flag for it.
 	Lag time.Duration
 	// Logger replaces the client's default logger, if it is not nil.
 	Logger *slog.Logger
@@ -65,6 +66,8 @@ func (c *Connection) Flags(cmd *cobra.Command) {
 	f.StringVar(&c.zone, "zone", "",
 		"this program's zone; records then cross into each other zone only once (environment: BTRLOG_ZONE)")
 	f.BoolVar(&c.direct, "no-forwarding", false, "send to every node directly, even with --zone")
+	f.BoolVar(&c.noMarks, "no-marks", false,
+		"create logs without a mark, so that programs older than release 0.4.0 can use them too")
 	c.Login.Flags(f)
 	f.DurationVar(&c.Timeout, "timeout", 10*time.Second,
 		"maximum wait for a reply, or for progress in a long operation")
@@ -77,7 +80,7 @@ func (c *Connection) Flags(cmd *cobra.Command) {
 // same source is ambiguous and is an error.
 func (c *Connection) Config(cmd *cobra.Command) (btrlog.Config, error) {
 	cfg := btrlog.Config{StoreURL: c.Store, Nodes: c.Nodes, Root: c.root, Timeout: c.Timeout, ListingLag: c.Lag,
-		Zone: c.zone, NoForwarding: c.direct, Credentials: c.Credentials,
+		Zone: c.zone, NoForwarding: c.direct, NoMarks: c.noMarks, Credentials: c.Credentials,
 		Logger: cmp.Or(c.Logger, logger(cmd, c.Verbose))}
 	if c.Timeout <= 0 {
 		return cfg, Usagef("--timeout is %v; it must be positive", c.Timeout)

@@ -21,7 +21,9 @@ const finalizeLong = `Finalize an upgrade by allowing nodes and clients to write
 Until you run this command, nodes and clients write only formats that the previous release
 can read. You can therefore upgrade or roll back one process at a time. Finalizing cannot
 be undone. Afterwards, nodes and clients that do not support the new formats refuse to
-start. Level 3 is milder: release 0.2.0 then refuses only the logs that have a hold.
+start. Levels 3 and 4 are milder: an older release then refuses only the logs that use
+them. That is a log with a hold for release 0.2.0, and a log with a mark for 0.3.0 too.
+From level 4 on, programs such as the mount mark each log that they create.
 
 The command queries every node that is not retired. If a node runs an older release or
 does not reply, the command names that node and changes nothing. The command cannot check

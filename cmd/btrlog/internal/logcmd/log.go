@@ -15,6 +15,7 @@ import (
 	"github.com/btrlog/btrlog/cmd/btrlog/internal/admin"
 	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
 	"github.com/btrlog/btrlog/internal/cluster/survey"
+	"github.com/btrlog/btrlog/internal/meta"
 )
 
 // Command returns the command 'btrlog log'.
@@ -33,7 +34,7 @@ where 'btrlog dev' listens.`,
 	cli.Grouped(cmd, "Logs", logCreate(&c), logList(&c), logInfo(&c), logDelete(&c, remove))
 	cli.Grouped(cmd, "Records", logAppend(&c), logCat(&c), logExport(&c), logFollow(&c), logTrim(&c), logSet(&c))
 	cli.Grouped(cmd, "Holds", logHold(&c), logRelease(&c))
-	cli.Grouped(cmd, "Ownership and placement", logFence(&c), logReplace(&c), logRecover(&c))
+	cli.Grouped(cmd, "Ownership and placement", logMark(&c), logFence(&c), logReplace(&c), logRecover(&c))
 	return cmd
 }
 
@@ -41,6 +42,7 @@ func logCreate(c *cli.Connection) *cobra.Command {
 	var o btrlog.LogOptions
 	var segment, retain cli.ByteSize
 	var durability string
+	var mark btrlog.Mark
 	var asJSON bool
 	cmd := &cobra.Command{
 		Use:   "create NAME",
@@ -83,12 +85,16 @@ if the cluster cannot keep that promise, and says what is missing.
 		"ten minutes (default: keep everything)")
 	f.BoolVar(&o.Positions, "positions", false,
 		"let the writer give each record a position, such as a byte offset or a timestamp")
+	markFlags(cmd, &mark)
 	cli.JSONFlag(cmd, &asJSON, "the new log as one JSON object, as 'log info' prints it")
 	run := c.With(func(ctx context.Context, cmd *cobra.Command, client *btrlog.Client, args []string) error {
 		o.SegmentBytes, o.RetainBytes, o.Durability = int64(segment), int64(retain), btrlog.Durability(durability)
-		info, err := client.Create(ctx, args[0], o)
+		info, err := client.As(mark).Create(ctx, args[0], o)
 		if err != nil {
 			return err
+		}
+		if info.Mark.Kind != mark.Kind {
+			cmd.PrintErrln("warning: the log has no mark; 'btrlog log mark' sets one, or says why it cannot")
 		}
 		if asJSON {
 			return cli.PrintJSON(cmd.OutOrStdout(), describe(info))
@@ -159,7 +165,8 @@ func logList(c *cli.Connection) *cobra.Command {
 			defer debug.SetGCPercent(debug.SetGCPercent(500))
 		}
 		// A log with unreadable metadata does not stop the listing.
-		list := cli.NewListing(cmd.OutOrStdout(), "NAME", "ID", "EPOCH", "NODES", "QUORUM", "DURABILITY", "CREATED")
+		list := cli.NewListing(cmd.OutOrStdout(), "NAME", "ID", "EPOCH", "NODES", "QUORUM", "DURABILITY", "CREATED",
+			"KIND", "HOLDS", "LABEL")
 		var failed error
 		for info, err := range client.Logs(ctx, prefix) {
 			switch {
@@ -244,6 +251,7 @@ type description struct {
 	Tail       *btrlog.LSN `json:"tail,omitempty"` // omitted if not requested or too few nodes replied
 	TrimBefore btrlog.LSN  `json:"trim_before"`
 	Holds      []hold      `json:"holds,omitempty"`
+	Mark       meta.Mark   `json:"mark,omitzero"`
 	Nodes      []member    `json:"nodes"`
 	KeyRing    string      `json:"key_ring,omitempty"` // omitted if the log is not encrypted
 	optionKeys
@@ -251,7 +259,7 @@ type description struct {
 	RetainAge int64        `json:"retain_age_ms"`
 	History   []epochStart `json:"history"`
 	// Lost lists the untrimmed ranges whose loss the log's owner has accepted.
-	Lost    []lostFields `json:"lost"`
+	Lost    []admin.Lost `json:"lost"`
 	Created time.Time    `json:"created"`
 	Updated time.Time    `json:"updated"`
 	// Protection is omitted if the log has no nodes yet, or if the user may not monitor the nodes.
@@ -328,13 +336,14 @@ func describe(i btrlog.LogInfo) description {
 		Opener:     i.Opener,
 		TrimBefore: i.TrimBefore,
 		Holds:      holdsOf(i.Holds),
+		Mark:       meta.Mark(i.Mark),
 		Nodes:      membersOf(i.Nodes),
 		KeyRing:    i.KeyRing,
 		optionKeys: keysOf(o),
 		FlushAge:   o.FlushAge.Milliseconds(),
 		RetainAge:  o.RetainAge.Milliseconds(),
 		History:    []epochStart{},
-		Lost:       lostOf(i.Lost),
+		Lost:       admin.LostOf(i.Lost),
 		Created:    i.Created,
 		Updated:    i.Updated,
 	}

@@ -43,8 +43,8 @@ still exists, but its writer may already be fenced. Run the command again.`,
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		if !sure {
 			return cli.Usagef(
-				"log %q was not deleted: this cannot be undone; to confirm, repeat the command with --yes",
-				args[0])
+				"log %q was not deleted: %sthis cannot be undone; to confirm, repeat the command with --yes",
+				args[0], goesWith(c, cmd, args[0]))
 		}
 		return run(cmd, args)
 	}
@@ -53,6 +53,7 @@ still exists, but its writer may already be fenced. Run the command again.`,
 
 func logTrim(c *cli.Connection) *cobra.Command {
 	var before, position uint64
+	var as override
 	cmd := &cobra.Command{
 		Use:   "trim NAME",
 		Short: "Permanently remove the oldest records of a log",
@@ -67,15 +68,16 @@ of the log removes all records.`,
 	}
 	cmd.Flags().Uint64Var(&before, "before", 0, "LSN of the first record to keep")
 	cmd.Flags().Uint64Var(&position, "before-position", 0, "lowest position to keep, instead of --before")
+	as.flag(cmd)
 	run := c.With(func(ctx context.Context, cmd *cobra.Command, client *btrlog.Client, args []string) error {
 		var err error
 		if before != 0 {
-			err = client.Trim(ctx, args[0], btrlog.LSN(before))
+			err = as.client(client).Trim(ctx, args[0], btrlog.LSN(before))
 		} else {
-			err = client.TrimPosition(ctx, args[0], btrlog.Position(position))
+			err = as.client(client).TrimPosition(ctx, args[0], btrlog.Position(position))
 		}
 		if err != nil {
-			return err
+			return as.explain(err)
 		}
 		info, err := client.Info(ctx, args[0])
 		if err != nil {
@@ -106,6 +108,7 @@ func logSet(c *cli.Connection) *cobra.Command {
 	var retain cli.ByteSize
 	var retainAge, flushAge time.Duration
 	var shape resizeFlags
+	var as override
 	cmd := &cobra.Command{
 		Use:   "set NAME",
 		Short: "Change a log's profile, size, retention or flush age",
@@ -128,6 +131,7 @@ Retention removes records permanently. The nodes trim only whole, archived segme
 	}
 	f := cmd.Flags()
 	shape.flags(cmd)
+	as.flag(cmd)
 	f.Var(&retain, "retain", "keep this many archived bytes, such as 100GiB; 0 means no limit")
 	f.DurationVar(&retainAge, "retain-age", 0, "keep archived records for this long, such as 168h; 0 means no limit")
 	f.DurationVar(&flushAge, "flush-age", 0,
@@ -147,9 +151,9 @@ Retention removes records permanently. The nodes trim only whole, archived segme
 		if f.Changed("flush-age") {
 			u.FlushAge = &flushAge
 		}
-		info, err := client.UpdateLog(ctx, args[0], u)
+		info, err := as.client(client).UpdateLog(ctx, args[0], u)
 		if err != nil {
-			return err
+			return as.explain(err)
 		}
 		if resize != nil {
 			return shape.await(ctx, cmd, &admin.Healer{Connection: c, Client: client}, info)

@@ -38,6 +38,7 @@ type appendFlags struct {
 
 func logAppend(c *cli.Connection) *cobra.Command {
 	var o appendFlags
+	var as override
 	cmd := &cobra.Command{
 		Use:   "append NAME",
 		Short: "Append records from standard input",
@@ -50,6 +51,7 @@ func logAppend(c *cli.Connection) *cobra.Command {
 	f := cmd.Flags()
 	f.Var(&o.chunk, "chunk", "split the input into records of this size (such as 64KiB) instead of at newlines")
 	f.BoolVar(&o.prefixed, "length-prefixed", false, "expect a four-byte big-endian length before each record")
+	as.flag(cmd)
 	cli.JSONFlag(cmd, &o.json, "the result as one JSON object")
 	run := c.With(func(ctx context.Context, cmd *cobra.Command, client *btrlog.Client, args []string) error {
 		s, err := o.splitter(cmd)
@@ -75,7 +77,7 @@ func logAppend(c *cli.Connection) *cobra.Command {
 			fmt.Fprintf(cmd.ErrOrStderr(), "reading %s from the terminal, end with Ctrl-D\n", o.unit())
 		}
 		open := func(ctx context.Context) (*btrlog.Writer, error) {
-			return client.OpenWriter(ctx, args[0], btrlog.WriterOptions{})
+			return as.client(client).OpenWriter(ctx, args[0], btrlog.WriterOptions{})
 		}
 		a := appender{open: open, log: args[0], durability: info.Options.Durability, timeout: c.Timeout,
 			quota: quota, progress: cli.NewProgress(cmd.ErrOrStderr(), "appended", cli.SizeOf(in))}

@@ -13,9 +13,14 @@ import (
 
 // logRow returns the cells that 'log list' prints for a log.
 func logRow(d description) []string {
+	holds := make([]string, len(d.Holds))
+	for i, h := range d.Holds {
+		holds[i] = h.Name
+	}
 	return []string{
 		d.Name, d.ID, strconv.FormatUint(d.Epoch, 10), cli.OrDash(memberNames(d.Nodes, ",")),
 		fmt.Sprintf("%d/%d", d.WriteQuorum, d.Replicas), string(d.Durability), cli.Stamp(d.Created),
+		cli.OrDash(d.Mark.Kind), cli.OrDash(strings.Join(holds, ",")), cli.OrDash(d.Mark.Label),
 	}
 }
 
@@ -24,6 +29,9 @@ func printInfo(w io.Writer, d description) error {
 		row := func(key, format string, args ...any) { _, _ = fmt.Fprintf(w, key+"\t"+format+"\n", args...) }
 		row("log", "%s", d.Name)
 		row("id", "%s", d.ID)
+		if d.Mark.Kind != "" {
+			row("kind", "%v%s", d.Mark, cli.OrElse(d.Mark.Trimmable, "; anybody may trim it", ""))
+		}
 		if d.Epoch == 0 {
 			row("epoch", "0: never opened")
 		} else {

@@ -12,6 +12,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/cmd/btrlog/internal/admin"
 	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
 )
 
@@ -201,26 +202,9 @@ type recovered struct {
 	// Tail is the last used LSN, which may be a skipped one. Next is the next LSN to be assigned.
 	Tail btrlog.LSN   `json:"tail"`
 	Next btrlog.LSN   `json:"next"`
-	Lost []lostFields `json:"lost"`
+	Lost []admin.Lost `json:"lost"`
 	// Copied counts the records that were written to nodes that lacked them.
 	Copied int `json:"copied"`
-}
-
-// lostFields is a lost range as --json prints it.
-type lostFields struct {
-	From    btrlog.LSN   `json:"from"`
-	To      btrlog.LSN   `json:"to"`
-	Epoch   btrlog.Epoch `json:"epoch"`
-	At      time.Time    `json:"at"`
-	Skipped bool         `json:"skipped"`
-}
-
-func lostOf(lost []btrlog.LostRange) []lostFields {
-	out := make([]lostFields, len(lost))
-	for i, l := range lost {
-		out[i] = lostFields{l.From, l.To, l.Epoch, l.At, l.Skipped}
-	}
-	return out
 }
 
 func (o *recoverFlags) print(out io.Writer, now btrlog.WriterInfo) error {
@@ -230,7 +214,7 @@ func (o *recoverFlags) print(out io.Writer, now btrlog.WriterInfo) error {
 		Nodes:  membersOf(now.Nodes),
 		Tail:   now.Recovered,
 		Next:   now.Next,
-		Lost:   lostOf(now.Lost),
+		Lost:   admin.LostOf(now.Lost),
 		Copied: now.Copied,
 	}
 	if o.json {
@@ -246,18 +230,9 @@ func (o *recoverFlags) print(out io.Writer, now btrlog.WriterInfo) error {
 		return err
 	}
 	for _, l := range res.Lost {
-		if _, err := fmt.Fprintln(out, lostLine(l)); err != nil {
+		if _, err := fmt.Fprintln(out, l); err != nil {
 			return err
 		}
 	}
 	return nil
-}
-
-// lostLine describes one lost range.
-func lostLine(l lostFields) string {
-	if l.Skipped {
-		return fmt.Sprintf("skipped: %s; records may have been acknowledged there, none was found",
-			cli.LSNRange(l.From, l.To))
-	}
-	return fmt.Sprintf("lost: %s; committed, but no copy was found", cli.LSNRange(l.From, l.To))
 }

@@ -1,0 +1,36 @@
+package admin
+
+import (
+	"fmt"
+	"time"
+
+	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
+)
+
+// Lost is a lost range as --json prints it.
+type Lost struct {
+	From    btrlog.LSN   `json:"from"`
+	To      btrlog.LSN   `json:"to"`
+	Epoch   btrlog.Epoch `json:"epoch"`
+	At      time.Time    `json:"at"`
+	Skipped bool         `json:"skipped"`
+}
+
+// LostOf never returns nil, so that JSON shows an empty list.
+func LostOf(lost []btrlog.LostRange) []Lost {
+	out := make([]Lost, len(lost))
+	for i, l := range lost {
+		out[i] = Lost(l)
+	}
+	return out
+}
+
+// String describes the range.
+func (l Lost) String() string {
+	if l.Skipped {
+		return fmt.Sprintf("skipped: %s; records may have been acknowledged there, none was found",
+			cli.LSNRange(l.From, l.To))
+	}
+	return fmt.Sprintf("lost: %s; committed, but no copy was found", cli.LSNRange(l.From, l.To))
+}

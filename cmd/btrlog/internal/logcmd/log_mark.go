@@ -1,0 +1,125 @@
+package logcmd
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
+	"github.com/btrlog/btrlog/internal/meta"
+)
+
+const markLong = `Say which kind of program owns a log. From then on, other programs cannot open the log for
+appends, trim it, or give it a retention limit. They can still read it, and you can still
+fence, move, recover and delete it. Marking a log does not disturb its writer.
+
+Most programs mark the logs that they create. Use this command for an older log, with the
+kind of its program: group, kafka, mount, pebble or postgres. Programs on libbtrlog, such
+as the adapters for SQLite, RocksDB and SlateDB, name no kind, so do not mark their logs.
+
+Programs older than release 0.4.0 refuse a marked log, so upgrade them first. Marks need a
+cluster at format level 4.`
+
+func logMark(c *cli.Connection) *cobra.Command {
+	var mark btrlog.Mark
+	var remove, sure bool
+	cmd := &cobra.Command{
+		Use:   "mark NAME",
+		Short: "Reserve a log for one kind of program",
+		Long:  markLong,
+		Example: `  btrlog log mark --kind mount --label "MariaDB of the shop" --yes shop
+  btrlog log mark --remove shop`,
+		Args: cli.OneArg("the log's name"), ValidArgsFunction: c.CompleteName,
+	}
+	markFlags(cmd, &mark)
+	cmd.Flags().BoolVar(&remove, "remove", false, "remove the mark, so that any program can use the log")
+	cmd.Flags().BoolVar(&sure, "yes", false, "confirm that no program older than release 0.4.0 uses the log")
+	run := c.With(func(ctx context.Context, cmd *cobra.Command, client *btrlog.Client, args []string) error {
+		if err := client.SetMark(ctx, args[0], 0, mark); err != nil {
+			return err
+		}
+		_, err := fmt.Fprintf(cmd.OutOrStdout(), "log %s has the kind %v\n", args[0], mark)
+		return err
+	})
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		if err := meta.Mark(mark).Check(); err != nil {
+			return cli.AsUsage(err)
+		}
+		switch {
+		case remove == (mark.Kind != ""):
+			return cli.Usagef("give either --kind or --remove")
+		case !remove && !sure:
+			return cli.Usagef("log %q was not marked: programs older than release 0.4.0 would refuse it, and so would "+
+				"its own program if the kind is wrong; to confirm, repeat the command with --yes", args[0])
+		}
+		return run(cmd, args)
+	}
+	return cmd
+}
+
+func markFlags(cmd *cobra.Command, mark *btrlog.Mark) {
+	f := cmd.Flags()
+	f.StringVar(&mark.Kind, "kind", "", "the kind of program that owns the log, such as mount or pebble")
+	f.StringVar(&mark.Label, "label", "", "text that tells operators what the log holds; needs --kind")
+	f.BoolVar(&mark.Trimmable, "trimmable", false, "let anybody trim the log or limit its retention; needs --kind")
+	cli.RefuseZero(f, "kind")
+	cli.AllowZero(f, "label")
+}
+
+// override is the flag --as of the commands that a mark forbids.
+type override struct{ kind string }
+
+func (o *override) flag(cmd *cobra.Command) {
+	cmd.Flags().StringVar(&o.kind, "as", "",
+		"act as a program of this `kind`, which overrides the log's mark; this can destroy that program's data")
+	cli.RefuseZero(cmd.Flags(), "as")
+}
+
+func (o *override) client(client *btrlog.Client) *btrlog.Client {
+	return client.As(btrlog.Mark{Kind: o.kind})
+}
+
+// explain adds the next step to a refusal.
+func (*override) explain(err error) error {
+	if !errors.Is(err, btrlog.ErrWrongKind) {
+		return err
+	}
+	return cli.Hint(err, "only if you accept that this may destroy its data, give its kind with --as")
+}
+
+// describeTimeout limits the look at a log for a prompt, which must also work without a cluster.
+const describeTimeout = time.Second
+
+// atStake says what each kind of program loses with its log.
+var atStake = map[string]string{
+	"group":    "the order of the group, and its members would stay held ('btrlog group delete' releases them)",
+	"kafka":    "data of the Kafka gateway, which would not know (delete a topic with Kafka's tools instead)",
+	"mount":    "all files of the mount, and their checkpoints",
+	"pebble":   "all writes that Pebble needs to recover from a checkpoint",
+	"postgres": "the WAL of PostgreSQL, without which its backups cannot be restored",
+}
+
+// goesWith completes the prompt of 'log delete'. It is empty for a log without a mark, and if the
+// cluster does not answer at once.
+func goesWith(c *cli.Connection, cmd *cobra.Command, name string) string {
+	ctx, cancel := context.WithTimeout(cmd.Context(), describeTimeout)
+	defer cancel()
+	client, err := c.Connect(ctx, cmd)
+	if err != nil {
+		return ""
+	}
+	defer func() { _ = client.Close() }() // nothing was written
+	info, err := client.Info(ctx, name)
+	if err != nil || info.Mark.Kind == "" {
+		return ""
+	}
+	lost := atStake[info.Mark.Kind]
+	if lost == "" {
+		lost = "that program's data"
+	}
+	return fmt.Sprintf("it belongs to a program of kind %v, and holds %s; ", info.Mark, lost)
+}
