@@ -39,6 +39,9 @@ var (
 var errInMemory = fmt.Errorf("%w: the order log must be on disk, or a power failure could change the order; "+
 	"create the group under a new name, with disk durability", btrlog.ErrInvalid)
 
+// mark keeps other writers from the order log. It allows any trim, because ownHold limits those.
+var mark = btrlog.Mark{Kind: "group", Trimmable: true}
+
 // ownHold marks an order log, and keeps anything but Group.Trim from removing its cuts.
 const ownHold = "order"
 
@@ -57,7 +60,7 @@ func Create(ctx context.Context, client *btrlog.Client, name string, o btrlog.Lo
 		return nil, errInMemory
 	}
 	o.Positions = true
-	info, err := client.Create(ctx, name, o)
+	info, err := client.As(mark).Create(ctx, name, o)
 	if errors.Is(err, btrlog.ErrExists) {
 		// An earlier Create may have ended before it set the hold. If Info fails, ErrExists stands.
 		info, _ = client.Info(ctx, name)
@@ -188,7 +191,7 @@ func (g *Group) trimCuts(ctx context.Context, last cut, before Place) (err error
 	if err := g.client.SetHold(ctx, g.cuts.Name(), hold); err != nil {
 		return err
 	}
-	return g.client.Trim(ctx, g.cuts.Name(), kept)
+	return g.client.As(mark).Trim(ctx, g.cuts.Name(), kept)
 }
 
 // archivePatience covers the default flush age, and the nodes' turns at writing a pack.

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/own"
 	"github.com/btrlog/btrlog/retry"
 )
 
@@ -188,12 +189,12 @@ func (g *Group) change(ctx context.Context, edit, finish func(*cut) error) error
 		if err := edit(&next); err != nil || slices.Equal(next.members, c.successor().members) {
 			return err
 		}
-	} else if !passes(err) {
+	} else if !own.Passes(err) {
 		return err
 	}
 	pauses := retry.Backoff{First: retryAfter, Longest: (maxAttempts - 1) * retryAfter}
 	for attempt := 1; ; attempt++ {
-		err := g.own(ctx, btrlog.WriterOptions{}, func(ctx context.Context, w *btrlog.Writer, c cut) error {
+		err := g.seize(ctx, func(ctx context.Context, w *btrlog.Writer, c cut) error {
 			return g.commitChange(ctx, w, c, edit, finish)
 		})
 		if !errors.Is(err, btrlog.ErrFenced) || attempt == maxAttempts ||

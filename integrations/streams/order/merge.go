@@ -4,13 +4,13 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"log/slog"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/own"
 	"github.com/btrlog/btrlog/retry"
 )
 
@@ -29,83 +29,51 @@ type MergeOptions struct {
 
 const (
 	// retryAfter is the pause after a failure that may pass.
-	retryAfter = 100 * time.Millisecond
-	// beatEvery is the interval of the heartbeats that keep the standbys from taking over.
-	beatEvery = 50 * time.Millisecond
+	retryAfter      = 100 * time.Millisecond
+	defaultTakeover = time.Second
 )
-
-// passes reports whether an error is an outage or an overload.
-func passes(err error) bool {
-	e, ok := errors.AsType[*btrlog.Error](err)
-	return ok && e.Retryable && (e.Kind == btrlog.ErrUnavailable || e.Kind == btrlog.ErrOverloaded)
-}
 
 // Merge orders the members' records until ctx ends, and then returns nil. Any number of mergers may
 // run: one is active, and the others stand by. Merge outlasts outages. It fails if the group is
 // deleted, or the client is closed or lacks a right.
 func (g *Group) Merge(ctx context.Context, o MergeOptions) error {
-	o.Takeover = cmp.Or(o.Takeover, time.Second)
 	o.Linger = cmp.Or(o.Linger, 20*time.Millisecond)
-	if o.Takeover < 2*beatEvery {
-		return fmt.Errorf("%w: the time for a takeover must be at least %v", btrlog.ErrInvalid, 2*beatEvery)
-	}
 	o.Logger = cmp.Or(o.Logger, slog.Default()).With("group", g.cuts.Name())
-	var warned time.Time
-	for {
-		silence, err := g.cuts.WriterSilence(ctx)
-		if err == nil && silence >= o.Takeover {
-			err = g.own(ctx, btrlog.WriterOptions{IfSilentFor: o.Takeover},
-				func(ctx context.Context, w *btrlog.Writer, c cut) error {
-					o.Logger.Info("merging", "places", c.last, "members", len(c.members))
-					defer o.Logger.Info("standing by")
-					return g.merge(ctx, w, c, o)
-				})
-		}
-		switch {
-		case ctx.Err() != nil:
-			return nil
-		case err == nil, errors.Is(err, btrlog.ErrFenced), errors.Is(err, btrlog.ErrWriterActive):
-			// Another merger, or a change of the members, has the order log.
-		case !errors.Is(err, btrlog.ErrUnavailable) && !errors.Is(err, btrlog.ErrOverloaded):
+	cfg := g.ownership()
+	cfg.TakeoverAfter = cmp.Or(o.Takeover, defaultTakeover)
+	cfg.Logger = o.Logger
+	return own.Run(ctx, g.client, cfg, func(ctx context.Context, log *own.Log) error {
+		c, err := cutAt(ctx, g.cuts, log.Committed())
+		if err != nil {
 			return err
-		case time.Since(warned) > time.Minute:
-			o.Logger.Warn("the merger waits for the cluster", "error", err)
-			warned = time.Now()
 		}
-		_ = retry.Sleep(ctx, o.Takeover/8) // the next round checks ctx
-	}
+		o.Logger.Info("merging", "places", c.last, "members", len(c.members))
+		defer o.Logger.Info("standing by")
+		return g.merge(ctx, log.Writer, c, o)
+	})
 }
 
-// own takes the order log, which fences its previous owner, and calls use with its last cut. That
-// call's context ends with the writer. Heartbeats go out until use returns.
-func (g *Group) own(
-	ctx context.Context, o btrlog.WriterOptions, use func(context.Context, *btrlog.Writer, cut) error,
-) error {
-	w, err := g.client.OpenWriter(ctx, g.cuts.Name(), o)
+// ownership describes the order log to package own. It has no state to replay, because the last cut
+// says all.
+func (g *Group) ownership() own.Config {
+	return own.Config{Log: g.cuts.Name(), ID: g.cuts.ID(), Mark: mark, TakeoverAfter: defaultTakeover}
+}
+
+// seize takes the order log from the merger, and calls use with its last cut.
+func (g *Group) seize(ctx context.Context, use func(context.Context, *btrlog.Writer, cut) error) error {
+	cfg := g.ownership()
+	cfg.Force = true
+	log, err := own.Acquire(ctx, g.client, cfg)
 	if err != nil {
 		return err
 	}
-	defer func() { _ = w.Close(ctx) }() // every cut that counts was synced
-	if w.Info().ID != g.cuts.ID() {
-		return fmt.Errorf("%w: the group %s was deleted", btrlog.ErrNotFound, g.cuts.Name())
-	}
-	owned, cancel := context.WithCancel(ctx)
-	defer cancel()
-	go func() {
-		defer cancel()
-		for w.Err() == nil && retry.Sleep(owned, beatEvery) == nil {
-			w.Heartbeat()
+	return log.Serve(ctx, func(ctx context.Context) error {
+		c, err := cutAt(ctx, g.cuts, log.Committed())
+		if err != nil {
+			return err
 		}
-	}()
-	c, err := cutAt(owned, g.cuts, w.Committed())
-	if err == nil {
-		err = use(owned, w, c)
-	}
-	if err != nil {
-		// If the writer has ended, err may only say that the context was cancelled.
-		return cmp.Or(w.Err(), err)
-	}
-	return nil
+		return use(ctx, log.Writer, c)
+	})
 }
 
 // commit returns when a cut is durable. The record's position is the cut's last place, so that Seek

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/own"
 	"github.com/btrlog/btrlog/retry"
 )
 
@@ -119,7 +120,7 @@ func (g *Group) Place(ctx context.Context, member btrlog.LogID, lsn btrlog.LSN) 
 		case err == nil, errors.Is(err, context.Canceled):
 			// There is a new cut, or the follower has stopped as idle and the next round starts
 			// one.
-		case passes(err), errors.Is(err, btrlog.ErrTrimmed):
+		case own.Passes(err), errors.Is(err, btrlog.ErrTrimmed):
 			_ = retry.Sleep(ctx, retryAfter) // the next round checks ctx
 		default:
 			return 0, err

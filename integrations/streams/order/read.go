@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/own"
 	"github.com/btrlog/btrlog/retry"
 )
 
@@ -39,7 +40,7 @@ func (g *Group) Read(ctx context.Context, o ReadOptions) iter.Seq2[Record, error
 			r.open = g.client.OpenArchiveReader
 		}
 		err := r.run(ctx, g, yield)
-		for o.Follow && passes(err) && retry.Sleep(ctx, retryAfter) == nil {
+		for o.Follow && own.Passes(err) && retry.Sleep(ctx, retryAfter) == nil {
 			err = r.run(ctx, g, yield)
 		}
 		if err != nil {
