@@ -40,6 +40,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/own"
 )
 
 var (
@@ -50,6 +51,9 @@ var (
 	// other than a Pebble WAL. Check the log's name.
 	ErrWrongLog = errors.New("wrong log")
 )
+
+// Kind is the kind of a btrlog.Mark for Pebble's WAL. Open refuses a log of another kind.
+const Kind = "pebble"
 
 // Options configures Open.
 type Options struct {
@@ -138,16 +142,16 @@ func Open(ctx context.Context, client *btrlog.Client, log, dir string, o Options
 	}
 	var indexed btrlog.LSN
 	if !marked && info.Epoch != 0 {
-		if indexed, err = quickTail(ctx, fs.reader); err == nil {
+		if indexed, err = own.Tail(ctx, fs.reader); err == nil {
 			err = fs.index(ctx, 0, indexed)
 		}
-		if isUndecided(err) {
+		if errors.Is(err, btrlog.ErrUndecided) {
 			indexed, fs.files = 0, nil
 		} else if err = cmp.Or(err, fs.checkCopies(ctx, local)); err != nil {
 			return nil, err
 		}
 	}
-	if fs.writer, err = client.OpenWriter(ctx, log, o.Writer); err != nil {
+	if fs.writer, err = client.As(btrlog.Mark{Kind: Kind}).OpenWriter(ctx, log, o.Writer); err != nil {
 		return nil, err
 	}
 	// The index is completed after the takeover. Otherwise it would miss the old writer's last
@@ -159,24 +163,6 @@ func Open(ctx context.Context, client *btrlog.Client, log, dir string, o Options
 		return nil, errors.Join(err, fs.writer.Close(ctx))
 	}
 	return fs, nil
-}
-
-// quickTail is Reader.Tail, but does not wait long for a tail that is undecided.
-func quickTail(ctx context.Context, reader *btrlog.Reader) (btrlog.LSN, error) {
-	brief, cancel := context.WithTimeout(ctx, time.Second)
-	defer cancel()
-	tail, err := reader.Tail(brief)
-	if errors.Is(err, btrlog.ErrUnavailable) && !isUndecided(err) {
-		return reader.Tail(ctx)
-	}
-	return tail, err
-}
-
-// isUndecided reports whether only a takeover can tell where the log ends. Its writer has then
-// failed during an append, so there is nobody to spare.
-func isUndecided(err error) bool {
-	var e *btrlog.Error
-	return errors.As(err, &e) && e.Kind == btrlog.ErrUnavailable && e.Op == "tail" && e.To != 0
 }
 
 // adopt joins the directory to the log (invariant 5).
@@ -356,22 +342,8 @@ func (fs *FS) Needed() btrlog.LSN {
 // Trim never removes a file that Pebble still uses or that a btrlog.Hold keeps. It can fail like
 // btrlog.Writer.Trim, and it is safe to repeat the call.
 func (fs *FS) Trim(ctx context.Context, before btrlog.LSN) error {
-	before = min(before, fs.Needed())
-	var cut btrlog.LSN
-	fs.mu.Lock()
-	for _, w := range fs.files {
-		if w.first <= before {
-			cut = w.first
-		}
-	}
-	fs.mu.Unlock()
-	if cut <= 1 {
-		return nil
-	}
-	if err := fs.writer.Trim(ctx, cut); err != nil {
-		if e := new(btrlog.Error); errors.As(err, &e) && e.Kind == btrlog.ErrHeld && e.From < cut {
-			return fs.Trim(ctx, e.From)
-		}
+	cut, err := own.Trim(ctx, fs.writer, min(before, fs.Needed()), fs.fileStart)
+	if cut == 0 {
 		return err
 	}
 	fs.mu.Lock()
@@ -382,6 +354,18 @@ func (fs *FS) Trim(ctx context.Context, before btrlog.LSN) error {
 		fs.files[0] = &walFile{number: fs.files[0].number, removed: fs.files[0].removed}
 	}
 	return nil
+}
+
+// fileStart returns the last create record that is not above an LSN, or zero (invariant 3).
+func (fs *FS) fileStart(lsn btrlog.LSN) (start btrlog.LSN) {
+	fs.mu.Lock()
+	defer fs.mu.Unlock()
+	for _, w := range fs.files {
+		if w.first <= lsn {
+			start = w.first
+		}
+	}
+	return start
 }
 
 // Heartbeat prevents a standby from taking over an idle database, provided that the standby uses
