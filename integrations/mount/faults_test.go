@@ -396,6 +396,7 @@ func TestWrongLogs(t *testing.T) {
 			snapshot = rec.LSN
 		}
 	}
+	check(t, client.SetMark(ctx, "log", 0, btrlog.Mark{})) // The mark would refuse the trims.
 	check(t, client.Trim(ctx, "log", snapshot-1))
 	refused("log", "something else has trimmed it")
 	check(t, client.Trim(ctx, "log", snapshot))
@@ -404,6 +405,10 @@ func TestWrongLogs(t *testing.T) {
 	_, err = client.Create(ctx, "retained", btrlog.LogOptions{RetainAge: time.Hour})
 	check(t, err)
 	refused("retained", "retention limit")
+
+	_, err = client.As(btrlog.Mark{Kind: "pebble"}).Create(ctx, "marked", btrlog.LogOptions{})
+	check(t, err)
+	refused("marked", "of kind pebble")
 
 	_, err = client.Create(ctx, "foreign", btrlog.LogOptions{})
 	check(t, err)

@@ -45,12 +45,12 @@ func Fork(ctx context.Context, client *btrlog.Client, cfg Config, name string) e
 		options.WriteQuorum = like.WriteQuorum
 		options.Zones = like.Zones
 	}
-	info, err := client.Create(ctx, name, options)
+	info, err := asMount(client).Create(ctx, name, options)
 	if err != nil {
 		return err
 	}
 	// Whoever has opened the new log in the meantime owns it, so a failure here deletes nothing.
-	writer, err := client.OpenWriter(ctx, name, btrlog.WriterOptions{IfSilentFor: TakeoverAfter})
+	writer, err := asMount(client).OpenWriter(ctx, name, btrlog.WriterOptions{IfSilentFor: TakeoverAfter})
 	if err == nil {
 		err = errors.Join(p.forkInto(ctx, client, info, writer), writer.Close(ctx))
 	}

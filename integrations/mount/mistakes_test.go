@@ -74,6 +74,11 @@ func TestForeignRecordInTheLog(t *testing.T) {
 	c, m := mounted(t)
 	check(t, put(m.Path("f"), []byte("before")))
 	m.Stop()
+	_, err := c.Client().OpenWriter(t.Context(), "log", btrlog.WriterOptions{})
+	if !errors.Is(err, btrlog.ErrWrongKind) {
+		t.Fatalf("want ErrWrongKind for a stray writer, got %v", err)
+	}
+	check(t, c.Client().SetMark(t.Context(), "log", 0, btrlog.Mark{})) // as in a log of an earlier release
 	w, err := c.Client().OpenWriter(t.Context(), "log", btrlog.WriterOptions{})
 	check(t, err)
 	lsn, err := w.Append(t.Context(), []byte("hello"))

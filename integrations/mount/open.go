@@ -14,6 +14,11 @@ import (
 // unmount. This wait lets only one of several racing mounts win.
 const afterUnmount = 5 * beatInterval
 
+// Kind is the kind in the btrlog.Mark of a mount's log.
+const Kind = "mount"
+
+func asMount(client *btrlog.Client) *btrlog.Client { return client.As(btrlog.Mark{Kind: Kind}) }
+
 // openVolume creates the log if necessary, takes it over and replays it. root gives the attributes
 // of the top directory in a new log.
 func openVolume(ctx context.Context, client *btrlog.Client, cfg *Config, root attrs) (*volume, error) {
@@ -92,7 +97,7 @@ func newReplayer(ctx context.Context, client *btrlog.Client, cfg *Config, root a
 func findLog(ctx context.Context, client *btrlog.Client, cfg *Config) (btrlog.LogInfo, error) {
 	info, err := client.Info(ctx, cfg.Log)
 	if errors.Is(err, btrlog.ErrNotFound) && !cfg.NoCreate && !cfg.readOnly() && !cfg.Standby {
-		if info, err = client.Create(ctx, cfg.Log, btrlog.LogOptions{}); err == nil {
+		if info, err = asMount(client).Create(ctx, cfg.Log, btrlog.LogOptions{}); err == nil {
 			cfg.Logger.Info("created the log", "log", cfg.Log)
 		} else if errors.Is(err, btrlog.ErrExists) {
 			info, err = client.Info(ctx, cfg.Log)
@@ -103,6 +108,9 @@ func findLog(ctx context.Context, client *btrlog.Client, cfg *Config) (btrlog.Lo
 		return info, fmt.Errorf("%w; check the name with 'btrlog log list'", err)
 	case err != nil:
 		return info, err
+	case info.Mark.Kind != "" && info.Mark.Kind != Kind:
+		return info, fmt.Errorf("%w: log %s was not written by a mount: %w, of kind %v; choose another name",
+			ErrWrongLog, cfg.Log, btrlog.ErrWrongKind, info.Mark)
 	case info.Options.RetainAge != 0 || info.Options.RetainBytes != 0:
 		return info, fmt.Errorf("%w: log %s has a retention limit, which would delete parts of files; "+
 			"remove the limit, because a mount trims its log itself", ErrWrongLog, cfg.Log)
@@ -119,7 +127,7 @@ func takeOver(ctx context.Context, client *btrlog.Client, cfg *Config, p *replay
 		if err := p.rehearse(ctx); err != nil {
 			return nil, err
 		}
-		return client.OpenWriter(ctx, cfg.Log, options)
+		return asMount(client).OpenWriter(ctx, cfg.Log, options)
 	}
 	if options.IfSilentFor = TakeoverAfter; unmounted {
 		options.IfSilentFor = afterUnmount
@@ -143,7 +151,7 @@ func takeOver(ctx context.Context, client *btrlog.Client, cfg *Config, p *replay
 			}
 		}
 	}
-	return client.OpenWriter(ctx, cfg.Log, options)
+	return asMount(client).OpenWriter(ctx, cfg.Log, options)
 }
 
 // inspectTimeout limits the wait for the end of a log whose writer died during an append.

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/own"
 )
 
 // collectEagerly lowers the garbage collector's threshold until the caller calls restore. A scan's
@@ -64,12 +65,12 @@ func (p *replayer) reset() error {
 func (p *replayer) rehearse(ctx context.Context) error {
 	for range 4 {
 		start := p.start
-		tail, err := quickTail(ctx, p.reader)
+		tail, err := own.Tail(ctx, p.reader)
 		if err == nil {
 			err = p.advance(ctx, tail)
 		}
 		switch {
-		case isUndecided(err), err == nil && tail == 0:
+		case errors.Is(err, btrlog.ErrUndecided), err == nil && tail == 0:
 			return nil
 		case errors.Is(err, btrlog.ErrTrimmed): // The previous mount trims faster than this one reads.
 			return p.reset()
@@ -81,24 +82,6 @@ func (p *replayer) rehearse(ctx context.Context) error {
 		}
 	}
 	return nil
-}
-
-// quickTail is Reader.Tail, but does not wait long for a tail that is undecided.
-func quickTail(ctx context.Context, reader *btrlog.Reader) (btrlog.LSN, error) {
-	brief, cancel := context.WithTimeout(ctx, inspectTimeout)
-	defer cancel()
-	tail, err := reader.Tail(brief)
-	if errors.Is(err, btrlog.ErrUnavailable) && !isUndecided(err) {
-		return reader.Tail(ctx)
-	}
-	return tail, err
-}
-
-// isUndecided reports whether only a takeover can tell where the log ends. Its writer has then
-// failed during an append, so there is nobody to spare.
-func isUndecided(err error) bool {
-	var e *btrlog.Error
-	return errors.As(err, &e) && e.Kind == btrlog.ErrUnavailable && e.Op == "tail" && e.To != 0
 }
 
 const declaredLost = "records were declared lost; the files are as they were before the first of them"

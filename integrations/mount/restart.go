@@ -242,7 +242,7 @@ func (d *daemon) reopen(ctx context.Context, h *handover) (err error) {
 	if info.UserEpoch != h.Epoch { // The epoch belongs to a failed attempt of this process, or to another mount.
 		options.IfSilentFor = afterUnmount
 	}
-	writer, err := d.client.OpenWriter(ctx, d.cfg.Log, options)
+	writer, err := asMount(d.client).OpenWriter(ctx, d.cfg.Log, options)
 	if errors.Is(err, btrlog.ErrWriterActive) {
 		return taken
 	}

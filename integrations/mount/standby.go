@@ -35,7 +35,7 @@ func (p *replayer) standBy(ctx context.Context, client *btrlog.Client, ready fun
 		}
 		if err == nil {
 			p.logger.Info("taking over, because the active mount is silent", "log", p.cfg.Log)
-			writer, err = client.OpenWriter(ctx, p.cfg.Log,
+			writer, err = asMount(client).OpenWriter(ctx, p.cfg.Log,
 				btrlog.WriterOptions{WindowBytes: windowBytes, IfSilentFor: TakeoverAfter})
 		}
 		if err == nil {

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/own"
 )
 
 // A replay starts at the checkpoint that the index names, or else at the log's first record. If
@@ -220,9 +221,9 @@ func (p *replayer) limitCache() {
 func (p *replayer) view(ctx context.Context) error {
 	for range 4 {
 		start := p.start
-		tail, err := quickTail(ctx, p.reader)
+		tail, err := own.Tail(ctx, p.reader)
 		var e *btrlog.Error
-		if isUndecided(err) && errors.As(err, &e) && !p.cfg.At.IsZero() {
+		if errors.Is(err, btrlog.ErrUndecided) && errors.As(err, &e) && !p.cfg.At.IsZero() {
 			// The undecided records do not matter if the time lies before them.
 			if failure := p.advance(ctx, e.From-1); failure != nil {
 				err = failure
