@@ -40,7 +40,7 @@ func bind(ctx context.Context, client *btrlog.Client, log string, id Identity) e
 }
 
 func reserve(ctx context.Context, client *btrlog.Client, log string, id Identity) error {
-	w, err := client.OpenWriter(ctx, log, btrlog.WriterOptions{IfSilentFor: DefaultTakeoverAfter})
+	w, err := asPostgres(client).OpenWriter(ctx, log, btrlog.WriterOptions{IfSilentFor: DefaultTakeoverAfter})
 	if err != nil {
 		return err
 	}
@@ -56,3 +56,8 @@ func reserve(ctx context.Context, client *btrlog.Client, log string, id Identity
 	}
 	return nil
 }
+
+// Kind is the kind in the btrlog.Mark of a log that holds PostgreSQL's WAL.
+const Kind = "postgres"
+
+func asPostgres(client *btrlog.Client) *btrlog.Client { return client.As(btrlog.Mark{Kind: Kind}) }

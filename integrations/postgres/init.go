@@ -124,7 +124,7 @@ func (in *initializer) inspect(ctx context.Context) error {
 
 func (in *initializer) create(ctx context.Context) (err error) {
 	if !in.hasLog {
-		_, err := in.client.Create(ctx, in.config.Log, btrlog.LogOptions{Positions: true})
+		_, err := asPostgres(in.client).Create(ctx, in.config.Log, btrlog.LogOptions{Positions: true})
 		if err != nil && !errors.Is(err, btrlog.ErrExists) {
 			return err
 		}

@@ -75,7 +75,7 @@ func commitSeal(
 func trySeal(
 	ctx context.Context, client *btrlog.Client, log string, decide func(*Snapshot) (Seal, error),
 ) (*Snapshot, error) {
-	w, err := client.OpenWriter(ctx, log, btrlog.WriterOptions{})
+	w, err := asPostgres(client).OpenWriter(ctx, log, btrlog.WriterOptions{})
 	if err != nil {
 		return nil, err
 	}

@@ -116,8 +116,8 @@ func decidedTail(ctx context.Context, client *btrlog.Client, reader *btrlog.Read
 	if !errors.Is(err, btrlog.ErrUnavailable) {
 		return tail, err
 	}
-	if e := (*btrlog.Error)(nil); errors.As(err, &e) && e.To != 0 {
-		w, err := client.OpenWriter(ctx, reader.Name(),
+	if errors.Is(err, btrlog.ErrUndecided) {
+		w, err := asPostgres(client).OpenWriter(ctx, reader.Name(),
 			btrlog.WriterOptions{IfSilentFor: DefaultTakeoverAfter, NoAppends: true})
 		if err == nil {
 			_ = w.Close(ctx) // The open has decided the tail, even if a receiver fences this writer.

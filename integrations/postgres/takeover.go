@@ -81,7 +81,7 @@ func (r *Receiver) takeOver(ctx context.Context, c *conn) error {
 	if err != nil {
 		return err
 	}
-	w, err := r.client.OpenWriter(ctx, r.config.Log,
+	w, err := asPostgres(r.client).OpenWriter(ctx, r.config.Log,
 		btrlog.WriterOptions{IfSilentFor: silentFor, WindowBytes: windowBytes})
 	if err != nil {
 		if errors.Is(err, btrlog.ErrUnavailable) { // Even a failed open may have fenced the log.

@@ -139,5 +139,5 @@ func (s *Snapshot) trimBefore(ctx context.Context, position btrlog.Position) err
 	if err := s.awaitArchived(ctx, position); err != nil {
 		return fmt.Errorf("nothing was trimmed: %w", err)
 	}
-	return s.client.Trim(ctx, s.info.Name, min(first.catalog, s.end.catalogAt))
+	return asPostgres(s.client).Trim(ctx, s.info.Name, min(first.catalog, s.end.catalogAt))
 }
