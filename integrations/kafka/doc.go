@@ -28,7 +28,8 @@
 //   - The catalog (internal/catalog) has the topics, and says which gateway leads what. It is a
 //     log that all gateways follow. A handler reads it through a View, which never changes.
 //   - A session (internal/catalog) is this gateway's membership. Partitions and groups are dealt
-//     out to sessions in slots, and a term is the time for which one session has one slot.
+//     out to sessions in 240 bundles, called slots. A term is the time for which one session has
+//     one slot.
 //   - A leader (leaders.go) is the writer of one log, for one term. It holds a Partition
 //     (internal/partition) or a Shard of consumer groups (internal/group). Each has its own locks,
 //     and is rebuilt from its log in the next term.
@@ -38,5 +39,6 @@
 //
 // A gateway can be replaced without knowing it. Its appends stay safe, because the successor fences
 // a log before it uses it, and then sees all that was committed. But an answer from memory could be
-// stale, so a handler proves that the session is alive before it sends one; see call.confirm.
+// stale, so a handler first proves that the session is alive; see call.confirm. Answers that may
+// lag a little rely on a recent proof instead; see Session.Renew.
 package kafka

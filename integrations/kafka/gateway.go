@@ -106,6 +106,7 @@ type gateway struct {
 }
 
 func newGateway(ctx context.Context, client *btrlog.Client, cfg Config) *gateway {
+	client = client.As(btrlog.Mark{Kind: catalog.Kind})
 	halfOfCores := int64(runtime.GOMAXPROCS(0)+1) / 2
 	return &gateway{
 		cfg:    cfg,

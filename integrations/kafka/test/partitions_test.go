@@ -76,7 +76,7 @@ func TestOnlyDeletedRecordsAreOutOfRange(t *testing.T) {
 	// Records that are gone for any other reason must stop a consumer.
 	log := l.logOf("t")
 	l.stop()
-	w := l.nodes.Writer(l.nodes.Client(), log)
+	w := l.nodes.Writer(l.nodes.Client().As(btrlog.Mark{Kind: "kafka"}), log)
 	cluster.Must(t, w.Trim(t.Context(), w.Committed()))
 	l.restart()
 	code(t, "fetching what was trimmed by hand", l.fetch("t", 2, 999).ErrorCode, kerr.KafkaStorageError)
@@ -125,7 +125,7 @@ func TestLargeBatchesInFlight(t *testing.T) {
 	// A gateway dies after the first of a batch's two records.
 	log := l.logOf("t")
 	l.stop()
-	w := l.nodes.Writer(l.nodes.Client(), log)
+	w := l.nodes.Writer(l.nodes.Client().As(btrlog.Mark{Kind: "kafka"}), log)
 	part := must(w.Read(t.Context(), w.Committed(), nil))
 	part[11] = 2 // the number of parts, in the record's head
 	must(w.AppendAt(t.Context(), w.CommittedPosition(), part))

@@ -27,6 +27,9 @@ import (
 	"github.com/btrlog/btrlog/retry"
 )
 
+// Kind is the kind in the mark of all logs of a gateway. The mark's label tells them apart.
+const Kind = "kafka"
+
 // The keys of the catalog's table.
 const (
 	rosterKey = "gateways"
@@ -65,9 +68,10 @@ type Catalog struct {
 	trimmer table.Trimmer
 }
 
-// Create creates a log unless it exists.
-func (c *Catalog) Create(ctx context.Context, log string, o btrlog.LogOptions) error {
-	if _, err := c.Client.Create(ctx, log, o); !errors.Is(err, btrlog.ErrExists) {
+// create creates a log unless it exists. The label tells operators what it is for.
+func (c *Catalog) create(ctx context.Context, log, label string, o btrlog.LogOptions) error {
+	mark := btrlog.Mark{Kind: Kind, Label: label, Trimmable: o.RetainBytes != 0}
+	if _, err := c.Client.As(mark).Create(ctx, log, o); !errors.Is(err, btrlog.ErrExists) {
 		return err
 	}
 	return nil
@@ -98,10 +102,13 @@ func (c *Catalog) Open(ctx context.Context) (err error) {
 
 // found creates the catalog's log last, so that it proves that the logs of the groups were made.
 func (c *Catalog) found(ctx context.Context, log string) (*btrlog.Reader, error) {
-	if err := c.createAll(ctx, 0, GroupShards, c.GroupLog, c.Options); err != nil {
+	err := createAll(ctx, 0, GroupShards, func(ctx context.Context, shard int) error {
+		return c.create(ctx, c.GroupLog(shard), fmt.Sprint("consumer groups, shard ", shard), c.Options)
+	})
+	if err != nil {
 		return nil, err
 	}
-	if err := c.Create(ctx, log, c.Options); err != nil {
+	if err := c.create(ctx, log, "catalog", c.Options); err != nil {
 		return nil, err
 	}
 	return c.Client.OpenReader(ctx, log)

@@ -44,7 +44,7 @@ func (c *Catalog) memberLog(id int32) string { return fmt.Sprint(c.Name, "-gatew
 func (c *Catalog) Join(ctx context.Context, g Gateway, silence time.Duration) (*Session, error) {
 	o := c.Options
 	o.RetainBytes = 1 // its records are empty
-	if err := c.Create(ctx, c.memberLog(g.ID), o); err != nil {
+	if err := c.create(ctx, c.memberLog(g.ID), fmt.Sprint("membership of gateway ", g.ID), o); err != nil {
 		return nil, err
 	}
 	var open btrlog.WriterOptions

@@ -52,11 +52,11 @@ func CheckName(name string) error {
 	return nil
 }
 
-func (c *Catalog) createAll(ctx context.Context, from, to int, name func(int) string, o btrlog.LogOptions) error {
+func createAll(ctx context.Context, from, to int, create func(context.Context, int) error) error {
 	all, ctx := errgroup.WithContext(ctx)
 	all.SetLimit(16)
 	for i := from; i < to; i++ {
-		all.Go(func() error { return c.Create(ctx, name(i), o) })
+		all.Go(func() error { return create(ctx, i) })
 	}
 	return all.Wait()
 }
@@ -64,7 +64,9 @@ func (c *Catalog) createAll(ctx context.Context, from, to int, name func(int) st
 func (c *Catalog) createPartitions(ctx context.Context, t *Topic, from, to int32) error {
 	o := c.Options
 	o.Positions = true
-	return c.createAll(ctx, int(from), int(to), t.Log, o)
+	return createAll(ctx, int(from), int(to), func(ctx context.Context, i int) error {
+		return c.create(ctx, t.Log(i), fmt.Sprintf("topic %s, partition %d", t.Name, i), o)
+	})
 }
 
 // Admit may refuse further partitions, given the true state.
