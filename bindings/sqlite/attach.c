@@ -256,7 +256,9 @@ static int lock_both(Database *db) {
   if (db->marker < 0) return system_failure(db, "open the marker");
   int rc = flock(db->marker, LOCK_EX | LOCK_NB) == 0
                ? lock_file(db)
-               : fail(db, SQLITE_BUSY, "another process has the file open; give each process a path of its own");
+               : fail(db, SQLITE_BUSY,
+                      "another process has the file open; to read the database, give this process a path of its own "
+                      "and mode=ro, because without that mode it would take the log from the other");
   if (rc != SQLITE_OK) unlock_marker(db);
   return rc;
 }

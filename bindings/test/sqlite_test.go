@@ -128,7 +128,8 @@ func TestSQLiteRefusesMistakesAndFencesNobody(t *testing.T) {
 	host.Pause()
 	for _, mistake := range [][3]string{
 		{"changed", "db", "changed without the extension"}, {"foreign", "db", "not its copy"},
-		{"busy", "db", "another process"}, {"new", "text", "not from this version"}, {"changed", "typo", "not found"},
+		{"busy", "db", "another process"}, {"busy", "db", "mode=ro"},
+		{"new", "text", "not from this version"}, {"changed", "typo", "not found"},
 		{"new", "db&keyfile=x", "unknown option"}, {"replaced", "crashed", "without the extension"},
 	} {
 		refused(t, mistake[2], n.sqlite(dir+"/"+mistake[0], mistake[1], query))
