@@ -14,7 +14,8 @@ import (
 // concurrent use.
 type Reader struct {
 	inner *read.Reader
-	onGap func(LostRange) error // see CrossingGaps
+	// onGap is set by CrossingGaps. It is a pointer, so that Readers stay comparable.
+	onGap *func(LostRange) error
 }
 
 // Record is one record of a log.
@@ -171,7 +172,7 @@ func (r *Reader) Follow(ctx context.Context, from LSN) iter.Seq2[Record, error] 
 // The gap may cut a transaction, and records in it may have been acknowledged. If the caller has
 // seen one of them, its state is ahead of the log, and it must not append changes on top of that.
 func (r *Reader) CrossingGaps(report func(LostRange) error) *Reader {
-	return &Reader{inner: r.inner, onGap: report}
+	return &Reader{inner: r.inner, onGap: &report}
 }
 
 func (r *Reader) records(
@@ -181,7 +182,7 @@ func (r *Reader) records(
 		return records(run(protocol.LSN(from)))
 	}
 	return records(r.inner.Crossing(protocol.LSN(from), protocol.LSN(to), run, func(l protocol.Lost) error {
-		return r.onGap(LostRange{From: LSN(l.From), To: LSN(l.To), Epoch: Epoch(l.Epoch), Skipped: l.Skipped})
+		return (*r.onGap)(LostRange{From: LSN(l.From), To: LSN(l.To), Epoch: Epoch(l.Epoch), Skipped: l.Skipped})
 	}))
 }
 
