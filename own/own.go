@@ -94,8 +94,8 @@ func Acquire(ctx context.Context, client *btrlog.Client, cfg Config) (*Log, erro
 // [Log.Serve] does. If the log is then lost to another program or to an outage, Run stands by
 // again. Any number of programs may run on one log, and at most one of them can commit.
 //
-// Run returns nil when ctx ends or serve returns nil. It outlasts outages, and returns any other
-// error of serve or of [Acquire].
+// Run returns nil when ctx ends, or when serve returns nil without having lost the log. It outlasts
+// outages, and returns any other error of serve or of [Acquire].
 func Run(ctx context.Context, client *btrlog.Client, cfg Config, serve func(context.Context, *Log) error) error {
 	if err := cfg.complete(); err != nil {
 		return err
@@ -147,7 +147,13 @@ func standByAndServe(
 	if err != nil {
 		return err
 	}
-	return log.Serve(ctx, func(ctx context.Context) error { return serve(ctx, log) })
+	return log.Serve(ctx, func(ctx context.Context) error {
+		err := serve(ctx, log)
+		if lost := log.Err(); err == nil && !errors.Is(lost, btrlog.ErrClosed) {
+			return lost // serve may have returned only because its context has ended
+		}
+		return err
+	})
 }
 
 // complete checks the settings, and fills in the defaults.

@@ -85,7 +85,7 @@ func run(t *testing.T, client *btrlog.Client, cfg own.Config) (logs <-chan *own.
 		ended <- own.Run(t.Context(), client, cfg, func(ctx context.Context, log *own.Log) error {
 			served <- log
 			<-ctx.Done()
-			return ctx.Err()
+			return nil // Run must tell this from a program that is done
 		})
 	})
 	return served, ended
