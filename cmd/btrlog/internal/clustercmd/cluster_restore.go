@@ -119,9 +119,14 @@ func (r *restorer) run(ctx context.Context, cmd *cobra.Command, named map[string
 			return err
 		}
 		// A lost node may have come back meanwhile.
+		before := r.planner
 		r.planner, err = newRestorePlanner(ctx, r.c, r.client, r.gone, named)
 		if err != nil {
 			return err
+		}
+		if late := r.planner.stoppedSince(before); late != "" {
+			return cli.Hint(fmt.Errorf("nothing was changed: node %s has stopped only during the wait, so the store "+
+				"may not list its last objects yet", late), "run the command again")
 		}
 		// The lag has passed for all logs, so the opens need not wait for it again.
 		r.c.Lag = -1

@@ -3,8 +3,9 @@ package clustercmd
 import (
 	"cmp"
 	"context"
+	"crypto/sha256"
+	"encoding/binary"
 	"fmt"
-	"hash/fnv"
 	"maps"
 	"slices"
 	"sync"
@@ -77,6 +78,17 @@ func (p *restorePlanner) isLost(member btrlog.NodeInfo) bool {
 	return slices.Contains(p.gone, member.Name) && p.running[member.Name].Incarnation != member.Incarnation
 }
 
+// stoppedSince names a node of --gone whose disk an earlier planner has found running, and this one
+// has not.
+func (p *restorePlanner) stoppedSince(earlier *restorePlanner) string {
+	for _, name := range p.gone {
+		if n, ran := earlier.running[name]; ran && p.isLost(n) {
+			return name
+		}
+	}
+	return ""
+}
+
 // plan returns a log's lost members, and a replacement for each.
 func (p *restorePlanner) plan(log btrlog.LogInfo) (replace map[string]string, gone []string, _ error) {
 	replace = map[string]string{}
@@ -122,9 +134,8 @@ func (p *restorePlanner) choose(log btrlog.LogID, zone string, taken map[string]
 		return ""
 	}
 	draw := func(n btrlog.NodeInfo) uint64 {
-		h := fnv.New64a()
-		_, _ = fmt.Fprint(h, n.Name, log) // a hash takes any bytes
-		return h.Sum64()
+		sum := sha256.Sum256(fmt.Append(nil, n.Name, log))
+		return binary.LittleEndian.Uint64(sum[:])
 	}
 	drawbacks := func(n btrlog.NodeInfo) int {
 		return cli.OrElse(n.Zone != zone, 2, 0) + cli.OrElse(hosts[n.Host], 1, 0)
