@@ -147,18 +147,33 @@ static const char *value_of(const btrlog_bytes *lines, const char *name) {
   return at ? at + strlen(name) : "";
 }
 
+/* Parses a list such as "3-5,9-12", which ends with its line. It returns false if memory is short. */
+static bool parse_ranges(const char *text, Ranges *ranges) {
+  size_t length = strcspn(text, "\n");
+  *ranges = (Ranges){.all = calloc(length / 3 + 1, sizeof(Range))}; /* a range takes three characters or more */
+  for (char *at = (char *)text; ranges->all && at < text + length; at += *at == ',') {
+    Range *range = &ranges->all[ranges->count++];
+    range->from = strtoull(at, &at, 10);
+    range->to = strtoull(at + 1, &at, 10);
+  }
+  return ranges->all != NULL;
+}
+
 /* Reads the log's ID, its oldest LSN and its lost ends. */
-static int identify(Database *db, uint64_t *oldest) {
+static int identify(Database *db, btrlog_handle reader, uint64_t *oldest) {
   btrlog_error e;
   btrlog_bytes lines;
   if (btrlog_info(db->client, db->log, BTRLOG_DEFAULT, &lines, &e)) return fail(db, SQLITE_CANTOPEN, "%s", e.message);
   db->id = strtoull(value_of(&lines, "\nid="), NULL, 16);
   *oldest = strtoull(value_of(&lines, "\ntrim_before="), NULL, 10);
-  const char *lost = value_of(&lines, "\nlost_ends=");
-  free(db->lost_ends);
-  db->lost_ends = strndup(lost, strcspn(lost, "\n"));
+  free(db->lost_ends.all);
+  Ranges holes = {0};
+  bool parsed = parse_ranges(value_of(&lines, "\nlost_ends="), &db->lost_ends) &&
+                parse_ranges(value_of(&lines, "\nlost_holes="), &holes);
   btrlog_free(lines.data);
-  return db->lost_ends ? SQLITE_OK : SQLITE_NOMEM;
+  int rc = parsed ? cut_at_holes(db, reader, holes, *oldest) : SQLITE_NOMEM;
+  free(holes.all);
+  return rc;
 }
 
 /* Is like find_base, and fails if the log lacks that base. */
@@ -218,7 +233,7 @@ static int synchronize(Database *db, int flags, int fd, btrlog_handle *reader) {
   uint64_t oldest = 0;
   uint64_t base = 0; /* it stays 0 if the log holds no database */
   bool writes = !(flags & SQLITE_OPEN_READONLY);
-  rc = identify(db, &oldest); /* before the tail, because a writer may trim in between */
+  rc = identify(db, *reader, &oldest); /* before the tail, because a writer may trim in between */
   if (rc != SQLITE_OK) return rc;
   int code = btrlog_tail(*reader, BTRLOG_DEFAULT, &db->lsn, &e);
   if (code && !(writes && code == BTRLOG_UNAVAILABLE)) return fail(db, SQLITE_CANTOPEN, "%s", e.message);

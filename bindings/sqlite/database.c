@@ -123,7 +123,7 @@ static void release(Database *db) {
     while (*link != db) link = &(*link)->next;
     *link = db->next;
     free(db->log);
-    free(db->lost_ends);
+    free(db->lost_ends.all);
     free(db->extents);
     free(db->wal.pages);
     free(db);

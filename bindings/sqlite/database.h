@@ -23,6 +23,15 @@ SQLITE_EXTENSION_INIT3
 enum { MAX_EXTENT = 65536 };
 
 typedef struct {
+  uint64_t from, to; /* both included */
+} Range;
+
+typedef struct {
+  Range *all; /* ascending */
+  size_t count;
+} Ranges;
+
+typedef struct {
   char magic[8];
   uint64_t first, last, base, size;
 } Header;
@@ -31,10 +40,6 @@ typedef struct {
   int64_t offset, length;
   int64_t in_wal; /* where the WAL has the bytes, or 0 for the main file */
 } Extent;
-
-typedef struct {
-  uint64_t from, to; /* both included */
-} Range;
 
 /* What one connection holds. */
 typedef struct {
@@ -74,7 +79,7 @@ typedef struct Database {
   atomic_int marker, file;      /* descriptors, or -1 */
   btrlog_handle client, writer; /* no writer if the database was opened read-only */
   uint64_t id;
-  char *lost_ends;    /* as btrlog_info lists them */
+  Ranges lost_ends;   /* see next_lost_end */
   atomic_bool broken; /* the file may differ from the log, so nothing works until all connections are closed */
   Locks locks;
 
@@ -150,6 +155,7 @@ int write_guarded(sqlite3_file *file, const char *data, int size, int64_t offset
 enum { NO_FILE = -1 }; /* only check that the records can be read */
 bool parse_header(const char *record, size_t size, Header *header);
 Range next_lost_end(const Database *db, uint64_t lsn);
+int cut_at_holes(Database *db, btrlog_handle reader, Ranges holes, uint64_t oldest);
 int find_base(const Database *db, btrlog_handle reader, uint64_t end, uint64_t oldest, uint64_t *base);
 int replay(Database *db, btrlog_handle reader, uint64_t from, int fd);
 

@@ -16,11 +16,8 @@ bool parse_header(const char *record, size_t size, Header *header) {
 /* Returns the first lost end of the log that has the LSN or follows it. Without one, both LSNs are UINT64_MAX. The
  * writer after such a loss began from the last whole transaction before it, so a replay skips it. */
 Range next_lost_end(const Database *db, uint64_t lsn) {
-  for (char *at = db->lost_ends; *at; at += *at == ',') {
-    Range lost;
-    lost.from = strtoull(at, &at, 10);
-    lost.to = strtoull(at + 1, &at, 10);
-    if (lost.to >= lsn) return lost;
+  for (size_t i = 0; i < db->lost_ends.count; i++) {
+    if (db->lost_ends.all[i].to >= lsn) return db->lost_ends.all[i];
   }
   return (Range){UINT64_MAX, UINT64_MAX};
 }
@@ -44,6 +41,22 @@ int find_base(const Database *db, btrlog_handle reader, uint64_t end, uint64_t o
                   db->log);
     if (h.last == end) *base = h.base;
     end = h.first - 1;
+  }
+  return SQLITE_OK;
+}
+
+/* Lets a lost end begin at a hole before it, if the transactions between them need the hole. The database is then as it
+ * was before the hole. Every open decides alike, because those records never change, and they stay until a trim has
+ * passed the hole. */
+int cut_at_holes(Database *db, btrlog_handle reader, Ranges holes, uint64_t oldest) {
+  for (size_t i = holes.count; i-- > 0;) {
+    Range hole = holes.all[i];
+    Range *end = db->lost_ends.all;
+    while (end->to < hole.to) end++; /* each hole has a lost end behind it */
+    uint64_t base = 0;
+    int rc = find_base(db, reader, end->from - 1, hole.to < oldest ? oldest : hole.to + 1, &base);
+    if (rc != SQLITE_OK) return rc;
+    if (base <= hole.to) end->from = hole.from;
   }
   return SQLITE_OK;
 }

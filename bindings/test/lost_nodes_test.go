@@ -1,14 +1,18 @@
 package test
 
 import (
+	"errors"
+	"fmt"
 	"os"
 	"os/exec"
+	"slices"
 	"strings"
 	"testing"
 
 	"github.com/btrlog/btrlog/bindings/internal/rig"
 	"github.com/btrlog/btrlog/internal/testkit/cluster"
 	"github.com/btrlog/btrlog/internal/testkit/process"
+	"github.com/btrlog/btrlog/objstore"
 )
 
 // loseAll leaves only the object store, and accepts the loss of a log's end.
@@ -74,6 +78,61 @@ func TestSQLiteKeepsAFileWithLostCommits(t *testing.T) {
 	equal(t, run(t, n.sqlite(dir+"/new", "db&mode=ro", query)), "5")
 	cluster.Must(t, os.Remove(dir+"/ahead-btrlog"))
 	equal(t, run(t, n.sqlite(dir+"/ahead", "moved", query)), "3")
+}
+
+// Nodes upload segments in any order, so the bucket may lack one and have the next.
+func TestSQLiteSurvivesAHoleInTheArchive(t *testing.T) {
+	// So many changes make the log write every page again, and what precedes them is then not needed.
+	rewrite := slices.Repeat([]string{"REPLACE INTO ballast(rowid, b) VALUES(1, randomblob(1000000))"}, 30)
+	for name, c := range map[string]struct {
+		behind []string
+		sum    int
+	}{
+		"the last commit needs the hole": {sum: 1},
+		"it does not":                    {behind: rewrite, sum: 1 + 2 + 4},
+	} {
+		t.Run(name, func(t *testing.T) {
+			n := startNodes(t, nil)
+			dir := t.TempDir()
+			client := n.client(t)
+			ctx := cluster.Patient(t)
+			store, root := client.ObjectStore()
+			archive := func(statements ...string) (keys []string) {
+				run(t, n.sqlite(dir+"/old", "db", statements...))
+				r, err := client.OpenReader(ctx, "db")
+				cluster.Must(t, err)
+				tail, err := r.Tail(ctx)
+				cluster.Must(t, errors.Join(err, r.AwaitArchived(ctx, tail)))
+				for _, folder := range []string{"arch/", "pack/"} {
+					for object, err := range objstore.All(ctx, store, root+folder) {
+						cluster.Must(t, err)
+						keys = append(keys, object.Key)
+					}
+				}
+				return keys
+			}
+			before := archive("CREATE TABLE t AS SELECT 1 x", "CREATE TABLE ballast(b)")
+			n.btrlog(t, "log", "hold", "db", "reader") // so that no trim passes the hole
+			upToHole := archive("INSERT INTO t VALUES(2)")
+			archive(append(c.behind, "INSERT INTO t VALUES(4)")...)
+			for _, key := range upToHole {
+				if !slices.Contains(before, key) {
+					cluster.Must(t, store.Delete(ctx, key))
+				}
+			}
+			n.loseAll(t, "db")
+			if lost := n.info(t, "db").Lost; len(lost) != 2 {
+				t.Fatalf("want a hole and a lost end, got %+v", lost)
+			}
+
+			const query = "SELECT sum(x) FROM t"
+			if c.behind == nil {
+				refused(t, "commits that the log has lost", n.sqlite(dir+"/old", "db", query))
+			}
+			equal(t, run(t, n.sqlite(dir+"/new", "db", "INSERT INTO t VALUES(8)", query)), fmt.Sprint(c.sum+8))
+			equal(t, run(t, n.sqlite(dir+"/next", "db", query, "PRAGMA integrity_check")), fmt.Sprint(c.sum+8, "\nok"))
+		})
+	}
 }
 
 func TestRocksDBSurvivesItsNodes(t *testing.T) {

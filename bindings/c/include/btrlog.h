@@ -160,7 +160,8 @@ int btrlog_update(btrlog_handle client, const char *log, btrlog_options options,
 int btrlog_delete(btrlog_handle client, const char *log, int64_t timeout, btrlog_error *error);
 
 /* Lines of "name=value": the options, and id, epoch, opener, trim_before, key_ring, history, holds, lost and created.
- * lost_ends has those ranges of lost that were the log's end when the loss was accepted; a replay may skip them. */
+ * lost_ends has those ranges of lost that were the log's end when the loss was accepted; a replay may skip them.
+ * lost_holes has those that were accepted together with the next lost end. The records between may depend on them. */
 int btrlog_info(btrlog_handle client, const char *log, int64_t timeout, btrlog_bytes *lines, btrlog_error *error);
 
 /* The names that start with a prefix, sorted, one in each line. */

@@ -37,7 +37,8 @@ func describeLog(l btrlog.LogInfo) Result {
 		"holds":   join(l.Holds, func(h btrlog.Hold) string { return fmt.Sprintf("%s:%d", h.Name, h.From) }),
 		"lost":    join(l.Lost, rangeText),
 
-		"lost_ends": join(lostEnds(l.Lost), rangeText),
+		"lost_ends":  join(lostEnds(l.Lost), rangeText),
+		"lost_holes": join(lostHoles(l.Lost), rangeText),
 	}).lines()
 }
 
@@ -54,6 +55,19 @@ func lostEnds(lost []btrlog.LostRange) (ends []btrlog.LostRange) {
 		}
 	}
 	return ends
+}
+
+// lostHoles returns the other losses that were accepted together with a lost end. Nodes upload
+// segments in any order, so a bucket may lack one and have the next.
+func lostHoles(lost []btrlog.LostRange) (holes []btrlog.LostRange) {
+	ends := lostEnds(lost)
+	for _, r := range lost {
+		next := slices.IndexFunc(ends, func(end btrlog.LostRange) bool { return end.To >= r.To })
+		if next >= 0 && r.To < ends[next].From && r.Epoch == ends[next].Epoch {
+			holes = append(holes, r)
+		}
+	}
+	return holes
 }
 
 func describeWriter(w btrlog.WriterInfo) Result {
