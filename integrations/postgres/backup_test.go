@@ -28,7 +28,7 @@ func (v *vault) hasBackups(want int) []Backup {
 
 func (v *vault) prune(r Retention, after time.Duration) {
 	v.t.Helper()
-	if r.Keep > 0 { // a new backup displaces others only when its WAL is archived
+	if r != (Retention{}) { // a new backup displaces others only when its WAL is archived
 		backups, err := v.snapshot().Backups(v.ctx)
 		v.check(err)
 		v.write(2)

@@ -121,9 +121,11 @@ func TestRequestsOfATakeover(t *testing.T) {
 		}
 	}
 	// Nodes look after each other, their store and the healer's lease by the clock, however many
-	// appends there are meanwhile.
+	// appends there are meanwhile. One that has started beside the founder of the cluster may also
+	// still look for the format level.
 	byTheClock := func(q request) bool {
-		return q.Key == "cluster.json" || q.Key == "healer.json" || strings.HasPrefix(q.Key, "nodes/")
+		return q.Key == "cluster.json" || q.Key == "healer.json" || strings.HasPrefix(q.Key, "nodes/") ||
+			strings.HasPrefix(q.Key, "level-")
 	}
 	meta := c.store.since(mark, func(q request) bool { return q.Key != "" && !segment(q) && !byTheClock(q) })
 	// If a commit stalls for a second on a busy machine, the writer reads the log's record.

@@ -136,6 +136,9 @@ func TestAGroupWithAStrayRecordCanBeDeleted(t *testing.T) {
 	g := must(order.Create(ctx, client, "group", btrlog.LogOptions{}))(t)
 	add(t, client, "member")
 	cluster.Must(t, g.Join(ctx, "member"))
+	_, err := client.OpenWriter(ctx, "group", btrlog.WriterOptions{})
+	fails(t, err, btrlog.ErrWrongKind)
+	cluster.Must(t, client.SetMark(ctx, "group", 0, btrlog.Mark{})) // as in a group of an earlier release
 	add(t, client, "group", "stray")
 	cluster.Must(t, g.Delete(ctx))
 	equal(t, len(must(client.Info(ctx, "member"))(t).Holds), 0)
