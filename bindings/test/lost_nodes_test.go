@@ -82,7 +82,8 @@ func TestSQLiteKeepsAFileWithLostCommits(t *testing.T) {
 
 // Nodes upload segments in any order, so the bucket may lack one and have the next.
 func TestSQLiteSurvivesAHoleInTheArchive(t *testing.T) {
-	// So many changes make the log write every page again, and what precedes them is then not needed.
+	// So many changes make the log write every page again, and what precedes them is then not
+	// needed.
 	rewrite := slices.Repeat([]string{"REPLACE INTO ballast(rowid, b) VALUES(1, randomblob(1000000))"}, 30)
 	for name, c := range map[string]struct {
 		behind []string
