@@ -265,6 +265,8 @@ func (c *Client) As(m Mark) *Client { return &Client{inner: c.inner, mark: m} }
 // SetMark replaces the mark of an existing log, and the zero Mark removes it. It fences nobody, and
 // needs the right to delete the log. If id is not zero, it must be the log's.
 //
+// It returns [ErrWrongKind] if the log is marked with another kind; remove that mark first.
+//
 // Stop or upgrade all programs older than release 0.4.0 that use the log first. SetMark returns
 // [ErrInvalid] if the cluster does not allow marks, or if the log has a retention limit and the
 // mark is not Trimmable. It can also fail like [Client.UpdateLog], and is safe to repeat.

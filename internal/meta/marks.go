@@ -112,6 +112,10 @@ func (c *Catalog) SetMark(ctx context.Context, name string, id protocol.LogID, m
 		if next.Mark == mark {
 			return false
 		}
+		if mark.Kind != "" && next.AdmitOpen(mark.Kind) != nil {
+			refusal = next.wrongKind("mark", "check the name of the log, or remove that mark first")
+			return false
+		}
 		if mark.Kind != "" && !mark.Trimmable && next.Options.Retention != (Retention{}) {
 			refusal = w.err(ErrInvalid, errors.New("the log has a retention limit, which would go on removing "+
 				"records that its owner needs: remove the limit first"))

@@ -37,7 +37,9 @@ func TestMarkKeepsStrangersOut(t *testing.T) {
 		_, limit := stranger.UpdateLog(ctx, "orders", btrlog.LogUpdate{RetainAge: &age})
 		for what, err := range map[string]error{
 			"an open": open, "a standby's open": standby, "a retention limit": limit,
-			"a trim": stranger.Trim(ctx, "orders", 2), "a trim by position": stranger.TrimPosition(ctx, "orders", 20),
+			"another mark":       stranger.SetMark(ctx, "orders", 0, btrlog.Mark{Kind: "x"}),
+			"a trim":             stranger.Trim(ctx, "orders", 2),
+			"a trim by position": stranger.TrimPosition(ctx, "orders", 20),
 		} {
 			if !errors.Is(err, btrlog.ErrWrongKind) || !errors.Is(err, btrlog.ErrInvalid) ||
 				!strings.Contains(err.Error(), "shop (orders of 2026)") {
