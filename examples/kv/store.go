@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"log/slog"
 	"maps"
 	"sync"
 	"time"
@@ -91,6 +92,8 @@ func (s *store) serve(ctx context.Context, log *own.Log) error {
 	}
 	s.setLog(log)
 	defer s.setLog(nil)
+	slog.Info("serving")
+	defer slog.Info("no longer serving")
 	<-ctx.Done()
 	return ctx.Err()
 }
