@@ -102,9 +102,9 @@ func TestNodesAndStoreSeeNoPlainText(t *testing.T) {
 		cluster.Must(t, err)
 		_, err = w.TryAppend(marker)
 		cluster.Must(t, err)
-		_, last, err := w.AppendBatch(t.Context(), [][]byte{marker, marker})
-		cluster.Must(t, errors.Join(err, w.Close(t.Context())))
-		wait.For(t, "the log is archived", func() bool { return c.ArchivedOf(name) == last })
+		_, _, err = w.AppendBatch(t.Context(), [][]byte{marker, marker})
+		cluster.Must(t, err)
+		c.CloseArchived(w)
 	}
 	for name := range c.Dirs {
 		c.Stop(name)

@@ -17,7 +17,6 @@ import (
 	"github.com/btrlog/btrlog/internal/auth"
 	"github.com/btrlog/btrlog/internal/protocol"
 	"github.com/btrlog/btrlog/internal/testkit/cluster"
-	"github.com/btrlog/btrlog/internal/testkit/wait"
 	"github.com/btrlog/btrlog/objstore"
 	"github.com/btrlog/btrlog/objstore/memory"
 )
@@ -38,6 +37,18 @@ func addNumbers(t *testing.T, client *btrlog.Client, first, last int) {
 		records = append(records, fmt.Sprint(i))
 	}
 	add(t, client, "log", records...)
+}
+
+// archiveNumbers is like addNumbers, and returns when every node knows them to be archived.
+func archiveNumbers(t *testing.T, c *cluster.Cluster, client *btrlog.Client, first, last int) {
+	if first == 1 {
+		c.Create(client, "log", btrlog.LogOptions{})
+	}
+	w := c.Writer(client, "log")
+	for i := first; i <= last; i++ {
+		must(w.Append(t.Context(), fmt.Append(nil, i)))(t)
+	}
+	c.CloseArchived(w)
 }
 
 func TestProofsOutlastTrimsAndKeys(t *testing.T) {
@@ -123,9 +134,8 @@ func TestWhoeverWritesTheBucketCannotHide(t *testing.T) {
 	s, key := newSigner(t, c.Client())
 	var stores []objstore.Store
 	for _, last := range []int{3, 6} {
-		addNumbers(t, s.Client, last-2, last)
+		archiveNumbers(t, c, s.Client, last-2, last)
 		cluster.Must(t, sign(t, s))
-		wait.For(t, "the archive", func() bool { return int(c.ArchivedOf("log")) == last })
 		stores = append(stores, copyStore(t, c.Store))
 	}
 	point := must(proof.Open(s.Kept, key))(t)
@@ -172,8 +182,7 @@ func TestAnAuditChecksEveryCopy(t *testing.T) {
 	c := cluster.New(t, cluster.Three...)
 	ctx := cluster.Patient(t)
 	s, key := newSigner(t, c.Client())
-	addNumbers(t, s.Client, 1, 3)
-	wait.For(t, "the archive", func() bool { return c.ArchivedOf("log") == 3 })
+	archiveNumbers(t, c, s.Client, 1, 3)
 	c.NodeStore.ArchiveDown.Store(true)
 	cluster.Fill(t, c.Writer(s.Client, "log"), 3)
 	cluster.Must(t, sign(t, s))

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/internal/testkit/wait"
 	"github.com/btrlog/btrlog/metrics"
 )
 
@@ -60,6 +61,19 @@ func (c *Cluster) ArchivedOf(log string) btrlog.LSN {
 		}
 	}
 	return through
+}
+
+// CloseArchived closes a writer once every node knows all its records to be archived. Close alone
+// waits only for a quorum, so a slow node could miss the end of the log and never catch up.
+func (c *Cluster) CloseArchived(w *btrlog.Writer) {
+	c.T.Helper()
+	ctx := Patient(c.T)
+	info := w.Info()
+	last := info.Next - 1
+	Must(c.T, w.Sync(ctx, last))
+	Must(c.T, w.Archive(ctx, last))
+	wait.For(c.T, "all nodes to know of the archive", func() bool { return c.ArchivedOf(info.Log) == last })
+	Must(c.T, w.Close(ctx))
 }
 
 // ByHTTP counts the messages that the nodes have served over HTTP.
