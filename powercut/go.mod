@@ -4,4 +4,4 @@ go 1.25.0
 
 replace github.com/btrlog/btrlog => ..
 
-require github.com/btrlog/btrlog v0.0.0-20261228093502-4647c6cc4dab
+require github.com/btrlog/btrlog v0.0.0-20261229014152-ff4fdf76900b
