@@ -14,7 +14,7 @@ const (
 	// A Log sends beatsPerTakeover heartbeats within Config.TakeoverAfter, and at least one in each
 	// slowestBeat.
 	beatsPerTakeover = 20
-	slowestBeat      = 100 * time.Millisecond
+	slowestBeat      = 50 * time.Millisecond
 	// closeTimeout limits the orderly end of a writer. The next open mends what that leaves undone.
 	closeTimeout = 2 * time.Second
 )
