@@ -6,6 +6,6 @@ replace github.com/btrlog/btrlog => ..
 
 require (
 	github.com/anishathalye/porcupine v1.3.1
-	github.com/btrlog/btrlog v0.0.0-20261229014152-ff4fdf76900b
+	github.com/btrlog/btrlog v0.0.0-20261229020258-657e75542e8e
 	golang.org/x/sys v0.47.0
 )
