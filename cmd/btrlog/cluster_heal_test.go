@@ -333,8 +333,8 @@ func TestVerbOutlivesAHungLeader(t *testing.T) {
 	h := startHealing(t, "a1", "--replace-after", "8s")
 	h.do("cluster undrain a1") // a1 leads
 	h.start("a2 a3")
-	leader := h.nodes["a1"].Cmd.Process
-	noError(t, leader.Signal(syscall.SIGSTOP))
-	defer leader.Signal(syscall.SIGCONT)
+	leader := h.nodes["a1"]
+	leader.Pause()
+	defer leader.Resume()
 	hasAll(t, h.do("cluster undrain a2").out, "node a2 is active")
 }

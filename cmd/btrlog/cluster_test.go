@@ -136,9 +136,7 @@ func TestClusterStatus(t *testing.T) {
 	}
 
 	// A node that hangs is named, and does not hang the command.
-	if err := procs[2].Cmd.Process.Signal(syscall.SIGSTOP); err != nil {
-		t.Fatal(err)
-	}
+	procs[2].Pause()
 	res := timesOut(t, time.Second, "", []string{"cluster", "status", "--store", store, "--check"},
 		"1 of 3 nodes unhealthy; 1 log under-protected, with 16 B not archived")
 	if !strings.Contains(res.out, "\nn3: no answer from ") ||

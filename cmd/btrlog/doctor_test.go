@@ -172,7 +172,7 @@ func TestDoctorBesideNodes(t *testing.T) {
 	doctorUnder(t, nil, "--dir", dir, "--store", "file://"+t.TempDir()).
 		has(doctor.Problem, "cluster", "", "belongs to a node")
 
-	noError(t, n2.Cmd.Process.Signal(syscall.SIGSTOP))
+	n2.Pause()
 	doctorUnder(t, nil, "--store", store, "--timeout", "2s").has(doctor.Problem, "reach", "n2", "within 2s")
 }
 

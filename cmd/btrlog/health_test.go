@@ -186,7 +186,7 @@ func TestAdviceTellsAHungStoreFromAHungNode(t *testing.T) {
 		timesOut(t, time.Second/2, "", args, "the object store is down or slow", "do not restart nodes")
 	}
 	s.mode.Store(storeWell)
-	noError(t, procs[0].Cmd.Process.Signal(syscall.SIGSTOP))
+	procs[0].Pause()
 	defer procs[0].end(syscall.SIGKILL)
 	for _, args := range [][]string{on("cluster", "status"), on("top", "--once")} {
 		timesOut(t, time.Second/4, "", args, "the node does not answer", "'btrlog cluster status --store URL'")

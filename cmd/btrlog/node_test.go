@@ -64,7 +64,7 @@ func TestNodeProcesses(t *testing.T) {
 	hasty := func(args ...string) []string { return append(log("--timeout", "3s"), args...) }
 	good(t, "", log("create", "--zones", "3", "orders")...)
 	// A quorum without node-1 includes node-2, which must serve these records alone later.
-	noError(t, procs[1].Cmd.Process.Signal(syscall.SIGSTOP))
+	procs[1].Pause()
 	good(t, "1\n2\n", log("append", "orders")...)
 	noError(t, procs[1].Cmd.Process.Signal(syscall.SIGCONT))
 

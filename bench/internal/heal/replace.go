@@ -7,6 +7,8 @@ import (
 	"strings"
 	"syscall"
 	"time"
+
+	"github.com/btrlog/btrlog/internal/testkit/process"
 )
 
 const (
@@ -124,7 +126,7 @@ func (b *bench) idle() error {
 		return err
 	}
 	wake := time.Now().Add(idleFor)
-	if err := errors.Join(sleeper.Cmd.Process.Signal(syscall.SIGSTOP), s.destroy(0)); err != nil {
+	if err := errors.Join(process.Freeze(sleeper.Cmd.Process.Pid), s.destroy(0)); err != nil {
 		return err
 	}
 	status, err := s.awaitEmptied()

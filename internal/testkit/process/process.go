@@ -225,8 +225,12 @@ func (p *Process) WaitWithin(limit time.Duration) error {
 	return fmt.Errorf("%v: %w (%v)", p.Cmd, ErrStuck, limit)
 }
 
-// Signal sends a signal, unless the process has exited.
-func (p *Process) Signal(sig syscall.Signal) { _ = p.Cmd.Process.Signal(sig) }
+// Signal sends a signal, unless the process has exited. With SIGSTOP, it waits as [Freeze] does.
+func (p *Process) Signal(sig syscall.Signal) {
+	if p.Cmd.Process.Signal(sig) == nil && sig == syscall.SIGSTOP {
+		_ = Freeze(p.Cmd.Process.Pid) // it may have exited
+	}
+}
 
 // Pause freezes the process until Resume or Stop.
 func (p *Process) Pause() { p.Signal(syscall.SIGSTOP) }

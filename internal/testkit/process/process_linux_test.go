@@ -7,6 +7,7 @@ import (
 	"io/fs"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -49,6 +50,22 @@ func TestAPipeCanBeReadAfterTheExit(t *testing.T) {
 	check(t, errors.Join(err, p.Wait()))
 	if got, err := io.ReadAll(p.Out); err != nil || string(got) != "hello hello\n" {
 		t.Errorf("the answer is %q, %v", got, err)
+	}
+}
+
+func TestNoThreadRunsAfterPause(t *testing.T) {
+	cmd := exec.Command(os.Args[0])
+	cmd.Env = Environ("PROCESS_TEST_PARENT=1") // a Go program, which has several threads
+	p := MustStart(t, cmd)
+	wait.For(t, "its start", func() bool { return p.Stdout() != "" })
+	for range 200 {
+		p.Pause()
+		threads, err := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/stat", p.Pid))
+		check(t, err)
+		if len(threads) < 2 || slices.ContainsFunc(threads, mayRun) {
+			t.Fatalf("some of the threads %v still run; want several, all stopped", threads)
+		}
+		p.Resume()
 	}
 }
 

@@ -60,7 +60,7 @@ func killFamily(pid int, reaped func() bool) error {
 func freeze(pid int) (family []int) {
 	for generation := map[int]bool{pid: true}; len(generation) > 0; {
 		for pid := range generation {
-			_ = syscall.Kill(pid, syscall.SIGSTOP)
+			_ = process.Freeze(pid) // it may have exited
 			family = append(family, pid)
 		}
 		children := map[int]bool{}

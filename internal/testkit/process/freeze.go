@@ -1,0 +1,39 @@
+//go:build unix
+
+package process
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"syscall"
+
+	"github.com/btrlog/btrlog/internal/testkit/wait"
+)
+
+// Freeze sends SIGSTOP, and waits until it has taken effect. The kernel stops a process only when
+// the thread that got the signal runs next. On a busy machine, the other threads go on answering
+// requests for milliseconds. Without /proc, Freeze cannot wait.
+func Freeze(pid int) error {
+	if err := syscall.Kill(pid, syscall.SIGSTOP); err != nil {
+		return err
+	}
+	return wait.Poll(context.Background(), fmt.Sprint("process ", pid, " to stop"), func() (bool, error) {
+		threads, err := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/stat", pid))
+		return !slices.ContainsFunc(threads, mayRun), err
+	})
+}
+
+// mayRun reports whether a thread runs or sleeps. One that is blocked in the kernel does not count,
+// because it may wait for a file system that is frozen too.
+func mayRun(statFile string) bool {
+	stat, err := os.ReadFile(statFile)
+	if err != nil {
+		return false // it has ended
+	}
+	state := stat[bytes.LastIndexByte(stat, ')')+1:]
+	return bytes.HasPrefix(state, []byte(" R")) || bytes.HasPrefix(state, []byte(" S"))
+}
