@@ -367,9 +367,8 @@ func TestOneForgedCopyIsSkipped(t *testing.T) {
 		prefer(r, 0)
 		return r
 	}
-	if got := stored(t, asksN1(), 1); !bytes.Equal(got, forged) {
-		t.Fatalf("n1 serves %x, not the forgery", got)
-	}
+	// If n1 is slow, the reader asks another node too, and may get the true record.
+	wait.For(t, "n1 serves the forgery", func() bool { return bytes.Equal(stored(t, asksN1(), 1), forged) })
 	cluster.Check(t, asksN1(), 1, 1)
 	if got, err := asksN1().Read(t.Context(), 1, []byte(">")); err != nil || string(got) != ">record 1" {
 		t.Errorf("read: %q, %v", got, err)
