@@ -154,12 +154,11 @@ func (r *runner) execute(ctx context.Context, s stage, where place) (cpu time.Du
 	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGTERM) }
 	cmd.WaitDelay = killDelay
 	err = cmd.Run()
-	if cmd.ProcessState == nil {
-		return 0, err
+	if cmd.ProcessState != nil { // an interrupt or the limit can come before the start
+		cpu = cmd.ProcessState.UserTime() + cmd.ProcessState.SystemTime()
+		// Whatever is left of the group would disturb the next stage. Usually nothing is.
+		_ = syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL)
 	}
-	cpu = cmd.ProcessState.UserTime() + cmd.ProcessState.SystemTime()
-	// Whatever is left of the group would disturb the next stage. Usually nothing is.
-	_ = syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL)
 	switch {
 	case ctx.Err() != nil:
 		return cpu, errors.New("interrupted")

@@ -121,9 +121,11 @@ func TestNeeds(t *testing.T) {
 
 func TestLimitEndsAStage(t *testing.T) {
 	r, out := newTestRunner(t)
-	err := r.runAll(t.Context(), []stage{{name: "hangs", limit: time.Millisecond, command: "tail -f /dev/null"}})
-	mustFail(t, err, "run hangs")
-	mustContain(t, out.text.String(), "over its limit of 1ms")
+	for _, limit := range []time.Duration{time.Nanosecond, 100 * time.Millisecond} { // before its start, and after
+		err := r.runAll(t.Context(), []stage{{name: "hangs", limit: limit, command: "tail -f /dev/null"}})
+		mustFail(t, err, "run hangs")
+		mustContain(t, out.text.String(), "over its limit of "+limit.String())
+	}
 }
 
 func TestInterruptStopsAStageAndItsChildren(t *testing.T) {
