@@ -26,7 +26,7 @@ const (
 )
 
 // lowest precedes a command in the background, so that it takes only CPU time that is left over.
-const lowest = "nice -n 19 "
+const lowest = ".ci/idle "
 
 // Several stages share these paths. Each ends with a space, so that they can be joined.
 const (
@@ -108,7 +108,7 @@ var stages = []stage{
 	{
 		name: "race", group: rest, limit: 50 * time.Minute,
 		paths:   core + command + "test demo examples compress",
-		command: "make -j2 --output-sync=line check-race check-command check-secure check-portable check-zstd",
+		command: "make --keep-going check-race check-command check-secure check-portable check-zstd",
 	},
 	{
 		name: "upgrade", group: rest, limit: 15 * time.Minute,
