@@ -52,9 +52,16 @@ func (n *Node) startArchiving(ctx context.Context) {
 	}
 }
 
+// runInBackground lowers the priority of the calling goroutine for good, unless that is turned off.
+func (n *Node) runInBackground() {
+	if !n.cfg.EqualPriority {
+		lowerPriority()
+	}
+}
+
 // flushLoop carries out a crew's jobs until ctx ends.
 func (n *Node) flushLoop(ctx context.Context, c *crew, w *work.Worker) {
-	lowerPriority()
+	n.runInBackground()
 	f := &n.flusher
 	for {
 		select {

@@ -85,7 +85,7 @@ func about(log protocol.LogID, r workReport) workReport {
 // collectLoop collects garbage until ctx ends. Each node starts its rounds at a different offset
 // within the interval.
 func (n *Node) collectLoop(ctx context.Context) {
-	lowerPriority()
+	n.runInBackground()
 	every := n.cfg.CollectEvery
 	if every < 0 {
 		return

@@ -86,7 +86,7 @@ func (m *repairer) start(ctx context.Context, n *Node) {
 	}
 	for range repairWorkers {
 		m.wg.Go(func() {
-			lowerPriority()
+			n.runInBackground()
 			for {
 				select {
 				case <-ctx.Done():
@@ -103,7 +103,7 @@ func (m *repairer) start(ctx context.Context, n *Node) {
 // them, which could take months. During that time the logs would be one copy short, and the next
 // disk failure would cost them another copy.
 func (n *Node) recall(ctx context.Context) {
-	lowerPriority()
+	n.runInBackground()
 	for pause := time.Second; ; pause = min(2*pause, time.Hour) {
 		asOf := n.changes.announced.Load()
 		err := n.catalog.EachRecorded(ctx, func(log protocol.LogID, r protocol.Recorded) {

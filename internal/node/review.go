@@ -71,7 +71,7 @@ func (r *reviewer) take(passing bool) (id protocol.LogID, all bool) {
 
 // reviewLoop carries out the reviews, one log at a time, until ctx ends.
 func (n *Node) reviewLoop(ctx context.Context) {
-	lowerPriority()
+	n.runInBackground()
 	var pass []collect.Known // the rest of a pass over all logs
 	for ctx.Err() == nil {
 		switch id, all := n.reviewer.take(len(pass) > 0); {

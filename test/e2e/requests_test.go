@@ -128,8 +128,11 @@ func TestRequestsOfATakeover(t *testing.T) {
 			strings.HasPrefix(q.Key, "level-")
 	}
 	meta := c.store.since(mark, func(q request) bool { return q.Key != "" && !segment(q) && !byTheClock(q) })
-	// If a commit stalls for a second on a busy machine, the writer reads the log's record.
-	other := func(q request) bool { return q.Method != "GET" || q.Key != "logs/moved.json" }
+	// If a commit stalls for a second on a busy machine, the writer reads the log's record. So do
+	// the nodes, with its ensemble, when the killed one has been silent for five seconds.
+	other := func(q request) bool {
+		return q.Method != "GET" || q.Key != "logs/moved.json" && !strings.HasPrefix(q.Key, "ensembles/")
+	}
 	if slices.ContainsFunc(meta, other) || len(meta) > int(time.Since(began)/time.Second) {
 		t.Fatalf("200 appends made metadata requests: %v", meta)
 	}

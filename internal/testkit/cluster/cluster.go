@@ -53,8 +53,8 @@ var secure bool
 func init() {
 	if testing.Testing() { // some programs use this package too, and have flags of their own
 		flag.BoolVar(&secure, "secure", false, "run the clusters of all tests with authentication")
-		// A node archives on threads of low priority. On a busy machine, two of them would take all
-		// of Go's processors, and stall the other nodes and the clients in this process.
+		// On a busy machine, two threads that wait for a CPU would take all of Go's processors, and
+		// stall the other nodes and the clients in this process.
 		runtime.GOMAXPROCS(max(8, runtime.GOMAXPROCS(0)))
 	}
 }
@@ -210,6 +210,8 @@ func (c *Cluster) NodeConfig(name string) node.Config {
 		FlushGrace:   100 * time.Millisecond,
 		CollectEvery: c.CollectEvery,
 		Logger:       Logger(c.T),
+
+		EqualPriority: true,
 	}
 	if c.CA != nil {
 		cfg.Credentials = c.CA.Node(c.Dirs[name]+"-credentials", name)
