@@ -166,7 +166,7 @@ func (c *Client) ListingLag() time.Duration { return c.inner.ListingLag() }
 //
 // An application can keep its snapshots in this store. The application must use a directory of its
 // own below the prefix, one that docs/format/README.md does not list. BtrLog never deletes the
-// objects in that directory.
+// objects in that directory. Package own has a folder that is deleted with its log.
 //
 // Nodes that use authentication treat a key of the form "<directory>/<log id>/…" as part of the log
 // with that ID: reading the key needs the "read" right, and writing it needs the "append" right.

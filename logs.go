@@ -75,6 +75,8 @@ type LogInfo struct {
 	Updated time.Time
 	Holds   []Hold // sorted by name
 	Mark    Mark   // zero if any program may open the log
+	// TrimmedPosition is the last known position below TrimBefore, in a log with positions.
+	TrimmedPosition Position
 }
 
 // LostRange is an inclusive range of LSNs that was declared lost with [AcceptLoss].
@@ -84,7 +86,8 @@ type LostRange struct {
 	Epoch Epoch
 	At    time.Time
 	// Skipped is true if the range was skipped because the end of the log was unknown. The range
-	// may or may not have contained acknowledged records.
+	// may or may not have contained acknowledged records. [Client.Discard] can set it too. No later
+	// record builds on such a range, because it was the end of the log.
 	Skipped bool
 }
 
@@ -117,6 +120,7 @@ func logInfo(l client.Log, err error) (LogInfo, error) {
 		Created:    r.Created,
 		Updated:    r.Updated,
 	}
+	out.TrimmedPosition = Position(r.TrimMark.Position)
 	if g := r.Wanted; g != (placement.Goal{}) {
 		out.Resizing = &Resize{Profile(g.Survive.String()), g.N, g.Qw, g.Zones}
 	}
@@ -229,6 +233,30 @@ func (c *Client) TrimPosition(ctx context.Context, name string, before Position)
 // or may not exist. It is safe to repeat the call.
 func (c *Client) Delete(ctx context.Context, name string) error {
 	return public(c.inner.Delete(ctx, name))
+}
+
+// DeleteUnchanged is like [Client.Delete], but returns [ErrFenced] and changes nothing if the log
+// has been opened or replaced since info was read. If the writer of that time could not append, as
+// with [WriterOptions.NoAppends], the log thus still ends where it did.
+func (c *Client) DeleteUnchanged(ctx context.Context, info LogInfo) error {
+	var opened Epoch
+	if n := len(info.History); n > 0 {
+		opened = info.History[n-1].Epoch
+	}
+	return public(c.inner.DeleteUnchanged(ctx, info.Name, protocol.LogID(info.ID), protocol.Epoch(opened)))
+}
+
+// Discard gives up the end of a log, such as records that another program has appended by mistake.
+// It fences the writer, and records the LSNs from r.From to r.To as lost, as [AcceptLoss] would.
+// That cannot be undone. The next record gets the LSN after r.To, which may lie beyond the present
+// end. Discard ignores r.Epoch and r.At, and needs the right to trim.
+//
+// It returns [ErrInvalid] and discards nothing if id is not the log's, if the log has records
+// behind r.To, or if it ends before r.From − 1. A [Mark] may forbid it. It can also fail like
+// [Client.OpenWriter], and is safe to repeat.
+func (c *Client) Discard(ctx context.Context, name string, id LogID, r LostRange) error {
+	lost := protocol.Lost{From: protocol.LSN(r.From), To: protocol.LSN(r.To), Skipped: r.Skipped}
+	return public(c.inner.Discard(ctx, name, protocol.LogID(id), c.mark.Kind, lost))
 }
 
 // Mark says which program owns a log. It protects that program from mistakes, such as an append to

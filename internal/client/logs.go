@@ -204,6 +204,18 @@ func (c *Client) Delete(ctx context.Context, name string) error {
 	return c.DeleteIf(ctx, name, (*meta.LogRecord).Unheld)
 }
 
+// DeleteUnchanged deletes a log unless an open has completed after the given epoch. An open that is
+// still under way has committed nothing, and the deletion fences it.
+func (c *Client) DeleteUnchanged(ctx context.Context, name string, id protocol.LogID, opened protocol.Epoch) error {
+	return c.DeleteIf(ctx, name, func(rec *meta.LogRecord) error {
+		if rec.ID != id || rec.History.Last().Epoch != opened {
+			return &failure.Error{Kind: failure.ErrFenced, Op: "delete", Log: name,
+				Err: errors.New("it was opened meanwhile, by " + rec.LastUser().Opener)}
+		}
+		return rec.Unheld()
+	})
+}
+
 // DeleteIf deletes a log if admit agrees, both before the fence and at the deletion.
 func (c *Client) DeleteIf(ctx context.Context, name string, admit func(*meta.LogRecord) error) error {
 	const op = "delete"

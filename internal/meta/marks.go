@@ -77,14 +77,15 @@ func (r *LogRecord) wrongKind(op, advice string) error {
 	return logOperation(op, r.Name).err(ErrInvalid, fmt.Errorf("%w, of kind %v: %s", ErrWrongKind, r.Mark, advice))
 }
 
-func (c *Catalog) requireMarks(ctx context.Context) error {
+// RequireMarks returns ErrInvalid while the format level is too low for marks.
+func (c *Catalog) RequireMarks(ctx context.Context) error {
 	return c.requireLevel(ctx, "mark a log of", "marks", release.Level4)
 }
 
 // admitMarks returns ErrInvalid unless every node can read a log with a mark. Level 4 alone does
 // not show that, because older nodes do not see it and may still join.
 func (c *Catalog) admitMarks(ctx context.Context, w operation) error {
-	if err := c.requireMarks(ctx); err != nil {
+	if err := c.RequireMarks(ctx); err != nil {
 		return err
 	}
 	old, err := c.nodesWithout(ctx, knowsMarks)

@@ -356,7 +356,7 @@ func (r *reviewer) log(name string) (steps []Step, err error) {
 		steps = append(steps, Step{"change-holds", change, auth.Trim})
 	}
 	if next.Mark != old.Mark {
-		if err := r.requireMarks(r.ctx); err != nil && old.Mark == (Mark{}) {
+		if err := r.RequireMarks(r.ctx); err != nil && old.Mark == (Mark{}) {
 			return nil, err
 		}
 		// A mark locks the log's programs out, or lets strangers in. Either can end its use.
@@ -413,7 +413,7 @@ func (r *reviewer) creation(tombstone, next *LogRecord) error {
 		return r.invalid("%w", err)
 	}
 	if next.Mark != (Mark{}) {
-		return r.requireMarks(r.ctx)
+		return r.RequireMarks(r.ctx)
 	}
 	return nil
 }

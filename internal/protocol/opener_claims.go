@@ -55,6 +55,10 @@ func (o *Opener) recordedB() LSN {
 	if last := o.cfg.History.Last(); last.Start > 0 && !Mutated(o.cfg.Rules.IgnoreRecordedStart) {
 		b = max(b, last.Start-1)
 	}
+	// A recorded range lies below the last start. One that this open is to record may skip LSNs.
+	if n := len(o.cfg.Lost); n > 0 && o.cfg.Lost[n-1].Epoch == o.cfg.Epoch {
+		b = max(b, o.cfg.Lost[n-1].To)
+	}
 	return b
 }
 

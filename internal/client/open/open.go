@@ -76,7 +76,7 @@ type Options struct {
 	from        meta.Owner // if not zero, the open requires this owner
 	acquired    meta.Owner // set by takeover once it has its epoch
 
-	vanished protocol.LostRanges // to be recorded as lost; see Client.giveUpLastRecords
+	vanished protocol.LostRanges // to be recorded as lost; see Client.giveUpLastRecords and Discard
 }
 
 // Check refuses options that contradict each other or are out of range.
