@@ -104,6 +104,25 @@ func (l *Log) release(ctx context.Context) {
 	_ = l.Close(brief) // see closeTimeout
 }
 
+// Trimmer is a [btrlog.Writer], or the result of [WithoutWriter].
+type Trimmer interface {
+	Trim(ctx context.Context, before btrlog.LSN) error
+}
+
+// WithoutWriter trims a log whoever its writer is. It suits records that no later writer can need.
+func WithoutWriter(client *btrlog.Client, log string) Trimmer {
+	return namedLog{client: client, name: log}
+}
+
+type namedLog struct {
+	client *btrlog.Client
+	name   string
+}
+
+func (l namedLog) Trim(ctx context.Context, before btrlog.LSN) error {
+	return l.client.Trim(ctx, l.name, before)
+}
+
 // Trim removes the records below an LSN as far as the log's holds allow. It returns the LSN below
 // which it has trimmed, or zero if it has trimmed nothing. A hold is no error.
 //
@@ -112,9 +131,7 @@ func (l *Log) release(ctx context.Context) {
 //
 // If a checkpoint in the log replaces the records, first wait for it with [btrlog.Writer.Archive].
 // Otherwise the loss of all nodes could take the checkpoint, and leave nothing to begin from.
-func Trim(
-	ctx context.Context, w *btrlog.Writer, before btrlog.LSN, boundary func(btrlog.LSN) btrlog.LSN,
-) (btrlog.LSN, error) {
+func Trim(ctx context.Context, w Trimmer, before btrlog.LSN, boundary func(btrlog.LSN) btrlog.LSN) (btrlog.LSN, error) {
 	for {
 		if boundary != nil {
 			before = boundary(before)

@@ -29,8 +29,8 @@ const (
 	// MinTakeoverAfter is the least [Config.TakeoverAfter].
 	MinTakeoverAfter = 100 * time.Millisecond
 
-	// looksPerTakeover is how often a standby asks for the silence within TakeoverAfter.
-	looksPerTakeover = 8
+	// triesPerTakeover is how often a standby tries again within TakeoverAfter.
+	triesPerTakeover = 8
 	warnEvery        = time.Minute
 )
 
@@ -47,6 +47,11 @@ type Config struct {
 	ID btrlog.LogID
 	// State, if not nil, gets the log's records before the program serves.
 	State State
+	// Replayer takes the place of State, for a program that reads the log itself.
+	Replayer Replayer
+	// Permit, if not nil, is asked just before the previous writer is fenced. Its error ends the
+	// call.
+	Permit func() error
 	// TakeoverAfter is how long the log's writer must be silent before this program replaces it.
 	// Give all programs of one log the same value. Zero means five seconds.
 	TakeoverAfter time.Duration
@@ -56,6 +61,9 @@ type Config struct {
 	// is sent, so a standby takes over unless the program still appends. An idle program is
 	// healthy.
 	Healthy func() bool
+	// OutlastRefusals makes a standby wait while its credentials are refused, as it does in an
+	// outage. Set it if they may be renewed meanwhile.
+	OutlastRefusals bool
 	// Writer sets the limits of the writer. Its IfSilentFor is replaced.
 	Writer btrlog.WriterOptions
 	// Logger receives outages and accepted losses. Nil means slog.Default().
@@ -82,7 +90,10 @@ func Acquire(ctx context.Context, client *btrlog.Client, cfg Config) (*Log, erro
 	if !cfg.Force {
 		// A writer that is gone needs TakeoverAfter at most. If this one needs longer, the open
 		// refuses, and its error names that writer.
-		err := c.awaitSilence(ctx, time.Now().Add(2*cfg.TakeoverAfter))
+		began := time.Now()
+		_, err := AwaitSilence(ctx, c.reader, cfg.TakeoverAfter, func(time.Duration) bool {
+			return time.Since(began) < 2*cfg.TakeoverAfter
+		})
 		if err != nil {
 			return nil, err
 		}
@@ -97,18 +108,27 @@ func Acquire(ctx context.Context, client *btrlog.Client, cfg Config) (*Log, erro
 // Run returns nil when ctx ends, or when serve returns nil without having lost the log. It outlasts
 // outages, and returns any other error of serve or of [Acquire].
 func Run(ctx context.Context, client *btrlog.Client, cfg Config, serve func(context.Context, *Log) error) error {
-	if err := cfg.complete(); err != nil {
+	if err := cfg.completeForStandby(); err != nil {
 		return err
-	}
-	if cfg.Force {
-		return fmt.Errorf("%w: Run does not take Force, because two such programs would fence each other for ever",
-			btrlog.ErrInvalid)
 	}
 	err := cfg.persist(ctx, func() error { return standByAndServe(ctx, client, &cfg, serve) })
 	if ctx.Err() != nil {
 		return nil
 	}
 	return err
+}
+
+// StandBy is the first half of [Run]: it returns when this program has won the log, however long
+// that takes. The caller must close the Log, or call [Log.Serve].
+func StandBy(ctx context.Context, client *btrlog.Client, cfg Config) (log *Log, err error) {
+	if err := cfg.completeForStandby(); err != nil {
+		return nil, err
+	}
+	err = cfg.persist(ctx, func() (err error) {
+		log, err = standBy(ctx, client, &cfg)
+		return err
+	})
+	return log, err
 }
 
 // persist repeats an attempt while another program has the log, or the cluster is unavailable.
@@ -121,29 +141,34 @@ func (cfg *Config) persist(ctx context.Context, attempt func() error) error {
 			return err
 		case errors.Is(err, btrlog.ErrFenced), errors.Is(err, btrlog.ErrWriterActive):
 			// Losing a race is no trouble.
-		case !isOutage(err):
+		case !IsOutage(err) && (!cfg.OutlastRefusals || !errors.Is(err, btrlog.ErrDenied)):
 			return err
 		case time.Since(warned) > warnEvery:
 			cfg.Logger.Warn("waiting for the cluster", "log", cfg.Log, "error", err)
 			warned = time.Now()
 		}
-		if err := retry.Sleep(ctx, cfg.TakeoverAfter/looksPerTakeover); err != nil {
+		if err := retry.Sleep(ctx, cfg.TakeoverAfter/triesPerTakeover); err != nil {
 			return err
 		}
 	}
 }
 
-// standByAndServe is one round of Run. Each round begins with an empty state (rule 3).
-func standByAndServe(
-	ctx context.Context, client *btrlog.Client, cfg *Config, serve func(context.Context, *Log) error,
-) error {
+// standBy begins with an empty state (rule 3).
+func standBy(ctx context.Context, client *btrlog.Client, cfg *Config) (*Log, error) {
 	c, err := newCandidate(ctx, client, cfg)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	// If the log is deleted from now on, a later round must not create another.
 	cfg.ID = c.reader.ID()
-	log, err := c.standBy(ctx)
+	return c.standBy(ctx)
+}
+
+// standByAndServe is one round of Run.
+func standByAndServe(
+	ctx context.Context, client *btrlog.Client, cfg *Config, serve func(context.Context, *Log) error,
+) error {
+	log, err := standBy(ctx, client, cfg)
 	if err != nil {
 		return err
 	}
@@ -163,21 +188,31 @@ func (cfg *Config) complete() error {
 	switch {
 	case cfg.Mark.Kind == "":
 		return fmt.Errorf("%w: Config.Mark.Kind is empty; give the program's records a name", btrlog.ErrInvalid)
+	case cfg.State != nil && cfg.Replayer != nil:
+		return fmt.Errorf("%w: set Config.State or Config.Replayer, not both", btrlog.ErrInvalid)
 	case cfg.TakeoverAfter < MinTakeoverAfter:
 		return fmt.Errorf("%w: the time for a takeover must be at least %v", btrlog.ErrInvalid, MinTakeoverAfter)
 	}
 	return nil
 }
 
+func (cfg *Config) completeForStandby() error {
+	if cfg.Force {
+		return fmt.Errorf("%w: a standby does not take Force, because two of them would fence each other for ever",
+			btrlog.ErrInvalid)
+	}
+	return cfg.complete()
+}
+
 // Passes reports whether an error comes from an outage or an overload, so that the same call may
 // succeed later.
 func Passes(err error) bool {
 	var e *btrlog.Error
-	return errors.As(err, &e) && e.Retryable && isOutage(e.Kind)
+	return errors.As(err, &e) && e.Retryable && IsOutage(e.Kind)
 }
 
-// isOutage is wider than Passes. It includes the failures that only a new open or an operator can
+// IsOutage is wider than [Passes]. It includes the failures that only a new open or an operator can
 // end, such as the loss of a quorum.
-func isOutage(err error) bool {
+func IsOutage(err error) bool {
 	return errors.Is(err, btrlog.ErrUnavailable) || errors.Is(err, btrlog.ErrOverloaded)
 }

@@ -1,6 +1,7 @@
 package own
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -28,15 +29,28 @@ type State interface {
 	Gap(lost btrlog.LostRange) error
 }
 
+// Replayer builds a program's state from its log, where [State] is too simple. Its methods are
+// called one at a time.
+type Replayer interface {
+	// Rehearse reads what is committed, before anybody is fenced. An error other than an outage
+	// leaves the present owner in service.
+	Rehearse(ctx context.Context) error
+	// Follow keeps the state of a standby up to date, until it fails or ctx ends.
+	Follow(ctx context.Context) error
+	// Finish completes the state after the takeover. The log ends at opened.Recovered.
+	Finish(ctx context.Context, opened btrlog.WriterInfo) error
+}
+
 // errAhead means that the state has records that the log has lost since.
 var errAhead = errors.New("the state is ahead of the log")
 
 // maxFruitless limits the replays in a row that a trim overtakes before their first record.
 const maxFruitless = 3
 
-// replay feeds a State. It is used by one goroutine at a time.
+// replay is the Replayer for a State.
 type replay struct {
 	cfg    *Config
+	client *btrlog.Client
 	reader *btrlog.Reader
 
 	begun       bool         // the State was reset, and has had every record since
@@ -57,13 +71,30 @@ func (p *replay) through(ctx context.Context, end btrlog.LSN) error {
 	})
 }
 
-// follow replays records as they are committed. It ends only with an error.
-func (p *replay) follow(ctx context.Context) error {
+func (p *replay) Rehearse(ctx context.Context) error {
+	tail, err := Tail(ctx, p.reader)
+	if err == nil {
+		err = p.through(ctx, tail)
+	}
+	if err == nil && p.next > tail+1 {
+		// The owner may have made the checkpoint since, so only a later tail can refute it.
+		tail, err = Tail(ctx, p.reader)
+		err = cmp.Or(err, p.checkEnd(tail))
+	}
+	return err
+}
+
+func (p *replay) Follow(ctx context.Context) error {
 	return p.run(ctx, func(r *btrlog.Reader) records { return r.Follow(ctx, p.next) })
 }
 
-// finish completes the state after a takeover that has found the log to end at an LSN.
-func (p *replay) finish(ctx context.Context, info btrlog.LogInfo, end btrlog.LSN) error {
+func (p *replay) Finish(ctx context.Context, opened btrlog.WriterInfo) error {
+	// This is read after the fence, so no loss can be accepted without fencing this writer.
+	info, err := p.client.Info(ctx, p.cfg.Log)
+	if err != nil {
+		return err
+	}
+	end := opened.Recovered
 	// With memory durability, a power failure can take committed records without leaving a gap.
 	if info.Options.Durability == btrlog.Memory || slices.ContainsFunc(info.Lost, p.hasApplied) {
 		p.begun = false
@@ -96,7 +127,7 @@ func (p *replay) run(ctx context.Context, read func(*btrlog.Reader) records) err
 			if err != nil {
 				return err
 			}
-			*p = replay{cfg: p.cfg, reader: p.reader, begun: true, next: next}
+			*p = replay{cfg: p.cfg, client: p.client, reader: p.reader, begun: true, next: next}
 		}
 		err := p.apply(read(p.reader.CrossingGaps(p.cross)))
 		if !errors.Is(err, btrlog.ErrTrimmed) && !errors.Is(err, errAhead) {

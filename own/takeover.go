@@ -1,7 +1,6 @@
 package own
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -28,12 +27,33 @@ func Tail(ctx context.Context, r *btrlog.Reader) (btrlog.LSN, error) {
 	return tail, err
 }
 
+// AwaitSilence reports true once a log's writer has been silent for a time. Until then, it passes
+// the present silence to goOn several times a second, and gives up if that returns false. goOn may
+// be nil.
+func AwaitSilence(
+	ctx context.Context, r *btrlog.Reader, need time.Duration, goOn func(silence time.Duration) bool,
+) (bool, error) {
+	const shortestPause, longestPause = 10 * time.Millisecond, 200 * time.Millisecond
+	for {
+		silence, err := r.WriterSilence(ctx)
+		if err != nil || silence >= need {
+			return err == nil, err
+		}
+		if goOn != nil && !goOn(silence) {
+			return false, nil
+		}
+		if err := retry.Sleep(ctx, min(max(need-silence, shortestPause), longestPause)); err != nil {
+			return false, err
+		}
+	}
+}
+
 // candidate is a program on its way to owning a log.
 type candidate struct {
 	cfg    *Config
 	client *btrlog.Client // acts as the program's kind
 	reader *btrlog.Reader
-	replay *replay // nil without Config.State
+	replay Replayer // nil if the program needs no records
 }
 
 // newCandidate finds or creates the log, and checks it.
@@ -53,8 +73,9 @@ func newCandidate(ctx context.Context, client *btrlog.Client, cfg *Config) (*can
 	if c.reader.ID() != info.ID {
 		return nil, c.replaced()
 	}
+	c.replay = cfg.Replayer
 	if cfg.State != nil {
-		c.replay = &replay{cfg: cfg, reader: c.reader}
+		c.replay = &replay{cfg: cfg, client: c.client, reader: c.reader}
 	}
 	return c, nil
 }
@@ -102,36 +123,11 @@ func (c *candidate) rehearse(ctx context.Context) error {
 	if c.replay == nil {
 		return nil
 	}
-	tail, err := Tail(ctx, c.reader)
-	if err == nil {
-		err = c.replay.through(ctx, tail)
-	}
-	if err == nil && c.replay.next > tail+1 {
-		// The owner may have made the checkpoint since, so only a later tail can refute it.
-		tail, err = Tail(ctx, c.reader)
-		err = cmp.Or(err, c.replay.checkEnd(tail))
-	}
-	if isOutage(err) && ctx.Err() == nil {
+	err := c.replay.Rehearse(ctx)
+	if IsOutage(err) && ctx.Err() == nil {
 		return nil
 	}
 	return err
-}
-
-// awaitSilence returns nil when the writer has been silent for long enough, or at the given time,
-// if that is not zero.
-func (c *candidate) awaitSilence(ctx context.Context, until time.Time) error {
-	for {
-		silence, err := c.reader.WriterSilence(ctx)
-		if err != nil || silence >= c.cfg.TakeoverAfter {
-			return err
-		}
-		if !until.IsZero() && time.Now().After(until) {
-			return nil
-		}
-		if err := retry.Sleep(ctx, c.cfg.TakeoverAfter/looksPerTakeover); err != nil {
-			return err
-		}
-	}
 }
 
 // standBy keeps the state up to date until it wins the log. A lost race or an outage keeps the
@@ -158,9 +154,9 @@ func (c *candidate) followUntilSilent(parent context.Context) error {
 	defer stop(nil)
 	var follower sync.WaitGroup
 	if c.replay != nil {
-		follower.Go(func() { stop(c.replay.follow(ctx)) })
+		follower.Go(func() { stop(c.replay.Follow(ctx)) })
 	}
-	err := c.awaitSilence(ctx, time.Time{})
+	_, err := AwaitSilence(ctx, c.reader, c.cfg.TakeoverAfter, nil)
 	if err == nil {
 		err = errSilent
 	}
@@ -178,6 +174,11 @@ func (c *candidate) takeOver(ctx context.Context) (*Log, error) {
 	options.IfSilentFor = c.cfg.TakeoverAfter
 	if c.cfg.Force {
 		options.IfSilentFor = 0
+	}
+	if c.cfg.Permit != nil {
+		if err := c.cfg.Permit(); err != nil {
+			return nil, err
+		}
 	}
 	w, err := c.client.OpenWriter(ctx, c.cfg.Log, options)
 	if err != nil {
@@ -200,10 +201,5 @@ func (c *candidate) catchUp(ctx context.Context, opened btrlog.WriterInfo) error
 	if c.replay == nil {
 		return nil
 	}
-	// This is read after the fence, so no loss can be accepted without fencing this writer.
-	info, err := c.client.Info(ctx, c.cfg.Log)
-	if err != nil {
-		return err
-	}
-	return c.replay.finish(ctx, info, opened.Recovered)
+	return c.replay.Finish(ctx, opened)
 }

@@ -53,9 +53,9 @@ var Table = []Row{
 	{Dir: "internal/client/failure", May: belowClient(), Why: "every package of the client returns its errors"},
 	{Dir: "internal/testkit/cluster", May: []string{".", "internal", "metrics", "objstore"},
 		Why: "it runs real nodes and clients in the process of a test"},
-	{Dir: "own", May: []string{".", "retry"},
+	{Dir: "own", May: []string{".", "objstore", "retry"},
 		Why: "it is built on the public client alone, as a stranger's program is"},
-	{Dir: "own/owntest", May: []string{".", "objstore", "internal/testkit"},
+	{Dir: "own/owntest", May: []string{".", "own", "internal/testkit"},
 		Why: "it drives any program through its Program interface, on the nodes of the test rig"},
 	{Dir: "test", Why: "it holds only tests, which may import anything but the simulator"},
 	{Dir: "lst", Tests: true, May: []string{"internal/testkit/realdata"}, Std: []string{"net"},
@@ -278,7 +278,7 @@ const commands = program + "/internal/"
 func commandGroup(name string, also ...string) Row {
 	return Row{Dir: commands + name, Tests: true,
 		May: append(also, commands+"cli", commands+"admin", commands+"ca", commands+"export",
-			".", "internal", "lst", "metrics", "objstore"),
+			".", "internal", "lst", "metrics", "objstore", "own"),
 		Why: "no group of commands imports another; move what both need into cli or admin"}
 }
 

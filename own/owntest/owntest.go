@@ -5,12 +5,14 @@ package owntest
 import (
 	"context"
 	"errors"
+	"strings"
 	"testing"
 	"time"
 
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/internal/testkit/cluster"
 	"github.com/btrlog/btrlog/internal/testkit/wait"
+	"github.com/btrlog/btrlog/own"
 )
 
 // Program is one process of the program under test. It stores numbers, which are called entries.
@@ -28,31 +30,63 @@ type Program interface {
 	Checkpoint(ctx context.Context) error
 }
 
+// ManyLogs is a Program with several logs. Their names all begin with the one that it was given.
+type ManyLogs interface {
+	// FirstLog names the log that Run opens before any other.
+	FirstLog() string
+	// EntryLog names the log that gets the entries.
+	EntryLog(ctx context.Context) (string, error)
+}
+
+// Formatted is a Program whose logs need more than a plain copy.
+type Formatted interface {
+	Format() own.Format
+}
+
 // Run runs all checks as parallel subtests. It calls newProgram for each process that it starts,
 // and each stands for a new host: a Program must keep no files from an earlier one.
 func Run(t *testing.T, newProgram func(client *btrlog.Client, log string) Program) {
-	checks := map[string]func(*world){
-		"a log of another kind":     otherKind,
-		"stray writes":              strayWrites,
-		"a hold":                    hold,
-		"an undecided tail":         undecidedTail,
-		"two disks lost":            func(w *world) { twoDisksLost(w, false) },
-		"two disks and a tail lost": func(w *world) { twoDisksLost(w, true) },
-		"all nodes lost":            allNodesLost,
-		"an older bucket":           olderBucket,
-	}
-	for name, check := range checks {
-		t.Run(name, func(t *testing.T) {
+	runChecks(t, checks, func(*testing.T) func(Host) Program {
+		return func(h Host) Program { return newProgram(h.Client, h.Log) }
+	})
+}
+
+type check struct {
+	name string
+	run  func(*world)
+}
+
+var checks = []check{
+	{"a log of another kind", otherKind},
+	{"stray writes", strayWrites},
+	{"a hold", hold},
+	{"an undecided tail", undecidedTail},
+	{"two disks lost", diskLoss{}.run},
+	{"two disks and the host lost", diskLoss{host: true}.run},
+	{"two disks and a tail lost", diskLoss{tail: true}.run},
+	{"two disks, a tail and the host lost", diskLoss{tail: true, host: true}.run},
+	{"all nodes lost", allNodesLost},
+	{"an older bucket", olderBucket},
+	{"a copy to a new key ring", newKeyRing},
+}
+
+func runChecks(t *testing.T, chosen []check, setUp func(*testing.T) func(Host) Program) {
+	for _, c := range chosen {
+		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
-			check(newWorld(t, newProgram))
+			c.run(newWorld(t, setUp))
 		})
 	}
 }
 
 func otherKind(w *world) {
 	other := w.operator.As(btrlog.Mark{Kind: "owntest-other"})
-	w.Create(other, logName, btrlog.LogOptions{})
-	writer := w.Writer(other, logName)
+	name := w.name
+	if many, ok := feature[ManyLogs](w.newProgram(w.host(w.operator))); ok {
+		name = many.FirstLog()
+	}
+	w.Create(other, name, btrlog.LogOptions{})
+	writer := w.Writer(other, name)
 	p := w.start()
 	select {
 	case <-p.ended:
@@ -70,16 +104,16 @@ func strayWrites(w *world) {
 	first := w.start()
 	w.add(5)
 	ctx := cluster.Patient(w.T)
-	_, err := w.operator.OpenWriter(ctx, logName, btrlog.WriterOptions{})
+	_, err := w.operator.OpenWriter(ctx, w.entryLog(), btrlog.WriterOptions{})
 	if !errors.Is(err, btrlog.ErrWrongKind) {
 		w.T.Fatalf("want btrlog.ErrWrongKind for a stray writer, got %v; does the program mark its log?", err)
 	}
 	limit := int64(1)
-	_, err = w.operator.UpdateLog(ctx, logName, btrlog.LogUpdate{RetainBytes: &limit})
+	_, err = w.operator.UpdateLog(ctx, w.entryLog(), btrlog.LogUpdate{RetainBytes: &limit})
 	if !errors.Is(err, btrlog.ErrWrongKind) && !w.info().Mark.Trimmable {
 		w.T.Errorf("want btrlog.ErrWrongKind for a retention limit, got %v", err)
 	}
-	err = w.operator.Trim(ctx, logName, w.tail()+1)
+	err = w.operator.Trim(ctx, w.entryLog(), w.tail()+1)
 	if err != nil && !errors.Is(err, btrlog.ErrWrongKind) && !errors.Is(err, btrlog.ErrHeld) {
 		w.T.Errorf("a stray trim: %v", err)
 	}
@@ -93,14 +127,14 @@ func hold(w *world) {
 	first := w.start()
 	w.add(3)
 	h := btrlog.Hold{Name: "reader", From: w.tail()}
-	cluster.Must(w.T, w.operator.SetHold(cluster.Patient(w.T), logName, h))
+	cluster.Must(w.T, w.operator.SetHold(cluster.Patient(w.T), w.entryLog(), h))
 	w.add(3)
 	w.checkpoint() // a hold must not make it fail
 	first.crash()
 	w.start()
 	w.wantAll()
 
-	cluster.Must(w.T, w.operator.ReleaseHold(cluster.Patient(w.T), logName, h))
+	cluster.Must(w.T, w.operator.ReleaseHold(cluster.Patient(w.T), w.entryLog(), h))
 	w.add(1)
 	w.checkpoint()
 	if begins := w.info().TrimBefore; begins <= h.From {
@@ -112,13 +146,14 @@ func hold(w *world) {
 func undecidedTail(w *world) {
 	first := w.start()
 	w.add(3)
+	log := w.entryLog()
 	next := w.tail() + 1
 	w.Stop("n2")
 	w.Stop("n3")
 	entry := w.newEntry()
 	added := make(chan error, 1)
 	go func() { added <- first.Add(cluster.Patient(w.T), entry) }()
-	wait.For(w.T, "n1 to have the record", func() bool { return w.Holds("n1", next) })
+	wait.For(w.T, "n1 to have the record", func() bool { return w.HoldsOf("n1", log, next) })
 	first.crash()
 	if <-added == nil {
 		w.T.Fatal("the program has confirmed an entry that only one node has")
@@ -131,24 +166,32 @@ func undecidedTail(w *world) {
 	wait.For(w.T, "exactly one owner", func() bool { return len(w.owners()) == 1 })
 }
 
-// twoDisksLost keeps a standby running, which has seen the records that are lost.
-func twoDisksLost(w *world, withTail bool) {
+// diskLoss is the loss of two of three disks, and of what its fields name. Either the owner or its
+// standby survives, and has seen the records that are lost.
+type diskLoss struct{ tail, host bool }
+
+func (lost diskLoss) run(w *world) {
 	first := w.start()
 	w.add(3)
 	w.checkpoint()
 	w.add(2)
+	log := w.entryLog()
 	tail := w.tail()
-	wait.For(w.T, "n1 to have all records", func() bool { return w.Holds("n1", tail) })
+	wait.For(w.T, "n1 to have all records", func() bool { return w.HoldsOf("n1", log, tail) })
 	safe := len(w.confirmed)
-	w.start()
+	if lost.host {
+		w.start()
+	}
 	w.NodeStore.ArchiveDown.Store(true)
-	if withTail {
+	if lost.tail {
 		w.Stop("n1")
 		w.add(3)
 	}
-	w.loseDisks("n2", "n3")
-	first.crash()
-	if withTail {
+	w.LoseDisks("n2", "n3")
+	if lost.host {
+		first.crash()
+	}
+	if lost.tail {
 		w.Start("n1")
 	}
 	w.acceptLoss("n2", "n3")
@@ -167,7 +210,7 @@ func allNodesLost(w *world) {
 	w.NodeStore.ArchiveDown.Store(true)
 	w.add(2)
 	w.crashAll()
-	w.loseDisks(cluster.Three...)
+	w.LoseDisks(cluster.Three...)
 	w.acceptLoss(cluster.Three...)
 	w.start()
 	w.wantPrefix(safe)
@@ -179,15 +222,49 @@ func olderBucket(w *world) {
 	w.add(3)
 	w.archive()
 	safe := len(w.confirmed)
-	older := w.copyBucket()
+	older := w.CopyBucket()
 	w.start()
 	w.add(3)
 	w.checkpoint()
 	w.crashAll()
-	w.loseDisks(cluster.Three...)
-	w.restoreBucket(older)
+	w.LoseDisks(cluster.Three...)
+	w.RestoreBucket(older)
 	w.acceptLoss(cluster.Three...)
 	w.start()
 	w.wantPrefix(safe)
+	w.wantWritesToLast()
+}
+
+// newKeyRing does what the recipe for a leaked key does, with each log.
+func newKeyRing(w *world) {
+	w.newKeys()
+	p := w.start()
+	w.add(3)
+	w.checkpoint()
+	w.add(2)
+	w.crashAll()
+	options := own.CopyOptions{Fence: true}
+	if f, ok := feature[Formatted](p.Program); ok {
+		options.Formats = []own.Format{f.Format()}
+	}
+	from, oldName := w.newClient(), w.name
+	w.newKeys()
+	w.name = "copied"
+	to := w.newClient()
+	ctx := cluster.Patient(w.T)
+	for log, err := range from.Logs(ctx, oldName) {
+		cluster.Must(w.T, err)
+		name := w.name + strings.TrimPrefix(log.Name, oldName)
+		source, err := own.Copy(ctx, from, log.Name, to, name, options)
+		cluster.Must(w.T, err)
+		remove := func(ctx context.Context, _ string) error { return from.DeleteUnchanged(ctx, source.Info) }
+		cluster.Must(w.T, own.Delete(ctx, from, log.Name, remove))
+		for _, f := range options.Formats {
+			_, err := source.Objects(f.Folder).Sweep(ctx, "", nil)
+			cluster.Must(w.T, err)
+		}
+	}
+	w.start()
+	w.wantAll()
 	w.wantWritesToLast()
 }

@@ -3,26 +3,24 @@ package owntest
 import (
 	"context"
 	"errors"
-	"io"
 	"slices"
+	"strings"
 	"testing"
-	"time"
 
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/internal/testkit/cluster"
 	"github.com/btrlog/btrlog/internal/testkit/wait"
-	"github.com/btrlog/btrlog/objstore"
 )
-
-const logName = "owned"
 
 // world is a cluster, the processes of the program, and a ledger of what they have confirmed. Only
 // the goroutine of the test uses it.
 type world struct {
 	*cluster.Cluster
 	operator   *btrlog.Client // of no kind
-	newProgram func(*btrlog.Client, string) Program
+	newProgram func(Host) Program
 	processes  []*process
+	name       string // that the processes get
+	keyFile    string // of the ring that they have, or empty
 
 	tried     int   // the entries up to this one were given to the program
 	confirmed []int // ascending
@@ -35,16 +33,16 @@ type process struct {
 	err   error // of Run; read it only after ended is closed
 }
 
-func newWorld(t *testing.T, newProgram func(*btrlog.Client, string) Program) *world {
+func newWorld(t *testing.T, setUp func(*testing.T) func(Host) Program) *world {
 	c := cluster.New(t, cluster.Three...)
-	return &world{Cluster: c, operator: c.Client(), newProgram: newProgram}
+	return &world{Cluster: c, operator: c.Client(), newProgram: setUp(t), name: "owned"}
 }
 
 // start starts a process with a client of its own.
 func (w *world) start() *process {
-	client := w.Client()
+	client := w.newClient()
 	ctx, cancel := context.WithCancel(context.Background())
-	p := &process{Program: w.newProgram(client, logName), ended: make(chan struct{})}
+	p := &process{Program: w.newProgram(w.host(client)), ended: make(chan struct{})}
 	p.crash = func() {
 		_ = client.Close() // the store is not the client's, so this cannot fail
 		cancel()
@@ -58,6 +56,14 @@ func (w *world) start() *process {
 	w.T.Cleanup(p.crash)
 	w.processes = append(w.processes, p)
 	return p
+}
+
+func (w *world) host(client *btrlog.Client) Host {
+	var addresses []string
+	for _, name := range cluster.Three {
+		addresses = append(addresses, w.Address(name))
+	}
+	return Host{Client: client, Nodes: strings.Join(addresses, ","), Log: w.name, KeyFile: w.keyFile}
 }
 
 func (w *world) crashAll() {
@@ -156,7 +162,7 @@ func (w *world) wantWritesToLast() {
 	w.start()
 	w.wantAll()
 	w.archive()
-	w.loseDisks(cluster.Three...)
+	w.LoseDisks(cluster.Three...)
 	w.acceptLoss(cluster.Three...)
 	w.start()
 	w.wantAll()
@@ -164,95 +170,55 @@ func (w *world) wantWritesToLast() {
 
 func (w *world) info() btrlog.LogInfo {
 	w.T.Helper()
-	info, err := w.operator.Info(cluster.Patient(w.T), logName)
+	info, err := w.operator.Info(cluster.Patient(w.T), w.entryLog())
 	cluster.Must(w.T, err)
 	return info
 }
 
 func (w *world) tail() btrlog.LSN {
 	w.T.Helper()
-	tail, err := w.Reader(w.operator, logName).Tail(cluster.Patient(w.T))
+	tail, err := w.Reader(w.operator, w.entryLog()).Tail(cluster.Patient(w.T))
 	cluster.Must(w.T, err)
 	return tail
 }
 
-// archive ends all processes, and returns when the whole log is in the bucket.
+// archive ends all processes, and returns when all their logs are in the bucket.
 func (w *world) archive() {
 	w.T.Helper()
 	w.crashAll()
-	ctx := cluster.Patient(w.T)
-	writer, err := w.operator.OpenWriter(ctx, logName, btrlog.WriterOptions{NoAppends: true})
-	cluster.Must(w.T, err)
-	cluster.Must(w.T, writer.Archive(ctx, writer.Committed()))
-	cluster.Must(w.T, writer.Close(ctx))
+	w.ArchiveAll()
 }
 
-// loseDisks stops nodes for good. Their names return with empty disks in acceptLoss.
-func (w *world) loseDisks(nodes ...string) {
-	for _, name := range nodes {
-		w.Stop(name)
-		w.Wipe(name)
-	}
-}
-
-// acceptLoss does what the runbooks for a loss and for a restore do.
 func (w *world) acceptLoss(gone ...string) {
 	w.T.Helper()
-	w.NodeStore.ArchiveDown.Store(false)
-	replace := map[string]string{}
-	for _, name := range gone {
-		w.Start(name)
-		replace[name] = name
-	}
+	w.AcceptLoss(gone...)
 	w.operator = w.Client() // the old one remembers trims that an older bucket lacks
-	wait.Until(w.T, wait.Patience, func() string {
-		// A standby that tries to take over meanwhile voids the consent.
-		info := w.info()
-		consent := &btrlog.AcceptLoss{Log: info.ID, Epoch: info.Epoch, Gone: gone, Wait: 500 * time.Millisecond}
-		ctx := cluster.Patient(w.T)
-		writer, err := w.operator.OpenWriter(ctx, logName,
-			btrlog.WriterOptions{Replace: replace, AcceptLoss: consent, NoAppends: true})
-		if err != nil {
-			return "cannot accept the loss: " + err.Error()
-		}
-		_ = writer.Close(ctx) // the open has recorded the loss, even if a standby fences this writer
-		return ""
-	})
 }
 
-// object is an object of the bucket.
-type object struct {
-	key  string
-	body []byte
-	meta map[string]string
-}
-
-func (w *world) copyBucket() (objects []object) {
+// entryLog returns the name of the log that gets the entries.
+func (w *world) entryLog() string {
 	w.T.Helper()
-	ctx := cluster.Patient(w.T)
-	for listed, err := range objstore.All(ctx, w.Store, "") {
-		cluster.Must(w.T, err)
-		r, info, err := w.Store.Get(ctx, listed.Key, objstore.Range{})
-		if errors.Is(err, objstore.ErrNotFound) { // a node has deleted it meanwhile
-			continue
-		}
-		cluster.Must(w.T, err)
-		body, err := io.ReadAll(r)
-		cluster.Must(w.T, errors.Join(err, r.Close()))
-		objects = append(objects, object{key: listed.Key, body: body, meta: info.Metadata})
+	name := w.name
+	if _, many := feature[ManyLogs](w.processes[0].Program); many {
+		w.withOwner("name its log", func(ctx context.Context, p Program) (err error) {
+			logs, _ := feature[ManyLogs](p)
+			name, err = logs.EntryLog(ctx)
+			return err
+		})
 	}
-	return objects
+	return name
 }
 
-// restoreBucket replaces the bucket's content. All nodes must be stopped.
-func (w *world) restoreBucket(objects []object) {
-	w.T.Helper()
-	ctx := cluster.Patient(w.T)
-	for _, o := range w.copyBucket() {
-		cluster.Must(w.T, w.Store.Delete(ctx, o.key))
+// newKeys makes all further processes use a new key ring.
+func (w *world) newKeys() {
+	w.keyFile = cluster.NewKeyFile(w.T)
+}
+
+func (w *world) newClient() *btrlog.Client {
+	if w.keyFile == "" {
+		return w.Client()
 	}
-	for _, o := range objects {
-		_, err := w.Store.Put(ctx, o.key, o.body, o.meta, objstore.Always())
-		cluster.Must(w.T, err)
-	}
+	keys, err := btrlog.LoadKeyRing(w.keyFile)
+	cluster.Must(w.T, err)
+	return w.Client(func(cfg *btrlog.Config) { cfg.Keys = keys })
 }

@@ -4,11 +4,14 @@ import (
 	"context"
 	"math/rand/v2"
 	"net/http"
+	"path/filepath"
 	"testing"
 	"time"
 
+	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/internal/auth"
 	"github.com/btrlog/btrlog/internal/auth/authtest"
+	"github.com/btrlog/btrlog/internal/client/encrypt"
 	"github.com/btrlog/btrlog/internal/meta"
 	"github.com/btrlog/btrlog/internal/node"
 )
@@ -54,4 +57,21 @@ func HTTPClient(t *testing.T, dir string) *http.Client {
 	}
 	t.Cleanup(client.CloseIdleConnections)
 	return client
+}
+
+// NewKeys returns a new key ring.
+func NewKeys(t *testing.T) *btrlog.KeyRing {
+	t.Helper()
+	keys, err := btrlog.LoadKeyRing(NewKeyFile(t))
+	Must(t, err)
+	return keys
+}
+
+// NewKeyFile returns the path of a new key ring.
+func NewKeyFile(t *testing.T) string {
+	t.Helper()
+	path := filepath.Join(t.TempDir(), "keys")
+	_, err := encrypt.CreateFile(path, time.Now())
+	Must(t, err)
+	return path
 }

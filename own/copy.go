@@ -1,0 +1,388 @@
+package own
+
+import (
+	"bytes"
+	"context"
+	"crypto/sha256"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"hash"
+	"slices"
+	"time"
+
+	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/objstore"
+	"github.com/btrlog/btrlog/retry"
+)
+
+const (
+	// unfinished is the kind of a copy until it is verified, so that no program takes it for whole.
+	unfinished = "unfinished-copy"
+	// archivePatience covers the nodes' turns at writing a pack.
+	archivePatience = 8 * time.Minute
+)
+
+// CopyOptions configures [Copy].
+type CopyOptions struct {
+	// Formats are the kinds of programs whose records or objects need more than a plain copy.
+	Formats []Format
+	// Fence ends the source's writer first, and returns only when the copy is archived. The result
+	// then lets [btrlog.Client.DeleteUnchanged] delete the source. Without Fence, the copy has the
+	// records that were committed at the start.
+	Fence bool
+	// Progress, if not nil, is called with the number of further records and bytes that are copied.
+	Progress func(records, bytes int64)
+	// Step, if not nil, learns what Copy begins to do.
+	Step func(what string)
+}
+
+// Copying is a copy in progress.
+type Copying struct {
+	// From and To have the same Tail.
+	From, To Site
+	options  CopyOptions
+	writer   *btrlog.Writer // of To; nil before the first record, and after a gap
+	written  hash.Hash      // of all that was appended
+}
+
+// Stored reports that so many bytes of objects were copied.
+func (c *Copying) Stored(bytes int) { c.options.Progress(0, int64(bytes)) }
+
+// CopyObject copies one object, and encrypts it anew as its two folders say.
+func (c *Copying) CopyObject(ctx context.Context, from, to Objects, name string) error {
+	body, _, err := from.Get(ctx, name, objstore.MaxBodyBytes)
+	if err != nil {
+		return err
+	}
+	c.Stored(len(body))
+	return to.Put(ctx, name, body)
+}
+
+// Copy creates a log with the options, mark, LSNs, positions, gaps and [Objects] of another, and
+// reads it back. The two clients may have other clusters and other keys. The copy has a new ID, and
+// neither holds nor proofs. Copy returns the source as it was copied.
+//
+// It returns [btrlog.ErrExists] if the name is taken. After any other failure, it tries to delete
+// the copy. It never changes the source, except as [CopyOptions.Fence] says.
+func Copy(
+	ctx context.Context, from *btrlog.Client, source string, to *btrlog.Client, name string, o CopyOptions,
+) (Site, error) {
+	if o.Progress == nil {
+		o.Progress = func(int64, int64) {}
+	}
+	if o.Step == nil {
+		o.Step = func(string) {}
+	}
+	c := &Copying{options: o, written: sha256.New()}
+	format, err := c.inspect(ctx, from, source)
+	if err != nil {
+		return Site{}, err
+	}
+	// The copy comes before the fence, so that a name that is taken leaves the writer alone.
+	if err := c.create(ctx, to, name); err != nil {
+		return Site{}, err
+	}
+	if err := c.run(ctx, format); err != nil {
+		return Site{}, c.abandon(ctx, format, err)
+	}
+	return c.From, nil
+}
+
+// inspect finds what would make the copy fail from the start.
+func (c *Copying) inspect(ctx context.Context, client *btrlog.Client, source string) (format Format, err error) {
+	if c.From, err = openSite(ctx, client, source); err != nil {
+		return format, err
+	}
+	if _, err := c.From.Reader.EncryptObject("", nil); err != nil { // the keys are wrong
+		return format, err
+	}
+	if c.From.Info.Mark.Kind == unfinished {
+		return format, fmt.Errorf("%w: log %s is an unfinished copy; delete it", btrlog.ErrInvalid, source)
+	}
+	known := slices.Clone(c.options.Formats)
+	for _, folder := range ownersFolders {
+		if !slices.ContainsFunc(known, func(f Format) bool { return f.Folder == folder }) {
+			known = append(known, Format{Folder: folder, NoCopy: "this program does not know its objects in " + folder})
+		}
+	}
+	formats, err := FormatsOf(ctx, c.From, known)
+	for _, f := range formats {
+		if f.NoCopy != "" {
+			return format, fmt.Errorf("%w: log %s cannot be copied: %s", btrlog.ErrInvalid, source, f.NoCopy)
+		}
+		if f.Copy != nil {
+			format = f
+		}
+	}
+	return format, err
+}
+
+func (c *Copying) create(ctx context.Context, client *btrlog.Client, name string) (err error) {
+	like := c.From.Info.Options
+	// Retention comes last, or it could overtake the verification.
+	o := btrlog.LogOptions{Survive: like.Survive, SegmentBytes: like.SegmentBytes, Window: like.Window,
+		Durability: like.Durability, FlushAge: like.FlushAge, Positions: like.Positions}
+	if like.Survive == "" {
+		o.Replicas = like.Replicas
+		o.WriteQuorum = like.WriteQuorum
+		o.Zones = like.Zones
+	}
+	client = client.As(btrlog.Mark{Kind: unfinished})
+	if _, err := client.Create(ctx, name, o); err != nil {
+		return err
+	}
+	c.To, err = openSite(ctx, client, name)
+	return err
+}
+
+func (c *Copying) run(ctx context.Context, format Format) error {
+	defer c.closeWriter(ctx)
+	began := time.Now()
+	if err := c.settleSource(ctx); err != nil {
+		return err
+	}
+	c.To.Tail = c.From.Tail
+	c.options.Step("copying")
+	rewrite := func(r btrlog.Record) ([]byte, error) { return r.Data, nil }
+	if format.Copy != nil {
+		special, err := format.Copy(ctx, c)
+		if err != nil {
+			return err
+		}
+		if special != nil {
+			rewrite = special
+		}
+	}
+	if err := c.copyRecords(ctx, rewrite); err != nil {
+		return err
+	}
+	if err := c.copyFolders(ctx, began); err != nil {
+		return err
+	}
+	c.options.Step("reading the copy back")
+	if err := c.verify(ctx, format); err != nil {
+		return err
+	}
+	return c.finish(ctx)
+}
+
+// settleSource decides where the copy ends.
+func (c *Copying) settleSource(ctx context.Context) (err error) {
+	from := &c.From
+	var fenced btrlog.WriterInfo
+	if c.options.Fence {
+		w, err := from.Client.As(btrlog.Mark{}).OpenWriter(ctx, from.Info.Name, btrlog.WriterOptions{NoAppends: true})
+		if err != nil {
+			return err
+		}
+		fenced = w.Info()
+		from.Tail = fenced.Recovered
+		_ = w.Close(ctx) // it has no records
+	} else if from.Tail, err = from.Reader.Tail(ctx); err != nil {
+		return err
+	}
+	info, err := from.Client.Info(ctx, from.Info.Name)
+	switch {
+	case err != nil:
+		return err
+	case info.ID != from.Info.ID || c.options.Fence && info.UserEpoch != fenced.Epoch:
+		return fmt.Errorf("%w: %s has opened log %s meanwhile; stop that program first",
+			btrlog.ErrFenced, info.Opener, info.Name)
+	}
+	from.Info = info
+	from.Tail = max(from.Tail, info.TrimBefore-1)
+	return nil
+}
+
+func (c *Copying) copyRecords(ctx context.Context, rewrite Rewrite) error {
+	if err := c.copyTrim(ctx); err != nil {
+		return err
+	}
+	gap := func(lost btrlog.LostRange) error {
+		lost.From = max(lost.From, c.From.Info.TrimBefore)
+		return c.skip(ctx, lost)
+	}
+	for r, err := range c.From.Records(ctx, gap) {
+		if errors.Is(err, btrlog.ErrTrimmed) {
+			return fmt.Errorf("%w; stop the log's program, or hold the log meanwhile", err)
+		}
+		if err == nil {
+			r.Data, err = rewrite(r)
+		}
+		if err == nil {
+			err = c.append(ctx, r)
+		}
+		if err != nil {
+			return err
+		}
+		digest(c.written, r)
+		c.options.Progress(1, int64(len(r.Data)))
+	}
+	return c.sync(ctx)
+}
+
+// copyTrim makes the copy begin where the source does. An empty record stands for the last trimmed
+// one, so that the copy knows that record's position too.
+func (c *Copying) copyTrim(ctx context.Context) error {
+	last := c.From.Info.TrimBefore - 1
+	if last == 0 {
+		return nil
+	}
+	if last > 1 {
+		if err := c.skip(ctx, btrlog.LostRange{From: 1, To: last - 1, Skipped: true}); err != nil {
+			return err
+		}
+	}
+	if err := c.append(ctx, btrlog.Record{LSN: last, Position: c.From.Info.TrimmedPosition}); err != nil {
+		return err
+	}
+	if err := c.sync(ctx); err != nil {
+		return err
+	}
+	return c.writer.Trim(ctx, last+1)
+}
+
+func (c *Copying) skip(ctx context.Context, lost btrlog.LostRange) error {
+	if err := c.sync(ctx); err != nil {
+		return err
+	}
+	c.closeWriter(ctx)
+	return c.To.Client.Discard(ctx, c.To.Info.Name, c.To.Info.ID, lost)
+}
+
+func (c *Copying) append(ctx context.Context, r btrlog.Record) (err error) {
+	if c.writer == nil {
+		if c.writer, err = c.To.Client.OpenWriter(ctx, c.To.Info.Name, btrlog.WriterOptions{}); err != nil {
+			return err
+		}
+	}
+	var lsn btrlog.LSN
+	if c.To.Info.Options.Positions {
+		lsn, err = c.writer.AppendAt(ctx, r.Position, r.Data)
+	} else {
+		lsn, err = c.writer.Append(ctx, r.Data)
+	}
+	if err == nil && lsn != r.LSN {
+		return fmt.Errorf("%w: another program has appended to log %s", btrlog.ErrFenced, c.To.Info.Name)
+	}
+	return err
+}
+
+func (c *Copying) sync(ctx context.Context) error {
+	if c.writer == nil {
+		return nil
+	}
+	return c.writer.Sync(ctx, c.writer.Info().Next-1)
+}
+
+func (c *Copying) closeWriter(ctx context.Context) {
+	if c.writer != nil {
+		_ = c.writer.Close(ctx) // the records that count were synced
+		c.writer = nil
+	}
+}
+
+func digest(h hash.Hash, r btrlog.Record) {
+	var header [24]byte
+	binary.BigEndian.PutUint64(header[:], uint64(r.LSN))
+	binary.BigEndian.PutUint64(header[8:], uint64(r.Position))
+	binary.BigEndian.PutUint64(header[16:], uint64(len(r.Data)))
+	h.Write(header[:])
+	h.Write(r.Data)
+}
+
+// copyFolders copies the objects of programs that have no Format. Only a listing finds those.
+func (c *Copying) copyFolders(ctx context.Context, began time.Time) error {
+	from, to := c.From.otherFolders(), c.To.otherFolders()
+	for i := range from {
+		empty, err := from[i].Empty(ctx)
+		if err != nil {
+			return err
+		}
+		if empty {
+			continue
+		}
+		if lag := time.Until(began.Add(c.From.Client.ListingLag())); lag > 0 && c.options.Fence {
+			c.options.Step(fmt.Sprintf("waiting %v, until the store lists all objects", lag.Round(time.Second)))
+			if err := retry.Sleep(ctx, lag); err != nil {
+				return err
+			}
+		}
+		for object, err := range from[i].List(ctx, "") {
+			if err == nil {
+				err = c.CopyObject(ctx, from[i], to[i], object.Name)
+			}
+			if err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+func (c *Copying) verify(ctx context.Context, format Format) (err error) {
+	if c.To.Info, err = c.To.Client.Info(ctx, c.To.Info.Name); err != nil {
+		return err
+	}
+	read := sha256.New()
+	for r, err := range c.To.Records(ctx, func(btrlog.LostRange) error { return nil }) {
+		if err != nil {
+			return err
+		}
+		digest(read, r)
+	}
+	if !bytes.Equal(read.Sum(nil), c.written.Sum(nil)) {
+		return fmt.Errorf("%w: the copy has other records than were appended", btrlog.ErrDataLoss)
+	}
+	return Verify(ctx, c.To, []Format{format}, true)
+}
+
+// finish makes the copy as safe as its source, and hands it to the source's program.
+func (c *Copying) finish(ctx context.Context) error {
+	from, to := c.From.Info, c.To.Info
+	if c.options.Fence {
+		c.options.Step("waiting until the copy is archived")
+		c.closeWriter(ctx) // that ends the last segment
+		patient, cancel := context.WithTimeout(ctx, archivePatience)
+		defer cancel()
+		if last := c.To.lastRecord(); last != 0 {
+			if err := c.To.Reader.AwaitArchived(patient, last); err != nil {
+				return err
+			}
+		}
+	}
+	if to.Mark.Kind != "" {
+		if err := c.To.Client.SetMark(ctx, to.Name, to.ID, btrlog.Mark{}); err != nil {
+			return err
+		}
+		mark := from.Mark
+		if to.KeyRing != "" {
+			mark.Label = "" // it is not encrypted
+		}
+		if err := c.To.Client.SetMark(ctx, to.Name, to.ID, mark); err != nil {
+			return err
+		}
+	}
+	if from.Options.RetainAge == 0 && from.Options.RetainBytes == 0 {
+		return nil
+	}
+	limits := btrlog.LogUpdate{RetainAge: &from.Options.RetainAge, RetainBytes: &from.Options.RetainBytes}
+	_, err := c.To.Client.As(from.Mark).UpdateLog(ctx, to.Name, limits)
+	return err
+}
+
+// abandon deletes an unfinished copy, and returns why it has failed.
+func (c *Copying) abandon(ctx context.Context, format Format, cause error) error {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), defaultPatience)
+	defer cancel()
+	to := c.To
+	err := Delete(ctx, to.Client, to.Info.Name, to.Client.Delete)
+	if err == nil && format.Folder != "" {
+		_, err = PlainObjects(to.Client, to.Info.ID, format.Folder).Sweep(ctx, "", nil)
+	}
+	if err != nil {
+		return fmt.Errorf("%w; delete the unfinished copy %s before you try again", cause, to.Info.Name)
+	}
+	return cause
+}
