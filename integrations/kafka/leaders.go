@@ -43,7 +43,15 @@ func (g *gateway) leadPartition(t *catalog.Topic, index int32) *partitionLeader 
 		slot: t.Slot(index),
 		name: t.Log,
 		load: func(w *btrlog.Writer, r *btrlog.Reader, term int32) (*partition.Partition, error) {
-			return partition.Open(g.ctx, g.client, w, r, term)
+			p, err := partition.Open(g.ctx, g.client, w, r, term)
+			if err != nil {
+				return nil, err
+			}
+			if first, last := p.Skipped(); last != 0 {
+				g.cfg.Logger.Warn("an operator has given up a partition's last records, so its offsets jump",
+					"topic", t.Name, "partition", index, "from", first, "to", last+1)
+			}
+			return p, nil
 		},
 	})
 }

@@ -98,6 +98,17 @@ func (b Batch) seal(maxTime int64) {
 	order.PutUint32(b[atCRC:], b.checksum())
 }
 
+// Placeholder returns a batch of one offset without a record, as a compaction may leave it.
+func Placeholder() Batch {
+	b := make(Batch, headerBytes)
+	b[atMagic] = 2
+	for i := atFirstTime; i < atCount; i++ { // −1 for both times, and for the producer's three fields
+		b[i] = 0xff
+	}
+	b.seal(-1)
+	return b
+}
+
 // Limits are a topic's demands on a batch.
 type Limits struct {
 	MaxBytes  int64

@@ -24,6 +24,7 @@ import (
 
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/integrations/kafka/internal/table"
+	"github.com/btrlog/btrlog/own"
 	"github.com/btrlog/btrlog/retry"
 )
 
@@ -44,6 +45,7 @@ type View struct {
 	ByID    map[[16]byte]*Topic
 	orphans map[string]*orphan
 	lsn     btrlog.LSN
+	lostTo  btrlog.LSN // as in table.Table
 	// Outdated is closed when there is a newer view.
 	Outdated chan struct{}
 }
@@ -84,7 +86,7 @@ func (c *Catalog) GroupLog(shard int) string { return fmt.Sprint(c.Name, "-group
 // lost one is an error instead of a fresh start.
 func (c *Catalog) Open(ctx context.Context) (err error) {
 	c.turn = make(chan struct{}, 1)
-	log := c.Name + "-catalog"
+	log := c.Name + suffix
 	c.reader, err = c.Client.OpenReader(ctx, log)
 	if errors.Is(err, btrlog.ErrNotFound) {
 		c.reader, err = c.found(ctx, log)
@@ -163,6 +165,7 @@ func (c *Catalog) publish(v View, changes map[string]json.RawMessage) (err error
 		v.ByID[t.ID] = t
 	}
 	v.lsn = c.table.LSN
+	v.lostTo = c.table.LostTo
 	v.Outdated = make(chan struct{})
 	if old := c.view.Swap(&v); old != nil {
 		close(old.Outdated)
@@ -174,7 +177,9 @@ func (c *Catalog) publish(v View, changes map[string]json.RawMessage) (err error
 func (c *Catalog) Follow(ctx context.Context) error {
 	for {
 		err := c.catchUp(ctx)
-		if errors.Is(err, btrlog.ErrTrimmed) { // a snapshot has replaced what this gateway missed
+		// A snapshot has replaced what this gateway missed, or the view may have changes that are
+		// lost.
+		if errors.Is(err, btrlog.ErrTrimmed) || errors.Is(err, btrlog.ErrDataLoss) {
 			err = c.reload(ctx)
 		}
 		if err != nil && (!Passes(err) || retry.Sleep(ctx, beatEvery) != nil) {
@@ -213,8 +218,7 @@ func (c *Catalog) apply(r btrlog.Record) error {
 
 // Passes reports whether an error comes from an outage or a race, and so is worth another try.
 func Passes(err error) bool {
-	e, ok := errors.AsType[*btrlog.Error](err)
-	return ok && (e.Retryable || e.Kind == btrlog.ErrFenced || e.Kind == btrlog.ErrTrimmed) ||
+	return own.Passes(err) || errors.Is(err, btrlog.ErrFenced) || errors.Is(err, btrlog.ErrTrimmed) ||
 		errors.Is(err, context.DeadlineExceeded)
 }
 
@@ -284,6 +288,10 @@ func (c *Catalog) attempt(ctx context.Context, decide func(*View) table.Changes)
 	// The decision must see all that the log has, so the view first catches up with the writer.
 	before := c.writer.Info().Next - 1
 	v, err := c.commit(ctx, before, nil)
+	if err == nil && v.owesRecovery() {
+		v, err = c.recoverLoss(ctx, v)
+		before = c.writer.Info().Next - 1
+	}
 	if err != nil {
 		return err
 	}

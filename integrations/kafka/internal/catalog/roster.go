@@ -31,6 +31,8 @@ type Roster struct {
 	Owners   [Slots]int32 `json:"owners"` // sessions
 	// Terms rise with each change of an owner. They are Kafka's leader epochs.
 	Terms [Slots]int32 `json:"terms"`
+	// Crossed ends the last gap in the catalog's log that the numbers have jumped for.
+	Crossed btrlog.LSN `json:"crossed,omitempty"`
 }
 
 // Owner returns a slot's gateway. Its ID is −1 if there is none.

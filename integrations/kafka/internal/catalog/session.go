@@ -11,11 +11,12 @@ import (
 
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/integrations/kafka/internal/table"
+	"github.com/btrlog/btrlog/own"
 	"github.com/btrlog/btrlog/retry"
 )
 
 const (
-	// beatEvery is how often a session shows that it is alive, and looks at the others.
+	// beatEvery is how often a session looks at the others.
 	beatEvery = 250 * time.Millisecond
 	// lease is how long a commit in the membership log vouches for answers that may lag. It is far
 	// below the shortest silence after which a session is fenced.
@@ -44,26 +45,23 @@ func (c *Catalog) memberLog(id int32) string { return fmt.Sprint(c.Name, "-gatew
 func (c *Catalog) Join(ctx context.Context, g Gateway, silence time.Duration) (*Session, error) {
 	o := c.Options
 	o.RetainBytes = 1 // its records are empty
-	if err := c.create(ctx, c.memberLog(g.ID), fmt.Sprint("membership of gateway ", g.ID), o); err != nil {
-		return nil, err
-	}
-	var open btrlog.WriterOptions
-	if slices.ContainsFunc(c.View().Gateways, func(member Gateway) bool { return member.ID == g.ID }) {
-		open.IfSilentFor = silence
-	}
-	log, err := c.Client.OpenWriter(ctx, c.memberLog(g.ID), open)
+	isSelf := func(member Gateway) bool { return member.ID == g.ID }
+	// The heartbeats begin before the roster has the session, or the others would find it silent.
+	log, err := own.Acquire(ctx, c.Client, own.Config{
+		Log:           c.memberLog(g.ID),
+		Mark:          btrlog.Mark{Kind: Kind, Label: fmt.Sprint("membership of gateway ", g.ID), Trimmable: true},
+		Create:        &o,
+		TakeoverAfter: silence,
+		Force:         !slices.ContainsFunc(c.View().Gateways, isSelf), // its last session has ended
+		Healthy:       func() bool { return ctx.Err() == nil },
+		Logger:        c.Logger,
+	})
 	if err != nil {
 		return nil, err
 	}
 	g.Epoch = log.Info().Epoch
-	s := &Session{Gateway: g, catalog: c, silence: silence, log: log}
+	s := &Session{Gateway: g, catalog: c, silence: silence, log: log.Writer}
 	s.confirmed.Store(new(time.Time))
-	// The heartbeats begin before the roster has the session, or the others would find it silent.
-	go func() {
-		for log.Err() == nil && retry.Sleep(ctx, beatEvery) == nil {
-			log.Heartbeat()
-		}
-	}()
 	if err = c.replace(ctx, g, true); err == nil {
 		for _, member := range c.View().Gateways {
 			if member.ID == g.ID && member.Epoch == g.Epoch {
@@ -98,7 +96,7 @@ func (s *Session) Term(slot int) int32 {
 	default:
 	}
 	v := s.catalog.View()
-	if v.Owners[slot] != s.Session || v.Terms[slot] < s.yielded[slot].Load() {
+	if v.owesRecovery() || v.Owners[slot] != s.Session || v.Terms[slot] < s.yielded[slot].Load() {
 		return -1
 	}
 	return v.Terms[slot]
@@ -142,6 +140,9 @@ func (s *Session) Run(ctx context.Context) {
 	var members int
 	var quietUntil time.Time
 	for s.log.Err() == nil && retry.Sleep(ctx, beatEvery) == nil {
+		if !s.outlastLoss(ctx) {
+			return
+		}
 		v := s.catalog.View()
 		var checks sync.WaitGroup
 		for _, g := range v.Gateways {

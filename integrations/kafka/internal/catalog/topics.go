@@ -16,11 +16,14 @@ import (
 	"github.com/btrlog/btrlog/integrations/kafka/internal/partition"
 	"github.com/btrlog/btrlog/integrations/kafka/internal/table"
 	"github.com/btrlog/btrlog/internal/auth"
-	"github.com/btrlog/btrlog/objstore"
+	"github.com/btrlog/btrlog/own"
 )
 
 // MaxPartitions limits a topic.
 const MaxPartitions = 10_000
+
+// partitionLabel is the format of the label in the mark of a partition's log.
+const partitionLabel = "topic %s, partition %d"
 
 // Topic is a topic whose logs exist.
 type Topic struct {
@@ -65,7 +68,7 @@ func (c *Catalog) createPartitions(ctx context.Context, t *Topic, from, to int32
 	o := c.Options
 	o.Positions = true
 	return createAll(ctx, int(from), int(to), func(ctx context.Context, i int) error {
-		return c.create(ctx, t.Log(i), fmt.Sprintf("topic %s, partition %d", t.Name, i), o)
+		return c.create(ctx, t.Log(i), fmt.Sprintf(partitionLabel, t.Name, i), o)
 	})
 }
 
@@ -156,6 +159,9 @@ func (c *Catalog) Delete(ctx context.Context, t *Topic) error {
 // Sweep deletes the logs that no topic has, or ever will. A log with a hold stays until that ends.
 func (c *Catalog) Sweep(ctx context.Context) (errs error) {
 	v := c.View()
+	if v.owesRecovery() { // an orphan may have become a topic in the lost records
+		return nil
+	}
 	for prefix, o := range v.orphans {
 		if v.session(o.Session).ID >= 0 {
 			continue
@@ -183,14 +189,10 @@ func (c *Catalog) Sweep(ctx context.Context) (errs error) {
 func (c *Catalog) deleteLog(ctx context.Context, log btrlog.LogInfo) error {
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
-	store, prefix := partition.Objects(c.Client, log.ID)
-	for object, err := range objstore.All(ctx, store, prefix) {
-		if err == nil {
-			err = store.Delete(ctx, object.Key)
-		}
-		if err != nil {
-			return err
-		}
+	chunks := own.PlainObjects(c.Client, log.ID, partition.Folder)
+	chunks.Patience = own.Once // the next sweep tries again
+	if _, err := chunks.Sweep(ctx, "", nil); err != nil {
+		return err
 	}
 	return c.Client.Delete(ctx, log.Name)
 }

@@ -6,23 +6,25 @@ import (
 	"encoding/binary"
 	"fmt"
 	"hash/crc32"
-	"strings"
 	"time"
 
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/integrations/kafka/internal/batch"
 	"github.com/btrlog/btrlog/objstore"
+	"github.com/btrlog/btrlog/own"
 )
 
 const (
-	chunkBytes    = 2 << 20
-	storePatience = time.Minute
+	chunkBytes = 2 << 20
+	// Folder has the chunks of all partitions.
+	Folder = "kafka"
 )
 
-// Objects returns the store and the prefix of a log's chunks.
-func Objects(client *btrlog.Client, log btrlog.LogID) (objstore.Store, string) {
-	store, root := client.ObjectStore()
-	return store, root + "kafka/" + log.String() + "/"
+// chunksOf repeats no read, because a fetch has other partitions to answer.
+func chunksOf(client *btrlog.Client, log *btrlog.Reader) own.Objects {
+	chunks := own.ObjectsOf(client, log, Folder)
+	chunks.Patience = own.Once
+	return chunks
 }
 
 // generation begins the names of a snapshot that was begun when the log was committed up to an LSN.
@@ -54,38 +56,21 @@ func (s *snapshot) add(ctx context.Context, b batch.Batch, last bool) error {
 		return nil
 	}
 	sum := crc32.ChecksumIEEE(s.data) // a batch's own checksum leaves out its offset
-	body, err := s.partition.reader.EncryptObject(chunk.Object, binary.LittleEndian.AppendUint32(s.data, sum))
+	body := binary.LittleEndian.AppendUint32(s.data, sum)
 	s.data = s.data[:0]
-	if err != nil {
-		return err
-	}
-	ctx, cancel := context.WithTimeout(ctx, storePatience)
-	defer cancel()
-	store, prefix := Objects(s.partition.client, s.partition.reader.ID())
-	for attempt := 1; ; attempt++ {
-		// An object that exists is complete, because only an earlier attempt knows the name.
-		_, _, err = objstore.Create(ctx, store, prefix+chunk.Object, body, nil)
-		if err == nil || attempt == 3 {
-			return err
-		}
-	}
+	chunks := s.partition.chunks
+	chunks.Patience = time.Second // the next pass tries again, and the other partitions wait
+	return chunks.Create(ctx, chunk.Object, body)
 }
 
-func (p *Partition) walkChunk(ctx context.Context, name string, visit func(batch.Batch) error) error {
-	ctx, cancel := context.WithTimeout(ctx, storePatience)
-	defer cancel()
-	store, prefix := Objects(p.client, p.reader.ID())
-	data, _, err := objstore.ReadAll(ctx, store, prefix+name, 2*batch.MaxBytes)
-	if err != nil {
-		return err
-	}
-	data, err = p.reader.DecryptObject(name, data)
+func walkChunk(ctx context.Context, chunks own.Objects, name string, visit func(batch.Batch) error) error {
+	data, _, err := chunks.Get(ctx, name, 2*batch.MaxBytes)
 	if err != nil {
 		return err
 	}
 	n := len(data) - crc32.Size
 	if n < 0 || crc32.ChecksumIEEE(data[:n]) != binary.LittleEndian.Uint32(data[n:]) {
-		return fmt.Errorf("the object %s%s is damaged", prefix, name)
+		return damagedError(chunks.Key(name))
 	}
 	for b, rest := batch.Split(data); b != nil && err == nil; b, rest = batch.Split(rest) {
 		err = visit(b)
@@ -93,23 +78,20 @@ func (p *Partition) walkChunk(ctx context.Context, name string, visit func(batch
 	return err
 }
 
+// damagedError is the key of a chunk with a wrong checksum.
+type damagedError string
+
+func (key damagedError) Error() string { return fmt.Sprintf("the object %s is damaged", string(key)) }
+
+func (damagedError) Unwrap() error { return objstore.ErrDamaged }
+
 // deleteChunks is safe even if it runs long after a takeover. The live chunks are those of the
 // state at a committed LSN, and every later snapshot has at least that LSN in its name.
 func (p *Partition) deleteChunks(ctx context.Context, live []span, at btrlog.LSN) error {
-	ctx, cancel := context.WithTimeout(ctx, storePatience)
-	defer cancel()
 	keep := map[string]bool{}
 	for _, chunk := range live {
 		keep[chunk.Object] = true
 	}
-	store, prefix := Objects(p.client, p.reader.ID())
-	for object, err := range objstore.All(ctx, store, prefix) {
-		if name := strings.TrimPrefix(object.Key, prefix); err == nil && name < generation(at) && !keep[name] {
-			err = store.Delete(ctx, object.Key)
-		}
-		if err != nil {
-			return err
-		}
-	}
-	return nil
+	_, err := p.chunks.Sweep(ctx, "", func(name string) bool { return name < generation(at) && !keep[name] })
+	return err
 }

@@ -2,9 +2,9 @@ package partition
 
 import (
 	"context"
-	"errors"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/own"
 )
 
 // cleanup is what a committed state has made needless. It is carried out only when that state is
@@ -82,12 +82,11 @@ func (p *Partition) finishCleanup(ctx context.Context) error {
 	}
 	p.waiting = nil
 	err = p.deleteChunks(ctx, plan.chunks, plan.committed)
+	var trimmed btrlog.LSN
 	if err == nil {
-		err = p.writer.Trim(ctx, plan.trimBefore)
+		trimmed, err = own.Trim(ctx, p.writer, plan.trimBefore, nil)
 	}
-	p.unclean = p.unclean || err != nil
-	if errors.Is(err, btrlog.ErrHeld) {
-		return nil
-	}
+	held := max(trimmed, 1) < plan.trimBefore
+	p.unclean = p.unclean || err != nil || held
 	return err
 }

@@ -8,6 +8,7 @@ import (
 	"sync"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/integrations/kafka/internal/table"
 )
 
 // An entry is a batch or a state, in one or more records; see docs/format/KAFKA.md.
@@ -37,7 +38,7 @@ func (h head) appendTo(b []byte) []byte {
 // parseHead refuses a head that the record with this LSN cannot have.
 func parseHead(lsn btrlog.LSN, record []byte) (head, error) {
 	if len(record) < headBytes {
-		return head{}, foreign(lsn)
+		return head{}, table.Foreign(lsn)
 	}
 	h := head{
 		kind:  record[0],
@@ -50,13 +51,9 @@ func parseHead(lsn btrlog.LSN, record []byte) (head, error) {
 		h.index >= h.count || h.count > maxParts,
 		h.state == 0 || h.state > lsn,
 		btrlog.LSN(h.index) >= lsn: // the entry would begin before the log
-		return h, foreign(lsn)
+		return h, table.Foreign(lsn)
 	}
 	return h, nil
-}
-
-func foreign(lsn btrlog.LSN) error {
-	return fmt.Errorf("LSN %d is not from this version of the gateway", lsn)
 }
 
 func (p *Partition) headAt(ctx context.Context, lsn btrlog.LSN) (head, error) {
@@ -106,22 +103,36 @@ type entry struct {
 	kind        byte
 	first, last btrlog.LSN
 	body        []byte // valid until the next entry
+	afterLoss   bool   // records between the entry before and this one were given up
 }
 
-// entries joins records, which must begin with the first of an entry, and drops what was cut short.
-func entries(records iter.Seq2[btrlog.Record, error]) iter.Seq2[entry, error] {
+// entries joins the records from an LSN on, where an entry must begin. It drops what was cut short,
+// by a crash or by a gap in the LSNs.
+func entries(from btrlog.LSN, records iter.Seq2[btrlog.Record, error]) iter.Seq2[entry, error] {
 	return func(yield func(entry, error) bool) {
 		var e entry
+		next := from
+		cut := false  // the next parts have lost their beginning
+		lost := false // since the last entry that was whole
 		for r, err := range records {
 			var h head
 			if err == nil {
 				h, err = parseHead(r.LSN, r.Data)
 			}
+			if r.LSN > next {
+				cut = true
+				lost = true
+			}
+			next = r.LSN + 1
 			if h.index == 0 {
-				e = entry{kind: h.kind, first: r.LSN}
+				e = entry{kind: h.kind, first: r.LSN, afterLoss: lost}
+				cut = false
+			}
+			if err == nil && cut {
+				continue
 			}
 			if err == nil && e.first+btrlog.LSN(h.index) != r.LSN {
-				err = foreign(r.LSN)
+				err = table.Foreign(r.LSN)
 			}
 			if err != nil {
 				yield(e, err)
@@ -133,9 +144,13 @@ func entries(records iter.Seq2[btrlog.Record, error]) iter.Seq2[entry, error] {
 			} else {
 				e.body = append(e.body, r.Data[headBytes:]...)
 			}
-			if h.index == h.count-1 && !yield(e, nil) {
+			if h.index < h.count-1 {
+				continue
+			}
+			if !yield(e, nil) {
 				return
 			}
+			lost = false
 		}
 	}
 }

@@ -17,7 +17,7 @@ func FuzzReplay(f *testing.F) {
 	f.Fuzz(func(t *testing.T, log []byte) {
 		lines := bytes.Split(log, []byte("\n"))
 		last := btrlog.LSN(0)
-		for e, err := range entries(func(yield func(btrlog.Record, error) bool) {
+		for e, err := range entries(1, func(yield func(btrlog.Record, error) bool) {
 			for i, line := range lines {
 				if !yield(btrlog.Record{LSN: btrlog.LSN(i + 1), Data: line}, nil) {
 					return

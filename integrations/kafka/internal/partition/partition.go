@@ -13,7 +13,9 @@ package partition
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
+	"iter"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -21,6 +23,8 @@ import (
 
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/integrations/kafka/internal/batch"
+	"github.com/btrlog/btrlog/integrations/kafka/internal/table"
+	"github.com/btrlog/btrlog/own"
 )
 
 // replayBytes is about how much an open replays. Each batch counts as a kibibyte more than it has.
@@ -31,6 +35,7 @@ type Partition struct {
 	client *btrlog.Client
 	writer *btrlog.Writer
 	reader *btrlog.Reader
+	chunks own.Objects
 	epoch  int32 // Kafka's leader epoch, for new batches
 
 	// turn is held by the one goroutine that appends. It is a channel, so that the wait for it can
@@ -51,6 +56,8 @@ type Partition struct {
 	hints   []place // where lagging consumers have stopped
 	waiters map[chan<- struct{}]struct{}
 
+	skipped [2]int64 // see Skipped; only Open writes it
+
 	failed atomic.Int64 // when a read last failed
 
 	// Only Maintain uses these.
@@ -58,27 +65,22 @@ type Partition struct {
 	waiting *cleanup // for its state to be archived
 }
 
-// Open reads the state of a log whose writer was just opened. It writes nothing.
+// Open reads the state of a log whose writer was just opened. It writes nothing, unless an operator
+// has given up some of the last records; see losses.go.
 func Open(
 	ctx context.Context, client *btrlog.Client, w *btrlog.Writer, r *btrlog.Reader, leaderEpoch int32,
 ) (*Partition, error) {
-	p := &Partition{client: client, writer: w, reader: r, epoch: leaderEpoch, turn: make(chan struct{}, 1),
-		last: w.Committed(), stateAt: 1}
+	p := &Partition{client: client, writer: w, reader: r, chunks: chunksOf(client, r), epoch: leaderEpoch,
+		turn: make(chan struct{}, 1), last: w.Committed(), stateAt: 1}
 	if p.last == 0 {
 		return p, nil
 	}
-	h, err := p.headAt(ctx, p.last)
-	if err != nil {
-		return nil, err
+	err := p.load(ctx)
+	if errors.Is(err, btrlog.ErrDataLoss) {
+		err = p.recoverLoss(ctx)
 	}
-	p.stateAt = h.state
-	for e, err := range entries(r.Scan(ctx, h.state, p.last)) {
-		if err != nil {
-			return nil, err
-		}
-		if err := p.replay(e); err != nil {
-			return nil, err
-		}
+	if err != nil {
+		return nil, fmt.Errorf("log %s: %w", r.Name(), err)
 	}
 	if p.state.End != p.End() {
 		return nil, fmt.Errorf("log %s ends at offset %d, but its batches at %d", r.Name(), p.End(), p.state.End)
@@ -87,21 +89,39 @@ func Open(
 	return p, nil
 }
 
-// replay applies an entry during Open. Only the first may be a state, and each batch must follow
-// the one before without a gap.
-func (p *Partition) replay(e entry) error {
-	if e.kind == kindState {
-		if e.first != p.stateAt || !p.state.load(e.body) {
-			return foreign(e.first)
+// load replays the log from the state that its last record names.
+func (p *Partition) load(ctx context.Context) error {
+	h, err := p.headAt(ctx, p.last)
+	if err != nil {
+		return err
+	}
+	p.stateAt = h.state
+	return p.replay(entries(h.state, p.reader.Scan(ctx, h.state, p.last)))
+}
+
+// replay applies entries during Open. Only the first may be a state, and each batch must follow the
+// one before, unless records between them were lost.
+func (p *Partition) replay(all iter.Seq2[entry, error]) error {
+	lost := false // since the last batch
+	for e, err := range all {
+		if err != nil {
+			return err
 		}
-		p.stateEnd = e.last
-		return nil
+		lost = lost || e.afterLoss
+		if e.kind == kindState {
+			if e.first != p.stateAt || !p.state.load(e.body) {
+				return table.Foreign(e.first)
+			}
+			p.stateEnd = e.last
+			continue
+		}
+		b, _ := batch.Split(e.body)
+		if b == nil || b.Base() < p.state.End || b.Base() > p.state.End && !lost {
+			return table.Foreign(e.first)
+		}
+		lost = false
+		p.note(b, e.first, 0)
 	}
-	b, _ := batch.Split(e.body)
-	if b == nil || b.Base() != p.state.End {
-		return foreign(e.first)
-	}
-	p.note(b, e.first, 0)
 	return nil
 }
 

@@ -14,6 +14,7 @@ import (
 
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/integrations/kafka/internal/batch"
+	"github.com/btrlog/btrlog/integrations/kafka/internal/table"
 	"github.com/btrlog/btrlog/objstore"
 )
 
@@ -86,8 +87,14 @@ func (p *Partition) records(ctx context.Context, at place, length btrlog.LSN) it
 				}
 			}
 		}
-		for ; lsn <= last; lsn += length {
-			for r, err := range p.reader.Scan(ctx, lsn, min(last, lsn+length-1)) {
+		var through btrlog.LSN // the end of the present scan
+		reader := p.reader.CrossingGaps(func(lost btrlog.LostRange) error {
+			through = max(through, lost.To)
+			return nil
+		})
+		for ; lsn <= last; lsn = through + 1 {
+			through = min(last, lsn+length-1)
+			for r, err := range reader.Scan(ctx, lsn, through) {
 				if !yield(r, err) {
 					return
 				}
@@ -122,7 +129,7 @@ func (p *Partition) walk(ctx context.Context, from, end, bytes int64, visit func
 		before := from
 		object, at, average := p.locate(from)
 		if object != "" {
-			err = p.walkChunk(ctx, object, step)
+			err = walkChunk(ctx, p.chunks, object, step)
 		} else {
 			at.offset = from
 			err = p.walkLog(ctx, at, btrlog.LSN(2+bytes/max(1, average)), step)
@@ -150,11 +157,16 @@ func (p *Partition) walkLog(
 		}
 	}
 	defer func(from int64) { p.moveHint(from, at) }(at.offset)
-	for e, err := range entries(p.records(ctx, at, length)) {
+	for e, err := range entries(at.lsn, p.records(ctx, at, length)) {
 		if err == nil && e.kind == kindBatch {
 			b, _ := batch.Split(e.body)
-			if b == nil || b.Base() > at.offset {
-				return foreign(e.first)
+			if b == nil {
+				return table.Foreign(e.first)
+			}
+			if b.Base() > at.offset {
+				if err := p.explainMissing(ctx, e.first); err != nil {
+					return err
+				}
 			}
 			if err = visit(b); err == nil {
 				at.offset = b.End()

@@ -24,15 +24,24 @@ type Changes map[string]any
 type Table struct {
 	Values map[string]json.RawMessage
 	LSN    btrlog.LSN
+	// LostTo ends the last range that an operator has given up, or is 0. Each key has a whole
+	// value, so the table lacks only the changes in such a range.
+	LostTo btrlog.LSN
 
 	bytes  int // of all keys and values
 	logged int // bytes of the records applied since the load, or since Snapshot last returned one
 }
 
+// Foreign returns the error for a record of any of the gateway's logs that it cannot read.
+func Foreign(lsn btrlog.LSN) error {
+	return fmt.Errorf("LSN %d is not from this version of the gateway; if another program has appended it by "+
+		"mistake, give it up with 'btrlog log discard --from %[1]d'", lsn)
+}
+
 // Apply takes the next record, and returns the changes. A deleted key has the value nil.
 func (t *Table) Apply(lsn btrlog.LSN, record []byte) (changes map[string]json.RawMessage, _ error) {
 	if len(record) == 0 || record[0] != version || json.Unmarshal(record[1:], &changes) != nil {
-		return nil, fmt.Errorf("LSN %d is not from this version of the gateway", lsn)
+		return nil, Foreign(lsn)
 	}
 	if t.Values == nil {
 		t.Values = map[string]json.RawMessage{}
@@ -54,9 +63,14 @@ func (t *Table) Apply(lsn btrlog.LSN, record []byte) (changes map[string]json.Ra
 	return changes, nil
 }
 
-// Load reads a log from its oldest record to its end.
+// Load reads a log from its oldest record to its end. It crosses accepted losses.
 func Load(ctx context.Context, r *btrlog.Reader) (t Table, _ error) {
-	for record, err := range r.Scan(ctx, 0, 0) {
+	crossing := r.CrossingGaps(func(lost btrlog.LostRange) error {
+		t.LostTo = lost.To
+		t.LSN = lost.To
+		return nil
+	})
+	for record, err := range crossing.Scan(ctx, 0, 0) {
 		if err == nil {
 			_, err = t.Apply(record.LSN, record.Data)
 		}
@@ -84,6 +98,12 @@ func Encode[V any](changes map[string]V) (records [][]byte) {
 		}
 	}
 	return records
+}
+
+// EncodeOne returns one record, however many the changes are.
+func EncodeOne(changes Changes) ([]byte, error) {
+	object, err := json.Marshal(changes)
+	return append([]byte{version}, object...), err
 }
 
 // Snapshot returns nil unless one is due. When its records are committed, pass them to a

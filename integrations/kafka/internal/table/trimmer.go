@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/own"
 )
 
 // archivePatience limits the wait for one snapshot. After it, the next snapshot tries again.
@@ -61,5 +62,6 @@ func (s *Written) trim(client *btrlog.Client) error {
 	if err := s.Writer.Archive(ctx, s.Last); err != nil {
 		return err
 	}
-	return client.Trim(ctx, s.Writer.Info().Log, s.First)
+	_, err := own.Trim(ctx, own.WithoutWriter(client, s.Writer.Info().Log), s.First, nil)
+	return err
 }

@@ -1,0 +1,28 @@
+package kafka
+
+import (
+	"context"
+
+	"github.com/btrlog/btrlog/integrations/kafka/internal/catalog"
+	"github.com/btrlog/btrlog/integrations/kafka/internal/partition"
+	"github.com/btrlog/btrlog/own"
+)
+
+// Format lets package own copy and verify the gateway's logs. To copy a cluster of gateways, copy
+// all its logs, and change nothing in their names but [Config.Name].
+func Format() own.Format {
+	return own.Format{
+		Kind:      catalog.Kind,
+		Folder:    partition.Folder,
+		Recognize: catalog.IsCatalog,
+		Copy:      copyLog,
+		Verify:    partition.VerifyChunks,
+	}
+}
+
+func copyLog(ctx context.Context, c *own.Copying) (own.Rewrite, error) {
+	if err := partition.CopyChunks(ctx, c); err != nil {
+		return nil, err
+	}
+	return catalog.Renamer(c.From.Info.Name, c.To.Info.Name)
+}
