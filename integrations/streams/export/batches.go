@@ -61,9 +61,18 @@ func (e *exporter) batches(ctx context.Context, from, tail btrlog.LSN) iter.Seq2
 
 // read adds the records from next to tail. With Follow, it then waits for more until it fails.
 func (b *batcher) read(ctx context.Context, next, tail btrlog.LSN) error {
-	scan := b.reader.Scan
+	reader := b.reader
+	if b.CrossGaps {
+		reader = reader.CrossingGaps(func(lost btrlog.LostRange) error {
+			// The sink may have taken some of these records before they were lost.
+			b.skip(max(lost.From, next), lost.To)
+			next = lost.To + 1
+			return nil
+		})
+	}
+	scan := reader.Scan
 	if b.Stored {
-		scan = b.reader.ScanStored
+		scan = reader.ScanStored
 	}
 	for {
 		if next <= tail {
@@ -73,7 +82,7 @@ func (b *batcher) read(ctx context.Context, next, tail btrlog.LSN) error {
 				}
 				b.add(r)
 			}
-			next = tail + 1
+			next = max(next, tail+1)
 		}
 		if !b.Follow {
 			return nil
@@ -107,6 +116,14 @@ func (b *batcher) add(r btrlog.Record) {
 	f.data = append(f.data, r.Data...)
 	r.Data = f.data[len(f.data)-len(r.Data) : len(f.data) : len(f.data)]
 	f.records = append(f.records, r)
+}
+
+// skip hands over the records so far, and then a lost range.
+func (b *batcher) skip(first, last btrlog.LSN) {
+	if len(b.filling.records) > 0 {
+		b.flush()
+	}
+	b.out <- Batch{First: first, Last: last, Lost: true}
 }
 
 // flush hands the batch over, even an empty one. It blocks until the consumer takes it.

@@ -14,6 +14,7 @@ import (
 
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/objstore"
+	"github.com/btrlog/btrlog/own"
 	"github.com/btrlog/btrlog/retry"
 )
 
@@ -35,6 +36,9 @@ type Sink interface {
 type Batch struct {
 	First, Last btrlog.LSN
 	Records     []btrlog.Record
+	// Lost means that an operator has given these LSNs up, so the batch has no records. A sink gets
+	// such a batch only with [Options.CrossGaps].
+	Lost bool
 }
 
 // ErrRetry asks the exporter to resume, for example because another one has written to the sink.
@@ -54,6 +58,9 @@ type Options struct {
 	// returns. Without one, a trim that overtakes the exporter ends it with [btrlog.ErrTrimmed].
 	// Only progress, the end of the log or a change of its times renews it; a restart does not.
 	Hold btrlog.Hold
+	// CrossGaps goes on behind a range that an operator has given up, and warns of it. The sink
+	// gets the range as a batch that is Lost. Otherwise the export ends with [btrlog.ErrDataLoss].
+	CrossGaps bool
 	// Written, if not nil, is called after each batch.
 	Written func(Batch)
 	// Logger receives outages. Nil means slog.Default().
@@ -76,7 +83,8 @@ func Durable(log btrlog.LogInfo) error {
 		"exported or signed; use a log with disk durability", btrlog.ErrInvalid, log.Name)
 }
 
-// Run exports a log up to its present end or, with Follow, until ctx ends. It never skips a record.
+// Run exports a log up to its present end or, with Follow, until ctx ends. It never skips a record
+// that the log has.
 func Run(ctx context.Context, client *btrlog.Client, log string, sink Sink, o Options) error {
 	o.BatchBytes = cmp.Or(o.BatchBytes, 16<<20)
 	o.BatchAge = cmp.Or(o.BatchAge, 10*time.Second)
@@ -88,6 +96,7 @@ func Run(ctx context.Context, client *btrlog.Client, log string, sink Sink, o Op
 	if err != nil {
 		return err
 	}
+	o.Logger = cmp.Or(o.Logger, slog.Default())
 	e := &exporter{Options: o, client: client, reader: reader, sink: sink}
 	pauses := retry.Backoff{First: 100 * time.Millisecond, Longest: 12800 * time.Millisecond}
 	for failures := 0; ; failures++ {
@@ -107,15 +116,15 @@ func Run(ctx context.Context, client *btrlog.Client, log string, sink Sink, o Op
 		case !o.Follow && failures == maxResumes:
 			return err
 		}
-		cmp.Or(o.Logger, slog.Default()).Warn("the export will resume", "log", log, "error", err)
+		o.Logger.Warn("the export will resume", "log", log, "error", err)
 		_ = retry.Sleep(ctx, pauses.Next()) // if ctx has ended, the next attempt fails at once
 	}
 }
 
 // passes reports whether an error of the log or of the sink may be gone at the next attempt.
 func passes(err error) bool {
-	if e, ok := errors.AsType[*btrlog.Error](err); ok {
-		return e.Retryable
+	if _, ofLog := errors.AsType[*btrlog.Error](err); ofLog {
+		return own.Passes(err)
 	}
 	return errors.Is(err, ErrRetry) || errors.Is(err, objstore.ErrUnknown) || objstore.Retryable(err)
 }
@@ -215,7 +224,7 @@ func (e *exporter) run(ctx context.Context) error {
 		return err
 	}
 	for b, err := range e.batches(ctx, e.next, tail) {
-		if err == nil && len(b.Records) > 0 {
+		if err == nil && (len(b.Records) > 0 || b.Lost) {
 			err = e.write(ctx, b)
 		}
 		// The hold follows the sink. If it went ahead, a trim could take records that the sink
@@ -244,6 +253,10 @@ func (e *exporter) write(ctx context.Context, b Batch) error {
 		return err
 	}
 	e.next = b.Last + 1
+	if b.Lost {
+		e.Logger.Warn("going on behind records that an operator has given up", "log", e.reader.Name(),
+			"from", uint64(b.First), "to", uint64(b.Last))
+	}
 	if e.Written != nil {
 		e.Written(b)
 	}

@@ -24,8 +24,8 @@ import (
 // Query engines ignore names that begin with an underscore.
 const (
 	originName = "_origin"
-	// skipPrefix and two LSNs say that a filter has dropped all records from the first up to the
-	// second. That counts only while the files end just before the first.
+	// skipPrefix and two LSNs say that all records from the first up to the second were dropped by
+	// a filter, or lost. That counts only while the files end just before the first.
 	skipPrefix = "_next-"
 )
 
@@ -200,8 +200,8 @@ func (s *sink) Write(ctx context.Context, b export.Batch) error {
 	return s.skipTo(ctx, b.Last+1)
 }
 
-// skipTo records that a filter has dropped all records between the last file and next. The older
-// markers go only when the new one is durable, or a crash would make the export step back.
+// skipTo records that there is nothing to write between the last file and next. The older markers
+// go only when the new one is durable, or a crash would make the export step back.
 func (s *sink) skipTo(ctx context.Context, next btrlog.LSN) error {
 	marker := fmt.Sprintf("%s%020d", s.markerPrefix(), next)
 	if err := s.folder.create(ctx, marker, nil, always); err != nil && !errors.Is(err, fs.ErrExist) {

@@ -24,9 +24,11 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/own"
 )
 
-// Place is the number of a record in its group's order. Places are consecutive from 1.
+// Place is the number of a record in its group's order. Places are consecutive from 1, except
+// for a [Gap].
 type Place uint64
 
 var (
@@ -41,6 +43,21 @@ var errInMemory = fmt.Errorf("%w: the order log must be on disk, or a power fail
 
 // mark keeps other writers from the order log. It allows any trim, because ownHold limits those.
 var mark = btrlog.Mark{Kind: "group", Trimmable: true}
+
+// Format tells package own that an order log cannot be copied.
+func Format() own.Format {
+	return own.Format{
+		Kind:      mark.Kind,
+		Recognize: func(_ context.Context, s own.Site) bool { return isGroup(s.Info) },
+		NoCopy: "it is a group, whose cuts name the ids of its members; copy the members, and join the copies " +
+			"to a new group",
+	}
+}
+
+func isGroup(log btrlog.LogInfo) bool {
+	isOwn := func(h btrlog.Hold) bool { return h.Name == ownHold }
+	return log.Options.Positions && slices.ContainsFunc(log.Holds, isOwn)
+}
 
 // ownHold marks an order log, and keeps anything but Group.Trim from removing its cuts.
 const ownHold = "order"
@@ -86,8 +103,7 @@ func Open(ctx context.Context, client *btrlog.Client, name string) (*Group, erro
 	if err != nil {
 		return nil, err
 	}
-	if !info.Options.Positions ||
-		!slices.ContainsFunc(info.Holds, func(h btrlog.Hold) bool { return h.Name == ownHold }) {
+	if !isGroup(info) {
 		return nil, fmt.Errorf("log %s is %w: it lacks positions or the hold %q", name, ErrNotGroup, ownHold)
 	}
 	if info.Options.Durability != btrlog.Disk {
@@ -100,25 +116,13 @@ func Open(ctx context.Context, client *btrlog.Client, name string) (*Group, erro
 	return &Group{client: client, cuts: cuts}, nil
 }
 
-// cutAt returns a committed cut. LSN 0 is the empty one before the first.
-func cutAt(ctx context.Context, r *btrlog.Reader, lsn btrlog.LSN) (cut, error) {
-	if lsn == 0 {
-		return cut{}, nil
-	}
-	record, err := r.Read(ctx, lsn, nil)
-	if err != nil {
-		return cut{}, err
-	}
-	return decode(lsn, record)
-}
-
 // lastCut asks the nodes for the newest committed cut.
 func (g *Group) lastCut(ctx context.Context) (cut, error) {
 	tail, err := g.cuts.Tail(ctx)
 	if err != nil {
 		return cut{}, err
 	}
-	return cutAt(ctx, g.cuts, tail)
+	return g.cutAt(ctx, tail)
 }
 
 // firstCut returns the oldest cut that is not trimmed.
@@ -127,7 +131,7 @@ func (g *Group) firstCut(ctx context.Context) (cut, error) {
 	if err != nil {
 		return cut{}, err
 	}
-	return cutAt(ctx, g.cuts, info.TrimBefore)
+	return g.cutAt(ctx, info.TrimBefore)
 }
 
 // Info describes a group.
@@ -246,7 +250,7 @@ func (g *Group) Delete(ctx context.Context) error {
 	}
 	c, err := g.lastCut(ctx)
 	for errors.Is(err, ErrNotGroup) { // a program has appended other records
-		c, err = cutAt(ctx, g.cuts, c.lsn-1)
+		c, err = g.cutAt(ctx, c.lsn-1)
 	}
 	for _, m := range c.members {
 		m.joins += 2 // also that of a join which was cut short

@@ -43,7 +43,7 @@ func (g *Group) Merge(ctx context.Context, o MergeOptions) error {
 	cfg.TakeoverAfter = cmp.Or(o.Takeover, defaultTakeover)
 	cfg.Logger = o.Logger
 	return own.Run(ctx, g.client, cfg, func(ctx context.Context, log *own.Log) error {
-		c, err := cutAt(ctx, g.cuts, log.Committed())
+		c, err := g.resume(ctx, log.Writer)
 		if err != nil {
 			return err
 		}
@@ -68,7 +68,7 @@ func (g *Group) seize(ctx context.Context, use func(context.Context, *btrlog.Wri
 		return err
 	}
 	return log.Serve(ctx, func(ctx context.Context) error {
-		c, err := cutAt(ctx, g.cuts, log.Committed())
+		c, err := g.resume(ctx, log.Writer)
 		if err != nil {
 			return err
 		}

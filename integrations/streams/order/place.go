@@ -74,7 +74,13 @@ func (g *Group) follow(ctx context.Context) error {
 		return err
 	}
 	g.recent.add(c, nil)
-	for record, err := range g.cuts.Follow(ctx, c.lsn+1) {
+	cuts := g.cuts.CrossingGaps(func(lost btrlog.LostRange) error {
+		if lost.From <= c.lsn {
+			return context.Canceled // the next follower begins without the lost cuts
+		}
+		return nil
+	})
+	for record, err := range cuts.Follow(ctx, c.lsn+1) {
 		if err == nil {
 			c, err = decode(record.LSN, record.Data)
 		}
@@ -158,7 +164,7 @@ func (g *Group) search(ctx context.Context, w wanted, c cut) (Place, error) {
 			return 0, fmt.Errorf("%w: the group %s no longer has LSN %d", btrlog.ErrTrimmed, g.cuts.Name(), w.lsn)
 		}
 		middle := low + (c.lsn-low)/2
-		earlier, err := cutAt(ctx, g.cuts, middle)
+		earlier, err := g.cutAt(ctx, middle)
 		switch {
 		case err == nil && w.orderedBy(earlier):
 			c = earlier

@@ -34,8 +34,18 @@ type ReadOptions struct {
 // in a deleted log, that is an error at its place, never a skip. Read keeps about 32 MiB and one
 // record for each member, and runs one [btrlog.Reader.Scan] of a member at a time.
 func (g *Group) Read(ctx context.Context, o ReadOptions) iter.Seq2[Record, error] {
+	return g.ReadCrossingGaps(ctx, o, func(gap Gap) error {
+		return fmt.Errorf("%w: an operator has given up records of log %s, so the order continues at place %d",
+			btrlog.ErrDataLoss, gap.Log, gap.Last+1)
+	})
+}
+
+// ReadCrossingGaps is like [Group.Read], but passes the places that an accepted loss has left empty
+// to report, and goes on unless that returns an error. A record whose cut was lost has a new place
+// behind the gap, so a reader that had seen the lost cut gets that record again.
+func (g *Group) ReadCrossingGaps(ctx context.Context, o ReadOptions, report func(Gap) error) iter.Seq2[Record, error] {
 	return func(yield func(Record, error) bool) {
-		r := reading{ReadOptions: o, open: g.client.OpenReader, sources: map[btrlog.LogID]*source{}}
+		r := reading{ReadOptions: o, open: g.client.OpenReader, report: report, sources: map[btrlog.LogID]*source{}}
 		if o.ArchiveOnly {
 			r.open = g.client.OpenArchiveReader
 		}
@@ -53,6 +63,7 @@ func (g *Group) Read(ctx context.Context, o ReadOptions) iter.Seq2[Record, error
 type reading struct {
 	ReadOptions
 	open    opener
+	report  func(Gap) error
 	sources map[btrlog.LogID]*source
 	share   int // of readAhead, for each member
 }
@@ -70,6 +81,7 @@ func (r *reading) cuts(ctx context.Context, g *Group) (iter.Seq2[btrlog.Record, 
 	if err != nil {
 		return nil, err
 	}
+	log = log.CrossingGaps(func(btrlog.LostRange) error { return nil }) // the next cut shows which places are gone
 	if r.Follow {
 		return log.Follow(ctx, from), nil
 	}
@@ -114,24 +126,68 @@ func (r *reading) run(ctx context.Context, g *Group, yield func(Record, error) b
 		if r.From == 0 {
 			r.From = start
 		} else if r.From < start {
-			return fmt.Errorf("%w: the order continues at place %d", btrlog.ErrTrimmed, start)
+			if err := r.skipLostCuts(ctx, g, c); err != nil {
+				return err
+			}
 		}
 		r.divide(c)
 		for _, m := range c.members { // start is the place of m's first record in this cut
-			for ; r.From < start+Place(m.count); r.From++ {
-				record, err := r.fetch(ctx, m, m.first()+btrlog.LSN(r.From-start))
-				if err != nil {
-					return err
-				}
-				if !yield(Record{Place: r.From, Log: m.Name, Record: record}, nil) {
-					return nil
-				}
+			if more, err := r.member(ctx, m, start, yield); !more || err != nil {
+				return err
 			}
 			start += Place(m.count)
 		}
 	}
 	return nil
 }
+
+// skipLostCuts advances r.From to the beginning of a cut, if the cuts before it were given up.
+func (r *reading) skipLostCuts(ctx context.Context, g *Group, c cut) error {
+	start := c.start(0)
+	accepted, err := g.followsGap(ctx, c.lsn)
+	if err != nil {
+		return err
+	}
+	if !accepted {
+		return fmt.Errorf("%w: the order continues at place %d", btrlog.ErrTrimmed, start)
+	}
+	clear(r.sources) // their next records are others now
+	return r.skip(Gap{First: r.From, Last: start - 1, Log: g.cuts.Name()})
+}
+
+func (r *reading) skip(gap Gap) error {
+	if err := r.report(gap); err != nil {
+		return err
+	}
+	r.From = gap.Last + 1
+	return nil
+}
+
+// member yields a member's records in one cut, which begin at the place start. It returns false if
+// the caller wants no more.
+func (r *reading) member(ctx context.Context, m Member, start Place, yield func(Record, error) bool) (bool, error) {
+	for r.From < start+Place(m.count) {
+		lsn := m.first() + btrlog.LSN(r.From-start)
+		record, err := r.fetch(ctx, m, lsn)
+		if lost, accepted := errors.AsType[lostThrough](err); accepted {
+			err = r.skip(Gap{First: r.From, Last: r.From + Place(min(btrlog.LSN(lost), m.Ordered)-lsn), Log: m.Name})
+		} else if err == nil {
+			if !yield(Record{Place: r.From, Log: m.Name, Record: record}, nil) {
+				return false, nil
+			}
+			r.From++
+		}
+		if err != nil {
+			return false, err
+		}
+	}
+	return true, nil
+}
+
+// lostThrough ends the scan of a member at an accepted loss. It is the last LSN of that range.
+type lostThrough btrlog.LSN
+
+func (lostThrough) Error() string { return "an operator has given these records up" }
 
 const (
 	// readAhead is the memory for records that have been read before their turn.
@@ -182,6 +238,7 @@ func (r *reading) fetch(ctx context.Context, m Member, lsn btrlog.LSN) (btrlog.R
 		if err != nil {
 			return btrlog.Record{}, err
 		}
+		reader = reader.CrossingGaps(func(lost btrlog.LostRange) error { return lostThrough(lost.To) })
 		s = &source{reader: reader, average: 64 << 10}
 		r.sources[m.ID] = s
 	}

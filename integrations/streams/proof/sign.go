@@ -13,6 +13,7 @@ import (
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/integrations/streams/export"
 	"github.com/btrlog/btrlog/objstore"
+	"github.com/btrlog/btrlog/own"
 )
 
 // Signer is a sink that extends a log's tree, and signs a checkpoint after each batch. Export to it
@@ -33,17 +34,21 @@ type Signer struct {
 	// record is trimmed or lost, a new tree begins behind the gap. The old tree's checkpoints stay
 	// valid. Later ones have another First and do not cover its records, so keep its last one too.
 	RestartAtGap btrlog.LSN
+	// CrossGaps accepts a store that has fallen behind Kept, if an operator has since given up the
+	// end of the log, as after a restore from an older copy of the bucket. A new tree then begins
+	// behind that gap. Set it together with [export.Options.CrossGaps].
+	CrossGaps bool
 
 	// tree is as large as the last checkpoint that this signer has read or published.
 	tree *tree
-	// condition lets a write succeed only while the store has that checkpoint, so that of two
-	// signers only one can extend it.
-	condition objstore.Condition
+	// version lets a write succeed only while the store has that checkpoint, so that of two signers
+	// only one can extend it.
+	version own.Version
 }
 
 // Resume implements [export.Sink].
 func (s *Signer) Resume(ctx context.Context, log btrlog.LogInfo) (btrlog.LSN, error) {
-	own, err := PublicKey(s.Key)
+	public, err := PublicKey(s.Key)
 	if err != nil {
 		return 0, err
 	}
@@ -51,12 +56,11 @@ func (s *Signer) Resume(ctx context.Context, log btrlog.LogInfo) (btrlog.LSN, er
 		return 0, err
 	}
 	f := folderOf(s.Client, log.ID)
-	keys := append([]string{own}, s.OldKeys...)
+	keys := append([]string{public}, s.OldKeys...)
 	c := Checkpoint{Log: log.Name, ID: log.ID, First: log.TrimBefore, Last: log.TrimBefore - 1}
-	signed, info, err := f.read(ctx, checkpointName)
-	s.condition = objstore.IfAbsent()
+	signed, version, err := f.read(ctx, checkpointName)
+	s.version = version
 	if err == nil {
-		s.condition = objstore.IfMatch(info.ETag)
 		c, err = Open(signed, keys...)
 	} else if errors.Is(err, objstore.ErrNotFound) {
 		c.Root, err = tlog.TreeHash(0, nil)
@@ -69,10 +73,18 @@ func (s *Signer) Resume(ctx context.Context, log btrlog.LogInfo) (btrlog.LSN, er
 	}
 	s.tree = newTree(ctx, f, c)
 	if err := s.checkKept(ctx, keys); err != nil {
-		return 0, err
+		behind := s.behindRollback(log, keys)
+		if behind == 0 || !errors.Is(err, ErrMismatch) {
+			return 0, err
+		}
+		if c.First < behind {
+			// The store's tree must not grow. Nothing shows that the log's next records are those
+			// that the kept checkpoint has signed.
+			return behind, s.restartAt(ctx, signed, behind)
+		}
 	}
 	// An empty checkpoint fixes the first LSN before there are tiles. A new key signs at once.
-	if _, err = Open(signed, own); err != nil {
+	if _, err = Open(signed, public); err != nil {
 		err = s.publish(ctx, c)
 	} else {
 		err = s.keep(signed)
@@ -135,14 +147,14 @@ func (s *Signer) publish(ctx context.Context, c Checkpoint) error {
 	if err != nil {
 		return err
 	}
-	info, err := objstore.Write(ctx, s.tree.store, s.tree.prefix+checkpointName, signed, nil, s.condition)
+	version, err := s.tree.Swap(ctx, checkpointName, signed, s.version)
 	if errors.Is(err, objstore.ErrPrecondition) {
 		return fmt.Errorf("%w: the checkpoint has changed; is a second signer running?", export.ErrRetry)
 	} else if err != nil {
 		return err
 	}
 	s.tree.Checkpoint = c
-	s.condition = objstore.IfMatch(info.ETag)
+	s.version = version
 	return s.keep(signed)
 }
 
@@ -180,6 +192,10 @@ func (g *growth) ReadHashes(indexes []int64) ([]tlog.Hash, error) {
 // Write implements [export.Sink]. It returns when the store has a signed checkpoint up to b.Last.
 func (s *Signer) Write(ctx context.Context, b export.Batch) (err error) {
 	t := s.tree
+	if b.Lost && b.First == t.Last+1 {
+		t.ctx = ctx
+		return s.restartAt(ctx, s.Kept, b.Last+1)
+	}
 	if b.First != t.Last+1 || len(b.Records) != int(b.Last-t.Last) {
 		return fmt.Errorf("%w: a tree needs every record, so it cannot stand behind a filter", btrlog.ErrInvalid)
 	}
@@ -237,7 +253,7 @@ func (t *tree) putTiles(tiles []tlog.Tile, data [][]byte) error {
 // tile with the same content, which an earlier attempt or another signer has written.
 func (t *tree) putTile(tile tlog.Tile, data []byte) error {
 	name := t.own(tile.Path())
-	_, err := objstore.Write(t.ctx, t.store, t.prefix+name, data, nil, objstore.IfAbsent())
+	_, err := t.Swap(t.ctx, name, data, own.Version{})
 	if !errors.Is(err, objstore.ErrPrecondition) {
 		return err
 	}
@@ -248,7 +264,7 @@ func (t *tree) putTile(tile tlog.Tile, data []byte) error {
 	case err != nil:
 		return err
 	case !bytes.Equal(stored, data):
-		return mismatch("%s%s was written for other records than the log has now", t.prefix, name)
+		return mismatch("%s was written for other records than the log has now", t.Key(name))
 	}
 	return nil
 }
@@ -261,7 +277,7 @@ func (t *tree) dropPartialTiles(before int64) {
 		tile := tlog.Tile{H: tileHeight, L: level, N: before >> tileHeight, W: int(before % (1 << tileHeight))}
 		if tile.W > 0 {
 			delete(t.tiles, tile)
-			_ = t.store.Delete(t.ctx, t.prefix+t.own(tile.Path())) // one that stays only takes space
+			_ = t.Remove(t.ctx, t.own(tile.Path())) // one that stays only takes space
 		}
 		before >>= tileHeight
 		now >>= tileHeight

@@ -10,6 +10,7 @@ import (
 
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/objstore"
+	"github.com/btrlog/btrlog/own"
 )
 
 const (
@@ -18,19 +19,21 @@ const (
 	checkpointName = "checkpoint"
 )
 
-// folder has one log's trees, in the cluster's object store.
-type folder struct {
-	store  objstore.Store
-	prefix string
-}
+// Folder has the trees of all logs, in the cluster's object store.
+const Folder = "proofs"
 
+// folder has one log's trees. They are public, and so never encrypted.
+type folder struct{ own.Objects }
+
+// folderOf repeats no request. The exporter resumes its signer, and an auditor gets the error.
 func folderOf(client *btrlog.Client, id btrlog.LogID) folder {
-	store, root := client.ObjectStore()
-	return folder{store, root + "proofs/" + id.String() + "/"}
+	f := folder{Objects: own.PlainObjects(client, id, Folder)}
+	f.Patience = own.Once
+	return f
 }
 
-func (f folder) read(ctx context.Context, name string) ([]byte, objstore.Info, error) {
-	return objstore.ReadAll(ctx, f.store, f.prefix+name, tlog.HashSize<<tileHeight)
+func (f folder) read(ctx context.Context, name string) ([]byte, own.Version, error) {
+	return f.Get(ctx, name, tlog.HashSize<<tileHeight)
 }
 
 // Latest returns the newest signed checkpoint that the store shows. Pass it to [Open].
@@ -93,7 +96,7 @@ func (t *tree) ReadHashes(indexes []int64) ([]tlog.Hash, error) {
 	}
 	hashes, err := tlog.TileHashReader(tlog.Tree{N: t.size(), Hash: t.Root}, t).ReadHashes(indexes)
 	if err != nil && !objstore.Retryable(err) && !errors.Is(err, objstore.ErrDenied) && t.ctx.Err() == nil {
-		return nil, mismatch("the tree under %s is changed or incomplete: %v", t.prefix+t.own(""), err)
+		return nil, mismatch("the tree under %s is changed or incomplete: %v", t.Key(t.own("")), err)
 	}
 	return hashes, err
 }

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"flag"
 	"os/exec"
-	"runtime"
 	"strings"
 	"testing"
 	"time"
@@ -27,9 +26,6 @@ var (
 )
 
 func TestMain(m *testing.M) {
-	// A node archives on threads of low priority. On a busy machine, two of them would take all of
-	// Go's processors, and stall the other nodes and the clients in this process.
-	runtime.GOMAXPROCS(max(8, runtime.GOMAXPROCS(0)))
 	defer build.Cleanup()
 	m.Run()
 }
