@@ -55,6 +55,10 @@ func (fs *FS) checkCopies(ctx context.Context, local []uint64) error {
 	for _, number := range local {
 		w := fs.logged(number)
 		differs := w == nil && from < number && number < to
+		if differs && fs.precedesBridge(number) {
+			return fs.errorf("%w: the log lacks %s; restore an earlier checkpoint, or give this one a new log",
+				ErrAhead, fs.PathJoin(fs.dir, fileName(number)))
+		}
 		if w != nil && w.head != 0 {
 			ours, err := fs.head(ctx, w)
 			if err != nil {

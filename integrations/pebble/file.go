@@ -14,6 +14,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/own"
 )
 
 // maxWriteBytes limits the data in one record. It is the size of a block of Pebble's WAL.
@@ -86,7 +87,7 @@ func (fs *FS) sync(lsn btrlog.LSN) error {
 // exception is a quota error that asks for a pause longer than that timeout.
 func (fs *FS) retry(err error, began time.Time) bool {
 	var e *btrlog.Error
-	if !errors.As(err, &e) || !e.Retryable || time.Since(began)+e.RetryAfter >= fs.timeout {
+	if !errors.As(err, &e) || !own.Passes(err) || time.Since(began)+e.RetryAfter >= fs.timeout {
 		return false
 	}
 	select {

@@ -81,6 +81,9 @@ func (fs *FS) Open(path string, options ...vfs.OpenOption) (vfs.File, error) {
 	case state.trimmed():
 		return nil, fs.errorf("%w: it needs %s, which was trimmed; restore a newer checkpoint", ErrStale, path)
 	default:
+		if err := fs.admitReplay(w); err != nil {
+			return nil, err
+		}
 		return fs.read(state)
 	}
 }

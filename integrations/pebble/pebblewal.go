@@ -65,6 +65,9 @@ type Options struct {
 	// a multiple of the client's Config.Timeout. When it expires, the call returns an error that
 	// Pebble treats as fatal. Zero means 5 minutes.
 	Timeout time.Duration
+	// KeepAhead opens a directory that would fail with ErrAhead, and keeps its writes. All earlier
+	// checkpoints are useless from then on, so take a new one at once.
+	KeepAhead bool
 }
 
 // FS is a file system for one Pebble database. It is safe for concurrent use.
@@ -82,6 +85,10 @@ type FS struct {
 	resumes  bool          // the next file is a new origin
 	unmarked *btrlog.LogID // for the marker, if that waits until Pebble has accepted the directory
 
+	unbridged *openGap // nil unless the index has ended at a gap; only Open uses it
+	keepAhead bool     // from the Options
+	replaying bool     // Pebble has opened a file of the log; mu guards it
+
 	mu    sync.Mutex // guards files, gap and their fields; never held during I/O
 	files []*walFile // in the order of the log
 	gap   *walFile   // stands for the writes before the origin, if the directory may lack them
@@ -94,6 +101,7 @@ type walFile struct {
 	head        btrlog.LSN // its first record with data, if Open has found one
 	size        int64
 	removed     bool
+	bridge      bool // see gaps.go
 }
 
 func (w *walFile) trimmed() bool { return w.first == 0 }
@@ -115,52 +123,100 @@ const (
 // Open returns ErrWrongLog, the errors of btrlog.Client.OpenWriter and btrlog.Reader.Scan, and
 // those of the base file system.
 func Open(ctx context.Context, client *btrlog.Client, log, dir string, o Options) (*FS, error) {
+	// The checks precede the takeover. Otherwise a mistyped name would fence another program.
+	p, err := prepare(ctx, client, log, dir, o)
+	if err != nil {
+		return nil, err
+	}
+	if err := p.rehearse(ctx); err != nil {
+		return nil, err
+	}
+	writer, err := client.As(btrlog.Mark{Kind: Kind}).OpenWriter(ctx, log, o.Writer)
+	if err != nil {
+		return nil, err
+	}
+	return p.finish(ctx, writer)
+}
+
+// OpenOwned is like [Open] for a log that [own.Run] or [own.Acquire] has taken over, as the kind
+// [Kind]. That gives a database standbys and heartbeats. Restore the newest checkpoint after the
+// takeover, and then call OpenOwned once, before anything is appended. It ignores Options.Writer,
+// and closes the log if it fails.
+func OpenOwned(ctx context.Context, client *btrlog.Client, log *own.Log, dir string, o Options) (*FS, error) {
+	p, err := prepare(ctx, client, log.Info().Log, dir, o)
+	if err != nil {
+		return nil, errors.Join(err, log.Close(ctx))
+	}
+	return p.finish(ctx, log.Writer)
+}
+
+// opening is an FS that has no writer yet.
+type opening struct {
+	fs      *FS
+	info    btrlog.LogInfo
+	marked  bool       // the directory has the log's marker
+	local   []uint64   // the numbers of the WAL files in the directory
+	indexed btrlog.LSN // the last record that the index has
+}
+
+// prepare checks the log's settings and the directory's marker.
+func prepare(ctx context.Context, client *btrlog.Client, log, dir string, o Options) (p *opening, err error) {
 	base := cmp.Or(o.Base, vfs.Default)
 	fs := &FS{
 		FS: base, dir: base.PathDir(base.PathJoin(dir, markerName)), log: log,
-		timeout: cmp.Or(o.Timeout, 5*time.Minute),
+		timeout: cmp.Or(o.Timeout, 5*time.Minute), keepAhead: o.KeepAhead,
 	}
-	info, err := client.Info(ctx, log)
-	if err != nil {
+	p = &opening{fs: fs}
+	if p.info, err = client.Info(ctx, log); err != nil {
 		return nil, err
 	}
-	if info.Options.RetainAge > 0 || info.Options.RetainBytes > 0 {
+	if p.info.Options.RetainAge > 0 || p.info.Options.RetainBytes > 0 {
 		return nil, fs.errorf("%w: retention by age or size could remove WAL files that the database needs; "+
 			"turn it off and use FS.Trim", btrlog.ErrInvalid)
 	}
-	// The checks precede the takeover. Otherwise a mistyped name would fence another program.
-	marked, err := fs.checkMarker(info.ID)
-	if err != nil {
+	if p.marked, err = fs.checkMarker(p.info.ID); err != nil {
 		return nil, err
 	}
-	local, err := fs.localFiles()
-	if err != nil {
+	if p.local, err = fs.localFiles(); err != nil {
 		return nil, err
 	}
 	if fs.reader, err = client.OpenReader(ctx, log); err != nil {
 		return nil, err
 	}
-	var indexed btrlog.LSN
-	if !marked && info.Epoch != 0 {
-		if indexed, err = own.Tail(ctx, fs.reader); err == nil {
-			err = fs.index(ctx, 0, indexed)
-		}
-		if errors.Is(err, btrlog.ErrUndecided) {
-			indexed, fs.files = 0, nil
-		} else if err = cmp.Or(err, fs.checkCopies(ctx, local)); err != nil {
-			return nil, err
-		}
+	return p, nil
+}
+
+// rehearse checks that a directory without a marker fits the log's records.
+func (p *opening) rehearse(ctx context.Context) error {
+	if p.marked || p.info.Epoch == 0 {
+		return nil
 	}
-	if fs.writer, err = client.As(btrlog.Mark{Kind: Kind}).OpenWriter(ctx, log, o.Writer); err != nil {
-		return nil, err
+	tail, err := own.Tail(ctx, p.fs.reader)
+	if err == nil {
+		err = p.fs.index(ctx, 0, tail)
 	}
-	// The index is completed after the takeover. Otherwise it would miss the old writer's last
-	// commits.
-	if err = fs.index(ctx, indexed, fs.writer.Info().Recovered); err == nil {
-		err = fs.adopt(ctx, info.ID, marked, local)
+	if errors.Is(err, btrlog.ErrUndecided) {
+		p.fs.files = nil
+		return nil
+	}
+	p.indexed = tail
+	return cmp.Or(err, p.fs.checkCopies(ctx, p.local))
+}
+
+// finish completes the index after the takeover. Before it, the index would miss the old writer's
+// last commits.
+func (p *opening) finish(ctx context.Context, writer *btrlog.Writer) (*FS, error) {
+	fs := p.fs
+	fs.writer = writer
+	err := fs.index(ctx, p.indexed, writer.Info().Recovered)
+	if err == nil {
+		err = fs.bridge()
+	}
+	if err == nil {
+		err = fs.adopt(ctx, p.info.ID, p.marked, p.local)
 	}
 	if err != nil {
-		return nil, errors.Join(err, fs.writer.Close(ctx))
+		return nil, errors.Join(err, writer.Close(ctx))
 	}
 	return fs, nil
 }
@@ -197,19 +253,22 @@ func (fs *FS) index(ctx context.Context, done, end btrlog.LSN) error {
 	}
 	var current *walFile
 	var from btrlog.LSN
-	if done != 0 && done < end {
+	if done != 0 && done < end && fs.unbridged == nil {
 		current, from = fs.files[len(fs.files)-1], done+1
 	} else { // A log with memory durability can lose committed records.
-		fs.files, fs.origin = nil, 0
+		fs.files, fs.origin, fs.unbridged = nil, 0, nil
 	}
 	if end == 0 {
 		return nil
 	}
-	for rec, err := range fs.reader.Scan(ctx, from, end) {
+	for rec, err := range fs.reader.CrossingGaps(fs.noteGap).Scan(ctx, from, end) {
 		if errors.Is(err, btrlog.ErrTrimmed) && from != 0 { // by the old writer, since the earlier call
 			return fs.index(ctx, 0, end)
 		} else if err != nil {
 			return err
+		}
+		if fs.leavesOut(rec.Data, current) {
+			continue
 		}
 		var kind byte
 		var number uint64
@@ -218,12 +277,13 @@ func (fs *FS) index(ctx context.Context, done, end btrlog.LSN) error {
 		}
 		switch {
 		case kind == kindCreate && len(rec.Data) == createBytes:
-			if previous := binary.LittleEndian.Uint64(rec.Data[headerBytes:]); current == nil && previous != 0 {
+			previous := binary.LittleEndian.Uint64(rec.Data[headerBytes:])
+			if current == nil && previous != 0 {
 				fs.files = append(fs.files, &walFile{number: previous})
 			} else if current == nil {
 				fs.origin = number
 			}
-			current = &walFile{number: number, first: rec.LSN, last: rec.LSN}
+			current = &walFile{number: number, first: rec.LSN, last: rec.LSN, bridge: isBridge(number, previous)}
 			fs.files = append(fs.files, current)
 		case kind == kindWrite && current == nil:
 			// Someone else trimmed the log within this file. The next create record names it.
@@ -236,11 +296,12 @@ func (fs *FS) index(ctx context.Context, done, end btrlog.LSN) error {
 			current.last = rec.LSN
 			current.size += int64(len(rec.Data) - headerBytes)
 		default:
-			return fs.errorf("%w: record %d is not part of a Pebble WAL; give the database its own log",
+			return fs.errorf("%w: record %d is not part of a Pebble WAL; give the database its own log, or give "+
+				"up records that were appended by mistake with 'btrlog log discard --from %[2]d'",
 				ErrWrongLog, rec.LSN)
 		}
 	}
-	if current == nil {
+	if current == nil && fs.unbridged == nil {
 		return fs.errorf("%w: its newest WAL file was trimmed, but not by FS.Trim", btrlog.ErrTrimmed)
 	}
 	return nil
