@@ -180,6 +180,9 @@ func (v *volume) keepCheckpointed() {
 	last := time.Now()
 	pauses := retry.Backoff{First: time.Second, Longest: time.Minute}
 	var pause time.Duration // after a failure
+	v.mu.Lock()
+	v.compacting = v.tree.Base != 0 && v.tree.draft().sparseBytes(v.objects.log) > 0
+	v.mu.Unlock()
 	for {
 		var reply chan<- error // nil unless somebody has asked for this checkpoint
 		select {
@@ -191,7 +194,7 @@ func (v *volume) keepCheckpointed() {
 		}
 		v.mu.Lock()
 		t := v.tree
-		worthwhile := t.Changed > t.Base || t.Last-t.Base >= idleRecords
+		worthwhile := t.Changed > t.Base || v.compacting || t.Last-t.Base >= idleRecords
 		due := v.backlog() >= 1 || worthwhile && time.Since(last) >= v.settings.Every
 		v.mu.Unlock()
 		if reply == nil && (!due || time.Since(last) < pause) {
@@ -242,10 +245,12 @@ func (v *volume) takeCheckpoint(hurry bool) error {
 		return errno
 	}
 	// Steps 2 and 3. The objects come before the record, or a replay could miss what it names.
+	sparseBefore := u.sparseBytes(v.objects.log)
 	name, err := u.run(v.ctx)
 	if err != nil {
 		return err
 	}
+	sparse := u.sparseBytes(v.objects.log)
 	_, errno = v.change(noCaller, func(r *record) syscall.Errno {
 		r.kind = kindCheckpoint
 		r.checkpoint = checkpoint{Time: r.time, Uptime: v.uptime(), Manifest: name}
@@ -255,6 +260,7 @@ func (v *volume) takeCheckpoint(hurry bool) error {
 			v.counters.UploadedBytes += u.chunkTotal + u.manifestBytes
 			v.manifestBytes = u.manifestBytes
 			v.starved = 0
+			v.compacting = sparse > 0 && sparse < sparseBefore // Unreadable frames never move.
 		}
 		return 0
 	})
@@ -285,7 +291,7 @@ func (v *volume) publish(change func(*index)) (index, error) {
 		if x.Version == 0 && latest.Done != 0 {
 			x.Spare = latest.LSN
 			v.logger.Warn("the list of forks is lost, so no object that exists now will be collected",
-				"object", v.objects.key(indexName))
+				"object", v.objects.Key(indexName))
 		}
 		x.Latest = max(x.Latest, latest.Done)
 		if change != nil {

@@ -10,7 +10,6 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/btrlog/btrlog/objstore"
 	"github.com/btrlog/btrlog/retry"
 )
 
@@ -24,8 +23,6 @@ const (
 	restPerObject = 10 * time.Millisecond
 	// collectEvery is how often a mount looks for deleted forks and late uploads.
 	collectEvery = time.Hour
-	// maxDeletes limits the requests that a collection has in flight.
-	maxDeletes = 8
 )
 
 // keepRetained bounds the log and the objects of a log with checkpoints, until the volume ends.
@@ -93,21 +90,17 @@ func (v *volume) floor() (floor mark, latest bool) {
 //
 // A hold keeps only records. The checkpoints before the floor go in any case.
 func (v *volume) collect(t *trimmer, floor mark) (listed int, err error) {
-	live := map[string]bool{}
-	if err := v.objects.usedBy(v.ctx, floor.Checkpoint.Manifest, live); err != nil {
+	live, err := v.declare(floor)
+	if err != nil {
 		return 0, err
 	}
-	_, errno := v.change(noCaller, func(r *record) syscall.Errno {
-		if floor.LSN > v.tree.Keep {
-			r.kind = kindKeep
-			r.keep = floor.LSN
-		}
-		return 0
-	})
-	if errno != 0 {
-		return 0, errno
-	}
-	if err := t.archiveKeep(v); err != nil {
+	waiting, stop := context.WithCancel(v.ctx)
+	var declarer sync.WaitGroup
+	declarer.Go(func() { v.declareLater(waiting, floor) })
+	err = t.archiveKeep(v)
+	stop()
+	declarer.Wait()
+	if err != nil {
 		return 0, err
 	}
 	x, err := v.publish(func(x *index) {
@@ -117,7 +110,7 @@ func (v *volume) collect(t *trimmer, floor mark) (listed int, err error) {
 	if err != nil {
 		return 0, err
 	}
-	if err := t.trim(v, floor.LSN); err != nil {
+	if err := t.trimArchived(v, floor.LSN); err != nil {
 		return 0, err
 	}
 	for _, p := range x.Pins {
@@ -131,6 +124,41 @@ func (v *volume) collect(t *trimmer, floor mark) (listed int, err error) {
 		cut, err := strconv.ParseUint(prefix, 16, 64)
 		return err == nil && cut > x.Spare && cut < floor.LSN && !live[name]
 	})
+}
+
+// declare takes steps 1 and 2 of collect, and returns the objects that the floor uses.
+func (v *volume) declare(floor mark) (live map[string]bool, err error) {
+	live = map[string]bool{}
+	if err := v.objects.usedBy(v.ctx, floor.Checkpoint.Manifest, live); err != nil {
+		return nil, err
+	}
+	_, errno := v.change(noCaller, func(r *record) syscall.Errno {
+		if floor.LSN > v.tree.Keep {
+			r.kind = kindKeep
+			r.keep = floor.LSN
+		}
+		return 0
+	})
+	if errno != 0 {
+		return nil, errno
+	}
+	return live, nil
+}
+
+// declareLater declares each floor that follows one, until ctx ends. The nodes' next pack then has
+// those keep records too, so the next collection need not wait for another.
+func (v *volume) declareLater(ctx context.Context, declared mark) {
+	unended := false
+	for retry.Sleep(ctx, time.Second) == nil {
+		if floor, _ := v.floor(); floor.LSN > declared.LSN {
+			if _, err := v.declare(floor); err != nil {
+				return // The next collection reports it.
+			}
+			declared = floor
+			unended = true
+		}
+		unended = unended && !v.writer.EndSegment()
+	}
 }
 
 // usedBy adds the names of a checkpoint's objects to a set.
@@ -150,44 +178,6 @@ func (o objects) usedBy(ctx context.Context, name manifestName, names map[string
 
 // sweep deletes the dead objects. A listing that lags only delays that.
 func (o objects) sweep(ctx context.Context, dead func(name string) bool) (listed int, err error) {
-	for after := ""; ; {
-		var page objstore.Page
-		brief, cancel := context.WithTimeout(ctx, 5*storePatience)
-		err = o.retry(brief, func(ctx context.Context) (err error) {
-			page, err = o.store.List(ctx, o.key(""), after, 0)
-			return err
-		})
-		if err == nil {
-			err = o.deleteDead(brief, page.Objects, dead)
-		}
-		cancel()
-		listed += len(page.Objects)
-		if err != nil || !page.More {
-			return listed, err
-		}
-		after = page.Objects[len(page.Objects)-1].Key
-	}
-}
-
-// deleteDead deletes the dead objects of one page of a listing. It stops at the first failure.
-func (o objects) deleteDead(ctx context.Context, page []objstore.Info, dead func(name string) bool) error {
-	ctx, fail := context.WithCancelCause(ctx)
-	defer fail(nil)
-	var workers sync.WaitGroup
-	for first := range maxDeletes {
-		workers.Go(func() {
-			for i := first; i < len(page) && ctx.Err() == nil; i += maxDeletes {
-				key := page[i].Key
-				if !dead(strings.TrimPrefix(key, o.key(""))) {
-					continue
-				}
-				err := o.retry(ctx, func(ctx context.Context) error { return o.store.Delete(ctx, key) })
-				if err != nil {
-					fail(err)
-				}
-			}
-		})
-	}
-	workers.Wait()
-	return context.Cause(ctx)
+	o.Patience = 5 * storePatience
+	return o.Sweep(ctx, "", dead)
 }

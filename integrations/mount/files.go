@@ -48,7 +48,7 @@ type files struct {
 func newFiles(o objects, logger *slog.Logger, t *tree) *files {
 	s := &files{objects: o, logger: logger, tree: t, fetches: map[frameAt]*fetch{}}
 	s.ctx, s.fail = context.WithCancelCause(context.Background())
-	s.objects.waiting = func(err error) {
+	s.objects.Waiting = func(err error) {
 		s.trouble.note(repeatingRequest, err)
 		if err != nil {
 			s.warn("the object store fails; checkpoints and reads of uncached blocks wait", err)

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"math"
 	"slices"
 	"strings"
@@ -12,6 +13,7 @@ import (
 
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/objstore"
+	"github.com/btrlog/btrlog/own"
 )
 
 // ErrHasForks means that a log was not deleted, because other logs share its chunks.
@@ -106,7 +108,7 @@ func (p *replayer) forkInto(ctx context.Context, client *btrlog.Client, info btr
 	t.Settings = s
 	t.History.Since = now
 	u := &upload{draft: t.draft(), from: p.files, to: objectsOf(client, info, keys), calm: func() bool { return false }}
-	u.to.waiting = p.objects.waiting
+	u.to.Waiting = p.objects.Waiting
 	name, err := u.run(ctx)
 	if err != nil {
 		return err
@@ -134,6 +136,16 @@ func (p *replayer) pinFor(ctx context.Context, fork btrlog.LogInfo) error {
 	for _, k := range p.tree.Chunks {
 		owners[k.Owner] = true
 	}
+	// The fork learns of its pins first, so that its deletion can remove them.
+	_, err := p.objects.of(uint64(fork.ID)).updateIndex(ctx, func(x *index) error {
+		x.Parents = slices.AppendSeq(x.Parents, maps.Keys(owners))
+		slices.Sort(x.Parents)
+		x.Parents = slices.Compact(x.Parents)
+		return nil
+	})
+	if err != nil {
+		return err
+	}
 	for owner := range owners {
 		_, err := p.objects.of(owner).updateIndex(ctx, func(x *index) error {
 			own := pin{Fork: fork.Name, ID: uint64(fork.ID), Manifest: base.Checkpoint.Manifest}
@@ -141,7 +153,7 @@ func (p *replayer) pinFor(ctx context.Context, fork btrlog.LogInfo) error {
 			switch {
 			case x.Version == 0:
 				return fmt.Errorf("%s is missing or damaged; its mount writes it again with the next checkpoint",
-					p.objects.of(owner).key(indexName))
+					p.objects.of(owner).Key(indexName))
 			case inherited >= 0:
 				own.Manifest = x.Pins[inherited].Manifest
 			case owner != p.objects.log && x.Spare != 0:
@@ -171,7 +183,7 @@ func DeleteLogWith(
 	ctx context.Context, client *btrlog.Client, name string, remove func(context.Context, string) error,
 ) error {
 	info, err := client.Info(ctx, name)
-	if errors.Is(err, btrlog.ErrUnavailable) || errors.Is(err, btrlog.ErrOverloaded) {
+	if own.IsOutage(err) {
 		return err
 	} else if err != nil {
 		return remove(ctx, name)
@@ -179,13 +191,12 @@ func DeleteLogWith(
 	brief, cancel := context.WithTimeout(ctx, storePatience)
 	defer cancel()
 	o := objectsOf(client, info, nil)
-	x, _, err := o.loadIndex(brief)
+	o.OutlastRefusals = false
+	x, err := o.readIndex(brief)
 	if errors.Is(err, objstore.ErrDenied) { // The right to delete does not include the right to read.
 		return remove(ctx, name)
 	} else if err != nil {
-		if x, err = o.readIndex(brief); err != nil {
-			return err
-		}
+		return err
 	}
 	x.dropDeadPins(ctx, client)
 	if len(x.Pins) > 0 {
@@ -203,6 +214,7 @@ func DeleteLogWith(
 	if x.Version == 0 { // Without an index, the log is not known to have checkpoints.
 		return nil
 	}
+	o.unpin(brief, x.Parents)
 	// The highest floor refuses new forks. A pin that came since the check above shows in the
 	// result.
 	x, err = o.updateIndex(brief, func(x *index) error {
@@ -216,7 +228,22 @@ func DeleteLogWith(
 		_, err = o.sweep(ctx, func(string) bool { return true })
 	}
 	if err != nil {
-		return fmt.Errorf("log %s is deleted, but its checkpoints remain under %s: %w", name, o.key(""), err)
+		return fmt.Errorf("log %s is deleted, but its checkpoints remain under %s: %w", name, o.Key(""), err)
 	}
 	return nil
+}
+
+// unpin removes the pins of a deleted fork. A parent's mount drops them too, but only if it may ask
+// for the fork's name. That is why a failure here is no error.
+func (o objects) unpin(ctx context.Context, parents []uint64) {
+	errGone := errors.New("the parent has no index")
+	for _, parent := range parents {
+		_, _ = o.of(parent).updateIndex(ctx, func(x *index) error {
+			if x.Version == 0 {
+				return errGone
+			}
+			x.Pins = slices.DeleteFunc(x.Pins, func(p pin) bool { return p.ID == o.log })
+			return nil
+		})
+	}
 }

@@ -29,6 +29,8 @@ type index struct {
 	// Spare is set if an earlier index was lost. Unknown forks may use the objects up to this cut.
 	Spare uint64 `json:"spare,omitempty"`
 	Pins  []pin  `json:"pins,omitempty"`
+	// Parents are the logs in which this one, a fork, may have a pin.
+	Parents []uint64 `json:"parents,omitempty"`
 }
 
 // pin keeps the objects of a checkpoint for as long as a fork exists.
@@ -38,56 +40,46 @@ type pin struct {
 	Manifest manifestName `json:"manifest"`
 }
 
-// loadIndex returns the index, and the condition under which it may be replaced. A missing or
-// damaged index is no error, and has version 0.
-func (o objects) loadIndex(ctx context.Context) (index, objstore.Condition, error) {
-	var x index
-	text, info, err := objstore.ReadAll(ctx, o.store, o.key(indexName), partBytes)
-	if errors.Is(err, objstore.ErrDamaged) {
-		info, err = o.store.Head(ctx, o.key(indexName))
-	}
+// decodeIndex takes the result of a read. A missing or damaged index is no error, and has version
+// 0.
+func (o objects) decodeIndex(text []byte, failure error) (x index, _ error) {
 	switch {
-	case errors.Is(err, objstore.ErrNotFound):
-		return x, objstore.IfAbsent(), nil
+	case failure != nil && !objstore.Lost(failure):
+		return x, failure
 	case json.Unmarshal(text, &x) != nil:
-		x = index{}
+		return index{}, nil
 	case x.Version > indexVersion:
-		err = fmt.Errorf("%w: %s has version %d, and this release knows only %d",
-			ErrWrongLog, o.key(indexName), x.Version, indexVersion)
+		return x, fmt.Errorf("%w: %s has version %d, and this release knows only %d",
+			ErrWrongLog, o.Key(indexName), x.Version, indexVersion)
 	}
-	return x, objstore.IfMatch(info.ETag), err
+	return x, nil
 }
 
-// readIndex is like loadIndex, and outlasts an outage of up to storePatience.
-func (o objects) readIndex(ctx context.Context) (x index, err error) {
+// readIndex outlasts an outage of up to storePatience.
+func (o objects) readIndex(ctx context.Context) (index, error) {
 	ctx, cancel := context.WithTimeout(ctx, storePatience)
 	defer cancel()
-	err = o.retry(ctx, func(ctx context.Context) (err error) {
-		x, _, err = o.loadIndex(ctx)
-		return err
-	})
-	return x, err
+	text, _, err := o.Plain().Get(ctx, indexName, partBytes)
+	return o.decodeIndex(text, err)
 }
 
 // updateIndex applies change, and returns the stored result. After a conflict or a lost reply, it
 // reads the index and calls change again, which must therefore be idempotent.
 func (o objects) updateIndex(ctx context.Context, change func(*index) error) (x index, err error) {
-	err = o.retry(ctx, func(ctx context.Context) (err error) {
-		var unchanged objstore.Condition
-		if x, unchanged, err = o.loadIndex(ctx); err != nil {
-			return err
+	err = o.Plain().Update(ctx, indexName, func(text []byte, lost error) (_ []byte, err error) {
+		if x, err = o.decodeIndex(text, lost); err != nil {
+			return nil, err
 		}
 		before := x.encode()
 		if err := change(&x); err != nil {
-			return err
+			return nil, err
 		}
 		x.Version = indexVersion
 		if slices.Equal(x.encode(), before) {
-			return nil
+			return nil, nil
 		}
 		x.Nonce = rand.Text()
-		_, err = objstore.Write(ctx, o.store, o.key(indexName), x.encode(), nil, unchanged)
-		return err
+		return x.encode(), nil
 	})
 	return x, err
 }

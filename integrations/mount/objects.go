@@ -12,7 +12,7 @@ import (
 
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/objstore"
-	"github.com/btrlog/btrlog/retry"
+	"github.com/btrlog/btrlog/own"
 )
 
 const (
@@ -28,69 +28,33 @@ const (
 
 var errManifest = errors.New("cannot read the manifest")
 
+// folder has the objects of all mounts.
+const folder = "mount"
+
 // objects is the part of the object store that holds the checkpoints of one log.
 type objects struct {
-	store objstore.Store
-	root  string
-	log   uint64
-	// keys encrypts the manifests, if the log is encrypted.
-	keys      *btrlog.Reader
+	// Objects encrypts if the log does. Chunks and the index are stored through its Plain.
+	own.Objects
+	log       uint64
+	reader    *btrlog.Reader // of the log
 	encrypted bool
-	// waiting, if set, learns of each failure after which a request is repeated. It gets nil when
-	// the repeats end.
-	waiting func(error)
 }
 
-func objectsOf(client *btrlog.Client, info btrlog.LogInfo, keys *btrlog.Reader) objects {
-	store, root := client.ObjectStore()
-	return objects{store: store, root: root, log: uint64(info.ID), keys: keys, encrypted: info.KeyRing != ""}
+func objectsOf(client *btrlog.Client, info btrlog.LogInfo, reader *btrlog.Reader) objects {
+	o := objects{log: uint64(info.ID), reader: reader, encrypted: info.KeyRing != ""}
+	o.Objects = own.PlainObjects(client, info.ID, folder)
+	if reader != nil {
+		o.Objects = own.ObjectsOf(client, reader, folder)
+	}
+	o.Patience = own.Forever
+	o.Timeout = requestTimeout
+	o.OutlastRefusals = true
+	return o
 }
 
 // of returns the objects of another log, whose manifests it cannot read.
 func (o objects) of(log uint64) objects {
-	o.log = log
-	o.keys = nil
-	return o
-}
-
-func (o objects) key(name string) string { return fmt.Sprintf("%smount/%016x/%s", o.root, o.log, name) }
-
-// retry repeats an idempotent request until it succeeds, fails for good, or ctx ends.
-func (o objects) retry(ctx context.Context, request func(context.Context) error) error {
-	reported := false
-	defer func() {
-		if reported {
-			o.waiting(nil)
-		}
-	}()
-	pauses := retry.Backoff{First: 10 * time.Millisecond, Longest: time.Second}
-	for {
-		brief, cancel := context.WithTimeout(ctx, requestTimeout)
-		err := request(brief)
-		cancel()
-		switch {
-		case errors.Is(err, objstore.ErrPrecondition):
-			// Somebody else has changed the index, which is no trouble of the store.
-		case objstore.Retryable(err), errors.Is(err, objstore.ErrUnknown), errors.Is(err, objstore.ErrDenied):
-			if o.waiting != nil && ctx.Err() == nil {
-				o.waiting(err)
-				reported = true
-			}
-		default:
-			return err
-		}
-		if stopped := retry.Sleep(ctx, pauses.Next()); stopped != nil {
-			return fmt.Errorf("the object store is %w (%w): %w", btrlog.ErrUnavailable, stopped, err)
-		}
-	}
-}
-
-// put needs no condition, because a name is used once, and a repeat sends the same bytes.
-func (o objects) put(ctx context.Context, name string, body []byte) error {
-	return o.retry(ctx, func(ctx context.Context) error {
-		_, err := o.store.Put(ctx, o.key(name), body, nil, objstore.Always())
-		return err
-	})
+	return objects{Objects: o.Of(btrlog.LogID(log)), log: log, encrypted: o.encrypted}
 }
 
 // writeManifest returns the manifest's name and its stored size, when all its parts are in the
@@ -101,15 +65,16 @@ func (o objects) writeManifest(ctx context.Context, m *manifest, nonce uint64) (
 	m.fields(&c)
 	name := manifestName{Cut: m.cut(), Nonce: nonce, Sum: uint64(crc32.Checksum(c.buf, castagnoli))}
 	for part := range slices.Chunk(c.buf, partBytes) {
-		body, err := o.keys.EncryptObject(name.part(name.Parts), compressor().EncodeAll(part, nil))
-		if err == nil {
-			err = o.put(ctx, name.part(name.Parts), body)
-		}
-		if err != nil {
+		// This needs no condition, because a name is used once, and a repeat sends the same bytes.
+		body := compressor().EncodeAll(part, nil)
+		if err := o.Put(ctx, name.part(name.Parts), body); err != nil {
 			return name, 0, err
 		}
 		name.Parts++
 		size += int64(len(body))
+		if o.encrypted {
+			size += btrlog.EncryptionOverhead
+		}
 	}
 	return name, size, c.err
 }
@@ -119,13 +84,7 @@ func (o objects) readManifest(ctx context.Context, name manifestName) (m *manife
 	var whole []byte
 	for i := uint64(0); i < name.Parts && err == nil; i++ {
 		var body []byte
-		err = o.retry(ctx, func(ctx context.Context) (err error) {
-			body, _, err = objstore.ReadAll(ctx, o.store, o.key(name.part(i)), 2*partBytes)
-			return err
-		})
-		if err == nil {
-			body, err = o.keys.DecryptObject(name.part(i), body)
-		}
+		body, _, err = o.Get(ctx, name.part(i), 2*partBytes)
 		if err == nil {
 			whole, err = decompressor().DecodeAll(body, slices.Grow(whole, partBytes))
 		}
@@ -137,7 +96,7 @@ func (o objects) readManifest(ctx context.Context, name manifestName) (m *manife
 		m, err = decodeManifest(whole)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("%w %s: %w", errManifest, o.key(name.part(0)), err)
+		return nil, fmt.Errorf("%w %s: %w", errManifest, o.Key(name.part(0)), err)
 	}
 	return m, nil
 }
@@ -170,19 +129,17 @@ func (o objects) readRun(ctx context.Context, run []frameAt, deliver func(int, *
 	k := run[0].chunk
 	last := run[len(run)-1]
 	next := 0 // the first frame that is not delivered; a repeated request begins there
-	key := o.of(k.Owner).key(k.name())
+	owner := o.of(k.Owner)
 	framer := k.framer()
 	named := func(err error) error {
-		return fmt.Errorf("reading the chunk %s at offset %d: %w", key, run[next].offset, err)
+		return fmt.Errorf("reading the chunk %s at offset %d: %w", owner.Key(k.name()), run[next].offset, err)
 	}
-	err := o.retry(ctx, func(ctx context.Context) error {
+	rest := func() objstore.Range {
+		from := run[next].offset
+		return objstore.Range{Offset: int64(from), Length: int64(last.offset + last.length - from)}
+	}
+	err := owner.Stream(ctx, k.name(), rest, func(body io.Reader) error {
 		position := run[next].offset
-		body, _, err := o.store.Get(ctx, key,
-			objstore.Range{Offset: int64(position), Length: int64(last.offset + last.length - position)})
-		if err != nil {
-			return err
-		}
-		defer func() { _ = body.Close() }() // Each frame has its own checksum.
 		for ; next < len(run); next++ {
 			at := run[next]
 			if _, err := io.CopyN(io.Discard, body, int64(at.offset-position)); err != nil {
@@ -219,18 +176,26 @@ func (o objects) copyFile(ctx context.Context, out io.WriterAt, name manifestNam
 			offsets = append(offsets, int64(i)*extentSize)
 		}
 	}
-	for len(frames) > 0 && err == nil {
-		n := runLength(frames)
-		o.readRun(ctx, frames[:n], func(i int, content *[extentSize]byte, failure error) {
-			if failure == nil {
-				_, failure = out.WriteAt(content[:], offsets[i])
-			}
+	return o.readFrames(ctx, frames, func(i int, content *[extentSize]byte) error {
+		_, err := out.WriteAt(content[:], offsets[i])
+		return err
+	})
+}
+
+// readFrames passes the content of frames to deliver, in order. It stops after the first failure.
+func (o objects) readFrames(ctx context.Context, frames []frameAt, deliver func(int, *[extentSize]byte) error) error {
+	var err error
+	for done := 0; done < len(frames) && err == nil; {
+		n := runLength(frames[done:])
+		o.readRun(ctx, frames[done:done+n], func(i int, content *[extentSize]byte, failure error) {
 			if err == nil {
 				err = failure
 			}
+			if err == nil {
+				err = deliver(done+i, content)
+			}
 		})
-		frames = frames[n:]
-		offsets = offsets[n:]
+		done += n
 	}
 	return err
 }

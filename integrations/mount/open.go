@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/own"
 )
 
 // afterUnmount is how long the log must be silent before a mount takes it over after a clean
@@ -164,7 +165,7 @@ func inspect(ctx context.Context, o objects, info btrlog.LogInfo) (unmounted boo
 		return false, nil
 	}
 	var r record
-	reader := o.keys
+	reader := o.reader
 	if x, err := o.readIndex(ctx); err != nil {
 		return false, err
 	} else if x.Latest == 0 {
@@ -211,20 +212,14 @@ func inspectFirst(ctx context.Context, reader *btrlog.Reader, info btrlog.LogInf
 // the writer turns out to be alive, because the open that follows will then be refused.
 func awaitSilence(ctx context.Context, cfg *Config, reader *btrlog.Reader, need time.Duration) (bool, error) {
 	const slack = time.Second // The nodes' reports differ, and a busy machine delays them.
-	for began, told := time.Now(), false; ; {
-		waited := time.Since(began)
-		silence, err := reader.WriterSilence(ctx)
-		alive := silence < slack && waited > 2*slack || waited > 3*TakeoverAfter
-		if err != nil || silence >= need+beatInterval || alive {
-			return err == nil && silence >= need, err
-		}
+	began, told := time.Now(), false
+	return own.AwaitSilence(ctx, reader, need+beatInterval, func(silence time.Duration) bool {
 		if !told && silence > slack {
 			told = true
 			cfg.Logger.Info("waiting for the lease of the previous mount to end",
 				"remaining", (need - silence).Round(beatInterval))
 		}
-		if err := sleep(ctx, beatInterval); err != nil {
-			return false, err
-		}
-	}
+		waited := time.Since(began)
+		return (silence >= slack || waited <= 2*slack) && waited <= 3*TakeoverAfter
+	})
 }

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/own"
 	"github.com/btrlog/btrlog/retry"
 )
 
@@ -21,74 +22,90 @@ const following btrlog.LSN = math.MaxInt64
 // by again.
 func (p *replayer) standBy(ctx context.Context, client *btrlog.Client, ready func(), check func() error,
 ) (*btrlog.Writer, error) {
-	for {
-		var writer *btrlog.Writer
-		err := p.rehearse(ctx)
-		if err == nil {
-			ready()
-			err = p.followUntilSilent(ctx)
-		} else if silence, _ := p.reader.WriterSilence(ctx); isPassing(err) && silence > TakeoverAfter {
-			err = nil // A takeover may make the log readable.
-		}
-		if err == nil {
-			err = check()
-		}
-		if err == nil {
+	log, err := own.StandBy(ctx, client, own.Config{
+		Log:             p.cfg.Log,
+		Mark:            btrlog.Mark{Kind: Kind},
+		ID:              p.info.ID,
+		Replayer:        &standby{replayer: p, client: client, ready: ready},
+		TakeoverAfter:   TakeoverAfter,
+		OutlastRefusals: true,
+		Writer:          btrlog.WriterOptions{WindowBytes: windowBytes},
+		Logger:          p.logger,
+		Permit: func() error {
 			p.logger.Info("taking over, because the active mount is silent", "log", p.cfg.Log)
-			writer, err = asMount(client).OpenWriter(ctx, p.cfg.Log,
-				btrlog.WriterOptions{WindowBytes: windowBytes, IfSilentFor: TakeoverAfter})
-		}
+			return check()
+		},
+		// The volume sends the heartbeats from now on, so that they end when it fails.
+		Healthy: func() bool { return false },
+	})
+	if err != nil {
+		return nil, err
+	}
+	return log.Writer, nil
+}
+
+// standby implements own.Replayer.
+type standby struct {
+	*replayer
+	client *btrlog.Client
+	ready  func()
+}
+
+func (s *standby) Rehearse(ctx context.Context) error {
+	err := s.rehearse(ctx)
+	if err == nil {
+		s.ready()
+	}
+	if mayPass(err) { // Follow tries again, and a takeover may make the log readable.
+		return nil
+	}
+	return err
+}
+
+// mayPass also covers a trim that has overtaken the replay.
+func mayPass(err error) bool { return isPassing(err) || errors.Is(err, btrlog.ErrTrimmed) }
+
+// Follow keeps the cache up to date, and fills it.
+func (s *standby) Follow(parent context.Context) error {
+	ctx, stop := context.WithCancelCause(parent)
+	defer stop(nil)
+	defer context.AfterFunc(s.ctx, func() { stop(context.Cause(s.ctx)) })()
+	for {
+		err := s.rehearse(ctx)
 		if err == nil {
-			// Building on records that were declared lost would hide all changes from the next
-			// replay.
-			if now, failure := client.Info(ctx, p.cfg.Log); failure != nil || !slices.Equal(now.Lost, p.info.Lost) {
-				err = p.reset()
-			}
+			s.ready()
+			err = s.followAndFill(ctx)
 		}
-		overtaken := errors.Is(err, btrlog.ErrWriterActive) || errors.Is(err, btrlog.ErrFenced)
-		again := isPassing(err) || overtaken || errors.Is(err, btrlog.ErrTrimmed)
-		if !again || ctx.Err() != nil {
-			return writer, err
+		if ctx.Err() != nil {
+			return context.Cause(ctx)
 		}
-		p.warn("the standby tries again", err)
-		if err := retry.Sleep(ctx, renewInterval); err != nil {
-			return nil, err
+		if !mayPass(err) {
+			return err
 		}
+		s.warn("the standby tries again", err)
+		_ = retry.Sleep(ctx, renewInterval) // The next round checks ctx.
 	}
 }
 
-// followUntilSilent keeps the cache up to date, and fills it. It returns nil when the writer has
-// been silent for long enough. The replay has stopped by then, so the caller may continue it.
-func (p *replayer) followUntilSilent(parent context.Context) error {
-	errSilent := errors.New("the writer is silent")
-	ctx, stop := context.WithCancelCause(parent)
-	var follower sync.WaitGroup
-	follower.Go(func() { stop(p.advance(ctx, following)) })
+func (s *standby) followAndFill(ctx context.Context) error {
+	ctx, stop := context.WithCancel(ctx)
+	defer stop()
 	go func() {
 		for ctx.Err() == nil { // A replay that starts anew empties the cache.
-			p.fill(ctx)
+			s.fill(ctx)
 			_ = retry.Sleep(ctx, time.Minute) // The loop checks ctx.
 		}
 	}()
-	for ctx.Err() == nil {
-		silence, err := p.reader.WriterSilence(ctx)
-		switch {
-		case p.ctx.Err() != nil:
-			stop(context.Cause(p.ctx))
-		case isPassing(err) && ctx.Err() == nil:
-			p.warn("the standby cannot take over until a quorum of nodes answers", err)
-		case err != nil:
-			stop(err)
-		case silence >= TakeoverAfter+beatInterval:
-			stop(errSilent)
-		}
-		_ = retry.Sleep(ctx, 2*beatInterval) // The loop checks ctx.
+	return s.advance(ctx, following)
+}
+
+// Finish leaves the rest of the log to replayer.own. It drops a tree that may have records which
+// were declared lost, because building on those would hide all changes from the next replay.
+func (s *standby) Finish(ctx context.Context, _ btrlog.WriterInfo) error {
+	if now, err := s.client.Info(ctx, s.cfg.Log); err != nil || !slices.Equal(now.Lost, s.info.Lost) {
+		return s.reset()
 	}
-	follower.Wait()
-	if errors.Is(context.Cause(ctx), errSilent) {
-		return nil
-	}
-	return context.Cause(ctx)
+	return nil
 }
 
 // standBy attaches the directory only when it has won the log. An attached directory that waits for

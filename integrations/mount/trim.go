@@ -1,7 +1,6 @@
 package mount
 
 import (
-	"errors"
 	"maps"
 	"math/rand/v2"
 	"slices"
@@ -9,6 +8,7 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/own"
 )
 
 const (
@@ -82,32 +82,45 @@ func (t *trimmer) trim(v *volume, cut uint64) error {
 	if cut <= t.trimmed {
 		return nil
 	}
-	if !slices.Contains(t.cuts, cut) {
-		if len(t.cuts) == maxCuts { // Any may go; that only makes one step longer.
-			i := 1 + rand.N(maxCuts-1)
-			t.cuts = slices.Delete(t.cuts, i, i+1)
-		}
-		t.cuts = append(t.cuts, cut)
-	}
+	t.remember(cut)
 	if err := t.archiveKeep(v); err != nil {
 		return err
 	}
-	allowed, err := len(t.cuts), v.writer.Trim(v.ctx, btrlog.LSN(cut))
-	if errors.Is(err, btrlog.ErrHeld) {
-		var info btrlog.LogInfo
-		info, err = t.client.Info(v.ctx, t.log)
-		for _, h := range info.Holds {
-			allowed, _ = slices.BinarySearch(t.cuts[:allowed], uint64(h.From)+1)
-		}
-		if err != nil || allowed == 0 {
-			return err
-		}
-		err = v.writer.Trim(v.ctx, btrlog.LSN(t.cuts[allowed-1]))
+	return t.trimArchived(v, cut)
+}
+
+func (t *trimmer) remember(cut uint64) {
+	if slices.Contains(t.cuts, cut) {
+		return
 	}
-	if err == nil {
-		t.trimmed, t.cuts = t.cuts[allowed-1], t.cuts[allowed:]
+	if len(t.cuts) == maxCuts { // Any may go; that only makes one step longer.
+		i := 1 + rand.N(maxCuts-1)
+		t.cuts = slices.Delete(t.cuts, i, i+1)
+	}
+	t.cuts = append(t.cuts, cut)
+}
+
+// trimArchived is like trim, for a cut whose keep record is known to be archived.
+func (t *trimmer) trimArchived(v *volume, cut uint64) error {
+	if cut <= t.trimmed {
+		return nil
+	}
+	t.remember(cut)
+	trimmed, err := own.Trim(v.ctx, v.writer, btrlog.LSN(cut), t.cutAtOrBefore)
+	if trimmed != 0 {
+		t.trimmed = uint64(trimmed)
+		t.cuts = t.cuts[slices.Index(t.cuts, t.trimmed)+1:]
 	}
 	return err
+}
+
+// cutAtOrBefore returns 0 if there is none.
+func (t *trimmer) cutAtOrBefore(lsn btrlog.LSN) btrlog.LSN {
+	n, _ := slices.BinarySearch(t.cuts, uint64(lsn)+1)
+	if n == 0 {
+		return 0
+	}
+	return btrlog.LSN(t.cuts[n-1])
 }
 
 // keepTrimmed bounds the log until the volume ends. Writes never wait for it.

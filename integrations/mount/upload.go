@@ -57,6 +57,18 @@ type item struct {
 	content []byte // nil leaves the frame as it is
 }
 
+func (k chunk) isSparse(log, live uint64) bool { return k.Owner == log && live < k.Size/2 }
+
+// sparseBytes returns what the files use of a log's chunks that are mostly dead.
+func (m *manifest) sparseBytes(log uint64) (sum int64) {
+	for i, live := range m.liveBytes() {
+		if m.chunks[i].isSparse(log, live) {
+			sum += int64(live)
+		}
+	}
+	return sum
+}
+
 // items returns the changed extents, and the rest of some chunks that are mostly dead. Without
 // that, one live frame could keep a whole chunk. Another log's chunks are left alone, because a pin
 // holds them anyway.
@@ -67,8 +79,11 @@ func (d *draft) items(log uint64) (all []item) {
 	for _, changed := range d.changed {
 		budget += int64(len(changed)) * extentSize / 2
 	}
+	if len(d.changed) == 0 { // An idle mount has the time, and must not need a checkpoint for each 16 MiB.
+		budget += d.sparseBytes(log) / 4
+	}
 	for i, live := range d.liveBytes() {
-		if k := d.chunks[i]; k.Owner == log && live < k.Size/2 && budget > 0 {
+		if d.chunks[i].isSparse(log, live) && budget > 0 {
 			sparse[i+1] = true
 			budget -= int64(live)
 		}
@@ -145,7 +160,7 @@ func (u *upload) storeChunks(ctx context.Context) error {
 		puts.Go(func() {
 			defer func() { bodies <- body[:0] }()
 			if len(body) > 0 {
-				if err := u.to.put(ctx, name, body); err != nil {
+				if err := u.to.Plain().Put(ctx, name, body); err != nil {
 					fail(err)
 				}
 			}

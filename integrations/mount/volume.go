@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/own"
 )
 
 const (
@@ -64,6 +65,7 @@ type volume struct {
 	kept          uint64        // an LSN at or after the last keep record
 	starved       time.Duration // since when a write waits for a checkpoint, by bootClock
 	manifestBytes int64         // of this process's last checkpoint
+	compacting    bool          // another checkpoint would free chunks that are mostly dead
 	pending       record        // reused by every change, like the buffers
 	encoded       []byte
 	body          []byte
@@ -74,7 +76,7 @@ type volume struct {
 // call fail in the end.
 func newVolume(cfg *Config, s *files, writer *btrlog.Writer) *volume {
 	v := &volume{
-		files: s, writer: writer, reader: s.objects.keys, cacheDir: cfg.CacheDir,
+		files: s, writer: writer, reader: s.objects.reader, cacheDir: cfg.CacheDir,
 		trimDue: make(chan struct{}, 1), rebuilds: make(chan struct{}, maxRebuilds), old: make([]byte, maxPiece),
 		checkpointDue: make(chan struct{}, 1), checkpointAsked: make(chan chan<- error),
 	}
@@ -399,8 +401,7 @@ func (v *volume) close(timeout time.Duration) error {
 // isPassing reports whether a later attempt may succeed. That includes refused credentials, because
 // they may be renewed in the meantime.
 func isPassing(err error) bool {
-	return errors.Is(err, btrlog.ErrUnavailable) || errors.Is(err, btrlog.ErrOverloaded) ||
-		errors.Is(err, btrlog.ErrDenied)
+	return own.IsOutage(err) || errors.Is(err, btrlog.ErrDenied)
 }
 
 func sleep(ctx context.Context, d time.Duration) error {
