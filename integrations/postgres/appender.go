@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/own"
 )
 
 const (
@@ -63,8 +64,7 @@ const quotaPause = 250 * time.Millisecond
 // keepWaiting reports whether an operation has merely timed out, or must wait for a quota.
 func (a *appender) keepWaiting(ctx context.Context, err error) bool {
 	overQuota := errors.Is(err, btrlog.ErrOverloaded)
-	if err == nil || a.waiting == nil || ctx.Err() != nil || a.writer.Err() != nil ||
-		!overQuota && !errors.Is(err, btrlog.ErrUnavailable) {
+	if err == nil || a.waiting == nil || ctx.Err() != nil || a.writer.Err() != nil || !own.IsOutage(err) {
 		return false
 	}
 	a.waiting(err)

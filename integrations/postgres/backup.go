@@ -17,6 +17,7 @@ import (
 	"github.com/jackc/pgx/v5/pgproto3"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/internal/base/sparselog"
 )
 
 const (
@@ -118,13 +119,17 @@ func TakeBackup(ctx context.Context, client *btrlog.Client, config BackupConfig)
 			ErrWrongServer, minIncrementalMajor, j.conn.host.address, j.server.Major)
 	}
 	j.store, j.Backup.Standby = j.log.backupStore(j.Patience), config.Standby
-	j.store.waiting = func(err error) {
-		j.Logger.Warn("the object store fails; the backup waits for it", "at_most", j.store.patience, "error", err)
+	sparse := sparselog.New(j.Logger)
+	j.store.Waiting = func(err error) {
+		if err != nil {
+			sparse.Repeat(slog.LevelWarn, "", "the object store fails; the backup waits for it",
+				"at_most", j.store.Patience, "error", err)
+		}
 	}
 	if err := j.takeLease(ctx); err != nil {
 		return Backup{}, err
 	}
-	j.store.underWay = true
+	j.store.OutlastRefusals = true // A write has succeeded, so the credentials are right.
 	if err := j.run(ctx); err != nil {
 		j.abandon(ctx)
 		return Backup{}, fmt.Errorf("backup of %s: %w", j.conn.host.address, err)
@@ -179,11 +184,8 @@ func (j *backupJob) takeLease(ctx context.Context) error {
 func (j *backupJob) findInterrupted(ctx context.Context) (latest string, err error) {
 	var first backupLease
 	for began := time.Now(); j.Resume; {
-		var x backupIndex
-		if err := j.store.retry(ctx, func(ctx context.Context) (err error) {
-			x, _, err = j.store.readIndex(ctx)
-			return err
-		}); err != nil {
+		x, err := j.store.readIndex(ctx)
+		if err != nil {
 			return "", err
 		}
 		if latest == "" {
@@ -440,7 +442,7 @@ func (j *backupJob) awaitLog(ctx context.Context, lsn LSN) error {
 	for grew, pause := time.Now(), retryAfter; ; pause = min(2*pause, maxPause) {
 		s, err := OpenSnapshot(ctx, j.log.client, j.Log)
 		switch {
-		case errors.Is(err, btrlog.ErrUnavailable) && time.Since(grew) < j.store.patience:
+		case errors.Is(err, btrlog.ErrUnavailable) && time.Since(grew) < j.store.Patience:
 			s = j.log
 		case err != nil:
 			return err
@@ -457,10 +459,10 @@ func (j *backupJob) awaitLog(ctx context.Context, lsn LSN) error {
 		if j.log = s; timeline > j.Timeline || timeline == j.Timeline && end >= lsn {
 			return nil
 		}
-		if time.Since(grew) > j.store.patience {
+		if time.Since(grew) > j.store.Patience {
 			return fmt.Errorf("%w: log %q has not reached %v on timeline %d after %v; "+
 				"a backup needs a running receiver, so start 'btrlog pg run' and try again",
-				ErrGap, j.Log, lsn, j.Timeline, j.store.patience)
+				ErrGap, j.Log, lsn, j.Timeline, j.store.Patience)
 		}
 		if !sleep(ctx, pause) {
 			return context.Cause(ctx)

@@ -32,7 +32,7 @@ func (v *vault) mustBackUp(change func(*BackupConfig)) Backup {
 
 func (v *vault) index() backupIndex {
 	v.t.Helper()
-	x, _, err := v.snapshot().backupStore(0).readIndex(v.ctx)
+	x, err := v.snapshot().backupStore(0).readIndex(v.ctx)
 	v.check(err)
 	return x
 }

@@ -208,7 +208,7 @@ func TestRetentionCollectsKilledAndStalledBackups(t *testing.T) {
 		}
 	}
 	v.prune(Retention{}, 4*leaseFor)
-	index, _, err := v.snapshot().backupStore(0).readIndex(v.ctx)
+	index, err := v.snapshot().backupStore(0).readIndex(v.ctx)
 	if v.check(err); len(index.Backups)+len(index.Running)+len(index.Garbage) > 0 || len(v.keys("/pg/")) != 1 {
 		t.Fatalf("the index is %+v, and the store has %v", index, v.keys("/pg/"))
 	}

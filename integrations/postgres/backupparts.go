@@ -75,7 +75,7 @@ func (b backupStore) download(
 		turn = next
 		wg.Go(func() {
 			key := c.key(stream.Name, i, stream.Parts[i])
-			part, err := b.readPart(ctx, key)
+			part, _, err := b.Get(ctx, key, storedPartBytes)
 			if err == nil && c.Compression != "" {
 				if buffer, err = decoder.DecodeAll(part, buffer[:0]); err != nil {
 					err = b.damaged(key)
@@ -98,17 +98,6 @@ func (b backupStore) download(
 	}
 	wg.Wait()
 	return context.Cause(ctx)
-}
-
-func (b backupStore) readPart(ctx context.Context, key string) (part []byte, err error) {
-	err = b.retry(ctx, func(ctx context.Context) (err error) {
-		part, _, err = objstore.ReadAll(ctx, b.store, b.prefix+key, storedPartBytes)
-		return err
-	})
-	if err != nil {
-		return nil, err
-	}
-	return b.log.DecryptObject(key, part)
 }
 
 // partBuffer is the memory of one job.
@@ -154,26 +143,26 @@ func (u *uploader) resume(ctx context.Context) error {
 	u.cutter = new(tarCutter)
 	home := u.contents.Backup.Home
 	u.used[home+saltKey] = true
-	err := u.store.retry(ctx, func(ctx context.Context) error {
-		_, err := u.store.readSealed(ctx, home+saltKey, &u.contents.Salt)
-		return err
-	})
+	err := u.store.readSealed(ctx, home+saltKey, &u.contents.Salt)
 	if errors.Is(err, objstore.ErrNotFound) {
 		return u.store.putSealed(ctx, home+saltKey, u.contents.Salt)
 	} else if err != nil {
 		return err
 	}
-	return u.store.eachObject(ctx, home, func(object objstore.Info) error {
-		u.earlier[strings.TrimPrefix(object.Key, u.store.prefix)] = object.Size
-		return nil
-	})
+	for object, err := range u.store.List(ctx, home+"/") {
+		if err != nil {
+			return err
+		}
+		u.earlier[object.Name] = object.Size
+	}
+	return nil
 }
 
 // dropUnused deletes the objects of an interrupted backup that this one did not need.
 func (u *uploader) dropUnused(ctx context.Context) error {
 	for key := range u.earlier {
 		if !u.used[key] {
-			if err := u.store.remove(ctx, u.store.prefix+key); err != nil {
+			if err := u.store.Remove(ctx, key); err != nil {
 				return err
 			}
 		}
@@ -253,7 +242,7 @@ func (u *uploader) upload(ctx context.Context, stream, index int, part *partBuff
 			body = part.compressed
 		}
 		size = int64(len(body))
-		err = u.store.put(ctx, key, body)
+		err = u.store.Put(ctx, key, body)
 	}
 	u.mu.Lock()
 	defer u.mu.Unlock()

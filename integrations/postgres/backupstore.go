@@ -13,6 +13,7 @@ import (
 
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/objstore"
+	"github.com/btrlog/btrlog/own"
 )
 
 // One object, the index, says which backups exist (docs/format/POSTGRESQL.md). It changes only by
@@ -155,89 +156,56 @@ func seal(value any) ([]byte, error) {
 	return json.Marshal(sealed{checksum(text), text})
 }
 
+// folder has the backups of all logs.
+const folder = "pg"
+
 // backupStore is the part of the object store that holds one log's backups.
-type backupStore struct {
-	store    objstore.Store
-	prefix   string
-	patience time.Duration
-	log      *btrlog.Reader // has the keys, if the log is encrypted
-	// waiting, if not nil, learns of the first failure of each request that is repeated.
-	waiting func(error)
-	// underWay is set once a write has succeeded. The credentials are then right, so a refusal may
-	// be lifted like any outage.
-	underWay bool
-}
+type backupStore struct{ own.Objects }
 
 func (s *Snapshot) backupStore(patience time.Duration) backupStore {
-	store, root := s.client.ObjectStore()
-	return backupStore{
-		store:    store,
-		prefix:   fmt.Sprintf("%spg/%v/", root, s.info.ID),
-		patience: cmp.Or(patience, DefaultPatience),
-		log:      s.reader,
-	}
+	return backupsOf(s.client, s.reader, patience)
+}
+
+func backupsOf(client *btrlog.Client, log *btrlog.Reader, patience time.Duration) backupStore {
+	b := backupStore{Objects: own.ObjectsOf(client, log, folder)}
+	b.Patience = cmp.Or(patience, DefaultPatience)
+	b.Timeout = requestTimeout
+	return b
 }
 
 // Backups returns the log's current backups, oldest first.
 func (s *Snapshot) Backups(ctx context.Context) (backups []Backup, err error) {
-	b := s.backupStore(queryTimeout)
-	err = b.retry(ctx, func(ctx context.Context) error {
-		index, _, err := b.readIndex(ctx)
-		backups = index.Backups
-		return err
-	})
-	return backups, err
-}
-
-// retry repeats an idempotent request while its failures may be temporary.
-func (b backupStore) retry(ctx context.Context, request func(context.Context) error) error {
-	var giveUp time.Time
-	for pause := retryAfter; ; pause = min(2*pause, maxPause) {
-		brief, cancel := context.WithTimeout(ctx, requestTimeout)
-		err := request(brief)
-		cancel()
-		raced := errors.Is(err, objstore.ErrPrecondition)
-		refused := b.underWay && objstore.MayBeLifted(err)
-		if !raced && !refused && !objstore.Retryable(err) && !errors.Is(err, objstore.ErrUnknown) {
-			return err
-		}
-		if giveUp.IsZero() {
-			giveUp = time.Now().Add(b.patience)
-			if b.waiting != nil && !raced && ctx.Err() == nil {
-				b.waiting(err)
-			}
-		}
-		if time.Now().After(giveUp) || !sleep(ctx, pause) {
-			return fmt.Errorf("the object store is %w: %w", btrlog.ErrUnavailable, err)
-		}
-	}
+	index, err := s.backupStore(queryTimeout).readIndex(ctx)
+	return index.Backups, err
 }
 
 func (b backupStore) damaged(key string) error {
-	return fmt.Errorf("%w: %s in %v has the wrong checksum", objstore.ErrDamaged, b.prefix+key, b.store)
+	return fmt.Errorf("%w: %s in %v has the wrong checksum", objstore.ErrDamaged, b.Key(key), b.Objects)
 }
 
 // isPlain reports whether an object is never encrypted. It holds no data, and must not depend on
 // old keys.
 func isPlain(key string) bool { return key == indexKey || key == verificationsKey }
 
-func (b backupStore) readContents(ctx context.Context, backup Backup) (*backupContents, error) {
-	c := new(backupContents)
-	return c, b.retry(ctx, func(ctx context.Context) error {
-		_, err := b.readSealed(ctx, backup.contentsKey(), c)
-		return err
-	})
+// placeOf returns the folder with the encryption that an object has.
+func (b backupStore) placeOf(key string) own.Objects {
+	if isPlain(key) {
+		return b.Plain()
+	}
+	return b.Objects
 }
 
-func (b backupStore) readSealed(ctx context.Context, key string, value any) (etag string, err error) {
-	body, info, err := objstore.ReadAll(ctx, b.store, b.prefix+key, objstore.MaxBodyBytes)
-	if err == nil && !isPlain(key) {
-		body, err = b.log.DecryptObject(key, body)
-	}
+func (b backupStore) readContents(ctx context.Context, backup Backup) (*backupContents, error) {
+	c := new(backupContents)
+	return c, b.readSealed(ctx, backup.contentsKey(), c)
+}
+
+func (b backupStore) readSealed(ctx context.Context, key string, value any) error {
+	body, _, err := b.placeOf(key).Get(ctx, key, objstore.MaxBodyBytes)
 	if err != nil {
-		return "", err
+		return err
 	}
-	return info.ETag, b.unseal(key, body, value)
+	return b.unseal(key, body, value)
 }
 
 func (b backupStore) unseal(key string, body []byte, value any) error {
@@ -249,7 +217,7 @@ func (b backupStore) unseal(key string, body []byte, value any) error {
 		return err
 	}
 	if x, ok := value.(*backupIndex); ok && (x.Running == nil || x.Garbage == nil) { // They were null.
-		return fmt.Errorf("%w: %s in %v is malformed", objstore.ErrDamaged, b.prefix+key, b.store)
+		return fmt.Errorf("%w: %s in %v is malformed", objstore.ErrDamaged, b.Key(key), b.Objects)
 	}
 	return nil
 }
@@ -258,49 +226,39 @@ func newBackupIndex() backupIndex {
 	return backupIndex{Version: backupVersion, Running: map[string]backupLease{}, Garbage: map[string]time.Time{}}
 }
 
-// readIndex also returns the condition for replacing the index.
-func (b backupStore) readIndex(ctx context.Context) (backupIndex, objstore.Condition, error) {
+func (b backupStore) readIndex(ctx context.Context) (backupIndex, error) {
+	body, _, err := b.Plain().Get(ctx, indexKey, objstore.MaxBodyBytes)
+	return b.decodeIndex(body, err)
+}
+
+// decodeIndex takes the result of a read. A log without an index has no backups.
+func (b backupStore) decodeIndex(body []byte, err error) (backupIndex, error) {
 	index := newBackupIndex()
-	etag, err := b.readSealed(ctx, indexKey, &index)
 	if errors.Is(err, objstore.ErrNotFound) {
-		return index, objstore.IfAbsent(), nil
+		return index, nil
+	}
+	if err == nil {
+		err = b.unseal(indexKey, body, &index)
 	}
 	if index.Version != backupVersion && index.Version != homeVersion {
-		err = fmt.Errorf("%s has format version %d; use a newer release of btrlog", b.prefix+indexKey, index.Version)
+		err = fmt.Errorf("%s has format version %d; use a newer release of btrlog", b.Key(indexKey), index.Version)
 	}
-	return index, objstore.IfMatch(etag), err
+	return index, err
 }
 
 // update changes the index atomically. After a lost reply, the function change may be called again
 // on an index that it has already changed.
 func (b backupStore) update(ctx context.Context, change func(*backupIndex) error) error {
-	return b.retry(ctx, func(ctx context.Context) error {
-		index, unchanged, err := b.readIndex(ctx)
+	return b.Plain().Update(ctx, indexKey, func(body []byte, lost error) ([]byte, error) {
+		index, err := b.decodeIndex(body, lost)
 		if err != nil {
-			return err
+			return nil, err
 		}
 		if err := change(&index); err != nil {
-			return err
+			return nil, err
 		}
 		index.Version, index.Nonce = index.version(), rand.Text()
-		body, err := seal(index)
-		if err == nil {
-			_, err = objstore.Write(ctx, b.store, b.prefix+indexKey, body, nil, unchanged)
-		}
-		return err
-	})
-}
-
-// put stores an object of a backup. If the log is encrypted, so is the object.
-func (b backupStore) put(ctx context.Context, key string, body []byte) (err error) {
-	if !isPlain(key) {
-		if body, err = b.log.EncryptObject(key, body); err != nil {
-			return err
-		}
-	}
-	return b.retry(ctx, func(ctx context.Context) error {
-		_, err := objstore.Write(ctx, b.store, b.prefix+key, body, nil, objstore.Always())
-		return err
+		return seal(index)
 	})
 }
 
@@ -309,32 +267,11 @@ func (b backupStore) putSealed(ctx context.Context, key string, value any) error
 	if err != nil {
 		return err
 	}
-	return b.put(ctx, key, body)
+	return b.placeOf(key).Put(ctx, key, body)
 }
 
 // deleteObjects deletes everything in a directory that the index lists as garbage.
 func (b backupStore) deleteObjects(ctx context.Context, dir string) error {
-	return b.eachObject(ctx, dir, func(object objstore.Info) error { return b.remove(ctx, object.Key) })
-}
-
-// remove takes a key with its prefix.
-func (b backupStore) remove(ctx context.Context, key string) error {
-	return b.retry(ctx, func(ctx context.Context) error { return b.store.Delete(ctx, key) })
-}
-
-func (b backupStore) eachObject(ctx context.Context, dir string, visit func(objstore.Info) error) error {
-	page := objstore.Page{More: true}
-	for after := ""; page.More; {
-		err := b.retry(ctx, func(ctx context.Context) (err error) {
-			page, err = b.store.List(ctx, b.prefix+dir+"/", after, 0)
-			return err
-		})
-		for i := 0; err == nil && i < len(page.Objects); i++ {
-			after, err = page.Objects[i].Key, visit(page.Objects[i])
-		}
-		if err != nil {
-			return err
-		}
-	}
-	return nil
+	_, err := b.Sweep(ctx, dir+"/", nil)
+	return err
 }

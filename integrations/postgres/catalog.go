@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/own"
 )
 
 // The log has two kinds of record (docs/format/POSTGRESQL.md). A chunk contains WAL. A catalog
@@ -100,6 +101,8 @@ type catalog struct {
 	// the LSN at which it began.
 	Refused map[Timeline]LSN `json:"refused,omitempty"`
 	Seal    Seal             `json:"seal,omitzero"`
+	// Scope is the Patroni scope of the last server that a receiver has accepted, if it is known.
+	Scope string `json:"scope,omitempty"`
 }
 
 func (c *catalog) encode() ([]byte, error) {
@@ -190,11 +193,7 @@ type logEnd struct {
 
 // readEnd reads the state of a log whose last committed record is tail.
 func readEnd(ctx context.Context, reader *btrlog.Reader, info btrlog.LogInfo, tail btrlog.LSN) (logEnd, error) {
-	for _, lost := range slices.Backward(info.Lost) {
-		if lost.From <= tail && tail <= lost.To {
-			tail = lost.From - 1
-		}
-	}
+	tail = own.Surviving(info, tail)
 	if tail == 0 {
 		return logEnd{}, nil
 	}
@@ -216,7 +215,8 @@ func readEnd(ctx context.Context, reader *btrlog.Reader, info btrlog.LogInfo, ta
 	}
 	c, ok := parseCatalog(record)
 	if !ok || isChunk && (len(c.Extents) == 0 || c.last().Timeline != recent.timeline) {
-		return logEnd{}, fmt.Errorf("%w: record %d of log %q comes from another program or a newer release",
+		return logEnd{}, fmt.Errorf("%w: record %d of log %q comes from another program or a newer release; "+
+			"if it was appended by mistake, give it up with 'btrlog log discard --from %[2]d %[3]s'",
 			ErrWrongLog, at, info.Name)
 	}
 	if isChunk {
@@ -257,7 +257,12 @@ func bridgeLostCatalog(ctx context.Context, r *btrlog.Reader, info btrlog.LogInf
 // logInfo returns the metadata of a log that can store WAL.
 func logInfo(ctx context.Context, client *btrlog.Client, name string) (btrlog.LogInfo, error) {
 	info, err := client.Info(ctx, name)
-	if err == nil && (!info.Options.Positions || info.Options.Durability == btrlog.Memory) {
+	switch {
+	case err != nil:
+	case info.Mark.Kind != "" && info.Mark.Kind != Kind:
+		err = fmt.Errorf("%w: log %q: %w, of kind %v; choose another --log",
+			ErrWrongLog, name, btrlog.ErrWrongKind, info.Mark)
+	case !info.Options.Positions || info.Options.Durability == btrlog.Memory:
 		err = fmt.Errorf("%w: log %q needs positions and disk durability; create a log with 'btrlog pg init'",
 			ErrWrongLog, name)
 	}

@@ -97,10 +97,12 @@ func DoctorWith(ctx context.Context, client *btrlog.Client, source Source, clust
 	}
 	log.problems = slices.DeleteFunc(slices.Clone(cluster), func(f Finding) bool { return f.Severity != Problem })
 	var primaries []string
+	patroni := false
 	for _, h := range hosts {
 		exam := serverExam{examiner: examiner{Source: e.Source, server: h.address}}
 		exam.run(ctx, h, log)
 		e.findings = append(e.findings, exam.findings...)
+		patroni = patroni || exam.view != nil && exam.view.scope() != ""
 		if exam.primary {
 			primaries = append(primaries, h.address)
 		}
@@ -110,6 +112,10 @@ func DoctorWith(ctx context.Context, client *btrlog.Client, source Source, clust
 	} else if len(primaries) > 1 {
 		e.add(Problem, "primary", "several hosts are primaries: %s", strings.Join(primaries, ", ")).
 			fix("stop all but the one on the log's timeline, which 'btrlog pg status' shows")
+	}
+	if patroni {
+		e.add(Unchecked, "hooks", "the servers do not show which log Patroni's pre_promote and from_log name").
+			fix("run this check on each member with --patroni and its configuration file")
 	}
 	e.add(Unchecked, "sessions",
 		"applications can set synchronous_commit, cancel a commit's wait, or use unlogged tables")

@@ -50,6 +50,8 @@ func (e *serverExam) run(ctx context.Context, h host, log logState) {
 	e.checkDurability()
 	e.checkCapacity()
 	e.checkSlot()
+	e.checkLogicalSlots()
+	e.checkPatroni()
 	e.checkLimits()
 	e.checkTransport(h)
 	names, err := e.view.syncNames()

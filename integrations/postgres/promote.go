@@ -33,6 +33,8 @@ type PromoteConfig struct {
 	ReplaceAfter time.Duration
 	// AcceptUnprotected skips the check of the settings, and so accepts that commits may be lost.
 	AcceptUnprotected bool
+	// AcceptOtherScope lets the candidate replace a living primary of another Patroni scope.
+	AcceptOtherScope bool
 	// Patience is how long the candidate's replay may stand still. The default is DefaultPatience.
 	Patience time.Duration
 	// Progress, if not nil, is called with the bytes that were written plus those that were
@@ -59,7 +61,8 @@ type Promotion struct {
 //
 // It refuses a standby that cannot reach the end of the log with ErrDiverged or ErrGap, and unsafe
 // settings with ErrUnprotected. These checks also run before the seal, so such a call leaves a
-// working primary alone. ErrSealed means that another candidate was faster.
+// working primary alone. So does ErrWrongServer, for a standby of another Patroni scope than a
+// primary that is alive. ErrSealed means that another candidate was faster.
 func Promote(ctx context.Context, client *btrlog.Client, config PromoteConfig) (Promotion, error) {
 	hosts, err := parseHosts(config.DSN)
 	if err := cmp.Or(err, config.Check()); err != nil {
@@ -95,7 +98,14 @@ func Promote(ctx context.Context, client *btrlog.Client, config PromoteConfig) (
 	if !c.isStandby() {
 		return Promotion{Primary: true}, s.checkTimeline(ctx, c.conn, c.state)
 	}
-	if err := p.checkSettings(ctx, peerProblems); err != nil {
+	view, err := c.view(ctx, p.Slot)
+	if err != nil {
+		return Promotion{}, err
+	}
+	if err := p.checkSettings(view, peerProblems); err != nil {
+		return Promotion{}, err
+	}
+	if err := p.checkScope(ctx, s, view.scope()); err != nil {
 		return Promotion{}, err
 	}
 	return p.run(ctx, s)
@@ -166,11 +176,7 @@ func (p *promoter) decide(ctx context.Context, s *Snapshot) (Seal, error) {
 
 // checkSettings looks for ways in which commits do not wait for the log. The old primary is usually
 // gone, so the candidate's settings stand in for its own.
-func (p *promoter) checkSettings(ctx context.Context, peers <-chan []Finding) error {
-	view, err := p.candidate.view(ctx, p.Slot)
-	if err != nil {
-		return err
-	}
+func (p *promoter) checkSettings(view *serverView, peers <-chan []Finding) error {
 	if view.number("recovery_min_apply_delay") > 0 {
 		return errors.New("the standby delays its replay; set recovery_min_apply_delay = 0, reload, and try again")
 	}

@@ -97,6 +97,7 @@ func (r *Receiver) resume(ctx context.Context, c *conn) (*walStream, error) {
 	if err != nil {
 		return nil, err
 	}
+	next.Scope = c.scope(ctx, r.config.Slot)
 	// The catalog commits first. Otherwise a fenced receiver could occupy the slot.
 	if err := r.owned.commitCatalog(ctx, next); err != nil {
 		return nil, err

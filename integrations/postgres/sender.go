@@ -287,6 +287,8 @@ func (s *session) execute(ctx context.Context, command string) error {
 		if err := s.stream(ctx, Timeline(timeline), from); err != nil {
 			return err
 		}
+	case "READ_REPLICATION_SLOT": // Any slot seems to exist, and has no position. The client chooses one.
+		s.sendRow("slot_type", "physical", "restart_lsn", nil, "restart_tli", nil)
 	case "BASE_BACKUP":
 		return commandError(stateUnsupported, "btrlog pg serve only streams WAL; use 'btrlog pg restore --standby'")
 	default:

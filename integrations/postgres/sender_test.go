@@ -163,6 +163,7 @@ func TestSenderChecksLoginsAndCommands(t *testing.T) {
 		{good + "replication=false", "SELECT 1", "runs no SQL"},
 		{good, "BASE_BACKUP", "restore --standby"},
 		{good, "CREATE_REPLICATION_SLOT s PHYSICAL", "needs no replication slot"},
+		{good, "READ_REPLICATION_SLOT s", "physical||"},
 		{good, "TIMELINE_HISTORY 2", "no history file"},
 		{good, "START_REPLICATION 0/100000 TIMELINE 2", "not in the history"},
 		{good, "START_REPLICATION SLOT s LOGICAL 0/0", "knows only"},

@@ -19,6 +19,13 @@ type serverView struct {
 	Slots     int
 	Slot      *slotView // nil if it does not exist
 	Senders   []senderView
+	Logical   []logicalSlot
+}
+
+// logicalSlot has Failover and Synced only from PostgreSQL 17 on.
+type logicalSlot struct {
+	Name                     string `json:"slot_name"`
+	Active, Failover, Synced bool
 }
 
 // commitOverride is a default of synchronous_commit. The names are quoted for SQL, or empty.
@@ -55,6 +62,7 @@ const viewQuery = `SET search_path = pg_catalog; SELECT json_build_object(
 			'retained', greatest(0, CASE WHEN pg_is_in_recovery()
 				THEN pg_last_wal_replay_lsn() ELSE pg_current_wal_lsn() END - restart_lsn))
 		FROM pg_replication_slots WHERE slot_name = '%s'),
+	'logical', (SELECT json_agg(s) FROM pg_replication_slots s WHERE slot_type = 'logical' AND NOT temporary),
 	'senders', (SELECT json_agg(json_build_object('pid', pid, 'name', application_name,
 			'state', state, 'sync', sync_state, 'lag', extract(epoch FROM flush_lag)))
 		FROM pg_stat_replication WHERE application_name <> '%s'))`

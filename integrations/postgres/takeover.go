@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/own"
 )
 
 // pollEvery is how often a standby receiver asks the nodes about the writer.
@@ -28,20 +29,17 @@ func (r *Receiver) standBy(ctx context.Context) error {
 		}
 		r.reader, r.identity = s.reader, s.Identity()
 	}
-	for first := true; ; first = false {
-		silence, err := r.reader.WriterSilence(ctx)
-		if err != nil || silence >= suspectAfter {
-			return err
-		}
+	first := true
+	_, err := own.AwaitSilence(ctx, r.reader, suspectAfter, func(time.Duration) bool {
 		if first {
+			first = false
 			clear(r.refused) // By the next takeover, those hosts may have been repaired.
 			r.update(func(s *ReceiverStats) { s.State, s.Problem = StandingBy, "" })
 			r.logger.Info("standing by until the log's writer is silent")
 		}
-		if !sleep(ctx, max(pollEvery, suspectAfter-silence)) {
-			return ctx.Err()
-		}
-	}
+		return true
+	})
+	return err
 }
 
 // rehearse checks the login and the server's identity at startup. Otherwise a standby receiver

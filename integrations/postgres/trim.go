@@ -4,9 +4,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"time"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/own"
 )
 
 // TrimLimit says which WAL Trim may remove. Set exactly one field.
@@ -40,12 +42,8 @@ func Trim(ctx context.Context, client *btrlog.Client, log string, limit TrimLimi
 			return false, err
 		}
 	}
-	store := s.backupStore(DefaultPatience)
-	var index backupIndex
-	if err := store.retry(ctx, func(ctx context.Context) (err error) {
-		index, _, err = store.readIndex(ctx)
-		return err
-	}); err != nil {
+	index, err := s.backupStore(DefaultPatience).readIndex(ctx)
+	if err != nil {
 		return false, err
 	}
 	// The caller's backup may be on any timeline that has WAL from that LSN.
@@ -114,15 +112,29 @@ func (s *Snapshot) neededBy(index *backupIndex) btrlog.Position {
 
 // trimUnheld is like trimBefore, but goes only as far as the log's holds allow.
 func (s *Snapshot) trimUnheld(ctx context.Context, position btrlog.Position) error {
-	var e *btrlog.Error
-	if err := s.trimBefore(ctx, position); !errors.As(err, &e) || e.Kind != btrlog.ErrHeld {
-		return err
+	_, err := own.Trim(ctx, walTrimmer{Snapshot: s, position: position}, unheld, nil)
+	return err
+}
+
+// unheld is above all LSNs.
+const unheld btrlog.LSN = math.MaxInt64
+
+// walTrimmer is an own.Trimmer that keeps the WAL from a position on, and also the record at the
+// LSN that it is given.
+type walTrimmer struct {
+	*Snapshot
+	position btrlog.Position
+}
+
+func (t walTrimmer) Trim(ctx context.Context, held btrlog.LSN) error {
+	if held == unheld {
+		return t.trimBefore(ctx, t.position)
 	}
-	end, _, err := s.record(ctx, e.From)
+	end, _, err := t.record(ctx, held)
 	if err != nil || end == 0 {
 		return err
 	}
-	return s.trimBefore(ctx, min(position, end-1))
+	return t.trimBefore(ctx, min(t.position, end-1))
 }
 
 func (s *Snapshot) trimBefore(ctx context.Context, position btrlog.Position) error {

@@ -241,11 +241,7 @@ func (v *verifier) cleanUp(ctx context.Context) error {
 
 // Verifications returns the recorded results of Verify.
 func (s *Snapshot) Verifications(ctx context.Context) (v Verifications, err error) {
-	b := s.backupStore(queryTimeout)
-	err = b.retry(ctx, func(ctx context.Context) error {
-		_, err := b.readSealed(ctx, verificationsKey, &v)
-		return err
-	})
+	err = s.backupStore(queryTimeout).readSealed(ctx, verificationsKey, &v)
 	if errors.Is(err, objstore.ErrNotFound) {
 		err = nil
 	}

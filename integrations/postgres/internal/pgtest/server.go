@@ -49,6 +49,7 @@ type Server struct {
 	Dir  string // the data directory
 	Port int
 	Env  []string // additional variables, for example for restore_command
+	Args []string // additional ones for postgres
 
 	process *Process
 }
@@ -167,6 +168,7 @@ func (s *Server) Start(ctx context.Context) error {
 	defer log.Close()
 	cmd := Command(context.Background(), "postgres", "-D", s.Dir, "-p", strconv.Itoa(s.Port),
 		"-h", "127.0.0.1", "-c", "unix_socket_directories=")
+	cmd.Args = append(cmd.Args, s.Args...)
 	cmd.Stdout, cmd.Stderr, cmd.Env = log, log, append(cmd.Env, s.Env...)
 	if s.process, err = Spawn(cmd); err != nil {
 		return err

@@ -1,0 +1,106 @@
+package postgres
+
+import (
+	"context"
+	"errors"
+	"io"
+
+	"github.com/btrlog/btrlog/objstore"
+	"github.com/btrlog/btrlog/own"
+)
+
+// Format lets package own copy and verify a log's base backups.
+func Format() own.Format {
+	return own.Format{Kind: Kind, Folder: folder, Copy: copyBackups, Verify: verifyBackups}
+}
+
+// partKeys returns the objects that hold a backup's streams. Several parts may be one object.
+func (c *backupContents) partKeys() map[string]bool {
+	keys := map[string]bool{}
+	for _, stream := range c.Streams {
+		for i, sum := range stream.Parts {
+			keys[c.key(stream.Name, i, sum)] = true
+		}
+	}
+	return keys
+}
+
+// copyBackups copies the complete backups. The WAL names neither them nor the log.
+func copyBackups(ctx context.Context, c *own.Copying) (own.Rewrite, error) {
+	from := backupsOf(c.From.Client, c.From.Reader, 0)
+	to := backupsOf(c.To.Client, c.To.Reader, 0)
+	index, err := from.readIndex(ctx)
+	if err != nil || len(index.Backups) == 0 {
+		return nil, err
+	}
+	for _, backup := range index.Backups {
+		contents, err := from.readContents(ctx, backup)
+		if err != nil {
+			return nil, err
+		}
+		keys := contents.partKeys()
+		keys[backup.contentsKey()] = true
+		for key := range keys {
+			if err := c.CopyObject(ctx, from.Objects, to.Objects, key); err != nil {
+				return nil, err
+			}
+		}
+	}
+	err = c.CopyObject(ctx, from.Plain(), to.Plain(), verificationsKey)
+	if err != nil && !errors.Is(err, objstore.ErrNotFound) {
+		return nil, err
+	}
+	return nil, to.update(ctx, func(x *backupIndex) error {
+		x.Backups = index.Backups
+		return nil
+	})
+}
+
+func verifyBackups(ctx context.Context, s own.Site, deep bool) error {
+	store := backupsOf(s.Client, s.Reader, 0)
+	index, err := store.readIndex(ctx)
+	if err != nil || len(index.Backups) == 0 {
+		return err
+	}
+	listed, err := store.Sizes(ctx)
+	if err != nil {
+		return err
+	}
+	for _, backup := range index.Backups {
+		contents, err := store.readContents(ctx, backup)
+		if err != nil {
+			return err
+		}
+		if deep {
+			err = store.readAll(ctx, contents)
+		} else {
+			err = store.findAll(ctx, contents, listed)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (b backupStore) readAll(ctx context.Context, c *backupContents) error {
+	for _, stream := range c.Streams {
+		if err := b.download(ctx, c, stream, DefaultJobs, io.Discard); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// findAll asks for each part that the listing lacks, because a listing may lag.
+func (b backupStore) findAll(ctx context.Context, c *backupContents, listed map[string]int64) error {
+	for key := range c.partKeys() {
+		if _, found := listed[key]; found {
+			continue
+		}
+		if _, err := b.Size(ctx, key); err != nil {
+			return err
+		}
+	}
+	return nil
+}
