@@ -14,7 +14,7 @@ class History {
   History(const btrlog::Client& client, const std::string& log) : reader_(client.open_reader(log)) {
     btrlog::Fields info = client.info(log);
     oldest_ = std::stoull(info["trim_before"]);
-    for (const auto& range : btrlog::detail::split(info["lost_ends"], ",")) {
+    for (const auto& range : btrlog::detail::split(info["lost_tails"], ",")) {
       lost_[std::stoull(range)] = std::stoull(range.substr(range.find('-') + 1));
     }
   }

@@ -18,6 +18,14 @@ namespace {
 namespace fs = std::filesystem;
 using btrlog::detail::split;
 
+// Runs an operation with one option set to true, and returns its number.
+uint64_t CallWith(const char* option, btrlog_op op) {
+  const char* options[] = {option, "true", nullptr};
+  op.options = options;
+  op.timeout = BTRLOG_DEFAULT;
+  return btrlog::detail::get<btrlog_result>(btrlog_call, &op).number;
+}
+
 // This file is in a directory that has been opened for writing, and never in a checkpoint. It begins with
 // the log's ID.
 constexpr const char* kOpened = "BTRLOG";
@@ -157,6 +165,12 @@ class Survey {
   const History& history() const { return history_; }
   std::string LogId() const { return history_.reader().state()["id"]; }
   btrlog::Lsn Tail() const { return history_.reader().tail(); }
+  btrlog::Lsn TailBeforeTakeover() const {
+    btrlog_op op{};
+    op.code = BTRLOG_OP_TAIL;
+    op.handle = history_.reader().handle();
+    return CallWith("before_takeover", op);
+  }
 
   // Reads on to an LSN, and throws if the directory cannot be opened.
   void ReadTo(btrlog::Lsn end) {
@@ -335,7 +349,7 @@ Target::Target(const std::string& uri) {
   size_t slash = uri.find('/', start);
   if (!uri.starts_with("btrlog://") || slash >= query) throw std::runtime_error("write btrlog://HOST:PORT/LOG");
   log = uri.substr(slash + 1, query - slash - 1);
-  btrlog::Options options{{"nodes", uri.substr(start, slash - start)}, {"timeout", "1m"}};
+  btrlog::Options options{{"nodes", uri.substr(start, slash - start)}, {"timeout", "1m"}, {"kind", "rocksdb"}};
   for (const auto& pair : split(uri.substr(std::min(query + 1, uri.size())), "&")) {
     size_t colon = pair.find(':');
     if (colon == std::string::npos) throw std::runtime_error("write the option " + pair + " as NAME:VALUE");
@@ -365,7 +379,12 @@ void Target::Trim(const Path& checkpoint, const Progress& progress) const {
   // The checkpoint must outlast a power failure, and its records the loss of the nodes (rule 5), before older ones go.
   SyncDirectory(checkpoint);
   survey.history().AwaitArchive(survey.proven, progress);
-  client->trim(log, survey.needed);
+  btrlog_op op{};
+  op.code = BTRLOG_OP_TRIM;
+  op.handle = client->handle();
+  op.text = log.c_str();
+  op.number = survey.needed;
+  if (CallWith("up_to_holds", op) < survey.needed) progress("a hold keeps some records; trim again when it has moved");
 }
 
 Mirror::Mirror(const Target& target, Path directory) : directory_(std::move(directory)) {
@@ -385,7 +404,7 @@ Mirror::Mirror(const Target& target, Path directory) : directory_(std::move(dire
   // Read twice: first so that a directory that is refused fences nobody, and then up to the end that the fence fixes.
   std::optional<btrlog::Lsn> tail;
   try {
-    tail = survey.Tail();
+    tail = survey.TailBeforeTakeover();
   } catch (const btrlog::Error& e) {
     if (e.code() != BTRLOG_UNAVAILABLE) throw;  // if a node is down, only a fence may decide where the log ends
   }

@@ -129,7 +129,8 @@ static int restore(Database *db, btrlog_handle reader, int fd, const struct stat
 
 static int open_log(Database *db, bool create, bool had_log, btrlog_handle *reader) {
   btrlog_error e;
-  int code = btrlog_open_reader(db->client, db->log, NULL, BTRLOG_DEFAULT, reader, &e);
+  const char *options[] = {"archive_only", db->archive_only ? "true" : "false", NULL};
+  int code = btrlog_open_reader(db->client, db->log, options, BTRLOG_DEFAULT, reader, &e);
   if (code == BTRLOG_NOT_FOUND && had_log) {
     return fail(db, SQLITE_CANTOPEN, "%s; check the name and the nodes, or remove %s to start a new log from the file",
                 e.message, beside(db, "-btrlog").text);
@@ -235,7 +236,11 @@ static int synchronize(Database *db, int flags, int fd, btrlog_handle *reader) {
   bool writes = !(flags & SQLITE_OPEN_READONLY);
   rc = identify(db, *reader, &oldest); /* before the tail, because a writer may trim in between */
   if (rc != SQLITE_OK) return rc;
-  int code = btrlog_tail(*reader, BTRLOG_DEFAULT, &db->lsn, &e);
+  const char *options[] = {"before_takeover", writes ? "true" : "false", NULL};
+  btrlog_op op = {.code = BTRLOG_OP_TAIL, .handle = *reader, .timeout = BTRLOG_DEFAULT, .options = options};
+  btrlog_result tail = {0};
+  int code = btrlog_call(&op, &tail, &e);
+  db->lsn = tail.number;
   if (code && !(writes && code == BTRLOG_UNAVAILABLE)) return fail(db, SQLITE_CANTOPEN, "%s", e.message);
   if (!code) rc = inspect(db, *reader, db->lsn, oldest, &base);
   if (!code && rc == SQLITE_OK) rc = check_file(db, fd, &file, &marker, base);

@@ -63,11 +63,11 @@ static btrlog_handle shared_client(const char *key, Client *offer) {
 
 /* All parameters that SQLite does not know are the client's options, so a misspelled key_file is an error. */
 static int connect_for(const Database *db, const char *name, btrlog_handle *handle) {
-  static const char *const others[] = {"log", "vfs", "mode", "cache", "modeof", NULL};
-  const char *options[64] = {0}, *parameter;
+  static const char *const others[] = {"log", "vfs", "mode", "cache", "modeof", "archive_only", NULL};
+  const char *options[66] = {"kind", "sqlite"}, *parameter;
   sqlite3_str *key = sqlite3_str_new(NULL);
   sqlite3_str_appendall(key, "?");
-  for (int i = 0, n = 0; n < 62 && (parameter = sqlite3_uri_key(name, i)); i++) {
+  for (int i = 0, n = 2; n < 64 && (parameter = sqlite3_uri_key(name, i)); i++) {
     const char *const *other = others;
     while (*other && strcmp(*other, parameter) != 0) other++;
     if (*other) continue;
@@ -134,6 +134,8 @@ static void release(Database *db) {
 static int join(Database *db, const char *name, int flags) {
   const char *log = sqlite3_uri_parameter(name, "log");
   if (!log) return fail(db, SQLITE_CANTOPEN, "the URI lacks log=NAME; for a local file, write file:PATH?vfs=unix");
+  bool archive_only = sqlite3_uri_boolean(name, "archive_only", 0);
+  if (archive_only && !(flags & SQLITE_OPEN_READONLY)) return fail(db, SQLITE_CANTOPEN, "archive_only needs mode=ro");
   btrlog_handle client = 0;
   int rc = connect_for(db, name, &client);
   if (rc != SQLITE_OK) return rc;
@@ -141,9 +143,10 @@ static int join(Database *db, const char *name, int flags) {
     free(db->log);
     db->log = strdup(log);
     db->client = client;
+    db->archive_only = archive_only;
     return db->log ? attach(db, flags) : SQLITE_NOMEM;
   }
-  if (client != db->client || strcmp(log, db->log) != 0) {
+  if (client != db->client || strcmp(log, db->log) != 0 || archive_only != db->archive_only) {
     return fail(db, SQLITE_CANTOPEN, "this process has opened the file with other parameters");
   }
   if (db->broken || (!db->writer && !(flags & SQLITE_OPEN_READONLY))) {

@@ -78,6 +78,7 @@ typedef struct Database {
   int connections;
   atomic_int marker, file;      /* descriptors, or -1 */
   btrlog_handle client, writer; /* no writer if the database was opened read-only */
+  bool archive_only;            /* it is read without the nodes */
   uint64_t id;
   Ranges lost_ends;   /* see next_lost_end */
   atomic_bool broken; /* the file may differ from the log, so nothing works until all connections are closed */

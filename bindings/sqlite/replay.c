@@ -37,8 +37,10 @@ int find_base(const Database *db, btrlog_handle reader, uint64_t end, uint64_t o
     bool ours = parse_header(bytes.data, bytes.size, &h) && h.first <= end;
     btrlog_free(bytes.data);
     if (!ours)
-      return fail(db, SQLITE_NOTADB, "the log %s is from another program, or not from this version of btrlog_sqlite",
-                  db->log);
+      return fail(db, SQLITE_NOTADB,
+                  "the log %s is from another program, or not from this version of btrlog_sqlite; if its LSN %llu was "
+                  "appended by mistake, see 'btrlog log discard'",
+                  db->log, (unsigned long long)end);
     if (h.last == end) *base = h.base;
     end = h.first - 1;
   }

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/bindings/internal/rig"
 	"github.com/btrlog/btrlog/internal/testkit/cluster"
 	"github.com/btrlog/btrlog/internal/testkit/process"
@@ -81,6 +82,45 @@ func TestSQLiteKeepsAFileWithLostCommits(t *testing.T) {
 }
 
 // Nodes upload segments in any order, so the bucket may lack one and have the next.
+func TestSQLiteGoesOnBehindAStrayRecordAndOpensFromTheBucket(t *testing.T) {
+	n := startNodes(t, nil)
+	dir := t.TempDir()
+	const query = "SELECT sum(x) FROM t"
+	run(t, n.sqlite(dir+"/db", "db&no_marks=true", "CREATE TABLE t AS SELECT 1 x"))
+	client := n.client(t)
+	ctx := cluster.Patient(t)
+	w, err := client.OpenWriter(ctx, "db", btrlog.WriterOptions{})
+	cluster.Must(t, err)
+	stray := cluster.Fill(t, w, 1)
+	refused(t, "btrlog log discard", n.sqlite(dir+"/db", "db", query))
+	n.btrlog(t, "log", "discard", "--from", fmt.Sprint(stray), "--yes", "db")
+	equal(t, run(t, n.sqlite(dir+"/db", "db", "INSERT INTO t VALUES(2)", query)), "3")
+
+	n.btrlog(t, "log", "copy", "--delete-source", "db", "copy")
+	n.Kill()
+	uri := "file:" + dir + "/restored?vfs=btrlog&mode=ro&archive_only=true&log=copy&store=" + n.StoreURL()
+	equal(t, run(t, exec.Command("sqlite3", ":memory:", ".log stderr", ".load "+rig.Library("btrlog_sqlite"),
+		".open "+uri, query)), "3")
+}
+
+func TestRocksDBSurvivesAHole(t *testing.T) {
+	n := startNodes(t, nil)
+	dir := t.TempDir() + "/db"
+	run(t, n.rocksHost("db", dir, "open put save"))
+	client := n.client(t).As(btrlog.Mark{Kind: "rocksdb"})
+	ctx := cluster.Patient(t)
+	w, err := client.OpenWriter(ctx, "db", btrlog.WriterOptions{})
+	cluster.Must(t, err)
+	hole := w.Committed() + 1
+	cluster.Must(t, client.Discard(ctx, "db", w.Info().ID, btrlog.LostRange{From: hole, To: hole}))
+	w, err = client.OpenWriter(ctx, "db", btrlog.WriterOptions{})
+	cluster.Must(t, err)
+	cluster.Must(t, w.Archive(ctx, cluster.Fill(t, w, 1))) // The plugin would refuse this record.
+	n.loseAll(t, "db")
+	run(t, n.rocks("ldb", "db", copyOf(t, dir+".saved"), "put", "after", "loss"))
+	equal(t, matches(`(key|after)`, run(t, n.rocks("ldb", "db", copyOf(t, dir+".saved"), "scan"))), "after key")
+}
+
 func TestSQLiteSurvivesAHoleInTheArchive(t *testing.T) {
 	// So many changes make the log write every page again, and what precedes them is then not
 	// needed.

@@ -2,6 +2,7 @@ package test
 
 import (
 	"fmt"
+	"os/exec"
 	"strings"
 	"testing"
 	"time"
@@ -25,10 +26,14 @@ type sqlDriver struct {
 	t *testing.T
 }
 
-func startSQL(t *testing.T, version string) sqlDriver {
+func sqlCommand(version string) *exec.Cmd {
 	cmd := rig.Command("sql_driver", rig.Built("programs/btrlog_sqlite"))
 	cmd.Env = append(cmd.Env, "LD_LIBRARY_PATH="+rig.Built("sqlite-"+version))
-	return sqlDriver{Process: process.Options{Pipes: true}.MustStart(t, cmd), t: t}
+	return cmd
+}
+
+func startSQL(t *testing.T, version string) sqlDriver {
+	return sqlDriver{Process: process.Options{Pipes: true}.MustStart(t, sqlCommand(version)), t: t}
 }
 
 // answer returns the next answer, or an error if the process has ended.

@@ -137,7 +137,10 @@ func TestSQLiteRefusesMistakesAndFencesNobody(t *testing.T) {
 	equal(t, n.info(t, "db").Epoch+n.info(t, "text").Epoch, 3)
 	equal(t, run(t, exec.Command("sqlite3", dir+"/foreign", query)), "7")
 	run(t, n.sqlite(dir+"/short", "short", create, "INSERT INTO t VALUES(8)"))
-	cluster.Must(t, n.client(t).Trim(cluster.Patient(t), "short", 3))
+	if err := n.client(t).Trim(cluster.Patient(t), "short", 3); !errors.Is(err, btrlog.ErrWrongKind) {
+		t.Fatalf("a trim by hand ends with %v", err)
+	}
+	cluster.Must(t, n.client(t).As(btrlog.Mark{Kind: "sqlite"}).Trim(cluster.Patient(t), "short", 3))
 	refused(t, "trimmed too far", n.sqlite(dir+"/new", "short", query))
 }
 
@@ -185,7 +188,7 @@ func TestSQLiteKeepsItsFilesIfTheLogIsUnreadable(t *testing.T) {
 	dir := t.TempDir()
 	run(t, n.sqlite(dir+"/closed", "db", "CREATE TABLE t(x)"))
 	run(t, n.sqliteHost(dir+"/crashed", "db", "PRAGMA journal_mode = WAL", "1"))
-	w, err := n.client(t).OpenWriter(cluster.Patient(t), "db", btrlog.WriterOptions{})
+	w, err := n.client(t).As(btrlog.Mark{Kind: "sqlite"}).OpenWriter(cluster.Patient(t), "db", btrlog.WriterOptions{})
 	cluster.Must(t, err)
 	last := byte(w.Committed() + 2)
 	empty := append([]byte("BtrSQL1\x00"), []byte{0: last, 8: last, 16: 1, 31: 0}...)

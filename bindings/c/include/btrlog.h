@@ -108,7 +108,9 @@ int btrlog_block_signals(btrlog_error *error);
  *   opener              a name for operators; by default the host and the process
  *   timeout             the value of BTRLOG_DEFAULT; 10s
  *   max_datagram_bytes  by default the path's MTU decides
- *   listing_lag         how late the store may list a new object */
+ *   listing_lag         how late the store may list a new object
+ *   kind                names this program. New logs get it as their mark, and logs of other kinds refuse its writes
+ *   no_marks            create logs without a mark, so that programs older than release 0.4.0 can use them too */
 int btrlog_connect(btrlog_options options, int64_t timeout, btrlog_handle *client, btrlog_error *error);
 
 /* Releases any handle, even if it fails. A writer first waits for its records. A client waits for those of its writers,
@@ -150,7 +152,9 @@ int btrlog_nodes(btrlog_handle client, int64_t timeout, btrlog_bytes *lines, btr
  *   durability                     disk, or memory: a power failure may then lose ten seconds
  *   segment_bytes, flush_age       when records are archived; 16 MiB and 5m
  *   retain_age, retain_bytes       trim automatically
- *   positions                      each record has a number of yours that never falls, such as a time */
+ *   positions                      each record has a number of yours that never falls, such as a time
+ *   kind, label, trimmable         the mark: the client's kind by default, a text for operators, and whether any
+ *                                  program may trim the log */
 int btrlog_create(btrlog_handle client, const char *log, btrlog_options options, int64_t timeout, btrlog_error *error);
 
 /* Changes flush_age, retain_age or retain_bytes, or resizes by survive, replicas, write_quorum and zones. */
@@ -161,14 +165,16 @@ int btrlog_delete(btrlog_handle client, const char *log, int64_t timeout, btrlog
 
 /* Lines of "name=value": the options, and id, epoch, opener, trim_before, key_ring, history, holds, lost and created.
  * lost_ends has those ranges of lost that were the log's end when the loss was accepted; a replay may skip them.
- * lost_holes has those that were accepted together with the next lost end. The records between may depend on them. */
+ * lost_holes has the others that lie before a lost end. The records between may depend on them, so lost_tails has each
+ * lost end from the first of its holes on. A replay that skips those gets a prefix of what was written. */
 int btrlog_info(btrlog_handle client, const char *log, int64_t timeout, btrlog_bytes *lines, btrlog_error *error);
 
 /* The names that start with a prefix, sorted, one in each line. */
 int btrlog_list(btrlog_handle client, const char *prefix, int64_t timeout, btrlog_bytes *lines, btrlog_error *error);
 
 /* Remove the records below an LSN or a position, for good. Pass a client and a log's name, or a writer and NULL.
- * A writer that was fenced trims nothing. */
+ * A writer that was fenced trims nothing. With the option "up_to_holds", BTRLOG_OP_TRIM stops at a hold instead of
+ * failing, and its result says how far it got. On a client, it also takes a "kind". */
 int btrlog_trim(btrlog_handle handle, const char *log, uint64_t before, int64_t timeout, btrlog_error *error);
 int btrlog_trim_position(btrlog_handle handle, const char *log, uint64_t before, int64_t timeout, btrlog_error *error);
 
@@ -203,7 +209,15 @@ int btrlog_delete_held(btrlog_handle client, const char *log, int64_t timeout, b
  *   window_bytes                  the limit for uncommitted bytes; 16 MiB
  *   retain_records, retain_bytes  the cache of committed records
  *   no_appends                    only fence or move the log
- *   nodes, replace, write_quorum  move the log; replace is a list of old=new */
+ *   nodes, replace, write_quorum  move the log; replace is a list of old=new
+ *   kind                          instead of the client's
+ *
+ * Each of the next options makes the writer an owner; see docs/OWNERS.md. An owner needs a kind, and refuses a log with
+ * a retention limit unless it sets "trimmable". The library then sends its heartbeats.
+ *   takeover_after                wait until the previous writer has been silent this long, and fail if it is alive; 5s
+ *   stand_by                      wait for that through outages too; BTRLOG_DEFAULT then means no limit
+ *   force                         fence it at once
+ *   healthy_for                   send heartbeats only for this long after each btrlog_heartbeat; by default always */
 int btrlog_open_writer(btrlog_handle client, const char *log, btrlog_options options, int64_t timeout,
                        btrlog_handle *writer, btrlog_error *error);
 
@@ -225,7 +239,7 @@ int btrlog_append_batch(btrlog_handle writer, const struct iovec *records, size_
 int btrlog_sync(btrlog_handle writer, uint64_t lsn, int64_t timeout, btrlog_error *error);
 
 /* Keeps standbys away from an idle log. Call it about every 100 ms, from the loop that does your work; the library
- * never does. It does not block. If the writer has ended, it returns the reason. */
+ * does so only for an owner. It does not block. If the writer has ended, it returns the reason. */
 int btrlog_heartbeat(btrlog_handle writer, btrlog_error *error);
 
 typedef struct btrlog_words {
@@ -250,7 +264,8 @@ int btrlog_open_reader(btrlog_handle client, const char *log, btrlog_options opt
 /* Reads one record from a reader, or from a writer, which also returns those in flight. */
 int btrlog_read(btrlog_handle handle, uint64_t lsn, int64_t timeout, btrlog_bytes *record, btrlog_error *error);
 
-/* The highest committed LSN, or 0. It covers every sync that returned before the call. */
+/* The highest committed LSN, or 0. It covers every sync that returned before the call. If only a takeover can tell,
+ * BTRLOG_OP_TAIL with the option "before_takeover" fails after a second, with BTRLOG_UNAVAILABLE. */
 int btrlog_tail(btrlog_handle reader, int64_t timeout, uint64_t *lsn, btrlog_error *error);
 
 /* The first record whose position is at least the given one. */

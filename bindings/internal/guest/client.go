@@ -14,12 +14,14 @@ import (
 
 const keptMessages = 256
 
-// client is the object behind a handle from btrlog_connect. connect sets Client, timeout and keys
+// client is the object behind a handle from btrlog_connect. connect sets the fields up to keys
 // before the handle exists, and they never change. mu guards messages.
 type client struct {
 	common
 	*btrlog.Client
 	timeout  time.Duration
+	kind     string
+	logger   *slog.Logger
 	keys     *btrlog.KeyRing
 	children sync.Map // its keys are the handles that close with the client
 
@@ -35,9 +37,10 @@ func newClient() *client {
 }
 
 func (c *client) connect(ctx context.Context, op *Op) (err error) {
-	cfg := btrlog.Config{Logger: slog.New(slog.NewTextHandler(c, nil))}
+	c.logger = slog.New(slog.NewTextHandler(c, nil))
+	cfg := btrlog.Config{Logger: c.logger}
 	var keyFile, keys *string
-	err = clientOptions(&cfg, &keyFile, &keys).parse(op.Options)
+	err = clientOptions(&cfg, &keyFile, &keys).with(fields{"kind": &c.kind}).parse(op.Options)
 	switch {
 	case err != nil:
 	case (len(cfg.Nodes) == 0) == (cfg.StoreURL == ""):
@@ -55,6 +58,9 @@ func (c *client) connect(ctx context.Context, op *Op) (err error) {
 		c.keys = cfg.Keys
 		c.Client, err = btrlog.Connect(ctx, cfg)
 	}
+	if err == nil {
+		c.Client = c.as(btrlog.Mark{})
+	}
 	return err
 }
 
@@ -67,11 +73,7 @@ func (c *client) perform(ctx context.Context, op *Op) (r Result, err error) {
 	case opOpenReader:
 		return c.openReader(ctx, op)
 	case opCreate:
-		var o btrlog.LogOptions
-		if err = logOptions(&o).parse(op.Options); err == nil {
-			_, err = c.Create(ctx, op.Text, o)
-		}
-		return r, err
+		return r, c.create(ctx, op)
 	case opUpdate:
 		return r, c.update(ctx, op)
 	case opDelete:
@@ -81,7 +83,7 @@ func (c *client) perform(ctx context.Context, op *Op) (r Result, err error) {
 	case opSetHold, opReleaseHold:
 		return r, c.hold(ctx, op)
 	case opTrim:
-		return r, c.Trim(ctx, op.Text, btrlog.LSN(op.Number))
+		return c.trim(ctx, op)
 	case opTrimPosition:
 		return r, c.TrimPosition(ctx, op.Text, btrlog.Position(op.Number))
 	case opInfo:
@@ -119,20 +121,6 @@ func (c *client) adopt(o object, err error) (r Result, _ error) {
 		r.Handle, err = register(o, c)
 	}
 	return r, err
-}
-
-func (c *client) openWriter(ctx context.Context, op *Op) (Result, error) {
-	var o btrlog.WriterOptions
-	if err := writerOptions(&o).parse(op.Options); err != nil {
-		return Result{}, err
-	}
-	opened, err := c.OpenWriter(ctx, op.Text, o)
-	w := &writer{Writer: opened, name: op.Text}
-	result, err := c.adopt(w, err)
-	if err == nil {
-		w.enrol()
-	}
-	return result, err
 }
 
 func (c *client) openReader(ctx context.Context, op *Op) (Result, error) {

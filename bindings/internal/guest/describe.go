@@ -29,7 +29,7 @@ func join[T any](list []T, text func(T) string) string {
 func nodeName(n btrlog.NodeInfo) string { return n.Name }
 
 func describeLog(l btrlog.LogInfo) Result {
-	return logOptions(&l.Options).with(fields{
+	return logOptions(&l.Options).with(markOptions(&l.Mark)).with(fields{
 		"name": l.Name, "id": l.ID, "epoch": l.Epoch, "opener": l.Opener, "nodes": join(l.Nodes, nodeName),
 		"trim_before": l.TrimBefore, "key_ring": l.KeyRing, "resizing": l.Resizing != nil,
 		"created": l.Created.UTC().Format(time.RFC3339), "updated": l.Updated.UTC().Format(time.RFC3339),
@@ -39,6 +39,7 @@ func describeLog(l btrlog.LogInfo) Result {
 
 		"lost_ends":  join(lostEnds(l.Lost), rangeText),
 		"lost_holes": join(lostHoles(l.Lost), rangeText),
+		"lost_tails": join(lostTails(l.Lost), rangeText),
 	}).lines()
 }
 
@@ -57,17 +58,27 @@ func lostEnds(lost []btrlog.LostRange) (ends []btrlog.LostRange) {
 	return ends
 }
 
-// lostHoles returns the other losses that were accepted together with a lost end. Nodes upload
-// segments in any order, so a bucket may lack one and have the next.
+// lostHoles returns the other losses that have a lost end behind them. Nodes upload segments in any
+// order, so a bucket may lack one and have the next.
 func lostHoles(lost []btrlog.LostRange) (holes []btrlog.LostRange) {
 	ends := lostEnds(lost)
 	for _, r := range lost {
 		next := slices.IndexFunc(ends, func(end btrlog.LostRange) bool { return end.To >= r.To })
-		if next >= 0 && r.To < ends[next].From && r.Epoch == ends[next].Epoch {
+		if next >= 0 && r.To < ends[next].From {
 			holes = append(holes, r)
 		}
 	}
 	return holes
+}
+
+// lostTails returns the lost ends, each from the first hole since the end before it.
+func lostTails(lost []btrlog.LostRange) []btrlog.LostRange {
+	tails := lostEnds(lost)
+	for _, hole := range lostHoles(lost) {
+		next := slices.IndexFunc(tails, func(end btrlog.LostRange) bool { return end.To >= hole.To })
+		tails[next].From = min(tails[next].From, hole.From)
+	}
+	return tails
 }
 
 func describeWriter(w btrlog.WriterInfo) Result {

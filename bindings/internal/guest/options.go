@@ -21,7 +21,7 @@ func clientOptions(c *btrlog.Config, keyFile, keys **string) fields {
 		"nodes": &c.Nodes, "store": &c.StoreURL, "root": &c.Root, "credentials": &c.Credentials.Dir,
 		"token_file": &c.Credentials.TokenFile, "key_file": keyFile, "keys": keys, "zone": &c.Zone,
 		"no_forwarding": &c.NoForwarding, "opener": &c.Opener, "timeout": &c.Timeout,
-		"max_datagram_bytes": &c.MaxDatagramBytes, "listing_lag": &c.ListingLag,
+		"max_datagram_bytes": &c.MaxDatagramBytes, "listing_lag": &c.ListingLag, "no_marks": &c.NoMarks,
 	}
 }
 
@@ -31,6 +31,10 @@ func logOptions(o *btrlog.LogOptions) fields {
 		"nodes": &o.Nodes, "window": &o.Window, "durability": &o.Durability, "segment_bytes": &o.SegmentBytes,
 		"flush_age": &o.FlushAge, "retain_age": &o.RetainAge, "retain_bytes": &o.RetainBytes, "positions": &o.Positions,
 	}
+}
+
+func markOptions(m *btrlog.Mark) fields {
+	return fields{"kind": &m.Kind, "label": &m.Label, "trimmable": &m.Trimmable}
 }
 
 func updateOptions(u *btrlog.LogUpdate) fields {

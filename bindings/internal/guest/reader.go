@@ -22,7 +22,7 @@ func (r *reader) perform(ctx context.Context, op *Op) (Result, error) {
 		data, err := r.Read(ctx, btrlog.LSN(op.Number), []byte{})
 		return Result{Bytes: data}, err
 	case opTail:
-		return number(r.Tail(ctx))
+		return r.tail(ctx, op)
 	case opArchived:
 		return number(r.Archived(ctx))
 	case opSeek:

@@ -14,8 +14,9 @@ import (
 type writer struct {
 	common
 	*btrlog.Writer
-	name string
-	line line
+	name  string
+	line  line
+	pulse pulse
 
 	reporting sync.Once   // registers report with the writer
 	refused   atomic.Bool // an append could not wait, and the watcher is owed an event
@@ -81,7 +82,7 @@ func (w *writer) perform(ctx context.Context, op *Op) (Result, error) {
 			return Result{}, Refuse(btrlog.ErrInvalid, "the writer of %q cannot trim %q", w.name, op.Text)
 		}
 		if op.Code == opTrim {
-			return Result{}, w.trim(ctx, op)
+			return w.trim(ctx, op)
 		}
 		return Result{}, w.TrimPosition(ctx, btrlog.Position(op.Number))
 	case opReopen:
@@ -97,17 +98,18 @@ func (w *writer) perform(ctx context.Context, op *Op) (Result, error) {
 }
 
 // trim first waits for the archive, if the host has named the records that replace the others.
-func (w *writer) trim(ctx context.Context, op *Op) error {
+func (w *writer) trim(ctx context.Context, op *Op) (Result, error) {
+	var t trimming
 	var replacement btrlog.LSN
-	if err := (fields{"once_archived": &replacement}).parse(op.Options); err != nil {
-		return err
+	if err := t.fields().with(fields{"once_archived": &replacement}).parse(op.Options); err != nil {
+		return Result{}, err
 	}
 	if replacement != 0 {
 		if err := w.Archive(ctx, replacement); err != nil {
-			return err
+			return Result{}, err
 		}
 	}
-	return w.Trim(ctx, btrlog.LSN(op.Number))
+	return t.run(ctx, w.Writer, op.Number)
 }
 
 // append chooses the client's method for the operation. A timeout of 0 selects those that never
@@ -240,6 +242,7 @@ func Heartbeat(h Handle) error {
 	if err != nil {
 		return err
 	}
+	w.pulse.beat()
 	w.Heartbeat()
 	return w.Err()
 }

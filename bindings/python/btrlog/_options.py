@@ -21,6 +21,8 @@ class ClientOptions(TypedDict, total=False):
     timeout: float
     max_datagram_bytes: int
     listing_lag: float
+    kind: str
+    no_marks: bool
 
 
 class LogUpdate(TypedDict, total=False):
@@ -43,6 +45,9 @@ class LogOptions(LogUpdate, total=False):
     durability: Literal["disk", "memory"]
     segment_bytes: int
     positions: bool
+    kind: str
+    label: str
+    trimmable: bool
 
 
 class Hold(TypedDict, total=False):
@@ -71,9 +76,16 @@ class WriterOptions(MoveOptions, total=False):
     retain_records: int
     retain_bytes: int
     no_appends: bool
+    kind: str
+    takeover_after: float
+    stand_by: bool
+    force: bool
+    healthy_for: float
+    trimmable: bool
 
 
 _DURATIONS = {"timeout", "listing_lag", "flush_age", "retain_age", "if_silent_for", "expiry", "stuck_after"}
+_DURATIONS |= {"takeover_after", "healthy_for"}
 
 
 def spell(name: str, value: object) -> str:

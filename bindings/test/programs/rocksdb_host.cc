@@ -5,6 +5,7 @@
 #include <sys/stat.h>
 
 #include <cstdio>
+#include <iostream>
 
 #include "../../rocksdb/btrlog_rocksdb.h"
 
@@ -107,6 +108,22 @@ void PutAtExit() {
   std::_Exit(0);
 }
 
+// Answers the commands "add KEY", "checkpoint DIRECTORY" and "list" with "ok", and the last one with all keys too.
+void Serve() {
+  for (std::string line; std::getline(std::cin, line);) {
+    const std::string argument = line.substr(line.find(' ') + 1);
+    std::string answer = "ok";
+    if (line.rfind("add ", 0) == 0) Put(argument.c_str());
+    if (line.rfind("checkpoint ", 0) == 0) Save(argument);
+    if (line == "list") {
+      const std::unique_ptr<Iterator> keys(db->NewIterator({}));
+      for (keys->SeekToFirst(); keys->Valid(); keys->Next()) answer += " " + keys->key().ToString();
+      Check(keys->status());
+    }
+    std::cout << answer << '\n' << std::flush;
+  }
+}
+
 void Obey(const std::string& step, const std::string& directory) {
   IngestExternalFileOptions how;
   how.move_files = step == "ingest-link";
@@ -122,6 +139,7 @@ void Obey(const std::string& step, const std::string& directory) {
   if (step == "create") Check(db->CreateColumnFamily({}, "more", &families.emplace_back()));
   if (step == "drop") Check(db->DropColumnFamily(families.back()));
   if (step == "save") Save(directory + ".saved");
+  if (step == "serve") Serve();
   if (step == "tamper") Tamper(directory);
   if (step == "pause" && std::fputs("paused\n", stderr) >= 0) std::getchar();
   if (step == "put-at-exit") std::exit(std::atexit(PutAtExit));

@@ -1,4 +1,4 @@
-//! A database host for the tests and the benchmark: host NODES STORE-DIRECTORY COMMAND.
+//! A database host for the tests and the benchmark: host NODES STORE-DIRECTORY COMMAND [PREFIX KEY-FILE].
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -51,6 +51,29 @@ async fn load(wals: Wals, store: Store) -> Result {
             collect(&wals, &store, "db").await?;
         }
     }
+}
+
+/// Answers the commands "add KEY", "checkpoint" and "list" with "ok", and the last one with all keys too.
+async fn serve(wals: Wals, store: Store) -> Result {
+    wals.at("db").create().await?;
+    let db = wals.at("db").db_builder(store.clone(), Settings::default()).build().await?;
+    for line in std::io::stdin().lines() {
+        let line = line?;
+        let mut answer = String::from("ok");
+        if let Some(key) = line.strip_prefix("add ") {
+            db.put(key, "value").await?.await_durable().await?;
+        } else if line == "checkpoint" {
+            db.flush_with_options(FlushOptions { flush_type: FlushType::MemTable }).await?;
+            collect(&wals, &store, "db").await?;
+        } else {
+            let mut rows = db.scan("0".."a").await?;
+            while let Some(row) = rows.next().await? {
+                answer += &format!(" {}", row.key.escape_ascii());
+            }
+        }
+        println!("{answer}");
+    }
+    Ok(())
 }
 
 /// Goes through readers, clones, collection and deletion.
@@ -146,10 +169,16 @@ async fn time(wals: Wals) -> Result {
 #[tokio::main]
 async fn main() -> Result {
     let args = Vec::from_iter(std::env::args());
-    let client = Client::connect(Config::new().nodes(&[&args[1]]).timeout(Duration::from_secs(60))).await?;
-    let (wals, store) = (Wals::new(client.clone(), "slatedb."), Arc::new(LocalFileSystem::new_with_prefix(&args[2])?));
+    let mut config = Config::new().nodes(&[&args[1]]).timeout(Duration::from_secs(60));
+    if let Some(key_file) = args.get(5).filter(|path| !path.is_empty()) {
+        config = config.key_file(key_file.as_ref());
+    }
+    let client = Client::connect(config).await?;
+    let wals = Wals::new(client.clone(), args.get(4).map_or("slatedb.", String::as_str));
+    let store = Arc::new(LocalFileSystem::new_with_prefix(&args[2])?);
     match args[3].as_str() {
         "load" => load(wals, store).await,
+        "serve" => serve(wals, store).await,
         "traits" => traits(client, wals, Arc::new(InMemory::new())).await,
         "collector" => eager_collector(client, wals.at("db"), Arc::new(InMemory::new())).await,
         _ => time(wals).await,

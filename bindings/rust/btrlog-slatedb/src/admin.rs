@@ -1,12 +1,12 @@
 use std::{sync::Arc, time::Duration};
 
 use async_trait::async_trait;
-use btrlog::{ErrorKind, WriterOptions};
+use btrlog::ErrorKind;
 use slatedb::wal::{WalAdmin, WalError, WalFileRange, WalGc, WalIterator};
 use slatedb::{VersionedManifest, object_store::path::Path};
 
 use crate::read::{Batches, first, last};
-use crate::{Wal, Wals, convert, format, position_of};
+use crate::{KIND, Wal, Wals, convert, format, position_of};
 
 #[async_trait]
 impl WalGc for Wal {
@@ -19,11 +19,7 @@ impl WalGc for Wal {
             Err(e) if e.kind == ErrorKind::Trimmed => return Ok(()),
             Err(e) => return Err(convert(e)),
         };
-        match self.wals.client.trim(&self.log, before).await {
-            Err(e) if e.kind == ErrorKind::Held => self.wals.client.trim(&self.log, e.from.min(before)).await,
-            result => result,
-        }
-        .map_err(convert)
+        self.wals.client.trim_as(KIND, &self.log, before).await.map_err(convert)
     }
 }
 
@@ -55,7 +51,7 @@ impl WalAdmin for Wals {
         let mut batches =
             Batches::new(source.clone(), source.reader().await?, manifest.replay_after_wal_id() + 1, Some(last));
         target.create().await.map_err(convert)?;
-        let log = self.client.open_writer(&target.log, WriterOptions::new()).await.map_err(convert)?;
+        let log = target.writer().await?;
         let start = log.committed().map_err(convert)?;
         let mut end = start;
         while let Some(batch) = batches.next().await? {

@@ -12,9 +12,12 @@ mod write;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use btrlog::{Client, ErrorKind, LogOptions};
+use btrlog::{Client, ErrorKind, LogOptions, WriterOptions};
 use slatedb::object_store::{ObjectStore, path::Path};
 use slatedb::{Db, DbBuilder, GarbageCollectorBuilder, Settings, wal::WalError};
+
+/// The kind in the mark of a database's log.
+const KIND: &str = "slatedb";
 
 /// The logs of all databases in one object store. It is a [`slatedb::wal::WalAdmin`].
 #[derive(Clone)]
@@ -73,7 +76,7 @@ impl Wal {
     /// Creates the log of a new database, and returns false if it existed. Opening never creates one, because a
     /// database that is opened with the wrong prefix would silently lack its last writes.
     pub async fn create(&self) -> btrlog::Result<bool> {
-        match self.wals.client.create(&self.log, self.wals.options.clone().positions(true)).await {
+        match self.wals.client.create(&self.log, self.wals.options.clone().positions(true).kind(KIND)).await {
             Err(e) if e.kind == ErrorKind::Exists => Ok(false),
             result => result.map(|()| true),
         }
@@ -89,6 +92,10 @@ impl Wal {
         let Some(options) = options else { return builder };
         let collector = GarbageCollectorBuilder::new(self.path.clone(), store).with_options(options);
         builder.with_gc_builder(collector.with_wal_gc(Arc::new(self.clone())))
+    }
+
+    async fn writer(&self) -> Result<btrlog::Writer, WalError> {
+        self.wals.client.open_writer(&self.log, WriterOptions::new().kind(KIND)).await.map_err(convert)
     }
 
     async fn reader(&self) -> Result<btrlog::Reader, WalError> {

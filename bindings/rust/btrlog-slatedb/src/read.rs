@@ -44,7 +44,7 @@ impl Batches {
         Batches { wal, reader, next, last, cursor: None, batch: Vec::new(), expected: None }
     }
 
-    /// Skips an end of the log whose loss was accepted. The next writer began from what precedes it.
+    /// Skips an end of the log whose loss was accepted, from its first hole on. The next writer began there.
     async fn surviving_record(&mut self) -> btrlog::Result<Option<btrlog::Record>> {
         loop {
             let error = match self.record().await {
@@ -52,7 +52,7 @@ impl Batches {
                 result => return result,
             };
             let info = self.wal.wals.client.info(&self.wal.log).await?;
-            let mut ends = info.get("lost_ends").into_iter().flat_map(|list| list.split(',')).filter_map(parse_range);
+            let mut ends = info.get("lost_tails").into_iter().flat_map(|list| list.split(',')).filter_map(parse_range);
             let lost = ends.find(|lost| lost.contains(&self.next)).ok_or(error)?;
             self.next = lost.end() + 1;
             self.expected = Some(0);

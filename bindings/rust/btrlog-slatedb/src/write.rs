@@ -2,7 +2,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use btrlog::{Lsn, Writer, WriterOptions};
+use btrlog::{Lsn, Writer};
 use slatedb::RowEntry;
 use slatedb::wal::{
     WalError, WalEvent, WalFlushResult, WalObserver, WalStatus, WalStatusListener, WalWriter, WriterInit,
@@ -22,7 +22,7 @@ impl WriterInit for Wal {
         // between takes the log from the newer one. Both then fail, and no write is lost. This check makes that rare.
         let reader = self.reader().await?;
         manifest.refresh().await?;
-        let log = self.wals.client.open_writer(&self.log, WriterOptions::new()).await.map_err(convert)?;
+        let log = self.writer().await?;
         let end = log.committed().map_err(convert)?;
         let position = log.committed_position().map_err(convert)?;
         let after = manifest.replay_after_wal_id();

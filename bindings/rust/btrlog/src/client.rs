@@ -48,6 +48,12 @@ impl Client {
         Call::new(sys::BTRLOG_OP_TRIM, &self.0, drop).text(log).number(before)
     }
 
+    /// Is like [`Client::trim`] for a program of a kind, and stops at a hold instead of failing.
+    pub fn trim_as<'a>(&'a self, kind: &str, log: &'a str, before: Lsn) -> Call<'a, ()> {
+        let options = ["kind", kind, "up_to_holds", "true"].map(Vec::from);
+        self.trim(log, before).options(options.into())
+    }
+
     /// Is like [`Writer::trim_position`], and fences nobody.
     pub fn trim_position<'a>(&'a self, log: &'a str, before: u64) -> Call<'a, ()> {
         Call::new(sys::BTRLOG_OP_TRIM_POSITION, &self.0, drop).text(log).number(before)

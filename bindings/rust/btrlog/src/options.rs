@@ -81,6 +81,10 @@ options! {
         max_datagram_bytes: u64,
         /// How late the store may list a new object.
         listing_lag: Duration,
+        /// Names this program. New logs get it as their mark, and logs of other kinds refuse its writes.
+        kind: &str,
+        /// Creates logs without a mark, so that programs older than release 0.4.0 can use them too.
+        no_marks: bool,
     }
 }
 
@@ -111,6 +115,12 @@ options! {
         segment_bytes: u64,
         /// Gives each record a number of yours that never falls.
         positions: bool,
+        /// The kind in the log's mark, instead of the client's.
+        kind: &str,
+        /// Tells operators what the log holds.
+        label: &str,
+        /// Lets any program trim the log.
+        trimmable: bool,
     }
 }
 
@@ -127,6 +137,18 @@ options! {
         retain_bytes: u64,
         /// Only fences or moves the log.
         no_appends: bool,
+        /// Instead of the client's kind.
+        kind: &str,
+        /// Opens as an owner, once the previous writer has been silent this long. It fails if that one is alive.
+        takeover_after: Duration,
+        /// Opens as an owner, however long the previous writer stays alive.
+        stand_by: bool,
+        /// Opens as an owner at once.
+        force: bool,
+        /// Sends an owner's heartbeats only for this long after each call of `heartbeat`.
+        healthy_for: Duration,
+        /// Lets an owner open a log with a retention limit.
+        trimmable: bool,
         /// Moves the log to these nodes.
         nodes: &[&str],
         /// Replaces nodes; each item is `old=new`.

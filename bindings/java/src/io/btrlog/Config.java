@@ -82,4 +82,14 @@ public final class Config {
   public Config listingLag(Duration value) {
     return set("listing_lag", value.toNanos() + "ns");
   }
+
+  /** Names this program. New logs get it as their mark, and other kinds refuse its writes. */
+  public Config kind(String value) {
+    return set("kind", value);
+  }
+
+  /** Creates logs without a mark, so that programs older than release 0.4.0 can use them too. */
+  public Config noMarks(boolean value) {
+    return set("no_marks", Boolean.toString(value));
+  }
 }

@@ -76,4 +76,19 @@ public final class LogOptions {
   public LogOptions positions(boolean value) {
     return set("positions", Boolean.toString(value));
   }
+
+  /** The kind in the log's mark, instead of the client's. */
+  public LogOptions kind(String value) {
+    return set("kind", value);
+  }
+
+  /** Tells operators what the log holds. */
+  public LogOptions label(String value) {
+    return set("label", value);
+  }
+
+  /** Lets any program trim the log. */
+  public LogOptions trimmable(boolean value) {
+    return set("trimmable", Boolean.toString(value));
+  }
 }

@@ -42,6 +42,36 @@ public final class WriterOptions {
     return set("no_appends", Boolean.toString(value));
   }
 
+  /** Instead of the client's kind. */
+  public WriterOptions kind(String value) {
+    return set("kind", value);
+  }
+
+  /** Opens as an owner after this much silence, and fails if the previous writer is alive. */
+  public WriterOptions takeoverAfter(Duration value) {
+    return set("takeover_after", value.toNanos() + "ns");
+  }
+
+  /** Opens as an owner, however long the previous writer stays alive. */
+  public WriterOptions standBy(boolean value) {
+    return set("stand_by", Boolean.toString(value));
+  }
+
+  /** Opens as an owner at once. */
+  public WriterOptions force(boolean value) {
+    return set("force", Boolean.toString(value));
+  }
+
+  /** Sends an owner's heartbeats only for this long after each call of {@code heartbeat}. */
+  public WriterOptions healthyFor(Duration value) {
+    return set("healthy_for", value.toNanos() + "ns");
+  }
+
+  /** Lets an owner open a log with a retention limit. */
+  public WriterOptions trimmable(boolean value) {
+    return set("trimmable", Boolean.toString(value));
+  }
+
   /** Moves the log to these nodes. */
   public WriterOptions nodes(String... value) {
     return set("nodes", String.join(",", value));

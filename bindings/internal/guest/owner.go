@@ -1,0 +1,141 @@
+package guest
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"sync/atomic"
+	"time"
+
+	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/own"
+)
+
+// ownership has the options of btrlog_open_writer that package own implements.
+type ownership struct {
+	takeoverAfter  time.Duration
+	standBy, force bool
+	healthyFor     time.Duration
+}
+
+func (o *ownership) fields() fields {
+	return fields{
+		"takeover_after": &o.takeoverAfter, "stand_by": &o.standBy, "force": &o.force, "healthy_for": &o.healthyFor,
+	}
+}
+
+// pulse is when the host has last said that it is healthy. The library never calls back, so the
+// host cannot be asked.
+type pulse struct {
+	origin time.Time
+	last   atomic.Int64 // since origin
+}
+
+func (p *pulse) beat()              { p.last.Store(int64(time.Since(p.origin))) }
+func (p *pulse) age() time.Duration { return time.Since(p.origin) - time.Duration(p.last.Load()) }
+
+// as returns the client for one call, whose mark may replace that of the connection.
+func (c *client) as(m btrlog.Mark) *btrlog.Client {
+	m.Kind = cmp.Or(m.Kind, c.kind)
+	return c.As(m)
+}
+
+func (c *client) create(ctx context.Context, op *Op) error {
+	var o btrlog.LogOptions
+	var mark btrlog.Mark
+	if err := logOptions(&o).with(markOptions(&mark)).parse(op.Options); err != nil {
+		return err
+	}
+	_, err := c.as(mark).Create(ctx, op.Text, o)
+	return err
+}
+
+func (c *client) openWriter(ctx context.Context, op *Op) (Result, error) {
+	var o btrlog.WriterOptions
+	var mark btrlog.Mark
+	var owner ownership
+	all := writerOptions(&o).with(owner.fields()).with(fields{"kind": &mark.Kind, "trimmable": &mark.Trimmable})
+	if err := all.parse(op.Options); err != nil {
+		return Result{}, err
+	}
+	w := &writer{name: op.Text, pulse: pulse{origin: time.Now()}}
+	var err error
+	if owner == (ownership{}) {
+		w.Writer, err = c.as(mark).OpenWriter(ctx, op.Text, o)
+	} else {
+		mark.Kind = cmp.Or(mark.Kind, c.kind)
+		w.Writer, err = c.acquire(ctx, own.Config{Log: op.Text, Mark: mark, Writer: o}, owner, &w.pulse)
+	}
+	result, err := c.adopt(w, err)
+	if err == nil {
+		w.enrol()
+	}
+	return result, err
+}
+
+func (c *client) acquire(ctx context.Context, cfg own.Config, o ownership, p *pulse) (*btrlog.Writer, error) {
+	switch {
+	case cfg.Mark.Kind == "":
+		return nil, Refuse(btrlog.ErrInvalid, `an owner needs the option "kind", here or on its client`)
+	case cfg.Writer.IfSilentFor != 0:
+		return nil, Refuse(btrlog.ErrInvalid, `an owner takes "takeover_after" instead of "if_silent_for"`)
+	case o.healthyFor < 0:
+		return nil, Refuse(btrlog.ErrInvalid, `the option "healthy_for" must not be negative`)
+	}
+	cfg.TakeoverAfter = o.takeoverAfter
+	cfg.Force = o.force
+	cfg.Logger = c.logger
+	if o.healthyFor > 0 {
+		cfg.Healthy = func() bool { return p.age() < o.healthyFor }
+	}
+	take := own.Acquire
+	if o.standBy {
+		take = own.StandBy
+	}
+	log, err := take(ctx, c.Client, cfg)
+	if err != nil && ctx.Err() != nil { // the pause between two looks has no error of its own
+		err = &btrlog.Error{Kind: btrlog.ErrUnavailable, Op: "takeover", Log: cfg.Log, Retryable: true, Err: ctx.Err()}
+	}
+	var known *btrlog.Error
+	if !errors.As(err, &known) && errors.Is(err, btrlog.ErrInvalid) { // a setting was refused
+		known = Details(Refuse(btrlog.ErrInvalid, "%v", err))
+	}
+	if err != nil {
+		return nil, cmp.Or(known, Details(err))
+	}
+	p.beat()
+	return log.Writer, nil
+}
+
+// trimming has the options of BTRLOG_OP_TRIM that both a client and a writer take.
+type trimming struct{ upToHolds bool }
+
+func (t *trimming) fields() fields { return fields{"up_to_holds": &t.upToHolds} }
+
+// run returns the LSN below which it has trimmed, if a hold may have stopped it.
+func (t *trimming) run(ctx context.Context, log own.Trimmer, before uint64) (Result, error) {
+	if t.upToHolds {
+		return number(own.Trim(ctx, log, btrlog.LSN(before), nil))
+	}
+	return Result{}, log.Trim(ctx, btrlog.LSN(before))
+}
+
+func (c *client) trim(ctx context.Context, op *Op) (Result, error) {
+	var t trimming
+	var mark btrlog.Mark
+	if err := t.fields().with(fields{"kind": &mark.Kind}).parse(op.Options); err != nil {
+		return Result{}, err
+	}
+	return t.run(ctx, own.WithoutWriter(c.as(mark), op.Text), op.Number)
+}
+
+func (r *reader) tail(ctx context.Context, op *Op) (Result, error) {
+	var beforeTakeover bool
+	if err := (fields{"before_takeover": &beforeTakeover}).parse(op.Options); err != nil {
+		return Result{}, err
+	}
+	if beforeTakeover {
+		return number(own.Tail(ctx, r.Reader))
+	}
+	return number(r.Tail(ctx))
+}

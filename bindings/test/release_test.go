@@ -1,0 +1,82 @@
+//go:build releases
+
+// These tests build the bindings of the last release, which takes minutes. "make test-owners" runs
+// them.
+
+package test
+
+import (
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/btrlog/btrlog/bindings/internal/rig"
+	"github.com/btrlog/btrlog/internal/testkit/build"
+	"github.com/btrlog/btrlog/internal/testkit/cluster"
+	"github.com/btrlog/btrlog/internal/testkit/process"
+)
+
+// buildRelease shares Cargo's directory with this checkout, so SlateDB itself is compiled only
+// once.
+const buildRelease = `
+	make -s OUT=$OUT sqlite rocksdb-plugin
+	ln -sfn $OUT/*/tree/lib $OUT/lib
+	cd rust
+	BTRLOG_LIB_DIR=$OUT/lib CARGO_INCREMENTAL=0 cargo build --quiet --locked --lib --examples
+	cp $CARGO_TARGET_DIR/debug/examples/host $OUT/slatedb_host`
+
+func TestEnginesOpenWhatTheLastReleaseWrote(t *testing.T) {
+	releases, err := build.Releases()
+	cluster.Must(t, err)
+	source, _, err := releases[len(releases)-1].Build()
+	cluster.Must(t, err)
+	old := t.TempDir()
+	compile := shell(filepath.Join(source, "bindings"), buildRelease,
+		"OUT="+old, "CARGO_TARGET_DIR="+rig.Built("cargo"))
+	if output, err := compile.CombinedOutput(); err != nil {
+		t.Fatalf("%v: %s", err, output)
+	}
+
+	// continues lets a host of the release trim its log, and hosts of this checkout go on.
+	continues := func(t *testing.T, n nodes, log string, released *exec.Cmd, host func() *exec.Cmd) {
+		released.Env = process.Environ("LD_LIBRARY_PATH=" + old + "/lib")
+		p := process.MustStart(t, released)
+		cluster.Must(t, p.Await(t.Context(), "a trim", func() bool {
+			return strings.Count(p.Stdout(), "\n") > 3 && n.info(t, log).TrimBefore > 1
+		}))
+		p.Kill()
+		next := process.MustStart(t, host())
+		cluster.Must(t, next.Await(t.Context(), "commits", func() bool {
+			return strings.Count(next.Stdout(), "\n") > 3
+		}))
+		acknowledged := rig.Numbers(p.Stdout())
+		if found, last := rig.Numbers(next.Stdout())[0], acknowledged[len(acknowledged)-1]; found < last {
+			t.Fatalf("the release has acknowledged %d rows, and %d are there", last, found)
+		}
+	}
+	t.Run("SQLite", func(t *testing.T) {
+		n := startNodes(t, nil)
+		released := rig.Command("sqlite_host", old+"/lib/btrlog_sqlite", n.sqliteURI(t.TempDir()+"/db", "db"), "")
+		continues(t, n, "db", released, func() *exec.Cmd { return n.sqliteHost(t.TempDir()+"/db", "db", "") })
+	})
+	t.Run("SlateDB", func(t *testing.T) {
+		n := startNodes(t, nil)
+		args := []string{n.list, t.TempDir(), "load"}
+		released := exec.Command(old+"/slatedb_host", args...)
+		continues(t, n, "slatedb.db", released, func() *exec.Cmd { return rig.Command("slatedb_host", args...) })
+	})
+	t.Run("RocksDB", func(t *testing.T) {
+		n := startNodes(t, nil)
+		dir := t.TempDir()
+		saved := t.TempDir() + "/checkpoint"
+		commands := []string{"put a 1 --create_if_missing", "checkpoint --checkpoint_dir=" + saved, "put b 2"}
+		for _, command := range commands {
+			released := n.rocks("ldb", "db", dir, strings.Fields(command)...)
+			released.Env = process.Environ("LD_PRELOAD=" + old + "/rocksdb/libbtrlog_rocksdb.so")
+			run(t, released)
+		}
+		run(t, n.rocks("ldb", "db", saved, "put", "c", "3"))
+		equal(t, matches(`\d`, run(t, n.rocks("ldb", "db", saved, "scan"))), "1 2 3")
+	})
+}
