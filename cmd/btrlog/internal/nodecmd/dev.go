@@ -33,6 +33,10 @@ import (
 	"github.com/btrlog/btrlog/objstore/localdir"
 )
 
+// devPackEvery is far below a node's default, which saves requests to a bucket. A local directory
+// charges nothing for them, and every trim and copy would keep its user waiting for a pack.
+const devPackEvery = 5 * time.Second
+
 const devLong = `Run a development cluster in one process. The cluster has log nodes n1, n2, … and an
 object store in a local directory. It needs no configuration. All data is kept in one
 directory and is reused at the next start.
@@ -130,6 +134,7 @@ func (o *devFlags) run(ctx context.Context, cmd *cobra.Command) error {
 		Buffered:     o.buffered,
 		SegmentBytes: int64(o.segment),
 		CollectEvery: cmp.Or(o.collect, -1),
+		PackEvery:    devPackEvery,
 		Logger:       serverLogger(cmd, o.verbose, slog.LevelWarn),
 	}
 	prepared := cli.SlowNotice(cmd.ErrOrStderr(),
