@@ -13,6 +13,7 @@ import (
 	"io"
 	"os"
 	"os/signal"
+	"slices"
 	"syscall"
 
 	"github.com/spf13/cobra"
@@ -50,10 +51,11 @@ func init() { cli.NewTree = newRoot }
 // newRoot returns the tree of all commands.
 func newRoot() *cobra.Command {
 	root := cli.BareRoot()
-	cli.Grouped(root, "Getting started", nodecmd.DevCommand(kafkacmd.Dev), logcmd.Command(mountcmd.DeleteLog),
+	formats := slices.Concat(mountcmd.Formats(), pgcmd.Formats(), kafkacmd.Formats(), streamcmd.Formats())
+	cli.Grouped(root, "Getting started", nodecmd.DevCommand(kafkacmd.Dev), logcmd.Command(mountcmd.DeleteLog, formats),
 		pgcmd.Command(), mountcmd.Command(), kafkacmd.Command())
 	cli.Grouped(root, "Run and monitor a cluster", nodecmd.Command(), clustercmd.Command(), clustercmd.NodesCommand(),
-		archivecmd.Command(),
+		archivecmd.Command(formats),
 		cli.ConfigCommand())
 	cli.Grouped(root, "Find a fault", watchcmd.DoctorCommand(), watchcmd.DebugCommand())
 	cli.Grouped(root, "Watch a cluster", watchcmd.DashboardCommand(), watchcmd.TopCommand(), watchcmd.EventsCommand())

@@ -47,3 +47,13 @@ func TestMarks(t *testing.T) {
 	good(t, "4\n", log("append")...)
 	good(t, "", log("release", "indexer")...)
 }
+
+func TestDoctorSuggestsMarks(t *testing.T) {
+	t.Parallel()
+	name := newLog(t)
+	good(t, "1\n", onShared(t, "append", name)...)
+	nodes := onShared(t)[1:] // without "log"
+	wait.For(t, "a search that the cluster has answered in time", func() bool {
+		return strings.Contains(run(t, "", append([]string{"doctor"}, nodes...)...).out, "btrlog log mark")
+	})
+}

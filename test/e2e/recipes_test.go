@@ -220,6 +220,7 @@ func TestRecipeToReplaceALeakedKey(t *testing.T) {
 	o.run("btrlog log delete --yes orders; btrlog key new old.keys; btrlog key new new.keys\n" +
 		"export BTRLOG_KEY_FILE=old.keys; btrlog log create orders; printf '" + orders + "' | btrlog log append orders")
 	o.refused(recipe.Take(t, "docs/SECURITY.md", "orders2", "old.keys", "new.keys", "orders2", "partial"), "key")
+	o.refused("btrlog log info partial", "not found")
 	o.run(recipe.Take(t, "docs/SECURITY.md", "orders2"))
 	if got := o.run("btrlog log cat --lines --key-file new.keys orders2"); got != orders {
 		t.Fatalf("the copy has %q", got)

@@ -16,10 +16,11 @@ import (
 	"github.com/btrlog/btrlog/internal/archive"
 	"github.com/btrlog/btrlog/internal/base/timelimit"
 	"github.com/btrlog/btrlog/internal/protocol"
+	"github.com/btrlog/btrlog/own"
 )
 
 // Command returns the command 'btrlog archive'.
-func Command() *cobra.Command {
+func Command(formats []own.Format) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "archive",
 		Short: "Inspect the archived logs in the object store",
@@ -34,7 +35,7 @@ where 'btrlog dev' listens.`,
 	cli.Group(cmd)
 	var c cli.Connection
 	c.Flags(cmd)
-	cmd.AddCommand(archiveList(&c), archiveVerify(&c), archiveGC(&c))
+	cmd.AddCommand(archiveList(&c), archiveVerify(&c, formats), archiveGC(&c))
 	return cmd
 }
 

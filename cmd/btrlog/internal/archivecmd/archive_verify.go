@@ -22,6 +22,7 @@ import (
 	"github.com/btrlog/btrlog/internal/base/timelimit"
 	"github.com/btrlog/btrlog/internal/protocol"
 	"github.com/btrlog/btrlog/objstore"
+	"github.com/btrlog/btrlog/own"
 )
 
 // verdict is the result of 'archive verify' for one log.
@@ -45,6 +46,8 @@ type verdict struct {
 	Replaced       int        `json:"replaced"`        // in packs that were merged and will be deleted
 	Read           bool       `json:"read"`            // every byte was read
 	Error          string     `json:"error,omitempty"` // why the check could not run; Sound is then false
+	// Objects is the state of the objects beside the log, if it has any.
+	Objects string `json:"objects,omitempty"`
 }
 
 // lsns is an inclusive range of LSNs.
@@ -63,6 +66,10 @@ With --deep, the command reads every byte and verifies every checksum and hash. 
 it reads only the listings and the pack directories. In both modes, it asks the nodes for
 each log's last archived LSN. Nodes that do not reply are skipped.
 
+The command also checks the objects beside each log that its archived records need: the
+checkpoints of a mount, base backups, compacted partitions and proofs. With --deep, it reads
+them too. For an encrypted log, this part needs --key-file.
+
 Segments may be archived out of order, so a gap is not always an error:
 
   not archived yet   a node of the log stores the records, and no node considers
@@ -77,7 +84,7 @@ not notice if the newest objects are missing.
 The exit code is 1 if records are missing, damaged or unknown, or if a log could not be
 checked. A failure in one log does not stop the checks of the others.`
 
-func archiveVerify(c *cli.Connection) *cobra.Command {
+func archiveVerify(c *cli.Connection, formats []own.Format) *cobra.Command {
 	var asJSON, deep bool
 	cmd := &cobra.Command{
 		Use:   "verify [NAME...]",
@@ -120,7 +127,15 @@ func archiveVerify(c *cli.Connection) *cobra.Command {
 		if deep {
 			limit = parallelReads
 		}
-		err := eachLog(ctx, c, client, args, limit, x.log, func(l *namedLog, v *verdict) error {
+		objects := &objectChecker{client: client, deep: deep, formats: formats}
+		check := func(ctx context.Context, info *btrlog.LogInfo) (*verdict, error) {
+			v, err := x.log(ctx, info)
+			if err != nil {
+				return nil, err
+			}
+			return v, objects.check(ctx, *info, v)
+		}
+		err := eachLog(ctx, c, client, args, limit, check, func(l *namedLog, v *verdict) error {
 			if l.err != nil {
 				v = &verdict{Log: l.info.Name, Error: cli.OneLine(cli.Message(l.err))}
 				if l.info.ID != 0 {
@@ -433,6 +448,9 @@ func (v *verdict) found() string {
 	}
 	if v.Sound {
 		parts = append(parts, "sound")
+	}
+	if strings.HasPrefix(v.Objects, "not checked") {
+		parts = append(parts, "objects "+v.Objects)
 	}
 	ranges("not archived yet", v.Pending, "")
 	if len(v.Foreign) > 0 {

@@ -9,6 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/own"
 )
 
 var errLeftOut = errors.New("this program was built with the tag nokafka")
@@ -21,3 +22,6 @@ func Command() *cobra.Command {
 
 // Dev explains why this build lacks a gateway.
 func Dev(context.Context, btrlog.Config, string, bool, int, func(string)) error { return errLeftOut }
+
+// Formats returns none, so this build refuses to copy a log with such objects.
+func Formats() []own.Format { return nil }

@@ -16,10 +16,11 @@ import (
 	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
 	"github.com/btrlog/btrlog/internal/cluster/survey"
 	"github.com/btrlog/btrlog/internal/meta"
+	"github.com/btrlog/btrlog/own"
 )
 
 // Command returns the command 'btrlog log'.
-func Command(remove Remover) *cobra.Command {
+func Command(remove Remover, formats []own.Format) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "log",
 		Short: "Create, list, read and write logs",
@@ -31,10 +32,12 @@ where 'btrlog dev' listens.`,
 	cli.Group(cmd)
 	var c cli.Connection
 	c.Flags(cmd)
-	cli.Grouped(cmd, "Logs", logCreate(&c), logList(&c), logInfo(&c), logDelete(&c, remove))
+	cli.Grouped(cmd, "Logs", logCreate(&c), logList(&c), logInfo(&c), logCopy(&c, remove, formats),
+		logDelete(&c, remove))
 	cli.Grouped(cmd, "Records", logAppend(&c), logCat(&c), logExport(&c), logFollow(&c), logTrim(&c), logSet(&c))
 	cli.Grouped(cmd, "Holds", logHold(&c), logRelease(&c))
-	cli.Grouped(cmd, "Ownership and placement", logMark(&c), logFence(&c), logReplace(&c), logRecover(&c))
+	cli.Grouped(cmd, "Ownership and placement", logMark(&c), logFence(&c), logReplace(&c), logRecover(&c),
+		logDiscard(&c))
 	return cmd
 }
 

@@ -11,10 +11,20 @@ import (
 	"github.com/btrlog/btrlog/cmd/btrlog/internal/admin"
 	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
 	"github.com/btrlog/btrlog/internal/base/input"
+	"github.com/btrlog/btrlog/own"
 )
 
 // Remover deletes a log, and what other commands have stored beside it.
 type Remover func(ctx context.Context, client *btrlog.Client, name string, by func(context.Context, string) error) error
+
+// withObjects also deletes the objects of all other programs.
+func (remove Remover) withObjects(
+	ctx context.Context, client *btrlog.Client, name string, by func(context.Context, string) error,
+) error {
+	return own.Delete(ctx, client, name, func(ctx context.Context, name string) error {
+		return remove(ctx, client, name, by)
+	})
+}
 
 func logDelete(c *cli.Connection, remove Remover) *cobra.Command {
 	var sure, held bool
@@ -23,8 +33,9 @@ func logDelete(c *cli.Connection, remove Remover) *cobra.Command {
 		Short: "Permanently delete a log and all its records",
 		Long: `Permanently delete a log and all its records. The command first fences the log's writer,
 so no further appends are acknowledged. The nodes delete the archived objects in the
-background. You can then reuse the name for a new, unrelated log. On Linux, the command
-also deletes a mount's checkpoints, and refuses while a fork shares them.
+background. You can then reuse the name for a new, unrelated log. The objects beside the
+log go too, such as base backups, but its proofs stay. On Linux, the command also deletes a
+mount's checkpoints, and refuses while a fork shares them.
 
 Deletion cannot be undone, so the command requires --yes. If the command fails, the log
 still exists, but its writer may already be fenced. Run the command again.`,
@@ -34,7 +45,8 @@ still exists, but its writer may already be fenced. Run the command again.`,
 	cmd.Flags().BoolVar(&sure, "yes", false, "confirm the deletion; required")
 	cmd.Flags().BoolVar(&held, "despite-holds", false, "delete the log even if it has holds")
 	run := c.With(func(ctx context.Context, cmd *cobra.Command, client *btrlog.Client, args []string) error {
-		if err := remove(ctx, client, args[0], cli.OrElse(held, client.DeleteHeld, client.Delete)); err != nil {
+		by := cli.OrElse(held, client.DeleteHeld, client.Delete)
+		if err := remove.withObjects(ctx, client, args[0], by); err != nil {
 			return err
 		}
 		_, err := fmt.Fprintf(cmd.OutOrStdout(), "deleted log %s\n", args[0])

@@ -18,8 +18,7 @@ appends, trim it, or give it a retention limit. They can still read it, and you 
 fence, move, recover and delete it. Marking a log does not disturb its writer.
 
 Most programs mark the logs that they create. Use this command for an older log, with the
-kind of its program: group, kafka, mount, pebble or postgres. Programs on libbtrlog, such
-as the adapters for SQLite, RocksDB and SlateDB, name no kind, so do not mark their logs.
+kind of its program: group, kafka, mount, pebble, postgres, rocksdb, slatedb or sqlite.
 
 Programs older than release 0.4.0 refuse a marked log, so upgrade them first. Marks need a
 cluster at format level 4.`
@@ -100,7 +99,10 @@ var atStake = map[string]string{
 	"kafka":    "data of the Kafka gateway, which would not know (delete a topic with Kafka's tools instead)",
 	"mount":    "all files of the mount, and their checkpoints",
 	"pebble":   "all writes that Pebble needs to recover from a checkpoint",
-	"postgres": "the WAL of PostgreSQL, without which its backups cannot be restored",
+	"postgres": "the WAL of PostgreSQL, and its base backups",
+	"rocksdb":  "all writes that RocksDB needs to recover from a checkpoint",
+	"slatedb":  "all writes that SlateDB has not flushed",
+	"sqlite":   "the whole database, of which a local file is only a copy",
 }
 
 // goesWith completes the prompt of 'log delete'. It is empty for a log without a mark, and if the

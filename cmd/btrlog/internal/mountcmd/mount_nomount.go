@@ -9,6 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/own"
 )
 
 // Command returns a hidden command that explains why this build cannot mount.
@@ -25,3 +26,6 @@ func Command() *cobra.Command {
 func DeleteLog(ctx context.Context, _ *btrlog.Client, name string, by func(context.Context, string) error) error {
 	return by(ctx, name)
 }
+
+// Formats returns none, so this build refuses to copy a log with such objects.
+func Formats() []own.Format { return nil }

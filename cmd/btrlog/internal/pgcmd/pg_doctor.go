@@ -19,12 +19,14 @@ import (
 
 func pgDoctor(o *pgOptions) *cobra.Command {
 	var asJSON bool
+	var members []string
 	cmd := &cobra.Command{
 		Use:   "doctor [DSN]",
 		Short: "Find the settings that could lose or block commits",
 		Long: `Check the log, its backups and every server of the DSN, and print each finding with its
 fix. Run the command on each receiver's host, with the receiver's DSN. It needs no
-superuser, and changes nothing on the servers.
+superuser, and changes nothing on the servers. With Patroni, give --patroni on each member,
+because a server does not show which log Patroni's hooks name.
 
 A finding has one of four severities:
   problem    commits can be lost, or are blocked; the exit code is 9
@@ -35,11 +37,24 @@ A finding has one of four severities:
   btrlog pg doctor --json | jq '.findings[] | select(.severity == "problem")'`,
 	}
 	source := o.source(cmd)
+	cmd.Flags().StringSliceVar(&members, "patroni", nil,
+		"check the hooks in this `file` of a Patroni member; repeatable")
+	cli.RefuseZero(cmd.Flags(), "patroni")
 	cli.JSONFlag(cmd, &asJSON, "one JSON object")
 	cmd.RunE = o.With(func(ctx context.Context, cmd *cobra.Command, client *btrlog.Client, _ []string) error {
 		findings, err := postgres.Doctor(ctx, client, *source)
 		if err != nil {
 			return err
+		}
+		for _, file := range members {
+			text, err := input.ReadFile(file)
+			if err != nil {
+				return fmt.Errorf("--patroni: %w", err)
+			}
+			findings = slices.DeleteFunc(findings, func(f postgres.Finding) bool {
+				return f.Check == "hooks" && f.Severity == postgres.Unchecked
+			})
+			findings = append(postgres.CheckHooks(file, string(text), source.Log), findings...)
 		}
 		var cluster []postgres.Finding
 		for _, f := range admin.Diagnose(ctx, &o.Connection, client, source.Log) {

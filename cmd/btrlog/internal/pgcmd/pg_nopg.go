@@ -8,6 +8,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
+	"github.com/btrlog/btrlog/own"
 )
 
 // Command exits with 255, because PostgreSQL interprets a lower exit code from wal-get as the end
@@ -21,3 +22,6 @@ func Command() *cobra.Command {
 		},
 	}
 }
+
+// Formats returns none, so this build refuses to copy a log with such objects.
+func Formats() []own.Format { return nil }

@@ -26,6 +26,7 @@ server has become the primary, the command begins a new failover.
 The DSN names the standby first, with the receivers' role. The command refuses if commits
 do not have to wait for the log, by the standby's settings or by those of a primary among
 the DSN's other hosts. It changes nothing if it refuses the settings or the standby.
+It also refuses a member of another Patroni scope than that of a primary that is alive.
 
 Only one standby can hold the seal. If it dies before its promotion, run the command on
 another one with --replace. Receivers then refuse the replaced standby if it is promoted.`
@@ -82,6 +83,8 @@ func pgPromote(o *pgOptions) *cobra.Command {
 		"take the seal from any candidate that has held it this long without becoming the primary")
 	f.BoolVar(&config.AcceptUnprotected, "accept-unprotected", false,
 		"go on although commits did not have to wait for the log; such commits may be lost")
+	f.BoolVar(&config.AcceptOtherScope, "accept-other-scope", false,
+		"seal the log even if its primary is alive, and belongs to another Patroni scope")
 	f.DurationVar(&config.Patience, "wait", postgres.DefaultPatience, "how long the standby's replay may stand still")
 	cli.RefuseZero(f, "slot", "name", "replace-after", "wait")
 	cli.AllowZero(f, "candidate", "replace")

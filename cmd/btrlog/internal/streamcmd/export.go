@@ -61,6 +61,7 @@ func (r *running) run(
 		return cli.Usagef("--hold-expiry needs --hold")
 	}
 	r.BatchBytes = int(r.batch)
+	r.CrossGaps = true // --accept-loss was the consent
 	r.Logger = cli.DaemonLogger(cmd, false, false, slog.LevelInfo)
 	r.Hold.StuckAfter = cli.OrElse(r.Follow, time.Hour+2*r.BatchAge, 2*cli.Day)
 	var mu sync.Mutex
@@ -141,6 +142,7 @@ func exportCommand() *cobra.Command {
 		Long: `Write logs as Parquet or JSON Lines, for DuckDB or Spark. Each log gets a folder below
 --to. The command continues where that folder ends, so each record is written once, even
 after a crash or beside a second exporter. With --key-file, the files are not encrypted.
+It warns of records that an operator has given up, and goes on behind them.
 
 A filter is a WebAssembly module that changes or drops records; see docs/STREAMS.md. If it
 fails, the export stops before that record. For a copy that can be appended to a log

@@ -124,7 +124,15 @@ record's bytes, with tabs between them. For records that are not text, use --jso
 		ctx, stop := cli.WhileRead(ctx, cmd.OutOrStdout())
 		defer stop()
 		out := bufio.NewWriter(cmd.OutOrStdout())
-		for r, err := range g.Read(ctx, o) {
+		report := func(gap order.Gap) error {
+			if err := out.Flush(); err != nil {
+				return err
+			}
+			_, err := fmt.Fprintf(cmd.ErrOrStderr(), "places %d to %d are empty, because an operator has given up "+
+				"records of log %s\n", gap.First, gap.Last, gap.Log)
+			return err
+		}
+		for r, err := range g.ReadCrossingGaps(ctx, o, report) {
 			if err == nil {
 				err = printRecord(out, r, asJSON)
 			}

@@ -149,9 +149,9 @@ those who verify. The command refuses a store that has fallen behind that file.
 
 To change the key, name the old public key once, with --old-key.
 
-If records are trimmed or lost before they are signed, the command stops. With
---restart-at-gap, it begins a new tree behind them, and saves the old tree's checkpoint as
-LOG.checkpoint.FIRST-LAST.`,
+Behind records that an operator has given up, the command begins a new tree, and saves the
+old tree's checkpoint as LOG.checkpoint.FIRST-LAST. If records are trimmed or missing before
+they are signed, the command stops, and does that only with --restart-at-gap.`,
 		Example: "  btrlog proof sign --key audit.key --keep checkpoints --follow --hold proof orders",
 		Args:    atLeast(1, "a log"), ValidArgsFunction: c.CompleteName,
 	}
@@ -179,7 +179,7 @@ LOG.checkpoint.FIRST-LAST.`,
 		}
 		r.Stored = true
 		err = r.run(cmd, client, logs, func(log string) (export.Sink, error) {
-			s := &proof.Signer{Client: client, Key: key, OldKeys: old, RestartAtGap: btrlog.LSN(gap)}
+			s := &proof.Signer{Client: client, Key: key, OldKeys: old, RestartAtGap: btrlog.LSN(gap), CrossGaps: true}
 			return s, keepIn(s, filepath.Join(keep, filepath.Base(log)+".checkpoint"))
 		})
 		if errors.Is(err, proof.ErrMismatch) {

@@ -6,6 +6,8 @@ import (
 	"errors"
 
 	"github.com/spf13/cobra"
+
+	"github.com/btrlog/btrlog/own"
 )
 
 // Commands returns hidden commands that explain why this build lacks them.
@@ -19,3 +21,6 @@ func Commands() (all []*cobra.Command) {
 	}
 	return all
 }
+
+// Formats returns none, so this build refuses to copy a log with such objects.
+func Formats() []own.Format { return nil }

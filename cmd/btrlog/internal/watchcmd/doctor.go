@@ -214,6 +214,7 @@ func (s *clusterSearch) run(ctx context.Context, cfg btrlog.Config, dir string) 
 				doctor.Target{Name: string(r.ID), Zone: r.Zone, UDP: r.UDP, HTTP: cmp.Or(r.HTTP, r.UDP)})
 		}
 	}
+	s.findings = append(s.findings, suggestMarks(ctx, catalog)...)
 	return nil
 }
 

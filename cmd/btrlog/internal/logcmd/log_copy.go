@@ -1,0 +1,108 @@
+package logcmd
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/spf13/cobra"
+
+	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
+	"github.com/btrlog/btrlog/own"
+)
+
+const copyLong = `Copy a log to another name, another key ring or another cluster, and read the copy back. It
+gets the source's options, mark, LSNs, positions and gaps, and the objects beside it, such
+as checkpoints and base backups. It has a new id, and neither holds nor proofs. The copy of
+a mount's fork no longer needs the parent.
+
+The --to flags describe the copy. Whatever they leave out is as for the source.
+
+The source's program may keep running. The copy then has the records that were committed
+at the start. With --delete-source, the command fences that program first, and deletes the
+source once the copy is archived. It keeps the source if anybody has opened it meanwhile,
+so stop the program and its standbys before.
+
+To copy a cluster of Kafka gateways, copy all its logs, and change only the gateways' --name
+in their names. A group cannot be copied; copy its members, and make a new group of them.`
+
+// copying holds the flags of 'log copy'.
+type copying struct {
+	to      cli.Elsewhere
+	move    bool
+	remove  Remover
+	formats []own.Format
+}
+
+func logCopy(c *cli.Connection, remove Remover, formats []own.Format) *cobra.Command {
+	o := copying{remove: remove, formats: formats}
+	cmd := &cobra.Command{
+		Use:   "copy SOURCE COPY",
+		Short: "Copy a whole log to another name, key ring or cluster",
+		Long:  copyLong,
+		Example: `  btrlog log copy orders orders-test
+  btrlog log copy --to-nodes 10.0.1.1:4460 orders orders
+  btrlog log copy --key-file old.keys --to-key-file new.keys --delete-source orders orders2`,
+		ValidArgsFunction: c.CompleteName,
+		Args: func(_ *cobra.Command, args []string) error {
+			if len(args) != 2 {
+				return cli.Usagef("give two names: that of the source, and that of the copy")
+			}
+			return nil
+		},
+	}
+	o.to.Flags(cmd)
+	cmd.Flags().BoolVar(&o.move, "delete-source", false, "fence the source first, and delete it once it is copied")
+	cmd.RunE = c.With(func(ctx context.Context, cmd *cobra.Command, from *btrlog.Client, args []string) error {
+		to, err := c.ConnectElsewhere(ctx, cmd, o.to)
+		if err != nil {
+			return fmt.Errorf("the copy's side: %w", err)
+		}
+		defer func() { _ = to.Close() }() // the copy was read back
+		return o.run(ctx, cmd, from, args[0], to, args[1])
+	})
+	return cmd
+}
+
+func (o *copying) run(
+	ctx context.Context, cmd *cobra.Command, from *btrlog.Client, source string, to *btrlog.Client, name string,
+) error {
+	var records, bytes int64
+	progress := cli.NewProgress(cmd.ErrOrStderr(), "copied", 0)
+	copied, err := own.Copy(ctx, from, source, to, name, own.CopyOptions{
+		Formats: o.formats,
+		Fence:   o.move,
+		Progress: func(moreRecords, moreBytes int64) {
+			records += moreRecords
+			bytes += moreBytes
+			progress.Show(records, bytes)
+		},
+		Step: func(what string) {
+			if progress != nil { // a terminal
+				progress.Done()
+				_, _ = fmt.Fprintln(cmd.ErrOrStderr(), what, "…") // a closed terminal is no reason to stop
+			}
+		},
+	})
+	progress.Done()
+	if err != nil {
+		return err
+	}
+	_, err = fmt.Fprintf(cmd.OutOrStdout(), "copied log %s to %s and verified it: %s, %s; the next LSN is %d\n",
+		source, name, cli.Plural(records, "record"), cli.HumanBytes(bytes), copied.Tail+1)
+	if err != nil || !o.move {
+		return err
+	}
+	unchanged := func(ctx context.Context, _ string) error { return from.DeleteUnchanged(ctx, copied.Info) }
+	err = o.remove.withObjects(ctx, from, source, unchanged)
+	if errors.Is(err, btrlog.ErrFenced) {
+		return cli.Hint(err, "the source is kept, and may have records that the copy lacks; stop its program, "+
+			"delete the copy, and try again")
+	}
+	if err != nil {
+		return fmt.Errorf("the copy is complete, but: %w", err)
+	}
+	_, err = fmt.Fprintf(cmd.OutOrStdout(), "deleted log %s\n", source)
+	return err
+}
