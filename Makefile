@@ -339,6 +339,22 @@ test-refusals: ## Run each program that writes objects against each refusal; nee
 		go test -C integrations/$$dir -count=1 -parallel 5 -v -run TestRefusalsOf . $(REFUSALS) || exit; \
 	done
 
+# The stages of these programs run the same tests, or a sample. This target prints each program with each disaster.
+MATRIX := -count=1 -parallel 6 -v -run 'EveryDisaster$$'
+.PHONY: test-owners
+test-owners: ## Run the programs that own a log against each disaster, and restore 1,000 logs; 8 minutes
+	@mkdir -p .cache && { \
+		for dir in examples/kv integrations/kafka/test integrations/mount integrations/pebble integrations/streams/test; do \
+			go test -C $$dir $(MATRIX) . || failed=1; \
+		done; \
+		go test -C integrations/postgres $(MATRIX) . -disasters 0 || failed=1; \
+		.ci/bindings go test -C bindings $(MATRIX) ./test -disasters 0 || failed=1; \
+	} >.cache/owners.log 2>&1; \
+	grep -e '--- ' .cache/owners.log; \
+	[ -z "$$failed" ] || { echo "some checks failed; see .cache/owners.log" >&2; exit 1; }
+	@.ci/bindings go test -C bindings -count=1 -v -tags releases -run LastRelease ./test
+	@go test -count=1 -v ./test/e2e -run RestoreOfManyLogs -restore-logs 1000
+
 # STREAMS='-seeds 200 -duration 5m -kills 100' is the full form, which runs without the race detector.
 STREAMS ?=
 .PHONY: test-streams
