@@ -77,7 +77,7 @@ func TestDeclaredZerosHold(t *testing.T) {
 // A flag gets the parser for paths or addresses by its name or its help. This finds one that sounds
 // like either, and has missed it.
 func TestPathsAndAddressesHaveTheirParsers(t *testing.T) {
-	ownParser := []string{"export --to", "node --extra-dir"} // each has a test of its own
+	ownParser := []string{"export --to", "log copy --to-store", "node --extra-dir"} // each has a test of its own
 	eachFlag(newRoot(), func(name string, f *pflag.Flag) {
 		if cli.ZeroRuleOf(f) == "" || !strings.HasPrefix(f.Value.Type(), "string") || slices.Contains(ownParser, name) {
 			return

@@ -19,7 +19,7 @@ import (
 
 func pgDoctor(o *pgOptions) *cobra.Command {
 	var asJSON bool
-	var members []string
+	var patroni string
 	cmd := &cobra.Command{
 		Use:   "doctor [DSN]",
 		Short: "Find the settings that could lose or block commits",
@@ -37,8 +37,7 @@ A finding has one of four severities:
   btrlog pg doctor --json | jq '.findings[] | select(.severity == "problem")'`,
 	}
 	source := o.source(cmd)
-	cmd.Flags().StringSliceVar(&members, "patroni", nil,
-		"check the hooks in this `file` of a Patroni member; repeatable")
+	cmd.Flags().StringVar(&patroni, "patroni", "", "check the hooks in this `file` of a Patroni member")
 	cli.RefuseZero(cmd.Flags(), "patroni")
 	cli.JSONFlag(cmd, &asJSON, "one JSON object")
 	cmd.RunE = o.With(func(ctx context.Context, cmd *cobra.Command, client *btrlog.Client, _ []string) error {
@@ -46,15 +45,15 @@ A finding has one of four severities:
 		if err != nil {
 			return err
 		}
-		for _, file := range members {
-			text, err := input.ReadFile(file)
+		if patroni != "" {
+			text, err := input.ReadFile(patroni)
 			if err != nil {
 				return fmt.Errorf("--patroni: %w", err)
 			}
 			findings = slices.DeleteFunc(findings, func(f postgres.Finding) bool {
 				return f.Check == "hooks" && f.Severity == postgres.Unchecked
 			})
-			findings = append(postgres.CheckHooks(file, string(text), source.Log), findings...)
+			findings = append(postgres.CheckHooks(patroni, string(text), source.Log), findings...)
 		}
 		var cluster []postgres.Finding
 		for _, f := range admin.Diagnose(ctx, &o.Connection, client, source.Log) {
