@@ -34,7 +34,13 @@ func TestCopyToANewKeyRing(t *testing.T) {
 	bad(t, run(t, "", onShared(t, "copy", source)...), 2, "two names")
 	bad(t, run(t, "", onShared(t, "copy", source, name, "--to-store", "mem://a", "--to-nodes", "127.0.0.1:1")...),
 		2, "only one of them")
-	good(t, "", onShared(t, "copy", source, name, "--to-key-file", keys)...)
+	for _, store := range []string{"~/store", `"file:///store"`, "s3:/bucket", "file://store"} {
+		bad(t, run(t, "", onShared(t, "copy", source, name, "--to-store", store)...), 2, "the store")
+	}
+	good(t, "", onShared(t, "hold", source, "indexer", "--from", "2")...)
+	bad(t, run(t, "", onShared(t, "copy", source, name, "--delete-source")...), 1, "nothing was copied", "indexer")
+	good(t, "", onShared(t, "release", source, "indexer")...)
+	good(t, "", onShared(t, "copy", source, name, "--to-key-file", keys, "--to-credentials=")...)
 	t.Cleanup(func() { good(t, "", onShared(t, "delete", "--yes", name)...) })
 	if got := good(t, "", onShared(t, "cat", name, "--lines", "--key-file", keys, "--from", "2")...); got != "2\n3\n" {
 		t.Fatalf("the copy has %q", got)

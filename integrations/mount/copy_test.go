@@ -56,7 +56,7 @@ func TestACopyFreesAForkFromItsParentAndItsKeys(t *testing.T) {
 	if out := run(append(verify, "--deep", "--json")...).Succeed(); !strings.Contains(out, `"objects":"sound"`) {
 		t.Errorf("verify says %s", out)
 	}
-	if out := run("archive", "verify", "copy").Succeed(); !strings.Contains(out, "not checked without") {
+	if out := run("archive", "verify", "copy").Succeed(); !strings.Contains(out, "needs its own --key-file") {
 		t.Errorf("without the key, verify says %s", out)
 	}
 	body, _, err := objstore.ReadAll(t.Context(), c.Store, chunks[0], 8<<20)
@@ -102,6 +102,8 @@ func TestDeletingAForkRemovesItsPin(t *testing.T) {
 	}
 	testbed.Start(t, c.Command("mount", "fork", "log", "child")).Succeed()
 	before := pinned()
+	wantExit(t, testbed.Start(t, c.Command("log", "copy", "--delete-source", "log", "copy")),
+		1, "nothing was copied", "child")
 	testbed.Start(t, c.Command("log", "delete", "--yes", "child")).Succeed()
 	if after := pinned(); !before || after {
 		t.Errorf("the parent has a pin: %v before the deletion, and %v after it", before, after)

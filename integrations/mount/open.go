@@ -110,7 +110,8 @@ func findLog(ctx context.Context, client *btrlog.Client, cfg *Config) (btrlog.Lo
 	case err != nil:
 		return info, err
 	case info.Mark.Kind != "" && info.Mark.Kind != Kind:
-		return info, fmt.Errorf("%w: log %s was not written by a mount: %w, of kind %v; choose another name",
+		return info, fmt.Errorf("%w: log %s was not written by a mount: %w, of kind %v; choose another name, "+
+			"or, if that mark is a mistake, see 'btrlog log mark'",
 			ErrWrongLog, cfg.Log, btrlog.ErrWrongKind, info.Mark)
 	case info.Options.RetainAge != 0 || info.Options.RetainBytes != 0:
 		return info, fmt.Errorf("%w: log %s has a retention limit, which would delete parts of files; "+

@@ -297,8 +297,8 @@ func (fs *FS) index(ctx context.Context, done, end btrlog.LSN) error {
 			current.size += int64(len(rec.Data) - headerBytes)
 		default:
 			return fs.errorf("%w: record %d is not part of a Pebble WAL; give the database its own log, or give "+
-				"up records that were appended by mistake with 'btrlog log discard --from %[2]d'",
-				ErrWrongLog, rec.LSN)
+				"up records that were appended by mistake with 'btrlog log discard --from %[2]d %[3]s'",
+				ErrWrongLog, rec.LSN, fs.log)
 		}
 	}
 	if current == nil && fs.unbridged == nil {

@@ -127,7 +127,8 @@ func TestExplainGaps(t *testing.T) {
 // What cannot be told is a fault, and reads so; what is not archived yet is none.
 func TestVerdictWords(t *testing.T) {
 	for want, v := range map[string]verdict{
-		"sound": {Sound: true},
+		"sound":                        {Sound: true, Copies: 1},
+		"sound; no record is archived": {Sound: true},
 		"sound; not archived yet: LSN 3..9 and 1 range more": {Sound: true, Pending: []lsns{{3, 9}, {12, 12}}},
 		"missing: LSN 2; not archived yet: LSN 3":            {Missing: []lsns{{2, 2}}, Pending: []lsns{{3, 3}}},
 		"unknown whether missing or not archived yet: LSN 3..9 (n1 does not answer, n2 does not answer)": {

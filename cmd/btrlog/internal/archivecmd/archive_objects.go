@@ -70,8 +70,10 @@ func (x *objectChecker) check(ctx context.Context, info btrlog.LogInfo, v *verdi
 		v.Objects = "damaged"
 		v.Damaged = append(v.Damaged, "an object beside the log: "+err.Error())
 		v.Sound = false
+	case errors.Is(err, btrlog.ErrKey) && info.KeyRing == "":
+		v.Objects = "not checked with a key file, because the log is not encrypted"
 	case errors.Is(err, btrlog.ErrKey):
-		v.Objects = "not checked without the log's --key-file"
+		v.Objects = "not checked, because the log needs its own --key-file"
 	case !v.Sound:
 		v.Objects = "not checked, because records are missing"
 	default:

@@ -453,6 +453,9 @@ func (v *verdict) found() string {
 		parts = append(parts, "objects "+v.Objects)
 	}
 	ranges("not archived yet", v.Pending, "")
+	if v.Sound && v.Copies == 0 && len(v.Pending) == 0 {
+		parts = append(parts, "no record is archived")
+	}
 	if len(v.Foreign) > 0 {
 		parts = append(parts, fmt.Sprintf("foreign keys: %d", len(v.Foreign)))
 	}

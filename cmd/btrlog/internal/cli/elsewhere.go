@@ -3,6 +3,7 @@ package cli
 import (
 	"cmp"
 	"context"
+	"errors"
 
 	"github.com/spf13/cobra"
 
@@ -24,9 +25,11 @@ func (e *Elsewhere) Flags(cmd *cobra.Command) {
 	f.StringVar(&e.store, "to-store", "", "`URL` of the other cluster's object store")
 	f.StringSliceVar(&e.nodes, "to-nodes", nil, "comma-separated addresses of the other cluster's nodes")
 	f.StringVar(&e.root, "to-root", "", "`prefix` of the other cluster's keys in its store")
-	f.StringVar(&e.credentials, "to-credentials", "", "`directory` with the credentials for the other cluster")
+	f.StringVar(&e.credentials, "to-credentials", "",
+		"`directory` with the credentials for the other cluster; empty if it needs none")
 	f.StringVar(&e.keyFile, "to-key-file", "", "encrypt the copy with the keys in this `file`")
-	RefuseZero(f, "to-store", "to-nodes", "to-root", "to-credentials", "to-key-file")
+	RefuseZero(f, "to-store", "to-nodes", "to-root", "to-key-file")
+	AllowZero(f, "to-credentials")
 }
 
 // ConnectElsewhere opens a second client. The caller closes it.
@@ -44,7 +47,7 @@ func (c *Connection) ConnectElsewhere(ctx context.Context, cmd *cobra.Command, e
 		cfg.Root = ""
 	}
 	cfg.Root = cmp.Or(e.root, cfg.Root)
-	if e.credentials != "" {
+	if cmd.Flags().Changed("to-credentials") {
 		cfg.Credentials = btrlog.Credentials{Dir: e.credentials}
 	}
 	if keyFile := cmp.Or(e.keyFile, c.KeyFile); keyFile != "" {
@@ -52,7 +55,11 @@ func (c *Connection) ConnectElsewhere(ctx context.Context, cmd *cobra.Command, e
 			return nil, err
 		}
 	}
-	return btrlog.Connect(ctx, cfg)
+	client, err := btrlog.Connect(ctx, cfg)
+	if errors.Is(err, btrlog.ErrDenied) {
+		return nil, Hint(err, "on that side, the flag is --to-credentials, and --to-credentials= means none")
+	}
+	return client, err
 }
 
 func (e *Elsewhere) check() error {

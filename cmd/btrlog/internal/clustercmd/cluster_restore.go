@@ -57,6 +57,7 @@ type restorer struct {
 type restored struct {
 	Log     string            `json:"log"`
 	Kind    string            `json:"kind,omitempty"`
+	Label   string            `json:"label,omitempty"`
 	Replace map[string]string `json:"replace,omitempty"` // empty if an earlier run has done it
 	// Archived is the last record in the bucket. Only a dry run has it.
 	Archived *btrlog.LSN  `json:"archived_through,omitempty"`
@@ -226,7 +227,7 @@ func (r *restorer) restore(ctx context.Context, name string) (log restored, err 
 
 func (r *restorer) attempt(ctx context.Context, name string) (restored, error) {
 	info, err := r.client.Info(ctx, name)
-	log := restored{Kind: info.Mark.Kind, Lost: admin.LostOf(info.Lost)}
+	log := restored{Kind: info.Mark.Kind, Label: info.Mark.Label, Lost: admin.LostOf(info.Lost)}
 	if err != nil {
 		return log, err
 	}
@@ -285,12 +286,18 @@ func (r *restorer) print(out io.Writer, log restored) error {
 		fmt.Fprintf(&text, "log %s FAILED: %s\n", log.Log, log.Error)
 	case len(moves) == 0:
 		fmt.Fprintf(&text, "log %s was restored before\n", log.Log)
+	case log.Archived != nil && *log.Archived == 0:
+		fmt.Fprintf(&text, "log %s would move (%s); the bucket has none of its records\n",
+			log.Log, strings.Join(moves, " "))
 	case log.Archived != nil:
 		fmt.Fprintf(&text, "log %s would move (%s); the bucket has it up to LSN %d\n",
 			log.Log, strings.Join(moves, " "), *log.Archived)
 	default:
 		fmt.Fprintf(&text, "log %s has moved (%s)%s\n",
 			log.Log, strings.Join(moves, " "), cli.OrElse(len(log.Lost) == 0, "; nothing is lost", ""))
+	}
+	if log.Kind != "" {
+		fmt.Fprintf(&text, "  owner: %v\n", btrlog.Mark{Kind: log.Kind, Label: log.Label})
 	}
 	for _, lost := range log.Lost {
 		fmt.Fprintf(&text, "  %v\n", lost)

@@ -42,7 +42,7 @@ func logCopy(c *cli.Connection, remove Remover, formats []own.Format) *cobra.Com
 		Short: "Copy a whole log to another name, key ring or cluster",
 		Long:  copyLong,
 		Example: `  btrlog log copy orders orders-test
-  btrlog log copy --to-nodes 10.0.1.1:4460 orders orders
+  btrlog log copy --to-nodes 10.0.1.1:4460 --to-credentials other-cluster orders orders
   btrlog log copy --key-file old.keys --to-key-file new.keys --delete-source orders orders2`,
 		ValidArgsFunction: c.CompleteName,
 		Args: func(_ *cobra.Command, args []string) error {
@@ -68,6 +68,11 @@ func logCopy(c *cli.Connection, remove Remover, formats []own.Format) *cobra.Com
 func (o *copying) run(
 	ctx context.Context, cmd *cobra.Command, from *btrlog.Client, source string, to *btrlog.Client, name string,
 ) error {
+	if o.move {
+		if err := o.checkDeletable(ctx, from, source); err != nil {
+			return err
+		}
+	}
 	var records, bytes int64
 	progress := cli.NewProgress(cmd.ErrOrStderr(), "copied", 0)
 	copied, err := own.Copy(ctx, from, source, to, name, own.CopyOptions{
@@ -104,5 +109,20 @@ func (o *copying) run(
 		return fmt.Errorf("the copy is complete, but: %w", err)
 	}
 	_, err = fmt.Fprintf(cmd.OutOrStdout(), "deleted log %s\n", source)
+	return err
+}
+
+// checkDeletable finds what would keep the source, before the copy fences its program.
+func (o *copying) checkDeletable(ctx context.Context, client *btrlog.Client, source string) error {
+	errReached := errors.New("the deletion would begin")
+	err := o.remove(ctx, client, source, func(context.Context, string) error { return errReached })
+	if !errors.Is(err, errReached) {
+		return fmt.Errorf("nothing was copied: %w", err)
+	}
+	info, err := client.Info(ctx, source)
+	if err == nil && len(info.Holds) > 0 {
+		return fmt.Errorf("nothing was copied: the hold %q would keep log %s from being deleted; end its reader, "+
+			"and run 'btrlog log release %[2]s %[1]s'", info.Holds[0].Name, source)
+	}
 	return err
 }

@@ -15,9 +15,10 @@ const discardLong = `Give up the last records of a log, from one LSN on. Use thi
 command has appended to another program's log, which now refuses to start. The records are
 then treated like an accepted loss, which the log's own program passes.
 
-Without --yes, the command only shows the records. Check that none is from the log's own
-program, or from a newer release of it. Discarding fences the log's writer, and cannot be
-undone. To prevent the next stray append, see 'btrlog log mark'.`
+Without --yes, the command only shows the first records, and 'btrlog log cat' shows all.
+Check that none is from the log's own program, or from a newer release of it. Discarding
+fences the log's writer, and cannot be undone. To prevent the next stray append, see
+'btrlog log mark'.`
 
 // shownRecords and shownBytes limit what the prompt shows.
 const shownRecords, shownBytes = 5, 48
@@ -52,8 +53,17 @@ func logDiscard(c *cli.Connection) *cobra.Command {
 			return cli.Usagef("log %s ends at LSN %d, so there is nothing to discard", args[0], tail)
 		}
 		if !sure {
+			info, err := client.Info(ctx, args[0])
+			if err != nil {
+				return err
+			}
+			confirm := "--yes"
+			if info.Mark.Kind != "" {
+				confirm = fmt.Sprintf("--yes and --as %s; but only a program of the kind %v can have appended them, "+
+					"unless they are older than that mark", info.Mark.Kind, info.Mark)
+			}
 			return cli.Usagef("nothing was discarded: %s of log %s would be lost%s; to confirm, repeat the command "+
-				"with --yes", cli.LSNRange(end.From, end.To), args[0], preview(ctx, reader, end))
+				"with %s", cli.LSNRange(end.From, end.To), args[0], preview(ctx, reader, end), confirm)
 		}
 		if err := as.client(client).Discard(ctx, args[0], reader.ID(), end); err != nil {
 			return as.explain(err)

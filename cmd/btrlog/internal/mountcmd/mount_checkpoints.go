@@ -93,7 +93,8 @@ func (o *mountOptions) fork(cmd *cobra.Command, cfg mount.Config, args []string)
 func DeleteLog(ctx context.Context, client *btrlog.Client, name string, by func(context.Context, string) error) error {
 	err := mount.DeleteLogWith(ctx, client, name, by)
 	if errors.Is(err, mount.ErrHasForks) {
-		return cli.Hint(err, "keep this log for as long as you need one of them")
+		return cli.Hint(err, "keep this log for as long as you need one of them, or replace each with a copy: "+
+			"see 'btrlog log copy'")
 	}
 	return err
 }

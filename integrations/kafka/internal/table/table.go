@@ -35,7 +35,7 @@ type Table struct {
 // Foreign returns the error for a record of any of the gateway's logs that it cannot read.
 func Foreign(lsn btrlog.LSN) error {
 	return fmt.Errorf("LSN %d is not from this version of the gateway; if another program has appended it by "+
-		"mistake, give it up with 'btrlog log discard --from %[1]d'", lsn)
+		"mistake, give it up with 'btrlog log discard --from %[1]d LOG'", lsn)
 }
 
 // Apply takes the next record, and returns the changes. A deleted key has the value nil.
