@@ -22,7 +22,8 @@ type record struct {
 	Values map[string]string `json:"values"`
 }
 
-// store is the database. It keeps all values in memory, and makes one change at a time.
+// store is the database. It keeps all values in memory, and makes one change at a time. While log
+// is nil, no request touches the values, so the methods of own.State need no lock.
 type store struct {
 	mu     sync.Mutex
 	values map[string]string
