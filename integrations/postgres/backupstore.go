@@ -162,12 +162,16 @@ const folder = "pg"
 // backupStore is the part of the object store that holds one log's backups.
 type backupStore struct{ own.Objects }
 
+// backupStore reaches only the plain objects if the Snapshot has no reader.
 func (s *Snapshot) backupStore(patience time.Duration) backupStore {
-	return backupsOf(s.client, s.reader, patience)
+	if s.reader == nil {
+		return backupsIn(own.PlainObjects(s.client, s.info.ID, folder), patience)
+	}
+	return backupsIn(own.ObjectsOf(s.client, s.reader, folder), patience)
 }
 
-func backupsOf(client *btrlog.Client, log *btrlog.Reader, patience time.Duration) backupStore {
-	b := backupStore{Objects: own.ObjectsOf(client, log, folder)}
+func backupsIn(objects own.Objects, patience time.Duration) backupStore {
+	b := backupStore{Objects: objects}
 	b.Patience = cmp.Or(patience, DefaultPatience)
 	b.Timeout = requestTimeout
 	return b

@@ -27,8 +27,8 @@ func (c *backupContents) partKeys() map[string]bool {
 
 // copyBackups copies the complete backups. The WAL names neither them nor the log.
 func copyBackups(ctx context.Context, c *own.Copying) (own.Rewrite, error) {
-	from := backupsOf(c.From.Client, c.From.Reader, 0)
-	to := backupsOf(c.To.Client, c.To.Reader, 0)
+	from := backupsIn(c.From.Objects(folder), 0)
+	to := backupsIn(c.To.Objects(folder), 0)
 	index, err := from.readIndex(ctx)
 	if err != nil || len(index.Backups) == 0 {
 		return nil, err
@@ -57,7 +57,7 @@ func copyBackups(ctx context.Context, c *own.Copying) (own.Rewrite, error) {
 }
 
 func verifyBackups(ctx context.Context, s own.Site, deep bool) error {
-	store := backupsOf(s.Client, s.Reader, 0)
+	store := backupsIn(s.Objects(folder), 0)
 	index, err := store.readIndex(ctx)
 	if err != nil || len(index.Backups) == 0 {
 		return err
