@@ -68,7 +68,7 @@ func TestSQLiteKeepsAFileWithLostCommits(t *testing.T) {
 	const query = "SELECT sum(x) FROM t"
 	run(t, n.sqlite(dir+"/older", "db", "CREATE TABLE t AS SELECT 1 x"))
 	c := connect(t, n, "c")
-	c.do("writer db", archiveTo(2, patiently), "close")
+	c.do("writer db kind sqlite", archiveTo(2, patiently), "close")
 	host := startSQL(t, "newest")
 	host.do("0 .open "+n.sqliteURI(dir+"/ahead", "db"), "0 INSERT INTO t VALUES(2)")
 	host.Kill()
@@ -81,7 +81,6 @@ func TestSQLiteKeepsAFileWithLostCommits(t *testing.T) {
 	equal(t, run(t, n.sqlite(dir+"/ahead", "moved", query)), "3")
 }
 
-// Nodes upload segments in any order, so the bucket may lack one and have the next.
 func TestSQLiteGoesOnBehindAStrayRecordAndOpensFromTheBucket(t *testing.T) {
 	n := startNodes(t, nil)
 	dir := t.TempDir()
@@ -103,24 +102,42 @@ func TestSQLiteGoesOnBehindAStrayRecordAndOpensFromTheBucket(t *testing.T) {
 		".open "+uri, query)), "3")
 }
 
+// loseAllBehindAHole leaves a log with a hole, an archived record that no engine would accept, and
+// a lost end.
+func (n nodes) loseAllBehindAHole(t *testing.T, log, kind string) {
+	client := n.client(t).As(btrlog.Mark{Kind: kind})
+	ctx := cluster.Patient(t)
+	w, err := client.OpenWriter(ctx, log, btrlog.WriterOptions{})
+	cluster.Must(t, err)
+	hole := w.Committed() + 1
+	cluster.Must(t, client.Discard(ctx, log, w.Info().ID, btrlog.LostRange{From: hole, To: hole}))
+	w, err = client.OpenWriter(ctx, log, btrlog.WriterOptions{})
+	cluster.Must(t, err)
+	cluster.Must(t, w.Archive(ctx, cluster.Fill(t, w, 1)))
+	n.loseAll(t, log)
+}
+
+func TestSlateDBSurvivesAHole(t *testing.T) {
+	n := startNodes(t, nil)
+	store := t.TempDir()
+	host := func() *exec.Cmd { return rig.Command("slatedb_host", n.list, store, "load") }
+	first := process.MustStart(t, host())
+	cluster.Must(t, first.Await(t.Context(), "commits", func() bool { return strings.Count(first.Stdout(), "\n") > 3 }))
+	first.Kill()
+	n.loseAllBehindAHole(t, "slatedb.db", "slatedb")
+	continuesAfterLoss(t, host)
+}
+
 func TestRocksDBSurvivesAHole(t *testing.T) {
 	n := startNodes(t, nil)
 	dir := t.TempDir() + "/db"
 	run(t, n.rocksHost("db", dir, "open put save"))
-	client := n.client(t).As(btrlog.Mark{Kind: "rocksdb"})
-	ctx := cluster.Patient(t)
-	w, err := client.OpenWriter(ctx, "db", btrlog.WriterOptions{})
-	cluster.Must(t, err)
-	hole := w.Committed() + 1
-	cluster.Must(t, client.Discard(ctx, "db", w.Info().ID, btrlog.LostRange{From: hole, To: hole}))
-	w, err = client.OpenWriter(ctx, "db", btrlog.WriterOptions{})
-	cluster.Must(t, err)
-	cluster.Must(t, w.Archive(ctx, cluster.Fill(t, w, 1))) // The plugin would refuse this record.
-	n.loseAll(t, "db")
+	n.loseAllBehindAHole(t, "db", "rocksdb")
 	run(t, n.rocks("ldb", "db", copyOf(t, dir+".saved"), "put", "after", "loss"))
 	equal(t, matches(`(key|after)`, run(t, n.rocks("ldb", "db", copyOf(t, dir+".saved"), "scan"))), "after key")
 }
 
+// Nodes upload segments in any order, so the bucket may lack one and have the next.
 func TestSQLiteSurvivesAHoleInTheArchive(t *testing.T) {
 	// So many changes make the log write every page again, and what precedes them is then not
 	// needed.

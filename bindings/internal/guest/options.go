@@ -61,6 +61,12 @@ func writerOptions(o *btrlog.WriterOptions) fields {
 	})
 }
 
+func (o *ownership) fields() fields {
+	return fields{
+		"takeover_after": &o.takeoverAfter, "stand_by": &o.standBy, "force": &o.force, "healthy_for": &o.healthyFor,
+	}
+}
+
 func (f fields) with(more fields) fields {
 	maps.Copy(f, more)
 	return f

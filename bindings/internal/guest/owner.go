@@ -18,12 +18,6 @@ type ownership struct {
 	healthyFor     time.Duration
 }
 
-func (o *ownership) fields() fields {
-	return fields{
-		"takeover_after": &o.takeoverAfter, "stand_by": &o.standBy, "force": &o.force, "healthy_for": &o.healthyFor,
-	}
-}
-
 // pulse is when the host has last said that it is healthy. The library never calls back, so the
 // host cannot be asked.
 type pulse struct {

@@ -30,14 +30,14 @@ func TestAKindProtectsItsLog(t *testing.T) {
 	owner, stranger := connect(t, nodes, [2]string{"kind", "shop"}), connect(t, nodes)
 	do(t, Op{Code: opCreate, Handle: owner, Text: "log", Options: [][2]string{{"label", "orders"}}})
 	w := do(t, Op{Code: opOpenWriter, Handle: owner, Text: "log"}).Handle
+	lsn := do(t, Op{Code: opAppend, Handle: w, Records: [][]byte{{1}, {2}, {3}}}).Number
+	do(t, Op{Code: opSync, Handle: w, Number: lsn})
 	for _, code := range []OpCode{opOpenWriter, opTrim} {
-		err := try(Op{Code: code, Handle: stranger, Text: "log", Number: 1, Timeout: wait.Patience})
+		err := try(Op{Code: code, Handle: stranger, Text: "log", Number: 2, Timeout: wait.Patience})
 		if !errors.Is(err, btrlog.ErrWrongKind) {
 			t.Errorf("a stranger's operation %d ends with %v", code, err)
 		}
 	}
-	lsn := do(t, Op{Code: opAppend, Handle: w, Records: [][]byte{{1}, {2}, {3}}}).Number
-	do(t, Op{Code: opSync, Handle: w, Number: lsn})
 	do(t, Op{Code: opSetHold, Handle: stranger, Text: "log", Options: [][2]string{{"name", "h"}, {"from_lsn", "2"}}})
 	trim := Op{Code: opTrim, Handle: stranger, Text: "log", Number: 4,
 		Options: [][2]string{{"kind", "shop"}, {"up_to_holds", "true"}}}
@@ -67,6 +67,7 @@ func TestAStandbyTakesOverOnlyFromAnUnhealthyOwner(t *testing.T) {
 	// This one never says that it is healthy.
 	w = do(t, Op{Code: opOpenWriter, Handle: first, Text: "log",
 		Options: [][2]string{{"force", "true"}, {"healthy_for", "100ms"}}}).Handle
+	standBy.Timeout = wait.Patience
 	do(t, standBy)
 	wait.For(t, "the owner to learn of it", func() bool { return errors.Is(Heartbeat(w), btrlog.ErrFenced) })
 }

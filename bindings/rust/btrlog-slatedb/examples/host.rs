@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use btrlog::{Client, Config, Hold};
+use btrlog::{Client, Config, Hold, WriterOptions};
 use btrlog_slatedb::{Wal, Wals};
 use slatedb::admin::{AdminBuilder, CloneSourceSpec};
 use slatedb::config::{CheckpointOptions, CheckpointScope, FlushOptions, FlushType, GarbageCollectorOptions};
@@ -107,7 +107,7 @@ async fn traits(client: Client, wals: Wals, store: Store) -> Result {
     }
 
     // An opener that was overtaken takes the log late. The database must fail, and lose nothing.
-    client.open_writer(wal.name(), Default::default()).await?.close().await?;
+    client.open_writer(wal.name(), WriterOptions::new().kind("slatedb")).await?.close().await?;
     assert!(async { db.put("refused", "1").await?.await_durable().await }.await.is_err());
     let db = wal.db_builder(store.clone(), Settings::default()).build().await?;
     assert!(db.get("later").await?.is_some() && db.get("refused").await?.is_none());
