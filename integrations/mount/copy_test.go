@@ -103,7 +103,7 @@ func TestDeletingAForkRemovesItsPin(t *testing.T) {
 	testbed.Start(t, c.Command("mount", "fork", "log", "child")).Succeed()
 	before := pinned()
 	wantExit(t, testbed.Start(t, c.Command("log", "copy", "--delete-source", "log", "copy")),
-		1, "nothing was copied", "child")
+		1, "nothing was copied: log log was not deleted: it has forks")
 	testbed.Start(t, c.Command("log", "delete", "--yes", "child")).Succeed()
 	if after := pinned(); !before || after {
 		t.Errorf("the parent has a pin: %v before the deletion, and %v after it", before, after)
