@@ -77,6 +77,6 @@ func TestEnginesOpenWhatTheLastReleaseWrote(t *testing.T) {
 			run(t, released)
 		}
 		run(t, n.rocks("ldb", "db", saved, "put", "c", "3"))
-		equal(t, matches(`\d`, run(t, n.rocks("ldb", "db", saved, "scan"))), "1 2 3")
+		equal(t, matches(`(\d)`, run(t, n.rocks("ldb", "db", saved, "scan"))), "1 2 3")
 	})
 }
