@@ -6,6 +6,6 @@ replace github.com/btrlog/btrlog => ..
 
 require (
 	github.com/anishathalye/porcupine v1.3.1
-	github.com/btrlog/btrlog v0.0.0-20261229020258-657e75542e8e
+	github.com/btrlog/btrlog v0.0.0-20261229053203-93193830234f
 	golang.org/x/sys v0.47.0
 )

@@ -5,7 +5,7 @@ go 1.25.0
 replace github.com/btrlog/btrlog => ../..
 
 require (
-	github.com/btrlog/btrlog v0.0.0-20261229020258-657e75542e8e
+	github.com/btrlog/btrlog v0.0.0-20261229053203-93193830234f
 	github.com/hashicorp/raft v1.8.0
 )
 
