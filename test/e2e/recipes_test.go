@@ -222,6 +222,10 @@ func TestRecipeToReplaceALeakedKey(t *testing.T) {
 	o.refused(recipe.Take(t, "docs/SECURITY.md", "orders2", "old.keys", "new.keys", "orders2", "partial"), "key")
 	o.refused("btrlog log info partial", "not found")
 	o.run(recipe.Take(t, "docs/SECURITY.md", "orders2"))
+	o.run(recipe.Take(t, "docs/SECURITY.md", "archive gc --yes"))
+	if left := o.run("btrlog archive gc"); strings.Contains(left, "log deleted") {
+		t.Errorf("the bucket still has records under the leaked key:\n%s", left)
+	}
 	if got := o.run("btrlog log cat --lines --key-file new.keys orders2"); got != orders {
 		t.Fatalf("the copy has %q", got)
 	}
