@@ -6,6 +6,6 @@ replace github.com/btrlog/btrlog => ..
 
 require (
 	github.com/anishathalye/porcupine v1.3.1
-	github.com/btrlog/btrlog v0.0.0-20261229053203-93193830234f
+	github.com/btrlog/btrlog v0.0.0-20261229054243-275ce3d2c0b6
 	golang.org/x/sys v0.47.0
 )
