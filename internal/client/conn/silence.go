@@ -50,9 +50,11 @@ type silenceReply struct {
 	err  error
 }
 
-// AskSilence queries the recorded nodes of a log. If the nodes argument is empty, askSilence looks
-// the nodes up.
-func (c *Conn) AskSilence(ctx context.Context, rec *meta.LogRecord, nodes protocol.Ensemble) (_ Silence, err error) {
+// AskSilence queries the recorded nodes of a log. If the nodes argument is empty, AskSilence looks
+// the nodes up. The result may be too short by silenceSlack, unless that would put it below need.
+func (c *Conn) AskSilence(
+	ctx context.Context, rec *meta.LogRecord, nodes protocol.Ensemble, need time.Duration,
+) (_ Silence, err error) {
 	if rec.Epoch == 0 {
 		return Silence{Duration: NeverHeard}, nil
 	}
@@ -89,7 +91,7 @@ func (c *Conn) AskSilence(ctx context.Context, rec *meta.LogRecord, nodes protoc
 		}
 		switch {
 		case len(t.reports) < t.qr():
-		case t.agreed() || len(awaited) == 0:
+		case t.decides(need) || len(awaited) == 0:
 			return t.result(), nil
 		case tie == nil:
 			tie = time.After(tieTimeout)
@@ -136,6 +138,13 @@ func (t *silenceTally) atLeast() time.Duration { return t.reports[len(t.reports)
 // agreed reports whether replies from the remaining nodes could change the result only slightly.
 func (t *silenceTally) agreed() bool {
 	return len(t.reports) >= t.qw && t.reports[t.qw-1]-t.atLeast() <= silenceSlack
+}
+
+// decides reports whether the remaining replies can be ignored by a caller that needs some silence.
+// Reports that agree may still lie on both sides of it, for example after the nodes have restarted
+// one by one. An open would then be refused although an earlier query has found enough silence.
+func (t *silenceTally) decides(need time.Duration) bool {
+	return t.agreed() && (t.atLeast() >= need || t.reports[t.qw-1] < need)
 }
 
 func (t *silenceTally) result() Silence {

@@ -23,3 +23,20 @@ func TestOneReportDecidesNoSilence(t *testing.T) {
 		}
 	}
 }
+
+// The nodes have restarted one by one, and the second is the last to reply.
+func TestAnOpenWaitsForTheReportThatDecides(t *testing.T) {
+	const ms = time.Millisecond
+	tally := silenceTally{nodes: 3, qw: 2}
+	tally.add(silenceReply{Silence: wire.Silence{For: 700 * ms}})
+	tally.add(silenceReply{Silence: wire.Silence{For: 455 * ms}})
+	for need, want := range map[time.Duration]bool{0: true, 455 * ms: true, 500 * ms: false, 701 * ms: true} {
+		if tally.decides(need) != want {
+			t.Errorf("for a need of %v, two reports decide: %v, want %v", need, !want, want)
+		}
+	}
+	tally.add(silenceReply{Silence: wire.Silence{For: 600 * ms}})
+	if got := tally.result().Duration; !tally.decides(500*ms) || got != 600*ms {
+		t.Errorf("with all reports, the silence is %v, want 600ms", got)
+	}
+}

@@ -14,7 +14,7 @@ import (
 
 // requireSilence returns ErrWriterActive unless the owner in rec has been silent for long enough.
 func (c *Client) requireSilence(ctx context.Context, rec *meta.LogRecord, need time.Duration) error {
-	s, err := c.AskSilence(ctx, rec, nil)
+	s, err := c.AskSilence(ctx, rec, nil, need)
 	if err != nil || s.Duration >= min(need, conn.NeverHeard) {
 		return err
 	}

@@ -19,7 +19,7 @@ func (r *Reader) WriterSilence(ctx context.Context) (time.Duration, error) {
 	defer done()
 	for {
 		rec, nodes := r.writerView()
-		s, err := r.client.AskSilence(ctx, rec, nodes)
+		s, err := r.client.AskSilence(ctx, rec, nodes, 0)
 		if err != nil || s.Outdates(rec) {
 			if failed := r.reload(ctx); failed != nil {
 				if err == nil || !failure.IsUnavailable(failed) {
