@@ -45,6 +45,9 @@ type Config struct {
 	Create *btrlog.LogOptions
 	// ID, if not zero, must be the log's. It keeps the program from a new log of the same name.
 	ID btrlog.LogID
+	// Reader, if not nil, is a reader of a log that the program has found and checked itself. The
+	// takeover then needs fewer requests to the object store. Create and ID are ignored.
+	Reader *btrlog.Reader
 	// State, if not nil, gets the log's records before the program serves.
 	State State
 	// Replayer takes the place of State, for a program that reads the log itself.
@@ -55,6 +58,10 @@ type Config struct {
 	// TakeoverAfter is how long the log's writer must be silent before this program replaces it.
 	// Give all programs of one log the same value. Zero means five seconds.
 	TakeoverAfter time.Duration
+	// Judge, if not nil, is for a program that knows more about the log's writer than its silence.
+	// It gets the present silence several times a second, and returns the positive silence that
+	// justifies a takeover now, in place of TakeoverAfter. Its error ends the attempt.
+	Judge func(ctx context.Context, silence time.Duration) (need time.Duration, err error)
 	// Force makes [Acquire] fence the log's writer at once, even if it is alive.
 	Force bool
 	// Healthy, if not nil, is asked before each heartbeat. While it returns false or blocks, none
@@ -87,18 +94,14 @@ func Acquire(ctx context.Context, client *btrlog.Client, cfg Config) (*Log, erro
 	if err := c.rehearse(ctx); err != nil {
 		return nil, err
 	}
-	if !cfg.Force {
-		// A writer that is gone needs TakeoverAfter at most. If this one needs longer, the open
-		// refuses, and its error names that writer.
-		began := time.Now()
-		_, err := AwaitSilence(ctx, c.reader, cfg.TakeoverAfter, func(time.Duration) bool {
-			return time.Since(began) < 2*cfg.TakeoverAfter
-		})
-		if err != nil {
-			return nil, err
-		}
+	if cfg.Force {
+		return c.takeOver(ctx, 0)
 	}
-	return c.takeOver(ctx)
+	need, err := c.awaitSilence(ctx, c.refuseIfAlive)
+	if err != nil {
+		return nil, err
+	}
+	return c.takeOver(ctx, need)
 }
 
 // Run stands by until the log's writer falls silent, takes the log over, and calls serve as
@@ -131,7 +134,16 @@ func StandBy(ctx context.Context, client *btrlog.Client, cfg Config) (log *Log, 
 	return log, err
 }
 
-// persist repeats an attempt while another program has the log, or the cluster is unavailable.
+// Persist repeats an attempt by the rule of a standby: while another program has the log, or the
+// cluster is unavailable. It is for a program whose start takes more than [Acquire]. It returns the
+// first other result, or that of the attempt during which ctx has ended.
+func Persist(ctx context.Context, cfg Config, attempt func() error) error {
+	if err := cfg.complete(); err != nil {
+		return err
+	}
+	return cfg.persist(ctx, attempt)
+}
+
 func (cfg *Config) persist(ctx context.Context, attempt func() error) error {
 	var warned time.Time
 	for {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -108,8 +109,9 @@ func TestIdleOwnerIsFencedOnlyByForce(t *testing.T) {
 	cfg := config()
 	cfg.TakeoverAfter = own.DefaultTakeoverAfter // a busy machine must not look like a failure
 	first := acquire(t, c.Client(), cfg, "a")
-	if _, err := own.Acquire(cluster.Patient(t), c.Client(), cfg); !errors.Is(err, btrlog.ErrWriterActive) {
-		t.Fatalf("want ErrWriterActive beside an idle owner, got %v", err)
+	_, err := own.Acquire(cluster.Patient(t), c.Client(), cfg)
+	if !errors.Is(err, btrlog.ErrWriterActive) || !strings.Contains(err.Error(), "opened by "+t.Name()) {
+		t.Fatalf("want ErrWriterActive with the name of the idle owner, got %v", err)
 	}
 	commit(t, first, "b")
 
@@ -260,5 +262,49 @@ func TestTrimStopsAtHoldsAndBoundaries(t *testing.T) {
 			t.Errorf("with a hold at %d: want a trim below %d, got %d, and the log begins at %d",
 				step.hold, step.want, got, info.TrimBefore)
 		}
+	}
+}
+
+func TestAJudgeDecidesHowMuchSilenceIsEnough(t *testing.T) {
+	t.Parallel()
+	c := cluster.New(t, cluster.Three...)
+	cfg := config()
+	cfg.Healthy = func() bool { return false }
+	first := acquire(t, c.Client(), cfg, "a")
+
+	client := c.Client()
+	cfg.Reader = c.Reader(client, cfg.Log)
+	cfg.TakeoverAfter = time.Hour
+	errNotNow := errors.New("not now")
+	for _, refusal := range []struct{ given, want error }{{errNotNow, errNotNow}, {nil, btrlog.ErrInvalid}} {
+		cfg.Judge = func(context.Context, time.Duration) (time.Duration, error) { return 0, refusal.given }
+		if _, err := own.Acquire(cluster.Patient(t), client, cfg); !errors.Is(err, refusal.want) {
+			t.Fatalf("want %v, got %v", refusal.want, err)
+		}
+	}
+	commit(t, first, "b") // it fails if the writer is fenced
+
+	var seen time.Duration
+	cfg.Judge = func(_ context.Context, silence time.Duration) (time.Duration, error) {
+		seen = silence
+		return 300 * time.Millisecond, nil
+	}
+	second, err := own.StandBy(cluster.Patient(t), client, cfg)
+	cluster.Must(t, err)
+	if seen < 300*time.Millisecond || second.Committed() != 2 {
+		t.Errorf("the log was taken at LSN %d after a silence of %v, want 2 and 300ms", second.Committed(), seen)
+	}
+}
+
+func TestPersistOutlastsRacesAndOutages(t *testing.T) {
+	t.Parallel()
+	results := []error{btrlog.ErrWriterActive, btrlog.ErrUnavailable, btrlog.ErrFenced, btrlog.ErrDenied, nil}
+	err := own.Persist(cluster.Patient(t), config(), func() error {
+		next := results[0]
+		results = results[1:]
+		return next
+	})
+	if !errors.Is(err, btrlog.ErrDenied) || len(results) != 1 {
+		t.Errorf("want the attempts to end at the refusal, got %v with %d left", err, len(results))
 	}
 }

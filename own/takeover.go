@@ -8,45 +8,7 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog"
-	"github.com/btrlog/btrlog/retry"
 )
-
-// undecidedAfter is how long Tail waits for the nodes that could decide the end of a log.
-const undecidedAfter = time.Second
-
-// Tail is [btrlog.Reader.Tail] for a program that is about to take the log over. It returns
-// [btrlog.ErrUndecided] after a second, instead of waiting for the nodes that are down. The log's
-// writer has then failed during an append, and the takeover will decide where the log ends.
-func Tail(ctx context.Context, r *btrlog.Reader) (btrlog.LSN, error) {
-	brief, cancel := context.WithTimeout(ctx, undecidedAfter)
-	defer cancel()
-	tail, err := r.Tail(brief)
-	if errors.Is(err, btrlog.ErrUnavailable) && !errors.Is(err, btrlog.ErrUndecided) {
-		return r.Tail(ctx)
-	}
-	return tail, err
-}
-
-// AwaitSilence reports true once a log's writer has been silent for a time. Until then, it passes
-// the present silence to goOn several times a second, and gives up if that returns false. goOn may
-// be nil.
-func AwaitSilence(
-	ctx context.Context, r *btrlog.Reader, need time.Duration, goOn func(silence time.Duration) bool,
-) (bool, error) {
-	const shortestPause, longestPause = 10 * time.Millisecond, 200 * time.Millisecond
-	for {
-		silence, err := r.WriterSilence(ctx)
-		if err != nil || silence >= need {
-			return err == nil, err
-		}
-		if goOn != nil && !goOn(silence) {
-			return false, nil
-		}
-		if err := retry.Sleep(ctx, min(max(need-silence, shortestPause), longestPause)); err != nil {
-			return false, err
-		}
-	}
-}
 
 // candidate is a program on its way to owning a log.
 type candidate struct {
@@ -58,26 +20,34 @@ type candidate struct {
 
 // newCandidate finds or creates the log, and checks it.
 func newCandidate(ctx context.Context, client *btrlog.Client, cfg *Config) (*candidate, error) {
-	c := &candidate{cfg: cfg, client: client.As(cfg.Mark)}
-	info, err := c.find(ctx)
-	if err != nil {
-		return nil, err
+	c := &candidate{cfg: cfg, client: client.As(cfg.Mark), reader: cfg.Reader, replay: cfg.Replayer}
+	if c.reader == nil {
+		if err := c.openReader(ctx); err != nil {
+			return nil, err
+		}
 	}
-	if err := c.check(info); err != nil {
-		return nil, err
-	}
-	c.reader, err = c.client.OpenReader(ctx, cfg.Log)
-	if err != nil {
-		return nil, err
-	}
-	if c.reader.ID() != info.ID {
-		return nil, c.replaced()
-	}
-	c.replay = cfg.Replayer
 	if cfg.State != nil {
 		c.replay = &replay{cfg: cfg, client: c.client, reader: c.reader}
 	}
 	return c, nil
+}
+
+func (c *candidate) openReader(ctx context.Context) error {
+	info, err := c.find(ctx)
+	if err != nil {
+		return err
+	}
+	if err := c.check(info); err != nil {
+		return err
+	}
+	c.reader, err = c.client.OpenReader(ctx, c.cfg.Log)
+	if err != nil {
+		return err
+	}
+	if c.reader.ID() != info.ID {
+		return c.replaced()
+	}
+	return nil
 }
 
 func (c *candidate) find(ctx context.Context) (btrlog.LogInfo, error) {
@@ -137,18 +107,20 @@ func (c *candidate) standBy(ctx context.Context) (*Log, error) {
 		return nil, err
 	}
 	var log *Log
-	err := c.cfg.persist(ctx, func() (err error) {
-		if err := c.followUntilSilent(ctx); err != nil {
+	err := c.cfg.persist(ctx, func() error {
+		need, err := c.followUntilSilent(ctx)
+		if err != nil {
 			return err
 		}
-		log, err = c.takeOver(ctx)
+		log, err = c.takeOver(ctx, need)
 		return err
 	})
 	return log, err
 }
 
-// followUntilSilent returns only when the replay has stopped, so the caller may continue it.
-func (c *candidate) followUntilSilent(parent context.Context) error {
+// followUntilSilent is awaitSilence with a replay beside it. It returns only when the replay has
+// stopped, so the caller may continue it.
+func (c *candidate) followUntilSilent(parent context.Context) (need time.Duration, err error) {
 	errSilent := errors.New("the writer is silent")
 	ctx, stop := context.WithCancelCause(parent)
 	defer stop(nil)
@@ -156,25 +128,23 @@ func (c *candidate) followUntilSilent(parent context.Context) error {
 	if c.replay != nil {
 		follower.Go(func() { stop(c.replay.Follow(ctx)) })
 	}
-	_, err := AwaitSilence(ctx, c.reader, c.cfg.TakeoverAfter, nil)
+	need, err = c.awaitSilence(ctx, nil)
 	if err == nil {
 		err = errSilent
 	}
 	stop(err) // the first cause stays
 	follower.Wait()
 	if cause := context.Cause(ctx); !errors.Is(cause, errSilent) {
-		return cause
+		return 0, cause
 	}
-	return nil
+	return need, nil
 }
 
-// takeOver fences the previous writer, and replays the rest of the log.
-func (c *candidate) takeOver(ctx context.Context) (*Log, error) {
+// takeOver fences the previous writer if that has been silent for long enough, and replays the rest
+// of the log.
+func (c *candidate) takeOver(ctx context.Context, silentFor time.Duration) (*Log, error) {
 	options := c.cfg.Writer
-	options.IfSilentFor = c.cfg.TakeoverAfter
-	if c.cfg.Force {
-		options.IfSilentFor = 0
-	}
+	options.IfSilentFor = silentFor
 	if c.cfg.Permit != nil {
 		if err := c.cfg.Permit(); err != nil {
 			return nil, err

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/own"
 )
 
 // Snapshot reads the WAL that a log contained at one moment. It is safe for concurrent use and does
@@ -36,7 +37,7 @@ func OpenSnapshot(ctx context.Context, client *btrlog.Client, log string) (*Snap
 	if s.info, err = logInfo(ctx, client, log); err != nil {
 		return nil, err
 	}
-	if s.tail, err = decidedTail(ctx, client, reader); err != nil {
+	if s.tail, err = own.SettledTail(ctx, asPostgres(client), reader, DefaultTakeoverAfter); err != nil {
 		return nil, err
 	}
 	return s.load(ctx)
@@ -107,23 +108,6 @@ func (s *Snapshot) load(ctx context.Context) (_ *Snapshot, err error) {
 		return nil, err
 	}
 	return s, nil
-}
-
-func decidedTail(ctx context.Context, client *btrlog.Client, reader *btrlog.Reader) (btrlog.LSN, error) {
-	brief, cancel := context.WithTimeout(ctx, DefaultTakeoverAfter*5/4)
-	tail, err := reader.Tail(brief)
-	cancel()
-	if !errors.Is(err, btrlog.ErrUnavailable) {
-		return tail, err
-	}
-	if errors.Is(err, btrlog.ErrUndecided) {
-		w, err := asPostgres(client).OpenWriter(ctx, reader.Name(),
-			btrlog.WriterOptions{IfSilentFor: DefaultTakeoverAfter, NoAppends: true})
-		if err == nil {
-			_ = w.Close(ctx) // The open has decided the tail, even if a receiver fences this writer.
-		}
-	}
-	return reader.Tail(ctx)
 }
 
 // Info returns the log's metadata.
