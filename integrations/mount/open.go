@@ -8,12 +8,7 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog"
-	"github.com/btrlog/btrlog/own"
 )
-
-// afterUnmount is how long the log must be silent before a mount takes it over after a clean
-// unmount. This wait lets only one of several racing mounts win.
-const afterUnmount = 5 * beatInterval
 
 // Kind is the kind in the btrlog.Mark of a mount's log.
 const Kind = "mount"
@@ -35,7 +30,7 @@ func openVolume(ctx context.Context, client *btrlog.Client, cfg *Config, root at
 			v.configure(cfg)
 			v.leaseEnd.Store(math.MaxInt64)
 		}
-	} else if writer, err = takeOver(ctx, client, cfg, p); err == nil {
+	} else if writer, err = p.takeOver(ctx, client); err == nil {
 		v, err = p.own(ctx, writer)
 	}
 	if err != nil {
@@ -120,42 +115,6 @@ func findLog(ctx context.Context, client *btrlog.Client, cfg *Config) (btrlog.Lo
 	return info, nil
 }
 
-// takeOver opens the log for writing. It checks that this host can mount the log before it fences
-// the previous writer.
-func takeOver(ctx context.Context, client *btrlog.Client, cfg *Config, p *replayer) (*btrlog.Writer, error) {
-	info, unmounted := p.info, p.unmounted
-	options := btrlog.WriterOptions{WindowBytes: windowBytes}
-	if cfg.Force {
-		if err := p.rehearse(ctx); err != nil {
-			return nil, err
-		}
-		return asMount(client).OpenWriter(ctx, cfg.Log, options)
-	}
-	if options.IfSilentFor = TakeoverAfter; unmounted {
-		options.IfSilentFor = afterUnmount
-	}
-	silent, err := awaitSilence(ctx, cfg, p.reader, options.IfSilentFor)
-	if silent && info.Epoch != 0 {
-		// A takeover may make the log readable, and nobody else serves it.
-		if err = p.rehearse(ctx); isPassing(err) {
-			err = nil
-		}
-	}
-	if err != nil {
-		return nil, err
-	}
-	if unmounted {
-		// Another mount may hold a lease by now.
-		if now, err := client.Info(ctx, cfg.Log); err != nil || now.UserEpoch != info.UserEpoch {
-			options.IfSilentFor = TakeoverAfter
-			if _, err := awaitSilence(ctx, cfg, p.reader, TakeoverAfter); err != nil {
-				return nil, err
-			}
-		}
-	}
-	return asMount(client).OpenWriter(ctx, cfg.Log, options)
-}
-
 // inspectTimeout limits the wait for the end of a log whose writer died during an append.
 const inspectTimeout = time.Second
 
@@ -207,20 +166,4 @@ func inspectFirst(ctx context.Context, reader *btrlog.Reader, info btrlog.LogInf
 		return fmt.Errorf("%w: log %s: %w", ErrWrongLog, info.Name, err)
 	}
 	return nil
-}
-
-// awaitSilence waits until the log's writer has been silent for long enough. It returns false when
-// the writer turns out to be alive, because the open that follows will then be refused.
-func awaitSilence(ctx context.Context, cfg *Config, reader *btrlog.Reader, need time.Duration) (bool, error) {
-	const slack = time.Second // The nodes' reports differ, and a busy machine delays them.
-	began, told := time.Now(), false
-	return own.AwaitSilence(ctx, reader, need+beatInterval, func(silence time.Duration) bool {
-		if !told && silence > slack {
-			told = true
-			cfg.Logger.Info("waiting for the lease of the previous mount to end",
-				"remaining", (need - silence).Round(beatInterval))
-		}
-		waited := time.Since(began)
-		return (silence >= slack || waited <= 2*slack) && waited <= 3*TakeoverAfter
-	})
 }

@@ -19,6 +19,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/own"
 )
 
 // A restart replaces the daemon with execve. The process keeps its ID, its children, its arguments
@@ -238,11 +239,22 @@ func (d *daemon) reopen(ctx context.Context, h *handover) (err error) {
 	if info.ID != h.LogID {
 		return taken
 	}
-	options := btrlog.WriterOptions{WindowBytes: windowBytes}
-	if info.UserEpoch != h.Epoch { // The epoch belongs to a failed attempt of this process, or to another mount.
-		options.IfSilentFor = afterUnmount
+	s := newFiles(objectsOf(d.client, info, reader), d.cfg.Logger, h.Tree)
+	defer func() {
+		if err != nil {
+			s.fail(err) // This ends the heartbeats, so that the next attempt can succeed.
+		}
+	}()
+	cfg := s.ownership()
+	// Another epoch belongs to a failed attempt of this process, or to another mount.
+	cfg.Force = info.UserEpoch == h.Epoch
+	cfg.Judge = func(_ context.Context, silence time.Duration) (time.Duration, error) {
+		if silence < afterUnmount {
+			return 0, btrlog.ErrWriterActive
+		}
+		return afterUnmount, nil
 	}
-	writer, err := asMount(d.client).OpenWriter(ctx, d.cfg.Log, options)
+	log, err := own.Acquire(ctx, d.client, cfg)
 	if errors.Is(err, btrlog.ErrWriterActive) {
 		return taken
 	}
@@ -250,9 +262,9 @@ func (d *daemon) reopen(ctx context.Context, h *handover) (err error) {
 		return err
 	}
 	// The cache is valid only if nobody else has appended. Every mount appends before it serves.
-	if own := writer.Info(); own.ID != h.LogID || uint64(own.Recovered) != h.Tree.Last {
+	if opened := log.Info(); opened.ID != h.LogID || uint64(opened.Recovered) != h.Tree.Last {
 		return taken
 	}
-	d.volume = newVolume(d.cfg, newFiles(objectsOf(d.client, info, reader), d.cfg.Logger, h.Tree), writer)
+	d.volume = newVolume(d.cfg, s, log.Writer)
 	return nil
 }

@@ -22,22 +22,14 @@ const following btrlog.LSN = math.MaxInt64
 // by again.
 func (p *replayer) standBy(ctx context.Context, client *btrlog.Client, ready func(), check func() error,
 ) (*btrlog.Writer, error) {
-	log, err := own.StandBy(ctx, client, own.Config{
-		Log:             p.cfg.Log,
-		Mark:            btrlog.Mark{Kind: Kind},
-		ID:              p.info.ID,
-		Replayer:        &standby{replayer: p, client: client, ready: ready},
-		TakeoverAfter:   TakeoverAfter,
-		OutlastRefusals: true,
-		Writer:          btrlog.WriterOptions{WindowBytes: windowBytes},
-		Logger:          p.logger,
-		Permit: func() error {
-			p.logger.Info("taking over, because the active mount is silent", "log", p.cfg.Log)
-			return check()
-		},
-		// The volume sends the heartbeats from now on, so that they end when it fails.
-		Healthy: func() bool { return false },
-	})
+	cfg := p.ownership()
+	cfg.Replayer = &standby{replayer: p, client: client, ready: ready}
+	cfg.OutlastRefusals = true
+	cfg.Permit = func() error {
+		p.logger.Info("taking over, because the active mount is silent", "log", p.cfg.Log)
+		return check()
+	}
+	log, err := own.StandBy(ctx, client, cfg)
 	if err != nil {
 		return nil, err
 	}

@@ -25,7 +25,7 @@ const (
 	TakeoverAfter = 5 * time.Second
 
 	renewInterval = time.Second
-	// beatInterval is the interval of heartbeats. Waiting requests also wake up at this interval.
+	// beatInterval is the interval at which waiting requests wake up.
 	beatInterval = 100 * time.Millisecond
 	// retryInterval is how often a change tries again while the writer is paused.
 	retryInterval = 5 * time.Millisecond
@@ -49,7 +49,7 @@ type volume struct {
 	checkpoints bool
 	uptimeZero  time.Duration // by bootClock
 
-	// beatCtx ends at the next heartbeat. All waits share it, so that none has to allocate a timer.
+	// beatCtx ends at the next beat. All waits share it, so that none has to allocate a timer.
 	beatCtx         atomic.Pointer[context.Context]
 	leaseEnd        atomic.Int64  // by bootClock
 	trimDue         chan struct{} // signalled after each snapshot
@@ -72,7 +72,7 @@ type volume struct {
 	old           []byte
 }
 
-// newVolume starts the heartbeats. The caller must call configure before any other use, and must
+// newVolume starts the beats. The caller must call configure before any other use, and must
 // call fail in the end.
 func newVolume(cfg *Config, s *files, writer *btrlog.Writer) *volume {
 	v := &volume{
@@ -80,7 +80,7 @@ func newVolume(cfg *Config, s *files, writer *btrlog.Writer) *volume {
 		trimDue: make(chan struct{}, 1), rebuilds: make(chan struct{}, maxRebuilds), old: make([]byte, maxPiece),
 		checkpointDue: make(chan struct{}, 1), checkpointAsked: make(chan chan<- error),
 	}
-	go v.sendHeartbeats(v.nextBeat())
+	go v.keepBeating(v.nextBeat())
 	return v
 }
 
@@ -102,7 +102,8 @@ func (v *volume) nextBeat() context.CancelFunc {
 	return cancel
 }
 
-func (v *volume) sendHeartbeats(endBeat context.CancelFunc) {
+// keepBeating wakes the waiting requests, and ends the volume with its writer.
+func (v *volume) keepBeating(endBeat context.CancelFunc) {
 	ticker := time.NewTicker(beatInterval)
 	defer ticker.Stop()
 	var writerDone <-chan struct{}
@@ -116,9 +117,6 @@ func (v *volume) sendHeartbeats(endBeat context.CancelFunc) {
 		case <-writerDone:
 			v.fail(v.writer.Err())
 		case <-ticker.C:
-			if v.writer != nil {
-				v.writer.Heartbeat()
-			}
 			endNext := v.nextBeat()
 			endBeat()
 			endBeat = endNext
@@ -211,7 +209,7 @@ func (v *volume) sync(caller uint32, lsn uint64) syscall.Errno {
 		case !isPassing(err) || v.writer.Err() != nil:
 			v.fail(err)
 		case first:
-			continue // The wait may have begun just before the heartbeat.
+			continue // The wait may have begun just before the beat.
 		case v.ctx.Err() == nil && v.leaseEnd.Load() != 0 && !v.hasLease():
 			v.warn("the lease has ended; all requests wait until a quorum of nodes answers", err)
 		}
