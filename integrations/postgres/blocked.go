@@ -65,7 +65,7 @@ func (c *conn) watchCommits(ctx context.Context, view *serverView, slot string) 
 	}
 	waiting := slices.Clone(first.Waiting)
 	for last, began := first, time.Now(); last.Confirmed < first.Flushed || len(waiting) > 0; {
-		if retry.Sleep(ctx, pollEvery) != nil {
+		if retry.Sleep(ctx, tickEvery/2) != nil {
 			return nil, ctx.Err()
 		}
 		late := time.Since(began) >= blockedAfter // Only a sample from after the limit can prove a delay.

@@ -118,6 +118,9 @@ type Receiver struct {
 
 	// failing means that WAL is stalled, or that the latest start of a stream failed.
 	failing atomic.Bool
+	// Heartbeats go out while the receiver is resuming, and once for each tick at which the server
+	// has responded.
+	resuming, responded atomic.Bool
 
 	fresh freshnessWatch
 

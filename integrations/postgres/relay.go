@@ -72,7 +72,8 @@ func (r *Receiver) stream(ctx context.Context, c *conn) error {
 
 // resume starts a stream that continues the log.
 func (r *Receiver) resume(ctx context.Context, c *conn) (*walStream, error) {
-	defer everyTick(r.owned.writer.Heartbeat)()
+	r.resuming.Store(true)
+	defer r.resuming.Store(false)
 	// If the end cannot be read, the receiver keeps the log. Another open would not help.
 	if r.owned.reader == nil {
 		if err := r.owned.findEnd(ctx); err != nil {
@@ -207,7 +208,7 @@ func (r *relay) confirm(reply replyRequest) error {
 	return r.stream.sendStatus(durable, reply)
 }
 
-// tick keeps the connection alive, even while the log has no quorum. It sends heartbeats only while
+// tick keeps the connection alive, even while the log has no quorum. It allows a heartbeat only if
 // the server responds, so that a receiver that is cut off from the server gets replaced.
 func (r *relay) tick() error {
 	if err := r.log.writer.Err(); err != nil {
@@ -222,7 +223,7 @@ func (r *relay) tick() error {
 		r.silentTicks++
 	} else {
 		r.lastSteps, r.silentTicks = steps, 0
-		r.log.writer.Heartbeat()
+		r.responded.Store(true)
 	}
 	if time.Duration(r.silentTicks)*tickEvery >= serverTimeout {
 		return fmt.Errorf("the server has not responded for %v", serverTimeout)

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/own"
 	"github.com/btrlog/btrlog/retry"
 )
 
@@ -75,13 +76,18 @@ func commitSeal(
 func trySeal(
 	ctx context.Context, client *btrlog.Client, log string, decide func(*Snapshot) (Seal, error),
 ) (*Snapshot, error) {
-	w, err := asPostgres(client).OpenWriter(ctx, log, btrlog.WriterOptions{})
+	reader, err := client.OpenReader(ctx, log)
 	if err != nil {
 		return nil, err
 	}
-	defer closeWriter(w)
-	defer everyTick(w.Heartbeat)()
-	a, err := newAppender(ctx, client, w)
+	cfg := ownership(reader)
+	cfg.Force = true
+	owned, err := own.Acquire(ctx, client, cfg)
+	if err != nil {
+		return nil, err
+	}
+	defer closeWriter(owned.Writer)
+	a, err := newAppender(ctx, client, owned.Writer)
 	if err != nil {
 		return nil, err
 	}

@@ -12,10 +12,18 @@ import (
 	"github.com/btrlog/btrlog/own"
 )
 
-// pollEvery is how often a standby receiver asks the nodes about the writer.
-const pollEvery = tickEvery / 2
-
 var errSlotFreed = errors.New("the replication slot is available again")
+
+// ownership describes a log to package own. The caller checks the log itself, by its catalog.
+func ownership(reader *btrlog.Reader) own.Config {
+	return own.Config{
+		Log:           reader.Name(),
+		Mark:          btrlog.Mark{Kind: Kind},
+		Reader:        reader,
+		TakeoverAfter: DefaultTakeoverAfter,
+		Writer:        btrlog.WriterOptions{WindowBytes: windowBytes},
+	}
+}
 
 // standBy waits until the log's writer has missed several heartbeats.
 func (r *Receiver) standBy(ctx context.Context) error {
@@ -75,21 +83,28 @@ func (r *Receiver) takeOver(ctx context.Context, c *conn) error {
 			return err
 		}
 	}
-	silentFor, err := r.awaitSilence(ctx, c.host)
-	if err != nil {
-		return err
+	judge := r.newJudge(ctx, c.host)
+	defer judge.close()
+	fencing := false
+	cfg := ownership(r.reader)
+	cfg.TakeoverAfter = r.config.TakeoverAfter
+	cfg.Judge = judge.need
+	cfg.Healthy = func() bool { return r.resuming.Load() || r.responded.Swap(false) }
+	cfg.Permit = func() error {
+		fencing = true
+		r.backoff.confirmed = judge.slot.confirmed
+		return nil
 	}
-	w, err := asPostgres(r.client).OpenWriter(ctx, r.config.Log,
-		btrlog.WriterOptions{IfSilentFor: silentFor, WindowBytes: windowBytes})
+	log, err := own.Acquire(ctx, r.client, cfg)
 	if err != nil {
-		if errors.Is(err, btrlog.ErrUnavailable) { // Even a failed open may have fenced the log.
+		if fencing && errors.Is(err, btrlog.ErrUnavailable) { // Even a failed open may have fenced the log.
 			r.backoff.begin(time.Now(), afterFailedOpen, err)
 		}
 		return err
 	}
 	r.update(func(s *ReceiverStats) { s.Takeovers++ })
-	r.logger.Info("took over the log", "epoch", w.Info().Epoch)
-	r.owned = &appender{Snapshot: Snapshot{client: r.client}, writer: w}
+	r.logger.Info("took over the log", "epoch", log.Info().Epoch)
+	r.owned = &appender{Snapshot: Snapshot{client: r.client}, writer: log.Writer}
 	r.owned.waiting = func(err error) { r.problem("", "commits are waiting for the log's nodes", err) }
 	return nil
 }
@@ -113,50 +128,62 @@ func (r *Receiver) judgeAgain(ctx context.Context, c *conn) error {
 	return err
 }
 
-// awaitSilence waits until the writer has been silent long enough to justify a takeover, and
-// returns that required duration. A writer that still holds the slot may only be slow, so it gets
-// more time. It also waits for the end of a backoff.
-func (r *Receiver) awaitSilence(ctx context.Context, h host) (time.Duration, error) {
+// slotJudge decides by the server's slot how long the log's writer must be silent.
+type slotJudge struct {
+	*Receiver
+	control  *conn     // nil if the slot cannot be inspected
+	earliest time.Time // of a takeover
+	slot     slotUse   // at the latest look
+}
+
+func (r *Receiver) newJudge(ctx context.Context, h host) *slotJudge {
+	j := &slotJudge{Receiver: r, earliest: time.Now()}
 	// The writer is also silent while the server is down. Give it the chance to reconnect.
-	earliest := time.Now()
 	if r.searched > tickEvery {
-		earliest = earliest.Add(suspectAfter)
+		j.earliest = j.earliest.Add(suspectAfter)
 	}
 	control, err := h.connect(ctx, modeControl, toolName)
 	if err != nil {
 		r.warn("cannot inspect the slot, so takeovers are slow; run 'btrlog pg doctor'", "error", err)
-	} else {
-		defer control.close()
+		return j
 	}
-	for {
-		required := r.config.TakeoverAfter
-		var slot slotUse
-		if control != nil {
-			slot, err = control.slotUse(ctx, r.config.Slot)
-			if err != nil && control.IsClosed() {
-				return 0, err
-			}
-			if err == nil && slot.pid == "" {
-				required = suspectAfter
-			}
-		}
-		silence, err := r.reader.WriterSilence(ctx)
-		switch {
-		case err != nil:
+	j.control = control
+	return j
+}
+
+func (j *slotJudge) close() {
+	if j.control != nil {
+		j.control.close()
+	}
+}
+
+// need implements own.Config.Judge. A writer that still holds the slot may only be slow, so it gets
+// more time. During a backoff, no silence is enough.
+func (j *slotJudge) need(ctx context.Context, silence time.Duration) (_ time.Duration, err error) {
+	if silence < suspectAfter {
+		return 0, btrlog.ErrWriterActive
+	}
+	required := j.config.TakeoverAfter
+	if j.control != nil {
+		j.slot, err = j.control.slotUse(ctx, j.config.Slot)
+		if err != nil && j.control.IsClosed() {
 			return 0, err
-		case silence < suspectAfter:
-			return 0, btrlog.ErrWriterActive
-		case silence < required || time.Now().Before(earliest):
-		case r.backoff.holds(time.Now(), slot):
-			r.problem("", "backing off", r.backoff.reason)
-		default:
-			r.backoff.confirmed = slot.confirmed
-			return required, nil
 		}
-		if !sleep(ctx, pollEvery) {
-			return 0, ctx.Err()
+		if err == nil && j.slot.pid == "" {
+			required = suspectAfter
 		}
 	}
+	notYet := silence + j.config.TakeoverAfter
+	switch {
+	case silence < required:
+		return required, nil
+	case time.Now().Before(j.earliest):
+		return notYet, nil
+	case j.backoff.holds(time.Now(), j.slot):
+		j.problem("", "backing off", j.backoff.reason)
+		return notYet, nil
+	}
+	return required, nil
 }
 
 // freeSlot disconnects the previous receiver. The server would otherwise wait for it until
