@@ -20,7 +20,7 @@ import (
 	"github.com/btrlog/btrlog/integrations/kafka/internal/group"
 	"github.com/btrlog/btrlog/integrations/kafka/internal/partition"
 	"github.com/btrlog/btrlog/internal/auth"
-	"github.com/btrlog/btrlog/retry"
+	"github.com/btrlog/btrlog/own"
 )
 
 // Config configures a gateway. A zero field selects the default.
@@ -226,26 +226,27 @@ func (g *gateway) identity(listener *net.TCPAddr) (catalog.Gateway, error) {
 // join begins a new session. It outlasts outages, but not another process with the same id.
 func (g *gateway) join(self catalog.Gateway) error {
 	giveUp := time.Now().Add(10 * g.cfg.Takeover)
-	for g.ctx.Err() == nil {
+	var refusal error
+	err := own.Persist(g.ctx, g.catalog.Membership(self.ID, g.cfg.Takeover), func() error {
 		session, err := g.catalog.Join(g.ctx, self, g.cfg.Takeover)
 		taken := errors.Is(err, btrlog.ErrWriterActive)
 		switch {
 		case err == nil:
 			g.session.Store(session)
-			return nil
 		case taken && time.Now().After(giveUp):
 			return fmt.Errorf("another gateway has the id %d; choose another: %v", self.ID, err)
 		case taken:
 			g.warn("a gateway with this id has not fallen silent yet; if it still runs, choose another --id", err)
 		case catalog.Passes(err):
 			giveUp = time.Now().Add(10 * g.cfg.Takeover) // an outage does not count against the id
-			g.warn("waiting for the cluster", err)
-		default:
-			return err
+			return &btrlog.Error{Kind: btrlog.ErrUnavailable, Op: "join", Retryable: true, Err: err}
+		default: // also an outage that only an operator can end, which a standby would outlast
+			refusal = err
+			return nil
 		}
-		_ = retry.Sleep(g.ctx, 100*time.Millisecond) // the loop checks the context
-	}
-	return g.ctx.Err()
+		return err
+	})
+	return cmp.Or(refusal, err)
 }
 
 // stayMember runs one session after another until the gateway stops, and then leaves the cluster.

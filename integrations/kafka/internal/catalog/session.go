@@ -40,22 +40,28 @@ type Session struct {
 
 func (c *Catalog) memberLog(id int32) string { return fmt.Sprint(c.Name, "-gateway-", id) }
 
+// Membership describes the log in which a gateway shows that it is alive.
+func (c *Catalog) Membership(id int32, silence time.Duration) own.Config {
+	o := c.Options
+	o.RetainBytes = 1 // its records are empty
+	return own.Config{
+		Log:           c.memberLog(id),
+		Mark:          btrlog.Mark{Kind: Kind, Label: fmt.Sprint("membership of gateway ", id), Trimmable: true},
+		Create:        &o,
+		TakeoverAfter: silence,
+		Logger:        c.Logger,
+	}
+}
+
 // Join begins a session. It returns btrlog.ErrWriterActive until the last one with this ID has
 // left, or has been silent for long enough.
 func (c *Catalog) Join(ctx context.Context, g Gateway, silence time.Duration) (*Session, error) {
-	o := c.Options
-	o.RetainBytes = 1 // its records are empty
 	isSelf := func(member Gateway) bool { return member.ID == g.ID }
+	cfg := c.Membership(g.ID, silence)
+	cfg.Force = !slices.ContainsFunc(c.View().Gateways, isSelf) // its last session has ended
+	cfg.Healthy = func() bool { return ctx.Err() == nil }
 	// The heartbeats begin before the roster has the session, or the others would find it silent.
-	log, err := own.Acquire(ctx, c.Client, own.Config{
-		Log:           c.memberLog(g.ID),
-		Mark:          btrlog.Mark{Kind: Kind, Label: fmt.Sprint("membership of gateway ", g.ID), Trimmable: true},
-		Create:        &o,
-		TakeoverAfter: silence,
-		Force:         !slices.ContainsFunc(c.View().Gateways, isSelf), // its last session has ended
-		Healthy:       func() bool { return ctx.Err() == nil },
-		Logger:        c.Logger,
-	})
+	log, err := own.Acquire(ctx, c.Client, cfg)
 	if err != nil {
 		return nil, err
 	}
