@@ -81,6 +81,9 @@ func Create(ctx context.Context, client *btrlog.Client, name string, o btrlog.Lo
 	if errors.Is(err, btrlog.ErrExists) {
 		// An earlier Create may have ended before it set the hold. If Info fails, ErrExists stands.
 		info, _ = client.Info(ctx, name)
+		if info.Mark.Kind != "" && info.Mark.Kind != mark.Kind {
+			return nil, fmt.Errorf("%w: %w, of kind %v; choose another name", err, btrlog.ErrWrongKind, info.Mark)
+		}
 		if info.Options.Positions && info.Epoch == 0 && info.Holds == nil {
 			err = nil
 		}
