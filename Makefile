@@ -342,7 +342,8 @@ test-refusals: ## Run each program that writes objects against each refusal; nee
 # The stages of these programs run the same tests, or a sample. This target prints each program with each disaster.
 MATRIX := -count=1 -parallel 6 -v -run 'EveryDisaster$$'
 .PHONY: test-owners
-test-owners: ## Run the programs that own a log against each disaster, and restore 1,000 logs; 8 minutes
+test-owners: export BTRLOG_TEST_RUNBOOKS := $(CURDIR)/bin/btrlog
+test-owners: build ## Run the programs that own a log against each disaster, and restore 1,000 logs; 8 minutes
 	@mkdir -p .cache && { \
 		for dir in examples/kv integrations/kafka/test integrations/mount integrations/pebble integrations/streams/test; do \
 			go test -C $$dir $(MATRIX) . || failed=1; \

@@ -247,7 +247,7 @@ func newKeyRing(w *world) {
 	if f, ok := feature[Formatted](p.Program); ok {
 		options.Formats = []own.Format{f.Format()}
 	}
-	from, oldName := w.newClient(), w.name
+	from, oldName, oldKeys := w.newClient(), w.name, w.keyFile
 	w.newKeys()
 	w.name = "copied"
 	to := w.newClient()
@@ -255,6 +255,10 @@ func newKeyRing(w *world) {
 	for log, err := range from.Logs(ctx, oldName) {
 		cluster.Must(w.T, err)
 		name := w.name + strings.TrimPrefix(log.Name, oldName)
+		if cluster.ByRunbooks() {
+			w.ReplaceKeysByRunbook(log.Name, oldKeys, name, w.keyFile)
+			continue
+		}
 		source, err := own.Copy(ctx, from, log.Name, to, name, options)
 		cluster.Must(w.T, err)
 		remove := func(ctx context.Context, _ string) error { return from.DeleteUnchanged(ctx, source.Info) }

@@ -75,6 +75,10 @@ func (c *Cluster) AcceptLoss(gone ...string) {
 	for _, name := range gone {
 		c.Start(name)
 	}
+	if ByRunbooks() {
+		c.acceptLossByRunbook(gone)
+		return
+	}
 	ctx := Patient(c.T)
 	c.eachUsedLog("the recovery", func(client *btrlog.Client, log btrlog.LogInfo) error {
 		// A standby that tries to take over meanwhile voids the consent.
