@@ -104,7 +104,8 @@ type Config struct {
 	StuckAfter time.Duration
 
 	// FlushWorkers is the number of segments that the node archives concurrently from each disk.
-	// Each segment is kept in memory while it is being archived. Default 2.
+	// Each segment is kept in memory while it is being archived. Default 2. With a distant
+	// store, the node adds spare workers, whose segments take at most half of ArchiveCacheBytes.
 	FlushWorkers int
 	// FlushGrace is how long this node gives its predecessor in rank order to archive a segment.
 	// After that, this node archives the segment itself. Default 2 s.

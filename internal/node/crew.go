@@ -14,6 +14,8 @@ type crew struct {
 	// wake asks the packer for a round soon. hurry starts one at once, so that a full shard can
 	// drop the archived records.
 	wake, hurry chan struct{}
+	// queued is signalled with each new job; see lendSpares.
+	queued chan struct{}
 }
 
 // newCrews returns a crew for each disk.
@@ -21,9 +23,10 @@ func newCrews(disks []*datadir.Disk) map[*datadir.Disk]*crew {
 	crews := map[*datadir.Disk]*crew{}
 	for _, d := range disks {
 		crews[d] = &crew{
-			jobs:  make(chan job, maxJobs),
-			wake:  make(chan struct{}, 1),
-			hurry: make(chan struct{}, 1),
+			jobs:   make(chan job, maxJobs),
+			wake:   make(chan struct{}, 1),
+			hurry:  make(chan struct{}, 1),
+			queued: make(chan struct{}, 1),
 		}
 	}
 	return crews
@@ -46,6 +49,7 @@ func (n *Node) startArchiving(ctx context.Context) {
 		for range n.cfg.FlushWorkers {
 			f.wg.Go(func() { n.flushLoop(ctx, c, worker) })
 		}
+		f.wg.Go(func() { n.lendSpares(ctx, c, worker) })
 		if n.packing() {
 			f.wg.Go(func() { n.packLoop(ctx, c, worker) })
 		}
@@ -62,23 +66,27 @@ func (n *Node) runInBackground() {
 // flushLoop carries out a crew's jobs until ctx ends.
 func (n *Node) flushLoop(ctx context.Context, c *crew, w *work.Worker) {
 	n.runInBackground()
-	f := &n.flusher
 	for {
 		select {
 		case <-ctx.Done():
 			return
 		case j := <-c.jobs:
-			f.running.Add(1)
-			var r work.Result
-			n.atFittingPriority(func() {
-				objects, err := w.Do(ctx, j.Job, j.view)
-				r = work.ResultOfJob(&j.Job, objects, err)
-			})
-			f.running.Add(-1)
-			f.note(n, &r)
-			j.thread.notify(workReport{Report: r.Report})
+			n.carryOut(ctx, w, j)
 		}
 	}
+}
+
+func (n *Node) carryOut(ctx context.Context, w *work.Worker, j job) {
+	f := &n.flusher
+	f.running.Add(1)
+	var r work.Result
+	n.atFittingPriority(func() {
+		objects, err := w.Do(ctx, j.Job, j.view)
+		r = work.ResultOfJob(&j.Job, objects, err)
+	})
+	f.running.Add(-1)
+	f.note(n, &r)
+	j.thread.notify(workReport{Report: r.Report})
 }
 
 // waitingJobs returns the number of jobs that wait for a worker.

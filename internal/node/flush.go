@@ -192,8 +192,10 @@ func (t *thread) archive(now protocol.Time) {
 
 // dispatch passes a job to the workers. It returns false if their queue is full.
 func (t *thread) dispatch(j archiver.Job) bool {
+	c := t.crew()
 	select {
-	case t.crew().jobs <- job{Job: j, thread: t, view: t.core.View()}:
+	case c.jobs <- job{Job: j, thread: t, view: t.core.View()}:
+		signal(c.queued)
 		return true
 	default:
 		return false

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"log/slog"
 	"net/http"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"syscall"
@@ -50,10 +51,13 @@ type guard struct {
 	renewal chan struct{}
 	// refreshing is set during a check for freshProblem, so that many callers cause only one.
 	refreshing atomic.Bool
+	// turn holds a token during the check that follows an upload; see confirmUpload.
+	turn chan struct{}
 
 	mu   sync.Mutex
-	lost error     // why the store is not the cluster's; nil if it is, as far as is known
-	at   time.Time // when the check that found this began
+	lost error            // why the store is not the cluster's; nil if it is, as far as is known
+	at   time.Time        // when the check that found this began
+	took [3]time.Duration // by the latest successful calls of confirm, newest first
 }
 
 // wantRenewal makes keepRenewing look for work now. Any goroutine may call it.
@@ -62,6 +66,7 @@ func (g *guard) wantRenewal() { signal(g.renewal) }
 func (n *Node) makeKeeper() {
 	d := n.dir
 	n.guard.renewal = make(chan struct{}, 1)
+	n.guard.turn = make(chan struct{}, 1)
 	n.guard.keeper = identity.Keeper{Catalog: n.catalog, Dir: d.Identity(), Save: d.Save, Ask: n.whoIs,
 		Sleep: n.settle, Settle: settleChecks * n.cfg.IdentityCheckEvery}
 }
@@ -111,7 +116,49 @@ func (n *Node) recordCheck(began time.Time, err error) error {
 // unreachable, because other requests will detect that.
 func (n *Node) confirm(ctx context.Context) error {
 	began := time.Now()
-	return n.recordCheck(began, n.guard.keeper.VerifyStore(ctx))
+	err := n.guard.keeper.VerifyStore(ctx)
+	if err == nil {
+		n.guard.noteLatency(time.Since(began))
+	}
+	return n.recordCheck(began, err)
+}
+
+func (g *guard) noteLatency(took time.Duration) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	copy(g.took[1:], g.took[:])
+	g.took[0] = took
+}
+
+// latency returns how long a check takes. It is the shortest of the latest ones, so that a pause of
+// this host does not look like a distant store.
+func (g *guard) latency() time.Duration {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return slices.Min(g.took[:])
+}
+
+// confirmUpload is confirm for an upload that has just ended. Uploads that end during a check share
+// the next one. The running check cannot vouch for them, because it may have read the store before
+// that was replaced (ID2).
+func (n *Node) confirmUpload(ctx context.Context, ended time.Time) error {
+	g := &n.guard
+	patience := time.NewTimer(checkTimeout)
+	defer patience.Stop()
+	select {
+	case g.turn <- struct{}{}:
+		defer func() { <-g.turn }()
+	case <-patience.C: // one request that hangs must not stop all uploads
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+	g.mu.Lock()
+	lost, covered := g.lost, g.at.After(ended)
+	g.mu.Unlock()
+	if covered {
+		return lost
+	}
+	return n.confirm(ctx)
 }
 
 // freshProblem is like guard.problem, but first repeats a check that is older than maxCheckAge.
@@ -215,7 +262,7 @@ func (s ownStore) Put(
 	}
 	info, err := s.Store.Put(ctx, key, body, m, c)
 	if err == nil {
-		if lost := s.n.confirm(ctx); lost != nil {
+		if lost := s.n.confirmUpload(ctx, time.Now()); lost != nil {
 			return objstore.Info{}, s.refuse("put", key, objstore.ErrUnknown, lost)
 		}
 	}

@@ -65,7 +65,8 @@ func (n *Node) ExpectedMemory() int64 {
 		logs += t.metrics.Logs.Load()
 	}
 	sessions := int64(n.security.sessions.count() * len(n.threads))
-	archiving := int64(n.cfg.FlushWorkers*len(n.crews))*protocol.DefaultSegmentBytes + n.cfg.ArchiveCacheBytes
+	workers := int64(n.cfg.FlushWorkers*len(n.crews)) + n.allowedSpares()
+	archiving := workers*protocol.DefaultSegmentBytes + n.cfg.ArchiveCacheBytes
 	return n.cfg.MemoryBudgetBytes + archiving + baseMemory + logs*logMemory + sessions*sessionMemory
 }
 
