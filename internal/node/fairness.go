@@ -21,7 +21,13 @@ import (
 //     use more of that space than remains free. The inbox has its own limits. A log that has
 //     nothing queued in the inbox may exceed them. A stream is not refused but paused, so that its
 //     client sends nothing twice; see streamQueues.
+//   - While some log makes small commits, the others stop at fairBytes in a batch, however many
+//     they are (FA4). Those that had no turn come first in the next batch.
 const (
+	// A log makes small commits if it has not had more than smallBytes in flight within bulkFor.
+	smallBytes = 16 << 10
+	bulkFor    = protocol.Time(time.Second)
+
 	fairBytes     = 256 << 10
 	minQuantum    = 32 << 10
 	deferredBytes = 16 << 20
@@ -36,11 +42,14 @@ const (
 // shares tracks how much of the current batch each log has used.
 type shares struct {
 	turn     uint32
-	quantum  int // bytes that a log may use in this turn
-	fair     int // the quantum while traffic is mixed
+	began    protocol.Time // this turn
+	bulk     int           // bytes of this turn from logs that make no small commits
+	quantum  int           // bytes that a log may use in this turn
+	fair     int           // the quantum while traffic is mixed
 	last     protocol.LogID
 	mixed    protocol.Time // when two consecutive messages last belonged to different logs
 	quiet    protocol.Time // when a log with little in flight last sent a message
+	small    protocol.Time // when a log last made a small commit
 	remember protocol.Time // lets tests extend mixedFor
 	table    [slots]share
 }
@@ -50,12 +59,16 @@ type share struct {
 	turn uint32
 	used int
 	deep protocol.Time // when the log last had more than fairBytes in flight
+	bulk protocol.Time // when it last had more than smallBytes
 }
+
+func (e *share) isBulk(now protocol.Time) bool { return e.bulk != 0 && now-e.bulk < bulkFor }
 
 // begin starts a turn. The argument waiting is the number of logs with a queue, and the argument
 // most is the batch's capacity in bytes.
 func (s *shares) begin(now protocol.Time, waiting, most int) {
 	s.turn++
+	s.began, s.bulk = now, 0
 	s.fair = min(most, max(minQuantum, fairBytes/max(1, waiting)))
 	s.quantum = most
 	if s.isMixed(now) {
@@ -77,10 +90,18 @@ func (s *shares) saw(now protocol.Time, m protocol.Request) {
 	}
 	s.last = log
 	e := s.of(log)
-	// The records in flight are taken to be like those of this message.
-	if a, ok := m.(*protocol.Append); ok && a.First > a.CLSN && a.Count > 0 &&
-		min(uint64(a.First-a.CLSN-1), fairBytes)*uint64(len(a.Block))/uint64(a.Count) > fairBytes {
-		e.deep = now
+	if a, ok := m.(*protocol.Append); ok && a.First > a.CLSN && a.Count > 0 {
+		// The records in flight are taken to be like those of this message.
+		earlier := min(uint64(a.First-a.CLSN-1), fairBytes) * uint64(len(a.Block)) / uint64(a.Count)
+		if earlier > fairBytes {
+			e.deep = now
+		}
+		if earlier+uint64(len(a.Block)) > smallBytes {
+			e.bulk = now
+		}
+		if !e.isBulk(now) {
+			s.small = now
+		}
 	}
 	if !s.lately(now, e.deep) {
 		s.quiet = now
@@ -111,7 +132,16 @@ func (s *shares) charge(log protocol.LogID, cost int) bool {
 		return false
 	}
 	e.used += max(1, cost)
+	if e.isBulk(s.began) {
+		s.bulk += cost
+	}
 	return true
+}
+
+// yields reports whether a log must wait for the next batch, because more in this one would delay
+// the small commits of other logs (FA4). Those do not count, or enough of them would starve it.
+func (s *shares) yields(now protocol.Time, log protocol.LogID) bool {
+	return s.bulk >= fairBytes && s.lately(now, s.small) && s.isMixed(now) && s.of(log).isBulk(now)
 }
 
 // costOf returns the bytes to charge for a message. A read costs extra only over UDP in mixed
@@ -133,13 +163,17 @@ type backlog struct {
 	spare  []*protocol.Append
 	items  int
 	bytes  int // of copied datagrams
+	// passedOver means that some queue had no turn in the last batch.
+	passedOver bool
+	turned     []*queue // reused by drop
 }
 
 type queue struct {
-	log   protocol.LogID
-	items []item
-	first int
-	bytes int // of copied datagrams
+	log    protocol.LogID
+	items  []item
+	first  int
+	bytes  int  // of copied datagrams
+	served bool // it had its turn in this batch
 }
 
 const (
@@ -231,26 +265,32 @@ func (b *backlog) recycle(it *item) {
 	}
 }
 
-// drop removes empty queues and rotates the first remaining queue to the end.
+// drop removes empty queues, and moves those that had their turn behind the others.
 func (b *backlog) drop() {
 	rest := b.order[:0]
 	for _, q := range b.order {
-		if q.first < len(q.items) {
+		switch {
+		case q.first == len(q.items):
+			delete(b.queues, q.log)
+			if q.items, q.first = q.items[:0], 0; len(b.idle) < keepQueues && cap(q.items) <= 4096 {
+				b.idle = append(b.idle, q)
+			}
+		case q.served:
+			b.turned = append(b.turned, q)
+		default:
 			rest = append(rest, q)
-			continue
 		}
-		delete(b.queues, q.log)
-		if q.items, q.first = q.items[:0], 0; len(b.idle) < keepQueues && cap(q.items) <= 4096 {
-			b.idle = append(b.idle, q)
-		}
+	}
+	b.passedOver = len(rest) > 0
+	if !b.passedOver && len(b.turned) > 1 { // the first is not always the same
+		rest = append(append(rest, b.turned[1:]...), b.turned[0])
+	} else {
+		rest = append(rest, b.turned...)
 	}
 	clear(b.order[len(rest):])
 	b.order = rest
-	if len(rest) > 1 {
-		q := rest[0]
-		copy(rest, rest[1:])
-		rest[len(rest)-1] = q
-	}
+	clear(b.turned)
+	b.turned = b.turned[:0]
 }
 
 // all removes and returns every queued request.
@@ -279,8 +319,7 @@ func (t *thread) admit(now protocol.Time, m protocol.Request, to remote) {
 	log := m.LogID()
 	t.shares.saw(now, m)
 	cost := t.shares.costOf(m, false, now)
-	if !t.backlog.waits(log) && t.core.BatchBytes() < t.maxBatch && len(t.origins) < maxBatchMessages &&
-		t.shares.charge(log, cost) {
+	if !t.backlog.waits(log) && !t.overtakes(now, log) && t.hasSpaceFor(now, log) && t.shares.charge(log, cost) {
 		t.step(now, m, from)
 		return
 	}
@@ -304,9 +343,21 @@ func (t *thread) admit(now protocol.Time, m protocol.Request, to remote) {
 	t.backlog.push(log, item{msg: m, size: size, from: from, copied: true})
 }
 
+// hasSpaceFor reports whether the current batch may take another message of a log.
+func (t *thread) hasSpaceFor(now protocol.Time, log protocol.LogID) bool {
+	return t.core.BatchBytes() < t.maxBatch && len(t.origins) < maxBatchMessages && !t.shares.yields(now, log)
+}
+
+// overtakes reports whether a log would take the place of those that had no turn in the last batch.
+// Only small commits may.
+func (t *thread) overtakes(now protocol.Time, log protocol.LogID) bool {
+	return t.backlog.passedOver && t.shares.of(log).isBulk(now)
+}
+
 // serve processes queued requests, taking the logs in turn.
 func (t *thread) serve(now protocol.Time) {
 	b := &t.backlog
+	b.passedOver = false
 	if b.empty() {
 		return
 	}
@@ -314,7 +365,8 @@ func (t *thread) serve(now protocol.Time) {
 		if owner := t.node.owner(q.log); owner != t.index {
 			t.passQueue(q, owner)
 		}
-		for q.first < len(q.items) && t.core.BatchBytes() < t.maxBatch && len(t.origins) < maxBatchMessages {
+		q.served = t.hasSpaceFor(now, q.log)
+		for q.first < len(q.items) && t.hasSpaceFor(now, q.log) {
 			it := &q.items[q.first]
 			if !t.shares.charge(q.log, t.shares.costOf(it.msg, it.from.call != nil, now)) {
 				break

@@ -179,6 +179,62 @@ func TestTwoFirehosesShareEachBatch(t *testing.T) {
 	}
 }
 
+// Forty logs have 32 KiB each, which all fit their shares, and another log makes a small commit.
+func TestManyBulkLogsTakeTurnsBesideASmallCommit(t *testing.T) {
+	c, g, w, release := held(t)
+	g.thread.shares.small = g.thread.node.now() // the thread stands in Batch
+	for log := range protocol.LogID(40) {
+		// The node refuses these, because the logs are not open. They are charged all the same.
+		bulk := newWriter(10 + log)
+		bulk.cut()
+		c.send(to(c.inc, bulk.append(1, 32<<10)))
+	}
+	c.send(to(c.inc, w[0].append(1, 100)))
+	release()
+	for replies := 0; replies < 41; {
+		got, _ := c.receive()
+		replies += len(got)
+	}
+	g.mu2.Lock()
+	defer g.mu2.Unlock()
+	if want := []int{9, 8, 8, 8, 8}; !slices.Equal(g.seen, want) {
+		t.Errorf("batches of %v messages, want %v", g.seen, want)
+	}
+}
+
+func TestSmallCommitsStarveNoBulkLog(t *testing.T) {
+	var s shares
+	now := protocol.Time(time.Second)
+	s.begin(now, 0, maxBatchBytes)
+	add := func(log protocol.LogID, size int) bool {
+		s.saw(now, &protocol.Append{Log: log, First: 1, Count: 1, Block: make([]byte, size)})
+		return !s.yields(now, log) && s.charge(log, size)
+	}
+	for log := range protocol.LogID(100) {
+		add(log+1, 8<<10)
+	}
+	if first, second := add(101, fairBytes), add(102, fairBytes); !first || second || !add(103, 8<<10) {
+		t.Errorf("the batch takes a first bulk log: %v, and a second: %v; want only the first, and then more "+
+			"small commits", first, second)
+	}
+}
+
+func TestLogsWithoutATurnComeFirst(t *testing.T) {
+	var b backlog
+	for log := range protocol.LogID(5) {
+		b.push(log, item{})
+		b.queueOf(log).served = log < 2
+	}
+	b.drop()
+	var order []protocol.LogID
+	for _, q := range b.order {
+		order = append(order, q.log)
+	}
+	if want := []protocol.LogID{2, 3, 4, 0, 1}; !slices.Equal(order, want) || !b.passedOver {
+		t.Errorf("the next batch serves the logs %v, want %v", order, want)
+	}
+}
+
 func TestLogsWithMuchInFlightFillTheBatch(t *testing.T) {
 	const most = 2 << 20
 	var s shares
