@@ -204,8 +204,8 @@ type WriterOptions struct {
 	// Deprecated: Use WriteQuorum.
 	Qw int
 	// WindowBytes limits the total size of uncommitted records. Zero means 16 MiB. The window is
-	// also full while the log has its share in flight: several busy logs of a client share 8 MiB
-	// for each node, and less if the node takes more than half a second to commit.
+	// also full while the log has its share in flight: several busy logs of a client share up to
+	// 8 MiB for each node, and a node that many clients crowd allows each of them less.
 	WindowBytes int
 	// RetainRecords and RetainBytes limit the writer's cache of committed records. The cache serves
 	// local reads and lets slow nodes catch up. The defaults are LogOptions.Window and 8 MiB, or

@@ -73,6 +73,7 @@ type thread struct {
 	shares   shares
 	backlog  backlog
 	queued   streamQueues
+	creditor creditor
 
 	attached attached
 	change   uint64 // the number of the latest replacement of the store; see diskChanges
@@ -193,6 +194,7 @@ func (t *thread) turn() error {
 		return err
 	}
 	t.serve(now)
+	t.steerCredit(now, more)
 	t.lookUp()
 	if now >= t.nextTick {
 		if err := t.land(0); err != nil { // archiving must see nothing of a write in flight (SH7)

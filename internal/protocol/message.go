@@ -301,6 +301,9 @@ type Ack struct {
 	// Followed means that a reader waits at the node for the next commit. It is sent only with an
 	// append's StatusOK, in place of Promised, which equals Epoch there.
 	Followed bool
+	// Credit, if not zero, is how many bytes each client may have in flight to this shard (CR1). It
+	// is sent only with an append's StatusOK, in place of Activated, which equals Epoch there.
+	Credit uint32
 }
 
 // MessageKind and the methods below make Ack a Reply.

@@ -5,9 +5,12 @@ import (
 	"errors"
 	"fmt"
 	"sync"
+	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/internal/node"
 	"github.com/btrlog/btrlog/internal/testkit/cluster"
 	"github.com/btrlog/btrlog/internal/testkit/wait"
 )
@@ -89,6 +92,65 @@ func TestBusyLogsOfMixedSizesAllCommit(t *testing.T) {
 			}
 		}
 	}
+}
+
+// slowUntil makes a shard slower than its clients on any machine, until it is set.
+type slowUntil struct{ *atomic.Bool }
+
+func (s slowUntil) Batch(_, _, records int, _ time.Duration) {
+	if !s.Load() {
+		time.Sleep(time.Duration(records) * 5 * time.Millisecond)
+	}
+}
+
+// Each client has one log, and so may fill its whole window until the nodes tell it otherwise.
+func TestCrowdedNodesSlowTheirClientsAndFailNobody(t *testing.T) {
+	c := cluster.New(t)
+	var crowded atomic.Bool
+	c.Configure = func(cfg *node.Config) {
+		cfg.Shards = 1
+		cfg.SegmentBytes = 16 << 20
+		cfg.Observer = slowUntil{&crowded}
+	}
+	c.Start("n1")
+	ctx := cluster.Patient(t)
+	const size, afterCredit = 32 << 10, 64
+	var writers []*btrlog.Writer
+	for i := range 6 {
+		client, name := c.Client(), fmt.Sprint("log", i)
+		c.Create(client, name, btrlog.LogOptions{Replicas: 1})
+		w, err := client.OpenWriter(ctx, name, btrlog.WriterOptions{WindowBytes: 4 << 20})
+		cluster.Must(t, err)
+		writers = append(writers, w)
+	}
+	var load sync.WaitGroup
+	for _, w := range writers {
+		load.Go(func() {
+			for lsn, left := btrlog.LSN(1), afterCredit; left > 0; lsn++ {
+				if _, err := w.Append(ctx, cluster.Record(lsn, size)); err != nil {
+					t.Error(err)
+					return
+				}
+				if crowded.Load() {
+					left--
+				}
+			}
+		})
+	}
+	defer load.Wait()
+	defer crowded.Store(true)
+	wait.For(t, "the node to grant a credit", func() bool { return c.Total("btrlog_node_credit_bytes", "") > 0 })
+	crowded.Store(true)
+	load.Wait()
+	for _, w := range writers {
+		last := w.Info().Next - 1
+		cluster.Must(t, w.Sync(ctx, last))
+		got, err := c.Reader(c.Client(), w.Info().Log).Read(ctx, last, nil)
+		if err != nil || !bytes.Equal(got, cluster.Record(last, size)) {
+			t.Errorf("log %s, LSN %d: %d bytes, %v", w.Info().Log, last, len(got), err)
+		}
+	}
+	wait.For(t, "the credit to end", func() bool { return c.Total("btrlog_node_credit_bytes", "") == 0 })
 }
 
 // Pages are too large to share a datagram. On a stream, each would cost a system call and an ack.

@@ -11,6 +11,12 @@ const (
 	sharedMemory = 96 << 20
 	// keptUnit is the step in which that memory is counted.
 	keptUnit = 32 << 10
+	// A log makes small commits if it has not had more than smallBytes in flight within bulkFor.
+	// Those need no credit (CR2).
+	smallBytes = 16 << 10
+	bulkFor    = 1000 * protocol.Millisecond
+	// A log that is beyond its credit may append one byte for so many that commit.
+	drainRatio = 4
 )
 
 // account is a writer's part of the shared limits.
@@ -19,6 +25,10 @@ type account struct {
 	wanted      int // size of the append that last found no room
 	granted     int // bytes that are reserved for the first waiting append
 	kept        int // counted in the client's sum
+
+	// These count only while the log's shards are crowded.
+	turn      int           // bytes that are left of the log's turn
+	bulkUntil protocol.Time // see smallBytes
 }
 
 func sizeOf(rec []byte, recs [][]byte) int {
@@ -40,7 +50,7 @@ const (
 
 // hasRoom reports whether the nodes' budgets admit an append of the given size. Callers hold mu.
 func (w *Writer) hasRoom(size int, by caller) bool {
-	if w.account.granted > 0 || w.endpoint.HasRoom(w.machine.UncommittedBytes(), size) {
+	if w.account.granted > 0 || w.endpoint.HasRoom(w.machine.UncommittedBytes(), size) && w.hasCredit(size) {
 		return true
 	}
 	if w.machine.Committed() < w.machine.Next()-1 {
@@ -53,12 +63,32 @@ func (w *Writer) hasRoom(size int, by caller) bool {
 	return by == tries // nothing would tell it when to try again
 }
 
+// hasCredit reports whether the shards' credit admits an append. Callers hold mu.
+func (w *Writer) hasCredit(size int) bool {
+	if size <= w.account.turn || w.endpoint.Turn() == 0 {
+		return true
+	}
+	now := w.client.Now()
+	if w.machine.UncommittedBytes()+size > smallBytes {
+		w.account.bulkUntil = now + bulkFor
+	}
+	return now >= w.account.bulkUntil || w.endpoint.HasCredit(size)
+}
+
+// spend counts an append, and reports whether more of the log's turn may follow. Callers hold mu.
+func (w *Writer) spend(size int) (inTurn bool) {
+	w.account.granted = 0
+	w.account.turn = max(0, w.account.turn-size)
+	return w.account.turn > 0
+}
+
 // Grant implements transport.Claimant.
 func (w writerHandler) Grant() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.err == nil && !w.space.empty() {
-		w.account.granted = w.account.wanted
+		w.account.turn = w.endpoint.Turn()
+		w.account.granted = max(w.account.wanted, w.account.turn)
 		w.settle()
 		w.space.wakeFirst()
 	}
@@ -91,6 +121,11 @@ func (w *Writer) pace(now protocol.Time, committed protocol.LSN) {
 	took := now - w.stamps.at(committed).assigned
 	for _, p := range w.peers {
 		p.Committed(bytes, took)
+	}
+	// A log may have filled its window before the credit came. If it had to wait until all of that
+	// has drained, its appends could time out although it commits.
+	if w.machine.UncommittedBytes() > 0 && w.endpoint.Turn() != 0 {
+		w.account.turn += bytes / drainRatio
 	}
 }
 

@@ -247,8 +247,8 @@ func (w *Writer) appendLocked(
 	w.tracer.begin(w.id, w.machine.Epoch(), first, last, now, stamp.queued)
 	w.client.Counters.Appended[w.mode].Add(uint64(last - first + 1))
 	w.unsentBytes += size
-	w.machine.SetBurst(now, w.burst.note(now) && w.callbacks.fns == nil)
-	w.account.granted = 0
+	inTurn := w.spend(size)
+	w.machine.SetBurst(now, (w.burst.note(now) || inTurn) && w.callbacks.fns == nil)
 	w.settle()
 	w.sendOrDefer(now, out)
 	return first, last, nil

@@ -15,10 +15,14 @@ import (
 // commit without it. A node's budget is shared equally by the logs that it is charged for. A log
 // that has used its share waits for its own next commit. A log with nothing in flight has no such
 // commit to wait for, and joins a queue instead.
+//
+// Only a node knows how many clients it has. While they crowd a shard, it limits them further; see
+// credit.go.
 
 const (
-	// fullBudget keeps a node's disk busy. It is lowered while commits take longer than slowCommit,
-	// but never below leastBudget.
+	// fullBudget keeps a node's disk busy. A budget begins at leastBudget, so that clients which
+	// start together do not flood a node before it can tell them. It grows with the commits that
+	// use it, and falls while they take longer than slowCommit.
 	fullBudget  = 8 << 20
 	leastBudget = 256 << 10
 	slowCommit  = 500 * protocol.Millisecond
@@ -26,24 +30,19 @@ const (
 	chargeUnit = 4 << 10
 	// quietBytes is how much a log may have in flight, within its share, whatever the others have.
 	quietBytes = 16 << 10
-	// queueStall is how long the queue may stand still. Then its first log goes ahead, because the
+	// queueStall is how long a log may be the first in the queue. Then it goes ahead, because the
 	// logs that hold the budget may never commit.
 	queueStall = 250 * protocol.Millisecond
 )
 
 // budget is the account of one node.
 type budget struct {
-	load    atomic.Int64 // the sum of the charges
-	logs    atomic.Int64 // the number of charges
-	lowered atomic.Int64 // the limit, or 0 if it is fullBudget
+	load   atomic.Int64 // the sum of the charges
+	logs   atomic.Int64 // the number of charges
+	earned atomic.Int64 // how far the limit is above leastBudget
 }
 
-func (b *budget) limit() int64 {
-	if lowered := b.lowered.Load(); lowered != 0 {
-		return lowered
-	}
-	return fullBudget
-}
+func (b *budget) limit() int64 { return leastBudget + b.earned.Load() }
 
 // Charge sets how many of the log's bytes the node has yet to acknowledge.
 func (p *Peer) Charge(bytes int) {
@@ -55,6 +54,9 @@ func (p *Peer) Charge(bytes int) {
 	}
 	p.charged = charge
 	b.load.Add(charge - before)
+	if l := p.shard.Load(); l != nil {
+		l.load.Add(charge - before)
+	}
 	switch {
 	case before == 0:
 		b.logs.Add(1)
@@ -70,15 +72,13 @@ func (p *Peer) Charge(bytes int) {
 // number of bytes, and the last of them took the given time. Call it before Charge.
 func (p *Peer) Committed(bytes int, took protocol.Time) {
 	b := &p.Node.budget
-	switch lowered := b.lowered.Load(); {
+	limit, load := b.limit(), b.load.Load()
+	switch {
 	case took > slowCommit && p.charged > 0:
-		drains := int64(float64(b.load.Load()) * float64(slowCommit) / float64(took))
-		b.lowered.Store(max(leastBudget, min(b.limit(), drains)))
-	case lowered == 0 || took > slowCommit/2:
-	case lowered+int64(bytes) < fullBudget:
-		b.lowered.Store(lowered + int64(bytes)) // it doubles with each round trip
-	default:
-		b.lowered.Store(0)
+		drains := int64(float64(load) * float64(slowCommit) / float64(took))
+		b.earned.Store(max(leastBudget, min(limit, drains)) - leastBudget)
+	case limit < fullBudget && took <= slowCommit/2 && load >= limit/4:
+		b.earned.Store(min(limit+int64(bytes), fullBudget) - leastBudget) // it doubles with each round trip
 	}
 }
 
@@ -135,7 +135,7 @@ type roomQueue struct {
 
 	serving sync.Mutex // guards the fields below
 	copied  []*Endpoint
-	moved   protocol.Time // when the queue last granted, or 0 if it was empty
+	moved   protocol.Time // when the first log last changed, or 0 if it was empty
 }
 
 // Await queues a log that has no room and nothing in flight. The log keeps its place if it is
@@ -171,12 +171,16 @@ func (t *Transport) serveQueue(now protocol.Time, _ *Outbox) {
 	if q.moved == 0 {
 		q.moved = now
 	}
+	first := true
 	for _, e := range q.copied {
-		room := e.inQuorum(func(p *Peer) bool { return p.Node.budget.load.Load() < 2*p.Node.budget.limit() })
-		if room || now-q.moved >= queueStall {
-			q.moved = now
-			q.remove(e).Grant()
+		if !e.inQuorum((*Peer).admitsFromQueue) && (!first || now-q.moved < queueStall) {
+			first = false
+			continue
 		}
+		if first {
+			q.moved = now
+		}
+		q.remove(e).Grant()
 	}
 	clear(q.copied)
 	if q.length.Load() == 0 {
@@ -184,6 +188,12 @@ func (t *Transport) serveQueue(now protocol.Time, _ *Outbox) {
 		return
 	}
 	t.arm(&q.timer, q.moved+queueStall)
+}
+
+// admitsFromQueue reports whether the node has room for the log whose turn has come.
+func (p *Peer) admitsFromQueue() bool {
+	b := &p.Node.budget
+	return b.load.Load() < 2*b.limit() && p.hasCredit(1)
 }
 
 func (q *roomQueue) remove(e *Endpoint) (c Claimant) {

@@ -47,6 +47,8 @@ type Peer struct {
 	carried                   protocol.Send // the streamed run that InTransit found last
 	askedAt                   protocol.Time // see AsksForShard
 	charged                   int64         // see Charge
+	// shard is the lane whose load includes charged. Unlike lastLane, the queue for room may read it.
+	shard atomic.Pointer[lane]
 }
 
 // Connect returns a peer for each member, in order. The first context, ctx, limits the address
@@ -99,6 +101,9 @@ func (p *Peer) OnAck(now protocol.Time, h wire.Header, a *protocol.Ack) {
 	}
 	p.OnReply(h)
 	if a.Kind == protocol.AckAppend {
+		if a.Status == protocol.StatusOK {
+			p.noteCredit(int64(a.Credit))
+		}
 		p.onStreamedAck(now, a)
 		p.large.onAck(now, a.First)
 	}

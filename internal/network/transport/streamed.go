@@ -89,7 +89,8 @@ func (s *stream) nodeAnswered(now protocol.Time) {
 // prefersStream reports whether even an append that fits a large datagram should go on a stream.
 func (p *Peer) prefersStream() bool {
 	l := p.lastLane
-	return p.Node.budget.load.Load() > crowdedBytes && l != nil && !l.light.bypassed() && !l.bulk.bypassed()
+	crowded := p.credit() != 0 || p.Node.budget.load.Load() > crowdedBytes
+	return crowded && l != nil && !l.light.bypassed() && !l.bulk.bypassed()
 }
 
 // lost reports whether an append that was not overtaken needs a second copy.

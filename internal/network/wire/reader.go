@@ -172,6 +172,9 @@ func (r *Reader) Ack(a *protocol.Ack) error {
 	if uint64(a.Promised) == followedMark && acceptsAppend(a) {
 		a.Followed, a.Promised = true, a.Epoch
 	}
+	if uint64(a.Activated) > creditMark && acceptsAppend(a) {
+		a.Credit, a.Activated = uint32(a.Activated), a.Epoch
+	}
 	return checkAck(a)
 }
 

@@ -165,8 +165,8 @@ func TestSamplesAreComplete(t *testing.T) {
 		v := reflect.ValueOf(m).Elem()
 		for i := range v.NumField() {
 			if name := v.Type().Field(i).Name; m.MessageKind() == protocol.KindAck &&
-				(name == "By" || name == "Followed") {
-				continue // they take the place of Promised; see TestGolden and TestFollowedMark
+				(name == "By" || name == "Followed" || name == "Credit") {
+				continue // they take the place of epochs; see TestGolden, TestFollowedMark and TestCreditMark
 			}
 			if v.Field(i).IsZero() {
 				t.Errorf("%v: field %s of the sample is zero, so nothing shows that it is encoded",
@@ -232,6 +232,16 @@ func TestFollowedMark(t *testing.T) {
 		a := protocol.Ack{Log: 4, Epoch: 7, Promised: 7, Status: status, Followed: true}
 		got, _, err := decode(encode(t, &a))
 		if a.Followed = followed; err != nil || *got[0].(*protocol.Ack) != a {
+			t.Errorf("%+v arrives as %+v: %v", a, got, err)
+		}
+	}
+}
+
+func TestCreditMark(t *testing.T) {
+	for status, credit := range map[protocol.Status]uint32{protocol.StatusOK: 1 << 20, protocol.StatusFenced: 0} {
+		a := protocol.Ack{Log: 4, Epoch: 7, Promised: 7, Activated: 7, Status: status, Credit: 1 << 20}
+		got, _, err := decode(encode(t, &a))
+		if a.Credit = credit; err != nil || *got[0].(*protocol.Ack) != a {
 			t.Errorf("%+v arrives as %+v: %v", a, got, err)
 		}
 	}

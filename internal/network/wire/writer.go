@@ -203,6 +203,10 @@ const microsecond = protocol.Millisecond / 1000
 // it read that field only in refusals.
 const followedMark uint64 = math.MaxUint64
 
+// creditMark fills the upper half of an Ack's activated epoch if the lower half is a credit. No
+// client reads that epoch.
+const creditMark uint64 = math.MaxUint32 << 32
+
 func acceptsAppend(a *protocol.Ack) bool {
 	return a.Kind == protocol.AckAppend && a.Status == protocol.StatusOK
 }
@@ -222,7 +226,11 @@ func encodeAck(b []byte, a *protocol.Ack) []byte {
 	default:
 		b = binary.LittleEndian.AppendUint64(b, uint64(a.Promised))
 	}
-	b = binary.LittleEndian.AppendUint64(b, uint64(a.Activated))
+	if a.Credit != 0 && acceptsAppend(a) {
+		b = binary.LittleEndian.AppendUint64(b, creditMark|uint64(a.Credit))
+	} else {
+		b = binary.LittleEndian.AppendUint64(b, uint64(a.Activated))
+	}
 	b = binary.LittleEndian.AppendUint64(b, uint64(a.CLSN))
 	return setBody(b, n)
 }

@@ -36,6 +36,7 @@ type Meter struct {
 	records  atomic.Uint64     // records written, as of the last report
 	Full     atomic.Bool       // appends are refused for lack of space
 	Logs     atomic.Int64      // number of logs, updated periodically
+	Credit   atomic.Uint32     // what the acks carry
 	last     atomic.Pointer[shardSample]
 
 	Appends int // appends in the current batch; used only by the shard's thread

@@ -81,6 +81,8 @@ var (
 		"Approximate memory used by the requests in the shard's inbox.", "shard")
 	mWaiting = gauge("btrlog_node_waiting_requests", "requests",
 		"Requests that wait because their log has used its share of a batch.", "shard")
+	mCredit = gauge("btrlog_node_credit_bytes", "bytes",
+		"What each client may have in flight to a crowded shard; 0 if the shard is not crowded.", "shard")
 	mParked     = gauge("btrlog_node_parked_reads", "requests", "Reads that wait for the watermark to rise.", "shard")
 	mFlushQueue = gauge("btrlog_node_flush_queue", "segments",
 		"Segments that are being archived or are waiting for a flush worker.")
@@ -156,7 +158,7 @@ var (
 var Descs = slices.Concat([]*ours.Desc{mInfo, mUp, mLive, mRdy, mStoreLost, mShrd, mRequests, mRefusals, mAppend,
 	mRecords, mRecordBytes, mCommits, mPromises, mFencings, mActivations,
 	mLogs, mDamaged, mRepaired, mHeld, mUncommitted, mLag, mUnarchived, mUnarchBytes, mFlushLag, mInbox, mInboxBytes,
-	mWaiting, mParked, mFlushQueue, mFlushDue, mFlushes, mCollected, mPacks, mHandovers,
+	mWaiting, mCredit, mParked, mFlushQueue, mFlushDue, mFlushes, mCollected, mPacks, mHandovers,
 	mHandoverBytes, mHTTP, mHTTPBytes,
 	mHTTPTotal, mBudget, mMemory, mUsed, mFiles, mReclaimable, mPayload, mStreams, mSpare, mFull, mFullChanges,
 	mWritten, mSyncs, mSnapshots, mDropped, mDatagrams, mCalls, mSubmitted, mPerAppend, mForwarded, mLost,
@@ -313,6 +315,7 @@ func (t *Shard) addMetrics(l *ours.List, v *Snapshot, p *shardSample) {
 	own := &v.Shards[t.index]
 	l.Add(mInboxBytes, float64(own.InboxBytes), name)
 	l.Add(mFull, truth(t.metrics.Full.Load()), name)
+	l.Add(mCredit, float64(t.metrics.Credit.Load()), name)
 	l.Add(mBudget, float64(v.ShardDiskBudget), name)
 	l.Add(mMemory, float64(v.ShardCache), name)
 	c := &own.Counts
