@@ -352,7 +352,7 @@ test-owners: build ## Run the programs that own a log against each disaster, and
 		.ci/bindings go test -C bindings $(MATRIX) ./test -disasters 0 || failed=1; \
 	} >.cache/owners.log 2>&1; \
 	grep -e '--- ' .cache/owners.log; \
-	[ -z "$$failed" ] || { echo "some checks failed; see .cache/owners.log" >&2; exit 1; }
+	[ -z "$${failed:-}" ] || { echo "some checks failed; see .cache/owners.log" >&2; exit 1; }
 	@.ci/bindings go test -C bindings -count=1 -v -tags releases -run LastRelease ./test
 	@go test -count=1 -v ./test/e2e -run RestoreOfManyLogs -restore-logs 1000
 
