@@ -94,33 +94,44 @@ func TestBusyLogsOfMixedSizesAllCommit(t *testing.T) {
 	}
 }
 
-// slowUntil makes a shard slower than its clients on any machine, until it is set.
-type slowUntil struct{ *atomic.Bool }
+// afterBatch holds a shard up after each batch with records.
+type afterBatch func()
 
-func (s slowUntil) Batch(_, _, records int, _ time.Duration) {
-	if !s.Load() {
-		time.Sleep(time.Duration(records) * 5 * time.Millisecond)
+func (hold afterBatch) Batch(_, _, records int, _ time.Duration) {
+	if records > 0 {
+		hold()
 	}
 }
 
 // Each client has one log, and so may fill its whole window until the nodes tell it otherwise.
 func TestCrowdedNodesSlowTheirClientsAndFailNobody(t *testing.T) {
+	const clients, size, window, afterCredit = 6, 32 << 10, 4 << 20, 64
 	c := cluster.New(t)
+	ctx := cluster.Patient(t)
 	var crowded atomic.Bool
+	var opened [clients]atomic.Pointer[btrlog.Writer]
+	full := func() (bool, error) {
+		var inFlight btrlog.LSN
+		for i := range opened {
+			w := opened[i].Load()
+			inFlight += w.Info().Next - 1 - w.Committed()
+		}
+		return crowded.Load() || inFlight*size >= clients*window/2, nil
+	}
 	c.Configure = func(cfg *node.Config) {
 		cfg.Shards = 1
 		cfg.SegmentBytes = 16 << 20
-		cfg.Observer = slowUntil{&crowded}
+		// This makes the node slower than its clients on any machine. A timeout shows below.
+		cfg.Observer = afterBatch(func() { _ = wait.Poll(ctx, "full windows", full) })
 	}
 	c.Start("n1")
-	ctx := cluster.Patient(t)
-	const size, afterCredit = 32 << 10, 64
 	var writers []*btrlog.Writer
-	for i := range 6 {
+	for i := range clients {
 		client, name := c.Client(), fmt.Sprint("log", i)
 		c.Create(client, name, btrlog.LogOptions{Replicas: 1})
-		w, err := client.OpenWriter(ctx, name, btrlog.WriterOptions{WindowBytes: 4 << 20})
+		w, err := client.OpenWriter(ctx, name, btrlog.WriterOptions{WindowBytes: window})
 		cluster.Must(t, err)
+		opened[i].Store(w)
 		writers = append(writers, w)
 	}
 	var load sync.WaitGroup

@@ -12,8 +12,8 @@ import (
 	"github.com/btrlog/btrlog/own"
 )
 
-// These are the rows of package owntest, which does not suit programs that only follow a log. Each
-// begins with the record "1" in the bucket, and returns the records that must be left.
+// disasters has the rows of package owntest, which does not suit programs that only follow a log.
+// Each begins with the record "1" in the bucket, and returns the records that must be left.
 var disasters = map[string]func(*pipeline) []string{
 	"a log of another kind":               (*pipeline).meetOtherKind,
 	"stray writes":                        (*pipeline).meetStrayWrites,

@@ -47,7 +47,7 @@ type Peer struct {
 	carried                   protocol.Send // the streamed run that InTransit found last
 	askedAt                   protocol.Time // see AsksForShard
 	charged                   int64         // see Charge
-	// shard is the lane whose load includes charged. Unlike lastLane, the queue for room may read it.
+	// shard is the lane whose load includes charged. The queue for room reads it too.
 	shard atomic.Pointer[lane]
 }
 
