@@ -36,6 +36,9 @@ const (
 	// carryBytes bounds one commit of carried records, because appends wait for it. A larger record
 	// is carried alone.
 	carryBytes = 4 << 20
+	// mostOwedFiles bounds what is carried to regain the rations. A larger store is not filled by
+	// uncommitted records alone, so archiving frees it.
+	mostOwedFiles = 16
 	// rationBytes is how much a log may have unarchived and still get its next append admitted.
 	rationBytes = 256 << 10
 	// rationEvery is how often a log with more gets an append admitted, in case archiving is slow.
@@ -48,6 +51,8 @@ type relief struct {
 	shortUntil protocol.Time // see shortFor
 	archiving  bool          // the object store works
 	rationLeft int64         // bytes of the reserve that rationing may still use
+	rationedAt protocol.Time // when the last ration was admitted; 0 once owes has acted on it
+	owed       int64         // bytes to carry even if that seems to gain too little
 
 	oldest uint32        // the oldest file with records
 	since  protocol.Time // since when it has been the oldest
@@ -91,10 +96,26 @@ func (c *Core) Relieve(now protocol.Time, archiving bool) (short bool) {
 	patience = protocol.Time(float64(patience) * float64(s.OldestBytes) / float64(file))
 	// Carrying must free more than it writes, or a store full of live records would never rest.
 	gains := s.FinishedBytes-s.LiveBytes >= max(file/2, s.FinishedBytes/4)
+	gains = r.owes(now, short, s.LiveBytes, file) || gains
 	gains = gains && (archiving || s.OldestBytes <= file/8)
 	r.carry = short && s.Oldest != 0 && gains && now-r.since >= patience && !protocol.Mutated(c.rules.NoCarry)
 	c.RecheckSpace(now)
 	return short
+}
+
+// owes reports whether the shard must carry to regain its rations. Those may run out before they
+// have finished a file, and their space returns only when all older records have moved past them.
+// Each round needs a new ration, so a store that is full of live records comes to rest.
+func (r *relief) owes(now protocol.Time, short bool, liveBytes, file int64) bool {
+	stuck := r.archiving && r.rationLeft <= 0 && r.rationedAt != 0 && now-r.rationedAt >= carryAfter
+	switch {
+	case !short:
+		r.owed = 0
+	case stuck && liveBytes <= mostOwedFiles*file:
+		r.owed = liveBytes + 2*file // the files of the rations have live records too
+		r.rationedAt = 0
+	}
+	return r.owed > 0
 }
 
 // shortBelow returns the free bytes below which the shard is short of space.
@@ -109,6 +130,7 @@ func (c *Core) admitRation(now protocol.Time, a *protocol.Append) bool {
 	if !c.rations() || !c.machine.IsNext(a, share, now-rationEvery) || !c.store.HasReserve(c.bytesWith(a)) {
 		return false
 	}
+	c.relief.rationedAt = now
 	c.machine.SetSpace(protocol.SpaceFree)
 	return true
 }
@@ -136,6 +158,7 @@ func (c *Core) carry() error {
 	if err == nil && r.batch.Len() > 0 && c.store.HasReserve(int64(r.batch.Bytes())) {
 		r.batch.UseReserve()
 		if _, err = c.store.Commit(&r.batch, lst.Forced); err == nil {
+			r.owed -= int64(r.batch.Bytes())
 			c.stats.CarriedBytes += uint64(r.batch.Bytes())
 			return nil
 		}
