@@ -5,7 +5,7 @@ go 1.26.0
 replace github.com/btrlog/btrlog => ../..
 
 require (
-	github.com/btrlog/btrlog v0.0.0-20261229090719-131d4049f16a
+	github.com/btrlog/btrlog v0.0.0-20261229093739-cce77c1ac82a
 	golang.org/x/exp v0.0.0-20261211212107-2c960c75c82f
 )
 
