@@ -70,18 +70,21 @@ func (v *vault) loseArchived(text string) {
 		v.db.SQL("SELECT pg_logical_emit_message(true, '', '')")
 	}
 	v.archived(v.insert(9))
-	var lost int
-	for _, key := range v.keys("") {
-		body, _, err := objstore.ReadAll(v.ctx, v.Store, key, storedPartBytes)
-		if err == nil && !strings.Contains(key, "/pg/") && strings.Contains(string(body), text) {
-			v.check(v.Store.Delete(v.ctx, key))
-			lost++
+	lose := func() (lost int) {
+		for _, key := range v.keys("") {
+			body, _, err := objstore.ReadAll(v.ctx, v.Store, key, storedPartBytes)
+			if err == nil && !strings.Contains(key, "/pg/") && strings.Contains(string(body), text) {
+				v.check(v.Store.Delete(v.ctx, key))
+				lost++
+			}
 		}
+		return lost
 	}
-	if lost == 0 {
+	if lose() == 0 {
 		v.t.Fatalf("no object contains %q", text)
 	}
 	pgtest.Eventually(v.t, "the nodes to drop their copies", func() bool {
+		lose() // A node that had not seen the object yet archives the records again.
 		reader, err := v.Client(func(c *btrlog.Config) { c.Root = vaultRoot }).OpenReader(v.ctx, vaultLog)
 		v.check(err)
 		for _, err = range reader.Scan(v.ctx, 0, 0) {

@@ -275,7 +275,10 @@ func (s *Server) Promote(ctx context.Context) error {
 	if _, err := s.Query(ctx, "SELECT pg_promote(false)"); err != nil {
 		return err
 	}
-	return s.AwaitPrimary(ctx)
+	// A server that notices the request on its way into a pause sleeps for all of
+	// wal_retrieve_retry_interval, which some tests make long. A reload wakes it.
+	const wake = "SELECT CASE WHEN pg_is_in_recovery() THEN pg_reload_conf() ELSE false END"
+	return s.Await(ctx, wake, "f")
 }
 
 // Clone returns a copy with its own port, and does not start it. A running server is copied with
