@@ -35,7 +35,8 @@ func TestCreditKeepsTheQueueShortWhateverTheNumberOfClients(t *testing.T) {
 				clients, shortest, longest, leastQueue)
 		}
 	}
-	if run(0); c.credit != 0 {
+	run(0)
+	if c.credit != 0 {
 		t.Errorf("all clients have died, and the credit stays at %d bytes", c.credit)
 	}
 }

@@ -88,7 +88,8 @@ func TestOneSlowCheckAddsNoWorker(t *testing.T) {
 		want int64
 	}{{time.Millisecond, 0}, {time.Second, 0}, {3 * latencyPerSpare, 0}, {time.Second, 3}, {time.Second, 3},
 		{time.Second, 8}, {time.Millisecond, 0}} {
-		if n.guard.noteLatency(step.took); n.allowedSpares() != step.want {
+		n.guard.noteLatency(step.took)
+		if n.allowedSpares() != step.want {
 			t.Errorf("after check %d, %d spare workers are allowed, want %d", i+1, n.allowedSpares(), step.want)
 		}
 	}

@@ -51,7 +51,8 @@ func TestLogsTakeTurnsWithinTheCredit(t *testing.T) {
 	}
 	serve := func(at protocol.Time, want int) {
 		t.Helper()
-		if r.serveQueue(at, nil); len(grants) != want || grants[want-1] != logs[want-1] {
+		r.serveQueue(at, nil)
+		if len(grants) != want || grants[want-1] != logs[want-1] {
 			t.Fatalf("%d logs have had their turn, want the first %d", len(grants), want)
 		}
 	}
