@@ -161,31 +161,32 @@ func TestClientCloseWakesEverybody(t *testing.T) {
 	w := c.Writer(client, "orders")
 	last := cluster.Fill(t, w, 5)
 	r := c.Reader(client, "orders")
-	c.Stop("n1")
-	c.Stop("n2")
-	lsn, err := w.Append(t.Context(), cluster.Payload(last+1))
-	if err != nil {
-		t.Fatal(err)
-	}
 	ends := make(chan error, 3)
 	ready := make(chan struct{}, 1)
-	go func() { ends <- w.Sync(context.Background(), lsn) }()
-	go func() {
-		_, err := client.OpenWriter(context.Background(), "orders", btrlog.WriterOptions{})
-		ends <- err
-	}()
 	go func() {
 		for rec, err := range r.Follow(context.Background(), 1) {
 			if err != nil {
 				ends <- err
 				return
 			}
-			if rec.LSN == 1 {
+			if rec.LSN == last {
 				ready <- struct{}{}
 			}
 		}
 	}()
+	// The follower reads while there is a quorum. n3 alone may never learn what is committed.
 	<-ready
+	c.Stop("n1")
+	c.Stop("n2")
+	lsn, err := w.Append(t.Context(), cluster.Payload(last+1))
+	if err != nil {
+		t.Fatal(err)
+	}
+	go func() { ends <- w.Sync(context.Background(), lsn) }()
+	go func() {
+		_, err := client.OpenWriter(context.Background(), "orders", btrlog.WriterOptions{})
+		ends <- err
+	}()
 	if err := client.Close(); err != nil {
 		t.Fatal(err)
 	}
