@@ -25,10 +25,10 @@ endif
 # With cgo off, all stages except the race detector's share one set of compiled packages.
 export CGO_ENABLED := 0
 
-# cmd/btrlog/default.pgo guides the compiler, which then compiles every package a second time. Only "make build", the
-# benchmarks, the release and "go install" pay for that. .ci/checks does without it too.
+# Compiling and linking take about half of the checks' time, so .ci/goflags leaves out what they do not need. Only
+# "make build", the benchmarks, the release and "go install" build the program as users get it.
 ifeq ($(filter build bench bench-%,$(MAKECMDGOALS)),)
-export GOFLAGS := $(GOFLAGS) -pgo=off
+export GOFLAGS := $(shell GOFLAGS='$(GOFLAGS)' .ci/goflags)
 endif
 
 # PG_BIN is the directory that contains PostgreSQL's initdb.

@@ -83,22 +83,19 @@ func TestSimulationKillsMutants(t *testing.T) {
 		if !known {
 			t.Errorf("rule %s is not in simKills: is it found by the simulation?", name)
 		}
+		if !kill {
+			continue
+		}
 		t.Run(name, func(t *testing.T) {
 			var rules Rules
 			reflect.ValueOf(&rules).Elem().Field(i).SetBool(true)
-			seeds := *mutantSeeds
-			if !kill {
-				seeds /= 20
-			}
-			for _, seed := range seedsFrom(lateKills[name], seeds) {
+			for _, seed := range seedsFrom(lateKills[name], *mutantSeeds) {
 				if s := runSim(seed, rules, false); len(s.oracle.bad) > 0 {
 					t.Logf("seed %d: %s", seed, s.oracle.bad[0])
 					return
 				}
 			}
-			if kill {
-				t.Errorf("no violation in %d seeds", *mutantSeeds)
-			}
+			t.Errorf("no violation in %d seeds", *mutantSeeds)
 		})
 	}
 }
