@@ -548,7 +548,10 @@ func TestReplaceNodes(t *testing.T) {
 }
 
 func loseTwoDisks(t *testing.T, c *testbed.Cluster) {
-	c.Nodes[0].Kill()
+	// If the first node came back while the others run, it could copy what it lacks from them.
+	for _, node := range c.Nodes {
+		node.Kill()
+	}
 	c.StartNode(0)
 	c.WipeNode(1)
 	c.WipeNode(2)
