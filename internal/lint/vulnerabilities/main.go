@@ -155,10 +155,24 @@ func install() (string, error) {
 type scanner struct{ program, database, tags string }
 
 // scan adds the findings for the module in dir to the overall results.
+//
+// Following calls takes up to minutes for a module, and listing its imports takes seconds. No call
+// can reach a package that is not imported, so calls are followed only if that could fail the scan.
 func (s *scanner) scan(dir string, all findings) error {
+	if err := s.scanAt("package", dir, all); err != nil {
+		return err
+	}
+	if !all.suspects(dir) {
+		return nil
+	}
+	return s.scanAt("symbol", dir, all)
+}
+
+// scanAt runs govulncheck at one of its levels of detail.
+func (s *scanner) scanAt(level, dir string, all findings) error {
 	// Without cgo, the scan would skip the files that need it.
 	out, err := output(dir, []string{"CGO_ENABLED=1"},
-		s.program, "-format=json", "-db="+s.database, "-tags="+s.tags, "./...")
+		s.program, "-format=json", "-scan="+level, "-db="+s.database, "-tags="+s.tags, "./...")
 	if err != nil {
 		return err
 	}
@@ -203,10 +217,21 @@ func (a affected) inGo() bool { return a.module == "stdlib" || a.module == "tool
 
 type finding struct {
 	summary, fixed string
+	importedBy     []string // our modules that import a vulnerable package
 	reachedFrom    []string // our modules that can call the vulnerable code
 }
 
 type findings map[affected]*finding
+
+// suspects reports whether the module in dir imports a vulnerable package of a dependency.
+func (all findings) suspects(dir string) bool {
+	for key, f := range all {
+		if !key.inGo() && slices.Contains(f.importedBy, dir) {
+			return true
+		}
+	}
+	return false
+}
 
 // read adds the JSON messages that govulncheck printed for the module in dir.
 func (all findings) read(dir string, r io.Reader) error {
@@ -216,8 +241,9 @@ func (all findings) read(dir string, r io.Reader) error {
 			OSV     *struct{ ID, Summary string }
 			Finding *struct {
 				OSV   string
-				Fixed string                                       `json:"fixed_version"`
-				Trace []struct{ Module, Version, Function string } // the vulnerable code comes first
+				Fixed string `json:"fixed_version"`
+				// The vulnerable code comes first.
+				Trace []struct{ Module, Version, Package, Function string }
 			}
 		}
 		switch err := in.Decode(&m); {
@@ -233,7 +259,11 @@ func (all findings) read(dir string, r io.Reader) error {
 			if all[key] == nil {
 				all[key] = &finding{summary: summaries[key.id], fixed: m.Finding.Fixed}
 			}
-			if f := all[key]; at.Function != "" && !slices.Contains(f.reachedFrom, dir) {
+			f := all[key]
+			if at.Package != "" && !slices.Contains(f.importedBy, dir) {
+				f.importedBy = append(f.importedBy, dir)
+			}
+			if at.Function != "" && !slices.Contains(f.reachedFrom, dir) {
 				f.reachedFrom = append(f.reachedFrom, dir)
 			}
 		}
@@ -252,7 +282,10 @@ func (all findings) report(w io.Writer) error {
 		if f.fixed != "" {
 			fix = "fixed in " + f.fixed
 		}
-		if len(f.reachedFrom) > 0 {
+		switch {
+		case key.inGo() && len(f.importedBy) > 0: // the scan has not followed calls for its sake
+			from = "its package is imported by " + strings.Join(f.importedBy, " ")
+		case len(f.reachedFrom) > 0:
 			from = "reachable from " + strings.Join(f.reachedFrom, " ")
 		}
 		line := fmt.Sprintf("  %s %s %s, %s: %s\n    %s\n", key.id, key.module, key.version, fix, f.summary, from)

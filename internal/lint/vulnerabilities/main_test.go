@@ -43,3 +43,23 @@ func TestOnlyReachableDependenciesFail(t *testing.T) {
 		}
 	}
 }
+
+func TestCallsAreFollowedIntoImportedDependencies(t *testing.T) {
+	for frame, want := range map[string]bool{
+		`"module": "stdlib", "package": "net/http"`:             false,
+		`"module": "example.com/m"`:                             false,
+		`"module": "example.com/m", "package": "example.com/m"`: true,
+	} {
+		all := findings{}
+		message := `{"finding": {"osv": "GO-1", "trace": [{` + frame + `}]}}`
+		if err := all.read("ours", strings.NewReader(message)); err != nil {
+			t.Fatal(err)
+		}
+		if got := all.suspects("ours"); got != want {
+			t.Errorf("after a finding in %s, calls are followed: %v; want %v", frame, got, want)
+		}
+		if all.suspects("another") {
+			t.Errorf("a finding in %s makes another module a suspect", frame)
+		}
+	}
+}
