@@ -31,10 +31,12 @@ func TestPackagesRunTheirExamples(t *testing.T) {
 			map[string]string{"Hello.java": recipe.Take(t, "bindings/java/README.md", "void main")}},
 		{"sqlite", recipe.Take(t, "bindings/sqlite/README.md", "CREATE TABLE"), "1|tea", nil},
 		{"rocksdb", recipe.Take(t, "bindings/rocksdb/README.md", "cmake --build"), "\nworld", nil},
-		{"slatedb", recipe.Take(t, "bindings/rust/btrlog-slatedb/README.md", "cargo run"), `Some(b"world")`,
+		// With the tested versions, SlateDB is compiled once. "cargo add" would discard them.
+		{"slatedb", recipe.Take(t, "bindings/rust/btrlog-slatedb/README.md", "cargo run",
+			"cargo run", "cp tested.lock Cargo.lock && cargo run"), `Some(b"world")`,
 			map[string]string{
 				"src/main.rs": recipe.Take(t, "bindings/rust/btrlog-slatedb/README.md", "fn main"),
-				"Cargo.lock":  source(t, "rust/Cargo.lock")}},
+				"tested.lock": source(t, "rust/Cargo.lock")}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			local := strings.NewReplacer("127.0.0.1:4460", startNodes(t, nil).Nodes[0].Address)

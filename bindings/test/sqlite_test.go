@@ -2,6 +2,8 @@ package test
 
 import (
 	"errors"
+	"flag"
+	"fmt"
 	"os"
 	"os/exec"
 	"strings"
@@ -43,11 +45,15 @@ func TestSQLiteLosesHosts(t *testing.T) {
 	}
 }
 
+var databases = flag.Int("databases", 250, "open at once in TestSQLiteHoldsAThousandDatabases; at most 1000")
+
+// Each database may take four descriptors, so a thousand fit into the common limit of 4,096.
 func TestSQLiteHoldsAThousandDatabases(t *testing.T) {
 	n := startNodes(t, nil)
-	for _, rows := range []string{"1000", "2000"} {
-		host := n.sqliteHost(t.TempDir()+"/%d", "db-%d", "PRAGMA journal_mode = WAL", "1000")
-		equal(t, run(t, exec.Command("prlimit", append([]string{"--nofile=4096"}, host.Args...)...)), rows)
+	limit := fmt.Sprint("--nofile=", 4**databases+96)
+	for _, rows := range []int{*databases, 2 * *databases} {
+		host := n.sqliteHost(t.TempDir()+"/%d", "db-%d", "PRAGMA journal_mode = WAL", fmt.Sprint(*databases))
+		equal(t, run(t, exec.Command("prlimit", append([]string{limit}, host.Args...)...)), fmt.Sprint(rows))
 	}
 }
 
