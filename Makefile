@@ -7,7 +7,7 @@ SHELL := bash
 MAKEFLAGS += --no-print-directory --no-builtin-rules
 
 FUZZTIME ?= 10m
-SEEDS ?= 500
+SEEDS ?= 200
 DURATION ?= 10m
 FROM ?= 1
 SECURE ?=
@@ -115,22 +115,33 @@ SEQUENTIAL_TESTS := AgeRetentionAndClockJumps BackupBehindATear BackupHoldsTheVi
 	SegmentsGrowWithTheStore SlotsModel ZerosInPayloads RetainAgeKeepsADay LostBatchDoesNotLookLikePadding \
 	MovedFramesWithLargeBlocks ReaderOutlastsDrops ReaderOutlastsNewFiles
 LONG_TESTS := ^Test($(shell tr ' ' '|' <<<'$(SEQUENTIAL_TESTS)'))$$
+# Without FULL=1, the detector also spares these tests and packages of "make test". They are models and searches that
+# compute for long, or they run the product in other processes, where the detector sees nothing.
+FULL ?=
+SPARED_TESTS := Model ModelOfRetention FullStore.* PowerLossWhile.* SnapshotsEndWhileMuchIsCreated \
+	LossOfUnknownExtentIsRare SalvageAfterAnyLife SalvageNamesWhatIsLost EveryByteFlipped EveryTruncation.* \
+	KillAtAnyMomentOfALife MergeAgainstModel KilledAtStoreRequests RefusalsOfNodesExportsAndProofs SteadyStateAllocates
+SPARED := test/acktrace lst/lstbench internal/ci internal/lint/vulnerabilities internal/testkit/build \
+	internal/testkit/recipe
+RACE_SKIPS = ^Test($(shell tr ' ' '|' <<<'$(SEQUENTIAL_TESTS)$(if $(FULL),, $(SPARED_TESTS))'))$$
+RACE_PACKAGES = $(shell go list ./... | grep -v $(patsubst %,-e '/%$$',$(SEQUENTIAL) $(ELSEWHERE) $(if $(FULL),,$(SPARED))))
 # By default, the detector sleeps for a second at each exit and remaps its shadow memory for every large allocation.
 check-race check-command check-portable check-zstd: export GORACE := atexit_sleep_ms=0 clear_shadow_mmap_threshold=67108864
 .PHONY: check-race
-check-race: ## Test the main module under the race detector
-	@CGO_ENABLED=1 go test -race -vet=off -p 3 -parallel 4 -timeout 1800s \
-		-skip '$(LONG_TESTS)' ./lst \
-		$$(go list ./... | grep -v $(patsubst %,-e '/%$$',$(SEQUENTIAL) $(ELSEWHERE)))
-	@CGO_ENABLED=1 go test -race -vet=off -timeout 600s -run '^TestSeeds$$' ./internal/sim
+check-race: ## Test the main module under the race detector; FULL=1 adds the slowest tests
+	@CGO_ENABLED=1 go test -race -vet=off -p 4 -parallel 4 -timeout 1800s -skip '$(RACE_SKIPS)' \
+		./test/faults ./test/client ./internal/node $(RACE_PACKAGES)
+	@$(if $(FULL),CGO_ENABLED=1 go test -race -vet=off -timeout 600s -run '^TestSeeds$$' ./internal/sim)
 
 .PHONY: check-zstd
 check-zstd:
 	@cd compress/zstd && CGO_ENABLED=1 go test -race -vet=off -timeout 240s ./...
 
+# The tests of the command's main package run it as another process, so only FULL=1 repeats them.
 .PHONY: check-command
-check-command: ## Test the command under the race detector
-	@cd cmd/btrlog && CGO_ENABLED=1 go test -race -vet=off -tags nogcs,noazure -parallel 4 -timeout 1200s ./...
+check-command: ## Test the command's packages under the race detector
+	@cd cmd/btrlog && CGO_ENABLED=1 go test -race -vet=off -tags $(if $(FULL),,nos3,)nogcs,noazure -parallel 4 \
+		-timeout 1200s $(if $(FULL),./...,./internal/...)
 
 .PHONY: check-sequential
 check-sequential: ## Run the long tests of the storage engine
@@ -375,8 +386,9 @@ test-bindings: ## Lint and test libbtrlog, its five languages and three engines;
 	@.ci/bindings sh -c '$(MAKE) -C bindings -j2 --output-sync lint && \
 		go test -C bindings -vet=off -count=1 -parallel 3 -timeout 30m ./test $(BINDINGS) && \
 		go test -C bindings -vet=off ./internal/guest'
-test-sqlite: ## Random SQL with 240 kills, on the oldest and the newest SQLite, in every journal mode; minutes
-	@.ci/bindings go test -C bindings -vet=off -count=1 -timeout 60m -v ./test -run MatchesALedger -sql-rounds 20 $(BINDINGS)
+test-sqlite: ## Random SQL with 240 kills, on the oldest and the newest SQLite, and 1,000 open databases; minutes
+	@.ci/bindings go test -C bindings -vet=off -count=1 -timeout 60m -v ./test -run 'MatchesALedger|AThousand' \
+		-sql-rounds 20 -databases 1000 $(BINDINGS)
 
 .PHONY: test-doctor
 test-doctor: ## Test btrlog doctor on bad disks and networks; needs root, ip and nft

@@ -1,7 +1,7 @@
 # The settings of golangci-lint. .ci/lint-new chooses the files.
 version: "2"
 run:
-  relative-path-mode: gitroot
+  relative-path-mode: cfg
   allow-parallel-runners: true
 linters:
   default: none

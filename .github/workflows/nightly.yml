@@ -1,4 +1,4 @@
-# The stages that take too long for every change: make stress and the full simulator.
+# The stages that take too long for every change: make stress and the full forms of the long tests.
 name: nightly
 
 on:

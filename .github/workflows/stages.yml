@@ -69,6 +69,7 @@ jobs:
         with:
           path: |
             ~/.cache/go-build
+            ~/.cache/btrlog
             /go/pkg/mod
           key: go-${{ matrix.stage }}-${{ hashFiles('**/go.sum') }}
       - name: Run the stage

@@ -11,7 +11,7 @@ import (
 )
 
 // need is something that a stage requires of the machine, beyond Go, git, make and a C compiler.
-// Tools whose version is pinned are no needs: the stage's script installs them under .cache.
+// Tools whose version is pinned are no needs: the stage's script installs them.
 type need struct {
 	name string
 	// probe is a shell command that succeeds if the machine has it.

@@ -44,44 +44,46 @@ const killDelay = 10 * time.Second
 
 // runAll runs the stages, also after one has failed, and prints a summary.
 //
-// Stages with real servers and timers run one at a time, because they disturb each other. They
-// often wait, so the stages that only compute run beside them.
+// The stages that need the machine run first, one at a time, and then the light ones in pairs. All
+// of them often wait, so the background runs beside them.
 func (r *runner) runAll(ctx context.Context, chosen []stage) error {
 	if err := os.MkdirAll(r.logs, 0o755); err != nil {
 		return err
 	}
 	began := time.Now()
 	results := make([]result, len(chosen))
-	var ahead, behind []int // indexes of the stages for the foreground and the background
-	for i, s := range chosen {
-		if s.computes && len(chosen) > 1 {
-			behind = append(behind, i)
-		} else {
-			ahead = append(ahead, i)
+	queues := queuesOf(chosen)
+	drain := func(l lane, where place) {
+		for i := range queues[l] {
+			results[i] = r.run(ctx, chosen[i], where)
 		}
 	}
-
-	// Once the foreground has ended, it takes stages from this queue too.
-	queue := make(chan int, len(behind))
-	for _, i := range behind {
-		queue <- i
-	}
-	close(queue)
-	var background sync.WaitGroup
-	background.Go(func() {
-		for i := range queue {
-			results[i] = r.run(ctx, chosen[i], inBackground)
-		}
-	})
-	for _, i := range ahead {
-		results[i] = r.run(ctx, chosen[i], inForeground)
-	}
-	for i := range queue {
-		results[i] = r.run(ctx, chosen[i], inBackground)
-	}
-	background.Wait()
+	var others sync.WaitGroup
+	others.Go(func() { drain(background, inBackground) })
+	drain(alone, inForeground)
+	others.Go(func() { drain(paired, inBackground) })
+	drain(paired, inBackground)
+	drain(background, inBackground)
+	others.Wait()
 	err := r.summarize(results, time.Since(began))
 	return cmp.Or(err, ctx.Err())
+}
+
+// queuesOf returns a closed channel for each lane, with the indexes of its stages. A single stage
+// runs alone.
+func queuesOf(chosen []stage) map[lane]chan int {
+	queues := map[lane]chan int{}
+	for _, l := range []lane{alone, paired, background} {
+		queues[l] = make(chan int, len(chosen))
+		defer close(queues[l])
+	}
+	for i, s := range chosen {
+		if len(chosen) == 1 {
+			s.lane = alone
+		}
+		queues[s.lane] <- i
+	}
+	return queues
 }
 
 // place says how a stage shares the machine and the terminal.

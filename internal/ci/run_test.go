@@ -65,7 +65,7 @@ func TestRunGoesOnAfterAFailure(t *testing.T) {
 	r, out := newTestRunner(t)
 	err := r.runAll(t.Context(), []stage{
 		{name: "first", limit: wait.Patience, command: "false | cat"},
-		{name: "hidden", limit: wait.Patience, command: "echo the reason; exit 3", computes: true},
+		{name: "hidden", limit: wait.Patience, command: "echo the reason; exit 3", lane: background},
 		{name: "last", limit: wait.Patience, command: "echo 'left out: one test'"},
 	})
 	mustFail(t, err, ".ci/checks run first hidden")
@@ -81,7 +81,19 @@ func TestBackgroundRunsBesideTheForeground(t *testing.T) {
 	}
 	err := r.runAll(t.Context(), []stage{
 		{name: "reader", limit: wait.Patience, command: "cat pipe"},
-		{name: "writer", limit: wait.Patience, command: "echo hello >pipe", computes: true},
+		{name: "writer", limit: wait.Patience, command: "echo hello >pipe", lane: background},
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+func TestLightStagesRunInPairsAfterTheOthers(t *testing.T) {
+	r, _ := newTestRunner(t)
+	err := r.runAll(t.Context(), []stage{
+		{name: "reader", limit: wait.Patience, command: "grep hello pipe", lane: paired},
+		{name: "writer", limit: wait.Patience, command: "[ -p pipe ] && echo hello >pipe", lane: paired},
+		{name: "heavy", limit: wait.Patience, command: "mkfifo pipe"},
 	})
 	if err != nil {
 		t.Fatal(err)

@@ -14,10 +14,21 @@ type stage struct {
 	// limit ends a stage that hangs. It leaves room for empty caches.
 	limit   time.Duration
 	command string
-	// computes marks a stage that keeps the CPUs busy and does not mind being delayed. It runs in
-	// the background, beside the stages that wait for servers and timers.
-	computes bool
+	lane    lane
 }
+
+// lane says with whom a stage shares the machine.
+type lane int
+
+const (
+	// alone is for a stage whose servers and timers need the cores. Only the background runs beside
+	// it.
+	alone lane = iota
+	// paired is for a stage that uses about one core or less. Two of them run at a time.
+	paired
+	// background is for a stage that only computes, and does not mind being delayed.
+	background
+)
 
 const (
 	quick   = "quick"   // make test
@@ -43,6 +54,10 @@ const (
 		"docs/OPERATIONS.md docs/SECURITY.md "
 )
 
+var bindingTools = []need{ip, maven, python, sqlite, rocksDB, program("g++", "g++"), program("cmake", "cmake"),
+	program("pkg-config", "pkg-config"), program("clang-tidy", "clang-tidy"), program("musl-gcc", "musl-tools"),
+	program("sqlite3", "sqlite3"), program("db_bench", "rocksdb-tools")}
+
 // stages is the table of all checks. Each lane runs its stages in this order.
 var stages = []stage{
 	{
@@ -62,45 +77,45 @@ var stages = []stage{
 	},
 
 	{
-		name: "sim", group: rest, limit: 30 * time.Minute, computes: true,
+		name: "sim", group: rest, limit: 30 * time.Minute, lane: background,
 		paths:   simulated,
 		command: lowest + "make check-sim",
 	},
 	{
-		name: "sequential", group: rest, limit: 30 * time.Minute, computes: true,
+		name: "sequential", group: rest, limit: 30 * time.Minute, lane: background,
 		paths:   "lst",
 		command: lowest + "make check-sequential",
 	},
 	{
 		// The script lowers the priority of its compilers, but not that of its nodes.
-		name: "install", group: rest, limit: 30 * time.Minute, computes: true,
+		name: "install", group: rest, limit: 30 * time.Minute, lane: background,
 		paths:   "*go.mod *go.sum .ci/install .ci/pin",
 		command: "make test-install",
 	},
 	{
-		name: "tags", group: rest, limit: 5 * time.Minute, computes: true,
+		name: "tags", group: rest, limit: 5 * time.Minute, lane: background,
 		paths:   "*go.mod .ci/tag .ci/try-tags .ci/pin",
 		command: lowest + ".ci/try-tags",
 	},
 	{
-		name: "vet", group: rest, limit: 20 * time.Minute, computes: true,
+		name: "vet", group: rest, limit: 20 * time.Minute, lane: background,
 		paths:   core + command + "test demo examples compress",
 		command: lowest + "make check-vet",
 	},
 	{
-		name: "new-code", group: rest, limit: 30 * time.Minute, computes: true,
+		name: "new-code", group: rest, limit: 30 * time.Minute, lane: background,
 		needs:   []need{history},
 		paths:   "*.go .ci/lint-new .ci/golangci.yml",
 		command: lowest + "make check-new-code",
 	},
 	{
-		name: "workflows", group: rest, limit: 20 * time.Minute, computes: true,
+		name: "workflows", group: rest, limit: 20 * time.Minute, lane: background,
 		paths:   ".github",
 		command: lowest + "make check-workflows",
 	},
 	{
 		// A new report can fail this stage without any change to the code.
-		name: "vulns", group: rest, limit: 30 * time.Minute, computes: true,
+		name: "vulns", group: rest, limit: 30 * time.Minute, lane: background,
 		paths:   "*go.mod *go.sum internal/lint/vulnerabilities",
 		command: lowest + "make check-vulnerabilities",
 	},
@@ -123,12 +138,12 @@ var stages = []stage{
 		command: ".ci/compat",
 	},
 	{
-		name: "bench", group: rest, limit: 30 * time.Minute,
+		name: "bench", group: rest, limit: 30 * time.Minute, lane: paired,
 		paths:   api + rig + "bench",
 		command: "make check-bench",
 	},
 	{
-		name: "prometheus", group: rest, limit: 10 * time.Minute,
+		name: "prometheus", group: rest, limit: 10 * time.Minute, lane: paired,
 		paths:   "metrics integrations/prometheus",
 		command: "make check-prometheus",
 	},
@@ -139,12 +154,12 @@ var stages = []stage{
 		command: ".ci/alerts",
 	},
 	{
-		name: "raft", group: rest, limit: 15 * time.Minute,
+		name: "raft", group: rest, limit: 15 * time.Minute, lane: paired,
 		paths:   api + "integrations/raft",
 		command: "make check-raft",
 	},
 	{
-		name: "pebble", group: rest, limit: 15 * time.Minute,
+		name: "pebble", group: rest, limit: 15 * time.Minute, lane: paired,
 		paths:   api + "integrations/pebble",
 		command: "make check-pebble",
 	},
@@ -155,13 +170,13 @@ var stages = []stage{
 		command: "make test-pg",
 	},
 	{
-		name: "patroni", group: rest, limit: 15 * time.Minute,
+		name: "patroni", group: rest, limit: 15 * time.Minute, lane: paired,
 		needs:   []need{sudo, postgres},
 		paths:   "integrations/postgres cmd/btrlog/internal/pgcmd .ci/patroni",
 		command: "make demo-pg-failover FAILOVER=-all",
 	},
 	{
-		name: "mount-records", group: rest, limit: 10 * time.Minute,
+		name: "mount-records", group: rest, limit: 10 * time.Minute, lane: paired,
 		paths:   "integrations/mount",
 		command: "make check-mount",
 	},
@@ -172,14 +187,14 @@ var stages = []stage{
 		command: ".ci/mount",
 	},
 	{
-		name: "doctor", group: rest, limit: 15 * time.Minute,
+		name: "doctor", group: rest, limit: 15 * time.Minute, lane: paired,
 		needs: []need{root, namespaces, loop, ip, program("nft", "nftables"), program("mkfs.ext4", "e2fsprogs"),
 			program("losetup", "mount"), program("fstrim", "util-linux"), program("fsfreeze", "util-linux")},
 		paths:   command + "internal/ops/doctor internal/node lst test/disks",
 		command: "make test-doctor test-disks",
 	},
 	{
-		name: "drill", group: rest, limit: 20 * time.Minute,
+		name: "drill", group: rest, limit: 20 * time.Minute, lane: paired,
 		needs: []need{sudo, fuse, postgres, fusermount, ip, etcd, program("etcdctl", "etcd-client"),
 			program("mariadbd", "mariadb-server"), program("redis-server", "redis-server")},
 		paths:   "integrations/mount bench/internal/drill bench/dbhost docs/DATABASES.md .ci/databases",
@@ -192,9 +207,7 @@ var stages = []stage{
 	},
 	{
 		name: "bindings", group: rest, limit: 30 * time.Minute,
-		needs: []need{ip, maven, python, sqlite, rocksDB, program("g++", "g++"), program("cmake", "cmake"),
-			program("pkg-config", "pkg-config"), program("clang-tidy", "clang-tidy"), program("musl-gcc", "musl-tools"),
-			program("sqlite3", "sqlite3"), program("db_bench", "rocksdb-tools")},
+		needs:   bindingTools,
 		paths:   api + "bindings .ci/bindings .ci/jars",
 		command: "make test-bindings",
 	},
@@ -206,19 +219,19 @@ var stages = []stage{
 		command: "make test-kafka",
 	},
 	{
-		name: "release", group: rest, limit: 25 * time.Minute,
+		name: "release", group: rest, limit: 25 * time.Minute, lane: paired,
 		paths:   "deploy bindings/Makefile internal/base/release",
 		command: "make check-release",
 	},
 	{
-		name: "packages", group: rest, limit: 15 * time.Minute,
+		name: "packages", group: rest, limit: 15 * time.Minute, lane: paired,
 		needs: []need{root, apt, ip, program("systemd-nspawn", "systemd-container"),
 			program("mmdebstrap", "mmdebstrap"), program("pgrep", "procps")},
 		paths:   "deploy docs/install.md .ci/packages",
 		command: "make test-packages",
 	},
 	{
-		name: "helm", group: rest, limit: 15 * time.Minute,
+		name: "helm", group: rest, limit: 15 * time.Minute, lane: paired,
 		needs: []need{kubernetes, etcd, program("skopeo", "skopeo"), program("umoci", "umoci"),
 			program("bwrap", "bubblewrap"), program("openssl", "openssl")},
 		paths:   "deploy docs/KUBERNETES.md .ci/helm",
@@ -226,33 +239,33 @@ var stages = []stage{
 	},
 	{
 		// Only the tests of the tool itself. "make torture" needs root, and "make powercut" qemu.
-		name: "torture", group: rest, limit: 15 * time.Minute,
+		name: "torture", group: rest, limit: 15 * time.Minute, lane: paired,
 		paths:   rig + "torture",
 		command: "make check-torture",
 	},
 	{
-		name: "powercut", group: rest, limit: 10 * time.Minute,
+		name: "powercut", group: rest, limit: 10 * time.Minute, lane: paired,
 		paths:   rig + "powercut",
 		command: "make check-powercut",
 	},
 	{
-		name: "s3", group: rest, limit: 40 * time.Minute,
+		name: "s3", group: rest, limit: 40 * time.Minute, lane: paired,
 		paths:   stores + "objstore/s3 .ci/s3",
 		command: "make test-s3",
 	},
 	{
-		name: "gcs", group: rest, limit: 20 * time.Minute,
+		name: "gcs", group: rest, limit: 20 * time.Minute, lane: paired,
 		paths:   stores + "objstore/gcs .ci/cloud",
 		command: "make test-gcs",
 	},
 	{
-		name: "azure", group: rest, limit: 15 * time.Minute,
+		name: "azure", group: rest, limit: 15 * time.Minute, lane: paired,
 		needs:   []need{node},
 		paths:   stores + "objstore/azure .ci/cloud",
 		command: "make test-azure",
 	},
 	{
-		name: "browser", group: rest, limit: 15 * time.Minute,
+		name: "browser", group: rest, limit: 15 * time.Minute, lane: paired,
 		needs:   []need{node, chromium},
 		paths:   "internal/ops/dashboard .ci/browser",
 		command: "make test-dashboard",
@@ -261,6 +274,15 @@ var stages = []stage{
 	{
 		name: "stress", group: nightly, limit: 80 * time.Minute,
 		command: "make stress",
+	},
+	{
+		name: "full-race", group: nightly, limit: 60 * time.Minute,
+		command: "make --keep-going check-race check-command FULL=1",
+	},
+	{
+		name: "full-sqlite", group: nightly, limit: 60 * time.Minute,
+		needs:   bindingTools,
+		command: "make test-sqlite",
 	},
 	{
 		name: "long-sim", group: nightly, limit: 80 * time.Minute,

@@ -59,7 +59,7 @@ func Binary(o Options) (string, error) {
 		if err != nil {
 			return err
 		}
-		// A release lies inside this checkout, and must use no workspace but its own.
+		// A release may lie inside a checkout, and must use no workspace but its own.
 		workspace := filepath.Join(dir, "go.work")
 		if _, err := os.Stat(workspace); err != nil {
 			workspace = "off"

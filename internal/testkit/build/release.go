@@ -34,7 +34,7 @@ func Releases() (releases []Release, err error) {
 	return releases, nil
 }
 
-// Build returns the release's source tree and its command. The checkout keeps both for later runs.
+// Build returns the release's source tree and its command. Both are kept for later runs.
 func (r Release) Build() (source, program string, err error) {
 	root, err := Root()
 	if err != nil {
