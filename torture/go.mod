@@ -6,6 +6,6 @@ replace github.com/btrlog/btrlog => ..
 
 require (
 	github.com/anishathalye/porcupine v1.3.1
-	github.com/btrlog/btrlog v0.0.0-20261229103641-d033c13ebcfc
+	github.com/btrlog/btrlog v0.0.0-20261229125725-963d72db2121
 	golang.org/x/sys v0.47.0
 )

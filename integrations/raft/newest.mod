@@ -5,7 +5,7 @@ go 1.25.0
 replace github.com/btrlog/btrlog => ../..
 
 require (
-	github.com/btrlog/btrlog v0.0.0-20261229103641-d033c13ebcfc
+	github.com/btrlog/btrlog v0.0.0-20261229125725-963d72db2121
 	github.com/hashicorp/raft v1.8.0
 )
 
