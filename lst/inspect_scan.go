@@ -75,7 +75,13 @@ func (in *Inspection) TotalBytes() int64 {
 // progress callback is not nil, Scan calls it after each frame with the number of records and bytes
 // read so far. If the callback returns an error, the scan ends.
 func (in *Inspection) Scan(progress func(records, bytes int64) error) (*ScanReport, error) {
-	for try := 0; ; try++ {
+	stale := false
+	for range readerAttempts(in.options.FS, in.dir) {
+		if stale {
+			if err := in.load(); err != nil {
+				return nil, err
+			}
+		}
 		c := &scan{in: in, rep: &ScanReport{Frames: map[string]int64{}}, progress: progress}
 		start := in.options.Now()
 		err := c.run()
@@ -86,16 +92,12 @@ func (in *Inspection) Scan(progress func(records, bytes int64) error) (*ScanRepo
 			c.rep.Elapsed = in.options.Now().Sub(start)
 			return c.rep, nil
 		}
-		if !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, errMoved) {
+		if !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, errMoved) && !errors.Is(err, errDropped) {
 			return nil, err
 		}
-		if try == 4 {
-			return nil, fmt.Errorf("lst: scan %s: %w", in.dir, errMoved)
-		}
-		if err := in.load(); err != nil {
-			return nil, err
-		}
+		stale = true
 	}
+	return nil, fmt.Errorf("lst: scan %s: %w", in.dir, errMoved)
 }
 
 // moved reports whether a file of the store has disappeared since the directory was listed.

@@ -49,7 +49,47 @@ func TestReaderOutlastsDrops(t *testing.T) {
 	}
 }
 
-// The same holds if the writer begins a new file after each listing, and drops none.
+// A scan ends well even if the writer drops the files under it many times in a row.
+func TestScanOutlastsDrops(t *testing.T) {
+	_, opt := memStore(63, Buffered)
+	s := mustOpen(t, "/db", opt)
+	seq := uint64(0)
+	// replace writes several files, and drops all earlier ones.
+	replace := func() {
+		first := seq
+		for range 60 {
+			var b Batch
+			b.Append(sid(1), seq, payload(1, 0, 4000))
+			b.Trim(sid(1), first)
+			if _, err := s.Commit(&b, Forced); err != nil {
+				t.Fatal(err)
+			}
+			seq++
+		}
+		if _, err := s.Reclaim(); err != nil {
+			t.Fatal(err)
+		}
+	}
+	replace()
+	in, err := Inspect("/db", opt)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer in.Close()
+	overtaken := 0
+	report, err := in.Scan(func(int64, int64) error {
+		if overtaken < 2*readerTries && !in.moved() {
+			overtaken++
+			replace()
+		}
+		return nil
+	})
+	if err != nil || report.DamageCount > 0 || overtaken < 2*readerTries {
+		t.Fatalf("after the writer has overtaken %d scans: %v, %+v", overtaken, err, report)
+	}
+}
+
+// A Reader also opens if the writer begins a new file after each listing, and drops none.
 func TestReaderOutlastsNewFiles(t *testing.T) {
 	disk, opt := memStore(62, Buffered)
 	s := mustOpen(t, "/db", opt)
