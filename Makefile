@@ -102,8 +102,8 @@ check-vet:
 check-lint: ## Check the project's own rules: imports, widths, names in the docs; seconds
 	@go test -count=1 -timeout 240s ./internal/lint
 
-# CI repeats the tests of "make test" under the race detector, except in these packages. They start no goroutines, so
-# the detector would find nothing in them and take ten times as long.
+# The race detector never runs the tests of these packages. They start no goroutines, so it would find nothing in them
+# and take ten times as long.
 SEQUENTIAL := demo/pgwal internal/shard/archiver internal/ops/cost internal/protocol internal/shard internal/network/wire
 # These packages have stages of their own.
 ELSEWHERE := internal/lint internal/sim internal/sim/explore
@@ -115,33 +115,31 @@ SEQUENTIAL_TESTS := AgeRetentionAndClockJumps BackupBehindATear BackupHoldsTheVi
 	SegmentsGrowWithTheStore SlotsModel ZerosInPayloads RetainAgeKeepsADay LostBatchDoesNotLookLikePadding \
 	MovedFramesWithLargeBlocks ReaderOutlastsDrops ReaderOutlastsNewFiles
 LONG_TESTS := ^Test($(shell tr ' ' '|' <<<'$(SEQUENTIAL_TESTS)'))$$
-# Without FULL=1, the detector also spares these tests and packages of "make test". They are models and searches that
-# compute for long, or they run the product in other processes, where the detector sees nothing.
-FULL ?=
-SPARED_TESTS := Model ModelOfRetention FullStore.* PowerLossWhile.* SnapshotsEndWhileMuchIsCreated \
-	LossOfUnknownExtentIsRare SalvageAfterAnyLife SalvageNamesWhatIsLost EveryByteFlipped EveryTruncation.* \
-	KillAtAnyMomentOfALife MergeAgainstModel KilledAtStoreRequests RefusalsOfNodesExportsAndProofs SteadyStateAllocates
-SPARED := test/acktrace lst/lstbench internal/ci internal/lint/vulnerabilities internal/testkit/build \
-	internal/testkit/recipe
-RACE_SKIPS = ^Test($(shell tr ' ' '|' <<<'$(SEQUENTIAL_TESTS)$(if $(FULL),, $(SPARED_TESTS))'))$$
-RACE_PACKAGES = $(shell go list ./... | grep -v $(patsubst %,-e '/%$$',$(SEQUENTIAL) $(ELSEWHERE) $(if $(FULL),,$(SPARED))))
 # By default, the detector sleeps for a second at each exit and remaps its shadow memory for every large allocation.
-check-race check-command check-portable check-zstd: export GORACE := atexit_sleep_ms=0 clear_shadow_mmap_threshold=67108864
-.PHONY: check-race
-check-race: ## Test the main module under the race detector; FULL=1 adds the slowest tests
-	@CGO_ENABLED=1 go test -race -vet=off -p 4 -parallel 4 -timeout 1800s -skip '$(RACE_SKIPS)' \
-		./test/faults ./test/client ./internal/node $(RACE_PACKAGES)
-	@$(if $(FULL),CGO_ENABLED=1 go test -race -vet=off -timeout 600s -run '^TestSeeds$$' ./internal/sim)
+check-race check-race-all check-command check-portable check-zstd: export GORACE := atexit_sleep_ms=0 \
+	clear_shadow_mmap_threshold=67108864
+RACE := CGO_ENABLED=1 go test -race -vet=off -p 3 -parallel 4 -timeout 1800s
+
+# The short form has the packages in which the threads of clients and nodes meet. Of the storage engine, it has the
+# tests in the files that start goroutines.
+THREADED := ./test/client ./test/faults ./internal/node ./test/heal ./own ./internal/client/... ./internal/network/ring \
+	./internal/network/transport
+THREADED_LST = $(shell grep -lE '^\s*go |\.Go\b' lst/*_test.go | xargs grep -ohE '^func Test\w+' | cut -c 6- | paste -sd '|' -)
+.PHONY: check-race check-race-all
+check-race: ## Test the client, the node and the storage engine under the race detector
+	@$(RACE) $(THREADED)
+	@$(RACE) -skip '$(LONG_TESTS)' -run '^($(THREADED_LST))$$' ./lst
+check-race-all: ## Test the whole main module under the race detector; 15 minutes
+	@$(RACE) -skip '$(LONG_TESTS)' ./lst $$(go list ./... | grep -v $(patsubst %,-e '/%$$',$(SEQUENTIAL) $(ELSEWHERE)))
+	@$(RACE) -run '^TestSeeds$$' ./internal/sim
 
 .PHONY: check-zstd
 check-zstd:
 	@cd compress/zstd && CGO_ENABLED=1 go test -race -vet=off -timeout 240s ./...
 
-# The tests of the command's main package run it as another process, so only FULL=1 repeats them.
 .PHONY: check-command
-check-command: ## Test the command's packages under the race detector
-	@cd cmd/btrlog && CGO_ENABLED=1 go test -race -vet=off -tags $(if $(FULL),,nos3,)nogcs,noazure -parallel 4 \
-		-timeout 1200s $(if $(FULL),./...,./internal/...)
+check-command: ## Test the command under the race detector
+	@cd cmd/btrlog && $(RACE) -tags nogcs,noazure ./...
 
 .PHONY: check-sequential
 check-sequential: ## Run the long tests of the storage engine
@@ -367,13 +365,14 @@ test-owners: build ## Run the programs that own a log against each disaster, and
 	@.ci/bindings go test -C bindings -count=1 -v -tags releases -run LastRelease ./test
 	@go test -count=1 -v ./test/e2e -run RestoreOfManyLogs -restore-logs 1000
 
-# STREAMS='-seeds 200 -duration 5m -kills 100' is the full form, which runs without the race detector.
+# STREAMS='-seeds 200 -duration 5m -kills 100' is the full form. DETECT_RACES=1 adds the race detector.
 STREAMS ?=
 .PHONY: test-streams
 test-streams: ## Test groups, exports, filters and proofs; installs DuckDB and Rust for WebAssembly
 	@.ci/streams $(STREAMS)
 
-# KAFKA='-v -duration 10m -scale 10' FUZZ=100s is the full form.
+# KAFKA='-v -duration 10m -scale 10' FUZZ=100s is the full form. DETECT_RACES=1 repeats some tests under the race
+# detector.
 KAFKA ?=
 .PHONY: test-kafka
 test-kafka: ## Test the Kafka gateway; needs root, and installs Kafka and its clients

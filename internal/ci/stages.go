@@ -54,6 +54,9 @@ const (
 		"docs/OPERATIONS.md docs/SECURITY.md "
 )
 
+var kafkaTools = []need{namespaces, ip, maven, python, program("kcat", "kcat"),
+	program("javac", "default-jdk-headless")}
+
 var bindingTools = []need{ip, maven, python, sqlite, rocksDB, program("g++", "g++"), program("cmake", "cmake"),
 	program("pkg-config", "pkg-config"), program("clang-tidy", "clang-tidy"), program("musl-gcc", "musl-tools"),
 	program("sqlite3", "sqlite3"), program("db_bench", "rocksdb-tools")}
@@ -123,7 +126,7 @@ var stages = []stage{
 	{
 		name: "race", group: rest, limit: 50 * time.Minute,
 		paths:   core + command + "test demo examples compress",
-		command: "make --keep-going check-race check-command check-secure check-portable check-zstd",
+		command: "make --keep-going check-race check-secure check-portable check-zstd",
 	},
 	{
 		name: "upgrade", group: rest, limit: 15 * time.Minute,
@@ -213,8 +216,7 @@ var stages = []stage{
 	},
 	{
 		name: "kafka", group: rest, limit: 20 * time.Minute,
-		needs: []need{namespaces, ip, maven, python, program("kcat", "kcat"),
-			program("javac", "default-jdk-headless")},
+		needs:   kafkaTools,
 		paths:   api + "integrations/kafka cmd/btrlog/internal/kafkacmd docs/KAFKA.md .ci/kafka .ci/jars",
 		command: "make test-kafka",
 	},
@@ -276,11 +278,12 @@ var stages = []stage{
 		command: "make stress",
 	},
 	{
-		name: "full-race", group: nightly, limit: 60 * time.Minute,
-		command: "make --keep-going check-race check-command FULL=1",
+		name: "race-all", group: nightly, limit: 80 * time.Minute,
+		needs:   kafkaTools,
+		command: "DETECT_RACES=1 make --keep-going check-race-all check-command test-streams test-kafka",
 	},
 	{
-		name: "full-sqlite", group: nightly, limit: 60 * time.Minute,
+		name: "long-sqlite", group: nightly, limit: 60 * time.Minute,
 		needs:   bindingTools,
 		command: "make test-sqlite",
 	},
