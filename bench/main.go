@@ -18,6 +18,7 @@ import (
 	"github.com/btrlog/btrlog/bench/internal/appendpath"
 	"github.com/btrlog/btrlog/bench/internal/archive"
 	"github.com/btrlog/btrlog/bench/internal/busy"
+	"github.com/btrlog/btrlog/bench/internal/crowd"
 	"github.com/btrlog/btrlog/bench/internal/databases"
 	"github.com/btrlog/btrlog/bench/internal/drill"
 	"github.com/btrlog/btrlog/bench/internal/encryption"
@@ -52,6 +53,7 @@ type command struct {
 var commands = []command{
 	{"appendpath", "appends under pipelining, loss and overload, and by record size", appendpath.Main},
 	{"archive", "the cost of archiving, and the speed of reading the archive", archive.Main},
+	{"crowd", "rate and fairness of many client processes, and a lone commit beside them", crowd.Main},
 	{"databases", "pgbench and YCSB-A, by where the database's log is", databases.Main},
 	{"disks", "nodes with two slow disks compared with nodes with one", busy.Disks},
 	{"drill", "destroy the hosts of four databases, restore them, and count the lost writes", drill.Main},
@@ -81,7 +83,7 @@ var commands = []command{
 // comparison.
 var children = []func(args []string) (mine bool, err error){
 	floor.Serve, cluster.ServeNode, serveClient,
-	appendpath.Child, archive.Child, heal.Child, latency.Child, manylogs.Child, zones.Child,
+	appendpath.Child, archive.Child, crowd.Child, heal.Child, latency.Child, manylogs.Child, zones.Child,
 }
 
 func serveClient(args []string) (mine bool, err error) {

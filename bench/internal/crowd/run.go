@@ -1,0 +1,122 @@
+package crowd
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"sync"
+	"time"
+
+	"github.com/btrlog/btrlog/bench/cluster"
+	"github.com/btrlog/btrlog/bench/load"
+)
+
+const (
+	// notice is the time that the clients get to receive their orders, before they all start.
+	notice = 500 * time.Millisecond
+	// warmUp is the time from that start to the first figure. Failures count from the start.
+	warmUp = 3 * time.Second
+)
+
+// plan is one run.
+type plan struct {
+	clients, logs int // each client has so many logs
+	bytes         int
+	length        time.Duration
+	lone          bool // one more client times small commits
+}
+
+// outcome is what a run has measured.
+type outcome struct {
+	rate       float64 // of all clients, in MB/s
+	slowest    float64 // the lowest rate of a client, over the mean
+	queued     int64   // bytes that the clients had appended and not yet committed, at the end
+	nodePeak   int64   // the highest resident memory of a node
+	failed     int64
+	firstError string
+	lone       timings
+}
+
+func (p plan) run(ctx context.Context, cfg cluster.Config) (o outcome, err error) {
+	nodes, err := cluster.Start(cfg)
+	if err != nil {
+		return o, err
+	}
+	defer func() { err = errors.Join(err, nodes.Stop()) }()
+	address := nodes.Nodes[0].Address
+	var roles []role
+	for i := range p.clients {
+		roles = append(roles, role{Node: address, Name: fmt.Sprint("bulk", i), Logs: p.logs, Bytes: p.bytes})
+	}
+	if p.lone {
+		var control *cluster.Cluster
+		if control, err = cluster.Start(cfg); err != nil {
+			return o, err
+		}
+		defer func() { err = errors.Join(err, control.Stop()) }()
+		roles = append(roles, role{Node: address, Name: "lone", Logs: 1, Bytes: 128, Control: control.Nodes[0].Address})
+	}
+	reports, err := perform(ctx, roles, p.length)
+	if err != nil {
+		return o, err
+	}
+	o = p.sumUp(reports)
+	for _, pid := range nodes.Pids() {
+		_, peak, err := load.Memory(pid)
+		if err != nil {
+			return o, err
+		}
+		o.nodePeak = max(o.nodePeak, peak)
+	}
+	return o, nil
+}
+
+// perform starts a process for each role. Once all have opened their logs, they append together.
+func perform(ctx context.Context, roles []role, length time.Duration) ([]report, error) {
+	clients := make([]*load.Process, len(roles))
+	for i := range roles {
+		client, err := load.Start(load.Self(ctx, childRole))
+		if err != nil {
+			return nil, err
+		}
+		defer client.Kill() // to close the logs in order would only take time
+		clients[i] = client
+		if err := client.Ask(order{Open: &roles[i]}, new(report)); err != nil {
+			return nil, err
+		}
+	}
+	when := schedule{Start: time.Now().Add(notice)}
+	when.From = when.Start.Add(warmUp)
+	when.Until = when.From.Add(length)
+	reports := make([]report, len(clients))
+	errs := make([]error, len(clients))
+	var all sync.WaitGroup
+	for i, client := range clients {
+		all.Go(func() { errs[i] = client.Ask(order{Run: when}, &reports[i]) })
+	}
+	all.Wait()
+	return reports, errors.Join(errs...)
+}
+
+// sumUp takes the reports of the bulk clients, and then that of the lone one if there is one.
+func (p plan) sumUp(reports []report) (o outcome) {
+	for _, r := range reports {
+		o.failed += r.Failed
+		o.firstError = cmp.Or(o.firstError, r.FirstError)
+	}
+	if p.lone {
+		o.lone = reports[p.clients].Lone
+	}
+	var committed int64
+	least := int64(math.MaxInt64)
+	for _, r := range reports[:p.clients] {
+		committed += r.Committed
+		least = min(least, r.Committed)
+		o.queued += r.Queued
+	}
+	o.rate = float64(committed) / 1e6 / p.length.Seconds()
+	o.slowest = float64(least) * float64(p.clients) / float64(max(committed, 1))
+	return o
+}
