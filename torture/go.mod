@@ -6,6 +6,6 @@ replace github.com/btrlog/btrlog => ..
 
 require (
 	github.com/anishathalye/porcupine v1.3.1
-	github.com/btrlog/btrlog v0.0.0-20261229125725-963d72db2121
+	github.com/btrlog/btrlog v0.0.0-20261229135204-ec45ecdc03ef
 	golang.org/x/sys v0.47.0
 )
