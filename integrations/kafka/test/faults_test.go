@@ -4,9 +4,11 @@ import (
 	"encoding/json"
 	"fmt"
 	"math/rand/v2"
+	"regexp"
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -19,6 +21,9 @@ import (
 )
 
 const faultPartitions = 6
+
+// closedProducer matches the errors of a send that Java's producer refuses because it is closed.
+var closedProducer = regexp.MustCompile("Producer closed while send in progress|after producer has been closed")
 
 type place struct {
 	Partition int32
@@ -44,6 +49,7 @@ func (h *history) see(at place, value string) {
 // follow returns a function that stops the tool, and waits for its last report.
 func (h *history) follow(tool string) (stop func()) {
 	p := process.Options{Pipes: true}.MustStart(h.t, lab.Java(strings.Fields("org.apache.kafka.tools."+tool)...))
+	var stopping atomic.Bool
 	var reading sync.WaitGroup
 	reading.Go(func() {
 		next := map[int32]int64{}
@@ -58,7 +64,11 @@ func (h *history) follow(tool string) (stop func()) {
 			h.Lock()
 			switch e.Name {
 			case "producer_send_error":
-				h.t.Errorf("the producer gave up on %s: %s", e.Value, e.Message)
+				// On a signal, the tool closes its producer while it may be beginning a send. That
+				// record never leaves, and reread checks that the topic lacks it.
+				if !stopping.Load() || !closedProducer.MatchString(e.Message) {
+					h.t.Errorf("the producer gave up on %s: %s", e.Value, e.Message)
+				}
 			case "producer_send_success":
 				h.see(e.place, e.Value)
 				h.acks++
@@ -81,6 +91,7 @@ func (h *history) follow(tool string) (stop func()) {
 		reading.Wait()
 	})
 	return func() {
+		stopping.Store(true)
 		_ = p.Stop() // Java's exit code names the signal
 		reading.Wait()
 	}
