@@ -32,6 +32,8 @@ func TestStatusOfManyLogs(t *testing.T) {
 			}
 		}
 	}
+	// Callers share an answer for a while, and the node may have asked for one during the opens.
+	eventually(t, "the status to show all logs", func() bool { return len(n.Status().Detail[0].Logs) >= logs })
 	for range 3 { // the later ones get the answer of the first
 		want(n.Status().Detail[0].Logs, 1, logs)
 	}
