@@ -4,4 +4,4 @@ go 1.25.0
 
 replace github.com/btrlog/btrlog => ..
 
-require github.com/btrlog/btrlog v0.0.0-20261229135204-ec45ecdc03ef
+require github.com/btrlog/btrlog v0.0.0-20261229144317-23987314832a

@@ -5,7 +5,7 @@ go 1.26.0
 replace github.com/btrlog/btrlog => ../..
 
 require (
-	github.com/btrlog/btrlog v0.0.0-20261229135204-ec45ecdc03ef
+	github.com/btrlog/btrlog v0.0.0-20261229144317-23987314832a
 	github.com/parquet-go/parquet-go v0.32.1
 	github.com/tetratelabs/wazero v1.12.0
 	golang.org/x/mod v0.43.0

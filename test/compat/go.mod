@@ -5,7 +5,7 @@ go 1.26.0
 replace github.com/btrlog/btrlog => ../..
 
 require (
-	github.com/btrlog/btrlog v0.0.0-20261229135204-ec45ecdc03ef
+	github.com/btrlog/btrlog v0.0.0-20261229144317-23987314832a
 	golang.org/x/exp v0.0.0-20261211212107-2c960c75c82f
 )
 
