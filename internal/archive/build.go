@@ -96,8 +96,10 @@ func build(
 		if n == 0 {
 			return
 		}
-		t.groups[n-1].crc = crc(body[groupAt:])
+		// The checksum comes last. The other nodes compare it with their records, and so would
+		// notice if the hash had been taken of other bytes.
 		sum.Write(body[groupAt:])
+		t.groups[n-1].crc = crc(body[groupAt:])
 		if codec == nil {
 			return
 		}
@@ -142,7 +144,15 @@ func build(
 	t.content, t.stored, t.compression = h.content, h.stored, h.compression
 	putHead(body[start:], h)
 	copy(t.hash[:], sum.Sum(nil))
-	body = appendTail(body, start, t)
+	indexAt := len(body)
+	body = t.appendIndex(body)
+	var blockCRC uint32
+	if saved > 0 {
+		blockCRC = crc(body[blockAt:indexAt])
+	} else {
+		blockCRC = t.plainBlockCRC()
+	}
+	body = newTrailer(h, blockCRC, body[indexAt:]).appendTo(body, t.hash)
 	key = Key{Log: plan.Log, Label: plan.Label, First: plan.First, Last: plan.Last, Kind: Partly, Hash: t.hash}
 	if plan.CLSN >= plan.Last {
 		key.Kind = Committed

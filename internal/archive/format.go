@@ -167,38 +167,6 @@ func entrySize(c Compression, positions bool) int64 {
 	return size
 }
 
-// appendTail appends the index and trailer to the object at body[start:]. The header and record
-// block must be complete.
-func appendTail(body []byte, start int, t tail) []byte {
-	le := binary.LittleEndian
-	from := len(body)
-	for i, g := range t.groups {
-		body = le.AppendUint32(body, g.delta)
-		body = le.AppendUint32(body, g.offset)
-		if t.compression != NoCompression {
-			body = le.AppendUint32(body, g.stored)
-		}
-		if t.positions != nil {
-			body = le.AppendUint64(body, uint64(t.positions[i]))
-		}
-		body = le.AppendUint32(body, g.crc)
-	}
-	body = append(body, t.hash[:]...)
-	body = le.AppendUint32(body, uint32(t.content))
-	if t.compression == NoCompression {
-		body = le.AppendUint32(body, 0) // the upper half of content in version 1
-	} else {
-		body = le.AppendUint32(body, uint32(t.stored))
-	}
-	body = le.AppendUint32(body, uint32(len(t.groups)))
-	body = le.AppendUint32(body, crc(body[from:]))
-	body = le.AppendUint32(body, crc(body[start:]))
-	h := head{compression: t.compression, positions: t.positions != nil}
-	body = le.AppendUint16(body, h.version())
-	body = append(body, byte(t.compression), 0)
-	return append(body, tailMagic...)
-}
-
 // tailSize returns the combined size of the index and trailer. b must end with the trailer. The
 // lengths are checked against the object's size, which limits how much a reader allocates.
 func tailSize(b []byte, size int64) (int64, error) {

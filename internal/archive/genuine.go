@@ -1,6 +1,7 @@
 package archive
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"errors"
@@ -56,8 +57,8 @@ func (a *Archive) judgeTrailer(ctx context.Context, o listed) (bool, error) {
 }
 
 // matches returns a check for a node that has the records of a plan. If an object covers exactly
-// the plan's range, the check compares the object with the node's records. This needs no request to
-// the store unless the object is compressed.
+// the plan's range, the check compares the object with the node's records. It reads at most the
+// object's header and trailer.
 func (a *Archive) matches(plan protocol.Segment, source RecordSource) check {
 	var own digest
 	return func(ctx context.Context, o listed) (bool, error) {
@@ -67,8 +68,17 @@ func (a *Archive) matches(plan protocol.Segment, source RecordSource) check {
 		if own.size == 0 {
 			own = a.hashed.take(plan)
 		}
+		var err error
 		if own.size == 0 {
-			var err error
+			if own, err = a.digestOf(plan, source); err != nil {
+				return false, err
+			}
+		}
+		if own.trailer != nil {
+			if o.size == own.size {
+				return a.hasFrame(ctx, o, own.trailer)
+			}
+			// The other node may compress.
 			if own, err = expected(plan, source); err != nil {
 				return false, err
 			}
@@ -78,6 +88,27 @@ func (a *Archive) matches(plan protocol.Segment, source RecordSource) check {
 		}
 		return a.endsAsNamed(ctx, o)
 	}
+}
+
+// hasFrame reports whether an object has the given trailer, with the hash of its key, and the
+// header that belongs to it. The trailer's checksums show that the writer had the same records.
+// They do not depend on the header, because a header ends with its own checksum.
+func (a *Archive) hasFrame(ctx context.Context, o listed, want *trailer) (bool, error) {
+	header := make([]byte, headBytes)
+	putHead(header, want.head)
+	ok, err := a.hasBytes(ctx, o, o.size-tailBytes, want.appendTo(nil, o.key.Hash))
+	if !ok {
+		return false, err
+	}
+	return a.hasBytes(ctx, o, 0, header)
+}
+
+func (a *Archive) hasBytes(ctx context.Context, o listed, offset int64, want []byte) (bool, error) {
+	got, err := a.getRange(ctx, a.KeyString(o.key), o.size, offset, int64(len(want)), nil)
+	if errors.Is(err, ErrDamaged) {
+		return false, nil
+	}
+	return err == nil && bytes.Equal(got, want), err
 }
 
 // passing returns the objects that pass the check.

@@ -1,26 +1,73 @@
 package archive
 
 import (
+	"hash/crc32"
 	"sync"
 
 	"github.com/btrlog/btrlog/internal/protocol"
 )
 
-// HashAhead computes the hash that the object of a plan must have, and keeps it for the next Flush
-// of the same range. That Flush then need not read the records to check another node's object.
-// HashAhead sends no request to the store. It returns the same errors as Build.
+// HashAhead computes the digest that the object of a plan must have, and keeps it for the next
+// Flush of the same range. That Flush then need not read the records to check another node's
+// object. HashAhead sends no request to the store. It returns the same errors as Build.
 func (a *Archive) HashAhead(plan protocol.Segment, source RecordSource) error {
-	own, err := expected(plan, source)
+	own, err := a.digestOf(plan, source)
 	if err == nil {
 		a.hashed.put(plan, own)
 	}
 	return err
 }
 
-// digest identifies an uncompressed object.
+// digest identifies an uncompressed object, either by its hash or by the checksums in its trailer.
 type digest struct {
-	hash [HashBytes]byte
-	size int64
+	hash    [HashBytes]byte
+	size    int64
+	trailer *trailer // if it is not nil, the hash is not known
+}
+
+// checksumsFrom is the size from which the hash of a segment costs more than two small GETs.
+const checksumsFrom = 1 << 20
+
+// digestOf returns the kind of digest that is cheaper. A node cannot predict the checksums of a
+// compressed object, because encoders differ.
+func (a *Archive) digestOf(plan protocol.Segment, source RecordSource) (digest, error) {
+	whole := plan.Complete && plan.First == plan.SegStart
+	if whole && plan.Filled >= checksumsFrom && a.options.Compression == NoCompression {
+		return expectedTrailer(plan, source)
+	}
+	return expected(plan, source)
+}
+
+// expectedTrailer is like expected, but computes checksums instead of the hash.
+func expectedTrailer(plan protocol.Segment, source RecordSource) (digest, error) {
+	if err := checkPlan(plan); err != nil {
+		return digest{}, err
+	}
+	var t tail
+	recordHead := make([]byte, 0, protocol.RecordOverhead)
+	err := eachRecord(plan, source, func(r Record, beginsGroup bool) {
+		if beginsGroup {
+			t.groups = append(t.groups, group{delta: uint32(r.LSN - plan.First), offset: uint32(t.content)})
+		}
+		last := len(t.groups) - 1
+		sum := crc32.Update(t.groups[last].crc, castagnoli, protocol.AppendRecordHead(recordHead, len(r.Data), r.More))
+		t.groups[last].crc = crc32.Update(sum, castagnoli, r.Data)
+		t.content += uint64(protocol.EncodedSize(len(r.Data)))
+		if plan.Positions {
+			pos, _ := protocol.SplitPosition(r.Data)
+			t.positions = append(t.positions[:last], pos)
+		}
+	})
+	if err != nil {
+		return digest{}, err
+	}
+	h := headOf(plan)
+	h.content = t.content
+	h.stored = t.content
+	h.positions = plan.Positions
+	index := t.appendIndex(nil)
+	end := newTrailer(h, t.plainBlockCRC(), index)
+	return digest{size: headBytes + int64(t.content) + int64(len(index)) + tailBytes, trailer: &end}, nil
 }
 
 // expected returns the digest of the object that a plan's records make, without building it.
@@ -45,7 +92,7 @@ func expected(plan protocol.Segment, source RecordSource) (d digest, err error) 
 	if err != nil {
 		return d, err
 	}
-	return digest{[HashBytes]byte(sum.Sum(nil)), size}, nil
+	return digest{hash: [HashBytes]byte(sum.Sum(nil)), size: size}, nil
 }
 
 // hashedRanges holds the results of HashAhead. An entry cannot become wrong, because one label

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/btrlog/btrlog/internal/protocol"
+	"github.com/btrlog/btrlog/objstore"
 	"github.com/btrlog/btrlog/objstore/faulty"
 )
 
@@ -65,9 +66,67 @@ func TestExpectedAgreesWithBuild(t *testing.T) {
 		for _, p.Positions = range []bool{false, true} {
 			body, key, err := Build(nil, p, source)
 			got, gotErr := expected(p, source)
-			if want := (digest{key.Hash, int64(len(body))}); err != nil || gotErr != nil || got != want {
+			if want := (digest{hash: key.Hash, size: int64(len(body))}); err != nil || gotErr != nil || got != want {
 				t.Errorf("%d bytes, positions %v: %v, %v; want %v, %v", size, p.Positions, got, gotErr, want, err)
 			}
+			if err := Decode(key, body, nil); err != nil {
+				t.Errorf("%d bytes, positions %v: %v", size, p.Positions, err)
+			}
+			got, err = expectedTrailer(p, source)
+			if err != nil || got.size != int64(len(body)) || !bytes.HasSuffix(body, got.trailer.appendTo(nil, key.Hash)) {
+				t.Errorf("%d bytes, positions %v: the trailer differs from the object's: %v", size, p.Positions, err)
+			}
+		}
+	}
+}
+
+// pages yields records of 8 KiB. If flipped is one of their LSNs, that record has a wrong bit.
+func pages(p protocol.Segment, flipped protocol.LSN) RecordSource {
+	return func(yield func(Record, error) bool) {
+		for r := range sourceOf(p) {
+			r.Data = make([]byte, 8192)
+			if r.LSN == flipped {
+				r.Data[100] = 1
+			}
+			if !yield(r, nil) {
+				return
+			}
+		}
+	}
+}
+
+// A node does not hash a large segment, but still accepts only an object with its own records.
+func TestLargeSegmentsAreComparedByChecksums(t *testing.T) {
+	own := plan(1, 1, 1, 200, 200, 1)
+	own.Filled = 200 * 8192
+	otherLog := own
+	otherLog.Log++
+	for name, c := range map[string]struct {
+		builtFor protocol.Segment
+		flipped  protocol.LSN
+		accepted bool
+	}{
+		"the same records":             {builtFor: own, accepted: true},
+		"a wrong bit at the start":     {builtFor: own, flipped: 1},
+		"a wrong bit at the end":       {builtFor: own, flipped: 200},
+		"those records in another log": {builtFor: otherLog},
+	} {
+		s := newFaulty()
+		a := newArchive(t, s, Options{})
+		body, key, err := Build(nil, c.builtFor, pages(own, c.flipped))
+		if err != nil {
+			t.Fatal(err)
+		}
+		key.Log = own.Log
+		if _, err := s.Put(t.Context(), a.KeyString(key), body, nil, objstore.IfAbsent()); err != nil {
+			t.Fatal(err)
+		}
+		found, err := a.Look(t.Context(), own, pages(own, 0))
+		if err != nil || Covers(found, own) != c.accepted {
+			t.Errorf("%s: found %v, error %v", name, found, err)
+		}
+		if gets := s.Requests(faulty.Get); c.accepted && gets != 2 {
+			t.Errorf("%s: %d GETs, want those of the header and the trailer", name, gets)
 		}
 	}
 }

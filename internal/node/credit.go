@@ -9,8 +9,8 @@ import (
 // Each client limits what it has in flight, but a shard's queue is the sum over all clients. So a
 // crowded shard puts a credit into its acks: the bytes that each client may have in flight (CR1).
 //
-// All clients get the same number, and the shard steers it by the length of its queue. It thus
-// keeps no account of any client, and neither a lost ack nor a dead client takes credit with it.
+// The shard steers one number by the length of its queue, and looks only at the requests that wait
+// in it. So neither a lost ack nor a dead client takes credit with it.
 
 const (
 	// creditEvery is how often the credit changes.
@@ -22,66 +22,120 @@ const (
 	// The credit stays within these bounds. The upper one is the limit that clients keep anyway.
 	leastCredit = 32 << 10
 	mostCredit  = 8 << 20
+	// A credit below turnBytes makes messages short and costly, so the shard prefers a longer
+	// queue, as far as senders get their turns in time. A floor for the credit doubles while they
+	// wait less than quickTurn, and falls while they wait longer than slowTurn.
+	quickTurn = protocol.Time(750 * time.Millisecond)
+	slowTurn  = 2 * quickTurn
 )
 
 // creditor steers a shard's credit. Only the shard's thread uses it.
 type creditor struct {
-	credit uint32 // zero means no limit
+	credit int64 // zero means no limit
+	// At the last change, one tenant had so many senders waiting, and one sender so many bytes.
+	crowd int
+	most  int64
 
 	// These describe the period since the last change.
 	since   protocol.Time
 	drained int // bytes
-	longest int // queue, in bytes
+
+	// Waits show a new credit only after a whole round of turns, so they are judged less often.
+	waitsSince  protocol.Time
+	longestWait protocol.Time
+	floor       int64 // zero means leastCredit
 }
 
-// note takes the end of a turn, whose batch has some bytes while others still wait. If the shard
-// has left requests unread, its queue is longer than it knows.
-func (c *creditor) note(now protocol.Time, batch, waiting int, unread bool) {
+// noteWait takes the time that a sender has waited for its turn.
+func (c *creditor) noteWait(waited protocol.Time) { c.longestWait = max(c.longestWait, waited) }
+
+// note takes the end of a turn, whose batch has some bytes while the given senders still wait.
+func (c *creditor) note(now protocol.Time, batch int, waiting *senders) {
 	c.drained += batch
-	c.longest = max(c.longest, batch+waiting)
-	if unread {
-		c.longest = max(c.longest, 2*c.target(now))
+	if now-c.waitsSince >= max(quickTurn, 2*c.longestWait) {
+		c.judgeWaits()
+		c.waitsSince = now
 	}
-	if now-c.since >= creditEvery {
-		c.credit = c.next(c.target(now))
-		*c = creditor{credit: c.credit, since: now}
+	if now-c.since < creditEvery {
+		return
 	}
+	target := max(leastQueue, int64(c.drained)*int64(queueTarget)/int64(now-c.since))
+	c.credit = c.next(int64(batch)+c.measure(waiting), target)
+	c.since = now
+	c.drained = 0
 }
 
-// target returns how many bytes should be queued.
-func (c *creditor) target(now protocol.Time) int {
-	period := max(now-c.since, creditEvery)
-	return max(leastQueue, int(int64(c.drained)*int64(queueTarget)/int64(period)))
+func (c *creditor) judgeWaits() {
+	switch {
+	case c.credit == 0:
+		c.floor = 0 // the next crowd may be larger
+	case c.longestWait > slowTurn:
+		c.floor /= 2
+	case c.longestWait < quickTurn:
+		c.floor = min(2*max(c.floor, leastCredit), turnBytes)
+	}
+	c.longestWait = 0
+}
+
+// measure returns the length of the queue. What a sender has beyond the credit does not count.
+// Clients of earlier releases ignore the credit, and would otherwise push it down for the others.
+func (c *creditor) measure(waiting *senders) (queue int64) {
+	c.crowd = 1
+	c.most = 0
+	for _, s := range waiting.byKey {
+		queued := min(int64(s.queued), c.limit())
+		queue += queued
+		c.most = max(c.most, queued)
+		c.crowd = max(c.crowd, s.group.senders)
+	}
+	return queue
+}
+
+func (c *creditor) limit() int64 {
+	if c.credit == 0 {
+		return mostCredit
+	}
+	return c.credit
 }
 
 // next falls quickly and rises slowly, because a long queue delays the acks that could shorten it.
-func (c *creditor) next(target int) uint32 {
-	credit := int64(c.credit)
+func (c *creditor) next(queue, target int64) int64 {
+	credit := c.limit()
 	switch {
-	case c.longest > target:
-		if credit == 0 {
-			credit = mostCredit
-		}
-		credit = max(credit/2, credit*int64(target)/int64(c.longest), leastCredit)
-	case c.longest < target*3/4:
+	case queue > target:
+		// A credit above what anybody has in the queue would have no effect.
+		credit = min(max(credit/2, credit*target/queue), 2*c.most)
+	case queue < target*3/4:
 		credit += credit / 16
 	}
 	if credit >= mostCredit {
 		return 0
 	}
-	return uint32(credit)
+	return max(credit, c.floor, leastCredit)
+}
+
+// grant returns the credit for a client of the given tenant. A tenant with fewer clients gets more
+// for each, so that it can use all its turns.
+func (c *creditor) grant(of *tenant, waiting *senders) uint32 {
+	if c.credit == 0 || of == nil && len(waiting.byTenant) <= 1 {
+		return uint32(c.credit)
+	}
+	clients := 1
+	if group := waiting.byTenant[of]; group != nil {
+		clients = group.senders
+	}
+	return uint32(min(max(c.credit, c.credit*int64(c.crowd)/int64(clients)), mostCredit))
 }
 
 // steerCredit runs at the end of each turn. A lone log delays no other, and so gets no limit.
-func (t *thread) steerCredit(now protocol.Time, unread bool) {
+func (t *thread) steerCredit(now protocol.Time) {
 	before := t.creditor.credit
-	if t.shares.lately(now, t.shares.mixed) {
-		batch := t.core.BatchBytes()
-		t.creditor.note(now, batch, t.backlog.bytes+t.queued.bytes, unread && batch >= t.maxBatch)
+	if t.shares.hasSeveralLogs(now) {
+		t.creditor.note(now, t.core.BatchBytes(), &t.backlog.senders)
 	} else {
-		t.creditor = creditor{since: now}
+		t.creditor = creditor{since: now, waitsSince: now}
 	}
 	if t.creditor.credit != before {
-		t.metrics.Credit.Store(t.creditor.credit)
+		t.metrics.Credit.Store(uint32(t.creditor.credit))
 	}
 }

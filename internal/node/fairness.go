@@ -22,7 +22,7 @@ import (
 //     nothing queued in the inbox may exceed them. A stream is not refused but paused, so that its
 //     client sends nothing twice; see streamQueues.
 //   - While some log makes small commits, the others stop at fairBytes in a batch, however many
-//     they are (FA4). Those that had no turn come first in the next batch.
+//     they are (FA4). turns.go decides which of them go next.
 const (
 	// A log makes small commits if it has not had more than smallBytes in flight within bulkFor.
 	smallBytes = 16 << 10
@@ -43,6 +43,7 @@ const (
 type shares struct {
 	turn     uint32
 	began    protocol.Time // this turn
+	most     int           // the capacity of a batch
 	bulk     int           // bytes of this turn from logs that make no small commits
 	quantum  int           // bytes that a log may use in this turn
 	fair     int           // the quantum while traffic is mixed
@@ -52,6 +53,8 @@ type shares struct {
 	small    protocol.Time // when a log last made a small commit
 	remember protocol.Time // lets tests extend mixedFor
 	table    [slots]share
+
+	hasSmallCommit bool // one has arrived in this turn
 }
 
 type share struct {
@@ -60,6 +63,7 @@ type share struct {
 	used int
 	deep protocol.Time // when the log last had more than fairBytes in flight
 	bulk protocol.Time // when it last had more than smallBytes
+	seen protocol.Time // when it last sent an append
 }
 
 func (e *share) isBulk(now protocol.Time) bool { return e.bulk != 0 && now-e.bulk < bulkFor }
@@ -69,6 +73,8 @@ func (e *share) isBulk(now protocol.Time) bool { return e.bulk != 0 && now-e.bul
 func (s *shares) begin(now protocol.Time, waiting, most int) {
 	s.turn++
 	s.began, s.bulk = now, 0
+	s.most = most
+	s.hasSmallCommit = false
 	s.fair = min(most, max(minQuantum, fairBytes/max(1, waiting)))
 	s.quantum = most
 	if s.isMixed(now) {
@@ -77,6 +83,8 @@ func (s *shares) begin(now protocol.Time, waiting, most int) {
 }
 
 func (s *shares) isMixed(now protocol.Time) bool { return s.lately(now, min(s.mixed, s.quiet)) }
+
+func (s *shares) hasSeveralLogs(now protocol.Time) bool { return s.lately(now, s.mixed) }
 
 func (s *shares) lately(now, at protocol.Time) bool {
 	return at != 0 && now-at < max(s.remember, protocol.Time(mixedFor))
@@ -99,9 +107,12 @@ func (s *shares) saw(now protocol.Time, m protocol.Request) {
 		if earlier+uint64(len(a.Block)) > smallBytes {
 			e.bulk = now
 		}
-		if !e.isBulk(now) {
+		// A bulk load also begins with one small append, so it takes two to tell.
+		if !e.isBulk(now) && e.seen != 0 && now-e.seen < bulkFor {
 			s.small = now
+			s.hasSmallCommit = true
 		}
+		e.seen = now
 	}
 	if !s.lately(now, e.deep) {
 		s.quiet = now
@@ -141,7 +152,22 @@ func (s *shares) charge(log protocol.LogID, cost int) bool {
 // yields reports whether a log must wait for the next batch, because more in this one would delay
 // the small commits of other logs (FA4). Those do not count, or enough of them would starve it.
 func (s *shares) yields(now protocol.Time, log protocol.LogID) bool {
-	return s.bulk >= fairBytes && s.lately(now, s.small) && s.isMixed(now) && s.of(log).isBulk(now)
+	return s.bulk >= fairBytes && s.hasSmallCommits(now) && s.of(log).isBulk(now)
+}
+
+func (s *shares) hasSmallCommits(now protocol.Time) bool {
+	return s.lately(now, s.small) && s.isMixed(now)
+}
+
+// bulkLimit returns how many bytes the given number of waiting logs may add to a batch (FA2, FA4).
+func (s *shares) bulkLimit(now protocol.Time, waiting int) int {
+	switch {
+	case s.hasSmallCommits(now):
+		return fairBytes
+	case s.isMixed(now):
+		return max(fairBytes, waiting*minQuantum)
+	}
+	return s.most
 }
 
 // costOf returns the bytes to charge for a message. A read costs extra only over UDP in mixed
@@ -161,11 +187,13 @@ type backlog struct {
 	frozen *queue   // is not in order; see handover.go
 	idle   []*queue
 	spare  []*protocol.Append
+	blocks protocol.SpareBuffers
 	items  int
 	bytes  int // of copied datagrams
-	// passedOver means that some queue had no turn in the last batch.
-	passedOver bool
-	turned     []*queue // reused by drop
+	// bulkWaits means that the last batch has left bulk requests, and skipped that it took none.
+	bulkWaits, skipped bool
+	turned             []*queue // reused by drop
+	senders            senders
 }
 
 type queue struct {
@@ -173,13 +201,16 @@ type queue struct {
 	items  []item
 	first  int
 	bytes  int  // of copied datagrams
-	served bool // it had its turn in this batch
+	served bool // it had its share of this batch
+	// A log that makes no small commits has a queue of bulk requests, which takes turns.
+	bulk     bool
+	lastTurn uint64 // see senders.turns
 }
 
 const (
 	keepQueues  = 64
 	keepAppends = 256
-	keepBlock   = 64 << 10 // a larger block is not kept
+	keepBlocks  = 32 << 20 // bytes
 )
 
 // empty reports whether no request could be served.
@@ -197,6 +228,8 @@ func (b *backlog) queueOf(log protocol.LogID) *queue {
 			q = new(queue)
 		}
 		q.log = log
+		q.bulk = false
+		q.lastTurn = b.senders.turns
 		if b.queues == nil {
 			b.queues = make(map[protocol.LogID]*queue)
 		}
@@ -214,8 +247,10 @@ func (b *backlog) freeze(log protocol.LogID) {
 
 func (b *backlog) thaw() { b.order, b.frozen = append(b.order, b.frozen), nil }
 
-func (b *backlog) push(log protocol.LogID, it item) {
+func (b *backlog) push(now protocol.Time, log protocol.LogID, it item, bulk bool) {
 	q := b.queueOf(log)
+	q.bulk = q.bulk || bulk
+	it.sender = b.senders.add(now, &it)
 	q.items = append(q.items, it)
 	b.items++
 	if it.copied && !it.from.to.IsStream() {
@@ -238,6 +273,7 @@ func (b *backlog) pop(q *queue) item {
 	q.items[q.first] = item{}
 	q.first++
 	b.items--
+	b.senders.remove(&it)
 	if it.copied && !it.from.to.IsStream() {
 		q.bytes -= it.size
 		b.bytes -= it.size
@@ -247,20 +283,20 @@ func (b *backlog) pop(q *queue) item {
 
 // copyOf copies an append so that it can outlive its datagram.
 func (b *backlog) copyOf(a *protocol.Append) *protocol.Append {
-	var c *protocol.Append
-	if n := len(b.spare); n > 0 {
-		c, b.spare = b.spare[n-1], b.spare[:n-1]
-	} else {
-		c = new(protocol.Append)
-	}
-	block := append(c.Block[:0], a.Block...)
+	c := reuse(&b.spare)
 	*c = *a
-	c.Block = block
+	c.Block = append(b.blocks.Take(len(a.Block)), a.Block...)
 	return c
 }
 
 func (b *backlog) recycle(it *item) {
-	if a, ok := it.msg.(*protocol.Append); ok && it.copied && len(b.spare) < keepAppends && cap(a.Block) <= keepBlock {
+	a, ok := it.msg.(*protocol.Append)
+	if !ok || !it.copied {
+		return
+	}
+	b.blocks.Keep(a.Block, keepBlocks)
+	a.Block = nil
+	if len(b.spare) < keepAppends {
 		b.spare = append(b.spare, a)
 	}
 }
@@ -268,6 +304,7 @@ func (b *backlog) recycle(it *item) {
 // drop removes empty queues, and moves those that had their turn behind the others.
 func (b *backlog) drop() {
 	rest := b.order[:0]
+	b.bulkWaits = false
 	for _, q := range b.order {
 		switch {
 		case q.first == len(q.items):
@@ -275,14 +312,14 @@ func (b *backlog) drop() {
 			if q.items, q.first = q.items[:0], 0; len(b.idle) < keepQueues && cap(q.items) <= 4096 {
 				b.idle = append(b.idle, q)
 			}
-		case q.served:
+		case q.served && !q.bulk:
 			b.turned = append(b.turned, q)
 		default:
+			b.bulkWaits = b.bulkWaits || q.bulk
 			rest = append(rest, q)
 		}
 	}
-	b.passedOver = len(rest) > 0
-	if !b.passedOver && len(b.turned) > 1 { // the first is not always the same
+	if len(rest) == 0 && len(b.turned) > 1 { // the first is not always the same
 		rest = append(append(rest, b.turned[1:]...), b.turned[0])
 	} else {
 		rest = append(rest, b.turned...)
@@ -319,7 +356,8 @@ func (t *thread) admit(now protocol.Time, m protocol.Request, to remote) {
 	log := m.LogID()
 	t.shares.saw(now, m)
 	cost := t.shares.costOf(m, false, now)
-	if !t.backlog.waits(log) && !t.overtakes(now, log) && t.hasSpaceFor(now, log) && t.shares.charge(log, cost) {
+	if !t.backlog.waits(log) && !t.overtakes(now, m) && t.hasSpace() && !t.shares.yields(now, log) &&
+		t.shares.charge(log, cost) {
 		t.step(now, m, from)
 		return
 	}
@@ -340,49 +378,24 @@ func (t *thread) admit(now protocol.Time, m protocol.Request, to remote) {
 		c := *a
 		m = &c
 	}
-	t.backlog.push(log, item{msg: m, size: size, from: from, copied: true})
+	t.enqueue(now, item{msg: m, size: size, from: from, copied: true})
 }
 
-// hasSpaceFor reports whether the current batch may take another message of a log.
-func (t *thread) hasSpaceFor(now protocol.Time, log protocol.LogID) bool {
-	return t.core.BatchBytes() < t.maxBatch && len(t.origins) < maxBatchMessages && !t.shares.yields(now, log)
+// enqueue adds a request to the backlog.
+func (t *thread) enqueue(now protocol.Time, it item) {
+	log := it.msg.LogID()
+	t.backlog.push(now, log, it, t.shares.of(log).isBulk(now))
 }
 
-// overtakes reports whether a log would take the place of those that had no turn in the last batch.
-// Only small commits may.
-func (t *thread) overtakes(now protocol.Time, log protocol.LogID) bool {
-	return t.backlog.passedOver && t.shares.of(log).isBulk(now)
+// hasSpace reports whether the current batch may take another message.
+func (t *thread) hasSpace() bool {
+	return t.core.BatchBytes() < t.maxBatch && len(t.origins) < maxBatchMessages
 }
 
-// serve processes queued requests, taking the logs in turn.
-func (t *thread) serve(now protocol.Time) {
-	b := &t.backlog
-	b.passedOver = false
-	if b.empty() {
-		return
-	}
-	for _, q := range b.order {
-		if owner := t.node.owner(q.log); owner != t.index {
-			t.passQueue(q, owner)
-		}
-		q.served = t.hasSpaceFor(now, q.log)
-		for q.first < len(q.items) && t.hasSpaceFor(now, q.log) {
-			it := &q.items[q.first]
-			if !t.shares.charge(q.log, t.shares.costOf(it.msg, it.from.call != nil, now)) {
-				break
-			}
-			next := b.pop(q)
-			if r, ok := next.msg.(*protocol.Read); ok && next.from.call != nil {
-				next.from.call.read = r
-			}
-			if t.authorize(next.msg, next.from, "") { // the shard may have learned the log's name meanwhile
-				t.step(now, next.msg, next.from)
-			}
-			t.dequeued(q.log, &next)
-			b.recycle(&next)
-		}
-	}
-	b.drop()
+// overtakes reports whether a request would take the place of those that wait for their turn. All
+// but the appends of a bulk load may.
+func (t *thread) overtakes(now protocol.Time, m protocol.Request) bool {
+	return t.backlog.bulkWaits && m.MessageKind() == protocol.KindAppend && t.shares.of(m.LogID()).isBulk(now)
 }
 
 // dequeued frees the room that a request has taken in the inbox or in its stream's share.

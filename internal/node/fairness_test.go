@@ -90,7 +90,7 @@ func TestQuietLogPassesAFirehose(t *testing.T) {
 	c.acks(102)
 	g.mu2.Lock()
 	defer g.mu2.Unlock()
-	if want := []int{17, 15, 15, 15, 15, 15, 10}; !slices.Equal(g.seen, want) {
+	if want := []int{17, 16, 16, 16, 16, 16, 5}; !slices.Equal(g.seen, want) {
 		t.Errorf("batches of %v messages, want %v", g.seen, want)
 	}
 }
@@ -173,8 +173,8 @@ func TestTwoFirehosesShareEachBatch(t *testing.T) {
 	c.acks(100)
 	g.mu2.Lock()
 	defer g.mu2.Unlock()
-	// In the first turn nobody waits yet: each has a share of 256 KiB, then of 128 KiB.
-	if want := []int{30, 14, 14, 14, 14, 14}; !slices.Equal(g.seen, want) {
+	// In the first turn nobody waits yet: each has a share of 256 KiB. Then they take turns.
+	if want := []int{30, 16, 16, 16, 16, 6}; !slices.Equal(g.seen, want) {
 		t.Errorf("batches of %v messages, want %v", g.seen, want)
 	}
 }
@@ -207,6 +207,7 @@ func TestSmallCommitsStarveNoBulkLog(t *testing.T) {
 	now := protocol.Time(time.Second)
 	s.begin(now, 0, maxBatchBytes)
 	add := func(log protocol.LogID, size int) bool {
+		s.of(log).seen = now // it has committed before
 		s.saw(now, &protocol.Append{Log: log, First: 1, Count: 1, Block: make([]byte, size)})
 		return !s.yields(now, log) && s.charge(log, size)
 	}
@@ -222,7 +223,7 @@ func TestSmallCommitsStarveNoBulkLog(t *testing.T) {
 func TestLogsWithoutATurnComeFirst(t *testing.T) {
 	var b backlog
 	for log := range protocol.LogID(5) {
-		b.push(log, item{})
+		b.push(1, log, item{}, false)
 		b.queueOf(log).served = log < 2
 	}
 	b.drop()
@@ -230,7 +231,7 @@ func TestLogsWithoutATurnComeFirst(t *testing.T) {
 	for _, q := range b.order {
 		order = append(order, q.log)
 	}
-	if want := []protocol.LogID{2, 3, 4, 0, 1}; !slices.Equal(order, want) || !b.passedOver {
+	if want := []protocol.LogID{2, 3, 4, 0, 1}; !slices.Equal(order, want) {
 		t.Errorf("the next batch serves the logs %v, want %v", order, want)
 	}
 }
@@ -296,8 +297,8 @@ func TestBacklogIsBounded(t *testing.T) {
 	const size = 64 << 10
 	fill := func(log protocol.LogID) (n int) {
 		for b.hasSpace(log, size) {
-			b.push(log,
-				item{msg: b.copyOf(&protocol.Append{Log: log, Block: make([]byte, 10)}), size: size, copied: true})
+			m := b.copyOf(&protocol.Append{Log: log, Block: make([]byte, 10)})
+			b.push(1, log, item{msg: m, size: size, copied: true}, true)
 			n++
 		}
 		return n

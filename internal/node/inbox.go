@@ -15,6 +15,8 @@ type item struct {
 	size int
 	from origin
 
+	sender *sender // set while it is in the backlog
+
 	copied   bool // msg was copied from a datagram into reusable memory
 	inbox    bool // counts against the inbox's limits until it is processed
 	screened bool // by the shard that owned its log before

@@ -186,6 +186,9 @@ func (t *thread) turn() error {
 	t.outbox.now = time.Duration(now)
 	before := t.counters.messages.Load()
 	t.shares.begin(now, len(t.backlog.order), t.maxBatch)
+	if t.backlog.skipped {
+		t.serveBulk(now)
+	}
 	more, err := t.receive(now)
 	if err != nil {
 		return err
@@ -194,7 +197,7 @@ func (t *thread) turn() error {
 		return err
 	}
 	t.serve(now)
-	t.steerCredit(now, more)
+	t.steerCredit(now)
 	t.lookUp()
 	if now >= t.nextTick {
 		if err := t.land(0); err != nil { // archiving must see nothing of a write in flight (SH7)
@@ -228,9 +231,10 @@ func (t *thread) turn() error {
 // socket may hold further datagrams.
 func (t *thread) receive(now protocol.Time) (more bool, err error) {
 	for range maxReceives {
-		// Stop at a full batch, unless traffic is mixed. In mixed traffic, a quiet log's datagram
-		// may be waiting behind others in the socket (FA1).
-		if (t.core.BatchBytes() >= t.maxBatch || len(t.origins) >= maxBatchMessages) && !t.shares.isMixed(now) {
+		// Stop at a full batch, unless there are several logs. A quiet one's datagram may be
+		// waiting behind others in the socket (FA1), and the credit follows the queue that the
+		// shard can see.
+		if !t.hasSpace() && !t.shares.hasSeveralLogs(now) {
 			break
 		}
 		packets, err := t.socket.Recv()
@@ -412,7 +416,7 @@ func (t *thread) drain(now protocol.Time) error {
 		}
 		it.inbox = true
 		t.shares.saw(now, it.msg)
-		t.backlog.push(log, it)
+		t.enqueue(now, it)
 	}
 	if len(t.in.reports) == 0 && len(t.in.queries) == 0 {
 		return nil
@@ -507,7 +511,7 @@ func (t *thread) resume(log protocol.LogID, due func(*parkedRead) bool) {
 	for i := range list {
 		if due(&list[i]) {
 			list[i].call.waitAbove = 0 // do not park the read again
-			t.backlog.push(log, item{msg: list[i].msg, size: 256, from: list[i].origin})
+			t.enqueue(t.shares.began, item{msg: list[i].msg, size: 256, from: list[i].origin})
 			t.parkedCount--
 		} else {
 			keep = append(keep, list[i])

@@ -66,17 +66,18 @@ type WriterConfig struct {
 // Limits for retransmission. The retransmission timeout (RTO) follows the measured round trip
 // within these bounds. The paper's prototype starts at 30 ms and backs off by a factor of 1.5.
 const (
-	initialRTO      = 30 * Millisecond
-	minRTO          = 10 * Millisecond
-	maxRTO          = 500 * Millisecond
-	minProbe        = 2 * Millisecond    // see probe
-	downAfter       = 2000 * Millisecond // a node that is silent for this long gets only probes
-	pushDelay       = 2 * Millisecond    // idle time after which the watermark is sent without an append
-	sharedPushDelay = 100 * Millisecond  // the same after Flush
-	followedFor     = 1000 * Millisecond // a follower is not waiting at every ack
-	resendBurst     = 64                 // maximum number of appends resent to one node per tick
-	resendBytes     = 1 << 20            // a burst ends once it has this size
-	maxResendPerAck = 256                // maximum number of appends resent in response to one ack
+	initialRTO       = 30 * Millisecond
+	minRTO           = 10 * Millisecond
+	maxRTO           = 500 * Millisecond
+	minProbe         = 2 * Millisecond    // see probe
+	downAfter        = 2000 * Millisecond // a node that is silent for this long gets only probes
+	pushDelay        = 2 * Millisecond    // idle time after which the watermark is sent without an append
+	sharedPushDelay  = 100 * Millisecond  // the same after Flush
+	awaitedPushDelay = 4000 * Millisecond // the same after ExpectAppend
+	followedFor      = 1000 * Millisecond // a follower is not waiting at every ack
+	resendBurst      = 64                 // maximum number of appends resent to one node per tick
+	resendBytes      = 1 << 20            // a burst ends once it has this size
+	maxResendPerAck  = 256                // maximum number of appends resent in response to one ack
 )
 
 // slot holds the record of one assigned LSN.
@@ -184,10 +185,11 @@ type Writer struct {
 	idle           bool   // see shrinkIfIdle
 	outbox         []Send // queued sends; the driver removes them with TakeSends
 
-	shared bool   // Flush was called after the last append
-	slab   []byte // memory for slots that have no buffer yet
-	spare  spareBuffers
-	ration int // limit of the spare buffers, and of the retained records; see Ration
+	shared  bool   // Flush was called after the last append
+	awaited bool   // ExpectAppend was called after the last append
+	slab    []byte // memory for slots that have no buffer yet
+	spare   SpareBuffers
+	ration  int // limit of the spare buffers, and of the retained records; see Ration
 }
 
 // defaultWindowBytes keeps the disks busy. A larger window would only lengthen the queues, until
@@ -408,9 +410,10 @@ func (w *Writer) push(now Time, data []byte, more, inBatch bool) LSN {
 	}
 	x := w.next
 	w.idle, w.shared = false, false
+	w.awaited = false
 	s := w.slot(x)
 	if size := w.addedBytes + len(data); size > maxSlotBuffer {
-		s.small, s.data = s.data, w.spare.take(size)
+		s.small, s.data = s.data, w.spare.Take(size)
 	} else if s.data == nil {
 		s.data = w.newBuffer(size)
 	}
@@ -471,7 +474,7 @@ func (w *Writer) evictOldest() {
 	s := w.slot(w.low)
 	w.retainedBytes -= len(s.data)
 	if len(s.data) > maxSlotBuffer {
-		w.spare.keep(s.data, max(w.ration, cap(s.data)))
+		w.spare.Keep(s.data, max(w.ration, cap(s.data)))
 		s.data, s.small = s.small, nil
 	}
 	w.low++
@@ -711,7 +714,7 @@ func (w *Writer) advance() {
 		w.committed = x
 	}
 	w.notePosition()
-	for limit := w.retainLimit(); w.retainedBytes > limit && w.low <= w.committed; {
+	for limit := w.retainLimit(); w.low <= w.committed && (w.retainedBytes > limit || w.oldestIsSpare()); {
 		w.evictOldest()
 	}
 }

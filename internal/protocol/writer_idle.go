@@ -43,7 +43,7 @@ func (w *Writer) shrinkIfIdle(now Time) {
 		s.data = append([]byte(nil), s.data...) // drop the spare capacity left by larger records
 		*w.slot(x) = s
 	}
-	w.outbox, w.slab, w.spare = nil, nil, spareBuffers{}
+	w.outbox, w.slab, w.spare = nil, nil, SpareBuffers{}
 }
 
 // Resting reports whether the writer is idle and has freed its memory. The next append ends this

@@ -22,6 +22,8 @@ package protocol
 //     (FL5).
 //   - In a burst, only one send is in flight under FL1, and FL5's limit applies at once. The driver
 //     declares a burst while records come quickly and nobody waits for them (FL7).
+//   - A burst that has waited for its turn on a crowded shard holds back even its first record, for
+//     gatherFor at most. The turn then costs one message and one ack (FL8).
 //
 // This is Minshall's variant of Nagle's algorithm (RFC 896), with K small sends in flight instead
 // of one. A record waits for at most about 1/K of a round trip, and each round trip has at most K
@@ -38,12 +40,16 @@ type inFlight struct {
 	count     int             // number of sends in flight that did not fill a datagram
 	ends      [maxFlights]LSN // last LSN of each such send, oldest first
 	burst     bool
+	// gather is how many bytes may be held until gatherUntil, whatever is in flight (FL8).
+	gather      int
+	gatherUntil Time
 }
 
 const (
 	defaultFlights = 4
 	maxFlights     = 8
 	widenAbove     = 12
+	gatherFor      = 2 * Millisecond
 )
 
 // begin starts tracking a send that ends at the given LSN, unless that LSN is already committed.
@@ -75,13 +81,34 @@ func (w *Writer) InBurst() bool { return w.inFlight.burst }
 // SetBurst begins or ends a burst (FL7). At its end, the held records are sent if FL1 allows it.
 func (w *Writer) SetBurst(now Time, on bool) {
 	ends := w.inFlight.burst && !on
+	if ends {
+		w.inFlight.gather = 0
+	}
 	if w.inFlight.burst = on; ends && w.err == nil {
 		w.sendAfterCommit(now)
 	}
 }
 
+// Gather begins a burst whose messages have up to the given size (FL8).
+func (w *Writer) Gather(now Time, bytes int) {
+	w.inFlight.burst = true
+	w.inFlight.gather = bytes
+	w.inFlight.gatherUntil = now + gatherFor
+}
+
+// gatherEnd returns when the caller has had enough time to fill the messages of its turn.
+func (w *Writer) gatherEnd() Time {
+	if w.inFlight.gather == 0 {
+		return never
+	}
+	return w.inFlight.gatherUntil
+}
+
 // maySend reports whether another small send may be in flight.
 func (w *Writer) maySend() bool {
+	if w.inFlight.gather > 0 {
+		return false
+	}
 	return w.inFlight.count == 0 || w.inFlight.count < w.cfg.Flights && !w.inFlight.burst
 }
 
@@ -92,7 +119,7 @@ func (w *Writer) fits(count, size int) bool {
 	if w.wideBlockBytes > limit && (w.inFlight.burst || w.uncommittedBytes > widenAbove*limit) {
 		limit = min(max(w.wideBlockBytes, w.uncommittedBytes/8), 2*w.wideBlockBytes)
 	}
-	return w.inFlight.heldBytes+size <= limit && w.Held()+count <= MaxBatchRecords
+	return w.inFlight.heldBytes+size <= max(limit, w.inFlight.gather) && w.Held()+count <= MaxBatchRecords
 }
 
 // sendHeldIfFull sends the held records if the next record or batch does not fit into their

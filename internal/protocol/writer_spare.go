@@ -7,15 +7,16 @@ const (
 	// thousands of slots, and each keeps that buffer.
 	maxSlotBuffer = 1 << 10
 	// maxSpareBuffer is the size of the largest buffer that is reused.
-	maxSpareBuffer = 256 << 10
+	maxSpareBuffer = 8 << 20
 	// spareClasses is the number of buffer sizes above maxSlotBuffer: four for each doubling.
-	spareClasses = 4 * 8
+	spareClasses = 4 * 13
 	// leastRetained is what a writer may retain whatever its ration is, in bytes.
 	leastRetained = 64 << 10
 )
 
-// spareBuffers holds the buffers of evicted records, so that a stream of records does not allocate.
-type spareBuffers struct {
+// SpareBuffers holds used buffers by size, so that a stream of records does not allocate. The zero
+// value is empty.
+type SpareBuffers struct {
 	free  [][][]byte // by class; nil until a buffer is kept
 	bytes int
 }
@@ -27,10 +28,10 @@ func spareClass(size int) (class, capacity int) {
 	return 4*(shift-8) + quarters - 5, quarters << shift
 }
 
-// keep stores buf, unless the total capacity would exceed limit. It then drops a buffer of another
+// Keep stores buf, unless the total capacity would exceed limit. It then drops a buffer of another
 // size too, so that the stock follows a lower limit and a new mix of sizes.
-func (s *spareBuffers) keep(buf []byte, limit int) {
-	class, capacity := spareClass(cap(buf))
+func (s *SpareBuffers) Keep(buf []byte, limit int) {
+	class, capacity := spareClass(max(cap(buf), maxSlotBuffer+1))
 	if capacity != cap(buf) || capacity > maxSpareBuffer {
 		return
 	}
@@ -50,10 +51,9 @@ func (s *spareBuffers) keep(buf []byte, limit int) {
 	}
 }
 
-// take returns a buffer for a record above maxSlotBuffer, or nil if the record is too large for
-// one.
-func (s *spareBuffers) take(size int) []byte {
-	class, capacity := spareClass(size)
+// Take returns an empty buffer for the given number of bytes, or nil if those are too many for one.
+func (s *SpareBuffers) Take(size int) []byte {
+	class, capacity := spareClass(max(size, maxSlotBuffer+1))
 	switch {
 	case capacity > maxSpareBuffer:
 		return nil
@@ -63,7 +63,7 @@ func (s *spareBuffers) take(size int) []byte {
 	return s.pop(class)
 }
 
-func (s *spareBuffers) pop(class int) []byte {
+func (s *SpareBuffers) pop(class int) []byte {
 	list := s.free[class]
 	last := len(list) - 1
 	buf := list[last]
@@ -91,4 +91,10 @@ func (w *Writer) retainLimit() int {
 		return w.cfg.RetainBytes
 	}
 	return min(w.ration, defaultRetainBytes)
+}
+
+// oldestIsSpare reports whether the oldest committed record should make room for the append that
+// waits. A log that takes turns is slow, and would otherwise touch fresh memory for a long time.
+func (w *Writer) oldestIsSpare() bool {
+	return w.awaited && w.cfg.RetainBytes == 0 && bits.OnesCount16(w.slot(w.low).acks) == len(w.nodes)
 }

@@ -3,7 +3,7 @@ package protocol
 import "testing"
 
 func TestSpareClassesFitTheirRecords(t *testing.T) {
-	for size := maxSlotBuffer + 1; size <= maxSpareBuffer; size++ {
+	for size := maxSlotBuffer + 1; size <= maxSpareBuffer; size += 1 + size>>18 {
 		class, capacity := spareClass(size)
 		if own, _ := spareClass(capacity); own != class || class < 0 || class >= spareClasses ||
 			capacity < size || capacity > size+size/4 {

@@ -3,6 +3,7 @@ package protocol
 import (
 	"errors"
 	"fmt"
+	"math/bits"
 )
 
 // never is a time that no clock reaches.
@@ -16,6 +17,10 @@ func (w *Writer) Tick(now Time) {
 		return
 	}
 	w.cutAged(now)
+	if now >= w.gatherEnd() {
+		w.inFlight.gather = 0
+		w.sendAfterCommit(now)
+	}
 	for i := range w.nodes {
 		w.tickNode(now, i)
 	}
@@ -27,7 +32,7 @@ func (w *Writer) NextTick() Time {
 	if w.err != nil {
 		return never
 	}
-	at := never
+	at := w.gatherEnd()
 	for i := range w.nodes {
 		n := &w.nodes[i]
 		if n.refusal != StatusOK {
@@ -136,7 +141,8 @@ func (w *Writer) tickNode(now Time, i int) {
 	if w.pushDue(n) && now >= n.pushAt && now >= w.pushFrom() {
 		w.outbox = append(w.outbox, Send{Node: i, Kind: SendWatermark})
 		n.watermarkSent = w.committed
-		n.pushAt = now + max(n.rto, minRTO)
+		// The longer a node has been silent, the less often it is asked.
+		n.pushAt = now + max(n.rto, minRTO, min(now-n.lastHeard, maxRTO)/2)
 		if now-n.lastHeard > downAfter {
 			n.pushAt = now + maxRTO
 		}
@@ -169,10 +175,13 @@ func (w *Writer) Overdue(now Time, i int) (LSN, bool) {
 }
 
 // InTransit restarts the timers of member i. The driver calls it if it knows that a reliable
-// connection still carries the overdue record.
+// connection still carries the overdue record. The timers back off, because a crowded node gains
+// nothing from clients that keep waking up. They also end at round times, so that the logs of a
+// client wake it together.
 func (w *Writer) InTransit(now Time, i int) {
 	n := &w.nodes[i]
-	n.resendAt = now + n.rto
+	n.rto = min(maxRTO, 2*n.rto)
+	n.resendAt = (now + n.rto) | (1<<(bits.Len64(uint64(n.rto))-1) - 1)
 	n.probeFrom = n.resendAt
 }
 
@@ -377,8 +386,15 @@ func (w *Writer) Reopened(now Time, cfg WriterConfig) error {
 // therefore waits longer for an append that can carry the watermark. The longer wait does not apply
 // if the writer has just sealed its segment.
 func (w *Writer) pushFrom() Time {
+	if w.awaited && w.segOff > 0 {
+		return w.lastAppend + awaitedPushDelay
+	}
 	if w.shared && w.segOff > 0 {
 		return w.lastAppend + sharedPushDelay
 	}
 	return w.lastAppend + pushDelay
 }
+
+// ExpectAppend notes that an append waits for its turn on a crowded shard. It will carry the
+// watermark, so the writer is in no hurry to send that by itself.
+func (w *Writer) ExpectAppend() { w.awaited = true }

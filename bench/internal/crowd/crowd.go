@@ -48,6 +48,9 @@ func Main(args []string) error {
 	f.DurationVar(&b.length, "length", 30*time.Second, "length of a run")
 	f.IntVar(&b.rounds, "rounds", 1, "runs of each kind")
 	only := f.String("only", "rates,latency", "the rows to measure: rates, latency or counts")
+	clients := f.Int("clients", 0, "make only one run, with this many clients, to profile it")
+	logs := f.Int("logs", logsEach, "with -clients: the logs of each client")
+	bytes := f.Int("bytes", 8<<10, "with -clients: the size of a record")
 	mtu := network.Flag(f)
 	if err := f.Parse(args); err != nil {
 		return err
@@ -56,6 +59,10 @@ func Main(args []string) error {
 		return errors.New("-rounds and -length must be positive")
 	}
 	if err := network.Enter(*mtu); err != nil {
+		return err
+	}
+	if *clients > 0 {
+		_, err := b.measure(ctx, plan{clients: *clients, logs: *logs, bytes: *bytes, lone: *only == "latency"})
 		return err
 	}
 	machine := load.Here(b.nodes.Dir)
@@ -91,8 +98,7 @@ func (b *bench) measure(ctx context.Context, p plan) (outcome, error) {
 		return o, err
 	}
 	b.failed += o.failed
-	fmt.Fprintf(os.Stderr, "%d clients with %d logs of %d KiB: %.0f MB/s, %d MiB queued, %d failed calls %s\n",
-		p.clients, p.logs, p.bytes>>10, o.rate, o.queued>>20, o.failed, o.firstError)
+	fmt.Fprintf(os.Stderr, "%d clients with %d logs of %d KiB: %v\n", p.clients, p.logs, p.bytes>>10, o)
 	return o, nil
 }
 

@@ -11,6 +11,7 @@ import (
 
 	"github.com/btrlog/btrlog/bench/cluster"
 	"github.com/btrlog/btrlog/bench/load"
+	"github.com/btrlog/btrlog/internal/testkit/stats"
 )
 
 const (
@@ -37,6 +38,20 @@ type outcome struct {
 	failed     int64
 	firstError string
 	lone       timings
+}
+
+func (o outcome) String() string {
+	text := fmt.Sprintf("%.0f MB/s, the slowest has %.2f, %d MiB queued, %d MiB in a node",
+		o.rate, o.slowest, o.queued>>20, o.nodePeak>>20)
+	if len(o.lone.Control) > 0 {
+		crowded := stats.At(o.lone.Crowded, 0.5).Round(10 * time.Microsecond)
+		control := stats.At(o.lone.Control, 0.5).Round(10 * time.Microsecond)
+		text += fmt.Sprintf(", lone commit %v, control %v", crowded, control)
+	}
+	if o.failed > 0 {
+		text += fmt.Sprintf(", %d failed calls: %s", o.failed, o.firstError)
+	}
+	return text
 }
 
 func (p plan) run(ctx context.Context, cfg cluster.Config) (o outcome, err error) {

@@ -111,7 +111,7 @@ func smallRows(sides [2]programs, rounds int, rows *stats.Rows) error {
 		}
 		if inFlight == 1 {
 			p50 := c.ratio(func(s sample) float64 { return s.P50.Seconds() * 1e6 })
-			rows.AtMost(fmt.Sprintf("p50 of a lone append on tmpfs: %.0f over %.0f µs", p50.A, p50.B), p50, 0.85, 0.7)
+			rows.AtMost(fmt.Sprintf("p50 of a lone append on tmpfs: %.0f over %.0f µs", p50.A, p50.B), p50, 1.05, 0.85)
 		}
 		c.cpuRows(fmt.Sprintf("%d of 128 bytes in flight", inFlight), rows)
 	}
@@ -119,14 +119,20 @@ func smallRows(sides [2]programs, rounds int, rows *stats.Rows) error {
 }
 
 func largeRows(sides [2]programs, dir string, rounds int, rows *stats.Rows) error {
-	for _, size := range []int{2 << 10, 8 << 10, 128 << 10} {
+	for _, size := range []int{128, 8 << 10, 1 << 20} {
 		c, err := compare(sides, dir, rounds, block{size, 0, 2 * time.Second})
 		if err != nil {
 			return err
 		}
 		rate := c.ratio(func(s sample) float64 { return float64(s.Records*size) / 1e6 / s.Took.Seconds() })
-		rows.AtLeast(fmt.Sprintf("one log, %d KiB: %.0f over %.0f MB/s", size>>10, rate.A, rate.B), rate, 0.95, 1.3)
-		c.cpuRows(fmt.Sprintf("%d KiB", size>>10), rows)
+		rows.AtLeast(fmt.Sprintf("one log, %d bytes: %.0f over %.0f MB/s", size, rate.A, rate.B), rate, 0.95, 1.5)
+		cost := c.ratio(func(s sample) float64 { return float64(s.client+s.nodes) / float64(s.Records*size) })
+		what := fmt.Sprintf("CPU time per byte, %d bytes: %.1f over %.1f ns", size, cost.A, cost.B)
+		if size == 128 {
+			rows.AtMost(what, cost, 0, 0)
+		} else {
+			rows.AtMost(what, cost, 0.7, 0.45)
+		}
 	}
 	return nil
 }

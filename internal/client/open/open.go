@@ -115,6 +115,7 @@ type Result struct {
 	Result   *protocol.OpenResult
 	Limit    int // smallest datagram limit of the nodes
 	Times    Times
+	Peers    map[protocol.NodeID]*transport.Peer // as the open has seen them
 	// FirstEpoch is not zero if the open has recorded a loss in an earlier epoch of its own.
 	FirstEpoch protocol.Epoch
 }
@@ -221,6 +222,7 @@ func (c *Client) takeoverOnce(
 	return &Result{
 		Metadata: installed,
 		Result:   call.opener.Result(),
+		Peers:    call.nodes,
 		Limit:    call.limit,
 		Times:    call.clock.times,
 	}, nil

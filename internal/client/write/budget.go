@@ -15,16 +15,22 @@ const (
 	// Those need no credit (CR2).
 	smallBytes = 16 << 10
 	bulkFor    = 1000 * protocol.Millisecond
-	// A log that is beyond its credit may append one byte for so many that commit.
+	// A log that is beyond its credit, with more than drainAbove in flight, may append one byte for
+	// each drainRatio that commit.
+	drainAbove = 512 << 10
 	drainRatio = 4
+	// A log whose nodes have committed nothing for outageAfter may fill its window, so that the
+	// window bridges an outage.
+	outageAfter = 3000 * protocol.Millisecond
 )
 
 // account is a writer's part of the shared limits.
 type account struct {
-	uncommitted int // bytes at the last call of settle
-	wanted      int // size of the append that last found no room
-	granted     int // bytes that are reserved for the first waiting append
-	kept        int // counted in the client's sum
+	uncommitted int  // bytes at the last call of settle
+	wanted      int  // size of the append that last found no room
+	granted     int  // bytes that are reserved for the first waiting append
+	kept        int  // counted in the client's sum
+	outage      bool // see outageAfter
 
 	// These count only while the log's shards are crowded.
 	turn      int           // bytes that are left of the log's turn
@@ -50,8 +56,11 @@ const (
 
 // hasRoom reports whether the nodes' budgets admit an append of the given size. Callers hold mu.
 func (w *Writer) hasRoom(size int, by caller) bool {
-	if w.account.granted > 0 || w.endpoint.HasRoom(w.machine.UncommittedBytes(), size) && w.hasCredit(size) {
+	if w.account.granted > 0 || size <= w.account.turn || w.fitsWithoutTurn(size, by) {
 		return true
+	}
+	if by == waits && w.endpoint.Turn() != 0 {
+		w.machine.ExpectAppend()
 	}
 	if w.machine.Committed() < w.machine.Next()-1 {
 		return false // the log's next commit wakes the caller
@@ -63,16 +72,30 @@ func (w *Writer) hasRoom(size int, by caller) bool {
 	return by == tries // nothing would tell it when to try again
 }
 
-// hasCredit reports whether the shards' credit admits an append. Callers hold mu.
-func (w *Writer) hasCredit(size int) bool {
-	if size <= w.account.turn || w.endpoint.Turn() == 0 {
-		return true
+// noteOutage runs after each step. Retransmissions make sure that there are steps. Callers hold mu.
+func (w *Writer) noteOutage(now protocol.Time) {
+	oldest := w.machine.Committed() + 1
+	before := w.account.outage
+	w.account.outage = oldest < w.machine.Next() && now-w.stamps.at(oldest).assigned > outageAfter
+	if w.account.outage && !before {
+		w.space.wakeFirst()
+	}
+}
+
+// fitsWithoutTurn reports whether an append may go at once. While the log's shards are crowded,
+// their credit takes the place of the budget, except for small commits. Callers hold mu.
+func (w *Writer) fitsWithoutTurn(size int, by caller) bool {
+	own := w.machine.UncommittedBytes()
+	inBudget := w.endpoint.HasRoom(own, size, by == tries || w.account.outage)
+	if w.endpoint.Turn() == 0 {
+		return inBudget
 	}
 	now := w.client.Now()
-	if w.machine.UncommittedBytes()+size > smallBytes {
+	if own+size > smallBytes {
 		w.account.bulkUntil = now + bulkFor
 	}
-	return now >= w.account.bulkUntil || w.endpoint.HasCredit(size)
+	small := by != waits && now >= w.account.bulkUntil
+	return small && inBudget || w.endpoint.HasCredit(size)
 }
 
 // spend counts an append, and reports whether more of the log's turn may follow. Callers hold mu.
@@ -105,7 +128,7 @@ func (w *Writer) settle() {
 		if w.err == nil {
 			bytes = w.account.granted
 			if w.machine.WaitsFor(i) {
-				bytes += w.account.uncommitted
+				bytes += w.account.uncommitted + w.account.turn
 			}
 		}
 		p.Charge(bytes)
@@ -120,11 +143,11 @@ func (w *Writer) pace(now protocol.Time, committed protocol.LSN) {
 	bytes := max(0, w.account.uncommitted-w.machine.UncommittedBytes())
 	took := now - w.stamps.at(committed).assigned
 	for _, p := range w.peers {
-		p.Committed(bytes, took)
+		p.Committed(now, bytes, took)
 	}
 	// A log may have filled its window before the credit came. If it had to wait until all of that
 	// has drained, its appends could time out although it commits.
-	if w.machine.UncommittedBytes() > 0 && w.endpoint.Turn() != 0 {
+	if w.machine.UncommittedBytes() > drainAbove && w.endpoint.Turn() != 0 {
 		w.account.turn += bytes / drainRatio
 	}
 }

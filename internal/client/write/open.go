@@ -9,6 +9,7 @@ import (
 	"github.com/btrlog/btrlog/internal/client/failure"
 	"github.com/btrlog/btrlog/internal/client/open"
 	"github.com/btrlog/btrlog/internal/network/stagetrace"
+	"github.com/btrlog/btrlog/internal/network/transport"
 	"github.com/btrlog/btrlog/internal/network/wire"
 	"github.com/btrlog/btrlog/internal/protocol"
 )
@@ -118,7 +119,7 @@ func newWriter(ctx context.Context, c *open.Client, name string, t *open.Result,
 	w.ctx, w.cancel = context.WithCancel(c.Ctx)
 	w.position.Store(uint64(cfg.Position))
 	w.committed.Store(uint64(m.Committed()))
-	w.setPeers(w.endpoint.Connect(ctx, w.ctx, cfg.Ensemble), cfg.Qw)
+	w.setPeers(w.connect(ctx, t), cfg.Qw)
 	w.endpoint.Register()
 	if c.Closed() { // a concurrent Client.Close may have missed the new endpoint
 		w.clientClosed()
@@ -127,4 +128,13 @@ func newWriter(ctx context.Context, c *open.Client, name string, t *open.Result,
 	w.mu.Lock()
 	w.advanceAndUnlock()
 	return w, nil
+}
+
+// connect returns the peers of the ensemble that an open has activated.
+func (w *Writer) connect(ctx context.Context, opened *open.Result) []*transport.Peer {
+	peers := w.endpoint.Connect(ctx, w.ctx, opened.Result.Config.Ensemble)
+	for _, p := range peers {
+		p.Succeed(opened.Peers[p.Node.ID])
+	}
+	return peers
 }

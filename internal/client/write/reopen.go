@@ -137,7 +137,7 @@ func (w *Writer) tokenTakenLocked(owner meta.Owner) error {
 
 // resume switches the writer to the new epoch and wakes waiting appends.
 func (w *Writer) resume(ctx context.Context, res *open.Result) error {
-	peers := w.endpoint.Connect(ctx, w.ctx, res.Result.Config.Ensemble)
+	peers := w.connect(ctx, res)
 	w.mu.Lock()
 	if w.err != nil {
 		defer w.mu.Unlock()

@@ -14,6 +14,9 @@ import (
 // wideBlock is how many bytes of records a busy writer puts into one message on a stream.
 const wideBlock = 32 << 10
 
+// turnBlock is the same for a turn on a crowded shard. It holds 128 KiB of large records.
+const turnBlock = 129 << 10
+
 // writerHandler implements transport.Handler for a Writer.
 type writerHandler struct{ *Writer }
 
@@ -208,9 +211,9 @@ func (w *Writer) sendRun(now protocol.Time, out *transport.Outbox, sends []proto
 
 // worthWidening reports whether runs of this size fill datagrams, and all nodes have a stream. Such
 // a busy writer gains nothing from many small packets. A run of one record shows a busy writer only
-// if much is in flight before it.
+// if much is in flight before it, or if it begins a turn.
 func (w *Writer) worthWidening(run protocol.Send, size int) bool {
-	if run.From == run.To && w.machine.UncommittedBytes() < size+2*wideBlock {
+	if run.From == run.To && w.account.turn == 0 && w.machine.UncommittedBytes() < min(size+2*wideBlock, 8*size) {
 		return false
 	}
 	all := true

@@ -181,6 +181,9 @@ func (w *Writer) expireWaiters(now protocol.Time) {
 	}
 	late = late[:0]
 	for _, wt := range w.space.waiters {
+		if wt.limit <= now && w.endpoint.TurnIsComing(now) {
+			wt.limit = now + protocol.Time(w.client.Config.Timeout)
+		}
 		if wt.limit <= now {
 			late = append(late, wt)
 		} else {
@@ -306,8 +309,8 @@ func (w *Writer) lost(op string, lsn protocol.LSN) error {
 func (w *Writer) waitAndAppend(
 	ctx context.Context, op string, pos *protocol.Position, rec []byte, recs [][]byte,
 ) (first, last protocol.LSN, err error) {
-	w.client.Transport.BeginWait()
-	defer w.client.Transport.EndWait()
+	w.client.Transport.BeginPatientWait()
+	defer w.client.Transport.EndPatientWait()
 	wt := w.startWait(ctx, 0)
 	defer w.waiters.put(wt)
 	began := max(w.client.Now(), 1)

@@ -227,6 +227,9 @@ func (w *Writer) appendLocked(
 		return 0, 0, errNoSpace
 	}
 	now := w.client.Now()
+	if w.account.granted > 0 && w.account.turn > size && w.wide {
+		w.machine.Gather(now, turnBlock)
+	}
 	switch {
 	case pos != nil:
 		first, last, err = w.machine.AppendAt(now, *pos, rec, recs)
@@ -248,7 +251,7 @@ func (w *Writer) appendLocked(
 	w.client.Counters.Appended[w.mode].Add(uint64(last - first + 1))
 	w.unsentBytes += size
 	inTurn := w.spend(size)
-	w.machine.SetBurst(now, (w.burst.note(now) || inTurn) && w.callbacks.fns == nil)
+	w.machine.SetBurst(now, w.burst.note(now) && w.callbacks.fns == nil || inTurn)
 	w.settle()
 	w.sendOrDefer(now, out)
 	return first, last, nil
@@ -294,6 +297,7 @@ func (w *Writer) advance(now protocol.Time, out *transport.Outbox) {
 	if w.nextExpiry <= now {
 		w.expireWaiters(now)
 	}
+	w.noteOutage(now)
 	w.settle()
 	w.shareMemory()
 	if w.needsMending() && !w.mending.running {

@@ -222,6 +222,9 @@ func (s *Socket) deliver(a arrival) bool {
 	}
 }
 
+// Doze is the same as Wait here, because both wait through Go's own poller.
+func (s *Socket) Doze(timeout time.Duration) (Event, error) { return s.Wait(timeout) }
+
 // Wait sends the queued packets, then blocks until a packet arrives, Wake is called, or the timeout
 // expires. A timeout of zero or less polls without blocking. Wait may return early with no event.
 // It returns ErrClosed after Close.

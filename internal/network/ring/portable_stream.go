@@ -18,7 +18,7 @@ var errStreamLost = errors.New("ring: the stream is closed or full")
 
 // stream is one connection, with one reading and one writing goroutine.
 type stream struct {
-	conn     net.Conn
+	conn     net.Conn // nil until Connect
 	addr     Addr
 	maxBytes int          // largest packet accepted
 	since    atomic.Int64 // Unix nanoseconds of an incomplete packet's latest byte; 0 if none
@@ -77,7 +77,9 @@ func (t *streams) end(st *stream) {
 	}
 	delete(t.byAddr, st.addr)
 	close(st.ended)
-	_ = st.conn.Close() // the peer detects any missing data
+	if st.conn != nil {
+		_ = st.conn.Close() // the peer detects any missing data
+	}
 	t.changed.Broadcast()
 }
 
@@ -87,24 +89,17 @@ func (t *streams) get(a Addr) *stream {
 	return t.byAddr[a]
 }
 
-// Attach turns a TCP connection into a stream that accepts packets of up to maxBytes. It returns
-// the address of the other end. The socket takes ownership of the connection, even on error. Any
-// goroutine may call Attach.
-func (s *Socket) Attach(c net.Conn, maxBytes int) (Addr, error) {
+// Expect returns a stream that has no connection yet, and accepts packets of up to maxBytes. What
+// is sent on it waits for Connect. Any goroutine may call Expect.
+func (s *Socket) Expect(maxBytes int) Addr {
 	t := &s.streams
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	err := c.SetDeadline(time.Time{})
 	if t.closed {
-		err = ErrClosed
-	}
-	if err != nil {
-		_ = c.Close() // nothing was sent on it
-		return Addr{}, err
+		return streamAddr(0) // no stream has this address
 	}
 	t.next++
 	st := &stream{
-		conn:     c,
 		addr:     streamAddr(t.next),
 		maxBytes: maxBytes,
 		more:     make(chan struct{}, 1),
@@ -112,6 +107,28 @@ func (s *Socket) Attach(c net.Conn, maxBytes int) (Addr, error) {
 	}
 	st.used.Store(time.Now().UnixNano())
 	t.byAddr[st.addr] = st
+	return st.addr
+}
+
+// Connect gives a stream of Expect its TCP connection. The socket takes ownership of the
+// connection, even on error. Any goroutine may call Connect.
+func (s *Socket) Connect(a Addr, c net.Conn) error {
+	t := &s.streams
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	st := t.byAddr[a]
+	err := c.SetDeadline(time.Time{})
+	switch {
+	case t.closed:
+		err = ErrClosed
+	case st == nil:
+		err = errDetached
+	}
+	if err != nil {
+		_ = c.Close() // nothing was sent on it
+		return err
+	}
+	st.conn = c
 	s.readers.Go(func() {
 		s.readStream(st)
 		s.Detach(st.addr)
@@ -120,7 +137,7 @@ func (s *Socket) Attach(c net.Conn, maxBytes int) (Addr, error) {
 		st.write()
 		s.Detach(st.addr)
 	})
-	return st.addr, nil
+	return nil
 }
 
 // Alive reports whether a stream is still open.

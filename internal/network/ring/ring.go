@@ -43,6 +43,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"net"
 	"net/netip"
 	"time"
 )
@@ -273,4 +274,18 @@ func (s *Socket) SendFrom(from, to Addr, data []byte) {
 		_ = s.Flush() // the caller's own Flush reports ErrClosed
 		s.out.AddFrom(from, to, data)
 	}
+}
+
+var errDetached = errors.New("the stream has ended")
+
+// Attach turns a TCP connection into a stream that accepts packets of up to maxBytes. It returns
+// the address of the other end. The socket takes ownership of the connection, even on error. Any
+// goroutine may call Attach.
+func (s *Socket) Attach(c net.Conn, maxBytes int) (Addr, error) {
+	a := s.Expect(maxBytes)
+	if err := s.Connect(a, c); err != nil {
+		s.Detach(a)
+		return Addr{}, err
+	}
+	return a, nil
 }

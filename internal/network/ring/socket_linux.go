@@ -38,7 +38,8 @@ const (
 )
 
 // Socket is an event loop over one UDP socket. One goroutine at a time owns it. Other goroutines
-// may call only Wake, NewBatch, SendBatch, Attach, Detach, Alive, Stats, LocalAddr and Close.
+// may call only Wake, NewBatch, SendBatch, Expect, Connect, Attach, Detach, Alive, Stats,
+// LocalAddr and Close.
 type Socket struct {
 	fd, wakefd int
 	v6         bool // an AF_INET6 socket: IPv4 peers have mapped addresses
@@ -52,6 +53,7 @@ type Socket struct {
 	woken atomic.Uint32
 
 	streams streams
+	dozer   dozer
 	// onlyStreams is set if Wait found a ready stream but no datagram. It saves Recv a system call.
 	onlyStreams bool
 
@@ -207,6 +209,7 @@ func (s *Socket) Wait(timeout time.Duration) (Event, error) {
 	if !s.out.empty() {
 		_ = s.Flush() // ErrClosed is reported below
 	}
+	s.dozer.close()
 	var n int
 	var e syscall.Errno
 	if timeout > 0 && s.spin > 0 {
@@ -217,6 +220,11 @@ func (s *Socket) Wait(timeout time.Duration) (Event, error) {
 	if n == 0 && e == 0 {
 		n, e = s.pollFor(timeout)
 	}
+	return s.events(n, e)
+}
+
+// events takes the results of pollFor, and returns those of Wait.
+func (s *Socket) events(n int, e syscall.Errno) (Event, error) {
 	if e != 0 && e != syscall.EINTR {
 		return 0, os.NewSyscallError("epoll_pwait", e)
 	}
@@ -242,8 +250,11 @@ func (s *Socket) Wait(timeout time.Duration) (Event, error) {
 	return ev, nil
 }
 
+// longWait is the length from which a wait need not end to the millisecond.
+const longWait = 16 * time.Millisecond
+
 // pollFor waits until the socket, a stream or Wake's counter is ready, and returns the number of
-// events. It may return up to a millisecond early.
+// events. It may return up to a millisecond early, or after a longWait up to one late.
 func (s *Socket) pollFor(timeout time.Duration) (int, syscall.Errno) {
 	s.polls.Add(1)
 	if timeout > 0 {
@@ -258,7 +269,11 @@ func (s *Socket) pollFor(timeout time.Duration) (int, syscall.Errno) {
 			return 0, e
 		}
 	}
-	return s.streams.poll(min(timeout, time.Hour))
+	timeout = min(timeout, time.Hour)
+	if timeout > longWait { // a second wake-up for the last fraction would not be worth it
+		timeout += time.Millisecond - 1
+	}
+	return s.streams.poll(timeout)
 }
 
 func (s *Socket) drainWake() {
@@ -442,6 +457,7 @@ func (s *Socket) Close() error {
 }
 
 func (s *Socket) closeFDs() {
+	s.dozer.close()
 	s.streams.close()
 	for _, fd := range []int{s.fd, s.wakefd} {
 		if fd >= 0 {

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"net"
 	"os"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"syscall"
@@ -19,6 +20,8 @@ const (
 	// streamBufferBytes is the size in bytes to which a busy stream's receive buffer grows. Only a
 	// larger packet makes the buffer grow further.
 	streamBufferBytes = 256 << 10
+	// keepBuffers is how many receive buffers wait for the next stream that has data.
+	keepBuffers = 16
 	// longCopy is the number of bytes that the kernel copies in a few tens of microseconds.
 	longCopy = 64 << 10
 	// streamTurn bounds the bytes that one Recv reads from one stream, so that a fast stream does
@@ -46,7 +49,7 @@ const (
 
 // stream is one connection.
 type stream struct {
-	fd       int
+	fd       int // -1 until Connect
 	addr     Addr
 	maxBytes int // largest packet accepted
 
@@ -81,6 +84,7 @@ type streams struct {
 
 	events   [64]syscall.EpollEvent
 	partial  []*stream // streams read by the last Recv, which need compacting
+	spares   [][]byte  // buffers that no stream needs now; they do not count as held
 	held     int       // bytes of buffers beyond streamStart
 	beyond   *stream   // the stream that may exceed maxBytes (ST2)
 	maxBytes int       // Config.StreamBytes
@@ -122,16 +126,35 @@ func (t *streams) poll(timeout time.Duration) (int, syscall.Errno) {
 	return int(n), 0
 }
 
-// Attach turns a TCP connection into a stream that accepts packets of up to maxBytes. It returns
-// the address of the other end. The socket takes ownership of the connection, even on error. Any
-// goroutine may call Attach.
-func (s *Socket) Attach(c net.Conn, maxBytes int) (Addr, error) {
+// Expect returns a stream that has no connection yet, and accepts packets of up to maxBytes. What
+// is sent on it waits for Connect. Any goroutine may call Expect.
+func (s *Socket) Expect(maxBytes int) Addr {
+	t := &s.streams
+	if !s.enter() {
+		return streamAddr(0) // no stream has this address
+	}
+	defer s.leave()
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.next++
+	t.byID[t.next] = &stream{fd: -1, addr: streamAddr(t.next), maxBytes: maxBytes, progress: uptime()}
+	t.count.Add(1)
+	return streamAddr(t.next)
+}
+
+// Connect gives a stream of Expect its TCP connection. The socket takes ownership of the
+// connection, even on error. Any goroutine may call Connect.
+func (s *Socket) Connect(a Addr, c net.Conn) error {
 	fd, err := descriptor(c)
 	_ = c.Close() // the other end does not notice: fd keeps the connection open
 	if err != nil {
-		return Addr{}, fmt.Errorf("ring: attach a stream: %w", err)
+		return fmt.Errorf("ring: attach a stream: %w", err)
 	}
-	return s.attach(fd, maxBytes)
+	if err := s.connect(a, fd); err != nil {
+		_ = syscall.Close(fd) // nothing was sent on it
+		return fmt.Errorf("ring: attach a stream: %w", err)
+	}
+	return nil
 }
 
 // descriptor duplicates a connection's file descriptor.
@@ -154,22 +177,17 @@ func descriptor(c net.Conn) (fd int, err error) {
 	return fd, errors.Join(err, dup)
 }
 
-// attach turns a connected TCP socket into a stream. It closes fd on error.
-func (s *Socket) attach(fd, maxBytes int) (Addr, error) {
+// connect gives a stream a connected TCP socket.
+func (s *Socket) connect(a Addr, fd int) error {
 	if !s.enter() {
-		_ = syscall.Close(fd) // nothing was sent on it
-		return Addr{}, ErrClosed
+		return ErrClosed
 	}
 	defer s.leave()
-	fail := func(what string, err error) (Addr, error) {
-		_ = syscall.Close(fd)
-		return Addr{}, fmt.Errorf("ring: attach a stream: %w", os.NewSyscallError(what, err))
-	}
 	if err := syscall.SetNonblock(fd, true); err != nil {
-		return fail("fcntl", err)
+		return os.NewSyscallError("fcntl", err)
 	}
 	if err := syscall.SetsockoptInt(fd, syscall.IPPROTO_TCP, syscall.TCP_NODELAY, 1); err != nil {
-		return fail("setsockopt", err)
+		return os.NewSyscallError("setsockopt", err)
 	}
 	// Kernels before Linux 6.15 reject this option, and keep their default.
 	for _, rto := range []time.Duration{leastRTO, coarseRTO} {
@@ -180,14 +198,21 @@ func (s *Socket) attach(fd, maxBytes int) (Addr, error) {
 	t := &s.streams
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.next++
-	st := &stream{fd: fd, addr: streamAddr(t.next), maxBytes: maxBytes, progress: uptime()}
-	if err := t.watch(syscall.EPOLL_CTL_ADD, st, false); err != nil {
-		return fail("epoll_ctl", err)
+	st := t.byID[a.stream()]
+	if st == nil {
+		return errDetached
 	}
-	t.byID[t.next] = st
-	t.count.Add(1)
-	return st.addr, nil
+	st.mu.Lock()
+	defer st.mu.Unlock()
+	if st.dead.Load() {
+		return errDetached
+	}
+	st.fd = fd
+	if err := t.watch(syscall.EPOLL_CTL_ADD, st, st.out.bytes > 0); err != nil {
+		st.fd = -1
+		return os.NewSyscallError("epoll_ctl", err)
+	}
+	return nil
 }
 
 // watch registers st with epoll for reading, and also for writing if the "full" flag is set.
@@ -225,10 +250,16 @@ func (s *Socket) Detach(a Addr) {
 		return
 	}
 	defer s.leave()
-	if st := s.streams.get(a.stream()); st != nil {
-		st.mu.Lock()
-		defer st.mu.Unlock()
-		st.end()
+	st := s.streams.get(a.stream())
+	if st == nil {
+		return
+	}
+	st.mu.Lock()
+	st.end()
+	connected := st.fd >= 0
+	st.mu.Unlock()
+	if !connected {
+		s.streams.remove(st) // the owner would never hear of it
 	}
 }
 
@@ -237,22 +268,24 @@ func (s *Socket) Detach(a Addr) {
 func (st *stream) end() {
 	st.dead.Store(true)
 	st.out = backlog{}
-	if !st.closed {
+	if !st.closed && st.fd >= 0 {
 		_ = syscall.Shutdown(st.fd, syscall.SHUT_RDWR) // the owner's next poll finds it readable
 	}
 }
 
-// remove closes a stream. Only the owner may call it.
+// remove closes a stream. Only the owner may call it, unless the stream has no connection.
 func (t *streams) remove(st *stream) {
 	t.mu.Lock()
 	delete(t.byID, st.addr.stream())
-	t.count.Add(-1)
+	t.count.Store(int32(len(t.byID)))
 	t.mu.Unlock()
 	st.mu.Lock()
 	defer st.mu.Unlock()
 	st.dead.Store(true)
 	st.closed, st.out = true, backlog{}
-	_ = syscall.Close(st.fd) // the peer detects any missing data
+	if st.fd >= 0 {
+		_ = syscall.Close(st.fd) // the peer detects any missing data
+	}
 }
 
 func (t *streams) close() {
@@ -260,7 +293,9 @@ func (t *streams) close() {
 		return
 	}
 	for _, st := range t.byID {
-		_ = syscall.Close(st.fd)
+		if st.fd >= 0 {
+			_ = syscall.Close(st.fd)
+		}
 	}
 	_ = syscall.Close(t.epfd)
 }
@@ -281,7 +316,7 @@ func (s *Socket) sendOn(to Addr, head, body []byte) bool {
 		return false
 	}
 	sent := 0
-	if st.out.bytes == 0 {
+	if st.out.bytes == 0 && st.fd >= 0 {
 		var e syscall.Errno
 		sent, e = sendParts(st.fd, length[:], head, body)
 		s.sendCalls.Add(1)
@@ -478,6 +513,11 @@ func (st *stream) split(packets []Packet, received, bytes *atomic.Uint64) ([]Pac
 
 // grow enlarges the buffer of a partly received packet if the memory limit allows (ST2).
 func (t *streams) grow(st *stream) bool {
+	if last := len(t.spares) - 1; len(st.in) == 0 && last >= 0 && t.held+len(t.spares[last]) <= t.maxBytes {
+		t.replace(st, t.spares[last])
+		t.spares = slices.Delete(t.spares, last, last+1)
+		return true
+	}
 	size := streamStart
 	if st.n >= 4 {
 		size = max(size, min(4+int(binary.LittleEndian.Uint32(st.in)), 2*st.n))
@@ -494,12 +534,16 @@ func (t *streams) grow(st *stream) bool {
 
 // resize replaces a stream's buffer. Size 0 frees it.
 func (t *streams) resize(st *stream, size int) {
-	t.held += max(0, size-streamStart) - max(0, len(st.in)-streamStart)
 	var in []byte
 	if size > 0 {
 		in = make([]byte, size)
 		copy(in, st.in[:st.n])
 	}
+	t.replace(st, in)
+}
+
+func (t *streams) replace(st *stream, in []byte) {
+	t.held += max(0, len(in)-streamStart) - max(0, len(st.in)-streamStart)
 	st.in = in
 }
 
@@ -518,6 +562,10 @@ func (t *streams) compact(st *stream) {
 		t.resize(st, 0) // memory is scarce; otherwise keep the buffer until Reap
 	case st.full && len(st.in) < streamBufferBytes:
 		t.resize(st, 2*len(st.in))
+	case st.n == 0 && len(st.in) > streamStart && len(st.in) < 2*streamBufferBytes && len(t.spares) < keepBuffers:
+		// Hundreds of streams take turns, and a buffer for each would be fresh or cold memory.
+		t.spares = append(t.spares, st.in)
+		t.replace(st, nil)
 	}
 	st.full = false
 	if t.beyond == st && st.n == 0 {
@@ -529,6 +577,9 @@ func (t *streams) compact(st *stream) {
 // five minutes. It also frees the buffers of idle streams. The owner calls it periodically.
 func (s *Socket) Reap(now time.Time) {
 	t := &s.streams
+	if len(t.spares) > 0 {
+		t.spares = slices.Delete(t.spares, 0, 1) // those that stay unused go one by one
+	}
 	t.mu.RLock()
 	var old []*stream
 	for _, st := range t.byID {

@@ -22,10 +22,12 @@ import (
 const (
 	// fullBudget keeps a node's disk busy. A budget begins at leastBudget, so that clients which
 	// start together do not flood a node before it can tell them. It grows with the commits that
-	// use it, and falls while they take longer than slowCommit.
+	// use it, and falls while they take longer than slowCommit. It begins anew if no commit has
+	// used it for unusedFor.
 	fullBudget  = 8 << 20
-	leastBudget = 256 << 10
+	leastBudget = 64 << 10
 	slowCommit  = 500 * protocol.Millisecond
+	unusedFor   = 1000 * protocol.Millisecond
 	// chargeUnit is the step of a charge. A log with less in flight touches no shared memory.
 	chargeUnit = 4 << 10
 	// quietBytes is how much a log may have in flight, within its share, whatever the others have.
@@ -40,9 +42,21 @@ type budget struct {
 	load   atomic.Int64 // the sum of the charges
 	logs   atomic.Int64 // the number of charges
 	earned atomic.Int64 // how far the limit is above leastBudget
+	// opened is like earned for a lone log. Slow commits do not lower it, and at fullBudget the
+	// log has its whole window.
+	opened atomic.Int64
+	usedAt atomic.Int64 // when a commit last found a good part of the budget in use
 }
 
 func (b *budget) limit() int64 { return leastBudget + b.earned.Load() }
+
+// resume runs when an idle node gets load.
+func (b *budget) resume(now protocol.Time) {
+	if now-protocol.Time(b.usedAt.Load()) > unusedFor && b.opened.Load() != 0 {
+		b.earned.Store(0)
+		b.opened.Store(0)
+	}
+}
 
 // Charge sets how many of the log's bytes the node has yet to acknowledge.
 func (p *Peer) Charge(bytes int) {
@@ -53,7 +67,9 @@ func (p *Peer) Charge(bytes int) {
 		return
 	}
 	p.charged = charge
-	b.load.Add(charge - before)
+	if b.load.Add(charge-before) == charge && before == 0 {
+		b.resume(p.endpoint.transport.Now())
+	}
 	if l := p.shard.Load(); l != nil {
 		l.load.Add(charge - before)
 	}
@@ -70,9 +86,13 @@ func (p *Peer) Charge(bytes int) {
 
 // Committed matches the node's budget to what it drains. The log has just committed the given
 // number of bytes, and the last of them took the given time. Call it before Charge.
-func (p *Peer) Committed(bytes int, took protocol.Time) {
+func (p *Peer) Committed(now protocol.Time, bytes int, took protocol.Time) {
 	b := &p.Node.budget
 	limit, load := b.limit(), b.load.Load()
+	if load >= limit/4 {
+		b.usedAt.Store(int64(now))
+		b.opened.Store(min(b.opened.Load()+int64(bytes), fullBudget))
+	}
 	switch {
 	case took > slowCommit && p.charged > 0:
 		drains := int64(float64(load) * float64(slowCommit) / float64(took))
@@ -83,13 +103,14 @@ func (p *Peer) Committed(bytes int, took protocol.Time) {
 }
 
 // hasRoom reports whether a log with "own" bytes in flight may send the node "size" more.
-func (p *Peer) hasRoom(own, size int64) bool {
+func (p *Peer) hasRoom(own, size int64, atOnce bool) bool {
 	b := &p.Node.budget
 	load := b.load.Load()
 	logs := b.logs.Load()
 	limit := b.limit()
 	if load == p.charged {
-		return true // a lone log has the window that its options promise
+		opened := b.opened.Load()
+		return atOnce || own == 0 || opened == fullBudget || own+size <= leastBudget+opened
 	}
 	if p.charged == 0 {
 		logs++
@@ -102,8 +123,11 @@ func (p *Peer) hasRoom(own, size int64) bool {
 
 // HasRoom reports whether a log with "own" bytes uncommitted may append "size" more. SetQuorum must
 // have been called. The handler must not call a Peer's methods concurrently.
-func (e *Endpoint) HasRoom(own, size int) bool {
-	return own+size <= chargeUnit || e.inQuorum(func(p *Peer) bool { return p.hasRoom(int64(own), int64(size)) })
+//
+// A lone log gets the window that its options promise within a few round trips, or atOnce.
+func (e *Endpoint) HasRoom(own, size int, atOnce bool) bool {
+	return own+size <= chargeUnit ||
+		e.inQuorum(func(p *Peer) bool { return p.hasRoom(int64(own), int64(size), atOnce) })
 }
 
 func (e *Endpoint) inQuorum(holds func(*Peer) bool) bool {
@@ -172,8 +196,12 @@ func (t *Transport) serveQueue(now protocol.Time, _ *Outbox) {
 		q.moved = now
 	}
 	first := true
+	stall := queueStall
 	for _, e := range q.copied {
-		if !e.inQuorum((*Peer).admitsFromQueue) && (!first || now-q.moved < queueStall) {
+		if !e.inQuorum((*Peer).admitsFromQueue) && (!first || now-q.moved < e.stall()) {
+			if first {
+				stall = e.stall()
+			}
 			first = false
 			continue
 		}
@@ -187,13 +215,25 @@ func (t *Transport) serveQueue(now protocol.Time, _ *Outbox) {
 		q.moved = 0
 		return
 	}
-	t.arm(&q.timer, q.moved+queueStall)
+	t.arm(&q.timer, q.moved+stall)
+}
+
+// stall returns how long the log may be the first in the queue.
+func (e *Endpoint) stall() protocol.Time {
+	if e.Turn() != 0 {
+		return crowdedPatience // a round of turns takes its time
+	}
+	return queueStall
 }
 
 // admitsFromQueue reports whether the node has room for the log whose turn has come.
 func (p *Peer) admitsFromQueue() bool {
 	b := &p.Node.budget
-	return b.load.Load() < 2*b.limit() && p.hasCredit(1)
+	if credit := p.credit(); credit != 0 {
+		// Half a turn must fit, so that it can begin before the previous one has ended.
+		return p.hasCredit(p.endpoint.transport.turnWithin(credit) / 2)
+	}
+	return b.load.Load() < 2*b.limit()
 }
 
 func (q *roomQueue) remove(e *Endpoint) (c Claimant) {

@@ -12,12 +12,14 @@ type claimant struct {
 	*Endpoint
 	peers     []*Peer
 	own, size int
+	atOnce    bool
 	grants    *[]*claimant
 }
 
 func (r *rig) claimants(count, size int, grants *[]*claimant, nodes ...*Node) (logs []*claimant) {
 	for i := range count {
 		c := &claimant{Endpoint: r.NewEndpoint(protocol.LogID(i+1), &sender{t: r.t}), size: size, grants: grants}
+		c.atOnce = true
 		for _, n := range nodes {
 			c.peers = append(c.peers, &Peer{Node: n, endpoint: c.Endpoint})
 		}
@@ -36,14 +38,14 @@ func (c *claimant) set(own int) {
 
 // fill appends until there is no room or a window of 16 MiB is full.
 func (c *claimant) fill() {
-	for c.own < 16<<20 && c.HasRoom(c.own, c.size) {
+	for c.own < 16<<20 && c.HasRoom(c.own, c.size, c.atOnce) {
 		c.set(c.own + c.size)
 	}
 }
 
 func (c *claimant) commit(took protocol.Time) {
 	for _, p := range c.peers {
-		p.Committed(c.own, took)
+		p.Committed(c.transport.Now(), c.own, took)
 	}
 	c.set(0)
 }
@@ -115,7 +117,7 @@ func TestLargeAppendsTakeTurns(t *testing.T) {
 			queued = append(queued, l)
 		}
 	}
-	if !r.claimants(1, 0, nil, a, b, c)[0].HasRoom(0, 8192) {
+	if !r.claimants(1, 0, nil, a, b, c)[0].HasRoom(0, 8192, false) {
 		t.Error("a quiet log waits for the imports")
 	}
 	for _, l := range logs {
@@ -154,5 +156,32 @@ func TestDeadNodesBlockNoLogWithAQuorum(t *testing.T) {
 	r.serveQueue(testNow+queueStall, nil)
 	if len(grants) != before+1 {
 		t.Errorf("a queue that stands still has granted %d appends, want 1", len(grants)-before)
+	}
+}
+
+// A hundred clients that each filled a window at once would bury a node before it could tell them.
+func TestALoneLogOpensItsWindowStepByStep(t *testing.T) {
+	node := &Node{}
+	l := newRig(t).claimants(1, 8192, nil, node)[0]
+	l.SetQuorum(l.peers, 1)
+	l.atOnce = false
+	var flights []int
+	for range 8 {
+		l.fill()
+		flights = append(flights, l.own>>10)
+		l.commit(10 * slowCommit) // a distant node must not keep the window small
+	}
+	if want := []int{64, 128, 256, 512, 1024, 2048, 4096, 8192}; !slices.Equal(flights, want) {
+		t.Errorf("KiB in flight: %v, want %v", flights, want)
+	}
+	l.fill()
+	if l.own != 16<<20 {
+		t.Errorf("in the end, %d bytes are in flight, want the window", l.own)
+	}
+	l.commit(protocol.Millisecond)
+	node.budget.usedAt.Add(-int64(2 * unusedFor))
+	l.fill()
+	if l.own != leastBudget {
+		t.Errorf("after a pause, %d bytes are in flight, want %d", l.own, leastBudget)
 	}
 }

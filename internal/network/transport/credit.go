@@ -1,25 +1,30 @@
 package transport
 
+import "github.com/btrlog/btrlog/internal/protocol"
+
 // This file keeps a client within the credit that the acks of a crowded shard carry (CR1).
 //
 // A credit is often too small to be shared: each log would send single records, and the cost of so
 // many messages would lower what the node drains. So the logs take turns in the queue of budget.go,
 // and each turn is a run of records.
 
-// A turn is half of the credit, within these bounds, so that one can begin while another commits.
 const (
-	shortestTurn = 64 << 10
-	longestTurn  = 256 << 10
-	// roundBytes shortens the turns of a long queue, whose last log could otherwise time out.
-	roundBytes = 2 << 20
+	// longestTurn is long enough that a turn costs little more than its bytes.
+	longestTurn = 256 << 10
+	// roundTrips is how many times the credit all waiting logs may take together. It shortens the
+	// turns of a long queue, whose last log could otherwise time out.
+	roundTrips = 8
 )
 
 // noteCredit takes the credit from an ack. All logs of the shard share it, because those that wait
 // for their turn get no acks.
-func (p *Peer) noteCredit(credit int64) {
+func (p *Peer) noteCredit(now protocol.Time, credit int64) {
 	l := p.lastLane
 	if l == nil { // replies by HTTP do not name the shard
 		return
+	}
+	if credit != 0 {
+		l.creditAt.Store(int64(now))
 	}
 	if l.credit.Load() != credit {
 		l.credit.Store(credit)
@@ -46,6 +51,12 @@ func (p *Peer) hasCredit(size int64) bool {
 	return credit == 0 || p.shard.Load().load.Load()+size <= credit
 }
 
+// turnWithin returns the length of a turn under the given credit.
+func (t *Transport) turnWithin(credit int64) int64 {
+	waiting := int64(t.queue.length.Load())
+	return max(chargeUnit, min(credit, longestTurn, roundTrips*credit/(waiting+1)))
+}
+
 // Turn returns how many bytes the log may append when its turn has come. It is zero unless crowded
 // shards keep the log from a write quorum, so a slow node limits no log that can commit without it.
 func (e *Endpoint) Turn() int {
@@ -56,11 +67,24 @@ func (e *Endpoint) Turn() int {
 	for _, p := range e.quorum.Load().peers {
 		credit = max(credit, p.credit())
 	}
-	waiting := int64(e.transport.queue.length.Load())
-	return int(min(max(credit/2, shortestTurn), longestTurn, max(roundBytes/(waiting+1), chargeUnit)))
+	return int(e.transport.turnWithin(credit))
 }
 
 // HasCredit reports whether a log that has a Turn may append without waiting for it.
 func (e *Endpoint) HasCredit(size int) bool {
 	return e.transport.queue.length.Load() == 0 && e.inQuorum(func(p *Peer) bool { return p.hasCredit(int64(size)) })
+}
+
+// TurnIsComing reports whether the log waits in the queue, while a write quorum of its shards is
+// crowded and at work. It will then get its turn, so its wait is no failure. The handler must not
+// call a Peer's methods concurrently.
+func (e *Endpoint) TurnIsComing(now protocol.Time) bool {
+	q := &e.transport.queue
+	q.mu.Lock()
+	queued := e.claimant != nil
+	q.mu.Unlock()
+	return queued && e.inQuorum(func(p *Peer) bool {
+		l := p.lastLane
+		return l != nil && l.creditAt.Load() != 0 && int64(now)-l.creditAt.Load() < int64(e.transport.cfg.Timeout)
+	})
 }

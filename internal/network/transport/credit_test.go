@@ -2,6 +2,7 @@ package transport
 
 import (
 	"testing"
+	"time"
 
 	"github.com/btrlog/btrlog/internal/protocol"
 )
@@ -13,7 +14,7 @@ func (r *rig) onShards(count int, grants *[]*claimant) []*claimant {
 		shard := new(lane)
 		for _, l := range logs {
 			l.peers[node].lastLane = shard
-			l.peers[node].noteCredit(0)
+			l.peers[node].noteCredit(testNow, 0)
 		}
 	}
 	return logs
@@ -22,11 +23,11 @@ func (r *rig) onShards(count int, grants *[]*claimant) []*claimant {
 func TestOnlyAQuorumOfCrowdedShardsLimitsALog(t *testing.T) {
 	logs := newRig(t).onShards(2, nil)
 	logs[0].set(128 << 10)
-	logs[0].peers[0].noteCredit(64 << 10)
+	logs[0].peers[0].noteCredit(testNow, 64<<10)
 	if turn := logs[1].Turn(); turn != 0 {
 		t.Errorf("one crowded shard of three limits a log to turns of %d bytes", turn)
 	}
-	logs[0].peers[1].noteCredit(128 << 10)
+	logs[0].peers[1].noteCredit(testNow, 128<<10)
 	if logs[1].Turn() == 0 || logs[1].HasCredit(8192) {
 		t.Error("another log has used the credit of two shards, and this one may go on")
 	}
@@ -38,10 +39,11 @@ func TestOnlyAQuorumOfCrowdedShardsLimitsALog(t *testing.T) {
 
 func TestLogsTakeTurnsWithinTheCredit(t *testing.T) {
 	r := newRig(t)
+	r.cfg.Timeout = 10 * time.Second
 	var grants []*claimant
 	logs := r.onShards(5, &grants)
 	for _, p := range logs[0].peers {
-		p.noteCredit(16 << 10)
+		p.noteCredit(testNow, 20<<10)
 	}
 	for _, l := range logs {
 		l.Await(l)
@@ -59,7 +61,11 @@ func TestLogsTakeTurnsWithinTheCredit(t *testing.T) {
 	serve(testNow, 2)
 	logs[0].commit(protocol.Millisecond)
 	serve(testNow, 3)
-	serve(testNow+queueStall, 4) // the others may never commit
+	serve(testNow+queueStall, 3)
+	if !logs[4].TurnIsComing(testNow) || logs[4].TurnIsComing(testNow+protocol.Time(r.cfg.Timeout)) {
+		t.Error("a log's turn must be coming only while the shards answer")
+	}
+	serve(testNow+crowdedPatience, 4) // the others may never commit
 }
 
 // Logs on other nodes keep the queue moving, while the first waits for logs that never commit.

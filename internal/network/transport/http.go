@@ -162,6 +162,7 @@ func (p *Peer) enqueue(m httpMessage) {
 	q.waiting = append(q.waiting, m)
 	q.bytes += len(m.body)
 	p.Node.postedBytes.Add(int64(len(m.body)))
+	p.Node.postedMessages.Add(1)
 	if q.workers < queueWorkers && p.endpoint.transport.Go(p.drainQueue) {
 		q.workers++
 	}
@@ -174,6 +175,7 @@ func (p *Peer) drainQueue() {
 		if len(q.waiting) == 0 || q.ctx.Err() != nil {
 			for _, m := range q.waiting {
 				p.Node.postedBytes.Add(-int64(len(m.body)))
+				p.Node.postedMessages.Add(-1)
 			}
 			q.waiting = nil
 			q.workers--
@@ -191,6 +193,7 @@ func (p *Peer) drainQueue() {
 		delete(q.pending, m.key)
 		q.bytes -= len(m.body)
 		p.Node.postedBytes.Add(-int64(len(m.body)))
+		p.Node.postedMessages.Add(-1)
 		q.mu.Unlock()
 		switch {
 		case err == nil:

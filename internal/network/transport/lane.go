@@ -43,8 +43,9 @@ type lane struct {
 	unanswered atomic.Int32  // sends since the last reply
 	lastLog    atomic.Uint64 // the log of the last send; 0 if there were several
 
-	credit atomic.Int64 // from the shard's latest ack, or 0; see credit.go
-	load   atomic.Int64 // the sum of the charges of its logs
+	credit   atomic.Int64 // from the shard's latest ack, or 0; see credit.go
+	creditAt atomic.Int64 // when an ack last carried one
+	load     atomic.Int64 // the sum of the charges of its logs
 
 	// Bundles of small messages have their own stream, so they never queue behind large records.
 	// streamed.go describes the other two.

@@ -33,7 +33,8 @@ type Node struct {
 	session  nodeSession
 	budget   budget
 
-	postedBytes atomic.Int64 // in the HTTP queues of all peers
+	postedBytes    atomic.Int64 // in the HTTP queues of all peers
+	postedMessages atomic.Int64
 
 	downUntil atomic.Int64  // see SeemsDown
 	sentBytes atomic.Uint64 // see Transport.ZoneBytes

@@ -80,7 +80,6 @@ type bundle struct {
 type Message struct {
 	writer  wire.Writer
 	buf     []byte
-	block   []byte
 	records protocol.Append
 	run     protocol.Send
 	inUse   bool // a packet refers to buf
@@ -119,8 +118,9 @@ func (t *Transport) newMessage(out *Outbox, limit int) *Message {
 // its peers without encoding the records again.
 func (t *Transport) EncodeAppend(out *Outbox, w *protocol.Writer, run protocol.Send) (*Message, error) {
 	m := t.newMessage(out, wire.MaxFrameBytes)
-	m.run, m.block = run, w.Fill(run, &m.records, m.block[:0])
-	err := m.writer.Append(&m.records)
+	m.run = run
+	packet := w.Fill(run, &m.records, m.writer.BeginAppend())
+	err := m.writer.EndAppend(packet, &m.records)
 	m.buf = m.writer.Buffer()
 	return m, err
 }
@@ -245,7 +245,7 @@ func (t *Transport) sendPacket(b *buffers, to *target, head, body []byte) {
 	b.batch.AddParts(to.to, head, body)
 }
 
-func (m *Message) isLarge() bool { return max(cap(m.buf), cap(m.block)) > keepBytes }
+func (m *Message) isLarge() bool { return cap(m.buf) > keepBytes }
 
 // dropLarge frees the large messages that exceed a budget in bytes.
 func (b *buffers) dropLarge(budget int) {
@@ -254,7 +254,7 @@ func (b *buffers) dropLarge(budget int) {
 	}
 	for _, m := range b.messages[:cap(b.messages)] {
 		if m != nil && m.isLarge() {
-			if budget -= cap(m.buf) + cap(m.block); budget < 0 {
+			if budget -= cap(m.buf); budget < 0 {
 				*m = Message{}
 			}
 		}

@@ -64,6 +64,18 @@ func (e *Endpoint) Connect(ctx, lifetime context.Context, members protocol.Ensem
 	return peers
 }
 
+// Succeed lets a new peer begin with the shard that an earlier one for the same log has found.
+// Without it, the first large appends could not go on a stream. The earlier peer may be nil.
+func (p *Peer) Succeed(earlier *Peer) {
+	if earlier == nil {
+		return
+	}
+	if l := earlier.lane.Load(); l != nil && l.incarnation == p.Incarnation {
+		p.lastLane = l
+		p.lane.Store(l)
+	}
+}
+
 // Silent reports whether the node has been silent since the last message was sent to it.
 func (p *Peer) Silent() bool { return p.unansweredSince != 0 }
 
@@ -102,7 +114,7 @@ func (p *Peer) OnAck(now protocol.Time, h wire.Header, a *protocol.Ack) {
 	p.OnReply(h)
 	if a.Kind == protocol.AckAppend {
 		if a.Status == protocol.StatusOK {
-			p.noteCredit(int64(a.Credit))
+			p.noteCredit(now, int64(a.Credit))
 		}
 		p.onStreamedAck(now, a)
 		p.large.onAck(now, a.First)
@@ -240,5 +252,6 @@ func (p *Peer) SendAppend(now protocol.Time, out *Outbox, m *Message) (noStream 
 
 // probeDue reports whether a message to a silent node should also go by HTTP.
 func (p *Peer) probeDue(now protocol.Time) bool {
-	return now-p.unansweredSince > fallbackAfter && p.Node.path.beginProbe(now)
+	// A node that owes an answer by HTTP is slow, and further requests would make it slower.
+	return now-p.unansweredSince > fallbackAfter && p.Node.path.beginProbe(now) && p.Node.postedMessages.Load() == 0
 }

@@ -27,6 +27,7 @@ import (
 // holder sees the waiter, so no wake-up is lost.
 type receiver struct {
 	waiting                     atomic.Int32  // goroutines that wait for replies without holding the role
+	patient                     atomic.Int32  // those of them that wait for room
 	callerSeen                  atomic.Int64  // when a caller last asked for the role, or is expected to
 	wake                        chan struct{} // ends the standby
 	unreadable, unauthenticated atomic.Uint64
@@ -120,6 +121,19 @@ func (t *Transport) BeginWait() {
 // EndWait unregisters a waiter.
 func (t *Transport) EndWait() { t.receiver.waiting.Add(-1) }
 
+// BeginPatientWait is like BeginWait for an append that has no room. Its log has much in flight, so
+// CPU time matters more than the delay of one reply.
+func (t *Transport) BeginPatientWait() {
+	t.receiver.patient.Add(1)
+	t.BeginWait()
+}
+
+// EndPatientWait unregisters such a waiter.
+func (t *Transport) EndPatientWait() {
+	t.receiver.patient.Add(-1)
+	t.EndWait()
+}
+
 // ExpectWait puts the background goroutine on standby, because the caller will soon receive replies
 // itself.
 func (t *Transport) ExpectWait() {
@@ -185,7 +199,13 @@ func (t *Transport) asReceiver(done func() bool, receive func(limit protocol.Tim
 // sleep waits for a packet or a timer, for no longer than the given limit. The caller holds the
 // role.
 func (t *Transport) sleep(limit protocol.Time) error {
-	_, err := t.socket.Wait(min(t.timers.beginSleep(t.Now()), time.Duration(limit)))
+	timeout := min(t.timers.beginSleep(t.Now()), time.Duration(limit))
+	var err error
+	if patient := t.receiver.patient.Load(); patient > 0 && patient >= t.receiver.waiting.Load() {
+		_, err = t.socket.Doze(timeout)
+	} else {
+		_, err = t.socket.Wait(timeout)
+	}
 	t.timers.sleepsUntil.Store(0)
 	return err
 }

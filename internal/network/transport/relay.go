@@ -305,8 +305,9 @@ func (r *Relay) connect(l *link, key linkStream) error {
 			return fmt.Errorf("a client named port %d, which belongs to none of its shards", key.port)
 		}
 	}
-	to, err := t.dialStream(l.node, l.node.location.Load(), key.port)
-	if err != nil {
+	to := t.socket.Expect(streamPacketBytes)
+	if err := t.dialStream(l.node, l.node.location.Load(), key.port, to); err != nil {
+		t.socket.Detach(to)
 		return fmt.Errorf("open a stream: %w", err)
 	}
 	if old, ok := l.streams[key]; ok {

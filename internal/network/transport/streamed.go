@@ -33,14 +33,17 @@ import (
 const (
 	// lightBytes is how much of one log may be unanswered on the light stream.
 	lightBytes = 128 << 10
-	// bridgedBytes is how much may go to a node by HTTP while a stream is being opened.
-	bridgedBytes = 256 << 10
+	// bridgedMessages is how many appends may go to a node by HTTP until its shard's port is known.
+	bridgedMessages = 8
 	// crowdedBytes is the load of a node above which large datagrams could overflow its socket.
 	crowdedBytes = 1 << 20
 	// streamPatience is how long a stream may take to deliver a reply. An append gets more time for
 	// its size at streamRate, in bytes per second.
 	streamPatience = 400 * protocol.Millisecond
 	streamRate     = 4 << 20
+	// crowdedPatience is added if an append waits for its turn on a crowded shard, or for the node
+	// to accept the stream.
+	crowdedPatience = 2000 * protocol.Millisecond
 	// maxStreamed is the number of unanswered appends above which expired ones are forgotten.
 	maxStreamed = 4096
 	// streamBacklog bounds the bytes that wait for one stream. It holds a writer's default window
@@ -79,9 +82,16 @@ func (s *streamedAppend) deadline() protocol.Time { return max(s.sentAt, s.flow.
 // bypassed reports whether the node has answered by another path while the stream stayed silent.
 func (s *stream) bypassed() bool { return s.heardAt.Load() < s.passedAt.Load() }
 
+// stalled reports whether a bypassed stream has stayed silent for several times as long as that
+// answer took. A node that is merely slow answers on its paths in any order.
+func (s *stream) stalled(now protocol.Time) bool {
+	passed := s.passedAt.Load()
+	return s.bypassed() && int64(now) >= passed+4*(passed-s.probedAt.Load())
+}
+
 // nodeAnswered notes that the node has answered an append, by any path.
 func (s *stream) nodeAnswered(now protocol.Time) {
-	if s.heardAt.Load() < s.probedAt.Load() {
+	if s.heardAt.Load() < s.probedAt.Load() && !s.bypassed() {
 		s.passedAt.Store(int64(now))
 	}
 }
@@ -100,7 +110,15 @@ func (p *Peer) lost(now protocol.Time, s *streamedAppend) bool {
 		return true
 	case now < s.deadline():
 		return false
-	case s.relayed() || on.bypassed() || protocol.Time(on.readTo.Load()) >= s.deadline():
+	case (p.credit() != 0 || on != nil && on.dialing.Load()) && now < s.deadline()+crowdedPatience:
+		return false
+	case s.relayed():
+		return true
+	case on.bypassed():
+		return on.stalled(now)
+	case p.Node.postedMessages.Load() > 0:
+		return false // the node is slow by HTTP too, and more requests would make it slower
+	case protocol.Time(on.readTo.Load()) >= s.deadline():
 		return true
 	default:
 		return now >= protocol.Time(max(on.heardAt.Load(), on.probedAt.Load()))+s.patience
@@ -152,14 +170,16 @@ func (p *Peer) sendByTCP(
 		}
 		delete(p.streamed, m.run.From)
 		if on := s.flow.stream; on != nil {
-			on.probedAt.Store(int64(now))
+			if !on.bypassed() {
+				on.probedAt.Store(int64(now))
+			}
 			p.postAppend(m)
 			return false
 		}
 	}
 	if !p.stream(now, out, at, p.target(at, keys, false), m) {
 		// HTTP is many times slower, so a burst does better to wait for its retransmission.
-		if p.Node.postedBytes.Load() < bridgedBytes || p.Node.path.blocksUDP() || p.dialFailed(now) {
+		if p.Node.postedMessages.Load() < bridgedMessages || p.Node.path.blocksUDP() || p.dialFailed(now) {
 			p.postAppend(m)
 		}
 		return true
@@ -209,8 +229,8 @@ func (p *Peer) noteStreamed(now protocol.Time, on ring.Addr, f *flow, m *Message
 	p.streamed[m.run.From] = streamedAppend{on, f, m.run.To, f.sent, now, streamPatience + transfer}
 }
 
-// chooseStream returns the stream for an append of the given size. The flow is nil if no stream is
-// open. The light stream stands in while the bulk stream is being opened.
+// chooseStream returns the stream for an append of the given size. The flow is nil if there is no
+// stream. The light stream stands in if the bulk stream cannot be opened.
 func (p *Peer) chooseStream(now protocol.Time, size int) (ring.Addr, *flow) {
 	l, t := p.lastLane, p.endpoint.transport
 	if l == nil {
@@ -222,24 +242,24 @@ func (p *Peer) chooseStream(now protocol.Time, size int) (ring.Addr, *flow) {
 	}
 	// A log with a backlog stays on the bulk stream, or its appends would overtake each other.
 	if light > lightBytes || p.bulk.unanswered() > lightBytes {
-		if to, ok := t.openStream(l, &l.bulk); ok {
+		if to, ok := t.earlyStream(l, &l.bulk); ok {
 			p.bulk.stream = &l.bulk
 			return to, &p.bulk
 		}
 	}
-	if to, ok := t.openStream(l, &l.light); ok {
+	if to, ok := t.earlyStream(l, &l.light); ok {
 		p.light.stream = &l.light
 		return to, &p.light
 	}
 	return ring.Addr{}, nil
 }
 
-// HasStream reports whether a stream to the log's shard is open. If not, it starts to open one.
+// HasStream reports whether there is a stream to the log's shard. It opens one if necessary.
 func (p *Peer) HasStream() bool {
 	l := p.lastLane
 	if l == nil {
 		return false
 	}
-	_, ok := p.endpoint.transport.openStream(l, &l.light)
+	_, ok := p.endpoint.transport.earlyStream(l, &l.light)
 	return ok
 }

@@ -191,11 +191,35 @@ func TestBurstWaitsForItsStream(t *testing.T) {
 	l := s.lastLane
 	s.lastLane = nil
 	s.expect(0, 1, 200_000, viaHTTP)
-	s.Node.postedBytes.Store(bridgedBytes)
+	s.Node.postedMessages.Store(bridgedMessages)
 	s.expect(0, 2, 200_000, notSent)
 	if !s.AsksForShard(testNow) || s.AsksForShard(testNow+1) {
 		t.Error("a peer that knows no shard must ask for it, once")
 	}
 	s.lastLane = l
 	s.expect(0, 2, 200_000, viaBulk)
+}
+
+// A node that is merely slow may answer by HTTP first. Sending it everything again would bury it.
+func TestSlowAnswerByHTTPProvesNoStall(t *testing.T) {
+	s := newRig(t).streaming(1)
+	for lsn := protocol.LSN(1); lsn <= 3; lsn++ {
+		s.expect(0, lsn, 200_000, viaBulk)
+	}
+	const probed, took = 2 * streamPatience, streamPatience
+	s.expect(probed, 1, 200_000, viaHTTP)
+	s.answerFrom(s.addr(0), probed+took, 1, protocol.StatusOK)
+	s.expect(probed+2*took, 2, 200_000, notSent)
+	s.expect(probed+5*took, 2, 200_000, viaHTTP)
+}
+
+func TestCrowdedShardGetsNoSecondCopySoon(t *testing.T) {
+	s := newRig(t).streaming(1)
+	s.noteCredit(testNow, 64<<10)
+	s.expect(0, 1, 200_000, viaBulk)
+	s.expect(2*streamPatience, 1, 200_000, notSent)
+	s.Node.postedMessages.Store(1)
+	s.expect(2*crowdedPatience, 1, 200_000, notSent) // it still owes an answer by HTTP
+	s.Node.postedMessages.Store(0)
+	s.expect(2*crowdedPatience, 1, 200_000, viaHTTP)
 }

@@ -82,6 +82,28 @@ func (w *Writer) Ack(a *protocol.Ack) error {
 	return nil
 }
 
+// BeginAppend returns the packet with room for the fields of an Append. The caller appends the
+// block to it and then calls EndAppend. Unlike Append, that does not copy the block.
+func (w *Writer) BeginAppend() []byte {
+	var room [MessageHeaderBytes + appendBody]byte
+	return append(w.buf, room[:]...)
+}
+
+// EndAppend adds an Append whose block is the end of packet. It returns the same errors as Append.
+func (w *Writer) EndAppend(packet []byte, a *protocol.Append) error {
+	n := len(w.buf)
+	w.buf = packet[:n] // keep the grown buffer for the next message
+	if err := checkAppend(a); err != nil {
+		return err
+	}
+	if err := w.admit(len(packet)-n, a.Incarnation); err != nil {
+		return err
+	}
+	appendFields(w.buf, a)
+	w.buf = setBody(packet, n)
+	return nil
+}
+
 // Message adds a message of any kind. It returns the same errors as Append.
 func (w *Writer) Message(m protocol.Message) error {
 	return codecs[m.MessageKind()].write(w, m)
@@ -172,15 +194,17 @@ func checkAppend(a *protocol.Append) error {
 }
 
 func encodeAppend(b []byte, a *protocol.Append) []byte {
-	n := len(b)
+	return setBody(append(appendFields(b, a), a.Block...), len(b))
+}
+
+// appendFields appends all of an Append that precedes its block.
+func appendFields(b []byte, a *protocol.Append) []byte {
 	b = appendHead(b, protocol.KindAppend, byte(a.Kind), 0, a.Count, a.Log, a.Epoch)
 	b = binary.LittleEndian.AppendUint64(b, uint64(a.Label))
 	b = binary.LittleEndian.AppendUint64(b, uint64(a.First))
 	b = binary.LittleEndian.AppendUint64(b, uint64(a.SegStart))
 	b = binary.LittleEndian.AppendUint64(b, a.SegOff)
-	b = binary.LittleEndian.AppendUint64(b, uint64(a.CLSN))
-	b = append(b, a.Block...)
-	return setBody(b, n)
+	return binary.LittleEndian.AppendUint64(b, uint64(a.CLSN))
 }
 
 // The sub-kind of an Ack has four bits for its kind.

@@ -1,0 +1,231 @@
+package node
+
+import (
+	"cmp"
+
+	"github.com/btrlog/btrlog/internal/network/ring"
+	"github.com/btrlog/btrlog/internal/protocol"
+)
+
+// This file decides whose queued requests go into a batch.
+//
+// Logs that make small commits come first. The others take turns (FA5). Each turn goes to the
+// tenant that has had the fewest bytes, then to its sender that has had the fewest, and then to
+// that sender's log that has waited longest. So nobody gains from having more clients or logs, or
+// from ignoring its credit. This is start-time fair queuing, on two levels.
+
+// turnBytes is the length of a turn. Each costs its client an ack and a wake-up.
+const turnBytes = 256 << 10
+
+// senderKey identifies a sender: one socket or stream of a client. The HTTP requests of a tenant
+// count as one sender.
+type senderKey struct {
+	tenant *tenant // nil for all who have none
+	addr   ring.Addr
+}
+
+// sender exists while it has requests in the backlog.
+type sender struct {
+	key    senderKey
+	group  *senderGroup
+	queued int           // bytes
+	items  int           // requests
+	had    int64         // bytes, on the scale of group.clock
+	since  protocol.Time // the end of its last turn, or when it began to wait
+}
+
+// senderGroup holds the senders of one tenant.
+type senderGroup struct {
+	senders int
+	had     int64 // bytes, on the scale of senders.clock
+	clock   int64 // what each sender should have had; a new one begins there
+}
+
+// senders is the table of those who wait. Only the shard's thread uses it.
+type senders struct {
+	byKey    map[senderKey]*sender
+	byTenant map[*tenant]*senderGroup
+	clock    int64  // what each tenant should have had; a new one begins there
+	turns    uint64 // so far
+
+	spareSenders []*sender
+	spareGroups  []*senderGroup
+}
+
+// tenant returns nil if the caller is anonymous or has no tenant.
+func (c *caller) tenant() *tenant {
+	if c == nil || c.account == nil {
+		return nil
+	}
+	return c.account.tenant
+}
+
+// reuse returns an element of a list of spares, or a new one.
+func reuse[T any](spares *[]*T) *T {
+	last := len(*spares) - 1
+	if last < 0 {
+		return new(T)
+	}
+	spare := (*spares)[last]
+	*spares = (*spares)[:last]
+	return spare
+}
+
+// add counts a request that joins the backlog, and returns its sender.
+func (s *senders) add(now protocol.Time, it *item) *sender {
+	key := senderKey{tenant: it.from.by.tenant(), addr: it.from.to}
+	from := s.byKey[key]
+	if from == nil {
+		if s.byKey == nil {
+			s.byKey = make(map[senderKey]*sender)
+			s.byTenant = make(map[*tenant]*senderGroup)
+		}
+		group := s.byTenant[key.tenant]
+		if group == nil {
+			group = reuse(&s.spareGroups)
+			*group = senderGroup{had: s.clock}
+			s.byTenant[key.tenant] = group
+		}
+		group.senders++
+		from = reuse(&s.spareSenders)
+		*from = sender{key: key, group: group, had: group.clock, since: now}
+		s.byKey[key] = from
+	}
+	from.items++
+	from.queued += it.size
+	return from
+}
+
+// remove counts a request that leaves the backlog.
+func (s *senders) remove(it *item) {
+	from := it.sender
+	from.items--
+	from.queued -= it.size
+	if from.items > 0 {
+		return
+	}
+	delete(s.byKey, from.key)
+	s.spareSenders = append(s.spareSenders, from)
+	from.group.senders--
+	if from.group.senders == 0 {
+		delete(s.byTenant, from.key.tenant)
+		s.spareGroups = append(s.spareGroups, from.group)
+	}
+}
+
+// head returns the next request of a queue, or nil.
+func (q *queue) head() *item {
+	if q.first == len(q.items) {
+		return nil
+	}
+	return &q.items[q.first]
+}
+
+// nextTurn returns the queue of bulk requests whose turn has come, or nil.
+func (b *backlog) nextTurn() (next *queue) {
+	for _, q := range b.order {
+		if q.bulk && q.head() != nil && (next == nil || q.precedes(next)) {
+			next = q
+		}
+	}
+	return next
+}
+
+func (q *queue) precedes(other *queue) bool {
+	a, b := q.head().sender, other.head().sender
+	order := cmp.Compare(a.group.had, b.group.had)
+	if a.group == b.group {
+		order = cmp.Compare(a.had, b.had)
+	}
+	return order < 0 || order == 0 && q.lastTurn < other.lastTurn
+}
+
+// beginTurn notes that a queue has its turn, and returns how long its sender has waited for one.
+func (b *backlog) beginTurn(now protocol.Time, q *queue) (waited protocol.Time) {
+	from := q.head().sender
+	b.senders.clock = max(b.senders.clock, from.group.had)
+	b.senders.turns++
+	q.lastTurn = b.senders.turns
+	from.group.clock = max(from.group.clock, from.had)
+	waited = now - from.since
+	from.since = now
+	return waited
+}
+
+// charge counts a request against its sender. The clocks advance by an equal share of it. Senders
+// that come and go would otherwise always begin ahead of one that stays.
+func (s *senders) charge(from *sender, bytes int64) {
+	from.had += bytes
+	from.group.had += bytes
+	from.group.clock += bytes / int64(from.group.senders)
+	s.clock += bytes / int64(len(s.byTenant))
+}
+
+// serve fills the batch from the backlog. A batch with a small commit takes no bulk requests, so
+// that its write is short. If that has happened, they come first in the next batch (FA4).
+func (t *thread) serve(now protocol.Time) {
+	b := &t.backlog
+	for _, q := range b.order {
+		t.passIfMoved(q)
+		if !q.bulk {
+			t.serveShare(now, q)
+		}
+	}
+	if !t.shares.hasSmallCommit {
+		t.serveBulk(now)
+	}
+	b.drop()
+	b.skipped = b.bulkWaits && t.shares.bulk == 0
+}
+
+// passIfMoved empties the queue of a log that now belongs to another shard.
+func (t *thread) passIfMoved(q *queue) {
+	if owner := t.node.owner(q.log); owner != t.index {
+		t.passQueue(q, owner)
+	}
+}
+
+// serveShare processes as many of a log's requests as fit its share of the batch.
+func (t *thread) serveShare(now protocol.Time, q *queue) {
+	q.served = t.hasSpace()
+	for it := q.head(); it != nil && t.hasSpace(); it = q.head() {
+		if !t.shares.charge(q.log, t.shares.costOf(it.msg, it.from.call != nil, now)) {
+			return
+		}
+		t.serveHead(now, q)
+	}
+}
+
+// serveBulk gives turns until the batch has as many bulk requests as it may.
+func (t *thread) serveBulk(now protocol.Time) {
+	b := &t.backlog
+	limit := t.shares.bulkLimit(now, len(b.order))
+	for t.hasSpace() && t.shares.bulk < limit {
+		q := b.nextTurn()
+		if q == nil {
+			return
+		}
+		t.creditor.noteWait(b.beginTurn(now, q))
+		t.passIfMoved(q)
+		end := min(t.shares.bulk+turnBytes, limit)
+		for it := q.head(); it != nil && t.hasSpace() && t.shares.bulk < end; it = q.head() {
+			cost := max(1, t.shares.costOf(it.msg, it.from.call != nil, now))
+			t.shares.bulk += cost
+			b.senders.charge(it.sender, int64(cost))
+			t.serveHead(now, q)
+		}
+	}
+}
+
+// serveHead processes the next request of a queue.
+func (t *thread) serveHead(now protocol.Time, q *queue) {
+	next := t.backlog.pop(q)
+	if r, ok := next.msg.(*protocol.Read); ok && next.from.call != nil {
+		next.from.call.read = r
+	}
+	if t.authorize(next.msg, next.from, "") { // the shard may have learned the log's name meanwhile
+		t.step(now, next.msg, next.from)
+	}
+	t.dequeued(q.log, &next)
+	t.backlog.recycle(&next)
+}
