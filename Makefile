@@ -405,6 +405,7 @@ test-disks: ## Test the storage engine and nodes on disks that fail, hang, fill 
 .PHONY: check-bench
 check-bench: ## Vet and test the benchmark program
 	@cd bench && go vet ./... && go test -vet=off -timeout 240s ./...
+	@cd bench && go run . crowd -only counts -length 3s -mtu 0
 	@cd bench/peerlogs && go vet ./... && go test -vet=off -timeout 120s ./...
 
 # The torture test is a separate module, which keeps its checker out of users' module graphs. It needs root, Linux,

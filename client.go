@@ -52,7 +52,8 @@ type Config struct {
 	Name string
 	// Timeout limits each wait whose context has no deadline. Zero means 10 seconds. Connect, an
 	// open and a change of a log make several requests to the object store. Their limit restarts
-	// with each answer of a slow store, and Logger is told.
+	// with each answer of a slow store, and Logger is told. The limit of an Append restarts while
+	// it waits for its turn on nodes that are crowded but at work.
 	Timeout time.Duration
 	// MaxDatagramBytes limits the size of the UDP packets that the client sends. Larger messages
 	// travel over TCP. Zero means that each path's MTU sets the limit. Any other value must be at

@@ -26,12 +26,26 @@ const (
 
 func (o Outage) String() string { return [...]string{"healthy", "down", "hanging", "read-only"}[o] }
 
+// Distance is what makes a store slow. The zero value adds nothing.
+type Distance struct {
+	Request        time.Duration // is added to each request
+	BytesPerSecond float64       // of each upload; zero means no limit
+}
+
+func (d *Distance) delay(uploaded int64) time.Duration {
+	if d.BytesPerSecond == 0 || uploaded <= 0 {
+		return d.Request
+	}
+	return d.Request + time.Duration(float64(uploaded)/d.BytesPerSecond*float64(time.Second))
+}
+
 // Store is a directory behind HTTP that fails on demand.
 type Store struct {
-	dir    string
-	inner  objstore.Store
-	server *httptest.Server
-	outage atomic.Int32
+	dir      string
+	inner    objstore.Store
+	server   *httptest.Server
+	outage   atomic.Int32
+	distance atomic.Pointer[Distance]
 }
 
 // ServeStore serves a new directory below parent.
@@ -47,6 +61,9 @@ func ServeStore(ctx context.Context, parent string) (s *Store, err error) {
 	s.server = httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		for Outage(s.outage.Load()) == Hanging && r.Context().Err() == nil {
 			time.Sleep(50 * time.Millisecond)
+		}
+		if d := s.distance.Load(); d != nil {
+			time.Sleep(d.delay(r.ContentLength))
 		}
 		switch o := Outage(s.outage.Load()); {
 		case o == Down:
@@ -65,6 +82,9 @@ func (s *Store) URL() string { return s.server.URL }
 
 // Set begins an outage, and ends the previous one.
 func (s *Store) Set(o Outage) { s.outage.Store(int32(o)) }
+
+// SetDistance applies to the requests from now on.
+func (s *Store) SetDistance(d Distance) { s.distance.Store(&d) }
 
 // Close stops the server and removes the directory.
 func (s *Store) Close() error {

@@ -50,9 +50,10 @@ var databases = flag.Int("databases", 250, "open at once in TestSQLiteHoldsAThou
 // Each database may take four descriptors, so a thousand fit into the common limit of 4,096.
 func TestSQLiteHoldsAThousandDatabases(t *testing.T) {
 	n := startNodes(t, nil)
-	limit := fmt.Sprint("--nofile=", 4**databases+96)
-	for _, rows := range []int{*databases, 2 * *databases} {
-		host := n.sqliteHost(t.TempDir()+"/%d", "db-%d", "PRAGMA journal_mode = WAL", fmt.Sprint(*databases))
+	count := *databases
+	limit := fmt.Sprint("--nofile=", 4*count+96)
+	for _, rows := range []int{count, 2 * count} {
+		host := n.sqliteHost(t.TempDir()+"/%d", "db-%d", "PRAGMA journal_mode = WAL", fmt.Sprint(count))
 		equal(t, run(t, exec.Command("prlimit", append([]string{limit}, host.Args...)...)), fmt.Sprint(rows))
 	}
 }

@@ -97,6 +97,7 @@ type gateway struct {
 	// other.
 	requestMemory *access.Budget // bytes of large requests
 	fetchMemory   *access.Budget // bytes of batches in replies
+	aheadMemory   partition.AheadMemory
 	checks        *access.Budget // produce requests whose batches are being checked
 	searches      *access.Budget // searches for an offset by time
 	decoding      sync.Mutex     // held while a large request is decoded; see parse

@@ -43,7 +43,7 @@ func (g *gateway) leadPartition(t *catalog.Topic, index int32) *partitionLeader 
 		slot: t.Slot(index),
 		name: t.Log,
 		load: func(w *btrlog.Writer, r *btrlog.Reader, term int32) (*partition.Partition, error) {
-			p, err := partition.Open(g.ctx, g.client, w, r, term)
+			p, err := partition.Open(g.ctx, g.client, w, r, term, &g.aheadMemory)
 			if err != nil {
 				return nil, err
 			}

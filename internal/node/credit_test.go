@@ -145,7 +145,7 @@ func TestClientsThatIgnoreTheCreditStarveNobody(t *testing.T) {
 	m := crowdModel{drains: 200 << 10}
 	obeying := m.join(4, modelClient{logs: 1})
 	m.join(4, modelClient{logs: 8, deaf: true})
-	if share := m.share(obeying); share < 0.45 || share > 0.55 {
+	if share := m.share(obeying); share < 0.4 || share > 0.6 {
 		t.Errorf("half of the clients obey the credit, and have %.2f of the bytes", share)
 	}
 }

@@ -202,6 +202,31 @@ func TestManyBulkLogsTakeTurnsBesideASmallCommit(t *testing.T) {
 	}
 }
 
+// A small commit that finds a queue of bulk appends gets a write of its own, and those come next.
+func TestASmallCommitIsWrittenWithoutBulkAppends(t *testing.T) {
+	c, g, w, release := held(t)
+	th := g.thread // it stands in Batch
+	now := th.node.now()
+	th.shares.of(4).seen = now + protocol.Time(time.Hour) // the log has made small commits before
+	for range 4 {
+		m := to(c.inc, w[0].append(1, 32<<10))
+		th.backlog.push(now, 3, item{msg: m, size: 32 << 10}, true)
+	}
+	c.send(to(c.inc, w[1].append(1, 100)))
+	release()
+	c.acks(1)
+	wait.For(t, "two batches", func() bool {
+		g.mu2.Lock()
+		defer g.mu2.Unlock()
+		return len(g.seen) >= 2
+	})
+	g.mu2.Lock()
+	defer g.mu2.Unlock()
+	if want := []int{1, 4}; !slices.Equal(g.seen, want) {
+		t.Errorf("batches of %v messages, want %v", g.seen, want)
+	}
+}
+
 func TestSmallCommitsStarveNoBulkLog(t *testing.T) {
 	var s shares
 	now := protocol.Time(time.Second)

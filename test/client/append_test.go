@@ -187,6 +187,12 @@ func TestClientCloseWakesEverybody(t *testing.T) {
 		_, err := client.OpenWriter(context.Background(), "orders", btrlog.WriterOptions{})
 		ends <- err
 	}()
+	// The open has then done its work on the store, and waits for nodes. Sync has begun before it.
+	observer := c.Client()
+	wait.For(t, "the open to take its epoch", func() bool {
+		info, err := observer.Info(t.Context(), "orders")
+		return err == nil && info.Epoch > w.Info().Epoch
+	})
 	if err := client.Close(); err != nil {
 		t.Fatal(err)
 	}

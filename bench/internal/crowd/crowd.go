@@ -6,7 +6,8 @@
 // Each client is a process with the default options, and all of them start at the same moment. Each
 // run has fresh nodes. The rows about rates compare a crowd with one log. The rows about latency
 // time a lone commit beside a crowd. Their control is the same commit to a second, idle cluster on
-// the same cores and disk, which shows what the machine allows.
+// the same cores and disk, which shows what the machine allows. A last row shows whether archiving
+// keeps up on a distant object store.
 package crowd
 
 import (
@@ -45,9 +46,9 @@ func Main(args []string) error {
 	f := flag.NewFlagSet("crowd", flag.ExitOnError)
 	cluster.Flag(f, &b.nodes.Binary)
 	f.StringVar(&b.nodes.Dir, "dir", "/var/tmp", "directory of the nodes and the store")
-	f.DurationVar(&b.length, "length", 30*time.Second, "length of a run")
+	f.DurationVar(&b.length, "length", 30*time.Second, "length of a run; those on a distant store take four times as long")
 	f.IntVar(&b.rounds, "rounds", 1, "runs of each kind")
-	only := f.String("only", "rates,latency", "the rows to measure: rates, latency or counts")
+	only := f.String("only", "rates,latency,store", "the rows to measure: rates, latency, store or counts")
 	clients := f.Int("clients", 0, "make only one run, with this many clients, to profile it")
 	logs := f.Int("logs", logsEach, "with -clients: the logs of each client")
 	bytes := f.Int("bytes", 8<<10, "with -clients: the size of a record")
@@ -80,6 +81,11 @@ func Main(args []string) error {
 			}
 		}
 	}
+	if strings.Contains(*only, "store") {
+		if err := b.storeRows(ctx); err != nil {
+			return err
+		}
+	}
 	if strings.Contains(*only, "counts") {
 		if err := b.countRows(ctx); err != nil {
 			return err
@@ -93,7 +99,11 @@ func Main(args []string) error {
 // measure makes one run, and reports it as progress.
 func (b *bench) measure(ctx context.Context, p plan) (outcome, error) {
 	p.length = b.length
-	o, err := p.run(ctx, b.nodes)
+	return b.measureOn(ctx, b.nodes, p)
+}
+
+func (b *bench) measureOn(ctx context.Context, nodes cluster.Config, p plan) (outcome, error) {
+	o, err := p.run(ctx, nodes)
 	if err != nil {
 		return o, err
 	}

@@ -260,3 +260,65 @@ func TestUnusedStreamsAreClosed(t *testing.T) {
 	}
 	until(t, client, "the other end to notice", func([]Packet) bool { return !client.Alive(far) })
 }
+
+func TestPacketsWaitForAStreamsConnection(t *testing.T) {
+	s := listen(t, "127.0.0.1:0", Config{})
+	to := s.Expect(1 << 20)
+	packets := [][]byte{random(1, 100), random(2, 300_000)}
+	for _, data := range packets {
+		s.Send(to, data)
+	}
+	if err := s.Flush(); err != nil || !s.Alive(to) {
+		t.Fatalf("the stream has ended before its connection: %v", err)
+	}
+	ours, peer := pair(t)
+	if err := s.Connect(to, ours); err != nil {
+		t.Fatal(err)
+	}
+	want := append(frame(packets[0]), frame(packets[1])...)
+	go func() {
+		got := make([]byte, len(want))
+		if _, err := io.ReadFull(peer, got); err == nil && bytes.Equal(got, want) {
+			_, _ = peer.Write(frame([]byte("all"))) // a failure shows below
+		}
+	}()
+	until(t, s, "the peer to confirm both packets", func(got []Packet) bool { return len(got) > 0 })
+
+	abandoned := s.Expect(1 << 20)
+	s.Detach(abandoned)
+	late, _ := pair(t)
+	if s.Alive(abandoned) || s.Connect(abandoned, late) == nil {
+		t.Error("a stream that has ended takes a connection")
+	}
+}
+
+func TestDozeEndsLikeWait(t *testing.T) {
+	s := listen(t, "127.0.0.1:0", Config{})
+	_, peer := attach(t, s, 1<<20)
+	if event, err := s.Doze(time.Millisecond); event != 0 || err != nil {
+		t.Fatalf("at the timeout: %v, %v", event, err)
+	}
+	awaitEvent := func(want Event) {
+		t.Helper()
+		event, err := s.Doze(time.Hour)
+		for event == 0 && err == nil {
+			event, err = s.Doze(time.Hour)
+		}
+		if event&want == 0 {
+			t.Fatalf("event %v, error %v; want %v", event, err, want)
+		}
+	}
+	go s.Wake()
+	awaitEvent(Woken)
+	go func() { _, _ = peer.Write(frame([]byte("x"))) }() // a failure shows below
+	awaitEvent(Readable)
+	until(t, s, "the packet", func(got []Packet) bool { return len(got) > 0 })
+	go func() { _ = s.Close() }()
+	var err error
+	for err == nil {
+		_, err = s.Doze(time.Hour)
+	}
+	if !errors.Is(err, ErrClosed) {
+		t.Errorf("after Close: %v", err)
+	}
+}

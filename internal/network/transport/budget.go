@@ -22,8 +22,7 @@ import (
 const (
 	// fullBudget keeps a node's disk busy. A budget begins at leastBudget, so that clients which
 	// start together do not flood a node before it can tell them. It grows with the commits that
-	// use it, and falls while they take longer than slowCommit. It begins anew if no commit has
-	// used it for unusedFor.
+	// use it, and falls while they take longer than slowCommit. It also shrinks while it is unused.
 	fullBudget  = 8 << 20
 	leastBudget = 64 << 10
 	slowCommit  = 500 * protocol.Millisecond
@@ -45,16 +44,20 @@ type budget struct {
 	// opened is like earned for a lone log. Slow commits do not lower it, and at fullBudget the
 	// log has its whole window.
 	opened atomic.Int64
+	slowed atomic.Bool  // slow commits have lowered the limit, and it has not recovered
 	usedAt atomic.Int64 // when a commit last found a good part of the budget in use
 }
 
 func (b *budget) limit() int64 { return leastBudget + b.earned.Load() }
 
-// resume runs when an idle node gets load.
+// resume runs when an idle node gets load. It halves what was gained for each unusedFor that has
+// passed, or clients that pause and then start together would flood the node after all.
 func (b *budget) resume(now protocol.Time) {
-	if now-protocol.Time(b.usedAt.Load()) > unusedFor && b.opened.Load() != 0 {
-		b.earned.Store(0)
-		b.opened.Store(0)
+	periods := (int64(now) - b.usedAt.Load()) / int64(unusedFor)
+	if periods > 0 && b.opened.Load() != 0 {
+		b.usedAt.Store(int64(now))
+		b.earned.Store(b.earned.Load() >> periods)
+		b.opened.Store(b.opened.Load() >> periods)
 	}
 }
 
@@ -97,8 +100,12 @@ func (p *Peer) Committed(now protocol.Time, bytes int, took protocol.Time) {
 	case took > slowCommit && p.charged > 0:
 		drains := int64(float64(load) * float64(slowCommit) / float64(took))
 		b.earned.Store(max(leastBudget, min(limit, drains)) - leastBudget)
+		b.slowed.Store(drains < fullBudget)
 	case limit < fullBudget && took <= slowCommit/2 && load >= limit/4:
 		b.earned.Store(min(limit+int64(bytes), fullBudget) - leastBudget) // it doubles with each round trip
+		if limit+int64(bytes) >= fullBudget {
+			b.slowed.Store(false)
+		}
 	}
 }
 
@@ -112,6 +119,9 @@ func (p *Peer) hasRoom(own, size int64, atOnce bool) bool {
 		opened := b.opened.Load()
 		return atOnce || own == 0 || opened == fullBudget || own+size <= leastBudget+opened
 	}
+	if atOnce && !b.slowed.Load() {
+		limit = fullBudget
+	}
 	if p.charged == 0 {
 		logs++
 	}
@@ -124,7 +134,7 @@ func (p *Peer) hasRoom(own, size int64, atOnce bool) bool {
 // HasRoom reports whether a log with "own" bytes uncommitted may append "size" more. SetQuorum must
 // have been called. The handler must not call a Peer's methods concurrently.
 //
-// A lone log gets the window that its options promise within a few round trips, or atOnce.
+// A log gets its share, and a lone log its whole window, within a few round trips, or atOnce.
 func (e *Endpoint) HasRoom(own, size int, atOnce bool) bool {
 	return own+size <= chargeUnit ||
 		e.inQuorum(func(p *Peer) bool { return p.hasRoom(int64(own), int64(size), atOnce) })

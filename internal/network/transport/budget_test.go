@@ -179,7 +179,7 @@ func TestALoneLogOpensItsWindowStepByStep(t *testing.T) {
 		t.Errorf("in the end, %d bytes are in flight, want the window", l.own)
 	}
 	l.commit(protocol.Millisecond)
-	node.budget.usedAt.Add(-int64(2 * unusedFor))
+	node.budget.usedAt.Add(-int64(30 * unusedFor))
 	l.fill()
 	if l.own != leastBudget {
 		t.Errorf("after a pause, %d bytes are in flight, want %d", l.own, leastBudget)

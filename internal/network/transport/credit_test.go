@@ -93,6 +93,7 @@ func TestTheBudgetGrowsOnlyWithItsUse(t *testing.T) {
 		logs[0].commit(protocol.Millisecond)
 	}
 	logs[0].set(8192)
+	logs[1].atOnce = false
 	logs[1].fill()
 	if logs[1].own != leastBudget/2 {
 		t.Errorf("after small commits alone, a log may send %d bytes at once, want %d", logs[1].own, leastBudget/2)

@@ -20,7 +20,7 @@ import (
 
 var (
 	dir  = flag.String("dir", "/var/tmp", "`directory` for the nodes and the brokers")
-	only = flag.String("only", "speed,takeover,idle", "`parts` to run")
+	only = flag.String("only", "speed,takeover,idle,archive", "`parts` to run")
 	ctx  = context.Background()
 )
 
@@ -41,9 +41,14 @@ func main() {
 		name     string
 		gateways int
 		run      func(*bench)
-	}{{"speed", 3, (*bench).speed}, {"takeover", 3, (*bench).takeover}, {"idle", 1, (*bench).idle}} {
+	}{
+		{"speed", 3, (*bench).speed},
+		{"takeover", 3, (*bench).takeover},
+		{"idle", 1, (*bench).idle},
+		{"archive", 1, (*bench).archive},
+	} {
 		if strings.Contains(*only, part.name) {
-			(&bench{rows: &rows}).run(part.gateways, part.run)
+			(&bench{rows: &rows, farStore: part.name == "archive"}).run(part.gateways, part.run)
 		}
 	}
 	fmt.Print(rows.Table())
@@ -59,6 +64,7 @@ type bench struct {
 	gateways []*lab.Gateway
 	seeds    []string
 	rows     *stats.Rows
+	farStore bool // see storeDelay
 }
 
 func (b *bench) run(gateways int, part func(*bench)) {
@@ -67,6 +73,11 @@ func (b *bench) run(gateways int, part func(*bench)) {
 	b.Program = must(build.Program(build.NoClouds))
 	b.Dir = must(os.MkdirTemp(*dir, "btrlog-kafka"))
 	b.Store = "file://" + store
+	if b.farStore {
+		server := distant(b.Store)
+		defer server.Close()
+		b.Store = server.URL
+	}
 	defer func() {
 		b.Close()
 		check(os.RemoveAll(b.Dir))

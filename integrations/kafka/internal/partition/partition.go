@@ -38,6 +38,8 @@ type Partition struct {
 	chunks own.Objects
 	epoch  int32 // Kafka's leader epoch, for new batches
 
+	aheadMemory *AheadMemory
+
 	// turn is held by the one goroutine that appends. It is a channel, so that the wait for it can
 	// end with a context. It guards these fields, and is taken before mu.
 	turn        chan struct{}
@@ -54,6 +56,7 @@ type Partition struct {
 	state   state   // with the batches in flight
 	recent  []place // of the last batches
 	hints   []place // where lagging consumers have stopped
+	aheads  []*ahead
 	waiters map[chan<- struct{}]struct{}
 
 	skipped [2]int64 // see Skipped; only Open writes it
@@ -69,9 +72,10 @@ type Partition struct {
 // has given up some of the last records; see losses.go.
 func Open(
 	ctx context.Context, client *btrlog.Client, w *btrlog.Writer, r *btrlog.Reader, leaderEpoch int32,
+	memory *AheadMemory,
 ) (*Partition, error) {
 	p := &Partition{client: client, writer: w, reader: r, chunks: chunksOf(client, r), epoch: leaderEpoch,
-		turn: make(chan struct{}, 1), last: w.Committed(), stateAt: 1}
+		turn: make(chan struct{}, 1), last: w.Committed(), stateAt: 1, aheadMemory: memory}
 	if p.last == 0 {
 		return p, nil
 	}

@@ -38,6 +38,9 @@ type place struct {
 	written int64 // when this process appended it, or 0
 }
 
+// isCached reports whether the writer probably still has the batch in memory.
+func (at place) isCached() bool { return time.Now().UnixMilli()-at.written < cachedMillis }
+
 // locate returns where a committed offset is: a chunk's name, or else a place, which may be
 // unknown. It also returns the average size of the batches there.
 func (p *Partition) locate(offset int64) (object string, at place, average int64) {
@@ -76,7 +79,7 @@ func (p *Partition) records(ctx context.Context, at place, length btrlog.LSN) it
 	return func(yield func(btrlog.Record, error) bool) {
 		lsn := at.lsn
 		last := p.writer.Info().Committed // unlike Committed, it never lags behind End
-		if time.Now().UnixMilli()-at.written < cachedMillis {
+		if at.isCached() {
 			buffer := scratch.Get().(*[]byte)
 			defer scratch.Put(buffer)
 			for ; lsn <= last; lsn++ {
@@ -206,13 +209,19 @@ func (p *Partition) Read(ctx context.Context, offset, about int64, take func(byt
 	if offset < p.Start() || offset > end {
 		return nil, kerr.OffsetOutOfRange
 	}
-	err = p.walk(ctx, offset, end, about, func(b batch.Batch) error {
-		if !take(len(b)) {
-			return errEnough
-		}
-		out = append(out, b...)
-		return nil
-	})
+	a, err := p.aheadAt(ctx, offset, end, about)
+	if a != nil {
+		return p.serveAhead(a, take), nil
+	}
+	if err == nil {
+		err = p.walk(ctx, offset, end, about, func(b batch.Batch) error {
+			if !take(len(b)) {
+				return errEnough
+			}
+			out = append(out, b...)
+			return nil
+		})
+	}
 	if err != nil && !suspect && ctx.Err() != context.Canceled {
 		p.failed.Store(time.Now().UnixMilli())
 	}

@@ -16,7 +16,7 @@ func TestOnlyAForgottenProducerMayBeginAnywhere(t *testing.T) {
 	ctx := cluster.Patient(t)
 	client := nodes.Client()
 	nodes.Create(client, "p", btrlog.LogOptions{Positions: true})
-	p, err := Open(ctx, client, nodes.Writer(client, "p"), nodes.Reader(client, "p"), 0)
+	p, err := Open(ctx, client, nodes.Writer(client, "p"), nodes.Reader(client, "p"), 0, new(AheadMemory))
 	cluster.Must(t, err)
 	const idle = 3<<32 | 5 // the fifth producer of session 3
 	p.state.Producers = map[int64]*producer{idle: {}}
