@@ -73,8 +73,11 @@ func TestExpectedAgreesWithBuild(t *testing.T) {
 				t.Errorf("%d bytes, positions %v: %v", size, p.Positions, err)
 			}
 			got, err = expectedTrailer(p, source)
-			if err != nil || got.size != int64(len(body)) || !bytes.HasSuffix(body, got.trailer.appendTo(nil, key.Hash)) {
-				t.Errorf("%d bytes, positions %v: the trailer differs from the object's: %v", size, p.Positions, err)
+			if err != nil {
+				t.Fatal(err)
+			}
+			if got.size != int64(len(body)) || !bytes.HasSuffix(body, got.trailer.appendTo(nil, key.Hash)) {
+				t.Errorf("%d bytes, positions %v: the trailer differs from the object's", size, p.Positions)
 			}
 		}
 	}

@@ -1,6 +1,7 @@
 package node
 
 import (
+	"bytes"
 	"encoding/binary"
 	"fmt"
 	"net"
@@ -348,6 +349,18 @@ func TestBacklogIsBounded(t *testing.T) {
 	}
 	if b.shrink(); b.spare != nil || b.idle != nil {
 		t.Error("an empty backlog keeps memory")
+	}
+}
+
+func TestAQueuedAppendHasOnlyItsOwnBytes(t *testing.T) {
+	var b backlog
+	for i, size := range []int{8192, 8000, 100, 8192, 0, 1 << 20, 100} {
+		block := bytes.Repeat([]byte{byte(i)}, size)
+		queued := b.copyOf(&protocol.Append{Block: block})
+		if !bytes.Equal(queued.Block, block) {
+			t.Fatalf("a block of %d bytes is queued as another of %d", size, len(queued.Block))
+		}
+		b.recycle(&item{msg: queued, copied: true})
 	}
 }
 

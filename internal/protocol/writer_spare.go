@@ -60,7 +60,7 @@ func (s *SpareBuffers) Take(size int) []byte {
 	case s.free == nil || len(s.free[class]) == 0:
 		return make([]byte, 0, capacity)
 	}
-	return s.pop(class)
+	return s.pop(class)[:0]
 }
 
 func (s *SpareBuffers) pop(class int) []byte {

@@ -46,7 +46,7 @@ func Main(args []string) error {
 	f := flag.NewFlagSet("crowd", flag.ExitOnError)
 	cluster.Flag(f, &b.nodes.Binary)
 	f.StringVar(&b.nodes.Dir, "dir", "/var/tmp", "directory of the nodes and the store")
-	f.DurationVar(&b.length, "length", 30*time.Second, "length of a run; those on a distant store take four times as long")
+	f.DurationVar(&b.length, "length", 30*time.Second, "length of a run; the store row takes four times as long")
 	f.IntVar(&b.rounds, "rounds", 1, "runs of each kind")
 	only := f.String("only", "rates,latency,store", "the rows to measure: rates, latency, store or counts")
 	clients := f.Int("clients", 0, "make only one run, with this many clients, to profile it")

@@ -253,7 +253,8 @@ func TestCompare(t *testing.T) {
 	month := p.Hours * 3600
 	for i, want := range []Compared{{"PUT", month, month, month * p.Objects.Put / 1000, month * p.Objects.Put / 1000},
 		{"LIST", 2 * month, 2 * month, 2 * month * p.Objects.List / 1000, 2 * month * p.Objects.List / 1000},
-		{"GET", 0.07 * month, 0, 0.07 * month * p.Objects.Get / 1000, 0}, {"DELETE", 0.03 * month, 0, 0, 0}} {
+		{"GET", 0.07 * month, 4 * month, 0.07 * month * p.Objects.Get / 1000, 4 * month * p.Objects.Get / 1000},
+		{"DELETE", 0.03 * month, 0, 0, 0}} {
 		r := rows[i]
 		close := func(a, b float64) bool { return math.Abs(a-b) <= 1e-6*month }
 		if r.What != want.What || !close(r.Measured, want.Measured) || !close(r.Predicted, want.Predicted) ||
