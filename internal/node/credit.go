@@ -130,7 +130,7 @@ func (c *creditor) grant(of *tenant, waiting *senders) uint32 {
 // steerCredit runs at the end of each turn. A lone log delays no other, and so gets no limit.
 func (t *thread) steerCredit(now protocol.Time) {
 	before := t.creditor.credit
-	if t.shares.hasSeveralLogs(now) {
+	if t.hasSeveralLogs(now) {
 		t.creditor.note(now, t.core.BatchBytes(), &t.backlog.senders)
 	} else {
 		t.creditor = creditor{since: now, waitsSince: now}

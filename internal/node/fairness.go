@@ -84,8 +84,6 @@ func (s *shares) begin(now protocol.Time, waiting, most int) {
 
 func (s *shares) isMixed(now protocol.Time) bool { return s.lately(now, min(s.mixed, s.quiet)) }
 
-func (s *shares) hasSeveralLogs(now protocol.Time) bool { return s.lately(now, s.mixed) }
-
 func (s *shares) lately(now, at protocol.Time) bool {
 	return at != 0 && now-at < max(s.remember, protocol.Time(mixedFor))
 }
@@ -379,6 +377,12 @@ func (t *thread) admit(now protocol.Time, m protocol.Request, to remote) {
 		m = &c
 	}
 	t.enqueue(now, item{msg: m, size: size, from: from, copied: true})
+}
+
+// hasSeveralLogs remembers longer than isMixed, because one turn of a crowded shard can take as
+// long as mixedFor.
+func (t *thread) hasSeveralLogs(now protocol.Time) bool {
+	return len(t.backlog.order) > 1 || t.shares.mixed != 0 && now-t.shares.mixed < bulkFor
 }
 
 // enqueue adds a request to the backlog.

@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/btrlog/btrlog/internal/network/ring"
 	"github.com/btrlog/btrlog/internal/network/wire"
 	"github.com/btrlog/btrlog/internal/protocol"
 	"github.com/btrlog/btrlog/internal/testkit/wait"
@@ -225,6 +226,36 @@ func TestASmallCommitIsWrittenWithoutBulkAppends(t *testing.T) {
 	defer g.mu2.Unlock()
 	if want := []int{1, 4}; !slices.Equal(g.seen, want) {
 		t.Errorf("batches of %v messages, want %v", g.seen, want)
+	}
+}
+
+// The bulk appends that had to wait fill the next batch before the thread reads its socket. The
+// ack of the small commit must have left by then, or theirs would overwrite it.
+func TestBulkAppendsThatFillABatchLoseNoAck(t *testing.T) {
+	c, g, w, release := held(t)
+	th := g.thread // it stands in Batch
+	now := th.node.now()
+	th.maxBatch = 64 << 10
+	th.shares.mixed = 0
+	th.shares.last = 4
+	th.shares.of(4).seen = now + protocol.Time(time.Hour)
+	from := origin{remote: remote{to: ring.AddrFrom(c.conn.LocalAddr().(*net.UDPAddr).AddrPort())}}
+	for range 2 {
+		th.backlog.push(now, 3, item{msg: to(c.inc, w[0].append(1, 32<<10)), size: 32 << 10, from: from}, true)
+	}
+	c.send(to(c.inc, w[1].append(1, 100)))
+	release()
+	var acked []protocol.LogID
+	for len(acked) < 3 {
+		replies, _ := c.receive()
+		for _, m := range replies {
+			if a, ok := m.(*protocol.Ack); ok {
+				acked = append(acked, a.Log)
+			}
+		}
+	}
+	if want := []protocol.LogID{4, 3, 3}; !slices.Equal(acked, want) {
+		t.Errorf("acks for the logs %v, want %v", acked, want)
 	}
 }
 

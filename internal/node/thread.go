@@ -187,6 +187,11 @@ func (t *thread) turn() error {
 	before := t.counters.messages.Load()
 	t.shares.begin(now, len(t.backlog.order), t.maxBatch)
 	if t.backlog.skipped {
+		// The outbox is about to reuse the memory of the last replies, and if the batch fills,
+		// receive will not send them.
+		if err := t.socket.Flush(); err != nil {
+			return err
+		}
 		t.serveBulk(now)
 	}
 	more, err := t.receive(now)
@@ -234,7 +239,7 @@ func (t *thread) receive(now protocol.Time) (more bool, err error) {
 		// Stop at a full batch, unless there are several logs. A quiet one's datagram may be
 		// waiting behind others in the socket (FA1), and the credit follows the queue that the
 		// shard can see.
-		if !t.hasSpace() && !t.shares.hasSeveralLogs(now) {
+		if !t.hasSpace() && !t.hasSeveralLogs(now) {
 			break
 		}
 		packets, err := t.socket.Recv()

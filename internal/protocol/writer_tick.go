@@ -395,6 +395,6 @@ func (w *Writer) pushFrom() Time {
 	return w.lastAppend + pushDelay
 }
 
-// ExpectAppend notes that an append waits for its turn on a crowded shard. It will carry the
-// watermark, so the writer is in no hurry to send that by itself.
+// ExpectAppend notes that an append waits for its turn. It will carry the watermark,
+// so the writer is in no hurry to send that by itself.
 func (w *Writer) ExpectAppend() { w.awaited = true }

@@ -67,6 +67,7 @@ func (w *Writer) hasRoom(size int, by caller) bool {
 	}
 	if by == waits {
 		w.account.wanted = size
+		w.machine.ExpectAppend()
 		w.endpoint.Await(writerHandler{w})
 	}
 	return by == tries // nothing would tell it when to try again

@@ -25,10 +25,6 @@ import (
 // grows, so that thousands of writers do not flood the object store during an outage.
 const longestLook = 16 * time.Second
 
-// crowdedStall is how much longer a commit may take on crowded shards before it counts as stalled.
-// The reads of all their clients would add to the crowd.
-const crowdedStall = 2000 * protocol.Millisecond
-
 // mending is the state of a writer's self-help. The writer's mu guards it.
 type mending struct {
 	running bool // the goroutine is at work
@@ -51,8 +47,8 @@ type mending struct {
 // noteStall asks for a read of the metadata if commits have stalled. Callers hold mu.
 func (w *Writer) noteStall(now protocol.Time) {
 	late := now
-	if w.endpoint.Turn() != 0 {
-		late -= crowdedStall
+	for _, p := range w.peers { // the reads of all their clients would add to a crowd
+		late = min(late, now-p.Grace()/2)
 	}
 	switch m := &w.mending; {
 	case !w.machine.Stalled(late):

@@ -88,3 +88,24 @@ func (e *Endpoint) TurnIsComing(now protocol.Time) bool {
 		return l != nil && l.creditAt.Load() != 0 && int64(now)-l.creditAt.Load() < int64(e.transport.cfg.Timeout)
 	})
 }
+
+// noteDelay takes the time that the node has needed for an answer. It keeps about the longest of
+// the latest ones.
+func (n *Node) noteDelay(took protocol.Time) {
+	before := n.delay.Load()
+	n.delay.Store(max(int64(took), before-before/8))
+}
+
+// Grace returns how much longer than usual the node may be silent before the client tries other
+// ways. If all clients of a crowded node did that, it would have no time left for their appends.
+// Until the first ack, only the node's delays show whether it is crowded.
+func (p *Peer) Grace() protocol.Time {
+	byDelay := min(8*protocol.Time(p.Node.delay.Load()), 4*crowdedPatience)
+	switch {
+	case p.shard.Load() == nil:
+		return min(byDelay, 2*crowdedPatience)
+	case p.credit() != 0:
+		return max(byDelay, crowdedPatience)
+	}
+	return 0
+}

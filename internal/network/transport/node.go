@@ -35,6 +35,7 @@ type Node struct {
 
 	postedBytes    atomic.Int64 // in the HTTP queues of all peers
 	postedMessages atomic.Int64
+	delay          atomic.Int64 // see noteDelay
 
 	downUntil atomic.Int64  // see SeemsDown
 	sentBytes atomic.Uint64 // see Transport.ZoneBytes

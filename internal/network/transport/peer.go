@@ -150,7 +150,7 @@ func (p *Peer) locate(now protocol.Time) *location {
 	}
 	at := p.Node.location.Load()
 	switch silence := now - p.unansweredSince; {
-	case at == nil || silence > lookupAfter:
+	case at == nil || silence > lookupAfter+p.Grace():
 		p.Relocate()
 	case silence > fallbackAfter:
 		p.lane.Store(nil) // a restart may have changed the port; the well-known port forwards
@@ -253,5 +253,6 @@ func (p *Peer) SendAppend(now protocol.Time, out *Outbox, m *Message) (noStream 
 // probeDue reports whether a message to a silent node should also go by HTTP.
 func (p *Peer) probeDue(now protocol.Time) bool {
 	// A node that owes an answer by HTTP is slow, and further requests would make it slower.
-	return now-p.unansweredSince > fallbackAfter && p.Node.path.beginProbe(now) && p.Node.postedMessages.Load() == 0
+	silent := now-p.unansweredSince > fallbackAfter+p.Grace()
+	return silent && p.Node.path.beginProbe(now) && p.Node.postedMessages.Load() == 0
 }

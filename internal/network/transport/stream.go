@@ -74,12 +74,14 @@ func (t *Transport) earlyStream(l *lane, s *stream) (ring.Addr, bool) {
 	hopeful := s.redialAt.Load() == 0
 	t.Go(func() {
 		defer s.dialing.Store(false)
+		began := t.Now()
 		if err := t.dialStream(l.node, at, l.port, addr); err != nil {
 			s.redialAt.Store(int64(t.Now() + redialAfter))
 			t.socket.Detach(addr)
 			t.cfg.Log.Debug("btrlog: cannot open a stream", "node", string(l.node.ID), "port", l.port, "error", err)
 			return
 		}
+		l.node.noteDelay(t.Now() - began)
 		s.redialAt.Store(0)
 		s.heardAt.Store(int64(t.Now()))
 	})

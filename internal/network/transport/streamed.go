@@ -41,8 +41,7 @@ const (
 	// its size at streamRate, in bytes per second.
 	streamPatience = 400 * protocol.Millisecond
 	streamRate     = 4 << 20
-	// crowdedPatience is added if an append waits for its turn on a crowded shard, or for the node
-	// to accept the stream.
+	// crowdedPatience is how much longer than usual a crowded node may take, at least.
 	crowdedPatience = 2000 * protocol.Millisecond
 	// maxStreamed is the number of unanswered appends above which expired ones are forgotten.
 	maxStreamed = 4096
@@ -110,7 +109,9 @@ func (p *Peer) lost(now protocol.Time, s *streamedAppend) bool {
 		return true
 	case now < s.deadline():
 		return false
-	case (p.credit() != 0 || on != nil && on.dialing.Load()) && now < s.deadline()+crowdedPatience:
+	case on != nil && on.dialing.Load() && now < s.deadline()+crowdedPatience:
+		return false
+	case now < s.deadline()+p.Grace():
 		return false
 	case s.relayed():
 		return true
@@ -148,6 +149,7 @@ func (p *Peer) onStreamedAck(now protocol.Time, a *protocol.Ack) {
 		return
 	}
 	delete(p.streamed, a.First)
+	p.Node.noteDelay(now - s.sentAt)
 	// A refusal proves nothing about earlier appends, which may still wait in the node's queue.
 	// Nor does the ack of a copy that went by another path, because the stream may have stalled.
 	if a.Status == protocol.StatusOK && (s.relayed() || s.flow.stream.heardAt.Load() >= int64(now)) {
