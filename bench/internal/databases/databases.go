@@ -17,6 +17,7 @@ import (
 	"os"
 	"os/signal"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"syscall"
@@ -32,6 +33,7 @@ type options struct {
 	binary, disk, tmpfs, cache, document string
 	blocks                               int
 	json                                 bool
+	places                               *regexp.Regexp // nil means all
 }
 
 // block runs a database's workload for a moment, and returns its rate per second.
@@ -64,6 +66,12 @@ func Main(args []string) error {
 	f.IntVar(&o.blocks, "blocks", 7, "blocks for each place and number of clients")
 	f.BoolVar(&o.json, "json", false, "print the results as JSON")
 	only := f.String("only", "", "run one workload: pgbench or ycsb")
+	f.Func("places", "compare only the places whose names match this regular expression with the local disk",
+		func(pattern string) (err error) {
+			o.places, err = regexp.Compile(pattern)
+			o.document = "" // its table would be incomplete
+			return err
+		})
 	mtu := network.Flag(f)
 	if err := f.Parse(args); err != nil {
 		return err
@@ -118,6 +126,9 @@ func (o *options) measure(ctx context.Context, w workload) (_ *report, err error
 		return nil, err
 	}
 	for _, p := range places {
+		if o.places != nil && p.way != localDisk && !o.places.MatchString(p.name) {
+			continue
+		}
 		run, err := w.open(ctx, t, p)
 		if err == nil && run != nil {
 			fmt.Fprintf(os.Stderr, "%s: %s is ready\n", w.name, p.name)
