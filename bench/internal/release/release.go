@@ -23,6 +23,10 @@ import (
 	"github.com/btrlog/btrlog/internal/testkit/stats"
 )
 
+// rateBlock is so long that archiving is on the clock. In a block of two seconds, nodes whose
+// archiving lags have the disk to themselves, and catch up in the pause.
+const rateBlock = 8 * time.Second
+
 // programs are one side of the comparison.
 type programs struct{ source, node, client string }
 
@@ -120,7 +124,7 @@ func smallRows(sides [2]programs, rounds int, rows *stats.Rows) error {
 
 func largeRows(sides [2]programs, dir string, rounds int, rows *stats.Rows) error {
 	for _, size := range []int{128, 8 << 10, 1 << 20} {
-		c, err := compare(sides, dir, rounds, block{size, 0, 2 * time.Second})
+		c, err := compare(sides, dir, rounds, block{size, 0, rateBlock})
 		if err != nil {
 			return err
 		}
@@ -179,7 +183,7 @@ func compare(sides [2]programs, dir string, rounds int, b block) (c comparison, 
 				return c, err
 			}
 			if b.InFlight == 0 {
-				if err := nodes[i].Rest(200*time.Millisecond, 10*time.Millisecond); err != nil {
+				if err := nodes[i].Rest(200*time.Millisecond, 20*time.Millisecond); err != nil {
 					return c, err
 				}
 			}
