@@ -266,10 +266,12 @@ func (n *node) pack(p *proc, wk *work.Worker) {
 // with a request in flight.
 func (n *node) killInRound() {
 	w, life := n.world, n.life
-	if w.healed || w.params.storeKill == 0 || w.store.kills.IntN(6) > 0 {
+	if w.healed || w.params.storeKill == 0 || w.store.kills.IntN(2) > 0 {
 		return
 	}
-	w.after(between(w.store.kills, 0, 12*w.params.storeDelay), func() {
+	// Most rounds make only a few requests, so early moments are more likely than late ones.
+	latest := between(w.store.kills, 0, 12*w.params.storeDelay)
+	w.after(between(w.store.kills, 0, latest), func() {
 		if n.life == life && n.inRound {
 			w.counters.add(&w.counters.KillsInPacking)
 			n.kill()

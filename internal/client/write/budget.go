@@ -19,8 +19,8 @@ const (
 	// each drainRatio that commit.
 	drainAbove = 512 << 10
 	drainRatio = 4
-	// A log whose nodes have committed nothing for outageAfter may fill its window, so that the
-	// window bridges an outage.
+	// A log whose oldest uncommitted record has waited for outageAfter may fill its window, so that
+	// the window bridges an outage.
 	outageAfter = 3000 * protocol.Millisecond
 )
 
