@@ -102,8 +102,8 @@ func TestCreditBoundsTheQueueWhateverTheNumberOfClients(t *testing.T) {
 		}
 		m.clients = nil
 		m.run(2)
-		if m.creditor.credit != 0 {
-			t.Errorf("all clients have died, and the credit stays at %d bytes", m.creditor.credit)
+		if m.credit != 0 {
+			t.Errorf("all clients have died, and the credit stays at %d bytes", m.credit)
 		}
 	}
 }
