@@ -6,6 +6,6 @@ replace github.com/btrlog/btrlog => ..
 
 require (
 	github.com/anishathalye/porcupine v1.3.1
-	github.com/btrlog/btrlog v0.0.0-20261229144317-23987314832a
+	github.com/btrlog/btrlog v0.0.0-20261229184316-19b81c6edf9f
 	golang.org/x/sys v0.47.0
 )
