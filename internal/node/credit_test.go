@@ -32,7 +32,7 @@ type crowdModel struct {
 func (m *crowdModel) join(count int, like modelClient) (joined []*modelClient) {
 	for range count {
 		c := like
-		c.credit = leastCredit
+		c.credit = protocol.LeastCredit
 		joined = append(joined, &c)
 	}
 	m.clients = append(m.clients, joined...)
@@ -64,9 +64,9 @@ func (m *crowdModel) run(seconds int) (queues []int) {
 func (m *crowdModel) serve(most int) (batch int) {
 	defer m.drop()
 	for q := m.nextTurn(); q != nil && batch < most; q = m.nextTurn() {
-		m.noteWait(m.beginTurn(m.now, q))
+		m.NoteWait(m.beginTurn(m.now, q))
 		c := m.clients[q.log/100]
-		for end := min(batch+turnBytes, most); batch < end && q.head() != nil; {
+		for end := min(batch+protocol.TurnBytes, most); batch < end && q.head() != nil; {
 			size := q.head().size
 			m.senders.charge(q.head().sender, int64(size))
 			m.pop(q)
@@ -77,9 +77,9 @@ func (m *crowdModel) serve(most int) (batch int) {
 		granted := int(m.grant(c.by.tenant(), &m.senders))
 		switch {
 		case c.deaf:
-			c.credit = mostCredit
+			c.credit = protocol.MostCredit
 		case granted == 0:
-			c.credit = min(2*c.credit, mostCredit)
+			c.credit = min(2*c.credit, protocol.MostCredit)
 		default:
 			c.credit = granted
 		}
@@ -92,18 +92,18 @@ func TestCreditBoundsTheQueueWhateverTheNumberOfClients(t *testing.T) {
 		m := crowdModel{drains: 200 << 10}
 		m.join(clients, modelClient{logs: 1})
 		queues := m.run(6)
-		want := max(leastQueue, clients*turnBytes)
+		want := max(protocol.ShortQueue, clients*protocol.TurnBytes)
 		if slices.Min(queues) < want/4 || slices.Max(queues) > 2*want {
 			t.Errorf("with %d clients, the queue has %d to %d bytes, want about %d",
 				clients, slices.Min(queues), slices.Max(queues), want)
 		}
 		for !m.empty() {
-			m.serve(mostCredit)
+			m.serve(protocol.MostCredit)
 		}
 		m.clients = nil
 		m.run(2)
-		if m.credit != 0 {
-			t.Errorf("all clients have died, and the credit stays at %d bytes", m.credit)
+		if m.Credit() != 0 {
+			t.Errorf("all clients have died, and the credit stays at %d bytes", m.Credit())
 		}
 	}
 }
@@ -155,7 +155,7 @@ func TestSendersThatComeAndGoStarveNobody(t *testing.T) {
 	var b backlog
 	push := func(port uint16) {
 		address := ring.AddrFrom(netip.AddrPortFrom(netip.IPv6Loopback(), port))
-		b.push(1, protocol.LogID(port), item{size: turnBytes, from: origin{remote: remote{to: address}}}, true)
+		b.push(1, protocol.LogID(port), item{size: protocol.TurnBytes, from: origin{remote: remote{to: address}}}, true)
 	}
 	push(1)
 	push(1)
@@ -168,7 +168,7 @@ func TestSendersThatComeAndGoStarveNobody(t *testing.T) {
 		q := b.nextTurn()
 		log := q.log
 		b.beginTurn(1, q)
-		b.senders.charge(q.head().sender, turnBytes)
+		b.senders.charge(q.head().sender, protocol.TurnBytes)
 		b.pop(q)
 		b.drop()
 		if log != 1 {

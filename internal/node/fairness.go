@@ -24,10 +24,6 @@ import (
 //   - While some log makes small commits, the others stop at fairBytes in a batch, however many
 //     they are (FA4). turns.go decides which of them go next.
 const (
-	// A log makes small commits if it has not had more than smallBytes in flight within bulkFor.
-	smallBytes = 16 << 10
-	bulkFor    = protocol.Time(time.Second)
-
 	fairBytes     = 256 << 10
 	minQuantum    = 32 << 10
 	deferredBytes = 16 << 20
@@ -62,11 +58,11 @@ type share struct {
 	turn uint32
 	used int
 	deep protocol.Time // when the log last had more than fairBytes in flight
-	bulk protocol.Time // when it last had more than smallBytes
+	bulk protocol.Time // when it last had more than protocol.SmallBytes
 	seen protocol.Time // when it last sent an append
 }
 
-func (e *share) isBulk(now protocol.Time) bool { return e.bulk != 0 && now-e.bulk < bulkFor }
+func (e *share) isBulk(now protocol.Time) bool { return e.bulk != 0 && now-e.bulk < protocol.BulkFor }
 
 // begin starts a turn. The argument waiting is the number of logs with a queue, and the argument
 // most is the batch's capacity in bytes.
@@ -102,11 +98,11 @@ func (s *shares) saw(now protocol.Time, m protocol.Request) {
 		if earlier > fairBytes {
 			e.deep = now
 		}
-		if earlier+uint64(len(a.Block)) > smallBytes {
+		if earlier+uint64(len(a.Block)) > protocol.SmallBytes {
 			e.bulk = now
 		}
 		// A bulk load also begins with one small append, so it takes two to tell.
-		if !e.isBulk(now) && e.seen != 0 && now-e.seen < bulkFor {
+		if !e.isBulk(now) && e.seen != 0 && now-e.seen < protocol.BulkFor {
 			s.small = now
 			s.hasSmallCommit = true
 		}
@@ -150,17 +146,17 @@ func (s *shares) charge(log protocol.LogID, cost int) bool {
 // yields reports whether a log must wait for the next batch, because more in this one would delay
 // the small commits of other logs (FA4). Those do not count, or enough of them would starve it.
 func (s *shares) yields(now protocol.Time, log protocol.LogID) bool {
-	return s.bulk >= fairBytes && s.hasSmallCommits(now) && s.of(log).isBulk(now)
+	return s.bulk >= fairBytes && s.anyLogIsSmall(now) && s.of(log).isBulk(now)
 }
 
-func (s *shares) hasSmallCommits(now protocol.Time) bool {
+func (s *shares) anyLogIsSmall(now protocol.Time) bool {
 	return s.lately(now, s.small) && s.isMixed(now)
 }
 
 // bulkLimit returns how many bytes the given number of waiting logs may add to a batch (FA2, FA4).
 func (s *shares) bulkLimit(now protocol.Time, waiting int) int {
 	switch {
-	case s.hasSmallCommits(now):
+	case s.anyLogIsSmall(now):
 		return fairBytes
 	case s.isMixed(now):
 		return max(fairBytes, waiting*minQuantum)
@@ -382,7 +378,7 @@ func (t *thread) admit(now protocol.Time, m protocol.Request, to remote) {
 // hasSeveralLogs remembers longer than isMixed, because one turn of a crowded shard can take as
 // long as mixedFor.
 func (t *thread) hasSeveralLogs(now protocol.Time) bool {
-	return len(t.backlog.order) > 1 || t.shares.mixed != 0 && now-t.shares.mixed < bulkFor
+	return len(t.backlog.order) > 1 || t.shares.mixed != 0 && now-t.shares.mixed < protocol.BulkFor
 }
 
 // enqueue adds a request to the backlog.

@@ -14,9 +14,6 @@ import (
 // that sender's log that has waited longest. So nobody gains from having more clients or logs, or
 // from ignoring its credit. This is start-time fair queuing, on two levels.
 
-// turnBytes is the length of a turn. Each costs its client an ack and a wake-up.
-const turnBytes = 256 << 10
-
 // senderKey identifies a sender: one socket or stream of a client. The HTTP requests of a tenant
 // count as one sender.
 type senderKey struct {
@@ -205,9 +202,9 @@ func (t *thread) serveBulk(now protocol.Time) {
 		if q == nil {
 			return
 		}
-		t.creditor.noteWait(b.beginTurn(now, q))
+		t.creditor.NoteWait(b.beginTurn(now, q))
 		t.passIfMoved(q)
-		end := min(t.shares.bulk+turnBytes, limit)
+		end := min(t.shares.bulk+protocol.TurnBytes, limit)
 		for it := q.head(); it != nil && t.hasSpace() && t.shares.bulk < end; it = q.head() {
 			cost := max(1, t.shares.costOf(it.msg, it.from.call != nil, now))
 			t.shares.bulk += cost

@@ -22,6 +22,8 @@ type Mutant struct {
 	World *explore.Options
 	// NoHurry and NoRations each leave out a part of what a node does when it is short of space.
 	NoHurry, NoRations bool
+	// NoCredit grants no credit (CR1). KeepCredit keeps a credit that its shard has ended (CR2).
+	NoCredit, KeepCredit bool
 	// focus, if not nil, replaces the general worlds of the seeds.
 	focus *focus
 	// ReplyBeforeCommit sends a batch's replies too early, while the batch is still being written
@@ -283,6 +285,9 @@ func mutants() []Mutant {
 			focus: crowdedWorld},
 		{Name: "no-rations", Breaks: "L4: a full node refuses the appends that would let it free space",
 			NoRations: true, focus: crowdedWorld},
+		{Name: "no-credit", Breaks: "CR1: a crowded shard grants no credit", NoCredit: true, focus: floodedWorld},
+		{Name: "keep-credit", Breaks: "CR2: a client keeps a credit that has ended", KeepCredit: true,
+			focus: floodedWorld},
 		in(crowdedWorld, r("no-carry", "L4: a record that does not commit pins its file",
 			func(r *protocol.Rules) { r.NoCarry = true })),
 		in(handoverWorld, r("hand-over-part", "SH4: a log changes shards without its last records",

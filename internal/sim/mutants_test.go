@@ -41,6 +41,8 @@ func TestMutantsAreKilled(t *testing.T) {
 		"hand-over-part":             60,
 		"keep-earlier-copy":          10,
 		"delete-first":               60,
+		"no-credit":                  3,
+		"keep-credit":                3,
 	}
 	if raced {
 		seeds = map[string]int{"no-repair": 10}

@@ -61,13 +61,15 @@ type node struct {
 	loss        uint32                        // the store's loss counter, as saved in the data directory
 	lostStore   *vfs.Mem                      // the disk that loseStore took last; it may return
 	repairer    *proc
-	wants       []protocol.Want // the repairer's queue
+	wants       []protocol.Want   // the repairer's queue
+	creditor    protocol.Creditor // see credit.go
 	sharding
 }
 
 type packet struct {
-	from  endpoint
-	bytes []byte
+	from    endpoint
+	bytes   []byte
+	arrived protocol.Time
 }
 
 type outgoing struct {
@@ -230,6 +232,7 @@ func (n *node) stop() {
 	delete(n.world.net.hosts, n.endpoint)
 	n.life++
 	n.hung, n.refusedAt = false, 0
+	n.creditor.Reset(n.world.now)
 	n.core, n.inbox, n.tasks, n.outbox, n.parked, n.busy, n.doomed = nil, nil, nil, nil, nil, false, false
 	if n.state == nodeUp {
 		n.state = nodeDown
@@ -297,7 +300,7 @@ func (n *node) receive(from endpoint, b []byte) {
 	if n.state != nodeUp || len(n.inbox) >= limit {
 		return
 	}
-	n.inbox = append(n.inbox, packet{from, b})
+	n.inbox = append(n.inbox, packet{from: from, bytes: b, arrived: n.world.now})
 	n.schedule()
 }
 
@@ -366,6 +369,7 @@ func (n *node) batch() {
 	}
 	n.polls()
 	n.lookUp()
+	n.steerCredit()
 	if n.writes != nil && n.overlap() || !n.land(0) {
 		return
 	}
@@ -577,6 +581,7 @@ func (n *node) encode(a shard.Answers) []outgoing {
 			case protocol.StatusConflict:
 				n.conflict(&a.Acks[i].Ack)
 			}
+			a.Acks[i].Ack.Credit = uint32(n.creditor.Credit())
 			err := w.Ack(&a.Acks[i].Ack)
 			if !w.Empty() && (errors.Is(err, wire.ErrTooLarge) || errors.Is(err, wire.ErrMixed)) {
 				break // the packet is full, or this refusal names a former incarnation
@@ -678,7 +683,7 @@ func (n *node) passesOn(from endpoint, log protocol.LogID, m protocol.Message) b
 	if err := w.Message(m); err != nil {
 		n.world.fail("wire", "%s cannot encode a message for its other shard: %v", n.id, err)
 	} else if owner == n {
-		n.held = append(n.held, packet{from, w.Finish()})
+		n.held = append(n.held, packet{from: from, bytes: w.Finish()})
 	} else {
 		owner.receive(from, w.Finish())
 	}

@@ -71,6 +71,7 @@ type params struct {
 	collectEvery protocol.Time
 	releaseIdle  protocol.Time // idle time after which a node also drops a log's window
 	calm         bool          // there are no faults (calm.go)
+	flooded      bool          // many clients append as fast as they may (credit.go)
 	crowded      bool          // many logs share small disks (crowd.go)
 	eagerMoves   bool          // a writer appends while it moves its log
 	night        bool          // faults last, and the health assessment is judged (night.go)
@@ -414,6 +415,7 @@ type counters struct {
 	Batches, Appends, AppendBatches, Commits         int
 	Moves, NodesFoundAgain                           int // address changes
 	CarriedBytes                                     int // in crowded worlds
+	CreditLimits                                     int // in flooded worlds
 	Handovers, HandoversAborted, CopiesSettled       int // in worlds with handovers
 	WindowFull                                       int
 	Opens, OpensDone, OpensFailed, OpensKilled       int

@@ -79,6 +79,9 @@ func runSeed(seed uint64, m Mutant, verbose bool) (o outcome) {
 	if w.params.crowded {
 		w.startCrowd()
 	}
+	if w.params.flooded {
+		w.startFlood()
+	}
 	if w.params.night {
 		w.startNight()
 	}

@@ -25,6 +25,8 @@ type writerActor struct {
 
 	flushAt protocol.Time // when the deferred messages leave; 0 if there are none
 
+	credits map[protocol.Incarnation]int // from the latest acks; only in a flooded world
+
 	// See maintenance.go.
 	maintenance bool          // this is no user's writer
 	user        string        // the nonce of the last epoch that this writer acquired
@@ -179,6 +181,7 @@ func (a *writerActor) pump(until protocol.Time) {
 			a.writer.Handle(w.now, m)
 			if ack, ok := m.(*protocol.Ack); ok {
 				a.noteRefusal(ack)
+				a.noteCredit(ack)
 			}
 		}
 		a.acknowledge()

@@ -11,10 +11,6 @@ const (
 	sharedMemory = 96 << 20
 	// keptUnit is the step in which that memory is counted.
 	keptUnit = 32 << 10
-	// A log makes small commits if it has not had more than smallBytes in flight within bulkFor.
-	// Those need no credit (CR2).
-	smallBytes = 16 << 10
-	bulkFor    = 1000 * protocol.Millisecond
 	// A log that is beyond its credit, with more than drainAbove in flight, may append one byte for
 	// each drainRatio that commit.
 	drainAbove = 512 << 10
@@ -34,7 +30,7 @@ type account struct {
 
 	// These count only while the log's shards are crowded.
 	turn      int           // bytes that are left of the log's turn
-	bulkUntil protocol.Time // see smallBytes
+	bulkUntil protocol.Time // see protocol.SmallBytes
 }
 
 func sizeOf(rec []byte, recs [][]byte) int {
@@ -92,8 +88,8 @@ func (w *Writer) fitsWithoutTurn(size int, by caller) bool {
 		return inBudget
 	}
 	now := w.client.Now()
-	if own+size > smallBytes {
-		w.account.bulkUntil = now + bulkFor
+	if own+size > protocol.SmallBytes {
+		w.account.bulkUntil = now + protocol.BulkFor
 	}
 	small := by != waits && now >= w.account.bulkUntil
 	return small && inBudget || w.endpoint.HasCredit(size)

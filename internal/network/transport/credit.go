@@ -8,13 +8,9 @@ import "github.com/btrlog/btrlog/internal/protocol"
 // many messages would lower what the node drains. So the logs take turns in the queue of budget.go,
 // and each turn is a run of records.
 
-const (
-	// longestTurn is long enough that a turn costs little more than its bytes.
-	longestTurn = 256 << 10
-	// roundTrips is how many times the credit all waiting logs may take together. It shortens the
-	// turns of a long queue, whose last log could otherwise time out.
-	roundTrips = 8
-)
+// roundTrips is how many times the credit all waiting logs may take together. It shortens the turns
+// of a long queue, whose last log could otherwise time out.
+const roundTrips = 8
 
 // noteCredit takes the credit from an ack. All logs of the shard share it, because those that wait
 // for their turn get no acks.
@@ -54,7 +50,7 @@ func (p *Peer) hasCredit(size int64) bool {
 // turnWithin returns the length of a turn under the given credit.
 func (t *Transport) turnWithin(credit int64) int64 {
 	waiting := int64(t.queue.length.Load())
-	return max(chargeUnit, min(credit, longestTurn, roundTrips*credit/(waiting+1)))
+	return max(chargeUnit, min(credit, protocol.TurnBytes, roundTrips*credit/(waiting+1)))
 }
 
 // Turn returns how many bytes the log may append when its turn has come. It is zero unless crowded
