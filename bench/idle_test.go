@@ -8,18 +8,27 @@ import (
 	"testing"
 )
 
-// The script reads the load with cut or uptime, so the test gives it its own two.
-func TestAnIdleMachineMayMeasure(t *testing.T) {
-	tools := t.TempDir()
-	for name, output := range map[string]string{"cut": "0.25", "uptime": "load average: 0.25, 0.5, 0.5"} {
-		if err := os.WriteFile(filepath.Join(tools, name), []byte("#!/bin/sh\necho "+output+"\n"), 0o700); err != nil {
-			t.Fatal(err)
-		}
-	}
-	idle := exec.CommandContext(t.Context(), "./idle")
-	idle.Env = append(os.Environ(), "ALLOW_LOAD=", "PATH="+tools+":"+os.Getenv("PATH"))
-	out, err := idle.CombinedOutput()
-	if want := "bench: the load is 0.25 at the start"; err != nil || strings.TrimSpace(string(out)) != want {
-		t.Errorf("output %q, error %v; want %q", out, err, want)
+func TestOnlyAnIdleMachineMayMeasure(t *testing.T) {
+	for name, c := range map[string]struct {
+		stat, allow, want string
+		refused           bool
+	}{
+		"idle":    {stat: "procs_running 1\nprocs_blocked 0\n", want: "the load is 0.00 at the start"},
+		"busy":    {stat: "procs_running 2\nprocs_blocked 1\n", want: "the load is still 2.00", refused: true},
+		"allowed": {stat: "procs_running 3\nprocs_blocked 0\n", allow: "1", want: "the load is 2.00 at the start"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			stat := filepath.Join(t.TempDir(), "stat")
+			if err := os.WriteFile(stat, []byte(c.stat), 0o600); err != nil {
+				t.Fatal(err)
+			}
+			idle := exec.CommandContext(t.Context(), "./idle")
+			idle.Env = append(os.Environ(), "ALLOW_LOAD="+c.allow, "IDLE_STAT="+stat, "IDLE_PATIENCE=0")
+			out, err := idle.CombinedOutput()
+			if (err != nil) != c.refused || !strings.Contains(string(out), c.want) {
+				t.Errorf("output %q, error %v; want %q", out, err, c.want)
+			}
+		})
 	}
 }
