@@ -6,6 +6,7 @@ replace github.com/btrlog/btrlog => ../..
 
 require (
 	github.com/btrlog/btrlog v0.0.0-20261229184316-19b81c6edf9f
+	github.com/klauspost/compress v1.20.4
 	github.com/parquet-go/parquet-go v0.32.1
 	github.com/tetratelabs/wazero v1.12.0
 	golang.org/x/mod v0.43.0
@@ -14,7 +15,6 @@ require (
 require (
 	github.com/andybalholm/brotli v1.3.0 // indirect
 	github.com/google/uuid v1.6.0 // indirect
-	github.com/klauspost/compress v1.20.4 // indirect
 	github.com/parquet-go/bitpack v1.0.3 // indirect
 	github.com/parquet-go/jsonlite v1.5.5 // indirect
 	github.com/pierrec/lz4/v4 v4.1.33 // indirect

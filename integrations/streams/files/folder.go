@@ -115,7 +115,7 @@ func (d directory) create(_ context.Context, name string, body []byte, allowed f
 	defer func() { _ = os.Remove(temporary) }() // list removes what is left
 	err := makeDirectory(d.path(""))
 	if err == nil {
-		err = os.WriteFile(temporary, body, 0o666)
+		err = writeSynced(temporary, body)
 	}
 	if err != nil {
 		return err
@@ -123,7 +123,7 @@ func (d directory) create(_ context.Context, name string, body []byte, allowed f
 	// A listing is not atomic, and could miss both this name and the one that has replaced it.
 	if _, err = os.Lstat(d.path(name)); err == nil {
 		err = fs.ErrExist
-	} else if err = cmp.Or(syncPath(temporary), allowed()); err == nil {
+	} else if err = allowed(); err == nil {
 		err = os.Link(temporary, d.path(name)) // unlike a rename, it never replaces a file
 	}
 	if errors.Is(err, fs.ErrNotExist) {

@@ -8,7 +8,9 @@ import (
 	"strconv"
 	"unicode/utf8"
 
+	"github.com/klauspost/compress/s2"
 	"github.com/parquet-go/parquet-go"
+	"github.com/parquet-go/parquet-go/compress"
 
 	"github.com/btrlog/btrlog"
 )
@@ -34,6 +36,14 @@ type row struct {
 	Data     []byte `parquet:"data,plain"`
 }
 
+// quickSnappy writes Snappy's format. The library's own encoder searches harder for repeats, which
+// would take half of an export's time.
+type quickSnappy struct{ compress.Codec }
+
+func (quickSnappy) Encode(dst, src []byte) ([]byte, error) {
+	return s2.EncodeSnappy(dst[:cap(dst)], src), nil
+}
+
 // encode appends a whole file to out. There must be at least one record.
 func (f Format) encode(out *bytes.Buffer, records []btrlog.Record) error {
 	if f == JSONLines {
@@ -43,8 +53,8 @@ func (f Format) encode(out *bytes.Buffer, records []btrlog.Record) error {
 		}
 		return nil
 	}
-	w := parquet.NewGenericWriter[row](out, parquet.Compression(&parquet.Snappy), parquet.SkipPageBounds("data"),
-		parquet.SkipPageStatistics("data"), parquet.WriteBufferSize(0),
+	w := parquet.NewGenericWriter[row](out, parquet.Compression(quickSnappy{&parquet.Snappy}),
+		parquet.SkipPageBounds("data"), parquet.SkipPageStatistics("data"), parquet.WriteBufferSize(0),
 		parquet.KeyValueMetadata(lastKey, strconv.FormatUint(uint64(records[len(records)-1].LSN), 10)))
 	var err error
 	rows := make([]row, 0, 256)
