@@ -40,6 +40,7 @@ func (r *Receiver) stream(ctx context.Context, c *conn) error {
 	r.wasted = 0
 	r.failing.Store(false)
 	defer stream.close()
+	readEagerly(stream.socket)
 
 	last, id := r.owned.end.last(), r.owned.Identity()
 	r.identity = id

@@ -105,6 +105,7 @@ func (h host) connect(ctx context.Context, mode connMode, name string) (*conn, e
 	// These sessions may rest for as long as a takeover, a replay or the object store takes.
 	config.RuntimeParams["idle_session_timeout"], config.RuntimeParams["statement_timeout"] = "0", "0"
 	config.Password = libpq.ForSCRAM(config.Password)
+	config.DialFunc = dialEagerly(config.DialFunc)
 	c, err := pgconn.ConnectConfig(ctx, config)
 	if isLoginError(err) && config.Password != h.config.Password {
 		config.Password = h.config.Password
