@@ -18,9 +18,10 @@
 //     a loop in Java. Nodes that wait busily are frozen during BtrLog's turns.
 //   - The flood test alternates in the same way, while every log appends random records of 8 KiB as
 //     fast as it may. Afterwards, a peer in Java reads back all that it has acknowledged.
-//   - The throughput test runs one system at a time, in alternating rounds. It raises the rate
-//     until the p99 reaches the value of -limit or fewer than 99 % of appends complete. A failed
-//     rate is retried once. Only the client is pinned, to the last CPU.
+//   - The sweep, which -rounds turns on, runs one system at a time. It raises the rate until the
+//     p99 reaches the value of -limit or fewer than 99 % of appends complete. A failed rate is
+//     retried once. Only the client is pinned, to the last CPU. The clients of etcd and NATS send
+//     each record by itself, whereas BtrLog's joins them, so the sweep does not rank the systems.
 package main
 
 import (
@@ -101,19 +102,21 @@ func compare(ctx context.Context, args []string) error {
 		"CPUs to pin open-loop clients to, such as 1; all disables pinning")
 	f.IntVar(&o.blocks, "blocks", 24, "blocks per system in the latency test; 0 skips the test")
 	f.IntVar(&o.appends, "appends", 300, "appends per block")
-	f.DurationVar(&o.warm, "warm", 8*time.Second, "length of the warm-up of a peer in Java; others get a tenth")
+	f.DurationVar(&o.warm, "warm", time.Minute, "length of the warm-up of a peer in Java; others get a thirtieth")
 	f.IntVar(&o.traced, "traced", 200, "appends under strace")
 	f.IntVar(&o.bytes, "bytes", smallBytes, "size of a record")
 	f.IntVar(&o.floods, "floods", 3, "turns per system in the flood test; 0 skips the test")
 	f.IntVar(&o.window, "window", 2048, "appends in flight in the flood test, over all logs")
-	f.DurationVar(&o.floodLength, "flood-length", 1500*time.Millisecond, "length of a turn in the flood test")
-	f.IntVar(&o.rounds, "rounds", 2, "rate sweeps per system; 0 skips them")
+	f.DurationVar(&o.floodLength, "flood-length", 6*time.Second,
+		"length of a turn in the flood test; it should fill several segments of each log")
+	f.IntVar(&o.rounds, "rounds", 0, "rate sweeps per system; each takes two minutes")
 	f.IntVar(&o.logs, "logs", 8, "number of logs in a sweep or a flood")
 	f.IntVar(&o.refine, "refine", 2, "number of rates to try between the last sustained rate and the first failed one")
 	f.Float64Var(&o.first, "first", 500, "first rate of a sweep, appends per second")
 	f.Float64Var(&o.factor, "factor", 1.6, "factor between successive rates")
 	f.DurationVar(&o.length, "length", 3*time.Second, "time spent at each rate")
-	f.DurationVar(&o.limit, "limit", 10*time.Millisecond, "highest p99 at which a rate counts as sustained")
+	f.DurationVar(&o.limit, "limit", 50*time.Millisecond,
+		"highest p99 at which a rate counts as sustained; it must lie above the host's own pauses")
 	f.Uint64Var(&o.seed, "seed", 1, "seed of the arrivals")
 	f.BoolVar(&o.quick, "quick", false, "run a short smoke test; the results are not meaningful")
 	f.BoolVar(&o.brief, "targets", false, "skip the sweeps and the configurations that are never the best")
@@ -173,7 +176,7 @@ func compare(ctx context.Context, args []string) error {
 	conditions, latencies, rates := r.conditions(&o), r.latencies(goalsOf(o.bytes)), r.rates(goalsOf(o.bytes))
 	fmt.Printf("%s\n\n%s\n%s\n%s\n%s", conditions, r.details(), latencies, rates, r.Targets.Table())
 	if o.document != "" {
-		return load.Document(o.document, "peers", conditions+"\n\n"+latencies.Markdown()+"\n"+rates.Markdown())
+		return load.Document(o.document, "peers", r.Machine.String()+".\n\n"+latencies.Markdown())
 	}
 	return nil
 }

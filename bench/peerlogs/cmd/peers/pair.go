@@ -95,12 +95,12 @@ func (o *options) lone(ctx context.Context, sides [2]side, out *result) error {
 	return err
 }
 
-// warmUp appends for long enough that a JVM compiles the path of an append. Other systems need a
-// tenth of that time.
+// warmUp appends for long enough that a JVM compiles the path of an append. Other systems need
+// much less.
 func (o *options) warmUp(s side) (err error) {
 	length := o.warm
 	if s.kind != javaKind {
-		length /= 10
+		length /= 30
 	}
 	for began := time.Now(); err == nil && time.Since(began) < length; {
 		_, err = s.Closed(50, o.bytes)

@@ -32,9 +32,9 @@ func (p producer) latency(ctx context.Context) float64 {
 	return stats.Median(times)
 }
 
-// rate returns MB/s.
+// rate returns MB/s. It fills two segments of each partition, so that archiving is on the clock.
 func (p producer) rate(ctx context.Context) float64 {
-	const records = 256 << 10
+	const records = 512 << 10
 	began := time.Now()
 	for i := range records {
 		p.Produce(ctx, &kgo.Record{Partition: int32(i) % p.partitions, Value: value(i)},
@@ -52,13 +52,15 @@ socket.receive.buffer.bytes=-1
 replica.socket.receive.buffer.bytes=-1
 `
 
+type measurement func(producer, context.Context) float64
+
 func (b *bench) speed() {
 	kafka := must(b.StartKafka(ctx, 3, kafkaSettings, "-Xms1g", "-XX:+AlwaysPreTouch",
-		"-XX:CompileThresholdScaling=0.05"))
+		"-XX:TieredStopAtLevel=4", "-XX:CompileThresholdScaling=0.25"))
 	sides := []producer{newProducer(b.seeds, "gateway", 16), newProducer(kafka, "synced", 16, "flush.messages=1"),
 		newProducer(kafka, "default", 16)}
-	inTurn := func(unit string, measure func(producer, context.Context) float64) (synced, usual stats.Ratio) {
-		const warmUp, rounds = 2, 5
+	inTurn := func(unit string, warmUp int, measure measurement) (synced, usual stats.Ratio) {
+		const rounds = 5
 		var all [3][]float64
 		for range warmUp + rounds {
 			for i, p := range sides {
@@ -73,10 +75,10 @@ func (b *bench) speed() {
 		}
 		return stats.Compare(all[0][warmUp:], all[1][warmUp:]), stats.Compare(all[0][warmUp:], all[2][warmUp:])
 	}
-	synced, usual := inTurn("µs", producer.latency)
+	synced, usual := inTurn("µs", 5, producer.latency) // Java compiles for about a minute
 	b.rows.AtMost("p50 of a produce over Kafka's with flush.messages=1", synced, 0.6, 0.4)
 	b.rows.Printed("the same over Kafka's default", usual.Ratio)
-	synced, usual = inTurn("MB/s", producer.rate)
+	synced, usual = inTurn("MB/s", 2, producer.rate)
 	b.rows.AtLeast("MB/s over Kafka's with flush.messages=1", synced, 1, 0)
 	b.rows.Printed("the same over Kafka's default", usual.Ratio)
 	for _, p := range sides {
