@@ -32,7 +32,7 @@ func distant(url string) *httptest.Server {
 func (b *bench) archive() {
 	const records = 256 << 10
 	p := newProducer(b.seeds, "old", 1)
-	p.rate(ctx)
+	p.write(ctx, records>>10)
 	p.Close()
 	check(b.gateways[0].Stop()) // its successor has no batches in memory
 	check(b.gateways[0].Start(ctx))

@@ -28,7 +28,7 @@ func (b *bench) takeover() {
 			}
 			return led == 100, nil
 		}))
-		p.rate(ctx)
+		p.write(ctx, 256)
 		began := time.Now()
 		g.Kill()
 		p.touch()

@@ -34,14 +34,19 @@ func (p producer) latency(ctx context.Context) float64 {
 
 // rate returns MB/s. It fills two segments of each partition, so that archiving is on the clock.
 func (p producer) rate(ctx context.Context) float64 {
-	const records = 512 << 10
+	const mebibytes = 512
 	began := time.Now()
-	for i := range records {
+	p.write(ctx, mebibytes)
+	return mebibytes << 20 / 1e6 / time.Since(began).Seconds()
+}
+
+// write spreads records over all partitions, and waits for them.
+func (p producer) write(ctx context.Context, mebibytes int) {
+	for i := range mebibytes << 10 {
 		p.Produce(ctx, &kgo.Record{Partition: int32(i) % p.partitions, Value: value(i)},
 			func(_ *kgo.Record, err error) { check(err) })
 	}
 	check(p.Flush(ctx))
-	return records << 10 / 1e6 / time.Since(began).Seconds()
 }
 
 // kafkaSettings lets the kernel size the sockets' buffers, as it does for the gateway.
@@ -59,8 +64,7 @@ func (b *bench) speed() {
 		"-XX:TieredStopAtLevel=4", "-XX:CompileThresholdScaling=0.25"))
 	sides := []producer{newProducer(b.seeds, "gateway", 16), newProducer(kafka, "synced", 16, "flush.messages=1"),
 		newProducer(kafka, "default", 16)}
-	inTurn := func(unit string, warmUp int, measure measurement) (synced, usual stats.Ratio) {
-		const rounds = 5
+	inTurn := func(unit string, warmUp, rounds int, measure measurement) (synced, usual stats.Ratio) {
 		var all [3][]float64
 		for range warmUp + rounds {
 			for i, p := range sides {
@@ -75,10 +79,10 @@ func (b *bench) speed() {
 		}
 		return stats.Compare(all[0][warmUp:], all[1][warmUp:]), stats.Compare(all[0][warmUp:], all[2][warmUp:])
 	}
-	synced, usual := inTurn("µs", 5, producer.latency) // Java compiles for about a minute
+	synced, usual := inTurn("µs", 7, 5, producer.latency) // until then, Java's compiler slows all sides
 	b.rows.AtMost("p50 of a produce over Kafka's with flush.messages=1", synced, 0.6, 0.4)
 	b.rows.Printed("the same over Kafka's default", usual.Ratio)
-	synced, usual = inTurn("MB/s", 2, producer.rate)
+	synced, usual = inTurn("MB/s", 1, 3, producer.rate) // each round takes 5 GB of the disk
 	b.rows.AtLeast("MB/s over Kafka's with flush.messages=1", synced, 1, 0)
 	b.rows.Printed("the same over Kafka's default", usual.Ratio)
 	for _, p := range sides {

@@ -134,8 +134,9 @@ func evict(ctx context.Context, site *drill.Site) error {
 	if _, err := tool(ctx, "sync", "--file-system", site.Dir); err != nil {
 		return err
 	}
-	_, err := tool(ctx, "find", site.Dir, "-ignore_readdir_race", "-type", "f", "-size", "+1M",
-		"-exec", "dd", "if={}", "iflag=nocache", "count=0", "status=none", ";")
+	// A prefetcher may be removing its directory, which would make find fail.
+	_, err := tool(ctx, "find", site.Dir, "-ignore_readdir_race", "-name", ".btrlog-prefetch", "-prune", "-o",
+		"-type", "f", "-size", "+1M", "-exec", "dd", "if={}", "iflag=nocache", "count=0", "status=none", ";")
 	return err
 }
 
