@@ -37,8 +37,8 @@
 // about 1 KiB, size hardly affects latency. Not counting the disk and the network, an 8 KiB record
 // takes about twice as long as a small one, and a 128 KiB record seven times as long. Above
 // 128 KiB, the cost is proportional to the size. Small records are much cheaper if several are
-// appended before each Sync, because they share packets and disk writes. See docs/BENCHMARKS.md for
-// figures.
+// appended before each Sync, because they share packets and disk writes. "make bench WHAT=sizes"
+// measures this.
 //
 // # Failover
 //
