@@ -61,6 +61,7 @@ var MountModules = []Module{
 // StreamsModules lists the allowed direct dependencies of groups, exports and proofs.
 var StreamsModules = []Module{
 	{"github.com/btrlog/btrlog", "Apache-2.0", "the logs"},
+	{"github.com/klauspost/compress", "BSD-3-Clause", "a quick encoder of Snappy for Parquet"},
 	{"github.com/parquet-go/parquet-go", "Apache-2.0", "the format Parquet"},
 	{"github.com/tetratelabs/wazero", "Apache-2.0", "runs WebAssembly without cgo"},
 	{"golang.org/x/mod", "BSD-3-Clause", "the trees and signed notes of transparency logs"},

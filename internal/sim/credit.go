@@ -7,7 +7,7 @@ import (
 
 // A flooded world checks CR1 and CR2. Dozens of clients append as fast as their credit allows,
 // while packets are lost, clients die, and one node is slow, killed or cut off. The nodes steer
-// their credit with the real protocol.Creditor. A simulated client has one log, so it needs no turns.
+// their credit with the real protocol.Creditor. A client has one log, so it needs no turns.
 
 const (
 	// byteWeight is how many real bytes one simulated byte stands for. It makes a simulated batch
