@@ -4,4 +4,4 @@ go 1.25.0
 
 replace github.com/btrlog/btrlog => ..
 
-require github.com/btrlog/btrlog v0.0.0-20261229184316-19b81c6edf9f
+require github.com/btrlog/btrlog v0.0.0-20261229224806-fd913cec083a

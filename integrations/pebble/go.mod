@@ -5,7 +5,7 @@ go 1.25.0
 replace github.com/btrlog/btrlog => ../..
 
 require (
-	github.com/btrlog/btrlog v0.0.0-20261229184316-19b81c6edf9f
+	github.com/btrlog/btrlog v0.0.0-20261229224806-fd913cec083a
 	github.com/cockroachdb/pebble/v2 v2.1.7
 )
 
