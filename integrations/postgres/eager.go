@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5/pgconn"
+	"golang.org/x/sys/unix"
 )
 
 // eagerFor is how long a read waits in the kernel. It is also how late the read may notice a
@@ -53,4 +54,10 @@ func (s *eagerSocket) Read(p []byte) (int, error) {
 		_ = s.raw.Control(awaitInput) // the read reports any failure
 	}
 	return s.Conn.Read(p)
+}
+
+// awaitInput returns when a socket can be read, after eagerFor, or on a signal.
+func awaitInput(fd uintptr) {
+	wanted := [1]unix.PollFd{{Fd: int32(fd), Events: unix.POLLIN}}
+	_, _ = unix.Poll(wanted[:], int(eagerFor.Milliseconds()))
 }

@@ -48,6 +48,7 @@ var PostgresModules = []Module{
 	{"github.com/klauspost/compress", "BSD-3-Clause", "zstd for backups"},
 	{"github.com/xdg-go/scram", "Apache-2.0", "the server's side of SCRAM, which pgx lacks"},
 	{"github.com/xdg-go/stringprep", "Apache-2.0", "SASLprep, with which PostgreSQL normalizes passwords"},
+	{"golang.org/x/sys", "BSD-3-Clause", "poll, which package syscall lacks"},
 }
 
 // MountModules lists the allowed direct dependencies of the file system.
