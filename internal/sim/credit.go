@@ -1,6 +1,8 @@
 package sim
 
 import (
+	"slices"
+
 	"github.com/btrlog/btrlog/internal/network/wire"
 	"github.com/btrlog/btrlog/internal/protocol"
 )
@@ -95,7 +97,9 @@ func (w *world) startFlood() {
 				f.flood(between(f.rng, second, floodedFor)) // it dies with records in flight
 			default:
 				f.flood(floodedFor)
-				f.sync(commitWithin)
+				if !f.sync(commitWithin) {
+					w.fail("CR2", "log %s has not drained within %s", l.name, ms(commitWithin))
+				}
 			}
 		})
 	}
@@ -140,7 +144,8 @@ func (f *flooder) limit() int {
 			allowed[i] = min(f.budget, credit)
 		}
 	}
-	return max(min(allowed[0], allowed[1]), min(max(allowed[0], allowed[1]), allowed[2]))
+	slices.Sort(allowed[:])
+	return allowed[1]
 }
 
 // flood appends as much as it may until the given time, and checks that the log keeps committing.
