@@ -31,6 +31,21 @@ type Sink interface {
 	Write(ctx context.Context, b Batch) error
 }
 
+// Releaser is a [Sink] that keeps buffers from one Write to the next. A sink that wraps another
+// should pass the call on.
+type Releaser interface {
+	// Release frees the buffers, because the log is idle or its turn in a [Budget] is over. Write
+	// may follow without a Resume. Release never runs during another call of the sink.
+	Release()
+}
+
+// release frees a sink's buffers, if it has any.
+func release(sink Sink) {
+	if r, ok := sink.(Releaser); ok {
+		r.Release()
+	}
+}
+
 // Batch covers the LSNs from First to Last. Behind a filter, it may lack some or all of their
 // records.
 type Batch struct {
@@ -54,9 +69,13 @@ type Options struct {
 	// The defaults are 16 MiB and 10 seconds. Two batches are in memory.
 	BatchBytes int
 	BatchAge   time.Duration
+	// Budget, if not nil, limits the memory of all exports that share it. A batch may then be late,
+	// by its wait for a turn. Without one, each export has its own batches and read-ahead.
+	Budget *Budget
 	// Hold, if it has a name, is kept at the first record that the sink lacks. It stays when Run
 	// returns. Without one, a trim that overtakes the exporter ends it with [btrlog.ErrTrimmed].
-	// Only progress, the end of the log or a change of its times renews it; a restart does not.
+	// Only progress, the end of the log, a wait for its turn or a change of its times renews it; a
+	// restart does not.
 	Hold btrlog.Hold
 	// CrossGaps goes on behind a range that an operator has given up, and warns of it. The sink
 	// gets the range as a batch that is Lost. Otherwise the export ends with [btrlog.ErrDataLoss].
@@ -174,9 +193,7 @@ func (e *exporter) resume(ctx context.Context) (btrlog.LSN, error) {
 		return 0, err
 	}
 	e.began = true
-	limited, cancel := context.WithTimeout(ctx, sinkPatience)
-	defer cancel()
-	next, err := e.sink.Resume(limited, info)
+	next, err := e.resumeSink(ctx, info)
 	if err != nil {
 		return 0, err
 	}
@@ -192,6 +209,23 @@ func (e *exporter) resume(ctx context.Context) (btrlog.LSN, error) {
 	}
 	e.next = next
 	return tail, e.hold(ctx)
+}
+
+// resumeSink counts against the budget, because a sink may read its last batch to find its end.
+func (e *exporter) resumeSink(ctx context.Context, info btrlog.LogInfo) (btrlog.LSN, error) {
+	if e.Budget != nil {
+		c := e.Budget.ask(sinkBytes(e.BatchBytes), toResume)
+		defer c.end()
+		select {
+		case <-c.granted:
+		case <-ctx.Done():
+			return 0, context.Cause(ctx)
+		}
+		defer release(e.sink)
+	}
+	ctx, cancel := context.WithTimeout(ctx, sinkPatience)
+	defer cancel()
+	return e.sink.Resume(ctx, info)
 }
 
 // hold sets or renews the hold at e.next, if the options ask for one.
@@ -223,6 +257,23 @@ func (e *exporter) run(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	err = e.deliver(ctx, tail)
+	// Another exporter may have moved the sink and the hold. To ask the sink during the delivery
+	// would be to wait for the budget with a claim on it.
+	if errors.Is(err, btrlog.ErrTrimmed) {
+		before := e.next
+		if _, err := e.resume(ctx); err == nil && e.next > before {
+			return ErrRetry
+		}
+	}
+	if err != nil {
+		return err
+	}
+	return e.hold(ctx)
+}
+
+// deliver writes the batches from e.next on. It has nothing of the budget when it returns.
+func (e *exporter) deliver(ctx context.Context, tail btrlog.LSN) error {
 	for b, err := range e.batches(ctx, e.next, tail) {
 		if err == nil && (len(b.Records) > 0 || b.Lost) {
 			err = e.write(ctx, b)
@@ -232,17 +283,11 @@ func (e *exporter) run(ctx context.Context) error {
 		if err == nil && e.holdIsDue() {
 			err = e.hold(ctx)
 		}
-		if errors.Is(err, btrlog.ErrTrimmed) { // another exporter may have moved the sink and the hold
-			before := e.next
-			if _, err := e.resume(ctx); err == nil && e.next > before {
-				return ErrRetry
-			}
-		}
 		if err != nil {
 			return err
 		}
 	}
-	return e.hold(ctx)
+	return nil
 }
 
 // write advances e.next only when the sink has made the batch durable.

@@ -200,6 +200,9 @@ func (s *sink) Write(ctx context.Context, b export.Batch) error {
 	return s.skipTo(ctx, b.Last+1)
 }
 
+// Release implements [export.Releaser].
+func (s *sink) Release() { s.buffer = bytes.Buffer{} }
+
 // skipTo records that there is nothing to write between the last file and next. The older markers
 // go only when the new one is durable, or a crash would make the export step back.
 func (s *sink) skipTo(ctx context.Context, next btrlog.LSN) error {

@@ -116,21 +116,48 @@ func (b *firstBytes) Write(p []byte) (int, error) {
 
 // Resume starts a new instance, because a timeout closes the old one, and a trap may leave it in
 // any state.
-func (s *sink) Resume(ctx context.Context, log btrlog.LogInfo) (_ btrlog.LSN, err error) {
-	if s.instance != nil {
-		_ = s.instance.Close(ctx) // it has nothing to lose
+func (s *sink) Resume(ctx context.Context, log btrlog.LogInfo) (btrlog.LSN, error) {
+	if err := s.start(ctx); err != nil {
+		return 0, err
 	}
+	return s.next.Resume(ctx, log)
+}
+
+// Release implements [export.Releaser]. The instance goes too, because it takes megabytes even for
+// a log that is idle.
+func (s *sink) Release() {
+	s.stop()
+	s.records = nil
+	s.data = nil
+	if next, ok := s.next.(export.Releaser); ok {
+		next.Release()
+	}
+}
+
+// stop closes the instance, if there is one.
+func (s *sink) stop() {
+	if s.instance != nil {
+		_ = s.instance.Close(context.Background()) // it has nothing to lose
+	}
+	s.instance = nil
+	s.buffer = nil
+	s.filter = nil
+}
+
+// start replaces the instance by a new one.
+func (s *sink) start(ctx context.Context) error {
+	s.stop()
 	limited, cancel := context.WithTimeout(ctx, max(s.limits.Time, 10*time.Second))
 	defer cancel()
 	instance, err := s.runtime.InstantiateModule(limited, s.module,
 		wazero.NewModuleConfig().WithName("").WithStartFunctions("_initialize").WithStderr(&s.printed))
 	if err != nil {
-		return 0, fmt.Errorf("the filter does not start: %s", s.explain(err))
+		return cmp.Or(ctx.Err(), fmt.Errorf("the filter does not start: %s", s.explain(err)))
 	}
 	s.instance = instance
 	s.buffer = instance.ExportedFunction("buffer")
 	s.filter = instance.ExportedFunction("filter")
-	return s.next.Resume(ctx, log)
+	return nil
 }
 
 // explain describes a failure of the module without its stack trace.
@@ -146,6 +173,11 @@ func (s *sink) explain(err error) string {
 // Write passes the batch on with the same range of LSNs, so that the next sink also makes progress
 // over dropped records. It may split the batch.
 func (s *sink) Write(ctx context.Context, b export.Batch) error {
+	if s.instance == nil {
+		if err := s.start(ctx); err != nil {
+			return err
+		}
+	}
 	s.records = s.records[:0]
 	s.data = s.data[:0]
 	for i, r := range b.Records {

@@ -30,23 +30,27 @@ import (
 // running holds the flags of a command that runs exporters.
 type running struct {
 	export.Options
-	batch cli.ByteSize
+	batch  cli.ByteSize
+	memory cli.ByteSize
 }
 
 func (r *running) flags(cmd *cobra.Command) {
 	f := cmd.Flags()
 	r.batch = 16 << 20
+	r.memory = export.DefaultBudgetBytes
 	f.BoolVar(&r.Follow, "follow", false, "wait for more records at the end, until stopped")
 	f.Var(&r.batch, "batch", "write when this many bytes of records have gathered")
 	f.DurationVar(&r.BatchAge, "batch-age", 10*time.Second, "write when a record has waited this long")
+	f.Var(&r.memory, "memory", "limit for the buffers of all logs together; the logs take turns to keep it")
 	f.StringVar(&r.Hold.Name, "hold", "", "keep what is yet to be read from being trimmed, by a hold with this `name`")
 	f.DurationVar(&r.Hold.Expiry, "hold-expiry", 0,
 		"let the hold end after this long without progress (default: never)")
-	cli.RefuseZero(f, "batch", "batch-age", "hold")
+	cli.RefuseZero(f, "batch", "batch-age", "memory", "hold")
 	cli.AllowZero(f, "hold-expiry")
 }
 
-// run exports all logs at once. The first failure stops the others, so that a supervisor notices.
+// run exports all logs within one budget of memory. The first failure stops the others, so that a
+// supervisor notices.
 func (r *running) run(
 	cmd *cobra.Command, client *btrlog.Client, logs []string, sink func(string) (export.Sink, error),
 ) error {
@@ -59,6 +63,12 @@ func (r *running) run(
 		return cli.Usagef("--hold-expiry must not be negative; write never for a hold that does not end")
 	case r.Hold.Expiry != 0 && r.Hold.Name == "":
 		return cli.Usagef("--hold-expiry needs --hold")
+	}
+	if len(logs) > 1 { // a single log has nobody to take turns with, and is faster if it keeps its buffers
+		var err error
+		if r.Budget, err = export.NewBudget(int64(r.memory)); err != nil {
+			return err
+		}
 	}
 	r.BatchBytes = int(r.batch)
 	r.CrossGaps = true // --accept-loss was the consent
