@@ -35,6 +35,7 @@ import (
 	"github.com/btrlog/btrlog/bench/internal/raft"
 	"github.com/btrlog/btrlog/bench/internal/reads"
 	"github.com/btrlog/btrlog/bench/internal/release"
+	"github.com/btrlog/btrlog/bench/internal/scale"
 	"github.com/btrlog/btrlog/bench/internal/security"
 	"github.com/btrlog/btrlog/bench/internal/sharing"
 	"github.com/btrlog/btrlog/bench/internal/zones"
@@ -73,6 +74,7 @@ var commands = []command{
 	{"raft", "the store for hashicorp/raft compared with raft-wal and raft-boltdb", raft.Main},
 	{"reads", "a follower while the object store fails, and Tail while a node hangs", reads.Main},
 	{"release", "one log's latency, rate and CPU time compared with the last release", release.Main},
+	{"scale", "idle requests, status, restarts and healing with 100,000 logs or 60 nodes", scale.Main},
 	{"security", "the cost of sealed traffic, rotation under load, and quotas", security.Main},
 	{"sharing", "many logs of one client compared with a single log", sharing.Main},
 	{"zones", "bytes across zones and latency, with and without forwarding", zones.Main},

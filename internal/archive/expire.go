@@ -191,3 +191,36 @@ func (a *Archive) LogIDs(ctx context.Context, pageKeys int) iter.Seq2[protocol.L
 		}
 	}
 }
+
+// Oldest says how early the objects of a log end.
+type Oldest struct {
+	Log protocol.LogID
+	// Last is the lowest of the last LSNs of those segment objects that one listing has shown.
+	Last protocol.LSN
+}
+
+// LogsAfter returns the next logs that have segment objects, as far as one page shows them. The flag
+// more means that further logs may follow the last of them.
+func (a *Archive) LogsAfter(ctx context.Context, after protocol.LogID) (logs []Oldest, more bool, _ error) {
+	cursor := a.prefix + after.String() + "0" // '0' follows '/'
+	for {
+		page, err := a.list(ctx, a.prefix, cursor, 0)
+		if err != nil {
+			return nil, false, fmt.Errorf("archive: listing the logs: %w", err)
+		}
+		for _, o := range page.Objects {
+			cursor = o.Key
+			k, err := a.ParseKey(o.Key)
+			switch last := len(logs) - 1; {
+			case err != nil: // not ours
+			case last >= 0 && logs[last].Log == k.Log:
+				logs[last].Last = min(logs[last].Last, k.Last)
+			default:
+				logs = append(logs, Oldest{Log: k.Log, Last: k.Last})
+			}
+		}
+		if more = page.More && len(page.Objects) > 0; !more || len(logs) > 0 {
+			return logs, more, nil
+		}
+	}
+}

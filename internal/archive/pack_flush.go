@@ -55,6 +55,9 @@ func (a *Archive) FlushPack(ctx context.Context, plans []PackPlan) []PackResult 
 		body, key := p.finish()
 		*buf = body[:0]
 		err := a.createPack(ctx, key, body)
+		if err == nil {
+			a.written.add(PackRef{Key: a.packName(key), Size: int64(len(body))})
+		}
 		for _, i := range in {
 			if s := &plans[i].Plan; err == nil {
 				results[i].Objects = []protocol.ArchivedObject{

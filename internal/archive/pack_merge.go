@@ -10,6 +10,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/btrlog/btrlog/internal/base/inorder"
 	"github.com/btrlog/btrlog/internal/protocol"
 )
 
@@ -33,7 +34,7 @@ const (
 )
 
 // Keep returns the first LSN that a log still needs. This is the trim point, or MaxLSN+1 for a
-// deleted log. A merge calls Keep once per log.
+// deleted log. A merge calls Keep once per log, unless Options.KeepAhead is set.
 type Keep func(ctx context.Context, log protocol.LogID) (protocol.LSN, error)
 
 // MergeResult summarises a merge. The zero value means that there was nothing to do.
@@ -162,24 +163,70 @@ func (a *Archive) ScrubPack(
 	if err != nil {
 		return p.name, r, err
 	}
-	wanted := keepCache{ctx: ctx, keep: keep}
-	var dead, all int64
-	for j := range members {
-		m := &members[j]
-		ok, err := wanted.wanted(m.key)
-		if err != nil {
-			return cursor, r, err
-		}
-		all += m.size
-		if !ok {
-			dead += m.size
-		}
+	dead, all, err := unwantedBytes(ctx, members, keep)
+	if err != nil {
+		return cursor, r, err
 	}
 	if dead < (all+1)/2 || p.level == maxLevel && dead < all {
 		return p.name, r, nil
 	}
 	r, err = a.merge(ctx, []*pack{p}, keep)
 	return p.name, r, err
+}
+
+// scrubSamples bounds the members that ScrubPack examines. Each may cost a read of its log's
+// record, and a pack may have members of half a million logs.
+const scrubSamples = 32
+
+// unwantedBytes estimates how many bytes of a pack's members are no longer needed. Of many members,
+// it examines those at evenly spaced bytes. A wrong estimate only costs a merge or some space.
+func unwantedBytes(ctx context.Context, members []member, keep Keep) (dead, all int64, _ error) {
+	for i := range members {
+		all += members[i].size
+	}
+	step := int64(1)
+	if len(members) > scrubSamples {
+		step = max(all/scrubSamples, 1)
+	}
+	wanted := keepCache{ctx: ctx, keep: keep}
+	var start, counted int64
+	for i := range members {
+		end := start + members[i].size
+		standsFor := (end/step - start/step) * step
+		start = end
+		if standsFor == 0 {
+			continue
+		}
+		ok, err := wanted.wanted(members[i].key)
+		if err != nil {
+			return 0, 0, err
+		}
+		if counted += standsFor; !ok {
+			dead += standsFor
+		}
+	}
+	return dead, counted, nil
+}
+
+// askAhead calls keep for the logs of the members, several at once, so that later calls are quick.
+// Those also report any error.
+func (a *Archive) askAhead(ctx context.Context, keep Keep, members []member) {
+	if a.options.KeepAhead <= 1 {
+		return
+	}
+	logs := func(yield func(protocol.LogID, error) bool) {
+		for i := range members {
+			log := members[i].key.Log
+			if (i == 0 || log != members[i-1].key.Log) && !yield(log, nil) {
+				return
+			}
+		}
+	}
+	for r := range inorder.Map(ctx, a.options.KeepAhead, logs, keep) {
+		if r.Err != nil {
+			return
+		}
+	}
 }
 
 // allPacks lists all packs, sorted by name.
@@ -340,6 +387,7 @@ func (a *Archive) merge(ctx context.Context, group []*pack, keep Keep) (r MergeR
 		case e != nil:
 			return r, e
 		}
+		a.askAhead(ctx, keep, members)
 		sources = append(sources, p)
 		level = max(level, p.level, p.replaced)
 		from := &packReader{a: a, p: p, end: p.size}

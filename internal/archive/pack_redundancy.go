@@ -76,6 +76,7 @@ func (s *redundancyCheck) decide(ctx context.Context, packs []*pack) ([]*verdict
 			f.later = true // the pack is missing or its directory is unreadable
 			continue
 		}
+		s.a.askAhead(ctx, s.keep, members)
 		f.why = Unwanted
 		for i := range members {
 			switch ok, err := wanted.wanted(members[i].key); {

@@ -93,7 +93,7 @@ func (c *Client) checkNewLog(ctx context.Context, shape Resize, named []string, 
 		return failure.Invalid("", "", "%v", err)
 	}
 	if len(named) == 0 {
-		return c.CheckPossible(ctx, g)
+		return c.CheckRoom(ctx, g)
 	}
 	if len(named) != g.N {
 		return failure.Invalid("", "", "%d nodes are named, but the log needs %d", len(named), g.N)

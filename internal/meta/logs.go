@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/btrlog/btrlog/internal/base/timelimit"
 	"github.com/btrlog/btrlog/internal/meta/placement"
 	"github.com/btrlog/btrlog/internal/protocol"
 	"github.com/btrlog/btrlog/objstore"
@@ -173,7 +174,7 @@ func (c *Catalog) markDeleted(ctx context.Context, w operation, old *LogRecord) 
 }
 
 // Load reads the metadata record of a live log. Errors: ErrNotFound (also for a deleted log),
-// ErrCorrupt, ErrNewer, ErrUnavailable.
+// ErrCorrupt, ErrNewer, ErrUnavailable. For a deleted log, the result has the tombstone's ETag.
 func (c *Catalog) Load(ctx context.Context, name string) (Log, error) {
 	w := logOperation("load", name)
 	if err := CheckName(name); err != nil {
@@ -186,7 +187,7 @@ func (c *Catalog) Load(ctx context.Context, name string) (Log, error) {
 	if !ok || v.Record.State == Deleted {
 		missing := w.err(ErrNotFound, nil)
 		missing.tombstone = ok
-		return Log{}, missing
+		return Log{ETag: v.ETag}, missing
 	}
 	if v.Record.Name != name {
 		return Log{}, w.err(ErrCorrupt,
@@ -279,6 +280,7 @@ func (c *Catalog) Logs(ctx context.Context, prefix string) iter.Seq2[Log, error]
 		w := operation{op: "list", object: "logs"}
 		names := c.names(ctx, w, logDir, prefix)
 		for f := range readAll(ctx, w, c.cfg.Ahead, names, c.Load) {
+			timelimit.Progress(ctx) // also for a tombstone, or a run of them would look like an outage
 			switch {
 			case f.last:
 				yield(Log{}, f.err)

@@ -6,10 +6,12 @@
 //	<root>/access.json            tenants, quotas and revoked credentials
 //	<root>/healer.json            the lease of the node that leads the healing
 //	<root>/nodes/<node>.json      a node's addresses and the incarnation of its disk
+//	<root>/nodes/<node>.full      the node has as many logs as it may
 //	<root>/ensembles/<hash>.json  an immutable list of nodes with their incarnations
 //	<root>/logs/<name>.json       a log's metadata record, which decides who owns the log
 //	<root>/ids/<id>.json          the claim of a log id; never deleted, so no id is reused
 //	<root>/deleted/<id>.json      a deleted log whose name has been reused
+//	<root>/index/logs             a copy of what the logs' records say; see package index
 //
 // The package maintains these invariants:
 //
@@ -224,6 +226,9 @@ func (c *Catalog) WithAhead(n int) *Catalog {
 	view.cfg.Ahead = n
 	return &view
 }
+
+// Ahead returns Config.Ahead.
+func (c *Catalog) Ahead() int { return c.cfg.Ahead }
 
 // Requests counts the requests that a Catalog made to the store, retries included.
 type Requests struct {

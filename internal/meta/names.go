@@ -19,6 +19,14 @@ const maxNames = 20_000_000
 // except if "a.json" is on a later page. Such a name is a prefix of the page's last key, so a few
 // short listings find it in time.
 func (c *Catalog) names(ctx context.Context, w operation, dir, prefix string) iter.Seq2[string, error] {
+	return c.namesAndOthers(ctx, w, dir, prefix, func(string) {})
+}
+
+// namesAndOthers is like names. It calls other with each file name that is no record's, before it
+// yields the names of that page.
+func (c *Catalog) namesAndOthers(
+	ctx context.Context, w operation, dir, prefix string, other func(file string),
+) iter.Seq2[string, error] {
 	return func(yield func(string, error) bool) {
 		base := c.cfg.Root + dir
 		after := ""
@@ -41,6 +49,8 @@ func (c *Catalog) names(ctx context.Context, w operation, dir, prefix string) it
 				// The prefix may have matched part of ".json".
 				if name, ok := RecordName(strings.TrimPrefix(o.Key, base)); ok && strings.HasPrefix(name, prefix) {
 					names = append(names, name)
+				} else {
+					other(strings.TrimPrefix(o.Key, base))
 				}
 			}
 			more = page.More && len(page.Objects) > 0

@@ -12,6 +12,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/btrlog/btrlog/internal/base/release"
@@ -267,6 +268,9 @@ type NodeRecord struct {
 	// acknowledged records.
 	Split bool
 	NodeNotes
+	// AtLimit means that the node takes no new logs. It is not part of the stored record, so only
+	// Catalog.Nodes sets it; see full.go.
+	AtLimit  bool
 	Updated  time.Time
 	Revision int64
 	Write    string
@@ -320,7 +324,7 @@ func (r *NodeRecord) decode(body []byte) error {
 		return err
 	}
 	*r = NodeRecord{j.ID, protocol.Incarnation(j.Incarnation), j.UDP, j.HTTP, j.Zone, j.Shards, j.State, j.Start,
-		j.Split, j.NodeNotes, j.Updated, j.Revision, j.Write}
+		j.Split, j.NodeNotes, false, j.Updated, j.Revision, j.Write}
 	return r.validate()
 }
 
@@ -496,7 +500,8 @@ func (c *Catalog) LoadNode(ctx context.Context, id protocol.NodeID) (Node, error
 func (c *Catalog) Nodes(ctx context.Context) iter.Seq2[Node, error] {
 	return func(yield func(Node, error) bool) {
 		w := operation{op: "list", object: "nodes"}
-		names := c.names(ctx, w, nodeDir, "")
+		var others sync.Map // the listing runs beside this loop
+		names := c.namesAndOthers(ctx, w, nodeDir, "", func(file string) { others.Store(file, true) })
 		load := func(ctx context.Context, name string) (Node, error) { return c.LoadNode(ctx, protocol.NodeID(name)) }
 		for f := range readAll(ctx, w, c.cfg.Ahead, names, load) {
 			switch {
@@ -507,6 +512,7 @@ func (c *Catalog) Nodes(ctx context.Context) iter.Seq2[Node, error] {
 				continue
 			}
 			f.value.Record.ID = protocol.NodeID(f.name)
+			_, f.value.Record.AtLimit = others.Load(f.name + fullSuffix)
 			if !yield(f.value, f.err) || errors.Is(f.err, ErrUnavailable) {
 				return
 			}

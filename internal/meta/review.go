@@ -418,26 +418,12 @@ func (r *reviewer) creation(tombstone, next *LogRecord) error {
 	return nil
 }
 
-// HasLogs reports whether at least n live logs have names that start with prefix. It first lists
-// the names, and reads the logs' metadata records only if there are at least n names. Errors:
-// ErrUnavailable.
-func (c *Catalog) HasLogs(ctx context.Context, prefix string, n int64) (bool, error) {
-	var listed, live int64
+// HasNames reports whether at least n live or deleted logs have names that start with prefix.
+// Errors: ErrUnavailable.
+func (c *Catalog) HasNames(ctx context.Context, prefix string, n int64) (bool, error) {
 	for _, err := range c.names(ctx, operation{op: "count", object: "logs"}, logDir, prefix) {
-		if err != nil {
-			return false, err
-		}
-		listed++
-	}
-	if listed < n {
-		return false, nil
-	}
-	for _, err := range c.Logs(ctx, prefix) {
-		if errors.Is(err, ErrUnavailable) {
-			return false, err
-		}
-		if live++; live >= n {
-			return true, nil
+		if n--; err != nil || n <= 0 {
+			return err == nil, err
 		}
 	}
 	return false, nil

@@ -51,6 +51,9 @@ type Config struct {
 	Heal heal.Config
 	// Shards is the number of shards that accept new logs. The default is one for each directory.
 	Shards int
+	// MaxLogs is the number of logs in a shard from which the node takes no new ones. The default is
+	// DefaultMaxLogs.
+	MaxLogs int
 
 	// Store is the object store for the metadata and the archive. The caller closes it. Root is the
 	// optional prefix of the cluster's keys, without a leading or trailing slash.
@@ -204,6 +207,7 @@ type Observer interface {
 
 func (c *Config) fill() error {
 	setInt(&c.Shards, 1+len(c.ExtraDirs))
+	setInt(&c.MaxLogs, DefaultMaxLogs)
 	setInt(&c.FlushWorkers, 2)
 	setInt(&c.InboxMessages, 4096)
 	setInt(&c.InboxBytes, 64<<20)
@@ -244,6 +248,8 @@ func (c *Config) fill() error {
 		return errors.New("node: no object store given")
 	case c.Shards < 1 || c.Shards > maxShards:
 		return fmt.Errorf("node: %d shards; 1 to %d are allowed", c.Shards, maxShards)
+	case c.MaxLogs < 1 || c.MaxLogs > highestMaxLogs:
+		return fmt.Errorf("node: at most %d logs for each shard; 1 to %d are allowed", c.MaxLogs, highestMaxLogs)
 	case c.FlushWorkers < 1 || c.FlushWorkers > 256:
 		return fmt.Errorf("node: %d flush workers; 1 to 256 are allowed", c.FlushWorkers)
 	case c.Spin < 0 || c.Spin > maxSpin:
@@ -279,6 +285,9 @@ func (c *Config) fill() error {
 	if err := c.Engine.Check(); err != nil {
 		return fmt.Errorf("node: engine %q: %w", c.Engine, err)
 	}
+	if c.CollectEvery > 0 { // the scans tell the collectors what has changed
+		setDuration(&c.Heal.ScanEvery, min(max(scanRounds*c.CollectEvery, time.Minute), heal.DefaultScanEvery))
+	}
 	if err := c.Heal.Fill(); err != nil {
 		return fmt.Errorf("node: %w", err)
 	}
@@ -298,6 +307,8 @@ const (
 	// minFiles is the smallest disk budget of a shard, in files. A shard needs the active file, the
 	// next file, and one file whose records are waiting to be archived.
 	minFiles = 3
+	// scanRounds is the number of rounds of garbage collection for each scan of the healer.
+	scanRounds = 6
 )
 
 func setInt(p *int, def int) {

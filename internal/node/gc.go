@@ -14,11 +14,15 @@ import (
 	"github.com/btrlog/btrlog/internal/protocol"
 )
 
-// collectTimeout bounds the work on one log in one round. The next round continues that work.
-const collectTimeout = 10 * time.Minute
+const (
+	// collectTimeout bounds the work on one log in one round. The next round continues that work.
+	collectTimeout = 10 * time.Minute
+	// collectAtOnce is the number of logs that the collector works on at once.
+	collectAtOnce = 16
+)
 
 // collector is the node's garbage collection goroutine (internal/archive/collect). It runs outside
-// the shards' threads (A7) and makes one request at a time.
+// the shards' threads (A7).
 type collector struct {
 	*collect.Collector
 	wg sync.WaitGroup
@@ -49,6 +53,7 @@ func (n *Node) newCollector() *collect.Collector {
 		Archive:     n.archive,
 		Elapsed:     n.elapsed,
 		Settled:     n.cfg.PackSettled,
+		Parallel:    collectAtOnce,
 		Notes:       meta.NewNotes(n.requests.probe.Wrap(n.cfg.Store), n.cfg.Root, n.cfg.ID),
 		Bound: func(ctx context.Context) (context.Context, context.CancelFunc) {
 			return context.WithTimeout(ctx, collectTimeout)

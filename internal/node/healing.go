@@ -15,6 +15,7 @@ import (
 	"github.com/btrlog/btrlog/internal/auth/audit"
 	"github.com/btrlog/btrlog/internal/cluster/heal"
 	"github.com/btrlog/btrlog/internal/meta"
+	"github.com/btrlog/btrlog/internal/node/report"
 	"github.com/btrlog/btrlog/internal/protocol"
 )
 
@@ -38,16 +39,28 @@ func (h *healing) lock() {
 	}
 }
 
-// healReadAhead is the number of metadata records that the healer reads concurrently.
-const healReadAhead = 64
-
 func (n *Node) startHealing(ctx context.Context) {
 	if n.cfg.Heal.Connect == nil {
 		return
 	}
-	catalog := n.catalog.WithAhead(healReadAhead)
-	n.healing.healer = heal.New(ctx, n.cfg.Heal, healHost{n}, catalog, n.cfg.ID, n.advertise, n.log)
+	n.healing.healer = heal.New(ctx, n.cfg.Heal, healHost{n}, n.catalog, n.index, n.cfg.ID, n.advertise, n.log)
 	n.background.Go(n.healing.healer.Run)
+}
+
+// healingLeader is heal.Healer.Leader, and may be called while the node starts.
+func (n *Node) healingLeader() (holder protocol.NodeID, leads bool) {
+	if !n.serving() || n.healing.healer == nil {
+		return "", false
+	}
+	return n.healing.healer.Leader()
+}
+
+// opens returns heal.Peer.Opens.
+func (n *Node) opens() (sum uint64) {
+	for _, t := range n.threads {
+		sum += t.metrics.Opens()
+	}
+	return sum
 }
 
 // HealStatus returns what the node knows about the healing of its cluster.
@@ -129,10 +142,11 @@ func (h *healing) noteFull(id protocol.NodeID, full bool) {
 	h.full[id] = full
 }
 
-func (h *healing) noteHeard(inc protocol.Incarnation) {
+// noteHeard notes whether the latest sign of life of a node has reached this one at first hand.
+func (h *healing) noteHeard(inc protocol.Incarnation, firstHand bool) {
 	h.lock()
 	defer h.mu.Unlock()
-	h.heard[inc] = true
+	h.heard[inc] = firstHand
 }
 
 // announceStop marks the node's record, so that the healer does not take the silence for a failure.
@@ -169,7 +183,8 @@ func (n healHost) Peers() []heal.Peer {
 		p := &peers[i]
 		silence, heard := n.Silence(p.Incarnation)
 		b := n.latestBeat(p.ID)
-		p.Answers = heard && b.problem == "" && silence < min(n.cfg.PeerTimeout, 3*n.cfg.PeerInterval)
+		p.Opens = b.opens
+		p.Answers = (heard || b.hearsay) && b.problem == "" && silence < min(n.cfg.PeerTimeout, 3*n.cfg.PeerInterval)
 		p.Doubts = b.doubts
 		if b.stalls != nil {
 			p.Stalled = b.stalls.Logs
@@ -183,7 +198,7 @@ func (n healHost) Peers() []heal.Peer {
 // latestBeat returns what a node's latest heartbeat has said, or what this node's own would say.
 func (n healHost) latestBeat(id protocol.NodeID) beat {
 	if id == n.cfg.ID {
-		return beat{stalls: n.stalls(), doubts: n.reporter.HasDamagedLogs()}
+		return beat{stalls: n.stalls(), doubts: n.reporter.HasDamagedLogs(), opens: n.opens()}
 	}
 	n.watcher.mu.Lock()
 	defer n.watcher.mu.Unlock()
@@ -252,18 +267,19 @@ func (n healHost) Call(ctx context.Context, address, path string, in, out any) e
 	return json.NewDecoder(io.LimitReader(resp.Body, 256<<20)).Decode(out)
 }
 
-func (n healHost) Usage(ctx context.Context, address string) (map[protocol.LogID]heal.Usage, error) {
+func (n healHost) Usage(
+	ctx context.Context, address string, with []protocol.Incarnation,
+) (map[protocol.LogID]heal.Usage, error) {
 	var s struct {
-		Shards []struct{ Logs []LogStatus } `json:"shard_status"`
+		Shards []ShardStatus `json:"shard_status"`
 	}
-	if err := n.Call(ctx, address, StatusPath, nil, &s); err != nil {
+	if err := n.Call(ctx, address, report.BriefStatusWith(with), nil, &s); err != nil {
 		return nil, err
 	}
 	out := map[protocol.LogID]heal.Usage{}
-	for _, shard := range s.Shards {
-		for _, l := range shard.Logs {
-			var id protocol.LogID
-			if _, err := fmt.Sscanf(l.Log, "%x", (*uint64)(&id)); err == nil {
+	for i := range s.Shards {
+		for l := range s.Shards[i].All() {
+			if id, ok := l.ID(); ok {
 				records := max(l.Highest, l.ArchivedThrough) - l.ArchivedThrough
 				out[id] = heal.Usage{Bytes: l.Unarchived, Records: uint64(records), Highest: l.Highest,
 					Name: l.Name, Activated: l.Activated, Members: l.Members(), Qw: l.Qw,
@@ -273,3 +289,5 @@ func (n healHost) Usage(ctx context.Context, address string) (map[protocol.LogID
 	}
 	return out, nil
 }
+
+func (n healHost) LogChanged(c heal.Change) { n.collector.Changed(c.Log, c.Version) }

@@ -17,13 +17,14 @@ import (
 	"github.com/btrlog/btrlog/internal/auth"
 	"github.com/btrlog/btrlog/internal/cluster/events"
 	"github.com/btrlog/btrlog/internal/meta"
+	"github.com/btrlog/btrlog/internal/node/report"
 	"github.com/btrlog/btrlog/internal/node/respond"
 	"github.com/btrlog/btrlog/internal/protocol"
 	"github.com/btrlog/btrlog/metrics"
 )
 
-// Heartbeats (P12, paper 4.3). Once per interval, every node requests the identity of every other
-// node over HTTP, even if no client is writing. A reply counts only for the incarnation that it
+// Heartbeats (P12, paper 4.3). Once per interval, every node requests the identity of the others
+// over HTTP, even if no client is writing; see neighbours.go for which ones. A reply counts only for the incarnation that it
 // names. So if a node returns with an empty disk, its replies do not make its previous incarnation
 // appear alive. A node fails the heartbeat if all its disks hang or a store has failed. If only
 // some shards are stalled, the reply names their logs; see stalls.go. The address from which a
@@ -40,21 +41,30 @@ const stallsParameter = "stalls"
 // open.
 const doubtsHeader = "Btrlog-Doubts"
 
+// opensHeader has heal.Peer.Opens.
+const opensHeader = "Btrlog-Opens"
+
 // maxHeartbeatBytes bounds a reply. Its stalls may list every log that has changed shards.
 const maxHeartbeatBytes = 32 << 20
 
 // heartbeatReply is the body of a heartbeat.
 type heartbeatReply struct {
 	Identity
-	Stalls *stalls `json:"stalls,omitempty"`
+	Stalls   *stalls   `json:"stalls,omitempty"`
+	Overview *overview `json:"overview,omitempty"`
 }
 
 // beat is the outcome of one heartbeat.
 type beat struct {
-	inc     protocol.Incarnation // of the node that replied; 0 if no node of this cluster did
-	problem string               // empty if the expected node replied and is healthy
-	stalls  *stalls              // nil if it serves all its logs
-	doubts  bool                 // see doubtsHeader
+	inc      protocol.Incarnation // of the node that replied; 0 if no node of this cluster did
+	problem  string               // empty if the expected node replied and is healthy
+	stalls   *stalls              // nil if it serves all its logs
+	doubts   bool                 // see doubtsHeader
+	opens    uint64               // see opensHeader
+	signs    bool                 // see report.ShowsSigns
+	overview *overview            // nil unless the node leads the healing of a large cluster
+	at       time.Time            // of the reply
+	hearsay  bool                 // no heartbeat was sent, because the leader says that the node is well
 }
 
 // registryEvery is the number of heartbeat intervals between reloads of the node list.
@@ -62,21 +72,26 @@ const registryEvery = 60
 
 // watcher sends heartbeats and tracks which nodes are down.
 type watcher struct {
-	wg     sync.WaitGroup
-	living atomic.Pointer[protocol.Living]
-	client *http.Client
+	wg       sync.WaitGroup
+	living   atomic.Pointer[protocol.Living]
+	client   *http.Client
+	overview atomic.Pointer[overview] // what this node tells the others, or nil
 
 	roundTrips metrics.Histogram // of successful heartbeats
 
-	mu       sync.Mutex
-	detector *protocol.Detector
-	nodes    []meta.NodeRecord // the other nodes
-	self     meta.NodeRecord
-	stale    bool                              // the list lacks a needed node, or has an outdated address
-	finder   protocol.Finder                   // decides when an unexpected reply makes the list stale
-	asked    map[protocol.NodeID]bool          // a heartbeat is in flight
-	beats    map[protocol.NodeID]beat          // the latest
-	rtt      map[protocol.NodeID]time.Duration // smoothed round trip of the heartbeats
+	mu           sync.Mutex
+	detector     *protocol.Detector
+	nodes        []meta.NodeRecord // the other nodes
+	self         meta.NodeRecord
+	beside       []protocol.NodeID                 // see besideOf
+	digest       string                            // of the records of all nodes
+	digestSought string                            // the leader's, when that last made the list stale
+	vouched      bool                              // the leader's overview stands in for most heartbeats and for reading the list
+	stale        bool                              // the list lacks a needed node, or has an outdated address
+	finder       protocol.Finder                   // decides when an unexpected reply makes the list stale
+	asked        map[protocol.NodeID]bool          // a heartbeat is in flight
+	beats        map[protocol.NodeID]beat          // the latest
+	rtt          map[protocol.NodeID]time.Duration // smoothed round trip of the heartbeats
 }
 
 func (n *Node) startWatcher(ctx context.Context) {
@@ -107,8 +122,11 @@ func (n *Node) watch(ctx context.Context) {
 	reading := make(chan struct{}, 1)
 	last := n.now()
 	for i := 0; ; i++ {
+		sharing := n.reporter.Neighbours()
 		w.mu.Lock()
-		stale := w.stale || i%registryEvery == 0
+		watched := n.chooseWatched(sharing)
+		w.vouched = watched != nil
+		stale := w.stale || i%registryEvery == 0 && !w.vouched
 		w.stale = false
 		w.mu.Unlock()
 		if stale {
@@ -124,6 +142,10 @@ func (n *Node) watch(ctx context.Context) {
 		w.mu.Lock()
 		for _, r := range w.nodes {
 			if w.asked[r.ID] || r.HTTP == "" || r.State == meta.Retired {
+				continue
+			}
+			if watched != nil && !watched(&r) {
+				n.noteHearsay(&r)
 				continue
 			}
 			w.asked[r.ID] = true
@@ -208,8 +230,12 @@ func (n *Node) readRegistry(ctx context.Context) error {
 			self = r.Record
 		}
 	}
+	digest := digestOf(all)
+	beside := besideOf(n.cfg.ID, all)
 	n.watcher.mu.Lock()
 	defer n.watcher.mu.Unlock()
+	n.watcher.digest = digest
+	n.watcher.beside = beside
 	n.watcher.finder.LookupDone(n.now(), !slices.EqualFunc(n.watcher.nodes, nodes, sameButRenewed))
 	n.watcher.nodes, n.watcher.self = nodes, self
 	n.setZonePeers(nodes)
@@ -222,9 +248,14 @@ func (n *Node) readRegistry(ctx context.Context) error {
 
 // sameButRenewed reports whether two records differ by a renewal at most. If renewals counted as
 // news, one dead node would make every node of a large cluster read all records every second.
-func sameButRenewed(a, b meta.NodeRecord) bool {
-	a.Start, a.Updated, a.Revision, a.Write = b.Start, b.Updated, b.Revision, b.Write
-	return a == b
+func sameButRenewed(a, b meta.NodeRecord) bool { return withoutRenewal(a) == withoutRenewal(b) }
+
+func withoutRenewal(r meta.NodeRecord) meta.NodeRecord {
+	r.Start = ""
+	r.Updated = time.Time{}
+	r.Revision = 0
+	r.Write = ""
+	return r
 }
 
 func (n *Node) askPeer(ctx context.Context, r meta.NodeRecord) {
@@ -233,7 +264,7 @@ func (n *Node) askPeer(ctx context.Context, r meta.NodeRecord) {
 	inc, problem := b.inc, b.problem
 	w, took := &n.watcher, time.Since(began)
 	if inc != 0 {
-		n.healing.noteHeard(inc)
+		n.healing.noteHeard(inc, true)
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -246,7 +277,7 @@ func (n *Node) askPeer(ctx context.Context, r meta.NodeRecord) {
 	if inc != 0 {
 		w.detector.Heard(inc, n.now())
 	}
-	if (problem != "" || inc != r.Incarnation) && w.finder.Unexpected(n.now()) {
+	if (problem != "" || inc != r.Incarnation) && !w.vouched && w.finder.Unexpected(n.now()) {
 		w.stale = true // it may have moved, or have a new disk
 	}
 }
@@ -262,6 +293,8 @@ func (w *watcher) noteBeat(r *meta.NodeRecord, b beat) {
 	}
 	if b.problem == "" {
 		w.detector.HeardOfStalls(b.inc, stalled)
+	} else {
+		b.opens = w.beats[r.ID].opens // or the next good reply would count them all again
 	}
 	w.beats[r.ID] = b
 }
@@ -308,7 +341,16 @@ func (n *Node) heartbeat(ctx context.Context, client *http.Client, r *meta.NodeR
 	n.healing.noteFull(r.ID, resp.Header.Get(fullHeader) != "")
 	n.reporter.NoteSigns(r.ID, resp.Header)
 	n.reporter.NoteClock(r.ID, resp.Header, sent, time.Now())
-	return beat{inc: protocol.Incarnation(inc), stalls: who.Stalls, doubts: resp.Header.Get(doubtsHeader) != ""}
+	opens, _ := strconv.ParseUint(resp.Header.Get(opensHeader), 10, 64) // earlier releases send none
+	return beat{
+		inc:      protocol.Incarnation(inc),
+		stalls:   who.Stalls,
+		doubts:   resp.Header.Get(doubtsHeader) != "",
+		opens:    opens,
+		signs:    report.ShowsSigns(resp.Header),
+		overview: who.Overview,
+		at:       time.Now(),
+	}
 }
 
 func (n *Node) serveHeartbeat(w http.ResponseWriter, r *http.Request) {
@@ -316,7 +358,7 @@ func (n *Node) serveHeartbeat(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, err.Error(), http.StatusServiceUnavailable)
 		return
 	}
-	reply := heartbeatReply{Identity: n.identity(), Stalls: n.stalls()}
+	reply := heartbeatReply{Identity: n.identity(), Stalls: n.stalls(), Overview: n.watcher.overview.Load()}
 	if reply.Stalls != nil && !r.URL.Query().Has(stallsParameter) {
 		http.Error(w, "a shard is stalled; its disk may hang", http.StatusServiceUnavailable)
 		return
@@ -327,6 +369,7 @@ func (n *Node) serveHeartbeat(w http.ResponseWriter, r *http.Request) {
 	if n.reporter.HasDamagedLogs() {
 		w.Header().Set(doubtsHeader, "1")
 	}
+	w.Header().Set(opensHeader, strconv.FormatUint(n.opens(), 10))
 	n.reporter.AddSigns(w.Header())
 	n.sign(w)
 	respond.JSON(w, reply)

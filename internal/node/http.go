@@ -125,6 +125,7 @@ func (n *Node) routes() (http.Handler, error) {
 		{"GET " + StatusPath, monitor, rep.ServeStatus},
 		{"GET /status", monitor, rep.ServePage}, // for people
 		{"GET " + HeartbeatPath, monitor, n.serveHeartbeat},
+		{"GET " + packsPath, monitor, n.servePacks},
 		{"GET " + ProtectionPath, monitor, rep.ServeProtection},
 		{"GET " + report.AssessmentPath, monitor, rep.ServeAssessment},
 		{"GET " + OKToStopPath, monitor, n.noBrowser(rep.ServeOKToStop)},

@@ -44,6 +44,7 @@ import (
 	"github.com/btrlog/btrlog/internal/base/sparselog"
 	"github.com/btrlog/btrlog/internal/cluster/events"
 	"github.com/btrlog/btrlog/internal/meta"
+	"github.com/btrlog/btrlog/internal/meta/index"
 	"github.com/btrlog/btrlog/internal/network/ring"
 	"github.com/btrlog/btrlog/internal/network/stagetrace"
 	"github.com/btrlog/btrlog/internal/network/transport"
@@ -63,6 +64,7 @@ type Node struct {
 	dir     *datadir.Set
 	cluster wire.ClusterID
 	catalog *meta.Catalog
+	index   *index.Index // of all logs; it stays empty unless the node leads or surveys
 	archive *archive.Archive
 	threads []*thread
 	active  int // number of shards, from shard 0, that accept new logs
@@ -240,6 +242,7 @@ func (n *Node) start(ctx, background context.Context) error {
 		t.outbox.cluster = n.cluster
 		t.beat.Store(int64(n.now()))
 		t.alive.Store(true)
+		t.metrics.Logs.Store(int64(t.core.Count()))
 		t.reclaim = make(chan struct{}, 1)
 		n.background.Go(func() { n.reclaimer(background, t) })
 		go func() {
@@ -258,6 +261,7 @@ func (n *Node) start(ctx, background context.Context) error {
 	n.collector.wg.Go(func() { n.reviewLoop(background) })
 	n.background.Go(func() { n.prober(background) })
 	n.background.Go(func() { n.watchIdentity(background) })
+	n.background.Go(func() { n.keepLimitMarked(background) })
 	if n.security.files != nil {
 		n.background.Go(func() { n.watchPolicy(background) })
 		n.background.Go(func() { n.keepSecure(background) })
@@ -265,7 +269,7 @@ func (n *Node) start(ctx, background context.Context) error {
 	}
 	n.startHealing(background)
 	n.startBalancing()
-	n.reporter.Start(background, &n.background, n.cluster, n.catalog, n.watcher.client)
+	n.reporter.Start(background, &n.background, n.cluster, n.catalog, n.index, n.watcher.client)
 	n.Record(events.Event{Kind: events.NodeStarted, Node: string(n.cfg.ID),
 		Reason: "it runs release " + release.Version + " as incarnation " + n.dir.Inc.String()})
 	n.phase.Store(nil)
@@ -333,6 +337,9 @@ func (n *Node) elapsed() time.Duration {
 // owner returns the shard that stores a log, or that will store it if the log is new (ND2).
 func (n *Node) owner(log protocol.LogID) int { return n.owners.Of(log) }
 
+// indexReadAhead is the number of requests that the index makes at once.
+const indexReadAhead = 64
+
 // joinCluster learns the cluster's ID. It rejects a store that ignores write conditions (A6) and a
 // directory from another cluster. It retries an unreachable store until the startup deadline.
 func (n *Node) joinCluster(ctx context.Context) error {
@@ -340,9 +347,10 @@ func (n *Node) joinCluster(ctx context.Context) error {
 	if n.catalog, err = n.newCatalog(n.requests.metadata.Wrap(n.cfg.Store)); err != nil {
 		return err
 	}
+	n.index = index.New(n.catalog.WithAhead(indexReadAhead), "")
 	n.archive, err = archive.New(ownStore{n.requests.archive.Wrap(n.cfg.Store), n}, archive.Options{Root: n.cfg.Root,
 		Sleep: sleep, Rand: mathrand.Float64, Compression: n.cfg.Compression, Elapsed: n.elapsed,
-		Settled: n.cfg.PackSettled})
+		Settled: n.cfg.PackSettled, KeepAhead: collectAtOnce})
 	if err != nil {
 		return fmt.Errorf("node: %w", err)
 	}

@@ -17,6 +17,9 @@ import (
 // No message tells a node that a log has moved to other nodes. The node finds out by reading the
 // log's metadata, and then drops its copies (P17). Garbage collection makes that check in its
 // rounds. A review makes it sooner: after a start, after the node was cut off, and on request.
+//
+// A node with many logs asks their other members first, which shows for most that they are where
+// they were. It reads only the records of the rest.
 
 const (
 	// reviewPause separates two logs of a review. It limits a node to 100 logs per second.
@@ -25,6 +28,10 @@ const (
 	reviewRetry = 5 * time.Second
 	// maxReviewIDs bounds the logs that wait by id. Beyond that, the node reviews all its logs.
 	maxReviewIDs = 1 << 16
+	// A pass asks the other members after firstAsk logs, by when the node knows their addresses, and
+	// again after every askEvery, because they may be starting too.
+	firstAsk = 100
+	askEvery = 1000
 )
 
 // reviewer holds the requests for reviews.
@@ -73,15 +80,21 @@ func (r *reviewer) take(passing bool) (id protocol.LogID, all bool) {
 func (n *Node) reviewLoop(ctx context.Context) {
 	n.runInBackground()
 	var pass []collect.Known // the rest of a pass over all logs
+	untilAsk := 0
 	for ctx.Err() == nil {
 		switch id, all := n.reviewer.take(len(pass) > 0); {
 		case id != 0:
 			n.review(ctx, collect.Known{Shard: n.owner(id), ID: id})
 		case all:
 			pass = n.logsToReview(ctx)
+			untilAsk = firstAsk
+		case len(pass) > 0 && untilAsk == 0:
+			pass = n.reporter.WithoutUnmoved(ctx, pass)
+			untilAsk = askEvery
 		case len(pass) > 0:
 			n.review(ctx, pass[0])
 			pass = pass[1:]
+			untilAsk--
 		default:
 			pass = nil
 			select {

@@ -24,6 +24,8 @@ const (
 	maxTick = time.Second
 	// releaseEvery is how often a shard checks for idle logs and reclaims files.
 	releaseEvery = time.Second
+	// releasePerLog is the least pause between two checks for idle logs, for each log of the shard.
+	releasePerLog = 50 * time.Microsecond
 	// maxBatchBytes, maxBatchMessages and maxReceives end a batch even if more requests have
 	// arrived. A flood of requests must not hold up replies or periodic work.
 	maxBatchBytes    = 2 << 20
@@ -96,7 +98,7 @@ type thread struct {
 	postponed   []workReport // about the frozen log; see passReport
 
 	nextTick, nextRelease protocol.Time
-	yielded               protocol.Time
+	yielded, released     protocol.Time
 	stepped               uint64 // the message count at the last shrink
 	counters              counters
 	zones                 zoneCounters
@@ -449,7 +451,7 @@ func (t *thread) tick(now protocol.Time) {
 	t.repair(now)
 	if now >= t.nextRelease {
 		t.nextRelease = now + protocol.Time(releaseEvery)
-		t.core.Release(now, protocol.Time(t.node.cfg.IdleRelease))
+		t.releaseIdle(now)
 		t.socket.Reap(time.Now())
 		t.leave(t.node.streams)
 		t.shrink()
@@ -462,6 +464,15 @@ func (t *thread) tick(now protocol.Time) {
 	// With many logs a tick is slow, so scale the interval to keep ticks a small part of the
 	// thread's time. Cap the interval, because a tick also looks slow if the process was suspended.
 	t.nextTick = t.node.now() + protocol.Time(min(max(tickEvery, 20*time.Since(began)), maxTick))
+}
+
+// releaseIdle drops the archived records of idle logs. That takes a visit to every log, so a shard
+// with very many does it less often.
+func (t *thread) releaseIdle(now protocol.Time) {
+	if now-t.released >= protocol.Time(t.core.Count())*protocol.Time(releasePerLog) {
+		t.released = now
+		t.core.Release(now, protocol.Time(t.node.cfg.IdleRelease))
+	}
 }
 
 // shrink releases the memory left over from a burst once the shard is idle.

@@ -52,7 +52,7 @@ func (w *world) checkStatus() {
 	if err != nil {
 		return
 	}
-	in := survey.Input(&rec.Record)
+	in := survey.Input(&rec)
 	for _, m := range e {
 		// Where the world has no zones, any will do. Two nodes of a zone may share a host.
 		p := protection.Member{Node: string(m.Node), Zone: m.Zone, Absent: "is gone"}

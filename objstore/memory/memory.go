@@ -15,7 +15,6 @@ import (
 	"io"
 	"maps"
 	"net/url"
-	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -30,7 +29,7 @@ type Store struct {
 
 	mu      sync.Mutex
 	objects map[string]object
-	sorted  []string // keys in byte order; nil after a key is added or removed
+	sorted  keys
 }
 
 // object is immutable; a Put replaces it whole, so readers keep the version they opened.
@@ -111,7 +110,7 @@ func (s *Store) Put(
 	}
 	s.objects[key] = o
 	if !exists {
-		s.sorted = nil
+		s.sorted.add(key)
 	}
 	return copyInfo(o.info), nil
 }
@@ -171,20 +170,19 @@ func (s *Store) List(ctx context.Context, prefix, startAfter string, limit int) 
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.sorted == nil {
-		s.sorted = slices.Sorted(maps.Keys(s.objects))
-	}
-	i, found := slices.BinarySearch(s.sorted, max(prefix, startAfter))
-	if found && startAfter >= prefix {
-		i++
-	}
 	var page objstore.Page
-	for ; i < len(s.sorted) && strings.HasPrefix(s.sorted[i], prefix); i++ {
+	for key := range s.sorted.from(max(prefix, startAfter)) {
+		if key == startAfter {
+			continue
+		}
+		if !strings.HasPrefix(key, prefix) {
+			break
+		}
 		if len(page.Objects) == limit {
 			page.More = true
 			break
 		}
-		info := s.objects[s.sorted[i]].info
+		info := s.objects[key].info
 		info.Metadata = nil
 		page.Objects = append(page.Objects, info)
 	}
@@ -203,7 +201,7 @@ func (s *Store) Delete(ctx context.Context, key string) error {
 	defer s.mu.Unlock()
 	if _, ok := s.objects[key]; ok {
 		delete(s.objects, key)
-		s.sorted = nil
+		s.sorted.remove(key)
 	}
 	return nil
 }

@@ -24,7 +24,6 @@ import (
 	"fmt"
 	"os"
 	"os/signal"
-	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
@@ -176,25 +175,11 @@ func Main(args []string) error {
 	if err := cluster.Build(&o.binary); err != nil {
 		return err
 	}
-	if o.versitygw == "" {
-		found, _ := filepath.Glob(load.InCheckout(".cache/s3/versitygw-v*"))
-		if len(found) == 0 && slices.Contains(o.backends, versitygw) {
-			return errors.New("there is no versitygw: 'make test-s3' builds it; name another with -versitygw, " +
-				"or leave it out with -stores embedded")
-		}
-		if len(found) > 0 {
-			o.versitygw = found[len(found)-1]
-		}
+	if err := cluster.FindVersitygw(&o.versitygw); err != nil && slices.Contains(o.backends, versitygw) {
+		return fmt.Errorf("%w, or leave it out with -stores embedded", err)
 	}
-	for k, v := range map[string]string{
-		"AWS_ACCESS_KEY_ID":         s3Key,
-		"AWS_SECRET_ACCESS_KEY":     s3Key,
-		"AWS_REGION":                "us-east-1",
-		"AWS_EC2_METADATA_DISABLED": "true",
-	} {
-		if err := os.Setenv(k, v); err != nil {
-			return err
-		}
+	if err := cluster.UseS3Keys(); err != nil {
+		return err
 	}
 	rows, err := o.table(ctx)
 	if perr := printTable(rows); perr != nil || err != nil {

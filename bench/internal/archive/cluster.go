@@ -4,18 +4,14 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
-	"net"
 	"os"
 	"os/exec"
-	"path/filepath"
 	"syscall"
 	"time"
 
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/bench/cluster"
 	"github.com/btrlog/btrlog/bench/load"
-	"github.com/btrlog/btrlog/bench/network"
-	"github.com/btrlog/btrlog/internal/testkit/process"
 )
 
 // processes tracks the children of one measurement, which are stopped in reverse order.
@@ -49,7 +45,7 @@ func (b *backend) url(port string) string {
 	if b.name == embedded {
 		return port
 	}
-	return s3URL(port)
+	return cluster.S3URL(port)
 }
 
 const (
@@ -71,29 +67,12 @@ func (o *options) backend(ctx context.Context, p *processes, name, dir string, a
 	}
 	what := "dir:" + dir
 	if name == versitygw {
-		number, err := network.FreePort()
+		server, endpoint, err := cluster.StartVersitygw(ctx, command(o.versitygw), dir)
 		if err != nil {
 			return nil, err
-		}
-		port := fmt.Sprint("127.0.0.1:", number)
-		if err := os.MkdirAll(filepath.Join(dir, bucket), 0o777); err != nil { // a bucket is a directory there
-			return nil, err
-		}
-		args := command(o.versitygw, "--quiet", "--port", port, "posix", dir)
-		cmd := exec.CommandContext(ctx, args[0], args[1:]...)
-		cmd.Env = append(os.Environ(), "ROOT_ACCESS_KEY="+s3Key, "ROOT_SECRET_KEY="+s3Key)
-		server, err := process.Start(cmd)
-		if err != nil {
-			return nil, fmt.Errorf("versitygw: %w; 'make test-s3' builds it, or name it with -versitygw", err)
 		}
 		p.stops = append(p.stops, server.Kill)
-		if err := server.Await(ctx, "versitygw to listen", func() bool {
-			c, err := net.Dial("tcp", port)
-			return err == nil && c.Close() == nil
-		}); err != nil {
-			return nil, err
-		}
-		what = "http://" + port
+		what = endpoint
 	}
 	b := &backend{name: name}
 	args := command(o.self, storeRole, what, o.rtt.String(), fmt.Sprint(o.linkBytes()))

@@ -18,6 +18,7 @@ import (
 	v4 "github.com/aws/aws-sdk-go-v2/aws/signer/v4"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/bench/cluster"
 	"github.com/btrlog/btrlog/bench/load"
 	"github.com/btrlog/btrlog/internal/archive"
 	"github.com/btrlog/btrlog/internal/protocol"
@@ -153,25 +154,17 @@ func download(ctx context.Context, client *http.Client, store, key string, buf [
 
 // objectRequest is a GET of an object from either kind of server.
 func objectRequest(ctx context.Context, store, key string) (*http.Request, error) {
-	endpoint, ok := strings.CutPrefix(store, s3URL(""))
+	endpoint, ok := strings.CutPrefix(store, cluster.S3URL(""))
 	if !ok {
 		return http.NewRequestWithContext(ctx, http.MethodGet, store+httpstore.Path+key, nil)
 	}
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, endpoint+"/"+bucket+"/"+key, nil)
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, endpoint+"/"+cluster.Bucket+"/"+key, nil)
 	if err != nil {
 		return nil, err
 	}
 	none := sha256.Sum256(nil)
 	hash := hex.EncodeToString(none[:])
 	req.Header.Set("X-Amz-Content-Sha256", hash)
-	return req, v4.NewSigner().SignHTTP(ctx, aws.Credentials{AccessKeyID: s3Key, SecretAccessKey: s3Key}, req, hash,
-		"s3", "us-east-1", time.Now())
-}
-
-// s3Key is the credential of the local test server.
-const s3Key = "btrlogbench"
-
-// s3URL is the store's URL of an endpoint.
-func s3URL(endpoint string) string {
-	return "s3://" + bucket + "?path-style=true&region=us-east-1&endpoint=" + endpoint
+	keys := aws.Credentials{AccessKeyID: cluster.S3Key, SecretAccessKey: cluster.S3Key}
+	return req, v4.NewSigner().SignHTTP(ctx, keys, req, hash, "s3", "us-east-1", time.Now())
 }

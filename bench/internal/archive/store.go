@@ -7,13 +7,13 @@ import (
 	"io"
 	"net"
 	"net/http"
-	"net/http/httputil"
 	"net/url"
 	"os"
 	"strings"
 	"sync"
 	"time"
 
+	"github.com/btrlog/btrlog/bench/cluster"
 	"github.com/btrlog/btrlog/objstore"
 	"github.com/btrlog/btrlog/objstore/httpstore"
 	"github.com/btrlog/btrlog/objstore/localdir"
@@ -21,9 +21,6 @@ import (
 
 // countsPath is the URL path that returns the request counts so far.
 const countsPath = "/bench/counts"
-
-// bucket is the bucket that holds a cluster on an S3 server.
-const bucket = "bench"
 
 // counts contains the number of attempted requests by kind, such as "node PUT arch".
 type counts map[string]int
@@ -73,19 +70,10 @@ func storeProcess(what string, rtt time.Duration, rate float64) error {
 		}
 		inner = httpstore.Handler(s, "", httpstore.HandlerOptions{})
 	default:
-		u, err := url.Parse(what)
-		if err != nil {
+		var err error
+		if inner, err = cluster.Proxy(what); err != nil {
 			return err
 		}
-		// Keep the Host header, because the client's signature covers it.
-		inner = &httputil.ReverseProxy{Rewrite: func(r *httputil.ProxyRequest) { r.SetURL(u); r.Out.Host = r.In.Host },
-			Transport: &http.Transport{
-				MaxIdleConnsPerHost: 256,
-				DisableCompression:  true,
-				WriteBufferSize:     64 << 10,
-				ReadBufferSize:      64 << 10,
-			},
-			BufferPool: copyBuffers{}}
 	}
 	var mu sync.Mutex
 	c := counts{}
@@ -136,23 +124,16 @@ func describe(r *http.Request) string {
 	path := r.URL.EscapedPath()
 	key, ok := strings.CutPrefix(path, httpstore.Path)
 	if !ok {
-		key, _ = strings.CutPrefix(path, "/"+bucket+"/")
+		key, _ = strings.CutPrefix(path, "/"+cluster.Bucket+"/")
 	}
 	if text, err := url.PathUnescape(key); err == nil {
 		key = text
 	}
 	class, _, _ := strings.Cut(strings.TrimPrefix(key, "/"), "/")
-	if class == "" || class == bucket || r.URL.Query().Has("list-type") {
+	if class == "" || class == cluster.Bucket || r.URL.Query().Has("list-type") {
 		class = "list"
 	}
 	return fmt.Sprintf("%s %s", r.Method, class)
 }
-
-type copyBuffers struct{}
-
-var proxied = sync.Pool{New: func() any { return make([]byte, 256<<10) }}
-
-func (copyBuffers) Get() []byte  { return proxied.Get().([]byte) }
-func (copyBuffers) Put(b []byte) { proxied.Put(b) }
 
 var _ objstore.Store = (*made)(nil)

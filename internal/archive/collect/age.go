@@ -108,12 +108,21 @@ func decodeAges(b []byte, now time.Duration) ages {
 	return a
 }
 
-// storeTime writes the ages to the object store and returns the store's current time. It does so at
-// most once per round. If it fails, the previously stored ages remain valid.
-func (c *Collector) storeTime(ctx context.Context) (time.Time, error) {
-	if !c.clock.IsZero() {
-		return c.clock, nil
+// aged is ages.saw for any goroutine. Nothing has an age until the stored ages are read.
+func (c *Collector) aged(log protocol.LogID, through protocol.LSN, age, now time.Duration) protocol.LSN {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.ages == nil || age <= 0 {
+		return 0
 	}
+	return c.ages.saw(log, through, age, now)
+}
+
+// storeTime writes the ages to the object store and returns the store's current time. If it fails,
+// the previously stored ages remain valid. No visit may be running.
+func (c *Collector) storeTime(ctx context.Context) (time.Time, error) {
+	ctx, cancel := c.cfg.Bound(ctx)
+	defer cancel()
 	if c.ages == nil {
 		// Read before the first write. In the reverse order, each restart would reset all ages.
 		b, err := c.cfg.Notes.Read(ctx)
@@ -123,8 +132,18 @@ func (c *Collector) storeTime(ctx context.Context) (time.Time, error) {
 		c.ages = decodeAges(b, c.cfg.Elapsed())
 	}
 	body, err := c.ages.encode(c.cfg.Elapsed())
-	if err == nil {
-		c.clock, err = c.cfg.Notes.Write(ctx, body)
+	if err != nil {
+		return time.Time{}, err
 	}
-	return c.clock, err
+	return c.cfg.Notes.Write(ctx, body)
+}
+
+// spent forgets a log's sightings once all that they speak of is trimmed, so that the stored ages
+// do not grow with the idle logs.
+func (c *Collector) spent(log protocol.LogID, trimBefore protocol.LSN) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if s := c.ages[log]; len(s) > 0 && s[len(s)-1].through < trimBefore {
+		delete(c.ages, log)
+	}
 }

@@ -4,8 +4,9 @@
 // objects of deleted logs.
 //
 // Any process may collect any log at any time. Concurrent collection is harmless, because trim
-// points only rise and deletion is idempotent. So there is no leader. The nodes of a log take turns
-// on a fixed schedule, and a node that is down simply misses its turns.
+// points only rise and deletion is idempotent. So there is no leader. The nodes of a log take turns,
+// and a node that is down simply misses its turns. A log gets a visit only if there is a reason, so
+// the requests follow the changes and not the number of logs; see schedule.go.
 //
 // A stalled flusher may recreate a deleted object (A4). Readers never see the records in it, and a
 // later round deletes the object again.
@@ -16,11 +17,12 @@ package collect
 import (
 	"context"
 	"errors"
-	"maps"
+	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/btrlog/btrlog/internal/archive"
+	"github.com/btrlog/btrlog/internal/base/inorder"
 	"github.com/btrlog/btrlog/internal/meta"
 	"github.com/btrlog/btrlog/internal/protocol"
 )
@@ -63,12 +65,15 @@ type Config struct {
 	FlushAge func(k Known, ms uint32)
 	// Failed is called for each error. A later round retries the work.
 	Failed func(protocol.LogID, error)
-	// Thorough is the interval, in rounds, at which a log's objects are listed even if its trim
-	// point has not moved. These listings find duplicates, as well as objects left by stalled
-	// flushers. Use a prime, so that the work rotates among the log's nodes. Default 61.
+	// Parallel is the number of logs that a round visits at once. With 0 or 1, it starts no
+	// goroutine. Otherwise the functions above must be safe for concurrent use.
+	Parallel int
+	// Thorough is the interval, in rounds, at which one of a log's nodes lists its objects if the
+	// log has changed. These listings find duplicates, as well as objects left by stalled flushers.
+	// Default 61.
 	Thorough uint64
-	// Orphans is the number of rounds between listings of all archived logs. These listings find
-	// deleted logs that every node has forgotten. Default 128.
+	// Orphans is the least number of rounds between the starts of two walks through the archive;
+	// see orphans.go. Default 128.
 	Orphans uint64
 	// Rules enables deliberate bugs. Only the simulator sets it.
 	Rules Rules
@@ -108,28 +113,25 @@ type Known struct {
 	Left bool
 }
 
-// Collector runs the garbage collection rounds of one process. Only its Counts and Review methods
-// are safe for concurrent use.
+// Collector runs the garbage collection rounds of one process. Only its Counts, Changed and Review
+// methods are safe for concurrent use.
 type Collector struct {
-	cfg  Config
-	done map[protocol.LogID]protocol.LSN // trim point up to which a log was collected
-	// listed holds the LSN through which each log was archived at its last full listing.
-	listed map[protocol.LogID]protocol.LSN
-	// due holds the logs that need a thorough pass at this node's next turn. A log stays due until
-	// a pass succeeds and leaves no duplicate for later. Deleting a duplicate takes two passes by
-	// the same process (AD2), and one node's scheduled passes can be more than a day apart.
-	due map[protocol.LogID]bool
-	// blank holds the promised epoch of each log that was Blank in the last round.
-	blank map[protocol.LogID]protocol.Epoch
-	clock time.Time // the object store's time in this round; zero until read
-	ages  ages      // nil: not read yet
-	// holds has the time at which this process first saw each stamp of a hold.
-	holds map[protocol.LogID]map[string]time.Duration
+	cfg   Config
 	round uint64
-	trims map[protocol.LogID]trimPoint // cached for merging
-	scrub string                       // where the next search for dead packs begins
+	// clock is the object store's time in this round. If it could not be read, clockErr says why.
+	clock    time.Time
+	clockErr error
+	agendas  map[protocol.LogID]*agenda // nil before the first round
+	cursor   meta.Cursor                // of the next page of logs
+	orphans  orphanSearch
+	scrub    string // where the next search for dead packs begins
 	// unavailable counts the logs that have just failed for lack of the store, in a row.
 	unavailable int
+
+	mu      sync.Mutex                   // for what the visits share
+	ages    ages                         // nil: not read yet
+	trims   map[protocol.LogID]trimPoint // cached for merging
+	noticed map[protocol.LogID]meta.Version
 
 	rounds, deleted, expired, failed, forgotten atomic.Uint64
 }
@@ -151,14 +153,7 @@ func New(cfg Config) *Collector {
 	if cfg.Orphans == 0 {
 		cfg.Orphans = defaultOrphans
 	}
-	return &Collector{
-		cfg:    cfg,
-		done:   make(map[protocol.LogID]protocol.LSN),
-		listed: make(map[protocol.LogID]protocol.LSN),
-		due:    make(map[protocol.LogID]bool),
-		holds:  make(map[protocol.LogID]map[string]time.Duration),
-		trims:  make(map[protocol.LogID]trimPoint),
-	}
+	return &Collector{cfg: cfg, trims: make(map[protocol.LogID]trimPoint)}
 }
 
 // Counts returns the current totals.
@@ -166,260 +161,72 @@ func (c *Collector) Counts() Counts {
 	return Counts{c.rounds.Load(), c.deleted.Load(), c.expired.Load(), c.failed.Load(), c.forgotten.Load()}
 }
 
-// Round runs one round of garbage collection over the given logs. It collects a log only when it is
-// this node's turn. It also forgets logs that do not exist. Occasionally it scans the archive for
-// deleted logs that every node has forgotten (see Config.Orphans).
+// Round runs one round of garbage collection. It visits those of the given logs that are due, and
+// continues the search for orphans.
 //
 // Round ends early with an error if ctx ends or the store is unreachable. It reports other errors
-// to Config.Failed, and the next round tries again.
+// to Config.Failed, and a later round tries again.
 func (c *Collector) Round(ctx context.Context, round uint64, logs []Known) error {
-	c.schedule(round, logs)
-	c.clock, c.round = time.Time{}, round
-	for log, k := range c.trims {
-		if round-k.round >= trimMemory {
-			delete(c.trims, log)
-		}
+	last := min(c.round, round-1) // the wall clock may have been set back
+	if c.agendas == nil {
+		last = round - 1
 	}
-	seen := make(map[protocol.LogID]bool)
-	before := c.blank
-	c.blank = make(map[protocol.LogID]protocol.Epoch)
-	for _, l := range logs {
-		if l.Left {
-			// The log's nodes collect it. This node only needs to learn of a deletion some day.
-			if (round+uint64(l.ID))%c.cfg.Orphans == 0 {
-				if err := c.Note(ctx, l.ID, c.log(ctx, l, false)); err != nil {
-					return err
-				}
-			}
-			continue
-		}
-		// Do not mark a blank log as seen. The shard's promise may be the last trace of a deleted
-		// log, whose objects must be collected as orphans.
-		if l.Blank {
-			c.blank[l.ID] = l.Promised
-			if before[l.ID] == l.Promised {
-				if err := c.Note(ctx, l.ID, c.forget(ctx, l)); err != nil {
-					return err
-				}
-			}
-			continue
-		}
-		seen[l.ID] = true
-		if !c.turn(l, round) {
-			continue
-		}
-		if err := c.Note(ctx, l.ID, c.log(ctx, l, c.due[l.ID])); err != nil {
-			return err
-		}
-		if l.Deleted && c.done[l.ID] == all {
-			// Objects that a stalled flusher recreates later are collected as orphans.
-			delete(seen, l.ID)
-			c.drop(l)
-		}
+	c.shiftRounds(round)
+	c.forgetTrims()
+	c.clock, c.clockErr = c.storeTime(ctx)
+	page, pageErr := c.listPage(ctx, logs)
+	if err := c.visitAll(ctx, c.plan(logs, last, page)); err != nil {
+		return err
 	}
-	for id := range c.done {
-		if !seen[id] {
-			delete(c.done, id)
-		}
+	if err := c.Note(ctx, 0, pageErr); err != nil {
+		return err
 	}
-	for id := range c.listed {
-		if !seen[id] {
-			delete(c.listed, id)
-		}
-	}
-	for id := range c.due {
-		if !seen[id] {
-			delete(c.due, id)
-		}
-	}
-	maps.DeleteFunc(c.holds, func(id protocol.LogID, _ map[string]time.Duration) bool { return !seen[id] })
-	for id := range c.ages {
-		if !seen[id] {
-			delete(c.ages, id)
-		}
-	}
-	if round%c.cfg.Orphans == uint64(c.cfg.Incarnation)%c.cfg.Orphans {
-		for id, err := range c.cfg.Archive.LogIDs(ctx, 1) {
-			if err == nil && !seen[id] {
-				err = c.log(ctx, Known{ID: id, Deleted: true}, true)
-			}
-			if err := c.Note(ctx, id, err); err != nil {
-				return err
-			}
-		}
+	if err := c.searchOrphans(ctx); err != nil {
+		return err
 	}
 	c.rounds.Add(1)
 	return nil
 }
 
-// schedule marks the logs on which this node must make a thorough pass in this round. It includes
-// passes that were due in rounds that the node has just skipped. A node skips rounds when a round
-// takes longer than the interval.
-func (c *Collector) schedule(round uint64, logs []Known) {
-	skipped := uint64(0)
-	if c.round != 0 && round > c.round {
-		skipped = round - c.round - 1
-	}
-	for _, l := range logs {
-		if ago := (round + uint64(l.ID)) % c.cfg.Thorough; ago <= skipped && c.turn(l, round-ago) {
-			c.due[l.ID] = true
+// shiftRounds begins a round. If the numbers have gone back, so do those in the agendas. Otherwise
+// no log would be due until the wall clock had caught up.
+func (c *Collector) shiftRounds(round uint64) {
+	if back := c.round - round; round < c.round {
+		for _, a := range c.agendas {
+			a.due -= min(back, a.due)
+			a.seen -= min(back, a.seen)
 		}
+		c.orphans.from -= min(back, c.orphans.from)
 	}
+	c.round = round
 }
 
-// forget makes a shard drop the state of a log that does not exist. Otherwise a bogus open or a
-// failed log creation would occupy space forever. The promise is at least one round old at this
-// point.
-func (c *Collector) forget(ctx context.Context, l Known) error {
-	ctx, cancel := c.cfg.Bound(ctx)
-	defer cancel()
-	log, err := c.cfg.Catalog.LoadByID(ctx, l.ID)
-	switch {
-	case err == nil:
-		return c.leave(ctx, l, &log.Record)
-	case errors.Is(err, meta.ErrDeleted):
-		return nil // the log did exist
-	case !errors.Is(err, meta.ErrNotFound):
-		return err
+// visitAll makes the visits in order, several at once. Those that it does not begin stay due.
+func (c *Collector) visitAll(ctx context.Context, visits []visit) error {
+	each := func(yield func(*visit, error) bool) {
+		for i := range visits {
+			if !yield(&visits[i], nil) {
+				return
+			}
+		}
 	}
-	c.drop(l)
+	run := func(ctx context.Context, v *visit) (struct{}, error) {
+		if ctx.Err() != nil {
+			return struct{}{}, ctx.Err()
+		}
+		err := v.run(ctx)
+		v.reschedule(err)
+		return struct{}{}, err
+	}
+	for r := range inorder.Map(ctx, min(c.cfg.Parallel, len(visits)), each, run) {
+		if r.Last {
+			return r.Err
+		}
+		if err := c.Note(ctx, r.In.ID, r.Err); err != nil {
+			return err
+		}
+	}
 	return nil
-}
-
-func (c *Collector) drop(l Known) {
-	c.forgotten.Add(1)
-	c.cfg.Forget(l)
-}
-
-// turn reports whether this node collects the log in this round. A node outside the log's ensemble
-// collects it in every round.
-func (c *Collector) turn(l Known, round uint64) bool {
-	for i, p := range l.Peers {
-		if p == c.cfg.Incarnation {
-			return (round+uint64(l.ID))%uint64(len(l.Peers)) == uint64(i)
-		}
-	}
-	return true
-}
-
-// log collects one log. It loads the metadata, raises the trim point if retention allows, and
-// deletes the objects below that point. A thorough pass also finds duplicates and recreated
-// objects. l.Name and l.Deleted are only hints, so nothing is deleted unless the metadata confirms
-// it.
-func (c *Collector) log(ctx context.Context, l Known, thorough bool) error {
-	ctx, cancel := c.cfg.Bound(ctx)
-	defer cancel()
-	thorough = thorough && !protocol.Mutated(c.cfg.Rules.NeverAgain)
-	id := l.ID
-	if c.done[id] == all && l.Deleted && !thorough { // a deleted log never comes back
-		return nil
-	}
-	log, err := c.load(ctx, l)
-	switch {
-	case errors.Is(err, meta.ErrDeleted):
-		if !l.Deleted {
-			c.cfg.Deleted(l)
-		}
-		c.learned(id, all)
-		_, err := c.below(ctx, id, all, time.Time{})
-		return err
-	case errors.Is(err, meta.ErrNotFound):
-		return nil // its creation may be in progress
-	case err != nil:
-		return err
-	}
-	rec := log.Record
-	if err := c.leave(ctx, l, &rec); err != nil || l.Left {
-		return err
-	}
-	if age := rec.Settings().FlushAgeMS; age != l.FlushAgeMS && !l.Deleted {
-		c.cfg.FlushAge(l, age)
-	}
-	if err := c.expireHolds(ctx, &rec); err != nil {
-		return err
-	}
-	if rec.Options.Retention != (meta.Retention{}) {
-		want, err := c.retention(ctx, &rec)
-		if err != nil {
-			return err
-		}
-		point, err := c.cfg.Archive.Expired(ctx, id, rec.TrimBefore, want)
-		if err != nil {
-			return err
-		}
-		if point = min(point, rec.HeldFrom()); point > rec.TrimBefore {
-			if protocol.Mutated(c.cfg.Rules.DeleteFirst) {
-				if _, err := c.below(ctx, id, point, time.Time{}); err != nil {
-					return err
-				}
-			}
-			// Record the trim point before deleting. Otherwise a reader could report trimmed
-			// records as lost.
-			moved, err := c.trim(ctx, &rec, point)
-			if err != nil {
-				return err
-			}
-			c.expired.Add(1)
-			rec = moved.Record
-		}
-	}
-	c.learned(id, rec.TrimBefore)
-	switch {
-	case thorough && (rec.TrimBefore > 1 || c.listed[id] != l.Archived):
-	case c.done[id] >= rec.TrimBefore || rec.TrimBefore <= 1:
-		delete(c.due, id)
-		return nil
-	}
-	old := time.Time{}
-	if thorough {
-		now, err := c.storeTime(ctx)
-		if err != nil {
-			return err
-		}
-		old = now.Add(-c.cfg.Settled)
-	}
-	later, err := c.below(ctx, id, rec.TrimBefore, old)
-	switch {
-	case later:
-		c.due[id] = true
-	case err == nil && thorough:
-		c.listed[id] = l.Archived
-		delete(c.due, id)
-	}
-	return err
-}
-
-// retention returns which records the log's settings allow to be deleted now.
-func (c *Collector) retention(ctx context.Context, rec *meta.LogRecord) (archive.Retention, error) {
-	r := rec.Options.Retention
-	want := archive.Retention{Bytes: r.Bytes, Lost: rec.LostRanges()}
-	if r.Age <= 0 {
-		return want, nil
-	}
-	now, err := c.storeTime(ctx)
-	if err != nil || now.IsZero() {
-		return want, err
-	}
-	want.Now, want.Before = now, now.Add(-r.Age)
-	want.Aged = func(archived protocol.LSN) protocol.LSN {
-		if protocol.Mutated(c.cfg.Rules.TrustWallClocks) {
-			return archived
-		}
-		return c.ages.saw(rec.ID, archived, r.Age, c.cfg.Elapsed())
-	}
-	return want, nil
-}
-
-// below deletes the archived objects that a log no longer needs (see archive.Trim).
-func (c *Collector) below(
-	ctx context.Context, id protocol.LogID, below protocol.LSN, old time.Time,
-) (later bool, err error) {
-	deleted, later, err := c.cfg.Archive.Trim(ctx, id, below, old)
-	c.deleted.Add(uint64(deleted))
-	if err == nil {
-		c.done[id] = below
-	}
-	return later, err
 }
 
 // Note counts and reports a log's error. Use id 0 for errors that concern no single log. If Note
@@ -475,20 +282,4 @@ func ListArchived(
 		none(r.From, r.To)
 	}
 	return objects, nil
-}
-
-// trim moves a log's trim point. In a log with positions, it saves the last trimmed position.
-func (c *Collector) trim(ctx context.Context, rec *meta.LogRecord, point protocol.LSN) (meta.Log, error) {
-	var mark protocol.Mark
-	if x := rec.LostRanges().Surviving(point - 1); rec.Options.Positions && x >= rec.TrimBefore {
-		last, err := c.cfg.Archive.Reader(rec.ID).Read(ctx, x, archive.Watermark{}, nil)
-		switch {
-		case err == nil:
-			mark.LSN = point - 1
-			mark.Position, _ = protocol.SplitPosition(last.Data)
-		case !archive.Lost(err): // damage must not stop retention forever
-			return meta.Log{}, err
-		}
-	}
-	return c.cfg.Catalog.TrimMarked(ctx, rec.Name, rec.ID, point, mark)
 }

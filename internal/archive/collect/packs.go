@@ -3,6 +3,7 @@ package collect
 import (
 	"context"
 	"errors"
+	"maps"
 
 	"github.com/btrlog/btrlog/internal/archive"
 	"github.com/btrlog/btrlog/internal/meta"
@@ -24,7 +25,14 @@ type trimPoint struct {
 }
 
 func (c *Collector) learned(id protocol.LogID, below protocol.LSN) {
-	c.trims[id] = trimPoint{below, c.round}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.trims[id] = trimPoint{below: below, round: c.round}
+}
+
+// forgetTrims drops the trim points that are too old. No visit may be running.
+func (c *Collector) forgetTrims() {
+	maps.DeleteFunc(c.trims, func(_ protocol.LogID, k trimPoint) bool { return c.round-k.round >= trimMemory })
 }
 
 // MergePacks merges packs older than Config.Settled, and checks one pack for unwanted records. Call
@@ -32,11 +40,10 @@ func (c *Collector) learned(id protocol.LogID, below protocol.LSN) {
 func (c *Collector) MergePacks(ctx context.Context) (sum archive.MergeResult, err error) {
 	ctx, cancel := c.cfg.Bound(ctx)
 	defer cancel()
-	now, err := c.storeTime(ctx)
-	if err != nil {
-		return sum, err
+	if c.clockErr != nil {
+		return sum, c.clockErr
 	}
-	old := now.Add(-c.cfg.Settled)
+	old := c.clock.Add(-c.cfg.Settled)
 	for range mergesPerRound {
 		r, err := c.cfg.Archive.MergePacks(ctx, old, c.wanted)
 		sum.Add(r)
@@ -54,9 +61,16 @@ func (c *Collector) MergePacks(ctx context.Context) (sum archive.MergeResult, er
 }
 
 // wanted implements archive.Keep. It allows records to be dropped only if the log's metadata says
-// so (A4).
+// so (A4). It is safe for concurrent use.
 func (c *Collector) wanted(ctx context.Context, log protocol.LogID) (protocol.LSN, error) {
-	if k, ok := c.trims[log]; ok && c.round-k.round < trimMemory {
+	c.mu.Lock()
+	k, cached := c.trims[log]
+	c.mu.Unlock()
+	// The node hears of each change to its own logs, and a trim point never falls.
+	if a := c.agendas[log]; a != nil && a.trim != 0 && !a.shard.left && !a.shard.deleted {
+		return max(a.trim, k.below), nil
+	}
+	if cached {
 		return k.below, nil
 	}
 	l, err := c.cfg.Catalog.LoadByID(ctx, log)

@@ -3,6 +3,7 @@ package conn
 import (
 	"context"
 	"errors"
+	"fmt"
 	"strings"
 
 	"github.com/btrlog/btrlog/internal/client/failure"
@@ -14,12 +15,16 @@ import (
 // Candidates describes the registered nodes for package placement.
 func (c *Conn) Candidates(ctx context.Context) ([]placement.Node, error) {
 	records, err := c.nodeRecords(ctx)
+	return c.describe(records), err
+}
+
+func (c *Conn) describe(records []meta.NodeRecord) []placement.Node {
 	nodes := make([]placement.Node, len(records))
 	for i := range records {
 		nodes[i] = records[i].Placement()
 		nodes[i].Near = c.Config.Zone != "" && c.Config.Zone == nodes[i].Zone
 	}
-	return nodes, err
+	return nodes
 }
 
 // CheckPossible returns ErrUnavailable if the registered nodes cannot meet the goal.
@@ -28,10 +33,46 @@ func (c *Conn) CheckPossible(ctx context.Context, g placement.Goal) error {
 	if err != nil {
 		return err
 	}
+	return possible(g, nodes)
+}
+
+func possible(g placement.Goal, nodes []placement.Node) error {
 	if err := placement.Possible(g, nodes); err != nil {
 		return &failure.Error{Kind: failure.ErrUnavailable, Retryable: true, Err: err}
 	}
 	return nil
+}
+
+// CheckRoom is like CheckPossible for a new log, which must do without the nodes that are at their
+// limit of logs.
+func (c *Conn) CheckRoom(ctx context.Context, g placement.Goal) error {
+	records, err := c.nodeRecords(ctx)
+	if err == nil {
+		err = possible(g, c.describe(records))
+	}
+	if err != nil {
+		return err
+	}
+	roomy, full := withRoom(records)
+	if len(full) == 0 || placement.Possible(g, c.describe(roomy)) == nil {
+		return nil
+	}
+	const most = 10
+	return &failure.Error{Kind: failure.ErrUnavailable, Err: fmt.Errorf("the cluster is full: %d of its nodes have "+
+		"as many logs as --max-logs allows (%s), and the others cannot meet %s; add nodes or delete logs",
+		len(full), strings.Join(full[:min(len(full), most)], " "), g)}
+}
+
+// withRoom returns the nodes that take new logs, and the names of the others.
+func withRoom(records []meta.NodeRecord) (roomy []meta.NodeRecord, full []string) {
+	for _, r := range records {
+		if r.AtLimit && r.State == meta.Active {
+			full = append(full, string(r.ID))
+		} else {
+			roomy = append(roomy, r)
+		}
+	}
+	return roomy, full
 }
 
 // EnsembleOf returns an ensemble of the current incarnations of the named nodes.
@@ -88,13 +129,18 @@ func (c *Conn) ForwardingZone() string {
 	return c.Config.Zone
 }
 
-// FirstLayout returns the nodes for a log that has none yet. All clients arrive at the same ones.
+// FirstLayout returns the nodes for a log that has none yet. All clients of one release arrive at
+// the same ones.
 func (c *Conn) FirstLayout(ctx context.Context, rec *meta.LogRecord) (placement.Layout, error) {
-	nodes, err := c.Candidates(ctx)
+	records, err := c.nodeRecords(ctx)
 	if err != nil {
 		return placement.Layout{}, err
 	}
-	l, err := placement.ChooseFirst(rec.ID, rec.Goal(), nodes)
+	roomy, full := withRoom(records)
+	l, err := placement.ChooseFirst(rec.ID, rec.Goal(), c.describe(roomy))
+	if err != nil && len(full) > 0 { // the log was created in time, so it must open
+		l, err = placement.ChooseFirst(rec.ID, rec.Goal(), c.describe(records))
+	}
 	if err != nil {
 		return l, &failure.Error{Kind: failure.ErrUnavailable, Log: rec.Name, Retryable: true, Err: err}
 	}

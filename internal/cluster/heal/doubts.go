@@ -43,14 +43,20 @@ func (l *leader) watchDoubts() {
 	pause := pauses.Next()
 	for retry.Sleep(l.ctx, pause) == nil {
 		peers := l.host.Peers()
-		if !slices.ContainsFunc(peers, func(p Peer) bool { return p.Answers && p.Doubts }) {
+		var doubting []protocol.Incarnation
+		for _, p := range peers {
+			if p.Answers && p.Doubts {
+				doubting = append(doubting, p.Incarnation)
+			}
+		}
+		if len(doubting) == 0 {
 			l.setDoubts(nil)
 			pauses.Reset()
 			pause = pauses.Next()
 			continue
 		}
 		began := time.Now()
-		found := findDoubts(peers, l.usageByNode(l.ctx))
+		found := findDoubts(peers, l.usageByNode(l.ctx, doubting))
 		l.setDoubts(found)
 		if len(found) > 0 {
 			pauses.Reset()

@@ -27,6 +27,7 @@ import (
 	"github.com/btrlog/btrlog/internal/base/sparselog"
 	"github.com/btrlog/btrlog/internal/cluster/events"
 	"github.com/btrlog/btrlog/internal/meta"
+	"github.com/btrlog/btrlog/internal/meta/index"
 	"github.com/btrlog/btrlog/internal/protocol"
 )
 
@@ -36,6 +37,7 @@ const (
 	DefaultReplaceStoppedAfter = 24 * time.Hour
 	DefaultMaxFailed           = 2
 	DefaultSwapsPerSecond      = 200
+	DefaultScanEvery           = time.Hour
 )
 
 // Config configures a Healer. The leader's settings apply, so give all nodes the same ones.
@@ -51,6 +53,9 @@ type Config struct {
 	// SwapsPerSecond bounds the compare-and-swaps that moves cause in any one second. A move takes
 	// two, so a limit of 1 allows one move every two seconds.
 	SwapsPerSecond int
+	// ScanEvery is the interval between scans of all logs when nothing calls for one. Such a scan
+	// finds what a lost notice has hidden, and tells the nodes which of their logs have changed.
+	ScanEvery time.Duration
 }
 
 // Fill sets the defaults and validates c.
@@ -60,6 +65,7 @@ func (c *Config) Fill() error {
 		def   time.Duration
 	}{
 		{&c.ReplaceAfter, DefaultReplaceAfter}, {&c.ReplaceStoppedAfter, DefaultReplaceStoppedAfter},
+		{&c.ScanEvery, DefaultScanEvery},
 	} {
 		if *d.value == 0 {
 			*d.value = d.def
@@ -112,6 +118,8 @@ type Peer struct {
 	Full bool
 	// Doubts means that the node has damaged logs.
 	Doubts bool
+	// Opens counts the opens and deletions of logs that the node has heard of since it started.
+	Opens uint64
 	// Stalled, if not nil, holds the logs that the node has been unable to serve for StalledFor,
 	// although it answers.
 	Stalled    protocol.LogSet
@@ -149,12 +157,15 @@ type Host interface {
 	// Call sends a request with a JSON body to another node, and decodes the reply unless out is
 	// nil.
 	Call(ctx context.Context, address, path string, in, out any) error
-	// Usage asks a node about all its logs.
-	Usage(ctx context.Context, address string) (map[protocol.LogID]Usage, error)
+	// Usage asks a node about its logs. If with is not empty, the answer may leave out the logs that
+	// have none of those members.
+	Usage(ctx context.Context, address string, with []protocol.Incarnation) (map[protocol.LogID]Usage, error)
 	// Record adds an event to the node's journal.
 	Record(events.Event)
 	// ReviewLogs makes the node check whether it still holds the given logs.
 	ReviewLogs(...protocol.LogID)
+	// LogChanged tells the node of a new version of the record of one of its logs.
+	LogChanged(Change)
 }
 
 // Healer is one node's part in healing.
@@ -162,6 +173,7 @@ type Healer struct {
 	cfg     Config
 	host    Host
 	catalog *meta.Catalog
+	index   *index.Index
 	log     *sparselog.Logger
 	self    meta.LeaseRecord // the lease as this process writes it
 	board   board
@@ -183,10 +195,10 @@ type Healer struct {
 // New returns the healer of the node with the given name and HTTP address. It works until ctx ends.
 // The caller must call cfg.Fill before New, and Run after it.
 func New(
-	ctx context.Context, cfg Config, host Host, catalog *meta.Catalog, id protocol.NodeID, address string,
-	log *sparselog.Logger,
+	ctx context.Context, cfg Config, host Host, catalog *meta.Catalog, logs *index.Index,
+	id protocol.NodeID, address string, log *sparselog.Logger,
 ) *Healer {
-	h := &Healer{cfg: cfg, host: host, catalog: catalog, log: log, ctx: ctx, done: ctx.Done()}
+	h := &Healer{cfg: cfg, host: host, catalog: catalog, index: logs, log: log, ctx: ctx, done: ctx.Done()}
 	h.self = meta.LeaseRecord{Holder: id, Address: address, Process: catalog.Nonce(), TermMS: cfg.term().Milliseconds()}
 	h.board.init(h.self.Process[:8])
 	return h
@@ -259,6 +271,13 @@ func (h *Healer) current() (meta.Lease, *leader) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	return h.lease, h.leader
+}
+
+// Leader returns the node that held the lease when this one last looked, and whether this process
+// leads.
+func (h *Healer) Leader() (holder protocol.NodeID, leads bool) {
+	lease, l := h.current()
+	return lease.Record.Holder, l != nil
 }
 
 // elect renews the lease or takes it if possible, and starts or stops leading accordingly.

@@ -21,7 +21,7 @@ func TestVerbIsAuditedEvenIfTheLeaseIsNotWritten(t *testing.T) {
 	}
 	stopped, stop := context.WithCancel(t.Context())
 	stop() // a healer that is stopping does not renew the lease
-	h := New(stopped, Config{}, nil, catalog, "n1", "", nil)
+	h := New(stopped, Config{}, nil, catalog, nil, "n1", "", nil)
 	h.leader = newLeader(h)
 	audits := 0
 	if _, err := h.verb(t.Context(), &Request{Verb: Cancel}, func() { audits++ }); err == nil || audits != 1 {

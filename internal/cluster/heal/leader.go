@@ -23,9 +23,6 @@ const (
 	// busyTick and idleTick are the intervals of the leader's loop while logs move, and otherwise.
 	busyTick = 50 * time.Millisecond
 	idleTick = 500 * time.Millisecond
-	// scanEvery is the interval between scans of all logs when nothing calls for one. Such a scan
-	// only finds what a lost notice has hidden.
-	scanEvery = time.Hour
 	// callTimeout bounds a request to another node.
 	callTimeout = 2 * time.Second
 	// storeTimeout bounds a request for one metadata record.
@@ -61,17 +58,27 @@ type leader struct {
 	// Scans are numbered. One is due or running while scanned is below wantedScan.
 	scanned, wantedScan int
 	scanning            bool
-	returned            bool      // a node has been silent and is back, so a scan is due soon
-	scanAt              time.Time // when the last scan ended
+	returned            bool       // a node has been silent and is back, so a scan is due soon
+	scanAt              time.Time  // when the last scan ended
+	opensSinceScan      uint64     // see Peer.Opens
+	storing             sync.Mutex // held while the index is being stored
+	told                uint64     // the index's changes that the nodes were told of; only the scan uses it
 
 	tasks            map[string]*task
 	doubts           map[protocol.LogID]*doubt
+	outdated         []*task   // they were last considered under another view of the nodes
+	queue            []*task   // some that were due, the most urgent first
+	queueUntil       time.Time // see rest
 	running          int
 	unread           int       // tasks whose log has not been read yet
 	nextMove         time.Time // the earliest time for the next move
 	moves, byWriters uint64
 	orders           []wire.Order                         // not yet sent
 	left             map[protocol.NodeID][]protocol.LogID // logs that have left each node; not yet sent
+	changed          map[protocol.NodeID][]Change         // of each node's logs; not yet sent
+	summary          Status                               // of the tasks, as of the scan numbered summaryScan
+	summaryScan      int
+	summaryUntil     time.Time // see rest
 
 	// Only run uses these.
 	sent     string
@@ -85,6 +92,7 @@ func newLeader(h *Healer) *leader {
 		verbs: make(chan struct{}, 1), budget: make(chan struct{}, max(h.cfg.SwapsPerSecond/swapsPerMove, 1)),
 		former: map[protocol.Incarnation]protocol.Member{}, tasks: map[string]*task{}, joined: true, wantedScan: 1,
 		left: map[protocol.NodeID][]protocol.LogID{}, reported: map[protocol.NodeID]bool{},
+		changed: map[protocol.NodeID][]Change{},
 	}
 	l.ctx, l.stop = context.WithCancel(h.ctx)
 	return l
@@ -240,13 +248,18 @@ func (l *leader) look() {
 	peers := l.host.Peers() // under the lock, so that an older view never replaces a newer one
 	var states strings.Builder
 	var nodes []placement.Node
+	before := make(map[protocol.NodeID]*Peer, len(l.peers))
+	for i := range l.peers {
+		before[l.peers[i].ID] = &l.peers[i]
+	}
 	for _, p := range peers {
 		fmt.Fprintln(&states, p.ID, p.Incarnation, p.Zone, p.Host, p.State, p.Failed, p.Successor,
 			l.cfg.stalledTooLong(&p))
 		nodes = append(nodes, describe(p))
-		l.returned = l.returned || p.Answers && slices.ContainsFunc(l.peers, func(was Peer) bool {
-			return was.ID == p.ID && !was.Answers && was.Silence > time.Second
-		})
+		if was := before[p.ID]; was != nil {
+			l.returned = l.returned || p.Answers && !was.Answers && was.Silence > time.Second
+			l.opensSinceScan += p.Opens - min(was.Opens, p.Opens) // a restart resets the count
+		}
 	}
 	for _, inc := range slices.Sorted(maps.Keys(l.former)) {
 		if slices.ContainsFunc(peers, func(p Peer) bool { return p.Incarnation == inc }) {
@@ -262,10 +275,9 @@ func (l *leader) look() {
 	}
 	changed = changed || !slices.Equal(nodes, l.nodes)
 	if l.peers, l.nodes = peers, nodes; changed {
-		for _, t := range l.tasks {
-			l.reconsider(t)
-		}
+		l.reconsiderAll()
 	}
+	l.reconsiderSome()
 	if waiting := l.cfg.judge(peers).waiting; waiting != l.waiting {
 		if l.waiting = waiting; waiting != "" {
 			l.host.Record(events.Event{Kind: events.HealWaiting, Reason: waiting})
@@ -307,6 +319,14 @@ type update struct {
 	Status Status           `json:"status"`
 	Orders []wire.Order     `json:"orders,omitempty"`
 	Left   []protocol.LogID `json:"left,omitempty"` // logs that have left the receiving node
+	// Changed lists logs of the receiving node whose records have changed.
+	Changed []Change `json:"changed,omitempty"`
+}
+
+// Change says that a log's record has a new version.
+type Change struct {
+	Log     protocol.LogID `json:"log"`
+	Version meta.Version   `json:"version"`
 }
 
 // publish sends new orders and the status to all nodes. A lost update costs only time: an order is
@@ -314,9 +334,11 @@ type update struct {
 func (l *leader) publish() {
 	l.mu.Lock()
 	orders, left, peers := l.orders, l.left, l.peers
+	changed := l.changed
 	quiet := len(orders) == 0 && time.Since(l.sentAt) < idleTick/2
 	if !quiet {
 		l.orders, l.left = nil, map[protocol.NodeID][]protocol.LogID{}
+		l.changed = map[protocol.NodeID][]Change{}
 	}
 	l.mu.Unlock()
 	if quiet {
@@ -325,12 +347,12 @@ func (l *leader) publish() {
 	s := l.status()
 	l.report(&s, peers)
 	text := fmt.Sprint(s)
-	if len(orders)+len(left) == 0 && text == l.sent && time.Since(l.sentAt) < l.cfg.term()/3 {
+	if len(orders)+len(left)+len(changed) == 0 && text == l.sent && time.Since(l.sentAt) < l.cfg.term()/3 {
 		return
 	}
 	l.sent, l.sentAt = text, time.Now()
 	for _, p := range peers {
-		u := &update{s, orders, left[p.ID]}
+		u := &update{Status: s, Orders: orders, Left: left[p.ID], Changed: changed[p.ID]}
 		if p.ID == l.self.Holder {
 			l.receive(u)
 		} else if p.Answers {
@@ -346,6 +368,9 @@ func (l *leader) publish() {
 func (h *Healer) receive(u *update) {
 	if h.board.post(u); len(u.Left) > 0 {
 		h.host.ReviewLogs(u.Left...)
+	}
+	for _, c := range u.Changed {
+		h.host.LogChanged(c)
 	}
 }
 

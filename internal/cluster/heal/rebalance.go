@@ -56,18 +56,13 @@ func loadOf(before, after Usage, apart time.Duration) float64 {
 
 // rebalance plans moves that even out the load, and starts them if the flag "start" is set.
 func (l *leader) rebalance(ctx context.Context, start bool) (*Balance, error) {
-	began, first := time.Now(), l.usage(ctx)
-	var states []logState
-	err := l.eachLog(ctx, func(s logState, err error) {
-		if err == nil && len(s.Ensemble) > 0 {
-			states = append(states, s)
-		}
-	})
+	began, first := time.Now(), l.usage(ctx, nil)
+	states, err := l.currentLogs(ctx)
 	if err != nil {
 		return nil, err
 	}
 	sleep(ctx, time.Second-time.Since(began))
-	apart, second := time.Since(began), l.usage(ctx)
+	apart, second := time.Since(began), l.usage(ctx, nil)
 	if ctx.Err() != nil {
 		return nil, ctx.Err() // the samples are incomplete
 	}
@@ -105,6 +100,7 @@ func (l *leader) rebalance(ctx context.Context, start bool) (*Balance, error) {
 		}
 	}
 	l.replanning = l.replanning && !start
+	l.summaryUntil = time.Time{} // the lease must note the new plan
 	l.nudge()
 	return b, nil
 }
@@ -170,6 +166,7 @@ func (l *leader) cancelRebalance() {
 			l.reconsider(t)
 		}
 	}
+	l.summaryUntil = time.Time{} // the lease must note the end
 }
 
 // inherit takes over the rebalance that a lease notes. It must be called before run.

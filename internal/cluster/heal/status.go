@@ -109,14 +109,28 @@ func (l *leader) status() Status {
 		Scanning: l.scanned < l.wantedScan, Moves: l.moves, ByWriters: l.byWriters, Replanning: l.replanning,
 		Dropped: l.dropped, CutShort: l.cutShort,
 	}
+	for _, p := range l.peers {
+		if p.Answers && p.State == meta.Active && len(s.Running) < maxRunning {
+			s.Running = append(s.Running, p.HTTP)
+		}
+	}
+	if l.summaryScan != l.wantedScan || time.Now().After(l.summaryUntil) {
+		l.summarize()
+	}
+	s.Work = l.summary.Work
+	s.Rebalancing = l.summary.Rebalancing
+	s.Emptying = l.summary.Emptying
+	return s
+}
+
+// summarize renews l.summary. Callers hold mu.
+func (l *leader) summarize() {
+	var s Status
 	opening := false // a log that is being opened may end up on any node
 	byNode := map[protocol.NodeID]*Work{}
 	for _, p := range l.peers {
 		if p.State == meta.Draining || p.State == meta.Active && (p.Failed || p.Successor != "") {
 			byNode[p.ID] = new(Work)
-		}
-		if p.Answers && p.State == meta.Active && len(s.Running) < maxRunning {
-			s.Running = append(s.Running, p.HTTP)
 		}
 	}
 	for _, t := range l.tasks {
@@ -140,10 +154,12 @@ func (l *leader) status() Status {
 		}
 	}
 	for id, w := range byNode {
-		s.Emptying = append(s.Emptying, Emptying{id, *w, w.Logs == 0 && !s.Scanning && !opening})
+		s.Emptying = append(s.Emptying, Emptying{id, *w, w.Logs == 0 && l.scanned == l.wantedScan && len(l.outdated) == 0 && !opening})
 	}
 	slices.SortFunc(s.Emptying, func(a, b Emptying) int { return cmp.Compare(a.Node, b.Node) })
-	return s
+	l.summary = s
+	l.summaryScan = l.wantedScan
+	l.summaryUntil = l.rest()
 }
 
 // maxRunning bounds Status.Running.
@@ -154,12 +170,22 @@ const maxRunning = 8
 func (l *leader) unwanted(t *task) (ids []protocol.NodeID) {
 	nodes := l.nodesFor(t.id)
 	for _, m := range slices.Concat(t.Ensemble, t.ordered) {
-		i := slices.IndexFunc(l.peers, func(p Peer) bool { return p.Incarnation == m.Incarnation })
+		i := l.peerIndex(m.Incarnation)
 		if (i < 0 || nodes[i].Condition >= placement.Leaving) && !slices.Contains(ids, m.Node) {
 			ids = append(ids, m.Node)
 		}
 	}
 	return ids
+}
+
+// peerIndex returns the index in l.peers of the node with an incarnation, or -1. Callers hold mu.
+func (l *leader) peerIndex(inc protocol.Incarnation) int {
+	for i := range l.peers {
+		if l.peers[i].Incarnation == inc {
+			return i
+		}
+	}
+	return -1
 }
 
 // rounded formats a duration for people.

@@ -1,18 +1,15 @@
 package heal
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"log/slog"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 
-	"github.com/btrlog/btrlog/internal/base/timelimit"
 	"github.com/btrlog/btrlog/internal/meta"
+	"github.com/btrlog/btrlog/internal/meta/index"
 	"github.com/btrlog/btrlog/internal/meta/placement"
 	"github.com/btrlog/btrlog/internal/protocol"
 )
@@ -20,9 +17,6 @@ import (
 const (
 	// tasksAtOnce bounds the moves in flight. Most of them only wait for a writer.
 	tasksAtOnce = 128
-	// parkedFor is the interval at which a log that has nowhere to go is read again. A change of
-	// the nodes ends the wait early.
-	parkedFor = 10 * time.Minute
 	// firstRetry and lastRetry bound the wait after a failed move. A store that allows one write
 	// per object and second keeps up with that.
 	firstRetry = 2 * time.Second
@@ -30,6 +24,10 @@ const (
 	// openingFor is how long an unfinished open is expected to complete.
 	openingFor = 30 * time.Second
 )
+
+// never is when a log that has nowhere to go is read again. A change of the nodes ends the wait,
+// and so does a scan that finds the log changed.
+var never = time.Unix(1<<40, 0)
 
 // logState is what the healer needs from a log's metadata.
 type logState struct {
@@ -50,6 +48,7 @@ type logState struct {
 type task struct {
 	logState
 	bytes     uint64
+	urgency   int
 	planned   *plannedMove
 	unread    bool // it stems from a notice, and the log's metadata has not been read
 	unusable  bool // the log's metadata is damaged, so it may name any node
@@ -76,122 +75,29 @@ type plannedMove struct{ from, to placement.Layout }
 func (h *Healer) load(ctx context.Context, name string) (logState, error) {
 	ctx, cancel := context.WithTimeout(ctx, storeTimeout)
 	defer cancel()
-	log, err := h.catalog.Load(ctx, name)
-	if err != nil {
+	log, err := h.index.Read(ctx, name)
+	switch {
+	case err != nil:
 		return logState{}, err
+	case log == nil:
+		return logState{}, meta.ErrNotFound
 	}
-	return h.stateOf(ctx, &log.Record)
+	return stateOf(log), log.Err()
 }
 
-func (h *Healer) stateOf(ctx context.Context, r *meta.LogRecord) (s logState, err error) {
-	s = logState{
-		name: r.Name, id: r.ID, goal: r.Goal(), epoch: r.Epoch, opener: r.LastUser().Opener,
-		resizing: r.Wanted != placement.Goal{}, unfinished: r.History.Last().Epoch != r.Epoch,
-		byUser: r.UserEpoch() == r.Epoch,
+func stateOf(log *index.Log) logState {
+	return logState{
+		name:       log.Name,
+		id:         log.ID,
+		goal:       log.Goal,
+		Layout:     placement.Layout{Ensemble: log.Members(), Qw: log.Qw},
+		epoch:      log.Epoch,
+		opener:     log.Opener,
+		resizing:   log.Resizing,
+		unfinished: log.History.Last().Epoch != log.Epoch,
+		byUser:     log.ByUser,
+		recent:     time.Since(log.Updated()) < time.Hour,
 	}
-	s.recent = time.Since(r.Updated) < time.Hour
-	if s.Qw = r.Options.Qw; r.Ensemble != "" {
-		s.Ensemble, err = h.catalog.LoadEnsemble(ctx, r.Ensemble)
-	}
-	return s, err
-}
-
-// eachLog visits all logs. A log whose metadata is unusable is visited with its name and the error.
-func (h *Healer) eachLog(ctx context.Context, visit func(logState, error)) error {
-	ctx, done := timelimit.WithoutProgress(ctx, storeTimeout, "the listing brought no log")
-	defer done()
-	for log, err := range h.catalog.Logs(ctx, "") {
-		s := logState{name: log.Record.Name}
-		if err == nil {
-			s, err = h.stateOf(ctx, &log.Record)
-		}
-		if errors.Is(err, meta.ErrUnavailable) || err != nil && s.name == "" {
-			return timelimit.Why(ctx, err)
-		}
-		resume := timelimit.Pause(ctx)
-		visit(s, err)
-		resume()
-	}
-	return nil
-}
-
-// scan finds the logs that need a task.
-func (l *leader) scan(number int) {
-	found := false
-	err := l.eachLog(l.ctx, func(s logState, err error) {
-		l.mu.Lock()
-		defer l.mu.Unlock()
-		t := cmp.Or(l.tasks[s.name], &task{logState: s, epochAt: time.Now()})
-		switch {
-		case t.running:
-			t.again = true
-		case err != nil:
-			l.tasks[s.name], t.unusable, t.misplaced, t.parked = t, true, true, true
-			t.why, t.retryAt = err.Error(), time.Now().Add(lastRetry)
-		default:
-			l.tasks[s.name] = t
-			l.update(t, s)
-		}
-		found = found || t.misplaced
-	})
-	if err == nil && found {
-		l.weigh()
-	}
-	if err != nil && l.ctx.Err() == nil {
-		l.log.Repeat(slog.LevelWarn, "", "the healer cannot list the logs", "error", err)
-		sleep(l.ctx, storeTimeout/2)
-	}
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if l.scanning = false; err == nil {
-		l.scanned, l.scanAt = number, time.Now()
-	}
-	l.nudge()
-}
-
-// weigh notes the size of each task's log.
-func (l *leader) weigh() {
-	usage := l.usage(l.ctx)
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	for _, t := range l.tasks {
-		t.bytes = usage[t.id].Bytes
-	}
-}
-
-// usage asks all nodes about their logs. For each log, the node that has the most records counts.
-func (h *Healer) usage(ctx context.Context) map[protocol.LogID]Usage {
-	all := map[protocol.LogID]Usage{}
-	for _, logs := range h.usageByNode(ctx) {
-		for id, u := range logs {
-			if cmp.Or(cmp.Compare(u.Highest, all[id].Highest), cmp.Compare(u.Bytes, all[id].Bytes)) > 0 {
-				all[id] = u
-			}
-		}
-	}
-	return all
-}
-
-// usageByNode asks all nodes about their logs. A node that does not answer reports none.
-func (h *Healer) usageByNode(ctx context.Context) map[protocol.Incarnation]map[protocol.LogID]Usage {
-	ctx, cancel := context.WithTimeout(ctx, 2*callTimeout)
-	defer cancel()
-	all := map[protocol.Incarnation]map[protocol.LogID]Usage{}
-	var mu sync.Mutex
-	var wg sync.WaitGroup
-	for _, p := range h.host.Peers() {
-		if !p.Answers {
-			continue
-		}
-		wg.Go(func() {
-			logs, _ := h.host.Usage(ctx, p.HTTP)
-			mu.Lock()
-			defer mu.Unlock()
-			all[p.Incarnation] = logs
-		})
-	}
-	wg.Wait()
-	return all
 }
 
 // update gives a task its log's current state. Callers hold mu.
@@ -204,7 +110,7 @@ func (l *leader) update(t *task, s logState) {
 		t.ordered = nil
 	}
 	for _, m := range s.Ensemble {
-		known := slices.ContainsFunc(l.peers, func(p Peer) bool { return p.Incarnation == m.Incarnation })
+		known := l.peerIndex(m.Incarnation) >= 0
 		if _, noted := l.former[m.Incarnation]; !known && !noted {
 			// Either the disk was replaced, or the node has only just joined. Wait in both cases.
 			l.former[m.Incarnation], l.joined = m, true
@@ -223,6 +129,7 @@ func (l *leader) reconsider(t *task) {
 	// Parking has replaced the backoff with a far longer wait, which must not outlast its reason.
 	backsOff := t.failures > 0 && !t.parked
 	t.misplaced, t.parked = moves || problem != "", !moves && problem != ""
+	t.urgency = l.urgency(&t.logState)
 	switch {
 	case t.running:
 	case moves && backsOff && to.Equal(t.tried): // the same move keeps its backoff
@@ -231,7 +138,7 @@ func (l *leader) reconsider(t *task) {
 	case t.opening():
 		t.why, t.retryAt = problem, time.Now().Add(time.Second)
 	case t.parked:
-		t.why, t.retryAt = problem, time.Now().Add(parkedFor)
+		t.why, t.retryAt = problem, never
 	default:
 		delete(l.tasks, t.name)
 	}
@@ -279,63 +186,10 @@ func (l *leader) place(t *task) (to placement.Layout, moves bool, problem string
 
 // changedZone reports whether a member has restarted in another zone. Callers hold mu.
 func (l *leader) changedZone(e protocol.Ensemble) bool {
-	return slices.ContainsFunc(l.peers, func(p Peer) bool {
-		i := e.Index(p.Incarnation)
-		return i >= 0 && e[i].Zone != p.Zone
+	return slices.ContainsFunc(e, func(m protocol.Member) bool {
+		i := l.peerIndex(m.Incarnation)
+		return i >= 0 && l.peers[i].Zone != m.Zone
 	})
-}
-
-// dispatch starts a scan and the tasks that are due. It reports whether any task is running.
-func (l *leader) dispatch() bool {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	since := time.Since(l.scanAt)
-	// While a node was silent, a writer may have left it, and died before it could tell the healer.
-	soon := l.returned && since > l.cfg.term()
-	// Clients may put new logs on a disk that hangs, and no notice tells of that.
-	stalled := slices.ContainsFunc(l.peers, func(p Peer) bool { return l.cfg.stalledTooLong(&p) })
-	soon = soon || stalled && since > max(l.cfg.ReplaceAfter, l.cfg.term())
-	if l.scanned == l.wantedScan && (soon || since > scanEvery) {
-		l.wantedScan, l.returned = l.wantedScan+1, false
-	}
-	if number := l.wantedScan; l.scanned < number && !l.scanning && len(l.peers) > 0 {
-		l.scanning = true
-		l.work.Go(func() { l.scan(number) })
-	}
-	if l.waiting != "" || l.running == tasksAtOnce {
-		return l.running > 0
-	}
-	// Logs that have lost a copy go first.
-	var due [2][]*task
-	now := time.Now()
-	for _, t := range l.tasks {
-		if t.running || t.retryAt.After(now) {
-			continue
-		}
-		if i := l.urgency(t); len(due[i]) < tasksAtOnce {
-			due[i] = append(due[i], t)
-		}
-	}
-	all := slices.Concat(due[:]...)
-	for _, t := range all[:min(len(all), tasksAtOnce-l.running)] {
-		t.running, l.running = true, l.running+1
-		l.work.Go(func() { l.finish(t, l.attempt(t)) })
-	}
-	return l.running > 0
-}
-
-// urgency returns 0 for a log that lacks a copy, and 1 for any other. Callers hold mu.
-func (l *leader) urgency(t *task) int {
-	living := 0
-	for _, n := range l.nodesFor(t.id) {
-		if n.Condition < placement.Dead && t.Ensemble.Index(n.Incarnation) >= 0 {
-			living++
-		}
-	}
-	if living < t.goal.N {
-		return 0
-	}
-	return 1
 }
 
 // finish ends an attempt. An error makes the task wait before the next one.
@@ -375,7 +229,8 @@ func (l *leader) examine(name string) {
 			t.retryAt = time.Time{}
 		}
 	} else if l.unread < most {
-		l.tasks[name], l.unread = &task{logState: logState{name: name}, unread: true}, l.unread+1
+		l.tasks[name] = &task{logState: logState{name: name}, unread: true}
+		l.unread++
 	}
 	l.nudge()
 }

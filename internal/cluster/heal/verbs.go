@@ -170,12 +170,13 @@ func (l *leader) checkRoom(ctx context.Context, p Peer) error {
 		}
 	}
 	var stay []string
-	err := l.eachLog(ctx, func(s logState, _ error) {
+	logs, err := l.currentLogs(ctx)
+	for _, s := range logs {
 		if s.Ensemble.Index(p.Incarnation) >= 0 &&
 			placement.Improve(s.id, s.goal, s.Layout, nodes).Ensemble.Index(p.Incarnation) >= 0 {
 			stay = append(stay, fmt.Sprintf("%s (%s)", s.name, s.goal))
 		}
-	})
+	}
 	if err != nil || len(stay) == 0 {
 		return err
 	}

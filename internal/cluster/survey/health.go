@@ -40,6 +40,7 @@ func (s *Survey) Health() *health.Assessment {
 		}
 		c.Nodes = append(c.Nodes, n)
 	}
+	c.Logs = make([]health.Log, 0, len(s.Logs))
 	for _, l := range s.Logs {
 		h := l.Health()
 		h.HoldStuck = slices.ContainsFunc(s.holdsOf(l), func(h Hold) bool { return h.Stuck })
@@ -170,12 +171,39 @@ func (s *Survey) judgeOpen(l *Log) {
 // more.
 func (s *Survey) Former(most int) map[protocol.NodeID][]protocol.LogID {
 	former := map[protocol.NodeID][]protocol.LogID{}
-	for id, a := range s.Answers {
-		for _, l := range s.Logs {
-			if c := a.Logs[l.id]; c.Activated != 0 && !l.names(id) && len(former[id]) < most {
-				former[id] = append(former[id], l.id)
+	s.eachCopy(func(node protocol.NodeID, l *Log, c *Copy) {
+		if c.Activated != 0 && !l.names(node) && len(former[node]) < most {
+			former[node] = append(former[node], l.id)
+		}
+	})
+	return former
+}
+
+// ArchivedByOthers returns how many of each node's unarchived bytes are in the archive. A node
+// learns only later that another has archived them.
+func (s *Survey) ArchivedByOthers() map[protocol.NodeID]uint64 {
+	bytes := map[protocol.NodeID]uint64{}
+	s.eachCopy(func(node protocol.NodeID, l *Log, c *Copy) {
+		if l.Archived {
+			bytes[node] += c.Bytes
+		}
+	})
+	return bytes
+}
+
+// eachCopy visits what the nodes have said about s.Logs, in no particular order.
+func (s *Survey) eachCopy(visit func(protocol.NodeID, *Log, *Copy)) {
+	logs := make(map[protocol.LogID]*Log, len(s.Logs))
+	for _, l := range s.Logs {
+		logs[l.id] = l
+	}
+	var c Copy
+	for node, a := range s.Answers {
+		var id protocol.LogID
+		for id, c = range a.Logs {
+			if l := logs[id]; l != nil {
+				visit(node, l, &c)
 			}
 		}
 	}
-	return former
 }

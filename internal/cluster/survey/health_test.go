@@ -141,7 +141,7 @@ func TestASurveyWithMemoryReadsOnlyWhatHasChanged(t *testing.T) {
 			t.Errorf("%d logs in %d reads, want %d in %d", s.Unopened, c.Requests().Reads-before, logs, reads)
 		}
 	}
-	expect(1100, 1100)
+	expect(1100, 1100+1) // it also looks for a stored index
 	expect(1100, 0)
 	must(nil, c.Delete(ctx, "log5", meta.Owner{}))
 	expect(1099, 1)

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/btrlog/btrlog/internal/meta"
 	"github.com/btrlog/btrlog/internal/protocol"
 )
 
@@ -24,10 +25,15 @@ type Hold struct {
 func (s *Survey) holdsOf(l *Log) (holds []Hold) {
 	for _, h := range l.holds {
 		records := uint64(max(l.Top+1, h.From) - h.From)
-		late := s.now != nil && h.StuckAfterMS > 0 && s.now().Sub(h.Renewed).Milliseconds() > h.StuckAfterMS
+		late := s.overdue(h)
 		holds = append(holds, Hold{l.Name, h.Name, h.Holder, h.From, records, h.Renewed, late && records > 0})
 	}
 	return holds
+}
+
+// overdue reports whether a hold was not renewed in the time that its holder chose.
+func (s *Survey) overdue(h meta.Hold) bool {
+	return s.now != nil && h.StuckAfterMS > 0 && s.now().Sub(h.Renewed).Milliseconds() > h.StuckAfterMS
 }
 
 // Holds returns the holds of s.Logs, those that keep the most records first.

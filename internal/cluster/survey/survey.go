@@ -6,15 +6,14 @@ package survey
 import (
 	"cmp"
 	"context"
-	"errors"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/btrlog/btrlog/internal/base/timelimit"
 	"github.com/btrlog/btrlog/internal/cluster/health"
 	"github.com/btrlog/btrlog/internal/cluster/protection"
 	"github.com/btrlog/btrlog/internal/meta"
+	"github.com/btrlog/btrlog/internal/meta/index"
 	"github.com/btrlog/btrlog/internal/meta/placement"
 	"github.com/btrlog/btrlog/internal/protocol"
 )
@@ -97,15 +96,19 @@ type Config struct {
 	Only string
 	// Memory, if not nil, makes repeated surveys cheap. Only one survey may use it at a time.
 	Memory *Memory
-	// Now may be nil. It is needed only to tell how long an open has lasted on older nodes.
+	// Index may be nil. Then the survey uses that of Memory, or a new one.
+	Index *index.Index
+	// ListedWithin, if not zero, lets the survey of a large cluster use a listing of the logs that is
+	// up to this old; see Survey.ListedAt. It needs Now.
+	ListedWithin time.Duration
+	// Now may be nil. It tells how long an open has lasted on older nodes, and which holds are stuck.
 	Now func() time.Time
 }
 
-// Memory holds the metadata of earlier surveys. A survey then costs one listing, and a read of each
-// record that has changed. The zero Memory is empty.
+// Memory holds the metadata of earlier surveys. The zero Memory is empty.
 type Memory struct {
-	list meta.LogList
-	logs []*Log // of the last complete survey
+	index *index.Index
+	logs  []*Log // of the last complete survey
 }
 
 // Survey is the state of a cluster.
@@ -118,10 +121,15 @@ type Survey struct {
 	// Unreadable maps the name of each log whose metadata is unreadable to the reason.
 	Unreadable map[string]error
 	Summary    protection.Summary
+	// ListedAt is zero if the survey has listed the logs. Otherwise it is the time of an earlier
+	// listing, and the survey may lack later changes of which no node hears: holds, resizes, logs
+	// without nodes, and damaged records.
+	ListedAt time.Time
 	// Store and Unjudged are as in health.Cluster. Only FromNodes sets them.
 	Store    health.Store
 	Unjudged int
 
+	index   *index.Index
 	byID    map[protocol.NodeID]*meta.NodeRecord
 	refused map[protocol.NodeID]string // see noteRefusals
 	now     func() time.Time
@@ -187,6 +195,7 @@ func (s *Survey) ask(ctx context.Context, cfg *Config, delay time.Duration) (err
 
 func take(ctx context.Context, cfg Config) (*Survey, error) {
 	s := newSurvey(&cfg)
+	s.index = cfg.index()
 	if err := s.readNodes(ctx, &cfg); err != nil {
 		return nil, err
 	}
@@ -225,11 +234,13 @@ func (s *Survey) summarize() {
 }
 
 func (s *Survey) readNodes(ctx context.Context, cfg *Config) error {
-	var only Log
+	var only *Log
 	if cfg.Only != "" {
-		if err := only.reload(ctx, cfg, cfg.Only); err != nil {
+		log, err := s.readOnly(ctx, cfg.Only)
+		if err != nil {
 			return err
 		}
+		only = logOf(log)
 	}
 	for n, err := range cfg.Catalog.Nodes(ctx) {
 		if err != nil {
@@ -242,57 +253,18 @@ func (s *Survey) readNodes(ctx context.Context, cfg *Config) error {
 	return nil
 }
 
-func (s *Survey) readLogs(ctx context.Context, cfg *Config) error {
-	logs := cfg.Catalog.Logs(ctx, "")
-	if cfg.Only != "" {
-		logs = func(yield func(meta.Log, error) bool) { yield(cfg.Catalog.Load(ctx, cfg.Only)) }
-	} else if cfg.Memory != nil {
-		if err := cfg.refresh(ctx); err != nil {
-			return err
-		}
-		logs = cfg.Memory.list.All()
-	}
-	for m, err := range logs {
-		l := new(Log)
-		if err == nil {
-			err = l.set(ctx, cfg.Catalog, &m.Record)
-		}
-		switch {
-		case err != nil && (m.Record.Name == "" || errors.Is(err, meta.ErrUnavailable)):
-			return err
-		case err != nil:
-			s.Unreadable[m.Record.Name] = err
-			timelimit.Progress(ctx)
-		case l.N == 0:
-			s.Unopened++
-		default:
-			s.Logs = append(s.Logs, l)
-		}
-	}
-	return nil
-}
-
 // recheck queries the nodes again. An active log advances between the replies of its nodes, so a
 // healthy node can appear to lag. Only the records that existed at the first query count.
 func (s *Survey) recheck(ctx context.Context, cfg *Config) error {
 	if err := s.askAgain(ctx, cfg); err != nil {
 		return err
 	}
-	if cfg.remembers() && slices.ContainsFunc(s.Logs, s.outdated) {
-		if err := cfg.refresh(ctx); err != nil {
-			return err
-		}
+	if err := s.rereadOutdated(ctx, cfg); err != nil {
+		return err
 	}
 	for _, l := range s.Logs {
 		timelimit.Progress(ctx)
 		top := l.Top
-		if s.outdated(l) {
-			if err := l.reload(ctx, cfg, l.Name); errors.Is(err, meta.ErrNotFound) {
-				l.N = 0
-			} else if err != nil {
-				return err
-			}
-		}
 		if l.input.Through = &top; l.N > 0 {
 			s.assess(l)
 		}
@@ -312,62 +284,16 @@ func (s *Survey) askAgain(ctx context.Context, cfg *Config) error {
 
 func (cfg *Config) remembers() bool { return cfg.Memory != nil && cfg.Only == "" }
 
-func (cfg *Config) refresh(ctx context.Context) error {
-	return cfg.Memory.list.Refresh(ctx, cfg.Catalog, func() { timelimit.Progress(ctx) })
-}
-
-// outdated reports whether l's metadata may have changed. That is so if a member has activated a
-// newer epoch, or may have dropped the log.
-func (s *Survey) outdated(l *Log) bool {
-	return slices.ContainsFunc(l.ensemble, func(m protocol.Member) bool {
-		a := s.Answers[m.Node]
-		if a == nil {
-			return false
-		}
-		c, ok := a.Logs[l.id]
-		return !ok || c.Activated > l.input.History.Last().Epoch
-	})
-}
-
-func (l *Log) reload(ctx context.Context, cfg *Config, name string) (err error) {
-	var m meta.Log
-	if cfg.remembers() {
-		m, err = cfg.Memory.list.Load(name)
-	} else {
-		m, err = cfg.Catalog.Load(ctx, name)
+func (cfg *Config) index() *index.Index {
+	switch {
+	case cfg.Index != nil:
+		return cfg.Index
+	case !cfg.remembers():
+		return index.New(cfg.Catalog, "")
+	case cfg.Memory.index == nil:
+		cfg.Memory.index = index.New(cfg.Catalog, "")
 	}
-	if err != nil {
-		return err
-	}
-	return l.set(ctx, cfg.Catalog, &m.Record)
-}
-
-// set replaces l with the facts of a metadata record.
-func (l *Log) set(ctx context.Context, c *meta.Catalog, r *meta.LogRecord) (err error) {
-	var e protocol.Ensemble
-	if r.Ensemble != "" {
-		if e, err = c.LoadEnsemble(ctx, r.Ensemble); err != nil {
-			return err
-		}
-	}
-	timelimit.Progress(ctx)
-	goal := r.Goal()
-	*l = Log{
-		Name: r.Name, ID: r.ID.String(), N: len(e), Qw: r.Options.Qw, Profile: goal.Survive, Goal: goal, Mark: r.Mark,
-		Takeovers: len(r.History), id: r.ID, ensemble: e, input: Input(r), updated: r.Updated, holds: r.Holds,
-		moving: strings.HasPrefix(r.OpenNonce, meta.MaintenanceNonce) || strings.HasPrefix(r.OpenNonce,
-			meta.ReopenNonce),
-	}
-	return nil
-}
-
-// Input returns the part of the input of protection.Assess that comes from a log's metadata record.
-// The caller adds the members.
-func Input(r *meta.LogRecord) protection.Log {
-	return protection.Log{
-		Goal: r.Goal(), Qw: r.Options.Qw, History: r.History, TrimBefore: r.TrimBefore,
-		Lost: r.LostRanges().Ranges(), Memory: r.Options.Durability == meta.Memory,
-	}
+	return cfg.Memory.index
 }
 
 // names reports whether the log's ensemble has a member with this name.

@@ -2,8 +2,6 @@ package placement
 
 import (
 	"cmp"
-	"fmt"
-	"hash/fnv"
 	"math"
 	"slices"
 
@@ -19,9 +17,9 @@ type Layout struct {
 // Equal reports whether both layouts have the same members and the same quorum.
 func (l Layout) Equal(o Layout) bool { return l.Qw == o.Qw && slices.Equal(l.Ensemble, o.Ensemble) }
 
-// Choose picks the nodes of a new log. It uses weighted rendezvous hashing, so nodes get logs in
-// proportion to their weights, and a new node does not change the choice among the others. Choose
-// fails if the cluster could not meet the goal even with all its nodes up.
+// Choose picks the nodes of a new log. Nodes get logs in proportion to their weights, and only a
+// few ensembles per node occur; see ring.go. Choose fails if the cluster could not meet the goal
+// even with all its nodes up.
 func Choose(log protocol.LogID, g Goal, nodes []Node) (Layout, error) {
 	if err := Possible(g, nodes); err != nil {
 		return Layout{}, err
@@ -96,7 +94,13 @@ type candidate struct {
 	Node
 	member bool    // it holds the log now
 	heir   bool    // it is the preferred replacement for a member
-	score  float64 // the highest is picked first
+	turn   turn    // the lowest is picked first
+	score  float64 // among equal turns, the highest is picked first
+}
+
+func (c *candidate) compare(o *candidate) int {
+	return cmp.Or(cmp.Compare(c.turn.inZone, o.turn.inZone), cmp.Compare(c.turn.ofZone, o.turn.ofZone),
+		cmp.Compare(o.score, c.score))
 }
 
 // arrange picks up to n nodes, one at a time. It always takes the best remaining candidate. This
@@ -108,7 +112,7 @@ func arrange(log protocol.LogID, g Goal, n int, current protocol.Ensemble, nodes
 		best, bestRank := -1, rank{}
 		for i := range left {
 			r := g.rank(&left[i], picked, left, n)
-			if best < 0 || cmp.Or(slices.Compare(r[:], bestRank[:]), cmp.Compare(left[best].score, left[i].score)) < 0 {
+			if best < 0 || cmp.Or(slices.Compare(r[:], bestRank[:]), left[i].compare(&left[best])) < 0 {
 				best, bestRank = i, r
 			}
 		}
@@ -136,15 +140,25 @@ func candidates(log protocol.LogID, g Goal, current protocol.Ensemble, nodes []N
 		if n.Incarnation != m.Incarnation {
 			n.Member, n.Condition = m, conditionOf(m, nodes)
 		}
-		out = append(out, candidate{Node: n, member: true, score: score(log, m.Node, n.Weight)})
+		out = append(out, candidate{Node: n, member: true})
 		if n.Condition >= Leaving {
 			heirs = append(heirs, cmp.Or(n.Successor, m.Node)) // by default, the same node with a new disk
 		}
 	}
+	out = slices.Grow(out, len(nodes))
 	for _, n := range nodes {
 		if n.Condition == Up && current.Index(n.Incarnation) < 0 && (n.Zone != "" || !g.needsZones()) &&
 			!waitsForOldDisk(n, current, nodes) {
-			out = append(out, candidate{n, false, slices.Contains(heirs, n.Node), score(log, n.Node, n.Weight)})
+			out = append(out, candidate{Node: n, heir: slices.Contains(heirs, n.Node)})
+		}
+	}
+	walk := turns(log, nodes)
+	for i := range out {
+		c := &out[i]
+		c.turn = walk[c.Node.Node]
+		if len(current) > 0 { // the score decides among the nodes within reach
+			c.turn = turn{inZone: max(c.turn.inZone, reach-1)}
+			c.score = score(log, c.Node.Node, c.Weight)
 		}
 	}
 	return out
@@ -177,16 +191,20 @@ func (g Goal) rank(c *candidate, picked []Node, left []candidate, n int) rank {
 // breaks measures how far adding c to the picked nodes would break the goal, for an ensemble of n.
 func (g Goal) breaks(c Node, picked []Node, n int) (harm int) {
 	sameZone, sameHost := shares(c, picked)
-	zones := map[string]bool{}
-	for _, p := range picked {
-		zones[p.Zone] = true
-	}
 	if g.Survive != protocol.NoProfile {
 		harm = sameHost*protocol.MaxEnsemble + max(0, sameZone+1-g.perZone())
-	} else if sameZone > 0 && g.Zones-len(zones) >= n-len(picked) {
+	} else if sameZone > 0 && g.Zones-zonesOf(picked) >= n-len(picked) {
 		harm = 1 // the remaining places are needed for other zones
 	}
 	return harm + count(c.Zone == "" && g.needsZones())
+}
+
+func zonesOf(nodes []Node) (zones int) {
+	for i, n := range nodes {
+		sameZone, _ := shares(n, nodes[:i])
+		zones += count(sameZone == 0)
+	}
+	return zones
 }
 
 // shares counts the picked nodes that are in c's zone, and those on c's host.
@@ -221,14 +239,7 @@ func count(b bool) int {
 
 // score returns a node's weighted rendezvous hash for a log.
 func score(id protocol.LogID, node protocol.NodeID, weight int) float64 {
-	h := fnv.New64a()
-	fmt.Fprintf(h, "%v/%s", id, node)
-	x := h.Sum64()
-	x ^= x >> 30
-	x *= 0xbf58476d1ce4e5b9
-	x ^= x >> 27
-	x *= 0x94d049bb133111eb
-	x ^= x >> 31
+	x := mix(uint64(id) ^ hashOf(string(node)))
 	u := (float64(x>>11) + 0.5) / (1 << 53)
 	return math.Log(u) / float64(max(weight, 1))
 }

@@ -7,6 +7,7 @@
 //	access.json                monitor                  admin
 //	ensembles/                 anyone                   append: a valid new ensemble
 //	logs/, ids/, deleted/      any operation on the log the operation that the write amounts to
+//	index/                     as for all of logs/      nobody
 //	arch/<id>/                 read on the log          nobody
 //	pack/                      read on all logs         nobody
 //	view/<id>/pack/            read on the log          nobody
@@ -30,6 +31,7 @@ import (
 	"github.com/btrlog/btrlog/internal/auth"
 	"github.com/btrlog/btrlog/internal/auth/audit"
 	"github.com/btrlog/btrlog/internal/meta"
+	"github.com/btrlog/btrlog/internal/meta/index"
 	"github.com/btrlog/btrlog/internal/protocol"
 	"github.com/btrlog/btrlog/objstore"
 )
@@ -79,6 +81,8 @@ type Store struct {
 	mu       sync.Mutex
 	names    map[protocol.LogID]string // a cache, or nil; an id never changes its name
 	creating map[string]chan struct{}  // by tenant; full while it creates a log
+	// counted has an index for each tenant that has more names than it may have logs.
+	counted map[string]*index.Index
 }
 
 const (
@@ -96,7 +100,7 @@ func New(store objstore.Store, root string, catalog *meta.Catalog, a *archive.Ar
 		root += "/"
 	}
 	return &Store{Store: ownStore{store}, root: root, catalog: catalog, archive: a,
-		creating: map[string]chan struct{}{}}
+		creating: map[string]chan struct{}{}, counted: map[string]*index.Index{}}
 }
 
 // request is one call with a caller.
@@ -244,6 +248,9 @@ func (r *request) mayRead() error {
 	case meta.ClaimObject, meta.DeletedObject:
 		return r.needOn(auth.AnyOnLog, rest)
 	}
+	if strings.HasPrefix(r.path, meta.IndexDir) && r.id.Has(auth.AnyOnLog|auth.Monitor) && r.id.CoversAll() {
+		return nil
+	}
 	if _, ok := logOf(rest); ok || isArchive(r.path) {
 		if strings.HasPrefix(r.path, archive.PackDir) {
 			rest = "" // a pack belongs to no single log
@@ -372,7 +379,8 @@ func (r *request) listLogs(start, after string, limit int) (objstore.Page, error
 // mayChange checks a write or deletion outside the metadata.
 func (r *request) mayChange(ops auth.Ops) error {
 	class, rest := meta.Classify(r.path)
-	if class != meta.NotMetadata || isArchive(r.path) || strings.HasPrefix(r.path, meta.NotesDir) {
+	if class != meta.NotMetadata || isArchive(r.path) || strings.HasPrefix(r.path, meta.NotesDir) ||
+		strings.HasPrefix(r.path, meta.IndexDir) {
 		return auth.Refuse(auth.Forbidden, "no client may %s %s through a node; "+
 			"that needs direct access to the object store", r.op, r.path)
 	}
@@ -474,7 +482,7 @@ func (r *request) change(body []byte, cond objstore.Condition, put func() error)
 			return r.as(objstore.ErrUnavailable, err)
 		}
 		defer unlock()
-		if full, err := r.catalog.HasLogs(r.ctx, r.id.Tenant+".", limit); err != nil {
+		if full, err := r.hasLogs(limit); err != nil {
 			return r.fail(err)
 		} else if full {
 			return r.fail(auth.Refuse(auth.Forbidden, "tenant %q has reached its limit of %d logs; "+
@@ -482,6 +490,28 @@ func (r *request) change(body []byte, cond objstore.Condition, put func() error)
 		}
 	}
 	return r.audited(events, put)
+}
+
+// hasLogs reports whether the caller's tenant has at least the given number of live logs. It reads
+// their records only if there are that many names, and then reads each tombstone only once.
+func (r *request) hasLogs(n int64) (bool, error) {
+	prefix := r.id.Tenant + "."
+	r.mu.Lock()
+	logs := r.counted[prefix]
+	r.mu.Unlock()
+	if logs == nil {
+		if many, err := r.catalog.HasNames(r.ctx, prefix, n); err != nil || !many {
+			return false, err
+		}
+		logs = index.New(r.catalog, prefix)
+		r.mu.Lock()
+		r.counted[prefix] = logs
+		r.mu.Unlock()
+	}
+	if err := logs.Refresh(r.ctx, index.Listing{}); err != nil {
+		return false, err
+	}
+	return int64(len(logs.Logs())) >= n, nil
 }
 
 // lockCreations waits for the tenant's other creations, but only as long as the caller does.

@@ -29,24 +29,25 @@ func (s *Status) Answer() *survey.Answer {
 		if d.Forgetful {
 			a.Other.DoubtFrom = 1
 		}
-		if len(d.Logs) > WalkSlice || d.Problem != "" {
-			a.Cached = time.Duration(walkAge) + pageAge
-		}
 		if a.NotReady == "" && d.Problem != "" {
 			a.NotReady = fmt.Sprintf("shard %d: %s", d.Shard, d.Problem)
 		}
-		for j := range d.Logs {
-			l := &d.Logs[j]
-			if id, err := strconv.ParseUint(l.Log, 16, 64); err == nil && l.Deleted {
-				a.Deleted = append(a.Deleted, protocol.LogID(id))
-			} else if err == nil {
-				a.Logs[protocol.LogID(id)] = l.copy(d.Core.Full, s.Store == nil)
+		logs := 0
+		for l := range d.All() {
+			logs++
+			if id, ok := l.ID(); ok && l.Deleted {
+				a.Deleted = append(a.Deleted, id)
+			} else if ok {
+				a.Logs[id] = l.copy(d.Core.Full, s.Store == nil)
 			}
+		}
+		if logs > WalkSlice || d.Problem != "" {
+			a.Cached = time.Duration(walkAge) + pageAge
 		}
 		for j := range d.LeftLogs {
 			l := &d.LeftLogs[j]
-			if id, err := strconv.ParseUint(l.Log, 16, 64); err == nil {
-				a.Left[protocol.LogID(id)] = l.copy(false, false)
+			if id, ok := l.ID(); ok {
+				a.Left[id] = l.copy(false, false)
 			}
 		}
 	}
@@ -126,9 +127,25 @@ func (l *LogStatus) copy(full, old bool) survey.Copy {
 	return c
 }
 
-// Members returns the incarnations in Peers.
-func (l *LogStatus) Members() (members []protocol.Incarnation) {
-	for text := range strings.FieldsSeq(l.Peers) {
+// ID returns the log's id, or false if the node has sent a malformed one.
+func (l *LogStatus) ID() (protocol.LogID, bool) {
+	if l.id != 0 {
+		return l.id, true
+	}
+	id, err := strconv.ParseUint(l.Log, 16, 64)
+	return protocol.LogID(id), err == nil
+}
+
+// Members returns the incarnations in Peers. The caller must not change the result.
+func (l *LogStatus) Members() []protocol.Incarnation {
+	if l.peers != nil {
+		return l.peers
+	}
+	return parsePeers(l.Peers)
+}
+
+func parsePeers(peers string) (members []protocol.Incarnation) {
+	for text := range strings.FieldsSeq(peers) {
 		members = append(members, parseIncarnation(text))
 	}
 	return members

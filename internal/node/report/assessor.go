@@ -55,8 +55,8 @@ const (
 	overdue = time.Minute
 	// maxFormer bounds the logs that one assessment asks a node to review.
 	maxFormer = 100
-	// assessReadAhead is the number of metadata records that a survey reads concurrently.
-	assessReadAhead = 64
+	// listEvery is how often the surveys of a large cluster list its logs while all nodes answer.
+	listEvery = time.Hour
 )
 
 // Assessed is an assessment, and what the nodes need besides.
@@ -161,6 +161,18 @@ func (rep *Reporter) AddSigns(reply http.Header) {
 	defer rep.assessor.mu.Unlock()
 	reply.Set(signsHeader, cmp.Or(rep.assessor.own, noSigns))
 }
+
+// NoteWell records that a peer shows no signs, by the word of another node. The node no longer
+// compares its clock with that peer's.
+func (rep *Reporter) NoteWell(peer protocol.NodeID) {
+	rep.NoteSigns(peer, http.Header{signsHeader: {noSigns}})
+	rep.alerting.mu.Lock()
+	defer rep.alerting.mu.Unlock()
+	delete(rep.alerting.ahead, peer)
+}
+
+// ShowsSigns reports whether a reply to a heartbeat has signs of trouble, or is too old to tell.
+func ShowsSigns(reply http.Header) bool { return reply.Get(signsHeader) != noSigns }
 
 // NoteSigns records the signs in a peer's reply to a heartbeat.
 func (rep *Reporter) NoteSigns(peer protocol.NodeID, reply http.Header) {
@@ -363,8 +375,8 @@ func (rep *Reporter) assess(ctx context.Context) *Assessed {
 
 // surveyAnyhow surveys the cluster, if need be without the object store.
 func (rep *Reporter) surveyAnyhow(ctx context.Context, v *Snapshot) (*survey.Survey, error) {
-	cfg := survey.Config{Catalog: rep.catalog.WithAhead(assessReadAhead), Ask: rep.askLiving, Sleep: sleep,
-		Timeout: storePatience, Memory: &rep.assessor.memory, Now: time.Now}
+	cfg := survey.Config{Catalog: rep.catalog, Ask: rep.askLiving, Sleep: sleep, Timeout: storePatience,
+		Memory: &rep.assessor.memory, Index: rep.index, ListedWithin: listEvery, Now: time.Now}
 	fault := rep.storeOf(v)
 	if fault.Fault != health.StoreLost && fault.Fault != health.StoreDown {
 		s, err := survey.Take(ctx, cfg)

@@ -51,6 +51,11 @@ func (t *Meter) Stepped(m protocol.Request) {
 	}
 }
 
+// Opens returns how often the shard was told that a log has been opened or deleted.
+func (t *Meter) Opens() uint64 {
+	return t.requests[protocol.KindActivate].Load() + t.requests[protocol.KindDrop].Load()
+}
+
 // CountReply counts the reply to a request of kind k if it is a refusal.
 func (t *Meter) CountReply(k protocol.Kind, s protocol.Status) {
 	if s != protocol.StatusOK && s < protocol.StatusEnd {

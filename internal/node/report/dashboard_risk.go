@@ -50,7 +50,7 @@ func (rep *Reporter) protectionReport() (dashboard.NodeProtection, verdicts) {
 	var p Protection
 	// A new sample is cheap if one slice of a walk covers all logs. Otherwise watchProtection's
 	// samples must do.
-	if rep.hasManyLogs() {
+	if rep.mostLogs() > WalkSlice {
 		p = rep.sampledProtection()
 	} else {
 		p = rep.Protection()

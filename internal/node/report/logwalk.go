@@ -132,6 +132,7 @@ func (t *Shard) makeWalks() {
 			return s
 		},
 	}
+	t.briefs = t.briefWalk()
 	var ids chunks[protocol.LogID]
 	t.ids = logWalk[ShardStatus]{
 		begin: func() { ids = nil },

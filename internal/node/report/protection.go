@@ -29,6 +29,10 @@ import (
 // no peer has failed or returned. With few logs, it does so every quickProtectionEvery intervals.
 const protectionEvery, quickProtectionEvery = 4, 2
 
+// logsPerInterval lengthens that pause for a shard with very many logs, so that the walks over them
+// take less than one percent of a core.
+const logsPerInterval = 5000
+
 var (
 	mBelowProfile = gauge("btrlog_node_logs_below_profile", "logs",
 		"Logs of this node that are below their profile, or below their N and Qw if they have no profile.")
@@ -144,8 +148,8 @@ func (rep *Reporter) watchProtection(ctx context.Context) {
 	var seen *protocol.Living
 	for i := 0; sleep(ctx, rep.cfg.PeerInterval) == nil; i++ {
 		every := quickProtectionEvery
-		if rep.hasManyLogs() {
-			every = protectionEvery
+		if logs := rep.mostLogs(); logs > WalkSlice {
+			every = max(protectionEvery, logs/logsPerInterval)
 		}
 		if v := rep.host.Snapshot(Vitals); v.Serving() && (v.Living != seen || i%every == 0) {
 			seen = v.Living
@@ -155,9 +159,12 @@ func (rep *Reporter) watchProtection(ctx context.Context) {
 	}
 }
 
-// hasManyLogs reports whether a walk over some shard takes several slices.
-func (rep *Reporter) hasManyLogs() bool {
-	return slices.ContainsFunc(rep.shards, func(t *Shard) bool { return t.metrics.Logs.Load() > WalkSlice })
+// mostLogs returns the number of logs in the shard that has the most.
+func (rep *Reporter) mostLogs() (most int) {
+	for _, t := range rep.shards {
+		most = max(most, int(t.metrics.Logs.Load()))
+	}
+	return most
 }
 
 // Protection returns the node's current view of its logs. The node must be serving.

@@ -17,6 +17,7 @@ import (
 	"github.com/btrlog/btrlog/internal/auth"
 	"github.com/btrlog/btrlog/internal/base/sparselog"
 	"github.com/btrlog/btrlog/internal/meta"
+	"github.com/btrlog/btrlog/internal/meta/index"
 	"github.com/btrlog/btrlog/internal/network/wire"
 	"github.com/btrlog/btrlog/internal/ops/cost"
 	"github.com/btrlog/btrlog/internal/protocol"
@@ -110,6 +111,7 @@ type Reporter struct {
 	shards []*Shard
 
 	catalog    *meta.Catalog
+	index      *index.Index
 	client     *http.Client // for other nodes
 	background *sync.WaitGroup
 
@@ -139,8 +141,10 @@ func (rep *Reporter) Init(cfg Config, host Host) {
 // Start begins the background work, which ends with ctx and is counted in wg. The shards must be
 // running.
 func (rep *Reporter) Start(
-	ctx context.Context, wg *sync.WaitGroup, cluster wire.ClusterID, catalog *meta.Catalog, peers *http.Client,
+	ctx context.Context, wg *sync.WaitGroup, cluster wire.ClusterID, catalog *meta.Catalog, logs *index.Index,
+	peers *http.Client,
 ) {
+	rep.index = logs
 	rep.background = wg
 	rep.catalog = catalog
 	rep.client = peers
@@ -164,6 +168,7 @@ type Shard struct {
 
 	// The shard's goroutine owns the remaining fields.
 	statuses logWalk[ShardStatus]
+	briefs   logWalk[ShardStatus]
 	ids      logWalk[ShardStatus]
 	samples  logWalk[*shardSample]
 	ranker   ranker
@@ -190,7 +195,7 @@ func (t *Shard) Open(core *shard.Core, dir string, recovery *lst.RecoveryReport)
 	t.dir = dir
 	t.recovery = recovery
 	t.makeWalks()
-	return []Walk{&t.statuses, &t.ids, &t.ranker, &t.samples}
+	return []Walk{&t.statuses, &t.briefs, &t.ids, &t.ranker, &t.samples}
 }
 
 func sleep(ctx context.Context, d time.Duration) error {

@@ -85,6 +85,8 @@ type ShardStatus struct {
 	Socket   SocketStatus `json:"socket"`
 	Parked   int          `json:"parked_reads"`
 	Logs     []LogStatus  `json:"logs"`
+	// Plain has the logs that a brief status leaves out of Logs.
+	Plain []PlainLogs `json:"plain_logs,omitempty"`
 	// Forgetful means that the shard's disk has lost data, perhaps whole logs.
 	Forgetful bool `json:"forgetful,omitempty"`
 	// Stalled means that the shard's disk hangs, or that it waits for a store. Problem says which.
@@ -216,11 +218,15 @@ func startOf(r *lst.RecoveryReport) string {
 // statusTimeout bounds the wait for a shard's answer.
 const statusTimeout = 2 * time.Second
 
+// walkTimeoutPerLog is what each log of a shard adds to that.
+const walkTimeoutPerLog = 20 * time.Microsecond
+
 var noReply = fmt.Sprintf("no answer within %v", statusTimeout)
 
 // statusQuery requests a shard's status, including some or all of its logs.
 type statusQuery struct {
 	all    bool
+	brief  bool
 	logs   []protocol.LogID
 	ids    bool               // for ShardStatus.ids
 	answer chan<- ShardStatus // buffered, so the shard never waits for the reader
@@ -229,6 +235,10 @@ type statusQuery struct {
 func (t *Shard) answer(now protocol.Time, q *statusQuery) {
 	if q.all {
 		t.statuses.ask(now, t, q.answer)
+		return
+	}
+	if q.brief {
+		t.briefs.ask(now, t, q.answer)
 		return
 	}
 	if q.ids {
@@ -248,6 +258,12 @@ func (t *Shard) answer(now protocol.Time, q *statusQuery) {
 // Problem field says so.
 func (rep *Reporter) Status() Status {
 	s := rep.status(statusQuery{all: true})
+	s.joinLogs()
+	return s
+}
+
+// joinLogs turns the results of the shards' walks into sorted lists.
+func (s *Status) joinLogs() {
 	for i := range s.Detail {
 		d := &s.Detail[i]
 		d.Logs, d.logs = slices.Concat(d.logs...), nil
@@ -257,7 +273,6 @@ func (rep *Reporter) Status() Status {
 			d.LeftLogs = slices.Concat(d.left...)
 		}
 	}
-	return s
 }
 
 // status sends the same query to every shard.
@@ -289,7 +304,7 @@ func (rep *Reporter) status(q statusQuery) Status {
 		}
 		answers[i] = t.ask(q)
 	}
-	timeout := time.After(statusTimeout)
+	timeout := time.After(statusTimeout + time.Duration(rep.mostLogs())*walkTimeoutPerLog)
 	expired := false
 	for i, c := range answers {
 		if expired {
@@ -345,6 +360,10 @@ type encodedStatus struct {
 func (rep *Reporter) ServeStatus(w http.ResponseWriter, r *http.Request) {
 	if id := r.URL.Query().Get("log"); id != "" {
 		rep.serveLogStatus(w, id)
+		return
+	}
+	if query := r.URL.Query(); query.Has(briefParameter) {
+		respond.JSON(w, rep.BriefStatus(parsePeers(query.Get(withParameter))...))
 		return
 	}
 	text := rep.encodeStatus()

@@ -32,7 +32,7 @@ const (
 	askTimeout = 5 * time.Second
 )
 
-// Survey surveys the whole cluster. It reads the metadata of every log, so a node runs only one
+// Survey surveys the whole cluster. It lists the logs and asks every node, so a node runs only one
 // survey at a time. The node must be serving.
 func (rep *Reporter) Survey(ctx context.Context) (*survey.Survey, error) {
 	ctx, cancel := context.WithTimeout(ctx, SurveyTimeout)
@@ -51,7 +51,7 @@ func (rep *Reporter) Survey(ctx context.Context) (*survey.Survey, error) {
 		}
 	}()
 	return survey.Take(ctx, survey.Config{Catalog: rep.catalog, Ask: rep.askAll, Sleep: sleep, Now: time.Now,
-		Timeout: SurveyTimeout / 4})
+		Timeout: SurveyTimeout / 4, Index: rep.index})
 }
 
 // askAll requests the status of the given nodes.
@@ -66,7 +66,11 @@ func (rep *Reporter) getFrom(ctx context.Context, r *meta.NodeRecord, path strin
 	return rep.callPeer(ctx, r, path, nil, v)
 }
 
-func (rep *Reporter) ask(ctx context.Context, nodes []meta.NodeRecord, get getter) (survey.Answers, error) {
+// ask requests the status of nodes. If members are given, the answers may leave out the logs that
+// have none of them.
+func (rep *Reporter) ask(
+	ctx context.Context, nodes []meta.NodeRecord, get getter, members ...protocol.Incarnation,
+) (survey.Answers, error) {
 	answers, own := survey.Answers{}, rep.host.Snapshot(Vitals).Incarnation
 	var mu sync.Mutex
 	var wg sync.WaitGroup
@@ -77,8 +81,8 @@ func (rep *Reporter) ask(ctx context.Context, nodes []meta.NodeRecord, get gette
 		wg.Go(func() {
 			var s Status
 			if r.Incarnation == own {
-				s = rep.Status()
-			} else if get(ctx, &r, StatusPath, &s) != nil {
+				s = rep.BriefStatus(members...)
+			} else if get(ctx, &r, BriefStatusWith(members), &s) != nil || s.Check() != nil {
 				return
 			}
 			if s.Node == r.ID && s.Incarnation == r.Incarnation.String() {

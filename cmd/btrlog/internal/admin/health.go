@@ -19,9 +19,9 @@ import (
 
 // Assess is SurveyCluster for a command that has not connected yet. It does without the object
 // store if it must.
-func Assess(cmd *cobra.Command, c *cli.Connection) (rep *Report, err error) {
+func Assess(cmd *cobra.Command, c *cli.Connection, f Freshness) (rep *Report, err error) {
 	err = WithOrWithoutStore(cmd, c, func(client *btrlog.Client) (err error) {
-		rep, err = SurveyCluster(cmd.Context(), c, client)
+		rep, err = SurveyCluster(cmd.Context(), c, client, f)
 		return err
 	}, func(o *Outage) (err error) {
 		rep, err = o.Survey(cmd.Context(), c)
@@ -36,7 +36,7 @@ func Diagnose(ctx context.Context, c *cli.Connection, client *btrlog.Client, log
 	if c.Lacks(auth.Monitor) {
 		return DoctorFindings(nil, fmt.Errorf("%w: no monitor operation", btrlog.ErrDenied))
 	}
-	rep, err := SurveyCluster(ctx, c, client)
+	rep, err := SurveyCluster(ctx, c, client, Recent)
 	down := err == nil && slices.ContainsFunc(rep.Each, func(l *survey.Log) bool {
 		return l.Name == log && l.Appends.Nodes == protection.Gone
 	})

@@ -17,11 +17,25 @@ import (
 	"github.com/btrlog/btrlog/internal/cluster/protection"
 	"github.com/btrlog/btrlog/internal/cluster/survey"
 	"github.com/btrlog/btrlog/internal/meta"
+	"github.com/btrlog/btrlog/internal/node/report"
+	"github.com/btrlog/btrlog/internal/protocol"
 )
 
-// SurveyCluster queries the nodes and reads the metadata of all logs.
-func SurveyCluster(ctx context.Context, c *cli.Connection, client *btrlog.Client) (*Report, error) {
+// Freshness says how old the list of logs in a survey of a large cluster may be. What the nodes
+// know is always fresh.
+type Freshness time.Duration
+
+const (
+	// Listed makes the survey list the logs.
+	Listed Freshness = 0
+	// Recent accepts the list that the healer stores every hour.
+	Recent = Freshness(2 * time.Hour)
+)
+
+// SurveyCluster queries the nodes, and assesses all logs.
+func SurveyCluster(ctx context.Context, c *cli.Connection, client *btrlog.Client, f Freshness) (*Report, error) {
 	rep := newReport(c)
+	rep.listedWithin = time.Duration(f)
 	s, err := rep.Take(ctx, c, client, min(c.Timeout, cli.ReplyTimeout), "")
 	if err != nil {
 		return nil, err
@@ -41,15 +55,15 @@ func (rep *Report) fill(s *survey.Survey) {
 	}
 	rep.Logs, rep.Each = len(s.Logs)+s.Unopened+len(s.Unreadable)+s.Unjudged, append(rep.Each, s.Logs...)
 	rep.Protection, rep.Health, rep.Holds = s.Summary, s.Health(), s.Holds()
+	rep.listedAt = s.ListedAt
 	rep.CompareLevels()
+	archived := s.ArchivedByOthers()
+	for _, n := range rep.Nodes {
+		n.archivedByOthers = archived[protocol.NodeID(n.Name)]
+	}
 	for _, l := range s.Logs {
 		if w := cli.Crowded(l.Takeovers); w != "" {
 			rep.Crowded = append(rep.Crowded, fmt.Sprintf("log %s: %s", l.Name, w))
-		}
-		for _, n := range rep.Nodes { // a node learns only later that another has archived the records
-			if held := n.LogsByID[l.ID]; held != nil && l.Archived {
-				n.archivedByOthers += held.Unarchived
-			}
 		}
 		if l.Copies < l.N || l.Below != "" {
 			if rep.Under = append(rep.Under, l); l.Unarchived != nil {
@@ -107,7 +121,7 @@ func (rep *Report) Take(
 		return nil, err
 	}
 	s, err := survey.Take(ctx, survey.Config{Catalog: cat, Ask: rep.asker(c, limit), Sleep: cli.SleepFor,
-		Timeout: c.Timeout, Only: only, Now: time.Now})
+		Timeout: c.Timeout, Only: only, ListedWithin: rep.listedWithin, Now: time.Now})
 	if e := (*meta.Error)(nil); errors.Is(err, meta.ErrUnavailable) && errors.As(err, &e) {
 		failure := &btrlog.Error{Op: e.Op + " " + e.Object, Kind: btrlog.ErrUnavailable, Retryable: true, Err: e.Err}
 		if errors.Is(err, btrlog.ErrDenied) {
@@ -122,6 +136,7 @@ func (rep *Report) Take(
 func (rep *Report) asker(
 	c *cli.Connection, limit time.Duration,
 ) func(context.Context, []meta.NodeRecord) (survey.Answers, error) {
+	rep.path = cmp.Or(rep.path, report.BriefStatusPath)
 	return func(ctx context.Context, records []meta.NodeRecord) (survey.Answers, error) {
 		err := rep.Ask(ctx, &c.Login, NodeInfos(records), limit)
 		answers := survey.Answers{}
@@ -144,7 +159,7 @@ func ProtectionOf(ctx context.Context, c *cli.Connection, client *btrlog.Client,
 	}
 	ctx, cancel := context.WithTimeout(ctx, c.Timeout)
 	defer cancel()
-	rep := &Report{query: "?log=" + cli.LogID(info)}
+	rep := &Report{path: report.StatusPath + "?log=" + cli.LogID(info)}
 	s, err := rep.Take(ctx, c, client, min(c.Timeout/3, GlanceTimeout), info.Name)
 	if err != nil || len(s.Logs) == 0 {
 		return nil

@@ -3,6 +3,7 @@
 package admin
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -52,7 +53,10 @@ type Report struct {
 	Healing heal.Status `json:"healing,omitzero"`
 
 	margins string // follows the table of nodes
-	query   string // for the nodes' status; empty means all logs
+	path    string // of the nodes' status; empty means the full one
+	// listedWithin and listedAt are as in survey.Config and survey.Survey.
+	listedWithin time.Duration
+	listedAt     time.Time
 }
 
 // NodeReport is one registered node.
@@ -86,9 +90,10 @@ type NodeReport struct {
 	Damage []string `json:"damage,omitempty"`
 	NodeSecurity
 
-	clusterLevel release.Level              // as the node knows it
-	LogsByID     map[string]*node.LogStatus `json:"-"` // by log ID; nil without a valid reply
-	status       *node.Status               // nil without a valid reply
+	clusterLevel release.Level // as the node knows it
+	// LogsByID is nil without a valid reply. After a survey, it lacks the logs without trouble.
+	LogsByID map[string]*node.LogStatus `json:"-"`
+	status   *node.Status               // nil without a valid reply
 }
 
 // Ask queries every node that is not retired. It fails if some nodes refuse the user and no node
@@ -114,7 +119,10 @@ func (rep *Report) Ask(ctx context.Context, l *cli.Login, registered []btrlog.No
 		}
 		wg.Go(func() {
 			s := &node.Status{Identity: node.Identity{ListingLagMS: notSent}}
-			err := l.GetJSON(ctx, r.Address, node.StatusPath+rep.query, s)
+			err := l.GetJSON(ctx, r.Address, cmp.Or(rep.path, node.StatusPath), s)
+			if err == nil {
+				err = s.Check()
+			}
 			if err == nil {
 				clusters[i] = s.Cluster
 				r.setStatus(s)
@@ -178,12 +186,15 @@ func (r *NodeReport) setStatus(s *node.Status) {
 				fmt.Sprintf("shard %d: its disk budget is used up, appends are refused", d.Shard))
 		}
 		r.Disk += d.Store.SegmentBytes
-		for j := range d.Logs {
-			l := &d.Logs[j]
+		for l := range d.All() {
 			if !l.Deleted {
-				r.LogsByID[l.Log] = l
 				r.Logs++
 				r.Unarchived += l.Unarchived
+			}
+		}
+		for j := range d.Logs {
+			if l := &d.Logs[j]; !l.Deleted {
+				r.LogsByID[l.Log] = l
 			}
 		}
 	}
@@ -328,6 +339,10 @@ func (rep *Report) Print(w io.Writer, all bool) error {
 	rep.printHolds(&b, all)
 	if rep.Level != 0 {
 		fmt.Fprintf(&b, "format level %d\n", rep.Level)
+	}
+	if !rep.listedAt.IsZero() {
+		fmt.Fprintf(&b, "holds, resizes and logs without nodes are as of %s; --all reads them again\n",
+			cli.Stamp(rep.listedAt))
 	}
 	if rep.Health.FromNodes {
 		b.WriteString("known to the nodes: ")

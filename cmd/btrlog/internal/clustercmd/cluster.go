@@ -32,6 +32,11 @@ Of those, 'btrlog top' counts as "at risk" the committed ones on less than a wri
 A log accepts no appends without a write quorum, or while its move is stuck halfway. A
 log cannot be opened if too few of its nodes reply.
 
+With more than 10,000 logs, and while all nodes answer, the command does not list the logs.
+It starts from the healer's list, and reads only the records of logs that were opened, moved
+or deleted since. Holds, resizes and logs without nodes may then be an hour or two out of
+date, and the report says so. --all and --json always list the logs.
+
 The report also names credentials that expire soon, and nodes that admit clients without
 credentials. On a secure cluster, your credentials must allow the monitor operation.
 
@@ -75,7 +80,7 @@ func clusterStatus(c *cli.Connection) *cobra.Command {
 	cli.JSONFlag(cmd, &asJSON, "one JSON object, with the protection of all logs")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		done := cli.SlowNotice(cmd.ErrOrStderr(), "asking the nodes")
-		rep, err := admin.Assess(cmd, c)
+		rep, err := admin.Assess(cmd, c, cli.OrElse(all || asJSON, admin.Listed, admin.Recent))
 		done()
 		if err != nil {
 			return err

@@ -96,6 +96,8 @@ func Command() *cobra.Command {
 	f.StringVar(&o.cfg.Zone, "zone", "", "the node's failure domain, used when placing logs")
 	f.IntVar(&o.cfg.Shards, "shards", 1, "number of shards that accept new logs; each has its own thread, port and "+
 		"directory. Each --extra-dir adds one to the default; auto picks one for every two cores, 1 to 4 for each disk")
+	f.IntVar(&o.cfg.MaxLogs, "max-logs", node.DefaultMaxLogs,
+		"number of logs in one shard from which the node takes no new ones; the healer may still bring more")
 	f.StringVar(&o.store, "store", "", "the cluster's object store, as a URL such as file:///var/lib/btrlog/store "+
 		"(environment: "+cli.EnvStore+"); required")
 	f.StringVar(&o.cfg.Root, "root", "", "prefix of the cluster's keys in the store (environment: "+cli.EnvRoot+")")
@@ -111,6 +113,8 @@ func Command() *cobra.Command {
 		"them without disk reads; 32MiB for each such log (default 256MiB, or none if --memory-budget is set)")
 	f.DurationVar(&o.cfg.PackEvery, "pack-every", 40*time.Second,
 		"minimum interval between packs (objects that combine the short tails of many logs); negative disables packs")
+	f.DurationVar(&o.cfg.CollectEvery, "collect-every", 10*time.Minute,
+		"interval at which the node applies retention and deletes garbage; give all nodes the same one")
 	f.DurationVar(&o.cfg.BalanceEvery, "balance-every", time.Second,
 		"how often the shards' loads are compared, to hand busy logs over to less busy shards; 0 disables that")
 	f.Var((*cli.ByteSize)(&o.cfg.BalanceAbove), "balance-above",

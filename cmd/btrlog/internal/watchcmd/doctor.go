@@ -264,7 +264,7 @@ func (s *clusterSearch) openStore(ctx context.Context, cfg btrlog.Config) error 
 // diagnose runs all checks.
 func (e *examination) diagnose(ctx context.Context) *diagnosis {
 	if len(e.targets) > 0 {
-		e.add(admin.DoctorFindings(admin.Assess(e.cmd, &e.Connection))...)
+		e.add(admin.DoctorFindings(admin.Assess(e.cmd, &e.Connection, admin.Listed))...)
 	}
 	var wg sync.WaitGroup
 	identities := make([]*node.Identity, len(e.targets))

@@ -50,6 +50,9 @@ type Packer struct {
 	Wall func() time.Time
 	// Wrote is called after each pack with the number of ranges in it.
 	Wrote func(ranges int)
+	// Nearby, if not nil, returns the latest packs of the nodes that share logs with this one, or
+	// false if it cannot tell. The packer then reads only those, and not the packs of all nodes.
+	Nearby func(context.Context) ([]archive.PackRef, bool)
 
 	seen map[string]bool // packs whose content was passed to the shards
 }
@@ -167,12 +170,9 @@ func (p *Packer) pack(ctx context.Context, plans []archive.PackPlan) []archive.P
 
 // learn tells the shards what is in the packs that were written since the last round.
 func (p *Packer) learn(ctx context.Context) error {
-	if p.seen == nil {
-		p.seen = make(map[string]bool)
-	}
 	each := make([][]Result, len(p.Shards))
 	io, cancel := p.Bound(ctx)
-	err := p.Archive.NewPacks(io, p.seen, p.Wall().Add(-packMemory), func(n archive.Packed) {
+	err := p.newPacks(io, func(n archive.Packed) {
 		i := p.Owner(n.Log)
 		r := archiver.Report{Key: archiver.Key{Log: n.Log}, Outcome: archiver.Learned, Objects: n.Objects}
 		each[i] = append(each[i], Result{Report: r})
@@ -180,4 +180,17 @@ func (p *Packer) learn(ctx context.Context) error {
 	cancel()
 	p.reportAll(ctx, each)
 	return err
+}
+
+// newPacks visits the packs that are new to the packer. Its first round lists them, because those
+// from before its start may have been merged.
+func (p *Packer) newPacks(ctx context.Context, visit func(archive.Packed)) error {
+	if p.seen == nil {
+		p.seen = make(map[string]bool)
+	} else if p.Nearby != nil {
+		if packs, known := p.Nearby(ctx); known {
+			return p.Archive.ReadPacks(ctx, packs, p.seen, visit)
+		}
+	}
+	return p.Archive.NewPacks(ctx, p.seen, p.Wall().Add(-packMemory), visit)
 }
