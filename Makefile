@@ -65,7 +65,7 @@ check: ## Run the stages of CI that your unpushed changes touch; BASE=COMMIT com
 # Most cluster tests wait more than they compute, so several run at a time. The slowest packages start first.
 MODULE := github.com/btrlog/btrlog
 SLOWEST := $(addprefix $(MODULE)/,cmd/btrlog test/faults test/client lst internal/node test/e2e test/store test/heal \
-	test/security examples/kv own)
+	test/scale test/security examples/kv own)
 QUICK = $(SLOWEST) ./... $(MODULE)/compress/zstd $(shell go list ./... | grep -v $(patsubst %,-e '/%$$',$(ELSEWHERE)))
 .PHONY: check-quick
 check-quick:

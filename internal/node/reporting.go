@@ -53,6 +53,7 @@ func (n *Node) Record(e events.Event) { n.reporter.Record(e) }
 const (
 	baseMemory = 160 << 20 // the program, its buffers, and garbage that is not collected yet
 	logMemory  = 8 << 10   // an idle log
+	nameMemory = 2 << 10   // a log of the whole cluster, in the index and in a survey
 )
 
 // ExpectedMemory returns the expected upper bound on the process's resident memory, in bytes. It
@@ -64,10 +65,15 @@ func (n *Node) ExpectedMemory() int64 {
 	for _, t := range n.threads {
 		logs += t.metrics.Logs.Load()
 	}
+	names := int64(0)
+	if n.serving() {
+		names = int64(n.index.Names())
+	}
 	sessions := int64(n.security.sessions.count() * len(n.threads))
 	workers := int64(n.cfg.FlushWorkers*len(n.crews)) + n.allowedSpares()
 	archiving := workers*protocol.DefaultSegmentBytes + n.cfg.ArchiveCacheBytes
-	return n.cfg.MemoryBudgetBytes + archiving + baseMemory + logs*logMemory + sessions*sessionMemory
+	return n.cfg.MemoryBudgetBytes + archiving + baseMemory + logs*logMemory + names*nameMemory +
+		sessions*sessionMemory
 }
 
 func (n *Node) reportConfig() report.Config {
@@ -149,7 +155,8 @@ func (n *Node) addWatch(v *report.Snapshot) {
 	v.Peers = make([]report.Peer, len(w.nodes))
 	for i, r := range w.nodes {
 		down, _ := v.Living.Down(r.Incarnation)
-		v.Peers[i] = report.Peer{NodeRecord: r, Down: down, Problem: w.beats[r.ID].problem, RTT: w.rtt[r.ID]}
+		b := w.beats[r.ID]
+		v.Peers[i] = report.Peer{NodeRecord: r, Down: down, Problem: b.problem, RTT: w.rtt[r.ID], Hearsay: b.hearsay}
 	}
 }
 

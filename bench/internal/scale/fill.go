@@ -16,8 +16,8 @@ import (
 // fillAtOnce is the number of logs that are filled at once.
 const fillAtOnce = 256
 
-// fill makes logs as a user would. Each idle log gets one record, which the nodes archive. Each
-// deleted log was opened first. Fill waits until the nodes have forgotten those.
+// fill makes logs as a user would. Each idle log gets one record, which the nodes archive. Fill
+// waits until the nodes have forgotten the deleted logs.
 func (s *site) fill(ctx context.Context, idle, deleted int) error {
 	client, err := btrlog.Connect(ctx, btrlog.Config{Store: s.memory, Opener: "scale", Timeout: time.Minute})
 	if err != nil {
@@ -28,7 +28,15 @@ func (s *site) fill(ctx context.Context, idle, deleted int) error {
 		}
 	}
 	one := func(ctx context.Context, i int) (struct{}, error) {
-		return struct{}{}, makeLog(ctx, client, fmt.Sprintf("customer-%07d", i), i < deleted)
+		name := fmt.Sprintf("customer-%07d", i)
+		_, err := client.Create(ctx, name, btrlog.LogOptions{FlushAge: 5 * time.Second})
+		if err == nil && (i >= deleted || i%s.openOneIn == 0) {
+			err = use(ctx, client, name, i >= deleted)
+		}
+		if err == nil && i < deleted {
+			err = client.Delete(ctx, name)
+		}
+		return struct{}{}, err
 	}
 	for r := range inorder.Map(ctx, fillAtOnce, numbers, one) {
 		if r.Err != nil {
@@ -44,21 +52,16 @@ func (s *site) fill(ctx context.Context, idle, deleted int) error {
 	return s.awaitRest(ctx)
 }
 
-func makeLog(ctx context.Context, client *btrlog.Client, name string, deleted bool) error {
-	if _, err := client.Create(ctx, name, btrlog.LogOptions{FlushAge: 5 * time.Second}); err != nil {
-		return err
-	}
+// use opens a log, and gives it a record if asked to.
+func use(ctx context.Context, client *btrlog.Client, name string, record bool) error {
 	w, err := client.OpenWriter(ctx, name, btrlog.WriterOptions{})
 	if err != nil {
 		return err
 	}
-	if !deleted {
+	if record {
 		_, err = w.Append(ctx, []byte("the only record of "+name))
 	}
-	if err := errors.Join(err, w.Close(ctx)); err != nil || !deleted {
-		return err
-	}
-	return client.Delete(ctx, name)
+	return errors.Join(err, w.Close(ctx))
 }
 
 // awaitRest waits until the nodes have nothing left to archive or to forget, and the healer has

@@ -25,6 +25,8 @@ const (
 	speedUp = 60
 	// replaceAfter is short, but lets the other nodes agree that one is down.
 	replaceAfter = 15 * time.Second
+	// never is an interval of garbage collection that does not end during a measurement.
+	never = "8760h"
 	// healWindow is how long the moves are counted.
 	healWindow = 20 * time.Second
 )
@@ -82,19 +84,16 @@ func (o *options) compareLogs(ctx context.Context, rows *stats.Rows) error {
 }
 
 func (o *options) measure(ctx context.Context, idle, deleted int) (f figures, _ error) {
-	progress("making %d idle logs, and %d deleted ones", idle, deleted)
-	s, err := o.start(logNodes, nil)
+	s, err := o.filled(ctx, idle, deleted)
 	defer s.close()
 	steps := []func() error{
-		func() error { return s.fill(ctx, idle, deleted) },
-		func() error { return s.moveStore(ctx) },
-		func() error {
-			return s.restart(ctx, "--collect-every", "8760h", "--replace-after", replaceAfter.String())
-		},
+		func() error { return s.restart(ctx, "--collect-every", never) },
 		func() error { return s.timeRestart(ctx, &f) },
 		func() error { return s.timeStatus(ctx, &f, idle) },
 		func() error { return s.idleHour(ctx, &f) },
-		func() error { return s.restart(ctx, "--replace-after", replaceAfter.String()) },
+		func() error {
+			return s.restart(ctx, "--collect-every", never, "--replace-after", replaceAfter.String())
+		},
 		func() error { return s.timeHealing(ctx, &f) },
 	}
 	for i := 0; err == nil && i < len(steps); i++ {
@@ -151,23 +150,16 @@ func (s *site) timeStatus(ctx context.Context, f *figures, logs int) error {
 }
 
 // count returns the requests and the nodes' CPU seconds in a window.
-func (s *site) count(ctx context.Context, window time.Duration) (requests, cpuSeconds float64, _ error) {
+func (s *site) count(ctx context.Context, window time.Duration) (requests counts, cpuSeconds float64, _ error) {
 	s.takeCounts()
 	before := s.CPUTime()
 	err := retry.Sleep(ctx, window)
 	c, cpu := s.takeCounts(), s.CPUTime()-before
 	progress("in %v: %v of CPU time; %v", window, cpu.Round(time.Millisecond), c)
-	return c.sum(), cpu.Seconds(), err
+	return c, cpu.Seconds(), err
 }
 
 func (s *site) idleHour(ctx context.Context, f *figures) error {
-	// The default interval of the lease goes with the default of --replace-after.
-	if err := s.restart(ctx, "--collect-every", "8760h"); err != nil {
-		return err
-	}
-	if _, err := s.awaitQuiet(ctx); err != nil {
-		return err
-	}
 	requests, cpu, err := s.count(ctx, s.window)
 	if err != nil {
 		return err
@@ -188,9 +180,13 @@ func (s *site) idleHour(ctx context.Context, f *figures) error {
 	if err := retry.Sleep(ctx, scaled/2); err != nil {
 		return err
 	}
-	f.requests, f.cpuSeconds, err = s.count(ctx, scaled)
-	f.requests += rest * requests
-	f.cpuSeconds += rest * cpu
+	hour, hourCPU, err := s.count(ctx, scaled)
+	for kind, n := range requests {
+		hour[kind] += rest * n
+	}
+	progress("an idle hour: %v", hour)
+	f.requests = hour.sum()
+	f.cpuSeconds = hourCPU + rest*cpu
 	return err
 }
 

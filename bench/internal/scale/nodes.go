@@ -78,7 +78,7 @@ func (s *site) countPerNode(ctx context.Context) (perNode, error) {
 	ofLeader, err5 := s.requestsOf(ctx, leader)
 	nodes, minutes := float64(len(s.Nodes)), s.window.Minutes()
 	return perNode{
-		requests: (requests - (ofLeader - leaderBefore)) / (nodes - 1) / minutes,
+		requests: (requests.sum() - (ofLeader - leaderBefore)) / (nodes - 1) / minutes,
 		packets:  (packets - packetsBefore) / nodes / minutes,
 	}, errors.Join(err1, err2, err3, err4, err5)
 }

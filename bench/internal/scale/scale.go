@@ -30,11 +30,12 @@ import (
 )
 
 type options struct {
-	binary, versitygw, dir string
-	few, many              int // logs
-	nodes                  int
-	delay, window          time.Duration
-	only                   []string
+	binary, versitygw, dir, keep string
+	few, many                    int // logs
+	openOneIn                    int
+	nodes                        int
+	delay, window                time.Duration
+	only                         []string
 }
 
 // Main runs the subcommand.
@@ -44,8 +45,11 @@ func Main(args []string) error {
 	cluster.Flag(f, &o.binary)
 	f.StringVar(&o.versitygw, "versitygw", "", "the binary of versitygw (default: the one that 'make test-s3' has built)")
 	f.StringVar(&o.dir, "dir", "", "directory for the nodes and the store (default: that for temporary files)")
+	f.StringVar(&o.keep, "keep", "",
+		"directory, on the file system of -dir, that keeps the logs for later runs; making them takes most of the time")
 	f.IntVar(&o.few, "few", 1000, "logs of the small cluster")
 	f.IntVar(&o.many, "many", 100_000, "logs of the large cluster, and deleted logs")
+	f.IntVar(&o.openOneIn, "open-one-in", 1, "of so many logs that are to be deleted, only one is opened first")
 	f.IntVar(&o.nodes, "nodes", 30, "nodes of the cluster that is compared with one of twice as many")
 	f.DurationVar(&o.delay, "delay", 20*time.Millisecond, "added to each request to the store")
 	f.DurationVar(&o.window, "window", time.Minute, "how long the work at the usual pace is counted")
@@ -54,6 +58,7 @@ func Main(args []string) error {
 	if err := f.Parse(args); err != nil {
 		return err
 	}
+	o.openOneIn = max(o.openOneIn, 1)
 	o.only = input.List(*only)
 	if err := errors.Join(cluster.FindVersitygw(&o.versitygw), cluster.UseS3Keys()); err != nil {
 		return err

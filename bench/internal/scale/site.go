@@ -82,19 +82,17 @@ func (s *site) moveStore(ctx context.Context) error {
 	if err := s.Group.Stop(); err != nil {
 		return err
 	}
-	root := filepath.Join(s.dir, "s3")
-	server, endpoint, err := cluster.StartVersitygw(ctx, []string{s.versitygw}, root)
+	endpoint, err := s.startVersitygw(ctx)
 	if err != nil {
 		return err
 	}
-	s.stops = append(s.stops, server.Kill)
 	direct, err := objstore.Open(ctx, cluster.S3URL(endpoint))
 	if err != nil {
 		return err
 	}
 	for o, err := range objstore.All(ctx, s.memory, "") {
 		if err == nil {
-			err = s.copyObject(ctx, o.Key, direct, filepath.Join(root, cluster.Bucket))
+			err = s.copyObject(ctx, o.Key, direct, filepath.Join(s.Dir, s3Dir, cluster.Bucket))
 		}
 		if err != nil {
 			return errors.Join(err, direct.Close())

@@ -32,13 +32,14 @@ const (
 // leader does the work of one term.
 type leader struct {
 	*Healer
-	ctx   context.Context
-	stop  context.CancelFunc
-	term  string
-	work  sync.WaitGroup
-	wake  chan struct{}
-	opens chan struct{} // slots for maintenance opens
-	verbs chan struct{} // one slot, so that each verb checks its preconditions after the previous one
+	ctx        context.Context
+	stop       context.CancelFunc
+	term       string
+	work       sync.WaitGroup
+	wake       chan struct{}
+	opens      chan struct{} // slots for maintenance opens
+	emptyOpens chan struct{} // the same for tasks that are empty
+	verbs      chan struct{} // one slot, so that each verb checks its preconditions after the previous one
 	// budget has a slot for each move that may swap within one second; see attempt.
 	budget chan struct{}
 
@@ -92,7 +93,7 @@ func newLeader(h *Healer) *leader {
 		verbs: make(chan struct{}, 1), budget: make(chan struct{}, max(h.cfg.SwapsPerSecond/swapsPerMove, 1)),
 		former: map[protocol.Incarnation]protocol.Member{}, tasks: map[string]*task{}, joined: true, wantedScan: 1,
 		left: map[protocol.NodeID][]protocol.LogID{}, reported: map[protocol.NodeID]bool{},
-		changed: map[protocol.NodeID][]Change{},
+		changed: map[protocol.NodeID][]Change{}, emptyOpens: make(chan struct{}, emptyOpensAtOnce),
 	}
 	l.ctx, l.stop = context.WithCancel(h.ctx)
 	return l

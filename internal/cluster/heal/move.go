@@ -26,6 +26,9 @@ const (
 	silentFor = 2 * time.Second
 	// opensAtOnce bounds the leader's own opens, and so the bandwidth that they take from appends.
 	opensAtOnce = 8
+	// emptyOpensAtOnce applies instead to logs without unarchived records, whose moves only wait for
+	// the object store.
+	emptyOpensAtOnce = 64
 	// swapsPerMove is the number of compare-and-swaps in one open.
 	swapsPerMove = 2
 )
@@ -180,9 +183,15 @@ func (l *leader) stillClaimed(t *task, epoch protocol.Epoch) error {
 
 // maintain moves a log by a maintenance open (P16).
 func (l *leader) maintain(t *task, to placement.Layout, limit time.Duration) error {
+	slots := l.opens
+	l.mu.Lock()
+	if t.empty {
+		slots = l.emptyOpens
+	}
+	l.mu.Unlock()
 	select {
-	case l.opens <- struct{}{}:
-		defer func() { <-l.opens }()
+	case slots <- struct{}{}:
+		defer func() { <-slots }()
 	case <-l.ctx.Done():
 		return l.ctx.Err()
 	}

@@ -122,7 +122,9 @@ func (l *leader) askSurvivors(unwanted []protocol.Incarnation) error {
 		urgency int
 	}
 	var found []unknown
-	for id, u := range l.usage(l.ctx, unwanted) {
+	usage := l.usage(l.ctx, unwanted)
+	l.noteSizes(usage)
+	for id, u := range usage {
 		log := l.index.Find(u.Name)
 		known := log != nil && log.ID == id && log.History.Last().Epoch >= u.Activated
 		living := 0
@@ -268,11 +270,17 @@ func (l *leader) weigh() {
 	if len(members) == 0 {
 		return
 	}
-	usage := l.usage(l.ctx, slices.Collect(maps.Keys(members)))
+	l.noteSizes(l.usage(l.ctx, slices.Collect(maps.Keys(members))))
+}
+
+func (l *leader) noteSizes(usage map[protocol.LogID]Usage) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for _, t := range l.tasks {
-		t.bytes = usage[t.id].Bytes
+		if u, reported := usage[t.id]; reported {
+			t.bytes = u.Bytes
+			t.empty = u.Bytes == 0
+		}
 	}
 }
 

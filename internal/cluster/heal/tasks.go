@@ -48,6 +48,7 @@ type logState struct {
 type task struct {
 	logState
 	bytes     uint64
+	empty     bool // a node has said that all records are archived
 	urgency   int
 	planned   *plannedMove
 	unread    bool // it stems from a notice, and the log's metadata has not been read

@@ -35,7 +35,7 @@ type Index struct {
 
 	mu        sync.Mutex
 	slots     map[string]slot
-	ensembles map[string]protocol.Ensemble
+	ensembles map[string]*ensemble
 	clock     uint64 // orders the reads and the listings
 	changes   uint64
 	listing   Listing
@@ -48,6 +48,12 @@ type slot struct {
 	log     *Log   // nil for a tombstone
 	read    uint64 // when its read began, by Index.clock
 	listed  uint64 // when the latest listing began that has shown it
+}
+
+// ensemble is an ensemble that has been read, or is being read.
+type ensemble struct {
+	members protocol.Ensemble // nil during the read
+	read    chan struct{}     // closed at its end
 }
 
 // Listing describes the circumstances of a refresh.
@@ -71,7 +77,7 @@ func NewListing(now time.Time, nodes []meta.NodeRecord) Listing {
 // New returns an empty index of the logs whose names begin with prefix. It makes no request.
 func New(catalog *meta.Catalog, prefix string) *Index {
 	return &Index{catalog: catalog, prefix: prefix, recalled: prefix != "",
-		slots: map[string]slot{}, ensembles: map[string]protocol.Ensemble{}}
+		slots: map[string]slot{}, ensembles: map[string]*ensemble{}}
 }
 
 // Logs returns the live logs, in no particular order.
@@ -145,19 +151,41 @@ func (x *Index) Read(ctx context.Context, name string) (*Log, error) {
 	return x.put(name, next), nil
 }
 
+// members returns an ensemble. All its logs share one copy, and one read.
 func (x *Index) members(ctx context.Context, id string) (protocol.Ensemble, error) {
-	x.mu.Lock()
-	members, known := x.ensembles[id]
-	x.mu.Unlock()
-	if known || id == "" {
-		return members, nil
-	}
-	members, err := x.catalog.LoadEnsemble(ctx, id)
-	if err == nil {
+	for id != "" {
 		x.mu.Lock()
-		defer x.mu.Unlock()
-		x.ensembles[id] = members
+		e, begun := x.ensembles[id]
+		if !begun {
+			e = &ensemble{read: make(chan struct{})}
+			x.ensembles[id] = e
+		}
+		members := e.members
+		x.mu.Unlock()
+		switch {
+		case members != nil:
+			return members, nil
+		case !begun:
+			return x.readEnsemble(ctx, id, e)
+		}
+		select {
+		case <-e.read: // after a failure, this caller tries for itself
+		case <-ctx.Done():
+			return nil, &meta.Error{Op: "load", Object: "ensemble " + id, Kind: meta.ErrUnavailable, Err: ctx.Err()}
+		}
 	}
+	return nil, nil
+}
+
+func (x *Index) readEnsemble(ctx context.Context, id string, e *ensemble) (protocol.Ensemble, error) {
+	members, err := x.catalog.LoadEnsemble(ctx, id)
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	e.members = members
+	if err != nil {
+		delete(x.ensembles, id)
+	}
+	close(e.read)
 	return members, err
 }
 

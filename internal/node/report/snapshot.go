@@ -123,6 +123,7 @@ type Peer struct {
 	Down    bool
 	Problem string        // why the last heartbeat failed
 	RTT     time.Duration // smoothed
+	Hearsay bool          // see PeerStatus
 }
 
 // Zones counts the traffic between and within zones.

@@ -286,8 +286,8 @@ func (rep *Reporter) status(q statusQuery) Status {
 		Repairs: v.Repairs, Disks: v.Disks, Peers: make([]PeerStatus, 0, len(v.Peers)),
 	}
 	for _, p := range v.Peers {
-		s.Peers = append(s.Peers, PeerStatus{string(p.ID), p.Incarnation.String(), p.Down, p.Problem,
-			recordOf(&p.NodeRecord)})
+		s.Peers = append(s.Peers, PeerStatus{Node: string(p.ID), Incarnation: p.Incarnation.String(), Down: p.Down,
+			Problem: p.Problem, Record: recordOf(&p.NodeRecord), Hearsay: p.Hearsay})
 	}
 	store := rep.storeOf(v)
 	s.Problems, s.Store, s.Record = rep.unready(v), &store, recordOf(&v.Self)
@@ -557,6 +557,9 @@ type PeerStatus struct {
 	Down        bool       `json:"down"`
 	Problem     string     `json:"problem,omitempty"` // why the last heartbeat failed
 	Record      NodeRecord `json:"record,omitzero"`
+	// Hearsay means that the node sends this peer no heartbeats, because the healer's leader says
+	// that it is well.
+	Hearsay bool `json:"hearsay,omitempty"`
 }
 
 // KnownLogs lists the logs of all shards, including those that the node has left. The list is

@@ -107,6 +107,8 @@ type Workload struct {
 	Rate      float64       `json:"appends_per_second"` // of all logs together
 	Size      float64       `json:"record_bytes"`
 	Logs      float64       `json:"logs"`
+	Deleted   float64       `json:"deleted_logs,omitempty"`  // so far; each keeps a line in the listing
+	Nodes     int           `json:"cluster_nodes,omitempty"` // 0: as many as the logs need
 	N         int           `json:"nodes_per_log"`
 	Zones     int           `json:"zones"`
 	PerIO     float64       `json:"appends_per_io"` // appends per durable write of a node or volume
@@ -175,7 +177,7 @@ const maxWorkload = 1e15
 
 // Check validates the workload against a price table.
 func (w *Workload) Check(p Prices) error {
-	for _, v := range [...]float64{w.Rate, w.Size, w.Logs, w.PerIO, w.Use, w.ReadShare} {
+	for _, v := range [...]float64{w.Rate, w.Size, w.Logs, w.Deleted, w.PerIO, w.Use, w.ReadShare} {
 		if math.IsNaN(v) || v > maxWorkload {
 			return fmt.Errorf("%v is out of range for a workload; the limit is %.0e", v, maxWorkload)
 		}
@@ -186,6 +188,9 @@ func (w *Workload) Check(p Prices) error {
 			"and the record size must not be negative")
 	case w.N < 1 || w.Zones < 1 || w.Zones > w.N:
 		return fmt.Errorf("%d nodes in %d zones: each zone needs a node", w.N, w.Zones)
+	case w.Nodes != 0 && w.Nodes < w.N || w.Deleted < 0:
+		return fmt.Errorf("the cluster needs at least the %d nodes of one log, and the deleted logs must not be "+
+			"negative", w.N)
 	case w.Use <= 0 || w.Use > 1 || w.ReadShare < 0:
 		return errors.New("the planned utilisation must be above 0 and at most 1")
 	case w.Retain < 0 || w.FlushAge < 0 || w.PackEvery < 0 || w.Batch < 0:
@@ -227,6 +232,11 @@ func btrlog(p Prices, w Workload, month, appends float64) Bill {
 	switch {
 	case !w.Exclusive:
 		count, why = need, "the share that this workload uses"
+	case w.nodes() > count:
+		count, why = w.nodes(), "for the logs"
+		if w.Nodes > 0 {
+			why = "as given"
+		}
 	case count > float64(w.N):
 		count = math.Ceil(count)
 		why = "for the writes"
@@ -251,12 +261,16 @@ func btrlog(p Prices, w Workload, month, appends float64) Bill {
 		puts, lists = tails, 2*tails
 		if pack := w.PackEvery.Seconds(); pack > 0 {
 			// The nodes divide the logs among themselves. Each node writes at most one pack per
-			// interval and reads the other nodes' packs.
+			// interval and reads its neighbours' packs.
 			every := max(pack, age*3/4)
-			packs := min(tails, float64(w.N)/every)
-			puts, lists, gets = packs, float64(w.N)/every, 2*packs*float64(w.N-1)
+			nodes := w.nodes()
+			packs := min(tails, nodes/every)
+			puts, lists, gets = packs, nodes/every, 2*packs*(nodes-1)
+			if nodes > smallCluster { // a node asks its neighbours for their packs
+				lists, gets = 0, 2*packs*neighbours
+			}
 			puts *= 1 + 2.0/8 // merged once or twice, eight at a time
-			gets += packs * 2
+			gets += packs*2 + w.mergeReads(tails)
 		}
 	}
 	puts += full
@@ -269,9 +283,7 @@ func btrlog(p Prices, w Workload, month, appends float64) Bill {
 		b.Gets += bytes * month * w.ReadShare / (4 << 20)
 	}
 	b.add(b.Gets*p.Objects.Get/1000, "GET", "%s", amount(b.Gets))
-	if w.Exclusive { // a larger cluster sends them anyway
-		b.idle(p.Objects, float64(w.N), month)
-	}
+	b.background(p.Objects, &w, month)
 	b.storage(p.Objects.GBMonth, bytes, w.Retain)
 	if w.Zones > 1 {
 		// The client is in one of the zones; each byte that leaves that zone is billed in both the
@@ -290,17 +302,6 @@ func btrlog(p Prices, w Workload, month, appends float64) Bill {
 	}
 	b.finish(appends)
 	return b
-}
-
-// idle adds the requests that a cluster sends even without appends: the nodes check their identity,
-// renew their records, read the policy and each other's records, and keep the healer's lease. The
-// rates were counted on idle clusters of three and six nodes with credentials and default settings.
-func (b *Bill) idle(k ObjectPrices, nodes, month float64) {
-	minutes := month / 60
-	puts, gets, lists := (3+1.5*nodes)*minutes, nodes*(35+nodes)*minutes, 2*nodes*minutes
-	b.Puts, b.Gets, b.Lists = b.Puts+puts, b.Gets+gets, b.Lists+lists
-	b.add((puts*k.Put+gets*k.Get+lists*k.List)/1000, "idle requests",
-		"%s PUT, %s GET and %s LIST, even without appends", amount(puts), amount(gets), amount(lists))
 }
 
 // storage adds the line for retained data.

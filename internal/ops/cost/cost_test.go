@@ -104,22 +104,37 @@ func TestIdleLogs(t *testing.T) {
 	near(t, "a tenth of the logs", Estimate(p, w)[0].Puts, packed.Puts, 0.001)
 }
 
-// The counts are those of two minutes on idle clusters.
+// The counts are those of an hour of four idle nodes with 1,000 logs, from "make bench WHAT=scale".
+// With credentials, each node would also read the policy every ten seconds.
 func TestIdleRequests(t *testing.T) {
 	p, _ := Default()
-	for nodes, m := range map[int]Measured{3: {Puts: 15, Gets: 228, Lists: 12}, 6: {Puts: 24, Gets: 498, Lists: 24}} {
-		m.Took = 2 * time.Minute
-		w := paper(p)
-		w.N, w.Rate = nodes, 0
-		_, rows := Compare(p, w, m)
-		price := 0.0
-		for _, r := range rows {
-			near(t, r.What, r.Predicted, r.Measured, 0.05)
-			price += r.MeasuredPrice
-		}
-		w.Rate = 1
-		near(t, "the bill's line", line(Estimate(p, w)[0], "idle requests"), price, 0.05)
+	m := Measured{Took: time.Hour, Puts: 444, Gets: 8280 + 4*360, Lists: 313}
+	w := paper(p)
+	w.Nodes = 4
+	w.Rate = 0
+	_, rows := Compare(p, w, m)
+	price := 0.0
+	for _, r := range rows {
+		near(t, r.What, r.Predicted, r.Measured, 0.05)
+		price += r.MeasuredPrice
 	}
+	w.Rate = 1e-9
+	bill := Estimate(p, w)[0]
+	near(t, "the bill's lines", line(bill, "idle requests")+line(bill, "upkeep of logs"), price, 0.05)
+}
+
+func TestTheEstimateGrowsWithIdleLogs(t *testing.T) {
+	p, _ := Default()
+	w := paper(p)
+	w.Rate = 1e-9
+	w.Logs = 1e6
+	w.Nodes = 100
+	bill := Estimate(p, w)[0]
+	if daily := 1e6 * p.Hours / 24; bill.Gets < daily || line(bill, "upkeep of logs") > 100 {
+		t.Errorf("a million idle logs: %+v", bill)
+	}
+	w.Deleted = 1e7
+	near(t, "hourly listings of tombstones", Estimate(p, w)[0].Lists-bill.Lists, 1e4*p.Hours, 0.001)
 }
 
 // Even empty records cost money between zones, and forwarding saves no acknowledgement.
@@ -256,7 +271,7 @@ func TestCompare(t *testing.T) {
 		{"GET", 0.07 * month, 4 * month, 0.07 * month * p.Objects.Get / 1000, 4 * month * p.Objects.Get / 1000},
 		{"DELETE", 0.03 * month, 0, 0, 0}} {
 		r := rows[i]
-		close := func(a, b float64) bool { return math.Abs(a-b) <= 1e-6*month }
+		close := func(a, b float64) bool { return math.Abs(a-b) <= 1e-4*month } // the upkeep of one log
 		if r.What != want.What || !close(r.Measured, want.Measured) || !close(r.Predicted, want.Predicted) ||
 			!close(r.MeasuredPrice, want.MeasuredPrice) || !close(r.PredictedPrice, want.PredictedPrice) {
 			t.Errorf("%+v, want %+v", r, want)

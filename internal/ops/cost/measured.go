@@ -40,7 +40,7 @@ func Compare(p Prices, w Workload, m Measured) (Workload, []Compared) {
 	if w.Rate > 0 {
 		b = Estimate(p, w)[0]
 	} else if w.Exclusive {
-		b.idle(p.Objects, float64(w.N), p.Hours*3600)
+		b.background(p.Objects, &w, p.Hours*3600)
 	}
 	one := func(what string, n, predicted, price float64) Compared {
 		return Compared{what, n * months, predicted, n * months * price / 1000, predicted * price / 1000}

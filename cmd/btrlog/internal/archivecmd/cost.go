@@ -25,7 +25,8 @@ costs. It also omits requests that clients send directly to the store. On a secu
 --credentials must allow the monitor operation.
 
 A BtrLog cluster is priced in whole instances. With --shared, the workload pays only for
-its share of a larger cluster.`
+its share of a larger cluster. The estimate includes the requests that idle nodes and idle
+logs cause. It leaves out those for creating, opening, trimming and deleting logs.`
 
 // CostCommand returns the command 'btrlog cost'.
 func CostCommand() *cobra.Command {
@@ -52,6 +53,7 @@ func CostCommand() *cobra.Command {
 		Long:  costLong,
 		Example: `  btrlog cost --rate 50000 --size 300 --zones 3 --n 6 --forward
   btrlog cost --rate 167 --logs 10000 --flush-age 1m     # ten thousand idle logs
+  btrlog cost --rate 100 --logs 1000000 --cluster-nodes 100
   btrlog cost --measure 10.0.0.1:4460,10.0.0.2:4460,10.0.0.3:4460 --for 10m --logs 100
   btrlog cost prices > prices.json; btrlog cost --prices prices.json --json | jq '.bills[] | {name, month}'`,
 		Args: cli.NoArgs,
@@ -62,6 +64,9 @@ func CostCommand() *cobra.Command {
 	f.Float64Var(&w.Rate, "rate", w.Rate, "appends per second, summed over all logs")
 	f.Float64Var(&w.Size, "size", w.Size, "record size in bytes")
 	f.Float64Var(&w.Logs, "logs", w.Logs, "number of logs; the appends are spread evenly across them")
+	f.Float64Var(&w.Deleted, "deleted", 0, "number of logs that have been deleted so far")
+	f.IntVar(&w.Nodes, "cluster-nodes", 0, "nodes of the cluster (default: enough for the appends, and one for each "+
+		"100,000 copies of logs)")
 	f.IntVar(&w.N, "n", w.N, "nodes per log")
 	f.IntVar(&w.Zones, "zones", w.Zones, "number of zones that the nodes span; the writer is in one of them")
 	f.BoolVar(&w.Forward, "forward", false, "assume that one node per zone forwards appends to the others in its zone")
