@@ -112,8 +112,8 @@ type Options struct {
 	// and a listing would show neither.
 	Elapsed func() time.Duration
 	Settled time.Duration
-	// KeepAhead, if above 1, is the number of concurrent calls of a Keep. Every Keep must then be safe
-	// for that, and must cache its results.
+	// KeepAhead, if above 1, is the number of concurrent calls of a Keep. Every Keep must then be
+	// safe for that, and must cache its results.
 	KeepAhead int
 	// Rules disables safety rules. Only the simulator sets it.
 	Rules Rules

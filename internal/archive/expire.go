@@ -199,8 +199,8 @@ type Oldest struct {
 	Last protocol.LSN
 }
 
-// LogsAfter returns the next logs that have segment objects, as far as one page shows them. The flag
-// more means that further logs may follow the last of them.
+// LogsAfter returns the next logs that have segment objects, as far as one page shows them. The
+// flag more means that further logs may follow the last of them.
 func (a *Archive) LogsAfter(ctx context.Context, after protocol.LogID) (logs []Oldest, more bool, _ error) {
 	cursor := a.prefix + after.String() + "0" // '0' follows '/'
 	for {

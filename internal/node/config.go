@@ -51,8 +51,8 @@ type Config struct {
 	Heal heal.Config
 	// Shards is the number of shards that accept new logs. The default is one for each directory.
 	Shards int
-	// MaxLogs is the number of logs in a shard from which the node takes no new ones. The default is
-	// DefaultMaxLogs.
+	// MaxLogs is the number of logs in a shard from which the node takes no new ones. The default
+	// is DefaultMaxLogs.
 	MaxLogs int
 
 	// Store is the object store for the metadata and the archive. The caller closes it. Root is the

@@ -24,11 +24,12 @@ import (
 )
 
 // Heartbeats (P12, paper 4.3). Once per interval, every node requests the identity of the others
-// over HTTP, even if no client is writing; see neighbours.go for which ones. A reply counts only for the incarnation that it
-// names. So if a node returns with an empty disk, its replies do not make its previous incarnation
-// appear alive. A node fails the heartbeat if all its disks hang or a store has failed. If only
-// some shards are stalled, the reply names their logs; see stalls.go. The address from which a
-// reply came does not matter, because a node may move to another node's old address.
+// over HTTP, even if no client is writing; see neighbours.go for which ones. A reply counts only
+// for the incarnation that it names. So if a node returns with an empty disk, its replies do not
+// make its previous incarnation appear alive. A node fails the heartbeat if all its disks hang or a
+// store has failed. If only some shards are stalled, the reply names their logs; see stalls.go. The
+// address from which a reply came does not matter, because a node may move to another node's old
+// address.
 
 // HeartbeatPath serves the node's Identity while all shards are healthy, and status 503 otherwise.
 const HeartbeatPath = "/v1/heartbeat"
@@ -86,7 +87,7 @@ type watcher struct {
 	beside       []protocol.NodeID                 // see besideOf
 	digest       string                            // of the records of all nodes
 	digestSought string                            // the leader's, when that last made the list stale
-	vouched      bool                              // the leader's overview stands in for most heartbeats and for reading the list
+	vouched      bool                              // by the leader's overview; see neighbours.go
 	stale        bool                              // the list lacks a needed node, or has an outdated address
 	finder       protocol.Finder                   // decides when an unexpected reply makes the list stale
 	asked        map[protocol.NodeID]bool          // a heartbeat is in flight

@@ -17,8 +17,8 @@ import (
 )
 
 // If every node watched every other, the heartbeats and the reads of the nodes' records would grow
-// with the square of the cluster. Only the healer's leader must see all nodes. So in a large cluster
-// its heartbeat carries an overview, and the others watch only
+// with the square of the cluster. Only the healer's leader must see all nodes. So in a large
+// cluster its heartbeat carries an overview, and the others watch only
 //
 //   - the nodes with which they share a log;
 //   - a few beside them on a ring, so that a node without logs has witnesses too;
@@ -39,7 +39,8 @@ const (
 
 // overview is what the healer's leader tells the other nodes about the cluster.
 type overview struct {
-	// Registry is a digest of the nodes' records. A node need not read them while its own is the same.
+	// Registry is a digest of the nodes' records. A node need not read them while its own is the
+	// same.
 	Registry string            `json:"registry"`
 	Troubled []protocol.NodeID `json:"troubled,omitempty"`
 }

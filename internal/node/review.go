@@ -28,8 +28,8 @@ const (
 	reviewRetry = 5 * time.Second
 	// maxReviewIDs bounds the logs that wait by id. Beyond that, the node reviews all its logs.
 	maxReviewIDs = 1 << 16
-	// A pass asks the other members after firstAsk logs, by when the node knows their addresses, and
-	// again after every askEvery, because they may be starting too.
+	// A pass asks the other members after firstAsk logs, by when the node knows their addresses,
+	// and again after every askEvery, because they may be starting too.
 	firstAsk = 100
 	askEvery = 1000
 )

@@ -26,7 +26,6 @@ import (
 	"github.com/btrlog/btrlog/internal/protocol"
 	"github.com/btrlog/btrlog/internal/testkit/cluster"
 	"github.com/btrlog/btrlog/objstore/memory"
-	"github.com/btrlog/btrlog/retry"
 )
 
 var (
@@ -80,7 +79,8 @@ func TestSimulatedCluster(t *testing.T) {
 		for i := range s.records {
 			s.startHealer(healing, &running, i)
 		}
-		t.Logf("the first scan, without a stored index, took %v", s.await(func(h heal.Status) bool { return !h.Scanning }))
+		scan := s.await(func(h heal.Status) bool { return !h.Scanning })
+		t.Logf("the first scan, without a stored index, took %v", scan)
 		for i := range s.records {
 			running.Go(func() { s.collect(collecting, i) })
 		}
@@ -99,7 +99,7 @@ func TestSimulatedCluster(t *testing.T) {
 	})
 }
 
-func (s *simulation) pass(d time.Duration) { cluster.Must(s.t, retry.Sleep(s.t.Context(), d)) }
+func (s *simulation) pass(d time.Duration) { cluster.Must(s.t, elapse(s.t.Context(), d)) }
 
 func (s *simulation) register(nodes int) {
 	_, err := s.catalog.Cluster(s.t.Context())
@@ -214,7 +214,7 @@ func (s *simulation) collect(ctx context.Context, node int) {
 		Failed:   func(id protocol.LogID, err error) { s.t.Errorf("log %v: %v", id, err) },
 	})
 	next := began.Add(roundEvery * time.Duration(node) / time.Duration(len(s.records)+1))
-	for round := uint64(1_000_000); retry.Sleep(ctx, time.Until(next)) == nil; round++ {
+	for round := uint64(1_000_000); elapse(ctx, time.Until(next)) == nil; round++ {
 		next = next.Add(roundEvery)
 		if c.Round(ctx, round, s.logs[node]) == nil {
 			_, err := c.MergePacks(ctx)
@@ -233,7 +233,8 @@ func (s *simulation) judge(hour map[string]float64) {
 	w := cost.Workload{Logs: float64(*simulatedLogs), Nodes: *simulatedNodes, N: 3}
 	estimated := w.LogRequests().Price(prices.Objects) * float64(time.Hour/roundEvery) * prices.Hours
 	ofLogs := sum(hour, "logs", "ids", "arch", "index", "ensembles").Price(prices.Objects) * prices.Hours
-	// Whether a walk through the archive falls into this hour is a matter of chance in a small cluster.
+	// Whether a walk through the archive falls into this hour is a matter of chance in a small
+	// cluster.
 	near(s.t, "cents a month for the logs", 100*ofLogs, 100*estimated, 0.75)
 	if limit := float64(*simulatedNodes); dollars > limit {
 		s.t.Errorf("an idle month costs $%.2f, more than a dollar for each node", dollars)
@@ -289,7 +290,7 @@ func (s *simulation) startHealer(ctx context.Context, running *sync.WaitGroup, n
 	s.healers = append(s.healers, h)
 	running.Go(h.Run)
 	running.Go(func() { // a leader reads the nodes' records every minute
-		for retry.Sleep(ctx, time.Minute) == nil {
+		for elapse(ctx, time.Minute) == nil {
 			if _, leads := h.Leader(); leads {
 				_ = s.Refresh(ctx) // it fails only when the test ends
 			}

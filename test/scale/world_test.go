@@ -16,8 +16,16 @@ import (
 	"github.com/btrlog/btrlog/internal/protocol"
 	"github.com/btrlog/btrlog/internal/testkit/cluster"
 	"github.com/btrlog/btrlog/objstore"
-	"github.com/btrlog/btrlog/retry"
 )
+
+// elapse lets time pass on the clock of package synctest.
+func elapse(ctx context.Context, d time.Duration) error {
+	select {
+	case <-time.After(d):
+	case <-ctx.Done():
+	}
+	return ctx.Err()
+}
 
 // proxy stands between the nodes and their store. It counts the requests, and delays each.
 type proxy struct {
@@ -39,7 +47,7 @@ func (p *proxy) pass(ctx context.Context, method, key string) {
 	p.counts[method+" "+dir]++
 	p.mu.Unlock()
 	if p.delay > 0 {
-		_ = retry.Sleep(ctx, p.delay) // the store notices a context that has ended
+		_ = elapse(ctx, p.delay) // the store notices a context that has ended
 	}
 }
 
@@ -109,7 +117,7 @@ func near(t *testing.T, what string, counted, estimated, tolerance float64) {
 
 func newCatalog(t *testing.T, store objstore.Store, ahead int) *meta.Catalog {
 	t.Helper()
-	c, err := meta.New(store, meta.Config{Random: rand.Uint64, Now: time.Now, Sleep: retry.Sleep, Ahead: ahead})
+	c, err := meta.New(store, meta.Config{Random: rand.Uint64, Now: time.Now, Sleep: elapse, Ahead: ahead})
 	cluster.Must(t, err)
 	return c
 }

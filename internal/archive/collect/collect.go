@@ -4,9 +4,9 @@
 // objects of deleted logs.
 //
 // Any process may collect any log at any time. Concurrent collection is harmless, because trim
-// points only rise and deletion is idempotent. So there is no leader. The nodes of a log take turns,
-// and a node that is down simply misses its turns. A log gets a visit only if there is a reason, so
-// the requests follow the changes and not the number of logs; see schedule.go.
+// points only rise and deletion is idempotent. So there is no leader. The nodes of a log take
+// turns, and a node that is down simply misses its turns. A log gets a visit only if there is a
+// reason, so the requests follow the changes and not the number of logs; see schedule.go.
 //
 // A stalled flusher may recreate a deleted object (A4). Readers never see the records in it, and a
 // later round deletes the object again.

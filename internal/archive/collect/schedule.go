@@ -95,8 +95,8 @@ func (c *Collector) nextRound(l *Known, from, each uint64) uint64 {
 
 // plan updates the agendas, and returns the logs that are due, the longest waiting first.
 func (c *Collector) plan(logs []Known, last uint64, page listing) (due []visit) {
-	// The logs of a node that starts with very many are as good as new to it. But if it read them all
-	// at once, a rolling restart would read every record three times.
+	// The logs of a node that starts with very many are as good as new to it. But if it read them
+	// all at once, a rolling restart would read every record three times.
 	spread := c.agendas == nil && len(logs) > meta.PageNames
 	if c.agendas == nil {
 		c.agendas = make(map[protocol.LogID]*agenda, len(logs))

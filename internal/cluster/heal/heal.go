@@ -157,8 +157,8 @@ type Host interface {
 	// Call sends a request with a JSON body to another node, and decodes the reply unless out is
 	// nil.
 	Call(ctx context.Context, address, path string, in, out any) error
-	// Usage asks a node about its logs. If with is not empty, the answer may leave out the logs that
-	// have none of those members.
+	// Usage asks a node about its logs. If with is not empty, the answer may leave out the logs
+	// that have none of those members.
 	Usage(ctx context.Context, address string, with []protocol.Incarnation) (map[protocol.LogID]Usage, error)
 	// Record adds an event to the node's journal.
 	Record(events.Event)

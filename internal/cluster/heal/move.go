@@ -26,8 +26,8 @@ const (
 	silentFor = 2 * time.Second
 	// opensAtOnce bounds the leader's own opens, and so the bandwidth that they take from appends.
 	opensAtOnce = 8
-	// emptyOpensAtOnce applies instead to logs without unarchived records, whose moves only wait for
-	// the object store.
+	// emptyOpensAtOnce applies instead to logs without unarchived records, whose moves only wait
+	// for the object store.
 	emptyOpensAtOnce = 64
 	// swapsPerMove is the number of compare-and-swaps in one open.
 	swapsPerMove = 2

@@ -154,7 +154,8 @@ func (l *leader) summarize() {
 		}
 	}
 	for id, w := range byNode {
-		s.Emptying = append(s.Emptying, Emptying{id, *w, w.Logs == 0 && l.scanned == l.wantedScan && len(l.outdated) == 0 && !opening})
+		current := l.scanned == l.wantedScan && len(l.outdated) == 0
+		s.Emptying = append(s.Emptying, Emptying{id, *w, w.Logs == 0 && current && !opening})
 	}
 	slices.SortFunc(s.Emptying, func(a, b Emptying) int { return cmp.Compare(a.Node, b.Node) })
 	l.summary = s

@@ -98,10 +98,11 @@ type Config struct {
 	Memory *Memory
 	// Index may be nil. Then the survey uses that of Memory, or a new one.
 	Index *index.Index
-	// ListedWithin, if not zero, lets the survey of a large cluster use a listing of the logs that is
-	// up to this old; see Survey.ListedAt. It needs Now.
+	// ListedWithin, if not zero, lets the survey of a large cluster use a listing of the logs that
+	// is up to this old; see Survey.ListedAt. It needs Now.
 	ListedWithin time.Duration
-	// Now may be nil. It tells how long an open has lasted on older nodes, and which holds are stuck.
+	// Now may be nil. It tells how long an open has lasted on older nodes, and which holds are
+	// stuck.
 	Now func() time.Time
 }
 

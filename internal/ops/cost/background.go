@@ -14,7 +14,8 @@ const (
 	neighbours = 10
 	// pageKeys is the number of keys in one page of a listing.
 	pageKeys = 1000
-	// roundMinutes is the interval of garbage collection, and scanRounds that of the healer's scans.
+	// roundMinutes is the interval of garbage collection, and scanRounds that of the healer's
+	// scans.
 	roundMinutes = 10
 	scanRounds   = 6
 	// idleRounds is the interval at which one of a log's nodes reads its record.
@@ -23,8 +24,8 @@ const (
 	// strangersPerRound logs of other nodes in a round.
 	lapRounds         = 128
 	strangersPerRound = 16
-	// searchRounds is the interval at which one of a log's nodes searches it for duplicates, if it has
-	// changed.
+	// searchRounds is the interval at which one of a log's nodes searches it for duplicates, if it
+	// has changed.
 	searchRounds = 61
 	// readsByID is the number of requests that find a log's record by its id.
 	readsByID = 2
