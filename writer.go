@@ -276,6 +276,14 @@ func (w *Writer) Read(ctx context.Context, lsn LSN, dst []byte) ([]byte, error) 
 // silent to standbys. A writer whose nodes are full does not.
 func (w *Writer) Heartbeat() { w.inner.Heartbeat() }
 
+// Confirm returns nil if no other writer had taken the log over when the call began. What the
+// program had in memory before the call was therefore not stale. A commit proves the same, and is
+// faster. But Confirm appends nothing, so it also works while the nodes are full.
+//
+// If ctx has no deadline, Confirm waits at most [Config.Timeout] for a write quorum, and then
+// returns [ErrUnavailable]. If the writer has ended, it returns the error from [Writer.Err].
+func (w *Writer) Confirm(ctx context.Context) error { return public(w.inner.Confirm(ctx)) }
+
 // Trim permanently removes all records below the given LSN. Reading them then returns [ErrTrimmed].
 // Trim returns once the log's metadata is updated. In the background, the nodes free disk space and
 // delete archived objects that contain only trimmed records.
