@@ -13,8 +13,14 @@ import (
 	"github.com/btrlog/btrlog/retry"
 )
 
-// fillAtOnce is the number of logs that are filled at once.
-const fillAtOnce = 256
+// fillAtOnce is the number of logs that are filled at once. Dozens of nodes on one machine leave
+// too little CPU time for as many.
+func (s *site) fillAtOnce() int {
+	if len(s.Nodes) > logNodes {
+		return 4
+	}
+	return 256
+}
 
 // fill makes logs as a user would. Each idle log gets one record, which the nodes archive. Fill
 // waits until the nodes have forgotten the deleted logs.
@@ -38,7 +44,7 @@ func (s *site) fill(ctx context.Context, idle, deleted int) error {
 		}
 		return struct{}{}, err
 	}
-	for r := range inorder.Map(ctx, fillAtOnce, numbers, one) {
+	for r := range inorder.Map(ctx, s.fillAtOnce(), numbers, one) {
 		if r.Err != nil {
 			return errors.Join(r.Err, client.Close())
 		}
