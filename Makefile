@@ -378,6 +378,10 @@ KAFKA ?=
 test-kafka: ## Test the Kafka gateway; needs root, and installs Kafka and its clients
 	@.ci/kafka test $(KAFKA)
 
+.PHONY: test-terraform
+test-terraform: ## Test the gateway with OpenTofu; needs root, and tofu or micromamba
+	@.ci/kafka terraform $(KAFKA)
+
 # BINDINGS='-v -run SQLite -rounds 20' passes flags. See bindings/README.md.
 BINDINGS ?=
 .PHONY: test-bindings test-sqlite

@@ -12,6 +12,7 @@ import (
 	"testing"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/integrations/kafka"
 	"github.com/btrlog/btrlog/internal/node/report"
 	"github.com/btrlog/btrlog/metrics"
 )
@@ -63,7 +64,7 @@ func alertRules(t *testing.T) (rules []alertRule) {
 // knownSeries maps the name of each series to its labels.
 func knownSeries() map[string][]string {
 	series := map[string][]string{"up": {"job", "instance"}}
-	for _, d := range slices.Concat(report.Descs, btrlog.MetricDescs()) {
+	for _, d := range slices.Concat(report.Descs, btrlog.MetricDescs(), kafka.MetricDescs()) {
 		labels := append([]string{"job", "instance"}, d.Labels...)
 		if d.Kind != metrics.Distribution {
 			series[d.Name] = labels

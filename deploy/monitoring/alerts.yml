@@ -331,3 +331,33 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has not read the revocations for {{ $value | humanizeDuration }}."
           runbook_url: https://github.com/btrlog/btrlog/blob/main/docs/runbooks/deny-list-stale.md
+
+  # These need the metrics of "btrlog kafka --metrics". Without gateways, they never fire.
+  - name: btrlog-kafka
+    rules:
+      - alert: BtrlogKafkaGatewayDown
+        expr: up == 0 and on (job, instance) max_over_time(btrlog_kafka_gateways[1h])
+        for: 2m
+        labels:
+          severity: ticket
+        annotations:
+          summary: "The Kafka gateway {{ $labels.instance }} does not answer."
+          runbook_url: https://github.com/btrlog/btrlog/blob/main/docs/runbooks/kafka-gateway.md
+      - alert: BtrlogKafkaPartitionsWithoutLeader
+        expr: max by (job, cause) (btrlog_kafka_partitions_without_leader) > 0
+        for: 1m
+        labels:
+          severity: page
+        annotations:
+          summary: "Partitions of {{ $labels.job }} take no requests, because of their {{ $labels.cause }}."
+          runbook_url: https://github.com/btrlog/btrlog/blob/main/docs/runbooks/kafka-gateway.md
+      - alert: BtrlogKafkaConsumerFallsBehind
+        expr: |
+          sum by (job, group, topic) (btrlog_kafka_consumer_lag) > 1000
+          and sum by (job, group, topic) (delta(btrlog_kafka_consumer_lag[10m])) > 0
+        for: 15m
+        labels:
+          severity: ticket
+        annotations:
+          summary: "The group {{ $labels.group }} is {{ $value }} records behind in {{ $labels.topic }}."
+          runbook_url: https://github.com/btrlog/btrlog/blob/main/docs/runbooks/kafka-gateway.md

@@ -600,3 +600,44 @@ tests:
     promql_expr_test:
       - {eval_time: 15m, expr: 'count by (alertstate) (ALERTS{alertname="BtrlogFenceStorm"})',
          exp_samples: []}
+
+  - name: BtrlogKafkaGatewayDown
+    interval: 1m
+    input_series:
+      - series: 'up{job="gateways",instance="k1"}'
+        values: 1x9 0x3
+      - series: 'btrlog_kafka_gateways{job="gateways",instance="k1"}'
+        values: 2x9
+    promql_expr_test:
+      - {eval_time: 9m, expr: 'count by (alertstate) (ALERTS{alertname="BtrlogKafkaGatewayDown"})',
+         exp_samples: []}
+      - {eval_time: 11m, expr: 'count by (alertstate) (ALERTS{alertname="BtrlogKafkaGatewayDown"})',
+         exp_samples: [{labels: '{alertstate="pending"}', value: 1}]}
+      - {eval_time: 12m, expr: 'count by (alertstate) (ALERTS{alertname="BtrlogKafkaGatewayDown"})',
+         exp_samples: [{labels: '{alertstate="firing"}', value: 1}]}
+
+  - name: BtrlogKafkaPartitionsWithoutLeader
+    interval: 1m
+    input_series:
+      - series: 'btrlog_kafka_partitions_without_leader{job="gateways",instance="k1",cause="log"}'
+        values: 0x9 1x2
+    promql_expr_test:
+      - {eval_time: 9m, expr: 'count by (alertstate) (ALERTS{alertname="BtrlogKafkaPartitionsWithoutLeader"})',
+         exp_samples: []}
+      - {eval_time: 10m, expr: 'count by (alertstate) (ALERTS{alertname="BtrlogKafkaPartitionsWithoutLeader"})',
+         exp_samples: [{labels: '{alertstate="pending"}', value: 1}]}
+      - {eval_time: 11m, expr: 'count by (alertstate) (ALERTS{alertname="BtrlogKafkaPartitionsWithoutLeader"})',
+         exp_samples: [{labels: '{alertstate="firing"}', value: 1}]}
+
+  - name: BtrlogKafkaConsumerFallsBehind
+    interval: 1m
+    input_series:
+      - series: 'btrlog_kafka_consumer_lag{job="gateways",instance="k1",group="g",topic="t"}'
+        values: 5000x9 5001+1x16
+    promql_expr_test:
+      - {eval_time: 9m, expr: 'count by (alertstate) (ALERTS{alertname="BtrlogKafkaConsumerFallsBehind"})',
+         exp_samples: []}
+      - {eval_time: 24m, expr: 'count by (alertstate) (ALERTS{alertname="BtrlogKafkaConsumerFallsBehind"})',
+         exp_samples: [{labels: '{alertstate="pending"}', value: 1}]}
+      - {eval_time: 25m, expr: 'count by (alertstate) (ALERTS{alertname="BtrlogKafkaConsumerFallsBehind"})',
+         exp_samples: [{labels: '{alertstate="firing"}', value: 1}]}

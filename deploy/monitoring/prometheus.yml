@@ -17,3 +17,13 @@ scrape_configs:
       key_file: prometheus/tls.key
     static_configs:
       - targets: ["10.0.0.1:4460", "10.0.0.2:4460", "10.0.0.3:4460"]
+
+  # Only if you run Kafka gateways. The port is that of their flag --metrics.
+  - job_name: kafka-gateways
+    scheme: https
+    tls_config:
+      ca_file: prometheus/ca.crt
+      cert_file: prometheus/tls.crt
+      key_file: prometheus/tls.key
+    static_configs:
+      - targets: ["10.0.0.4:9093", "10.0.0.5:9093"]

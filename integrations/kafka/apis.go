@@ -75,7 +75,7 @@ func init() {
 		kmsg.OffsetForLeaderEpoch:    inTurn(2, 4, (*call).offsetForLeaderEpoch),
 		kmsg.DeleteRecords:           inTurn(0, 2, (*call).deleteRecords),
 		kmsg.Metadata:                advice(0, 12, (*call).metadata),
-		kmsg.DescribeCluster:         advice(0, 0, (*call).describeCluster),
+		kmsg.DescribeCluster:         advice(0, 2, (*call).describeCluster),
 		kmsg.CreateTopics:            inTurn(2, 7, (*call).createTopics),
 		kmsg.CreatePartitions:        inTurn(0, 3, (*call).createPartitions),
 		kmsg.DeleteTopics:            inTurn(1, 6, (*call).deleteTopics),
@@ -93,6 +93,17 @@ func init() {
 		kmsg.OffsetCommit:            inTurn(2, 8, (*call).offsetCommit),
 		kmsg.OffsetFetch:             inTurn(1, 7, (*call).offsetFetch),
 		kmsg.OffsetDelete:            inTurn(0, 0, (*call).offsetDelete),
+
+		kmsg.DescribeLogDirs:              inTurn(0, 4, (*call).describeLogDirs),
+		kmsg.AlterPartitionAssignments:    inTurn(0, 1, (*call).alterAssignments),
+		kmsg.ListPartitionReassignments:   advice(0, 0, (*call).listReassignments),
+		kmsg.ElectLeaders:                 advice(0, 2, (*call).electLeaders),
+		kmsg.DescribeACLs:                 inTurn(0, 3, (*call).describeACLs),
+		kmsg.CreateACLs:                   inTurn(0, 3, (*call).createACLs),
+		kmsg.DeleteACLs:                   inTurn(0, 3, (*call).deleteACLs),
+		kmsg.DescribeClientQuotas:         inTurn(0, 1, (*call).describeQuotas),
+		kmsg.DescribeUserSCRAMCredentials: advice(0, 0, (*call).describeUsers),
+		kmsg.AlterUserSCRAMCredentials:    inTurn(0, 0, (*call).alterUsers),
 	}
 }
 

@@ -30,6 +30,8 @@ type call struct {
 	hangUp   bool // the connection ends after the reply
 	cleanups []func()
 
+	wanted *catalog.Topic // the last one that was passed to noteWanted
+
 	// confirmed is the session that confirm has last asked, and alive is the answer.
 	confirmed *catalog.Session
 	alive     bool

@@ -10,6 +10,9 @@ import (
 	"github.com/btrlog/btrlog/retry"
 )
 
+// policyEvery leaves time for the read, so that a revocation takes effect within five seconds.
+const policyEvery = 3 * time.Second
+
 // startChores runs the work that no request asks for.
 func (g *gateway) startChores(work *sync.WaitGroup) {
 	every := func(interval time.Duration, failure string, chore func(context.Context) error) {
@@ -29,8 +32,13 @@ func (g *gateway) startChores(work *sync.WaitGroup) {
 		return g.catalog.Sweep(ctx)
 	})
 	if g.guard != nil {
-		every(5*time.Second, "cannot read tenants and revocations; the last ones stay in force", g.guard.Refresh)
+		every(policyEvery, "cannot read tenants and revocations; the last ones stay in force", g.guard.Refresh)
 	}
+	if g.guard != nil && g.cfg.Issuers != nil {
+		work.Go(func() { g.cfg.Issuers.Run(g.ctx, g.guard.TrustKeys) })
+	}
+	work.Go(g.openWantedTopics)
+	work.Go(g.openAfterTakeovers)
 	work.Go(g.releaseOnChange)
 }
 
@@ -46,8 +54,8 @@ func (g *gateway) releaseOnChange() {
 	}
 }
 
-// watchSession returns a chore that keeps clients away while this gateway cannot commit. They then
-// look for the new leaders at once, instead of after their own timeouts.
+// watchSession returns a chore that keeps clients away while this gateway is cut off or replaced.
+// They then look for the new leaders at once, instead of after their own timeouts.
 func (g *gateway) watchSession() func(context.Context) error {
 	open := func() context.CancelFunc {
 		ctx, cancel := context.WithCancel(g.ctx)
@@ -92,7 +100,9 @@ func (g *gateway) maintain(ctx context.Context) (failure error) {
 		}
 		if shard, err := l.await(ctx); err == nil {
 			shard.Expire(time.Now(), exists)
-			failure = errors.Join(failure, shard.Settle(ctx))
+			settling, cancel := context.WithTimeout(ctx, patience)
+			failure = errors.Join(failure, shard.Settle(settling))
+			cancel()
 		}
 	}
 	return failure

@@ -41,11 +41,15 @@ func (c *call) describeResource(in kmsg.DescribeConfigsRequestResource) (all []d
 		return describeSettings(t.Settings), nil
 	case kmsg.ConfigResourceTypeBroker:
 		for name, value := range map[string]any{
-			"broker.id":                 c.gateway.cfg.ID,
-			"num.partitions":            c.gateway.cfg.Partitions,
-			"auto.create.topics.enable": !c.gateway.cfg.NoAutoCreate,
-			"message.max.bytes":         catalog.Known["max.message.bytes"].Default,
-			"log.retention.ms":          catalog.Known["retention.ms"].Default,
+			"broker.id":                  c.gateway.cfg.ID,
+			"num.partitions":             c.gateway.cfg.Partitions,
+			"auto.create.topics.enable":  !c.gateway.cfg.NoAutoCreate,
+			"default.replication.factor": 1,
+			"min.insync.replicas":        catalog.Known["min.insync.replicas"].Default,
+			"delete.topic.enable":        true,
+			"log.cleanup.policy":         catalog.Known["cleanup.policy"].Default,
+			"message.max.bytes":          catalog.Known["max.message.bytes"].Default,
+			"log.retention.ms":           catalog.Known["retention.ms"].Default,
 		} {
 			all = append(all,
 				described{Name: name, Value: new(fmt.Sprint(value)), ReadOnly: true,

@@ -54,10 +54,12 @@ type conn struct {
 	begun chan *call
 
 	// Only the reading goroutine uses the rest.
-	in        *bufio.Reader
-	login     *access.User // nil before a login, and without credentials
-	loginBy   time.Time    // when the connection ends unless it has a login
-	mechanism string       // of SASL, between a handshake and its login
+	in          *bufio.Reader
+	refusals    refusals
+	login       *access.User // nil before a login, and without credentials
+	loginBy     time.Time    // when the connection ends unless it has a login
+	uncertified error        // why the client's certificate is no login, if it has one
+	sasl        saslStep     // between a handshake and its login
 }
 
 // serve returns when the connection has ended, and all its calls are finished.
@@ -83,17 +85,26 @@ func (g *gateway) serve(socket net.Conn) {
 // readRequests begins one call after another, until a request cannot be read or is refused.
 func (c *conn) readRequests(ctx context.Context) {
 	g := c.gateway
+	if err := c.handshake(ctx); err != nil {
+		c.report(err)
+		return
+	}
 	for ctx.Err() == nil {
 		next := &call{gateway: g, conn: c, ctx: ctx}
 		if err := next.begin(); err != nil {
 			next.cleanUp()
-			if errors.Is(err, errRefused) {
-				g.counters.refused.Add(1)
-				g.warn("closed a connection", fmt.Errorf("%v: %w", c.socket.RemoteAddr(), err))
-			}
+			c.report(err)
 			return
 		}
 		c.begun <- next
+	}
+}
+
+// report logs why a connection ends, if that is a refusal.
+func (c *conn) report(err error) {
+	if errors.Is(err, errRefused) {
+		c.gateway.counters.refused.Add(1)
+		c.gateway.warn("closed a connection", fmt.Errorf("%v: %w", c.socket.RemoteAddr(), err))
 	}
 }
 
@@ -110,24 +121,4 @@ func (c *conn) writeReplies(hangUp func()) {
 		}
 		next.cleanUp()
 	}
-}
-
-// anonymous reports whether the client has yet to log in.
-func (c *conn) anonymous() bool { return c.gateway.guard != nil && c.login == nil }
-
-// recheckLogin runs before each request that needs a login. So an open connection does not outlast
-// the expiry or the revocation of its token.
-func (c *conn) recheckLogin() error {
-	if c.gateway.guard == nil {
-		return nil
-	}
-	if c.login == nil {
-		return fmt.Errorf("%w: the client must log in by SASL, with a token", errRefused)
-	}
-	user, err := c.login.Recheck()
-	if err != nil {
-		return fmt.Errorf("%w: %w", errRefused, err)
-	}
-	c.login = user
-	return nil
 }

@@ -12,7 +12,7 @@
 //  2. call.begin (call.go) checks the login, and finds the handler in the table apis (apis.go).
 //  3. call.produce (produce.go) waits for the tenant's quota (quota.go), finds the leader of each
 //     partition (targets.go), and checks each batch (internal/batch). A partition's log is opened
-//     at its first use (leaders.go).
+//     at its first use (leaders.go), or ahead of it (open_ahead.go).
 //  4. Partition.Append (internal/partition) recognises a repeated batch, or gives the batch its
 //     offsets and passes it to [btrlog.Writer.AppendAt]. It does not wait for the commit, so the
 //     goroutine goes on to the next request.
@@ -25,8 +25,9 @@
 //
 // # Who owns which state
 //
-//   - The catalog (internal/catalog) has the topics, and says which gateway leads what. It is a
-//     log that all gateways follow. A handler reads it through a View, which never changes.
+//   - The catalog (internal/catalog) has the topics and the users, and says which gateway leads
+//     what. It is a log that all gateways follow. A handler reads it through a View, which never
+//     changes.
 //   - A session (internal/catalog) is this gateway's membership. Partitions and groups are dealt
 //     out to sessions in 240 bundles, called slots. A term is the time for which one session has
 //     one slot.

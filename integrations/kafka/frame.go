@@ -1,9 +1,7 @@
 package kafka
 
 import (
-	"crypto/tls"
 	"encoding/binary"
-	"errors"
 	"fmt"
 	"io"
 	"slices"
@@ -40,9 +38,6 @@ func (c *conn) readFrame(owner *call) ([]byte, error) {
 	}
 	_ = c.socket.SetReadDeadline(deadline) // if it is closed, the read says so
 	start, err := c.in.Peek(sizeBytes + keyBytes)
-	if _, plain := errors.AsType[tls.RecordHeaderError](err); plain {
-		return nil, fmt.Errorf("%w: the client must use TLS", errRefused)
-	}
 	if err != nil {
 		return nil, err
 	}

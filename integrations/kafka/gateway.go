@@ -23,6 +23,8 @@ import (
 	"github.com/btrlog/btrlog/own"
 )
 
+const defaultName = "kafka"
+
 // Config configures a gateway. A zero field selects the default.
 type Config struct {
 	// Name is shared by the gateways of one Kafka cluster, and is part of its logs' names. It has
@@ -33,10 +35,15 @@ type Config struct {
 	// Listen is host:port, by default 127.0.0.1:9092. Advertise is how clients reach that, as a
 	// host or host:port. Metrics, if not empty, is where /metrics and /readyz are served.
 	Listen, Advertise, Metrics string
-	// Credentials is from 'btrlog cert issue --gateway'. With it, clients need TLS, and SASL with a
-	// token. Without it, the gateway listens only on loopback, unless Insecure is set.
+	// Credentials is from 'btrlog cert issue --gateway'. With it, clients need TLS, and a password,
+	// a token or a certificate. Without it, the gateway listens only on loopback, unless Insecure
+	// is set.
 	Credentials string
 	Insecure    bool
+	// AllowTLS12 admits clients that lack TLS 1.3.
+	AllowTLS12 bool
+	// Issuers, if not nil, fetches the keys of the issuers in discovery.json, in Credentials.
+	Issuers Issuers
 	// TokenAudience and TokenMaxLife should be those of the nodes.
 	TokenAudience string
 	TokenMaxLife  time.Duration
@@ -56,9 +63,19 @@ type Config struct {
 	Ready func(address string)
 }
 
+// Issuers keeps the keys of other issuers of tokens up to date. 'btrlog kafka' has one that uses
+// OpenID Connect Discovery.
+type Issuers interface {
+	// Run passes each JWK set that it fetches to trust, until ctx ends.
+	Run(ctx context.Context, trust func(issuer string, set []byte) error)
+	// Await asks for a fetch, because a token has an unknown key. It returns nil once the function
+	// known returns true, or the issuer has not listed that key. It must not wait for long.
+	Await(ctx context.Context, issuer, keyID string, known func() bool) error
+}
+
 // complete fills in the defaults, and checks the result.
 func (c *Config) complete() error {
-	c.Name = cmp.Or(c.Name, "kafka")
+	c.Name = cmp.Or(c.Name, defaultName)
 	c.Listen = cmp.Or(c.Listen, "127.0.0.1:9092")
 	c.Partitions = cmp.Or(c.Partitions, 1)
 	c.Takeover = cmp.Or(c.Takeover, 2*time.Second)
@@ -92,6 +109,8 @@ type gateway struct {
 	partitions leaders[*partition.Partition]
 	shards     leaders[*group.Shard]
 	opening    chan struct{} // limits how many logs are being opened at once
+	ahead      openAhead
+	ends       ends
 
 	// requestMemory and fetchMemory are apart, because a fetch may wait for one while it has the
 	// other.
@@ -119,7 +138,8 @@ func newGateway(ctx context.Context, client *btrlog.Client, cfg Config) *gateway
 			Logger:  cfg.Logger,
 			Options: btrlog.LogOptions{Survive: cfg.Survive, Replicas: cfg.Replicas},
 		},
-		opening:       make(chan struct{}, 32),
+		opening:       make(chan struct{}, opensAtOnce),
+		ahead:         newOpenAhead(),
 		requestMemory: access.NewBudget(384<<20, 128<<20),
 		fetchMemory:   access.NewBudget(512<<20, 128<<20),
 		checks:        access.NewBudget(maxConnections, halfOfCores),
@@ -137,8 +157,7 @@ func Run(ctx context.Context, client *btrlog.Client, cfg Config) (err error) {
 	defer stop(nil)
 	g := newGateway(serving, client, cfg)
 	if cfg.Credentials != "" {
-		rules := auth.TokenRules{Audience: cmp.Or(cfg.TokenAudience, auth.DefaultAudience), MaxLife: cfg.TokenMaxLife}
-		if g.guard, err = access.Open(ctx, client, cfg.Credentials, rules); err != nil {
+		if g.guard, err = access.Open(ctx, client, g.accessConfig()); err != nil {
 			return err
 		}
 	}
@@ -179,6 +198,20 @@ func Run(ctx context.Context, client *btrlog.Client, cfg Config) (err error) {
 		return nil
 	}
 	return context.Cause(serving) // err, unless following the catalog failed first
+}
+
+func (g *gateway) accessConfig() access.Config {
+	audience := cmp.Or(g.cfg.TokenAudience, auth.DefaultAudience)
+	cfg := access.Config{
+		Dir:     g.cfg.Credentials,
+		Rules:   auth.TokenRules{Audience: audience, MaxLife: g.cfg.TokenMaxLife},
+		TLS12:   g.cfg.AllowTLS12,
+		LoginOf: func(name string) *access.Login { return g.catalog.View().Users[name] },
+	}
+	if g.cfg.Issuers != nil {
+		cfg.AwaitKey = g.cfg.Issuers.Await
+	}
+	return cfg
 }
 
 // ErrExposed means that a gateway without credentials was asked to listen beyond loopback.

@@ -108,24 +108,37 @@ func (c *call) offsetFetch(req *kmsg.OffsetFetchRequest) *kmsg.OffsetFetchRespon
 	return r
 }
 
-// offsetDelete answers OffsetDelete, version 0. It removes some offsets of a group. Unlike Kafka,
-// it does so only if the group has no members at all.
+// offsetDelete answers OffsetDelete, version 0. It removes some offsets of a group, except those
+// of the topics to which a member subscribes.
 func (c *call) offsetDelete(req *kmsg.OffsetDeleteRequest) *kmsg.OffsetDeleteResponse {
 	r := kmsg.NewPtrOffsetDeleteResponse()
-	only := map[group.Partition]bool{}
+	topicOf := map[group.Partition]string{}
 	for _, topic := range req.Topics {
 		out := kmsg.OffsetDeleteResponseTopic{Topic: topic.Topic}
 		for _, in := range topic.Partitions {
 			p, code := c.consumed(topic.Topic, in.Partition, auth.Read)
-			only[p] = code == 0
+			if code == 0 {
+				topicOf[p] = topic.Topic
+			}
 			out.Partitions = append(out.Partitions,
 				kmsg.OffsetDeleteResponseTopicPartition{Partition: in.Partition, ErrorCode: code})
 		}
 		r.Topics = append(r.Topics, out)
 	}
-	code := c.codeOf(req.Group, auth.Delete, func(s *group.Shard) int16 { return s.Delete(req.Group, only) })
+	var subscribed map[string]bool
+	code := c.codeOf(req.Group, auth.Delete, func(s *group.Shard) (code int16) {
+		subscribed, code = s.DeleteOffsets(req.Group, topicOf)
+		return code
+	})
 	if code != 0 {
 		return &kmsg.OffsetDeleteResponse{ErrorCode: code}
+	}
+	for _, topic := range r.Topics {
+		for i, p := range topic.Partitions {
+			if subscribed[topic.Topic] {
+				topic.Partitions[i].ErrorCode = cmp.Or(p.ErrorCode, kerr.GroupSubscribedToTopic.Code)
+			}
+		}
 	}
 	return r
 }

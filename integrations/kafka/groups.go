@@ -6,6 +6,7 @@ import (
 	"net"
 	"slices"
 	"strings"
+	"time"
 	"unicode/utf8"
 
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -19,43 +20,76 @@ import (
 // shardOf returns the shard that has a group. It is part of the stored format.
 func shardOf(name string) int { return int(crc32.ChecksumIEEE([]byte(name)) % catalog.GroupShards) }
 
+// commitPatience limits a request's wait for its shard's log, as Kafka does.
+const commitPatience = 5 * time.Second
+
 // onGroup checks the user's right to a group, and then runs use on its shard, as onShard does.
 func (c *call) onGroup(name string, ops auth.Ops, use func(*group.Shard)) int16 {
+	key := kmsg.Key(c.request.body.Key())
+	// Old consumers that choose their own partitions commit their offsets without a group's name.
+	mayBeEmpty := key == kmsg.OffsetCommit || key == kmsg.OffsetFetch || key == kmsg.DescribeGroups ||
+		key == kmsg.DeleteGroups
 	switch {
 	case !c.user.May(ops, name):
 		return kerr.GroupAuthorizationFailed.Code
-	case name == "" || len(name) > 1024 || !utf8.ValidString(name):
+	case name == "" && !mayBeEmpty || len(name) > 1024 || !utf8.ValidString(name):
 		return kerr.InvalidGroupID.Code
 	}
-	switch kmsg.Key(c.request.body.Key()) {
-	case kmsg.JoinGroup, kmsg.SyncGroup, kmsg.OffsetCommit: // the log keeps what these send
-		if c.pay(auth.Rates{Appends: 1, Bytes: c.size}) != nil {
-			return kerr.CoordinatorLoadInProgress.Code // the client tries again
-		}
+	stores := key == kmsg.JoinGroup || key == kmsg.SyncGroup || key == kmsg.OffsetCommit
+	if stores && c.pay(auth.Rates{Appends: 1, Bytes: c.size}) != nil {
+		return retryCode(key, kerr.CoordinatorLoadInProgress)
 	}
-	return c.onShard(c.gateway.leadShard(shardOf(name)), use)
+	l := c.gateway.leadShard(shardOf(name))
+	err := c.onShard(l, func(s *group.Shard) (settled bool, _ *kerr.Error) {
+		if stores && s.Stalled() {
+			return false, kerr.CoordinatorLoadInProgress
+		}
+		use(s)
+		// A member must stay in its group, and so go on reading, while offsets cannot be committed.
+		return key == kmsg.Heartbeat && s.MembersSettled(name), nil
+	})
+	return retryCode(key, err)
 }
 
-// onShard runs use, and returns 0 if what that has done and seen is committed and not stale.
-// Otherwise it returns the code that must replace use's results. The leader may be nil.
-func (c *call) onShard(l *shardLeader, use func(*group.Shard)) int16 {
-	if l == nil {
+// retryCode returns the code for a passing trouble, or 0 for nil. Consumers take some such codes as
+// fatal in the replies to some requests, so Kafka replaces those.
+func retryCode(key kmsg.Key, err *kerr.Error) int16 {
+	switch {
+	case err == nil:
+		return 0
+	case key == kmsg.SyncGroup && err == kerr.CoordinatorLoadInProgress:
+		return kerr.RebalanceInProgress.Code
+	case key == kmsg.OffsetFetch && err == kerr.CoordinatorNotAvailable:
 		return kerr.NotCoordinator.Code
 	}
-	shard, err := l.await(c.ctx)
-	if err != nil {
-		return kerr.CoordinatorNotAvailable.Code
+	return err.Code
+}
+
+// onShard runs use, and returns nil if what that has done and seen is committed and not stale.
+// Otherwise it returns the error that must replace use's results. The leader may be nil.
+func (c *call) onShard(l *shardLeader, use func(*group.Shard) (settled bool, _ *kerr.Error)) *kerr.Error {
+	if l == nil {
+		return kerr.NotCoordinator
 	}
-	use(shard)
+	shard, err := l.awaitBriefly(c.ctx)
+	if err != nil {
+		return kerr.CoordinatorNotAvailable
+	}
+	settled, refusal := use(shard)
+	if refusal != nil {
+		return refusal
+	}
 	// Even a request that only reads must settle. It may have seen another's change in flight.
-	if err := shard.Settle(c.ctx); err != nil {
-		code, _ := c.gateway.explain(err, kerr.CoordinatorNotAvailable)
-		return code
+	if !settled {
+		if err := shard.Settle(c.limited(c.ctx, commitPatience)); err != nil {
+			c.gateway.explain(err, kerr.CoordinatorNotAvailable) // counts and logs it
+			return kerr.CoordinatorNotAvailable
+		}
 	}
 	if !c.confirm(l.session) || l.ended() {
-		return kerr.NotCoordinator.Code
+		return kerr.NotCoordinator
 	}
-	return 0
+	return nil
 }
 
 // codeOf is like onGroup, for a result that is only a code.
@@ -155,8 +189,11 @@ func (c *call) listGroups(req *kmsg.ListGroupsRequest) *kmsg.ListGroupsResponse 
 		if l == nil {
 			continue
 		}
-		code := c.onShard(l, func(s *group.Shard) { r.Groups = append(r.Groups, s.List()...) })
-		if code != 0 { // a partial list would pass for a whole one
+		err := c.onShard(l, func(s *group.Shard) (settled bool, _ *kerr.Error) {
+			r.Groups = append(r.Groups, s.List()...)
+			return false, nil
+		})
+		if err != nil { // a partial list would pass for a whole one
 			return &kmsg.ListGroupsResponse{ErrorCode: kerr.CoordinatorNotAvailable.Code}
 		}
 	}
@@ -177,7 +214,7 @@ func (c *call) listGroups(req *kmsg.ListGroupsRequest) *kmsg.ListGroupsResponse 
 func (c *call) deleteGroups(req *kmsg.DeleteGroupsRequest) *kmsg.DeleteGroupsResponse {
 	r := kmsg.NewPtrDeleteGroupsResponse()
 	for _, name := range req.Groups {
-		code := c.codeOf(name, auth.Delete, func(s *group.Shard) int16 { return s.Delete(name, nil) })
+		code := c.codeOf(name, auth.Delete, func(s *group.Shard) int16 { return s.Delete(name) })
 		r.Groups = append(r.Groups, kmsg.DeleteGroupsResponseGroup{Group: name, ErrorCode: code})
 	}
 	return r

@@ -22,6 +22,7 @@ type leader[T any] struct {
 	term    int32
 	// waitUntil is when awaitBriefly stops waiting for the open.
 	waitUntil time.Time
+	failing   bool // the open before this one has failed
 
 	// opened is closed when the open has ended, whether or not it succeeded. Until then, only the
 	// opening goroutine may use the fields below. Afterwards they never change.
@@ -37,15 +38,26 @@ type (
 	shardLeader     = leader[*group.Shard]
 )
 
+func keyOf(t *catalog.Topic, index int32) group.Partition {
+	return group.Partition{Topic: t.ID, Index: index}
+}
+
 // leadPartition returns nil unless this gateway leads the partition. It does not wait for the open.
 func (g *gateway) leadPartition(t *catalog.Topic, index int32) *partitionLeader {
-	return g.partitions.get(g, group.Partition{Topic: t.ID, Index: index}, opener[*partition.Partition]{
+	return g.partitions.get(g, keyOf(t, index), opener[*partition.Partition]{
 		slot: t.Slot(index),
 		name: t.Log,
 		load: func(w *btrlog.Writer, r *btrlog.Reader, term int32) (*partition.Partition, error) {
-			p, err := partition.Open(g.ctx, g.client, w, r, term, &g.aheadMemory)
+			p, err := partition.Open(g.ctx, g.client, w, r, partition.Leadership{
+				Epoch:       term,
+				AheadMemory: &g.aheadMemory,
+				Segments:    g.segmentsOf(t),
+			})
 			if err != nil {
 				return nil, err
+			}
+			if p.End() > 0 {
+				g.ahead.noteTakeover()
 			}
 			if first, last := p.Skipped(); last != 0 {
 				g.cfg.Logger.Warn("an operator has given up a partition's last records, so its offsets jump",
@@ -54,6 +66,19 @@ func (g *gateway) leadPartition(t *catalog.Topic, index int32) *partitionLeader 
 			return p, nil
 		},
 	})
+}
+
+// segmentsOf returns a function for [partition.Leadership], whose callers take turns. It parses the
+// settings again only after a change, because it runs for each batch.
+func (g *gateway) segmentsOf(t *catalog.Topic) func() partition.Segments {
+	limits := t.Settings.Segments()
+	return func() partition.Segments {
+		if now := g.catalog.View().ByID[t.ID]; now != nil && now != t {
+			t = now
+			limits = t.Settings.Segments()
+		}
+		return limits
+	}
 }
 
 // leadShard is like leadPartition, for a shard of consumer groups.
@@ -90,6 +115,17 @@ func (l *leader[T]) ended() bool {
 		return time.Now().After(l.retryAt)
 	}
 	return l.writer.Err() != nil
+}
+
+// serves reports whether the log is open, and still this gateway's.
+func (l *leader[T]) serves() bool { return l.isOpened() && l.openErr == nil && !l.ended() }
+
+// troubled reports whether the log cannot be opened, or its open takes too long.
+func (l *leader[T]) troubled() bool {
+	if l.isOpened() {
+		return l.openErr != nil
+	}
+	return l.failing || time.Now().After(l.waitUntil)
 }
 
 // await waits for the open, and returns what the log holds.
@@ -129,6 +165,16 @@ type leaders[T any] struct {
 	all map[group.Partition]*leader[T]
 }
 
+// peek returns a log's leader in the present term, or nil. It opens nothing.
+func (ls *leaders[T]) peek(key group.Partition) *leader[T] {
+	ls.mu.Lock()
+	defer ls.mu.Unlock()
+	if l := ls.all[key]; l != nil && l.current() {
+		return l
+	}
+	return nil
+}
+
 // opener says how to open a log.
 type opener[T any] struct {
 	slot int
@@ -152,7 +198,8 @@ func (ls *leaders[T]) get(g *gateway, key group.Partition, o opener[T]) *leader[
 		return nil
 	}
 	wait := patience / 3
-	if old != nil && old.isOpened() && old.openErr != nil {
+	failing := old != nil && old.isOpened() && old.openErr != nil
+	if failing {
 		wait = 300 * time.Millisecond // this open is likely to fail too
 	}
 	l := &leader[T]{
@@ -160,6 +207,7 @@ func (ls *leaders[T]) get(g *gateway, key group.Partition, o opener[T]) *leader[
 		slot:      o.slot,
 		term:      term,
 		waitUntil: time.Now().Add(wait),
+		failing:   failing,
 		opened:    make(chan struct{}),
 	}
 	if ls.all == nil {
@@ -185,22 +233,21 @@ func (ls *leaders[T]) get(g *gateway, key group.Partition, o opener[T]) *leader[
 // It checks the session twice. The first check spares a successor most needless fencing, but a
 // gateway may be frozen right after it, and then still take the log. The second check comes after
 // the fencing. It keeps such a gateway from writing, so the successor's state stays true.
-func (l *leader[T]) open(g *gateway, log string, o opener[T]) error {
+func (l *leader[T]) open(g *gateway, log string, o opener[T]) (err error) {
 	g.opening <- struct{}{}
 	defer func() { <-g.opening }()
-	r, err := g.client.OpenReader(g.ctx, log)
-	if err != nil {
-		return err
-	}
 	if l.session.Renew(g.ctx) != nil || !l.current() {
 		return kerr.NotLeaderForPartition
 	}
 	if l.writer, err = g.client.OpenWriter(g.ctx, log, btrlog.WriterOptions{}); err != nil {
 		return err
 	}
-	if l.session.Confirm(g.ctx) != nil || !l.current() {
+	// The reader comes second, so that it knows of this epoch without asking the store again.
+	r, err := g.client.OpenReader(g.ctx, log)
+	if err == nil && (l.session.Confirm(g.ctx) != nil || !l.current()) {
 		err = kerr.NotLeaderForPartition
-	} else {
+	}
+	if err == nil {
 		l.value, err = o.load(l.writer, r, l.term)
 	}
 	if err != nil {
@@ -230,13 +277,16 @@ func (g *gateway) release(ctx context.Context) {
 }
 
 // inParallel calls work for 0 to n−1, up to 16 at once, and waits for all.
-func inParallel(n int, work func(int)) {
+func inParallel(n int, work func(int)) { atOnce(16, n, work) }
+
+// atOnce is like inParallel, with another limit.
+func atOnce(limit, n int, work func(int)) {
 	if n == 1 {
 		work(0)
 		return
 	}
 	var all errgroup.Group
-	all.SetLimit(16)
+	all.SetLimit(limit)
 	for i := range n {
 		all.Go(func() error {
 			work(i)

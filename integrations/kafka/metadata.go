@@ -66,6 +66,9 @@ func (c *call) findOrCreate(name string, create bool) (*catalog.Topic, error) {
 	}
 	if create && !c.gateway.cfg.NoAutoCreate && c.user.May(auth.Create, name) {
 		err := c.create(&catalog.Topic{Name: name, Partitions: c.gateway.cfg.Partitions}, false)
+		if errors.Is(err, errQuota) {
+			return nil, kerr.LeaderNotAvailable // clients ask again only after this code
+		}
 		if err != nil && !errors.Is(err, kerr.TopicAlreadyExists) && !errors.Is(err, kerr.NotController) {
 			return nil, err
 		}
@@ -73,7 +76,7 @@ func (c *call) findOrCreate(name string, create bool) (*catalog.Topic, error) {
 	return c.topic(name, mayDescribe)
 }
 
-// describeTopic shows each leader as the only replica. The copies are on the log nodes.
+// describeTopic shows as many replicas as the topic's creator has asked for; see replicas.go.
 func describeTopic(v *catalog.View, t *catalog.Topic) kmsg.MetadataResponseTopic {
 	out := kmsg.NewMetadataResponseTopic()
 	out.Topic = &t.Name
@@ -82,21 +85,35 @@ func describeTopic(v *catalog.View, t *catalog.Topic) kmsg.MetadataResponseTopic
 	for i := range t.Partitions {
 		p := kmsg.MetadataResponseTopicPartition{Partition: i, Leader: v.Owner(t.Slot(i)).ID,
 			LeaderEpoch: v.Terms[t.Slot(i)]}
+		p.Replicas = v.Replicas(p.Leader, t.Replicas)
 		if p.Leader < 0 {
 			p.ErrorCode = kerr.LeaderNotAvailable.Code
 		} else {
-			p.Replicas = []int32{p.Leader}
-			p.ISR = []int32{p.Leader}
+			p.ISR = p.Replicas
 		}
 		out.Partitions = append(out.Partitions, p)
 	}
 	return out
 }
 
-// describeCluster answers DescribeCluster, version 0, with the part of metadata that is not about
-// topics.
-func (c *call) describeCluster(*kmsg.DescribeClusterRequest) *kmsg.DescribeClusterResponse {
+// brokers and controllers are the types of endpoint for which DescribeCluster can ask.
+const brokers, controllers = 1, 2
+
+// describeCluster answers DescribeCluster, versions 0 to 2, with the part of metadata that is not
+// about topics. There are no controllers, and no fenced brokers.
+func (c *call) describeCluster(req *kmsg.DescribeClusterRequest) *kmsg.DescribeClusterResponse {
 	r := kmsg.NewPtrDescribeClusterResponse()
+	r.EndpointType = brokers
+	if req.Version >= 1 && req.EndpointType != brokers {
+		r.ErrorCode = kerr.UnsupportedEndpointType.Code
+		if req.EndpointType == controllers {
+			r.ErrorCode = kerr.MismatchedEndpointType.Code
+		}
+		return r
+	}
+	if req.IncludeClusterAuthorizedOperations {
+		r.ClusterAuthorizedOperations = c.clusterOperations()
+	}
 	v := c.gateway.catalog.View()
 	r.ClusterID = c.gateway.catalog.ID()
 	r.ControllerID = v.Owner(0).ID
@@ -104,6 +121,24 @@ func (c *call) describeCluster(*kmsg.DescribeClusterRequest) *kmsg.DescribeClust
 		r.Brokers = append(r.Brokers, kmsg.DescribeClusterResponseBroker{NodeID: g.ID, Host: g.Host, Port: g.Port})
 	}
 	return r
+}
+
+// clusterOperations returns a bit for each of Kafka's operations that the user has on the cluster.
+func (c *call) clusterOperations() (bits int32) {
+	for op, needs := range map[kmsg.ACLOperation]auth.Ops{
+		kmsg.ACLOperationDescribe:        mayDescribe,
+		kmsg.ACLOperationDescribeConfigs: mayDescribe,
+		kmsg.ACLOperationIdempotentWrite: auth.Append,
+		kmsg.ACLOperationCreate:          auth.Create,
+		kmsg.ACLOperationAlter:           auth.Admin,
+		kmsg.ACLOperationAlterConfigs:    auth.Admin,
+		kmsg.ACLOperationClusterAction:   auth.Admin,
+	} {
+		if c.user == nil || c.user.Has(needs) {
+			bits |= 1 << op
+		}
+	}
+	return bits
 }
 
 // findCoordinator answers FindCoordinator, versions 0 to 4, with the gateway that leads a group's

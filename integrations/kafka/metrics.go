@@ -2,7 +2,6 @@ package kafka
 
 import (
 	"context"
-	"fmt"
 	"log/slog"
 	"maps"
 	"net/http"
@@ -12,7 +11,6 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog/integrations/kafka/internal/catalog"
-	"github.com/btrlog/btrlog/integrations/kafka/internal/group"
 	"github.com/btrlog/btrlog/internal/auth"
 	"github.com/btrlog/btrlog/metrics"
 )
@@ -37,7 +35,9 @@ var (
 	mConnections = desc(metrics.Gauge, "connections", "1", "Open connections of clients.")
 	mGateways    = desc(metrics.Gauge, "gateways", "1", "Gateways in the cluster.")
 	mPartitions  = desc(metrics.Gauge, "partitions", "1", "Partitions that this gateway leads.")
-	mLag         = desc(metrics.Gauge, "consumer_lag", "records",
+	mLeaderless  = desc(metrics.Gauge, "partitions_without_leader", "1",
+		"Partitions that take no requests, as far as this gateway knows.", "cause")
+	mLag = desc(metrics.Gauge, "consumer_lag", "records",
 		"Offsets behind the committed one, for this gateway's groups.", "group", "topic", "partition")
 	mRequests  = desc(metrics.Counter, "requests_total", "1", "Requests that were read.", "api")
 	mRefused   = desc(metrics.Counter, "refused_total", "1", "Connections that were closed for a request or a token.")
@@ -46,6 +46,12 @@ var (
 	mThrottled = desc(metrics.Counter, "throttled_seconds_total", "seconds", "Time that requests waited for quotas.")
 	mProduce   = desc(metrics.Distribution, "produce_seconds", "seconds", "Time from an append to its reply.")
 )
+
+// MetricDescs describes the metrics that a gateway has beside those of its client.
+func MetricDescs() []*metrics.Desc {
+	return []*metrics.Desc{mConnections, mGateways, mPartitions, mLeaderless, mLag, mRequests, mRefused, mFailures,
+		mBytes, mThrottled, mProduce}
+}
 
 // serveMetrics serves /readyz and /metrics in the background, until the gateway stops.
 func (g *gateway) serveMetrics() error {
@@ -64,7 +70,7 @@ func (g *gateway) serveMetrics() error {
 	})
 	mux.HandleFunc("GET /metrics", func(w http.ResponseWriter, r *http.Request) {
 		if !g.mayScrape(r) {
-			http.Error(w, "send a bearer token that may monitor", http.StatusUnauthorized)
+			http.Error(w, "show a certificate or a bearer token that may monitor", http.StatusUnauthorized)
 			return
 		}
 		ctx, cancel := context.WithTimeout(r.Context(), 8*time.Second)
@@ -81,13 +87,16 @@ func (g *gateway) serveMetrics() error {
 	return nil
 }
 
-// mayScrape needs a token that may monitor everything, if the gateway has credentials. The labels
-// name all tenants' topics.
+// mayScrape needs a credential that may monitor everything, if the gateway has credentials. The
+// labels name all tenants' topics.
 func (g *gateway) mayScrape(r *http.Request) bool {
 	if g.guard == nil {
 		return true
 	}
-	user, err := g.guard.Login(strings.TrimPrefix(r.Header.Get("Authorization"), "Bearer "))
+	user, err := g.guard.ByCertificate(r.TLS.PeerCertificates)
+	if header := r.Header.Get("Authorization"); header != "" {
+		user, err = g.guard.ByToken(r.Context(), strings.TrimPrefix(header, "Bearer "))
+	}
 	return err == nil && user.Has(auth.Monitor) && user.CoversAll()
 }
 
@@ -111,84 +120,29 @@ func (g *gateway) measure(ctx context.Context) []metrics.Family {
 	}
 	l.Add(mThrottled, time.Duration(n.throttled.Load()).Seconds())
 	l.AddHistogram(mProduce, n.produceTime.Snapshot())
+	g.countPartitions(session, &l)
+	g.addLag(ctx, &l)
+	return l.Families()
+}
+
+func (g *gateway) countPartitions(session *catalog.Session, l *metrics.List) {
 	v := g.catalog.View()
-	led := 0
+	var led, unopened, abandoned float64
 	for _, t := range v.Topics {
 		for i := range t.Partitions {
 			if session.Term(t.Slot(i)) >= 0 {
 				led++
 			}
+			if leader := g.partitions.peek(keyOf(t, i)); leader != nil && leader.troubled() {
+				unopened++
+			}
+			if session.Leaderless(v, t.Slot(i)) {
+				abandoned++
+			}
 		}
 	}
 	l.Add(mGateways, float64(len(v.Gateways)))
-	l.Add(mPartitions, float64(led))
-	g.addLag(ctx, &l)
-	return l.Families()
-}
-
-// addLag adds how far the groups of this gateway's shards are behind each partition's end. It
-// leaves out a partition whose end cannot be found in time.
-func (g *gateway) addLag(ctx context.Context, l *metrics.List) {
-	committed := map[group.Partition]map[string]int64{} // each group's offset
-	for i := range catalog.GroupShards {
-		leader := g.leadShard(i)
-		if leader == nil {
-			continue
-		}
-		shard, err := leader.await(ctx)
-		if err != nil {
-			continue
-		}
-		for _, listed := range shard.List() {
-			for p, o := range shard.Offsets(listed.Group) {
-				if committed[p] == nil {
-					committed[p] = map[string]int64{}
-				}
-				committed[p][listed.Group] = o.Offset
-			}
-		}
-	}
-	v := g.catalog.View()
-	partitions := slices.Collect(maps.Keys(committed))
-	ends := make([]int64, len(committed))
-	inParallel(len(partitions), func(i int) {
-		ends[i] = g.endOf(ctx, v.ByID[partitions[i].Topic], partitions[i].Index)
-	})
-	for i, p := range partitions {
-		for name, offset := range committed[p] {
-			if ends[i] >= 0 && offset >= 0 {
-				l.Add(mLag, float64(max(0, ends[i]-offset)), name, v.ByID[p.Topic].Name, fmt.Sprint(p.Index))
-			}
-		}
-	}
-}
-
-// endOf returns a high watermark, or −1. That of another gateway's partition is its last record's
-// position.
-func (g *gateway) endOf(ctx context.Context, t *catalog.Topic, index int32) int64 {
-	if t == nil {
-		return -1
-	}
-	if l := g.leadPartition(t, index); l != nil {
-		if p, err := l.await(ctx); err == nil {
-			return p.End()
-		}
-	}
-	r, err := g.client.OpenReader(ctx, t.Log(int(index)))
-	if err != nil {
-		return -1
-	}
-	tail, err := r.Tail(ctx)
-	if err != nil {
-		return -1
-	}
-	if tail == 0 {
-		return 0
-	}
-	for last, err := range r.ScanStored(ctx, tail, tail) {
-		if err == nil {
-			return int64(last.Position)
-		}
-	}
-	return -1
+	l.Add(mPartitions, led)
+	l.Add(mLeaderless, unopened, "log")
+	l.Add(mLeaderless, abandoned, "gateway")
 }

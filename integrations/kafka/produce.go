@@ -60,10 +60,11 @@ type production struct {
 
 // producePart is the batch for one partition.
 type producePart struct {
-	leader  *partitionLeader
-	batch   batch.Batch                         // its bytes are valid only until the append
-	stamped bool                                // the topic replaces the producer's timestamps
-	out     *kmsg.ProduceResponseTopicPartition // its place in the reply
+	leader   *partitionLeader
+	batch    batch.Batch // its bytes are valid only until the append
+	sequence sequence
+	stamped  bool                                // the topic replaces the producer's timestamps
+	out      *kmsg.ProduceResponseTopicPartition // its place in the reply
 
 	// The append sets these.
 	partition *partition.Partition
@@ -89,17 +90,22 @@ func (p *production) checkAll(ctx context.Context) (checked []producePart) {
 		}
 		if err != nil {
 			for i := range outs {
-				p.fail(&outs[i], err, kerr.NotLeaderForPartition)
+				p.refuse(&outs[i], sequenceOf(in.Topic, in.Partitions[i]), err)
 			}
 			continue
 		}
 		limits := topic.Settings.Limits(time.Now().UnixMilli())
 		for i := range outs {
+			sequence := sequenceOf(in.Topic, in.Partitions[i])
 			part, err := p.check(topic, in.Partitions[i], limits, deadline)
+			if err == nil && c.conn.refusals.overtakes(sequence) {
+				err = errOvertakes
+			}
 			if err != nil {
-				p.fail(&outs[i], err, kerr.NotLeaderForPartition)
+				p.refuse(&outs[i], sequence, err)
 				continue
 			}
+			part.sequence = sequence
 			part.out = &outs[i]
 			checked = append(checked, part)
 			cost.Appends += part.batch.Offsets()
@@ -174,8 +180,7 @@ func (p *production) appendAll(ctx context.Context, checked []producePart) {
 			p.inFlight = append(p.inFlight, part)
 			continue
 		}
-		// Nothing was added. On this code, the producer looks for the leader and tries again.
-		p.fail(part.out, err, kerr.NotLeaderForPartition)
+		p.refuse(part.out, part.sequence, err)
 		if errors.Is(err, kerr.InvalidProducerEpoch) || errors.Is(err, kerr.OutOfOrderSequenceNumber) {
 			p.doubted = append(p.doubted, part)
 		}
@@ -215,6 +220,17 @@ func (p *production) finish(ctx context.Context) {
 	}
 }
 
+// refuse is like fail, for a batch that was not appended. It runs in the reading goroutine.
+func (p *production) refuse(out *kmsg.ProduceResponseTopicPartition, s sequence, err error) {
+	p.fail(out, err, kerr.NotLeaderForPartition) // the producer then looks for the leader, and tries again
+	if kerr.IsRetriable(kerr.ErrorForCode(out.ErrorCode)) {
+		p.call.conn.refusals.note(s)
+	}
+	if records, named := errors.AsType[*batch.RecordsError](err); named {
+		out.ErrorRecords = records.Culprits
+	}
+}
+
 // fail writes one partition's error to the reply. An error from BtrLog gets the code of otherwise.
 func (p *production) fail(out *kmsg.ProduceResponseTopicPartition, err error, otherwise *kerr.Error) {
 	out.ErrorCode, out.ErrorMessage = p.call.gateway.explain(err, otherwise)
@@ -239,7 +255,8 @@ func (c *call) initProducerID(req *kmsg.InitProducerIDRequest) *kmsg.InitProduce
 		r.ProducerID = c.gateway.session.Load().ProducerID()
 		r.ProducerEpoch = 0
 		if r.ProducerID < 0 {
-			r.ErrorCode = kerr.CoordinatorNotAvailable.Code
+			// After other codes, Java's producer looks for the coordinator of a transaction.
+			r.ErrorCode = kerr.CoordinatorLoadInProgress.Code
 		}
 	}
 	return r

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/btrlog/btrlog/integrations/kafka/internal/access"
 	"github.com/btrlog/btrlog/integrations/kafka/internal/catalog"
@@ -61,6 +62,12 @@ func (c *call) borrowBuffer(user *access.User, size int64) (*[]byte, error) {
 		memory.Return(user, size)
 	})
 	return buffer, nil
+}
+
+// describeQuotas answers DescribeClientQuotas, versions 0 to 1. No user or client has a quota of
+// its own. Kafka's tool asks this before it describes a user.
+func (*call) describeQuotas(*kmsg.DescribeClientQuotasRequest) *kmsg.DescribeClientQuotasResponse {
+	return &kmsg.DescribeClientQuotasResponse{Entries: []kmsg.DescribeClientQuotasResponseEntry{}}
 }
 
 func admitAll(*catalog.View, int32) error { return nil }

@@ -2,6 +2,7 @@ package kafka
 
 import (
 	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/btrlog/btrlog/integrations/kafka/internal/catalog"
 	"github.com/btrlog/btrlog/internal/auth"
@@ -49,6 +50,10 @@ func (c *call) leaderOf(t *catalog.Topic, index, epoch int32) (*partitionLeader,
 		return nil, kerr.UnknownTopicOrPartition
 	}
 	l := c.gateway.leadPartition(t, index)
+	if l != nil && !l.isOpened() && c.wanted != t {
+		c.wanted = t
+		c.gateway.ahead.noteWanted(t)
+	}
 	switch {
 	case l == nil:
 		return nil, kerr.NotLeaderForPartition
@@ -73,5 +78,9 @@ func (c *call) vouch(l *partitionLeader) error {
 // look like anything that a client would skip.
 func (c *call) readCode(err error) int16 {
 	code, _ := c.gateway.explain(err, kerr.KafkaStorageError)
+	req := c.request.body
+	if code == kerr.KafkaStorageError.Code && req.Key() == kmsg.Fetch.Int16() && req.GetVersion() < 6 {
+		return kerr.NotLeaderForPartition.Code // that client may not know the other code, and give up
+	}
 	return code
 }

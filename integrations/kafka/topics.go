@@ -52,6 +52,7 @@ func (c *call) create(t *catalog.Topic, dryRun bool) error {
 // plan checks the request for one topic, and returns that topic without creating it.
 func (c *call) plan(in kmsg.CreateTopicsRequestTopic) (*catalog.Topic, error) {
 	t := &catalog.Topic{Name: in.Topic, Partitions: in.NumPartitions, Settings: catalog.Settings{}}
+	t.Replicas = max(in.ReplicationFactor, 0)
 	if t.Partitions == -1 {
 		t.Partitions = c.gateway.cfg.Partitions
 	}
@@ -62,8 +63,8 @@ func (c *call) plan(in kmsg.CreateTopicsRequestTopic) (*catalog.Topic, error) {
 		return nil, err
 	case len(in.ReplicaAssignment) > 0:
 		return nil, errAssignment
-	case in.ReplicationFactor == 0 || in.ReplicationFactor < -1:
-		return nil, kerr.InvalidReplicationFactor
+	case in.ReplicationFactor == 0 || in.ReplicationFactor < -1 || in.ReplicationFactor > catalog.MaxReplicas:
+		return nil, errReplicas
 	case t.Partitions < 1 || t.Partitions > catalog.MaxPartitions:
 		return nil, errPartitions
 	}
@@ -78,8 +79,7 @@ func (c *call) plan(in kmsg.CreateTopicsRequestTopic) (*catalog.Topic, error) {
 // createTopics answers CreateTopics, versions 2 to 7. The reply waits until all logs of a topic
 // exist and the catalog has it, whatever the request's timeout is.
 //
-// Any valid replication factor is accepted, and reported as 1, because the log nodes keep the
-// copies. An assignment of replicas is refused.
+// The replication factor is only remembered; see replicas.go. An assignment of replicas is refused.
 func (c *call) createTopics(req *kmsg.CreateTopicsRequest) *kmsg.CreateTopicsResponse {
 	r := kmsg.NewPtrCreateTopicsResponse()
 	for i, in := range req.Topics {
@@ -92,7 +92,7 @@ func (c *call) createTopics(req *kmsg.CreateTopicsRequest) *kmsg.CreateTopicsRes
 		} else {
 			out.TopicID = t.ID
 			out.NumPartitions = t.Partitions
-			out.ReplicationFactor = 1
+			out.ReplicationFactor = max(t.Replicas, 1)
 			for _, s := range describeSettings(t.Settings) {
 				out.Configs = append(out.Configs,
 					kmsg.CreateTopicsResponseTopicConfig{Name: s.Name, Value: s.Value, Source: int8(s.Source)})

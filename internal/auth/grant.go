@@ -181,6 +181,8 @@ type Kind string
 const (
 	Token       Kind = "token"
 	Certificate Kind = "certificate"
+	// Password is that of a user of the Kafka gateway. Nodes accept none.
+	Password Kind = "password"
 )
 
 // Identity is the content of a credential. It is immutable.

@@ -55,7 +55,7 @@ const (
 )
 
 var kafkaTools = []need{namespaces, ip, maven, python, program("kcat", "kcat"),
-	program("javac", "default-jdk-headless")}
+	program("javac", "default-jdk-headless"), node}
 
 var bindingTools = []need{ip, maven, python, sqlite, rocksDB, program("g++", "g++"), program("cmake", "cmake"),
 	program("pkg-config", "pkg-config"), program("clang-tidy", "clang-tidy"), program("musl-gcc", "musl-tools"),

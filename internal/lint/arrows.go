@@ -254,7 +254,7 @@ var Table = []Row{
 	commandGroup("accesscmd", commands+"discover"),
 	commandGroup("archivecmd"),
 	commandGroup("clustercmd"),
-	commandGroup("kafkacmd", "integrations/kafka"),
+	commandGroup("kafkacmd", "integrations/kafka", commands+"discover"),
 	commandGroup("logcmd"),
 	commandGroup("lstcmd"),
 	commandGroup("mountcmd", "integrations/mount"),

@@ -74,6 +74,12 @@ func (c *Catalog) requireHolds(ctx context.Context) error {
 	return c.requireLevel(ctx, "hold a log of", "holds", release.Level3)
 }
 
+// RequireKafkaUsers returns ErrInvalid if the cluster's level does not allow a gateway to store
+// users.
+func (c *Catalog) RequireKafkaUsers(ctx context.Context) error {
+	return c.requireLevel(ctx, "add a user to", "the users of gateways", release.Level4)
+}
+
 func (c *Catalog) requireLevel(ctx context.Context, op, feature string, level release.Level) error {
 	if c.Level() >= level {
 		return nil

@@ -38,7 +38,8 @@ func TestWaitingTimes(t *testing.T) {
 
 func TestFaultsRaiseAlerts(t *testing.T) {
 	t.Parallel()
-	w := &world{program: build.Must(t, build.Options{Tags: build.Small}), ca: filepath.Join(t.TempDir(), "ca")}
+	withKafka := strings.Replace(build.Small, ",nokafka", "", 1)
+	w := &world{program: build.Must(t, build.Options{Tags: withKafka}), ca: filepath.Join(t.TempDir(), "ca")}
 	run(t, w.program, "cert", "init", "--ca", w.ca)
 	w.prometheus = startPrometheus(t, w.program, w.ca)
 	began := time.Now()
@@ -131,7 +132,8 @@ func checkPanels(t *testing.T, w *world, since time.Time) {
 		}
 	}
 	must(t, json.Unmarshal(read(t, monitoring+"grafana.json"), &dashboard))
-	variables := strings.NewReplacer(`="$job"`, `=~"btrlog.*"`, "$instance", ".*", "$__rate_interval", "20s")
+	variables := strings.NewReplacer(`="$job"`, `=~"btrlog.*"`, "$instance", ".*", "$gateways", ".*",
+		"$__rate_interval", "20s")
 	for _, p := range dashboard.Panels {
 		for _, q := range p.Targets {
 			if !w.heldSince(t, variables.Replace(q.Expr), since) {

@@ -37,6 +37,7 @@ type cluster struct {
 	secure   bool
 	flags    []string
 	nodes    []*node
+	gateways []gateway
 	bucket   string // the object store's directory
 	store    *faulty.Store
 	storeURL string
@@ -181,7 +182,7 @@ func (c *cluster) load() {
 
 func (c *cluster) clientJob() string { return "client-of-" + c.job }
 
-func (c *cluster) alerts() []string { return c.active(c.t, c.job, c.clientJob()) }
+func (c *cluster) alerts() []string { return c.active(c.t, c.job, c.clientJob(), c.gatewayJob()) }
 
 // await waits until the expression has a result. JOB stands for a matcher of the cluster's job.
 func (c *cluster) await(expr string) {

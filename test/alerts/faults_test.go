@@ -60,6 +60,10 @@ var scenarios = []scenario{
 	{name: "outage", zones: "a", secure: true, steps: []step{
 		{func(c *cluster) { c.outage.Store(true) }, []string{"BtrlogObjectStoreDown", "BtrlogDenyListStale"}},
 	}},
+	{name: "kafka", zones: "a", steps: []step{
+		{leaveGroupBehind, []string{"BtrlogKafkaConsumerFallsBehind"}},
+		{loseGatewayInOutage, []string{"BtrlogKafkaGatewayDown", "BtrlogKafkaPartitionsWithoutLeader"}},
+	}},
 	{name: "bucket", zones: "a", steps: []step{
 		{openInCopyOfBucket, []string{"BtrlogEpochConflict"}},
 		{emptyBucket, []string{"BtrlogBucketLost"}},

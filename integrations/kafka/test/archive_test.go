@@ -22,7 +22,7 @@ func trimPoint(t *testing.T, client *btrlog.Client, prefix string) (highest btrl
 func TestCompactionFreesNothingUntilItsStateIsArchived(t *testing.T) {
 	l := startLocal(t)
 	client := l.nodes.Client()
-	l.create("t", 1, "cleanup.policy=compact", "min.cleanable.dirty.ratio=0")
+	l.create("t", 1, "cleanup.policy=compact", eager)
 	compact := func() {
 		base := l.produce("t", batchOf("a=old", "a=new"))
 		want := []record{{offset: base + 1, key: "a", value: "new"}}

@@ -9,6 +9,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/twmb/franz-go/pkg/kmsg"
+
 	"github.com/btrlog/btrlog/integrations/kafka/internal/lab"
 	"github.com/btrlog/btrlog/internal/testkit/cluster"
 	"github.com/btrlog/btrlog/internal/testkit/process"
@@ -65,10 +67,12 @@ func TestKafkasTools(t *testing.T) {
 		{tool: "ConsoleProducer --topic t --compression-codec snappy"},
 		{tool: "TopicCommand --alter --topic t --partitions 3"},
 		{tool: "TopicCommand --describe",
-			prints: "PartitionCount: 3\tReplicationFactor: 1\tConfigs: retention.ms=-1"},
+			prints: "PartitionCount: 3\tReplicationFactor: 3\tConfigs: retention.ms=-1"},
 		{tool: "consumer.ConsoleConsumer --topic t --group g --from-beginning --max-messages 1", prints: line},
 		{tool: "consumer.group.ConsumerGroupCommand --describe --all-groups",
 			prints: "1               1               0"},
+		{tool: "LogDirsCommand --describe --topic-list t", prints: `"partition":"t-0"`},
+		{tool: "reassign.ReassignPartitionsCommand --list", prints: "No partition reassignments found"},
 		{tool: "TopicCommand --delete --topic t"},
 	} {
 		args := strings.Fields("org.apache.kafka.tools." + step.tool + " --bootstrap-server " + f.seeds())
@@ -87,6 +91,12 @@ func TestStreamsRestoresItsCountsFromACompactedTopic(t *testing.T) {
 			}))
 		}
 		_ = p.Stop() // Java's exit code names the signal
+		w := f.dial(1)
+		for _, topic := range w.ask(&kmsg.MetadataRequest{Version: 12}).(*kmsg.MetadataResponse).Topics {
+			if strings.HasSuffix(*topic.Topic, "-changelog") {
+				w.ask(alter(*topic.Topic, "max.compaction.lag.ms", "1"))
+			}
+		}
 		wait.For(t, "a compaction", func() bool { return len(must(fs.Glob(os.DirFS(f.Dir), "store/kafka.d/*/*"))) > 0 })
 		f.gateways[0].Kill()
 	}

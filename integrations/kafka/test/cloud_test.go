@@ -21,7 +21,7 @@ func TestProgramsOnAStore(t *testing.T) {
 	g := must(l.AddGateway(0, "--store", l.Store, "--timeout=1m", "--takeover=1m", "--maintain-every=100ms"))
 	cluster.Must(t, g.Start(t.Context()))
 	w := dial(t, g.Address)
-	w.create("t", 1, "cleanup.policy=compact")
+	w.create("t", 1, "cleanup.policy=compact", eager)
 	w.produce("t", batchOf("a=1", "b=1", "a=2"))
 	wait.For(t, "the compacted records, which only a chunk in the store has", func() bool {
 		return slices.Equal(w.readAll("t"), []record{

@@ -11,17 +11,21 @@ import (
 	"testing"
 
 	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/btrlog/btrlog/internal/testkit/cluster"
 	"github.com/btrlog/btrlog/internal/testkit/wait"
 	"github.com/btrlog/btrlog/objstore"
 )
 
+// fileOverhead exceeds what a chunk's file has beside its batches.
+const fileOverhead = 512
+
 func TestCompactionKeepsOffsetsAndLastValuesAcrossKills(t *testing.T) {
 	f := startFleet(t, 1, "--takeover=1s", "--maintain-every=10ms")
 	random := rand.New(rand.NewPCG(*seed, 0))
 	w := f.dial(0)
-	w.create("t", 1, "cleanup.policy=compact", "min.cleanable.dirty.ratio=0")
+	w.create("t", 1, "cleanup.policy=compact", eager)
 	var sent []string // KEY=VALUE, by offset
 	want := map[string]string{}
 	// check compares the topic with what was sent, and returns how many records it has.
@@ -60,21 +64,27 @@ func TestCompactionKeepsOffsetsAndLastValuesAcrossKills(t *testing.T) {
 		w = f.dial(0)
 		check()
 	}
+	sent = append(sent, "last=1") // a tombstone at the end would stay
+	want["last"] = "1"
+	w.produce("t", batchOf("last=1"))
 	w.ask(alter("t", "delete.retention.ms", "0"))
 	wait.For(t, "one record for each key", func() bool { return check() == len(want) })
-	wait.For(t, "a single snapshot in the store", func() bool {
-		snapshots := map[string]bool{}
+	wait.For(t, "the deletion of all chunks that are not needed", func() bool {
+		stored := int64(0)
 		for _, chunk := range must(fs.Glob(os.DirFS(f.Dir), "store/kafka.d/*/*")) {
-			snapshots[filepath.Base(chunk)[:16]] = true
+			if info, err := os.Stat(filepath.Join(f.Dir, chunk)); err == nil {
+				stored += info.Size() - fileOverhead
+			}
 		}
-		return len(snapshots) == 1
+		dirs := w.ask(&kmsg.DescribeLogDirsRequest{}).(*kmsg.DescribeLogDirsResponse).Dirs
+		return stored <= dirs[0].Topics[2].Partitions[0].Size
 	})
 }
 
 func TestTombstonesStayAndALostSnapshotIsAnError(t *testing.T) {
 	l := startLocal(t)
-	l.create("young", 1, "cleanup.policy=compact", "min.compaction.lag.ms=86400000")
-	l.create("t", 1, "cleanup.policy=compact")
+	l.create("young", 1, "cleanup.policy=compact", "min.compaction.lag.ms=86400000", eager)
+	l.create("t", 1, "cleanup.policy=compact", eager)
 	for _, topic := range []string{"young", "t"} {
 		l.produce(topic, batchOf("a=1", "b=1", "a=2", "b="))
 	}

@@ -16,7 +16,7 @@ import (
 	"github.com/btrlog/btrlog/internal/testkit/wait"
 )
 
-// ownFields differ between any two clusters, or as docs/KAFKA.md says.
+// ownFields differ between any two clusters, or as "Differences from Kafka" in docs/KAFKA.md says.
 var ownFields = strings.Fields("ErrorMessage TopicID ClusterID Port MemberID LeaderID UnknownTags")
 
 // plain removes those fields, and everything beside an error.
@@ -181,9 +181,9 @@ func (p *pair) coordinate() {
 }
 
 func TestRepliesEqualKafkas(t *testing.T) {
-	f := startFleet(t, 1, "--no-auto-create")
+	f := startFleet(t, 1, "--no-auto-create", "--maintain-every=200ms")
 	kafka := dial(t, must(f.StartKafka(t.Context(), 1,
-		"auto.create.topics.enable=false\nlog.initial.task.delay.ms=86400000"))[0])
+		"auto.create.topics.enable=false\nlog.initial.task.delay.ms=86400000\nlog.cleaner.backoff.ms=100"))[0])
 	p := &pair{Rand: rand.New(rand.NewPCG(*seed, 0)), t: t, sides: [2]*wire{kafka, f.dial(0)},
 		versions: map[int16][2]int16{}, sequences: map[string]int32{}}
 	for _, v := range append(kafka.versions(), p.sides[1].versions()...) {
@@ -208,5 +208,13 @@ func TestRepliesEqualKafkas(t *testing.T) {
 			p.coordinate()
 		}
 	}
+	p.compareSettings()
+	p.compareAdminCalls()
+	p.compareRecordErrors()
+	p.compareRecreation()
+	p.compareOffsetDeletion()
+	p.compareStaticMembers()
+	p.compareCompaction("86400000")
+	p.compareCompaction("0")
 	t.Log(p.replies, "replies")
 }

@@ -29,7 +29,7 @@ type storedLog struct {
 func (l *local) writeGolden() {
 	ctx := l.t.Context()
 	client := l.nodes.Client()
-	l.create("t", 1, "cleanup.policy=compact", "delete.retention.ms=9223372036854775807")
+	l.create("t", 1, "cleanup.policy=compact", "delete.retention.ms=9223372036854775807", eager)
 	cluster.Must(l.t, client.SetHold(ctx, l.logOf("t"), btrlog.Hold{Name: "golden", From: 1}))
 	l.produce("t", from(9, 0, "a=1", "b=", "a=2"))
 	wait.For(l.t, "a compaction", func() bool { return len(l.readAll("t")) == 2 })

@@ -9,6 +9,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/btrlog/btrlog/integrations/kafka/internal/lab"
 	"github.com/btrlog/btrlog/internal/testkit/cluster"
 	"github.com/btrlog/btrlog/internal/testkit/wait"
 )
@@ -92,9 +93,51 @@ func TestOffsetsAndTheirNotesSurviveSnapshots(t *testing.T) {
 	equal(t, "the busy topic's note", *busy.Metadata, note)
 }
 
+func TestAStaticMemberOutlastsARebalanceThatItMisses(t *testing.T) {
+	l := startLocal(t)
+	static := join("g", "")
+	static.Version = 5
+	static.InstanceID = new("slow")
+	static.RebalanceTimeoutMillis = 300
+	slow := l.ask(static).(*kmsg.JoinGroupResponse)
+	l.ask(assign("g", slow.MemberID, slow.Generation))
+	dynamic := join("g", "")
+	dynamic.RebalanceTimeoutMillis = 300
+	next := l.ask(dynamic).(*kmsg.JoinGroupResponse)
+	equal(t, "the members of the next generation", len(next.Members), 2)
+	equal(t, "its leader", next.LeaderID, next.MemberID)
+	assignment := assign("g", next.MemberID, next.Generation)
+	assignment.GroupAssignment[0].MemberID = slow.MemberID
+	l.ask(assignment)
+
+	static.MemberID = slow.MemberID
+	back := l.ask(static).(*kmsg.JoinGroupResponse)
+	equal(t, "the generation when it is back", back.Generation, next.Generation)
+	kept := l.ask(assign("g", back.MemberID, back.Generation)).(*kmsg.SyncGroupResponse)
+	equal(t, "its assignment", string(kept.MemberAssignment), "all")
+}
+
+func TestSyncGroupGetsNoFatalCodeForAQuota(t *testing.T) {
+	d := startDev(t, "--kafka --secure")
+	d.run("btrlog tenant set acme --bytes 1000 --logs 1")
+	w := d.login("app", "--tenant acme")
+	big := lab.NewTopic("acme.t", 2)
+	big.ValidateOnly = true
+	awaitCode(t, "the quota's arrival", kerr.PolicyViolation, func() int16 {
+		return w.ask(big).(*kmsg.CreateTopicsResponse).Topics[0].ErrorCode
+	})
+	w.create("acme.t", 1)
+	member := w.ask(join("acme.g", "")).(*kmsg.JoinGroupResponse)
+	w.produce("acme.t", batchOf(strings.Repeat("x", 500_000)))
+	r := w.ask(assign("acme.g", member.MemberID, member.Generation)).(*kmsg.SyncGroupResponse)
+	code(t, "SyncGroup while the tenant is in debt", r.ErrorCode, kerr.RebalanceInProgress)
+}
+
 func get(t *testing.T, client *http.Client, url, token string) string {
 	req := must(http.NewRequestWithContext(cluster.Patient(t), "GET", url, nil))
-	req.Header.Set("Authorization", "Bearer "+token)
+	if token != "" {
+		req.Header.Set("Authorization", "Bearer "+token)
+	}
 	r := must(client.Do(req))
 	defer func() { _ = r.Body.Close() }()
 	return r.Status + "\n" + string(must(io.ReadAll(r.Body)))

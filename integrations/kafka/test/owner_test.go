@@ -81,7 +81,7 @@ func (o *owner) Add(ctx context.Context, entry int) error {
 	err = errorOf(r.Topics[0].Partitions[0].ErrorCode)
 	if errors.Is(err, kerr.UnknownTopicOrPartition) {
 		_, failure := request[*kmsg.CreateTopicsResponse](ctx, o, lab.NewTopic(ledgerTopic, 1, "cleanup.policy=compact",
-			"min.cleanable.dirty.ratio=0", "min.compaction.lag.ms="+never))
+			eager, "min.compaction.lag.ms="+never))
 		return cmp.Or(failure, err)
 	}
 	return err

@@ -108,10 +108,13 @@ func TestTheManualsCredentialsWithEncryption(t *testing.T) {
 	d.run(issue + "; btrlog cert renew k1; btrlog key new keys")
 	contains(t, d.run("! btrlog kafka --listen 127.0.0.1:0 2>&1"), "--gateway NAME=HOST")
 	d.serve(strings.TrimSpace(serve) + " --key-file keys --maintain-every 100ms --metrics " + metrics)
+	d.env = append(d.env, "BTRLOG_KEY_FILE=keys")
 	d.run(recipe.Take(t, "docs/KAFKA.md", "sasl.password", "9093", port))
+	d.run(recipe.Take(t, "docs/KAFKA.md", "ssl.key.location", "9093", port))
 	w := d.login("other", "--tenant acme")
-	equal(t, "the records of the manual's producer", w.readAll("acme.orders"), []record{{offset: 0, value: "tea"}})
-	w.create("acme.state", 1, "cleanup.policy=compact")
+	equal(t, "the records of the manual's producers", w.readAll("acme.orders"),
+		[]record{{offset: 0, value: "tea"}, {offset: 1, value: "cake"}})
+	w.create("acme.state", 1, "cleanup.policy=compact", eager)
 	w.produce("acme.state", batchOf("k=old", "k=a plain secret"))
 	wait.For(t, "a compaction", func() bool { return len(w.readAll("acme.state")) == 1 })
 	equal(t, "the files that have the secret in plain", d.run("grep -rl 'a plain secret' . || true"), "")
@@ -122,8 +125,11 @@ func TestTheManualsCredentialsWithEncryption(t *testing.T) {
 
 	client := &http.Client{Transport: &http.Transport{TLSClientConfig: d.tls()}}
 	url := "https://" + metrics
+	d.run("btrlog cert issue --client prometheus --ops monitor --out prometheus")
+	scraper := &http.Client{Transport: &http.Transport{TLSClientConfig: d.certified("prometheus")}}
+	contains(t, get(t, scraper, url+"/metrics", ""), "btrlog_kafka_partitions 2")
 	contains(t, get(t, client, url+"/readyz", ""), "200 OK")
-	contains(t, get(t, client, url+"/metrics", d.run("cat app/token")), "401 Un")
+	contains(t, get(t, client, url+"/metrics", d.run("cat other/token")), "401 Un")
 	contains(t, get(t, client, url+"/metrics", d.token("watch", "--ops monitor")), "btrlog_kafka_partitions 2")
 }
 
@@ -156,7 +162,9 @@ func TestEveryRequestNeedsItsRight(t *testing.T) {
 		&kmsg.AlterConfigsRequest{Resources: []kmsg.AlterConfigsRequestResource{{
 			ResourceType: kmsg.ConfigResourceTypeTopic, ResourceName: name}}},
 		&kmsg.DeleteGroupsRequest{Groups: []string{name}}, &kmsg.OffsetDeleteRequest{Group: name},
-		commit("other.g", name, 1, "")}
+		commit("other.g", name, 1, ""),
+		&kmsg.AlterPartitionAssignmentsRequest{Topics: []kmsg.AlterPartitionAssignmentsRequestTopic{{Topic: name,
+			Partitions: []kmsg.AlterPartitionAssignmentsRequestTopicPartition{{Replicas: []int32{0, 1}}}}}}}
 	denied := func(w *wire, req kmsg.Request) bool {
 		reply := string(must(json.Marshal(w.ask(req))))
 		has := func(e *kerr.Error) bool { return strings.Contains(reply, fmt.Sprint(`"ErrorCode":`, e.Code)) }
@@ -177,6 +185,8 @@ func TestEveryRequestNeedsItsRight(t *testing.T) {
 	code(t, "a reader creating a topic", reader.tryCreate("acme.new", 1), kerr.TopicAuthorizationFailed)
 	topics := stranger.ask(&kmsg.MetadataRequest{Version: 12}).(*kmsg.MetadataResponse).Topics
 	equal(t, "the number of topics that another tenant sees", len(topics), 0)
+	dirs := stranger.ask(new(kmsg.DescribeLogDirsRequest)).(*kmsg.DescribeLogDirsResponse).Dirs
+	equal(t, "the number of topics whose sizes another tenant sees", len(dirs[0].Topics), 0)
 	groups := stranger.ask(kmsg.NewPtrListGroupsRequest()).(*kmsg.ListGroupsResponse).Groups
 	equal(t, "the number of groups that another tenant sees", len(groups), 0)
 	equal(t, "the records after all refused writes", reader.readAll(name), []record{{offset: 0, value: "secret"}})

@@ -21,7 +21,7 @@ func TestRefusalsOfSnapshots(t *testing.T) {
 			return gateway, dial(t, address)
 		}
 		gateway, w := start()
-		w.create("t", 1, "cleanup.policy=compact", "min.cleanable.dirty.ratio=0")
+		w.create("t", 1, "cleanup.policy=compact", eager)
 		// Each round gives one key its only value, and replaces the value of another.
 		var want []record
 		produce := func(round int) {

@@ -110,54 +110,6 @@ func caArgument(cmd *cobra.Command, a *ca.Authority) string {
 	return cli.OrElse(cli.SourceOf(cmd, "ca").Rank == cli.FromFlag, " --ca "+cli.ShellWord(a.Dir), "")
 }
 
-// grantHelp explains the flags of grantFlags.
-const grantHelp = `A tenant owns the logs whose names start with its name and a dot, such as acme.orders. A
-credential with --tenant reaches only those logs, and counts against the tenant's quota.
-With --tenant or --prefix, --ops defaults to the first five of these operations:
-  read     read records and metadata
-  append   take over a log and write to it; includes read
-  create   create logs
-  trim     trim a log and change its retention; includes read
-  delete   delete logs
-  monitor  read the status, metrics and traces of nodes
-  admin    all of the above; also change the cluster and its rights, and read audit logs`
-
-// grantFlags holds the flags that state a client's rights.
-type grantFlags struct {
-	auth.Grant
-	ops string
-}
-
-func (g *grantFlags) flags(cmd *cobra.Command) {
-	f := cmd.Flags()
-	f.StringVar(&g.Tenant, "tenant", "", "restrict the client to the logs of the tenant with this `name`")
-	f.StringVar(&g.Prefix, "prefix", "", "restrict the client to logs whose full names start with this `text`")
-	f.StringVar(&g.ops, "ops", "",
-		"comma-separated `list` of allowed operations; required without --tenant or --prefix")
-	f.StringVar(&g.Class, "class", "", "`name` of one of the tenant's quota classes; see 'btrlog tenant set'")
-}
-
-func (g *grantFlags) grant(cmd *cobra.Command) (grant auth.Grant, err error) {
-	// An unset shell variable must not widen the grant to all logs or all operations.
-	for _, name := range []string{"tenant", "prefix", "ops"} {
-		if f := cmd.Flag(name); f.Changed && f.Value.String() == "" {
-			return grant, cli.Usagef("--%s is empty; give a value, or omit the flag", name)
-		}
-	}
-	grant = g.Grant
-	switch {
-	case g.ops != "":
-		if grant.Ops, err = auth.ParseOps(g.ops); err != nil {
-			return grant, cli.Usagef("--ops: %w", err)
-		}
-	case grant.CoversAll():
-		return grant, cli.Usagef("the client has no rights; give --tenant, --prefix or --ops")
-	default:
-		grant.Ops = auth.AnyOnLog
-	}
-	return grant, cli.AsUsage(grant.Check())
-}
-
 const certIssueLong = `Issue certificates to nodes, or to one client. Each holder gets a credentials directory:
 nodes/NAME or clients/NAME in the CA directory, unless you give --out. Copy the
 credentials directory to the holder's host.
@@ -166,12 +118,12 @@ A node's name must equal its --id. BtrLog checks that name, not the node's addre
 host names or IP addresses only for other programs, such as curl and Prometheus. A gateway
 is a client with all operations but admin. Kafka's clients check its host names.
 
-` + grantHelp
+` + cli.GrantHelp
 
 type issueFlags struct {
 	gateways []string
 	ca.Authority
-	grantFlags
+	cli.GrantFlags
 	nodes         []string
 	client, out   string
 	life          cli.LongDuration
@@ -197,7 +149,7 @@ func certIssue() *cobra.Command {
 	f.StringSliceVar(&o.gateways, "gateway", nil, "issue a certificate for 'btrlog kafka', as `NAME=HOST`; repeatable")
 	cli.RefuseZero(f, "gateway")
 	f.StringVar(&o.client, "client", "", "issue a certificate to the client with this `name`, which audit logs show")
-	o.grantFlags.flags(cmd)
+	o.GrantFlags.Define(cmd)
 	f.StringVar(&o.out, "out", "", "credentials `directory` to write, for a single holder")
 	f.Var(&o.life, "life", "time until the certificate expires; it never outlives the CA")
 	f.BoolVar(&o.replace, "replace", false, "overwrite an existing certificate; this does not revoke it")
@@ -245,9 +197,9 @@ func (o *issueFlags) requests(cmd *cobra.Command) (all []auth.Request, err error
 		if err := meta.CheckName(o.client); err != nil { // it becomes a directory name
 			return nil, cli.Usagef("--client: %w", err)
 		}
-		grant, err := o.grant(cmd)
+		grant, err := o.GrantFlags.Parse(cmd)
 		return []auth.Request{{Subject: o.client, Grant: grant}}, err
-	case o.grantFlags != grantFlags{}:
+	case o.GrantFlags != cli.GrantFlags{}:
 		return nil, cli.Usagef("--tenant, --prefix, --ops and --class are only for --client")
 	}
 	for _, n := range servers {

@@ -45,11 +45,11 @@ the command before the token expires. Running programs reload the token.
 
 The command needs only token.key and ca.crt from the CA directory.
 
-` + grantHelp
+` + cli.GrantHelp
 
 type tokenFlags struct {
 	ca.Authority
-	grantFlags
+	cli.GrantFlags
 	audience, out string
 	life          cli.LongDuration
 	replace, json bool
@@ -67,7 +67,7 @@ func tokenIssue() *cobra.Command {
 		Args: cli.OneArg("the client's name"), ValidArgsFunction: cobra.NoFileCompletions,
 	}
 	tokenSettings(cmd, &o.Authority, &o.audience)
-	o.grantFlags.flags(cmd)
+	o.GrantFlags.Define(cmd)
 	f := cmd.Flags()
 	f.StringVar(&o.out, "out", "", "credentials `directory` to write, instead of printing the token")
 	f.Var(&o.life, "life", "time until the token expires; at most the nodes' --token-max-life")
@@ -78,7 +78,7 @@ func tokenIssue() *cobra.Command {
 }
 
 func (o *tokenFlags) run(cmd *cobra.Command, subject string) error {
-	grant, err := o.grant(cmd)
+	grant, err := o.GrantFlags.Parse(cmd)
 	if err != nil {
 		return err
 	}

@@ -113,6 +113,16 @@ func (l *Login) Lacks(op auth.Ops) bool {
 	return false
 }
 
+// Has reports whether the credentials state an operation, or there are none. A token of another
+// issuer states none.
+func (l *Login) Has(op auth.Ops) bool {
+	if l.Files != nil && l.Files.Current().Token != "" {
+		t, err := auth.ParseToken(l.Files.Current().Token)
+		return err == nil && t.Claims.Grant != nil && t.Claims.Grant.Has(op)
+	}
+	return !l.Lacks(op)
+}
+
 // Get sends one request to a node, over TLS if there are credentials. Call load first. Any status
 // but 200 is an error, and a refusal is a *DeniedError. The caller closes the body.
 func (l *Login) Get(ctx context.Context, address, path string) (*http.Response, error) {

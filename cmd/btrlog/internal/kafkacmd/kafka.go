@@ -25,8 +25,9 @@ const long = `Run a gateway for Kafka's clients. Each partition is a log, and an
 that a quorum has the batch on disk. The gateway keeps nothing on its own disk. Gateways with
 the same --name and different --id share the partitions, and take over from each other.
 
-With --credentials from 'btrlog cert issue --gateway', clients need TLS, and SASL with a
-token. Without, the gateway listens only on loopback. docs/KAFKA.md says what is supported.`
+With --credentials from 'btrlog cert issue --gateway', clients need TLS, and a password, a
+token or a certificate. Without, the gateway listens only on loopback. docs/KAFKA.md says
+what is supported.`
 
 // Command returns the command 'btrlog kafka'.
 func Command() *cobra.Command {
@@ -42,6 +43,7 @@ func Command() *cobra.Command {
 	f.StringVar(&cfg.Advertise, "advertise", "", "`host` or host:port by which clients reach --listen")
 	f.StringVar(&cfg.Metrics, "metrics", "", "serve /metrics and /readyz at this `host:port`")
 	f.BoolVar(&cfg.Insecure, "insecure", false, "run without credentials even if other hosts can reach --listen")
+	f.BoolVar(&cfg.AllowTLS12, "allow-tls12", false, "also accept TLS 1.2, with its modern ciphers only")
 	f.StringVar(&cfg.TokenAudience, "token-audience", auth.DefaultAudience,
 		"the `name` that the nodes have for this flag")
 	cfg.TokenMaxLife = auth.DefaultTokenLife
@@ -56,6 +58,7 @@ func Command() *cobra.Command {
 	cli.AllowZero(f, "id", "advertise", "metrics", "survive", "replicas", "token-audience")
 	cli.Section(f, "kafka")
 	conn.Flags(cmd)
+	cmd.AddCommand(userCommand(&conn))
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		if err := checkAddresses(&cfg); err != nil {
 			return err
@@ -67,7 +70,10 @@ func Command() *cobra.Command {
 		cfg.Ready = func(address string) {
 			_, _ = fmt.Fprintf(cmd.OutOrStdout(), "btrlog kafka: gateway %d serves at %s\n", cfg.ID, address)
 		}
-		return conn.With(func(ctx context.Context, _ *cobra.Command, client *btrlog.Client, _ []string) error {
+		return conn.With(func(ctx context.Context, _ *cobra.Command, client *btrlog.Client, _ []string) (err error) {
+			if cfg.Issuers, err = issuersOf(cfg.Credentials, cfg.Logger); err != nil {
+				return err
+			}
 			return explain(kafka.Run(ctx, client, cfg), "--credentials", "--listen or --metrics")
 		})(cmd, args)
 	}

@@ -66,5 +66,5 @@ func (k *devKafka) advice(secure bool) string {
 		return ""
 	}
 	return fmt.Sprintf("In Kafka's clients%s:\n  bootstrap.servers=%s\n",
-		cli.OrElse(secure, ", with TLS, and a token as the password of SASL PLAIN", ""), k.address)
+		cli.OrElse(secure, ", with TLS and a user from 'btrlog kafka user add'", ""), k.address)
 }

@@ -20,7 +20,7 @@ import (
 
 var (
 	dir  = flag.String("dir", "/var/tmp", "`directory` for the nodes and the brokers")
-	only = flag.String("only", "speed,takeover,idle,archive", "`parts` to run")
+	only = flag.String("only", "speed,takeover,idle,archive,failover", "`parts` to run")
 	ctx  = context.Background()
 )
 
@@ -40,15 +40,18 @@ func main() {
 	for _, part := range []struct {
 		name     string
 		gateways int
+		farStore bool
 		run      func(*bench)
 	}{
-		{"speed", 3, (*bench).speed},
-		{"takeover", 3, (*bench).takeover},
-		{"idle", 1, (*bench).idle},
-		{"archive", 1, (*bench).archive},
+		{name: "speed", gateways: 3, run: (*bench).speed},
+		{name: "takeover", gateways: 3, run: (*bench).takeover},
+		{name: "idle", gateways: 1, run: (*bench).idle},
+		{name: "archive", gateways: 1, farStore: true, run: (*bench).archive},
+		{name: "failover", gateways: 2, farStore: true, run: failover(100, 5)},
+		{name: "failover", gateways: 2, farStore: true, run: failover(1000, 15)},
 	} {
 		if strings.Contains(*only, part.name) {
-			(&bench{rows: &rows, farStore: part.name == "archive"}).run(part.gateways, part.run)
+			(&bench{rows: &rows, farStore: part.farStore}).run(part.gateways, part.run)
 		}
 	}
 	fmt.Print(rows.Table())

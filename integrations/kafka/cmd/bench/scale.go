@@ -6,8 +6,6 @@ import (
 	"path/filepath"
 	"time"
 
-	"github.com/twmb/franz-go/pkg/kmsg"
-
 	"github.com/btrlog/btrlog/internal/testkit/stats"
 	"github.com/btrlog/btrlog/internal/testkit/wait"
 )
@@ -18,16 +16,7 @@ func (b *bench) takeover() {
 	defer p.Close()
 	var worst float64
 	for id, g := range b.gateways {
-		check(wait.Poll(ctx, "even shares", func() (bool, error) {
-			req := kmsg.MetadataRequest{Topics: []kmsg.MetadataRequestTopic{{Topic: &p.topic}}}
-			led := 0
-			for _, partition := range must(req.RequestWith(ctx, p)).Topics[0].Partitions {
-				if partition.Leader == int32(id) {
-					led++
-				}
-			}
-			return led == 100, nil
-		}))
+		check(wait.Poll(ctx, "even shares", func() (bool, error) { return p.ledBy(int32(id)) == 100, nil }))
 		p.write(ctx, 256)
 		began := time.Now()
 		g.Kill()

@@ -1,4 +1,4 @@
-// Package access applies BtrLog's tokens, tenants and quotas to Kafka's clients. The name of a
+// Package access applies BtrLog's credentials, tenants and quotas to Kafka's clients. The name of a
 // topic or a group stands where that of a log would.
 package access
 
@@ -23,11 +23,23 @@ import (
 	"github.com/btrlog/btrlog/internal/meta"
 )
 
-// Guard verifies tokens, and keeps the tenants' rates. It is safe for concurrent use, except that
-// only one Refresh may run at a time. It is nil if the gateway has no credentials.
+// Config is what a Guard needs beside its client.
+type Config struct {
+	Dir   string // of the gateway's credentials
+	Rules auth.TokenRules
+	TLS12 bool // is allowed too
+	// LoginOf returns the stored user with a name, or nil.
+	LoginOf func(name string) *Login
+	// AwaitKey, if not nil, has an issuer's keys fetched again. It returns nil once the answer of
+	// the function known is final.
+	AwaitKey func(ctx context.Context, issuer, keyID string, known func() bool) error
+}
+
+// Guard verifies credentials, and keeps the tenants' rates. It is safe for concurrent use, except
+// that only one Refresh may run at a time. It is nil if the gateway has no credentials.
 type Guard struct {
+	Config
 	files    *auth.Files
-	rules    auth.TokenRules
 	catalog  *meta.Catalog
 	policy   atomic.Pointer[auth.Policy]
 	buckets  sync.Map // from an account to its buckets, one for each rate
@@ -35,27 +47,49 @@ type Guard struct {
 }
 
 // Open reads a gateway's credentials, and the cluster's policy.
-func Open(ctx context.Context, client *btrlog.Client, dir string, rules auth.TokenRules) (g *Guard, err error) {
-	g = &Guard{rules: rules}
-	if g.files, err = auth.OpenFiles(dir, ""); err != nil {
+func Open(ctx context.Context, client *btrlog.Client, cfg Config) (g *Guard, err error) {
+	g = &Guard{Config: cfg}
+	if g.files, err = auth.OpenFiles(cfg.Dir, ""); err != nil {
 		return nil, err
 	}
 	if own := g.files.Current().Certificate; own == nil || !isGateway(own.Leaf) {
 		return nil, fmt.Errorf("%s has no gateway's certificate; get one with 'btrlog cert issue --gateway NAME=HOST'",
-			dir)
+			cfg.Dir)
 	}
+	if g.catalog, err = metadataOf(client); err != nil {
+		return nil, err
+	}
+	return g, g.Refresh(ctx)
+}
+
+func metadataOf(client *btrlog.Client) (*meta.Catalog, error) {
 	store, root := client.ObjectStore()
-	g.catalog, err = meta.New(store, meta.Config{
+	return meta.New(store, meta.Config{
 		Root:   strings.TrimSuffix(root, "/"),
 		Now:    time.Now,
 		Random: rand.Uint64,
 		// A read fails instead of waiting for another try, because Refresh is called again anyway.
 		Sleep: func(context.Context, time.Duration) error { return context.DeadlineExceeded },
 	})
+}
+
+// CheckLevel returns an error that wraps [btrlog.ErrInvalid] if the cluster's format level does not
+// allow users.
+func CheckLevel(ctx context.Context, client *btrlog.Client) error {
+	catalog, err := metadataOf(client)
 	if err != nil {
-		return nil, err
+		return err
 	}
-	return g, g.Refresh(ctx)
+	if err = catalog.RequireKafkaUsers(ctx); errors.Is(err, meta.ErrInvalid) {
+		return fmt.Errorf("%w: %w", btrlog.ErrInvalid, err)
+	}
+	return err
+}
+
+// TrustKeys makes the guard use a JWK set that was fetched from an issuer.
+func (g *Guard) TrustKeys(issuer string, set []byte) error {
+	g.files.Reload() // the issuer may have been listed just now
+	return g.files.TrustKeys(issuer, set)
 }
 
 func isGateway(c *x509.Certificate) bool {
@@ -83,7 +117,14 @@ func (g *Guard) Refresh(ctx context.Context) error {
 func (g *Guard) TLS() *tls.Config {
 	c := g.files.ServerTLS()
 	c.NextProtos = nil
-	c.ClientAuth = tls.NoClientCert // clients show a token instead
+	if g.TLS12 {
+		c.MinVersion = tls.VersionTLS12
+		c.CipherSuites = []uint16{ // all have forward secrecy and authenticated encryption
+			tls.TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256, tls.TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256,
+			tls.TLS_ECDHE_ECDSA_WITH_AES_256_GCM_SHA384, tls.TLS_ECDHE_RSA_WITH_AES_256_GCM_SHA384,
+			tls.TLS_ECDHE_ECDSA_WITH_CHACHA20_POLY1305_SHA256, tls.TLS_ECDHE_RSA_WITH_CHACHA20_POLY1305_SHA256,
+		}
+	}
 	return c
 }
 
@@ -99,35 +140,6 @@ func (g *Guard) MaxLogs(topic string) int64 {
 	}
 	return g.policy.Load().Tenants[auth.TenantOf(topic)].Logs
 }
-
-// User is the holder of a token. A nil User may do everything, without a limit.
-type User struct {
-	*auth.Identity
-	guard    *Guard
-	token    string
-	material *auth.Material // the keys with which the token was verified
-}
-
-// Login verifies a token.
-func (g *Guard) Login(token string) (*User, error) { return (&User{guard: g, token: token}).Recheck() }
-
-// Recheck fails if the token has expired, was revoked, or its key is no longer trusted. It verifies
-// the signature again only after the keys have changed, and then returns a new User.
-func (u *User) Recheck() (_ *User, err error) {
-	if m := u.guard.files.Current(); m != u.material {
-		u = &User{guard: u.guard, token: u.token, material: m}
-		if u.Identity, err = m.VerifyToken(u.token, u.guard.rules, time.Now()); err != nil {
-			return nil, err
-		}
-	}
-	if err := u.guard.policy.Load().Admits(u.Identity, time.Now()); err != nil {
-		return nil, err
-	}
-	return u, nil
-}
-
-// May reports whether the user has one of the operations on a topic or a group.
-func (u *User) May(ops auth.Ops, name string) bool { return u == nil || u.Allows(ops, name) }
 
 // account is what shares a quota. New rates make a new one.
 type account struct {

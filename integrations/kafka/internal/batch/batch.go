@@ -3,11 +3,7 @@ package batch
 
 import (
 	"encoding/binary"
-	"fmt"
 	"hash/crc32"
-	"math"
-
-	"github.com/twmb/franz-go/pkg/kerr"
 )
 
 // Batch is one batch with its header. All methods but Check need a batch from Split.
@@ -66,8 +62,11 @@ func (b Batch) Offsets() int64 { return int64(b.i32(atLastDelta)) + 1 }
 // End returns the offset behind the batch.
 func (b Batch) End() int64 { return b.Base() + b.Offsets() }
 
+// Records returns how many records the batch has.
+func (b Batch) Records() int32 { return b.i32(atCount) }
+
 // Empty reports whether a compaction has left no record.
-func (b Batch) Empty() bool { return b.i32(atCount) == 0 }
+func (b Batch) Empty() bool { return b.Records() == 0 }
 
 // MaxTime returns the highest timestamp.
 func (b Batch) MaxTime() int64 { return b.i64(atMaxTime) }
@@ -107,63 +106,6 @@ func Placeholder() Batch {
 	}
 	b.seal(-1)
 	return b
-}
-
-// Limits are a topic's demands on a batch.
-type Limits struct {
-	MaxBytes  int64
-	NeedsKeys bool
-	// AppendTime, if not zero, replaces the timestamps. Otherwise they must be within these bounds.
-	AppendTime, Earliest, Latest int64
-}
-
-func invalid(why string) error { return fmt.Errorf("%w %s", kerr.InvalidRecord, why) }
-
-// Check validates what a producer has sent for one partition, and corrects its highest timestamp.
-func (b Batch) Check(limits Limits) error {
-	first, rest := Split(b)
-	switch {
-	case first == nil || len(rest) > 0 || b[atMagic] != 2:
-		return invalid("Send exactly one batch of version 2.")
-	case int64(len(b)) > limits.MaxBytes:
-		return fmt.Errorf("%w The topic's max.message.bytes is %d", kerr.MessageTooLarge, limits.MaxBytes)
-	case !b.Intact():
-		return kerr.CorruptMessage
-	case b.flags()&(transactionBit|controlBit) != 0:
-		return invalid("This gateway has no transactions.")
-	case b.Offsets() != int64(b.i32(atCount)) || b.Offsets() < 1:
-		return invalid("The count does not match the offsets.")
-	case b.flags()&appendTimeBit != 0 && limits.AppendTime == 0:
-		return kerr.InvalidTimestamp
-	}
-	if id, epoch, sequence := b.Producer(); id >= 0 && (sequence < 0 || epoch < 0) {
-		return invalid("The sequence or the epoch is negative.")
-	}
-	next := b.Base()
-	latest := int64(math.MinInt64)
-	err := b.Each(func(r Record) error {
-		switch {
-		case r.Offset != next:
-			return invalid("The offsets are not consecutive.")
-		case r.Key == nil && limits.NeedsKeys:
-			return invalid("A compacted topic needs keys.")
-		case limits.AppendTime == 0 && r.Time != -1 && (r.Time < limits.Earliest || r.Time > limits.Latest):
-			return kerr.InvalidTimestamp
-		}
-		next++
-		latest = max(latest, r.Time)
-		return nil
-	})
-	if err != nil {
-		return err
-	}
-	if limits.AppendTime != 0 {
-		b[atAttributes+1] |= appendTimeBit
-		b.seal(limits.AppendTime)
-	} else if latest != b.MaxTime() {
-		b.seal(latest) // retention and searches by time read only the header
-	}
-	return nil
 }
 
 // Record is valid during the call that gets it. A key or a value that is null is nil.

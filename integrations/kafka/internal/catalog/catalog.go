@@ -6,7 +6,7 @@
 //
 //  1. A slot changes hands only if its owner has stopped using it, or after its session was fenced.
 //  2. So a commit in the membership log proves that the session still had its slots when that
-//     began.
+//     began. So does [btrlog.Writer.Confirm].
 package catalog
 
 import (
@@ -23,6 +23,7 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/integrations/kafka/internal/access"
 	"github.com/btrlog/btrlog/integrations/kafka/internal/table"
 	"github.com/btrlog/btrlog/own"
 	"github.com/btrlog/btrlog/retry"
@@ -35,6 +36,7 @@ const Kind = "kafka"
 const (
 	rosterKey = "gateways"
 	topicKey  = "topic/"  // and a topic's name
+	userKey   = "user/"   // and a user's name
 	orphanKey = "orphan/" // and the prefix of some logs' names
 )
 
@@ -43,6 +45,7 @@ type View struct {
 	Roster
 	Topics  map[string]*Topic
 	ByID    map[[16]byte]*Topic
+	Users   map[string]*access.Login
 	orphans map[string]*orphan
 	lsn     btrlog.LSN
 	lostTo  btrlog.LSN // as in table.Table
@@ -102,6 +105,22 @@ func (c *Catalog) Open(ctx context.Context) (err error) {
 	return c.reload(ctx)
 }
 
+// Read is like Open, for a program that is no gateway. It founds nothing, and fences nobody.
+func (c *Catalog) Read(ctx context.Context) (err error) {
+	c.turn = make(chan struct{}, 1)
+	if c.reader, err = c.Client.OpenReader(ctx, c.Name+suffix); err != nil {
+		return err
+	}
+	return c.reload(ctx)
+}
+
+// Close ends the writer that a change has opened. No change may be under way.
+func (c *Catalog) Close(ctx context.Context) {
+	if c.writer != nil {
+		_ = c.writer.Close(ctx) // each change has waited for its commit
+	}
+}
+
 // found creates the catalog's log last, so that it proves that the logs of the groups were made.
 func (c *Catalog) found(ctx context.Context, log string) (*btrlog.Reader, error) {
 	err := createAll(ctx, 0, GroupShards, func(ctx context.Context, shard int) error {
@@ -131,7 +150,8 @@ func (c *Catalog) reload(ctx context.Context) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.table = t
-	return c.publish(View{Topics: map[string]*Topic{}, orphans: map[string]*orphan{}}, t.Values)
+	empty := View{Topics: map[string]*Topic{}, Users: map[string]*access.Login{}, orphans: map[string]*orphan{}}
+	return c.publish(empty, t.Values)
 }
 
 func set[T any](all map[string]*T, name string, value json.RawMessage) error {
@@ -146,6 +166,7 @@ func set[T any](all map[string]*T, name string, value json.RawMessage) error {
 // publish makes the next view from an earlier one, and wakes those who wait. Callers hold mu.
 func (c *Catalog) publish(v View, changes map[string]json.RawMessage) (err error) {
 	v.Topics = maps.Clone(v.Topics)
+	v.Users = maps.Clone(v.Users)
 	v.orphans = maps.Clone(v.orphans)
 	v.ByID = map[[16]byte]*Topic{}
 	for key, value := range changes {
@@ -153,6 +174,8 @@ func (c *Catalog) publish(v View, changes map[string]json.RawMessage) (err error
 			err = set(v.Topics, name, value)
 		} else if name, ok := strings.CutPrefix(key, orphanKey); ok {
 			err = set(v.orphans, name, value)
+		} else if name, ok := strings.CutPrefix(key, userKey); ok {
+			err = set(v.Users, name, value)
 		} else if key == rosterKey {
 			v.Roster = Roster{}
 			err = json.Unmarshal(value, &v.Roster)

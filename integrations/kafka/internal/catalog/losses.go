@@ -59,7 +59,8 @@ func (c *Catalog) recoverLoss(ctx context.Context, v *View) (*View, error) {
 	// The roster goes last, because it says that the recovery is complete.
 	roster := table.Changes{rosterKey: v.jumped(v.lostTo, time.Now())}
 	records := append(table.Encode(c.readopt(v, found)), table.Encode(roster)...)
-	c.Logger.Warn("an operator has given up the catalog's last changes; check the topics and their settings")
+	c.Logger.Warn("an operator has given up the catalog's last changes; check the topics, their settings " +
+		"and the users")
 	return c.commit(ctx, v.lsn, records)
 }
 

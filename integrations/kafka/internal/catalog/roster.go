@@ -48,6 +48,23 @@ func (r *Roster) session(number int32) Gateway {
 	return Gateway{ID: -1, Port: -1}
 }
 
+// Replicas returns as many broker ids as a partition is said to have replicas, its leader's first.
+// The other gateways follow, any of which can take over without a loss. If those are too few, ids
+// that no gateway has make up the number.
+func (r *Roster) Replicas(leader int32, count int16) []int32 {
+	ids := make([]int32, 0, max(count, 1))
+	at := slices.IndexFunc(r.Gateways, func(g Gateway) bool { return g.ID == leader })
+	for i := 0; i < len(r.Gateways) && len(ids) < cap(ids); i++ {
+		ids = append(ids, r.Gateways[(max(at, 0)+i)%len(r.Gateways)].ID)
+	}
+	for id := int32(0); len(ids) < cap(ids); id++ {
+		if !slices.Contains(ids, id) {
+			ids = append(ids, id)
+		}
+	}
+	return ids
+}
+
 // fair returns the session that should have a slot. Neighbouring partitions get different gateways.
 func (r *Roster) fair(slot int) int32 { return r.Gateways[slot%len(r.Gateways)].Session }
 

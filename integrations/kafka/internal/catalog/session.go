@@ -23,6 +23,8 @@ const (
 	lease = 2 * beatEvery
 	// MinSilence is that shortest silence.
 	MinSilence = 2 * lease
+	// commitPatience is how long a confirmation waits for its commit, before it asks the nodes.
+	commitPatience = beatEvery
 	// settleAfter is how long the others wait for a gateway that has left, before they even out.
 	settleAfter = time.Minute
 )
@@ -34,6 +36,8 @@ type Session struct {
 	silence   time.Duration             // after which another gateway is replaced
 	log       *btrlog.Writer            // of the membership log; the session ends with it
 	confirmed atomic.Pointer[time.Time] // when a confirmation that succeeded had begun
+	stuckAt   atomic.Uint64             // the last LSN that was not committed within commitPatience
+	silent    sync.Map                  // the sessions of others that are due to be replaced
 	yielded   [Slots]atomic.Int32       // the terms below this one are given up
 	producers atomic.Int64              // how many ids were handed out
 }
@@ -112,15 +116,39 @@ func (s *Session) Term(slot int) int32 {
 // then not stale, if Term is still the same after it.
 func (s *Session) Confirm(ctx context.Context) error {
 	began := time.Now()
-	lsn, err := s.log.Append(ctx, nil)
-	if err != nil {
-		return err
-	}
-	if err := s.log.Sync(ctx, lsn); err != nil {
-		return err
+	// Full nodes commit nothing, but consumers must still get what they have.
+	if !s.commits(ctx) {
+		if err := s.log.Confirm(ctx); err != nil {
+			return err
+		}
 	}
 	s.confirmed.Store(&began)
 	return nil
+}
+
+// commits reports whether an empty record was committed promptly. It appends none behind one that
+// is stuck.
+func (s *Session) commits(ctx context.Context) bool {
+	if uint64(s.log.Committed()) < s.stuckAt.Load() {
+		return false
+	}
+	ctx, cancel := context.WithTimeout(ctx, commitPatience)
+	defer cancel()
+	lsn, err := s.log.Append(ctx, nil)
+	if err != nil {
+		return false
+	}
+	if s.log.Sync(ctx, lsn) != nil {
+		s.stuckAt.Store(uint64(lsn))
+		return false
+	}
+	return true
+}
+
+// Leaderless reports whether a slot has no owner, or one that is silent and not replaced yet.
+func (s *Session) Leaderless(v *View, slot int) bool {
+	_, silent := s.silent.Load(v.Owners[slot])
+	return silent || v.Owner(slot).ID < 0
 }
 
 // Renew is like Confirm, but relies on a recent confirmation and the clock.
@@ -178,9 +206,15 @@ func (s *Session) Run(ctx context.Context) {
 // replaceIfSilent fences a silent gateway's membership log, and only then deals out its slots. In
 // the other order, that gateway could still confirm answers that its successor has made stale.
 func (s *Session) replaceIfSilent(ctx context.Context, g Gateway, r *btrlog.Reader) {
-	if silence, err := r.WriterSilence(ctx); err != nil || silence < s.silence {
+	silence, err := r.WriterSilence(ctx)
+	if err != nil {
 		return
 	}
+	if silence < s.silence {
+		s.silent.Delete(g.Session)
+		return
+	}
+	s.silent.Store(g.Session, true)
 	w, err := s.catalog.Client.OpenWriter(ctx, r.Name(), btrlog.WriterOptions{IfSilentFor: s.silence})
 	if err == nil {
 		g.Epoch = w.Info().Epoch
@@ -188,6 +222,7 @@ func (s *Session) replaceIfSilent(ctx context.Context, g Gateway, r *btrlog.Read
 		_ = w.Close(ctx) // the open has fenced the session
 	}
 	if err == nil {
+		s.silent.Delete(g.Session)
 		s.catalog.Logger.Warn("a gateway fell silent, and its partitions were dealt out", "silent", g.ID)
 	} else if !errors.Is(err, btrlog.ErrWriterActive) && !errors.Is(err, btrlog.ErrFenced) && ctx.Err() == nil {
 		s.catalog.Logger.Warn("cannot replace a silent gateway", "silent", g.ID, "error", err)

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"unicode/utf8"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -54,20 +55,44 @@ var Known = map[string]Setting{
 	"min.compaction.lag.ms":           long("0", 0),
 	"max.compaction.lag.ms":           long(forever, 1),
 	"min.cleanable.dirty.ratio":       {Default: "0.5", Type: kmsg.ConfigTypeDouble},
-	// Applications set the rest, which have no effect here.
+	"segment.bytes":                   integer("1073741824", 14, math.MaxInt32),
+	"segment.ms":                      long("604800000", 1),
+	// Kafka 3 has this one for both directions.
+	"message.timestamp.difference.max.ms": long(forever, 0),
+
+	// The rest have no effect here. They concern a broker's files and replicas, share groups, or
+	// how it compresses.
 	"compression.type":               choice(kmsg.ConfigTypeString, "producer uncompressed gzip snappy lz4 zstd"),
+	"compression.gzip.level":         integer("-1", -1, 9),
+	"compression.lz4.level":          integer("9", 1, 17),
+	"compression.zstd.level":         integer("3", -131072, 22),
 	"min.insync.replicas":            integer("1", 1, math.MaxInt32),
 	"unclean.leader.election.enable": choice(kmsg.ConfigTypeBoolean, "false true"),
 	"preallocate":                    choice(kmsg.ConfigTypeBoolean, "false true"),
-	"segment.bytes":                  integer("1073741824", 14, math.MaxInt32),
 	"segment.index.bytes":            integer("10485760", 4, math.MaxInt32),
 	"index.interval.bytes":           integer("4096", 0, math.MaxInt32),
-	"segment.ms":                     long("604800000", 1),
 	"segment.jitter.ms":              long("0", 0),
 	"file.delete.delay.ms":           long("60000", 0),
 	"flush.messages":                 long(forever, 1),
 	"flush.ms":                       long(forever, 0),
+	"local.retention.ms":             long("-2", -2),
+	"local.retention.bytes":          long("-2", -2),
+	"max.decompressed.message.bytes": integer("2147483639", 1, 2147483639),
+	"remote.copy.lag.ms":             long("0", -1),
+	"remote.copy.lag.bytes":          long("-1", -1),
+	"remote.storage.enable":          choice(kmsg.ConfigTypeBoolean, "false true"),
+	"remote.log.copy.disable":        choice(kmsg.ConfigTypeBoolean, "false true"),
+	"remote.log.delete.on.disable":   choice(kmsg.ConfigTypeBoolean, "false true"),
+	"message.downconversion.enable":  choice(kmsg.ConfigTypeBoolean, "true false"),
+	"message.format.version":         {Default: "3.0-IV1", Type: kmsg.ConfigTypeString},
+
+	"errors.deadletterqueue.group.enable":     choice(kmsg.ConfigTypeBoolean, "false true"),
+	"leader.replication.throttled.replicas":   {Type: kmsg.ConfigTypeList},
+	"follower.replication.throttled.replicas": {Type: kmsg.ConfigTypeList},
 }
+
+// maxValue limits the text of a setting. A list of replicas may name each partition.
+const maxValue = math.MaxInt16
 
 // Items splits a value of the type list.
 func Items(list string) []string { return strings.Fields(strings.ReplaceAll(list, ",", " ")) }
@@ -79,9 +104,14 @@ func (s Settings) Set(name string, value *string) error {
 		return fmt.Errorf("%w The setting %.100q is unknown, or has no value", kerr.InvalidConfig, name)
 	}
 	text := strings.TrimSpace(*value)
+	if k.Type == kmsg.ConfigTypeBoolean {
+		text = strings.ToLower(text)
+	}
 	valid := false
 	words := Items(text)
 	switch {
+	case k.choices == "" && (k.Type == kmsg.ConfigTypeList || k.Type == kmsg.ConfigTypeString):
+		valid = len(text) <= maxValue && utf8.ValidString(text)
 	case len(text) > 100: // never valid
 	case k.choices != "":
 		unknown := func(word string) bool { return !slices.Contains(Items(k.choices), word) }
@@ -116,13 +146,27 @@ func (s Settings) number(name string) int64 {
 	return n
 }
 
+// timeLimit returns how far a timestamp may lie in one direction.
+func (s Settings) timeLimit(name string) int64 {
+	const both = "message.timestamp.difference.max.ms"
+	if _, set := s[name]; !set && s[both] != "" {
+		name = both
+	}
+	return s.number(name)
+}
+
+// Segments returns when a partition's active segment ends.
+func (s Settings) Segments() partition.Segments {
+	return partition.Segments{Bytes: s.number("segment.bytes"), Millis: s.number("segment.ms")}
+}
+
 // Limits returns the demands on a batch that arrives now.
 func (s Settings) Limits(now int64) batch.Limits {
 	r := batch.Limits{
 		MaxBytes:  min(s.number("max.message.bytes"), batch.MaxBytes),
 		NeedsKeys: strings.Contains(s.Get("cleanup.policy"), "compact"),
-		Earliest:  now - s.number("message.timestamp.before.max.ms"),
-		Latest:    now + min(s.number("message.timestamp.after.max.ms"), math.MaxInt64-now),
+		Earliest:  now - s.timeLimit("message.timestamp.before.max.ms"),
+		Latest:    now + min(s.timeLimit("message.timestamp.after.max.ms"), math.MaxInt64-now),
 	}
 	if s.Get("message.timestamp.type") == "LogAppendTime" {
 		r.AppendTime = now

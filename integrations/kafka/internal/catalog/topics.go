@@ -19,8 +19,8 @@ import (
 	"github.com/btrlog/btrlog/own"
 )
 
-// MaxPartitions limits a topic.
-const MaxPartitions = 10_000
+// MaxPartitions and MaxReplicas limit a topic.
+const MaxPartitions, MaxReplicas = 10_000, 64
 
 // partitionLabel is the format of the label in the mark of a partition's log.
 const partitionLabel = "topic %s, partition %d"
@@ -32,6 +32,8 @@ type Topic struct {
 	Logs       string   `json:"logs"` // the prefix of their names
 	Partitions int32    `json:"partitions"`
 	Settings   Settings `json:"settings,omitempty"`
+	// Replicas is the replication factor that clients are shown, or 0 for one.
+	Replicas int16 `json:"replicas,omitempty"`
 }
 
 // Log names a partition's log.

@@ -9,6 +9,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/integrations/kafka/internal/table"
 )
 
@@ -36,6 +37,7 @@ type group struct {
 	invited  map[string]time.Time // ids that were handed out, until they expire
 	deadline time.Time            // of the present step of a rebalance
 	timer    *time.Timer          // is set while a tick is to come
+	savedAt  btrlog.LSN           // the last record with the group's state and members
 	counted  int                  // the bytes that recount has charged to the shard
 }
 
@@ -134,6 +136,7 @@ func (g *group) save() {
 	g.Changed = time.Now().UnixMilli()
 	g.recount()
 	g.shard.put(table.Changes{groupKey + g.name: g})
+	g.savedAt = g.shard.table.LSN
 }
 
 // resume starts a group that was read from the log. Its members get a full session to find this
@@ -185,13 +188,33 @@ func (g *group) remove(gone func(*member) bool) {
 // advance drops the members that are late, completes a join if all are there, and sets the timer.
 func (g *group) advance() {
 	now := time.Now()
-	overdue := g.State != stable && now.After(g.deadline)
 	maps.DeleteFunc(g.invited, func(_ string, until time.Time) bool { return now.After(until) })
+	if g.shard.stalled() {
+		// A member's heartbeat may be queued behind its commit. And if it were dropped, it could
+		// not join again.
+		for _, m := range g.Members {
+			m.heard = now
+		}
+	}
+	overdue := g.State != stable && now.After(g.deadline)
+	joinIsOver := overdue && g.State == preparing
 	g.remove(func(m *member) bool {
-		return m.joining == nil && m.syncing == nil && (overdue || now.Sub(m.heard) > millis(m.Session))
+		// A static member that misses a join keeps its place, until its session ends.
+		late := overdue && (!joinIsOver || m.Instance == nil)
+		return m.joining == nil && m.syncing == nil && (late || now.Sub(m.heard) > millis(m.Session))
 	})
-	if g.State == preparing && !slices.ContainsFunc(g.Members, func(m *member) bool { return m.joining == nil }) {
+	joined := 0
+	for _, m := range g.Members {
+		if m.joining != nil {
+			joined++
+		}
+	}
+	switch {
+	case g.State != preparing:
+	case joined == len(g.Members), joinIsOver && joined > 0:
 		g.completeJoin()
+	case joinIsOver: // nobody could assign the partitions
+		g.enter(preparing)
 	}
 	g.recount()
 	if len(g.Members)+len(g.invited) > 0 && g.timer == nil {
@@ -239,6 +262,9 @@ func (g *group) vote() (winner string) {
 // completeJoin begins the next generation. It may answer before it saves, because each waiting
 // request calls Settle, which needs the lock that is held here.
 func (g *group) completeJoin() {
+	if i := slices.IndexFunc(g.Members, func(m *member) bool { return m.joining != nil }); i > 0 {
+		g.Members[0], g.Members[i] = g.Members[i], g.Members[0] // the leader must be one who is here
+	}
 	g.Generation++
 	g.Protocol = g.vote()
 	g.enter(completing)

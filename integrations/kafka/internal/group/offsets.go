@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kbin"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
@@ -108,9 +109,8 @@ func (g *group) drop() {
 	g.shard.put(table.Changes{groupKey + g.name: nil})
 }
 
-// Delete removes some offsets of a group without members, or with nil the whole group. It returns
-// an error code.
-func (s *Shard) Delete(name string, only map[Partition]bool) int16 {
+// Delete removes a group without members, and returns an error code.
+func (s *Shard) Delete(name string) int16 {
 	defer s.lock()()
 	g := s.groups[name]
 	if g == nil {
@@ -119,11 +119,49 @@ func (s *Shard) Delete(name string, only map[Partition]bool) int16 {
 	if g.State != empty {
 		return kerr.NonEmptyGroup.Code
 	}
-	g.dropOffsets(func(p Partition, _ Offset) bool { return only == nil || only[p] })
-	if only == nil {
-		g.drop()
-	}
+	g.dropOffsets(func(Partition, Offset) bool { return true })
+	g.drop()
 	return 0
+}
+
+// DeleteOffsets removes a group's offsets for the partitions that are mapped to their topics'
+// names. It spares the topics to which a member subscribes, and returns those, or an error code.
+func (s *Shard) DeleteOffsets(name string, topicOf map[Partition]string) (subscribed map[string]bool, code int16) {
+	defer s.lock()()
+	g := s.groups[name]
+	if g == nil {
+		return nil, kerr.GroupIDNotFound.Code
+	}
+	if g.State != empty && g.Type != "consumer" {
+		return nil, kerr.NonEmptyGroup.Code
+	}
+	subscribed = map[string]bool{}
+	for _, m := range g.Members {
+		topics, known := m.subscription()
+		if !known {
+			return nil, kerr.NonEmptyGroup.Code
+		}
+		for _, topic := range topics {
+			subscribed[topic] = true
+		}
+	}
+	g.dropOffsets(func(p Partition, _ Offset) bool { return topicOf[p] != "" && !subscribed[topicOf[p]] })
+	return subscribed, 0
+}
+
+// subscription returns the topics of a consumer. Its metadata begins with a version and their list.
+func (m *member) subscription() (topics []string, known bool) {
+	for _, p := range m.Protocols {
+		r := kbin.Reader{Src: p.Metadata}
+		r.Int16()
+		for n := r.ArrayLen(); n > 0 && r.Ok(); n-- {
+			topics = append(topics, r.String())
+		}
+		if !r.Ok() {
+			return nil, false
+		}
+	}
+	return topics, true
 }
 
 // Expire removes the offsets of deleted topics, and what a group has left a week ago.

@@ -35,6 +35,9 @@ type Shard struct {
 	byTenant map[string]int
 	queue    [][]byte   // records that the table has, and the writer has yet to get
 	trimTo   btrlog.LSN // the beginning of a snapshot in the queue, or 0
+	// awaited is a record that a Settle has begun to wait for at awaitedSince; see stalled.
+	awaited      btrlog.LSN
+	awaitedSince time.Time
 
 	// appending keeps the queue's order, so that mu is never held across I/O. It is taken before
 	// mu.
@@ -97,6 +100,28 @@ func (s *Shard) put(changes table.Changes) {
 	}
 }
 
+// stallAfter is less than the shortest session of a member.
+const stallAfter = 3 * time.Second
+
+// stalled reports whether the log has stopped committing, as it does when the nodes are full.
+func (s *Shard) stalled() bool {
+	return s.writer.Committed() < s.awaited && time.Since(s.awaitedSince) > stallAfter
+}
+
+// Stalled reports whether a change would wait in vain. Changes should then be refused, or they
+// would fill the writer's window and end the shard.
+func (s *Shard) Stalled() bool {
+	defer s.lock()()
+	return s.stalled()
+}
+
+// MembersSettled reports whether the last change of a group's state and members is committed.
+func (s *Shard) MembersSettled(name string) bool {
+	defer s.lock()()
+	g := s.groups[name]
+	return g != nil && g.savedAt <= s.writer.Committed()
+}
+
 // Settle waits until all changes so far are committed.
 func (s *Shard) Settle(ctx context.Context) error {
 	s.appending.Lock()
@@ -106,6 +131,10 @@ func (s *Shard) Settle(ctx context.Context) error {
 	trimTo := s.trimTo
 	s.queue = nil
 	s.trimTo = 0
+	if s.writer.Committed() >= s.awaited {
+		s.awaited = last
+		s.awaitedSince = time.Now()
+	}
 	s.mu.Unlock()
 	var err error
 	for i := 0; i < len(queue) && err == nil; i++ {

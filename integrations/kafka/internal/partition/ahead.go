@@ -55,11 +55,11 @@ func (p *Partition) aheadAt(ctx context.Context, offset, end, about int64) (*ahe
 	}
 	_, at, _ := p.locate(offset)
 	continues := at.lsn != 0 && !at.isCached()
-	if !continues || about < aheadFrom || about > aheadBytes/2 || offset == end || !p.aheadMemory.take() {
+	if !continues || about < aheadFrom || about > aheadBytes/2 || offset == end || !p.AheadMemory.take() {
 		return nil, nil
 	}
 	a := &ahead{offset: offset}
-	err := p.walk(ctx, offset, end, aheadBytes, func(b batch.Batch) error {
+	err := p.walkForConsumer(ctx, offset, end, aheadBytes, func(b batch.Batch) error {
 		if len(a.batches) > 0 && len(a.batches)+len(b) > aheadBytes {
 			return errEnough
 		}
@@ -70,7 +70,7 @@ func (p *Partition) aheadAt(ctx context.Context, offset, end, about int64) (*ahe
 		return nil
 	})
 	if len(a.batches) == 0 {
-		p.aheadMemory.release()
+		p.AheadMemory.release()
 		return nil, err
 	}
 	return a, nil // a later fetch meets the error
@@ -86,7 +86,7 @@ func (p *Partition) serveAhead(a *ahead, take func(bytes int) bool) (out []byte)
 	out = slices.Clone(a.batches[:taken]) // a slow reply must not keep all the others in memory
 	a.batches = a.batches[taken:]
 	if len(a.batches) == 0 {
-		p.aheadMemory.release()
+		p.AheadMemory.release()
 		return out
 	}
 	p.mu.Lock()
@@ -94,7 +94,7 @@ func (p *Partition) serveAhead(a *ahead, take func(bytes int) bool) (out []byte)
 	p.aheads = append(p.aheads, a)
 	a.expiry = time.AfterFunc(aheadFor, func() {
 		if p.removeAhead(func(other *ahead) bool { return other == a }) != nil {
-			p.aheadMemory.release()
+			p.AheadMemory.release()
 		}
 	})
 	return out

@@ -16,6 +16,8 @@ import (
 
 const (
 	chunkBytes = 2 << 20
+	// mergeFrom is how many small chunks in a row are merged.
+	mergeFrom = 32
 	// Folder has the chunks of all partitions.
 	Folder = "kafka"
 )
@@ -30,13 +32,14 @@ func chunksOf(client *btrlog.Client, log *btrlog.Reader) own.Objects {
 // generation begins the names of a snapshot that was begun when the log was committed up to an LSN.
 func generation(lsn btrlog.LSN) string { return fmt.Sprintf("%016x", uint64(lsn)) }
 
-// snapshot gathers batches in chunks, whose names are never used again.
+// snapshot gathers the chunks of the next state. The names of new ones are never used again.
 type snapshot struct {
 	partition *Partition
 	name      string
 	now       int64
 	chunks    []span
 	data      []byte // of the last chunk, until it is written
+	written   int64  // bytes
 }
 
 func (p *Partition) newSnapshot(now int64) *snapshot {
@@ -44,23 +47,60 @@ func (p *Partition) newSnapshot(now int64) *snapshot {
 	return &snapshot{partition: p, name: name, now: now}
 }
 
-// add appends a batch to the last chunk, and stores that when it is full or has the last batch.
-func (s *snapshot) add(ctx context.Context, b batch.Batch, last bool) error {
+// add appends a batch to the last chunk, and stores that when it is full.
+func (s *snapshot) add(ctx context.Context, b batch.Batch) error {
 	if len(s.data) == 0 {
 		s.chunks = append(s.chunks, span{MaxTime: -1, Begun: s.now, Object: fmt.Sprint(s.name, "-", len(s.chunks))})
 	}
-	chunk := &s.chunks[len(s.chunks)-1]
-	chunk.absorb(spanOf(b, s.now))
+	s.chunks[len(s.chunks)-1].absorb(spanOf(b, s.now))
 	s.data = append(s.data, b...)
-	if len(s.data) < chunkBytes && !last {
+	if len(s.data) < chunkBytes {
+		return nil
+	}
+	return s.flush(ctx)
+}
+
+// keep adds a chunk that is stored already.
+func (s *snapshot) keep(ctx context.Context, chunk span) error {
+	err := s.flush(ctx)
+	s.chunks = append(s.chunks, chunk)
+	return err
+}
+
+// flush stores the last chunk, if that is still to do.
+func (s *snapshot) flush(ctx context.Context) error {
+	if len(s.data) == 0 {
 		return nil
 	}
 	sum := crc32.ChecksumIEEE(s.data) // a batch's own checksum leaves out its offset
 	body := binary.LittleEndian.AppendUint32(s.data, sum)
+	s.written += int64(len(body))
 	s.data = s.data[:0]
 	chunks := s.partition.chunks
 	chunks.Patience = time.Second // the next pass tries again, and the other partitions wait
-	return chunks.Create(ctx, chunk.Object, body)
+	return chunks.Create(ctx, s.chunks[len(s.chunks)-1].Object, body)
+}
+
+// dueForMerging marks the chunks in long rows of small ones. It spares those at the start of a row
+// that are larger than the rest together, so each merge at least doubles the chunk of a byte.
+func dueForMerging(chunks []span) []bool {
+	due := make([]bool, len(chunks))
+	for first := 0; first < len(chunks); {
+		end := first
+		for end < len(chunks) && chunks[end].Bytes < chunkBytes/2 {
+			end++
+		}
+		if end-first >= mergeFrom {
+			for end-first > 2 && chunks[first].Bytes > size(chunks[first+1:end]) {
+				first++
+			}
+			for i := first; i < end; i++ {
+				due[i] = true
+			}
+		}
+		first = end + 1
+	}
+	return due
 }
 
 func walkChunk(ctx context.Context, chunks own.Objects, name string, visit func(batch.Batch) error) error {
@@ -86,7 +126,7 @@ func (key damagedError) Error() string { return fmt.Sprintf("the object %s is da
 func (damagedError) Unwrap() error { return objstore.ErrDamaged }
 
 // deleteChunks is safe even if it runs long after a takeover. The live chunks are those of the
-// state at a committed LSN, and every later snapshot has at least that LSN in its name.
+// state at a committed LSN. Any other chunk of a later state has at least that LSN in its name.
 func (p *Partition) deleteChunks(ctx context.Context, live []span, at btrlog.LSN) error {
 	keep := map[string]bool{}
 	for _, chunk := range live {

@@ -56,8 +56,9 @@ func parseHead(lsn btrlog.LSN, record []byte) (head, error) {
 	return h, nil
 }
 
-func (p *Partition) headAt(ctx context.Context, lsn btrlog.LSN) (head, error) {
-	record, err := p.writer.Read(ctx, lsn, nil)
+// readHead reads that of a committed record.
+func readHead(ctx context.Context, r *btrlog.Reader, lsn btrlog.LSN) (head, error) {
+	record, err := r.Read(ctx, lsn, nil)
 	if err != nil {
 		return head{}, err
 	}

@@ -32,7 +32,7 @@ func FuzzReplay(f *testing.F) {
 			if err == nil && s.load(e.body) {
 				s.forget(0)
 				s.expired(Policy{}, 0)
-				s.add(make(batch.Batch, 61), 0)
+				s.add(make(batch.Batch, 61), Segments{}, 0)
 			}
 		}
 	})

@@ -77,21 +77,13 @@ func lastWholeState(ctx context.Context, r *btrlog.Reader, info btrlog.LogInfo, 
 	}
 }
 
-func readHead(ctx context.Context, r *btrlog.Reader, lsn btrlog.LSN) (head, error) {
-	record, err := r.Read(ctx, lsn, nil)
-	if err != nil {
-		return head{}, err
-	}
-	return parseHead(lsn, record)
-}
-
 // jump commits a batch without records just before the next offset, so that consumers reach the end
 // of the partition. The state behind it spares the next open this recovery.
 func (p *Partition) jump(ctx context.Context) error {
 	known := p.state.End
 	p.state.End = max(known, p.End()) // a batch that has lost its beginning may have set the position
 	b := batch.Placeholder()
-	b.Place(jumpTarget(p.state.End, time.Now())-1, p.epoch)
+	b.Place(jumpTarget(p.state.End, time.Now())-1, p.Epoch)
 	first, err := p.write(ctx, kindBatch, b, b.End())
 	if err != nil {
 		return err

@@ -30,15 +30,21 @@ import (
 // replayBytes is about how much an open replays. Each batch counts as a kibibyte more than it has.
 const replayBytes = 4 << 20
 
+// Leadership is what a partition needs from its gateway.
+type Leadership struct {
+	Epoch       int32 // Kafka's leader epoch, for new batches
+	AheadMemory *AheadMemory
+	// Segments returns the topic's present settings.
+	Segments func() Segments
+}
+
 // Partition is safe for concurrent use. It lasts as long as its writer.
 type Partition struct {
 	client *btrlog.Client
 	writer *btrlog.Writer
 	reader *btrlog.Reader
 	chunks own.Objects
-	epoch  int32 // Kafka's leader epoch, for new batches
-
-	aheadMemory *AheadMemory
+	Leadership
 
 	// turn is held by the one goroutine that appends. It is a channel, so that the wait for it can
 	// end with a context. It guards these fields, and is taken before mu.
@@ -71,11 +77,10 @@ type Partition struct {
 // Open reads the state of a log whose writer was just opened. It writes nothing, unless an operator
 // has given up some of the last records; see losses.go.
 func Open(
-	ctx context.Context, client *btrlog.Client, w *btrlog.Writer, r *btrlog.Reader, leaderEpoch int32,
-	memory *AheadMemory,
+	ctx context.Context, client *btrlog.Client, w *btrlog.Writer, r *btrlog.Reader, l Leadership,
 ) (*Partition, error) {
-	p := &Partition{client: client, writer: w, reader: r, chunks: chunksOf(client, r), epoch: leaderEpoch,
-		turn: make(chan struct{}, 1), last: w.Committed(), stateAt: 1, aheadMemory: memory}
+	p := &Partition{client: client, writer: w, reader: r, chunks: chunksOf(client, r), Leadership: l,
+		turn: make(chan struct{}, 1), last: w.Committed(), stateAt: 1}
 	if p.last == 0 {
 		return p, nil
 	}
@@ -95,7 +100,7 @@ func Open(
 
 // load replays the log from the state that its last record names.
 func (p *Partition) load(ctx context.Context) error {
-	h, err := p.headAt(ctx, p.last)
+	h, err := readHead(ctx, p.reader, p.last)
 	if err != nil {
 		return err
 	}
@@ -137,6 +142,13 @@ func (p *Partition) Start() int64 {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.state.Start
+}
+
+// Bytes returns the size of the batches that are kept.
+func (p *Partition) Bytes() int64 {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return size(p.state.Chunks) + size(p.state.Spans)
 }
 
 func (p *Partition) takeTurn(ctx context.Context) error {
@@ -182,7 +194,7 @@ func (p *Partition) Append(ctx context.Context, b batch.Batch) (Receipt, error) 
 			return Receipt{}, err
 		}
 	}
-	b.Place(p.state.End, p.epoch)
+	b.Place(p.state.End, p.Epoch)
 	first, err := p.write(ctx, kindBatch, b, b.End())
 	if err != nil {
 		return Receipt{}, err
@@ -196,7 +208,7 @@ func (p *Partition) note(b batch.Batch, lsn btrlog.LSN, written int64) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.unsaved += len(b) + 1024
-	p.state.add(b, time.Now().UnixMilli())
+	p.state.add(b, p.Segments(), time.Now().UnixMilli())
 	if len(p.recent) == recentBatches {
 		p.recent = slices.Delete(p.recent, 0, recentBatches/4)
 	}

@@ -63,16 +63,6 @@ func (p *Partition) locate(offset int64) (object string, at place, average int64
 	return "", at, average
 }
 
-// seek returns the first LSN of the batch that has an offset.
-func (p *Partition) seek(ctx context.Context, offset int64) (btrlog.LSN, error) {
-	lsn, err := p.reader.Seek(ctx, btrlog.Position(offset+1))
-	if err != nil {
-		return 0, err
-	}
-	h, err := p.headAt(ctx, lsn)
-	return lsn - btrlog.LSN(h.index), err
-}
-
 // records reads up to the last committed record, in scans of a given length. A longer scan would
 // fetch much that the caller does not want.
 func (p *Partition) records(ctx context.Context, at place, length btrlog.LSN) iter.Seq2[btrlog.Record, error] {
@@ -83,7 +73,7 @@ func (p *Partition) records(ctx context.Context, at place, length btrlog.LSN) it
 			buffer := scratch.Get().(*[]byte)
 			defer scratch.Put(buffer)
 			for ; lsn <= last; lsn++ {
-				data, err := p.writer.Read(ctx, lsn, (*buffer)[:0])
+				data, err := p.readRecent(ctx, lsn, (*buffer)[:0])
 				*buffer = data
 				if !yield(btrlog.Record{LSN: lsn, Data: data}, err) {
 					return
@@ -104,6 +94,15 @@ func (p *Partition) records(ctx context.Context, at place, length btrlog.LSN) it
 			}
 		}
 	}
+}
+
+// readRecent reads a committed record that the writer probably has in memory. It prefers the
+// reader, which looks there too: after a miss, the writer would need the object store.
+func (p *Partition) readRecent(ctx context.Context, lsn btrlog.LSN, dst []byte) ([]byte, error) {
+	if lsn > p.writer.Committed() { // the commit is so new that the reader cannot know of it
+		return p.writer.Read(ctx, lsn, dst)
+	}
+	return p.reader.Read(ctx, lsn, dst)
 }
 
 // errEnough ends a walk early.
@@ -148,6 +147,17 @@ func (p *Partition) walk(ctx context.Context, from, end, bytes int64, visit func
 		return nil
 	}
 	return err
+}
+
+// walkForConsumer is like walk, but passes over batches without records. Several clients stall on a
+// reply that has nothing else. Only the last one is visited, so that the consumer reaches the end.
+func (p *Partition) walkForConsumer(ctx context.Context, from, end, bytes int64, visit func(batch.Batch) error) error {
+	return p.walk(ctx, from, end, bytes, func(b batch.Batch) error {
+		if b.Empty() && b.End() < end {
+			return nil
+		}
+		return visit(b)
+	})
 }
 
 // walkLog visits the batches in the log from a place on, and leaves a hint where it stops.
@@ -214,7 +224,7 @@ func (p *Partition) Read(ctx context.Context, offset, about int64, take func(byt
 		return p.serveAhead(a, take), nil
 	}
 	if err == nil {
-		err = p.walk(ctx, offset, end, about, func(b batch.Batch) error {
+		err = p.walkForConsumer(ctx, offset, end, about, func(b batch.Batch) error {
 			if !take(len(b)) {
 				return errEnough
 			}

@@ -20,7 +20,6 @@ const (
 	spanMillis   = 60_000
 	maxSpans     = 512
 	maxProducers = 10_000
-	maxSessions  = 256
 	producerLife = 24 * time.Hour
 	// remembered is how many batches a producer may have in flight.
 	remembered = 5
@@ -36,9 +35,11 @@ type state struct {
 	Spans     []span              `json:"spans,omitempty"`
 	Graves    []grave             `json:"tombstones,omitempty"`
 	Producers map[int64]*producer `json:"producers,omitempty"`
-	// Forgotten has, for the last sessions, an id above that of every producer that has been
-	// dropped. Ids rise with time only within a session, which is their upper half.
-	Forgotten map[int64]int64 `json:"forgotten,omitempty"`
+	// Active is the segment that takes new batches; see segments.go.
+	Active segment `json:"active,omitzero"`
+	// Credit is how many bytes compaction may spend on work that no setting demands; see
+	// compact.go.
+	Credit int64 `json:"credit,omitempty"`
 }
 
 // load reports whether a stored state is usable.
@@ -111,10 +112,11 @@ func (s *state) admit(b batch.Batch) (*sent, error) {
 	switch {
 	case id < 0: // it is not idempotent
 		return nil, nil
-	case p == nil && id < s.Forgotten[id>>32]: // it may have been dropped, and goes on from anywhere
+	case p == nil:
+		// It goes on from anywhere. Its earlier batches may be in a deleted topic of the same name,
+		// or it was idle and has been dropped.
 		return nil, nil
-	case p == nil || epoch > p.Epoch:
-		// It must begin with 0. Accepting a later batch would lose the first, if that was refused.
+	case epoch > p.Epoch: // a new epoch begins with 0
 	case epoch < p.Epoch:
 		return nil, kerr.InvalidProducerEpoch
 	default:
@@ -132,15 +134,17 @@ func (s *state) admit(b batch.Batch) (*sent, error) {
 }
 
 // add takes note of the next batch.
-func (s *state) add(b batch.Batch, now int64) {
+func (s *state) add(b batch.Batch, limits Segments, now int64) {
+	rolled := s.addToSegment(b, limits, now)
 	s.End = b.End()
-	s.addToSpans(b, now)
+	s.addToSpans(b, rolled, now)
 	s.addToProducer(b, now)
 }
 
-func (s *state) addToSpans(b batch.Batch, now int64) {
+// addToSpans begins a span with each segment, so that the spans tell the size of the closed ones.
+func (s *state) addToSpans(b batch.Batch, rolled bool, now int64) {
 	n := len(s.Spans)
-	if n > 0 && s.Spans[n-1].Bytes < spanBytes && now-s.Spans[n-1].Begun < spanMillis {
+	if n > 0 && !rolled && s.Spans[n-1].Bytes < spanBytes && now-s.Spans[n-1].Begun < spanMillis {
 		s.Spans[n-1].absorb(spanOf(b, now))
 		return
 	}
@@ -187,13 +191,5 @@ func (s *state) forget(now int64) {
 			return
 		}
 		delete(s.Producers, id)
-		if s.Forgotten == nil {
-			s.Forgotten = map[int64]int64{}
-		}
-		session := id >> 32
-		s.Forgotten[session] = max(s.Forgotten[session], id+1)
-		if len(s.Forgotten) > maxSessions {
-			delete(s.Forgotten, slices.Min(slices.Collect(maps.Keys(s.Forgotten))))
-		}
 	}
 }

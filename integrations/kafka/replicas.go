@@ -1,0 +1,108 @@
+package kafka
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/btrlog/btrlog/integrations/kafka/internal/catalog"
+	"github.com/btrlog/btrlog/internal/auth"
+)
+
+// The copies of a partition are on the log nodes, so a gateway has no replicas to move. But tools
+// compare a topic's replication factor with the one that they asked for, and some replace the topic
+// if it differs. So the catalog remembers that number, and the calls here can change it.
+
+var (
+	errReplicas = fmt.Errorf("%w A topic has 1 to %d replicas", kerr.InvalidReplicationFactor, catalog.MaxReplicas)
+	errMove     = fmt.Errorf("%w The gateways choose the leaders. A reassignment can only change the number of "+
+		"replicas, for all partitions of a topic at once", kerr.InvalidReplicaAssignment)
+)
+
+// alterAssignments answers AlterPartitionReassignments, versions 0 to 1. The change is complete
+// when it replies.
+func (c *call) alterAssignments(req *kmsg.AlterPartitionAssignmentsRequest) *kmsg.AlterPartitionAssignmentsResponse {
+	r := kmsg.NewPtrAlterPartitionAssignmentsResponse()
+	r.AllowReplicationFactorChange = req.Version < 1 || req.AllowReplicationFactorChange
+	for _, in := range req.Topics {
+		code, message := c.gateway.explain(c.reassign(in, r.AllowReplicationFactorChange), kerr.RequestTimedOut)
+		out := kmsg.AlterPartitionAssignmentsResponseTopic{Topic: in.Topic}
+		for _, p := range in.Partitions {
+			out.Partitions = append(out.Partitions, kmsg.AlterPartitionAssignmentsResponseTopicPartition{
+				Partition:    p.Partition,
+				ErrorCode:    code,
+				ErrorMessage: message,
+			})
+		}
+		r.Topics = append(r.Topics, out)
+	}
+	return r
+}
+
+// reassign accepts an assignment that changes nothing, or the number of replicas of a whole topic.
+func (c *call) reassign(in kmsg.AlterPartitionAssignmentsRequestTopic, mayResize bool) error {
+	t, err := c.topic(in.Topic, auth.Create)
+	if err != nil {
+		return err
+	}
+	v := c.gateway.catalog.View()
+	named := map[int32]bool{}
+	counts := map[int]bool{}
+	changes := false
+	for _, p := range in.Partitions {
+		switch {
+		case p.Partition < 0 || p.Partition >= t.Partitions:
+			return kerr.UnknownTopicOrPartition
+		case p.Replicas == nil: // it cancels
+			return kerr.NoReassignmentInProgress
+		}
+		named[p.Partition] = true
+		counts[len(p.Replicas)] = true
+		changes = changes || !slices.Equal(p.Replicas, v.Replicas(v.Owner(t.Slot(p.Partition)).ID, t.Replicas))
+	}
+	if !changes {
+		return nil
+	}
+	count := len(in.Partitions[0].Replicas)
+	switch {
+	case len(named) < int(t.Partitions) || len(counts) > 1 || count == int(max(t.Replicas, 1)):
+		return errMove
+	case count < 1 || count > catalog.MaxReplicas:
+		return errReplicas
+	case !mayResize:
+		return fmt.Errorf("%w The request does not allow it to change", kerr.InvalidReplicationFactor)
+	}
+	if err := c.pay(auth.Rates{Opens: 1}); err != nil {
+		return err
+	}
+	return c.gateway.catalog.Edit(c.ctx, t.ID, func(_ *catalog.View, t *catalog.Topic) error {
+		t.Replicas = int16(count)
+		return nil
+	})
+}
+
+// listReassignments answers ListPartitionReassignments, version 0. None is ever in progress.
+func (*call) listReassignments(*kmsg.ListPartitionReassignmentsRequest) *kmsg.ListPartitionReassignmentsResponse {
+	return kmsg.NewPtrListPartitionReassignmentsResponse()
+}
+
+// electLeaders answers ElectLeaders, versions 0 to 2. A partition's leader is always its first
+// replica, so none needs an election.
+func (c *call) electLeaders(req *kmsg.ElectLeadersRequest) *kmsg.ElectLeadersResponse {
+	r := kmsg.NewPtrElectLeadersResponse()
+	for _, in := range req.Topics {
+		out := kmsg.ElectLeadersResponseTopic{Topic: in.Topic}
+		for _, index := range in.Partitions {
+			_, code := c.consumed(in.Topic, index, mayDescribe)
+			out.Partitions = append(out.Partitions, kmsg.ElectLeadersResponseTopicPartition{
+				Partition: index,
+				ErrorCode: cmp.Or(code, kerr.ElectionNotNeeded.Code),
+			})
+		}
+		r.Topics = append(r.Topics, out)
+	}
+	return r
+}
