@@ -39,13 +39,19 @@ func (g *gateway) startChores(work *sync.WaitGroup) {
 	}
 	work.Go(g.openWantedTopics)
 	work.Go(g.openAfterTakeovers)
-	work.Go(g.releaseOnChange)
+	work.Go(g.followChanges)
 }
 
-// releaseOnChange closes the logs that this gateway has lost, after each change of the catalog.
-func (g *gateway) releaseOnChange() {
+// followChanges closes the logs that this gateway has lost, after each change of the catalog. If
+// another gateway has left, it opens those that it has gained.
+func (g *gateway) followChanges() {
+	members := 0
 	for g.ctx.Err() == nil {
 		v := g.catalog.View() // first, so that a change during the release is not missed
+		if len(v.Gateways) < members {
+			g.ahead.noteTakeover()
+		}
+		members = len(v.Gateways)
 		g.release(g.ctx)
 		select {
 		case <-v.Outdated:

@@ -8,7 +8,7 @@ import (
 
 // An open takes several requests to the object store, and a connection's next request waits for it.
 // Some clients name one partition in each request, and would have the logs opened one by one. So
-// the first use of a partition also opens those that are likely to follow.
+// the gateway opens those that are likely to be wanted next.
 
 const (
 	opensAtOnce = 160
@@ -34,8 +34,8 @@ func (a openAhead) noteWanted(t *catalog.Topic) {
 	}
 }
 
-// noteTakeover says that a partition had records when it was opened. So it had another leader
-// before, whose clients are on their way.
+// noteTakeover says that the clients of another gateway are on their way: it has left, or a
+// partition had records when it was opened.
 func (a openAhead) noteTakeover() {
 	select {
 	case a.takeover <- struct{}{}:
