@@ -117,7 +117,15 @@ func writeCommand(w io.Writer, cmd *cobra.Command, shared map[string]bool) {
 	if cmd.Example != "" {
 		fmt.Fprintf(w, "Examples:\n\n```sh\n%s\n```\n\n", strings.ReplaceAll("\n"+cmd.Example, "\n  ", "\n")[1:])
 	}
-	writeFlags(w, flagTitle(cmd), cmd.NonInheritedFlags(), shared)
+	if cmd.HasParent() && cmd.HasAvailableSubCommands() && len(flagRows(cmd.LocalNonPersistentFlags())) > 0 {
+		writeFlags(w, "Flags of `"+cmd.CommandPath()+"` alone", cmd.LocalNonPersistentFlags(), shared)
+		if cmd.HasAvailablePersistentFlags() {
+			fmt.Fprintf(w, "The commands below it take only the following flags.\n\n")
+			writeFlags(w, flagTitle(cmd), cmd.PersistentFlags(), shared)
+		}
+	} else {
+		writeFlags(w, flagTitle(cmd), cmd.NonInheritedFlags(), shared)
+	}
 	if cmd.HasAvailableInheritedFlags() {
 		path := cmd.Parent().CommandPath()
 		fmt.Fprintf(w, "The [flags of `%s`](#%s) also apply.\n\n", path, strings.ReplaceAll(path, " ", "-"))

@@ -122,7 +122,7 @@ type gateway struct {
 	decoding      sync.Mutex     // held while a large request is decoded; see parse
 
 	counters counters
-	warned   sync.Map // when each message was last logged; see warn
+	warned   sync.Map // from each message to its *warning
 }
 
 func newGateway(ctx context.Context, client *btrlog.Client, cfg Config) *gateway {
@@ -304,14 +304,29 @@ func (g *gateway) stayMember(self catalog.Gateway) error {
 	return nil
 }
 
-// warn logs each message at most once in ten seconds. It does nothing without an error, after a
-// cancellation, or while the gateway stops.
+// warning is the recent history of one message.
+type warning struct {
+	logged  atomic.Int64 // in Unix nanoseconds
+	omitted atomic.Int64 // since then
+}
+
+// warn logs each message at most once in ten seconds, and then says how often it has left it out.
+// It does nothing without an error, after a cancellation, or while the gateway stops.
 func (g *gateway) warn(message string, err error) {
 	if err == nil || g.ctx.Err() != nil || errors.Is(err, context.Canceled) {
 		return
 	}
-	if last, ok := g.warned.Load(message); !ok || time.Since(last.(time.Time)) > 10*time.Second {
-		g.warned.Store(message, time.Now())
-		g.cfg.Logger.Warn(message, "error", err)
+	stored, _ := g.warned.LoadOrStore(message, new(warning))
+	w := stored.(*warning)
+	last := w.logged.Load()
+	now := time.Now().UnixNano()
+	if time.Duration(now-last).Abs() < 10*time.Second || !w.logged.CompareAndSwap(last, now) {
+		w.omitted.Add(1)
+		return
 	}
+	details := []any{"error", err}
+	if omitted := w.omitted.Swap(0); omitted > 0 {
+		details = append(details, "omitted_before", omitted)
+	}
+	g.cfg.Logger.Warn(message, details...)
 }

@@ -73,7 +73,11 @@ var mechanisms = []string{"PLAIN", "OAUTHBEARER", string(access.SHA256), string(
 func beginSASL(guard *access.Guard, mechanism string) saslStep {
 	byToken := func(find func(message string) string) saslStep {
 		return func(ctx context.Context, message string) (string, *access.User, error) {
-			user, err := guard.ByToken(ctx, strings.TrimSpace(find(message)))
+			token := strings.TrimSpace(find(message))
+			user, err := guard.ByToken(ctx, token)
+			if _, malformed := auth.ParseToken(token); malformed != nil {
+				err = fmt.Errorf("%w; a user's password needs the mechanism %s", err, access.SHA512)
+			}
 			return "", user, err
 		}
 	}

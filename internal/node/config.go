@@ -248,8 +248,8 @@ func (c *Config) fill() error {
 		return errors.New("node: no object store given")
 	case c.Shards < 1 || c.Shards > maxShards:
 		return fmt.Errorf("node: %d shards; 1 to %d are allowed", c.Shards, maxShards)
-	case c.MaxLogs < 1 || c.MaxLogs > highestMaxLogs:
-		return fmt.Errorf("node: at most %d logs for each shard; 1 to %d are allowed", c.MaxLogs, highestMaxLogs)
+	case c.MaxLogs < 1 || c.MaxLogs > HighestMaxLogs:
+		return fmt.Errorf("node: the limit of logs is %d; 1 to %d are allowed", c.MaxLogs, HighestMaxLogs)
 	case c.FlushWorkers < 1 || c.FlushWorkers > 256:
 		return fmt.Errorf("node: %d flush workers; 1 to 256 are allowed", c.FlushWorkers)
 	case c.Spin < 0 || c.Spin > maxSpin:

@@ -16,8 +16,8 @@ import (
 // DefaultMaxLogs is the default of Config.MaxLogs.
 const DefaultMaxLogs = 250_000
 
-// highestMaxLogs bounds Config.MaxLogs.
-const highestMaxLogs = protocol.MaxLogs * 9 / 10
+// HighestMaxLogs bounds Config.MaxLogs.
+const HighestMaxLogs = protocol.MaxLogs * 9 / 10
 
 // atLimit reports whether a shard that accepts new logs has as many as it may. The log's id chooses
 // the shard, so one such shard is enough.

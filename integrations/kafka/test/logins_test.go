@@ -99,7 +99,12 @@ func TestAUserWithAPassword(t *testing.T) {
 	code(t, "fetching from it", w.fetch("other.t", 0, 99).ErrorCode, kerr.TopicAuthorizationFailed)
 	d.refuses("a wrong password", name, password+"x")
 	d.refuses("an unknown user", "nobody", password)
+	plain := d.dial()
+	plain.ask(&kmsg.SASLHandshakeRequest{Version: 1, Mechanism: "PLAIN"})
+	refusal := plain.ask(&kmsg.SASLAuthenticateRequest{SASLAuthBytes: []byte("\x00" + name + "\x00" + password)})
+	contains(t, *refusal.(*kmsg.SASLAuthenticateResponse).ErrorMessage, "needs the mechanism SCRAM")
 
+	contains(t, d.run("! btrlog kafka user grant "+name+" --ops read 2>&1"), "the topics of all tenants")
 	d.run("btrlog kafka user grant " + name + " --tenant acme --ops read")
 	awaitCode(t, "producing as a reader", kerr.TopicAuthorizationFailed, func() int16 {
 		return w.tryProduce("acme.t", batchOf("a"))

@@ -59,7 +59,8 @@ func (c *Conn) CheckRoom(ctx context.Context, g placement.Goal) error {
 	}
 	const most = 10
 	return &failure.Error{Kind: failure.ErrUnavailable, Err: fmt.Errorf("the cluster is full: %d of its nodes have "+
-		"as many logs as --max-logs allows (%s), and the others cannot meet %s; add nodes or delete logs",
+		"as many logs as --max-logs allows (%s), and the others cannot meet %s; add nodes, or delete logs and "+
+		"wait for two or three rounds of garbage collection",
 		len(full), strings.Join(full[:min(len(full), most)], " "), g)}
 }
 

@@ -111,7 +111,7 @@ func (a *Assessment) summarize(l *Log) {
 
 func (a *Assessment) addNodes(nodes []Node) {
 	absent := map[string][]string{}
-	var unready, warned, draining, lost []string
+	var unready, warned, draining, lost, full []string
 	var whyUnready, warning string // of the first node
 	for i := range nodes {
 		n := &nodes[i]
@@ -130,6 +130,9 @@ func (a *Assessment) addNodes(nodes []Node) {
 		}
 		for _, disk := range n.LostDisks {
 			lost = append(lost, disk+" of "+n.Name)
+		}
+		if n.AtLimit {
+			full = append(full, n.Name)
 		}
 		if n.Draining {
 			draining = append(draining, n.Name)
@@ -151,6 +154,10 @@ func (a *Assessment) addNodes(nodes []Node) {
 	if len(warned) > 0 {
 		a.add(Warning, Credentials, len(warned), "%s%s.", nodesThat(warned, "has credentials that need attention"),
 			because(warned, warning))
+	}
+	if len(full) > 0 {
+		a.add(Warning, NodeAtLimit, len(full), "%s, so no new log goes there.",
+			nodesThat(full, "has reached --max-logs"))
 	}
 	if len(draining) > 0 {
 		a.add(Notice, NodeDraining, len(draining), "%s.", nodesThat(draining, "is draining"))

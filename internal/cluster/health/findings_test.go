@@ -26,6 +26,14 @@ func TestTheStoreFindingHasTheCauseTheEffectAndTheNextStep(t *testing.T) {
 	}
 }
 
+func TestNodesAtTheirLimitAreNamed(t *testing.T) {
+	c := Cluster{Nodes: []Node{{Name: "n1", AtLimit: true}, {Name: "n2"}, {Name: "n3", AtLimit: true}}}
+	const want = "Nodes n1, n3 have reached --max-logs, so no new log goes there."
+	if got := Assess(&c).Headline(); got != want {
+		t.Errorf("%q, want %q", got, want)
+	}
+}
+
 func TestADarkZoneIsNamed(t *testing.T) {
 	const silent = "does not answer"
 	for want, absent := range map[string][5]string{

@@ -42,6 +42,7 @@ type Node struct {
 	// Absent, if not empty, says why the node serves no log, for example "does not answer".
 	Absent   string
 	Draining bool
+	AtLimit  bool // it takes no new logs
 	// NotReady says why the node should get no work, unless the reason is in Store.
 	NotReady string
 	Store    Store // as this node sees it
@@ -136,12 +137,13 @@ const (
 	SingleCopy      Kind = "single_copy"
 	NodeDraining    Kind = "node_draining"
 	HoldStuck       Kind = "hold_stuck"
+	NodeAtLimit     Kind = "node_at_limit"
 )
 
 // Kinds lists all kinds. Findings of one severity have this order.
 var Kinds = []Kind{LogDown, DataUnreachable, StoreFailing, DataAtRisk, CannotOpen, OpenUnfinished, LogUnknown,
 	BelowProfile, LacksCopy, NodeAbsent, NodeNotReady, DiskLost, Credentials, ZoneLossBlocks, HealerWaiting,
-	HealerBlocked, SingleCopy, NodeDraining, HoldStuck}
+	HealerBlocked, SingleCopy, NodeDraining, HoldStuck, NodeAtLimit}
 
 // Finding is one thing that is wrong.
 type Finding struct {

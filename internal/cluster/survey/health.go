@@ -24,7 +24,7 @@ func (s *Survey) Health() *health.Assessment {
 			continue
 		}
 		n := health.Node{Name: string(r.ID), Zone: r.Zone, Absent: s.nodeAbsence(r),
-			Draining: r.State == meta.Draining}
+			Draining: r.State == meta.Draining, AtLimit: r.AtLimit}
 		if a := s.Answers[r.ID]; a != nil {
 			n.Store = a.Store
 			n.Warnings = a.Warnings

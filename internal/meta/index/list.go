@@ -26,11 +26,10 @@ type stretch struct{ from, through meta.Cursor }
 
 // list returns the listed records that differ from the index, and marks all as listed.
 func (x *Index) list(ctx context.Context, began uint64) (changed []meta.Listed, _ error) {
-	first, next, err := x.catalog.ListLogs(ctx, x.prefix, "")
+	first, next, err := x.page(ctx, "")
 	if err != nil {
 		return nil, err
 	}
-	timelimit.Progress(ctx)
 	if next == "" {
 		return x.compare(first, began), nil
 	}
@@ -44,14 +43,23 @@ func (x *Index) list(ctx context.Context, began uint64) (changed []meta.Listed, 
 	return changed, err
 }
 
+// page counts as progress only if it has a record, so a listing of other keys does not go on for
+// ever.
+func (x *Index) page(ctx context.Context, from meta.Cursor) ([]meta.Listed, meta.Cursor, error) {
+	listed, next, err := x.catalog.ListLogs(ctx, x.prefix, from)
+	if len(listed) > 0 {
+		timelimit.Progress(ctx)
+	}
+	return listed, next, err
+}
+
 func (x *Index) listStretch(ctx context.Context, s stretch, began uint64) (changed []meta.Listed, _ error) {
 	beyond := func(c meta.Cursor) bool { return s.through != "" && c > s.through }
 	for from := s.from; from != "" && !beyond(from); {
-		page, next, err := x.catalog.ListLogs(ctx, x.prefix, from)
+		page, next, err := x.page(ctx, from)
 		if err != nil {
 			return nil, err
 		}
-		timelimit.Progress(ctx)
 		page = slices.DeleteFunc(page, func(l meta.Listed) bool { return beyond(meta.CursorAfter(l.Name)) })
 		changed = append(changed, x.compare(page, began)...)
 		from = next

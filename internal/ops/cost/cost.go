@@ -188,9 +188,10 @@ func (w *Workload) Check(p Prices) error {
 			"and the record size must not be negative")
 	case w.N < 1 || w.Zones < 1 || w.Zones > w.N:
 		return fmt.Errorf("%d nodes in %d zones: each zone needs a node", w.N, w.Zones)
-	case w.Nodes != 0 && w.Nodes < w.N || w.Deleted < 0:
-		return fmt.Errorf("the cluster needs at least the %d nodes of one log, and the deleted logs must not be "+
-			"negative", w.N)
+	case w.Nodes != 0 && w.Nodes < w.N:
+		return fmt.Errorf("a cluster of %d nodes cannot hold a log on %d", w.Nodes, w.N)
+	case w.Deleted < 0:
+		return errors.New("the number of deleted logs must not be negative")
 	case w.Use <= 0 || w.Use > 1 || w.ReadShare < 0:
 		return errors.New("the planned utilisation must be above 0 and at most 1")
 	case w.Retain < 0 || w.FlushAge < 0 || w.PackEvery < 0 || w.Batch < 0:
@@ -277,7 +278,7 @@ func btrlog(p Prices, w Workload, month, appends float64) Bill {
 	lists += full * float64(w.N-1)
 	gets += 2 * full * float64(w.N-1) // the other nodes compare its header and trailer
 	b.Puts, b.Gets, b.Lists = puts*month, gets*month, lists*month
-	b.add(b.Puts*p.Objects.Put/1000, "PUT", "%s: one per full segment, whichever node writes it", amount(b.Puts))
+	b.add(b.Puts*p.Objects.Put/1000, "PUT", "%s: one per full segment or pack, whichever node writes it", amount(b.Puts))
 	b.add(b.Lists*p.Objects.List/1000, "LIST", "%s: the other nodes check that the segment exists", amount(b.Lists))
 	if w.ReadShare > 0 {
 		b.Gets += bytes * month * w.ReadShare / (4 << 20)

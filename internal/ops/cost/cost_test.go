@@ -105,10 +105,11 @@ func TestIdleLogs(t *testing.T) {
 }
 
 // The counts are those of an hour of four idle nodes with 1,000 logs, from "make bench WHAT=scale".
-// With credentials, each node would also read the policy every ten seconds.
+// They leave out the listings that follow a start: the first walk through the archive, and one
+// scan. With credentials, each node would also read the policy every ten seconds.
 func TestIdleRequests(t *testing.T) {
 	p, _ := Default()
-	m := Measured{Took: time.Hour, Puts: 444, Gets: 8280 + 4*360, Lists: 313}
+	m := Measured{Took: time.Hour, Puts: 444, Gets: 8377 + 4*360, Lists: 313}
 	w := paper(p)
 	w.Nodes = 4
 	w.Rate = 0

@@ -93,6 +93,7 @@ var fixes = map[health.Kind]string{
 	health.HealerBlocked:   "follow docs/runbooks/below-profile.md",
 	health.SingleCopy:      "give the log more nodes, unless it may lose its unarchived records",
 	health.HoldStuck:       "follow docs/runbooks/hold-stuck.md",
+	health.NodeAtLimit:     "add nodes or shards, or delete logs and wait for their garbage collection",
 	health.NodeDraining:    "wait until the node has no logs; 'btrlog cluster status' shows the progress",
 }
 

@@ -67,6 +67,8 @@ func CostCommand() *cobra.Command {
 	f.Float64Var(&w.Deleted, "deleted", 0, "number of logs that have been deleted so far")
 	f.IntVar(&w.Nodes, "cluster-nodes", 0, "nodes of the cluster (default: enough for the appends, and one for each "+
 		"100,000 copies of logs)")
+	cli.RefuseZero(f, "cluster-nodes")
+	cli.AllowZero(f, "deleted")
 	f.IntVar(&w.N, "n", w.N, "nodes per log")
 	f.IntVar(&w.Zones, "zones", w.Zones, "number of zones that the nodes span; the writer is in one of them")
 	f.BoolVar(&w.Forward, "forward", false, "assume that one node per zone forwards appends to the others in its zone")

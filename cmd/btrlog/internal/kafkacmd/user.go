@@ -82,6 +82,11 @@ func aboutOneUser(use, short, long, example string) *cobra.Command {
 	}
 }
 
+func defineRights(cmd *cobra.Command, flags *cli.GrantFlags) {
+	flags.Define(cmd)
+	cli.RefuseZero(cmd.Flags(), "tenant", "prefix", "ops", "class")
+}
+
 func rightsOf(cmd *cobra.Command, flags *cli.GrantFlags) (kafka.Rights, error) {
 	g, err := flags.Parse(cmd)
 	return kafka.Rights{Tenant: g.Tenant, Prefix: g.Prefix, Ops: g.Ops.String(), Class: g.Class}, err
@@ -117,8 +122,8 @@ func (p *passwordFlag) set(cmd *cobra.Command, store func(password string) error
 		return err
 	}
 	password := strings.TrimRight(strings.TrimPrefix(string(text), "\ufeff"), "\r\n")
-	if password == "" || strings.ContainsAny(password, "\r\n\x00") {
-		return cli.Usagef("--password-file must hold one line, with the password")
+	if password == "" || strings.ContainsAny(password, "\r\n\x00") || strings.TrimSpace(password) != password {
+		return cli.Usagef("--password-file must hold one line, with the password and no spaces around it")
 	}
 	return store(password)
 }
@@ -129,7 +134,7 @@ func (u *userCommands) add() *cobra.Command {
 	cmd := aboutOneUser("add", "Create a user, and print its password",
 		"Create a user, and print its random password. The password cannot be shown again.\n\n"+userRights,
 		"add billing --tenant acme")
-	flags.Define(cmd)
+	defineRights(cmd, &flags)
 	password.define(cmd)
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		rights, err := rightsOf(cmd, &flags)
@@ -150,17 +155,36 @@ func (u *userCommands) grant() *cobra.Command {
 	cmd := aboutOneUser("grant", "Replace a user's rights",
 		"Replace a user's rights. A user that one of Kafka's tools has created has none before that.\n\n"+userRights,
 		"grant billing --tenant acme --ops read")
-	flags.Define(cmd)
+	defineRights(cmd, &flags)
+	var everywhere bool
+	cmd.Flags().BoolVar(&everywhere, "all-topics", false, "let a user who had a tenant or a prefix lose it")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		rights, err := rightsOf(cmd, &flags)
 		if err != nil {
 			return err
 		}
 		return u.run(cmd, func(ctx context.Context, users kafka.Users) error {
+			if rights.Tenant == "" && rights.Prefix == "" && !everywhere {
+				if err := refuseWidening(ctx, users, args[0]); err != nil {
+					return err
+				}
+			}
 			return users.Grant(ctx, args[0], rights)
 		})
 	}
 	return cmd
+}
+
+// refuseWidening keeps a forgotten --tenant from opening all topics to a user.
+func refuseWidening(ctx context.Context, users kafka.Users, name string) error {
+	all, err := users.List(ctx)
+	for _, user := range all {
+		if user.Name == name && (user.Tenant != "" || user.Prefix != "") {
+			return cli.Usagef("these rights would let %s reach the topics of all tenants; repeat its --tenant or "+
+				"--prefix, or add --all-topics", name)
+		}
+	}
+	return err
 }
 
 func (u *userCommands) password() *cobra.Command {

@@ -136,7 +136,7 @@ func Command() *cobra.Command {
 	f.DurationVar(&o.cfg.StartTimeout, "start-timeout", 30*time.Second,
 		"maximum wait for each answer of the object store at startup")
 	f.BoolVarP(&o.verbose, "verbose", "v", false, "log routine activity to standard error, besides warnings and events")
-	cli.RefuseZero(f, "engine")
+	cli.RefuseZero(f, "engine", "max-logs", "collect-every")
 	cli.AllowZero(f, "extra-dir", "mtu", "archive-cache", "balance-every", "balance-above", "cpu-profile")
 	cli.Configurable(f, "node", "store", "root")
 	cli.JSONFlag(cmd, &o.json, "the ready message as a JSON object")
@@ -278,6 +278,9 @@ func (o *nodeFlags) check() error {
 	}
 	if err := cli.CheckHostPort(o.cfg.Listen); err != nil {
 		return cli.Usagef("--listen: %w", err)
+	}
+	if o.cfg.MaxLogs > node.HighestMaxLogs {
+		return cli.Usagef("--max-logs is %d; at most %d are allowed", o.cfg.MaxLogs, node.HighestMaxLogs)
 	}
 	if o.id == "" {
 		host, err := os.Hostname()
