@@ -34,7 +34,7 @@ func TestUpgradeWithTombstones(t *testing.T) {
 	ctx := t.Context()
 	store, err := objstore.Open(ctx, c.StoreURL())
 	check(t, err)
-	defer store.Close()
+	defer func() { _ = store.Close() }()
 	const tombstones = 1100
 	copyTombstone(ctx, t, store, tombstones)
 	stored := func() bool {
