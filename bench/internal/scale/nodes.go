@@ -47,6 +47,9 @@ func (o *options) measureNodes(ctx context.Context, nodes int) (perNode, error) 
 	progress("starting %d nodes", nodes)
 	s, err := o.start(nodes, func(i int, n *process.Node) {
 		n.Flags = append(n.Flags, "--zone", fmt.Sprint("z", i%zones))
+		// With more, the idle threads of sixty nodes would use up two cores, and heartbeats time
+		// out.
+		n.Env = append(n.Env, "GOMAXPROCS=1")
 	})
 	defer s.close()
 	steps := []func() error{
