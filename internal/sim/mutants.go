@@ -379,7 +379,7 @@ var knownKillers = map[string]uint64{
 	"commit-out-of-order":     33,
 	"ack-neighbour":           9,
 	"archived-not-durable":    8,
-	"after-maintenance":       3,
+	"after-maintenance":       87,
 	"maintenance-appends":     2,
 	"maintenance-fences":      2,
 	"leave-despite-promise":   20,

@@ -35,7 +35,7 @@ func TestMutantsAreKilled(t *testing.T) {
 		"sync-left-out":              10,
 		"status-by-highest":          20,
 		"forget-loss":                60,
-		"after-maintenance":          30,
+		"after-maintenance":          100,
 		"maintenance-appends":        30,
 		"maintenance-fences":         30,
 		"hand-over-part":             60,

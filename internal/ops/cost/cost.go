@@ -278,7 +278,8 @@ func btrlog(p Prices, w Workload, month, appends float64) Bill {
 	lists += full * float64(w.N-1)
 	gets += 2 * full * float64(w.N-1) // the other nodes compare its header and trailer
 	b.Puts, b.Gets, b.Lists = puts*month, gets*month, lists*month
-	b.add(b.Puts*p.Objects.Put/1000, "PUT", "%s: one per full segment or pack, whichever node writes it", amount(b.Puts))
+	b.add(b.Puts*p.Objects.Put/1000, "PUT", "%s: one per full segment or pack, whichever node writes it",
+		amount(b.Puts))
 	b.add(b.Lists*p.Objects.List/1000, "LIST", "%s: the other nodes check that the segment exists", amount(b.Lists))
 	if w.ReadShare > 0 {
 		b.Gets += bytes * month * w.ReadShare / (4 << 20)
