@@ -60,7 +60,8 @@ installed: sqlite | $(BIN)
 	@OUT=$(OUT) VERSION=$(VERSION) ARCHES=$(ARCH) QUICK=1 ./package c rust python java >/dev/null
 	@rm -rf $(BIN)/btrlog && python3 -m zipfile -e $(OUT)/packages/*.whl $(BIN) && cp test/programs/*.py $(BIN)
 	@cp $(OUT)/packages/*.jar $(BIN)/btrlog.jar && ln -sfn "$$(java/find-jdk)" $(BIN)/jdk
-	@$(BIN)/jdk/bin/javac -J-XX:TieredStopAtLevel=1 -Xlint:all -Werror -cp $(BIN)/btrlog.jar -d $(BIN) test/programs/Driver.java
+	@$(BIN)/jdk/bin/javac -J-XX:TieredStopAtLevel=1 -Xlint:all -Werror -cp $(BIN)/btrlog.jar -d $(BIN) \
+		test/programs/*.java
 
 # TOOLS has ruff, mypy and the jars of Checkstyle. "make check-new-code" in the root lints the Go code.
 # tidy FILES,STEPS limits the analyzer's steps in each function. Test programs get few: their checks branch endlessly.
@@ -81,4 +82,4 @@ lint-python:
 	@$(TOOLS)/bin/mypy --strict --no-error-summary --cache-dir $(OUT)/mypy python/btrlog
 lint-java:
 	@"$$(java/find-jdk)/bin/java" -XX:TieredStopAtLevel=1 -Dorg.checkstyle.google.severity=error -cp '$(TOOLS)/jars/*' \
-		com.puppycrawl.tools.checkstyle.Main -c /google_checks.xml java/src test/programs/Driver.java
+		com.puppycrawl.tools.checkstyle.Main -c /google_checks.xml java/src test/programs/*.java

@@ -7,7 +7,8 @@ from typing import Self, Unpack
 
 from ._errors import Error, Exists
 from ._handles import ClientBase, CursorBase, Handle, Record, Stateful, WriterBase, announce, closing_time, is_raised
-from ._native import FOLLOW, SCAN, STORED, Code, Data, Op, Queue, Result, lib, operation, unsigned
+from ._header import Code, Op, ScanMode
+from ._native import Data, Queue, Result, lib, operation, unsigned
 from ._options import ClientOptions, Hold, LogOptions, LogUpdate, MoveOptions, WriterOptions
 
 # A sync is fastest inside the library, where Python handles no signal. It stays there this long at most.
@@ -95,11 +96,11 @@ class Reader(_Readable):
 
     def scan(self, first: int = 0, last: int = 0, *, stored: bool = False) -> Cursor:
         """Includes both ends; 0 means the oldest and the newest record. `stored` leaves them encrypted."""
-        return Cursor(self, first, last, STORED if stored else SCAN)
+        return Cursor(self, first, last, ScanMode.STORED if stored else ScanMode.SCAN)
 
     def follow(self, first: int = 0) -> Cursor:
         """Is like `scan`, but waits for more at the end."""
-        return Cursor(self, first, 0, FOLLOW)
+        return Cursor(self, first, 0, ScanMode.FOLLOW)
 
 
 class Writer(WriterBase, _Readable):

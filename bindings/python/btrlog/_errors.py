@@ -1,4 +1,6 @@
-"""The kinds of error, in the order of their codes in btrlog.h."""
+"""The kinds of error."""
+
+from ._header import Status
 
 
 class Error(Exception):
@@ -93,4 +95,22 @@ class Held(Error):
     """A hold forbids the trim or the deletion."""
 
 
-BY_CODE: dict[int, type[Error]] = dict(zip([*range(1, 17), 19], Error.__subclasses__(), strict=True))
+BY_CODE: dict[int, type[Error]] = {
+    Status.FENCED: Fenced,
+    Status.WRITER_ACTIVE: WriterActive,
+    Status.UNAVAILABLE: Unavailable,
+    Status.OVERLOADED: Overloaded,
+    Status.DENIED: Denied,
+    Status.WINDOW_FULL: WindowFull,
+    Status.TRIMMED: Trimmed,
+    Status.DATA_LOSS: DataLoss,
+    Status.TOO_LARGE: TooLarge,
+    Status.NOT_FOUND: NotFound,
+    Status.EXISTS: Exists,
+    Status.CLOSED: Closed,
+    Status.INVALID: Invalid,
+    Status.KEY: WrongKey,
+    Status.TAMPERED: Tampered,
+    Status.FORKED: Forked,
+    Status.HELD: Held,
+}

@@ -9,14 +9,14 @@ from typing import NamedTuple, NoReturn
 
 from . import _native as native
 from ._errors import Error
-from ._native import Code, Data, call, check, lib, operation
+from ._header import BTRLOG_NO_WAIT, Code, Op, RawError, RawRecord, RawResult, Status, Words
+from ._native import Data, call, check, lib, operation
 
 # Seconds that a close waits if nobody has asked for it, because Ctrl-C may be the reason.
 _BRIEFLY = 1.0
 
-# A cursor takes so many records at once. Each btrlog_record is five words, of which the last is its size.
+# A cursor takes so many records at once.
 _RECORDS = 256
-_RECORD_WORDS = 5
 
 
 def closing_time(cause: BaseException | None) -> float | None:
@@ -90,41 +90,41 @@ class WriterBase(Stateful):
     @property
     def committed(self) -> int:
         """The highest LSN that is known to be committed."""
-        return self._progress(0)
+        return int(self._progress().committed)
 
     @property
     def committed_position(self) -> int:
         """The position of the last committed record."""
-        return self._progress(1)
+        return int(self._progress().position)
 
     def heartbeat(self) -> None:
         """Keeps standbys away; call it about every 100 ms. It raises if the writer has ended."""
         check("btrlog_heartbeat", self._handle)
 
-    def _progress(self, index: int) -> int:
-        words = (c_uint64 * 3)()
+    def _progress(self) -> Words:
+        words = Words()
         check("btrlog_progress", self._handle, words)
-        return int(words[index])
+        return words
 
     def _try_one(self, record: Data) -> int:
         """Returns 0 after any failure. Nothing was written then, so the caller can take the general way."""
         lsn = c_uint64()
         data = native.as_bytes(record)
-        lib.btrlog_append(self._handle, data, len(data), 0, lsn, None)
+        lib.btrlog_append(self._handle, data, len(data), BTRLOG_NO_WAIT, lsn, None)
         return lsn.value
 
-    def _try_batch(self, records: Sequence[Data], position: int | None, timeout: float | None) -> int | native.Op:
+    def _try_batch(self, records: Sequence[Data], position: int | None, timeout: float | None) -> int | Op:
         """Returns the last LSN, or an operation that waits for room."""
         kind = Code.APPEND if position is None else Code.APPEND_AT
         op = operation(kind, self._handle, 0, number=position or 0, records=records)
-        result = native.RawResult()
-        error = native.RawError()
+        result = RawResult()
+        error = RawError()
         code = lib.btrlog_call(op, result, error)
         op.timeout = native.nanoseconds(timeout)
-        if code in (native.WINDOW_FULL, native.OVERLOADED) and op.timeout:
+        if code in (Status.WINDOW_FULL, Status.OVERLOADED) and op.timeout:
             return op
         if code:
-            raise error.exception()
+            raise native.exception(error)
         return int(result.number)
 
 
@@ -134,7 +134,7 @@ class CursorBase(Handle):
         check("btrlog_scan", reader._handle, native.unsigned(first), native.unsigned(last), mode, handle)
         super().__init__(handle.value, reader)
         self._buffer = ctypes.create_string_buffer(1 << 16)
-        self._words = (c_uint64 * (_RECORD_WORDS * _RECORDS))()  # the records, whose data is in the buffer
+        self._records = (RawRecord * _RECORDS)()  # their data is in the buffer
         self._count = c_uint64()
         self._taken = 0
         self.ended = False
@@ -147,18 +147,19 @@ class CursorBase(Handle):
                 return None
             self._count.value = self._taken = 0
             buffer = self._buffer
-            error = native.RawError()
-            code = lib.btrlog_next(self._handle, buffer, len(buffer), self._words, _RECORDS, 0, self._count, error)
-            if code == native.SHORT_BUFFER:
-                self._buffer = ctypes.create_string_buffer(self._words[_RECORD_WORDS - 1])
-            elif code == native.END:
+            error = RawError()
+            code = lib.btrlog_next(
+                self._handle, buffer, len(buffer), self._records, _RECORDS, BTRLOG_NO_WAIT, self._count, error
+            )
+            if code == Status.SHORT_BUFFER:
+                self._buffer = ctypes.create_string_buffer(self._records[0].size)
+            elif code == Status.END:
                 self.ended = True
             elif code:
-                raise error.exception()
+                raise native.exception(error)
             elif not self._count.value:
                 return None
-        start = _RECORD_WORDS * self._taken
-        lsn, epoch, position, data, size = self._words[start : start + _RECORD_WORDS]
-        record = Record(lsn, epoch, position, ctypes.string_at(data, size))
+        raw = self._records[self._taken]
+        record = Record(raw.lsn, raw.epoch, raw.position, ctypes.string_at(raw.data, raw.size))
         self._taken += 1
         return record

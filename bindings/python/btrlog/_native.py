@@ -1,113 +1,20 @@
-"""The parts of btrlog.h that this package uses."""
+"""Loads libbtrlog, and converts between its types and Python's."""
 
 import atexit
 import ctypes
-import enum
 import os
 from collections.abc import Mapping, Sequence
-from ctypes import POINTER, c_char, c_char_p, c_int, c_int64, c_size_t, c_uint64, c_void_p
+from ctypes import c_char_p, c_int, c_uint64
 from typing import NamedTuple
 
 from ._errors import BY_CODE, Error
+from ._header import BTRLOG_DEFAULT, BTRLOG_NO_WAIT, FUNCTIONS, Code, Event, Op, RawError, RawResult, Vector
 from ._options import spell
 
 Data = bytes | bytearray | memoryview
 
-# The values of btrlog_code that this package handles itself.
-OVERLOADED = 4
-WINDOW_FULL = 6
-SHORT_BUFFER = 17
-END = 18
-
-# The values of btrlog_scan_mode.
-SCAN = 0
-FOLLOW = 1
-STORED = 2
-
-
-class Code(enum.IntEnum):
-    CONNECT = 1
-    CLOSE = 2
-    STATE = 3
-    METRICS = 4
-    MESSAGES = 5
-    UPDATE_KEYS = 6
-    NODES = 7
-    CREATE = 8
-    UPDATE = 9
-    DELETE = 10
-    INFO = 11
-    LIST = 12
-    TRIM = 13
-    TRIM_POSITION = 14
-    OPEN_WRITER = 15
-    REOPEN = 16
-    APPEND = 17
-    APPEND_AT = 18
-    SYNC = 19
-    OPEN_READER = 20
-    READ = 21
-    TAIL = 22
-    SEEK = 23
-    WRITER_SILENCE = 24
-    AWAIT = 25
-    SET_HOLD = 26
-    RELEASE_HOLD = 27
-    DELETE_HELD = 28
-    ARCHIVED = 29
-    ARCHIVE = 30
-
-
-def _names(with_commas: bytes) -> tuple[str, ...]:
-    return tuple(with_commas.decode().replace(",", " ").split())
-
-
-class RawError(ctypes.Structure):
-    """A btrlog_error."""
-
-    _fields_ = (
-        ("code", c_int),
-        *((name, ctypes.c_bool) for name in ("unknown", "retryable", "denied", "reserved")),
-        *((name, c_uint64) for name in ("retry_after", "first", "last", "epoch")),
-        ("op", c_char * 32),
-        *((name, c_char * 256) for name in ("log", "missing", "replaced")),
-        ("incompatible", c_char * 512),
-        ("message", c_char * 1024),
-    )
-
-    def exception(self) -> Error:
-        e = BY_CODE.get(self.code, Error)(self.message.decode())
-        e.kind = lib.btrlog_code_name(self.code).decode()
-        e.op = self.op.decode()
-        e.log = self.log.decode()
-        e.unknown = self.unknown
-        e.retryable = self.retryable
-        e.denied = self.denied
-        e.retry_after = self.retry_after / 1e9
-        e.first = self.first
-        e.last = self.last
-        e.epoch = self.epoch
-        e.missing = _names(self.missing)
-        e.replaced = _names(self.replaced)
-        e.incompatible = tuple(self.incompatible.decode().splitlines())
-        return e
-
-
-class Vector(ctypes.Structure):
-    _fields_ = (("data", c_char_p), ("size", c_size_t))
-
-
-class Op(ctypes.Structure):
-    _fields_ = (
-        ("code", c_uint64),
-        ("handle", c_uint64),
-        ("timeout", c_int64),
-        ("number", c_uint64),
-        ("text", c_char_p),
-        ("options", POINTER(c_char_p)),
-        ("records", POINTER(Vector)),
-        ("count", c_size_t),
-    )
+# An absolute path still holds after the program has changed its directory.
+DIRECTORY = os.path.dirname(os.path.abspath(__file__))
 
 
 class Result(NamedTuple):
@@ -125,57 +32,16 @@ class Result(NamedTuple):
         return [Result(0, 0, block + b"\n").fields() for block in self.data.split(b"\n\n")[:-1]]
 
 
-class RawResult(ctypes.Structure):
-    _fields_ = (("number", c_uint64), ("handle", c_uint64), ("data", c_void_p), ("size", c_size_t))
-
-    def take(self) -> Result:
-        """Copies the library's memory and frees it, so call it once."""
-        data = b""
-        if self.data:
-            data = ctypes.string_at(self.data, self.size)
-            lib.btrlog_free(self.data)
-        return Result(self.number, self.handle, data)
-
-
-class Event(ctypes.Structure):
-    _fields_ = (("kind", c_uint64), ("tag", c_uint64), ("result", RawResult), ("error", POINTER(RawError)))
-
-    def take(self) -> Result | Error:
-        """Is like `RawResult.take`."""
-        if not self.error:
-            return RawResult.take(self.result)
-        error = RawError.exception(self.error.contents)
-        lib.btrlog_free(self.error)
-        return error
-
-
 def _load() -> ctypes.CDLL:
     # Another part of the process may have loaded the library. Two runtimes of Go cannot share a process.
     try:
         library = ctypes.CDLL("libbtrlog.so.1", mode=os.RTLD_NOLOAD)
     except OSError:
-        library = ctypes.CDLL(os.path.join(os.path.dirname(__file__), "libbtrlog.so.1"))
-    word = c_uint64
-    output = POINTER(c_uint64)
-    signatures: dict[str, tuple[type, ...]] = {
-        "call": (POINTER(Op), POINTER(RawResult)),
-        "close": (word, c_int64),
-        "append": (word, c_char_p, word, c_int64, output),
-        "sync": (word, word, c_int64),
-        "heartbeat": (word,),
-        "progress": (word, output),
-        "scan": (word, word, word, c_int, output),
-        "next": (word, c_void_p, word, output, word, c_int64, output),
-        "queue_new": (output, POINTER(c_int)),
-        "submit": (word, POINTER(Op), word),
-        "poll": (word, POINTER(Event), word, output),
-    }
-    for name, arguments in signatures.items():
-        getattr(library, "btrlog_" + name).argtypes = (*arguments, POINTER(RawError))
-    library.btrlog_free.argtypes = (c_void_p,)
-    library.btrlog_free.restype = None
-    library.btrlog_code_name.restype = c_char_p
-    library.btrlog_before_exit.restype = None
+        library = ctypes.CDLL(os.path.join(DIRECTORY, "libbtrlog.so.1"))
+    for name, (result, *arguments) in FUNCTIONS.items():
+        function = getattr(library, name)
+        function.restype = result
+        function.argtypes = arguments
     return library
 
 
@@ -184,11 +50,52 @@ lib = _load()
 atexit.register(lib.btrlog_before_exit)
 
 
+def _names(with_commas: bytes) -> tuple[str, ...]:
+    return tuple(with_commas.decode().replace(",", " ").split())
+
+
+def exception(raw: RawError) -> Error:
+    e = BY_CODE.get(raw.code, Error)(raw.message.decode())
+    e.kind = lib.btrlog_code_name(raw.code).decode()
+    e.op = raw.op.decode()
+    e.log = raw.log.decode()
+    e.unknown = bool(raw.unknown)
+    e.retryable = bool(raw.retryable)
+    e.denied = bool(raw.denied)
+    e.retry_after = raw.retry_after_ns / 1e9
+    e.first = raw.from_
+    e.last = raw.to
+    e.epoch = raw.epoch
+    e.missing = _names(raw.missing)
+    e.replaced = _names(raw.replaced)
+    e.incompatible = tuple(raw.incompatible.decode().splitlines())
+    return e
+
+
+def _take(raw: RawResult) -> Result:
+    """Copies the library's memory and frees it, so call it once."""
+    data = b""
+    memory = raw.bytes
+    if memory.data:
+        data = ctypes.string_at(memory.data, memory.size)
+        lib.btrlog_free(memory.data)
+    return Result(raw.number, raw.handle, data)
+
+
+def _outcome(event: Event) -> Result | Error:
+    """Is like `_take`."""
+    if not event.error:
+        return _take(event.result)
+    error = exception(event.error.contents)
+    lib.btrlog_free(event.error)
+    return error
+
+
 def check(function: str, *arguments: object) -> None:
     """Calls a function whose last argument is the error, and raises that error."""
     error = RawError()
     if getattr(lib, function)(*arguments, error):
-        raise error.exception()
+        raise exception(error)
 
 
 def unsigned(number: int) -> int:
@@ -199,7 +106,7 @@ def unsigned(number: int) -> int:
 
 
 def nanoseconds(timeout: float | None) -> int:
-    return -1 if timeout is None else int(min(max(timeout, 0), 1e9) * 1e9)
+    return BTRLOG_DEFAULT if timeout is None else int(min(max(timeout, 0), 1e9) * 1e9)
 
 
 def as_bytes(record: Data) -> bytes:
@@ -237,7 +144,7 @@ def call(op: Op) -> Result:
     """Runs an operation that does not wait. Ctrl-C could not end a wait here."""
     result = RawResult()
     check("btrlog_call", op, result)
-    return result.take()
+    return _take(result)
 
 
 class Queue:
@@ -251,12 +158,12 @@ class Queue:
         if lib.btrlog_queue_new(self.handle, descriptor, error):
             if first.code == Code.SYNC:
                 error.unknown = True
-                error.last = first.number
+                error.to = first.number
             elif first.code == Code.CLOSE:
                 error.unknown = True
                 error.retryable = False
-                lib.btrlog_close(first.handle, 0, None)
-            raise error.exception()
+                lib.btrlog_close(first.handle, BTRLOG_NO_WAIT, None)
+            raise exception(error)
         self.descriptor = descriptor.value
 
     def submit(self, op: Op, tag: int) -> None:
@@ -266,7 +173,7 @@ class Queue:
         events = (Event * 64)()
         count = c_uint64()
         check("btrlog_poll", self.handle, events, len(events), count)
-        return [(event.tag, event.take()) for event in events[: count.value]]
+        return [(event.tag, _outcome(event)) for event in events[: count.value]]
 
     def close(self) -> None:
-        lib.btrlog_close(self.handle, 0, None)
+        lib.btrlog_close(self.handle, BTRLOG_NO_WAIT, None)

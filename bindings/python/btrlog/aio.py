@@ -8,7 +8,8 @@ from typing import Self, Unpack
 
 from ._errors import Error, Exists
 from ._handles import ClientBase, CursorBase, Handle, Record, Stateful, WriterBase, announce, closing_time, is_raised
-from ._native import FOLLOW, SCAN, STORED, Code, Data, Op, Queue, Result, lib, operation
+from ._header import BTRLOG_NO_WAIT, Code, Op, ScanMode
+from ._native import Data, Queue, Result, lib, operation
 from ._options import ClientOptions, Hold, LogOptions, LogUpdate, MoveOptions, WriterOptions
 
 __all__ = ["Client", "Cursor", "Reader", "Writer", "connect"]
@@ -43,7 +44,7 @@ def _discard(outcome: object) -> None:
     if isinstance(outcome, Error):
         announce(outcome)
     elif isinstance(outcome, Result) and outcome.handle:
-        lib.btrlog_close(outcome.handle, 0, None)
+        lib.btrlog_close(outcome.handle, BTRLOG_NO_WAIT, None)
 
 
 async def _run(op: Op) -> Result:
@@ -127,11 +128,11 @@ class Reader(_Readable):
 
     def scan(self, first: int = 0, last: int = 0, *, stored: bool = False) -> Cursor:
         """Includes both ends; 0 means the oldest and the newest record. `stored` leaves them encrypted."""
-        return Cursor(self, first, last, STORED if stored else SCAN)
+        return Cursor(self, first, last, ScanMode.STORED if stored else ScanMode.SCAN)
 
     def follow(self, first: int = 0) -> Cursor:
         """Is like `scan`, but waits for more at the end."""
-        return Cursor(self, first, 0, FOLLOW)
+        return Cursor(self, first, 0, ScanMode.FOLLOW)
 
 
 class Writer(WriterBase, _Readable):

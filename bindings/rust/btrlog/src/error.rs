@@ -50,27 +50,26 @@ pub enum ErrorKind {
 
 impl ErrorKind {
     fn of(code: c_int) -> Self {
-        use ErrorKind::*;
-        let kinds = [
-            Other,
-            Fenced,
-            WriterActive,
-            Unavailable,
-            Overloaded,
-            Denied,
-            WindowFull,
-            Trimmed,
-            DataLoss,
-            TooLarge,
-            NotFound,
-            Exists,
-            Closed,
-            Invalid,
-            Key,
-            Tampered,
-            Forked,
-        ];
-        kinds.get(code as usize).copied().unwrap_or(if code == sys::BTRLOG_HELD { Held } else { Other })
+        match code {
+            sys::BTRLOG_FENCED => Self::Fenced,
+            sys::BTRLOG_WRITER_ACTIVE => Self::WriterActive,
+            sys::BTRLOG_UNAVAILABLE => Self::Unavailable,
+            sys::BTRLOG_OVERLOADED => Self::Overloaded,
+            sys::BTRLOG_DENIED => Self::Denied,
+            sys::BTRLOG_WINDOW_FULL => Self::WindowFull,
+            sys::BTRLOG_TRIMMED => Self::Trimmed,
+            sys::BTRLOG_DATA_LOSS => Self::DataLoss,
+            sys::BTRLOG_TOO_LARGE => Self::TooLarge,
+            sys::BTRLOG_NOT_FOUND => Self::NotFound,
+            sys::BTRLOG_EXISTS => Self::Exists,
+            sys::BTRLOG_CLOSED => Self::Closed,
+            sys::BTRLOG_INVALID => Self::Invalid,
+            sys::BTRLOG_KEY => Self::Key,
+            sys::BTRLOG_TAMPERED => Self::Tampered,
+            sys::BTRLOG_FORKED => Self::Forked,
+            sys::BTRLOG_HELD => Self::Held,
+            _ => Self::Other,
+        }
     }
 }
 

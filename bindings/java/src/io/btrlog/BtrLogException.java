@@ -9,30 +9,22 @@ import java.util.List;
 public final class BtrLogException extends RuntimeException {
   private static final long serialVersionUID = 1;
 
-  /** The size of a btrlog_error. */
-  static final long BYTES = 2376;
+  private static final long CODE_AT = Header.offset(Header.ERROR, "code");
+  private static final long UNKNOWN_AT = Header.offset(Header.ERROR, "unknown");
+  private static final long RETRYABLE_AT = Header.offset(Header.ERROR, "retryable");
+  private static final long DENIED_AT = Header.offset(Header.ERROR, "denied");
+  private static final long OP_AT = Header.offset(Header.ERROR, "op");
+  private static final long LOG_AT = Header.offset(Header.ERROR, "log");
+  private static final long MISSING_AT = Header.offset(Header.ERROR, "missing");
+  private static final long REPLACED_AT = Header.offset(Header.ERROR, "replaced");
+  private static final long INCOMPATIBLE_AT = Header.offset(Header.ERROR, "incompatible");
+  private static final long MESSAGE_AT = Header.offset(Header.ERROR, "message");
+  private static final Word RETRY_AFTER_NS = new Word(Header.ERROR, "retry_after_ns");
+  private static final Word FROM = new Word(Header.ERROR, "from");
+  private static final Word TO = new Word(Header.ERROR, "to");
+  private static final Word EPOCH = new Word(Header.ERROR, "epoch");
 
-  // Its flags and texts, by their offsets in bytes.
-  private static final long UNKNOWN_AT = 4;
-  private static final long RETRYABLE_AT = 5;
-  private static final long DENIED_AT = 6;
-  private static final long OP_AT = 40;
-  private static final long LOG_AT = 72;
-  private static final long MISSING_AT = 328;
-  private static final long REPLACED_AT = 584;
-  private static final long INCOMPATIBLE_AT = 840;
-  private static final long MESSAGE_AT = 1352;
-
-  // Its numbers, by their indexes in words.
-  private static final int RETRY_AFTER_WORD = 1;
-  private static final int FROM_WORD = 2;
-  private static final int TO_WORD = 3;
-  private static final int EPOCH_WORD = 4;
-
-  /** The two codes before this one concern only cursors, and have no kind. */
-  private static final int HELD_CODE = 19;
-
-  /** What went wrong, in the order of the codes in btrlog.h. */
+  /** What went wrong. */
   public enum Kind {
     /** A kind that a newer library has added. */
     OTHER,
@@ -77,7 +69,7 @@ public final class BtrLogException extends RuntimeException {
 
   BtrLogException(MemorySegment error) {
     super(error.getString(MESSAGE_AT));
-    raw = error.asSlice(0, BYTES).toArray(ValueLayout.JAVA_LONG);
+    raw = error.asSlice(0, Header.ERROR).toArray(ValueLayout.JAVA_LONG);
   }
 
   /** Returns this failure as that of a sync up to an LSN, or of a close. */
@@ -85,14 +77,37 @@ public final class BtrLogException extends RuntimeException {
     MemorySegment copy = MemorySegment.ofArray(raw.clone());
     copy.set(ValueLayout.JAVA_BOOLEAN, UNKNOWN_AT, true);
     copy.set(ValueLayout.JAVA_BOOLEAN, RETRYABLE_AT, op == Op.SYNC && retryable());
-    copy.setAtIndex(ValueLayout.JAVA_LONG, TO_WORD, lsn);
+    TO.set(copy, lsn);
     return new BtrLogException(copy);
   }
 
   /** Returns what went wrong. */
   public Kind kind() {
-    int code = MemorySegment.ofArray(raw).get(ValueLayout.JAVA_INT, 0);
-    return code == HELD_CODE ? Kind.HELD : Kind.values()[code <= Kind.FORKED.ordinal() ? code : 0];
+    int code = MemorySegment.ofArray(raw).get(ValueLayout.JAVA_INT, CODE_AT);
+    if (code >= Code.values().length) {
+      return Kind.OTHER;
+    }
+    // There is no default, so that a new code does not compile until it has a kind.
+    return switch (Code.values()[code]) {
+      case OK, SHORT_BUFFER, END -> Kind.OTHER;
+      case FENCED -> Kind.FENCED;
+      case WRITER_ACTIVE -> Kind.WRITER_ACTIVE;
+      case UNAVAILABLE -> Kind.UNAVAILABLE;
+      case OVERLOADED -> Kind.OVERLOADED;
+      case DENIED -> Kind.DENIED;
+      case WINDOW_FULL -> Kind.WINDOW_FULL;
+      case TRIMMED -> Kind.TRIMMED;
+      case DATA_LOSS -> Kind.DATA_LOSS;
+      case TOO_LARGE -> Kind.TOO_LARGE;
+      case NOT_FOUND -> Kind.NOT_FOUND;
+      case EXISTS -> Kind.EXISTS;
+      case CLOSED -> Kind.CLOSED;
+      case INVALID -> Kind.INVALID;
+      case KEY -> Kind.KEY;
+      case TAMPERED -> Kind.TAMPERED;
+      case FORKED -> Kind.FORKED;
+      case HELD -> Kind.HELD;
+    };
   }
 
   /** Tells whether the operation may have taken effect, or may still. */
@@ -112,22 +127,22 @@ public final class BtrLogException extends RuntimeException {
 
   /** Returns the time until the quota allows the call. */
   public Duration retryAfter() {
-    return Duration.ofNanos(raw[RETRY_AFTER_WORD]);
+    return Duration.ofNanos(number(RETRY_AFTER_NS));
   }
 
   /** Returns the first affected LSN, or 0. */
   public long from() {
-    return raw[FROM_WORD];
+    return number(FROM);
   }
 
   /** Returns the last affected LSN, or 0. */
   public long to() {
-    return raw[TO_WORD];
+    return number(TO);
   }
 
   /** Returns the writer's epoch; after a fence, that of the new writer if it is known. */
   public long epoch() {
-    return raw[EPOCH_WORD];
+    return number(EPOCH);
   }
 
   /** Returns the operation. */
@@ -153,6 +168,10 @@ public final class BtrLogException extends RuntimeException {
   /** Returns those that never will reply, as {@code node=reason}. */
   public List<String> incompatible() {
     return text(INCOMPATIBLE_AT).lines().toList();
+  }
+
+  private long number(Word field) {
+    return field.get(MemorySegment.ofArray(raw));
   }
 
   private boolean flag(long offset) {

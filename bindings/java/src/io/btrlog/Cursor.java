@@ -15,14 +15,11 @@ import java.util.concurrent.CompletableFuture;
 /** Records for one consumer. Closing the cursor from another thread ends a wait. */
 public final class Cursor extends Resource implements Iterable<LogRecord> {
   private static final long RECORDS = 128;
-  private static final int SHORT_BUFFER = 17;
-  private static final int END = 18;
-
-  // A btrlog_record has the LSN, the epoch, the position, and the address and size of the data.
-  private static final long RECORD_WORDS = 5;
-  private static final long RECORD_BYTES = RECORD_WORDS * Long.BYTES;
-  private static final int DATA_WORD = 3;
-  private static final int SIZE_WORD = 4;
+  private static final Word LSN = new Word(Header.RECORD, "lsn");
+  private static final Word EPOCH = new Word(Header.RECORD, "epoch");
+  private static final Word POSITION = new Word(Header.RECORD, "position");
+  private static final Word DATA = new Word(Header.RECORD, "data");
+  private static final Word SIZE = new Word(Header.RECORD, "size");
 
   private final Queue<LogRecord> ready = new ArrayDeque<>();
   private MemorySegment buffer = Arena.ofAuto().allocate(1 << 16);
@@ -79,14 +76,14 @@ public final class Cursor extends Resource implements Iterable<LogRecord> {
       return true;
     }
     try (Arena arena = Arena.ofConfined()) {
-      MemorySegment records = arena.allocate(JAVA_LONG, RECORD_WORDS * RECORDS);
+      MemorySegment records = arena.allocate(Header.RECORD, RECORDS);
       MemorySegment count = arena.allocate(JAVA_LONG);
       Native.check(arena, error -> take(records, count.address(), error));
-      for (long i = 0; i < Native.word(count, 0); i++) {
-        long[] r = records.asSlice(RECORD_BYTES * i, RECORD_BYTES).toArray(JAVA_LONG);
-        long offset = r[DATA_WORD] - buffer.address();
-        byte[] data = buffer.asSlice(offset, r[SIZE_WORD]).toArray(JAVA_BYTE);
-        ready.add(new LogRecord(r[0], r[1], r[2], data));
+      for (long i = 0; i < count.get(JAVA_LONG, 0); i++) {
+        MemorySegment raw = records.asSlice(i * Header.RECORD.byteSize());
+        long offset = DATA.get(raw) - buffer.address();
+        byte[] data = buffer.asSlice(offset, SIZE.get(raw)).toArray(JAVA_BYTE);
+        ready.add(new LogRecord(LSN.get(raw), EPOCH.get(raw), POSITION.get(raw), data));
       }
     }
     return ended || !ready.isEmpty();
@@ -97,12 +94,13 @@ public final class Cursor extends Resource implements Iterable<LogRecord> {
     long data = buffer.address();
     long size = buffer.byteSize();
     long list = records.address();
-    int code = (int) Native.NEXT.invokeExact(handle, data, size, list, RECORDS, 0L, count, error);
-    if (code == SHORT_BUFFER) {
-      buffer = Arena.ofAuto().allocate(Math.max(2 * size, Native.word(records, SIZE_WORD)));
+    long now = Header.BTRLOG_NO_WAIT;
+    int code = (int) Native.NEXT.invokeExact(handle, data, size, list, RECORDS, now, count, error);
+    if (code == Code.SHORT_BUFFER.ordinal()) {
+      buffer = Arena.ofAuto().allocate(Math.max(2 * size, SIZE.get(records)));
       return take(records, count, error);
     }
-    ended = code == END;
+    ended = code == Code.END.ordinal();
     return ended ? 0 : code;
   }
 }

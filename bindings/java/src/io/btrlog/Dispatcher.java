@@ -1,6 +1,5 @@
 package io.btrlog;
 
-import static java.lang.foreign.ValueLayout.JAVA_INT;
 import static java.lang.foreign.ValueLayout.JAVA_LONG;
 import static java.lang.foreign.ValueLayout.JAVA_SHORT;
 
@@ -15,19 +14,15 @@ import java.util.function.Function;
 /** The queue of this process, and the thread that takes its events. */
 final class Dispatcher {
   private static final long EVENTS = 64;
-  private static final short POLLIN = 1;
-
-  // The layout of a btrlog_event.
-  private static final long EVENT_BYTES = 56;
-  private static final long TAG_WORD = 1;
-  private static final long RESULT_AT = 16;
-  private static final long ERROR_WORD = 6;
+  private static final Word TAG = new Word(Header.EVENT, "tag");
+  private static final Word ERROR = new Word(Header.EVENT, "error");
+  private static final long RESULT_AT = Header.offset(Header.EVENT, "result");
 
   private static Dispatcher instance;
 
   private final Map<Long, Pending<?>> pending = new ConcurrentHashMap<>();
   private final AtomicLong tags = new AtomicLong();
-  private final MemorySegment pollfd = Arena.ofAuto().allocate(JAVA_INT, 2);
+  private final MemorySegment pollfd = Arena.ofAuto().allocate(Header.POLLFD);
   private final long queue;
 
   private record Pending<T>(CompletableFuture<T> future, Function<Result, T> convert) {
@@ -43,12 +38,11 @@ final class Dispatcher {
   private Dispatcher() {
     try (Arena arena = Arena.ofConfined()) {
       MemorySegment handle = arena.allocate(JAVA_LONG);
-      Native.check(
-          arena, e -> (int) Native.QUEUE_NEW.invokeExact(handle.address(), pollfd.address(), e));
-      queue = Native.word(handle, 0);
+      long descriptor = pollfd.address() + Header.offset(Header.POLLFD, "fd");
+      Native.check(arena, e -> (int) Native.QUEUE_NEW.invokeExact(handle.address(), descriptor, e));
+      queue = handle.get(JAVA_LONG, 0);
     }
-    // The library has written the descriptor into the struct pollfd. The wanted events follow it.
-    pollfd.set(JAVA_SHORT, Integer.BYTES, POLLIN);
+    pollfd.set(JAVA_SHORT, Header.offset(Header.POLLFD, "events"), Header.POLLIN);
     Thread.ofPlatform().name("btrlog").daemon().start(this::run);
   }
 
@@ -74,26 +68,26 @@ final class Dispatcher {
   }
 
   private void run() {
-    MemorySegment events = Arena.global().allocate(EVENTS * EVENT_BYTES, 8);
+    MemorySegment events = Arena.global().allocate(Header.EVENT, EVENTS);
     MemorySegment count = Arena.global().allocate(JAVA_LONG);
     while (true) {
       Native.code(0, unused -> (int) Native.AWAIT_DESCRIPTOR.invokeExact(pollfd.address(), 1L, -1));
       Native.code(
           0,
           e -> (int) Native.POLL.invokeExact(queue, events.address(), EVENTS, count.address(), e));
-      for (long i = 0; i < Native.word(count, 0); i++) {
-        dispatch(events.asSlice(i * EVENT_BYTES));
+      for (long i = 0; i < count.get(JAVA_LONG, 0); i++) {
+        dispatch(events.asSlice(i * Header.EVENT.byteSize()));
       }
     }
   }
 
   /** Completes on another thread, so that a stage which waits for a second future cannot hang. */
   private void dispatch(MemorySegment event) {
-    long raw = Native.word(event, ERROR_WORD);
-    var error = raw == 0 ? null : new BtrLogException(Native.at(raw, BtrLogException.BYTES));
+    long raw = ERROR.get(event);
+    var error = raw == 0 ? null : new BtrLogException(Native.at(raw, Header.ERROR.byteSize()));
     Native.free(raw);
     Result result = Result.take(event.asSlice(RESULT_AT));
-    Pending<?> waiter = pending.remove(Native.word(event, TAG_WORD));
+    Pending<?> waiter = pending.remove(TAG.get(event));
     Thread.startVirtualThread(() -> waiter.complete(result, error));
   }
 }

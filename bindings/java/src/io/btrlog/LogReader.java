@@ -1,5 +1,7 @@
 package io.btrlog;
 
+import static java.lang.foreign.ValueLayout.JAVA_LONG;
+
 import java.lang.foreign.Arena;
 import java.lang.foreign.MemorySegment;
 import java.time.Duration;
@@ -8,11 +10,6 @@ import java.util.concurrent.CompletableFuture;
 
 /** Reads committed records, and fences nobody. */
 public final class LogReader extends Resource {
-  // The values of btrlog_scan_mode.
-  private static final int SCAN = 0;
-  private static final int FOLLOW = 1;
-  private static final int STORED = 2;
-
   LogReader(Result result) {
     super(result.handle());
   }
@@ -83,26 +80,27 @@ public final class LogReader extends Resource {
 
   /** Reads a range with both its ends. 0 means the oldest and the newest record. */
   public Cursor scan(long from, long to) {
-    return cursor(from, to, SCAN);
+    return cursor(from, to, ScanMode.SCAN);
   }
 
   /** Is like {@link #scan}, but waits for more at the end. */
   public Cursor follow(long from) {
-    return cursor(from, 0, FOLLOW);
+    return cursor(from, 0, ScanMode.FOLLOW);
   }
 
   /** Is like {@link #scan}, but leaves the records encrypted. */
   public Cursor scanStored(long from, long to) {
-    return cursor(from, to, STORED);
+    return cursor(from, to, ScanMode.STORED);
   }
 
-  private Cursor cursor(long from, long to, int mode) {
+  private Cursor cursor(long from, long to, ScanMode scanMode) {
     Request.unsigned(Math.min(from, to));
+    int mode = scanMode.ordinal();
     try (Arena arena = Arena.ofConfined()) {
-      MemorySegment out = arena.allocate(8, 8);
+      MemorySegment out = arena.allocate(JAVA_LONG);
       Native.check(
           arena, e -> (int) Native.SCAN.invokeExact(handle, from, to, mode, out.address(), e));
-      return new Cursor(Native.word(out, 0));
+      return new Cursor(out.get(JAVA_LONG, 0));
     }
   }
 }

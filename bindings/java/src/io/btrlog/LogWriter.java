@@ -12,6 +12,9 @@ import java.util.concurrent.CompletableFuture;
  * timeout of zero, they fail with WINDOW_FULL instead of waiting for room.
  */
 public final class LogWriter extends Resource {
+  private static final Word COMMITTED = new Word(Header.WORDS, "committed");
+  private static final Word POSITION = new Word(Header.WORDS, "position");
+
   LogWriter(Result result) {
     super(result.handle());
   }
@@ -132,12 +135,12 @@ public final class LogWriter extends Resource {
 
   /** Returns the highest LSN that is known to be committed. */
   public long committed() {
-    return progress(0);
+    return progress(COMMITTED);
   }
 
   /** Returns the position of the last committed record. */
   public long committedPosition() {
-    return progress(1);
+    return progress(POSITION);
   }
 
   /** Keeps standbys away; call it about every 100 ms. It throws if the writer has ended. */
@@ -147,11 +150,11 @@ public final class LogWriter extends Resource {
     }
   }
 
-  private long progress(int index) {
+  private long progress(Word field) {
     try (Arena arena = Arena.ofConfined()) {
-      MemorySegment words = arena.allocate(24, 8);
+      MemorySegment words = arena.allocate(Header.WORDS);
       Native.check(arena, e -> (int) Native.PROGRESS.invokeExact(handle, words.address(), e));
-      return Native.word(words, index);
+      return field.get(words);
     }
   }
 }

@@ -1,38 +1,33 @@
 package io.btrlog;
 
-import static java.lang.foreign.ValueLayout.JAVA_INT;
-import static java.lang.foreign.ValueLayout.JAVA_LONG;
-
 import java.io.IOException;
 import java.io.InputStream;
 import java.io.UncheckedIOException;
 import java.lang.foreign.Arena;
 import java.lang.foreign.FunctionDescriptor;
 import java.lang.foreign.Linker;
-import java.lang.foreign.MemoryLayout;
 import java.lang.foreign.MemorySegment;
 import java.lang.foreign.SymbolLookup;
 import java.lang.invoke.MethodHandle;
 import java.nio.file.Files;
 import java.nio.file.Path;
 
-/** The parts of btrlog.h that this package uses. Pointers travel as longs. */
+/** Loads libbtrlog, and calls the functions that {@link Header} describes. */
 @SuppressWarnings("restricted")
 final class Native {
   private static final SymbolLookup LIBRARY = load().or(Linker.nativeLinker().defaultLookup());
 
-  static final MethodHandle CALL = function("btrlog_call", "lll");
-  static final MethodHandle CLOSE = function("btrlog_close", "lll");
-  static final MethodHandle HEARTBEAT = function("btrlog_heartbeat", "ll");
-  static final MethodHandle PROGRESS = function("btrlog_progress", "lll");
-  static final MethodHandle SCAN = function("btrlog_scan", "lllill");
-  static final MethodHandle NEXT = function("btrlog_next", "llllllll");
-  static final MethodHandle QUEUE_NEW = function("btrlog_queue_new", "lll");
-  static final MethodHandle SUBMIT = function("btrlog_submit", "llll");
-  static final MethodHandle POLL = function("btrlog_poll", "lllll");
-  static final MethodHandle AWAIT_DESCRIPTOR = function("poll", "lli");
-  private static final MethodHandle FREE =
-      link("btrlog_free", FunctionDescriptor.ofVoid(JAVA_LONG));
+  static final MethodHandle CALL = link("btrlog_call");
+  static final MethodHandle CLOSE = link("btrlog_close");
+  static final MethodHandle HEARTBEAT = link("btrlog_heartbeat");
+  static final MethodHandle PROGRESS = link("btrlog_progress");
+  static final MethodHandle SCAN = link("btrlog_scan");
+  static final MethodHandle NEXT = link("btrlog_next");
+  static final MethodHandle QUEUE_NEW = link("btrlog_queue_new");
+  static final MethodHandle SUBMIT = link("btrlog_submit");
+  static final MethodHandle POLL = link("btrlog_poll");
+  static final MethodHandle AWAIT_DESCRIPTOR = link("poll");
+  private static final MethodHandle FREE = link("btrlog_free");
 
   private Native() {}
 
@@ -63,14 +58,9 @@ final class Native {
     }
   }
 
-  private static MethodHandle link(String name, FunctionDescriptor type) {
+  private static MethodHandle link(String name) {
+    FunctionDescriptor type = Header.FUNCTIONS.get(name);
     return Linker.nativeLinker().downcallHandle(LIBRARY.find(name).orElseThrow(), type);
-  }
-
-  /** Links a function that returns an int. Each letter is an argument: i for int, l for long. */
-  private static MethodHandle function(String name, String arguments) {
-    var layouts = arguments.chars().mapToObj(c -> c == 'i' ? JAVA_INT : JAVA_LONG);
-    return link(name, FunctionDescriptor.of(JAVA_INT, layouts.toArray(MemoryLayout[]::new)));
   }
 
   /** A call that takes the address of an error, and returns a code. */
@@ -90,7 +80,7 @@ final class Native {
   }
 
   static void check(Arena arena, Downcall call) {
-    MemorySegment error = arena.allocate(BtrLogException.BYTES, 8);
+    MemorySegment error = arena.allocate(Header.ERROR);
     if (code(error.address(), call) != 0) {
       throw new BtrLogException(error);
     }
@@ -98,10 +88,6 @@ final class Native {
 
   static MemorySegment at(long address, long size) {
     return MemorySegment.ofAddress(address).reinterpret(size);
-  }
-
-  static long word(MemorySegment struct, long index) {
-    return struct.getAtIndex(JAVA_LONG, index);
   }
 
   static void free(long address) {
@@ -115,6 +101,6 @@ final class Native {
 
   /** Closes a handle without waiting. */
   static void discard(long handle) {
-    code(0, error -> (int) CLOSE.invokeExact(handle, 0L, error));
+    code(0, error -> (int) CLOSE.invokeExact(handle, Header.BTRLOG_NO_WAIT, error));
   }
 }

@@ -1,6 +1,6 @@
 package io.btrlog;
 
-/** The operations, in the order of their codes in btrlog.h. */
+/** A btrlog_op_code, whose value is the ordinal. A test compares it with btrlog.h. */
 enum Op {
   NONE,
   CONNECT,

@@ -15,13 +15,21 @@ import java.util.function.Function;
 
 /** A btrlog_op, and the two ways to run it. */
 final class Request<T> {
-  private static final long OP_WORDS = 8;
-  private static final long IOVEC_BYTES = 16;
+  private static final Word CODE = new Word(Header.OP, "code");
+  private static final Word HANDLE = new Word(Header.OP, "handle");
+  private static final Word TIMEOUT = new Word(Header.OP, "timeout");
+  private static final Word NUMBER = new Word(Header.OP, "number");
+  private static final Word TEXT = new Word(Header.OP, "text");
+  private static final Word OPTIONS = new Word(Header.OP, "options");
+  private static final Word RECORDS = new Word(Header.OP, "records");
+  private static final Word COUNT = new Word(Header.OP, "count");
+  private static final Word IOV_BASE = new Word(Header.IOVEC, "iov_base");
+  private static final Word IOV_LEN = new Word(Header.IOVEC, "iov_len");
 
   private final Op op;
   private final long handle;
   private final Function<Result, T> convert;
-  private long timeout = -1;
+  private long timeout = Header.BTRLOG_DEFAULT;
   private long number;
   private String text;
   private Map<String, String> options = Map.of();
@@ -42,7 +50,8 @@ final class Request<T> {
   }
 
   Request<T> timeout(Duration limit) {
-    timeout = limit == null ? -1 : Math.max(0, TimeUnit.NANOSECONDS.convert(limit));
+    timeout =
+        limit == null ? Header.BTRLOG_DEFAULT : Math.max(0, TimeUnit.NANOSECONDS.convert(limit));
     return this;
   }
 
@@ -82,9 +91,9 @@ final class Request<T> {
   CompletableFuture<T> start() {
     if (op == Op.APPEND || op == Op.APPEND_AT) {
       try {
-        return CompletableFuture.completedFuture(call(0));
+        return CompletableFuture.completedFuture(call(Header.BTRLOG_NO_WAIT));
       } catch (BtrLogException e) {
-        if (timeout == 0 || !e.retryable()) {
+        if (timeout == Header.BTRLOG_NO_WAIT || !e.retryable()) {
           return CompletableFuture.failedFuture(e);
         }
       }
@@ -111,7 +120,7 @@ final class Request<T> {
   private T call(long limit) {
     try (Arena arena = Arena.ofConfined()) {
       long raw = encode(arena, limit);
-      MemorySegment result = arena.allocate(JAVA_LONG, 4);
+      MemorySegment result = arena.allocate(Header.RESULT);
       Native.check(arena, error -> (int) Native.CALL.invokeExact(raw, result.address(), error));
       return convert.apply(Result.take(result));
     }
@@ -121,18 +130,25 @@ final class Request<T> {
     // One block holds the operation, its records' vectors, and the list of options. The last word
     // stays zero, and ends that list.
     int count = records.size();
-    MemorySegment block = arena.allocate(JAVA_LONG, OP_WORDS + 2L * (count + options.size()) + 1);
-    long vectors = block.address() + OP_WORDS * Long.BYTES;
-    long optionList = vectors + IOVEC_BYTES * count;
-    long name = text == null ? 0 : string(arena, text);
-    long[] head = {op.ordinal(), handle, limit, number, name, optionList, vectors, count};
-    MemorySegment.copy(head, 0, block, JAVA_LONG, 0, head.length);
-    int at = head.length;
+    long vectorsAt = Header.OP.byteSize();
+    long optionsAt = vectorsAt + Header.IOVEC.byteSize() * count;
+    long size = optionsAt + (2L * options.size() + 1) * Long.BYTES;
+    MemorySegment block = arena.allocate(size, Header.OP.byteAlignment());
+    CODE.set(block, op.ordinal());
+    HANDLE.set(block, handle);
+    TIMEOUT.set(block, limit);
+    NUMBER.set(block, number);
+    TEXT.set(block, text == null ? 0 : string(arena, text));
+    OPTIONS.set(block, block.address() + optionsAt);
+    RECORDS.set(block, block.address() + vectorsAt);
+    COUNT.set(block, count);
     for (int i = 0; i < count; i++) {
       byte[] record = records.get(i);
-      block.setAtIndex(JAVA_LONG, at++, arena.allocateFrom(JAVA_BYTE, record).address());
-      block.setAtIndex(JAVA_LONG, at++, record.length);
+      MemorySegment vector = block.asSlice(vectorsAt + Header.IOVEC.byteSize() * i);
+      IOV_BASE.set(vector, arena.allocateFrom(JAVA_BYTE, record).address());
+      IOV_LEN.set(vector, record.length);
     }
+    long at = optionsAt / Long.BYTES;
     for (var option : options.entrySet()) {
       block.setAtIndex(JAVA_LONG, at++, string(arena, option.getKey()));
       block.setAtIndex(JAVA_LONG, at++, string(arena, option.getValue()));

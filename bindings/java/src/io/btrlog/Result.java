@@ -10,20 +10,22 @@ import java.util.TreeMap;
 
 /** A btrlog_result. */
 record Result(long number, long handle, byte[] bytes) {
-  private static final long NUMBER_WORD = 0;
-  private static final long HANDLE_WORD = 1;
-  private static final long DATA_WORD = 2;
-  private static final long SIZE_WORD = 3;
+  private static final Word NUMBER = new Word(Header.RESULT, "number");
+  private static final Word HANDLE = new Word(Header.RESULT, "handle");
+  private static final long BYTES_AT = Header.offset(Header.RESULT, "bytes");
+  private static final Word DATA = new Word(Header.BYTES, "data");
+  private static final Word SIZE = new Word(Header.BYTES, "size");
 
   /** Copies the library's memory and frees it, so call it once. */
   static Result take(MemorySegment raw) {
     byte[] bytes = null;
-    long data = Native.word(raw, DATA_WORD);
+    MemorySegment memory = raw.asSlice(BYTES_AT);
+    long data = DATA.get(memory);
     if (data != 0) {
-      bytes = Native.at(data, Native.word(raw, SIZE_WORD)).toArray(ValueLayout.JAVA_BYTE);
+      bytes = Native.at(data, SIZE.get(memory)).toArray(ValueLayout.JAVA_BYTE);
       Native.free(data);
     }
-    return new Result(Native.word(raw, NUMBER_WORD), Native.word(raw, HANDLE_WORD), bytes);
+    return new Result(NUMBER.get(raw), HANDLE.get(raw), bytes);
   }
 
   Void nothing() {
