@@ -82,7 +82,7 @@ $(TREE)/lib/btrlog_sqlite.so: $(wildcard sqlite/*.[ch]) $(TREE)/lib/libbtrlog.so
 # ONLY='python java' selects some of c, rust, python and java.
 ONLY ?= c rust python java
 packages:
-	@for arch in $(ARCHES); do $(MAKE) ARCH=$$arch $(if $(filter c,$(ONLY)),sqlite,library); done
+	@for arch in $(ARCHES); do $(MAKE) ARCH=$$arch $(if $(filter c python,$(ONLY)),sqlite,library); done
 	@OUT=$(OUT) VERSION=$(VERSION) ARCHES='$(ARCHES)' ./package $(ONLY)
 
 -include test/programs.mk

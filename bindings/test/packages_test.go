@@ -3,10 +3,12 @@ package test
 import (
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
 	"github.com/btrlog/btrlog/bindings/internal/rig"
+	"github.com/btrlog/btrlog/internal/base/release"
 	"github.com/btrlog/btrlog/internal/testkit/cluster"
 	"github.com/btrlog/btrlog/internal/testkit/recipe"
 )
@@ -23,12 +25,19 @@ func TestPackagesRunTheirExamples(t *testing.T) {
 		{"cpp", recipe.Take(t, "bindings/cpp/README.md", "cmake --build"), "1 hello", map[string]string{
 			"hello.cc":       recipe.Take(t, "bindings/cpp/README.md", "int main"),
 			"CMakeLists.txt": recipe.Take(t, "bindings/cpp/README.md", "add_executable")}},
-		{"rust", recipe.Take(t, "bindings/rust/README.md", "cargo run"), "1 hello",
+		{"rust", recipe.Take(t, "bindings/rust/README.md", "cargo add --path"), "1 hello",
 			map[string]string{"src/main.rs": recipe.Take(t, "bindings/rust/README.md", "fn main")}},
-		{"python", recipe.Take(t, "bindings/python/README.md", "pip install"), "2 b'again'",
-			map[string]string{"hello.py": recipe.Take(t, "bindings/python/README.md", "import asyncio")}},
+		{"python", newEnvironment + recipe.Take(t, "bindings/python/README.md", "-m venv",
+			"python3 -m venv venv && venv/bin/pip", "pip") + "\npython shop.py", pythonOutput, pythonExamples(t)},
 		{"java", recipe.Take(t, "bindings/java/README.md", "java --enable"), "2 again",
 			map[string]string{"Hello.java": recipe.Take(t, "bindings/java/README.md", "void main")}},
+		// Maven takes seconds to start, so one run does both commands.
+		{"maven", ownMavenRepository + recipe.Take(t, "bindings/java/README.md", "install-file",
+			"\nmvn -q compile", " compile"), "2 again",
+			map[string]string{
+				"src/main/java/Hello.java": recipe.Take(t, "bindings/java/README.md", "void main"),
+				"pom.xml": recipe.Take(t, "bindings/java/README.md", "<project",
+					"VERSION", release.Version)}},
 		{"sqlite", recipe.Take(t, "bindings/sqlite/README.md", "CREATE TABLE"), "1|tea", nil},
 		{"rocksdb", recipe.Take(t, "bindings/rocksdb/README.md", "cmake --build"), "\nworld", nil},
 		// With the tested versions, SlateDB is compiled once. "cargo add" would discard them.
@@ -39,19 +48,43 @@ func TestPackagesRunTheirExamples(t *testing.T) {
 				"tested.lock": source(t, "rust/Cargo.lock")}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			local := strings.NewReplacer("127.0.0.1:4460", startNodes(t, nil).Nodes[0].Address)
 			dir := copyOf(t, rig.Built("packages"))
-			for name, text := range c.files {
-				cluster.Must(t, os.MkdirAll(filepath.Dir(dir+"/"+name), 0o755))
-				cluster.Must(t, os.WriteFile(dir+"/"+name, []byte(local.Replace(text)), 0o644))
-			}
 			// Cargo may reuse SlateDB's objects.
-			out := run(t, shell(dir, local.Replace(c.commands),
-				"PATH="+rig.Built("programs/jdk/bin")+":"+os.Getenv("PATH"),
-				"CARGO_TARGET_DIR="+rig.Built("cargo"), "CARGO_PROFILE_DEV_DEBUG=false", "CARGO_INCREMENTAL=0"))
-			if !strings.Contains(out, c.want) {
-				t.Errorf("want %q in:\n%s", c.want, out)
-			}
+			runExample(t, startNodes(t, nil), dir, c.files, c.commands, c.want,
+				"PATH="+rig.Built("programs/jdk/bin")+":"+os.Getenv("PATH"), "JAVA_HOME="+rig.Built("programs/jdk"),
+				"MAVEN_REPOSITORY="+rig.Built("maven"), "TOOLS="+rig.Built("tools"),
+				"CARGO_TARGET_DIR="+rig.Built("cargo"))
 		})
+	}
+}
+
+// ownMavenRepository leaves the user's repository alone, and removes the jar of an earlier run.
+const ownMavenRepository = `rm -rf "$MAVEN_REPOSITORY/io/btrlog"
+export MAVEN_OPTS="${MAVEN_OPTS:-} -Dmaven.repo.local=$MAVEN_REPOSITORY"
+export JAVA_TOOL_OPTIONS="${JAVA_TOOL_OPTIONS:-} -XX:TieredStopAtLevel=1 -XX:+UseSerialGC"
+`
+
+var plainCargo = []string{"CARGO_PROFILE_DEV_DEBUG=false", "CARGO_INCREMENTAL=0"}
+
+const pythonOutput = "2 b'again'\n[(1, 'tea')]"
+
+func pythonExamples(t *testing.T) map[string]string {
+	return map[string]string{
+		"hello.py": recipe.Take(t, "bindings/python/README.md", "import asyncio"),
+		"shop.py":  recipe.Take(t, "bindings/python/README.md", "CREATE TABLE"),
+	}
+}
+
+// runExample saves files in a directory and runs commands there, with these nodes for "btrlog dev".
+func runExample(t *testing.T, n nodes, dir string, files map[string]string, commands, want string, env ...string) {
+	t.Helper()
+	local := strings.NewReplacer("127.0.0.1:4460", n.Nodes[0].Address)
+	for name, text := range files {
+		cluster.Must(t, os.MkdirAll(filepath.Dir(dir+"/"+name), 0o755))
+		cluster.Must(t, os.WriteFile(dir+"/"+name, []byte(local.Replace(text)), 0o644))
+	}
+	env = append(slices.Clone(env), plainCargo...)
+	if out := run(t, shell(dir, local.Replace(commands), env...)); !strings.Contains(out, want) {
+		t.Errorf("want %q in:\n%s", want, out)
 	}
 }

@@ -78,8 +78,8 @@ lint-cpp:
 lint-rust: clippy
 	@cd rust && cargo fmt --check
 lint-python:
-	@$(TOOLS)/bin/ruff check --quiet --no-cache . && $(TOOLS)/bin/ruff format --quiet --no-cache --check python/btrlog test
-	@$(TOOLS)/bin/mypy --strict --no-error-summary --cache-dir $(OUT)/mypy python/btrlog
+	@$(TOOLS)/bin/ruff check --quiet --no-cache . && $(TOOLS)/bin/ruff format --quiet --no-cache --check python/*/ test
+	@$(TOOLS)/bin/mypy --strict --no-error-summary --cache-dir $(OUT)/mypy python/btrlog python/build_backend
 lint-java:
 	@"$$(java/find-jdk)/bin/java" -XX:TieredStopAtLevel=1 -Dorg.checkstyle.google.severity=error -cp '$(TOOLS)/jars/*' \
 		com.puppycrawl.tools.checkstyle.Main -c /google_checks.xml java/src test/programs/*.java

@@ -5,8 +5,8 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import Literal, Required, TypedDict
 
 
-class ClientOptions(TypedDict, total=False):
-    """For `connect`. Set either `nodes` or `store`."""
+class ClusterOptions(TypedDict, total=False):
+    """How to reach a cluster. Set either `nodes` or `store`."""
 
     nodes: str | Sequence[str]
     store: str
@@ -18,11 +18,16 @@ class ClientOptions(TypedDict, total=False):
     zone: str
     no_forwarding: bool
     opener: str
-    timeout: float
     max_datagram_bytes: int
     listing_lag: float
-    kind: str
     no_marks: bool
+
+
+class ClientOptions(ClusterOptions, total=False):
+    """For `connect`. Set either `nodes` or `store`."""
+
+    timeout: float
+    kind: str
 
 
 class LogUpdate(TypedDict, total=False):
