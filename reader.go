@@ -5,6 +5,7 @@ import (
 	"iter"
 	"time"
 
+	"github.com/btrlog/btrlog/internal/client"
 	"github.com/btrlog/btrlog/internal/client/read"
 	"github.com/btrlog/btrlog/internal/protocol"
 )
@@ -64,6 +65,14 @@ func (r *Reader) Name() string { return r.inner.Name() }
 
 // ID returns the log's ID.
 func (r *Reader) ID() LogID { return LogID(r.inner.ID()) }
+
+// Info returns the log's metadata as this reader last read it, and sends no request. The open and
+// each [Reader.Tail] read it. Unlike [Client.Info], it does not say which nodes were replaced.
+func (r *Reader) Info() LogInfo {
+	record, nodes := r.inner.Metadata()
+	info, _ := logInfo(client.Log{Record: record, Nodes: nodes}, nil) // it only passes the error on
+	return info
+}
 
 // Committed returns the highest LSN that this reader knows to be committed. The value never
 // decreases. Committed sends no request, so the value may be stale. Use [Reader.Tail] for the

@@ -128,7 +128,8 @@ void btrlog_before_exit(void);
 int btrlog_cancel(btrlog_handle handle, btrlog_error *error);
 
 /* The state of a client, a writer or a reader, as lines of "name=value". It sends no request. A writer's has id,
- * epoch, recovered (the end of the log at the open), next, committed and nodes. */
+ * epoch, recovered (the end of the log at the open), next, committed and nodes. A reader's has the lines of btrlog_info,
+ * as of its open or its last btrlog_tail. */
 int btrlog_state(btrlog_handle handle, btrlog_bytes *lines, btrlog_error *error);
 
 /* The client's metrics, in the text format of Prometheus. */

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/own"
 )
 
 // lines returns the fields as "name=value", sorted.
@@ -28,7 +29,9 @@ func join[T any](list []T, text func(T) string) string {
 
 func nodeName(n btrlog.NodeInfo) string { return n.Name }
 
-func describeLog(l btrlog.LogInfo) Result {
+func describeLog(l btrlog.LogInfo) Result { return logFields(l).lines() }
+
+func logFields(l btrlog.LogInfo) fields {
 	return logOptions(&l.Options).with(markOptions(&l.Mark)).with(fields{
 		"name": l.Name, "id": l.ID, "epoch": l.Epoch, "opener": l.Opener, "nodes": join(l.Nodes, nodeName),
 		"trim_before": l.TrimBefore, "key_ring": l.KeyRing, "resizing": l.Resizing != nil,
@@ -37,44 +40,18 @@ func describeLog(l btrlog.LogInfo) Result {
 		"holds":   join(l.Holds, func(h btrlog.Hold) string { return fmt.Sprintf("%s:%d", h.Name, h.From) }),
 		"lost":    join(l.Lost, rangeText),
 
-		"lost_ends":  join(lostEnds(l.Lost), rangeText),
-		"lost_holes": join(lostHoles(l.Lost), rangeText),
-		"lost_tails": join(lostTails(l.Lost), rangeText),
-	}).lines()
+		"lost_ends":  join(own.LostEnds(l), rangeText),
+		"lost_holes": join(own.LostHoles(l), rangeText),
+		"lost_tails": join(lostTails(l), rangeText),
+	})
 }
 
 func rangeText(r btrlog.LostRange) string { return fmt.Sprintf("%d-%d", r.From, r.To) }
 
-// lostEnds returns the losses that took the end of the log, each with those that directly precede
-// it. Unlike after a hole, no later record depends on them.
-func lostEnds(lost []btrlog.LostRange) (ends []btrlog.LostRange) {
-	for _, r := range slices.Backward(lost) {
-		if len(ends) > 0 && ends[0].From == r.To+1 {
-			ends[0].From = r.From
-		} else if r.Skipped {
-			ends = slices.Insert(ends, 0, r)
-		}
-	}
-	return ends
-}
-
-// lostHoles returns the other losses that have a lost end behind them. Nodes upload segments in any
-// order, so a bucket may lack one and have the next.
-func lostHoles(lost []btrlog.LostRange) (holes []btrlog.LostRange) {
-	ends := lostEnds(lost)
-	for _, r := range lost {
-		next := slices.IndexFunc(ends, func(end btrlog.LostRange) bool { return end.To >= r.To })
-		if next >= 0 && r.To < ends[next].From {
-			holes = append(holes, r)
-		}
-	}
-	return holes
-}
-
 // lostTails returns the lost ends, each from the first hole since the end before it.
-func lostTails(lost []btrlog.LostRange) []btrlog.LostRange {
-	tails := lostEnds(lost)
-	for _, hole := range lostHoles(lost) {
+func lostTails(l btrlog.LogInfo) []btrlog.LostRange {
+	tails := own.LostEnds(l)
+	for _, hole := range own.LostHoles(l) {
 		next := slices.IndexFunc(tails, func(end btrlog.LostRange) bool { return end.To >= hole.To })
 		tails[next].From = min(tails[next].From, hole.From)
 	}
@@ -90,10 +67,9 @@ func describeWriter(w btrlog.WriterInfo) Result {
 }
 
 func describeReader(r *btrlog.Reader) Result {
-	return fields{
-		"name": r.Name(), "id": r.ID(), "committed": r.Committed(), "hot_records": r.Stats().HotRecords,
-		"cold_records": r.Stats().ColdRecords,
-	}.lines()
+	return logFields(r.Info()).with(fields{
+		"committed": r.Committed(), "hot_records": r.Stats().HotRecords, "cold_records": r.Stats().ColdRecords,
+	}).lines()
 }
 
 func describeClient(s btrlog.Stats) Result {

@@ -77,7 +77,7 @@ func TestAHoleCutsTheTailBehindIt(t *testing.T) {
 		{From: 3, To: 4, Epoch: 2}, {From: 7, To: 7, Epoch: 3}, {From: 9, To: 20, Epoch: 4, Skipped: true},
 		{From: 30, To: 40, Epoch: 5, Skipped: true}, {From: 50, To: 50, Epoch: 6},
 	}
-	if got := join(lostTails(lost), rangeText); got != "3-20,30-40" {
+	if got := join(lostTails(btrlog.LogInfo{Lost: lost}), rangeText); got != "3-20,30-40" {
 		t.Errorf("the lost tails are %s", got)
 	}
 }

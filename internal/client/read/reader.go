@@ -197,6 +197,13 @@ func (r *Reader) View() protocol.ReadView {
 	return *r.merge.View()
 }
 
+// Metadata returns the log's record and its nodes as the reader last read them.
+func (r *Reader) Metadata() (*meta.LogRecord, protocol.Ensemble) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.metadata, r.merge.View().Ensemble
+}
+
 // Counted tells the reader that the records up to x are committed, whatever the nodes know.
 func (r *Reader) Counted(x protocol.LSN) {
 	r.mu.Lock()
