@@ -3,10 +3,12 @@ package test
 import (
 	"fmt"
 	"net/http"
+	"slices"
 	"strings"
 	"testing"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/btrlog/btrlog"
@@ -43,9 +45,20 @@ func TestAScrapeOpensNoPartitionAndMissesNone(t *testing.T) {
 			kmsg.ProduceRequestTopicPartition{Partition: i, Records: batches.Topics[0].Partitions[0].Records})
 	}
 	l.commit(offsets)
-	for _, p := range l.ask(batches).(*kmsg.ProduceResponse).Topics[0].Partitions {
-		code(t, "producing", p.ErrorCode, nil)
-	}
+	// On a busy machine, so many opens outlast one request. A client then sends the rest again.
+	wait.For(t, "a batch in each partition", func() bool {
+		rest := &batches.Topics[0].Partitions
+		for _, p := range l.ask(batches).(*kmsg.ProduceResponse).Topics[0].Partitions {
+			if p.ErrorCode == kerr.NotLeaderForPartition.Code {
+				continue
+			}
+			code(t, "producing", p.ErrorCode, nil)
+			*rest = slices.DeleteFunc(*rest, func(sent kmsg.ProduceRequestTopicPartition) bool {
+				return sent.Partition == p.Partition
+			})
+		}
+		return len(*rest) == 0
+	})
 	l.restart()
 	client := nodes.Client()
 	before := l.epochs(client, "t")
