@@ -1,6 +1,8 @@
 /* Appends a transaction, and keeps the log short. */
 #include <stdlib.h>
 #include <string.h>
+#include <time.h>
+#include <unistd.h>
 
 #include "database.h"
 
@@ -10,6 +12,19 @@ enum {
   SLACK_BYTES = 4 << 20, /* a sweep begins when the log has this much more than three times the file */
   SWEEP_BYTES = 16 << 10 /* the least that each transaction then carries */
 };
+
+uint64_t now_ns(void) {
+  struct timespec now;
+  clock_gettime(CLOCK_REALTIME, &now);
+  return now.tv_sec * SECOND_NS + now.tv_nsec;
+}
+
+/* Reads an extent while no connection writes. */
+int read_file(void *db, const Extent *extent, char *into) {
+  if (pread(((Database *)db)->file, into, extent->length, extent->offset) != extent->length) return SQLITE_IOERR_READ;
+  hide_guard(into, extent->length, extent->offset);
+  return SQLITE_OK;
+}
 
 int add_extent(Database *db, Extent extent) {
   if (db->extent_count == db->extent_room) {
@@ -45,17 +60,18 @@ static int sweep(Database *db, int64_t size, bool wal) {
 }
 
 /* Cuts the extents to the file's size, and returns the number of records and the size of the largest. */
-static uint64_t plan(Database *db, int64_t size, size_t *largest) {
+static uint64_t plan(Database *db, const Header *h, size_t *largest) {
+  int64_t size = (int64_t)h->size;
   uint64_t records = 1;
   size_t kept = 0;
-  size_t used = sizeof(Header);
+  size_t used = header_bytes(h);
   for (size_t i = 0; i < db->extent_count; i++) {
     Extent e = db->extents[i];
     if (e.length > size - e.offset) e.length = size - e.offset;
     if (e.length <= 0) continue;
     if (used + EXTENT_HEAD + e.length > RECORD_BYTES) {
       records++;
-      used = sizeof(Header);
+      used = header_bytes(h);
     }
     used += EXTENT_HEAD + e.length;
     db->extents[kept++] = e;
@@ -68,9 +84,9 @@ static uint64_t plan(Database *db, int64_t size, size_t *largest) {
 /* Fills and appends the records that plan has counted, and waits until all are committed. */
 static int append(Database *db, const Header *h, char *record, ReadExtent *read, void *source) {
   btrlog_error error;
-  memcpy(record, h, sizeof *h);
+  memcpy(record, h, header_bytes(h));
   for (size_t i = 0; db->lsn < h->last;) {
-    int64_t used = sizeof *h;
+    int64_t used = (int64_t)header_bytes(h);
     for (; i < db->extent_count && used + EXTENT_HEAD + db->extents[i].length <= RECORD_BYTES; i++) {
       memcpy(record + used, &db->extents[i], EXTENT_HEAD);
       int rc = read(source, &db->extents[i], record + used + EXTENT_HEAD);
@@ -89,6 +105,17 @@ static int append(Database *db, const Header *h, char *record, ReadExtent *read,
   return SQLITE_OK;
 }
 
+/* Returns all but the last LSN. A clock that is behind that of an earlier writer must not reorder the history. */
+static Header next_header(const Database *db, int64_t size, uint64_t base) {
+  Header h = {.magic = MAGIC_1, .first = db->lsn + 1, .base = base, .size = size};
+  if (!db->timed) return h;
+  uint64_t now = now_ns();
+  memcpy(h.magic, MAGIC_2, sizeof h.magic);
+  h.time_ns = now > db->last.time_ns ? now : db->last.time_ns;
+  h.settings = db->settings;
+  return h;
+}
+
 /* Returns SQLITE_OK when the log has committed the extents. After a failure the log may or may not have them, so the
  * database is broken until it is opened again. */
 int commit(Database *db, int64_t size, bool wal, ReadExtent *read, void *source) {
@@ -96,23 +123,23 @@ int commit(Database *db, int64_t size, bool wal, ReadExtent *read, void *source)
   int rc = sweep(db, size, wal);
   bool swept = db->sweep_from && db->swept >= size;
   size_t largest;
-  uint64_t records = plan(db, size, &largest);
-  Header h = {.magic = MAGIC,
-              .first = db->lsn + 1,
-              .last = db->lsn + records,
-              .base = swept ? db->sweep_from : db->base,
-              .size = size};
+  Header h = next_header(db, size, swept ? db->sweep_from : db->base);
+  h.last = db->lsn + plan(db, &h, &largest);
   char *record = malloc(largest);
   if (rc == SQLITE_OK) rc = record ? append(db, &h, record, read, source) : SQLITE_IOERR_NOMEM;
   free(record);
   db->extent_count = 0;
   if (rc != SQLITE_OK) {
-    db->broken = true;
-  } else if (swept) { /* only now: before the commit, the older records were still needed */
+    break_down(db);
+    return rc;
+  }
+  db->last = h;
+  db->committed = h.last;
+  if (swept) { /* only now: before the commit, the older records were still needed */
     db->base = h.base;
     db->logged = db->logged_by_sweep;
     db->sweep_from = 0;
-    trim_soon(db);
   }
-  return rc;
+  trim_after_commit(db, swept);
+  return SQLITE_OK;
 }

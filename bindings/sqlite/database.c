@@ -1,25 +1,8 @@
 /* The open databases of the process, and the clients that they share. */
 #include "database.h"
 
-#include <stdarg.h>
 #include <stdlib.h>
 #include <string.h>
-
-static _Thread_local char failure[1536];
-
-/* A VFS can return only a code, so the cause goes to SQLite's error log and to btrlog_error(). */
-int fail(const Database *db, int code, const char *format, ...) {
-  va_list arguments;
-  va_start(arguments, format);
-  sqlite3_vsnprintf(sizeof failure, failure, format, arguments);
-  va_end(arguments);
-  size_t used = strlen(failure);
-  sqlite3_snprintf((int)(sizeof failure - used), failure + used, " (%s)", db->path);
-  sqlite3_log(code, "%s", failure);
-  return code;
-}
-
-const char *last_failure(void) { return *failure ? failure : NULL; }
 
 typedef struct Client {
   struct Client *next;
@@ -61,16 +44,13 @@ static btrlog_handle shared_client(const char *key, Client *offer) {
   return c ? c->handle : 0;
 }
 
-/* All parameters that SQLite does not know are the client's options, so a misspelled key_file is an error. */
+/* All other parameters are the client's options, so a misspelled key_file is an error. */
 static int connect_for(const Database *db, const char *name, btrlog_handle *handle) {
-  static const char *const others[] = {"log", "vfs", "mode", "cache", "modeof", "archive_only", NULL};
   const char *options[66] = {"kind", "sqlite"}, *parameter;
   sqlite3_str *key = sqlite3_str_new(NULL);
   sqlite3_str_appendall(key, "?");
   for (int i = 0, n = 2; n < 64 && (parameter = sqlite3_uri_key(name, i)); i++) {
-    const char *const *other = others;
-    while (*other && strcmp(*other, parameter) != 0) other++;
-    if (*other) continue;
+    if (is_own_parameter(parameter)) continue;
     options[n++] = parameter;
     options[n++] = sqlite3_uri_parameter(name, parameter);
     sqlite3_str_appendf(key, "%Q=%Q", parameter, options[n - 1]);
@@ -95,6 +75,15 @@ static int connect_for(const Database *db, const char *name, btrlog_handle *hand
   return rc;
 }
 
+/* A wait on this condition does not depend on the time of day. */
+static void init_clocked(pthread_cond_t *condition) {
+  pthread_condattr_t attributes;
+  pthread_condattr_init(&attributes);
+  pthread_condattr_setclock(&attributes, CLOCK_MONOTONIC);
+  pthread_cond_init(condition, &attributes);
+  pthread_condattr_destroy(&attributes);
+}
+
 static Database *acquire(const char *path) {
   pthread_mutex_lock(&lists);
   Database *db = databases;
@@ -105,6 +94,7 @@ static Database *acquire(const char *path) {
       db->path = memcpy(db + 1, path, strlen(path) + 1);
       pthread_mutex_init(&db->opening, NULL);
       pthread_mutex_init(&db->locks.mutex, NULL);
+      init_clocked(&db->snapshots.moved);
       db->marker = -1;
       db->file = -1;
       db->next = databases;
@@ -123,7 +113,7 @@ static void release(Database *db) {
     while (*link != db) link = &(*link)->next;
     *link = db->next;
     free(db->log);
-    free(db->lost_ends.all);
+    free(db->facts.lost_ends.all);
     free(db->extents);
     free(db->wal.pages);
     free(db);
@@ -134,26 +124,22 @@ static void release(Database *db) {
 static int join(Database *db, const char *name, int flags) {
   const char *log = sqlite3_uri_parameter(name, "log");
   if (!log) return fail(db, SQLITE_CANTOPEN, "the URI lacks log=NAME; for a local file, write file:PATH?vfs=unix");
-  bool archive_only = sqlite3_uri_boolean(name, "archive_only", 0);
-  if (archive_only && !(flags & SQLITE_OPEN_READONLY)) return fail(db, SQLITE_CANTOPEN, "archive_only needs mode=ro");
+  Request request;
   btrlog_handle client = 0;
-  int rc = connect_for(db, name, &client);
+  int rc = parse_request(db, name, flags, &request);
+  if (rc == SQLITE_OK) rc = connect_for(db, name, &client);
   if (rc != SQLITE_OK) return rc;
   if (db->connections == 0) {
     free(db->log);
     db->log = strdup(log);
     db->client = client;
-    db->archive_only = archive_only;
-    return db->log ? attach(db, flags) : SQLITE_NOMEM;
+    db->request = request;
+    return db->log ? attach(db) : SQLITE_NOMEM;
   }
-  if (client != db->client || strcmp(log, db->log) != 0 || archive_only != db->archive_only) {
+  if (client != db->client || strcmp(log, db->log) != 0) {
     return fail(db, SQLITE_CANTOPEN, "this process has opened the file with other parameters");
   }
-  if (db->broken || (!db->writer && !(flags & SQLITE_OPEN_READONLY))) {
-    return fail(db, SQLITE_CANTOPEN, "the database %s; close all its connections first",
-                db->broken ? "has failed" : "is open read-only");
-  }
-  return SQLITE_OK;
+  return admit(db, &request);
 }
 
 int database_open(const char *uri_name, int flags, Database **database) {

@@ -28,6 +28,10 @@ bool set_guard(int fd, bool on) {
   return done >= 0 && fsync(fd) == 0;
 }
 
+void add_guard(void *data, int64_t size, int64_t offset) {
+  if (offset == 0 && size > WRITE_VERSION_AT) ((char *)data)[WRITE_VERSION_AT] |= GUARD;
+}
+
 void hide_guard(void *data, int64_t size, int64_t offset) {
   if (offset == 0 && size > WRITE_VERSION_AT) ((char *)data)[WRITE_VERSION_AT] &= ~GUARD;
 }
@@ -36,7 +40,7 @@ int write_guarded(sqlite3_file *file, const char *data, int size, int64_t offset
   if (offset != 0 || size <= START_BYTES) return file->pMethods->xWrite(file, data, size, offset);
   char start[START_BYTES];
   memcpy(start, data, START_BYTES);
-  start[WRITE_VERSION_AT] |= GUARD;
+  add_guard(start, START_BYTES, 0);
   int rc = file->pMethods->xWrite(file, start, START_BYTES, 0);
   return rc == SQLITE_OK ? file->pMethods->xWrite(file, data + START_BYTES, size - START_BYTES, START_BYTES) : rc;
 }

@@ -1,85 +1,45 @@
 /* Applies the log's transactions to the file. */
 #include <errno.h>
+#include <stddef.h>
 #include <stdlib.h>
 #include <string.h>
 #include <unistd.h>
 
 #include "database.h"
 
+enum { PROGRESS_SECONDS = 5 };
+
+size_t header_bytes(const Header *header) {
+  return memcmp(header->magic, MAGIC_2, sizeof header->magic) == 0 ? sizeof *header : offsetof(Header, time_ns);
+}
+
 bool parse_header(const char *record, size_t size, Header *header) {
-  if (size < sizeof *header) return false;
-  memcpy(header, record, sizeof *header);
-  return memcmp(header->magic, MAGIC, sizeof header->magic) == 0 && 0 < header->base && header->base <= header->first &&
-         header->first <= header->last;
-}
-
-/* Returns the first lost end of the log that has the LSN or follows it. Without one, both LSNs are UINT64_MAX. The
- * writer after such a loss began from the last whole transaction before it, so a replay skips it. */
-Range next_lost_end(const Database *db, uint64_t lsn) {
-  for (size_t i = 0; i < db->lost_ends.count; i++) {
-    if (db->lost_ends.all[i].to >= lsn) return db->lost_ends.all[i];
-  }
-  return (Range){UINT64_MAX, UINT64_MAX};
-}
-
-/* Finds the base of the last whole transaction up to "end", or 0 if there is none. */
-int find_base(const Database *db, btrlog_handle reader, uint64_t end, uint64_t oldest, uint64_t *base) {
-  btrlog_error e;
-  btrlog_bytes bytes;
-  for (*base = 0; end >= oldest && !*base;) {
-    Range lost = next_lost_end(db, end);
-    if (lost.from <= end) {
-      end = lost.from - 1;
-      continue;
-    }
-    Header h;
-    if (btrlog_read(reader, end, BTRLOG_DEFAULT, &bytes, &e)) return fail(db, SQLITE_CANTOPEN, "%s", e.message);
-    bool ours = parse_header(bytes.data, bytes.size, &h) && h.first <= end;
-    btrlog_free(bytes.data);
-    if (!ours)
-      return fail(db, SQLITE_NOTADB,
-                  "the log %s is from another program, or not from this version of btrlog_sqlite; if its LSN %llu was "
-                  "appended by mistake, see 'btrlog log discard'",
-                  db->log, (unsigned long long)end);
-    if (h.last == end) *base = h.base;
-    end = h.first - 1;
-  }
-  return SQLITE_OK;
-}
-
-/* Lets a lost end begin at a hole before it, if the transactions between them need the hole. The database is then as it
- * was before the hole. Every open decides alike, because those records never change, and they stay until a trim has
- * passed the hole. */
-int cut_at_holes(Database *db, btrlog_handle reader, Ranges holes, uint64_t oldest) {
-  for (size_t i = holes.count; i-- > 0;) {
-    Range hole = holes.all[i];
-    Range *end = db->lost_ends.all;
-    while (end->to < hole.to) end++; /* each hole has a lost end behind it */
-    uint64_t base = 0;
-    int rc = find_base(db, reader, end->from - 1, hole.to < oldest ? oldest : hole.to + 1, &base);
-    if (rc != SQLITE_OK) return rc;
-    if (base <= hole.to) end->from = hole.from;
-  }
-  return SQLITE_OK;
+  *header = (Header){0};
+  if (size < sizeof header->magic) return false;
+  memcpy(header->magic, record, sizeof header->magic);
+  bool is_known = memcmp(record, MAGIC_1, sizeof MAGIC_1) == 0 || memcmp(record, MAGIC_2, sizeof MAGIC_2) == 0;
+  if (!is_known || size < header_bytes(header)) return false;
+  memcpy(header, record, header_bytes(header));
+  return 0 < header->base && header->base <= header->first && header->first <= header->last;
 }
 
 typedef struct {
   Database *db;
-  btrlog_handle reader;
+  Range range;
   int fd;
-  uint64_t whole;   /* the first LSN of the last transaction that was found whole */
-  uint64_t size;    /* that the file was last given */
-  uint64_t applied; /* the last LSN of a whole transaction so far */
+  uint64_t whole; /* the first LSN of the last transaction that was found whole */
+  uint64_t size;  /* that the file was last given */
+  uint64_t reported_ns;
 } Replay;
 
 /* A writer that died in a transaction left only its first records. Its last LSN then belongs to another. */
 static int check_whole(Replay *r, const Header *h) {
   Header end = *h;
-  if (h->last > r->db->lsn || h->last >= next_lost_end(r->db, h->first).from) return SQLITE_OK;
+  if (h->last > r->range.to || h->last >= next_lost_end(r->db, h->first).from) return SQLITE_OK;
   if (h->last > h->first) {
     btrlog_bytes last;
     btrlog_error e;
-    if (btrlog_read(r->reader, h->last, BTRLOG_DEFAULT, &last, &e)) return fail(r->db, SQLITE_IOERR, "%s", e.message);
+    if (btrlog_read(r->db->reader, h->last, BTRLOG_DEFAULT, &last, &e)) return log_failure(r->db, SQLITE_IOERR, &e);
     if (!parse_header(last.data, last.size, &end)) end.first = 0;
     btrlog_free(last.data);
   }
@@ -87,66 +47,93 @@ static int check_whole(Replay *r, const Header *h) {
   return SQLITE_OK;
 }
 
-static int foreign(const Replay *r, uint64_t lsn) {
-  return fail(r->db, SQLITE_NOTADB,
-              "LSN %llu of %s is not from this version of btrlog_sqlite; has another program appended it?", lsn,
-              r->db->log);
+int foreign(const Database *db, uint64_t lsn) {
+  return fail(db, SQLITE_NOTADB,
+              "LSN %llu of %s is not from this version of btrlog_sqlite; has another program appended it?",
+              (unsigned long long)lsn, db->log);
+}
+
+static bool resize(Replay *r, int64_t size) {
+  if (r->fd == NO_FILE || r->size == (uint64_t)size) return true;
+  r->size = size;
+  preserve(r->db, size, INT64_MAX - size);
+  return ftruncate(r->fd, size) == 0;
+}
+
+/* The guard goes into the same write, because a replica's file must never lack it. */
+static bool put(const Replay *r, char *data, int64_t length, int64_t offset) {
+  if (r->fd == NO_FILE) return true;
+  add_guard(data, length, offset);
+  preserve(r->db, offset, length);
+  errno = ENOSPC; /* the cause of a short write */
+  return pwrite(r->fd, data, length, offset) == length;
 }
 
 /* Writes the extents of one record to the file, unless its transaction is incomplete. */
 static int apply(Replay *r, const btrlog_record *record) {
   Header h;
-  if (!parse_header(record->data, record->size, &h)) return foreign(r, record->lsn);
+  if (!parse_header(record->data, record->size, &h) || h.size > INT64_MAX) return foreign(r->db, record->lsn);
   int rc = record->lsn == h.first ? check_whole(r, &h) : SQLITE_OK;
   r->db->logged += (int64_t)record->size;
   if (rc != SQLITE_OK || r->whole != h.first) return rc;
-  bool written = r->fd == NO_FILE || h.size == r->size || ftruncate(r->fd, (off_t)h.size) == 0;
-  r->size = h.size;
-  r->applied = record->lsn;
-  r->db->base = h.base;
-  for (size_t at = sizeof h; written && at < record->size;) {
-    uint64_t extent[2]; /* its offset and its length */
-    if (record->size - at < sizeof extent) return foreign(r, record->lsn);
-    memcpy(extent, record->data + at, sizeof extent);
+  bool written = resize(r, (int64_t)h.size);
+  for (size_t at = header_bytes(&h); written && at < record->size;) {
+    struct {
+      uint64_t offset, length;
+    } extent;
+    if (record->size - at < sizeof extent) return foreign(r->db, record->lsn);
+    memcpy(&extent, record->data + at, sizeof extent);
     at += sizeof extent;
-    if (extent[1] > record->size - at || extent[0] > h.size) return foreign(r, record->lsn);
-    errno = ENOSPC; /* the cause of a short write */
-    written = r->fd == NO_FILE || pwrite(r->fd, record->data + at, extent[1], (off_t)extent[0]) == (ssize_t)extent[1];
-    at += extent[1];
+    if (extent.length > record->size - at || extent.offset > h.size) return foreign(r->db, record->lsn);
+    written = put(r, (char *)record->data + at, (int64_t)extent.length, (int64_t)extent.offset);
+    at += extent.length;
   }
   return written ? SQLITE_OK : fail(r->db, SQLITE_IOERR_WRITE, "cannot restore the file: %s", strerror(errno));
 }
 
-static int replay_range(Replay *r, Range range, char *buffer) {
+static void report_progress(Replay *r, uint64_t lsn) {
+  uint64_t now = now_ns();
+  if (now - r->reported_ns < PROGRESS_SECONDS * SECOND_NS) return;
+  r->reported_ns = now;
+  sqlite3_log(SQLITE_NOTICE, "replayed %llu of %llu records of %s", (unsigned long long)(lsn - r->range.from + 1),
+              (unsigned long long)(r->range.to - r->range.from + 1), r->db->log);
+}
+
+static int replay_intact(Replay *r, Range range, char *buffer) {
   btrlog_handle cursor = 0;
   btrlog_error e;
   int rc = SQLITE_OK;
-  int code = btrlog_scan(r->reader, range.from, range.to, BTRLOG_SCAN, &cursor, &e);
+  int code = btrlog_scan(r->db->reader, range.from, range.to, BTRLOG_SCAN, &cursor, &e);
   while (rc == SQLITE_OK && code == BTRLOG_OK) {
     btrlog_record records[64];
     size_t count = 0;
     code = btrlog_next(cursor, buffer, BTRLOG_MAX_RECORD_BYTES, records, 64, BTRLOG_DEFAULT, &count, &e);
     for (size_t i = 0; i < count && rc == SQLITE_OK; i++) rc = apply(r, &records[i]);
+    if (count > 0) report_progress(r, records[count - 1].lsn);
+    if (r->db->closing) rc = SQLITE_INTERRUPT;
   }
   btrlog_close(cursor, BTRLOG_NO_WAIT, NULL);
-  return rc != SQLITE_OK || code == BTRLOG_END ? rc : fail(r->db, SQLITE_IOERR, "%s", e.message);
+  return rc != SQLITE_OK || code == BTRLOG_END ? rc : log_failure(r->db, SQLITE_IOERR, &e);
 }
 
-/* Applies the records from an LSN up to db->lsn, and skips the lost ends among them. */
-int replay(Database *db, btrlog_handle reader, uint64_t from, int fd) {
-  if (from > db->lsn) return SQLITE_OK;
+/* Applies the whole transactions of a range, and skips the lost ends among them. */
+int replay(Database *db, Range range, int fd) {
+  if (range.from > range.to) return SQLITE_OK;
   char *buffer = malloc(BTRLOG_MAX_RECORD_BYTES);
-  if (!buffer) return SQLITE_NOMEM;
-  Replay r = {.db = db, .reader = reader, .fd = fd, .size = UINT64_MAX};
+  if (!buffer) return fail(db, SQLITE_NOMEM, "out of memory");
+  Replay r = {.db = db, .range = range, .fd = fd, .size = UINT64_MAX, .reported_ns = now_ns()};
   int rc = SQLITE_OK;
-  for (uint64_t next = from; next <= db->lsn && rc == SQLITE_OK;) {
+  for (uint64_t next = range.from; next <= range.to && rc == SQLITE_OK;) {
     Range lost = next_lost_end(db, next);
-    bool interrupts = lost.from <= db->lsn;
-    if (next < lost.from) rc = replay_range(&r, (Range){next, interrupts ? lost.from - 1 : db->lsn}, buffer);
-    next = (interrupts ? lost.to : db->lsn) + 1;
+    bool interrupts = lost.from <= range.to;
+    if (next < lost.from) rc = replay_intact(&r, (Range){next, interrupts ? lost.from - 1 : range.to}, buffer);
+    next = (interrupts ? lost.to : range.to) + 1;
   }
   free(buffer);
-  /* Without a fence, the last transaction may yet be completed, so the next open must look at it again. */
-  if (!db->writer) db->lsn = r.applied ? r.applied : from - 1;
   return rc;
+}
+
+int replay_record(Database *db, const btrlog_record *record) {
+  Replay r = {.db = db, .range = {record->lsn, record->lsn}, .fd = db->file, .size = db->last.size};
+  return apply(&r, record);
 }

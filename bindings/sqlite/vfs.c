@@ -2,7 +2,9 @@
  *
  * With a rollback journal, a commit is SQLITE_FCNTL_SYNC on the main file. In WAL mode, it is a frame with the commit
  * mark. SQLite does both whatever PRAGMA synchronous says, and before any reader sees the change. Its last step in a
- * commit is SQLITE_FCNTL_COMMIT_PHASETWO, which succeeds only if the log has everything. */
+ * commit is SQLITE_FCNTL_COMMIT_PHASETWO, which succeeds only if the log has everything.
+ *
+ * In a replica, a read transaction takes no lock. It pins a snapshot instead, and reads only that. */
 #include <stdlib.h>
 #include <string.h>
 
@@ -20,6 +22,7 @@ typedef struct File {
   Database *db;
   struct File *main, *wal; /* of this connection; a journal has neither */
   Holder holder;           /* of a main file */
+  Snapshot *pinned;        /* of a main file, or NULL */
   bool in_checkpoint;      /* of a main file */
   WalFile frames;          /* of a WAL */
   sqlite3_file local[];
@@ -39,10 +42,11 @@ static int read_extent(void *main_file, const Extent *e, char *into) {
 
 static int write_main(File *f, const void *data, int size, int64_t offset) {
   if (f->wal && !f->in_checkpoint) return misunderstood(f->db, "writes past its WAL");
+  preserve(f->db, offset, size);
   int rc = write_guarded(f->local, data, size, offset);
   if (rc != SQLITE_OK || f->wal) return rc; /* a checkpoint copies only what the log has */
   rc = add_extent(f->db, (Extent){offset, size, 0});
-  if (rc != SQLITE_OK) f->db->broken = true;
+  if (rc != SQLITE_OK) break_down(f->db);
   return rc;
 }
 
@@ -71,11 +75,22 @@ static int confirm_commit(File *f) {
 static int file_control(sqlite3_file *file, int op, void *argument) {
   File *f = (File *)file;
   if (f != f->main) return LOCAL(f, xFileControl, op, argument);
+  if (op == SQLITE_FCNTL_PRAGMA) return answer_pragma(f->db, f->pinned, argument);
   if (op == SQLITE_FCNTL_COMMIT_PHASETWO) return confirm_commit(f);
   if (op == SQLITE_FCNTL_SYNC && !f->wal) return commit_main(f);
   if (op == SQLITE_FCNTL_CKPT_START) f->in_checkpoint = true;
   if (op == SQLITE_FCNTL_CKPT_DONE) f->in_checkpoint = false;
   return LOCAL(f, xFileControl, op, argument);
+}
+
+static int file_unlock(sqlite3_file *file, int level) {
+  File *f = (File *)file;
+  if (f->pinned && level == SQLITE_LOCK_NONE) {
+    unpin(f->db, f->pinned);
+    f->pinned = NULL;
+  }
+  lower_lock(&f->db->locks, &f->holder, level);
+  return SQLITE_OK;
 }
 
 static int file_close(sqlite3_file *file) {
@@ -84,7 +99,7 @@ static int file_close(sqlite3_file *file) {
   if (f == f->wal) f->main->wal = NULL;
   if (f == f->main) {
     unmap_index(&f->db->locks, &f->holder);
-    lower_lock(&f->db->locks, &f->holder, SQLITE_LOCK_NONE);
+    file_unlock(file, SQLITE_LOCK_NONE);
     database_close(f->db);
   }
   return rc;
@@ -106,45 +121,68 @@ static int file_traits(sqlite3_file *file) {
  * that the log has. */
 static int file_read(sqlite3_file *file, void *data, int size, sqlite3_int64 offset) {
   File *f = (File *)file;
-  int rc = f->db->broken ? SQLITE_IOERR_READ : LOCAL(f, xRead, data, size, offset);
+  int rc = check_intact(f->db, SQLITE_IOERR_READ);
+  if (rc != SQLITE_OK) return rc;
+  if (f->pinned) return read_snapshot(f->db, f->pinned, data, size, offset);
+  rc = LOCAL(f, xRead, data, size, offset);
   if (f == f->main) hide_guard(data, size, offset);
-  if (f == f->wal && rc != SQLITE_OK && rc != SQLITE_IOERR_SHORT_READ) f->db->broken = true;
+  if (f == f->wal && rc != SQLITE_OK && rc != SQLITE_IOERR_SHORT_READ) break_down(f->db);
   return rc;
 }
 
-static int file_truncate(sqlite3_file *f, sqlite3_int64 size) {
-  return ((File *)f)->db->broken ? SQLITE_IOERR_TRUNCATE : LOCAL(f, xTruncate, size);
+static int file_truncate(sqlite3_file *file, sqlite3_int64 size) {
+  File *f = (File *)file;
+  if (f->db->broken) return SQLITE_IOERR_TRUNCATE;
+  if (f == f->main) preserve(f->db, size, INT64_MAX - size);
+  return LOCAL(f, xTruncate, size);
 }
 
-static int file_size(sqlite3_file *f, sqlite3_int64 *size) { return LOCAL(f, xFileSize, size); }
-static int file_sector(sqlite3_file *f) { return LOCAL(f, xSectorSize); }
-
-static int file_lock(sqlite3_file *file, int level) {
+static int file_size(sqlite3_file *file, sqlite3_int64 *size) {
   File *f = (File *)file;
-  return f->db->broken ? SQLITE_IOERR_LOCK : raise_lock(&f->db->locks, &f->holder, level);
-}
-
-static int file_unlock(sqlite3_file *file, int level) {
-  File *f = (File *)file;
-  lower_lock(&f->db->locks, &f->holder, level);
+  if (!f->pinned) return LOCAL(f, xFileSize, size);
+  *size = snapshot_size(f->pinned);
   return SQLITE_OK;
 }
 
+static int file_sector(sqlite3_file *f) { return LOCAL(f, xSectorSize); }
+
+/* Nothing may be written on top of a snapshot. After a takeover, the connection's next transaction has none. */
+static int refuse_write(const Database *db) {
+  if (db->role == WRITER) return SQLITE_BUSY;
+  return fail(db, SQLITE_READONLY, "this host stands by; write on the host whose PRAGMA btrlog_role says writer");
+}
+
+static int file_lock(sqlite3_file *file, int level) {
+  File *f = (File *)file;
+  int rc = check_intact(f->db, SQLITE_IOERR_LOCK);
+  if (rc == SQLITE_OK && level == SQLITE_LOCK_SHARED) rc = check_owner(f->db);
+  if (rc != SQLITE_OK) return rc;
+  if (!f->pinned && f->holder.level == SQLITE_LOCK_NONE) f->pinned = pin(f->db);
+  if (f->pinned) return level == SQLITE_LOCK_SHARED ? SQLITE_OK : refuse_write(f->db);
+  return raise_lock(&f->db->locks, &f->holder, level);
+}
+
+/* A journal that a snapshot's reader finds belongs to a takeover since, so that reader must not roll it back. */
 static int file_reserved(sqlite3_file *file, int *result) {
-  *result = has_writer(&((File *)file)->db->locks);
+  File *f = (File *)file;
+  *result = f->pinned || has_writer(&f->db->locks);
   return SQLITE_OK;
 }
 
 static int shm_map(sqlite3_file *file, int region, int size, int extend, void volatile **at) {
   File *f = (File *)file;
   int rc = map_index(&f->db->locks, &f->holder, region, size, extend, at);
-  if (region > 0 && rc != SQLITE_OK) f->db->broken = true;
+  if (region > 0 && rc != SQLITE_OK) break_down(f->db);
   return rc;
 }
 
 static int shm_lock(sqlite3_file *file, int first, int count, int flags) {
   File *f = (File *)file;
-  if (f->db->broken && flags & SQLITE_SHM_LOCK) return SQLITE_IOERR_SHMLOCK;
+  if (flags & SQLITE_SHM_LOCK) {
+    int rc = check_intact(f->db, SQLITE_IOERR_SHMLOCK);
+    if (rc == SQLITE_OK && flags & SQLITE_SHM_SHARED) rc = check_owner(f->db); /* a transaction begins */
+    if (rc != SQLITE_OK) return rc;
+  }
   /* SQLite ignores the result of an unlock, so a failure shows in confirm_commit. */
   bool ends_write = flags & SQLITE_SHM_UNLOCK && first == WAL_WRITE_LOCK && f->holder.slots[WAL_WRITE_LOCK] < 0;
   if (ends_write && !f->db->broken) check_index(f->db);
@@ -187,6 +225,7 @@ static int vfs_open(sqlite3_vfs *vfs, const char *name, sqlite3_file *file, int 
     f->main = f;
   } else {
     File *main_file = (File *)sqlite3_database_file_object(name);
+    if (main_file->pinned) return SQLITE_BUSY; /* the WAL is from a takeover since; see file_reserved */
     f->db = main_file->db;
     if (flags & SQLITE_OPEN_WAL) {
       f->main = main_file;

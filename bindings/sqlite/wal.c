@@ -33,7 +33,7 @@ static int64_t big_endian(const void *bytes, int at) {
 }
 
 int misunderstood(Database *db, const char *what) {
-  db->broken = true;
+  break_down(db);
   return fail(db, SQLITE_IOERR_WRITE,
               "SQLite %s %s, which btrlog_sqlite cannot log; close all connections and open again, "
               "and if this recurs, use another version of SQLite",
@@ -79,7 +79,7 @@ static int commit_frames(Database *db, const WalFile *file) {
     if (rc == SQLITE_OK) rc = note_frame(db, big_endian(head, 0) - 1, wal->logged_end + FRAME_HEAD);
   }
   if (rc == SQLITE_OK) rc = commit(db, big_endian(head, 4) * wal->page_bytes, true, file->read, file->source);
-  if (rc != SQLITE_OK) db->broken = true;
+  if (rc != SQLITE_OK) break_down(db);
   return rc;
 }
 
@@ -89,7 +89,7 @@ static int correct_head(Database *db, sqlite3_file *local, const void *head, int
   int rc = local->pMethods->xRead(local, old, sizeof old, offset);
   if (rc == SQLITE_OK && memcmp(old, head, sizeof old) != 0) return misunderstood(db, "changes a committed frame");
   if (rc == SQLITE_OK) rc = local->pMethods->xWrite(local, head, FRAME_HEAD, offset);
-  if (rc != SQLITE_OK) db->broken = true;
+  if (rc != SQLITE_OK) break_down(db);
   return rc;
 }
 

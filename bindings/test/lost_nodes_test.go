@@ -189,6 +189,8 @@ func TestSQLiteSurvivesAHoleInTheArchive(t *testing.T) {
 			}
 			equal(t, run(t, n.sqlite(dir+"/new", "db", "INSERT INTO t VALUES(8)", query)), fmt.Sprint(c.sum+8))
 			equal(t, run(t, n.sqlite(dir+"/next", "db", query, "PRAGMA integrity_check")), fmt.Sprint(c.sum+8, "\nok"))
+			equal(t, n.restored(t, "db", query), fmt.Sprint(c.sum+8))
+			equal(t, n.restored(t, "db", query, "--at", fmt.Sprint(n.history(t, "db").Newest.LSN-1)), fmt.Sprint(c.sum))
 		})
 	}
 }

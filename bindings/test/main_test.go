@@ -39,11 +39,16 @@ func startNodes(t *testing.T, configure func(int, *process.Node)) nodes {
 	return nodes{g, strings.Join(g.Addresses(), ",")}
 }
 
-func (n nodes) btrlog(t *testing.T, args ...string) string {
-	t.Helper()
+// command prepares btrlog to reach the cluster through its nodes.
+func (n nodes) command(args ...string) *exec.Cmd {
 	cmd := exec.Command(n.Program, args...)
 	cmd.Env = process.Environ("BTRLOG_NODES=" + n.list)
-	return run(t, cmd)
+	return cmd
+}
+
+func (n nodes) btrlog(t *testing.T, args ...string) string {
+	t.Helper()
+	return run(t, n.command(args...))
 }
 
 func (n nodes) wantTrimmed(t *testing.T, log string) {

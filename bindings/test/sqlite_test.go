@@ -116,6 +116,7 @@ func TestSQLiteIgnoresHalfATransaction(t *testing.T) {
 	cluster.Must(t, w.Close(cluster.Patient(t)))
 	for _, want := range []string{"1", "2", "3"} {
 		equal(t, run(t, n.sqlite(dir+"/"+want, "half", "INSERT INTO t VALUES(1)", "SELECT count(*) FROM t")), want)
+		equal(t, n.restored(t, "half", "SELECT count(*) FROM t"), want)
 	}
 }
 
@@ -135,7 +136,7 @@ func TestSQLiteRefusesMistakesAndFencesNobody(t *testing.T) {
 	host.Pause()
 	for _, mistake := range [][3]string{
 		{"changed", "db", "changed without the extension"}, {"foreign", "db", "not its copy"},
-		{"busy", "db", "another process"}, {"busy", "db", "mode=ro"},
+		{"busy", "db", "another process"}, {"busy", "db", "mode=ro"}, {"busy", "db", "btrlog mount"},
 		{"new", "text", "not from this version"}, {"changed", "typo", "not found"},
 		{"new", "db&keyfile=x", "unknown option"}, {"replaced", "crashed", "without the extension"},
 	} {

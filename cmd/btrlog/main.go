@@ -29,6 +29,7 @@ import (
 	"github.com/btrlog/btrlog/cmd/btrlog/internal/nodecmd"
 	"github.com/btrlog/btrlog/cmd/btrlog/internal/pgcmd"
 	"github.com/btrlog/btrlog/cmd/btrlog/internal/simcmd"
+	"github.com/btrlog/btrlog/cmd/btrlog/internal/sqlitecmd"
 	"github.com/btrlog/btrlog/cmd/btrlog/internal/streamcmd"
 	"github.com/btrlog/btrlog/cmd/btrlog/internal/watchcmd"
 )
@@ -53,7 +54,7 @@ func newRoot() *cobra.Command {
 	root := cli.BareRoot()
 	formats := slices.Concat(mountcmd.Formats(), pgcmd.Formats(), kafkacmd.Formats(), streamcmd.Formats())
 	cli.Grouped(root, "Getting started", nodecmd.DevCommand(kafkacmd.Dev), logcmd.Command(mountcmd.DeleteLog, formats),
-		pgcmd.Command(), mountcmd.Command(), kafkacmd.Command())
+		pgcmd.Command(), sqlitecmd.Command(), mountcmd.Command(), kafkacmd.Command())
 	cli.Grouped(root, "Run and monitor a cluster", nodecmd.Command(), clustercmd.Command(), clustercmd.NodesCommand(),
 		archivecmd.Command(formats),
 		cli.ConfigCommand())

@@ -4,7 +4,7 @@
  *   0 .open URI     closes the connection, and opens it anew unless the URI is missing
  *   0 .restore 1    replaces its database by that of connection 1, through the backup API
  *   0 .quirk NAME   makes SQLite behave like a version that the extension does not know
- *   0 SQL           the answer has the last value */
+ *   0 SQL           the answer has the last value, with bars for its line breaks */
 #include <sqlite3.h>
 #include <stdbool.h>
 #include <stdio.h>
@@ -103,6 +103,7 @@ int main(int argc, char **argv) {
     value = NULL;
     int rc = obey(&connections[line[0] & 3], line + 2);
     if (rc == SQLITE_OK) {
+      for (char *line_end = value; line_end && (line_end = strchr(line_end, '\n'));) *line_end = '|';
       printf("ok %s\n", value ? value : "");
     } else {
       sqlite3_exec(loader, "SELECT btrlog_error()", keep, NULL, NULL);

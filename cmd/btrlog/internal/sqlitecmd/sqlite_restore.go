@@ -1,0 +1,202 @@
+package sqlitecmd
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
+	"github.com/btrlog/btrlog/cmd/btrlog/internal/sqlitelog"
+)
+
+const restoreLong = `Write a state of a database to a new file, which any SQLite can open. The command fences
+nobody, and never replaces a file. Without --at, the file has every acknowledged commit.
+
+--at takes a time such as 2030-01-31T14:00:00Z, an age such as 10m, or an LSN. The file
+then has the commits up to that point. Commits from before release 0.4.0, and those of a
+log without a mark, have no time, so name them by their LSN. 'btrlog sqlite history' lists
+what can be restored.
+
+With --store and --archive-only, no node needs to run. The bucket lacks the commits of the
+last minutes, so look at the time of the state that the command prints.`
+
+// maxAttempts limits how often a restore begins again because the writer has trimmed the log.
+const maxAttempts = 100
+
+type restoreOptions struct {
+	source
+	at     point
+	asJSON bool
+}
+
+func sqliteRestore(c *cli.Connection) *cobra.Command {
+	var o restoreOptions
+	cmd := &cobra.Command{
+		Use:   "restore LOG FILE",
+		Short: "Write the present or a past state of a database to a plain file",
+		Long:  restoreLong,
+		Example: `  btrlog sqlite restore shop copy.db
+  btrlog sqlite restore --at 10m shop before-the-mistake.db
+  btrlog sqlite restore --store s3://bucket/cluster --archive-only shop rescued.db`,
+		Args: func(_ *cobra.Command, args []string) error {
+			if len(args) != 2 {
+				return cli.Usagef("name the log and the file to write")
+			}
+			return nil
+		},
+		ValidArgsFunction: c.CompleteName,
+	}
+	cmd.Flags().Var(&o.at, "at", "the state to restore: a time, an age or an LSN (default: the present one)")
+	o.flags(cmd)
+	cli.JSONFlag(cmd, &o.asJSON, "the restored state as one JSON object")
+	run := c.With(func(ctx context.Context, cmd *cobra.Command, client *btrlog.Client, args []string) error {
+		return o.explain(args[0], o.run(ctx, cmd, client, args[0], args[1]))
+	})
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		if o.at.moment.After(time.Now()) {
+			return cli.Usagef("--at %v is in the future; check its time zone, or leave --at out", &o.at)
+		}
+		if err := checkFree(args[1]); err != nil {
+			return cli.AsBadValue(err)
+		}
+		return run(cmd, args)
+	}
+	return cmd
+}
+
+// checkFree also refuses what another database has left, because SQLite would apply its journal.
+func checkFree(path string) error {
+	for _, suffix := range []string{"", "-wal", "-journal", "-btrlog"} {
+		_, err := os.Lstat(path + suffix)
+		if err == nil {
+			return fmt.Errorf("%s exists; move it away, or choose another name", path+suffix)
+		}
+		if !errors.Is(err, fs.ErrNotExist) {
+			return err
+		}
+	}
+	return nil
+}
+
+func (o *restoreOptions) run(ctx context.Context, cmd *cobra.Command, client *btrlog.Client, name, path string) error {
+	restored, err := o.attempt(ctx, cmd, client, name, path)
+	for attempts := 1; errors.Is(err, btrlog.ErrTrimmed) && attempts < maxAttempts; attempts++ {
+		restored, err = o.attempt(ctx, cmd, client, name, path)
+	}
+	if err != nil {
+		return err
+	}
+	if o.asJSON {
+		return cli.PrintJSON(cmd.OutOrStdout(), stateOf(restored))
+	}
+	_, err = fmt.Fprintf(cmd.OutOrStdout(), "restored %s to %s: %s\n", name, path, describe(restored))
+	return err
+}
+
+func (o *restoreOptions) attempt(
+	ctx context.Context, cmd *cobra.Command, client *btrlog.Client, name, path string,
+) (sqlitelog.Commit, error) {
+	log, newest, err := o.open(ctx, client, name)
+	if err != nil {
+		return sqlitelog.Commit{}, err
+	}
+	chosen, err := o.choose(ctx, log, newest)
+	if err != nil {
+		return sqlitelog.Commit{}, err
+	}
+	progress := cli.NewProgress(cmd.ErrOrStderr(), "restored", 0)
+	progress.Expect(int64(chosen.Last - chosen.Base + 1))
+	defer progress.Done()
+	err = writeNew(path, func(file *os.File) error { return log.Restore(ctx, chosen, file, progress.Show) })
+	if err == nil && o.archiveOnly && chosen == newest && o.at.lsn == 0 {
+		progress.Done()
+		_, _ = fmt.Fprintln(cmd.ErrOrStderr(), "warning: this is the bucket's last state; the nodes may have later commits")
+	}
+	return chosen, err
+}
+
+// choose finds the state that --at names.
+func (o *restoreOptions) choose(
+	ctx context.Context, log *sqlitelog.Log, newest sqlitelog.Commit,
+) (chosen sqlitelog.Commit, err error) {
+	byTime := !o.at.moment.IsZero()
+	switch {
+	case o.at.lsn > log.End && log.Undecided == nil:
+		return chosen, cli.AsBadValue(fmt.Errorf("%s ends at LSN %d; --at %d is beyond it",
+			cli.OrElse(o.archiveOnly, "the log's archive", "the log"), log.End, o.at.lsn))
+	case o.at.lsn != 0:
+		chosen, err = log.At(ctx, o.at.lsn)
+	case byTime && newest.Time.After(o.at.moment.Time):
+		chosen, err = log.AtTime(ctx, o.at.moment.Time)
+	default:
+		chosen = newest
+	}
+	needsEnd := o.at.lsn > log.End || o.at.lsn == 0 && chosen == newest
+	switch {
+	case err != nil:
+		return chosen, err
+	case needsEnd && log.Undecided != nil:
+		return chosen, cli.Hint(log.Undecided,
+			fmt.Sprintf("wait for the nodes or for the next writer, or accept an earlier state with --at %d", log.End))
+	case byTime && chosen.Last != 0 && chosen.Time.IsZero():
+		return chosen, cli.Hint(cli.AsBadValue(fmt.Errorf("the commits up to LSN %d have no time", chosen.Last)),
+			"give --at an LSN; 'btrlog sqlite history --commits' lists them")
+	case chosen.Last == 0 || !log.Restores(chosen):
+		return chosen, o.refuseTooOld(ctx, log, newest)
+	}
+	return chosen, nil
+}
+
+func (o *restoreOptions) refuseTooOld(ctx context.Context, log *sqlitelog.Log, newest sqlitelog.Commit) error {
+	oldest, err := log.Oldest(ctx)
+	if err != nil {
+		return err
+	}
+	if oldest.Last == 0 || o.at == (point{}) {
+		return lacksBase(log, newest)
+	}
+	return cli.Hint(cli.AsBadValue(fmt.Errorf("the log has no state for %v; its oldest is %s", &o.at, describe(oldest))),
+		"to keep more from now on, open the database with a longer history=DURATION")
+}
+
+// lacksBase is the error for a log whose last transaction needs trimmed or lost records.
+func lacksBase(log *sqlitelog.Log, newest sqlitelog.Commit) error {
+	return fmt.Errorf("log %q lacks records that its last state needs, from LSN %d on; it was trimmed by hand or by "+
+		"retention, or has lost records; keep any local copy of the database", log.Info.Name, max(newest.Base, 1))
+}
+
+// writeNew makes a file appear whole and durable, or not at all.
+func writeNew(path string, fill func(*os.File) error) error {
+	dir, err := os.Open(filepath.Dir(path))
+	if err != nil {
+		return cli.AsBadValue(err)
+	}
+	defer func() { _ = dir.Close() }() // nothing was written through it
+	draft, err := os.CreateTemp(dir.Name(), filepath.Base(path)+".restoring-*")
+	if err != nil {
+		return err
+	}
+	defer func() { _ = os.Remove(draft.Name()) }() // after a success, the file has its other name
+	err = fill(draft)
+	if err == nil {
+		err = draft.Sync()
+	}
+	if err := cmp.Or(err, draft.Close()); err != nil {
+		return err
+	}
+	if err := checkFree(path); err != nil { // a restore may take long
+		return err
+	}
+	if err := os.Rename(draft.Name(), path); err != nil {
+		return err
+	}
+	return dir.Sync()
+}
