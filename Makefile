@@ -389,9 +389,10 @@ test-bindings: ## Lint and test libbtrlog, its five languages and three engines;
 	@.ci/bindings sh -c '$(MAKE) -C bindings -j2 --output-sync lint && \
 		go test -C bindings -vet=off -count=1 -parallel 3 -timeout 30m ./test $(BINDINGS) && \
 		go test -C bindings -vet=off ./internal/guest'
-test-sqlite: ## Random SQL with 240 kills, on the oldest and the newest SQLite, and 1,000 open databases; minutes
-	@.ci/bindings go test -C bindings -vet=off -count=1 -timeout 60m -v ./test -run 'MatchesALedger|AThousand' \
-		-sql-rounds 20 -databases 1000 $(BINDINGS)
+test-sqlite: ## SQLite at full length: 240 kills, 100 past states, replicas of a bank, 1,000 open databases; minutes
+	@.ci/bindings go test -C bindings -vet=off -count=1 -parallel 3 -timeout 60m -v ./test \
+		-run 'MatchesALedger|AThousand|EachPastState|ShowABank|WhileItsWriterTrims' \
+		-sql-rounds 20 -sql-points 50 -bank-hosts 12 -databases 1000 $(BINDINGS)
 
 .PHONY: test-doctor
 test-doctor: ## Test btrlog doctor on bad disks and networks; needs root, ip and nft
