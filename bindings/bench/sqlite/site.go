@@ -1,0 +1,114 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"log"
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"net/http/httputil"
+	"net/url"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"time"
+
+	"github.com/btrlog/btrlog/internal/testkit/bucket"
+	"github.com/btrlog/btrlog/internal/testkit/build"
+	"github.com/btrlog/btrlog/internal/testkit/process"
+	"github.com/btrlog/btrlog/internal/testkit/testport"
+)
+
+// site is what survives the loss of a host: an S3 server with a bucket for each system, and three
+// nodes with their default settings.
+type site struct {
+	dir      string
+	endpoint string // of the S3 server, behind its delay
+	nodes    process.Group
+	hosts    []*host
+	names    int
+}
+
+func withSite(parent string, use func(*site) error) (err error) {
+	s := new(site)
+	if s.dir, err = os.MkdirTemp(parent, "btrlog-sqlite-"); err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, os.RemoveAll(s.dir)) }()
+	port, release, err := testport.Take()
+	if err != nil {
+		return err
+	}
+	defer release()
+	address := fmt.Sprint("127.0.0.1:", port)
+	server, err := startS3(filepath.Join(s.dir, "store"), address)
+	defer server.Kill()
+	if err != nil {
+		return err
+	}
+	proxy := httptest.NewServer(delayed(address))
+	defer proxy.Close()
+	s.endpoint = proxy.URL
+
+	s.nodes = process.Group{
+		Dir:       s.dir,
+		Store:     "s3://btrlog?path-style=true&endpoint=" + s.endpoint,
+		Configure: func(_ int, n *process.Node) { n.Env = bucket.Env },
+	}
+	if s.nodes.Program, err = build.Program(build.Full); err != nil {
+		return err
+	}
+	defer s.nodes.Close()
+	if err = s.nodes.Start(context.Background(), 3); err != nil {
+		return err
+	}
+	err = use(s)
+	for _, h := range s.hosts {
+		_ = h.kill() // Some are left only after an error, which has been reported.
+	}
+	return err
+}
+
+// startS3 starts versitygw, for which a bucket is a directory. The caller kills it, even after an
+// error.
+func startS3(dir, address string) (*process.Process, error) {
+	for _, name := range []string{"btrlog", "litestream"} {
+		if err := os.MkdirAll(filepath.Join(dir, name), 0o755); err != nil {
+			return nil, err
+		}
+	}
+	cmd := exec.Command("versitygw", "--quiet", "--port", address, "posix", dir)
+	cmd.Env = process.Environ("ROOT_ACCESS_KEY=test", "ROOT_SECRET_KEY=test") // those of bucket.Env
+	server, err := process.Start(cmd)
+	if err != nil {
+		return nil, err
+	}
+	return server, server.Await(context.Background(), "versitygw to listen", func() bool {
+		conn, err := net.Dial("tcp", address)
+		return err == nil && conn.Close() == nil
+	})
+}
+
+// delayed gives a server the latency of a cloud's store. Without it, serial requests would be free.
+func delayed(address string) http.Handler {
+	return &httputil.ReverseProxy{
+		Rewrite: func(r *httputil.ProxyRequest) {
+			time.Sleep(*storeDelay)
+			r.SetURL(&url.URL{Scheme: "http", Host: address})
+			r.Out.Host = r.In.Host // the client's signature covers it
+		},
+		Transport: &http.Transport{MaxIdleConnsPerHost: 256, DisableCompression: true},
+		// A host that is killed leaves its requests behind.
+		ErrorHandler: func(w http.ResponseWriter, _ *http.Request, _ error) { w.WriteHeader(http.StatusBadGateway) },
+		ErrorLog:     log.New(io.Discard, "", 0),
+	}
+}
+
+// newName returns a name for a database or a host.
+func (s *site) newName(prefix string) string {
+	s.names++
+	return fmt.Sprint(prefix, s.names)
+}
