@@ -138,7 +138,7 @@ int attach(Database *db) {
 
 void detach(Database *db) {
   if (db->marker < 0) return; /* this is a forked child */
-  stop_following(db); /* first, because a takeover may begin a search */
+  stop_following(db);         /* first, because a takeover may begin a search */
   await_expiry(db);
   btrlog_close(db->reader, BTRLOG_NO_WAIT, NULL);
   drop_snapshots(db);

@@ -103,8 +103,9 @@ static int dispatch(Database *db, const Snapshot *pinned, char **words) {
   if (is(words, "btrlog_wait")) return answer_wait(words, db, pinned);
   if (is(words, "btrlog_lsn") && !words[VALUE]) return answer_lsn(words, db, pinned);
   if (is(words, "btrlog_role") && !words[VALUE]) return answer(words, roles[db->role]);
-  return fail(db, SQLITE_ERROR, "the extension has btrlog_wait, and without a value btrlog_lsn, btrlog_role and "
-                                "btrlog_metrics");
+  return fail(db, SQLITE_ERROR,
+              "the extension has btrlog_wait, and without a value btrlog_lsn, btrlog_role and "
+              "btrlog_metrics");
 }
 
 /* A pragma, unlike other calls, can give SQLite its own message. */

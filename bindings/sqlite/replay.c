@@ -95,8 +95,9 @@ static void report_progress(Replay *r, uint64_t lsn) {
   uint64_t now = now_ns();
   if (now - r->reported_ns < PROGRESS_SECONDS * SECOND_NS) return;
   r->reported_ns = now;
-  sqlite3_log(SQLITE_NOTICE, "replayed %llu of %llu records of %s", (unsigned long long)(lsn - r->range.from + 1),
-              (unsigned long long)(r->range.to - r->range.from + 1), r->db->log);
+  unsigned long long done = lsn - r->range.from + 1;
+  unsigned long long all = r->range.to - r->range.from + 1;
+  sqlite3_log(SQLITE_NOTICE, "replayed %llu of %llu records of %s", done, all, r->db->log);
 }
 
 static int replay_intact(Replay *r, Range range, char *buffer) {

@@ -120,9 +120,9 @@ static void put_big_endian(unsigned char *at, uint32_t number) {
   for (int i = 0; i < 4; i++) at[i] = number >> (24 - 8 * i);
 }
 
-/* A snapshot has no WAL, so it claims to use a rollback journal. SQLite then drops its cache whenever the header's count
- * of changes differs. A writer with a WAL does not raise that count, so the replica has its own. It keeps half the range
- * away from the true one, to which a connection returns after a takeover. */
+/* A snapshot has no WAL, so it claims to use a rollback journal. SQLite then drops its cache whenever the header's
+ * count of changes differs. A writer with a WAL does not raise that count, so the replica has its own. It keeps half
+ * the range away from the true one, to which a connection returns after a takeover. */
 static void disguise(Database *db, unsigned char *header) {
   if (!db->snapshots.current) {
     const unsigned char *true_count = header + CHANGES_AT;

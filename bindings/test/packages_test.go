@@ -39,6 +39,8 @@ func TestPackagesRunTheirExamples(t *testing.T) {
 				"pom.xml": recipe.Take(t, "bindings/java/README.md", "<project",
 					"VERSION", release.Version)}},
 		{"sqlite", recipe.Take(t, "bindings/sqlite/README.md", "CREATE TABLE"), "1|tea", nil},
+		{"sqlite-history", recipe.Take(t, "bindings/sqlite/README.md", "CREATE TABLE") + "\n" +
+			recipe.Take(t, "bindings/sqlite/README.md", "sqlite restore"), "saved tea", nil},
 		{"rocksdb", recipe.Take(t, "bindings/rocksdb/README.md", "cmake --build"), "\nworld", nil},
 		// With the tested versions, SlateDB is compiled once. "cargo add" would discard them.
 		{"slatedb", recipe.Take(t, "bindings/rust/btrlog-slatedb/README.md", "cargo run",
@@ -49,9 +51,10 @@ func TestPackagesRunTheirExamples(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			dir := copyOf(t, rig.Built("packages"))
+			n := startNodes(t, nil)
+			path := rig.Built("programs/jdk/bin") + ":" + filepath.Dir(n.Program) + ":" + os.Getenv("PATH")
 			// Cargo may reuse SlateDB's objects.
-			runExample(t, startNodes(t, nil), dir, c.files, c.commands, c.want,
-				"PATH="+rig.Built("programs/jdk/bin")+":"+os.Getenv("PATH"), "JAVA_HOME="+rig.Built("programs/jdk"),
+			runExample(t, n, dir, c.files, c.commands, c.want, "PATH="+path, "JAVA_HOME="+rig.Built("programs/jdk"),
 				"MAVEN_REPOSITORY="+rig.Built("maven"), "TOOLS="+rig.Built("tools"),
 				"CARGO_TARGET_DIR="+rig.Built("cargo"))
 		})

@@ -33,7 +33,8 @@ func TestSQLiteAdoptsAFileWithItsJournal(t *testing.T) {
 			file := t.TempDir() + "/db"
 			plain := startSQL(t, version)
 			plain.do("0 .open "+file, "0 PRAGMA journal_mode = "+mode, "0 CREATE TABLE t AS SELECT 1 x, 0 b",
-				"0 INSERT INTO t VALUES(2, 0)", "0 PRAGMA cache_size = 1; BEGIN; UPDATE t SET x = 9, b = randomblob(900000)")
+				"0 INSERT INTO t VALUES(2, 0)", "0 PRAGMA cache_size = 1")
+			plain.do("0 BEGIN; UPDATE t SET x = 9, b = randomblob(900000)")
 			plain.Kill()
 			run(t, exec.Command("test", "-s", file+map[string]string{"WAL": "-wal", "DELETE": "-journal"}[mode]))
 

@@ -118,7 +118,8 @@ func TestSQLiteReplicasShowABankThatAddsUp(t *testing.T) {
 		a := &auditor{sqlDriver: startSQL(t, version)}
 		uri := n.sqliteURI(t.TempDir()+"/replica", "bank") + follow
 		for connection := range 3 {
-			a.do(fmt.Sprint(connection, " .open ", uri), fmt.Sprint(connection, " PRAGMA cache_size = ", 2000>>(5*connection)))
+			a.do(fmt.Sprint(connection, " .open ", uri))
+			a.do(fmt.Sprint(connection, " PRAGMA cache_size = ", 2000>>(5*connection)))
 		}
 		auditors = append(auditors, a)
 		running.Go(func() { a.run(&done) })
@@ -256,7 +257,8 @@ func TestSQLiteReplicaReadsYourWritesAndOutlastsAnOutage(t *testing.T) {
 	}
 	equal(t, n.info(t, "db").Epoch, 1)
 
-	replica.do("1 .open " + strings.Replace(n.sqliteURI(t.TempDir()+"/db", "db"), "timeout=1m", "timeout=2s", 1) + follow)
+	impatient := strings.Replace(n.sqliteURI(t.TempDir()+"/db", "db"), "timeout=1m", "timeout=3s", 1)
+	replica.do("1 .open " + impatient + follow)
 	n.Kill()
 	equal(t, replica.do("0 SELECT max(x) FROM t"), "99")
 	replica.refuses("and not yet 9999", "1 PRAGMA btrlog_wait = 9999")

@@ -94,16 +94,19 @@ func TestSQLiteStandbysTakeOver(t *testing.T) {
 			first.do("0 INSERT INTO t(x) VALUES(2)")
 			first.Pause()
 			second, standbys := awaitWriter(t, standbys)
-			equal(t, second.do("0 UPDATE t SET x = 2 * x, b = NULL; VACUUM; PRAGMA wal_checkpoint(TRUNCATE)", "0"+sum), "6")
+			second.do("0 UPDATE t SET x = 2 * x, b = NULL; VACUUM; PRAGMA wal_checkpoint(TRUNCATE)")
+			equal(t, second.do("0"+sum), "6")
 			equal(t, second.do("0 PRAGMA journal_mode"), strings.ToLower(mode))
-			// A transaction from before the takeover keeps its state, and cannot write on top of it.
+			// A transaction from before the takeover keeps its state, and cannot write to it.
 			equal(t, second.do("1 SELECT sum(x) + sum(length(b)) FROM t"), "3000001")
 			second.refuses("locked", "1 INSERT INTO t(x) VALUES(100)")
 			equal(t, second.do("1 COMMIT; INSERT INTO t(x) VALUES(4)", "1"+sum), "10")
 
 			// The old writer learns that it was replaced, although it commits nothing.
 			first.Resume()
-			wait.For(t, "the old writer to stop", func() bool { return strings.Contains(first.try("0"+sum), "lost the log") })
+			wait.For(t, "the old writer to stop", func() bool {
+				return strings.Contains(first.try("0"+sum), "lost the log")
+			})
 			equal(t, first.do("0"+opens[first], "0"+sum), "10")
 			equal(t, first.role(), "standby")
 

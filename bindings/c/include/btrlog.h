@@ -92,7 +92,7 @@ const char *btrlog_code_name(int code);
 
 /* Each call blocks its thread's signals and restores them, which takes longer than a small append. This blocks them for
  * the rest of the thread's life instead, except for faults, SIGPIPE and SIGURG. It suits the workers of a program that
- * has another thread for signals. Never unblock them. Threads and processes that this thread starts inherit its mask. */
+ * has another thread for signals. Never unblock them. Threads and processes that it starts inherit its mask. */
 int btrlog_block_signals(btrlog_error *error);
 
 /* ---- Clients. One can serve all logs of a process. ---- */
@@ -128,8 +128,8 @@ void btrlog_before_exit(void);
 int btrlog_cancel(btrlog_handle handle, btrlog_error *error);
 
 /* The state of a client, a writer or a reader, as lines of "name=value". It sends no request. A writer's has id,
- * epoch, recovered (the end of the log at the open), next, committed and nodes. A reader's has the lines of btrlog_info,
- * as of its open or its last btrlog_tail. */
+ * epoch, recovered (the end of the log at the open), next, committed and nodes. A reader's has the lines of
+ * btrlog_info, as of its open or its last btrlog_tail. */
 int btrlog_state(btrlog_handle handle, btrlog_bytes *lines, btrlog_error *error);
 
 /* The client's metrics, in the text format of Prometheus. */

@@ -72,10 +72,10 @@ func (s *source) explain(name string, err error) error {
 		return cli.Hint(fmt.Errorf("log %q: %w", name, err),
 			"check the log's name; if the record was appended by mistake, see 'btrlog log discard'")
 	case errors.Is(err, btrlog.ErrDataLoss) && details != nil && details.From > 1:
-		return cli.Hint(err, fmt.Sprintf("'btrlog sqlite restore --at %d' gives the last state before the missing records",
-			details.From-1))
+		return cli.Hint(err,
+			fmt.Sprintf("'btrlog sqlite restore --at %d' gives the last state before that", details.From-1))
 	case errors.Is(err, btrlog.ErrUnavailable) && details != nil && len(details.Missing) > 0 && !s.archiveOnly:
-		return cli.Hint(err, "wait for the nodes; if they are gone, --store URL --archive-only reads what the bucket has")
+		return cli.Hint(err, "wait for the nodes; if they are gone, --store URL --archive-only reads the bucket")
 	}
 	return err
 }

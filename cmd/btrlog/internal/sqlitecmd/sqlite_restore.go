@@ -118,7 +118,7 @@ func (o *restoreOptions) attempt(
 	err = writeNew(path, func(file *os.File) error { return log.Restore(ctx, chosen, file, progress.Show) })
 	if err == nil && o.archiveOnly && chosen == newest && o.at.lsn == 0 {
 		progress.Done()
-		_, _ = fmt.Fprintln(cmd.ErrOrStderr(), "warning: this is the bucket's last state; the nodes may have later commits")
+		cmd.PrintErrln("btrlog: warning: this is the bucket's last state; the nodes may have later commits")
 	}
 	return chosen, err
 }
@@ -163,7 +163,8 @@ func (o *restoreOptions) refuseTooOld(ctx context.Context, log *sqlitelog.Log, n
 	if oldest.Last == 0 || o.at == (point{}) {
 		return lacksBase(log, newest)
 	}
-	return cli.Hint(cli.AsBadValue(fmt.Errorf("the log has no state for %v; its oldest is %s", &o.at, describe(oldest))),
+	err = fmt.Errorf("the log has no state for %v; its oldest is %s", &o.at, describe(oldest))
+	return cli.Hint(cli.AsBadValue(err),
 		"to keep more from now on, open the database with a longer history=DURATION")
 }
 
