@@ -31,11 +31,21 @@ func measureRestores(s *site, rows *stats.Rows) error {
 			return exec.Command("cp", "--reflink=never", backup.file(), file)
 		},
 	}
-	systems := []system{extension, litestreamNormal, copying}
+	// Litestream merges its files as time passes. Its best case is one file with every page.
+	snapshot := system{
+		name: "Litestream, from one fresh snapshot",
+		restore: func(s *site, _, file string) *exec.Cmd {
+			return litestreamNormal.restore(s, "snapshot", file)
+		},
+	}
+	systems := []system{extension, litestreamNormal, snapshot, copying}
 	for _, y := range systems[:2] {
 		if err := growAndLose(s, y, "large"); err != nil {
 			return fmt.Errorf("%s: %w", y.name, err)
 		}
+	}
+	if err = uploadOnce(s, backup, "snapshot"); err != nil {
+		return err
 	}
 
 	seconds := make([][]float64, len(systems))
@@ -55,7 +65,9 @@ func measureRestores(s *site, rows *stats.Rows) error {
 	for i, y := range systems {
 		rows.AtMost(fmt.Sprintf("seconds to restore %d MB: %s", *megabytes, y.name), spread(seconds[i]), 0, 0)
 	}
-	rows.AtMost("time to restore: BtrLog over Litestream", stats.Compare(seconds[0], seconds[1]), 0, 0)
+	for i, y := range systems[1:] {
+		rows.AtMost("time to restore: BtrLog over "+y.name, stats.Compare(seconds[0], seconds[i+1]), 0, 0)
+	}
 	return nil
 }
 

@@ -121,6 +121,10 @@ func finishLitestream(s *site, h *host, database string) error {
 		return err
 	}
 	h.sidecar = nil
+	return uploadOnce(s, h, database)
+}
+
+func uploadOnce(s *site, h *host, database string) error {
 	_, err := timeCommand(litestreamCommand("replicate", "-once", h.file(), replicaURL(s, database)))
 	return err
 }
