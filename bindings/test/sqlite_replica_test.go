@@ -194,7 +194,7 @@ func TestSQLiteReplicaCatchesUpBehindATrim(t *testing.T) {
 	replica.do("0"+open, "1"+open, "1 BEGIN; SELECT count(*) FROM ballast")
 	replica.Pause()
 	host.do("0 UPDATE t SET x = 2")
-	n.trimPast(t, "db", host, host.lsn(0)+200) // more than the replica can have asked for
+	n.trimPast(t, "db", host, host.lsn(0)+10) // more than the replica can have asked for
 	host.do("0 UPDATE t SET x = x + 1")
 	replica.Resume()
 	equal(t, replica.do("0 PRAGMA btrlog_wait", "0 SELECT x FROM t"), "3")

@@ -185,7 +185,7 @@ var stages = []stage{
 	},
 	{
 		name: "mount", group: rest, limit: 30 * time.Minute,
-		needs:   []need{root, fuse, postgres, fusermount},
+		needs:   []need{root, fuse, postgres, fusermount, python},
 		paths:   api + "integrations/mount cmd/btrlog/internal/mountcmd docs/DATABASES.md .ci/mount",
 		command: ".ci/mount",
 	},
