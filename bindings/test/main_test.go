@@ -34,7 +34,8 @@ func startNodes(t *testing.T, configure func(int, *process.Node)) nodes {
 	program, err := build.Program(build.Small)
 	cluster.Must(t, err)
 	g := &process.Group{Program: program, Dir: t.TempDir(), Configure: configure}
-	g.Flags = []string{"--pack-every", "200ms"} // trims wait for the archive
+	// Trims wait for the archive, and a node fills its files with zeros when it starts.
+	g.Flags = []string{"--pack-every", "200ms", "--segment-file", "20MiB"}
 	g.MustStart(t, 3)
 	return nodes{g, strings.Join(g.Addresses(), ",")}
 }

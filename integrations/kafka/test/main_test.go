@@ -120,7 +120,7 @@ const firstUser = 60000
 func startFleet(t *testing.T, gateways int, flags ...string) *fleet {
 	t.Parallel()
 	f := &fleet{t: t, Lab: &lab.Lab{Group: process.Group{Program: must(build.Program(build.NoClouds)),
-		Dir: t.TempDir(), Flags: []string{"--pack-every", "100ms"}}}}
+		Dir: t.TempDir(), Flags: []string{"--pack-every", "100ms", "--segment-file", "20MiB"}}}}
 	f.MustStart(t, 3)
 	t.Cleanup(func() {
 		for i, g := range f.gateways {

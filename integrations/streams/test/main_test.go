@@ -89,7 +89,7 @@ type nodes struct{ *process.Group }
 func startNodes(t *testing.T) nodes {
 	t.Parallel()
 	g := &process.Group{Program: must(build.Program(build.NoClouds))(t), Dir: t.TempDir(),
-		Flags: []string{"--pack-every", "100ms"}}
+		Flags: []string{"--pack-every", "100ms", "--segment-file", "20MiB"}}
 	g.MustStart(t, 3)
 	return nodes{g}
 }
