@@ -81,6 +81,11 @@ static uint64_t plan(Database *db, const Header *h, size_t *largest) {
   return records;
 }
 
+static int commit_failure(const Database *db, const char *outcome, const btrlog_error *error) {
+  const char *advice = error->code == BTRLOG_FENCED ? "another host has the log, so do not open it for writing; " : "";
+  return fail(db, SQLITE_IOERR_FSYNC, "%s: %s%s", outcome, advice, error->message);
+}
+
 /* Fills and appends the records that plan has counted, and waits until all are committed. */
 static int append(Database *db, const Header *h, char *record, ReadExtent *read, void *source) {
   btrlog_error error;
@@ -94,13 +99,13 @@ static int append(Database *db, const Header *h, char *record, ReadExtent *read,
       used += EXTENT_HEAD + db->extents[i].length;
     }
     if (btrlog_append(db->writer, record, used, BTRLOG_DEFAULT, &db->lsn, &error)) {
-      return fail(db, SQLITE_IOERR_FSYNC, "not committed: %s", error.message);
+      return commit_failure(db, "not committed", &error);
     }
     db->logged += used;
     db->logged_by_sweep += used;
   }
   if (btrlog_sync(db->writer, db->lsn, BTRLOG_DEFAULT, &error)) {
-    return fail(db, SQLITE_IOERR_FSYNC, "the commit's outcome is unknown: %s", error.message);
+    return commit_failure(db, "the commit's outcome is unknown", &error);
   }
   return SQLITE_OK;
 }

@@ -63,7 +63,8 @@ static int connect_for(const Database *db, const char *name, btrlog_handle *hand
     btrlog_error error;
     offer->key = text;
     if (btrlog_connect(options, BTRLOG_DEFAULT, &offer->handle, &error)) {
-      rc = fail(db, SQLITE_CANTOPEN, "%s", error.message);
+      const char *own = "the extension has log, mode, history, follow, standby, takeover_after and archive_only; ";
+      rc = fail(db, SQLITE_CANTOPEN, "%s%s", strstr(error.message, "unknown option") ? own : "", error.message);
     } else {
       *handle = shared_client(text, offer);
       if (*handle == offer->handle) return SQLITE_OK;

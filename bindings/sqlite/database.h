@@ -285,7 +285,7 @@ int64_t snapshot_size(const Snapshot *snapshot);
 int read_snapshot(const Database *db, Snapshot *snapshot, char *data, int64_t size, int64_t offset);
 
 /* pragma.c */
-int answer_pragma(Database *db, const Snapshot *pinned, char **words);
+int answer_pragma(Database *db, const Snapshot *pinned, bool reads_only, char **words);
 
 /* commit.c */
 uint64_t now_ns(void);

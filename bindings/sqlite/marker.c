@@ -101,6 +101,8 @@ static bool may_have_lost_commits(const Database *db, const Marker *marker) {
   return next_lost_end(db, marker->base + 1).from != UINT64_MAX;
 }
 
+#define KEEP_OR_RESTORE "move it to a new log to keep what it has, or move it away to restore it from the log"
+
 /* Refuses a file that has something which the log may lack. */
 int check_file(const Database *db, const struct stat *file, const Marker *marker) {
   const char *problem = NULL;
@@ -111,13 +113,11 @@ int check_file(const Database *db, const struct stat *file, const Marker *marker
     problem = "the log holds a database, and the file is not its copy; move the file away, or choose a new log";
   } else if (marker->lsn &&
              (marker->size != file->st_size || marker->modified_ns != modified_ns(file) || has_journal(db))) {
-    problem = "the file was copied, or changed without the extension; move it away to restore it from the log";
+    problem = "the file was copied, or changed without the extension; " KEEP_OR_RESTORE;
   } else if (marker->guarded && lacks_guard(db->file)) {
-    problem = "the file was replaced, or opened without the extension; move it away to restore it from the log";
+    problem = "the file was replaced, or opened without the extension; " KEEP_OR_RESTORE;
   } else if (may_have_lost_commits(db, marker)) {
-    problem =
-        "the file may have commits that the log has lost; move it to a new log to keep them, or move it away to "
-        "restore it from the log";
+    problem = "the file may have commits that the log has lost; " KEEP_OR_RESTORE;
   }
   return problem ? fail(db, SQLITE_CANTOPEN, "%s", problem) : SQLITE_OK;
 }

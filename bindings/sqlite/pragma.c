@@ -91,9 +91,15 @@ static bool asks_for_present_wal(const Database *db, char **words) {
 
 static bool is(char **words, const char *name) { return sqlite3_stricmp(words[NAME], name) == 0; }
 
-static int dispatch(Database *db, const Snapshot *pinned, char **words) {
+/* A connection that may not write is a replica to its user, even beside the writer. */
+static int answer_role(char **words, const Database *db, bool reads_only) {
   static const char *const roles[] = {
       [FROZEN] = "snapshot", [REPLICA] = "replica", [STANDBY] = "standby", [WRITER] = "writer"};
+  Role role = db->role;
+  return answer(words, roles[reads_only && role > REPLICA ? REPLICA : role]);
+}
+
+static int dispatch(Database *db, const Snapshot *pinned, bool reads_only, char **words) {
   if (asks_for_present_wal(db, words)) return answer(words, "wal");
   if (sqlite3_strnicmp(words[NAME], "btrlog_", 7) != 0) return SQLITE_NOTFOUND;
   if (is(words, "btrlog_metrics") && !words[VALUE]) return answer_metrics(words, db);
@@ -102,15 +108,15 @@ static int dispatch(Database *db, const Snapshot *pinned, char **words) {
   if (rc != SQLITE_OK) return rc;
   if (is(words, "btrlog_wait")) return answer_wait(words, db, pinned);
   if (is(words, "btrlog_lsn") && !words[VALUE]) return answer_lsn(words, db, pinned);
-  if (is(words, "btrlog_role") && !words[VALUE]) return answer(words, roles[db->role]);
+  if (is(words, "btrlog_role") && !words[VALUE]) return answer_role(words, db, reads_only);
   return fail(db, SQLITE_ERROR,
               "the extension has btrlog_wait, and without a value btrlog_lsn, btrlog_role and "
               "btrlog_metrics");
 }
 
 /* A pragma, unlike other calls, can give SQLite its own message. */
-int answer_pragma(Database *db, const Snapshot *pinned, char **words) {
-  int rc = dispatch(db, pinned, words);
+int answer_pragma(Database *db, const Snapshot *pinned, bool reads_only, char **words) {
+  int rc = dispatch(db, pinned, reads_only, words);
   if (rc != SQLITE_OK && rc != SQLITE_NOTFOUND && last_failure()) answer(words, last_failure());
   return rc == OVERTAKEN ? SQLITE_BUSY : rc;
 }

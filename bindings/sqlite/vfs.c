@@ -23,6 +23,7 @@ typedef struct File {
   struct File *main, *wal; /* of this connection; a journal has neither */
   Holder holder;           /* of a main file */
   Snapshot *pinned;        /* of a main file, or NULL */
+  bool reads_only;         /* of a main file */
   bool in_checkpoint;      /* of a main file */
   WalFile frames;          /* of a WAL */
   sqlite3_file local[];
@@ -75,7 +76,7 @@ static int confirm_commit(File *f) {
 static int file_control(sqlite3_file *file, int op, void *argument) {
   File *f = (File *)file;
   if (f != f->main) return LOCAL(f, xFileControl, op, argument);
-  if (op == SQLITE_FCNTL_PRAGMA) return answer_pragma(f->db, f->pinned, argument);
+  if (op == SQLITE_FCNTL_PRAGMA) return answer_pragma(f->db, f->pinned, f->reads_only, argument);
   if (op == SQLITE_FCNTL_COMMIT_PHASETWO) return confirm_commit(f);
   if (op == SQLITE_FCNTL_SYNC && !f->wal) return commit_main(f);
   if (op == SQLITE_FCNTL_CKPT_START) f->in_checkpoint = true;
@@ -223,6 +224,7 @@ static int vfs_open(sqlite3_vfs *vfs, const char *name, sqlite3_file *file, int 
     int rc = database_open(name, flags, &f->db);
     if (rc != SQLITE_OK) return rc;
     f->main = f;
+    f->reads_only = flags & SQLITE_OPEN_READONLY;
   } else {
     File *main_file = (File *)sqlite3_database_file_object(name);
     if (main_file->pinned) return SQLITE_BUSY; /* the WAL is from a takeover since; see file_reserved */

@@ -153,6 +153,7 @@ func TestSQLiteRestoresEachPastState(t *testing.T) {
 	check(n.fromBucket, func(i int) bool { return i%2 == 1 })
 	refused(t, "--archive-only",
 		exec.Command(n.Program, "sqlite", "history", "--timeout=1s", "--store", n.StoreURL(), "WAL"))
+	refused(t, "URL in --store", n.command("sqlite", "history", "--timeout=1s", "--archive-only", "WAL"))
 	t.Logf("%d states, each restored through the nodes and from the bucket", 2**sqlPoints)
 }
 
@@ -264,7 +265,7 @@ func TestSQLiteRestoreRefusesMistakes(t *testing.T) {
 		"db exists":          {"db", dir + "/db"},
 		"stale-wal exists":   {"db", dir + "/stale"},
 		"no such file":       {"db", dir + "/missing/new"},
-		"not found":          {"typo", dir + "/new"},
+		"btrlog log list":    {"typo", dir + "/new"},
 		"holds no database":  {"empty", dir + "/new"},
 		"not a record of":    {"text", dir + "/new"},
 		"of kind mount":      {"files", dir + "/new"},

@@ -52,6 +52,7 @@ func TestSQLiteRefusesWrongParametersAndFencesNobody(t *testing.T) {
 	host.do("0 .open "+n.sqliteURI(dir+"/db", "db")+"&history=1h", "0 CREATE TABLE t(x)")
 	for parameters, reason := range map[string]string{
 		"standby=ture":                  "must be true or false",
+		"histroy=7d":                    "the extension has log, mode, history",
 		"history=7":                     "a duration with a unit",
 		"history=-1h":                   "a duration with a unit",
 		"history=":                      "a duration with a unit",
@@ -67,9 +68,15 @@ func TestSQLiteRefusesWrongParametersAndFencesNobody(t *testing.T) {
 	}
 	host.refuses("other parameters", "1 .open "+n.sqliteURI(dir+"/db", "db")+"&history=2h")
 	host.do("1 .open "+n.sqliteURI(dir+"/db", "db")+"&history=60m", "1 INSERT INTO t VALUES(1)")
+	equal(t, host.do("1 .open "+n.sqliteURI(dir+"/db", "db")+follow, "1 PRAGMA btrlog_role"), "replica")
+	host.refuses("not found", "1 .open "+n.sqliteURI(dir+"/other", "typo")+"&mode=rw")
+	host.do("1 .open " + n.sqliteURI(dir+"/other", "db") + "&mode=ro")
 	host.refuses("takes an LSN", "0 PRAGMA btrlog_wait = -1")
 	host.refuses("the extension has", "0 PRAGMA btrlog_lns")
 	equal(t, n.info(t, "db").Epoch, 1)
+
+	equal(t, host.do("2 .open "+n.sqliteURI(dir+"/new", "db")+"&mode=rw", "2 SELECT count(*) FROM t"), "1")
+	host.refuses("do not open it for writing", "0 INSERT INTO t VALUES(2)")
 
 	n.btrlog(t, "log", "create", "--kind", "sqlite", "--durability", "memory", "volatile")
 	host.refuses("memory durability", "1 .open "+n.sqliteURI(dir+"/other", "volatile")+standby)

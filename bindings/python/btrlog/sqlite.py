@@ -1,5 +1,6 @@
 """SQLite databases that live in a log, and so survive the loss of their host. The local file is only a copy."""
 
+import datetime
 import math
 import os
 import sqlite3
@@ -13,7 +14,7 @@ __all__ = ["ConnectOptions", "Options", "connect", "last_error", "uri"]
 
 
 class Options(ClusterOptions, total=False):
-    """For `uri` and `connect`. Set either `nodes` or `store`. Durations are seconds."""
+    """For `uri` and `connect`. Set either `nodes` or `store`."""
 
     read_only: bool
     """Fence nobody, and show the database as it was at the open."""
@@ -21,14 +22,16 @@ class Options(ClusterOptions, total=False):
     """Be a live replica, which sees new commits. It implies `read_only`."""
     archive_only: bool
     """Read what the bucket in `store` has, without any node. It implies `read_only`."""
-    history: float
-    """How long past states can be restored."""
-    takeover_after: float
+    create: bool
+    """Create the log if it is missing, which is the default."""
+    history: float | str | datetime.timedelta
+    """How long past states can be restored: seconds, or a text such as "7d"."""
+    takeover_after: float | str | datetime.timedelta
     """How long the writer must be silent before a standby takes over."""
     standby: bool
     """Be a live replica that becomes the writer after that silence."""
     log_timeout: float
-    """The limit for each request to the cluster. `btrlog.connect` calls it `timeout`."""
+    """The seconds that each request to the cluster may take. `btrlog.connect` calls it `timeout`."""
 
 
 class _SQLiteOptions(TypedDict, total=False):
@@ -94,14 +97,22 @@ def last_error() -> str | None:
 
 def _parameters(options: Options) -> dict[str, str]:
     """Sorts them, because the connections to one file must have the same parameters in the same order."""
+    for name in options.keys() & {"read_only", "follow", "archive_only", "standby", "create"}:
+        if not isinstance(options.get(name), bool | None):
+            raise TypeError(f"{name} is True or False, not {options.get(name)!r}")
+    if options.get("standby") and any(options.get(name) for name in ("read_only", "follow", "archive_only")):
+        raise ValueError("a standby follows the log and later writes it, so give standby=True alone")
     given = {name: value for name, value in sorted(options.items()) if value is not None and value is not False}
     needs_read_only = given.keys() & {"follow", "archive_only"}
     if needs_read_only and options.get("read_only") is False:
         raise ValueError(f"{min(needs_read_only)}=True contradicts read_only=False")
     parameters = {"mode": "ro"} if given.pop("read_only", False) or needs_read_only else {}
+    given.pop("create", None)
+    if options.get("create") is False:
+        parameters.setdefault("mode", "rw")
     for name, value in given.items():
         if name in ("history", "takeover_after"):
-            parameters[name] = _milliseconds(name, value)
+            parameters[name] = _duration(name, value)
         elif name == "log_timeout":
             parameters["timeout"] = spell("timeout", value)
         else:
@@ -109,9 +120,12 @@ def _parameters(options: Options) -> dict[str, str]:
     return parameters
 
 
-def _milliseconds(name: str, seconds: object) -> str:
+def _duration(name: str, given: object) -> str:
+    if isinstance(given, str):
+        return given  # the extension checks it
+    seconds = given.total_seconds() if isinstance(given, datetime.timedelta) else given
     if isinstance(seconds, bool) or not isinstance(seconds, int | float):
-        raise TypeError(f"{name} is a number of seconds, not {seconds!r}")
+        raise TypeError(f'{name} is a number of seconds, a timedelta or a text such as "7d", not {seconds!r}')
     if not 0 <= seconds < math.inf:
         raise ValueError(f"{name} cannot be {seconds} seconds")
     return f"{max(1, round(seconds * 1000))}ms" if seconds else "0"

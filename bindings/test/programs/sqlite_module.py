@@ -8,6 +8,7 @@ import sqlite3
 import sys
 import threading
 import unittest
+from datetime import timedelta
 from pathlib import Path
 
 import btrlog
@@ -91,6 +92,8 @@ def options_become_parameters() -> None:
     for options, query in [
         ({"history": 7 * 86400, "takeover_after": 1.5}, "&history=604800000ms&takeover_after=1500ms"),
         ({"takeover_after": 0, "standby": True}, "&standby=true&takeover_after=0"),
+        ({"history": "7d", "takeover_after": timedelta(seconds=2)}, "&history=7d&takeover_after=2000ms"),
+        ({"create": False}, "&mode=rw"),
         ({"history": 1e-9}, "&history=1ms"),
         ({"follow": True}, "&mode=ro&follow=true"),
         ({"archive_only": True}, "&mode=ro&archive_only=true"),
@@ -102,7 +105,9 @@ def options_become_parameters() -> None:
         (ValueError, {"history": -1}),
         (ValueError, {"history": float("nan")}),
         (ValueError, {"key_file": "a\0b"}),
-        (TypeError, {"history": "7d"}),
+        (ValueError, {"standby": True, "follow": True}),
+        (TypeError, {"history": True}),
+        (TypeError, {"follow": "false"}),
         (TypeError, {"keyfile": "misspelled"}),
     ]:
         for function in (uri, connect):

@@ -65,12 +65,16 @@ func (s *source) open(
 }
 
 // explain adds the next step to an error.
-func (s *source) explain(name string, err error) error {
+func (s *source) explain(cmd *cobra.Command, name string, err error) error {
 	details, _ := errors.AsType[*btrlog.Error](err)
 	switch {
 	case errors.Is(err, sqlitelog.ErrForeign):
 		return cli.Hint(fmt.Errorf("log %q: %w", name, err),
 			"check the log's name; if the record was appended by mistake, see 'btrlog log discard'")
+	case errors.Is(err, btrlog.ErrNotFound) && details != nil && details.From == 0:
+		return cli.Hint(err, "'btrlog log list' shows the logs; the log's name comes before the file's")
+	case errors.Is(err, btrlog.ErrUnavailable) && s.archiveOnly && !cli.UsesStore(cmd):
+		return cli.Hint(err, "without the nodes, --archive-only also needs the bucket's URL in --store")
 	case errors.Is(err, btrlog.ErrDataLoss) && details != nil && details.From > 1:
 		return cli.Hint(err,
 			fmt.Sprintf("'btrlog sqlite restore --at %d' gives the last state before that", details.From-1))

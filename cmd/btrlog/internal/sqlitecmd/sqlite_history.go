@@ -43,13 +43,13 @@ func sqliteHistory(c *cli.Connection) *cobra.Command {
 	o.flags(cmd)
 	cli.JSONFlag(cmd, &o.asJSON, "one JSON object, or with --commits one for each commit")
 	run := c.With(func(ctx context.Context, cmd *cobra.Command, client *btrlog.Client, args []string) error {
-		return o.explain(args[0], o.run(ctx, cmd.OutOrStdout(), client, args[0]))
+		return o.run(ctx, cmd.OutOrStdout(), client, args[0])
 	})
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		if o.since != (point{}) && !o.commits {
 			return cli.Usagef("--since needs --commits")
 		}
-		return run(cmd, args)
+		return o.explain(cmd, args[0], run(cmd, args))
 	}
 	return cmd
 }

@@ -58,7 +58,7 @@ func sqliteRestore(c *cli.Connection) *cobra.Command {
 	o.flags(cmd)
 	cli.JSONFlag(cmd, &o.asJSON, "the restored state as one JSON object")
 	run := c.With(func(ctx context.Context, cmd *cobra.Command, client *btrlog.Client, args []string) error {
-		return o.explain(args[0], o.run(ctx, cmd, client, args[0], args[1]))
+		return o.run(ctx, cmd, client, args[0], args[1])
 	})
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		if o.at.moment.After(time.Now()) {
@@ -67,7 +67,7 @@ func sqliteRestore(c *cli.Connection) *cobra.Command {
 		if err := checkFree(args[1]); err != nil {
 			return cli.AsBadValue(err)
 		}
-		return run(cmd, args)
+		return o.explain(cmd, args[0], run(cmd, args))
 	}
 	return cmd
 }
@@ -164,6 +164,9 @@ func (o *restoreOptions) refuseTooOld(ctx context.Context, log *sqlitelog.Log, n
 		return lacksBase(log, newest)
 	}
 	err = fmt.Errorf("the log has no state for %v; its oldest is %s", &o.at, describe(oldest))
+	if log.Info.TrimBefore == 1 {
+		return cli.AsBadValue(err)
+	}
 	return cli.Hint(cli.AsBadValue(err),
 		"to keep more from now on, open the database with a longer history=DURATION")
 }
