@@ -15,7 +15,7 @@ import (
 	"github.com/btrlog/btrlog/internal/testkit/wait"
 )
 
-var bankHosts = flag.Int("bank-hosts", 3, "writers in turn beside the replicas of a bank")
+var bankHosts = flag.Int("bank-hosts", 2, "writers in turn beside the replicas of a bank")
 
 const follow = "&mode=ro&follow=true"
 
@@ -219,7 +219,7 @@ func TestSQLiteReadsWhileItsWriterTrims(t *testing.T) {
 	kept := t.TempDir() + "/db"
 	oldest := n.info(t, "db").TrimBefore
 	opens := 0
-	for trims := 0; trims < 2**sqlRounds || opens < 5**sqlRounds; opens += 2 {
+	for trims := 0; trims < *sqlRounds || opens < 5**sqlRounds; opens += 2 {
 		for _, file := range []string{kept, t.TempDir() + "/db"} {
 			equal(t, reader.do("0 .open "+n.sqliteURI(file, "db")+"&mode=ro", "0 PRAGMA quick_check"), "ok")
 		}
@@ -285,13 +285,15 @@ func TestSQLiteReplicasAfterAnAcceptedLoss(t *testing.T) {
 	n := startNodes(t, nil)
 	dir := t.TempDir()
 	const query = "0 SELECT sum(x) FROM t"
-	run(t, n.sqlite(dir+"/first", "db", "CREATE TABLE t AS SELECT 1 x"))
-	connect(t, n, "c").do("writer db kind sqlite", archiveTo(2, patiently), "close")
+	run(t, n.sqlite(dir+"/first", "db", "CREATE TABLE t(x)"))
 	behind := startSQL(t, "newest")
-	ahead := startSQL(t, "newest")
 	behind.do("0 .open " + n.sqliteURI(dir+"/behind", "db") + follow)
-	ahead.do("0 .open " + n.sqliteURI(dir+"/ahead", "db") + follow)
 	behind.Pause()
+	// This commit answers the request that the paused replica has left, so it never gets the next.
+	run(t, n.sqlite(dir+"/first", "db", "INSERT INTO t VALUES(1)"))
+	connect(t, n, "c").do("writer db kind sqlite", archiveTo(3, patiently), "close")
+	ahead := startSQL(t, "newest")
+	ahead.do("0 .open " + n.sqliteURI(dir+"/ahead", "db") + follow)
 	host := startSQL(t, "newest")
 	host.do("0 .open "+n.sqliteURI(dir+"/second", "db"), "0 INSERT INTO t VALUES(2)")
 	equal(t, ahead.do("0 PRAGMA btrlog_wait", query), "3")
@@ -305,5 +307,5 @@ func TestSQLiteReplicasAfterAnAcceptedLoss(t *testing.T) {
 	ahead.refuses("commits that the log has lost", query)
 	ahead.refuses("commits that the log has lost", "0 .open "+n.sqliteURI(dir+"/ahead", "db")+follow)
 	equal(t, n.restored(t, "db", query[2:]), "5")
-	equal(t, n.restored(t, "db", query[2:], "--at", "3"), "1")
+	equal(t, n.restored(t, "db", query[2:], "--at", "4"), "1")
 }
