@@ -11,11 +11,11 @@ replace (
 )
 
 require (
-	github.com/btrlog/btrlog v0.0.0-20261229231057-61740317ed49
-	github.com/btrlog/btrlog/compress/zstd v0.0.0-20261229231057-61740317ed49
-	github.com/btrlog/btrlog/objstore/azure v0.0.0-20261229231057-61740317ed49
-	github.com/btrlog/btrlog/objstore/gcs v0.0.0-20261229231057-61740317ed49
-	github.com/btrlog/btrlog/objstore/s3 v0.0.0-20261229231057-61740317ed49
+	github.com/btrlog/btrlog v0.0.0-20261230070134-c9c883be8449
+	github.com/btrlog/btrlog/compress/zstd v0.0.0-20261230070134-c9c883be8449
+	github.com/btrlog/btrlog/objstore/azure v0.0.0-20261230070134-c9c883be8449
+	github.com/btrlog/btrlog/objstore/gcs v0.0.0-20261230070134-c9c883be8449
+	github.com/btrlog/btrlog/objstore/s3 v0.0.0-20261230070134-c9c883be8449
 )
 
 require (

@@ -6,6 +6,6 @@ replace github.com/btrlog/btrlog => ..
 
 require (
 	github.com/anishathalye/porcupine v1.3.1
-	github.com/btrlog/btrlog v0.0.0-20261229231057-61740317ed49
+	github.com/btrlog/btrlog v0.0.0-20261230070134-c9c883be8449
 	golang.org/x/sys v0.47.0
 )

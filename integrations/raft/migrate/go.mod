@@ -8,8 +8,8 @@ replace (
 )
 
 require (
-	github.com/btrlog/btrlog v0.0.0-20261229231057-61740317ed49
-	github.com/btrlog/btrlog/integrations/raft v0.0.0-20261229231057-61740317ed49
+	github.com/btrlog/btrlog v0.0.0-20261230070134-c9c883be8449
+	github.com/btrlog/btrlog/integrations/raft v0.0.0-20261230070134-c9c883be8449
 	github.com/hashicorp/raft v1.7.3
 	github.com/hashicorp/raft-boltdb/v2 v2.3.1
 	go.etcd.io/bbolt v1.5.0
