@@ -6,6 +6,7 @@
 package test
 
 import (
+	"fmt"
 	"os/exec"
 	"path/filepath"
 	"strings"
@@ -59,6 +60,35 @@ func TestEnginesOpenWhatTheLastReleaseWrote(t *testing.T) {
 		n := startNodes(t, nil)
 		released := rig.Command("sqlite_host", old+"/lib/btrlog_sqlite", n.sqliteURI(t.TempDir()+"/db", "db"), "")
 		continues(t, n, "db", released, func() *exec.Cmd { return n.sqliteHost(t.TempDir()+"/db", "db", "") })
+	})
+	t.Run("SQLite beside a writer of the release", func(t *testing.T) {
+		n := startNodes(t, nil)
+		dir := t.TempDir()
+		const sum = "SELECT sum(x) FROM t"
+		cmd := rig.Command("sql_driver", old+"/lib/btrlog_sqlite")
+		released := sqlDriver{Process: process.Options{Pipes: true}.MustStart(t, cmd), t: t}
+		written := "0 .open " + n.sqliteURI(dir+"/db", "db")
+		released.do(written, "0 PRAGMA journal_mode = WAL; CREATE TABLE t AS SELECT 1 x")
+		host := startSQL(t, "newest")
+		host.do("1 .open " + n.sqliteURI(dir+"/replica", "db") + follow)
+		first := host.lsn(1)
+		released.do("0 INSERT INTO t VALUES(2)")
+		equal(t, host.do("1 PRAGMA btrlog_wait", "1 "+sum), "3")
+		equal(t, n.restored(t, "db", sum, "--at", fmt.Sprint(first)), "1")
+
+		// Both take turns on one file.
+		released.do("0 .open")
+		host.do(written, "0 INSERT INTO t VALUES(4)", "0 .open")
+		released.do(written, "0 INSERT INTO t VALUES(8)", "0 .open")
+		equal(t, host.do(written, "0 "+sum), "15")
+		host.do("0 .open")
+
+		// The release sends no heartbeats, and may still have the log when that gets its mark.
+		released.do(written)
+		n.btrlog(t, "log", "mark", "--kind", "sqlite", "--yes", "db")
+		host.refuses("sends no heartbeats", "0 .open "+n.sqliteURI(dir+"/standby", "db")+standby)
+		released.do("0 INSERT INTO t VALUES(16)")
+		equal(t, n.restored(t, "db", sum), "31")
 	})
 	t.Run("SlateDB", func(t *testing.T) {
 		n := startNodes(t, nil)

@@ -13,7 +13,8 @@ func TestAllFlagsReadTypedValues(t *testing.T) {
 	typed := map[string][2]string{
 		"bool": {"Yes", "true"}, "duration": {"2 days", "48h0m0s|2d"}, "size": {"1.5 GB", "1.5GB"},
 		"int": {"0100", "100"}, "uint": {"0100", "100"}, "float": {" 010\r", "10"}, "stringSlice": {"a, b,", "[a,b]"},
-		"time": {"2030-01-31 13:00 Europe/Berlin", "2030-01-31T12:00:00Z"},
+		"time":     {"2030-01-31 13:00 Europe/Berlin", "2030-01-31T12:00:00Z"},
+		"time|lsn": {" 01042\r", "LSN 1042"},
 	}
 	seen := map[string]bool{}
 	var visit func(cmd *cobra.Command)

@@ -53,6 +53,7 @@ func TestDeclaredZerosHold(t *testing.T) {
 	zeros := map[string][]string{
 		"string": {"", " ", `""`}, "duration": {"0", "0s", "0 days"}, "size": {"0", "0MiB"},
 		"int": {"0", "0x0"}, "uint": {"0", "00"}, "float": {"0"}, "time": {"0001-01-01", "0001-01-01T00:00:00Z"},
+		"time|lsn": {"", "0", "0001-01-01"},
 	}
 	eachFlag(newRoot(), func(name string, f *pflag.Flag) {
 		kind := strings.TrimRight(f.Value.Type(), "0123456789")

@@ -6,7 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"strconv"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -103,14 +103,16 @@ func (p *point) String() string {
 // Set implements pflag.Value.
 func (p *point) Set(s string) error {
 	*p = point{}
-	lsn, err := strconv.ParseUint(input.Trim(s), 10, 63)
-	switch {
-	case err != nil:
-		return p.moment.Set(s)
-	case lsn == 0:
-		return errors.New("the first LSN is 1")
+	if lsn, err := input.Uint(strings.TrimPrefix(input.Trim(s), "LSN "), 63); err == nil {
+		p.lsn = btrlog.LSN(lsn)
+		return cli.OrElse(lsn == 0, errors.New("the first LSN is 1"), nil)
 	}
-	p.lsn = btrlog.LSN(lsn)
+	if err := p.moment.Set(s); err != nil {
+		return fmt.Errorf("%w, or an LSN", err)
+	}
+	if p.moment.IsZero() { // it would mean the present
+		return errors.New("that is a program's way to say that it has no time")
+	}
 	return nil
 }
 

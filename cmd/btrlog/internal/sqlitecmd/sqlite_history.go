@@ -40,6 +40,7 @@ func sqliteHistory(c *cli.Connection) *cobra.Command {
 	}
 	cmd.Flags().BoolVar(&o.commits, "commits", false, "list each commit")
 	cmd.Flags().Var(&o.since, "since", "with --commits, begin with the state at this time, age or LSN")
+	cli.RefuseZero(cmd.Flags(), "since")
 	o.flags(cmd)
 	cli.JSONFlag(cmd, &o.asJSON, "one JSON object, or with --commits one for each commit")
 	run := c.With(func(ctx context.Context, cmd *cobra.Command, client *btrlog.Client, args []string) error {

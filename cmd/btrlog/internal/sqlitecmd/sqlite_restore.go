@@ -55,6 +55,7 @@ func sqliteRestore(c *cli.Connection) *cobra.Command {
 		ValidArgsFunction: c.CompleteName,
 	}
 	cmd.Flags().Var(&o.at, "at", "the state to restore: a time, an age or an LSN (default: the present one)")
+	cli.RefuseZero(cmd.Flags(), "at")
 	o.flags(cmd)
 	cli.JSONFlag(cmd, &o.asJSON, "the restored state as one JSON object")
 	run := c.With(func(ctx context.Context, cmd *cobra.Command, client *btrlog.Client, args []string) error {
