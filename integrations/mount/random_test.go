@@ -22,7 +22,7 @@ import (
 )
 
 var (
-	operations = flag.Int("operations", 100_000, "number of operations in TestRandomOperations")
+	operations = flag.Int("operations", 50_000, "number of operations in TestRandomOperations")
 	seed       = flag.Uint64("seed", 1, "seed of the random tests")
 )
 

@@ -288,6 +288,11 @@ var stages = []stage{
 		command: "make test-sqlite",
 	},
 	{
+		name: "long-mount", group: nightly, limit: 60 * time.Minute,
+		needs:   []need{root, fuse, postgres, fusermount, python},
+		command: "MOUNT='-run TestRandomOperations -operations 300000' .ci/mount",
+	},
+	{
 		name: "long-sim", group: nightly, limit: 80 * time.Minute,
 		command: "make long-sim",
 	},
