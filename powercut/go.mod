@@ -4,4 +4,4 @@ go 1.25.0
 
 replace github.com/btrlog/btrlog => ..
 
-require github.com/btrlog/btrlog v0.0.0-20261230070134-c9c883be8449
+require github.com/btrlog/btrlog v0.0.0-20261230072638-da7f9a6913b8
