@@ -262,18 +262,18 @@ func TestSQLiteRestoreRefusesMistakes(t *testing.T) {
 	cluster.Must(t, os.WriteFile(dir+"/stale-wal", []byte("of another database"), 0o600))
 	before := checksums(t, dir, "*")
 	for reason, args := range map[string][]string{
-		"db exists":          {"db", dir + "/db"},
-		"stale-wal exists":   {"db", dir + "/stale"},
-		"no such file":       {"db", dir + "/missing/new"},
-		"btrlog log list":    {"typo", dir + "/new"},
-		"holds no database":  {"empty", dir + "/new"},
-		"not a record of":    {"text", dir + "/new"},
-		"of kind mount":      {"files", dir + "/new"},
-		"is beyond it":       {"db", dir + "/new", "--at", "99"},
-		"the first LSN is 1": {"db", dir + "/new", "--at", "0"},
-		"in the future":      {"db", dir + "/new", "--at", "2999-01-01"},
-		"its oldest is":      {"db", dir + "/new", "--at", "2001-01-01"},
-		"for example":        {"db", dir + "/new", "--at", "yesterday"},
+		"db exists":         {"db", dir + "/db"},
+		"stale-wal exists":  {"db", dir + "/stale"},
+		"no such file":      {"db", dir + "/missing/new"},
+		"btrlog log list":   {"typo", dir + "/new"},
+		"holds no database": {"empty", dir + "/new"},
+		"not a record of":   {"text", dir + "/new"},
+		"of kind mount":     {"files", dir + "/new"},
+		"is beyond it":      {"db", dir + "/new", "--at", "99"},
+		"more than 0":       {"db", dir + "/new", "--at", "0"},
+		"in the future":     {"db", dir + "/new", "--at", "2999-01-01"},
+		"its oldest is":     {"db", dir + "/new", "--at", "2001-01-01"},
+		"for example":       {"db", dir + "/new", "--at", "yesterday"},
 	} {
 		refused(t, reason, n.command(append([]string{"sqlite", "restore"}, args...)...))
 	}
