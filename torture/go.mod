@@ -6,6 +6,6 @@ replace github.com/btrlog/btrlog => ..
 
 require (
 	github.com/anishathalye/porcupine v1.3.1
-	github.com/btrlog/btrlog v0.0.0-20261230072638-da7f9a6913b8
+	github.com/btrlog/btrlog v0.0.0-20261230074220-0374e56bcb0f
 	golang.org/x/sys v0.47.0
 )

@@ -5,7 +5,7 @@ go 1.26.0
 replace github.com/btrlog/btrlog => ../..
 
 require (
-	github.com/btrlog/btrlog v0.0.0-20261230072638-da7f9a6913b8
+	github.com/btrlog/btrlog v0.0.0-20261230074220-0374e56bcb0f
 	golang.org/x/exp v0.0.0-20261211212107-2c960c75c82f
 )
 
