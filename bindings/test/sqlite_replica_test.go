@@ -4,6 +4,7 @@ import (
 	"flag"
 	"fmt"
 	"math/rand/v2"
+	"os"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -13,6 +14,7 @@ import (
 	"github.com/btrlog/btrlog/bindings/internal/rig"
 	"github.com/btrlog/btrlog/internal/testkit/cluster"
 	"github.com/btrlog/btrlog/internal/testkit/wait"
+	"github.com/btrlog/btrlog/objstore"
 )
 
 var bankHosts = flag.Int("bank-hosts", 2, "writers in turn beside the replicas of a bank")
@@ -202,6 +204,55 @@ func TestSQLiteReplicaCatchesUpBehindATrim(t *testing.T) {
 	equal(t, replica.do("1 SELECT x FROM t"), "1")
 	replica.refuses("end it before you wait", "1 PRAGMA btrlog_wait")
 	equal(t, replica.do("1 COMMIT; SELECT x FROM t"), "3")
+}
+
+// Nodes serve trimmed records for a while, so these readers use only the bucket.
+func TestSQLiteReadersBeginAgainWhenTheirRecordsAreGone(t *testing.T) {
+	n := startNodes(t, nil)
+	n.createHurried(t, "db")
+	host := startSQL(t, "newest")
+	host.do("0 .open "+n.sqliteURI(t.TempDir()+"/db", "db"), "0 CREATE TABLE ballast(b)",
+		"0 CREATE TABLE t AS SELECT 1 x, randomblob(2000000) b")
+	n.awaitArchived(t, "db", host.lsn(0))
+	fromBucket := "?vfs=btrlog&log=db&timeout=1m&mode=ro&archive_only=true&store=" + n.StoreURL()
+	replica := startSQL(t, "newest")
+	replica.do("0 .open file:" + t.TempDir() + "/db" + fromBucket + "&follow=true")
+	replica.Pause()
+	opener := startSQL(t, "newest")
+	file := t.TempDir() + "/db"
+	_, err := fmt.Fprintln(opener.In, "0 .open file:"+file+fromBucket)
+	cluster.Must(t, err)
+	// The marker is written just before the replay. A pause between two looks would miss that.
+	for ctx := cluster.Patient(t); ctx.Err() == nil; {
+		if marker, err := os.Stat(file + "-btrlog"); err == nil && marker.Size() > 0 {
+			break
+		}
+	}
+	opener.Pause()
+
+	host.do("0 UPDATE t SET x = 2", "0 "+ballast, "0 "+ballast)
+	n.awaitArchived(t, "db", host.lsn(0))
+	store, root := n.client(t).ObjectStore()
+	var keys []string
+	for _, folder := range []string{"arch/", "pack/"} {
+		for object, err := range objstore.All(cluster.Patient(t), store, root+folder) {
+			cluster.Must(t, err)
+			keys = append(keys, object.Key)
+		}
+	}
+	n.trimPast(t, "db", host, host.lsn(0))
+	n.awaitArchived(t, "db", host.lsn(0))
+	for _, key := range keys { // as the collector does, some minutes later
+		cluster.Must(t, store.Delete(cluster.Patient(t), key))
+	}
+	opener.Resume()
+	replica.Resume()
+	answer, err := opener.answer()
+	cluster.Must(t, err)
+	equal(t, answer, "ok ")
+	equal(t, opener.do("0 PRAGMA quick_check"), "ok")
+	equal(t, replica.do("0 PRAGMA btrlog_wait", "0 SELECT x FROM t"), "2")
+	equal(t, replica.do("0 PRAGMA quick_check"), "ok")
 }
 
 func TestSQLiteReadsWhileItsWriterTrims(t *testing.T) {
