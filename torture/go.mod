@@ -6,6 +6,6 @@ replace github.com/btrlog/btrlog => ..
 
 require (
 	github.com/anishathalye/porcupine v1.3.1
-	github.com/btrlog/btrlog v0.0.0-20261230074220-0374e56bcb0f
+	github.com/btrlog/btrlog v0.0.0-20261230075510-51cdef52662a
 	golang.org/x/sys v0.47.0
 )

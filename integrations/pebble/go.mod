@@ -5,7 +5,7 @@ go 1.25.0
 replace github.com/btrlog/btrlog => ../..
 
 require (
-	github.com/btrlog/btrlog v0.0.0-20261230074220-0374e56bcb0f
+	github.com/btrlog/btrlog v0.0.0-20261230075510-51cdef52662a
 	github.com/cockroachdb/pebble/v2 v2.1.7
 )
 
