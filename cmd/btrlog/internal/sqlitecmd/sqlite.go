@@ -64,6 +64,16 @@ func (s *source) open(
 	return log, newest, err
 }
 
+// outlastTrims begins again while the log's writer trims the records that an attempt reads.
+func outlastTrims[T any](attempt func() (T, error)) (T, error) {
+	const maxAttempts = 100
+	result, err := attempt()
+	for attempts := 1; errors.Is(err, btrlog.ErrTrimmed) && attempts < maxAttempts; attempts++ {
+		result, err = attempt()
+	}
+	return result, err
+}
+
 // explain adds the next step to an error.
 func (s *source) explain(cmd *cobra.Command, name string, err error) error {
 	details, _ := errors.AsType[*btrlog.Error](err)

@@ -78,10 +78,7 @@ func (o *historyOptions) find(ctx context.Context, client *btrlog.Client, name s
 }
 
 func (o *historyOptions) run(ctx context.Context, out io.Writer, client *btrlog.Client, name string) error {
-	s, err := o.find(ctx, client, name)
-	for attempts := 1; errors.Is(err, btrlog.ErrTrimmed) && attempts < maxAttempts; attempts++ {
-		s, err = o.find(ctx, client, name)
-	}
+	s, err := outlastTrims(func() (span, error) { return o.find(ctx, client, name) })
 	switch {
 	case err != nil:
 		return err

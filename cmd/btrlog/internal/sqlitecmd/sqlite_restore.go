@@ -28,9 +28,6 @@ what can be restored.
 With --store and --archive-only, no node needs to run. The bucket lacks the commits of the
 last minutes, so look at the time of the state that the command prints.`
 
-// maxAttempts limits how often a restore begins again because the writer has trimmed the log.
-const maxAttempts = 100
-
 type restoreOptions struct {
 	source
 	at     point
@@ -88,10 +85,7 @@ func checkFree(path string) error {
 }
 
 func (o *restoreOptions) run(ctx context.Context, cmd *cobra.Command, client *btrlog.Client, name, path string) error {
-	restored, err := o.attempt(ctx, cmd, client, name, path)
-	for attempts := 1; errors.Is(err, btrlog.ErrTrimmed) && attempts < maxAttempts; attempts++ {
-		restored, err = o.attempt(ctx, cmd, client, name, path)
-	}
+	restored, err := outlastTrims(func() (sqlitelog.Commit, error) { return o.attempt(ctx, cmd, client, name, path) })
 	if err != nil {
 		return err
 	}
