@@ -6,6 +6,6 @@ replace github.com/btrlog/btrlog => ..
 
 require (
 	github.com/anishathalye/porcupine v1.3.1
-	github.com/btrlog/btrlog v0.0.0-20261230075510-51cdef52662a
+	github.com/btrlog/btrlog v0.0.0-20261230075654-583275db6edf
 	golang.org/x/sys v0.47.0
 )

@@ -7,7 +7,7 @@ replace github.com/btrlog/btrlog => ../..
 // Not the newest hashicorp/raft: 1.8.0 and later cannot be built with raft-boltdb, which migrating
 // users still need. Tests against the newest version use newest.mod.
 require (
-	github.com/btrlog/btrlog v0.0.0-20261230075510-51cdef52662a
+	github.com/btrlog/btrlog v0.0.0-20261230075654-583275db6edf
 	github.com/hashicorp/raft v1.7.3
 )
 
