@@ -16,7 +16,9 @@ const nodeState = name => page.locator(`[data-node=${name}] .state`);
 async function open(url) {
   const p = await browser.newPage({viewport: {width: 1280, height: 900}});
   p.setDefaultTimeout(60e3);
-  p.on('console', m => ['error', 'warning'].includes(m.type()) && errors.push(m.text()));
+  p.on('console', m => {
+    if (['error', 'warning'].includes(m.type())) errors.push(`${m.text()} at ${m.location().url}`);
+  });
   p.on('pageerror', e => errors.push(e.stack));
   p.on('response', r => r.request().resourceType() !== 'eventsource' && loaded.push(r));
   await p.goto(url);
@@ -40,6 +42,15 @@ async function neverGreen() {
   assert.equal(await page.locator('.good').count(), 0);
   const colours = await page.locator('.icon').evaluateAll(all => all.map(e => getComputedStyle(e).color));
   assert.equal(new Set(colours).size, 1, 'all marks must have the same grey');
+}
+
+// The browser itself reports each request that fails.
+const noConnection = /net::ERR_/;
+const notServing = /status of 503 .*\/dashboard\/(stream|view)$/;
+
+// onlyErrors takes the console's errors so far, and fails unless each matches one of the patterns.
+function onlyErrors(...expected) {
+  assert.deepEqual(errors.splice(0).filter(e => !expected.some(pattern => pattern.test(e))), []);
 }
 
 before(async () => {
@@ -183,17 +194,26 @@ test('a server that hangs, stops or is killed is never green, and the page comes
   await neverGreen();
   nodes[0].kill('SIGCONT');
   await back();
+  onlyErrors(noConnection);
   await stop(nodes[0], 'SIGTERM');
   await says('n1, has stopped.');
   await neverGreen();
   await accessible('dark');
+  // A node answers 503 while it starts. That is usually too brief for the page to meet it, so the
+  // browser first gets the same answer from the test.
+  const feeds = /\/dashboard\/(stream|view)$/;
+  const refused = page.waitForResponse(r => r.url().endsWith('/view') && r.status() === 503);
+  await page.route(feeds, route => route.fulfill({status: 503, body: 'the node is starting'}));
+  await refused;
+  await neverGreen();
+  await page.unroute(feeds);
   nodes[0] = await startNode('n1', 'a', address);
   await back();
+  onlyErrors(noConnection, notServing);
   await stop(nodes[0], 'SIGKILL');
   await says('has stopped or cannot be reached');
   await neverGreen();
-  // The browser itself reports each connection that fails.
-  assert.deepEqual(errors.splice(0).filter(e => !e.includes('net::ERR_')), []);
+  onlyErrors(noConnection);
   await page.close();
 });
 
