@@ -13,7 +13,10 @@ const zones = ['a', 'b', 'c'];
 const says = (text, on = page) => on.locator('#sentence', {hasText: text}).waitFor();
 const nodeState = name => page.locator(`[data-node=${name}] .state`);
 
+// open replaces the page with a new one, and forgets the errors of the old one.
 async function open(url) {
+  await page?.close();
+  errors.length = 0;
   const p = await browser.newPage({viewport: {width: 1280, height: 900}});
   p.setDefaultTimeout(60e3);
   p.on('console', m => {
@@ -53,6 +56,26 @@ function onlyErrors(...expected) {
   assert.deepEqual(errors.splice(0).filter(e => !expected.some(pattern => pattern.test(e))), []);
 }
 
+// step declares a test. If it fails, the next one gets a fresh page and no node that is suspended.
+function step(name, body) {
+  test(name, async t => {
+    try {
+      await body(t);
+    } catch (failure) {
+      await recover().catch(e => t.diagnostic(`cannot prepare the next step: ${e.message}`));
+      throw failure;
+    }
+  });
+}
+
+async function recover() {
+  for (const node of nodes) node.kill('SIGCONT');
+  await page.close();
+  if (nodes[0].exitCode !== null || nodes[0].signalCode !== null) return;
+  page = await open(pageOf(nodes[0]));
+  await page.locator('#clock', {hasText: 'Live'}).waitFor();
+}
+
 before(async () => {
   browser = await openBrowser();
   nodes = await Promise.all(zones.map((zone, i) => startNode(`n${i + 1}`, zone)));
@@ -73,7 +96,7 @@ after(async () => {
   await stopAll();
 });
 
-test('the page and its data are below 100 KB', async t => {
+step('the page and its data are below 100 KB', async t => {
   const reply = await fetch(`${pageOf(nodes[0])}view`);
   const data = (await reply.arrayBuffer()).byteLength;
   const files = (await Promise.all(loaded.map(r => r.body()))).reduce((sum, b) => sum + b.length, 0);
@@ -82,7 +105,7 @@ test('the page and its data are below 100 KB', async t => {
   assert.match(loaded[0].headers()['content-security-policy'], /^default-src 'none'; script-src 'self';/);
 });
 
-test('a screen reader gets the outline, and no announcement without a change', async () => {
+step('a screen reader gets the outline, and no announcement without a change', async () => {
   const outline = (await page.locator('body').ariaSnapshot()).split('\n')
     .filter(line => /^\s*- (banner|main|contentinfo|region|heading|status|searchbox|table)\b/.test(line))
     .map(line => line.replace(/:.*/, '')).join('\n');
@@ -98,7 +121,7 @@ test('a screen reader gets the outline, and no announcement without a change', a
   assert.ok(sentence.every((text, i) => text !== sentence[i - 1]), `announced ${sentence}`);
 });
 
-test('the keyboard reaches everything', async () => {
+step('the keyboard reaches everything', async () => {
   const focused = () => page.evaluate(() => document.activeElement.id || document.activeElement.textContent);
   const tabTo = async (what, key = 'Tab') => {
     for (let i = 0; await focused() !== what; i++) {
@@ -135,9 +158,9 @@ test('the keyboard reaches everything', async () => {
   assert.equal(await focused(), 'h-log');
 });
 
-test('axe finds no violation, light or dark', () => accessible('light', 'dark'));
+step('axe finds no violation, light or dark', () => accessible('light', 'dark'));
 
-test('the page fits 320 pixels', async () => {
+step('the page fits 320 pixels', async () => {
   await page.setViewportSize({width: 320, height: 640});
   assert.equal(await page.evaluate(() => document.documentElement.scrollWidth), 320);
   await accessible('light');
@@ -146,7 +169,7 @@ test('the page fits 320 pixels', async () => {
   await page.locator('#filter').fill('');
 });
 
-test('a takeover is shown once', async () => {
+step('a takeover is shown once', async () => {
   write(address, 'orders', 20, 100);
   await page.locator('#events li', {hasText: 'Takeover orders'}).first().waitFor();
   for (let reports = 0; reports < 2;) {
@@ -158,7 +181,7 @@ test('a takeover is shown once', async () => {
   assert.equal(await page.locator('#events li', {hasText: 'Takeover orders'}).count(), 1);
 });
 
-test('a killed node is shown within 5 seconds', async t => {
+step('a killed node is shown within 5 seconds', async t => {
   await nodeState('n3').filter({hasText: /^up$/}).waitFor();
   const began = performance.now();
   await stop(nodes[2], 'SIGKILL');
@@ -174,7 +197,7 @@ test('a killed node is shown within 5 seconds', async t => {
   await accessible('light', 'dark');
 });
 
-test('a log that is down is red and first', async () => {
+step('a log that is down is red and first', async () => {
   nodes[1].kill('SIGSTOP');
   await page.locator('#headline.bad', {hasText: '2 of 2 logs accept no appends'}).waitFor();
   await page.locator('#headline + #down li', {hasText: /orders.*n2 does not answer/}).waitFor();
@@ -184,9 +207,9 @@ test('a log that is down is red and first', async () => {
   await page.locator('#down').waitFor({state: 'hidden'});
 });
 
-test('the console has no errors', () => assert.deepEqual(errors, []));
+step('the console has no errors', () => assert.deepEqual(errors, []));
 
-test('a server that hangs, stops or is killed is never green, and the page comes back', async () => {
+step('a server that hangs, stops or is killed is never green, and the page comes back', async () => {
   const back = () => nodeState('n2').filter({hasText: /^up$/}).waitFor();
   await back();
   nodes[0].kill('SIGSTOP');
@@ -217,19 +240,19 @@ test('a server that hangs, stops or is killed is never green, and the page comes
   await page.close();
 });
 
-test('a page polls if the node has no stream left', async () => {
+step('a page polls if the node has no stream left', async t => {
   const crowd = new AbortController(), streams = [];
+  t.after(() => crowd.abort());
+  t.after(stopAll);
   for (let i = 0; i < 64; i++) streams.push(await fetch(`${pageOf(nodes[1])}stream`, {signal: crowd.signal}));
   page = await open(pageOf(nodes[1]));
   await nodeState('n2').filter({hasText: /^up$/}).waitFor();
   assert.ok(streams.every(s => s.ok));
   assert.match(errors.splice(0).join(), /429/);
-  crowd.abort();
   await page.close();
-  await stopAll();
 });
 
-test('btrlog dashboard opens a secure cluster', async () => {
+step('btrlog dashboard opens a secure cluster', async () => {
   const {ready} = await serve('dev', '--secure', '--dir', join(dir, 'secure'), '--listen', '127.0.0.1:0',
     '--segment-file', '20MiB');
   assert.equal((await fetch(`http://${ready.addresses[0]}/dashboard/view`)).status, 403);
