@@ -72,6 +72,11 @@ var ErrDeleted = meta.ErrTombstone
 // never the Kind of an error. Nothing was changed, and nobody was fenced.
 var ErrWrongKind = meta.ErrWrongKind
 
+// ErrReadOnly matches an [ErrInvalid] for a log whose [Role] is not Writable, and the [ErrFenced]
+// of a writer whose log has moved to another cluster. It is never the Kind of an error. The message
+// names the log's home.
+var ErrReadOnly = meta.ErrReadOnly
+
 // ErrUndecided matches an [ErrUnavailable] for a log whose writer failed during an append, so that
 // the nodes that reply cannot tell where it ends. It is never the Kind of an error. Error.From and
 // Error.To are the LSNs in doubt. The next [Client.OpenWriter] decides them.

@@ -70,7 +70,8 @@ func (c *Client) ReleaseHold(ctx context.Context, log string, h Hold) error {
 	}))
 }
 
-// DeleteHeld is like [Client.Delete], but also deletes a log that has holds.
+// DeleteHeld is like [Client.Delete], but also deletes a log that has holds, or is read-only. A
+// cluster that has deleted the copy of a log can never take another copy of that log.
 func (c *Client) DeleteHeld(ctx context.Context, name string) error {
 	return public(c.inner.DeleteIf(ctx, name, func(*meta.LogRecord) error { return nil }))
 }

@@ -77,6 +77,9 @@ type LogInfo struct {
 	Mark    Mark   // zero if any program may open the log
 	// TrimmedPosition is the last known position below TrimBefore, in a log with positions.
 	TrimmedPosition Position
+	// Role is Writable unless the log's home is another cluster. Home then describes that cluster.
+	Role Role
+	Home string
 }
 
 // LostRange is an inclusive range of LSNs that was declared lost with [AcceptLoss].
@@ -120,6 +123,8 @@ func logInfo(l client.Log, err error) (LogInfo, error) {
 		Created:    r.Created,
 		Updated:    r.Updated,
 	}
+	out.Role = Role(r.Role.Kind)
+	out.Home = r.Role.Home
 	out.TrimmedPosition = Position(r.TrimMark.Position)
 	if g := r.Wanted; g != (placement.Goal{}) {
 		out.Resizing = &Resize{Profile(g.Survive.String()), g.N, g.Qw, g.Zones}
@@ -230,7 +235,7 @@ func (c *Client) TrimPosition(ctx context.Context, name string, before Position)
 //
 // Delete returns [ErrNotFound] if the log does not exist. If Delete returns [ErrUnavailable], the
 // writer may already be fenced, but the log still exists. If Error.Unknown is also set, the log may
-// or may not exist. It is safe to repeat the call.
+// or may not exist. It is safe to repeat the call. A [Role] may forbid it.
 func (c *Client) Delete(ctx context.Context, name string) error {
 	return public(c.inner.Delete(ctx, name))
 }

@@ -33,6 +33,12 @@ type Record struct {
 	Position Position
 	// Data is the record's payload. It is valid only until the next iteration. Copy it to keep it.
 	Data []byte
+	// More means that the next record belongs to the same batch. [Reader.Copies] does not set it.
+	More bool
+}
+
+func recordOf(r read.Record) Record {
+	return Record{LSN: LSN(r.LSN), Epoch: Epoch(r.Epoch), Position: Position(r.Position), Data: r.Data, More: r.More}
 }
 
 // OpenReader opens a log for reading. It can fail with [ErrNotFound], [ErrUnavailable] or
@@ -148,7 +154,7 @@ type Copy struct {
 func (r *Reader) Copies(ctx context.Context, from, to LSN) iter.Seq2[Copy, error] {
 	return func(yield func(Copy, error) bool) {
 		r.inner.Copies(ctx, protocol.LSN(from), protocol.LSN(to), func(r read.Record, object string, err error) bool {
-			return yield(Copy{Record{LSN(r.LSN), Epoch(r.Epoch), Position(r.Position), r.Data}, object}, public(err))
+			return yield(Copy{recordOf(r), object}, public(err))
 		})
 	}
 }
@@ -198,7 +204,7 @@ func (r *Reader) records(
 func records(inner iter.Seq2[read.Record, error]) iter.Seq2[Record, error] {
 	return func(yield func(Record, error) bool) {
 		inner(func(r read.Record, err error) bool {
-			return yield(Record{LSN(r.LSN), Epoch(r.Epoch), Position(r.Position), r.Data}, public(err))
+			return yield(recordOf(r), public(err))
 		})
 	}
 }

@@ -27,6 +27,7 @@ type Writer struct {
 //   - [ErrWriterActive]: [WriterOptions.IfSilentFor] was not met. Nothing was changed.
 //   - [ErrKey]: [Config.Keys] does not match the log. Nothing was changed.
 //   - [ErrWrongKind]: the log has the [Mark] of another program. Nothing was changed.
+//   - [ErrReadOnly]: the log's home is another cluster. Nothing was changed.
 //   - [ErrUnavailable]: the object store or the nodes in Error.Missing did not reply. No data is
 //     lost, but the previous writer may already be fenced.
 //   - [ErrDataLoss]: the log has positions, and its last record is unreadable. Opening such a log

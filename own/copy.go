@@ -42,8 +42,8 @@ type Copying struct {
 	// From and To have the same Tail.
 	From, To Site
 	options  CopyOptions
-	writer   *btrlog.Writer // of To; nil before the first record, and after a gap
-	written  hash.Hash      // of all that was appended
+	out      Transcript // of To
+	written  hash.Hash  // of all that was appended
 }
 
 // Stored reports that so many bytes of objects were copied.
@@ -59,9 +59,9 @@ func (c *Copying) CopyObject(ctx context.Context, from, to Objects, name string)
 	return to.Put(ctx, name, body)
 }
 
-// Copy creates a log with the options, mark, LSNs, positions, gaps and [Objects] of another, and
-// reads it back. The two clients may have other clusters and other keys. The copy has a new ID, and
-// neither holds nor proofs. Copy returns the source as it was copied.
+// Copy creates a log with the options, mark, LSNs, positions, batches, gaps and [Objects] of
+// another, and reads it back. The two clients may have other clusters and other keys. The copy has
+// a new ID, and neither holds nor proofs. Copy returns the source as it was copied.
 //
 // It returns [btrlog.ErrExists] if the name is taken. After any other failure, it tries to delete
 // the copy. It never changes the source, except as [CopyOptions.Fence] says.
@@ -133,11 +133,12 @@ func (c *Copying) create(ctx context.Context, client *btrlog.Client, name string
 		return err
 	}
 	c.To, err = openSite(ctx, client, name)
+	c.out = Transcript{Client: client, Log: c.To.Info}
 	return err
 }
 
 func (c *Copying) run(ctx context.Context, format Format) error {
-	defer c.closeWriter(ctx)
+	defer c.out.Close(ctx)
 	began := time.Now()
 	if err := c.settleSource(ctx); err != nil {
 		return err
@@ -201,7 +202,7 @@ func (c *Copying) copyRecords(ctx context.Context, rewrite Rewrite) error {
 	}
 	gap := func(lost btrlog.LostRange) error {
 		lost.From = max(lost.From, c.From.Info.TrimBefore)
-		return c.skip(ctx, lost)
+		return c.out.Skip(ctx, lost)
 	}
 	for r, err := range c.From.Records(ctx, gap) {
 		if errors.Is(err, btrlog.ErrTrimmed) {
@@ -211,7 +212,7 @@ func (c *Copying) copyRecords(ctx context.Context, rewrite Rewrite) error {
 			r.Data, err = rewrite(r)
 		}
 		if err == nil {
-			err = c.append(ctx, r)
+			err = c.out.Append(ctx, r)
 		}
 		if err != nil {
 			return err
@@ -219,7 +220,7 @@ func (c *Copying) copyRecords(ctx context.Context, rewrite Rewrite) error {
 		digest(c.written, r)
 		c.options.Progress(1, int64(len(r.Data)))
 	}
-	return c.sync(ctx)
+	return c.out.Sync(ctx)
 }
 
 // copyTrim makes the copy begin where the source does. An empty record stands for the last trimmed
@@ -230,57 +231,17 @@ func (c *Copying) copyTrim(ctx context.Context) error {
 		return nil
 	}
 	if last > 1 {
-		if err := c.skip(ctx, btrlog.LostRange{From: 1, To: last - 1, Skipped: true}); err != nil {
+		if err := c.out.Skip(ctx, btrlog.LostRange{From: 1, To: last - 1, Skipped: true}); err != nil {
 			return err
 		}
 	}
-	if err := c.append(ctx, btrlog.Record{LSN: last, Position: c.From.Info.TrimmedPosition}); err != nil {
+	if err := c.out.Append(ctx, btrlog.Record{LSN: last, Position: c.From.Info.TrimmedPosition}); err != nil {
 		return err
 	}
-	if err := c.sync(ctx); err != nil {
+	if err := c.out.Sync(ctx); err != nil {
 		return err
 	}
-	return c.writer.Trim(ctx, last+1)
-}
-
-func (c *Copying) skip(ctx context.Context, lost btrlog.LostRange) error {
-	if err := c.sync(ctx); err != nil {
-		return err
-	}
-	c.closeWriter(ctx)
-	return c.To.Client.Discard(ctx, c.To.Info.Name, c.To.Info.ID, lost)
-}
-
-func (c *Copying) append(ctx context.Context, r btrlog.Record) (err error) {
-	if c.writer == nil {
-		if c.writer, err = c.To.Client.OpenWriter(ctx, c.To.Info.Name, btrlog.WriterOptions{}); err != nil {
-			return err
-		}
-	}
-	var lsn btrlog.LSN
-	if c.To.Info.Options.Positions {
-		lsn, err = c.writer.AppendAt(ctx, r.Position, r.Data)
-	} else {
-		lsn, err = c.writer.Append(ctx, r.Data)
-	}
-	if err == nil && lsn != r.LSN {
-		return fmt.Errorf("%w: another program has appended to log %s", btrlog.ErrFenced, c.To.Info.Name)
-	}
-	return err
-}
-
-func (c *Copying) sync(ctx context.Context) error {
-	if c.writer == nil {
-		return nil
-	}
-	return c.writer.Sync(ctx, c.writer.Info().Next-1)
-}
-
-func (c *Copying) closeWriter(ctx context.Context) {
-	if c.writer != nil {
-		_ = c.writer.Close(ctx) // the records that count were synced
-		c.writer = nil
-	}
+	return c.out.writer.Trim(ctx, last+1)
 }
 
 func digest(h hash.Hash, r btrlog.Record) {
@@ -343,7 +304,7 @@ func (c *Copying) finish(ctx context.Context) error {
 	from, to := c.From.Info, c.To.Info
 	if c.options.Fence {
 		c.options.Step("waiting until the copy is archived")
-		c.closeWriter(ctx) // that ends the last segment
+		c.out.Close(ctx) // that ends the last segment
 		patient, cancel := context.WithTimeout(ctx, archivePatience)
 		defer cancel()
 		if last := c.To.lastRecord(); last != 0 {

@@ -28,7 +28,7 @@ func Delete(
 	}
 	// A mount deletes its own folder, which a fork may share. Proofs outlast their log, as
 	// evidence.
-	for _, objects := range append(s.otherFolders(), s.Objects("kafka"), s.Objects("pg")) {
+	for _, objects := range append(s.otherFolders(), s.Objects("kafka"), s.Objects("mirror"), s.Objects("pg")) {
 		listed, err := objects.Sweep(ctx, "", nil)
 		// The right to delete a log does not include the right to look for its objects.
 		if err != nil && (listed > 0 || !errors.Is(err, objstore.ErrDenied)) {

@@ -25,6 +25,26 @@ type Format struct {
 	// Verify, if not nil, checks that those objects exist. With deep, it reads them. Its error for
 	// a missing or damaged one matches [objstore.ErrNotFound] or [objstore.ErrDamaged].
 	Verify func(ctx context.Context, s Site, deep bool) error
+	// Needs, if not nil, tells a mirror to which other logs the records of a log refer. It is asked
+	// about every log, has no keys, and returns nil for a log that stands alone. It is asked again
+	// when the log's metadata changes or it gets new objects.
+	Needs func(context.Context, Site) (*Need, error)
+}
+
+// Need describes the logs to which the records of another log refer. A mirror copies a record only
+// after all that those logs had when the record was committed.
+type Need struct {
+	// Prefix begins the names of the logs.
+	Prefix string
+	// Match chooses among them. Its argument has only the name, the ID, the kind of the mark and
+	// the names of the holds. Logs must not need each other.
+	Match func(btrlog.LogInfo) bool
+	// Unopened means that a record may refer to a log that no writer has opened. Only a listing
+	// finds such a log, so this suits logs that are seldom written.
+	Unopened bool
+	// Indexes means that the log also relies on objects of those logs that change, as a fork does
+	// on its pin. They are copied each time that Needs has returned this.
+	Indexes bool
 }
 
 // Rewrite returns the data that a record has in the copy.

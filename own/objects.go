@@ -86,7 +86,7 @@ var (
 	ownersFolders = []string{"kafka", "mount", "pg"}
 	// topFolders lie directly below the cluster's root, and have plain objects beside encrypted
 	// ones.
-	topFolders = append([]string{"proofs"}, ownersFolders...)
+	topFolders = append([]string{"mirror", "proofs"}, ownersFolders...)
 )
 
 // Key returns the key of an object in the store.

@@ -72,6 +72,8 @@ func (c *candidate) check(info btrlog.LogInfo) error {
 	case info.Mark.Kind != "" && info.Mark.Kind != c.cfg.Mark.Kind:
 		return c.refusal(btrlog.ErrInvalid,
 			fmt.Errorf("%w, of kind %v: check the name of the log", btrlog.ErrWrongKind, info.Mark))
+	case info.Role != btrlog.Writable:
+		return info.CheckWritable()
 	case limited && !c.cfg.Mark.Trimmable:
 		return c.refusal(btrlog.ErrInvalid,
 			errors.New("its retention limit would remove records that the program needs: remove the limit"))

@@ -17,6 +17,7 @@ func Format() own.Format {
 		Recognize: catalog.IsCatalog,
 		Copy:      copyLog,
 		Verify:    partition.VerifyChunks,
+		Needs:     catalog.Needs,
 	}
 }
 

@@ -5,6 +5,7 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/own"
@@ -12,7 +13,20 @@ import (
 
 // Format lets package own copy and verify a mount's checkpoints.
 func Format() own.Format {
-	return own.Format{Kind: Kind, Folder: folder, Copy: copyCheckpoints, Verify: verifyCheckpoints}
+	return own.Format{Kind: Kind, Folder: folder, Copy: copyCheckpoints, Verify: verifyCheckpoints, Needs: needsParents}
+}
+
+// needsParents names the logs whose chunks a fork shares.
+func needsParents(ctx context.Context, s own.Site) (*own.Need, error) {
+	if kind := s.Info.Mark.Kind; kind != "" && kind != Kind {
+		return nil, nil
+	}
+	x, err := objectsAt(s).readIndex(ctx)
+	if err != nil || len(x.Parents) == 0 {
+		return nil, err
+	}
+	isParent := func(log btrlog.LogInfo) bool { return slices.Contains(x.Parents, uint64(log.ID)) }
+	return &own.Need{Match: isParent, Indexes: true}, nil
 }
 
 // objectsAt is objectsOf for a command, which must not wait for the store for ever.

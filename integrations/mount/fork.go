@@ -37,6 +37,10 @@ func Fork(ctx context.Context, client *btrlog.Client, cfg Config, name string) e
 	}
 	defer p.close()
 	defer context.AfterFunc(ctx, func() { p.fail(context.Cause(ctx)) })()
+	// The mirror would undo the fork's pin, and then delete the chunks that the fork shares.
+	if err := p.info.CheckWritable(); err != nil {
+		return fmt.Errorf("%w; to get its files in this cluster, use 'btrlog log copy'", err)
+	}
 	if err := p.view(ctx); err != nil {
 		return err
 	}

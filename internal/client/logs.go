@@ -201,7 +201,7 @@ func (c *Client) Logs(ctx context.Context, prefix string) iter.Seq2[Log, error] 
 
 // Delete implements btrlog.Client.Delete.
 func (c *Client) Delete(ctx context.Context, name string) error {
-	return c.DeleteIf(ctx, name, (*meta.LogRecord).Unheld)
+	return c.DeleteIf(ctx, name, (*meta.LogRecord).Deletable)
 }
 
 // DeleteUnchanged deletes a log unless an open has completed after the given epoch. An open that is
@@ -212,7 +212,7 @@ func (c *Client) DeleteUnchanged(ctx context.Context, name string, id protocol.L
 			return &failure.Error{Kind: failure.ErrFenced, Op: "delete", Log: name,
 				Err: errors.New("it was opened meanwhile, by " + rec.LastUser().Opener)}
 		}
-		return rec.Unheld()
+		return rec.Deletable()
 	})
 }
 

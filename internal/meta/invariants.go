@@ -31,6 +31,9 @@ func (r *LogRecord) validate() error {
 	if err := r.Mark.Check(); err != nil {
 		return err
 	}
+	if err := r.Role.validate(); err != nil {
+		return err
+	}
 	last := r.History.Last()
 	switch {
 	case r.ID == 0:
@@ -101,6 +104,9 @@ func (r *LogRecord) follows(old *LogRecord) error {
 	}
 	if err := r.followsLost(old); err != nil {
 		return err
+	}
+	if r.Role.Term < old.Role.Term {
+		return fmt.Errorf("term falls from %d to %d", old.Role.Term, r.Role.Term)
 	}
 	if r.TrimBefore < old.TrimBefore {
 		return fmt.Errorf("trim point falls from %d to %d", old.TrimBefore, r.TrimBefore)

@@ -330,7 +330,7 @@ func (c *Catalog) DeleteIf(ctx context.Context, name string, o Owner, admit func
 		tried = old.ID
 		next := old.clone()
 		next.State, next.Holds = Deleted, nil
-		next.Mark = Mark{} // so that any release can reuse the name
+		next.Mark, next.Role = Mark{}, Role{} // so that any release can reuse the name
 		return next, nil
 	})
 	return err
@@ -403,7 +403,7 @@ func (c *Catalog) RaiseEpoch(ctx context.Context, name string, r Raise) (Log, er
 			}
 		}
 		next := old.clone()
-		next.Epoch++
+		next.Epoch = old.nextEpoch()
 		next.OpenNonce, next.Opener = r.Nonce, r.Opener
 		if next.Displaced = (User{}); r.Maintenance {
 			if old.Ensemble == "" {

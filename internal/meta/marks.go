@@ -57,8 +57,12 @@ func (m Mark) String() string {
 	return fmt.Sprintf("%s (%s)", m.Kind, m.Label)
 }
 
-// AdmitOpen refuses a writer of another kind than the log's. The empty kind is one too.
+// AdmitOpen refuses a writer of another kind than the log's. The empty kind is one too. A
+// read-only log admits only the mirror.
 func (r *LogRecord) AdmitOpen(kind string) error {
+	if err := r.admitRole("open", kind); err != nil || IsMirror(kind) {
+		return err
+	}
 	if r.Mark.Kind == "" || r.Mark.Kind == kind {
 		return nil
 	}
@@ -67,6 +71,9 @@ func (r *LogRecord) AdmitOpen(kind string) error {
 
 // AdmitTrim refuses a trim or a retention limit that could take records from the log's owner.
 func (r *LogRecord) AdmitTrim(kind string) error {
+	if err := r.admitRole("trim", kind); err != nil || IsMirror(kind) {
+		return err
+	}
 	if r.Mark.Kind == "" || r.Mark.Kind == kind || r.Mark.Trimmable {
 		return nil
 	}
@@ -111,6 +118,9 @@ func (c *Catalog) SetMark(ctx context.Context, name string, id protocol.LogID, m
 	log, err := c.change(ctx, w, name, id, func(next *LogRecord) bool {
 		refusal = nil
 		if next.Mark == mark {
+			return false
+		}
+		if refusal = next.admitRole("mark", ""); refusal != nil {
 			return false
 		}
 		if mark.Kind != "" && next.AdmitOpen(mark.Kind) != nil {

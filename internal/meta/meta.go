@@ -55,7 +55,8 @@ import (
 //	3  a log that maintenance has opened, or that waits for a resize; a node with NodeNotes
 //	4  a log with holds
 //	5  a log with a mark
-const FormatVersion = 5
+//	6  a log with a role
+const FormatVersion = 6
 
 const (
 	firstVersion = 1
@@ -65,6 +66,7 @@ const (
 	healVersion  = 3
 	holdVersion  = 4
 	markVersion  = 5
+	roleVersion  = 6
 )
 
 // Limits.

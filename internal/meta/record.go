@@ -97,6 +97,7 @@ type LogRecord struct {
 	Lost             []LostRange
 	Holds            []Hold // sorted by name; none is below the trim point
 	Mark             Mark   // zero if any program may open the log
+	Role             Role   // zero if the log was never in another cluster
 	Created, Updated time.Time
 	Revision         int64  // number of writes of this object
 	Write            string // nonce of the last write (ME2)
@@ -242,6 +243,7 @@ type logJSON struct {
 	Lost       []lostJSON       `json:"lost,omitempty"`
 	Holds      []Hold           `json:"holds,omitempty"`
 	Mark       Mark             `json:"mark,omitzero"`
+	Role       Role             `json:"role,omitzero"`
 	Created    time.Time        `json:"created"`
 	Updated    time.Time        `json:"updated"`
 	Revision   int64            `json:"revision"`
@@ -282,6 +284,8 @@ func (o *optionsJSON) UnmarshalJSON(body []byte) error {
 // version returns the lowest record version that can represent r.
 func (r *LogRecord) version() int {
 	switch {
+	case r.Role != Role{}:
+		return roleVersion
 	case r.Mark != Mark{}:
 		return markVersion
 	case len(r.Holds) > 0:
@@ -304,7 +308,7 @@ func (r *LogRecord) encode() ([]byte, error) {
 		Format: r.version(), Lost: lost, Name: r.Name, ID: hex64(r.ID), State: r.State,
 		Epoch: r.Epoch, OpenNonce: r.OpenNonce, Opener: r.Opener, Displaced: r.Displaced, Wanted: r.Wanted,
 		Ensemble: r.Ensemble, History: r.History, TrimBefore: r.TrimBefore, Created: r.Created, Updated: r.Updated,
-		TrimMark: r.TrimMark, Holds: r.Holds, Mark: r.Mark, Revision: r.Revision, Write: r.Write,
+		TrimMark: r.TrimMark, Holds: r.Holds, Mark: r.Mark, Role: r.Role, Revision: r.Revision, Write: r.Write,
 		Options: optionsJSON{
 			plainOptions(o), o.FlushAge.Milliseconds(), o.Retention.Age.Milliseconds(), o.Retention.Bytes,
 		},
@@ -351,6 +355,7 @@ func (r *LogRecord) decode(body []byte) error {
 		TrimMark:   j.TrimMark,
 		Holds:      j.Holds,
 		Mark:       j.Mark,
+		Role:       j.Role,
 		Created:    j.Created,
 		Updated:    j.Updated,
 		Revision:   j.Revision,

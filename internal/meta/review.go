@@ -1,6 +1,7 @@
 package meta
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -304,7 +305,7 @@ func (r *reviewer) log(name string) (steps []Step, err error) {
 		return []Step{{ActionDelete, "id " + next.ID.String(), auth.Delete}}, nil
 	}
 	if next.Epoch != old.Epoch {
-		if next.Epoch != old.Epoch+1 {
+		if next.Epoch != old.nextEpoch() {
 			return nil, r.invalid("the epoch jumps from %d to %d", old.Epoch, next.Epoch)
 		}
 		if err := CheckOpener(next.Opener); err != nil {
@@ -362,6 +363,14 @@ func (r *reviewer) log(name string) (steps []Step, err error) {
 		// A mark locks the log's programs out, or lets strangers in. Either can end its use.
 		steps = append(steps, Step{"change-mark", next.Mark.String(), auth.Delete})
 	}
+	if next.Role != old.Role {
+		if err := r.requireRoles(r.ctx); err != nil {
+			return nil, err
+		}
+		// Like a mark, a role can lock the log's programs out.
+		detail := fmt.Sprintf("%s in term %d", cmp.Or(next.Role.Kind, "writable"), next.Role.Term)
+		steps = append(steps, Step{"change-role", detail, auth.Delete})
+	}
 	if next.version() >= healVersion || next.Options.Survive != old.Options.Survive {
 		if err := r.RequireHealing(r.ctx); err != nil {
 			return nil, err
@@ -411,6 +420,9 @@ func (r *reviewer) creation(tombstone, next *LogRecord) error {
 	}
 	if err := checkLevel(next.Options.AddedOptions, r.Level()); err != nil {
 		return r.invalid("%w", err)
+	}
+	if next.Role != (Role{}) {
+		return r.requireRoles(r.ctx)
 	}
 	if next.Mark != (Mark{}) {
 		return r.RequireMarks(r.ctx)

@@ -78,6 +78,7 @@ type Node struct {
 	mtu       int // see Config.MTU
 	server    *http.Server
 	traffic   traffic
+	journal   journal
 	streams   *intake.Slots
 	reporter  report.Reporter
 	echoes    doctor.Responder

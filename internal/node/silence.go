@@ -50,6 +50,7 @@ type heard struct {
 	epoch  protocol.Epoch // the promised epoch, whose messages count
 	newest protocol.Epoch // the highest epoch that was promised or named in a query
 	first  protocol.LSN   // of the latest append
+	noted  uint64         // journal.reads at the log's latest entry
 }
 
 // advance moves the clock at the start of a turn.
@@ -95,6 +96,7 @@ func (t *thread) hear(m protocol.Request) {
 	}
 	log := m.LogID()
 	if h := t.hearing.logs[log]; h != nil && h.epoch == epoch {
+		t.noteActivity(h, m)
 		if a, ok := m.(*protocol.Append); ok {
 			// If a writer keeps repeating an append that is already stored, the replies are not
 			// reaching it. Such a writer cannot commit, so it does not count as active.
@@ -105,7 +107,9 @@ func (t *thread) hear(m protocol.Request) {
 		}
 		h.at = t.hearing.clock
 	} else if promised, deleted := t.core.Machine().Promised(log); promised == epoch && !deleted {
-		*t.heardOf(log) = heard{at: t.hearing.clock, epoch: epoch, newest: epoch}
+		h = t.heardOf(log)
+		*h = heard{at: t.hearing.clock, epoch: epoch, newest: epoch}
+		t.noteActivity(h, m)
 	}
 }
 

@@ -41,6 +41,10 @@ type AcceptLoss struct {
 	// in Gone may have written an object just before the open began. Listings may omit that object
 	// until Lag has passed.
 	Lag Time
+	// Repeats means that every writer of the log repeats the records of another cluster. No LSN is
+	// skipped then. An unfenced writer can only store the same bytes, and the next one must go on
+	// with the next LSN.
+	Repeats bool
 }
 
 // ArchiveNode is the node name that stands for the archive. An open that accepts loss treats the
@@ -288,7 +292,7 @@ func (o *Opener) giveUpTail() error {
 		return err
 	}
 	o.b = t
-	if !decided && !Mutated(o.cfg.Rules.NoLossSkip) {
+	if !decided && !o.cfg.Loss.Repeats && !Mutated(o.cfg.Rules.NoLossSkip) {
 		if t > MaxLSN/2 {
 			return fmt.Errorf("LSN %d is too high to skip %d LSNs", t, LossSkip)
 		}

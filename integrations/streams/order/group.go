@@ -49,9 +49,20 @@ func Format() own.Format {
 	return own.Format{
 		Kind:      mark.Kind,
 		Recognize: func(_ context.Context, s own.Site) bool { return isGroup(s.Info) },
+		Needs:     needsMembers,
 		NoCopy: "it is a group, whose cuts name the ids of its members; copy the members, and join the copies " +
 			"to a new group",
 	}
+}
+
+// needsMembers knows the members by their holds, because the cuts may be encrypted.
+func needsMembers(_ context.Context, s own.Site) (*own.Need, error) {
+	if !isGroup(s.Info) {
+		return nil, nil
+	}
+	prefix := holdPrefixOf(s.Info.ID)
+	isOurs := func(h btrlog.Hold) bool { return strings.HasPrefix(h.Name, prefix) }
+	return &own.Need{Match: func(log btrlog.LogInfo) bool { return slices.ContainsFunc(log.Holds, isOurs) }}, nil
 }
 
 func isGroup(log btrlog.LogInfo) bool {
@@ -155,7 +166,9 @@ func (g *Group) Info(ctx context.Context) (Info, error) {
 }
 
 // holdPrefix is followed by the number of the join, so a trim cannot release a later join's hold.
-func (g *Group) holdPrefix() string { return "order." + g.cuts.ID().String() + "." }
+func (g *Group) holdPrefix() string { return holdPrefixOf(g.cuts.ID()) }
+
+func holdPrefixOf(group btrlog.LogID) string { return "order." + group.String() + "." }
 
 // Trim gives up the places below the given one, in whole cuts and except for the last cut. It moves
 // the group's holds, so that the members' own retention or trims can remove those records. It is

@@ -98,9 +98,9 @@ func (v *visit) collectDeleted(ctx context.Context) error {
 // log's objects only if something has happened that could allow more than at the last visit.
 func (v *visit) expire(ctx context.Context, log *meta.Log) error {
 	a, rec := v.agenda, &log.Record
-	changed := rec.Options.Retention != a.retention || rec.HeldFrom() > a.held
-	a.expiring = (a.expiring || changed) && rec.Options.Retention != (meta.Retention{})
-	a.retention = rec.Options.Retention
+	changed := rec.Retention() != a.retention || rec.HeldFrom() > a.held
+	a.expiring = (a.expiring || changed) && rec.Retention() != (meta.Retention{})
+	a.retention = rec.Retention()
 	a.held = rec.HeldFrom()
 	a.trim = rec.TrimBefore
 	if !changed && a.retention.Bytes == 0 && !v.hasAged(a, &v.Known, v.cfg.Elapsed()) {
@@ -142,7 +142,7 @@ func (v *visit) expire(ctx context.Context, log *meta.Log) error {
 
 // retention returns which records the log's settings allow to be deleted now.
 func (v *visit) retention(rec *meta.LogRecord) (archive.Retention, error) {
-	r := rec.Options.Retention
+	r := rec.Retention()
 	want := archive.Retention{Bytes: r.Bytes, Lost: rec.LostRanges()}
 	if r.Age <= 0 {
 		return want, nil

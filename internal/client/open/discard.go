@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"github.com/btrlog/btrlog/internal/client/failure"
+	"github.com/btrlog/btrlog/internal/meta"
 	"github.com/btrlog/btrlog/internal/protocol"
 )
 
@@ -39,7 +40,9 @@ func (c *Client) discard(ctx context.Context, name string, id protocol.LogID, ki
 	if err != nil {
 		return err
 	}
-	if tail := settled.Result.Config.Tail; settled.Metadata.ID != id || r.From > tail+1 || r.To < tail {
+	tail := settled.Result.Config.Tail
+	// A mirror may learn of its source's loss only after it has copied the records behind it.
+	if settled.Metadata.ID != id || r.From > tail+1 || r.To < tail && !meta.IsMirror(kind) {
 		return failure.Invalid(op, name, "it ends at LSN %d, so LSNs %d to %d are not its end; "+
 			"nothing was discarded", tail, r.From, r.To)
 	}

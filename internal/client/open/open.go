@@ -176,6 +176,9 @@ func (c *Client) takeoverOnce(
 	if err != nil {
 		return nil, err
 	}
+	if loss != nil {
+		loss.Repeats = rec.Role.Kind == meta.Copy
+	}
 	if !target.Equal(recorded) {
 		// This write precedes the fence, so that the old epoch goes on if the store fails here.
 		if _, _, err := c.Catalog.PutEnsemble(ctx, target); err != nil {
@@ -234,7 +237,10 @@ func (c *Client) admit(rec *meta.LogRecord, kind string, noAppends bool) error {
 	if noAppends && kind == "" {
 		return nil
 	}
-	if err := rec.AdmitOpen(kind); err != nil || noAppends {
+	if noAppends {
+		return rec.AdmitOpen(kind)
+	}
+	if err := rec.AdmitAppends(kind); err != nil || meta.IsMirror(kind) { // it appends stored bytes
 		return err
 	}
 	return c.CheckKeys(rec)

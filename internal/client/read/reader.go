@@ -72,6 +72,7 @@ type Record struct {
 	Epoch    protocol.Epoch
 	Position protocol.Position
 	Data     []byte
+	More     bool
 }
 
 // Cache is the transport's handler of a writer that keeps recent records in memory.

@@ -213,6 +213,7 @@ func (r *Reader) records(in []protocol.Record) []Record {
 	defer r.mu.Unlock()
 	for i := range in {
 		out[i] = r.record(in[i].LSN, in[i].Data)
+		out[i].More = in[i].More
 		out[i].Epoch = r.merge.EpochAt(in[i].LSN)
 	}
 	return out
@@ -280,7 +281,9 @@ func (r *Reader) produceCold(
 		}
 		at := len(c.bytes)
 		c.bytes = append(c.bytes, rec.Data...)
-		c.records = append(c.records, r.record(rec.LSN, c.bytes[at:len(c.bytes):len(c.bytes)]))
+		kept := r.record(rec.LSN, c.bytes[at:len(c.bytes):len(c.bytes)])
+		kept.More = rec.More
+		c.records = append(c.records, kept)
 		next = rec.LSN + 1
 	}
 	if !flush() {

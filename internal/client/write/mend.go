@@ -257,6 +257,9 @@ func (w *Writer) recordSeen(rec *meta.LogRecord, confirms bool) {
 	if w.err != nil || !deleted && !newer && !confirms {
 		return
 	}
+	if !meta.IsMirror(w.kind) {
+		w.moved = rec.Role.ReadOnly()
+	}
 	w.machine.RecordSeen(rec.Epoch, user.Epoch, deleted)
 	if newer && w.machine.Displaced() {
 		w.owner, w.metadata = rec.Owner(), *rec

@@ -8,6 +8,7 @@ import (
 	"github.com/btrlog/btrlog/internal/client/encrypt"
 	"github.com/btrlog/btrlog/internal/client/failure"
 	"github.com/btrlog/btrlog/internal/client/open"
+	"github.com/btrlog/btrlog/internal/meta"
 	"github.com/btrlog/btrlog/internal/network/stagetrace"
 	"github.com/btrlog/btrlog/internal/network/transport"
 	"github.com/btrlog/btrlog/internal/network/wire"
@@ -87,7 +88,7 @@ func newWriter(ctx context.Context, c *open.Client, name string, t *open.Result,
 		return nil, err
 	}
 	m.SetFlushAge(t.Metadata.Settings().FlushAgeMS)
-	if c.Config.Keys != nil {
+	if c.Config.Keys != nil && !meta.IsMirror(o.Kind) {
 		m.SetCipher(c.Config.Keys.Encrypter(encrypt.Records(cfg.Log)))
 	}
 	w := &Writer{

@@ -67,6 +67,7 @@ type Writer struct {
 	push        protocol.Watermark // scratch
 	armed       protocol.Time      // when the transport will call Tick
 	err         *failure.Error     // why the writer ended; never changes once set
+	moved       error              // names the log's new home, if the writer has seen one
 	closing     bool
 	wide        bool           // see worthWidening
 	drained     chan struct{}  // closed when a closing writer is settled
@@ -318,6 +319,9 @@ func (w *Writer) fail(err error) {
 	if w.mending.blind && kind == failure.ErrFenced && w.machine.Unconfirmed() {
 		err = fmt.Errorf("%w; a move of the log may be the cause, but the object store %s cannot be read (%v); "+
 			"open the log again when it can", err, w.client.Store, w.progress.err)
+	}
+	if w.moved != nil && errors.Is(kind, failure.ErrFenced) {
+		err = fmt.Errorf("%w; %w", err, w.moved)
 	}
 	e := &failure.Error{Kind: kind, Op: "write", Log: w.name, Epoch: w.machine.Epoch(),
 		Retryable: retryable, Err: err}

@@ -81,7 +81,7 @@ func (c *Catalog) findTopics(ctx context.Context) (map[string]*Topic, error) {
 			others = append(others, name+"-")
 		}
 		parts := partitionLog.FindStringSubmatch(strings.TrimPrefix(log.Name, c.Name))
-		if parts == nil {
+		if parts == nil || log.Role != btrlog.Writable { // a mirror keeps deleted logs for a while
 			continue
 		}
 		exists[log.Name] = true
