@@ -14,7 +14,7 @@ func goTest(t *testing.T, functions string) (string, error) {
 	write(t, "go.mod", "module example.com/sample\n")
 	write(t, "sample_test.go", "package sample\nimport \"testing\"\nvar _ testing.T\n"+functions)
 	cmd := exec.Command("go", "test", "-json", "-vet=off", ".")
-	cmd.Env = append(cmd.Environ(), "GOWORK=off", "GOFLAGS=")
+	cmd.Env = append(cmd.Environ(), "GOWORK=off")
 	events, _ := cmd.Output() // progress must find each failure without the exit code
 	var out strings.Builder
 	err := progress(bytes.NewReader(events), &out)

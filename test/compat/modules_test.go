@@ -33,7 +33,7 @@ func buildWithHead(t *testing.T, module string) int {
 		cmd := exec.Command("go", args...)
 		cmd.Dir = module
 		cmd.Env = append(os.Environ(), "GOWORK=off", "CGO_ENABLED=0",
-			"GOFLAGS=-mod=mod -buildvcs=false -modfile="+filepath.Join(scratch, "go.mod"))
+			"GOFLAGS="+os.Getenv("GOFLAGS")+" -mod=mod -buildvcs=false -modfile="+filepath.Join(scratch, "go.mod"))
 		var problems strings.Builder
 		cmd.Stderr = &problems
 		out, err := cmd.Output()

@@ -146,7 +146,7 @@ func answers(url string) bool {
 func install() (string, error) {
 	dir, err := filepath.Abs(".cache/vulnerabilities")
 	if err == nil {
-		_, err = output(".", []string{"GOBIN=" + dir, "GOFLAGS="},
+		_, err = output(".", []string{"GOBIN=" + dir},
 			"go", "install", "golang.org/x/vuln/cmd/govulncheck@"+scannerVersion)
 	}
 	return filepath.Join(dir, "govulncheck"), err
