@@ -25,6 +25,7 @@ import (
 	"github.com/btrlog/btrlog/cmd/btrlog/internal/kafkacmd"
 	"github.com/btrlog/btrlog/cmd/btrlog/internal/logcmd"
 	"github.com/btrlog/btrlog/cmd/btrlog/internal/lstcmd"
+	"github.com/btrlog/btrlog/cmd/btrlog/internal/mirrorcmd"
 	"github.com/btrlog/btrlog/cmd/btrlog/internal/mountcmd"
 	"github.com/btrlog/btrlog/cmd/btrlog/internal/nodecmd"
 	"github.com/btrlog/btrlog/cmd/btrlog/internal/pgcmd"
@@ -56,7 +57,7 @@ func newRoot() *cobra.Command {
 	cli.Grouped(root, "Getting started", nodecmd.DevCommand(kafkacmd.Dev), logcmd.Command(mountcmd.DeleteLog, formats),
 		pgcmd.Command(), sqlitecmd.Command(), mountcmd.Command(), kafkacmd.Command())
 	cli.Grouped(root, "Run and monitor a cluster", nodecmd.Command(), clustercmd.Command(), clustercmd.NodesCommand(),
-		archivecmd.Command(formats),
+		archivecmd.Command(formats), mirrorcmd.Command(formats),
 		cli.ConfigCommand())
 	cli.Grouped(root, "Find a fault", watchcmd.DoctorCommand(), watchcmd.DebugCommand())
 	cli.Grouped(root, "Watch a cluster", watchcmd.DashboardCommand(), watchcmd.TopCommand(), watchcmd.EventsCommand())

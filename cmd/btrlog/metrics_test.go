@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/integrations/mirror"
 	"github.com/btrlog/btrlog/integrations/postgres"
 	"github.com/btrlog/btrlog/internal/node/report"
 	"github.com/btrlog/btrlog/metrics"
@@ -53,6 +54,10 @@ func writeMetrics(w io.Writer) {
 		"`btrlog pg run --metrics ADDRESS` serves these metrics and the client metrics at `/metrics`.\n"+
 		"[POSTGRESQL.md](POSTGRESQL.md#monitoring) suggests alerts.\n\n")
 	metricsTable(w, postgres.MetricDescs())
+	fmt.Fprint(w, "\n## Metrics of the mirror\n\n"+
+		"`btrlog mirror run --metrics ADDRESS` serves these metrics at `/metrics`. The nodes of the second\n"+
+		"[region](REGIONS.md) export the lag too, also while no mirror runs.\n\n")
+	metricsTable(w, mirror.MetricDescs())
 }
 
 func metricsTable(w io.Writer, descs []*metrics.Desc) {

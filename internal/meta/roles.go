@@ -63,8 +63,8 @@ type Role struct {
 	// too, so that a promotion skips more than any earlier one even if it lacks that one's gap.
 	Shared protocol.LSN `json:"shared,omitempty"`
 	Next   protocol.LSN `json:"next,omitempty"`
-	// Broken, if not empty, says why a copy cannot stand in for its original. If Intact is not zero,
-	// the records up to there can.
+	// Broken, if not empty, says why a copy cannot stand in for its original. If Intact is not
+	// zero, the records up to there can.
 	Broken Breakage     `json:"broken,omitempty"`
 	Intact protocol.LSN `json:"intact,omitempty"`
 	// Trimmed is a trim point that the original had when it had no more records than the copy.
@@ -95,7 +95,7 @@ func (r *LogRecord) nextEpoch() protocol.Epoch {
 	return max(r.Epoch+1, protocol.Epoch(r.Role.Term*termEpochs))
 }
 
-// No mark can have a kind with this prefix.
+// mirrorPrefix begins the kind of no mark.
 const mirrorPrefix = "mirror in term "
 
 // MirrorKind returns the kind of client that may change a read-only log. It names a term, so that

@@ -21,14 +21,23 @@ type Elsewhere struct {
 
 // Flags defines them. They are never read from the environment or a file.
 func (e *Elsewhere) Flags(cmd *cobra.Command) {
+	e.ClusterFlags(cmd)
+	cmd.Flags().StringVar(&e.keyFile, "to-key-file", "", "encrypt the copy with the keys in this `file`")
+	RefuseZero(cmd.Flags(), "to-key-file")
+}
+
+// IsOtherCluster reports whether a flag names another cluster.
+func (e *Elsewhere) IsOtherCluster() bool { return e.store != "" || len(e.nodes) > 0 || e.root != "" }
+
+// ClusterFlags is like Flags, for a command that uses no keys.
+func (e *Elsewhere) ClusterFlags(cmd *cobra.Command) {
 	f := cmd.Flags()
 	f.StringVar(&e.store, "to-store", "", "`URL` of the other cluster's object store")
 	f.StringSliceVar(&e.nodes, "to-nodes", nil, "comma-separated addresses of the other cluster's nodes")
 	f.StringVar(&e.root, "to-root", "", "`prefix` of the other cluster's keys in its store")
 	f.StringVar(&e.credentials, "to-credentials", "",
 		"`directory` with the credentials for the other cluster; empty if it needs none")
-	f.StringVar(&e.keyFile, "to-key-file", "", "encrypt the copy with the keys in this `file`")
-	RefuseZero(f, "to-store", "to-nodes", "to-root", "to-key-file")
+	RefuseZero(f, "to-store", "to-nodes", "to-root")
 	AllowZero(f, "to-credentials")
 }
 

@@ -177,6 +177,10 @@ func Advice(err error) string {
 		return ""
 	}
 	switch e.Kind {
+	case btrlog.ErrInvalid:
+		if e.Op == "delete" && errors.Is(err, btrlog.ErrReadOnly) {
+			return "--despite-holds deletes it anyway, but this cluster can then never take a copy of that log again"
+		}
 	case btrlog.ErrExists:
 		return "choose another name"
 	case btrlog.ErrKey:
@@ -189,6 +193,9 @@ func Advice(err error) string {
 	case btrlog.ErrTampered:
 		return "find out who can write to the nodes and the object store"
 	case btrlog.ErrFenced:
+		if errors.Is(err, btrlog.ErrReadOnly) {
+			return "" // the error names the new home
+		}
 		return "another writer owns the log now; run the command again only if you want to take the log back"
 	case btrlog.ErrWriterActive:
 		return "nothing was changed; stop that writer first if you want to take the log over"

@@ -255,6 +255,8 @@ type description struct {
 	TrimBefore btrlog.LSN  `json:"trim_before"`
 	Holds      []hold      `json:"holds,omitempty"`
 	Mark       meta.Mark   `json:"mark,omitzero"`
+	Role       btrlog.Role `json:"role,omitempty"` // omitted in the log's home
+	Home       string      `json:"home,omitempty"`
 	Nodes      []member    `json:"nodes"`
 	KeyRing    string      `json:"key_ring,omitempty"` // omitted if the log is not encrypted
 	optionKeys
@@ -340,6 +342,8 @@ func describe(i btrlog.LogInfo) description {
 		TrimBefore: i.TrimBefore,
 		Holds:      holdsOf(i.Holds),
 		Mark:       meta.Mark(i.Mark),
+		Role:       i.Role,
+		Home:       i.Home,
 		Nodes:      membersOf(i.Nodes),
 		KeyRing:    i.KeyRing,
 		optionKeys: keysOf(o),

@@ -43,7 +43,7 @@ still exists, but its writer may already be fenced. Run the command again.`,
 		Args:    cli.OneArg("the log's name"), ValidArgsFunction: c.CompleteName,
 	}
 	cmd.Flags().BoolVar(&sure, "yes", false, "confirm the deletion; required")
-	cmd.Flags().BoolVar(&held, "despite-holds", false, "delete the log even if it has holds")
+	cmd.Flags().BoolVar(&held, "despite-holds", false, "delete the log even if it has holds, or is a mirror's copy")
 	run := c.With(func(ctx context.Context, cmd *cobra.Command, client *btrlog.Client, args []string) error {
 		by := cli.OrElse(held, client.DeleteHeld, client.Delete)
 		if err := remove.withObjects(ctx, client, args[0], by); err != nil {

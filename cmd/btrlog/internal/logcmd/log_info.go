@@ -32,6 +32,9 @@ func printInfo(w io.Writer, d description) error {
 		if d.Mark.Kind != "" {
 			row("kind", "%v%s", d.Mark, cli.OrElse(d.Mark.Trimmable, "; anybody may trim it", ""))
 		}
+		if d.Role != "" {
+			row("role", "%s, read-only%s", d.Role, cli.OrElse(d.Home != "", "; its home is "+d.Home, ""))
+		}
 		if d.Epoch == 0 {
 			row("epoch", "0: never opened")
 		} else {

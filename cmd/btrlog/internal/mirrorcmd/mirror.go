@@ -1,0 +1,99 @@
+// Package mirrorcmd implements 'btrlog mirror', which keeps copies of logs in a second region and
+// moves the logs' home between the two.
+package mirrorcmd
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/spf13/cobra"
+
+	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
+	"github.com/btrlog/btrlog/integrations/mirror"
+	"github.com/btrlog/btrlog/own"
+)
+
+const mirrorLong = `Keep read-only copies of logs in a second cluster, and move the logs' home between the two.
+
+The commands that work on both clusters take the logs' present home from the usual flags,
+such as --nodes, and the other cluster from the --to flags. The commands status and promote
+need only the cluster that has the copies, and take it from the usual flags.
+
+Each command takes names of logs, or patterns such as 'shop-*'. Without any, it works on all
+logs. No command needs the keys of encrypted logs. See docs/REGIONS.md.`
+
+// Command returns the group of commands.
+func Command(formats []own.Format) *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "mirror",
+		Short: "Keep copies of logs in a second region, and switch between the two",
+		Long:  mirrorLong,
+	}
+	cli.Group(cmd)
+	g := &group{formats: formats}
+	g.conn.Flags(cmd)
+	cmd.AddCommand(g.run(), g.status(), g.check(), g.switchOver(), g.promote(), g.rejoin())
+	return cmd
+}
+
+// group holds what the commands share.
+type group struct {
+	conn    cli.Connection
+	other   cli.Elsewhere
+	formats []own.Format
+}
+
+// sides are the clients of the logs' home and of the other cluster.
+type sides struct{ from, to *btrlog.Client }
+
+func (s sides) close() {
+	_ = s.from.Close() // only closing a store can fail, which does not affect the result
+	_ = s.to.Close()
+}
+
+func (g *group) connectBoth(ctx context.Context, cmd *cobra.Command) (s sides, err error) {
+	if !g.other.IsOtherCluster() {
+		return s, cli.Usagef("name the other cluster with --to-nodes or --to-store")
+	}
+	g.conn.KeyFile = "" // it may come from the environment, and would encrypt the mirror's own log
+	if s.to, err = g.conn.ConnectElsewhere(ctx, cmd, g.other); err != nil {
+		return s, fmt.Errorf("the cluster of the --to flags: %w", err)
+	}
+	if s.from, err = g.conn.Connect(ctx, cmd); err != nil {
+		_ = s.to.Close() // it has done nothing
+		return s, fmt.Errorf("the logs' home: %w", err)
+	}
+	return s, nil
+}
+
+// withBoth is like cli.Connection.With, for two clusters.
+func (g *group) withBoth(
+	f func(ctx context.Context, cmd *cobra.Command, s sides, args []string) error,
+) func(*cobra.Command, []string) error {
+	return func(cmd *cobra.Command, args []string) error {
+		ctx := cmd.Context()
+		s, err := g.connectBoth(ctx, cmd)
+		if err != nil {
+			return cli.Interrupted(ctx, err)
+		}
+		defer s.close()
+		return cli.Interrupted(ctx, f(ctx, cmd, s, args))
+	}
+}
+
+// options shows each step on standard error.
+func (g *group) options(cmd *cobra.Command, logs []string) mirror.Options {
+	step := func(what string) {
+		_, _ = fmt.Fprintln(cmd.ErrOrStderr(), what, "…") // a closed terminal is no reason to stop
+	}
+	return mirror.Options{Logs: logs, Formats: g.formats, Step: step}
+}
+
+// isMirrored only decides on advice, so a doubt counts as no.
+func isMirrored(ctx context.Context, from, to *btrlog.Client) bool {
+	ctx, cancel := context.WithTimeout(ctx, cli.ReplyTimeout)
+	defer cancel()
+	running, err := mirror.IsMirrored(ctx, from, to)
+	return err == nil && running
+}

@@ -1,0 +1,149 @@
+package mirror
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/own"
+)
+
+const (
+	// readPatience is how long a round waits for other logs to show whether it needs them, before
+	// it finds that out by a listing.
+	readPatience = time.Second
+	// needPatience is how long a round waits for the logs that it needs, before it reports them.
+	needPatience = 30 * time.Second
+)
+
+// until waits for a condition on the table.
+func (l *leader) until(ctx context.Context, holds func(*table) bool) error {
+	for {
+		l.mu.Lock()
+		done := holds(&l.table)
+		changed := l.table.changed
+		l.mu.Unlock()
+		if done {
+			return nil
+		}
+		select {
+		case <-changed:
+		case <-ctx.Done():
+			return context.Cause(ctx)
+		}
+	}
+}
+
+// barrier is one round's wait for the logs that its records need.
+type barrier struct {
+	*leader
+	ctx  context.Context // of the leader
+	self *entry
+	need *own.Need
+	// at is later than the commits of the round's records.
+	at time.Time
+	// blocker names a log that is still behind.
+	blocker string
+}
+
+// await returns when the needed logs have all that was committed before b.at.
+func (b *barrier) await(ctx context.Context, isNew bool) error {
+	ctx, cancel := context.WithTimeout(ctx, needPatience)
+	defer cancel()
+	err := b.findLogs(ctx)
+	if err == nil {
+		err = b.until(ctx, b.haveRecords)
+	}
+	if err == nil && isNew && b.need.Indexes {
+		err = b.awaitUpkeep(ctx)
+	}
+	if errors.Is(err, context.DeadlineExceeded) && b.blocker != "" {
+		return fmt.Errorf("%w: its records wait for those of log %s", btrlog.ErrUnavailable, b.blocker)
+	}
+	return err
+}
+
+// findLogs returns when the table knows which logs are needed.
+func (b *barrier) findLogs(ctx context.Context) error {
+	if !b.need.Unopened {
+		brief, cancel := context.WithTimeout(ctx, readPatience)
+		defer cancel()
+		if b.until(brief, b.knowsLogs) == nil {
+			return nil
+		}
+	}
+	return b.scanOriginals(ctx, b.need.Prefix)
+}
+
+// knowsLogs reports whether each log that may lack records was read after b.at. A log can become a
+// member of a group at any time.
+func (b *barrier) knowsLogs(t *table) bool {
+	known := b.isReported(t)
+	for e, work := range t.busy {
+		if !b.mayMatter(e, work) {
+			continue
+		}
+		needed := b.need.Match(e.info(e.name))
+		if needed {
+			b.hurry(e, work)
+		}
+		known = known && (needed || work.dependent || !e.readAt.Before(b.at))
+	}
+	return known
+}
+
+func (b *barrier) haveRecords(t *table) bool {
+	b.blocker = ""
+	for e, work := range t.busy {
+		if b.mayMatter(e, work) && (e.readAt.IsZero() || b.need.Match(e.info(e.name))) {
+			b.hurry(e, work)
+			b.blocker = e.name
+		}
+	}
+	return b.blocker == "" && b.isReported(t)
+}
+
+// isReported reports whether every log with an earlier commit is known to be busy.
+func (b *barrier) isReported(t *table) bool { return t.scanned && !t.coverage.all().Before(b.at) }
+
+func (b *barrier) mayMatter(e *entry, work *work) bool {
+	behind := work.behind && work.covered.Before(b.at)
+	return e != b.self && behind && (e.followed || e.id == 0) && strings.HasPrefix(e.name, b.need.Prefix)
+}
+
+// hurry gets a log a round that begins after b.at, unless it has one or has a problem.
+func (b *barrier) hurry(e *entry, work *work) {
+	b.start(b.ctx, e, work)
+	if work.began.Before(b.at) && work.problem == nil {
+		work.again = true
+		signal(work.wake)
+		signal(work.hurry)
+	}
+}
+
+// awaitUpkeep waits until the needed logs' indexes were copied after b.at.
+func (b *barrier) awaitUpkeep(ctx context.Context) error {
+	var needed []*entry
+	b.mu.Lock()
+	for _, e := range b.table.logs {
+		if e != b.self && e.followed && strings.HasPrefix(e.name, b.need.Prefix) && b.need.Match(e.info(e.name)) {
+			needed = append(needed, e)
+			work := b.table.touch(e)
+			signal(work.upkeep)
+			b.start(b.ctx, e, work)
+		}
+	}
+	b.mu.Unlock()
+	return b.until(ctx, func(t *table) bool {
+		for _, e := range needed {
+			if work := t.busy[e]; work != nil && work.keptUp.Before(b.at) {
+				b.blocker = e.name
+				return false
+			}
+		}
+		return true
+	})
+}

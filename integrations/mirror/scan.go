@@ -1,0 +1,136 @@
+package mirror
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/btrlog/btrlog/internal/meta"
+	"github.com/btrlog/btrlog/internal/protocol"
+	"github.com/btrlog/btrlog/retry"
+)
+
+// A listing shows the versions of a thousand records, so a scan reads only those that have changed.
+// It finds what no node reports: logs that were never opened, trims, holds, deletions, and roles.
+
+func (l *leader) keepScanning(ctx context.Context) {
+	// A log that is checked before the nodes are watched would have to be checked again.
+	brief, cancel := context.WithTimeout(ctx, pollTimeout)
+	_ = l.until(brief, func(t *table) bool { return !t.coverage.heard.IsZero() })
+	cancel()
+	_ = retry.Sleep(ctx, pollEvery) // for the other nodes
+	for ctx.Err() == nil {
+		pause := l.cfg.ScanEvery
+		if err := l.scan(ctx); err != nil {
+			l.warn(ctx, "scan", "cannot list the logs", err)
+			pause = min(pause, requestTimeout/3)
+		}
+		_ = retry.Sleep(ctx, pause) // the loop checks ctx
+	}
+}
+
+func (l *leader) scan(ctx context.Context) error {
+	prefix := choice(l.cfg.Logs).prefix()
+	// A promotion must be noticed while the source is unreachable.
+	copies := l.scanCopies(ctx, prefix)
+	if err := l.scanOriginals(ctx, prefix); err != nil {
+		return errors.Join(copies, err)
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.table.scanned = true
+	l.table.earlier = nil
+	l.table.announce()
+	return copies
+}
+
+func (l *leader) scanCopies(ctx context.Context, prefix string) error {
+	for listed, err := range l.to.list(ctx, prefix) {
+		if err != nil {
+			return err
+		}
+		if !choice(l.cfg.Logs).has(listed.Name) {
+			continue
+		}
+		l.mu.Lock()
+		if e := l.table.entryOf(listed.Name); e.replica != listed.Version {
+			e.replica = listed.Version
+			l.table.enqueue(e)
+			l.table.busy[e].replicaChanged = true
+		}
+		l.mu.Unlock()
+	}
+	return nil
+}
+
+// scanOriginals brings the entries with a prefix up to date.
+func (l *leader) scanOriginals(ctx context.Context, prefix string) error {
+	began := time.Now()
+	if err := l.scans.take(ctx); err != nil {
+		return err
+	}
+	defer l.scans.give()
+	var changed []*entry
+	for listed, err := range l.from.list(ctx, prefix) {
+		if err != nil {
+			return err
+		}
+		if !choice(l.cfg.Logs).has(listed.Name) {
+			continue
+		}
+		l.mu.Lock()
+		switch e := l.table.entryOf(listed.Name); {
+		case e.original != listed.Version || listed.Version == 0:
+			changed = append(changed, e)
+		case e.readAt.Before(began):
+			e.readAt = began
+		}
+		l.mu.Unlock()
+	}
+	return each(ctx, changed, logsAtOnce, func(ctx context.Context, i int) error { return l.notice(ctx, changed[i]) })
+}
+
+// notice reads a record that has changed, and has its log checked if that concerns the mirror.
+func (l *leader) notice(ctx context.Context, e *entry) error {
+	_, err := l.readOriginal(ctx, e)
+	unusable := errors.Is(err, meta.ErrCorrupt) || errors.Is(err, meta.ErrNewer)
+	if err != nil && !unusable {
+		return err
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if unusable { // its round reports the problem
+		l.table.follow(e, true)
+	}
+	if e.followed || e.replica != 0 {
+		l.table.enqueue(e)
+	}
+	return nil
+}
+
+// readOriginal reads a record of the source, and updates its entry.
+func (l *leader) readOriginal(ctx context.Context, e *entry) (meta.Log, error) {
+	began := time.Now()
+	original, err := l.from.load(ctx, e.name)
+	if err != nil {
+		return original, err
+	}
+	return original, l.describe(ctx, e, &original, began)
+}
+
+func (l *leader) describe(ctx context.Context, e *entry, original *meta.Log, readAt time.Time) (err error) {
+	var members protocol.Ensemble
+	if id := original.Record.Ensemble; id != "" {
+		members, err = limited(ctx, func(ctx context.Context) (protocol.Ensemble, error) {
+			return l.from.catalog.LoadEnsemble(ctx, id)
+		})
+	}
+	if err != nil {
+		return err
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.table.describe(e, original, members, readAt)
+	l.table.announce()
+	return nil
+}

@@ -1,0 +1,226 @@
+package mirror
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/internal/meta"
+)
+
+// shortPass is the time below which another pass before the seal would not shorten the pause.
+const shortPass = 2 * time.Second
+
+// Switched describes what [Switch] has done to one log.
+type Switched struct {
+	Log string
+	// Already means that an earlier call had moved the log.
+	Already bool
+	// Next is the first LSN that the log's new home has given out, or will.
+	Next btrlog.LSN
+}
+
+// Switch moves the home of logs to the cluster that has their copies, and loses nothing. It brings
+// the copies up to date while the writers go on. Then it seals and fences the originals, copies the
+// rest, and makes the copies writable and the originals copies. Trims and deletions of objects that
+// still wait for a mirror's delay happen now. At no time do both clusters admit a writer.
+//
+// Switch needs no running mirror, but all rights on the logs in both clusters. If it fails after
+// the seal, the logs have no writer until it is repeated. That is safe, also after a crash.
+func Switch(ctx context.Context, from, to *btrlog.Client, o Options) ([]Switched, error) {
+	l, err := openLink(ctx, from, to, o.Formats)
+	if err != nil {
+		return nil, err
+	}
+	if err := errors.Join(l.from.admitRoles(ctx), l.to.admitRoles(ctx)); err != nil {
+		return nil, err
+	}
+	s := &switcher{link: l, options: &o, transfers: make(slots, transfersAtOnce)}
+	defer s.close(ctx)
+	if err := s.prepare(ctx); err != nil {
+		return nil, s.outcome(err)
+	}
+	if err := s.sealAll(ctx); err != nil {
+		return nil, s.outcome(err)
+	}
+	o.step("copying the last records")
+	if err := s.pass(ctx); err != nil {
+		return nil, s.outcome(err)
+	}
+	// No log opens before all are complete, because their records may refer to each other.
+	o.step("opening the logs in their new home")
+	if err := s.eachMove(ctx, s.moves, (*move).handOver); err != nil {
+		return nil, s.outcome(err)
+	}
+	return s.results(), nil
+}
+
+type switcher struct {
+	*link
+	options   *Options
+	transfers slots
+	moves     []*move
+	// listed has the versions at the start, so that the pause need not read each tombstone again.
+	listed map[string]meta.Version
+}
+
+// prepare does all that needs no pause.
+func (s *switcher) prepare(ctx context.Context) error {
+	s.listed = map[string]meta.Version{}
+	for listed, err := range s.from.list(ctx, choice(s.options.Logs).prefix()) {
+		if err != nil {
+			return err
+		}
+		s.listed[listed.Name] = listed.Version
+	}
+	logs, err := s.from.chosen(ctx, s.options.Logs)
+	if err != nil {
+		return err
+	}
+	if err := s.checkRelatives(ctx, s.options.Logs, logs); err != nil {
+		return err
+	}
+	if err := s.add(ctx, logs); err != nil {
+		return err
+	}
+	// While logs are sealed, their writers wait already.
+	if slices.ContainsFunc(s.moves, (*move).isPaused) {
+		return nil
+	}
+	s.options.step("bringing %d copies up to date", len(s.moves))
+	for last := time.Duration(0); ; {
+		began := time.Now()
+		if err := s.pass(ctx); err != nil {
+			return err
+		}
+		took := time.Since(began)
+		if took < shortPass || last != 0 && took > last/2 {
+			return nil
+		}
+		last = took
+	}
+}
+
+// add finds out how far each log has come, and creates the copies that are missing.
+func (s *switcher) add(ctx context.Context, logs []meta.Log) error {
+	var added []*move
+	for _, log := range logs {
+		added = append(added, &move{link: s.link, name: log.Record.Name, upkeep: upkeep{link: s.link}})
+	}
+	s.moves = append(s.moves, added...)
+	return s.eachMove(ctx, added, (*move).open)
+}
+
+// sealAll ends the writers. A writer may have created another log just before, so it looks again.
+func (s *switcher) sealAll(ctx context.Context) error {
+	s.options.step("sealing the logs; their writers must now move")
+	names := choice(s.options.Logs)
+	for sealed := 0; sealed < len(s.moves); {
+		if err := s.eachMove(ctx, s.moves[sealed:], (*move).seal); err != nil {
+			return err
+		}
+		sealed = len(s.moves)
+		known := map[string]bool{}
+		for _, m := range s.moves {
+			known[m.name] = m.original.Record.ID != 0
+		}
+		logs, err := s.from.logs(ctx, names.prefix(), func(listed meta.Listed) bool {
+			return names.has(listed.Name) && !known[listed.Name] && s.listed[listed.Name] != listed.Version
+		})
+		if err != nil {
+			return err
+		}
+		if err := s.add(ctx, withoutMirrors(logs)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// pass copies all that the logs had when it began. It reads the tail of a log before the tails of
+// those that it needs, and appends in the opposite order.
+func (s *switcher) pass(ctx context.Context) error {
+	tiers := inTiers(slices.DeleteFunc(slices.Clone(s.moves), func(m *move) bool { return !m.flows }))
+	all := slices.Concat(tiers...)
+	if err := s.eachMove(ctx, all, (*move).look); err != nil {
+		return err
+	}
+	for _, tier := range slices.Backward(tiers) {
+		if err := s.eachMove(ctx, tier, (*move).readTail); err != nil {
+			return err
+		}
+	}
+	for _, tier := range tiers {
+		err := s.eachMove(ctx, tier, func(m *move, ctx context.Context) error { return m.complete(ctx, s.transfers) })
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// inTiers sorts logs so that each needs only logs of earlier tiers.
+func inTiers(rest []*move) (tiers [][]*move) {
+	for len(rest) > 0 {
+		var free, waiting []*move
+		for _, m := range rest {
+			if m.need != nil && slices.ContainsFunc(rest, m.needs) {
+				waiting = append(waiting, m)
+			} else {
+				free = append(free, m)
+			}
+		}
+		if len(free) == 0 { // they need each other, so no order is right
+			return append(tiers, waiting)
+		}
+		tiers = append(tiers, free)
+		rest = waiting
+	}
+	return tiers
+}
+
+// eachMove runs one step for many logs. If a mirror gets in the way, the log's step starts over.
+func (s *switcher) eachMove(ctx context.Context, moves []*move, step func(*move, context.Context) error) error {
+	return each(ctx, moves, logsAtOnce, func(ctx context.Context, i int) error {
+		m := moves[i]
+		failed := false
+		return about(m.name, despiteRaces(ctx, func() error {
+			if failed {
+				if err := m.open(ctx); err != nil {
+					return err
+				}
+			}
+			failed = true
+			return step(m, ctx)
+		}))
+	})
+}
+
+func (s *switcher) close(ctx context.Context) {
+	_ = each(ctx, s.moves, logsAtOnce, func(ctx context.Context, i int) error { // it never fails
+		s.moves[i].close(ctx)
+		return nil
+	})
+}
+
+// outcome adds to an error what has become of the writers.
+func (s *switcher) outcome(err error) error {
+	if slices.ContainsFunc(s.moves, (*move).isPaused) {
+		return fmt.Errorf("%w; the switch is unfinished and has lost nothing, but logs may have no writer until "+
+			"you repeat it", err)
+	}
+	return fmt.Errorf("%w; the switch has stopped no writer", err)
+}
+
+func (s *switcher) results() (done []Switched) {
+	for _, m := range s.moves {
+		if m.original.Record.ID != 0 && m.replica.Record.ID == m.original.Record.ID {
+			next := max(btrlog.LSN(m.replica.Record.Role.Next), 1)
+			done = append(done, Switched{Log: m.name, Already: !m.moved, Next: next})
+		}
+	}
+	return done
+}

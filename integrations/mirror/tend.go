@@ -1,0 +1,289 @@
+package mirror
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"sync"
+	"time"
+
+	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/internal/meta"
+	"github.com/btrlog/btrlog/own"
+	"github.com/btrlog/btrlog/retry"
+)
+
+const (
+	// behindAfter is the lag from which a round counts as catching up.
+	behindAfter = 10 * time.Second
+	// fencedPause lets a switch or another leader finish with a copy that it has opened.
+	fencedPause = 2 * time.Second
+	// longestStuckPause is the longest wait for a log that needs an operator. A scan ends it.
+	longestStuckPause = 10 * time.Minute
+)
+
+// dispatch starts the logs of the queue, a few at a time.
+func (l *leader) dispatch(ctx context.Context) {
+	turns := make(slots, logsAtOnce)
+	for turns.take(ctx) == nil {
+		for !l.startNext(ctx, turns.give) {
+			select {
+			case <-l.table.queued:
+			case <-ctx.Done():
+				return
+			}
+		}
+	}
+}
+
+// startNext returns false if no log waits. Otherwise done is called after that log's check.
+func (l *leader) startNext(ctx context.Context, done func()) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for t := &l.table; len(t.queue) > 0; {
+		e := t.queue[0]
+		t.queue = t.queue[1:]
+		if w := t.busy[e]; w != nil && !w.started {
+			l.spawn(ctx, &tender{leader: l, entry: e, work: w, checked: sync.OnceFunc(done)})
+			return true
+		}
+	}
+	l.table.queue = nil
+	return false
+}
+
+// start gives a busy log its goroutine at once, if it has none. Callers hold mu.
+func (l *leader) start(ctx context.Context, e *entry, w *work) {
+	if !w.started {
+		l.spawn(ctx, &tender{leader: l, entry: e, work: w, checked: func() {}})
+	}
+}
+
+func (l *leader) spawn(ctx context.Context, t *tender) {
+	t.work.started = true
+	l.tasks.Go(func() { t.run(ctx) })
+}
+
+// tender looks after one log until that is at rest.
+type tender struct {
+	*leader
+	entry *entry
+	work  *work
+	// checked frees the log's turn in the queue, once it has no more than a wait before it.
+	checked func()
+
+	pair   *pair   // nil while the log is quiet, or has a problem
+	keeper *keeper // nil while the log needs no upkeep
+	waits  waits
+}
+
+func (t *tender) run(ctx context.Context) {
+	defer t.checked()
+	defer t.stopKeeper()
+	defer t.closePair(ctx)
+	pauses := retry.Backoff{First: t.cfg.Interval}
+	for ctx.Err() == nil {
+		began := t.begin()
+		err := t.round(ctx, began)
+		t.end(ctx, began, err)
+		if err != nil {
+			t.closePair(ctx)
+			t.checked()
+			t.pause(ctx, t.pauseAfter(err, &pauses))
+			continue
+		}
+		pauses.Reset()
+		if !t.awaitWork(ctx) {
+			return
+		}
+		t.pause(ctx, time.Until(began.Add(t.cfg.Interval)))
+	}
+}
+
+func (t *tender) begin() time.Time {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.work.again = false
+	t.work.began = time.Now()
+	if t.pair != nil && t.work.replicaChanged {
+		t.pair.stale = true
+	}
+	t.work.replicaChanged = false
+	for _, c := range []chan struct{}{t.work.wake, t.work.hurry} {
+		select {
+		case <-c:
+		default:
+		}
+	}
+	return t.work.began
+}
+
+func (t *tender) round(ctx context.Context, began time.Time) error {
+	if t.pair == nil {
+		if err := t.open(ctx); err != nil || t.pair == nil {
+			return err
+		}
+	}
+	p := t.pair
+	tail, err := p.readTail(ctx)
+	if err != nil {
+		return err
+	}
+	at := time.Now()
+	if err := t.describe(ctx, t.entry, &p.original, began); err != nil {
+		return err
+	}
+	g := gate{await: func(waiting context.Context, need *own.Need, isNew bool) error {
+		t.setDependent()
+		b := barrier{leader: t.leader, ctx: ctx, self: t.entry, need: need, at: at}
+		return b.await(waiting, isNew)
+	}}
+	g.broken = t.noteBroken
+	if t.isFarBehind() {
+		g.transfers = t.transfers
+	}
+	if err := p.copyThrough(ctx, tail, g); err != nil {
+		return err
+	}
+	t.ensureKeeper(ctx)
+	return nil
+}
+
+// noteBroken shows at once that a copy is broken, and has its upkeep mend it soon.
+func (t *tender) noteBroken(why meta.Breakage) {
+	if why == meta.LostPlace || why == meta.Incomplete {
+		t.log.Repeat(slog.LevelWarn, "log "+t.entry.name, "a copy is broken", "log", t.entry.name, "why", explain(why))
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.work.broken = why
+	if why == meta.LostPlace {
+		signal(t.work.upkeep)
+	}
+}
+
+func (t *tender) setDependent() {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.work.dependent = true
+}
+
+func (t *tender) isFarBehind() bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return time.Since(t.work.covered) > behindAfter
+}
+
+// end publishes the result of a round.
+func (t *tender) end(ctx context.Context, began time.Time, err error) {
+	t.mu.Lock()
+	before := t.work.problem
+	t.work.problem = err
+	if err == nil {
+		t.work.covered = began
+		t.work.behind = t.work.again
+	}
+	if err == nil && t.pair != nil {
+		t.work.rounded = began
+	}
+	t.table.announce()
+	t.mu.Unlock()
+	switch {
+	case err == nil && isStuck(before):
+		t.log.Info("the log's problem has ended", "log", t.entry.name)
+	case isStuck(err):
+		t.warn(ctx, "log "+t.entry.name, "cannot mirror a log", err, "log", t.entry.name)
+	case err != nil && !errors.Is(err, btrlog.ErrFenced):
+		t.warn(ctx, "round", "a round has failed; trying again", err, "log", t.entry.name)
+	}
+}
+
+func (t *tender) pauseAfter(err error, pauses *retry.Backoff) time.Duration {
+	pauses.Longest = longestOutagePause
+	if isStuck(err) {
+		pauses.Longest = longestStuckPause
+	}
+	pause := pauses.Next()
+	if errors.Is(err, btrlog.ErrFenced) {
+		pause = max(pause, fencedPause)
+	}
+	if due, waiting := t.waits.due(); waiting && isStuck(err) {
+		pause = min(pause, max(time.Until(due), t.cfg.Interval))
+	}
+	return pause
+}
+
+func (t *tender) pause(ctx context.Context, d time.Duration) {
+	timer := time.NewTimer(d)
+	defer timer.Stop()
+	select {
+	case <-timer.C:
+	case <-t.work.hurry:
+	case <-ctx.Done():
+	}
+}
+
+// awaitWork waits until the log needs another round. It returns false once the log is at rest.
+func (t *tender) awaitWork(ctx context.Context) bool {
+	quiet := time.NewTimer(2 * t.cfg.ScanEvery)
+	defer quiet.Stop()
+	for {
+		var kept <-chan struct{}
+		var due <-chan time.Time
+		at, waiting := t.waits.due()
+		switch {
+		case t.keeper != nil:
+			kept = t.keeper.done
+		case waiting:
+			t.checked()
+			due = time.After(time.Until(at))
+		default:
+			t.closePair(ctx)
+			return !t.rest()
+		}
+		select {
+		case <-t.work.wake:
+			return true
+		case <-due:
+			return true
+		case <-kept:
+			t.keeper = nil
+		case <-quiet.C:
+			t.closePair(ctx)
+		case <-ctx.Done():
+			return false
+		}
+	}
+}
+
+// rest takes the log off the busy ones, unless there is new work.
+func (t *tender) rest() bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.work.again {
+		return false
+	}
+	delete(t.table.busy, t.entry)
+	t.table.announce()
+	return true
+}
+
+// closePair also notes the version that the mirror's own writes have given the copy's record, so
+// that the next scan does not take them for news.
+func (t *tender) closePair(ctx context.Context) {
+	if t.pair == nil {
+		return
+	}
+	t.pair.close(ctx)
+	replica, err := t.to.reload(ctx, &t.pair.replica.Record)
+	t.pair = nil
+	if err == nil {
+		t.noteReplica(replica)
+	}
+}
+
+func (t *tender) noteReplica(replica meta.Log) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.entry.replica = meta.VersionOf(replica.ETag)
+}
