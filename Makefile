@@ -184,6 +184,12 @@ check-sim: build-sim build-mutants ## Run the simulator, the explorer and the mu
 	@BTRLOG_MUTANTS_REPORT="$(CURDIR)/.cache/mutants.txt" \
 		go test -vet=off -p 2 -timeout 60m -tags btrlog_mutants -run Mutant $(dir $(wildcard ./internal/*/mutants_test.go ./internal/*/*/mutants_test.go))
 
+# TLC is in no package registry, so CI runs neither formal model. test/spec/README.md says how to set TLC.
+.PHONY: check-roles
+check-roles: ## Check the TLA+ model of mirror, switch, promote and rejoin, with a mutant for each rule; needs TLC
+	@test/spec/check.sh roles/quick
+	@test/spec/check.sh roles/mutants $$(seq -f MR%g 15)
+
 .PHONY: demo
 demo: ## Start three nodes, kill a writer, take over its log and verify every byte; SECURE=1 adds credentials
 	@mkdir -p bin

@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # Checks the model with TLC: each world of a set to exhaustion, or each mutant until its invariant breaks.
 #   check.sh quick | long | larger | mutants [name …]
+#   check.sh roles/quick | roles/long | roles/mutants [name …]
 # TLC is the command that runs it, for example TLC='java -Xmx4g -cp /path/to/tla2tools.jar tlc2.TLC'.
 set -u
 cd "$(dirname "$0")" || exit 2
@@ -10,12 +11,14 @@ shift || true
 tmp=$(mktemp -d)
 trap 'rm -rf "$tmp"' EXIT
 failed=0
+module=Safety.tla
+[[ $set_ != roles/* ]] || module=Roles.tla
 
 # run CFG [option …]: leaves TLC's output in $tmp/out.
 run() {
   local cfg=$1
   shift
-  $TLC -workers 1 -noTE -lncheck final "$@" -metadir "$tmp/states" -config "$cfg" Safety.tla >"$tmp/out" 2>&1
+  $TLC -workers 1 -noTE -lncheck final "$@" -metadir "$tmp/states" -config "$cfg" "$module" >"$tmp/out" 2>&1
   rm -rf "$tmp/states"
 }
 figures() {
@@ -24,7 +27,7 @@ figures() {
 }
 
 case $set_ in
-quick | long | larger)
+quick | long | larger | roles/quick | roles/long)
   : >"$tmp/taken"
   for cfg in "$set_"/*.cfg; do
     name=$(basename "$cfg" .cfg)
@@ -41,12 +44,12 @@ quick | long | larger)
     # "<Action line …>: distinct:total" of TLC's last coverage report
     sed -nE 's/^<([A-Za-z]+) line .*>: ([0-9]+):([0-9]+).*/\1 \3/p' "$tmp/out" >>"$tmp/taken"
   done
-  if [ $# -eq 0 ] && [ "$set_" = quick ]; then
+  if [ $# -eq 0 ] && [ "${set_#roles/}" = quick ]; then
     never=$(awk '{ n[$1] += $2 } END { for (a in n) if (n[a] == 0 && a != "StrangerAppend") printf " %s", a }' "$tmp/taken")
     [ -s "$tmp/taken" ] && [ -z "$never" ] && echo "ok    every action was taken" || { failed=1; echo "FAIL  actions never taken:$never"; }
   fi
   ;;
-mutants)
+mutants | roles/mutants)
   total=0 killed=0
   while IFS=$'\t' read -r name world invariant what; do
     [[ $name == \#* || -z $name ]] && continue
@@ -63,11 +66,12 @@ mutants)
       echo "ALIVE   $name: $what ($(figures))"
       grep -E 'Error' "$tmp/out" | head -5
     fi
-  done <mutants.tsv
+  done <"$set_.tsv"
   echo "mutants=$total killed=$killed"
   ;;
 *)
   echo "usage: check.sh quick | long | larger | mutants [name …]" >&2
+  echo "       check.sh roles/quick | roles/long | roles/mutants [name …]" >&2
   exit 2
   ;;
 esac

@@ -1,0 +1,477 @@
+------------------------------- MODULE Roles -------------------------------
+(***************************************************************************)
+(* The roles of one log in two regions: the mirror, switch, promote and    *)
+(* rejoin. docs/INVARIANTS.md defines the rules MR1 to MR15, and README.md *)
+(* lists the omissions.                                                    *)
+(*                                                                         *)
+(* Each action reads or changes one side only. A process may stop between  *)
+(* any two actions, or wait there for as long as it likes, which also      *)
+(* covers a region that it cannot reach. A command whose condition fails   *)
+(* has no next action but to stop.                                         *)
+(*                                                                         *)
+(* Epochs have no numbers here, so a command can be repeated without end.  *)
+(* A side only remembers who raised the epoch last, and whose open the     *)
+(* nodes obey. BtrLog.tla shows that an open behaves like that.            *)
+(***************************************************************************)
+EXTENDS Integers, Sequences, FiniteSets, TLC
+
+CONSTANTS
+  Process,        \* the processes that run at the same time, interchangeable
+  Commands,       \* what they may run: "mirror", "switch", "promote" and "rejoin"
+  MaxTerm, MaxRecords, MaxPromotions,
+  Mutant          \* the name of the rule to break, or "none"
+
+VARIABLES
+  role,      \* [Side -> the role in the log's record]
+  opener,    \* [Side -> who raised the epoch last]
+  holder,    \* [Side -> who fenced the nodes last, and can therefore commit]
+  log,       \* [Side -> the tail and the records]; an LSN up to the tail without a record is lost
+  file,      \* the records that rejoin has saved
+  proc,      \* [Process -> its next step, and what it has read]
+  acked,     \* history variable: the records that users were told are committed
+  promoted   \* history variable: the promotions, in their order
+
+vars == <<role, opener, holder, log, file, proc, acked, promoted>>
+
+Side      == {"A", "B"}
+Other(s)  == IF s = "A" THEN "B" ELSE "A"
+Skip      == MaxRecords + 1
+M(m)      == Mutant = m
+Max(a, b) == IF a > b THEN a ELSE b
+Min(a, b) == IF a < b THEN a ELSE b
+Symmetry  == Permutations(Process)
+
+NoRole   == [kind |-> "none", term |-> 0, shared |-> 0, next |-> 0]
+EmptyLog == [tail |-> 0, records |-> {}]
+
+\* A command changes the side `at`. It has read `mine` there, and `theirs` at the other side.
+Idle == [step |-> "idle", at |-> "A", mine |-> NoRole, theirs |-> NoRole, tail |-> 0, lost |-> {}]
+
+LSNs(l)          == {r.lsn : r \in l.records}
+Lost(l)          == (1..l.tail) \ LSNs(l)
+Through(l, last) == {r \in l.records : r.lsn <= last}
+
+\* The role of a side that takes over the term of another. MR9: it takes over `next` too.
+Under(kind, leader, old) ==
+  [kind |-> kind, term |-> leader.term, shared |-> 0, next |-> IF M("MR9") THEN old.next ELSE leader.next]
+
+Init ==
+  /\ role = [s \in Side |-> [kind |-> IF s = "A" THEN "writable" ELSE "copy", term |-> 1, shared |-> 0, next |-> 1]]
+  /\ opener = [s \in Side |-> "nobody"]
+  /\ holder = [s \in Side |-> "nobody"]
+  /\ log = [s \in Side |-> EmptyLog]
+  /\ file = {}
+  /\ proc = [p \in Process |-> Idle]
+  /\ acked = {}
+  /\ promoted = <<>>
+
+-----------------------------------------------------------------------------
+(* Ordinary writers. They share one name, because it does not matter here which of them commits. *)
+
+\* MR1: a writer opens only a writable log.
+UserRaise(s) ==
+  /\ role[s].kind = "writable" \/ (M("MR1") /\ role[s].kind = "sealed")
+  /\ opener' = [opener EXCEPT ![s] = "user"]
+  /\ UNCHANGED <<role, holder, log, file, proc, acked, promoted>>
+
+UserFence(s) ==
+  /\ opener[s] = "user"
+  /\ holder' = [holder EXCEPT ![s] = "user"]
+  /\ UNCHANGED <<role, opener, log, file, proc, acked, promoted>>
+
+\* The nodes know nothing of roles, so a writer commits until it is fenced.
+UserCommit(s) ==
+  LET record == [lsn |-> log[s].tail + 1, value |-> Cardinality(acked) + 1]
+  IN /\ holder[s] = "user"
+     /\ Cardinality(acked) < MaxRecords
+     /\ log' = [log EXCEPT ![s] = [tail |-> record.lsn, records |-> @.records \cup {record}]]
+     /\ acked' = acked \cup {record}
+     /\ UNCHANGED <<role, opener, holder, file, proc, promoted>>
+
+-----------------------------------------------------------------------------
+(* The steps that the commands share. *)
+
+At(p)         == proc[p].at
+Far(p)        == Other(At(p))
+Step(p, step) == proc[p].step = step
+Goto(p, step) == proc' = [proc EXCEPT ![p].step = step]
+Unchanged(p)  == role[At(p)] = proc[p].mine   \* MR15: the condition of a compare-and-swap
+SetRole(p, r) == role' = [role EXCEPT ![At(p)] = r]
+Starts(p, c)  == Step(p, "idle") /\ c \in Commands
+Forget(f, p)  == [s \in Side |-> IF f[s] = p THEN "nobody" ELSE f[s]]
+
+\* Ends a command. Its epochs stay in force, but nobody uses them any more.
+End(p) ==
+  /\ proc' = [proc EXCEPT ![p] = Idle]
+  /\ opener' = Forget(opener, p)
+  /\ holder' = Forget(holder, p)
+
+\* A command crashes, or gives up because a condition does not hold.
+Stop(p) ==
+  /\ ~Step(p, "idle")
+  /\ End(p)
+  /\ UNCHANGED <<role, log, file, acked, promoted>>
+
+\* The first half of a command's open. MR2: it names a term, and never takes a writable log.
+Raise(p, s, term) ==
+  /\ M("MR2") \/ (role[s].term = term /\ role[s].kind # "writable")
+  /\ opener' = [opener EXCEPT ![s] = p]
+  /\ UNCHANGED <<role, holder, log, file, acked, promoted>>
+
+\* The second half. An open that a later one has overtaken fails.
+Fence(p, s) ==
+  /\ opener[s] = p
+  /\ holder' = [holder EXCEPT ![s] = p]
+  /\ UNCHANGED <<role, opener, log, file, acked, promoted>>
+
+\* The open that records a loss or replaces a log fences everybody else.
+FenceAll(s) ==
+  /\ opener' = [opener EXCEPT ![s] = "nobody"]
+  /\ holder' = [holder EXCEPT ![s] = "nobody"]
+
+\* Appends the source's next record to the copy, or repeats its next lost range, up to `last`.
+CopyNext(p, last) ==
+  LET source == log[Far(p)]
+      first  == log[At(p)].tail + 1
+      limit  == Min(last, source.tail)
+      ends   == {n \in first..limit : n = limit \/ n \in LSNs(source) \/ n + 1 \in LSNs(source)}
+      end    == CHOOSE n \in ends : \A k \in ends : n <= k
+      record == {r \in source.records : r.lsn = first}
+  IN /\ holder[At(p)] = p
+     /\ first <= limit
+     /\ log' = [log EXCEPT ![At(p)] = [tail |-> end, records |-> @.records \cup record]]
+     /\ UNCHANGED <<role, opener, holder, file, proc, acked, promoted>>
+
+-----------------------------------------------------------------------------
+(* A round of the mirror into the side `at`. *)
+
+\* MR3: the tail is read before the role, so it never belongs to a later term than the role's.
+MirrorReadTail(p, s) ==
+  /\ Starts(p, "mirror")
+  /\ proc' = [proc EXCEPT ![p].step = "mirror role", ![p].at = s, ![p].tail = log[Other(s)].tail]
+  /\ UNCHANGED <<role, opener, holder, log, file, acked, promoted>>
+
+MirrorReadRole(p) ==
+  /\ Step(p, "mirror role")
+  /\ role[Far(p)].kind = "writable"
+  /\ proc' = [proc EXCEPT ![p].step = "mirror target", ![p].theirs = role[Far(p)]]
+  /\ UNCHANGED <<role, opener, holder, log, file, acked, promoted>>
+
+\* MR4: the mirror appends only to a copy, and only in its source's term.
+MirrorAdoptTerm(p) ==
+  /\ Step(p, "mirror target")
+  /\ role[At(p)].kind = "copy" \/ (M("MR4") /\ role[At(p)].kind = "sealed")
+  /\ role[At(p)].term <= proc[p].theirs.term
+  /\ role[At(p)].term < proc[p].theirs.term => log[At(p)].tail <= proc[p].theirs.shared
+  /\ SetRole(p, Under("copy", proc[p].theirs, role[At(p)]))
+  /\ Goto(p, "mirror raise")
+  /\ UNCHANGED <<opener, holder, log, file, acked, promoted>>
+
+MirrorRaise(p) ==
+  /\ Step(p, "mirror raise")
+  /\ Raise(p, At(p), proc[p].theirs.term)
+  /\ proc' = [proc EXCEPT ![p].step = "mirror fence", ![p].theirs = NoRole]
+
+MirrorFence(p) ==
+  /\ Step(p, "mirror fence")
+  /\ Fence(p, At(p))
+  /\ Goto(p, "mirror append")
+
+MirrorAppend(p) ==
+  /\ Step(p, "mirror append")
+  /\ CopyNext(p, IF M("MR3") THEN log[Far(p)].tail ELSE proc[p].tail)
+
+\* MR5: of two writable sides, the one with the lower term is sealed.
+MirrorSeal(p) ==
+  /\ Step(p, "mirror target")
+  /\ role[At(p)].kind = "writable"
+  /\ role[At(p)].term < proc[p].theirs.term \/ M("MR5")
+  /\ SetRole(p, Under("sealed", proc[p].theirs, role[At(p)]))
+  /\ proc' = [proc EXCEPT ![p].step = "mirror raise", ![p].tail = 0]   \* the open appends nothing
+  /\ UNCHANGED <<opener, holder, log, file, acked, promoted>>
+
+-----------------------------------------------------------------------------
+(* A switch. It works at the old home, then at the new one, and then at the old one again. *)
+
+SwitchReadTarget(p, s) ==
+  /\ Starts(p, "switch")
+  /\ role[Other(s)].kind \in {"copy", "writable"}
+  /\ proc' = [proc EXCEPT ![p].step = "switch source", ![p].at = s, ![p].theirs = role[Other(s)]]
+  /\ UNCHANGED <<role, opener, holder, log, file, acked, promoted>>
+
+SwitchSeal(p) ==
+  LET old    == role[At(p)]
+      sealed == [old EXCEPT !.kind = "sealed", !.term = @ + 1, !.shared = 0]
+  IN /\ Step(p, "switch source")
+     /\ old.kind = "writable"
+     /\ old.term < MaxTerm
+     /\ proc[p].theirs.kind = "copy"
+     /\ proc[p].theirs.term = old.term
+     /\ SetRole(p, sealed)
+     /\ proc' = [proc EXCEPT ![p].step = "switch raise", ![p].mine = sealed]
+     /\ UNCHANGED <<opener, holder, log, file, acked, promoted>>
+
+\* A repeated switch finds its place from the two records.
+SwitchResume(p) ==
+  LET old    == role[At(p)]
+      target == proc[p].theirs
+  IN /\ Step(p, "switch source")
+     /\ old.kind = "sealed"
+     /\ IF target.kind = "copy" THEN target.term < old.term ELSE target.term = old.term
+     /\ proc' = [proc EXCEPT ![p].step = "switch raise", ![p].mine = old]
+     /\ UNCHANGED <<role, opener, holder, log, file, acked, promoted>>
+
+SwitchRaiseSource(p) ==
+  /\ Step(p, "switch raise")
+  /\ Raise(p, At(p), proc[p].mine.term)
+  /\ Goto(p, "switch fence")
+
+\* Goes on at the other side.
+Turn(state, step) == [state EXCEPT !.step = step, !.at = Other(@), !.mine = state.theirs, !.theirs = state.mine]
+
+\* MR6: the final tail is the one that the fence settles.
+SwitchFenceSource(p) ==
+  LET settled == [proc[p] EXCEPT !.step = "switch demote", !.tail = log[At(p)].tail]
+  IN /\ Step(p, "switch fence")
+     /\ IF M("MR6") THEN UNCHANGED <<role, opener, holder, log, file, acked, promoted>> ELSE Fence(p, At(p))
+     /\ proc' = [proc EXCEPT ![p] = IF @.theirs.kind = "copy" THEN Turn(settled, "drain raise") ELSE settled]
+
+SwitchRaiseTarget(p) ==
+  /\ Step(p, "drain raise")
+  /\ Raise(p, At(p), proc[p].mine.term)
+  /\ Goto(p, "drain fence")
+
+SwitchFenceTarget(p) ==
+  /\ Step(p, "drain fence")
+  /\ Fence(p, At(p))
+  /\ Goto(p, "drain")
+
+SwitchAppend(p) ==
+  /\ Step(p, "drain")
+  /\ CopyNext(p, proc[p].tail)
+
+\* MR7: the copy becomes writable only when it has the final tail.
+SwitchOpenTarget(p) ==
+  LET writable == [proc[p].mine EXCEPT !.kind = "writable", !.term = proc[p].theirs.term, !.shared = proc[p].tail]
+  IN /\ Step(p, "drain")
+     /\ log[At(p)].tail >= proc[p].tail \/ M("MR7")
+     /\ Unchanged(p)
+     /\ opener[At(p)] = p
+     /\ SetRole(p, writable)
+     /\ proc' = [proc EXCEPT ![p] = Turn([@ EXCEPT !.mine = writable], "switch demote")]
+     /\ UNCHANGED <<opener, holder, log, file, acked, promoted>>
+
+\* MR8: the old home becomes a copy only if the new one has taken over its whole tail.
+SwitchDemote(p) ==
+  /\ Step(p, "switch demote")
+  /\ proc[p].tail <= proc[p].theirs.shared \/ M("MR8")
+  /\ Unchanged(p) \/ M("MR15switch")
+  /\ SetRole(p, Under("copy", proc[p].theirs, role[At(p)]))
+  /\ End(p)
+  /\ UNCHANGED <<log, file, acked, promoted>>
+
+-----------------------------------------------------------------------------
+(* A promotion of the side `at`. It reads nothing from the other side. *)
+
+PromoteRaise(p, s) ==
+  /\ Starts(p, "promote")
+  /\ role[s].kind \in {"copy", "sealed"} \/ (M("MR12") /\ role[s].kind = "promoting")
+  /\ role[s].term < MaxTerm
+  /\ Len(promoted) < MaxPromotions \/ role[s].kind = "promoting"
+  /\ Raise(p, s, role[s].term)
+  /\ proc' = [proc EXCEPT ![p].step = "promote fence", ![p].at = s, ![p].mine = role[s]]
+
+PromoteFence(p) ==
+  /\ Step(p, "promote fence")
+  /\ Fence(p, At(p))
+  /\ proc' = [proc EXCEPT ![p].step = "promote decide", ![p].tail = log[At(p)].tail]
+
+\* A sealed log skips twice as far, because its copy may be promoted at the same time.
+SkipOf(kind) == IF kind = "sealed" THEN 2 * Skip ELSE Skip
+
+\* MR10 chooses the term and the next LSN. MR11: nobody has opened the log since the fence.
+PromoteDecide(p) ==
+  LET old  == proc[p].mine
+      skip == IF M("MR10") THEN Skip ELSE SkipOf(old.kind)
+      new  == [kind   |-> "promoting",
+               term   |-> IF M("MR10term") /\ old.kind = "sealed" THEN old.term ELSE old.term + 1,
+               shared |-> proc[p].tail,
+               next   |-> Max(proc[p].tail + 1, old.next) + skip]
+      note == [side |-> At(p), from |-> old.kind, term |-> new.term, records |-> log[At(p)].records]
+  IN /\ Step(p, "promote decide")
+     /\ Len(promoted) < MaxPromotions \/ old.kind = "promoting"
+     /\ Unchanged(p)
+     /\ opener[At(p)] = p \/ M("MR11")
+     /\ SetRole(p, new)
+     /\ promoted' = IF old.kind = "promoting" THEN promoted ELSE Append(promoted, note)
+     /\ proc' = [proc EXCEPT ![p].step = "promote skip", ![p].mine = new, ![p].tail = 0]
+     /\ UNCHANGED <<opener, holder, log, file, acked>>
+
+\* MR12: a repeated promotion goes on with the range that the first one chose.
+PromoteResume(p, s) ==
+  /\ Starts(p, "promote")
+  /\ role[s].kind = "promoting"
+  /\ proc' = [proc EXCEPT ![p].step = "promote skip", ![p].at = s, ![p].mine = role[s]]
+  /\ UNCHANGED <<role, opener, holder, log, file, acked, promoted>>
+
+PromoteSkip(p) ==
+  /\ Step(p, "promote skip")
+  /\ Unchanged(p)
+  /\ log' = [log EXCEPT ![At(p)] = [tail |-> proc[p].mine.next - 1, records |-> Through(@, proc[p].mine.shared)]]
+  /\ FenceAll(At(p))
+  /\ Goto(p, "promote open")
+  /\ UNCHANGED <<role, file, acked, promoted>>
+
+PromoteOpen(p) ==
+  /\ Step(p, "promote open")
+  /\ Unchanged(p)
+  /\ SetRole(p, [proc[p].mine EXCEPT !.kind = "writable"])
+  /\ End(p)
+  /\ UNCHANGED <<log, file, acked, promoted>>
+
+-----------------------------------------------------------------------------
+(* The side `at` rejoins under the other one, its leader. *)
+
+\* The role and the lost ranges are in one record, so one read returns both.
+RejoinReadLeader(p, s) ==
+  LET leader == Other(s)
+      lost   == IF M("MR13all") THEN {n \in Lost(log[leader]) : n > role[leader].shared} ELSE Lost(log[leader])
+  IN /\ Starts(p, "rejoin")
+     /\ role[leader].kind = "writable"
+     /\ proc' = [proc EXCEPT ![p].step = "rejoin seal", ![p].at = s, ![p].theirs = role[leader], ![p].lost = lost]
+     /\ UNCHANGED <<role, opener, holder, log, file, acked, promoted>>
+
+\* MR9: the side takes over the leader's term first, because it will repeat that term's lost range.
+RejoinSeal(p) ==
+  LET old  == role[At(p)]
+      kind == IF old.kind = "writable" THEN "sealed" ELSE old.kind
+      new  == IF M("MR9rejoin") /\ kind = old.kind THEN old ELSE Under(kind, proc[p].theirs, old)
+  IN /\ Step(p, "rejoin seal")
+     /\ \/ old.kind = "writable" /\ old.term < proc[p].theirs.term
+        \/ old.kind \in {"sealed", "copy"} /\ old.term <= proc[p].theirs.term
+     /\ SetRole(p, new)
+     /\ proc' = [proc EXCEPT ![p].step = "rejoin raise", ![p].mine = new]
+     /\ UNCHANGED <<opener, holder, log, file, acked, promoted>>
+
+RejoinRaise(p) ==
+  /\ Step(p, "rejoin raise")
+  /\ Raise(p, At(p), proc[p].mine.term)
+  /\ Goto(p, "rejoin fence")
+
+RejoinFence(p) ==
+  /\ Step(p, "rejoin fence")
+  /\ IF M("MR13fence") THEN UNCHANGED <<role, opener, holder, log, file, acked, promoted>> ELSE Fence(p, At(p))
+  /\ Goto(p, "rejoin save")
+
+\* MR13: after the fence, every record in a lost range of the leader is saved.
+RejoinSave(p) ==
+  /\ Step(p, "rejoin save")
+  /\ file' = IF M("MR13") THEN file ELSE file \cup {r \in log[At(p)].records : r.lsn \in proc[p].lost}
+  /\ Goto(p, "rejoin drop")
+  /\ UNCHANGED <<role, opener, holder, log, acked, promoted>>
+
+\* A loss cannot be undone, so a side that has lost more than its leader can never equal it.
+Diverged(p) == ~(Lost(log[At(p)]) \subseteq proc[p].lost) /\ ~M("MR14")
+
+\* MR14: the side repeats the leader's lost ranges that begin at or below its own tail.
+RejoinDrop(p) ==
+  LET old  == log[At(p)]
+      lost == proc[p].lost
+      ends == {n \in lost : n >= old.tail /\ (M("MR14hole") \/ old.tail..n \subseteq lost)}
+      tail == IF ends = {} THEN old.tail ELSE CHOOSE n \in ends : \A k \in ends : k <= n
+  IN /\ Step(p, "rejoin drop")
+     /\ ~Diverged(p)
+     /\ Unchanged(p) \/ M("MR15drop")
+     /\ log' = [log EXCEPT ![At(p)] = [tail |-> tail, records |-> {r \in old.records : r.lsn \notin lost}]]
+     /\ FenceAll(At(p))
+     /\ proc' = [proc EXCEPT ![p].step = "rejoin demote", ![p].lost = {}]
+     /\ UNCHANGED <<role, file, acked, promoted>>
+
+\* MR14: a side that has diverged is replaced by an empty copy.
+RejoinSeedAnew(p) ==
+  /\ Step(p, "rejoin drop")
+  /\ Diverged(p)
+  /\ Unchanged(p)
+  /\ log' = [log EXCEPT ![At(p)] = EmptyLog]
+  /\ SetRole(p, Under("copy", proc[p].theirs, role[At(p)]))
+  /\ FenceAll(At(p))
+  /\ proc' = [proc EXCEPT ![p] = Idle]
+  /\ UNCHANGED <<file, acked, promoted>>
+
+RejoinDemote(p) ==
+  /\ Step(p, "rejoin demote")
+  /\ Unchanged(p) \/ M("MR15")
+  /\ SetRole(p, Under("copy", proc[p].theirs, role[At(p)]))
+  /\ End(p)
+  /\ UNCHANGED <<log, file, acked, promoted>>
+
+-----------------------------------------------------------------------------
+
+Next ==
+  \/ \E s \in Side : UserRaise(s) \/ UserFence(s) \/ UserCommit(s)
+  \/ \E p \in Process, s \in Side :
+       \/ MirrorReadTail(p, s) \/ SwitchReadTarget(p, s) \/ RejoinReadLeader(p, s)
+       \/ PromoteRaise(p, s) \/ PromoteResume(p, s)
+  \/ \E p \in Process :
+       \/ Stop(p)
+       \/ MirrorReadRole(p) \/ MirrorAdoptTerm(p) \/ MirrorRaise(p) \/ MirrorFence(p) \/ MirrorAppend(p)
+       \/ MirrorSeal(p)
+       \/ SwitchSeal(p) \/ SwitchResume(p) \/ SwitchRaiseSource(p) \/ SwitchFenceSource(p)
+       \/ SwitchRaiseTarget(p) \/ SwitchFenceTarget(p) \/ SwitchAppend(p) \/ SwitchOpenTarget(p) \/ SwitchDemote(p)
+       \/ PromoteFence(p) \/ PromoteDecide(p) \/ PromoteSkip(p) \/ PromoteOpen(p)
+       \/ RejoinSeal(p) \/ RejoinRaise(p) \/ RejoinFence(p) \/ RejoinSave(p)
+       \/ RejoinDrop(p) \/ RejoinSeedAnew(p) \/ RejoinDemote(p)
+
+Spec == Init /\ [][Next]_vars
+
+-----------------------------------------------------------------------------
+(* The invariants. *)
+
+Writable(s)  == role[s].kind = "writable"
+CanCommit(s) == Writable(s) \/ opener[s] = "user" \/ holder[s] = "user"
+
+OneWriter == promoted = <<>> => ~(CanCommit("A") /\ CanCommit("B"))
+
+SwitchKeepsAll ==
+  promoted = <<>> => \A s \in Side : Writable(s) => log[s] = [tail |-> Cardinality(acked), records |-> acked]
+
+CopyIsPrefix ==
+  \A s \in Side : role[s].kind = "copy" =>
+    /\ log[s].tail <= log[Other(s)].tail
+    /\ log[s].records = Through(log[Other(s)], log[s].tail)
+
+UniqueLSN == \A q, r \in acked : q.lsn = r.lsn => q = r
+
+NothingLost == acked \subseteq file \cup UNION {log[s].records : s \in {t \in Side : role[t].kind # "copy"}}
+
+TermsDiffer == Writable("A") /\ Writable("B") => role["A"].term # role["B"].term
+
+\* A copy that has not heard of the promotion of its sealed source cannot outrank it. Both orders of
+\* those two promotions leave the same records, so no rule could tell which was later.
+Unheard(earlier, later) == earlier.from = "sealed" /\ later.from = "copy" /\ later.term = earlier.term - 1
+
+LaterWins ==
+  \A i, k \in DOMAIN promoted : i < k => promoted[i].term < promoted[k].term \/ Unheard(promoted[i], promoted[k])
+
+\* What the mirror and rejoin rely on when they seal the lower term and drop its records.
+HigherTermIsAhead ==
+  \A s \in Side : Writable(s) /\ Writable(Other(s)) /\ role[s].term > role[Other(s)].term =>
+    log[Other(s)].tail < role[s].next
+
+\* A promoted side keeps what it had for as long as its term lasts, and skips no record.
+PromotionKeepsAll ==
+  /\ \A i \in DOMAIN promoted :
+       role[promoted[i].side].term = promoted[i].term => promoted[i].records \subseteq log[promoted[i].side].records
+  /\ \A s \in Side : role[s].kind = "promoting" => log[s].records = Through(log[s], role[s].shared)
+
+RECURSIVE Skipped(_)
+Skipped(promotions) == IF promotions = <<>> THEN 0 ELSE SkipOf(Head(promotions).from) + Skipped(Tail(promotions))
+
+SkipsOnce == \A s \in Side : log[s].tail <= Cardinality(acked) + Skipped(promoted)
+
+\* A side never falls back behind a promotion of its own, and a copy is never ahead of its source.
+TermsRise ==
+  /\ \A i \in DOMAIN promoted : role[promoted[i].side].term >= promoted[i].term
+  /\ \A s \in Side : role[s].kind = "copy" => role[Other(s)].kind # "copy" /\ role[Other(s)].term >= role[s].term
+
+=============================================================================
