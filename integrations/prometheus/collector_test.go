@@ -105,11 +105,11 @@ func TestTextFormat(t *testing.T) {
 		}
 		want := slices.DeleteFunc(slices.Clone(report.Descs), func(d *metrics.Desc) bool {
 			// These have series only for refused tenants, for peers, for issuers, and after a disk
-			// error. The findings are missing if the first assessment is late.
+			// error. The findings are missing if the first assessment is late. There is no mirror.
 			return slices.Contains([]string{
 				"btrlog_node_over_quota_total", "btrlog_node_peer_down", "btrlog_node_store_latched_age_seconds",
 				"btrlog_node_issuer_fetch_failures_total",
-			}, d.Name) || d.Name == "btrlog_cluster_findings" && families[d.Name] == nil
+			}, d.Name) || strings.HasPrefix(d.Name, "btrlog_cluster_") && families[d.Name] == nil
 		})
 		if what == "client" {
 			want = btrlog.MetricDescs()

@@ -129,6 +129,7 @@ func (n *Node) routes() (http.Handler, error) {
 		{"GET " + packsPath, monitor, n.servePacks},
 		{"GET " + ProtectionPath, monitor, rep.ServeProtection},
 		{"GET " + report.AssessmentPath, monitor, rep.ServeAssessment},
+		{"GET " + report.MirrorsPath, monitor, rep.ServeMirrors},
 		{"GET " + OKToStopPath, monitor, n.noBrowser(rep.ServeOKToStop)},
 		{"POST " + OKToStopPath, access{needs: auth.Admin, logs: true}, n.noBrowser(rep.ServeOKToStop)},
 		{"GET " + report.StartCheckPath, monitor, n.noBrowser(rep.ServeStartCheck)},

@@ -10,6 +10,7 @@ import (
 
 	"github.com/btrlog/btrlog/internal/auth"
 	"github.com/btrlog/btrlog/internal/auth/authtest"
+	"github.com/btrlog/btrlog/internal/meta"
 	"github.com/btrlog/btrlog/internal/node/report"
 	"github.com/btrlog/btrlog/internal/protocol"
 	"github.com/btrlog/btrlog/metrics"
@@ -319,9 +320,13 @@ func TestNodeMetricsAreDescribed(t *testing.T) {
 	cfg.PeerInterval, cfg.PeerTimeout = 50*time.Millisecond, 500*time.Millisecond
 	n := startNode(t, cfg)
 	eventually(t, "b is down", func() bool { return metric(n, "btrlog_node_peer_down b") == 1 })
-	eventually(t, "a scrape has the assessment", func() bool {
+	if err := n.catalog.StoreMirrorReport(t.Context(), 1, meta.MirrorReport{Name: "dr", Copies: 7}); err != nil {
+		t.Fatal(err)
+	}
+	eventually(t, "a scrape has the assessment and the mirror", func() bool {
 		_, text := httpGet(t, n, MetricsPath)
-		return strings.Contains(text, `btrlog_cluster_findings{kind="node_absent"} 1`)
+		return strings.Contains(text, `btrlog_cluster_findings{kind="node_absent"} 1`) &&
+			strings.Contains(text, `btrlog_cluster_mirror_copies{mirror="dr"} 7`)
 	})
 	acme := n.security.tenants.account(&auth.Grant{Tenant: "acme"}, 1, 0)
 	acme.full.Add(1) // a tenant appears only once it was refused

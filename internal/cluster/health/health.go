@@ -33,6 +33,8 @@ type Cluster struct {
 	// know. It is zero if the list was read.
 	Store  Store
 	Healer Healer
+	// Mirrors lists those that write to this cluster.
+	Mirrors []Mirror
 }
 
 // Node is the state of one node.
@@ -138,18 +140,21 @@ const (
 	NodeDraining    Kind = "node_draining"
 	HoldStuck       Kind = "hold_stuck"
 	NodeAtLimit     Kind = "node_at_limit"
+	MirrorSplit     Kind = "mirror_split"
+	MirrorBroken    Kind = "mirror_broken"
+	MirrorBehind    Kind = "mirror_behind"
 )
 
 // Kinds lists all kinds. Findings of one severity have this order.
 var Kinds = []Kind{LogDown, DataUnreachable, StoreFailing, DataAtRisk, CannotOpen, OpenUnfinished, LogUnknown,
-	BelowProfile, LacksCopy, NodeAbsent, NodeNotReady, DiskLost, Credentials, ZoneLossBlocks, HealerWaiting,
-	HealerBlocked, SingleCopy, NodeDraining, HoldStuck, NodeAtLimit}
+	MirrorSplit, BelowProfile, LacksCopy, NodeAbsent, NodeNotReady, DiskLost, Credentials, ZoneLossBlocks,
+	HealerWaiting, HealerBlocked, SingleCopy, NodeDraining, HoldStuck, NodeAtLimit, MirrorBroken, MirrorBehind}
 
 // Finding is one thing that is wrong.
 type Finding struct {
 	Severity Severity `json:"severity"`
 	Kind     Kind     `json:"kind"`
-	Count    int      `json:"count"` // of the logs or nodes concerned; at least 1
+	Count    int      `json:"count"` // of the logs, nodes or mirrors concerned; at least 1
 	Text     string   `json:"text"`  // whole sentences
 }
 
@@ -184,6 +189,8 @@ type Assessment struct {
 	// ByNode has an entry for each node that is not absent. It covers the node's own logs, and
 	// those that have no member left to report them.
 	ByNode map[string]*protection.Summary `json:"by_node"`
+	// Mirrors lists those that write to this cluster, in the order of their names.
+	Mirrors []Mirror `json:"mirrors,omitempty"`
 }
 
 // Assess judges a cluster. It does not modify or retain c.
@@ -194,6 +201,7 @@ func Assess(c *Cluster) *Assessment {
 	a.addLogs(c)
 	a.addStore(c)
 	a.addHealer(&c.Healer)
+	a.addMirrors(c.Mirrors)
 	slices.SortStableFunc(a.Findings, func(x, y Finding) int {
 		return cmp.Or(cmp.Compare(x.Severity.rank(), y.Severity.rank()),
 			cmp.Compare(slices.Index(Kinds, x.Kind), slices.Index(Kinds, y.Kind)))

@@ -17,6 +17,7 @@ const OpenGrace = 5 * time.Second
 // Health returns the assessment of the cluster. It is pure.
 func (s *Survey) Health() *health.Assessment {
 	c := health.Cluster{Store: s.Store, Unjudged: s.Unjudged, Unreadable: slices.Sorted(maps.Keys(s.Unreadable))}
+	c.Mirrors = s.Mirrors
 	led := false
 	for i := range s.Nodes {
 		r := &s.Nodes[i]

@@ -129,6 +129,8 @@ type Survey struct {
 	// Store and Unjudged are as in health.Cluster. Only FromNodes sets them.
 	Store    health.Store
 	Unjudged int
+	// Mirrors is as in health.Cluster. The caller sets it, because a command cannot list them.
+	Mirrors []health.Mirror
 
 	index   *index.Index
 	byID    map[protocol.NodeID]*meta.NodeRecord

@@ -347,7 +347,8 @@ func (rep *Reporter) assess(ctx context.Context) *Assessed {
 	a := &rep.assessor
 	path := AssessmentPath
 	a.mu.Lock()
-	if time.Since(a.viewed) < viewInterest {
+	viewed := time.Since(a.viewed) < viewInterest
+	if viewed {
 		path += "?viewer"
 	}
 	earlier := slices.DeleteFunc(slices.Clone(v.Peers), func(p Peer) bool {
@@ -370,6 +371,7 @@ func (rep *Reporter) assess(ctx context.Context) *Assessed {
 	if err != nil {
 		return nil
 	}
+	s.Mirrors = rep.mirrorsToAssess(ctx, viewed)
 	return &Assessed{Assessment: s.Health(), By: rep.cfg.ID, Former: s.Former(maxFormer)}
 }
 

@@ -163,7 +163,7 @@ var Descs = slices.Concat([]*ours.Desc{mInfo, mUp, mLive, mRdy, mStoreLost, mShr
 	mHTTPTotal, mBudget, mMemory, mUsed, mFiles, mReclaimable, mPayload, mStreams, mSpare, mFull, mFullChanges,
 	mWritten, mSyncs, mSnapshots, mDropped, mDatagrams, mCalls, mSubmitted, mPerAppend, mForwarded, mLost,
 	mRSS, mExpected, mHeap, mGCs, mGCPauses, mGCLongest, mGoroutines}, alertDescs, securityDescs, storecount.Descs,
-	healDescs, zoneDescs, protectionDescs, []*ours.Desc{mFindings})
+	healDescs, zoneDescs, protectionDescs, []*ours.Desc{mFindings}, mirrorDescs)
 
 func gauge(name, unit, help string, labels ...string) *ours.Desc {
 	return &ours.Desc{Name: name, Kind: ours.Gauge, Unit: unit, Help: help, Labels: labels}
@@ -210,6 +210,7 @@ func (rep *Reporter) Metrics() []ours.Family {
 	}
 	rep.addAlertMetrics(&l, v)
 	rep.addProtectionMetrics(&l, v)
+	rep.addMirrorMetrics(&l)
 	return l.Families()
 }
 
@@ -425,6 +426,7 @@ func residentBytes() int64 {
 
 // ServeMetrics serves the metrics in the text format of Prometheus.
 func (rep *Reporter) ServeMetrics(w http.ResponseWriter, r *http.Request) {
+	rep.mirrors.renew(r.Context(), searchForScrapes, scrapeTimeout)
 	rep.noteScrape(r.Context())
 	all := rep.Metrics()
 	respond.Begin(w, ours.ContentType)

@@ -122,6 +122,7 @@ type Reporter struct {
 	below       belowSince
 	assessor    assessor
 	alerting    alerting
+	mirrors     mirrors
 	examination examination
 	startChecks startChecks
 	surveying   chan struct{} // holds a token while a survey runs
@@ -148,6 +149,7 @@ func (rep *Reporter) Start(
 	rep.background = wg
 	rep.catalog = catalog
 	rep.client = peers
+	rep.startMirrors(ctx)
 	rep.startDashboard(ctx, cluster)
 	wg.Go(func() { rep.watchProtection(ctx) })
 	wg.Go(func() { rep.keepAssessing(ctx) })

@@ -85,6 +85,9 @@ func (v *View) present(a *health.Assessment) {
 			time.Duration(a.BelowForMS/1000)*time.Second))
 	}
 	h.Notes = slices.Concat(h.Notes, replacements(v.Nodes), v.Healing.notes())
+	for _, m := range a.Mirrors {
+		h.Notes = append(h.Notes, m.Sentence())
+	}
 }
 
 // replacements counts down to the first node that the healer will give up.

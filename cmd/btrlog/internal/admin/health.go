@@ -95,6 +95,9 @@ var fixes = map[health.Kind]string{
 	health.HoldStuck:       "follow docs/runbooks/hold-stuck.md",
 	health.NodeAtLimit:     "add nodes or shards, or delete logs and wait for their garbage collection",
 	health.NodeDraining:    "wait until the node has no logs; 'btrlog cluster status' shows the progress",
+	health.MirrorSplit:     "stop the writers in the old region; follow docs/runbooks/region-lost.md",
+	health.MirrorBroken:    "follow docs/runbooks/mirror-behind.md",
+	health.MirrorBehind:    "follow docs/runbooks/mirror-behind.md",
 }
 
 func fixOf(k health.Kind, a *health.Assessment) string {

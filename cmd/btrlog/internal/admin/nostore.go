@@ -142,6 +142,7 @@ func (o *Outage) Survey(ctx context.Context, c *cli.Connection) (*Report, error)
 	if err != nil {
 		return nil, err
 	}
+	s.Mirrors = rep.askMirrors(ctx, c)
 	rep.fill(s)
 	rep.Outage = o.Err
 	return rep, nil

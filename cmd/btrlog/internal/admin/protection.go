@@ -40,6 +40,7 @@ func SurveyCluster(ctx context.Context, c *cli.Connection, client *btrlog.Client
 	if err != nil {
 		return nil, err
 	}
+	s.Mirrors = rep.askMirrors(ctx, c)
 	rep.fill(s)
 	return rep, nil
 }

@@ -336,6 +336,9 @@ func (rep *Report) Print(w io.Writer, all bool) error {
 		b.WriteString(rep.margins + "\n\n")
 	}
 	printHealing(&b, &rep.Healing)
+	for _, m := range rep.Health.Mirrors {
+		fmt.Fprintln(&b, m.Sentence())
+	}
 	rep.printHolds(&b, all)
 	if rep.Level != 0 {
 		fmt.Fprintf(&b, "format level %d\n", rep.Level)
