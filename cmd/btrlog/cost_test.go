@@ -47,6 +47,19 @@ func TestCost(t *testing.T) {
 	bad(t, run(t, "", "cost", "--prices", filepath.Join(t.TempDir(), "none")), 1, "none")
 }
 
+func TestCostOfAMirror(t *testing.T) {
+	hasAll(t, good(t, "", "cost", "--mirror"), "second cluster", "between regions", "mirror's requests", "unmarked")
+	hasAll(t, good(t, "", "cost", "--mirror", "--mirror-kind", "mount", "--mirror-interval", "1s", "--mirror-gb-price",
+		"0", "--json"), `{"interval_ns":1000000000,"log_kind":"mount","transfer_gb":0}`)
+	if out := good(t, "", "cost", "--json"); strings.Contains(out, "mirror") {
+		t.Errorf("an estimate without --mirror has one:\n%s", out)
+	}
+	bad(t, run(t, "", "cost", "--mirror", "--mirror-kind", "x"), 2, `"x"`, "postgres")
+	bad(t, run(t, "", "cost", "--mirror", "--mirror-gb-price", "-1"), 2, "-1")
+	bad(t, run(t, "", "cost", "--mirror-kind", "mount"), 2, "needs --mirror")
+	bad(t, run(t, "", "cost", "--mirror", "--measure", closedPort(t)), 2, "--measure", "--mirror")
+}
+
 // What the nodes ask of the store is counted between two looks, and stands beside the prediction.
 func TestCostMeasured(t *testing.T) {
 	name := newLog(t)

@@ -126,6 +126,8 @@ type Workload struct {
 	// Exclusive makes the estimate charge for whole instances instead of the fraction that the
 	// workload uses.
 	Exclusive bool `json:"exclusive_machine"`
+	// Mirror, if not nil, adds a second region to BtrLog's bill.
+	Mirror *Mirror `json:"mirror,omitempty"`
 }
 
 // Line is one part of a bill.
@@ -205,6 +207,8 @@ func (w *Workload) Check(p Prices) error {
 			return int(math.Copysign(1, p.Instances[a].Hour-p.Instances[b].Hour))
 		})
 		return fmt.Errorf("no price for instance %q; the table has %s", w.Instance, strings.Join(names, ", "))
+	case w.Mirror != nil:
+		return w.Mirror.check()
 	}
 	return nil
 }
@@ -301,6 +305,9 @@ func btrlog(p Prices, w Workload, month, appends float64) Bill {
 		extra := w.Rate * (remote*appendPacketBytes + acks*ackPacketBytes) * month / gb
 		b.add(extra*(p.Transfer.Out+p.Transfer.In), "headers and acks",
 			"%s GB between zones; less if appends share packets", amount(extra))
+	}
+	if w.Mirror != nil {
+		b.mirror(p, w, month, appends)
 	}
 	b.finish(appends)
 	return b

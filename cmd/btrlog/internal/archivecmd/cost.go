@@ -26,7 +26,11 @@ costs. It also omits requests that clients send directly to the store. On a secu
 
 A BtrLog cluster is priced in whole instances. With --shared, the workload pays only for
 its share of a larger cluster. The estimate includes the requests that idle nodes and idle
-logs cause. It leaves out those for creating, opening, trimming and deleting logs.`
+logs cause. It leaves out those for creating, opening, trimming and deleting logs.
+
+With --mirror, BtrLog's bill includes a second region: a cluster like the first, the records
+that cross between the regions, and the mirror's requests to both object stores. It leaves
+out the mirror's machine, and the objects beside a log, such as base backups.`
 
 // CostCommand returns the command 'btrlog cost'.
 func CostCommand() *cobra.Command {
@@ -47,6 +51,7 @@ func CostCommand() *cobra.Command {
 	var prices string
 	var asJSON, shared bool
 	var measure costMeasure
+	var mirror costMirror
 	cmd := &cobra.Command{
 		Use:   "cost",
 		Short: "Estimate the cost of a workload",
@@ -54,6 +59,7 @@ func CostCommand() *cobra.Command {
 		Example: `  btrlog cost --rate 50000 --size 300 --zones 3 --n 6 --forward
   btrlog cost --rate 167 --logs 10000 --flush-age 1m     # ten thousand idle logs
   btrlog cost --rate 100 --logs 1000000 --cluster-nodes 100
+  btrlog cost --rate 5000 --logs 3 --mirror --mirror-kind postgres
   btrlog cost --measure 10.0.0.1:4460,10.0.0.2:4460,10.0.0.3:4460 --for 10m --logs 100
   btrlog cost prices > prices.json; btrlog cost --prices prices.json --json | jq '.bills[] | {name, month}'`,
 		Args: cli.NoArgs,
@@ -88,6 +94,7 @@ func CostCommand() *cobra.Command {
 	f.StringSliceVar(&measure.nodes, "measure", nil,
 		"measure the object store requests of these nodes (host:port) and compare them with the prediction")
 	f.DurationVar(&measure.time, "for", time.Minute, "duration of the measurement with --measure")
+	mirror.flags(f)
 	cli.JSONFlag(cmd, &asJSON, "the workload and the bills as one JSON object")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		p, err := cli.ReadPrices(prices)
@@ -95,6 +102,9 @@ func CostCommand() *cobra.Command {
 			return err
 		}
 		w.Segment, w.Exclusive = float64(segment), !shared
+		if w.Mirror, err = mirror.chosen(f); err != nil {
+			return err
+		}
 		if err := w.Check(p); err != nil {
 			return cli.AsUsage(err)
 		}

@@ -1,0 +1,87 @@
+package cost
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"math"
+	"slices"
+	"strings"
+	"time"
+)
+
+// Mirror describes a mirror that copies all logs of a workload into a second region.
+type Mirror struct {
+	Interval time.Duration `json:"interval_ns"` // between two rounds for one log
+	Kind     string        `json:"log_kind"`    // one of MirrorKinds
+	Transfer float64       `json:"transfer_gb"` // the price of a GB between the regions
+}
+
+// listsPerRound is the number of directories in which the mirror looks for a log's new objects
+// before it appends. It must look in all of them if it does not know what wrote the log.
+var listsPerRound = map[string]float64{
+	"postgres": 0,
+	"sqlite":   0,
+	"rocksdb":  0,
+	"pebble":   0,
+	"group":    0,
+	"mount":    1,
+	"kafka":    1,
+	"other":    1,
+	"unmarked": 3,
+}
+
+const (
+	// searchSeconds is how often the mirror lists the logs of both clusters.
+	searchSeconds = 60
+	// reportSeconds is how often it stores its report.
+	reportSeconds = 5
+	// scrapeSeconds is the interval in deploy/monitoring. Each scrape has a node read that report.
+	scrapeSeconds = 15
+)
+
+// MirrorKinds returns the kinds of logs that an estimate knows, as one text.
+func MirrorKinds() string { return strings.Join(slices.Sorted(maps.Keys(listsPerRound)), ", ") }
+
+func (m *Mirror) check() error {
+	_, known := listsPerRound[m.Kind]
+	switch {
+	case !known:
+		return fmt.Errorf("the kind of log %q is unknown; choose one of %s", m.Kind, MirrorKinds())
+	case m.Interval <= 0:
+		return errors.New("the mirror's interval must be above zero")
+	case math.IsNaN(m.Transfer) || m.Transfer < 0 || m.Transfer > maxWorkload:
+		return fmt.Errorf("%v is out of range for the price of a GB between regions", m.Transfer)
+	}
+	return nil
+}
+
+// mirrorRequests returns the requests of a second, to both buckets together. A log without new
+// records has no round.
+func (w *Workload) mirrorRequests() Requests {
+	rounds := min(w.Rate, w.Logs/w.Mirror.Interval.Seconds())
+	pages := math.Ceil((w.Logs + w.Deleted) / pageKeys)
+	scrapes := w.nodes() / scrapeSeconds
+	return Requests{
+		Puts:  1.0 / reportSeconds,
+		Gets:  rounds + scrapes,
+		Lists: rounds*listsPerRound[w.Mirror.Kind] + 2*pages/searchSeconds + scrapes,
+	}
+}
+
+// mirror adds the second region to the bill of the first.
+func (b *Bill) mirror(p Prices, w Workload, month, appends float64) {
+	copies := w
+	copies.Mirror = nil
+	copies.ReadShare = 0 // the readers stay in the first region
+	second := btrlog(p, copies, month, appends)
+	b.Puts += second.Puts
+	b.Gets += second.Gets
+	b.Lists += second.Lists
+	b.add(second.Month, "second cluster", "the same nodes, requests and storage in the other region")
+
+	crossing := w.Rate * (w.Size + recordOverhead) * month / gb
+	b.add(crossing*w.Mirror.Transfer, "between regions", "%s GB: each record crosses once", amount(crossing))
+	b.requests(p.Objects, w.mirrorRequests().times(month), "mirror's requests",
+		"for logs of the kind "+w.Mirror.Kind)
+}
