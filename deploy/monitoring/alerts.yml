@@ -361,3 +361,32 @@ groups:
         annotations:
           summary: "The group {{ $labels.group }} is {{ $value }} records behind in {{ $labels.topic }}."
           runbook_url: https://github.com/btrlog/btrlog/blob/main/docs/runbooks/kafka-gateway.md
+
+  # The nodes of the second region pass on each mirror's last report, so these rules work while the mirror is dead. A
+  # node that cannot read the object store has an old report, so the minimum counts.
+  - name: btrlog-mirror
+    rules:
+      - alert: BtrlogWritableInBothRegions
+        expr: min by (job, mirror) (btrlog_cluster_mirror_split_logs) > 0
+        for: 1m
+        labels:
+          severity: page
+        annotations:
+          summary: "Logs of mirror {{ $labels.mirror }} in {{ $labels.job }} are writable in both regions."
+          runbook_url: https://github.com/btrlog/btrlog/blob/main/docs/runbooks/region-lost.md
+      - alert: BtrlogMirrorBehind
+        expr: min by (job, mirror) (btrlog_cluster_mirror_lag_seconds) > 60
+        for: 5m
+        labels:
+          severity: ticket
+        annotations:
+          summary: "Mirror {{ $labels.mirror }} in {{ $labels.job }} is over a minute behind."
+          runbook_url: https://github.com/btrlog/btrlog/blob/main/docs/runbooks/mirror-behind.md
+      - alert: BtrlogMirrorCopyBroken
+        expr: min by (job, mirror) (btrlog_cluster_mirror_broken_copies) > 0
+        for: 15m
+        labels:
+          severity: ticket
+        annotations:
+          summary: "Mirror {{ $labels.mirror }} in {{ $labels.job }} has broken copies."
+          runbook_url: https://github.com/btrlog/btrlog/blob/main/docs/runbooks/mirror-behind.md

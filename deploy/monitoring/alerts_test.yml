@@ -641,3 +641,54 @@ tests:
          exp_samples: [{labels: '{alertstate="pending"}', value: 1}]}
       - {eval_time: 25m, expr: 'count by (alertstate) (ALERTS{alertname="BtrlogKafkaConsumerFallsBehind"})',
          exp_samples: [{labels: '{alertstate="firing"}', value: 1}]}
+
+  - name: BtrlogWritableInBothRegions
+    interval: 1m
+    input_series:
+      - series: 'btrlog_cluster_mirror_split_logs{mirror="dr",job="btrlog",instance="n1"}'
+        values: 0x9 1x2
+      - series: 'btrlog_cluster_mirror_split_logs{mirror="dr",job="btrlog",instance="cut-off"}'
+        values: 1x12
+      - series: 'btrlog_cluster_mirror_split_logs{mirror="healthy",job="btrlog",instance="n1"}'
+        values: 0x12
+    promql_expr_test:
+      - {eval_time: 9m, expr: 'count by (alertstate) (ALERTS{alertname="BtrlogWritableInBothRegions"})',
+         exp_samples: []}
+      - {eval_time: 10m, expr: 'count by (alertstate) (ALERTS{alertname="BtrlogWritableInBothRegions"})',
+         exp_samples: [{labels: '{alertstate="pending"}', value: 1}]}
+      - {eval_time: 11m, expr: 'count by (alertstate) (ALERTS{alertname="BtrlogWritableInBothRegions"})',
+         exp_samples: [{labels: '{alertstate="firing"}', value: 1}]}
+
+  - name: BtrlogMirrorBehind
+    interval: 1m
+    input_series:
+      - series: 'btrlog_cluster_mirror_lag_seconds{mirror="dr",job="btrlog",instance="n1"}'
+        values: 60x9 61x6
+      - series: 'btrlog_cluster_mirror_lag_seconds{mirror="dr",job="btrlog",instance="cut-off"}'
+        values: 61x16
+      - series: 'btrlog_cluster_mirror_lag_seconds{mirror="healthy",job="btrlog",instance="n1"}'
+        values: 0x16
+    promql_expr_test:
+      - {eval_time: 9m, expr: 'count by (alertstate) (ALERTS{alertname="BtrlogMirrorBehind"})',
+         exp_samples: []}
+      - {eval_time: 14m, expr: 'count by (alertstate) (ALERTS{alertname="BtrlogMirrorBehind"})',
+         exp_samples: [{labels: '{alertstate="pending"}', value: 1}]}
+      - {eval_time: 15m, expr: 'count by (alertstate) (ALERTS{alertname="BtrlogMirrorBehind"})',
+         exp_samples: [{labels: '{alertstate="firing"}', value: 1}]}
+
+  - name: BtrlogMirrorCopyBroken
+    interval: 1m
+    input_series:
+      - series: 'btrlog_cluster_mirror_broken_copies{mirror="dr",job="btrlog",instance="n1"}'
+        values: 0x9 1x16
+      - series: 'btrlog_cluster_mirror_broken_copies{mirror="dr",job="btrlog",instance="cut-off"}'
+        values: 1x26
+      - series: 'btrlog_cluster_mirror_broken_copies{mirror="healthy",job="btrlog",instance="n1"}'
+        values: 0x26
+    promql_expr_test:
+      - {eval_time: 9m, expr: 'count by (alertstate) (ALERTS{alertname="BtrlogMirrorCopyBroken"})',
+         exp_samples: []}
+      - {eval_time: 24m, expr: 'count by (alertstate) (ALERTS{alertname="BtrlogMirrorCopyBroken"})',
+         exp_samples: [{labels: '{alertstate="pending"}', value: 1}]}
+      - {eval_time: 25m, expr: 'count by (alertstate) (ALERTS{alertname="BtrlogMirrorCopyBroken"})',
+         exp_samples: [{labels: '{alertstate="firing"}', value: 1}]}

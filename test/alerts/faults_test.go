@@ -45,7 +45,8 @@ var scenarios = []scenario{
 		{abandonHold, []string{"BtrlogHoldStuck"}},
 		{crashRepeatedly, []string{"BtrlogNodeRestarting"}},
 	}},
-	{name: "slow-disk", zones: "a", steps: []step{
+	{name: "slow-disk", zones: "a", prepare: addMirror, steps: []step{
+		{failMirror, []string{"BtrlogMirrorBehind", "BtrlogMirrorCopyBroken", "BtrlogWritableInBothRegions"}},
 		{delayWrites(300 * time.Millisecond), []string{"BtrlogAppendSlow"}},
 	}},
 	{name: "hung-disk", zones: "a", steps: []step{
