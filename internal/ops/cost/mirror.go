@@ -17,34 +17,40 @@ type Mirror struct {
 	Transfer float64       `json:"transfer_gb"` // the price of a GB between the regions
 }
 
-// listsPerRound is the number of directories in which the mirror looks for a log's new objects
-// before it appends. It must look in all of them if it does not know what wrote the log.
-var listsPerRound = map[string]float64{
-	"postgres": 0,
-	"sqlite":   0,
-	"rocksdb":  0,
-	"pebble":   0,
-	"group":    0,
-	"mount":    1,
-	"kafka":    1,
-	"other":    1,
-	"unmarked": 3,
+// folders counts the directories in which a log may have objects. The mirror lists the leading
+// ones before it appends, because records may name their objects.
+type folders struct{ leading, all float64 }
+
+// foldersOf follows integrations/mirror. If it does not know what wrote a log, it looks everywhere.
+var foldersOf = map[string]folders{
+	"postgres": {all: 3},
+	"sqlite":   {all: 2},
+	"rocksdb":  {all: 2},
+	"pebble":   {all: 2},
+	"group":    {all: 2},
+	"mount":    {leading: 1, all: 3},
+	"kafka":    {leading: 1, all: 3},
+	"other":    {leading: 1, all: 2},
+	"unmarked": {leading: 3, all: 5},
 }
 
 const (
-	// searchSeconds is how often the mirror lists the logs of both clusters.
+	// searchSeconds is how often the mirror lists the logs of both clusters, and makes a pass over
+	// the objects of each log that was written.
 	searchSeconds = 60
-	// reportSeconds is how often it stores its report.
+	// getsPerPass counts a pass's reads of the log's record: one on each side, and one for a round.
+	getsPerPass = 3
+	// reportSeconds is how often the mirror stores its report.
 	reportSeconds = 5
 	// scrapeSeconds is the interval in deploy/monitoring. Each scrape has a node read that report.
 	scrapeSeconds = 15
 )
 
 // MirrorKinds returns the kinds of logs that an estimate knows, as one text.
-func MirrorKinds() string { return strings.Join(slices.Sorted(maps.Keys(listsPerRound)), ", ") }
+func MirrorKinds() string { return strings.Join(slices.Sorted(maps.Keys(foldersOf)), ", ") }
 
 func (m *Mirror) check() error {
-	_, known := listsPerRound[m.Kind]
+	_, known := foldersOf[m.Kind]
 	switch {
 	case !known:
 		return fmt.Errorf("the kind of log %q is unknown; choose one of %s", m.Kind, MirrorKinds())
@@ -57,15 +63,17 @@ func (m *Mirror) check() error {
 }
 
 // mirrorRequests returns the requests of a second, to both buckets together. A log without new
-// records has no round.
+// records has neither a round nor a pass.
 func (w *Workload) mirrorRequests() Requests {
 	rounds := min(w.Rate, w.Logs/w.Mirror.Interval.Seconds())
+	passes := min(w.Rate, w.Logs/searchSeconds)
+	dirs := foldersOf[w.Mirror.Kind]
 	pages := math.Ceil((w.Logs + w.Deleted) / pageKeys)
 	scrapes := w.nodes() / scrapeSeconds
 	return Requests{
 		Puts:  1.0 / reportSeconds,
-		Gets:  rounds + scrapes,
-		Lists: rounds*listsPerRound[w.Mirror.Kind] + 2*pages/searchSeconds + scrapes,
+		Gets:  rounds + passes*getsPerPass + scrapes,
+		Lists: rounds*dirs.leading + 2*passes*dirs.all + 2*pages/searchSeconds + scrapes,
 	}
 }
 

@@ -13,16 +13,20 @@ func mirrored(rate, logs float64, kind string) Workload {
 }
 
 func TestAMirrorsRequestsFollowTheLogsThatAreWritten(t *testing.T) {
-	// In a minute, three nodes are scraped 12 times, and the mirror stores 12 reports.
+	// Each sum has the rounds, the passes and the search for logs, in that order.
 	for name, c := range map[string]struct {
 		workload Workload
 		want     Requests
 	}{
-		"busy databases": {mirrored(10_000, 10, "postgres"), Requests{Puts: 12, Gets: 2400 + 12, Lists: 2 + 12}},
-		"busy mounts":    {mirrored(10_000, 10, "mount"), Requests{Puts: 12, Gets: 2400 + 12, Lists: 2400 + 2 + 12}},
-		"few commits":    {mirrored(1, 10, "unmarked"), Requests{Puts: 12, Gets: 60 + 12, Lists: 180 + 2 + 12}},
-		"idle logs":      {mirrored(1, 10_000, "sqlite"), Requests{Puts: 12, Gets: 60 + 12, Lists: 20 + 12}},
+		"databases":   {mirrored(1000, 10, "postgres"), Requests{Gets: 2400 + 30, Lists: 60 + 2}},
+		"mounts":      {mirrored(1000, 10, "mount"), Requests{Gets: 2400 + 30, Lists: 2400 + 60 + 2}},
+		"few commits": {mirrored(1, 10, "unmarked"), Requests{Gets: 60 + 30, Lists: 180 + 100 + 2}},
+		"idle logs":   {mirrored(1, 10_000, "sqlite"), Requests{Gets: 60 + 180, Lists: 240 + 20}},
 	} {
+		// In a minute, the mirror stores 12 reports, and three nodes are scraped 12 times.
+		c.want.Puts += 12
+		c.want.Gets += 12
+		c.want.Lists += 12
 		got := c.workload.mirrorRequests().times(60)
 		if math.Abs(got.Puts-c.want.Puts)+math.Abs(got.Gets-c.want.Gets)+math.Abs(got.Lists-c.want.Lists) > 1e-6 {
 			t.Errorf("%s: %+v in a minute, want %+v", name, got, c.want)
