@@ -60,7 +60,7 @@ mutants | roles/mutants)
     if grep -q "Invariant $invariant is violated" "$tmp/out"; then
       killed=$((killed + 1))
       echo "killed  $name by $invariant in $(grep -c '^State [0-9]' "$tmp/out") states: $what ($(figures))"
-      [ $# -eq 0 ] || sed -n '/^State 1:/,/^[0-9]* states generated/p' "$tmp/out" | head -n -1
+      [ $# -ne 1 ] || sed -n '/^State 1:/,/^[0-9]* states generated/p' "$tmp/out" | head -n -1
     else
       failed=1
       echo "ALIVE   $name: $what ($(figures))"
