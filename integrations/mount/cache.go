@@ -28,7 +28,10 @@ type extent struct {
 	// holds.
 	Vacant bool
 	Absent uint16
-	Frame  frameRef
+	// Room, if not zero, means that the extent has only so many blocks of its slot, from the block
+	// First on; see small.go.
+	Room, First uint8
+	Frame       frameRef
 	// Changed is the LSN of the last change.
 	Changed uint64
 	// Needs holds, for each block, the LSN of the oldest record that its content depends on. Zero
@@ -52,11 +55,14 @@ type cache struct {
 	// Partial means that the log has checkpoints. Only then do the next fields count; see evict.go.
 	Partial bool
 	owners  []owner
-	extents int // of all files
+	roomy   [blocksPerExtent][]uint32 // by the size of their places, the shared slots that may have a free one
+	extents int                       // of all files
+	bytes   int64                     // their sizes, each rounded up to a block
 	pinned  int
 	hand    int  // where the search for a victim has stopped
 	limit   int  // on Slots; 0 for none
 	tight   bool // the disk has no space to spare
+	spare   int  // the percentage of the disk that stays free, if that is more than usual
 
 	file  *os.File
 	block [blockSize]byte
@@ -79,9 +85,17 @@ func extentsFor(size uint64) int { return int((size + extentSize - 1) / extentSi
 // used returns the bytes that files occupy.
 func (c *cache) used() int64 {
 	if c.Partial {
-		return int64(c.extents) * extentSize
+		return c.bytes
 	}
 	return c.held()
+}
+
+// occupied returns what a file of some size adds to used.
+func (c *cache) occupied(size uint64) int64 {
+	if c.Partial {
+		return int64((size + blockSize - 1) / blockSize * blockSize)
+	}
+	return int64(extentsFor(size)) * extentSize
 }
 
 // held returns the size of the slots that are in use.
@@ -133,6 +147,10 @@ func (c *cache) grow(n int) error {
 // resize sets the size of f. The caller has reserved the slots.
 func (c *cache) resize(f *inode, size, lsn uint64) error {
 	count := extentsFor(size)
+	if len(f.Extents) > 0 { // a snapshot gives a file its size first
+		c.bytes -= c.occupied(f.Size)
+	}
+	c.bytes += c.occupied(size)
 	if size < f.Size {
 		// The bytes beyond the end must be zeros, because the file may grow again.
 		if err := c.zero(f, size, uint64(count)*extentSize-size, lsn); err != nil {
@@ -155,7 +173,7 @@ func (c *cache) resize(f *inode, size, lsn uint64) error {
 // locate returns the Needs entry of the block at offset, and the offset's position in the cache.
 func (f *inode) locate(offset uint64) (needs *uint64, position int64) {
 	e := &f.Extents[offset/extentSize]
-	return &e.Needs[offset%extentSize/blockSize], int64(e.Slot)*extentSize + int64(offset%extentSize)
+	return &e.Needs[offset%extentSize/blockSize], e.position() + int64(offset%extentSize)
 }
 
 // cached reports whether the cache has bytes for the block at offset.
@@ -224,7 +242,7 @@ func (c *cache) write(f *inode, offset uint64, data []byte, lsn uint64) error {
 			*needs, out, start = lsn, c.block[:], offset-offset%blockSize
 		}
 		if out != nil {
-			if err := c.claim(f, int(offset/extentSize)); err != nil {
+			if err := c.claim(f, int(offset/extentSize), offset%extentSize+uint64(n)); err != nil {
 				return err
 			}
 		}

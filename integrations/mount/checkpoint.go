@@ -104,6 +104,9 @@ func (v *volume) prepare(r *record, held *want) (uint64, syscall.Errno) {
 		slots = 1
 	} else if r.kind == kindWrite && len(r.body) > 0 {
 		slots = extentsFor(r.offset+r.length) - int(r.offset/extentSize)
+		if extents := t.Inodes[r.ino].Extents; len(extents) > 0 && extents[0].Room != 0 {
+			slots++ // a small file that grows has two places for a moment
+		}
 	}
 	// Once one write waits, all do. Rewrites of pinned slots could otherwise keep it out for good.
 	if slots > 0 && v.starved != 0 || !t.Cache.admit(slots) {

@@ -43,8 +43,8 @@ type Status struct {
 	Waiting string `json:"waiting,omitempty"`
 	// StoreError is why the mount's work with the object store fails, until that succeeds again.
 	StoreError string `json:"store_error,omitempty"`
-	// FileBytes is the size of all files, each rounded up to 64 KiB. MaxBytes is the limit on
-	// FileBytes.
+	// FileBytes is the size of all files, each rounded up to 4 KiB, or to 64 KiB in a log without
+	// checkpoints. MaxBytes is the limit on FileBytes.
 	FileBytes int64 `json:"file_bytes"`
 	MaxBytes  int64 `json:"max_bytes"`
 	// LogBytes is the size of the records that the mount still keeps, from FirstLSN to LastLSN.
@@ -197,6 +197,8 @@ func (d *daemon) control(in *fuse.IoctlIn, argument []byte) {
 		d.replyControl(in.Unique, nil)
 	case in.Uid != 0 && int(in.Uid) != os.Geteuid():
 		d.replyControl(in.Unique, errors.New("only root and the daemon's user may control it"))
+	case d.cfg.NoControl:
+		d.replyControl(in.Unique, errors.New("this mount only tells its status"))
 	case d.volume.writer == nil:
 		d.replyControl(in.Unique, errors.New("the mount is read-only"))
 	case in.Cmd == controlCheckpoint:

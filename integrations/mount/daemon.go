@@ -81,6 +81,9 @@ type Config struct {
 	KeepFor *time.Duration
 	// CacheSize limits the cache, in bytes. The default of zero means no limit but the disk's.
 	CacheSize *int64
+	// KeepFree is the percentage of its disk that a cache with checkpoints leaves free, unless
+	// writes need it. It always leaves a tenth or 1 GiB, whichever is less.
+	KeepFree int
 	// CheckpointEvery is the longest time for which a change stays out of a checkpoint. The default
 	// is DefaultCheckpointEvery.
 	CheckpointEvery time.Duration
@@ -114,6 +117,13 @@ type Config struct {
 	// StopTimeout; zero means DefaultStopTimeout.
 	StopSignal  syscall.Signal
 	StopTimeout time.Duration
+	// Mounted, if not nil, is called once the directory serves.
+	Mounted func()
+	// Resizes, if not nil, delivers new values of MaxSize to the running mount.
+	Resizes <-chan int64
+	// NoControl makes the daemon refuse all commands but [ReadStatus]. Set it if root in a
+	// container can reach the directory, and must not restart the daemon or move the log.
+	NoControl bool
 	// Version identifies the program in [Status].
 	Version string
 	// Logger receives messages for operators. Nil means slog.Default().
@@ -280,6 +290,9 @@ func (d *daemon) mount(ctx context.Context, root attrs) error {
 		"log_bytes", s.LogBytes, "took", time.Since(began).Round(time.Millisecond))
 	notifyReady()
 	d.starter.release()
+	if cfg.Mounted != nil {
+		cfg.Mounted()
+	}
 	return nil
 }
 
@@ -325,6 +338,8 @@ func (d *daemon) run(ctx context.Context) error {
 			}
 			stop, restarts, sent = nil, nil, d.cfg.StopSignal
 			d.guard.send(messageStop)
+		case size := <-d.cfg.Resizes:
+			v.resize(size)
 		case <-d.guard.exited():
 			return cmp.Or(d.stop(), d.guard.result(sent))
 		case <-d.conn.gone:

@@ -13,8 +13,9 @@ import (
 
 // owner says what a slot holds.
 type owner struct {
-	file   *inode // nil if the slot is free
+	file   *inode // nil if the slot is free or shared
 	index  int
+	shared *sharedSlot
 	pinned bool
 	used   bool // since the search for a victim last came by
 }
@@ -25,15 +26,28 @@ func (t *tree) findOwners() {
 	c.Partial = true
 	c.owners = make([]owner, c.Slots)
 	c.extents = 0
+	c.bytes = 0
 	c.pinned = 0
 	for _, f := range t.Inodes {
 		c.extents += len(f.Extents)
+		if len(f.Extents) > 0 { // a file under .history has none
+			c.bytes += c.occupied(f.Size)
+		}
 		for i := range f.Extents {
 			if e := &f.Extents[i]; !e.Vacant {
-				c.owners[e.Slot] = owner{file: f, index: i}
-				c.pin(e.Slot, e.Changed > t.Base)
+				c.occupy(f, i)
+				c.pinExtent(e, e.Changed > t.Base)
 			}
 		}
+	}
+}
+
+// occupy makes an extent the owner of the place that it names.
+func (c *cache) occupy(f *inode, index int) {
+	if e := &f.Extents[index]; e.Room == 0 {
+		c.owners[e.Slot] = owner{file: f, index: index}
+	} else {
+		c.settle(f)
 	}
 }
 
@@ -54,8 +68,25 @@ func (c *cache) release(extents []extent) {
 	c.extents -= len(extents)
 	for i := len(extents) - 1; i >= 0; i-- {
 		if !extents[i].Vacant {
-			c.free(extents[i].Slot)
+			c.displace(&extents[i])
 		}
+	}
+}
+
+// forget releases all of a file that is gone.
+func (c *cache) forget(f *inode) {
+	if len(f.Extents) > 0 {
+		c.bytes -= c.occupied(f.Size)
+	}
+	c.release(f.Extents)
+}
+
+// displace frees the place of an extent.
+func (c *cache) displace(e *extent) {
+	if e.Room == 0 {
+		c.free(e.Slot)
+	} else {
+		c.leave(e)
 	}
 }
 
@@ -78,7 +109,8 @@ func (c *cache) capacity() int {
 	return max(c.limit, int(c.Slots))
 }
 
-// growIfSpare adds slots if the limit allows it, and if a tenth of the disk or 1 GiB stays free.
+// growIfSpare adds slots if the limit allows it, and if a tenth of the disk or 1 GiB stays free, or
+// what Config.KeepFree asks for.
 func (c *cache) growIfSpare() bool {
 	n := growExtents
 	if c.limit != 0 {
@@ -90,6 +122,7 @@ func (c *cache) growIfSpare() bool {
 	var disk syscall.Statfs_t
 	known := syscall.Fstatfs(int(c.file.Fd()), &disk) == nil && disk.Blocks > 0
 	spare := min(disk.Blocks*uint64(disk.Bsize)/10, 1<<30)
+	spare = max(spare, disk.Blocks*uint64(disk.Bsize)/100*uint64(c.spare))
 	if known && disk.Bavail*uint64(disk.Bsize) < spare+uint64(n)*extentSize {
 		c.tight = true
 		return false
@@ -125,35 +158,55 @@ func (s *files) ensureCache() error {
 	return nil
 }
 
-// place gives an extent a slot, unless all are pinned.
-func (c *cache) place(f *inode, index int) bool {
+// place gives an extent a place for a file of the given size, unless all slots are pinned.
+func (c *cache) place(f *inode, index int, size uint64) bool {
 	e := &f.Extents[index]
 	if !e.Vacant {
 		return true
 	}
-	if len(c.Free) == 0 && !c.growIfSpare() && !c.evict() {
-		return false
+	room := roomFor(size)
+	slot, found := c.sharedWithRoom(room)
+	if !found {
+		if len(c.Free) == 0 && !c.growIfSpare() && !c.evict() {
+			return false
+		}
+		last := len(c.Free) - 1
+		slot = c.Free[last]
+		c.Free = c.Free[:last]
 	}
-	last := len(c.Free) - 1
-	e.Slot = c.Free[last]
+	e.Slot = slot
+	e.Room = room
+	e.First = c.owners[slot].freePlace(room)
 	e.Vacant = false
-	c.Free = c.Free[:last]
-	c.owners[e.Slot] = owner{file: f, index: index}
+	c.occupy(f, index)
 	return true
 }
 
-// claim pins a slot for a write. Only a replay, which cannot wait for a checkpoint, makes it
-// exceed the limit.
-func (c *cache) claim(f *inode, index int) error {
-	if !c.Partial {
-		return nil
-	}
-	for !c.place(f, index) {
+// mustPlace exceeds the limit if it has to. Only a replay needs that, because it cannot wait for a
+// checkpoint.
+func (c *cache) mustPlace(f *inode, index int, size uint64) error {
+	for !c.place(f, index, size) {
 		if err := c.grow(1); err != nil {
 			return err
 		}
 	}
-	c.pin(f.Extents[index].Slot, true)
+	return nil
+}
+
+// claim pins a place for a write that ends at an offset within its extent.
+func (c *cache) claim(f *inode, index int, end uint64) error {
+	if !c.Partial {
+		return nil
+	}
+	e := &f.Extents[index]
+	size := max(f.Size, uint64(index)*extentSize+end)
+	if !e.Vacant && !e.holds(end) {
+		return c.enlarge(f, size)
+	}
+	if err := c.mustPlace(f, index, size); err != nil {
+		return err
+	}
+	c.pinExtent(e, true)
 	return nil
 }
 
@@ -173,24 +226,37 @@ func (c *cache) evict() bool {
 	return false
 }
 
-// vacate takes a slot from its extent. The slot must not be pinned, so that the extent's frame has
-// all its blocks.
+// vacate takes a slot from its extents. The slot must not be pinned, so that their frames have all
+// their blocks.
 func (c *cache) vacate(slot uint32) {
-	o := c.owners[slot]
-	e := &o.file.Extents[o.index]
+	switch o := c.owners[slot]; {
+	case o.file != nil:
+		c.vacateExtent(&o.file.Extents[o.index])
+	case o.shared != nil:
+		for _, f := range o.shared.files {
+			if f != nil {
+				c.vacateExtent(&f.Extents[0])
+			}
+		}
+	}
+}
+
+func (c *cache) vacateExtent(e *extent) {
 	for block, needs := range &e.Needs {
 		if needs != 0 {
 			e.Absent |= 1 << block
 		}
 	}
+	c.displace(e)
 	e.Vacant = true
-	c.free(e.Slot)
+	e.Room = 0
+	e.First = 0
 }
 
 // install copies the absent blocks of an extent from its stored content, if there is room.
 func (c *cache) install(f *inode, index int, content *[extentSize]byte) error {
 	e := &f.Extents[index]
-	if e.Absent == 0 || !c.place(f, index) {
+	if e.Absent == 0 || !c.place(f, index, f.Size) {
 		return nil
 	}
 	// Each run of absent blocks is one write. The other blocks may be newer than the stored
@@ -200,7 +266,7 @@ func (c *cache) install(f *inode, index int, content *[extentSize]byte) error {
 		for to < blocksPerExtent && e.Absent>>to&1 != 0 {
 			to++
 		}
-		position := int64(e.Slot)*extentSize + int64(from)*blockSize
+		position := e.position() + int64(from)*blockSize
 		if _, err := c.file.WriteAt(content[from*blockSize:to*blockSize], position); err != nil {
 			return fmt.Errorf("writing the cache: %w", err)
 		}
@@ -215,9 +281,7 @@ func (c *cache) install(f *inode, index int, content *[extentSize]byte) error {
 func (c *cache) shrink() {
 	before := c.Slots
 	for ; c.limit != 0 && int(c.Slots) > c.limit && !c.owners[c.Slots-1].pinned; c.Slots-- {
-		if c.owners[c.Slots-1].file != nil {
-			c.vacate(c.Slots - 1)
-		}
+		c.vacate(c.Slots - 1)
 	}
 	if c.Slots < before {
 		c.owners = c.owners[:c.Slots]

@@ -215,36 +215,64 @@ func DeleteLogWith(
 	if err := remove(ctx, name); err != nil {
 		return err
 	}
-	if x.Version == 0 { // Without an index, the log is not known to have checkpoints.
-		return nil
-	}
-	o.unpin(brief, x.Parents)
-	// The highest floor refuses new forks. A pin that came since the check above shows in the
-	// result.
-	x, err = o.updateIndex(brief, func(x *index) error {
-		x.Floor = math.MaxInt64
-		x.dropDeadPins(ctx, client)
-		return nil
-	})
-	if err == nil && (len(x.Pins) > 0 || x.Spare != 0) {
-		err = errors.New("a fork may need them")
-	} else if err == nil {
-		_, err = o.sweep(ctx, func(string) bool { return true })
-	}
-	if err != nil {
+	if err := o.deleteAll(brief, client, x); err != nil {
 		return fmt.Errorf("log %s is deleted, but its checkpoints remain under %s: %w", name, o.Key(""), err)
 	}
 	return nil
 }
 
+// DeleteCheckpoints completes a [DeleteLog] that has ended after it deleted the log itself. The
+// caller must know that the log with this ID is deleted. It is safe to repeat.
+func DeleteCheckpoints(ctx context.Context, client *btrlog.Client, id btrlog.LogID) error {
+	o := objectsOf(client, btrlog.LogInfo{ID: id}, nil)
+	o.OutlastRefusals = false
+	o.Patience = storePatience
+	x, err := o.readIndex(ctx)
+	if err != nil {
+		return err
+	}
+	return o.deleteAll(ctx, client, x)
+}
+
+// deleteAll deletes the objects of a deleted log, which had the index x.
+func (o objects) deleteAll(ctx context.Context, client *btrlog.Client, x index) error {
+	if x.Version == 0 { // Without an index, the log is not known to have checkpoints.
+		return nil
+	}
+	o.unpin(ctx, x.Parents)
+	// The highest floor refuses new forks. A pin that came since x was read shows in the result.
+	x, err := o.updateIndex(ctx, func(x *index) error {
+		if x.Version == 0 {
+			return errNoIndex
+		}
+		x.Floor = math.MaxInt64
+		x.dropDeadPins(ctx, client)
+		return nil
+	})
+	switch {
+	case errors.Is(err, errNoIndex): // Another call has finished.
+		return nil
+	case err != nil:
+		return err
+	case len(x.Pins) > 0 || x.Spare != 0:
+		return errors.New("a fork may need them")
+	}
+	// The index goes last, so that a repeated call finds the rest.
+	if _, err := o.sweep(ctx, func(name string) bool { return name != indexName }); err != nil {
+		return err
+	}
+	return o.Plain().Remove(ctx, indexName)
+}
+
+var errNoIndex = errors.New("the log has no index")
+
 // unpin removes the pins of a deleted fork. A parent's mount drops them too, but only if it may ask
 // for the fork's name. That is why a failure here is no error.
 func (o objects) unpin(ctx context.Context, parents []uint64) {
-	errGone := errors.New("the parent has no index")
 	for _, parent := range parents {
 		_, _ = o.of(parent).updateIndex(ctx, func(x *index) error {
 			if x.Version == 0 {
-				return errGone
+				return errNoIndex
 			}
 			x.Pins = slices.DeleteFunc(x.Pins, func(p pin) bool { return p.ID == o.log })
 			return nil

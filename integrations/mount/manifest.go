@@ -176,7 +176,7 @@ func (t *tree) adopt(m *manifest) {
 				e.Frame = frames[i]
 			}
 			if !e.Vacant && e.Changed < t.Base {
-				t.Cache.pin(e.Slot, false) // The checkpoint has all that the slot has.
+				t.Cache.pinExtent(e, false) // The checkpoint has all that the slot has.
 			}
 		}
 	}

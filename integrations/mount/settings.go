@@ -71,6 +71,8 @@ func (cfg *Config) checkRanges() error {
 		return fmt.Errorf("--cache-size must be at least %dMiB, or 0 for no limit", MinCacheSize>>20)
 	case cfg.KeepFor != nil && *cfg.KeepFor < 0, cfg.CheckpointEvery < 0:
 		return fmt.Errorf("--keep-for and --checkpoint-every must not be negative")
+	case cfg.KeepFree < 0 || cfg.KeepFree > 99:
+		return fmt.Errorf("the share of the disk that stays free must be between 0 and 99 percent")
 	case cfg.At.After(time.Now()):
 		return fmt.Errorf("--at is %s, which is in the future; check the time zone", stamp(cfg.At.UnixNano()))
 	case cfg.Checkpoints || cfg.tunesCheckpoints():

@@ -215,6 +215,7 @@ func (p *replayer) admitCheckpoint(ctx context.Context, lsn btrlog.LSN, r *recor
 // limitCache applies Config.CacheSize or the log's setting. Callers hold mu.
 func (p *replayer) limitCache() {
 	p.tree.Cache.limit = p.cfg.settings(p.tree).cacheSlots()
+	p.tree.Cache.spare = p.cfg.KeepFree
 }
 
 // view replays the committed records up to Config.At, for a caller that will not take the log over.

@@ -249,6 +249,14 @@ func (t *tree) growth(r *record) (extents, treeBytes int) {
 	return 0, 0
 }
 
+// fileGrowth returns by how much a checked record raises the size that counts against the maximum.
+func (t *tree) fileGrowth(r *record) int64 {
+	if r.kind != kindWrite && r.kind != kindZero && r.kind != kindAttr {
+		return 0
+	}
+	return t.Cache.occupied(r.size) - t.Cache.occupied(t.Inodes[r.ino].Size)
+}
+
 // apply makes the change of a checked record, whose encoding has the given length. The caller has
 // reserved the space. After an error, the tree is unusable.
 func (t *tree) apply(lsn uint64, r *record, length int) (err error) {
@@ -404,7 +412,7 @@ func (t *tree) rename(lsn uint64, r *record) {
 
 func (t *tree) dropIfUnused(f *inode) {
 	if f.Nlink == 0 && f.Opens == 0 {
-		t.Cache.release(f.Extents)
+		t.Cache.forget(f)
 		f.Extents, f.Size = nil, 0
 		delete(t.Inodes, f.Ino)
 	}

@@ -92,6 +92,14 @@ func (v *volume) configure(cfg *Config) {
 	v.keep, v.settings, v.checkpoints = t.KeepBytes, cfg.settings(t), t.Cache.Partial
 	v.kept = t.Last
 	v.uptimeZero, t.Cache.limit = bootClock()-t.lastCheckpoint().Checkpoint.Uptime, v.settings.cacheSlots()
+	t.Cache.spare = cfg.KeepFree
+}
+
+// resize changes the maximum size. A log with checkpoints remembers it with its next snapshot.
+func (v *volume) resize(size int64) {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	v.settings.MaxSize = min(max(size, 1), LargestSize)
 }
 
 func (v *volume) beat() context.Context { return *v.beatCtx.Load() }
@@ -288,8 +296,9 @@ func (v *volume) tryChange(build func(*record) syscall.Errno, held *want) (uint6
 
 func (v *volume) reserve(r *record) error {
 	extents, treeBytes := v.tree.growth(r)
+	bytes := v.tree.fileGrowth(r)
 	switch {
-	case extents > 0 && v.tree.Cache.used()+int64(extents)*extentSize > v.settings.MaxSize:
+	case bytes > 0 && v.tree.Cache.used()+bytes > v.settings.MaxSize:
 		return fmt.Errorf("the files would exceed the maximum size of %d bytes; see --max-size", v.settings.MaxSize)
 	case treeBytes > 0 && v.tree.Bytes+treeBytes > v.tree.maxBytes():
 		return fmt.Errorf("the directory has too many files: the limit is %d bytes, and each name takes %d "+
