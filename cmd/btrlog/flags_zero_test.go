@@ -78,9 +78,15 @@ func TestDeclaredZerosHold(t *testing.T) {
 // A flag gets the parser for paths or addresses by its name or its help. This finds one that sounds
 // like either, and has missed it.
 func TestPathsAndAddressesHaveTheirParsers(t *testing.T) {
-	ownParser := []string{"export --to", "log copy --to-store", "node --extra-dir"} // each has a test of its own
+	// Each of these has a test of its own, and so has --to-store, which several commands share.
+	ownParser := []string{
+		"export --to", "node --extra-dir", "mirror check --program-credentials", "mirror check --program-key-file",
+	}
 	eachFlag(newRoot(), func(name string, f *pflag.Flag) {
 		if cli.ZeroRuleOf(f) == "" || !strings.HasPrefix(f.Value.Type(), "string") || slices.Contains(ownParser, name) {
+			return
+		}
+		if f.Name == "to-store" {
 			return
 		}
 		_, help := pflag.UnquoteUsage(f)

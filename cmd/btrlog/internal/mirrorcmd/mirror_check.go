@@ -1,6 +1,7 @@
 package mirrorcmd
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -72,6 +73,10 @@ func (g *group) check() *cobra.Command {
 }
 
 func (c *checking) run(ctx context.Context, cmd *cobra.Command, s sides, logs []string) error {
+	if err := cmp.Or(settle(cmd, "--program-credentials", c.credentials),
+		settle(cmd, "--program-key-file", c.keyFiles)); err != nil {
+		return err
+	}
 	ready, err := mirror.Check(ctx, s.from, s.to, c.options(cmd, logs))
 	if err != nil {
 		return err
@@ -96,6 +101,16 @@ func (c *checking) run(ctx context.Context, cmd *cobra.Command, s sides, logs []
 	}
 	if slices.ContainsFunc(findings, func(f finding) bool { return len(f.Problems) > 0 }) {
 		return &cli.ExitError{Code: cli.ExitFailure}
+	}
+	return nil
+}
+
+// settle reads each value of a repeated flag as any other path is read.
+func settle(cmd *cobra.Command, flag string, paths []string) (err error) {
+	for i, path := range paths {
+		if paths[i], err = cli.SettleArgument(cmd, flag, path); err != nil {
+			return err
+		}
 	}
 	return nil
 }
