@@ -319,7 +319,7 @@ DEMO_PG ?=
 demo-pg: ## Destroy a PostgreSQL server under load, restore it and find every commit
 	@mkdir -p bin
 	@echo 'compiling; with empty caches it takes a minute'
-	@go build -C cmd/btrlog -tags nos3,nogcs,noazure -o ../../bin/btrlog-pg .
+	@go build -C cmd/btrlog -tags nos3,nogcs,noazure,nocsi -o ../../bin/btrlog-pg .
 	@go build -C integrations/postgres -o ../../bin/demo-pg ./cmd/demo
 	@BTRLOG_BIN=bin/btrlog-pg bin/demo-pg $(DEMO_PG)
 
@@ -328,7 +328,7 @@ FAILOVER ?=
 .PHONY: demo-pg-failover
 demo-pg-failover: ## Kill the primary of a Patroni cluster while its replica lags, and find every commit
 	@mkdir -p bin
-	@go build -C cmd/btrlog -tags nos3,nogcs,noazure -o ../../bin/btrlog-pg .
+	@go build -C cmd/btrlog -tags nos3,nogcs,noazure,nocsi -o ../../bin/btrlog-pg .
 	@go build -C integrations/postgres -o ../../bin/demo-pg-failover ./cmd/failover
 	@tools=$$($(if $(filter -rounds%,$(FAILOVER)),true,.ci/patroni)) && \
 		BTRLOG_BIN=bin/btrlog-pg bin/demo-pg-failover $$tools $(FAILOVER)
@@ -344,6 +344,13 @@ MOUNT ?=
 .PHONY: test-mount
 test-mount: ## Test btrlog mount; needs root and FUSE, and .ci/mount installs the rest
 	@cd integrations/mount && go vet ./... && go test -vet=off -count=1 -parallel 6 -timeout 0 . $(MOUNT)
+
+# VOLUMES='-v -rounds 200 -volumes 50' is the full form. The daemons outlive their plugin, so a namespace ends them.
+VOLUMES ?=
+.PHONY: test-volumes
+test-volumes: ## Test the storage class for Kubernetes over its sockets; needs root and FUSE
+	@cd integrations/csi && go vet ./... && go test -vet=off -count=1 -timeout 30m \
+		-exec 'unshare --mount-proc --pid --fork --kill-child' . $(VOLUMES)
 
 # The short forms of these tests run with the other tests of their modules. The cases wait more than they compute.
 REFUSALS ?= -refuse-for 30s
@@ -403,7 +410,7 @@ test-sqlite: ## SQLite at full length: 240 kills, 100 past states, replicas of a
 .PHONY: test-doctor
 test-doctor: ## Test btrlog doctor on bad disks and networks; needs root, ip and nft
 	@[ "$$(id -u)" = 0 ] || { echo "make test-doctor needs root: it mounts file systems and makes namespaces"; exit 1; }
-	@cd cmd/btrlog && unshare -m go test -count=1 -tags btrlog_root,nos3,nogcs,noazure -run '^TestRoot' .
+	@cd cmd/btrlog && unshare -m go test -count=1 -tags btrlog_root,nos3,nogcs,noazure,nocsi -run '^TestRoot' .
 
 # BAD_DISKS='-v -full' is the full form, which takes five minutes on an idle machine.
 BAD_DISKS ?=
@@ -479,8 +486,8 @@ test-packages: ## Install, upgrade and remove the packages in booted Debian syst
 	@.ci/packages
 test-helm: ## Install and upgrade the Helm chart on a real Kubernetes control plane
 	@.ci/helm
-test-pods: ## Run the Helm chart's pods under real kubelets, and roll them under load; needs root
-	@.ci/pods
+test-pods: ## Run the Helm chart's pods and PostgreSQL on a volume under real kubelets; needs root
+	@.ci/pods $(PODS)
 
 .PHONY: test-windows
 test-windows: ## Test the Windows build of the storage engine under Wine; a few minutes

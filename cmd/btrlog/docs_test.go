@@ -7,6 +7,7 @@ import (
 	"io"
 	"maps"
 	"os"
+	"regexp"
 	"runtime/debug"
 	"slices"
 	"strings"
@@ -25,8 +26,8 @@ var rewrite = flag.Bool("rewrite", false, "write docs/CLI.md and docs/btrlog.1 a
 func TestDocs(t *testing.T) {
 	if info, ok := debug.ReadBuildInfo(); ok {
 		for _, s := range info.Settings {
-			if s.Key == "-tags" && (strings.Contains(s.Value, "nopg") || strings.Contains(s.Value, "nomount")) {
-				t.Fatal("the reference needs all commands; run this test without the tags nopg and nomount")
+			if s.Key == "-tags" && regexp.MustCompile("nopg|nomount|nocsi").MatchString(s.Value) {
+				t.Fatal("the reference needs all commands; run this test without the tags nopg, nomount and nocsi")
 			}
 		}
 	}

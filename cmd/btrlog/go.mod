@@ -6,6 +6,7 @@ go 1.26.0
 require (
 	github.com/btrlog/btrlog v0.0.0-20261230075654-583275db6edf
 	github.com/btrlog/btrlog/compress/zstd v0.0.0-20261230075654-583275db6edf
+	github.com/btrlog/btrlog/integrations/csi v0.0.0-20261230075654-583275db6edf
 	github.com/btrlog/btrlog/integrations/kafka v0.0.0-20261230075654-583275db6edf
 	github.com/btrlog/btrlog/integrations/mount v0.0.0-20261230075654-583275db6edf
 	github.com/btrlog/btrlog/integrations/postgres v0.0.0-20261230075654-583275db6edf
@@ -57,6 +58,7 @@ require (
 	github.com/aws/smithy-go v1.28.9 // indirect
 	github.com/cespare/xxhash/v2 v2.3.0 // indirect
 	github.com/cncf/xds/go v0.0.0-20260202195803-dba9d589def2 // indirect
+	github.com/container-storage-interface/spec v1.14.0 // indirect
 	github.com/envoyproxy/go-control-plane/envoy v1.37.0 // indirect
 	github.com/envoyproxy/protoc-gen-validate v1.3.3 // indirect
 	github.com/felixge/httpsnoop v1.0.4 // indirect

@@ -22,6 +22,7 @@ import (
 	"github.com/btrlog/btrlog/cmd/btrlog/internal/archivecmd"
 	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
 	"github.com/btrlog/btrlog/cmd/btrlog/internal/clustercmd"
+	"github.com/btrlog/btrlog/cmd/btrlog/internal/csicmd"
 	"github.com/btrlog/btrlog/cmd/btrlog/internal/kafkacmd"
 	"github.com/btrlog/btrlog/cmd/btrlog/internal/logcmd"
 	"github.com/btrlog/btrlog/cmd/btrlog/internal/lstcmd"
@@ -57,8 +58,7 @@ func newRoot() *cobra.Command {
 	cli.Grouped(root, "Getting started", nodecmd.DevCommand(kafkacmd.Dev), logcmd.Command(mountcmd.DeleteLog, formats),
 		pgcmd.Command(), sqlitecmd.Command(), mountcmd.Command(), kafkacmd.Command())
 	cli.Grouped(root, "Run and monitor a cluster", nodecmd.Command(), clustercmd.Command(), clustercmd.NodesCommand(),
-		archivecmd.Command(formats), mirrorcmd.Command(formats),
-		cli.ConfigCommand())
+		archivecmd.Command(formats), mirrorcmd.Command(formats), csicmd.Command(), cli.ConfigCommand())
 	cli.Grouped(root, "Find a fault", watchcmd.DoctorCommand(), watchcmd.DebugCommand())
 	cli.Grouped(root, "Watch a cluster", watchcmd.DashboardCommand(), watchcmd.TopCommand(), watchcmd.EventsCommand())
 	cli.Grouped(root, "Control access", accesscmd.CertCommand(), accesscmd.TokenCommand(), accesscmd.TenantCommand(),

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"crypto/rand"
 	"crypto/tls"
 	"crypto/x509"
@@ -43,11 +44,14 @@ func TestChartRefusesBadValues(t *testing.T) {
 	lab.run("helm lint --strict -f values.yaml " + chart)
 	lab.refuses("helm template btrlog "+chart, "store")
 	for flags, reason := range map[string]string{
-		"--set shard=2":         "'shard' not allowed",
-		"--set store=bucket":    "does not match pattern",
-		"--set shards=17":       "raise udpPorts",
-		"--set zones[1].name=a": `two entries of zones have the name "a"`,
-		"--set zones[1].name=" + strings.Repeat("x", 46): "more than 52 characters",
+		"--set shard=2":      "'shard' not allowed",
+		"--set store=bucket": "does not match pattern",
+		"--set shards=17":    "raise udpPorts",
+		"--set csi.enabled=true,csi.namespace=default":                  "must not be the nodes' namespace",
+		"--set csi.enabled=true,storage.className=btrlog":               "cannot keep their own data",
+		"--set csi.classes[0].parameters.keep=1h,csi.classes[0].name=a": "'keep' not allowed",
+		"--set zones[1].name=a":                                         `two entries of zones have the name "a"`,
+		"--set zones[1].name=" + strings.Repeat("x", 46):                "more than 52 characters",
 	} {
 		lab.refuses("helm template btrlog -f values.yaml "+chart+" "+flags, reason)
 	}
@@ -57,6 +61,7 @@ func TestChartOptions(t *testing.T) {
 	lab := chartLab(t)
 	const azure = ` --set 'serviceAccount.annotations.azure\.workload\.identity/client-id=id'`
 	const monitor, label = "--set podMonitor.enabled=true", `azure.workload.identity/use: "true"`
+	const volumes = "--set csi.enabled=true"
 	for _, c := range []struct {
 		flags, text string
 		times       int
@@ -71,6 +76,12 @@ func TestChartOptions(t *testing.T) {
 		{"--kube-version 1.27.0", "unhealthyPodEvictionPolicy: IfHealthyBudget", 1},
 		{"--set unhealthyPodEvictionPolicy=AlwaysAllow", "unhealthyPodEvictionPolicy: AlwaysAllow", 1},
 		{"--kube-version 1.26.0", "unhealthyPodEvictionPolicy", 0},
+		{"", "csi", 0},
+		{volumes, "kind: StorageClass", 1},
+		{volumes, "snapshotter", 0},
+		{volumes + ",credentials.insecure=true", "secret-name", 0},
+		{volumes + ",csi.classes[0].name=a,csi.classes[0].secret='$\\{pvc.namespace\\}' -a snapshot.storage.k8s.io/v1",
+			`snapshotter-secret-name: "${volumesnapshot.namespace}"`, 1},
 		{"", label, 0},
 		{azure, label, 3},
 		{azure + ` --set-string 'podLabels.azure\.workload\.identity/use=true'`, label, 3},
@@ -84,9 +95,10 @@ func TestChartOptions(t *testing.T) {
 }
 
 // controlPlane starts Kubernetes at an address, without kubelets, and returns the test's own
-// kubelet.
-func controlPlane(lab shell, address string) *kubelet {
+// kubelet. The port 0 means any, and each further controller follows a comma.
+func controlPlane(lab shell, address string, port int, moreControllers string) *kubelet {
 	ports, token := freePorts(lab.t, 3), rand.Text()
+	ports[2] = cmp.Or(port, ports[2])
 	lab.setup += fmt.Sprintf("\nETCD=http://127.0.0.1:%d PEER=http://127.0.0.1:%d API=%s PORT=%d TOKEN=%s",
 		ports[0], ports[1], address, ports[2], token)
 	lab.run(`openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=test -addext subjectAltName=IP:$API \
@@ -103,15 +115,15 @@ func controlPlane(lab shell, address string) *kubelet {
 	lab.serve("kube-apiserver", `exec kube-apiserver --etcd-servers $ETCD --bind-address $API --secure-port $PORT \
 		--advertise-address $API --endpoint-reconciler-type none --service-cluster-ip-range 10.96.0.0/24 \
 		--tls-cert-file api.crt --tls-private-key-file api.key --token-auth-file tokens --authorization-mode RBAC \
-		--kubelet-preferred-address-types InternalIP \
+		--kubelet-preferred-address-types InternalIP --allow-privileged \
 		--service-account-issuer https://test --service-account-key-file api.key \
 		--service-account-signing-key-file api.key --disable-admission-plugins TaintNodesByCondition`, syscall.SIGKILL)
 	lab.await("kubectl get --raw /readyz")
 	const common = " --kubeconfig kubeconfig --leader-elect=false --secure-port 0"
 	lab.serve("kube-scheduler", "exec kube-scheduler"+common, syscall.SIGKILL)
 	lab.serve("kube-controller-manager", "exec kube-controller-manager"+common+" --controllers statefulset,disruption,"+
-		"deployment,replicaset,persistentvolume-binder,pvc-protection,serviceaccount,garbagecollector,endpointslice "+
-		"--flex-volume-plugin-dir plugins", syscall.SIGKILL)
+		"deployment,replicaset,persistentvolume-binder,pvc-protection,serviceaccount,garbagecollector,endpointslice"+
+		moreControllers+" --flex-volume-plugin-dir plugins --root-ca-file api.crt", syscall.SIGKILL)
 	roots := x509.NewCertPool()
 	roots.AppendCertsFromPEM(read(lab.t, lab.dir, "api.crt"))
 	return &kubelet{
@@ -189,7 +201,7 @@ func awaitReady(lab shell, n int) {
 func TestChart(t *testing.T) {
 	lab := chartLab(t)
 	lab.setup += "\n" + kubectlExec
-	k := controlPlane(lab, "127.0.0.1")
+	k := controlPlane(lab, "127.0.0.1", 0, "")
 	unpackRelease(lab, k)
 	port := freePorts(t, 1)[0]
 	lab.run(addMachines + "\n" + fmt.Sprintf(testValues, port))

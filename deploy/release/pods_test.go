@@ -3,13 +3,21 @@ package main
 import (
 	"fmt"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"syscall"
 	"testing"
 )
 
-// hub is the address of the control plane, the DNS server and the object store.
-const hub = "10.0.0.1"
+const (
+	// hub is the address of the DNS server and the object store.
+	hub = "10.0.0.1"
+	// apiService is that of the control plane. Pods expect it there, and no kube-proxy runs.
+	apiService = "10.96.0.1"
+	// machineControllers are those that need real kubelets.
+	machineControllers = ",daemonset,node-lifecycle-controller,taint-eviction-controller,podgc,resourcequota," +
+		"root-ca-cert-publisher,pv-protection"
+)
 
 // unpackImages unpacks the chart and the command, and makes the image that holds a pod's
 // namespaces. That is the node's image, waiting to read its configuration from a pipe that nobody
@@ -23,8 +31,9 @@ tar -C pause -cf pause.tar .`
 
 // startServices starts what a cloud would provide: Kubernetes, its DNS and a bucket.
 func startServices(lab shell) {
-	lab.run("ip link set lo up; ip address add " + hub + " dev lo; echo 1 >/proc/sys/net/ipv4/ip_forward")
-	controlPlane(lab, hub)
+	lab.run("ip link set lo up; echo 1 >/proc/sys/net/ipv4/ip_forward")
+	lab.run("ip address add " + hub + " dev lo; ip address add " + apiService + " dev lo")
+	controlPlane(lab, apiService, 443, machineControllers)
 	lab.run(`printf 'cluster.local {\n kubernetes {\n kubeconfig kubeconfig test\n }\n}\n' >Corefile
 		printf 'nameserver ` + hub + `\nsearch cluster.local\noptions ndots:5\n' >resolv.conf
 		mount --bind resolv.conf /etc/resolv.conf; mkdir -p s3/my-bucket`)
@@ -37,7 +46,7 @@ func startServices(lab shell) {
 }
 
 // startMachine starts a machine with two local volumes, which belong to root as fresh disks do.
-func startMachine(lab shell, number int, zone string) {
+func startMachine(lab shell, number int, zone string) *exec.Cmd {
 	lab.setup += fmt.Sprintf("\nn=%d m=%s1 zone=eu-west-1%[2]s", number, zone)
 	lab.run(`ip netns add $m; ip link add $m type veth peer name eth0 netns $m
 		ip address add 10.$n.0.1/24 dev $m; ip link set $m up; ip route add 10.$n.1.0/24 via 10.$n.0.2
@@ -51,7 +60,7 @@ func startMachine(lab shell, number int, zone string) {
   nodeAffinity: {required: {nodeSelectorTerms: [
     {matchExpressions: [{key: kubernetes.io/hostname, operator: In, values: [$m]}]}]}}}}"
 		done | kubectl create -f -`)
-	lab.serve("machine "+zone,
+	return lab.serve("machine "+zone,
 		fmt.Sprintf("exec nsenter --net=/run/netns/$m %s/isolate $m $PWD/$m %[1]s/machine $n $zone",
 			must(filepath.Abs("testdata"))), syscall.SIGKILL)
 }
@@ -61,16 +70,23 @@ const podValues = `sed -i -e 's|^store: .*|&\&endpoint=http://` + hub + `:7070\&
 	-e 's|registry.example.com|localhost|' -e 's|^storage:|&\n  budget: 1GiB|' values.yaml
 printf 'storeSecret: bucket\nresources: {cpu: 1}\n' >>values.yaml`
 
-// TestPods follows docs/KUBERNETES.md on three machines, each with a real kubelet and containerd.
-func TestPods(t *testing.T) {
+func podLab(t *testing.T) shell {
 	if os.Getenv("BTRLOG_PODS_DIR") == "" {
 		t.Fatal(`this test would change the machine's settings; "make test-pods" runs it in namespaces`)
 	}
 	lab := chartLab(t)
 	lab.run(unpackImages)
+	return lab
+}
+
+// startCluster starts three machines, each with a real kubelet and containerd, and installs the
+// nodes. It returns the machines by name.
+func startCluster(lab shell) map[string]*exec.Cmd {
+	t := lab.t
 	startServices(lab)
+	machines := map[string]*exec.Cmd{}
 	for i, zone := range []string{"a", "b", "c"} {
-		startMachine(lab, i+1, zone)
+		machines[zone+"1"] = startMachine(lab, i+1, zone)
 	}
 	t.Cleanup(func() {
 		if t.Failed() {
@@ -86,6 +102,13 @@ func TestPods(t *testing.T) {
 		"EC2_METADATA_DISABLED=true}")
 	awaitReady(lab, 3)
 	lab.await("kubectl -n btrlog exec btrlog-a-0 -- btrlog cluster status --check")
+	return machines
+}
+
+// TestPods follows docs/KUBERNETES.md.
+func TestPods(t *testing.T) {
+	lab := podLab(t)
+	startCluster(lab)
 	lab = addAdminPod(lab)
 	lab.run("admin doctor")
 	checkConfinement(lab)

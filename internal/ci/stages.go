@@ -190,6 +190,12 @@ var stages = []stage{
 		command: ".ci/mount",
 	},
 	{
+		name: "volumes", group: rest, limit: 15 * time.Minute, lane: paired,
+		needs:   []need{root, fuse, namespaces},
+		paths:   api + "integrations/csi integrations/mount cmd/btrlog/internal/csicmd",
+		command: "make test-volumes",
+	},
+	{
 		name: "doctor", group: rest, limit: 15 * time.Minute, lane: paired,
 		needs: []need{root, namespaces, loop, ip, program("nft", "nftables"), program("mkfs.ext4", "e2fsprogs"),
 			program("losetup", "mount"), program("fstrim", "util-linux"), program("fsfreeze", "util-linux")},

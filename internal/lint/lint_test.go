@@ -55,6 +55,7 @@ var rules = map[string]func(*Tree) []string{
 	"TortureGoMod":  func(t *Tree) []string { return GoMod(t, "torture/go.mod", TortureModules) },
 	"PostgresGoMod": func(t *Tree) []string { return GoMod(t, "integrations/postgres/go.mod", PostgresModules) },
 	"MountGoMod":    func(t *Tree) []string { return GoMod(t, "integrations/mount/go.mod", MountModules) },
+	"CSIGoMod":      func(t *Tree) []string { return GoMod(t, "integrations/csi/go.mod", CSIModules) },
 	"KafkaGoMod":    func(t *Tree) []string { return GoMod(t, "integrations/kafka/go.mod", KafkaModules) },
 	"StreamsGoMod":  func(t *Tree) []string { return GoMod(t, "integrations/streams/go.mod", StreamsModules) },
 	"ReleaseGoMod":  func(t *Tree) []string { return GoMod(t, "deploy/release/go.mod", ReleaseModules) },

@@ -22,6 +22,7 @@ var ProgramModules = []Module{
 	{"github.com/btrlog/btrlog", "Apache-2.0", "the library that the command exposes"},
 	{"github.com/btrlog/btrlog/compress/zstd", "Apache-2.0",
 		"archived records that are compressed; it brings github.com/klauspost/compress (BSD-3-Clause)"},
+	{"github.com/btrlog/btrlog/integrations/csi", "Apache-2.0", "volumes for Kubernetes; it brings gRPC"},
 	{"github.com/btrlog/btrlog/integrations/kafka", "Apache-2.0", "the gateway; it brings franz-go's codec"},
 	{"github.com/btrlog/btrlog/integrations/mount", "Apache-2.0", "the mount command; it brings go-fuse"},
 	{"github.com/btrlog/btrlog/integrations/postgres", "Apache-2.0", "the pg commands; it brings pgx"},
@@ -57,6 +58,17 @@ var MountModules = []Module{
 	{"github.com/hanwen/go-fuse/v2", "BSD-3-Clause", "the messages of the kernel's FUSE protocol"},
 	{"github.com/klauspost/compress", "BSD-3-Clause", "zstd for checkpoints"},
 	{"golang.org/x/sys", "BSD-3-Clause", "system calls and constants that package syscall lacks"},
+}
+
+// CSIModules lists the allowed direct dependencies of the driver for Kubernetes' volumes.
+var CSIModules = []Module{
+	{"github.com/btrlog/btrlog", "Apache-2.0", "the logs"},
+	{"github.com/btrlog/btrlog/integrations/mount", "Apache-2.0", "serves and forks the volumes"},
+	{"github.com/container-storage-interface/spec", "Apache-2.0", "the interface's messages"},
+	{"github.com/kubernetes-csi/csi-test/v5", "Apache-2.0", "the tests of conformance"},
+	{"golang.org/x/sys", "BSD-3-Clause", "system calls and constants that package syscall lacks"},
+	{"google.golang.org/grpc", "Apache-2.0", "the interface's transport"},
+	{"google.golang.org/protobuf", "BSD-3-Clause", "the times in its messages"},
 }
 
 // StreamsModules lists the allowed direct dependencies of groups, exports and proofs.

@@ -118,3 +118,33 @@ podLabels: {}
 nodeSelector: {}
 tolerations: []
 priorityClassName: ""
+
+# Volumes for databases, whose files are logs. docs/VOLUMES.md is the guide.
+csi:
+  enabled: false
+  # The driver's pods are privileged, so they get a namespace of their own. The default is NAMESPACE-csi.
+  namespace: ""
+  # Two releases in one Kubernetes cluster need different names, here and in classes.
+  driverName: csi.btrlog.io
+  # Each entry becomes a StorageClass and a VolumeSnapshotClass. "secret" names the tenant's Secret in the driver's
+  # namespace; ${pvc.namespace} in it stands for the claim's namespace. An entry may also have a reclaimPolicy, and the
+  # parameters survive, keepFor, encrypted and syncWrites.
+  classes:
+    - {name: btrlog, secret: btrlog-volumes}
+  cache:
+    # A directory of each machine, best on a local SSD.
+    path: /var/lib/btrlog-csi
+    # The limit for each volume.
+    size: 4GiB
+    # The caches leave this percentage of their disk free. Keep it above the kubelet's limit for evictions.
+    keepFree: 20
+  # The requests of each volume's daemon. It has no limits, because its death would restart the database.
+  resources: {cpu: 10m, memory: 64Mi}
+  # The machines on which pods can use volumes.
+  nodeSelector: {}
+  kubeletDir: /var/lib/kubelet
+  sidecars:
+    provisioner: registry.k8s.io/sig-storage/csi-provisioner:v6.4.1
+    resizer: registry.k8s.io/sig-storage/csi-resizer:v2.3.1
+    snapshotter: registry.k8s.io/sig-storage/csi-snapshotter:v8.7.1
+    registrar: registry.k8s.io/sig-storage/csi-node-driver-registrar:v2.18.0

@@ -19,8 +19,10 @@ import (
 const (
 	// Full is the command as 'make build' builds it.
 	Full = "disable_grpc_modules"
-	// NoClouds lacks the cloud stores, which take most of the build time.
-	NoClouds = "nos3,nogcs,noazure"
+	// Volumes lacks the cloud stores, which take most of the build time.
+	Volumes = "nos3,nogcs,noazure"
+	// NoClouds also lacks the driver for Kubernetes, and with it gRPC.
+	NoClouds = Volumes + ",nocsi"
 	// Small also lacks the commands for PostgreSQL and the mount.
 	Small = NoClouds + ",nopg,nomount,nostreams,nokafka"
 )

@@ -1,0 +1,181 @@
+//go:build linux && !nomount && !nocsi
+
+package csicmd
+
+import (
+	"log/slog"
+	"os"
+
+	"github.com/spf13/cobra"
+
+	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
+	"github.com/btrlog/btrlog/integrations/csi"
+)
+
+const csiLong = `Be a storage class of Kubernetes, by the Container Storage Interface. Each volume is a log
+that 'btrlog mount' could serve, and each snapshot or clone is a fork.
+
+The Helm chart runs these commands if csi.enabled is true; see docs/VOLUMES.md. They have
+no credentials of their own. Each call brings those of the storage class's Secret.`
+
+const nodeLong = `Mount volumes for the pods of one machine. It needs root and FUSE. Each volume gets a daemon
+that outlives this command, so stopping or upgrading it fails no request.
+
+With --pod-template, each daemon is a pod of its own, and a pod whose volume's daemon has
+died is deleted. Without it, each daemon is a process, which suits only a plugin that runs
+outside a container.`
+
+// The defaults leave room for several volumes above a kubelet's limit of 15% for free space.
+const (
+	defaultCacheBytes = 4 << 30
+	defaultKeepFree   = 20
+)
+
+// Command returns the command 'btrlog csi'.
+func Command() *cobra.Command {
+	cmd := &cobra.Command{Use: "csi", Short: "Serve logs as the volumes of Kubernetes' pods", Long: csiLong}
+	cli.Group(cmd)
+	cmd.AddCommand(controllerCommand(), nodeCommand(), volumeCommand())
+	return cmd
+}
+
+// plugin has the flags that the controller and the node share.
+type plugin struct {
+	socket, name string
+	nodes        []string
+	verbose      bool
+}
+
+func (p *plugin) flags(cmd *cobra.Command) {
+	f := cmd.Flags()
+	f.StringVar(&p.socket, "socket", "/csi/csi.sock", "the Unix socket's `file`")
+	f.StringVar(&p.name, "name", csi.DefaultName, "the driver's name in Kubernetes")
+	f.StringSliceVar(&p.nodes, "nodes", []string{cli.DefaultListen}, "comma-separated addresses of the cluster's nodes")
+	f.BoolVarP(&p.verbose, "verbose", "v", false, "show more log messages")
+	cli.RefuseZero(f, "socket", "name", "nodes")
+}
+
+func (p *plugin) config(cmd *cobra.Command) (csi.Config, csi.Cluster, error) {
+	for _, node := range p.nodes {
+		if err := cli.CheckHostPort(node); err != nil {
+			return csi.Config{}, csi.Cluster{}, cli.AsUsage(err)
+		}
+	}
+	cfg := csi.Config{
+		Socket:  p.socket,
+		Name:    p.name,
+		Version: cli.ReadVersions().Version,
+		Logger:  cli.DaemonLogger(cmd, p.verbose, false, slog.LevelInfo),
+	}
+	return cfg, csi.Cluster{Nodes: p.nodes}, nil
+}
+
+func controllerCommand() *cobra.Command {
+	var p plugin
+	var controller csi.Controller
+	cmd := &cobra.Command{
+		Use:   "controller",
+		Short: "Create, expand and delete volumes and snapshots",
+		Long: "Create, expand and delete volumes and snapshots. It keeps no state, so it may be killed at any\n" +
+			"time. During a call, the credentials lie in $TMPDIR, which should be in memory.",
+		Example: "  btrlog csi controller --nodes btrlog.btrlog.svc:4460",
+		Args:    cli.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			cfg, cluster, err := p.config(cmd)
+			if err != nil {
+				return err
+			}
+			controller.Cluster = cluster
+			controller.Logger = cfg.Logger
+			cfg.Controller = &controller
+			return csi.Serve(cmd.Context(), cfg)
+		},
+	}
+	p.flags(cmd)
+	cmd.Flags().StringVar(&controller.CacheDir, "cache", "/var/tmp",
+		"local `directory` for a volume's latest changes while it is forked")
+	cli.RefuseZero(cmd.Flags(), "cache")
+	return cmd
+}
+
+// nodeOptions has the flags of 'btrlog csi node'.
+type nodeOptions struct {
+	plugin
+	node        csi.Node
+	cacheSize   cli.ByteSize
+	podTemplate string
+}
+
+func nodeCommand() *cobra.Command {
+	o := &nodeOptions{cacheSize: defaultCacheBytes}
+	cmd := &cobra.Command{
+		Use:     "node",
+		Short:   "Mount volumes for the pods of one machine",
+		Long:    nodeLong,
+		Example: "  btrlog csi node --nodes btrlog.btrlog.svc:4460 --machine worker-1 --pod-template pod.json",
+		Args:    cli.NoArgs,
+		RunE:    o.run,
+	}
+	o.flags(cmd)
+	f := cmd.Flags()
+	f.StringVar(&o.node.Machine, "machine", "", "this machine's name in Kubernetes; required")
+	f.StringVar(&o.node.Dir, "dir", "/run/btrlog-csi",
+		"`directory` for the volumes' mounts and credentials; it should be in memory")
+	f.StringVar(&o.node.Cache.Dir, "cache", "/var/lib/btrlog-csi", "local `directory` for the volumes' caches")
+	f.Var(&o.cacheSize, "cache-size", "limit on the cache of each volume")
+	f.IntVar(&o.node.Cache.KeepFree, "keep-free", defaultKeepFree,
+		"percentage of the caches' disk that they leave free; keep it above the kubelet's limit for evictions")
+	f.StringVar(&o.podTemplate, "pod-template", "", "`file` with the JSON of a daemon's pod")
+	cli.RefuseZero(f, "machine", "dir", "cache", "cache-size", "pod-template")
+	cli.AllowZero(f, "keep-free")
+	return cmd
+}
+
+func (o *nodeOptions) run(cmd *cobra.Command, _ []string) error {
+	cfg, cluster, err := o.config(cmd)
+	if err != nil {
+		return err
+	}
+	if o.node.Machine == "" {
+		return cli.Usagef("--machine is missing")
+	}
+	o.node.Cluster = cluster
+	o.node.Dir = cli.Absolute(o.node.Dir)
+	o.node.Cache.Dir = cli.Absolute(o.node.Cache.Dir)
+	o.node.Cache.Bytes = int64(o.cacheSize)
+	o.node.Logger = cfg.Logger
+	if o.node.Daemons, err = o.daemons(cfg.Logger); err != nil {
+		return err
+	}
+	cfg.Node = &o.node
+	return csi.Serve(cmd.Context(), cfg)
+}
+
+func (o *nodeOptions) daemons(logger *slog.Logger) (csi.Daemons, error) {
+	if o.podTemplate != "" {
+		template, err := os.ReadFile(o.podTemplate)
+		if err != nil {
+			return nil, err
+		}
+		return csi.InPods(template, o.node.Machine, logger)
+	}
+	program, err := os.Executable()
+	if err != nil {
+		return nil, err
+	}
+	return csi.AsProcesses([]string{program, "csi", "volume"}, logger), os.MkdirAll(o.node.Cache.Dir, 0o700)
+}
+
+func volumeCommand() *cobra.Command {
+	return &cobra.Command{
+		Use:   "volume DIR",
+		Short: "Serve one volume; only 'btrlog csi node' starts this",
+		Long: "Serve the volume that 'btrlog csi node' has described in DIR, until that command unpublishes\n" +
+			"it. It ignores SIGTERM, because a volume must outlast its database when a machine is drained.",
+		Example: "  btrlog csi volume /run/btrlog-csi/3f29c1d07b5e8a44-k2m7q4xw5d",
+		Args:    cli.OneArg("the directory"),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			return csi.RunDaemon(args[0], cli.DaemonLogger(cmd, false, false, slog.LevelInfo))
+		},
+	}
+}

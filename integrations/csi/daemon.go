@@ -1,0 +1,221 @@
+package csi
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"os"
+	"os/signal"
+	"strings"
+	"sync"
+	"syscall"
+	"time"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/integrations/mount"
+	"github.com/btrlog/btrlog/own"
+	"github.com/btrlog/btrlog/retry"
+)
+
+const (
+	// lookEvery is how often a daemon looks for the plugin's requests.
+	lookEvery = 200 * time.Millisecond
+	// quietAfter is the silence from which a volume's former daemon may be gone.
+	quietAfter = 500 * time.Millisecond
+)
+
+// daemon serves the volume of one publication.
+type daemon struct {
+	*publication
+	logger *slog.Logger
+
+	mu     sync.Mutex
+	report report
+}
+
+// RunDaemon mounts the volume that a [Node] has described in a directory, and serves it until that
+// node unpublishes it. The program must exit when RunDaemon returns.
+//
+// It ignores SIGTERM. When a machine is drained, the volume must outlast its database.
+func RunDaemon(dir string, logger *slog.Logger) error {
+	signal.Ignore(syscall.SIGTERM, syscall.SIGINT)
+	p, err := readPublication(dir)
+	if err != nil {
+		return err
+	}
+	if p.Volume == "" {
+		return fmt.Errorf("%s describes no volume; only the plugin starts this command", dir)
+	}
+	lock, err := p.lock(true)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = lock.Close() }() // nothing was written
+	// A second daemon would not heal the files that the pod has open.
+	if p.has(stopFile) || p.has(reportFile) {
+		return errors.New("this publication has ended")
+	}
+	d := &daemon{publication: p, report: report{Process: os.Getpid(), Message: "connecting to the nodes"}}
+	d.logger = slog.New(progress{Handler: logger.Handler(), daemon: d})
+	if err := p.write(reportFile, d.report); err != nil {
+		return err
+	}
+	err = d.run()
+	if err != nil {
+		d.tell(func(r *report) {
+			r.Error = strings.TrimPrefix(status.Convert(err).Message(), "btrlog: ")
+			r.Code = uint32(codeOfStart(err))
+		})
+	}
+	return err
+}
+
+func codeOfStart(err error) codes.Code {
+	if s, hasCode := status.FromError(err); hasCode {
+		return s.Code()
+	}
+	if errors.Is(err, btrlog.ErrWriterActive) || errors.Is(err, btrlog.ErrKey) {
+		return codes.FailedPrecondition
+	}
+	return codeOf(err)
+}
+
+// tell changes the daemon's report.
+func (d *daemon) tell(change func(*report)) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	change(&d.report)
+	_ = d.write(reportFile, d.report) // it fails only if the plugin has removed the directory
+}
+
+func (d *daemon) run() error {
+	ctx, stop := context.WithCancelCause(context.Background())
+	defer stop(nil)
+	resizes := make(chan int64)
+	go d.obey(ctx, stop, resizes)
+	v, err := d.awaitVolume(ctx)
+	if err != nil {
+		return err
+	}
+	cfg := mount.Config{
+		Log: v.log.Name,
+		Dir: d.path(mountDir),
+		Connect: func(ctx context.Context) (*btrlog.Client, error) {
+			return d.Cluster.connect(ctx, d.path(secretDir), v.log.KeyRing != "", d.logger)
+		},
+		CacheDir:    d.Cache.Dir,
+		CacheSize:   &d.Cache.Bytes,
+		KeepFree:    d.Cache.KeepFree,
+		MaxSize:     v.Capacity,
+		Checkpoints: true,
+		NoCreate:    true,
+		NoControl:   true,
+		Resizes:     resizes,
+		Mounted:     func() { go d.finishStart(stop) },
+		Logger:      d.logger,
+	}
+	if v.Version != 0 { // any other log keeps the settings that it has
+		cfg.KeepFor = &v.Class.KeepFor
+		cfg.SyncWrites = &v.Class.SyncWrites
+	}
+	d.tell(func(r *report) { r.Capacity = v.Capacity })
+	err = mount.Run(ctx, cfg)
+	if cause := context.Cause(ctx); cause != nil && !errors.Is(cause, context.Canceled) {
+		return cause
+	}
+	return err
+}
+
+// obey passes the plugin's requests on.
+func (d *daemon) obey(ctx context.Context, stop context.CancelCauseFunc, resizes chan<- int64) {
+	for retry.Sleep(ctx, lookEvery) == nil {
+		if d.has(stopFile) || !d.has(orderFile) {
+			stop(nil)
+		}
+		d.mu.Lock()
+		now := d.report
+		d.mu.Unlock()
+		if size := d.capacity(); size > now.Capacity && now.Ready {
+			select {
+			case resizes <- size:
+				d.tell(func(r *report) { r.Capacity = size })
+			case <-ctx.Done():
+			}
+		}
+	}
+}
+
+// awaitVolume returns when no other daemon seems to serve the volume. The pod thus gets it as soon
+// as the other has let go, and not only at the kubelet's next attempt.
+func (d *daemon) awaitVolume(ctx context.Context) (v volume, err error) {
+	client, err := d.Cluster.connect(ctx, d.path(secretDir), false, d.logger)
+	if err != nil {
+		return v, err
+	}
+	defer func() { _ = client.Close() }() // it has no writer
+	if v, err = findVolume(ctx, client, d.Volume); err != nil {
+		return v, err
+	}
+	if v.Snapshot {
+		return v, invalid("%s is a snapshot; make a volume from it", d.Volume)
+	}
+	if err := v.log.CheckWritable(); err != nil {
+		return v, err
+	}
+	reader, err := client.OpenReader(ctx, v.log.Name)
+	if err != nil {
+		return v, err
+	}
+	waiting := sync.OnceFunc(func() {
+		d.logger.Info("waiting until the volume's present user stops or fails", "user", v.log.Opener)
+	})
+	_, err = own.AwaitSilence(ctx, reader, quietAfter, func(time.Duration) bool {
+		waiting()
+		return true
+	})
+	if err != nil {
+		return v, err
+	}
+	return findVolume(ctx, client, d.Volume) // it may have grown or gone meanwhile
+}
+
+// finishStart gives the files to the pod's group, and then reports that the pod may have them.
+func (d *daemon) finishStart(stop context.CancelCauseFunc) {
+	if d.Group != nil && !d.ReadOnly {
+		if err := giveToGroup(d.path(mountDir), *d.Group, d.logger); err != nil {
+			stop(fmt.Errorf("giving the files to the pod's fsGroup: %w", err))
+			return
+		}
+	}
+	d.tell(func(r *report) { r.Ready = true })
+}
+
+// progress copies each message for operators into the daemon's report.
+type progress struct {
+	slog.Handler
+	daemon *daemon
+}
+
+func (p progress) WithAttrs(attrs []slog.Attr) slog.Handler {
+	return progress{Handler: p.Handler.WithAttrs(attrs), daemon: p.daemon}
+}
+
+func (p progress) WithGroup(name string) slog.Handler {
+	return progress{Handler: p.Handler.WithGroup(name), daemon: p.daemon}
+}
+
+func (p progress) Handle(ctx context.Context, record slog.Record) error {
+	if record.Level >= slog.LevelInfo {
+		var details []string
+		for attr := range record.Attrs {
+			details = append(details, attr.String())
+		}
+		text := strings.TrimSuffix(record.Message+": "+strings.Join(details, ", "), ": ")
+		p.daemon.tell(func(r *report) { r.Message = text })
+	}
+	return p.Handler.Handle(ctx, record)
+}

@@ -1,0 +1,17 @@
+// Package csi makes logs the volumes of Kubernetes' pods, by the Container Storage Interface. It is
+// the library behind 'btrlog csi', and needs Linux. docs/VOLUMES.md is the guide.
+//
+// A volume is a log that package mount serves, with checkpoints. A snapshot or a clone is a fork.
+// The [Controller] creates and deletes those. On each machine, a [Node] starts one daemon for each
+// volume that a pod uses, and binds the daemon's mount into that pod. These rules hold:
+//
+//  1. No process of the driver keeps state that matters in memory. The controller's is beside the
+//     log (volume.go), and a node's is in a directory of its machine (publication.go). So any call
+//     can be cut short and repeated.
+//  2. A daemon is no child of the plugin's container, so it outlives the plugin.
+//  3. A daemon serves one pod, and never forces a takeover. The log's epoch thus takes the place of
+//     attachment, also between two pods of one machine.
+//  4. A pod's directory is bound only to a mount that serves, and stays bound when the daemon dies.
+//     A database never sees the empty directory underneath.
+//  5. The driver has no credentials of its own. Each call brings those of the volume's tenant.
+package csi

@@ -1,0 +1,101 @@
+package csi
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"strings"
+
+	"github.com/btrlog/btrlog"
+)
+
+// The keys of a Secret, beside those in credentialFiles.
+const (
+	tenantKey = "tenant"
+	keysKey   = "keys"
+)
+
+// credentialFiles are those of btrlog.Credentials.Dir.
+var credentialFiles = []string{"ca.crt", "tls.crt", "tls.key", "token"}
+
+// secret is the content of a tenant's Secret. It is empty for a cluster without credentials.
+type secret map[string]string
+
+// prefix returns what the names of the tenant's logs begin with.
+func (s secret) prefix() string {
+	if tenant := strings.TrimSpace(s[tenantKey]); tenant != "" {
+		return tenant + "."
+	}
+	return ""
+}
+
+// isForeign reports whether a handle cannot mean a volume of the tenant. One with an id is the
+// driver's own, so there the Secret must be wrong, and the nodes say that.
+func (s secret) isForeign(h handle) bool { return h.id == 0 && !strings.HasPrefix(h.name, s.prefix()) }
+
+// store makes a directory hold the Secret's credentials and keys. A client that uses the directory
+// picks up renewed ones by itself.
+func (s secret) store(dir string) error {
+	if err := os.MkdirAll(dir, 0o700); err != nil {
+		return err
+	}
+	for _, name := range append([]string{keysKey}, credentialFiles...) {
+		path := filepath.Join(dir, name)
+		old, err := os.ReadFile(path)
+		switch content := []byte(s[name]); {
+		case len(content) == 0 && err == nil && name != keysKey: // a mounted volume needs its keys
+			err = os.Remove(path)
+		case len(content) == 0, err == nil && bytes.Equal(old, content):
+			err = nil
+		default:
+			err = replaceFile(path, content)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// replaceFile never shows a reader a part of the content. The files are of no use after the
+// machine's restart, so it does not sync.
+func replaceFile(path string, content []byte) error {
+	if err := os.WriteFile(path+".new", content, 0o600); err != nil {
+		return err
+	}
+	return os.Rename(path+".new", path)
+}
+
+func exists(path string) bool {
+	_, err := os.Lstat(path)
+	return !errors.Is(err, os.ErrNotExist)
+}
+
+// Cluster says how the driver reaches the nodes.
+type Cluster struct {
+	// Nodes are the addresses of some of them.
+	Nodes []string `json:"nodes"`
+}
+
+// connect uses the credentials in a directory that secret.store has filled.
+func (c Cluster) connect(ctx context.Context, dir string, encrypted bool, logger *slog.Logger) (*btrlog.Client, error) {
+	cfg := btrlog.Config{Nodes: c.Nodes, Logger: logger}
+	if exists(filepath.Join(dir, credentialFiles[0])) {
+		cfg.Credentials.Dir = dir
+	}
+	if encrypted {
+		path := filepath.Join(dir, keysKey)
+		if !exists(path) {
+			return nil, invalid("the volume is encrypted, so its Secret needs a key file under the key %q; "+
+				"see 'btrlog key'", keysKey)
+		}
+		var err error
+		if cfg.Keys, err = btrlog.LoadKeyRing(path); err != nil {
+			return nil, invalid("the key %q of the volume's Secret: %v", keysKey, err)
+		}
+	}
+	return btrlog.Connect(ctx, cfg)
+}
