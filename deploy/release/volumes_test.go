@@ -113,6 +113,10 @@ func (l *ledger) replace(what, script string) {
 	l.connect()
 	l.lab.t.Logf("%s: a new pod after %.1f s, and its first commit %.1f s later", what,
 		replaced.Sub(began).Seconds(), time.Since(replaced).Seconds())
+	l.lab.t.Logf("the pod was seen at %s\n%s", replaced.UTC().Format("15:04:05.000"), l.lab.run(`
+		kubectl -n btrlog-csi logs $(kubectl -n btrlog-csi get pods -l btrlog/volume-daemon -o name \
+			--field-selector spec.nodeName=`+l.machine+`)
+		kubectl -n shop logs db-0 | sed -n '/starting\|redo\|checkpoint\|ready/p'`))
 }
 
 // underLoad runs work beside pgbench, which must not fail.
@@ -173,6 +177,7 @@ func cutOffAndReturn(l *ledger) {
 	l.replace("the machine is cut off", "ip link set $machine down\n"+
 		block(l.lab.t, "VOLUMES.md", "When a machine fails", "sh"))
 	l.advance()
+	l.lab.run("kubectl -n shop get events | grep VolumeStarting")
 	l.lab.run(fmt.Sprintf(`n=$(ip -o address show %s | grep -o ' 10\.[0-9]*' | tr -d ' '); ip link set %[1]s up
 		ip route add $n.1.0/24 via $n.0.2; kubectl uncordon %[1]s`, old))
 	l.lab.await(`[ "$(kubectl -n btrlog-csi get pods -l btrlog/volume-daemon -o jsonpath='{..nodeName}')" = ` +

@@ -58,6 +58,10 @@ type rig struct {
 
 func newRig(t *testing.T) *rig {
 	t.Parallel()
+	return startRig(t)
+}
+
+func startRig(t *testing.T) *rig {
 	// A socket's path must be short, and other users must reach the volumes.
 	dir, err := os.MkdirTemp("/var/tmp", "btrlog-csi-")
 	must(t, err)
