@@ -165,14 +165,14 @@ type machine struct {
 	dir string
 }
 
-func (r *rig) machine(name string) *machine {
+func (r *rig) machine(name string, flags ...string) *machine {
 	m := &machine{dir: filepath.Join(r.dir, name)}
 	for _, dir := range []string{"pods", "run", "cache"} {
 		must(r.t, os.MkdirAll(filepath.Join(m.dir, dir), 0o755))
 	}
 	r.t.Cleanup(func() { m.powerOff(r.t) })
-	m.plugin = r.startPlugin(name, "node", "--machine", name, "--dir", filepath.Join(m.dir, "run"),
-		"--cache", filepath.Join(m.dir, "cache"), "--keep-free", "0")
+	args := []string{"node", "--machine", name, "--dir", m.dir + "/run", "--cache", m.dir + "/cache", "--keep-free=0"}
+	m.plugin = r.startPlugin(name, append(args, flags...)...)
 	return m
 }
 

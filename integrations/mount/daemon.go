@@ -81,8 +81,9 @@ type Config struct {
 	KeepFor *time.Duration
 	// CacheSize limits the cache, in bytes. The default of zero means no limit but the disk's.
 	CacheSize *int64
-	// KeepFree is the percentage of its disk that a cache with checkpoints leaves free, unless
-	// writes need it. It always leaves a tenth or 1 GiB, whichever is less.
+	// KeepFree is the percentage of its disk that a cache with checkpoints leaves free. Writes
+	// then wait for checkpoints; only a replay takes more. With zero, fetched blocks leave a tenth
+	// or 1 GiB, whichever is less, and writes may take all.
 	KeepFree int
 	// CheckpointEvery is the longest time for which a change stays out of a checkpoint. The default
 	// is DefaultCheckpointEvery.

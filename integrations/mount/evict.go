@@ -140,7 +140,10 @@ func (c *cache) admit(n int) bool {
 	if c.growIfSpare() && missing() <= 0 {
 		return true
 	}
-	// Unlike a fetch, a write may take the disk's spare room.
+	// Unlike a fetch, a write may take the disk's spare room, but not what Config.KeepFree asks for.
+	if c.tight && c.spare > 0 {
+		return false
+	}
 	withinLimit := c.limit == 0 || c.pinned+n <= c.limit
 	return withinLimit && c.grow(missing()) == nil
 }
