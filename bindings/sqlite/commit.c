@@ -82,6 +82,9 @@ static uint64_t plan(Database *db, const Header *h, size_t *largest) {
 }
 
 static int commit_failure(const Database *db, const char *outcome, const btrlog_error *error) {
+  /* After a switch of regions, the message ends with the log's new home, which SQLite's error log would cut off. */
+  const char *moved = strstr(error->message, "it is read-only here");
+  if (moved) return fail(db, SQLITE_IOERR_FSYNC, "%s: the log has moved, and %s", outcome, moved);
   const char *advice = error->code == BTRLOG_FENCED ? "another host has the log, so do not open it for writing; " : "";
   return fail(db, SQLITE_IOERR_FSYNC, "%s: %s%s", outcome, advice, error->message);
 }
