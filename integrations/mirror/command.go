@@ -32,6 +32,13 @@ func (o *Options) step(format string, args ...any) {
 	}
 }
 
+func countLogs(n int) string {
+	if n == 1 {
+		return "1 log"
+	}
+	return fmt.Sprint(n, " logs")
+}
+
 // despiteRaces repeats a step that begins by reading the log's records, for as long as a mirror or
 // a second command gets in its way.
 func despiteRaces(ctx context.Context, step func() error) error {

@@ -3,6 +3,7 @@ package mirror
 import (
 	"context"
 	"fmt"
+	"time"
 
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/internal/meta"
@@ -10,8 +11,12 @@ import (
 	"github.com/btrlog/btrlog/own"
 )
 
-// largeTransfer is the number of records from which a switch limits the logs that copy at once.
-const largeTransfer = 1000
+const (
+	// largeTransfer is the number of records from which a switch limits the logs that copy at once.
+	largeTransfer = 1000
+	// mirrorPatience is how long a switch waits for a running mirror to copy another record.
+	mirrorPatience = 3 * time.Second
+)
 
 // move is the switch of one log. The two records say how far it has come:
 //
@@ -26,6 +31,7 @@ type move struct {
 	name              string
 	original, replica meta.Log
 	moved             bool // this call has changed a role
+	mirrored          bool // a mirror is believed to copy the log
 
 	flows  bool  // the copy still takes records
 	pair   *pair // nil unless it flows
@@ -148,6 +154,9 @@ func (m *move) complete(ctx context.Context, transfers slots) error {
 			return err
 		}
 	}
+	if err := m.followMirror(ctx); err != nil {
+		return err
+	}
 	// A running mirror may have copied more meanwhile.
 	tail := max(m.tail, m.pair.end)
 	var g gate
@@ -166,6 +175,26 @@ func (m *move) complete(ctx context.Context, transfers slots) error {
 		return stuckf("%s", explain(why))
 	}
 	return m.pair.compare(ctx)
+}
+
+// followMirror leaves the copy to a running mirror until the seal, because two writers would fence
+// each other over and over. It takes note of what that mirror has copied.
+func (m *move) followMirror(ctx context.Context) error {
+	for m.mirrored && !m.isPaused() && m.pair.end < m.tail {
+		brief, cancel := context.WithTimeout(ctx, mirrorPatience)
+		end, err := m.pair.target.Await(brief, btrlog.LSN(m.pair.end+1))
+		cancel()
+		m.pair.adopt(ctx, protocol.LSN(end))
+		if err != nil { // the switch copies the records itself, and so meets any lasting problem
+			m.mirrored = false
+		}
+	}
+	if m.pair.end >= m.tail {
+		return nil
+	}
+	end, err := own.SettledTail(ctx, m.to.asMirror(&m.replica.Record), m.pair.target, settleAfter)
+	m.pair.adopt(ctx, protocol.LSN(end))
+	return err
 }
 
 // handOver makes the complete copy writable, and the original its copy.

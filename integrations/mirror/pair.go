@@ -92,6 +92,15 @@ func (p *pair) term() uint64 {
 
 func (p *pair) close(ctx context.Context) { p.out.Close(ctx) }
 
+// adopt takes note that the copy has the records through an LSN, which another writer may have
+// appended.
+func (p *pair) adopt(ctx context.Context, end protocol.LSN) {
+	if end > p.end {
+		p.out.Close(ctx)
+		p.end = end
+	}
+}
+
 // reconcile brings the copy's record in line with the original's.
 func (p *pair) reconcile(ctx context.Context) (err error) {
 	original := p.original.Record

@@ -55,7 +55,7 @@ func Promote(ctx context.Context, client *btrlog.Client, o Options) ([]Promoted,
 	if err != nil {
 		return nil, err
 	}
-	o.step("promoting %d logs", len(logs))
+	o.step("promoting %s", countLogs(len(logs)))
 	// One log that cannot be opened must not keep the others from their writers.
 	done := make([]Promoted, len(logs))
 	failures := make([]error, len(logs))

@@ -49,7 +49,7 @@ func Rejoin(
 		return nil, err
 	}
 	logs = slices.DeleteFunc(logs, func(log meta.Log) bool { return log.Record.Role.Kind != meta.Writable })
-	o.step("comparing %d logs", len(logs))
+	o.step("comparing %s", countLogs(len(logs)))
 	done := make([]Rejoined, len(logs))
 	failures := make([]error, len(logs))
 	r := rejoiner{link: l, save: save, saves: make(slots, transfersAtOnce)}

@@ -166,7 +166,13 @@ func IsMirrored(ctx context.Context, from, to *btrlog.Client) (bool, error) {
 	if err != nil {
 		return false, err
 	}
+	running, err := l.runningMirrors(ctx)
+	return len(running) > 0, err
+}
+
+// runningMirrors returns the reports of the mirrors that work in the link's direction.
+func (l *link) runningMirrors(ctx context.Context) ([]meta.MirrorReport, error) {
 	reports, err := l.to.reports(ctx)
-	runs := func(r meta.MirrorReport) bool { return r.Source == l.from.id && !r.Stopped(time.Now()) }
-	return slices.ContainsFunc(reports, runs), err
+	isOther := func(r meta.MirrorReport) bool { return r.Source != l.from.id || r.Stopped(time.Now()) }
+	return slices.DeleteFunc(reports, isOther), err
 }

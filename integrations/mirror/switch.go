@@ -63,6 +63,7 @@ type switcher struct {
 	options   *Options
 	transfers slots
 	moves     []*move
+	reports   []meta.MirrorReport // of the mirrors that run in the switch's direction
 	// listed has the versions at the start, so that the pause need not read each tombstone again.
 	listed map[string]meta.Version
 }
@@ -83,6 +84,7 @@ func (s *switcher) prepare(ctx context.Context) error {
 	if err := s.checkRelatives(ctx, s.options.Logs, logs); err != nil {
 		return err
 	}
+	s.reports, _ = s.runningMirrors(ctx) // without them, the switch only takes longer
 	if err := s.add(ctx, logs); err != nil {
 		return err
 	}
@@ -90,7 +92,7 @@ func (s *switcher) prepare(ctx context.Context) error {
 	if slices.ContainsFunc(s.moves, (*move).isPaused) {
 		return nil
 	}
-	s.options.step("bringing %d copies up to date", len(s.moves))
+	s.options.step("bringing the copies of %s up to date", countLogs(len(s.moves)))
 	for last := time.Duration(0); ; {
 		began := time.Now()
 		if err := s.pass(ctx); err != nil {
@@ -108,7 +110,9 @@ func (s *switcher) prepare(ctx context.Context) error {
 func (s *switcher) add(ctx context.Context, logs []meta.Log) error {
 	var added []*move
 	for _, log := range logs {
-		added = append(added, &move{link: s.link, name: log.Record.Name, upkeep: upkeep{link: s.link}})
+		name := log.Record.Name
+		mirrored := slices.ContainsFunc(s.reports, func(r meta.MirrorReport) bool { return choice(r.Logs).has(name) })
+		added = append(added, &move{link: s.link, name: name, mirrored: mirrored, upkeep: upkeep{link: s.link}})
 	}
 	s.moves = append(s.moves, added...)
 	return s.eachMove(ctx, added, (*move).open)

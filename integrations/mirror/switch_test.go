@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -70,6 +71,60 @@ func TestSwitchesUnderLoadLoseNothing(t *testing.T) {
 	cluster.Fill(t, w, 5)
 	home.CloseArchived(w)
 	awaitCopy(t, home, other, "log")
+}
+
+// If both appended to the copy, each would fence the other over and over.
+func TestASwitchLeavesTheCopyToItsMirrorUntilTheSeal(t *testing.T) {
+	east, west := twoRegions(t)
+	ctx := cluster.Patient(t)
+	w := east.fill("log", 5)
+	var messages lockedText
+	m := startMirror(t, east.Client(), west.Client(), func(cfg *Config) {
+		cfg.ScanEvery = time.Hour // so that it never closes its writer of the copy
+		cfg.Logger = slog.New(slog.NewTextHandler(&messages, nil))
+	})
+	awaitCopy(t, east, west, "log")
+	wait.For(t, "the mirror's report", func() bool { return must[bool](t)(IsMirrored(ctx, east.client, west.client)) })
+	var writer sync.WaitGroup
+	writer.Go(func() { _, _ = writeUntilFenced(ctx, w) })
+	wait.For(t, "the mirror to append", func() bool { return west.tail("log") > 5 })
+
+	var epochs []protocol.Epoch
+	step := func(what string) {
+		if strings.HasPrefix(what, "bringing") || strings.HasPrefix(what, "sealing") {
+			log := west.record("log")
+			epochs = append(epochs, log.UserEpoch())
+		}
+		if strings.HasPrefix(what, "copying") {
+			m.awaitProblem(t, "log", "unfinished")
+		}
+	}
+	must[[]Switched](t)(Switch(ctx, east.Client(), west.Client(), Options{Step: step}))
+	writer.Wait()
+	if epochs[0] != epochs[1] {
+		t.Errorf("before the seal, the copy's epoch has gone from %d to %d", epochs[0], epochs[1])
+	}
+	if text := messages.String(); strings.Contains(text, "cannot mirror") {
+		t.Errorf("the mirror warns of a switch that goes well:\n%s", text)
+	}
+}
+
+// lockedText collects a logger's output.
+type lockedText struct {
+	mu   sync.Mutex
+	text strings.Builder
+}
+
+func (l *lockedText) Write(p []byte) (int, error) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.text.Write(p)
+}
+
+func (l *lockedText) String() string {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.text.String()
 }
 
 func TestASwitchNeedsNoMirrorAndLeavesTheSameLog(t *testing.T) {

@@ -1,6 +1,7 @@
 package mirror
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"log/slog"
@@ -20,6 +21,8 @@ const (
 	fencedPause = 2 * time.Second
 	// longestStuckPause is the longest wait for a log that needs an operator. A scan ends it.
 	longestStuckPause = 10 * time.Minute
+	// commandPatience is how long a log may be between two roles before that is worth a warning.
+	commandPatience = 30 * time.Second
 )
 
 // dispatch starts the logs of the queue, a few at a time.
@@ -75,6 +78,9 @@ type tender struct {
 	pair   *pair   // nil while the log is quiet, or has a problem
 	keeper *keeper // nil while the log needs no upkeep
 	waits  waits
+
+	failingSince time.Time // zero if the last round has succeeded
+	warned       bool      // of a problem that needs an operator
 }
 
 func (t *tender) run(ctx context.Context) {
@@ -177,7 +183,6 @@ func (t *tender) isFarBehind() bool {
 // end publishes the result of a round.
 func (t *tender) end(ctx context.Context, began time.Time, err error) {
 	t.mu.Lock()
-	before := t.work.problem
 	t.work.problem = err
 	if err == nil {
 		t.work.covered = began
@@ -188,12 +193,26 @@ func (t *tender) end(ctx context.Context, began time.Time, err error) {
 	}
 	t.table.announce()
 	t.mu.Unlock()
+	t.logResult(ctx, began, err)
+}
+
+func (t *tender) logResult(ctx context.Context, began time.Time, err error) {
+	if err == nil {
+		if t.warned {
+			t.log.Info("the log's problem has ended", "log", t.entry.name)
+		}
+		t.warned = false
+		t.failingSince = time.Time{}
+		return
+	}
+	t.failingSince = cmp.Or(t.failingSince, began)
+	betweenRoles := errors.Is(err, errUnfinished) || errors.Is(err, errLeftBehind)
 	switch {
-	case err == nil && isStuck(before):
-		t.log.Info("the log's problem has ended", "log", t.entry.name)
+	case betweenRoles && time.Since(t.failingSince) < commandPatience: // as in every switch
 	case isStuck(err):
 		t.warn(ctx, "log "+t.entry.name, "cannot mirror a log", err, "log", t.entry.name)
-	case err != nil && !errors.Is(err, btrlog.ErrFenced):
+		t.warned = true
+	case !errors.Is(err, btrlog.ErrFenced):
 		t.warn(ctx, "round", "a round has failed; trying again", err, "log", t.entry.name)
 	}
 }
