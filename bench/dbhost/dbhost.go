@@ -28,6 +28,9 @@ const nobody = 65534
 
 // Host is one machine. Only Command, Path and Run may be called concurrently.
 type Host struct {
+	// Launch, if not nil, starts the server and the mount, as in [process.Options].
+	Launch func(*exec.Cmd) error
+
 	dir           string
 	server, mount *process.Process
 }
@@ -151,7 +154,7 @@ func (h *Host) start(cmd *exec.Cmd, output string) (*process.Process, error) {
 	}
 	defer f.Close()
 	cmd.Stdout, cmd.Stderr, cmd.SysProcAttr.Setpgid = f, f, true
-	return process.Start(cmd)
+	return process.Options{Launch: h.Launch}.Start(cmd)
 }
 
 func (h *Host) processes() []*process.Process {

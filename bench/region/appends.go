@@ -1,0 +1,109 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"time"
+
+	"github.com/btrlog/btrlog"
+	benchload "github.com/btrlog/btrlog/bench/load"
+	"github.com/btrlog/btrlog/internal/testkit/process"
+	"github.com/btrlog/btrlog/internal/testkit/stats"
+)
+
+const (
+	appendBlocks = 20
+	appendEvery  = time.Millisecond
+	// The first appends of a block are not timed, because its reader has just been woken.
+	warmAppends  = 500
+	timedAppends = 1000
+)
+
+// readLog is a log in the east, and the one process in the west that reads it.
+type readLog struct {
+	writer *btrlog.Writer
+	reader *process.Process
+}
+
+// measureAppends compares a log that a mirror copies with one that 'btrlog log follow' reads. Their
+// blocks take turns, and each reader is frozen during the blocks of the other.
+func measureAppends(ctx context.Context, w *world, rows *stats.Rows) error {
+	mirrored, err := w.newReadLog(ctx, "mirrored", w.west.inbound("run", "mirrored"))
+	if err != nil {
+		return err
+	}
+	defer mirrored.reader.Kill()
+	followed, err := w.newReadLog(ctx, "followed", []string{"log", "follow", "--nodes", w.east.addresses(), "followed"})
+	if err != nil {
+		return err
+	}
+	defer followed.reader.Kill()
+	if err := w.west.awaitTails(ctx, map[string]btrlog.LSN{"mirrored": 0}); err != nil {
+		return err
+	}
+	for _, size := range []int{128, 2000, 8 << 10} {
+		var with, without []float64
+		for range appendBlocks {
+			followed.reader.Pause()
+			a, err := mirrored.medianAppend(ctx, size)
+			if err != nil {
+				return err
+			}
+			tails := map[string]btrlog.LSN{"mirrored": mirrored.writer.Committed()}
+			if err := w.west.awaitTails(ctx, tails); err != nil {
+				return err
+			}
+			mirrored.reader.Pause()
+			b, err := followed.medianAppend(ctx, size)
+			if err != nil {
+				return err
+			}
+			with = append(with, a)
+			without = append(without, b)
+		}
+		ratio := stats.Compare(with, without)
+		w.say("%d bytes: %.0f µs with a mirror, and %.0f µs with a follower", size, ratio.A, ratio.B)
+		rows.AtMost(fmt.Sprintf("p50 of an append of %d bytes with a mirror, over a follower", size), ratio, 1.1, 0)
+	}
+	if followed.reader.Exited() {
+		return fmt.Errorf("the follower has ended: %s", followed.reader.Tail())
+	}
+	return nil
+}
+
+func (w *world) newReadLog(ctx context.Context, name string, readerArgs []string) (l readLog, err error) {
+	if err := w.east.does("log", "create", name)(ctx); err != nil {
+		return l, err
+	}
+	if l.writer, err = w.east.client.OpenWriter(ctx, name, btrlog.WriterOptions{}); err != nil {
+		return l, err
+	}
+	discard, err := os.OpenFile(os.DevNull, os.O_WRONLY, 0)
+	if err != nil {
+		return l, err
+	}
+	defer func() { _ = discard.Close() }() // the reader has its own copy
+	cmd := w.west.command(readerArgs...)
+	cmd.Stdout = discard
+	l.reader, err = w.west.start(cmd)
+	return l, err
+}
+
+// medianAppend wakes the log's reader, and times one block of synced appends in microseconds.
+func (l readLog) medianAppend(ctx context.Context, size int) (float64, error) {
+	l.reader.Resume()
+	defer benchload.Pace()()
+	record := make([]byte, size)
+	var times []float64
+	began := time.Now()
+	for i := range warmAppends + timedAppends {
+		benchload.Sleep(time.Until(began.Add(time.Duration(i) * appendEvery)))
+		sent := time.Now()
+		if err := commit(ctx, l.writer, record); err != nil {
+			return 0, err
+		}
+		times = append(times, time.Since(sent).Seconds()*1e6)
+	}
+	return stats.Median(times[warmAppends:]), nil
+}

@@ -1,0 +1,153 @@
+package main
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"io"
+	"net"
+	"time"
+
+	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/internal/testkit/stats"
+	"github.com/btrlog/btrlog/retry"
+)
+
+const (
+	bulkLog         = "bulk"
+	bulkRecordBytes = 8 << 10
+)
+
+// measureCatchUp cuts the link under load. It times the mirror from the link's return until the
+// copies have all that the originals had then. A plain TCP connection then carries as many bytes
+// through the link. The load goes on beside both.
+func measureCatchUp(ctx context.Context, w *world, rows *stats.Rows) error {
+	if err := w.east.does("log", "create", bulkLog)(ctx); err != nil {
+		return err
+	}
+	d, err := startMeasuredLoad(ctx, w)
+	defer d.stop()
+	if err != nil {
+		return err
+	}
+	before, err := w.east.tails(ctx)
+	if err != nil {
+		return err
+	}
+	hadObjects, err := w.west.objectBytes(ctx, "")
+	if err != nil {
+		return err
+	}
+	w.cutLink()
+	w.say("the link is cut for %v", w.outage)
+	if err := w.writeBulk(ctx); err != nil {
+		return err
+	}
+	after, err := w.east.tails(ctx)
+	if err != nil {
+		return err
+	}
+	w.mendLink()
+	w.say("the link is back")
+	began := time.Now()
+	if err := w.west.awaitTails(ctx, after); err != nil {
+		return err
+	}
+	mirrored := time.Since(began)
+	objects, err := w.west.objectBytes(ctx, "")
+	if err != nil {
+		return err
+	}
+	objects -= hadObjects
+	records, err := w.west.recordBytes(ctx, before, after)
+	if err != nil {
+		return err
+	}
+	w.say("the mirror has copied %d MB of records and %d MB of objects in %v", records/1e6, objects/1e6, mirrored)
+	plain, err := w.timePlainCopy(records + objects)
+	w.say("a plain copy has taken %v", plain)
+	ratio := stats.Ratio{Ratio: plain.Seconds() / mirrored.Seconds()}
+	rows.AtLeast("rate of catching up, over that of a plain copy", ratio, 0.6, 0)
+	return err
+}
+
+// writeBulk lasts for the outage. The other programs write so little that round trips would
+// dominate both rates.
+func (w *world) writeBulk(ctx context.Context) error {
+	writer, err := w.east.client.OpenWriter(ctx, bulkLog, btrlog.WriterOptions{})
+	if err != nil {
+		return err
+	}
+	record := make([]byte, bulkRecordBytes)
+	began := time.Now()
+	for written := 0; time.Since(began) < w.outage; written += len(record) {
+		due := began.Add(time.Duration(float64(written) / float64(w.bulk) * float64(time.Second)))
+		if err := retry.Sleep(ctx, time.Until(due)); err != nil {
+			return err
+		}
+		_, _ = rand.Read(record) // it never fails
+		if _, err := writer.Append(ctx, record); err != nil {
+			return err
+		}
+	}
+	return writer.Close(ctx)
+}
+
+// recordBytes returns the size of the records between two sets of tails.
+func (r *region) recordBytes(ctx context.Context, before, after map[string]btrlog.LSN) (bytes int64, _ error) {
+	for name, last := range after {
+		reader, err := r.client.OpenReader(ctx, name)
+		if err != nil {
+			return 0, err
+		}
+		from := max(before[name]+1, reader.Info().TrimBefore)
+		if from > last {
+			continue
+		}
+		for record, err := range reader.CrossingGaps(ignoreGap).ScanStored(ctx, from, last) {
+			if err != nil {
+				return 0, err
+			}
+			bytes += int64(len(record.Data))
+		}
+	}
+	return bytes, nil
+}
+
+// timePlainCopy sends bytes from the east to the west, through one new TCP connection.
+func (w *world) timePlainCopy(bytes int64) (time.Duration, error) {
+	var listener net.Listener
+	err := w.east.host.In(func() (err error) {
+		listener, err = net.Listen("tcp", w.east.host.IP+":0")
+		return err
+	})
+	if err != nil {
+		return 0, err
+	}
+	defer func() { _ = listener.Close() }() // it has served its one connection
+	go sendZeros(listener, bytes)
+	began := time.Now()
+	var conn net.Conn
+	err = w.west.host.In(func() (err error) {
+		conn, err = net.Dial("tcp", listener.Addr().String())
+		return err
+	})
+	if err != nil {
+		return 0, err
+	}
+	_, err = io.CopyN(io.Discard, conn, bytes)
+	return time.Since(began), errors.Join(err, conn.Close())
+}
+
+// sendZeros leaves it to the receiver to notice a failure.
+func sendZeros(listener net.Listener, bytes int64) {
+	conn, err := listener.Accept()
+	if err != nil {
+		return
+	}
+	defer func() { _ = conn.Close() }()
+	block := make([]byte, 1<<20)
+	for ; bytes > 0 && err == nil; bytes -= int64(len(block)) {
+		_, err = conn.Write(block[:min(bytes, int64(len(block)))])
+	}
+}

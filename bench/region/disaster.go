@@ -1,0 +1,186 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/btrlog/btrlog"
+)
+
+// disaster is the loss of the logs' home, from the promotion to the rejoin.
+type disaster struct {
+	*drill
+	region *region
+	// goesOn means that the region is only cut off, so its programs go on. Otherwise they die.
+	goesOn bool
+
+	struck       time.Time
+	stranded     fleet
+	last         map[string]btrlog.LSN // of each log before its promotion
+	completeUpTo time.Time             // as the promotion has promised for all logs
+}
+
+func (d *disaster) run(ctx context.Context) error {
+	survivor := d.region.other
+	err := inOrder(ctx, survivor.awaitCopies, d.startReplica, d.strike, d.promote)
+	if err == nil && d.goesOn { // soon, before the region has trimmed what the two share
+		err = d.comparePrefixes(ctx)
+	}
+	if err != nil {
+		return err
+	}
+	if err := d.moveFleet(ctx, arrival{promoted: true, completeUpTo: d.completeUpTo}); err != nil {
+		return err
+	}
+	return inOrder(ctx, d.bringBack, d.awaitSeal, d.rejoin, d.region.awaitCopies)
+}
+
+func (d *disaster) strike(ctx context.Context) error {
+	if err := d.dawdle(ctx, 2*time.Second); err != nil {
+		return err
+	}
+	d.stranded = d.fleet
+	d.struck = time.Now()
+	d.cutLink()
+	if d.goesOn {
+		d.say("cut the %s off; its programs go on", d.region.name)
+		return nil
+	}
+	d.region.nodes.Kill()
+	d.region.mirror.Kill()
+	d.say("killed the %s", d.region.name)
+	return d.stranded.destroy()
+}
+
+// promotedLog matches a log's name, its last LSN, and the time up to which it is complete.
+var promotedLog = regexp.MustCompile(`(?m)^(\S+) +(\d+) +\d+ +(\d\S+Z)?`)
+
+func (d *disaster) promote(ctx context.Context) error {
+	survivor := d.region.other
+	report, err := d.runDespiteKills(ctx, survivor, promoteMoments, []string{"mirror", "promote", "--accept-loss"})
+	if err != nil {
+		return err
+	}
+	if err := d.readReport(report); err != nil {
+		return fmt.Errorf("%w, in the report\n%s", err, report)
+	}
+	promise := "some log's report does not say up to when it is complete"
+	if !d.completeUpTo.IsZero() {
+		promise = fmt.Sprintf("it promises all up to %.1fs before the disaster", d.struck.Sub(d.completeUpTo).Seconds())
+	}
+	d.say("promoted the %s; %s", survivor.name, promise)
+	return survivor.expectRole(ctx, d.names, btrlog.Writable)
+}
+
+// readReport takes the output of all attempts, which must agree on where each log ends.
+func (d *disaster) readReport(report string) error {
+	d.last = map[string]btrlog.LSN{}
+	times := map[string]time.Time{}
+	for _, row := range promotedLog.FindAllStringSubmatch(report, -1) {
+		name := row[1]
+		last, err := strconv.ParseUint(row[2], 10, 64)
+		if earlier, found := d.last[name]; err != nil || found && earlier != btrlog.LSN(last) {
+			return fmt.Errorf("log %s ends at different LSNs", name)
+		}
+		d.last[name] = btrlog.LSN(last)
+		if at, err := time.Parse(time.RFC3339, row[3]); err == nil {
+			times[name] = at
+		}
+	}
+	// A log without a time makes no promise, and neither does the earliest of all then.
+	d.completeUpTo = time.Now()
+	for _, name := range d.names {
+		if _, found := d.last[name]; !found {
+			return fmt.Errorf("log %s is missing", name)
+		}
+		if times[name].Before(d.completeUpTo) {
+			d.completeUpTo = times[name]
+		}
+	}
+	return nil
+}
+
+func (d *disaster) comparePrefixes(ctx context.Context) error {
+	compared := 0
+	for _, name := range d.names {
+		records, err := d.comparePrefix(ctx, name, d.last[name])
+		if err != nil {
+			return fmt.Errorf("log %s: %w", name, err)
+		}
+		compared += records
+	}
+	d.say("each of %d logs is a prefix of its original; compared %d records", len(d.names), compared)
+	return nil
+}
+
+func (d *disaster) bringBack(ctx context.Context) error {
+	if d.goesOn {
+		d.mendLink()
+		return nil
+	}
+	for _, n := range d.region.nodes.Nodes {
+		if err := n.Start(ctx); err != nil {
+			return err
+		}
+	}
+	if err := d.comparePrefixes(ctx); err != nil {
+		return err
+	}
+	d.mendLink()
+	return d.region.restartMirror()
+}
+
+func (d *disaster) awaitSeal(ctx context.Context) error {
+	err := eventually(ctx, "a mirror to seal the former home", func() error {
+		return d.region.expectRole(ctx, d.names, btrlog.Sealed)
+	})
+	if err == nil && d.goesOn {
+		err = d.stranded.each(ctx, (*instance).awaitRedirection)
+	}
+	if err != nil {
+		return err
+	}
+	d.say("the %s is back, and a mirror has sealed it", d.region.name)
+	return d.stranded.destroy()
+}
+
+func (d *disaster) rejoin(ctx context.Context) error {
+	dir, err := os.MkdirTemp(d.dir, "surplus-")
+	if err != nil {
+		return err
+	}
+	args := d.region.inbound("rejoin", "--save", dir)
+	if _, err := d.runDespiteKills(ctx, d.region, rejoinMoments, args); err != nil {
+		return err
+	}
+	files, err := filepath.Glob(filepath.Join(dir, "*.export"))
+	for _, file := range files {
+		err = errors.Join(err, d.readSurplus(ctx, file))
+	}
+	if err != nil {
+		return err
+	}
+	d.say("the %s has rejoined, and saved %d files", d.region.name, len(files))
+	return errors.Join(d.region.expectRole(ctx, d.names, btrlog.Mirrored), d.plain.check(ctx, d.home, d.saved))
+}
+
+// readSurplus reads a saved file as its owner would.
+func (d *disaster) readSurplus(ctx context.Context, file string) error {
+	args := []string{"log", "export", "--read", file}
+	isOf := func(log string) bool { return strings.HasPrefix(filepath.Base(file), log+"-") }
+	if isOf(mountLog) {
+		args = append(args, "--key-file", d.keyFile())
+	}
+	records, err := d.region.outputOf(ctx, d.region.command(args...))
+	if isOf(plainLog) {
+		d.saved += records
+	}
+	return err
+}

@@ -1,0 +1,104 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/internal/testkit/wait"
+	"github.com/btrlog/btrlog/retry"
+)
+
+const (
+	plainLog = "plain"
+	// reopenEvery is the plain writer's pause between two attempts to open its log.
+	reopenEvery = 25 * time.Millisecond
+)
+
+// plainWriter is a program that knows both regions. It is never restarted. When a region answers
+// with ErrReadOnly, it tries the other one.
+type plainWriter struct {
+	ledger ledger
+	stop   func() error
+	// home is where its last write was acknowledged.
+	home atomic.Pointer[region]
+	// onCommit, if set, learns of each acknowledged record.
+	onCommit atomic.Pointer[func(btrlog.LSN)]
+}
+
+func commit(ctx context.Context, w *btrlog.Writer, record []byte) error {
+	lsn, err := w.Append(ctx, record)
+	if err != nil {
+		return err
+	}
+	return w.Sync(ctx, lsn)
+}
+
+func startPlainWriter(ctx context.Context, r *region) (*plainWriter, error) {
+	if err := r.does("log", "create", plainLog)(ctx); err != nil {
+		return nil, err
+	}
+	p := &plainWriter{ledger: ledger{lanes: 1}}
+	p.stop = inBackground(ctx, func(ctx context.Context) error {
+		for retry.Sleep(ctx, reopenEvery) == nil {
+			if errors.Is(p.writeIn(ctx, r), btrlog.ErrReadOnly) {
+				r = r.other
+			}
+		}
+		return nil
+	})
+	return p, nil
+}
+
+// writeIn writes until it fails.
+func (p *plainWriter) writeIn(ctx context.Context, r *region) error {
+	w, err := r.client.OpenWriter(ctx, plainLog, btrlog.WriterOptions{})
+	if err != nil {
+		return err
+	}
+	defer func() { _ = w.Close(ctx) }() // the ledger knows what was acknowledged
+	for {
+		err := p.ledger.record(func(id int64, value string) error {
+			return commit(ctx, w, fmt.Appendln(nil, id, value))
+		})
+		if err != nil {
+			return err
+		}
+		p.home.Store(r)
+		if notify := p.onCommit.Load(); notify != nil {
+			(*notify)(w.Committed())
+		}
+		if err := retry.Sleep(ctx, r.writeEvery()); err != nil {
+			return err
+		}
+	}
+}
+
+// check waits until the writer has found its home. Each write that it has ever had acknowledged
+// must then be in the log there, or among the rows that rejoins have saved.
+func (p *plainWriter) check(ctx context.Context, home *region, saved string) error {
+	err := wait.Poll(ctx, "the plain writer to move", func() (bool, error) { return p.home.Load() == home, nil })
+	if err != nil {
+		return err
+	}
+	now := time.Now()
+	reader, err := home.client.OpenReader(ctx, plainLog)
+	if err != nil {
+		return err
+	}
+	var rows strings.Builder
+	for r, err := range reader.CrossingGaps(ignoreGap).Scan(ctx, 1, 0) {
+		if err != nil {
+			return err
+		}
+		rows.Write(r.Data)
+	}
+	if _, err := p.ledger.check(rows.String()+saved, now); err != nil {
+		return fmt.Errorf("the plain writer: %w", err)
+	}
+	return nil
+}
