@@ -198,6 +198,14 @@ demo: ## Start three nodes, kill a writer, take over its log and verify every by
 	@go build -o bin/demo ./demo
 	bin/demo -bin bin/btrlog-small $(if $(filter-out 0,$(SECURE)),-secure)
 
+.PHONY: demo-region
+demo-region: ## Mirror a log into a second cluster, switch to it, lose it, promote the copy and rejoin
+	@mkdir -p bin
+	@echo 'compiling without the backends for clouds, which the demo does not use; with empty caches it takes a minute'
+	@go build -C cmd/btrlog -tags $(SMALL) -o ../../bin/btrlog-small .
+	@go build -o bin/demo-region ./demo/region
+	@bin/demo-region -bin bin/btrlog-small
+
 .PHONY: test-hot-backups
 test-hot-backups: ## Copy the files of a running lst 1,000 times, and check each copy; a few minutes
 	go test -vet=off -count=1 -timeout 30m -v ./lst -run '^TestHotBackupsBesideAWriter$$' -lst.backups 1000
@@ -295,6 +303,13 @@ AS_ROOT ?=
 drill-databases: build ## Destroy the hosts of nine databases 20 times each; needs root
 	@go build -C bench -o ../.cache/bench .
 	$(AS_ROOT) .cache/bench drill -btrlog bin/btrlog $(DRILL)
+
+# The drill needs root, FUSE, PostgreSQL and SQLite, which ".ci/checks prepare region" installs. REGION='-seed 7' passes
+# flags.
+REGION ?=
+.PHONY: test-region
+test-region: ## Switch and lose regions under the load of all programs, with kills; needs root; 5 minutes
+	@bench/region/run -only drill $(REGION)
 
 # The PostgreSQL integration is a separate module. The test of pgtest runs first, so that a missing server causes one
 # message. Go's test cache cannot see changes to the server or the command.

@@ -29,6 +29,7 @@ var (
 	root       = need{name: "root", probe: `[ "$(id -u)" = 0 ]`}
 	sudo       = need{name: "root or sudo", probe: `[ "$(id -u)" = 0 ] || sudo -n true`}
 	fuse       = need{name: "/dev/fuse", probe: "[ -c /dev/fuse ]"}
+	tun        = need{name: "/dev/net/tun", probe: "[ -c /dev/net/tun ]"}
 	loop       = need{name: "loop devices", probe: "[ -c /dev/loop-control ]"}
 	namespaces = need{name: "mount and network namespaces", probe: "unshare -mn true"}
 	userMounts = need{name: "root or user namespaces", probe: "unshare --map-root-user --mount true"}

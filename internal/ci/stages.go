@@ -61,6 +61,8 @@ var bindingTools = []need{ip, maven, python, sqlite, rocksDB, program("g++", "g+
 	program("pkg-config", "pkg-config"), program("clang-tidy", "clang-tidy"), program("musl-gcc", "musl-tools"),
 	program("sqlite3", "sqlite3"), program("db_bench", "rocksdb-tools")}
 
+var regionTools = []need{root, namespaces, fuse, tun, ip, postgres, sqlite, program("sqlite3", "sqlite3")}
+
 // stages is the table of all checks. Each lane runs its stages in this order.
 var stages = []stage{
 	{
@@ -227,6 +229,14 @@ var stages = []stage{
 		command: "make test-kafka",
 	},
 	{
+		// It follows "postgres", "bindings" and "kafka", which compile nearly all that it needs.
+		name: "region", group: rest, limit: 20 * time.Minute,
+		needs: regionTools,
+		paths: "integrations/mirror cmd/btrlog/internal/mirrorcmd own bench/region bench/dbhost demo/region " +
+			"integrations/kafka/cmd/traffic",
+		command: "make demo-region test-region REGION=-short",
+	},
+	{
 		name: "release", group: rest, limit: 25 * time.Minute, lane: paired,
 		paths:   "deploy bindings/Makefile internal/base/release",
 		command: "make check-release",
@@ -297,6 +307,11 @@ var stages = []stage{
 		name: "long-mount", group: nightly, limit: 60 * time.Minute,
 		needs:   []need{root, fuse, postgres, fusermount, python},
 		command: "MOUNT='-run TestRandomOperations -operations 300000' .ci/mount",
+	},
+	{
+		name: "long-region", group: nightly, limit: 60 * time.Minute,
+		needs:   regionTools,
+		command: "make test-region",
 	},
 	{
 		name: "long-sim", group: nightly, limit: 80 * time.Minute,

@@ -284,6 +284,7 @@ var Table = []Row{
 		May:   []string{".", "objstore"},
 		Why:   "the demo shows what a user can do with the public packages",
 	},
+	{Dir: "demo/region", May: []string{"internal/testkit"}, Why: "it shows what a user can do with the command alone"},
 }
 
 // commands is the prefix of the packages of the btrlog command.
