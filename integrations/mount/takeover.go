@@ -12,6 +12,9 @@ import (
 // unmount. This wait lets only one of several racing mounts win.
 const afterUnmount = 5 * beatInterval
 
+// seemsGone is the silence from which a mount prepares to take the log over.
+const seemsGone = time.Second
+
 // ownership describes the log of these files to package own.
 func (s *files) ownership() own.Config {
 	return own.Config{
@@ -56,16 +59,17 @@ func (s *succession) need() time.Duration {
 	return TakeoverAfter
 }
 
-// judge implements own.Config.Judge. It rehearses only when the previous mount is gone, so that a
-// mount of a log that is in use is refused without a long replay.
+// judge implements own.Config.Judge. It rehearses only when the previous mount has fallen silent,
+// so that a mount of a log that is in use is refused without a long replay. It does not wait for
+// the end of that mount's lease, so the replay and that wait overlap.
 func (s *succession) judge(ctx context.Context, silence time.Duration) (time.Duration, error) {
-	if silence < s.need() {
-		if !s.told && silence > time.Second {
-			s.told = true
-			s.logger.Info("waiting for the lease of the previous mount to end",
-				"remaining", (s.need() - silence).Round(beatInterval))
-		}
+	if silence < min(s.need(), seemsGone) {
 		return s.need(), nil
+	}
+	if !s.told && silence < s.need() {
+		s.told = true
+		s.logger.Info("waiting for the lease of the previous mount to end",
+			"remaining", (s.need() - silence).Round(beatInterval))
 	}
 	if !s.rehearsed && s.info.Epoch != 0 {
 		s.rehearsed = true
