@@ -53,7 +53,7 @@ func TestVolumes(t *testing.T) {
 	l := &ledger{lab: lab}
 	l.connect()
 	for _, step := range []func(*ledger){
-		upgradeUnderLoad, growVolume, killDaemon, cutOffAndReturn, drainMachine, restoreSnapshot,
+		upgradeUnderLoad, killDaemon, cutOffAndReturn, drainMachine, restoreSnapshot, growVolume,
 		func(l *ledger) { killMachine(l, machines) },
 	} {
 		step(l)
@@ -124,7 +124,7 @@ func (l *ledger) underLoad(work func()) {
 	l.lab.t.Helper()
 	l.lab.run("rm -f done failed ended")
 	l.lab.serve("pgbench", `host=$(db status.podIP)
-		until [ -e done ]; do pgbench -h $host -n -c 2 -T 2 || touch failed; done; touch ended`, syscall.SIGKILL)
+		until [ -e done ]; do pgbench -h $host -n -c 2 -T 2 >/dev/null || touch failed; done; touch ended`, syscall.SIGKILL)
 	l.advance()
 	work()
 	l.advance()
