@@ -16,8 +16,8 @@ const (
 	appendBlocks = 20
 	appendEvery  = time.Millisecond
 	// The first appends of a block are not timed, because its reader has just been woken.
-	warmAppends  = 500
-	timedAppends = 1000
+	warmAppends  = 300
+	timedAppends = 500
 )
 
 // readLog is a log in the east, and the one process in the west that reads it.

@@ -50,10 +50,20 @@ func measureCatchUp(ctx context.Context, w *world, rows *stats.Rows) error {
 	w.mendLink()
 	w.say("the link is back")
 	began := time.Now()
+	ticks := readTicks()
+	if err := w.west.awaitTails(ctx, map[string]btrlog.LSN{bulkLog: 1}); err != nil {
+		return err
+	}
+	w.say("the first record has arrived")
+	if err := w.west.awaitTails(ctx, map[string]btrlog.LSN{bulkLog: after[bulkLog]}); err != nil {
+		return err
+	}
+	w.say("the largest log has caught up")
 	if err := w.west.awaitTails(ctx, after); err != nil {
 		return err
 	}
 	mirrored := time.Since(began)
+	w.say("all logs have caught up, and the cores were %.0f %% busy", ticks.busyPercent())
 	objects, err := w.west.objectBytes(ctx, "")
 	if err != nil {
 		return err
@@ -64,8 +74,9 @@ func measureCatchUp(ctx context.Context, w *world, rows *stats.Rows) error {
 		return err
 	}
 	w.say("the mirror has copied %d MB of records and %d MB of objects in %v", records/1e6, objects/1e6, mirrored)
+	ticks = readTicks()
 	plain, err := w.timePlainCopy(records + objects)
-	w.say("a plain copy has taken %v", plain)
+	w.say("a plain copy has taken %v, and the cores were %.0f %% busy", plain, ticks.busyPercent())
 	ratio := stats.Ratio{Ratio: plain.Seconds() / mirrored.Seconds()}
 	rows.AtLeast("rate of catching up, over that of a plain copy", ratio, 0.6, 0)
 	return err

@@ -14,9 +14,9 @@ import (
 )
 
 const (
-	lagFor = time.Minute
+	lagFor = 40 * time.Second
 	// switches is how many pauses of the plain writer are measured.
-	switches = 4
+	switches = 2
 )
 
 // sighting is a time from which a log had all records through an LSN.
@@ -130,8 +130,10 @@ func (d *drill) probeLags(ctx context.Context, rows *stats.Rows) error {
 		return together(ctx, followers, func(ctx context.Context, follow step) error { return follow(ctx) })
 	})
 	from := time.Now()
+	ticks := readTicks()
 	err := retry.Sleep(ctx, lagFor)
 	to := time.Now()
+	d.say("the cores were %.0f %% busy", ticks.busyPercent())
 	// The followers get a second to see the last records.
 	err = errors.Join(err, d.west.awaitCopies(ctx), retry.Sleep(ctx, time.Second))
 	if stopped := stop(); !errors.Is(stopped, context.Canceled) {

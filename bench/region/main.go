@@ -27,6 +27,7 @@ import (
 
 type options struct {
 	dir, extension string
+	linkRate       string
 	seed           uint64
 	rounds         int
 	short          bool
@@ -69,6 +70,7 @@ func run() error {
 	flag.StringVar(&o.dir, "dir", os.TempDir(), "directory for nodes, stores and hosts; every user must reach it")
 	flag.StringVar(&o.extension, "extension", "", "path of btrlog_sqlite.so; required")
 	flag.StringVar(&o.traffic, "traffic", "", "path of the program in integrations/kafka/cmd/traffic; required")
+	flag.StringVar(&o.linkRate, "link-rate", "", "limit of the link, such as 100mbit; without one, the cores limit it")
 	flag.Uint64Var(&o.seed, "seed", 1, "seed of the faults")
 	flag.BoolVar(&o.short, "short", false, "drill: one round, with a tenth of the load and fewer kills")
 	flag.IntVar(&o.rounds, "rounds", 4, "drill: how often a region is lost; each round also has two switches")

@@ -62,8 +62,16 @@ func (w *world) start(ctx context.Context) (err error) {
 	}
 	w.mendLink()
 	return together(ctx, w.regions(), func(ctx context.Context, r *region) error {
-		return inOrder(ctx, r.plugIn, r.startCluster)
+		return inOrder(ctx, r.plugIn, r.limitRate, r.startCluster)
 	})
+}
+
+func (r *region) limitRate(ctx context.Context) error {
+	if r.linkRate == "" {
+		return nil
+	}
+	return r.host.Run(ctx, "", "tc", "qdisc", "add", "dev", fabric.Between, "root",
+		"tbf", "rate", r.linkRate, "burst", "256kb", "latency", "50ms")
 }
 
 // plugIn lays the cable from this process into a region.
