@@ -59,8 +59,12 @@ func (d *disaster) strike(ctx context.Context) error {
 	return d.stranded.destroy()
 }
 
-// promotedLog matches a log's name, its last LSN, and the time up to which it is complete.
-var promotedLog = regexp.MustCompile(`(?m)^(\S+) +(\d+) +\d+ +(\d\S+Z)?`)
+var (
+	// promotedLog matches a log's name and its last LSN.
+	promotedLog = regexp.MustCompile(`(?m)^(\S+) +(\d+) +\d+ `)
+	// promise is missing if the age of some copy is unknown, as when it is broken.
+	promise = regexp.MustCompile(`complete up to (\S+Z)`)
+)
 
 func (d *disaster) promote(ctx context.Context) error {
 	survivor := d.region.other
@@ -71,18 +75,17 @@ func (d *disaster) promote(ctx context.Context) error {
 	if err := d.readReport(report); err != nil {
 		return fmt.Errorf("%w, in the report\n%s", err, report)
 	}
-	promise := "some log's report does not say up to when it is complete"
+	promised := "nothing"
 	if !d.completeUpTo.IsZero() {
-		promise = fmt.Sprintf("it promises all up to %.1fs before the disaster", d.struck.Sub(d.completeUpTo).Seconds())
+		promised = fmt.Sprintf("all up to %.1fs before the disaster", d.struck.Sub(d.completeUpTo).Seconds())
 	}
-	d.say("promoted the %s; %s", survivor.name, promise)
+	d.say("promoted the %s, which promises %s", survivor.name, promised)
 	return survivor.expectRole(ctx, d.names, btrlog.Writable)
 }
 
 // readReport takes the output of all attempts, which must agree on where each log ends.
-func (d *disaster) readReport(report string) error {
+func (d *disaster) readReport(report string) (err error) {
 	d.last = map[string]btrlog.LSN{}
-	times := map[string]time.Time{}
 	for _, row := range promotedLog.FindAllStringSubmatch(report, -1) {
 		name := row[1]
 		last, err := strconv.ParseUint(row[2], 10, 64)
@@ -90,21 +93,16 @@ func (d *disaster) readReport(report string) error {
 			return fmt.Errorf("log %s ends at different LSNs", name)
 		}
 		d.last[name] = btrlog.LSN(last)
-		if at, err := time.Parse(time.RFC3339, row[3]); err == nil {
-			times[name] = at
-		}
 	}
-	// A log without a time makes no promise, and neither does the earliest of all then.
-	d.completeUpTo = time.Now()
 	for _, name := range d.names {
 		if _, found := d.last[name]; !found {
 			return fmt.Errorf("log %s is missing", name)
 		}
-		if times[name].Before(d.completeUpTo) {
-			d.completeUpTo = times[name]
-		}
 	}
-	return nil
+	if found := promise.FindStringSubmatch(report); found != nil {
+		d.completeUpTo, err = time.Parse(time.RFC3339, found[1])
+	}
+	return err
 }
 
 func (d *disaster) comparePrefixes(ctx context.Context) error {

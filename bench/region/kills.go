@@ -51,13 +51,16 @@ func (d *drill) runDespiteKills(
 		if p.ExitCode() < 0 {
 			d.killed++
 		}
-		output += p.Stdout()
+		output += p.Output()
 		if err := d.killSomeMirror(); err != nil {
 			return "", err
 		}
 	}
-	last, err := r.outputOf(ctx, r.command(args...))
-	return output + last, err
+	last, err := r.finish(ctx, r.command(args...))
+	if err != nil {
+		return "", err
+	}
+	return output + last.Output(), nil
 }
 
 // choose returns the moments at which a command is killed now.

@@ -55,21 +55,37 @@ func Promote(ctx context.Context, client *btrlog.Client, o Options) ([]Promoted,
 	if err != nil {
 		return nil, err
 	}
-	o.step("promoting %s", countLogs(len(logs)))
-	// One log that cannot be opened must not keep the others from their writers.
 	done := make([]Promoted, len(logs))
-	failures := make([]error, len(logs))
-	err = each(ctx, logs, logsAtOnce, func(ctx context.Context, i int) error {
+	for i := range logs {
 		log := &logs[i].Record
 		done[i] = Promoted{Log: log.Name, Already: log.Role.Kind == meta.Writable}
 		if !done[i].Already {
 			done[i].Covered, done[i].Warning = age(reports, log)
 		}
+	}
+	// This call may be killed before its result, and the next one cannot tell how old a copy was.
+	o.step("promoting %s%s", countLogs(len(logs)), describeOldest(done))
+	// One log that cannot be opened must not keep the others from their writers.
+	failures := make([]error, len(logs))
+	err = each(ctx, logs, logsAtOnce, func(ctx context.Context, i int) error {
+		log := &logs[i].Record
 		failures[i] = about(log.Name, despiteRaces(ctx, func() error { return c.promote(ctx, log, &done[i]) }))
 		return nil
 	})
 	done = slices.DeleteFunc(done, func(p Promoted) bool { return p.Next == 0 })
 	return done, firstOf(append(failures, err))
+}
+
+// describeOldest says up to when all logs are complete. It returns "" if that is unknown for any.
+func describeOldest(logs []Promoted) string {
+	if len(logs) == 0 {
+		return ""
+	}
+	oldest := slices.MinFunc(logs, func(a, b Promoted) int { return a.Covered.Compare(b.Covered) })
+	if oldest.Covered.IsZero() {
+		return ""
+	}
+	return ", complete up to " + oldest.Covered.UTC().Format(time.RFC3339)
 }
 
 // age returns up to when a copy is known to be complete, and a warning if it is broken.

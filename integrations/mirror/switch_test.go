@@ -265,6 +265,28 @@ func TestAPromotionNeedsNothingFromTheSource(t *testing.T) {
 	}
 }
 
+// A repeated promotion cannot tell that, so it must not be lost with a command that is killed.
+func TestAPromotionSaysHowOldTheCopiesAreBeforeItChangesOne(t *testing.T) {
+	east, west := twoRegions(t)
+	ctx := cluster.Patient(t)
+	east.fill("log", 10)
+	startMirror(t, east.client, west.client)
+	awaitCopy(t, east, west, "log")
+	wait.For(t, "the copy's lag", func() bool {
+		return must[Status](t)(ReadStatus(ctx, west.client, nil)).Logs[0].LagSeconds != nil
+	})
+	var said string
+	step := func(what string) {
+		if west.record("log").Role.Kind == meta.Copy {
+			said += what
+		}
+	}
+	done := must[[]Promoted](t)(Promote(ctx, west.client, Options{Step: step}))
+	if !strings.Contains(said, done[0].Covered.UTC().Format(time.RFC3339)) {
+		t.Fatalf("the log is complete up to %v, and the promotion has said %q", done[0].Covered, said)
+	}
+}
+
 func TestAFormerHomeThatHasTrimmedTooFarIsNoWholeCopy(t *testing.T) {
 	east, west := twoRegions(t)
 	ctx := cluster.Patient(t)
