@@ -91,6 +91,13 @@ func Acquire(ctx context.Context, client *btrlog.Client, cfg Config) (*Log, erro
 	if err != nil {
 		return nil, err
 	}
+	// A copy's writer is the mirror, which nobody should be told to stop.
+	if c.reader.Info().Role != btrlog.Writable {
+		info, err := c.client.Info(ctx, cfg.Log) // a reader of the caller's may be old
+		if err := cmp.Or(err, info.CheckWritable()); err != nil {
+			return nil, err
+		}
+	}
 	if err := c.rehearse(ctx); err != nil {
 		return nil, err
 	}

@@ -23,7 +23,7 @@ func TestAMonitorSeesAMirrorThatHasStopped(t *testing.T) {
 	cfg.Credentials.Dir = filepath.Join(dir, "ca", "admin")
 	client, err := btrlog.Connect(t.Context(), cfg)
 	noError(t, err)
-	defer client.Close()
+	defer func() { noError(t, client.Close()) }()
 	catalog, err := cli.OpenCatalog(client)
 	noError(t, err)
 	died := time.Now().Add(-time.Hour)

@@ -50,6 +50,8 @@ func TestMirrorBetweenSecureClusters(t *testing.T) {
 	bad(t, add(west, "refused"), 2, "read-only", east.addresses[0])
 	checkReadiness(t, east, west, keys)
 
+	bad(t, west.try(west.admin, "mirror status nosuch"), 1, "nosuch")
+	hasAll(t, run(t, "", between(west, east, "switch")...).out, "Nothing was moved")
 	move(t, east, west, "switch")
 	bad(t, add(east, "refused"), 2, "read-only", west.addresses[0])
 	add(west, "cake")
@@ -98,7 +100,8 @@ func checkReadiness(t *testing.T, east, west *secureCluster, keys string) {
 	good(t, "", east.as(east.admin, "log create acme.late --key-file "+keys)...)
 	good(t, "late\n", east.as(east.admin, "log append acme.late --key-file "+keys)...)
 	wait.For(t, "the new key to be missed", func() bool {
-		return strings.Contains(run(t, "", between(east, west, "check "+flags+stale)...).out, "copy the present key file")
+		res := run(t, "", between(east, west, "check "+flags+stale)...)
+		return strings.Contains(res.out, "copy the present key file")
 	})
 	hasAll(t, good(t, "", between(east, west, "check "+flags+keys)...), "keys ok")
 }

@@ -269,7 +269,7 @@ func (k *kubelet) directory(v *volume, uid string) (string, error) {
 		err := k.call("GET", "/persistentvolumeclaims/"+name, "", &claim)
 		return filepath.Join(k.lab.dir, "volumes", claim.Spec.VolumeName), err
 	}
-	dir := filepath.Join(k.lab.dir, "secrets", uid)
+	dir := filepath.Join(k.lab.dir, "pods", uid, v.Name)
 	for _, source := range v.Projected.Sources {
 		var secret struct{ Data map[string][]byte }
 		if err := k.call("GET", "/secrets/"+source.Secret.Name, "", &secret); err != nil {
@@ -286,7 +286,7 @@ func (k *kubelet) directory(v *volume, uid string) (string, error) {
 			}
 		}
 	}
-	return dir, nil
+	return dir, os.MkdirAll(dir, 0o755)
 }
 
 // call sends a request to the API server, and decodes the reply into result unless that is nil.

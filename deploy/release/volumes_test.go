@@ -53,8 +53,8 @@ func TestVolumes(t *testing.T) {
 	l := &ledger{lab: lab}
 	l.connect()
 	for _, step := range []func(*ledger){
-		upgradeUnderLoad, killDaemon, cutOffAndReturn, drainMachine, restoreSnapshot, growVolume,
-		func(l *ledger) { killMachine(l, machines) },
+		upgradeUnderLoad, killDaemon, cutOffAndReturn, drainMachine, addSecondPod, restoreSnapshot, growVolume,
+		usePastState, func(l *ledger) { killMachine(l, machines) },
 	} {
 		step(l)
 		l.check("acked.*")
@@ -113,10 +113,10 @@ func (l *ledger) replace(what, script string) {
 	l.connect()
 	l.lab.t.Logf("%s: a new pod after %.1f s, and its first commit %.1f s later", what,
 		replaced.Sub(began).Seconds(), time.Since(replaced).Seconds())
-	l.lab.t.Logf("the pod was seen at %s\n%s", replaced.UTC().Format("15:04:05.000"), l.lab.run(`
-		kubectl -n btrlog-csi logs $(kubectl -n btrlog-csi get pods -l btrlog/volume-daemon -o name \
-			--field-selector spec.nodeName=`+l.machine+`)
-		kubectl -n shop logs db-0 | sed -n '/starting\|redo\|checkpoint\|ready/p'`))
+	steps := l.lab.run(`kubectl -n btrlog-csi logs $(kubectl -n btrlog-csi get pods -l btrlog/volume-daemon \
+			-o name --field-selector spec.nodeName=` + l.machine + `)
+		kubectl -n shop logs db-0 | sed -n '/starting P\|redo\|checkpoint\|ready/p'`)
+	l.lab.t.Logf("the pod was seen at %s\n%s", replaced.UTC().Format("15:04:05.000"), steps)
 }
 
 // underLoad runs work beside pgbench, which must not fail.
@@ -193,6 +193,21 @@ func drainMachine(l *ledger) {
 	l.lab.run("kubectl -n shop logs db-0 | grep 'was shut down at'; kubectl uncordon " + old)
 }
 
+// addSecondPod asks for the volume on another machine. Its daemon must go when that pod is deleted.
+func addSecondPod(l *ledger) {
+	const daemons = "$(kubectl -n btrlog-csi get pods -l btrlog/volume-daemon -o name | wc -l)"
+	l.lab.run("kubectl cordon " + l.machine + "; sed 's/db$/second/; s/app: db/app: second/' postgres.yaml |" + `
+		sed '/volumeClaimTemplates/,$d' >second.yaml
+		echo '      volumes: [{name: data, persistentVolumeClaim: {claimName: data-db-0}}]' >>second.yaml
+		kubectl -n shop apply -f second.yaml`)
+	l.lab.await("kubectl -n shop get events | grep 'second-0.*waiting.*pod shop/db-0 on " + l.machine + "'")
+	l.advance()
+	l.lab.run("kubectl -n shop delete statefulset second; kubectl uncordon " + l.machine)
+	l.lab.await("[ " + daemons + " = 1 ]")
+	l.lab.await("kubectl -n btrlog-csi logs -l app.kubernetes.io/name=btrlog-csi-plugin -c plugin --tail -1 >said\n" +
+		"grep 'second-0 was deleted' said")
+}
+
 func restoreSnapshot(l *ledger) {
 	l.underLoad(func() {
 		l.lab.run("cat acked.* >before\n" + block(l.lab.t, "VOLUMES.md", "Snapshots and clones", "sh"))
@@ -204,6 +219,14 @@ func restoreSnapshot(l *ledger) {
 	l.replace("the snapshot is restored", "rm acked.*; mv before acked.before\n"+restore)
 	l.lab.run("pg_amcheck -h $(db status.podIP) --install-missing --heapallindexed postgres")
 	l.lab.prints(`sql 'select (select sum(abalance) from pgbench_accounts) - sum(delta) from pgbench_history'`, "0")
+}
+
+func usePastState(l *ledger) {
+	l.lab.run("time=$(date -u +%FT%TZ)\n" + block(l.lab.t, "VOLUMES.md", "An existing log as a volume", "sh"))
+	l.lab.run(`sed 's/claimName: data-db-0/claimName: undo/' second.yaml | kubectl -n shop apply -f -
+		kubectl -n shop rollout status statefulset/second --timeout 5m
+		[ "$(kubectl -n shop exec second-0 -- psql -U postgres -Atc 'select count(*) from ledger')" -gt 100 ]
+		kubectl -n shop delete statefulset/second pvc/undo pv/undo; admin log delete --yes volumes.undo`)
 }
 
 func killMachine(l *ledger, machines map[string]*exec.Cmd) {

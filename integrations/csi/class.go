@@ -41,10 +41,7 @@ func parseClass(parameters map[string]string) (c class, err error) {
 		case key == "survive":
 			c.Survive = btrlog.Profile(value)
 		case key == "keepFor":
-			c.KeepFor, err = time.ParseDuration(value)
-			if err != nil || c.KeepFor < 0 {
-				err = errors.New("write a time such as 0s, 30m or 48h")
-			}
+			c.KeepFor, err = parseTime(value)
 		case key == "encrypted":
 			c.Encrypted, err = parseBool(value)
 		case key == "syncWrites":
@@ -57,6 +54,18 @@ func parseClass(parameters map[string]string) (c class, err error) {
 		}
 	}
 	return c, nil
+}
+
+func parseTime(text string) (time.Duration, error) {
+	count, inDays := strings.CutSuffix(text, "d")
+	if days, err := strconv.ParseUint(count, 10, 16); inDays && err == nil {
+		return time.Duration(days) * 24 * time.Hour, nil
+	}
+	value, err := time.ParseDuration(text)
+	if err != nil || value < 0 {
+		return 0, errors.New("write a time such as 0s, 30m, 48h or 7d")
+	}
+	return value, nil
 }
 
 func parseBool(text string) (bool, error) {

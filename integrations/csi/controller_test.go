@@ -67,20 +67,24 @@ func TestOtherModesAreRefused(t *testing.T) {
 		"the parameters are": func(o request) { o.Parameters = map[string]string{"keep": "1h"} },
 		"such as 0s":         func(o request) { o.Parameters = map[string]string{"keepFor": "7"} },
 		"meteor":             func(o request) { o.Parameters = map[string]string{"survive": "meteor"} },
-		"needs a key file":   func(o request) { o.Parameters = map[string]string{"encrypted": "true"} },
 	} {
 		order := r.order("pvc-1", "")
 		change(order)
 		_, err := r.try(order)
 		wantRefusal(t, err, codes.InvalidArgument, text)
 	}
+	// Kubernetes gives up on InvalidArgument, but a Secret can be mended.
+	order := r.order("pvc-1", "")
+	order.Parameters = map[string]string{"encrypted": "true"}
+	_, err := r.try(order)
+	wantRefusal(t, err, codes.FailedPrecondition, "needs a key file")
 	r.wantNothingLeft(r.machine("m1"))
 }
 
 func TestTheClassShapesTheLog(t *testing.T) {
 	r := newRig(t)
 	order := r.order("pvc-1", "")
-	order.Parameters = map[string]string{"survive": string(btrlog.SurviveNode), "keepFor": "1h"}
+	order.Parameters = map[string]string{"survive": string(btrlog.SurviveNode), "keepFor": "2d"}
 	_, err := r.try(order)
 	must(t, err)
 	info, err := r.Client().Info(cluster.Patient(t), "acme.pvc-1")
@@ -104,7 +108,7 @@ func TestTenantsAreApart(t *testing.T) {
 	_, cloned := other.try(other.order("pvc-2", id))
 	_, snapped := other.snapshot("snapshot-1", id)
 	for _, err := range []error{cloned, snapped, other.delete(id), other.publish(cluster.Patient(t), m, id, "thief")} {
-		wantRefusal(t, err, codes.PermissionDenied, "")
+		wantRefusal(t, err, codes.PermissionDenied, "in the Secret")
 	}
 	if same := other.create("pvc-1", ""); !strings.HasPrefix(same, "other.pvc-1/") {
 		t.Errorf("the other tenant's volume is %s", same)

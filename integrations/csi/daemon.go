@@ -26,6 +26,8 @@ const (
 	lookEvery = 200 * time.Millisecond
 	// quietAfter is the silence from which a volume's former daemon may be gone.
 	quietAfter = 500 * time.Millisecond
+	// maxOpenerBytes is the limit of btrlog.Config.Opener.
+	maxOpenerBytes = 256
 )
 
 // daemon serves the volume of one publication.
@@ -60,6 +62,10 @@ func RunDaemon(dir string, logger *slog.Logger) error {
 		return errors.New("this publication has ended")
 	}
 	d := &daemon{publication: p, report: report{Process: os.Getpid(), Message: "connecting to the nodes"}}
+	if p.Pod.Name != "" {
+		opener := fmt.Sprintf("%v on %s", p.Pod, p.Machine)
+		p.Cluster.opener = opener[:min(len(opener), maxOpenerBytes)]
+	}
 	d.logger = slog.New(progress{Handler: logger.Handler(), daemon: d})
 	if err := p.write(reportFile, d.report); err != nil {
 		return err

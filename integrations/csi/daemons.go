@@ -23,6 +23,8 @@ type Daemons interface {
 	sweep(ctx context.Context, root string) error
 	// tell informs the owner of the pod that uses a volume.
 	tell(context.Context, *publication, event)
+	// isAbandoned reports whether that pod is known to be deleted.
+	isAbandoned(context.Context, *publication) bool
 	// replaceUser ends that pod.
 	replaceUser(context.Context, *publication) error
 }
@@ -91,5 +93,7 @@ func (processes) sweep(context.Context, string) error { return nil }
 func (d processes) tell(_ context.Context, p *publication, e event) {
 	d.logger.Info(e.message, "volume", p.Volume, "reason", e.reason)
 }
+
+func (processes) isAbandoned(context.Context, *publication) bool { return false }
 
 func (processes) replaceUser(context.Context, *publication) error { return nil }

@@ -15,7 +15,7 @@ import (
 	"strings"
 )
 
-// The plugin makes five plain requests to Kubernetes. Its client library would double the size of
+// The plugin makes a few plain requests to Kubernetes. Its client library would double the size of
 // the one binary, which every volume's daemon loads too.
 
 const (

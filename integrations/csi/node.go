@@ -157,6 +157,7 @@ func (n *node) publicationFor(r *spec.NodePublishVolumeRequest) (*publication, e
 			Name:      about[kubernetesKeys+"pod.name"],
 			UID:       about[kubernetesKeys+"pod.uid"],
 		},
+		Machine: n.Machine,
 		Cluster: n.Cluster,
 		Cache:   n.Cache,
 	}
@@ -243,7 +244,11 @@ func (n *node) awaitDaemon(ctx context.Context, p *publication) error {
 		}
 		doing = cmp.Or(r.Message, doing, "its daemon has not started yet")
 		if time.Now().After(next) {
-			next = time.Now().Add(tellEvery)
+			next = time.Now().Add(tellEvery / 2)
+			// The kubelet unpublishes only after this call, and the daemon might take the volume first.
+			if n.Daemons.isAbandoned(ctx, p) {
+				return status.Errorf(codes.FailedPrecondition, "%v was deleted", p.Pod)
+			}
 			if state == notStarted {
 				if doing, err = n.Daemons.whyNotStarted(ctx, p); err != nil {
 					return err

@@ -39,7 +39,7 @@ type pods struct {
 
 // resource has the fields that the plugin reads.
 type resource struct {
-	Metadata struct{ Name, Namespace, UID string }
+	Metadata struct{ Name, Namespace, UID, DeletionTimestamp string }
 	Status   struct {
 		Phase, Message    string
 		ContainerStatuses []struct {
@@ -183,6 +183,24 @@ func (d *pods) tell(ctx context.Context, p *publication, e event) {
 	}()
 }
 
+func userPath(p *publication) string {
+	return podsIn(p.Pod.Namespace) + "/" + url.PathEscape(p.Pod.Name)
+}
+
+// isAbandoned waits only briefly, because the volume may become ready meanwhile.
+func (d *pods) isAbandoned(ctx context.Context, p *publication) bool {
+	if p.Pod.UID == "" {
+		return false
+	}
+	ctx, cancel := context.WithTimeout(ctx, time.Second)
+	defer cancel()
+	var user resource
+	if err := d.api.do(ctx, http.MethodGet, userPath(p), nil, &user); err != nil {
+		return unless(err, http.StatusNotFound) == nil
+	}
+	return user.Metadata.UID != p.Pod.UID || user.Metadata.DeletionTimestamp != ""
+}
+
 // replaceUser names the pod's UID, because its replacement may have the same name. The database has
 // no files any more, so it gets no time to shut down.
 func (d *pods) replaceUser(ctx context.Context, p *publication) error {
@@ -190,6 +208,6 @@ func (d *pods) replaceUser(ctx context.Context, p *publication) error {
 		return nil
 	}
 	options := object{"gracePeriodSeconds": 1, "preconditions": object{"uid": p.Pod.UID}}
-	err := d.api.do(ctx, http.MethodDelete, podsIn(p.Pod.Namespace)+"/"+url.PathEscape(p.Pod.Name), options, nil)
+	err := d.api.do(ctx, http.MethodDelete, userPath(p), options, nil)
 	return unless(err, http.StatusNotFound, http.StatusConflict)
 }

@@ -34,8 +34,9 @@ type publication struct {
 	ReadOnly bool   `json:"read_only,omitempty"`
 	NoExec   bool   `json:"no_exec,omitempty"`
 	// Group, if not nil, is the group that must be able to use the files.
-	Group *int `json:"group,omitempty"`
-	Pod   pod  `json:"pod,omitzero"`
+	Group   *int   `json:"group,omitempty"`
+	Pod     pod    `json:"pod,omitzero"`
+	Machine string `json:"machine"`
 
 	Cluster Cluster `json:"cluster"`
 	Cache   Cache   `json:"cache"`

@@ -9,6 +9,9 @@ import (
 	"path/filepath"
 	"strings"
 
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
 	"github.com/btrlog/btrlog"
 )
 
@@ -78,23 +81,26 @@ func exists(path string) bool {
 type Cluster struct {
 	// Nodes are the addresses of some of them.
 	Nodes []string `json:"nodes"`
+
+	opener string // names the volume's user to whoever finds the log taken
 }
 
 // connect uses the credentials in a directory that secret.store has filled.
 func (c Cluster) connect(ctx context.Context, dir string, encrypted bool, logger *slog.Logger) (*btrlog.Client, error) {
-	cfg := btrlog.Config{Nodes: c.Nodes, Logger: logger}
+	cfg := btrlog.Config{Nodes: c.Nodes, Opener: c.opener, Logger: logger}
 	if exists(filepath.Join(dir, credentialFiles[0])) {
 		cfg.Credentials.Dir = dir
 	}
 	if encrypted {
 		path := filepath.Join(dir, keysKey)
 		if !exists(path) {
-			return nil, invalid("the volume is encrypted, so its Secret needs a key file under the key %q; "+
-				"see 'btrlog key'", keysKey)
+			// After InvalidArgument, Kubernetes would not try again when the Secret is mended.
+			return nil, status.Errorf(codes.FailedPrecondition,
+				"the volume is encrypted, so its Secret needs a key file under the key %q; see 'btrlog key'", keysKey)
 		}
 		var err error
 		if cfg.Keys, err = btrlog.LoadKeyRing(path); err != nil {
-			return nil, invalid("the key %q of the volume's Secret: %v", keysKey, err)
+			return nil, status.Errorf(codes.FailedPrecondition, "the key %q of the volume's Secret: %v", keysKey, err)
 		}
 	}
 	return btrlog.Connect(ctx, cfg)

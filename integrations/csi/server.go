@@ -103,6 +103,10 @@ func (cfg *Config) intercept(
 	if _, hasCode := status.FromError(err); !hasCode {
 		err = status.Error(codeOf(err), strings.TrimPrefix(err.Error(), "btrlog: "))
 	}
+	if s := status.Convert(err); s.Code() == codes.PermissionDenied {
+		err = status.Error(s.Code(), "check the credentials and the key \"tenant\" in the Secret that the storage "+
+			"class or the volume's nodePublishSecretRef names: "+s.Message())
+	}
 	cfg.Logger.Warn("a call has failed", "call", path.Base(info.FullMethod), "error", err)
 	return nil, err
 }

@@ -64,7 +64,9 @@ func find(r *meta.MirrorReport, name string) (meta.MirroredLog, bool) {
 }
 
 func (l *leader) keepReporting(ctx context.Context, id btrlog.LogID) {
-	for retry.Sleep(ctx, min(meta.MirrorReportEvery, l.cfg.ScanEvery)) == nil {
+	// The first reports come sooner, because an operator looks right after the start.
+	longest := min(meta.MirrorReportEvery, l.cfg.ScanEvery)
+	for pause := longest / 16; retry.Sleep(ctx, pause) == nil; pause = min(2*pause, longest) {
 		_, err := limited(ctx, func(ctx context.Context) (struct{}, error) {
 			return struct{}{}, l.to.catalog.StoreMirrorReport(ctx, protocol.LogID(id), l.report())
 		})

@@ -52,11 +52,16 @@ func ReadStatus(ctx context.Context, client *btrlog.Client, patterns []string) (
 	if err != nil && !errors.Is(err, btrlog.ErrNotFound) { // a report may say why a copy is missing
 		return Status{}, err
 	}
+	unmatched := err
 	reports, err := c.reports(ctx)
 	if err != nil {
 		return Status{}, err
 	}
-	return statusOf(reports, logs, patterns, time.Now()), nil
+	s := statusOf(reports, logs, patterns, time.Now())
+	if len(s.Logs) > 0 {
+		return s, nil
+	}
+	return s, unmatched
 }
 
 func statusOf(reports []meta.MirrorReport, logs []meta.Log, names choice, now time.Time) Status {
@@ -76,7 +81,7 @@ func statusOf(reports []meta.MirrorReport, logs []meta.Log, names choice, now ti
 			Patterns:   append([]string{}, r.Logs...),
 			Reported:   r.Written,
 			Stopped:    r.Stopped(now),
-			LagSeconds: r.Lag(now).Seconds(),
+			LagSeconds: lagAt(&r, r.Covered, now).Seconds(),
 			Copies:     r.Copies,
 		})
 		for _, log := range r.Behind {
@@ -105,12 +110,26 @@ func logStatus(reports []meta.MirrorReport, log *meta.LogRecord, now time.Time) 
 		s.Problem = "no mirror follows it; start one with 'btrlog mirror run'"
 	default:
 		s.Problem = cmp.Or(problem, explain(role.Broken))
+		if by.Stopped(now) {
+			s.Problem = cmp.Or(s.Problem, "its mirror has stopped; start it again with 'btrlog mirror run'")
+		}
 		if !covered.IsZero() {
-			lag := by.LagOf(covered, now).Seconds()
+			lag := lagAt(by, covered, now).Seconds()
 			s.LagSeconds = &lag
 		}
 	}
 	return s
+}
+
+// overdue is the age of a report from which its mirror may be dead.
+const overdue = meta.MirrorReportEvery + 2*time.Second
+
+// lagAt does not wait until a mirror counts as stopped, because an operator may be about to promote.
+func lagAt(r *meta.MirrorReport, covered, now time.Time) time.Duration {
+	if now.Sub(r.Written) > overdue {
+		return now.Sub(covered)
+	}
+	return r.LagOf(covered, now)
 }
 
 // coveredBy returns what the best report says about a log, and that report or nil.

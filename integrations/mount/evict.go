@@ -140,7 +140,7 @@ func (c *cache) admit(n int) bool {
 	if c.growIfSpare() && missing() <= 0 {
 		return true
 	}
-	// Unlike a fetch, a write may take the disk's spare room, but not what Config.KeepFree asks for.
+	// Unlike a fetch, a write may take the disk's spare room, except for Config.KeepFree.
 	if c.tight && c.spare > 0 {
 		return false
 	}

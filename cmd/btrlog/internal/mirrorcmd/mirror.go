@@ -62,7 +62,11 @@ func (g *group) connectBoth(ctx context.Context, cmd *cobra.Command) (s sides, e
 	}
 	if s.from, err = g.conn.Connect(ctx, cmd); err != nil {
 		_ = s.to.Close() // it has done nothing
-		return s, fmt.Errorf("the logs' home: %w", err)
+		err = fmt.Errorf("the logs' home: %w", err)
+		if cmd.Name() == "switch" && own.IsOutage(err) {
+			err = cli.Hint(err, "a switch needs both clusters; if that one is lost, see 'btrlog mirror promote'")
+		}
+		return s, err
 	}
 	return s, nil
 }

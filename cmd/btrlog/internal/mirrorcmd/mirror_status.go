@@ -18,7 +18,8 @@ const statusLong = `Show the mirrors that write to this cluster, and the role, l
 they have copied. It needs nothing from the logs' home.
 
 The lag is the age of the newest state of the original that a copy is known to have. An idle
-log has none. It grows while the source is silent, and while no mirror runs.`
+log has none. It grows while the source is silent, and while no mirror runs. A mirror reports
+every five seconds, so a copy may be further behind by the age of that report.`
 
 func (g *group) status() *cobra.Command {
 	var asJSON bool
@@ -50,7 +51,7 @@ func printStatus(w io.Writer, s mirror.Status) error {
 		text.WriteString("no mirror has reported to this cluster; status takes the cluster that has the copies\n")
 	}
 	for _, m := range s.Mirrors {
-		state := "runs on " + m.Holder
+		state := fmt.Sprintf("runs on %s, and reported %s ago", m.Holder, roughly(max(time.Since(m.Reported), 0)))
 		if m.Stopped {
 			state = "has STOPPED, and last reported at " + cli.Stamp(m.Reported)
 		}

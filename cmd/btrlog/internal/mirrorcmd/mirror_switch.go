@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/spf13/cobra"
 
@@ -46,6 +47,11 @@ func (g *group) switchOver() *cobra.Command {
 			rows = append(rows, []string{log.Log, fmt.Sprint(log.Next), cli.OrElse(log.Already, "had moved", "moved")})
 		}
 		if err := cli.PrintRows(cmd.OutOrStdout(), rows); err != nil {
+			return err
+		}
+		if !slices.ContainsFunc(done, func(log mirror.Switched) bool { return !log.Already }) {
+			_, err = fmt.Fprintln(cmd.OutOrStdout(), "Nothing was moved: the cluster of the --to flags is the home "+
+				"of these logs already. To move them away from there, swap the two clusters.")
 			return err
 		}
 		advice := cli.OrElse(isMirrored(ctx, s.to, s.from), "",

@@ -47,10 +47,15 @@ spec:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
             capabilities: {drop: [ALL]}
-          {{- if not .Values.credentials.insecure }}
           volumeMounts:
+            # "btrlog mount fork" keeps its cache there.
+            - {name: scratch, mountPath: /var/tmp}
+            {{- if not .Values.credentials.insecure }}
             - {name: credentials, mountPath: /etc/btrlog/admin, readOnly: true}
+            {{- end }}
       volumes:
+        - {name: scratch, emptyDir: {}}
+        {{- if not .Values.credentials.insecure }}
         - name: credentials
           projected:
             defaultMode: 0440
@@ -61,5 +66,5 @@ spec:
                     - {key: ca.crt, path: ca.crt}
                     - {key: tls.crt, path: tls.crt}
                     - {key: tls.key, path: tls.key}
-          {{- end }}
+        {{- end }}
 {{- end }}

@@ -18,10 +18,10 @@ plugin:
   ClusterRole:
     - {apiGroups: [""], resources: [nodes], verbs: [get]}
     - {apiGroups: [""], resources: [events], verbs: [create]}
-    # A database whose daemon has died must be replaced.
-    - {apiGroups: [""], resources: [pods], verbs: [delete]}
+    # A database whose daemon has died must be replaced, and a deleted one needs no daemon.
+    - {apiGroups: [""], resources: [pods], verbs: [get, delete]}
   Role:
-    - {apiGroups: [""], resources: [pods], verbs: [get, list, create]}
+    - {apiGroups: [""], resources: [pods], verbs: [list, create]}
 {{- end }}
 
 {{- if (.Values.csi).enabled }}
