@@ -113,8 +113,8 @@ func (l *ledger) replace(what, script string) {
 	l.connect()
 	l.lab.t.Logf("%s: a new pod after %.1f s, and its first commit %.1f s later", what,
 		replaced.Sub(began).Seconds(), time.Since(replaced).Seconds())
-	steps := l.lab.run(`kubectl -n btrlog-csi logs $(kubectl -n btrlog-csi get pods -l btrlog/volume-daemon \
-			-o name --field-selector spec.nodeName=` + l.machine + `)
+	steps := l.lab.run(`kubectl -n btrlog-csi logs $(kubectl -n btrlog-csi get pods -o name \
+			-l btrlog/volume-daemon --field-selector spec.nodeName=` + l.machine + `)
 		kubectl -n shop logs db-0 | sed -n '/starting P\|redo\|checkpoint\|ready/p'`)
 	l.lab.t.Logf("the pod was seen at %s\n%s", replaced.UTC().Format("15:04:05.000"), steps)
 }
@@ -124,7 +124,8 @@ func (l *ledger) underLoad(work func()) {
 	l.lab.t.Helper()
 	l.lab.run("rm -f done failed ended")
 	l.lab.serve("pgbench", `host=$(db status.podIP)
-		until [ -e done ]; do pgbench -h $host -n -c 2 -T 2 >/dev/null || touch failed; done; touch ended`, syscall.SIGKILL)
+		until [ -e done ]; do pgbench -h $host -n -c 2 -T 2 >/dev/null || touch failed; done
+		touch ended`, syscall.SIGKILL)
 	l.advance()
 	work()
 	l.advance()

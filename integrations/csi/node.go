@@ -245,7 +245,7 @@ func (n *node) awaitDaemon(ctx context.Context, p *publication) error {
 		doing = cmp.Or(r.Message, doing, "its daemon has not started yet")
 		if time.Now().After(next) {
 			next = time.Now().Add(tellEvery / 2)
-			// The kubelet unpublishes only after this call, and the daemon might take the volume first.
+			// The kubelet unpublishes only after this call, by when the daemon may have the volume.
 			if n.Daemons.isAbandoned(ctx, p) {
 				return status.Errorf(codes.FailedPrecondition, "%v was deleted", p.Pod)
 			}

@@ -522,3 +522,17 @@ func TestTheMirrorRefusesWhatItCannotCopy(t *testing.T) {
 		t.Errorf("the check finds %+v", ready)
 	}
 }
+
+func TestASmallLogDoesNotQueueBehindLargeTransfers(t *testing.T) {
+	east, west := twoRegions(t)
+	ctx := cluster.Patient(t)
+	east.fill("small", fewRecords)
+	l := must[*link](t)(openLink(ctx, east.client, west.client, nil))
+	original := must[meta.Log](t)(l.from.load(ctx, "small"))
+	p := must[*pair](t)(l.openPair(ctx, original, meta.Log{}))
+	defer p.close(ctx)
+	cluster.Must(t, p.copyThrough(ctx, fewRecords, gate{transfers: make(slots)}))
+	if got := west.tail("small"); got != fewRecords {
+		t.Errorf("the copy ends at LSN %d", got)
+	}
+}

@@ -16,6 +16,9 @@ import (
 // settleAfter is how long the writer of a copy must be silent before its undecided end is settled.
 const settleAfter = time.Second
 
+// fewRecords is the size of a round that round trips dominate. It need not wait for a slot.
+const fewRecords = 16
+
 // pair is a log and its copy, while records flow between them. After an error, close it and open
 // another. It is not safe for concurrent use.
 type pair struct {
@@ -245,7 +248,7 @@ func (p *pair) trimBareSeed(ctx context.Context) error {
 func (p *pair) transfer(ctx context.Context, tail protocol.LSN, g gate) error {
 	prepared := sync.OnceValue(func() error { return p.prepare(ctx, g) })
 	defer func() { _ = prepared() }() // it must not outlive the round
-	if g.transfers == nil {
+	if g.transfers == nil || tail-p.end <= fewRecords {
 		go func() { _ = prepared() }() // the first records cross the link meanwhile
 	} else {
 		// The logs that it waits for may need a slot too.

@@ -124,7 +124,7 @@ func logStatus(reports []meta.MirrorReport, log *meta.LogRecord, now time.Time) 
 // overdue is the age of a report from which its mirror may be dead.
 const overdue = meta.MirrorReportEvery + 2*time.Second
 
-// lagAt does not wait until a mirror counts as stopped, because an operator may be about to promote.
+// lagAt does not wait until a mirror counts as stopped: an operator may be about to promote.
 func lagAt(r *meta.MirrorReport, covered, now time.Time) time.Duration {
 	if now.Sub(r.Written) > overdue {
 		return now.Sub(covered)
