@@ -8,6 +8,7 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/btrlog/btrlog/internal/testkit/recipe"
 	"github.com/btrlog/btrlog/internal/testkit/wait"
 )
 
@@ -44,11 +45,12 @@ func TestMirrorBetweenSecureClusters(t *testing.T) {
 	east.do(east.admin, "tenant set acme --logs 5")
 	east.do(east.admin, "log create acme.orders --key-file "+keys)
 	bad(t, run(t, "", east.as(east.admin, "mirror run")...), 2, "--to-nodes")
-	mirror := mustStart(t, command(context.Background(), between(east, west, "run")...))
+	mirror := mustStart(t, command(context.Background(), between(east, west, "run --scan-every 1s")...))
 	add(east, "tea")
 	awaitRecords(t, west, keys, "tea\n")
 	bad(t, add(west, "refused"), 2, "read-only", east.addresses[0])
 	checkReadiness(t, east, west, keys)
+	checkDeletion(t, east, west)
 
 	bad(t, west.try(west.admin, "mirror status nosuch"), 1, "nosuch")
 	hasAll(t, run(t, "", between(west, east, "switch")...).out, "Nothing was moved")
@@ -70,6 +72,18 @@ func TestMirrorBetweenSecureClusters(t *testing.T) {
 	}
 	hasAll(t, good(t, "", "log", "export", "--read", files[0], "--key-file", keys), "stranded")
 	bad(t, add(east, "refused"), 2, "read-only")
+}
+
+// checkDeletion frees the name of a deleted log's copy, as the runbook says.
+func checkDeletion(t *testing.T, east, west *secureCluster) {
+	line := recipe.Take(t, "docs/runbooks/mirror-behind.md", "log delete", "NAME", "acme.late")
+	line = strings.TrimPrefix(line, "btrlog ")
+	bad(t, west.try(west.admin, line), 2, "read-only")
+	east.do(east.admin, line)
+	wait.For(t, "the mirror to notice", func() bool {
+		return strings.Contains(west.do(west.admin, "mirror status"), "copy of a deleted log")
+	})
+	west.do(west.admin, line)
 }
 
 // checkReadiness gives the second region what it lacks, one thing after the other.
