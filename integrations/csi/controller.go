@@ -4,8 +4,12 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
+	"hash/crc32"
 	"log/slog"
 	"os"
+	"path/filepath"
+	"strings"
 	"time"
 
 	spec "github.com/container-storage-interface/spec/lib/go/csi"
@@ -34,7 +38,22 @@ type Controller struct {
 type controller struct {
 	spec.UnimplementedControllerServer
 	Controller
-	busy busySet
+	busy         busySet
+	secretPrefix string // begins the names of its directories in SecretDir
+}
+
+// newController removes the credentials that a killed controller of the same socket has left.
+func newController(cfg Controller, socket string) (*controller, error) {
+	cfg.Logger = cmp.Or(cfg.Logger, slog.Default())
+	cfg.SecretDir = cmp.Or(cfg.SecretDir, os.TempDir())
+	c := &controller{Controller: cfg, secretPrefix: fmt.Sprintf("secret-%08x-", crc32.ChecksumIEEE([]byte(socket)))}
+	entries, err := os.ReadDir(cfg.SecretDir)
+	for _, entry := range entries {
+		if strings.HasPrefix(entry.Name(), c.secretPrefix) {
+			err = errors.Join(err, os.RemoveAll(filepath.Join(cfg.SecretDir, entry.Name())))
+		}
+	}
+	return c, err
 }
 
 // session is one call's access to the cluster, with the credentials of its Secret.
@@ -56,7 +75,7 @@ func (c *controller) with(
 	defer release()
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), workTimeout)
 	defer cancel()
-	dir, err := os.MkdirTemp(c.SecretDir, "secret-")
+	dir, err := os.MkdirTemp(c.SecretDir, c.secretPrefix)
 	if err != nil {
 		return err
 	}

@@ -119,7 +119,8 @@ var mayStay = regexp.MustCompile(`^((logs|ids|deleted|nodes|ensembles|index|cloc
 func (r *rig) wantNothingLeft(m *machine) {
 	r.t.Helper()
 	wait.Until(r.t, wait.Patience, func() string {
-		left := slices.Concat(m.mounts(r.t), m.daemons())
+		secrets, _ := filepath.Glob(filepath.Join(r.dir, "secret-*")) // the pattern is valid
+		left := slices.Concat(m.mounts(r.t), m.daemons(), secrets)
 		for _, dir := range []string{"run", "cache", "pods"} {
 			entries, err := os.ReadDir(filepath.Join(m.dir, dir))
 			must(r.t, err)

@@ -50,8 +50,10 @@ func Serve(ctx context.Context, cfg Config) error {
 	server := grpc.NewServer(grpc.UnaryInterceptor(cfg.intercept))
 	spec.RegisterIdentityServer(server, &identity{cfg: &cfg})
 	if cfg.Controller != nil {
-		c := &controller{Controller: *cfg.Controller}
-		c.Logger = cmp.Or(c.Logger, slog.Default())
+		c, err := newController(*cfg.Controller, cfg.Socket)
+		if err != nil {
+			return err
+		}
 		spec.RegisterControllerServer(server, c)
 	}
 	if cfg.Node != nil {

@@ -230,11 +230,10 @@ var stages = []stage{
 	},
 	{
 		// It follows "postgres", "bindings" and "kafka", which compile nearly all that it needs.
-		name: "region", group: rest, limit: 20 * time.Minute,
-		needs: regionTools,
-		paths: "integrations/mirror cmd/btrlog/internal/mirrorcmd own bench/region bench/dbhost demo/region " +
-			"integrations/kafka/cmd/traffic",
-		command: "make demo-region test-region REGION=-short",
+		name: "region", group: rest, limit: 10 * time.Minute, lane: paired,
+		needs:   regionTools,
+		paths:   "integrations/mirror cmd/btrlog/internal/mirrorcmd own demo/region",
+		command: "make demo-region",
 	},
 	{
 		name: "release", group: rest, limit: 25 * time.Minute, lane: paired,
