@@ -6,6 +6,6 @@ replace github.com/btrlog/btrlog => ..
 
 require (
 	github.com/anishathalye/porcupine v1.3.1
-	github.com/btrlog/btrlog v0.0.0-20261230075654-583275db6edf
+	github.com/btrlog/btrlog v0.0.0-20261230120404-e62ed3bffb4f
 	golang.org/x/sys v0.47.0
 )
