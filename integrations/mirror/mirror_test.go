@@ -109,7 +109,8 @@ func TestOnlyChosenLogsAreCopied(t *testing.T) {
 			cluster.Must(t, err)
 			got = append(got, log.Name)
 		}
-		if slices.Sort(got); !slices.Equal(got, want) {
+		slices.Sort(got)
+		if !slices.Equal(got, want) {
 			t.Errorf("a cluster has the logs %v, want %v", got, want)
 		}
 	}
