@@ -6,6 +6,6 @@ replace github.com/btrlog/btrlog => ..
 
 require (
 	github.com/anishathalye/porcupine v1.3.1
-	github.com/btrlog/btrlog v0.0.0-20261230120404-e62ed3bffb4f
+	github.com/btrlog/btrlog v0.0.0-20261230121641-34fca58e1d5a
 	golang.org/x/sys v0.47.0
 )

@@ -5,7 +5,7 @@ go 1.26.0
 replace github.com/btrlog/btrlog => ../..
 
 require (
-	github.com/btrlog/btrlog v0.0.0-20261230120404-e62ed3bffb4f
+	github.com/btrlog/btrlog v0.0.0-20261230121641-34fca58e1d5a
 	golang.org/x/exp v0.0.0-20261211212107-2c960c75c82f
 )
 
