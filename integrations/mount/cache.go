@@ -31,6 +31,7 @@ type extent struct {
 	// Room, if not zero, means that the extent has only so many blocks of its slot, from the block
 	// First on; see small.go.
 	Room, First uint8
+	counted     uint8 // the blocks that it adds to cache.placed
 	Frame       frameRef
 	// Changed is the LSN of the last change.
 	Changed uint64
@@ -58,6 +59,7 @@ type cache struct {
 	roomy   [blocksPerExtent][]uint32 // by the size of their places, the shared slots that may have a free one
 	extents int                       // of all files
 	bytes   int64                     // their sizes, each rounded up to a block
+	placed  int64                     // the part of bytes whose extents have a place
 	pinned  int
 	hand    int  // where the search for a victim has stopped
 	limit   int  // on Slots; 0 for none
@@ -147,6 +149,7 @@ func (c *cache) grow(n int) error {
 // resize sets the size of f. The caller has reserved the slots.
 func (c *cache) resize(f *inode, size, lsn uint64) error {
 	count := extentsFor(size)
+	lastKept := min(count, len(f.Extents)) - 1
 	if len(f.Extents) > 0 { // a snapshot gives a file its size first
 		c.bytes -= c.occupied(f.Size)
 	}
@@ -167,6 +170,9 @@ func (c *cache) resize(f *inode, size, lsn uint64) error {
 		f.Extents = append(f.Extents, e)
 	}
 	f.Size = size
+	if c.Partial && lastKept >= 0 && !f.Extents[lastKept].Vacant {
+		c.count(f, lastKept)
+	}
 	return nil
 }
 

@@ -121,7 +121,7 @@ func TestCacheSmallerThanTheFiles(t *testing.T) {
 		write := background(func() error { return put(m.Path("second"), noise(2, 10<<20)) })
 		await(t, "the warning", func() bool { return strings.Contains(m.Output(), "wait for room in the cache") })
 		wantContent(t, m.Path("first"), noise(1, 10<<20))
-		if s := m.Status(); len(write) > 0 || s.Stored.CachedBytes > 4<<20 {
+		if s := m.Status(); len(write) > 0 || s.Stored.UsedBytes > 4<<20 {
 			t.Fatalf("%s: the write did not wait: %+v", log, s.Stored)
 		}
 		release()
@@ -391,7 +391,7 @@ func TestCacheShrinksAfterALargeReplay(t *testing.T) {
 	m = c.Mount("log", m.Dir, "--force", "--cache-size", "2MiB")
 	m.Checkpoint()
 	wantContent(t, m.Path("f"), noise(1, 10<<20))
-	if m.Status().Stored.CachedBytes > 2<<20 {
+	if m.Status().Stored.UsedBytes > 2<<20 {
 		t.Errorf("%+v", m.Status().Stored)
 	}
 }

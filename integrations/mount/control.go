@@ -82,9 +82,10 @@ type StoredStatus struct {
 	Oldest    time.Time `json:"oldest,omitzero"`
 	KeepForMS int64     `json:"keep_for_ms"`
 	// CachedBytes of the files are in the cache, and DirtyBytes of those in no checkpoint.
-	// CacheBytes is the limit, or 0.
+	// UsedBytes is the room that they take there, and CacheBytes its limit, or 0.
 	CachedBytes int64 `json:"cached_bytes"`
 	DirtyBytes  int64 `json:"dirty_bytes"`
+	UsedBytes   int64 `json:"used_bytes"`
 	CacheBytes  int64 `json:"cache_bytes"`
 }
 
@@ -292,7 +293,8 @@ func (v *volume) storedStatus() *StoredStatus {
 	s := &StoredStatus{
 		Last: timeOf(last.Checkpoint.Time), TailBytes: t.Position - last.Position, Running: v.uploading.Load(),
 		Oldest: timeOf(t.Marks[0].Checkpoint.Time), KeepForMS: v.settings.KeepFor.Milliseconds(),
-		CachedBytes: t.Cache.held(), DirtyBytes: int64(t.Cache.pinned) * extentSize, CacheBytes: v.settings.CacheSize,
+		CachedBytes: t.Cache.placed, DirtyBytes: min(int64(t.Cache.pinned)*extentSize, t.Cache.placed),
+		UsedBytes: t.Cache.held(), CacheBytes: v.settings.CacheSize,
 	}
 	archived := v.lastArchivedCheckpoint()
 	safe := last.Done != 0 && archived.Done == last.Done

@@ -27,6 +27,7 @@ func (t *tree) findOwners() {
 	c.owners = make([]owner, c.Slots)
 	c.extents = 0
 	c.bytes = 0
+	c.placed = 0
 	c.pinned = 0
 	for _, f := range t.Inodes {
 		c.extents += len(f.Extents)
@@ -35,6 +36,7 @@ func (t *tree) findOwners() {
 		}
 		for i := range f.Extents {
 			if e := &f.Extents[i]; !e.Vacant {
+				e.counted = 0
 				c.occupy(f, i)
 				c.pinExtent(e, e.Changed > t.Base)
 			}
@@ -49,6 +51,18 @@ func (c *cache) occupy(f *inode, index int) {
 	} else {
 		c.settle(f)
 	}
+	c.count(f, index)
+}
+
+// count brings c.placed up to date for an extent that has a place.
+func (c *cache) count(f *inode, index int) {
+	fromHere := c.occupied(f.Size) - int64(index)*extentSize
+	c.recount(&f.Extents[index], min(fromHere, extentSize))
+}
+
+func (c *cache) recount(e *extent, bytes int64) {
+	c.placed += bytes - int64(e.counted)*blockSize
+	e.counted = uint8(bytes / blockSize)
 }
 
 // pin pins or unpins a slot, and keeps their count. A repeat changes nothing.
@@ -83,6 +97,7 @@ func (c *cache) forget(f *inode) {
 
 // displace frees the place of an extent.
 func (c *cache) displace(e *extent) {
+	c.recount(e, 0)
 	if e.Room == 0 {
 		c.free(e.Slot)
 	} else {

@@ -29,9 +29,12 @@ func TestManySmallFilesFit(t *testing.T) {
 		}
 		s := m.Status()
 		t.Logf("%s: %d files take %d bytes of the maximum size, and %d of the cache", host, *smallFiles, s.FileBytes,
-			s.Stored.CachedBytes)
-		if s.FileBytes != room || s.Stored.CachedBytes > room+128<<10 {
+			s.Stored.UsedBytes)
+		if s.FileBytes != room || s.Stored.UsedBytes > room+128<<10 {
 			t.Errorf("%s: they should take %d bytes", host, room)
+		}
+		if s.Stored.CachedBytes != s.FileBytes {
+			t.Errorf("%s: all files were read, but only %d bytes count as cached", host, s.Stored.CachedBytes)
 		}
 		m.Stop()
 		m = c.Mount("log", m.Dir, flags...)
@@ -80,7 +83,11 @@ func TestSmallFilesShareASmallCache(t *testing.T) {
 	for name, content := range model {
 		wantContent(t, m.Path(name), content)
 	}
-	if s := m.Status().Stored; s.CachedBytes > 4<<20 {
-		t.Errorf("the cache has %d bytes", s.CachedBytes)
+	if s := m.Status().Stored; s.UsedBytes > 4<<20 || s.CachedBytes > s.UsedBytes {
+		t.Errorf("the cache has %d bytes of files in %d bytes", s.CachedBytes, s.UsedBytes)
 	}
+	for name := range model {
+		check(t, os.Remove(m.Path(name)))
+	}
+	await(t, "an empty cache", func() bool { return m.Status().Stored.CachedBytes == 0 })
 }
