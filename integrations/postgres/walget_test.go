@@ -297,7 +297,7 @@ func TestWALGetAndCoverageReportLostRecords(t *testing.T) {
 	start := v.insert(1)
 	v.write(5)
 	end := v.insert(2)
-	v.archived(end)
+	whole := v.archived(end)
 	v.unfollow()
 	for i := range v.Nodes {
 		v.StopNode(i)
@@ -305,8 +305,9 @@ func TestWALGetAndCoverageReportLostRecords(t *testing.T) {
 	v.check(v.Store.Delete(v.ctx, v.keys("/arch/")[2]))
 	s, err := OpenArchiveSnapshot(v.ctx, v.client, vaultLog)
 	v.check(err)
-	s.tail, err = s.reader.Tail(v.ctx) // past the hole, like a snapshot from the nodes
-	v.check(err)
+	// This is past the hole, like a snapshot from the nodes. Later records may have been archived
+	// out of order, which would be a second hole.
+	s.tail = whole.tail
 	_, err = s.load(v.ctx)
 	v.check(err)
 	for _, err := range s.reader.Scan(v.ctx, 1, s.tail) {
