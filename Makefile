@@ -496,7 +496,7 @@ release: ## Build packages, image, Helm chart, bills of materials and checksums 
 	@go build -C deploy/release -o ../../.cache/release .
 	@.cache/release $(RELEASE)
 check-release: ## Build a release twice, and compare
-	@cd deploy/release && go vet . && go test -vet=off -count=1 -timeout 30m -skip '^Test(Packages|Chart|Pods)' . $(RELEASE_TEST)
+	@cd deploy/release && go vet . && go test -vet=off -count=1 -timeout 30m -skip '^Test(Packages|Chart|Pods|Volumes)' . $(RELEASE_TEST)
 test-packages: ## Install, upgrade and remove the packages in booted Debian systems; needs root
 	@.ci/packages
 test-helm: ## Install and upgrade the Helm chart on a real Kubernetes control plane
