@@ -14,7 +14,8 @@ import (
 )
 
 const (
-	lagFor = 40 * time.Second
+	lagFor          = 40 * time.Second
+	settleFollowers = 2 * time.Second
 	// switches is how many pauses of the plain writer are measured.
 	switches = 2
 )
@@ -129,9 +130,10 @@ func (d *drill) probeLags(ctx context.Context, rows *stats.Rows) error {
 	stop := inBackground(ctx, func(ctx context.Context) error {
 		return together(ctx, followers, func(ctx context.Context, follow step) error { return follow(ctx) })
 	})
-	from := time.Now()
+	// A follower's first sightings are of older records.
+	from := time.Now().Add(settleFollowers)
 	ticks := readTicks()
-	err := retry.Sleep(ctx, lagFor)
+	err := retry.Sleep(ctx, settleFollowers+lagFor)
 	to := time.Now()
 	d.say("the cores were %.0f %% busy", ticks.busyPercent())
 	// The followers get a second to see the last records.
