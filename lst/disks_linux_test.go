@@ -53,8 +53,12 @@ func TestDiskFailsAWriteBack(t *testing.T) {
 		s.pace()
 	}
 	sh("sync -f fs; cat /dev/zero >pool/filler || true")
+	// Newer loop drivers take a short write for a success. The commit begins in a block that the
+	// pool has, so it must be longer than one request to the disk, which has at most 4 MiB.
 	var b Batch
-	b.Append(sid(1), 1, largeRecord(1))
+	for seq := uint64(1); seq <= 18; seq++ {
+		b.Append(sid(1), seq, largeRecord(seq))
+	}
 	if _, err := s.Commit(&b, Forced); err == nil {
 		t.Fatal("the disk took a write although its pool is full")
 	}
