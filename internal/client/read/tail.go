@@ -27,7 +27,8 @@ func (r *Reader) Tail(ctx context.Context) (protocol.LSN, error) {
 func (r *Reader) tail(ctx context.Context, op string) (protocol.LSN, error) {
 	// Reread the metadata first, because the log may have moved. Every record acknowledged so far
 	// is either on the current nodes or below the start of the current epoch.
-	if err := r.reload(ctx); err != nil {
+	q, err := r.reloadAndInquire(ctx)
+	if err != nil {
 		return 0, err
 	}
 	if r.archiveOnly {
@@ -36,13 +37,15 @@ func (r *Reader) tail(ctx context.Context, op string) (protocol.LSN, error) {
 	var bound tailBound
 	limit := conn.AskTimeout
 	var last *failure.Error // the reason for the latest retry
-	for {
+	for ; ; q = nil {
 		v := r.View()
 		if len(v.Ensemble) == 0 {
 			return 0, nil // the log was never opened, so it is empty
 		}
 		began := time.Now()
-		q := r.inquire(ctx, v.Ensemble, protocol.Read{Log: r.id}, limit)
+		if q == nil {
+			q = r.inquire(ctx, v.Ensemble, protocol.Read{Log: r.id}, limit)
+		}
 		tail, decided, why := r.countTail(q, v.Qr(), &bound)
 		q.close()
 		replies := q.replies
@@ -83,6 +86,24 @@ func (r *Reader) tail(ctx context.Context, op string) (protocol.LSN, error) {
 			return 0, err
 		}
 	}
+}
+
+// reloadAndInquire rereads the metadata, and meanwhile asks the known nodes for their tails, which
+// saves a distant reader a round trip. It returns that inquiry if the metadata is unchanged, because
+// it was then the same when the nodes were asked. Otherwise it returns nil.
+func (r *Reader) reloadAndInquire(ctx context.Context) (*inquiry, error) {
+	before, members := r.Metadata()
+	if r.archiveOnly || len(members) == 0 {
+		return nil, r.reload(ctx)
+	}
+	q := r.inquire(ctx, members, protocol.Read{Log: r.id}, conn.AskTimeout)
+	q.sendRest()
+	err := r.reload(ctx)
+	if after, _ := r.Metadata(); err != nil || after.Revision != before.Revision {
+		q.close()
+		return nil, err
+	}
+	return q, nil
 }
 
 // tailBound is the highest LSN that a call of Tail must decide. The first read quorum fixes it,
