@@ -134,10 +134,12 @@ func (m *move) look(ctx context.Context) (err error) {
 	return err
 }
 
-func (m *move) readTail(ctx context.Context) (err error) {
-	if m.flows {
-		m.tail, err = m.pair.readTail(ctx)
+func (m *move) readTail(ctx context.Context) error {
+	if !m.flows {
+		return nil
 	}
+	seen, err := m.pair.readTail(ctx, nil)
+	m.tail = seen.tail
 	return err
 }
 

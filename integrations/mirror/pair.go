@@ -137,29 +137,50 @@ func (p *pair) reconcile(ctx context.Context) (err error) {
 	return err
 }
 
-// readTail begins a round. It returns the original's end.
-func (p *pair) readTail(ctx context.Context) (protocol.LSN, error) {
+// sighting is an end of the original.
+type sighting struct {
+	tail protocol.LSN
+	// The tail has all that was committed before began, and nothing that was committed after at.
+	began, at time.Time
+}
+
+// sight asks for the original's end. Unlike the other methods, it may run beside a round.
+func (p *pair) sight(ctx context.Context) (sighting, error) {
+	began := time.Now()
 	tail, err := p.source.Tail(ctx)
-	if err != nil {
-		return 0, err
+	return sighting{tail: protocol.LSN(tail), began: began, at: time.Now()}, err
+}
+
+// readTail begins a round. It returns the original's end, which is the given one if that is not nil
+// and the two records are still as the pair knows them.
+func (p *pair) readTail(ctx context.Context, earlier *sighting) (s sighting, err error) {
+	if earlier != nil {
+		s = *earlier
+	} else if s, err = p.sight(ctx); err != nil {
+		return s, err
 	}
-	if !p.stale && p.source.Info().Updated.Equal(p.original.Record.Updated) {
-		return max(protocol.LSN(tail), p.original.Record.TrimBefore-1), nil
+	if p.stale || !p.source.Info().Updated.Equal(p.original.Record.Updated) {
+		if err := p.refresh(ctx); err != nil {
+			return s, err
+		}
+		// The tail must be later than the record, whose trim point the copy is about to note.
+		s, err = p.sight(ctx)
 	}
+	s.tail = max(s.tail, p.original.Record.TrimBefore-1)
+	return s, err
+}
+
+// refresh reads and reconciles the two records.
+func (p *pair) refresh(ctx context.Context) (err error) {
 	if p.original, err = p.from.reload(ctx, &p.original.Record); err != nil {
-		return 0, err
+		return err
 	}
 	if p.replica, err = p.to.reload(ctx, &p.replica.Record); err != nil {
-		return 0, err
+		return err
 	}
 	p.needKnown = false
 	p.stale = false
-	if err := p.reconcile(ctx); err != nil {
-		return 0, err
-	}
-	// The tail must be later than the record, whose trim point the copy is about to note.
-	tail, err = p.source.Tail(ctx)
-	return max(protocol.LSN(tail), p.original.Record.TrimBefore-1), err
+	return p.reconcile(ctx)
 }
 
 // gate is what a round does between the objects and the records.

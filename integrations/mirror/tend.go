@@ -78,6 +78,8 @@ type tender struct {
 	pair   *pair   // nil while the log is quiet, or has a problem
 	keeper *keeper // nil while the log needs no upkeep
 	waits  waits
+	// ahead is the tail for the next round, if the last one has read it.
+	ahead *sighting
 
 	failingSince time.Time // zero if the last round has succeeded
 	warned       bool      // of a problem that needs an operator
@@ -121,35 +123,49 @@ func (t *tender) begin() time.Time {
 		default:
 		}
 	}
+	if t.ahead != nil {
+		// Another round must follow, for all that has happened since that tail was read.
+		t.work.began = t.ahead.began
+		t.work.again = true
+		signal(t.work.wake)
+	}
 	return t.work.began
 }
 
 func (t *tender) round(ctx context.Context, began time.Time) error {
+	ahead := t.ahead
+	t.ahead = nil
 	if t.pair == nil {
 		if err := t.open(ctx); err != nil || t.pair == nil {
 			return err
 		}
 	}
 	p := t.pair
-	tail, err := p.readTail(ctx)
+	seen, err := p.readTail(ctx, ahead)
 	if err != nil {
 		return err
 	}
-	at := time.Now()
 	if err := t.describe(ctx, t.entry, &p.original, began); err != nil {
 		return err
 	}
+	var next *lookout
 	g := gate{await: func(waiting context.Context, need *own.Need, isNew bool) error {
 		t.setDependent()
-		b := barrier{leader: t.leader, ctx: ctx, self: t.entry, need: need, at: at}
+		next = lookOut(waiting, p, began.Add(t.cfg.Interval))
+		b := barrier{leader: t.leader, ctx: ctx, self: t.entry, need: need, at: seen.at}
 		return b.await(waiting, isNew)
 	}}
 	g.broken = t.noteBroken
 	if t.isFarBehind() {
 		g.transfers = t.transfers
 	}
-	if err := p.copyThrough(ctx, tail, g); err != nil {
+	err = p.copyThrough(ctx, seen.tail, g)
+	ahead = next.collect()
+	if err != nil {
 		return err
+	}
+	if ahead != nil && ahead.tail > p.end {
+		t.ahead = ahead
 	}
 	t.ensureKeeper(ctx)
 	return nil
@@ -293,6 +309,7 @@ func (t *tender) closePair(ctx context.Context) {
 	if t.pair == nil {
 		return
 	}
+	t.ahead = nil
 	t.pair.close(ctx)
 	replica, err := t.to.reload(ctx, &t.pair.replica.Record)
 	t.pair = nil
