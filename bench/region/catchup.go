@@ -51,6 +51,7 @@ func measureCatchUp(ctx context.Context, w *world, rows *stats.Rows) error {
 	w.say("the link is back")
 	began := time.Now()
 	ticks := readTicks()
+	frames := w.network.Counts().Sent
 	if err := w.west.awaitTails(ctx, map[string]btrlog.LSN{bulkLog: 1}); err != nil {
 		return err
 	}
@@ -63,7 +64,8 @@ func measureCatchUp(ctx context.Context, w *world, rows *stats.Rows) error {
 		return err
 	}
 	mirrored := time.Since(began)
-	w.say("all logs have caught up, and the cores were %.0f %% busy", ticks.busyPercent())
+	w.say("all logs have caught up with %d frames, and the cores were %.0f %% busy",
+		w.network.Counts().Sent-frames, ticks.busyPercent())
 	objects, err := w.west.objectBytes(ctx, "")
 	if err != nil {
 		return err
@@ -75,8 +77,10 @@ func measureCatchUp(ctx context.Context, w *world, rows *stats.Rows) error {
 	}
 	w.say("the mirror has copied %d MB of records and %d MB of objects in %v", records/1e6, objects/1e6, mirrored)
 	ticks = readTicks()
+	frames = w.network.Counts().Sent
 	plain, err := w.timePlainCopy(records + objects)
-	w.say("a plain copy has taken %v, and the cores were %.0f %% busy", plain, ticks.busyPercent())
+	w.say("a plain copy has taken %v and %d frames, and the cores were %.0f %% busy",
+		plain, w.network.Counts().Sent-frames, ticks.busyPercent())
 	ratio := stats.Ratio{Ratio: plain.Seconds() / mirrored.Seconds()}
 	rows.AtLeast("rate of catching up, over that of a plain copy", ratio, 0.6, 0)
 	return err
