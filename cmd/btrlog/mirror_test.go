@@ -64,6 +64,11 @@ func TestMirrorBetweenSecureClusters(t *testing.T) {
 	add(east, "stranded")
 	bad(t, west.try(west.admin, "mirror promote"), 2, "--accept-loss")
 	hasAll(t, west.try(west.admin, "mirror promote --accept-loss").out, "acme.orders 2 10000000000003", "NOT fenced")
+	hasAll(t, west.try(west.admin, "log cat acme.orders --from 3 --key-file "+keys).err, "has given them up")
+	if res := west.try(west.admin, "mirror promote --accept-loss nosuch"); res.code != 1 ||
+		strings.Contains(res.err, "again") {
+		t.Errorf("the promotion of a missing log exits with %d: %s", res.code, res.err)
+	}
 	saved := t.TempDir()
 	move(t, west, east, "rejoin --save "+saved)
 	files, _ := filepath.Glob(saved + "/*") // the pattern is valid

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"path"
 	"slices"
 	"time"
 
@@ -13,8 +14,12 @@ import (
 	"github.com/btrlog/btrlog/internal/meta"
 )
 
-// tolerableLag is the lag up to which [Check] finds no problem.
-const tolerableLag = time.Minute
+const (
+	// tolerableLag is the lag up to which [Check] finds no problem.
+	tolerableLag = time.Minute
+	// backupPatience is the same for a new base backup, while the copy has an older one.
+	backupPatience = time.Hour
+)
 
 // Readiness is the result of [Check].
 type Readiness struct {
@@ -65,8 +70,12 @@ func (l *link) checkCopies(ctx context.Context, logs []meta.Log, r *Readiness) e
 		return err
 	}
 	replicas := make([]meta.Log, len(logs))
+	lacksBackup := make([]bool, len(logs))
 	err = each(ctx, logs, logsAtOnce, func(ctx context.Context, i int) (err error) {
-		replicas[i], err = l.to.load(ctx, logs[i].Record.Name)
+		if replicas[i], err = l.to.load(ctx, logs[i].Record.Name); err != nil {
+			return err
+		}
+		lacksBackup[i], err = l.lacksBackups(ctx, &logs[i].Record)
 		return err
 	})
 	if err != nil {
@@ -80,8 +89,35 @@ func (l *link) checkCopies(ctx context.Context, logs []meta.Log, r *Readiness) e
 		if problem := problemOf(reports, original, replica); problem != "" {
 			r.Logs = append(r.Logs, fmt.Sprintf("log %s: %s", original.Name, problem))
 		}
+		if lacksBackup[i] && replica.ID == original.ID {
+			r.Logs = append(r.Logs, fmt.Sprintf("log %s: its base backups have not arrived, and a restore needs "+
+				"one; check again when the mirror has had the time to copy them", original.Name))
+		}
 	}
 	return nil
+}
+
+// lacksBackups reports whether the copy of a log has no list of base backups although its original
+// has one, or lacks a part of a backup that is overdue. The lag does not show that, because no record
+// waits for a backup.
+func (l *link) lacksBackups(ctx context.Context, log *meta.LogRecord) (bool, error) {
+	in := slices.DeleteFunc(foldersOf(log), func(f folder) bool { return f.dir != backupDir })
+	wanted, err := l.from.objectsOf(ctx, log, in)
+	if err != nil || len(wanted) == 0 {
+		return false, err
+	}
+	has, err := l.to.objectsOf(ctx, log, in)
+	if err != nil {
+		return false, err
+	}
+	for key, o := range wanted {
+		_, found := has[key]
+		isList := path.Base(key) == backupList
+		if !found && (isList || time.Since(o.Modified) > backupPatience) {
+			return true, nil
+		}
+	}
+	return false, nil
 }
 
 func problemOf(reports []meta.MirrorReport, original, replica *meta.LogRecord) string {

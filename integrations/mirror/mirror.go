@@ -110,6 +110,7 @@ type leader struct {
 	log     *sparselog.Logger
 	started time.Time // stands in for the time of a copy of which nothing is known
 	tasks   sync.WaitGroup
+	doubted sync.Once // for warnOfTypos
 
 	opens     slots // for the logs that are being opened
 	transfers slots // for the logs that catch up

@@ -4,8 +4,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -15,6 +17,7 @@ import (
 	"github.com/btrlog/btrlog/internal/testkit/cluster"
 	"github.com/btrlog/btrlog/internal/testkit/wait"
 	"github.com/btrlog/btrlog/own"
+	"github.com/btrlog/btrlog/retry"
 )
 
 func TestACopyHasAllOfItsOriginal(t *testing.T) {
@@ -536,4 +539,72 @@ func TestASmallLogDoesNotQueueBehindLargeTransfers(t *testing.T) {
 	if got := west.tail("small"); got != fewRecords {
 		t.Errorf("the copy ends at LSN %d", got)
 	}
+}
+
+func TestACheckMissesBaseBackups(t *testing.T) {
+	east, west := twoRegions(t)
+	east.fill("log", 3)
+	m := startMirror(t, east.client, west.client)
+	awaitCopy(t, east, west, "log")
+	problems := func() string {
+		ready := must[Readiness](t)(Check(cluster.Patient(t), east.client, west.client, Options{}))
+		return strings.Join(ready.Logs, "; ")
+	}
+	wait.Until(t, wait.Patience, problems)
+	m.stop()
+	east.put("log", "pg", "part", "pages")
+	east.put("log", "pg", "backups.json", "one backup")
+	if said := problems(); !strings.Contains(said, "base backups") {
+		t.Fatalf("the copy has no backup, and the check says %q", said)
+	}
+	startMirror(t, east.client, west.client)
+	wait.Until(t, wait.Patience, problems)
+}
+
+func TestANameThatChoosesNothingIsDoubted(t *testing.T) {
+	east, west := twoRegions(t)
+	east.fill("shop", 1)
+	var doubted sync.Map
+	note := func(_ []string, a slog.Attr) slog.Attr {
+		if a.Key == "name" {
+			doubted.Store(a.Value.String(), true)
+		}
+		return a
+	}
+	m := startMirror(t, east.client, west.client, func(cfg *Config) {
+		cfg.Logs = []string{"shop", "sh*", "shpo"}
+		cfg.Logger = slog.New(slog.NewTextHandler(t.Output(), &slog.HandlerOptions{ReplaceAttr: note}))
+	})
+	m.awaitCovered(t)
+	for _, name := range m.cfg.Logs {
+		if _, warned := doubted.Load(name); warned != (name == "shpo") {
+			t.Errorf("a warning about %q: %t", name, warned)
+		}
+	}
+}
+
+// The records whose tail was read ahead must wait for their members like any others.
+func TestATailThatWasReadAheadWaitsToo(t *testing.T) {
+	east, west := twoRegions(t)
+	order, member := east.fill("order", 1), east.fill("member", 1)
+	cluster.Must(t, east.client.SetHold(t.Context(), "member", btrlog.Hold{Name: "joined"}))
+	slowMember := func(ctx context.Context, op, key string) error {
+		if op == "list" && strings.Contains(key, member.Info().ID.String()) {
+			return retry.Sleep(ctx, 60*time.Millisecond) // a round then outlasts the interval
+		}
+		return nil
+	}
+	m := startMirror(t, east.through(slowMember), west.client, func(cfg *Config) {
+		cfg.Formats = []own.Format{ordersNeedMembers}
+	})
+	m.awaitCovered(t)
+	for west.tail("order") < 100 {
+		cluster.Fill(t, member, 1)
+		cluster.Fill(t, order, 1)
+		if ordered, has := west.tail("order"), west.tail("member"); ordered > has {
+			t.Fatalf("the order's copy ends at LSN %d, and its member's at %d", ordered, has)
+		}
+	}
+	awaitCopy(t, east, west, "order")
+	m.awaitCovered(t)
 }

@@ -21,6 +21,10 @@ const (
 	objectsAtOnce = 8
 	// versionKey names the metadata in which a copied object has its original's version.
 	versionKey = "mirrored"
+
+	// PostgreSQL's base backups have this folder and this index.
+	backupDir  = "pg"
+	backupList = "backups.json"
 )
 
 // folder is a directory of the bucket, in which each log may have objects below its id.
@@ -40,7 +44,7 @@ var folders = []folder{
 	{dir: "mount", kind: "mount", leads: true, indexes: []string{"index.json"}},
 	{dir: "kafka", kind: "kafka", leads: true},
 	{dir: "objects", leads: true, anyChanges: true},
-	{dir: "pg", kind: "postgres", indexes: []string{"backups.json", "verifications.json"}},
+	{dir: backupDir, kind: "postgres", indexes: []string{backupList, "verifications.json"}},
 	{dir: "proofs", indexes: []string{"checkpoint"}},
 }
 

@@ -19,6 +19,8 @@ type Promoted struct {
 	Log string
 	// Already means that an earlier call had promoted the log, or switched it here.
 	Already bool
+	// Deleted means that its original was deleted, so that no former home can write to it.
+	Deleted bool
 	// Last is the last LSN that the log has from its former home, and Next the first new one.
 	Last, Next btrlog.LSN
 	// Covered is a time before which the former home committed nothing that the log lacks. It is
@@ -58,7 +60,7 @@ func Promote(ctx context.Context, client *btrlog.Client, o Options) ([]Promoted,
 	done := make([]Promoted, len(logs))
 	for i := range logs {
 		log := &logs[i].Record
-		done[i] = Promoted{Log: log.Name, Already: log.Role.Kind == meta.Writable}
+		done[i] = Promoted{Log: log.Name, Already: log.Role.Kind == meta.Writable, Deleted: log.Role.Orphan}
 		if !done[i].Already {
 			done[i].Covered, done[i].Warning = age(reports, log)
 		}

@@ -254,7 +254,7 @@ func TestAPromotionNeedsNothingFromTheSource(t *testing.T) {
 	}
 	for i, logs := range [][]string{nil, nil, {"deleted"}} {
 		done := must[[]Promoted](t)(Promote(ctx, west.client, Options{Logs: logs}))
-		if len(done) != 1 || done[0].Already != (i == 1) || done[0].Last != 10 {
+		if len(done) != 1 || done[0].Already != (i == 1) || done[0].Deleted != (i == 2) || done[0].Last != 10 {
 			t.Fatalf("promotion %d says %+v", i, done)
 		}
 		cluster.Check(t, west.Reader(west.client, done[0].Log), 1, 10)

@@ -218,7 +218,7 @@ func Advice(err error) string {
 		}
 	case btrlog.ErrDataLoss:
 		if e.Epoch != 0 { // an accepted loss
-			return fmt.Sprintf("they cannot be recovered; --from %d starts after them", e.To+1)
+			return fmt.Sprintf("this cluster has given them up; --from %d starts after them", e.To+1)
 		}
 		return fmt.Sprintf("bring back the nodes that held them, or restore the objects: "+
 			"'btrlog archive verify --deep %s' shows what is missing or damaged in the archive", e.Log)

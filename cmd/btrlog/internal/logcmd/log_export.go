@@ -245,7 +245,7 @@ func (o *exportFlags) advise(err error, last btrlog.LSN) string {
 		case e.Kind == btrlog.ErrTrimmed:
 			parts = append(parts, "they were removed on purpose")
 		case e.Epoch != 0: // an accepted loss
-			parts = append(parts, "they cannot be recovered")
+			parts = append(parts, "this cluster has given them up")
 		default:
 			parts = append(parts, cli.Advice(e))
 		}

@@ -25,7 +25,7 @@ func TestExportAdvice(t *testing.T) {
 			"they were removed on purpose; rerun with --from 10 to skip them"},
 		{file, failed(btrlog.ErrTrimmed, 20, 0), "they were removed on purpose"},
 		{file, failed(btrlog.ErrDataLoss, 9, 3),
-			"they cannot be recovered; rerun with --resume --from 10 to skip them"},
+			"this cluster has given them up; rerun with --resume --from 10 to skip them"},
 		{file, failed(btrlog.ErrUnavailable, 5, 0), "repeat the command with --resume"},
 		{file, cli.ErrInterrupted, "repeat the command with --resume"},
 		{file, &btrlog.Error{Kind: btrlog.ErrNotFound, Op: "scan", Log: "l"}, ""},

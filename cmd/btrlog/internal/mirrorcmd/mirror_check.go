@@ -23,8 +23,8 @@ const checkLong = `Find out before a disaster whether the second region could ta
 with the files that its programs would use. It changes nothing, and checks these things:
 
   clusters     both are at format level 4, and all their nodes know roles
-  copies       each log has a whole copy that is less than a minute behind, and no log refers
-               to one that is left out
+  copies       each log has a whole copy that is less than a minute behind, PostgreSQL's base
+               backups have arrived, and no log refers to one that is left out
   policy       the logs' tenants have the same limits there, and the same credentials are revoked
   credentials  the nodes there accept each --program-credentials, and for each log one of them
                may read and append

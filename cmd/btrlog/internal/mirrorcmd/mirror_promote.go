@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -46,6 +47,9 @@ func (g *group) promote() *cobra.Command {
 			return cli.AsBadValue(errors.New("this cluster has no copy to promote; " +
 				"give --nodes or --store of the cluster that has the copies"))
 		}
+		if len(done) == 0 && errors.Is(err, btrlog.ErrNotFound) { // a repeat would not find it either
+			return err
+		}
 		if err != nil {
 			err = cli.AsOutcome(fmt.Errorf("%w; run the command again for the logs that it does not list", err))
 		}
@@ -69,10 +73,12 @@ func printPromoted(w io.Writer, done []mirror.Promoted, now time.Time) error {
 	for _, p := range done {
 		rows = append(rows, []string{p.Log, fmt.Sprint(p.Last), fmt.Sprint(p.Next), completeness(p, now)})
 	}
-	if err := cli.PrintRows(w, rows); err != nil {
+	hadHome := slices.ContainsFunc(done, func(p mirror.Promoted) bool { return !p.Deleted })
+	err := cli.PrintRows(w, rows)
+	if err != nil || !hadHome {
 		return err
 	}
-	_, err := fmt.Fprintln(w, unfencedNotice)
+	_, err = fmt.Fprintln(w, unfencedNotice)
 	return err
 }
 
