@@ -51,6 +51,9 @@ LSNs(l)          == {r.lsn : r \in l.records}
 Lost(l)          == (1..l.tail) \ LSNs(l)
 Through(l, last) == {r \in l.records : r.lsn <= last}
 
+\* A log once it has skipped the LSNs between a role's `shared` and `next`.
+AfterSkip(l, r) == [tail |-> r.next - 1, records |-> Through(l, r.shared)]
+
 \* The role of a side that takes over the term of another. MR9: it takes over `next` too.
 Under(kind, leader, old) ==
   [kind |-> kind, term |-> leader.term, shared |-> 0, next |-> IF M("MR9") THEN old.next ELSE leader.next]
@@ -145,16 +148,17 @@ CopyNext(p, last) ==
 -----------------------------------------------------------------------------
 (* A round of the mirror into the side `at`. *)
 
-\* MR3: the tail is read before the role, so it never belongs to a later term than the role's.
-MirrorReadTail(p, s) ==
+\* The role and the lost ranges are in one record, so one read returns both.
+MirrorReadRole(p, s) ==
   /\ Starts(p, "mirror")
-  /\ proc' = [proc EXCEPT ![p].step = "mirror role", ![p].at = s, ![p].tail = log[Other(s)].tail]
+  /\ role[Other(s)].kind = "writable"
+  /\ proc' = [proc EXCEPT ![p].step = "mirror tail", ![p].at = s, ![p].theirs = role[Other(s)],
+                          ![p].lost = Lost(log[Other(s)])]
   /\ UNCHANGED <<role, opener, holder, log, file, acked, promoted>>
 
-MirrorReadRole(p) ==
-  /\ Step(p, "mirror role")
-  /\ role[Far(p)].kind = "writable"
-  /\ proc' = [proc EXCEPT ![p].step = "mirror target", ![p].theirs = role[Far(p)]]
+MirrorReadTail(p) ==
+  /\ Step(p, "mirror tail")
+  /\ proc' = [proc EXCEPT ![p].step = "mirror target", ![p].tail = log[Far(p)].tail]
   /\ UNCHANGED <<role, opener, holder, log, file, acked, promoted>>
 
 \* MR4: the mirror appends only to a copy, and only in its source's term.
@@ -177,9 +181,11 @@ MirrorFence(p) ==
   /\ Fence(p, At(p))
   /\ Goto(p, "mirror append")
 
+\* MR3: a lost range that was not there when the role was read may belong to a later term.
 MirrorAppend(p) ==
   /\ Step(p, "mirror append")
-  /\ CopyNext(p, IF M("MR3") THEN log[Far(p)].tail ELSE proc[p].tail)
+  /\ log[At(p)].tail + 1 \notin Lost(log[Far(p)]) \ proc[p].lost \/ M("MR3")
+  /\ CopyNext(p, proc[p].tail)
 
 \* MR5: of two writable sides, the one with the lower term is sealed.
 MirrorSeal(p) ==
@@ -195,7 +201,7 @@ MirrorSeal(p) ==
 
 SwitchReadTarget(p, s) ==
   /\ Starts(p, "switch")
-  /\ role[Other(s)].kind \in {"copy", "writable"}
+  /\ role[Other(s)].kind # "sealed"
   /\ proc' = [proc EXCEPT ![p].step = "switch source", ![p].at = s, ![p].theirs = role[Other(s)]]
   /\ UNCHANGED <<role, opener, holder, log, file, acked, promoted>>
 
@@ -234,7 +240,9 @@ SwitchFenceSource(p) ==
   LET settled == [proc[p] EXCEPT !.step = "switch demote", !.tail = log[At(p)].tail]
   IN /\ Step(p, "switch fence")
      /\ IF M("MR6") THEN UNCHANGED <<role, opener, holder, log, file, acked, promoted>> ELSE Fence(p, At(p))
-     /\ proc' = [proc EXCEPT ![p] = IF @.theirs.kind = "copy" THEN Turn(settled, "drain raise") ELSE settled]
+     /\ proc' = [proc EXCEPT ![p] = CASE @.theirs.kind = "copy"      -> Turn(settled, "drain raise")
+                                       [] @.theirs.kind = "promoting" -> Turn(settled, "switch open")
+                                       [] OTHER                       -> settled]
 
 SwitchRaiseTarget(p) ==
   /\ Step(p, "drain raise")
@@ -250,16 +258,27 @@ SwitchAppend(p) ==
   /\ Step(p, "drain")
   /\ CopyNext(p, proc[p].tail)
 
-\* MR7: the copy becomes writable only when it has the final tail.
-SwitchOpenTarget(p) ==
-  LET writable == [proc[p].mine EXCEPT !.kind = "writable", !.term = proc[p].theirs.term, !.shared = proc[p].tail]
+\* MR7: the copy gets the new term only when it has the final tail. That is a promotion which skips
+\* nothing, so either command can finish it.
+SwitchDecide(p) ==
+  LET new == [kind |-> "promoting", term |-> proc[p].theirs.term, shared |-> proc[p].tail, next |-> proc[p].tail + 1]
   IN /\ Step(p, "drain")
      /\ log[At(p)].tail >= proc[p].tail \/ M("MR7")
      /\ Unchanged(p)
      /\ opener[At(p)] = p
-     /\ SetRole(p, writable)
-     /\ proc' = [proc EXCEPT ![p] = Turn([@ EXCEPT !.mine = writable], "switch demote")]
+     /\ SetRole(p, new)
+     /\ proc' = [proc EXCEPT ![p].step = "switch open", ![p].mine = new]
      /\ UNCHANGED <<opener, holder, log, file, acked, promoted>>
+
+SwitchOpenTarget(p) ==
+  LET writable == [proc[p].mine EXCEPT !.kind = "writable"]
+  IN /\ Step(p, "switch open")
+     /\ Unchanged(p)
+     /\ SetRole(p, writable)
+     /\ log' = [log EXCEPT ![At(p)] = AfterSkip(@, writable)]
+     /\ FenceAll(At(p))
+     /\ proc' = [proc EXCEPT ![p] = Turn([@ EXCEPT !.mine = writable], "switch demote")]
+     /\ UNCHANGED <<file, acked, promoted>>
 
 \* MR8: the old home becomes a copy only if the new one has taken over its whole tail.
 SwitchDemote(p) ==
@@ -317,7 +336,7 @@ PromoteResume(p, s) ==
 PromoteSkip(p) ==
   /\ Step(p, "promote skip")
   /\ Unchanged(p)
-  /\ log' = [log EXCEPT ![At(p)] = [tail |-> proc[p].mine.next - 1, records |-> Through(@, proc[p].mine.shared)]]
+  /\ log' = [log EXCEPT ![At(p)] = AfterSkip(@, proc[p].mine)]
   /\ FenceAll(At(p))
   /\ Goto(p, "promote open")
   /\ UNCHANGED <<role, file, acked, promoted>>
@@ -344,11 +363,11 @@ RejoinReadLeader(p, s) ==
 \* MR9: the side takes over the leader's term first, because it will repeat that term's lost range.
 RejoinSeal(p) ==
   LET old  == role[At(p)]
-      kind == IF old.kind = "writable" THEN "sealed" ELSE old.kind
-      new  == IF M("MR9rejoin") /\ kind = old.kind THEN old ELSE Under(kind, proc[p].theirs, old)
+      keep == old.term = proc[p].theirs.term \/ (M("MR9rejoin") /\ old.kind \in {"sealed", "copy"})
+      new  == IF keep THEN old ELSE Under("sealed", proc[p].theirs, old)
   IN /\ Step(p, "rejoin seal")
-     /\ \/ old.kind = "writable" /\ old.term < proc[p].theirs.term
-        \/ old.kind \in {"sealed", "copy"} /\ old.term <= proc[p].theirs.term
+     /\ \/ old.term < proc[p].theirs.term
+        \/ old.term = proc[p].theirs.term /\ old.kind \in {"sealed", "copy"}
      /\ SetRole(p, new)
      /\ proc' = [proc EXCEPT ![p].step = "rejoin raise", ![p].mine = new]
      /\ UNCHANGED <<opener, holder, log, file, acked, promoted>>
@@ -410,14 +429,15 @@ RejoinDemote(p) ==
 Next ==
   \/ \E s \in Side : UserRaise(s) \/ UserFence(s) \/ UserCommit(s)
   \/ \E p \in Process, s \in Side :
-       \/ MirrorReadTail(p, s) \/ SwitchReadTarget(p, s) \/ RejoinReadLeader(p, s)
+       \/ MirrorReadRole(p, s) \/ SwitchReadTarget(p, s) \/ RejoinReadLeader(p, s)
        \/ PromoteRaise(p, s) \/ PromoteResume(p, s)
   \/ \E p \in Process :
        \/ Stop(p)
-       \/ MirrorReadRole(p) \/ MirrorAdoptTerm(p) \/ MirrorRaise(p) \/ MirrorFence(p) \/ MirrorAppend(p)
+       \/ MirrorReadTail(p) \/ MirrorAdoptTerm(p) \/ MirrorRaise(p) \/ MirrorFence(p) \/ MirrorAppend(p)
        \/ MirrorSeal(p)
        \/ SwitchSeal(p) \/ SwitchResume(p) \/ SwitchRaiseSource(p) \/ SwitchFenceSource(p)
-       \/ SwitchRaiseTarget(p) \/ SwitchFenceTarget(p) \/ SwitchAppend(p) \/ SwitchOpenTarget(p) \/ SwitchDemote(p)
+       \/ SwitchRaiseTarget(p) \/ SwitchFenceTarget(p) \/ SwitchAppend(p)
+       \/ SwitchDecide(p) \/ SwitchOpenTarget(p) \/ SwitchDemote(p)
        \/ PromoteFence(p) \/ PromoteDecide(p) \/ PromoteSkip(p) \/ PromoteOpen(p)
        \/ RejoinSeal(p) \/ RejoinRaise(p) \/ RejoinFence(p) \/ RejoinSave(p)
        \/ RejoinDrop(p) \/ RejoinSeedAnew(p) \/ RejoinDemote(p)
