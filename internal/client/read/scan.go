@@ -275,8 +275,8 @@ func (r *Reader) produceCold(
 			if !flush() {
 				return next, nil, context.Cause(ctx)
 			}
-			if cap(c.bytes) < len(rec.Data) {
-				c.bytes = make([]byte, 0, max(chunkBytes, len(rec.Data)))
+			if size := coldChunkSize(len(rec.Data), to-rec.LSN+1); cap(c.bytes) < size {
+				c.bytes = make([]byte, 0, size)
 			}
 		}
 		at := len(c.bytes)
@@ -290,6 +290,13 @@ func (r *Reader) produceCold(
 		return next, nil, context.Cause(ctx)
 	}
 	return next, nil, nil
+}
+
+// coldChunkSize returns the room for some records that are like the first. A short scan gets less
+// than chunkBytes, because a program may run thousands of those at once.
+func coldChunkSize(first int, records protocol.LSN) int {
+	all := int64(first) * int64(min(records, chunkBytes))
+	return max(first, int(min(all, chunkBytes)))
 }
 
 // Follow implements btrlog.Reader.Follow.
