@@ -113,6 +113,7 @@ type leader struct {
 	doubted sync.Once // for warnOfTypos
 
 	opens     slots // for the logs that are being opened
+	rereads   slots // for the open logs whose records a scan has found changed
 	transfers slots // for the logs that catch up
 	scans     slots // its one slot is held during a scan
 
@@ -128,6 +129,7 @@ func (m *Mirror) lead(ctx context.Context, own *own.Log) error {
 		log:       sparselog.New(m.cfg.Logger),
 		started:   time.Now(),
 		opens:     make(slots, logsAtOnce),
+		rereads:   make(slots, logsAtOnce),
 		transfers: make(slots, transfersAtOnce),
 		scans:     make(slots, 1),
 		table:     newTable(),

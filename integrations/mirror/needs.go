@@ -119,6 +119,7 @@ func (b *barrier) hurry(e *entry, work *work) {
 	b.start(b.ctx, e, work)
 	if work.began.Before(b.at) && work.problem == nil {
 		work.again = true
+		work.rescanned = false
 		signal(work.wake)
 		signal(work.hurry)
 	}

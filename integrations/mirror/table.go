@@ -49,6 +49,8 @@ type work struct {
 	again   bool // the log was used after the present round had begun
 	// replicaChanged means that the copy's record has changed since the last round began.
 	replicaChanged bool
+	// rescanned means that only a scan has asked for the next round.
+	rescanned bool
 
 	started bool          // a goroutine tends the log
 	wake    chan struct{} // ends its pause
@@ -125,6 +127,7 @@ func (t *table) touch(e *entry) *work {
 	w.covered = t.covered(e)
 	w.behind = true
 	w.again = true
+	w.rescanned = false
 	signal(w.wake)
 	return w
 }
@@ -132,7 +135,9 @@ func (t *table) touch(e *entry) *work {
 // enqueue is touch for a log that may wait behind those that are in use.
 func (t *table) enqueue(e *entry) {
 	waiting := t.busy[e] != nil
+	urgent := waiting && t.busy[e].again && !t.busy[e].rescanned
 	w := t.touch(e)
+	w.rescanned = w.started && !urgent
 	w.used = w.used || w.started
 	if !waiting {
 		t.queue = append(t.queue, e)

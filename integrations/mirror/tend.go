@@ -91,8 +91,9 @@ func (t *tender) run(ctx context.Context) {
 	defer t.closePair(ctx)
 	pauses := retry.Backoff{First: t.cfg.Interval}
 	for ctx.Err() == nil {
+		done := t.awaitTurn(ctx)
 		began := t.begin()
-		err := t.round(ctx, began)
+		err := t.round(ctx, began, done)
 		t.end(ctx, began, err)
 		if err != nil {
 			t.closePair(ctx)
@@ -108,10 +109,31 @@ func (t *tender) run(ctx context.Context) {
 	}
 }
 
+// awaitTurn holds up a round for which only a scan has asked. A scan may wake thousands of open logs
+// at once, which would take much memory and delay those that are being written.
+func (t *tender) awaitTurn(ctx context.Context) (done func()) {
+	for t.isRescanned() && ctx.Err() == nil {
+		select {
+		case t.rereads <- struct{}{}:
+			return sync.OnceFunc(t.rereads.give)
+		case <-t.work.wake:
+		case <-ctx.Done():
+		}
+	}
+	return func() {}
+}
+
+func (t *tender) isRescanned() bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.work.rescanned
+}
+
 func (t *tender) begin() time.Time {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.work.again = false
+	t.work.rescanned = false
 	t.work.began = time.Now()
 	if t.pair != nil && t.work.replicaChanged {
 		t.pair.stale = true
@@ -132,7 +154,9 @@ func (t *tender) begin() time.Time {
 	return t.work.began
 }
 
-func (t *tender) round(ctx context.Context, began time.Time) error {
+// round calls haveTail before it may wait for other logs.
+func (t *tender) round(ctx context.Context, began time.Time, haveTail func()) error {
+	defer haveTail()
 	ahead := t.ahead
 	t.ahead = nil
 	if t.pair == nil {
@@ -142,6 +166,7 @@ func (t *tender) round(ctx context.Context, began time.Time) error {
 	}
 	p := t.pair
 	seen, err := p.readTail(ctx, ahead)
+	haveTail()
 	if err != nil {
 		return err
 	}
