@@ -308,7 +308,7 @@ drill-databases: build ## Destroy the hosts of nine databases 20 times each; nee
 # flags.
 REGION ?=
 .PHONY: test-region
-test-region: ## Switch and lose regions under the load of all programs, with kills; needs root; 5 minutes
+test-region: ## Switch and lose regions under the load of all programs, with kills; needs root; 7 minutes
 	@bench/region/run -only drill $(REGION)
 
 # The PostgreSQL integration is a separate module. The test of pgtest runs first, so that a missing server causes one

@@ -98,8 +98,8 @@ func (l *link) checkCopies(ctx context.Context, logs []meta.Log, r *Readiness) e
 }
 
 // lacksBackups reports whether the copy of a log has no list of base backups although its original
-// has one, or lacks a part of a backup that is overdue. The lag does not show that, because no record
-// waits for a backup.
+// has one, or lacks a part of a backup that is overdue. The lag does not show that, because no
+// record waits for a backup.
 func (l *link) lacksBackups(ctx context.Context, log *meta.LogRecord) (bool, error) {
 	in := slices.DeleteFunc(foldersOf(log), func(f folder) bool { return f.dir != backupDir })
 	wanted, err := l.from.objectsOf(ctx, log, in)

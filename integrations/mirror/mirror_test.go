@@ -17,7 +17,6 @@ import (
 	"github.com/btrlog/btrlog/internal/testkit/cluster"
 	"github.com/btrlog/btrlog/internal/testkit/wait"
 	"github.com/btrlog/btrlog/own"
-	"github.com/btrlog/btrlog/retry"
 )
 
 func TestACopyHasAllOfItsOriginal(t *testing.T) {
@@ -588,9 +587,12 @@ func TestATailThatWasReadAheadWaitsToo(t *testing.T) {
 	east, west := twoRegions(t)
 	order, member := east.fill("order", 1), east.fill("member", 1)
 	cluster.Must(t, east.client.SetHold(t.Context(), "member", btrlog.Hold{Name: "joined"}))
-	slowMember := func(ctx context.Context, op, key string) error {
-		if op == "list" && strings.Contains(key, member.Info().ID.String()) {
-			return retry.Sleep(ctx, 60*time.Millisecond) // a round then outlasts the interval
+	var listings atomic.Int64
+	var slow atomic.Bool
+	slowMember := func(_ context.Context, op, key string) error {
+		isMember := op == "list" && strings.Contains(key, "objects/"+member.Info().ID.String())
+		if slow.Load() && isMember && listings.Add(1)%4 != 0 {
+			return errors.New("most rounds of the member fail, so it falls behind")
 		}
 		return nil
 	}
@@ -598,13 +600,16 @@ func TestATailThatWasReadAheadWaitsToo(t *testing.T) {
 		cfg.Formats = []own.Format{ordersNeedMembers}
 	})
 	m.awaitCovered(t)
-	for west.tail("order") < 100 {
+	slow.Store(true)
+	wait.For(t, "several rounds", func() bool {
 		cluster.Fill(t, member, 1)
 		cluster.Fill(t, order, 1)
 		if ordered, has := west.tail("order"), west.tail("member"); ordered > has {
 			t.Fatalf("the order's copy ends at LSN %d, and its member's at %d", ordered, has)
 		}
-	}
+		return listings.Load() >= 40
+	})
+	slow.Store(false)
 	awaitCopy(t, east, west, "order")
 	m.awaitCovered(t)
 }

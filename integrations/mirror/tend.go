@@ -109,8 +109,8 @@ func (t *tender) run(ctx context.Context) {
 	}
 }
 
-// awaitTurn holds up a round for which only a scan has asked. A scan may wake thousands of open logs
-// at once, which would take much memory and delay those that are being written.
+// awaitTurn holds up a round for which only a scan has asked. A scan may wake thousands of open
+// logs at once, which would take much memory and delay those that are being written.
 func (t *tender) awaitTurn(ctx context.Context) (done func()) {
 	for t.isRescanned() && ctx.Err() == nil {
 		select {

@@ -89,8 +89,8 @@ func (r *Reader) tail(ctx context.Context, op string) (protocol.LSN, error) {
 }
 
 // reloadAndInquire rereads the metadata, and meanwhile asks the known nodes for their tails, which
-// saves a distant reader a round trip. It returns that inquiry if the metadata is unchanged, because
-// it was then the same when the nodes were asked. Otherwise it returns nil.
+// saves a distant reader a round trip. It returns that inquiry if the metadata is unchanged,
+// because it was then the same when the nodes were asked. Otherwise it returns nil.
 func (r *Reader) reloadAndInquire(ctx context.Context) (*inquiry, error) {
 	before, members := r.Metadata()
 	if r.archiveOnly || len(members) == 0 {
