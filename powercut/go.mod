@@ -4,4 +4,4 @@ go 1.25.0
 
 replace github.com/btrlog/btrlog => ..
 
-require github.com/btrlog/btrlog v0.0.0-20261230121641-34fca58e1d5a
+require github.com/btrlog/btrlog v0.0.0-20261230144539-ca0eed8d1e93
