@@ -47,6 +47,7 @@ func TestTailThatStallsAcrossADeletion(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+		c.Writer(client, name) // With new metadata, Tail asks the nodes only after it has read that.
 		remove := func() {
 			if err := client.Delete(cluster.Patient(t), name); err != nil {
 				t.Fatal(err)
