@@ -4,4 +4,4 @@ go 1.25.0
 
 replace github.com/btrlog/btrlog => ..
 
-require github.com/btrlog/btrlog v0.0.0-20261230144539-ca0eed8d1e93
+require github.com/btrlog/btrlog v0.0.0-20261230145713-9ffe375cf76c
