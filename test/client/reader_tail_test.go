@@ -38,7 +38,7 @@ func TestTailThatStallsAcrossADeletion(t *testing.T) {
 	store := &lateStore{Store: c.Store}
 	client, slow := c.Client(), c.Client(func(cfg *btrlog.Config) { cfg.Store = store })
 	for name, open := range map[string]func(context.Context, string) (*btrlog.Reader, error){
-		"nodes": slow.OpenReader, "archive": slow.OpenArchiveReader,
+		"nodes": slow.OpenReader, "unchanged": slow.OpenReader, "archive": slow.OpenArchiveReader,
 	} {
 		id := c.Create(client, name, btrlog.LogOptions{FlushAge: 50 * time.Millisecond}).ID
 		cluster.Fill(t, c.Writer(client, name), 3)
@@ -47,7 +47,9 @@ func TestTailThatStallsAcrossADeletion(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		c.Writer(client, name) // With new metadata, Tail asks the nodes only after it has read that.
+		if name != "unchanged" {
+			c.Writer(client, name) // With new metadata, Tail asks the nodes only after it has read that.
+		}
 		remove := func() {
 			if err := client.Delete(cluster.Patient(t), name); err != nil {
 				t.Fatal(err)
@@ -64,7 +66,11 @@ func TestTailThatStallsAcrossADeletion(t *testing.T) {
 			})
 		}
 		store.meanwhile.Store(&remove)
-		if tail, err := r.Tail(cluster.Patient(t)); !errors.Is(err, btrlog.ErrNotFound) {
+		tail, err := r.Tail(cluster.Patient(t))
+		if name == "unchanged" && err == nil && tail == 3 { // the nodes have answered before the deletion
+			continue
+		}
+		if !errors.Is(err, btrlog.ErrNotFound) {
 			t.Errorf("from the %s, Tail returns %d, %v; want ErrNotFound", name, tail, err)
 		}
 	}

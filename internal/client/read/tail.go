@@ -25,9 +25,9 @@ func (r *Reader) Tail(ctx context.Context) (protocol.LSN, error) {
 }
 
 func (r *Reader) tail(ctx context.Context, op string) (protocol.LSN, error) {
-	// Reread the metadata first, because the log may have moved. Every record acknowledged so far
-	// is either on the current nodes or below the start of the current epoch.
-	q, err := r.reloadAndInquire(ctx)
+	// Reread the metadata, because the log may have moved. Every record acknowledged so far is
+	// either on the current nodes or below the start of the current epoch.
+	early, err := r.reloadAndInquire(ctx)
 	if err != nil {
 		return 0, err
 	}
@@ -37,15 +37,14 @@ func (r *Reader) tail(ctx context.Context, op string) (protocol.LSN, error) {
 	var bound tailBound
 	limit := conn.AskTimeout
 	var last *failure.Error // the reason for the latest retry
-	for ; ; q = nil {
+	for {
 		v := r.View()
 		if len(v.Ensemble) == 0 {
 			return 0, nil // the log was never opened, so it is empty
 		}
 		began := time.Now()
-		if q == nil {
-			q = r.inquire(ctx, v.Ensemble, protocol.Read{Log: r.id}, limit)
-		}
+		q := r.inquireUnlessAsked(ctx, v.Ensemble, early, limit)
+		early = nil
 		tail, decided, why := r.countTail(q, v.Qr(), &bound)
 		q.close()
 		replies := q.replies
@@ -104,6 +103,20 @@ func (r *Reader) reloadAndInquire(ctx context.Context) (*inquiry, error) {
 		return nil, err
 	}
 	return q, nil
+}
+
+// inquireUnlessAsked returns the early inquiry if it has asked the given nodes, and otherwise a new
+// one. A concurrent call may have found other nodes since. The early inquiry may be nil.
+func (r *Reader) inquireUnlessAsked(
+	ctx context.Context, members protocol.Ensemble, early *inquiry, limit time.Duration,
+) *inquiry {
+	if early != nil {
+		if early.members.Equal(members) {
+			return early
+		}
+		early.close()
+	}
+	return r.inquire(ctx, members, protocol.Read{Log: r.id}, limit)
 }
 
 // tailBound is the highest LSN that a call of Tail must decide. The first read quorum fixes it,
