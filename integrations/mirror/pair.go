@@ -153,9 +153,9 @@ func (p *pair) sight(ctx context.Context) (sighting, error) {
 
 // readTail begins a round. It returns the original's end, which is the given one if that is not nil
 // and the two records are still as the pair knows them.
-func (p *pair) readTail(ctx context.Context, earlier *sighting) (s sighting, err error) {
-	if earlier != nil {
-		s = *earlier
+func (p *pair) readTail(ctx context.Context, ahead *sighting) (s sighting, err error) {
+	if ahead != nil {
+		s = *ahead
 	} else if s, err = p.sight(ctx); err != nil {
 		return s, err
 	}

@@ -134,8 +134,9 @@ func (t *table) touch(e *entry) *work {
 
 // enqueue is touch for a log that may wait behind those that are in use.
 func (t *table) enqueue(e *entry) {
-	waiting := t.busy[e] != nil
-	urgent := waiting && t.busy[e].again && !t.busy[e].rescanned
+	before, waiting := t.busy[e]
+	// A round that a node's report has asked for must not be put back.
+	urgent := waiting && before.again && !before.rescanned
 	w := t.touch(e)
 	w.rescanned = w.started && !urgent
 	w.used = w.used || w.started

@@ -185,12 +185,12 @@ func (t *tender) round(ctx context.Context, began time.Time, haveTail func()) er
 		g.transfers = t.transfers
 	}
 	err = p.copyThrough(ctx, seen.tail, g)
-	ahead = next.collect()
+	later := next.collect()
 	if err != nil {
 		return err
 	}
-	if ahead != nil && ahead.tail > p.end {
-		t.ahead = ahead
+	if later != nil && later.tail > p.end {
+		t.ahead = later
 	}
 	t.ensureKeeper(ctx)
 	return nil
