@@ -123,7 +123,8 @@ func printStored(w io.Writer, s mount.Status) {
 	row("past states\tsince %s (--keep-for is %s)",
 		cli.OrElse(k.Oldest.IsZero(), "the start of the log", after(k.Oldest)),
 		cli.Millis(k.KeepForMS))
-	row("cache\t%s%s, %s in no checkpoint, %s fetched", cli.HumanBytes(k.CachedBytes),
+	used := max(k.UsedBytes, k.CachedBytes) // an older daemon reports only the second
+	row("cache\t%s%s, %s in no checkpoint, %s fetched", cli.HumanBytes(used),
 		cli.OrElse(k.CacheBytes == 0, "", " of "+cli.HumanBytes(k.CacheBytes)), cli.HumanBytes(k.DirtyBytes),
 		cli.HumanBytes(s.FetchedBytes))
 }
