@@ -11,11 +11,11 @@ replace (
 )
 
 require (
-	github.com/btrlog/btrlog v0.0.0-20261230164701-a5c2843c80da
-	github.com/btrlog/btrlog/compress/zstd v0.0.0-20261230164701-a5c2843c80da
-	github.com/btrlog/btrlog/objstore/azure v0.0.0-20261230164701-a5c2843c80da
-	github.com/btrlog/btrlog/objstore/gcs v0.0.0-20261230164701-a5c2843c80da
-	github.com/btrlog/btrlog/objstore/s3 v0.0.0-20261230164701-a5c2843c80da
+	github.com/btrlog/btrlog v0.0.0-20261230174820-fe96bd954df1
+	github.com/btrlog/btrlog/compress/zstd v0.0.0-20261230174820-fe96bd954df1
+	github.com/btrlog/btrlog/objstore/azure v0.0.0-20261230174820-fe96bd954df1
+	github.com/btrlog/btrlog/objstore/gcs v0.0.0-20261230174820-fe96bd954df1
+	github.com/btrlog/btrlog/objstore/s3 v0.0.0-20261230174820-fe96bd954df1
 )
 
 require (

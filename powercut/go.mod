@@ -4,4 +4,4 @@ go 1.25.0
 
 replace github.com/btrlog/btrlog => ..
 
-require github.com/btrlog/btrlog v0.0.0-20261230164701-a5c2843c80da
+require github.com/btrlog/btrlog v0.0.0-20261230174820-fe96bd954df1
