@@ -26,7 +26,7 @@ endif
 export CGO_ENABLED := 0
 
 # Compiling and linking take about half of the checks' time, so .ci/goflags leaves out what they do not need. Only
-# "make build", the benchmarks, the release and "go install" build the program as users get it.
+# "make build", the benchmarks and the release build the program as users get it.
 ifeq ($(filter build bench bench-%,$(MAKECMDGOALS)),)
 export GOFLAGS := $(shell GOFLAGS='$(GOFLAGS)' .ci/goflags)
 endif
@@ -36,7 +36,7 @@ PG_BIN ?= $(BTRLOG_PG_BIN)
 export BTRLOG_PG_BIN := $(abspath $(PG_BIN))
 
 # "make help" prints the text behind "##" for the targets in FIRST. "make help-all" prints it for all targets.
-FIRST := build demo test check check-lint stress bench torture fuzz release clean help-all
+FIRST := build demo test check check-lint world stress bench torture fuzz soak release clean help-all
 DESCRIBE := sed -nE 's/^([a-z0-9-]+):.*\#\# (.*)/\1\t\2/p' Makefile | expand -t 24
 .PHONY: help help-all
 help:
@@ -65,8 +65,9 @@ check: ## Run the stages of CI that your unpushed changes touch; BASE=COMMIT com
 # Most cluster tests wait more than they compute, so several run at a time. The slowest packages start first.
 MODULE := github.com/btrlog/btrlog
 SLOWEST := $(addprefix $(MODULE)/,cmd/btrlog test/faults test/client lst internal/node test/e2e test/store test/heal \
-	test/scale test/security examples/kv own)
-QUICK = $(SLOWEST) ./... $(MODULE)/compress/zstd $(shell go list ./... | grep -v $(patsubst %,-e '/%$$',$(ELSEWHERE)))
+	test/timed test/scale test/security examples/kv own)
+QUICK = ./internal/world $(SLOWEST) ./... \
+	$(MODULE)/compress/zstd $(shell go list ./... | grep -v $(patsubst %,-e '/%$$',$(ELSEWHERE)))
 .PHONY: check-quick
 check-quick:
 	@echo 'compiling; with empty caches it takes minutes'
@@ -116,26 +117,24 @@ SEQUENTIAL_TESTS := AgeRetentionAndClockJumps BackupBehindATear BackupHoldsTheVi
 	MovedFramesWithLargeBlocks ReaderOutlastsDrops ReaderOutlastsNewFiles
 LONG_TESTS := ^Test($(shell tr ' ' '|' <<<'$(SEQUENTIAL_TESTS)'))$$
 # By default, the detector sleeps for a second at each exit and remaps its shadow memory for every large allocation.
-check-race check-race-all check-command check-portable check-zstd: export GORACE := atexit_sleep_ms=0 \
+check-race check-race-all check-command check-portable: export GORACE := atexit_sleep_ms=0 \
 	clear_shadow_mmap_threshold=67108864
 RACE := CGO_ENABLED=1 go test -race -vet=off -p 3 -parallel 4 -timeout 1800s
 
 # The short form has the packages in which the threads of clients and nodes meet. Of the storage engine, it has the
 # tests in the files that start goroutines.
-THREADED := ./test/client ./test/faults ./internal/node ./test/heal ./own ./internal/client/... ./internal/network/ring \
-	./internal/network/transport
+THREADED := ./test/client ./test/faults ./internal/node ./test/heal ./test/timed ./own ./internal/client/... \
+	./internal/network/ring ./internal/network/transport
 THREADED_LST = $(shell grep -lE '^\s*go |\.Go\b' lst/*_test.go | xargs grep -ohE '^func Test\w+' | cut -c 6- | paste -sd '|' -)
+THREADED_MIRROR := SwitchesUnderLoadLoseNothing|APromotionAndTheWayBack|AStandbyTakesOver
 .PHONY: check-race check-race-all
-check-race: ## Test the client, the node and the storage engine under the race detector
+check-race: ## Test the client, the node, the mirror and the storage engine under the race detector
 	@$(RACE) $(THREADED)
+	@$(RACE) -run '^Test($(THREADED_MIRROR))$$' ./integrations/mirror
 	@$(RACE) -skip '$(LONG_TESTS)' -run '^($(THREADED_LST))$$' ./lst
 check-race-all: ## Test the whole main module under the race detector; 15 minutes
 	@$(RACE) -skip '$(LONG_TESTS)' ./lst $$(go list ./... | grep -v $(patsubst %,-e '/%$$',$(SEQUENTIAL) $(ELSEWHERE)))
 	@$(RACE) -run '^TestSeeds$$' ./internal/sim
-
-.PHONY: check-zstd
-check-zstd:
-	@cd compress/zstd && CGO_ENABLED=1 go test -race -vet=off -timeout 240s ./...
 
 .PHONY: check-command
 check-command: ## Test the command under the race detector
@@ -186,9 +185,11 @@ check-sim: build-sim build-mutants ## Run the simulator, the explorer and the mu
 
 # TLC is in no package registry, so CI runs neither formal model. test/spec/README.md says how to set TLC.
 .PHONY: check-roles
-check-roles: ## Check the TLA+ model of mirror, switch, promote and rejoin, with a mutant for each rule; needs TLC
+check-roles: ## Check the TLA+ models of the mirror and its commands, with a mutant for each modelled rule; needs TLC
 	@test/spec/check.sh roles/quick
-	@test/spec/check.sh roles/mutants $$(seq -f MR%g 15)
+	@test/spec/check.sh roles/mutants $$(seq -f MR%g 15) MR20 MR20overrule Classify
+	@test/spec/check.sh proof/quick
+	@test/spec/check.sh proof/mutants
 
 .PHONY: demo
 demo: ## Start three nodes, kill a writer, take over its log and verify every byte; SECURE=1 adds credentials
@@ -206,6 +207,14 @@ demo-region: ## Mirror a log into a second cluster, switch to it, lose it, promo
 	@go build -o bin/demo-region ./demo/region
 	@bin/demo-region -bin bin/btrlog-small
 
+.PHONY: test-gate
+test-gate: ## Disturb each call that destroys data, and kill each such command, at every request; needs PostgreSQL
+	go test -vet=off -count=1 ./test/gate
+	go test -C cmd/btrlog -vet=off -tags nogcs,noazure -count=1 -parallel 4 -timeout 30m -v -run '^TestAKilled' . \
+		-every-moment | grep -e kills -e '^--- ' -e '^ok' -e FAIL
+	go test -C integrations/postgres -vet=off -count=1 -timeout 30m -v -run '^TestAKilledPrune' . \
+		-first-kill 1 -kill-every 1 | grep -e kills -e '^--- ' -e '^ok' -e FAIL
+
 .PHONY: test-hot-backups
 test-hot-backups: ## Copy the files of a running lst 1,000 times, and check each copy; a few minutes
 	go test -vet=off -count=1 -timeout 30m -v ./lst -run '^TestHotBackupsBesideAWriter$$' -lst.backups 1000
@@ -222,17 +231,48 @@ long-fuzz:
 
 # FUZZ is a regular expression that selects the files of the fuzz targets.
 FUZZ ?= .
-# grep finds the fuzz targets, so a new one is never forgotten. The listed nested modules are searched too.
 .PHONY: fuzz
 fuzz: ## Run each fuzz target for FUZZTIME, by default ten minutes
-	@found=0; \
-	while IFS=: read -r file _ line; do \
-		name=$$(sed -E 's/^func (Fuzz[A-Za-z0-9_]*)\(.*/\1/' <<<"$$line"); dir=$$(dirname "$$file"); found=$$((found+1)); \
-		echo "== $$name in $$dir for $(FUZZTIME)"; \
-		(cd "$$dir" && go test -run '^$$' -fuzz "^$$name\$$" -fuzztime $(FUZZTIME) -fuzzminimizetime 20x -timeout 0 . </dev/null) || { echo "FAILED: $$name in $$dir; the input is below $$dir/testdata/fuzz/$$name, keep it as a test"; exit 1; }; \
-	done < <({ go list -f '{{.Dir}}' ./...; for m in cmd/btrlog compress/zstd integrations/mount integrations/postgres integrations/raft; do (cd $$m && go list -f '{{.Dir}}' ./...); done; } | while read -r d; do grep -nH '^func Fuzz[A-Za-z0-9_]*(' "$$d"/*_test.go 2>/dev/null || true; done | sed "s|^$(CURDIR)/|./|" | grep -E '$(FUZZ)'); \
-	[ "$$found" -gt 0 ] || { echo "no fuzz target found"; exit 1; }; \
-	echo "$$found fuzz targets, nothing found"
+	@.ci/checks fuzz $(FUZZTIME) '$(FUZZ)'
+
+# docs/WORLD.md explains the world and the flags for WORLD. Its tests are also part of "make test".
+WORLD ?=
+SCRIPT ?=
+IN_WORLD := go test -C cmd/btrlog -vet=off -count=1 -timeout 0 -tags btrlog_portable,btrlog_synctest,btrlog_mutants \
+	./internal/world
+.PHONY: world test-sweeps test-world-regions
+world: ## Run generated scripts against the whole product; WORLD='-from 5000 -for 10m', or SCRIPT=file
+	@$(IN_WORLD) $(if $(SCRIPT),-v -run '^TestScripts$$' -script '$(abspath $(SCRIPT))',$(if $(WORLD),-run '^TestSeeds$$')) \
+		$(WORLD)
+test-sweeps: ## Kill and disturb each command of the world at each of its requests
+	@$(IN_WORLD) -run '^TestSweeps$$' -sweeps 0 $(WORLD)
+
+# Each of these runs for five minutes. WORLD='-from 5000' gives other seeds.
+REGION_FEATURES := switches,mirror-claims lost-regions,mirror-claims switches,lost-regions lost-regions,mounts \
+	switches,mounts switches,kafka lost-regions,kafka memory,blackouts,switches memory,blackouts,lost-regions \
+	restores,lost-regions rebuilds,mirror-claims mirror-claims
+test-world-regions: ## Run an hour of scripts with several regions, and the sweeps of switch, promote and rejoin
+	@failed=; \
+	$(IN_WORLD) -run '^TestSweeps$$' -sweeps 0 -with switches,lost-regions || failed=' sweeps'; \
+	for with in $(REGION_FEATURES); do \
+		$(IN_WORLD) -v -run '^TestSeeds$$' -with $$with -for 5m $(WORLD) || failed+=" $$with"; \
+	done; \
+	[ -z "$$failed" ] || { echo "these failed:$$failed" >&2; exit 1; }
+
+.PHONY: test-world-transactions
+TRANSACTION_FEATURES := outages,cuts blackouts,faulty-store restores lost-regions switches restores,lost-regions
+test-world-transactions: ## Run an hour of scripts with Kafka's transactions, also with restores and two regions
+	@failed=; \
+	for with in $(TRANSACTION_FEATURES); do \
+		$(IN_WORLD) -v -run '^TestSeeds$$' -with transactions,$$with -for 10m $(WORLD) || failed+=" $$with"; \
+	done; \
+	[ -z "$$failed" ] || { echo "these failed:$$failed" >&2; exit 1; }
+
+# internal/ci/soak.go has the jobs.
+.PHONY: soak
+soak: ## Run fresh seeds and the fuzzers at idle priority until stopped; keeps what fails in .cache/soak
+	@.ci/idle $(MAKE) build-sim
+	@.ci/idle .ci/checks soak
 
 # bench/run has the list of benchmarks. ARGS='-quick -only curve' passes flags to one.
 WHAT ?=
@@ -245,7 +285,6 @@ bench: ## List the benchmarks; WHAT=name runs one, and ARGS='...' passes flags
 bench-%:
 	@bench/run $* $(ARGS) $($(or $(flags-of-$*),$(shell tr a-z A-Z <<<$*)))
 flags-of-release := AGAINST
-flags-of-readback := BUSY
 flags-of-peer-targets := PEERS
 flags-of-pg := BENCH_PG
 flags-of-mount := BENCH_MOUNT
@@ -308,8 +347,8 @@ drill-databases: build ## Destroy the hosts of nine databases 20 times each; nee
 # flags.
 REGION ?=
 .PHONY: test-region
-test-region: ## Switch and lose regions under the load of all programs, with kills; needs root; 7 minutes
-	@bench/region/run -only drill $(REGION)
+test-region: ## Switch and lose regions under the load of all programs, with kills; needs root; 8 minutes
+	@bench/region/run -only homes,drill $(REGION)
 
 # The PostgreSQL integration is a separate module. The test of pgtest runs first, so that a missing server causes one
 # message. Go's test cache cannot see changes to the server or the command.
@@ -327,6 +366,14 @@ PG_VERSIONS ?= 17 18
 .PHONY: test-pg-versions
 test-pg-versions: ## Run test-pg on PostgreSQL 17 and 18, which micromamba installs from conda-forge
 	@.ci/postgres-versions $(PG_VERSIONS)
+
+# CHAINS= runs the short form, as the stage postgres-chains does.
+CHAINS ?= -v -chain-seed 1 -chain-seeds 12 -chain-backups 10
+.PHONY: test-pg-chains pg-chains
+test-pg-chains: ## Compare restores of incremental backups with their originals on PostgreSQL 17 and 18; 10 minutes
+	@PG_DIR=$${PG_DIR:-/var/tmp/btrlog-pg} TARGET=pg-chains .ci/postgres-versions $(PG_VERSIONS)
+pg-chains:
+	@go test -C integrations/postgres -vet=off -count=1 -parallel 3 -timeout 1500s -run 'Chain|Incremental' . $(CHAINS)
 
 # DEMO_PG='-rounds 100 -seed 7' passes flags.
 DEMO_PG ?=
@@ -352,6 +399,7 @@ demo-pg-failover: ## Kill the primary of a Patroni cluster while its replica lag
 .PHONY: check-mount
 check-mount:
 	@cd integrations/mount && go vet ./... && go test -vet=off -run 'Golden|Replay|NewerFormats|RewrittenPage' .
+	@go test -C integrations/mount -vet=off ./internal/timed
 
 # MOUNT='-run TestRandomOperations -operations 1000000 -seed 7' passes flags. Most of the tests wait more than they
 # compute, so several run at a time.
@@ -390,7 +438,7 @@ test-owners: build ## Run the programs that own a log against each disaster, and
 	} >.cache/owners.log 2>&1; \
 	grep -e '--- ' .cache/owners.log; \
 	[ -z "$${failed:-}" ] || { echo "some checks failed; see .cache/owners.log" >&2; exit 1; }
-	@.ci/bindings go test -C bindings -count=1 -v -tags releases -run LastRelease ./test
+	@.ci/bindings go test -C bindings -count=1 -v -tags releases -run WhatReleasesWrote ./test
 	@go test -count=1 -v ./test/e2e -run RestoreOfManyLogs -restore-logs 1000
 
 # STREAMS='-seeds 200 -duration 5m -kills 100' is the full form. DETECT_RACES=1 adds the race detector.
@@ -399,12 +447,15 @@ STREAMS ?=
 test-streams: ## Test groups, exports, filters and proofs; installs DuckDB and Rust for WebAssembly
 	@.ci/streams $(STREAMS)
 
-# KAFKA='-v -duration 10m -scale 10' FUZZ=100s is the full form. DETECT_RACES=1 repeats some tests under the race
-# detector.
+# KAFKA='-v -duration 10m -scale 10' is the full form. DETECT_RACES=1 repeats some tests under the race detector.
 KAFKA ?=
 .PHONY: test-kafka
 test-kafka: ## Test the Kafka gateway; needs root, and installs Kafka and its clients
 	@.ci/kafka test $(KAFKA)
+
+.PHONY: test-exactly-once
+test-exactly-once: ## Kill gateways under Kafka Streams, Flink, Connect and 30 consumers; needs root; 10 minutes
+	@.ci/kafka frameworks $(KAFKA)
 
 .PHONY: test-terraform
 test-terraform: ## Test the gateway with OpenTofu; needs root, and tofu or micromamba
@@ -419,8 +470,8 @@ test-bindings: ## Lint and test libbtrlog, its five languages and three engines;
 		go test -C bindings -vet=off ./internal/guest'
 test-sqlite: ## SQLite at full length: 240 kills, 100 past states, replicas of a bank, 1,000 open databases; minutes
 	@.ci/bindings go test -C bindings -vet=off -count=1 -parallel 3 -timeout 60m -v ./test \
-		-run 'MatchesALedger|AThousand|EachPastState|ShowABank|WhileItsWriterTrims' \
-		-sql-rounds 20 -sql-points 50 -bank-hosts 12 -databases 1000 $(BINDINGS)
+		-run 'MatchesALedger|AThousand|EachPastState|ShowABank|WhileItsWriterTrims|OutlastMishaps' \
+		-mishaps 20 -sql-rounds 20 -sql-points 50 -bank-hosts 12 -databases 1000 $(BINDINGS)
 
 .PHONY: test-doctor
 test-doctor: ## Test btrlog doctor on bad disks and networks; needs root, ip and nft
@@ -477,7 +528,7 @@ tag: ## Tag every module of a release; VERSION=v0.4.0
 .PHONY: pin test-install
 pin: ## Commit the module versions that go install builds; the last step before a push
 	@.ci/pin
-test-install: ## go install and go get from a git URL, with empty caches; five minutes
+test-install: ## go install and go get from a git URL, with an empty module cache; PLAIN=1 has Go's default flags
 	@.ci/install
 
 # The test mounts a small file system for each node, in a namespace that ends with it. Its scenarios mostly wait, so all

@@ -3,6 +3,7 @@ package btrlog
 import (
 	"context"
 
+	"github.com/btrlog/btrlog/internal/client/homes"
 	"github.com/btrlog/btrlog/internal/protocol"
 )
 
@@ -28,6 +29,9 @@ type Activity struct {
 // A call sends one request to the node, and does not retry. The node must run release 0.4.0 or
 // later. It can fail with [ErrUnavailable] or [ErrClosed].
 func (c *Client) Activity(ctx context.Context, node, cursor string) (Activity, error) {
+	if c.several != nil {
+		return Activity{}, public(homes.Refuse("query activity"))
+	}
 	ctx, done := c.inner.CallContext(ctx)
 	defer done()
 	a, err := c.inner.Transport.AskActivity(ctx, protocol.NodeID(node), cursor)

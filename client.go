@@ -9,11 +9,12 @@ import (
 
 	"github.com/btrlog/btrlog/internal/client"
 	"github.com/btrlog/btrlog/internal/client/conn"
+	"github.com/btrlog/btrlog/internal/client/homes"
 	"github.com/btrlog/btrlog/internal/protocol"
 	"github.com/btrlog/btrlog/objstore"
 )
 
-// Config configures a [Client]. Set exactly one of StoreURL, Store and Nodes.
+// Config configures a [Client]. Set exactly one of StoreURL, Store, Nodes and Clusters.
 type Config struct {
 	// StoreURL is the URL of the cluster's object store, for example file:///var/lib/btrlog/store.
 	// The file scheme is built in. For other schemes, import the package of the backend.
@@ -32,6 +33,11 @@ type Config struct {
 	// authentication. Credentials do not restrict StoreURL or Store: whoever can write to the
 	// object store controls the whole cluster.
 	Credentials Credentials
+	// Clusters lists the clusters between which a mirror may move the logs, each with its own root
+	// and credentials. Each call that names a log then goes to the log's home, and can also fail
+	// like [Client.Home]. Calls that name no log fail with [ErrInvalid], except Logs, Stats and
+	// Metrics. Connect needs only one of the clusters. See docs/HOMES.md.
+	Clusters []Cluster
 	// Zone is the zone in which this client runs, spelled as the nodes of that zone spell it. With
 	// a zone, the client sends each record only once into every other zone, and a node there passes
 	// it on; see docs/AVAILABILITY.md. That needs a cluster at format level 2 when the client
@@ -53,7 +59,8 @@ type Config struct {
 	// Timeout limits each wait whose context has no deadline. Zero means 10 seconds. Connect, an
 	// open and a change of a log make several requests to the object store. Their limit restarts
 	// with each answer of a slow store, and Logger is told. The limit of an Append restarts while
-	// it waits for its turn on nodes that are crowded but at work.
+	// it waits for its turn on nodes that are crowded but at work. That of a read, an open or a
+	// move restarts while large amounts of records arrive or are copied.
 	Timeout time.Duration
 	// MaxDatagramBytes limits the size of the UDP packets that the client sends. Larger messages
 	// travel over TCP. Zero means that each path's MTU sets the limit. Any other value must be at
@@ -104,8 +111,12 @@ type Credentials struct {
 // Client is a connection to a cluster. All its logs share one UDP socket and a few TCP connections
 // to each node, so a process normally needs only one Client. It is safe for concurrent use.
 type Client struct {
-	inner *client.Client
-	mark  Mark // see As
+	inner *client.Client // nil if several is set
+	mark  Mark           // see As
+
+	several *homes.Set   // set if the client chooses among its clusters in each call
+	place   *homes.Place // set if Home has made that choice
+	listed  *[]Cluster   // Config.Clusters in both cases; a pointer, so that Clients stay comparable
 }
 
 // Connect opens the object store, reads the cluster's metadata and returns a Client. The caller
@@ -117,6 +128,9 @@ func Connect(ctx context.Context, cfg Config) (*Client, error) {
 	if cfg.Keys != nil && cfg.Keys.ring == nil {
 		return nil, &Error{Kind: ErrInvalid, Op: "connect",
 			Err: errors.New("Config.Keys must come from LoadKeyRing or ParseKeyRing")}
+	}
+	if len(cfg.Clusters) > 0 {
+		return connectToListed(ctx, cfg)
 	}
 	c, err := client.Connect(ctx, cfg.inner())
 	if err != nil {
@@ -156,10 +170,23 @@ func (cfg Config) inner() conn.Config {
 // return [ErrClosed].
 //
 // Close is idempotent. It returns an error only if closing the object store fails.
-func (c *Client) Close() error { return public(c.inner.Close()) }
+func (c *Client) Close() error {
+	switch {
+	case c.several != nil:
+		return public(c.several.Close())
+	case c.place != nil:
+		return public(c.place.Close())
+	}
+	return public(c.inner.Close())
+}
 
 // ListingLag returns the effective value of [Config.ListingLag]. A result of zero means no lag.
-func (c *Client) ListingLag() time.Duration { return c.inner.ListingLag() }
+func (c *Client) ListingLag() time.Duration {
+	if c.several != nil {
+		return c.several.ListingLag()
+	}
+	return c.inner.ListingLag()
+}
 
 // ObjectStore returns the cluster's object store and the prefix of its keys, which is empty or ends
 // in a slash. If [Config.Nodes] is set, requests to the store go through the nodes. The store is
@@ -172,7 +199,14 @@ func (c *Client) ListingLag() time.Duration { return c.inner.ListingLag() }
 // Nodes that use authentication treat a key of the form "<directory>/<log id>/…" as part of the log
 // with that ID: reading the key needs the "read" right, and writing it needs the "append" right.
 // The directory's name must not contain a dot. All other keys need the "admin" right.
-func (c *Client) ObjectStore() (store objstore.Store, prefix string) { return c.inner.ObjectStore() }
+//
+// The store of a client with several clusters refuses all requests. Use that of [Client.Home].
+func (c *Client) ObjectStore() (store objstore.Store, prefix string) {
+	if c.several != nil {
+		return homes.NoStore{}, ""
+	}
+	return c.inner.ObjectStore()
+}
 
 // NodeInfo describes a log node.
 type NodeInfo struct {
@@ -200,10 +234,24 @@ func memberInfo(e protocol.Ensemble) []NodeInfo {
 	return out
 }
 
+// ClusterTime returns the present by the clocks of up to three nodes, as their median. It may be a
+// second and a round trip early. A program that deletes by age should hold its own clock against
+// it. It can fail with [ErrUnavailable] or [ErrClosed].
+func (c *Client) ClusterTime(ctx context.Context) (time.Time, error) {
+	if c.several != nil {
+		return time.Time{}, public(homes.Refuse("read the clocks"))
+	}
+	now, err := c.inner.ClusterTime(ctx)
+	return now, public(err)
+}
+
 // Nodes returns the registered log nodes, sorted by name. It can fail with [ErrUnavailable] or
 // [ErrClosed]. The list is never partial: if the metadata record of any node is damaged, the call
 // fails with ErrUnavailable.
 func (c *Client) Nodes(ctx context.Context) ([]NodeInfo, error) {
+	if c.several != nil {
+		return nil, public(homes.Refuse("list nodes"))
+	}
 	records, err := c.inner.AllNodes(ctx)
 	if err != nil {
 		return nil, public(err)
@@ -240,5 +288,8 @@ func (c *Client) Nodes(ctx context.Context) ([]NodeInfo, error) {
 // or written. [Config.Timeout] applies to each step and to each log that is checked, not to the
 // whole call.
 func (c *Client) RetireNode(ctx context.Context, name string) error {
+	if c.several != nil {
+		return public(homes.Refuse("retire a node"))
+	}
 	return public(c.inner.RetireNode(ctx, name))
 }

@@ -40,8 +40,8 @@ var (
 	// ErrTrimmed means that Trim or retention has removed the records. Error.To is the last trimmed
 	// LSN.
 	ErrTrimmed = failure.ErrTrimmed
-	// ErrHeld means that a [Hold] forbids a trim or a deletion. Nothing was removed. The message
-	// names the hold, and [Error.From] is the first record that it keeps.
+	// ErrHeld means that a [Hold] forbids a trim, a discard or a deletion. Nothing was removed. The
+	// message names the hold, and [Error.From] is the first record that it keeps.
 	ErrHeld = failure.ErrHeld
 	// ErrDataLoss means that committed records are missing from both the nodes and the archive.
 	// Error.From and Error.To give the range. Alert an operator.
@@ -68,13 +68,17 @@ var (
 // because a log is gone.
 var ErrDeleted = meta.ErrTombstone
 
+// ErrReplaced matches the error of a call that names a log by its ID, if another log has that log's
+// name by now. It is never the Kind of an error. The other log was not touched.
+var ErrReplaced = meta.ErrReplaced
+
 // ErrWrongKind matches an [ErrInvalid] for a log whose [Mark] names another kind of program. It is
 // never the Kind of an error. Nothing was changed, and nobody was fenced.
 var ErrWrongKind = meta.ErrWrongKind
 
 // ErrReadOnly matches an [ErrInvalid] for a log whose [Role] is not Writable, and the [ErrFenced]
 // of a writer whose log has moved to another cluster. It is never the Kind of an error. The message
-// names the log's home.
+// names the log's home. It also matches the [ErrUnavailable] of [Client.Home] during a switch.
 var ErrReadOnly = meta.ErrReadOnly
 
 // ErrUndecided matches an [ErrUnavailable] for a log whose writer failed during an append, so that

@@ -9,8 +9,8 @@ import (
 	"github.com/btrlog/btrlog/internal/protocol"
 )
 
-// Hold keeps a log's records from an LSN on. Retention stops there. A trim past it and a deletion
-// fail with [ErrHeld]. A log can have 64 holds.
+// Hold keeps a log's records from an LSN on. Retention stops there. A trim or a discard of such a
+// record fails with [ErrHeld], and so does a deletion. A log can have 64 holds.
 //
 // Holds need a cluster at format level 3, and the right to trim. Programs of release 0.2.0 refuse a
 // log while it has one, so a log's first hold fails with [ErrInvalid] if a node runs that release.
@@ -35,6 +35,20 @@ type Hold struct {
 	Renewed time.Time
 }
 
+// BeyondEnd, as [Hold.From], keeps no record. Such a hold only protects its log from deletion.
+const BeyondEnd = LSN(protocol.MaxLSN)
+
+// HoldsThrough returns the names of the holds that keep any record up to the given one. No hold
+// stops an accepted loss, so tell the owners of these that their records are gone.
+func (l LogInfo) HoldsThrough(last LSN) (names []string) {
+	for _, h := range l.Holds {
+		if h.From <= last {
+			names = append(names, h.Name)
+		}
+	}
+	return names
+}
+
 func holdsOf(r *meta.LogRecord) (holds []Hold) {
 	for _, h := range r.Holds {
 		holds = append(holds, Hold{h.Name, LSN(h.From), time.Duration(h.ExpiryMS) * time.Millisecond,
@@ -50,6 +64,10 @@ func (c *Client) SetHold(ctx context.Context, log string, h Hold) error {
 	if h.Expiry < 0 || h.StuckAfter < 0 {
 		return public(failure.Invalid("hold", log, "the times of a hold must not be negative"))
 	}
+	c, err := c.Home(ctx, log)
+	if err != nil {
+		return err
+	}
 	ms := func(d time.Duration) int64 { return (d + time.Millisecond - 1).Milliseconds() }
 	return public(c.inner.Change(ctx, "hold", log, func(ctx context.Context) (meta.Log, error) {
 		if err := c.inner.Catalog.AdmitHold(ctx, log); err != nil {
@@ -64,6 +82,10 @@ func (c *Client) SetHold(ctx context.Context, log string, h Hold) error {
 // ReleaseHold removes the hold with the Name and Log of h, if there is one. It can fail like
 // [Client.UpdateLog].
 func (c *Client) ReleaseHold(ctx context.Context, log string, h Hold) error {
+	c, err := c.Home(ctx, log)
+	if err != nil {
+		return err
+	}
 	return public(c.inner.Change(ctx, "release", log, func(ctx context.Context) (meta.Log, error) {
 		return c.inner.Catalog.ReleaseHolds(ctx, log, protocol.LogID(h.Log),
 			func(m meta.Hold) bool { return m.Name == h.Name })
@@ -72,6 +94,12 @@ func (c *Client) ReleaseHold(ctx context.Context, log string, h Hold) error {
 
 // DeleteHeld is like [Client.Delete], but also deletes a log that has holds, or is read-only. A
 // cluster that has deleted the copy of a log can never take another copy of that log.
+//
+// [Client.DeleteLog] can lift either check alone.
 func (c *Client) DeleteHeld(ctx context.Context, name string) error {
-	return public(c.inner.DeleteIf(ctx, name, func(*meta.LogRecord) error { return nil }))
+	c, err := c.Home(ctx, name)
+	if err != nil {
+		return err
+	}
+	return public(c.inner.Delete(ctx, c.deletion(LogInfo{Name: name}, Terms{Despite: DespiteHolds | DespiteRole})))
 }

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog/internal/client"
+	"github.com/btrlog/btrlog/internal/client/homes"
 	"github.com/btrlog/btrlog/internal/client/open"
 	"github.com/btrlog/btrlog/internal/client/read"
 	"github.com/btrlog/btrlog/internal/client/write"
@@ -153,6 +154,10 @@ func logInfo(l client.Log, err error) (LogInfo, error) {
 // ErrUnavailable is that too few nodes are registered. A failed call may still have created the log
 // if its error has Error.Unknown set, or if you set o.Nodes. Use [Client.Info] to find out.
 func (c *Client) Create(ctx context.Context, name string, o LogOptions) (LogInfo, error) {
+	c, err := c.homeOfNew(ctx, name)
+	if err != nil {
+		return LogInfo{}, err
+	}
 	o.takeDeprecated()
 	shape := Resize{o.Survive, o.Replicas, o.WriteQuorum, o.Zones}
 	return logInfo(c.inner.Create(ctx, name, o.options(), *shape.inner(), o.Nodes, meta.Mark(c.mark)))
@@ -161,6 +166,10 @@ func (c *Client) Create(ctx context.Context, name string, o LogOptions) (LogInfo
 // Info returns a log's metadata. It also reads the metadata of the log's nodes to set
 // [NodeInfo.Replaced]. It can fail with [ErrNotFound], [ErrUnavailable] or [ErrClosed].
 func (c *Client) Info(ctx context.Context, name string) (LogInfo, error) {
+	c, err := c.Home(ctx, name)
+	if err != nil {
+		return LogInfo{}, err
+	}
 	return logInfo(c.inner.Info(ctx, name))
 }
 
@@ -171,8 +180,12 @@ func (c *Client) Info(ctx context.Context, name string) (LogInfo, error) {
 // [Config.Timeout] limits the wait for each log. Time spent in the caller's loop body does not
 // count.
 func (c *Client) Logs(ctx context.Context, prefix string) iter.Seq2[LogInfo, error] {
+	list := c.inner.Logs
+	if c.several != nil {
+		list = c.several.Logs
+	}
 	return func(yield func(LogInfo, error) bool) {
-		for l, err := range c.inner.Logs(ctx, prefix) {
+		for l, err := range list(ctx, prefix) {
 			if !yield(logInfo(l, err)) {
 				return
 			}
@@ -195,12 +208,18 @@ func (c *Client) Logs(ctx context.Context, prefix string) iter.Seq2[LogInfo, err
 //
 // UpdateLog can fail with [ErrNotFound], [ErrInvalid], [ErrUnavailable] or [ErrClosed].
 func (c *Client) UpdateLog(ctx context.Context, name string, u LogUpdate) (LogInfo, error) {
-	return logInfo(c.inner.UpdateLog(ctx, name, c.mark.Kind, u.Resize.inner(), func(r *meta.Options) {
+	c, err := c.Home(ctx, name)
+	if err != nil {
+		return LogInfo{}, err
+	}
+	change := func(r *meta.Options) {
 		o, added := logOptions(*r), r.AddedOptions
 		u.apply(&o)
 		*r = o.options()
 		r.AddedOptions = added // options does not convert all of them
-	}))
+	}
+	return logInfo(c.inner.UpdateLog(ctx, client.Update{Name: name, ID: protocol.LogID(u.Log), Kind: c.mark.Kind,
+		Resize: u.Resize.inner(), Change: change, DryRun: u.DryRun}))
 }
 
 // MoveLog moves a log whose writer is silent to other nodes, without taking the log from that
@@ -212,56 +231,75 @@ func (c *Client) UpdateLog(ctx context.Context, name string, u LogUpdate) (LogIn
 // [Client.OpenWriter]. After [ErrWriterActive], the writer has the log: it was not silent, or it
 // took the log back during the move. It is safe to repeat the call.
 func (c *Client) MoveLog(ctx context.Context, name string, to MoveOptions) error {
+	c, err := c.Home(ctx, name)
+	if err != nil {
+		return err
+	}
 	o := open.Options{Nodes: to.Nodes, WriteQuorum: to.WriteQuorum, IfSilentFor: to.IfSilentFor}
 	return public(write.MoveLog(ctx, c.inner.Client, name, o))
 }
 
 // Trim is like [Writer.Trim], but does not need a writer and does not fence the current one. It
 // first finds the end of the log, so it can also fail like [Reader.Tail]. A [Mark] may forbid it.
+//
+// It trims the log that has the name when the call begins. If you have read the log to choose the
+// LSN, use [Client.TrimLog].
 func (c *Client) Trim(ctx context.Context, name string, before LSN) error {
-	return public(read.Trim(ctx, c.inner.Conn, name, protocol.LSN(before), c.mark.Kind))
+	c, err := c.Home(ctx, name)
+	if err != nil {
+		return err
+	}
+	return public(read.Trim(ctx, c.inner.Conn, protocol.LSN(before), c.trimmer(LogInfo{Name: name}, Terms{})))
 }
 
 // TrimPosition is like [Writer.TrimPosition], but does not need a writer and does not fence the
 // log's current writer.
 func (c *Client) TrimPosition(ctx context.Context, name string, before Position) error {
-	return public(c.inner.TrimPosition(ctx, name, protocol.Position(before), c.mark.Kind))
+	c, err := c.Home(ctx, name)
+	if err != nil {
+		return err
+	}
+	by := c.trimmer(LogInfo{Name: name}, Terms{})
+	_, err = read.TrimPosition(ctx, c.inner.Conn, protocol.Position(before), by, nil)
+	return public(err)
 }
 
 // Delete permanently removes a log. It fences the writer, records the deletion in the metadata, and
 // asks the nodes to drop their copies. An unreachable node keeps its copy, but the writer can no
-// longer commit. The nodes delete the archived objects in the background. The name can be reused
-// for a new, unrelated log.
+// longer commit. The nodes delete the archived objects in the background, and those beside the
+// log; see [Client.Sweep]. The name can be reused for a new, unrelated log.
 //
 // Delete returns [ErrNotFound] if the log does not exist. If Delete returns [ErrUnavailable], the
 // writer may already be fenced, but the log still exists. If Error.Unknown is also set, the log may
-// or may not exist. It is safe to repeat the call. A [Role] may forbid it.
+// or may not exist. A [Role] or a [Hold] may forbid it.
+//
+// It deletes the log that has the name when the call begins. To repeat a call safely, or if you
+// have read the log to decide on its deletion, use [Client.DeleteLog].
 func (c *Client) Delete(ctx context.Context, name string) error {
-	return public(c.inner.Delete(ctx, name))
+	c, err := c.Home(ctx, name)
+	if err != nil {
+		return err
+	}
+	return public(c.inner.Delete(ctx, c.deletion(LogInfo{Name: name}, Terms{})))
 }
 
 // DeleteUnchanged is like [Client.Delete], but returns [ErrFenced] and changes nothing if the log
 // has been opened or replaced since info was read. If the writer of that time could not append, as
 // with [WriterOptions.NoAppends], the log thus still ends where it did.
 func (c *Client) DeleteUnchanged(ctx context.Context, info LogInfo) error {
-	var opened Epoch
-	if n := len(info.History); n > 0 {
-		opened = info.History[n-1].Epoch
-	}
-	return public(c.inner.DeleteUnchanged(ctx, info.Name, protocol.LogID(info.ID), protocol.Epoch(opened)))
+	return c.DeleteLog(ctx, info, Terms{Unchanged: true})
 }
 
 // Discard gives up the end of a log, such as records that another program has appended by mistake.
-// It fences the writer, and records the LSNs from r.From to r.To as lost, as [AcceptLoss] would.
+// It records the LSNs from r.From to r.To as lost, as [AcceptLoss] would, and so ends the writer.
 // That cannot be undone. The next record gets the LSN after r.To, which may lie beyond the present
 // end. Discard ignores r.Epoch and r.At, and needs the right to trim.
 //
 // It returns [ErrInvalid] and discards nothing if id is not the log's, if the log has records
-// behind r.To, or if it ends before r.From − 1. A [Mark] may forbid it. It can also fail like
-// [Client.OpenWriter], and is safe to repeat.
+// behind r.To, or if it ends before r.From − 1. A [Mark] may forbid it, and so does a [Hold] that
+// keeps one of the records. It can also fail like [Client.OpenWriter], and is safe to repeat.
 func (c *Client) Discard(ctx context.Context, name string, id LogID, r LostRange) error {
-	lost := protocol.Lost{From: protocol.LSN(r.From), To: protocol.LSN(r.To), Skipped: r.Skipped}
-	return public(c.inner.Discard(ctx, name, protocol.LogID(id), c.mark.Kind, lost))
+	return c.DiscardLog(ctx, LogInfo{Name: name, ID: id}, r, Terms{})
 }
 
 // Mark says which program owns a log. It protects that program from mistakes, such as an append to
@@ -293,7 +331,20 @@ func (m Mark) String() string { return meta.Mark(m).String() }
 //
 // The logs that it creates get the mark. They get none if [Config.NoMarks] is set, if the cluster
 // is below format level 4, or if a node is older than release 0.4.0. [LogInfo.Mark] tells.
-func (c *Client) As(m Mark) *Client { return &Client{inner: c.inner, mark: m} }
+func (c *Client) As(m Mark) *Client {
+	acting := *c
+	acting.mark = m
+	return &acting
+}
+
+// AllowsMarks reports whether the logs that this client creates can get a mark; see [Client.As].
+func (c *Client) AllowsMarks(ctx context.Context) (bool, error) {
+	if c.several != nil {
+		return false, public(homes.Refuse("check marks"))
+	}
+	allowed, err := c.inner.AllowsMarks(ctx)
+	return allowed, public(err)
+}
 
 // SetMark replaces the mark of an existing log, and the zero Mark removes it. It fences nobody, and
 // needs the right to delete the log. If id is not zero, it must be the log's.
@@ -304,6 +355,10 @@ func (c *Client) As(m Mark) *Client { return &Client{inner: c.inner, mark: m} }
 // [ErrInvalid] if the cluster does not allow marks, or if the log has a retention limit and the
 // mark is not Trimmable. It can also fail like [Client.UpdateLog], and is safe to repeat.
 func (c *Client) SetMark(ctx context.Context, name string, id LogID, m Mark) error {
+	c, err := c.Home(ctx, name)
+	if err != nil {
+		return err
+	}
 	return public(c.inner.Change(ctx, "mark", name, func(ctx context.Context) (meta.Log, error) {
 		return c.inner.Catalog.SetMark(ctx, name, protocol.LogID(id), meta.Mark(m))
 	}))

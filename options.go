@@ -158,6 +158,10 @@ type LogUpdate struct {
 	RetainAge   *time.Duration
 	RetainBytes *int64
 	Resize      *Resize
+	// Log, if not zero, must be the log's ID. That protects a new log of the same name.
+	Log LogID
+	// DryRun makes the checks, changes nothing, and returns the metadata as it would be.
+	DryRun bool
 }
 
 func (u *LogUpdate) apply(o *LogOptions) {
@@ -225,6 +229,14 @@ type WriterOptions struct {
 	// NoAppends opens the log only to fence, move or recover it. Appends then fail with ErrInvalid.
 	// An open with NoAppends does not need the keys of an encrypted log.
 	NoAppends bool
+	// Log, if not zero, must be the log's ID. If another log has the name, the open fails with
+	// ErrNotFound and does not fence that log's writer.
+	Log LogID
+	// Resumes, if not zero, is the last [WriterInfo.Epoch] of a writer of this program that has
+	// ended. The open then fails with ErrFenced, and fences nobody, if another program has opened
+	// the log since. Moves by the cluster do not count, nor do failed opens with the same value.
+	// It needs Log.
+	Resumes Epoch
 }
 
 func (o WriterOptions) inner() open.Options {
@@ -238,6 +250,8 @@ func (o WriterOptions) inner() open.Options {
 		RetainBytes:   o.RetainBytes,
 		IfSilentFor:   o.IfSilentFor,
 		NoAppends:     o.NoAppends,
+		Log:           protocol.LogID(o.Log),
+		Resumes:       protocol.Epoch(o.Resumes),
 	}
 	if a := o.AcceptLoss; a != nil {
 		out.AcceptLoss = &open.AcceptLoss{

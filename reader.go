@@ -44,6 +44,10 @@ func recordOf(r read.Record) Record {
 // OpenReader opens a log for reading. It can fail with [ErrNotFound], [ErrUnavailable] or
 // [ErrClosed]. Opening needs no encryption keys, but Read, Scan and Follow check [Config.Keys].
 func (c *Client) OpenReader(ctx context.Context, name string) (*Reader, error) {
+	c, err := c.Home(ctx, name)
+	if err != nil {
+		return nil, err
+	}
 	return newReader(read.Open(ctx, c.inner.Conn, name))
 }
 
@@ -56,6 +60,10 @@ func (c *Client) OpenReader(ctx context.Context, name string) (*Reader, error) {
 // the archive as [ErrDataLoss] at once, even if a node could still fill the gap or the store's
 // listing is merely lagging. [Reader.Follow] checks for new objects every two seconds.
 func (c *Client) OpenArchiveReader(ctx context.Context, name string) (*Reader, error) {
+	c, err := c.Home(ctx, name)
+	if err != nil {
+		return nil, err
+	}
 	return newReader(read.OpenArchive(ctx, c.inner.Conn, name))
 }
 

@@ -34,7 +34,12 @@ type Stats struct {
 }
 
 // Stats returns the client's current state. It briefly locks each open writer in turn.
-func (c *Client) Stats() Stats { return Stats(write.StatsOf(c.inner.Conn)) }
+func (c *Client) Stats() Stats {
+	if c.several != nil {
+		return Stats(c.several.Stats())
+	}
+	return Stats(write.StatsOf(c.inner.Conn))
+}
 
 // MetricDescs describes the metrics that [Client.Metrics] returns. The caller must not modify the
 // result.
@@ -43,7 +48,12 @@ func MetricDescs() []*metrics.Desc { return client.MetricDescs() }
 // Metrics returns the current values of the client's metrics. Use [metrics.Write] to serve them in
 // the Prometheus text format, or register them with the integrations/prometheus module. Metrics are
 // always recorded, at the cost of a few atomic additions per record.
-func (c *Client) Metrics() []metrics.Family { return c.inner.Metrics() }
+func (c *Client) Metrics() []metrics.Family {
+	if c.several != nil {
+		return c.several.Metrics()
+	}
+	return c.inner.Metrics()
+}
 
 // ReaderStats counts the records that Scan and Follow have read, by source.
 type ReaderStats struct {

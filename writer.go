@@ -38,6 +38,10 @@ type Writer struct {
 // It is safe to repeat a failed call. If the call used [AcceptLoss], get the new epoch from
 // [Client.Info] before you repeat it.
 func (c *Client) OpenWriter(ctx context.Context, name string, o WriterOptions) (*Writer, error) {
+	c, err := c.Home(ctx, name)
+	if err != nil {
+		return nil, err
+	}
 	options := o.inner()
 	options.Kind = c.mark.Kind
 	w, err := write.Open(ctx, c.inner.Client, name, options)

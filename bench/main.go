@@ -17,23 +17,17 @@ import (
 	"github.com/btrlog/btrlog/bench/floor"
 	"github.com/btrlog/btrlog/bench/internal/appendpath"
 	"github.com/btrlog/btrlog/bench/internal/archive"
-	"github.com/btrlog/btrlog/bench/internal/busy"
 	"github.com/btrlog/btrlog/bench/internal/crowd"
 	"github.com/btrlog/btrlog/bench/internal/databases"
 	"github.com/btrlog/btrlog/bench/internal/drill"
-	"github.com/btrlog/btrlog/bench/internal/encryption"
 	"github.com/btrlog/btrlog/bench/internal/failover"
-	"github.com/btrlog/btrlog/bench/internal/full"
-	"github.com/btrlog/btrlog/bench/internal/handover"
 	"github.com/btrlog/btrlog/bench/internal/heal"
 	"github.com/btrlog/btrlog/bench/internal/latency"
-	loadcmd "github.com/btrlog/btrlog/bench/internal/load"
 	"github.com/btrlog/btrlog/bench/internal/lstpeers"
 	"github.com/btrlog/btrlog/bench/internal/manylogs"
 	"github.com/btrlog/btrlog/bench/internal/overlap"
 	"github.com/btrlog/btrlog/bench/internal/paper"
 	"github.com/btrlog/btrlog/bench/internal/raft"
-	"github.com/btrlog/btrlog/bench/internal/reads"
 	"github.com/btrlog/btrlog/bench/internal/release"
 	"github.com/btrlog/btrlog/bench/internal/scale"
 	"github.com/btrlog/btrlog/bench/internal/security"
@@ -56,23 +50,16 @@ var commands = []command{
 	{"archive", "the cost of archiving, and the speed of reading the archive", archive.Main},
 	{"crowd", "rate and fairness of many client processes, and a lone commit beside them", crowd.Main},
 	{"databases", "pgbench and YCSB-A, by where the database's log is", databases.Main},
-	{"disks", "nodes with two slow disks compared with nodes with one", busy.Disks},
 	{"drill", "destroy the hosts of four databases, restore them, and count the lost writes", drill.Main},
-	{"encryption", "an encrypted log compared with an unencrypted one", encryption.Main},
 	{"failover", "each stage of a takeover, compared with its floor", failover.Main},
-	{"busy", "rate and memory of many logs that append as fast as they may", busy.Main},
-	{"full", "how long logs wait on nodes with the smallest disk budget", full.Main},
-	{"handover", "how soon two busy logs get a shard each, and how long they pause", handover.Main},
 	{"heal", "a zone outage, a dead node, drains and idle writers", heal.Main},
 	{"latency", "one append compared with the hardware floor", latency.Main},
-	{"load", "throughput and latency at fixed rates", loadcmd.Main},
 	{"lstpeers", "the storage engine against its targets and against other engines", lstpeers.Main},
 	{"manylogs", "memory, fairness, takeover, listing and the dashboard with many logs", manylogs.Main},
 	{"overlap", "latency with several writes in flight, for each engine", overlap.Main},
 	{"paper", "the experiments of the BtrLog paper", paper.Main},
 	{"profile", "the nodes' CPU profile, which guides the compiler", release.Profile},
 	{"raft", "the store for hashicorp/raft compared with raft-wal and raft-boltdb", raft.Main},
-	{"reads", "a follower while the object store fails, and Tail while a node hangs", reads.Main},
 	{"release", "one log's latency, rate and CPU time compared with the last release", release.Main},
 	{"scale", "idle requests, status, restarts and healing with 100,000 logs or 60 nodes", scale.Main},
 	{"security", "the cost of sealed traffic, rotation under load, and quotas", security.Main},

@@ -11,11 +11,11 @@ replace (
 )
 
 require (
-	github.com/btrlog/btrlog v0.0.0-20261230174820-fe96bd954df1
-	github.com/btrlog/btrlog/compress/zstd v0.0.0-20261230174820-fe96bd954df1
-	github.com/btrlog/btrlog/objstore/azure v0.0.0-20261230174820-fe96bd954df1
-	github.com/btrlog/btrlog/objstore/gcs v0.0.0-20261230174820-fe96bd954df1
-	github.com/btrlog/btrlog/objstore/s3 v0.0.0-20261230174820-fe96bd954df1
+	github.com/btrlog/btrlog v0.0.0-20270101133821-6d93993b1b32
+	github.com/btrlog/btrlog/compress/zstd v0.0.0-20270101133821-6d93993b1b32
+	github.com/btrlog/btrlog/objstore/azure v0.0.0-20270101133821-6d93993b1b32
+	github.com/btrlog/btrlog/objstore/gcs v0.0.0-20270101133821-6d93993b1b32
+	github.com/btrlog/btrlog/objstore/s3 v0.0.0-20270101133821-6d93993b1b32
 )
 
 require (
@@ -92,5 +92,5 @@ require (
 	google.golang.org/genproto/googleapis/api v0.0.0-20260630182238-925bb5da69e7 // indirect
 	google.golang.org/genproto/googleapis/rpc v0.0.0-20260630182238-925bb5da69e7 // indirect
 	google.golang.org/grpc v1.83.2 // indirect
-	google.golang.org/protobuf v1.36.11 // indirect
+	google.golang.org/protobuf v1.36.12 // indirect
 )

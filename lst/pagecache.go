@@ -1,10 +1,6 @@
 package lst
 
-import (
-	"time"
-
-	"github.com/btrlog/btrlog/lst/vfs"
-)
+import "time"
 
 // Direct writes bypass the page cache. Once a record has left the tail cache, its first read would
 // go to the device, which is a hundred times slower than memory. The background goroutine therefore
@@ -59,16 +55,8 @@ func (s *Store) warmNext() bool {
 		s.warm += pos(n)
 	}
 	s.mu.Unlock()
-	if n <= 0 {
-		return true
+	if n > 0 {
+		s.index.files.warm(byteRun{from: at, to: at + pos(n)})
 	}
-	h, err := s.index.files.acquire(f)
-	if err != nil {
-		return true // the file was dropped, or a reader will report the error
-	}
-	if w, ok := h.f.(vfs.Warmer); ok {
-		w.Warm(at.off(), n)
-	}
-	h.release()
 	return true
 }

@@ -333,6 +333,10 @@ func TestPipelineBesideBackgroundWork(t *testing.T) {
 		}
 	}
 	r.must(errors.Join(r.pipe.Close(), r.store.Close()))
+
+	// With its budget, the store would go on dropping files during the check.
+	opt.DiskBudgetBytes = 0
+	opt.DropOldest = false
 	s := mustOpen(t, "/s", opt)
 	defer func() { r.must(s.Close()) }()
 	st, _ := s.View().Stat(sid(1))

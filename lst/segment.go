@@ -5,12 +5,12 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"sync"
 	"sync/atomic"
 	"syscall"
 	"time"
 	"unsafe"
 
+	"github.com/btrlog/btrlog/internal/base/slowlock"
 	"github.com/btrlog/btrlog/lst/vfs"
 )
 
@@ -81,7 +81,7 @@ const (
 
 // directState records the support for direct I/O. The first goroutine that opens a file sets it.
 type directState struct {
-	mu      sync.Mutex
+	mu      slowlock.Mutex
 	support directSupport
 	why     string
 	sector  atomic.Int64 // the device's physical sector, once it is known

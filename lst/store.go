@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/btrlog/btrlog/internal/base/slowlock"
 	"github.com/btrlog/btrlog/lst/vfs"
 )
 
@@ -32,12 +33,12 @@ type Store struct {
 	accepted []*Batch // used only by the leader
 
 	salvagePending atomic.Bool // the salvaged state is not in a snapshot yet
-	salvageMu      sync.Mutex
-	syncMu         sync.Mutex // one Sync at a time
-	reclaimMu      sync.Mutex // one Reclaim at a time
+	salvageMu      slowlock.Mutex
+	syncMu         slowlock.Mutex // one Sync at a time
+	reclaimMu      slowlock.Mutex // one Reclaim at a time
 
 	// mu guards the fields below.
-	mu             sync.Mutex
+	mu             slowlock.Mutex
 	cond           *sync.Cond
 	err            error // the first fatal error; never cleared
 	closed         bool

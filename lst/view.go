@@ -368,6 +368,7 @@ type Iterator struct {
 	windowAt pos
 	last     pos // end of the previous record
 	back     bool
+	ahead    prefetcher
 	leaf     *leaf
 	nodes    int
 	err      error
@@ -453,7 +454,7 @@ func (it *Iterator) read(seq uint64, ver uint32) bool {
 		f := x.files.get(s.at.seg())
 		sequential := it.last != 0 && s.at > it.last && s.at-it.last < readAhead/4
 		it.last = s.at + pos(s.n)
-		if f != nil && it.windowed(from, n, sequential) {
+		if f != nil && it.windowed(seq, from, n, sequential) {
 			raw := it.window[from-it.windowAt:][:n]
 			if recordOK(raw, s.at, f.salt(), it.id, seq) {
 				it.value = raw[recordCRCBytes:]
@@ -474,13 +475,18 @@ func (it *Iterator) read(seq uint64, ver uint32) bool {
 }
 
 // windowed reports whether [at, at+n) is in the read-ahead window. It first refills the window if
-// the records so far were adjacent on disk.
-func (it *Iterator) windowed(at pos, n int, sequential bool) bool {
+// the records so far were adjacent on disk, or if Prefetch has found that the next ones are.
+func (it *Iterator) windowed(seq uint64, at pos, n int, sequential bool) bool {
 	inside := func() bool {
 		return len(it.window) > 0 && at >= it.windowAt && at+pos(n) <= it.windowAt+pos(len(it.window))
 	}
 	if inside() {
 		return true
+	}
+	length := readAhead
+	if it.ahead.wanted {
+		length = min(length, it.runAt(seq, at))
+		sequential = length > n
 	}
 	if !sequential || n > readAhead/2 {
 		return false
@@ -491,7 +497,7 @@ func (it *Iterator) windowed(at pos, n int, sequential bool) bool {
 	if cap(it.window) < readAhead {
 		it.window = make([]byte, readAhead)
 	}
-	it.window = it.window[:readAhead]
+	it.window = it.window[:length]
 	got := it.view.index.files.readSome(it.window, at)
 	it.window, it.windowAt = it.window[:got], at
 	return inside()

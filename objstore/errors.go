@@ -38,6 +38,10 @@ var (
 	ErrDenied = errors.New("access denied")
 )
 
+// ErrDeniedToNode is the cause of an ErrUnavailable from a node that serves as a proxy. The store
+// has denied the node's own read, which says nothing about the caller's credentials.
+var ErrDeniedToNode = errors.New("the store denies this read to the node")
+
 // Error is the error type that all Store methods return.
 type Error struct {
 	Store string // the store's String

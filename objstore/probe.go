@@ -1,6 +1,7 @@
 package objstore
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"encoding/hex"
@@ -21,8 +22,8 @@ const (
 // is broken. Without write conditions, two writers could both believe that they own a log. For the
 // other properties, the error wraps the first [Lack] of [SelfTest] that is needed.
 //
-// Probe uses scratch keys under prefix and deletes them afterwards. It first tests each condition
-// with sequential requests. Then, on each of 4 keys, it makes 8 writers race. The whole test takes
+// Probe uses scratch keys under prefix and deletes them afterwards. It tests each condition with
+// sequential requests. Meanwhile, it makes 8 writers race, 12 times on 8 keys. The whole test takes
 // about 150 requests. A store that violates a condition only rarely can still pass the probe.
 // Several processes may probe a store concurrently.
 func Probe(ctx context.Context, s Store, prefix string) error {
@@ -50,6 +51,8 @@ type prober struct {
 	s    Store
 	base string
 	keys []string
+
+	ownETag, listedETag string // of the sample, by Head and by List
 }
 
 func (p *prober) key(name string) string {
@@ -63,46 +66,59 @@ const (
 	replaceBroken = "replace-if-match (If-Match) is broken"
 )
 
-func (p *prober) run() error {
-	if err := p.create(); err != nil {
-		return err
-	}
-	if err := p.replace(); err != nil {
-		return err
-	}
-	// Run the rounds concurrently on separate keys, because some stores allow only one write per
-	// object per second.
+// together runs steps at once, and returns the first error in their order. Each request to a store
+// in a cloud takes tens of milliseconds, for which a node's start waits.
+func together(steps ...func() error) error {
+	failed := make([]error, len(steps))
 	var wg sync.WaitGroup
-	var failed [probeRounds]error
-	for round := range probeRounds {
-		key := p.key(fmt.Sprintf("race%d", round))
-		wg.Go(func() { failed[round] = p.round(key) })
+	for i, step := range steps {
+		wg.Go(func() { failed[i] = step() })
 	}
 	wg.Wait()
-	for _, err := range failed {
-		if err != nil {
-			return err
-		}
-	}
-	return nil
+	return cmp.Or(failed...)
 }
 
-// round runs one race to create an object and two races to replace it.
-func (p *prober) round(key string) error {
-	body, err := p.race(key, "create", IfAbsent(), createBroken)
-	if err != nil {
+// run tests the conditions, and writes the sample. Each test has its own key, because some stores
+// allow only one write per object per second.
+func (p *prober) run() error {
+	created, replaced, sample := p.key("create"), p.key("replace"), p.key(sampleName)
+	steps := []func() error{
+		func() error {
+			if err := p.create(created); err != nil {
+				return err
+			}
+			return p.mustPut(sample, sampleBody, IfAbsent())
+		},
+		p.replaceAbsent,
+		func() error { return p.replace(replaced) },
+	}
+	for round := range probeRounds {
+		contested := p.key(fmt.Sprintf("race%d", round))
+		given := p.key(fmt.Sprintf("swap%d", round))
+		steps = append(steps,
+			func() error { return p.raceToCreateAndReplace(contested) },
+			func() error { return p.raceToReplace(given) })
+	}
+	return together(steps...)
+}
+
+func (p *prober) raceToCreateAndReplace(key string) error {
+	info, err := p.race(key, "create", IfAbsent(), createBroken)
+	if err == nil {
+		_, err = p.race(key, "swap", IfMatch(info.ETag), replaceBroken)
+	}
+	return err
+}
+
+func (p *prober) raceToReplace(key string) error {
+	if err := p.mustPut(key, "first", Always()); err != nil {
 		return err
 	}
-	for swap := range 2 {
-		info, err := p.readBack(key, body)
-		if err != nil {
-			return err
-		}
-		if body, err = p.race(key, fmt.Sprintf("swap%d", swap), IfMatch(info.ETag), replaceBroken); err != nil {
-			return err
-		}
+	info, err := p.readBack(key, "first")
+	if err == nil {
+		_, err = p.race(key, "swap", IfMatch(info.ETag), replaceBroken)
 	}
-	return nil
+	return err
 }
 
 // broken attributes err to a broken condition, unless err is an access or availability error.
@@ -113,8 +129,7 @@ func broken(condition, what string, err error) error {
 	return fmt.Errorf("%s: %s: %w", condition, what, err)
 }
 
-func (p *prober) create() error {
-	key := p.key("create")
+func (p *prober) create(key string) error {
 	if err := p.mustPut(key, "first", IfAbsent()); err != nil {
 		return broken(createBroken, "creating a fresh key", err)
 	}
@@ -127,11 +142,16 @@ func (p *prober) create() error {
 	return nil
 }
 
-func (p *prober) replace() error {
-	key := p.key("replace")
-	if err := p.mustFail(key, "zero", IfMatch("d41d8cd98f00b204e9800998ecf8427e")); err != nil {
-		return broken(replaceBroken, "replacing an absent key", err)
+func (p *prober) replaceAbsent() error {
+	err := p.mustFail(p.absent(), "zero", IfMatch("d41d8cd98f00b204e9800998ecf8427e"))
+	if err == nil {
+		return nil
 	}
+	_ = p.s.Delete(p.ctx, p.absent()) // the store may have created it
+	return broken(replaceBroken, "replacing an absent key", err)
+}
+
+func (p *prober) replace(key string) error {
 	if err := p.mustPut(key, "first", Always()); err != nil {
 		return err
 	}
@@ -224,8 +244,8 @@ func (p *prober) readBack(key, want string) (Info, error) {
 	return Info{}, err
 }
 
-// race runs concurrent writes with the same condition and returns the winner's body.
-func (p *prober) race(key, name string, c Condition, condition string) (string, error) {
+// race runs concurrent writes with the same condition and returns the winner's version.
+func (p *prober) race(key, name string, c Condition, condition string) (Info, error) {
 	var (
 		wg      sync.WaitGroup
 		ready   sync.WaitGroup
@@ -250,28 +270,28 @@ func (p *prober) race(key, name string, c Condition, condition string) (string, 
 		case errors.Is(err, ErrUnknown), Retryable(err):
 			open = true
 		case !errors.Is(err, ErrPrecondition):
-			return "", err
+			return Info{}, err
 		}
 	}
 	if len(winners) > 1 {
-		return "", fmt.Errorf("%s under concurrency: writers %v all succeeded on one key", condition, winners)
+		return Info{}, fmt.Errorf("%s under concurrency: writers %v all succeeded on one key", condition, winners)
 	}
-	got, _, err := ReadAll(p.ctx, p.s, key, 1024)
+	got, info, err := ReadAll(p.ctx, p.s, key, 1024)
 	if err != nil {
-		return "", fmt.Errorf("reading %q after a race: %w", key, err)
+		return Info{}, fmt.Errorf("reading %q after a race: %w", key, err)
 	}
 	if len(winners) == 1 && string(got) != body(winners[0]) {
-		return "", fmt.Errorf("%s under concurrency: writer %d succeeded but the key holds %q",
+		return Info{}, fmt.Errorf("%s under concurrency: writer %d succeeded but the key holds %q",
 			condition, winners[0], got)
 	}
 	if len(winners) == 0 && !open {
 		for i := range probeRacers {
 			// An SDK that retries can turn a lost reply into a failed precondition.
 			if string(got) == body(i) {
-				return string(got), nil
+				return info, nil
 			}
 		}
-		return "", fmt.Errorf("%s under concurrency: all writers were refused", condition)
+		return Info{}, fmt.Errorf("%s under concurrency: all writers were refused", condition)
 	}
-	return string(got), nil
+	return info, nil
 }

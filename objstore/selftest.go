@@ -31,34 +31,64 @@ func (l *Lack) Unwrap() error { return l.Err }
 // listings and deletion. A Lack whose error is [Retryable] may go away.
 func SelfTest(ctx context.Context, s Store, prefix string) ([]*Lack, error) {
 	p := newProber(ctx, s, prefix)
-	err := p.run()
-	if err == nil {
-		err = p.mustPut(p.key(sampleName), sampleBody, IfAbsent())
-	}
-	if err != nil {
+	if err := p.run(); err != nil {
 		_ = p.deletion() // leftover objects are harmless, because their names are never reused
 		return nil, selfTestError(s, err)
 	}
+
+	absence := &property{name: "reporting a missing object", needed: true, run: p.absence}
+	ranges := &property{name: "reading a range", needed: true, run: p.ranges}
+	metadata := &property{name: "storing metadata", run: p.metadata}
+	listing := &property{name: "listing by prefix, in key order", needed: true, run: p.listing}
+	pages := &property{name: "listing in pages, after a given key", needed: true, run: p.pages}
+	// A sound store passes at the first attempt, so only the repetitions take turns.
+	_ = together(absence.attempt, ranges.attempt, metadata.attempt, listing.attempt, pages.attempt)
+
 	var lacks []*Lack
-	test := func(property string, needed bool, run func() error) bool {
-		err := run()
-		pauses := retry.Backoff{First: propertyPause, Longest: (propertyTries - 1) * propertyPause}
-		for try := 1; try < propertyTries && mayPass(err) && retry.Sleep(p.ctx, pauses.Next()) == nil; try++ {
-			err = run()
-		}
+	test := func(t *property) bool {
+		err := t.settle(ctx)
 		if err != nil {
-			lacks = append(lacks, &Lack{property, needed && !errors.Is(err, errNotListed), err})
+			lacks = append(lacks, &Lack{t.name, t.needed && !errors.Is(err, errNotListed), err})
 		}
 		return err == nil
 	}
-	test("reporting a missing object", true, p.absence)
-	test("reading a range", true, p.ranges)
-	test("storing metadata", false, p.metadata)
-	if test("listing by prefix, in key order", true, p.listing) {
-		test("listing in pages, after a given key", true, p.pages)
+	test(absence)
+	test(ranges)
+	test(metadata)
+	if test(listing) {
+		test(pages)
+		test(&property{name: "listing an object's own ETag", run: p.etags})
 	}
-	test("deleting", false, p.deletion)
+	test(&property{name: "deleting", run: p.deletion})
 	return lacks, nil
+}
+
+// property is one test of SelfTest.
+type property struct {
+	name   string
+	needed bool
+	run    func() error
+	passed bool
+}
+
+// attempt runs the test ahead of its turn. A failure then does not count.
+func (t *property) attempt() error {
+	err := t.run()
+	t.passed = err == nil
+	return err
+}
+
+// settle repeats the test until it has passed, or cannot.
+func (t *property) settle(ctx context.Context) error {
+	if t.passed {
+		return nil
+	}
+	err := t.run()
+	pauses := retry.Backoff{First: propertyPause, Longest: (propertyTries - 1) * propertyPause}
+	for try := 1; try < propertyTries && mayPass(err) && retry.Sleep(ctx, pauses.Next()) == nil; try++ {
+		err = t.run()
+	}
+	return err
 }
 
 func selfTestError(s Store, err error) error {
@@ -69,7 +99,7 @@ const (
 	propertyTries = 4
 	propertyPause = 25 * time.Millisecond
 
-	// The sample is written last, but sorts first.
+	// The sample is written after another key, but sorts first.
 	sampleName = "a"
 	sampleBody = "0123456789"
 )
@@ -87,11 +117,15 @@ func mayPass(err error) bool {
 }
 
 func (p *prober) sample() string { return p.base + "-" + sampleName }
+func (p *prober) absent() string { return p.base + "-absent" }
 
 // wantAbsent checks that Get and Head say that the key does not exist.
 func (p *prober) wantAbsent(key string) error {
-	_, _, get := ReadAll(p.ctx, p.s, key, 1024)
-	_, head := p.s.Head(p.ctx, key)
+	var get, head error
+	var wg sync.WaitGroup
+	wg.Go(func() { _, _, get = ReadAll(p.ctx, p.s, key, 1024) })
+	_, head = p.s.Head(p.ctx, key)
+	wg.Wait()
 	for _, err := range []error{get, head} {
 		if err == nil {
 			return fmt.Errorf("%q can be read, but should not exist", key)
@@ -102,22 +136,28 @@ func (p *prober) wantAbsent(key string) error {
 	return nil
 }
 
-func (p *prober) absence() error { return p.wantAbsent(p.base + "-absent") }
+func (p *prober) absence() error { return p.wantAbsent(p.absent()) }
 
 func (p *prober) ranges() error {
-	for _, r := range []Range{{Offset: 0, Length: 1}, {Offset: 3, Length: 4}, {Offset: 8, Length: 2}} {
-		body, info, err := p.s.Get(p.ctx, p.sample(), r)
-		if err != nil {
-			return err
-		}
-		got, err := io.ReadAll(io.LimitReader(body, 1024))
-		_ = body.Close() // the read has reported any error
-		if err != nil {
-			return err
-		}
-		if want := sampleBody[r.Offset:][:r.Length]; string(got) != want || info.Size != int64(len(sampleBody)) {
-			return fmt.Errorf("got %q of an object of %d bytes, want %q of %d", got, info.Size, want, len(sampleBody))
-		}
+	return together(
+		func() error { return p.readRange(Range{Offset: 0, Length: 1}) },
+		func() error { return p.readRange(Range{Offset: 3, Length: 4}) },
+		func() error { return p.readRange(Range{Offset: 8, Length: 2}) },
+	)
+}
+
+func (p *prober) readRange(r Range) error {
+	body, info, err := p.s.Get(p.ctx, p.sample(), r)
+	if err != nil {
+		return err
+	}
+	got, err := io.ReadAll(io.LimitReader(body, 1024))
+	_ = body.Close() // the read has reported any error
+	if err != nil {
+		return err
+	}
+	if want := sampleBody[r.Offset:][:r.Length]; string(got) != want || info.Size != int64(len(sampleBody)) {
+		return fmt.Errorf("got %q of an object of %d bytes, want %q of %d", got, info.Size, want, len(sampleBody))
 	}
 	return nil
 }
@@ -127,6 +167,7 @@ func (p *prober) metadata() error {
 	if err != nil {
 		return err
 	}
+	p.ownETag = info.ETag
 	for name, want := range probeMetadata {
 		if got := info.Metadata[name]; got != want || info.Size != int64(len(sampleBody)) {
 			return fmt.Errorf("an object of %d bytes with %s=%s came back as one of %d with %q; without metadata, "+
@@ -155,6 +196,9 @@ func (p *prober) list(after string, limit int) (keys []string, more bool, err er
 			return nil, false, fmt.Errorf("%q is listed after %q", o.Key, after)
 		case o.ETag == "", o.Key == p.sample() && o.Size != int64(len(sampleBody)):
 			return nil, false, fmt.Errorf("%q is listed with the wrong size (%d) or without an ETag", o.Key, o.Size)
+		}
+		if o.Key == p.sample() {
+			p.listedETag = o.ETag
 		}
 		keys, after = append(keys, o.Key), o.Key
 	}
@@ -194,6 +238,15 @@ func (p *prober) pages() error {
 	return nil
 }
 
+// etags compares what the earlier tests have seen.
+func (p *prober) etags() error {
+	if p.ownETag == "" || p.ownETag == p.listedETag {
+		return nil
+	}
+	return fmt.Errorf("an object with the ETag %s is listed with %s; every record will look changed, "+
+		"so each scan will read all logs", p.ownETag, p.listedETag)
+}
+
 // deletion removes the scratch objects.
 func (p *prober) deletion() error {
 	var wg sync.WaitGroup
@@ -203,7 +256,7 @@ func (p *prober) deletion() error {
 	}
 	wg.Wait()
 	err := cmp.Or(failed...)
-	if err == nil && slices.Contains(p.keys, p.sample()) {
+	if err == nil {
 		err = p.wantAbsent(p.sample())
 	}
 	if err != nil {

@@ -59,6 +59,10 @@ func (s flawed) List(ctx context.Context, prefix, after string, limit int) (objs
 		slices.Reverse(page.Objects)
 	case "lists no sizes":
 		page.Objects[0].Size = 0
+	case "lists other ETags":
+		for i := range page.Objects {
+			page.Objects[i].ETag += "-listed"
+		}
 	case "hides further pages":
 		page.More = false
 	case "lags":
@@ -84,6 +88,7 @@ func TestSelfTestNamesWhatIsLacking(t *testing.T) {
 		{"refuses a start", "listing in pages", true},
 		{"hides further pages", "listing in pages", true},
 		{"lags", "listing by prefix", false},
+		{"lists other ETags", "listing an object's own ETag", false},
 		{"drops metadata", "storing metadata", false},
 		{"denies deletion", "deleting", false},
 		{"ignores deletion", "deleting", false},

@@ -32,6 +32,8 @@ import (
 	"io"
 	"iter"
 	"time"
+
+	"github.com/btrlog/btrlog/internal/base/timelimit"
 )
 
 // These limits apply to every backend, so that programs are portable between backends.
@@ -51,7 +53,8 @@ const (
 type Store interface {
 	// Put writes an object if cond holds, and returns the object's Info. The store does not modify
 	// or retain body or meta. The meta argument may be nil; see [CheckMetadata]. To act on
-	// a failed condition, call Put through [Write] or [Create].
+	// a failed condition, call Put through [Write] or [Create]. While it sends a large body, the
+	// store reports [Progress].
 	//
 	// Errors: ErrPrecondition (also for IfMatch on an absent key), ErrConflict, ErrUnavailable,
 	// ErrUnknown, ErrInvalid, ErrTooLarge, ErrDenied.
@@ -212,7 +215,7 @@ func ReadAll(ctx context.Context, s Store, key string, maxBytes int64) ([]byte, 
 			Err: fmt.Errorf("object has %d bytes, the reader accepts %d", info.Size, maxBytes)}
 	}
 	body := make([]byte, info.Size)
-	if _, err := io.ReadFull(r, body); err != nil {
+	if _, err := io.ReadFull(timelimit.Metered(ctx, r), body); err != nil {
 		return nil, info, readError(s, key, err)
 	}
 	// Read to EOF, because that is where a backend reports damage or truncation.

@@ -13,7 +13,6 @@ import (
 
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/objstore"
-	"github.com/btrlog/btrlog/retry"
 )
 
 const (
@@ -29,8 +28,12 @@ type CopyOptions struct {
 	Formats []Format
 	// Fence ends the source's writer first, and returns only when the copy is archived. The result
 	// then lets [btrlog.Client.DeleteUnchanged] delete the source. Without Fence, the copy has the
-	// records that were committed at the start.
+	// records and the objects that the source had at one moment during the call.
 	Fence bool
+	// Source, if not zero, must be the source's ID.
+	Source btrlog.LogID
+	// DryRun makes the checks with which a copy begins, and creates and fences nothing.
+	DryRun bool
 	// Progress, if not nil, is called with the number of further records and bytes that are copied.
 	Progress func(records, bytes int64)
 	// Step, if not nil, learns what Copy begins to do.
@@ -44,6 +47,8 @@ type Copying struct {
 	options  CopyOptions
 	out      Transcript // of To
 	written  hash.Hash  // of all that was appended
+	// hasRecords means that the copy may have some.
+	hasRecords bool
 }
 
 // Stored reports that so many bytes of objects were copied.
@@ -79,7 +84,14 @@ func Copy(
 	if err != nil {
 		return Site{}, err
 	}
-	// The copy comes before the fence, so that a name that is taken leaves the writer alone.
+	if err := c.check(ctx, to, name); err != nil {
+		return Site{}, err
+	}
+	if o.DryRun {
+		return c.From, nil
+	}
+
+	// The copy comes before the fence, so that a cluster without room leaves the writer alone.
 	if err := c.create(ctx, to, name); err != nil {
 		return Site{}, err
 	}
@@ -93,6 +105,9 @@ func Copy(
 func (c *Copying) inspect(ctx context.Context, client *btrlog.Client, source string) (format Format, err error) {
 	if c.From, err = openSite(ctx, client, source); err != nil {
 		return format, err
+	}
+	if id := c.options.Source; id != 0 && id != c.From.Info.ID {
+		return format, errReplaced(source)
 	}
 	if _, err := c.From.Reader.EncryptObject("", nil); err != nil { // the keys are wrong
 		return format, err
@@ -118,6 +133,41 @@ func (c *Copying) inspect(ctx context.Context, client *btrlog.Client, source str
 	return format, err
 }
 
+// check finds the missing rights that would stop the copy halfway, and a name that is taken.
+func (c *Copying) check(ctx context.Context, to *btrlog.Client, name string) error {
+	source := &c.From.Info
+	if c.options.Fence {
+		if err := c.From.Client.CheckRights(ctx, source.Name, btrlog.RightAppend); err != nil {
+			return err
+		}
+	}
+
+	needs := btrlog.RightCreate | btrlog.RightAppend
+	retains := source.Options.RetainAge != 0 || source.Options.RetainBytes != 0
+	if source.TrimBefore > 1 || len(source.Lost) > 0 || retains {
+		needs |= btrlog.RightTrim
+	}
+	marked, err := to.AllowsMarks(ctx)
+	if err != nil {
+		return err
+	}
+	if marked { // the copy's mark changes when it is finished
+		needs |= btrlog.RightDelete
+	}
+	if err := to.CheckRights(ctx, name, needs); err != nil {
+		return err
+	}
+
+	_, err = to.Info(ctx, name)
+	switch {
+	case err == nil:
+		return &btrlog.Error{Kind: btrlog.ErrExists, Op: "create", Log: name}
+	case errors.Is(err, btrlog.ErrNotFound):
+		return nil
+	}
+	return err
+}
+
 func (c *Copying) create(ctx context.Context, client *btrlog.Client, name string) (err error) {
 	like := c.From.Info.Options
 	// Retention comes last, or it could overtake the verification.
@@ -129,22 +179,34 @@ func (c *Copying) create(ctx context.Context, client *btrlog.Client, name string
 		o.Zones = like.Zones
 	}
 	client = client.As(btrlog.Mark{Kind: unfinished})
-	if _, err := client.Create(ctx, name, o); err != nil {
-		return err
-	}
-	c.To, err = openSite(ctx, client, name)
+	c.To.Client = client
+	c.To.Info, err = client.Create(ctx, name, o)
 	c.out = Transcript{Client: client, Log: c.To.Info}
 	return err
 }
 
+func (c *Copying) openTarget(ctx context.Context) (err error) {
+	to := &c.To
+	if to.Reader, err = to.Client.OpenReader(ctx, to.Info.Name); err != nil {
+		return err
+	}
+	if to.Reader.ID() != to.Info.ID {
+		return errReplaced(to.Info.Name)
+	}
+	return nil
+}
+
 func (c *Copying) run(ctx context.Context, format Format) error {
 	defer c.out.Close(ctx)
-	began := time.Now()
-	if err := c.settleSource(ctx); err != nil {
+	if err := c.openTarget(ctx); err != nil {
+		return err
+	}
+	c.options.Step("copying")
+	if err := c.settleWithFolders(ctx); err != nil {
 		return err
 	}
 	c.To.Tail = c.From.Tail
-	c.options.Step("copying")
+
 	rewrite := func(r btrlog.Record) ([]byte, error) { return r.Data, nil }
 	if format.Copy != nil {
 		special, err := format.Copy(ctx, c)
@@ -155,10 +217,8 @@ func (c *Copying) run(ctx context.Context, format Format) error {
 			rewrite = special
 		}
 	}
+	c.hasRecords = true
 	if err := c.copyRecords(ctx, rewrite); err != nil {
-		return err
-	}
-	if err := c.copyFolders(ctx, began); err != nil {
 		return err
 	}
 	c.options.Step("reading the copy back")
@@ -173,7 +233,8 @@ func (c *Copying) settleSource(ctx context.Context) (err error) {
 	from := &c.From
 	var fenced btrlog.WriterInfo
 	if c.options.Fence {
-		w, err := from.Client.As(btrlog.Mark{}).OpenWriter(ctx, from.Info.Name, btrlog.WriterOptions{NoAppends: true})
+		o := btrlog.WriterOptions{NoAppends: true, Log: from.Info.ID}
+		w, err := from.Client.As(btrlog.Mark{}).OpenWriter(ctx, from.Info.Name, o)
 		if err != nil {
 			return err
 		}
@@ -253,37 +314,8 @@ func digest(h hash.Hash, r btrlog.Record) {
 	h.Write(r.Data)
 }
 
-// copyFolders copies the objects of programs that have no Format. Only a listing finds those.
-func (c *Copying) copyFolders(ctx context.Context, began time.Time) error {
-	from, to := c.From.otherFolders(), c.To.otherFolders()
-	for i := range from {
-		empty, err := from[i].Empty(ctx)
-		if err != nil {
-			return err
-		}
-		if empty {
-			continue
-		}
-		if lag := time.Until(began.Add(c.From.Client.ListingLag())); lag > 0 && c.options.Fence {
-			c.options.Step(fmt.Sprintf("waiting %v, until the store lists all objects", lag.Round(time.Second)))
-			if err := retry.Sleep(ctx, lag); err != nil {
-				return err
-			}
-		}
-		for object, err := range from[i].List(ctx, "") {
-			if err == nil {
-				err = c.CopyObject(ctx, from[i], to[i], object.Name)
-			}
-			if err != nil {
-				return err
-			}
-		}
-	}
-	return nil
-}
-
-func (c *Copying) verify(ctx context.Context, format Format) (err error) {
-	if c.To.Info, err = c.To.Client.Info(ctx, c.To.Info.Name); err != nil {
+func (c *Copying) verify(ctx context.Context, format Format) error {
+	if err := c.To.reload(ctx); err != nil {
 		return err
 	}
 	read := sha256.New()
@@ -305,7 +337,7 @@ func (c *Copying) finish(ctx context.Context) error {
 	if c.options.Fence {
 		c.options.Step("waiting until the copy is archived")
 		c.out.Close(ctx) // that ends the last segment
-		patient, cancel := context.WithTimeout(ctx, archivePatience)
+		patient, cancel := objstore.WithStallTimeout(ctx, archivePatience)
 		defer cancel()
 		if last := c.To.lastRecord(); last != 0 {
 			if err := c.To.Reader.AwaitArchived(patient, last); err != nil {
@@ -328,7 +360,7 @@ func (c *Copying) finish(ctx context.Context) error {
 	if from.Options.RetainAge == 0 && from.Options.RetainBytes == 0 {
 		return nil
 	}
-	limits := btrlog.LogUpdate{RetainAge: &from.Options.RetainAge, RetainBytes: &from.Options.RetainBytes}
+	limits := btrlog.LogUpdate{Log: to.ID, RetainAge: &from.Options.RetainAge, RetainBytes: &from.Options.RetainBytes}
 	_, err := c.To.Client.As(from.Mark).UpdateLog(ctx, to.Name, limits)
 	return err
 }
@@ -337,13 +369,20 @@ func (c *Copying) finish(ctx context.Context) error {
 func (c *Copying) abandon(ctx context.Context, format Format, cause error) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), defaultPatience)
 	defer cancel()
-	to := c.To
-	err := Delete(ctx, to.Client, to.Info.Name, to.Client.Delete)
-	if err == nil && format.Folder != "" {
-		_, err = PlainObjects(to.Client, to.Info.ID, format.Folder).Sweep(ctx, "", nil)
+	created := c.out.Log
+	stillUnfinished := func(now btrlog.LogInfo) error {
+		if now.Mark != created.Mark {
+			return errors.New("a program may be using it")
+		}
+		return nil
 	}
-	if err != nil {
-		return fmt.Errorf("%w; delete the unfinished copy %s before you try again", cause, to.Info.Name)
+	_, err := DeleteLog(ctx, c.To.Client, created, btrlog.Terms{Reason: stillUnfinished})
+	// A sweep spares a folder whose index is missing. But no fork comes from a log without records.
+	if err == nil && format.Folder != "" && !c.hasRecords {
+		_, err = PlainObjects(c.To.Client, created.ID, format.Folder).Sweep(ctx, "", nil)
+	}
+	if err != nil && !errors.Is(err, btrlog.ErrNotFound) {
+		return fmt.Errorf("%w; delete the unfinished copy %s before you try again", cause, created.Name)
 	}
 	return cause
 }

@@ -9,31 +9,69 @@ import (
 	"github.com/btrlog/btrlog/objstore"
 )
 
+// leftToNodes explains the objects that a caller may not look for.
+const leftToNodes = "these credentials may not remove the objects beside it, such as backups, " +
+	"so any of those remain until the nodes remove them"
+
+// DeleteLog deletes a log as [btrlog.Client.DeleteLog] does, and then its [Objects]. Each of the
+// formats may refuse first. It returns what has gone with the log and what stays, or with
+// [btrlog.Terms.DryRun] what would. The nodes remove the objects that a failure leaves.
+func DeleteLog(
+	ctx context.Context, client *btrlog.Client, log btrlog.LogInfo, t btrlog.Terms, formats ...Format,
+) (btrlog.Remains, error) {
+	for _, f := range formats {
+		if f.Deletable == nil {
+			continue
+		}
+		if err := f.Deletable(ctx, client, log); err != nil {
+			return btrlog.Remains{}, err
+		}
+	}
+	if err := client.DeleteLog(ctx, log, t); err != nil {
+		return btrlog.Remains{}, err
+	}
+	if t.DryRun {
+		return despiteRights(client.ForecastSweep(ctx, log.ID))
+	}
+	return sweep(ctx, client, log)
+}
+
 // Delete deletes a log, and then its [Objects]. The function remove deletes the log itself, as
-// [btrlog.Client.Delete] and [btrlog.Client.DeleteHeld] do. If only the objects remain, the error
-// says where they are.
+// [btrlog.Client.Delete] does. The nodes remove the objects that a failure leaves.
+//
+// Deprecated: remove gets only a name, which may belong to another log by then. Use [DeleteLog].
 func Delete(
 	ctx context.Context, client *btrlog.Client, name string, remove func(context.Context, string) error,
 ) error {
-	s, err := openSite(ctx, client, name)
+	log, err := client.Info(ctx, name)
 	if Passes(err) {
 		return err
 	}
 	if err != nil { // remove has the better error, and may need fewer rights
 		return remove(ctx, name)
 	}
-	// The log goes first, or a refusal would leave a log without its objects.
 	if err := remove(ctx, name); err != nil {
 		return err
 	}
-	// A mount deletes its own folder, which a fork may share. Proofs outlast their log, as
-	// evidence.
-	for _, objects := range append(s.otherFolders(), s.Objects("kafka"), s.Objects("mirror"), s.Objects("pg")) {
-		listed, err := objects.Sweep(ctx, "", nil)
-		// The right to delete a log does not include the right to look for its objects.
-		if err != nil && (listed > 0 || !errors.Is(err, objstore.ErrDenied)) {
-			return fmt.Errorf("log %s is deleted, but its objects may remain under %s: %w", name, objects.Key(""), err)
-		}
+	_, err = sweep(ctx, client, log)
+	return err
+}
+
+func sweep(ctx context.Context, client *btrlog.Client, log btrlog.LogInfo) (btrlog.Remains, error) {
+	remains, err := despiteRights(client.Sweep(ctx, log.ID))
+	if err != nil {
+		return remains, fmt.Errorf("log %s is deleted, but its objects may remain until the nodes remove them: %w",
+			log.Name, err)
 	}
-	return nil
+	return remains, nil
+}
+
+// despiteRights makes a note of a refusal. The right to delete a log does not include the right to
+// look for its objects.
+func despiteRights(remains btrlog.Remains, err error) (btrlog.Remains, error) {
+	if !errors.Is(err, objstore.ErrDenied) && !errors.Is(err, btrlog.ErrDenied) {
+		return remains, err
+	}
+	remains.Spared = append(remains.Spared, leftToNodes)
+	return remains, nil
 }

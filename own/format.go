@@ -3,6 +3,7 @@ package own
 import (
 	"context"
 	"errors"
+	"fmt"
 	"iter"
 	"slices"
 
@@ -25,6 +26,9 @@ type Format struct {
 	// Verify, if not nil, checks that those objects exist. With deep, it reads them. Its error for
 	// a missing or damaged one matches [objstore.ErrNotFound] or [objstore.ErrDamaged].
 	Verify func(ctx context.Context, s Site, deep bool) error
+	// Deletable, if not nil, returns an error if other logs need the objects of a log. [DeleteLog]
+	// asks it about every log.
+	Deletable func(context.Context, *btrlog.Client, btrlog.LogInfo) error
 	// Needs, if not nil, tells a mirror to which other logs the records of a log refer. It is asked
 	// about every log, has no keys, and returns nil for a log that stands alone. It is asked again
 	// when the log's metadata changes or it gets new objects.
@@ -45,6 +49,9 @@ type Need struct {
 	// Indexes means that the log also relies on objects of those logs that change, as a fork does
 	// on its pin. They are copied each time that Needs has returned this.
 	Indexes bool
+	// Partial means that the program works without one of those logs. A mirror then does not wait
+	// for a log that its cluster can never take.
+	Partial bool
 }
 
 // Rewrite returns the data that a record has in the copy.
@@ -61,11 +68,28 @@ type Site struct {
 // openSite leaves the tail to its caller.
 func openSite(ctx context.Context, client *btrlog.Client, name string) (s Site, err error) {
 	s.Client = client
-	if s.Info, err = client.Info(ctx, name); err != nil {
+	if s.Reader, err = client.OpenReader(ctx, name); err != nil {
 		return s, err
 	}
-	s.Reader, err = client.OpenReader(ctx, name)
-	return s, err
+	s.Info = s.Reader.Info()
+	return s, s.reload(ctx)
+}
+
+// reload reads Info again, and fails if the name belongs to another log by now.
+func (s *Site) reload(ctx context.Context) error {
+	info, err := s.Client.Info(ctx, s.Info.Name)
+	if err != nil {
+		return err
+	}
+	if info.ID != s.Info.ID {
+		return errReplaced(info.Name)
+	}
+	s.Info = info
+	return nil
+}
+
+func errReplaced(name string) error {
+	return fmt.Errorf("%w: log %s was deleted, and %w", btrlog.ErrFenced, name, btrlog.ErrReplaced)
 }
 
 // Objects returns a folder of the log.

@@ -23,12 +23,17 @@ const (
 type Log struct {
 	*btrlog.Writer
 
+	client  *btrlog.Client
 	serving atomic.Bool           // the replay is complete, so Config.Healthy counts
 	gaveUp  atomic.Pointer[error] // why Commit has closed the Writer
 }
 
-func newLog(w *btrlog.Writer, cfg *Config) *Log {
-	l := &Log{Writer: w}
+// Client returns a client of the cluster in which the log was taken over, which acts as the
+// program's kind. Use it for the log's objects, and for the program's other logs.
+func (l *Log) Client() *btrlog.Client { return l.client }
+
+func newLog(client *btrlog.Client, w *btrlog.Writer, cfg *Config) *Log {
+	l := &Log{Writer: w, client: client}
 	go l.beat(min(slowestBeat, cfg.TakeoverAfter/beatsPerTakeover), cfg.Healthy)
 	return l
 }
@@ -104,23 +109,45 @@ func (l *Log) release(ctx context.Context) {
 	_ = l.Close(brief) // see closeTimeout
 }
 
-// Trimmer is a [btrlog.Writer], or the result of [WithoutWriter].
+// Trimmer is a [btrlog.Writer], or the result of [ByID] or [WithoutWriter].
 type Trimmer interface {
 	Trim(ctx context.Context, before btrlog.LSN) error
 }
 
-// WithoutWriter trims a log whoever its writer is. It suits records that no later writer can need.
-func WithoutWriter(client *btrlog.Client, log string) Trimmer {
-	return namedLog{client: client, name: log}
+// ByID trims a log whoever its writer is. It suits records that no later writer can need. It never
+// trims another log of the same name. With an id of zero, it is [WithoutWriter].
+func ByID(client *btrlog.Client, name string, id btrlog.LogID) Trimmer {
+	return unowned{client: client, name: name, id: id}
 }
 
-type namedLog struct {
+// WithoutWriter is like [ByID], for the log that has the name when a trim begins.
+func WithoutWriter(client *btrlog.Client, log string) Trimmer {
+	return unowned{client: client, name: log}
+}
+
+type unowned struct {
 	client *btrlog.Client
 	name   string
+	id     btrlog.LogID // zero until the name is resolved
 }
 
-func (l namedLog) Trim(ctx context.Context, before btrlog.LSN) error {
-	return l.client.Trim(ctx, l.name, before)
+func (l unowned) Trim(ctx context.Context, before btrlog.LSN) error {
+	l, err := l.resolve(ctx)
+	if err != nil {
+		return err
+	}
+	return l.client.TrimLog(ctx, btrlog.LogInfo{Name: l.name, ID: l.id}, before, btrlog.Terms{})
+}
+
+func (l unowned) resolve(ctx context.Context) (unowned, error) {
+	if l.id != 0 {
+		return l, nil
+	}
+	log, err := l.client.OpenReader(ctx, l.name)
+	if err == nil {
+		l.id = log.ID()
+	}
+	return l, err
 }
 
 // Trim removes the records below an LSN as far as the log's holds allow. It returns the LSN below
@@ -138,6 +165,12 @@ func Trim(ctx context.Context, w Trimmer, before btrlog.LSN, boundary func(btrlo
 		}
 		if before <= 1 {
 			return 0, nil
+		}
+		if named, ok := w.(unowned); ok { // each attempt must mean the same log
+			var err error
+			if w, err = named.resolve(ctx); err != nil {
+				return 0, err
+			}
 		}
 		err := w.Trim(ctx, before)
 		if err == nil {

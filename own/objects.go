@@ -31,8 +31,9 @@ const (
 )
 
 // Objects is a folder beside a log, in the cluster's object store. A program keeps there what is
-// too large for a record, such as its checkpoints. [Delete] and 'btrlog log delete' delete the
-// folder with the log. Reading needs the right to read the log, and writing the right to append.
+// too large for a record, such as its checkpoints. The folder is deleted with the log; see
+// [DeleteLog]. Reading needs the right to read the log, writing the right to append, and removing
+// the right to trim.
 //
 // Objects is a value, so a copy may get other settings. It is safe for concurrent use. Its errors
 // match those of package objstore, and also [btrlog.ErrUnavailable] when the patience has run out.
@@ -40,7 +41,7 @@ type Objects struct {
 	// Patience is how long a request is repeated after a failure that may pass. Zero means a
 	// minute. It may also be [Forever] or [Once].
 	Patience time.Duration
-	// Timeout limits one attempt. Zero means a minute.
+	// Timeout limits one attempt, and restarts while a large body moves. Zero means a minute.
 	Timeout time.Duration
 	// OutlastRefusals also repeats a request that the store has refused, as a quota or a policy
 	// does. Set it once the program knows that its credentials are right.
@@ -133,7 +134,7 @@ func (o Objects) repeat(ctx context.Context, request func(context.Context) error
 	var firstFailure time.Time
 	pauses := retry.Backoff{First: 10 * time.Millisecond, Longest: time.Second}
 	for {
-		brief, cancel := context.WithTimeout(ctx, cmp.Or(o.Timeout, defaultTimeout))
+		brief, cancel := objstore.WithStallTimeout(ctx, cmp.Or(o.Timeout, defaultTimeout))
 		err := request(brief)
 		cancel()
 		raced := errors.Is(err, errRaced)
@@ -272,8 +273,22 @@ func (o Objects) Stream(
 			return err
 		}
 		defer func() { _ = body.Close() }() // read has seen any error
-		return read(body)
+		return read(progressReader{Reader: body, ctx: ctx})
 	})
+}
+
+// progressReader keeps the attempt of a Stream alive while its bytes arrive.
+type progressReader struct {
+	io.Reader
+	ctx context.Context
+}
+
+func (r progressReader) Read(p []byte) (int, error) {
+	n, err := r.Reader.Read(p)
+	if n > 0 {
+		objstore.Progress(r.ctx)
+	}
+	return n, err
 }
 
 // Size returns the stored size of an object. Unlike a listing, it never lags.
@@ -301,6 +316,17 @@ type Object struct {
 // leave out the newest objects; see [btrlog.Config.ListingLag].
 func (o Objects) List(ctx context.Context, prefix string) iter.Seq2[Object, error] {
 	return func(yield func(Object, error) bool) {
+		for info, err := range o.list(ctx, prefix) {
+			if !yield(Object{Name: info.Key, Size: info.Size}, err) {
+				return
+			}
+		}
+	}
+}
+
+// list is List with all that the store says. Each Key is a name in the folder.
+func (o Objects) list(ctx context.Context, prefix string) iter.Seq2[objstore.Info, error] {
+	return func(yield func(objstore.Info, error) bool) {
 		page := objstore.Page{More: true}
 		for after := ""; page.More; {
 			err := o.repeat(ctx, func(ctx context.Context) (err error) {
@@ -308,12 +334,13 @@ func (o Objects) List(ctx context.Context, prefix string) iter.Seq2[Object, erro
 				return err
 			})
 			if err != nil {
-				yield(Object{}, err)
+				yield(objstore.Info{}, err)
 				return
 			}
 			for _, info := range page.Objects {
 				after = info.Key
-				if !yield(Object{Name: strings.TrimPrefix(info.Key, o.Key("")), Size: info.Size}, nil) {
+				info.Key = strings.TrimPrefix(info.Key, o.Key(""))
+				if !yield(info, nil) {
 					return
 				}
 			}

@@ -87,6 +87,13 @@ func Acquire(ctx context.Context, client *btrlog.Client, cfg Config) (*Log, erro
 	if err := cfg.complete(); err != nil {
 		return nil, err
 	}
+	if err := cfg.checkMovable(client); err != nil {
+		return nil, err
+	}
+	client, err := client.Home(ctx, cfg.Log)
+	if err != nil {
+		return nil, err
+	}
 	c, err := newCandidate(ctx, client, &cfg)
 	if err != nil {
 		return nil, err
@@ -116,12 +123,15 @@ func Acquire(ctx context.Context, client *btrlog.Client, cfg Config) (*Log, erro
 // again. Any number of programs may run on one log, and at most one of them can commit.
 //
 // Run returns nil when ctx ends, or when serve returns nil without having lost the log. It outlasts
-// outages, and returns any other error of serve or of [Acquire].
+// outages, and returns any other error of serve or of [Acquire]. With a client of several clusters,
+// it follows the log to each new home, and rebuilds the State there; see [AtHome].
 func Run(ctx context.Context, client *btrlog.Client, cfg Config, serve func(context.Context, *Log) error) error {
 	if err := cfg.completeForStandby(); err != nil {
 		return err
 	}
-	err := cfg.persist(ctx, func() error { return standByAndServe(ctx, client, &cfg, serve) })
+	err := cfg.atHome(ctx, client, func(ctx context.Context, home *btrlog.Client) error {
+		return cfg.persist(ctx, func() error { return standByAndServe(ctx, home, &cfg, serve) })
+	})
 	if ctx.Err() != nil {
 		return nil
 	}
@@ -134,10 +144,19 @@ func StandBy(ctx context.Context, client *btrlog.Client, cfg Config) (log *Log, 
 	if err := cfg.completeForStandby(); err != nil {
 		return nil, err
 	}
-	err = cfg.persist(ctx, func() (err error) {
-		log, err = standBy(ctx, client, &cfg)
-		return err
+	err = cfg.atHome(ctx, client, func(ctx context.Context, home *btrlog.Client) error {
+		if log != nil { // it was won just as the log moved on
+			log.release(ctx)
+		}
+		return cfg.persist(ctx, func() (err error) {
+			log, err = standBy(ctx, home, &cfg)
+			return err
+		})
 	})
+	if err != nil && log != nil {
+		log.release(ctx)
+		return nil, err
+	}
 	return log, err
 }
 

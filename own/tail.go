@@ -29,7 +29,8 @@ func SettledTail(
 		return tail, err
 	}
 	// If the open fails, the nodes or another program may still decide the end.
-	w, err := client.OpenWriter(ctx, r.Name(), btrlog.WriterOptions{IfSilentFor: silentFor, NoAppends: true})
+	o := btrlog.WriterOptions{IfSilentFor: silentFor, NoAppends: true, Log: r.ID()}
+	w, err := client.OpenWriter(ctx, r.Name(), o)
 	if err == nil {
 		_ = w.Close(ctx) // the open has decided the end, even if another program fences this writer
 	}

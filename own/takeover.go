@@ -21,6 +21,10 @@ type candidate struct {
 // newCandidate finds or creates the log, and checks it.
 func newCandidate(ctx context.Context, client *btrlog.Client, cfg *Config) (*candidate, error) {
 	c := &candidate{cfg: cfg, client: client.As(cfg.Mark), reader: cfg.Reader, replay: cfg.Replayer}
+	// Without that right, a program would create a log that it cannot use, or stand by in vain.
+	if err := client.CheckRights(ctx, cfg.Log, btrlog.RightAppend); errors.Is(err, btrlog.ErrDenied) {
+		return nil, err
+	}
 	if c.reader == nil {
 		if err := c.openReader(ctx); err != nil {
 			return nil, err
@@ -147,17 +151,21 @@ func (c *candidate) followUntilSilent(parent context.Context) (need time.Duratio
 func (c *candidate) takeOver(ctx context.Context, silentFor time.Duration) (*Log, error) {
 	options := c.cfg.Writer
 	options.IfSilentFor = silentFor
+	options.Log = c.reader.ID() // a new log of the same name has a writer of its own
 	if c.cfg.Permit != nil {
 		if err := c.cfg.Permit(); err != nil {
 			return nil, err
 		}
 	}
 	w, err := c.client.OpenWriter(ctx, c.cfg.Log, options)
+	if errors.Is(err, btrlog.ErrReplaced) {
+		return nil, c.replaced()
+	}
 	if err != nil {
 		return nil, err
 	}
 	// The heartbeats begin at once. Otherwise a long replay would look like a failure.
-	log := newLog(w, c.cfg)
+	log := newLog(c.client, w, c.cfg)
 	if err := c.catchUp(ctx, w.Info()); err != nil {
 		log.release(ctx)
 		return nil, err
@@ -167,9 +175,6 @@ func (c *candidate) takeOver(ctx context.Context, silentFor time.Duration) (*Log
 }
 
 func (c *candidate) catchUp(ctx context.Context, opened btrlog.WriterInfo) error {
-	if opened.ID != c.reader.ID() {
-		return c.replaced()
-	}
 	if c.replay == nil {
 		return nil
 	}

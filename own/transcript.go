@@ -26,10 +26,8 @@ type Transcript struct {
 // Append takes the next record. It returns [btrlog.ErrFenced] and appends nothing if the record
 // would get another LSN than its own.
 func (t *Transcript) Append(ctx context.Context, r btrlog.Record) error {
-	if t.writer == nil {
-		if err := t.open(ctx); err != nil {
-			return err
-		}
+	if _, err := t.Open(ctx); err != nil {
+		return err
 	}
 	if r.LSN != t.next {
 		return fmt.Errorf("%w: another program has appended to log %s", btrlog.ErrFenced, t.Log.Name)
@@ -44,18 +42,21 @@ func (t *Transcript) Append(ctx context.Context, r btrlog.Record) error {
 	return t.flush(ctx)
 }
 
-func (t *Transcript) open(ctx context.Context) error {
-	w, err := t.Client.OpenWriter(ctx, t.Log.Name, btrlog.WriterOptions{})
+// Open opens the log unless it is open, and reports whether it has. Append does that by itself.
+func (t *Transcript) Open(ctx context.Context) (opened bool, _ error) {
+	if t.writer != nil {
+		return false, nil
+	}
+	w, err := t.Client.OpenWriter(ctx, t.Log.Name, btrlog.WriterOptions{Log: t.Log.ID})
+	if errors.Is(err, btrlog.ErrReplaced) {
+		return false, errReplaced(t.Log.Name)
+	}
 	if err != nil {
-		return err
+		return false, err
 	}
 	t.writer = w
 	t.next = w.Info().Next
-	if w.Info().ID != t.Log.ID {
-		t.Close(ctx)
-		return fmt.Errorf("%w: log %s was deleted, and its name belongs to a new log", btrlog.ErrFenced, t.Log.Name)
-	}
-	return nil
+	return true, nil
 }
 
 func (t *Transcript) flush(ctx context.Context) error {
@@ -103,7 +104,7 @@ func (t *Transcript) Skip(ctx context.Context, lost btrlog.LostRange) error {
 		return err
 	}
 	t.Close(ctx)
-	return t.Client.Discard(ctx, t.Log.Name, t.Log.ID, lost)
+	return t.Client.DiscardLog(ctx, t.Log, lost, btrlog.Terms{})
 }
 
 // Close releases the log. Records since the last Sync may be lost. The next Append opens it again.

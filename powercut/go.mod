@@ -4,4 +4,4 @@ go 1.25.0
 
 replace github.com/btrlog/btrlog => ..
 
-require github.com/btrlog/btrlog v0.0.0-20261230174820-fe96bd954df1
+require github.com/btrlog/btrlog v0.0.0-20270101133821-6d93993b1b32

@@ -6,6 +6,6 @@ replace github.com/btrlog/btrlog => ..
 
 require (
 	github.com/anishathalye/porcupine v1.3.1
-	github.com/btrlog/btrlog v0.0.0-20261230174820-fe96bd954df1
+	github.com/btrlog/btrlog v0.0.0-20270101133821-6d93993b1b32
 	golang.org/x/sys v0.47.0
 )

@@ -155,7 +155,7 @@ func (c *Cluster) AddNode() error {
 		}
 		c.relays, n.Flags = append(c.relays, r), append(n.Flags, "--advertise", advertise)
 	}
-	if j := (slowDisk{c.cfg.Jitter, c.cfg.Delay, c.cfg.Engine}); j.Mean > 0 || j.Delay > 0 {
+	if j := (slowDisk{c.cfg.Jitter, c.cfg.Delay, c.cfg.Engine}); j.Mean > 0 || j.Constant > 0 || j.Delay > 0 {
 		j.Seed += uint64(i)
 		text, err := json.Marshal(j)
 		if err != nil {
@@ -271,8 +271,8 @@ func ServeNode(args []string) (mine bool, err error) {
 	}
 	if j.Delay > 0 {
 		cfg.FS = vfs.Delayed(j.Delay)
-		runtime.GOMAXPROCS(runtime.GOMAXPROCS(0) + 4) // as 'btrlog node' does for one shard
 	}
+	runtime.GOMAXPROCS(runtime.GOMAXPROCS(0) + 4) // as 'btrlog node' does for one shard
 	n, err := node.Start(ctx, cfg)
 	if err != nil {
 		return true, errors.Join(err, store.Close())

@@ -14,6 +14,9 @@ import (
 // with occasional stalls of uniformly distributed length. Each node has its own seed. The zero
 // value adds no delay.
 type Jitter struct {
+	// Constant is added to every delay.
+	Constant time.Duration
+
 	Mean                 time.Duration
 	StallChance          float64
 	StallLeast, StallMax time.Duration
@@ -50,7 +53,7 @@ func (f *jitterFS) draw() time.Duration {
 
 // Draw returns one random delay.
 func (j Jitter) Draw(rng *rand.Rand) time.Duration {
-	d := time.Duration(rng.ExpFloat64() * float64(j.Mean))
+	d := j.Constant + time.Duration(rng.ExpFloat64()*float64(j.Mean))
 	if rng.Float64() < j.StallChance {
 		d += j.StallLeast + time.Duration(rng.Float64()*float64(j.StallMax-j.StallLeast))
 	}
@@ -64,7 +67,8 @@ func (f *jitterFS) wait() {
 	d := f.draw()
 	_, _, _ = syscall.RawSyscall(syscall.SYS_PRCTL, prSetTimerslack, 1, 0) // without it some 50 µs late
 	ts := syscall.NsecToTimespec(int64(d))
-	_ = syscall.Nanosleep(&ts, nil)
+	for syscall.Nanosleep(&ts, &ts) == syscall.EINTR {
+	}
 }
 
 func (f *jitterFS) Create(name string, flag vfs.Flag) (vfs.File, error) {

@@ -72,9 +72,6 @@ type Point struct {
 	Quantiles
 	// Achieved is InTime divided by Offered.
 	Achieved float64 `json:"achieved"`
-	// Verdict is "ok", "saturated" or "void". A point is void if its rate was missed but a higher
-	// rate was achieved.
-	Verdict string `json:"verdict,omitempty"`
 	// LateP99 is the 99th percentile of the generator's own delay, in microseconds. The reported
 	// latencies include the generator's delay.
 	LateP99 float64 `json:"generator_late_p99_us"`
@@ -332,19 +329,3 @@ func micro(ns int64) float64 { return float64(ns) / 1e3 }
 
 // achievedLeast is the fraction of offered appends that must complete in time.
 const achievedLeast = 0.99
-
-// Judge sets the verdict of each point. The points must belong to one target and be sorted by rate.
-func Judge(points []*Point) {
-	higher := false // a point with a higher rate was achieved
-	for i := len(points) - 1; i >= 0; i-- {
-		p := points[i]
-		switch {
-		case p.Achieved >= achievedLeast:
-			p.Verdict, higher = "ok", true
-		case higher:
-			p.Verdict = "void"
-		default:
-			p.Verdict = "saturated"
-		}
-	}
-}

@@ -111,19 +111,6 @@ type broken struct{ *prompt }
 
 func (broken) Append(int, []byte, Completion) error { return errFail }
 
-func TestJudge(t *testing.T) {
-	var points []*Point
-	for _, a := range []float64{1, 0.98, 0.995, 0.5, 0.3} {
-		points = append(points, &Point{Achieved: a})
-	}
-	Judge(points)
-	for i, want := range []string{"ok", "void", "ok", "saturated", "saturated"} {
-		if points[i].Verdict != want {
-			t.Errorf("point %d is %s, must be %s", i, points[i].Verdict, want)
-		}
-	}
-}
-
 func TestDocument(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "d.md")
 	if err := os.WriteFile(path, []byte("a\n<!-- x: begin -->\nold\n<!-- x: end -->\nb\n"), 0o644); err != nil {

@@ -27,9 +27,10 @@ type drill struct {
 // runDrill runs rounds of three moves: a switch, the loss of the logs' new home, and a switch back
 // to that. The rounds go through both kinds of disaster, with kills and then without.
 func runDrill(ctx context.Context, w *world, rows *stats.Rows) error {
-	// These times make trims, deletions and takeovers happen within a round.
+	// These times make trims, deletions and takeovers happen within a round. The delay must outlast
+	// a restore from the copies, or the mirror removes the checkpoint that is being read.
 	w.mountFlags = []string{"--checkpoint-every=1s", "--keep-for=5s"}
-	if err := w.startMirrors("--scan-every=5s", "--takeover-after=1s", "--delay=10s"); err != nil {
+	if err := w.startMirrors("--scan-every=5s", "--takeover-after=1s", "--delay=45s"); err != nil {
 		return err
 	}
 	d := &drill{load: load{world: w}}

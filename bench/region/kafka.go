@@ -48,7 +48,7 @@ func (k *kafka) client(action string) *exec.Cmd {
 func (k *kafka) startGateway(ctx context.Context) error {
 	// A region's previous gateway is gone before the next one starts.
 	k.address = "127.0.0.1:9092"
-	gateway, err := k.start(k.region.command("kafka", "--listen", k.address, "--maintain-every", "1s"))
+	gateway, err := k.start(k.daemon("kafka", "--listen", k.address, "--maintain-every", "1s"))
 	if err != nil {
 		return err
 	}
@@ -72,7 +72,6 @@ func (k *kafka) resume(ctx context.Context, a arrival) (string, error) {
 		return "", err
 	}
 	before := a.previous.(*kafka).consumed()
-	var rows strings.Builder
 	for lane, p := range k.arrived {
 		records := p.Records[:len(p.Records)-1]
 		if len(records) == 0 || p.Committed > records[len(records)-1].Offset+1 {
@@ -82,13 +81,27 @@ func (k *kafka) resume(ctx context.Context, a arrival) (string, error) {
 		if p.Committed <= before[lane].First || !a.promoted && p.Committed < before[lane].Committed {
 			return "", fmt.Errorf("the committed offset is %d after %+v", p.Committed, before[lane])
 		}
-		for _, r := range records {
+	}
+	return rowsOf(k.arrived), nil
+}
+
+// rows returns what the running gateway has.
+func (k *kafka) rows(ctx context.Context) (string, error) {
+	var dump []partition
+	err := k.region.decode(ctx, k.client("dump"), &dump)
+	return rowsOf(dump), err
+}
+
+func rowsOf(dump []partition) string {
+	var rows strings.Builder
+	for _, p := range dump {
+		for _, r := range p.Records {
 			if r.isRow() {
 				fmt.Fprintln(&rows, r.Key, r.Value)
 			}
 		}
 	}
-	return rows.String(), nil
+	return rows.String()
 }
 
 func (k *kafka) connect(context.Context) (_ putFunc, err error) {

@@ -1,7 +1,8 @@
 // Command region tests and measures 'btrlog mirror' with real processes. It runs two clusters in
 // network namespaces, with a round trip of 40 ms between them and a mirror in each. It needs root.
 //
-//	make test-region          the drill: switches, lost regions and kills under load
+//	make test-region          the drill: switches, lost regions and kills under load;
+//	                          and programs that list both clusters, and follow their logs
 //	make bench WHAT=region    the lag, the pause, catching up, the source's latency, and idle logs
 //
 // The load is PostgreSQL, SQLite, a database on an encrypted mount, Kafka, a group and a plain
@@ -49,6 +50,7 @@ func (o *options) writeEvery() time.Duration {
 // parts are what -only chooses from. Each gets two new clusters.
 var parts = map[string]func(context.Context, *world, *stats.Rows) error{
 	"drill":   runDrill,
+	"homes":   runHomes,
 	"lag":     measureLag,
 	"catchup": measureCatchUp,
 	"appends": measureAppends,
@@ -66,7 +68,7 @@ func main() {
 
 func run() error {
 	var o options
-	only := flag.String("only", "lag,appends,catchup,idle", "parts to run; 'drill' is the test of correctness")
+	only := flag.String("only", "lag,appends,catchup,idle", "parts to run; 'drill' and 'homes' test correctness")
 	flag.StringVar(&o.dir, "dir", os.TempDir(), "directory for nodes, stores and hosts; every user must reach it")
 	flag.StringVar(&o.extension, "extension", "", "path of btrlog_sqlite.so; required")
 	flag.StringVar(&o.traffic, "traffic", "", "path of the program in integrations/kafka/cmd/traffic; required")

@@ -2,7 +2,6 @@ package main
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"strings"
 	"sync/atomic"
@@ -19,8 +18,8 @@ const (
 	reopenEvery = 25 * time.Millisecond
 )
 
-// plainWriter is a program that knows both regions. It is never restarted. When a region answers
-// with ErrReadOnly, it tries the other one.
+// plainWriter is a program that knows both regions. It is never restarted. After each failure, it
+// opens its log again.
 type plainWriter struct {
 	ledger ledger
 	stop   func() error
@@ -42,21 +41,28 @@ func startPlainWriter(ctx context.Context, r *region) (*plainWriter, error) {
 	if err := r.does("log", "create", plainLog)(ctx); err != nil {
 		return nil, err
 	}
+	client, err := r.connectToBoth(ctx)
+	if err != nil {
+		return nil, err
+	}
 	p := &plainWriter{ledger: ledger{lanes: 1}}
 	p.stop = inBackground(ctx, func(ctx context.Context) error {
 		for retry.Sleep(ctx, reopenEvery) == nil {
-			if errors.Is(p.writeIn(ctx, r), btrlog.ErrReadOnly) {
-				r = r.other
-			}
+			_ = p.write(ctx, r.world, client) // the ledger knows what was acknowledged
 		}
-		return nil
+		return client.Close()
 	})
 	return p, nil
 }
 
-// writeIn writes until it fails.
-func (p *plainWriter) writeIn(ctx context.Context, r *region) error {
-	w, err := r.client.OpenWriter(ctx, plainLog, btrlog.WriterOptions{})
+// write writes in the log's home until it fails.
+func (p *plainWriter) write(ctx context.Context, both *world, client *btrlog.Client) error {
+	home, err := client.Home(ctx, plainLog)
+	if err != nil {
+		return err
+	}
+	r := both.regionOf(home)
+	w, err := home.OpenWriter(ctx, plainLog, btrlog.WriterOptions{})
 	if err != nil {
 		return err
 	}
@@ -85,20 +91,27 @@ func (p *plainWriter) check(ctx context.Context, home *region, saved string) err
 	if err != nil {
 		return err
 	}
+	err = home.checkLog(ctx, plainLog, &p.ledger, saved)
+	if err != nil {
+		return fmt.Errorf("the plain writer: %w", err)
+	}
+	return nil
+}
+
+// checkLog compares a ledger with a log that has one row in each record, and with further rows.
+func (r *region) checkLog(ctx context.Context, log string, l *ledger, further string) error {
 	now := time.Now()
-	reader, err := home.client.OpenReader(ctx, plainLog)
+	reader, err := r.client.OpenReader(ctx, log)
 	if err != nil {
 		return err
 	}
 	var rows strings.Builder
-	for r, err := range reader.CrossingGaps(ignoreGap).Scan(ctx, 1, 0) {
+	for record, err := range reader.CrossingGaps(ignoreGap).Scan(ctx, 1, 0) {
 		if err != nil {
 			return err
 		}
-		rows.Write(r.Data)
+		rows.Write(record.Data)
 	}
-	if _, err := p.ledger.check(rows.String()+saved, now); err != nil {
-		return fmt.Errorf("the plain writer: %w", err)
-	}
-	return nil
+	_, err = l.check(rows.String()+further, now)
+	return err
 }

@@ -66,7 +66,7 @@ func (p *postgres) expect(ctx context.Context, query string) error {
 }
 
 func (p *postgres) startReceiver(context.Context) error {
-	_, err := p.start(p.region.command("pg", "run", p.dsn()))
+	_, err := p.start(p.daemon("pg", "run", p.dsn()))
 	return err
 }
 

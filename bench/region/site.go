@@ -19,6 +19,8 @@ type site struct {
 	*dbhost.Host
 	region    *region
 	processes []*process.Process
+	// listsBoth means that its daemons know both clusters, and follow their logs.
+	listsBoth bool
 }
 
 var sitesMade atomic.Int64
@@ -40,6 +42,14 @@ func (w *world) liveSites() []*site {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return slices.Clone(w.sites)
+}
+
+// daemon prepares a command of btrlog that keeps running.
+func (s *site) daemon(args ...string) *exec.Cmd {
+	if s.listsBoth {
+		return s.region.withContexts(append(args, "--context", "east,west")...)
+	}
+	return s.region.command(args...)
 }
 
 // start runs a program until the site is destroyed.

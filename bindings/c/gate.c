@@ -93,6 +93,10 @@ static void start(void) {
     if (sigismember(&asynchronous, number) == 1) go_signals[number].flags = 0;
   }
 
+  /* Go preempts only its own threads. One of the host may have lost its signal stack since its first call, as Rust's
+   * main thread has when the handlers of exit run. Go would then end the process. */
+  sigaddset(&asynchronous, SIGURG);
+
   /* Go's threads inherit this mask, so they take no signal that the host waits for. */
   sigset_t all, saved;
   sigfillset(&all);
@@ -161,6 +165,10 @@ void btrlog_before_exit(void) {
 int btrlog_block_signals(btrlog_error *error) {
   sigset_t saved;
   int code = gate_enter(&saved, error);
-  if (code == BTRLOG_OK) blocked_for_good = 1;
-  return code;
+  if (code != BTRLOG_OK) return code;
+
+  goAdoptThread(); /* a thread's first call into Go unblocks SIGURG */
+  pthread_sigmask(SIG_BLOCK, &asynchronous, NULL);
+  blocked_for_good = 1;
+  return BTRLOG_OK;
 }

@@ -380,11 +380,17 @@ void Target::Trim(const Path& checkpoint, const Progress& progress) const {
   SyncDirectory(checkpoint);
   survey.history().AwaitArchive(survey.proven, progress);
   btrlog_op op{};
+  const std::string id = survey.LogId();
+  const char* options[] = {"up_to_holds", "true", "log_id", id.c_str(), nullptr};
   op.code = BTRLOG_OP_TRIM;
+  op.options = options;
+  op.timeout = BTRLOG_DEFAULT;
   op.handle = client->handle();
   op.text = log.c_str();
   op.number = survey.needed;
-  if (CallWith("up_to_holds", op) < survey.needed) progress("a hold keeps some records; trim again when it has moved");
+  if (btrlog::detail::get<btrlog_result>(btrlog_call, &op).number < survey.needed) {
+    progress("a hold keeps some records; trim again when it has moved");
+  }
 }
 
 Mirror::Mirror(const Target& target, Path directory) : directory_(std::move(directory)) {

@@ -91,10 +91,11 @@ static int synchronize_patiently(Database *db) {
 
 static int begin_role(Database *db) {
   db->committed = db->last.last;
-  if (db->role == REPLICA || db->role == STANDBY) return start_following(db);
+  db->filed = db->last.last;
   int rc = db->role == WRITER ? announce_settings(db) : SQLITE_OK;
   if (rc == SQLITE_OK && db->role == WRITER) trim_at_open(db);
-  return rc;
+  bool may_follow = db->request.role == REPLICA || db->request.role == STANDBY;
+  return rc == SQLITE_OK && may_follow ? start_following(db) : rc;
 }
 
 /* A Database may outlive its connections; see lock_file. */
@@ -103,18 +104,21 @@ static void reset(Database *db) {
   db->reader = 0;
   db->writer = 0;
   db->beats = false;
-  db->broken = false;
+  db->health = SOUND;
+  db->is_kept = false;
   db->torn = false;
+  db->undecided = 0;
   db->last = (Header){0};
   db->lsn = 0;
   db->sweep_from = 0;
   db->extent_count = 0;
+  forget_from(db, 0);
   db->logged = 0;
   db->wal.page_bytes = 0;
   db->facts.doubted = 0;
   db->expiry.due_ns = 0;
   db->snapshots.seen = 0;
-  *db->snapshots.trouble = 0;
+  *db->trouble.obstacle = 0;
 }
 
 int attach(Database *db) {
@@ -131,7 +135,7 @@ int attach(Database *db) {
   if (rc == SQLITE_OK) rc = mark_in_use(db, true);
   if (rc == SQLITE_OK) rc = begin_role(db);
   if (rc == SQLITE_OK) return SQLITE_OK;
-  db->broken = true;
+  db->health = BROKEN;
   detach(db);
   return rc;
 }
@@ -144,8 +148,9 @@ void detach(Database *db) {
   drop_snapshots(db);
   uint64_t epoch = db->writer ? writer_epoch(db) : 0;
   btrlog_error known; /* records are in flight only after a commit that SQLite has reported as failed */
-  if (db->writer) btrlog_close(db->writer, db->broken ? BTRLOG_NO_WAIT : BTRLOG_DEFAULT, &known);
-  if (!db->broken && !db->torn && db->extent_count == 0 && !has_journal(db)) mark_closed(db, epoch);
+  bool is_sound = db->health == SOUND;
+  if (db->writer) btrlog_close(db->writer, is_sound ? BTRLOG_DEFAULT : BTRLOG_NO_WAIT, &known);
+  if (is_sound && !db->torn && db->extent_count == 0 && !has_journal(db)) mark_closed(db, epoch);
   unlock_file(db);
   unlock_marker(db);
 }

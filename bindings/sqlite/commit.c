@@ -1,40 +1,20 @@
 /* Appends a transaction, and keeps the log short. */
 #include <stdlib.h>
 #include <string.h>
-#include <time.h>
 #include <unistd.h>
 
 #include "database.h"
 
 enum {
   RECORD_BYTES = 1 << 20,
-  EXTENT_HEAD = 16,
   SLACK_BYTES = 4 << 20, /* a sweep begins when the log has this much more than three times the file */
   SWEEP_BYTES = 16 << 10 /* the least that each transaction then carries */
 };
-
-uint64_t now_ns(void) {
-  struct timespec now;
-  clock_gettime(CLOCK_REALTIME, &now);
-  return now.tv_sec * SECOND_NS + now.tv_nsec;
-}
 
 /* Reads an extent while no connection writes. */
 int read_file(void *db, const Extent *extent, char *into) {
   if (pread(((Database *)db)->file, into, extent->length, extent->offset) != extent->length) return SQLITE_IOERR_READ;
   hide_guard(into, extent->length, extent->offset);
-  return SQLITE_OK;
-}
-
-int add_extent(Database *db, Extent extent) {
-  if (db->extent_count == db->extent_room) {
-    size_t room = 2 * db->extent_room + 16;
-    Extent *grown = realloc(db->extents, room * sizeof *grown);
-    if (!grown) return SQLITE_IOERR_NOMEM;
-    db->extents = grown;
-    db->extent_room = room;
-  }
-  db->extents[db->extent_count++] = extent;
   return SQLITE_OK;
 }
 
@@ -81,14 +61,6 @@ static uint64_t plan(Database *db, const Header *h, size_t *largest) {
   return records;
 }
 
-static int commit_failure(const Database *db, const char *outcome, const btrlog_error *error) {
-  /* After a switch of regions, the message ends with the log's new home, which SQLite's error log would cut off. */
-  const char *moved = strstr(error->message, "it is read-only here");
-  if (moved) return fail(db, SQLITE_IOERR_FSYNC, "%s: the log has moved, and %s", outcome, moved);
-  const char *advice = error->code == BTRLOG_FENCED ? "another host has the log, so do not open it for writing; " : "";
-  return fail(db, SQLITE_IOERR_FSYNC, "%s: %s%s", outcome, advice, error->message);
-}
-
 /* Fills and appends the records that plan has counted, and waits until all are committed. */
 static int append(Database *db, const Header *h, char *record, ReadExtent *read, void *source) {
   btrlog_error error;
@@ -98,49 +70,61 @@ static int append(Database *db, const Header *h, char *record, ReadExtent *read,
     for (; i < db->extent_count && used + EXTENT_HEAD + db->extents[i].length <= RECORD_BYTES; i++) {
       memcpy(record + used, &db->extents[i], EXTENT_HEAD);
       int rc = read(source, &db->extents[i], record + used + EXTENT_HEAD);
-      if (rc != SQLITE_OK) return fail(db, rc, "cannot read the transaction from the local disk");
+      if (rc != SQLITE_OK) return fail_for_now(db, rc, "cannot read the transaction from the local disk");
       used += EXTENT_HEAD + db->extents[i].length;
     }
     if (btrlog_append(db->writer, record, used, BTRLOG_DEFAULT, &db->lsn, &error)) {
-      return commit_failure(db, "not committed", &error);
+      return writer_failure(db, SQLITE_IOERR_FSYNC, "not committed", &error);
     }
     db->logged += used;
     db->logged_by_sweep += used;
   }
   if (btrlog_sync(db->writer, db->lsn, BTRLOG_DEFAULT, &error)) {
-    return commit_failure(db, "the commit's outcome is unknown", &error);
+    return writer_failure(db, SQLITE_IOERR_FSYNC, "the commit's outcome is unknown", &error);
   }
   return SQLITE_OK;
 }
 
-/* Returns all but the last LSN. A clock that is behind that of an earlier writer must not reorder the history. */
+/* A clock that is a little behind that of an earlier writer must not reorder the history. But a time that lies in the
+ * future must not spread to all later commits. */
+static uint64_t next_time(const Database *db) {
+  uint64_t now = checked_now_ns(db);
+  uint64_t last = db->last.time_ns;
+  return now < last && last - now <= 2 * CLOCK_TOLERANCE_NS ? last : now;
+}
+
+/* Returns all but the last LSN. */
 static Header next_header(const Database *db, int64_t size, uint64_t base) {
   Header h = {.magic = MAGIC_1, .first = db->lsn + 1, .base = base, .size = size};
   if (!db->timed) return h;
-  uint64_t now = now_ns();
   memcpy(h.magic, MAGIC_2, sizeof h.magic);
-  h.time_ns = now > db->last.time_ns ? now : db->last.time_ns;
+  h.time_ns = next_time(db);
   h.settings = db->settings;
   return h;
 }
 
 /* Returns SQLITE_OK when the log has committed the extents. After a failure the log may or may not have them, so the
- * database is broken until it is opened again. */
+ * caller must not let the database go on as it is. */
 int commit(Database *db, int64_t size, bool wal, ReadExtent *read, void *source) {
-  if (db->broken) return SQLITE_IOERR_FSYNC;
-  int rc = sweep(db, size, wal);
+  int rc = check_intact(db, SQLITE_IOERR_FSYNC);
+  if (rc != SQLITE_OK) return rc;
+  rc = sweep(db, size, wal);
   bool swept = db->sweep_from && db->swept >= size;
   size_t largest;
   Header h = next_header(db, size, swept ? db->sweep_from : db->base);
   h.last = db->lsn + plan(db, &h, &largest);
   char *record = malloc(largest);
-  if (rc == SQLITE_OK) rc = record ? append(db, &h, record, read, source) : SQLITE_IOERR_NOMEM;
+  if (!record) rc = fail_for_now(db, SQLITE_IOERR_NOMEM, "out of memory");
+  if (record && rc == SQLITE_OK) rc = append(db, &h, record, read, source);
   free(record);
+  if (rc == SQLITE_OK) learn_extents(db, size);
   db->extent_count = 0;
   if (rc != SQLITE_OK) {
-    break_down(db);
+    db->undecided = h.last;
     return rc;
   }
+  db->torn = false;
+  if (!wal) db->filed = h.last;
   db->last = h;
   db->committed = h.last;
   if (swept) { /* only now: before the commit, the older records were still needed */

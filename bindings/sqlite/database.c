@@ -8,6 +8,7 @@ typedef struct Client {
   struct Client *next;
   char *key;
   btrlog_handle handle;
+  Clock clock;
 } Client;
 
 static pthread_mutex_t lists = PTHREAD_MUTEX_INITIALIZER;
@@ -24,15 +25,16 @@ static void in_child(void) {
     close_marker(db);
     close_file(db);
     pthread_mutex_init(&db->locks.mutex, NULL); /* its owner may not exist here */
-    db->broken = true;
+    sqlite3_snprintf(sizeof db->trouble.cause, db->trouble.cause, "a forked child cannot use its parent's database");
+    db->health = BROKEN;
   }
   pthread_mutex_unlock(&lists);
 }
 
 void watch_forks(void) { pthread_atfork(before_fork, in_parent, in_child); }
 
-/* Returns the client for a key, or 0. If there is none, the offer becomes it. */
-static btrlog_handle shared_client(const char *key, Client *offer) {
+/* Returns the client for a key, or NULL. If there is none, the offer becomes it. */
+static Client *shared_client(const char *key, Client *offer) {
   pthread_mutex_lock(&lists);
   Client *c = clients;
   while (c && strcmp(c->key, key) != 0) c = c->next;
@@ -41,11 +43,11 @@ static btrlog_handle shared_client(const char *key, Client *offer) {
     c = clients = offer;
   }
   pthread_mutex_unlock(&lists);
-  return c ? c->handle : 0;
+  return c;
 }
 
 /* All other parameters are the client's options, so a misspelled key_file is an error. */
-static int connect_for(const Database *db, const char *name, btrlog_handle *handle) {
+static int connect_for(const Database *db, const char *name, Client **client) {
   const char *options[66] = {"kind", "sqlite"}, *parameter;
   sqlite3_str *key = sqlite3_str_new(NULL);
   sqlite3_str_appendall(key, "?");
@@ -58,16 +60,16 @@ static int connect_for(const Database *db, const char *name, btrlog_handle *hand
   char *text = sqlite3_str_finish(key);
   Client *offer = sqlite3_malloc(sizeof *offer);
   int rc = text && offer ? SQLITE_OK : SQLITE_NOMEM;
-  if (rc == SQLITE_OK) *handle = shared_client(text, NULL);
-  if (rc == SQLITE_OK && !*handle) {
+  if (rc == SQLITE_OK) *client = shared_client(text, NULL);
+  if (rc == SQLITE_OK && !*client) {
     btrlog_error error;
-    offer->key = text;
+    *offer = (Client){.key = text};
     if (btrlog_connect(options, BTRLOG_DEFAULT, &offer->handle, &error)) {
       const char *own = "the extension has log, mode, history, follow, standby, takeover_after and archive_only; ";
       rc = fail(db, SQLITE_CANTOPEN, "%s%s", strstr(error.message, "unknown option") ? own : "", error.message);
     } else {
-      *handle = shared_client(text, offer);
-      if (*handle == offer->handle) return SQLITE_OK;
+      *client = shared_client(text, offer);
+      if (*client == offer) return SQLITE_OK;
       btrlog_close(offer->handle, BTRLOG_NO_WAIT, NULL);
     }
   }
@@ -116,6 +118,7 @@ static void release(Database *db) {
     free(db->log);
     free(db->facts.lost_ends.all);
     free(db->extents);
+  free(db->known.bits);
     free(db->wal.pages);
     free(db);
   }
@@ -126,18 +129,19 @@ static int join(Database *db, const char *name, int flags) {
   const char *log = sqlite3_uri_parameter(name, "log");
   if (!log) return fail(db, SQLITE_CANTOPEN, "the URI lacks log=NAME; for a local file, write file:PATH?vfs=unix");
   Request request;
-  btrlog_handle client = 0;
+  Client *client = NULL;
   int rc = parse_request(db, name, flags, &request);
   if (rc == SQLITE_OK) rc = connect_for(db, name, &client);
-  if (rc != SQLITE_OK) return rc;
+  if (!client) return rc;
   if (db->connections == 0) {
     free(db->log);
     db->log = strdup(log);
-    db->client = client;
+    db->client = client->handle;
+    db->clock = &client->clock;
     db->request = request;
     return db->log ? attach(db) : SQLITE_NOMEM;
   }
-  if (client != db->client || strcmp(log, db->log) != 0) {
+  if (client->handle != db->client || strcmp(log, db->log) != 0) {
     return fail(db, SQLITE_CANTOPEN, "this process has opened the file with other parameters");
   }
   return admit(db, &request);

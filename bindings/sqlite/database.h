@@ -9,7 +9,8 @@
  *   extent             offset u64, length u64, bytes
  *
  * Numbers are little-endian. A transaction has the LSNs from first to last, and counts only if all are there. The
- * records from base on suffice to restore the file, whose size is given. Times count from 1970, and never fall.
+ * records from base on suffice to restore the file, whose size is given. Times count from 1970. They fall only after
+ * one that lay in the future.
  *
  * Version 2 needs format level 4. Only that level allows marks, and they keep earlier releases out, so a log gets
  * version 2 once it has a mark. The package sqlitelog of the command reads the same records. */
@@ -29,7 +30,9 @@ SQLITE_EXTENSION_INIT3
 #define MAGIC_2 "BtrSQL2"
 #define MILLISECOND_NS INT64_C(1000000)
 #define SECOND_NS INT64_C(1000000000)
-enum { MAX_EXTENT = 65536, MESSAGE_BYTES = 1536 };
+#define CLOCK_TOLERANCE_NS (5 * SECOND_NS) /* clocks that differ by no more than this agree */
+enum { MAX_EXTENT = 65536, EXTENT_HEAD = 16, MESSAGE_BYTES = 1536, WAL_VERSION = 3007000 };
+enum { GUARDED_BYTES = 24 }; /* the first words of the file, among which is the guard */
 
 /* A result beside those of SQLite: the log has changed under a step, which should begin again. */
 enum { OVERTAKEN = -1 };
@@ -63,6 +66,19 @@ typedef enum {
   WRITER
 } Role;
 
+typedef enum {
+  SOUND,
+  INTERRUPTED, /* the file may differ from the log, so nothing works until mend.c has made them equal */
+  BROKEN       /* nothing works until all connections are closed */
+} Health;
+
+/* What the databases of one client know of the nodes' clocks. */
+typedef struct {
+  _Atomic int64_t origin_ns;     /* their time when the steady clock was zero, or 0 */
+  _Atomic int64_t asked_ns;      /* by the steady clock */
+  _Atomic int64_t known_skew_ns; /* of this host's clock at that time */
+} Clock;
+
 /* What a URI asks for. */
 enum { NOT_GIVEN = -1 };
 typedef struct {
@@ -80,6 +96,7 @@ typedef struct {
   uint64_t epoch;          /* of the last open */
   uint64_t started_epoch;  /* of the last open that was completed; lost_ends has all losses up to it */
   bool marked, in_memory;
+  bool foreign; /* it has the mark of another kind of program */
   Ranges lost_ends; /* see next_lost_end */
   uint64_t doubted; /* see check_base */
 } LogFacts;
@@ -108,14 +125,19 @@ typedef struct Follower Follower;
 
 /* The states that a replica shows. The mutex of Locks guards these, except for the last two. */
 typedef struct {
-  Snapshot *all;               /* from the newest */
-  Snapshot *current;           /* for the next read transaction, or NULL if this is no replica */
-  uint64_t seen;               /* it has every transaction that ends at this LSN or before */
-  pthread_cond_t moved;        /* seen or the role has changed */
-  char trouble[MESSAGE_BYTES]; /* why the replica does not move on, or is broken */
-  uint32_t changes;            /* see disguise */
-  Snapshot *spare;             /* its file is used again */
+  Snapshot *all;        /* from the newest */
+  Snapshot *current;    /* for the next read transaction, or NULL if this is no replica */
+  uint64_t seen;        /* it has every transaction that ends at this LSN or before */
+  pthread_cond_t moved; /* seen, the role or the health has changed */
+  uint32_t changes;     /* see disguise */
+  Snapshot *spare;      /* its file is used again */
 } Snapshots;
+
+/* The mutex of Locks guards these. */
+typedef struct {
+  char cause[MESSAGE_BYTES];    /* why the database is not sound */
+  char obstacle[MESSAGE_BYTES]; /* why its thread does not get on, or empty */
+} Trouble;
 
 /* The search for the history that has expired; see trim.c. */
 typedef struct {
@@ -129,6 +151,16 @@ typedef struct {
   int64_t offset, length;
   int64_t in_wal; /* where the WAL has the bytes, or 0 for the main file */
 } Extent;
+
+/* The blocks that this writer has logged whole; see changes.c. */
+typedef struct {
+  unsigned char *bits;
+  size_t room;
+  int64_t end; /* of the blocks whose bits may be set, in the file */
+} Known;
+
+/* The slots of the wal-index. Those of the readers follow. */
+enum { WAL_WRITE_LOCK, WAL_CHECKPOINT_LOCK, WAL_RECOVER_LOCK, WAL_READ_LOCKS };
 
 /* What one connection holds. */
 typedef struct {
@@ -162,27 +194,35 @@ typedef struct {
 typedef struct Database {
   struct Database *next;
   char *path, *log;
-  int users;               /* guarded by the list's lock */
   pthread_mutex_t opening; /* guards connections, and attaching and detaching */
   int connections;
-  atomic_int marker, file;              /* descriptors, or -1 */
-  btrlog_handle client, reader, writer; /* or 0 */
+  int users;                    /* guarded by the list's lock */
+  atomic_int marker, file;      /* descriptors, or -1 */
+  btrlog_handle client, reader; /* or 0 */
+  _Atomic btrlog_handle writer; /* or 0 */
+  Clock *clock;
   Request request;
-  _Atomic Role role;
   LogFacts facts;
-  atomic_bool broken;         /* the file may differ from the log, so nothing works until all connections are closed */
+  _Atomic Role role;
+  _Atomic Health health;
+  Trouble trouble;
+  _Atomic uint64_t mendings;  /* a transaction from before the last one can only fail */
   atomic_bool closing;        /* the threads should end */
-  bool beats;                 /* the writer sends heartbeats */
+  atomic_bool is_kept;        /* the follower's thread is at work, or is being started */
+  atomic_bool beats;          /* the writer sends heartbeats */
   _Atomic uint64_t committed; /* last.last, for other threads */
   Locks locks;
   Snapshots snapshots;
-  Follower *follower;
+  Follower *follower; /* guarded by opening */
 
   /* SQLite's write lock guards the rest. In a replica, it belongs to the follower. */
-  Header last;       /* of the last whole transaction; all zero if the log holds no database */
-  bool timed;        /* the next transaction has version 2 */
-  Settings settings; /* and these */
-  bool torn;         /* the follower has written only a part of what it began */
+  Header last;           /* of the last whole transaction; all zero if the log holds no database */
+  Settings settings;     /* of the next transaction */
+  bool timed;            /* it has version 2 */
+  bool torn;             /* the file has bytes of an unfinished transaction or replay */
+  uint64_t filed;        /* the file has every transaction up to this LSN; a WAL has the later ones */
+  uint64_t undecided;    /* the last LSN of the commit that has failed, or 0 */
+  uint64_t former_epoch; /* of the writer that drop_writer has closed */
   Expiry expiry;
   uint64_t lsn, base;             /* the log's last record, and the first that is needed */
   int64_t logged;                 /* bytes since base */
@@ -190,6 +230,7 @@ typedef struct Database {
   int64_t swept, logged_by_sweep; /* how far it is in the file, and the bytes since it began */
   Extent *extents;                /* of the transaction in progress */
   size_t extent_count, extent_room;
+  Known known;
   Wal wal;
 } Database;
 
@@ -206,21 +247,67 @@ typedef struct {
   bool commits;    /* the last head had the commit mark */
 } WalFile;
 
-/* database.c */
-int database_open(const char *uri_name, int flags, Database **database);
-void database_close(Database *db);
-void watch_forks(void);
+/* What the pragmas know of one connection. */
+typedef struct {
+  sqlite3 **sql;    /* or NULL */
+  Snapshot *pinned; /* or NULL */
+  bool reads_only;
+  bool says_exclusive; /* see answer_locking_mode */
+  bool has_told_lsn;   /* since its last commit */
+} Session;
+
+/* The files follow from the lowest to the highest. Each calls only those that stand before it. */
+
+/* record.c */
+size_t header_bytes(const Header *header);
+bool parse_header(const char *record, size_t size, Header *header);
 
 /* failure.c */
 int fail(const Database *db, int code, const char *format, ...);
+int fail_for_now(const Database *db, int code, const char *format, ...);
 int system_failure(const Database *db, const char *what);
 int overtaken(const Database *db, const char *cause);
 int log_failure(const Database *db, int code, const btrlog_error *error); /* it returns OVERTAKEN after a trim */
+int writer_failure(const Database *db, int code, const char *outcome, const btrlog_error *error);
 bool failure_may_pass(void);
 bool failure_is_loss(void);
 const char *last_failure(void);
-void break_down(Database *db);
+void interrupt(Database *db);  /* for the thread's last failure */
+void break_down(Database *db); /* for the thread's last failure */
+void note_obstacle(Database *db, const char *obstacle);
 int check_intact(Database *db, int code);
+
+/* clock.c */
+int64_t steady_ns(void);
+uint64_t checked_now_ns(const Database *db); /* this host's time, or the nodes' if the two disagree */
+uint64_t agreed_now_ns(const Database *db);  /* a time that has passed by both, or 0 if the nodes do not answer */
+
+/* files.c */
+Path beside(const Database *db, const char *suffix);
+bool has_journal(const Database *db);
+int open_temporary(const Database *db);
+
+/* guard.c */
+bool is_database(int fd);
+bool lacks_guard(int fd);
+bool set_guard(int fd, bool on); /* it also syncs the file */
+void add_guard(void *data, int64_t size, int64_t offset);
+void hide_guard(void *data, int64_t size, int64_t offset);
+int write_guarded(sqlite3_file *file, const char *data, int size, int64_t offset);
+
+/* locks.c */
+int lock_file(Database *db); /* it opens db->file */
+void unlock_file(Database *db);
+void close_file(Database *db);
+int raise_lock(Locks *all, Holder *own, int level);
+void lower_lock(Locks *all, Holder *own, int level);
+bool has_writer(Locks *all);
+int lock_index(Locks *all, Holder *own, int first, int count, int flags);
+bool holds_slots(const Holder *own);
+int map_index(Locks *all, Holder *own, int region, int bytes, bool extend, void volatile **at);
+void unmap_index(Locks *all, Holder *own);
+const void *index_header(Locks *all); /* or NULL */
+void empty_index(Locks *all);         /* it needs the mutex */
 
 /* request.c */
 int parse_request(const Database *db, const char *uri_name, int flags, Request *request);
@@ -235,11 +322,10 @@ int look(Database *db, bool before_takeover, uint64_t *end);
 Range next_lost_end(const Database *db, uint64_t lsn);
 int find_last(const Database *db, uint64_t end, Header *last);
 int check_base(Database *db, const Header *last);
+int find_news(Database *db, Header *last, uint64_t *end);
 uint64_t writer_epoch(const Database *db);
 
 /* marker.c */
-Path beside(const Database *db, const char *suffix);
-bool has_journal(const Database *db);
 int lock_marker(Database *db);
 void unlock_marker(Database *db);
 void close_marker(Database *db);
@@ -248,33 +334,9 @@ int mark_in_use(const Database *db, bool guarded);
 void mark_closed(const Database *db, uint64_t epoch);
 int check_file(const Database *db, const struct stat *file, const Marker *marker);
 
-/* attach.c */
-int attach(Database *db);
-void detach(Database *db);
-
-/* restore.c */
-int import(Database *db, int64_t size);
-int recover_journal(const Database *db);
-int catch_up(Database *db, const Marker *marker);
-int restore(Database *db, const struct stat *file);
-int open_temporary(const Database *db);
-
-/* owner.c */
-int take_log(Database *db);
-int take_log_again(Database *db);
-int await_takeover(Database *db, btrlog_handle queue, uint64_t silence_ms);
-int writer_end(Database *db, uint64_t *end);
-int announce_settings(Database *db);
-int check_owner(Database *db);
-
-/* follow.c */
-int start_following(Database *db);
-void stop_following(Database *db);
-
 /* snapshot.c */
 int publish(Database *db, uint64_t seen); /* the file, which now ends with db->last */
 void note_seen(Database *db, uint64_t seen);
-void note_trouble(Database *db, const char *trouble);
 void stop_publishing(Database *db);
 void drop_snapshots(Database *db);
 void preserve(Database *db, int64_t offset, int64_t length); /* before those bytes of the file change */
@@ -284,26 +346,28 @@ uint64_t snapshot_lsn(const Snapshot *snapshot);
 int64_t snapshot_size(const Snapshot *snapshot);
 int read_snapshot(const Database *db, Snapshot *snapshot, char *data, int64_t size, int64_t offset);
 
-/* pragma.c */
-int answer_pragma(Database *db, const Snapshot *pinned, bool reads_only, char **words);
+/* changes.c */
+int add_extent(Database *db, Extent extent);
+bool is_known(const Database *db, const Extent *page);
+int add_difference(Database *db, const Extent *page, const char *before, const char *after); /* of a known page */
+void learn_extents(Database *db, int64_t size); /* which the log has just committed */
+void forget_from(Database *db, int64_t offset);
+
+/* replay.c */
+enum { NO_FILE = -1 }; /* only check that the records can be read */
+int foreign(const Database *db, uint64_t lsn);
+int replay(Database *db, Range range, int fd);
+int replay_record(Database *db, const btrlog_record *record); /* a whole transaction; it may change the data */
+void note_replayed(Database *db, const Header *last);
+
+/* trim.c */
+void trim_after_commit(Database *db, bool swept);
+void trim_at_open(Database *db);
+void await_expiry(Database *db);
 
 /* commit.c */
-uint64_t now_ns(void);
-int add_extent(Database *db, Extent extent);
 int read_file(void *db, const Extent *extent, char *into);
 int commit(Database *db, int64_t size, bool wal, ReadExtent *read, void *source);
-
-/* locks.c */
-int lock_file(Database *db); /* it opens db->file */
-void unlock_file(Database *db);
-void close_file(Database *db);
-int raise_lock(Locks *all, Holder *own, int level);
-void lower_lock(Locks *all, Holder *own, int level);
-bool has_writer(Locks *all);
-int lock_index(Locks *all, Holder *own, int first, int count, int flags);
-int map_index(Locks *all, Holder *own, int region, int bytes, bool extend, void volatile **at);
-void unmap_index(Locks *all, Holder *own);
-const void *index_header(Locks *all); /* or NULL */
 
 /* wal.c */
 int write_wal(Database *db, WalFile *file, const void *data, int size, int64_t offset);
@@ -311,25 +375,48 @@ int check_frames(Database *db, const WalFile *file);
 int check_index(Database *db); /* it needs the WAL's write lock */
 int misunderstood(Database *db, const char *what);
 
-/* trim.c */
-void trim_after_commit(Database *db, bool swept);
-void trim_at_open(Database *db);
-void await_expiry(Database *db);
+/* restore.c */
+int import(Database *db, int64_t size);
+int recover_journal(const Database *db);
+int catch_up(Database *db, const Marker *marker);
+int restore(Database *db, const struct stat *file);
 
-/* guard.c */
-bool is_database(int fd);
-bool lacks_guard(int fd);
-bool set_guard(int fd, bool on); /* it also syncs the file */
-void add_guard(void *data, int64_t size, int64_t offset);
-void hide_guard(void *data, int64_t size, int64_t offset);
-int write_guarded(sqlite3_file *file, const char *data, int size, int64_t offset);
+/* owner.c */
+int take_log(Database *db);
+int take_log_again(Database *db);
+int resume_log(Database *db, bool *is_lost);
+void drop_writer(Database *db);
+int await_takeover(Database *db, btrlog_handle queue, uint64_t silence_ms);
+int writer_end(Database *db, uint64_t *end);
+int check_alone(Database *db, uint64_t end);
+int announce_settings(Database *db);
+int check_owner(Database *db);
 
-/* replay.c */
-enum { NO_FILE = -1 }; /* only check that the records can be read */
-size_t header_bytes(const Header *header);
-bool parse_header(const char *record, size_t size, Header *header);
-int foreign(const Database *db, uint64_t lsn);
-int replay(Database *db, Range range, int fd);
-int replay_record(Database *db, const btrlog_record *record); /* a whole transaction; it may change the data */
+/* mend.c */
+int mend(Database *db, uint64_t *rest_ms);
+
+/* follow.c */
+int start_following(Database *db);
+void start_mending(Database *db);
+void stop_following(Database *db);
+
+/* attach.c */
+int attach(Database *db);
+void detach(Database *db);
+
+/* database.c */
+int database_open(const char *uri_name, int flags, Database **database);
+void database_close(Database *db);
+void watch_forks(void);
+
+/* pragma.c */
+int answer_pragma(Database *db, Session *session, char **words);
+void expire_lsns(Session *session);
+
+/* vfs.c */
+void register_vfs(void);
+
+/* extension.c */
+/* It has only the entry point, which SQLite finds by its name. */
 
 #endif

@@ -11,22 +11,38 @@ static _Thread_local enum { LASTS, PASSES, IS_LOSS } nature;
 
 static void name_file(const Database *db) {
   size_t used = strlen(failure);
-  sqlite3_snprintf((int)(sizeof failure - used), failure + used, " (%s)", db->path);
+  size_t path = strlen(db->path);
+  bool is_named = used > path && strncmp(failure + used - path - 1, db->path, path) == 0 && failure[used - 1] == ')';
+  if (!is_named) sqlite3_snprintf((int)(sizeof failure - used), failure + used, " (%s)", db->path);
+}
+
+static void record(const Database *db, int code, const char *format, va_list arguments) {
+  sqlite3_vsnprintf(sizeof failure, failure, format, arguments);
+  name_file(db);
+  if (!db->closing) sqlite3_log(code, "%s", failure); /* a close makes the calls of the threads fail */
 }
 
 int fail(const Database *db, int code, const char *format, ...) {
   va_list arguments;
   va_start(arguments, format);
-  sqlite3_vsnprintf(sizeof failure, failure, format, arguments);
+  record(db, code, format, arguments);
   va_end(arguments);
-  name_file(db);
   nature = LASTS;
-  if (!db->closing) sqlite3_log(code, "%s", failure); /* a close makes the calls of the threads fail */
   return code;
 }
 
+int fail_for_now(const Database *db, int code, const char *format, ...) {
+  va_list arguments;
+  va_start(arguments, format);
+  record(db, code, format, arguments);
+  va_end(arguments);
+  nature = PASSES;
+  return code;
+}
+
+/* Space, memory and descriptors may come back, and a disk may recover. */
 int system_failure(const Database *db, const char *what) {
-  return fail(db, SQLITE_CANTOPEN, "cannot %s: %s", what, strerror(errno));
+  return fail_for_now(db, SQLITE_CANTOPEN, "cannot %s: %s", what, strerror(errno));
 }
 
 /* Time or an operator can mend these. */
@@ -51,21 +67,57 @@ int log_failure(const Database *db, int code, const btrlog_error *error) {
   return code;
 }
 
+int writer_failure(const Database *db, int code, const char *outcome, const btrlog_error *error) {
+  /* After a switch of regions, the message ends with the log's new home, which SQLite's error log would cut off. */
+  const char *moved = strstr(error->message, "it is read-only here");
+  if (moved) return fail(db, code, "%s: the log has moved, and %s", outcome, moved);
+  bool must_stop = error->code == BTRLOG_FENCED && db->request.role != STANDBY;
+  const char *advice = must_stop ? "another host has the log, so do not open it for writing; " : "";
+  fail(db, code, "%s: %s%s", outcome, advice, error->message);
+  if (passes(error)) nature = PASSES;
+  return code;
+}
+
 bool failure_may_pass(void) { return nature != LASTS; }
 bool failure_is_loss(void) { return nature == IS_LOSS; }
 const char *last_failure(void) { return *failure ? failure : NULL; }
 
+/* Reports whether the health was better. The first cause stays, because later failures only follow from it. */
+static bool worsen(Database *db, Health health) {
+  pthread_mutex_lock(&db->locks.mutex);
+  bool was_better = db->health < health;
+  if (was_better) {
+    memcpy(db->trouble.cause, failure, sizeof failure);
+    *db->trouble.obstacle = 0;
+    db->health = health;
+  }
+  pthread_mutex_unlock(&db->locks.mutex);
+  if (was_better) pthread_cond_broadcast(&db->snapshots.moved);
+  return was_better;
+}
+
+void interrupt(Database *db) { worsen(db, INTERRUPTED); }
+
 /* A host that can commit nothing must fall silent, or no standby would replace it. */
 void break_down(Database *db) {
   btrlog_error known; /* SQLite reports the commit as failed */
-  if (!atomic_exchange(&db->broken, true) && db->beats) btrlog_close(db->writer, BTRLOG_NO_WAIT, &known);
+  if (worsen(db, BROKEN) && db->beats) btrlog_close(db->writer, BTRLOG_NO_WAIT, &known);
 }
 
-/* Returns the code if the database is broken. If another thread has found the cause, this one gets it too. */
-int check_intact(Database *db, int code) {
-  if (!db->broken) return SQLITE_OK;
+void note_obstacle(Database *db, const char *obstacle) {
   pthread_mutex_lock(&db->locks.mutex);
-  if (*db->snapshots.trouble) memcpy(failure, db->snapshots.trouble, sizeof failure);
+  sqlite3_snprintf(sizeof db->trouble.obstacle, db->trouble.obstacle, "%s", obstacle);
+  pthread_mutex_unlock(&db->locks.mutex);
+}
+
+/* Returns the code unless the database is sound. If another thread has found the cause, this one gets it too. */
+int check_intact(Database *db, int code) {
+  if (db->health == SOUND) return SQLITE_OK;
+  const Trouble *t = &db->trouble;
+  pthread_mutex_lock(&db->locks.mutex);
+  bool waits = db->health == INTERRUPTED && *t->obstacle;
+  sqlite3_snprintf(sizeof failure, failure, waits ? "%s; an attempt to go on has failed: %s" : "%s", t->cause,
+                   t->obstacle);
   pthread_mutex_unlock(&db->locks.mutex);
   return code;
 }

@@ -1,4 +1,4 @@
-/* The thread that keeps a replica's file up to date, and that makes a standby the writer.
+/* The thread that keeps a replica's file up to date, makes a standby the writer, and mends an interrupted writer.
  *
  * It follows the log with a cursor, and applies each small transaction as it arrives. Whatever else happens, it
  * resynchronizes: it asks where the log ends, replays what the file lacks, and takes a new cursor. */
@@ -8,7 +8,7 @@
 
 #include "database.h"
 
-enum { RECORDS = 64, SHORTEST_PAUSE_MS = 50, LONGEST_PAUSE_MS = 2000, FOREVER = -1 };
+enum { RECORDS = 64, SHORTEST_PAUSE_MS = 50, LONGEST_PAUSE_MS = 2000, WATCH_EVERY_MS = 500, FOREVER = -1 };
 
 typedef struct {
   btrlog_handle handle; /* or 0 */
@@ -23,13 +23,15 @@ struct Follower {
   Queue takeover;       /* closing it withdraws the standby */
   uint64_t silence_ms;  /* for which the standby waits, or 0 */
   int pause_ms;         /* after the next failure */
-  uint64_t resumed_ns;  /* when the last pause ended */
+  uint64_t rest_ms;     /* the least that it may be */
+  int64_t resumed_ns;   /* when the last pause ended */
   char buffer[BTRLOG_MAX_RECORD_BYTES];
 };
 
 static int open_queue(const Database *db, Queue *queue) {
   btrlog_error e;
-  return btrlog_queue_new(&queue->handle, &queue->fd, &e) ? log_failure(db, SQLITE_CANTOPEN, &e) : SQLITE_OK;
+  if (btrlog_queue_new(&queue->handle, &queue->fd, &e) == BTRLOG_OK) return SQLITE_OK;
+  return fail_for_now(db, SQLITE_CANTOPEN, "%s", e.message);
 }
 
 static void close_queue(Queue *queue) {
@@ -53,11 +55,10 @@ static void close_cursor(Follower *f) {
 
 /* Shows the transaction that the file now ends with. */
 static int advance(Database *db, const Header *last, uint64_t seen) {
-  db->torn = false;
-  db->last = *last;
-  db->lsn = last->last;
-  db->base = last->base;
-  return publish(db, seen);
+  note_replayed(db, last);
+  int rc = publish(db, seen);
+  db->torn = rc != SQLITE_OK; /* so that the next attempt publishes */
+  return rc;
 }
 
 /* Replays up to a transaction. If the file is torn, or too far behind, that takes all records from the base on. */
@@ -71,21 +72,8 @@ static int replay_through(Database *db, const Header *last, uint64_t seen) {
 /* Brings the file to the end of the log. */
 static int resynchronize(Database *db, uint64_t *end) {
   Header last;
-  int rc = look(db, false, end);
-  if (rc == SQLITE_OK && next_lost_end(db, db->lsn).from <= db->lsn) {
-    return fail(db, SQLITE_CORRUPT,
-                "this replica has shown commits that the log has lost; close it, and move the file to a new log to "
-                "keep them, or move it away to restore it from the log");
-  }
-  if (rc == SQLITE_OK) rc = find_last(db, *end, &last);
-  if (rc == SQLITE_OK) rc = check_base(db, &last);
+  int rc = find_news(db, &last, end);
   if (rc != SQLITE_OK) return rc;
-  if (last.last < db->lsn) {
-    return fail(db, SQLITE_CORRUPT,
-                "the log %s ends before this replica; check whether it was restored from an older bucket, and keep the "
-                "file if you need its commits",
-                db->log);
-  }
   if (last.last > db->lsn || db->torn) return replay_through(db, &last, *end);
   note_seen(db, *end);
   return SQLITE_OK;
@@ -163,22 +151,22 @@ static int collect_writer(Follower *f) {
 static int promote(Follower *f) {
   Database *db = f->db;
   uint64_t end = 0;
-  uint64_t fenced_at = 0;
   close_cursor(f);
   int rc = resynchronize(db, &end);
-  if (rc == SQLITE_OK) rc = writer_end(db, &fenced_at);
-  if (rc == SQLITE_OK && end != fenced_at) rc = overtaken(db, "another host has taken the log");
+  if (rc == SQLITE_OK) rc = check_alone(db, end);
   if (rc == SQLITE_OK) rc = choose_settings(db);
+  if (rc == SQLITE_OK) {
+    db->lsn = end;
+    db->sweep_from = 0;
+    rc = announce_settings(db);
+    if (rc != SQLITE_OK) rc = overtaken(db, "the first commit after the takeover has failed");
+  }
   if (rc != SQLITE_OK) {
-    btrlog_close(db->writer, BTRLOG_NO_WAIT, NULL);
-    db->beats = false;
-    db->writer = 0;
+    drop_writer(db);
+    db->lsn = db->last.last;
+    db->undecided = 0;
     return rc;
   }
-  db->lsn = end;
-  db->sweep_from = 0;
-  rc = announce_settings(db);
-  if (rc != SQLITE_OK) return rc;
   stop_publishing(db);
   sqlite3_log(SQLITE_NOTICE, "this host has taken over %s", db->log);
   return SQLITE_OK;
@@ -196,7 +184,7 @@ static void await_news(Follower *f, int timeout_ms) {
   }
 }
 
-static int step(Follower *f) {
+static int step_as_replica(Follower *f) {
   int rc = stand_by(f);
   if (rc == SQLITE_OK) rc = collect_writer(f);
   if (rc != SQLITE_OK) return rc;
@@ -207,34 +195,61 @@ static int step(Follower *f) {
   return rc;
 }
 
-/* A lone failure, such as a trim or a new writer, is handled at once. Repeated ones get growing pauses. */
-static void pause_after_failure(Follower *f) {
-  if (now_ns() - f->resumed_ns > SECOND_NS) f->pause_ms = 0;
-  await_news(f, f->pause_ms);
-  f->pause_ms = 2 * f->pause_ms + SHORTEST_PAUSE_MS;
-  if (f->pause_ms > LONGEST_PAUSE_MS) f->pause_ms = LONGEST_PAUSE_MS;
-  f->resumed_ns = now_ns();
+static int step(Follower *f) {
+  Database *db = f->db;
+  if (db->health == INTERRUPTED) return mend(db, &f->rest_ms);
+  if (db->role != WRITER) return step_as_replica(f);
+
+  /* A writer that was replaced must stand by again, even if no statement comes. */
+  close_queue(&f->takeover);
+  f->silence_ms = 0;
+  await_news(f, WATCH_EVERY_MS);
+  check_owner(db);
+  return SQLITE_OK;
 }
 
-/* While a failure may pass, the replica goes on showing its last state. Any other breaks the database. */
-static void *run(void *follower) {
-  Follower *f = follower;
+/* A lone failure, such as a trim or a new writer, is handled at once. Repeated ones get growing pauses. */
+static void pause_after_failure(Follower *f) {
+  if (steady_ns() - f->resumed_ns > SECOND_NS) f->pause_ms = 0;
+  if (f->rest_ms > (uint64_t)f->pause_ms) f->pause_ms = f->rest_ms < INT_MAX / 4 ? (int)f->rest_ms : INT_MAX / 4;
+  await_news(f, f->pause_ms);
+  f->rest_ms = 0;
+  f->pause_ms = 2 * f->pause_ms + SHORTEST_PAUSE_MS;
+  if (f->pause_ms > LONGEST_PAUSE_MS) f->pause_ms = LONGEST_PAUSE_MS;
+  f->resumed_ns = steady_ns();
+}
+
+/* A plain writer has a thread only while it is interrupted. */
+static bool has_work(const Database *db) {
+  if (db->closing || db->health == BROKEN) return false;
+  return db->health == INTERRUPTED || db->request.role == REPLICA || db->request.role == STANDBY;
+}
+
+/* While a failure may pass, a replica goes on showing its last state. Any other breaks the database. */
+static void work(Follower *f) {
   Database *db = f->db;
-  btrlog_block_signals(NULL);
-  while (!db->closing && db->role != WRITER) {
+  while (has_work(db)) {
     int rc = step(f);
     if (rc == SQLITE_OK || db->closing) continue;
     close_cursor(f);
-    note_trouble(db, last_failure());
-    if (db->broken || !failure_may_pass()) {
+    if (failure_may_pass()) {
+      note_obstacle(db, last_failure());
+      pause_after_failure(f);
+    } else {
       break_down(db);
-      pthread_cond_broadcast(&db->snapshots.moved);
-      break;
     }
-    pause_after_failure(f);
   }
   close_cursor(f);
   close_queue(&f->takeover);
+}
+
+static void *run(void *follower) {
+  Follower *f = follower;
+  btrlog_block_signals(NULL);
+  do { /* start_mending relies on this thread for as long as the flag is set */
+    work(f);
+    f->db->is_kept = false;
+  } while (has_work(f->db) && !atomic_exchange(&f->db->is_kept, true));
   return NULL;
 }
 
@@ -244,14 +259,13 @@ static void release(Follower *f) {
   free(f);
 }
 
-int start_following(Database *db) {
+static int start_thread(Database *db) {
   Follower *f = calloc(1, sizeof *f);
   if (!f) return SQLITE_NOMEM;
   f->db = db;
   f->takeover.fd = -1;
-  int rc = publish(db, db->lsn);
-  if (rc == SQLITE_OK) rc = open_queue(db, &f->news);
-  if (rc == SQLITE_OK) rc = open_cursor(f, db->lsn + 1);
+  int rc = open_queue(db, &f->news);
+  if (rc == SQLITE_OK && db->role != WRITER) rc = open_cursor(f, db->lsn + 1);
   int cause = rc == SQLITE_OK ? pthread_create(&f->thread, NULL, run, f) : 0;
   if (cause) rc = fail(db, SQLITE_CANTOPEN, "cannot start a thread: %s", strerror(cause));
   if (rc == SQLITE_OK) {
@@ -262,6 +276,27 @@ int start_following(Database *db) {
   return rc;
 }
 
+static void await_thread(Database *db) {
+  pthread_join(db->follower->thread, NULL);
+  release(db->follower);
+  db->follower = NULL;
+}
+
+int start_following(Database *db) {
+  db->is_kept = true;
+  int rc = db->role == WRITER ? SQLITE_OK : publish(db, db->lsn);
+  return rc == SQLITE_OK ? start_thread(db) : rc;
+}
+
+/* Does nothing unless the database is interrupted and has no thread. After a failure, the next call tries again. */
+void start_mending(Database *db) {
+  if (db->health != INTERRUPTED || atomic_exchange(&db->is_kept, true)) return;
+  pthread_mutex_lock(&db->opening);
+  if (db->follower) await_thread(db);
+  if (start_thread(db) != SQLITE_OK) db->is_kept = false;
+  pthread_mutex_unlock(&db->opening);
+}
+
 /* Closing the reader ends the thread's requests, and the outcome of any operation ends its wait. */
 void stop_following(Database *db) {
   Follower *f = db->follower;
@@ -270,8 +305,6 @@ void stop_following(Database *db) {
   btrlog_close(db->reader, BTRLOG_NO_WAIT, NULL);
   btrlog_op any = {.code = BTRLOG_OP_STATE, .handle = db->client, .timeout = BTRLOG_DEFAULT};
   btrlog_submit(f->news.handle, &any, 0, NULL);
-  pthread_join(f->thread, NULL);
-  release(f);
-  db->follower = NULL;
+  await_thread(db);
   db->closing = false;
 }

@@ -5,6 +5,7 @@
  * of its own, which every SQLite must respect. Its connections then take turns in memory. */
 #include <errno.h>
 #include <fcntl.h>
+#include <stddef.h>
 #include <string.h>
 #include <unistd.h>
 
@@ -116,6 +117,13 @@ int lock_index(Locks *all, Holder *own, int first, int count, int flags) {
   return rc;
 }
 
+bool holds_slots(const Holder *own) {
+  for (int i = 0; i < SQLITE_SHM_NLOCK; i++) {
+    if (own->slots[i]) return true;
+  }
+  return false;
+}
+
 static int add_region(Locks *all, int bytes) {
   void **grown = sqlite3_realloc64(all->regions, (all->region_count + 1) * sizeof *grown);
   if (!grown) return SQLITE_IOERR_NOMEM;
@@ -155,4 +163,43 @@ const void *index_header(Locks *all) {
   const void *header = all->region_count > 0 ? all->regions[0] : NULL;
   pthread_mutex_unlock(&all->mutex);
   return header;
+}
+
+/* The start of the wal-index, as SQLite documents it. */
+typedef struct {
+  uint32_t version, unused, changes;
+  uint8_t is_set, has_big_endian_sums;
+  uint16_t page_bytes;
+  uint32_t frames, pages, frame_sum[2], salt[2], sum[2];
+} IndexHeader;
+
+typedef struct {
+  IndexHeader copies[2];
+  uint32_t checkpointed, read_marks[5], lock_bytes[2], checkpoint_tried;
+} IndexStart;
+
+static void add_checksum(IndexHeader *h) {
+  uint32_t words[offsetof(IndexHeader, sum) / sizeof(uint32_t)];
+  memcpy(words, h, sizeof words);
+  for (size_t i = 0; i < sizeof words / sizeof *words; i += 2) {
+    h->sum[0] += words[i] + h->sum[1];
+    h->sum[1] += words[i + 1] + h->sum[0];
+  }
+}
+
+/* Tells the connections that have a WAL that it is empty, and that the database has changed. Each drops its cache at
+ * its next transaction. No connection may be writing. */
+void empty_index(Locks *all) {
+  if (all->region_count == 0) return;
+  IndexStart *start = all->regions[0];
+  IndexHeader h = {.version = WAL_VERSION, .changes = start->copies[0].changes + 1, .is_set = 1};
+  sqlite3_randomness(sizeof h.salt, h.salt);
+  add_checksum(&h);
+
+  /* Readers take no lock, and read the first copy first. */
+  start->checkpointed = 0;
+  start->checkpoint_tried = 0;
+  start->copies[1] = h;
+  atomic_thread_fence(memory_order_seq_cst);
+  start->copies[0] = h;
 }

@@ -58,6 +58,9 @@ static int find_last_in(const Database *db, Range range, Header *last) {
     if (btrlog_read(db->reader, end, BTRLOG_DEFAULT, &bytes, &e)) return log_failure(db, SQLITE_CANTOPEN, &e);
     bool ours = parse_header(bytes.data, bytes.size, &h) && h.first <= end;
     btrlog_free(bytes.data);
+    if (!ours && db->facts.foreign) {
+      return fail(db, SQLITE_NOTADB, "the log %s is from another program, which 'btrlog log info' names", db->log);
+    }
     if (!ours) {
       return fail(db, SQLITE_NOTADB,
                   "the log %s is from another program, or not from this version of btrlog_sqlite; if its LSN %llu was "
@@ -105,13 +108,14 @@ static int learn_facts(Database *db) {
   facts->epoch = number_of(&lines, "\nepoch=");
   facts->started_epoch = last_epoch(value_of(&lines, "\nhistory="));
   facts->marked = strstr(lines.data, "\nkind=sqlite\n") != NULL;
+  facts->foreign = !facts->marked && strcspn(value_of(&lines, "\nkind="), "\n") > 0;
   facts->in_memory = strstr(lines.data, "\ndurability=memory\n") != NULL;
   free(facts->lost_ends.all);
   Ranges holes = {0};
   bool parsed = parse_ranges(value_of(&lines, "\nlost_ends="), &facts->lost_ends) &&
                 parse_ranges(value_of(&lines, "\nlost_holes="), &holes);
   btrlog_free(lines.data);
-  int rc = parsed ? cut_at_holes(db, holes) : SQLITE_NOMEM;
+  int rc = parsed ? cut_at_holes(db, holes) : fail_for_now(db, SQLITE_NOMEM, "out of memory");
   free(holes.all);
   return rc;
 }
@@ -160,6 +164,26 @@ int check_base(Database *db, const Header *last) {
   return fail(db, SQLITE_CORRUPT,
               "the log %s was trimmed too far, by hand or by retention; keep any local copy, and move it to a new log",
               db->log);
+}
+
+/* Finds the log's end and its last transaction, and checks that the log still has all that the file has shown. */
+int find_news(Database *db, Header *last, uint64_t *end) {
+  uint64_t shown = db->last.last;
+  int rc = look(db, false, end);
+  if (rc == SQLITE_OK && next_lost_end(db, shown).from <= shown) {
+    return fail(db, SQLITE_CORRUPT,
+                "this database has shown commits that the log has lost; close it, and move the file to a new log to "
+                "keep them, or move it away to restore it from the log");
+  }
+  if (rc == SQLITE_OK) rc = find_last(db, *end, last);
+  if (rc == SQLITE_OK) rc = check_base(db, last);
+  if (rc == SQLITE_OK && last->last < shown) {
+    return fail(db, SQLITE_CORRUPT,
+                "the log %s ends before this file; check whether it was restored from an older bucket, and keep the "
+                "file if you need its commits",
+                db->log);
+  }
+  return rc;
 }
 
 uint64_t writer_epoch(const Database *db) {

@@ -1,32 +1,12 @@
 /* The marker, PATH-btrlog, says that the file is a copy of the log and may be overwritten. Its lock admits one process.
  * After a clean close it also says how far the copy goes, and the next open replays only the rest. */
-#include <errno.h>
 #include <fcntl.h>
 #include <stddef.h>
-#include <stdio.h>
 #include <string.h>
 #include <sys/file.h>
 #include <unistd.h>
 
 #include "database.h"
-
-Path beside(const Database *db, const char *suffix) {
-  Path path;
-  (void)snprintf(path.text, sizeof path.text, "%s%s", db->path, suffix);
-  return path;
-}
-
-/* With journal_mode=PERSIST, a finished journal stays, with a header of zeros. */
-bool has_journal(const Database *db) {
-  struct stat s;
-  if (stat(beside(db, "-wal").text, &s) == 0 && s.st_size > 0) return true;
-  int fd = open(beside(db, "-journal").text, O_RDONLY | O_CLOEXEC);
-  if (fd < 0) return errno != ENOENT;
-  char first = 0;
-  bool unfinished = read(fd, &first, 1) < 0 || first != 0;
-  close(fd);
-  return unfinished;
-}
 
 static int64_t modified_ns(const struct stat *s) { return s->st_mtim.tv_sec * SECOND_NS + s->st_mtim.tv_nsec; }
 

@@ -1,4 +1,5 @@
-/* The extension's pragmas. Unlike functions, they need no registration on each connection. */
+/* The extension's pragmas, and those of SQLite that it answers itself. */
+#include <ctype.h>
 #include <errno.h>
 #include <stdlib.h>
 #include <time.h>
@@ -43,11 +44,12 @@ static int await_lsn(Database *db, uint64_t lsn) {
   struct timespec deadline = deadline_after(db->request.timeout_ms);
   char trouble[MESSAGE_BYTES];
   pthread_mutex_lock(&db->locks.mutex);
-  for (int ended = 0; follows(db) && !db->broken && s->seen < lsn && !ended;) {
+  for (int ended = 0; follows(db) && db->health == SOUND && s->seen < lsn && !ended;) {
     ended = pthread_cond_timedwait(&s->moved, &db->locks.mutex, &deadline);
   }
   bool has_it = db->committed >= lsn || s->seen >= lsn;
-  sqlite3_snprintf(sizeof trouble, trouble, "%s", *s->trouble ? s->trouble : "check that the LSN is from this log");
+  const char *obstacle = db->trouble.obstacle;
+  sqlite3_snprintf(sizeof trouble, trouble, "%s", *obstacle ? obstacle : "check that the LSN is from this log");
   pthread_mutex_unlock(&db->locks.mutex);
   int rc = check_intact(db, SQLITE_IOERR);
   if (rc != SQLITE_OK || has_it) return rc;
@@ -99,24 +101,54 @@ static int answer_role(char **words, const Database *db, bool reads_only) {
   return answer(words, roles[reads_only && role > REPLICA ? REPLICA : role]);
 }
 
-static int dispatch(Database *db, const Snapshot *pinned, bool reads_only, char **words) {
+/* In exclusive mode, SQLite never again looks whether the file has changed, so it could neither follow the log nor be
+ * mended. The extension keeps other processes out anyway. */
+static int answer_locking_mode(char **words, Session *session) {
+  if (words[VALUE] && sqlite3_stricmp(words[VALUE], "exclusive") == 0) session->says_exclusive = true;
+  if (words[VALUE] && sqlite3_stricmp(words[VALUE], "normal") == 0) session->says_exclusive = false;
+  return session->says_exclusive ? answer(words, "exclusive") : SQLITE_NOTFOUND;
+}
+
+static int dispatch(Database *db, Session *session, char **words) {
   if (asks_for_present_wal(db, words)) return answer(words, "wal");
+  if (is(words, "locking_mode")) return answer_locking_mode(words, session);
   if (sqlite3_strnicmp(words[NAME], "btrlog_", 7) != 0) return SQLITE_NOTFOUND;
   if (is(words, "btrlog_metrics") && !words[VALUE]) return answer_metrics(words, db);
   int rc = check_intact(db, SQLITE_IOERR);
   if (rc == SQLITE_OK) rc = check_owner(db);
   if (rc != SQLITE_OK) return rc;
-  if (is(words, "btrlog_wait")) return answer_wait(words, db, pinned);
-  if (is(words, "btrlog_lsn") && !words[VALUE]) return answer_lsn(words, db, pinned);
-  if (is(words, "btrlog_role") && !words[VALUE]) return answer_role(words, db, reads_only);
+  if (is(words, "btrlog_wait")) return answer_wait(words, db, session->pinned);
+  if (is(words, "btrlog_role") && !words[VALUE]) return answer_role(words, db, session->reads_only);
+  if (is(words, "btrlog_lsn") && !words[VALUE]) {
+    session->has_told_lsn = true;
+    return answer_lsn(words, db, session->pinned);
+  }
   return fail(db, SQLITE_ERROR,
               "the extension has btrlog_wait, and without a value btrlog_lsn, btrlog_role and "
               "btrlog_metrics");
 }
 
 /* A pragma, unlike other calls, can give SQLite its own message. */
-int answer_pragma(Database *db, const Snapshot *pinned, bool reads_only, char **words) {
-  int rc = dispatch(db, pinned, reads_only, words);
+int answer_pragma(Database *db, Session *session, char **words) {
+  int rc = dispatch(db, session, words);
   if (rc != SQLITE_OK && rc != SQLITE_NOTFOUND && last_failure()) answer(words, last_failure());
   return rc == OVERTAKEN ? SQLITE_BUSY : rc;
+}
+
+static bool asks_for_lsn(sqlite3_stmt *statement) {
+  const char *text = sqlite3_sql(statement);
+  while (text && isspace((unsigned char)*text)) text++;
+  return text && sqlite3_strlike("pragma%btrlog!_lsn%", text, '!') == 0 && sqlite3_stmt_readonly(statement);
+}
+
+/* SQLite asks for a pragma's answer when it prepares the statement, and prepares it anew for each run but the first.
+ * So a commit uses up the first run of each statement that has an LSN from before it. */
+void expire_lsns(Session *session) {
+  if (!session->has_told_lsn || !session->sql) return;
+  session->has_told_lsn = false;
+  for (sqlite3_stmt *s = NULL; (s = sqlite3_next_stmt(*session->sql, s));) {
+    if (sqlite3_stmt_status(s, SQLITE_STMTSTATUS_RUN, 0) != 0 || sqlite3_stmt_busy(s) || !asks_for_lsn(s)) continue;
+    sqlite3_step(s);
+    sqlite3_reset(s);
+  }
 }

@@ -1,6 +1,5 @@
 /* Applies the log's transactions to the file. */
 #include <errno.h>
-#include <stddef.h>
 #include <stdlib.h>
 #include <string.h>
 #include <unistd.h>
@@ -9,27 +8,13 @@
 
 enum { PROGRESS_SECONDS = 5 };
 
-size_t header_bytes(const Header *header) {
-  return memcmp(header->magic, MAGIC_2, sizeof header->magic) == 0 ? sizeof *header : offsetof(Header, time_ns);
-}
-
-bool parse_header(const char *record, size_t size, Header *header) {
-  *header = (Header){0};
-  if (size < sizeof header->magic) return false;
-  memcpy(header->magic, record, sizeof header->magic);
-  bool is_known = memcmp(record, MAGIC_1, sizeof MAGIC_1) == 0 || memcmp(record, MAGIC_2, sizeof MAGIC_2) == 0;
-  if (!is_known || size < header_bytes(header)) return false;
-  memcpy(header, record, header_bytes(header));
-  return 0 < header->base && header->base <= header->first && header->first <= header->last;
-}
-
 typedef struct {
   Database *db;
   Range range;
   int fd;
   uint64_t whole; /* the first LSN of the last transaction that was found whole */
   uint64_t size;  /* that the file was last given */
-  uint64_t reported_ns;
+  int64_t reported_ns;
 } Replay;
 
 /* A writer that died in a transaction left only its first records. Its last LSN then belongs to another. */
@@ -88,11 +73,12 @@ static int apply(Replay *r, const btrlog_record *record) {
     written = put(r, (char *)record->data + at, (int64_t)extent.length, (int64_t)extent.offset);
     at += extent.length;
   }
-  return written ? SQLITE_OK : fail(r->db, SQLITE_IOERR_WRITE, "cannot restore the file: %s", strerror(errno));
+  if (written) return SQLITE_OK;
+  return fail_for_now(r->db, SQLITE_IOERR_WRITE, "cannot restore the file: %s", strerror(errno));
 }
 
 static void report_progress(Replay *r, uint64_t lsn) {
-  uint64_t now = now_ns();
+  int64_t now = steady_ns();
   if (now - r->reported_ns < PROGRESS_SECONDS * SECOND_NS) return;
   r->reported_ns = now;
   unsigned long long done = lsn - r->range.from + 1;
@@ -121,8 +107,8 @@ static int replay_intact(Replay *r, Range range, char *buffer) {
 int replay(Database *db, Range range, int fd) {
   if (range.from > range.to) return SQLITE_OK;
   char *buffer = malloc(BTRLOG_MAX_RECORD_BYTES);
-  if (!buffer) return fail(db, SQLITE_NOMEM, "out of memory");
-  Replay r = {.db = db, .range = range, .fd = fd, .size = UINT64_MAX, .reported_ns = now_ns()};
+  if (!buffer) return fail_for_now(db, SQLITE_NOMEM, "out of memory");
+  Replay r = {.db = db, .range = range, .fd = fd, .size = UINT64_MAX, .reported_ns = steady_ns()};
   int rc = SQLITE_OK;
   for (uint64_t next = range.from; next <= range.to && rc == SQLITE_OK;) {
     Range lost = next_lost_end(db, next);
@@ -137,4 +123,14 @@ int replay(Database *db, Range range, int fd) {
 int replay_record(Database *db, const btrlog_record *record) {
   Replay r = {.db = db, .range = {record->lsn, record->lsn}, .fd = db->file, .size = db->last.size};
   return apply(&r, record);
+}
+
+/* Notes that the file itself now ends with a transaction. */
+void note_replayed(Database *db, const Header *last) {
+  forget_from(db, 0); /* another writer may have been at work */
+  db->torn = false;
+  db->last = *last;
+  db->lsn = last->last;
+  db->filed = last->last;
+  db->base = last->base;
 }

@@ -7,7 +7,9 @@
 enum { MIN_TAKEOVER_MS = 100, DEFAULT_TAKEOVER_MS = 5000, DEFAULT_TIMEOUT_MS = 10000 };
 static const double century_ms = 100 * 365 * 864e5;
 
+/* Drivers for Go pass their own parameters on to SQLite, and begin them with an underscore. */
 bool is_own_parameter(const char *name) {
+  if (*name == '_') return true;
   static const char *const own[] = {"log",    "vfs",     "mode",    "cache",          "modeof", "archive_only",
                                     "follow", "standby", "history", "takeover_after", NULL};
   for (const char *const *other = own; *other; other++) {
@@ -142,7 +144,9 @@ static bool differs(int64_t given, uint64_t present) { return given != NOT_GIVEN
 /* Lets a further connection share an open database. */
 int admit(Database *db, const Request *request) {
   Role role = db->role;
-  if (db->broken) return fail(db, SQLITE_CANTOPEN, "the database has failed; close all its connections first");
+  if (db->health == BROKEN) {
+    return fail(db, SQLITE_CANTOPEN, "the database has failed; close all its connections first: %s", db->trouble.cause);
+  }
   if (request->role >= STANDBY && role < STANDBY) {
     return fail(db, SQLITE_CANTOPEN, "the database is open read-only; close all its connections first");
   }

@@ -1,7 +1,6 @@
 /* The three ways to make the file and the log equal: an import, a replay of what is new, and a replay of everything. */
 #include <errno.h>
 #include <fcntl.h>
-#include <stdlib.h>
 #include <sys/sendfile.h>
 #include <unistd.h>
 
@@ -83,12 +82,4 @@ int restore(Database *db, const struct stat *file) {
   if (rc == SQLITE_OK) rc = overwrite(db, draft);
   close(draft);
   return rc;
-}
-
-/* The file has no name, and lies beside the database, whose disk is meant for such amounts. */
-int open_temporary(const Database *db) {
-  Path name = beside(db, "-XXXXXX");
-  int fd = mkostemp(name.text, O_CLOEXEC);
-  if (fd >= 0) unlink(name.text);
-  return fd;
 }

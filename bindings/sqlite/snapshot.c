@@ -124,9 +124,9 @@ static void put_big_endian(unsigned char *at, uint32_t number) {
  * count of changes differs. A writer with a WAL does not raise that count, so the replica has its own. It keeps half
  * the range away from the true one, to which a connection returns after a takeover. */
 static void disguise(Database *db, unsigned char *header) {
-  if (!db->snapshots.current) {
+  if (!db->snapshots.current) { /* the low bits go on, because a connection may remember an earlier time as a replica */
     const unsigned char *true_count = header + CHANGES_AT;
-    db->snapshots.changes = (uint32_t)(true_count[0] ^ 0x80) << 24;
+    db->snapshots.changes = (uint32_t)(true_count[0] ^ 0x80) << 24 | (db->snapshots.changes & 0xffffff);
   }
   uint32_t changes = ++db->snapshots.changes;
   bool size_is_valid = memcmp(header + CHANGES_AT, header + VALID_FOR_AT, 4) == 0;
@@ -138,7 +138,7 @@ static void disguise(Database *db, unsigned char *header) {
 int publish(Database *db, uint64_t seen) {
   int64_t size = (int64_t)db->last.size;
   Snapshot *s = calloc(1, sizeof *s + size / BLOCK / 8 + 1);
-  if (!s) return fail(db, SQLITE_NOMEM, "out of memory");
+  if (!s) return fail_for_now(db, SQLITE_NOMEM, "out of memory");
   s->lsn = db->last.last;
   s->size = size;
   s->file = -1;
@@ -152,6 +152,7 @@ int publish(Database *db, uint64_t seen) {
   db->snapshots.all = s;
   db->snapshots.current = s;
   db->committed = s->lsn;
+  empty_index(&db->locks); /* connections keep their WAL if this host was the writer before */
   pthread_mutex_unlock(&db->locks.mutex);
   note_seen(db, seen);
   reap(db);
@@ -161,15 +162,9 @@ int publish(Database *db, uint64_t seen) {
 void note_seen(Database *db, uint64_t seen) {
   pthread_mutex_lock(&db->locks.mutex);
   db->snapshots.seen = seen;
-  *db->snapshots.trouble = 0;
+  *db->trouble.obstacle = 0;
   pthread_mutex_unlock(&db->locks.mutex);
   pthread_cond_broadcast(&db->snapshots.moved);
-}
-
-void note_trouble(Database *db, const char *trouble) {
-  pthread_mutex_lock(&db->locks.mutex);
-  sqlite3_snprintf(sizeof db->snapshots.trouble, db->snapshots.trouble, "%s", trouble);
-  pthread_mutex_unlock(&db->locks.mutex);
 }
 
 /* Makes the database the writer. From now on, transactions use the file itself and SQLite's locks. */
@@ -177,6 +172,7 @@ void stop_publishing(Database *db) {
   pthread_mutex_lock(&db->locks.mutex);
   db->snapshots.current = NULL;
   db->role = WRITER;
+  empty_index(&db->locks); /* no cache may keep the disguised header */
   pthread_mutex_unlock(&db->locks.mutex);
   pthread_cond_broadcast(&db->snapshots.moved);
 }

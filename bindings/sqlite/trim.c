@@ -49,7 +49,7 @@ static uint64_t archived_base(const Database *db, uint64_t end) {
 /* Is like archived_base, for the last transaction that is older than the history. One without a time counts as old. An
  * unreadable one is passed over: that is safe, because only a transaction that was read can give the result. */
 static uint64_t expired_base(const Database *db, uint64_t end) {
-  uint64_t now = now_ns();
+  uint64_t now = agreed_now_ns(db);
   uint64_t history_ns = db->settings.history_ms * MILLISECOND_NS;
   uint64_t base = 0;
   for (uint64_t low = db->facts.oldest; low <= end && history_ns < now;) {
@@ -93,10 +93,11 @@ static void *expire(void *database) {
 /* Reports whether a search is due, and then puts the next one off. */
 static bool claim_search(Database *db) {
   if (db->base <= db->facts.oldest || db->expiry.runs) return false;
-  uint64_t now = now_ns();
-  if (now < db->expiry.due_ns) return false;
+  uint64_t now = checked_now_ns(db);
   uint64_t pause = db->settings.history_ms * MILLISECOND_NS / SEARCHES_PER_HISTORY;
-  db->expiry.due_ns = now + (pause > SECOND_NS ? pause : SECOND_NS);
+  uint64_t next = now + (pause > SECOND_NS ? pause : SECOND_NS);
+  if (now < db->expiry.due_ns && db->expiry.due_ns <= next) return false; /* a later one is from a wrong clock */
+  db->expiry.due_ns = next;
   return true;
 }
 

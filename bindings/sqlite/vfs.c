@@ -9,29 +9,46 @@
 #include <string.h>
 
 #include "database.h"
-SQLITE_EXTENSION_INIT1
 
 #ifndef SQLITE_FCNTL_CKPT_START
 #error "btrlog_sqlite needs the headers of SQLite 3.32 or later"
 #endif
 
-enum { WAL_WRITE_LOCK = 0 };
-
 typedef struct File {
   sqlite3_file base;
   Database *db;
-  struct File *main, *wal; /* of this connection; a journal has neither */
-  Holder holder;           /* of a main file */
-  Snapshot *pinned;        /* of a main file, or NULL */
-  bool reads_only;         /* of a main file */
-  bool in_checkpoint;      /* of a main file */
-  WalFile frames;          /* of a WAL */
+  struct File *main;  /* of this connection */
+  struct File *wal;   /* of this connection, or NULL; a journal has none */
+  Holder holder;      /* of a main file */
+  Session session;    /* of a main file */
+  uint64_t mendings;  /* of a main file: those of the database when its transaction began */
+  bool in_checkpoint; /* of a main file */
+  WalFile frames;     /* of a WAL */
   sqlite3_file local[];
 } File;
 
 static sqlite3_vfs *local_vfs;
 
 #define LOCAL(file, method, ...) ((File *)(file))->local->pMethods->method(((File *)(file))->local, ##__VA_ARGS__)
+
+/* Fails unless the connection's transaction may go on. */
+static int check_current(const File *f, int code) {
+  start_mending(f->db);
+  int rc = check_intact(f->db, code);
+  if (rc != SQLITE_OK || f->main->mendings == f->db->mendings) return rc;
+  return fail(f->db, code, "the database was interrupted during this transaction; roll it back, and close its cursors");
+}
+
+/* Lets a connection that holds nothing of an earlier transaction use the database as it is now. */
+static void renew(File *f) {
+  bool is_locked = f->wal ? holds_slots(&f->holder) : f->holder.level > SQLITE_LOCK_NONE;
+  uint64_t mendings = f->db->mendings;
+  if (is_locked || f->session.pinned || f->mendings == mendings) return;
+  f->mendings = mendings;
+  if (!f->wal) return;
+  f->wal->frames.begun = 0;
+  f->wal->frames.unfinished = false;
+}
 
 static int read_extent(void *main_file, const Extent *e, char *into) {
   File *f = main_file;
@@ -41,19 +58,36 @@ static int read_extent(void *main_file, const Extent *e, char *into) {
   return rc == SQLITE_IOERR_SHORT_READ ? SQLITE_OK : rc; /* SQLite has never written that page */
 }
 
+/* Notes what a write under a rollback journal is about to change. The commit reads those places back, so a page may be
+ * written many times, and a write may fail halfway. */
+static int add_write(File *f, const Extent *page, const char *data) {
+  char *before = is_known(f->db, page) ? malloc(page->length) : NULL;
+  if (!before) return add_extent(f->db, *page);
+
+  bool is_read = read_extent(f, page, before) == SQLITE_OK;
+  int rc = is_read ? add_difference(f->db, page, before, data) : add_extent(f->db, *page);
+  free(before);
+  return rc;
+}
+
 static int write_main(File *f, const void *data, int size, int64_t offset) {
   if (f->wal && !f->in_checkpoint) return misunderstood(f->db, "writes past its WAL");
+  if (!f->wal) { /* a checkpoint copies only what the log has */
+    int rc = add_write(f, &(Extent){.offset = offset, .length = size}, data);
+    if (f->db->extent_count > 0) f->db->torn = true;
+    if (rc != SQLITE_OK) {
+      interrupt(f->db);
+      return rc;
+    }
+  }
   preserve(f->db, offset, size);
-  int rc = write_guarded(f->local, data, size, offset);
-  if (rc != SQLITE_OK || f->wal) return rc; /* a checkpoint copies only what the log has */
-  rc = add_extent(f->db, (Extent){offset, size, 0});
-  if (rc != SQLITE_OK) break_down(f->db);
-  return rc;
+  return write_guarded(f->local, data, size, offset);
 }
 
 static int file_write(sqlite3_file *file, const void *data, int size, sqlite3_int64 offset) {
   File *f = (File *)file;
-  if (f->db->broken) return SQLITE_IOERR_WRITE;
+  int rc = check_current(f, SQLITE_IOERR_WRITE);
+  if (rc != SQLITE_OK) return rc;
   if (f == f->main) return write_main(f, data, size, offset);
   if (f == f->wal) return write_wal(f->db, &f->frames, data, size, offset);
   return LOCAL(f, xWrite, data, size, offset);
@@ -64,19 +98,30 @@ static int commit_main(File *f) {
   if (f->db->extent_count == 0) return SQLITE_OK;
   sqlite3_int64 size;
   int rc = LOCAL(f, xFileSize, &size);
-  return rc == SQLITE_OK ? commit(f->db, size, false, read_extent, f) : rc;
+  if (rc != SQLITE_OK) return rc;
+  rc = commit(f->db, size, false, read_extent, f);
+  if (rc != SQLITE_OK) interrupt(f->db);
+  return rc;
 }
 
 /* In WAL mode, SQLite has released its write lock by now, and the index was checked then. */
 static int confirm_commit(File *f) {
-  if (f->db->broken) return SQLITE_IOERR_FSYNC;
-  return f->wal ? check_frames(f->db, &f->wal->frames) : commit_main(f);
+  /* The log has this commit, so the interruption of a later one does not concern it. */
+  if (f->db->health == BROKEN) return check_intact(f->db, SQLITE_IOERR_FSYNC);
+  int rc = f->wal ? check_frames(f->db, &f->wal->frames) : commit_main(f);
+  if (rc == SQLITE_OK) expire_lsns(&f->session);
+  return rc;
 }
 
 static int file_control(sqlite3_file *file, int op, void *argument) {
   File *f = (File *)file;
   if (f != f->main) return LOCAL(f, xFileControl, op, argument);
-  if (op == SQLITE_FCNTL_PRAGMA) return answer_pragma(f->db, f->pinned, f->reads_only, argument);
+  if (op == SQLITE_FCNTL_PRAGMA) {
+    int rc = answer_pragma(f->db, &f->session, argument);
+    start_mending(f->db);
+    return rc;
+  }
+  if (op == SQLITE_FCNTL_PDB) f->session.sql = argument;
   if (op == SQLITE_FCNTL_COMMIT_PHASETWO) return confirm_commit(f);
   if (op == SQLITE_FCNTL_SYNC && !f->wal) return commit_main(f);
   if (op == SQLITE_FCNTL_CKPT_START) f->in_checkpoint = true;
@@ -84,13 +129,17 @@ static int file_control(sqlite3_file *file, int op, void *argument) {
   return LOCAL(f, xFileControl, op, argument);
 }
 
+static void end_snapshot(File *f) {
+  if (f->session.pinned) unpin(f->db, f->session.pinned);
+  f->session.pinned = NULL;
+}
+
+/* Each failed transaction ends here or in shm_lock, so the mending begins even if no statement follows. */
 static int file_unlock(sqlite3_file *file, int level) {
   File *f = (File *)file;
-  if (f->pinned && level == SQLITE_LOCK_NONE) {
-    unpin(f->db, f->pinned);
-    f->pinned = NULL;
-  }
+  if (level == SQLITE_LOCK_NONE) end_snapshot(f);
   lower_lock(&f->db->locks, &f->holder, level);
+  start_mending(f->db);
   return SQLITE_OK;
 }
 
@@ -100,7 +149,8 @@ static int file_close(sqlite3_file *file) {
   if (f == f->wal) f->main->wal = NULL;
   if (f == f->main) {
     unmap_index(&f->db->locks, &f->holder);
-    file_unlock(file, SQLITE_LOCK_NONE);
+    end_snapshot(f);
+    lower_lock(&f->db->locks, &f->holder, SQLITE_LOCK_NONE);
     database_close(f->db);
   }
   return rc;
@@ -109,7 +159,7 @@ static int file_close(sqlite3_file *file) {
 /* After a crash, the log replaces all local files. */
 static int file_sync(sqlite3_file *file, int flags) {
   (void)flags;
-  return ((File *)file)->db->broken ? SQLITE_IOERR_FSYNC : SQLITE_OK;
+  return check_current((File *)file, SQLITE_IOERR_FSYNC);
 }
 
 /* With this promise alone, SQLite neither pads a commit with more frames nor leaves out its journal. */
@@ -122,26 +172,32 @@ static int file_traits(sqlite3_file *file) {
  * that the log has. */
 static int file_read(sqlite3_file *file, void *data, int size, sqlite3_int64 offset) {
   File *f = (File *)file;
-  int rc = check_intact(f->db, SQLITE_IOERR_READ);
+  int rc = check_current(f, SQLITE_IOERR_READ);
   if (rc != SQLITE_OK) return rc;
-  if (f->pinned) return read_snapshot(f->db, f->pinned, data, size, offset);
+  if (f->session.pinned) return read_snapshot(f->db, f->session.pinned, data, size, offset);
   rc = LOCAL(f, xRead, data, size, offset);
   if (f == f->main) hide_guard(data, size, offset);
-  if (f == f->wal && rc != SQLITE_OK && rc != SQLITE_IOERR_SHORT_READ) break_down(f->db);
+  if (check_current(f, SQLITE_IOERR_READ) != SQLITE_OK) return SQLITE_IOERR_READ; /* a mending may have begun */
+  if (f == f->wal && rc != SQLITE_OK && rc != SQLITE_IOERR_SHORT_READ) {
+    fail_for_now(f->db, rc, "cannot read the WAL");
+    interrupt(f->db);
+  }
   return rc;
 }
 
 static int file_truncate(sqlite3_file *file, sqlite3_int64 size) {
   File *f = (File *)file;
-  if (f->db->broken) return SQLITE_IOERR_TRUNCATE;
+  int rc = check_current(f, SQLITE_IOERR_TRUNCATE);
+  if (rc != SQLITE_OK) return rc;
   if (f == f->main) preserve(f->db, size, INT64_MAX - size);
+  if (f == f->main && !f->wal) forget_from(f->db, size);
   return LOCAL(f, xTruncate, size);
 }
 
 static int file_size(sqlite3_file *file, sqlite3_int64 *size) {
   File *f = (File *)file;
-  if (!f->pinned) return LOCAL(f, xFileSize, size);
-  *size = snapshot_size(f->pinned);
+  if (!f->session.pinned) return LOCAL(f, xFileSize, size);
+  *size = snapshot_size(f->session.pinned);
   return SQLITE_OK;
 }
 
@@ -150,44 +206,66 @@ static int file_sector(sqlite3_file *f) { return LOCAL(f, xSectorSize); }
 /* Nothing may be written on top of a snapshot. After a takeover, the connection's next transaction has none. */
 static int refuse_write(const Database *db) {
   if (db->role == WRITER) return SQLITE_BUSY;
-  return fail(db, SQLITE_READONLY, "this host stands by; write on the host whose PRAGMA btrlog_role says writer");
+  return fail(db, SQLITE_READONLY, "this host stands by; write on the host whose btrlog_role() says writer");
 }
 
 static int file_lock(sqlite3_file *file, int level) {
   File *f = (File *)file;
-  int rc = check_intact(f->db, SQLITE_IOERR_LOCK);
-  if (rc == SQLITE_OK && level == SQLITE_LOCK_SHARED) rc = check_owner(f->db);
+  renew(f);
+  if (level == SQLITE_LOCK_SHARED) check_owner(f->db);
+  int rc = check_current(f, SQLITE_IOERR_LOCK);
   if (rc != SQLITE_OK) return rc;
-  if (!f->pinned && f->holder.level == SQLITE_LOCK_NONE) f->pinned = pin(f->db);
-  if (f->pinned) return level == SQLITE_LOCK_SHARED ? SQLITE_OK : refuse_write(f->db);
+
+  if (!f->session.pinned && f->holder.level == SQLITE_LOCK_NONE) f->session.pinned = pin(f->db);
+  if (f->session.pinned || f->db->role == STANDBY) return level == SQLITE_LOCK_SHARED ? SQLITE_OK : refuse_write(f->db);
   return raise_lock(&f->db->locks, &f->holder, level);
 }
 
 /* A journal that a snapshot's reader finds belongs to a takeover since, so that reader must not roll it back. */
 static int file_reserved(sqlite3_file *file, int *result) {
   File *f = (File *)file;
-  *result = f->pinned || has_writer(&f->db->locks);
+  *result = f->session.pinned || has_writer(&f->db->locks);
   return SQLITE_OK;
 }
 
 static int shm_map(sqlite3_file *file, int region, int size, int extend, void volatile **at) {
   File *f = (File *)file;
   int rc = map_index(&f->db->locks, &f->holder, region, size, extend, at);
-  if (region > 0 && rc != SQLITE_OK) break_down(f->db);
+  if (region > 0 && rc != SQLITE_OK) {
+    fail_for_now(f->db, rc, "out of memory");
+    interrupt(f->db);
+  }
+  return rc;
+}
+
+/* A connection keeps its WAL when its host becomes a standby. That WAL is empty, and the reader's slot pins a snapshot.
+ * SQLite then checks the index, which changes with each snapshot, so its cache fits the one that it has got. */
+static int take_slots(File *f, int first, int count, int flags) {
+  bool begins = flags & SQLITE_SHM_SHARED;
+  renew(f);
+  if (begins) check_owner(f->db);
+  int rc = check_current(f, SQLITE_IOERR_SHMLOCK);
+  if (rc != SQLITE_OK) return rc;
+
+  if (f->session.pinned && first == WAL_WRITE_LOCK) return refuse_write(f->db);
+  bool checkpoints = first == WAL_CHECKPOINT_LOCK && !holds_slots(&f->holder);
+  if (f->db->role == STANDBY && checkpoints) return SQLITE_BUSY;
+  rc = lock_index(&f->db->locks, &f->holder, first, count, flags);
+  if (rc == SQLITE_OK && begins && first >= WAL_READ_LOCKS && !f->session.pinned) f->session.pinned = pin(f->db);
   return rc;
 }
 
 static int shm_lock(sqlite3_file *file, int first, int count, int flags) {
   File *f = (File *)file;
-  if (flags & SQLITE_SHM_LOCK) {
-    int rc = check_intact(f->db, SQLITE_IOERR_SHMLOCK);
-    if (rc == SQLITE_OK && flags & SQLITE_SHM_SHARED) rc = check_owner(f->db); /* a transaction begins */
-    if (rc != SQLITE_OK) return rc;
-  }
+  if (flags & SQLITE_SHM_LOCK) return take_slots(f, first, count, flags);
+
   /* SQLite ignores the result of an unlock, so a failure shows in confirm_commit. */
-  bool ends_write = flags & SQLITE_SHM_UNLOCK && first == WAL_WRITE_LOCK && f->holder.slots[WAL_WRITE_LOCK] < 0;
-  if (ends_write && !f->db->broken) check_index(f->db);
-  return lock_index(&f->db->locks, &f->holder, first, count, flags);
+  bool ends_write = first == WAL_WRITE_LOCK && f->holder.slots[WAL_WRITE_LOCK] < 0;
+  if (ends_write && f->db->health == SOUND) check_index(f->db);
+  int rc = lock_index(&f->db->locks, &f->holder, first, count, flags);
+  if (!holds_slots(&f->holder)) end_snapshot(f);
+  start_mending(f->db);
+  return rc;
 }
 
 static void shm_barrier(sqlite3_file *file) {
@@ -224,13 +302,14 @@ static int vfs_open(sqlite3_vfs *vfs, const char *name, sqlite3_file *file, int 
     int rc = database_open(name, flags, &f->db);
     if (rc != SQLITE_OK) return rc;
     f->main = f;
-    f->reads_only = flags & SQLITE_OPEN_READONLY;
+    f->mendings = f->db->mendings;
+    f->session.reads_only = flags & SQLITE_OPEN_READONLY;
   } else {
     File *main_file = (File *)sqlite3_database_file_object(name);
-    if (main_file->pinned) return SQLITE_BUSY; /* the WAL is from a takeover since; see file_reserved */
+    if (main_file->session.pinned) return SQLITE_BUSY; /* the WAL is from a takeover since; see file_reserved */
     f->db = main_file->db;
+    f->main = main_file;
     if (flags & SQLITE_OPEN_WAL) {
-      f->main = main_file;
       f->wal = main_file->wal = f;
       f->frames = (WalFile){.local = f->local, .read = read_extent, .source = main_file};
     }
@@ -245,14 +324,8 @@ static int vfs_open(sqlite3_vfs *vfs, const char *name, sqlite3_file *file, int 
   return rc;
 }
 
-static void sql_error(sqlite3_context *context, int count, sqlite3_value **values) {
-  (void)count;
-  (void)values;
-  sqlite3_result_text(context, last_failure(), -1, SQLITE_TRANSIENT);  // NOLINT(performance-no-int-to-ptr)
-}
-
 /* The methods of "unix-none" other than xOpen do not use their VFS, so a copy can keep them. */
-static void register_vfs(void) {
+void register_vfs(void) {
   static sqlite3_vfs vfs;
   local_vfs = sqlite3_vfs_find("unix-none");
   if (!local_vfs) return;
@@ -262,18 +335,4 @@ static void register_vfs(void) {
   vfs.xOpen = vfs_open;
   watch_forks();
   sqlite3_vfs_register(&vfs, 0);
-}
-
-__attribute__((visibility("default"))) int sqlite3_btrlogsqlite_init(sqlite3 *connection, char **message,
-                                                                     const sqlite3_api_routines *api) {
-  static pthread_once_t once = PTHREAD_ONCE_INIT;
-  SQLITE_EXTENSION_INIT2(api);
-  if (sqlite3_libversion_number() < 3032000 || !sqlite3_vfs_find("unix-none")) {
-    *message = sqlite3_mprintf("btrlog_sqlite needs SQLite 3.32 or later, with the VFS \"unix-none\"");
-    return SQLITE_ERROR;
-  }
-  /* Even if this fails, the VFS must stay loaded. */
-  sqlite3_create_function(connection, "btrlog_error", 0, SQLITE_UTF8, NULL, sql_error, NULL, NULL);
-  pthread_once(&once, register_vfs);
-  return SQLITE_OK_LOAD_PERMANENTLY;
 }

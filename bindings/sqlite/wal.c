@@ -19,7 +19,6 @@
 enum {
   WAL_HEADER = 32,
   WAL_MAGIC = 0x377f0682, /* the lowest bit is the byte order of the checksums */
-  WAL_VERSION = 3007000,
   WAL_SALT_AT = 16,
   FRAME_HEAD = 24,
   FRAME_MEANING = 8, /* the head's first bytes: the page's number, and the commit mark */
@@ -33,17 +32,19 @@ static int64_t big_endian(const void *bytes, int at) {
 }
 
 int misunderstood(Database *db, const char *what) {
+  fail(db, SQLITE_IOERR_WRITE,
+       "SQLite %s %s, which btrlog_sqlite cannot log; close all connections and open again, "
+       "and if this recurs, use another version of SQLite",
+       sqlite3_libversion(), what);
   break_down(db);
-  return fail(db, SQLITE_IOERR_WRITE,
-              "SQLite %s %s, which btrlog_sqlite cannot log; close all connections and open again, "
-              "and if this recurs, use another version of SQLite",
-              sqlite3_libversion(), what);
+  return SQLITE_IOERR_WRITE;
 }
 
 static int restart(Database *db, const void *header) {
   if ((big_endian(header, 0) & ~1) != WAL_MAGIC || big_endian(header, 4) != WAL_VERSION) {
     return misunderstood(db, "has another format for its WAL");
   }
+  db->filed = db->last.last; /* SQLite starts anew only after a whole checkpoint */
   Wal *wal = &db->wal;
   wal->page_bytes = big_endian(header, 8);
   wal->logged_end = WAL_HEADER;
@@ -54,7 +55,19 @@ static int restart(Database *db, const void *header) {
   return SQLITE_OK;
 }
 
-static int note_frame(Database *db, size_t page, int64_t in_wal) {
+static int add_frame(Database *db, const WalFile *file, const Extent *frame, int64_t earlier_in_wal) {
+  char *both = is_known(db, frame) ? malloc(2 * frame->length) : NULL;
+  if (!both) return add_extent(db, *frame);
+
+  Extent earlier = {.offset = frame->offset, .length = frame->length, .in_wal = earlier_in_wal};
+  int rc = file->read(file->source, &earlier, both);
+  if (rc == SQLITE_OK) rc = file->read(file->source, frame, both + frame->length);
+  if (rc == SQLITE_OK) rc = add_difference(db, frame, both, both + frame->length);
+  free(both);
+  return rc;
+}
+
+static int note_frame(Database *db, const WalFile *file, size_t page, int64_t in_wal) {
   Wal *wal = &db->wal;
   if (page >= wal->page_room) {
     size_t room = 2 * page + 16;
@@ -64,8 +77,10 @@ static int note_frame(Database *db, size_t page, int64_t in_wal) {
     wal->pages = grown;
     wal->page_room = room;
   }
+  Extent frame = {.offset = (int64_t)page * wal->page_bytes, .length = wal->page_bytes, .in_wal = in_wal};
+  int rc = add_frame(db, file, &frame, wal->pages[page]);
   wal->pages[page] = in_wal;
-  return add_extent(db, (Extent){(int64_t)page * wal->page_bytes, wal->page_bytes, in_wal});
+  return rc;
 }
 
 /* Reads the frames back, because SQLite overwrites some of them within a transaction, and abandons others. */
@@ -76,10 +91,14 @@ static int commit_frames(Database *db, const WalFile *file) {
   for (; wal->logged_end < wal->written_end && rc == SQLITE_OK; wal->logged_end += FRAME_HEAD + wal->page_bytes) {
     rc = file->local->pMethods->xRead(file->local, head, sizeof head, wal->logged_end);
     if (rc == SQLITE_OK && big_endian(head, 0) == 0) rc = SQLITE_CORRUPT;
-    if (rc == SQLITE_OK) rc = note_frame(db, big_endian(head, 0) - 1, wal->logged_end + FRAME_HEAD);
+    if (rc == SQLITE_OK) rc = note_frame(db, file, big_endian(head, 0) - 1, wal->logged_end + FRAME_HEAD);
   }
-  if (rc == SQLITE_OK) rc = commit(db, big_endian(head, 4) * wal->page_bytes, true, file->read, file->source);
-  if (rc != SQLITE_OK) break_down(db);
+  if (rc == SQLITE_OK) {
+    rc = commit(db, big_endian(head, 4) * wal->page_bytes, true, file->read, file->source);
+  } else {
+    fail_for_now(db, rc, "cannot take the transaction from the WAL: %s", sqlite3_errstr(rc));
+  }
+  if (rc != SQLITE_OK) interrupt(db);
   return rc;
 }
 
@@ -89,7 +108,9 @@ static int correct_head(Database *db, sqlite3_file *local, const void *head, int
   int rc = local->pMethods->xRead(local, old, sizeof old, offset);
   if (rc == SQLITE_OK && memcmp(old, head, sizeof old) != 0) return misunderstood(db, "changes a committed frame");
   if (rc == SQLITE_OK) rc = local->pMethods->xWrite(local, head, FRAME_HEAD, offset);
-  if (rc != SQLITE_OK) break_down(db);
+  if (rc == SQLITE_OK) return rc;
+  fail_for_now(db, rc, "cannot complete a frame of the WAL: %s", sqlite3_errstr(rc));
+  interrupt(db);
   return rc;
 }
 

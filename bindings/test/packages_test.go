@@ -38,9 +38,17 @@ func TestPackagesRunTheirExamples(t *testing.T) {
 				"src/main/java/Hello.java": recipe.Take(t, "bindings/java/README.md", "void main"),
 				"pom.xml": recipe.Take(t, "bindings/java/README.md", "<project",
 					"VERSION", release.Version)}},
-		{"sqlite", recipe.Take(t, "bindings/sqlite/README.md", "CREATE TABLE"), "1|tea", nil},
-		{"sqlite-history", recipe.Take(t, "bindings/sqlite/README.md", "CREATE TABLE") + "\n" +
+		{"sqlite", recipe.Take(t, "bindings/sqlite/README.md", "mkdir -p libbtrlog"), "1|tea", nil},
+		{"sqlite-history", recipe.Take(t, "bindings/sqlite/README.md", "mkdir -p libbtrlog") + "\n" +
 			recipe.Take(t, "bindings/sqlite/README.md", "sqlite restore"), "saved tea", nil},
+		// The driver takes a minute to compile, so this uses the one that the other tests have.
+		{"sqlite-node", `ln -s "$TOOLS/../node/node_modules" . && ` + unpackLibrary(t) + "node shop.js", "orders: 1",
+			map[string]string{"shop.js": recipe.Take(t, "bindings/sqlite/README.md", "SQLITE_USE_URI")}},
+		{"sqlite-go", unpackLibrary(t) + "export GOFLAGS+=' -tags=libsqlite3' GOWORK=off CGO_ENABLED=1\n" +
+			recipe.Take(t, "bindings/sqlite/README.md", "go mod init"), "orders: 1",
+			map[string]string{"main.go": recipe.Take(t, "bindings/sqlite/README.md", "package main")}},
+		{"sqlite-rust", unpackLibrary(t) + recipe.Take(t, "bindings/sqlite/README.md", "cargo init"), "orders: 1",
+			map[string]string{"src/main.rs": recipe.Take(t, "bindings/sqlite/README.md", "use rusqlite")}},
 		{"rocksdb", recipe.Take(t, "bindings/rocksdb/README.md", "cmake --build"), "\nworld", nil},
 		// With the tested versions, SlateDB is compiled once. "cargo add" would discard them.
 		{"slatedb", recipe.Take(t, "bindings/rust/btrlog-slatedb/README.md", "cargo run",
@@ -59,6 +67,12 @@ func TestPackagesRunTheirExamples(t *testing.T) {
 				"CARGO_TARGET_DIR="+rig.Built("cargo"))
 		})
 	}
+}
+
+// unpackLibrary returns the first line of SQLite's first run.
+func unpackLibrary(t *testing.T) string {
+	line, _, _ := strings.Cut(recipe.Take(t, "bindings/sqlite/README.md", "mkdir -p libbtrlog"), "\n")
+	return line + "\n"
 }
 
 // ownMavenRepository leaves the user's repository alone, and removes the jar of an earlier run.

@@ -9,7 +9,7 @@ COMPILE_CXX = $(CXX) -std=c++17 -Wall -Wextra -Wpedantic -Ic/include -Icpp/inclu
 VPATH := test/programs bench
 
 .PHONY: programs rust-programs rocksdb-plugin installed musl-guest sqlite-versions lint clippy
-programs: rust-programs installed rocksdb-plugin musl-guest sqlite-versions $(BIN)/sql_driver \
+programs: rust-programs installed rocksdb-plugin musl-guest sqlite-versions $(BIN)/sql_driver $(BIN)/clock.so \
 	$(addprefix $(BIN)/,driver-c driver-cpp guest unload contracts sqlite_host btrlog_sqlite.so rocksdb_host ycsb)
 
 $(BIN): library
@@ -29,6 +29,8 @@ $(BIN)/ycsb: ycsb.cc $(HEADERS) | $(BIN)
 	@$(COMPILE_CXX) -O2 $< $(SHARED) -o $@
 $(BIN)/sqlite_host $(BIN)/sql_driver: $(BIN)/%: %.c | $(BIN)
 	@$(COMPILE) $(SANITIZE) $< -pthread -lsqlite3 -o $@
+$(BIN)/clock.so: clock.c | $(BIN)
+	@$(COMPILE) -shared $< -o $@
 $(BIN)/btrlog_sqlite.so: $(wildcard sqlite/*.[ch]) | $(BIN)
 	@$(COMPILE) $(SANITIZE) -fvisibility=hidden -shared sqlite/*.c $(SHARED) -o $@
 

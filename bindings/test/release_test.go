@@ -1,7 +1,6 @@
 //go:build releases
 
-// These tests build the bindings of the last release, which takes minutes. "make test-owners" runs
-// them.
+// These tests build the bindings of releases, which takes minutes. "make test-owners" runs them.
 
 package test
 
@@ -27,10 +26,21 @@ const buildRelease = `
 	BTRLOG_LIB_DIR=$OUT/lib CARGO_INCREMENTAL=0 cargo build --quiet --locked --lib --examples
 	cp $CARGO_TARGET_DIR/debug/examples/host $OUT/slatedb_host`
 
-func TestEnginesOpenWhatTheLastReleaseWrote(t *testing.T) {
+// withoutMarks is the last release whose engines neither mark their logs nor send heartbeats.
+const withoutMarks = "0.3.0"
+
+func TestEnginesOpenWhatReleasesWrote(t *testing.T) {
 	releases, err := build.Releases()
 	cluster.Must(t, err)
-	source, _, err := releases[len(releases)-1].Build()
+	for i, r := range releases {
+		if r.Version == withoutMarks || i == len(releases)-1 {
+			t.Run(r.Version, func(t *testing.T) { testEnginesOf(t, r) })
+		}
+	}
+}
+
+func testEnginesOf(t *testing.T, release build.Release) {
+	source, _, err := release.Build()
 	cluster.Must(t, err)
 	old := t.TempDir()
 	compile := shell(filepath.Join(source, "bindings"), buildRelease,
@@ -83,6 +93,9 @@ func TestEnginesOpenWhatTheLastReleaseWrote(t *testing.T) {
 		equal(t, host.do(written, "0 "+sum), "15")
 		host.do("0 .open")
 
+		if release.Version != withoutMarks {
+			return
+		}
 		// The release sends no heartbeats, and may still have the log when that gets its mark.
 		released.do(written)
 		n.btrlog(t, "log", "mark", "--kind", "sqlite", "--yes", "db")

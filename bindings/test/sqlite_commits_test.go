@@ -33,15 +33,15 @@ func TestSQLiteFailsACommitThatItDoesNotUnderstand(t *testing.T) {
 	n := startNodes(t, nil)
 	eachSQLite(t, func(t *testing.T, version string) {
 		for name, c := range map[string]struct{ quirk, locking, reason string }{
-			"one-write":      {"merged", "EXCLUSIVE", "unknown pieces"},
-			"changing-order": {"swapped", "EXCLUSIVE", "unknown order"},
-			"half-a-frame":   {"half", "EXCLUSIVE", "half a frame"},
-			"no-write":       {"withheld", "NORMAL", "other frames as committed"},
+			"one-write":      {"merged", ".quirk exclusive", "unknown pieces"},
+			"changing-order": {"swapped", ".quirk exclusive", "unknown order"},
+			"half-a-frame":   {"half", ".quirk exclusive", "half a frame"},
+			"no-write":       {"withheld", "PRAGMA locking_mode = NORMAL", "other frames as committed"},
 		} {
 			t.Run(name, func(t *testing.T) {
 				host := startSQL(t, version)
 				open := "0 .open " + n.sqliteURI(t.TempDir()+"/db", version+name)
-				host.do(open, "0 PRAGMA locking_mode = "+c.locking, "0 PRAGMA journal_mode = WAL",
+				host.do(open, "0 "+c.locking, "0 PRAGMA journal_mode = WAL",
 					"0 PRAGMA synchronous = OFF; CREATE TABLE t AS SELECT 1", "0 .quirk "+c.quirk)
 				host.refuses(c.reason, "0 INSERT INTO t VALUES(2)")
 				equal(t, host.do(open, "0 SELECT count(*) FROM t"), "1")

@@ -75,3 +75,18 @@ func (d sqlDriver) refuses(reason, command string) {
 		d.t.Fatalf("%s: want an error that mentions %q, got %q", command, reason, answer)
 	}
 }
+
+// await repeats a command until it has the given value.
+func (d sqlDriver) await(want, command string) {
+	d.t.Helper()
+	var answer string
+	defer func() {
+		if d.t.Failed() {
+			d.t.Log("the last answer:", answer)
+		}
+	}()
+	wait.For(d.t, fmt.Sprintf("%q to give %q", command, want), func() bool {
+		answer = d.try(command)
+		return answer == "ok "+want
+	})
+}

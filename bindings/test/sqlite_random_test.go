@@ -162,7 +162,7 @@ func (s *sqlScript) write(uri string, steps int) {
 	writers := 1
 	if s.exclusive {
 		s.add(0, ".open %s", uri)
-		s.add(0, "PRAGMA locking_mode = EXCLUSIVE")
+		s.add(0, ".quirk exclusive")
 	} else {
 		writers = 2
 		s.add(1, ".open %s", uri)

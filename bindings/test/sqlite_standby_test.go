@@ -19,7 +19,14 @@ const (
 	standby        = "&standby=true&takeover_after=3s"
 )
 
-func (d sqlDriver) role() string { return d.do("0 PRAGMA btrlog_role") }
+// role is empty while the database is interrupted.
+func (d sqlDriver) role() string {
+	role, _ := strings.CutPrefix(d.try("0 SELECT btrlog_role()"), "ok ")
+	if strings.HasPrefix(role, "error") {
+		return ""
+	}
+	return role
+}
 
 // metric returns the sum of the series whose names match a pattern.
 func (d sqlDriver) metric(pattern string) (sum int64) {
@@ -104,11 +111,8 @@ func TestSQLiteStandbysTakeOver(t *testing.T) {
 
 			// The old writer learns that it was replaced, although it commits nothing.
 			first.Resume()
-			wait.For(t, "the old writer to stop", func() bool {
-				return strings.Contains(first.try("0"+sum), "lost the log")
-			})
-			equal(t, first.do("0"+opens[first], "0"+sum), "10")
-			equal(t, first.role(), "standby")
+			first.await("standby", "0 SELECT btrlog_role()")
+			equal(t, first.do("0 PRAGMA btrlog_wait", "0"+sum), "10")
 
 			second.Kill()
 			third, _ := awaitWriter(t, append(standbys, first))
@@ -164,7 +168,7 @@ func TestSQLiteStandbyReplacesABrokenWriter(t *testing.T) {
 	n := startNodes(t, nil)
 	writer := startSQL(t, "newest")
 	writer.do("0 .open "+n.sqliteURI(t.TempDir()+"/db", "db")+standby,
-		"0 PRAGMA locking_mode = EXCLUSIVE; PRAGMA journal_mode = WAL; CREATE TABLE t AS SELECT 1")
+		"0 .quirk exclusive", "0 PRAGMA journal_mode = WAL; CREATE TABLE t AS SELECT 1")
 	host := startSQL(t, "newest")
 	host.do("0 .open " + n.sqliteURI(t.TempDir()+"/db", "db") + standby)
 	writer.do("0 .quirk merged")

@@ -12,6 +12,7 @@ import (
 	"testing"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/cmd/btrlog/internal/commands"
 	"github.com/btrlog/btrlog/integrations/kafka"
 	"github.com/btrlog/btrlog/internal/node/report"
 	"github.com/btrlog/btrlog/metrics"
@@ -188,7 +189,7 @@ func TestGrafanaDashboard(t *testing.T) {
 // parseCommand checks a command line against the command tree, without running it.
 func parseCommand(line string) error {
 	line = regexp.MustCompile(` +[#|>].*`).ReplaceAllString(line, "")
-	cmd, args, err := newRoot().Find(strings.Fields(line)[1:])
+	cmd, args, err := commands.Tree().Find(strings.Fields(line)[1:])
 	if err != nil {
 		return err
 	}

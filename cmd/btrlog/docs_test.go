@@ -17,6 +17,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
+	"github.com/btrlog/btrlog/cmd/btrlog/internal/commands"
 )
 
 var rewrite = flag.Bool("rewrite", false, "write docs/CLI.md and docs/btrlog.1 anew")
@@ -35,7 +36,7 @@ func TestDocs(t *testing.T) {
 		"../../docs/CLI.md": writeDocs, "../../docs/btrlog.1": writeManual,
 	} {
 		var b bytes.Buffer
-		write(&b, newRoot())
+		write(&b, commands.Tree())
 		if *rewrite {
 			if err := os.WriteFile(path, b.Bytes(), 0o644); err != nil {
 				t.Fatal(err)
@@ -262,7 +263,7 @@ func TestHelp(t *testing.T) {
 			}
 		}
 	}
-	visit(newRoot())
+	visit(commands.Tree())
 	var out, errs bytes.Buffer
 	if code := run(t.Context(), []string{"log", "append", "--help"}, strings.NewReader(""), &out,
 		&errs); code != cli.ExitOK || errs.Len() > 0 || !strings.Contains(out.String(), "--chunk size") {

@@ -6,6 +6,8 @@ import (
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
+
+	"github.com/btrlog/btrlog/cmd/btrlog/internal/commands"
 )
 
 // Every flag of every command follows the rules of its type, and takes its own output.
@@ -42,7 +44,7 @@ func TestAllFlagsReadTypedValues(t *testing.T) {
 			visit(sub)
 		}
 	}
-	visit(newRoot())
+	visit(commands.Tree())
 	if len(seen) != len(typed) {
 		t.Errorf("only these types were found: %v", seen)
 	}

@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
+	"github.com/btrlog/btrlog/cmd/btrlog/internal/commands"
 )
 
 // eachFlag calls visit with each flag that takes a value, and its name after its command's.
@@ -38,7 +39,7 @@ func TestEveryNewFlagDeclaresItsZero(t *testing.T) {
 	var connection cli.Connection
 	shared := new(cobra.Command)
 	connection.Flags(shared)
-	eachFlag(newRoot(), func(name string, f *pflag.Flag) {
+	eachFlag(commands.Tree(), func(name string, f *pflag.Flag) {
 		command, _, _ := strings.Cut(name, " --")
 		same := shared.PersistentFlags().Lookup(f.Name)
 		isShared := same != nil && same.Usage == f.Usage
@@ -55,7 +56,7 @@ func TestDeclaredZerosHold(t *testing.T) {
 		"int": {"0", "0x0"}, "uint": {"0", "00"}, "float": {"0"}, "time": {"0001-01-01", "0001-01-01T00:00:00Z"},
 		"time|lsn": {"", "0", "0001-01-01"},
 	}
-	eachFlag(newRoot(), func(name string, f *pflag.Flag) {
+	eachFlag(commands.Tree(), func(name string, f *pflag.Flag) {
 		kind := strings.TrimRight(f.Value.Type(), "0123456789")
 		if strings.HasPrefix(kind, "string") {
 			kind = "string"
@@ -82,11 +83,11 @@ func TestPathsAndAddressesHaveTheirParsers(t *testing.T) {
 	ownParser := []string{
 		"export --to", "node --extra-dir", "mirror check --program-credentials", "mirror check --program-key-file",
 	}
-	eachFlag(newRoot(), func(name string, f *pflag.Flag) {
+	eachFlag(commands.Tree(), func(name string, f *pflag.Flag) {
 		if cli.ZeroRuleOf(f) == "" || !strings.HasPrefix(f.Value.Type(), "string") || slices.Contains(ownParser, name) {
 			return
 		}
-		if f.Name == "to-store" {
+		if f.Name == "to-store" || name == "context set --store" {
 			return
 		}
 		_, help := pflag.UnquoteUsage(f)

@@ -4,19 +4,22 @@ go 1.26.0
 
 // "go install" refuses replace directives here, so they are in go.work.
 require (
-	github.com/btrlog/btrlog v0.0.0-20261230174820-fe96bd954df1
-	github.com/btrlog/btrlog/compress/zstd v0.0.0-20261230174820-fe96bd954df1
-	github.com/btrlog/btrlog/integrations/csi v0.0.0-20261230174820-fe96bd954df1
-	github.com/btrlog/btrlog/integrations/kafka v0.0.0-20261230174820-fe96bd954df1
-	github.com/btrlog/btrlog/integrations/mount v0.0.0-20261230174820-fe96bd954df1
-	github.com/btrlog/btrlog/integrations/postgres v0.0.0-20261230174820-fe96bd954df1
-	github.com/btrlog/btrlog/integrations/streams v0.0.0-20261230174820-fe96bd954df1
-	github.com/btrlog/btrlog/objstore/azure v0.0.0-20261230174820-fe96bd954df1
-	github.com/btrlog/btrlog/objstore/gcs v0.0.0-20261230174820-fe96bd954df1
-	github.com/btrlog/btrlog/objstore/s3 v0.0.0-20261230174820-fe96bd954df1
+	github.com/btrlog/btrlog v0.0.0-20270101133821-6d93993b1b32
+	github.com/btrlog/btrlog/compress/zstd v0.0.0-20270101133821-6d93993b1b32
+	github.com/btrlog/btrlog/integrations/csi v0.0.0-20270101133821-6d93993b1b32
+	github.com/btrlog/btrlog/integrations/kafka v0.0.0-20270101133821-6d93993b1b32
+	github.com/btrlog/btrlog/integrations/mount v0.0.0-20270101133821-6d93993b1b32
+	github.com/btrlog/btrlog/integrations/postgres v0.0.0-20270101133821-6d93993b1b32
+	github.com/btrlog/btrlog/integrations/streams v0.0.0-20270101133821-6d93993b1b32
+	github.com/btrlog/btrlog/objstore/azure v0.0.0-20270101133821-6d93993b1b32
+	github.com/btrlog/btrlog/objstore/gcs v0.0.0-20270101133821-6d93993b1b32
+	github.com/btrlog/btrlog/objstore/s3 v0.0.0-20270101133821-6d93993b1b32
+	github.com/container-storage-interface/spec v1.14.0
 	github.com/coreos/go-oidc/v3 v3.22.0
 	github.com/spf13/cobra v1.10.2
 	github.com/spf13/pflag v1.0.9
+	github.com/twmb/franz-go v1.22.3
+	github.com/twmb/franz-go/pkg/kmsg v1.15.1
 	golang.org/x/mod v0.43.0
 )
 
@@ -58,7 +61,6 @@ require (
 	github.com/aws/smithy-go v1.28.9 // indirect
 	github.com/cespare/xxhash/v2 v2.3.0 // indirect
 	github.com/cncf/xds/go v0.0.0-20260202195803-dba9d589def2 // indirect
-	github.com/container-storage-interface/spec v1.14.0 // indirect
 	github.com/envoyproxy/go-control-plane/envoy v1.37.0 // indirect
 	github.com/envoyproxy/protoc-gen-validate v1.3.3 // indirect
 	github.com/felixge/httpsnoop v1.0.4 // indirect
@@ -85,8 +87,6 @@ require (
 	github.com/planetscale/vtprotobuf v0.6.1-0.20240319094008-0393e58bdf10 // indirect
 	github.com/spiffe/go-spiffe/v2 v2.7.0 // indirect
 	github.com/tetratelabs/wazero v1.12.0 // indirect
-	github.com/twmb/franz-go v1.22.3 // indirect
-	github.com/twmb/franz-go/pkg/kmsg v1.15.1 // indirect
 	github.com/twpayne/go-geom v1.6.1 // indirect
 	github.com/xdg-go/scram v1.4.1 // indirect
 	github.com/xdg-go/stringprep v1.0.5 // indirect
@@ -99,6 +99,7 @@ require (
 	go.opentelemetry.io/otel/sdk v1.45.0 // indirect
 	go.opentelemetry.io/otel/sdk/metric v1.45.0 // indirect
 	go.opentelemetry.io/otel/trace v1.45.0 // indirect
+	go.yaml.in/yaml/v3 v3.0.5 // indirect
 	golang.org/x/crypto v0.58.0 // indirect
 	golang.org/x/net v0.62.0 // indirect
 	golang.org/x/oauth2 v0.36.0 // indirect

@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
+	"github.com/btrlog/btrlog/cmd/btrlog/internal/commands"
 )
 
 // writeManual writes the manual page, in the macros of man(7), from the same tree as the help.
@@ -142,7 +143,7 @@ func (m *manual) examples(s string) {
 // a word.
 func TestManualRequests(t *testing.T) {
 	var b strings.Builder
-	writeManual(&b, newRoot())
+	writeManual(&b, commands.Tree())
 	known := []string{".TH ", ".SH ", ".SS ", ".PP", ".TP", ".RS", ".RE", ".nf", ".fi", ".B ", ".I ", `.\" `}
 	inside := 0
 	for n, line := range strings.Split(b.String(), "\n") {

@@ -11,6 +11,7 @@ import (
 	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
 	"github.com/btrlog/btrlog/internal/cluster/health"
 	"github.com/btrlog/btrlog/internal/meta"
+	"github.com/btrlog/btrlog/internal/protocol"
 	"github.com/btrlog/btrlog/internal/testkit/wait"
 )
 
@@ -26,10 +27,19 @@ func TestAMonitorSeesAMirrorThatHasStopped(t *testing.T) {
 	defer func() { noError(t, client.Close()) }()
 	catalog, err := cli.OpenCatalog(client)
 	noError(t, err)
+	own, err := client.As(btrlog.Mark{Kind: meta.MirrorMark}).Create(t.Context(), "dr", btrlog.LogOptions{})
+	noError(t, err)
 	died := time.Now().Add(-time.Hour)
-	noError(t, catalog.StoreMirrorReport(t.Context(), 1, meta.MirrorReport{
+	noError(t, catalog.StoreMirrorReport(t.Context(), protocol.LogID(own.ID), meta.MirrorReport{
 		Name: "dr", Home: "east", Written: died, Covered: died, Copies: 7, Broken: 2, Split: 1,
 	}))
+
+	// A report beside another log must not hide the dead mirror.
+	other, err := client.Create(t.Context(), "acme.orders", btrlog.LogOptions{})
+	noError(t, err)
+	ahead := time.Now().Add(time.Hour)
+	forged := meta.MirrorReport{Name: "dr", Written: ahead, Covered: ahead}
+	noError(t, catalog.StoreMirrorReport(t.Context(), protocol.LogID(other.ID), forged))
 
 	monitor := filepath.Join(t.TempDir(), "monitor")
 	good(t, "", "token", "issue", "monitor", "--ops", "monitor", "--ca", filepath.Join(dir, "ca"), "--out", monitor)

@@ -122,5 +122,10 @@ func checkReadiness(t *testing.T, east, west *secureCluster, keys string) {
 		res := run(t, "", between(east, west, "check "+flags+stale)...)
 		return strings.Contains(res.out, "copy the present key file")
 	})
-	hasAll(t, good(t, "", between(east, west, "check "+flags+keys)...), "keys ok")
+	// The key is missed as soon as the copy exists, which may be before it is complete.
+	wait.For(t, "a check without problems", func() bool {
+		res := run(t, "", between(east, west, "check "+flags+keys)...)
+		hasAll(t, res.out, "keys ok")
+		return res.code == 0
+	})
 }

@@ -99,7 +99,7 @@ func (s *story) write(ctx context.Context) (err error) {
 
 func (s *story) watch(ctx context.Context) error {
 	narrate("4. The status shows the lag, and the check says whether the west could take over.")
-	if err := s.runOnceReady(ctx, "mirror status"+s.west.nodes(), "s  -\n"); err != nil {
+	if err := s.runOnceReady(ctx, "mirror status"+s.west.nodes(), "following"); err != nil {
 		return err
 	}
 	return s.runOnceReady(ctx, "mirror check"+s.east.to(s.west), "ok")
@@ -125,7 +125,7 @@ func (s *story) switchOver(ctx context.Context) error {
 	if err := s.runOnceReady(ctx, "log cat --lines"+s.east.nodes()+" orders", "tea\ncake\ncoffee\n"); err != nil {
 		return err
 	}
-	return s.runOnceReady(ctx, "mirror status"+s.east.nodes(), "s  -\n")
+	return s.runOnceReady(ctx, "mirror status"+s.east.nodes(), "following")
 }
 
 func (s *story) loseRegion(ctx context.Context) error {

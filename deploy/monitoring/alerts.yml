@@ -374,6 +374,23 @@ groups:
         annotations:
           summary: "Logs of mirror {{ $labels.mirror }} in {{ $labels.job }} are writable in both regions."
           runbook_url: https://github.com/btrlog/btrlog/blob/main/docs/runbooks/region-lost.md
+      - alert: BtrlogMirrorStopped
+        expr: min by (job, mirror) (btrlog_cluster_mirror_stopped) > 0
+        for: 2m
+        labels:
+          severity: page
+        annotations:
+          summary: "Mirror {{ $labels.mirror }} in {{ $labels.job }} has stopped, so it protects no new record."
+          runbook_url: https://github.com/btrlog/btrlog/blob/main/docs/runbooks/mirror-behind.md
+      # Such a copy is in no mirror's report, so no other rule would ever fire for it.
+      - alert: BtrlogCopyUnfollowed
+        expr: min by (job) (btrlog_cluster_findings{kind="copy_unfollowed"}) > 0
+        for: 5m
+        labels:
+          severity: page
+        annotations:
+          summary: "{{ $labels.job }} has copies that no mirror follows."
+          runbook_url: https://github.com/btrlog/btrlog/blob/main/docs/runbooks/mirror-behind.md
       - alert: BtrlogMirrorBehind
         expr: min by (job, mirror) (btrlog_cluster_mirror_lag_seconds) > 60
         for: 5m

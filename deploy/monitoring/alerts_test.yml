@@ -659,6 +659,40 @@ tests:
       - {eval_time: 11m, expr: 'count by (alertstate) (ALERTS{alertname="BtrlogWritableInBothRegions"})',
          exp_samples: [{labels: '{alertstate="firing"}', value: 1}]}
 
+  - name: BtrlogMirrorStopped
+    interval: 1m
+    input_series:
+      - series: 'btrlog_cluster_mirror_stopped{mirror="dr",job="btrlog",instance="n1"}'
+        values: 0x9 1x3
+      - series: 'btrlog_cluster_mirror_stopped{mirror="dr",job="btrlog",instance="cut-off"}'
+        values: 1x13
+      - series: 'btrlog_cluster_mirror_stopped{mirror="healthy",job="btrlog",instance="n1"}'
+        values: 0x13
+    promql_expr_test:
+      - {eval_time: 9m, expr: 'count by (alertstate) (ALERTS{alertname="BtrlogMirrorStopped"})',
+         exp_samples: []}
+      - {eval_time: 11m, expr: 'count by (alertstate) (ALERTS{alertname="BtrlogMirrorStopped"})',
+         exp_samples: [{labels: '{alertstate="pending"}', value: 1}]}
+      - {eval_time: 12m, expr: 'count by (alertstate) (ALERTS{alertname="BtrlogMirrorStopped"})',
+         exp_samples: [{labels: '{alertstate="firing"}', value: 1}]}
+
+  - name: BtrlogCopyUnfollowed
+    interval: 1m
+    input_series:
+      - series: 'btrlog_cluster_findings{kind="copy_unfollowed",job="btrlog",instance="n1"}'
+        values: 0x9 1x6
+      - series: 'btrlog_cluster_findings{kind="copy_unfollowed",job="btrlog",instance="cut-off"}'
+        values: 1x16
+      - series: 'btrlog_cluster_findings{kind="mirror_behind",job="btrlog",instance="n1"}'
+        values: 1x16
+    promql_expr_test:
+      - {eval_time: 9m, expr: 'count by (alertstate) (ALERTS{alertname="BtrlogCopyUnfollowed"})',
+         exp_samples: []}
+      - {eval_time: 14m, expr: 'count by (alertstate) (ALERTS{alertname="BtrlogCopyUnfollowed"})',
+         exp_samples: [{labels: '{alertstate="pending"}', value: 1}]}
+      - {eval_time: 15m, expr: 'count by (alertstate) (ALERTS{alertname="BtrlogCopyUnfollowed"})',
+         exp_samples: [{labels: '{alertstate="firing"}', value: 1}]}
+
   - name: BtrlogMirrorBehind
     interval: 1m
     input_series:

@@ -21,6 +21,9 @@ contents:
   - src: deploy/package/btrlog-kafka.service
     dst: /usr/lib/systemd/system/btrlog-kafka.service
     file_info: {mode: 0644}
+  - src: deploy/package/btrlog-mirror.service
+    dst: /usr/lib/systemd/system/btrlog-mirror.service
+    file_info: {mode: 0644}
   - {src: deploy/package/sysusers.conf, dst: /usr/lib/sysusers.d/btrlog.conf, file_info: {mode: 0644}}
   - {dst: /etc/btrlog, type: dir, file_info: {mode: 0755}}
   - {src: deploy/package/btrlog.conf, dst: /etc/btrlog/btrlog.conf, type: config|noreplace, file_info: {mode: 0644}}

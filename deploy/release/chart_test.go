@@ -44,9 +44,10 @@ func TestChartRefusesBadValues(t *testing.T) {
 	lab.run("helm lint --strict -f values.yaml " + chart)
 	lab.refuses("helm template btrlog "+chart, "store")
 	for flags, reason := range map[string]string{
-		"--set shard=2":      "'shard' not allowed",
-		"--set store=bucket": "does not match pattern",
-		"--set shards=17":    "raise udpPorts",
+		"--set shard=2":                                                 "'shard' not allowed",
+		"--set store=bucket":                                            "does not match pattern",
+		"--set shards=17":                                               "raise udpPorts",
+		"--set csi.failoverAfter=4s":                                    "does not match pattern",
 		"--set csi.enabled=true,csi.namespace=default":                  "must not be the nodes' namespace",
 		"--set csi.enabled=true,storage.className=btrlog":               "cannot keep their own data",
 		"--set csi.classes[0].parameters.keep=1h,csi.classes[0].name=a": "'keep' not allowed",
@@ -79,9 +80,12 @@ func TestChartOptions(t *testing.T) {
 		{"", "csi", 0},
 		{volumes, "kind: StorageClass", 1},
 		{volumes, "snapshotter", 0},
+		{volumes, "-failover", 0},
+		{volumes + ",csi.failoverAfter=1m30s", "--after=1m30s", 1},
+		{volumes, `\"terminationGracePeriodSeconds\":3153600000`, 1},
 		{volumes + ",credentials.insecure=true", "secret-name", 0},
 		{volumes + ",csi.classes[0].name=a,csi.classes[0].secret='$\\{pvc.namespace\\}' -a snapshot.storage.k8s.io/v1",
-			`snapshotter-secret-name: "${volumesnapshot.namespace}"`, 1},
+			`-secret-name: "${volumesnapshot.namespace}"`, 2},
 		{"", label, 0},
 		{azure, label, 3},
 		{azure + ` --set-string 'podLabels.azure\.workload\.identity/use=true'`, label, 3},
@@ -227,6 +231,7 @@ func TestChart(t *testing.T) {
 	checkReplacement(lab)
 	checkScaling(lab)
 	checkGatewayPods(lab)
+	checkMirrorPods(lab)
 
 	lab.await(`[ "$(kubectl get pdb btrlog -o jsonpath='{.status.disruptionsAllowed}')" = 1 ]`)
 	lab.prints("kubectl get pdb btrlog -o jsonpath='{.spec.unhealthyPodEvictionPolicy}'", "IfHealthyBudget")
@@ -302,8 +307,14 @@ func checkScaling(lab shell) {
 	lab.await("kubectl get pod btrlog-a-1 -o jsonpath='{.status.conditions}' | grep anti-affinity")
 	lab.refuses(upgrade, "this would remove the node btrlog-a-1")
 	lab.refuses(upgrade+"--set drained='{btrlog-a-1,btrlog-c-1}',zones[0].zone=x", "cannot leave the zone eu-west-1a")
+
+	// A node that is gone but still active would get new logs, and one of a single replica could
+	// not open.
+	lab.run("admin cluster drain btrlog-c-1")
 	lab.run(upgrade + "--set drained='{btrlog-a-1,btrlog-c-1}'")
 	lab.await(`[ "$(kubectl get pods -l btrlog/set -o name | wc -l)" = 3 ]`)
+	lab.run("admin cluster retire btrlog-c-1")
+	lab.await("admin cluster status --check")
 }
 
 // checkOptions has the API server validate the parts of the templates that are off by default.
@@ -315,11 +326,18 @@ func checkOptions(lab shell) {
 	}
 	lab.prints(`kubectl get statefulset ports-a -o jsonpath='{..ports[?(@.name=="tcp")].containerPort}'`, "4470")
 
+	// Gateways must reach each other, whichever clients are admitted.
+	lab.prints("helm template peers deploy/helm/btrlog -n btrlog -f values.yaml -s templates/kafka.yaml "+
+		"--set kafka.replicas=2 | sed -n '/^  ingress:/,/^---/p' | grep -c 'name: btrlog-kafka'", "1")
+
 	lab.run(`helm template other deploy/helm/btrlog -n default -f values.yaml -f - <<END |
 hostNetwork: true
 credentials: {insecure: true}
 storeSecret: keys
 kafka: {replicas: 1, extraArgs: [--partitions=6]}
+mirror:
+  - {name: acme.dr, sourceNodes: ["[::1]:4460"], sourceSecret: east, logs: ["*"], delay: 1h, resources: {cpu: 1}}
+  - {name: open, sourceNodes: ["north:4460"], sourceSecret: "", replicas: 1, extraArgs: [--interval=1s]}
 storage: {budget: 90GiB}
 image: {digest: sha256:` + strings.Repeat("0", 64) + `, pullSecrets: [registry]}
 serviceAccount: {annotations: {eks.amazonaws.com/role-arn: role}}

@@ -83,6 +83,7 @@ type process struct {
 	cmd      *exec.Cmd
 	address  string
 	isNode   bool
+	isProbed bool
 	said     bytes.Buffer
 	ended    chan error
 	ready    bool
@@ -181,7 +182,7 @@ func (k *kubelet) sync(spec *pod) (err error) {
 	if deleted && !p.stopping {
 		p.stopping = true
 		_, err = k.lab.try(fmt.Sprint("kill -TERM $(pgrep --parent ", p.cmd.Process.Pid, ")"))
-	} else if !p.ready && (!p.isNode || k.probe(p, &spec.Spec.Containers[0])) {
+	} else if !p.ready && (!p.isProbed || k.probe(p, &spec.Spec.Containers[0])) {
 		p.ready = true
 		err = k.call("PATCH", "/pods/"+name+"/status", fmt.Sprintf(`{"status": {"phase": "Running", "podIP": %q,
 			"conditions": [{"type": "Ready", "status": "True"}]}}`, p.address), nil)
@@ -189,7 +190,7 @@ func (k *kubelet) sync(spec *pod) (err error) {
 	return err
 }
 
-// probe reports whether all three probes succeed.
+// probe reports whether all probes of a container succeed.
 func (*kubelet) probe(p *process, c *container) bool {
 	ports := map[string]int{}
 	for _, port := range c.Ports {
@@ -199,6 +200,9 @@ func (*kubelet) probe(p *process, c *container) bool {
 	for _, get := range []struct{ Path, Port string }{
 		c.StartupProbe.HTTPGet, c.LivenessProbe.HTTPGet, c.ReadinessProbe.HTTPGet,
 	} {
+		if get.Path == "" {
+			continue
+		}
 		resp, err := client.Get(fmt.Sprintf("http://%s:%d%s", p.address, ports[get.Port], get.Path))
 		if err != nil || resp.Body.Close() != nil || resp.StatusCode != http.StatusOK {
 			return false
@@ -211,6 +215,7 @@ func (k *kubelet) launch(spec *pod) error {
 	k.addresses++
 	p := &process{address: fmt.Sprint("127.0.7.", k.addresses), ended: make(chan error, 1)}
 	p.isNode = spec.Metadata.Labels["app.kubernetes.io/name"] == "btrlog"
+	p.isProbed = p.isNode || spec.Metadata.Labels["app.kubernetes.io/name"] == "btrlog-mirror"
 	c, user := &spec.Spec.Containers[0], spec.Spec.SecurityContext
 	args := []string{
 		"--unshare-user", "--uid", fmt.Sprint(user.RunAsUser), "--gid", fmt.Sprint(user.RunAsGroup),
@@ -275,7 +280,13 @@ func (k *kubelet) directory(v *volume, uid string) (string, error) {
 		if err := k.call("GET", "/secrets/"+source.Secret.Name, "", &secret); err != nil {
 			return "", err
 		}
-		for _, item := range source.Secret.Items {
+		items := source.Secret.Items
+		if items == nil {
+			for key := range secret.Data {
+				items = append(items, struct{ Key, Path string }{key, key})
+			}
+		}
+		for _, item := range items {
 			path := filepath.Join(dir, item.Path)
 			err := os.MkdirAll(filepath.Dir(path), 0o755)
 			if content, ok := secret.Data[item.Key]; ok && err == nil {

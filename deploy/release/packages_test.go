@@ -44,7 +44,7 @@ func boot(lab shell, name string) (machine shell, pid string) {
 	machine.await("systemctl is-active multi-user.target")
 	t.Cleanup(func() {
 		if t.Failed() {
-			journal, _ := machine.try("journalctl -u btrlog -n 20") // only for the message
+			journal, _ := machine.try("journalctl -u 'btrlog*' -n 20") // only for the message
 			t.Logf("the journal of %s:\n%s", name, journal)
 		}
 	})
@@ -145,6 +145,7 @@ func TestPackages(t *testing.T) {
 	}
 	checkWatchdog(nodes[1])
 	advance()
+	checkMirrorUnit(operator, nodes[2])
 	checkRemoval(nodes[2], "apt-get purge -y btrlog")
 	advance()
 	checkRPM(nodes[2])
@@ -184,11 +185,12 @@ func checkWatchdog(n shell) {
 	n.await(fmt.Sprintf(`systemctl is-active btrlog && [ "$(%s)" != %s ]`, mainPID, pid))
 }
 
-// checkRemoval checks that a removal stops the node and keeps its data.
+// checkRemoval checks that a removal stops the services and keeps the node's data.
 func checkRemoval(n shell, remove string) {
 	pid := n.run(mainPID)
 	n.run("cp /etc/btrlog/btrlog.conf .; " + remove)
-	n.prints("ls -d /proc/"+pid+" /usr/bin/btrlog /etc/systemd/system/*.wants/btrlog.service || true", "")
+	n.prints("ls -d /proc/"+pid+" /usr/bin/btrlog /etc/systemd/system/*.wants/btrlog*.service || true", "")
+	n.refuses("systemctl is-active btrlog-mirror", "inactive")
 	n.run(`id btrlog; test -s /etc/btrlog/node/tls.key; [ "$(du -sm /var/lib/btrlog | cut -f1)" -gt 1 ]`)
 }
 

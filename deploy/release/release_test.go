@@ -92,7 +92,8 @@ func (s shell) await(script string) {
 }
 
 // serve runs a script until the test ends, and then sends it a signal. If the test has failed, it
-// shows the script's last lines.
+// shows the script's last lines. It leaves out those of a script that had to be killed, because
+// the routine of Kubernetes would bury the failure.
 func (s shell) serve(name, script string, stop syscall.Signal) *exec.Cmd {
 	s.t.Helper()
 	ctx, cancel := context.WithCancel(context.Background())
@@ -104,7 +105,8 @@ func (s shell) serve(name, script string, stop syscall.Signal) *exec.Cmd {
 	s.t.Cleanup(func() {
 		cancel()
 		_ = cmd.Wait() // it reports the signal
-		if s.t.Failed() {
+		killed := cmd.ProcessState.Sys().(syscall.WaitStatus).Signal() == syscall.SIGKILL
+		if s.t.Failed() && !killed {
 			s.t.Logf("the last lines of %s:\n%s", name, log.Bytes()[max(0, log.Len()-1500):])
 		}
 	})

@@ -4,7 +4,6 @@ import (
 	"flag"
 	"fmt"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"strings"
 	"syscall"
@@ -53,8 +52,9 @@ func TestVolumes(t *testing.T) {
 	l := &ledger{lab: lab}
 	l.connect()
 	for _, step := range []func(*ledger){
-		upgradeUnderLoad, killDaemon, cutOffAndReturn, drainMachine, addSecondPod, restoreSnapshot, growVolume,
-		usePastState, func(l *ledger) { killMachine(l, machines) },
+		upgradeUnderLoad, killDaemon, drainMachine, cancelDrain, hangDaemon, moveToFullMachine, addSecondPod,
+		restoreSnapshot, growVolume, usePastState, deleteByForce, markOutOfService,
+		enableFailover, cutOffAndReturn, stopLogNodes, func(l *ledger) { killMachine(l, machines) },
 	} {
 		step(l)
 		l.check("acked.*")
@@ -165,35 +165,6 @@ func growVolume(l *ledger) {
 		"grep '^kubelet_volume_stats_capacity_bytes.*data-db-0.* 2.147483648e+10$' metrics")
 }
 
-// killDaemon finds the daemon by its container, and kills no other process.
-func killDaemon(l *ledger) {
-	l.replace("the daemon is killed", `id=$(kubectl -n btrlog-csi get pods -l btrlog/volume-daemon \
-			-o jsonpath='{..containerStatuses[0].containerID}')
-		kill -KILL $(grep -l "${id#containerd://}" /proc/[0-9]*/cgroup | cut -d / -f 3)`)
-	l.lab.await("kubectl -n shop get events | grep VolumeLost")
-}
-
-func cutOffAndReturn(l *ledger) {
-	old := l.machine
-	l.replace("the machine is cut off", "ip link set $machine down\n"+
-		block(l.lab.t, "VOLUMES.md", "When a machine fails", "sh"))
-	l.advance()
-	l.lab.run("kubectl -n shop get events | grep VolumeStarting")
-	l.lab.run(fmt.Sprintf(`n=$(ip -o address show %s | grep -o ' 10\.[0-9]*' | tr -d ' '); ip link set %[1]s up
-		ip route add $n.1.0/24 via $n.0.2; kubectl uncordon %[1]s`, old))
-	l.lab.await(`[ "$(kubectl -n btrlog-csi get pods -l btrlog/volume-daemon -o jsonpath='{..nodeName}')" = ` +
-		l.machine + " ]")
-	l.lab.await("admin cluster status --check")
-}
-
-// drainMachine evicts the daemon together with its database, which must still shut down in order.
-func drainMachine(l *ledger) {
-	old := l.machine
-	l.replace("the machine is drained", `kubectl drain $machine --ignore-daemonsets --delete-emptydir-data \
-		--pod-selector '!btrlog/set' --timeout 5m`)
-	l.lab.run("kubectl -n shop logs db-0 | grep 'was shut down at'; kubectl uncordon " + old)
-}
-
 // addSecondPod asks for the volume on another machine. Its daemon must go when that pod is deleted.
 func addSecondPod(l *ledger) {
 	const daemons = "$(kubectl -n btrlog-csi get pods -l btrlog/volume-daemon -o name | wc -l)"
@@ -228,12 +199,6 @@ func usePastState(l *ledger) {
 		kubectl -n shop rollout status statefulset/second --timeout 5m
 		[ "$(kubectl -n shop exec second-0 -- psql -U postgres -Atc 'select count(*) from ledger')" -gt 100 ]
 		kubectl -n shop delete statefulset/second pvc/undo pv/undo; admin log delete --yes volumes.undo`)
-}
-
-func killMachine(l *ledger, machines map[string]*exec.Cmd) {
-	l.lab.await("admin cluster status --check")
-	check(l.lab.t, machines[l.machine].Process.Kill())
-	l.replace("the machine is killed", block(l.lab.t, "VOLUMES.md", "Marking a machine out of service", "sh"))
 }
 
 // checkNothingIsLeft deletes the database. A dead machine's daemon goes with that machine.

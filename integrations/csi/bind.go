@@ -10,51 +10,76 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// isMountPoint asks the kernel's table, and never a daemon that may hang.
-func isMountPoint(path string) (bool, error) {
+// deviceAt returns the number of the topmost mount's device at a path, or "" if that is no mount
+// point. It asks the kernel's table, and never a daemon that may hang.
+func deviceAt(path string) (device string, _ error) {
 	parent, err := filepath.EvalSymlinks(filepath.Dir(path))
 	if errors.Is(err, os.ErrNotExist) {
-		return false, nil
+		return "", nil
 	}
 	if err != nil {
-		return false, err
+		return "", err
 	}
-	table, err := os.ReadFile("/proc/self/mounts")
+	table, err := os.ReadFile("/proc/self/mountinfo")
 	if err != nil {
-		return false, err
+		return "", err
 	}
+
+	const deviceField, pathField = 2, 4
 	escape := strings.NewReplacer(" ", `\040`, "\t", `\011`, "\n", `\012`, `\`, `\134`)
 	wanted := escape.Replace(filepath.Join(parent, filepath.Base(path)))
 	for line := range strings.Lines(string(table)) {
-		if fields := strings.Split(line, " "); len(fields) > 1 && fields[1] == wanted {
-			return true, nil
+		if fields := strings.Split(line, " "); len(fields) > pathField && fields[pathField] == wanted {
+			device = fields[deviceField]
 		}
 	}
-	return false, nil
+	return device, nil
 }
 
-// bind shows the daemon's mount at the publication's target. It is safe to repeat.
-func (p *publication) bind() error {
-	bound, err := isMountPoint(p.Target)
-	if err == nil && !bound {
-		err = bindVolume(p.path(mountDir), p.Target)
+// binding is what a publication's target shows.
+type binding int
+
+const (
+	unbound binding = iota
+	boundToOwn
+	boundToOther // or to a daemon whose own mount is gone
+)
+
+func (p *publication) binding() (binding, error) {
+	shown, err := deviceAt(p.Target)
+	if err != nil || shown == "" {
+		return unbound, err
 	}
-	if err != nil {
+	own, err := deviceAt(p.path(mountDir))
+	if own == shown {
+		return boundToOwn, err
+	}
+	return boundToOther, err
+}
+
+// bind shows the daemon's mount at the publication's target, in place of any other. It is safe to
+// repeat.
+func (p *publication) bind() error {
+	b, err := p.binding()
+	if err != nil || b == boundToOwn {
 		return err
 	}
-	flags := uintptr(unix.MS_REMOUNT | unix.MS_BIND | unix.MS_NOSUID | unix.MS_NODEV | unix.MS_NOATIME)
+	if err := detach(p.Target); err != nil {
+		return err
+	}
+	flags := uintptr(unix.MS_NOSUID | unix.MS_NODEV | unix.MS_NOATIME)
 	if p.ReadOnly {
 		flags |= unix.MS_RDONLY
 	}
 	if p.NoExec {
 		flags |= unix.MS_NOEXEC
 	}
-	return os.NewSyscallError("mount", unix.Mount("", p.Target, "", flags, ""))
+	return bindVolume(p.path(mountDir), p.Target, flags)
 }
 
 // bindVolume binds the very directory that it has checked. By its name, it could get the empty one
 // underneath, if the daemon has just unmounted.
-func bindVolume(source, target string) error {
+func bindVolume(source, target string, flags uintptr) error {
 	fd, err := unix.Open(source, unix.O_PATH|unix.O_DIRECTORY|unix.O_CLOEXEC, 0)
 	if err != nil {
 		return &os.PathError{Op: "open", Path: source, Err: err}
@@ -68,21 +93,34 @@ func bindVolume(source, target string) error {
 		return fmt.Errorf("the daemon's mount does not show at %s; the machine must share the mounts of that "+
 			"directory with its containers", source)
 	}
+
+	// A new mount spreads to the machine with the flags of its source, but a later change does not.
+	opened := fmt.Sprint("/proc/self/fd/", fd)
+	if err := unix.Mount("", opened, "", unix.MS_REMOUNT|unix.MS_BIND|flags, ""); err != nil {
+		return &os.PathError{Op: "set the flags of", Path: source, Err: err}
+	}
 	if err := os.Mkdir(target, 0); err != nil && !errors.Is(err, os.ErrExist) {
 		return err
 	}
-	return os.NewSyscallError("mount", unix.Mount(fmt.Sprint("/proc/self/fd/", fd), target, "", unix.MS_BIND, ""))
+	return os.NewSyscallError("mount", unix.Mount(opened, target, "", unix.MS_BIND, ""))
+}
+
+// abortRequests fails all requests to the daemon, even those that it has read. Only then can the
+// processes that wait for them be killed.
+func (p *publication) abortRequests() {
+	// The requests end even if the mount is too busy to go.
+	_ = unix.Unmount(p.path(mountDir), unix.MNT_FORCE|unix.UMOUNT_NOFOLLOW)
 }
 
 // detach removes the mounts on a directory, and then the directory. It never removes a file, so it
 // cannot empty a volume.
 func detach(dir string) error {
 	for {
-		mounted, err := isMountPoint(dir)
+		device, err := deviceAt(dir)
 		if err != nil {
 			return err
 		}
-		if !mounted {
+		if device == "" {
 			break
 		}
 		// EINVAL means that the daemon has just unmounted it.

@@ -30,6 +30,9 @@ type Controller struct {
 	// SecretDir holds the credentials during a call, and should be in memory. CacheDir holds the
 	// changes since a volume's last checkpoint while it is forked. Empty means os.TempDir.
 	SecretDir, CacheDir string
+	// Credentials, if not empty, is a directory with credentials that may read all volumes. They
+	// serve only the listings that bring no Secret, as ListVolumes never does.
+	Credentials string
 	// Logger receives what the controller has done. Nil means slog.Default().
 	Logger *slog.Logger
 }
@@ -41,6 +44,9 @@ type controller struct {
 	busy         busySet
 	secretPrefix string // begins the names of its directories in SecretDir
 }
+
+// Server returns the controller's calls for a program that makes them itself, without [Serve].
+func (cfg Controller) Server() (spec.ControllerServer, error) { return newController(cfg, "") }
 
 // newController removes the credentials that a killed controller of the same socket has left.
 func newController(cfg Controller, socket string) (*controller, error) {
@@ -98,24 +104,34 @@ func (s *session) connect(ctx context.Context, encrypted bool) (*btrlog.Client, 
 	return s.Cluster.connect(ctx, s.dir, encrypted, s.Logger)
 }
 
-// find returns a volume or a snapshot of the Secret's tenant.
-func (s *session) find(ctx context.Context, id string) (volume, error) {
+// find returns a volume or a snapshot of the Secret's tenant. A log that the driver has not made
+// passes for either.
+func (s *session) find(ctx context.Context, id string, wanted kind) (volume, error) {
 	if h, _ := parseHandle(id); s.secret.isForeign(h) {
-		return volume{}, status.Errorf(codes.NotFound, "the Secret's tenant has no volume or snapshot %q", id)
+		return volume{}, status.Errorf(codes.NotFound, "the Secret's tenant has no %s %q", wanted, id)
 	}
-	return findVolume(ctx, s.client, id)
+	v, err := findVolume(ctx, s.client, id)
+	if err == nil && v.Version != 0 && v.kind() != wanted {
+		return volume{}, status.Errorf(codes.NotFound, "%s is a %s, and no %s", id, v.kind(), wanted)
+	}
+	return v, err
 }
 
 func (c *controller) ControllerGetCapabilities(
-	context.Context, *spec.ControllerGetCapabilitiesRequest,
+	ctx context.Context, _ *spec.ControllerGetCapabilitiesRequest,
 ) (*spec.ControllerGetCapabilitiesResponse, error) {
-	reply := new(spec.ControllerGetCapabilitiesResponse)
-	for _, rpc := range []spec.ControllerServiceCapability_RPC_Type{
+	calls := []spec.ControllerServiceCapability_RPC_Type{
 		spec.ControllerServiceCapability_RPC_CREATE_DELETE_VOLUME,
 		spec.ControllerServiceCapability_RPC_CREATE_DELETE_SNAPSHOT,
 		spec.ControllerServiceCapability_RPC_CLONE_VOLUME,
 		spec.ControllerServiceCapability_RPC_EXPAND_VOLUME,
-	} {
+		spec.ControllerServiceCapability_RPC_LIST_SNAPSHOTS,
+	}
+	if c.listsWithoutSecret(ctx) {
+		calls = append(calls, spec.ControllerServiceCapability_RPC_LIST_VOLUMES)
+	}
+	reply := new(spec.ControllerGetCapabilitiesResponse)
+	for _, rpc := range calls {
 		reply.Capabilities = append(reply.Capabilities, &spec.ControllerServiceCapability{
 			Type: &spec.ControllerServiceCapability_Rpc{Rpc: &spec.ControllerServiceCapability_RPC{Type: rpc}},
 		})
@@ -143,6 +159,9 @@ func (c *controller) CreateVolume(
 		capacity: r.GetCapacityRange(),
 		source:   cmp.Or(from.GetSnapshot().GetSnapshotId(), from.GetVolume().GetVolumeId()),
 	}
+	if from.GetSnapshot() != nil {
+		o.sourceKind = snapshotKind
+	}
 	if from != nil && o.source == "" {
 		return nil, invalid("the volume's source has no id")
 	}
@@ -166,13 +185,17 @@ func (c *controller) CreateSnapshot(
 	if err != nil {
 		return nil, err
 	}
-	return &spec.CreateSnapshotResponse{Snapshot: &spec.Snapshot{
+	return &spec.CreateSnapshotResponse{Snapshot: v.asSnapshot()}, nil
+}
+
+func (v *volume) asSnapshot() *spec.Snapshot {
+	return &spec.Snapshot{
 		SnapshotId:     v.handle().String(),
 		SourceVolumeId: v.Source,
 		SizeBytes:      v.Capacity,
-		CreationTime:   timestamppb.New(v.Created),
+		CreationTime:   timestamppb.New(cmp.Or(v.Created, v.log.Created)),
 		ReadyToUse:     true,
-	}}, nil
+	}
 }
 
 func (c *controller) create(ctx context.Context, secrets secret, o order) (v volume, err error) {
@@ -186,21 +209,21 @@ func (c *controller) create(ctx context.Context, secrets secret, o order) (v vol
 func (c *controller) DeleteVolume(
 	ctx context.Context, r *spec.DeleteVolumeRequest,
 ) (*spec.DeleteVolumeResponse, error) {
-	return &spec.DeleteVolumeResponse{}, c.delete(ctx, r.GetSecrets(), r.GetVolumeId())
+	return &spec.DeleteVolumeResponse{}, c.delete(ctx, r.GetSecrets(), r.GetVolumeId(), volumeKind)
 }
 
 func (c *controller) DeleteSnapshot(
 	ctx context.Context, r *spec.DeleteSnapshotRequest,
 ) (*spec.DeleteSnapshotResponse, error) {
-	return &spec.DeleteSnapshotResponse{}, c.delete(ctx, r.GetSecrets(), r.GetSnapshotId())
+	return &spec.DeleteSnapshotResponse{}, c.delete(ctx, r.GetSecrets(), r.GetSnapshotId(), snapshotKind)
 }
 
-func (c *controller) delete(ctx context.Context, secrets secret, id string) error {
+func (c *controller) delete(ctx context.Context, secrets secret, id string, k kind) error {
 	h, ok := parseHandle(id)
 	if !ok || secrets.isForeign(h) {
 		return required("id", id) // any other names nothing that could be deleted
 	}
-	return c.with(ctx, h.name, secrets, func(ctx context.Context, s *session) error { return s.delete(ctx, h) })
+	return c.with(ctx, h.name, secrets, func(ctx context.Context, s *session) error { return s.delete(ctx, h, k) })
 }
 
 func (c *controller) ControllerExpandVolume(
@@ -218,13 +241,16 @@ func (c *controller) ControllerExpandVolume(
 	}
 	reply := &spec.ControllerExpandVolumeResponse{NodeExpansionRequired: true}
 	return reply, c.with(ctx, r.GetVolumeId(), r.GetSecrets(), func(ctx context.Context, s *session) error {
-		v, err := s.find(ctx, r.GetVolumeId())
+		v, err := s.find(ctx, r.GetVolumeId(), volumeKind)
 		if err != nil {
 			return err
 		}
 		if v.Version == 0 {
 			return status.Error(codes.FailedPrecondition,
 				"the driver has not created this volume; mount its log once with a higher --max-size")
+		}
+		if err := v.log.CheckWritable(); err != nil { // the mirror would undo the change
+			return err
 		}
 		d, err := updateDescriptor(ctx, s.client, v.log.ID, func(d *descriptor) bool {
 			grows := d.Version != 0 && d.Capacity < size
@@ -246,7 +272,7 @@ func (c *controller) ValidateVolumeCapabilities(
 		return nil, checkCapabilities()
 	}
 	err := c.with(ctx, r.GetVolumeId(), r.GetSecrets(), func(ctx context.Context, s *session) error {
-		_, err := s.find(ctx, r.GetVolumeId())
+		_, err := s.find(ctx, r.GetVolumeId(), volumeKind)
 		return err
 	})
 	if err != nil {

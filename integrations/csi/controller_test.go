@@ -42,6 +42,24 @@ func TestASnapshotOutlivesItsVolume(t *testing.T) {
 	r.wantNothingLeft(m)
 }
 
+func TestARefusedDeletionHidesNothing(t *testing.T) {
+	r := newRig(t)
+	id := r.create("pvc-1", "")
+	log, _, _ := strings.Cut(id, "/")
+	protection := btrlog.Hold{Name: "protect", From: btrlog.BeyondEnd}
+	must(t, r.Client().SetHold(t.Context(), log, protection))
+	if err := r.delete(id); err == nil || !strings.Contains(err.Error(), "protects the log") {
+		t.Fatalf("the deletion of a protected volume ends with %v", err)
+	}
+
+	m := r.machine("m1")
+	r.mount(m, id, "db")
+	must(t, m.unpublish(id, "db"))
+	must(t, r.Client().ReleaseHold(t.Context(), log, protection))
+	must(t, r.delete(id))
+	r.wantNothingLeft(m)
+}
+
 func TestASnapshotOfADeadMachineHasAllCommits(t *testing.T) {
 	r := newRig(t)
 	m := r.machine("m1")

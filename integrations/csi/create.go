@@ -18,10 +18,11 @@ import (
 
 // order describes a volume or a snapshot that is to be made.
 type order struct {
-	name     string // of its log
-	class    *class // nil for a snapshot, which has that of its source
-	capacity *spec.CapacityRange
-	source   string // a handle; empty for an empty volume
+	name       string // of its log
+	class      *class // nil for a snapshot, which has that of its source
+	capacity   *spec.CapacityRange
+	source     string // a handle; empty for an empty volume
+	sourceKind kind
 }
 
 // create makes the log, and then its descriptor. A log without one is the work of an earlier call.
@@ -38,7 +39,7 @@ func (s *session) create(ctx context.Context, o order) (v volume, err error) {
 	}
 	var source volume
 	if o.source != "" {
-		if source, err = s.find(ctx, o.source); err != nil {
+		if source, err = s.find(ctx, o.source, o.sourceKind); err != nil {
 			return v, errors.Join(err, s.dropUnfinished(ctx, v.log, err))
 		}
 	}
@@ -123,7 +124,7 @@ func (s *session) makeLog(
 	}
 	// A fork begins with the profile of its source.
 	if want := d.Class.Survive; want != "" && want != left.Options.Survive && left.Resizing == nil {
-		return client.UpdateLog(ctx, name, btrlog.LogUpdate{Resize: &btrlog.Resize{Survive: want}})
+		return client.UpdateLog(ctx, name, btrlog.LogUpdate{Log: left.ID, Resize: &btrlog.Resize{Survive: want}})
 	}
 	return left, nil
 }

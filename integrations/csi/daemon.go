@@ -13,7 +13,6 @@ import (
 	"time"
 
 	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
 
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/integrations/mount"
@@ -28,6 +27,8 @@ const (
 	quietAfter = 500 * time.Millisecond
 	// maxOpenerBytes is the limit of btrlog.Config.Opener.
 	maxOpenerBytes = 256
+	// lastVictim is the score for the kernel's OOM killer that a kubelet gives a guaranteed pod.
+	lastVictim = "-997"
 )
 
 // daemon serves the volume of one publication.
@@ -45,6 +46,8 @@ type daemon struct {
 // It ignores SIGTERM. When a machine is drained, the volume must outlast its database.
 func RunDaemon(dir string, logger *slog.Logger) error {
 	signal.Ignore(syscall.SIGTERM, syscall.SIGINT)
+	// To kill the daemon would free little memory, and end a database as well.
+	_ = os.WriteFile("/proc/self/oom_score_adj", []byte(lastVictim), 0) // it needs a capability
 	p, err := readPublication(dir)
 	if err != nil {
 		return err
@@ -52,16 +55,17 @@ func RunDaemon(dir string, logger *slog.Logger) error {
 	if p.Volume == "" {
 		return fmt.Errorf("%s describes no volume; only the plugin starts this command", dir)
 	}
-	lock, err := p.lock(true)
+	lock, err := p.lock()
 	if err != nil {
 		return err
 	}
 	defer func() { _ = lock.Close() }() // nothing was written
 	// A second daemon would not heal the files that the pod has open.
-	if p.has(stopFile) || p.has(reportFile) {
+	if p.has(stopFile) || p.has(reportFile) || !p.has(orderFile) {
 		return errors.New("this publication has ended")
 	}
-	d := &daemon{publication: p, report: report{Process: os.Getpid(), Message: "connecting to the nodes"}}
+	d := &daemon{publication: p}
+	d.report = report{Process: os.Getpid(), Message: "connecting to the nodes", Unfinished: true}
 	if p.Pod.Name != "" {
 		opener := fmt.Sprintf("%v on %s", p.Pod, p.Machine)
 		p.Cluster.opener = opener[:min(len(opener), maxOpenerBytes)]
@@ -70,20 +74,19 @@ func RunDaemon(dir string, logger *slog.Logger) error {
 	if err := p.write(reportFile, d.report); err != nil {
 		return err
 	}
+	defer d.tell(func(r *report) { r.Unfinished = false })
 	err = d.run()
 	if err != nil {
 		d.tell(func(r *report) {
-			r.Error = strings.TrimPrefix(status.Convert(err).Message(), "btrlog: ")
+			r.Error = messageOf(err)
 			r.Code = uint32(codeOfStart(err))
+			r.LostChanges = errors.Is(err, mount.ErrLostChanges)
 		})
 	}
 	return err
 }
 
 func codeOfStart(err error) codes.Code {
-	if s, hasCode := status.FromError(err); hasCode {
-		return s.Code()
-	}
 	if errors.Is(err, btrlog.ErrWriterActive) || errors.Is(err, btrlog.ErrKey) {
 		return codes.FailedPrecondition
 	}
@@ -116,12 +119,14 @@ func (d *daemon) run() error {
 		CacheDir:    d.Cache.Dir,
 		CacheSize:   &d.Cache.Bytes,
 		KeepFree:    d.Cache.KeepFree,
+		ShareCache:  true,
 		MaxSize:     v.Capacity,
 		Checkpoints: true,
 		NoCreate:    true,
 		NoControl:   true,
 		Resizes:     resizes,
 		Mounted:     func() { go d.finishStart(stop) },
+		Flushing:    func() { d.tell(func(r *report) { r.Flushing = time.Now() }) },
 		Logger:      d.logger,
 	}
 	if v.Version != 0 { // any other log keeps the settings that it has

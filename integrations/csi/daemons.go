@@ -23,11 +23,20 @@ type Daemons interface {
 	sweep(ctx context.Context, root string) error
 	// tell informs the owner of the pod that uses a volume.
 	tell(context.Context, *publication, event)
-	// isAbandoned reports whether that pod is known to be deleted.
-	isAbandoned(context.Context, *publication) bool
+	// user returns what has become of that pod. In doubt, it lives.
+	user(context.Context, *publication) userState
 	// replaceUser ends that pod.
 	replaceUser(context.Context, *publication) error
 }
+
+// userState is how far the deletion of a volume's pod has come.
+type userState int
+
+const (
+	userLives userState = iota
+	userEnds            // its containers may still run
+	userIsGone
+)
 
 // event is news about a volume.
 type event struct {
@@ -75,8 +84,10 @@ func (processes) whyNotStarted(_ context.Context, p *publication) (string, error
 	return "its daemon has not started yet", nil
 }
 
-// remove believes the id in the report only while that process holds its lock.
-func (processes) remove(_ context.Context, p *publication) error {
+func (processes) remove(_ context.Context, p *publication) error { return p.killDaemon() }
+
+// killDaemon believes the id in the report only while that process holds its lock.
+func (p *publication) killDaemon() error {
 	state, r, err := p.daemon()
 	if err != nil || state == notStarted || state == ended || r.Process <= 0 {
 		return err
@@ -94,6 +105,6 @@ func (d processes) tell(_ context.Context, p *publication, e event) {
 	d.logger.Info(e.message, "volume", p.Volume, "reason", e.reason)
 }
 
-func (processes) isAbandoned(context.Context, *publication) bool { return false }
+func (processes) user(context.Context, *publication) userState { return userLives }
 
 func (processes) replaceUser(context.Context, *publication) error { return nil }

@@ -13,5 +13,9 @@
 //     attachment, also between two pods of one machine.
 //  4. A pod's directory is bound only to a mount that serves, and stays bound when the daemon dies.
 //     A database never sees the empty directory underneath.
-//  5. The driver has no credentials of its own. Each call brings those of the volume's tenant.
+//  5. The driver changes nothing with credentials of its own. Each call brings those of the
+//     volume's tenant.
+//  6. The controller checks all that it can before it changes anything.
+//  7. A node repairs what it finds, whether or not the kubelet calls (watch.go). A [Failover] does
+//     that for the machines that have no node any more.
 package csi

@@ -3,7 +3,9 @@ package csi
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"os"
+	"sync"
 	"time"
 
 	spec "github.com/container-storage-interface/spec/lib/go/csi"
@@ -17,9 +19,48 @@ import (
 const (
 	// answerPatience is how long a daemon may take to say how it is.
 	answerPatience = 5 * time.Second
-	// lostReason is that of a volume whose daemon has ended.
-	lostReason = "VolumeLost"
+
+	// These are the reasons on which the plugin acts.
+	lostReason        = "VolumeLost" // its daemon has ended
+	hangsReason       = "VolumeHangs"
+	waitsReason       = "VolumeWaits"
+	lostChangesReason = "VolumeLostChanges"
 )
+
+// questions has those that daemons have not answered yet. Each holds a thread until then, so a hung
+// daemon must not get the same one twice. The zero value is ready to use.
+type questions struct{ open sync.Map }
+
+type question[T any] struct {
+	answered chan struct{}
+	answer   T
+	err      error
+}
+
+var errNoAnswer = status.Error(codes.Unavailable, "the volume's daemon does not answer")
+
+// ask calls put, unless an earlier call of the same key is still under way.
+func ask[T any](ctx context.Context, all *questions, key string, put func() (T, error)) (answer T, _ error) {
+	q := &question[T]{answered: make(chan struct{})}
+	if earlier, isOpen := all.open.LoadOrStore(key, q); isOpen {
+		q = earlier.(*question[T])
+	} else {
+		go func() {
+			q.answer, q.err = put()
+			all.open.Delete(key)
+			close(q.answered)
+		}()
+	}
+
+	ctx, cancel := context.WithTimeout(ctx, answerPatience)
+	defer cancel()
+	select {
+	case <-q.answered:
+		return q.answer, q.err
+	case <-ctx.Done():
+		return answer, errNoAnswer
+	}
+}
 
 // ailment is what is wrong with a volume. The zero value means that it is well.
 type ailment struct {
@@ -31,24 +72,34 @@ func inaccessible(reason, message string) ailment {
 	return ailment{kind: spec.VolumeHealthErrorType_INACCESSIBLE, reason: reason, message: message}
 }
 
+func degraded(message string) ailment {
+	return ailment{kind: spec.VolumeHealthErrorType_DEGRADED, reason: "VolumeDegraded", message: message}
+}
+
 // examine asks the daemon of a published volume.
-func (p *publication) examine(ctx context.Context) ailment {
-	if state, r, err := p.daemon(); err == nil && state == ended {
+func (n *node) examine(ctx context.Context, p *publication) ailment {
+	switch state, r, err := p.daemon(); {
+	case err == nil && state == ended:
 		return inaccessible(lostReason, r.why())
+	case err == nil && r.isFlushing():
+		return inaccessible(waitsReason, flushingMessage)
 	}
-	ctx, cancel := context.WithTimeout(ctx, answerPatience)
-	defer cancel()
-	switch s, err := mount.ReadStatus(ctx, p.path(mountDir)); {
+	if b, err := p.binding(); err == nil && b != boundToOwn {
+		return inaccessible("VolumeUnbound", "the pod's directory does not show the daemon's mount")
+	}
+	s, err := ask(ctx, &n.questions, p.path(mountDir), func() (mount.Status, error) {
+		return mount.ReadStatus(context.Background(), p.path(mountDir))
+	})
+	switch {
 	case err != nil:
-		return inaccessible("VolumeHangs", err.Error())
+		return inaccessible(hangsReason, status.Convert(err).Message())
 	case !s.Serving:
-		return inaccessible("VolumeWaits", "requests wait for a quorum of nodes, a quota or valid credentials")
+		return inaccessible(waitsReason, "requests wait for a quorum of nodes, a quota or valid credentials")
 	case s.Waiting != "" || s.StoreError != "":
-		return ailment{
-			kind:    spec.VolumeHealthErrorType_DEGRADED,
-			reason:  "VolumeDegraded",
-			message: cmp.Or(s.StoreError, s.Waiting),
-		}
+		return degraded(cmp.Or(s.StoreError, s.Waiting))
+	case s.Stored != nil && s.Stored.Cramped:
+		return degraded(fmt.Sprintf("the caches' disk leaves this one only %d MiB, so it is slow; free that disk",
+			s.Stored.UsedBytes>>20))
 	}
 	return ailment{}
 }
@@ -64,7 +115,7 @@ func (n *node) NodeGetVolumeHealth(
 		return nil, err
 	}
 	health := &spec.VolumeHealth{VolumeId: r.GetVolumeId()}
-	if a := p.examine(ctx); a != (ailment{}) {
+	if a := n.examine(ctx, p); a != (ailment{}) {
 		health.HealthStatuses = []*spec.VolumeHealth_VolumeHealthEntry{
 			{Status: a.kind, Reason: a.reason, Message: a.message},
 		}
@@ -82,16 +133,10 @@ func (n *node) NodeGetVolumeStats(
 	if err != nil {
 		return nil, err
 	}
-	var stat unix.Statfs_t
-	answered := make(chan error, 1)
-	go func() { answered <- os.NewSyscallError("statfs", unix.Statfs(p.Target, &stat)) }()
-	ctx, cancel := context.WithTimeout(ctx, answerPatience)
-	defer cancel()
-	select {
-	case err = <-answered:
-	case <-ctx.Done():
-		err = status.Error(codes.Unavailable, "the volume's daemon does not answer")
-	}
+	stat, err := ask(ctx, &n.questions, p.Target+p.id(), func() (stat unix.Statfs_t, _ error) {
+		err := unix.Statfs(p.Target, &stat)
+		return stat, os.NewSyscallError("statfs", err)
+	})
 	if err != nil {
 		return nil, err
 	}

@@ -11,8 +11,10 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"net/url"
 	"os"
 	"strings"
+	"time"
 )
 
 // The plugin makes a few plain requests to Kubernetes. Its client library would double the size of
@@ -20,7 +22,9 @@ import (
 
 const (
 	accountDir    = "/var/run/secrets/kubernetes.io/serviceaccount/"
-	maxReplyBytes = 32 << 20
+	maxReplyBytes = 128 << 20
+	// maxEventBytes is the longest message that Kubernetes takes for an event.
+	maxEventBytes = 1024
 )
 
 // object is any part of a resource.
@@ -35,7 +39,7 @@ type apiServer struct {
 func findAPIServer() (*apiServer, error) {
 	host, port := os.Getenv("KUBERNETES_SERVICE_HOST"), os.Getenv("KUBERNETES_SERVICE_PORT")
 	if host == "" || port == "" {
-		return nil, errors.New("this is no pod of Kubernetes, so it cannot start daemons as pods")
+		return nil, errors.New("this is no pod of Kubernetes, so it cannot reach the API server")
 	}
 	authority, err := os.ReadFile(accountDir + "ca.crt")
 	if err != nil {
@@ -106,4 +110,40 @@ func (a *apiServer) do(ctx context.Context, method, path string, body, reply any
 		return nil
 	}
 	return decoder.Decode(reply)
+}
+
+func namespacePath(namespace string) string { return "namespaces/" + url.PathEscape(namespace) }
+
+func podsIn(namespace string) string { return namespacePath(namespace) + "/pods" }
+
+func (p pod) path() string { return podsIn(p.Namespace) + "/" + url.PathEscape(p.Name) }
+
+// deletePod names the pod's UID, because its replacement may have the same name. Without a grace,
+// Kubernetes does not wait for the pod's kubelet.
+func (a *apiServer) deletePod(ctx context.Context, p pod, grace time.Duration) error {
+	options := object{"gracePeriodSeconds": int(grace.Seconds()), "preconditions": object{"uid": p.UID}}
+	return unless(a.do(ctx, http.MethodDelete, p.path(), options, nil), http.StatusNotFound, http.StatusConflict)
+}
+
+// record adds an event to a pod of the given machine.
+func (a *apiServer) record(ctx context.Context, p pod, machine string, e event) error {
+	kind := "Normal"
+	if e.warning {
+		kind = "Warning"
+	}
+	now := time.Now().UTC().Format(time.RFC3339)
+	body := object{
+		"metadata": object{"generateName": "btrlog-"},
+		"involvedObject": object{
+			"apiVersion": "v1", "kind": "Pod", "namespace": p.Namespace, "name": p.Name, "uid": p.UID,
+		},
+		"type":           kind,
+		"reason":         e.reason,
+		"message":        strings.ToValidUTF8(e.message[:min(len(e.message), maxEventBytes)], ""),
+		"source":         object{"component": "btrlog-csi", "host": machine},
+		"firstTimestamp": now,
+		"lastTimestamp":  now,
+		"count":          1,
+	}
+	return a.do(ctx, http.MethodPost, namespacePath(p.Namespace)+"/events", body, nil)
 }

@@ -25,8 +25,6 @@ const (
 	pollEvery = 25 * time.Millisecond
 	// startPatience is how long one call waits for a daemon. A kubelet waits for two minutes.
 	startPatience = 100 * time.Second
-	// stopPatience covers a daemon's wait for its last commit.
-	stopPatience = 30 * time.Second
 )
 
 // Node mounts volumes for the pods of one machine. It needs the capability CAP_SYS_ADMIN.
@@ -55,7 +53,8 @@ type Cache struct {
 type node struct {
 	spec.UnimplementedNodeServer
 	Node
-	busy busySet
+	busy      busySet
+	questions questions
 }
 
 func newNode(cfg Node) (*node, error) {
@@ -117,11 +116,21 @@ func (n *node) NodePublishVolume(
 	if err := secret(r.GetSecrets()).store(p.path(secretDir)); err != nil {
 		return nil, err
 	}
-	if bound, err := isMountPoint(p.Target); err != nil || bound && p.has(publishedFile) {
-		// Even a dead daemon is no error here, or the kubelet would tear down the pod's mount.
+	if done, err := p.isPublished(); err != nil || done {
 		return &spec.NodePublishVolumeResponse{}, err
 	}
 	return &spec.NodePublishVolumeResponse{}, n.publish(ctx, p)
+}
+
+// isPublished is true even if the daemon has died. After an error, the kubelet would tear down the
+// pod's mount.
+func (p *publication) isPublished() (bool, error) {
+	b, err := p.binding()
+	if err != nil || b == unbound || !p.has(publishedFile) {
+		return false, err
+	}
+	source, err := deviceAt(p.path(mountDir))
+	return b == boundToOwn || source == "", err
 }
 
 // claim waits briefly, because a refused pod's attempts must not fail the calls for a running one.
@@ -205,6 +214,9 @@ func (n *node) admit(ctx context.Context, wanted *publication) (*publication, er
 // publish waits for the daemon, and binds its mount. If the call ends first, the daemon goes on
 // with its replay, and the next call finds it.
 func (n *node) publish(ctx context.Context, p *publication) error {
+	if err := p.write(askedFile, nil); err != nil {
+		return err
+	}
 	if !p.has(reportFile) {
 		if err := n.Daemons.start(ctx, p); err != nil {
 			return fmt.Errorf("starting the volume's daemon: %w", err)
@@ -246,7 +258,7 @@ func (n *node) awaitDaemon(ctx context.Context, p *publication) error {
 		if time.Now().After(next) {
 			next = time.Now().Add(tellEvery / 2)
 			// The kubelet unpublishes only after this call, by when the daemon may have the volume.
-			if n.Daemons.isAbandoned(ctx, p) {
+			if n.Daemons.user(ctx, p) != userLives {
 				return status.Errorf(codes.FailedPrecondition, "%v was deleted", p.Pod)
 			}
 			if state == notStarted {
@@ -291,53 +303,6 @@ func (n *node) NodeUnpublishVolume(
 	}
 	// The machine's restart leaves the target, and no publication.
 	return &spec.NodeUnpublishVolumeResponse{}, detach(target)
-}
-
-// remove ends a publication. It is safe to repeat.
-func (n *node) remove(ctx context.Context, p *publication) error {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 2*stopPatience)
-	defer cancel()
-	if err := p.write(stopFile, nil); err != nil {
-		return err
-	}
-	if p.Target != "" {
-		if err := detach(p.Target); err != nil {
-			return err
-		}
-	}
-	// A daemon that stops in order lets the next one begin without a wait.
-	brief, cancel := context.WithTimeout(ctx, stopPatience)
-	defer cancel()
-	if !p.awaitEnd(brief) {
-		n.Logger.Warn("a volume's daemon does not stop, so it is killed", "volume", p.Volume)
-	}
-	if err := n.Daemons.remove(ctx, p); err != nil {
-		return fmt.Errorf("removing the volume's daemon: %w", err)
-	}
-	if !p.awaitEnd(ctx) {
-		return errors.New("the volume's daemon has not ended yet")
-	}
-	if err := detach(p.path(mountDir)); err != nil {
-		return err
-	}
-	// Without its order, whatever remains is known to be garbage, and no late daemon starts.
-	if err := os.Remove(p.path(orderFile)); err != nil && !errors.Is(err, os.ErrNotExist) {
-		return err
-	}
-	return os.RemoveAll(p.dir)
-}
-
-// awaitEnd reports whether no daemon runs. One that starts later sees the stopFile.
-func (p *publication) awaitEnd(ctx context.Context) bool {
-	for {
-		if free, _ := p.lock(false); free != nil { // after an error, the wait goes on
-			_ = free.Close() // nothing was written
-			return true
-		}
-		if retry.Sleep(ctx, pollEvery) != nil {
-			return false
-		}
-	}
 }
 
 // published returns the publication of a volume at a path. An empty path means any.

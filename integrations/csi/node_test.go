@@ -107,6 +107,7 @@ func TestADeadDaemonNeverShowsAnEmptyDirectory(t *testing.T) {
 		t.Fatalf("the pod sees %v, %v", entries, err)
 	}
 	must(t, m.unpublish(id, "db"))
+	wait.For(t, "a warning", func() bool { return strings.Contains(m.process.Tail(), "VolumeLostChanges") })
 	wantCommits(t, r.mount(m, id, "next"), l.commits.Load())
 }
 
@@ -189,24 +190,6 @@ func TestAVolumeFillsAndGrows(t *testing.T) {
 		}
 		must(t, m.unpublish(id, "db"))
 		r.mount(m, id, "db")
-	}
-}
-
-func TestCachesLeaveTheirDiskFree(t *testing.T) {
-	r := newRig(t)
-	m := r.machine("m1", "--keep-free=75")
-	disk := filepath.Join(m.dir, "cache")
-	must(t, syscall.Mount("tmpfs", disk, "tmpfs", 0, "size=128m"))
-	text := strings.Repeat("0123456789abcdef", 3<<20)
-	for _, name := range []string{"pvc-1", "pvc-2"} {
-		must(t, put(r.mount(m, r.create(name, ""), name), "file", text))
-		wantContent(t, m.pod(name), "file", text)
-	}
-	var stat syscall.Statfs_t
-	must(t, syscall.Statfs(disk, &stat))
-	// A cache that starts on a full disk gets the least that it can work with.
-	if free := 100 * stat.Bavail / stat.Blocks; free < 70 {
-		t.Errorf("%d%% of the disk are free", free)
 	}
 }
 

@@ -10,6 +10,7 @@ import (
 	"log/slog"
 	"net/http"
 	"net/url"
+	"os"
 	"path/filepath"
 	"strings"
 	"time"
@@ -24,8 +25,6 @@ const (
 	// daemonLabel marks the daemons' pods.
 	daemonLabel = "btrlog/volume-daemon"
 	podPrefix   = "btrlog-volume-"
-	// maxEventBytes is the longest message that Kubernetes takes for an event.
-	maxEventBytes = 1024
 )
 
 // pods runs each daemon as a pod of its own.
@@ -41,8 +40,8 @@ type pods struct {
 type resource struct {
 	Metadata struct{ Name, Namespace, UID, DeletionTimestamp string }
 	Status   struct {
-		Phase, Message    string
-		ContainerStatuses []struct {
+		Phase, Reason, Message string
+		ContainerStatuses      []struct {
 			State struct {
 				Waiting, Terminated struct{ Reason, Message string }
 			}
@@ -69,8 +68,6 @@ func InPods(template []byte, machine string, logger *slog.Logger) (Daemons, erro
 	return &pods{api: api, template: template, namespace: namespace, machine: machine, logger: logger}, nil
 }
 
-func podsIn(namespace string) string { return "namespaces/" + url.PathEscape(namespace) + "/pods" }
-
 func (d *pods) pathOf(id string) string { return podsIn(d.namespace) + "/" + podPrefix + id }
 
 // part returns the object under a key, which it adds if need be.
@@ -82,6 +79,30 @@ func part(o object, key string) object {
 }
 
 func (d *pods) start(ctx context.Context, p *publication) error {
+	return d.create(ctx, p, func(object) {})
+}
+
+// squeezeIn replaces a pod that the kubelet has refused for lack of room with one that asks for
+// none. The scheduler has placed the database without knowing of its daemon, and would not move it.
+func (d *pods) squeezeIn(ctx context.Context, p *publication) error {
+	if err := d.removePod(ctx, p.id()); err != nil {
+		return err
+	}
+	d.tell(ctx, p, event{
+		warning: true,
+		reason:  "VolumeUnreserved",
+		message: "the machine has no room for its daemon's requests, so the daemon runs without them",
+	})
+	return d.create(ctx, p, func(spec object) {
+		containers, _ := spec["containers"].([]any)
+		for _, c := range containers {
+			container, _ := c.(object)
+			delete(container, "resources")
+		}
+	})
+}
+
+func (d *pods) create(ctx context.Context, p *publication, adjust func(spec object)) error {
 	var machine resource
 	if err := d.api.do(ctx, http.MethodGet, "nodes/"+url.PathEscape(d.machine), nil, &machine); err != nil {
 		return err
@@ -102,6 +123,7 @@ func (d *pods) start(ctx context.Context, p *publication) error {
 	part(metadata, "annotations")["btrlog/volume"] = p.Volume
 	part(metadata, "annotations")["btrlog/pod"] = p.Pod.Namespace + "/" + p.Pod.Name
 	part(pod, "spec")["nodeName"] = d.machine
+	adjust(part(pod, "spec"))
 	return unless(d.api.do(ctx, http.MethodPost, podsIn(d.namespace), pod, nil), http.StatusConflict)
 }
 
@@ -115,6 +137,10 @@ func (d *pods) whyNotStarted(ctx context.Context, p *publication) (string, error
 	if err != nil {
 		return fmt.Sprintf("%s cannot be read: %v", what, err), nil
 	}
+	if pod.Status.Reason == "OutOfmemory" || pod.Status.Reason == "OutOfcpu" {
+		return what + " has not started yet", d.squeezeIn(ctx, p)
+	}
+
 	why := pod.Status.Message
 	for _, c := range pod.Status.ContainerStatuses {
 		why = cmp.Or(c.State.Terminated.Message, c.State.Waiting.Message, c.State.Waiting.Reason, why)
@@ -125,7 +151,17 @@ func (d *pods) whyNotStarted(ctx context.Context, p *publication) (string, error
 	return strings.TrimSuffix(what+" has not started yet: "+why, ": "), nil
 }
 
-func (d *pods) remove(ctx context.Context, p *publication) error { return d.removePod(ctx, p.id()) }
+// remove does not leave the kill to the kubelet, which sits out the whole grace of an evicted pod.
+func (d *pods) remove(ctx context.Context, p *publication) error {
+	// The daemon's id is one of the machine's, and the plugin may see only its own container's.
+	if _, r, err := p.daemon(); err == nil {
+		command, _ := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", r.Process))
+		if bytes.Contains(command, []byte(p.dir)) {
+			_ = p.killDaemon() // the kubelet may still succeed
+		}
+	}
+	return d.removePod(ctx, p.id())
+}
 
 // removePod gives no time for SIGTERM, which a daemon ignores.
 func (d *pods) removePod(ctx context.Context, id string) error {
@@ -154,60 +190,40 @@ func (d *pods) tell(ctx context.Context, p *publication, e event) {
 	if p.Pod.Name == "" {
 		return
 	}
-	kind := "Normal"
-	if e.warning {
-		kind = "Warning"
-	}
 	name, _, _ := strings.Cut(p.Volume, "/")
-	message := "volume " + name + ": " + e.message
-	now := time.Now().UTC().Format(time.RFC3339)
-	body := object{
-		"metadata": object{"generateName": "btrlog-"},
-		"involvedObject": object{
-			"apiVersion": "v1", "kind": "Pod", "namespace": p.Pod.Namespace, "name": p.Pod.Name, "uid": p.Pod.UID,
-		},
-		"type":           kind,
-		"reason":         e.reason,
-		"message":        strings.ToValidUTF8(message[:min(len(message), maxEventBytes)], ""),
-		"source":         object{"component": "btrlog-csi", "host": d.machine},
-		"firstTimestamp": now,
-		"lastTimestamp":  now,
-		"count":          1,
-	}
+	e.message = "volume " + name + ": " + e.message
 	// An event must not hold up the start or the replacement that it is about.
 	go func() {
-		path := "namespaces/" + url.PathEscape(p.Pod.Namespace) + "/events"
-		if err := d.api.do(context.WithoutCancel(ctx), http.MethodPost, path, body, nil); err != nil {
+		if err := d.api.record(context.WithoutCancel(ctx), p.Pod, d.machine, e); err != nil {
 			d.logger.Warn("cannot record an event", "pod", p.Pod.Name, "event", e.message, "error", err)
 		}
 	}()
 }
 
-func userPath(p *publication) string {
-	return podsIn(p.Pod.Namespace) + "/" + url.PathEscape(p.Pod.Name)
-}
-
-// isAbandoned waits only briefly, because the volume may become ready meanwhile.
-func (d *pods) isAbandoned(ctx context.Context, p *publication) bool {
+// user waits only briefly, because the volume may become ready meanwhile.
+func (d *pods) user(ctx context.Context, p *publication) userState {
 	if p.Pod.UID == "" {
-		return false
+		return userLives
 	}
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
 	var user resource
-	if err := d.api.do(ctx, http.MethodGet, userPath(p), nil, &user); err != nil {
-		return unless(err, http.StatusNotFound) == nil
+	err := d.api.do(ctx, http.MethodGet, p.Pod.path(), nil, &user)
+	switch {
+	case unless(err, http.StatusNotFound) != nil:
+		return userLives
+	case err != nil, user.Metadata.UID != p.Pod.UID:
+		return userIsGone
+	case user.Metadata.DeletionTimestamp != "":
+		return userEnds
 	}
-	return user.Metadata.UID != p.Pod.UID || user.Metadata.DeletionTimestamp != ""
+	return userLives
 }
 
-// replaceUser names the pod's UID, because its replacement may have the same name. The database has
-// no files any more, so it gets no time to shut down.
+// replaceUser gives the database no time to shut down, because it has no files any more.
 func (d *pods) replaceUser(ctx context.Context, p *publication) error {
 	if p.Pod.UID == "" {
 		return nil
 	}
-	options := object{"gracePeriodSeconds": 1, "preconditions": object{"uid": p.Pod.UID}}
-	err := d.api.do(ctx, http.MethodDelete, userPath(p), options, nil)
-	return unless(err, http.StatusNotFound, http.StatusConflict)
+	return d.api.deletePod(ctx, p.Pod, time.Second)
 }

@@ -11,6 +11,7 @@ import (
 	"strconv"
 	"strings"
 	"syscall"
+	"time"
 )
 
 // A publication is one pod's use of a volume. It has a directory on the pod's machine, which is all
@@ -20,6 +21,7 @@ const (
 	orderFile     = "order.json"  // by the plugin, once
 	capacityFile  = "capacity"    // by the plugin, when the volume is expanded
 	secretDir     = "secret"      // by the plugin, at each call
+	askedFile     = "asked"       // by the plugin, at each call that waits for the daemon
 	stopFile      = "stop"        // by the plugin; it asks the daemon to end
 	publishedFile = "published"   // by the plugin, before the pod can see the volume
 	reportFile    = "report.json" // by the daemon
@@ -69,7 +71,15 @@ type report struct {
 	Code  uint32 `json:"code,omitempty"`
 	// Capacity is the size that the mount has been given.
 	Capacity int64 `json:"capacity,omitempty"`
+	// Flushing is when the daemon, which was asked to stop, last waited for the nodes to commit.
+	Flushing time.Time `json:"flushing,omitzero"`
+	// LostChanges means that it has ended without that commit.
+	LostChanges bool `json:"lost_changes,omitempty"`
+	// Unfinished is true from its start to its end, so it stays if the daemon is killed.
+	Unfinished bool `json:"unfinished,omitempty"`
 }
+
+func (r report) isFlushing() bool { return time.Since(r.Flushing).Abs() < flushPatience }
 
 // dirPrefix begins the names of a volume's directories. It leaves out the log's id, so that two
 // handles of one log count as one volume.
@@ -150,28 +160,44 @@ func (p *publication) capacity() int64 {
 	return size
 }
 
-// lock takes the daemon's lock. Without wait, it returns nil if a daemon has it.
-func (p *publication) lock(wait bool) (*os.File, error) {
+// lock waits for the daemon's lock, and takes it.
+func (p *publication) lock() (*os.File, error) {
 	f, err := os.OpenFile(p.path(lockFile), os.O_RDWR|os.O_CREATE, 0o600)
 	if err != nil {
 		return nil, err
 	}
+	if err := flock(f, syscall.LOCK_EX); err != nil {
+		return nil, errors.Join(err, f.Close())
+	}
+	return f, nil
+}
+
+// isLocked reports whether a daemon lives. It creates nothing, because its caller need not have
+// claimed the volume, and another call may be removing the directory.
+func (p *publication) isLocked() (bool, error) {
+	f, err := os.Open(p.path(lockFile))
+	if errors.Is(err, os.ErrNotExist) {
+		return false, nil
+	}
+	if err != nil {
+		return false, err
+	}
+	defer func() { _ = f.Close() }() // nothing was written
+
 	// Those who only look share the lock, so that they do not take each other for the daemon.
-	how := syscall.LOCK_SH | syscall.LOCK_NB
-	if wait {
-		how = syscall.LOCK_EX
-	}
-	for err = syscall.EINTR; errors.Is(err, syscall.EINTR); {
-		err = syscall.Flock(int(f.Fd()), how)
-	}
-	if err == nil {
-		return f, nil
-	}
-	_ = f.Close() // nothing was written
+	err = flock(f, syscall.LOCK_SH|syscall.LOCK_NB)
 	if errors.Is(err, syscall.EWOULDBLOCK) {
-		return nil, nil
+		return true, nil
 	}
-	return nil, os.NewSyscallError("flock", err)
+	return false, err
+}
+
+func flock(f *os.File, how int) error {
+	for {
+		if err := syscall.Flock(int(f.Fd()), how); !errors.Is(err, syscall.EINTR) {
+			return os.NewSyscallError("flock", err)
+		}
+	}
 }
 
 // daemonState is how far a daemon has come.
@@ -191,17 +217,14 @@ func (p *publication) daemon() (daemonState, report, error) {
 	if !p.has(reportFile) {
 		return notStarted, r, nil
 	}
-	free, err := p.lock(false)
+	lives, err := p.isLocked()
 	if err != nil {
 		return notStarted, r, err
-	}
-	if free != nil {
-		_ = free.Close() // nothing was written
 	}
 	switch err := p.read(reportFile, &r); {
 	case err != nil:
 		return notStarted, r, err
-	case free != nil:
+	case !lives:
 		return ended, r, nil
 	case r.Ready:
 		return serving, r, nil

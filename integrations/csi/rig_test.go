@@ -8,6 +8,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"syscall"
@@ -33,6 +34,7 @@ var (
 	seed    = flag.Uint64("seed", 1, "chooses the calls that are killed")
 	rounds  = flag.Int("rounds", 12, "rounds of create, mount and delete")
 	volumes = flag.Int("volumes", 5, "idle volumes on one machine")
+	sharers = flag.Int("sharers", 4, "volumes whose caches share one disk")
 	must    = cluster.Must
 )
 
@@ -70,7 +72,11 @@ func startRig(t *testing.T) *rig {
 	collecting := func(cfg *node.Config) { cfg.CollectEvery = time.Second }
 	r := &rig{Cluster: cluster.NewSecure(t, collecting), t: t, dir: dir}
 	r.secret = r.tenant("acme")
-	r.controller = r.startPlugin("controller", "controller", "--cache", t.TempDir())
+	credentials := t.TempDir()
+	for name, text := range r.secret {
+		must(t, put(credentials, name, text))
+	}
+	r.controller = r.startPlugin("controller", "controller", "--cache", t.TempDir(), "--list-credentials", credentials)
 	return r
 }
 
@@ -116,6 +122,7 @@ type plugin struct {
 	t      *testing.T
 	socket string
 	args   []string
+	under  []string // a command that runs the plugin
 
 	mu      sync.Mutex
 	process *process.Process
@@ -153,7 +160,8 @@ func (p *plugin) restart() {
 	p.process.Kill()
 	program, err := build.Program(build.Volumes)
 	must(p.t, err)
-	cmd := exec.Command(program, p.args...)
+	line := slices.Concat(p.under, []string{program}, p.args)
+	cmd := exec.Command(line[0], line[1:]...)
 	cmd.Env = process.Environ("TMPDIR=" + filepath.Dir(p.socket))
 	p.process, err = process.Start(cmd)
 	must(p.t, err)

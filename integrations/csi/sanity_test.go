@@ -16,7 +16,7 @@ func TestSanity(t *testing.T) {
 	secrets := map[string]map[string]string{}
 	for _, call := range []string{
 		"CreateVolume", "DeleteVolume", "ControllerValidateVolumeCapabilities", "NodePublishVolume",
-		"CreateSnapshot", "DeleteSnapshot", "ControllerExpandVolume",
+		"CreateSnapshot", "DeleteSnapshot", "ControllerExpandVolume", "ListSnapshots",
 	} {
 		secrets[call+"Secret"] = r.secret
 	}

@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"time"
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
@@ -104,4 +105,28 @@ func (c Cluster) connect(ctx context.Context, dir string, encrypted bool, logger
 		}
 	}
 	return btrlog.Connect(ctx, cfg)
+}
+
+// silenceOf returns how long a volume has been without a writer. It fails unless the object store
+// answers, and as many nodes as a new daemon would need.
+func (c Cluster) silenceOf(ctx context.Context, dir, id string, logger *slog.Logger) (time.Duration, error) {
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	defer cancel()
+	client, err := c.connect(ctx, dir, false, logger)
+	if err != nil {
+		return 0, err
+	}
+	defer func() { _ = client.Close() }() // it has no writer
+	v, err := findVolume(ctx, client, id)
+	if err != nil {
+		return 0, err
+	}
+	if err := v.log.CheckWritable(); err != nil {
+		return 0, err
+	}
+	reader, err := client.OpenReader(ctx, v.log.Name)
+	if err != nil {
+		return 0, err
+	}
+	return reader.WriterSilence(ctx)
 }

@@ -9,6 +9,7 @@ import (
 	"net"
 	"os"
 	"path"
+	"regexp"
 	"strings"
 	"sync"
 	"time"
@@ -102,9 +103,7 @@ func (cfg *Config) intercept(
 	if err == nil {
 		return reply, nil
 	}
-	if _, hasCode := status.FromError(err); !hasCode {
-		err = status.Error(codeOf(err), strings.TrimPrefix(err.Error(), "btrlog: "))
-	}
+	err = status.Error(codeOf(err), messageOf(err))
 	if s := status.Convert(err); s.Code() == codes.PermissionDenied {
 		err = status.Error(s.Code(), "check the credentials and the key \"tenant\" in the Secret that the storage "+
 			"class or the volume's nodePublishSecretRef names: "+s.Message())
@@ -113,10 +112,19 @@ func (cfg *Config) intercept(
 	return nil, err
 }
 
+var codePrefix = regexp.MustCompile(`rpc error: code = \w+ desc = `)
+
+// messageOf leaves out the code, which gRPC puts into the text of a wrapped error.
+func messageOf(err error) string {
+	return strings.TrimPrefix(codePrefix.ReplaceAllString(err.Error(), ""), "btrlog: ")
+}
+
 // codeOf takes an unknown error for one whose outcome is unknown. After most other codes,
 // Kubernetes believes that the call has left nothing behind.
 func codeOf(err error) codes.Code {
-	switch {
+	switch s, hasCode := status.FromError(err); {
+	case hasCode:
+		return s.Code()
 	case own.IsOutage(err):
 		return codes.Unavailable
 	case errors.Is(err, btrlog.ErrDenied), errors.Is(err, objstore.ErrDenied):

@@ -60,13 +60,13 @@ func (h handle) String() string {
 
 // logName returns the name of the log for a volume or a snapshot. Kubernetes' own names are kept,
 // so that an operator finds the log. Any other might collide, or name another tenant.
-func logName(prefix, kind, requested string) string {
-	isOwn := strings.HasPrefix(requested, kind+"-") && !strings.Contains(requested, ".")
+func logName(prefix, word, requested string) string {
+	isOwn := strings.HasPrefix(requested, word+"-") && !strings.Contains(requested, ".")
 	if isOwn && plainName.MatchString(requested) && len(prefix+requested) <= maxLogName {
 		return prefix + requested
 	}
 	sum := sha256.Sum256([]byte(requested))
-	return fmt.Sprintf("%s%s_%x", prefix, kind, sum[:16])
+	return fmt.Sprintf("%s%s_%x", prefix, word, sum[:16])
 }
 
 // descriptor says what a log is to the driver. It is written when the log is complete, and deleted
@@ -86,6 +86,23 @@ type descriptor struct {
 	// Hidden means that it was deleted, and that its log only stays while forks need it.
 	Hidden bool `json:"hidden,omitempty"`
 }
+
+// kind tells volumes from snapshots.
+type kind bool
+
+const (
+	volumeKind   kind = false
+	snapshotKind kind = true
+)
+
+func (k kind) String() string {
+	if k == snapshotKind {
+		return "snapshot"
+	}
+	return "volume"
+}
+
+func (d *descriptor) kind() kind { return kind(d.Snapshot) }
 
 // volume is a log with its descriptor, whose Version is zero if it has none.
 type volume struct {

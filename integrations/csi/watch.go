@@ -2,22 +2,39 @@ package csi
 
 import (
 	"context"
+	"fmt"
+	"os"
 	"sync"
 	"time"
 
 	"github.com/btrlog/btrlog/retry"
 )
 
+// A node does not rely on the kubelet's calls, which may never come. It compares each publication
+// with its pod, its daemon and its mount:
+//
+//   - If the daemon has ended, it deletes the pod.
+//   - If the daemon hangs, it kills it, and does not wait long if the pod is being deleted.
+//   - If the pod is gone, or nobody repeats an unfinished call, it ends the publication.
+//   - If a daemon has no publication, it removes it.
+
 const (
 	// watchEvery is how often a node looks for daemons that have ended.
 	watchEvery = 500 * time.Millisecond
 	// examineEvery is how often it asks the others how they are.
 	examineEvery = 5 * time.Second
+	// hangPatience is how long a daemon may fail to answer.
+	hangPatience = 20 * time.Second
+	// userEvery is how often it asks for the pod of a published volume. A pod that is gone at two
+	// looks has had the time to end, and its kubelet to unpublish.
+	userEvery = 30 * time.Second
+	// forgottenAfter is several times a kubelet's longest pause between two calls.
+	forgottenAfter = 10 * time.Minute
 	// sweepEvery is how often it looks for daemons that belong to no publication.
 	sweepEvery = time.Minute
 )
 
-// watch looks after the published volumes until ctx ends.
+// watch looks after the publications until ctx ends.
 func (n *node) watch(ctx context.Context) {
 	var watched sync.Map
 	var swept time.Time
@@ -27,13 +44,13 @@ func (n *node) watch(ctx context.Context) {
 			n.Logger.Warn("cannot read the published volumes", "error", err)
 		}
 		for _, p := range found {
-			if !p.isInUse() {
+			if p.Volume == "" { // it is being made or removed, and has no daemon
 				continue
 			}
 			if _, known := watched.LoadOrStore(p.id(), nil); !known {
 				go func() {
 					defer watched.Delete(p.id())
-					n.watchVolume(ctx, p)
+					(&keeper{node: n, p: p}).run(ctx)
 				}()
 			}
 		}
@@ -44,50 +61,155 @@ func (n *node) watch(ctx context.Context) {
 	}
 }
 
-func (p *publication) isInUse() bool { return p.has(publishedFile) && !p.has(stopFile) }
+// keeper looks after one publication.
+type keeper struct {
+	node *node
+	p    *publication
 
-// watchVolume tells the pod's owner about each change of the volume's health. If the daemon ends,
-// it has the pod replaced: a new mount could not heal the files that the database has open.
-func (n *node) watchVolume(ctx context.Context, p *publication) {
-	var known ailment
-	var examined time.Time
-	replaced := false
-	for ; p.isInUse() && ctx.Err() == nil; _ = retry.Sleep(ctx, watchEvery) {
-		state, _, err := p.daemon()
-		isNews := state == ended && known.reason != lostReason
-		if err != nil || replaced || !isNews && time.Since(examined) < examineEvery {
+	known       ailment // what the pod's owner has been told
+	hangsSince  time.Time
+	hasReplaced bool // the pod
+	askedForPod time.Time
+	podWasGone  bool
+}
+
+func (k *keeper) run(ctx context.Context) {
+	examined := time.Now()
+	for ; k.p.has(orderFile) && ctx.Err() == nil; _ = retry.Sleep(ctx, watchEvery) {
+		state, _, err := k.p.daemon()
+		isNews := state == ended && k.p.isInUse() && k.known.reason != lostReason
+		if err != nil || !isNews && time.Since(examined) < examineEvery {
 			continue
 		}
-		now := p.examine(ctx)
+
+		if why := k.whyUnwanted(ctx); why != "" {
+			k.end(ctx, why)
+		} else if k.p.isInUse() && !k.hasReplaced {
+			k.tend(ctx)
+		}
 		examined = time.Now()
-		if !p.isInUse() { // the daemon has ended because it was asked to
-			return
-		}
-		if now.reason != known.reason {
-			n.announce(ctx, p, now)
-		}
-		known = now
-		if now.reason != lostReason {
-			continue
-		}
-		err = n.Daemons.replaceUser(ctx, p)
-		replaced = err == nil
-		if err != nil {
-			n.Logger.Warn("cannot delete the pod of a lost volume; trying again", "pod", p.Pod.Name, "error", err)
-		}
 	}
 }
 
+func (p *publication) isInUse() bool { return p.has(publishedFile) && !p.has(stopFile) }
+
+// whyUnwanted returns "" unless the publication should end.
+func (k *keeper) whyUnwanted(ctx context.Context) string {
+	p := k.p
+	switch {
+	case p.has(stopFile):
+		if _, r, _ := p.daemon(); r.isFlushing() { // it ends by itself
+			return ""
+		}
+		return "its removal is unfinished"
+	case p.has(publishedFile):
+		if time.Since(k.askedForPod) < userEvery {
+			return ""
+		}
+		wasGone := k.podWasGone
+		k.askedForPod = time.Now()
+		k.podWasGone = k.node.Daemons.user(ctx, p) == userIsGone
+		if wasGone && k.podWasGone {
+			return p.Pod.String() + " is gone"
+		}
+	case k.node.Daemons.user(ctx, p) != userLives:
+		return p.Pod.String() + " was deleted"
+	case p.isForgotten():
+		return "no call has asked for it any more"
+	}
+	return ""
+}
+
+func (p *publication) isForgotten() bool {
+	info, err := os.Stat(p.path(askedFile))
+	if err != nil { // a plugin of release 0.4.0 has made it
+		info, err = os.Stat(p.path(orderFile))
+	}
+	return err == nil && time.Since(info.ModTime()) > forgottenAfter
+}
+
+// end leaves the publication to a call that is under way, or that has just changed it.
+func (k *keeper) end(ctx context.Context, why string) {
+	wasInUse := k.p.isInUse()
+	release, err := k.node.busy.claim(dirPrefix(k.p.Volume))
+	if err != nil {
+		return
+	}
+	defer release()
+	if !k.p.has(orderFile) || k.p.isInUse() && !wasInUse {
+		return
+	}
+	k.node.Logger.Info("ending a publication", "volume", k.p.Volume, "why", why)
+	if err := k.node.remove(ctx, k.p); err != nil {
+		k.node.Logger.Warn("cannot end a publication; trying again", "volume", k.p.Volume, "error", err)
+	}
+}
+
+// tend tells the pod's owner about each change of the volume's health. If the daemon ends, it has
+// the pod replaced: a new mount could not heal the files that the database has open.
+func (k *keeper) tend(ctx context.Context) {
+	n, p := k.node, k.p
+	began := time.Now()
+	now := n.examine(ctx, p)
+	if !p.isInUse() { // the daemon has ended because it was asked to
+		return
+	}
+	if now.reason != k.known.reason {
+		n.announce(ctx, p, now)
+		k.hangsSince = began
+	}
+	k.known = now
+
+	switch now.reason {
+	case lostReason:
+		err := n.Daemons.replaceUser(ctx, p)
+		k.hasReplaced = err == nil
+		if err != nil {
+			n.Logger.Warn("cannot delete the pod of a lost volume; trying again", "pod", p.Pod.Name, "error", err)
+		}
+	case hangsReason:
+		k.killIfHopeless(ctx)
+	}
+}
+
+// killIfHopeless spares a daemon while its nodes are away, because a new one could not start.
+func (k *keeper) killIfHopeless(ctx context.Context) {
+	n, p := k.node, k.p
+	hung := time.Since(k.hangsSince).Round(time.Second)
+	if n.Daemons.user(ctx, p) == userLives {
+		if hung < hangPatience {
+			return
+		}
+		if _, err := p.Cluster.silenceOf(ctx, p.path(secretDir), p.Volume, n.Logger); err != nil {
+			return
+		}
+	}
+
+	n.warn(ctx, p, hangsReason, fmt.Sprintf("its daemon has not answered for %v, so it is killed", hung))
+	p.abortRequests()
+	if err := n.Daemons.remove(ctx, p); err != nil {
+		n.Logger.Warn("cannot kill a daemon that hangs; trying again", "volume", p.Volume, "error", err)
+		return
+	}
+	p.awaitEnd(ctx, stopPatience)
+}
+
 func (n *node) announce(ctx context.Context, p *publication, a ailment) {
-	e := event{warning: true, reason: a.reason, message: a.message}
 	switch a.reason {
 	case "":
-		e = event{reason: "VolumeRecovered", message: "the volume serves again"}
+		n.Logger.Info("the volume serves again", "volume", p.Volume, "pod", p.Pod.Name)
+		n.Daemons.tell(ctx, p, event{reason: "VolumeRecovered", message: "the volume serves again"})
 	case lostReason:
-		e.message = "the pod must be replaced, so that it recovers as after a crash: " + a.message
+		n.warn(ctx, p, a.reason, "the pod must be replaced, so that it recovers as after a crash: "+a.message)
+	default:
+		n.warn(ctx, p, a.reason, a.message)
 	}
-	n.Logger.Warn(e.message, "volume", p.Volume, "pod", p.Pod.Name)
-	n.Daemons.tell(ctx, p, e)
+}
+
+// warn tells both the operator and the pod's owner.
+func (n *node) warn(ctx context.Context, p *publication, reason, message string) {
+	n.Logger.Warn(message, "volume", p.Volume, "pod", p.Pod.Name)
+	n.Daemons.tell(ctx, p, event{warning: true, reason: reason, message: message})
 }
 
 // sweep removes the daemons whose directories went with the machine's restart.

@@ -65,7 +65,7 @@ func init() {
 	apis = map[kmsg.Key]api{
 		// librdkafka compresses only if Produce begins at version 0, and logs in only if
 		// SASLHandshake does. Those versions are refused.
-		kmsg.Produce:                 pipelined(0, 11, (*call).produce),
+		kmsg.Produce:                 pipelined(0, 12, (*call).produce),
 		kmsg.SASLHandshake:           greeting(0, 1, (*call).saslHandshake),
 		kmsg.SASLAuthenticate:        greeting(0, 2, (*call).saslAuthenticate),
 		kmsg.ApiVersions:             greeting(0, 4, (*call).apiVersions),
@@ -90,15 +90,28 @@ func init() {
 		kmsg.DescribeGroups:          inTurn(0, 5, (*call).describeGroups),
 		kmsg.ListGroups:              inTurn(0, 5, (*call).listGroups),
 		kmsg.DeleteGroups:            inTurn(0, 2, (*call).deleteGroups),
-		kmsg.OffsetCommit:            inTurn(2, 8, (*call).offsetCommit),
-		kmsg.OffsetFetch:             inTurn(1, 7, (*call).offsetFetch),
+		kmsg.OffsetCommit:            inTurn(2, 9, (*call).offsetCommit),
+		kmsg.OffsetFetch:             inTurn(1, 9, (*call).offsetFetch),
 		kmsg.OffsetDelete:            inTurn(0, 0, (*call).offsetDelete),
+		kmsg.ConsumerGroupHeartbeat:  inTurn(0, 1, (*call).consumerHeartbeat),
+		kmsg.ConsumerGroupDescribe:   inTurn(0, 1, (*call).describeConsumers),
+		kmsg.ListConfigResources:     advice(0, 1, (*call).listResources),
+
+		kmsg.AddPartitionsToTxn:   inTurn(0, 3, (*call).addPartitions),
+		kmsg.AddOffsetsToTxn:      inTurn(0, 4, (*call).addOffsets),
+		kmsg.TxnOffsetCommit:      inTurn(0, 5, (*call).commitPending),
+		kmsg.EndTxn:               inTurn(0, 5, (*call).endTransaction),
+		kmsg.ListTransactions:     advice(0, 2, (*call).listTransactions),
+		kmsg.DescribeTransactions: inTurn(0, 0, (*call).describeTransactions),
+		kmsg.DescribeProducers:    inTurn(0, 0, (*call).describeProducers),
+		kmsg.WriteTxnMarkers:      inTurn(0, 2, (*call).writeMarkers),
+		kmsg.Envelope:             inTurn(0, 0, (*call).envelope),
 
 		kmsg.DescribeLogDirs:              inTurn(0, 4, (*call).describeLogDirs),
 		kmsg.AlterPartitionAssignments:    inTurn(0, 1, (*call).alterAssignments),
 		kmsg.ListPartitionReassignments:   advice(0, 0, (*call).listReassignments),
 		kmsg.ElectLeaders:                 advice(0, 2, (*call).electLeaders),
-		kmsg.DescribeACLs:                 inTurn(0, 3, (*call).describeACLs),
+		kmsg.DescribeACLs:                 advice(0, 3, (*call).describeACLs),
 		kmsg.CreateACLs:                   inTurn(0, 3, (*call).createACLs),
 		kmsg.DeleteACLs:                   inTurn(0, 3, (*call).deleteACLs),
 		kmsg.DescribeClientQuotas:         inTurn(0, 1, (*call).describeQuotas),
@@ -107,13 +120,16 @@ func init() {
 	}
 }
 
+// features tell clients that they may use KIP-890 and KIP-848.
+var features = map[string]int16{"transaction.version": 2, "group.version": 1}
+
 // apiVersions answers ApiVersions, versions 0 to 4, with the table apis.
 //
 // A client begins with the newest version that it has. If that is too new, it gets an error and
 // only the versions of ApiVersions itself, and asks again.
 func (c *call) apiVersions(*kmsg.ApiVersionsRequest) *kmsg.ApiVersionsResponse {
 	r := kmsg.NewPtrApiVersionsResponse()
-	keys := slices.Sorted(maps.Keys(apis))
+	keys := slices.DeleteFunc(slices.Sorted(maps.Keys(apis)), func(key kmsg.Key) bool { return key == kmsg.Envelope })
 	if c.request.tooNew {
 		r.ErrorCode = kerr.UnsupportedVersion.Code
 		keys = []kmsg.Key{kmsg.ApiVersions}
@@ -124,6 +140,15 @@ func (c *call) apiVersions(*kmsg.ApiVersionsRequest) *kmsg.ApiVersionsResponse {
 			MinVersion: apis[key].min,
 			MaxVersion: apis[key].max,
 		})
+	}
+
+	r.FinalizedFeaturesEpoch = 1
+	for _, name := range slices.Sorted(maps.Keys(features)) {
+		level := features[name]
+		r.SupportedFeatures = append(r.SupportedFeatures,
+			kmsg.ApiVersionsResponseSupportedFeature{Name: name, MinVersion: 1, MaxVersion: level})
+		r.FinalizedFeatures = append(r.FinalizedFeatures,
+			kmsg.ApiVersionsResponseFinalizedFeature{Name: name, MinVersionLevel: level, MaxVersionLevel: level})
 	}
 	return r
 }

@@ -8,6 +8,7 @@ import (
 
 	"github.com/btrlog/btrlog/integrations/kafka/internal/access"
 	"github.com/btrlog/btrlog/integrations/kafka/internal/catalog"
+	"github.com/btrlog/btrlog/objstore"
 )
 
 // call is one request, from its first byte to its reply. The handlers are its methods.
@@ -72,9 +73,10 @@ func (c *call) cleanUp() {
 	c.cleanups = nil
 }
 
-// limited returns a context that ends after a time, or at the next cleanUp.
+// limited returns a context that ends after a time, or at the next cleanUp. The time restarts while
+// records arrive, because a read that is cut off would start again with the next fetch.
 func (c *call) limited(parent context.Context, limit time.Duration) context.Context {
-	ctx, cancel := context.WithTimeout(parent, limit)
+	ctx, cancel := objstore.WithStallTimeout(parent, limit)
 	c.cleanups = append(c.cleanups, cancel)
 	return ctx
 }

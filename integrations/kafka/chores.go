@@ -3,10 +3,12 @@ package kafka
 import (
 	"context"
 	"errors"
+	"fmt"
 	"sync"
 	"time"
 
 	"github.com/btrlog/btrlog/integrations/kafka/internal/catalog"
+	"github.com/btrlog/btrlog/own"
 	"github.com/btrlog/btrlog/retry"
 )
 
@@ -24,6 +26,7 @@ func (g *gateway) startChores(work *sync.WaitGroup) {
 	}
 	every(500*time.Millisecond, "cut off or replaced, and so closing all connections", g.watchSession())
 	every(g.cfg.MaintainEvery, "retention or compaction has failed, and will be repeated", g.maintain)
+	every(500*time.Millisecond, "cannot reach the coordinator of transactions", g.tendTransactions())
 	sweepEvery := min(g.cfg.MaintainEvery, 10*time.Second)
 	every(sweepEvery, "cannot delete a topic's logs yet", func(ctx context.Context) error {
 		if g.session.Load().Term(0) < 0 { // one gateway is enough, so the owner of slot 0 does it
@@ -90,10 +93,16 @@ func (g *gateway) watchSession() func(context.Context) error {
 // expires old offsets in its shards. It opens the logs that no request has used yet, and goes on
 // after a failure.
 func (g *gateway) maintain(ctx context.Context) (failure error) {
+	now, err := g.checkedClock(ctx)
+	if err != nil {
+		g.counters.maintenanceFailures.Add(1)
+		return err
+	}
+
 	exists := func(topic [16]byte) bool { return g.catalog.View().ByID[topic] != nil }
 	for id, t := range g.catalog.View().ByID {
 		for i := int32(0); i < t.Partitions && ctx.Err() == nil && exists(id); i++ {
-			if err := g.maintainPartition(ctx, t, i); err != nil {
+			if err := g.maintainPartition(ctx, t, i, now); err != nil {
 				g.counters.maintenanceFailures.Add(1)
 				failure = err
 			}
@@ -105,7 +114,7 @@ func (g *gateway) maintain(ctx context.Context) (failure error) {
 			continue
 		}
 		if shard, err := l.await(ctx); err == nil {
-			shard.Expire(time.Now(), exists)
+			shard.Expire(now(), exists)
 			settling, cancel := context.WithTimeout(ctx, patience)
 			failure = errors.Join(failure, shard.Settle(settling))
 			cancel()
@@ -114,8 +123,23 @@ func (g *gateway) maintain(ctx context.Context) (failure error) {
 	return failure
 }
 
+// checkedClock returns the clock of one pass. It is never ahead of the nodes' clocks, and does not
+// follow a jump of this host's, so that no wrong clock makes records look old.
+func (g *gateway) checkedClock(ctx context.Context) (func() time.Time, error) {
+	local := time.Now()
+	began, err := own.Present(ctx, g.client, local)
+	if err != nil {
+		return nil, err
+	}
+	if began.Before(local) {
+		g.warn("this host's clock is ahead of the nodes', so retention goes by theirs",
+			fmt.Errorf("they differ by %v", local.Sub(began).Round(time.Second)))
+	}
+	return func() time.Time { return began.Add(time.Since(local)) }, nil
+}
+
 // maintainPartition does nothing for another gateway's partition.
-func (g *gateway) maintainPartition(ctx context.Context, t *catalog.Topic, index int32) error {
+func (g *gateway) maintainPartition(ctx context.Context, t *catalog.Topic, index int32, now func() time.Time) error {
 	l := g.leadPartition(t, index)
 	if l == nil {
 		return nil
@@ -128,7 +152,7 @@ func (g *gateway) maintainPartition(ctx context.Context, t *catalog.Topic, index
 	if t == nil {
 		return nil
 	}
-	if err := p.Maintain(ctx, t.Settings.Policy(), time.Now()); err != nil && !l.ended() {
+	if err := p.Maintain(ctx, t.Settings.Policy(), now()); err != nil && !l.ended() {
 		return err
 	}
 	return nil

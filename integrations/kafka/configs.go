@@ -16,7 +16,7 @@ import (
 
 type described = kmsg.DescribeConfigsResponseResourceConfig
 
-var errNotTopic = fmt.Errorf("%w Only topics have settings that can change", kerr.InvalidRequest)
+var errNotTopic = fmt.Errorf("%w Only topics have settings that can change this way", kerr.InvalidRequest)
 
 // describeSettings lists all known settings with their values, and says which are defaults.
 func describeSettings(s catalog.Settings) (all []described) {
@@ -34,11 +34,13 @@ func describeSettings(s catalog.Settings) (all []described) {
 func (c *call) describeResource(in kmsg.DescribeConfigsRequestResource) (all []described, _ error) {
 	switch in.ResourceType {
 	case kmsg.ConfigResourceTypeTopic:
-		t, err := c.topic(in.ResourceName, mayDescribe)
+		t, err := c.topic(in.ResourceName, toReadSettings)
 		if err != nil {
 			return nil, err
 		}
 		return describeSettings(t.Settings), nil
+	case kmsg.ConfigResourceTypeGroupConfig:
+		return c.describeGroupSettings(in.ResourceName)
 	case kmsg.ConfigResourceTypeBroker:
 		for name, value := range map[string]any{
 			"broker.id":                  c.gateway.cfg.ID,
@@ -49,6 +51,7 @@ func (c *call) describeResource(in kmsg.DescribeConfigsRequestResource) (all []d
 			"delete.topic.enable":        true,
 			"log.cleanup.policy":         catalog.Known["cleanup.policy"].Default,
 			"message.max.bytes":          catalog.Known["max.message.bytes"].Default,
+			"transaction.max.timeout.ms": c.gateway.cfg.MaxTransactionTimeout.Milliseconds(),
 			"log.retention.ms":           catalog.Known["retention.ms"].Default,
 		} {
 			all = append(all,
@@ -87,22 +90,24 @@ func (c *call) alter(kind kmsg.ConfigResourceType, name string, dryRun bool, edi
 	if kind != kmsg.ConfigResourceTypeTopic {
 		return errNotTopic
 	}
-	t, err := c.topic(name, auth.Trim)
+	t, err := c.topic(name, toChangeSettings)
 	if err == kerr.UnknownTopicOrPartition {
 		return cmp.Or(edit(catalog.Settings{}), err) // a bad setting is reported first
 	}
 	if err != nil {
 		return err
 	}
-	if dryRun {
-		return edit(maps.Collect(maps.All(t.Settings))) // a copy that is never nil
+	planned := maps.Collect(maps.All(t.Settings)) // a copy that is never nil
+	if err := edit(planned); err != nil || dryRun {
+		return err
 	}
 	if err := c.pay(auth.Rates{Opens: 1}); err != nil {
 		return err
 	}
-	return c.gateway.catalog.Edit(c.ctx, t.ID, func(_ *catalog.View, t *catalog.Topic) error {
+	end := c.announceTopic(actionChangeTopic, t, settingsText(planned))
+	return end(c.gateway.catalog.Edit(c.ctx, t.ID, func(_ *catalog.View, t *catalog.Topic) error {
 		return edit(t.Settings)
-	})
+	}))
 }
 
 // alterConfigs answers AlterConfigs, versions 0 to 2. It replaces all settings of a topic, so those
@@ -127,24 +132,31 @@ func (c *call) alterConfigs(req *kmsg.AlterConfigsRequest) *kmsg.AlterConfigsRes
 }
 
 // incrementalAlterConfigs answers IncrementalAlterConfigs, versions 0 to 1. It changes only the
-// settings that the request names, and for each topic either all of them or none.
+// settings that the request names, and for each topic or group either all of them or none.
 func (c *call) incrementalAlterConfigs(req *kmsg.IncrementalAlterConfigsRequest) *kmsg.IncrementalAlterConfigsResponse {
 	r := kmsg.NewPtrIncrementalAlterConfigsResponse()
 	for _, in := range req.Resources {
-		err := c.alter(in.ResourceType, in.ResourceName, req.ValidateOnly, func(s catalog.Settings) error {
-			for _, setting := range in.Configs {
-				if err := alterOne(s, setting); err != nil {
-					return err
-				}
-			}
-			return nil
-		})
+		err := c.alterSome(in, req.ValidateOnly)
 		out := kmsg.IncrementalAlterConfigsResponseResource{ResourceType: in.ResourceType,
 			ResourceName: in.ResourceName}
 		out.ErrorCode, out.ErrorMessage = c.gateway.explain(err, kerr.RequestTimedOut)
 		r.Resources = append(r.Resources, out)
 	}
 	return r
+}
+
+func (c *call) alterSome(in kmsg.IncrementalAlterConfigsRequestResource, dryRun bool) error {
+	if in.ResourceType == kmsg.ConfigResourceTypeGroupConfig {
+		return c.alterGroup(in, dryRun)
+	}
+	return c.alter(in.ResourceType, in.ResourceName, dryRun, func(s catalog.Settings) error {
+		for _, setting := range in.Configs {
+			if err := alterOne(s, setting); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
 }
 
 // alterOne sets or deletes a setting, or adds items to a list or removes them. It may run twice

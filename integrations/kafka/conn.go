@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"net/netip"
 	"sync"
 	"time"
 
@@ -50,6 +51,8 @@ func (g *gateway) accept(l net.Listener) {
 type conn struct {
 	gateway *gateway
 	socket  net.Conn
+	from    netip.Addr
+	isPeer  bool // see checkPeer; only the replying goroutine uses it
 	// begun passes each call from the reading goroutine to the replying one.
 	begun chan *call
 
@@ -66,8 +69,10 @@ type conn struct {
 func (g *gateway) serve(socket net.Conn) {
 	ctx, hangUp := context.WithCancel(*g.online.Load())
 	defer hangUp()
-	context.AfterFunc(ctx, func() { _ = socket.Close() }) // this ends a blocked read or write
+	context.AfterFunc(ctx, func() { _ = socket.Close() })          // this ends a blocked read or write
+	remote, _ := netip.ParseAddrPort(socket.RemoteAddr().String()) // without one, no ACL's host matches
 	c := &conn{
+		from:    remote.Addr().WithZone(""),
 		gateway: g,
 		socket:  socket,
 		begun:   make(chan *call, maxInFlight),

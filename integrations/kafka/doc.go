@@ -23,6 +23,15 @@
 //     [btrlog.Writer.Sync] until a quorum has the batch, and wakes the fetches that wait for it.
 //  6. conn.writeFrame (frame.go) sends the reply.
 //
+// # The path of a transaction
+//
+//  1. Before a transaction's first batch for a partition, its leader enlists the partition at the
+//     coordinator (produce_transaction.go). That may be in another gateway (peers.go).
+//  2. The producer asks the coordinator to commit (transactions.go, internal/coordinator). That
+//     asks each participant what it has (participants.go), and commits its decision.
+//  3. Each participant commits a marker. A partition's last stable offset then moves on, and a
+//     shard of groups applies the transaction's offsets.
+//
 // # Who owns which state
 //
 //   - The catalog (internal/catalog) has the topics and the users, and says which gateway leads

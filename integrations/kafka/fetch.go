@@ -17,13 +17,17 @@ import (
 // maxFetchBytes limits a reply, unless its first batch is larger.
 const maxFetchBytes = 16 << 20
 
+// readCommitted is the isolation level of a consumer that wants no open or aborted transaction.
+const readCommitted = 1
+
 // fetch answers Fetch, versions 4 to 13. It returns committed batches from each partition's offset
 // on, and waits up to MaxWaitMillis until there are MinBytes of them.
 //
 //   - Batches are sent whole, so the first of a partition may begin before the offset.
 //   - The first batch of the reply may exceed all limits, so that a consumer always gets on.
 //   - There are no fetch sessions, so each request names all its partitions.
-//   - There are no transactions, so both isolation levels read up to the high watermark.
+//   - With readCommitted, a partition ends at its last stable offset, and the reply lists the
+//     aborted transactions among its batches.
 //   - Version 13 names topics by id.
 func (c *call) fetch(req *kmsg.FetchRequest) *kmsg.FetchResponse {
 	r := kmsg.NewPtrFetchResponse()
@@ -32,6 +36,7 @@ func (c *call) fetch(req *kmsg.FetchRequest) *kmsg.FetchResponse {
 		return r
 	}
 	f := &fetching{call: c, limit: min(max(int64(req.MaxBytes), 0), maxFetchBytes, c.user.ReadBytes())}
+	f.isIsolated = req.IsolationLevel == readCommitted
 	for _, topic := range req.Topics {
 		r.Topics = append(r.Topics, f.addTopic(topic, req.Version))
 	}
@@ -45,9 +50,10 @@ func (c *call) fetch(req *kmsg.FetchRequest) *kmsg.FetchResponse {
 
 // fetching is a fetch in progress.
 type fetching struct {
-	call  *call
-	parts []fetchPart
-	limit int64 // for bytes
+	call       *call
+	parts      []fetchPart
+	limit      int64 // for bytes
+	isIsolated bool  // see readCommitted
 
 	// mu guards the rest while partitions are read in parallel.
 	mu    sync.Mutex
@@ -70,9 +76,9 @@ type fetchPart struct {
 
 // addTopic makes a part for each of a topic's partitions, and returns the topic for the reply.
 func (f *fetching) addTopic(topic kmsg.FetchRequestTopic, version int16) kmsg.FetchResponseTopic {
-	t, err := f.call.topic(topic.Topic, auth.Read)
+	t, err := f.call.topic(topic.Topic, toRead)
 	if version >= 13 {
-		t, err = f.call.topicByID(topic.TopicID, auth.Read)
+		t, err = f.call.topicByID(topic.TopicID, toRead)
 	}
 	outs := make([]kmsg.FetchResponseTopicPartition, len(topic.Partitions))
 	for i, in := range topic.Partitions {
@@ -141,11 +147,18 @@ func (f *fetching) mustReply() bool {
 	return false
 }
 
+func (f *fetching) endOf(p *fetchPart) int64 {
+	if f.isIsolated {
+		return p.partition.Stable()
+	}
+	return p.partition.End()
+}
+
 // readAll reads from each partition that is not at its end.
 func (f *fetching) readAll(ctx context.Context) {
 	var due []*fetchPart
 	for i := range f.parts {
-		if p := &f.parts[i]; p.failure == nil && p.next != p.partition.End() {
+		if p := &f.parts[i]; p.failure == nil && p.next != f.endOf(p) {
 			due = append(due, p)
 		}
 	}
@@ -169,7 +182,7 @@ func (f *fetching) read(ctx context.Context, p *fetchPart) error {
 		p.full = true
 		return nil
 	}
-	data, err := p.partition.Read(ctx, p.next, max(about, 0), func(bytes int) bool {
+	take := func(bytes int) bool {
 		// A fetch waits for memory only while it has none, so fetches never wait for each other in
 		// a circle.
 		if first && !f.call.gateway.fetchMemory.Take(ctx, f.call.user, int64(bytes)) {
@@ -178,7 +191,16 @@ func (f *fetching) read(ctx context.Context, p *fetchPart) error {
 		fits := f.reserve(p, int64(bytes), first)
 		first = false
 		return fits
-	})
+	}
+
+	var data []byte
+	var err error
+	if f.isIsolated {
+		data, p.out.AbortedTransactions, err = p.partition.ReadCommitted(ctx, p.next, max(about, 0), take)
+		p.full = p.full || len(p.out.AbortedTransactions) > 0
+	} else {
+		data, err = p.partition.Read(ctx, p.next, max(about, 0), take)
+	}
 	for b, rest := batch.Split(data); b != nil; b, rest = batch.Split(rest) {
 		p.next = b.End()
 	}
@@ -235,7 +257,10 @@ func (f *fetching) finish() {
 			continue
 		}
 		p.out.LogStartOffset = p.partition.Start()
+		p.out.LastStableOffset = p.partition.Stable() // first, so that it is never the higher one
 		p.out.HighWatermark = p.partition.End()
-		p.out.LastStableOffset = p.out.HighWatermark
+		if f.isIsolated && p.out.AbortedTransactions == nil {
+			p.out.AbortedTransactions = partition.Aborts{}
+		}
 	}
 }

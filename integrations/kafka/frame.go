@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/btrlog/btrlog/integrations/kafka/internal/peer"
 )
 
 // A frame is one request or reply on the socket. Its numbers are big-endian, and its size does not
@@ -81,8 +83,11 @@ func (c *conn) writeFrame(to request, response kmsg.Response) error {
 // maxSize is small for most requests, because the codec may take a hundred bytes of memory for
 // each.
 func maxSize(key kmsg.Key) int64 {
-	if key == kmsg.Produce {
+	switch key {
+	case kmsg.Produce:
 		return 100 << 20
+	case kmsg.Envelope:
+		return peer.MaxRequestBytes
 	}
 	return 2 << 20
 }

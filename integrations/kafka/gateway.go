@@ -17,9 +17,12 @@ import (
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/integrations/kafka/internal/access"
 	"github.com/btrlog/btrlog/integrations/kafka/internal/catalog"
+	"github.com/btrlog/btrlog/integrations/kafka/internal/coordinator"
 	"github.com/btrlog/btrlog/integrations/kafka/internal/group"
 	"github.com/btrlog/btrlog/integrations/kafka/internal/partition"
+	"github.com/btrlog/btrlog/integrations/kafka/internal/peer"
 	"github.com/btrlog/btrlog/internal/auth"
+	"github.com/btrlog/btrlog/internal/network/hostnet"
 	"github.com/btrlog/btrlog/own"
 )
 
@@ -35,6 +38,9 @@ type Config struct {
 	// Listen is host:port, by default 127.0.0.1:9092. Advertise is how clients reach that, as a
 	// host or host:port. Metrics, if not empty, is where /metrics and /readyz are served.
 	Listen, Advertise, Metrics string
+	// ListenTCP, if not nil, opens the listeners in place of net.ListenTCP, for example to use
+	// sockets that the program has inherited.
+	ListenTCP func(*net.TCPAddr) (net.Listener, error)
 	// Credentials is from 'btrlog cert issue --gateway'. With it, clients need TLS, and a password,
 	// a token or a certificate. Without it, the gateway listens only on loopback, unless Insecure
 	// is set.
@@ -59,8 +65,15 @@ type Config struct {
 	// MaintainEvery is the interval of retention and compaction, by default five minutes.
 	MaintainEvery time.Duration
 	Logger        *slog.Logger
-	// Ready, if not nil, gets the advertised address once the gateway serves.
+	// Ready, if not nil, gets the advertised address once the gateway serves, and again in each new
+	// home of its logs.
 	Ready func(address string)
+	// AtHome, if not nil, may set Credentials and Issuers for the cluster in which the gateway is
+	// about to serve. It is called only if the client lists several clusters.
+	AtHome func(home btrlog.Cluster, cfg *Config) error
+	// MaxTransactionTimeout limits a producer's transaction.timeout.ms, and so how long one that
+	// has died can hold consumers back. The default is an hour.
+	MaxTransactionTimeout time.Duration
 }
 
 // Issuers keeps the keys of other issuers of tokens up to date. 'btrlog kafka' has one that uses
@@ -80,11 +93,15 @@ func (c *Config) complete() error {
 	c.Partitions = cmp.Or(c.Partitions, 1)
 	c.Takeover = cmp.Or(c.Takeover, 2*time.Second)
 	c.MaintainEvery = cmp.Or(c.MaintainEvery, 5*time.Minute)
+	c.MaxTransactionTimeout = cmp.Or(c.MaxTransactionTimeout, time.Hour)
 	c.Logger = cmp.Or(c.Logger, slog.Default())
+	if c.ListenTCP == nil {
+		c.ListenTCP = func(at *net.TCPAddr) (net.Listener, error) { return net.ListenTCP("tcp", at) }
+	}
 	switch {
 	case len(c.Name) > 20 || auth.CheckLabel("name", c.Name) != nil:
 		return errors.New("the name has at most 20 letters, digits, '_' and '-'")
-	case c.ID < 0 || c.MaintainEvery < 0 || c.Takeover < catalog.MinSilence:
+	case c.ID < 0 || c.MaintainEvery < 0 || c.MaxTransactionTimeout < 0 || c.Takeover < catalog.MinSilence:
 		return errors.New("the id and the intervals must not be negative, and a takeover needs at least a second")
 	case c.Partitions < 0 || c.Partitions > catalog.MaxPartitions:
 		return fmt.Errorf("a topic has 1 to %d partitions", catalog.MaxPartitions)
@@ -112,6 +129,10 @@ type gateway struct {
 	ahead      openAhead
 	ends       ends
 
+	coordinators leaders[*coordinator.Coordinator] // of transactions; there is at most one
+	peers        peer.Pool
+	hasNewLogs   atomic.Bool // some were opened since tendTransactions has looked
+
 	// requestMemory and fetchMemory are apart, because a fetch may wait for one while it has the
 	// other.
 	requestMemory *access.Budget // bytes of large requests
@@ -138,6 +159,7 @@ func newGateway(ctx context.Context, client *btrlog.Client, cfg Config) *gateway
 			Logger:  cfg.Logger,
 			Options: btrlog.LogOptions{Survive: cfg.Survive, Replicas: cfg.Replicas},
 		},
+		peers:         peer.Pool{Network: hostnet.Of(ctx)},
 		opening:       make(chan struct{}, opensAtOnce),
 		ahead:         newOpenAhead(),
 		requestMemory: access.NewBudget(384<<20, 128<<20),
@@ -148,19 +170,30 @@ func newGateway(ctx context.Context, client *btrlog.Client, cfg Config) *gateway
 }
 
 // Run serves until ctx ends. It then hands its partitions to the other gateways, and returns nil.
-// The client should serve only this gateway, and be closed afterwards.
-func Run(ctx context.Context, client *btrlog.Client, cfg Config) (err error) {
+// The client should serve only this gateway, and be closed afterwards. If it lists several
+// clusters, the gateway follows its logs to each new home, and keeps its addresses.
+func Run(ctx context.Context, client *btrlog.Client, cfg Config) error {
 	if err := cfg.complete(); err != nil {
 		return fmt.Errorf("%w: %w", btrlog.ErrInvalid, err)
 	}
+	if client.HasSeveralClusters() {
+		return followCatalog(ctx, client, cfg)
+	}
 	serving, stop := context.WithCancelCause(ctx)
 	defer stop(nil)
-	g := newGateway(serving, client, cfg)
+	return newGateway(serving, client, cfg).run(ctx, stop)
+}
+
+// run serves in one cluster. ctx is the parent of g.ctx, which stop ends.
+func (g *gateway) run(ctx context.Context, stop context.CancelCauseFunc) (err error) {
+	cfg := g.cfg
 	if cfg.Credentials != "" {
-		if g.guard, err = access.Open(ctx, client, g.accessConfig()); err != nil {
+		if g.guard, err = access.Open(ctx, g.client, g.accessConfig()); err != nil {
 			return err
 		}
+		g.peers.TLS = g.guard.PeerTLS(g.catalog.Log())
 	}
+	defer g.peers.CloseIdle(0)
 	listener, err := g.listen(cfg.Listen)
 	if err != nil {
 		return err
@@ -197,7 +230,7 @@ func Run(ctx context.Context, client *btrlog.Client, cfg Config) (err error) {
 	if ctx.Err() != nil {
 		return nil
 	}
-	return context.Cause(serving) // err, unless following the catalog failed first
+	return context.Cause(g.ctx) // err, unless following the catalog failed first
 }
 
 func (g *gateway) accessConfig() access.Config {
@@ -226,7 +259,7 @@ func (g *gateway) listen(address string) (net.Listener, error) {
 	if g.guard == nil && !g.cfg.Insecure && !at.IP.IsLoopback() {
 		return nil, fmt.Errorf("%s: %w", address, ErrExposed)
 	}
-	l, err := net.ListenTCP("tcp", at)
+	l, err := g.cfg.ListenTCP(at)
 	if err != nil {
 		return nil, err
 	}
@@ -295,7 +328,7 @@ func (g *gateway) stayMember(self catalog.Gateway) error {
 			return err
 		}
 	}
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(g.ctx), 10*time.Second)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(g.ctx), g.leavePatience())
 	defer cancel()
 	if err := g.session.Load().Leave(ctx); err != nil {
 		g.cfg.Logger.Warn("cannot hand over the partitions; the others will take them", "error", err)

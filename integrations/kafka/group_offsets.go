@@ -2,22 +2,23 @@ package kafka
 
 import (
 	"cmp"
+	"fmt"
 	"maps"
 	"slices"
+	"strings"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/btrlog/btrlog/integrations/kafka/internal/group"
-	"github.com/btrlog/btrlog/internal/auth"
 )
 
 // maxOffsetMetadata limits the note that a consumer may store with an offset.
 const maxOffsetMetadata = 4096
 
 // consumed returns the key under which a group keeps a partition's offset, or an error code.
-func (c *call) consumed(topic string, index int32, ops auth.Ops) (group.Partition, int16) {
-	t, err := c.topic(topic, ops)
+func (c *call) consumed(topic string, index int32, r right) (group.Partition, int16) {
+	t, err := c.topic(topic, r)
 	if err != nil {
 		code, _ := c.gateway.explain(err, nil)
 		return group.Partition{}, code
@@ -28,7 +29,22 @@ func (c *call) consumed(topic string, index int32, ops auth.Ops) (group.Partitio
 	return group.Partition{Topic: t.ID, Index: index}, 0
 }
 
-// offsetCommit answers OffsetCommit, versions 2 to 8. It stores the offsets of all valid
+// addOffset checks one offset of a commit, and returns an error code.
+func (c *call) addOffset(
+	offsets map[group.Partition]group.Offset, topic string, in kmsg.OffsetCommitRequestTopicPartition,
+) int16 {
+	p, code := c.consumed(topic, in.Partition, toRead)
+	metadata := *cmp.Or(in.Metadata, new(""))
+	if len(metadata) > maxOffsetMetadata {
+		return cmp.Or(code, kerr.OffsetMetadataTooLarge.Code)
+	}
+	if code == 0 {
+		offsets[p] = group.Offset{Offset: in.Offset, Epoch: in.LeaderEpoch, Metadata: []byte(metadata)}
+	}
+	return code
+}
+
+// offsetCommit answers OffsetCommit, versions 2 to 9. It stores the offsets of all valid
 // partitions, and replies once they are committed in the shard's log. While a group has members,
 // only those may commit. The retention time of older versions is ignored.
 func (c *call) offsetCommit(req *kmsg.OffsetCommitRequest) *kmsg.OffsetCommitResponse {
@@ -37,18 +53,13 @@ func (c *call) offsetCommit(req *kmsg.OffsetCommitRequest) *kmsg.OffsetCommitRes
 	for _, topic := range req.Topics {
 		out := kmsg.OffsetCommitResponseTopic{Topic: topic.Topic}
 		for _, in := range topic.Partitions {
-			p, code := c.consumed(topic.Topic, in.Partition, auth.Read)
-			if metadata := *cmp.Or(in.Metadata, new("")); len(metadata) > maxOffsetMetadata {
-				code = cmp.Or(code, kerr.OffsetMetadataTooLarge.Code)
-			} else if code == 0 {
-				offsets[p] = group.Offset{Offset: in.Offset, Epoch: in.LeaderEpoch, Metadata: []byte(metadata)}
-			}
+			code := c.addOffset(offsets, topic.Topic, in)
 			out.Partitions = append(out.Partitions,
 				kmsg.OffsetCommitResponseTopicPartition{Partition: in.Partition, ErrorCode: code})
 		}
 		r.Topics = append(r.Topics, out)
 	}
-	code := c.codeOf(req.Group, auth.Read, func(s *group.Shard) int16 { return s.Commit(req, offsets) })
+	code := c.codeOf(req.Group, toRead, func(s *group.Shard) int16 { return s.Commit(req, offsets) })
 	// A partition's own error goes before that of the group.
 	for _, topic := range r.Topics {
 		for i, p := range topic.Partitions {
@@ -59,39 +70,82 @@ func (c *call) offsetCommit(req *kmsg.OffsetCommitRequest) *kmsg.OffsetCommitRes
 }
 
 // allOf lists the partitions that have an offset, as a request would.
-func (c *call) allOf(offsets map[group.Partition]group.Offset) (all []kmsg.OffsetFetchRequestTopic) {
+func (c *call) allOf(offsets map[group.Partition]group.Offset) (all []kmsg.OffsetFetchRequestGroupTopic) {
 	indexes := map[string][]int32{}
 	for p := range offsets {
-		if t, err := c.topicByID(p.Topic, mayDescribe); err == nil {
+		if t, err := c.topicByID(p.Topic, toDescribe); err == nil {
 			indexes[t.Name] = append(indexes[t.Name], p.Index)
 		}
 	}
 	for _, name := range slices.Sorted(maps.Keys(indexes)) {
 		slices.Sort(indexes[name])
-		all = append(all, kmsg.OffsetFetchRequestTopic{Topic: name, Partitions: indexes[name]})
+		all = append(all, kmsg.OffsetFetchRequestGroupTopic{Topic: name, Partitions: indexes[name]})
 	}
 	return all
 }
 
-// offsetFetch answers OffsetFetch, versions 1 to 7, with a group's committed offsets: those of the
-// named partitions, or all if the list of topics is null. A partition without one gets −1 and no
-// error, also if it does not exist.
+// offsetFetch answers OffsetFetch, versions 1 to 9. From version 8 on, a request has several
+// groups.
 func (c *call) offsetFetch(req *kmsg.OffsetFetchRequest) *kmsg.OffsetFetchResponse {
 	r := kmsg.NewPtrOffsetFetchResponse()
-	seen := once[group.Partition]{}
-	var offsets map[group.Partition]group.Offset
-	r.ErrorCode = c.onGroup(req.Group, mayDescribe, func(s *group.Shard) { offsets = s.Offsets(req.Group) })
-	if req.Topics == nil && r.ErrorCode == 0 {
-		req.Topics = c.allOf(offsets)
+	if req.Version >= 8 {
+		seen := once[string]{}
+		for _, in := range req.Groups {
+			if seen.first(in.Group) {
+				r.Groups = append(r.Groups, c.offsetsOf(in, req.RequireStable))
+			}
+		}
+		return r
 	}
-	for _, topic := range req.Topics {
+
+	in := kmsg.OffsetFetchRequestGroup{Group: req.Group, MemberEpoch: -1}
+	if req.Topics != nil {
+		in.Topics = make([]kmsg.OffsetFetchRequestGroupTopic, len(req.Topics))
+	}
+	for i, topic := range req.Topics {
+		in.Topics[i] = kmsg.OffsetFetchRequestGroupTopic{Topic: topic.Topic, Partitions: topic.Partitions}
+	}
+	found := c.offsetsOf(in, req.RequireStable)
+	r.ErrorCode = found.ErrorCode
+	for _, topic := range found.Topics {
 		out := kmsg.OffsetFetchResponseTopic{Topic: topic.Topic}
+		for _, p := range topic.Partitions {
+			out.Partitions = append(out.Partitions, kmsg.OffsetFetchResponseTopicPartition(p))
+		}
+		r.Topics = append(r.Topics, out)
+	}
+	return r
+}
+
+// offsetsOf returns a group's committed offsets: those of the named partitions, or all if the list
+// of topics is null. A partition without one gets −1 and no error, also if it does not exist. A
+// client that needs stable offsets must ask again for those that a transaction may yet move.
+func (c *call) offsetsOf(in kmsg.OffsetFetchRequestGroup, needsStable bool) kmsg.OffsetFetchResponseGroup {
+	r := kmsg.OffsetFetchResponseGroup{Group: in.Group}
+	var found group.Committed
+	r.ErrorCode = c.codeOf(in.Group, toDescribe, func(s *group.Shard) (code int16) {
+		found, code = s.Fetch(in.Group, in.MemberID, in.MemberEpoch)
+		if needsStable && found.HasGap && c.gateway.catalog.View().HasTransactions {
+			return kerr.CoordinatorLoadInProgress.Code
+		}
+		return code
+	})
+	if in.Topics == nil && r.ErrorCode == 0 {
+		in.Topics = c.allOf(found.Offsets)
+	}
+
+	seen := once[group.Partition]{}
+	for _, topic := range in.Topics {
+		out := kmsg.OffsetFetchResponseGroupTopic{Topic: topic.Topic}
 		for _, index := range topic.Partitions {
-			p, code := c.consumed(topic.Topic, index, mayDescribe)
+			p, code := c.consumed(topic.Topic, index, toDescribe)
 			if code == kerr.UnknownTopicOrPartition.Code {
 				code = 0
 			}
-			o, committed := offsets[p]
+			if needsStable && found.Pending[p] {
+				code = kerr.UnstableOffsetCommit.Code
+			}
+			o, committed := found.Offsets[p]
 			if committed && !seen.first(p) {
 				continue
 			}
@@ -100,7 +154,7 @@ func (c *call) offsetFetch(req *kmsg.OffsetFetchRequest) *kmsg.OffsetFetchRespon
 				o = group.Offset{Offset: -1, Epoch: -1}
 			}
 			out.Partitions = append(out.Partitions,
-				kmsg.OffsetFetchResponseTopicPartition{Partition: index, Offset: o.Offset, LeaderEpoch: o.Epoch,
+				kmsg.OffsetFetchResponseGroupTopicPartition{Partition: index, Offset: o.Offset, LeaderEpoch: o.Epoch,
 					Metadata: new(string(o.Metadata)), ErrorCode: code})
 		}
 		r.Topics = append(r.Topics, out)
@@ -116,7 +170,7 @@ func (c *call) offsetDelete(req *kmsg.OffsetDeleteRequest) *kmsg.OffsetDeleteRes
 	for _, topic := range req.Topics {
 		out := kmsg.OffsetDeleteResponseTopic{Topic: topic.Topic}
 		for _, in := range topic.Partitions {
-			p, code := c.consumed(topic.Topic, in.Partition, auth.Read)
+			p, code := c.consumed(topic.Topic, in.Partition, toRead)
 			if code == 0 {
 				topicOf[p] = topic.Topic
 			}
@@ -126,7 +180,9 @@ func (c *call) offsetDelete(req *kmsg.OffsetDeleteRequest) *kmsg.OffsetDeleteRes
 		r.Topics = append(r.Topics, out)
 	}
 	var subscribed map[string]bool
-	code := c.codeOf(req.Group, auth.Delete, func(s *group.Shard) (code int16) {
+	topics := slices.Compact(slices.Sorted(maps.Values(topicOf)))
+	detail := fmt.Sprintf("%d partitions of %s", len(topicOf), strings.Join(topics, ", "))
+	code := c.changeGroup(actionDeleteOffsets, req.Group, detail, func(s *group.Shard) (code int16) {
 		subscribed, code = s.DeleteOffsets(req.Group, topicOf)
 		return code
 	})

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 	"time"
+	"unicode"
 	"unicode/utf8"
 
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -24,19 +25,22 @@ func shardOf(name string) int { return int(crc32.ChecksumIEEE([]byte(name)) % ca
 const commitPatience = 5 * time.Second
 
 // onGroup checks the user's right to a group, and then runs use on its shard, as onShard does.
-func (c *call) onGroup(name string, ops auth.Ops, use func(*group.Shard)) int16 {
+func (c *call) onGroup(name string, r right, use func(*group.Shard)) int16 {
 	key := kmsg.Key(c.request.body.Key())
 	// Old consumers that choose their own partitions commit their offsets without a group's name.
 	mayBeEmpty := key == kmsg.OffsetCommit || key == kmsg.OffsetFetch || key == kmsg.DescribeGroups ||
-		key == kmsg.DeleteGroups
+		key == kmsg.DeleteGroups || key == kmsg.ConsumerGroupDescribe
 	switch {
-	case !c.user.May(ops, name):
+	case !c.mayOnGroup(r, name):
 		return kerr.GroupAuthorizationFailed.Code
 	case name == "" && !mayBeEmpty || len(name) > 1024 || !utf8.ValidString(name):
 		return kerr.InvalidGroupID.Code
 	}
-	stores := key == kmsg.JoinGroup || key == kmsg.SyncGroup || key == kmsg.OffsetCommit
-	if stores && c.pay(auth.Rates{Appends: 1, Bytes: c.size}) != nil {
+	beat, isBeat := c.request.body.(*kmsg.ConsumerGroupHeartbeatRequest)
+	stores := key == kmsg.JoinGroup || key == kmsg.SyncGroup || key == kmsg.OffsetCommit ||
+		key == kmsg.TxnOffsetCommit || isBeat && beat.MemberEpoch == 0
+	mayStore := stores || isBeat && (beat.SubscribedTopicNames != nil || beat.SubscribedTopicRegex != nil)
+	if mayStore && c.pay(auth.Rates{Appends: 1, Bytes: c.size}) != nil {
 		return retryCode(key, kerr.CoordinatorLoadInProgress)
 	}
 	l := c.gateway.leadShard(shardOf(name))
@@ -44,9 +48,13 @@ func (c *call) onGroup(name string, ops auth.Ops, use func(*group.Shard)) int16 
 		if stores && s.Stalled() {
 			return false, kerr.CoordinatorLoadInProgress
 		}
+		// Such a name would reach an operator's terminal. Older gateways have accepted it.
+		if stores && strings.ContainsFunc(name, unicode.IsControl) && !s.Has(name) {
+			return false, kerr.InvalidGroupID
+		}
 		use(s)
 		// A member must stay in its group, and so go on reading, while offsets cannot be committed.
-		return key == kmsg.Heartbeat && s.MembersSettled(name), nil
+		return (key == kmsg.Heartbeat || isBeat) && s.MembersSettled(name), nil
 	})
 	return retryCode(key, err)
 }
@@ -93,8 +101,8 @@ func (c *call) onShard(l *shardLeader, use func(*group.Shard) (settled bool, _ *
 }
 
 // codeOf is like onGroup, for a result that is only a code.
-func (c *call) codeOf(name string, ops auth.Ops, use func(*group.Shard) int16) (result int16) {
-	code := c.onGroup(name, ops, func(s *group.Shard) { result = use(s) })
+func (c *call) codeOf(name string, r right, use func(*group.Shard) int16) (result int16) {
+	code := c.onGroup(name, r, func(s *group.Shard) { result = use(s) })
 	return cmp.Or(code, result)
 }
 
@@ -111,7 +119,7 @@ func (c *call) joinGroup(req *kmsg.JoinGroupRequest) (r *kmsg.JoinGroupResponse)
 		req.Protocols[i].Metadata = slices.Clone(p.Metadata)
 	}
 	c.cleanUp()
-	code := c.onGroup(req.Group, auth.Read, func(s *group.Shard) {
+	code := c.onGroup(req.Group, toRead, func(s *group.Shard) {
 		r = s.Join(c.ctx, req, c.request.clientID, "/"+host)
 	})
 	if code != 0 || r == nil {
@@ -127,7 +135,7 @@ func (c *call) syncGroup(req *kmsg.SyncGroupRequest) (r *kmsg.SyncGroupResponse)
 	if req.Version >= 5 && (req.ProtocolType == nil || req.Protocol == nil) {
 		return &kmsg.SyncGroupResponse{ErrorCode: kerr.InconsistentGroupProtocol.Code}
 	}
-	code := c.onGroup(req.Group, auth.Read, func(s *group.Shard) { r = s.Sync(c.ctx, req) })
+	code := c.onGroup(req.Group, toRead, func(s *group.Shard) { r = s.Sync(c.ctx, req) })
 	if code != 0 || r == nil {
 		return &kmsg.SyncGroupResponse{ErrorCode: cmp.Or(code, kerr.NotCoordinator.Code)}
 	}
@@ -137,7 +145,7 @@ func (c *call) syncGroup(req *kmsg.SyncGroupRequest) (r *kmsg.SyncGroupResponse)
 // heartbeat answers Heartbeat, versions 0 to 4. It keeps a member in its group, and its error code
 // tells the member when to join again.
 func (c *call) heartbeat(req *kmsg.HeartbeatRequest) *kmsg.HeartbeatResponse {
-	code := c.codeOf(req.Group, auth.Read, func(s *group.Shard) int16 { return s.Heartbeat(req) })
+	code := c.codeOf(req.Group, toRead, func(s *group.Shard) int16 { return s.Heartbeat(req) })
 	return &kmsg.HeartbeatResponse{ErrorCode: code}
 }
 
@@ -145,7 +153,7 @@ func (c *call) heartbeat(req *kmsg.HeartbeatRequest) *kmsg.HeartbeatResponse {
 // rebalance. From version 3 on, a request names several members, and each gets its own code.
 func (c *call) leaveGroup(req *kmsg.LeaveGroupRequest) *kmsg.LeaveGroupResponse {
 	r := kmsg.NewPtrLeaveGroupResponse()
-	r.ErrorCode = c.codeOf(req.Group, auth.Read, func(s *group.Shard) int16 {
+	r.ErrorCode = c.codeOf(req.Group, toRead, func(s *group.Shard) int16 {
 		if req.Version < 3 {
 			return s.Leave(req.Group, req.MemberID, nil)
 		}
@@ -169,7 +177,7 @@ func (c *call) describeGroups(req *kmsg.DescribeGroupsRequest) *kmsg.DescribeGro
 			continue
 		}
 		var d kmsg.DescribeGroupsResponseGroup
-		if code := c.onGroup(name, mayDescribe, func(s *group.Shard) { d = s.Describe(name) }); code != 0 {
+		if code := c.onGroup(name, toDescribe, func(s *group.Shard) { d = s.Describe(name) }); code != 0 {
 			d = kmsg.NewDescribeGroupsResponseGroup()
 			d.Group = name
 			d.ErrorCode = code
@@ -203,7 +211,7 @@ func (c *call) listGroups(req *kmsg.ListGroupsRequest) *kmsg.ListGroupsResponse 
 		})
 	}
 	r.Groups = slices.DeleteFunc(r.Groups, func(g kmsg.ListGroupsResponseGroup) bool {
-		return !c.user.May(mayDescribe, g.Group) || !passes(req.StatesFilter, g.GroupState) ||
+		return !c.mayOnGroup(toDescribe, g.Group) || !passes(req.StatesFilter, g.GroupState) ||
 			!passes(req.TypesFilter, g.GroupType)
 	})
 	return r
@@ -214,7 +222,7 @@ func (c *call) listGroups(req *kmsg.ListGroupsRequest) *kmsg.ListGroupsResponse 
 func (c *call) deleteGroups(req *kmsg.DeleteGroupsRequest) *kmsg.DeleteGroupsResponse {
 	r := kmsg.NewPtrDeleteGroupsResponse()
 	for _, name := range req.Groups {
-		code := c.codeOf(name, auth.Delete, func(s *group.Shard) int16 { return s.Delete(name) })
+		code := c.changeGroup(actionDeleteGroup, name, "", func(s *group.Shard) int16 { return s.Delete(name) })
 		r.Groups = append(r.Groups, kmsg.DeleteGroupsResponseGroup{Group: name, ErrorCode: code})
 	}
 	return r

@@ -5,9 +5,12 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strconv"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
+	"unicode"
 
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/integrations/kafka/internal/catalog"
@@ -71,11 +74,20 @@ func (g *gateway) committedOffsets(ctx context.Context) map[group.Partition]map[
 				if committed[p] == nil {
 					committed[p] = map[string]int64{}
 				}
-				committed[p][listed.Group] = o.Offset
+				committed[p][groupLabel(listed.Group)] = o.Offset
 			}
 		}
 	}
 	return committed
+}
+
+// groupLabel spells out the control characters that the name of an old group may have.
+func groupLabel(name string) string {
+	if !strings.ContainsFunc(name, unicode.IsControl) {
+		return name
+	}
+	quoted := strconv.Quote(name)
+	return quoted[1 : len(quoted)-1]
 }
 
 // ends finds the high watermarks of partitions by reading their logs, which fences nobody. A round

@@ -49,9 +49,10 @@ func (g *gateway) leadPartition(t *catalog.Topic, index int32) *partitionLeader 
 		name: t.Log,
 		load: func(w *btrlog.Writer, r *btrlog.Reader, term int32) (*partition.Partition, error) {
 			p, err := partition.Open(g.ctx, g.client, w, r, partition.Leadership{
-				Epoch:       term,
-				AheadMemory: &g.aheadMemory,
-				Segments:    g.segmentsOf(t),
+				Epoch:           term,
+				AheadMemory:     &g.aheadMemory,
+				Segments:        g.segmentsOf(t),
+				HasTransactions: g.catalog.View().HasTransactions,
 			})
 			if err != nil {
 				return nil, err
@@ -175,6 +176,18 @@ func (ls *leaders[T]) peek(key group.Partition) *leader[T] {
 	return nil
 }
 
+// serving returns what the open logs hold.
+func (ls *leaders[T]) serving() (values []T) {
+	ls.mu.Lock()
+	defer ls.mu.Unlock()
+	for _, l := range ls.all {
+		if l.serves() {
+			values = append(values, l.value)
+		}
+	}
+	return values
+}
+
 // opener says how to open a log.
 type opener[T any] struct {
 	slot int
@@ -215,6 +228,7 @@ func (ls *leaders[T]) get(g *gateway, key group.Partition, o opener[T]) *leader[
 	}
 	ls.all[key] = l
 	go func() {
+		defer g.hasNewLogs.Store(true)
 		defer close(l.opened)
 		if old != nil {
 			old.close(g.ctx) // first, or an open that is still under way could fence this one
@@ -272,6 +286,7 @@ func (ls *leaders[T]) release(ctx context.Context, c *catalog.Catalog) {
 }
 
 func (g *gateway) release(ctx context.Context) {
+	g.coordinators.release(ctx, g.catalog)
 	g.shards.release(ctx, g.catalog)
 	g.partitions.release(ctx, g.catalog)
 }

@@ -23,7 +23,7 @@ func (c *call) describeLogDirs(req *kmsg.DescribeLogDirsRequest) *kmsg.DescribeL
 	// All leaders are found first, so that their logs open at the same time.
 	leaders := map[string][]*partitionLeader{} // by partition; nil for those that are left out
 	for name, t := range c.gateway.catalog.View().Topics {
-		if !c.user.May(mayDescribe, name) || req.Topics != nil && named[name] == nil {
+		if !c.mayOnTopic(toDescribe, name) || req.Topics != nil && named[name] == nil {
 			continue
 		}
 		leaders[name] = make([]*partitionLeader, t.Partitions)

@@ -2,6 +2,7 @@ package kafka
 
 import (
 	"errors"
+	"fmt"
 	"maps"
 	"slices"
 
@@ -31,14 +32,14 @@ func (c *call) metadata(req *kmsg.MetadataRequest) *kmsg.MetadataResponse {
 	}
 	if req.Topics == nil || req.Version == 0 && len(req.Topics) == 0 {
 		for _, name := range slices.Sorted(maps.Keys(v.Topics)) {
-			if c.user.May(mayDescribe, name) {
+			if c.mayOnTopic(toDescribe, name) {
 				r.Topics = append(r.Topics, describeTopic(v, v.Topics[name]))
 			}
 		}
 	}
 	seen := once[[16]byte]{}
 	for _, in := range req.Topics {
-		t, err := c.topicByID(in.TopicID, mayDescribe)
+		t, err := c.topicByID(in.TopicID, toDescribe)
 		if in.Topic != nil && in.TopicID == [16]byte{} {
 			t, err = c.findOrCreate(*in.Topic, req.AllowAutoTopicCreation || req.Version < 4)
 		}
@@ -57,14 +58,14 @@ func (c *call) metadata(req *kmsg.MetadataRequest) *kmsg.MetadataResponse {
 
 // findOrCreate looks again after a creation, so it does not matter if another request was first.
 func (c *call) findOrCreate(name string, create bool) (*catalog.Topic, error) {
-	t, err := c.topic(name, mayDescribe)
+	t, err := c.topic(name, toDescribe)
 	if !errors.Is(err, kerr.UnknownTopicOrPartition) {
 		return t, err
 	}
 	if err := catalog.CheckName(name); err != nil {
 		return nil, err
 	}
-	if create && !c.gateway.cfg.NoAutoCreate && c.user.May(auth.Create, name) {
+	if create && !c.gateway.cfg.NoAutoCreate && c.mayOnTopic(toCreate, name) {
 		err := c.create(&catalog.Topic{Name: name, Partitions: c.gateway.cfg.Partitions}, false)
 		if errors.Is(err, errQuota) {
 			return nil, kerr.LeaderNotAvailable // clients ask again only after this code
@@ -73,7 +74,7 @@ func (c *call) findOrCreate(name string, create bool) (*catalog.Topic, error) {
 			return nil, err
 		}
 	}
-	return c.topic(name, mayDescribe)
+	return c.topic(name, toDescribe)
 }
 
 // describeTopic shows as many replicas as the topic's creator has asked for; see replicas.go.
@@ -134,7 +135,7 @@ func (c *call) clusterOperations() (bits int32) {
 		kmsg.ACLOperationAlterConfigs:    auth.Admin,
 		kmsg.ACLOperationClusterAction:   auth.Admin,
 	} {
-		if c.user == nil || c.user.Has(needs) {
+		if c.has(needs) {
 			bits |= 1 << op
 		}
 	}
@@ -142,7 +143,7 @@ func (c *call) clusterOperations() (bits int32) {
 }
 
 // findCoordinator answers FindCoordinator, versions 0 to 4, with the gateway that leads a group's
-// shard. Version 4 asks about several groups at once. A question about a transaction is refused.
+// shard, or the transactions. Version 4 asks about several keys at once.
 func (c *call) findCoordinator(req *kmsg.FindCoordinatorRequest) *kmsg.FindCoordinatorResponse {
 	r := kmsg.NewPtrFindCoordinatorResponse()
 	if req.Version < 4 {
@@ -151,7 +152,7 @@ func (c *call) findCoordinator(req *kmsg.FindCoordinatorRequest) *kmsg.FindCoord
 	for _, key := range req.CoordinatorKeys {
 		out := kmsg.FindCoordinatorResponseCoordinator{Key: key, NodeID: -1, Port: -1}
 		if g, err := c.coordinatorOf(key, req); err != nil {
-			out.ErrorCode, out.ErrorMessage = c.gateway.explain(err, nil)
+			out.ErrorCode, out.ErrorMessage = c.gateway.explain(err, kerr.CoordinatorNotAvailable)
 		} else {
 			out.NodeID = g.ID
 			out.Host = g.Host
@@ -167,19 +168,34 @@ func (c *call) findCoordinator(req *kmsg.FindCoordinatorRequest) *kmsg.FindCoord
 	return r
 }
 
-func (c *call) coordinatorOf(group string, req *kmsg.FindCoordinatorRequest) (catalog.Gateway, error) {
-	transaction := req.CoordinatorType != 0
+func (c *call) coordinatorOf(key string, req *kmsg.FindCoordinatorRequest) (g catalog.Gateway, err error) {
+	const ofGroup, ofTransactions = 0, 1
+	slot := shardOf(key) // a shard's slot has its number
 	switch {
-	case transaction && req.Version < 3: // librdkafka repeats this after any other code
-		return catalog.Gateway{}, noTransactions(kerr.TransactionalIDAuthorizationFailed)
-	case transaction:
-		return catalog.Gateway{}, errNoTransactions
-	case !c.user.May(mayDescribe, group):
-		return catalog.Gateway{}, kerr.GroupAuthorizationFailed
+	case req.CoordinatorType == ofTransactions:
+		slot = catalog.CoordinatorSlot
+		err = c.checkTransactions(key, req.Version)
+	case req.CoordinatorType != ofGroup:
+		err = fmt.Errorf("%w This gateway has no share groups", kerr.UnsupportedVersion)
+	case !c.mayOnGroup(toDescribe, key):
+		err = kerr.GroupAuthorizationFailed
 	}
-	g := c.gateway.catalog.View().Owner(shardOf(group)) // a shard's slot has its number
-	if g.ID < 0 {
-		return catalog.Gateway{}, kerr.CoordinatorNotAvailable
+	g = c.gateway.catalog.View().Owner(slot)
+	if g.ID < 0 && err == nil {
+		err = kerr.CoordinatorNotAvailable
 	}
-	return g, nil
+	return g, err
+}
+
+// checkTransactions refuses a producer early, because the later replies have no message.
+func (c *call) checkTransactions(id string, version int16) error {
+	if !c.mayOnTransactions(toDescribe, id) {
+		return kerr.TransactionalIDAuthorizationFailed
+	}
+	err := c.gateway.catalog.CheckExtensible(c.limited(c.ctx, patience))
+	if errors.Is(err, kerr.UnsupportedVersion) && version < 3 { // librdkafka repeats this after any other code
+		_, message := c.gateway.explain(err, nil)
+		return fmt.Errorf("%w %s", kerr.TransactionalIDAuthorizationFailed, *message)
+	}
+	return err
 }

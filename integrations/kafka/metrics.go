@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog/integrations/kafka/internal/catalog"
+	"github.com/btrlog/btrlog/integrations/kafka/internal/coordinator"
 	"github.com/btrlog/btrlog/internal/auth"
 	"github.com/btrlog/btrlog/metrics"
 )
@@ -25,6 +26,7 @@ type counters struct {
 	throttled           atomic.Int64      // nanoseconds
 	requests            [128]atomic.Int64 // by key
 	produceTime         metrics.Histogram
+	transactions        coordinator.Counters
 }
 
 func desc(kind metrics.Kind, name, unit, help string, labels ...string) *metrics.Desc {
@@ -45,12 +47,19 @@ var (
 	mBytes     = desc(metrics.Counter, "bytes_total", "bytes", "Batches that were produced or fetched.", "direction")
 	mThrottled = desc(metrics.Counter, "throttled_seconds_total", "seconds", "Time that requests waited for quotas.")
 	mProduce   = desc(metrics.Distribution, "produce_seconds", "seconds", "Time from an append to its reply.")
+
+	mEnded   = desc(metrics.Counter, "transactions_total", "1", "Transactions that have ended.", "outcome")
+	mDamaged = desc(metrics.Counter, "damaged_transactions_total", "1",
+		"Committed transactions that have lost a part, by what has become of the rest.", "rest")
+	mOpen     = desc(metrics.Gauge, "open_transactions", "1", "Transactions that hold consumers back.")
+	mOldest   = desc(metrics.Gauge, "oldest_transaction_seconds", "seconds", "Age of the oldest open transaction.")
+	mSettling = desc(metrics.Gauge, "settling_transactions", "1", "1 while transactions wait for a recovery.")
 )
 
 // MetricDescs describes the metrics that a gateway has beside those of its client.
 func MetricDescs() []*metrics.Desc {
 	return []*metrics.Desc{mConnections, mGateways, mPartitions, mLeaderless, mLag, mRequests, mRefused, mFailures,
-		mBytes, mThrottled, mProduce}
+		mBytes, mThrottled, mProduce, mEnded, mDamaged, mOpen, mOldest, mSettling}
 }
 
 // serveMetrics serves /readyz and /metrics in the background, until the gateway stops.
@@ -121,8 +130,34 @@ func (g *gateway) measure(ctx context.Context) []metrics.Family {
 	l.Add(mThrottled, time.Duration(n.throttled.Load()).Seconds())
 	l.AddHistogram(mProduce, n.produceTime.Snapshot())
 	g.countPartitions(session, &l)
+	add(mEnded, &n.transactions.Committed, "commit")
+	add(mEnded, &n.transactions.Aborted, "abort")
+	add(mDamaged, &n.transactions.Revoked, "aborted")
+	add(mDamaged, &n.transactions.Torn, "kept")
+	g.countTransactions(ctx, &l)
 	g.addLag(ctx, &l)
 	return l.Families()
+}
+
+// countTransactions adds nothing if this gateway should know them, and does not.
+func (g *gateway) countTransactions(ctx context.Context, l *metrics.List) {
+	var status coordinator.Status
+	if leader := g.leadCoordinator(); leader != nil {
+		if !leader.serves() {
+			return
+		}
+		var err error
+		if status, err = leader.value.Status(ctx); err != nil {
+			return
+		}
+	}
+	l.Add(mOpen, float64(status.Open))
+	l.Add(mOldest, status.Oldest.Seconds())
+	settling := 0.0
+	if status.Recovering {
+		settling = 1
+	}
+	l.Add(mSettling, settling)
 }
 
 func (g *gateway) countPartitions(session *catalog.Session, l *metrics.List) {

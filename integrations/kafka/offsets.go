@@ -82,12 +82,15 @@ func (c *call) listOffsets(req *kmsg.ListOffsetsRequest) *kmsg.ListOffsetsRespon
 	r := kmsg.NewPtrListOffsetsResponse()
 	var all []query
 	for _, topic := range req.Topics {
-		t, err := c.topic(topic.Topic, auth.Read|auth.Monitor)
+		t, err := c.topic(topic.Topic, toListOffsets)
 		outs := make([]kmsg.ListOffsetsResponseTopicPartition, len(topic.Partitions))
 		r.Topics = append(r.Topics, kmsg.ListOffsetsResponseTopic{Topic: topic.Topic, Partitions: outs})
 		for i, in := range topic.Partitions {
 			q := query{topic: t, index: in.Partition, epoch: in.CurrentLeaderEpoch}
 			q.ask = func(ctx context.Context, p *partition.Partition, term int32) (partition.Found, error) {
+				if req.IsolationLevel == readCommitted {
+					return c.stableOffsetAt(ctx, p, term, in.Timestamp)
+				}
 				return c.offsetAt(ctx, p, term, in.Timestamp)
 			}
 			q.answer = func(f partition.Found, code int16) {
@@ -103,6 +106,20 @@ func (c *call) listOffsets(req *kmsg.ListOffsetsRequest) *kmsg.ListOffsetsRespon
 	}
 	c.runQueries(all)
 	return r
+}
+
+// stableOffsetAt is like offsetAt, but the partition ends at its last stable offset.
+func (c *call) stableOffsetAt(
+	ctx context.Context, p *partition.Partition, term int32, time int64,
+) (partition.Found, error) {
+	found, err := c.offsetAt(ctx, p, term, time)
+	switch stable := p.Stable(); {
+	case time == askEnd:
+		found.Offset = stable
+	case time != askStart && found.Offset >= stable:
+		found = partition.Found{Offset: -1, Time: -1, Epoch: -1}
+	}
+	return found, err
 }
 
 func (c *call) offsetAt(ctx context.Context, p *partition.Partition, term int32, time int64) (partition.Found, error) {
@@ -132,7 +149,7 @@ func (c *call) offsetForLeaderEpoch(req *kmsg.OffsetForLeaderEpochRequest) *kmsg
 	r := kmsg.NewPtrOffsetForLeaderEpochResponse()
 	var all []query
 	for _, topic := range req.Topics {
-		t, err := c.topic(topic.Topic, auth.Read)
+		t, err := c.topic(topic.Topic, toCheckEpochs)
 		outs := make([]kmsg.OffsetForLeaderEpochResponseTopicPartition, len(topic.Partitions))
 		r.Topics = append(r.Topics, kmsg.OffsetForLeaderEpochResponseTopic{Topic: topic.Topic, Partitions: outs})
 		for i, in := range topic.Partitions {
@@ -175,9 +192,11 @@ func (c *call) deleteRecords(req *kmsg.DeleteRecordsRequest) *kmsg.DeleteRecords
 				if before == askEnd {
 					before = p.End()
 				}
+				detail := fmt.Sprintf("partition %d, before offset %d", in.Partition, before)
+				end := c.announceTopic(actionDeleteRecords, t, detail)
 				// A change that is cut short ends the writer. A client that hangs up must not do
 				// that, so the context is the gateway's.
-				err := p.DeleteBefore(c.gateway.ctx, before)
+				err := end(p.DeleteBefore(c.gateway.ctx, before))
 				return partition.Found{Offset: p.Start()}, err
 			}
 			q.answer = func(f partition.Found, code int16) {
@@ -197,7 +216,7 @@ func (c *call) deleteRecords(req *kmsg.DeleteRecordsRequest) *kmsg.DeleteRecords
 
 // topicToTrim returns a topic whose records may be deleted. A refusal costs the tenant as much.
 func (c *call) topicToTrim(name string) (*catalog.Topic, error) {
-	t, topicErr := c.topic(name, auth.Trim)
+	t, topicErr := c.topic(name, toDeleteRecords)
 	quotaErr := c.pay(auth.Rates{Opens: 1})
 	if err := cmp.Or(topicErr, quotaErr); err != nil {
 		return nil, err

@@ -3,7 +3,6 @@ package kafka
 import (
 	"context"
 	"errors"
-	"fmt"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -12,17 +11,19 @@ import (
 	"github.com/btrlog/btrlog/integrations/kafka/internal/batch"
 	"github.com/btrlog/btrlog/integrations/kafka/internal/catalog"
 	"github.com/btrlog/btrlog/integrations/kafka/internal/partition"
+	"github.com/btrlog/btrlog/integrations/kafka/internal/txn"
 	"github.com/btrlog/btrlog/internal/auth"
 )
 
-// produce answers Produce, versions 3 to 11. It appends one batch to each partition that the
+// produce answers Produce, versions 3 to 12. It appends one batch to each partition that the
 // request names, and returns the function that waits for the commits and makes the reply.
 //
 //   - Each partition succeeds or fails alone.
 //   - A quorum has a batch before it is acknowledged, also with acks=1. With acks=0 there is no
 //     reply, and a failure ends the connection.
 //   - A batch that an idempotent producer repeats gets the offset of its first copy.
-//   - Transactions are refused. So are versions 0 to 2, which have an older format of batches.
+//   - A transaction's first batch for a partition waits for the coordinator's consent.
+//   - Versions 0 to 2 are refused, because they have an older format of batches.
 func (c *call) produce(req *kmsg.ProduceRequest) (finish func() kmsg.Response) {
 	// The context is not the connection's: a producer with acks=0 may hang up, and consumers must
 	// still be woken.
@@ -32,7 +33,7 @@ func (c *call) produce(req *kmsg.ProduceRequest) (finish func() kmsg.Response) {
 	p := &production{call: c, req: req, reply: kmsg.NewPtrProduceResponse()}
 	checked := p.checkAll(ctx)
 	began := time.Now()
-	p.appendAll(ctx, checked)
+	p.appendAll(ctx, p.enlistAll(ctx, checked))
 	c.cleanUp() // the writers have copied the batches
 
 	return func() kmsg.Response {
@@ -62,7 +63,9 @@ type production struct {
 type producePart struct {
 	leader   *partitionLeader
 	batch    batch.Batch // its bytes are valid only until the append
+	place    txn.Place
 	sequence sequence
+	ticket   partition.Ticket
 	stamped  bool                                // the topic replaces the producer's timestamps
 	out      *kmsg.ProduceResponseTopicPartition // its place in the reply
 
@@ -136,12 +139,10 @@ func (p *production) findTopic(name string) (*catalog.Topic, error) {
 	switch {
 	case p.req.Version < 3:
 		return nil, kerr.UnsupportedVersion
-	case p.req.TransactionID != nil:
-		return nil, errNoTransactions
 	case p.req.Acks < -1 || p.req.Acks > 1:
 		return nil, kerr.InvalidRequiredAcks
 	}
-	topic, err := p.call.topic(name, auth.Append)
+	topic, err := p.call.topic(name, toWrite)
 	if err != nil {
 		return nil, err
 	}
@@ -167,7 +168,8 @@ func (p *production) check(
 	if err := b.Check(limits); err != nil {
 		return producePart{}, err
 	}
-	return producePart{leader: leader, batch: b, stamped: limits.AppendTime != 0}, nil
+	place := keyOf(topic, in.Partition)
+	return producePart{leader: leader, batch: b, place: place, stamped: limits.AppendTime != 0}, nil
 }
 
 // appendAll passes the batches to their logs. It runs in the reading goroutine, so a connection's
@@ -181,7 +183,8 @@ func (p *production) appendAll(ctx context.Context, checked []producePart) {
 			continue
 		}
 		p.refuse(part.out, part.sequence, err)
-		if errors.Is(err, kerr.InvalidProducerEpoch) || errors.Is(err, kerr.OutOfOrderSequenceNumber) {
+		if errors.Is(err, kerr.InvalidProducerEpoch) || errors.Is(err, kerr.OutOfOrderSequenceNumber) ||
+			errors.Is(err, kerr.InvalidTxnState) {
 			p.doubted = append(p.doubted, part)
 		}
 	}
@@ -193,7 +196,7 @@ func (part *producePart) appendToLog(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
-	part.receipt, err = part.partition.Append(ctx, part.batch)
+	part.receipt, err = part.partition.Append(ctx, part.batch, part.ticket)
 	return err
 }
 
@@ -238,33 +241,3 @@ func (p *production) fail(out *kmsg.ProduceResponseTopicPartition, err error, ot
 		p.call.hangUp = true // the only way to tell that producer
 	}
 }
-
-// initProducerID answers InitProducerID, versions 0 to 5. It gives an idempotent producer the id by
-// which partitions recognise its repeated batches.
-//
-// The id is always new and has epoch 0, also if the request names an old one. A transactional id is
-// refused.
-func (c *call) initProducerID(req *kmsg.InitProducerIDRequest) *kmsg.InitProducerIDResponse {
-	r := &kmsg.InitProducerIDResponse{ProducerID: -1, ProducerEpoch: -1}
-	switch {
-	case req.TransactionalID != nil:
-		r.ErrorCode, _ = c.gateway.explain(errNoTransactions, nil)
-	case c.user != nil && !c.user.Has(auth.Append):
-		r.ErrorCode = kerr.ClusterAuthorizationFailed.Code
-	default:
-		r.ProducerID = c.gateway.session.Load().ProducerID()
-		r.ProducerEpoch = 0
-		if r.ProducerID < 0 {
-			// After other codes, Java's producer looks for the coordinator of a transaction.
-			r.ErrorCode = kerr.CoordinatorLoadInProgress.Code
-		}
-	}
-	return r
-}
-
-func noTransactions(code *kerr.Error) error {
-	return fmt.Errorf("%w This gateway has no transactions; unset transactional.id", code)
-}
-
-// errNoTransactions has a code on which clients give up, instead of trying for ever.
-var errNoTransactions = noTransactions(kerr.UnsupportedVersion)

@@ -12,6 +12,7 @@ import (
 	"github.com/btrlog/btrlog/integrations/kafka/internal/access"
 	"github.com/btrlog/btrlog/integrations/kafka/internal/catalog"
 	"github.com/btrlog/btrlog/internal/auth"
+	"github.com/btrlog/btrlog/internal/meta"
 	"github.com/btrlog/btrlog/retry"
 )
 
@@ -83,7 +84,7 @@ func (c *call) logQuota(topic string, more int32) (catalog.Admit, error) {
 	prefix := auth.TenantOf(topic) + "."
 	var otherLogs int64
 	for _, err := range c.gateway.client.Logs(c.ctx, prefix) {
-		if err != nil {
+		if err != nil && !meta.Unusable(err) { // an unusable record may be that of a live log
 			return nil, err
 		}
 		otherLogs++

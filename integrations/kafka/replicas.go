@@ -44,7 +44,7 @@ func (c *call) alterAssignments(req *kmsg.AlterPartitionAssignmentsRequest) *kms
 
 // reassign accepts an assignment that changes nothing, or the number of replicas of a whole topic.
 func (c *call) reassign(in kmsg.AlterPartitionAssignmentsRequestTopic, mayResize bool) error {
-	t, err := c.topic(in.Topic, auth.Create)
+	t, err := c.topic(in.Topic, toReshape)
 	if err != nil {
 		return err
 	}
@@ -78,10 +78,11 @@ func (c *call) reassign(in kmsg.AlterPartitionAssignmentsRequestTopic, mayResize
 	if err := c.pay(auth.Rates{Opens: 1}); err != nil {
 		return err
 	}
-	return c.gateway.catalog.Edit(c.ctx, t.ID, func(_ *catalog.View, t *catalog.Topic) error {
+	end := c.announceTopic(actionChangeTopic, t, fmt.Sprint(count, " replicas"))
+	return end(c.gateway.catalog.Edit(c.ctx, t.ID, func(_ *catalog.View, t *catalog.Topic) error {
 		t.Replicas = int16(count)
 		return nil
-	})
+	}))
 }
 
 // listReassignments answers ListPartitionReassignments, version 0. None is ever in progress.
@@ -96,7 +97,7 @@ func (c *call) electLeaders(req *kmsg.ElectLeadersRequest) *kmsg.ElectLeadersRes
 	for _, in := range req.Topics {
 		out := kmsg.ElectLeadersResponseTopic{Topic: in.Topic}
 		for _, index := range in.Partitions {
-			_, code := c.consumed(in.Topic, index, mayDescribe)
+			_, code := c.consumed(in.Topic, index, toDescribe)
 			out.Partitions = append(out.Partitions, kmsg.ElectLeadersResponseTopicPartition{
 				Partition: index,
 				ErrorCode: cmp.Or(code, kerr.ElectionNotNeeded.Code),

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -87,6 +88,28 @@ func (u *userChange) add(number int8, verifier func(access.Mechanism) (access.Ve
 	return nil
 }
 
+// describe returns the audit log's words for the change of a user, who is nil if there is none.
+func (u *userChange) describe(old *access.Login) (action, detail string) {
+	left := old.Clone().Passwords
+	var steps []string
+	for _, m := range slices.Sorted(maps.Keys(u.passwords)) {
+		if v := u.passwords[m]; v != nil {
+			left[m] = *v
+			steps = append(steps, "new password for "+string(m))
+		} else {
+			delete(left, m)
+			steps = append(steps, "no password for "+string(m))
+		}
+	}
+	switch detail = strings.Join(steps, ", "); {
+	case len(left) == 0:
+		return actionDeleteUser, detail
+	case old == nil:
+		return actionAddUser, detail
+	}
+	return actionChangeUser, detail
+}
+
 // alterUsers answers AlterUserSCRAMCredentials, version 0. It sets and deletes passwords, for each
 // user either all or none. A new user has no rights, and one without a password is deleted.
 func (c *call) alterUsers(req *kmsg.AlterUserSCRAMCredentialsRequest) *kmsg.AlterUserSCRAMCredentialsResponse {
@@ -133,6 +156,8 @@ func (c *call) alterUser(name string, change *userChange) error {
 	if err != nil {
 		return err
 	}
+	action, detail := change.describe(c.gateway.catalog.View().Users[name])
+	end := c.announce(btrlog.GatewayEvent{Action: action, User: name, Detail: detail})
 	checked := false // the edit may run again, and find its own deletions
 	err = c.gateway.catalog.EditUser(c.ctx, name, func(l *access.Login) error {
 		for m, v := range change.passwords {
@@ -147,7 +172,7 @@ func (c *call) alterUser(name string, change *userChange) error {
 		checked = true
 		return nil
 	})
-	if err == nil {
+	if end(err) == nil {
 		c.gateway.cfg.Logger.Warn("a user's passwords were changed", "user", name, "by", c.user.Subject)
 	}
 	return err

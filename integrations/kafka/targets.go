@@ -5,16 +5,12 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/btrlog/btrlog/integrations/kafka/internal/catalog"
-	"github.com/btrlog/btrlog/internal/auth"
 )
 
-// mayDescribe is enough to see a topic's metadata and settings.
-const mayDescribe = auth.AnyOnLog | auth.Monitor
-
-// topic returns a topic on which the user has one of the given rights. It checks those first, so
+// topic returns a topic on which the user has a right. It checks that first, so
 // that a stranger cannot tell which topics exist.
-func (c *call) topic(name string, ops auth.Ops) (*catalog.Topic, error) {
-	if !c.user.May(ops, name) {
+func (c *call) topic(name string, r right) (*catalog.Topic, error) {
+	if !c.mayOnTopic(r, name) {
 		return nil, kerr.TopicAuthorizationFailed
 	}
 	t := c.gateway.catalog.View().Topics[name]
@@ -26,12 +22,12 @@ func (c *call) topic(name string, ops auth.Ops) (*catalog.Topic, error) {
 
 // topicByID is like topic. It must look first, because rights go by name; but an id is random, and
 // cannot be guessed.
-func (c *call) topicByID(id [16]byte, ops auth.Ops) (*catalog.Topic, error) {
+func (c *call) topicByID(id [16]byte, r right) (*catalog.Topic, error) {
 	t := c.gateway.catalog.View().ByID[id]
 	if t == nil {
 		return nil, kerr.UnknownTopicID
 	}
-	if !c.user.May(ops, t.Name) {
+	if !c.mayOnTopic(r, t.Name) {
 		return nil, kerr.TopicAuthorizationFailed
 	}
 	return t, nil

@@ -40,11 +40,30 @@ func (c *call) create(t *catalog.Topic, dryRun bool) error {
 	}
 	admit, err := c.logQuota(t.Name, t.Partitions)
 	if err == nil && !dryRun {
-		return c.gateway.session.Load().CreateTopic(c.gateway.ctx, t, admit)
+		return c.createAudited(t, admit)
 	}
 	// The catalog is not asked, so the view must tell. A topic that exists needs no more room.
 	if c.gateway.catalog.View().Topics[t.Name] != nil {
 		return kerr.TopicAlreadyExists
+	}
+	return err
+}
+
+// createAudited records nothing for a topic that exists. Many programs try to create theirs at
+// each start.
+func (c *call) createAudited(t *catalog.Topic, admit catalog.Admit) error {
+	create := func() error { return c.gateway.session.Load().CreateTopic(c.gateway.ctx, t, admit) }
+	announce := func() func(error) error {
+		detail := fmt.Sprintf("%d partitions, %s", t.Partitions, settingsText(t.Settings))
+		return c.announceTopic(actionCreateTopic, t, detail)
+	}
+	if c.gateway.catalog.View().Topics[t.Name] == nil {
+		end := announce()
+		return end(create())
+	}
+	err := create()
+	if err == nil { // the view has lagged
+		announce()
 	}
 	return err
 }
@@ -57,7 +76,7 @@ func (c *call) plan(in kmsg.CreateTopicsRequestTopic) (*catalog.Topic, error) {
 		t.Partitions = c.gateway.cfg.Partitions
 	}
 	switch err := catalog.CheckName(t.Name); {
-	case !c.user.May(auth.Create, t.Name):
+	case !c.mayOnTopic(toCreate, t.Name):
 		return nil, kerr.TopicAuthorizationFailed
 	case err != nil:
 		return nil, err
@@ -109,14 +128,14 @@ func (c *call) createTopic(in kmsg.CreateTopicsRequestTopic, dryRun bool) (*cata
 	if err == nil {
 		return t, c.create(t, dryRun)
 	}
-	if old, _ := c.topic(in.Topic, auth.Create); old != nil {
+	if old, _ := c.topic(in.Topic, toCreate); old != nil {
 		return nil, kerr.TopicAlreadyExists
 	}
 	return nil, err
 }
 
 func (c *call) grow(in kmsg.CreatePartitionsRequestTopic, dryRun bool) error {
-	t, err := c.topic(in.Topic, auth.Create)
+	t, err := c.topic(in.Topic, toReshape)
 	switch {
 	case err != nil:
 		return err
@@ -132,7 +151,8 @@ func (c *call) grow(in kmsg.CreatePartitionsRequestTopic, dryRun bool) error {
 	if err != nil || dryRun {
 		return err
 	}
-	return c.gateway.catalog.Grow(c.ctx, t, in.Count, admit)
+	end := c.announceTopic(actionChangeTopic, t, fmt.Sprint(in.Count, " partitions"))
+	return end(c.gateway.catalog.Grow(c.ctx, t, in.Count, admit))
 }
 
 // createPartitions answers CreatePartitions, versions 0 to 3. It grows each topic to the given
@@ -155,14 +175,15 @@ func (c *call) deleteTopics(req *kmsg.DeleteTopicsRequest) *kmsg.DeleteTopicsRes
 		req.Topics = append(req.Topics, kmsg.DeleteTopicsRequestTopic{Topic: &name})
 	}
 	for _, in := range req.Topics {
-		t, err := c.topicByID(in.TopicID, auth.Delete)
+		t, err := c.topicByID(in.TopicID, toDelete)
 		if in.Topic != nil {
-			t, err = c.topic(*in.Topic, auth.Delete)
+			t, err = c.topic(*in.Topic, toDelete)
 		}
 		if err == nil {
 			in.Topic = &t.Name // the reply has both the name and the id
 			in.TopicID = t.ID
-			err = c.gateway.catalog.Delete(c.ctx, t)
+			end := c.announceTopic(actionDeleteTopic, t, "logs "+t.Logs+"*")
+			err = end(c.gateway.catalog.Delete(c.ctx, t))
 		}
 		code, message := c.gateway.explain(err, kerr.RequestTimedOut)
 		r.Topics = append(r.Topics,

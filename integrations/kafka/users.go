@@ -8,6 +8,7 @@ import (
 	"log/slog"
 	"maps"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/btrlog/btrlog"
@@ -42,6 +43,8 @@ type User struct {
 	Mechanisms []string `json:"mechanisms"`
 	// PasswordSet is the last time that a password was set.
 	PasswordSet time.Time `json:"password_set"`
+	// Restricted means that the user has or has had ACLs, and so may do only what those allow.
+	Restricted bool `json:"restricted,omitempty"`
 }
 
 // Users manages the users of a cluster of gateways, whether or not those run. Running gateways
@@ -66,27 +69,39 @@ func (u Users) read(ctx context.Context) (*catalog.Catalog, error) {
 	return c, err
 }
 
-// List returns all users, sorted by name.
+// List returns all users, sorted by name. One without mechanisms is known only by its ACLs.
 func (u Users) List(ctx context.Context) (all []User, _ error) {
 	c, err := u.read(ctx)
 	if err != nil {
 		return nil, err
 	}
-	logins := c.View().Users
-	for _, name := range slices.Sorted(maps.Keys(logins)) {
-		user := User{Name: name}
-		if g := logins[name].Grant; g != nil {
-			user.Rights = Rights{Tenant: g.Tenant, Prefix: g.Prefix, Ops: g.Ops.String(), Class: g.Class}
+	v := c.View()
+	names := slices.Collect(maps.Keys(v.Users))
+	for name := range v.Restrictions {
+		if v.Users[name] == nil && name != access.Anything {
+			names = append(names, name)
 		}
-		for _, m := range slices.Sorted(maps.Keys(logins[name].Passwords)) {
-			user.Mechanisms = append(user.Mechanisms, string(m))
-			if set := logins[name].Passwords[m].Set; set.After(user.PasswordSet) {
-				user.PasswordSet = set
-			}
-		}
-		all = append(all, user)
+	}
+	slices.Sort(names)
+	for _, name := range names {
+		all = append(all, userOf(v, name))
 	}
 	return all, nil
+}
+
+func userOf(v *catalog.View, name string) User {
+	l := v.Users[name].Clone()
+	user := User{Name: name, Restricted: v.Restrictions[name] != nil}
+	if g := l.Grant; g != nil {
+		user.Rights = Rights{Tenant: g.Tenant, Prefix: g.Prefix, Ops: g.Ops.String(), Class: g.Class}
+	}
+	for _, m := range slices.Sorted(maps.Keys(l.Passwords)) {
+		user.Mechanisms = append(user.Mechanisms, string(m))
+		if set := l.Passwords[m].Set; set.After(user.PasswordSet) {
+			user.PasswordSet = set
+		}
+	}
+	return user
 }
 
 // ErrNoUser and ErrUserExists say why [Users] has changed nothing.
@@ -95,35 +110,79 @@ var (
 	ErrUserExists = errors.New("the user exists already")
 )
 
-// edit changes a user who must exist, or must not.
-func (u Users) edit(ctx context.Context, name string, exists bool, change func(*access.Login)) error {
-	if err := access.CheckUserName(name); err != nil {
-		return fmt.Errorf("%w: %w", btrlog.ErrInvalid, err)
+// userEdit is one change of a user.
+type userEdit struct {
+	name           string
+	action, detail string // for the audit log
+	apply          func(*access.Login)
+}
+
+// admits returns an error unless the user exists, or is to be added and does not.
+func (e userEdit) admits(l *access.Login) error {
+	switch found, adds := len(l.Passwords) > 0, e.action == actionAddUser; {
+	case !found && !adds:
+		return fmt.Errorf("%s: %w", e.name, ErrNoUser)
+	case found && adds:
+		return fmt.Errorf("%s: %w", e.name, ErrUserExists)
+	}
+	return nil
+}
+
+// check finds all reasons for a refusal before the catalog is taken from its writer.
+func (u Users) check(ctx context.Context, e userEdit) (*catalog.Catalog, error) {
+	if err := access.CheckUserName(e.name); err != nil {
+		return nil, fmt.Errorf("%w: %w", btrlog.ErrInvalid, err)
 	}
 	c, err := u.read(ctx)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	if err := access.CheckLevel(ctx, u.Client); err != nil {
+		return nil, err
+	}
+	if err := c.CheckWritable(ctx); err != nil {
+		return nil, err
+	}
+	return c, e.admits(c.View().Users[e.name].Clone())
+}
+
+func (u Users) edit(ctx context.Context, e userEdit) error {
+	c, err := u.check(ctx, e)
+	if err != nil {
 		return err
 	}
+	checked := false // the edit may run again, and find its own change
+	apply := func(l *access.Login) error {
+		if err := e.admits(l); err != nil && !checked {
+			return err
+		}
+		checked = true
+		e.apply(l)
+		return nil
+	}
+	event := btrlog.GatewayEvent{Action: e.action, User: e.name, Detail: e.detail}
+	return changeCatalog(ctx, c, event, func(ctx context.Context) error { return c.EditUser(ctx, e.name, apply) })
+}
+
+// changeCatalog makes one change of a catalog that was only read, and records it in the audit log.
+func changeCatalog(
+	ctx context.Context, c *catalog.Catalog, e btrlog.GatewayEvent, change func(context.Context) error,
+) error {
 	ctx, stop := context.WithCancelCause(ctx)
 	defer stop(nil)
 	go func() { stop(c.Follow(ctx)) }()
 	defer c.Close(ctx)
-	checked := false // the edit may run again, and find its own change
-	return c.EditUser(ctx, name, func(l *access.Login) error {
-		switch found := len(l.Passwords) > 0; {
-		case checked:
-		case exists && !found:
-			return fmt.Errorf("%s: %w", name, ErrNoUser)
-		case found && !exists:
-			return fmt.Errorf("%s: %w", name, ErrUserExists)
-		}
-		checked = true
-		change(l)
-		return nil
-	})
+	end := announce(ctx, c, e)
+	return end(change(ctx))
+}
+
+// rightsText describes a grant, in which topics and groups stand for logs.
+func rightsText(g *auth.Grant) string {
+	text := strings.Replace(g.String(), " logs", " topics and groups", 1)
+	if g.Class != "" {
+		return text + ", class " + g.Class
+	}
+	return text
 }
 
 func verifiersOf(password string) (map[access.Mechanism]access.Verifier, error) {
@@ -151,7 +210,8 @@ func (u Users) Add(ctx context.Context, name, password string, r Rights) error {
 	if err != nil {
 		return err
 	}
-	return u.edit(ctx, name, false, func(l *access.Login) { *l = access.Login{Grant: grant, Passwords: passwords} })
+	return u.edit(ctx, userEdit{name: name, action: actionAddUser, detail: rightsText(grant),
+		apply: func(l *access.Login) { *l = access.Login{Grant: grant, Passwords: passwords} }})
 }
 
 // SetPassword replaces a user's passwords.
@@ -160,7 +220,8 @@ func (u Users) SetPassword(ctx context.Context, name, password string) error {
 	if err != nil {
 		return err
 	}
-	return u.edit(ctx, name, true, func(l *access.Login) { l.Passwords = passwords })
+	return u.edit(ctx, userEdit{name: name, action: actionChangeUser, detail: "new password",
+		apply: func(l *access.Login) { l.Passwords = passwords }})
 }
 
 // Grant replaces a user's rights.
@@ -169,10 +230,53 @@ func (u Users) Grant(ctx context.Context, name string, r Rights) error {
 	if err != nil {
 		return err
 	}
-	return u.edit(ctx, name, true, func(l *access.Login) { l.Grant = grant })
+	return u.edit(ctx, userEdit{name: name, action: actionChangeUser, detail: rightsText(grant),
+		apply: func(l *access.Login) { l.Grant = grant }})
+}
+
+func deletionOf(name string) userEdit {
+	return userEdit{name: name, action: actionDeleteUser, apply: func(l *access.Login) { l.Passwords = nil }}
 }
 
 // Delete removes a user.
-func (u Users) Delete(ctx context.Context, name string) error {
-	return u.edit(ctx, name, true, func(l *access.Login) { l.Passwords = nil })
+func (u Users) Delete(ctx context.Context, name string) error { return u.edit(ctx, deletionOf(name)) }
+
+// CheckDelete makes the checks of [Users.Delete], and returns the user who would go. It changes
+// nothing.
+func (u Users) CheckDelete(ctx context.Context, name string) (User, error) {
+	c, err := u.check(ctx, deletionOf(name))
+	if err != nil {
+		return User{}, err
+	}
+	return userOf(c.View(), name), nil
+}
+
+// ErrUnrestricted means that there are no ACLs to reset.
+var ErrUnrestricted = errors.New("no ACL has restricted this user")
+
+// ResetACLs deletes a user's ACLs, and gives it all rights of its login back. The name may also be
+// the subject of a certificate or a token. It returns descriptions of the ACLs. With dryRun, it
+// makes the same checks and changes nothing.
+func (u Users) ResetACLs(ctx context.Context, name string, dryRun bool) (deleted []string, _ error) {
+	c, err := u.read(ctx)
+	if err != nil {
+		return nil, err
+	}
+	restriction := c.View().Restrictions[name]
+	if restriction == nil {
+		return nil, fmt.Errorf("%q: %w", name, ErrUnrestricted)
+	}
+	for _, a := range restriction.ACLs {
+		deleted = append(deleted, a.String())
+	}
+	if err := c.CheckWritable(ctx); err != nil || dryRun {
+		return deleted, err
+	}
+
+	event := btrlog.GatewayEvent{Action: actionChangeACLs, User: name, Detail: "reset"}
+	return deleted, changeCatalog(ctx, c, event, func(ctx context.Context) error {
+		return c.EditACLs(ctx, func(catalog.Restrictions) catalog.Restrictions {
+			return catalog.Restrictions{name: nil}
+		})
+	})
 }

@@ -12,12 +12,12 @@ import (
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/internal/auth"
 	"github.com/btrlog/btrlog/internal/meta"
+	"github.com/btrlog/btrlog/internal/meta/pairs"
 )
 
 const (
-	// tolerableLag is the lag up to which [Check] finds no problem.
-	tolerableLag = time.Minute
-	// backupPatience is the same for a new base backup, while the copy has an older one.
+	// backupPatience is how long a new base backup may be on its way, while the copy has an older
+	// one.
 	backupPatience = time.Hour
 )
 
@@ -55,46 +55,98 @@ func Check(ctx context.Context, from, to *btrlog.Client, o Options) (r Readiness
 	if err := l.checkCopies(ctx, logs, &r); err != nil {
 		return r, err
 	}
-	if err := l.checkRelatives(ctx, o.Logs, logs); isStuck(err) {
-		r.Logs = append(r.Logs, err.Error())
-	} else if err != nil {
+	left, err := l.leftOut(ctx, o.Logs)
+	if err != nil {
 		return r, err
+	}
+	if len(left) > 0 {
+		r.Logs = append(r.Logs, errLeftOut(left).Error())
 	}
 	r.Policy, err = l.checkPolicy(ctx, logs)
 	return r, err
 }
 
 func (l *link) checkCopies(ctx context.Context, logs []meta.Log, r *Readiness) error {
-	reports, err := l.to.reports(ctx)
+	heard, err := l.to.testimony(ctx)
 	if err != nil {
 		return err
 	}
-	replicas := make([]meta.Log, len(logs))
-	lacksBackup := make([]bool, len(logs))
-	err = each(ctx, logs, logsAtOnce, func(ctx context.Context, i int) (err error) {
-		if replicas[i], err = l.to.load(ctx, logs[i].Record.Name); err != nil {
+	heardAt := time.Now()
+	hasCopy := make([]bool, len(logs))
+	problems := make([][]string, len(logs))
+	err = each(ctx, logs, logsAtOnce, func(ctx context.Context, i int) error {
+		name := logs[i].Record.Name
+		return about(name, despiteRaces(ctx, func() error {
+			v, err := l.view(ctx, name)
+			if err != nil || v.original.Record.ID == 0 {
+				return err
+			}
+			hasCopy[i] = v.replica.Record.ID == v.original.Record.ID
+			problems[i], err = l.problemsOf(ctx, v, &heard, heardAt)
 			return err
-		}
-		lacksBackup[i], err = l.lacksBackups(ctx, &logs[i].Record)
-		return err
+		}))
 	})
 	if err != nil {
 		return err
 	}
 	for i := range logs {
-		original, replica := &logs[i].Record, &replicas[i].Record
-		if replica.ID == original.ID {
-			r.Copies = append(r.Copies, original.Name)
+		name := logs[i].Record.Name
+		if hasCopy[i] {
+			r.Copies = append(r.Copies, name)
 		}
-		if problem := problemOf(reports, original, replica); problem != "" {
-			r.Logs = append(r.Logs, fmt.Sprintf("log %s: %s", original.Name, problem))
-		}
-		if lacksBackup[i] && replica.ID == original.ID {
-			r.Logs = append(r.Logs, fmt.Sprintf("log %s: its base backups have not arrived, and a restore needs "+
-				"one; check again when the mirror has had the time to copy them", original.Name))
+		for _, problem := range problems[i] {
+			r.Logs = append(r.Logs, fmt.Sprintf("log %s: %s", name, problem))
 		}
 	}
 	return nil
+}
+
+// problemsOf judges a log by both sides, and then as an operator would have to in a disaster.
+func (l *link) problemsOf(ctx context.Context, v *view, heard *testimony, now time.Time) (problems []string, _ error) {
+	original, replica := &v.original.Record, &v.replica.Record
+	cause, end, err := l.examine(ctx, v)
+	if err != nil {
+		return nil, err
+	}
+	facts := &pairs.Pair{
+		Copy:  pairs.Side{Cluster: l.to.id, Log: replica, End: end, HasEnd: true},
+		Note:  &v.note,
+		Claim: pairs.BestClaim(heard.reports, replica, now),
+		Now:   now,
+	}
+	facts.Claim.Hidden = heard.hidden
+	s := standing{log: replica, note: v.note}
+	s.judge(facts)
+	status := s.status(l.to, now)
+
+	switch {
+	case cause == pairs.Unrelated:
+		problems = append(problems, "its copy has been promoted; see 'btrlog mirror rejoin'")
+	case !cause.Flows(), cause == pairs.NoCopy:
+		problems = append(problems, l.advice(cause, v))
+	case replica.Role.Cluster != l.from.id:
+		problems = append(problems, "its copy still follows "+replica.Role.Home+"; start 'btrlog mirror run' from "+
+			"its present home")
+	case status.Problem != "":
+		problems = append(problems, status.Problem)
+	case cause != pairs.Proved:
+		problems = append(problems, l.advice(cause, v))
+	case status.LagSeconds == nil:
+		problems = append(problems, "its lag is unknown; see 'btrlog mirror status'")
+	case !status.InOrder():
+		problems = append(problems, fmt.Sprintf("its copy is %.0f s behind; see 'btrlog mirror status'",
+			*status.LagSeconds))
+	}
+	if replica.ID != original.ID {
+		return problems, nil
+	}
+
+	lacksBackup, err := l.lacksBackups(ctx, original)
+	if lacksBackup {
+		problems = append(problems, "its base backups have not arrived, and a restore needs one; check again when "+
+			"the mirror has had the time to copy them")
+	}
+	return problems, err
 }
 
 // lacksBackups reports whether the copy of a log has no list of base backups although its original
@@ -113,53 +165,11 @@ func (l *link) lacksBackups(ctx context.Context, log *meta.LogRecord) (bool, err
 	for key, o := range wanted {
 		_, found := has[key]
 		isList := path.Base(key) == backupList
-		if !found && (isList || time.Since(o.Modified) > backupPatience) {
+		if !found && (isList || time.Since(o.modified) > backupPatience) {
 			return true, nil
 		}
 	}
 	return false, nil
-}
-
-func problemOf(reports []meta.MirrorReport, original, replica *meta.LogRecord) string {
-	if replica.ID != original.ID {
-		return "it has no copy; start 'btrlog mirror run', or see 'btrlog mirror status'"
-	}
-	switch s := logStatus(reports, replica, time.Now()); {
-	case s.Problem != "":
-		return s.Problem
-	case replica.Role.Kind != meta.Copy:
-		return "its copy has been promoted; see 'btrlog mirror rejoin'"
-	case s.LagSeconds == nil:
-		return "its lag is unknown; see 'btrlog mirror status'"
-	case *s.LagSeconds > tolerableLag.Seconds():
-		return fmt.Sprintf("its copy is %.0f s behind; see 'btrlog mirror status'", *s.LagSeconds)
-	}
-	return ""
-}
-
-// checkRelatives returns an error if a log refers to another of this home that is not chosen.
-func (l *link) checkRelatives(ctx context.Context, names choice, logs []meta.Log) error {
-	if len(names) == 0 {
-		return nil
-	}
-	needs := make([]needy, len(logs))
-	err := each(ctx, logs, logsAtOnce, func(ctx context.Context, i int) error {
-		log := &logs[i].Record
-		if log.Role.Kind != meta.Writable {
-			return nil
-		}
-		reader, err := l.from.client.OpenReader(ctx, log.Name)
-		if err != nil {
-			return err
-		}
-		needs[i].name = log.Name
-		needs[i].need, err = l.needOf(ctx, reader)
-		return err
-	})
-	if err != nil {
-		return err
-	}
-	return l.from.leftOut(ctx, names, slices.DeleteFunc(needs, func(n needy) bool { return n.need == nil }))
 }
 
 // checkPolicy compares the tenants of the logs. The mirror does not copy the policy, because that

@@ -10,11 +10,11 @@ import (
 
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/internal/meta"
-	"github.com/btrlog/btrlog/own"
+	"github.com/btrlog/btrlog/internal/meta/pairs"
 )
 
 // Kind marks the log with which the processes of a mirror elect their leader. It is never copied.
-const Kind = "mirror"
+const Kind = meta.MirrorMark
 
 // choice is a list of patterns for names, as in [path.Match]. The empty list chooses all logs.
 type choice []string
@@ -29,12 +29,7 @@ func (c choice) check() error {
 	return nil
 }
 
-func (c choice) has(name string) bool {
-	return len(c) == 0 || slices.ContainsFunc(c, func(pattern string) bool {
-		matches, _ := path.Match(pattern, name) // check has refused bad patterns
-		return matches
-	})
-}
+func (c choice) has(name string) bool { return pairs.Chooses(c, name) }
 
 // prefix returns what all chosen names begin with.
 func (c choice) prefix() string {
@@ -54,9 +49,9 @@ func (c choice) prefix() string {
 }
 
 // unmatched returns an error if a pattern chooses none of the logs, which is likely a typo.
-func (c choice) unmatched(logs []meta.Log, where *side) error {
+func (c choice) unmatched(names []string, where *side) error {
 	for _, pattern := range c {
-		if !slices.ContainsFunc(logs, func(log meta.Log) bool { return choice{pattern}.has(log.Record.Name) }) {
+		if !slices.ContainsFunc(names, choice{pattern}.has) {
 			return fmt.Errorf("%w: no log in %s is named %q", btrlog.ErrNotFound, where.home, pattern)
 		}
 	}
@@ -112,45 +107,13 @@ func (c *side) chosen(ctx context.Context, names choice) ([]meta.Log, error) {
 		return nil, err
 	}
 	logs = withoutMirrors(logs)
-	return logs, names.unmatched(logs, c)
+	found := make([]string, len(logs))
+	for i := range logs {
+		found[i] = logs[i].Record.Name
+	}
+	return logs, names.unmatched(found, c)
 }
 
 func withoutMirrors(logs []meta.Log) []meta.Log {
 	return slices.DeleteFunc(logs, func(log meta.Log) bool { return log.Record.Mark.Kind == Kind })
-}
-
-// needy is a log whose records refer to other logs.
-type needy struct {
-	name string
-	need *own.Need
-}
-
-// refersTo reports whether the log needs another.
-func (n needy) refersTo(other *meta.LogRecord) bool {
-	if other.Name == n.name || !strings.HasPrefix(other.Name, n.need.Prefix) {
-		return false
-	}
-	return n.need.Match(summarize(other).info(other.Name))
-}
-
-// leftOut returns an error if a choice lacks a log of this home to which a chosen one refers.
-func (c *side) leftOut(ctx context.Context, names choice, needs []needy) error {
-	if len(needs) == 0 {
-		return nil
-	}
-	others, err := c.logs(ctx, "", func(listed meta.Listed) bool {
-		mayBeNeeded := func(n needy) bool { return strings.HasPrefix(listed.Name, n.need.Prefix) }
-		return !names.has(listed.Name) && slices.ContainsFunc(needs, mayBeNeeded)
-	})
-	if err != nil {
-		return err
-	}
-	for _, other := range others {
-		for _, n := range needs {
-			if other.Record.Role.Kind == meta.Writable && n.refersTo(&other.Record) {
-				return stuckf("log %s refers to log %s; choose that one too", n.name, other.Record.Name)
-			}
-		}
-	}
-	return nil
 }

@@ -24,7 +24,26 @@ type Options struct {
 	Formats []own.Format
 	// Step, if not nil, learns what the command begins to do.
 	Step func(what string)
+	// DryRun makes the checks with which the command begins, and changes nothing. The results then
+	// say what it would do, if no log changed meanwhile.
+	DryRun bool
+	// Plan, if not nil, learns what the command is about to do with each log, before it changes
+	// anything. It is also called if the command then refuses.
+	Plan func(Plan)
+
+	// From is for [Promote]. It has the id, the name or an address of the former home whose logs
+	// are meant. It is required if the chosen logs come from several clusters, unless Logs names
+	// each.
+	From []string
+	// MaxLoss, if not zero, makes [Promote] refuse unless every log is known to have all that was
+	// committed until that long ago. The time since the former home fell silent counts too.
+	MaxLoss time.Duration
+	// Overrule lets [Rejoin] decide between two homes of which neither is the newer one.
+	Overrule bool
 }
+
+// changesHome are the rights that a command needs in a cluster where it changes a log's role.
+const changesHome = btrlog.RightAppend | btrlog.RightTrim | btrlog.RightDelete
 
 func (o *Options) step(format string, args ...any) {
 	if o.Step != nil {
@@ -76,7 +95,8 @@ func (c *side) finishPromotion(ctx context.Context, log *meta.LogRecord) (meta.L
 		return meta.Log{}, err
 	}
 	if role.Seed.LSN >= log.TrimBefore {
-		if _, err := c.trim(ctx, log, role.Seed); err != nil {
+		// The log lacks those records anyway, and a reader's hold must not keep it from its writer.
+		if _, err := c.trimDespite(ctx, log, role.Seed, meta.CheckHolds); err != nil {
 			return meta.Log{}, err
 		}
 	}
@@ -92,7 +112,6 @@ func (c *side) finishPromotion(ctx context.Context, log *meta.LogRecord) (meta.L
 // beginPromotion fixes where the new term begins. It fails if the log was opened after it was seen.
 func (c *side) beginPromotion(ctx context.Context, seen *meta.LogRecord, role meta.Role) (meta.Log, error) {
 	role.Kind = meta.Promoting
-	role.Term = seen.Role.Term + 1
 	return limited(ctx, func(ctx context.Context) (meta.Log, error) { return c.catalog.SetRole(ctx, seen, role, true) })
 }
 

@@ -6,11 +6,20 @@
 // clusters' records of the log, which changes by compare-and-swap. So every step can be repeated
 // after a crash. test/spec has a model of those steps.
 //
-// One round for a log reads the original's tail, copies the objects that records may name, waits
-// for the logs to which they may refer, and then appends (pair.go). A log's upkeep copies the other
-// objects, and lets trims and deletions follow after a delay (upkeep.go). A [Mirror] learns from
-// the source's nodes which logs need a round (watch.go), and from listings which have other
-// changes (scan.go). [Switch] runs the same rounds itself.
+// All work on a log begins with a view of both sides, whose state package internal/meta/pairs
+// names (link.go). The parts are these:
+//
+//   - A pair copies records while the state allows it (pair.go), once it has proved that the copy
+//     is a prefix (proof.go). One round reads the original's tail, copies the objects that records
+//     may name, waits for the logs to which they may refer, and then appends.
+//   - An upkeep copies the other objects, and lets trims and deletions follow after a delay
+//     (upkeep.go, waits.go).
+//   - A [Mirror] has a tender for each busy log, which acts on its state (tend.go, states.go). It
+//     learns from the source's nodes which logs need a round (watch.go), and from listings which
+//     have other changes (scan.go). Its report claims how old each copy is (report.go).
+//   - The commands find the logs that belong together (sets.go), make a [Plan], and only then act.
+//     [Switch] runs the rounds itself. [ReadStatus] and [Promote] need only the copies' cluster,
+//     and test the report against each copy (standing.go).
 //
 // Unlike the other integrations, this package belongs to the client's module, because it works on
 // the metadata and needs no other library.

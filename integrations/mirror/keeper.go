@@ -14,7 +14,11 @@ const longestUpkeepPause = 24 * time.Hour
 
 // keeper runs a log's upkeep beside its rounds, so that a base backup does not hold up the records.
 type keeper struct {
-	*tender
+	leader  *leader
+	name    string
+	work    *work
+	checked func() // as in tender
+
 	upkeep            upkeep
 	original, replica meta.LogRecord // as they were at the start
 
@@ -29,17 +33,20 @@ func (t *tender) ensureKeeper(ctx context.Context) {
 		select {
 		case <-k.done:
 		default:
-			if k.replica.ID == t.pair.replica.Record.ID && k.replica.Role.Term == t.pair.replica.Record.Role.Term {
+			if k.replica.ID == t.pair.replica().ID && k.replica.Role.Term == t.pair.replica().Role.Term {
 				return
 			}
 		}
 		t.stopKeeper()
 	}
 	k := &keeper{
-		tender:   t,
-		upkeep:   upkeep{link: t.link, delay: t.cfg.Delay},
-		original: t.pair.original.Record,
-		replica:  t.pair.replica.Record,
+		leader:   t.leader,
+		name:     t.entry.name,
+		work:     t.work,
+		checked:  t.checked,
+		upkeep:   upkeep{link: t.leader.link, waits: waits{delay: &t.leader.delay}},
+		original: *t.pair.original(),
+		replica:  *t.pair.replica(),
 		done:     make(chan struct{}),
 	}
 	ctx, k.stop = context.WithCancel(ctx)
@@ -54,8 +61,8 @@ func (t *tender) stopKeeper() {
 	t.keeper.stop()
 	<-t.keeper.done
 	t.keeper = nil
-	t.mu.Lock()
-	defer t.mu.Unlock()
+	t.leader.mu.Lock()
+	defer t.leader.mu.Unlock()
 	t.work.trouble = nil
 	t.work.broken = ""
 }
@@ -65,16 +72,16 @@ func (t *tender) stopKeeper() {
 func (k *keeper) run(ctx context.Context) {
 	defer close(k.done)
 	defer k.stop()
-	pause := k.cfg.ScanEvery
+	pause := k.leader.cfg.ScanEvery
 	for ctx.Err() == nil {
 		began := time.Now()
 		broken, err := k.pass(ctx)
 		k.checked()
 		used := k.publish(ctx, began, broken, err)
-		due, waiting := k.upkeep.nextDue()
+		due, waiting := k.upkeep.waits.nextDue()
 		switch {
 		case used, err != nil:
-			pause = k.cfg.ScanEvery
+			pause = k.leader.cfg.ScanEvery
 		case waiting, k.upkeep.hasObjects, broken != "":
 			pause = min(2*pause, longestUpkeepPause)
 		default:
@@ -83,6 +90,8 @@ func (k *keeper) run(ctx context.Context) {
 		sleep := pause
 		if errors.Is(err, btrlog.ErrFenced) {
 			sleep = min(sleep, fencedPause)
+		} else if isStuck(err) { // it may be only a relative's switch that is under way
+			sleep = min(sleep, commandPatience/3)
 		} else if waiting && err == nil && broken == "" {
 			sleep = min(sleep, time.Until(due))
 		}
@@ -94,15 +103,15 @@ func (k *keeper) run(ctx context.Context) {
 func (k *keeper) sleep(ctx context.Context, d time.Duration) {
 	for end := time.Now().Add(d); time.Now().Before(end); {
 		select {
-		case <-time.After(min(time.Until(end), k.cfg.ScanEvery)):
+		case <-time.After(min(time.Until(end), k.leader.cfg.ScanEvery)):
 		case <-k.work.upkeep:
 			return
 		case <-ctx.Done():
 			return
 		}
-		k.mu.Lock()
+		k.leader.mu.Lock()
 		used := k.work.used
-		k.mu.Unlock()
+		k.leader.mu.Unlock()
 		if used {
 			return
 		}
@@ -120,7 +129,7 @@ func (k *keeper) pass(ctx context.Context) (meta.Breakage, error) {
 	}
 	err = k.upkeep.finish(ctx, p)
 	if errors.Is(err, btrlog.ErrHeld) { // a reader of the copy needs the records a little longer
-		k.upkeep.postpone(k.cfg.ScanEvery)
+		k.upkeep.waits.postpone(k.leader.cfg.ScanEvery)
 		err = nil
 	}
 	return p.replica.Record.Role.Broken, err
@@ -129,24 +138,26 @@ func (k *keeper) pass(ctx context.Context) (meta.Breakage, error) {
 // awaitRound waits for a round that begins after the call. The log's problem, if it has one, is
 // reported by its tender.
 func (k *keeper) awaitRound(ctx context.Context) error {
-	k.mu.Lock()
+	k.leader.mu.Lock()
 	at := time.Now()
+	before := k.work.rounds // a coarse clock may not tell two rounds apart
 	k.work.again = true
 	signal(k.work.wake)
 	if k.work.problem == nil {
 		signal(k.work.hurry)
 	}
-	k.mu.Unlock()
-	return k.until(ctx, func(*table) bool { return !k.work.rounded.Before(at) })
+	k.leader.mu.Unlock()
+	return k.leader.until(ctx, func(*table) bool { return k.work.completed > before && !k.work.rounded.Before(at) })
 }
 
 // publish notes the result of a pass, and reports whether the log was used since the last one.
 func (k *keeper) publish(ctx context.Context, began time.Time, broken meta.Breakage, err error) (used bool) {
 	if err != nil && !errors.Is(err, btrlog.ErrFenced) {
-		k.warn(ctx, "upkeep", "cannot copy a log's objects, trims or deletions; trying again", err, "log", k.entry.name)
+		k.leader.warn(ctx, "upkeep", "cannot copy a log's objects, trims or deletions; trying again", err,
+			"log", k.name)
 	}
-	k.mu.Lock()
-	defer k.mu.Unlock()
+	k.leader.mu.Lock()
+	defer k.leader.mu.Unlock()
 	used = k.work.used
 	k.work.used = false
 	k.work.trouble = err
@@ -157,6 +168,6 @@ func (k *keeper) publish(ctx context.Context, began time.Time, broken meta.Break
 		k.work.keptUp = began
 		k.work.broken = broken
 	}
-	k.table.announce()
+	k.leader.table.announce()
 	return used
 }

@@ -3,6 +3,7 @@ package mirror
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"slices"
@@ -12,6 +13,7 @@ import (
 
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/internal/base/sparselog"
+	"github.com/btrlog/btrlog/internal/protocol"
 	"github.com/btrlog/btrlog/own"
 )
 
@@ -21,6 +23,13 @@ const (
 	DefaultScanEvery = time.Minute
 	DefaultDelay     = 6 * time.Hour
 )
+
+// namePrefix begins the default name of a mirror.
+const namePrefix = "btrlog-mirror-"
+
+// ErrOtherCluster ends a [Mirror] when either client reaches another cluster than at its start, as
+// after a rebuild on an empty bucket. Connect again, and start a new one.
+var ErrOtherCluster = errors.New("a cluster was replaced")
 
 // Config describes a mirror. Only From and To are required.
 type Config struct {
@@ -32,7 +41,8 @@ type Config struct {
 	// Formats tell which logs refer to others.
 	Formats []own.Format
 	// Name is that of the mirror's own log in To. Mirrors of the same name stand by for each other.
-	// The default is "btrlog-mirror-" and the id of From's cluster.
+	// The default is "btrlog-mirror-" and the id of From's cluster. A mirror with the name of a
+	// tenant vouches only for that tenant's logs.
 	Name string
 	// Interval is the least time between two rounds for one log. Each round costs requests to the
 	// source's object store.
@@ -40,7 +50,8 @@ type Config struct {
 	// ScanEvery is how often the mirror looks for changes that no node reports, such as trims,
 	// holds and base backups.
 	ScanEvery time.Duration
-	// Delay is how long trims and deletions wait before they reach the copy.
+	// Delay is how long trims and deletions wait before they reach the copy. Only the time for
+	// which a mirror of this name works counts.
 	Delay time.Duration
 	// TakeoverAfter is as in [own.Config].
 	TakeoverAfter time.Duration
@@ -79,18 +90,51 @@ func New(ctx context.Context, cfg Config) (*Mirror, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := l.to.admitRoles(ctx); err != nil {
+	cfg.Name = cmp.Or(cfg.Name, namePrefix+l.from.id)
+	m := &Mirror{cfg: cfg, link: l}
+	if err := m.checkName(ctx); err != nil {
 		return nil, err
 	}
-	cfg.Name = cmp.Or(cfg.Name, "btrlog-mirror-"+l.from.id)
-	return &Mirror{cfg: cfg, link: l}, nil
+	return m, nil
+}
+
+// checkName makes sure that the mirror's own log is nobody else's, and that it can get its mark.
+func (m *Mirror) checkName(ctx context.Context) error {
+	for _, c := range []*side{m.link.from, m.link.to} {
+		log, err := c.load(ctx, m.cfg.Name)
+		switch {
+		case c == m.link.from && errors.Is(err, btrlog.ErrDenied): // such a log is not copied either
+		case err != nil:
+			return err
+		case log.Record.ID != 0 && log.Record.Mark.Kind != Kind:
+			return fmt.Errorf("%w: the mirror's name %s is that of a log in %s; choose another name",
+				btrlog.ErrInvalid, m.cfg.Name, c.home)
+		case c == m.link.to && log.Record.ID == 0:
+			// Only a first start needs this. A node of an older release, which may join later, must
+			// not keep the existing copies from their records.
+			return c.admitRoles(ctx)
+		}
+	}
+	return nil
+}
+
+// Ready reports whether the mirror stands by, or has listed its source and stores its reports.
+func (m *Mirror) Ready() bool {
+	l := m.active.Load()
+	if l == nil {
+		return true
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.table.scanned && time.Since(l.reportedAt) < unreadyAfter
 }
 
 // Name returns the name of the mirror's own log.
 func (m *Mirror) Name() string { return m.cfg.Name }
 
 // Run stands by until no other mirror of the same name is alive, and then copies. It outlasts
-// outages of either cluster, and the problems of single logs. It returns nil when ctx ends.
+// outages of either cluster, and the problems of single logs. It returns nil when ctx ends. See
+// also [ErrOtherCluster].
 func (m *Mirror) Run(ctx context.Context) error {
 	m.cfg.Logger.Info("standing by", "mirror", m.cfg.Name, "from", m.link.from.home, "to", m.link.to.home)
 	return own.Run(ctx, m.cfg.To, own.Config{
@@ -105,42 +149,59 @@ func (m *Mirror) Run(ctx context.Context) error {
 // leader is a mirror for as long as it owns its log. That log only saves work: two leaders would
 // fence each other on every copy, and harm none.
 type leader struct {
-	*link
+	link    *link
+	id      protocol.LogID // of its own log
+	delay   delay
 	cfg     *Config
 	log     *sparselog.Logger
 	started time.Time // stands in for the time of a copy of which nothing is known
 	tasks   sync.WaitGroup
 	doubted sync.Once // for warnOfTypos
 
-	opens     slots // for the logs that are being opened
-	rereads   slots // for the open logs whose records a scan has found changed
-	transfers slots // for the logs that catch up
-	scans     slots // its one slot is held during a scan
+	opens       slots // for the logs that are being opened
+	rereads     slots // for the open logs whose records a scan has found changed
+	transfers   slots // for the logs that catch up
+	comparisons slots // for the copies that are compared between their rounds
+	scans       slots // its one slot is held during a scan
 
-	mu    sync.Mutex
-	table table
+	mu         sync.Mutex
+	table      table
+	reportedAt time.Time
 }
 
 func (m *Mirror) lead(ctx context.Context, own *own.Log) error {
 	m.cfg.Logger.Info("mirroring", "mirror", m.cfg.Name)
 	l := &leader{
-		link:      m.link,
-		cfg:       &m.cfg,
-		log:       sparselog.New(m.cfg.Logger),
-		started:   time.Now(),
-		opens:     make(slots, logsAtOnce),
-		rereads:   make(slots, logsAtOnce),
-		transfers: make(slots, transfersAtOnce),
-		scans:     make(slots, 1),
-		table:     newTable(),
+		link:        m.link,
+		id:          protocol.LogID(own.Info().ID),
+		cfg:         &m.cfg,
+		log:         sparselog.New(m.cfg.Logger),
+		started:     time.Now(),
+		opens:       make(slots, logsAtOnce),
+		rereads:     make(slots, logsAtOnce),
+		transfers:   make(slots, transfersAtOnce),
+		comparisons: make(slots, transfersAtOnce),
+		scans:       make(slots, 1),
+		table:       newTable(),
 	}
-	l.recall(ctx, own.Info().ID)
+	l.delay = delay{length: m.cfg.Delay, mirror: l.id.String(), origin: l.started}
+	if err := l.recall(ctx); err != nil {
+		return err
+	}
 	m.active.Store(l)
 	defer m.active.Store(nil)
-	l.tasks.Go(func() { l.keepReporting(ctx, own.Info().ID) })
+
+	ctx, stop := context.WithCancel(ctx)
+	defer stop()
+	verifiedAt := l.started
+	if l.table.earlier != nil {
+		verifiedAt = l.table.earlier.Written
+	}
 	l.tasks.Go(func() { l.dispatch(ctx) })
 	l.tasks.Go(func() { l.watchNodes(ctx) })
 	l.tasks.Go(func() { l.keepScanning(ctx) })
+	err := l.keepReporting(ctx, verifiedAt)
+	stop()
 	l.tasks.Wait()
-	return nil
+	return err
 }

@@ -228,6 +228,35 @@ func TestARecordWaitsForTheLogsThatItNeeds(t *testing.T) {
 	wantSame(t, east, west, "member")
 }
 
+func TestOnlyAPartialNeedGoesOnWithoutADeletedCopy(t *testing.T) {
+	east, west := twoRegions(t)
+	ctx := cluster.Patient(t)
+	east.Create(east.client.As(btrlog.Mark{Kind: "kafka"}), "member", btrlog.LogOptions{})
+	partial, whole := east.fill("partial", 1), east.fill("whole", 1)
+	needMember := own.Format{Needs: func(_ context.Context, s own.Site) (*own.Need, error) {
+		if s.Info.Name == "member" {
+			return nil, nil
+		}
+		isMember := func(log btrlog.LogInfo) bool { return log.Name == "member" }
+		return &own.Need{Match: isMember, Partial: s.Info.Name == "partial"}, nil
+	}}
+	m := startMirror(t, east.client, west.client, func(cfg *Config) { cfg.Formats = []own.Format{needMember} })
+	awaitCopy(t, east, west, "member")
+	awaitCopy(t, east, west, "whole")
+	operator := west.client.As(btrlog.Mark{Kind: "kafka"})
+	wait.For(t, "the deletion", func() bool { return operator.DeleteHeld(ctx, "member") == nil })
+	m.awaitProblem(t, "member", "delete its topic") // 'log copy' would take a partition from its gateways
+
+	cluster.Fill(t, whole, 1)
+	for range 3 {
+		cluster.Fill(t, partial, 1)
+		awaitCopy(t, east, west, "partial")
+	}
+	if tail := west.tail("whole"); tail != 1 {
+		t.Errorf("the copy ends at LSN %d, ahead of a log without which it is of no use", tail)
+	}
+}
+
 func TestAForkWaitsForItsPin(t *testing.T) {
 	east, west := twoRegions(t)
 	parent := east.fill("parent", 1).Info().ID
@@ -298,6 +327,30 @@ func TestMistakesReachTheCopyOnlyAfterTheDelay(t *testing.T) {
 	wait.For(t, "the trim", func() bool { return west.object(id, "mount", "chunk") == "" })
 	if point := west.record("trimmed").TrimBefore; point != 15 {
 		t.Errorf("the object is gone, and the copy begins at LSN %d", point)
+	}
+}
+
+func TestTheCopyOfADeletedMountKeepsWhatALateForkShares(t *testing.T) {
+	east, west := twoRegions(t)
+	ctx := cluster.Patient(t)
+	parent := east.fill("parent", 5).Info().ID
+	east.put("parent", "mount", "chunk", "pages")
+	east.put("parent", "mount", "index.json", `{"version": 1}`)
+	m := startMirror(t, east.client, west.client)
+	awaitCopy(t, east, west, "parent")
+	wait.For(t, "the index", func() bool { return west.object(parent, "mount", "index.json") != "" })
+	m.stop()
+
+	fork := east.fill("fork", 1).Info().ID
+	east.put("parent", "mount", "index.json",
+		fmt.Sprintf(`{"version": 1, "pins": [{"fork": "fork", "id": %d, "manifest": {}}]}`, uint64(fork)))
+	cluster.Must(t, east.client.Delete(ctx, "parent"))
+	startMirror(t, east.client, west.client, func(cfg *Config) { cfg.Delay = 200 * time.Millisecond })
+	wait.For(t, "the deletion", func() bool { return west.record("parent").ID == 0 })
+
+	must[btrlog.Remains](t)(west.client.Sweep(ctx, parent))
+	if west.object(parent, "mount", "chunk") == "" {
+		t.Error("the copy of the fork has lost its parent's chunk")
 	}
 }
 
@@ -400,7 +453,7 @@ func TestIdleLogsCostNothing(t *testing.T) {
 	count := func(_ context.Context, op, key string) error {
 		if op == "list" && key == "logs/" {
 			scans.Add(1)
-		} else if !strings.HasPrefix(key, "nodes/") && !strings.Contains(key, "mirror") {
+		} else if !strings.HasPrefix(key, "nodes/") && !strings.Contains(key, "mirror") && key != "cluster.json" {
 			aboutLogs.Add(1)
 		}
 		return nil
@@ -447,35 +500,35 @@ func TestCommitsThatNoNodeReportsAreFound(t *testing.T) {
 	wantSame(t, east, west, "log")
 }
 
-func TestACopyFollowsALossAtTheSource(t *testing.T) {
+func TestACopyKeepsWhatItsSourceGivesUpUntilThatIsSaved(t *testing.T) {
 	east, west := twoRegions(t)
 	ctx := cluster.Patient(t)
-	stray := func(name string) {
+	giveUp := func(name string) {
 		lost := btrlog.LostRange{From: 8, To: 10, Skipped: true}
 		cluster.Must(t, east.client.Discard(ctx, name, btrlog.LogID(east.record(name).ID), lost))
 		cluster.Fill(t, east.Writer(east.client, name), 2)
 	}
-	for _, name := range []string{"saved", "waited", "unseen"} {
+	names := []string{"saved", "kept", "unseen"}
+	for _, name := range names {
 		east.fill(name, 10)
 	}
-	stray("unseen")
-	m := startMirror(t, east.client, west.client)
-	for _, name := range []string{"saved", "waited", "unseen"} {
+	giveUp("unseen")
+	m := startMirror(t, east.client, west.client, func(cfg *Config) { cfg.Delay = time.Millisecond })
+	for _, name := range names {
 		awaitCopy(t, east, west, name)
 	}
-	stray("saved")
-	stray("waited")
+	giveUp("saved")
+	giveUp("kept")
 	m.awaitProblem(t, "saved", "rejoin")
-	m.awaitProblem(t, "waited", "rejoin")
-	cluster.Check(t, west.Reader(west.client, "saved"), 1, 10)
+	west.awaitState("kept", Diverged)
+	cluster.Must(t, east.client.Trim(ctx, "kept", 12))
 
 	var files kept
 	must[[]Rejoined](t)(Rejoin(ctx, east.client, west.client, Options{Logs: []string{"saved"}}, files.save))
 	files.want(t, 8, 10)
 	awaitCopy(t, east, west, "saved")
-	m.stop()
-	startMirror(t, east.client, west.client, func(cfg *Config) { cfg.Delay = 100 * time.Millisecond })
-	awaitCopy(t, east, west, "waited")
+	west.awaitState("saved", Following)
+	cluster.Check(t, west.Reader(west.client, "kept"), 1, 10)
 }
 
 func TestACopyGoesOnAfterItsOwnClusterWasRestored(t *testing.T) {
@@ -531,8 +584,7 @@ func TestASmallLogDoesNotQueueBehindLargeTransfers(t *testing.T) {
 	ctx := cluster.Patient(t)
 	east.fill("small", fewRecords)
 	l := must[*link](t)(openLink(ctx, east.client, west.client, nil))
-	original := must[meta.Log](t)(l.from.load(ctx, "small"))
-	p := must[*pair](t)(l.openPair(ctx, original, meta.Log{}))
+	p := must[*pair](t)(l.openPair(ctx, must[*view](t)(l.view(ctx, "small"))))
 	defer p.close(ctx)
 	cluster.Must(t, p.copyThrough(ctx, fewRecords, gate{transfers: make(slots)}))
 	if got := west.tail("small"); got != fewRecords {

@@ -2,11 +2,13 @@ package mirror
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"time"
 
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/internal/meta"
+	"github.com/btrlog/btrlog/internal/meta/pairs"
 	"github.com/btrlog/btrlog/internal/protocol"
 	"github.com/btrlog/btrlog/own"
 )
@@ -27,11 +29,11 @@ const (
 //	sealed     writable    the new home is open
 //	copy       writable    done
 type move struct {
-	*link
-	name              string
-	original, replica meta.Log
-	moved             bool // this call has changed a role
-	mirrored          bool // a mirror is believed to copy the log
+	link     *link
+	name     string
+	view     view
+	moved    bool // this call has changed a role
+	mirrored bool // a mirror is believed to copy the log
 
 	flows  bool  // the copy still takes records
 	pair   *pair // nil unless it flows
@@ -44,39 +46,145 @@ type move struct {
 	hasEnded bool
 }
 
-// open reads both records, and refuses a log that cannot move.
-func (m *move) open(ctx context.Context) (err error) {
+func (m *move) original() *meta.LogRecord { return &m.view.original.Record }
+func (m *move) replica() *meta.LogRecord  { return &m.view.replica.Record }
+
+// check reads both records, and refuses a log that cannot move. It reports whether the copy still
+// takes records, and changes nothing.
+func (m *move) check(ctx context.Context) (flows bool, _ error) {
+	was := m.view
+	v, err := m.link.view(ctx, m.name)
+	if err != nil {
+		return false, err
+	}
+	m.view = *v
+	known := was.original.Record.ID != 0
+	from, to := m.original().Role, m.replica().Role
+	hasMoved := m.replica().ID == m.original().ID && to.Term == from.Term && to.Kind != meta.Copy &&
+		to.Kind != meta.Sealed
+
+	switch {
+	case m.original().ID == 0: // it was deleted meanwhile
+		return false, nil
+	case known && from.Term != was.original.Record.Role.Term && (m.hasEnded || from.Kind == meta.Writable):
+		return false, stuckf("another command has moved it meanwhile")
+	case known && m.link.isClosed(v) && !m.link.isClosed(&was):
+		return false, stuckf("another command is taking the switch back")
+	case from.Kind == meta.Copy:
+		return false, nil
+	case from.Kind == meta.Promoting:
+		return false, m.link.stuckBy(pairs.Unfinished, v)
+	case from.Kind == meta.Sealed && from.Cluster != m.link.to.id:
+		return false, stuckf("it is moving to %s", from.Home)
+	case from.Kind == meta.Sealed && hasMoved:
+		return false, nil
+	case m.link.isClosed(v):
+		return true, nil
+	}
+	cause := m.link.classify(unsealed(*v))
+	if !cause.Flows() && cause != pairs.Differs {
+		return false, m.link.stuckBy(cause, v)
+	}
+	return true, nil
+}
+
+// plan is check, with all else that would stop the move halfway.
+func (m *move) plan(ctx context.Context) (Planned, error) {
+	flows, err := m.check(ctx)
+	cause := m.link.classify(&m.view)
+	if flows && !m.isPaused() {
+		cause, _, err = m.link.examine(ctx, &m.view)
+		if err == nil && (!cause.Flows() || cause == pairs.Incomplete) {
+			err = m.link.stuckBy(cause, &m.view)
+		}
+	}
+	p := planned(m.name, cause, ActionMove)
+	if m.isPaused() {
+		p.State = Moving
+	}
+	if err == nil && !flows && m.isPaused() {
+		err = m.checkTakenOver(ctx)
+	}
+	switch {
+	case err == nil && m.original().ID == 0:
+		return Planned{}, nil
+	case err == nil && m.original().Role.Kind == meta.Copy && m.replica().ID != m.original().ID:
+		// It is the copy of a deleted log, or of one in a third cluster.
+		return Planned{}, nil
+	case err == nil && m.original().Role.Kind == meta.Copy:
+		p.State = Home
+		p.Action = ActionNone
+		return p, nil
+	case err == nil:
+		err = m.checkPermitted(ctx)
+	}
+	if m.replica().ID == m.original().ID && m.replica().TrimBefore < m.original().TrimBefore {
+		p.Loss = fmt.Sprintf("the copy follows the trim below LSN %d at once", m.original().TrimBefore)
+	}
+	if err != nil && !own.IsOutage(err) && !errors.Is(err, btrlog.ErrFenced) {
+		p.refuse(err)
+		return p, nil
+	}
+	return p, err
+}
+
+var errPromotedInstead = stuckf("its copy was promoted instead; make this side a copy with 'btrlog mirror rejoin'")
+
+// checkTakenOver refuses a sealed log that has records which its new home lacks (MR8).
+func (m *move) checkTakenOver(ctx context.Context) error {
+	_, end, err := m.link.from.endOf(ctx, m.original())
+	if err == nil && !m.isTakenOver(end) {
+		return errPromotedInstead
+	}
+	return err
+}
+
+func (m *move) isTakenOver(end protocol.LSN) bool {
+	return end <= m.replica().Role.Shared && !pairs.Lacks(m.replica(), m.original())
+}
+
+// checkPermitted finds the missing rights and the holds that would stop the move halfway.
+func (m *move) checkPermitted(ctx context.Context) error {
+	original, replica := m.original(), m.replica()
+	there := changesHome
+	if replica.ID == 0 {
+		there |= btrlog.RightCreate
+	}
+	if err := m.link.checkRights(ctx, m.name, changesHome, there); err != nil {
+		return err
+	}
+	if replica.Role.Kind != meta.Copy {
+		return nil
+	}
+
+	// The copy follows its original's trims now. The original's own holds have allowed them.
+	d := meta.Destruction{Act: meta.Trim, Name: replica.Name, ID: replica.ID, Kind: meta.MirrorKind(replica.Role.Term),
+		Through: original.TrimBefore - 1, OwnHolds: mirroredHolds(replica)}
+	_, err := d.DecideTrim(replica)
+	return asClientError(err)
+}
+
+// open is check, and then prepares the copying.
+func (m *move) open(ctx context.Context) error {
 	m.close(ctx)
 	m.flows = false
-	term := m.original.Record.Role.Term
-	known := m.original.Record.ID != 0
-	if m.original, m.replica, err = m.loadBoth(ctx, m.name); err != nil {
+	flows, err := m.check(ctx)
+	if !flows {
 		return err
 	}
-	from, to := m.original.Record.Role, m.replica.Record.Role
-	switch {
-	case m.original.Record.ID == 0: // it was deleted meanwhile
-		return nil
-	case known && from.Term != term && (m.hasEnded || from.Kind == meta.Writable):
-		return stuckf("another command has moved it meanwhile")
-	case from.Kind == meta.Copy:
-		return nil
-	case m.replica.Record.ID != 0 && m.replica.Record.ID != m.original.Record.ID:
-		return stuckf("another log has its name in %s; delete that one", m.to.home)
-	case from.Kind == meta.Promoting:
-		return errUnfinished
-	case from.Kind == meta.Sealed && from.Cluster != m.to.id:
-		return stuckf("it is moving to %s", from.Home)
-	case from.Kind == meta.Sealed && to.Term == from.Term && (to.Kind == meta.Promoting || to.Kind == meta.Writable):
-		return nil
-	case m.replica.Record.ID != 0 && (to.Kind != meta.Copy || to.Term > from.Term):
-		return stuckf("%s has no copy of it, but a log with a history of its own; see 'btrlog mirror rejoin'",
-			m.to.home)
+	if m.link.isClosed(&m.view) { // a cancellation has died halfway, and a still higher term overrules it
+		role := m.original().Role
+		role.Term = m.replica().Role.Term + 1
+		sealed, err := m.link.from.seal(ctx, m.original(), m.link.to, role)
+		if err != nil {
+			return err
+		}
+		m.view.original = sealed
 	}
-	if m.pair, err = m.openPair(ctx, m.original, m.replica); err != nil {
+	if m.pair, err = m.link.openPair(ctx, &m.view); err != nil {
 		return err
 	}
-	m.replica = m.pair.replica
+	m.view.replica = m.pair.view.replica
 	m.flows = true
 	err = m.pair.findNeed(ctx)
 	m.need = m.pair.need
@@ -90,38 +198,38 @@ func (m *move) close(ctx context.Context) {
 	}
 }
 
-func (m *move) isPaused() bool { return m.original.Record.Role.Kind == meta.Sealed }
+func (m *move) isPaused() bool { return m.original().Role.Kind == meta.Sealed }
 
 func (m *move) needs(other *move) bool {
-	return needy{name: m.name, need: m.need}.refersTo(&other.original.Record)
+	return refersTo(m.name, m.need, summarize(other.original()).info(other.name))
 }
 
 // seal ends the original's writer, and keeps others out.
 func (m *move) seal(ctx context.Context) error {
-	if role := m.original.Record.Role; m.flows && role.Kind == meta.Writable {
+	if role := m.original().Role; m.flows && role.Kind == meta.Writable {
 		role.Term++
-		sealed, err := m.from.seal(ctx, &m.original.Record, m.to, role)
+		sealed, err := m.link.from.seal(ctx, m.original(), m.link.to, role)
 		if own.IsOutage(err) { // the write may have been applied
-			m.original.Record.Role.Kind = meta.Sealed
+			m.original().Role.Kind = meta.Sealed
 		}
 		if err != nil {
 			return err
 		}
-		m.original = sealed
+		m.view.original = sealed
 		m.moved = true
 	}
 	if !m.isPaused() {
 		return nil
 	}
-	fenced, end, err := m.from.fence(ctx, &m.original.Record)
+	fenced, end, err := m.link.from.fence(ctx, m.original())
 	if err != nil {
 		return err
 	}
-	m.original = fenced
+	m.view.original = fenced
 	m.fenced = end
 	m.hasEnded = true
 	if m.flows {
-		m.pair.original = fenced
+		m.pair.view.original = fenced
 		m.pair.stale = true
 	}
 	return nil
@@ -129,7 +237,7 @@ func (m *move) seal(ctx context.Context) error {
 
 func (m *move) look(ctx context.Context) (err error) {
 	if m.flows {
-		m.seen, err = m.upkeep.look(ctx, &m.original.Record, &m.replica.Record)
+		m.seen, err = m.upkeep.look(ctx, m.original(), m.replica())
 	}
 	return err
 }
@@ -174,9 +282,14 @@ func (m *move) complete(ctx context.Context, transfers slots) error {
 		return err
 	}
 	if why := seen.replica.Record.Role.Broken; why != "" {
-		return stuckf("%s", explain(why))
+		return m.link.stuckBy(pairs.OfBreakage(why), &m.view)
 	}
-	return m.pair.compare(ctx)
+	for m.pair.inherited != nil {
+		if err := m.pair.compareInherited(ctx); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // followMirror leaves the copy to a running mirror until the seal, because two writers would fence
@@ -194,7 +307,7 @@ func (m *move) followMirror(ctx context.Context) error {
 	if m.pair.end >= m.tail {
 		return nil
 	}
-	end, err := own.SettledTail(ctx, m.to.asMirror(&m.replica.Record), m.pair.target, settleAfter)
+	end, err := own.SettledTail(ctx, m.link.to.asMirror(m.replica()), m.pair.target, settleAfter)
 	m.pair.adopt(ctx, protocol.LSN(end))
 	return err
 }
@@ -205,31 +318,73 @@ func (m *move) handOver(ctx context.Context) (err error) {
 		return nil
 	}
 	m.moved = true
+	var equalAt time.Time // a time at which the new home had no record of its own yet
 	if m.flows {
-		if m.replica, err = m.takeOver(ctx); err != nil {
+		equalAt = time.Now()
+		promoting, err := m.takeOver(ctx)
+		if err != nil {
+			return err
+		}
+		m.view.replica = promoting
+	}
+	if m.replica().Role.Kind == meta.Promoting {
+		if m.view.replica, err = m.link.to.finishPromotion(ctx, m.replica()); err != nil {
 			return err
 		}
 	}
-	if m.replica.Record.Role.Kind == meta.Promoting {
-		if m.replica, err = m.to.finishPromotion(ctx, &m.replica.Record); err != nil {
-			return err
-		}
+	home := m.replica()
+	if !m.isTakenOver(m.fenced) {
+		return errPromotedInstead
 	}
-	home := &m.replica.Record
-	if m.fenced > home.Role.Shared || lacks(home, &m.original.Record) {
-		return stuckf("its copy was promoted instead; make this side a copy with 'btrlog mirror rejoin'")
+	if !equalAt.IsZero() {
+		_ = m.vouchForOriginal(ctx, equalAt) // without it, the lag is unknown until a mirror's first round
 	}
-	copied, err := m.from.setRole(ctx, &m.original.Record, m.to.copyRole(home))
+	copied, err := m.link.from.setRole(ctx, m.original(), m.link.to.copyRole(home))
 	if err == nil {
-		m.original = copied
+		m.view.original = copied
 	}
+	return err
+}
+
+// vouchForOriginal writes the note that makes the former home a proved copy from its first moment.
+func (m *move) vouchForOriginal(ctx context.Context, equalAt time.Time) error {
+	from, to := m.link.from, m.link.to
+	home := m.replica()
+	theirs, err := to.loadNote(ctx, home.ID)
+	if err != nil {
+		return err
+	}
+	old, err := from.loadNote(ctx, home.ID)
+	if err != nil || old.Term >= home.Role.Term { // another command has finished the move
+		return err
+	}
+
+	note, _ := pairs.Prove(
+		pairs.Noted{Cluster: to.id, Log: home, Note: &theirs},
+		pairs.Noted{Cluster: from.id, Log: m.original(), Note: &old}, m.fenced)
+	if note.Doubt != (protocol.Range{}) {
+		return nil // a mirror must compare those records first
+	}
+	note.Since = time.Now()
+	note.End = m.fenced
+	note.Covered = equalAt
+	note.BySwitch = true
+	_, err = from.storeNote(ctx, home.ID, note)
 	return err
 }
 
 // takeOver fences the copy, and begins its promotion if it ends where the original does.
 func (m *move) takeOver(ctx context.Context) (meta.Log, error) {
+	if m.pair.view.note.Doubt != (protocol.Range{}) { // the pair was opened anew after the last pass
+		if err := m.complete(ctx, nil); err != nil {
+			return meta.Log{}, err
+		}
+	}
+	if err := assert(m.pair.view.note.Doubt == protocol.Range{}, "MR16", m.replica()); err != nil {
+		return meta.Log{}, err
+	}
 	m.close(ctx)
-	fenced, end, err := m.to.fence(ctx, &m.replica.Record)
+	fenced, end, err := m.link.to.fence(ctx, m.replica())
 	if err != nil {
 		return fenced, err
 	}
@@ -237,5 +392,6 @@ func (m *move) takeOver(ctx context.Context) (meta.Log, error) {
 		return fenced, fmt.Errorf("%w: the copy ends at LSN %d and the original at %d, or the copy is broken",
 			btrlog.ErrUnavailable, end, m.fenced)
 	}
-	return m.to.beginPromotion(ctx, &fenced.Record, meta.Role{Shared: end, Next: end + 1})
+	role := meta.Role{Term: fenced.Record.Role.Term + 1, Shared: end, Next: end + 1}
+	return m.link.to.beginPromotion(ctx, &fenced.Record, role)
 }

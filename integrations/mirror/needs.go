@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/internal/meta/pairs"
 	"github.com/btrlog/btrlog/own"
 )
 
@@ -39,10 +40,10 @@ func (l *leader) until(ctx context.Context, holds func(*table) bool) error {
 
 // barrier is one round's wait for the logs that its records need.
 type barrier struct {
-	*leader
-	ctx  context.Context // of the leader
-	self *entry
-	need *own.Need
+	leader *leader
+	ctx    context.Context // of the leader
+	self   *entry
+	need   *own.Need
 	// at is later than the commits of the round's records.
 	at time.Time
 	// blocker names a log that is still behind.
@@ -55,7 +56,7 @@ func (b *barrier) await(ctx context.Context, isNew bool) error {
 	defer cancel()
 	err := b.findLogs(ctx)
 	if err == nil {
-		err = b.until(ctx, b.haveRecords)
+		err = b.leader.until(ctx, b.haveRecords)
 	}
 	if err == nil && isNew && b.need.Indexes {
 		err = b.awaitUpkeep(ctx)
@@ -71,11 +72,11 @@ func (b *barrier) findLogs(ctx context.Context) error {
 	if !b.need.Unopened {
 		brief, cancel := context.WithTimeout(ctx, readPatience)
 		defer cancel()
-		if b.until(brief, b.knowsLogs) == nil {
+		if b.leader.until(brief, b.knowsLogs) == nil {
 			return nil
 		}
 	}
-	return b.scanOriginals(ctx, b.need.Prefix)
+	return b.leader.scanOriginals(ctx, b.need.Prefix)
 }
 
 // knowsLogs reports whether each log that may lack records was read after b.at. A log can become a
@@ -86,7 +87,7 @@ func (b *barrier) knowsLogs(t *table) bool {
 		if !b.mayMatter(e, work) {
 			continue
 		}
-		needed := b.need.Match(e.info(e.name))
+		needed := b.need.Match(e.info())
 		if needed {
 			b.hurry(e, work)
 		}
@@ -98,7 +99,7 @@ func (b *barrier) knowsLogs(t *table) bool {
 func (b *barrier) haveRecords(t *table) bool {
 	b.blocker = ""
 	for e, work := range t.busy {
-		if b.mayMatter(e, work) && (e.readAt.IsZero() || b.need.Match(e.info(e.name))) {
+		if b.mayMatter(e, work) && (e.readAt.IsZero() || b.need.Match(e.info())) {
 			b.hurry(e, work)
 			b.blocker = e.name
 		}
@@ -110,13 +111,16 @@ func (b *barrier) haveRecords(t *table) bool {
 func (b *barrier) isReported(t *table) bool { return t.scanned && !t.coverage.all().Before(b.at) }
 
 func (b *barrier) mayMatter(e *entry, work *work) bool {
+	if b.need.Partial && work.halted == pairs.CopyDeleted { // it will never arrive, and has its own alert
+		return false
+	}
 	behind := work.behind && work.covered.Before(b.at)
-	return e != b.self && behind && (e.followed || e.id == 0) && strings.HasPrefix(e.name, b.need.Prefix)
+	return e != b.self && behind && (e.followed || e.summary.id == 0) && strings.HasPrefix(e.name, b.need.Prefix)
 }
 
 // hurry gets a log a round that begins after b.at, unless it has one or has a problem.
 func (b *barrier) hurry(e *entry, work *work) {
-	b.start(b.ctx, e, work)
+	b.leader.start(b.ctx, e, work)
 	if work.began.Before(b.at) && work.problem == nil {
 		work.again = true
 		work.rescanned = false
@@ -127,18 +131,11 @@ func (b *barrier) hurry(e *entry, work *work) {
 
 // awaitUpkeep waits until the needed logs' indexes were copied after b.at.
 func (b *barrier) awaitUpkeep(ctx context.Context) error {
-	var needed []*entry
-	b.mu.Lock()
-	for _, e := range b.table.logs {
-		if e != b.self && e.followed && strings.HasPrefix(e.name, b.need.Prefix) && b.need.Match(e.info(e.name)) {
-			needed = append(needed, e)
-			work := b.table.touch(e)
-			signal(work.upkeep)
-			b.start(b.ctx, e, work)
-		}
+	needed, err := b.beginUpkeep()
+	if err != nil {
+		return err
 	}
-	b.mu.Unlock()
-	return b.until(ctx, func(t *table) bool {
+	return b.leader.until(ctx, func(t *table) bool {
 		for _, e := range needed {
 			if work := t.busy[e]; work != nil && work.keptUp.Before(b.at) {
 				b.blocker = e.name
@@ -147,4 +144,26 @@ func (b *barrier) awaitUpkeep(ctx context.Context) error {
 		}
 		return true
 	})
+}
+
+// beginUpkeep returns the needed logs. It refuses one whose home is elsewhere, because its objects
+// here are not the ones that the source has.
+func (b *barrier) beginUpkeep() (needed []*entry, _ error) {
+	l := b.leader
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for _, e := range l.table.logs {
+		if e.summary.id == 0 || !refersTo(b.self.name, b.need, e.info()) {
+			continue
+		}
+		if !e.followed {
+			why := pairs.SharedThere.Advice(pairs.Places{Source: l.link.from.home})
+			return nil, &stuck{cause: pairs.SharedThere, why: why + "; the other log is " + e.name}
+		}
+		needed = append(needed, e)
+		work := l.table.touch(e)
+		signal(work.upkeep)
+		l.start(b.ctx, e, work)
+	}
+	return needed, nil
 }

@@ -15,7 +15,7 @@ import (
 )
 
 const (
-	// objectTimeout limits the transfer of one object.
+	// objectTimeout limits a stall in the transfer of one object.
 	objectTimeout = 10 * time.Minute
 	// objectsAtOnce is how many objects of one log are on their way at the same time.
 	objectsAtOnce = 8
@@ -66,9 +66,13 @@ func foldersOf(log *meta.LogRecord) []folder {
 	return found
 }
 
-// object is an entry of a listing. Its Key is relative to the cluster's root.
+// object is an entry of a listing.
 type object struct {
-	objstore.Info
+	key      string // relative to the cluster's root
+	etag     string
+	size     int64
+	modified time.Time
+
 	index   bool
 	changes bool // it may be replaced by other content
 }
@@ -82,7 +86,7 @@ func (c *side) objectsOf(ctx context.Context, log *meta.LogRecord, in []folder) 
 	})
 	objects := map[string]object{}
 	for _, o := range slices.Concat(parts...) {
-		objects[o.Key] = o
+		objects[o.key] = o
 	}
 	return objects, err
 }
@@ -102,9 +106,15 @@ func (c *side) listFolder(ctx context.Context, log *meta.LogRecord, f folder) (o
 				return nil, fmt.Errorf("the listing of %s is out of order, or has the key %q", prefix, info.Key)
 			}
 			after = info.Key
-			info.Key = strings.TrimPrefix(info.Key, c.root)
 			index := slices.Contains(f.indexes, name)
-			objects = append(objects, object{Info: info, index: index, changes: index || f.anyChanges})
+			objects = append(objects, object{
+				key:      strings.TrimPrefix(info.Key, c.root),
+				etag:     info.ETag,
+				size:     info.Size,
+				modified: info.Modified,
+				index:    index,
+				changes:  index || f.anyChanges,
+			})
 		}
 		more = page.More && len(page.Objects) > 0
 	}
@@ -123,7 +133,7 @@ type content struct {
 func versionOf(etag string) string { return strconv.FormatUint(uint64(meta.VersionOf(etag)), 16) }
 
 func (l *link) read(ctx context.Context, key, replaces string) (content, error) {
-	ctx, cancel := context.WithTimeout(ctx, objectTimeout)
+	ctx, cancel := objstore.WithStallTimeout(ctx, objectTimeout)
 	defer cancel()
 	body, info, err := objstore.ReadAll(ctx, l.from.store, l.from.root+key, objstore.MaxBodyBytes)
 	return content{key: key, body: body, version: versionOf(info.ETag), replaces: replaces}, asClientError(err)
@@ -132,7 +142,7 @@ func (l *link) read(ctx context.Context, key, replaces string) (content, error) 
 // write is conditional. A mirror that was frozen must not undo what a program has written since
 // the copy was promoted.
 func (l *link) write(ctx context.Context, c content) error {
-	ctx, cancel := context.WithTimeout(ctx, objectTimeout)
+	ctx, cancel := objstore.WithStallTimeout(ctx, objectTimeout)
 	defer cancel()
 	when := objstore.IfAbsent()
 	if c.replaces != "" {
@@ -151,12 +161,12 @@ func (l *link) copyObjects(ctx context.Context, objects []object, has map[string
 	gone := make([]bool, len(objects))
 	err := each(ctx, objects, objectsAtOnce, func(ctx context.Context, i int) error {
 		o := objects[i]
-		release, err := l.memory.reserve(ctx, o.Size)
+		release, err := l.memory.reserve(ctx, o.size)
 		if err != nil {
 			return err
 		}
 		defer release()
-		c, err := l.read(ctx, o.Key, has[o.Key].ETag)
+		c, err := l.read(ctx, o.key, has[o.key].etag)
 		if errors.Is(err, objstore.ErrNotFound) {
 			gone[i] = true
 			return nil
@@ -175,12 +185,12 @@ func (l *link) copyObjects(ctx context.Context, objects []object, has map[string
 // copyLeadingObjects copies the new objects that records may name. An object that is gone by now
 // is no obstacle, because a program deletes one only when a later record has replaced it.
 func (p *pair) copyLeadingObjects(ctx context.Context) error {
-	log := &p.original.Record
+	log := p.original()
 	leading := slices.DeleteFunc(foldersOf(log), func(f folder) bool { return !f.leads })
 	if len(leading) == 0 {
 		return nil
 	}
-	listed, err := p.from.objectsOf(ctx, log, leading)
+	listed, err := p.link.from.objectsOf(ctx, log, leading)
 	if err != nil {
 		return err
 	}
@@ -206,14 +216,14 @@ func (p *pair) copyLeadingObjects(ctx context.Context) error {
 
 // copyMissing leaves out the objects that an earlier mirror or the upkeep has copied.
 func (p *pair) copyMissing(ctx context.Context, objects []object, in []folder) error {
-	has, err := p.to.objectsOf(ctx, &p.original.Record, in)
+	has, err := p.link.to.objectsOf(ctx, p.original(), in)
 	if err != nil {
 		return err
 	}
 	objects = slices.DeleteFunc(objects, func(o object) bool {
-		_, found := has[o.Key]
+		_, found := has[o.key]
 		return found
 	})
-	_, err = p.copyObjects(ctx, objects, nil)
+	_, err = p.link.copyObjects(ctx, objects, nil)
 	return err
 }

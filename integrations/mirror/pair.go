@@ -1,14 +1,16 @@
 package mirror
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"sync"
 	"time"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/internal/base/slowlock"
 	"github.com/btrlog/btrlog/internal/meta"
+	"github.com/btrlog/btrlog/internal/meta/pairs"
 	"github.com/btrlog/btrlog/internal/protocol"
 	"github.com/btrlog/btrlog/own"
 )
@@ -22,14 +24,20 @@ const fewRecords = 16
 // pair is a log and its copy, while records flow between them. After an error, close it and open
 // another. It is not safe for concurrent use.
 type pair struct {
-	*link
-	original, replica meta.Log
-	source, target    *btrlog.Reader
-	out               own.Transcript
-	end               protocol.LSN  // of the copy
-	compared          bool          // the copy's last record was found in the original too
-	breakage          meta.Breakage // what the next round has to report
-	stale             bool          // the two records must be read and reconciled again
+	link           *link
+	view           view
+	source, target *btrlog.Reader
+	out            own.Transcript
+	end            protocol.LSN  // of the copy
+	breakage       meta.Breakage // what the next round has to report
+	stale          bool          // the two records must be read and reconciled again
+
+	// inherited is the comparison that goes on between the rounds, or nil.
+	inherited *proof
+	notedAt   time.Time
+	// The last round has found nothing above completeEnd that was committed before completeAt.
+	completeEnd protocol.LSN
+	completeAt  time.Time
 
 	led  map[string]bool // the keys of the leading objects that the copy is known to have
 	need *own.Need
@@ -37,60 +45,63 @@ type pair struct {
 	needKnown bool
 }
 
-// openPair creates the copy if its record has no id. The original is Writable or Sealed.
-func (l *link) openPair(ctx context.Context, original, replica meta.Log) (_ *pair, err error) {
-	name := original.Record.Name
-	p := &pair{link: l, original: original, replica: replica}
-	if replica.Record.ID == 0 {
+// openPair creates the copy if the view has none. The original is Writable or Sealed.
+func (l *link) openPair(ctx context.Context, v *view) (_ *pair, err error) {
+	p := &pair{link: l, view: *v}
+	if p.replica().ID == 0 {
 		if err := p.create(ctx); err != nil {
 			return nil, err
 		}
 	}
-	if p.source, err = l.from.client.OpenReader(ctx, name); err != nil {
+	if p.source, err = l.from.openReader(ctx, p.original()); err != nil {
 		return nil, err
 	}
-	if p.target, err = l.to.client.OpenReader(ctx, name); err != nil {
+	if p.target, err = l.to.openReader(ctx, p.replica()); err != nil {
 		return nil, err
 	}
-	if id := btrlog.LogID(original.Record.ID); p.source.ID() != id || p.target.ID() != id {
-		return nil, fmt.Errorf("%w: log %s was deleted, and its name belongs to a new log", btrlog.ErrFenced, name)
-	}
-	end, err := own.SettledTail(ctx, l.to.asMirror(&p.replica.Record), p.target, settleAfter)
+	end, err := own.SettledTail(ctx, l.to.asMirror(p.replica()), p.target, settleAfter)
 	if err != nil {
 		return nil, err
 	}
-	p.end = max(protocol.LSN(end), p.replica.Record.TrimBefore-1)
-	if err := p.reconcile(ctx); err != nil {
+	p.end = max(protocol.LSN(end), p.replica().TrimBefore-1)
+	if err := p.reconcile(ctx, true); err != nil {
 		return nil, err
 	}
-	p.out = own.Transcript{Client: l.to.asMirror(&p.replica.Record), Log: p.target.Info()}
+	p.out = own.Transcript{Client: l.to.asMirror(p.replica()), Log: p.target.Info()}
 	return p, nil
 }
 
+func (p *pair) original() *meta.LogRecord { return &p.view.original.Record }
+func (p *pair) replica() *meta.LogRecord  { return &p.view.replica.Record }
+
 func (p *pair) create(ctx context.Context) (err error) {
-	role := p.from.copyRole(&p.original.Record)
-	role.Term = p.term()
+	if err := p.link.to.admitRoles(ctx); err != nil {
+		return err
+	}
+	role := p.link.from.copyRole(p.original())
+	role.Term = unsealed(p.view).original.Record.Role.Term
 	role.Broken = meta.Seeding
-	p.replica, err = limited(ctx, func(ctx context.Context) (meta.Log, error) {
-		return p.to.catalog.CreateCopy(ctx, &p.original.Record, role)
+	p.view.replica, err = limited(ctx, func(ctx context.Context) (meta.Log, error) {
+		return p.link.to.catalog.CreateCopy(ctx, p.original(), role)
 	})
 	if errors.Is(err, meta.ErrDeleted) {
-		return stuckf("its copy was deleted, and a cluster never reuses the id of a log; " +
-			"use 'btrlog log copy' to give the original a new id")
+		return p.link.stuckBy(pairs.CopyDeleted, &p.view)
 	}
-	if err == nil && p.replica.Record.Role.Kind != meta.Copy {
-		err = fmt.Errorf("%w: the copy of log %s has got another role", btrlog.ErrFenced, p.original.Record.Name)
+	if err == nil && p.replica().Role.Kind != meta.Copy {
+		err = fmt.Errorf("%w: the copy of log %s has got another role", btrlog.ErrFenced, p.original().Name)
 	}
 	return err
 }
 
-// term returns the term in which the original's records were written.
-func (p *pair) term() uint64 {
-	role := p.original.Record.Role
+// unsealed returns a view as it was before a switch sealed the original. Its term is the one in
+// which the original's records were written.
+func unsealed(v view) *view {
+	role := &v.original.Record.Role
 	if role.Kind == meta.Sealed {
-		return role.Term - 1
+		role.Kind = meta.Writable
+		role.Term--
 	}
-	return role.Term
+	return &v
 }
 
 func (p *pair) close(ctx context.Context) { p.out.Close(ctx) }
@@ -104,37 +115,65 @@ func (p *pair) adopt(ctx context.Context, end protocol.LSN) {
 	}
 }
 
-// reconcile brings the copy's record in line with the original's.
-func (p *pair) reconcile(ctx context.Context) (err error) {
-	original := p.original.Record
-	original.Role.Term = p.term()
-	if _, found := surplus(&original, &p.replica.Record, p.end); found {
-		return errSurplus
+// facts returns what the pair knows, for pairs.Classify.
+func (p *pair) facts() *pairs.Pair {
+	facts := p.link.facts(unsealed(p.view))
+	facts.Copy.End = p.end
+	facts.Copy.HasEnd = true
+	return facts
+}
+
+// reconcile brings the copy's note and record in line with the original's, or returns the state
+// that forbids it. With opening, it also compares the copy's last record.
+func (p *pair) reconcile(ctx context.Context, opening bool) (err error) {
+	cause := pairs.Classify(p.facts())
+	if hasCopyToProve(cause) && (opening || !pairs.Describes(&p.view.note, p.original())) {
+		if err := p.prove(ctx, opening); err != nil {
+			return err
+		}
+		cause = pairs.Classify(p.facts())
 	}
-	role := p.replica.Record.Role
-	incomplete := lacks(&original, &p.replica.Record)
+	if cause == pairs.GivenUp {
+		if err := p.noteSurplus(ctx); err != nil {
+			return err
+		}
+	}
+	if !cause.Flows() {
+		return p.link.stuckBy(cause, &p.view)
+	}
+
+	from, to := p.link.from, p.link.to
+	original := &unsealed(p.view).original.Record
+	role := p.replica().Role
+	incomplete := pairs.Lacks(original, p.replica())
 	// The term must rise before the first record of the new term, or that would pass for surplus.
-	if role.Term != original.Role.Term || role.Cluster != p.from.id || role.Orphan ||
+	if role.Term != original.Role.Term || role.Cluster != from.id || role.Orphan ||
 		incomplete && role.Broken != meta.Incomplete {
-		p.replica, err = p.to.amendRole(ctx, &p.replica.Record, func(role *meta.Role) {
+		p.view.replica, err = to.amendRole(ctx, p.replica(), func(role *meta.Role) {
 			role.Term = original.Role.Term
 			role.Next = max(role.Next, original.Role.Next)
-			role.Cluster = p.from.id
-			role.Home = p.from.home
+			role.Cluster = from.id
+			role.Home = from.home
 			role.Orphan = false
 			if incomplete {
-				role.Broken = meta.Incomplete
+				markIncomplete(role, original, p.replica())
 			}
 		})
 		if err != nil {
 			return err
 		}
 	}
-	p.breakage = p.replica.Record.Role.Broken
-	p.replica, err = limited(ctx, func(ctx context.Context) (meta.Log, error) {
-		return p.to.catalog.Imitate(ctx, p.replica, &original)
+	p.breakage = p.replica().Role.Broken
+	p.view.replica, err = limited(ctx, func(ctx context.Context) (meta.Log, error) {
+		return to.catalog.Imitate(ctx, p.view.replica, original)
 	})
 	return err
+}
+
+// markIncomplete also notes how much of the copy a promotion can keep.
+func markIncomplete(role *meta.Role, original, replica *meta.LogRecord) {
+	role.Broken = meta.Incomplete
+	role.Intact = cmp.Or(role.Intact, pairs.Intact(original, replica))
 }
 
 // sighting is an end of the original.
@@ -159,28 +198,33 @@ func (p *pair) readTail(ctx context.Context, ahead *sighting) (s sighting, err e
 	} else if s, err = p.sight(ctx); err != nil {
 		return s, err
 	}
-	if p.stale || !p.source.Info().Updated.Equal(p.original.Record.Updated) {
+	if p.stale || !p.source.Info().Updated.Equal(p.original().Updated) {
 		if err := p.refresh(ctx); err != nil {
 			return s, err
 		}
 		// The tail must be later than the record, whose trim point the copy is about to note.
 		s, err = p.sight(ctx)
 	}
-	s.tail = max(s.tail, p.original.Record.TrimBefore-1)
+	s.tail = max(s.tail, p.original().TrimBefore-1)
 	return s, err
 }
 
 // refresh reads and reconciles the two records.
 func (p *pair) refresh(ctx context.Context) (err error) {
-	if p.original, err = p.from.reload(ctx, &p.original.Record); err != nil {
+	if p.view.original, err = p.link.from.reload(ctx, p.original()); err != nil {
 		return err
 	}
-	if p.replica, err = p.to.reload(ctx, &p.replica.Record); err != nil {
+	if p.view.replica, err = p.link.to.reload(ctx, p.replica()); err != nil {
 		return err
+	}
+	if p.stale { // another program may have been at work on the copy
+		if p.view.note, err = p.link.to.loadNote(ctx, p.replica().ID); err != nil {
+			return err
+		}
 	}
 	p.needKnown = false
 	p.stale = false
-	return p.reconcile(ctx)
+	return p.reconcile(ctx, false)
 }
 
 // gate is what a round does between the objects and the records.
@@ -195,10 +239,13 @@ type gate struct {
 
 // copyThrough completes a round.
 func (p *pair) copyThrough(ctx context.Context, tail protocol.LSN, g gate) error {
-	if tail < p.end {
-		return errDiverged
+	facts := p.facts()
+	facts.Source.End = tail
+	facts.Source.HasEnd = true
+	if tail < p.end && !pairs.Classify(facts).Flows() { // the next open finds the first such record
+		return fmt.Errorf("%w: log %s has lost records", btrlog.ErrFenced, p.original().Name)
 	}
-	if p.end+1 < p.original.Record.TrimBefore {
+	if p.end+1 < p.original().TrimBefore {
 		if err := p.seed(ctx); err != nil {
 			return err
 		}
@@ -221,13 +268,13 @@ func (p *pair) copyThrough(ctx context.Context, tail protocol.LSN, g gate) error
 // seed lets the copy go on at the original's oldest record. Its own records stay until the trim is
 // due, because that trim may be a mistake.
 func (p *pair) seed(ctx context.Context) (err error) {
-	trimmed := lastTrimmed(&p.original.Record)
+	trimmed := lastTrimmed(p.original())
 	// The mirror's own gaps are not in the record that it has.
-	if p.replica, err = p.to.reload(ctx, &p.replica.Record); err != nil {
+	if p.view.replica, err = p.link.to.reload(ctx, p.replica()); err != nil {
 		return err
 	}
-	intact := lastRecord(&p.replica.Record, 1, p.end)
-	p.replica, err = p.to.amendRole(ctx, &p.replica.Record, func(role *meta.Role) {
+	intact := pairs.LastRecord(p.replica(), 1, p.end)
+	p.view.replica, err = p.link.to.amendRole(ctx, p.replica(), func(role *meta.Role) {
 		if role.Broken == "" {
 			role.Broken = meta.LostPlace
 			role.Intact = intact
@@ -238,36 +285,41 @@ func (p *pair) seed(ctx context.Context) (err error) {
 		return err
 	}
 	p.out.Close(ctx)
-	if err := p.to.discard(ctx, &p.replica.Record, protocol.Lost{From: p.end + 1, To: trimmed.LSN}); err != nil {
+	if err := p.link.to.discard(ctx, p.replica(), protocol.Lost{From: p.end + 1, To: trimmed.LSN}); err != nil {
 		return err
 	}
 	p.end = trimmed.LSN
-	p.breakage = p.replica.Record.Role.Broken
-	p.compared = true
-	p.replica, err = p.to.reload(ctx, &p.replica.Record)
+	p.breakage = p.replica().Role.Broken
+	p.view.replica, err = p.link.to.reload(ctx, p.replica())
 	return err
 }
 
 // trimBareSeed trims the gap with which a copy begins, if no record lies before it.
 func (p *pair) trimBareSeed(ctx context.Context) error {
-	replica := &p.replica.Record
+	replica := p.replica()
 	seed := replica.Role.Seed
-	if seed.LSN < replica.TrimBefore || seed.LSN > p.end || lastRecord(replica, 1, seed.LSN) != 0 {
+	if seed.LSN < replica.TrimBefore || seed.LSN > p.end || pairs.LastRecord(replica, 1, seed.LSN) != 0 {
 		return nil
 	}
-	trimmed, err := p.to.trim(ctx, replica, seed)
+	trimmed, err := p.link.to.trim(ctx, replica, seed)
 	if errors.Is(err, btrlog.ErrHeld) { // by a reader of the copy; the upkeep tries again
 		return nil
 	}
 	if err == nil {
-		p.replica = trimmed
+		p.view.replica = trimmed
 	}
 	return err
 }
 
 // transfer appends the original's records up to its tail.
 func (p *pair) transfer(ctx context.Context, tail protocol.LSN, g gate) error {
-	prepared := sync.OnceValue(func() error { return p.prepare(ctx, g) })
+	proved := p.view.note.Source == p.link.from.id && pairs.Describes(&p.view.note, p.original()) &&
+		(p.view.note.Doubt == protocol.Range{} || p.view.note.Inherited)
+	if err := assert(proved, "MR16", p.replica()); err != nil {
+		return err
+	}
+
+	prepared := slowlock.OnceValue(func() error { return p.prepare(ctx, g) })
 	defer func() { _ = prepared() }() // it must not outlive the round
 	if g.transfers == nil || tail-p.end <= fewRecords {
 		go func() { _ = prepared() }() // the first records cross the link meanwhile
@@ -281,14 +333,18 @@ func (p *pair) transfer(ctx context.Context, tail protocol.LSN, g gate) error {
 		}
 		defer g.transfers.give()
 	}
+	out := outlet{pair: p}
 	next := btrlog.LSN(p.end + 1)
 	skip := func(lost btrlog.LostRange) error {
 		if err := prepared(); err != nil {
 			return err
 		}
 		// A newer gap may belong to a term that the copy has not taken over yet.
-		if _, known := p.original.Record.LostRanges().At(protocol.LSN(next)); !known {
-			return fmt.Errorf("%w: log %s has got a new gap", btrlog.ErrFenced, p.original.Record.Name)
+		if _, known := p.original().LostRanges().At(protocol.LSN(next)); !known {
+			return fmt.Errorf("%w: log %s has got a new gap", btrlog.ErrFenced, p.original().Name)
+		}
+		if err := out.flush(ctx); err != nil {
+			return err
 		}
 		lost.From = next
 		next = lost.To + 1
@@ -299,14 +355,17 @@ func (p *pair) transfer(ctx context.Context, tail protocol.LSN, g gate) error {
 			err = prepared()
 		}
 		if err == nil {
-			err = p.out.Append(ctx, r)
+			err = out.add(ctx, r)
 		}
 		if err != nil {
 			return err
 		}
 		next = r.LSN + 1
-		p.counters.records.Add(1)
-		p.counters.recordBytes.Add(int64(len(r.Data)))
+		p.link.counters.records.Add(1)
+		p.link.counters.recordBytes.Add(int64(len(r.Data)))
+	}
+	if err := out.flush(ctx); err != nil {
+		return err
 	}
 	if err := p.out.Sync(ctx); err != nil {
 		return err
@@ -317,9 +376,6 @@ func (p *pair) transfer(ctx context.Context, tail protocol.LSN, g gate) error {
 
 // prepare makes sure that the copy has all that the next records may need.
 func (p *pair) prepare(ctx context.Context, g gate) error {
-	if err := p.compare(ctx); err != nil {
-		return err
-	}
 	if err := p.copyLeadingObjects(ctx); err != nil {
 		return err
 	}
@@ -330,47 +386,21 @@ func (p *pair) prepare(ctx context.Context, g gate) error {
 	return g.await(ctx, p.need, isNew)
 }
 
-// compare checks once that the copy ends with a record of the original.
-func (p *pair) compare(ctx context.Context) error {
-	last := lastRecord(&p.replica.Record, p.original.Record.TrimBefore, p.end)
-	if p.compared || last == 0 {
-		p.compared = true
-		return nil
-	}
-	err := sameRecord(ctx, p.source, p.target, last)
-	p.compared = err == nil
-	return err
-}
-
 func (p *pair) findNeed(ctx context.Context) (err error) {
 	if !p.needKnown {
-		p.need, err = p.needOf(ctx, p.source)
+		p.need, err = p.link.from.needOf(ctx, p.source)
 		p.needKnown = err == nil
 	}
 	return err
 }
 
-// needOf returns the logs to which the records of a log refer, or nil.
-func (l *link) needOf(ctx context.Context, source *btrlog.Reader) (*own.Need, error) {
-	site := own.Site{Client: l.from.client, Info: source.Info(), Reader: source}
-	for _, format := range l.formats {
-		if format.Needs == nil {
-			continue
-		}
-		if need, err := format.Needs(ctx, site); need != nil || err != nil {
-			return need, err
-		}
-	}
-	return nil, nil
-}
-
 // noteTrim remembers how far the original was trimmed when it had no more than the copy. If the
 // copy is promoted, the former home is a whole copy unless it has trimmed further.
 func (p *pair) noteTrim(ctx context.Context) (err error) {
-	point := p.original.Record.TrimBefore
-	if point <= max(p.replica.Record.Role.Trimmed, p.replica.Record.TrimBefore) {
+	point := p.original().TrimBefore
+	if point <= max(p.replica().Role.Trimmed, p.replica().TrimBefore) {
 		return nil
 	}
-	p.replica, err = p.to.amendRole(ctx, &p.replica.Record, func(role *meta.Role) { role.Trimmed = point })
+	p.view.replica, err = p.link.to.amendRole(ctx, p.replica(), func(role *meta.Role) { role.Trimmed = point })
 	return err
 }

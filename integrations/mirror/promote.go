@@ -2,6 +2,7 @@ package mirror
 
 import (
 	"context"
+	"fmt"
 	"slices"
 	"time"
 
@@ -28,6 +29,9 @@ type Promoted struct {
 	Covered time.Time
 	// Warning, if not empty, says why the log may lack more.
 	Warning string
+	// Holds names the holds that keep LSNs of the gap, separated by commas. They do not stop a
+	// promotion, and their readers will meet that gap.
+	Holds string
 }
 
 func skipped(role meta.Role) protocol.Lost {
@@ -38,40 +42,48 @@ func skipped(role meta.Role) protocol.Lost {
 // gets a gap, as after a restore, for the records that it may lack. The former home's writers are
 // not fenced until a mirror or [Rejoin] reaches it.
 //
-// Promote also takes back a log that is sealed. It leaves out the copies of deleted logs, unless
-// o.Logs has their very names. It is safe to repeat, also after a crash.
+// Promote also takes the copies that belong with the chosen ones, and its plan names the logs that
+// have no copy. It takes back a log that is sealed, with all that belong with it. It leaves out the
+// copies of deleted logs, unless o.Logs has their very names. It is safe to repeat, also after a
+// crash.
 func Promote(ctx context.Context, client *btrlog.Client, o Options) ([]Promoted, error) {
-	c, err := openSide(ctx, client)
+	if o.MaxLoss < 0 {
+		return nil, fmt.Errorf("%w: the limit of a loss must not be negative", btrlog.ErrInvalid)
+	}
+	c, err := openSide(ctx, client, o.Formats)
 	if err != nil {
 		return nil, err
 	}
-	logs, err := c.chosen(ctx, o.Logs)
+	planner := promotion{side: c, options: &o}
+	logs, err := planner.plan(ctx)
 	if err != nil {
-		return nil, err
+		return nil, fmt.Errorf("nothing was changed: %w", err)
 	}
-	logs = slices.DeleteFunc(logs, func(log meta.Log) bool {
-		role := log.Record.Role
-		return role == meta.Role{} || role.Orphan && !slices.Contains(o.Logs, log.Record.Name)
-	})
-	reports, err := c.reports(ctx)
-	if err != nil {
-		return nil, err
-	}
+
 	done := make([]Promoted, len(logs))
 	for i := range logs {
-		log := &logs[i].Record
+		log := logs[i].log
 		done[i] = Promoted{Log: log.Name, Already: log.Role.Kind == meta.Writable, Deleted: log.Role.Orphan}
 		if !done[i].Already {
-			done[i].Covered, done[i].Warning = age(reports, log)
+			done[i].Covered, done[i].Warning = logs[i].completeness()
 		}
 	}
-	// This call may be killed before its result, and the next one cannot tell how old a copy was.
-	o.step("promoting %s%s", countLogs(len(logs)), describeOldest(done))
+	promote := c.forecastPromotion
+	pending := slices.DeleteFunc(slices.Clone(done), func(p Promoted) bool { return p.Already })
+	if !o.DryRun && len(pending) > 0 {
+		promote = c.promote
+		// This call may be killed before its result, and the next one cannot tell how old a copy
+		// was.
+		o.step("promoting %s%s", countLogs(len(pending)), describeOldest(pending))
+		if err := planner.sealRest(ctx); err != nil {
+			return nil, err
+		}
+	}
 	// One log that cannot be opened must not keep the others from their writers.
 	failures := make([]error, len(logs))
 	err = each(ctx, logs, logsAtOnce, func(ctx context.Context, i int) error {
-		log := &logs[i].Record
-		failures[i] = about(log.Name, despiteRaces(ctx, func() error { return c.promote(ctx, log, &done[i]) }))
+		log := logs[i].log
+		failures[i] = about(log.Name, despiteRaces(ctx, func() error { return promote(ctx, log, &done[i]) }))
 		return nil
 	})
 	done = slices.DeleteFunc(done, func(p Promoted) bool { return p.Next == 0 })
@@ -80,30 +92,11 @@ func Promote(ctx context.Context, client *btrlog.Client, o Options) ([]Promoted,
 
 // describeOldest says up to when all logs are complete. It returns "" if that is unknown for any.
 func describeOldest(logs []Promoted) string {
-	if len(logs) == 0 {
-		return ""
-	}
 	oldest := slices.MinFunc(logs, func(a, b Promoted) int { return a.Covered.Compare(b.Covered) })
 	if oldest.Covered.IsZero() {
 		return ""
 	}
 	return ", complete up to " + oldest.Covered.UTC().Format(time.RFC3339)
-}
-
-// age returns up to when a copy is known to be complete, and a warning if it is broken.
-func age(reports []meta.MirrorReport, log *meta.LogRecord) (covered time.Time, warning string) {
-	switch {
-	case log.Role.Kind == meta.Sealed:
-		return covered, "it was sealed here; if the other cluster has opened it, it lacks all that was written there"
-	case log.Role.Intact != 0:
-		return covered, "it had lost its place, so it ends where that happened"
-	case log.Role.Broken != "":
-		return covered, "it may be unusable: " + explain(log.Role.Broken)
-	case log.Role.Orphan:
-		return covered, "its original was deleted"
-	}
-	covered, _, _ = coveredBy(reports, log)
-	return covered, ""
 }
 
 func (c *side) promote(ctx context.Context, chosen *meta.LogRecord, done *Promoted) error {
@@ -129,9 +122,30 @@ func (c *side) promote(ctx context.Context, chosen *meta.LogRecord, done *Promot
 			return err
 		}
 	}
-	done.Last = btrlog.LSN(log.Record.Role.Shared)
-	done.Next = btrlog.LSN(log.Record.Role.Next)
+	done.note(&log.Record, log.Record.Role)
 	return nil
+}
+
+// forecastPromotion is promote for a dry run.
+func (c *side) forecastPromotion(ctx context.Context, log *meta.LogRecord, done *Promoted) error {
+	role := log.Role
+	if role.Kind == meta.Copy || role.Kind == meta.Sealed {
+		_, end, err := c.endOf(ctx, log)
+		if err != nil {
+			return err
+		}
+		role = promotedRole(role, end)
+	}
+	done.note(log, role)
+	return nil
+}
+
+func (p *Promoted) note(log *meta.LogRecord, role meta.Role) {
+	p.Last = btrlog.LSN(role.Shared)
+	p.Next = btrlog.LSN(role.Next)
+	if gap := skipped(role); !p.Already && gap.From <= gap.To {
+		p.Holds = holdsThrough(log, gap.To)
+	}
 }
 
 // fixEnd fences the mirror, and decides which LSNs a promotion skips.
@@ -140,10 +154,23 @@ func (c *side) fixEnd(ctx context.Context, seen *meta.LogRecord) (meta.Log, erro
 	if err != nil {
 		return log, err
 	}
-	was := log.Record.Role
-	role := meta.Role{Shared: end, Next: max(end+1, was.Next) + promotionSkip, Seed: was.Seed, Trimmed: was.Trimmed}
-	if was.Kind == meta.Sealed { // the other cluster may have skipped from here too
+	return c.beginPromotion(ctx, &log.Record, promotedRole(log.Record.Role, end))
+}
+
+// promotedRole says where the new term of a log begins that ends at the given LSN.
+func promotedRole(was meta.Role, end protocol.LSN) meta.Role {
+	role := meta.Role{
+		Term:    was.Term + 1,
+		Shared:  end,
+		Next:    max(end+1, was.Next) + promotionSkip,
+		Seed:    was.Seed,
+		Trimmed: was.Trimmed,
+	}
+	if was.Kind == meta.Sealed {
+		// The other cluster may have skipped from here too, even from the term in which a
+		// cancellation has closed it. The higher LSNs must have the higher term (MR10).
 		role.Next += promotionSkip
+		role.Term += 2
 	}
 	switch {
 	case was.Intact != 0: // the new seed is unfinished, so the old records are the better prefix
@@ -153,5 +180,5 @@ func (c *side) fixEnd(ctx context.Context, seen *meta.LogRecord) (meta.Log, erro
 	case was.Seed.LSN > end: // the mirror has died before it skipped the trimmed records
 		role.Seed = protocol.Mark{}
 	}
-	return c.beginPromotion(ctx, &log.Record, role)
+	return role
 }

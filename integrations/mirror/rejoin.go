@@ -8,6 +8,7 @@ import (
 
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/internal/meta"
+	"github.com/btrlog/btrlog/internal/meta/pairs"
 	"github.com/btrlog/btrlog/internal/protocol"
 )
 
@@ -26,11 +27,25 @@ type Rejoined struct {
 	Already bool
 	// Warning, if not empty, says why the copy is not whole yet.
 	Warning string
+	// From and To enclose the records that it has given up. Both are zero if there were none.
+	From, To btrlog.LSN
+	// Holds names the holds that kept any of those, separated by commas. They do not stop a rejoin.
+	Holds string
+}
+
+// note adds a range that a log gives up. The log ends at the given LSN.
+func (r *Rejoined) note(log *meta.LogRecord, lost protocol.Lost, end protocol.LSN) {
+	if r.From == 0 || btrlog.LSN(lost.From) < r.From {
+		r.From = btrlog.LSN(lost.From)
+	}
+	r.To = max(r.To, btrlog.LSN(min(lost.To, end)))
+	r.Holds = holdsThrough(log, protocol.LSN(r.To))
 }
 
 // Rejoin makes the former home of promoted logs a copy of their new home. It seals each log there,
-// passes the records that only it has to save, and then gives them up. It also lets a copy follow
-// a loss that was accepted at its home.
+// passes the records that only it has to save, and then gives them up. It does the same for a copy
+// that has diverged. It also takes the logs that belong with the chosen ones. It leaves a log that
+// only the former home has, and names it in the plan.
 //
 // The function save must not return before the records are durable. It may be called for several
 // logs at once, and again for the same records after a crash. Rejoin is safe to repeat.
@@ -41,20 +56,19 @@ func Rejoin(
 	if err != nil {
 		return nil, err
 	}
-	if err := l.to.admitRoles(ctx); err != nil {
-		return nil, err
-	}
-	logs, err := l.from.chosen(ctx, o.Logs)
+	r := rejoiner{link: l, options: &o, save: save, saves: make(slots, transfersAtOnce)}
+	done, err := r.plan(ctx)
 	if err != nil {
-		return nil, err
+		return nil, fmt.Errorf("nothing was changed: %w", err)
 	}
-	logs = slices.DeleteFunc(logs, func(log meta.Log) bool { return log.Record.Role.Kind != meta.Writable })
-	o.step("comparing %s", countLogs(len(logs)))
-	done := make([]Rejoined, len(logs))
-	failures := make([]error, len(logs))
-	r := rejoiner{link: l, save: save, saves: make(slots, transfersAtOnce)}
-	err = each(ctx, logs, logsAtOnce, func(ctx context.Context, i int) error {
-		name := logs[i].Record.Name
+	if o.DryRun || len(done) == 0 {
+		return done, nil
+	}
+
+	o.step("rejoining %s", countLogs(len(done)))
+	failures := make([]error, len(done))
+	err = each(ctx, done, logsAtOnce, func(ctx context.Context, i int) error {
+		name := done[i].Log
 		failures[i] = about(name, despiteRaces(ctx, func() (err error) {
 			done[i], err = r.rejoin(ctx, name)
 			return err
@@ -66,94 +80,128 @@ func Rejoin(
 }
 
 type rejoiner struct {
-	*link
-	save  func(context.Context, Surplus) error
-	saves slots
+	link    *link
+	options *Options
+	save    func(context.Context, Surplus) error
+	saves   slots
 }
 
-// rejoin returns the zero Rejoined for a log that the former home never had.
+// admit returns an error unless the view's original may be the home of its replica.
+func (r *rejoiner) admit(cause pairs.Cause, v *view) error {
+	home, former := v.original.Record.Role, v.replica.Record.Role
+	switch {
+	case home.Kind != meta.Writable, former.Kind == meta.Promoting && former.Term >= home.Term:
+		return r.link.stuckBy(pairs.Unfinished, v)
+	case former.Term > home.Term:
+		return stuckf("%s is not its newer home; are the two sides swapped?", r.link.from.home)
+	case isRival(cause) && !r.options.Overrule:
+		return r.link.stuckBy(cause, v)
+	}
+	return nil
+}
+
+// hasRejoined reports whether a rejoin has nothing left to do, also after one that has died.
+func hasRejoined(cause pairs.Cause, v *view) bool {
+	role := v.replica.Record.Role
+	unmarked := cause == pairs.Incomplete && role.Broken != meta.Incomplete
+	return cause.Flows() && role.Term == v.original.Record.Role.Term && !unmarked
+}
+
+// isRival reports whether two homes of a log have the same term.
+func isRival(cause pairs.Cause) bool { return cause == pairs.TwoEqualHomes || cause == pairs.OtherHome }
+
+// rejoin returns the zero Rejoined for a log that either side has deleted meanwhile.
 func (r *rejoiner) rejoin(ctx context.Context, name string) (Rejoined, error) {
-	original, replica, err := r.loadBoth(ctx, name)
-	home := &original.Record
-	switch role := replica.Record.Role; {
-	case err != nil, replica.Record.ID == 0, replica.Record.ID != home.ID:
+	l := r.link
+	v, err := l.view(ctx, name)
+	if err != nil || v.replica.Record.ID == 0 || v.replica.Record.ID != v.original.Record.ID {
 		return Rejoined{}, err
-	case home.Role.Kind != meta.Writable, role.Kind == meta.Promoting && role.Term >= home.Role.Term:
-		return Rejoined{}, errUnfinished
-	case role.Term > home.Role.Term, role.Term == home.Role.Term && role.Kind == meta.Writable:
-		return Rejoined{}, stuckf("%s is not its newer home, so nothing was changed; are the two sides swapped?",
-			r.from.home)
-	case role.Term < home.Role.Term:
-		if replica, err = r.to.seal(ctx, &replica.Record, r.from, home.Role); err != nil {
+	}
+	home := &v.original.Record
+	cause, _, err := l.examine(ctx, v)
+	if err == nil {
+		err = r.admit(cause, v)
+	}
+	if err != nil {
+		return Rejoined{}, err
+	}
+	if hasRejoined(cause, v) { // its mirror is not fenced without need
+		return Rejoined{Log: name, Already: true}, nil
+	}
+
+	if v.replica.Record.Role.Term < home.Role.Term || isRival(cause) {
+		if v.replica, err = l.to.seal(ctx, &v.replica.Record, l.from, home.Role); err != nil {
 			return Rejoined{}, err
 		}
 	}
-	replica, dropped, err := r.dropSurplus(ctx, home, replica)
-	if err != nil {
+	done := Rejoined{Log: name}
+	if err := r.dropSurplus(ctx, v, &done); err != nil {
 		return Rejoined{}, err
 	}
-	done := Rejoined{Log: name, Already: replica.Record.Role.Kind == meta.Copy && !dropped}
-	role := r.rejoinedRole(home, &replica.Record)
+	role := r.rejoinedRole(home, &v.replica.Record)
 	if role.Broken == meta.Incomplete {
-		done.Warning = explain(role.Broken)
+		done.Warning = l.advice(pairs.Incomplete, v)
 	}
-	_, err = r.to.setRole(ctx, &replica.Record, role)
-	if err != nil {
+	if _, err := l.to.setRole(ctx, &v.replica.Record, role); err != nil {
 		return Rejoined{}, err
 	}
 	return done, nil
 }
 
-func (l *link) loadBoth(ctx context.Context, name string) (original, replica meta.Log, err error) {
-	if original, err = l.from.load(ctx, name); err != nil {
-		return original, replica, err
-	}
-	replica, err = l.to.load(ctx, name)
-	return original, replica, err
-}
-
 func (r *rejoiner) rejoinedRole(home, replica *meta.LogRecord) meta.Role {
 	was := replica.Role
-	if was.Kind == meta.Copy {
-		return was
+	role := was
+	if was.Kind != meta.Copy {
+		role = r.link.from.copyRole(home)
+		role.Next = max(role.Next, was.Next)
+		role.Intact = min(was.Intact, home.Role.Shared)
+		role.Seed = was.Seed
+		// Its objects may be ahead of its records, until a mirror has compared them.
+		role.Broken = meta.Seeding
 	}
-	role := r.from.copyRole(home)
-	role.Next = max(role.Next, was.Next)
-	role.Intact = min(was.Intact, home.Role.Shared)
-	role.Seed = was.Seed
-	// Its objects may be ahead of its records, until a mirror has compared them.
-	role.Broken = meta.Seeding
-	if lacks(home, replica) {
-		role.Broken = meta.Incomplete
+	if pairs.Lacks(home, replica) {
+		markIncomplete(&role, home, replica)
 	}
 	return role
 }
 
-// dropSurplus saves and gives up what the home does not have, and reports whether there was any.
-func (r *rejoiner) dropSurplus(
-	ctx context.Context, home *meta.LogRecord, replica meta.Log,
-) (_ meta.Log, dropped bool, _ error) {
-	// A mirror may be at work on a copy, which is not fenced without need.
-	if _, possible := surplus(home, &replica.Record, protocol.MaxLSN); !possible &&
-		replica.Record.Role.Kind == meta.Copy {
-		return replica, false, nil
+// surplusOf returns the next range that a replica must give up, which ends at the given LSN. Those
+// are the records that its home has given up, and then all from the first one that differs.
+func (r *rejoiner) surplusOf(ctx context.Context, v *view, end protocol.LSN) (_ protocol.Lost, found bool, _ error) {
+	if lost, found := pairs.Surplus(&v.original.Record, &v.replica.Record, end); found {
+		return lost, true, nil
 	}
+	p, err := r.link.prove(ctx, v, end, nil)
+	if err == nil {
+		err = p.compareEpochOf(ctx, &v.note)
+	}
+	if err != nil || !p.note.Differs {
+		return protocol.Lost{}, false, err
+	}
+	return protocol.Lost{From: p.note.Doubt.From, To: end}, true, nil
+}
+
+// dropSurplus saves and gives up what the home does not have (MR13), and notes that in done. It
+// leaves the replica's last record in the view.
+func (r *rejoiner) dropSurplus(ctx context.Context, v *view, done *Rejoined) error {
+	to := r.link.to
 	for {
-		fenced, end, err := r.to.fence(ctx, &replica.Record)
+		fenced, end, err := to.fence(ctx, &v.replica.Record)
 		if err != nil {
-			return fenced, dropped, err
+			return err
 		}
-		lost, found := surplus(home, &fenced.Record, end)
+		v.replica = fenced
+		lost, found, err := r.surplusOf(ctx, v, end)
 		if !found {
-			return fenced, dropped, nil
+			return err
 		}
 		if err := r.saveRange(ctx, &fenced.Record, lost.From, min(lost.To, end)); err != nil {
-			return fenced, dropped, fmt.Errorf("its last records were not saved, so it keeps them: %w", err)
+			return fmt.Errorf("its last records were not saved, so it keeps them: %w", err)
 		}
-		if err := r.to.discard(ctx, &fenced.Record, lost); err != nil {
-			return fenced, dropped, err
+		if err := to.discard(ctx, &fenced.Record, lost); err != nil {
+			return err
 		}
-		dropped = true
+		done.note(&fenced.Record, lost, end)
 	}
 }
 
@@ -162,14 +210,14 @@ func (r *rejoiner) saveRange(ctx context.Context, log *meta.LogRecord, from, to 
 		return err
 	}
 	defer r.saves.give()
-	reader, err := r.to.client.OpenReader(ctx, log.Name)
+	reader, err := r.link.to.openReader(ctx, log)
 	if err != nil {
 		return err
 	}
 	s := Surplus{
 		Log:  reader.Info(),
 		From: btrlog.LSN(max(from, log.TrimBefore)),
-		To:   btrlog.LSN(lastRecord(log, from, to)),
+		To:   btrlog.LSN(pairs.LastRecord(log, from, to)),
 	}
 	cross := func(gap btrlog.LostRange) error {
 		// A second call has given them up meanwhile. What it has saved must not get shorter.

@@ -8,14 +8,15 @@ import (
 	"os"
 	"slices"
 	"strings"
-	"sync/atomic"
+	"sync"
 	"time"
 	"unicode"
 
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/internal/meta"
+	"github.com/btrlog/btrlog/internal/meta/pairs"
 	"github.com/btrlog/btrlog/internal/protocol"
-	"github.com/btrlog/btrlog/metrics"
+	"github.com/btrlog/btrlog/own"
 	"github.com/btrlog/btrlog/retry"
 )
 
@@ -26,15 +27,29 @@ const (
 	maxProblemBytes = 600
 	// noticeableLag is the lag from which a report names a log.
 	noticeableLag = 2 * time.Second
+	// maxEnds is how many busy logs have their end in a report. The others have only their notes.
+	maxEnds = 50_000
+	// verifyPatience is how long a report waits for the clusters' ids.
+	verifyPatience = time.Second
+	// unreadyAfter is the time without a stored report from which a mirror is not ready.
+	unreadyAfter = 4 * meta.MirrorReportEvery
 )
 
-// recall reads the previous leader's report, so that a restart does not forget the lag.
-func (l *leader) recall(ctx context.Context, id btrlog.LogID) {
+// recall reads the previous leader's report, so that a restart forgets neither the lag nor how long
+// the delays have run.
+func (l *leader) recall(ctx context.Context) error {
 	previous, err := limited(ctx, func(ctx context.Context) (meta.MirrorReport, error) {
-		return l.to.catalog.LoadMirrorReport(ctx, protocol.LogID(id))
+		return l.link.to.catalog.LoadMirrorReport(ctx, l.id)
 	})
-	if err != nil || previous.Source != l.from.id { // the lag is then unknown until each log was checked
-		return
+	if own.IsOutage(err) {
+		return err
+	}
+	if err != nil { // the lag is then unknown until each log was checked
+		return nil
+	}
+	l.delay.origin = l.started.Add(-time.Duration(max(previous.RanMS, 0)) * time.Millisecond)
+	if previous.Source != l.link.from.id || !pairs.IsFor(&previous, l.link.to.id) {
+		return nil
 	}
 	l.table.earlier = &previous
 	l.started = earlier(l.started, previous.Covered)
@@ -42,6 +57,7 @@ func (l *leader) recall(ctx context.Context, id btrlog.LogID) {
 		l.log.Warn("the previous mirror of this name chose other logs; to run both, give one another name",
 			"previous", previous.Logs, "now", l.cfg.Logs)
 	}
+	return nil
 }
 
 // recalled returns the time that a report gives for a log, or zero. The report may be nil.
@@ -49,30 +65,76 @@ func recalled(r *meta.MirrorReport, name string) time.Time {
 	if r == nil || !choice(r.Logs).has(name) {
 		return time.Time{}
 	}
-	if log, found := find(r, name); found {
-		return log.Covered
-	}
-	return r.Others
+	return pairs.ClaimIn(r, name).Covered
 }
 
-func find(r *meta.MirrorReport, name string) (meta.MirroredLog, bool) {
-	i := slices.IndexFunc(r.Behind, func(log meta.MirroredLog) bool { return log.Name == name })
-	if i < 0 {
-		return meta.MirroredLog{}, false
-	}
-	return r.Behind[i], true
-}
-
-func (l *leader) keepReporting(ctx context.Context, id btrlog.LogID) {
+// keepReporting returns nil when ctx ends, or else ErrOtherCluster. What was claimed up to the
+// given time needs no new check of the ids.
+func (l *leader) keepReporting(ctx context.Context, verifiedAt time.Time) error {
+	ids := verifier{link: l.link, tasks: &l.tasks, verifiedAt: verifiedAt}
 	// The first reports come sooner, because an operator looks right after the start.
 	longest := min(meta.MirrorReportEvery, l.cfg.ScanEvery)
 	for pause := longest / 16; retry.Sleep(ctx, pause) == nil; pause = min(2*pause, longest) {
-		_, err := limited(ctx, func(ctx context.Context) (struct{}, error) {
-			return struct{}{}, l.to.catalog.StoreMirrorReport(ctx, protocol.LogID(id), l.report())
+		r := l.report()
+		if err := ids.verify(ctx, r.Written); err != nil {
+			return err
+		}
+		limitClaims(&r, ids.verifiedAt)
+		err := limitedStep(ctx, func(ctx context.Context) error {
+			return l.link.to.catalog.StoreMirrorReport(ctx, l.id, r)
 		})
 		if err != nil {
 			l.warn(ctx, "report", "cannot store the mirror's report", err)
+			continue
 		}
+		l.mu.Lock()
+		l.reportedAt = time.Now()
+		l.mu.Unlock()
+	}
+	return nil
+}
+
+// verifier checks that both clusters are still the ones with which the mirror began. The nodes of a
+// new cluster at the old addresses would report that no log is used, which looks like no lag.
+type verifier struct {
+	link  *link
+	tasks *sync.WaitGroup
+	// verifiedAt is a time after which both have shown their ids.
+	verifiedAt time.Time
+
+	began  time.Time
+	result chan error // nil unless a check is under way
+}
+
+// verify begins a check unless one is under way, and waits briefly for it. A silent source must not
+// hold up the reports.
+func (v *verifier) verify(ctx context.Context, now time.Time) error {
+	if v.result == nil {
+		result := make(chan error, 1)
+		v.result = result
+		v.began = now
+		v.tasks.Go(func() { result <- errors.Join(v.link.to.verifyID(ctx), v.link.from.verifyID(ctx)) })
+	}
+	select {
+	case err := <-v.result:
+		v.result = nil
+		if err == nil {
+			v.verifiedAt = v.began
+		}
+		if errors.Is(err, ErrOtherCluster) {
+			return err
+		}
+	case <-time.After(verifyPatience):
+	}
+	return nil
+}
+
+// limitClaims lets a report say nothing about the time after the given one.
+func limitClaims(r *meta.MirrorReport, to time.Time) {
+	r.Covered = earlier(r.Covered, to)
+	r.Others = earlier(r.Others, to)
+	for i := range r.Behind {
+		r.Behind[i].Covered = earlier(r.Behind[i].Covered, to)
 	}
 }
 
@@ -84,8 +146,10 @@ func (l *leader) report() meta.MirrorReport {
 	r := meta.MirrorReport{
 		Name:    l.cfg.Name,
 		Holder:  fmt.Sprintf("%s, process %d", host, os.Getpid()),
-		Source:  l.from.id,
-		Home:    l.from.home,
+		Source:  l.link.from.id,
+		Home:    l.link.from.home,
+		Target:  l.link.to.id,
+		RanMS:   l.delay.stamp(time.Now()),
 		Logs:    l.cfg.Logs,
 		Written: time.Now(),
 		Copies:  t.followed,
@@ -112,20 +176,41 @@ func (t *table) addEarlier(r *meta.MirrorReport) {
 		r.Split = before.Split
 		r.Behind = before.Behind
 		r.Others = before.Others
+		r.Ends = before.Ends
+		r.Records = before.Records
 	}
 }
 
 func (t *table) addLogs(r *meta.MirrorReport) {
+	r.Ends = map[string]protocol.LSN{}
 	for e, w := range t.busy {
-		if !e.followed && (e.id != 0 || !e.readAt.IsZero()) {
+		if !e.followed && (e.summary.id != 0 || !e.readAt.IsZero()) {
+			if w.opened { // it may have been promoted
+				r.Others = earlier(r.Others, t.covered(e))
+			}
 			continue
 		}
-		if w.split {
+		cause := w.cause()
+		if cause.State() == pairs.Split {
 			r.Split++
-		} else if w.isBroken() {
+		} else if cause != "" && cause.Broken() {
 			r.Broken++
 		}
-		log := meta.MirroredLog{Name: e.name, Covered: t.covered(e), Problem: w.describe()}
+		if w.end != 0 && len(r.Ends) < maxEnds {
+			r.Ends[w.endOf.String()] = w.end
+		}
+		r.Records += w.records
+
+		log := meta.MirroredLog{
+			Name:    e.name,
+			Covered: t.covered(e),
+			Problem: w.describe(e.summary.kind),
+			Cause:   string(cause),
+			Records: w.records,
+		}
+		if e.summary.id != 0 {
+			log.ID = e.summary.id.String()
+		}
 		if log.Problem != "" || r.Written.Sub(log.Covered) > noticeableLag && log.Covered.Before(r.Others) {
 			r.Behind = append(r.Behind, log)
 		} else {
@@ -151,16 +236,20 @@ func earlier(a, b time.Time) time.Time {
 	return a
 }
 
-// isBroken leaves out a new copy, and a command that is under way. Their lag shows them.
-func (w *work) isBroken() bool {
-	stuck := isStuck(w.problem) && !errors.Is(w.problem, errUnfinished)
-	return stuck || w.broken != "" && w.broken != meta.Seeding
+// cause returns why the log is not protected, or "" if the mirror knows of nothing that would last.
+func (w *work) cause() pairs.Cause {
+	return cmp.Or(w.halted, causeOf(w.trouble), pairs.OfBreakage(w.broken))
 }
 
-// describe returns the log's problem as one line, or "".
-func (w *work) describe() string {
-	text := explain(w.broken)
-	if w.trouble != nil && text == "" {
+// describe returns the problem of a log of the given kind as one line, or "".
+func (w *work) describe(kind string) string {
+	text := ""
+	switch {
+	case isStuck(w.trouble):
+		text = w.trouble.Error()
+	case w.broken != "":
+		text = pairs.OfBreakage(w.broken).Advice(pairs.Places{Kind: kind})
+	case w.trouble != nil:
 		text = "its objects, trims or deletions are not copied: " + w.trouble.Error()
 	}
 	if w.problem != nil && !errors.Is(w.problem, btrlog.ErrFenced) {
@@ -168,46 +257,4 @@ func (w *work) describe() string {
 	}
 	text = strings.Join(strings.FieldsFunc(text, unicode.IsControl), " ")
 	return strings.ToValidUTF8(text[:min(len(text), maxProblemBytes)], "")
-}
-
-// counters are updated by all goroutines, without a lock.
-type counters struct{ records, recordBytes, objectBytes atomic.Int64 }
-
-func desc(kind metrics.Kind, name, unit, help string, labels ...string) *metrics.Desc {
-	labels = append([]string{"mirror"}, labels...)
-	return &metrics.Desc{Name: "btrlog_mirror_" + name, Kind: kind, Unit: unit, Help: help, Labels: labels}
-}
-
-var (
-	mActive  = desc(metrics.Gauge, "active", "1", "1 if this process copies, and 0 if it stands by.")
-	mLag     = desc(metrics.Gauge, "lag_seconds", "seconds", "How far the oldest copy is behind; only while active.")
-	mRecords = desc(metrics.Counter, "records_total", "records", "Records that this process has copied.")
-	mBytes   = desc(metrics.Counter, "bytes_total", "bytes", "Bytes that this process has copied.", "of")
-)
-
-// MetricDescs describes the metrics of [Mirror.AddMetrics].
-func MetricDescs() []*metrics.Desc { return []*metrics.Desc{mActive, mLag, mRecords, mBytes} }
-
-// Lag returns how far the oldest copy is behind. It returns false while the mirror stands by.
-func (m *Mirror) Lag() (time.Duration, bool) {
-	l := m.active.Load()
-	if l == nil {
-		return 0, false
-	}
-	r := l.report()
-	return r.Lag(r.Written), true
-}
-
-// AddMetrics adds the mirror's metrics to a list, which several mirrors may share.
-func (m *Mirror) AddMetrics(list *metrics.List) {
-	name, counters := m.cfg.Name, m.link.counters
-	if lag, active := m.Lag(); active {
-		list.Add(mActive, 1, name)
-		list.Add(mLag, lag.Seconds(), name)
-	} else {
-		list.Add(mActive, 0, name)
-	}
-	list.Add(mRecords, float64(counters.records.Load()), name)
-	list.Add(mBytes, float64(counters.recordBytes.Load()), name, "records")
-	list.Add(mBytes, float64(counters.objectBytes.Load()), name, "objects")
 }

@@ -106,6 +106,26 @@ func wantSame(t *testing.T, home, other *region, name string) {
 	}
 }
 
+// status returns what an operator is told about a log, or the zero value.
+func (r *region) status(name string) LogStatus {
+	s, _ := ReadStatus(cluster.Patient(r.T), r.client, []string{name}) // the callers wait or compare
+	if len(s.Logs) == 0 {
+		return LogStatus{}
+	}
+	return s.Logs[0]
+}
+
+func (r *region) awaitState(name string, want State) (s LogStatus) {
+	r.T.Helper()
+	wait.Until(r.T, wait.Patience, func() string {
+		if s = r.status(name); s.State == want {
+			return ""
+		}
+		return fmt.Sprintf("log %s to be %s; it is %+v", name, want, s)
+	})
+	return s
+}
+
 // running is a mirror that ends with its test.
 type running struct {
 	*Mirror
@@ -156,7 +176,7 @@ func (m running) awaitReport(t *testing.T, what string, holds func(meta.MirrorRe
 func (m running) awaitProblem(t *testing.T, log, text string) meta.MirrorReport {
 	t.Helper()
 	return m.awaitReport(t, "a problem with "+text, func(r meta.MirrorReport) bool {
-		behind, _ := find(&r, log)
+		behind, _ := r.Find(log)
 		return strings.Contains(behind.Problem, text)
 	})
 }

@@ -15,6 +15,9 @@ import (
 // A listing shows the versions of a thousand records, so a scan reads only those that have changed.
 // It finds what no node reports: logs that were never opened, trims, holds, deletions, and roles.
 
+// eagerScan is the least time between two scans while a log waits for an operator.
+const eagerScan = 5 * time.Second
+
 func (l *leader) keepScanning(ctx context.Context) {
 	// A log that is checked before the nodes are watched would have to be checked again.
 	brief, cancel := context.WithTimeout(ctx, pollTimeout)
@@ -27,8 +30,32 @@ func (l *leader) keepScanning(ctx context.Context) {
 			l.warn(ctx, "scan", "cannot list the logs", err)
 			pause = min(pause, requestTimeout/3)
 		}
-		_ = retry.Sleep(ctx, pause) // the loop checks ctx
+		l.awaitScan(ctx, pause)
 	}
+}
+
+// awaitScan ends the pause early while a log waits for an operator, who wants to see that a command
+// has helped. It spends at most about one request a second on each listing for that.
+func (l *leader) awaitScan(ctx context.Context, pause time.Duration) {
+	for end := time.Now().Add(pause); time.Now().Before(end); {
+		l.mu.Lock()
+		step := eagerScan + time.Duration(len(l.table.logs)/meta.PageNames)*time.Second
+		l.mu.Unlock()
+		if retry.Sleep(ctx, min(step, time.Until(end))) != nil || l.awaitsOperator() {
+			return
+		}
+	}
+}
+
+func (l *leader) awaitsOperator() bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for _, w := range l.table.busy {
+		if w.halted != "" {
+			return true
+		}
+	}
+	return false
 }
 
 func (l *leader) scan(ctx context.Context) error {
@@ -57,13 +84,13 @@ func (l *leader) warnOfTypos() {
 	l.mu.Unlock()
 	for _, pattern := range l.cfg.Logs {
 		if !slices.ContainsFunc(names, choice{pattern}.has) {
-			l.log.Warn("no log has this name yet; check its spelling", "name", pattern, "cluster", l.from.home)
+			l.log.Warn("no log has this name yet; check its spelling", "name", pattern, "cluster", l.link.from.home)
 		}
 	}
 }
 
 func (l *leader) scanCopies(ctx context.Context, prefix string) error {
-	for listed, err := range l.to.list(ctx, prefix) {
+	for listed, err := range l.link.to.list(ctx, prefix) {
 		if err != nil {
 			return err
 		}
@@ -89,7 +116,7 @@ func (l *leader) scanOriginals(ctx context.Context, prefix string) error {
 	}
 	defer l.scans.give()
 	var changed []*entry
-	for listed, err := range l.from.list(ctx, prefix) {
+	for listed, err := range l.link.from.list(ctx, prefix) {
 		if err != nil {
 			return err
 		}
@@ -102,16 +129,26 @@ func (l *leader) scanOriginals(ctx context.Context, prefix string) error {
 			changed = append(changed, e)
 		case e.readAt.Before(began):
 			e.readAt = began
+			l.recheckMemory(e)
 		}
 		l.mu.Unlock()
 	}
 	return each(ctx, changed, logsAtOnce, func(ctx context.Context, i int) error { return l.notice(ctx, changed[i]) })
 }
 
+// recheckMemory has the ends of a quiet log read again, if either side may have lost records
+// without a word. Callers hold mu.
+func (l *leader) recheckMemory(e *entry) {
+	w := l.table.busy[e]
+	if e.followed && e.summary.memory && (w == nil || time.Since(w.began) > quietScans*l.cfg.ScanEvery) {
+		l.table.enqueue(e)
+	}
+}
+
 // notice reads a record that has changed, and has its log checked if that concerns the mirror.
 func (l *leader) notice(ctx context.Context, e *entry) error {
 	_, err := l.readOriginal(ctx, e)
-	unusable := errors.Is(err, meta.ErrCorrupt) || errors.Is(err, meta.ErrNewer)
+	unusable := meta.Unusable(err)
 	if err != nil && !unusable {
 		return err
 	}
@@ -129,7 +166,7 @@ func (l *leader) notice(ctx context.Context, e *entry) error {
 // readOriginal reads a record of the source, and updates its entry.
 func (l *leader) readOriginal(ctx context.Context, e *entry) (meta.Log, error) {
 	began := time.Now()
-	original, err := l.from.load(ctx, e.name)
+	original, err := l.link.from.load(ctx, e.name)
 	if err != nil {
 		return original, err
 	}
@@ -140,7 +177,7 @@ func (l *leader) describe(ctx context.Context, e *entry, original *meta.Log, rea
 	var members protocol.Ensemble
 	if id := original.Record.Ensemble; id != "" {
 		members, err = limited(ctx, func(ctx context.Context) (protocol.Ensemble, error) {
-			return l.from.catalog.LoadEnsemble(ctx, id)
+			return l.link.from.catalog.LoadEnsemble(ctx, id)
 		})
 	}
 	if err != nil {

@@ -6,11 +6,14 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/internal/meta"
+	"github.com/btrlog/btrlog/internal/meta/pairs"
 	"github.com/btrlog/btrlog/internal/protocol"
 	"github.com/btrlog/btrlog/objstore"
 	"github.com/btrlog/btrlog/own"
@@ -22,6 +25,8 @@ const (
 	requestTimeout = 15 * time.Second
 	// homeNodes is how many addresses describe a cluster.
 	homeNodes = 3
+	// admittedFor is how long a check of a cluster's format level counts.
+	admittedFor = 10 * time.Second
 )
 
 // side is one of the two clusters.
@@ -30,12 +35,17 @@ type side struct {
 	catalog *meta.Catalog
 	store   objstore.Store
 	root    string
-	id      string
-	home    string // tells a writer in the other cluster where to go
+	formats []own.Format
+
+	id   string
+	home string // tells a writer in the other cluster where to go
+
+	census     census
+	admittedAt atomic.Pointer[time.Time] // see admitRoles
 }
 
-func openSide(ctx context.Context, client *btrlog.Client) (*side, error) {
-	c := &side{client: client.As(btrlog.Mark{})}
+func openSide(ctx context.Context, client *btrlog.Client, formats []own.Format) (*side, error) {
+	c := &side{client: client.As(btrlog.Mark{}), formats: formats, census: census{turn: make(slots, 1)}}
 	c.store, c.root = client.ObjectStore()
 	var err error
 	c.catalog, err = meta.New(c.store, meta.Config{
@@ -48,7 +58,12 @@ func openSide(ctx context.Context, client *btrlog.Client) (*side, error) {
 	if err != nil {
 		return nil, err
 	}
-	record, err := limited(ctx, c.catalog.LoadCluster)
+	c.catalog = c.catalog.ForScans()
+
+	if c.id, err = c.loadID(ctx); err != nil {
+		return nil, err
+	}
+	name, err := limited(ctx, c.catalog.ClusterName)
 	if err != nil {
 		return nil, err
 	}
@@ -56,12 +71,26 @@ func openSide(ctx context.Context, client *btrlog.Client) (*side, error) {
 	if err != nil {
 		return nil, err
 	}
-	c.id = fmt.Sprintf("%016x", uint64(record.ID))
-	c.home = describe(c.id, nodes)
+	c.home = describe(c.id, name, nodes)
 	return c, nil
 }
 
-func describe(id string, nodes []btrlog.NodeInfo) string {
+func (c *side) loadID(ctx context.Context) (string, error) {
+	record, err := limited(ctx, c.catalog.LoadCluster)
+	return fmt.Sprintf("%016x", uint64(record.ID)), err
+}
+
+// verifyID returns ErrOtherCluster if the bucket is no longer the one that the side was opened on.
+func (c *side) verifyID(ctx context.Context) error {
+	id, err := c.loadID(ctx)
+	if err == nil && id != c.id {
+		return fmt.Errorf("%w: the cluster %s has taken the place of %s", ErrOtherCluster, id, c.home)
+	}
+	return err
+}
+
+// describe returns a cluster in words. Roles and reports store those, and isCalled reads them.
+func describe(id, name string, nodes []btrlog.NodeInfo) string {
 	var addresses []string
 	for _, n := range nodes {
 		// A role has room for few addresses, and a host's name may be long.
@@ -70,7 +99,19 @@ func describe(id string, nodes []btrlog.NodeInfo) string {
 			addresses = append(addresses, n.UDP)
 		}
 	}
-	return fmt.Sprintf("the cluster %s (nodes %s)", id, strings.Join(addresses, ","))
+	if name == "" {
+		return fmt.Sprintf("the cluster %s (nodes %s)", id, strings.Join(addresses, ","))
+	}
+	return fmt.Sprintf("the cluster %s (id %s, nodes %s)", name, id, strings.Join(addresses, ","))
+}
+
+// isCalled reports whether any of the words is the id, the name or an address in a description.
+func isCalled(description string, words []string) bool {
+	name, rest, _ := strings.Cut(strings.TrimPrefix(description, "the cluster "), " (")
+	id, addresses, _ := strings.Cut(strings.TrimSuffix(rest, ")"), "nodes ")
+	id = strings.TrimSuffix(strings.TrimPrefix(id, "id "), ", ")
+	known := append(strings.Split(addresses, ","), id, name)
+	return slices.ContainsFunc(words, func(word string) bool { return word != "" && slices.Contains(known, word) })
 }
 
 func random64() uint64 {
@@ -87,11 +128,19 @@ func limited[T any](ctx context.Context, call func(context.Context) (T, error)) 
 	return result, asClientError(err)
 }
 
+// limitedStep is limited for a call without a result.
+func limitedStep(ctx context.Context, call func(context.Context) error) error {
+	_, err := limited(ctx, func(ctx context.Context) (struct{}, error) { return struct{}{}, call(ctx) })
+	return err
+}
+
 // asClientError gives an error of a catalog or a store the kind that a client's error would have.
 func asClientError(err error) error {
 	var kind error
 	switch {
 	case err == nil, errors.As(err, new(*btrlog.Error)):
+		return err
+	case errors.Is(err, meta.ErrUnreadable): // neither an outage nor the fault of the credentials
 		return err
 	case errors.Is(err, objstore.ErrDenied):
 		kind = btrlog.ErrDenied
@@ -131,26 +180,51 @@ func (c *side) reload(ctx context.Context, seen *meta.LogRecord) (meta.Log, erro
 	return log, err
 }
 
-// hasDeleted reports whether the deletion of a log is on record. A missing log proves nothing,
-// because the bucket may be incomplete.
-func (c *side) hasDeleted(ctx context.Context, id protocol.LogID) (bool, error) {
-	_, err := limited(ctx, func(ctx context.Context) (meta.Log, error) { return c.catalog.LoadByID(ctx, id) })
-	if errors.Is(err, meta.ErrDeleted) {
-		return true, nil
+// deletionOf returns what is on record about an id. A missing log proves nothing, because the
+// bucket may be incomplete.
+func (c *side) deletionOf(ctx context.Context, id protocol.LogID) (pairs.Deletion, error) {
+	log, err := limited(ctx, func(ctx context.Context) (meta.Log, error) { return c.catalog.LoadByID(ctx, id) })
+	switch {
+	case errors.Is(err, meta.ErrDeleted):
+		return pairs.Deletion{Deleted: true, Epoch: log.Record.Epoch}, nil
+	case errors.Is(err, meta.ErrNotFound), errors.Is(err, btrlog.ErrDenied): // a tenant's answer for an unknown id
+		return pairs.Deletion{}, nil
 	}
-	if errors.Is(err, meta.ErrNotFound) {
-		return false, nil
-	}
-	return false, err
+	return pairs.Deletion{}, err
 }
 
-func (c *side) admitRoles(ctx context.Context) error {
-	_, err := limited(ctx, func(ctx context.Context) (struct{}, error) {
-		return struct{}{}, c.catalog.AdmitRoles(ctx)
+// isGone reports whether a log was deleted since it was listed.
+func isGone(err error) bool { return errors.Is(err, btrlog.ErrNotFound) }
+
+func (c *side) loadNote(ctx context.Context, id protocol.LogID) (meta.CopyNote, error) {
+	return limited(ctx, func(ctx context.Context) (meta.CopyNote, error) { return c.catalog.LoadCopyNote(ctx, id) })
+}
+
+func (c *side) storeNote(ctx context.Context, id protocol.LogID, note meta.CopyNote) (meta.CopyNote, error) {
+	return limited(ctx, func(ctx context.Context) (meta.CopyNote, error) {
+		return c.catalog.StoreCopyNote(ctx, id, note)
 	})
-	if err != nil {
+}
+
+// openReader returns a reader of the very log that the caller has seen.
+func (c *side) openReader(ctx context.Context, seen *meta.LogRecord) (*btrlog.Reader, error) {
+	reader, err := c.client.OpenReader(ctx, seen.Name)
+	if isGone(err) || err == nil && reader.ID() != btrlog.LogID(seen.ID) {
+		return nil, fmt.Errorf("%w: log %s was deleted meanwhile", btrlog.ErrFenced, seen.Name)
+	}
+	return reader, err
+}
+
+// admitRoles returns an error unless every node can read a log with a role.
+func (c *side) admitRoles(ctx context.Context) error {
+	if last := c.admittedAt.Load(); last != nil && time.Since(*last) < admittedFor {
+		return nil
+	}
+	began := time.Now()
+	if err := limitedStep(ctx, c.catalog.AdmitRoles); err != nil {
 		return fmt.Errorf("%s: %w", c.home, err)
 	}
+	c.admittedAt.Store(&began)
 	return nil
 }
 
@@ -182,7 +256,11 @@ func (c *side) asMirror(log *meta.LogRecord) *btrlog.Client {
 
 // fence ends the writer of a read-only log. It returns the log's end, and its record as of then.
 func (c *side) fence(ctx context.Context, seen *meta.LogRecord) (meta.Log, protocol.LSN, error) {
-	w, err := c.asMirror(seen).OpenWriter(ctx, seen.Name, btrlog.WriterOptions{NoAppends: true})
+	o := btrlog.WriterOptions{NoAppends: true, Log: btrlog.LogID(seen.ID)}
+	w, err := c.asMirror(seen).OpenWriter(ctx, seen.Name, o)
+	if errors.Is(err, btrlog.ErrReplaced) {
+		err = fmt.Errorf("%w: log %s was deleted, and %w", btrlog.ErrFenced, seen.Name, btrlog.ErrReplaced)
+	}
 	if err != nil {
 		return meta.Log{}, 0, err
 	}
@@ -212,21 +290,21 @@ func (c *side) copyRole(original *meta.LogRecord) meta.Role {
 	return meta.Role{Kind: meta.Copy, Term: original.Role.Term, Next: original.Role.Next, Cluster: c.id, Home: c.home}
 }
 
-// trim moves the trim point of a read-only log behind the given record.
+// trim moves the trim point of a read-only log behind the given record, unless a hold forbids it.
 func (c *side) trim(ctx context.Context, log *meta.LogRecord, last protocol.Mark) (meta.Log, error) {
+	return c.trimDespite(ctx, log, last, 0)
+}
+
+func (c *side) trimDespite(
+	ctx context.Context, log *meta.LogRecord, last protocol.Mark, lifted meta.Checks,
+) (meta.Log, error) {
 	saved := last
 	if !log.Options.Positions {
 		saved = protocol.Mark{}
 	}
-	admit := func(now *meta.LogRecord) error { return now.AdmitTrim(meta.MirrorKind(log.Role.Term)) }
-	return limited(ctx, func(ctx context.Context) (meta.Log, error) {
-		return c.catalog.TrimOwned(ctx, log.Name, log.ID, last.LSN+1, saved, nil, admit)
-	})
-}
-
-// lastTrimmed returns the LSN and the position of the last record that a log has trimmed.
-func lastTrimmed(log *meta.LogRecord) protocol.Mark {
-	return protocol.Mark{LSN: log.TrimBefore - 1, Position: log.TrimMark.Position}
+	d := meta.Destruction{Name: log.Name, ID: log.ID, Kind: meta.MirrorKind(log.Role.Term), Through: last.LSN,
+		Despite: lifted}
+	return limited(ctx, func(ctx context.Context) (meta.Log, error) { return c.catalog.TrimAsDecided(ctx, d, saved) })
 }
 
 // discard records a range of a read-only log as lost.
@@ -236,29 +314,39 @@ func (c *side) discard(ctx context.Context, log *meta.LogRecord, lost protocol.L
 	if r.From > r.To {
 		return nil
 	}
-	return c.asMirror(log).Discard(ctx, log.Name, btrlog.LogID(log.ID), r)
+	return c.asMirror(log).DiscardLog(ctx, btrlog.LogInfo{Name: log.Name, ID: btrlog.LogID(log.ID)}, r, btrlog.Terms{})
 }
 
-// link is the way from one cluster to another.
-type link struct {
-	from, to *side
-	formats  []own.Format
-	memory   *budget // for the objects on their way
-	counters *counters
+func (c *side) checkRights(ctx context.Context, name string, rights btrlog.Rights) error {
+	if err := c.client.CheckRights(ctx, name, rights); err != nil {
+		return fmt.Errorf("%s: %w", c.home, err)
+	}
+	return nil
 }
 
-func openLink(ctx context.Context, from, to *btrlog.Client, formats []own.Format) (*link, error) {
-	l := &link{formats: formats, memory: newBudget(), counters: new(counters)}
-	var err error
-	if l.from, err = openSide(ctx, from); err != nil {
-		return nil, fmt.Errorf("the logs' home: %w", err)
+// holdsThrough names the holds that keep any record up to the given one.
+func holdsThrough(log *meta.LogRecord, last protocol.LSN) string {
+	var names []string
+	for _, h := range log.Holds {
+		if h.From <= last {
+			names = append(names, h.Name)
+		}
 	}
-	if l.to, err = openSide(ctx, to); err != nil {
-		return nil, fmt.Errorf("the cluster of the copies: %w", err)
+	return strings.Join(names, ",")
+}
+
+// endOf returns where fence would find the end of a log at the earliest and at the latest. The two
+// differ if its writer has died during an append. It fences nobody.
+func (c *side) endOf(ctx context.Context, log *meta.LogRecord) (least, most protocol.LSN, _ error) {
+	reader, err := c.openReader(ctx, log)
+	if err != nil {
+		return 0, 0, err
 	}
-	if l.from.id == l.to.id {
-		return nil, fmt.Errorf("%w: both sides are the cluster %s; copies need a cluster that began with an empty "+
-			"bucket of its own", btrlog.ErrInvalid, l.from.id)
+	tail, err := own.Tail(ctx, reader)
+	var undecided *btrlog.Error
+	if errors.Is(err, btrlog.ErrUndecided) && errors.As(err, &undecided) {
+		return protocol.LSN(max(undecided.From, 1) - 1), protocol.LSN(undecided.To), nil
 	}
-	return l, nil
+	end := max(protocol.LSN(tail), log.TrimBefore-1)
+	return end, end, err
 }

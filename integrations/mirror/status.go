@@ -9,12 +9,18 @@ import (
 
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/internal/meta"
+	"github.com/btrlog/btrlog/internal/meta/pairs"
 )
+
+// TolerableLag is the lag up to which a copy is in order. The alerts have the same limit.
+const TolerableLag = time.Minute
 
 // Status describes the mirrors that write to a cluster, and the logs that have a role there.
 type Status struct {
 	Mirrors []MirrorStatus `json:"mirrors"`
 	Logs    []LogStatus    `json:"logs"`
+	// Hidden means that the credentials may not read every report, so Mirrors may lack some.
+	Hidden bool `json:"mirrors_hidden,omitempty"`
 }
 
 // MirrorStatus is the latest report of one mirror.
@@ -27,24 +33,57 @@ type MirrorStatus struct {
 	Stopped    bool      `json:"stopped"`
 	LagSeconds float64   `json:"lag_seconds"`
 	Copies     int       `json:"copies"`
+	// LagRecords counts the records that the mirror has seen at its source, and has not copied.
+	LagRecords uint64 `json:"lag_records"`
 }
 
 // LogStatus describes one log. A log that a mirror has failed to copy has no role.
 type LogStatus struct {
 	Name string `json:"name"`
 	// Role is "copy", "sealed", "promoting", "writable" or "missing".
-	Role string `json:"role"`
-	Home string `json:"home,omitempty"`
-	// LagSeconds is nil if it is unknown.
+	Role  string `json:"role"`
+	State State  `json:"state"`
+	Home  string `json:"home,omitempty"`
+	// LagSeconds is nil if it is unknown. LagRecords is as in [MirrorStatus].
 	LagSeconds *float64 `json:"lag_seconds"`
+	LagRecords uint64   `json:"lag_records"`
 	// Deleted means that the original was deleted, and that the copy waits for the mirror's delay.
 	Deleted bool   `json:"deleted,omitempty"`
 	Problem string `json:"problem,omitempty"`
 }
 
+// InOrder reports whether the log is protected with a lag of at most [TolerableLag], or needs no
+// protection in this cluster.
+func (s *LogStatus) InOrder() bool {
+	if s.State == Following {
+		return s.Problem == "" && s.LagSeconds != nil && *s.LagSeconds <= TolerableLag.Seconds()
+	}
+	return s.Problem == "" && (s.State == Home || s.State == Orphaned)
+}
+
+// InOrder reports whether all logs are, and all mirrors run. It is false if no log is [Following],
+// because the caller may then have asked the wrong cluster.
+func (s *Status) InOrder() bool {
+	isBehind := func(m MirrorStatus) bool { return m.Stopped || m.LagSeconds > TolerableLag.Seconds() }
+	isProtected := func(log LogStatus) bool { return log.State == Following }
+	return slices.ContainsFunc(s.Logs, isProtected) && !slices.ContainsFunc(s.Mirrors, isBehind) &&
+		!slices.ContainsFunc(s.Logs, func(log LogStatus) bool { return !log.InOrder() })
+}
+
+// From returns the mirrors and the logs of one source, which is given as in [Options.From].
+func (s *Status) From(words []string) Status {
+	readsAnother := func(m MirrorStatus) bool { return !isCalled(m.Source, words) }
+	followsAnother := func(log LogStatus) bool { return !isCalled(log.Home, words) }
+	return Status{
+		Mirrors: slices.DeleteFunc(slices.Clone(s.Mirrors), readsAnother),
+		Logs:    slices.DeleteFunc(slices.Clone(s.Logs), followsAnother),
+		Hidden:  s.Hidden,
+	}
+}
+
 // ReadStatus needs only the cluster that has the copies. The patterns are as in [Config.Logs].
 func ReadStatus(ctx context.Context, client *btrlog.Client, patterns []string) (Status, error) {
-	c, err := openSide(ctx, client)
+	c, err := openSide(ctx, client, nil)
 	if err != nil {
 		return Status{}, err
 	}
@@ -53,130 +92,91 @@ func ReadStatus(ctx context.Context, client *btrlog.Client, patterns []string) (
 		return Status{}, err
 	}
 	unmatched := err
-	reports, err := c.reports(ctx)
+	heard, err := c.testimony(ctx)
 	if err != nil {
 		return Status{}, err
 	}
-	s := statusOf(reports, logs, patterns, time.Now())
+	now := time.Now()
+	standings, err := c.standings(ctx, logs, &heard)
+	if err != nil {
+		return Status{}, err
+	}
+
+	s := Status{Mirrors: []MirrorStatus{}, Logs: []LogStatus{}, Hidden: heard.hidden}
+	for i := range heard.reports {
+		s.Mirrors = append(s.Mirrors, mirrorStatus(&heard.reports[i], now))
+	}
+	for i := range standings {
+		if standings[i].log.Role != (meta.Role{}) {
+			s.Logs = append(s.Logs, standings[i].status(c, now))
+		}
+	}
+	isChosen := func(entry meta.MirroredLog) bool { return choice(patterns).has(entry.Name) }
+	s.addUncopied(heard.uncopied(logs, isChosen))
+	slices.SortFunc(s.Logs, func(a, b LogStatus) int { return cmp.Compare(a.Name, b.Name) })
 	if len(s.Logs) > 0 {
 		return s, nil
 	}
 	return s, unmatched
 }
 
-func statusOf(reports []meta.MirrorReport, logs []meta.Log, names choice, now time.Time) Status {
-	s := Status{Mirrors: []MirrorStatus{}, Logs: []LogStatus{}}
+func mirrorStatus(r *meta.MirrorReport, now time.Time) MirrorStatus {
+	return MirrorStatus{
+		Name:       r.Name,
+		Source:     r.Home,
+		Holder:     r.Holder,
+		Patterns:   append([]string{}, r.Logs...),
+		Reported:   r.Written,
+		Stopped:    r.Stopped(now),
+		LagSeconds: pairs.Lag(r, r.Covered, now).Seconds(),
+		Copies:     r.Copies,
+		LagRecords: r.Records,
+	}
+}
+
+func (s *standing) status(in *side, now time.Time) LogStatus {
+	role := s.log.Role
+	status := LogStatus{
+		Name:       s.log.Name,
+		Role:       cmp.Or(string(role.Kind), "writable"),
+		State:      State(s.cause.State()),
+		Home:       role.Home,
+		LagRecords: s.claim.Entry.Records,
+		Deleted:    role.Orphan,
+		Problem:    s.problem(in),
+	}
+	// The note alone may be days old for an idle copy, which would look like a lag.
+	if !s.covered.IsZero() && s.cause != pairs.Hidden {
+		lag := pairs.Lag(s.claim.Report, s.covered, now).Seconds()
+		status.LagSeconds = &lag
+	}
+	return status
+}
+
+// addUncopied gives a row to each log without a copy, unless another log of its name has one.
+func (s *Status) addUncopied(claims []pairs.Claim) {
 	shown := map[string]bool{}
-	for i := range logs {
-		if log := &logs[i].Record; log.Role != (meta.Role{}) {
-			s.Logs = append(s.Logs, logStatus(reports, log, now))
-			shown[log.Name] = true
-		}
+	for _, log := range s.Logs {
+		shown[log.Name] = true
 	}
-	for _, r := range reports {
-		s.Mirrors = append(s.Mirrors, MirrorStatus{
-			Name:       r.Name,
-			Source:     r.Home,
-			Holder:     r.Holder,
-			Patterns:   append([]string{}, r.Logs...),
-			Reported:   r.Written,
-			Stopped:    r.Stopped(now),
-			LagSeconds: lagAt(&r, r.Covered, now).Seconds(),
-			Copies:     r.Copies,
-		})
-		for _, log := range r.Behind {
-			if !shown[log.Name] && names.has(log.Name) {
-				s.Logs = append(s.Logs, LogStatus{Name: log.Name, Role: "missing", Home: r.Home, Problem: log.Problem})
-				shown[log.Name] = true
-			}
-		}
-	}
-	slices.SortFunc(s.Logs, func(a, b LogStatus) int { return cmp.Compare(a.Name, b.Name) })
-	return s
-}
-
-func logStatus(reports []meta.MirrorReport, log *meta.LogRecord, now time.Time) LogStatus {
-	role := log.Role
-	s := LogStatus{Name: log.Name, Role: cmp.Or(string(role.Kind), "writable"), Home: role.Home, Deleted: role.Orphan}
-	covered, problem, by := coveredBy(reports, log)
-	switch {
-	case role.Kind == meta.Promoting:
-		s.Problem = errUnfinished.Error()
-	case role.Kind == meta.Sealed:
-		s.Problem = "it is sealed; repeat its switch, or use 'btrlog mirror rejoin' if the other side was promoted"
-	case role.Kind == meta.Writable, role.Orphan:
-		s.Problem = problem
-	case by == nil:
-		s.Problem = "no mirror follows it; start one with 'btrlog mirror run'"
-	default:
-		s.Problem = cmp.Or(problem, explain(role.Broken))
-		if by.Stopped(now) {
-			s.Problem = cmp.Or(s.Problem, "its mirror has stopped; start it again with 'btrlog mirror run'")
-		}
-		if !covered.IsZero() {
-			lag := lagAt(by, covered, now).Seconds()
-			s.LagSeconds = &lag
-		}
-	}
-	return s
-}
-
-// overdue is the age of a report from which its mirror may be dead.
-const overdue = meta.MirrorReportEvery + 2*time.Second
-
-// lagAt does not wait until a mirror counts as stopped: an operator may be about to promote.
-func lagAt(r *meta.MirrorReport, covered, now time.Time) time.Duration {
-	if now.Sub(r.Written) > overdue {
-		return now.Sub(covered)
-	}
-	return r.LagOf(covered, now)
-}
-
-// coveredBy returns what the best report says about a log, and that report or nil.
-func coveredBy(
-	reports []meta.MirrorReport, log *meta.LogRecord,
-) (covered time.Time, problem string, by *meta.MirrorReport) {
-	for i := range reports {
-		r := &reports[i]
-		if !choice(r.Logs).has(log.Name) || log.Role.Cluster != "" && r.Source != log.Role.Cluster {
+	for _, claim := range claims {
+		if shown[claim.Entry.Name] {
 			continue
 		}
-		if at := recalled(r, log.Name); by == nil || at.After(covered) {
-			behind, _ := find(r, log.Name)
-			covered = at
-			problem = behind.Problem
-			by = r
-		}
+		cause := causeWithoutCopy(claim)
+		s.Logs = append(s.Logs, LogStatus{
+			Name:       claim.Entry.Name,
+			Role:       "missing",
+			State:      State(cause.State()),
+			Home:       claim.Report.Home,
+			LagRecords: claim.Entry.Records,
+			Problem:    cmp.Or(claim.Entry.Problem, "the mirror has not copied it yet"),
+		})
 	}
-	return covered, problem, by
 }
 
-// reports returns those of the mirrors that write to this cluster.
-func (c *side) reports(ctx context.Context) ([]meta.MirrorReport, error) {
-	reports, err := limited(ctx, c.catalog.MirrorReports)
-	if !errors.Is(err, btrlog.ErrDenied) {
-		return reports, err
-	}
-	// Only an administrator may list the reports. Others find the mirrors among their logs.
-	logs, err := c.logs(ctx, "", func(meta.Listed) bool { return true })
-	if err != nil {
-		return nil, err
-	}
-	for _, log := range logs {
-		if log.Record.Mark.Kind != Kind {
-			continue
-		}
-		r, err := limited(ctx, func(ctx context.Context) (meta.MirrorReport, error) {
-			return c.catalog.LoadMirrorReport(ctx, log.Record.ID)
-		})
-		if errors.Is(err, btrlog.ErrUnavailable) {
-			return nil, err
-		}
-		if err == nil {
-			reports = append(reports, r)
-		}
-	}
-	return reports, nil
+func causeWithoutCopy(claim pairs.Claim) pairs.Cause {
+	return pairs.Classify(&pairs.Pair{Copy: pairs.Side{Log: new(meta.LogRecord)}, Claim: claim})
 }
 
 // IsMirrored reports whether a mirror from one cluster to another is running.
@@ -191,7 +191,7 @@ func IsMirrored(ctx context.Context, from, to *btrlog.Client) (bool, error) {
 
 // runningMirrors returns the reports of the mirrors that work in the link's direction.
 func (l *link) runningMirrors(ctx context.Context) ([]meta.MirrorReport, error) {
-	reports, err := l.to.reports(ctx)
+	heard, err := l.to.testimony(ctx)
 	isOther := func(r meta.MirrorReport) bool { return r.Source != l.from.id || r.Stopped(time.Now()) }
-	return slices.DeleteFunc(reports, isOther), err
+	return slices.DeleteFunc(heard.reports, isOther), err
 }

@@ -8,26 +8,10 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog"
-	"github.com/btrlog/btrlog/internal/meta"
+	"github.com/btrlog/btrlog/internal/meta/pairs"
 	"github.com/btrlog/btrlog/internal/testkit/cluster"
 	"github.com/btrlog/btrlog/own"
 )
-
-func TestASilentMirrorDoesNotLookFresh(t *testing.T) {
-	written := time.Now()
-	covered := written.Add(-time.Second)
-	reports := []meta.MirrorReport{{Written: written, Covered: covered, Others: covered}}
-	logs := []meta.Log{{Record: meta.LogRecord{Name: "orders", Role: meta.Role{Kind: meta.Copy}}}}
-	for age, want := range map[time.Duration]float64{4 * time.Second: 1, 8 * time.Second: 9, 30 * time.Second: 31} {
-		s := statusOf(reports, logs, nil, written.Add(age))
-		if got := *s.Logs[0].LagSeconds; got != want || s.Mirrors[0].LagSeconds != want {
-			t.Errorf("after %v, the lags are %v and %v; want %v", age, got, s.Mirrors[0].LagSeconds, want)
-		}
-		if problem := s.Logs[0].Problem; strings.Contains(problem, "has stopped") != s.Mirrors[0].Stopped {
-			t.Errorf("after %v, the problem is %q", age, problem)
-		}
-	}
-}
 
 func TestATakeoverOfACopyNamesItsHomeAndNotTheMirror(t *testing.T) {
 	east, west := twoRegions(t)
@@ -42,4 +26,19 @@ func TestATakeoverOfACopyNamesItsHomeAndNotTheMirror(t *testing.T) {
 	cfg.Reader = west.Reader(west.client, "orders")
 	_, err := own.Acquire(cluster.Patient(t), west.client, cfg)
 	wantReadOnly(t, err, east)
+}
+
+func TestAStateThatHasEndedHidesNoLaterProblem(t *testing.T) {
+	east, west := twoRegions(t)
+	id := east.fill("taken", 3).Info().ID.String()
+	cluster.Must(t, west.fill("taken", 1).Close(t.Context()))
+	objects := shutValve(func(op, key string) bool { return op == "list" && strings.Contains(key, id) })
+	m := startMirror(t, east.through(objects.hook), west.client)
+	m.awaitProblem(t, "taken", "another log has its name")
+
+	cluster.Must(t, west.client.Delete(t.Context(), "taken"))
+	report := m.awaitProblem(t, "taken", "the valve is shut")
+	if cause := pairs.Cause(report.Behind[0].Cause); cause != "" && !cause.Flows() {
+		t.Errorf("the report still has the cause %q", cause)
+	}
 }

@@ -21,6 +21,9 @@ type Switched struct {
 	Already bool
 	// Next is the first LSN that the log's new home has given out, or will.
 	Next btrlog.LSN
+	// Trims, if not zero, is the LSN below which a dry run has found records that only the copy
+	// still has. The switch would trim them.
+	Trims btrlog.LSN
 }
 
 // Switch moves the home of logs to the cluster that has their copies, and loses nothing. It brings
@@ -29,7 +32,8 @@ type Switched struct {
 // still wait for a mirror's delay happen now. At no time do both clusters admit a writer.
 //
 // Switch needs no running mirror, but all rights on the logs in both clusters. If it fails after
-// the seal, the logs have no writer until it is repeated. That is safe, also after a crash.
+// the seal, the logs have no writer until it is repeated, or taken back with [CancelSwitch]. Both
+// are safe, also after a crash. It refuses to separate logs that refer to each other.
 func Switch(ctx context.Context, from, to *btrlog.Client, o Options) ([]Switched, error) {
 	l, err := openLink(ctx, from, to, o.Formats)
 	if err != nil {
@@ -40,7 +44,20 @@ func Switch(ctx context.Context, from, to *btrlog.Client, o Options) ([]Switched
 	}
 	s := &switcher{link: l, options: &o, transfers: make(slots, transfersAtOnce)}
 	defer s.close(ctx)
-	if err := s.prepare(ctx); err != nil {
+	logs, err := s.choose(ctx)
+	if err != nil {
+		return nil, s.outcome(err)
+	}
+	checked, err := s.check(ctx, logs)
+	if err != nil {
+		return nil, s.outcome(err)
+	}
+	isHere := func(m *move) bool { return m.original().ID != 0 && m.original().Role.Kind != meta.Copy }
+	if o.DryRun || !slices.ContainsFunc(checked, isHere) {
+		return s.forecast(ctx, checked)
+	}
+
+	if err := s.prepare(ctx, logs); err != nil {
 		return nil, s.outcome(err)
 	}
 	if err := s.sealAll(ctx); err != nil {
@@ -59,32 +76,91 @@ func Switch(ctx context.Context, from, to *btrlog.Client, o Options) ([]Switched
 }
 
 type switcher struct {
-	*link
+	link      *link
 	options   *Options
 	transfers slots
 	moves     []*move
 	reports   []meta.MirrorReport // of the mirrors that run in the switch's direction
 	// listed has the versions at the start, so that the pause need not read each tombstone again.
 	listed map[string]meta.Version
+	// wasPaused means that an earlier call has left logs sealed.
+	wasPaused bool
 }
 
-// prepare does all that needs no pause.
-func (s *switcher) prepare(ctx context.Context) error {
+// choose returns the logs that are to move.
+func (s *switcher) choose(ctx context.Context) ([]meta.Log, error) {
 	s.listed = map[string]meta.Version{}
-	for listed, err := range s.from.list(ctx, choice(s.options.Logs).prefix()) {
+	for listed, err := range s.link.from.list(ctx, choice(s.options.Logs).prefix()) {
 		if err != nil {
-			return err
+			return nil, err
 		}
 		s.listed[listed.Name] = listed.Version
 	}
-	logs, err := s.from.chosen(ctx, s.options.Logs)
+	logs, err := s.link.from.chosen(ctx, s.options.Logs)
 	if err != nil {
-		return err
+		return nil, err
 	}
-	if err := s.checkRelatives(ctx, s.options.Logs, logs); err != nil {
-		return err
+	return logs, nil
+}
+
+// check looks at all logs before any of them is changed, and announces the plan.
+func (s *switcher) check(ctx context.Context, logs []meta.Log) ([]*move, error) {
+	s.wasPaused = slices.ContainsFunc(logs, func(log meta.Log) bool { return log.Record.Role.Kind == meta.Sealed })
+	moves := make([]*move, len(logs))
+	plan := make([]Planned, len(logs))
+	err := each(ctx, logs, logsAtOnce, func(ctx context.Context, i int) error {
+		name := logs[i].Record.Name
+		return about(name, despiteRaces(ctx, func() (err error) {
+			moves[i] = &move{link: s.link, name: name}
+			plan[i], err = moves[i].plan(ctx)
+			return err
+		}))
+	})
+	if err != nil {
+		return nil, err
 	}
-	s.reports, _ = s.runningMirrors(ctx) // without them, the switch only takes longer
+
+	left, err := s.link.leftOut(ctx, s.options.Logs)
+	if err != nil {
+		return nil, err
+	}
+	for _, name := range left {
+		plan = append(plan, Planned{Log: name, State: Home, Action: ActionRefuse,
+			Problem: "it belongs with the chosen logs; choose it too"})
+	}
+	err = s.options.announce(plan)
+	if len(left) > 0 {
+		return nil, errLeftOut(left)
+	}
+	return moves, err
+}
+
+// forecast returns the results of a dry run.
+func (s *switcher) forecast(ctx context.Context, moves []*move) ([]Switched, error) {
+	done := make([]Switched, len(moves))
+	err := each(ctx, moves, logsAtOnce, func(ctx context.Context, i int) error {
+		original, replica := moves[i].original(), moves[i].replica()
+		if original.ID == 0 || original.Role.Kind == meta.Copy && replica.ID != original.ID {
+			return nil
+		}
+		done[i] = Switched{Log: original.Name, Already: original.Role.Kind == meta.Copy}
+		if done[i].Already {
+			done[i].Next = max(btrlog.LSN(replica.Role.Next), 1)
+			return nil
+		}
+		if replica.ID != 0 && replica.TrimBefore < original.TrimBefore {
+			done[i].Trims = btrlog.LSN(original.TrimBefore)
+		}
+		_, end, err := s.link.from.endOf(ctx, original)
+		done[i].Next = btrlog.LSN(end + 1)
+		return about(original.Name, err)
+	})
+	return slices.DeleteFunc(done, func(log Switched) bool { return log.Log == "" }), err
+}
+
+// prepare does all that needs no pause.
+func (s *switcher) prepare(ctx context.Context, logs []meta.Log) error {
+	s.reports, _ = s.link.runningMirrors(ctx) // without them, the switch only takes longer
 	if err := s.add(ctx, logs); err != nil {
 		return err
 	}
@@ -92,7 +168,8 @@ func (s *switcher) prepare(ctx context.Context) error {
 	if slices.ContainsFunc(s.moves, (*move).isPaused) {
 		return nil
 	}
-	s.options.step("bringing the copies of %s up to date", countLogs(len(s.moves)))
+	flowing := slices.DeleteFunc(slices.Clone(s.moves), func(m *move) bool { return !m.flows })
+	s.options.step("bringing the copies of %s up to date", countLogs(len(flowing)))
 	for last := time.Duration(0); ; {
 		began := time.Now()
 		if err := s.pass(ctx); err != nil {
@@ -112,7 +189,8 @@ func (s *switcher) add(ctx context.Context, logs []meta.Log) error {
 	for _, log := range logs {
 		name := log.Record.Name
 		mirrored := slices.ContainsFunc(s.reports, func(r meta.MirrorReport) bool { return choice(r.Logs).has(name) })
-		added = append(added, &move{link: s.link, name: name, mirrored: mirrored, upkeep: upkeep{link: s.link}})
+		undelayed := upkeep{link: s.link, waits: waits{delay: new(delay)}}
+		added = append(added, &move{link: s.link, name: name, mirrored: mirrored, upkeep: undelayed})
 	}
 	s.moves = append(s.moves, added...)
 	return s.eachMove(ctx, added, (*move).open)
@@ -129,9 +207,9 @@ func (s *switcher) sealAll(ctx context.Context) error {
 		sealed = len(s.moves)
 		known := map[string]bool{}
 		for _, m := range s.moves {
-			known[m.name] = m.original.Record.ID != 0
+			known[m.name] = m.original().ID != 0
 		}
-		logs, err := s.from.logs(ctx, names.prefix(), func(listed meta.Listed) bool {
+		logs, err := s.link.from.logs(ctx, names.prefix(), func(listed meta.Listed) bool {
 			return names.has(listed.Name) && !known[listed.Name] && s.listed[listed.Name] != listed.Version
 		})
 		if err != nil {
@@ -212,17 +290,17 @@ func (s *switcher) close(ctx context.Context) {
 
 // outcome adds to an error what has become of the writers.
 func (s *switcher) outcome(err error) error {
-	if slices.ContainsFunc(s.moves, (*move).isPaused) {
+	if s.wasPaused || slices.ContainsFunc(s.moves, (*move).isPaused) {
 		return fmt.Errorf("%w; the switch is unfinished and has lost nothing, but logs may have no writer until "+
-			"you repeat it", err)
+			"you repeat it, or take it back with --cancel", err)
 	}
 	return fmt.Errorf("%w; the switch has stopped no writer", err)
 }
 
 func (s *switcher) results() (done []Switched) {
 	for _, m := range s.moves {
-		if m.original.Record.ID != 0 && m.replica.Record.ID == m.original.Record.ID {
-			next := max(btrlog.LSN(m.replica.Record.Role.Next), 1)
+		if m.original().ID != 0 && m.replica().ID == m.original().ID {
+			next := max(btrlog.LSN(m.replica().Role.Next), 1)
 			done = append(done, Switched{Log: m.name, Already: !m.moved, Next: next})
 		}
 	}

@@ -34,6 +34,26 @@ func writeUntilFenced(ctx context.Context, w *btrlog.Writer) (acknowledged btrlo
 	}
 }
 
+func TestTheFormerHomeHasALagFromItsFirstMoment(t *testing.T) {
+	east, west := twoRegions(t)
+	east.fill("log", 3)
+	began := time.Now()
+	must[[]Switched](t)(Switch(cluster.Patient(t), east.Client(), west.Client(), Options{}))
+
+	// No mirror runs, so nothing but the switch can have told it.
+	s := east.status("log")
+	if s.State != Unknown || s.LagSeconds == nil || *s.LagSeconds > time.Since(began).Seconds() {
+		t.Fatalf("the former home has the status %+v; want no protection, and the time since the switch as lag", s)
+	}
+
+	cluster.Fill(t, west.Writer(west.client, "log"), 2)
+	startMirror(t, west.Client(), east.Client())
+	wait.For(t, "the mirror's own claim", func() bool {
+		note, err := east.Catalog().LoadCopyNote(t.Context(), east.record("log").ID)
+		return err == nil && !note.BySwitch && note.End == 5
+	})
+}
+
 // The epochs of the fifth term no longer fit in 32 bits.
 func TestSwitchesUnderLoadLoseNothing(t *testing.T) {
 	home, other := twoRegions(t)
@@ -168,7 +188,8 @@ func TestASwitchThatCannotWorkStopsNoWriter(t *testing.T) {
 	cluster.Must(t, east.client.SetHold(ctx, "member", btrlog.Hold{Name: "joined"}))
 	west.fill("taken", 1)
 	for text, logs := range map[string][]string{
-		"refers to log member":     {"order"},
+		"choose these too: member": {"order"},
+		"choose these too: order":  {"member"},
 		"another log has its name": nil,
 		`is named "ordre"`:         {"member", "ordre"},
 	} {
@@ -201,7 +222,7 @@ func copied(t *testing.T, east, west *region, name string) *btrlog.Writer {
 	l := must[*link](t)(openLink(ctx, east.client, west.client, nil))
 	s := &switcher{link: l, options: &Options{Logs: []string{name}}}
 	defer s.close(ctx)
-	cluster.Must(t, s.prepare(ctx))
+	cluster.Must(t, s.prepare(ctx, must[[]meta.Log](t)(s.choose(ctx))))
 	return w
 }
 
@@ -381,7 +402,8 @@ func TestASwitchThatDiesAtAnyStepIsRepeated(t *testing.T) {
 		d := newDying(t, east, west, writes, name)
 		_, _ = Switch(d.ctx, d.from, d.to, o)
 
-		// If the old writer still commits, its record must arrive too.
+		// If the old writer still commits, its record must arrive too. If it is fenced, the record
+		// may survive all the same.
 		end := btrlog.LSN(10)
 		if lsn, err := w.Append(ctx, cluster.Payload(11)); err == nil && w.Sync(ctx, lsn) == nil {
 			end = lsn
@@ -391,9 +413,9 @@ func TestASwitchThatDiesAtAnyStepIsRepeated(t *testing.T) {
 		}
 		for range 2 {
 			must[[]Switched](t)(Switch(ctx, east.client, west.client, o))
-			from, to := east.record(name), west.record(name)
+			from, to, tail := east.record(name), west.record(name), west.tail(name)
 			if from.Role.Kind != meta.Copy || from.Role.Term != 1 || to.Role.Kind != meta.Writable ||
-				to.Role.Term != 1 || len(to.Lost) != 0 || to.TrimBefore != 4 || west.tail(name) != end {
+				to.Role.Term != 1 || len(to.Lost) != 0 || to.TrimBefore != 4 || tail < end || tail > 11 {
 				t.Fatalf("%s: the switch has left %+v and %+v", name, from, to)
 			}
 		}
@@ -499,7 +521,7 @@ func TestAFrozenMirrorChangesNothingAfterASwitchAndBack(t *testing.T) {
 	east, west := twoRegions(t)
 	ctx := cluster.Patient(t)
 	copied(t, east, west, "log")
-	frozen := must[*side](t)(openSide(ctx, west.client))
+	frozen := must[*side](t)(openSide(ctx, west.client, nil))
 	seen := west.record("log")
 	for _, move := range [][2]*region{{east, west}, {west, east}} {
 		must[[]Switched](t)(Switch(ctx, move[0].client, move[1].client, Options{}))

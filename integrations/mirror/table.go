@@ -6,6 +6,7 @@ import (
 
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/internal/meta"
+	"github.com/btrlog/btrlog/internal/meta/pairs"
 	"github.com/btrlog/btrlog/internal/protocol"
 )
 
@@ -33,9 +34,9 @@ type entry struct {
 	// The versions of the two records that were handled last. Zero means that there is none.
 	original, replica meta.Version
 	// These describe the original, as of readAt.
-	summary
-	nodes  *ensemble
-	readAt time.Time
+	summary summary
+	nodes   *ensemble
+	readAt  time.Time
 	// followed means that the log's home is the source, so it should have a copy.
 	followed bool
 }
@@ -51,22 +52,33 @@ type work struct {
 	replicaChanged bool
 	// rescanned means that only a scan has asked for the next round.
 	rescanned bool
+	// opened means that a writer has opened the original since the last round that has succeeded.
+	opened bool
+
+	// The copy with the id endOf had the LSN end after its last round, and lacked that many records
+	// when its original was last seen.
+	endOf   protocol.LogID
+	end     protocol.LSN
+	records uint64
 
 	started bool          // a goroutine tends the log
 	wake    chan struct{} // ends its pause
 	hurry   chan struct{} // ends its pause even if the interval is not over
 	upkeep  chan struct{} // ends the pause of its upkeep
 
-	problem   error // of the last round
-	trouble   error // of the last upkeep
-	split     bool
+	problem error // of the last round
+	trouble error // of the last upkeep
+	// halted is the state in which the last verdict has let no record flow, or "". It outlasts an
+	// outage, in which the mirror cannot look.
+	halted    pairs.Cause
 	broken    meta.Breakage
 	dependent bool // its records need other logs
 
-	used    bool      // a node has reported the log, or its record has changed, since the last upkeep
-	began   time.Time // when the last round began
-	rounded time.Time // when the last one began that has completed the copy
-	keptUp  time.Time // when the last upkeep that has succeeded began
+	used              bool      // a node has reported the log, or its record has changed, since the last upkeep
+	began             time.Time // when the last round began
+	rounded           time.Time // when the last one began that has completed the copy
+	rounds, completed int       // how many have begun, and the number of that last one
+	keptUp            time.Time // when the last upkeep that has succeeded began
 }
 
 func newTable() table {
@@ -175,13 +187,14 @@ func (t *table) follow(e *entry, followed bool) {
 
 // summary is what own.Need.Match may know about a log.
 type summary struct {
-	id    protocol.LogID
-	kind  string
-	holds []string
+	id     protocol.LogID
+	kind   string
+	holds  []string
+	memory bool // a power failure may take its last records, and no node reports that
 }
 
 func summarize(r *meta.LogRecord) summary {
-	s := summary{id: r.ID, kind: unique.Make(r.Mark.Kind).Value()}
+	s := summary{id: r.ID, kind: unique.Make(r.Mark.Kind).Value(), memory: r.Options.Durability == meta.Memory}
 	for _, h := range r.Holds {
 		s.holds = append(s.holds, h.Name)
 	}
@@ -195,3 +208,5 @@ func (s summary) info(name string) btrlog.LogInfo {
 	}
 	return info
 }
+
+func (e *entry) info() btrlog.LogInfo { return e.summary.info(e.name) }

@@ -10,6 +10,8 @@ import (
 
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/internal/meta"
+	"github.com/btrlog/btrlog/internal/meta/pairs"
+	"github.com/btrlog/btrlog/internal/protocol"
 	"github.com/btrlog/btrlog/own"
 	"github.com/btrlog/btrlog/retry"
 )
@@ -23,61 +25,23 @@ const (
 	longestStuckPause = 10 * time.Minute
 	// commandPatience is how long a log may be between two roles before that is worth a warning.
 	commandPatience = 30 * time.Second
+	// quietScans is after how many scans without a round a log's pair is closed.
+	quietScans = 2
 )
-
-// dispatch starts the logs of the queue, a few at a time.
-func (l *leader) dispatch(ctx context.Context) {
-	turns := make(slots, logsAtOnce)
-	for turns.take(ctx) == nil {
-		for !l.startNext(ctx, turns.give) {
-			select {
-			case <-l.table.queued:
-			case <-ctx.Done():
-				return
-			}
-		}
-	}
-}
-
-// startNext returns false if no log waits. Otherwise done is called after that log's check.
-func (l *leader) startNext(ctx context.Context, done func()) bool {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	for t := &l.table; len(t.queue) > 0; {
-		e := t.queue[0]
-		t.queue = t.queue[1:]
-		if w := t.busy[e]; w != nil && !w.started {
-			l.spawn(ctx, &tender{leader: l, entry: e, work: w, checked: sync.OnceFunc(done)})
-			return true
-		}
-	}
-	l.table.queue = nil
-	return false
-}
-
-// start gives a busy log its goroutine at once, if it has none. Callers hold mu.
-func (l *leader) start(ctx context.Context, e *entry, w *work) {
-	if !w.started {
-		l.spawn(ctx, &tender{leader: l, entry: e, work: w, checked: func() {}})
-	}
-}
-
-func (l *leader) spawn(ctx context.Context, t *tender) {
-	t.work.started = true
-	l.tasks.Go(func() { t.run(ctx) })
-}
 
 // tender looks after one log until that is at rest.
 type tender struct {
-	*leader
-	entry *entry
-	work  *work
+	leader *leader
+	entry  *entry
+	work   *work
 	// checked frees the log's turn in the queue, once it has no more than a wait before it.
 	checked func()
 
 	pair   *pair   // nil while the log is quiet, or has a problem
 	keeper *keeper // nil while the log needs no upkeep
-	waits  waits
+	// deleteAt is when the copy follows the deletion of its original, or zero.
+	deleteAt time.Time
+	fenced   bool // the sealed side has no writer any more
 	// ahead is the tail for the next round, if the last one has read it.
 	ahead *sighting
 
@@ -89,7 +53,7 @@ func (t *tender) run(ctx context.Context) {
 	defer t.checked()
 	defer t.stopKeeper()
 	defer t.closePair(ctx)
-	pauses := retry.Backoff{First: t.cfg.Interval}
+	pauses := retry.Backoff{First: t.leader.cfg.Interval}
 	for ctx.Err() == nil {
 		done := t.awaitTurn(ctx)
 		began := t.begin()
@@ -98,14 +62,17 @@ func (t *tender) run(ctx context.Context) {
 		if err != nil {
 			t.closePair(ctx)
 			t.checked()
-			t.pause(ctx, t.pauseAfter(err, &pauses))
+			hurried := t.pause(ctx, t.pauseAfter(err, &pauses))
+			if hurried && isStuck(err) {
+				pauses.Reset() // a command is at work, and its last step may wake nobody
+			}
 			continue
 		}
 		pauses.Reset()
 		if !t.awaitWork(ctx) {
 			return
 		}
-		t.pause(ctx, time.Until(began.Add(t.cfg.Interval)))
+		t.pause(ctx, time.Until(began.Add(t.leader.cfg.Interval)))
 	}
 }
 
@@ -114,8 +81,8 @@ func (t *tender) run(ctx context.Context) {
 func (t *tender) awaitTurn(ctx context.Context) (done func()) {
 	for t.isRescanned() && ctx.Err() == nil {
 		select {
-		case t.rereads <- struct{}{}:
-			return sync.OnceFunc(t.rereads.give)
+		case t.leader.rereads <- struct{}{}:
+			return sync.OnceFunc(t.leader.rereads.give)
 		case <-t.work.wake:
 		case <-ctx.Done():
 		}
@@ -124,17 +91,18 @@ func (t *tender) awaitTurn(ctx context.Context) (done func()) {
 }
 
 func (t *tender) isRescanned() bool {
-	t.mu.Lock()
-	defer t.mu.Unlock()
+	t.leader.mu.Lock()
+	defer t.leader.mu.Unlock()
 	return t.work.rescanned
 }
 
 func (t *tender) begin() time.Time {
-	t.mu.Lock()
-	defer t.mu.Unlock()
+	t.leader.mu.Lock()
+	defer t.leader.mu.Unlock()
 	t.work.again = false
 	t.work.rescanned = false
 	t.work.began = time.Now()
+	t.work.rounds++
 	if t.pair != nil && t.work.replicaChanged {
 		t.pair.stale = true
 	}
@@ -170,19 +138,20 @@ func (t *tender) round(ctx context.Context, began time.Time, haveTail func()) er
 	if err != nil {
 		return err
 	}
-	if err := t.describe(ctx, t.entry, &p.original, began); err != nil {
+	if err := t.leader.describe(ctx, t.entry, &p.view.original, began); err != nil {
 		return err
 	}
+	t.noteTail(seen.tail)
 	var next *lookout
 	g := gate{await: func(waiting context.Context, need *own.Need, isNew bool) error {
 		t.setDependent()
-		next = lookOut(waiting, p, began.Add(t.cfg.Interval))
+		next = lookOut(waiting, p, began.Add(t.leader.cfg.Interval))
 		b := barrier{leader: t.leader, ctx: ctx, self: t.entry, need: need, at: seen.at}
 		return b.await(waiting, isNew)
 	}}
 	g.broken = t.noteBroken
 	if t.isFarBehind() {
-		g.transfers = t.transfers
+		g.transfers = t.leader.transfers
 	}
 	err = p.copyThrough(ctx, seen.tail, g)
 	later := next.collect()
@@ -192,17 +161,51 @@ func (t *tender) round(ctx context.Context, began time.Time, haveTail func()) er
 	if later != nil && later.tail > p.end {
 		t.ahead = later
 	}
+	if err := p.completed(ctx, began); err != nil {
+		return err
+	}
 	t.ensureKeeper(ctx)
-	return nil
+	return t.compareInherited(ctx)
+}
+
+// compareInherited goes on with the proof of a copy that had no note. It takes no turn away from
+// the logs that catch up.
+func (t *tender) compareInherited(ctx context.Context) error {
+	if t.pair.inherited == nil {
+		return nil
+	}
+	var err error
+	select {
+	case t.leader.comparisons <- struct{}{}:
+		err = t.pair.compareInherited(ctx)
+		t.leader.comparisons.give()
+	default:
+	}
+	if t.pair.inherited != nil {
+		t.leader.mu.Lock()
+		defer t.leader.mu.Unlock()
+		t.work.again = true
+		signal(t.work.wake)
+	}
+	return err
+}
+
+// noteTail publishes how many records the copy lacks.
+func (t *tender) noteTail(tail protocol.LSN) {
+	records := pairs.Count(t.pair.original(), protocol.Range{From: t.pair.end + 1, To: tail})
+	t.leader.mu.Lock()
+	defer t.leader.mu.Unlock()
+	t.work.records = records
 }
 
 // noteBroken shows at once that a copy is broken, and has its upkeep mend it soon.
 func (t *tender) noteBroken(why meta.Breakage) {
 	if why == meta.LostPlace || why == meta.Incomplete {
-		t.log.Repeat(slog.LevelWarn, "log "+t.entry.name, "a copy is broken", "log", t.entry.name, "why", explain(why))
+		t.leader.log.Repeat(slog.LevelWarn, "log "+t.entry.name, "a copy is broken", "log", t.entry.name,
+			"why", pairs.OfBreakage(why).Advice(pairs.Places{Kind: t.pair.original().Mark.Kind}))
 	}
-	t.mu.Lock()
-	defer t.mu.Unlock()
+	t.leader.mu.Lock()
+	defer t.leader.mu.Unlock()
 	t.work.broken = why
 	if why == meta.LostPlace {
 		signal(t.work.upkeep)
@@ -210,51 +213,60 @@ func (t *tender) noteBroken(why meta.Breakage) {
 }
 
 func (t *tender) setDependent() {
-	t.mu.Lock()
-	defer t.mu.Unlock()
+	t.leader.mu.Lock()
+	defer t.leader.mu.Unlock()
 	t.work.dependent = true
 }
 
 func (t *tender) isFarBehind() bool {
-	t.mu.Lock()
-	defer t.mu.Unlock()
+	t.leader.mu.Lock()
+	defer t.leader.mu.Unlock()
 	return time.Since(t.work.covered) > behindAfter
 }
 
 // end publishes the result of a round.
 func (t *tender) end(ctx context.Context, began time.Time, err error) {
-	t.mu.Lock()
+	t.leader.mu.Lock()
 	t.work.problem = err
+	if err == nil || isStuck(err) {
+		t.work.halted = causeOf(err)
+	}
 	if err == nil {
 		t.work.covered = began
 		t.work.behind = t.work.again
+		t.work.opened = t.work.opened && t.work.again
+		t.work.records = 0
 	}
 	if err == nil && t.pair != nil {
 		t.work.rounded = began
+		t.work.completed = t.work.rounds
+		t.work.endOf = t.pair.replica().ID
+		t.work.end = t.pair.end
 	}
-	t.table.announce()
-	t.mu.Unlock()
+	t.leader.table.announce()
+	t.leader.mu.Unlock()
 	t.logResult(ctx, began, err)
 }
 
 func (t *tender) logResult(ctx context.Context, began time.Time, err error) {
 	if err == nil {
 		if t.warned {
-			t.log.Info("the log's problem has ended", "log", t.entry.name)
+			t.leader.log.Info("the log's problem has ended", "log", t.entry.name)
 		}
 		t.warned = false
 		t.failingSince = time.Time{}
 		return
 	}
 	t.failingSince = cmp.Or(t.failingSince, began)
-	betweenRoles := errors.Is(err, errUnfinished) || errors.Is(err, errLeftBehind)
+	cause := causeOf(err)
+	betweenRoles := cause.State() == pairs.Moving || cause == pairs.SourceMoved || cause == pairs.SharedThere
 	switch {
 	case betweenRoles && time.Since(t.failingSince) < commandPatience: // as in every switch
 	case isStuck(err):
-		t.warn(ctx, "log "+t.entry.name, "cannot mirror a log", err, "log", t.entry.name)
+		t.leader.warn(ctx, "log "+t.entry.name, "cannot mirror a log", err, "log", t.entry.name)
 		t.warned = true
 	case !errors.Is(err, btrlog.ErrFenced):
-		t.warn(ctx, "round", "a round has failed; trying again", err, "log", t.entry.name)
+		t.leader.warn(ctx, "round", "a round has failed; trying again", err, "log", t.entry.name)
 	}
 }
 
@@ -267,36 +279,38 @@ func (t *tender) pauseAfter(err error, pauses *retry.Backoff) time.Duration {
 	if errors.Is(err, btrlog.ErrFenced) {
 		pause = max(pause, fencedPause)
 	}
-	if due, waiting := t.waits.due(); waiting && isStuck(err) {
-		pause = min(pause, max(time.Until(due), t.cfg.Interval))
+	if !t.deleteAt.IsZero() && isStuck(err) {
+		pause = min(pause, max(time.Until(t.deleteAt), t.leader.cfg.Interval))
 	}
 	return pause
 }
 
-func (t *tender) pause(ctx context.Context, d time.Duration) {
+// pause reports whether it was ended early.
+func (t *tender) pause(ctx context.Context, d time.Duration) (hurried bool) {
 	timer := time.NewTimer(d)
 	defer timer.Stop()
 	select {
 	case <-timer.C:
 	case <-t.work.hurry:
+		return true
 	case <-ctx.Done():
 	}
+	return false
 }
 
 // awaitWork waits until the log needs another round. It returns false once the log is at rest.
 func (t *tender) awaitWork(ctx context.Context) bool {
-	quiet := time.NewTimer(2 * t.cfg.ScanEvery)
+	quiet := time.NewTimer(quietScans * t.leader.cfg.ScanEvery)
 	defer quiet.Stop()
 	for {
 		var kept <-chan struct{}
 		var due <-chan time.Time
-		at, waiting := t.waits.due()
 		switch {
 		case t.keeper != nil:
 			kept = t.keeper.done
-		case waiting:
+		case !t.deleteAt.IsZero():
 			t.checked()
-			due = time.After(time.Until(at))
+			due = time.After(time.Until(t.deleteAt))
 		default:
 			t.closePair(ctx)
 			return !t.rest()
@@ -318,13 +332,13 @@ func (t *tender) awaitWork(ctx context.Context) bool {
 
 // rest takes the log off the busy ones, unless there is new work.
 func (t *tender) rest() bool {
-	t.mu.Lock()
-	defer t.mu.Unlock()
+	t.leader.mu.Lock()
+	defer t.leader.mu.Unlock()
 	if t.work.again {
 		return false
 	}
-	delete(t.table.busy, t.entry)
-	t.table.announce()
+	delete(t.leader.table.busy, t.entry)
+	t.leader.table.announce()
 	return true
 }
 
@@ -336,15 +350,16 @@ func (t *tender) closePair(ctx context.Context) {
 	}
 	t.ahead = nil
 	t.pair.close(ctx)
-	replica, err := t.to.reload(ctx, &t.pair.replica.Record)
-	t.pair = nil
+	replica, err := t.leader.link.to.reload(ctx, t.pair.replica())
 	if err == nil {
 		t.noteReplica(replica)
+		_ = t.pair.vouch(ctx) // without it, the note only claims less
 	}
+	t.pair = nil
 }
 
 func (t *tender) noteReplica(replica meta.Log) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
+	t.leader.mu.Lock()
+	defer t.leader.mu.Unlock()
 	t.entry.replica = meta.VersionOf(replica.ETag)
 }

@@ -6,11 +6,10 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"time"
 
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/internal/meta"
-	"github.com/btrlog/btrlog/internal/protocol"
+	"github.com/btrlog/btrlog/internal/meta/pairs"
 	"github.com/btrlog/btrlog/objstore"
 )
 
@@ -19,8 +18,8 @@ const (
 	// index, and maxHeldBytes bounds all indexes of a log, which wait in memory.
 	maxIndexBytes = 1 << 20
 	maxHeldBytes  = 64 << 20
-	// trimsPerDelay bounds the trims that wait for one log.
-	trimsPerDelay = 16
+	// deletionsPerCheck is how many objects are deleted on one decision of the gate.
+	deletionsPerCheck = 256
 )
 
 // errObjectsChanged means that an index may name an object that was not copied.
@@ -29,25 +28,14 @@ var errObjectsChanged = fmt.Errorf("%w: the log's objects have changed while the
 // upkeep does for one copy what need not precede a record. A pass has three steps: look, a round
 // that begins after it, and finish. So an index arrives after the objects and the records that it
 // names. An upkeep is not safe for concurrent use.
-//
-// What waits for the delay is known only in memory, on a monotonic clock. A restart therefore only
-// keeps things longer.
 type upkeep struct {
-	*link
-	delay time.Duration
+	link  *link
+	waits waits
 
-	trims     []waitingTrim
-	doomed    map[string]time.Time // since when the original lacks an object of the copy
-	notBefore time.Time            // see postpone
 	// equal has the ETags of the original and the copy of each changing object that was compared.
 	equal map[string][2]string
 	// hasObjects tells whether either side had objects at the last look.
 	hasObjects bool
-}
-
-type waitingTrim struct {
-	last  protocol.Mark
-	since time.Time
 }
 
 // pass is what an upkeep has seen.
@@ -60,18 +48,18 @@ type pass struct {
 // look copies the objects that the copy lacks, and reads the indexes that have changed.
 func (u *upkeep) look(ctx context.Context, original, replica *meta.LogRecord) (_ *pass, err error) {
 	p := new(pass)
-	if p.original, err = u.from.reload(ctx, original); err != nil {
+	if p.original, err = u.link.from.reload(ctx, original); err != nil {
 		return nil, err
 	}
-	if p.replica, err = u.to.reload(ctx, replica); err != nil {
+	if p.replica, err = u.link.to.reload(ctx, replica); err != nil {
 		return nil, err
 	}
 	in := foldersOf(&p.original.Record)
-	wanted, err := u.from.objectsOf(ctx, original, in)
+	wanted, err := u.link.from.objectsOf(ctx, original, in)
 	if err != nil {
 		return nil, err
 	}
-	has, err := u.to.objectsOf(ctx, original, in)
+	has, err := u.link.to.objectsOf(ctx, original, in)
 	if err != nil {
 		return nil, err
 	}
@@ -79,13 +67,13 @@ func (u *upkeep) look(ctx context.Context, original, replica *meta.LogRecord) (_
 	changed, err := u.readIndexes(ctx, p, wanted, has)
 	if err == nil && len(p.indexes) > 0 {
 		// Only a later listing is sure to have all that the indexes name.
-		wanted, err = u.from.objectsOf(ctx, original, in)
+		wanted, err = u.link.from.objectsOf(ctx, original, in)
 	}
 	if err != nil {
 		return nil, err
 	}
 	for key, o := range wanted {
-		if there, found := has[key]; !o.index && (!found || !o.changes && there.Size != o.Size) {
+		if there, found := has[key]; !o.index && (!found || !o.changes && there.size != o.size) {
 			changed = append(changed, o)
 		}
 	}
@@ -94,7 +82,12 @@ func (u *upkeep) look(ctx context.Context, original, replica *meta.LogRecord) (_
 			p.extra = append(p.extra, key)
 		}
 	}
-	all, err := u.copyObjects(ctx, changed, has)
+	if slices.ContainsFunc(changed, func(o object) bool { return has[o.key].etag != "" }) {
+		if err := u.link.mayReplace(ctx, &p.replica.Record); err != nil {
+			return nil, err
+		}
+	}
+	all, err := u.link.copyObjects(ctx, changed, has)
 	if err == nil && !all && len(p.indexes) > 0 {
 		err = errObjectsChanged
 	}
@@ -117,11 +110,11 @@ func (u *upkeep) readIndexes(
 		case err != nil:
 			return nil, err
 		case same:
-			equal[key] = [2]string{o.ETag, there.ETag}
-		case !o.index && (o.Size > maxIndexBytes || held > maxHeldBytes):
+			equal[key] = [2]string{o.etag, there.etag}
+		case !o.index && (o.size > maxIndexBytes || held > maxHeldBytes):
 			others = append(others, o)
 		default:
-			c, err := u.read(ctx, key, there.ETag)
+			c, err := u.link.read(ctx, key, there.etag)
 			if errors.Is(err, objstore.ErrNotFound) {
 				continue
 			}
@@ -138,27 +131,32 @@ func (u *upkeep) readIndexes(
 
 // isEqual asks the copy's object which version it came from. Two stores' ETags cannot be compared.
 func (u *upkeep) isEqual(ctx context.Context, o, there object) (bool, error) {
-	if there.ETag == "" || there.Size != o.Size {
+	if there.etag == "" || there.size != o.size {
 		return false, nil
 	}
-	if u.equal[o.Key] == [2]string{o.ETag, there.ETag} {
+	if u.equal[o.key] == [2]string{o.etag, there.etag} {
 		return true, nil
 	}
 	info, err := limited(ctx, func(ctx context.Context) (objstore.Info, error) {
-		return u.to.store.Head(ctx, u.to.root+o.Key)
+		return u.link.to.store.Head(ctx, u.link.to.root+o.key)
 	})
-	return info.Metadata[versionKey] == versionOf(o.ETag), err
+	return info.Metadata[versionKey] == versionOf(o.etag), err
 }
 
 // finish writes the indexes, declares the copy whole, and does the trims and deletions that are
 // due.
 func (u *upkeep) finish(ctx context.Context, p *pass) error {
-	replica, err := u.to.reload(ctx, &p.replica.Record)
+	replica, err := u.link.to.reload(ctx, &p.replica.Record)
 	if err != nil {
 		return err
 	}
+	if slices.ContainsFunc(p.indexes, func(c content) bool { return c.replaces != "" }) {
+		if err := u.link.mayReplace(ctx, &replica.Record); err != nil {
+			return err
+		}
+	}
 	for _, index := range p.indexes {
-		err := u.write(ctx, index)
+		err := u.link.write(ctx, index)
 		if errors.Is(err, objstore.ErrPrecondition) {
 			return errObjectsChanged
 		}
@@ -170,21 +168,23 @@ func (u *upkeep) finish(ctx context.Context, p *pass) error {
 		return err
 	}
 	p.replica = replica
-	u.noteDestruction(p, &replica.Record)
+	if err := u.waits.update(ctx, u.link.to, &p.original.Record, &replica.Record, p.extra); err != nil {
+		return err
+	}
 	if replica.Record.Role.Intact != 0 { // its old records and objects are all that is usable
 		return nil
 	}
 	// The records that name an object must go before it.
-	if err := u.trimDue(ctx, &replica.Record); err != nil {
+	if err := u.trimDue(ctx, p); err != nil {
 		return err
 	}
-	return u.deleteDue(ctx)
+	return u.deleteDue(ctx, &replica.Record)
 }
 
 // mend declares a broken copy whole, if it has all that the original had at the look.
 func (u *upkeep) mend(ctx context.Context, p *pass, replica meta.Log) (meta.Log, error) {
 	original := &p.original.Record
-	if replica.Record.Role.Broken == "" || lacks(original, &replica.Record) {
+	if replica.Record.Role.Broken == "" || pairs.Lacks(original, &replica.Record) {
 		return replica, nil
 	}
 	role := replica.Record.Role
@@ -193,96 +193,41 @@ func (u *upkeep) mend(ctx context.Context, p *pass, replica meta.Log) (meta.Log,
 	}
 	role.Broken = ""
 	role.Intact = 0
-	return u.to.setRole(ctx, &replica.Record, role)
+	return u.link.to.setRole(ctx, &replica.Record, role)
 }
 
-// noteDestruction starts the delay of what the original has trimmed and deleted since the last
-// pass.
-func (u *upkeep) noteDestruction(p *pass, replica *meta.LogRecord) {
-	now := time.Now()
-	trim := waitingTrim{last: lastTrimmed(&p.original.Record), since: now}
-	// A restore may have moved the original's trim point back.
-	u.trims = slices.DeleteFunc(u.trims, func(t waitingTrim) bool { return t.last.LSN > trim.last.LSN })
-	switch n := len(u.trims); {
-	case trim.last.LSN < replica.TrimBefore, n > 0 && u.trims[n-1].last.LSN == trim.last.LSN:
-	case n > 1 && now.Sub(u.trims[n-2].since) < u.delay/trimsPerDelay:
-		u.trims[n-1] = trim
-	default:
-		u.trims = append(u.trims, trim)
-	}
-	doomed := make(map[string]time.Time, len(p.extra))
-	for _, key := range p.extra {
-		since, found := u.doomed[key]
-		if !found {
-			since = now
-		}
-		doomed[key] = since
-	}
-	u.doomed = doomed
-}
-
-func (u *upkeep) trimDue(ctx context.Context, replica *meta.LogRecord) error {
-	due := 0
-	for due < len(u.trims) && time.Since(u.trims[due].since) >= u.delay {
-		due++
-	}
-	if due == 0 {
+func (u *upkeep) trimDue(ctx context.Context, p *pass) error {
+	last, due := u.waits.dueTrim()
+	if !due {
 		return nil
 	}
-	if _, err := u.to.trim(ctx, replica, u.trims[due-1].last); err != nil {
+	if err := assert(last.LSN < p.original.Record.TrimBefore, "MR17", &p.replica.Record); err != nil {
 		return err
 	}
-	u.trims = u.trims[due:]
+	if _, err := u.link.to.trim(ctx, &p.replica.Record, last); err != nil {
+		return err
+	}
+	u.waits.trimmed(last)
 	return nil
 }
 
-func (u *upkeep) deleteDue(ctx context.Context) error {
-	// Joining two trims has postponed the first, so its objects must wait as well.
-	wait := u.delay + u.delay/trimsPerDelay
-	var due []string
-	for key, since := range u.doomed {
-		if time.Since(since) >= wait {
-			due = append(due, key)
+func (u *upkeep) deleteDue(ctx context.Context, replica *meta.LogRecord) error {
+	for keys := range slices.Chunk(u.waits.dueObjects(), deletionsPerCheck) {
+		if err := u.link.mayReplace(ctx, replica); err != nil {
+			return err
 		}
+		if err := u.link.to.deleteObjects(ctx, keys); err != nil {
+			return err
+		}
+		u.waits.removed(keys)
 	}
-	if err := u.to.deleteObjects(ctx, due); err != nil {
-		return err
-	}
-	for _, key := range due {
-		delete(u.doomed, key)
-	}
-	return nil
+	return u.waits.store(ctx, u.link.to, replica)
 }
 
 func (c *side) deleteObjects(ctx context.Context, keys []string) error {
 	return each(ctx, keys, objectsAtOnce, func(ctx context.Context, i int) error {
-		_, err := limited(ctx, func(ctx context.Context) (struct{}, error) {
-			return struct{}{}, c.store.Delete(ctx, c.root+keys[i])
-		})
-		return err
+		return limitedStep(ctx, func(ctx context.Context) error { return c.store.Delete(ctx, c.root+keys[i]) })
 	})
-}
-
-// postpone keeps nextDue from a trim that has just been refused.
-func (u *upkeep) postpone(d time.Duration) { u.notBefore = time.Now().Add(d) }
-
-// nextDue returns when the next trim or deletion is due. It returns false if none waits.
-func (u *upkeep) nextDue() (time.Time, bool) {
-	var times []time.Time
-	if len(u.trims) > 0 {
-		times = append(times, u.trims[0].since.Add(u.delay))
-	}
-	for _, since := range u.doomed {
-		times = append(times, since.Add(u.delay+u.delay/trimsPerDelay))
-	}
-	if len(times) == 0 {
-		return time.Time{}, false
-	}
-	due := slices.MinFunc(times, time.Time.Compare)
-	if due.Before(u.notBefore) {
-		due = u.notBefore
-	}
-	return due, true
 }
 
 // deleteOrphan deletes the copy of a deleted log, and those of its objects that the original has
@@ -301,17 +246,19 @@ func (l *link) deleteOrphan(ctx context.Context, replica *meta.LogRecord) error 
 	if err != nil {
 		return err
 	}
-	// A promotion opens the log after this check, and so makes DeleteUnchanged fail.
-	if _, err := l.to.reload(ctx, replica); err != nil {
-		return err
-	}
-	_, err = limited(ctx, func(ctx context.Context) (meta.Log, error) {
-		return l.to.catalog.ReleaseHolds(ctx, replica.Name, replica.ID, meta.Hold.IsMirrored)
-	})
+	now, err := l.to.reload(ctx, replica)
 	if err != nil {
 		return err
 	}
-	if err := l.to.client.DeleteUnchanged(ctx, info); err != nil {
+	if len(has) > 0 {
+		if err := l.mayReplace(ctx, replica); err != nil {
+			return err
+		}
+	}
+	if err := l.copyKeptIndexes(ctx, kept, has); err != nil {
+		return err
+	}
+	if err := l.to.client.DeleteLog(ctx, info, orphanTerms(&now.Record)); err != nil {
 		return err
 	}
 	maps.DeleteFunc(has, func(key string, _ object) bool {
@@ -319,4 +266,46 @@ func (l *link) deleteOrphan(ctx context.Context, replica *meta.LogRecord) error 
 		return found
 	})
 	return l.to.deleteObjects(ctx, slices.Collect(maps.Keys(has)))
+}
+
+// copyKeptIndexes must precede the deletion of a copy. The nodes then sweep its objects, and only
+// the original's last index tells them of every fork that shares those.
+func (l *link) copyKeptIndexes(ctx context.Context, kept, has map[string]object) error {
+	for key, o := range kept {
+		there, found := has[key]
+		if !o.index || !found {
+			continue
+		}
+		index, err := l.read(ctx, key, there.etag)
+		if err == nil {
+			err = l.write(ctx, index)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// orphanTerms let only the original's holds go with a copy. A promotion opens the log and then
+// changes its role, and either stops the deletion.
+func orphanTerms(replica *meta.LogRecord) btrlog.Terms {
+	t := btrlog.Terms{Unchanged: true, OwnHolds: mirroredHolds(replica)}
+	t.Reason = func(now btrlog.LogInfo) error {
+		if now.ID != btrlog.LogID(replica.ID) || now.Role != btrlog.Mirrored {
+			return fmt.Errorf("%w: it is no copy any more", btrlog.ErrFenced)
+		}
+		return nil
+	}
+	return t
+}
+
+// mirroredHolds names the holds of a copy that stand for those of its original.
+func mirroredHolds(replica *meta.LogRecord) (names []string) {
+	for _, h := range replica.Holds {
+		if h.IsMirrored() {
+			names = append(names, h.Name)
+		}
+	}
+	return names
 }

@@ -26,7 +26,7 @@ func (l *leader) watchNodes(ctx context.Context) {
 	pollers := map[string]context.CancelFunc{}
 	for ctx.Err() == nil {
 		pause := l.cfg.ScanEvery
-		nodes, err := l.from.client.Nodes(ctx)
+		nodes, err := l.link.from.client.Nodes(ctx)
 		if err != nil {
 			l.warn(ctx, "nodes", "cannot list the source's nodes", err)
 			pause = min(pause, longestOutagePause)
@@ -52,7 +52,7 @@ func (l *leader) keepPolling(ctx, polling context.Context, node string) {
 	for cursor := ""; polling.Err() == nil; {
 		sent := time.Now()
 		brief, cancel := context.WithTimeout(polling, pollTimeout)
-		activity, err := l.from.client.Activity(brief, node, cursor)
+		activity, err := l.link.from.client.Activity(brief, node, cursor)
 		cancel()
 		if err == nil {
 			cursor = activity.Cursor
@@ -77,10 +77,11 @@ func (l *leader) noteActivity(ctx context.Context, node protocol.NodeID, sent ti
 		e := t.entryOf(name)
 		// A copy that another mirror writes is of interest only when it may have been promoted.
 		_, opened := slices.BinarySearch(activity.Opened, name)
-		if e.followed || e.id == 0 || opened {
+		if e.followed || e.summary.id == 0 || opened {
 			w := t.touch(e)
 			w.used = true
 			if opened { // a command may have ended its problem
+				w.opened = true
 				signal(w.hurry)
 			}
 			l.start(ctx, e, w)

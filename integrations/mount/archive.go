@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/objstore"
 	"github.com/btrlog/btrlog/retry"
 )
 
@@ -31,7 +32,7 @@ func (v *volume) archive(ctx context.Context, lsn uint64) error {
 	if errno := v.sync(noCaller, lsn); errno != 0 {
 		return errno
 	}
-	ctx, cancel := context.WithTimeout(ctx, archivePatience)
+	ctx, cancel := objstore.WithStallTimeout(ctx, archivePatience)
 	defer cancel()
 	if err := v.writer.Archive(ctx, btrlog.LSN(lsn)); err != nil {
 		return fmt.Errorf("%w; see 'btrlog cluster status'", err)

@@ -65,6 +65,7 @@ type cache struct {
 	limit   int  // on Slots; 0 for none
 	tight   bool // the disk has no space to spare
 	spare   int  // the percentage of the disk that stays free, if that is more than usual
+	usage   usage
 
 	file  *os.File
 	block [blockSize]byte
@@ -217,6 +218,7 @@ func (c *cache) read(f *inode, offset uint64, dst []byte) error {
 			return fmt.Errorf("reading the cache: %w", err)
 		} else if c.Partial {
 			c.owners[position/extentSize].used = true
+			c.usage.touch(uint32(position / extentSize))
 		}
 		offset, dst = offset+uint64(n), dst[n:]
 	}

@@ -74,21 +74,23 @@ type buffers struct{ in, out [bufferSize]byte }
 
 var bufferPool = sync.Pool{New: func() any { return new(buffers) }}
 
-func newConn(device int, v *volume, control func(*fuse.IoctlIn, []byte)) *conn {
+func newConn(device int, v *volume, pageCache PageCache, control func(*fuse.IoctlIn, []byte)) *conn {
 	c := &conn{
-		device: device, fs: &fileSystem{fuse.NewDefaultRawFileSystem(), v}, control: control,
+		device: device, control: control,
+		fs:   &fileSystem{RawFileSystem: fuse.NewDefaultRawFileSystem(), volume: v, pageCache: pageCache},
 		gone: make(chan struct{}),
 	}
-	c.decoder = fuse.NewProtocolServer(c.fs, &fuse.MountOptions{
+	options := &fuse.MountOptions{
 		MaxWrite: maxPiece, MaxBackground: 64, Logger: log.New(io.Discard, "", 0),
-		ExtraCapabilities: fuse.CAP_DIRECT_IO_ALLOW_MMAP, MaxReadAhead: kernelReadAhead(),
-		DisabledCapabilities: fuse.CAP_READDIRPLUS | fuse.CAP_PASSTHROUGH | fuse.CAP_ALLOW_IDMAP |
-			fuse.CAP_AUTO_INVAL_DATA,
+		ExtraCapabilities:    fuse.CAP_DIRECT_IO_ALLOW_MMAP,
+		DisabledCapabilities: fuse.CAP_READDIRPLUS | fuse.CAP_PASSTHROUGH | fuse.CAP_ALLOW_IDMAP,
 		// The tree may be half changed, so the mount must not continue.
 		PanicHandler: func(cause any) fuse.Status {
 			return fuse.Status(v.failed(fmt.Errorf("internal error: %v\n%s", cause, debug.Stack())))
 		},
-	})
+	}
+	pageCache.negotiate(options)
+	c.decoder = fuse.NewProtocolServer(c.fs, options)
 	return c
 }
 
@@ -105,7 +107,7 @@ func (c *conn) handshake(init []byte) error {
 	if err != nil {
 		return fmt.Errorf("reading the kernel's first FUSE request: %w", err)
 	}
-	if c.init = slices.Clone(b.in[:n]); !allowsMappings(c.init) {
+	if c.init = slices.Clone(b.in[:n]); !c.hasMappings() {
 		c.fs.logger.Warn(noMappings)
 	}
 	c.handle(b, n)

@@ -2,6 +2,7 @@ package mount
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -14,6 +15,7 @@ import (
 	"github.com/hanwen/go-fuse/v2/fuse"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/objstore"
 )
 
 // Commands reach the daemon as ioctls on the mounted directory. They therefore need no socket, and
@@ -60,6 +62,8 @@ type Status struct {
 	SyncWrites   bool      `json:"sync_writes"`
 	// Mappings is false if the kernel refuses shared mappings.
 	Mappings bool `json:"mappings"`
+	// PageCache is empty if the daemon is of release 0.4.0 or earlier.
+	PageCache PageCache `json:"page_cache,omitempty"`
 	// Stored is nil for a log without checkpoints.
 	Stored *StoredStatus `json:"stored,omitempty"`
 	Counters
@@ -87,6 +91,9 @@ type StoredStatus struct {
 	DirtyBytes  int64 `json:"dirty_bytes"`
 	UsedBytes   int64 `json:"used_bytes"`
 	CacheBytes  int64 `json:"cache_bytes"`
+	// Cramped means that the cache's disk has long left it much less room than it needs. It is set
+	// only with [Config.ShareCache].
+	Cramped bool `json:"cramped,omitempty"`
 }
 
 // Counters holds totals since the directory was mounted. A restart of the daemon does not reset
@@ -222,7 +229,7 @@ func (d *daemon) replaceNodes(argument []byte) error {
 	if err := decodeControl(argument, &to.Replace); err != nil {
 		return fmt.Errorf("reading the list of nodes: %w", err)
 	}
-	ctx, cancel := context.WithTimeout(d.volume.ctx, replaceTimeout)
+	ctx, cancel := objstore.WithStallTimeout(d.volume.ctx, replaceTimeout)
 	defer cancel()
 	err := d.volume.writer.Reopen(ctx, to)
 	if e := (*btrlog.Error)(nil); errors.As(err, &e) && e.Kind == btrlog.ErrUnavailable && e.Unknown {
@@ -272,7 +279,7 @@ func (d *daemon) status() Status {
 		LogBytes: t.Position - t.Marks[0].Position, FirstLSN: t.Marks[0].LSN, LastLSN: t.Last,
 		CommittedLSN: uint64(info.Committed), HistoryFiles: t.History.Count, KeepBytes: v.keep, Counters: v.counters,
 		HistorySince: timeOf(t.History.Since), ReadOnly: v.writer == nil, SyncWrites: v.settings.SyncWrites,
-		Mappings: allowsMappings(d.conn.init), Stored: v.storedStatus(),
+		Mappings: d.conn.hasMappings(), PageCache: cmp.Or(d.conn.fs.pageCache, CacheNothing), Stored: v.storedStatus(),
 		Waiting: v.whyRequestsWait(), StoreError: clipped(v.trouble.describe()),
 	}
 }
@@ -294,7 +301,7 @@ func (v *volume) storedStatus() *StoredStatus {
 		Last: timeOf(last.Checkpoint.Time), TailBytes: t.Position - last.Position, Running: v.uploading.Load(),
 		Oldest: timeOf(t.Marks[0].Checkpoint.Time), KeepForMS: v.settings.KeepFor.Milliseconds(),
 		CachedBytes: t.Cache.placed, DirtyBytes: min(int64(t.Cache.pinned)*extentSize, t.Cache.placed),
-		UsedBytes: t.Cache.held(), CacheBytes: v.settings.CacheSize,
+		UsedBytes: t.Cache.held(), CacheBytes: v.settings.CacheSize, Cramped: t.Cache.isCramped(),
 	}
 	archived := v.lastArchivedCheckpoint()
 	safe := last.Done != 0 && archived.Done == last.Done

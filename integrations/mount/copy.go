@@ -11,9 +11,10 @@ import (
 	"github.com/btrlog/btrlog/own"
 )
 
-// Format lets package own copy and verify a mount's checkpoints.
+// Format lets package own copy and verify a mount's checkpoints, and keep those that forks share.
 func Format() own.Format {
-	return own.Format{Kind: Kind, Folder: folder, Copy: copyCheckpoints, Verify: verifyCheckpoints, Needs: needsParents}
+	return own.Format{Kind: Kind, Folder: folder, Copy: copyCheckpoints, Verify: verifyCheckpoints, Needs: needsParents,
+		Deletable: checkForks}
 }
 
 // needsParents names the logs whose chunks a fork shares.
@@ -66,9 +67,14 @@ func copyCheckpoints(ctx context.Context, copying *own.Copying) (own.Rewrite, er
 	if err != nil || len(checkpoints) == 0 {
 		return nil, err
 	}
+	// The index precedes the chunks, because no sweep touches a folder that has none.
+	if _, err := c.to.updateIndex(ctx, func(*index) error { return nil }); err != nil {
+		return nil, err
+	}
 	if err := c.copyAll(ctx, checkpoints); err != nil {
 		if own.IsDamage(err) || errors.Is(err, errManifest) {
-			err = fmt.Errorf("%w; if the log is mounted, unmount it first", err)
+			err = fmt.Errorf("%w; if the log is mounted, unmount it first, and if it is a mirror's copy, "+
+				"stop the mirror or lengthen its --delay", err)
 		}
 		return nil, err
 	}

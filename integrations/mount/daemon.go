@@ -85,11 +85,17 @@ type Config struct {
 	// then wait for checkpoints; only a replay takes more. With zero, fetched blocks leave a tenth
 	// or 1 GiB, whichever is less, and writes may take all.
 	KeepFree int
+	// ShareCache makes a cache with checkpoints give room back, to other such caches in CacheDir
+	// and to KeepFree.
+	ShareCache bool
 	// CheckpointEvery is the longest time for which a change stays out of a checkpoint. The default
 	// is DefaultCheckpointEvery.
 	CheckpointEvery time.Duration
 	// SyncWrites makes every change wait for its commit, for programs that never sync.
 	SyncWrites *bool
+	// PageCache makes the mount faster, and its promises those of a local disk. The log does not
+	// store it. Empty means CacheNothing.
+	PageCache PageCache
 	// ReadOnly mounts the present state, which then stays as it is. It fences nobody.
 	ReadOnly bool
 	// At is like ReadOnly for the state at that time, by the clock of the host that wrote it.
@@ -120,6 +126,10 @@ type Config struct {
 	StopTimeout time.Duration
 	// Mounted, if not nil, is called once the directory serves.
 	Mounted func()
+	// Flushing, if not nil, makes the mount's end wait until all changes are committed, however
+	// long the nodes are away. It is called about every second of that wait. Without it, the mount
+	// gives those changes up after ten seconds, and Run returns an error.
+	Flushing func()
 	// Resizes, if not nil, delivers new values of MaxSize to the running mount.
 	Resizes <-chan int64
 	// NoControl makes the daemon refuse all commands but [ReadStatus]. Set it if root in a
@@ -277,7 +287,7 @@ func (d *daemon) mount(ctx context.Context, root attrs) error {
 		}
 		return errors.Join(err, syscall.Close(device))
 	}
-	d.conn = newConn(device, d.volume, d.control)
+	d.conn = newConn(device, d.volume, cfg.PageCache, d.control)
 	if err := d.conn.handshake(nil); err != nil {
 		return err
 	}
@@ -312,19 +322,10 @@ func (d *daemon) run(ctx context.Context) error {
 	if _, _, errno := syscall.AllThreadsSyscall6(syscall.SYS_PRCTL, unix.PR_SET_IO_FLUSHER, 1, 0, 0, 0, 0); errno != 0 {
 		d.cfg.Logger.Debug("cannot become an I/O flusher", "error", errno)
 	}
-	switch {
-	case v.writer == nil:
-		d.guard.send(time.Duration(v.leaseEnd.Load()))
-	case v.checkpoints:
-		go v.keepLease(d.guard.send)
-		go v.keepCheckpointed()
-		go v.keepRetained(newTrimmer(d.client, d.cfg.Log))
-	default:
-		go v.keepLease(d.guard.send)
-		go v.keepTrimmed(newTrimmer(d.client, d.cfg.Log))
+	v.startChores(d.client, d.cfg.Log, d.guard.send)
+	if d.cfg.ShareCache && v.checkpoints && v.writer != nil {
+		go v.keepSharing()
 	}
-	go v.fill(v.ctx)
-	go v.watchArchive()
 	d.conn.serve()
 	var sent syscall.Signal
 	for stop, restarts := ctx.Done(), d.restarts; ; {
@@ -351,6 +352,24 @@ func (d *daemon) run(ctx context.Context) error {
 	}
 }
 
+// startChores begins the work that lasts until the volume ends. It reports each new end of the
+// lease to renewed.
+func (v *volume) startChores(client *btrlog.Client, log string, renewed func(end time.Duration)) {
+	switch {
+	case v.writer == nil:
+		renewed(time.Duration(v.leaseEnd.Load()))
+	case v.checkpoints:
+		go v.keepLease(renewed)
+		go v.keepCheckpointed()
+		go v.keepRetained(newTrimmer(client, log))
+	default:
+		go v.keepLease(renewed)
+		go v.keepTrimmed(newTrimmer(client, log))
+	}
+	go v.fill(v.ctx)
+	go v.watchArchive()
+}
+
 // stop must stop answering requests before it appends the unmount record. That record lets another
 // mount start at once, and this mount would then serve stale reads.
 func (d *daemon) stop() error {
@@ -358,7 +377,15 @@ func (d *daemon) stop() error {
 		return d.abandon()
 	}
 	unmountErr := unmountIfIdle(d.cfg.Dir)
+	if unmountErr != nil && d.conn.fs.pageCache == CacheWrites {
+		unmountErr = errors.Join(unmountErr, d.conn.fs.writeBack(d.cfg.Dir))
+	}
 	d.conn.pause(time.Second)
+	if d.cfg.Flushing != nil {
+		if err := d.volume.flush(d.cfg.Flushing); err != nil {
+			return errors.Join(err, unmountErr)
+		}
+	}
 	if err := errors.Join(d.volume.close(closeTimeout), unmountErr); err != nil {
 		return err
 	}

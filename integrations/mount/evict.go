@@ -134,16 +134,32 @@ func (c *cache) growIfSpare() bool {
 	if n <= 0 {
 		return false
 	}
-	var disk syscall.Statfs_t
-	known := syscall.Fstatfs(int(c.file.Fd()), &disk) == nil && disk.Blocks > 0
-	spare := min(disk.Blocks*uint64(disk.Bsize)/10, 1<<30)
-	spare = max(spare, disk.Blocks*uint64(disk.Bsize)/100*uint64(c.spare))
-	if known && disk.Bavail*uint64(disk.Bsize) < spare+uint64(n)*extentSize {
+	spare := c.spareSlots()
+	if spare < min(n, leastSlots) {
 		c.tight = true
 		return false
 	}
-	c.tight = c.grow(n) != nil
+	c.tight = c.grow(min(n, spare)) != nil
 	return !c.tight
+}
+
+// spareSlots returns how many more slots would leave the disk its spare room. That may be negative.
+// It needs no lock.
+func (c *cache) spareSlots() int {
+	var disk syscall.Statfs_t
+	if syscall.Fstatfs(int(c.file.Fd()), &disk) != nil || disk.Blocks == 0 {
+		return math.MaxInt32
+	}
+	size := int64(disk.Blocks) * int64(disk.Bsize)
+	spare := max(min(size/10, 1<<30), size/100*int64(c.spare))
+	return int((int64(disk.Bavail)*int64(disk.Bsize) - spare) / extentSize)
+}
+
+// noteLack is called when a program's request finds no free slot, and the cache cannot grow.
+func (c *cache) noteLack() {
+	if c.tight && (c.limit == 0 || int(c.Slots) < c.limit) {
+		c.usage.lackedAt = c.usage.turn
+	}
 }
 
 // admit reports whether n more slots can be pinned without a failure.
@@ -155,6 +171,7 @@ func (c *cache) admit(n int) bool {
 	if c.growIfSpare() && missing() <= 0 {
 		return true
 	}
+	c.noteLack()
 	// Unlike a fetch, a write may take the disk's spare room, except for Config.KeepFree.
 	if c.tight && c.spare > 0 {
 		return false
@@ -197,6 +214,7 @@ func (c *cache) place(f *inode, index int, size uint64) bool {
 	e.First = c.owners[slot].freePlace(room)
 	e.Vacant = false
 	c.occupy(f, index)
+	c.usage.touch(slot)
 	return true
 }
 
@@ -225,12 +243,14 @@ func (c *cache) claim(f *inode, index int, end uint64) error {
 		return err
 	}
 	c.pinExtent(e, true)
+	c.usage.touch(e.Slot)
 	return nil
 }
 
 // evict frees a slot that was not read lately. It goes round the slots, and spares a used one once.
 // It fails if all are pinned. No slot may be free.
 func (c *cache) evict() bool {
+	c.noteLack()
 	for c.pinned < len(c.owners) {
 		c.hand = (c.hand + 1) % len(c.owners)
 		o := &c.owners[c.hand]
@@ -294,11 +314,17 @@ func (c *cache) install(f *inode, index int, content *[extentSize]byte) error {
 	return nil
 }
 
-// shrink gives up the slots beyond the limit, from the end to the last pinned one. A replay or an
-// earlier setting may have made them.
+// shrink gives up the slots beyond the limit. A replay or an earlier setting may have made them.
 func (c *cache) shrink() {
+	if c.limit != 0 {
+		c.shrinkTo(c.limit)
+	}
+}
+
+// shrinkTo gives up slots from the end, as far as the last pinned one.
+func (c *cache) shrinkTo(slots int) {
 	before := c.Slots
-	for ; c.limit != 0 && int(c.Slots) > c.limit && !c.owners[c.Slots-1].pinned; c.Slots-- {
+	for ; int(c.Slots) > slots && !c.owners[c.Slots-1].pinned; c.Slots-- {
 		c.vacate(c.Slots - 1)
 	}
 	if c.Slots < before {

@@ -26,7 +26,7 @@ func WriteAndSync(t *testing.T, client *btrlog.Client, cfg *Config) func() {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = syscall.Close(null) })
-	c, b, count := newConn(null, v, nil), new(buffers), uint64(0)
+	c, b, count := newConn(null, v, CacheNothing, nil), new(buffers), uint64(0)
 	var file fuse.EntryOut
 	c.fs.create(&fuse.InHeader{NodeId: rootIno}, "f", syscall.S_IFREG, "", &file)
 	return func() {

@@ -1,23 +1,17 @@
 package mount
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"maps"
-	"math"
 	"slices"
-	"strings"
 	"syscall"
 	"time"
 
 	"github.com/btrlog/btrlog"
-	"github.com/btrlog/btrlog/objstore"
-	"github.com/btrlog/btrlog/own"
 )
-
-// ErrHasForks means that a log was not deleted, because other logs share its chunks.
-var ErrHasForks = errors.New("it has forks")
 
 var errExpired = errors.New("retention has removed that state meanwhile; try again, or raise the mount's --keep-for")
 
@@ -51,12 +45,17 @@ func Fork(ctx context.Context, client *btrlog.Client, cfg Config, name string) e
 		options.WriteQuorum = like.WriteQuorum
 		options.Zones = like.Zones
 	}
+	if err := cmp.Or(client.CheckRights(ctx, name, btrlog.RightCreate|btrlog.RightAppend),
+		p.checkMayPin(ctx, client)); err != nil {
+		return err
+	}
 	info, err := asMount(client).Create(ctx, name, options)
 	if err != nil {
 		return err
 	}
 	// Whoever has opened the new log in the meantime owns it, so a failure here deletes nothing.
-	writer, err := asMount(client).OpenWriter(ctx, name, btrlog.WriterOptions{IfSilentFor: TakeoverAfter})
+	writer, err := asMount(client).OpenWriter(ctx, name,
+		btrlog.WriterOptions{IfSilentFor: TakeoverAfter, Log: info.ID})
 	if err == nil {
 		err = errors.Join(p.forkInto(ctx, client, info, writer), writer.Close(ctx))
 	}
@@ -64,6 +63,14 @@ func Fork(ctx context.Context, client *btrlog.Client, cfg Config, name string) e
 		return fmt.Errorf("%w; the fork is unfinished, so delete log %s before you repeat the command", err, name)
 	}
 	return nil
+}
+
+// checkMayPin returns an error unless the client may store a pin beside the parent.
+func (p *replayer) checkMayPin(ctx context.Context, client *btrlog.Client) error {
+	if len(p.tree.Chunks) == 0 {
+		return nil
+	}
+	return client.CheckRights(ctx, p.info.Name, btrlog.RightAppend)
 }
 
 // forkInto writes the fork's first checkpoint. Until its record is committed, no mount accepts the
@@ -173,109 +180,4 @@ func (p *replayer) pinFor(ctx context.Context, fork btrlog.LogInfo) error {
 		}
 	}
 	return nil
-}
-
-// DeleteLog is like [btrlog.Client.Delete], and also deletes the log's checkpoints, if it has any.
-// It returns [ErrHasForks] and changes nothing while a fork needs them.
-func DeleteLog(ctx context.Context, client *btrlog.Client, name string) error {
-	return DeleteLogWith(ctx, client, name, client.Delete)
-}
-
-// DeleteLogWith is like [DeleteLog], with another way to delete the log itself, such as
-// [btrlog.Client.DeleteHeld].
-func DeleteLogWith(
-	ctx context.Context, client *btrlog.Client, name string, remove func(context.Context, string) error,
-) error {
-	info, err := client.Info(ctx, name)
-	if own.IsOutage(err) {
-		return err
-	} else if err != nil {
-		return remove(ctx, name)
-	}
-	brief, cancel := context.WithTimeout(ctx, storePatience)
-	defer cancel()
-	o := objectsOf(client, info, nil)
-	o.OutlastRefusals = false
-	x, err := o.readIndex(brief)
-	if errors.Is(err, objstore.ErrDenied) { // The right to delete does not include the right to read.
-		return remove(ctx, name)
-	} else if err != nil {
-		return err
-	}
-	x.dropDeadPins(ctx, client)
-	if len(x.Pins) > 0 {
-		var names []string
-		for _, p := range x.Pins {
-			names = append(names, p.Fork)
-		}
-		return fmt.Errorf("log %s was not deleted: %w, which share its data: %s", name, ErrHasForks,
-			strings.Join(names, ", "))
-	}
-	// The log goes before its objects, or a failure would leave a log whose chunks are gone.
-	if err := remove(ctx, name); err != nil {
-		return err
-	}
-	if err := o.deleteAll(brief, client, x); err != nil {
-		return fmt.Errorf("log %s is deleted, but its checkpoints remain under %s: %w", name, o.Key(""), err)
-	}
-	return nil
-}
-
-// DeleteCheckpoints completes a [DeleteLog] that has ended after it deleted the log itself. The
-// caller must know that the log with this ID is deleted. It is safe to repeat.
-func DeleteCheckpoints(ctx context.Context, client *btrlog.Client, id btrlog.LogID) error {
-	o := objectsOf(client, btrlog.LogInfo{ID: id}, nil)
-	o.OutlastRefusals = false
-	o.Patience = storePatience
-	x, err := o.readIndex(ctx)
-	if err != nil {
-		return err
-	}
-	return o.deleteAll(ctx, client, x)
-}
-
-// deleteAll deletes the objects of a deleted log, which had the index x.
-func (o objects) deleteAll(ctx context.Context, client *btrlog.Client, x index) error {
-	if x.Version == 0 { // Without an index, the log is not known to have checkpoints.
-		return nil
-	}
-	o.unpin(ctx, x.Parents)
-	// The highest floor refuses new forks. A pin that came since x was read shows in the result.
-	x, err := o.updateIndex(ctx, func(x *index) error {
-		if x.Version == 0 {
-			return errNoIndex
-		}
-		x.Floor = math.MaxInt64
-		x.dropDeadPins(ctx, client)
-		return nil
-	})
-	switch {
-	case errors.Is(err, errNoIndex): // Another call has finished.
-		return nil
-	case err != nil:
-		return err
-	case len(x.Pins) > 0 || x.Spare != 0:
-		return errors.New("a fork may need them")
-	}
-	// The index goes last, so that a repeated call finds the rest.
-	if _, err := o.sweep(ctx, func(name string) bool { return name != indexName }); err != nil {
-		return err
-	}
-	return o.Plain().Remove(ctx, indexName)
-}
-
-var errNoIndex = errors.New("the log has no index")
-
-// unpin removes the pins of a deleted fork. A parent's mount drops them too, but only if it may ask
-// for the fork's name. That is why a failure here is no error.
-func (o objects) unpin(ctx context.Context, parents []uint64) {
-	for _, parent := range parents {
-		_, _ = o.of(parent).updateIndex(ctx, func(x *index) error {
-			if x.Version == 0 {
-				return errNoIndex
-			}
-			x.Pins = slices.DeleteFunc(x.Pins, func(p pin) bool { return p.ID == o.log })
-			return nil
-		})
-	}
 }

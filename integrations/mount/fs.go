@@ -3,6 +3,7 @@ package mount
 import (
 	"math"
 	"sort"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -13,10 +14,6 @@ import (
 // attrTimeout is how long the kernel may cache names and attributes.
 const attrTimeout = time.Second
 
-// openFlags keeps file contents out of the page cache. The kernel then leaves O_SYNC and O_DSYNC to
-// the daemon. Mappings still use the page cache, which the kernel writes back before an fsync.
-const openFlags = fuse.FOPEN_DIRECT_IO | fuse.FOPEN_NOFLUSH
-
 // fileSystem translates FUSE requests. The kernel checks permissions and keeps file locks. A
 // request without a method here gets ENOSYS, unless conn handles that request itself.
 //
@@ -24,6 +21,8 @@ const openFlags = fuse.FOPEN_DIRECT_IO | fuse.FOPEN_NOFLUSH
 type fileSystem struct {
 	fuse.RawFileSystem
 	*volume
+	pageCache  PageCache
+	writeBacks atomic.Int64 // requests that the page cache has sent
 }
 
 // with calls f for an inode, under the lock.
@@ -59,14 +58,15 @@ func (fs *fileSystem) describe(f *inode, out *fuse.Attr) time.Duration {
 	if f.Ino >= historyIno {
 		return 0 // The history changes without the kernel's knowledge.
 	}
-	return attrTimeout
+	return fs.attrLifetime(f)
 }
 
 func (fs *fileSystem) describeEntry(f *inode, out *fuse.EntryOut) {
-	timeout := fs.describe(f, &out.Attr)
 	out.NodeId = f.Ino
-	out.SetEntryTimeout(timeout)
-	out.SetAttrTimeout(timeout)
+	out.SetAttrTimeout(fs.describe(f, &out.Attr))
+	if f.Ino < historyIno {
+		out.SetEntryTimeout(attrTimeout)
+	}
 }
 
 // Lookup also finds .history. ReadDir omits it, so that an empty mount looks empty to a database.
@@ -169,7 +169,7 @@ func (fs *fileSystem) Create(_ <-chan struct{}, in *fuse.CreateIn, name string, 
 	if status := fs.create(&in.InHeader, name, in.Mode&0o7777|syscall.S_IFREG, "", &out.EntryOut); status != fuse.OK {
 		return status
 	}
-	out.OpenFlags = openFlags
+	out.OpenFlags = fs.pageCache.openFlags(out.NodeId)
 	return fs.with(out.NodeId, countOpen)
 }
 
@@ -239,7 +239,7 @@ func (fs *fileSystem) Open(_ <-chan struct{}, in *fuse.OpenIn, out *fuse.OpenOut
 	if in.NodeId >= historyIno && in.Flags&syscall.O_ACCMODE != syscall.O_RDONLY {
 		return fuse.EROFS
 	}
-	out.OpenFlags = openFlags
+	out.OpenFlags = fs.pageCache.openFlags(in.NodeId)
 	return fs.with(in.NodeId, countOpen)
 }
 
@@ -269,6 +269,9 @@ func (fs *fileSystem) writeData(in *fuse.WriteIn, data []byte) syscall.Errno {
 		}
 	}
 	lsn, errno := fs.write(in.Pid, in.NodeId, in.Offset, data)
+	if in.WriteFlags&fuse.WRITE_CACHE != 0 {
+		fs.noteWriteBack(in.NodeId, errno)
+	}
 	if errno == 0 && (fs.settings.SyncWrites || in.Flags&syscall.O_DSYNC != 0) { // O_SYNC includes this bit
 		return fs.sync(in.Pid, lsn)
 	}

@@ -4,7 +4,6 @@ import (
 	"context"
 	"crypto/rand"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"slices"
 
@@ -93,7 +92,7 @@ func (x *index) encode() []byte {
 // doubt, the pin stays.
 func (x *index) dropDeadPins(ctx context.Context, client *btrlog.Client) {
 	x.Pins = slices.DeleteFunc(x.Pins, func(p pin) bool {
-		info, err := client.Info(ctx, p.Fork)
-		return errors.Is(err, btrlog.ErrDeleted) || err == nil && uint64(info.ID) != p.ID
+		deleted, _ := client.IsDeleted(ctx, btrlog.LogID(p.ID)) // It is false after an error.
+		return deleted
 	})
 }

@@ -12,6 +12,8 @@ import (
 const noMappings = "this kernel refuses shared mappings on the mount with ENODEV, which stops SQLite in WAL mode, " +
 	"LMDB and LevelDB; they need Linux 6.6"
 
+func (c *conn) hasMappings() bool { return c.fs.pageCache.isOn() || allowsMappings(c.init) }
+
 // allowsMappings reports whether the kernel's first request offers shared mappings of files that
 // otherwise bypass the page cache.
 func allowsMappings(init []byte) bool {

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"sync"
 	"time"
 
 	"github.com/btrlog/btrlog"
@@ -76,7 +77,11 @@ func newReplayer(ctx context.Context, client *btrlog.Client, cfg *Config, root a
 		return nil, fmt.Errorf("creating the cache: %w", err)
 	}
 	p := &replayer{cfg: cfg, cache: cacheFile, root: root}
-	if p.info, err = findLog(ctx, client, cfg); err == nil {
+	var ahead sync.WaitGroup
+	ahead.Go(func() { p.reader, _ = client.OpenReader(ctx, cfg.Log) }) // It fails if the log is new.
+	p.info, err = findLog(ctx, client, cfg)
+	ahead.Wait()
+	if err == nil && (p.reader == nil || p.reader.ID() != p.info.ID) {
 		p.reader, err = client.OpenReader(ctx, cfg.Log)
 	}
 	if err != nil {
@@ -93,6 +98,9 @@ func newReplayer(ctx context.Context, client *btrlog.Client, cfg *Config, root a
 func findLog(ctx context.Context, client *btrlog.Client, cfg *Config) (btrlog.LogInfo, error) {
 	info, err := client.Info(ctx, cfg.Log)
 	if errors.Is(err, btrlog.ErrNotFound) && !cfg.NoCreate && !cfg.readOnly() && !cfg.Standby {
+		if err := client.CheckRights(ctx, cfg.Log, btrlog.RightCreate|btrlog.RightAppend); err != nil {
+			return info, err
+		}
 		if info, err = asMount(client).Create(ctx, cfg.Log, btrlog.LogOptions{}); err == nil {
 			cfg.Logger.Info("created the log", "log", cfg.Log)
 		} else if errors.Is(err, btrlog.ErrExists) {
@@ -124,29 +132,39 @@ func inspect(ctx context.Context, o objects, info btrlog.LogInfo) (unmounted boo
 	if info.Epoch == 0 {
 		return false, nil
 	}
-	var r record
-	reader := o.reader
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	isUnmounted := make(chan bool, 1)
+	go func() { isUnmounted <- IsUnmounted(ctx, o.reader, info) }()
+
 	if x, err := o.readIndex(ctx); err != nil {
 		return false, err
 	} else if x.Latest == 0 {
-		if err := inspectFirst(ctx, reader, info); err != nil {
+		if err := inspectFirst(ctx, o.reader, info); err != nil {
 			return false, err
 		}
 	}
-	// An error from here on only means that the mount waits longer.
+	return <-isUnmounted, nil
+}
+
+// IsUnmounted reports whether a log's last mount is known to have ended in order. Any other may
+// only have paused. The reader of an encrypted log needs its keys.
+func IsUnmounted(ctx context.Context, reader *btrlog.Reader, info btrlog.LogInfo) (unmounted bool) {
 	ctx, cancel := context.WithTimeout(ctx, inspectTimeout)
 	defer cancel()
-	if tail, err := reader.Tail(ctx); err == nil {
-		for rec, err := range reader.Scan(ctx, tail, tail) {
-			unmounted = err == nil && rec.Epoch >= info.UserEpoch && r.decode(rec.Data) == nil &&
-				r.kind == kindUnmount
-		}
+	tail, err := reader.Tail(ctx)
+	if err != nil {
+		return false
 	}
-	return unmounted, nil
+	var r record
+	for rec, err := range reader.Scan(ctx, tail, tail) {
+		unmounted = err == nil && rec.Epoch >= info.UserEpoch && r.decode(rec.Data) == nil && r.kind == kindUnmount
+	}
+	return unmounted
 }
 
 func inspectFirst(ctx context.Context, reader *btrlog.Reader, info btrlog.LogInfo) error {
-	first := info.TrimBefore
+	first := max(info.TrimBefore, origin(info))
 	data, err := reader.Read(ctx, first, nil)
 	for e := (*btrlog.Error)(nil); errors.Is(err, btrlog.ErrTrimmed) && errors.As(err, &e) && e.To >= first; {
 		first = e.To + 1
@@ -154,7 +172,7 @@ func inspectFirst(ctx context.Context, reader *btrlog.Reader, info btrlog.LogInf
 	}
 	var r record
 	switch {
-	case errors.Is(err, btrlog.ErrNotFound) && first == 1:
+	case errors.Is(err, btrlog.ErrNotFound) && first == origin(info):
 		return nil
 	case err != nil && !errors.Is(err, btrlog.ErrNotFound):
 		return err

@@ -89,7 +89,7 @@ func (o *testOwner) Add(_ context.Context, entry int) error {
 	}
 	var file fuse.EntryOut
 	name := strconv.Itoa(entry)
-	fs := newConn(-1, v, nil).fs
+	fs := newConn(-1, v, CacheNothing, nil).fs
 	if status := fs.create(&fuse.InHeader{NodeId: rootIno}, name, syscall.S_IFREG, "", &file); status != fuse.OK {
 		return syscall.Errno(status)
 	}

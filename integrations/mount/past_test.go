@@ -46,7 +46,8 @@ func TestRandomOperationsWithCheckpoints(t *testing.T) {
 			points = append(points, point{r.log, now(), describe(t, r.current)})
 		}
 	}
-	for checked := 0; r.done < *operations/3 || forks < 2; {
+	exercised := func() bool { return forks >= 2 && r.historyReads > 0 && len(points) > 0 }
+	for checked := 0; r.done < *operations/3 || !exercised() && r.done < ampleOperations; {
 		for range 3 {
 			r.round()
 		}
@@ -78,7 +79,7 @@ func TestRandomOperationsWithCheckpoints(t *testing.T) {
 	}
 	t.Logf("%d operations, %d kills (%d lost changes), %d restarts, %d history files, %d past points, %d forks",
 		r.done, r.kills, r.lossy, r.restarts, r.historyReads, len(points), forks)
-	if *operations >= 50_000 && (r.historyReads == 0 || len(points) == 0) {
+	if !exercised() {
 		t.Error("the run did not exercise everything")
 	}
 }

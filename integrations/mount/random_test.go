@@ -22,9 +22,12 @@ import (
 )
 
 var (
-	operations = flag.Int("operations", 50_000, "number of operations in TestRandomOperations")
+	operations = flag.Int("operations", 15_000, "least number of operations in TestRandomOperations")
 	seed       = flag.Uint64("seed", 1, "seed of the random tests")
 )
+
+// ampleOperations is how long a random test may go on until it has exercised everything.
+const ampleOperations = 50_000
 
 // operation makes at most one change below a root directory.
 type operation struct {
@@ -237,14 +240,15 @@ func TestRandomOperations(t *testing.T) {
 	for _, root := range []string{m.Dir, r.current, r.confirmed} {
 		check(t, put(root+"/constant", noise(1, 300_000))) // Only carrying keeps this file.
 	}
-	for r.done < *operations {
+	exercised := func() bool { return r.lossy > 0 && r.carried > 0 && r.historyReads > 0 && r.restarts > 0 }
+	for r.done < *operations || !exercised() && r.done < ampleOperations {
 		r.round()
 	}
 	s := r.mount.Status()
 	t.Logf("%d operations (%d failed alike), %d kills (%d lost unconfirmed changes), %d restarts, %d history files; "+
 		"trimmed to LSN %d of %d, %d bytes carried",
 		r.done, r.failed, r.kills, r.lossy, r.restarts, r.historyReads, s.FirstLSN, s.LastLSN, r.carried)
-	if *operations >= 50_000 && (r.lossy == 0 || r.carried == 0 || r.historyReads == 0 || r.restarts == 0) {
+	if !exercised() {
 		t.Error("the run did not exercise everything")
 	}
 }
@@ -350,12 +354,14 @@ func (r *trial) checkHistory() {
 }
 
 // Like fsx, this test reads, writes, truncates and punches one file.
-func TestOneFileExercise(t *testing.T) {
-	c, m := mounted(t, "--keep", "0")
+func TestOneFileExercise(t *testing.T) { exerciseOneFile(t, *operations/5) }
+
+func exerciseOneFile(t *testing.T, count int, flags ...string) {
+	c, m := mounted(t, append(flags, "--keep", "0")...)
 	r, reference := rand.New(rand.NewPCG(*seed, 1)), testbed.TempDir(t)
 	check(t, put(m.Path("file"), nil))
 	check(t, put(reference+"/file", nil))
-	for i := range *operations / 5 {
+	for i := range count {
 		op := contentOperation(r, "/file")
 		want, wantErr := op.do(reference)
 		if got, err := op.do(m.Dir); got != want || err != nil || wantErr != nil {

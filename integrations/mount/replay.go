@@ -66,11 +66,14 @@ func (p *replayer) rehearse(ctx context.Context) error {
 	for range 4 {
 		start := p.start
 		tail, err := own.Tail(ctx, p.reader)
+		if err == nil && tail < origin(p.info) {
+			return nil
+		}
 		if err == nil {
 			err = p.advance(ctx, tail)
 		}
 		switch {
-		case errors.Is(err, btrlog.ErrUndecided), err == nil && tail == 0:
+		case errors.Is(err, btrlog.ErrUndecided):
 			return nil
 		case errors.Is(err, btrlog.ErrTrimmed): // The previous mount trims faster than this one reads.
 			return p.reset()
@@ -94,6 +97,11 @@ func (p *replayer) finish(ctx context.Context, last btrlog.LSN) error {
 		}
 	}
 	if last == 0 {
+		return nil
+	}
+	if last < origin(p.info) && p.start == 0 {
+		p.cfg.Logger.Warn("all records were declared lost, so the directory begins empty")
+		p.tree.Keep = uint64(origin(p.info))
 		return nil
 	}
 	if err := cmp.Or(p.advance(ctx, last), p.verdict()); err != nil {
@@ -175,6 +183,10 @@ func (p *replayer) scan(ctx context.Context, last btrlog.LSN) error {
 		for rec, err := range records {
 			if err != nil {
 				next, accepted := afterLoss(err)
+				if accepted && p.start == 0 && next <= origin(p.info) {
+					p.next = next
+					break
+				}
 				if !accepted || p.start == 0 {
 					return err
 				} else if uint64(p.next) <= p.from.Done {

@@ -53,6 +53,9 @@ type handover struct {
 	Epoch    btrlog.Epoch
 	Tree     *tree
 	Counters Counters
+
+	// PageCache is what the kernel was told at the mount's start.
+	PageCache PageCache
 }
 
 // checkAsSuccessor runs in a trial copy of the new program. It shows that the program starts with
@@ -123,7 +126,7 @@ func (d *daemon) restart(ctx context.Context, request uint64) error {
 	}
 	h := handover{
 		Program: d.program, Dir: d.cfg.Dir, CacheDir: d.cfg.CacheDir, Device: d.conn.device, Init: d.conn.init,
-		Request: request, PausedAt: bootClock(),
+		Request: request, PausedAt: bootClock(), PageCache: d.conn.fs.pageCache,
 	}
 	defer d.conn.serve()
 	if !d.conn.pause(pauseTimeout) {
@@ -226,7 +229,7 @@ func (d *daemon) resume(ctx context.Context, descriptor string) error {
 	if !v.renewLease() {
 		return context.Cause(v.ctx)
 	}
-	d.conn = newConn(h.Device, v, d.control)
+	d.conn = newConn(h.Device, v, h.PageCache, d.control)
 	if err := d.conn.handshake(h.Init); err != nil {
 		return err
 	}

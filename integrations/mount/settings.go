@@ -62,6 +62,9 @@ func (cfg *Config) Check() error {
 		return fmt.Errorf("a read-only mount changes nothing, so it takes none of " +
 			"--standby, --force, --keep and --keep-for")
 	}
+	if err := cfg.PageCache.check(cfg.SyncWrites != nil && *cfg.SyncWrites); err != nil {
+		return err
+	}
 	return cfg.checkRanges()
 }
 
@@ -92,6 +95,9 @@ func (cfg *Config) readOnly() bool { return cfg.ReadOnly || !cfg.At.IsZero() }
 
 // fits returns an error if the replayed log cannot be mounted as configured.
 func (cfg *Config) fits(t *tree) error {
+	if err := cfg.PageCache.check(cfg.settings(t).SyncWrites && !cfg.readOnly()); err != nil {
+		return fmt.Errorf("%w: log %s remembers --sync-writes, but %w", ErrWrongLog, cfg.Log, err)
+	}
 	switch {
 	case !cfg.BackupTime.IsZero() && t.History.Since >= cfg.BackupTime.UnixNano():
 		return fmt.Errorf("%w: %s of log %s lacks files that were deleted up to %s, so a restore of a backup from %s "+

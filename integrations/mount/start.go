@@ -71,9 +71,9 @@ func (p *replayer) restoreLoaded() error {
 
 // manifest returns errStepBack if the manifest is missing or damaged.
 func (p *replayer) manifest(ctx context.Context, name manifestName) (*manifest, error) {
-	ctx, cancel := context.WithTimeout(ctx, storePatience)
-	defer cancel()
-	m, err := p.objects.readManifest(ctx, name)
+	objects := p.objects
+	objects.Patience = storePatience // for an outage; a large manifest on a slow link may take longer
+	m, err := objects.readManifest(ctx, name)
 	if err != nil && !isPassing(err) && !errors.Is(err, btrlog.ErrKey) {
 		p.damage = err
 		err = errStepBack
@@ -168,6 +168,15 @@ func afterLoss(err error) (btrlog.LSN, bool) {
 	return 0, false
 }
 
+// origin returns the LSN at which a log's first record belongs. That is 1, unless a restore or a
+// promotion has left nothing before its gap. The log is then as good as new.
+func origin(log btrlog.LogInfo) btrlog.LSN {
+	if ends := own.LostEnds(log); len(ends) > 0 && ends[0].From == 1 {
+		return ends[0].To + 1
+	}
+	return 1
+}
+
 // admit looks at a record before it is replayed, and gives a checkpoint its manifest.
 func (p *replayer) admit(ctx context.Context, lsn btrlog.LSN, r *record) error {
 	t := p.tree
@@ -229,7 +238,7 @@ func (p *replayer) view(ctx context.Context) error {
 			if failure := p.advance(ctx, e.From-1); failure != nil {
 				err = failure
 			}
-		} else if err == nil && tail == 0 {
+		} else if err == nil && tail < origin(p.info) {
 			return fmt.Errorf("%w: log %s is empty", ErrWrongLog, p.cfg.Log)
 		} else if err == nil {
 			err = p.advance(ctx, tail)

@@ -43,6 +43,8 @@ type inode struct {
 	Written uint64 // the last LSN that affects the content
 	Moved   uint64 // the last LSN at which the file lost a name
 	Past    *past  // set for files under .history
+
+	LostWrite bool // the kernel has a page of the file that the log lacks
 }
 
 // entry is a name in a directory. Cookies grow and are never reused, so a listing that is in

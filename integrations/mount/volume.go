@@ -133,7 +133,7 @@ func (v *volume) keepBeating(endBeat context.CancelFunc) {
 }
 
 // bootClock returns the time since boot. Unlike Go's monotonic clock, it runs during a suspend.
-func bootClock() time.Duration {
+var bootClock = func() time.Duration {
 	var now unix.Timespec
 	_ = unix.ClockGettime(unix.CLOCK_BOOTTIME, &now) // Every kernel that Go supports has this clock.
 	return time.Duration(now.Nano())
@@ -376,10 +376,15 @@ func (v *volume) fsync(caller uint32, ino uint64) syscall.Errno {
 	}
 	v.mu.Lock()
 	lsn := v.changed
+	lostWrite := false
 	if f := v.tree.Inodes[ino]; f != nil && !f.isDir() {
 		lsn = f.Changed
+		lostWrite = f.LostWrite
 	}
 	v.mu.Unlock()
+	if lostWrite {
+		return syscall.EIO
+	}
 	return v.sync(caller, lsn)
 }
 

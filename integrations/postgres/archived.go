@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/objstore"
 )
 
 // A backup is in the object store at once, but it can be restored only with its own WAL, and that
@@ -62,14 +63,15 @@ func (s *Snapshot) awaitArchived(ctx context.Context, position btrlog.Position) 
 	if err != nil {
 		return err
 	}
-	ctx, cancel := context.WithTimeout(ctx, archivePatience)
+	ctx, cancel := objstore.WithStallTimeout(ctx, archivePatience)
 	defer cancel()
 	return s.reader.AwaitArchived(ctx, lsn)
 }
 
 // AwaitArchived returns when a backup would survive the loss of all nodes, because its WAL is
 // archived. Only then does [Prune] delete the last backup before it. In a quiet log, that takes the
-// flush age. AwaitArchived gives up after eight minutes, with [btrlog.ErrUnavailable].
+// flush age. AwaitArchived gives up with [btrlog.ErrUnavailable] if the archive does not grow for
+// eight minutes.
 func AwaitArchived(ctx context.Context, client *btrlog.Client, log string, b Backup) error {
 	s, err := OpenSnapshot(ctx, client, log)
 	if err != nil {

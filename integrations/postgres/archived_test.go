@@ -62,8 +62,13 @@ func TestTrimWaitsForTheArchive(t *testing.T) {
 	}
 	v.Store.Fail(nil)
 	v.write(3)
+	plan, err := PlanTrim(v.ctx, v.client, vaultLog, limit)
+	v.check(err)
 	v.check(trim(v.ctx))
 	if v.snapshot().info.TrimBefore == 1 {
 		t.Fatal("nothing was trimmed, although the WAL is archived")
+	}
+	if first := v.snapshot().info.TrimBefore; uint64(first-1) != plan.Records || plan.Keeps > limit.Before {
+		t.Fatalf("the log begins at %d, and the plan was %+v", first, plan)
 	}
 }

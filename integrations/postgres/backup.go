@@ -33,6 +33,8 @@ const (
 	// checkpointSilence is PostgreSQL's highest checkpoint_timeout.
 	checkpointSilence = 24 * time.Hour
 	copySilence       = 10 * time.Minute
+	// incrementalAttempts is how often an incremental backup begins before a full one replaces it.
+	incrementalAttempts = 3
 
 	stateBadPage = "XX001"
 )
@@ -59,7 +61,9 @@ type BackupConfig struct {
 	// Compress stores the backup compressed with zstd.
 	Compress bool
 	// Incremental copies only the blocks that have changed since the last backup, if there is one.
-	// It needs PostgreSQL 17 or later, with summarize_wal on.
+	// It needs PostgreSQL 17 or later, with summarize_wal on. It builds on no backup that has
+	// failed its verification. If the last backup is unfit in another way, it warns and takes a
+	// full one.
 	Incremental bool
 	// Resume keeps the upload of a backup that fails, and uploads only what such a backup lacks.
 	// The server still sends everything.
@@ -88,44 +92,30 @@ type backupJob struct {
 	server   serverState
 	estimate int64
 	contents backupContents
+
+	truncations truncationWatch
 }
 
 // TakeBackup copies a running server to the cluster's object store. The backup contains no WAL, so
 // a receiver must be running. The backup is listed only once the log holds the WAL that is needed
 // to restore it.
-func TakeBackup(ctx context.Context, client *btrlog.Client, config BackupConfig) (_ Backup, err error) {
-	j := &backupJob{BackupConfig: config}
-	j.Logger, j.Jobs = cmp.Or(j.Logger, slog.Default()), max(1, cmp.Or(j.Jobs, DefaultJobs))
-	j.ID = time.Now().UTC().Format("20060102T150405Z-") + strings.ToLower(rand.Text()[:6])
-	if j.log, err = OpenSnapshot(ctx, client, j.Log); err != nil {
-		return Backup{}, err
+func TakeBackup(ctx context.Context, client *btrlog.Client, config BackupConfig) (Backup, error) {
+	for attempt := 1; ; attempt++ {
+		b, err := tryBackup(ctx, client, config)
+		if !errors.Is(err, errLateTruncation) {
+			return b, err
+		}
+		config.Incremental = attempt < incrementalAttempts
+		cmp.Or(config.Logger, slog.Default()).Warn("starting again", "reason", err, "incremental", config.Incremental)
 	}
-	connect, latest := host.connectIfPrimary, func() Timeline { return j.log.end.last().Timeline }
-	if config.Standby {
-		connect = host.connectIfStandby
-	}
-	if j.conn, err = connectBest(ctx, j.DSN, modePhysical, connect, latest); err != nil {
+}
+
+func tryBackup(ctx context.Context, client *btrlog.Client, config BackupConfig) (Backup, error) {
+	j, err := planBackup(ctx, client, config)
+	if err != nil {
 		return Backup{}, err
 	}
 	defer j.conn.close()
-	if j.server, err = j.conn.identify(ctx); err != nil {
-		return Backup{}, err
-	}
-	if err := j.log.Identity().Admits(j.server.Identity); err != nil {
-		return Backup{}, err
-	}
-	if j.Incremental && j.server.Major < minIncrementalMajor {
-		return Backup{}, fmt.Errorf("%w: incremental backups need PostgreSQL %d or later, but %s runs %d",
-			ErrWrongServer, minIncrementalMajor, j.conn.host.address, j.server.Major)
-	}
-	j.store, j.Backup.Standby = j.log.backupStore(j.Patience), config.Standby
-	sparse := sparselog.New(j.Logger)
-	j.store.Waiting = func(err error) {
-		if err != nil {
-			sparse.Repeat(slog.LevelWarn, "", "the object store fails; the backup waits for it",
-				"at_most", j.store.Patience, "error", err)
-		}
-	}
 	if err := j.takeLease(ctx); err != nil {
 		return Backup{}, err
 	}
@@ -137,14 +127,53 @@ func TakeBackup(ctx context.Context, client *btrlog.Client, config BackupConfig)
 	return j.Backup, nil
 }
 
-// takeLease comes first. Otherwise a faster backup could trim the WAL that this one needs, or
-// delete its parent.
-func (j *backupJob) takeLease(ctx context.Context) error {
-	// A primary starts a new segment for a backup, so none of that WAL is in the log yet. A standby
-	// starts at its last restartpoint, which may be of any age.
-	lease := backupLease{Position: j.log.end.endPosition(), Resumable: j.Resume}
-	if j.Backup.Standby {
-		lease.Position = 0
+// planBackup runs the checks of a backup, and changes nothing. The caller closes the connection.
+func planBackup(ctx context.Context, client *btrlog.Client, config BackupConfig) (_ *backupJob, err error) {
+	j := &backupJob{BackupConfig: config}
+	j.Logger, j.Jobs = cmp.Or(j.Logger, slog.Default()), max(1, cmp.Or(j.Jobs, DefaultJobs))
+	j.ID = time.Now().UTC().Format("20060102T150405Z-") + strings.ToLower(rand.Text()[:6])
+	if j.log, err = OpenSnapshot(ctx, client, j.Log); err != nil {
+		return nil, err
+	}
+	if err := j.log.permits(ctx, btrlog.RightAppend); err != nil {
+		return nil, err
+	}
+	j.store, j.Backup.Standby = j.log.backupStore(j.Patience), config.Standby
+	sparse := sparselog.New(j.Logger)
+	j.store.Waiting = func(err error) {
+		if err != nil {
+			sparse.Repeat(slog.LevelWarn, "", "the object store fails; the backup waits for it",
+				"at_most", j.store.Patience, "error", err)
+		}
+	}
+	connect, latest := host.connectIfPrimary, func() Timeline { return j.log.end.last().Timeline }
+	if config.Standby {
+		connect = host.connectIfStandby
+	}
+	if j.conn, err = connectBest(ctx, j.DSN, modePhysical, connect, latest); err != nil {
+		return nil, err
+	}
+	if err := j.inspect(ctx); err != nil {
+		j.conn.close()
+		return nil, err
+	}
+	return j, nil
+}
+
+// inspect checks the server, and chooses the parent.
+func (j *backupJob) inspect(ctx context.Context) (err error) {
+	if j.server, err = j.conn.identify(ctx); err != nil {
+		return err
+	}
+	if err := j.log.Identity().Admits(j.server.Identity); err != nil {
+		return err
+	}
+	if j.Incremental && j.server.Major < minIncrementalMajor {
+		return fmt.Errorf("%w: incremental backups need PostgreSQL %d or later, but %s runs %d",
+			ErrWrongServer, minIncrementalMajor, j.conn.host.address, j.server.Major)
+	}
+	if err := j.readSettings(ctx); err != nil || !j.Incremental {
+		return err
 	}
 	file, err := j.conn.history(ctx, j.server.timeline)
 	if err != nil {
@@ -153,6 +182,19 @@ func (j *backupJob) takeLease(ctx context.Context) error {
 	lineage, err := parseLineage(j.server.timeline, file)
 	if err != nil {
 		return err
+	}
+	j.Parent, err = j.chooseParent(ctx, lineage)
+	return err
+}
+
+// takeLease comes first. Otherwise a faster backup could trim the WAL that this one needs, or
+// delete its parent.
+func (j *backupJob) takeLease(ctx context.Context) error {
+	// A primary starts a new segment for a backup, so none of that WAL is in the log yet. A standby
+	// starts at its last restartpoint, which may be of any age.
+	lease := backupLease{Position: j.log.end.endPosition(), Resumable: j.Resume}
+	if j.Backup.Standby {
+		lease.Position = 0
 	}
 	interrupted, err := j.findInterrupted(ctx)
 	if err != nil {
@@ -169,10 +211,10 @@ func (j *backupJob) takeLease(ctx context.Context) error {
 			j.Home = old.Home
 			delete(x.Running, interrupted)
 		}
-		if j.Incremental {
-			j.Parent = x.parentFor(lineage, j.server.flushed).ID
-			j.contents.Ancestors = x.ancestors(j.Parent)
+		if !x.has(j.Parent) { // Retention may have deleted it since it was chosen.
+			j.Parent = ""
 		}
+		j.contents.Ancestors = x.ancestors(j.Parent)
 		lease.Renewed, lease.Home, lease.Parent = time.Now().UTC(), j.Home, j.Parent
 		x.Running[j.ID] = lease
 		return nil
@@ -275,9 +317,6 @@ func (j *backupJob) run(ctx context.Context) (err error) {
 
 // prepare does everything that precedes BASE_BACKUP.
 func (j *backupJob) prepare(ctx context.Context, fail context.CancelCauseFunc) (*uploader, error) {
-	if err := j.readSettings(ctx); err != nil {
-		return nil, err
-	}
 	if j.contents.Backup = j.Backup; j.Compress {
 		j.contents.Compression = zstdName
 	}
@@ -286,9 +325,7 @@ func (j *backupJob) prepare(ctx context.Context, fail context.CancelCauseFunc) (
 		err = u.resume(ctx)
 	}
 	if chain := j.contents.Ancestors; err == nil && len(chain) > 0 {
-		if j.contents.BlockBytes, err = j.conn.showBytes(ctx, "block_size"); err == nil {
-			err = j.uploadManifest(ctx, chain[len(chain)-1])
-		}
+		err = j.continueChain(ctx, chain[len(chain)-1])
 	}
 	return u, err
 }
@@ -338,7 +375,9 @@ func (j *backupJob) readSettings(ctx context.Context) error {
 	}
 	j.contents.Settings, j.contents.DataDir = settings, settings[dataDir]
 	delete(settings, dataDir)
-	return nil
+	row, err := j.conn.queryRow(ctx, 1, "SHOW data_checksums")
+	j.contents.PageChecksums = err == nil && row[0] == "on"
+	return err
 }
 
 // copy runs BASE_BACKUP. The server sends a row with the start, a row for each tablespace, the
@@ -369,7 +408,9 @@ func (j *backupJob) copy(ctx context.Context, u *uploader) error {
 		case *pgproto3.DataRow:
 			err = j.readRow(m.Values)
 		case *pgproto3.CopyOutResponse: // Notice an absent receiver before the copy, which may take hours.
-			silence, err = copySilence, j.awaitLog(ctx, j.Start)
+			if silence, err = copySilence, j.awaitLog(ctx, j.Start); err == nil {
+				err = j.checkTruncations(ctx)
+			}
 		case *pgproto3.CopyData:
 			err = j.readData(ctx, u, m.Data)
 		case *pgproto3.ReadyForQuery:
@@ -396,8 +437,7 @@ func (j *backupJob) judge(err *pgconn.PgError) error {
 		return fmt.Errorf("%w; the standby needs a restartpoint after the parent %s, so run CHECKPOINT on the "+
 			"primary and then on the standby", err, j.Parent)
 	case j.Parent != "" && j.Bytes == 0 && strings.Contains(err.Message, "summar"):
-		return fmt.Errorf("%w; an incremental backup needs summarize_wal = on since its parent %s began, "+
-			"so check that setting and take a full backup", err, j.Parent)
+		return fmt.Errorf("%w; %s", err, summariesAdvice(j.Parent))
 	}
 	return err
 }

@@ -248,7 +248,7 @@ func TestRetentionKeepsTheAncestorsOfKeptAndRunningBackups(t *testing.T) {
 	x.Backups = []Backup{{ID: "a"}, {ID: "b", Parent: "a"}, {ID: "c"}, {ID: "d", Parent: "c", Home: "h"}, {ID: "e"},
 		{ID: "f", Parent: "b"}}
 	x.Running["g"] = backupLease{Renewed: now, Parent: "e"}
-	x.discard(slices.Clone(x.Backups[:5]), now)
+	x.discard(nil, slices.Clone(x.Backups[:5]), now)
 	var kept string
 	for _, b := range x.Backups {
 		kept += b.ID

@@ -66,16 +66,19 @@ func TestBackupWithTablespacePassesPgVerifybackup(t *testing.T) {
 	v.restores("1 2")
 }
 
-func TestBackupOutlivesGarbageCollectionAndItsLog(t *testing.T) {
+func TestGarbageCollectionTakesABackupOnlyWithItsLog(t *testing.T) {
 	v := newVault(t, pgtest.Options{})
 	v.backup()
 	v.unfollow()
 	before := v.keys(fmt.Sprintf("%s/pg/%v/", vaultRoot, v.snapshot().info.ID))
 	v.exits(0, "/", "archive", "verify", "--deep")
 	v.exits(0, "/", "archive", "gc", "--yes")
+	v.says(v.keys("/pg/"), fmt.Sprint(before))
 	v.check(v.client.Delete(v.ctx, vaultLog))
 	v.exits(0, "/", "archive", "gc", "--yes")
-	v.says(v.keys("/pg/"), fmt.Sprint(before))
+	if left := v.keys("/pg/"); len(left) > 0 {
+		t.Fatalf("the deleted log has left %v", left)
+	}
 	_, err := v.client.Create(v.ctx, vaultLog, btrlog.LogOptions{Positions: true})
 	v.check(err)
 	v.says(v.exits(1, "/", "pg", "restore", pgtest.TempDir(t)), "has no backup")

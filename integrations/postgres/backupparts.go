@@ -160,6 +160,7 @@ func (u *uploader) resume(ctx context.Context) error {
 
 // dropUnused deletes the objects of an interrupted backup that this one did not need.
 func (u *uploader) dropUnused(ctx context.Context) error {
+	u.store.OutlastRefusals = false // In an encrypted backup, this needs the right to trim.
 	for key := range u.earlier {
 		if !u.used[key] {
 			if err := u.store.Remove(ctx, key); err != nil {

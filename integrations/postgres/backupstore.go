@@ -126,6 +126,11 @@ type backupContents struct {
 	Compression string   `json:"compression,omitempty"`
 	Ancestors   []Backup `json:"ancestors,omitempty"` // oldest first
 	BlockBytes  int64    `json:"block_bytes,omitempty"`
+	// PageChecksums means that the server had them for this backup and all of its ancestors.
+	PageChecksums bool `json:"page_checksums,omitempty"`
+	// CutFilesWhole means that an incremental backup has each file whole that a vacuum has
+	// shortened.
+	CutFilesWhole bool `json:"cut_files_whole,omitempty"`
 }
 
 // The names of the streams that every backup has. The stream of a tablespace is named "<OID>.tar".
@@ -177,7 +182,7 @@ func backupsIn(objects own.Objects, patience time.Duration) backupStore {
 	return b
 }
 
-// Backups returns the log's current backups, oldest first.
+// Backups returns the backups that the log's index lists, oldest first.
 func (s *Snapshot) Backups(ctx context.Context) (backups []Backup, err error) {
 	index, err := s.backupStore(queryTimeout).readIndex(ctx)
 	return index.Backups, err
@@ -189,7 +194,9 @@ func (b backupStore) damaged(key string) error {
 
 // isPlain reports whether an object is never encrypted. It holds no data, and must not depend on
 // old keys.
-func isPlain(key string) bool { return key == indexKey || key == verificationsKey }
+func isPlain(key string) bool {
+	return key == indexKey || key == verificationsKey || key == verdictsKey
+}
 
 // placeOf returns the folder with the encryption that an object has.
 func (b backupStore) placeOf(key string) own.Objects {
@@ -244,6 +251,9 @@ func (b backupStore) decodeIndex(body []byte, err error) (backupIndex, error) {
 	if err == nil {
 		err = b.unseal(indexKey, body, &index)
 	}
+	if errors.Is(err, objstore.ErrDamaged) {
+		err = fmt.Errorf("%w; 'btrlog pg backup --relist' rebuilds it", err)
+	}
 	if index.Version != backupVersion && index.Version != homeVersion {
 		err = fmt.Errorf("%s has format version %d; use a newer release of btrlog", b.Key(indexKey), index.Version)
 	}
@@ -253,9 +263,16 @@ func (b backupStore) decodeIndex(body []byte, err error) (backupIndex, error) {
 // update changes the index atomically. After a lost reply, the function change may be called again
 // on an index that it has already changed.
 func (b backupStore) update(ctx context.Context, change func(*backupIndex) error) error {
+	return b.rewriteIndex(ctx, false, change)
+}
+
+// rewriteIndex is like update, but can take a damaged index for an empty one.
+func (b backupStore) rewriteIndex(ctx context.Context, evenIfDamaged bool, change func(*backupIndex) error) error {
 	return b.Plain().Update(ctx, indexKey, func(body []byte, lost error) ([]byte, error) {
 		index, err := b.decodeIndex(body, lost)
-		if err != nil {
+		if evenIfDamaged && errors.Is(err, objstore.ErrDamaged) {
+			index = newBackupIndex()
+		} else if err != nil {
 			return nil, err
 		}
 		if err := change(&index); err != nil {

@@ -88,7 +88,7 @@ func FuzzRecords(f *testing.F) {
 		for _, body := range [][]byte{record, body} {
 			index := newBackupIndex()
 			if (backupStore{}).unseal(indexKey, body, &index) == nil {
-				index.discard(slices.Clone(index.Backups), time.Now())
+				index.discard(nil, slices.Clone(index.Backups), time.Now())
 			}
 			_ = backupStore{}.unseal(contentsKey, body, new(backupContents))
 		}

@@ -152,12 +152,26 @@ type RestoreWindow struct {
 	ToTime time.Time `json:"to_time,omitzero"`
 	// Complete is true if To is the end of the timeline.
 	Complete bool `json:"complete"`
+	// FailedVerification is the verification that this backup, or one on which it builds, has
+	// failed. It is zero if there is none, or if the backup has passed a later one.
+	FailedVerification Verification `json:"failed_verification,omitzero"`
+	// Unlisted means that the store has the whole backup, but the index does not list it.
+	Unlisted bool `json:"unlisted,omitempty"`
 }
 
-// RestoreWindows returns each backup's window for the given timeline, oldest backup first.
+// suspect reports whether any other backup is preferred to this one.
+func (w RestoreWindow) suspect() bool { return w.Backup.Damaged || w.FailedVerification.Failed != "" }
+
+// RestoreWindows returns each backup's window for the given timeline, oldest backup first. It lists
+// the backups' objects, to find those that the index lacks.
 func (s *Snapshot) RestoreWindows(ctx context.Context, timeline Timeline) ([]RestoreWindow, error) {
-	backups, err := s.Backups(ctx)
+	found, err := s.backupStore(queryTimeout).takeInventory(ctx)
+	backups := found.all()
 	if err != nil || len(backups) == 0 {
+		return nil, err
+	}
+	verdicts, err := s.verdicts(ctx)
+	if err != nil {
 		return nil, err
 	}
 	lineage, err := s.Lineage(timeline)
@@ -172,6 +186,8 @@ func (s *Snapshot) RestoreWindows(ctx context.Context, timeline Timeline) ([]Res
 	for i, b := range backups {
 		w := &windows[i]
 		w.Backup = b
+		w.FailedVerification = verdicts.against(b, backups)
+		w.Unlisted = !found.index.has(b.ID)
 		to := reach(stored, s.Identity().SegmentStart(b.Start))
 		if !b.leadsTo(lineage) || to < b.End {
 			continue

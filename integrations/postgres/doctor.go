@@ -97,6 +97,7 @@ func DoctorWith(ctx context.Context, client *btrlog.Client, source Source, clust
 	}
 	log.problems = slices.DeleteFunc(slices.Clone(cluster), func(f Finding) bool { return f.Severity != Problem })
 	var primaries []string
+	var followed string
 	patroni := false
 	for _, h := range hosts {
 		exam := serverExam{examiner: examiner{Source: e.Source, server: h.address}}
@@ -106,12 +107,15 @@ func DoctorWith(ctx context.Context, client *btrlog.Client, source Source, clust
 		if exam.primary {
 			primaries = append(primaries, h.address)
 		}
+		if exam.primary && exam.view != nil && exam.view.slotSender().PID != 0 {
+			followed = h.address
+		}
 	}
 	if len(primaries) == 0 {
 		e.add(Problem, "primary", "no host of the DSN responded as a primary").fix("check the DSN and the servers")
 	} else if len(primaries) > 1 {
 		e.add(Problem, "primary", "several hosts are primaries: %s", strings.Join(primaries, ", ")).
-			fix("stop all but the one on the log's timeline, which 'btrlog pg status' shows")
+			fix("%s", rivalsAdvice(followed, patroni))
 	}
 	if patroni {
 		e.add(Unchecked, "hooks", "the servers do not show which log Patroni's pre_promote and from_log name").
@@ -122,6 +126,19 @@ func DoctorWith(ctx context.Context, client *btrlog.Client, source Source, clust
 	e.add(Unchecked, "other_hosts", "logins were tried only as %q and only from this host", hosts[0].config.User).
 		fix("run this check with the receivers' DSN on each of their hosts")
 	return e.sorted(), ctx.Err()
+}
+
+// rivalsAdvice takes the primary from which a receiver streams, or "".
+func rivalsAdvice(followed string, patroni bool) string {
+	if followed == "" {
+		return "stop all but the one on the log's timeline, which 'btrlog pg status' shows"
+	}
+	advice := fmt.Sprintf("keep %s, which the log follows, and stop the others", followed)
+	if patroni {
+		return advice + "; do that before 'patronictl resume' if one of the others holds Patroni's lock, " +
+			"or Patroni rewinds the wrong server"
+	}
+	return advice + "; 'btrlog pg restore --standby' replaces them"
 }
 
 // checkLog returns a snapshot of the log, which is empty if the log cannot be read.
@@ -138,6 +155,7 @@ func (e *examiner) checkLog(ctx context.Context, client *btrlog.Client) *Snapsho
 	}
 	e.checkOptions(status.snapshot.info.Options)
 	e.checkRestorable(status)
+	e.checkBackups(status.windows)
 	e.checkFreshness(status.Freshness)
 	if status.Cut != "" {
 		reason, remedy, _ := strings.Cut(status.Cut, "; ")
@@ -168,6 +186,21 @@ func (e *examiner) checkOptions(o btrlog.LogOptions) {
 	if o.RetainAge > 0 || o.RetainBytes > 0 {
 		e.add(Problem, "retention", "the log is trimmed by age or size, even if a backup still needs the WAL").
 			fix("run 'btrlog log set --retain 0 --retain-age 0 %s'", e.Log)
+	}
+}
+
+func (e *examiner) checkBackups(windows []RestoreWindow) {
+	for _, w := range windows {
+		if failure := w.FailedVerification; failure.Backup == w.Backup.ID {
+			e.add(Warning, "verification", "%s, so restores avoid it and the backups that build on it",
+				failure.describeFailure()).
+				fix("take a full backup, or mend the cause and run 'btrlog pg verify --backup %s'", w.Backup.ID)
+		}
+		if w.Unlisted {
+			e.add(Warning, "backup_index", "the store has backup %s, but the index does not list it", w.Backup.ID).
+				fix("unless a backup or its cleanup was running or killed, find out who has changed the index; " +
+					"'btrlog pg backup --relist' repairs it")
+		}
 	}
 }
 

@@ -29,11 +29,12 @@ func (c *backupContents) partKeys() map[string]bool {
 func copyBackups(ctx context.Context, c *own.Copying) (own.Rewrite, error) {
 	from := backupsIn(c.From.Objects(folder), 0)
 	to := backupsIn(c.To.Objects(folder), 0)
-	index, err := from.readIndex(ctx)
-	if err != nil || len(index.Backups) == 0 {
+	found, err := from.takeInventory(ctx)
+	backups := found.all()
+	if err != nil || len(backups) == 0 {
 		return nil, err
 	}
-	for _, backup := range index.Backups {
+	for _, backup := range backups {
 		contents, err := from.readContents(ctx, backup)
 		if err != nil {
 			return nil, err
@@ -46,12 +47,14 @@ func copyBackups(ctx context.Context, c *own.Copying) (own.Rewrite, error) {
 			}
 		}
 	}
-	err = c.CopyObject(ctx, from.Plain(), to.Plain(), verificationsKey)
-	if err != nil && !errors.Is(err, objstore.ErrNotFound) {
-		return nil, err
+	for _, key := range []string{verificationsKey, verdictsKey} {
+		err = c.CopyObject(ctx, from.Plain(), to.Plain(), key)
+		if err != nil && !errors.Is(err, objstore.ErrNotFound) {
+			return nil, err
+		}
 	}
 	return nil, to.update(ctx, func(x *backupIndex) error {
-		x.Backups = index.Backups
+		x.Backups = backups
 		return nil
 	})
 }

@@ -101,7 +101,7 @@ func (r *Receiver) watchFreshness(ctx context.Context) {
 			return
 		case <-r.fresh.scraped:
 		}
-		if f, err := readFreshness(ctx, r.client, r.config.Log); err == nil {
+		if f, err := readFreshness(ctx, r.listed, r.config.Log); err == nil {
 			r.fresh.latest.Store(&f)
 		} else if ctx.Err() == nil {
 			r.logger.Repeat(slog.LevelWarn, "", "cannot read the age of the backups", "error", err)
@@ -112,6 +112,10 @@ func (r *Receiver) watchFreshness(ctx context.Context) {
 
 // readFreshness asks no node, and reads no encrypted object.
 func readFreshness(ctx context.Context, client *btrlog.Client, log string) (Freshness, error) {
+	client, err := client.Home(ctx, log)
+	if err != nil {
+		return Freshness{}, err
+	}
 	info, err := client.Info(ctx, log)
 	if err != nil {
 		return Freshness{}, err

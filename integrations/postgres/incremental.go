@@ -10,6 +10,8 @@ import (
 	"os"
 	"regexp"
 	"slices"
+
+	"github.com/btrlog/btrlog/objstore"
 )
 
 // An incremental backup lists every file, but has only the changed blocks of most. A restore writes
@@ -22,33 +24,21 @@ const (
 	// incrementalPrefix and incrementalMagic are from PostgreSQL's basebackup_incremental.h.
 	incrementalPrefix = "INCREMENTAL."
 	incrementalMagic  = 0xd3ae1f0d
-	// maxFileBlocks bounds the blocks of one file. PostgreSQL's default is 131,072.
-	maxFileBlocks = 1 << 24
 )
 
 // incrementalLabel matches the lines of backup_label that make a server refuse to start.
 var incrementalLabel = regexp.MustCompile(`(?m)^INCREMENTAL FROM .*\n`)
 
-// parentFor returns the newest backup on which a new one of the given server can build.
-func (x *backupIndex) parentFor(server Lineage, flushed LSN) (parent Backup) {
-	for _, b := range x.Backups {
-		if !b.Damaged && b.leadsTo(server) && b.End <= flushed && b.End > parent.End {
-			parent = b
-		}
+// continueChain prepares the server for an incremental backup.
+func (j *backupJob) continueChain(ctx context.Context, parent Backup) (err error) {
+	if j.contents.BlockBytes, err = j.conn.showBytes(ctx, "block_size"); err != nil {
+		return err
 	}
-	return parent
-}
-
-// ancestors returns the backups that the one with the given parent needs, oldest first.
-func (x *backupIndex) ancestors(parent string) (chain []Backup) {
-	for _, b := range slices.Backward(x.Backups) { // A parent was complete before its child.
-		if b.ID == parent {
-			chain = append(chain, b)
-			parent = b.Parent
-		}
+	if err := j.findTruncations(ctx, parent); err != nil {
+		return err
 	}
-	slices.Reverse(chain)
-	return chain
+	j.contents.CutFilesWhole = true
+	return j.uploadManifest(ctx, parent)
 }
 
 // uploadManifest tells the server what the parent backup has.
@@ -61,10 +51,16 @@ func (j *backupJob) uploadManifest(ctx context.Context, parent Backup) error {
 	if i < 0 {
 		return fmt.Errorf("backup %s has no manifest; take a full backup", parent.ID)
 	}
-	ctx, cancel := context.WithTimeout(ctx, copySilence)
+	ctx, cancel := objstore.WithStallTimeout(ctx, copySilence)
 	defer cancel()
-	return piped(ctx, func(ctx context.Context, w io.Writer) error {
+	download := func(ctx context.Context, w io.Writer) error {
 		return j.store.download(ctx, contents, contents.Streams[i], j.Jobs, w)
+	}
+	// A server may clear a bit of a visibility map without naming the map in the WAL, as 17.10
+	// does.
+	needsWhole := func(file relationFile) bool { return file.fork == visibilityFork || j.truncations.affects(file) }
+	return piped(ctx, func(ctx context.Context, w io.Writer) error {
+		return piped(ctx, download, func(r io.Reader) error { return hideFiles(w, r, needsWhole) })
 	}, func(r io.Reader) error {
 		_, err := j.conn.CopyFrom(ctx, r, "UPLOAD_MANIFEST")
 		return err
@@ -74,12 +70,13 @@ func (j *backupJob) uploadManifest(ctx context.Context, parent Backup) error {
 // patchIn applies an incremental file to the file of the given name, which an earlier backup has
 // supplied. The format is a magic number, the count of blocks, the length in blocks up to which the
 // old file is valid, the blocks' numbers, padding to a block, and the blocks.
-func patchIn(root *os.Root, name string, blockBytes int64, r io.Reader) (err error) {
+func patchIn(root *os.Root, name string, control controlData, r io.Reader) (err error) {
+	blockBytes := control.blockBytes
 	var header struct{ Magic, Blocks, Keep uint32 }
 	if err := binary.Read(r, binary.NativeEndian, &header); err != nil {
 		return err
 	}
-	if header.Magic != incrementalMagic || header.Blocks > maxFileBlocks || blockBytes <= 0 {
+	if header.Magic != incrementalMagic || int64(header.Blocks) > control.segmentBlocks {
 		return errors.New("it is not an incremental file, or comes from a machine with another byte order")
 	}
 	numbers := make([]uint32, header.Blocks)
@@ -97,11 +94,15 @@ func patchIn(root *os.Root, name string, blockBytes int64, r io.Reader) (err err
 		return err
 	}
 	defer func() { err = cmp.Or(err, f.Close()) }()
-	if err := f.Truncate(int64(header.Keep) * blockBytes); err != nil {
+	// Some servers count the blocks of the relation's later files too.
+	if err := f.Truncate(min(int64(header.Keep), control.segmentBlocks) * blockBytes); err != nil {
 		return err
 	}
 	block := make([]byte, blockBytes)
 	for _, number := range numbers {
+		if int64(number) >= control.segmentBlocks {
+			return fmt.Errorf("it has block %d, but a file has only %d", number, control.segmentBlocks)
+		}
 		if _, err := io.ReadFull(r, block); err != nil {
 			return err
 		}

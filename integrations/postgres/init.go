@@ -53,6 +53,7 @@ type InitResult struct {
 //
 // If the log does not suit the server, Init changes nothing and returns ErrWrongServer or
 // ErrWrongLog. That includes an empty log that was opened before, because Init fences no writer.
+// Nor does it change anything if a right, a privilege or a free slot is missing.
 func Init(ctx context.Context, client *btrlog.Client, config InitConfig) (*InitResult, error) {
 	if err := config.Check(); err != nil {
 		return nil, err
@@ -65,6 +66,9 @@ func Init(ctx context.Context, client *btrlog.Client, config InitConfig) (*InitR
 	defer c.close()
 	in := initializer{config: config, client: client, conn: c, result: InitResult{Server: c.host.address}}
 	if err := in.inspect(ctx); err != nil {
+		return nil, err
+	}
+	if err := in.checkSteps(ctx); err != nil {
 		return nil, err
 	}
 	if err := in.create(ctx); err != nil {
@@ -83,6 +87,7 @@ type initializer struct {
 
 	view            *serverView
 	hasLog, hasRole bool
+	bound           bool // the log is reserved for the server already
 	result          InitResult
 }
 
@@ -106,6 +111,7 @@ func (in *initializer) inspect(ctx context.Context) error {
 			return err
 		}
 		in.hasLog, streamed = true, len(s.Timelines()) > 0
+		in.bound = s.Identity() != Identity{}
 	} else if !errors.Is(err, btrlog.ErrNotFound) {
 		return err
 	}
@@ -158,8 +164,7 @@ func (in *initializer) createRole(ctx context.Context) error {
 	if _, err := in.conn.query(ctx, "SET synchronous_commit = local"); err != nil {
 		return err
 	}
-	_, err = in.conn.query(ctx, fmt.Sprintf("CREATE ROLE %q LOGIN REPLICATION PASSWORD '%s' "+
-		"IN ROLE pg_read_all_stats, pg_read_all_settings", in.config.Role, verifier))
+	_, err = in.conn.query(ctx, createRoleStatement(in.config.Role, "'"+verifier+"'"))
 	return err
 }
 

@@ -52,6 +52,8 @@ func TestInitResumesWithTheSavedPassword(t *testing.T) {
 	if s.db.SQL("SELECT count(*) FROM pg_replication_slots") != "0" {
 		t.Error("the failed call left a slot")
 	}
+	_, err := ensurePassword(s.admin.PasswordFile, DefaultName) // as if a call was killed after that step
+	pgtest.Check(t, err)
 	if _, err := ensurePassword(s.admin.PasswordFile, "other"); err == nil {
 		t.Error("another role's password file was accepted")
 	}

@@ -15,6 +15,7 @@ import (
 
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/integrations/postgres/internal/pgtest"
+	"github.com/btrlog/btrlog/internal/testkit/cluster"
 	"github.com/btrlog/btrlog/own"
 	"github.com/btrlog/btrlog/own/owntest"
 )
@@ -205,13 +206,31 @@ func (h *ownerHost) Checkpoint(ctx context.Context) error {
 	return h.backUp(ctx)
 }
 
+// backUp does what 'btrlog pg backup --keep 1' does. Until the new backup's WAL is archived, Prune
+// keeps the older backups and their WAL, and reports no error.
 func (h *ownerHost) backUp(ctx context.Context) error {
 	return h.whileReceiving(ctx, func(ctx context.Context) error {
 		config := BackupConfig{DSN: h.server.DSN(), Log: h.Log, Fast: true, Logger: pgtest.Logger(h.t, slog.LevelWarn)}
-		if _, err := TakeBackup(ctx, h.Client, config); err != nil {
+		backup, err := TakeBackup(ctx, h.Client, config)
+		if err != nil {
 			return err
 		}
-		_, err := Prune(ctx, h.Client, h.Log, Retention{Keep: 1})
+		err = AwaitArchived(ctx, h.Client, h.Log, backup)
+		if err != nil {
+			return err
+		}
+		_, err = Prune(ctx, h.Client, h.Log, Retention{Keep: 1})
 		return err
 	})
+}
+
+// On a busy machine, the archive lags by seconds. A checkpoint that did not wait for it would trim
+// less than package owntest demands.
+func TestACheckpointWaitsForTheArchive(t *testing.T) {
+	v := newVault(t, pgtest.Options{})
+	v.Store.Fail(isArchiveWrite)
+	h := &ownerHost{Host: owntest.Host{Client: v.client, Log: vaultLog}, t: t, server: v.db.Server, received: v.ctx}
+
+	err := cluster.TimesOut(t, 2*time.Second, cluster.Mentions("archived"), h.backUp)
+	v.fails(err, btrlog.ErrUnavailable)
 }

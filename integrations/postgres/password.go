@@ -13,20 +13,41 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+
+	"golang.org/x/sys/unix"
 )
 
 // ensurePassword returns the password in a password file, and creates the file if it is missing.
 // The entry matches every host, because the role moves with a failover or a restore.
 func ensurePassword(path, role string) (string, error) {
-	if path == "" {
-		return "", errors.New("there is no place for the password file")
-	}
-	entry := "*:*:*:" + role + ":"
-	if _, err := os.Stat(path); errors.Is(err, fs.ErrNotExist) {
-		if err := createSecret(path, entry+rand.Text()+"\n"); err != nil {
+	if _, err := os.Stat(path); path != "" && errors.Is(err, fs.ErrNotExist) {
+		if err := createSecret(path, passwordEntry(role)+rand.Text()+"\n"); err != nil {
 			return "", err
 		}
 	}
+	return readPassword(path, role)
+}
+
+func passwordEntry(role string) string { return "*:*:*:" + role + ":" }
+
+// checkPasswordFile returns the error that ensurePassword would, and creates nothing.
+func checkPasswordFile(path, role string) error {
+	if _, err := os.Stat(path); path == "" || !errors.Is(err, fs.ErrNotExist) {
+		_, err := readPassword(path, role)
+		return err
+	}
+	dir, _ := existingPart(absolute(path))
+	if err := unix.Access(dir, unix.W_OK|unix.X_OK); err != nil {
+		return fmt.Errorf("cannot create %s: %w", path, err)
+	}
+	return nil
+}
+
+func readPassword(path, role string) (string, error) {
+	if path == "" {
+		return "", errors.New("there is no place for the password file")
+	}
+	entry := passwordEntry(role)
 	info, statErr := os.Stat(path)
 	text, err := os.ReadFile(path)
 	if err := cmp.Or(statErr, err); err != nil {

@@ -1,10 +1,8 @@
 package postgres
 
 import (
-	"cmp"
 	"context"
 	"fmt"
-	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -73,53 +71,10 @@ func (p *promoter) checkScope(ctx context.Context, s *Snapshot, scope string) er
 		ErrWrongServer, scope, s.end.Scope)
 }
 
-var (
-	hookPattern    = regexp.MustCompile(`\bbtrlog\s+pg\s+(promote|restore|wal-get)\b`)
-	logFlagPattern = regexp.MustCompile(`--log[=\s]+['"]?([\w.-]+)`)
-	commentPattern = regexp.MustCompile(`(?m)(^|\s)#.*$`)
-	// keyPattern begins the next setting, and so ends a command of several lines.
-	keyPattern = regexp.MustCompile(`(?m)^\s*(- )?[\w-]+:(\s|$)`)
-)
-
-// defaultLog is the log of a command without --log.
-const defaultLog = "postgres"
-
-// CheckHooks compares the commands in the text of a Patroni member's configuration with the log
-// that they must name. It calls the text by the given name.
-func CheckHooks(name, text, log string) []Finding {
-	e := examiner{Source: Source{Log: log}}
-	if !slices.Contains(e.checkHooks(name, commentPattern.ReplaceAllString(text, "")), "promote") {
-		e.add(Problem, "hooks", "%s does not run 'btrlog pg promote', so a failover can lose commits", name).
-			fix("add the pre_promote hook of deploy/patroni/patroni.yml")
-	}
-	return e.findings
-}
-
-// checkHooks returns the commands that it has found.
-func (e *examiner) checkHooks(where, text string) (commands []string) {
-	for _, at := range hookPattern.FindAllStringSubmatchIndex(text, -1) {
-		command := text[at[2]:at[3]]
-		commands = append(commands, command)
-		flags := text[at[1]:]
-		if end := keyPattern.FindStringIndex(flags); end != nil {
-			flags = flags[:end[0]]
-		}
-		var named string
-		if flag := logFlagPattern.FindStringSubmatch(flags); flag != nil {
-			named = flag[1]
-		}
-		if named = cmp.Or(named, defaultLog); named != e.Log {
-			e.add(Problem, "hooks", "%s runs 'btrlog pg %s' on log %q, and not on %q", where, command, named, e.Log).
-				fix("give that command --log %s, on every member", e.Log)
-		}
-	}
-	return commands
-}
-
 // checkPatroni looks at the one hook that a server shows.
 func (e *serverExam) checkPatroni() {
 	if e.view.scope() != "" {
-		e.checkHooks("restore_command", e.view.Settings["restore_command"].Value)
+		e.checkScriptLogs("restore_command", e.view.Settings["restore_command"].Value)
 	}
 }
 

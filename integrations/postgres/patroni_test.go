@@ -5,6 +5,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/integrations/postgres/internal/pgtest"
 	"github.com/btrlog/btrlog/own"
 )
@@ -113,7 +114,8 @@ func TestACopyOfTheLogHasItsBackups(t *testing.T) {
 	copied, err := own.Copy(v.ctx, v.client, name, v.client, "copy", options)
 	v.check(err)
 	v.db.Kill()
-	v.check(own.Delete(v.ctx, v.client, name, v.client.Delete))
+	_, err = own.DeleteLog(v.ctx, v.client, v.snapshot().info, btrlog.Terms{})
+	v.check(err)
 	if left := v.keys(copied.Info.ID.String() + "/backups"); len(left) > 0 {
 		t.Errorf("the deleted log has left %v", left)
 	}

@@ -46,7 +46,8 @@ type PromoteConfig struct {
 
 // Promotion is the result of Promote.
 type Promotion struct {
-	// Primary means that the server was the log's primary already, so nothing was changed.
+	// Primary means that the server was a primary already. Seal is then zero, unless the call has
+	// sealed the log against the old primary.
 	Primary bool `json:"already_primary"`
 	Seal    Seal `json:"seal,omitzero"`
 	// From and Replayed say how far the candidate had replayed before and after the call.
@@ -57,7 +58,8 @@ type Promotion struct {
 // Promote prepares a running standby for its promotion, so that it loses no acknowledged commit. It
 // seals the log against the old primary, and then makes the standby replay the log's last complete
 // record. The caller promotes the standby afterwards, and the receivers follow it. Promote may be
-// repeated, and works only on Linux.
+// repeated, and works only on Linux. For a server that was promoted without it, Promote only seals
+// the log, provided that the server has every commit.
 //
 // It refuses a standby that cannot reach the end of the log with ErrDiverged or ErrGap, and unsafe
 // settings with ErrUnprotected. These checks also run before the seal, so such a call leaves a
@@ -96,16 +98,9 @@ func Promote(ctx context.Context, client *btrlog.Client, config PromoteConfig) (
 		return Promotion{}, err
 	}
 	if !c.isStandby() {
-		return Promotion{Primary: true}, s.checkTimeline(ctx, c.conn, c.state)
+		return p.adopt(ctx, s, peerProblems)
 	}
-	view, err := c.view(ctx, p.Slot)
-	if err != nil {
-		return Promotion{}, err
-	}
-	if err := p.checkSettings(view, peerProblems); err != nil {
-		return Promotion{}, err
-	}
-	if err := p.checkScope(ctx, s, view.scope()); err != nil {
+	if err := p.checkCandidate(ctx, s, peerProblems); err != nil {
 		return Promotion{}, err
 	}
 	return p.run(ctx, s)
@@ -117,14 +112,35 @@ type promoter struct {
 	timeline  Timeline // the log's, at the first look
 }
 
+// checkCandidate refuses a server whose settings or scope speak against a seal.
+func (p *promoter) checkCandidate(ctx context.Context, s *Snapshot, peers <-chan []Finding) error {
+	view, err := p.candidate.view(ctx, p.Slot)
+	if err != nil {
+		return err
+	}
+	if err := p.checkSettings(view, peers); err != nil {
+		return err
+	}
+	return p.checkScope(ctx, s, view.scope())
+}
+
+// prepareSeal runs the last check, and makes the first change.
+func (p *promoter) prepareSeal(ctx context.Context, s *Snapshot) error {
+	if err := s.permits(ctx, btrlog.RightAppend); err != nil {
+		return err
+	}
+	// Without a slot, the checkpoint after the promotion could remove WAL that the log lacks.
+	_, _, err := p.candidate.ensureSlot(ctx, p.Slot)
+	return err
+}
+
 func (p *promoter) run(ctx context.Context, s *Snapshot) (result Promotion, err error) {
 	c := p.candidate
 	decide := func(s *Snapshot) (Seal, error) { return p.decide(ctx, s) }
 	if result.Seal, err = decide(s); err != nil {
 		return Promotion{}, err
 	}
-	// Without a slot, the checkpoint after the promotion could remove WAL that the log lacks.
-	if _, _, err := c.ensureSlot(ctx, p.Slot); err != nil {
+	if err := p.prepareSeal(ctx, s); err != nil {
 		return Promotion{}, err
 	}
 	if result.Seal != s.end.Seal {
@@ -177,7 +193,7 @@ func (p *promoter) decide(ctx context.Context, s *Snapshot) (Seal, error) {
 // checkSettings looks for ways in which commits do not wait for the log. The old primary is usually
 // gone, so the candidate's settings stand in for its own.
 func (p *promoter) checkSettings(view *serverView, peers <-chan []Finding) error {
-	if view.number("recovery_min_apply_delay") > 0 {
+	if p.candidate.isStandby() && view.number("recovery_min_apply_delay") > 0 {
 		return errors.New("the standby delays its replay; set recovery_min_apply_delay = 0, reload, and try again")
 	}
 	var reasons []string

@@ -101,12 +101,13 @@ type ReceiverStats struct {
 // Safety does not depend on the takeover timeouts. A receiver confirms only WAL that is committed
 // in the log, and the log fences all writers but the latest.
 type Receiver struct {
-	client *btrlog.Client
+	listed *btrlog.Client // may have several clusters
 	config ReceiverConfig
 	hosts  []host
 	logger *sparselog.Logger
 
 	// Only Run's goroutine uses these fields.
+	client   *btrlog.Client // of the log's home
 	reader   *btrlog.Reader
 	identity Identity           // of the log; zero if unknown
 	searched time.Duration      // how long the latest search for the primary took
@@ -149,7 +150,7 @@ func NewReceiver(client *btrlog.Client, config ReceiverConfig) (*Receiver, error
 		return nil, err
 	}
 	return &Receiver{
-		client: client, config: config, hosts: hosts,
+		listed: client, config: config, hosts: hosts,
 		logger:  sparselog.New(cmp.Or(config.Logger, slog.Default()).With("log", config.Log)),
 		refused: map[string]refusal{},
 		suspect: map[string]bool{},
@@ -188,7 +189,8 @@ func (r *Receiver) problem(subject, message string, err error) {
 }
 
 // Run receives WAL until ctx ends, and then returns nil. It survives failures of the server, the
-// nodes and the object store, and it stands by again after it is fenced. Call it only once.
+// nodes and the object store, and it stands by again after it is fenced. If the client lists
+// several clusters, it follows the log to each new home. Call it only once.
 //
 // Run returns an error only if an operator must act:
 //
@@ -198,6 +200,11 @@ func (r *Receiver) problem(subject, message string, err error) {
 //   - A *pgconn.PgError: every host rejected the login, and the receiver has never streamed.
 func (r *Receiver) Run(ctx context.Context) error {
 	defer r.setState(Stopped)
+	return r.followLog(ctx)
+}
+
+// receive is Run in one cluster.
+func (r *Receiver) receive(ctx context.Context) error {
 	defer r.release()
 	for pause := retryAfter; ; pause = min(2*pause, maxPause) {
 		began, flushed := time.Now(), r.flushed.Load()

@@ -102,7 +102,10 @@ func TestRestoreGivesAwayNoForeignDirectory(t *testing.T) {
 		if tablespace != "" {
 			j.contents.Streams = []backupStream{{Name: "1.tar", Location: tablespace}}
 		}
-		_, err := j.claimAll()
+		places, err := j.planPlaces()
+		if err == nil {
+			err = j.claimAll(places)
+		}
 		pgtest.Check(t, j.undo())
 		for _, root := range j.roots {
 			_ = root.Close()
@@ -156,7 +159,10 @@ func TestLostCatalogIsBridgedOnlyWithinAnExtent(t *testing.T) {
 func TestArchiveSnapshotEndsBeforeARecentHole(t *testing.T) {
 	v := newVault(t, pgtest.Options{})
 	v.archived(v.insert(1))
-	v.archived(v.insert(2))
+	// The hole must not reach the log's start, however the nodes have cut the segments.
+	for n := 2; n == 2 || len(v.keys("/arch/")) < 7; n++ {
+		v.archived(v.insert(n))
+	}
 	v.unfollow()
 	for i := range v.Nodes {
 		v.StopNode(i)

@@ -36,6 +36,9 @@ type RestoreConfig struct {
 	// Tablespaces maps original locations to new ones. Unlisted tablespaces keep their locations.
 	// Each directory must be absent or empty.
 	Tablespaces map[string]string
+	// WALDir, if not empty, receives the WAL, and pg_wal becomes a link to it. It must be absent or
+	// empty, and lie outside the other directories.
+	WALDir string
 	// Settings are added to postgresql.auto.conf.
 	Settings map[string]string
 	// Standby makes the server a standby, which replays the log's complete segments for ever. The
@@ -66,6 +69,8 @@ type restoreJob struct {
 	plan     RestorePlan
 	store    backupStore
 	contents backupContents
+	layers   []*backupContents // the backup's ancestors, and then its own contents
+	chain    chain
 	// roots are the claimed directories, the data directory first. Nothing is written outside them.
 	roots       []*os.Root
 	done, total int64
@@ -78,6 +83,7 @@ type restoreJob struct {
 // start in the directory.
 func (s *Snapshot) Restore(ctx context.Context, plan RestorePlan, c RestoreConfig) (generated []string, err error) {
 	j := &restoreJob{RestoreConfig: c, plan: plan, store: s.backupStore(c.Patience)}
+	j.chain.identity = s.Identity()
 	defer func() {
 		if err != nil {
 			err = errors.Join(fmt.Errorf("restore of backup %s: %w", plan.Backup.ID, err), j.undo())
@@ -106,8 +112,15 @@ func (s *Snapshot) Restore(ctx context.Context, plan RestorePlan, c RestoreConfi
 			}
 		}
 	}
-	places, err := j.claimAll()
+	places, err := j.planPlaces()
 	if err != nil {
+		return nil, err
+	}
+	if j.layers, err = j.store.readChain(ctx, &j.contents); err != nil {
+		return nil, err
+	}
+	j.reportChoice()
+	if err := j.claimAll(places); err != nil {
 		return nil, err
 	}
 	if err := j.unpackAll(ctx, places); err != nil {
@@ -117,6 +130,33 @@ func (s *Snapshot) Restore(ctx context.Context, plan RestorePlan, c RestoreConfi
 		return nil, err
 	}
 	return generated, j.finish(ctx)
+}
+
+func (j *restoreJob) notify(format string, args ...any) {
+	if j.Notify != nil {
+		j.Notify(fmt.Sprintf(format, args...))
+	}
+}
+
+// reportChoice tells what speaks against the plan's backup, or against a newer one.
+func (j *restoreJob) reportChoice() {
+	if failure := j.plan.FailedVerification; failure.Failed != "" {
+		j.notify("this backup may be damaged, because %s", failure.describeFailure())
+	}
+	if failure := j.plan.PassedOver; failure.Failed != "" {
+		j.notify("a newer backup is not used, because %s", failure.describeFailure())
+	}
+	if j.plan.InsteadOf != "" {
+		j.notify("an earlier release has taken backup %s or one before it after a vacuum had shortened a table, "+
+			"so it may have wrong rows; the restore starts from an ancestor, and replays more WAL", j.plan.InsteadOf)
+	}
+	if j.plan.Doubtful != "" {
+		j.notify("backup %s is from an earlier release, and may have wrong rows in a table that a vacuum has "+
+			"shortened; a gap in the WAL keeps the restore from avoiding it, so prefer a full backup", j.plan.Doubtful)
+	}
+	if j.plan.Unlisted {
+		j.notify("the index does not list this backup; find out who has changed it")
+	}
 }
 
 // CheckEmpty returns an error unless Restore would accept the directory.
@@ -137,10 +177,7 @@ func CheckEmpty(dir string) error {
 // makeDir creates and opens a directory. It checks the nearest existing parent after opening it, so
 // that nobody can swap in a link after the check.
 func (j *restoreJob) makeDir(dir string, named bool) (*os.Root, error) {
-	base, rest := dir, "."
-	for base != "/" && !pathExists(base) {
-		base, rest = filepath.Dir(base), filepath.Join(filepath.Base(base), rest)
-	}
+	base, rest := existingPart(dir)
 	if j.Owner == nil {
 		if err := os.MkdirAll(dir, 0o755); err != nil {
 			return nil, err
@@ -156,11 +193,8 @@ func (j *restoreJob) makeDir(dir string, named bool) (*os.Root, error) {
 	if err != nil {
 		return nil, err
 	}
-	// A planted link or a forged backup could otherwise make the restore claim a directory such as
-	// /etc/cron.d.
-	if (!named || actual != base) && !ownsPartOf(j.Owner.Uid, actual) {
-		return nil, fmt.Errorf("%s is outside the directories of the server's user; "+
-			"to give it to that user, name this exact path on the command line", filepath.Join(actual, rest))
+	if err := j.checkOwnership(base, actual, rest, named); err != nil {
+		return nil, err
 	}
 	if err := parent.MkdirAll(rest, 0o755); err != nil { // The owner must be able to pass the parents.
 		return nil, err
@@ -218,42 +252,6 @@ func (j *restoreJob) claim(dir string, named bool) (*os.Root, error) {
 	}
 	j.roots = append(j.roots, root)
 	return root, root.Chmod(".", 0o700)
-}
-
-// claimAll returns the directory of each stream. It checks them all before the download begins.
-func (j *restoreJob) claimAll() (places []*os.Root, err error) {
-	data, err := j.claim(j.Dir, true)
-	if err != nil {
-		return nil, err
-	}
-	if err := data.Mkdir("pg_tblspc", 0o700); err != nil {
-		return nil, err
-	}
-	unused := maps.Clone(j.Tablespaces)
-	for _, stream := range j.contents.Streams {
-		place, link := data, filepath.Join("pg_tblspc", strings.TrimSuffix(stream.Name, ".tar"))
-		switch {
-		case stream.Name == baseStream || stream.Name == manifestStream:
-		case !numberPattern.MatchString(strings.TrimPrefix(link, "pg_tblspc/")):
-			return nil, fmt.Errorf("the backup contains the unexpected stream %q", stream.Name)
-		case !filepath.IsAbs(stream.Location): // from allow_in_place_tablespaces
-			place, err = j.claim(filepath.Join(j.Dir, link), true)
-		default:
-			delete(unused, stream.Location)
-			moved := j.Tablespaces[stream.Location]
-			if place, err = j.claim(cmp.Or(moved, stream.Location), moved != ""); err == nil {
-				err = data.Symlink(place.Name(), link)
-			}
-		}
-		if err != nil {
-			return nil, fmt.Errorf("%w (--tablespace %s=DIR moves this tablespace)", err, stream.Location)
-		}
-		places = append(places, place)
-	}
-	if len(unused) > 0 {
-		return nil, fmt.Errorf("the backup has no tablespace in %q", slices.Sorted(maps.Keys(unused)))
-	}
-	return places, nil
 }
 
 // undo empties the claimed directories. The control file goes first, so that a crash cannot leave a

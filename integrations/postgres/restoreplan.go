@@ -3,6 +3,7 @@ package postgres
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"regexp"
 	"slices"
@@ -29,6 +30,9 @@ type Target struct {
 	Timeline Timeline
 	// Backup is the ID of the backup to use. The default is the newest one that reaches the target.
 	Backup string
+
+	// retrial disregards failed verifications.
+	retrial bool
 }
 
 var (
@@ -126,26 +130,48 @@ type RestorePlan struct {
 	Abandons bool
 	// WAL is what restore_command must serve.
 	WAL WALOptions
+	// FailedVerification and Unlisted are those of the backup's RestoreWindow.
+	FailedVerification Verification
+	Unlisted           bool
+	// PassedOver is the failed verification because of which a newer backup is not used, or zero.
+	PassedOver Verification
+	// InsteadOf is the ID of the chosen backup if Backup is an ancestor of it. An incremental
+	// backup of release 0.4.0 or an earlier one is avoided if a vacuum had shortened a table before
+	// it.
+	InsteadOf string
+	// Doubtful is the ID of such a backup that the plan needs, because the WAL has a gap.
+	Doubtful string
 
 	// tablespaces lists those that the replay creates, if the planning has read the WAL. It is a
 	// pointer so that plans stay comparable.
 	tablespaces *[]newTablespace
 }
 
-// PlanRestore chooses the newest backup that reaches the target without a gap. It takes a damaged
-// one only if no other precedes the target.
+// PlanRestore chooses the newest backup that reaches the target without a gap. It takes one that is
+// damaged, or has failed its verification, only if no other reaches the target.
 //
 // It finds the target by reading the WAL. PostgreSQL could find the target too, but cannot choose
 // the backup, and reports a wrong target only after everything has been downloaded and replayed.
 func (s *Snapshot) PlanRestore(ctx context.Context, t Target) (RestorePlan, error) {
 	latest, end := s.End()
 	t.Timeline = cmp.Or(t.Timeline, latest)
-	windows, err := s.candidates(ctx, t)
+	if t.Timeline != 0 && !slices.Contains(s.Timelines(), t.Timeline) {
+		return RestorePlan{}, fmt.Errorf("log %q has no timeline %d; its timelines are %v",
+			s.info.Name, t.Timeline, s.Timelines())
+	}
+	all, err := s.RestoreWindows(ctx, t.Timeline)
 	if err != nil {
 		return RestorePlan{}, err
 	}
-	plan, err := s.choose(ctx, windows, t)
+	windows, err := s.candidates(slices.Clone(all), t)
 	if err != nil {
+		return RestorePlan{}, err
+	}
+	plan, err := s.chooseTrusted(ctx, windows, t)
+	if err != nil {
+		return RestorePlan{}, err
+	}
+	if err := s.avoidTruncations(ctx, &plan, all); err != nil {
 		return RestorePlan{}, err
 	}
 	plan.Abandons = t.Timeline != latest || plan.End < end
@@ -167,15 +193,7 @@ func (s *Snapshot) PlanRestore(ctx context.Context, t Target) (RestorePlan, erro
 }
 
 // candidates returns at least one backup that may precede the target, newest first.
-func (s *Snapshot) candidates(ctx context.Context, t Target) ([]RestoreWindow, error) {
-	if t.Timeline != 0 && !slices.Contains(s.Timelines(), t.Timeline) {
-		return nil, fmt.Errorf("log %q has no timeline %d; its timelines are %v",
-			s.info.Name, t.Timeline, s.Timelines())
-	}
-	windows, err := s.RestoreWindows(ctx, t.Timeline)
-	if err != nil {
-		return nil, err
-	}
+func (s *Snapshot) candidates(windows []RestoreWindow, t Target) ([]RestoreWindow, error) {
 	if len(windows) == 0 {
 		return nil, fmt.Errorf("log %q has no backup; to use one from another tool, see 'btrlog pg wal-get --help'",
 			s.info.Name)
@@ -196,12 +214,36 @@ func (s *Snapshot) candidates(ctx context.Context, t Target) ([]RestoreWindow, e
 	if len(windows) == 0 {
 		return none(" that ended before %v", t)
 	}
-	damaged := func(w RestoreWindow) bool { return w.Backup.Damaged }
-	if intact := slices.DeleteFunc(slices.Clone(windows), damaged); len(intact) > 0 {
-		windows = intact
-	}
 	slices.SortFunc(windows, func(a, b RestoreWindow) int { return cmp.Compare(b.Backup.End, a.Backup.End) })
 	return windows, nil
+}
+
+// errNoSuchRecord ends the sentence that names a target.
+var errNoSuchRecord = errors.New("is not in the restorable WAL")
+
+// chooseTrusted tries the backups against which nothing is known before all others.
+func (s *Snapshot) chooseTrusted(ctx context.Context, windows []RestoreWindow, t Target) (plan RestorePlan, err error) {
+	trusted := slices.DeleteFunc(slices.Clone(windows), func(w RestoreWindow) bool {
+		return w.Backup.Damaged || w.suspect() && !t.retrial
+	})
+	if len(trusted) == 0 {
+		trusted = windows
+	}
+	plan, err = s.choose(ctx, trusted, t)
+	if len(trusted) < len(windows) && (errors.Is(err, ErrGap) || errors.Is(err, errNoSuchRecord)) {
+		plan, err = s.choose(ctx, windows, t)
+	}
+	for _, w := range windows {
+		if w.Backup.ID == plan.Backup.ID {
+			plan.FailedVerification = w.FailedVerification
+			plan.Unlisted = w.Unlisted
+			break
+		}
+		if w.Backup.End <= plan.End {
+			plan.PassedOver = cmp.Or(plan.PassedOver, w.FailedVerification)
+		}
+	}
+	return plan, err
 }
 
 func (s *Snapshot) choose(ctx context.Context, windows []RestoreWindow, t Target) (plan RestorePlan, err error) {
@@ -214,8 +256,8 @@ func (s *Snapshot) choose(ctx context.Context, windows []RestoreWindow, t Target
 			}
 			searched = w.Backup.End
 		}
-		return plan, fmt.Errorf("%v is not in the restorable WAL of timeline %d, which starts at %v; "+
-			"check the target and the timeline", t, t.Timeline, searched)
+		return plan, fmt.Errorf("%v %w of timeline %d, which starts at %v; "+
+			"check the target and the timeline", t, errNoSuchRecord, t.Timeline, searched)
 	}
 	w := windows[0] // An older backup cannot reach further.
 	if t.Immediate {

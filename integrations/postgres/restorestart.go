@@ -47,7 +47,7 @@ func FindPgCtl(ctx context.Context, dir string, major int) (string, error) {
 }
 
 // CheckAccess returns an error if Owner cannot run Command, read the files in Reads, or reach Dir
-// or a new tablespace directory.
+// or another new directory.
 func (c RestoreConfig) CheckAccess(ctx context.Context) error {
 	if c.Owner == nil {
 		return nil
@@ -71,7 +71,7 @@ func (c RestoreConfig) CheckAccess(ctx context.Context) error {
 				"give that user a copy, and use the copy", name, path)
 		}
 	}
-	for _, dir := range append(slices.Sorted(maps.Values(c.Tablespaces)), c.Dir) {
+	for _, dir := range append(slices.Sorted(maps.Values(c.Tablespaces)), c.Dir, cmp.Or(c.WALDir, c.Dir)) {
 		dir, err := filepath.Abs(dir)
 		if err != nil {
 			return err

@@ -26,35 +26,58 @@ func (j *restoreJob) Write(data []byte) (int, error) {
 }
 
 // unpackAll writes each stream to its place, after the same stream of the backup's ancestors. A
-// tablespace that only an ancestor has was dropped since.
-func (j *restoreJob) unpackAll(ctx context.Context, places []*os.Root) error {
-	var layers []*backupContents
-	for _, ancestor := range j.contents.Ancestors {
-		contents, err := j.store.readContents(ctx, ancestor)
+// tablespace that only an ancestor has was dropped since. The data directory comes first, because
+// its control file describes the other files.
+func (j *restoreJob) unpackAll(ctx context.Context, places []place) error {
+	for _, layer := range j.layers {
+		j.total += layer.Backup.Bytes
+	}
+	for i, p := range places {
+		var err error
+		if p.link == walDir {
+			err = moveWAL(j.roots[0], j.roots[i])
+		} else {
+			err = j.unpackLayers(ctx, p.stream, j.roots[i])
+		}
 		if err != nil {
-			return fmt.Errorf("its ancestor %s: %w", ancestor.ID, err)
-		}
-		layers = append(layers, contents)
-		j.total += ancestor.Bytes
-	}
-	layers = append(layers, &j.contents)
-	j.total += j.plan.Backup.Bytes
-	for i, stream := range j.contents.Streams {
-		if stream.Name == manifestStream && len(layers) > 1 {
-			continue // It describes the incremental files, and not their result.
-		}
-		tree := tree{root: places[i], blockBytes: j.contents.BlockBytes, buffer: make([]byte, copyBufferBytes)}
-		for _, layer := range layers {
-			k := slices.IndexFunc(layer.Streams, func(s backupStream) bool { return s.Name == stream.Name })
-			if k < 0 {
-				continue
-			}
-			if err := j.unpack(ctx, layer, layer.Streams[k], &tree); err != nil {
-				return err
-			}
+			return err
 		}
 	}
-	return editIn(j.roots[0], "backup_label", func(old []byte) []byte { return incrementalLabel.ReplaceAll(old, nil) })
+	if len(j.layers) == 1 { // The manifest of a chain describes the incremental files, and not their result.
+		return j.unpackLayers(ctx, manifestStream, j.roots[0])
+	}
+	if j.chain.emptiedMaps {
+		j.notify("this incremental backup of an earlier release may have wrong visibility maps, so they were " +
+			"emptied; index-only scans are slow until you run VACUUM on the primary")
+	}
+	if j.chain.needsChecksums() {
+		j.notify("page checksums were enabled within this chain of backups, so the restore has computed them anew")
+	}
+	return editIn(j.roots[0], labelFile, func(old []byte) []byte { return incrementalLabel.ReplaceAll(old, nil) })
+}
+
+func (j *restoreJob) unpackLayers(ctx context.Context, stream string, root *os.Root) error {
+	chained := len(j.layers) > 1
+	t := tree{root: root, stream: stream, buffer: make([]byte, copyBufferBytes)}
+	for _, layer := range j.layers {
+		k := slices.IndexFunc(layer.Streams, func(s backupStream) bool { return s.Name == stream })
+		if k < 0 {
+			continue
+		}
+		t.control = j.chain.control
+		if err := j.unpack(ctx, layer, layer.Streams[k], &t); err != nil {
+			return err
+		}
+		if chained && stream == baseStream {
+			if err := j.chain.admit(root); err != nil {
+				return fmt.Errorf("backup %s: %w; choose another --backup", layer.Backup.ID, err)
+			}
+		}
+	}
+	if !chained {
+		return nil
+	}
+	return j.chain.repair(ctx, &t)
 }
 
 func (j *restoreJob) unpack(ctx context.Context, layer *backupContents, stream backupStream, t *tree) error {
@@ -72,10 +95,14 @@ func (j *restoreJob) unpack(ctx context.Context, layer *backupContents, stream b
 
 // tree is a directory that receives one archive after another.
 type tree struct {
-	root       *os.Root
-	blockBytes int64
-	buffer     []byte
-	names      map[string]bool // of the latest archive
+	root   *os.Root
+	stream string
+	buffer []byte
+	names  map[string]bool // of the latest archive
+	// control is what an incremental archive needs.
+	control controlData
+	// patched has the files of which the latest archive had only some blocks.
+	patched map[string]bool
 }
 
 // untar extracts directories and regular files, and removes those that only the previous archive
@@ -83,6 +110,7 @@ type tree struct {
 func (t *tree) untar(r io.Reader, incremental bool) error {
 	gone := t.names
 	t.names = map[string]bool{}
+	t.patched = map[string]bool{}
 	for archive := tar.NewReader(r); ; {
 		header, err := archive.Next()
 		if err == io.EOF { // A failed download may wrap io.EOF, so errors.Is would be wrong.
@@ -93,8 +121,10 @@ func (t *tree) untar(r io.Reader, incremental bool) error {
 		}
 		name := filepath.Clean(header.Name)
 		base, isPatch := strings.CutPrefix(filepath.Base(name), incrementalPrefix)
-		if isPatch = isPatch && incremental; isPatch {
-			name = filepath.Join(filepath.Dir(name), base)
+		patched := filepath.Join(filepath.Dir(name), base)
+		_, isRelation := parseRelationFile(t.stream, patched) // Any other file may have such a name.
+		if isPatch = isPatch && isRelation; isPatch {
+			name = patched
 		} else if name == controlFile {
 			name = pendingControlFile
 		}
@@ -107,8 +137,11 @@ func (t *tree) untar(r io.Reader, incremental bool) error {
 			continue
 		case header.Typeflag != tar.TypeReg:
 			err = fmt.Errorf("the backup contains the unsafe link or special file %q", header.Name)
+		case isPatch && !incremental:
+			err = fmt.Errorf("the full backup contains the incremental file %q", header.Name)
 		case isPatch:
-			if err = patchIn(t.root, name, t.blockBytes, archive); err != nil {
+			t.patched[name] = true
+			if err = patchIn(t.root, name, t.control, archive); err != nil {
 				err = fmt.Errorf("%s: %w", header.Name, err)
 			}
 		case gone[name]:

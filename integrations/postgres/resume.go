@@ -160,10 +160,10 @@ func (r *resumption) checkFork(ctx context.Context) error {
 			return nil
 		}
 	}
-	return fmt.Errorf("%w: its timeline %d lacks the WAL from %v, which %s; "+
+	return forkError{fmt.Errorf("%w: its timeline %d lacks the WAL from %v, which %s; "+
 		"restore from the log into a new directory to keep them, "+
 		"or run the receivers with --accept-timeline %[2]d to go on without them",
-		ErrDiverged, r.server.timeline, abandoned, content)
+		ErrDiverged, r.server.timeline, abandoned, content)}
 }
 
 // startingPoint returns an empty span at the first byte to stream.

@@ -3,11 +3,13 @@ package postgres
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"time"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/objstore"
 )
 
 // Retention says which backups to keep. A backup stays if either Keep or KeepFor requires it, or if
@@ -21,7 +23,8 @@ type Retention struct {
 }
 
 // expired returns the backups that no rule keeps. Only backups that can restore the latest timeline
-// count, so a backup that is damaged or on an abandoned branch never displaces a useful one.
+// count, so a backup that is damaged, has failed its verification, or is on an abandoned branch
+// never displaces a useful one.
 // One of the kept backups must have its WAL archived, or the loss of all nodes would leave none.
 func (r Retention) expired(windows []RestoreWindow, now time.Time, archived func(Backup) bool) (expired []Backup) {
 	var kept int
@@ -29,7 +32,7 @@ func (r Retention) expired(windows []RestoreWindow, now time.Time, archived func
 	for _, w := range slices.Backward(windows) {
 		if r != (Retention{}) && complete && oldEnough && durable && kept >= r.Keep {
 			expired = append(expired, w.Backup)
-		} else if w.To != 0 && !w.Backup.Damaged {
+		} else if w.To != 0 && !w.suspect() {
 			kept++
 			complete = complete || w.Complete
 			durable = durable || archived(w.Backup)
@@ -49,12 +52,36 @@ func Prune(ctx context.Context, client *btrlog.Client, log string, r Retention) 
 	return pruneAt(ctx, client, log, r, time.Now().UTC())
 }
 
-func pruneAt(ctx context.Context, client *btrlog.Client, log string, r Retention, now time.Time) ([]Backup, error) {
-	if r.Keep < 0 || r.KeepFor < 0 {
-		return nil, fmt.Errorf("the retention %+v is negative", r)
+// CheckRetention returns the error with which Prune would refuse a retention, and changes nothing.
+// Call it before the backup that is to displace others.
+func CheckRetention(ctx context.Context, client *btrlog.Client, log string, r Retention) error {
+	info, err := logInfo(ctx, client, log)
+	if err != nil {
+		return err
 	}
+	return r.check(ctx, &Snapshot{client: client, info: info})
+}
+
+func (r Retention) check(ctx context.Context, s *Snapshot) error {
+	switch {
+	case r.Keep < 0 || r.KeepFor < 0:
+		return fmt.Errorf("the retention %+v is negative", r)
+	case r == Retention{}:
+		return s.permits(ctx, btrlog.RightAppend)
+	}
+	err := s.permits(ctx, btrlog.RightAppend|btrlog.RightTrim)
+	if errors.Is(err, btrlog.ErrDenied) {
+		return fmt.Errorf("deleting old backups needs the rights append and trim, so nothing was changed: %w", err)
+	}
+	return err
+}
+
+func pruneAt(ctx context.Context, client *btrlog.Client, log string, r Retention, now time.Time) ([]Backup, error) {
 	s, err := OpenSnapshot(ctx, client, log)
 	if err != nil {
+		return nil, err
+	}
+	if err := r.check(ctx, s); err != nil {
 		return nil, err
 	}
 	windows, err := s.RestoreWindows(ctx, s.end.last().Timeline)
@@ -73,46 +100,72 @@ func pruneAt(ctx context.Context, client *btrlog.Client, log string, r Retention
 	// deleted later, a crash would leave a listed backup that cannot be restored.
 	expired, store := r.expired(windows, s.present(now), archived), s.backupStore(DefaultPatience)
 	var index *backupIndex
+	var deleted, kept []Backup
 	err = store.update(ctx, func(x *backupIndex) error {
 		index = x
-		x.discard(expired, now)
+		deleted, kept = x.discard(windows, expired, now)
 		return nil
 	})
 	if err != nil {
 		return nil, err
 	}
-	expired = slices.DeleteFunc(expired, func(b Backup) bool { return index.has(b.ID) })
-	err = store.collect(ctx, index, now)
-	if err != nil || r == (Retention{}) || len(index.Backups) == 0 || archivedEnd == 0 {
-		return expired, err
+	err = store.collect(ctx, index, kept, now)
+	if r == (Retention{}) && errors.Is(err, objstore.ErrDenied) {
+		return nil, nil // What is left of a deleted backup waits for a caller that may trim.
 	}
-	return expired, s.trimUnheld(ctx, min(s.neededBy(index), archivedEnd-1))
+	if err != nil || r == (Retention{}) || len(kept) == 0 || archivedEnd == 0 {
+		return deleted, err
+	}
+	index.Backups = kept
+	return deleted, s.trimUnheld(ctx, min(s.neededBy(index), archivedEnd-1))
 }
 
-// discard spares the expired backups on which a kept or a running one builds.
-func (x *backupIndex) discard(expired []Backup, now time.Time) {
+// discard moves expired backups to the garbage, but spares those on which a kept or a running one
+// builds. It judges the backups of the windows even if the index does not list them. The deleted
+// ones are returned newest first.
+func (x *backupIndex) discard(windows []RestoreWindow, expired []Backup, now time.Time) (deleted, kept []Backup) {
 	needed := map[string]bool{}
 	for id, lease := range x.Running {
 		if now.Sub(lease.Renewed) > leaseFor {
 			delete(x.Running, id)
 			x.Garbage[cmp.Or(lease.Home, id)] = now
 		} else {
+			needed[id] = true
 			needed[lease.Parent] = true
 		}
 	}
-	for i, b := range slices.Backward(x.Backups) { // A parent was complete before its child.
-		if !needed[b.ID] && slices.ContainsFunc(expired, func(e Backup) bool { return e.ID == b.ID }) {
-			x.Backups, x.Garbage[b.dir()] = slices.Delete(x.Backups, i, i+1), now
-		} else {
-			needed[b.Parent] = true
-		}
+	var seen []Backup
+	for _, w := range windows {
+		seen = append(seen, w.Backup)
 	}
+	for _, b := range slices.Backward(mergeBackups(x.Backups, seen)) { // A parent was complete before its child.
+		same := func(other Backup) bool { return other.ID == b.ID }
+		if needed[b.ID] || x.isResumed(b) || !slices.ContainsFunc(expired, same) {
+			needed[b.Parent] = true
+			kept = append(kept, b)
+			continue
+		}
+		x.Backups = slices.DeleteFunc(x.Backups, same)
+		x.Garbage[b.dir()] = now
+		deleted = append(deleted, b)
+	}
+	return deleted, kept
+}
+
+func hasDir(backups []Backup, dir string) bool {
+	return slices.ContainsFunc(backups, func(b Backup) bool { return b.dir() == dir })
 }
 
 // collect deletes the objects of unwanted backups. It removes a backup's ID from the index only
 // much later, because an upload may still be in flight, or missing from the listing.
-func (b backupStore) collect(ctx context.Context, index *backupIndex, now time.Time) error {
+//
+// It spares a kept backup even if the index calls it garbage, because a client that may only append
+// can write that.
+func (b backupStore) collect(ctx context.Context, index *backupIndex, kept []Backup, now time.Time) error {
 	for id, since := range index.Garbage {
+		if hasDir(kept, id) {
+			continue
+		}
 		err := b.deleteObjects(ctx, id)
 		if err == nil && now.Sub(since) > leaseFor {
 			err = b.update(ctx, func(x *backupIndex) error {

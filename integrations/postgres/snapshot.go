@@ -29,6 +29,10 @@ type Snapshot struct {
 // If a receiver and a node failed together, only a takeover can decide where the log ends.
 // OpenSnapshot then performs a takeover, provided that the receiver is silent.
 func OpenSnapshot(ctx context.Context, client *btrlog.Client, log string) (*Snapshot, error) {
+	client, err := client.Home(ctx, log)
+	if err != nil {
+		return nil, err
+	}
 	reader, err := client.OpenReader(ctx, log)
 	if err != nil {
 		return nil, err
@@ -46,6 +50,10 @@ func OpenSnapshot(ctx context.Context, client *btrlog.Client, log string) (*Snap
 // OpenArchiveSnapshot is like OpenSnapshot, but uses only the object store. The snapshot lacks the
 // commits that were not yet archived. Use it only if the log's nodes are lost.
 func OpenArchiveSnapshot(ctx context.Context, client *btrlog.Client, log string) (*Snapshot, error) {
+	client, err := client.Home(ctx, log)
+	if err != nil {
+		return nil, err
+	}
 	reader, err := client.OpenArchiveReader(ctx, log)
 	if err != nil {
 		return nil, err

@@ -40,6 +40,7 @@ type Status struct {
 	PrimaryError string         `json:"primary_error,omitempty"`
 
 	snapshot *Snapshot
+	windows  []RestoreWindow
 }
 
 // RestorableRange is a range of recovery targets that the base backups and the WAL can reach.
@@ -156,6 +157,7 @@ func readLogStatus(ctx context.Context, client *btrlog.Client, log string) (*Sta
 		return nil, err
 	}
 	status.Backups = len(windows)
+	status.windows = windows
 	if status.Freshness, err = s.freshness(ctx); err != nil {
 		return nil, err
 	}

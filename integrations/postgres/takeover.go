@@ -32,6 +32,11 @@ func (r *Receiver) standBy(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
+		// Otherwise a receiver that stands by would learn of a missing right only when it is
+		// needed.
+		if err := r.client.CheckRights(ctx, r.config.Log, btrlog.RightAppend); err != nil {
+			return err
+		}
 		if err := r.rehearse(ctx, s.Identity()); err != nil {
 			return err
 		}

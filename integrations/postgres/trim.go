@@ -25,31 +25,69 @@ type TrimLimit struct {
 //
 // Trim first waits until the first WAL that stays is archived, as [AwaitArchived] does.
 func Trim(ctx context.Context, client *btrlog.Client, log string, limit TrimLimit) (heldBack bool, err error) {
-	if (limit.Before == 0) == (limit.OlderThan == 0) || limit.OlderThan < 0 {
-		return false, errors.New("a trim needs either an LSN or a positive age")
-	}
-	s, err := OpenSnapshot(ctx, client, log)
-	if err != nil || s.end.endPosition() == 0 {
+	s, position, heldBack, err := resolveLimit(ctx, client, log, limit)
+	if err != nil || s == nil {
 		return false, err
+	}
+	return heldBack, s.trimBefore(ctx, position)
+}
+
+// TrimPlan says what [Trim] would do.
+type TrimPlan struct {
+	// Records is the number of the log's records that would go. If it is zero, so is Keeps.
+	Records uint64
+	// Keeps is where the WAL would then begin, at the latest.
+	Keeps LSN
+	// HeldBack means that a backup of TakeBackup needs WAL that the limit would allow to go.
+	HeldBack bool
+}
+
+// PlanTrim makes the checks of [Trim], and changes nothing.
+func PlanTrim(ctx context.Context, client *btrlog.Client, log string, limit TrimLimit) (TrimPlan, error) {
+	s, position, heldBack, err := resolveLimit(ctx, client, log, limit)
+	if err != nil || s == nil {
+		return TrimPlan{}, err
+	}
+	before, keeps, err := s.checkTrim(ctx, position)
+	if err != nil || before == 0 {
+		return TrimPlan{HeldBack: heldBack}, err
+	}
+	return TrimPlan{Records: uint64(before - s.info.TrimBefore), Keeps: keeps, HeldBack: heldBack}, nil
+}
+
+// resolveLimit returns the first position that must stay. For a log without WAL, s is nil.
+func resolveLimit(
+	ctx context.Context, client *btrlog.Client, log string, limit TrimLimit,
+) (s *Snapshot, position btrlog.Position, heldBack bool, err error) {
+	if (limit.Before == 0) == (limit.OlderThan == 0) || limit.OlderThan < 0 {
+		return nil, 0, false, errors.New("a trim needs either an LSN or a positive age")
+	}
+	s, err = OpenSnapshot(ctx, client, log)
+	if err != nil || s.end.endPosition() == 0 {
+		return nil, 0, false, err
 	}
 	last := s.end.last()
 	if limit.Before > last.End {
-		return false, fmt.Errorf("log %q ends at %v, before %v; check that the LSN is from this server",
+		return nil, 0, false, fmt.Errorf("log %q ends at %v, before %v; check that the LSN is from this server",
 			log, last.End, limit.Before)
 	}
 	if limit.OlderThan != 0 {
 		if limit.Before, err = s.sentAfter(ctx, s.present(time.Now()).Add(-limit.OlderThan)); err != nil {
-			return false, err
+			return nil, 0, false, err
 		}
 	}
-	index, err := s.backupStore(DefaultPatience).readIndex(ctx)
+	found, err := s.backupStore(DefaultPatience).takeInventory(ctx)
 	if err != nil {
-		return false, err
+		return nil, 0, false, err
 	}
+	// A backup needs its WAL whether or not the index lists it.
+	index := found.index
+	index.Backups = found.all()
+
 	// The caller's backup may be on any timeline that has WAL from that LSN.
 	wanted := s.firstPosition(s.end.Extents, limit.Before)
 	needed := s.neededBy(&index)
-	return needed < wanted, s.trimBefore(ctx, min(wanted, needed))
+	return s, min(wanted, needed), needed < wanted, nil
 }
 
 // present returns the time from which ages count. Times in the log are on the server's clock. If
@@ -138,18 +176,32 @@ func (t walTrimmer) Trim(ctx context.Context, held btrlog.LSN) error {
 }
 
 func (s *Snapshot) trimBefore(ctx context.Context, position btrlog.Position) error {
-	// Keep the catalog of the first kept chunk, not just the latest one. If the nodes are lost, any
-	// chunk may become the end of the log.
-	first, err := s.chunkAt(ctx, position)
-	if errors.Is(err, btrlog.ErrTrimmed) {
-		return nil
-	}
-	if err != nil || first.catalog <= s.info.TrimBefore {
+	before, _, err := s.checkTrim(ctx, position)
+	if err != nil || before == 0 {
 		return err
 	}
 	// Otherwise the loss of all nodes would leave neither WAL nor a catalog.
 	if err := s.awaitArchived(ctx, position); err != nil {
 		return fmt.Errorf("nothing was trimmed: %w", err)
 	}
-	return asPostgres(s.client).Trim(ctx, s.info.Name, min(first.catalog, s.end.catalogAt))
+	return asPostgres(s.client).TrimLog(ctx, s.info, before, btrlog.Terms{})
+}
+
+// checkTrim returns the first record that a position needs, and the start of its chunk. It returns
+// zeros if no record lies before that, and an error if the log would refuse the trim.
+func (s *Snapshot) checkTrim(ctx context.Context, position btrlog.Position) (before btrlog.LSN, keeps LSN, _ error) {
+	// Keep the catalog of the first kept chunk, not just the latest one. If the nodes are lost, any
+	// chunk may become the end of the log.
+	first, err := s.chunkAt(ctx, position)
+	if errors.Is(err, btrlog.ErrTrimmed) {
+		return 0, 0, nil
+	}
+	if err != nil {
+		return 0, 0, err
+	}
+	before = min(first.catalog, s.end.catalogAt)
+	if before <= s.info.TrimBefore {
+		return 0, 0, nil
+	}
+	return before, first.start, asPostgres(s.client).TrimLog(ctx, s.info, before, btrlog.Terms{DryRun: true})
 }

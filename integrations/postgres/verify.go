@@ -7,18 +7,18 @@ import (
 	"fmt"
 	"maps"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"strings"
 	"syscall"
 	"time"
 
+	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/objstore"
 )
 
 const verificationsKey = "verifications.json"
 
-// ErrCorrupt means that pg_amcheck has found damage in a restored database.
+// ErrCorrupt means that Verify has found damage in a restored database.
 var ErrCorrupt = errors.New("the restored database is damaged")
 
 // The steps of a verification.
@@ -37,6 +37,14 @@ type Verification struct {
 	End      LSN       `json:"end,omitempty"`
 	// Failed is the step that failed, or empty. The error is not stored, because it may quote data.
 	Failed string `json:"failed,omitempty"`
+	// Inconclusive means that the step has failed for a reason that says nothing about the backup,
+	// such as a full disk or a missing program.
+	Inconclusive bool `json:"inconclusive,omitempty"`
+}
+
+func (v Verification) describeFailure() string {
+	return fmt.Sprintf("backup %s failed the step %q of 'btrlog pg verify' at %s",
+		v.Backup, v.Failed, v.Time.Format(time.RFC3339))
 }
 
 // Verifications is what the object store remembers about the verifications of a log.
@@ -49,13 +57,14 @@ type Verifications struct {
 type VerifyConfig struct {
 	// Scratch is where Verify creates a directory for the whole database. It is removed afterwards.
 	Scratch string
-	// Backup is the ID of the backup. The default is the one that a restore would take.
+	// Backup is the ID of the backup. The default is the one that a restore would take if no
+	// verification had failed.
 	Backup string
 	// Superuser is a superuser of the database, by default "postgres". It needs no password.
 	Superuser string
 	// Command returns RestoreConfig.Command for the given options.
 	Command func(WALOptions) ([]string, error)
-	// PgCtl, Owner and Env are those of Launcher. pg_amcheck must lie beside pg_ctl.
+	// PgCtl, Owner and Env are those of Launcher. pg_amcheck and psql must lie beside pg_ctl.
 	PgCtl string
 	Owner *syscall.Credential
 	Env   []string
@@ -77,8 +86,10 @@ var isolation = map[string]string{
 }
 
 // Verify proves that the log can be restored. It restores a backup into a scratch directory,
-// replays all WAL of the snapshot, and runs pg_amcheck on every database. It records the result in
-// the object store, unless ctx has ended. The scratch server is reachable only by its own user.
+// replays all WAL of the snapshot, and checks the tables, indexes and visibility maps of every
+// database. It records the result in the object store, unless ctx has ended. Restores, incremental
+// backups and retention then avoid a backup that has failed, until it passes. The scratch server is
+// reachable only by its own user.
 func (s *Snapshot) Verify(ctx context.Context, config VerifyConfig) (Verification, error) {
 	v := verifier{VerifyConfig: config, log: s}
 	if v.Progress == nil {
@@ -93,6 +104,7 @@ func (s *Snapshot) Verify(ctx context.Context, config VerifyConfig) (Verificatio
 		err = v.run(ctx)
 	}
 	v.result.Time = time.Now().UTC()
+	v.result.Inconclusive = err != nil && !v.blamesBackup(err)
 	if ctx.Err() == nil && v.socket != "" {
 		err = errors.Join(err, s.recordVerification(ctx, v.result))
 	}
@@ -105,6 +117,7 @@ type verifier struct {
 	home, socket string
 	launcher     Launcher
 	result       Verification
+	prepared     bool // this host has passed the checks before the restore
 }
 
 func (v *verifier) makeDir(parent string) (dir string, err error) {
@@ -122,14 +135,28 @@ func (v *verifier) begin(step string) {
 	v.Progress(step, 0, 0)
 }
 
+// blamesBackup errs towards blaming it. A server that does not start rarely says whose fault it is.
+func (v *verifier) blamesBackup(err error) bool {
+	if v.result.Failed == StepCheck {
+		return errors.Is(err, ErrCorrupt)
+	}
+	for _, cause := range []error{btrlog.ErrUnavailable, objstore.ErrDenied, btrlog.ErrKey, syscall.ENOSPC,
+		syscall.EDQUOT, os.ErrPermission} {
+		if errors.Is(err, cause) {
+			return false
+		}
+	}
+	return v.prepared || isLost(err)
+}
+
 func (v *verifier) run(ctx context.Context) error {
 	v.begin(StepPlan)
-	plan, err := v.log.PlanRestore(ctx, Target{Backup: v.Backup})
+	plan, err := v.log.PlanRestore(ctx, Target{Backup: v.Backup, retrial: true})
 	if err != nil {
 		return err
 	}
 	plan.WAL.Until = plan.End // A busy primary could keep the replay going for ever.
-	v.result.Backup = plan.Backup.ID
+	v.result.Backup = cmp.Or(plan.InsteadOf, plan.Backup.ID)
 	v.result.Timeline = plan.Timeline
 	v.result.End = plan.End
 	v.begin(StepRestore)
@@ -195,38 +222,9 @@ func (v *verifier) restore(ctx context.Context, plan RestorePlan) (err error) {
 	if err := cmp.Or(err, root.Close(), c.CheckAccess(ctx)); err != nil {
 		return err
 	}
+	v.prepared = true
 	_, err = v.log.Restore(ctx, plan, c)
 	return err
-}
-
-// amcheckLines limits how much of pg_amcheck's output an error quotes.
-const amcheckLines = 20
-
-func (v *verifier) check(ctx context.Context, port string) error {
-	cmd := v.launcher.command(ctx, "--all", "--install-missing", "--heapallindexed", "--parent-check",
-		fmt.Sprint("--jobs=", cmp.Or(v.Jobs, DefaultJobs)), "--no-password", "--host", v.socket, "--port", port,
-		"--username", cmp.Or(v.Superuser, "postgres"))
-	cmd.Path = filepath.Join(filepath.Dir(v.PgCtl), "pg_amcheck")
-	if real, err := filepath.EvalSymlinks(v.PgCtl); err == nil {
-		cmd.Path = filepath.Join(filepath.Dir(real), "pg_amcheck")
-	}
-	cmd.Args[0] = cmd.Path
-	cmd.Env = []string{"PGOPTIONS=-c statement_timeout=0 -c default_transaction_read_only=off"}
-	for _, variable := range (&exec.Cmd{Env: v.Env}).Environ() {
-		if !strings.HasPrefix(variable, "PG") { // Those would name another server.
-			cmd.Env = append(cmd.Env, variable)
-		}
-	}
-	output, err := cmd.CombinedOutput()
-	lines := strings.Split(strings.TrimSpace(string(output)), "\n")
-	text := strings.Join(lines[:min(len(lines), amcheckLines)], "\n")
-	switch {
-	case err == nil, ctx.Err() != nil:
-		return ctx.Err()
-	case cmd.ProcessState.ExitCode() == 2:
-		return fmt.Errorf("%w, so check the primary too; pg_amcheck says: %s", ErrCorrupt, text)
-	}
-	return fmt.Errorf("cannot run pg_amcheck, which needs the extension amcheck and --superuser: %w: %s", err, text)
 }
 
 func (v *verifier) cleanUp(ctx context.Context) error {
@@ -251,12 +249,15 @@ func (s *Snapshot) Verifications(ctx context.Context) (v Verifications, err erro
 // recordVerification needs no condition: if two verifications end together, either may stand.
 func (s *Snapshot) recordVerification(ctx context.Context, result Verification) error {
 	v, err := s.Verifications(ctx)
+	earlier := v
 	v.Latest = result
 	if result.Failed == "" {
 		v.Passed = result
 	}
 	if err == nil || errors.Is(err, objstore.ErrDamaged) {
-		err = s.backupStore(0).putSealed(ctx, verificationsKey, v)
+		// The verdicts come first, because they may lack what an earlier release has recorded.
+		err = cmp.Or(s.recordVerdicts(ctx, earlier.Passed, earlier.Latest, result),
+			s.backupStore(0).putSealed(ctx, verificationsKey, v))
 	}
 	if err != nil {
 		return fmt.Errorf("the result could not be recorded: %w", err)

@@ -11,8 +11,8 @@ import (
 	"time"
 )
 
-// The layout of WAL, from PostgreSQL's xlog_internal.h, xlogrecord.h, pg_control.h, xact.h and
-// tablespace.h.
+// The layout of WAL, from PostgreSQL's xlog_internal.h, xlogrecord.h, pg_control.h, xact.h,
+// storage_xlog.h and tablespace.h.
 const (
 	shortPageHeaderBytes = 24
 	longPageHeaderBytes  = 40
@@ -30,6 +30,9 @@ const (
 	infoCommitPrepared = 0x30
 	infoAbortPrepared  = 0x40
 	infoHasFlags       = 0x80
+	managerStorage     = 2
+	infoTruncate       = 0x20
+	truncatesData      = 0x0001
 	managerTablespace  = 5
 	infoNewTablespace  = 0x00
 
@@ -58,6 +61,9 @@ type walRecord struct {
 	prepared time.Time
 	// tablespace is the location of a CREATE TABLESPACE, unless that is in the data directory.
 	tablespace string
+	// truncated is the relationName of a relation whose data is cut to a number of blocks.
+	truncated string
+	blocks    uint32
 }
 
 // walkRecords visits the complete records of a span until visit returns false. The span must start
@@ -174,7 +180,7 @@ func (r *recordReader) next() (record walRecord, err error) {
 		if err != nil {
 			return record, err
 		}
-		if len(r.kept) < recordHeaderBytes || r.kept[17] <= managerTransaction || r.kept[17] == managerTablespace {
+		if len(r.kept) < recordHeaderBytes || r.kept[17] <= managerStorage || r.kept[17] == managerTablespace {
 			r.kept = append(r.kept, data...)
 		}
 		remaining -= LSN(len(data))
@@ -203,6 +209,13 @@ func (r *recordReader) describe(record *walRecord) {
 		body.skip(4)
 		location, _, _ := bytes.Cut(body, []byte{0})
 		record.tablespace = string(location)
+	case manager == managerStorage && info&0xF0 == infoTruncate:
+		body.skipTags()
+		record.blocks = body.number()
+		name := relationName(body.number(), body.number(), body.number())
+		if body.number()&truncatesData != 0 {
+			record.truncated = name
+		}
 	case manager == managerTransaction && op == infoPrepare:
 		body.skipTags()
 		body.skip(16)

@@ -30,6 +30,7 @@
 package archive
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -115,6 +116,8 @@ type Options struct {
 	// KeepAhead, if above 1, is the number of concurrent calls of a Keep. Every Keep must then be
 	// safe for that, and must cache its results.
 	KeepAhead int
+	// Directories, if not nil, is shared with other archives that see the same packs.
+	Directories *Directories
 	// Rules disables safety rules. Only the simulator sets it.
 	Rules Rules
 
@@ -146,7 +149,7 @@ type Archive struct {
 	options Options
 	counts  counts
 	bodies  bodyPool
-	dirs    directories
+	dirs    *Directories
 	notes   packNotes
 	written writtenPacks
 	covers  coverNotes
@@ -184,7 +187,7 @@ func New(store objstore.Store, o Options) (*Archive, error) {
 	if o.Rand == nil {
 		o.Rand = rand.Float64
 	}
-	a := &Archive{store: store, prefix: SegmentDir, options: o}
+	a := &Archive{store: store, prefix: SegmentDir, options: o, dirs: cmp.Or(o.Directories, new(Directories))}
 	if o.Root != "" {
 		a.prefix = strings.TrimSuffix(o.Root, "/") + "/arch/"
 	}

@@ -152,7 +152,7 @@ func build(
 	} else {
 		blockCRC = t.plainBlockCRC()
 	}
-	body = newTrailer(h, blockCRC, body[indexAt:]).appendTo(body, t.hash)
+	body = newTrailer(h, blockCRC, crc(body[indexAt:]), len(body)-indexAt).appendTo(body, t.hash)
 	key = Key{Log: plan.Log, Label: plan.Label, First: plan.First, Last: plan.Last, Kind: Partly, Hash: t.hash}
 	if plan.CLSN >= plan.Last {
 		key.Kind = Committed
@@ -184,7 +184,7 @@ func eachRecord(plan protocol.Segment, source RecordSource, visit func(r Record,
 		case content+size > MaxContentBytes:
 			return bad(fmt.Sprintf("more than %d bytes in one object", MaxContentBytes))
 		}
-		begins := inGroup == groupRecords || content-groupAt >= groupBytes
+		begins := groupIsFull(inGroup, content-groupAt)
 		if begins {
 			groupAt, inGroup = content, 0
 		}
@@ -196,6 +196,9 @@ func eachRecord(plan protocol.Segment, source RecordSource, visit func(r Record,
 	}
 	return nil
 }
+
+// groupIsFull reports whether the next record begins a new group.
+func groupIsFull(records, bytes int) bool { return records == groupRecords || bytes >= groupBytes }
 
 // Decode verifies a complete body against its key, including all checksums and the hash. It then
 // calls visit, if not nil, for each record in order until visit returns false. Record.Data aliases

@@ -1,7 +1,6 @@
 package archive
 
 import (
-	"hash/crc32"
 	"sync"
 
 	"github.com/btrlog/btrlog/internal/protocol"
@@ -11,11 +10,24 @@ import (
 // Flush of the same range. That Flush then need not read the records to check another node's
 // object. HashAhead sends no request to the store. It returns the same errors as Build.
 func (a *Archive) HashAhead(plan protocol.Segment, source RecordSource) error {
-	own, err := a.digestOf(plan, source)
-	if err == nil {
-		a.hashed.put(plan, own)
+	own := a.hashed.take(plan)
+	if own.size == 0 {
+		var err error
+		if own, err = a.digestOf(plan, source); err != nil {
+			return err
+		}
 	}
-	return err
+	a.hashed.put(plan, own)
+	return nil
+}
+
+// Expect is like HashAhead for a caller that has followed the plan's segment from its first record.
+// It ignores checksums that end elsewhere than the plan, or that Flush would not use.
+func (a *Archive) Expect(plan protocol.Segment, sums Checksums) {
+	fits := plan.SegStart+protocol.LSN(sums.Records()) == plan.Last+1
+	if fits && plan.Rank != 0 && a.comparesChecksums(plan) {
+		a.hashed.put(plan, sums.digest(plan))
+	}
 }
 
 // digest identifies an uncompressed object, either by its hash or by the checksums in its trailer.
@@ -28,11 +40,15 @@ type digest struct {
 // checksumsFrom is the size from which the hash of a segment costs more than two small GETs.
 const checksumsFrom = 1 << 20
 
-// digestOf returns the kind of digest that is cheaper. A node cannot predict the checksums of a
-// compressed object, because encoders differ.
-func (a *Archive) digestOf(plan protocol.Segment, source RecordSource) (digest, error) {
+// comparesChecksums reports whether they are the cheaper kind of digest. A node cannot predict the
+// checksums of a compressed object, because encoders differ.
+func (a *Archive) comparesChecksums(plan protocol.Segment) bool {
 	whole := plan.Complete && plan.First == plan.SegStart
-	if whole && plan.Filled >= checksumsFrom && a.options.Compression == NoCompression {
+	return whole && plan.Filled >= checksumsFrom && a.options.Compression == NoCompression
+}
+
+func (a *Archive) digestOf(plan protocol.Segment, source RecordSource) (digest, error) {
+	if a.comparesChecksums(plan) {
 		return expectedTrailer(plan, source)
 	}
 	return expected(plan, source)
@@ -43,31 +59,11 @@ func expectedTrailer(plan protocol.Segment, source RecordSource) (digest, error)
 	if err := checkPlan(plan); err != nil {
 		return digest{}, err
 	}
-	var t tail
-	recordHead := make([]byte, 0, protocol.RecordOverhead)
-	err := eachRecord(plan, source, func(r Record, beginsGroup bool) {
-		if beginsGroup {
-			t.groups = append(t.groups, group{delta: uint32(r.LSN - plan.First), offset: uint32(t.content)})
-		}
-		last := len(t.groups) - 1
-		sum := crc32.Update(t.groups[last].crc, castagnoli, protocol.AppendRecordHead(recordHead, len(r.Data), r.More))
-		t.groups[last].crc = crc32.Update(sum, castagnoli, r.Data)
-		t.content += uint64(protocol.EncodedSize(len(r.Data)))
-		if plan.Positions {
-			pos, _ := protocol.SplitPosition(r.Data)
-			t.positions = append(t.positions[:last], pos)
-		}
-	})
-	if err != nil {
+	var sums Checksums
+	if err := eachRecord(plan, source, func(r Record, _ bool) { sums.Add(r.Data, r.More) }); err != nil {
 		return digest{}, err
 	}
-	h := headOf(plan)
-	h.content = t.content
-	h.stored = t.content
-	h.positions = plan.Positions
-	index := t.appendIndex(nil)
-	end := newTrailer(h, t.plainBlockCRC(), index)
-	return digest{size: headBytes + int64(t.content) + int64(len(index)) + tailBytes, trailer: &end}, nil
+	return sums.digest(plan), nil
 }
 
 // expected returns the digest of the object that a plan's records make, without building it.

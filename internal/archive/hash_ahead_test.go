@@ -133,3 +133,38 @@ func TestLargeSegmentsAreComparedByChecksums(t *testing.T) {
 		}
 	}
 }
+
+func TestExpectSavesTheReadOnlyOfItsOwnRecords(t *testing.T) {
+	own := plan(1, 1, 1, 200, 200, 1)
+	own.Filled = 200 * 8192
+	errRead := errors.New("the records were read")
+	unreadable := func(yield func(Record, error) bool) { yield(Record{}, errRead) }
+	for name, c := range map[string]struct {
+		last, flipped protocol.LSN
+		accepted      bool
+		err           error
+	}{
+		"the same records": {last: 200, accepted: true},
+		"a wrong bit":      {last: 200, flipped: 77},
+		"a record less":    {last: 199, err: errRead},
+		"a record more":    {last: 201, err: errRead},
+	} {
+		a := newArchive(t, newFaulty(), Options{})
+		if _, err := a.Flush(t.Context(), own, pages(own, 0)); err != nil {
+			t.Fatal(err)
+		}
+		var sums Checksums
+		for r := range pages(plan(1, 1, 1, c.last, c.last, 1), c.flipped) {
+			sums.Add(r.Data, r.More)
+		}
+
+		a.Expect(own, sums)
+		if err := a.HashAhead(own, unreadable); !errors.Is(err, c.err) {
+			t.Errorf("%s: HashAhead returns %v, want %v", name, err, c.err)
+		}
+		found, err := a.Look(t.Context(), own, unreadable)
+		if !errors.Is(err, c.err) || Covers(found, own) != c.accepted {
+			t.Errorf("%s: found %v, error %v", name, found, err)
+		}
+	}
+}

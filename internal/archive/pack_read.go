@@ -22,9 +22,9 @@ type pack struct {
 	replaced uint8     // the level of an incomplete replacement, or 0
 }
 
-// directories is a FIFO cache of pack trailers and directory blocks. Packs are immutable, so
-// entries never go stale.
-type directories struct {
+// Directories is a FIFO cache of pack trailers and directory blocks. Packs are immutable, so
+// entries never go stale. The zero value is ready to use.
+type Directories struct {
 	mu     sync.Mutex
 	tails  map[string]*packTail
 	blocks map[blockName][]member
@@ -40,7 +40,7 @@ type blockName struct {
 // maxDirectoryMembers limits the cached entries, at about 100 bytes each.
 const maxDirectoryMembers = 1 << 16
 
-func (d *directories) put(n blockName, t *packTail, b []member) {
+func (d *Directories) put(n blockName, t *packTail, b []member) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if d.tails == nil {
@@ -78,7 +78,7 @@ func weigh(t *packTail, b []member) int {
 	return len(t.fences)/8 + 1
 }
 
-func (d *directories) get(n blockName) (*packTail, []member) {
+func (d *Directories) get(n blockName) (*packTail, []member) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if n.block < 0 {

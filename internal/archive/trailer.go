@@ -3,6 +3,7 @@ package archive
 import (
 	"encoding/binary"
 	"hash/crc32"
+	"math/bits"
 )
 
 // appendIndex appends the entries of all groups.
@@ -40,16 +41,16 @@ type trailer struct {
 	indexCRC, objectCRC uint32
 }
 
-// newTrailer takes the other parts of an object. Of the stored block, it needs only the checksum.
-func newTrailer(h head, blockCRC uint32, index []byte) trailer {
+// newTrailer takes the header of an object, and the checksums of its stored block and its index.
+func newTrailer(h head, blockCRC, indexCRC uint32, indexBytes int) trailer {
 	var header [headBytes]byte
 	putHead(header[:], h)
 	throughBlock := joinCRC(crc(header[:]), blockCRC, h.stored)
 	return trailer{
 		head:      h,
-		groups:    len(index) / int(entrySize(h.compression, h.positions)),
-		indexCRC:  crc(index),
-		objectCRC: crc32.Update(throughBlock, castagnoli, index),
+		groups:    indexBytes / int(entrySize(h.compression, h.positions)),
+		indexCRC:  indexCRC,
+		objectCRC: joinCRC(throughBlock, indexCRC, uint64(indexBytes)),
 	}
 }
 
@@ -75,15 +76,20 @@ func (t trailer) appendTo(b []byte, hash [HashBytes]byte) []byte {
 // joinCRC returns the checksum of two adjacent parts, given their checksums and the length of the
 // second. A checksum is a remainder of polynomials, and each further bit multiplies it by x.
 func joinCRC(first, second uint32, secondBytes uint64) uint32 {
-	factor := uint32(1) << (31 - 8) // x to the power of 8; the highest bit is the constant term
-	for n := secondBytes; n > 0; n >>= 1 {
-		if n&1 != 0 {
-			first = multiplyCRC(first, factor)
-		}
-		factor = multiplyCRC(factor, factor)
+	for n := secondBytes; n > 0; n &= n - 1 {
+		first = multiplyCRC(first, shiftsCRC[bits.TrailingZeros64(n)])
 	}
 	return first ^ second
 }
+
+// shiftsCRC has the factors for 1, 2, 4 and so on further bytes.
+var shiftsCRC = func() (factors [64]uint32) {
+	factors[0] = 1 << (31 - 8) // x to the power of 8; the highest bit is the constant term
+	for i := 1; i < len(factors); i++ {
+		factors[i] = multiplyCRC(factors[i-1], factors[i-1])
+	}
+	return factors
+}()
 
 // multiplyCRC multiplies two polynomials, modulo that of CRC32C.
 func multiplyCRC(a, b uint32) (product uint32) {

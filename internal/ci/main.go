@@ -1,5 +1,6 @@
-// Command ci runs the project's checks. The table in stages.go declares each stage once, and "make
-// test", "make check", .ci/run and the hosted workflows all select their stages from it.
+// Command ci runs the project's checks. The table in stages.go declares each stage once, and
+// race.go adds one for each module. "make test", "make check", .ci/run and the hosted workflows all
+// select their stages from those.
 //
 // Call it through .ci/checks, which builds it and starts it in the root of the checkout.
 package main
@@ -25,6 +26,8 @@ const usage = `Usage: .ci/checks COMMAND
   quick           runs the stages of "make test"
   rest            runs the other stages of .ci/run
   changed [BASE]  runs the stages that the changes since BASE touch; by default, those not yet pushed
+  fuzz TIME FILES runs each fuzz target whose file matches a regular expression
+  soak            runs fresh seeds and the fuzzers until it is stopped, and keeps what fails
   prepare STAGE   installs what a stage needs
   matrix GROUP... prints the names of the stages in these groups, as JSON
   progress        reads the output of "go test -json", and prints a line for each package
@@ -59,6 +62,12 @@ func execute(ctx context.Context, args []string) error {
 	if err != nil {
 		return err
 	}
+	t, err := readTree(os.DirFS("."))
+	if err != nil {
+		return err
+	}
+	stages := t.stages()
+
 	switch {
 	case verb == "list" && len(args) == 0:
 		list(os.Stdout, stages)
@@ -73,7 +82,7 @@ func execute(ctx context.Context, args []string) error {
 	case (verb == quick || verb == rest) && len(args) == 0:
 		return r.runAll(ctx, inGroups(stages, verb))
 	case verb == "changed" && len(args) <= 1:
-		chosen, err := touched(ctx, ".", inGroups(stages, quick, rest), strings.Join(args, ""))
+		chosen, err := touched(ctx, t, inGroups(stages, quick, rest), strings.Join(args, ""))
 		if err != nil {
 			return err
 		}
@@ -82,6 +91,11 @@ func execute(ctx context.Context, args []string) error {
 			return nil
 		}
 		return r.runAll(ctx, chosen)
+	case verb == "fuzz" && len(args) == 2:
+		return r.fuzz(ctx, t, args[0], args[1])
+	case verb == "soak" && len(args) == 0:
+		r.logs = soakLogs
+		return r.soak(ctx, seededJobs, t.fuzzTargets())
 	case verb == "prepare" && len(args) == 1:
 		chosen, err := named(stages, args)
 		if err != nil {
@@ -145,7 +159,7 @@ func names(table []stage) []string {
 }
 
 func list(out io.Writer, table []stage) {
-	const row = "%-14s %-8s %s\n"
+	const row = "%-16s %-8s %s\n"
 	say(out, row, "STAGE", "GROUP", "COMMAND")
 	for _, s := range table {
 		say(out, row, s.name, s.group, s.command)

@@ -41,6 +41,7 @@ var (
 		probe: `. .ci/history; for c in $(awk '!/^#/ { print $2 }' .ci/releases); do have_commit $c || exit; done`}
 
 	ip         = program("ip", "iproute2")
+	nft        = program("nft", "nftables")
 	maven      = program("mvn", "maven")
 	fusermount = program("fusermount3", "fuse3")
 	etcd       = program("etcd", "etcd-server")

@@ -186,10 +186,10 @@ func (res result) verdict() string {
 func (r *runner) summarize(results []result, took time.Duration) error {
 	var failed, leftOut []string
 	passed := 0
-	say(r.out, "\n== summary\n   %-14s %8s %8s\n", "stage", "wall", "CPU")
+	say(r.out, "\n== summary\n   %-16s %8s %8s\n", "stage", "wall", "CPU")
 	for _, res := range results {
 		name := res.stage.name
-		say(r.out, "   %-14s %6.0f s %6.0f s  %s\n", name, res.wall.Seconds(), res.cpu.Seconds(), res.verdict())
+		say(r.out, "   %-16s %6.0f s %6.0f s  %s\n", name, res.wall.Seconds(), res.cpu.Seconds(), res.verdict())
 		switch {
 		case res.failure != nil:
 			failed = append(failed, name)

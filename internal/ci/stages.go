@@ -1,6 +1,9 @@
 package main
 
-import "time"
+import (
+	"slices"
+	"time"
+)
 
 // stage is one check of the project.
 type stage struct {
@@ -8,8 +11,11 @@ type stage struct {
 	// group says who runs it: quick, rest or nightly.
 	group string
 	needs []need
-	// paths are git pathspecs, separated by spaces. "make check" runs the stage if a file in one of
-	// them has changed. They name what the stage is about, and not all that it compiles.
+	// code has the directories whose Go packages the stage tests, separated by spaces. Each ends
+	// where another module begins. "make check" runs the stage if one of those packages has
+	// changed, or one that they import.
+	code string
+	// paths are git pathspecs for the other files that concern the stage, such as its scripts.
 	paths string
 	// limit ends a stage that hangs. It leaves room for empty caches.
 	limit   time.Duration
@@ -39,32 +45,27 @@ const (
 // lowest precedes a command in the background, so that it takes only CPU time that is left over.
 const lowest = ".ci/idle "
 
-// Several stages share these paths. Each ends with a space, so that they can be joined.
-const (
-	api     = ":(glob)*.go go.mod internal/client "
-	core    = api + "internal lst metrics objstore "
-	command = "cmd/btrlog "
-	rig     = "internal/testkit "
-	// simulated is the production code that the simulator runs.
-	simulated = "internal/sim internal/protocol internal/shard internal/meta internal/archive internal/cluster lst "
-	// stores has what every backend shares.
-	stores = ":(glob)objstore/*.go objstore/objtest objstore/remote .ci/servers "
-	// pages are the documents whose commands the tests run.
-	pages = "README.md docs/runbooks docs/CLI.md docs/METRICS.md docs/MONITORING.md " +
-		"docs/OPERATIONS.md docs/SECURITY.md "
-)
+// product is the code of the modules that "make test" covers.
+const product = ". cmd/btrlog compress/zstd"
+
+// pages are the documents whose commands the tests run.
+const pages = "README.md docs/runbooks docs/CLI.md docs/METRICS.md docs/MONITORING.md docs/OPERATIONS.md " +
+	"docs/SECURITY.md"
 
 var kafkaTools = []need{namespaces, ip, maven, python, program("kcat", "kcat"),
 	program("javac", "default-jdk-headless"), node}
 
 var bindingTools = []need{ip, maven, python, sqlite, rocksDB, program("g++", "g++"), program("cmake", "cmake"),
 	program("pkg-config", "pkg-config"), program("clang-tidy", "clang-tidy"), program("musl-gcc", "musl-tools"),
-	program("sqlite3", "sqlite3"), program("db_bench", "rocksdb-tools")}
+	program("sqlite3", "sqlite3"), program("db_bench", "rocksdb-tools"), node, userMounts}
 
 var regionTools = []need{root, namespaces, fuse, tun, ip, postgres, sqlite, program("sqlite3", "sqlite3")}
 
-// stages is the table of all checks. Each lane runs its stages in this order.
-var stages = []stage{
+// stages returns all checks. Each lane runs its stages in this order.
+func (t *tree) stages() []stage { return slices.Concat(declared, t.raceStages()) }
+
+// declared is the table of the stages that are not derived from the modules.
+var declared = []stage{
 	{
 		name: "fmt", group: quick, limit: 2 * time.Minute,
 		paths:   "*.go",
@@ -77,18 +78,20 @@ var stages = []stage{
 	},
 	{
 		name: "tests", group: quick, limit: 30 * time.Minute,
-		paths:   core + command + pages + "test demo examples compress Makefile",
+		code:    product,
+		paths:   pages + " Makefile",
 		command: "make check-quick",
 	},
 
 	{
 		name: "sim", group: rest, limit: 30 * time.Minute, lane: background,
-		paths:   simulated,
+		code:    "internal/sim",
+		paths:   "*mutants_test.go",
 		command: lowest + "make check-sim",
 	},
 	{
 		name: "sequential", group: rest, limit: 30 * time.Minute, lane: background,
-		paths:   "lst",
+		code:    "lst",
 		command: lowest + "make check-sequential",
 	},
 	{
@@ -104,7 +107,7 @@ var stages = []stage{
 	},
 	{
 		name: "vet", group: rest, limit: 20 * time.Minute, lane: background,
-		paths:   core + command + "test demo examples compress",
+		code:    product,
 		command: lowest + "make check-vet",
 	},
 	{
@@ -127,117 +130,145 @@ var stages = []stage{
 
 	{
 		name: "race", group: rest, limit: 50 * time.Minute,
-		paths:   core + command + "test demo examples compress",
-		command: "make --keep-going check-race check-secure check-portable check-zstd",
+		code:    ".",
+		command: "make --keep-going check-race check-secure check-portable",
 	},
 	{
 		name: "upgrade", group: rest, limit: 15 * time.Minute,
 		needs:   []need{history},
-		paths:   core + command + "test/upgrade .ci/releases .ci/build-release",
+		code:    "cmd/btrlog test/upgrade",
+		paths:   ".ci/releases .ci/build-release",
 		command: "make test-upgrade",
 	},
 	{
 		name: "compat", group: rest, limit: 30 * time.Minute,
 		needs:   []need{history, postgres},
-		paths:   core + command + "integrations bindings test/compat .ci/compat .ci/releases .ci/build-release",
+		code:    "cmd/btrlog test/compat",
+		paths:   "integrations bindings .ci/compat .ci/releases .ci/build-release",
 		command: ".ci/compat",
 	},
 	{
+		// Two faults need an idle machine: node-kill limits pauses to 50 ms, and the moves that a
+		// storm starts must end within seconds.
+		name: "torture-run", group: rest, limit: 15 * time.Minute,
+		needs: []need{root, namespaces, tun, ip, nft},
+		code:  "torture cmd/btrlog/internal/nodecmd",
+		command: "make torture DURATION=1m " +
+			"ARGS='--name ci --seed 1 --only node-kill+takeover,rough-network,duel,wipe+replace'",
+	},
+	{
 		name: "bench", group: rest, limit: 30 * time.Minute, lane: paired,
-		paths:   api + rig + "bench",
+		code:    "bench bench/peerlogs",
 		command: "make check-bench",
 	},
 	{
 		name: "prometheus", group: rest, limit: 10 * time.Minute, lane: paired,
-		paths:   "metrics integrations/prometheus",
+		code:    "integrations/prometheus",
 		command: "make check-prometheus",
 	},
 	{
 		name: "alerts", group: rest, limit: 20 * time.Minute,
 		needs:   []need{userMounts, program("strace", "strace")},
-		paths:   "internal/node internal/cluster deploy/monitoring test/alerts .ci/alerts",
+		code:    "test/alerts internal/node",
+		paths:   "deploy/monitoring .ci/alerts",
 		command: ".ci/alerts",
 	},
 	{
 		name: "raft", group: rest, limit: 15 * time.Minute, lane: paired,
-		paths:   api + "integrations/raft",
+		code:    "integrations/raft integrations/raft/migrate",
 		command: "make check-raft",
 	},
 	{
 		name: "pebble", group: rest, limit: 15 * time.Minute, lane: paired,
-		paths:   api + "integrations/pebble",
+		code:    "integrations/pebble",
 		command: "make check-pebble",
 	},
 	{
 		name: "postgres", group: rest, limit: 40 * time.Minute,
 		needs:   []need{postgres},
-		paths:   api + "integrations/postgres cmd/btrlog/internal/pgcmd docs/POSTGRESQL.md",
+		code:    "integrations/postgres cmd/btrlog/internal/pgcmd",
+		paths:   "docs/POSTGRESQL.md",
 		command: "make test-pg",
+	},
+	{
+		// Debian's PostgreSQL may be too old for incremental backups.
+		name: "postgres-chains", group: rest, limit: 15 * time.Minute,
+		needs:   []need{program("micromamba", "")},
+		code:    "integrations/postgres",
+		paths:   ".ci/postgres-versions",
+		command: "make test-pg-chains CHAINS=",
 	},
 	{
 		name: "patroni", group: rest, limit: 15 * time.Minute, lane: paired,
 		needs:   []need{sudo, postgres},
-		paths:   "integrations/postgres cmd/btrlog/internal/pgcmd .ci/patroni",
+		code:    "integrations/postgres cmd/btrlog/internal/pgcmd",
+		paths:   ".ci/patroni",
 		command: "make demo-pg-failover FAILOVER=-all",
 	},
 	{
 		name: "mount-records", group: rest, limit: 10 * time.Minute, lane: paired,
-		paths:   "integrations/mount",
+		code:    "integrations/mount",
 		command: "make check-mount",
 	},
 	{
 		name: "mount", group: rest, limit: 30 * time.Minute,
 		needs:   []need{root, fuse, postgres, fusermount, python},
-		paths:   api + "integrations/mount cmd/btrlog/internal/mountcmd docs/DATABASES.md .ci/mount",
+		code:    "integrations/mount cmd/btrlog/internal/mountcmd",
+		paths:   "docs/DATABASES.md .ci/mount",
 		command: ".ci/mount",
 	},
 	{
 		name: "volumes", group: rest, limit: 15 * time.Minute, lane: paired,
 		needs:   []need{root, fuse, namespaces},
-		paths:   api + "integrations/csi integrations/mount cmd/btrlog/internal/csicmd",
+		code:    "integrations/csi cmd/btrlog/internal/csicmd",
 		command: "make test-volumes",
 	},
 	{
 		name: "doctor", group: rest, limit: 15 * time.Minute, lane: paired,
-		needs: []need{root, namespaces, loop, ip, program("nft", "nftables"), program("mkfs.ext4", "e2fsprogs"),
+		needs: []need{root, namespaces, loop, ip, nft, program("mkfs.ext4", "e2fsprogs"),
 			program("losetup", "mount"), program("fstrim", "util-linux"), program("fsfreeze", "util-linux")},
-		paths:   command + "internal/ops/doctor internal/node lst test/disks",
+		code:    "cmd/btrlog lst test/disks",
 		command: "make test-doctor test-disks",
 	},
 	{
 		name: "drill", group: rest, limit: 20 * time.Minute, lane: paired,
 		needs: []need{sudo, fuse, postgres, fusermount, ip, etcd, program("etcdctl", "etcd-client"),
 			program("mariadbd", "mariadb-server"), program("redis-server", "redis-server")},
-		paths:   "integrations/mount bench/internal/drill bench/dbhost docs/DATABASES.md .ci/databases",
+		code:    "integrations/mount bench/internal/drill bench/dbhost",
+		paths:   "docs/DATABASES.md .ci/databases",
 		command: ".ci/databases",
 	},
 	{
 		name: "streams", group: rest, limit: 20 * time.Minute,
-		paths:   api + "integrations/streams cmd/btrlog/internal/streamcmd docs/STREAMS.md .ci/streams",
+		code:    "integrations/streams cmd/btrlog/internal/streamcmd",
+		paths:   "docs/STREAMS.md .ci/streams",
 		command: "make test-streams",
 	},
 	{
 		name: "bindings", group: rest, limit: 30 * time.Minute,
 		needs:   bindingTools,
-		paths:   api + "bindings .ci/bindings .ci/jars",
+		code:    "bindings",
+		paths:   ".ci/bindings .ci/jars",
 		command: "make test-bindings",
 	},
 	{
 		name: "kafka", group: rest, limit: 20 * time.Minute,
 		needs:   kafkaTools,
-		paths:   api + "integrations/kafka cmd/btrlog/internal/kafkacmd docs/KAFKA.md .ci/kafka .ci/jars",
+		code:    "integrations/kafka cmd/btrlog/internal/kafkacmd",
+		paths:   "docs/KAFKA.md docs/TRANSACTIONS.md .ci/kafka .ci/jars",
 		command: "make test-kafka",
 	},
 	{
 		// It follows "postgres", "bindings" and "kafka", which compile nearly all that it needs.
 		name: "region", group: rest, limit: 10 * time.Minute, lane: paired,
 		needs:   regionTools,
-		paths:   "integrations/mirror cmd/btrlog/internal/mirrorcmd own demo/region",
+		code:    "demo/region cmd/btrlog/internal/mirrorcmd",
 		command: "make demo-region",
 	},
 	{
 		name: "release", group: rest, limit: 25 * time.Minute, lane: paired,
-		paths:   "deploy bindings/Makefile internal/base/release",
+		code:    "deploy/release",
+		paths:   "deploy bindings/Makefile",
 		command: "make check-release",
 	},
 	{
@@ -255,36 +286,40 @@ var stages = []stage{
 		command: "make test-helm",
 	},
 	{
-		// Only the tests of the tool itself. "make torture" needs root, and "make powercut" qemu.
+		// Only the tests of the tool itself. "make powercut" needs qemu.
 		name: "torture", group: rest, limit: 15 * time.Minute, lane: paired,
-		paths:   rig + "torture",
+		code:    "torture",
 		command: "make check-torture",
 	},
 	{
 		name: "powercut", group: rest, limit: 10 * time.Minute, lane: paired,
-		paths:   rig + "powercut",
+		code:    "powercut",
 		command: "make check-powercut",
 	},
 	{
 		name: "s3", group: rest, limit: 40 * time.Minute, lane: paired,
-		paths:   stores + "objstore/s3 .ci/s3",
+		code:    "objstore/s3",
+		paths:   ".ci/s3 .ci/servers",
 		command: "make test-s3",
 	},
 	{
 		name: "gcs", group: rest, limit: 20 * time.Minute, lane: paired,
-		paths:   stores + "objstore/gcs .ci/cloud",
+		code:    "objstore/gcs",
+		paths:   ".ci/cloud .ci/servers",
 		command: "make test-gcs",
 	},
 	{
 		name: "azure", group: rest, limit: 15 * time.Minute, lane: paired,
 		needs:   []need{node},
-		paths:   stores + "objstore/azure .ci/cloud",
+		code:    "objstore/azure",
+		paths:   ".ci/cloud .ci/servers",
 		command: "make test-azure",
 	},
 	{
 		name: "browser", group: rest, limit: 15 * time.Minute, lane: paired,
 		needs:   []need{node, chromium},
-		paths:   "internal/ops/dashboard .ci/browser",
+		code:    "internal/ops/dashboard",
+		paths:   ".ci/browser",
 		command: "make test-dashboard",
 	},
 
@@ -298,6 +333,11 @@ var stages = []stage{
 		command: "DETECT_RACES=1 make --keep-going check-race-all check-command test-streams test-kafka",
 	},
 	{
+		name: "exactly-once", group: nightly, limit: 40 * time.Minute,
+		needs:   kafkaTools,
+		command: "make test-exactly-once",
+	},
+	{
 		name: "long-sqlite", group: nightly, limit: 60 * time.Minute,
 		needs:   bindingTools,
 		command: "make test-sqlite",
@@ -305,12 +345,16 @@ var stages = []stage{
 	{
 		name: "long-mount", group: nightly, limit: 60 * time.Minute,
 		needs:   []need{root, fuse, postgres, fusermount, python},
-		command: "MOUNT='-run TestRandomOperations -operations 300000' .ci/mount",
+		command: `MOUNT='-run "RandomOperations|OneFileExercise|PowerCuts" -operations 300000' .ci/mount`,
 	},
 	{
 		name: "long-region", group: nightly, limit: 60 * time.Minute,
 		needs:   regionTools,
 		command: "make test-region",
+	},
+	{
+		name: "plain-install", group: nightly, limit: 60 * time.Minute,
+		command: "PLAIN=1 make test-install",
 	},
 	{
 		name: "long-sim", group: nightly, limit: 80 * time.Minute,

@@ -1,21 +1,39 @@
 package main
 
 import (
+	"io/fs"
 	"os"
-	"os/exec"
+	"path"
 	"slices"
 	"strings"
 	"testing"
+	"testing/fstest"
 )
 
-func TestTable(t *testing.T) {
+// checkout returns the tree of this project, and changes to its root.
+func checkout(t *testing.T) *tree {
+	t.Helper()
 	t.Chdir("../..")
+	return mustRead(t, os.DirFS("."))
+}
+
+func mustRead(t *testing.T, files fs.FS) *tree {
+	t.Helper()
+	code, err := readTree(files)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return code
+}
+
+func TestTable(t *testing.T) {
+	code := checkout(t)
 	makefile, err := os.ReadFile("Makefile")
 	if err != nil {
 		t.Fatal(err)
 	}
 	seen := map[string]bool{}
-	for _, s := range stages {
+	for _, s := range code.stages() {
 		if seen[s.name] || s.limit == 0 || !slices.Contains([]string{quick, rest, nightly}, s.group) {
 			t.Errorf("stage %q needs a name of its own, a limit and a group", s.name)
 		}
@@ -23,8 +41,13 @@ func TestTable(t *testing.T) {
 		if s.group == quick && len(s.needs) > 0 {
 			t.Errorf("stage %s has needs, but make test must run with Go, git, make and a C compiler", s.name)
 		}
-		if s.group != nightly && s.paths == "" {
-			t.Errorf("stage %s has no paths", s.name)
+		if s.group != nightly && s.paths == "" && s.code == "" {
+			t.Errorf("stage %s has neither code nor paths", s.name)
+		}
+		for dir := range strings.FieldsSeq(s.code) {
+			if len(code.packagesIn(dir)) == 0 {
+				t.Errorf("stage %s: %s has no package", s.name, dir)
+			}
 		}
 		for path := range strings.FieldsSeq(s.paths) {
 			if _, err := os.Stat(path); err != nil && !strings.Contains(path, "*") {
@@ -32,6 +55,7 @@ func TestTable(t *testing.T) {
 			}
 		}
 		_, arguments, _ := strings.Cut(s.command, "make ")
+		arguments, _, _ = strings.Cut(arguments, "'") // the value of a variable
 		for target := range strings.FieldsSeq(arguments) {
 			isTarget := !strings.HasPrefix(target, "-") && !strings.Contains(target, "=")
 			if isTarget && !strings.Contains(string(makefile), "\n"+target+":") {
@@ -41,47 +65,56 @@ func TestTable(t *testing.T) {
 	}
 }
 
-func TestChangesSelectStages(t *testing.T) {
-	t.Chdir(t.TempDir())
-	git := func(args ...string) {
-		t.Helper()
-		identity := []string{"-c", "user.name=test", "-c", "user.email=test@localhost", "-c", "commit.gpgsign=false"}
-		if out, err := exec.Command("git", append(identity, args...)...).CombinedOutput(); err != nil {
-			t.Fatalf("git %v: %v\n%s", args, err, out)
+func TestEveryPackageIsInAStage(t *testing.T) {
+	code := checkout(t)
+	tested := map[string]bool{}
+	for _, s := range inGroups(declared, quick, rest) {
+		for _, p := range code.reachOf(s.code).tested {
+			tested[p] = true
 		}
 	}
-	selects := func(change, base string, want, spared []string) {
-		t.Helper()
-		chosen, err := touched(t.Context(), ".", inGroups(stages, quick, rest), base)
-		if err != nil {
-			t.Fatal(err)
+	for p := range code.packages {
+		if !tested[p] {
+			t.Errorf("no stage has the package %s in its code, so make check would not test it", p)
 		}
-		got := names(chosen)
-		for _, name := range append(want, spared...) {
-			if slices.Contains(got, name) != slices.Contains(want, name) {
-				t.Errorf("%s selects %v; want %v, and none of %v", change, got, want, spared)
+	}
+}
+
+func TestANewModuleGetsTheRaceDetector(t *testing.T) {
+	code := mustRead(t, fstest.MapFS{
+		"go.mod":                           {},
+		"integrations/new/go.mod":          {},
+		"integrations/new/testdata/go.mod": {},
+	})
+	stages := code.raceStages()
+	if len(stages) != 1 || stages[0].group != rest || stages[0].command != ".ci/race integrations/new ./..." {
+		t.Errorf("the stages are %+v", stages)
+	}
+}
+
+// A short form whose tests were renamed would pass, and test nothing.
+func TestShortFormsNameTestsThatExist(t *testing.T) {
+	code := checkout(t)
+	for module := range withoutRaceStage {
+		if !slices.Contains(code.modules, module) {
+			t.Errorf("there is no module %s", module)
+		}
+	}
+	for module, form := range shortForms {
+		var have []string
+		for dir := range strings.FieldsSeq(form.packages) {
+			p := code.packages[path.Join(module, dir)]
+			if p == nil || len(p.tests) == 0 {
+				t.Fatalf("module %s has no tests in %s", module, dir)
+			}
+			for _, f := range p.tests {
+				have = append(have, f.name)
+			}
+		}
+		for name := range strings.FieldsSeq(form.tests) {
+			if !slices.Contains(have, "Test"+name) {
+				t.Errorf("module %s has no Test%s in %s", module, name, form.packages)
 			}
 		}
 	}
-	git("init")
-	write(t, "docs/CONCEPTS.md", "old")
-	git("add", ".")
-	git("commit", "-m", "first")
-	selects("no change", "", nil, []string{"lint"})
-
-	write(t, "docs/CONCEPTS.md", "new")
-	selects("an edited page", "", []string{"lint"}, []string{"race", "kafka", "sim"})
-
-	write(t, "integrations/kafka/new.go", "")
-	selects("a new file of the gateway", "", []string{"kafka", "fmt", "new-code"}, []string{"mount", "sim", "raft"})
-
-	git("add", ".")
-	git("commit", "-m", "second")
-	selects("the last commit", "HEAD~1", []string{"kafka"}, []string{"mount"})
-
-	write(t, "writer.go", "")
-	selects("a change of the API", "", []string{"tests", "race", "compat", "kafka", "raft"}, []string{"helm"})
-
-	_, err := touched(t.Context(), ".", stages, "no-such-branch")
-	mustFail(t, err, "cannot compare with no-such-branch")
 }

@@ -13,11 +13,11 @@ import (
 	"sync"
 	"time"
 
+	"github.com/btrlog/btrlog/internal/base/slowlock"
 	"github.com/btrlog/btrlog/internal/base/timelimit"
 	"github.com/btrlog/btrlog/internal/client/conn"
 	"github.com/btrlog/btrlog/internal/client/failure"
 	"github.com/btrlog/btrlog/internal/client/open"
-	"github.com/btrlog/btrlog/internal/client/read"
 	"github.com/btrlog/btrlog/internal/meta"
 	"github.com/btrlog/btrlog/internal/meta/placement"
 	"github.com/btrlog/btrlog/internal/protocol"
@@ -54,22 +54,34 @@ func (c *Client) Create(
 	ctx, done := c.StepsContext(ctx, op, name)
 	defer done()
 	opts.KeyRing = c.KeyRingID()
-	if err := c.checkNewLog(ctx, shape, nodes, &opts); err != nil {
+	goal, err := applyShape(shape, &opts)
+	if err != nil {
 		return Log{}, c.Finish(op, name, err)
 	}
+	placeable := slowlock.OnceValue(func() error { return c.checkPlace(ctx, goal, nodes) })
+	go func() { _ = placeable() }() // it reads the nodes while the name is looked up
 	if opts.KeyRing != 0 {
 		mark.Label = "" // the metadata is not encrypted
 	}
 	if c.Config.NoMarks {
 		mark = meta.Mark{}
 	}
-	log, err := c.Catalog.CreateMarked(ctx, name, opts, mark)
-	if err != nil {
+	if len(nodes) > 0 { // or a refusal would leave a log without the chosen nodes
+		if err := placeable(); err != nil {
+			return Log{}, c.Finish(op, name, err)
+		}
+		if err := c.Require(ctx, op, name, conn.Create|conn.Append); err != nil {
+			return Log{}, err
+		}
+	}
+	log, err := c.Catalog.CreateIf(ctx, name, opts, mark, placeable)
+	if err := cmp.Or(placeable(), err); err != nil {
 		return Log{}, c.Finish(op, name, err)
 	}
 	if len(nodes) > 0 {
 		// Only an open can record an ensemble (P7), so open the log once to save the chosen nodes.
-		first := &open.Options{Nodes: nodes, WriteQuorum: opts.Qw, OnlyPlaces: true, Kind: mark.Kind}
+		first := &open.Options{Nodes: nodes, WriteQuorum: opts.Qw, OnlyPlaces: true, Kind: mark.Kind,
+			Log: log.Record.ID}
 		if _, err := c.Takeover(ctx, op, name, first, nil); err != nil {
 			return Log{}, c.Finish(op, name, err)
 		}
@@ -79,19 +91,24 @@ func (c *Client) Create(
 	return info, c.Finish(op, name, err)
 }
 
-// checkNewLog applies the profile of shape to opts, and checks that the log could be placed.
-func (c *Client) checkNewLog(ctx context.Context, shape Resize, named []string, opts *meta.Options) error {
+// applyShape applies the profile of shape to opts, and returns what the log needs of its nodes.
+func applyShape(shape Resize, opts *meta.Options) (placement.Goal, error) {
 	g := placement.Goal{N: opts.N, Qw: opts.Qw, Zones: opts.Zones}
 	if shape.Survive != "" {
 		var err error
 		if g, err = shape.goal(); err != nil {
-			return failure.Invalid("", "", "%v", err)
+			return g, failure.Invalid("", "", "%v", err)
 		}
 		opts.N, opts.Qw, opts.Zones, opts.Survive = g.N, g.Qw, g.Zones, g.Survive
 	}
 	if err := opts.Check(); err != nil {
-		return failure.Invalid("", "", "%v", err)
+		return g, failure.Invalid("", "", "%v", err)
 	}
+	return g, nil
+}
+
+// checkPlace checks that a new log could be placed.
+func (c *Client) checkPlace(ctx context.Context, g placement.Goal, named []string) error {
 	if len(named) == 0 {
 		return c.CheckRoom(ctx, g)
 	}
@@ -115,10 +132,14 @@ func (c *Client) checkNewLog(ctx context.Context, shape Resize, named []string, 
 }
 
 func (c *Client) logInfo(ctx context.Context, r *meta.LogRecord) (Log, error) {
+	return logInfoFrom(ctx, c.Catalog, r)
+}
+
+func logInfoFrom(ctx context.Context, catalog *meta.Catalog, r *meta.LogRecord) (Log, error) {
 	out := Log{Name: r.Name, Record: r}
 	var err error
 	if r.Ensemble != "" {
-		out.Nodes, err = c.Catalog.LoadEnsemble(ctx, r.Ensemble)
+		out.Nodes, err = catalog.LoadEnsemble(ctx, r.Ensemble)
 	}
 	return out, err
 }
@@ -185,7 +206,7 @@ func (c *Client) Logs(ctx context.Context, prefix string) iter.Seq2[Log, error] 
 		for log, err := range c.Catalog.Logs(ctx, prefix) {
 			info := Log{Name: log.Record.Name}
 			if err == nil {
-				info, err = c.logInfo(ctx, &log.Record)
+				info, err = logInfoFrom(ctx, c.Catalog.ForScans(), &log.Record)
 			}
 			resume := timelimit.Pause(ctx)
 			if err != nil && ctx.Err() != nil { // report the cause of the cancellation
@@ -197,70 +218,6 @@ func (c *Client) Logs(ctx context.Context, prefix string) iter.Seq2[Log, error] 
 			resume()
 		}
 	}
-}
-
-// Delete implements btrlog.Client.Delete.
-func (c *Client) Delete(ctx context.Context, name string) error {
-	return c.DeleteIf(ctx, name, (*meta.LogRecord).Deletable)
-}
-
-// DeleteUnchanged deletes a log unless an open has completed after the given epoch. An open that is
-// still under way has committed nothing, and the deletion fences it.
-func (c *Client) DeleteUnchanged(ctx context.Context, name string, id protocol.LogID, opened protocol.Epoch) error {
-	return c.DeleteIf(ctx, name, func(rec *meta.LogRecord) error {
-		if rec.ID != id || rec.History.Last().Epoch != opened {
-			return &failure.Error{Kind: failure.ErrFenced, Op: "delete", Log: name,
-				Err: errors.New("it was opened meanwhile, by " + rec.LastUser().Opener)}
-		}
-		return rec.Deletable()
-	})
-}
-
-// DeleteIf deletes a log if admit agrees, both before the fence and at the deletion.
-func (c *Client) DeleteIf(ctx context.Context, name string, admit func(*meta.LogRecord) error) error {
-	const op = "delete"
-	if c.Closed() {
-		return failure.Closed(op, name)
-	}
-	ctx, done := c.StepsContext(ctx, op, name)
-	defer done()
-	raised, err := c.Catalog.RaiseEpoch(ctx, name,
-		meta.Raise{Nonce: c.Catalog.Nonce(), Opener: c.Config.Opener + " (delete)", Admit: admit})
-	if err != nil {
-		return c.Finish(op, name, err)
-	}
-	rec := &raised.Record
-	var members protocol.Ensemble
-	if rec.Ensemble != "" {
-		if members, err = c.Catalog.LoadEnsemble(ctx, rec.Ensemble); err != nil {
-			return c.Finish(op, name, err)
-		}
-		// Fence before writing the tombstone. Otherwise an append could be acknowledged after
-		// Delete has returned.
-		if err := c.fence(ctx, op, rec, members); err != nil {
-			return c.Finish(op, name, err)
-		}
-	}
-	// Delete only if this call still owns the log. This call has not fenced a writer that acquired
-	// a later epoch.
-	if err := c.Catalog.DeleteIf(ctx, name, rec.Owner(), admit); errors.Is(err, meta.ErrFenced) {
-		return &failure.Error{
-			Kind:      failure.ErrUnavailable,
-			Op:        op,
-			Log:       name,
-			Epoch:     rec.Epoch,
-			Retryable: true,
-			Err:       errors.New("the log was opened meanwhile"),
-		}
-	} else if err != nil {
-		return c.Finish(op, name, err)
-	}
-	// Write the tombstone before sending Drop. Otherwise a crash in between would leave a log
-	// without its records.
-	c.AskAll(ctx, members, func(i int) protocol.Request {
-		return &protocol.Drop{Log: rec.ID, Epoch: rec.Epoch, Incarnation: members[i].Incarnation}
-	})
-	return nil
 }
 
 // fence waits until a read quorum of the recorded nodes has promised rec.Epoch.
@@ -311,7 +268,7 @@ func (c *Client) fence(ctx context.Context, op string, rec *meta.LogRecord, memb
 			if err == nil && now.Epoch > rec.Epoch || len(members)-fenced < need {
 				return &failure.Error{Kind: failure.ErrUnavailable, Op: op, Log: rec.Name, Epoch: max(now.Epoch,
 					rec.Epoch),
-					Retryable: true, Err: errors.New("the log was opened meanwhile")}
+					Retryable: true, Err: errOpenedMeanwhile}
 			}
 		}
 		if len(members)-elsewhere < need {
@@ -323,12 +280,4 @@ func (c *Client) fence(ctx context.Context, op string, rec *meta.LogRecord, memb
 			return e
 		}
 	}
-}
-
-// TrimPosition implements btrlog.Client.TrimPosition.
-func (c *Client) TrimPosition(ctx context.Context, name string, before protocol.Position, kind string) error {
-	by := read.Trimmer{Kind: kind}
-	return read.TrimPosition(ctx, c.Conn, name, before, by, func(ctx context.Context) (*read.Reader, error) {
-		return read.Load(ctx, c.Conn, name)
-	})
 }

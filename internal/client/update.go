@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 
+	"github.com/btrlog/btrlog/internal/client/conn"
 	"github.com/btrlog/btrlog/internal/client/failure"
 	"github.com/btrlog/btrlog/internal/meta"
 	"github.com/btrlog/btrlog/internal/meta/placement"
@@ -29,44 +30,89 @@ func (r Resize) goal() (placement.Goal, error) {
 	return g, g.Validate()
 }
 
-// resize records a log's new goal, if the cluster can meet it, and tells the healer.
-func (c *Client) resize(ctx context.Context, name string, r Resize) error {
-	g, err := r.goal()
-	if err != nil {
-		return failure.Invalid("", name, "%v", err)
-	}
-	if err := c.CheckPossible(ctx, g); err != nil {
-		return err
-	}
-	if _, err := c.Catalog.SetGoal(ctx, name, 0, g); err != nil {
-		return err
-	}
-	c.CallHealer(ctx, name)
-	return nil
+// Update is the argument of Client.UpdateLog.
+type Update struct {
+	Name   string
+	ID     protocol.LogID // if zero, the name decides at the start
+	Kind   string
+	Resize *Resize // nil keeps the shape
+	// Change edits the options, and may run more than once.
+	Change func(*meta.Options)
+	DryRun bool
 }
 
-// UpdateLog implements btrlog.Client.UpdateLog. A nil resize keeps the shape. The function change
-// edits the options, and may run more than once.
-func (c *Client) UpdateLog(
-	ctx context.Context, name, kind string, resize *Resize, change func(*meta.Options),
-) (Log, error) {
+// UpdateLog implements btrlog.Client.UpdateLog.
+func (c *Client) UpdateLog(ctx context.Context, u Update) (Log, error) {
 	const op = "update"
 	if c.Closed() {
-		return Log{}, failure.Closed(op, name)
+		return Log{}, failure.Closed(op, u.Name)
 	}
-	ctx, done := c.StepsContext(ctx, op, name)
+	ctx, done := c.StepsContext(ctx, op, u.Name)
 	defer done()
-	if resize != nil {
-		if err := c.resize(ctx, name, *resize); err != nil {
-			return Log{}, c.Finish(op, name, err)
-		}
-	}
-	log, err := c.Catalog.SetOptionsAs(ctx, name, kind, change)
+	log, err := c.update(ctx, op, u)
 	if err != nil {
-		return Log{}, c.Finish(op, name, err)
+		return Log{}, c.Finish(op, u.Name, err)
 	}
 	info, err := c.logInfo(ctx, &log.Record)
-	return info, c.Finish(op, name, err)
+	return info, c.Finish(op, u.Name, err)
+}
+
+func (c *Client) update(ctx context.Context, op string, u Update) (meta.Log, error) {
+	if u.Resize == nil && !u.DryRun { // one write checks and changes all
+		return c.Catalog.SetOptionsAs(ctx, u.Name, u.ID, u.Kind, u.Change)
+	}
+	planned, err := c.checkUpdate(ctx, op, u)
+	if err != nil || u.DryRun {
+		return planned, err
+	}
+	id := planned.Record.ID
+	if _, err := c.Catalog.SetGoal(ctx, u.Name, id, planned.Record.Goal()); err != nil {
+		return meta.Log{}, err
+	}
+	c.CallHealer(ctx, u.Name)
+	return c.Catalog.SetOptionsAs(ctx, u.Name, id, u.Kind, u.Change)
+}
+
+// checkUpdate returns the record as the update would leave it, or what would refuse either part.
+func (c *Client) checkUpdate(ctx context.Context, op string, u Update) (meta.Log, error) {
+	var goal placement.Goal
+	if u.Resize != nil {
+		var err error
+		if goal, err = u.Resize.goal(); err != nil {
+			return meta.Log{}, failure.Invalid("", u.Name, "%v", err)
+		}
+		if err := c.CheckPossible(ctx, goal); err != nil {
+			return meta.Log{}, err
+		}
+	}
+
+	log, err := c.Catalog.Load(ctx, u.Name)
+	if err != nil {
+		return log, err
+	}
+	rec := &log.Record
+	if u.ID != 0 && rec.ID != u.ID {
+		return log, &failure.Error{Kind: failure.ErrNotFound, Err: meta.ErrReplaced}
+	}
+	wanted := rec.Options
+	u.Change(&wanted)
+	if err := wanted.Check(); err != nil {
+		return log, failure.Invalid("", u.Name, "%v", err)
+	}
+	if wanted.Retention != rec.Options.Retention {
+		if err := c.Require(ctx, op, u.Name, conn.Trim); err != nil {
+			return log, err
+		}
+	}
+	if err := rec.AdmitOptions(u.Kind, wanted); err != nil {
+		return log, err
+	}
+
+	rec.Options = wanted
+	if u.Resize != nil && goal != rec.Goal() {
+		rec.Wanted = goal
+	}
+	return log, nil
 }
 
 // Change runs one change of a log's metadata under the client's timeout.
@@ -78,4 +124,19 @@ func (c *Client) Change(ctx context.Context, op, name string, change func(contex
 	defer done()
 	_, err := change(ctx)
 	return c.Finish(op, name, err)
+}
+
+// AllowsMarks implements btrlog.Client.AllowsMarks.
+func (c *Client) AllowsMarks(ctx context.Context) (bool, error) {
+	const op = "check marks"
+	if c.Closed() {
+		return false, failure.Closed(op, "")
+	}
+	if c.Config.NoMarks {
+		return false, nil
+	}
+	ctx, done := c.StepsContext(ctx, op, "")
+	defer done()
+	allowed, err := c.Catalog.AllowsMarks(ctx)
+	return allowed, c.Finish(op, "", err)
 }

@@ -41,6 +41,7 @@ var rules = map[string]func(*Tree) []string{
 	"FileLength":    FileLength,
 	"TestManners":   TestManners,
 	"Markers":       Markers,
+	"Gate":          Gate,
 	"Writes":        ConditionalWrites,
 	"MachinePaths":  func(t *Tree) []string { return MachinePaths(t, exampleCheckout) },
 	"DocComments":   DocComments,

@@ -32,6 +32,9 @@ var ProgramModules = []Module{
 	{"github.com/btrlog/btrlog/objstore/gcs", "Apache-2.0", "gs:// stores; it brings the official SDK"},
 	{"github.com/btrlog/btrlog/objstore/s3", "Apache-2.0", "s3:// stores; it brings the official SDK"},
 	{"github.com/coreos/go-oidc/v3", "Apache-2.0", "OpenID Connect Discovery; it brings go-jose and x/oauth2"},
+	{"github.com/container-storage-interface/spec", "Apache-2.0", "the world calls the controller; the driver has it"},
+	{"github.com/twmb/franz-go", "BSD-3-Clause", "the world's client of Kafka; the gateway has it"},
+	{"github.com/twmb/franz-go/pkg/kmsg", "BSD-3-Clause", "that client's requests"},
 	{"github.com/spf13/cobra", "Apache-2.0", "command tree, help and completion from one source"},
 	{"github.com/spf13/pflag", "BSD-3-Clause", "flags of cobra's commands"},
 }
@@ -49,6 +52,7 @@ var PostgresModules = []Module{
 	{"github.com/klauspost/compress", "BSD-3-Clause", "zstd for backups"},
 	{"github.com/xdg-go/scram", "Apache-2.0", "the server's side of SCRAM, which pgx lacks"},
 	{"github.com/xdg-go/stringprep", "Apache-2.0", "SASLprep, with which PostgreSQL normalizes passwords"},
+	{"go.yaml.in/yaml/v3", "Apache-2.0", "Patroni's configuration; the YAML organization keeps it, partly under MIT"},
 	{"golang.org/x/sys", "BSD-3-Clause", "poll, which package syscall lacks"},
 }
 

@@ -29,6 +29,17 @@ type Hold struct {
 	Stamp        string    `json:"stamp"` // new with each call of SetHold
 }
 
+// Protects reports whether the hold keeps no record, and so only stops a deletion.
+func (h *Hold) Protects() bool { return h.From == protocol.MaxLSN }
+
+func holdNames(holds []Hold) string {
+	var names []string
+	for _, h := range holds {
+		names = append(names, h.Name)
+	}
+	return strings.Join(names, ", ")
+}
+
 func (h *Hold) validate() error {
 	if err := CheckName(h.Name); err != nil {
 		return fmt.Errorf("the hold's name: %w", err)
@@ -64,21 +75,6 @@ func (r *LogRecord) HeldFrom() protocol.LSN {
 	}
 	return from
 }
-
-// HeldBelow returns ErrHeld if a hold forbids a trim point.
-func (r *LogRecord) HeldBelow(point protocol.LSN) error {
-	if r.HeldFrom() >= point || len(r.Holds) == 0 {
-		return nil
-	}
-	h := slices.MinFunc(r.Holds, func(a, b Hold) int { return cmp.Compare(a.From, b.From) })
-	err := logOperation("remove records of", r.Name).err(ErrHeld,
-		fmt.Errorf("the hold %s, set by %s, keeps the records from LSN %d on", h.Name, h.Holder, h.From))
-	err.Held = h.From
-	return err
-}
-
-// Unheld returns ErrHeld if the log has any hold.
-func (r *LogRecord) Unheld() error { return r.HeldBelow(protocol.MaxLSN + 1) }
 
 // SetHold adds a hold, or replaces the one of the same name. A From of zero keeps that one's LSN,
 // or else takes the trim point. A non-zero id must match the log's. Errors: ErrTrimmed, and those
@@ -131,7 +127,11 @@ func holdChanges(old, next []Hold) string {
 	for _, h := range next {
 		h.Renewed = h.Renewed.UTC()
 		if !slices.ContainsFunc(old, func(o Hold) bool { o.Renewed = o.Renewed.UTC(); return o == h }) {
-			changes = append(changes, fmt.Sprintf("%s from LSN %d", h.Name, h.From))
+			change := fmt.Sprintf("%s from LSN %d", h.Name, h.From)
+			if h.Protects() {
+				change = h.Name + " against deletion"
+			}
+			changes = append(changes, change)
 		}
 	}
 	return strings.Join(changes, "; ")

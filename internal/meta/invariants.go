@@ -152,9 +152,9 @@ func (r *LogRecord) followsEpoch(old *LogRecord) error {
 			return err
 		case !isSuffix(r.History, want): // the owner may drop the oldest entries
 			return fmt.Errorf("history is rewritten")
-		case r.Epoch != old.Epoch || last.Epoch != r.Epoch:
+		case last.Epoch != old.Epoch || r.Epoch != old.Epoch && !r.passesToHeir(old):
 			// Only the owner of the current epoch may install that epoch. A single write must not
-			// both raise and install an epoch, because no node could have promised that epoch yet.
+			// raise an epoch and install the same, because no node could have promised it yet.
 			return fmt.Errorf("history gains epoch %d while the epoch goes from %d to %d",
 				last.Epoch, old.Epoch, r.Epoch)
 		}

@@ -10,15 +10,22 @@ import (
 	"github.com/btrlog/btrlog/objstore"
 )
 
-// Levels 3 and 4 are markers beside a cluster's record of level 2. In that record, they would lock
-// older clients out of every log, although only logs with holds or a mark have a new format. A
-// cluster at level 4 has both markers, because 0.3.0 looks for the first.
+// Levels 3 to 5 are markers beside a cluster's record of level 2. In that record, they would lock
+// older clients out of every log, although only some logs have a new format. A cluster also has the
+// markers below its level, because each earlier release looks for its own.
 const (
 	level3Name = "level-3.json"
 	level4Name = "level-4.json"
+	level5Name = "level-5.json"
+
+	lastMarked = release.Level5
 )
 
-var markerNames = map[release.Level]string{release.Level3: level3Name, release.Level4: level4Name}
+var markerNames = map[release.Level]string{
+	release.Level3: level3Name,
+	release.Level4: level4Name,
+	release.Level5: level5Name,
+}
 
 type levelJSON struct {
 	Format int `json:"format"`
@@ -34,7 +41,7 @@ func recorded(l release.Level) release.Level {
 	return l
 }
 
-// LoadLevel is like LoadCluster, but also finds levels 3 and 4. That may cost two more requests.
+// LoadLevel is like LoadCluster, but also finds levels 3 to 5. That may cost three more requests.
 func (c *Catalog) LoadLevel(ctx context.Context) (ClusterRecord, error) {
 	r, err := c.LoadCluster(ctx)
 	if err != nil {
@@ -50,14 +57,14 @@ func (c *Catalog) markLevel(
 	if r.Level != release.Level2 {
 		return r, c.admit(w, r.Level)
 	}
-	known := max(r.Level, min(c.Level(), release.Level4))
-	for l := release.Level3; l <= min(wanted, release.Level4); l++ {
+	known := max(r.Level, min(c.Level(), lastMarked))
+	for l := release.Level3; l <= min(wanted, lastMarked); l++ {
 		if _, err := c.createOnce(ctx, w, c.cfg.Root+markerNames[l], levelJSON{firstVersion}); err != nil {
 			return r, err
 		}
 		known = max(known, l)
 	}
-	for l := release.Level4; l > known; l-- {
+	for l := lastMarked; l > known; l-- {
 		// An older node denies the key to most clients.
 		if _, err := c.store.Head(ctx, c.cfg.Root+markerNames[l]); err == nil {
 			known = l
@@ -78,6 +85,11 @@ func (c *Catalog) requireHolds(ctx context.Context) error {
 // users.
 func (c *Catalog) RequireKafkaUsers(ctx context.Context) error {
 	return c.requireLevel(ctx, "add a user to", "the users of gateways", release.Level4)
+}
+
+// RequireKafkaExtensions is like RequireKafkaUsers, for transactions, ACLs and the newer groups.
+func (c *Catalog) RequireKafkaExtensions(ctx context.Context) error {
+	return c.requireLevel(ctx, "extend the gateways of", "transactions, ACLs and the newer groups", release.Level5)
 }
 
 func (c *Catalog) requireLevel(ctx context.Context, op, feature string, level release.Level) error {
@@ -110,7 +122,7 @@ func (c *Catalog) AdmitHold(ctx context.Context, name string) error {
 	if log, err := c.Load(ctx, name); err != nil || len(log.Record.Holds) > 0 {
 		return err
 	}
-	old, err := c.nodesWithout(ctx, knowsHolds)
+	old, err := c.nodesWithout(ctx, release.Level3)
 	if err != nil || len(old) == 0 {
 		return err
 	}
@@ -118,13 +130,13 @@ func (c *Catalog) AdmitHold(ctx context.Context, name string) error {
 		"that has a hold: first upgrade or retire %s", strings.Join(old, ", ")))
 }
 
-// nodesWithout names the nodes that are not retired, and whose start nonce lacks a suffix.
-func (c *Catalog) nodesWithout(ctx context.Context, suffix string) (old []string, _ error) {
+// nodesWithout names the nodes that are not retired, and whose release lacks a level.
+func (c *Catalog) nodesWithout(ctx context.Context, level release.Level) (old []string, _ error) {
 	for n, err := range c.Nodes(ctx) {
 		if err != nil {
 			return nil, err
 		}
-		if n.Record.State != Retired && !strings.HasSuffix(n.Record.Start, suffix) {
+		if n.Record.State != Retired && n.Record.Reads() < level {
 			old = append(old, string(n.Record.ID))
 		}
 	}

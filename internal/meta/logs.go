@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"iter"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/btrlog/btrlog/internal/base/timelimit"
@@ -41,6 +42,12 @@ func (c *Catalog) Create(ctx context.Context, name string, o Options) (Log, erro
 // CreateMarked is like Create, and gives the log a mark if the cluster admits marks. Otherwise the
 // log gets none.
 func (c *Catalog) CreateMarked(ctx context.Context, name string, o Options, mark Mark) (Log, error) {
+	return c.CreateIf(ctx, name, o, mark, func() error { return nil })
+}
+
+// CreateIf is like CreateMarked, but writes nothing unless allowed returns nil. It calls that after
+// its own reads, so the caller's checks can run beside them.
+func (c *Catalog) CreateIf(ctx context.Context, name string, o Options, mark Mark, allowed func() error) (Log, error) {
 	w := logOperation("create", name)
 	if checkLevel(o.AddedOptions, c.Level()) != nil { // the cluster may have been finalized meanwhile
 		if _, err := c.LoadCluster(ctx); err != nil {
@@ -51,21 +58,27 @@ func (c *Catalog) CreateMarked(ctx context.Context, name string, o Options, mark
 		checkLevel(o.AddedOptions, c.Level())); err != nil {
 		return Log{}, w.err(ErrInvalid, err)
 	}
+	var marking sync.WaitGroup
+	var unmarkable error
+	if mark != (Mark{}) {
+		marking.Go(func() { unmarkable = c.admitMarks(ctx, w) })
+	}
 	// Check the name first, so that no id is wasted if the name is in use.
 	cur, ok, err := load[LogRecord](ctx, c, w, c.logKey(name))
+	marking.Wait()
 	if err != nil {
 		return Log{}, err
 	}
 	if ok && cur.Record.State == Live {
 		return Log{}, w.err(ErrExists, nil)
 	}
-	if mark != (Mark{}) {
-		err := c.admitMarks(ctx, w)
-		if errors.Is(err, ErrInvalid) {
-			mark = Mark{}
-		} else if err != nil {
-			return Log{}, err
-		}
+	if errors.Is(unmarkable, ErrInvalid) {
+		mark = Mark{}
+	} else if unmarkable != nil {
+		return Log{}, unmarkable
+	}
+	if err := allowed(); err != nil {
+		return Log{}, err
 	}
 	// Claim the id before a record refers to it. Otherwise two creators could draw the same id, and
 	// the data of their logs would be mixed up.
@@ -73,12 +86,8 @@ func (c *Catalog) CreateMarked(ctx context.Context, name string, o Options, mark
 	if err != nil {
 		return Log{}, err
 	}
-	first := &cur
-	if !ok {
-		first = nil // swap assumes that a version passed to it exists
-	}
 	now := c.cfg.Now().UTC()
-	return swap(ctx, c, w, c.logKey(name), first, func(old *LogRecord) (*LogRecord, error) {
+	return swap(ctx, c, w, c.logKey(name), &cur, func(old *LogRecord) (*LogRecord, error) {
 		switch {
 		case old == nil:
 		case old.ID == id:
@@ -273,13 +282,13 @@ func (r *LogRecord) onRecord() protocol.OnRecord {
 }
 
 // Logs iterates, in name order, over the live logs whose names start with prefix. It reads each
-// log's metadata record. For an unreadable record, it yields ErrCorrupt or ErrNewer with only
+// log's metadata record. For an unreadable record, it yields an Unusable error with only
 // Record.Name set, and continues. The iteration stops after ErrUnavailable.
 func (c *Catalog) Logs(ctx context.Context, prefix string) iter.Seq2[Log, error] {
 	return func(yield func(Log, error) bool) {
 		w := operation{op: "list", object: "logs"}
 		names := c.names(ctx, w, logDir, prefix)
-		for f := range readAll(ctx, w, c.cfg.Ahead, names, c.Load) {
+		for f := range readAll(ctx, w, c.cfg.Ahead, names, c.ForScans().Load) {
 			timelimit.Progress(ctx) // also for a tombstone, or a run of them would look like an outage
 			switch {
 			case f.last:
@@ -296,46 +305,6 @@ func (c *Catalog) Logs(ctx context.Context, prefix string) iter.Seq2[Log, error]
 	}
 }
 
-// Delete replaces the log's metadata record with a tombstone.
-//
-// If o.ID is non-zero, it must match the log's id, so that a newer log of the same name is not
-// deleted by mistake. If o.Epoch is non-zero, o must still own the log. Without the ownership
-// check, a client that opened the log after the caller would not be fenced, and could keep
-// receiving acks for a deleted log.
-//
-// Errors: ErrNotFound (also if the log is already deleted), ErrFenced, ErrUnavailable, ErrUnknown.
-func (c *Catalog) Delete(ctx context.Context, name string, o Owner) error {
-	return c.DeleteIf(ctx, name, o, (*LogRecord).Unheld)
-}
-
-// DeleteIf is like Delete, but the function admit decides whether the log may go with its holds.
-func (c *Catalog) DeleteIf(ctx context.Context, name string, o Owner, admit func(*LogRecord) error) error {
-	w := logOperation("delete", name)
-	if err := CheckName(name); err != nil {
-		return w.err(ErrInvalid, err)
-	}
-	tried := protocol.LogID(0) // the log that an earlier try of this call may have deleted
-	_, err := swap(ctx, c, w, c.logKey(name), nil, func(old *LogRecord) (*LogRecord, error) {
-		switch {
-		case tried != 0 && (old == nil || old.ID != tried || old.State == Deleted):
-			return nil, nil
-		case old == nil || old.State == Deleted || (o.ID != 0 && old.ID != o.ID):
-			return nil, w.err(ErrNotFound, nil)
-		case o.Epoch != 0 && old.Owner() != o:
-			return nil, fenced(w, old)
-		}
-		if err := admit(old); err != nil {
-			return nil, err
-		}
-		tried = old.ID
-		next := old.clone()
-		next.State, next.Holds = Deleted, nil
-		next.Mark, next.Role = Mark{}, Role{} // so that any release can reuse the name
-		return next, nil
-	})
-	return err
-}
-
 // Raise is the argument of RaiseEpoch.
 type Raise struct {
 	// Nonce identifies this open and comes from Catalog.Nonce. A retry after ErrUnknown must use
@@ -347,8 +316,8 @@ type Raise struct {
 	// From, if non-zero, is the expected current owner. A writer sets it when reopening its own log
 	// (P10, P11), and gets ErrFenced if another client has opened the log since.
 	From Owner
-	// Maintenance marks an open that appends nothing and accepts no loss (P16). The record then
-	// keeps naming the log's last user, whose writer may reopen the log.
+	// Maintenance marks an open that appends nothing (P16). The record then keeps naming the log's
+	// last user, whose writer may reopen the log.
 	Maintenance bool
 	// Longest, if non-zero, limits the length of the history. With that many entries or more,
 	// RaiseEpoch fails with ErrLongHistory. The current owner then keeps the log. After this error,
@@ -435,6 +404,11 @@ type Install struct {
 	// Lost lists the ranges whose loss the open accepted (P5). They must carry the owner's epoch
 	// and lie below Start. Install adds them to the record's lost ranges.
 	Lost protocol.LostRanges
+	// Loses is what the gate decides on if there are such ranges. Nil means an accepted loss.
+	Loses *Destruction
+	// Heir is the nonce of a user who acquires the next epoch in the same write. Maintenance needs
+	// one to record a loss, and no other install may have one (P16).
+	Heir string
 	// N, Qw and Zones describe the new ensemble (P11). If N is zero, all three stay unchanged.
 	N, Qw, Zones int
 	// Adopts, if not zero, is the pending resize that this install completes; see LogRecord.Adopts.
@@ -463,6 +437,8 @@ func (c *Catalog) Install(ctx context.Context, name string, in Install) (Log, er
 		switch {
 		case old == nil || old.State == Deleted || old.ID != in.Owner.ID:
 			return nil, w.err(ErrNotFound, nil)
+		case in.Heir != "" && old.OpenNonce == in.Heir:
+			return nil, nil // an earlier attempt succeeded
 		case old.Owner() != in.Owner:
 			return nil, fenced(w, old)
 		}
@@ -480,8 +456,11 @@ func (c *Catalog) Install(ctx context.Context, name string, in Install) (Log, er
 			return nil, w.err(ErrInvalid, err)
 		}
 		next.History = next.History.From(in.Floor)
-		if next.Lost, err = old.withLost(in.Lost, c.cfg.Now().UTC()); err != nil {
-			return nil, w.err(ErrInvalid, err)
+		if err := recordLoss(old, next, &in, c.cfg.Now().UTC()); err != nil {
+			return nil, err
+		}
+		if in.Heir != "" {
+			next.passToHeir(in.Heir)
 		}
 		next.Ensemble = in.Ensemble
 		if in.N != 0 {
@@ -495,66 +474,6 @@ func (c *Catalog) Install(ctx context.Context, name string, in Install) (Log, er
 		}
 		return next, nil
 	})
-}
-
-// Trim advances the trim point, so that all records below the given LSN are trimmed. The trim point
-// never moves back. The given LSN must be at most the committed tail plus one. A non-zero id must
-// match the log's id.
-//
-// Call Trim before deleting archive objects (A4). Otherwise a reader could find an unexplained gap
-// and report ErrDataLoss.
-//
-// Errors: ErrNotFound, ErrInvalid, ErrCorrupt, ErrUnavailable, ErrUnknown.
-func (c *Catalog) Trim(ctx context.Context, name string, id protocol.LogID, before protocol.LSN) (Log, error) {
-	return c.TrimMarked(ctx, name, id, before, protocol.Mark{})
-}
-
-// TrimMarked is like Trim, but also saves the position of the last record below the new trim point.
-// It saves the trim point and the position in a single write. With two writes, a crash between them
-// could leave a fully trimmed log that has forgotten its position.
-func (c *Catalog) TrimMarked(
-	ctx context.Context, name string, id protocol.LogID, before protocol.LSN, mark protocol.Mark,
-) (Log, error) {
-	return c.TrimOwned(ctx, name, id, before, mark, nil, nil)
-}
-
-// TrimOwned is TrimMarked for a client. It returns ErrFenced unless the function owns, if not nil,
-// recognizes the last user in the version of the record that the trim would replace. The function
-// admit, if not nil, may refuse that version too.
-func (c *Catalog) TrimOwned(
-	ctx context.Context, name string, id protocol.LogID, before protocol.LSN, mark protocol.Mark,
-	owns func(User) bool, admit func(*LogRecord) error,
-) (Log, error) {
-	w := logOperation("trim", name)
-	var refusal error
-	log, err := c.change(ctx, w, name, id, func(next *LogRecord) bool {
-		if refusal = nil; before <= next.TrimBefore {
-			return false
-		}
-		if owns != nil && !owns(next.LastUser()) {
-			refusal = fenced(w, next)
-			return false
-		}
-		if refusal = next.HeldBelow(before); refusal == nil && admit != nil {
-			refusal = admit(next)
-		}
-		if refusal != nil {
-			return false
-		}
-		next.TrimBefore = before
-		if mark.LSN > next.TrimMark.LSN {
-			next.TrimMark = mark
-		}
-		if len(next.History) > pruneHistoryAbove {
-			next.History = prunedHistory(next.History, before)
-		}
-		next.Lost = prunedLost(next.Lost, before)
-		return true
-	})
-	if err == nil && refusal != nil {
-		return Log{}, refusal
-	}
-	return log, err
 }
 
 // SetOptions changes the log's retention and flush age. No other options can change without a new

@@ -33,6 +33,10 @@ func (c *Catalog) RequireHealing(ctx context.Context) error {
 // open; see protocol.Nonce.Maintenance.
 const MaintenanceNonce = "maintenance-"
 
+// DiscardNonce begins the nonce of a discard's maintenance opens, to which a displaced writer gives
+// way for a moment. To earlier releases, it is a MaintenanceNonce like any other.
+const DiscardNonce = MaintenanceNonce + "discard-"
+
 // ReopenNonce begins the nonce with which a live writer reopens its own log. Only the nodes' events
 // depend on it. To the protocol and to release 0.1.0, it is a nonce like any other. Epoch 1 has no
 // earlier writer, so there it marks an open that only records the nodes of a new log.
@@ -53,8 +57,30 @@ func (r *LogRecord) LastUser() User {
 	return User{r.Epoch, r.OpenNonce, r.Opener}
 }
 
+// RequireUser returns ErrFenced unless the function recognizes the log's last user.
+func (r *LogRecord) RequireUser(op string, recognizes func(User) bool) error {
+	if recognizes(r.LastUser()) {
+		return nil
+	}
+	return fenced(logOperation(op, r.Name), r)
+}
+
 // UserEpoch returns the epoch of LastUser.
 func (r *LogRecord) UserEpoch() protocol.Epoch { return r.LastUser().Epoch }
+
+// passToHeir ends the last user, whose writer must not go on after a loss. It would not do to make
+// the present epoch the user's: a displaced writer's compare-and-swap names only the owner that the
+// writer has seen, so that owner must change (H24).
+func (r *LogRecord) passToHeir(nonce string) {
+	r.Epoch = r.nextEpoch()
+	r.OpenNonce = nonce
+	r.Displaced = User{}
+}
+
+// passesToHeir reports whether r has the loss that old's maintenance has recorded, and a new user.
+func (r *LogRecord) passesToHeir(old *LogRecord) bool {
+	return old.Displaced != User{} && r.Displaced == User{} && !sameLost(r.Lost, old.Lost)
+}
 
 // Goal returns the shape that the log's ensemble should have. The installed ensemble differs from
 // it during a resize, and while a log with a profile makes do with fewer nodes.
@@ -119,7 +145,7 @@ func (r *LogRecord) followsUser(old *LogRecord) error {
 			old.UserEpoch(), r.UserEpoch())
 	}
 	if r.Displaced != (User{}) && r.History.Last() != old.History.Last() && !sameLost(r.Lost, old.Lost) {
-		return errors.New("maintenance must not accept a loss")
+		return errors.New("maintenance must not record a loss and keep the last user")
 	}
 	return nil
 }
@@ -128,7 +154,7 @@ func (r *LogRecord) followsUser(old *LogRecord) error {
 func (r *NodeRecord) Placement() placement.Node {
 	n := placement.Node{
 		Member: protocol.Member{Node: r.ID, Incarnation: r.Incarnation, Zone: r.Zone},
-		Host:   r.Host, Weight: r.Shards, Successor: r.Successor,
+		Host:   r.Host, Weight: r.Shards, Successor: r.Successor, Reads: int(r.Reads()),
 	}
 	switch {
 	case r.State == Retired:

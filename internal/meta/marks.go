@@ -95,12 +95,21 @@ func (c *Catalog) admitMarks(ctx context.Context, w operation) error {
 	if err := c.RequireMarks(ctx); err != nil {
 		return err
 	}
-	old, err := c.nodesWithout(ctx, knowsMarks)
+	old, err := c.nodesWithout(ctx, release.Level4)
 	if err != nil || len(old) == 0 {
 		return err
 	}
 	return w.err(ErrInvalid, fmt.Errorf("a node older than release 0.4.0 cannot read a log that has a mark: "+
 		"first upgrade or retire %s", strings.Join(old, ", ")))
+}
+
+// AllowsMarks reports whether CreateMarked would give a log its mark.
+func (c *Catalog) AllowsMarks(ctx context.Context) (bool, error) {
+	err := c.admitMarks(ctx, operation{op: "mark a log of", object: "cluster"})
+	if errors.Is(err, ErrInvalid) {
+		return false, nil
+	}
+	return err == nil, err
 }
 
 // SetMark replaces a log's mark. The zero Mark removes it. Errors are those of Trim.
@@ -138,19 +147,29 @@ func (c *Catalog) SetMark(ctx context.Context, name string, id protocol.LogID, m
 	return log, cmp.Or(err, refusal)
 }
 
-// SetOptionsAs is SetOptions for a client of the given kind. Anybody may remove a retention limit,
-// but a new one is checked like a trim.
-func (c *Catalog) SetOptionsAs(ctx context.Context, name, kind string, update func(*Options)) (Log, error) {
+// AdmitOptions refuses a new retention limit as it would a trim. Anybody may remove one.
+func (r *LogRecord) AdmitOptions(kind string, next Options) error {
+	old, limit := r.Options.Retention, next.Retention
+	if limit.Age != 0 && limit.Age != old.Age || limit.Bytes != 0 && limit.Bytes != old.Bytes {
+		return r.AdmitTrim(kind)
+	}
+	return nil
+}
+
+// SetOptionsAs is SetOptions for a client of the given kind; see AdmitOptions.
+func (c *Catalog) SetOptionsAs(
+	ctx context.Context, name string, id protocol.LogID, kind string, update func(*Options),
+) (Log, error) {
 	var refusal error
-	log, err := c.change(ctx, logOperation("set options of", name), name, 0, func(next *LogRecord) bool {
-		old := next.Options
-		update(&next.Options)
-		refusal = nil
-		limit := next.Options.Retention
-		if limit.Age != 0 && limit.Age != old.Retention.Age || limit.Bytes != 0 && limit.Bytes != old.Retention.Bytes {
-			refusal = next.AdmitTrim(kind)
+	log, err := c.change(ctx, logOperation("set options of", name), name, id, func(next *LogRecord) bool {
+		wanted := next.Options
+		update(&wanted)
+		refusal = next.AdmitOptions(kind, wanted)
+		if refusal != nil || wanted == next.Options {
+			return false
 		}
-		return refusal == nil && next.Options != old
+		next.Options = wanted
+		return true
 	})
 	return log, cmp.Or(err, refusal)
 }

@@ -186,7 +186,8 @@ type Config struct {
 
 // Catalog reads and writes the metadata of one cluster. It is safe for concurrent use.
 type Catalog struct {
-	cfg Config
+	cfg   Config
+	scans bool // see ForScans
 	*shared
 }
 
@@ -219,7 +220,7 @@ func New(store objstore.Store, cfg Config) (*Catalog, error) {
 		}
 		cfg.Root += "/"
 	}
-	return &Catalog{cfg, &shared{store: store, ensembles: make(map[string]protocol.Ensemble)}}, nil
+	return &Catalog{cfg: cfg, shared: &shared{store: store, ensembles: make(map[string]protocol.Ensemble)}}, nil
 }
 
 // WithAhead returns a view of the Catalog with another Config.Ahead.
@@ -280,3 +281,6 @@ func CheckName(name string) error {
 	}
 	return nil
 }
+
+// Root returns the prefix of the cluster's keys, which is empty or ends in a slash.
+func (c *Catalog) Root() string { return c.cfg.Root }

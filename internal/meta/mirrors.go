@@ -5,6 +5,8 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -16,6 +18,8 @@ const (
 	// MirrorDir has a directory for each mirror that writes to this cluster. It is named by the id
 	// of the log with which the mirror's processes elect their leader.
 	MirrorDir = "mirror/"
+	// MirrorMark is the kind of that log's mark.
+	MirrorMark = "mirror"
 	// MirrorReportEvery is how often a mirror stores its report.
 	MirrorReportEvery = 5 * time.Second
 
@@ -36,6 +40,17 @@ type MirrorReport struct {
 	Logs    []string  `json:"logs"`    // the patterns that choose the logs; none chooses all
 	Written time.Time `json:"written"` // when the report was made
 
+	// Target is the id of the cluster that has the copies. It is empty in a report of release
+	// 0.4.0, whose mirror proves nothing, and which lacks the other fields of this paragraph too.
+	Target string `json:"target,omitempty"`
+	// RanMS is how long mirrors of this name have worked in all. It is the clock of their delays.
+	RanMS int64 `json:"ran_ms,omitempty"`
+	// Records counts the records that the mirror has seen at the source, and has not copied yet.
+	Records uint64 `json:"records,omitempty"`
+	// Ends has, by id, the last LSN that the copy of each busy log has. The copy's note has it for
+	// an idle one. No time in this report counts for a copy that ends below.
+	Ends map[string]protocol.LSN `json:"ends,omitempty"`
+
 	Copies int `json:"copies"` // the logs that it follows
 	Broken int `json:"broken"` // those whose copy is unusable, or has lost its place
 	Split  int `json:"split"`  // those that both clusters let a writer open
@@ -53,6 +68,19 @@ type MirroredLog struct {
 	Name    string    `json:"name"`
 	Covered time.Time `json:"covered,omitzero"` // zero if it is unknown
 	Problem string    `json:"problem,omitempty"`
+
+	ID      string `json:"id,omitempty"`      // of the original; empty if it was not read
+	Cause   string `json:"cause,omitempty"`   // see package pairs
+	Records uint64 `json:"records,omitempty"` // as in the report
+}
+
+// Find returns the report's entry for a log, and whether it has one.
+func (r *MirrorReport) Find(name string) (MirroredLog, bool) {
+	i := slices.IndexFunc(r.Behind, func(log MirroredLog) bool { return log.Name == name })
+	if i < 0 {
+		return MirroredLog{}, false
+	}
+	return r.Behind[i], true
 }
 
 // Stopped reports whether the mirror has ceased to report.
@@ -89,13 +117,10 @@ func (c *Catalog) StoreMirrorReport(ctx context.Context, id protocol.LogID, r Mi
 
 // LoadMirrorReport reads the report of the mirror whose own log has the given id. Errors:
 // ErrNotFound, ErrCorrupt, ErrNewer, ErrUnavailable.
-func (c *Catalog) LoadMirrorReport(ctx context.Context, id protocol.LogID) (MirrorReport, error) {
-	return c.loadMirrorReport(ctx, c.mirrorKey(id))
-}
-
-func (c *Catalog) loadMirrorReport(ctx context.Context, key string) (r MirrorReport, _ error) {
+func (c *Catalog) LoadMirrorReport(ctx context.Context, id protocol.LogID) (r MirrorReport, _ error) {
+	key := c.mirrorKey(id)
 	w := operation{op: "load", object: "the report " + key}
-	body, _, err := objstore.ReadAll(ctx, c.store, key, maxMirrorReportBytes)
+	body, info, err := objstore.ReadAll(ctx, c.store, key, maxMirrorReportBytes)
 	switch {
 	case errors.Is(err, objstore.ErrNotFound):
 		return r, w.err(ErrNotFound, nil)
@@ -113,7 +138,33 @@ func (c *Catalog) loadMirrorReport(ctx context.Context, key string) (r MirrorRep
 	if err := r.validate(); err != nil {
 		return MirrorReport{}, w.err(ErrCorrupt, err)
 	}
+	r.turnBack(aheadOfStore(r.Written, info))
 	return r, nil
+}
+
+// aheadOfStore returns how far the clock of an object's writer was ahead of the store's, or zero if
+// that does not matter. A report from the future would keep a dead mirror alive.
+func aheadOfStore(written time.Time, stored objstore.Info) time.Duration {
+	ahead := written.Sub(stored.Modified)
+	if stored.Modified.IsZero() || ahead < MirrorReportEvery {
+		return 0
+	}
+	return ahead
+}
+
+func turnBack(by time.Duration, times ...*time.Time) {
+	for _, t := range times {
+		if !t.IsZero() {
+			*t = t.Add(-by)
+		}
+	}
+}
+
+func (r *MirrorReport) turnBack(by time.Duration) {
+	turnBack(by, &r.Written, &r.Covered, &r.Others)
+	for i := range r.Behind {
+		turnBack(by, &r.Behind[i].Covered)
+	}
 }
 
 // validate keeps control characters from an operator's terminal. Any client that may append to a
@@ -121,30 +172,55 @@ func (c *Catalog) loadMirrorReport(ctx context.Context, key string) (r MirrorRep
 func (r *MirrorReport) validate() error {
 	texts := append([]string{r.Holder, r.Source, r.Home}, r.Logs...)
 	for _, log := range r.Behind {
-		texts = append(texts, log.Name, log.Problem)
+		texts = append(texts, log.Name, log.Problem, log.Cause)
 	}
 	return errors.Join(CheckName(r.Name), CheckOpener(strings.Join(texts, "")))
 }
 
-// MirrorReports returns the reports of all mirrors that write to this cluster, and leaves out
-// unreadable ones. It lists a directory, so through a node it needs the right "admin". Errors:
-// ErrUnavailable.
+// MirrorReports returns the reports of all mirrors that write to this cluster. It leaves out those
+// that are unreadable, or that do not lie beside the log of the mirror which they name. It lists a
+// directory, so through a node it needs the right "admin". Errors: ErrUnavailable.
 func (c *Catalog) MirrorReports(ctx context.Context) (reports []MirrorReport, _ error) {
-	page, err := c.listPage(ctx, operation{op: "list", object: "mirrors"}, c.cfg.Root+MirrorDir, "", 0)
-	if err != nil {
-		return nil, err
-	}
-	for _, object := range page.Objects {
-		if !strings.HasSuffix(object.Key, mirrorReportName) {
-			continue
-		}
-		report, err := c.loadMirrorReport(ctx, object.Key)
-		if errors.Is(err, ErrUnavailable) {
+	prefix := c.cfg.Root + MirrorDir
+	for after, more := "", true; more; {
+		page, err := c.listPage(ctx, operation{op: "list", object: "mirrors"}, prefix, after, 0)
+		if err != nil {
 			return nil, err
 		}
-		if err == nil {
-			reports = append(reports, report)
+		for _, object := range page.Objects {
+			after = object.Key
+			directory, isReport := strings.CutSuffix(strings.TrimPrefix(object.Key, prefix), mirrorReportName)
+			id, err := strconv.ParseUint(directory, 16, 64)
+			if !isReport || err != nil {
+				continue
+			}
+			report, err := c.LoadOwnReport(ctx, protocol.LogID(id))
+			if errors.Is(err, ErrUnavailable) {
+				return nil, err
+			}
+			if err == nil {
+				reports = append(reports, report)
+			}
 		}
+		more = page.More && len(page.Objects) > 0
 	}
 	return reports, nil
+}
+
+// LoadOwnReport is LoadMirrorReport for a log that may be anybody's. It returns ErrNotFound unless
+// that log is a mirror's, and has the name which the report gives.
+func (c *Catalog) LoadOwnReport(ctx context.Context, id protocol.LogID) (MirrorReport, error) {
+	report, err := c.LoadMirrorReport(ctx, id)
+	if err != nil {
+		return report, err
+	}
+	log, err := c.Load(ctx, report.Name)
+	if err != nil {
+		return MirrorReport{}, err
+	}
+	if log.Record.ID != id || log.Record.Mark.Kind != MirrorMark {
+		w := operation{op: "load", object: "the report " + c.mirrorKey(id)}
+		return MirrorReport{}, w.err(ErrNotFound, errors.New("it does not lie beside its mirror's log"))
+	}
+	return report, nil
 }

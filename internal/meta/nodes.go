@@ -396,6 +396,8 @@ type Registration struct {
 	// Check, if not nil, returns an error if this registration must not replace the old record. It
 	// is called for the exact version that would be replaced.
 	Check func(old NodeRecord) error
+	// Known, if not nil, is the record as the caller has last read it. That saves a request.
+	Known *Node
 	// Force skips the Alive check. By setting it, the operator guarantees that the other process is
 	// gone.
 	Force bool
@@ -425,7 +427,7 @@ func (c *Catalog) RegisterNode(ctx context.Context, reg Registration) (Node, err
 	if err := n.validate(); err != nil {
 		return Node{}, w.err(ErrInvalid, err)
 	}
-	return swap(ctx, c, w, c.nodeKey(n.ID), nil, func(old *NodeRecord) (*NodeRecord, error) {
+	return swap(ctx, c, w, c.nodeKey(n.ID), reg.Known, func(old *NodeRecord) (*NodeRecord, error) {
 		next := n
 		if old == nil {
 			return &next, nil
@@ -502,7 +504,9 @@ func (c *Catalog) Nodes(ctx context.Context) iter.Seq2[Node, error] {
 		w := operation{op: "list", object: "nodes"}
 		var others sync.Map // the listing runs beside this loop
 		names := c.namesAndOthers(ctx, w, nodeDir, "", func(file string) { others.Store(file, true) })
-		load := func(ctx context.Context, name string) (Node, error) { return c.LoadNode(ctx, protocol.NodeID(name)) }
+		load := func(ctx context.Context, name string) (Node, error) {
+			return c.ForScans().LoadNode(ctx, protocol.NodeID(name))
+		}
 		for f := range readAll(ctx, w, c.cfg.Ahead, names, load) {
 			switch {
 			case f.last:

@@ -38,7 +38,7 @@ func (c *Catalog) EachRecorded(ctx context.Context, visit func(protocol.LogID, p
 	for l, err := range c.Logs(ctx, "") {
 		var r protocol.Recorded
 		if err == nil {
-			r, err = c.RecordedOf(ctx, &l.Record)
+			r, err = c.ForScans().RecordedOf(ctx, &l.Record)
 		}
 		if err != nil {
 			failed = err

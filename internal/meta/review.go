@@ -10,6 +10,7 @@ import (
 	"unicode"
 
 	"github.com/btrlog/btrlog/internal/auth"
+	"github.com/btrlog/btrlog/internal/auth/audit"
 	"github.com/btrlog/btrlog/internal/protocol"
 	"github.com/btrlog/btrlog/objstore"
 )
@@ -42,7 +43,7 @@ var classDirs = map[string]Class{
 // the root. Classify also returns the part of the path that follows the class's directory.
 func Classify(path string) (class Class, rest string) {
 	switch path {
-	case clusterName, level3Name, level4Name:
+	case clusterName, level3Name, level4Name, level5Name, nameObject:
 		return ClusterObject, ""
 	case policyName:
 		return PolicyObject, ""
@@ -71,7 +72,7 @@ func (c *Catalog) NameOf(ctx context.Context, id protocol.LogID) (string, error)
 
 // Step is one operation within a reviewed write.
 type Step struct {
-	// Action is a verb such as "open" or "trim". Detail gives its arguments in words.
+	// Action is one of audit.Actions, or a preparation. Detail gives its arguments in words.
 	Action, Detail string
 	// Needs lists operations. To take this step, the caller must be authorized for at least one of
 	// them.
@@ -85,19 +86,15 @@ const (
 	ActionEnsemble = "store-ensemble"
 )
 
-// The actions on a log that callers treat specially.
-const (
-	ActionCreate  = "create"
-	ActionInstall = "install"
-	ActionDelete  = "delete"
-)
-
 // Review describes what one write would do.
 type Review struct {
 	// Log is the name of the log that the write concerns. It is empty for the cluster's own records
 	// and for ensembles.
 	Log   string
 	Steps []Step
+	// ReadOnly means that the write could change the records of a read-only log. That is for the
+	// mirror, so the caller must also be authorized to delete.
+	ReadOnly bool
 }
 
 // Review determines what a write to a metadata object would do. The path is relative to the root.
@@ -114,9 +111,13 @@ func (c *Catalog) Review(
 	name, named := RecordName(file)
 	switch {
 	case path == level3Name:
-		return adminReview("finalize", "format level 3"), r.immutable(new(levelJSON).decode)
+		return adminReview(audit.Finalize, "format level 3"), r.immutable(new(levelJSON).decode)
 	case path == level4Name:
-		return adminReview("finalize", "format level 4"), r.immutable(new(levelJSON).decode)
+		return adminReview(audit.Finalize, "format level 4"), r.immutable(new(levelJSON).decode)
+	case path == level5Name:
+		return adminReview(audit.Finalize, "format level 5"), r.immutable(new(levelJSON).decode)
+	case path == nameObject:
+		return r.clusterName()
 	case class == ClusterObject:
 		return r.cluster()
 	case class == PolicyObject:
@@ -131,8 +132,7 @@ func (c *Catalog) Review(
 		if err := covers(name); err != nil {
 			return Review{}, err
 		}
-		steps, err := r.log(name)
-		return Review{name, steps}, err
+		return r.log(name)
 	}
 	return r.claim(class, name, covers)
 }
@@ -189,7 +189,7 @@ func (r *reviewer) cluster() (Review, error) {
 	case old == nil:
 		return Review{}, r.invalid("only a node may create a cluster")
 	}
-	return adminReview("finalize", fmt.Sprintf("format level %d", next.Level)), nil
+	return adminReview(audit.Finalize, fmt.Sprintf("format level %d", next.Level)), nil
 }
 
 func (r *reviewer) policy() (Review, error) {
@@ -200,7 +200,7 @@ func (r *reviewer) policy() (Review, error) {
 	if old == nil {
 		old = new(PolicyRecord)
 	}
-	return adminReview("change-rights", strings.Join(next.Changes(&old.Policy), "; ")), nil
+	return adminReview(audit.ChangeRights, strings.Join(next.Changes(&old.Policy), "; ")), nil
 }
 
 // node reviews a write to a node's record, and allows only the node's state to change. Nodes
@@ -216,7 +216,7 @@ func (r *reviewer) node() (Review, error) {
 	if old == nil || *old != *next {
 		return Review{}, r.invalid("only the node itself may change more than its state")
 	}
-	return adminReview("set-node-state", fmt.Sprintf("node %s is %s", next.ID, next.State)), nil
+	return adminReview(audit.SetNodeState, fmt.Sprintf("node %s is %s", next.ID, next.State)), nil
 }
 
 // immutable decodes an object that is created once and never replaced.
@@ -268,7 +268,7 @@ func (r *reviewer) claim(class Class, id string, covers func(string) error) (Rev
 		return Review{}, err
 	}
 	if class == ClaimObject {
-		return Review{j.Name, []Step{{Action: ActionClaim, Needs: auth.Create}}}, nil
+		return Review{Log: j.Name, Steps: []Step{{Action: ActionClaim, Needs: auth.Create}}}, nil
 	}
 	// The marker lets nodes delete all data of the id, so it must be a copy of an existing
 	// tombstone.
@@ -284,7 +284,7 @@ func (r *reviewer) claim(class Class, id string, covers func(string) error) (Rev
 		}
 		return Review{}, r.invalid("log %q is not a deleted log with this id", j.Name)
 	}
-	return Review{j.Name, []Step{{Action: ActionMark, Needs: auth.Create}}}, nil
+	return Review{Log: j.Name, Steps: []Step{{Action: ActionMark, Needs: auth.Create}}}, nil
 }
 
 func (r *reviewer) isMarked(id protocol.LogID) (bool, error) {
@@ -292,17 +292,41 @@ func (r *reviewer) isMarked(id protocol.LogID) (bool, error) {
 	return marked, err
 }
 
-func (r *reviewer) log(name string) (steps []Step, err error) {
+func (r *reviewer) log(name string) (Review, error) {
 	old, next, err := transition[LogRecord](r)
+	if err != nil {
+		return Review{}, err
+	}
+	steps, err := r.steps(name, old, next)
+	readOnly := old != nil && slices.ContainsFunc(steps, old.Role.reserves)
+	return Review{Log: name, Steps: steps, ReadOnly: readOnly}, err
+}
+
+// reserves reports whether the role leaves a step to the mirror. That includes maintenance, because
+// its epoch lets a client append like any other. Nodes heal a copy without a review.
+func (r Role) reserves(s Step) bool {
+	switch s.Action {
+	case audit.FirstOpen, audit.TakeOver, audit.Maintain, audit.AcceptLoss, audit.Trim:
+		return r.Kind != Writable
+	case audit.Install:
+		// An open that the seal has overtaken may finish. The switch then fences it.
+		return r.Kind != Writable && r.Kind != Sealed
+	}
+	return false
+}
+
+func (r *reviewer) steps(name string, old, next *LogRecord) (steps []Step, err error) {
 	switch {
-	case err != nil:
-		return nil, err
 	case next.Name != name:
 		return nil, r.invalid("it holds the record of log %q", next.Name)
 	case old == nil || old.State == Deleted:
-		return []Step{{ActionCreate, "id " + next.ID.String(), auth.Create}}, r.creation(old, next)
+		return []Step{{audit.Create, "id " + next.ID.String(), auth.Create}}, r.creation(old, next)
 	case next.State == Deleted:
-		return []Step{{ActionDelete, "id " + next.ID.String(), auth.Delete}}, nil
+		detail := "id " + next.ID.String()
+		if len(old.Holds) > 0 {
+			detail += ", with the holds " + holdNames(old.Holds)
+		}
+		return []Step{{audit.Delete, detail, auth.Delete}}, nil
 	}
 	if next.Epoch != old.Epoch {
 		if next.Epoch != old.nextEpoch() {
@@ -311,11 +335,11 @@ func (r *reviewer) log(name string) (steps []Step, err error) {
 		if err := CheckOpener(next.Opener); err != nil {
 			return nil, r.invalid("%w", err)
 		}
-		open := Step{"open", fmt.Sprintf("epoch %d by %s", next.Epoch, next.Opener), auth.Append | auth.Delete}
+		open := Step{audit.FirstOpen, fmt.Sprintf("epoch %d by %s", next.Epoch, next.Opener), auth.Append | auth.Delete}
 		if next.Displaced != (User{}) {
-			open.Action, open.Needs = "maintain", auth.Append
+			open.Action = audit.Maintain // a deletion fences like this too, so that it can still be refused
 		} else if old.Epoch != 0 {
-			open.Action, open.Detail = "take-over", open.Detail+", from "+old.Opener
+			open.Action, open.Detail = audit.TakeOver, open.Detail+", from "+old.Opener
 		}
 		steps = append(steps, open)
 	}
@@ -327,41 +351,42 @@ func (r *reviewer) log(name string) (steps []Step, err error) {
 		} else if err != nil {
 			return nil, err
 		}
-		steps = append(steps, Step{ActionInstall,
-			fmt.Sprintf("epoch %d starts at LSN %d", next.Epoch, next.History.Last().Start), auth.Append})
+		last := next.History.Last()
+		steps = append(steps, Step{audit.Install,
+			fmt.Sprintf("epoch %d starts at LSN %d", last.Epoch, last.Start), auth.Append})
 		if !sameLost(next.Lost, old.Lost) {
 			// Declaring records lost destroys them, as a trim does.
-			steps = append(steps, Step{"accept-loss", fmt.Sprint(next.LostRanges().Ranges()), auth.Trim})
+			steps = append(steps, Step{audit.AcceptLoss, fmt.Sprint(next.LostRanges().Ranges()), auth.Trim})
 		}
 	}
 	if next.TrimBefore != old.TrimBefore || next.TrimMark != old.TrimMark ||
 		!installs && (!slices.Equal(next.History, old.History) || !sameLost(next.Lost, old.Lost)) {
-		steps = append(steps, Step{"trim", fmt.Sprintf("before LSN %d", next.TrimBefore), auth.Trim})
+		steps = append(steps, Step{audit.Trim, fmt.Sprintf("before LSN %d", next.TrimBefore), auth.Trim})
 	}
 	if o := &next.Options; o.Retention != old.Options.Retention {
 		steps = append(steps,
-			Step{"set-retention", fmt.Sprintf("age %v, %d bytes", o.Retention.Age, o.Retention.Bytes), auth.Trim})
+			Step{audit.SetRetention, fmt.Sprintf("age %v, %d bytes", o.Retention.Age, o.Retention.Bytes), auth.Trim})
 	}
 	if o := &next.Options; o.FlushAge != old.Options.FlushAge {
-		steps = append(steps, Step{"set-flush-age", o.FlushAge.String(), auth.Append | auth.Trim})
+		steps = append(steps, Step{audit.SetFlushAge, o.FlushAge.String(), auth.Append | auth.Trim})
 	}
 	if next.Wanted != old.Wanted && !installs || next.Options.Survive != old.Options.Survive &&
 		next.Options.Survive != old.Wanted.Survive {
 		// A writer may choose its log's nodes and quorum anyway.
-		steps = append(steps, Step{"resize", next.Goal().String(), auth.Append | auth.Create})
+		steps = append(steps, Step{audit.Resize, next.Goal().String(), auth.Append | auth.Create})
 	}
 	if change := holdChanges(old.Holds, next.Holds); change != "" {
 		if err := r.requireHolds(r.ctx); err != nil && len(old.Holds) == 0 {
 			return nil, err
 		}
-		steps = append(steps, Step{"change-holds", change, auth.Trim})
+		steps = append(steps, Step{audit.ChangeHolds, change, auth.Trim})
 	}
 	if next.Mark != old.Mark {
 		if err := r.RequireMarks(r.ctx); err != nil && old.Mark == (Mark{}) {
 			return nil, err
 		}
 		// A mark locks the log's programs out, or lets strangers in. Either can end its use.
-		steps = append(steps, Step{"change-mark", next.Mark.String(), auth.Delete})
+		steps = append(steps, Step{audit.ChangeMark, next.Mark.String(), auth.Delete})
 	}
 	if next.Role != old.Role {
 		if err := r.requireRoles(r.ctx); err != nil {
@@ -369,7 +394,7 @@ func (r *reviewer) log(name string) (steps []Step, err error) {
 		}
 		// Like a mark, a role can lock the log's programs out.
 		detail := fmt.Sprintf("%s in term %d", cmp.Or(next.Role.Kind, "writable"), next.Role.Term)
-		steps = append(steps, Step{"change-role", detail, auth.Delete})
+		steps = append(steps, Step{audit.ChangeRole, detail, auth.Delete})
 	}
 	if next.version() >= healVersion || next.Options.Survive != old.Options.Survive {
 		if err := r.RequireHealing(r.ctx); err != nil {
@@ -430,13 +455,32 @@ func (r *reviewer) creation(tombstone, next *LogRecord) error {
 	return nil
 }
 
-// HasNames reports whether at least n live or deleted logs have names that start with prefix.
-// Errors: ErrUnavailable.
-func (c *Catalog) HasNames(ctx context.Context, prefix string, n int64) (bool, error) {
-	for _, err := range c.names(ctx, operation{op: "count", object: "logs"}, logDir, prefix) {
-		if n--; err != nil || n <= 0 {
-			return err == nil, err
+// HasNames reports whether at least n live or deleted logs have names that start with one of the
+// prefixes. Errors: ErrUnavailable.
+func (c *Catalog) HasNames(ctx context.Context, n int64, prefixes ...string) (bool, error) {
+	for _, prefix := range prefixes {
+		for _, err := range c.names(ctx, operation{op: "count", object: "logs"}, logDir, prefix) {
+			n--
+			if err != nil || n <= 0 {
+				return err == nil, err
+			}
 		}
 	}
 	return false, nil
+}
+
+// NamesAfter returns one page of the names of live and deleted logs, and the cursor for the next
+// page. The empty cursor stands for the beginning and for the end. Errors: ErrUnavailable.
+func (c *Catalog) NamesAfter(ctx context.Context, cursor string) (names []string, next string, _ error) {
+	dir := c.cfg.Root + logDir
+	page, err := c.listPage(ctx, operation{op: "list", object: "logs"}, dir, cursor, 0)
+	for _, o := range page.Objects {
+		if name, ok := RecordName(strings.TrimPrefix(o.Key, dir)); ok {
+			names = append(names, name)
+		}
+		if page.More {
+			next = o.Key
+		}
+	}
+	return names, next, err
 }

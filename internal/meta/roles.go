@@ -140,15 +140,6 @@ func (r *LogRecord) AdmitAppends(kind string) error {
 	return logOperation("open", r.Name).err(ErrFenced, errors.New("it is no copy any more"))
 }
 
-// Deletable refuses a log that has holds, and a read-only one whose original exists. A cluster
-// never reuses an id, so it could not take a copy of that log again.
-func (r *LogRecord) Deletable() error {
-	if r.Role.Kind != Writable && !r.Role.Orphan {
-		return logOperation("delete", r.Name).err(ErrInvalid, r.Role.ReadOnly())
-	}
-	return r.Unheld()
-}
-
 // Retention returns the limits that the nodes apply. A read-only log only keeps its limits for
 // later, or a wrong one would destroy both copies at once.
 func (r *LogRecord) Retention() Retention {
@@ -167,7 +158,7 @@ func (c *Catalog) AdmitRoles(ctx context.Context) error {
 	if err := c.requireRoles(ctx); err != nil {
 		return err
 	}
-	old, err := c.nodesWithout(ctx, knowsMarks)
+	old, err := c.nodesWithout(ctx, release.Level4)
 	if err != nil || len(old) == 0 {
 		return err
 	}
@@ -300,3 +291,7 @@ func (c *Catalog) Imitate(ctx context.Context, seen Log, original *LogRecord) (L
 		})
 	return log, cmp.Or(err, refusal)
 }
+
+// TermOf returns the term in which an epoch was given out. A tombstone has no role, but keeps the
+// log's last epoch.
+func TermOf(e protocol.Epoch) uint64 { return uint64(e) / termEpochs }

@@ -66,6 +66,8 @@ func load[T any, P recordOf[T]](
 			return v, false, nil
 		case errors.Is(err, objstore.ErrDamaged), errors.Is(err, objstore.ErrTooLarge):
 			return v, false, w.err(ErrCorrupt, err)
+		case c.scans && isDenial(err):
+			return v, false, c.explainDenial(ctx, w, err)
 		case !objstore.Retryable(err) || ctx.Err() != nil || try == maxAttempts:
 			return v, false, w.err(ErrUnavailable, err)
 		}
@@ -77,7 +79,8 @@ func load[T any, P recordOf[T]](
 
 // swap is the only function that changes a record (ME1). It reads the record, calls the change
 // function, and writes the result conditionally. After a conflict or an unknown outcome, it starts
-// over. If cur is not nil, swap starts from that version and skips the first read.
+// over. If cur is not nil, swap starts from that version and skips the first read. Without an
+// ETag, cur says that there was no record.
 //
 // The change function receives the current record, or nil if there is none, and may be called many
 // times. It returns nil if no write is needed. An earlier attempt may have succeeded unnoticed, so
@@ -95,7 +98,7 @@ func swap[T any, P recordOf[T]](ctx context.Context, c *Catalog, w operation, ke
 		return Versioned[T]{}, w.err(kind, cause)
 	}
 	var old Versioned[T]
-	have, exists, given := cur != nil, cur != nil, cur != nil
+	have, exists, given := cur != nil, cur != nil && cur.ETag != "", cur != nil
 	if have {
 		old = *cur
 	}

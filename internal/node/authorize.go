@@ -152,7 +152,7 @@ func (t *thread) notePromise(m protocol.Request, by *caller, before protocol.Epo
 		return
 	}
 	name, _ := claimedName(m)
-	e := audit.Event{Time: time.Now().UTC(), Action: "promise", Log: name, Detail: fmt.Sprintf("epoch %d", epoch)}
+	e := audit.Event{Time: time.Now().UTC(), Action: audit.Promise, Log: name, Detail: fmt.Sprintf("epoch %d", epoch)}
 	if by != nil {
 		t.core.Machine().Bind(m, by.client)
 		by.sign(&e)

@@ -2,8 +2,10 @@ package node
 
 import (
 	"context"
+	"time"
 
 	"github.com/btrlog/btrlog/internal/node/datadir"
+	"github.com/btrlog/btrlog/internal/shard/archiver"
 	"github.com/btrlog/btrlog/internal/shard/archiver/work"
 )
 
@@ -14,7 +16,7 @@ type crew struct {
 	// wake asks the packer for a round soon. hurry starts one at once, so that a full shard can
 	// drop the archived records.
 	wake, hurry chan struct{}
-	// queued is signalled with each new job; see lendSpares.
+	// queued is signalled with each job that is new or has ended; see lendSpares.
 	queued chan struct{}
 }
 
@@ -79,6 +81,8 @@ func (n *Node) flushLoop(ctx context.Context, c *crew, w *work.Worker) {
 func (n *Node) carryOut(ctx context.Context, w *work.Worker, j job) {
 	f := &n.flusher
 	f.running.Add(1)
+	began := time.Now()
+	w.Archive.Expect(j.Segment, j.sums)
 	var r work.Result
 	n.atFittingPriority(func() {
 		objects, err := w.Do(ctx, j.Job, j.view)
@@ -86,6 +90,8 @@ func (n *Node) carryOut(ctx context.Context, w *work.Worker, j job) {
 	})
 	f.running.Add(-1)
 	f.note(n, &r)
+	f.link.noteEnded(uploadBytes(&j.Job), time.Since(began), r.Outcome == archiver.Done)
+	signal(j.thread.crew().queued)
 	j.thread.notify(workReport{Report: r.Report})
 }
 

@@ -11,7 +11,9 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/btrlog/btrlog/internal/archive"
 	"github.com/btrlog/btrlog/internal/auth"
+	"github.com/btrlog/btrlog/internal/base/timelimit"
 	"github.com/btrlog/btrlog/internal/node/respond"
 	"github.com/btrlog/btrlog/internal/protocol"
 	"github.com/btrlog/btrlog/internal/shard/archiver"
@@ -25,7 +27,7 @@ import (
 // thread never waits for the object store (A7).
 
 const (
-	// flushTimeout bounds one job's work on the object store.
+	// flushTimeout bounds one job's work on the object store. It restarts while a body moves.
 	flushTimeout = 2 * time.Minute
 	// packRetry is the longest pause after a packing round that failed.
 	packRetry = 30 * time.Second
@@ -42,6 +44,7 @@ type job struct {
 	archiver.Job
 	thread *thread
 	view   lst.View
+	sums   archive.Checksums
 }
 
 // workReport is a message from a worker, the packer or the collector to a shard.
@@ -67,6 +70,7 @@ type flusher struct {
 	flushed     atomic.Uint64 // jobs carried out
 	failed      atomic.Uint64 // jobs that ended with an error
 	running     atomic.Int64
+	link        linkGauge
 	lacking     chan protocol.LogID // see askForTails
 	urgentUntil atomic.Int64        // a protocol.Time; see Node.urgent
 	// snapshots counts completed failure snapshots.
@@ -84,7 +88,7 @@ type flusher struct {
 func (n *Node) newWorker(c *crew) *work.Worker {
 	return &work.Worker{Archive: n.archive, Catalog: n.catalog, Now: n.now, Sleep: sleep, Yield: n.yieldUnlessUrgent,
 		Bound: func(ctx context.Context) (context.Context, context.CancelFunc) {
-			return context.WithTimeout(ctx, flushTimeout)
+			return timelimit.Transfer(ctx, flushTimeout)
 		},
 		Spread: n.cfg.FlushGrace / work.PaceShare, Waiting: func() int { return len(c.jobs) }}
 }
@@ -157,12 +161,17 @@ type planning struct {
 	snapshots uint64        // the count already added to flusher.snapshots
 	gather    gathering     // not nil while the packer waits for ranges to pack
 	gathered  work.Gathered
+	tally     work.Tally
 }
 
 // makePlanner makes the thread's planner. The thread must already have its core.
 func (t *thread) makePlanner() {
 	n := t.node
 	t.plan.dispatch, t.plan.monitor, t.plan.lacks = t.dispatch, n.watcher.seek, n.flusher.lacks
+	t.plan.tally = work.Tally{}
+	if n.cfg.Compression == archive.NoCompression { // The tally is of the records as they are.
+		t.core.Watch(&t.plan.tally)
+	}
 	store := n.cfg.storeOptions(len(n.threads))
 	t.plan.Planner = archiver.New(archiver.Config{
 		Grace: protocol.Time(n.cfg.FlushGrace), PackEvery: protocol.Time(max(n.cfg.PackEvery, 0)),
@@ -193,8 +202,9 @@ func (t *thread) archive(now protocol.Time) {
 // dispatch passes a job to the workers. It returns false if their queue is full.
 func (t *thread) dispatch(j archiver.Job) bool {
 	c := t.crew()
+	t.node.flusher.link.noteQueued(uploadBytes(&j), t.node.waitingJobs())
 	select {
-	case c.jobs <- job{Job: j, thread: t, view: t.core.View()}:
+	case c.jobs <- job{Job: j, thread: t, view: t.core.View(), sums: t.plan.tally.Of(j.Segment)}:
 		signal(c.queued)
 		return true
 	default:

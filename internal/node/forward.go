@@ -29,8 +29,8 @@ type zoneCounters struct {
 }
 
 func (n *Node) startRelay() {
-	n.relay = transport.NewRelay(
-		transport.Config{Log: n.log, Timeout: n.cfg.PeerTimeout, Credentials: n.security.files}, n.cluster, n.catalog)
+	cfg := transport.Config{Log: n.log, Timeout: n.cfg.PeerTimeout, Credentials: n.security.files, Network: n.network}
+	n.relay = transport.NewRelay(cfg, n.cluster, n.catalog)
 }
 
 // setZonePeers tells the relay which of the other nodes are in this node's zone.

@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog/internal/archive/collect"
+	"github.com/btrlog/btrlog/internal/archive/folders"
+	"github.com/btrlog/btrlog/internal/base/timelimit"
 	"github.com/btrlog/btrlog/internal/meta"
 	"github.com/btrlog/btrlog/internal/node/report"
 	"github.com/btrlog/btrlog/internal/protocol"
@@ -16,6 +18,7 @@ import (
 
 const (
 	// collectTimeout bounds the work on one log in one round. The next round continues that work.
+	// It cannot continue a merged pack, so the limit restarts while a body moves.
 	collectTimeout = 10 * time.Minute
 	// collectAtOnce is the number of logs that the collector works on at once.
 	collectAtOnce = 16
@@ -51,12 +54,13 @@ func (n *Node) newCollector() *collect.Collector {
 		Incarnation: n.dir.Inc,
 		Catalog:     n.catalog,
 		Archive:     n.archive,
+		Folders:     folders.New(ownStore{n.requests.archive.Wrap(n.cfg.Store), n}, n.catalog),
 		Elapsed:     n.elapsed,
 		Settled:     n.cfg.PackSettled,
 		Parallel:    collectAtOnce,
 		Notes:       meta.NewNotes(n.requests.probe.Wrap(n.cfg.Store), n.cfg.Root, n.cfg.ID),
 		Bound: func(ctx context.Context) (context.Context, context.CancelFunc) {
-			return context.WithTimeout(ctx, collectTimeout)
+			return timelimit.Transfer(ctx, collectTimeout)
 		},
 		Forget:  func(l collect.Known) { n.threads[l.Shard].notify(about(l.ID, workReport{forget: l.Promised})) },
 		Deleted: func(l collect.Known) { n.threads[l.Shard].notify(about(l.ID, workReport{deleted: true})) },

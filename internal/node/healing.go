@@ -15,6 +15,7 @@ import (
 	"github.com/btrlog/btrlog/internal/auth/audit"
 	"github.com/btrlog/btrlog/internal/cluster/heal"
 	"github.com/btrlog/btrlog/internal/meta"
+	"github.com/btrlog/btrlog/internal/network/hostnet"
 	"github.com/btrlog/btrlog/internal/node/report"
 	"github.com/btrlog/btrlog/internal/protocol"
 )
@@ -253,6 +254,7 @@ func (n healHost) Call(ctx context.Context, address, path string, in, out any) e
 	if err != nil {
 		return err
 	}
+	hostnet.ResendWhileWanted(req)
 	resp, err := n.watcher.client.Do(req)
 	if err != nil {
 		return err

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
-	"errors"
 	"io"
 	"log/slog"
 	"net/http"
@@ -212,7 +211,7 @@ func (n *Node) readRegistry(ctx context.Context) error {
 	var self meta.NodeRecord
 	began := time.Now()
 	for r, err := range n.catalog.Nodes(ctx) {
-		if errors.Is(err, meta.ErrCorrupt) || errors.Is(err, meta.ErrNewer) {
+		if meta.Unusable(err) {
 			// One damaged record must not hide the other nodes.
 			n.log.Repeat(slog.LevelWarn, string(r.Record.ID), "a node's record cannot be used", "error", err)
 			var known bool

@@ -1,9 +1,11 @@
 package node
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"log/slog"
+	"net"
 	"net/http"
 	"net/netip"
 	"strconv"
@@ -14,6 +16,7 @@ import (
 	"github.com/btrlog/btrlog/internal/auth"
 	"github.com/btrlog/btrlog/internal/base/intake"
 	"github.com/btrlog/btrlog/internal/base/release"
+	"github.com/btrlog/btrlog/internal/network/hostnet"
 	"github.com/btrlog/btrlog/internal/network/wire"
 	"github.com/btrlog/btrlog/internal/node/proxy"
 	"github.com/btrlog/btrlog/internal/node/report"
@@ -141,6 +144,7 @@ func (n *Node) routes() (http.Handler, error) {
 		{"GET " + report.CopyPath, monitor, rep.ServeCopy},
 		{"GET " + TracesPath, monitor, n.serveTraces},
 		{"GET " + AuditPath, access{needs: auth.Admin}, n.serveAudit},
+		{"POST " + wire.ReportPath, access{needs: auth.Append, logs: true}, serveReport},
 		{"GET " + doctor.EchoPath, monitor, n.serveTicket},
 		{"GET " + doctor.ReportPath, monitor, n.noBrowser(rep.ServeExamination)},
 		{"GET " + SettingsPath, monitor, n.serveSettings},
@@ -153,6 +157,7 @@ func (n *Node) routes() (http.Handler, error) {
 	// requests itself, the error would leave a client unsure whether its write was applied.
 	mux.HandleFunc(httpstore.Path,
 		n.guarded(access{logs: true}, httpstore.Handler(store, n.cfg.Root, httpstore.HandlerOptions{}).ServeHTTP))
+	mux.HandleFunc("GET "+wire.RightsPath, n.guarded(anyone, serveRights)) // as early as the proxy
 	mux.HandleFunc("GET /{$}", serveIndex)
 	mux.HandleFunc("GET "+HealthPath, rep.ServeHealth)
 	mux.HandleFunc("GET "+ReadyPath, n.serveReady)
@@ -190,6 +195,7 @@ func (n *Node) serve() error {
 	n.server = &http.Server{
 		Handler:           intake.Bounded(routes, bodyTimeout),
 		Protocols:         &p,
+		BaseContext:       n.baseContext,
 		ConnContext:       rememberProof,
 		ReadHeaderTimeout: headerTimeout,
 		IdleTimeout:       2 * time.Minute,
@@ -450,4 +456,9 @@ func (n *Node) serveSettings(w http.ResponseWriter, _ *http.Request) {
 		"start_timeout": c.StartTimeout.String(), "balance_every": c.BalanceEvery.String(),
 		"balance_above_bytes": c.BalanceAbove, "extra_dirs": c.ExtraDirs,
 	})
+}
+
+// baseContext is that of all requests. One may connect the healer's client.
+func (n *Node) baseContext(net.Listener) context.Context {
+	return hostnet.With(context.Background(), n.network)
 }

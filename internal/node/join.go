@@ -15,12 +15,36 @@ import (
 )
 
 // startContext limits a part of the start. The limit restarts with each answer of a slow store,
-// because a start takes some forty requests, and a node that was let stop must be able to return.
+// because a start takes a dozen requests in turn, and a node that was let stop must be able to
+// return.
 func (n *Node) startContext(ctx context.Context, limit time.Duration) (context.Context, context.CancelFunc) {
 	return timelimit.Patient(ctx, limit, func(request, work time.Duration) {
 		n.cfg.Logger.Warn("the object store is slow, but it answers, so the start goes on",
 			"last_request", request.Round(time.Millisecond), "so_far", work.Round(time.Second))
 	})
+}
+
+// probeAndJoin lets no write reach a store that has not passed the self-test. A node that finds its
+// records as it has left them need only read, so it does that meanwhile.
+func (n *Node) probeAndJoin(ctx context.Context) error {
+	probed := make(chan error, 1)
+	go func() { probed <- n.probe(ctx) }()
+	keeper := &n.guard.keeper
+	isAtHome := keeper.IsAtHome(ctx)
+	if err := <-probed; err != nil {
+		return err
+	}
+
+	if !isAtHome {
+		if err := keeper.Join(ctx); err != nil {
+			return fmt.Errorf("node: object store %s: %w", n.cfg.Store, err)
+		}
+		if err := keeper.Check(ctx); err != nil {
+			return fmt.Errorf("node: %w", err)
+		}
+	}
+	n.cluster = n.dir.Cluster
+	return nil
 }
 
 // probe verifies that the store enforces conditional writes. Without them, the loser of a race

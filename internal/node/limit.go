@@ -19,11 +19,19 @@ const DefaultMaxLogs = 250_000
 // HighestMaxLogs bounds Config.MaxLogs.
 const HighestMaxLogs = protocol.MaxLogs * 9 / 10
 
+// countLogs publishes the shard's numbers of logs.
+func (t *thread) countLogs() {
+	known := t.core.Count()
+	t.metrics.Logs.Store(int64(known))
+	t.metrics.Held.Store(int64(known - t.core.Machine().CountLeft()))
+}
+
 // atLimit reports whether a shard that accepts new logs has as many as it may. The log's id chooses
-// the shard, so one such shard is enough.
+// the shard, so one such shard is enough. A log that has moved away leaves its state (P17), which
+// counts only towards protocol.MaxLogs.
 func (n *Node) atLimit() bool {
 	return slices.ContainsFunc(n.threads[:n.active], func(t *thread) bool {
-		return t.metrics.Logs.Load() >= int64(n.cfg.MaxLogs)
+		return t.metrics.Held.Load() >= int64(n.cfg.MaxLogs) || t.metrics.Logs.Load() >= HighestMaxLogs
 	})
 }
 

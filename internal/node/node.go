@@ -45,6 +45,7 @@ import (
 	"github.com/btrlog/btrlog/internal/cluster/events"
 	"github.com/btrlog/btrlog/internal/meta"
 	"github.com/btrlog/btrlog/internal/meta/index"
+	"github.com/btrlog/btrlog/internal/network/hostnet"
 	"github.com/btrlog/btrlog/internal/network/ring"
 	"github.com/btrlog/btrlog/internal/network/stagetrace"
 	"github.com/btrlog/btrlog/internal/network/transport"
@@ -71,6 +72,7 @@ type Node struct {
 	owners  balance.Owners
 	changes diskChanges
 
+	network   hostnet.Network // nil but in tests
 	udp       net.UDPAddr
 	port      int
 	advertise string
@@ -177,7 +179,8 @@ func Start(ctx context.Context, cfg Config) (*Node, error) {
 		security: secure, started: time.Now(), crews: newCrews(dir.Disks()),
 		flusher: flusher{lacking: make(chan protocol.LogID, maxLacking)},
 		failed:  make(chan error, 1), done: make(chan struct{})}
-	background, stop := context.WithCancel(context.Background())
+	n.network = hostnet.Of(ctx)
+	background, stop := context.WithCancel(hostnet.With(context.Background(), n.network))
 	n.stop = stop
 	n.log = sparselog.New(cfg.Logger)
 	if secure.files != nil {
@@ -219,9 +222,6 @@ func (n *Node) start(ctx, background context.Context) error {
 	if err := n.joinCluster(joining); err != nil {
 		return err
 	}
-	if err := n.guard.keeper.Check(joining); err != nil {
-		return fmt.Errorf("node: %w", err)
-	}
 	if err := n.startSecurity(joining); err != nil {
 		return err
 	}
@@ -243,7 +243,7 @@ func (n *Node) start(ctx, background context.Context) error {
 		t.outbox.cluster = n.cluster
 		t.beat.Store(int64(n.now()))
 		t.alive.Store(true)
-		t.metrics.Logs.Store(int64(t.core.Count()))
+		t.countLogs()
 		t.reclaim = make(chan struct{}, 1)
 		n.background.Go(func() { n.reclaimer(background, t) })
 		go func() {
@@ -355,15 +355,8 @@ func (n *Node) joinCluster(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("node: %w", err)
 	}
-	if err := n.probe(ctx); err != nil {
-		return err
-	}
 	n.makeKeeper()
-	if err := n.guard.keeper.Join(ctx); err != nil {
-		return fmt.Errorf("node: object store %s: %w", n.cfg.Store, err)
-	}
-	n.cluster = n.dir.Cluster
-	return nil
+	return n.probeAndJoin(ctx)
 }
 
 func (n *Node) newCatalog(store objstore.Store) (*meta.Catalog, error) {
@@ -456,7 +449,7 @@ func (n *Node) listen() error {
 
 func (n *Node) listenOnce() error {
 	var err error
-	if n.listener, err = net.ListenTCP("tcp",
+	if n.listener, err = hostnet.Listen(n.network,
 		&net.TCPAddr{IP: n.udp.IP, Port: n.udp.Port, Zone: n.udp.Zone}); err != nil {
 		return err
 	}
@@ -477,7 +470,7 @@ func (n *Node) listenOnce() error {
 			}
 		}
 		cfg := ring.Config{Batch: ringBatch, BacklogBytes: streamBacklog, Spin: n.cfg.Spin, BusyPoll: n.cfg.Spin,
-			Destinations: true}
+			Destinations: true, Network: n.network}
 		socket, err := ring.Listen(netip.AddrPortFrom(ip, uint16(port)), cfg)
 		if errors.Is(err, syscall.EAFNOSUPPORT) && ip == netip.IPv6Unspecified() {
 			ip = netip.IPv4Unspecified() // a host without IPv6

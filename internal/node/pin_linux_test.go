@@ -7,6 +7,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/btrlog/btrlog/internal/testkit/wait"
 )
 
 // pinned counts the threads of this process that may run on one processor only, by the kernel's own
@@ -72,23 +74,24 @@ func TestPinnedThreads(t *testing.T) {
 // A shard that spins takes what comes without a wait in the kernel, as the node's own counters say.
 func TestShardSpins(t *testing.T) {
 	const n = 300
-	sleeps := func(spin time.Duration) uint64 {
+	// A busy machine may stall the client beyond the spin, or the shard until the next append is
+	// there. So each half needs only one round in which it does neither.
+	awaitRound := func(spin time.Duration, what string, enough func(sleeps uint64) bool) {
 		cfg := testConfig(t, "a", newStore())
 		cfg.Spin = spin
 		nd := startNode(t, cfg)
 		c, w := dial(t, nd), newWriter(3)
 		c.begin(w)
-		before := nd.threads[0].socket.Stats().Sleeps
-		for range n {
-			c.call(w.append(1, 100))
-		}
-		return nd.threads[0].socket.Stats().Sleeps - before
+		wait.For(t, what, func() bool {
+			before := nd.threads[0].socket.Stats().Sleeps
+			for range n {
+				c.call(w.append(1, 100))
+			}
+			return enough(nd.threads[0].socket.Stats().Sleeps - before)
+		})
 	}
-	with, without := sleeps(maxSpin), sleeps(0)
-	t.Logf("%d and %d waits in the kernel for %d appends", with, without, n)
-	if without < n/4 || with > n/4 {
-		t.Errorf("%d waits in the kernel for %d appends with spinning, %d without", with, n, without)
-	}
+	awaitRound(maxSpin, "few waits in the kernel with spinning", func(sleeps uint64) bool { return sleeps <= n/4 })
+	awaitRound(0, "many waits in the kernel without it", func(sleeps uint64) bool { return sleeps >= n/4 })
 }
 
 // A thread that cannot be pinned must still close its socket and its inbox.

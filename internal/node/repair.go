@@ -12,6 +12,8 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog/internal/auth"
+	"github.com/btrlog/btrlog/internal/base/timelimit"
+	"github.com/btrlog/btrlog/internal/network/hostnet"
 	"github.com/btrlog/btrlog/internal/network/wire"
 	"github.com/btrlog/btrlog/internal/node/report"
 	"github.com/btrlog/btrlog/internal/protocol"
@@ -196,6 +198,7 @@ func (n *Node) readPeer(
 		return nil, id, err
 	}
 	req.Header.Set("Content-Type", wire.FrameMediaType)
+	hostnet.ResendWhileWanted(req)
 	resp, err := n.watcher.client.Do(req)
 	if err != nil {
 		return nil, id, err
@@ -210,7 +213,7 @@ func (n *Node) readPeer(
 		text, _ := io.ReadAll(io.LimitReader(resp.Body, 512)) // only for the message
 		return nil, id, fmt.Errorf("node %s: %s: %s", id, resp.Status, bytes.TrimSpace(text))
 	}
-	_, m, err := wire.ReadMessage(resp.Body, n.cluster, wire.MaxFrameBytes)
+	_, m, err := wire.ReadMessage(timelimit.Metered(ctx, resp.Body), n.cluster, wire.MaxFrameBytes)
 	if err != nil {
 		return nil, id, fmt.Errorf("node %s: %w", id, err)
 	}

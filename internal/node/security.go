@@ -20,6 +20,7 @@ import (
 	"github.com/btrlog/btrlog/internal/auth/seal"
 	"github.com/btrlog/btrlog/internal/base/timelimit"
 	"github.com/btrlog/btrlog/internal/meta"
+	"github.com/btrlog/btrlog/internal/network/hostnet"
 	"github.com/btrlog/btrlog/internal/node/report"
 )
 
@@ -222,7 +223,7 @@ func (n *Node) readPolicy(ctx context.Context) error {
 	s.tenants.apply(&p.Policy, n.clock()) // first, because the next line admits clients
 	s.policy.Store(&p)
 	if old != nil { // this also covers changes by clients that bypass the nodes
-		n.record(audit.Event{Action: "apply-rights", Detail: strings.Join(p.Changes(&old.Policy), "; ")})
+		n.record(audit.Event{Action: audit.ApplyRights, Detail: strings.Join(p.Changes(&old.Policy), "; ")})
 	}
 	return nil
 }
@@ -353,6 +354,7 @@ func (n *Node) serveAudit(w http.ResponseWriter, _ *http.Request) {
 
 // peerTransport adds the node's certificate to requests for other nodes.
 func (n *Node) peerTransport(base *http.Transport) peerTransport {
+	base.DialContext = hostnet.Dial(n.network)
 	p := peerTransport{node: n, plain: base}
 	if n.security.files != nil {
 		p.secure = auth.NewTransport(n.security.files, base)
@@ -374,7 +376,9 @@ func (p peerTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 	resp, err := p.secure.RoundTrip(r)
 	if errors.Is(err, auth.ErrNoTLS) && s.mode == AuthTransitional { // the peer has not been restarted yet
 		if r = r.Clone(r.Context()); r.GetBody != nil {
-			r.Body, _ = r.GetBody() // the body is in memory
+			if r.Body, err = r.GetBody(); err != nil {
+				return nil, err
+			}
 		}
 		return p.plain.RoundTrip(r)
 	}

@@ -13,6 +13,7 @@ import (
 	"sync"
 
 	"github.com/btrlog/btrlog/internal/meta"
+	"github.com/btrlog/btrlog/internal/network/hostnet"
 	"github.com/btrlog/btrlog/internal/node/datadir"
 	"github.com/btrlog/btrlog/internal/node/report"
 )
@@ -127,7 +128,8 @@ func hasCredentials(ctx context.Context, peer meta.NodeRecord, cluster string) b
 	if err != nil {
 		return false
 	}
-	resp, err := (&http.Transport{DisableKeepAlives: true}).RoundTrip(req)
+	transport := &http.Transport{DisableKeepAlives: true, DialContext: hostnet.Dial(hostnet.Of(ctx))}
+	resp, err := transport.RoundTrip(req)
 	if err != nil {
 		return false
 	}

@@ -14,6 +14,7 @@ import (
 
 // A shard remembers when it last heard from each log's writer, so that a standby can tell whether
 // to take over. This state is only advice. It is kept in memory, and the protocol never reads it.
+// The promise in an answer is more than advice, because Writer.Confirm counts it.
 
 const (
 	// longestTurn is the most time that one turn can add to a writer's measured silence. A healthy
@@ -173,7 +174,10 @@ func (t *thread) answerSilence(q *silenceQuery) {
 		h.at, h.epoch, h.newest = t.hearing.clock, promised, q.epoch
 	}
 	q.answer <- wire.Silence{
-		Incarnation: t.core.Incarnation(), Promised: promised, Deleted: deleted, For: t.hearing.clock - h.at,
+		Incarnation: t.core.Incarnation(),
+		Promised:    t.core.Machine().Vouches(q.log),
+		Deleted:     deleted,
+		For:         t.hearing.clock - h.at,
 	}
 }
 

@@ -1,16 +1,20 @@
 package node
 
 import (
+	"cmp"
 	"context"
+	"sync"
 	"time"
 
 	"github.com/btrlog/btrlog/internal/protocol"
+	"github.com/btrlog/btrlog/internal/shard/archiver"
 	"github.com/btrlog/btrlog/internal/shard/archiver/work"
 )
 
 // With a distant object store, a worker mostly waits, and two of them would cap the rate of the
 // whole cluster. So while jobs wait, the node adds spare workers in proportion to the store's
 // latency. A near store gets none, because they would only take CPU time from the shards.
+// Neither does a slow link: more uploads would only share it, and each would end later.
 
 // latencyPerSpare is the duration of an identity check that justifies one spare worker. Such a
 // check is two small requests, so its time does not grow with the number of uploads.
@@ -20,6 +24,57 @@ const latencyPerSpare = 20 * time.Millisecond
 func (n *Node) allowedSpares() int64 {
 	fit := n.cfg.ArchiveCacheBytes / 2 / protocol.DefaultSegmentBytes
 	return min(fit, int64(n.guard.latency()/latencyPerSpare))
+}
+
+// promptUpload is how long an upload may take on a link that has room for more.
+const promptUpload = 20 * time.Second
+
+// linkGauge judges from the uploads that have ended whether the next ones will be prompt.
+type linkGauge struct {
+	mu          sync.Mutex
+	promptBytes float64 // the size that an upload may have and still be prompt
+	nextBytes   float64 // the size of the largest one since the queues were empty
+}
+
+// uploadBytes returns zero for a job that probably uploads nothing.
+func uploadBytes(j *archiver.Job) float64 {
+	if j.Key.IsListing() || j.HashOnly || j.LookOnly || j.Segment.Rank != 0 {
+		return 0
+	}
+	return float64(cmp.Or(j.Segment.Filled, j.Segment.Limit))
+}
+
+func (g *linkGauge) noteQueued(bytes float64, waitingJobs int64) {
+	if bytes == 0 {
+		return
+	}
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if waitingJobs == 0 || bytes > g.nextBytes {
+		g.nextBytes = bytes
+	}
+}
+
+// noteEnded lets only a slow upload lower the estimate. A small one mostly shows the latency.
+func (g *linkGauge) noteEnded(bytes float64, took time.Duration, done bool) {
+	if bytes == 0 {
+		return
+	}
+	fits := bytes * float64(promptUpload) / float64(max(took, time.Millisecond))
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	switch {
+	case took > promptUpload:
+		g.promptBytes = fits
+	case done:
+		g.promptBytes = max(g.promptBytes, fits)
+	}
+}
+
+func (g *linkGauge) hasRoom() bool {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return g.nextBytes <= g.promptBytes
 }
 
 // lendSpares starts spare workers for a crew's waiting jobs, until ctx ends. A crew takes only its
@@ -35,6 +90,9 @@ func (n *Node) lendSpares(ctx context.Context, c *crew, w *work.Worker) {
 			lent--
 		case <-c.queued:
 		}
+		if !f.link.hasRoom() {
+			continue
+		}
 		share := n.allowedSpares() / int64(len(n.crews))
 		for range min(share-lent, int64(len(c.jobs))) {
 			lent++
@@ -49,10 +107,10 @@ func (n *Node) lendSpares(ctx context.Context, c *crew, w *work.Worker) {
 	}
 }
 
-// workAsSpare carries out jobs until none waits.
+// workAsSpare carries out jobs until none waits, or the link turns out to be slow.
 func (n *Node) workAsSpare(ctx context.Context, c *crew, w *work.Worker) {
 	n.runInBackground()
-	for ctx.Err() == nil {
+	for ctx.Err() == nil && n.flusher.link.hasRoom() {
 		select {
 		case j := <-c.jobs:
 			n.carryOut(ctx, w, j)

@@ -2,13 +2,10 @@ package node
 
 import (
 	"context"
-	"fmt"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
-	"github.com/btrlog/btrlog/internal/meta"
 	"github.com/btrlog/btrlog/internal/node/balance"
 	"github.com/btrlog/btrlog/internal/node/datadir"
 	"github.com/btrlog/btrlog/internal/protocol"
@@ -149,40 +146,4 @@ func (n *Node) watchDisk(ctx context.Context, d *datadir.Disk) {
 		wasHung = hung
 		wasFull = full
 	}
-}
-
-// mayAbandonDisks decides whether a start goes on without the disks that hang. Their shards then
-// begin empty, as after a failed disk. That is safe for a log only while its other nodes are well.
-// If several nodes gave up their copies in one outage of their volumes, no open could find the end
-// of a log, even after every disk had returned.
-func (n *Node) mayAbandonDisks(ctx context.Context) error {
-	dirs := n.dir.Abandoned()
-	if len(dirs) == 0 {
-		return nil
-	}
-	n.enter("asking the other nodes, because a disk hangs")
-	client := n.newPeerClient()
-	defer client.CloseIdleConnections()
-	for r, err := range n.catalog.Nodes(ctx) {
-		if err != nil {
-			return fmt.Errorf("node: %w", err)
-		}
-		peer := &r.Record
-		if peer.ID == n.cfg.ID || peer.State == meta.Retired || peer.Failed {
-			continue
-		}
-		beat := n.heartbeat(ctx, client, peer)
-		if beat.stalls != nil {
-			beat.problem = "one of its disks hangs too"
-		} else if beat.doubts {
-			beat.problem = "it has damaged logs"
-		}
-		if beat.problem != "" {
-			return fmt.Errorf("node: the disk of %s hangs. The node does not start without its records while node %s "+
-				"is in trouble too (%s). Nothing is lost: start again when that disk or that node is back. If the "+
-				"disk will not return, unmount it first", strings.Join(dirs, ", "), peer.ID,
-				strings.TrimSpace(beat.problem))
-		}
-	}
-	return nil
 }

@@ -458,7 +458,7 @@ func (t *thread) tick(now protocol.Time) {
 		for _, w := range t.walks {
 			w.Forget(now)
 		}
-		t.metrics.Logs.Store(int64(t.core.Count()))
+		t.countLogs()
 		t.wakeReclaimer()
 	}
 	// With many logs a tick is slow, so scale the interval to keep ticks a small part of the

@@ -26,6 +26,9 @@ type OpenerConfig struct {
 	// BlockBytes bounds the block of one repair message. A larger record or batch is sent in a
 	// message of its own.
 	BlockBytes int
+	// JoinedBytes bounds the block instead, if that has a record or batch above BlockBytes. Such a
+	// message needs a request of its own anyway, so its neighbours join it.
+	JoinedBytes int
 	// FetchBytes bounds one recovery read; 0 means 1 MiB.
 	FetchBytes int
 	// CopyBytes bounds the memory for records that are being copied to new nodes; 0 means 2 MiB.

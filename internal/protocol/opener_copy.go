@@ -28,16 +28,17 @@ const maxWaited = 1000 * Millisecond
 type copying struct {
 	copyBase, copyGone, copyAt LSN
 
-	believed  []Range // taken as archived on one node's word; see believeArchived
-	copies    []unit
-	copyNo    uint64 // number of copies[0], see pace
-	copyBytes int    // total size of the blocks in copies
-	counted   LSN    // copied includes every record below it
-	copied    int
-	waits     bool // waiting, since waitSince, for nodes beyond the quorum
-	waitSince Time
-	waited    Time // total of the earlier waits
-	allBy     Time // when the wait of AllTargetsWithin ends; 0 before it begins
+	believed   []Range // taken as archived on one node's word; see believeArchived
+	copies     []unit
+	copyNo     uint64 // number of copies[0], see pace
+	copyBytes  int    // total size of the blocks in copies
+	counted    LSN    // copied includes every record below it
+	copied     int
+	advancedTo int  // see Advanced
+	waits      bool // waiting, since waitSince, for nodes beyond the quorum
+	waitSince  Time
+	waited     Time // total of the earlier waits
+	allBy      Time // when the wait of AllTargetsWithin ends; 0 before it begins
 }
 
 // beginCopies restarts copying at the LSN from.

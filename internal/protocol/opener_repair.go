@@ -367,7 +367,7 @@ func (o *Opener) planRepair() {
 		if n := len(o.repairs); n > 0 {
 			u = &o.repairs[n-1]
 		}
-		if u == nil || u.segStart != o.segStart || len(u.block)+size > o.cfg.BlockBytes ||
+		if u == nil || u.segStart != o.segStart || !o.hasRoom(u, size) ||
 			int(u.count)+j-i > MaxBatchRecords {
 			o.repairs = append(o.repairs, unit{
 				kind: AppendRepair, label: o.cfg.Epoch, first: lsn, segStart: o.segStart, segOff: o.segOff,
@@ -384,6 +384,15 @@ func (o *Opener) planRepair() {
 	if Mutated(o.cfg.Rules.NoRepair) {
 		o.repairs = nil
 	}
+}
+
+// hasRoom reports whether a unit of the repair may take a batch of the given size.
+func (o *Opener) hasRoom(u *unit, size int) bool {
+	limit := o.cfg.BlockBytes
+	if len(u.block) > limit || size > limit {
+		limit = o.cfg.JoinedBytes
+	}
+	return len(u.block)+size <= limit
 }
 
 func (o *Opener) onAck(a *Ack) {

@@ -406,24 +406,30 @@ func (m *Merge) copies(x LSN, replies []*ReadReply) (most, silent int) {
 			continue
 		}
 		var best Epoch
+		unrecorded := false
 		listed := r.CLSN
 		for _, e := range r.Uncommitted {
 			listed = max(listed, e.To)
-			if e.From <= x && x <= e.To && e.Label > best && !m.view.History.Void(e.Label, x) {
-				best = e.Label
+			switch {
+			case x < e.From || x > e.To || m.view.History.Void(e.Label, x):
+			case e.Label > m.view.History.Last().Epoch:
+				unrecorded = true
+			default:
+				best = max(best, e.Label)
 			}
 		}
 		switch {
 		case listed < x && x <= r.Highest:
 			silent++ // the list was truncated, so the node may store x
 			continue
+		case unrecorded:
+			// Either a repair by an unrecorded epoch, or our view is out of date. The node's older
+			// copy still counts, or an opener that died would hide what was acknowledged.
+			silent++
 		case best == 0 && r.damagedAt(x):
 			silent++ // unknown is not absent (P3)
-			continue
-		case best == 0:
-			continue
-		case best > m.view.History.Last().Epoch:
-			silent++ // either a repair by an unrecorded epoch, or our view is out of date
+		}
+		if best == 0 {
 			continue
 		}
 		k := 0

@@ -180,6 +180,9 @@ func TestMergeTail(t *testing.T) {
 		{"a hole ends it", []*ReadReply{holds(9, e(11, 11, 2)), holds(9, e(11, 11, 2)), holds(9)}, 9, true},
 		{"a label that is not on record decides nothing",
 			[]*ReadReply{holds(9, e(10, 10, 3)), holds(9, e(10, 10, 3)), holds(9)}, 9, false},
+		{"a repair that is not on record hides no equal copies",
+			[]*ReadReply{holds(9, e(10, 10, 2), e(10, 10, 3)), holds(9, e(10, 10, 2), e(10, 10, 3)), holds(9)},
+			10, true},
 	} {
 		m := mergeOf(History{{1, 1}, {2, 5}}, 1)
 		for i, r := range c.replies {

@@ -53,6 +53,7 @@ import (
 //	mend n                    serve n's repair requests, for metadata or for a peer's records
 //	full n [wholly]           make n refuse records for lack of space; wholly: repairs too
 //	space n                   make n accept records again
+//	vouch                     list the epoch that each node would confirm to a writer
 //	kill w                    kill the client
 //	seal w                    seal the writer's segment
 //	snapshot n [all]          prepare the objects that n would flush
@@ -382,6 +383,8 @@ func (s *script) run(name string, args []string, line string) string {
 			return "nothing to seal"
 		}
 		w.pump(w.client(rest[0]))
+	case "vouch":
+		return w.vouches()
 	case "unlisted":
 		w.unlisted = atoi(rest[0], 0)
 	case "cold":

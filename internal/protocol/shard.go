@@ -119,6 +119,7 @@ type Shard struct {
 	incarnation Incarnation
 	logs        map[LogID]*nodeLog
 	blank       int // number of logs that were never activated
+	left        int // number of logs that have moved to other nodes
 	dirty       []*nodeLog
 	space       Space
 	short       bool // see SetShort
@@ -200,7 +201,8 @@ func (s *Shard) RestoreRecord(log LogID, label Epoch, lsn LSN, value []byte, now
 	// be ignored if the label is above the activated epoch. In that case the disk may have lost the
 	// activation, and the watermark would vouch for copies that the activation voided (H9). If
 	// nothing was lost, such a record is a repair or a copy and carries no watermark.
-	if label <= l.activated {
+	// With memory durability, the records under a void one's watermark may be void too.
+	if label <= l.activated && !(void && l.settings.Memory) {
 		l.raiseWatermark(st.CLSN)
 	}
 	if lsn <= l.dropped || void {
@@ -233,7 +235,7 @@ func (s *Shard) RestoreDone(log LogID) {
 			l.raiseWatermark(l.start - 1)
 		}
 		l.clearLost()
-		l.restoreLeft(s.incarnation)
+		s.restoreLeft(l)
 		l.lastAppend = l.oldest
 		if l.isDamaged() && !l.deleted {
 			s.startRepair(l)
@@ -276,6 +278,16 @@ func (s *Shard) Promised(id LogID) (e Epoch, deleted bool) {
 		return l.promised, l.deleted
 	}
 	return 0, false
+}
+
+// Vouches returns the epoch that is certainly the last one that this node has promised for a log.
+// It is zero for an unknown log, and while the node may have forgotten a later promise (D2). Use it
+// instead of Promised for any answer from which somebody may conclude that it is not fenced.
+func (s *Shard) Vouches(id LogID) Epoch {
+	if l := s.logs[id]; l != nil && !l.unsure {
+		return l.promised
+	}
+	return 0
 }
 
 // Stores reports whether the shard has all records of an append.
@@ -618,7 +630,7 @@ func (s *Shard) activate(from Peer, m *Activate, out *Out) {
 		a.Status = StatusFenced // X10: refused after a higher promise
 	case l != nil && l.deleted:
 		a.Status = StatusDeleted
-	case l != nil && m.Epoch == l.activated:
+	case l != nil && m.Epoch == l.activated && !l.unsure:
 		// A repeated Activate must not void its own epoch (X10): nothing to do.
 	case l == nil && len(s.logs) >= MaxLogs:
 		a.Status = StatusOverloaded

@@ -144,3 +144,16 @@ func TestNodeStaysOutOfAnOpenThatLeavesItInDoubt(t *testing.T) {
 		}
 	}
 }
+
+// The lost writes may include a later promise, so even the activated epoch may be fenced.
+func TestUnsureNodeRepeatsNoActivation(t *testing.T) {
+	s := NewShard(1, Rules{})
+	m := &Activate{Log: testLog, Epoch: 1, Incarnation: 1, Start: 1, History: History{{Epoch: 1, Start: 1}}}
+	var out Out
+	s.activate(0, m, &out)
+	s.RestoreLostState(testLog)
+	s.activate(0, m, &out)
+	if first, again := out.Acks[0].Ack.Status, out.Acks[1].Ack.Status; first != StatusOK || again != StatusUnavailable {
+		t.Errorf("the activation got %v, and after the loss %v; want a refusal then", first, again)
+	}
+}

@@ -32,6 +32,7 @@ func (l *nodeLog) isBlank() bool {
 
 func (s *Shard) forget(l *nodeLog, out *Out) {
 	s.touch(l)
+	s.setLeft(l, false)
 	delete(s.logs, l.id)
 	if l.activated == 0 {
 		s.blank--

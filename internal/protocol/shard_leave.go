@@ -40,7 +40,7 @@ func (s *Shard) Leave(installed *Activate, out *Out) bool {
 		s.applyActivation(l, installed, out)
 	}
 	l.dropAll(out)
-	l.left = true
+	s.setLeft(l, true)
 	s.markDirty(l, out)
 	return true
 }
@@ -59,9 +59,23 @@ func (l *nodeLog) hasLeft() bool {
 
 // restoreLeft recognizes, at startup, a log that the node has left. The state value needs no flag
 // for this, because it lists the ensemble.
-func (l *nodeLog) restoreLeft(self Incarnation) {
-	l.left = len(l.settings.Peers) > 0 && !slices.Contains(l.settings.Peers, self) && len(l.stored) == 0
+func (s *Shard) restoreLeft(l *nodeLog) {
+	s.setLeft(l, len(l.settings.Peers) > 0 && !slices.Contains(l.settings.Peers, s.incarnation) && len(l.stored) == 0)
 }
+
+// setLeft is the only writer of l.left, so that Shard.left stays true.
+func (s *Shard) setLeft(l *nodeLog, left bool) {
+	switch {
+	case left && !l.left:
+		s.left++
+	case !left && l.left:
+		s.left--
+	}
+	l.left = left
+}
+
+// CountLeft returns how many of the logs in Count have moved to other nodes.
+func (s *Shard) CountLeft() int { return s.left }
 
 // dropAll drops every copy of the log, and forgets the damage to those copies.
 func (l *nodeLog) dropAll(out *Out) {

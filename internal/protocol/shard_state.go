@@ -324,7 +324,8 @@ func (s *Shard) applyActivation(l *nodeLog, m *Activate, out *Out) {
 	}
 	out.Activations++
 	l.dropEmptied(out)
-	l.activated, l.start, l.left = m.Epoch, m.Start, false
+	l.activated, l.start = m.Epoch, m.Start
+	s.setLeft(l, false)
 	l.history = append(History(nil), m.History...)
 	l.settings = m.Settings
 	l.settings.Peers = append([]Incarnation(nil), m.Settings.Peers...)
@@ -358,6 +359,10 @@ func (s *Shard) applyActivation(l *nodeLog, m *Activate, out *Out) {
 	l.skipLost()
 	if l.watermark > m.B+maxLoneWindows*LSN(m.Settings.Window) && m.Settings.Window > 0 {
 		l.watermark = m.B // no tail is that long, so the open has found this watermark false (LY3)
+	}
+	if m.Settings.Memory {
+		// After a power failure, the open may have ended the log below this node's watermark.
+		l.watermark = min(l.watermark, m.B)
 	}
 	l.raiseWatermark(m.B)
 	s.markDirty(l, out)

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"maps"
 	"math/rand/v2"
+	"strings"
 )
 
 // This file simulates damaged disks. A node loses either its writes since keep or only the log's
@@ -185,4 +186,15 @@ func (s *sim) damageStep() {
 			d.mended++
 		}
 	}
+}
+
+// vouches lists what the running nodes would answer to Writer.Confirm.
+func (w *world) vouches() string {
+	var answers []string
+	for _, n := range w.nodes {
+		if n.shard != nil {
+			answers = append(answers, fmt.Sprintf("%s=%d", n.name, n.shard.Vouches(testLog)))
+		}
+	}
+	return "vouched: " + strings.Join(answers, " ")
 }

@@ -60,6 +60,7 @@ type Core struct {
 	batchEnded bool                   // the last batch has ended, so the next call begins a new one
 	space      protocol.Space         // which kinds of append there is space for
 
+	watcher Watcher // may be nil
 	overlap overlap
 	full    fullness
 	relief  relief
@@ -339,8 +340,10 @@ func (c *Core) drain() {
 		if id := streamID(t.Log, t.Label); t.Whole {
 			c.batch.DeleteStream(id)
 			delete(c.trims, id)
+			c.showDropped(t.Log, allRecords)
 		} else {
 			c.trim(id, t.Through)
+			c.showDropped(t.Log, t.Through)
 		}
 	}
 	clear(c.out.Records) // lets go of the requests' memory
@@ -379,6 +382,7 @@ func (c *Core) addRecord(r *protocol.RecordWrite) {
 
 func (c *Core) wrote(r *protocol.RecordWrite) {
 	c.copies.add(r)
+	c.showWritten(r)
 	c.stats.Records++
 	c.stats.RecordBytes += uint64(len(r.Data))
 }
@@ -491,6 +495,7 @@ func (c *Core) addStates() error {
 		}
 		delete(c.pieces, log)
 		c.dropGeneration(log)
+		c.showDropped(log, allRecords)
 	}
 	if c.statesFit() {
 		c.addStatesToBatch()

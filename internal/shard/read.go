@@ -142,11 +142,9 @@ type Source struct {
 // must have been taken on the shard's thread, together with the Flushable call that produced seg.
 // This keeps the records, labels and watermark consistent (A3).
 func NewSource(v lst.View, seg protocol.Segment) *Source {
-	return &Source{
-		it:   v.Range(streamID(seg.Log, seg.Label), uint64(seg.First), uint64(seg.Last)+1),
-		seg:  seg,
-		next: seg.First,
-	}
+	it := v.Range(streamID(seg.Log, seg.Label), uint64(seg.First), uint64(seg.Last)+1)
+	it.Prefetch() // most of what lies between the records is for other nodes to upload
+	return &Source{it: it, seg: seg, next: seg.First}
 }
 
 // ErrGone means that a record disappeared after its segment was scheduled for archiving. The record

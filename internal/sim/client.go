@@ -217,6 +217,8 @@ type openOptions struct {
 	maintenance bool  // the open leaves the log's last user on record (P16)
 	resize      shape // if not zero, the shape to install
 
+	discarding *discarding // if not nil, the open ends with errPassedToHeir once it has recorded that
+
 	// These fields are for an owner that reopens its log.
 	committed protocol.LSN     // its watermark
 	nonce     string           // stays the same until the request for an epoch has succeeded (P1)
@@ -265,6 +267,9 @@ func (c *client) open(l *simLog, o openOptions) (*opened, error) {
 	if o.taken != nil {
 		o.taken(rec.Owner())
 	}
+	if o.discarding != nil && !o.discarding.refused {
+		w.check.consented(l.id, rec.Epoch)
+	}
 	if loss != nil {
 		w.check.consented(l.id, rec.Epoch)
 		w.tracef("%s: log %s: its owner calls %v gone", c.name, l.name, loss.Gone)
@@ -291,6 +296,10 @@ func (c *client) open(l *simLog, o openOptions) (*opened, error) {
 	}()
 	res, err := c.drive(l, rec, o, loss, deadline, &stage)
 	over = true
+	if errors.Is(err, errPassedToHeir) {
+		w.tracef("%s: log %s: epoch %d has discarded %+v", c.name, l.name, rec.Epoch, o.discarding.lost)
+		return nil, err
+	}
 	if lostTheRace(err) {
 		c.checkFenced(l, rec.Owner())
 	}
@@ -373,9 +382,10 @@ func (c *client) drive(
 	}
 	op, err := protocol.NewOpener(protocol.OpenerConfig{
 		Log: rec.ID, Epoch: rec.Epoch, Nonce: rec.Owner().Short(), Recorded: recorded, Qw: rec.Options.Qw,
-		History: rec.History, Trimmed: rec.TrimBefore - 1, Lost: rec.LostRanges(), Loss: loss,
+		History: rec.History, Trimmed: rec.TrimBefore - 1, Lost: o.discarding.addTo(&rec), Loss: loss,
 		Target: target, TargetQw: to.qw, BlockBytes: w.params.blockBytes, FetchBytes: 16 << 10,
-		CopyBytes: 8 << 10, TailBytes: []int{0, 256, 16 << 10}[rec.Epoch%3],
+		JoinedBytes: []int{0, 0, 0, 16 << 10}[rec.Epoch%4],
+		CopyBytes:   8 << 10, TailBytes: []int{0, 256, 16 << 10}[rec.Epoch%3],
 		Deadline: deadline, Rules: w.mutant.Rules, HistoryLimit: w.params.entries,
 		Settings: rec.Settings(), Committed: o.committed, Zone: c.zone(),
 		Patience: []protocol.Time{protocol.DefaultPatience, 50 * millisecond}[rec.Epoch%2],
@@ -420,8 +430,12 @@ func (c *client) drive(
 			if w.mutant.ForgetLoss {
 				lost = nil
 			}
-			_, err := c.catalog.Install(c.proc.context(deadline), l.name, meta.Install{Owner: rec.Owner(),
-				Ensemble: id, Start: in.Start, Floor: in.History.Floor(), Lost: lost, N: to.n, Qw: to.qw})
+			install := meta.Install{Owner: rec.Owner(), Ensemble: id, Start: in.Start, Floor: in.History.Floor(),
+				Lost: lost, N: to.n, Qw: to.qw}
+			_, err := c.catalog.Install(c.proc.context(deadline), l.name, o.discarding.complete(install, l.name))
+			if err == nil && o.discarding != nil {
+				return nil, errPassedToHeir
+			}
 			if err == nil && to != old {
 				w.counters.add(&w.counters.Resizes)
 			}

@@ -97,7 +97,9 @@ func (a *writerActor) checkRecord() {
 // tokenTaken tells the writer about an epoch that it has acquired for a reopen.
 func (a *writerActor) tokenTaken(owner meta.Owner) {
 	a.owner, a.user, a.nonce, a.reopening = owner, owner.Nonce, "", true
-	_ = a.writer.TokenTaken(owner.Epoch) // an error stops the writer, and ended checks the reason
+	if a.writer.TokenTaken(owner.Epoch) == nil { // an error stops the writer, and ended checks the reason
+		a.checkNoLossPassed(owner.Epoch)
+	}
 }
 
 // mustReclaim reports whether the writer cannot go on without a reopen, and may try one now.

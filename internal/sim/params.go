@@ -97,6 +97,8 @@ type params struct {
 	// zones is the number of zones that have nodes; see forward.go. 0 means that there are no
 	// zones.
 	zones int
+	// discards means that each log has a process that discards its end; see discard.go.
+	discards bool
 
 	// Only a focus sets these (focus.go).
 	handovers    bool // nodes have two shards, and keep handing logs from one to the other
@@ -257,6 +259,7 @@ func draw(seed uint64) *params {
 	p.drawZones()
 	if r := derive(seed, "maintenance"); !p.calm && p.logs <= 3 && r.IntN(3) == 0 {
 		p.drawMaintenance(r)
+		p.discards = seed > seedsWithoutDiscards && r.IntN(2) == 0
 	}
 	if r := derive(seed, "replies of the store"); !p.calm && r.IntN(3) == 0 {
 		p.drawReplies(r)
@@ -370,6 +373,9 @@ func (p *params) String() string {
 	if p.maintainers > 0 {
 		f += fmt.Sprintf("; %d maintainers, every %s, resizes=%v", p.maintainers, ms(p.maintainEvery), p.resizes)
 	}
+	if p.discards {
+		f += "; discards"
+	}
 	if p.night {
 		f += "; a night of lasting faults"
 	}
@@ -460,6 +466,7 @@ type counters struct {
 	Rotten, ClockJumps, Stalls, GarbageRemoved          int
 	LogsDeleted, LateForDeleted                         int
 	Maintained, Reclaims, Resizes                       int // see maintenance.go
+	Discards, DiscardsRefused, DiscardsOvertaken        int // see discard.go
 	LogsLeft                                            int // by a node, after a move
 	MovesUnderLoss                                      int
 	RecordLookups, NotOnRecord                          int

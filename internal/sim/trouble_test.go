@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-var troubleSeeds = flag.Int("trouble", 6, "seeds of the worlds with troubled disks and with a refusing store")
+var troubleSeeds = flag.Int("trouble", 6, "seeds of the worlds with troubled disks, a refusing store and discards")
 
 // runWorld runs the first seeds of a world, and requires that each named event has happened.
 func runWorld(t *testing.T, world *focus, events ...string) {

@@ -185,6 +185,9 @@ func (w *world) startClients(l *simLog) {
 	for range w.params.maintainers {
 		w.startMaintainer(l)
 	}
+	if w.params.discards {
+		w.startDiscarder(l)
+	}
 	if w.params.holds {
 		w.holder(l)
 	}

@@ -23,7 +23,8 @@ type Options struct {
 	// DialTimeout limits the time to connect and complete the first exchange. The default is 2 s.
 	DialTimeout time.Duration
 	// RequestTimeout limits how long each attempt waits for a node's response headers. The default
-	// is 10 s. A PUT gets one extra second per MiB of body. If all n nodes hang, a write may take n
+	// is 10 s. A PUT gets one extra second per MiB of body. The limit restarts while a large body
+	// moves to the node, or between the node and its store. If all n nodes hang, a write may take n
 	// times as long.
 	RequestTimeout time.Duration
 	// IdleTimeout limits the wait for the next bytes of a response body. The default is 10 s.
@@ -34,6 +35,8 @@ type Options struct {
 	// add credentials, for example. The returned transport must not repeat a request that may have
 	// been sent.
 	WrapTLS func(*http.Transport) Transport
+	// DialContext, if not nil, opens the connections to the nodes, for example through a tunnel.
+	DialContext func(ctx context.Context, network, address string) (net.Conn, error)
 }
 
 // Transport is the part of http.Transport that a Store uses.
@@ -76,6 +79,7 @@ func New(baseURLs []string, o Options) (objstore.Store, error) {
 	}
 	s := &Store{options: o}
 	s.dialer.Dialer = net.Dialer{Timeout: o.DialTimeout, KeepAlive: 15 * time.Second}
+	s.dialer.Through = o.DialContext
 	for i, b := range baseURLs {
 		base, err := checkBase(b)
 		if err != nil {

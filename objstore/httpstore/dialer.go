@@ -15,6 +15,8 @@ import (
 // Configure the embedded net.Dialer before first use. All methods are safe for concurrent use.
 type Dialer struct {
 	net.Dialer
+	// Through, if not nil, opens the connections in place of the net.Dialer, within its Timeout.
+	Through func(ctx context.Context, network, address string) (net.Conn, error)
 
 	mu     sync.Mutex
 	open   map[*dialed]struct{}

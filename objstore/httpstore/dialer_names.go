@@ -13,13 +13,16 @@ import (
 // behind a name for all nodes would then use up the whole timeout.
 func (d *Dialer) dial(ctx context.Context, network, address string) (net.Conn, error) {
 	host, port, _ := net.SplitHostPort(address) // net.Dialer reports a malformed address
-	if _, err := netip.ParseAddr(host); err == nil || host == "" {
+	if _, err := netip.ParseAddr(host); d.Through == nil && (err == nil || host == "") {
 		return d.Dialer.DialContext(ctx, network, address)
 	}
 	if d.Timeout > 0 {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, d.Timeout)
 		defer cancel()
+	}
+	if d.Through != nil {
+		return d.Through(ctx, network, address)
 	}
 	ips, err := d.Resolver.LookupHost(ctx, host)
 	if err != nil {

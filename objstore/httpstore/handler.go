@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog/internal/base/intake"
+	"github.com/btrlog/btrlog/internal/base/timelimit"
 	"github.com/btrlog/btrlog/objstore"
 )
 
@@ -195,7 +196,9 @@ func (h *handler) put(w http.ResponseWriter, r *http.Request, key string) {
 		return
 	}
 	defer from.Close()
-	body, err := readBody(from, int(n))
+	arriving, stop := tellProgress(w, r)
+	body, err := readBody(timelimit.Metered(arriving, from), int(n))
+	stop()
 	if err != nil {
 		// Never pass a partial body to the store.
 		h.refuse(w, key, objstore.ErrUnavailable, fmt.Errorf("the body did not arrive: %w", err))
@@ -207,7 +210,9 @@ func (h *handler) put(w http.ResponseWriter, r *http.Request, key string) {
 		return
 	}
 	h.serve(w, r, key, func() {
-		info, err := h.store.Put(r.Context(), key, body, meta, cond)
+		ctx, stop := tellProgress(w, r)
+		info, err := h.store.Put(ctx, key, body, meta, cond)
+		stop()
 		if err != nil {
 			writeError(w, err, true)
 			return
@@ -254,7 +259,9 @@ func (h *handler) get(w http.ResponseWriter, r *http.Request, key string) {
 		h.refuse(w, key, objstore.ErrInvalid, err)
 		return
 	}
-	rc, info, err := h.store.Get(r.Context(), key, rng)
+	ctx, stop := tellProgress(w, r) // a store may read the whole object before it returns
+	rc, info, err := h.store.Get(ctx, key, rng)
+	stop()
 	if err != nil {
 		writeError(w, err, false)
 		return

@@ -15,6 +15,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/btrlog/btrlog/internal/base/timelimit"
 	"github.com/btrlog/btrlog/objstore"
 )
 
@@ -247,10 +248,13 @@ func (s *Store) roundTrip(
 	// A request counts as sent once it has a connection. Trace events after that point cannot be
 	// used, because they come from other goroutines and may arrive after RoundTrip has returned.
 	var gotConn atomic.Bool
-	traced := httptrace.WithClientTrace(tryCtx, &httptrace.ClientTrace{GotConn: func(httptrace.GotConnInfo) {
-		gotConn.Store(true)
-	}})
-	req, err := http.NewRequestWithContext(traced, r.method, n.base+Path+r.path, nil)
+	trace := &httptrace.ClientTrace{GotConn: func(httptrace.GotConnInfo) { gotConn.Store(true) }}
+	timer := time.AfterFunc(timeout, func() { cancel(fmt.Errorf("%w (%v)", errNoReply, timeout)) })
+	defer timer.Stop()
+	moving, settled := timelimit.OnMoved(tryCtx, func() { timer.Reset(timeout) })
+	defer settled()
+	hearProgress(moving, trace)
+	req, err := http.NewRequestWithContext(httptrace.WithClientTrace(tryCtx, trace), r.method, n.base+Path+r.path, nil)
 	if err != nil {
 		cancel(nil)
 		return nil, false, err
@@ -258,17 +262,16 @@ func (s *Store) roundTrip(
 	if r.header != nil {
 		req.Header = r.header.Clone()
 	}
+	req.Header.Set(headerProgress, "1")
 	if r.body != nil && len(r.body.bytes) > 0 {
 		// Leave GetBody nil. Otherwise the transport would resend a request after an HTTP/2 reset.
-		req.Body = r.body.reader()
+		req.Body = io.NopCloser(timelimit.Metered(moving, r.body.reader()))
 		req.ContentLength = int64(len(r.body.bytes))
 		if req.ContentLength > expectBytes {
 			req.Header.Set("Expect", "100-continue")
 		}
 	}
-	timer := time.AfterFunc(timeout, func() { cancel(fmt.Errorf("%w (%v)", errNoReply, timeout)) })
 	resp, err := t.RoundTrip(req)
-	timer.Stop()
 	if err != nil {
 		if cause := context.Cause(tryCtx); errors.Is(cause, errNoReply) || errors.Is(cause, errOvertaken) {
 			err = cause
@@ -370,6 +373,10 @@ func (a *response) verdict(write bool) *failure {
 		kind = objstore.ErrUnavailable
 	}
 	err := withQuota(a.resp.Header, message)
+	if kind == objstore.ErrUnavailable && !write && strings.Contains(message, ": "+objstore.ErrDenied.Error()) {
+		// Nodes of all releases say this only in their message.
+		err = fmt.Errorf("%w: %w", objstore.ErrDeniedToNode, err)
+	}
 	_, quota := err.(*QuotaError) // the caller should wait, and not use the other nodes' quotas
 	return &failure{kind: kind, err: err, next: kind == objstore.ErrUnavailable || kind == objstore.ErrDenied && !quota}
 }
@@ -398,7 +405,7 @@ func (b *sharedBody) detach() {
 	b.mu.Unlock()
 }
 
-func (b *sharedBody) reader() io.ReadCloser { return &bodyReader{b: b} }
+func (b *sharedBody) reader() io.Reader { return &bodyReader{b: b} }
 
 type bodyReader struct {
 	b  *sharedBody
@@ -420,5 +427,3 @@ func (r *bodyReader) Read(p []byte) (int, error) {
 	r.at += n
 	return n, nil
 }
-
-func (r *bodyReader) Close() error { return nil }

@@ -14,6 +14,9 @@
 //	GET    (none)  ?prefix= &after= &limit=              → 200, JSON page
 //	HEAD   (none)                                        → 204 (liveness check)
 //
+// With the header Btrlog-Progress, a PUT or GET also gets a 102 about once a second, while its body
+// moves and the reply has not begun.
+//
 // Tests cover each of these invariants:
 //
 //  1. Every reply carries the Btrlog-Store header. A reply without it comes from a proxy, another
@@ -58,6 +61,9 @@ const (
 	// headerChecksum holds the CRC-32C of a PUT's body. Older clients omit it, and older nodes
 	// ignore it.
 	headerChecksum = "Btrlog-Checksum"
+	// headerProgress asks for an interim reply, with status 102, while a large body moves. Older
+	// nodes ignore it.
+	headerProgress = "Btrlog-Progress"
 	// headerRetryAfter holds QuotaError.RetryAfter as a Go duration. Retry-After has only seconds.
 	headerRetryAfter = "Btrlog-Retry-After"
 

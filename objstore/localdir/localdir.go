@@ -66,6 +66,7 @@ type Store struct {
 
 	stallTimeout time.Duration
 	abandoned    atomic.Int64 // requests that are still stuck after their callers have left
+	writing      writes
 
 	replaced sync.WaitGroup // files of replaced objects that are being closed
 
@@ -233,8 +234,10 @@ func (s *Store) String() string { return "file://" + s.dir }
 // ListsPromptly implements objstore.PromptLister. Listings read the directory, so they never lag.
 func (*Store) ListsPromptly() {}
 
-// Close closes the lock files, unless a request that is stuck on the disk may hold one.
+// Close waits until each write in progress has ended or was given up. It then closes the lock
+// files, unless a request that is stuck on the disk may hold one.
 func (s *Store) Close() error {
+	s.writing.await()
 	if s.abandoned.Load() > 0 {
 		return nil
 	}
@@ -340,7 +343,7 @@ func (s *Store) put(ctx context.Context, key, path string, h *header, body []byt
 		}
 	}
 	temp := filepath.Join(s.dir, tempDir, randomName())
-	f, err := s.writeTemp(temp, h, body, small)
+	f, err := s.writeTemp(ctx, temp, h, body, small)
 	if err != nil {
 		return s.err("put", key, objstore.ErrUnavailable, err)
 	}
@@ -355,6 +358,10 @@ func (s *Store) put(ctx context.Context, key, path string, h *header, body []byt
 		if err := check(); err != nil {
 			return err
 		}
+	}
+	// If the write was abandoned, the store may be closed by now.
+	if err := objstore.CheckContext(ctx, s.String(), "put", key); err != nil {
+		return err
 	}
 	dir := filepath.Dir(path)
 	if err := s.makeDir(dir); err != nil {
@@ -388,7 +395,7 @@ func (s *Store) put(ctx context.Context, key, path string, h *header, body []byt
 
 // writeTemp writes and syncs a temporary file. It returns the file open and locked, so that
 // removeLeftovers skips it.
-func (s *Store) writeTemp(temp string, h *header, body []byte, small bool) (*os.File, error) {
+func (s *Store) writeTemp(ctx context.Context, temp string, h *header, body []byte, small bool) (*os.File, error) {
 	f, err := os.OpenFile(temp, os.O_RDWR|os.O_CREATE|os.O_EXCL, fileMode)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, fmt.Errorf("%w; was the store's directory removed?", err)
@@ -414,7 +421,7 @@ func (s *Store) writeTemp(temp string, h *header, body []byte, small bool) (*os.
 	}
 	s.step("temp-header")
 	if len(body) > 0 {
-		if err := writeBody(f, int64(len(head)), body); err != nil {
+		if err := writeBody(ctx, f, int64(len(head)), body); err != nil {
 			return fail(err)
 		}
 	}

@@ -39,6 +39,9 @@ func bucketOf(key string) byte {
 
 // lock acquires the key's lock. It fails after timeout or when ctx ends.
 func (t *lockTable) lock(ctx context.Context, key string, timeout time.Duration) (unlock func(), err error) {
+	if err := ctx.Err(); err != nil {
+		return nil, err // the store may be closed by now
+	}
 	n := bucketOf(key)
 	b := &t.buckets[n]
 	path := filepath.Join(t.dir, fmt.Sprintf("%02x", n))

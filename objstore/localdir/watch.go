@@ -3,9 +3,11 @@ package localdir
 import (
 	"context"
 	"fmt"
+	"sync"
 	"sync/atomic"
 	"time"
 
+	"github.com/btrlog/btrlog/internal/base/timelimit"
 	"github.com/btrlog/btrlog/objstore"
 )
 
@@ -31,6 +33,28 @@ type request struct {
 
 func (r request) writes() bool { return r.op == "put" || r.op == "delete" }
 
+// writes has the writes whose callers still wait. Unlike with a sync.WaitGroup, one may begin
+// during a wait.
+type writes struct {
+	ends sync.Map // its keys are channels, which close when their writes end
+}
+
+func (w *writes) begin() (end func()) {
+	ended := make(chan struct{})
+	w.ends.Store(ended, nil)
+	return func() {
+		w.ends.Delete(ended)
+		close(ended)
+	}
+}
+
+// await needs no deadline, because watch gives each write one.
+func (w *writes) await() {
+	for ended := range w.ends.Range {
+		<-ended.(chan struct{})
+	}
+}
+
 // watch runs work, and returns its result unless it has to be abandoned. In that case the context
 // of the work ends, and discard, if not nil, gets a result that still comes.
 func watch[T any](
@@ -40,8 +64,17 @@ func watch[T any](
 	if n := s.abandoned.Load(); n >= maxAbandoned {
 		return none, s.err(r.op, r.key, objstore.ErrUnavailable, fmt.Errorf("%d requests are stuck on the disk", n))
 	}
+	if r.writes() {
+		end := s.writing.begin()
+		defer end()
+	}
 	inner, cancel := context.WithCancel(ctx)
 	defer cancel()
+	limit := s.limitOf(r)
+	timer := time.NewTimer(limit)
+	defer timer.Stop()
+	inner, stop := timelimit.OnMoved(inner, func() { timer.Reset(limit) })
+	defer stop()
 	var (
 		value   T
 		err     error
@@ -59,7 +92,7 @@ func watch[T any](
 		}
 		s.abandoned.Add(-1)
 	}()
-	cause := s.await(ctx, r, done)
+	cause := s.await(ctx, r, done, timer.C)
 	if cause == nil || settled.Swap(true) {
 		<-done
 		return value, err
@@ -71,27 +104,29 @@ func watch[T any](
 	return none, s.err(r.op, r.key, objstore.ErrUnavailable, cause)
 }
 
-// await waits for done, or returns the reason to give up.
-func (s *Store) await(ctx context.Context, r request, done <-chan struct{}) error {
+// limitOf returns how long the work for a request may make no progress.
+func (s *Store) limitOf(r request) time.Duration {
 	limit := s.stallTimeout + time.Duration(r.bytes/slowestBytesPerSecond)*time.Second
 	if r.writes() {
 		limit += s.lockTimeout
 	}
-	timer := time.NewTimer(limit)
-	defer timer.Stop()
+	return limit
+}
+
+// await waits for done, or returns the reason to give up.
+func (s *Store) await(ctx context.Context, r request, done <-chan struct{}, stalled <-chan time.Time) error {
 	select {
 	case <-done:
 		return nil
-	case <-timer.C:
-		return fmt.Errorf("the disk of %s has not answered for %v", s.dir, limit)
+	case <-stalled:
+		return fmt.Errorf("the disk of %s has not answered for %v", s.dir, s.limitOf(r))
 	case <-ctx.Done():
 	}
 	if r.writes() {
-		timer.Reset(cancelGrace)
 		select {
 		case <-done:
 			return nil
-		case <-timer.C:
+		case <-time.After(cancelGrace):
 		}
 	}
 	return ctx.Err()

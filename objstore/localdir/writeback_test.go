@@ -44,7 +44,7 @@ func TestPieceThatIsNotWritten(t *testing.T) {
 		t.Fatal(err)
 	}
 	f.Close()
-	if err := writeBody(f, 0, make([]byte, 2*writeBytes)); err == nil {
+	if err := writeBody(t.Context(), f, 0, make([]byte, 2*writeBytes)); err == nil {
 		t.Fatal("a closed file was written")
 	}
 }

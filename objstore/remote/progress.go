@@ -8,6 +8,8 @@ import (
 	"net/http"
 	"sync"
 	"time"
+
+	"github.com/btrlog/btrlog/internal/base/timelimit"
 )
 
 // BodyTimeout limits the wait for the next bytes of a reply's body.
@@ -22,7 +24,8 @@ var ErrStalled = errors.New("the request made no progress")
 //
 // Until the headers arrive, each step has HeaderTimeout: to get a connection, to send the next
 // bytes of the body, and to begin the reply. Then each read of the body has BodyTimeout. The time
-// between two reads does not count, so a transfer may be as slow as its consumer.
+// between two reads does not count, so a transfer may be as slow as its consumer. An upload is
+// reported as objstore.Progress.
 type Watchful struct{ Base http.RoundTripper }
 
 // RoundTrip implements http.RoundTripper.
@@ -31,7 +34,7 @@ func (t Watchful) RoundTrip(req *http.Request) (*http.Response, error) {
 	sending := newWatchdog(HeaderTimeout, cancel)
 	req = req.WithContext(ctx)
 	if req.Body != nil && req.Body != http.NoBody {
-		req.Body = &watchedUpload{ReadCloser: req.Body, dog: sending}
+		req.Body = &watchedUpload{Closer: req.Body, body: timelimit.Metered(ctx, req.Body), dog: sending}
 	}
 	resp, err := t.Base.RoundTrip(req)
 	sending.dismiss()
@@ -90,12 +93,13 @@ func (w *watchdog) dismiss() {
 
 // watchedUpload counts each read as progress, because the transport has then sent the bytes before.
 type watchedUpload struct {
-	io.ReadCloser
-	dog *watchdog
+	io.Closer
+	body io.Reader
+	dog  *watchdog
 }
 
 func (u *watchedUpload) Read(p []byte) (int, error) {
-	n, err := u.ReadCloser.Read(p)
+	n, err := u.body.Read(p)
 	u.dog.feed()
 	return n, err
 }

@@ -30,7 +30,7 @@ const (
 // It uses HTTP/1.1, because many connections give more throughput than one shared HTTP/2
 // connection.
 func NewTransport() *http.Transport {
-	d := &net.Dialer{Timeout: DialTimeout, KeepAlive: 30 * time.Second}
+	d := &net.Dialer{Timeout: DialTimeout, KeepAlive: 30 * time.Second, Control: LimitUnsent}
 	return &http.Transport{
 		Proxy:                 http.ProxyFromEnvironment,
 		DialContext:           d.DialContext,

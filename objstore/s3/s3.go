@@ -8,6 +8,7 @@
 // BtrLog requires PutObject to enforce If-None-Match: * and If-Match. Some servers accept these
 // headers but ignore them. Every log node runs objstore.Probe at start-up to reject such servers.
 // Some versions of Ceph accept an ETag in If-Match only without its quotes; the store detects that.
+// NetApp ONTAP leaves the quotes off in listings only; the store adds them.
 //
 // Every upload carries Content-MD5, so the server refuses a body that changed on its way.
 //
@@ -75,11 +76,12 @@ const readAttempts = 3
 const renewEarly = 4 * time.Minute
 
 type store struct {
-	client *s3.Client
-	bucket string
-	prefix string // with a slash at its end, or empty
-	name   string
-	quotes atomic.Int32 // how the server wants an ETag in If-Match
+	client      *s3.Client
+	bucket      string
+	prefix      string // with a slash at its end, or empty
+	name        string
+	quotes      atomic.Int32 // how the server wants an ETag in If-Match
+	bareHeaders atomic.Bool  // the server sends ETags without quotes in its headers
 }
 
 func open(ctx context.Context, u *url.URL) (_ objstore.Store, err error) {
@@ -123,6 +125,7 @@ func New(ctx context.Context, o Options) (objstore.Store, error) {
 	// Use the SDK's own client type, because it supports AWS_CA_BUNDLE.
 	client := awshttp.NewBuildableClient().WithTimeout(0).WithDialerOptions(func(d *net.Dialer) {
 		d.Timeout, d.KeepAlive = remote.DialTimeout, 30*time.Second
+		d.Control = remote.LimitUnsent
 	}).WithTransportOptions(func(t *http.Transport) {
 		t.MaxIdleConnsPerHost, t.MaxConnsPerHost, t.MaxIdleConns, t.IdleConnTimeout =
 			remote.Connections, remote.Connections, remote.Connections, remote.IdleTimeout
@@ -232,7 +235,7 @@ func (s *store) put(
 		r, _ := replyOf(err)
 		return objstore.Info{}, r.Status, s.err(ctx, "put", key, err, in.IfMatch != nil, sent.Load())
 	}
-	return objstore.Info{Key: key, Size: int64(len(body)), ETag: aws.ToString(out.ETag)}, 0, nil
+	return objstore.Info{Key: key, Size: int64(len(body)), ETag: s.headerETag(out.ETag)}, 0, nil
 }
 
 // The values of store.quotes. The first replacement that succeeds decides.
@@ -290,7 +293,7 @@ func (s *store) Get(ctx context.Context, key string, r objstore.Range) (io.ReadC
 	info := objstore.Info{
 		Key:      key,
 		Size:     aws.ToInt64(out.ContentLength),
-		ETag:     aws.ToString(out.ETag),
+		ETag:     s.headerETag(out.ETag),
 		Modified: aws.ToTime(out.LastModified),
 		Metadata: metadata(out.Metadata),
 	}
@@ -334,7 +337,7 @@ func (s *store) Head(ctx context.Context, key string) (objstore.Info, error) {
 	return objstore.Info{
 		Key:      key,
 		Size:     aws.ToInt64(out.ContentLength),
-		ETag:     aws.ToString(out.ETag),
+		ETag:     s.headerETag(out.ETag),
 		Modified: aws.ToTime(out.LastModified),
 		Metadata: metadata(out.Metadata),
 	}, nil
@@ -410,7 +413,7 @@ func (s *store) List(ctx context.Context, prefix, startAfter string, limit int) 
 		page.Objects = append(page.Objects, objstore.Info{
 			Key:      key,
 			Size:     aws.ToInt64(o.Size),
-			ETag:     aws.ToString(o.ETag),
+			ETag:     s.listedETag(o.ETag),
 			Modified: aws.ToTime(o.LastModified),
 		})
 	}

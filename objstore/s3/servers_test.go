@@ -47,8 +47,13 @@ func TestServerThatWantsBareETags(t *testing.T) {
 		}
 		return 0, ""
 	})
-	if err := objstore.Probe(t.Context(), mustNew(t, o), "probe"); err != nil || quoted.Load() != 1 {
-		t.Fatalf("%d requests had quotes: %v", quoted.Load(), err)
+	// The self-test's first replacements run at once, so each of them tries the quotes.
+	probed := mustNew(t, o)
+	first := objstore.Probe(t.Context(), probed, "probe")
+	learning := quoted.Swap(0)
+	err := errors.Join(first, objstore.Probe(t.Context(), probed, "probe"))
+	if err != nil || learning == 0 || quoted.Load() != 0 {
+		t.Fatalf("%d requests had quotes at first, and %d later: %v", learning, quoted.Load(), err)
 	}
 	// A client runs no self-test, and its first replacement may lose a race.
 	s := mustNew(t, o)

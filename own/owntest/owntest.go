@@ -261,12 +261,8 @@ func newKeyRing(w *world) {
 		}
 		source, err := own.Copy(ctx, from, log.Name, to, name, options)
 		cluster.Must(w.T, err)
-		remove := func(ctx context.Context, _ string) error { return from.DeleteUnchanged(ctx, source.Info) }
-		cluster.Must(w.T, own.Delete(ctx, from, log.Name, remove))
-		for _, f := range options.Formats {
-			_, err := source.Objects(f.Folder).Sweep(ctx, "", nil)
-			cluster.Must(w.T, err)
-		}
+		_, err = own.DeleteLog(ctx, from, source.Info, btrlog.Terms{Unchanged: true}, options.Formats...)
+		cluster.Must(w.T, err)
 	}
 	w.start()
 	w.wantAll()

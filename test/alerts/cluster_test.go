@@ -38,6 +38,7 @@ type cluster struct {
 	flags    []string
 	nodes    []*node
 	gateways []gateway
+	mirror   *process.Process
 	bucket   string // the object store's directory
 	store    *faulty.Store
 	storeURL string

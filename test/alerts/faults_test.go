@@ -45,8 +45,12 @@ var scenarios = []scenario{
 		{abandonHold, []string{"BtrlogHoldStuck"}},
 		{crashRepeatedly, []string{"BtrlogNodeRestarting"}},
 	}},
-	{name: "slow-disk", zones: "a", prepare: addMirror, steps: []step{
-		{failMirror, []string{"BtrlogMirrorBehind", "BtrlogMirrorCopyBroken", "BtrlogWritableInBothRegions"}},
+	{name: "mirror", prepare: addMirror, steps: []step{
+		{killMirror, []string{"BtrlogMirrorStopped"}},
+		{worsenReport, []string{"BtrlogMirrorBehind", "BtrlogMirrorCopyBroken", "BtrlogWritableInBothRegions"}},
+		{retireMirror, []string{"BtrlogCopyUnfollowed"}},
+	}},
+	{name: "slow-disk", zones: "a", steps: []step{
 		{delayWrites(300 * time.Millisecond), []string{"BtrlogAppendSlow"}},
 	}},
 	{name: "hung-disk", zones: "a", steps: []step{
@@ -315,7 +319,12 @@ func addBrokenDisk(c *cluster) {
 
 func abandonHold(c *cluster) {
 	must(c.t, c.client.SetHold(c.t.Context(), "steady", btrlog.Hold{Name: "export", From: 1, StuckAfter: time.Second}))
-	// Without a viewer, a calm cluster is surveyed only every ten minutes.
+	keepViewing(c)
+}
+
+// keepViewing acts as an open dashboard. Without one, a calm cluster is surveyed only every ten
+// minutes.
+func keepViewing(c *cluster) {
 	viewer, url := http.Client{Timeout: 5 * time.Second}, "http://"+c.nodes[0].Address+"/btrlog/v1/assessment?viewer"
 	c.every(time.Second, func(context.Context) {
 		if reply, err := viewer.Get(url); err == nil { // later faults stop the node

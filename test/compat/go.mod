@@ -5,7 +5,7 @@ go 1.26.0
 replace github.com/btrlog/btrlog => ../..
 
 require (
-	github.com/btrlog/btrlog v0.0.0-20261230174820-fe96bd954df1
+	github.com/btrlog/btrlog v0.0.0-20270101133821-6d93993b1b32
 	golang.org/x/exp v0.0.0-20261211212107-2c960c75c82f
 )
 

@@ -4,6 +4,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 )
@@ -42,7 +43,9 @@ func buildWithHead(t *testing.T, module string) int {
 		}
 		return string(out)
 	}
-	goCommand("mod", "edit", "-replace", modulePath+"="+head.src)
+	// The version is part of the keys of Go's cache, so the present pin saves a compilation.
+	pin := regexp.MustCompile(modulePath + ` (v\S+)`).FindStringSubmatch(readFile(t, head.src, "cmd/btrlog/go.mod"))[1]
+	goCommand("mod", "edit", "-require", modulePath+"@"+pin, "-replace", modulePath+"="+head.src)
 	const ifLibrary = `{{if and .GoFiles (ne .Name "main")}}{{.ImportPath}}{{end}}`
 	libraries := goCommand("list", "-e", "-find", "-f", ifLibrary, "./...")
 	var importable []string

@@ -7,11 +7,15 @@ import (
 	"go/parser"
 	"go/token"
 	"go/types"
+	"io"
+	"os"
+	"os/exec"
 	"path"
 	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 )
 
@@ -75,7 +79,25 @@ type loader struct {
 
 func newLoader(src string) *loader {
 	files := token.NewFileSet()
-	return &loader{src, files, importer.ForCompiler(files, "gc", nil), map[string]*types.Package{}}
+	return &loader{src, files, importer.ForCompiler(files, "gc", openCompiled), map[string]*types.Package{}}
+}
+
+// compiledFiles caches the paths of openCompiled, by import path.
+var compiledFiles sync.Map
+
+// openCompiled asks Go for a package of its standard library. A test that was built with -trimpath
+// does not know where that library is.
+func openCompiled(importPath string) (io.ReadCloser, error) {
+	file, known := compiledFiles.Load(importPath)
+	if !known {
+		listed, err := exec.Command("go", "list", "-export", "-f", "{{.Export}}", importPath).Output()
+		if err != nil {
+			return nil, err
+		}
+		file = strings.TrimSpace(string(listed))
+		compiledFiles.Store(importPath, file)
+	}
+	return os.Open(file.(string))
 }
 
 func thirdParty(importPath string) bool {

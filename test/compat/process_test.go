@@ -100,7 +100,7 @@ func (s *shell) prints(want, program, line string) {
 type daemon struct {
 	*process.Process
 	t     *testing.T
-	input io.Writer
+	input io.WriteCloser
 }
 
 func (s *shell) start(program, line string) *daemon {

@@ -2,6 +2,7 @@ package compat
 
 import (
 	"fmt"
+	"io"
 	"maps"
 	"math/rand/v2"
 	"os"
@@ -229,6 +230,30 @@ func TestMixedVersions(t *testing.T) {
 		}
 		judge(t, old, "mixed", differences)
 	})
+}
+
+// A discard displaces the writer before it ends it, and the last release knows nothing of that.
+func TestADiscardEndsAWriterOfTheLastRelease(t *testing.T) {
+	t.Parallel()
+	old := releases[len(releases)-1]
+	l := newLogs(t)
+	l.up(head, "")
+	l.create(old, "", "shared")
+	l.add(old, 5, "shared")
+	writer := l.start(old.btrlog, "log append shared")
+	writer.send("stray\n")
+	wait.For(t, "the stray record", func() bool {
+		return strings.HasSuffix(l.try("", old.btrlog, "log cat --lines shared").stdout, "stray\n")
+	})
+
+	l.run(head.btrlog, "log discard --from 6 --yes shared")
+	_, _ = io.WriteString(writer.input, "too late\n") // the writer may have noticed its end already
+	_ = writer.input.Close()
+	if writer.Wait() == nil {
+		t.Fatal("the writer has outlived the discard")
+	}
+	l.feed("next\n", old.btrlog, "log append shared")
+	l.prints("next\n", old.btrlog, "log cat --lines --from 7 shared")
 }
 
 // speakTogether reports whether two programs claim a common version of the wire protocol.

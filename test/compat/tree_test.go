@@ -40,7 +40,7 @@ func buildTrees() error {
 		return err
 	}
 	head = &tree{name: "this checkout", src: root}
-	if head.btrlog, err = build.Binary(build.Options{Tags: build.NoClouds}); err != nil {
+	if head.btrlog, err = build.Binary(build.Options{Tags: build.Volumes}); err != nil {
 		return err
 	}
 	list, err := build.Releases()
@@ -60,6 +60,9 @@ func buildTrees() error {
 // program builds testdata/NAME against one of the tree's modules.
 func (tr *tree) program(t *testing.T, module, name string) string {
 	t.Helper()
+	if module == "." {
+		module = "cmd/btrlog" // it has the same client, and has compiled it already
+	}
 	return build.Must(t, build.Options{Tags: build.NoClouds, Source: tr.src, Module: module,
 		Target: filepath.Join(head.src, "test/compat/testdata", name, "main.go")})
 }

@@ -231,3 +231,23 @@ func TestRecipeToReplaceALeakedKey(t *testing.T) {
 	}
 	o.refused("btrlog log info orders", "not found")
 }
+
+func TestRecipesToTryADeletionAndToPreventIt(t *testing.T) {
+	o := newOperator(t, "1s")
+	plan := o.run(recipe.Take(t, "docs/DELETING.md", "log trim --dry-run", "orders", "shop"))
+	for _, want := range []string{"would trim LSN 1..50 of log shop", "would delete log shop"} {
+		if !strings.Contains(plan, want) {
+			t.Errorf("the dry runs do not say %q:\n%s", want, plan)
+		}
+	}
+	if got := o.run("btrlog log cat --lines shop"); got != o.run("seq 100") {
+		t.Errorf("after the dry runs, the log has %q", got)
+	}
+
+	steps := strings.Split(recipe.Take(t, "docs/DELETING.md", "log protect --remove"), "\n")
+	o.run(steps[0])
+	o.refused("btrlog log delete --yes orders", "protect")
+	o.works("n1 n2 n3")
+	o.run(steps[1])
+	o.run("btrlog log delete --yes orders")
+}

@@ -86,7 +86,7 @@ func TestTakeoverOnFullNodes(t *testing.T) {
 	t.Logf("%v", err)
 	watcher, refused := c.Reader(client, "orders"), time.Now()
 	wait.For(t, "refused retransmissions to count as activity", func() bool {
-		return time.Since(refused) > quiet && silenceOf(t, watcher) < quiet/4
+		return time.Since(refused) > cluster.Quiet && cluster.SilenceOf(t, watcher) < cluster.Quiet/4
 	})
 	// A second takeover, with an ordinary tail of nothing to repair.
 	if w, err = c.Client().OpenWriter(t.Context(), "orders", btrlog.WriterOptions{}); err != nil {

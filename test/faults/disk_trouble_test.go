@@ -307,6 +307,78 @@ func TestRestartBesideAHungDisk(t *testing.T) {
 	cluster.Fill(t, d.writers[0], 10)
 }
 
+// A log without a spare goes on naming a node that has failed, and a node that it does not name is
+// of no concern to it.
+func TestOnlyTheMembersOfItsLogsDecideOnAHungDisk(t *testing.T) {
+	d, fs := newTroubledDisks(t)
+	d.Start("n4")
+	d.Stop("n4")
+	fs.hang(t, d.b)
+	cluster.Fill(t, d.writers[1], 1)
+	d.awaitProblem(report.DiskHung, d.b)
+	_ = d.Nodes["n1"].Close() // it names the hung disk
+	delete(d.Nodes, "n1")
+
+	d.Stop("n3")
+	_, err := d.Catalog().UpdateNode(t.Context(), "n3", func(r *meta.NodeRecord) error {
+		r.Failed = true
+		return nil
+	})
+	cluster.Must(t, err)
+	n, err := node.Start(t.Context(), d.NodeConfig("n1"))
+	if err == nil {
+		t.Fatal("n1 gave up its copies although its logs name the failed n3;", n.Close())
+	}
+	if !strings.Contains(err.Error(), "node n3") {
+		t.Fatalf("the refusal must name n3: %v", err)
+	}
+
+	d.Start("n3")
+	d.Start("n1")
+	d.awaitRepair(d.logs[1], 11)
+}
+
+func TestALogWithOneCopyKeepsOnlyItsOwnDisk(t *testing.T) {
+	for _, onHungDisk := range []bool{false, true} {
+		t.Run(fmt.Sprint("on the hung disk: ", onHungDisk), func(t *testing.T) {
+			d, fs := newTroubledDisks(t)
+			only := d.singleCopy(onHungDisk)
+			fs.hang(t, d.b)
+			cluster.Fill(t, d.writers[1], 1)
+			d.awaitProblem(report.DiskHung, d.b)
+			_ = d.Nodes["n1"].Close() // it names the hung disk
+			delete(d.Nodes, "n1")
+
+			if !onHungDisk {
+				d.Start("n1")
+				cluster.Check(t, d.Reader(d.client, only), 1, 10)
+				return
+			}
+			n, err := node.Start(t.Context(), d.NodeConfig("n1"))
+			if err == nil {
+				t.Fatal("n1 gave up the only copy of a log;", n.Close())
+			}
+			if !strings.Contains(err.Error(), "log "+only+" has too few other nodes") {
+				t.Fatalf("the refusal must name the log: %v", err)
+			}
+		})
+	}
+}
+
+// singleCopy returns a log with ten records that only n1 has, on its first or second disk.
+func (d *disks) singleCopy(onSecondDisk bool) string {
+	for i := 0; ; i++ {
+		log := fmt.Sprint("single", i)
+		d.Create(d.client, log, btrlog.LogOptions{Replicas: 1, Nodes: []string{"n1"}, FlushAge: -time.Second})
+		w := d.Writer(d.client, log)
+		cluster.Fill(d.T, w, 10)
+		if _, shard := d.state(log); (shard == 1) == onSecondDisk {
+			return log
+		}
+		cluster.Must(d.T, d.client.Delete(d.T.Context(), log))
+	}
+}
+
 func TestIdleDiskThatVanishesIsNoticed(t *testing.T) {
 	d, _ := newTroubledDisks(t)
 	cluster.Must(t, os.Rename(d.b, d.b+".away"))

@@ -31,39 +31,40 @@ type outage struct {
 // eachOutage runs a test with a store that is down, one that hangs and one that is read-only. The
 // test gets a writer on n1, n2 and n3, whose client has that store.
 func eachOutage(t *testing.T, test func(*testing.T, *cluster.Cluster, *outage, *btrlog.Writer)) {
-	t.Parallel()
 	const writes = faulty.PutAlways | faulty.PutIfAbsent | faulty.PutIfMatch
 	for _, kind := range []string{"down", "hanging", "read-only"} {
 		t.Run(kind, func(t *testing.T) {
-			t.Parallel()
-			c := cluster.New(t, "n1", "n2", "n3", "n4")
-			o := &outage{over: make(chan struct{})}
-			o.writes.Store(1 << 30)
-			o.Store = faulty.New(c.Store, faulty.Config{Delay: func(ctx context.Context, op faulty.Op, _ string) error {
-				if op&writes != 0 && o.writes.Add(-1) == -1 {
-					switch kind {
-					case "down":
-						o.Add(faulty.Rule{Fault: faulty.Unavailable})
-					case "read-only":
-						o.Add(faulty.Rule{Ops: writes, Fault: faulty.Denied})
+			cluster.Simulate(t, func(t *testing.T) {
+				c := cluster.New(t, "n1", "n2", "n3", "n4")
+				o := &outage{over: make(chan struct{})}
+				o.writes.Store(1 << 30)
+				delay := func(ctx context.Context, op faulty.Op, _ string) error {
+					if op&writes != 0 && o.writes.Add(-1) == -1 {
+						switch kind {
+						case "down":
+							o.Add(faulty.Rule{Fault: faulty.Unavailable})
+						case "read-only":
+							o.Add(faulty.Rule{Ops: writes, Fault: faulty.Denied})
+						}
+						o.began.Store(true)
 					}
-					o.began.Store(true)
-				}
-				if kind == "hanging" && o.began.Load() {
-					select {
-					case <-o.over:
-					case <-ctx.Done():
+					if kind == "hanging" && o.began.Load() {
+						select {
+						case <-o.over:
+						case <-ctx.Done():
+						}
 					}
+					return ctx.Err()
 				}
-				return ctx.Err()
-			}})
-			client := c.Client(func(cfg *btrlog.Config) { cfg.Store = o })
-			info := c.Create(client, "log", btrlog.LogOptions{Nodes: []string{"n1", "n2", "n3"}})
-			o.client = client
-			o.log = protocol.LogID(info.ID)
-			w := c.Writer(client, "log")
-			cluster.Fill(t, w, 3)
-			test(t, c, o, w)
+				o.Store = faulty.New(c.Store, faulty.Config{Delay: delay})
+				client := c.Client(func(cfg *btrlog.Config) { cfg.Store = o })
+				info := c.Create(client, "log", btrlog.LogOptions{Nodes: []string{"n1", "n2", "n3"}})
+				o.client = client
+				o.log = protocol.LogID(info.ID)
+				w := c.Writer(client, "log")
+				cluster.Fill(t, w, 3)
+				test(t, c, o, w)
+			})
 		})
 	}
 }
@@ -162,37 +163,38 @@ func TestDisplacedWriterNamesTheStore(t *testing.T) {
 
 // The client reaches the store, but the nodes do not, so they cannot promise the move's epoch.
 func TestMoveThatTheNodesCannotConfirm(t *testing.T) {
-	t.Parallel()
-	c := cluster.New(t)
-	var down atomic.Bool
-	var missed atomic.Int64
-	store := faulty.New(c.NodeStore, faulty.Config{Delay: func(_ context.Context, _ faulty.Op, key string) error {
-		if !down.Load() {
-			return nil
+	cluster.Simulate(t, func(t *testing.T) {
+		c := cluster.New(t)
+		var down atomic.Bool
+		var missed atomic.Int64
+		store := faulty.New(c.NodeStore, faulty.Config{Delay: func(_ context.Context, _ faulty.Op, key string) error {
+			if !down.Load() {
+				return nil
+			}
+			if key == "logs/log.json" {
+				missed.Add(1)
+			}
+			return errors.New("test: down")
+		}})
+		c.Configure = func(cfg *node.Config) { cfg.Store = store }
+		for _, name := range []string{"n1", "n2", "n3", "n4"} {
+			c.Start(name)
 		}
-		if key == "logs/log.json" {
-			missed.Add(1)
-		}
-		return errors.New("test: down")
-	}})
-	c.Configure = func(cfg *node.Config) { cfg.Store = store }
-	for _, name := range []string{"n1", "n2", "n3", "n4"} {
-		c.Start(name)
-	}
-	client := c.Client()
-	c.Create(client, "log", btrlog.LogOptions{Nodes: []string{"n1", "n2", "n3"}})
-	w := c.Writer(client, "log")
-	cluster.Fill(t, w, 3)
-	down.Store(true)
-	moved := make(chan error, 1)
-	go func() {
-		moved <- w.Reopen(cluster.Patient(t), btrlog.ReopenOptions{Replace: map[string]string{"n1": "n4"}})
-	}()
-	wait.For(t, "the nodes look for the move's epoch", func() bool { return missed.Load() > 0 })
-	cluster.Fill(t, w, 20)
-	stop := writeOn(t, w)
-	down.Store(false)
-	cluster.Must(t, <-moved)
-	stop()
-	goesOn(t, c, w)
+		client := c.Client()
+		c.Create(client, "log", btrlog.LogOptions{Nodes: []string{"n1", "n2", "n3"}})
+		w := c.Writer(client, "log")
+		cluster.Fill(t, w, 3)
+		down.Store(true)
+		moved := make(chan error, 1)
+		go func() {
+			moved <- w.Reopen(cluster.Patient(t), btrlog.ReopenOptions{Replace: map[string]string{"n1": "n4"}})
+		}()
+		wait.For(t, "the nodes look for the move's epoch", func() bool { return missed.Load() > 0 })
+		cluster.Fill(t, w, 20)
+		stop := writeOn(t, w)
+		down.Store(false)
+		cluster.Must(t, <-moved)
+		stop()
+		goesOn(t, c, w)
+	})
 }

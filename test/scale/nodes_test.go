@@ -194,6 +194,42 @@ func TestAFullClusterRefusesNewLogs(t *testing.T) {
 	wait.For(t, "room for a new log", func() bool { return create() == nil })
 }
 
+func TestLogsThatHaveMovedAwayLeaveRoom(t *testing.T) {
+	t.Parallel()
+	c := cluster.NewPlain(t, func(cfg *node.Config) {
+		cluster.OneShard(cfg)
+		cfg.MaxLogs = 1
+		cfg.CollectEvery = 100 * time.Millisecond
+		cfg.PeerInterval = 100 * time.Millisecond
+	}, "n1", "n2")
+	awaitLimit := func(want bool) {
+		wait.For(t, fmt.Sprint("n1 being at its limit is ", want), func() bool {
+			for n, err := range c.Catalog().Nodes(t.Context()) {
+				if err == nil && n.Record.ID == "n1" {
+					return n.Record.AtLimit == want
+				}
+			}
+			return false
+		})
+	}
+	client := c.Client()
+	c.Create(client, "orders", btrlog.LogOptions{Replicas: 1, Nodes: []string{"n1"}})
+	w := c.Writer(client, "orders")
+	moveTo := func(name string) {
+		cluster.Must(t, w.Reopen(cluster.Patient(t), btrlog.ReopenOptions{Nodes: []string{name}}))
+	}
+	awaitLimit(true)
+	moveTo("n2")
+	awaitLimit(false)
+
+	c.Stop("n1") // it finds the log's state at its start
+	c.Start("n1")
+	moveTo("n1")
+	awaitLimit(true)
+	moveTo("n2")
+	awaitLimit(false)
+}
+
 func TestALargeClusterWatchesNeighbours(t *testing.T) {
 	t.Parallel()
 	const nodes, logs = 18, 54

@@ -10,6 +10,7 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"sync"
@@ -202,8 +203,9 @@ func TestTenantsAreApart(t *testing.T) {
 		}
 		return promises >= 4
 	})
-	const want = "create open install take-over install trim take-over delete"
-	if got := strings.Join(actions, " "); got != want {
+	// If the writer takes its log back from the deletion's fence, the deletion fences it again.
+	const want = "^create open install take-over install trim maintain( take-over| install| maintain)* delete"
+	if got := strings.Join(actions, " "); !regexp.MustCompile(want).MatchString(got) {
 		t.Errorf("the audit log shows %q, want %q", got, want)
 	}
 }

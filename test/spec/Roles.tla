@@ -1,8 +1,8 @@
 ------------------------------- MODULE Roles -------------------------------
 (***************************************************************************)
-(* The roles of one log in two regions: the mirror, switch, promote and    *)
-(* rejoin. docs/INVARIANTS.md defines the rules MR1 to MR15, and README.md *)
-(* lists the omissions.                                                    *)
+(* The roles of one log in two regions: the mirror, switch, cancel,        *)
+(* promote and rejoin. docs/INVARIANTS.md defines the rules MR1 to MR15    *)
+(* and MR20, and README.md lists the omissions.                            *)
 (*                                                                         *)
 (* Each action reads or changes one side only. A process may stop between  *)
 (* any two actions, or wait there for as long as it likes, which also      *)
@@ -17,8 +17,9 @@ EXTENDS Integers, Sequences, FiniteSets, TLC
 
 CONSTANTS
   Process,        \* the processes that run at the same time, interchangeable
-  Commands,       \* what they may run: "mirror", "switch", "promote" and "rejoin"
+  Commands,       \* what they may run: "mirror", "switch", "cancel", "promote" and "rejoin"
   MaxTerm, MaxRecords, MaxPromotions,
+  SealedStep,     \* by how much a promotion raises the term of a sealed log; see README.md
   Mutant          \* the name of the rule to break, or "none"
 
 VARIABLES
@@ -57,6 +58,9 @@ AfterSkip(l, r) == [tail |-> r.next - 1, records |-> Through(l, r.shared)]
 \* The role of a side that takes over the term of another. MR9: it takes over `next` too.
 Under(kind, leader, old) ==
   [kind |-> kind, term |-> leader.term, shared |-> 0, next |-> IF M("MR9") THEN old.next ELSE leader.next]
+
+\* The first step of a cancellation is done, and the second is not.
+Closed(old, new) == old.kind = "sealed" /\ new.kind = "copy" /\ new.term = old.term + 1
 
 Init ==
   /\ role = [s \in Side |-> [kind |-> IF s = "A" THEN "writable" ELSE "copy", term |-> 1, shared |-> 0, next |-> 1]]
@@ -161,13 +165,16 @@ MirrorReadTail(p) ==
   /\ proc' = [proc EXCEPT ![p].step = "mirror target", ![p].tail = log[Far(p)].tail]
   /\ UNCHANGED <<role, opener, holder, log, file, acked, promoted>>
 
-\* MR4: the mirror appends only to a copy, and only in its source's term.
+\* MR4: the mirror appends only to a copy, and only in its source's term. A copy that has that term
+\* keeps its role.
 MirrorAdoptTerm(p) ==
   /\ Step(p, "mirror target")
   /\ role[At(p)].kind = "copy" \/ (M("MR4") /\ role[At(p)].kind = "sealed")
   /\ role[At(p)].term <= proc[p].theirs.term
   /\ role[At(p)].term < proc[p].theirs.term => log[At(p)].tail <= proc[p].theirs.shared
-  /\ SetRole(p, Under("copy", proc[p].theirs, role[At(p)]))
+  /\ IF role[At(p)].kind = "copy" /\ role[At(p)].term = proc[p].theirs.term
+       THEN UNCHANGED role
+       ELSE SetRole(p, Under("copy", proc[p].theirs, role[At(p)]))
   /\ Goto(p, "mirror raise")
   /\ UNCHANGED <<opener, holder, log, file, acked, promoted>>
 
@@ -226,6 +233,19 @@ SwitchResume(p) ==
      /\ IF target.kind = "copy" THEN target.term < old.term ELSE target.term = old.term
      /\ proc' = [proc EXCEPT ![p].step = "switch raise", ![p].mine = old]
      /\ UNCHANGED <<role, opener, holder, log, file, acked, promoted>>
+
+\* MR20: a repeated switch seals again above a closed copy, so that a cancellation which is only
+\* frozen cannot open the old home.
+SwitchOverrule(p) ==
+  LET old    == role[At(p)]
+      sealed == [old EXCEPT !.term = proc[p].theirs.term + 1]
+  IN /\ Step(p, "switch source")
+     /\ Closed(old, proc[p].theirs)
+     /\ sealed.term <= MaxTerm
+     /\ IF M("MR20overrule")
+          THEN UNCHANGED role /\ proc' = [proc EXCEPT ![p].step = "switch raise", ![p].mine = old]
+          ELSE SetRole(p, sealed) /\ proc' = [proc EXCEPT ![p].step = "switch raise", ![p].mine = sealed]
+     /\ UNCHANGED <<opener, holder, log, file, acked, promoted>>
 
 SwitchRaiseSource(p) ==
   /\ Step(p, "switch raise")
@@ -290,6 +310,61 @@ SwitchDemote(p) ==
   /\ UNCHANGED <<log, file, acked, promoted>>
 
 -----------------------------------------------------------------------------
+(* A cancellation. It closes the new home, and then promotes the old one without a skip. *)
+
+CancelReadSource(p, s) ==
+  /\ Starts(p, "cancel")
+  /\ role[s].kind = "sealed"
+  /\ role[s].term < MaxTerm
+  /\ proc' = [proc EXCEPT ![p].step = "cancel close", ![p].at = Other(s), ![p].theirs = role[s]]
+  /\ UNCHANGED <<role, opener, holder, log, file, acked, promoted>>
+
+SkipsNothing(r) == r.kind = "promoting" /\ r.next = r.shared + 1
+
+\* MR20: a new home that has never admitted a writer becomes a copy in a term above the seal's. This
+\* fences nobody.
+CancelClose(p) ==
+  LET old    == role[At(p)]
+      seal   == proc[p].theirs
+      copy   == IF old.kind = "copy" THEN old ELSE Under("copy", seal, old)
+      closed == [copy EXCEPT !.term = IF M("MR20term") THEN seal.term - 1 ELSE seal.term + 1]
+  IN /\ Step(p, "cancel close")
+     /\ \/ old.kind = "copy" /\ old.term < seal.term
+        \/ Closed(seal, old)
+        \/ SkipsNothing(old) /\ old.term = seal.term
+        \/ M("MR20open") /\ old.kind = "writable" /\ old.term = seal.term
+     /\ IF M("MR20") THEN UNCHANGED role ELSE SetRole(p, closed)
+     /\ proc' = [proc EXCEPT ![p] = Turn(@, "cancel raise")]
+     /\ UNCHANGED <<opener, holder, log, file, acked, promoted>>
+
+CancelRaise(p) ==
+  /\ Step(p, "cancel raise")
+  /\ Raise(p, At(p), proc[p].mine.term)
+  /\ Goto(p, "cancel fence")
+
+CancelFence(p) ==
+  /\ Step(p, "cancel fence")
+  /\ Fence(p, At(p))
+  /\ proc' = [proc EXCEPT ![p].step = "cancel decide", ![p].tail = log[At(p)].tail]
+
+\* MR20: the old home takes the closed copy's term. PromoteSkip and PromoteOpen do the rest.
+CancelDecide(p) ==
+  LET new == [kind |-> "promoting", term |-> proc[p].mine.term + 1, shared |-> proc[p].tail, next |-> proc[p].tail + 1]
+  IN /\ Step(p, "cancel decide")
+     /\ Unchanged(p)
+     /\ opener[At(p)] = p
+     /\ SetRole(p, new)
+     /\ proc' = [proc EXCEPT ![p].step = "promote skip", ![p].mine = new, ![p].tail = 0]
+     /\ UNCHANGED <<opener, holder, log, file, acked, promoted>>
+
+\* The code also wants the other side to be a copy in this term.
+CancelResume(p, s) ==
+  /\ Starts(p, "cancel")
+  /\ SkipsNothing(role[s])
+  /\ proc' = [proc EXCEPT ![p].step = "promote skip", ![p].at = s, ![p].mine = role[s]]
+  /\ UNCHANGED <<role, opener, holder, log, file, acked, promoted>>
+
+-----------------------------------------------------------------------------
 (* A promotion of the side `at`. It reads nothing from the other side. *)
 
 PromoteRaise(p, s) ==
@@ -308,12 +383,18 @@ PromoteFence(p) ==
 \* A sealed log skips twice as far, because its copy may be promoted at the same time.
 SkipOf(kind) == IF kind = "sealed" THEN 2 * Skip ELSE Skip
 
+StepOf(kind) ==
+  CASE kind # "sealed"  -> 1
+    [] M("MR10term")    -> 0
+    [] M("MR20promote") -> 1
+    [] OTHER            -> SealedStep
+
 \* MR10 chooses the term and the next LSN. MR11: nobody has opened the log since the fence.
 PromoteDecide(p) ==
   LET old  == proc[p].mine
       skip == IF M("MR10") THEN Skip ELSE SkipOf(old.kind)
       new  == [kind   |-> "promoting",
-               term   |-> IF M("MR10term") /\ old.kind = "sealed" THEN old.term ELSE old.term + 1,
+               term   |-> old.term + StepOf(old.kind),
                shared |-> proc[p].tail,
                next   |-> Max(proc[p].tail + 1, old.next) + skip]
       note == [side |-> At(p), from |-> old.kind, term |-> new.term, records |-> log[At(p)].records]
@@ -430,19 +511,59 @@ Next ==
   \/ \E s \in Side : UserRaise(s) \/ UserFence(s) \/ UserCommit(s)
   \/ \E p \in Process, s \in Side :
        \/ MirrorReadRole(p, s) \/ SwitchReadTarget(p, s) \/ RejoinReadLeader(p, s)
-       \/ PromoteRaise(p, s) \/ PromoteResume(p, s)
+       \/ PromoteRaise(p, s) \/ PromoteResume(p, s) \/ CancelReadSource(p, s) \/ CancelResume(p, s)
   \/ \E p \in Process :
        \/ Stop(p)
        \/ MirrorReadTail(p) \/ MirrorAdoptTerm(p) \/ MirrorRaise(p) \/ MirrorFence(p) \/ MirrorAppend(p)
        \/ MirrorSeal(p)
-       \/ SwitchSeal(p) \/ SwitchResume(p) \/ SwitchRaiseSource(p) \/ SwitchFenceSource(p)
+       \/ SwitchSeal(p) \/ SwitchResume(p) \/ SwitchOverrule(p) \/ SwitchRaiseSource(p) \/ SwitchFenceSource(p)
        \/ SwitchRaiseTarget(p) \/ SwitchFenceTarget(p) \/ SwitchAppend(p)
        \/ SwitchDecide(p) \/ SwitchOpenTarget(p) \/ SwitchDemote(p)
+       \/ CancelClose(p) \/ CancelRaise(p) \/ CancelFence(p) \/ CancelDecide(p)
        \/ PromoteFence(p) \/ PromoteDecide(p) \/ PromoteSkip(p) \/ PromoteOpen(p)
        \/ RejoinSeal(p) \/ RejoinRaise(p) \/ RejoinFence(p) \/ RejoinSave(p)
        \/ RejoinDrop(p) \/ RejoinSeedAnew(p) \/ RejoinDemote(p)
 
 Spec == Init /\ [][Next]_vars
+
+-----------------------------------------------------------------------------
+(* The state of a pair, as pairs.Classify names it when it has both records and both ends. It     *)
+(* sees which LSNs have records, but not their values. Proof.tla has the note, which can only     *)
+(* turn "following" into "seeding" or "diverged".                                                 *)
+
+\* pairs.Surplus, for a copy.
+HasSurplus(s) ==
+  \E n \in LSNs(log[s]) :
+    \/ role[s].term < role[Other(s)].term /\ n > role[Other(s)].shared
+    \/ n \in Lost(log[Other(s)])
+
+\* The side s is the one to which records would flow.
+Cause(s) ==
+  LET from == role[Other(s)]
+      to   == role[s]
+  IN IF from.kind # "writable" THEN
+       IF to.kind = "writable" THEN "unrelated"
+       ELSE IF from.kind # "copy" THEN "unfinished"
+       ELSE IF to.kind # "copy" THEN "unrelated"
+       ELSE "homeless"
+     ELSE IF to.kind = "writable" THEN (IF to.term = from.term THEN "two-equal-homes" ELSE "two-homes")
+     ELSE IF to.kind = "promoting" THEN "unfinished"
+     ELSE IF to.term > from.term THEN "newer-home"
+     ELSE IF to.kind = "sealed" THEN (IF M("Classify") THEN "proved" ELSE "left-behind")
+     ELSE IF HasSurplus(s) THEN "given-up"
+     ELSE IF \E n \in LSNs(log[s]) : n > log[Other(s)].tail THEN "differs"
+     ELSE IF ~(Lost(log[s]) \subseteq Lost(log[Other(s)])) THEN "incomplete"
+     ELSE "proved"
+
+State(s) ==
+  LET cause == Cause(s)
+  IN CASE cause = "unrelated"                                       -> "home"
+       [] cause = "proved"                                          -> "following"
+       [] cause = "incomplete"                                      -> "seeding"
+       [] cause \in {"unfinished", "left-behind"}                   -> "moving"
+       [] cause \in {"two-homes", "two-equal-homes", "newer-home"}  -> "split"
+       [] cause \in {"given-up", "differs"}                         -> "diverged"
+       [] cause = "homeless"                                        -> "stray"
 
 -----------------------------------------------------------------------------
 (* The invariants. *)
@@ -455,10 +576,15 @@ OneWriter == promoted = <<>> => ~(CanCommit("A") /\ CanCommit("B"))
 SwitchKeepsAll ==
   promoted = <<>> => \A s \in Side : Writable(s) => log[s] = [tail |-> Cardinality(acked), records |-> acked]
 
-CopyIsPrefix ==
-  \A s \in Side : role[s].kind = "copy" =>
-    /\ log[s].tail <= log[Other(s)].tail
-    /\ log[s].records = Through(log[Other(s)], log[s].tail)
+IsPrefix(s) == log[s].tail <= log[Other(s)].tail /\ log[s].records = Through(log[Other(s)], log[s].tail)
+
+CopyIsPrefix == \A s \in Side : role[s].kind = "copy" => IsPrefix(s)
+
+FollowingIsPrefix == \A s \in Side : State(s) = "following" => IsPrefix(s) /\ ~CanCommit(s)
+
+\* Commands alone, however they race and die, never lead to these states.
+NoFalseAlarm ==
+  \A s \in Side : State(s) \notin {"diverged", "stray", "seeding"} /\ (State(s) = "split" => promoted # <<>>)
 
 UniqueLSN == \A q, r \in acked : q.lsn = r.lsn => q = r
 
@@ -468,7 +594,9 @@ TermsDiffer == Writable("A") /\ Writable("B") => role["A"].term # role["B"].term
 
 \* A copy that has not heard of the promotion of its sealed source cannot outrank it. Both orders of
 \* those two promotions leave the same records, so no rule could tell which was later.
-Unheard(earlier, later) == earlier.from = "sealed" /\ later.from = "copy" /\ later.term = earlier.term - 1
+Unheard(earlier, later) ==
+  /\ earlier.from = "sealed" /\ later.from = "copy"
+  /\ later.term \in {earlier.term - SealedStep, earlier.term - 1}   \* the second is a closed copy
 
 LaterWins ==
   \A i, k \in DOMAIN promoted : i < k => promoted[i].term < promoted[k].term \/ Unheard(promoted[i], promoted[k])
@@ -489,9 +617,11 @@ Skipped(promotions) == IF promotions = <<>> THEN 0 ELSE SkipOf(Head(promotions).
 
 SkipsOnce == \A s \in Side : log[s].tail <= Cardinality(acked) + Skipped(promoted)
 
-\* A side never falls back behind a promotion of its own, and a copy is never ahead of its source.
+\* A side never falls back behind a promotion of its own, and only a closed copy is ahead of its source.
 TermsRise ==
   /\ \A i \in DOMAIN promoted : role[promoted[i].side].term >= promoted[i].term
-  /\ \A s \in Side : role[s].kind = "copy" => role[Other(s)].kind # "copy" /\ role[Other(s)].term >= role[s].term
+  /\ \A s \in Side : role[s].kind = "copy" =>
+       /\ role[Other(s)].kind # "copy"
+       /\ role[Other(s)].term >= role[s].term \/ Closed(role[Other(s)], role[s])
 
 =============================================================================

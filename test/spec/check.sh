@@ -2,6 +2,7 @@
 # Checks the model with TLC: each world of a set to exhaustion, or each mutant until its invariant breaks.
 #   check.sh quick | long | larger | mutants [name …]
 #   check.sh roles/quick | roles/long | roles/mutants [name …]
+#   check.sh proof/quick | proof/mutants [name …]
 # TLC is the command that runs it, for example TLC='java -Xmx4g -cp /path/to/tla2tools.jar tlc2.TLC'.
 set -u
 cd "$(dirname "$0")" || exit 2
@@ -13,6 +14,7 @@ trap 'rm -rf "$tmp"' EXIT
 failed=0
 module=Safety.tla
 [[ $set_ != roles/* ]] || module=Roles.tla
+[[ $set_ != proof/* ]] || module=Proof.tla
 
 # run CFG [option …]: leaves TLC's output in $tmp/out.
 run() {
@@ -27,7 +29,7 @@ figures() {
 }
 
 case $set_ in
-quick | long | larger | roles/quick | roles/long)
+quick | long | larger | roles/quick | roles/long | proof/quick)
   : >"$tmp/taken"
   for cfg in "$set_"/*.cfg; do
     name=$(basename "$cfg" .cfg)
@@ -44,12 +46,12 @@ quick | long | larger | roles/quick | roles/long)
     # "<Action line …>: distinct:total" of TLC's last coverage report
     sed -nE 's/^<([A-Za-z]+) line .*>: ([0-9]+):([0-9]+).*/\1 \3/p' "$tmp/out" >>"$tmp/taken"
   done
-  if [ $# -eq 0 ] && [ "${set_#roles/}" = quick ]; then
+  if [ $# -eq 0 ] && [ "${set_#*/}" = quick ]; then
     never=$(awk '{ n[$1] += $2 } END { for (a in n) if (n[a] == 0 && a != "StrangerAppend") printf " %s", a }' "$tmp/taken")
     [ -s "$tmp/taken" ] && [ -z "$never" ] && echo "ok    every action was taken" || { failed=1; echo "FAIL  actions never taken:$never"; }
   fi
   ;;
-mutants | roles/mutants)
+mutants | roles/mutants | proof/mutants)
   total=0 killed=0
   while IFS=$'\t' read -r name world invariant what; do
     [[ $name == \#* || -z $name ]] && continue
@@ -72,6 +74,7 @@ mutants | roles/mutants)
 *)
   echo "usage: check.sh quick | long | larger | mutants [name …]" >&2
   echo "       check.sh roles/quick | roles/long | roles/mutants [name …]" >&2
+  echo "       check.sh proof/quick | proof/mutants [name …]" >&2
   exit 2
   ;;
 esac

@@ -44,15 +44,15 @@ func TestOneNodeWithABadPathToTheStore(t *testing.T) {
 	}
 }
 
-// The store's delay and the limit are a fifth of 2 s and of the default, unless the flag
-// -refuse-for asks for the full form. Either way, the start takes far longer than its limit.
+// The store's delay and the limit are a fifth of 2 s and of 10 s, unless the flag -refuse-for asks
+// for the full form. Either way, the start takes far longer than its limit.
 func TestStartOnASlowStore(t *testing.T) {
 	t.Parallel()
 	delay := 400 * time.Millisecond
-	startTimeout := 6 * time.Second
+	startTimeout := 2 * time.Second
 	if bucket.Full() {
 		delay = 2 * time.Second
-		startTimeout = 30 * time.Second
+		startTimeout = 10 * time.Second
 	}
 	s := bucket.NewSite(t, nil)
 	s.Run("", "log", "create", "orders")

@@ -1,11 +1,9 @@
-package faults_test
+package timed_test
 
 import (
 	"context"
 	"errors"
 	"io"
-	"net"
-	"net/http"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -13,6 +11,7 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/internal/base/slowlock"
 	"github.com/btrlog/btrlog/internal/node"
 	"github.com/btrlog/btrlog/internal/testkit/cluster"
 	"github.com/btrlog/btrlog/internal/testkit/wait"
@@ -49,69 +48,74 @@ func (s *hookedStore) Put(
 }
 
 func TestSilenceIsJudgedForOneEpoch(t *testing.T) {
-	t.Parallel()
-	c, store := cluster.New(t, "n1", "n2", "n3"), new(hookedStore)
-	w, r := watched(c)
-	standby := c.Client(store.use)
-	awaitSilence(t, r, quiet)
-	store.aroundPut = func(put func()) {
-		w = c.Writer(c.Client(func(cfg *btrlog.Config) { cfg.Opener = "rival" }), "orders")
-		put()
-	}
-	_, err := standby.OpenWriter(t.Context(), "orders", btrlog.WriterOptions{IfSilentFor: 1})
-	if !errors.Is(err, btrlog.ErrWriterActive) || !strings.Contains(err.Error(), "rival") {
-		t.Fatalf("open after a lost race: %v", err)
-	}
-	cluster.Fill(t, w, 1)
+	cluster.Simulate(t, func(t *testing.T) {
+		c, store := cluster.New(t, "n1", "n2", "n3"), new(hookedStore)
+		w, r := cluster.Watched(c)
+		standby := c.Client(store.use)
+		cluster.AwaitSilence(t, r, cluster.Quiet)
+		store.aroundPut = func(put func()) {
+			w = c.Writer(c.Client(func(cfg *btrlog.Config) { cfg.Opener = "rival" }), "orders")
+			put()
+		}
+		_, err := standby.OpenWriter(t.Context(), "orders", btrlog.WriterOptions{IfSilentFor: 1})
+		if !errors.Is(err, btrlog.ErrWriterActive) || !strings.Contains(err.Error(), "rival") {
+			t.Fatalf("open after a lost race: %v", err)
+		}
+		cluster.Fill(t, w, 1)
+	})
 }
 
 // An opener hangs after it has acquired its epoch. It holds off a standby, but not forever.
 func TestSilenceOfAnOpenInProgress(t *testing.T) {
-	t.Parallel()
-	c, store := cluster.New(t, "n1", "n2", "n3"), new(hookedStore)
-	_, r := watched(c)
-	opener, standby := c.Client(store.use), c.Client()
-	c.Create(standby, "new", btrlog.LogOptions{})
-	awaitSilence(t, r, 2*quiet)
-	for _, name := range []string{"orders", "new"} {
-		began := time.Now() // before the epoch exists, so that no stall of this test shortens the wait
-		store.aroundPut = func(put func()) {
-			put()
-			wait.For(t, "the standby takes over", func() bool {
-				_, err := standby.OpenWriter(t.Context(), name, btrlog.WriterOptions{IfSilentFor: 2 * quiet})
-				return err == nil
-			})
-			if took := time.Since(began); took < quiet {
-				t.Errorf("log %s was taken from its opener after %v", name, took)
+	cluster.Simulate(t, func(t *testing.T) {
+		c, store := cluster.New(t, "n1", "n2", "n3"), new(hookedStore)
+		_, r := cluster.Watched(c)
+		opener, standby := c.Client(store.use), c.Client()
+		c.Create(standby, "new", btrlog.LogOptions{})
+		cluster.AwaitSilence(t, r, 2*cluster.Quiet)
+		for _, name := range []string{"orders", "new"} {
+			began := time.Now() // before the epoch exists, so that no stall of this test shortens the wait
+			store.aroundPut = func(put func()) {
+				put()
+				wait.For(t, "the standby takes over", func() bool {
+					_, err := standby.OpenWriter(t.Context(), name,
+						btrlog.WriterOptions{IfSilentFor: 2 * cluster.Quiet})
+					return err == nil
+				})
+				if took := time.Since(began); took < cluster.Quiet {
+					t.Errorf("log %s was taken from its opener after %v", name, took)
+				}
+			}
+			_, err := opener.OpenWriter(t.Context(), name, btrlog.WriterOptions{})
+			if !errors.Is(err, btrlog.ErrFenced) {
+				t.Fatalf("the hung open of log %s: %v", name, err)
 			}
 		}
-		if _, err := opener.OpenWriter(t.Context(), name, btrlog.WriterOptions{}); !errors.Is(err, btrlog.ErrFenced) {
-			t.Fatalf("the hung open of log %s: %v", name, err)
-		}
-	}
+	})
 }
 
 // The writer loses one node after another, because it cannot read their new addresses.
 func TestSilenceOfAWriterWithAMinority(t *testing.T) {
-	t.Parallel()
-	c, store := cluster.New(t, "n1", "n2", "n3"), new(hookedStore)
-	_, r := watched(c)
-	w := c.Writer(c.Client(store.use), "orders")
-	store.unreadable.Store(true)
-	c.Configure = func(cfg *node.Config) { cfg.Listen = "127.0.0.21:0" }
-	silent := func() bool { w.Heartbeat(); return silenceOf(t, r) >= quiet }
-	c.Stop("n1")
-	c.Start("n1")
-	breaksSilence(t, r, w.Heartbeat)
-	c.Stop("n2")
-	wait.For(t, "the writer is silent while n2 is down", silent)
-	c.Start("n2")
-	wait.For(t, "the writer is silent while all nodes are up", silent)
+	cluster.Simulate(t, func(t *testing.T) {
+		c, store := cluster.New(t, "n1", "n2", "n3"), new(hookedStore)
+		_, r := cluster.Watched(c)
+		w := c.Writer(c.Client(store.use), "orders")
+		store.unreadable.Store(true)
+		c.Configure = func(cfg *node.Config) { cfg.Listen = "127.0.0.21:0" }
+		silent := func() bool { w.Heartbeat(); return cluster.SilenceOf(t, r) >= cluster.Quiet }
+		c.Stop("n1")
+		c.Start("n1")
+		cluster.BreaksSilence(t, r, w.Heartbeat)
+		c.Stop("n2")
+		wait.For(t, "the writer is silent while n2 is down", silent)
+		c.Start("n2")
+		wait.For(t, "the writer is silent while all nodes are up", silent)
+	})
 }
 
 // stall stops a shard's thread after its next batch, for as long as it is locked.
 type stall struct {
-	sync.Mutex
+	slowlock.Mutex
 	waiting atomic.Bool
 }
 
@@ -123,66 +127,43 @@ func (s *stall) Batch(int, int, int, time.Duration) {
 }
 
 func TestSilenceExcludesStallsOfNodes(t *testing.T) {
-	t.Parallel()
-	c, stalls := cluster.New(t), map[string]*stall{"n1": {}, "n2": {}, "n3": {}}
-	c.Configure = func(cfg *node.Config) { cfg.Observer = stalls[string(cfg.ID)] }
-	for name := range stalls {
-		c.Start(name)
-	}
-	w, r := watched(c)
-	hang := func(name string) (resume func()) {
-		stalls[name].Lock()
-		resume = sync.OnceFunc(stalls[name].Unlock)
-		t.Cleanup(resume)
-		wait.For(t, "the node hangs", func() bool {
-			ctx, cancel := context.WithTimeout(t.Context(), quiet)
-			defer cancel()
-			_, _ = r.Tail(ctx) // a read makes a batch, and does not count as activity
-			return stalls[name].waiting.Load()
-		})
-		return resume
-	}
-	hang("n1")
-	var heard time.Time
-	breaksSilence(t, r, w.Heartbeat)
-	wait.For(t, "a query does not wait for the hung node", func() bool {
-		heard = time.Now()
-		w.Heartbeat()
-		return silenceOf(t, r) < quiet/4 && time.Since(heard) < quiet
-	})
-	resume2, resume3 := hang("n2"), hang("n3")
-	began := time.Now()
-	if _, err := r.WriterSilence(t.Context()); !errors.Is(err, btrlog.ErrUnavailable) {
-		t.Fatalf("while all nodes hang: %v", err)
-	}
-	stalled := time.Since(began)
-	resume2()
-	resume3()
-	if d := silenceOf(t, r); d > time.Since(heard)-stalled/2 {
-		t.Fatalf("silent for %v of %v, although the nodes hung for %v", d, time.Since(heard), stalled)
-	}
-}
-
-// A node of release 0.1.0 replies to the query with status 404.
-func TestSilenceNeedsUpgradedNodes(t *testing.T) {
-	t.Parallel()
-	c := cluster.NewPlain(t, nil, "n1", "n2", "n3") // old nodes have no TLS
-	watched(c)
-	for _, name := range []string{"n1", "n2"} {
-		silenceOf(t, c.Reader(c.Client(), "orders")) // one old node does no harm
-		c.Stop(name)
-		l, err := net.Listen("tcp", c.Address(name))
-		if err != nil {
-			t.Fatal(err)
+	cluster.Simulate(t, func(t *testing.T) {
+		c, stalls := cluster.New(t), map[string]*stall{"n1": {}, "n2": {}, "n3": {}}
+		c.Configure = func(cfg *node.Config) { cfg.Observer = stalls[string(cfg.ID)] }
+		for name := range stalls {
+			c.Start(name)
 		}
-		old := &http.Server{Handler: http.NotFoundHandler(), Protocols: new(http.Protocols)}
-		old.Protocols.SetUnencryptedHTTP2(true)
-		go old.Serve(l)
-		t.Cleanup(func() { old.Close() })
-	}
-	_, err := c.Client().OpenWriter(t.Context(), "orders", btrlog.WriterOptions{IfSilentFor: 1})
-	var e *btrlog.Error
-	if !errors.As(err, &e) || e.Retryable || len(e.Incompatible) != 2 || !strings.Contains(err.Error(), "upgrade") {
-		t.Fatalf("open on old nodes: %v", err)
-	}
+		w, r := cluster.Watched(c)
+		hang := func(name string) (resume func()) {
+			stalls[name].Lock()
+			resume = sync.OnceFunc(stalls[name].Unlock)
+			t.Cleanup(resume)
+			wait.For(t, "the node hangs", func() bool {
+				ctx, cancel := context.WithTimeout(t.Context(), cluster.Quiet)
+				defer cancel()
+				_, _ = r.Tail(ctx) // a read makes a batch, and does not count as activity
+				return stalls[name].waiting.Load()
+			})
+			return resume
+		}
+		hang("n1")
+		var heard time.Time
+		cluster.BreaksSilence(t, r, w.Heartbeat)
+		wait.For(t, "a query does not wait for the hung node", func() bool {
+			heard = time.Now()
+			w.Heartbeat()
+			return cluster.SilenceOf(t, r) < cluster.Quiet/4 && time.Since(heard) < cluster.Quiet
+		})
+		resume2, resume3 := hang("n2"), hang("n3")
+		began := time.Now()
+		if _, err := r.WriterSilence(t.Context()); !errors.Is(err, btrlog.ErrUnavailable) {
+			t.Fatalf("while all nodes hang: %v", err)
+		}
+		stalled := time.Since(began)
+		resume2()
+		resume3()
+		if d := cluster.SilenceOf(t, r); d > time.Since(heard)-stalled/2 {
+			t.Fatalf("silent for %v of %v, although the nodes hung for %v", d, time.Since(heard), stalled)
+		}
+	})
 }

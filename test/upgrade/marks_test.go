@@ -3,6 +3,7 @@
 package upgrade
 
 import (
+	"io"
 	"testing"
 
 	"github.com/btrlog/btrlog/internal/testkit/process"
@@ -41,4 +42,24 @@ func TestMarksAfterAnUpgrade(t *testing.T) {
 	c.succeed(c.start(old, "log hold beside audit"))
 	c.succeed(c.start(current, "log mark --remove before"))
 	c.succeed(c.start(old, "log fence before"))
+}
+
+// A node that was rolled back still starts, but cannot promise an epoch for a marked log.
+func TestAnOlderNodeCountsForNoMarkedLog(t *testing.T) {
+	old, current := programs(t, beforeMarks)
+	c := &cluster{t: t, Group: process.Group{Program: current, Dir: t.TempDir()}}
+	c.Flags = []string{"--segment-file", "20MiB"}
+	c.MustStart(t, 3)
+	c.succeed(c.start(current, "log create --kind shop shop"))
+	writer := c.start(current, "log append --as shop shop")
+	_, err := io.WriteString(writer.input, "record\n")
+	check(t, err)
+	c.succeed(writer)
+
+	n := c.Nodes[2]
+	check(t, n.Stop())
+	n.Program = old
+	n.MustStart(t)
+	c.refused("a stop that leaves one node that can read the log", c.start(current, "cluster ok-to-stop n1").Process)
+	c.succeed(c.start(current, "cluster ok-to-stop --wait 1m n3"))
 }

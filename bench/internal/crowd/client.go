@@ -33,7 +33,11 @@ type role struct {
 }
 
 // schedule says when a client begins to append, and which period counts.
-type schedule struct{ Start, From, Until time.Time }
+type schedule struct {
+	Start, From, Until time.Time
+	// Archived means that all appends count, and that the client waits until they are archived.
+	Archived bool
+}
 
 // report is a client's reply.
 type report struct {
@@ -121,6 +125,9 @@ func (c *client) flood(ctx context.Context, when schedule) (r report) {
 				appended.Add(int64(len(c.record)))
 			}
 			errs[i] = w.Sync(ctx, last)
+			if errs[i] == nil && when.Archived {
+				errs[i] = archive(ctx, w, last)
+			}
 		})
 	}
 	before := c.committedAt(when.From)
@@ -129,10 +136,19 @@ func (c *client) flood(ctx context.Context, when schedule) (r report) {
 	r.Queued = appended.Load() - after
 	stop.Store(true)
 	all.Wait()
+	if when.Archived {
+		r.Committed = appended.Load()
+	}
 	for _, err := range errs {
 		r.note(err)
 	}
 	return r
+}
+
+func archive(ctx context.Context, w *btrlog.Writer, last btrlog.LSN) error {
+	ctx, cancel := context.WithTimeout(ctx, 30*time.Minute)
+	defer cancel()
+	return w.Archive(ctx, last)
 }
 
 // committedAt waits for a moment, and returns the bytes that all logs have committed by then.

@@ -6,8 +6,8 @@
 // Each client is a process with the default options, and all of them start at the same moment. Each
 // run has fresh nodes. The rows about rates compare a crowd with one log. The rows about latency
 // time a lone commit beside a crowd. Their control is the same commit to a second, idle cluster on
-// the same cores and disk, which shows what the machine allows. A last row shows whether archiving
-// keeps up on a distant object store.
+// the same cores and disk, which shows what the machine allows. The last rows show whether
+// archiving keeps up with a crowd, and on a distant object store.
 package crowd
 
 import (
@@ -46,9 +46,9 @@ func Main(args []string) error {
 	f := flag.NewFlagSet("crowd", flag.ExitOnError)
 	cluster.Flag(f, &b.nodes.Binary)
 	f.StringVar(&b.nodes.Dir, "dir", "/var/tmp", "directory of the nodes and the store")
-	f.DurationVar(&b.length, "length", 30*time.Second, "length of a run; the store row takes four times as long")
+	f.DurationVar(&b.length, "length", 30*time.Second, "length of a run; 4 times that for store, 6 for archived")
 	f.IntVar(&b.rounds, "rounds", 1, "runs of each kind")
-	only := f.String("only", "rates,latency,store", "the rows to measure: rates, latency, store or counts")
+	only := f.String("only", "rates,latency,archived,store", "the rows: rates, latency, archived, store or counts")
 	clients := f.Int("clients", 0, "make only one run, with this many clients, to profile it")
 	logs := f.Int("logs", logsEach, "with -clients: the logs of each client")
 	bytes := f.Int("bytes", 8<<10, "with -clients: the size of a record")
@@ -63,7 +63,8 @@ func Main(args []string) error {
 		return err
 	}
 	if *clients > 0 {
-		_, err := b.measure(ctx, plan{clients: *clients, logs: *logs, bytes: *bytes, lone: *only == "latency"})
+		_, err := b.measure(ctx, plan{clients: *clients, logs: *logs, bytes: *bytes,
+			lone: *only == "latency", archived: *only == "archived"})
 		return err
 	}
 	machine := load.Here(b.nodes.Dir)
@@ -79,6 +80,11 @@ func Main(args []string) error {
 			if err := b.latencyRows(ctx, clients); err != nil {
 				return err
 			}
+		}
+	}
+	if strings.Contains(*only, "archived") {
+		if err := b.archivedRows(ctx); err != nil {
+			return err
 		}
 	}
 	if strings.Contains(*only, "store") {

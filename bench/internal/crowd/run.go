@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"slices"
 	"sync"
 	"time"
 
@@ -27,6 +28,7 @@ type plan struct {
 	bytes         int
 	length        time.Duration
 	lone          bool // one more client times small commits
+	archived      bool // the time runs from the first append until all are archived
 }
 
 // outcome is what a run has measured.
@@ -38,6 +40,9 @@ type outcome struct {
 	failed     int64
 	firstError string
 	lone       timings
+	committed  int64
+	took       time.Duration
+	archiving  archiving
 }
 
 func (o outcome) String() string {
@@ -48,6 +53,10 @@ func (o outcome) String() string {
 		control := stats.At(o.lone.Control, 0.5).Round(10 * time.Microsecond)
 		text += fmt.Sprintf(", lone commit %v, control %v", crowded, control)
 	}
+	if o.archiving.uploaded > 0 {
+		text += fmt.Sprintf(", archived after %.0f s, each byte read back %.2f times and uploaded %.2f times",
+			o.took.Seconds(), o.archiving.readBack, o.archiving.uploaded)
+	}
 	if o.failed > 0 {
 		text += fmt.Sprintf(", %d failed calls: %s", o.failed, o.firstError)
 	}
@@ -55,6 +64,10 @@ func (o outcome) String() string {
 }
 
 func (p plan) run(ctx context.Context, cfg cluster.Config) (o outcome, err error) {
+	if p.archived {
+		// If a log's last segment happened to be short, the run would idle for up to 40 seconds.
+		cfg.Flags = slices.Concat(cfg.Flags, []string{"--pack-every", "1s"})
+	}
 	nodes, err := cluster.Start(cfg)
 	if err != nil {
 		return o, err
@@ -73,11 +86,11 @@ func (p plan) run(ctx context.Context, cfg cluster.Config) (o outcome, err error
 		defer func() { err = errors.Join(err, control.Stop()) }()
 		roles = append(roles, role{Node: address, Name: "lone", Logs: 1, Bytes: 128, Control: control.Nodes[0].Address})
 	}
-	reports, err := perform(ctx, roles, p.length)
+	reports, took, err := p.perform(ctx, roles)
 	if err != nil {
 		return o, err
 	}
-	o = p.sumUp(reports)
+	o = p.sumUp(reports, took)
 	for _, pid := range nodes.Pids() {
 		_, peak, err := load.Memory(pid)
 		if err != nil {
@@ -85,26 +98,33 @@ func (p plan) run(ctx context.Context, cfg cluster.Config) (o outcome, err error
 		}
 		o.nodePeak = max(o.nodePeak, peak)
 	}
-	return o, nil
+	if p.archived {
+		o.archiving, err = archivingOf(ctx, nodes, o.committed)
+	}
+	return o, err
 }
 
 // perform starts a process for each role. Once all have opened their logs, they append together.
-func perform(ctx context.Context, roles []role, length time.Duration) ([]report, error) {
+// It also returns the length of the period that counts.
+func (p plan) perform(ctx context.Context, roles []role) ([]report, time.Duration, error) {
 	clients := make([]*load.Process, len(roles))
 	for i := range roles {
 		client, err := load.Start(load.Self(ctx, childRole))
 		if err != nil {
-			return nil, err
+			return nil, 0, err
 		}
 		defer client.Kill() // to close the logs in order would only take time
 		clients[i] = client
 		if err := client.Ask(order{Open: &roles[i]}, new(report)); err != nil {
-			return nil, err
+			return nil, 0, err
 		}
 	}
-	when := schedule{Start: time.Now().Add(notice)}
-	when.From = when.Start.Add(warmUp)
-	when.Until = when.From.Add(length)
+	when := schedule{Start: time.Now().Add(notice), Archived: p.archived}
+	when.From = when.Start
+	if !p.archived {
+		when.From = when.Start.Add(warmUp)
+	}
+	when.Until = when.From.Add(p.length)
 	reports := make([]report, len(clients))
 	errs := make([]error, len(clients))
 	var all sync.WaitGroup
@@ -112,11 +132,15 @@ func perform(ctx context.Context, roles []role, length time.Duration) ([]report,
 		all.Go(func() { errs[i] = client.Ask(order{Run: when}, &reports[i]) })
 	}
 	all.Wait()
-	return reports, errors.Join(errs...)
+	if p.archived {
+		return reports, time.Since(when.Start), errors.Join(errs...)
+	}
+	return reports, p.length, errors.Join(errs...)
 }
 
 // sumUp takes the reports of the bulk clients, and then that of the lone one if there is one.
-func (p plan) sumUp(reports []report) (o outcome) {
+func (p plan) sumUp(reports []report, took time.Duration) (o outcome) {
+	o.took = took
 	for _, r := range reports {
 		o.failed += r.Failed
 		o.firstError = cmp.Or(o.firstError, r.FirstError)
@@ -124,14 +148,13 @@ func (p plan) sumUp(reports []report) (o outcome) {
 	if p.lone {
 		o.lone = reports[p.clients].Lone
 	}
-	var committed int64
 	least := int64(math.MaxInt64)
 	for _, r := range reports[:p.clients] {
-		committed += r.Committed
+		o.committed += r.Committed
 		least = min(least, r.Committed)
 		o.queued += r.Queued
 	}
-	o.rate = float64(committed) / 1e6 / p.length.Seconds()
-	o.slowest = float64(least) * float64(p.clients) / float64(max(committed, 1))
+	o.rate = float64(o.committed) / 1e6 / took.Seconds()
+	o.slowest = float64(least) * float64(p.clients) / float64(max(o.committed, 1))
 	return o
 }

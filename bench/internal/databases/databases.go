@@ -59,7 +59,7 @@ func Main(args []string) error {
 	f := flag.NewFlagSet("databases", flag.ExitOnError)
 	cluster.Flag(f, &o.binary)
 	f.StringVar(&o.disk, "disk", os.TempDir(), "directory on the disk that is measured; every user must reach it")
-	f.StringVar(&o.tmpfs, "tmpfs", "/dev/shm", "directory on a tmpfs; the run needs 4 GB there")
+	f.StringVar(&o.tmpfs, "tmpfs", "/dev/shm", "directory on a tmpfs; the run needs 6 GB there")
 	f.StringVar(&o.cache, "cache", load.InCheckout(".cache/peers"), "directory for downloads")
 	f.StringVar(&o.document, "doc", load.InCheckout("docs/BENCHMARKS.md"),
 		"document to update, beside the directory of the figures; empty for none")

@@ -28,7 +28,7 @@ func openPostgres(ctx context.Context, t *testbed, p place) (block, error) {
 	if p.way == injected {
 		library := h.Path("delay.so")
 		cc := exec.CommandContext(ctx, "cc", "-shared", "-fPIC", "-O2", "-o", library,
-			fmt.Sprintf("-DDELAY_NS=%d", t.calibrate(p).Nanoseconds()), "-x", "c", "-")
+			fmt.Sprintf("-DDELAY_NS=%d", t.calibrate(p.latency).Nanoseconds()), "-x", "c", "-")
 		cc.Stdin = strings.NewReader(delaySource)
 		if out, err := cc.CombinedOutput(); err != nil {
 			return nil, fmt.Errorf("compiling the delay: %w\n%s", err, out)

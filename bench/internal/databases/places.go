@@ -29,11 +29,29 @@ const (
 	injected
 )
 
+// device is where the log nodes keep their files.
+type device int
+
+const (
+	sharedDisk device = iota
+	tmpfs
+	// modelled is tmpfs with a sleep in each synced write, so each node has a device of its own.
+	modelled
+)
+
+// These are the paper's times for a write to a local SSD and for a round trip in one zone. A
+// commit waits for each once, so a modelled node sleeps for their sum. A relay that delayed the
+// packets would cost more than the time that it models.
+const (
+	modelledWrite     = 30 * time.Microsecond
+	modelledRoundTrip = 40 * time.Microsecond
+)
+
 // place is where a database has its log.
 type place struct {
 	name    string
 	way     way
-	onTmpfs bool          // for mount and client: where the log nodes keep their files
+	device  device        // for mount and client
 	latency time.Duration // for injected: the duration of a sync
 }
 
@@ -41,8 +59,10 @@ var places = []place{
 	{name: "local disk", way: localDisk},
 	{name: "BtrLog client", way: client},
 	{name: "BtrLog mount", way: mount},
-	{name: "BtrLog client, nodes on tmpfs", way: client, onTmpfs: true},
-	{name: "BtrLog mount, nodes on tmpfs", way: mount, onTmpfs: true},
+	{name: "BtrLog client, nodes on tmpfs", way: client, device: tmpfs},
+	{name: "BtrLog mount, nodes on tmpfs", way: mount, device: tmpfs},
+	{name: "BtrLog client, modelled devices", way: client, device: modelled},
+	{name: "BtrLog mount, modelled devices", way: mount, device: modelled},
 	{name: "BookKeeper", way: bookKeeper},
 	// This is the best median that the paper measured on io2.
 	{name: "injected 318 µs, as EBS io2", way: injected, latency: 318 * time.Microsecond},
@@ -53,11 +73,11 @@ var places = []place{
 // testbed holds what the databases of one workload share.
 type testbed struct {
 	*options
-	diskDir, tmpfsDir     string
-	diskNodes, tmpfsNodes *cluster.Cluster
-	hosts                 int
-	notes                 []string
-	cleanups              []func() error
+	diskDir, tmpfsDir string
+	clusters          map[device]*cluster.Cluster
+	hosts             int
+	notes             []string
+	cleanups          []func() error
 }
 
 func (t *testbed) atEnd(f func() error) { t.cleanups = append(t.cleanups, f) }
@@ -70,33 +90,42 @@ func (t *testbed) close() (err error) {
 }
 
 func (t *testbed) start() (err error) {
-	if t.diskDir, t.diskNodes, err = t.startNodes(t.disk); err != nil {
+	if t.diskDir, err = t.tempDir(t.disk); err != nil {
 		return err
 	}
-	t.tmpfsDir, t.tmpfsNodes, err = t.startNodes(t.tmpfs)
-	return err
+	if t.tmpfsDir, err = t.tempDir(t.tmpfs); err != nil {
+		return err
+	}
+
+	model := cluster.Jitter{Constant: t.calibrate(modelledWrite + modelledRoundTrip)}
+	t.clusters = map[device]*cluster.Cluster{}
+	for device, cfg := range map[device]cluster.Config{
+		sharedDisk: {Dir: t.diskDir},
+		tmpfs:      {Dir: t.tmpfsDir},
+		modelled:   {Dir: t.tmpfsDir, Jitter: model},
+	} {
+		cfg.Binary = t.binary
+		cfg.Nodes = 3
+		nodes, err := cluster.Start(cfg)
+		if err != nil {
+			return err
+		}
+		t.atEnd(nodes.Stop)
+		t.clusters[device] = nodes
+	}
+	return nil
 }
 
-func (t *testbed) startNodes(parent string) (string, *cluster.Cluster, error) {
+func (t *testbed) tempDir(parent string) (string, error) {
 	dir, err := dbhost.TempDir(parent)
-	if err != nil {
-		return "", nil, err
-	}
-	t.atEnd(func() error { return os.RemoveAll(dir) })
-	nodes, err := cluster.Start(cluster.Config{Binary: t.binary, Dir: dir, Nodes: 3})
 	if err == nil {
-		t.atEnd(nodes.Stop)
+		t.atEnd(func() error { return os.RemoveAll(dir) })
 	}
-	return dir, nodes, err
+	return dir, err
 }
 
 // nodes returns the addresses of the place's log nodes.
-func (t *testbed) nodes(p place) []string {
-	if p.onTmpfs {
-		return t.tmpfsNodes.Addresses()
-	}
-	return t.diskNodes.Addresses()
-}
+func (t *testbed) nodes(p place) []string { return t.clusters[p.device].Addresses() }
 
 // host creates the host of one database, and returns it with the directory for its log.
 func (t *testbed) host(ctx context.Context, p place) (h *dbhost.Host, logDir string, err error) {
@@ -129,9 +158,9 @@ func sleep(d time.Duration) {
 	}
 }
 
-// calibrate returns how long to sleep so that the sleep and the wake-up together equal the place's
+// calibrate returns how long to sleep so that the sleep and the wake-up together equal the given
 // latency.
-func (t *testbed) calibrate(p place) time.Duration {
+func (t *testbed) calibrate(latency time.Duration) time.Duration {
 	median := func(d time.Duration) time.Duration {
 		took := make([]float64, 200)
 		for i := range took {
@@ -141,8 +170,8 @@ func (t *testbed) calibrate(p place) time.Duration {
 		}
 		return time.Duration(stats.Median(took))
 	}
-	d := max(0, p.latency-(median(p.latency)-p.latency))
+	d := max(1, latency-(median(latency)-latency))
 	t.notes = append(t.notes, fmt.Sprintf("Without load, the injected %v took %v at the median.",
-		p.latency, median(d).Round(time.Microsecond)))
+		latency, median(d).Round(time.Microsecond)))
 	return d
 }

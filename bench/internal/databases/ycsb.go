@@ -141,7 +141,7 @@ func (t *testbed) pebbleFS(ctx context.Context, p place, h *dbhost.Host, wal str
 		}
 		return t.ledgerFS(ctx, installation, h.Path())
 	case injected:
-		delay := t.calibrate(p)
+		delay := t.calibrate(p.latency)
 		return walHook{vfs.Default, func(f vfs.File) vfs.File { return slowFile{f, delay} }}, nil
 	}
 	return vfs.Default, nil

@@ -40,6 +40,7 @@ import (
 
 type options struct {
 	binary, dir string
+	pageCache   string
 	rounds      int
 	seed        uint64
 	json        bool
@@ -73,6 +74,7 @@ func Main(args []string) error {
 	f.StringVar(&o.dir, "dir", os.TempDir(), "directory for nodes, hosts and backups; every user must reach it")
 	f.IntVar(&o.rounds, "rounds", 20, "number of times that each database loses its host")
 	f.Uint64Var(&o.seed, "seed", 1, "seed of the faults and the load")
+	f.StringVar(&o.pageCache, "page-cache", "off", "the mounts' --page-cache")
 	f.BoolVar(&o.json, "json", false, "print the results as JSON")
 	only := f.String("only", strings.Join(names, ","), "comma-separated databases to run")
 	if err := f.Parse(args); err != nil {
@@ -112,6 +114,7 @@ func Main(args []string) error {
 // drill runs the rounds and the control of one database, and prints the result.
 func (o *options) drill(ctx context.Context, k kind) error {
 	began := time.Now()
+	k.flags += " --page-cache=" + o.pageCache
 	r, err := o.series(ctx, k, synced, o.rounds)
 	if err != nil {
 		return err

@@ -152,7 +152,7 @@ func (s *site) plan(round int) plan {
 		victims:   s.rng.Perm(nodeCount)[:nodeCount-round%(nodeCount+1)],
 		outage:    time.Duration(s.rng.IntN(300)) * time.Millisecond,
 	}
-	p.newBackup = p.newBackup && s.kind.flags != wholeFlags
+	p.newBackup = p.newBackup && !strings.HasPrefix(s.kind.flags, wholeFlags)
 	if s.oldBackup = !p.newBackup; s.mode == unsynced {
 		p.victims, p.outage = s.rng.Perm(nodeCount), 2*time.Second
 	}

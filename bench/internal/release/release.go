@@ -56,7 +56,7 @@ func Main(args []string) error {
 	f.StringVar(&old.node, "old-btrlog", "", "the command of -old-source")
 	dir := f.String("dir", "/var/tmp", "directory of the nodes and the store, for large records")
 	only := f.String("only", "small,large", "the records to compare")
-	rounds := f.Int("rounds", 5, "blocks of large records; there are eight times as many of small ones")
+	rounds := f.Int("rounds", 4, "blocks of large records; there are eight times as many of small ones")
 	mtu := network.Flag(f)
 	if err := f.Parse(args); err != nil {
 		return err
@@ -132,11 +132,7 @@ func largeRows(sides [2]programs, dir string, rounds int, rows *stats.Rows) erro
 		rows.AtLeast(fmt.Sprintf("one log, %d bytes: %.0f over %.0f MB/s", size, rate.A, rate.B), rate, 0.95, 1.5)
 		cost := c.ratio(func(s sample) float64 { return float64(s.client+s.nodes) / float64(s.Records*size) })
 		what := fmt.Sprintf("CPU time per byte, %d bytes: %.1f over %.1f ns", size, cost.A, cost.B)
-		if size == 128 {
-			rows.AtMost(what, cost, 0, 0)
-		} else {
-			rows.AtMost(what, cost, 0.7, 0.45)
-		}
+		rows.AtMost(what, cost, 0, 0)
 	}
 	return nil
 }
@@ -161,7 +157,19 @@ func (c comparison) cpuRows(what string, rows *stats.Rows) {
 		c.ratio(func(s sample) float64 { return float64(s.nodes) / float64(s.Records) }), 0, 0)
 }
 
-func compare(sides [2]programs, dir string, rounds int, b block) (c comparison, err error) {
+// compare measures with two pairs of clusters, and lets each side come first in one. On a shared
+// disk, the order alone can make a difference of a fifth.
+func compare(sides [2]programs, dir string, rounds int, b block) (comparison, error) {
+	half := (rounds + 1) / 2
+	first, err := takeTurns(sides, dir, half, b)
+	if err != nil {
+		return first, err
+	}
+	second, err := takeTurns([2]programs{sides[1], sides[0]}, dir, half, b)
+	return comparison{append(first[0], second[1]...), append(first[1], second[0]...)}, err
+}
+
+func takeTurns(sides [2]programs, dir string, rounds int, b block) (c comparison, err error) {
 	var nodes [2]*cluster.Cluster
 	var clients [2]*load.Process
 	for i, p := range sides {

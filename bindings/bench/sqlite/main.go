@@ -27,7 +27,7 @@ var (
 	blocks     = flag.Int("blocks", 21, "blocks of commits; each ends with the loss of the host")
 	rounds     = flag.Int("rounds", 5, "restores and takeovers of the large database")
 	quick      = flag.Bool("quick", false, "short for -megabytes 20 -blocks 2 -rounds 2, to try the benchmark out")
-	only       = flag.String("only", "", "measure one `part`: commits, restore, replica or standby")
+	only       = flag.String("only", "", "measure one `part`: commits, floor, restore, replica or standby")
 	output     = flag.String("json", "", "`file` for the results")
 )
 
@@ -48,13 +48,14 @@ func main() {
 	}
 	parts := slices.DeleteFunc([]part{
 		{name: "commits", parent: *disk, measure: measureCommits},
+		{name: "floor", parent: *disk, measure: measureFloor},
 		{name: "restore", parent: *disk, measure: measureRestores},
 		{name: "replica", parent: *disk, measure: measureReplica},
 		{name: "replica", parent: *tmpfs, measure: measureReplica},
 		{name: "standby", parent: *disk, measure: measureStandby},
 	}, func(p part) bool { return *only != "" && *only != p.name })
 	if len(parts) == 0 || min(*megabytes, *blocks, *rounds) < 1 {
-		fmt.Fprintln(os.Stderr, "sqlite: -only takes commits, restore, replica or standby, and counts must be positive")
+		fmt.Fprintln(os.Stderr, "sqlite: -only takes one of the parts that -help lists, and counts must be positive")
 		os.Exit(2)
 	}
 	err := run(parts)

@@ -91,8 +91,8 @@ const char *btrlog_version(void);
 const char *btrlog_code_name(int code);
 
 /* Each call blocks its thread's signals and restores them, which takes longer than a small append. This blocks them for
- * the rest of the thread's life instead, except for faults, SIGPIPE and SIGURG. It suits the workers of a program that
- * has another thread for signals. Never unblock them. Threads and processes that it starts inherit its mask. */
+ * the rest of the thread's life instead, except for faults and SIGPIPE. It suits the workers of a program that has
+ * another thread for signals. Never unblock them. Threads and processes that it starts inherit its mask. */
 int btrlog_block_signals(btrlog_error *error);
 
 /* ---- Clients. One can serve all logs of a process. ---- */
@@ -175,7 +175,8 @@ int btrlog_list(btrlog_handle client, const char *prefix, int64_t timeout, btrlo
 
 /* Remove the records below an LSN or a position, for good. Pass a client and a log's name, or a writer and NULL.
  * A writer that was fenced trims nothing. With the option "up_to_holds", BTRLOG_OP_TRIM stops at a hold instead of
- * failing, and its result says how far it got. On a client, it also takes a "kind". */
+ * failing, and its result says how far it got. On a client, it also takes a "kind", and a "log_id" that keeps it
+ * from a new log of the same name. */
 int btrlog_trim(btrlog_handle handle, const char *log, uint64_t before, int64_t timeout, btrlog_error *error);
 int btrlog_trim_position(btrlog_handle handle, const char *log, uint64_t before, int64_t timeout, btrlog_error *error);
 
@@ -212,6 +213,9 @@ int btrlog_delete_held(btrlog_handle client, const char *log, int64_t timeout, b
  *   no_appends                    only fence or move the log
  *   nodes, replace, write_quorum  move the log; replace is a list of old=new
  *   kind                          instead of the client's
+ *   log_id                        the id from btrlog_info; it protects a new log of the same name
+ *   resumes                       with log_id, the epoch of this program's last writer: fail with BTRLOG_FENCED if
+ *                                 another program has opened the log since
  *
  * Each of the next options makes the writer an owner; see docs/OWNERS.md. An owner needs a kind, and refuses a log with
  * a retention limit unless it sets "trimmable". The library then sends its heartbeats.
@@ -328,7 +332,8 @@ enum btrlog_op_code {
   BTRLOG_OP_RELEASE_HOLD = 27,
   BTRLOG_OP_DELETE_HELD = 28,
   BTRLOG_OP_ARCHIVED = 29,
-  BTRLOG_OP_ARCHIVE = 30
+  BTRLOG_OP_ARCHIVE = 30,
+  BTRLOG_OP_CLUSTER_TIME = 31 /* the result's number is the nodes' time, in nanoseconds since 1970, to a second */
 };
 
 typedef struct btrlog_op {

@@ -23,6 +23,11 @@ func goReady() {
 	time.Sleep(time.Nanosecond)                    // the poller takes its descriptors while there are some
 }
 
+// goAdoptThread has no work of its own. The runtime prepares a thread at its first call.
+//
+//export goAdoptThread
+func goAdoptThread() {}
+
 //export goBeforeExit
 func goBeforeExit() { guest.BeforeExit() }
 

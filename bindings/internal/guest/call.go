@@ -43,6 +43,7 @@ const (
 	opDeleteHeld
 	opArchived
 	opArchive
+	opClusterTime
 	opCodes
 )
 

@@ -92,6 +92,9 @@ func (c *client) perform(ctx context.Context, op *Op) (r Result, err error) {
 	case opNodes:
 		nodes, err := c.Nodes(ctx)
 		return describeNodes(nodes), err
+	case opClusterTime:
+		now, err := c.ClusterTime(ctx)
+		return number(now.UnixNano(), err)
 	case opState:
 		return describeClient(c.Stats()), nil
 	case opList:

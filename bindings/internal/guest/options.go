@@ -57,7 +57,7 @@ func moveOptions(o *btrlog.WriterOptions) fields {
 func writerOptions(o *btrlog.WriterOptions) fields {
 	return moveOptions(o).with(fields{
 		"if_silent_for": &o.IfSilentFor, "window_bytes": &o.WindowBytes, "retain_records": &o.RetainRecords,
-		"retain_bytes": &o.RetainBytes, "no_appends": &o.NoAppends,
+		"retain_bytes": &o.RetainBytes, "no_appends": &o.NoAppends, "log_id": &o.Log, "resumes": &o.Resumes,
 	})
 }
 
@@ -105,6 +105,9 @@ func set(field any, text string) (want string, err error) {
 	case *btrlog.LSN:
 		*(*uint64)(p), err = strconv.ParseUint(text, 10, 64)
 		return "an LSN", err
+	case *btrlog.Epoch:
+		*(*uint64)(p), err = strconv.ParseUint(text, 10, 64)
+		return "an epoch", err
 	case *btrlog.LogID:
 		*(*uint64)(p), err = strconv.ParseUint(text, 16, 64)
 		return "a log's id, in hexadecimal digits", err

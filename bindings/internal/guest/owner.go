@@ -58,7 +58,7 @@ func (c *client) openWriter(ctx context.Context, op *Op) (Result, error) {
 		w.Writer, err = c.as(mark).OpenWriter(ctx, op.Text, o)
 	} else {
 		mark.Kind = cmp.Or(mark.Kind, c.kind)
-		w.Writer, err = c.acquire(ctx, own.Config{Log: op.Text, Mark: mark, Writer: o}, owner, &w.pulse)
+		w.Writer, err = c.acquire(ctx, own.Config{Log: op.Text, ID: o.Log, Mark: mark, Writer: o}, owner, &w.pulse)
 	}
 	result, err := c.adopt(w, err)
 	if err == nil {
@@ -117,10 +117,11 @@ func (t *trimming) run(ctx context.Context, log own.Trimmer, before uint64) (Res
 func (c *client) trim(ctx context.Context, op *Op) (Result, error) {
 	var t trimming
 	var mark btrlog.Mark
-	if err := t.fields().with(fields{"kind": &mark.Kind}).parse(op.Options); err != nil {
+	var id btrlog.LogID
+	if err := t.fields().with(fields{"kind": &mark.Kind, "log_id": &id}).parse(op.Options); err != nil {
 		return Result{}, err
 	}
-	return t.run(ctx, own.WithoutWriter(c.as(mark), op.Text), op.Number)
+	return t.run(ctx, own.ByID(c.as(mark), op.Text, id), op.Number)
 }
 
 func (r *reader) tail(ctx context.Context, op *Op) (Result, error) {

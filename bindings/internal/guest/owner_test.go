@@ -39,6 +39,11 @@ func TestAKindProtectsItsLog(t *testing.T) {
 		}
 	}
 	do(t, Op{Code: opSetHold, Handle: stranger, Text: "log", Options: [][2]string{{"name", "h"}, {"from_lsn", "2"}}})
+	ofAnother := Op{Code: opTrim, Handle: owner, Text: "log", Number: 2, Options: [][2]string{{"log_id", "7"}},
+		Timeout: wait.Patience}
+	if err := try(ofAnother); !errors.Is(err, btrlog.ErrReplaced) {
+		t.Errorf("a trim for another id ends with %v", err)
+	}
 	trim := Op{Code: opTrim, Handle: stranger, Text: "log", Number: 4,
 		Options: [][2]string{{"kind", "shop"}, {"up_to_holds", "true"}}}
 	if got := do(t, trim).Number; got != 2 {

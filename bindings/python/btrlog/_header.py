@@ -88,6 +88,7 @@ class Code(enum.IntEnum):
     DELETE_HELD = 28
     ARCHIVED = 29
     ARCHIVE = 30
+    CLUSTER_TIME = 31
 
 
 class RawError(Structure):

@@ -81,6 +81,8 @@ class WriterOptions(MoveOptions, total=False):
     retain_records: int
     retain_bytes: int
     no_appends: bool
+    log_id: str
+    resumes: int
     kind: str
     takeover_after: float
     stand_by: bool

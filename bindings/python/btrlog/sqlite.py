@@ -1,16 +1,18 @@
 """SQLite databases that live in a log, and so survive the loss of their host. The local file is only a copy."""
 
+import atexit
 import datetime
 import math
 import os
 import sqlite3
+import threading
 import urllib.parse
 from typing import Any, Literal, TypedDict, Unpack
 
 from . import _extension
 from ._options import ClusterOptions, spell
 
-__all__ = ["ConnectOptions", "Options", "connect", "last_error", "uri"]
+__all__ = ["ConnectOptions", "KeptConnection", "Options", "connect", "last_error", "uri"]
 
 
 class Options(ClusterOptions, total=False):
@@ -48,6 +50,37 @@ class ConnectOptions(Options, _SQLiteOptions, total=False):
     """For `connect`: the `Options`, and the keyword arguments of `sqlite3.connect`."""
 
 
+_keepers: dict[str, sqlite3.Connection] = {}  # by name
+_keepers_lock = threading.Lock()
+
+
+class KeptConnection(sqlite3.Connection):
+    """A `factory` for a framework that closes its connections, as Django does when a thread ends.
+
+    The process keeps the log from its first connection until it exits. Otherwise the last connection would let the log
+    go, and the next would open it again, and so fence a host that has taken over meanwhile. It refuses a database that
+    is not on a log, except one in memory, as tests use.
+    """
+
+    def __init__(self, database: str, *args: Any, **kwargs: Any) -> None:
+        super().__init__(database, *args, **kwargs)
+        if database == ":memory:" or "mode=memory" in str(database):
+            return
+        _require_log(self)
+        with _keepers_lock:
+            if database not in _keepers:
+                _keepers[database] = sqlite3.connect(database, uri=True, check_same_thread=False)
+                atexit.register(_keepers[database].close)
+
+
+def _require_log(connection: sqlite3.Connection) -> None:
+    try:
+        sqlite3.Cursor(connection).execute("SELECT btrlog_role()").close()
+    except sqlite3.Error:
+        connection.close()
+        raise
+
+
 def connect(path: str | os.PathLike[str], *, log: str, **options: Unpack[ConnectOptions]) -> sqlite3.Connection:
     """Opens the database in a log, with its local copy at `path`. It creates or restores what is missing.
 
@@ -67,6 +100,7 @@ def connect(path: str | os.PathLike[str], *, log: str, **options: Unpack[Connect
         if cause and (cause != earlier or cause.endswith(f"({os.path.realpath(path)})")):
             error.args = (f"{error}: {cause}",)
         raise
+    _require_log(connection)
     return connection
 
 

@@ -149,6 +149,47 @@ static void threads_end(void) {
   CHECK(commit("x") == 1001);
 }
 
+static atomic_bool outlived;
+
+/* Rust frees a thread's signal stack before it runs the thread's destructors, and the handlers of exit. */
+static void *outlive_signal_stack(void *id) {
+  static char stack[65536];
+  CHECK(sigaltstack(&(stack_t){.ss_sp = stack, .ss_size = sizeof stack}, NULL) == 0);
+  commit("x");
+  CHECK(sigaltstack(&(stack_t){.ss_flags = SS_DISABLE, .ss_size = sizeof stack}, NULL) == 0);
+  *(atomic_int *)id = gettid();
+  for (int i = 0; i < 2000; i++) OK(append, writer, "x", 1, T, &(uint64_t){0});
+  commit("x");
+  outlived = 1;
+  return NULL;
+}
+
+static void *outlive_it_without_signals(void *id) {
+  static char stack[65536];
+  CHECK(sigaltstack(&(stack_t){.ss_sp = stack, .ss_size = sizeof stack}, NULL) == 0);
+  CHECK(btrlog_block_signals(&e) == BTRLOG_OK);
+  return outlive_signal_stack(id);
+}
+
+/* Sends a thread Go's request to preempt it, again and again. */
+static void preempt(void *(*work)(void *)) {
+  pthread_t thread;
+  atomic_int id = 0;
+  outlived = 0;
+  CHECK(pthread_create(&thread, NULL, work, &id) == 0);
+  while (!outlived) {
+    if (id) syscall(SYS_tgkill, getpid(), id, SIGURG);
+    usleep(1);
+  }
+  CHECK(pthread_join(thread, NULL) == 0);
+}
+
+static void calls_without_signal_stack(void) {
+  open_log("0");
+  preempt(outlive_signal_stack);
+  preempt(outlive_it_without_signals);
+}
+
 static void signal_in_a_long_wait(void) {
   pid_t child = fork();
   if (child == 0) {
@@ -208,6 +249,7 @@ int main(int argc, char **argv) {
       {"handler-before-start", handler_before_start},
       {"signals-blocked-for-good", signals_blocked_for_good},
       {"threads-end", threads_end},
+      {"calls-without-signal-stack", calls_without_signal_stack},
       {"signal-in-a-long-wait", signal_in_a_long_wait},
       {"limits", limits},
 #ifdef __GLIBC__

@@ -2,6 +2,8 @@
  * A command begins with the number of a connection, from 0 to 3:
  *
  *   0 .open URI     closes the connection, and opens it anew unless the URI is missing
+ *   0 .plain NAME   is like .open, for a driver that knows no URIs
+ *   0 .prepare SQL  keeps a statement, which .run runs
  *   0 .restore 1    replaces its database by that of connection 1, through the backup API
  *   0 .quirk NAME   makes SQLite behave like a version that the extension does not know
  *   0 SQL           the answer has the last value, with bars for its line breaks */
@@ -12,6 +14,7 @@
 #include <string.h>
 
 static sqlite3 *loader, *connections[4];
+static sqlite3_stmt *kept;
 static char *value;
 
 static int keep(void *unused, int count, char **values, char **names) {
@@ -52,8 +55,27 @@ static int control_without_sync(sqlite3_file *file, int op, void *argument) {
   return op == SQLITE_FCNTL_SYNC ? SQLITE_OK : plain_methods->xFileControl(file, op, argument);
 }
 
+static int control_without_pragmas(sqlite3_file *file, int op, void *argument) {
+  return op == SQLITE_FCNTL_PRAGMA ? SQLITE_NOTFOUND : plain_methods->xFileControl(file, op, argument);
+}
+
+/* The extension does not see this pragma if its database is an attached one. */
+static int lock_exclusively(sqlite3 *db) {
+  sqlite3_file *file;
+  int rc = sqlite3_file_control(db, "main", SQLITE_FCNTL_FILE_POINTER, &file);
+  if (rc != SQLITE_OK) return rc;
+  plain_methods = file->pMethods;
+  quirky_methods = *plain_methods;
+  quirky_methods.xFileControl = control_without_pragmas;
+  file->pMethods = &quirky_methods;
+  rc = sqlite3_exec(db, "PRAGMA locking_mode = EXCLUSIVE", NULL, NULL, NULL);
+  file->pMethods = plain_methods;
+  return rc;
+}
+
 static int set_quirk(sqlite3 *db, const char *name) {
   sqlite3_snprintf(sizeof quirk, quirk, "%s", name);
+  if (is("exclusive")) return lock_exclusively(db);
   sqlite3_file *file;
   int rc = sqlite3_file_control(db, "main",
                                 is("unannounced") ? SQLITE_FCNTL_FILE_POINTER : SQLITE_FCNTL_JOURNAL_POINTER, &file);
@@ -78,15 +100,24 @@ static int restore(sqlite3 *to, sqlite3 *from) {
   return rc == SQLITE_DONE ? SQLITE_OK : rc;
 }
 
-static int reopen(sqlite3 **db, const char *uri) {
+static int run_kept(void) {
+  int rc = sqlite3_step(kept);
+  if (rc == SQLITE_ROW) value = sqlite3_mprintf("%s", sqlite3_column_text(kept, 0));
+  return sqlite3_reset(kept);
+}
+
+static int reopen(sqlite3 **db, const char *uri, int flags) {
   int rc = sqlite3_close(*db);
   *db = NULL;
   if (rc != SQLITE_OK || *uri != ' ') return rc;
-  return sqlite3_open_v2(uri + 1, db, SQLITE_OPEN_READWRITE | SQLITE_OPEN_CREATE | SQLITE_OPEN_URI, NULL);
+  return sqlite3_open_v2(uri + 1, db, SQLITE_OPEN_READWRITE | SQLITE_OPEN_CREATE | flags, NULL);
 }
 
 static int obey(sqlite3 **db, const char *command) {
-  if (strncmp(command, ".open", 5) == 0) return reopen(db, command + 5);
+  if (strncmp(command, ".open", 5) == 0) return reopen(db, command + 5, SQLITE_OPEN_URI);
+  if (strncmp(command, ".plain", 6) == 0) return reopen(db, command + 6, 0);
+  if (strncmp(command, ".prepare ", 9) == 0) return sqlite3_prepare_v2(*db, command + 9, -1, &kept, NULL);
+  if (strcmp(command, ".run") == 0) return run_kept();
   if (strncmp(command, ".restore ", 9) == 0) return restore(*db, connections[command[9] & 3]);
   if (strncmp(command, ".quirk ", 7) == 0) return set_quirk(*db, command + 7);
   return sqlite3_exec(*db, command, keep, NULL, NULL);
@@ -107,7 +138,8 @@ int main(int argc, char **argv) {
       printf("ok %s\n", value ? value : "");
     } else {
       sqlite3_exec(loader, "SELECT btrlog_error()", keep, NULL, NULL);
-      printf("error %s: %s\n", sqlite3_errstr(rc), value);
+      sqlite3 *db = connections[line[0] & 3];
+      printf("error %s: %s; %s\n", sqlite3_errstr(rc), value, db ? sqlite3_errmsg(db) : "");
     }
   }
   _Exit(0); /* as in a crash */

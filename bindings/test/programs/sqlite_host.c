@@ -143,8 +143,8 @@ static ssize_t read_no_frame(int fd, void *into, size_t size, off_t offset) {
   return size % 512 == 24 ? -1 : pread(fd, into, size, offset);
 }
 
-/* Commits while a read or the index fails. It prints whether the commit and a query fail, and the rows after a new
- * open. */
+/* Commits while a read or the index fails. It prints whether the commit fails, the rows that the first successful query
+ * then sees, and those after a new open. */
 static int fail_late(const char *uri, const char *setup, bool reading) {
   sqlite3 *db = open_database(uri, setup);
   sqlite3_vfs *local = sqlite3_vfs_find("unix");
@@ -155,7 +155,9 @@ static int fail_late(const char *uri, const char *setup, bool reading) {
   printf("%d ", sqlite3_exec(db, "COMMIT", NULL, NULL, NULL) != SQLITE_OK);
   local->xSetSystemCall(local, NULL, NULL);
   index_is_full = false;
-  printf("%d ", sqlite3_exec(db, "SELECT count(*) FROM kept", NULL, NULL, NULL) != SQLITE_OK);
+  char rows[2000];
+  while (sqlite3_exec(db, "SELECT count(*) FROM kept", keep, rows, NULL) != SQLITE_OK) sqlite3_sleep(10);
+  printf("%s ", rows);
   sqlite3_close(db);
   db = open_database(uri, setup);
   puts(run(db, "SELECT count(*) FROM kept"));

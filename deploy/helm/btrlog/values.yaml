@@ -51,6 +51,19 @@ kafka:
   # Requests, without limits.
   resources: {cpu: 500m, memory: 1Gi}
 
+# Mirrors, which copy the logs of other clusters into this one. Each entry becomes the Deployment RELEASE-mirror-NAME.
+# It needs the first three of these keys:
+#   - name: from-east              # names the mirror's own log in this cluster, and the mirror in alerts
+#     sourceNodes: [east-1:4460]
+#     sourceSecret: east-reader    # credentials for the source; "" if it needs none
+#     secret: west-mirror          # for this cluster; by default RELEASE-mirror-NAME plus credentials.secretSuffix
+#     logs: [shop, kafka-*]        # names and patterns; by default all logs
+#     delay: 6h                    # how long trims and deletions wait
+#     replicas: 2                  # one pod copies, and the others stand by
+#     resources: {cpu: 250m, memory: 512Mi}  # requests, without limits
+#     extraArgs: [--interval=1s]   # more flags of "btrlog mirror run"
+mirror: []
+
 # The name of a Secret whose keys become environment variables, such as AWS_SECRET_ACCESS_KEY.
 storeSecret: ""
 
@@ -90,7 +103,7 @@ serviceAccount:
   annotations: {}
 
 # A PodMonitor for the Prometheus Operator. It needs a certificate that allows "monitor" in a Secret, whose name is
-# RELEASE-monitor plus credentials.secretSuffix. networkPolicy.from must admit Prometheus.
+# RELEASE-monitor plus credentials.secretSuffix. networkPolicy.from must admit Prometheus. Mirrors get a second one.
 podMonitor:
   enabled: false
   # The labels that Prometheus' podMonitorSelector asks for.
@@ -131,6 +144,9 @@ csi:
   # parameters survive, keepFor, encrypted and syncWrites.
   classes:
     - {name: btrlog, secret: btrlog-volumes}
+  # With a duration such as 30s, the driver deletes the pods of an unreachable machine by force, once all their volumes
+  # have been silent for that long. Without one, a StatefulSet's pod stays until somebody deletes it.
+  failoverAfter: ""
   cache:
     # A directory of each machine, best on a local SSD.
     path: /var/lib/btrlog-csi
@@ -139,7 +155,7 @@ csi:
     # The caches leave this percentage of their disk free. Keep it above the kubelet's limit for evictions.
     keepFree: 20
   # The requests of each volume's daemon. It has no limits, because its death would restart the database.
-  resources: {cpu: 10m, memory: 64Mi}
+  resources: {cpu: 10m, memory: 256Mi}
   # The machines on which pods can use volumes.
   nodeSelector: {}
   kubeletDir: /var/lib/kubelet

@@ -17,12 +17,11 @@ import (
 	"github.com/btrlog/btrlog/internal/testkit/wait"
 )
 
-// TestFranzGo leaves out the test of transactions. Others leave themselves out: they need share
-// groups, the new consumer protocol, SCRAM, unsigned tokens, or a broker that does not list Produce
-// 2.
+// TestFranzGo runs that client's own tests. Some leave themselves out: they need share groups,
+// SCRAM, unsigned tokens, or a broker that does not list Produce 2.
 func TestFranzGo(t *testing.T) {
 	f := startFleet(t, 3)
-	cmd := exec.Command(os.Getenv("KGO_TESTS"), "-test.v", "-test.parallel=8", "-test.skip=TestTxnEtl")
+	cmd := exec.Command(os.Getenv("KGO_TESTS"), "-test.v", "-test.parallel=8")
 	cmd.Dir = run(t, exec.Command("go", "list", "-f", "{{.Dir}}", "github.com/twmb/franz-go/pkg/kgo"), "")
 	cmd.Env = process.Environ("KGO_SEEDS="+f.seeds(), fmt.Sprint("KGO_TEST_RECORDS=", 5000**scale))
 	p := process.MustStart(t, cmd)
@@ -31,7 +30,7 @@ func TestFranzGo(t *testing.T) {
 	}
 	left := regexp.MustCompile(`--- SKIP: \S+`).FindAllString(p.Stdout(), -1)
 	for _, name := range left {
-		if !regexp.MustCompile(`Share|848|SCRAM|OAuth|BrokerTooOld`).MatchString(name) {
+		if !regexp.MustCompile(`Share|SCRAM|OAuth|BrokerTooOld`).MatchString(name) {
 			t.Fatalf("franz-go left out a test of something that the gateway should support: %s", name)
 		}
 	}
@@ -55,7 +54,7 @@ func TestLibrdkafka(t *testing.T) {
 				codec, len(text), len(stored))
 		}
 	}
-	contains(t, run(t, exec.Command("python3", "testdata/confluent.py", f.seeds()), ""), "True ", "has no transactions")
+	contains(t, run(t, exec.Command("python3", "testdata/confluent.py", f.seeds()), ""), "fenced")
 }
 
 func TestKafkasTools(t *testing.T) {
@@ -71,6 +70,9 @@ func TestKafkasTools(t *testing.T) {
 		{tool: "consumer.ConsoleConsumer --topic t --group g --from-beginning --max-messages 1", prints: line},
 		{tool: "consumer.group.ConsumerGroupCommand --describe --all-groups",
 			prints: "1               1               0"},
+		{tool: "ConfigCommand --alter --entity-type groups --entity-name g " +
+			"--add-config consumer.session.timeout.ms=9000"},
+		{tool: "ConfigCommand --describe --entity-type groups", prints: "consumer.session.timeout.ms=9000"},
 		{tool: "LogDirsCommand --describe --topic-list t", prints: `"partition":"t-0"`},
 		{tool: "reassign.ReassignPartitionsCommand --list", prints: "No partition reassignments found"},
 		{tool: "TopicCommand --delete --topic t"},

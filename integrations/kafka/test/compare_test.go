@@ -53,6 +53,17 @@ type pair struct {
 	replies    int
 }
 
+func newPair(t *testing.T, kafka, gateway *wire) *pair {
+	p := &pair{Rand: rand.New(rand.NewPCG(*seed, 0)), t: t, sides: [2]*wire{kafka, gateway},
+		versions: map[int16][2]int16{}, sequences: map[string]int32{}}
+	for _, v := range append(kafka.versions(), p.sides[1].versions()...) {
+		p.versions[v.ApiKey] = [2]int16{max(p.versions[v.ApiKey][0], v.MinVersion), v.MaxVersion}
+	}
+	p.versions[0] = [2]int16{3, p.versions[0][1]} // both list versions of Produce that they refuse
+	p.versions[1] = [2]int16{4, 12}               // later versions of Fetch name topics by their ids
+	return p
+}
+
 // ask returns "" if the replies are equal, and the gateway's reply.
 func (p *pair) ask(request func(member string) kmsg.Request, least int16) (_ string, r kmsg.Response) {
 	v := p.versions[request("").Key()]
@@ -182,15 +193,9 @@ func (p *pair) coordinate() {
 
 func TestRepliesEqualKafkas(t *testing.T) {
 	f := startFleet(t, 1, "--no-auto-create", "--maintain-every=200ms")
-	kafka := dial(t, must(f.StartKafka(t.Context(), 1,
+	kafka := dial(t, must(f.StartKafka(t.Context(), 1, promptAssignments+
 		"auto.create.topics.enable=false\nlog.initial.task.delay.ms=86400000\nlog.cleaner.backoff.ms=100"))[0])
-	p := &pair{Rand: rand.New(rand.NewPCG(*seed, 0)), t: t, sides: [2]*wire{kafka, f.dial(0)},
-		versions: map[int16][2]int16{}, sequences: map[string]int32{}}
-	for _, v := range append(kafka.versions(), p.sides[1].versions()...) {
-		p.versions[v.ApiKey] = [2]int16{max(p.versions[v.ApiKey][0], v.MinVersion), v.MaxVersion}
-	}
-	p.versions[0] = [2]int16{3, p.versions[0][1]} // both list versions of Produce that they refuse
-	p.versions[1] = [2]int16{4, 12}               // later versions of Fetch name topics by their ids
+	p := newPair(t, kafka, f.dial(0))
 	p.same(lab.NewTopic("fixed", 1))
 	p.soon(&kmsg.FindCoordinatorRequest{CoordinatorKey: "g", CoordinatorKeys: []string{"g"}}, 0)
 	p.soon(committed("g", "fixed"), 0)
@@ -208,6 +213,8 @@ func TestRepliesEqualKafkas(t *testing.T) {
 			p.coordinate()
 		}
 	}
+	p.compareTransactions()
+	p.compareConsumers()
 	p.compareSettings()
 	p.compareAdminCalls()
 	p.compareRecordErrors()

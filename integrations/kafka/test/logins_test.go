@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"strings"
 	"sync/atomic"
@@ -22,6 +23,7 @@ import (
 	"github.com/btrlog/btrlog/integrations/kafka"
 	"github.com/btrlog/btrlog/integrations/kafka/internal/lab"
 	"github.com/btrlog/btrlog/internal/auth/authtest"
+	"github.com/btrlog/btrlog/internal/testkit/build"
 	"github.com/btrlog/btrlog/internal/testkit/cluster"
 	"github.com/btrlog/btrlog/internal/testkit/process"
 	"github.com/btrlog/btrlog/internal/testkit/testport"
@@ -255,5 +257,18 @@ func TestAGatewayDiscoversAnIssuersKeys(t *testing.T) {
 	wait.For(t, "the second key", func() bool { return accepts("second") })
 	if accepts("first") {
 		t.Fatal("a key that the issuer has withdrawn is still accepted")
+	}
+}
+
+// The second change comes just after a pack, and so waits longest for the archive.
+func TestUsersCanBeChangedOnNodesWithDefaultSettings(t *testing.T) {
+	t.Parallel()
+	nodes := &lab.Lab{Group: process.Group{Program: must(build.Program(build.NoClouds)), Dir: t.TempDir()}}
+	nodes.MustStart(t, 1)
+	t.Cleanup(nodes.Close)
+	at := "--nodes=" + nodes.Addresses()[0]
+	cluster.Must(t, must(nodes.AddGateway(0, at, "--replicas=1")).Start(t.Context()))
+	for _, name := range []string{"first", "second"} {
+		run(t, exec.Command(nodes.Program, "kafka", "user", "add", name, "--tenant=acme", at), "")
 	}
 }

@@ -67,6 +67,7 @@ type local struct {
 	nodes *cluster.Cluster
 	cfg   kafka.Config
 	stop  func()
+	via   []string // if the gateway reaches the metadata through these nodes
 }
 
 func startLocal(t *testing.T) *local {
@@ -87,7 +88,12 @@ func startOn(nodes *cluster.Cluster, cfg kafka.Config) *local {
 func (l *local) restart() {
 	l.stop()
 	t := l.nodes.T
-	client := l.nodes.Client(func(c *btrlog.Config) { c.Timeout = time.Minute })
+	client := l.nodes.Client(func(c *btrlog.Config) {
+		if l.via != nil {
+			c.Store = nil
+			c.Nodes = l.via
+		}
+	})
 	ctx, cancel := context.WithCancel(context.Background())
 	news := make(chan error, 2)
 	l.cfg.Ready = func(string) { news <- nil }

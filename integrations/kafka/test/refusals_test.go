@@ -16,8 +16,6 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
-
-	"github.com/btrlog/btrlog/internal/testkit/cluster"
 )
 
 func (w *wire) versions() []kmsg.ApiVersionsResponseApiKey {
@@ -38,24 +36,22 @@ func TestVersions(t *testing.T) {
 	equal(t, "the API that this refusal lists", r.ApiKeys[0].ApiKey, kmsg.ApiVersions.Int16())
 }
 
-func TestTransactionsAreRefused(t *testing.T) {
+func TestForgedMarkersAndShareGroupsAreRefused(t *testing.T) {
 	l := startLocal(t)
 	l.create("t", 1)
 	for _, v := range l.versions() {
-		if name := kmsg.NameForKey(v.ApiKey); strings.Contains(name, "Txn") {
-			t.Fatalf("the gateway lists %s; want no request of transactions", name)
+		if name := kmsg.NameForKey(v.ApiKey); strings.Contains(name, "Share") || strings.Contains(name, "Streams") {
+			t.Fatalf("the gateway lists %s, which it does not have", name)
 		}
 	}
-	_, _, err := newClient(t, l.cfg.Listen, kgo.TransactionalID("x")).ProducerID(cluster.Patient(t))
-	contains(t, fmt.Sprint(err), "UNSUPPORTED_VERSION")
 	for _, flag := range []int16{0x10, 0x20} {
 		b := batchOf("aborted")
 		b.Attributes = flag
 		code(t, "a batch of a transaction", l.tryProduce("t", b), kerr.InvalidRecord)
 	}
 	equal(t, "the end after refused batches", l.offset("t", latest).Offset, 0)
-	if !l.hangsUp(kmsg.NewPtrTxnOffsetCommitRequest()) {
-		t.Fatal("TxnOffsetCommit got a reply; want the connection closed")
+	if !l.hangsUp(kmsg.NewPtrShareGroupHeartbeatRequest()) {
+		t.Fatal("ShareGroupHeartbeat got a reply; want the connection closed")
 	}
 }
 

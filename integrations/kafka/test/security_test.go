@@ -95,6 +95,8 @@ func TestTheManualsFirstSteps(t *testing.T) {
 	equal(t, "what the manual's consumer prints", d.run(first), "tea\ncake")
 	second := d.serve(recipe.Take(t, "docs/KAFKA.md", "--listen 127.0.0.1:9093", ":9093", ":0"))
 	contains(t, d.run(first), "tea\ncake")
+	contains(t, d.run(recipe.Take(t, "docs/TRANSACTIONS.md", "-P -t ledger", "127.0.0.1:9092", d.Kafka)),
+		"debit\ncredit")
 	cluster.Must(t, second.Stop())
 	cluster.Must(t, d.Stop())
 }

@@ -112,19 +112,36 @@ func TestAReplacedGatewayGivesNoStaleAnswer(t *testing.T) {
 			if name != "frozen" {
 				heal()
 			}
-			wait.For(t, "its return", func() bool {
-				w = f.dial(old)
-				return !w.hangsUp(metadata("spread"))
-			})
-			awaitCode(t, "asking the returned gateway for the end", nil, func() int16 {
-				return w.offset("spread", latest).ErrorCode
-			})
-			equal(t, "the records at the returned gateway", w.readAll("spread"), []record{
+			equal(t, "the records at the returned gateway", f.awaitRecords(old, "spread"), []record{
 				{offset: 0, value: "a"},
 				{offset: 1, value: "b"},
 			})
 		})
 	}
+}
+
+// awaitRecords returns the records of a short topic, once a gateway that was cut off serves them.
+// Like a client, it connects again after a hang-up, because a renewal of the gateway's session that
+// began during the fault can still fail after it.
+func (f *fleet) awaitRecords(gateway int, topic string) (all []record) {
+	f.t.Helper()
+	wait.For(f.t, "the gateway's return", func() bool {
+		w := f.dial(gateway)
+		req := fetch(topic, 0, 1<<20)
+		w.send(req)
+		reply, err := w.receive(req)
+		if err != nil {
+			return false
+		}
+		p := &reply.(*kmsg.FetchResponse).Topics[0].Partitions[0]
+		if p.ErrorCode != 0 {
+			return false
+		}
+		var next int64
+		all, next = records(p, 0)
+		return next == p.HighWatermark
+	})
+	return all
 }
 
 // isFresh reports whether a reply knows of the second record. A gateway that has joined again does.

@@ -277,7 +277,9 @@ func (w *wire) commit(req *kmsg.OffsetCommitRequest) int16 {
 
 func committed(group, topic string) *kmsg.OffsetFetchRequest {
 	return &kmsg.OffsetFetchRequest{Version: 7, Group: group,
-		Topics: []kmsg.OffsetFetchRequestTopic{{Topic: topic, Partitions: []int32{0}}}}
+		Topics: []kmsg.OffsetFetchRequestTopic{{Topic: topic, Partitions: []int32{0}}},
+		Groups: []kmsg.OffsetFetchRequestGroup{{Group: group, MemberEpoch: -1,
+			Topics: []kmsg.OffsetFetchRequestGroupTopic{{Topic: topic, Partitions: []int32{0}}}}}}
 }
 
 func (w *wire) committed(group, topic string) kmsg.OffsetFetchResponseTopicPartition {

@@ -292,7 +292,7 @@ func (e *exporter) deliver(ctx context.Context, tail btrlog.LSN) error {
 
 // write advances e.next only when the sink has made the batch durable.
 func (e *exporter) write(ctx context.Context, b Batch) error {
-	ctx, cancel := context.WithTimeout(ctx, sinkPatience)
+	ctx, cancel := objstore.WithStallTimeout(ctx, sinkPatience)
 	defer cancel()
 	if err := e.sink.Write(ctx, b); err != nil {
 		return err

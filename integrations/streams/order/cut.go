@@ -98,7 +98,7 @@ func decode(lsn btrlog.LSN, record []byte) (cut, error) {
 	}
 	if !ok {
 		return c, fmt.Errorf("%w: LSN %d is not a cut of this version; if a program has appended it by mistake, "+
-			"give it up with 'btrlog log discard --from %[2]d GROUP'", ErrNotGroup, lsn)
+			"give it up with 'btrlog log discard --from %[2]d --despite holds GROUP'", ErrNotGroup, lsn)
 	}
 	return c, nil
 }

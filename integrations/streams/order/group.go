@@ -19,9 +19,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strconv"
 	"strings"
-	"time"
 
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/own"
@@ -76,6 +74,7 @@ const ownHold = "order"
 // Group is an order log and its members. It is safe for concurrent use. All logs of a group must be
 // readable with the client's keys.
 type Group struct {
+	listed *btrlog.Client // may have several clusters; client is that of the group's home
 	client *btrlog.Client
 	cuts   *btrlog.Reader // of the order log
 	recent recent
@@ -86,6 +85,10 @@ type Group struct {
 func Create(ctx context.Context, client *btrlog.Client, name string, o btrlog.LogOptions) (*Group, error) {
 	if o.Durability == btrlog.Memory {
 		return nil, errInMemory
+	}
+	// The hold needs the right to trim, and without it the log would be no group.
+	if err := client.CheckRights(ctx, name, btrlog.RightCreate|btrlog.RightTrim); err != nil {
+		return nil, err
 	}
 	o.Positions = true
 	info, err := client.As(mark).Create(ctx, name, o)
@@ -113,21 +116,22 @@ func Create(ctx context.Context, client *btrlog.Client, name string, o btrlog.Lo
 
 // Open opens a group. A Group that is not in use does no work, and needs no Close.
 func Open(ctx context.Context, client *btrlog.Client, name string) (*Group, error) {
-	info, err := client.Info(ctx, name)
+	home, err := client.Home(ctx, name)
 	if err != nil {
 		return nil, err
 	}
+	cuts, err := home.OpenReader(ctx, name)
+	if err != nil {
+		return nil, err
+	}
+	info := cuts.Info()
 	if !isGroup(info) {
 		return nil, fmt.Errorf("log %s is %w: it lacks positions or the hold %q", name, ErrNotGroup, ownHold)
 	}
 	if info.Options.Durability != btrlog.Disk {
 		return nil, errInMemory
 	}
-	cuts, err := client.OpenReader(ctx, name)
-	if err != nil {
-		return nil, err
-	}
-	return &Group{client: client, cuts: cuts}, nil
+	return &Group{client: home, listed: client, cuts: cuts}, nil
 }
 
 // lastCut asks the nodes for the newest committed cut.
@@ -144,6 +148,9 @@ func (g *Group) firstCut(ctx context.Context) (cut, error) {
 	info, err := g.client.Info(ctx, g.cuts.Name())
 	if err != nil {
 		return cut{}, err
+	}
+	if info.ID != g.cuts.ID() {
+		return cut{}, fmt.Errorf("group %s is %w: %w", info.Name, btrlog.ErrNotFound, btrlog.ErrReplaced)
 	}
 	return g.cutAt(ctx, info.TrimBefore)
 }
@@ -169,111 +176,3 @@ func (g *Group) Info(ctx context.Context) (Info, error) {
 func (g *Group) holdPrefix() string { return holdPrefixOf(g.cuts.ID()) }
 
 func holdPrefixOf(group btrlog.LogID) string { return "order." + group.String() + "." }
-
-// Trim gives up the places below the given one, in whole cuts and except for the last cut. It moves
-// the group's holds, so that the members' own retention or trims can remove those records. It is
-// safe to repeat the call.
-//
-// Trim first waits until the first cut that stays is archived. If that cut is recent, this takes
-// the order log's flush age. After eight minutes, Trim gives up with [btrlog.ErrUnavailable].
-func (g *Group) Trim(ctx context.Context, before Place) error {
-	c, err := g.lastCut(ctx)
-	if err != nil || c.lsn == 0 {
-		return err
-	}
-	if before > c.last+1 {
-		return fmt.Errorf("%w: cannot trim below place %d: the group ends at %d", btrlog.ErrInvalid, before, c.last)
-	}
-	// The cuts go first (rule 2). Otherwise a record could be trimmed while it still has a place.
-	// If an earlier call has trimmed further, it may not have come to the holds.
-	if err := g.trimCuts(ctx, c, before); err != nil && !errors.Is(err, btrlog.ErrTrimmed) {
-		return err
-	}
-	c, err = g.firstCut(ctx)
-	for _, m := range c.members {
-		err = errors.Join(err, g.moveHolds(ctx, m))
-	}
-	return err
-}
-
-// trimCuts removes the cuts before the one that has the given place, and keeps at least the last.
-func (g *Group) trimCuts(ctx context.Context, last cut, before Place) (err error) {
-	kept := last.lsn
-	if before <= last.last {
-		if kept, err = g.cuts.Seek(ctx, btrlog.Position(before)); err != nil {
-			return err
-		}
-	}
-	if err := g.awaitArchived(ctx, kept); err != nil {
-		return err
-	}
-	hold := btrlog.Hold{Name: ownHold, From: kept, Log: g.cuts.ID()}
-	if err := g.client.SetHold(ctx, g.cuts.Name(), hold); err != nil {
-		return err
-	}
-	return g.client.As(mark).Trim(ctx, g.cuts.Name(), kept)
-}
-
-// archivePatience covers the default flush age, and the nodes' turns at writing a pack.
-const archivePatience = 8 * time.Minute
-
-// awaitArchived must precede a trim up to a cut. Only the cuts know the members and the places, so
-// the loss of all nodes must leave one.
-func (g *Group) awaitArchived(ctx context.Context, cut btrlog.LSN) error {
-	if cut == 1 { // nothing lies before it
-		return nil
-	}
-	ctx, cancel := context.WithTimeout(ctx, archivePatience)
-	defer cancel()
-	if err := g.cuts.AwaitArchived(ctx, cut); err != nil {
-		return fmt.Errorf("nothing was trimmed: %w", err)
-	}
-	return nil
-}
-
-// moveHolds lets a member keep only what its entry in the first cut needs.
-func (g *Group) moveHolds(ctx context.Context, m Member) error {
-	info, err := g.client.Info(ctx, m.Name)
-	if errors.Is(err, btrlog.ErrNotFound) || err == nil && info.ID != m.ID {
-		return nil
-	}
-	for _, h := range info.Holds {
-		suffix, ours := strings.CutPrefix(h.Name, g.holdPrefix())
-		joins, _ := strconv.ParseUint(suffix, 10, 64)
-		switch {
-		case !ours || joins > m.joins:
-			// The hold is somebody else's, or belongs to a join after this cut.
-		case joins < m.joins || m.Left && m.count == 0:
-			// It belongs to an earlier join, or the member has left before this cut.
-			err = errors.Join(err, g.client.ReleaseHold(ctx, m.Name, h))
-		case h.From < m.first():
-			h.From = m.first()
-			err = errors.Join(err, g.client.SetHold(ctx, m.Name, h))
-		}
-	}
-	return err
-}
-
-// Delete releases the group's holds, and deletes its order log. The members stay. It returns
-// [btrlog.ErrHeld] if somebody else holds the order log.
-func (g *Group) Delete(ctx context.Context) error {
-	info, err := g.client.Info(ctx, g.cuts.Name())
-	if err != nil {
-		return err
-	}
-	if len(info.Holds) > 1 {
-		return fmt.Errorf("%w: the order log has other holds than its own", btrlog.ErrHeld)
-	}
-	c, err := g.lastCut(ctx)
-	for errors.Is(err, ErrNotGroup) { // a program has appended other records
-		c, err = g.cutAt(ctx, c.lsn-1)
-	}
-	for _, m := range c.members {
-		m.joins += 2 // also that of a join which was cut short
-		err = errors.Join(err, g.moveHolds(ctx, m))
-	}
-	if err != nil {
-		return err
-	}
-	return g.client.DeleteHeld(ctx, g.cuts.Name())
-}

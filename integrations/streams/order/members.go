@@ -44,6 +44,10 @@ func (g *Group) Join(ctx context.Context, logs ...string) error {
 				return fmt.Errorf("%w: log %s cannot return, because its LSNs %d to %d are gone and have no place; "+
 					"use a new log", btrlog.ErrTrimmed, name, m.Ordered+1, info.TrimBefore-1)
 			default:
+				// The log gets a hold. A copy's holds follow those of its original.
+				if err := cmp.Or(info.CheckWritable(), g.client.CheckRights(ctx, name, btrlog.RightTrim)); err != nil {
+					return err
+				}
 				m.joins++
 				joining = append(joining, i)
 			}

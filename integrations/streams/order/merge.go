@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"log/slog"
 	"sync"
 	"sync/atomic"
@@ -35,10 +36,38 @@ const (
 
 // Merge orders the members' records until ctx ends, and then returns nil. Any number of mergers may
 // run: one is active, and the others stand by. Merge outlasts outages. It fails if the group is
-// deleted, or the client is closed or lacks a right.
+// deleted, or the client is closed or lacks a right. If the client lists several clusters, Merge
+// follows the group to each new home.
 func (g *Group) Merge(ctx context.Context, o MergeOptions) error {
 	o.Linger = cmp.Or(o.Linger, 20*time.Millisecond)
 	o.Logger = cmp.Or(o.Logger, slog.Default()).With("group", g.cuts.Name())
+	if !g.listed.HasSeveralClusters() {
+		return g.mergeHere(ctx, o)
+	}
+	h := own.Homing{Log: g.cuts.Name(), Logger: o.Logger}
+	err := own.AtHome(ctx, g.listed, h, func(ctx context.Context, home *btrlog.Client) error {
+		return own.Persist(ctx, g.ownership(), func() error { return g.mergeAt(ctx, home, o) })
+	})
+	if ctx.Err() != nil {
+		return nil
+	}
+	return err
+}
+
+// mergeAt opens the group anew in one of several clusters, and merges there.
+func (g *Group) mergeAt(ctx context.Context, home *btrlog.Client, o MergeOptions) error {
+	there, err := Open(ctx, home, g.cuts.Name())
+	if err != nil {
+		return err
+	}
+	if there.cuts.ID() != g.cuts.ID() {
+		return fmt.Errorf("%w: group %s was deleted, and %w", btrlog.ErrNotFound, g.cuts.Name(), btrlog.ErrReplaced)
+	}
+	return there.mergeHere(ctx, o)
+}
+
+// mergeHere is Merge in one cluster.
+func (g *Group) mergeHere(ctx context.Context, o MergeOptions) error {
 	cfg := g.ownership()
 	cfg.TakeoverAfter = cmp.Or(o.Takeover, defaultTakeover)
 	cfg.Logger = o.Logger

@@ -2,6 +2,7 @@ package proof
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -52,7 +53,8 @@ func (s *Signer) Resume(ctx context.Context, log btrlog.LogInfo) (btrlog.LSN, er
 	if err != nil {
 		return 0, err
 	}
-	if err := export.Durable(log); err != nil {
+	// The mirror gives a copy the tree of its original, which would lack what is signed here.
+	if err := cmp.Or(export.Durable(log), log.CheckWritable()); err != nil {
 		return 0, err
 	}
 	f := folderOf(s.Client, log.ID)

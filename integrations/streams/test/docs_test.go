@@ -27,7 +27,7 @@ func TestTheManualsExamples(t *testing.T) {
 		{`{ printf '\xef\xbb\xbf'; sed 's/$/\r/' orders.checkpoint; echo; } >mailed; ` + verify + "mailed",
 			"is as signed"},
 		{"sed s/Y2Fr/Y2Fs/ cake.json >forged; ! " + verify + "mailed --record forged 2>&1", "not what was signed"},
-		{"! btrlog log delete --yes orders 2>&1", "--despite-holds"},
+		{"! btrlog log delete --yes orders 2>&1", "--despite holds"},
 		{"btrlog group leave shop payments; btrlog group trim shop --before 5; btrlog log delete --yes payments",
 			"left"},
 		{"btrlog group delete --yes shop; btrlog log trim orders --before 3; ! " + verify + "mailed",

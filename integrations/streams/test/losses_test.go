@@ -16,7 +16,9 @@ func TestPlainReadsAndExportsStopAtAnAcceptedLoss(t *testing.T) {
 	c, client, g := smallGroup(t)
 	ctx := cluster.Patient(t)
 	b := c.Reader(client, "b")
-	cluster.Must(t, client.Discard(ctx, "b", b.ID(), btrlog.LostRange{From: 1, To: 1}))
+	first := btrlog.LostRange{From: 1, To: 1}
+	fails(t, client.Discard(ctx, "b", b.ID(), first), btrlog.ErrHeld)
+	cluster.Must(t, client.DiscardLog(ctx, b.Info(), first, btrlog.Terms{Despite: btrlog.DespiteHolds}))
 	got, err := read(t, g, order.ReadOptions{})
 	sameOrder(t, got, "1=a1 2=a2")
 	fails(t, err, btrlog.ErrDataLoss, "log b", "place 4")
@@ -35,7 +37,9 @@ func TestAGroupGoesOnBehindADiscardedRecord(t *testing.T) {
 	stray := cluster.Fill(t, w, 1)
 	add(t, client, "b", "b2")
 	fails(t, g.Leave(ctx, "b"), order.ErrNotGroup, fmt.Sprint("btrlog log discard --from ", stray))
-	cluster.Must(t, stranger.Discard(ctx, "group", w.Info().ID, btrlog.LostRange{From: stray, To: stray}))
+	log := c.Reader(client, "group").Info()
+	terms := btrlog.Terms{Despite: btrlog.DespiteHolds}
+	cluster.Must(t, stranger.DiscardLog(ctx, log, btrlog.LostRange{From: stray, To: stray}, terms))
 	cluster.Must(t, g.Leave(ctx, "b"))
 	var all []string
 	report := func(gap order.Gap) error {

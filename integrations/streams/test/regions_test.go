@@ -24,7 +24,7 @@ func TestAGroupSwitchesRegionsOnlyWithItsMembers(t *testing.T) {
 
 	options := mirror.Options{Logs: []string{"group", "b"}, Formats: []own.Format{order.Format()}}
 	_, err := mirror.Switch(ctx, east, west, options)
-	fails(t, err, nil, "group", "log a")
+	fails(t, err, nil, "stay together", "these too: a;")
 	options.Logs = nil
 	must(mirror.Switch(ctx, east, west, options))(t)
 

@@ -22,6 +22,7 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog/internal/archive"
+	"github.com/btrlog/btrlog/internal/archive/folders"
 	"github.com/btrlog/btrlog/internal/base/inorder"
 	"github.com/btrlog/btrlog/internal/meta"
 	"github.com/btrlog/btrlog/internal/protocol"
@@ -43,6 +44,8 @@ type Config struct {
 	Incarnation protocol.Incarnation // determines which rounds are this node's turn
 	Catalog     *meta.Catalog
 	Archive     *archive.Archive
+	// Folders, if not nil, sweeps the objects that programs keep beside their logs.
+	Folders *folders.Sweeper
 	// Elapsed is the monotonic clock of this process. Retention by age depends only on this clock;
 	// see the ages type.
 	Elapsed func() time.Duration
@@ -124,6 +127,7 @@ type Collector struct {
 	agendas  map[protocol.LogID]*agenda // nil before the first round
 	cursor   meta.Cursor                // of the next page of logs
 	orphans  orphanSearch
+	remains  remainsSearch
 	scrub    string // where the next search for dead packs begins
 	// unavailable counts the logs that have just failed for lack of the store, in a row.
 	unavailable int
@@ -153,6 +157,7 @@ func New(cfg Config) *Collector {
 	if cfg.Orphans == 0 {
 		cfg.Orphans = defaultOrphans
 	}
+	cfg.Catalog = cfg.Catalog.ForScans()
 	return &Collector{cfg: cfg, trims: make(map[protocol.LogID]trimPoint)}
 }
 
@@ -184,6 +189,9 @@ func (c *Collector) Round(ctx context.Context, round uint64, logs []Known) error
 	if err := c.searchOrphans(ctx); err != nil {
 		return err
 	}
+	if err := c.searchRemains(ctx); err != nil {
+		return err
+	}
 	c.rounds.Add(1)
 	return nil
 }
@@ -197,6 +205,7 @@ func (c *Collector) shiftRounds(round uint64) {
 			a.seen -= min(back, a.seen)
 		}
 		c.orphans.from -= min(back, c.orphans.from)
+		c.remains.from -= min(back, c.remains.from)
 	}
 	c.round = round
 }

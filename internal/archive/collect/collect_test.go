@@ -272,6 +272,25 @@ func TestDeletedLog(t *testing.T) {
 	}
 }
 
+func TestAPromiseGoesSoonAfterItsLog(t *testing.T) {
+	p := newPlace(t, Rules{})
+	rounds := func(from, to uint64) {
+		for r := from; r < to; r++ {
+			if err := p.c.Round(t.Context(), r, []Known{{ID: p.log.ID, Promised: 1, Blank: true}}); err != nil {
+				t.Fatal(err)
+			}
+		}
+	}
+	rounds(1, 4)
+	if err := p.cat.Delete(t.Context(), "orders", meta.Owner{}); err != nil {
+		t.Fatal(err)
+	}
+	rounds(4, 4+blankRounds)
+	if !slices.Contains(p.deleted, p.log.ID) {
+		t.Error("the shard keeps its promise for a deleted log")
+	}
+}
+
 // TestLookCountsWhatIsLost: a node that has never heard of a lost range, because it was replaced
 // since, comes past it as past what is trimmed: otherwise it would never know the objects behind
 // for archived, and an open would wait for that for ever.

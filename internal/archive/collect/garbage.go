@@ -38,6 +38,9 @@ type Search struct {
 // "unknown" lists the archived logs that have no metadata. Their objects are kept, because a client
 // may still be creating those logs.
 //
+// A log whose record is unusable keeps its objects too. Garbage searches all others, and then
+// returns the first such error.
+//
 // Retry after archive.ErrUnavailable or meta.ErrUnavailable. Other errors come from the store or
 // from the functions in s.
 func Garbage(ctx context.Context, c *meta.Catalog, a *archive.Archive, s Search) (unknown []protocol.LogID, err error) {
@@ -48,7 +51,7 @@ func Garbage(ctx context.Context, c *meta.Catalog, a *archive.Archive, s Search)
 	if s.Report == nil {
 		s.Report = ignore
 	}
-	f := finder{Search: s, catalog: c, archive: a, known: make(map[protocol.LogID]protocol.LSN)}
+	f := finder{Search: s, catalog: c.ForScans(), archive: a, known: make(map[protocol.LogID]protocol.LSN)}
 	if err := f.logs(ctx); err != nil {
 		return f.unknown, err
 	}
@@ -58,7 +61,7 @@ func Garbage(ctx context.Context, c *meta.Catalog, a *archive.Archive, s Search)
 		}
 		return s.Report(g)
 	})
-	return f.unknown, err
+	return f.unknown, cmp.Or(err, f.unusable)
 }
 
 // finder is the state of one call of Garbage.
@@ -69,6 +72,8 @@ type finder struct {
 	known   map[protocol.LogID]protocol.LSN // results of firstKept
 	unknown []protocol.LogID
 	listed  bool // known includes the listing of live logs
+	// unusable is the first error that concerns only one log's record.
+	unusable error
 }
 
 // logGarbage is what the search of one log found.
@@ -94,6 +99,7 @@ func (f *finder) logs(ctx context.Context) (err error) {
 		}
 	}
 	for r := range inorder.Map(ctx, f.Parallel, ids, f.log) {
+		r.Err = f.spare(r.In, r.Err)
 		if r.Out.loaded {
 			f.remember(r.In, r.Out.below)
 		}
@@ -137,6 +143,16 @@ func (f *finder) firstKept(ctx context.Context, id protocol.LogID) (below protoc
 	return below, nil
 }
 
+// spare keeps all objects of a log if err calls its record unusable. It returns other errors.
+func (f *finder) spare(id protocol.LogID, err error) error {
+	if !meta.Unusable(err) {
+		return err
+	}
+	f.known[id] = 0
+	f.unusable = cmp.Or(f.unusable, err)
+	return nil
+}
+
 func (f *finder) remember(id protocol.LogID, below protocol.LSN) {
 	if f.known[id] = below; below == 0 {
 		f.unknown = append(f.unknown, id)
@@ -163,5 +179,5 @@ func (f *finder) keep(ctx context.Context, id protocol.LogID) (protocol.LSN, err
 	if err == nil {
 		f.remember(id, below)
 	}
-	return below, err
+	return below, f.spare(id, err)
 }

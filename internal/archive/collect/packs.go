@@ -79,6 +79,8 @@ func (c *Collector) wanted(ctx context.Context, log protocol.LogID) (protocol.LS
 		l.Record.TrimBefore = protocol.MaxLSN + 1
 	case errors.Is(err, meta.ErrNotFound):
 		return 0, nil // its creation may be in progress
+	case meta.Unusable(err):
+		return 0, nil // its records stay, and the other logs in its packs need not wait
 	case err != nil:
 		return 0, err
 	}

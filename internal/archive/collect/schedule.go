@@ -27,6 +27,9 @@ import (
 const (
 	// idleRounds is a day at the default interval.
 	idleRounds = 144
+	// blankRounds applies to a bare promise, as a failed open leaves one. It counts towards the
+	// node's limit, and the node knows no name by which a listing could show the log's deletion.
+	blankRounds = 6
 	// forgetRounds is how long the collector remembers a log that the shards no longer report. One
 	// of them may merely have been too slow.
 	forgetRounds = 6
@@ -101,6 +104,7 @@ func (c *Collector) plan(logs []Known, last uint64, page listing) (due []visit) 
 	if c.agendas == nil {
 		c.agendas = make(map[protocol.LogID]*agenda, len(logs))
 		c.orphans.begin(c, spread)
+		c.remains.begin(c)
 	}
 	noticed := c.takeNoticed()
 	now := c.cfg.Elapsed()
@@ -144,8 +148,11 @@ func (c *Collector) newAgenda(l *Known, spread bool) *agenda {
 
 // restOf returns the number of rounds between two visits of a log that gives no reason for one.
 func (c *Collector) restOf(l *Known) uint64 {
-	if l.Left { // the log's nodes collect it; this one only needs to learn of a deletion some day
+	switch {
+	case l.Left: // the log's nodes collect it; this one only needs to learn of a deletion some day
 		return c.cfg.Orphans
+	case l.Blank:
+		return blankRounds
 	}
 	return idleRounds
 }

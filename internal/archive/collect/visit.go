@@ -7,6 +7,7 @@ import (
 
 	"github.com/btrlog/btrlog/internal/archive"
 	"github.com/btrlog/btrlog/internal/meta"
+	"github.com/btrlog/btrlog/internal/planted"
 	"github.com/btrlog/btrlog/internal/protocol"
 )
 
@@ -62,7 +63,7 @@ func (v *visit) forget(ctx context.Context) error {
 	case err == nil:
 		return v.leave(ctx, v.Known, &log.Record)
 	case errors.Is(err, meta.ErrDeleted):
-		return nil // the log did exist; the search for orphans finds its objects
+		return v.collectDeleted(ctx)
 	case !errors.Is(err, meta.ErrNotFound):
 		return err
 	}
@@ -84,6 +85,9 @@ func (v *visit) collectDeleted(ctx context.Context) error {
 	v.learned(v.ID, all)
 	if v.agenda.collected != all {
 		if _, err := v.deleteBelow(ctx, v.ID, all, time.Time{}); err != nil {
+			return err
+		}
+		if err := v.sweepFolders(ctx); err != nil {
 			return err
 		}
 		v.agenda.collected = all
@@ -127,6 +131,9 @@ func (v *visit) expire(ctx context.Context, log *meta.Log) error {
 		// Record the trim point before deleting. Otherwise a reader could report trimmed records as
 		// lost.
 		moved, err := v.trim(ctx, rec, point)
+		if errors.Is(err, errSettingsChanged) {
+			return nil // the log is still expiring, so the next turn applies the new settings
+		}
 		if err != nil {
 			return err
 		}
@@ -196,10 +203,18 @@ func (v *visit) collectTrimmed(ctx context.Context) error {
 func (c *Collector) deleteBelow(
 	ctx context.Context, id protocol.LogID, below protocol.LSN, old time.Time,
 ) (later bool, err error) {
+	if planted.Has(planted.CollectorTakesTooMuch) {
+		below = all
+	}
+	if planted.Has(planted.CollectorKeepsDeleted) {
+		return false, nil
+	}
 	deleted, later, err := c.cfg.Archive.Trim(ctx, id, below, old)
 	c.deleted.Add(uint64(deleted))
 	return later, err
 }
+
+var errSettingsChanged = errors.New("the log's retention has changed")
 
 // trim moves a log's trim point. In a log with positions, it saves the last trimmed position.
 func (v *visit) trim(ctx context.Context, rec *meta.LogRecord, point protocol.LSN) (meta.Log, error) {
@@ -214,5 +229,19 @@ func (v *visit) trim(ctx context.Context, rec *meta.LogRecord, point protocol.LS
 			return meta.Log{}, err
 		}
 	}
-	return v.cfg.Catalog.TrimMarked(ctx, rec.Name, rec.ID, point, mark)
+
+	// Listing the archive may have taken minutes. Whoever has set the limit was allowed to trim, so
+	// retention acts as the log's owner.
+	return v.cfg.Catalog.TrimAsDecided(ctx, meta.Destruction{
+		Name:    rec.Name,
+		ID:      rec.ID,
+		Kind:    rec.Mark.Kind,
+		Through: point - 1,
+		Reason: func(now *meta.LogRecord) error {
+			if now.Retention() != rec.Retention() || now.Mark.Kind != rec.Mark.Kind {
+				return errSettingsChanged
+			}
+			return nil
+		},
+	}, mark)
 }

@@ -48,14 +48,21 @@ type Event struct {
 	// Failure is set only if an action did not clearly succeed. The log then has a second line for
 	// that action, with this field set.
 	Failure string `json:"failure,omitempty"`
+	// Kafka is what the caller has said, like Detail in such an event. No node can check it.
+	Kafka Kafka `json:"kafka,omitzero"`
 }
 
-// Actions lists the values of Event.Action. docs/SECURITY.md explains them.
-var Actions = []string{
-	"create", "open", "take-over", "install", "accept-loss", "promise", "trim", "set-retention", "set-flush-age",
-	"delete", "delete-object", "change-rights", "apply-rights", "set-node-state", "finalize",
-	"maintain", "resize", "drain", "undrain", "replace", "retire", "rebalance", "cancel-rebalance",
-	"change-holds", "change-mark",
+// Kafka describes an action within the logs of Kafka's gateways.
+type Kafka struct {
+	// One of Topic, Group and User names what was changed.
+	Topic string `json:"topic,omitempty"`
+	Group string `json:"group,omitempty"`
+	User  string `json:"user,omitempty"`
+	// Login, LoginTenant and LoginCredential identify the Kafka client for which a gateway has
+	// acted. The credential of a user with a password is "password".
+	Login           string `json:"login,omitempty"`
+	LoginTenant     string `json:"login_tenant,omitempty"`
+	LoginCredential string `json:"login_credential,omitempty"`
 }
 
 const (

@@ -23,7 +23,7 @@ import "fmt"
 
 // Version is the release of this program. Between releases, it is the next version with the suffix
 // "-dev". The file .ci/releases lists the commits of each release.
-const Version = "0.4.0-dev"
+const Version = "0.5.0-dev"
 
 // Level is a format level. Zero means that a program reported no level, as is the case for 0.1.0.
 type Level int
@@ -43,12 +43,15 @@ const (
 	// Level4 (0.4.0) allows marks, which name the kind of program that owns a log. Earlier releases
 	// do not see this level either, and refuse only the logs that have a mark.
 	Level4 Level = 4
+	// Level5 (0.5.0) allows Kafka's transactions, ACLs and newer groups. Earlier releases do not
+	// see this level, and their gateways refuse only a catalog in which one of those has been used.
+	Level5 Level = 5
 
 	// Oldest is the lowest level that this program supports. A cluster below this level must first
 	// be finalized with an earlier release.
 	Oldest = Level1
 	// Newest is the highest level that this program supports.
-	Newest = Level4 + rehearsal
+	Newest = Level5 + rehearsal
 )
 
 // Check returns an error if this program does not support level l. The message explains what to do.

@@ -27,14 +27,34 @@ var errExpired = errors.New("the limit has expired")
 func Patient(
 	parent context.Context, limit time.Duration, slow func(request, work time.Duration),
 ) (_ context.Context, stop func()) {
+	p := newPatient(parent, limit, slow)
+	return p, p.stop
+}
+
+// newPatient returns a context that ignores [Answered] if slow is nil.
+func newPatient(parent context.Context, limit time.Duration, slow func(request, work time.Duration)) *patient {
 	inner, cancel := context.WithCancelCause(parent)
-	p := &patient{parent: parent, inner: inner, limit: limit, began: time.Now(), slow: slow}
+	p := &patient{parent: parent, inner: inner, cancel: cancel, limit: limit, began: time.Now(), slow: slow}
+	p.listener = listener{moved: p.moved, outer: listenerOf(parent)}
 	p.deadline = p.began.Add(limit)
 	p.showAt = p.began.Add(limit / 2)
 	p.timer = time.AfterFunc(limit, func() { cancel(errExpired) })
-	return p, func() {
-		p.timer.Stop()
-		cancel(nil)
+	return p
+}
+
+func (p *patient) stop() {
+	p.mu.Lock()
+	p.timer.Stop()
+	p.mu.Unlock()
+	p.cancel(nil)
+}
+
+func (p *patient) moved() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if time.Since(p.began)/maxStretch < p.limit && p.timer.Stop() {
+		p.deadline = time.Now().Add(p.limit)
+		p.timer.Reset(p.limit)
 	}
 }
 
@@ -59,6 +79,8 @@ type patientKey struct{}
 // that one, and report an expiry as context.Canceled.
 type patient struct {
 	parent, inner context.Context
+	cancel        context.CancelCauseFunc
+	listener      listener
 	limit         time.Duration
 	began         time.Time
 	slow          func(request, work time.Duration)
@@ -117,8 +139,11 @@ func (p *patient) Err() error {
 }
 
 func (p *patient) Value(key any) any {
-	if key == (patientKey{}) {
+	switch {
+	case key == (patientKey{}) && p.slow != nil:
 		return p
+	case key == (listenerKey{}):
+		return &p.listener
 	}
 	return p.parent.Value(key)
 }

@@ -4,7 +4,8 @@
 //
 // The caller sets a limit with [WithoutProgress]. Code that receives the context reports progress
 // with [Progress] or [Reader]. These two functions do nothing if the context has no limit. If
-// limits are nested, progress restarts only the innermost one.
+// limits are nested, progress restarts only the innermost one. The bytes of a large transfer
+// restart them all; see [Moved].
 package timelimit
 
 import (
@@ -39,6 +40,7 @@ func WithoutProgress(ctx context.Context, limit time.Duration, what string) (_ c
 	ctx, cancel := context.WithCancelCause(ctx)
 	w := &watch{limit: limit}
 	w.timer = time.AfterFunc(limit, func() { cancel(&stalled{what, limit}) })
+	ctx = context.WithValue(ctx, listenerKey{}, &listener{moved: func() { w.begin(0) }, outer: listenerOf(ctx)})
 	return context.WithValue(ctx, watchKey{}, w), func() {
 		w.pause() // never resumed, so late progress cannot restart the timer
 		cancel(nil)
@@ -79,8 +81,9 @@ func (w *watch) begin(pauses int) {
 	}
 }
 
-// Reader wraps r so that every read that returns data counts as progress.
+// Reader wraps r so that every read that returns data counts as progress. It includes [Metered].
 func Reader(ctx context.Context, r io.Reader) io.Reader {
+	r = Metered(ctx, r)
 	if w := of(ctx); w != nil {
 		return &reader{r, w}
 	}

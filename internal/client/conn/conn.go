@@ -21,12 +21,14 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/btrlog/btrlog/internal/archive"
 	"github.com/btrlog/btrlog/internal/auth"
 	"github.com/btrlog/btrlog/internal/base/sparselog"
 	"github.com/btrlog/btrlog/internal/base/timelimit"
 	"github.com/btrlog/btrlog/internal/client/encrypt"
 	"github.com/btrlog/btrlog/internal/client/failure"
 	"github.com/btrlog/btrlog/internal/meta"
+	"github.com/btrlog/btrlog/internal/network/hostnet"
 	"github.com/btrlog/btrlog/internal/network/storecount"
 	"github.com/btrlog/btrlog/internal/network/transport"
 	"github.com/btrlog/btrlog/internal/network/wire"
@@ -91,11 +93,16 @@ type Conn struct {
 	Ctx    context.Context // cancelled by Close; parent of all background work
 	cancel context.CancelCauseFunc
 
-	trims  trims
-	orders orders
+	trims   trims
+	orders  orders
+	rights  rights
+	auditor auditor
 
 	Counters counters
 	Requests requests
+
+	// Directories serves all readers, because each of many small logs may be in any pack.
+	Directories archive.Directories
 
 	KeptBytes atomic.Int64 // what the writers keep beyond their uncommitted records
 
@@ -123,7 +130,7 @@ func Connect(ctx context.Context, cfg Config) (*Conn, error) {
 	c.Requests.Archive = storecount.New("archive", &c.Requests.Health)
 	c.Transport = transport.New(c.Ctx, transport.Config{
 		Log: c.Log, Timeout: cfg.Timeout, MaxDatagramBytes: cfg.MaxDatagramBytes, Credentials: credentials,
-		Zone: cfg.Zone, LookupIP: cfg.LookupIP,
+		Zone: cfg.Zone, LookupIP: cfg.LookupIP, Network: hostnet.Of(ctx),
 	})
 	fail := func(kind error, err error) (*Conn, error) {
 		c.cancel(failure.ErrClosed)
@@ -164,6 +171,20 @@ func Connect(ctx context.Context, cfg Config) (*Conn, error) {
 	}
 	return c, nil
 }
+
+// Check makes those checks of Connect that need no request.
+func (cfg *Config) Check() error {
+	completed := *cfg
+	err := completed.check()
+	if err != nil {
+		return err
+	}
+	_, err = cfg.Credentials.open()
+	return err
+}
+
+// ClusterID returns the cluster's id, as a log's role spells it.
+func (c *Conn) ClusterID() string { return fmt.Sprintf("%016x", uint64(c.cluster)) }
 
 func (cfg *Config) check() error {
 	for _, n := range cfg.Nodes {
@@ -258,7 +279,7 @@ func (c *Conn) openStore(ctx context.Context) error {
 	for i := range urls {
 		urls[i] = "http://" + urls[i]
 	}
-	var o httpstore.Options
+	o := httpstore.Options{DialContext: hostnet.Dial(hostnet.Of(ctx))}
 	if c.Credentials != nil {
 		o.WrapTLS = func(t *http.Transport) httpstore.Transport { return auth.NewTransport(c.Credentials, t) }
 		for i := range urls {
@@ -382,7 +403,7 @@ func (c *Conn) Closed() bool { return c.Ctx.Err() != nil }
 func (c *Conn) Now() protocol.Time { return c.Transport.Now() }
 
 // CallContext returns the context for one call. It ends when the client closes, or after
-// Config.Timeout if ctx has no deadline.
+// Config.Timeout if ctx has no deadline. That time restarts while a large body moves.
 func (c *Conn) CallContext(ctx context.Context) (context.Context, context.CancelFunc) {
 	ctx, release := c.untilClosed(ctx)
 	ctx, done := bounded(ctx, c.Config.Timeout)
@@ -417,7 +438,7 @@ func bounded(ctx context.Context, d time.Duration) (context.Context, context.Can
 	if _, has := ctx.Deadline(); has {
 		return ctx, func() {}
 	}
-	return context.WithTimeout(ctx, d)
+	return timelimit.Transfer(ctx, d)
 }
 
 // random64 uses crypto/rand, because log IDs and nonces must be unique across processes.

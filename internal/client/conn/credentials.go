@@ -148,11 +148,14 @@ func (s nodeStore) Delete(ctx context.Context, key string) error {
 	return s.do(ctx, func() error { return s.Store.Delete(ctx, key) })
 }
 
-// ArchiveOf returns the archive from which one log is read.
-func (c *Conn) ArchiveOf(store objstore.Store, log protocol.LogID) (*archive.Archive, error) {
+// ArchiveOf returns the archive from which one log is read. The cache may be nil.
+func (c *Conn) ArchiveOf(
+	store objstore.Store, log protocol.LogID, cache *archive.Directories,
+) (*archive.Archive, error) {
 	if c.Credentials != nil && len(c.Config.Nodes) > 0 {
 		_, root := c.ObjectStore()
 		store = archive.Views(store, root, log)
+		cache = nil // each log sees other packs under the same names
 	}
-	return archive.New(store, archive.Options{Root: c.Config.Root})
+	return archive.New(store, archive.Options{Root: c.Config.Root, Directories: cache})
 }

@@ -12,9 +12,9 @@ import (
 	"github.com/btrlog/btrlog/internal/protocol"
 )
 
-// nodeRecords reads the metadata records of all nodes for placement. It logs and skips damaged
+// NodeRecords reads the metadata records of all nodes for placement. It logs and skips damaged
 // records.
-func (c *Conn) nodeRecords(ctx context.Context) ([]meta.NodeRecord, error) {
+func (c *Conn) NodeRecords(ctx context.Context) ([]meta.NodeRecord, error) {
 	return c.readNodeRecords(ctx, true)
 }
 
@@ -25,7 +25,8 @@ func (c *Conn) readNodeRecords(ctx context.Context, skipDamaged bool) ([]meta.No
 		case err == nil:
 			out = append(out, n.Record)
 		case n.Record.ID != "" && ctx.Err() == nil && !errors.Is(err, failure.ErrDenied) &&
-			(!failure.IsUnavailable(err) || skipDamaged && errors.Is(err, meta.ErrCorrupt)):
+			(!failure.IsUnavailable(err) ||
+				skipDamaged && (errors.Is(err, meta.ErrCorrupt) || errors.Is(err, meta.ErrUnreadable))):
 			c.Log.Repeat(slog.LevelWarn, string(n.Record.ID), "btrlog: node record cannot be used",
 				"node", string(n.Record.ID), "error", err)
 		default:

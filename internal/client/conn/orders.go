@@ -169,7 +169,7 @@ func (c *Conn) CallHealer(ctx context.Context, log string) {
 // tellHealer makes one attempt for callHealer, and reports whether the healer got the request.
 func (c *Conn) tellHealer(ctx context.Context, log string) bool {
 	var told atomic.Bool
-	nodes, _ := c.nodeRecords(ctx)
+	nodes, _ := c.NodeRecords(ctx)
 	ctx, cancel := context.WithTimeout(ctx, AskTimeout)
 	defer cancel()
 	var wg sync.WaitGroup

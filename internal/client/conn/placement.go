@@ -14,7 +14,7 @@ import (
 
 // Candidates describes the registered nodes for package placement.
 func (c *Conn) Candidates(ctx context.Context) ([]placement.Node, error) {
-	records, err := c.nodeRecords(ctx)
+	records, err := c.NodeRecords(ctx)
 	return c.describe(records), err
 }
 
@@ -46,7 +46,7 @@ func possible(g placement.Goal, nodes []placement.Node) error {
 // CheckRoom is like CheckPossible for a new log, which must do without the nodes that are at their
 // limit of logs.
 func (c *Conn) CheckRoom(ctx context.Context, g placement.Goal) error {
-	records, err := c.nodeRecords(ctx)
+	records, err := c.NodeRecords(ctx)
 	if err == nil {
 		err = possible(g, c.describe(records))
 	}
@@ -98,7 +98,7 @@ func (c *Conn) EnsembleOf(ctx context.Context, names []string) (protocol.Ensembl
 
 // unregistered returns the error for an unknown node name. The message lists the registered nodes.
 func (c *Conn) unregistered(ctx context.Context, name string) error {
-	nodes, err := c.nodeRecords(ctx)
+	nodes, err := c.NodeRecords(ctx)
 	if err != nil {
 		return err
 	}
@@ -133,17 +133,31 @@ func (c *Conn) ForwardingZone() string {
 // FirstLayout returns the nodes for a log that has none yet. All clients of one release arrive at
 // the same ones.
 func (c *Conn) FirstLayout(ctx context.Context, rec *meta.LogRecord) (placement.Layout, error) {
-	records, err := c.nodeRecords(ctx)
-	if err != nil {
-		return placement.Layout{}, err
+	return c.FirstLayoutAmong(ctx, rec, nil)
+}
+
+// FirstLayoutAmong is like FirstLayout with the result of NodeRecords, unless that is nil.
+func (c *Conn) FirstLayoutAmong(
+	ctx context.Context, rec *meta.LogRecord, records []meta.NodeRecord,
+) (_ placement.Layout, err error) {
+	if records == nil {
+		if records, err = c.NodeRecords(ctx); err != nil {
+			return placement.Layout{}, err
+		}
 	}
 	roomy, full := withRoom(records)
-	l, err := placement.ChooseFirst(rec.ID, rec.Goal(), c.describe(roomy))
+	needs := int(rec.Needs())
+	l, err := placement.ChooseFirst(rec.ID, rec.Goal(), placement.ForLevel(needs, c.describe(roomy)))
 	if err != nil && len(full) > 0 { // the log was created in time, so it must open
-		l, err = placement.ChooseFirst(rec.ID, rec.Goal(), c.describe(records))
+		l, err = placement.ChooseFirst(rec.ID, rec.Goal(), placement.ForLevel(needs, c.describe(records)))
 	}
 	if err != nil {
 		return l, &failure.Error{Kind: failure.ErrUnavailable, Log: rec.Name, Retryable: true, Err: err}
+	}
+	for i := range records {
+		if l.Ensemble.Index(records[i].Incarnation) >= 0 {
+			c.Transport.Introduce(ctx, &records[i])
+		}
 	}
 	return l, nil
 }

@@ -207,8 +207,7 @@ func KindOf(err error) (kind error, unknown, retryable bool) {
 		return ErrOverloaded, false, true
 	case errors.Is(err, ErrDenied), errors.Is(err, auth.ErrNoTLS), errors.As(err, new(*auth.Refusal)):
 		return ErrDenied, false, false
-	case errors.Is(err, meta.ErrCorrupt), errors.Is(err, meta.ErrNewer), errors.Is(err, meta.ErrLevel),
-		errors.Is(err, archive.ErrTooNew):
+	case meta.Unusable(err), errors.Is(err, meta.ErrLevel), errors.Is(err, archive.ErrTooNew):
 		return ErrUnavailable, false, false
 	case errors.Is(err, protocol.ErrWindowFull):
 		return ErrWindowFull, false, true

@@ -94,7 +94,7 @@ func withLost(rec *meta.LogRecord, vanished protocol.LostRanges) (*meta.LogRecor
 // queryArchive performs the archive listing and read that the opener needs to check a node's
 // report or to declare a loss.
 func (call *openCall) queryArchive(ctx context.Context, listAfter *protocol.LSN, read *protocol.ArchiveRead) {
-	a, err := call.client.ArchiveOf(call.client.Store, call.id)
+	a, err := call.client.ArchiveOf(call.client.Store, call.id, nil)
 	if listAfter != nil {
 		var objects []protocol.ArchivedObject
 		if err == nil {

@@ -2,6 +2,7 @@ package open
 
 import (
 	"context"
+	"fmt"
 	"strings"
 	"time"
 
@@ -9,6 +10,15 @@ import (
 	"github.com/btrlog/btrlog/internal/meta"
 	"github.com/btrlog/btrlog/internal/protocol"
 )
+
+// GentleAttempts is how often a deletion or a discard fences as maintenance does, and so lets a
+// busy writer take its log back.
+const GentleAttempts = 8
+
+// CanFenceGently reports whether maintenance may open a log.
+func (c *Client) CanFenceGently(rec *meta.LogRecord) bool {
+	return rec.Ensemble != "" && c.Catalog.Level() >= meta.HealingLevel
+}
 
 // Reclaimed reports whether the log's last open was a reopen by its writer.
 func (c *Client) Reclaimed(ctx context.Context, name string) bool {
@@ -46,10 +56,20 @@ func (o *Options) allTargetsWithin() protocol.Time {
 // noncePrefix returns the mark by which the nodes recognize an open that brings no new writer.
 func (o *Options) noncePrefix() string {
 	switch {
+	case o.Maintenance && o.loses != nil:
+		return meta.DiscardNonce
 	case o.Maintenance:
 		return meta.MaintenanceNonce
 	case o.OnlyPlaces:
 		return meta.ReopenNonce
+	case o.Resumes != 0:
+		return fmt.Sprintf("resumes-%d-", o.Resumes)
 	}
 	return ""
+}
+
+// isResumed reports whether a user is the writer that the open resumes, or an earlier attempt of
+// that open. Such an attempt may have got an epoch, and then failed.
+func (o *Options) isResumed(user meta.User) bool {
+	return user.Epoch <= o.Resumes || strings.HasPrefix(user.Nonce, o.noncePrefix())
 }

@@ -13,6 +13,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/btrlog/btrlog/internal/base/timelimit"
 	"github.com/btrlog/btrlog/internal/client/conn"
 	"github.com/btrlog/btrlog/internal/client/failure"
 	"github.com/btrlog/btrlog/internal/meta"
@@ -67,6 +68,8 @@ type Options struct {
 	AcceptLoss                 *AcceptLoss
 	IfSilentFor                time.Duration
 	NoAppends                  bool
+	Log                        protocol.LogID
+	Resumes                    protocol.Epoch
 
 	Kind        string     // of the program that opens; see meta.Mark
 	Automatic   bool       // no user has named the nodes, so they may be below the log's profile
@@ -76,13 +79,21 @@ type Options struct {
 	from        meta.Owner // if not zero, the open requires this owner
 	acquired    meta.Owner // set by takeover once it has its epoch
 
+	candidates []meta.NodeRecord // all nodes, if this attempt has read them ahead
+
 	vanished protocol.LostRanges // to be recorded as lost; see Client.giveUpLastRecords and Discard
+	loses    *meta.Destruction   // if not nil, the gate decides on it before the fence, and with the loss
+	heir     string              // see meta.Install; the open ends with that write, and has no OpenResult
+	inherits string              // the heir of an earlier open; this one uses that epoch
 }
 
 // Check refuses options that contradict each other or are out of range.
 func (o *Options) Check(op, name string) error {
 	if len(o.Nodes) > 0 && len(o.Replace) > 0 {
 		return failure.Invalid(op, name, "set Nodes or Replace, not both")
+	}
+	if o.Resumes != 0 && o.Log == 0 {
+		return failure.Invalid(op, name, "Resumes needs Log, because a new log of the same name repeats the epochs")
 	}
 	if o.IfSilentFor < 0 {
 		return failure.Invalid(op, name, "IfSilentFor is %v; it must not be negative", o.IfSilentFor)
@@ -99,6 +110,9 @@ func (o *Options) Check(op, name string) error {
 // ForWriter takes over a log for a new writer. With AcceptLoss, that may take a second epoch.
 func (c *Client) ForWriter(ctx context.Context, op, name string, o Options) (*Result, error) {
 	began := time.Now()
+	if err := c.requireRights(ctx, op, name, &o); err != nil {
+		return nil, err
+	}
 	res, err := c.takeoverAsUser(ctx, op, name, o)
 	if err != nil {
 		return nil, err
@@ -124,7 +138,7 @@ type Result struct {
 func (c *Client) takeoverOnce(
 	ctx context.Context, op, name string, o *Options, live Live, mayRetry bool,
 ) (_ *Result, err error) {
-	if live == nil && !o.Maintenance && c.IsNode() {
+	if live == nil && (!o.Maintenance || o.loses != nil) && c.IsNode() {
 		// The nodes would refuse the open, but only after its new epoch had displaced the writer.
 		return nil, &failure.Error{Kind: failure.ErrDenied,
 			Err: errors.New("a node's certificate may not open a log for writing; " +
@@ -132,8 +146,10 @@ func (c *Client) takeoverOnce(
 	}
 	raise := meta.Raise{Nonce: o.noncePrefix() + c.Catalog.Nonce(), Opener: c.Config.Opener, From: o.from,
 		Maintenance: o.Maintenance}
+	raise.Nonce = cmp.Or(o.inherits, raise.Nonce)
+	o.inherits = "" // a further attempt needs an epoch of its own
 	if live == nil {
-		raise.Admit = func(rec *meta.LogRecord) error { return c.admit(rec, o.Kind, o.NoAppends) }
+		raise.Admit = func(rec *meta.LogRecord) error { return c.admit(rec, o) }
 	}
 	if raise.Known, err = c.checkTakeover(ctx, name, o, raise.Admit); err != nil {
 		return nil, err
@@ -143,6 +159,17 @@ func (c *Client) takeoverOnce(
 	}
 	if live != nil {
 		raise = live.Raise(raise)
+	}
+	ahead := c.newReadAhead(ctx)
+	defer ahead.stop()
+	if live == nil && len(o.Nodes) == 0 {
+		raise.Admit = func(rec *meta.LogRecord) error {
+			err := c.admit(rec, o)
+			if err == nil {
+				ahead.begin(rec.Ensemble)
+			}
+			return err
+		}
 	}
 	began := time.Now()
 	defer func() { c.CountOpen(began, err) }()
@@ -164,10 +191,13 @@ func (c *Client) takeoverOnce(
 	if err != nil {
 		return nil, err
 	}
+	o.candidates = ahead.await()
+	defer func() { o.candidates = nil }()
+	to := o // a rescue changes where the log goes, and no other option
 	if len(o.Nodes) == 0 && len(o.Replace) == 0 && o.AcceptLoss == nil {
-		o = cmp.Or(c.Rescue(ctx, rec), o)
+		to = cmp.Or(c.Rescue(ctx, rec), o)
 	}
-	recorded, target, qw, err := c.target(ctx, rec, o)
+	recorded, target, qw, err := c.target(ctx, rec, to)
 	if err != nil {
 		return nil, err
 	}
@@ -189,7 +219,7 @@ func (c *Client) takeoverOnce(
 	if live != nil {
 		committed = live.Committed()
 	}
-	call, err := c.newOpenCall(ctx, op, known, recorded, target, qw, loss, committed, o.allTargetsWithin())
+	call, err := c.newOpenCall(ctx, op, known, recorded, target, qw, loss, committed, to.allTargetsWithin())
 	if err != nil {
 		return nil, err
 	}
@@ -197,6 +227,8 @@ func (c *Client) takeoverOnce(
 		call.abstained = abstentions{target: target, quorum: qw}
 	}
 	call.live, call.target = live, target
+	call.loses = o.loses
+	call.heir = o.heir
 	call.reached(Fencing)
 	call.clock.since = time.Now()
 	call.clock.times.Token = call.clock.since.Sub(began)
@@ -210,9 +242,9 @@ func (c *Client) takeoverOnce(
 		return nil, call.explain(ctx, c.fencedElsewhere(ctx, rec, err))
 	}
 	c.warnLongHistory(&installed)
-	if o.rescues {
+	if to.rescues {
 		c.Log.Warn("btrlog: too few of the log's nodes reply, so it goes on below its profile", "log", name,
-			"profile", installed.Goal().Survive.String(), "nodes", o.Nodes)
+			"profile", installed.Goal().Survive.String(), "nodes", to.Nodes)
 		c.Transport.Go(func() { c.CallHealer(c.Ctx, name) })
 	}
 	call.mu.Lock()
@@ -233,7 +265,19 @@ func (c *Client) takeoverOnce(
 
 // admit keeps a client that may not append from fencing one that may. An open without appends and
 // without a kind is an operator's, and is for any log.
-func (c *Client) admit(rec *meta.LogRecord, kind string, noAppends bool) error {
+func (c *Client) admit(rec *meta.LogRecord, o *Options) error {
+	kind, noAppends := o.Kind, o.NoAppends
+	if o.Log != 0 && rec.ID != o.Log {
+		return &failure.Error{Kind: failure.ErrNotFound, Err: meta.ErrReplaced}
+	}
+	if o.Resumes != 0 {
+		if err := rec.RequireUser("resume", o.isResumed); err != nil {
+			return err
+		}
+	}
+	if o.loses != nil {
+		return o.loses.Decide(rec)
+	}
 	if noAppends && kind == "" {
 		return nil
 	}
@@ -305,7 +349,7 @@ func (c *Client) target(
 	case recorded != nil:
 		return recorded, recorded, qw, nil
 	default:
-		l, err := c.FirstLayout(ctx, rec)
+		l, err := c.FirstLayoutAmong(ctx, rec, o.candidates)
 		if err != nil {
 			return nil, nil, 0, err
 		}
@@ -361,6 +405,10 @@ func (c *Client) replaceNodes(
 // most one datagram. The opener fetches the rest from one node over HTTP.
 const tailBytes = 16 << 10
 
+// joinedRepairBytes limits a repair message that goes over HTTP. A larger one would save little,
+// and on a slow link, an open would see no progress for too long.
+const joinedRepairBytes = 256 << 10
+
 // openCall drives one protocol.Opener over UDP and HTTP.
 type openCall struct {
 	client   *Client
@@ -372,6 +420,7 @@ type openCall struct {
 	endpoint *transport.Endpoint
 	cancel   context.CancelFunc
 	deadline func() (time.Time, bool) // of the call; a slow object store postpones it
+	moved    func()                   // postpones it too
 	limit    int
 	nodes    map[protocol.NodeID]*transport.Peer
 	notify   chan struct{} // wakes drive
@@ -390,10 +439,12 @@ type openCall struct {
 	tries     map[openKey]int
 	clock     openClock
 	abstained abstentions
-	consent   *AcceptLoss // may be nil
-	reported  string      // the last argument of consent.Waiting
-	unread    error       // why the last read of the archive gave no answer
-	released  bool        // the call has ended and must send nothing more
+	loses     *meta.Destruction // see Options
+	heir      string            // see Options
+	consent   *AcceptLoss       // may be nil
+	reported  string            // the last argument of consent.Waiting
+	unread    error             // why the last read of the archive gave no answer
+	released  bool              // the call has ended and must send nothing more
 }
 
 type openKey struct {
@@ -418,6 +469,7 @@ func (c *Client) newOpenCall(ctx context.Context, op string, rec *meta.LogRecord
 	inner, cancel := context.WithCancel(ctx)
 	call.cancel = cancel
 	call.deadline = ctx.Deadline
+	call.moved = func() { timelimit.Moved(ctx) }
 	call.limit = wire.MaxDatagramBytes
 	for _, p := range call.endpoint.Connect(ctx, inner, call.members) {
 		call.nodes[p.Node.ID] = p
@@ -434,7 +486,7 @@ func (c *Client) newOpenCall(ctx context.Context, op string, rec *meta.LogRecord
 		Log: rec.ID, Epoch: rec.Epoch, Nonce: rec.Owner().Short(),
 		Recorded: recorded, Qw: recordedQw(rec, recorded, qw), History: rec.History, Trimmed: rec.TrimBefore - 1,
 		Lost: rec.LostRanges(), Loss: loss, Target: target, TargetQw: qw, Settings: settings,
-		BlockBytes: wire.BlockLimit(call.limit), TailBytes: tailBytes, Zone: zone,
+		BlockBytes: wire.BlockLimit(call.limit), JoinedBytes: joinedRepairBytes, TailBytes: tailBytes, Zone: zone,
 		Patience: protocol.DefaultPatience, Committed: committed, AllTargetsWithin: allWithin,
 		Deadline: protocol.Time(deadline.Sub(c.Transport.Began())), HistoryLimit: c.History.Shorten,
 	})
@@ -490,8 +542,11 @@ func (c *Client) drive(ctx context.Context, call *openCall, raised *meta.Log, qw
 			call.reached(Installing)
 			c.Transport.ExpectWait()
 			stop := call.stayPresent(ctx)
-			log, err := c.install(ctx, call.name, raised, install, qw)
+			log, err := c.install(ctx, call, raised, install, qw)
 			stop()
+			if err == nil && call.heir != "" {
+				return log.Record, nil // this epoch is over, so only the heir can tell the nodes
+			}
 			if err == nil {
 				rec = log.Record
 			}
@@ -529,18 +584,19 @@ func (c *Client) drive(ctx context.Context, call *openCall, raised *meta.Log, qw
 }
 
 func (c *Client) install(
-	ctx context.Context, name string, raised *meta.Log, in *protocol.Install, qw int,
+	ctx context.Context, call *openCall, raised *meta.Log, in *protocol.Install, qw int,
 ) (meta.Log, error) {
 	id, _, err := c.Catalog.PutEnsemble(ctx, in.Ensemble)
 	if err != nil {
 		return meta.Log{}, err
 	}
 	i := meta.Install{Owner: raised.Record.Owner(), Ensemble: id, Start: in.Start, Floor: in.History.Floor(),
-		Lost: in.Lost, Adopts: raised.Record.Adopts(len(in.Ensemble), qw), Known: raised}
+		Lost: in.Lost, Loses: call.loses, Heir: call.heir, Adopts: raised.Record.Adopts(len(in.Ensemble), qw),
+		Known: raised}
 	if o := raised.Record.Options; o.N != len(in.Ensemble) || o.Qw != qw {
 		i.N, i.Qw, i.Zones = len(in.Ensemble), qw, min(o.Zones, len(in.Ensemble))
 	}
-	return c.Catalog.Install(ctx, name, i)
+	return c.Catalog.Install(ctx, call.name, i)
 }
 
 // checkRecord reads the log's metadata after a node has said that the open is fenced or the log
@@ -679,6 +735,9 @@ func (call *openCall) Advance(now protocol.Time, out *transport.Outbox) {
 	}
 	stage := call.opener.Stage()
 	call.clock.enter(stage)
+	if call.opener.Advanced() {
+		call.moved()
+	}
 	call.sends = call.opener.Sends(call.sends[:0])
 	if i := call.opener.PendingInstall(); i != nil {
 		call.install = i

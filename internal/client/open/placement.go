@@ -53,9 +53,12 @@ func (c *Client) Rescue(ctx context.Context, rec *meta.LogRecord) *Options {
 	if err != nil {
 		return nil
 	}
+	candidates := func(asked protocol.Ensemble) []placement.Node {
+		return placement.ForLevel(int(rec.Needs()), withConditions(nodes, dead, asked))
+	}
 	// What is left needs no copies, so try it first.
 	current := placement.Layout{Ensemble: members, Qw: qw}
-	to := placement.Improve(rec.ID, g, current, withConditions(nodes, dead, members))
+	to := placement.Improve(rec.ID, g, current, candidates(members))
 	if slices.ContainsFunc(to.Ensemble, func(m protocol.Member) bool { return dead.Index(m.Incarnation) >= 0 }) {
 		var spares protocol.Ensemble
 		for _, n := range nodes {
@@ -64,7 +67,7 @@ func (c *Client) Rescue(ctx context.Context, rec *meta.LogRecord) *Options {
 			}
 		}
 		dead = append(dead, c.silent(ctx, rec.ID, spares, len(spares))...)
-		to = placement.Improve(rec.ID, g, current, withConditions(nodes, dead, slices.Concat(members, spares)))
+		to = placement.Improve(rec.ID, g, current, candidates(slices.Concat(members, spares)))
 	}
 	living := slices.DeleteFunc(slices.Clone(to.Ensemble), func(m protocol.Member) bool {
 		return dead.Index(m.Incarnation) >= 0

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"time"
 
+	"github.com/btrlog/btrlog/internal/base/timelimit"
 	"github.com/btrlog/btrlog/internal/client/conn"
 	"github.com/btrlog/btrlog/internal/client/failure"
 	"github.com/btrlog/btrlog/internal/protocol"
@@ -42,7 +43,10 @@ func (r *Reader) AwaitArchived(ctx context.Context, lsn protocol.LSN, hasten fun
 		if err != nil && ctx.Err() == nil && !failure.IsUnavailable(err) {
 			return err
 		}
-		archived = max(archived, through)
+		if through > archived {
+			archived = through
+			timelimit.Moved(ctx) // the nodes work through a backlog
+		}
 		if archived >= lsn {
 			return nil
 		}

@@ -121,7 +121,7 @@ func Load(ctx context.Context, c *conn.Conn, name string) (*Reader, error) {
 
 // New is like Load, for a caller that has the metadata.
 func New(ctx context.Context, c *conn.Conn, rec *meta.LogRecord) (*Reader, error) {
-	a, err := c.ArchiveOf(c.Requests.Archive.Wrap(c.Store), rec.ID)
+	a, err := c.ArchiveOf(c.Requests.Archive.Wrap(c.Store), rec.ID, &c.Directories)
 	if err != nil {
 		return nil, err
 	}

@@ -18,21 +18,35 @@ type Owner interface {
 	TrimRefused()
 }
 
-// Trimmer says who trims.
+// Trimmer says who trims, and on what terms. Its Destruction has the log's name.
 type Trimmer struct {
-	Kind   string // see meta.Mark
-	Writer Owner  // nil unless a writer trims
+	meta.Destruction
+	Writer Owner // nil unless a writer trims
+	DryRun bool
 }
 
-// Trim implements btrlog.Client.Trim.
-func Trim(ctx context.Context, c *conn.Conn, name string, before protocol.LSN, kind string) error {
+// load opens the log that is to be trimmed. If by has no id, the name decides, here and only here.
+func (by *Trimmer) load(ctx context.Context, c *conn.Conn) (*Reader, error) {
+	if err := c.Require(ctx, "trim", by.Name, conn.Trim); err != nil {
+		return nil, err
+	}
+	r, err := Load(ctx, c, by.Name)
+	if err == nil && by.ID != 0 && by.ID != r.id {
+		return nil, &failure.Error{Kind: failure.ErrNotFound, Err: meta.ErrReplaced}
+	}
+	return r, err
+}
+
+// Trim implements btrlog.Client.TrimLog.
+func Trim(ctx context.Context, c *conn.Conn, before protocol.LSN, by Trimmer) error {
 	const op = "trim"
+	name := by.Name
 	if c.Closed() {
 		return failure.Closed(op, name)
 	}
 	ctx, done := c.StepsContext(ctx, op, name)
 	defer done()
-	r, err := Load(ctx, c, name)
+	r, err := by.load(ctx, c)
 	if err != nil {
 		return c.Finish(op, name, err)
 	}
@@ -43,29 +57,37 @@ func Trim(ctx context.Context, c *conn.Conn, name string, before protocol.LSN, k
 	if before > tail+1 {
 		return failure.Invalid(op, name, "cannot trim below LSN %d: the log is committed up to %d", before, tail)
 	}
-	return c.Finish(op, name, r.Trim(ctx, op, before, Trimmer{Kind: kind}))
+	return c.Finish(op, name, r.Trim(ctx, op, before, by))
 }
 
-// TrimPosition trims the records below a position, with the reader that open returns.
+// TrimPosition trims the records below a position, and returns the LSN that follows them. It uses
+// the reader that open returns, or a new one if open is nil.
 func TrimPosition(
-	ctx context.Context, c *conn.Conn, name string, before protocol.Position, by Trimmer,
+	ctx context.Context, c *conn.Conn, before protocol.Position, by Trimmer,
 	open func(context.Context) (*Reader, error),
-) error {
+) (protocol.LSN, error) {
 	const op = "trim"
+	name := by.Name
 	if c.Closed() {
-		return failure.Closed(op, name)
+		return 0, failure.Closed(op, name)
 	}
 	ctx, done := c.StepsContext(ctx, op, name)
 	defer done()
+	if open == nil {
+		open = func(ctx context.Context) (*Reader, error) { return by.load(ctx, c) }
+	}
 	r, err := open(ctx)
 	if err != nil {
-		return c.Finish(op, name, err)
+		return 0, c.Finish(op, name, err)
 	}
 	s, err := r.seek(ctx, op, before)
-	if err == nil && s.below.LSN != 0 {
-		err = RecordTrim(ctx, c, name, r.id, s.below.LSN+1, s.below, by)
+	if err != nil {
+		return 0, c.Finish(op, name, err)
 	}
-	return c.Finish(op, name, err)
+	if s.below.LSN != 0 {
+		err = RecordTrim(ctx, c, r.id, s.below.LSN+1, s.below, by)
+	}
+	return s.below.LSN + 1, c.Finish(op, name, err)
 }
 
 // Trim moves the trim point. In a log with positions, it saves the position of the last trimmed
@@ -78,20 +100,28 @@ func (r *Reader) Trim(ctx context.Context, op string, before protocol.LSN, by Tr
 			return err
 		}
 	}
-	return RecordTrim(ctx, r.client, r.name, r.id, before, mark, by)
+	return RecordTrim(ctx, r.client, r.id, before, mark, by)
 }
 
 // RecordTrim writes the trim point. If a writer trims, it must still own the log at that write.
 func RecordTrim(
-	ctx context.Context, c *conn.Conn, name string, id protocol.LogID, before protocol.LSN, mark protocol.Mark,
-	by Trimmer,
+	ctx context.Context, c *conn.Conn, id protocol.LogID, before protocol.LSN, mark protocol.Mark, by Trimmer,
 ) error {
-	var owns func(meta.User) bool
+	d := by.Destruction
+	d.Act = meta.Trim
+	d.ID = id
+	d.Through = max(before, 1) - 1
 	if by.Writer != nil {
-		owns = by.Writer.Owns
+		d.Reason = func(r *meta.LogRecord) error { return r.RequireUser("trim", by.Writer.Owns) }
 	}
-	admit := func(r *meta.LogRecord) error { return r.AdmitTrim(by.Kind) }
-	log, err := c.Catalog.TrimOwned(ctx, name, id, before, mark, owns, admit)
+	if by.DryRun {
+		log, err := c.Catalog.Load(ctx, d.Name)
+		if err == nil {
+			_, err = d.DecideTrim(&log.Record)
+		}
+		return err
+	}
+	log, err := c.Catalog.TrimAsDecided(ctx, d, mark)
 	switch {
 	case err == nil:
 		c.NoteTrim(id, log.Record.TrimBefore)

@@ -132,6 +132,13 @@ func (w *Writer) settle() {
 	}
 }
 
+// noteWaits lets each node's budget see whether the log's charge is stuck. Callers hold mu.
+func (w *Writer) noteWaits(now protocol.Time) {
+	for _, p := range w.peers {
+		p.NoteWait(now)
+	}
+}
+
 // pace tells the nodes' budgets how long the commit of the given LSN took. Callers hold mu.
 func (w *Writer) pace(now protocol.Time, committed protocol.LSN) {
 	if len(w.stamps.ring) == 0 {

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog/internal/client/failure"
+	"github.com/btrlog/btrlog/internal/planted"
 	"github.com/btrlog/btrlog/retry"
 )
 
@@ -22,7 +23,7 @@ func (w *Writer) Confirm(ctx context.Context) error {
 		if err := w.Err(); err != nil {
 			return err
 		}
-		if w.stillPromised(ctx) {
+		if planted.Has(planted.ConfirmAsksNobody) || w.stillPromised(ctx) {
 			return nil
 		}
 		w.Heartbeat() // its replies tell a writer that it was fenced, or that its log has moved

@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"time"
 
+	"github.com/btrlog/btrlog/internal/base/timelimit"
 	"github.com/btrlog/btrlog/internal/client/conn"
 	"github.com/btrlog/btrlog/internal/client/failure"
 	"github.com/btrlog/btrlog/internal/client/open"
@@ -18,6 +19,7 @@ import (
 //
 //	the metadata shows                      the writer
 //	another user, or a deletion             ends (P10)
+//	a discard in progress                   gives way for a moment; see yield.go
 //	maintenance since the writer's epoch    reopens the log where it now is (P16)
 //	no change, and too few nodes reply      reopens on other nodes, if its profile says so
 
@@ -80,9 +82,14 @@ func (w *Writer) needsMending() bool {
 // a writer that can still commit.
 func (w *Writer) mend() {
 	readAt := time.Now()
+	var yield yielding
 	for try := 1; w.ctx.Err() == nil; try++ {
+		began := time.Now()
 		rec, refused, err := w.look()
 		read := err == nil
+		if read && yield.wait(w.ctx, rec, time.Since(began)) {
+			continue
+		}
 		if read {
 			err = w.act(rec, refused)
 		}
@@ -169,7 +176,7 @@ func (w *Writer) moveByItself(from protocol.Epoch, to *open.Options) error {
 	if moot {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(w.ctx, max(w.client.Config.Timeout, moveTimeout))
+	ctx, cancel := timelimit.Transfer(w.ctx, max(w.client.Config.Timeout, moveTimeout))
 	defer cancel()
 	target := *to // the move changes its options
 	w.client.Transport.Go(func() { w.watchTarget(ctx, cancel, &rec, &target) })

@@ -41,6 +41,7 @@ func (w *Writer) TrimPosition(ctx context.Context, before protocol.Position) err
 	if err := w.ended("trim"); err != nil {
 		return err
 	}
-	return read.TrimPosition(ctx, w.client, w.name, before, w.trimmer(),
+	_, err := read.TrimPosition(ctx, w.client, before, w.trimmer(),
 		func(ctx context.Context) (*read.Reader, error) { return w.reader.get(ctx, w) })
+	return err
 }

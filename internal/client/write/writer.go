@@ -300,6 +300,7 @@ func (w *Writer) advance(now protocol.Time, out *transport.Outbox) {
 	}
 	w.noteOutage(now)
 	w.settle()
+	w.noteWaits(now)
 	w.shareMemory()
 	if w.needsMending() && !w.mending.running {
 		w.mending.running = w.client.Transport.Go(w.mend)
@@ -402,7 +403,7 @@ func (w *Writer) Trim(ctx context.Context, before protocol.LSN) error {
 	positions := w.metadata.Options.Positions
 	w.mu.Unlock()
 	if !positions {
-		err := read.RecordTrim(ctx, w.client, w.name, w.id, before, protocol.Mark{}, w.trimmer())
+		err := read.RecordTrim(ctx, w.client, w.id, before, protocol.Mark{}, w.trimmer())
 		return w.client.Finish(op, w.name, err)
 	}
 	r, err := w.reader.get(ctx, w)
@@ -442,4 +443,6 @@ func (w *Writer) TrimRefused() {
 	w.advanceAndUnlock()
 }
 
-func (w *Writer) trimmer() read.Trimmer { return read.Trimmer{Kind: w.kind, Writer: w} }
+func (w *Writer) trimmer() read.Trimmer {
+	return read.Trimmer{Destruction: meta.Destruction{Name: w.name, Kind: w.kind}, Writer: w}
+}

@@ -96,10 +96,13 @@ func openHelps(
 	doubting := 0
 	knowing := 0
 	for _, member := range log.Members {
-		if !slices.ContainsFunc(peers, func(p Peer) bool { return p.Incarnation == member }) {
+		i := slices.IndexFunc(peers, func(p Peer) bool { return p.Incarnation == member })
+		if i < 0 {
 			return false // the open would adopt that node's new disk before the wait for the old one is over
 		}
 		switch u, reported := reports[member][id]; {
+		case !reported && reports[member] != nil && !peers[i].Doubts:
+			knowing++ // it has never heard of the log, so it knows that it has no record
 		case !reported || u.Unsure:
 		case u.InDoubt:
 			doubting++

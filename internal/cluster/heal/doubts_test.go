@@ -26,6 +26,7 @@ func TestOnlyAnOpenThatCanFinishEndsADoubt(t *testing.T) {
 		{"none doubts", []Usage{knows, knows, knows}, members, false},
 		{"two doubt", []Usage{doubts, doubts, knows}, members, false},
 		{"one doubts and one is silent", []Usage{doubts, knows}, members, false},
+		{"one doubts and one has never heard of the log", []Usage{doubts, knows, {}}, members, true},
 		{"one has yet to read the metadata", []Usage{unsure, knows, knows}, members, false},
 		{"one has a new directory", []Usage{doubts, knows, knows}, []protocol.Incarnation{1, 2, 9}, false},
 	} {
@@ -35,7 +36,10 @@ func TestOnlyAnOpenThatCanFinishEndsADoubt(t *testing.T) {
 		}
 		reports := map[protocol.Incarnation]map[protocol.LogID]Usage{}
 		for i, u := range c.reports {
-			reports[members[i]] = map[protocol.LogID]Usage{log: u}
+			reports[members[i]] = map[protocol.LogID]Usage{}
+			if u.Name != "" {
+				reports[members[i]][log] = u
+			}
 		}
 		if got := findDoubts(peers, reports)[log] != nil; got != c.want {
 			t.Errorf("%s: the healer would open the log: %v, want %v", c.name, got, c.want)

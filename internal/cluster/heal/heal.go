@@ -24,6 +24,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/btrlog/btrlog/internal/base/slowlock"
 	"github.com/btrlog/btrlog/internal/base/sparselog"
 	"github.com/btrlog/btrlog/internal/cluster/events"
 	"github.com/btrlog/btrlog/internal/meta"
@@ -179,11 +180,11 @@ type Healer struct {
 	board   board
 	done    <-chan struct{}
 
-	connecting sync.Mutex
+	connecting slowlock.Mutex
 	client     Client
 
-	leasing sync.Mutex // held during requests for the lease
-	seenAt  time.Time  // when the lease's current revision was first seen, or its write began
+	leasing slowlock.Mutex // held during requests for the lease
+	seenAt  time.Time      // when the lease's current revision was first seen, or its write began
 	leading sync.WaitGroup
 
 	mu     sync.Mutex

@@ -12,6 +12,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/btrlog/btrlog/internal/base/slowlock"
 	"github.com/btrlog/btrlog/internal/cluster/events"
 	"github.com/btrlog/btrlog/internal/meta"
 	"github.com/btrlog/btrlog/internal/meta/placement"
@@ -59,11 +60,11 @@ type leader struct {
 	// Scans are numbered. One is due or running while scanned is below wantedScan.
 	scanned, wantedScan int
 	scanning            bool
-	returned            bool       // a node has been silent and is back, so a scan is due soon
-	scanAt              time.Time  // when the last scan ended
-	opensSinceScan      uint64     // see Peer.Opens
-	storing             sync.Mutex // held while the index is being stored
-	told                uint64     // the index's changes that the nodes were told of; only the scan uses it
+	returned            bool           // a node has been silent and is back, so a scan is due soon
+	scanAt              time.Time      // when the last scan ended
+	opensSinceScan      uint64         // see Peer.Opens
+	storing             slowlock.Mutex // held while the index is being stored
+	told                uint64         // the index's changes that the nodes were told of; only the scan uses it
 
 	tasks            map[string]*task
 	doubts           map[protocol.LogID]*doubt

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/btrlog/btrlog/internal/base/timelimit"
 	"github.com/btrlog/btrlog/internal/meta/placement"
 	"github.com/btrlog/btrlog/internal/network/wire"
 	"github.com/btrlog/btrlog/internal/protocol"
@@ -19,8 +20,8 @@ const (
 	claimWithin = time.Second
 	// repeatAfter is how long a claim holds if the writer has not begun its move.
 	repeatAfter = 3 * time.Second
-	// moveWithin is how long one move may take, whoever makes it. The limit grows with each
-	// failure, so that even a log with gigabytes of unarchived records moves in the end.
+	// moveWithin is how long the leader waits for a writer's move, and how long its own may copy
+	// nothing. The limit grows with each failure.
 	moveWithin = 30 * time.Second
 	// silentFor is how long a writer must have been silent before maintenance opens its log.
 	silentFor = 2 * time.Second
@@ -122,13 +123,14 @@ func (l *leader) feasible(from *logState, to placement.Layout) error {
 	silent := func(e protocol.Ensemble) []string {
 		return slices.DeleteFunc(slices.Clone(e), func(m protocol.Member) bool {
 			return slices.ContainsFunc(l.peers, func(p Peer) bool {
-				return p.Incarnation == m.Incarnation && p.Answers && !p.stalls(from.id)
+				return p.Incarnation == m.Incarnation && p.Answers && !p.stalls(from.id) && int(p.Reads()) >= from.needs
 			})
 		}).Names()
 
 	}
 	if missing := silent(from.Ensemble); len(missing) >= from.Qw {
-		return fmt.Errorf("it cannot be opened without %s; start those nodes, or see 'btrlog log recover'",
+		return fmt.Errorf("it cannot be opened without %s; start or upgrade those nodes, or see "+
+			"'btrlog log recover'",
 			strings.Join(missing, ", "))
 	}
 	if missing := silent(to.Ensemble); len(to.Ensemble)-len(missing) < to.Qw {
@@ -208,7 +210,7 @@ func (l *leader) maintain(t *task, to placement.Layout, limit time.Duration) err
 	case s.unfinished && s.byUser && since < patience:
 		return fmt.Errorf("%s is opening it; the healer waits up to %v for that", s.opener, patience)
 	}
-	ctx, cancel := context.WithTimeout(l.ctx, limit)
+	ctx, cancel := timelimit.Transfer(l.ctx, limit)
 	defer cancel()
 	client, err := l.connect(ctx)
 	if err == nil {

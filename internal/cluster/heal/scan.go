@@ -80,7 +80,7 @@ func (l *leader) storeIndex() {
 		return // the next scan stores it
 	}
 	defer l.storing.Unlock()
-	ctx, cancel := context.WithTimeout(l.ctx, indexTimeout)
+	ctx, cancel := timelimit.Transfer(l.ctx, indexTimeout)
 	defer cancel()
 	if err := l.index.Store(ctx); err != nil && l.ctx.Err() == nil {
 		l.log.Repeat(slog.LevelWarn, "", "the healer cannot store the index of logs", "error", err)
@@ -354,6 +354,6 @@ const (
 	namesPerOpen = 30
 	// maxChanges keeps an update within maxBodyBytes. A node finds the other changes by itself.
 	maxChanges = 50_000
-	// indexTimeout bounds the upload of the index.
+	// indexTimeout bounds a stall in the upload of the index.
 	indexTimeout = 5 * time.Minute
 )

@@ -172,8 +172,11 @@ func (l *leader) checkRoom(ctx context.Context, p Peer) error {
 	var stay []string
 	logs, err := l.currentLogs(ctx)
 	for _, s := range logs {
-		if s.Ensemble.Index(p.Incarnation) >= 0 &&
-			placement.Improve(s.id, s.goal, s.Layout, nodes).Ensemble.Index(p.Incarnation) >= 0 {
+		if s.Ensemble.Index(p.Incarnation) < 0 {
+			continue
+		}
+		to := placement.Improve(s.id, s.goal, s.Layout, placement.ForLevel(s.needs, nodes))
+		if to.Ensemble.Index(p.Incarnation) >= 0 {
 			stay = append(stay, fmt.Sprintf("%s (%s)", s.name, s.goal))
 		}
 	}

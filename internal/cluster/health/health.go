@@ -35,6 +35,8 @@ type Cluster struct {
 	Healer Healer
 	// Mirrors lists those that write to this cluster.
 	Mirrors []Mirror
+	// Copies lists the logs that one of them should follow.
+	Copies []Copy
 }
 
 // Node is the state of one node.
@@ -143,12 +145,15 @@ const (
 	MirrorSplit     Kind = "mirror_split"
 	MirrorBroken    Kind = "mirror_broken"
 	MirrorBehind    Kind = "mirror_behind"
+	MirrorStopped   Kind = "mirror_stopped"
+	CopyUnfollowed  Kind = "copy_unfollowed"
 )
 
 // Kinds lists all kinds. Findings of one severity have this order.
 var Kinds = []Kind{LogDown, DataUnreachable, StoreFailing, DataAtRisk, CannotOpen, OpenUnfinished, LogUnknown,
 	MirrorSplit, BelowProfile, LacksCopy, NodeAbsent, NodeNotReady, DiskLost, Credentials, ZoneLossBlocks,
-	HealerWaiting, HealerBlocked, SingleCopy, NodeDraining, HoldStuck, NodeAtLimit, MirrorBroken, MirrorBehind}
+	HealerWaiting, HealerBlocked, SingleCopy, NodeDraining, HoldStuck, NodeAtLimit, MirrorStopped, CopyUnfollowed,
+	MirrorBroken, MirrorBehind}
 
 // Finding is one thing that is wrong.
 type Finding struct {
@@ -202,6 +207,7 @@ func Assess(c *Cluster) *Assessment {
 	a.addStore(c)
 	a.addHealer(&c.Healer)
 	a.addMirrors(c.Mirrors)
+	a.addUnfollowed(c.Copies, c.Mirrors)
 	slices.SortStableFunc(a.Findings, func(x, y Finding) int {
 		return cmp.Or(cmp.Compare(x.Severity.rank(), y.Severity.rank()),
 			cmp.Compare(slices.Index(Kinds, x.Kind), slices.Index(Kinds, y.Kind)))

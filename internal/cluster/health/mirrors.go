@@ -2,9 +2,11 @@ package health
 
 import (
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/btrlog/btrlog/internal/cluster/protection"
+	"github.com/btrlog/btrlog/internal/meta/pairs"
 )
 
 // MaxMirrorLag is the lag above which a mirror is a warning. The alert has the same limit.
@@ -22,6 +24,18 @@ type Mirror struct {
 	Copies  int   `json:"copies"`
 	Broken  int   `json:"broken_copies"`
 	Split   int   `json:"split_logs"` // those that are writable in both regions
+
+	// The nodes of release 0.4.0 tell none of these.
+	SourceID   string   `json:"source_id,omitempty"`
+	Patterns   []string `json:"patterns,omitempty"` // none chooses all logs
+	LagRecords uint64   `json:"lag_records"`
+}
+
+// Copy is a log whose original lives in the cluster with the id Source.
+type Copy struct{ Name, Source string }
+
+func (m *Mirror) follows(c Copy) bool {
+	return (m.SourceID == "" || m.SourceID == c.Source) && pairs.SpeaksFor(m.Name, m.Patterns, c.Name)
 }
 
 // Lag returns how far the oldest copy is behind.
@@ -48,6 +62,9 @@ func (m *Mirror) Sentence() string {
 func (a *Assessment) addMirrors(mirrors []Mirror) {
 	for _, m := range mirrors {
 		a.Mirrors = append(a.Mirrors, m)
+		if m.Stopped {
+			a.add(Warning, MirrorStopped, 1, "Mirror %s has stopped, so it protects no new record.", m.Name)
+		}
 		if m.Split > 0 {
 			a.add(Warning, MirrorSplit, m.Split, "%s of mirror %s %s writable in both regions.", logs(m.Split), m.Name,
 				agree(m.Split, "is", "are"))
@@ -60,5 +77,19 @@ func (a *Assessment) addMirrors(mirrors []Mirror) {
 			a.add(Warning, MirrorBehind, 1, "Mirror %s is %v behind, and a promotion could lose that much.", m.Name,
 				m.shownLag())
 		}
+	}
+}
+
+// addUnfollowed finds the copies of which no mirror speaks. No lag would ever show those.
+func (a *Assessment) addUnfollowed(copies []Copy, mirrors []Mirror) {
+	var names []string
+	for _, c := range copies {
+		if !slices.ContainsFunc(mirrors, func(m Mirror) bool { return m.follows(c) }) {
+			names = append(names, c.Name)
+		}
+	}
+	if n := len(names); n > 0 {
+		a.add(Warning, CopyUnfollowed, n, "No mirror follows %s %s: %s.", protection.Grouped(n),
+			agree(n, "copy", "copies"), some(names, 3))
 	}
 }

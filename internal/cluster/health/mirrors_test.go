@@ -9,6 +9,7 @@ func TestAMirrorInTroubleIsAWarning(t *testing.T) {
 	}{
 		{Mirror{LagMS: 60_000}, "ok: Nothing is at risk."},
 		{Mirror{LagMS: 61_000}, "warning: Mirror dr is 1m1s behind, and a promotion could lose that much."},
+		{Mirror{Stopped: true, LagMS: 21_000}, "warning: Mirror dr has stopped, so it protects no new record."},
 		{Mirror{Broken: 1}, "warning: Mirror dr has 1 broken copy."},
 		{Mirror{Split: 2, Broken: 1, LagMS: 61_000}, "warning: 2 logs of mirror dr are writable in both regions."},
 	} {
@@ -29,5 +30,25 @@ func TestAMirrorHasOneSentence(t *testing.T) {
 	m.LagMS = 31_200
 	if got, want := m.Sentence(), "Mirror dr has stopped copying 1 log from east, and is 31s behind."; got != want {
 		t.Errorf("%q, want %q", got, want)
+	}
+}
+
+func TestACopyThatNoMirrorFollowsIsAWarning(t *testing.T) {
+	copies := []Copy{{Name: "acme.orders", Source: "east"}}
+	for _, c := range []struct {
+		mirror   Mirror
+		followed bool
+	}{
+		{Mirror{Name: "dr", SourceID: "east"}, true},
+		{Mirror{Name: "acme.dr", SourceID: "east", Patterns: []string{"acme.*"}}, true},
+		{Mirror{Name: "dr"}, true}, // as a node of release 0.4.0 tells it
+		{Mirror{Name: "dr", SourceID: "north"}, false},
+		{Mirror{Name: "dr", SourceID: "east", Patterns: []string{"users"}}, false},
+		{Mirror{Name: "beta.dr", SourceID: "east"}, false},
+	} {
+		a := Assess(&Cluster{Mirrors: []Mirror{c.mirror}, Copies: copies})
+		if unfollowed := a.Count(CopyUnfollowed) == 1; unfollowed == c.followed {
+			t.Errorf("with the mirror %+v, the assessment is %q", c.mirror, a.Headline())
+		}
 	}
 }

@@ -18,6 +18,7 @@ const OpenGrace = 5 * time.Second
 func (s *Survey) Health() *health.Assessment {
 	c := health.Cluster{Store: s.Store, Unjudged: s.Unjudged, Unreadable: slices.Sorted(maps.Keys(s.Unreadable))}
 	c.Mirrors = s.Mirrors
+	c.Copies = s.Copies
 	led := false
 	for i := range s.Nodes {
 		r := &s.Nodes[i]

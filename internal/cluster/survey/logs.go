@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog/internal/base/timelimit"
+	"github.com/btrlog/btrlog/internal/cluster/health"
 	"github.com/btrlog/btrlog/internal/cluster/protection"
 	"github.com/btrlog/btrlog/internal/meta"
 	"github.com/btrlog/btrlog/internal/meta/index"
@@ -46,6 +47,12 @@ func (s *Survey) readLogs(ctx context.Context, cfg *Config) error {
 	} else {
 		err = s.list(ctx)
 	}
+	if err == nil {
+		err = s.index.ReadAll(ctx, s.mayBeTooNew(), nil)
+	}
+	if err == nil {
+		err = s.index.ReadRoles(ctx)
+	}
 	if err != nil {
 		return err
 	}
@@ -55,6 +62,18 @@ func (s *Survey) readLogs(ctx context.Context, cfg *Config) error {
 		s.add(log)
 	}
 	return nil
+}
+
+// mayBeTooNew names the logs of which the stored index cannot tell whether a member can read them.
+func (s *Survey) mayBeTooNew() (names []string) {
+	for _, log := range s.index.Logs() {
+		needs, sure := log.Needs()
+		tooOld := func(m protocol.Member) bool { return s.byID[m.Node] != nil && s.byID[m.Node].Reads() < needs }
+		if !sure && slices.ContainsFunc(log.Members(), tooOld) {
+			names = append(names, log.Name)
+		}
+	}
+	return names
 }
 
 // readOnly reads one log, which must exist.
@@ -70,6 +89,9 @@ func (s *Survey) readOnly(ctx context.Context, name string) (*index.Log, error) 
 }
 
 func (s *Survey) add(log *index.Log) {
+	if log.Source != "" {
+		s.Copies = append(s.Copies, health.Copy{Name: log.Name, Source: log.Source})
+	}
 	switch {
 	case log.Err() != nil:
 		s.Unreadable[log.Name] = log.Err()
@@ -175,8 +197,8 @@ func (s *Survey) reread(ctx context.Context, names []string) error {
 	return s.index.ReadAll(ctx, names, nil)
 }
 
-// rereadOutdated replaces the logs whose metadata may have changed. One that was deleted meanwhile
-// gets no members.
+// rereadOutdated replaces the logs whose metadata may have changed. One that was deleted meanwhile,
+// or has become unreadable, gets no members.
 func (s *Survey) rereadOutdated(ctx context.Context, cfg *Config) (err error) {
 	var outdated []*Log
 	var names []string
@@ -195,8 +217,11 @@ func (s *Survey) rereadOutdated(ctx context.Context, cfg *Config) (err error) {
 		switch log := s.index.Find(l.Name); {
 		case log == nil:
 			l.N = 0
-		case log.Err() != nil:
+		case log.Err() != nil && cfg.Only != "":
 			err = errors.Join(err, log.Err())
+		case log.Err() != nil:
+			s.Unreadable[l.Name] = log.Err()
+			l.N = 0
 		default:
 			top := l.Top
 			*l = *logOf(log)
@@ -221,6 +246,7 @@ func (s *Survey) outdated(l *Log) bool {
 
 // logOf returns a Log with the facts of the metadata.
 func logOf(log *index.Log) *Log {
+	needs, _ := log.Needs()
 	return &Log{
 		Name:      log.Name,
 		ID:        log.ID.String(),
@@ -236,6 +262,7 @@ func logOf(log *index.Log) *Log {
 		updated:   log.Updated(),
 		holds:     log.Holds,
 		moving:    log.Moving,
+		needs:     needs,
 	}
 }
 

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/btrlog/btrlog/internal/base/release"
 	"github.com/btrlog/btrlog/internal/base/timelimit"
 	"github.com/btrlog/btrlog/internal/cluster/health"
 	"github.com/btrlog/btrlog/internal/cluster/protection"
@@ -131,6 +132,8 @@ type Survey struct {
 	Unjudged int
 	// Mirrors is as in health.Cluster. The caller sets it, because a command cannot list them.
 	Mirrors []health.Mirror
+	// Copies lists the logs that a mirror should follow.
+	Copies []health.Copy
 
 	index   *index.Index
 	byID    map[protocol.NodeID]*meta.NodeRecord
@@ -165,6 +168,7 @@ type Log struct {
 	moving   bool      // the latest open is a move
 	opening  bool      // see health.Log
 	holds    []meta.Hold
+	needs    release.Level // see meta.LogRecord.Needs; zero if only the nodes have told of the log
 }
 
 // recheckDelay is the wait before lagging nodes are queried again. It is longer than the client's
@@ -312,7 +316,7 @@ func (s *Survey) assess(l *Log) {
 	l.Unarchived = nil
 	for i, e := range l.ensemble {
 		m := &l.input.Members[i]
-		*m = protection.Member{Node: string(e.Node), Zone: e.Zone, Absent: s.absence(e, l.id)}
+		*m = protection.Member{Node: string(e.Node), Zone: e.Zone, Absent: s.absence(e, l)}
 		if m.Absent != "" {
 			continue
 		}
@@ -345,7 +349,7 @@ func (s *Survey) assess(l *Log) {
 }
 
 // absence says why a member does not count for a log, or returns "".
-func (s *Survey) absence(m protocol.Member, log protocol.LogID) string {
+func (s *Survey) absence(m protocol.Member, l *Log) string {
 	n, a := s.byID[m.Node], s.Answers[m.Node]
 	switch {
 	case n == nil:
@@ -356,7 +360,10 @@ func (s *Survey) absence(m protocol.Member, log protocol.LogID) string {
 	if why := s.nodeAbsence(n); why != "" {
 		return why
 	}
-	switch _, reported := a.Logs[log]; {
+	if n.Reads() < l.needs {
+		return "runs a release that cannot read the log's record, and needs an upgrade"
+	}
+	switch _, reported := a.Logs[l.id]; {
 	case reported:
 	case a.Stalled:
 		return "waits for a disk"

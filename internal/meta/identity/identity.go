@@ -137,6 +137,15 @@ func (k *Keeper) Join(ctx context.Context) error {
 	return nil
 }
 
+// IsAtHome reports whether Join and Check would succeed without a write. It only reads.
+func (k *Keeper) IsAtHome(ctx context.Context) bool {
+	if k.Dir.Cluster == 0 {
+		return false
+	}
+	c, err := k.Catalog.LoadLevel(ctx)
+	return err == nil && c.ID == k.Dir.Cluster && k.Check(ctx) == nil
+}
+
 func (k *Keeper) found(ctx context.Context) (meta.ClusterRecord, error) {
 	if protocol.Mutated(k.Rules.FoundAgain) {
 		return k.Catalog.Cluster(ctx)
@@ -226,7 +235,9 @@ func (k *Keeper) Register(ctx context.Context, n meta.NodeRecord,
 	alive func(context.Context, meta.NodeRecord) bool) error {
 	sign, recorded := Gone, ""
 	old, err := k.Catalog.LoadNode(ctx, k.Dir.Node)
+	var known *meta.Node
 	if err == nil {
+		known = &old
 		k.Former = &old.Record
 	}
 	switch {
@@ -247,7 +258,7 @@ func (k *Keeper) Register(ctx context.Context, n meta.NodeRecord,
 			"copy, give this machine a new directory and a node id of its own; otherwise stop the other process first",
 			ErrTwin, k.Dir.Node, old.Record.HTTP, k.Dir.Path)
 	}
-	if err := k.write(ctx, n, recorded, alive); err != nil {
+	if err := k.write(ctx, n, known, recorded, alive); err != nil {
 		return err
 	}
 	if sign != Silent {
@@ -263,7 +274,7 @@ func (k *Keeper) Register(ctx context.Context, n meta.NodeRecord,
 }
 
 // write stores a new start nonce in the directory and then in the node's metadata record.
-func (k *Keeper) write(ctx context.Context, n meta.NodeRecord, recorded string,
+func (k *Keeper) write(ctx context.Context, n meta.NodeRecord, known *meta.Node, recorded string,
 	alive func(context.Context, meta.NodeRecord) bool) error {
 	before := k.directory()
 	// Write to the directory first. If the metadata record were written first, a crash between the
@@ -277,7 +288,7 @@ func (k *Keeper) write(ctx context.Context, n meta.NodeRecord, recorded string,
 	if err != nil {
 		return err
 	}
-	v, err := k.Catalog.RegisterNode(ctx, meta.Registration{Node: n, Alive: alive,
+	v, err := k.Catalog.RegisterNode(ctx, meta.Registration{Node: n, Known: known, Alive: alive,
 		Check: func(r meta.NodeRecord) error { return k.check(before, &r) }})
 	if err != nil {
 		return err
@@ -295,7 +306,7 @@ func (k *Keeper) Renew(ctx context.Context) error {
 	if err := k.check(k.directory(), &old.Record); err != nil {
 		return err
 	}
-	return k.write(ctx, k.record, old.Record.Start, nil)
+	return k.write(ctx, k.record, nil, old.Record.Start, nil)
 }
 
 // VerifyStore checks that the store still belongs to the cluster. ErrStoreLost may be temporary.

@@ -76,7 +76,7 @@ func NewListing(now time.Time, nodes []meta.NodeRecord) Listing {
 
 // New returns an empty index of the logs whose names begin with prefix. It makes no request.
 func New(catalog *meta.Catalog, prefix string) *Index {
-	return &Index{catalog: catalog, prefix: prefix, recalled: prefix != "",
+	return &Index{catalog: catalog.ForScans(), prefix: prefix, recalled: prefix != "",
 		slots: map[string]slot{}, ensembles: map[string]*ensemble{}}
 }
 
@@ -200,6 +200,8 @@ func (x *Index) put(name string, next slot) *Log {
 	case next.version == 0 && next.log == nil: // no object has this name
 		delete(x.slots, name)
 		return nil
+	case next.log != nil && old.log != nil && old.log.needs == 0 && next.version != 0 && next.version == old.version:
+		next.log.change = old.log.change // the record has not changed, but says more than the stored index
 	case next.version != 0 && next.version == old.version:
 		next.log = old.log
 	case next.log != nil:
@@ -287,4 +289,20 @@ func (x *Index) unlisted(began uint64) (names []meta.Listed) {
 		}
 	}
 	return names
+}
+
+// ReadRoles reads the records whose role may differ from their entry's although no node can tell:
+// a switch is at work on them, or the entry lacks its role. In a cluster without a mirror, it reads
+// only the first kind. Errors: meta.ErrUnavailable.
+func (x *Index) ReadRoles(ctx context.Context) error {
+	logs := x.Logs()
+	mirrored := slices.ContainsFunc(logs, func(log *Log) bool { return log.Mark.Kind == meta.MirrorMark })
+	var names []string
+	for _, log := range logs {
+		moving := log.Role == meta.Sealed || log.Role == meta.Promoting
+		if moving || mirrored && !log.HasRole && log.err == nil {
+			names = append(names, log.Name)
+		}
+	}
+	return x.ReadAll(ctx, names, nil)
 }

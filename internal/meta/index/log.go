@@ -5,6 +5,7 @@ import (
 	"time"
 	"unique"
 
+	"github.com/btrlog/btrlog/internal/base/release"
 	"github.com/btrlog/btrlog/internal/meta"
 	"github.com/btrlog/btrlog/internal/meta/placement"
 	"github.com/btrlog/btrlog/internal/protocol"
@@ -34,14 +35,25 @@ type Log struct {
 	Mark       meta.Mark
 	UpdatedMS  int64 // since 1970
 
+	// Role is the kind of the log's role, and Source the cluster that a living copy follows. An
+	// index that release 0.4.0 has stored lacks both, and so lacks HasRole.
+	Role    meta.RoleKind
+	Source  string
+	HasRole bool
+
 	members protocol.Ensemble
 	err     error
 	change  uint64
+	needs   release.Level // zero in an entry from the stored index
 }
 
 // Summarize returns a Log without its members.
 func Summarize(log *meta.Log) *Log {
 	r := &log.Record
+	source := ""
+	if r.Role.Kind == meta.Copy && !r.Role.Orphan {
+		source = r.Role.Cluster
+	}
 	return &Log{
 		Name:     r.Name,
 		Version:  meta.VersionOf(log.ETag),
@@ -64,11 +76,26 @@ func Summarize(log *meta.Log) *Log {
 		Holds:      r.Holds,
 		Mark:       r.Mark,
 		UpdatedMS:  r.Updated.UnixMilli(),
+
+		Role:    r.Role.Kind,
+		Source:  source,
+		HasRole: true,
+
+		needs: r.Needs(),
 	}
 }
 
 // Members returns the recorded ensemble, which the caller must not change.
 func (l *Log) Members() protocol.Ensemble { return l.members }
+
+// Needs is like meta.LogRecord.Needs. If sure is false, the level may be too high, until the index
+// has read the record itself.
+func (l *Log) Needs() (level release.Level, sure bool) {
+	if l.needs == 0 {
+		return release.Level4, l.Mark != meta.Mark{}
+	}
+	return l.needs, true
+}
 
 // Err returns why the log's metadata is unusable, or nil. With an error, only Name is set.
 func (l *Log) Err() error { return l.err }
@@ -84,4 +111,5 @@ func (l *Log) ChangedAfter(changes uint64) bool { return l.change > changes }
 func (l *Log) share() {
 	l.Ensemble = unique.Make(l.Ensemble).Value()
 	l.Opener = unique.Make(l.Opener).Value()
+	l.Source = unique.Make(l.Source).Value()
 }

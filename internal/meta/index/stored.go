@@ -50,6 +50,9 @@ func (x *Index) Store(ctx context.Context) error {
 	if x.prefix != "" || x.Names() <= meta.PageNames || !x.catalog.MayStoreIndex(ctx) {
 		return nil
 	}
+	if err := x.ReadRoles(ctx); err != nil {
+		return err
+	}
 	body, err := encode(x.contents())
 	if err != nil {
 		return err

@@ -12,6 +12,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/btrlog/btrlog/internal/network/hostnet"
 )
 
 // Socket is an event loop over one UDP socket, built on package net. It is used everywhere except
@@ -26,11 +28,11 @@ import (
 // SendBatch, Attach, Detach, Alive, Stats, LocalAddr and Close. Config.Spin and Config.BusyPoll
 // have no effect.
 type Socket struct {
-	conn  *net.UDPConn
+	conn  hostnet.PacketConn
 	local Addr
 	size  int // the buffer size that the system granted
 
-	destinations bool // Config.Destinations has an effect
+	destinations *net.UDPConn // conn, if Config.Destinations has an effect
 
 	arrived chan arrival  // from the readers to the owner
 	free    chan []byte   // memory for datagrams
@@ -75,6 +77,14 @@ func Listen(addr netip.AddrPort, cfg Config) (*Socket, error) {
 	if err := cfg.fill(); err != nil {
 		return nil, err
 	}
+	if cfg.Network != nil {
+		conn, err := cfg.Network.ListenPacket(addr)
+		if err != nil {
+			return nil, fmt.Errorf("ring: listen on %v: %w", addr, err)
+		}
+		cfg.MaxDatagram = min(cfg.MaxDatagram, cfg.Network.MTU())
+		return newSocket(conn, nil, cfg), nil
+	}
 	network := "udp4"
 	if addr.Addr().Is6() && !addr.Addr().Is4In6() {
 		network = "udp6"
@@ -86,18 +96,24 @@ func Listen(addr netip.AddrPort, cfg Config) (*Socket, error) {
 	if err != nil {
 		return nil, fmt.Errorf("ring: listen on %v: %w", addr, err)
 	}
-	cfg.Destinations = cfg.Destinations && addr.Addr().Unmap().IsUnspecified()
-	if cfg.Destinations {
+	var destinations *net.UDPConn
+	if cfg.Destinations && addr.Addr().Unmap().IsUnspecified() {
 		if err := askForDestinations(conn); err != nil {
 			return nil, errors.Join(fmt.Errorf("ring: listen on %v: %w", addr, err), conn.Close())
 		}
+		destinations = conn
 	}
+	cfg.SocketBytes = buffers(conn, cfg.SocketBytes)
+	return newSocket(conn, destinations, cfg), nil
+}
+
+func newSocket(conn hostnet.PacketConn, destinations *net.UDPConn, cfg Config) *Socket {
 	n := cfg.Batch
 	local := numbered(conn.LocalAddr().(*net.UDPAddr).AddrPort(), map[string]string{})
 	s := &Socket{
 		conn:    conn,
 		local:   AddrFrom(local),
-		size:    buffers(conn, cfg.SocketBytes),
+		size:    cfg.SocketBytes,
 		arrived: make(chan arrival, n),
 		free:    make(chan []byte, n),
 		wake:    make(chan struct{}, 1),
@@ -106,7 +122,7 @@ func Listen(addr netip.AddrPort, cfg Config) (*Socket, error) {
 		timer:   time.NewTimer(0),
 		out:     newBatch(n),
 	}
-	s.destinations = cfg.Destinations
+	s.destinations = destinations
 	s.streams.init(cfg.StreamBytes, cfg.BacklogBytes)
 	size := cfg.MaxDatagram + 1 // the extra byte reveals an oversized datagram
 	memory := make([]byte, n*size)
@@ -114,7 +130,7 @@ func Listen(addr netip.AddrPort, cfg Config) (*Socket, error) {
 		s.free <- memory[i*size : (i+1)*size : (i+1)*size]
 	}
 	s.readers.Go(s.readDatagrams)
-	return s, nil
+	return s
 }
 
 func askForDestinations(conn *net.UDPConn) error {
@@ -164,8 +180,8 @@ func (s *Socket) readDatagrams() {
 		var n, controlBytes int
 		var from netip.AddrPort
 		var err error
-		if s.destinations {
-			n, controlBytes, _, from, err = s.conn.ReadMsgUDPAddrPort(memory, to.bytes())
+		if s.destinations != nil {
+			n, controlBytes, _, from, err = s.destinations.ReadMsgUDPAddrPort(memory, to.bytes())
 		} else {
 			n, from, err = s.conn.ReadFromUDPAddrPort(memory)
 		}
@@ -502,8 +518,9 @@ func (s *Socket) send(b *Batch, m *queued) error {
 		data = b.packet
 	}
 	s.sendCalls.Add(1)
-	if s.destinations && m.from.canReach(m.to) {
-		_, _, err := s.conn.WriteMsgUDPAddrPort(data, b.source.setSource(m.from, !s.local.Is4()), m.to.AddrPort())
+	if s.destinations != nil && m.from.canReach(m.to) {
+		source := b.source.setSource(m.from, !s.local.Is4())
+		_, _, err := s.destinations.WriteMsgUDPAddrPort(data, source, m.to.AddrPort())
 		return err
 	}
 	_, err := s.conn.WriteToUDPAddrPort(data, m.to.AddrPort())

@@ -46,6 +46,8 @@ import (
 	"net"
 	"net/netip"
 	"time"
+
+	"github.com/btrlog/btrlog/internal/network/hostnet"
 )
 
 // Event reports why Wait returned. It is zero after a timeout.
@@ -96,6 +98,8 @@ type Config struct {
 	// Destinations makes a socket on a wildcard address set Packet.To, and honor the source given
 	// to SendFrom and AddFrom. It has no effect on other addresses, or outside Linux.
 	Destinations bool
+	// Network, if not nil, replaces the host's. Only the portable implementation can use one.
+	Network hostnet.Network
 }
 
 const (

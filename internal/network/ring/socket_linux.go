@@ -4,6 +4,7 @@ package ring
 
 import (
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"net/netip"
 	"os"
@@ -82,6 +83,9 @@ const closing = 1 << 40
 func Listen(addr netip.AddrPort, cfg Config) (*Socket, error) {
 	if err := cfg.fill(); err != nil {
 		return nil, err
+	}
+	if cfg.Network != nil {
+		return nil, errors.New("ring: a network other than the host's needs the build tag btrlog_portable")
 	}
 	s := &Socket{
 		fd:      -1,

@@ -16,6 +16,8 @@ import (
 // that has used its share waits for its own next commit. A log with nothing in flight has no such
 // commit to wait for, and joins a queue instead.
 //
+// Charges that the node does not work on count only among themselves; see stuck.go.
+//
 // Only a node knows how many clients it has. While they crowd a shard, it limits them further; see
 // credit.go.
 
@@ -36,10 +38,31 @@ const (
 	queueStall = 250 * protocol.Millisecond
 )
 
+// charges adds up what some logs have in flight.
+type charges struct {
+	load atomic.Int64 // the sum of the charges
+	logs atomic.Int64 // the number of charges
+}
+
+// change replaces one log's charge by a different one, and returns the new sum.
+func (c *charges) change(before, after int64) (load int64) {
+	switch {
+	case before == 0:
+		c.logs.Add(1)
+	case after == 0:
+		c.logs.Add(-1)
+	}
+	return c.load.Add(after - before)
+}
+
 // budget is the account of one node.
 type budget struct {
-	load   atomic.Int64 // the sum of the charges
-	logs   atomic.Int64 // the number of charges
+	charges
+	stuck charges // those among them that are stuck
+	pulse pulse   // see Peer.pulse
+	// maybeGone means that the node has stored nothing since one of its shards last stopped.
+	maybeGone atomic.Bool
+
 	earned atomic.Int64 // how far the limit is above leastBudget
 	// opened is like earned for a lone log. Slow commits do not lower it, and at fullBudget the
 	// log has its whole window.
@@ -70,20 +93,17 @@ func (p *Peer) Charge(bytes int) {
 		return
 	}
 	p.charged = charge
-	if b.load.Add(charge-before) == charge && before == 0 {
+	if b.change(before, charge) == charge && before == 0 {
 		b.resume(p.endpoint.transport.Now())
 	}
 	if l := p.shard.Load(); l != nil {
 		l.load.Add(charge - before)
 	}
-	switch {
-	case before == 0:
-		b.logs.Add(1)
-	case charge == 0:
-		b.logs.Add(-1)
+	if p.stuck {
+		b.stuck.change(before, charge)
 	}
-	if t := p.endpoint.transport; charge < before && t.queue.length.Load() > 0 {
-		t.serveQueueSoon()
+	if charge < before {
+		p.endpoint.transport.serveWaiting()
 	}
 }
 
@@ -112,10 +132,10 @@ func (p *Peer) Committed(now protocol.Time, bytes int, took protocol.Time) {
 // hasRoom reports whether a log with "own" bytes in flight may send the node "size" more.
 func (p *Peer) hasRoom(own, size int64, atOnce bool) bool {
 	b := &p.Node.budget
-	load := b.load.Load()
-	logs := b.logs.Load()
+	p.followShard()
+	load, logs := b.rivals(p.stuck)
 	limit := b.limit()
-	if load == p.charged {
+	if b.load.Load() == p.charged {
 		opened := b.opened.Load()
 		return atOnce || own == 0 || opened == fullBudget || own+size <= leastBudget+opened
 	}
@@ -186,6 +206,13 @@ func (e *Endpoint) Await(c Claimant) {
 	e.transport.serveQueueSoon() // the room may have come since the caller looked
 }
 
+// serveWaiting tells the logs in the queue, if there are any, that a node has more room.
+func (t *Transport) serveWaiting() {
+	if t.queue.length.Load() > 0 {
+		t.serveQueueSoon()
+	}
+}
+
 // serveQueueSoon has the receiver serve the queue. The caller cannot, because it holds its log's
 // lock.
 func (t *Transport) serveQueueSoon() {
@@ -243,7 +270,8 @@ func (p *Peer) admitsFromQueue() bool {
 		// Half a turn must fit, so that it can begin before the previous one has ended.
 		return p.hasCredit(p.endpoint.transport.turnWithin(credit) / 2)
 	}
-	return b.load.Load() < 2*b.limit()
+	load, _ := b.rivals(p.wouldBeStuck())
+	return load < 2*b.limit()
 }
 
 func (q *roomQueue) remove(e *Endpoint) (c Claimant) {

@@ -13,6 +13,7 @@ import (
 
 	"github.com/btrlog/btrlog/internal/auth"
 	"github.com/btrlog/btrlog/internal/base/timelimit"
+	"github.com/btrlog/btrlog/internal/network/hostnet"
 	"github.com/btrlog/btrlog/internal/network/wire"
 	"github.com/btrlog/btrlog/internal/protocol"
 	"github.com/btrlog/btrlog/objstore/httpstore"
@@ -271,6 +272,7 @@ func (t *Transport) roundTrip(
 	}
 	req.ContentLength = int64(len(prefix) + len(m.body))
 	req.GetBody = func() (io.ReadCloser, error) { return io.NopCloser(content()), nil }
+	hostnet.ResendWhileWanted(req)
 	req.Header.Set("Content-Type", wire.FrameMediaType)
 	n.sentBytes.Add(uint64(req.ContentLength))
 	if at.crosses {

@@ -46,6 +46,7 @@ type lane struct {
 	credit   atomic.Int64 // from the shard's latest ack, or 0; see credit.go
 	creditAt atomic.Int64 // when an ack last carried one
 	load     atomic.Int64 // the sum of the charges of its logs
+	pulse    pulse
 
 	// Bundles of small messages have their own stream, so they never queue behind large records.
 	// streamed.go describes the other two.

@@ -194,6 +194,14 @@ func (t *Transport) Locate(ctx context.Context, id protocol.NodeID) *Node {
 	return n
 }
 
+// Introduce spares Locate its request, with a record that the caller has just read. It leaves a
+// known node alone, whose location may be newer.
+func (t *Transport) Introduce(ctx context.Context, rec *meta.NodeRecord) {
+	if n := t.nodes.get(rec.ID); n.location.Load() == nil {
+		_, _, _ = t.setLocation(ctx, n, rec) // after a failure, Locate tries again and reports it
+	}
+}
+
 // HTTPAddresses returns the HTTP addresses of the nodes that have been located, in sorted order.
 func (t *Transport) HTTPAddresses() (addresses []string) {
 	for _, n := range t.nodes.all() {
@@ -300,7 +308,7 @@ func (t *Transport) setLocation(ctx context.Context, n *Node, r *meta.NodeRecord
 	if old != nil && old.addr == at.addr && old.crosses == at.crosses {
 		at.limit = old.limit
 	} else {
-		at.limit = wire.DatagramLimit(ring.PathMTU(addr), !addr.Addr().Unmap().Is4())
+		at.limit = wire.DatagramLimit(t.pathMTU(addr), !addr.Addr().Unmap().Is4())
 		if t.cfg.MaxDatagramBytes > 0 {
 			at.limit = min(at.limit, t.cfg.MaxDatagramBytes)
 		}

@@ -49,6 +49,11 @@ type Peer struct {
 	charged                   int64         // see Charge
 	// shard is the lane whose load includes charged. The queue for room reads it too.
 	shard atomic.Pointer[lane]
+
+	// See stuck.go.
+	owedSince protocol.Time         // when the node began to owe the log an ack, or 0
+	stuck     bool                  // charged is in the stuck part of the budget
+	followed  atomic.Pointer[pulse] // of the log's shard, for the queue for room
 }
 
 // Connect returns a peer for each member, in order. The first context, ctx, limits the address
@@ -115,6 +120,7 @@ func (p *Peer) OnAck(now protocol.Time, h wire.Header, a *protocol.Ack) {
 	if a.Kind == protocol.AckAppend {
 		if a.Status == protocol.StatusOK {
 			p.noteCredit(now, int64(a.Credit))
+			p.noteStored(now)
 		}
 		p.onStreamedAck(now, a)
 		p.large.onAck(now, a.First)

@@ -98,7 +98,8 @@ func (s *stream) nodeAnswered(now protocol.Time) {
 // prefersStream reports whether even an append that fits a large datagram should go on a stream.
 func (p *Peer) prefersStream() bool {
 	l := p.lastLane
-	crowded := p.credit() != 0 || p.Node.budget.load.Load() > crowdedBytes
+	load, _ := p.Node.budget.rivals(p.stuck)
+	crowded := p.credit() != 0 || load > crowdedBytes
 	return crowded && l != nil && !l.light.bypassed() && !l.bulk.bypassed()
 }
 

@@ -27,6 +27,7 @@ import (
 	"github.com/btrlog/btrlog/internal/auth"
 	"github.com/btrlog/btrlog/internal/base/sparselog"
 	"github.com/btrlog/btrlog/internal/meta"
+	"github.com/btrlog/btrlog/internal/network/hostnet"
 	"github.com/btrlog/btrlog/internal/network/ring"
 	"github.com/btrlog/btrlog/internal/network/wire"
 	"github.com/btrlog/btrlog/internal/protocol"
@@ -48,6 +49,8 @@ type Config struct {
 	Zone string
 	// LookupIP resolves the host names of nodes. If it is nil, net.DefaultResolver does.
 	LookupIP func(ctx context.Context, network, host string) ([]netip.Addr, error)
+	// Network, if not nil, replaces the host's.
+	Network hostnet.Network
 }
 
 // Transport connects one client to one cluster. All methods may be called concurrently.
@@ -87,7 +90,7 @@ func New(ctx context.Context, cfg Config) *Transport {
 	t.receiver.wake = make(chan struct{}, 1)
 	t.deferred.timer = timer{index: -1, fire: t.flushAll}
 	t.queue.timer = timer{index: -1, fire: t.serveQueue}
-	t.dialer = new(httpstore.Dialer)
+	t.dialer = &httpstore.Dialer{Through: hostnet.Dial(cfg.Network)}
 	t.http = newHTTPClient(t.dialer, cfg.Credentials)
 	var id [8]byte
 	rand.Read(id[:]) // never fails: the program ends instead
@@ -98,7 +101,7 @@ func New(ctx context.Context, cfg Config) *Transport {
 // Start binds the UDP socket and starts the receiver. Node addresses come from the catalog.
 func (t *Transport) Start(cluster wire.ClusterID, catalog *meta.Catalog) (err error) {
 	t.cluster, t.catalog = cluster, catalog
-	sockets := ring.Config{BacklogBytes: streamBacklog}
+	sockets := ring.Config{BacklogBytes: streamBacklog, Network: t.cfg.Network}
 	t.socket, err = ring.Listen(netip.AddrPortFrom(netip.IPv6Unspecified(), 0), sockets)
 	if err != nil { // the host may have no IPv6
 		t.socket, err = ring.Listen(netip.AddrPortFrom(netip.IPv4Unspecified(), 0), sockets)
@@ -140,6 +143,13 @@ func (t *Transport) Go(f func()) bool {
 	}
 	t.goroutines.Go(f)
 	return true
+}
+
+func (t *Transport) pathMTU(to netip.AddrPort) int {
+	if t.cfg.Network != nil {
+		return t.cfg.Network.MTU()
+	}
+	return ring.PathMTU(to)
 }
 
 // Now reads the monotonic clock that the state machines use.

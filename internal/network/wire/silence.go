@@ -13,7 +13,7 @@ const SilencePath = "/btrlog/v1/silence"
 // Silence is one node's report of how long it has gone without hearing from a log's writer.
 type Silence struct {
 	Incarnation protocol.Incarnation `json:"incarnation,string"`
-	// Promised is zero if the node does not know the log.
+	// Promised is zero if the node does not know the log, or may have forgotten a promise.
 	Promised protocol.Epoch `json:"promised,string"`
 	Deleted  bool           `json:"deleted"`
 	For      time.Duration  `json:"silent_ns,string"`

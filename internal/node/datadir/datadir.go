@@ -40,9 +40,9 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"sync"
 	"sync/atomic"
 
+	"github.com/btrlog/btrlog/internal/base/slowlock"
 	"github.com/btrlog/btrlog/internal/meta/identity"
 	"github.com/btrlog/btrlog/internal/network/wire"
 	"github.com/btrlog/btrlog/internal/protocol"
@@ -60,12 +60,12 @@ type Set struct {
 	options Options
 	disks   []*Disk  // the home comes before all that work
 	absent  []member // disks of the last run that no given directory holds
-	losing  sync.Mutex
+	losing  slowlock.Mutex
 	places  atomic.Pointer[[]*Disk] // by shard; a change replaces the slice
 
 	// mu is held while writing. Once the node serves, only a renewal and a shard that has lost its
 	// disk take it, and a disk that hangs holds them up for Options.HungAfter at most.
-	mu  sync.Mutex
+	mu  slowlock.Mutex
 	rec record
 
 	step func() // lets tests crash the process after each durable change

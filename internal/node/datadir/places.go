@@ -283,6 +283,20 @@ func (s *Set) Store(shard int) (Store, error) {
 	return Store{d.shardDir(shard), d, existed, s.loss(shard)}, nil
 }
 
+// Current returns the stores that are on working disks, and are not known to be older copies. It
+// changes nothing, and may be called before Arrange.
+func (s *Set) Current() (stores []Store) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for shard, d := range s.placed()[:s.rec.Shards] {
+		st := Store{Dir: d.shardDir(shard), Disk: d, Existed: true, Loss: s.loss(shard)}
+		if d.Lost() == nil && !st.Outdated() && exists(st.Dir) {
+			stores = append(stores, st)
+		}
+	}
+	return stores
+}
+
 // SetAside keeps an outdated store under another name, so that its shard begins with an empty one.
 // The store must be closed.
 func (s *Set) SetAside(st Store) error { return s.setAside(st.Disk, filepath.Base(st.Dir)) }

@@ -11,13 +11,14 @@
 //	arch/<id>/                 read on the log          nobody
 //	pack/                      read on all logs         nobody
 //	view/<id>/pack/            read on the log          nobody
-//	<other directory>/<id>/    read on the log          append on the log; trim may delete too
+//	<other directory>/<id>/    read on the log          append adds, trim destroys; see objects.go
 //	anything else              admin                    admin, except for the nodes' own objects
 //
 // No client may delete metadata or archived objects. The nodes garbage-collect them.
 package proxy
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -31,7 +32,6 @@ import (
 	"github.com/btrlog/btrlog/internal/auth"
 	"github.com/btrlog/btrlog/internal/auth/audit"
 	"github.com/btrlog/btrlog/internal/meta"
-	"github.com/btrlog/btrlog/internal/meta/index"
 	"github.com/btrlog/btrlog/internal/protocol"
 	"github.com/btrlog/btrlog/objstore"
 )
@@ -77,12 +77,11 @@ type Store struct {
 	root    string // empty, or ends in a slash
 	catalog *meta.Catalog
 	archive *archive.Archive
+	census  *census
 
 	mu       sync.Mutex
 	names    map[protocol.LogID]string // a cache, or nil; an id never changes its name
 	creating map[string]chan struct{}  // by tenant; full while it creates a log
-	// counted has an index for each tenant that has more names than it may have logs.
-	counted map[string]*index.Index
 }
 
 const (
@@ -100,7 +99,7 @@ func New(store objstore.Store, root string, catalog *meta.Catalog, a *archive.Ar
 		root += "/"
 	}
 	return &Store{Store: ownStore{store}, root: root, catalog: catalog, archive: a,
-		creating: map[string]chan struct{}{}, counted: map[string]*index.Index{}}
+		creating: map[string]chan struct{}{}, census: newCensus(catalog)}
 }
 
 // request is one call with a caller.
@@ -119,14 +118,7 @@ func (s *Store) begin(ctx context.Context, op, key string) *request {
 	if by == nil {
 		return nil
 	}
-	id := by.Identity()
-	if id.Node {
-		// Nodes write to the store directly. A stolen node certificate must not be able to fence
-		// writers through another node.
-		reader := *id
-		reader.Ops &^= auth.Append
-		id = &reader
-	}
+	id := by.Identity().AsClient()
 	// The handler has checked that the key is below the root.
 	return &request{s, ctx, by, id, op, key, strings.TrimPrefix(key, s.root)}
 }
@@ -331,7 +323,7 @@ func (s *Store) List(ctx context.Context, prefix, after string, limit int) (objs
 	if class == meta.ClusterObject || class == meta.PolicyObject {
 		r.path += "*" // as a prefix, it could match other objects
 	}
-	if err := r.mayRead(); err != nil {
+	if err := r.mayList(); err != nil {
 		return objstore.Page{}, r.fail(err)
 	}
 	_, packs, ok := r.view()
@@ -350,6 +342,16 @@ func (s *Store) List(ctx context.Context, prefix, after string, limit int) (objs
 		page.Objects[i].Key = prefix + strings.TrimPrefix(page.Objects[i].Key, packs)
 	}
 	return page, err
+}
+
+// mayList is like mayRead, but also lets a caller find what remains of a log that it may delete.
+func (r *request) mayList() error {
+	if o, ok := r.besideLog(); ok && !r.id.Has(auth.Read) {
+		if sweeps, err := o.maySweep(); err != nil || sweeps {
+			return err
+		}
+	}
+	return r.mayRead()
 }
 
 func (r *request) listLogs(start, after string, limit int) (objstore.Page, error) {
@@ -376,18 +378,16 @@ func (r *request) listLogs(start, after string, limit int) (objstore.Page, error
 	}
 }
 
-// mayChange checks a write or deletion outside the metadata.
-func (r *request) mayChange(ops auth.Ops) error {
-	class, rest := meta.Classify(r.path)
-	if class != meta.NotMetadata || isArchive(r.path) || strings.HasPrefix(r.path, meta.NotesDir) ||
-		strings.HasPrefix(r.path, meta.IndexDir) {
+// isNodesOwn reports whether only nodes write objects with the key, although it is not metadata.
+func (r *request) isNodesOwn() bool {
+	return isArchive(r.path) || strings.HasPrefix(r.path, meta.NotesDir) || strings.HasPrefix(r.path, meta.IndexDir)
+}
+
+// mayChange checks a deletion, or a write outside the metadata, of an object that is beside no log.
+func (r *request) mayChange() error {
+	if class, _ := meta.Classify(r.path); class != meta.NotMetadata || r.isNodesOwn() {
 		return auth.Refuse(auth.Forbidden, "no client may %s %s through a node; "+
 			"that needs direct access to the object store", r.op, r.path)
-	}
-	// If the store is a file system, a directory with a dot in its name could collide with the file
-	// of a metadata record.
-	if _, ok := logOf(rest); ok && rest[16] == '/' && !strings.Contains(strings.TrimSuffix(r.path, rest), ".") {
-		return r.needOn(ops, rest)
 	}
 	return r.need(auth.Admin)
 }
@@ -398,10 +398,13 @@ func (s *Store) Delete(ctx context.Context, key string) error {
 	if r == nil {
 		return s.Store.Delete(ctx, key)
 	}
-	if err := r.mayChange(auth.Append | auth.Trim); err != nil {
+	if o, ok := r.besideLog(); ok {
+		return o.remove()
+	}
+	if err := r.mayChange(); err != nil {
 		return r.fail(err)
 	}
-	return r.audited([]audit.Event{{Action: "delete-object", Detail: r.path}}, func() error {
+	return r.audited([]audit.Event{{Action: audit.DeleteObject, Detail: r.path}}, func() error {
 		return s.Store.Delete(ctx, key)
 	})
 }
@@ -423,10 +426,11 @@ func (s *Store) Put(
 		err = r.change(body, cond, put)
 		return info, err
 	}
-	if err = r.mayChange(auth.Append); err == nil {
-		err = r.by.Take(WrittenBytes, int64(len(body)))
+	if o, ok := r.besideLog(); ok {
+		added, err := o.write(body, metadata, cond, put)
+		return *cmp.Or(added, &info), err
 	}
-	if err != nil {
+	if err := r.mayChange(); err != nil {
 		return info, r.fail(err)
 	}
 	err = put()
@@ -459,7 +463,7 @@ func (r *request) change(body []byte, cond objstore.Condition, put func() error)
 			return r.fail(r.id.Forbid(fmt.Sprintf("use the operation %s on log %q", anyOf(step.Needs), review.Log)))
 		}
 		switch step.Action {
-		case meta.ActionMark, meta.ActionInstall, meta.ActionDelete, meta.ActionCreate:
+		case meta.ActionMark, audit.Install, audit.Delete, audit.Create:
 			// These actions are free, because each can happen only once after a step that was
 			// already charged.
 		default:
@@ -469,12 +473,15 @@ func (r *request) change(body []byte, cond objstore.Condition, put func() error)
 			events = append(events, audit.Event{Action: step.Action, Log: review.Log, Detail: step.Detail})
 		}
 	}
+	if review.ReadOnly && !r.id.Has(auth.Delete) {
+		return r.fail(r.forbidReadOnly(review.Log))
+	}
 	if !paid {
 		if err := r.by.Take(Opens, 1); err != nil {
 			return r.fail(err)
 		}
 	}
-	if limit := r.by.MaxLogs(); limit > 0 && review.Steps[0].Action == meta.ActionCreate {
+	if limit := r.by.MaxLogs(); limit > 0 && review.Steps[0].Action == audit.Create {
 		// Count the tenant's logs and create the new one in a single step. Otherwise concurrent
 		// creations could all see room for one more log and exceed the limit.
 		unlock, err := r.lockCreations()
@@ -482,36 +489,15 @@ func (r *request) change(body []byte, cond objstore.Condition, put func() error)
 			return r.as(objstore.ErrUnavailable, err)
 		}
 		defer unlock()
-		if full, err := r.hasLogs(limit); err != nil {
+		if full, err := r.census.hasLogs(r.ctx, r.id.Tenant, limit); err != nil {
 			return r.fail(err)
 		} else if full {
 			return r.fail(auth.Refuse(auth.Forbidden, "tenant %q has reached its limit of %d logs; "+
-				"delete one, or raise the limit with 'btrlog tenant set'", r.id.Tenant, limit))
+				"Kafka's partitions count too; delete one, or raise the limit with 'btrlog tenant set'",
+				r.id.Tenant, limit))
 		}
 	}
 	return r.audited(events, put)
-}
-
-// hasLogs reports whether the caller's tenant has at least the given number of live logs. It reads
-// their records only if there are that many names, and then reads each tombstone only once.
-func (r *request) hasLogs(n int64) (bool, error) {
-	prefix := r.id.Tenant + "."
-	r.mu.Lock()
-	logs := r.counted[prefix]
-	r.mu.Unlock()
-	if logs == nil {
-		if many, err := r.catalog.HasNames(r.ctx, prefix, n); err != nil || !many {
-			return false, err
-		}
-		logs = index.New(r.catalog, prefix)
-		r.mu.Lock()
-		r.counted[prefix] = logs
-		r.mu.Unlock()
-	}
-	if err := logs.Refresh(r.ctx, index.Listing{}); err != nil {
-		return false, err
-	}
-	return int64(len(logs.Logs())) >= n, nil
 }
 
 // lockCreations waits for the tenant's other creations, but only as long as the caller does.

@@ -169,7 +169,7 @@ func TestRawAccess(t *testing.T) {
 		{"arch/THEIRS/segment", "admin all", "", ""},
 		{"pack/00/pack", "admin all", "", ""},
 		{"clock/n1", "admin", "", ""},
-		{"pg/MINE/backup", readers, "append admin", "append trim admin"},
+		{"pg/MINE/backup", readers, "append admin", "trim admin"},
 		{"pg/THEIRS/backup", "admin all", "admin", "admin"},
 		{"notes/todo", "admin", "admin", "admin"},
 	} {

@@ -371,7 +371,7 @@ func (rep *Reporter) assess(ctx context.Context) *Assessed {
 	if err != nil {
 		return nil
 	}
-	s.Mirrors = rep.mirrorsToAssess(ctx, viewed)
+	s.Mirrors = rep.mirrorsToAssess(ctx, viewed, len(s.Copies) > 0)
 	return &Assessed{Assessment: s.Health(), By: rep.cfg.ID, Former: s.Former(maxFormer)}
 }
 

@@ -36,6 +36,7 @@ type Meter struct {
 	records  atomic.Uint64     // records written, as of the last report
 	Full     atomic.Bool       // appends are refused for lack of space
 	Logs     atomic.Int64      // number of logs, updated periodically
+	Held     atomic.Int64      // like Logs, without those that have moved to other nodes
 	Credit   atomic.Uint32     // what the acks carry
 	last     atomic.Pointer[shardSample]
 

@@ -253,7 +253,7 @@ func (b *board) Detail(ctx context.Context, name string) (*dashboard.Detail, err
 func (b *board) similar(ctx context.Context, name string) error {
 	missing := &dashboard.NoLog{Name: name, Similar: []string{}}
 	for l, err := range b.rep.catalog.Logs(ctx, name) {
-		if err != nil || len(missing.Similar) == detailRows {
+		if err != nil && !meta.Unusable(err) || len(missing.Similar) == detailRows {
 			break
 		}
 		missing.Similar = append(missing.Similar, l.Record.Name)

@@ -3,6 +3,7 @@ package report
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"net/http"
 	"slices"
 	"sync"
@@ -10,6 +11,8 @@ import (
 
 	"github.com/btrlog/btrlog/internal/cluster/health"
 	"github.com/btrlog/btrlog/internal/meta"
+	"github.com/btrlog/btrlog/internal/meta/pairs"
+	"github.com/btrlog/btrlog/internal/network/wire"
 	"github.com/btrlog/btrlog/internal/node/respond"
 	ours "github.com/btrlog/btrlog/metrics"
 )
@@ -45,8 +48,12 @@ var (
 		"Copies that cannot stand in for their originals, as of the mirror's last report.", "mirror")
 	mMirrorSplit = gauge("btrlog_cluster_mirror_split_logs", "logs",
 		"Logs that are writable in both regions, as of the mirror's last report.", "mirror")
+	mMirrorStopped = gauge("btrlog_cluster_mirror_stopped", "1",
+		"1 for each mirror into this cluster that has not reported for 20 seconds.", "mirror")
+	mMirrorRecords = gauge("btrlog_cluster_mirror_lag_records", "records",
+		"Records that each mirror has seen at its source and not copied yet, as of its last report.", "mirror")
 
-	mirrorDescs = []*ours.Desc{mMirrorLag, mMirrorCopies, mMirrorBroken, mMirrorSplit}
+	mirrorDescs = []*ours.Desc{mMirrorLag, mMirrorCopies, mMirrorBroken, mMirrorSplit, mMirrorStopped, mMirrorRecords}
 )
 
 // mirrors caches the reports of the mirrors that write to this cluster.
@@ -64,14 +71,16 @@ type mirrors struct {
 	reading chan struct{} // not nil during a read; closed at its end
 }
 
-func (rep *Reporter) startMirrors(ctx context.Context) {
+func (rep *Reporter) startMirrors(ctx context.Context, cluster wire.ClusterID) {
 	m := &rep.mirrors
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.load = func() ([]meta.MirrorReport, error) {
 		ctx, cancel := context.WithTimeout(ctx, mirrorsPatience)
 		defer cancel()
-		return rep.catalog.MirrorReports(ctx)
+		reports, err := rep.catalog.MirrorReports(ctx)
+		isForeign := func(r meta.MirrorReport) bool { return !pairs.IsFor(&r, fmt.Sprintf("%016x", uint64(cluster))) }
+		return slices.DeleteFunc(reports, isForeign), err
 	}
 	m.spawn = func(read func()) {
 		if ctx.Err() == nil {
@@ -155,6 +164,10 @@ func (m *mirrors) current() []health.Mirror {
 			Copies:  r.Copies,
 			Broken:  r.Broken,
 			Split:   r.Split,
+
+			SourceID:   r.Source,
+			Patterns:   r.Logs,
+			LagRecords: r.Records,
 		})
 	}
 	return all
@@ -167,9 +180,12 @@ func (rep *Reporter) ServeMirrors(w http.ResponseWriter, r *http.Request) {
 }
 
 // mirrorsToAssess returns the mirrors for an assessment of the cluster.
-func (rep *Reporter) mirrorsToAssess(ctx context.Context, viewed bool) []health.Mirror {
+func (rep *Reporter) mirrorsToAssess(ctx context.Context, viewed, hasCopies bool) []health.Mirror {
 	search := searchForScrapes
-	if viewed {
+	switch {
+	case hasCopies: // they would all count as unfollowed
+		search = searchForCommands
+	case viewed:
 		search = searchForViewers
 	}
 	rep.mirrors.renew(ctx, search, scrapeTimeout)
@@ -182,5 +198,11 @@ func (rep *Reporter) addMirrorMetrics(l *ours.List) {
 		l.Add(mMirrorCopies, float64(m.Copies), m.Name)
 		l.Add(mMirrorBroken, float64(m.Broken), m.Name)
 		l.Add(mMirrorSplit, float64(m.Split), m.Name)
+		l.Add(mMirrorRecords, float64(m.LagRecords), m.Name)
+		stopped := 0.0
+		if m.Stopped {
+			stopped = 1
+		}
+		l.Add(mMirrorStopped, stopped, m.Name)
 	}
 }

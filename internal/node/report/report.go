@@ -149,7 +149,7 @@ func (rep *Reporter) Start(
 	rep.background = wg
 	rep.catalog = catalog
 	rep.client = peers
-	rep.startMirrors(ctx)
+	rep.startMirrors(ctx, cluster)
 	rep.startDashboard(ctx, cluster)
 	wg.Go(func() { rep.watchProtection(ctx) })
 	wg.Go(func() { rep.keepAssessing(ctx) })

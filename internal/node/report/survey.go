@@ -16,6 +16,7 @@ import (
 	"github.com/btrlog/btrlog/internal/auth"
 	"github.com/btrlog/btrlog/internal/cluster/survey"
 	"github.com/btrlog/btrlog/internal/meta"
+	"github.com/btrlog/btrlog/internal/network/hostnet"
 	"github.com/btrlog/btrlog/internal/node/respond"
 	"github.com/btrlog/btrlog/internal/protocol"
 )
@@ -115,6 +116,7 @@ func (rep *Reporter) callPeerWithin(
 	if err != nil {
 		return err
 	}
+	hostnet.ResendWhileWanted(req)
 	resp, err := rep.client.Do(req)
 	if err != nil {
 		return err

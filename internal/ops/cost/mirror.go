@@ -42,6 +42,9 @@ const (
 	getsPerPass = 3
 	// reportSeconds is how often the mirror stores its report.
 	reportSeconds = 5
+	// getsPerReport counts the reads that verify a report: the mirror's of both clusters' ids, and
+	// a node's of the report and of the mirror's log.
+	getsPerReport = 2
 	// scrapeSeconds is the interval in deploy/monitoring. Each scrape has a node read that report.
 	scrapeSeconds = 15
 )
@@ -72,7 +75,7 @@ func (w *Workload) mirrorRequests() Requests {
 	scrapes := w.nodes() / scrapeSeconds
 	return Requests{
 		Puts:  1.0 / reportSeconds,
-		Gets:  rounds + passes*getsPerPass + scrapes,
+		Gets:  rounds + passes*getsPerPass + getsPerReport*(scrapes+1.0/reportSeconds),
 		Lists: rounds*dirs.leading + 2*passes*dirs.all + 2*pages/searchSeconds + scrapes,
 	}
 }

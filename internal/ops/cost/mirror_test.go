@@ -23,9 +23,10 @@ func TestAMirrorsRequestsFollowTheLogsThatAreWritten(t *testing.T) {
 		"few commits": {mirrored(1, 10, "unmarked"), Requests{Gets: 60 + 30, Lists: 180 + 100 + 2}},
 		"idle logs":   {mirrored(1, 10_000, "sqlite"), Requests{Gets: 60 + 180, Lists: 240 + 20}},
 	} {
-		// In a minute, the mirror stores 12 reports, and three nodes are scraped 12 times.
+		// In a minute, the mirror stores 12 reports, and three nodes are scraped 12 times. Each of
+		// those takes two reads.
 		c.want.Puts += 12
-		c.want.Gets += 12
+		c.want.Gets += 2*12 + 2*12
 		c.want.Lists += 12
 		got := c.workload.mirrorRequests().times(60)
 		if math.Abs(got.Puts-c.want.Puts)+math.Abs(got.Gets-c.want.Gets)+math.Abs(got.Lists-c.want.Lists) > 1e-6 {

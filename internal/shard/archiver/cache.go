@@ -4,8 +4,8 @@ import "github.com/btrlog/btrlog/internal/protocol"
 
 // Archiving from memory.
 //
-// Every node reads each segment once: to upload it, or to check the object against its own records.
-// Reading from disk would take as much bandwidth as writing did. The object's hash begins with the
+// A node reads a segment to upload it, or to check the object if its work.Tally cannot. Reading
+// from disk would take as much bandwidth as writing did. The object's hash begins with the
 // segment's last LSN, so the reading cannot begin before the segment is complete.
 //
 // The shard's cache holds what was written last, for all logs together. A range's span is what the

@@ -21,8 +21,9 @@ import (
 	"github.com/btrlog/btrlog/internal/auth"
 	"github.com/btrlog/btrlog/internal/auth/authtest"
 	"github.com/btrlog/btrlog/internal/node"
+	"github.com/btrlog/btrlog/internal/node/engine"
 	"github.com/btrlog/btrlog/internal/protocol"
-	"github.com/btrlog/btrlog/internal/testkit/testport"
+	"github.com/btrlog/btrlog/internal/testkit/memnet"
 	"github.com/btrlog/btrlog/objstore"
 	"github.com/btrlog/btrlog/objstore/memory"
 )
@@ -46,6 +47,9 @@ type Cluster struct {
 	Configure func(*node.Config)
 	// CA, if not nil, gives credentials to the nodes, and an administrator's to the clients.
 	CA *authtest.CA
+	// network is nil unless the clock is simulated.
+	network    *memnet.Network
+	portOffset int // sets its ports apart from those of the other clusters on that network
 }
 
 var secure bool
@@ -152,6 +156,7 @@ func NewAt(t *testing.T, root string, names ...string) *Cluster {
 		Ports:     map[string]int{},
 		Zones:     map[string]string{},
 		Root:      root,
+		network:   networkForClock(),
 	}
 	t.TempDir() // the first call decides when all are removed: behind the end of the nodes
 	if secure {
@@ -184,10 +189,10 @@ func (c *Cluster) Start(name string) {
 		c.Dirs[name] = c.T.TempDir()
 	}
 	if c.Ports[name] == 0 {
-		port, release := testport.Reserve(c.T)
-		c.Ports[name], c.releases = port, append(c.releases, release)
+		c.Ports[name] = c.reservePort()
 	}
-	n, err := node.Start(c.T.Context(), c.NodeConfig(name))
+	cfg := c.NodeConfig(name)
+	n, err := node.Start(c.on(c.T.Context(), cfg.Listen), cfg)
 	if err != nil {
 		c.T.Fatalf("start node %s: %v", name, err)
 	}
@@ -215,6 +220,9 @@ func (c *Cluster) NodeConfig(name string) node.Config {
 	}
 	if c.CA != nil {
 		cfg.Credentials = c.CA.Node(c.Dirs[name]+"-credentials", name)
+	}
+	if c.network != nil {
+		cfg.Engine = engine.Plain
 	}
 	if c.Configure != nil {
 		c.Configure(&cfg)
@@ -254,7 +262,7 @@ func (c *Cluster) Client(change ...func(*btrlog.Config)) *btrlog.Client {
 	for _, f := range change {
 		f(&cfg)
 	}
-	client, err := btrlog.Connect(Patient(c.T), cfg)
+	client, err := btrlog.Connect(c.on(Patient(c.T), clientAddress), cfg)
 	if err != nil {
 		c.T.Fatal(err)
 	}

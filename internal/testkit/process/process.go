@@ -11,6 +11,7 @@ import (
 	"math"
 	"os"
 	"os/exec"
+	"regexp"
 	"runtime"
 	"slices"
 	"strings"
@@ -152,10 +153,17 @@ func (p *Process) Stderr() string { return captured(p.stderr) }
 // Output returns Stdout followed by Stderr.
 func (p *Process) Output() string { return p.Stdout() + p.Stderr() }
 
-// Tail returns the end of Output, for a message.
+var crashLine = regexp.MustCompile(`(?m)^(panic: |fatal error: |SIG[A-Z]+: )`)
+
+// Tail returns the end of Output, or the beginning of a crash's report, for a message.
 func (p *Process) Tail() string {
+	const room = 4000
 	text := p.Output()
-	return strings.TrimSpace(text[max(0, len(text)-4000):])
+	// The stacks of all goroutines follow the cause of a crash, and would push it out.
+	if at := crashLine.FindStringIndex(text); at != nil && at[0] < len(text)-room {
+		return strings.TrimSpace(text[max(0, at[0]-room/4):][:room])
+	}
+	return strings.TrimSpace(text[max(0, len(text)-room):])
 }
 
 // Await waits for a condition, as wait.Poll does. It fails as soon as the process has exited and

@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
@@ -26,8 +27,24 @@ func TestMain(m *testing.M) {
 		fmt.Println(p.Pid)
 		panic(p.Wait())
 	}
+	if file := os.Getenv("PROCESS_TEST_LOCK"); file != "" {
+		keepLocking(file)
+	}
 	defer build.Cleanup()
 	m.Run()
+}
+
+// keepLocking holds a lock for half of the time.
+func keepLocking(file string) {
+	f, err := os.Create(file)
+	fmt.Println("started")
+	for err == nil {
+		for _, how := range []int{syscall.LOCK_EX, syscall.LOCK_UN} {
+			err = errors.Join(err, syscall.Flock(int(f.Fd()), how))
+			<-time.After(time.Millisecond)
+		}
+	}
+	panic(err)
 }
 
 func shell(script string) *exec.Cmd { return exec.Command("sh", "-c", script) }
@@ -66,6 +83,25 @@ func TestNoThreadRunsAfterPause(t *testing.T) {
 			t.Fatalf("some of the threads %v still run; want several, all stopped", threads)
 		}
 		p.Resume()
+	}
+}
+
+func TestAPausedProcessHoldsNoLockOfTheStore(t *testing.T) {
+	file := filepath.Join(t.TempDir(), ".locks", "00")
+	check(t, os.Mkdir(filepath.Dir(file), 0o700))
+	cmd := exec.Command(os.Args[0])
+	cmd.Env = Environ("PROCESS_TEST_LOCK=" + file)
+	p := MustStart(t, cmd)
+	wait.For(t, "its start", func() bool { return p.Stdout() != "" })
+	for range 20 {
+		p.Pause()
+		lock, err := os.Open(file)
+		check(t, err)
+		fd := int(lock.Fd())
+		check(t, errors.Join(syscall.Flock(fd, syscall.LOCK_EX|syscall.LOCK_NB), syscall.Flock(fd, syscall.LOCK_UN)))
+		check(t, lock.Close())
+		p.Resume()
+		<-time.After(time.Millisecond)
 	}
 }
 
@@ -116,5 +152,12 @@ func TestNodesKeepTheirAddressesAndReportTheirFailures(t *testing.T) {
 	first.Flags = []string{"--no-such-flag"}
 	if err := first.Start(t.Context()); err == nil || !strings.Contains(err.Error(), "unknown flag") {
 		t.Errorf("a node that cannot start gives %v", err)
+	}
+}
+
+func TestTheTailOfACrashHasItsCause(t *testing.T) {
+	p := MustStart(t, exec.Command("sh", "-c", "seq 5000; echo 'fatal error: the cause'; seq 5000"))
+	if err := p.Wait(); err != nil || !strings.Contains(p.Tail(), "5000\nfatal error: the cause") {
+		t.Errorf("the error is %v, and the tail:\n%s", err, p.Tail())
 	}
 }

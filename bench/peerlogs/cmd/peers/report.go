@@ -44,15 +44,17 @@ func (r *report) conditions(o *options) string {
 
 // latencies compares one append in flight.
 func (r *report) latencies(g goals) *stats.Table {
-	t := stats.NewTable(fmt.Sprintf("system\tset-up\tBtrLog's relative p50\trelative p99\tp50 ≤ %g", g.p50Most))
+	t := stats.NewTable(fmt.Sprintf(
+		"system\tset-up\tits p50\tBtrLog's p50\tBtrLog's relative p50\trelative p99\tp50 ≤ %g", g.p50Most))
 	for _, s := range r.Results {
 		switch {
 		case s.P50 != nil:
-			t.Add("%s\t%s\t%s\t%s\t%s", s.Name, s.What, s.P50, s.P99, g.low(s, s.P50.Ratio))
+			t.Add("%s\t%s\t%.0f µs\t%.0f µs\t%s\t%s\t%s",
+				s.Name, s.What, s.P50.B, s.P50.A, s.P50, s.P99, g.low(s, s.P50.Ratio))
 		case s.Error != "":
 			t.Add("%s\t%s\tnot run", s.Name, s.What)
 		case s.Name == product && s.Class != nil && !s.Class.Proven:
-			t.Add("%s\t%s\t\t\tvoid: class not proven", s.Name, s.What)
+			t.Add("%s\t%s\t\t\t\t\tvoid: class not proven", s.Name, s.What)
 		}
 	}
 	return t
@@ -106,7 +108,7 @@ func (s *result) clientBusy() (busy float64) {
 	best := 0.0
 	for _, points := range s.Sweeps {
 		for _, pt := range points {
-			if rate := float64(pt.Completed) / pt.Seconds; pt.Verdict == "" && rate > best && pt.Achieved >= 0.99 {
+			if rate := float64(pt.Completed) / pt.Seconds; rate > best && pt.Achieved >= 0.99 {
 				best, busy = rate, pt.ClientCPU*rate/1e6
 			}
 		}

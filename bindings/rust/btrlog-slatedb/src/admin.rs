@@ -13,13 +13,15 @@ impl WalGc for Wal {
     async fn collect(&self, referenced: Vec<WalFileRange>, min_age: Duration, dry_run: bool) -> Result<(), WalError> {
         let needed = referenced.iter().filter(|r| last(r).is_none_or(|last| first(r) <= last)).map(first).min();
         let Some(needed) = needed.filter(|_| !dry_run) else { return Ok(()) };
-        let before = match self.reader().await?.seek(position_of(min_age) + 1).await {
+        let reader = self.reader().await?;
+        let before = match reader.seek(position_of(min_age) + 1).await {
             Ok(young) => young.min(needed),
             Err(e) if e.kind == ErrorKind::NotFound => needed,
             Err(e) if e.kind == ErrorKind::Trimmed => return Ok(()),
             Err(e) => return Err(convert(e)),
         };
-        self.wals.client.trim_as(KIND, &self.log, before).await.map_err(convert)
+        let state = reader.state().map_err(convert)?;
+        self.wals.client.trim_by_id(KIND, &self.log, &state["id"], before).await.map_err(convert)
     }
 }
 

@@ -54,6 +54,12 @@ impl Client {
         self.trim(log, before).options(options.into())
     }
 
+    /// Is like [`Client::trim_as`], but never trims another log than the one with this `id`.
+    pub fn trim_by_id<'a>(&'a self, kind: &str, log: &'a str, id: &str, before: Lsn) -> Call<'a, ()> {
+        let options = ["kind", kind, "up_to_holds", "true", "log_id", id].map(Vec::from);
+        self.trim(log, before).options(options.into())
+    }
+
     /// Is like [`Writer::trim_position`], and fences nobody.
     pub fn trim_position<'a>(&'a self, log: &'a str, before: u64) -> Call<'a, ()> {
         Call::new(sys::BTRLOG_OP_TRIM_POSITION, &self.0, drop).text(log).number(before)

@@ -137,6 +137,10 @@ options! {
         retain_bytes: u64,
         /// Only fences or moves the log.
         no_appends: bool,
+        /// The id from the log's info. It protects a new log of the same name.
+        log_id: &str,
+        /// With the id, the epoch of this program's last writer. It fails if another has opened the log since.
+        resumes: u64,
         /// Instead of the client's kind.
         kind: &str,
         /// Opens as an owner, once the previous writer has been silent this long. It fails if that one is alive.

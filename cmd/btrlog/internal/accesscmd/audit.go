@@ -25,7 +25,8 @@ import (
 const auditLong = `Show who created, opened, took over, trimmed or deleted logs, and who changed rights. The
 command fetches the audit log of every node that is not retired, and merges the events by
 time. Your credentials must allow the admin operation. An event is shown only if it
-matches all filters that you give.
+matches all filters that you give. For Kafka's events, --log also matches a topic or a
+group, and --subject the user who asked or who was changed.
 
 The times come from the nodes' clocks. Each node keeps about its last 50 MiB of events. A
 node without credentials keeps none. A client with --store bypasses the nodes when it
@@ -142,9 +143,26 @@ func (o *auditFlags) fetch(ctx context.Context, n btrlog.NodeInfo) (events []aud
 func (o *auditFlags) matches(e *audit.Event) bool {
 	is := func(want string, have ...string) bool { return want == "" || slices.Contains(have, want) }
 	_, id, _ := strings.Cut(e.Credential, ":")
+	k := &e.Kafka
+	_, loginID, _ := strings.Cut(k.LoginCredential, ":")
 	return !e.Time.Before(o.since.Time) && (o.until.IsZero() || e.Time.Before(o.until.Time)) &&
-		is(o.log, e.Log) && is(o.tenant, e.Tenant, auth.TenantOf(e.Log)) && is(o.subject, e.Subject) &&
-		is(o.id, id, e.Credential) && is(o.action, e.Action)
+		is(o.log, e.Log, k.Topic, k.Group) && is(o.subject, e.Subject, k.Login, k.User) &&
+		is(o.tenant, e.Tenant, auth.TenantOf(e.Log), k.LoginTenant, auth.TenantOf(k.Topic), auth.TenantOf(k.Group)) &&
+		is(o.id, id, e.Credential, loginID, k.LoginCredential) && is(o.action, e.Action)
+}
+
+// detailOf adds what a Kafka gateway has changed, and for whom.
+func detailOf(e *audit.Event) string {
+	var parts []string
+	for _, part := range [][2]string{
+		{"topic ", e.Kafka.Topic}, {"group ", e.Kafka.Group}, {"user ", e.Kafka.User},
+		{"", e.Detail}, {"asked by ", e.Kafka.Login}, {"FAILED: ", e.Failure},
+	} {
+		if part[1] != "" {
+			parts = append(parts, part[0]+part[1])
+		}
+	}
+	return strings.Join(parts, "; ")
 }
 
 func (o *auditFlags) print(out io.Writer, events []audit.Event) error {
@@ -157,11 +175,8 @@ func (o *auditFlags) print(out io.Writer, events []audit.Event) error {
 			}
 			continue
 		}
-		if e.Failure != "" {
-			e.Detail = strings.TrimPrefix(e.Detail+"; FAILED: "+e.Failure, "; ")
-		}
 		row := []string{e.Time.UTC().Format("2006-01-02T15:04:05.000Z")}
-		for _, cell := range []string{e.Node, e.Action, e.Log, e.Subject, e.Credential, e.From, e.Detail} {
+		for _, cell := range []string{e.Node, e.Action, e.Log, e.Subject, e.Credential, e.From, detailOf(&e)} {
 			row = append(row, cmp.Or(cli.Printable(cell), "-"))
 		}
 		rows = append(rows, row)

@@ -168,6 +168,7 @@ func certIssue() *cobra.Command {
 			}
 		}
 		for _, r := range requests {
+			warnOfCatalog(cmd, r.Grant)
 			r.Life = time.Duration(o.life)
 			c, err := o.Issue(dirOf(r), r)
 			if err == nil {
@@ -303,8 +304,9 @@ func printIssued(w io.Writer, asJSON bool, all ...*ca.Credential) (err error) {
 	return nil
 }
 
-// caFlag defines --ca. The caller makes it a setting.
+// caFlag defines --ca, and --context, which can supply it. The caller makes them settings.
 func caFlag(cmd *cobra.Command, a *ca.Authority) {
+	cli.ContextFlag(cmd.Flags())
 	cmd.Flags().StringVar(&a.Dir, "ca", "./btrlog-ca",
 		"the CA `directory`, which holds the cluster's signing keys (environment: "+cli.Variable("ca")+")")
 }

@@ -101,6 +101,7 @@ func (o *tokenFlags) run(cmd *cobra.Command, subject string) error {
 	if err != nil {
 		return err
 	}
+	warnOfCatalog(cmd, grant)
 	if time.Duration(o.life) > auth.DefaultTokenLife {
 		fmt.Fprintf(cmd.ErrOrStderr(), "btrlog: warning: nodes refuse this token unless their --token-max-life is "+
 			"at least %v; a certificate has no such limit\n", &o.life)

@@ -97,6 +97,8 @@ var fixes = map[health.Kind]string{
 	health.NodeDraining:    "wait until the node has no logs; 'btrlog cluster status' shows the progress",
 	health.MirrorSplit:     "stop the writers in the old region; follow docs/runbooks/region-lost.md",
 	health.MirrorBroken:    "follow docs/runbooks/mirror-behind.md",
+	health.MirrorStopped:   "start it again with 'btrlog mirror run'; follow docs/runbooks/mirror-behind.md",
+	health.CopyUnfollowed:  "start 'btrlog mirror run' from the logs' home; follow docs/runbooks/mirror-behind.md",
 	health.MirrorBehind:    "follow docs/runbooks/mirror-behind.md",
 }
 

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"strings"
 
+	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
 )
 
@@ -12,6 +13,10 @@ func (rep *Report) printHolds(b *strings.Builder, all bool) {
 		if i == FirstLogs && !all {
 			fmt.Fprintf(b, "and %d more holds; --all lists them\n", len(rep.Holds)-i)
 			break
+		}
+		if btrlog.LSN(h.From) == btrlog.BeyondEnd {
+			fmt.Fprintf(b, "log %s: hold %s protects it from deletion\n", h.Log, h.Name)
+			continue
 		}
 		fmt.Fprintf(b, "log %s: hold %s of %s keeps %s%s\n", h.Log, h.Name, h.Holder,
 			cli.Plural(int64(h.Records), "record"),

@@ -2,6 +2,7 @@ package admin
 
 import (
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/btrlog/btrlog"
@@ -33,4 +34,21 @@ func (l Lost) String() string {
 			cli.LSNRange(l.From, l.To))
 	}
 	return fmt.Sprintf("lost: %s; committed, but no copy was found", cli.LSNRange(l.From, l.To))
+}
+
+// LostHolds names the holds that kept records which were given up.
+type LostHolds []string
+
+// HoldsOfLoss returns the holds of a log that a loss concerns.
+func HoldsOfLoss(log btrlog.LogInfo, lost []btrlog.LostRange) LostHolds {
+	var last btrlog.LSN
+	for _, l := range lost {
+		last = max(last, l.To)
+	}
+	return log.HoldsThrough(last)
+}
+
+// String says what that means.
+func (h LostHolds) String() string {
+	return "the readers of these holds will meet that gap: " + strings.Join(h, ", ")
 }

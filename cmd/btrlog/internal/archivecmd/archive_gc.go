@@ -1,6 +1,7 @@
 package archivecmd
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -13,6 +14,7 @@ import (
 	"github.com/btrlog/btrlog/internal/archive"
 	"github.com/btrlog/btrlog/internal/archive/collect"
 	"github.com/btrlog/btrlog/internal/base/timelimit"
+	"github.com/btrlog/btrlog/internal/meta"
 )
 
 // gcSettled is the age at which an object is assumed to appear in every listing. The age is
@@ -31,6 +33,9 @@ another pack that is at least an hour old. Such copies arise after a merge, or w
 nodes archived the same records. The command reads those copies before it counts a pack as
 garbage, even without --yes.
 
+The objects beside a deleted log are garbage too, such as its base backups. Its proofs stay,
+and so do a mount's checkpoints if a fork may share them.
+
 A trim or a log deletion is recorded in the metadata before any object is deleted. If a
 node later writes a deleted object again, readers ignore it, and a later run of this
 command deletes it.
@@ -47,10 +52,12 @@ type garbageReport struct {
 	Bytes   int64    `json:"bytes"`
 	Deleted bool     `json:"deleted"`
 	Unknown []string `json:"unknown_logs"`
+	// Spared says why some objects of deleted logs stay.
+	Spared []string `json:"spared,omitempty"`
 }
 
 func archiveGC(c *cli.Connection) *cobra.Command {
-	var asJSON, sure bool
+	var asJSON, sure, dryRun bool
 	cmd := &cobra.Command{
 		Use:   "gc",
 		Short: "Show or delete archived objects that are no longer needed",
@@ -61,8 +68,10 @@ func archiveGC(c *cli.Connection) *cobra.Command {
 		Args: cli.NoArgs,
 	}
 	cmd.Flags().BoolVar(&sure, "yes", false, "delete the objects instead of only listing them")
+	cmd.Flags().BoolVar(&dryRun, "dry-run", false, "only list the objects, even with --yes")
 	cli.JSONFlag(cmd, &asJSON, "one line of JSON per object, then one with the totals")
 	cmd.RunE = c.With(func(ctx context.Context, cmd *cobra.Command, client *btrlog.Client, _ []string) error {
+		sure = sure && !dryRun
 		if sure && c.Files != nil && !cli.UsesStore(cmd) {
 			return cli.Usagef(
 				"--yes needs --store: the nodes of a secure cluster let no client delete archived objects")
@@ -108,6 +117,11 @@ func gc(ctx context.Context, cmd *cobra.Command, c *cli.Connection, client *btrl
 		return list.Add(cli.HumanBytes(g.Size), string(g.Why), log, g.Key)
 	}
 	unknown, err := collect.Garbage(work, catalog, a, search)
+	if unusable := err; err == nil || meta.Unusable(err) {
+		store, _ := client.ObjectStore()
+		sum.Spared, err = sweepFolders(work, store, catalog, sure, search.Report)
+		err = cmp.Or(err, unusable)
+	}
 	err = whyEnded(work, err)
 	for _, id := range unknown {
 		sum.Unknown = append(sum.Unknown, id.String())
@@ -124,6 +138,11 @@ func gc(ctx context.Context, cmd *cobra.Command, c *cli.Connection, client *btrl
 	if err != nil {
 		return fmt.Errorf("%s, %s, %s: %w",
 			cli.Plural(sum.Objects, "object"), cli.HumanBytes(sum.Bytes), cli.OrElse(sure, "deleted", "found"), err)
+	}
+	for _, note := range sum.Spared {
+		if _, err := fmt.Fprintln(out, cli.Printable(note)); err != nil {
+			return err
+		}
 	}
 	switch {
 	case sum.Objects == 0:

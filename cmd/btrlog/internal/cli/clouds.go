@@ -28,6 +28,9 @@ var otherNames = map[string]string{
 // exist because the SDKs are large: Google's pulls in gRPC, which makes up half of the binary.
 var LeftOut = map[string]string{}
 
+// OtherBackends has the schemes of further backends that this build has registered with objstore.
+var OtherBackends = map[string]bool{}
+
 // storeForms ends a message about a store's URL.
 const storeForms = "a store is s3://bucket/prefix, gs://bucket/prefix or az://container/prefix, " +
 	"or a directory that all nodes share such as file:///var/lib/btrlog/store"

@@ -31,7 +31,8 @@ takes precedence. The default is ~/.config/btrlog/btrlog.conf if it exists, and 
 Each line has the form key = value. A '#' or ';' starts a comment, and commas separate
 list items. Quote a value if it contains one of the two, or has leading or trailing
 spaces. Every command that reads the file rejects unknown keys, repeated keys and invalid
-values, and reports the line number.
+values, and reports the line number. The file can also give names to clusters; see
+'btrlog context'.
 
 Flags, variables and the file take values in the same forms:
 
@@ -104,6 +105,7 @@ with BTRLOG_ are listed at the end, because they may be typos.`,
 			list = append(list, Setting{KeyOf(f), redacted(KeyOf(f), value), from.Place})
 		}
 		assumeNodes(list)
+		list = append(list, c.contextEntries()...)
 		return printSettings(cmd.OutOrStdout(), c.path, list, unknownVariables(known), asJSON)
 	}
 	return cmd
@@ -113,7 +115,8 @@ with BTRLOG_ are listed at the end, because they may be typos.`,
 func assumeNodes(list []Setting) {
 	nodes := slices.IndexFunc(list, func(s Setting) bool { return s.Key == "nodes" })
 	store := slices.IndexFunc(list, func(s Setting) bool { return s.Key == "store" })
-	if list[nodes].Value == "" && list[store].Value == "" {
+	selection := slices.IndexFunc(list, func(s Setting) bool { return s.Key == ContextName })
+	if list[nodes].Value == "" && list[store].Value == "" && list[selection].Value == "" {
 		list[nodes].Value = DefaultListen
 	}
 }

@@ -49,11 +49,15 @@ type Connection struct {
 	Lag time.Duration
 	// Logger replaces the client's default logger, if it is not nil.
 	Logger *slog.Logger
+	// LogOf, if not nil, returns the log that a command works on, or "". With several contexts, the
+	// command then runs in that log's home.
+	LogOf func(*cobra.Command) string
 }
 
 // Flags defines the flags that select a cluster.
 func (c *Connection) Flags(cmd *cobra.Command) {
 	f := cmd.PersistentFlags()
+	ContextFlag(f)
 	f.StringVar(&c.Store, "store",
 		"", "the cluster's object store, as a URL such as file:///var/lib/btrlog/store (environment: "+EnvStore+")")
 	f.StringSliceVar(&c.Nodes, "nodes", nil,
@@ -79,12 +83,17 @@ func (c *Connection) Flags(cmd *cobra.Command) {
 // one whose source (flag, environment or file) has the higher precedence wins. Setting both in the
 // same source is ambiguous and is an error.
 func (c *Connection) Config(cmd *cobra.Command) (btrlog.Config, error) {
-	cfg := btrlog.Config{StoreURL: c.Store, Nodes: c.Nodes, Root: c.root, Timeout: c.Timeout, ListingLag: c.Lag,
-		Zone: c.zone, NoForwarding: c.direct, NoMarks: c.noMarks, Credentials: c.Credentials,
-		Logger: cmp.Or(c.Logger, logger(cmd, c.Verbose))}
-	if c.Timeout <= 0 {
-		return cfg, Usagef("--timeout is %v; it must be positive", c.Timeout)
+	cfg, err := c.clientConfig(cmd)
+	if err != nil {
+		return cfg, err
 	}
+	if severalContexts(cmd) != nil {
+		return cfg, needsOneCluster(cmd, severalContexts(cmd))
+	}
+	cfg.StoreURL = c.Store
+	cfg.Nodes = c.Nodes
+	cfg.Root = c.root
+	cfg.Credentials = c.Credentials
 	switch store, nodes := SourceOf(cmd, "store"), SourceOf(cmd, "nodes"); {
 	case store.Rank == FromDefault && nodes.Rank == FromDefault:
 		cfg.Nodes = []string{DefaultListen}
@@ -113,14 +122,27 @@ func (c *Connection) Config(cmd *cobra.Command) (btrlog.Config, error) {
 	return cfg, c.Load()
 }
 
+// clientConfig returns the part of a configuration that is the same for every cluster.
+func (c *Connection) clientConfig(cmd *cobra.Command) (btrlog.Config, error) {
+	cfg := btrlog.Config{Timeout: c.Timeout, ListingLag: c.Lag, Zone: c.zone, NoForwarding: c.direct,
+		NoMarks: c.noMarks, Logger: cmp.Or(c.Logger, logger(cmd, c.Verbose))}
+	if c.Timeout <= 0 {
+		return cfg, Usagef("--timeout is %v; it must be positive", c.Timeout)
+	}
+	return cfg, nil
+}
+
 // Given returns the connection flags that were given on the command line, and any of the extra
 // flags that are set. A suggested command needs them to reach the same cluster as the same user.
 func (c *Connection) Given(cmd *cobra.Command, extra ...string) (words []string) {
-	shared := []string{ConfigName, "store", "nodes", "root", "credentials", "token-file", "key-file"}
+	shared := []string{ConfigName, ContextName, "store", "nodes", "root", "credentials", "token-file", "key-file"}
 	for _, flag := range append(shared, extra...) {
 		f := cmd.Flag(flag)
 		if f.Changed && (KeyOf(f) == "" || SourceOf(cmd, flag).Rank == FromFlag) {
 			value := OrElse(flag == "nodes", strings.Join(c.Nodes, ","), redacted(flag, f.Value.String()))
+			if flag == ContextName {
+				value = strings.Join(listOf(f).GetSlice(), ",")
+			}
 			words = append(words, "--"+flag, value)
 		}
 	}
@@ -151,7 +173,7 @@ func CheckStoreURL(raw string) error {
 	case LeftOut[u.Scheme] != "":
 		return Usagef("this program was built without the backend for %s:// (build tag %s); %s",
 			u.Scheme, LeftOut[u.Scheme], storeForms)
-	case u.Scheme == "http", u.Scheme == "https", clouds[u.Scheme].form != "":
+	case u.Scheme == "http", u.Scheme == "https", clouds[u.Scheme].form != "", OtherBackends[u.Scheme]:
 		return nil // the backends validate the rest
 	case u.Scheme != "file":
 		return Usagef("there is no backend for scheme %q; %s", u.Scheme, storeForms)
@@ -168,6 +190,9 @@ func CheckStoreURL(raw string) error {
 
 // Connect opens a client. The caller closes it.
 func (c *Connection) Connect(ctx context.Context, cmd *cobra.Command) (*btrlog.Client, error) {
+	if severalContexts(cmd) != nil {
+		return c.connectSeveral(ctx, cmd)
+	}
 	cfg, err := c.Config(cmd)
 	if err != nil {
 		return nil, err

@@ -21,6 +21,7 @@ import (
 
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/internal/auth"
+	"github.com/btrlog/btrlog/internal/network/hostnet"
 	"github.com/btrlog/btrlog/internal/node"
 	"github.com/btrlog/btrlog/internal/node/report"
 	"github.com/btrlog/btrlog/objstore/httpstore"
@@ -136,7 +137,8 @@ func (l *Login) Request(ctx context.Context, method, address, path string, body 
 		return nil, err
 	}
 	// Commands send few requests to each node.
-	base := &http.Transport{DialContext: new(httpstore.Dialer).DialContext, DisableKeepAlives: true}
+	dialer := &httpstore.Dialer{Through: hostnet.Dial(hostnet.Of(ctx))}
+	base := &http.Transport{DialContext: dialer.DialContext, DisableKeepAlives: true}
 	var transport http.RoundTripper = base
 	if l.Files != nil {
 		transport = auth.NewTransport(l.Files, base)

@@ -17,9 +17,11 @@ type Elsewhere struct {
 	root        string
 	credentials string
 	keyFile     string
+	// context is nil unless UseContext has chosen the cluster.
+	context *Context
 }
 
-// Flags defines them. They are never read from the environment or a file.
+// Flags defines them. They are no settings, unless the command makes them so.
 func (e *Elsewhere) Flags(cmd *cobra.Command) {
 	e.ClusterFlags(cmd)
 	cmd.Flags().StringVar(&e.keyFile, "to-key-file", "", "encrypt the copy with the keys in this `file`")
@@ -41,6 +43,25 @@ func (e *Elsewhere) ClusterFlags(cmd *cobra.Command) {
 	AllowZero(f, "to-credentials")
 }
 
+// UseContext chooses the cluster by the context that a flag names. Call it after ApplySettings.
+func (e *Elsewhere) UseContext(cmd *cobra.Command, flag string) error {
+	for _, other := range []string{"to-store", "to-nodes"} {
+		f := cmd.Flag(other)
+		if f.Changed && (KeyOf(f) == "" || SourceOf(cmd, other).Rank == FromFlag) {
+			return Usagef("--%s and --%s both name a cluster; use only one of them", flag, other)
+		}
+	}
+	x, err := contextOf(cmd, cmd.Flag(flag).Value.String(), "--"+flag)
+	if err != nil {
+		return err
+	}
+	e.context = &x
+	e.store = x.Store
+	e.nodes = x.Nodes
+	e.root = cmp.Or(e.root, x.Root)
+	return nil
+}
+
 // ConnectElsewhere opens a second client. The caller closes it.
 func (c *Connection) ConnectElsewhere(ctx context.Context, cmd *cobra.Command, e Elsewhere) (*btrlog.Client, error) {
 	cfg, err := c.Config(cmd)
@@ -56,6 +77,9 @@ func (c *Connection) ConnectElsewhere(ctx context.Context, cmd *cobra.Command, e
 		cfg.Root = ""
 	}
 	cfg.Root = cmp.Or(e.root, cfg.Root)
+	if e.context != nil {
+		cfg.Credentials = e.context.cluster().Credentials
+	}
 	if cmd.Flags().Changed("to-credentials") {
 		cfg.Credentials = btrlog.Credentials{Dir: e.credentials}
 	}
@@ -65,6 +89,9 @@ func (c *Connection) ConnectElsewhere(ctx context.Context, cmd *cobra.Command, e
 		}
 	}
 	client, err := btrlog.Connect(ctx, cfg)
+	if errors.Is(err, btrlog.ErrDenied) && e.context != nil {
+		return nil, Hint(err, "check the credentials of context "+e.context.Name+" with 'btrlog context list'")
+	}
 	if errors.Is(err, btrlog.ErrDenied) {
 		return nil, Hint(err, "on that side, the flag is --to-credentials, and --to-credentials= means none")
 	}

@@ -177,10 +177,6 @@ func Advice(err error) string {
 		return ""
 	}
 	switch e.Kind {
-	case btrlog.ErrInvalid:
-		if e.Op == "delete" && errors.Is(err, btrlog.ErrReadOnly) {
-			return "--despite-holds deletes it anyway, but this cluster can then never take a copy of that log again"
-		}
 	case btrlog.ErrExists:
 		return "choose another name"
 	case btrlog.ErrKey:
@@ -188,8 +184,10 @@ func Advice(err error) string {
 			return "give the log's key file with --key-file, or --key-file= if the log is not encrypted"
 		}
 	case btrlog.ErrHeld:
-		return "wait for the hold's owner, or see 'btrlog log release --help'" +
-			OrElse(e.Op == "delete", "; --despite-holds deletes the log anyway", "")
+		if e.Op == "delete" && e.From == 0 {
+			return "'btrlog log protect --remove' ends a protection"
+		}
+		return "wait for the hold's owner, or see 'btrlog log release --help'"
 	case btrlog.ErrTampered:
 		return "find out who can write to the nodes and the object store"
 	case btrlog.ErrFenced:

@@ -62,7 +62,7 @@ func Configurable(flags *pflag.FlagSet, section string, shared ...string) {
 func Section(flags *pflag.FlagSet, section string, shared ...string) {
 	flags.VisitAll(func(f *pflag.Flag) {
 		key := f.Name
-		if section != "" && !slices.Contains(shared, key) {
+		if section != "" && key != ContextName && !slices.Contains(shared, key) {
 			key = section + "." + key
 		}
 		mark(f, keyMark, key)
@@ -172,8 +172,8 @@ func unquoted(value string) (string, error) {
 	return strconv.Unquote(quoted)
 }
 
-// NewTree returns a fresh tree of all commands. Package main sets it, because only that package
-// knows them all.
+// NewTree returns a fresh tree of all commands. Package commands sets it, because only that
+// package knows them all.
 var NewTree func() *cobra.Command
 
 // Settings returns a flag for every setting, sorted by key. The flags come from a fresh command
@@ -246,7 +246,11 @@ func ReadConfig(named string) (*config, error) {
 	}
 	known := Settings()
 	for _, e := range entries {
-		i := slices.IndexFunc(known, func(f *pflag.Flag) bool { return KeyOf(f) == e.key })
+		setting, err := settingOf(e.key)
+		if err != nil {
+			return nil, Usagef("%s: %w", c.place(e), err)
+		}
+		i := slices.IndexFunc(known, func(f *pflag.Flag) bool { return KeyOf(f) == setting })
 		if i < 0 {
 			return nil, Usagef("%s: unknown key %q%s", c.place(e), e.key, meant(e.key, known))
 		}
@@ -310,7 +314,11 @@ func ApplySettings(cmd *cobra.Command) error {
 	if err != nil {
 		return err
 	}
-	return settle(cmd, c)
+	err = settle(cmd, c)
+	if err != nil {
+		return err
+	}
+	return c.applyContexts(cmd)
 }
 
 // Lookup returns a key's value from the environment, or else from the file.

@@ -57,7 +57,7 @@ where 'btrlog dev' listens.`,
 	c.Flags(cmd)
 	cmd.AddCommand(clusterStatus(&c), clusterOKToStop(&c), clusterRoll(&c), clusterFinalize(&c))
 	cmd.AddCommand(clusterDrain(&c), clusterUndrain(&c), clusterReplace(&c), clusterRetire(&c), clusterRebalance(&c))
-	cmd.AddCommand(clusterRestore(&c))
+	cmd.AddCommand(clusterRestore(&c), clusterName(&c))
 	return cmd
 }
 

@@ -29,6 +29,10 @@ Before it changes anything, the command waits until the store's listings must sh
 objects of the lost nodes; see --listing-lag. It then prints what each log has lost. A log
 that can be opened without a loss loses nothing. Accepting a loss cannot be undone.
 
+If a mirror copies these logs to a second region, the copies likely have records that the
+bucket lacks. --copies names that cluster, and the plan then says which copies have more. To
+keep those records in the logs, promote the copies instead; see 'btrlog mirror promote'.
+
 If the command fails or is killed, run it again. It leaves the logs alone that are already
 restored. With --dry-run, it only prints the plan, and how far each log is archived.`
 
@@ -42,13 +46,15 @@ const (
 
 // restorer is one run of 'cluster restore'.
 type restorer struct {
-	c      *cli.Connection
-	gone   []string
-	pairs  []string
-	accept bool
-	dryRun bool
-	asJSON bool
+	c        *cli.Connection
+	gone     []string
+	pairs    []string
+	accept   bool
+	dryRun   bool
+	asJSON   bool
+	copiesIn string
 
+	copies  *btrlog.Client // nil without --copies
 	client  *btrlog.Client
 	planner *restorePlanner
 }
@@ -60,9 +66,12 @@ type restored struct {
 	Label   string            `json:"label,omitempty"`
 	Replace map[string]string `json:"replace,omitempty"` // empty if an earlier run has done it
 	// Archived is the last record in the bucket. Only a dry run has it.
-	Archived *btrlog.LSN  `json:"archived_through,omitempty"`
-	Lost     []admin.Lost `json:"lost"`
-	Error    string       `json:"error,omitempty"`
+	Archived *btrlog.LSN `json:"archived_through,omitempty"`
+	// Copied is the last record of a copy that has more than the bucket, or than the restored log.
+	Copied btrlog.LSN      `json:"copied_through,omitempty"`
+	Lost   []admin.Lost    `json:"lost"`
+	Holds  admin.LostHolds `json:"holds,omitempty"`
+	Error  string          `json:"error,omitempty"`
 }
 
 func clusterRestore(c *cli.Connection) *cobra.Command {
@@ -82,7 +91,8 @@ func clusterRestore(c *cli.Connection) *cobra.Command {
 	f.BoolVar(&r.dryRun, "dry-run", false, "print the plan, and change nothing")
 	f.DurationVar(&c.Lag, "listing-lag", 0,
 		"maximum delay before a new object appears in listings (default: 5m, or none if the store is a directory)")
-	cli.RefuseZero(f, "gone", "node", "listing-lag")
+	f.StringVar(&r.copiesIn, "copies", "", "`context` of the cluster to which a mirror copies these logs")
+	cli.RefuseZero(f, "gone", "node", "listing-lag", "copies")
 	cli.JSONFlag(cmd, &r.asJSON, "one line of JSON per log")
 	var named map[string]string
 	run := c.With(func(ctx context.Context, cmd *cobra.Command, client *btrlog.Client, _ []string) error {
@@ -114,6 +124,15 @@ func (r *restorer) run(ctx context.Context, cmd *cobra.Command, named map[string
 	logs, pending, err := r.list(ctx)
 	if err != nil {
 		return err
+	}
+	switch {
+	case r.copiesIn != "":
+		if r.copies, err = r.c.ConnectContext(ctx, cmd, r.copiesIn, "--copies"); err != nil {
+			return err
+		}
+		defer func() { _ = r.copies.Close() }() // it has written nothing
+	case pending > 0:
+		_, _ = fmt.Fprintln(cmd.ErrOrStderr(), copiesNotice)
 	}
 	if pending > 0 && !r.dryRun {
 		if err := awaitListings(ctx, cmd.ErrOrStderr(), r.client.ListingLag()); err != nil {
@@ -236,21 +255,36 @@ func (r *restorer) attempt(ctx context.Context, name string) (restored, error) {
 	if err != nil || len(gone) == 0 {
 		return log, err
 	}
-	if r.dryRun {
-		log.Archived, err = r.archived(ctx, name)
-		return log, err
-	}
 	// The open first waits for any sign of the missing records, and then copies what it has found.
-	opening, cancel := context.WithTimeout(ctx, 6*r.c.Timeout)
+	opening, cancel := context.WithTimeout(ctx, 6*r.c.Timeout+r.client.ListingLag())
 	defer cancel()
 	consent := &btrlog.AcceptLoss{Log: info.ID, Epoch: info.Epoch, Gone: gone, Wait: r.c.Timeout / 3}
-	w, err := r.client.OpenWriter(opening, name,
-		btrlog.WriterOptions{Replace: log.Replace, AcceptLoss: consent, NoAppends: true})
+	options := btrlog.WriterOptions{Replace: log.Replace, AcceptLoss: consent, NoAppends: true}
+	if r.dryRun {
+		if err := r.client.CheckOpen(opening, name, options); err != nil {
+			return log, err
+		}
+		if log.Archived, err = r.archived(ctx, name); err != nil {
+			return log, err
+		}
+		log.Copied, err = r.copiedBeyond(ctx, info, *log.Archived)
+		return log, err
+	}
+	// A copy that cannot be read is found before any loss is accepted.
+	copied, err := r.copiedBeyond(ctx, info, 0)
+	if err != nil {
+		return log, err
+	}
+	w, err := r.client.OpenWriter(opening, name, options)
 	if err != nil {
 		return log, err
 	}
 	_ = w.Close(opening) // the open has recorded the result, and the next one recovers the tail
 	log.Lost = append(log.Lost, admin.LostOf(w.Info().Lost)...)
+	log.Holds = admin.HoldsOfLoss(info, w.Info().Lost)
+	if slices.ContainsFunc(w.Info().Lost, func(lost btrlog.LostRange) bool { return lost.From <= copied }) {
+		log.Copied = copied
+	}
 	return log, nil
 }
 
@@ -301,6 +335,13 @@ func (r *restorer) print(out io.Writer, log restored) error {
 	}
 	for _, lost := range log.Lost {
 		fmt.Fprintf(&text, "  %v\n", lost)
+	}
+	if log.Copied != 0 {
+		fmt.Fprintf(&text, "  its copy in %s has more, up to LSN %d; 'btrlog mirror promote' keeps those records "+
+			"in the log, and 'btrlog mirror rejoin' saves them to a file\n", r.copiesIn, log.Copied)
+	}
+	if len(log.Holds) > 0 {
+		fmt.Fprintf(&text, "  %v\n", log.Holds)
 	}
 	_, err := io.WriteString(cli.Escaping{Writer: out}, text.String())
 	return err

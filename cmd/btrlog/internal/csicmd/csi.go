@@ -5,6 +5,7 @@ package csicmd
 import (
 	"log/slog"
 	"os"
+	"time"
 
 	"github.com/spf13/cobra"
 
@@ -15,14 +16,14 @@ import (
 const csiLong = `Be a storage class of Kubernetes, by the Container Storage Interface. Each volume is a log
 that 'btrlog mount' could serve, and each snapshot or clone is a fork.
 
-The Helm chart runs these commands if csi.enabled is true; see docs/VOLUMES.md. They have
+The Helm chart runs these commands if csi.enabled is true; see docs/VOLUMES.md. They need
 no credentials of their own. Each call brings those of the storage class's Secret.`
 
 const nodeLong = `Mount volumes for the pods of one machine. It needs root and FUSE. Each volume gets a daemon
 that outlives this command, so stopping or upgrading it fails no request.
 
 With --pod-template, each daemon is a pod of its own, and a pod whose volume's daemon has
-died is deleted. Without it, each daemon is a process, which suits only a plugin that runs
+died or hangs is deleted. Without it, each daemon is a process, which suits only a plugin that runs
 outside a container.`
 
 // The defaults leave room for several volumes above a kubelet's limit of 15% for free space.
@@ -31,11 +32,14 @@ const (
 	defaultKeepFree   = 20
 )
 
+// defaultFailoverAfter is less than Kubernetes takes to find a machine unreachable.
+const defaultFailoverAfter = 30 * time.Second
+
 // Command returns the command 'btrlog csi'.
 func Command() *cobra.Command {
 	cmd := &cobra.Command{Use: "csi", Short: "Serve logs as the volumes of Kubernetes' pods", Long: csiLong}
 	cli.Group(cmd)
-	cmd.AddCommand(controllerCommand(), nodeCommand(), volumeCommand())
+	cmd.AddCommand(controllerCommand(), failoverCommand(), nodeCommand(), volumeCommand())
 	return cmd
 }
 
@@ -47,12 +51,17 @@ type plugin struct {
 }
 
 func (p *plugin) flags(cmd *cobra.Command) {
+	cmd.Flags().StringVar(&p.socket, "socket", "/csi/csi.sock", "the Unix socket's `file`")
+	cli.RefuseZero(cmd.Flags(), "socket")
+	p.clusterFlags(cmd)
+}
+
+func (p *plugin) clusterFlags(cmd *cobra.Command) {
 	f := cmd.Flags()
-	f.StringVar(&p.socket, "socket", "/csi/csi.sock", "the Unix socket's `file`")
 	f.StringVar(&p.name, "name", csi.DefaultName, "the driver's name in Kubernetes")
 	f.StringSliceVar(&p.nodes, "nodes", []string{cli.DefaultListen}, "comma-separated addresses of the cluster's nodes")
 	f.BoolVarP(&p.verbose, "verbose", "v", false, "show more log messages")
-	cli.RefuseZero(f, "socket", "name", "nodes")
+	cli.RefuseZero(f, "name", "nodes")
 }
 
 func (p *plugin) config(cmd *cobra.Command) (csi.Config, csi.Cluster, error) {
@@ -94,7 +103,41 @@ func controllerCommand() *cobra.Command {
 	p.flags(cmd)
 	cmd.Flags().StringVar(&controller.CacheDir, "cache", "/var/tmp",
 		"local `directory` for a volume's latest changes while it is forked")
-	cli.RefuseZero(cmd.Flags(), "cache")
+	cmd.Flags().StringVar(&controller.Credentials, "list-credentials", "",
+		"`directory` with credentials that may read all volumes, for the listings that bring no Secret")
+	cli.RefuseZero(cmd.Flags(), "cache", "list-credentials")
+	return cmd
+}
+
+const failoverLong = `Delete the pods of unreachable machines by force, so that Kubernetes starts them elsewhere.
+It takes only a pod that has a controller, and whose volumes are all this driver's and have
+been silent for --after. It deletes no pod while the volume's log nodes or the object store
+do not answer. Run it in two pods on different machines.`
+
+func failoverCommand() *cobra.Command {
+	var p plugin
+	var failover csi.Failover
+	cmd := &cobra.Command{
+		Use:     "failover",
+		Short:   "Have the pods of unreachable machines replaced",
+		Long:    failoverLong,
+		Example: "  btrlog csi failover --nodes btrlog.btrlog.svc:4460 --after 30s",
+		Args:    cli.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			cfg, cluster, err := p.config(cmd)
+			if err != nil {
+				return err
+			}
+			failover.Cluster = cluster
+			failover.Name = cfg.Name
+			failover.Logger = cfg.Logger
+			return failover.Run(cmd.Context())
+		},
+	}
+	p.clusterFlags(cmd)
+	cmd.Flags().DurationVar(&failover.After, "after", defaultFailoverAfter,
+		"silence that each volume of a pod must have")
+	cli.RefuseZero(cmd.Flags(), "after")
 	return cmd
 }
 

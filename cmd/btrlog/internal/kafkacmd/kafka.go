@@ -54,10 +54,14 @@ func Command() *cobra.Command {
 	f.BoolVar(&cfg.NoAutoCreate, "no-auto-create", false, "do not create a topic because a client asks about it")
 	f.DurationVar(&cfg.Takeover, "takeover", 2*time.Second, "silence after which another gateway is replaced")
 	f.DurationVar(&cfg.MaintainEvery, "maintain-every", 5*time.Minute, "interval of retention and compaction")
-	cli.RefuseZero(f, "name", "listen", "partitions", "takeover", "maintain-every", "token-max-life")
+	f.DurationVar(&cfg.MaxTransactionTimeout, "max-transaction-timeout", time.Hour,
+		"highest transaction.timeout.ms that a producer may ask for")
+	cli.RefuseZero(f, "name", "listen", "partitions", "takeover", "maintain-every", "max-transaction-timeout",
+		"token-max-life")
 	cli.AllowZero(f, "id", "advertise", "metrics", "survive", "replicas", "token-audience")
 	cli.Section(f, "kafka")
 	conn.Flags(cmd)
+	cli.FollowsLogs(cmd)
 	cmd.AddCommand(userCommand(&conn))
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		if err := checkAddresses(&cfg); err != nil {
@@ -66,6 +70,10 @@ func Command() *cobra.Command {
 		signal.Ignore(syscall.SIGPIPE) // keep serving if nobody reads the output
 		cfg.Logger = cli.DaemonLogger(cmd, conn.Verbose, false, slog.LevelWarn)
 		cfg.Credentials = conn.Credentials.Dir
+		if err := checkContexts(cmd); err != nil {
+			return err
+		}
+		cfg.AtHome = useCredentialsOf
 		conn.Logger = slog.New(quiet{cfg.Logger.Handler()})
 		cfg.Ready = func(address string) {
 			_, _ = fmt.Fprintf(cmd.OutOrStdout(), "btrlog kafka: gateway %d serves at %s\n", cfg.ID, address)
@@ -78,6 +86,25 @@ func Command() *cobra.Command {
 		})(cmd, args)
 	}
 	return cmd
+}
+
+// checkContexts refuses a gateway that would ask its clients for a login in only some of its homes.
+func checkContexts(cmd *cobra.Command) error {
+	contexts, err := cli.SeveralContexts(cmd)
+	for _, x := range contexts {
+		if (x.Credentials == "") != (contexts[0].Credentials == "") {
+			return cli.Usagef("only one of the contexts %s and %s has credentials; a gateway needs them in all or none",
+				contexts[0].Name, x.Name)
+		}
+	}
+	return err
+}
+
+// useCredentialsOf makes a gateway trust the authority of its home, whose revocations it reads.
+func useCredentialsOf(home btrlog.Cluster, cfg *kafka.Config) (err error) {
+	cfg.Credentials = home.Credentials.Dir
+	cfg.Issuers, err = issuersOf(cfg.Credentials, cfg.Logger)
+	return err
 }
 
 // checkAddresses reports a malformed address by the name of its flag, and normalises --advertise.

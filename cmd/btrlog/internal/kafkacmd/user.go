@@ -38,13 +38,14 @@ type userCommands struct {
 
 func userCommand(conn *cli.Connection) *cobra.Command {
 	u := &userCommands{conn: conn}
+	conn.LogOf = func(*cobra.Command) string { return kafka.CatalogLog(u.name) }
 	cmd := &cobra.Command{Use: "user", Short: "Manage the gateways' users and their passwords", Long: userLong}
 	cli.Group(cmd)
 	f := cmd.PersistentFlags()
 	f.StringVar(&u.name, "name", "kafka", "`name` of the cluster of gateways")
 	cli.RefuseZero(f, "name")
 	cli.Section(f, "kafka")
-	cmd.AddCommand(u.add(), u.grant(), u.password(), u.list(), u.delete())
+	cmd.AddCommand(u.add(), u.grant(), u.password(), u.list(), u.delete(), u.resetACLs())
 	return cmd
 }
 
@@ -64,6 +65,8 @@ func (u *userCommands) run(cmd *cobra.Command, work func(context.Context, kafka.
 			return cli.Hint(err, "'btrlog kafka user list' shows the users")
 		case errors.Is(err, kafka.ErrUserExists):
 			return cli.Hint(err, "change it with 'btrlog kafka user grant' or 'btrlog kafka user password'")
+		case errors.Is(err, kafka.ErrUnrestricted):
+			return cli.Hint(err, "'btrlog kafka user list' marks the restricted users")
 		case errors.Is(err, btrlog.ErrNotFound):
 			return cli.Hint(err, "start a gateway first, or give its --name")
 		}
@@ -205,9 +208,50 @@ func (u *userCommands) password() *cobra.Command {
 
 func (u *userCommands) delete() *cobra.Command {
 	cmd := aboutOneUser("delete", "Delete a user",
-		"Delete a user, and close its connections. Its topics and groups stay.", "delete billing")
+		"Delete a user, and close its connections. Its topics, groups and ACLs stay.", "delete billing")
+	var dryRun bool
+	cmd.Flags().BoolVar(&dryRun, "dry-run", false, "make the same checks, say what would go, and change nothing")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		return u.run(cmd, func(ctx context.Context, users kafka.Users) error { return users.Delete(ctx, args[0]) })
+		return u.run(cmd, func(ctx context.Context, users kafka.Users) error {
+			if !dryRun {
+				return users.Delete(ctx, args[0])
+			}
+			user, err := users.CheckDelete(ctx, args[0])
+			if err != nil {
+				return err
+			}
+			out := cmd.OutOrStdout()
+			if _, err := fmt.Fprintln(out, "would delete this user, and close its connections:"); err != nil {
+				return err
+			}
+			return printUsers(out, []kafka.User{user}, false)
+		})
+	}
+	return cmd
+}
+
+const resetLong = `Delete a user's ACLs, and give it all rights of its login back. Once a user has had an ACL, it
+may do only what its ACLs allow, even after Kafka's tools have deleted the last one. NAME may
+also be the subject of a certificate or a token.`
+
+func (u *userCommands) resetACLs() *cobra.Command {
+	cmd := aboutOneUser("reset-acls", "Free a user from its ACLs", resetLong, "reset-acls billing")
+	var dryRun bool
+	cmd.Flags().BoolVar(&dryRun, "dry-run", false, "make the same checks, say what would go, and change nothing")
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		return u.run(cmd, func(ctx context.Context, users kafka.Users) error {
+			acls, err := users.ResetACLs(ctx, strings.TrimPrefix(args[0], "User:"), dryRun)
+			if err != nil {
+				return err
+			}
+			var lines []string
+			for _, acl := range acls {
+				lines = append(lines, cli.OrElse(dryRun, "would delete ", "deleted ")+acl)
+			}
+			lines = append(lines, args[0]+cli.OrElse(dryRun, " would have", " has")+" all rights of its login again")
+			_, err = fmt.Fprintln(cmd.OutOrStdout(), strings.Join(lines, "\n"))
+			return err
+		})
 	}
 	return cmd
 }
@@ -247,11 +291,16 @@ func printUsers(w io.Writer, all []kafka.User, asJSON bool) error {
 		_, err := fmt.Fprintln(w, "there are no users")
 		return err
 	}
-	rows := [][]string{{"USER", "TENANT", "PREFIX", "OPS", "CLASS", "MECHANISMS", "PASSWORD SET"}}
+	rows := [][]string{{"USER", "TENANT", "PREFIX", "OPS", "CLASS", "MECHANISMS", "PASSWORD SET", "ACLS"}}
 	for _, user := range all {
+		if len(user.Mechanisms) == 0 { // its rights are in its certificate or token
+			rows = append(rows, []string{user.Name, "-", "-", "-", "-", "-", "-", "restricted"})
+			continue
+		}
 		rows = append(rows, []string{
 			user.Name, cli.OrDash(user.Tenant), cli.OrDash(user.Prefix), cli.OrElse(user.Ops != "", user.Ops, "none"),
 			cli.OrDash(user.Class), strings.Join(user.Mechanisms, ","), cli.Stamp(user.PasswordSet),
+			cli.OrElse(user.Restricted, "restricted", "-"),
 		})
 	}
 	return cli.PrintRows(w, rows)

@@ -20,7 +20,7 @@ import (
 )
 
 // Command returns the command 'btrlog log'.
-func Command(remove Remover, formats []own.Format) *cobra.Command {
+func Command(formats []own.Format) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "log",
 		Short: "Create, list, read and write logs",
@@ -32,11 +32,12 @@ where 'btrlog dev' listens.`,
 	cli.Group(cmd)
 	var c cli.Connection
 	c.Flags(cmd)
-	cli.Grouped(cmd, "Logs", logCreate(&c), logList(&c), logInfo(&c), logCopy(&c, remove, formats),
-		logDelete(&c, remove))
+	c.LogOf = cli.FirstArgument
+	cli.Grouped(cmd, "Logs", logCreate(&c), logList(&c), logInfo(&c), logCopy(&c, formats),
+		logDelete(&c, formats))
 	cli.Grouped(cmd, "Records", logAppend(&c), logCat(&c), logExport(&c), logFollow(&c), logTrim(&c), logSet(&c))
-	cli.Grouped(cmd, "Holds", logHold(&c), logRelease(&c))
-	cli.Grouped(cmd, "Ownership and placement", logMark(&c), logFence(&c), logReplace(&c), logRecover(&c),
+	cli.Grouped(cmd, "Holds", logHold(&c), logRelease(&c), logProtect(&c))
+	cli.Grouped(cmd, "Ownership and placement", logMark(&c, formats), logFence(&c), logReplace(&c), logRecover(&c),
 		logDiscard(&c))
 	return cmd
 }
@@ -95,6 +96,10 @@ if the cluster cannot keep that promise, and says what is missing.
 		info, err := client.As(mark).Create(ctx, args[0], o)
 		if err != nil {
 			return err
+		}
+		if meant := meantKind(mark.Kind); meant != "" && info.Mark.Kind != "" {
+			cmd.PrintErrf("warning: a program of kind %s cannot open this log; if you meant that kind, change the "+
+				"mark with 'btrlog log mark'\n", meant)
 		}
 		if info.Mark.Kind != mark.Kind {
 			cmd.PrintErrln("warning: the log has no mark; 'btrlog log mark' sets one, or says why it cannot")
@@ -162,6 +167,7 @@ func logList(c *cli.Connection) *cobra.Command {
 	}
 	cmd.Flags().StringVar(&prefix, "prefix", "", "list only logs whose names begin with this prefix")
 	cli.JSONFlag(cmd, &asJSON, "one line of JSON per log, in the format of 'log info'")
+	cli.FollowsLogs(cmd)
 	cmd.RunE = c.With(func(ctx context.Context, cmd *cobra.Command, client *btrlog.Client, _ []string) error {
 		// Each request leaves garbage, but the live heap is small. Collect less often.
 		if os.Getenv("GOGC") == "" {

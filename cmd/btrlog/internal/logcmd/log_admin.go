@@ -10,61 +10,11 @@ import (
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/cmd/btrlog/internal/admin"
 	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
-	"github.com/btrlog/btrlog/internal/base/input"
-	"github.com/btrlog/btrlog/own"
 )
-
-// Remover deletes a log, and what other commands have stored beside it.
-type Remover func(ctx context.Context, client *btrlog.Client, name string, by func(context.Context, string) error) error
-
-// withObjects also deletes the objects of all other programs.
-func (remove Remover) withObjects(
-	ctx context.Context, client *btrlog.Client, name string, by func(context.Context, string) error,
-) error {
-	return own.Delete(ctx, client, name, func(ctx context.Context, name string) error {
-		return remove(ctx, client, name, by)
-	})
-}
-
-func logDelete(c *cli.Connection, remove Remover) *cobra.Command {
-	var sure, held bool
-	cmd := &cobra.Command{
-		Use:   "delete NAME",
-		Short: "Permanently delete a log and all its records",
-		Long: `Permanently delete a log and all its records. The command first fences the log's writer,
-so no further appends are acknowledged. The nodes delete the archived objects in the
-background. You can then reuse the name for a new, unrelated log. The objects beside the
-log go too, such as base backups, but its proofs stay. On Linux, the command also deletes a
-mount's checkpoints, and refuses while a fork shares them.
-
-Deletion cannot be undone, so the command requires --yes. If the command fails, the log
-still exists, but its writer may already be fenced. Run the command again.`,
-		Example: "  btrlog log delete --yes orders",
-		Args:    cli.OneArg("the log's name"), ValidArgsFunction: c.CompleteName,
-	}
-	cmd.Flags().BoolVar(&sure, "yes", false, "confirm the deletion; required")
-	cmd.Flags().BoolVar(&held, "despite-holds", false, "delete the log even if it has holds, or is a mirror's copy")
-	run := c.With(func(ctx context.Context, cmd *cobra.Command, client *btrlog.Client, args []string) error {
-		by := cli.OrElse(held, client.DeleteHeld, client.Delete)
-		if err := remove.withObjects(ctx, client, args[0], by); err != nil {
-			return err
-		}
-		_, err := fmt.Fprintf(cmd.OutOrStdout(), "deleted log %s\n", args[0])
-		return err
-	})
-	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		if !sure {
-			return cli.Usagef(
-				"log %q was not deleted: %sthis cannot be undone; to confirm, repeat the command with --yes",
-				args[0], goesWith(c, cmd, args[0]))
-		}
-		return run(cmd, args)
-	}
-	return cmd
-}
 
 func logTrim(c *cli.Connection) *cobra.Command {
 	var before, position uint64
+	var terms btrlog.Terms
 	var as override
 	cmd := &cobra.Command{
 		Use:   "trim NAME",
@@ -81,23 +31,30 @@ of the log removes all records.`,
 	cmd.Flags().Uint64Var(&before, "before", 0, "LSN of the first record to keep")
 	cmd.Flags().Uint64Var(&position, "before-position", 0, "lowest position to keep, instead of --before")
 	as.flag(cmd)
+	cli.DryRunFlag(cmd, &terms.DryRun)
 	run := c.With(func(ctx context.Context, cmd *cobra.Command, client *btrlog.Client, args []string) error {
-		var err error
+		info, err := cli.InfoFor(ctx, client, "trim", args[0])
+		if err != nil {
+			return err
+		}
+		kept := btrlog.LSN(before)
 		if before != 0 {
-			err = as.client(client).Trim(ctx, args[0], btrlog.LSN(before))
+			err = as.client(client).TrimLog(ctx, info, kept, terms)
 		} else {
-			err = as.client(client).TrimPosition(ctx, args[0], btrlog.Position(position))
+			kept, err = as.client(client).TrimLogPosition(ctx, info, btrlog.Position(position), terms)
 		}
 		if err != nil {
 			return as.explain(err)
 		}
-		info, err := client.Info(ctx, args[0])
-		if err != nil {
-			return fmt.Errorf("the log was trimmed, but cannot be shown: %w", err)
-		}
 		gone := "nothing"
-		if info.TrimBefore > 1 {
-			gone = cli.LSNRange(1, info.TrimBefore-1)
+		if terms.DryRun {
+			if kept > info.TrimBefore {
+				gone = cli.LSNRange(info.TrimBefore, kept-1)
+			}
+			return cli.Forecast(cmd.OutOrStdout(), "trim %s of log %s", gone, info.Name)
+		}
+		if kept = max(kept, info.TrimBefore); kept > 1 {
+			gone = cli.LSNRange(1, kept-1)
 		}
 		_, err = fmt.Fprintf(cmd.OutOrStdout(), "log %s is trimmed: %s\n", info.Name, gone)
 		return err
@@ -120,6 +77,7 @@ func logSet(c *cli.Connection) *cobra.Command {
 	var retain cli.ByteSize
 	var retainAge, flushAge time.Duration
 	var shape resizeFlags
+	var dryRun bool
 	var as override
 	cmd := &cobra.Command{
 		Use:   "set NAME",
@@ -143,6 +101,7 @@ Retention removes records permanently. The nodes trim only whole, archived segme
 	}
 	f := cmd.Flags()
 	shape.flags(cmd)
+	cli.DryRunFlag(cmd, &dryRun)
 	as.flag(cmd)
 	f.Var(&retain, "retain", "keep this many archived bytes, such as 100GiB; 0 means no limit")
 	f.DurationVar(&retainAge, "retain-age", 0, "keep archived records for this long, such as 168h; 0 means no limit")
@@ -153,7 +112,7 @@ Retention removes records permanently. The nodes trim only whole, archived segme
 		if err != nil {
 			return err
 		}
-		u := btrlog.LogUpdate{Resize: resize}
+		u := btrlog.LogUpdate{Resize: resize, DryRun: dryRun}
 		if f.Changed("retain") {
 			u.RetainBytes = (*int64)(&retain)
 		}
@@ -167,16 +126,13 @@ Retention removes records permanently. The nodes trim only whole, archived segme
 		if err != nil {
 			return as.explain(err)
 		}
+		if dryRun {
+			return forecastOptions(ctx, cmd.OutOrStdout(), client, info, c.Files != nil && !cli.UsesStore(cmd))
+		}
 		if resize != nil {
 			return shape.await(ctx, cmd, &admin.Healer{Connection: c, Client: client}, info)
 		}
-		o, flush := info.Options, "never"
-		if o.FlushAge > 0 {
-			flush = o.FlushAge.String()
-		}
-		_, err = fmt.Fprintf(cmd.OutOrStdout(), "log %s retains %s, %s; flush age %s\n", info.Name,
-			cli.OrElse(o.RetainAge > 0, o.RetainAge.String(), "any age"),
-			cli.OrElse(o.RetainBytes > 0, input.FormatSize(o.RetainBytes), "any size"), flush)
+		_, err = fmt.Fprintf(cmd.OutOrStdout(), "log %s retains %s\n", info.Name, describeLimits(info.Options))
 		return err
 	})
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
@@ -225,7 +181,7 @@ log stays on its old nodes, but its writer may be fenced. The command is safe to
 				"its first writer will choose from the available nodes",
 			)
 		}
-		w, err := client.OpenWriter(ctx, args[0], btrlog.WriterOptions{Replace: swap, NoAppends: true})
+		w, err := client.OpenWriter(ctx, args[0], btrlog.WriterOptions{Replace: swap, NoAppends: true, Log: info.ID})
 		if err != nil {
 			return err
 		}

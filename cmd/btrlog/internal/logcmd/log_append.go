@@ -77,7 +77,7 @@ func logAppend(c *cli.Connection) *cobra.Command {
 			fmt.Fprintf(cmd.ErrOrStderr(), "reading %s from the terminal, end with Ctrl-D\n", o.unit())
 		}
 		open := func(ctx context.Context) (*btrlog.Writer, error) {
-			return as.client(client).OpenWriter(ctx, args[0], btrlog.WriterOptions{})
+			return as.client(client).OpenWriter(ctx, args[0], btrlog.WriterOptions{Log: info.ID})
 		}
 		a := appender{open: open, log: args[0], durability: info.Options.Durability, timeout: c.Timeout,
 			quota: quota, progress: cli.NewProgress(cmd.ErrOrStderr(), "appended", cli.SizeOf(in))}

@@ -19,10 +19,10 @@ a mount's fork no longer needs the parent.
 
 The --to flags describe the copy. Whatever they leave out is as for the source.
 
-The source's program may keep running. The copy then has the records that were committed
-at the start. With --delete-source, the command fences that program first, and deletes the
-source once the copy is archived. It keeps the source if anybody has opened it meanwhile,
-so stop the program and its standbys before.
+The source's program may keep running. The copy then has the log as it was at one moment.
+With --delete-source, the command fences that program first, and deletes the source once
+the copy is archived. It keeps the source if anybody has opened it meanwhile, so stop the
+program and its standbys before.
 
 To copy a cluster of Kafka gateways, copy all its logs, and change only the gateways' --name
 in their names. A group cannot be copied; copy its members, and make a new group of them.`
@@ -31,12 +31,12 @@ in their names. A group cannot be copied; copy its members, and make a new group
 type copying struct {
 	to      cli.Elsewhere
 	move    bool
-	remove  Remover
+	dryRun  bool
 	formats []own.Format
 }
 
-func logCopy(c *cli.Connection, remove Remover, formats []own.Format) *cobra.Command {
-	o := copying{remove: remove, formats: formats}
+func logCopy(c *cli.Connection, formats []own.Format) *cobra.Command {
+	o := copying{formats: formats}
 	cmd := &cobra.Command{
 		Use:   "copy SOURCE COPY",
 		Short: "Copy a whole log to another name, key ring or cluster",
@@ -54,6 +54,7 @@ func logCopy(c *cli.Connection, remove Remover, formats []own.Format) *cobra.Com
 	}
 	o.to.Flags(cmd)
 	cmd.Flags().BoolVar(&o.move, "delete-source", false, "fence the source first, and delete it once it is copied")
+	cli.DryRunFlag(cmd, &o.dryRun)
 	cmd.RunE = c.With(func(ctx context.Context, cmd *cobra.Command, from *btrlog.Client, args []string) error {
 		to, err := c.ConnectElsewhere(ctx, cmd, o.to)
 		if err != nil {
@@ -68,16 +69,21 @@ func logCopy(c *cli.Connection, remove Remover, formats []own.Format) *cobra.Com
 func (o *copying) run(
 	ctx context.Context, cmd *cobra.Command, from *btrlog.Client, source string, to *btrlog.Client, name string,
 ) error {
+	var doomed btrlog.LogInfo
 	if o.move {
-		if err := o.checkDeletable(ctx, from, source); err != nil {
-			return err
+		var err error
+		if doomed, err = o.checkDeletable(ctx, from, source); err != nil {
+			return fmt.Errorf("nothing was copied: %w", err)
 		}
 	}
+
 	var records, bytes int64
 	progress := cli.NewProgress(cmd.ErrOrStderr(), "copied", 0)
 	copied, err := own.Copy(ctx, from, source, to, name, own.CopyOptions{
 		Formats: o.formats,
 		Fence:   o.move,
+		Source:  doomed.ID,
+		DryRun:  o.dryRun,
 		Progress: func(moreRecords, moreBytes int64) {
 			records += moreRecords
 			bytes += moreBytes
@@ -94,35 +100,38 @@ func (o *copying) run(
 	if err != nil {
 		return err
 	}
-	_, err = fmt.Fprintf(cmd.OutOrStdout(), "copied log %s to %s and verified it: %s, %s; the next LSN is %d\n",
-		source, name, cli.Plural(records, "record"), cli.HumanBytes(bytes), copied.Tail+1)
+	if o.dryRun {
+		err = cli.Forecast(cmd.OutOrStdout(), "copy log %s to %s", source, name)
+	} else {
+		_, err = fmt.Fprintf(cmd.OutOrStdout(), "copied log %s to %s and verified it: %s, %s; the next LSN is %d\n",
+			source, name, cli.Plural(records, "record"), cli.HumanBytes(bytes), copied.Tail+1)
+	}
 	if err != nil || !o.move {
 		return err
 	}
-	unchanged := func(ctx context.Context, _ string) error { return from.DeleteUnchanged(ctx, copied.Info) }
-	err = o.remove.withObjects(ctx, from, source, unchanged)
+
+	terms := btrlog.Terms{Unchanged: true, DryRun: o.dryRun}
+	err = deleteLog(ctx, cmd.OutOrStdout(), from, copied.Info, terms, o.formats)
 	if errors.Is(err, btrlog.ErrFenced) {
 		return cli.Hint(err, "the source is kept, and may have records that the copy lacks; stop its program, "+
 			"delete the copy, and try again")
 	}
-	if err != nil {
+	if err != nil && !o.dryRun {
 		return fmt.Errorf("the copy is complete, but: %w", err)
 	}
-	_, err = fmt.Fprintf(cmd.OutOrStdout(), "deleted log %s\n", source)
 	return err
 }
 
 // checkDeletable finds what would keep the source, before the copy fences its program.
-func (o *copying) checkDeletable(ctx context.Context, client *btrlog.Client, source string) error {
-	errReached := errors.New("the deletion would begin")
-	err := o.remove(ctx, client, source, func(context.Context, string) error { return errReached })
-	if !errors.Is(err, errReached) {
-		return fmt.Errorf("nothing was copied: %w", err)
+func (o *copying) checkDeletable(ctx context.Context, client *btrlog.Client, source string) (btrlog.LogInfo, error) {
+	log, err := client.Info(ctx, source)
+	if err != nil {
+		return log, err
 	}
-	info, err := client.Info(ctx, source)
-	if err == nil && len(info.Holds) > 0 {
-		return fmt.Errorf("nothing was copied: the hold %q would keep log %s from being deleted; end its reader, "+
-			"and run 'btrlog log release %[2]s %[1]s'", info.Holds[0].Name, source)
+	_, err = own.DeleteLog(ctx, client, log, btrlog.Terms{DryRun: true}, o.formats...)
+	if holds := log.HoldsThrough(btrlog.BeyondEnd - 1); errors.Is(err, btrlog.ErrHeld) && len(holds) > 0 {
+		return log, fmt.Errorf("the hold %q would keep log %s from being deleted; end its reader, "+
+			"and run 'btrlog log release %[2]s %[1]s'", holds[0], source)
 	}
-	return err
+	return log, err
 }

@@ -2,6 +2,7 @@ package logcmd
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"strings"
 
@@ -17,15 +18,16 @@ then treated like an accepted loss, which the log's own program passes.
 
 Without --yes, the command only shows the first records, and 'btrlog log cat' shows all.
 Check that none is from the log's own program, or from a newer release of it. Discarding
-fences the log's writer, and cannot be undone. To prevent the next stray append, see
-'btrlog log mark'.`
+fences the log's writer, and cannot be undone. A hold that keeps one of the records refuses
+it. To prevent the next stray append, see 'btrlog log mark'.`
 
 // shownRecords and shownBytes limit what the prompt shows.
 const shownRecords, shownBytes = 5, 48
 
 func logDiscard(c *cli.Connection) *cobra.Command {
 	var from uint64
-	var sure bool
+	var sure, dryRun bool
+	var despite cli.Despite
 	var as override
 	cmd := &cobra.Command{
 		Use:   "discard NAME",
@@ -39,7 +41,14 @@ func logDiscard(c *cli.Connection) *cobra.Command {
 	cmd.Flags().BoolVar(&sure, "yes", false, "confirm that these records are lost")
 	cli.RefuseZero(cmd.Flags(), "from")
 	as.flag(cmd)
+	despite.Flag(cmd, "lift a `check`: holds gives up records that a hold keeps", "holds")
+	cli.DryRunFlag(cmd, &dryRun)
 	run := c.With(func(ctx context.Context, cmd *cobra.Command, client *btrlog.Client, args []string) error {
+		if sure || dryRun {
+			if err := client.CheckRights(ctx, args[0], btrlog.RightAppend|btrlog.RightTrim); err != nil {
+				return err
+			}
+		}
 		reader, err := client.OpenReader(ctx, args[0])
 		if err != nil {
 			return err
@@ -52,21 +61,29 @@ func logDiscard(c *cli.Connection) *cobra.Command {
 		if end.From > tail {
 			return cli.Usagef("log %s ends at LSN %d, so there is nothing to discard", args[0], tail)
 		}
-		if !sure {
-			info, err := client.Info(ctx, args[0])
-			if err != nil {
-				return err
-			}
+		info := reader.Info()
+		if !sure && !dryRun {
 			confirm := "--yes"
 			if info.Mark.Kind != "" {
 				confirm = fmt.Sprintf("--yes and --as %s; but only a program of the kind %v can have appended them, "+
 					"unless they are older than that mark", info.Mark.Kind, info.Mark)
 			}
+			if holds := info.HoldsThrough(end.To); len(holds) > 0 && despite.Lifted == 0 {
+				confirm = fmt.Sprintf("--despite holds (for %s) and %s", strings.Join(holds, ", "), confirm)
+			}
 			return cli.Usagef("nothing was discarded: %s of log %s would be lost%s; to confirm, repeat the command "+
 				"with %s", cli.LSNRange(end.From, end.To), args[0], preview(ctx, reader, end), confirm)
 		}
-		if err := as.client(client).Discard(ctx, args[0], reader.ID(), end); err != nil {
+		err = as.client(client).DiscardLog(ctx, info, end, btrlog.Terms{DryRun: dryRun, Despite: despite.Lifted})
+		if errors.Is(err, btrlog.ErrHeld) {
+			return cli.Hint(err, "if the hold's reader can do without these records, add --despite holds")
+		}
+		if err != nil {
 			return as.explain(err)
+		}
+		if dryRun {
+			return cli.Forecast(cmd.OutOrStdout(), "give up %s of log %s%s", cli.LSNRange(end.From, end.To), args[0],
+				preview(ctx, reader, end))
 		}
 		_, err = fmt.Fprintf(cmd.OutOrStdout(), "log %s has given up %s\n", args[0], cli.LSNRange(end.From, end.To))
 		return err

@@ -47,7 +47,7 @@ If the command fails, the writer may already be fenced. Run the command again.`,
 		if err != nil {
 			return err
 		}
-		w, err := client.OpenWriter(ctx, args[0], btrlog.WriterOptions{NoAppends: true})
+		w, err := client.OpenWriter(ctx, args[0], btrlog.WriterOptions{NoAppends: true, Log: before.ID})
 		if err != nil {
 			return err
 		}

@@ -35,7 +35,11 @@ func (h hold) words(tail *btrlog.LSN) string {
 	if tail != nil {
 		kept = cli.Plural(int64(max(*tail+1, h.From)-h.From), "record")
 	}
-	return fmt.Sprintf("%s keeps %s from LSN %d on; set by %s at %s%s%s", h.Name, kept, h.From, h.Holder,
+	does := fmt.Sprintf("keeps %s from LSN %d on", kept, h.From)
+	if h.From == btrlog.BeyondEnd {
+		does = "keeps the log from being deleted"
+	}
+	return fmt.Sprintf("%s %s; set by %s at %s%s%s", h.Name, does, h.Holder,
 		cli.Stamp(h.Renewed), cli.OrElse(h.Expiry > 0, ", for "+cli.Millis(h.Expiry), ""),
 		cli.OrElse(h.StuckAfter > 0, ", stuck after "+cli.Millis(h.StuckAfter), ""))
 }
@@ -52,9 +56,9 @@ func logHold(c *cli.Connection) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "hold NAME HOLD",
 		Short: "Keep a log from being trimmed past an LSN",
-		Long: `Set a named hold, or move and renew it. Retention stops at a hold. A trim past it fails,
-and so does a deletion. The command fails if the LSN is trimmed already. A hold that exists
-keeps its LSN and its times, except for those that you give.
+		Long: `Set a named hold, or move and renew it. Retention stops at a hold. A trim or a discard
+of a held record fails, and so does a deletion. The command fails if the LSN is trimmed
+already. A hold that exists keeps its LSN and its times, except for those that you give.
 
 Holds need a cluster at format level 3. Programs of release 0.2.0 refuse a log while it
 has one, so upgrade its writer and its readers first.`,
@@ -106,6 +110,7 @@ func keepTimes(ctx context.Context, client *btrlog.Client, log string, h *btrlog
 	if err != nil {
 		return err
 	}
+	h.Log = info.ID
 	i := slices.IndexFunc(info.Holds, func(old btrlog.Hold) bool { return old.Name == h.Name })
 	if i < 0 {
 		return nil

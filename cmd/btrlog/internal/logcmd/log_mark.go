@@ -11,6 +11,7 @@ import (
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
 	"github.com/btrlog/btrlog/internal/meta"
+	"github.com/btrlog/btrlog/own"
 )
 
 const markLong = `Say which kind of program owns a log. From then on, other programs cannot open the log for
@@ -18,14 +19,16 @@ appends, trim it, or give it a retention limit. They can still read it, and you 
 fence, move, recover and delete it. Marking a log does not disturb its writer.
 
 Most programs mark the logs that they create. Use this command for an older log, with the
-kind of its program: group, kafka, mount, pebble, postgres, rocksdb, slatedb or sqlite.
+kind of its program: group, kafka, mount, pebble, postgres, rocksdb, slatedb or sqlite. Your
+own program may have any other kind. A wrong kind would lock a program out, so the command
+refuses one that nearly spells one of these, or that contradicts what the log holds.
 
 Programs older than release 0.4.0 refuse a marked log, so upgrade them first. Marks need a
 cluster at format level 4.`
 
-func logMark(c *cli.Connection) *cobra.Command {
+func logMark(c *cli.Connection, formats []own.Format) *cobra.Command {
 	var mark btrlog.Mark
-	var remove, sure bool
+	var remove, sure, stranger bool
 	cmd := &cobra.Command{
 		Use:   "mark NAME",
 		Short: "Reserve a log for one kind of program",
@@ -37,11 +40,22 @@ func logMark(c *cli.Connection) *cobra.Command {
 	markFlags(cmd, &mark)
 	cmd.Flags().BoolVar(&remove, "remove", false, "remove the mark, so that any program can use the log")
 	cmd.Flags().BoolVar(&sure, "yes", false, "confirm that no program older than release 0.4.0 uses the log")
+	cmd.Flags().BoolVar(&stranger, "exact-kind", false,
+		"take the kind even if it looks misspelt, or if the log looks like another program's")
 	run := c.With(func(ctx context.Context, cmd *cobra.Command, client *btrlog.Client, args []string) error {
-		if err := client.SetMark(ctx, args[0], 0, mark); err != nil {
+		log, err := cli.InfoFor(ctx, client, "mark", args[0])
+		if err != nil {
 			return err
 		}
-		_, err := fmt.Fprintf(cmd.OutOrStdout(), "log %s has the kind %v\n", args[0], mark)
+		if !remove && !stranger {
+			if err := checkKind(ctx, client, log, mark.Kind, formats); err != nil {
+				return err
+			}
+		}
+		if err := client.SetMark(ctx, args[0], log.ID, mark); err != nil {
+			return err
+		}
+		_, err = fmt.Fprintf(cmd.OutOrStdout(), "log %s has the kind %v\n", args[0], mark)
 		return err
 	})
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {

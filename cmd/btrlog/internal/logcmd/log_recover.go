@@ -54,6 +54,7 @@ type recoverFlags struct {
 	pairs  []string
 	wait   time.Duration
 	json   bool
+	dryRun bool
 }
 
 func logRecover(c *cli.Connection) *cobra.Command {
@@ -76,6 +77,7 @@ func logRecover(c *cli.Connection) *cobra.Command {
 	f.DurationVar(&c.Lag, "listing-lag", 0, "maximum delay before a new object appears in listings; "+
 		"the command waits this long before declaring records lost; requires --accept-loss (default: 5m, "+
 		"or none if the store is a directory)")
+	cli.DryRunFlag(cmd, &o.dryRun)
 	cli.JSONFlag(cmd, &o.json, "the result as one JSON object")
 	var swap map[string]string
 	run := c.With(func(ctx context.Context, cmd *cobra.Command, client *btrlog.Client, args []string) error {
@@ -117,7 +119,7 @@ func (o *recoverFlags) run(
 			"its first writer will choose from the available nodes",
 		)
 	}
-	options := btrlog.WriterOptions{Replace: map[string]string{}, NoAppends: true}
+	options := btrlog.WriterOptions{Replace: map[string]string{}, NoAppends: true, Log: info.ID}
 	for _, n := range info.Nodes {
 		if n.Replaced {
 			options.Replace[n.Name] = n.Name
@@ -144,6 +146,9 @@ func (o *recoverFlags) run(
 		ctx, done = context.WithTimeout(ctx, c.Timeout+client.ListingLag())
 		defer done()
 	}
+	if o.dryRun {
+		return o.forecast(ctx, cmd.OutOrStdout(), client, info, options)
+	}
 	w, err := client.OpenWriter(ctx, name, options)
 	if err != nil {
 		return o.explain(name, err)
@@ -153,7 +158,7 @@ func (o *recoverFlags) run(
 	closing, done := context.WithTimeout(context.Background(), c.Timeout)
 	_ = w.Close(closing)
 	done()
-	return o.print(cmd.OutOrStdout(), w.Info())
+	return o.print(cmd.OutOrStdout(), w.Info(), admin.HoldsOfLoss(info, w.Info().Lost))
 }
 
 // noticeEvery is the minimum interval between two "waiting" lines.
@@ -204,10 +209,11 @@ type recovered struct {
 	Next btrlog.LSN   `json:"next"`
 	Lost []admin.Lost `json:"lost"`
 	// Copied counts the records that were written to nodes that lacked them.
-	Copied int `json:"copied"`
+	Copied int             `json:"copied"`
+	Holds  admin.LostHolds `json:"holds,omitempty"`
 }
 
-func (o *recoverFlags) print(out io.Writer, now btrlog.WriterInfo) error {
+func (o *recoverFlags) print(out io.Writer, now btrlog.WriterInfo, holds admin.LostHolds) error {
 	res := recovered{
 		Log:    now.Log,
 		Epoch:  now.Epoch,
@@ -216,6 +222,7 @@ func (o *recoverFlags) print(out io.Writer, now btrlog.WriterInfo) error {
 		Next:   now.Next,
 		Lost:   admin.LostOf(now.Lost),
 		Copied: now.Copied,
+		Holds:  holds,
 	}
 	if o.json {
 		return cli.PrintJSON(out, res)
@@ -233,6 +240,10 @@ func (o *recoverFlags) print(out io.Writer, now btrlog.WriterInfo) error {
 		if _, err := fmt.Fprintln(out, l); err != nil {
 			return err
 		}
+	}
+	if len(holds) > 0 {
+		_, err := fmt.Fprintln(out, holds)
+		return err
 	}
 	return nil
 }

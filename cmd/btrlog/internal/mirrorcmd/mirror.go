@@ -16,9 +16,13 @@ import (
 
 const mirrorLong = `Keep read-only copies of logs in a second cluster, and move the logs' home between the two.
 
-The commands that work on both clusters take the logs' present home from the usual flags,
-such as --nodes, and the other cluster from the --to flags. The commands status and promote
-need only the cluster that has the copies, and take it from the usual flags.
+Name the logs' present home with --from, and the other cluster with --to; both are contexts
+(see 'btrlog context'). The commands status and promote connect only to the cluster that has
+the copies. Their --from chooses among its sources, and may also be a cluster's name or id.
+
+Without contexts, the commands that work on both clusters take the home from the usual flags,
+such as --nodes, and the other cluster from flags such as --to-nodes. The commands status and
+promote then take the cluster of the copies from the usual flags.
 
 Each command takes names of logs, or patterns such as 'shop-*'. Without any, it works on all
 logs. No command needs the keys of encrypted logs. See docs/REGIONS.md.`
@@ -33,6 +37,11 @@ func Command(formats []own.Format) *cobra.Command {
 	cli.Group(cmd)
 	g := &group{formats: formats}
 	g.conn.Flags(cmd)
+	f := cmd.PersistentFlags()
+	f.StringVar(&g.fromContext, "from", "", "`context` of the logs' present home")
+	f.StringVar(&g.toContext, "to", "", "`context` of the other cluster, which has the copies")
+	cli.RefuseZero(f, "from", "to")
+	cmd.PersistentPreRunE = g.prepare
 	cmd.AddCommand(g.run(), g.status(), g.check(), g.switchOver(), g.promote(), g.rejoin())
 	return cmd
 }
@@ -42,6 +51,49 @@ type group struct {
 	conn    cli.Connection
 	other   cli.Elsewhere
 	formats []own.Format
+	dryRun  bool
+	asJSON  bool
+
+	fromContext string // the value of --from
+	toContext   string // the value of --to
+}
+
+// prepare lets --from and --to choose the clusters. Cobra runs only the nearest such hook, so it
+// calls the root's.
+func (g *group) prepare(cmd *cobra.Command, args []string) error {
+	err := cmd.Root().PersistentPreRunE(cmd, args)
+	if err != nil {
+		return err
+	}
+	connectsBoth := cmd.Flags().Lookup("to-nodes") != nil
+	switch {
+	case g.fromContext != "" && g.fromContext == g.toContext:
+		return cli.Usagef("--from and --to are both %s; name two clusters", g.toContext)
+	case g.toContext != "" && connectsBoth:
+		err = g.other.UseContext(cmd, "to")
+	case g.toContext != "":
+		err = cli.UseContext(cmd, "to")
+	}
+	if err == nil && g.fromContext != "" && connectsBoth {
+		err = cli.UseContext(cmd, "from")
+	}
+	return err
+}
+
+// sourceNames returns the texts by which --from may name the logs' home: its value, and then the
+// addresses of its nodes if it is a context. It returns nil without the flag.
+func (g *group) sourceNames(cmd *cobra.Command) ([]string, error) {
+	if g.fromContext == "" {
+		return nil, nil
+	}
+	source, err := cli.LookUpContext(cmd, g.fromContext)
+	if err != nil {
+		return nil, err
+	}
+	if source == nil {
+		return []string{g.fromContext}, nil
+	}
+	return append([]string{g.fromContext}, source.Nodes...), nil
 }
 
 // sides are the clients of the logs' home and of the other cluster.
@@ -54,7 +106,7 @@ func (s sides) close() {
 
 func (g *group) connectBoth(ctx context.Context, cmd *cobra.Command) (s sides, err error) {
 	if !g.other.IsOtherCluster() {
-		return s, cli.Usagef("name the other cluster with --to-nodes or --to-store")
+		return s, cli.Usagef("name the other cluster with --to, --to-nodes or --to-store")
 	}
 	g.conn.KeyFile = "" // it may come from the environment, and would encrypt the mirror's own log
 	if s.to, err = g.conn.ConnectElsewhere(ctx, cmd, g.other); err != nil {
@@ -91,7 +143,7 @@ func (g *group) options(cmd *cobra.Command, logs []string) mirror.Options {
 	step := func(what string) {
 		_, _ = fmt.Fprintln(cmd.ErrOrStderr(), what, "…") // a closed terminal is no reason to stop
 	}
-	return mirror.Options{Logs: logs, Formats: g.formats, Step: step}
+	return mirror.Options{Logs: logs, Formats: g.formats, Step: step, DryRun: g.dryRun}
 }
 
 // isMirrored only decides on advice, so a doubt counts as no.
@@ -100,4 +152,15 @@ func isMirrored(ctx context.Context, from, to *btrlog.Client) bool {
 	defer cancel()
 	running, err := mirror.IsMirrored(ctx, from, to)
 	return err == nil && running
+}
+
+// nothingChanged ends the report of a dry run.
+const nothingChanged = "This was a dry run, so nothing was changed."
+
+// holdsNotice returns a line about the holds that a log's loss concerns, or "" if there are none.
+func holdsNotice(log, holds string) string {
+	if holds == "" {
+		return ""
+	}
+	return fmt.Sprintf("The readers of these holds on log %s will meet a gap: %s\n", log, holds)
 }

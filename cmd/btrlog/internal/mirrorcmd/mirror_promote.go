@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -17,8 +18,13 @@ import (
 
 const promoteLong = `Make the copies in this cluster writable, when their home is gone. The command needs nothing
 from that home. Each log loses the records that the mirror had not copied, and gets a gap in
-their place, as after a restore. The report says up to when each log is complete.
-'btrlog mirror status' shows that beforehand.
+their place, as after a restore. The plan, which --dry-run prints alone, says how much each
+log may lose, and names the logs that have no copy. That time includes all since the home fell
+silent, because it may be only cut off. With --max-loss, the command refuses a larger or
+unknown loss.
+
+If the cluster has several sources, name the lost one with --from. The command also takes
+the logs that belong with the chosen ones, such as the parent of a fork.
 
 A promotion cannot fence a region that it cannot reach. Writers there may go on, and believe
 that their records are safe. Keep clients away from them. When that region answers again, its
@@ -27,58 +33,113 @@ mirror seals the logs there, and 'btrlog mirror rejoin' saves what only they hav
 The copy of a deleted log is promoted only if you give its very name. A log that is sealed here
 is promoted too, which gives up its switch. If the command fails or is killed, run it again.`
 
-const unfencedNotice = `The former home is NOT fenced: writers there may go on. Keep clients away from them, and
-start the writers here. When that region answers again, run 'btrlog mirror rejoin'.`
+const unfencedNotice = `The former home is NOT fenced: writers there may go on. Keep clients away from them. Start the
+writers here, unless they list both clusters. When that region answers again, run
+'btrlog mirror rejoin'.`
+
+// promoted is a result in JSON.
+type promoted struct {
+	Log     string     `json:"log"`
+	Already bool       `json:"already"`
+	Last    btrlog.LSN `json:"last_lsn"`
+	Next    btrlog.LSN `json:"next_lsn"`
+	Covered time.Time  `json:"complete_up_to,omitzero"`
+	Warning string     `json:"warning,omitempty"`
+	Holds   string     `json:"holds,omitempty"`
+}
 
 func (g *group) promote() *cobra.Command {
 	var accept bool
+	var maxLoss time.Duration
 	cmd := &cobra.Command{
-		Use:               "promote [LOG...]",
-		Short:             "Make the copies writable after the loss of their home",
-		Long:              promoteLong,
-		Example:           "  btrlog mirror promote --accept-loss --nodes west-1:4460",
+		Use:   "promote [LOG...]",
+		Short: "Make the copies writable after the loss of their home",
+		Long:  promoteLong,
+		Example: `  btrlog mirror promote --from east --to west --dry-run
+  btrlog mirror promote --from east --to west --max-loss 10m
+  btrlog mirror promote --from east --to west --accept-loss`,
 		ValidArgsFunction: g.conn.CompleteName,
 		Args:              cobra.ArbitraryArgs,
 	}
-	cmd.Flags().BoolVar(&accept, "accept-loss", false, "give up the records that were not copied; required")
-	run := g.conn.With(func(ctx context.Context, cmd *cobra.Command, client *btrlog.Client, logs []string) error {
-		done, err := mirror.Promote(ctx, client, g.options(cmd, logs))
-		if err == nil && len(done) == 0 {
-			return cli.AsBadValue(errors.New("this cluster has no copy to promote; " +
-				"give --nodes or --store of the cluster that has the copies"))
-		}
-		if len(done) == 0 && errors.Is(err, btrlog.ErrNotFound) { // a repeat would not find it either
+	f := cmd.Flags()
+	f.BoolVar(&accept, "accept-loss", false, "give up the records that were not copied; required without --max-loss")
+	f.DurationVar(&maxLoss, "max-loss", 0, "give up at most the commits of this last period, or else change nothing")
+	cli.RefuseZero(f, "max-loss")
+	g.planFlags(cmd)
+	run := g.conn.With(func(ctx context.Context, cmd *cobra.Command, client *btrlog.Client, logs []string) (err error) {
+		p := g.plan(cmd, logs)
+		p.options.MaxLoss = maxLoss
+		if p.options.From, err = g.sourceNames(cmd); err != nil {
 			return err
 		}
-		if err != nil {
-			err = cli.AsOutcome(fmt.Errorf("%w; run the command again for the logs that it does not list", err))
-		}
-		return errors.Join(err, printPromoted(cmd.OutOrStdout(), done, time.Now()))
+		return promote(ctx, p, client)
 	})
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		if !accept {
-			return cli.Usagef("nothing was promoted: a promotion gives up the records that were not copied; " +
-				"if the logs' home answers, 'btrlog mirror switch' loses none; otherwise add --accept-loss")
+		if !accept && maxLoss == 0 && !g.dryRun {
+			return cli.Usagef("nothing was promoted: a promotion gives up the records that were not copied; if the " +
+				"logs' home answers, 'btrlog mirror switch' loses none; otherwise add --max-loss or --accept-loss")
 		}
 		return run(cmd, args)
 	}
 	return cmd
 }
 
-func printPromoted(w io.Writer, done []mirror.Promoted, now time.Time) error {
+func promote(ctx context.Context, p *planned, client *btrlog.Client) error {
+	done, err := mirror.Promote(ctx, client, p.options)
+	switch {
+	case err == nil && len(done) == 0:
+		err = cli.AsBadValue(errors.New("this cluster has no copy to promote; " +
+			"give --to, --nodes or --store of the cluster that has the copies"))
+	case err != nil && p.has(mirror.ActionPromote) && !p.has(mirror.ActionRefuse):
+		err = cli.AsOutcome(fmt.Errorf("%w; run the command again for the logs that it does not list", err))
+	case err != nil && !errors.Is(err, btrlog.ErrNotFound):
+		err = cli.AsOutcome(err)
+	}
+	var results []promoted
+	for _, log := range done {
+		results = append(results, promoted{
+			Log:     log.Log,
+			Already: log.Already,
+			Last:    log.Last,
+			Next:    log.Next,
+			Covered: log.Covered,
+			Warning: log.Warning,
+			Holds:   log.Holds,
+		})
+	}
+	return finish(p, results, err, func(w io.Writer) error {
+		return printPromoted(w, done, p.left(), time.Now(), p.options.DryRun)
+	})
+}
+
+func printPromoted(w io.Writer, done []mirror.Promoted, left []mirror.Planned, now time.Time, dryRun bool) error {
 	if len(done) == 0 {
 		return nil
 	}
 	rows := [][]string{{"LOG", "LAST LSN", "NEXT LSN", "COMPLETE UP TO"}}
+	var notices strings.Builder
 	for _, p := range done {
+		notices.WriteString(holdsNotice(p.Log, p.Holds))
 		rows = append(rows, []string{p.Log, fmt.Sprint(p.Last), fmt.Sprint(p.Next), completeness(p, now)})
 	}
+	for _, p := range left {
+		rows = append(rows, []string{p.Log, "-", "-", "NOT promoted: " + cli.OneLine(p.Problem)})
+	}
 	hadHome := slices.ContainsFunc(done, func(p mirror.Promoted) bool { return !p.Deleted })
-	err := cli.PrintRows(w, rows)
-	if err != nil || !hadHome {
+	switch {
+	case dryRun:
+		notices.WriteString("Each log would give up what its former home has after its last LSN.\n")
+		notices.WriteString(nothingChanged + "\n")
+	case !slices.ContainsFunc(done, func(p mirror.Promoted) bool { return !p.Already }):
+		notices.WriteString("Nothing was promoted: this cluster is the home of these logs already. If it is the " +
+			"lost one, swap the two clusters.\n")
+	case hadHome:
+		notices.WriteString(unfencedNotice + "\n")
+	}
+	if err := cli.PrintRows(w, rows); err != nil {
 		return err
 	}
-	_, err = fmt.Fprintln(w, unfencedNotice)
+	_, err := io.WriteString(w, notices.String())
 	return err
 }
 
@@ -89,7 +150,7 @@ func completeness(p mirror.Promoted, now time.Time) string {
 	case p.Warning != "":
 		return "unknown: " + p.Warning
 	case p.Covered.IsZero():
-		return "unknown: no mirror has reported on it"
+		return "unknown: no mirror vouches for it"
 	}
 	return fmt.Sprintf("%s, %s ago", cli.Stamp(p.Covered), roughly(now.Sub(p.Covered)))
 }

@@ -11,7 +11,7 @@ import (
 func TestADeletedLogHasNoHomeToFence(t *testing.T) {
 	for _, deleted := range []bool{false, true} {
 		var out strings.Builder
-		err := printPromoted(&out, []mirror.Promoted{{Log: "orders", Deleted: deleted}}, time.Now())
+		err := printPromoted(&out, []mirror.Promoted{{Log: "orders", Deleted: deleted}}, nil, time.Now(), false)
 		if err != nil || strings.Contains(out.String(), "NOT fenced") == deleted {
 			t.Errorf("deleted %t: %v\n%s", deleted, err, &out)
 		}

@@ -4,10 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"log/slog"
 	"net"
 	"net/http"
 	"os/signal"
+	"slices"
 	"sync/atomic"
 	"syscall"
 	"time"
@@ -29,7 +31,10 @@ It needs the right to read in the logs' home, and never holds up a writer there.
 cluster it needs the rights read, append, create, trim and delete.
 
 A mirror copies only the logs whose home is its source. So run one in each direction, and a
-switch reverses the flow by itself. With --both-ways, this process does both.`
+switch reverses the flow by itself. With --both-ways, this process does both.
+
+Each flag of this command is also a setting, such as mirror.from; see 'btrlog config'. The
+path /readyz answers with 200 while the mirror stands by, or has listed its source and reports.`
 
 // reconnectPause is the wait for a cluster that does not answer at the start.
 const reconnectPause = 2 * time.Second
@@ -49,7 +54,7 @@ func (g *group) run() *cobra.Command {
 		Use:   "run [LOG...]",
 		Short: "Copy logs into another cluster, and keep the copies up to date",
 		Long:  runLong,
-		Example: `  btrlog mirror run --nodes east-1:4460 --to-nodes west-1:4460
+		Example: `  btrlog mirror run --from east --to west
   btrlog mirror run --nodes east-1:4460 --to-nodes west-1:4460 shop 'kafka-*'`,
 		ValidArgsFunction: g.conn.CompleteName,
 		Args:              cobra.ArbitraryArgs,
@@ -66,16 +71,23 @@ func (g *group) run() *cobra.Command {
 		"silence after which another mirror of the same name is replaced")
 	f.StringVar(&r.cfg.Name, "name", "",
 		"`name` of the mirror's own log in the other cluster (default btrlog-mirror- and the source's id)")
-	f.StringVar(&r.metrics, "metrics", "", "serve /metrics at this `host:port`")
-	cli.RefuseZero(f, "delay", "interval", "scan-every", "takeover-after", "name")
+	f.StringVar(&r.metrics, "metrics", "", "serve /metrics and /readyz at this `host:port`")
+	f.StringSliceVar(&r.cfg.Logs, "logs", nil, "comma-separated names or patterns, if there are no arguments")
+	// These two are settings only here. A switch must never take its direction from a file.
+	f.StringVar(&g.fromContext, "from", "", "`context` of the logs' home")
+	f.StringVar(&g.toContext, "to", "", "`context` of the cluster that gets the copies")
+	cli.RefuseZero(f, "delay", "interval", "scan-every", "takeover-after", "name", "logs", "from", "to")
 	cli.AllowZero(f, "metrics")
 	g.other.ClusterFlags(cmd)
+	cli.Section(f, "mirror")
 	return cmd
 }
 
 func (r *running) serve(cmd *cobra.Command, logs []string) error {
 	signal.Ignore(syscall.SIGPIPE) // keep copying if nobody reads the output
-	r.cfg.Logs = logs
+	if len(logs) > 0 {
+		r.cfg.Logs = logs
+	}
 	r.cfg.Formats = r.formats
 	r.cfg.Logger = cli.DaemonLogger(cmd, r.conn.Verbose, false, slog.LevelInfo)
 	// The mirror reports for the clients, whose writers are fenced at each switch.
@@ -94,10 +106,13 @@ func (r *running) serve(cmd *cobra.Command, logs []string) error {
 		if ctx.Err() != nil {
 			return nil
 		}
-		if !own.IsOutage(err) {
+		r.mirrors.Store(nil)
+		switch {
+		case errors.Is(err, mirror.ErrOtherCluster):
+			r.cfg.Logger.Warn("starting anew", "error", err)
+		case !own.IsOutage(err):
 			return err
-		}
-		if !warned {
+		case !warned:
 			r.cfg.Logger.Warn("waiting until both clusters answer", "error", err)
 		}
 		_ = cli.SleepFor(ctx, reconnectPause) // the next attempt checks ctx
@@ -163,6 +178,7 @@ func (r *running) serveMetrics() (stop func(), _ error) {
 		w.Header().Set("Content-Type", metrics.ContentType)
 		_ = metrics.Write(w, list.Families()) // it fails only if the scraper has left
 	})
+	mux.HandleFunc("GET /readyz", r.serveReadiness)
 	server := &http.Server{Handler: mux, ReadTimeout: cli.ReplyTimeout, WriteTimeout: cli.ReplyTimeout}
 	r.cfg.Logger.Info("serving metrics", "address", listener.Addr().String())
 	go func() {
@@ -171,4 +187,16 @@ func (r *running) serveMetrics() (stop func(), _ error) {
 		}
 	}()
 	return func() { _ = server.Close() }, nil
+}
+
+func (r *running) serveReadiness(w http.ResponseWriter, _ *http.Request) {
+	mirrors := r.mirrors.Load()
+	switch {
+	case mirrors == nil:
+		http.Error(w, "waiting until both clusters answer", http.StatusServiceUnavailable)
+	case slices.ContainsFunc(*mirrors, func(m *mirror.Mirror) bool { return !m.Ready() }):
+		http.Error(w, "it has not listed its source yet, or cannot store its reports", http.StatusServiceUnavailable)
+	default:
+		_, _ = io.WriteString(w, "ready\n") // it fails only if the caller has left
+	}
 }

@@ -2,8 +2,10 @@ package mirrorcmd
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 	"time"
 
@@ -14,40 +16,69 @@ import (
 	"github.com/btrlog/btrlog/integrations/mirror"
 )
 
-const statusLong = `Show the mirrors that write to this cluster, and the role, lag and problem of each log that
-they have copied. It needs nothing from the logs' home.
+const statusLong = `Show the mirrors that write to this cluster, and the state, lag and problem of each log
+that they have copied. It needs nothing from the logs' home. Only a log whose state is
+"following" is protected, and each problem names the way on.
 
 The lag is the age of the newest state of the original that a copy is known to have. An idle
 log has none. It grows while the source is silent, and while no mirror runs. A mirror reports
-every five seconds, so a copy may be further behind by the age of that report.`
+every five seconds, so a copy may be further behind by the age of that report. It is believed
+only if the copy really has the records that it names.
+
+With --check, the command exits with 1 unless every log that should have a copy here is
+following, and at most a minute behind. It also does so if the cluster has no such log.`
 
 func (g *group) status() *cobra.Command {
-	var asJSON bool
+	var check bool
 	cmd := &cobra.Command{
 		Use:               "status [LOG...]",
 		Short:             "Show how far the copies in this cluster are behind",
 		Long:              statusLong,
-		Example:           "  btrlog mirror status --nodes west-1:4460",
+		Example:           "  btrlog mirror status --to west --check",
 		ValidArgsFunction: g.conn.CompleteName,
 		Args:              cobra.ArbitraryArgs,
 	}
-	cli.JSONFlag(cmd, &asJSON, "the mirrors and the logs as one JSON object")
+	cmd.Flags().BoolVar(&check, "check", false, "exit with 1 unless all logs are protected")
+	cli.JSONFlag(cmd, &g.asJSON, "the mirrors and the logs as one JSON object")
 	cmd.RunE = g.conn.With(func(ctx context.Context, cmd *cobra.Command, client *btrlog.Client, logs []string) error {
+		sources, err := g.sourceNames(cmd)
+		if err != nil {
+			return err
+		}
 		status, err := mirror.ReadStatus(ctx, client, logs)
 		if err != nil {
 			return err
 		}
-		if asJSON {
-			return cli.PrintJSON(cmd.OutOrStdout(), status)
+		if len(sources) > 0 {
+			status = status.From(sources)
 		}
-		return printStatus(cmd.OutOrStdout(), status)
+
+		if g.asJSON {
+			err = cli.PrintJSON(cmd.OutOrStdout(), status)
+		} else {
+			err = printStatus(cmd.OutOrStdout(), status)
+		}
+		if err != nil || !check || status.InOrder() {
+			return err
+		}
+		isElsewhere := func(log mirror.LogStatus) bool {
+			return log.State != mirror.Home && log.State != mirror.Orphaned
+		}
+		if !slices.ContainsFunc(status.Logs, isElsewhere) {
+			return errors.New("this cluster protects no log; are the two sides swapped?")
+		}
+		return &cli.ExitError{Code: cli.ExitFailure}
 	})
 	return cmd
 }
 
 func printStatus(w io.Writer, s mirror.Status) error {
 	var text strings.Builder
-	if len(s.Mirrors) == 0 {
+	switch {
+	case len(s.Mirrors) > 0:
+	case s.Hidden:
+		text.WriteString("these credentials may not read the reports of the cluster's own mirrors\n")
+	default:
 		text.WriteString("no mirror has reported to this cluster; status takes the cluster that has the copies\n")
 	}
 	for _, m := range s.Mirrors {
@@ -55,16 +86,19 @@ func printStatus(w io.Writer, s mirror.Status) error {
 		if m.Stopped {
 			state = "has STOPPED, and last reported at " + cli.Stamp(m.Reported)
 		}
-		fmt.Fprintf(&text, "%s %s\n  it follows %s from %s, and its lag is %s\n",
-			m.Name, state, cli.Plural(int64(m.Copies), "log"), m.Source, seconds(&m.LagSeconds))
+		fmt.Fprintf(&text, "%s %s\n  it follows %s from %s, and its lag is %s and %s\n", m.Name, state,
+			cli.Plural(int64(m.Copies), "log"), m.Source, seconds(&m.LagSeconds),
+			cli.Plural(int64(m.LagRecords), "record"))
 	}
 	if _, err := io.WriteString(w, text.String()); err != nil || len(s.Logs) == 0 {
 		return err
 	}
-	rows := [][]string{{"LOG", "ROLE", "LAG", "PROBLEM"}}
+	rows := [][]string{{"LOG", "ROLE", "STATE", "LAG", "RECORDS BEHIND", "PROBLEM"}}
 	for _, log := range s.Logs {
 		role := log.Role + cli.OrElse(log.Deleted, " of a deleted log", "")
-		rows = append(rows, []string{log.Name, role, seconds(log.LagSeconds), cli.OrDash(log.Problem)})
+		behind := cli.OrElse(log.LagSeconds == nil && log.LagRecords == 0, "-", fmt.Sprint(log.LagRecords))
+		rows = append(rows,
+			[]string{log.Name, role, string(log.State), seconds(log.LagSeconds), behind, cli.OrDash(log.Problem)})
 	}
 	return cli.PrintRows(w, rows)
 }

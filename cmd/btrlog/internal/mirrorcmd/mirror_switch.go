@@ -4,10 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"slices"
 
 	"github.com/spf13/cobra"
 
+	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
 	"github.com/btrlog/btrlog/integrations/mirror"
 )
@@ -15,49 +17,109 @@ import (
 const switchLong = `Move the home of logs to the cluster that has their copies. Nothing is lost, and no LSN is
 skipped. At no moment do both clusters admit a writer.
 
-The command brings the copies up to date while the writers go on. Then it seals the logs,
-which ends their writers with an error that names the new home. It copies the last records,
-opens the copies, and makes the originals copies of those. Start the writers in the new home
-then. Trims that still wait for the mirror's delay happen now.
+The command checks both clusters, prints its plan, and brings the copies up to date while the
+writers go on. Then it seals the logs, which ends their writers with an error that names the
+new home. It copies the last records, opens the copies, and makes the originals copies of
+those. Programs that list both clusters then go on by themselves; start the others in the new
+home. Trims that still wait for the mirror's delay happen now.
 
-It needs the rights read, append, create, trim and delete in both clusters. If it fails or is
-killed, run it again. Logs that refer to each other, such as those of Kafka, must move
-together.`
+Logs that refer to each other, such as those of Kafka or a mount and its forks, move together
+or not at all. The command needs the rights read, append, create, trim and delete in both
+clusters. If it fails or is killed, run it again. Or add --cancel, which opens the logs in
+their old home again, as long as the new one has not been opened.`
 
 func (g *group) switchOver() *cobra.Command {
+	var cancel bool
 	cmd := &cobra.Command{
 		Use:               "switch [LOG...]",
 		Short:             "Move the home of logs to the other cluster, without loss",
 		Long:              switchLong,
-		Example:           "  btrlog mirror switch --nodes east-1:4460 --to-nodes west-1:4460",
+		Example:           "  btrlog mirror switch --from east --to west",
 		ValidArgsFunction: g.conn.CompleteName,
 		Args:              cobra.ArbitraryArgs,
 	}
+	cmd.Flags().BoolVar(&cancel, "cancel", false, "take an unfinished switch back; name the clusters as before")
 	g.other.ClusterFlags(cmd)
+	g.planFlags(cmd)
 	cmd.RunE = g.withBoth(func(ctx context.Context, cmd *cobra.Command, s sides, logs []string) error {
-		done, err := mirror.Switch(ctx, s.from, s.to, g.options(cmd, logs))
-		if err != nil {
-			return cli.AsOutcome(err)
+		if cancel {
+			return cancelSwitch(ctx, g.plan(cmd, logs), s)
 		}
-		if len(done) == 0 {
-			return cli.AsBadValue(errors.New("the first cluster has no log to move"))
+		return switchOver(ctx, g.plan(cmd, logs), s)
+	})
+	return cmd
+}
+
+// switched is a result in JSON.
+type switched struct {
+	Log     string     `json:"log"`
+	Already bool       `json:"already"`
+	Next    btrlog.LSN `json:"next_lsn,omitempty"`
+}
+
+func switchOver(ctx context.Context, p *planned, s sides) error {
+	done, err := mirror.Switch(ctx, s.from, s.to, p.options)
+	switch {
+	case err != nil:
+		err = cli.AsOutcome(err)
+	case len(done) == 0:
+		err = cli.AsBadValue(errors.New("the first cluster has no log to move"))
+	}
+	var results []switched
+	for _, log := range done {
+		results = append(results, switched{Log: log.Log, Already: log.Already, Next: log.Next})
+	}
+
+	return finish(p, results, err, func(w io.Writer) error {
+		switch {
+		case err != nil:
+			return nil
+		case p.options.DryRun:
+			return say(w, nothingChanged)
 		}
 		rows := [][]string{{"LOG", "NEW HOME BEGINS AT LSN", "RESULT"}}
 		for _, log := range done {
-			rows = append(rows, []string{log.Log, fmt.Sprint(log.Next), cli.OrElse(log.Already, "had moved", "moved")})
+			row := []string{log.Log, fmt.Sprint(log.Next), "moved"}
+			if log.Already {
+				row = []string{log.Log, "-", "it was at home there"}
+			}
+			rows = append(rows, row)
 		}
-		if err := cli.PrintRows(cmd.OutOrStdout(), rows); err != nil {
-			return err
-		}
-		if !slices.ContainsFunc(done, func(log mirror.Switched) bool { return !log.Already }) {
-			_, err = fmt.Fprintln(cmd.OutOrStdout(), "Nothing was moved: the cluster of the --to flags is the home "+
-				"of these logs already. To move them away from there, swap the two clusters.")
-			return err
-		}
-		advice := cli.OrElse(isMirrored(ctx, s.to, s.from), "",
-			" No mirror copies the logs back yet: start 'btrlog mirror run' with the two clusters swapped.")
-		_, err = fmt.Fprintf(cmd.OutOrStdout(), "Start the writers in the new home.%s\n", advice)
-		return err
+		return errors.Join(cli.PrintRows(w, rows), say(w, afterSwitch(ctx, s, done)))
 	})
-	return cmd
+}
+
+func afterSwitch(ctx context.Context, s sides, done []mirror.Switched) string {
+	if !slices.ContainsFunc(done, func(log mirror.Switched) bool { return !log.Already }) {
+		return "Nothing was moved: the cluster of the --to flags is the home of these logs already. To move them " +
+			"away from there, swap the two clusters."
+	}
+	advice := "Start the writers in the new home, unless they list both clusters."
+	if !isMirrored(ctx, s.to, s.from) {
+		advice += " No mirror copies the logs back yet: start 'btrlog mirror run' with the two clusters swapped."
+	}
+	return advice
+}
+
+func cancelSwitch(ctx context.Context, p *planned, s sides) error {
+	names, err := mirror.CancelSwitch(ctx, s.from, s.to, p.options)
+	if err != nil {
+		err = cli.AsOutcome(err)
+	}
+	var results []switched
+	for _, name := range names {
+		results = append(results, switched{Log: name})
+	}
+
+	return finish(p, results, err, func(w io.Writer) error {
+		switch {
+		case err != nil:
+			return nil
+		case p.options.DryRun:
+			return say(w, nothingChanged)
+		case len(names) == 0:
+			return say(w, "No switch of these logs is unfinished, so nothing was changed.")
+		}
+		return say(w, "The old home has opened "+cli.Plural(int64(len(names)), "log")+" again, and nothing is lost.")
+	})
 }

@@ -93,6 +93,7 @@ func Command() *cobra.Command {
 		RunE: o.run,
 	}
 	o.Flags(cmd)
+	o.LogOf = cli.FirstArgument
 	f := cmd.Flags()
 	f.StringVar(&o.mount.CacheDir, "cache", mount.DefaultCacheDir,
 		"local `directory` for a temporary copy of the mounted files")

@@ -4,7 +4,6 @@ package mountcmd
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"slices"
@@ -25,7 +24,7 @@ var (
 	}
 	mountFlags = append([]string{
 		"force", "no-create", "skip-foreign", "exec", "stop-signal", "stop-timeout", "background", "read-only",
-		"standby", "backup-time",
+		"standby", "backup-time", "page-cache",
 	}, forkFlags...)
 )
 
@@ -43,11 +42,13 @@ func (o *mountOptions) checkpointFlags(cmd *cobra.Command) {
 		"with --checkpoint-now, return only when the checkpoint is safe in the bucket")
 	f.BoolVar(&o.syncWrites, "sync-writes", false,
 		"make every change wait for its commit, for programs that never sync")
+	f.StringVar((*string)(&o.mount.PageCache), "page-cache", string(mount.CacheNothing),
+		"`what` the kernel caches: off, reads, or writes too; only for programs that expect no more than of a disk")
 	f.BoolVar(&o.mount.ReadOnly, "read-only", false, "mount the present state without fencing anybody")
 	f.Var(&o.at, "at", "like --read-only, for a past state: 2030-01-31T14:00:00Z, or an age such as 10m")
 	f.BoolVar(&o.mount.Standby, "standby", false, "follow the log, and mount it when the active mount falls silent")
 	f.Var(&o.backupTime, "backup-time", "fail if .history may lack a file that was deleted since this time")
-	cli.RefuseZero(f, "keep-for", "checkpoint-every", "at", "backup-time")
+	cli.RefuseZero(f, "keep-for", "checkpoint-every", "at", "backup-time", "page-cache")
 	cli.AllowZero(f, "cache-size")
 }
 
@@ -89,16 +90,6 @@ func (o *mountOptions) fork(cmd *cobra.Command, cfg mount.Config, args []string)
 	return mountError(cmd.Context(), run(cmd, args))
 }
 
-// DeleteLog deletes a log, and its checkpoints if it is a mount's.
-func DeleteLog(ctx context.Context, client *btrlog.Client, name string, by func(context.Context, string) error) error {
-	err := mount.DeleteLogWith(ctx, client, name, by)
-	if errors.Is(err, mount.ErrHasForks) {
-		return cli.Hint(err, "keep this log for as long as you need one of them, or replace each with a copy: "+
-			"see 'btrlog log copy'")
-	}
-	return err
-}
-
 // printStored prints the rows of a status that concern the history, checkpoints and mappings.
 func printStored(w io.Writer, s mount.Status) {
 	row := func(format string, args ...any) { _, _ = fmt.Fprintf(w, format+"\n", args...) } // cli.Table checks w.
@@ -108,6 +99,9 @@ func printStored(w io.Writer, s mount.Status) {
 	}
 	if !s.Mappings {
 		row("mappings\tshared ones fail with ENODEV; they need Linux 6.6, and a mount by release 0.3.0")
+	}
+	if s.PageCache != "" && s.PageCache != mount.CacheNothing {
+		row("page cache\t%s", s.PageCache)
 	}
 	k := s.Stored
 	if k == nil {

@@ -3,12 +3,10 @@
 package mountcmd
 
 import (
-	"context"
 	"errors"
 
 	"github.com/spf13/cobra"
 
-	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/own"
 )
 
@@ -20,11 +18,6 @@ func Command() *cobra.Command {
 			return errors.New("this program cannot mount; that needs Linux and a build without the tag nomount")
 		},
 	}
-}
-
-// DeleteLog deletes a log. This build leaves a mount's checkpoints in the object store.
-func DeleteLog(ctx context.Context, _ *btrlog.Client, name string, by func(context.Context, string) error) error {
-	return by(ctx, name)
 }
 
 // Formats returns none, so this build refuses to copy a log with such objects.

@@ -59,6 +59,7 @@ func Command() *cobra.Command {
 	cli.Group(cmd)
 	var o pgOptions
 	o.Flags(cmd)
+	o.LogOf = func(*cobra.Command) string { return o.log }
 	cmd.PersistentFlags().StringVar(&o.log, "log", "postgres", "`name` of the log that stores the WAL")
 	cli.Grouped(cmd, "Protect", pgInit(&o), pgRun(&o), pgDoctor(&o), pgStatus(&o))
 	cli.Grouped(cmd, "Fail over and replicate", pgPromote(&o), pgServe(&o))

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
-	"slices"
 	"strings"
 	"time"
 
@@ -26,6 +25,7 @@ command cleans up after a successful backup. It deletes the backups that neither
 keeps, and trims the WAL before the oldest remaining backup. Backups from other tools do
 not protect WAL from this trim. One backup whose WAL is archived always stays, so with
 --keep 1 the command first waits for the new backup's WAL, up to the log's flush age.
+Both flags need the right to trim. Without it, the command refuses before it copies anything.
 
 Each of --compress, --incremental, --resume, --standby and --allow-bad-pages stores a format
 that release 0.2.0 cannot read. Upgrade every host that runs 'btrlog pg' first.`
@@ -33,7 +33,7 @@ that release 0.2.0 cannot read. Upgrade every host that runs 'btrlog pg' first.`
 func pgBackup(o *pgOptions) *cobra.Command {
 	var config postgres.BackupConfig
 	var retention postgres.Retention
-	var list bool
+	var list, relist, dryRun bool
 	cmd := &cobra.Command{
 		Use:   "backup [DSN]",
 		Short: "Take a base backup, and delete old backups and WAL",
@@ -44,6 +44,9 @@ func pgBackup(o *pgOptions) *cobra.Command {
 			if retention.Keep < 0 || retention.KeepFor < 0 || config.Patience <= 0 {
 				return cli.Usagef("--keep, --keep-for and --wait must be positive")
 			}
+			if relist && (list || dryRun || retention != postgres.Retention{}) {
+				return cli.Usagef("--relist excludes --list, --dry-run, --keep and --keep-for")
+			}
 			return optionalDSN(cmd, args)
 		},
 		RunE: o.With(func(ctx context.Context, cmd *cobra.Command, client *btrlog.Client, args []string) error {
@@ -51,9 +54,18 @@ func pgBackup(o *pgOptions) *cobra.Command {
 			if list {
 				return listPGBackups(ctx, out, client, o.log)
 			}
+			if relist {
+				return relistPGBackups(ctx, out, client, o.log)
+			}
 			meter := newByteMeter(stderr, "copied")
 			config.DSN, config.Log, config.Progress = dsnOf(args), o.log, meter.show
 			config.Logger = slog.New(slog.NewTextHandler(stderr, nil))
+			if dryRun {
+				return planPGBackup(ctx, out, client, config, retention)
+			}
+			if err := postgres.CheckRetention(ctx, client, o.log, retention); err != nil {
+				return err
+			}
 			if !config.Fast && cli.IsTerminal(stderr) {
 				fmt.Fprintln(stderr, "waiting for a checkpoint, which can take minutes without --fast")
 			}
@@ -97,6 +109,8 @@ func pgBackup(o *pgOptions) *cobra.Command {
 	f.DurationVar(&config.Patience, "wait", postgres.DefaultPatience,
 		"maximum wait for an absent receiver or a failing object store")
 	f.BoolVar(&list, "list", false, "only list the backups, with the point each can restore to on the latest timeline")
+	f.BoolVar(&relist, "relist", false, "only put the backups that the index lacks back into it")
+	cli.DryRunFlag(cmd, &dryRun)
 	return cmd
 }
 
@@ -113,32 +127,6 @@ func awaitSuccessor(ctx context.Context, stderr io.Writer, client *btrlog.Client
 	if err := postgres.AwaitArchived(ctx, client, log, b); err != nil {
 		_, _ = fmt.Fprintf(stderr, "an older backup stays until the next cleanup: %v\n", err)
 	}
-}
-
-func listPGBackups(ctx context.Context, out io.Writer, client *btrlog.Client, log string) error {
-	s, err := postgres.OpenSnapshot(ctx, client, log)
-	if err != nil {
-		return err
-	}
-	latest, _ := s.End()
-	windows, err := s.RestoreWindows(ctx, latest)
-	if err != nil {
-		return err
-	}
-	rows := [][]string{{"ID", "SIZE", "TIMELINE", "FINISHED", "FROM", "TO"}}
-	annotated := slices.ContainsFunc(windows, func(w postgres.RestoreWindow) bool { return w.Backup.Home != "" })
-	if annotated {
-		rows[0] = append(rows[0], "NOTES")
-	}
-	for _, w := range windows {
-		b, to := w.Backup, fmt.Sprintf("%v (%s)", w.To, cli.OrElse(w.Complete, "the last commit", "a gap follows"))
-		rows = append(rows, []string{b.ID, cli.HumanBytes(b.Bytes), fmt.Sprint(b.Timeline), cli.Stamp(b.Finished),
-			b.End.String(), cli.OrElse(w.To != 0, to, fmt.Sprint("unusable for timeline ", latest))})
-		if annotated {
-			rows[len(rows)-1] = append(rows[len(rows)-1], cli.OrDash(backupNotes(b)))
-		}
-	}
-	return cli.PrintRows(out, rows)
 }
 
 // backupNotes says how a backup differs from a plain one.

@@ -37,23 +37,24 @@ A finding has one of four severities:
   btrlog pg doctor --json | jq '.findings[] | select(.severity == "problem")'`,
 	}
 	source := o.source(cmd)
-	cmd.Flags().StringVar(&patroni, "patroni", "", "check the hooks in this `file` of a Patroni member")
+	cmd.Flags().StringVar(&patroni, "patroni", "",
+		"check the hooks in a Patroni member's configuration `file`, or in a directory of such files")
 	cli.RefuseZero(cmd.Flags(), "patroni")
 	cli.JSONFlag(cmd, &asJSON, "one JSON object")
 	cmd.RunE = o.With(func(ctx context.Context, cmd *cobra.Command, client *btrlog.Client, _ []string) error {
+		var hooks []postgres.Finding
+		if patroni != "" {
+			var err error
+			if hooks, err = postgres.CheckPatroni(patroni, source.Log); err != nil {
+				return fmt.Errorf("--patroni: %w", err)
+			}
+		}
 		findings, err := postgres.Doctor(ctx, client, *source)
 		if err != nil {
 			return err
 		}
 		if patroni != "" {
-			text, err := input.ReadFile(patroni)
-			if err != nil {
-				return fmt.Errorf("--patroni: %w", err)
-			}
-			findings = slices.DeleteFunc(findings, func(f postgres.Finding) bool {
-				return f.Check == "hooks" && f.Severity == postgres.Unchecked
-			})
-			findings = append(postgres.CheckHooks(patroni, string(text), source.Log), findings...)
+			findings = withHooks(findings, hooks)
 		}
 		var cluster []postgres.Finding
 		for _, f := range admin.Diagnose(ctx, &o.Connection, client, source.Log) {
@@ -85,6 +86,23 @@ A finding has one of four severities:
 		return err
 	})
 	return cmd
+}
+
+// withHooks replaces the finding that the hooks are unchecked. Both lists begin with their
+// problems.
+func withHooks(findings, hooks []postgres.Finding) []postgres.Finding {
+	findings = slices.DeleteFunc(findings, func(f postgres.Finding) bool {
+		return f.Check == "hooks" && f.Severity == postgres.Unchecked
+	})
+	var problems, others []postgres.Finding
+	for _, f := range slices.Concat(hooks, findings) {
+		if f.Severity == postgres.Problem {
+			problems = append(problems, f)
+		} else {
+			others = append(others, f)
+		}
+	}
+	return append(problems, others...)
 }
 
 func findingLines(findings []postgres.Finding) string {

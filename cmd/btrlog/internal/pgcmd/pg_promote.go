@@ -28,8 +28,14 @@ do not have to wait for the log, by the standby's settings or by those of a prim
 the DSN's other hosts. It changes nothing if it refuses the settings or the standby.
 It also refuses a member of another Patroni scope than that of a primary that is alive.
 
+For a server that was promoted without this command, it only seals the log. It refuses if
+that server lacks commits, and then says how to go on.
+
 Only one standby can hold the seal. If it dies before its promotion, run the command on
 another one with --replace. Receivers then refuse the replaced standby if it is promoted.`
+
+// stopOldPrimary matters with a paused Patroni, which on resuming keeps the holder of its lock.
+const stopOldPrimary = "If the old primary is alive, stop it, and do so before any 'patronictl resume'."
 
 func pgPromote(o *pgOptions) *cobra.Command {
 	var config postgres.PromoteConfig
@@ -64,13 +70,16 @@ func pgPromote(o *pgOptions) *cobra.Command {
 			case err != nil:
 			case asJSON:
 				err = cli.PrintJSON(out, p)
+			case p.Primary && p.Seal != postgres.Seal{}:
+				_, err = fmt.Fprintf(out, "This server was promoted already, and has every commit. Timeline %d is "+
+					"now sealed,\nso the receivers follow this server. %s\n", p.Seal.Timeline, stopOldPrimary)
 			case p.Primary:
 				_, err = fmt.Fprintln(out, "This server is already the log's primary.")
 			default:
 				_, err = fmt.Fprintf(out, "Timeline %d is sealed for %s, which has replayed %s more, up to %v.\n"+
-					"Commits wait until it starts timeline %d:\n  %s\n", p.Seal.Timeline, p.Seal.Candidate,
+					"Commits wait until it starts timeline %d:\n  %s\n%s\n", p.Seal.Timeline, p.Seal.Candidate,
 					cli.HumanBytes(int64(p.Replayed-p.From)), p.Replayed, p.Seal.Next,
-					postgres.ShellLine("pg_ctl", "promote", "-D", config.Dir))
+					postgres.ShellLine("pg_ctl", "promote", "-D", config.Dir), stopOldPrimary)
 			}
 			return err
 		}),

@@ -28,7 +28,8 @@ import (
 const pgRestoreLong = `Turn an absent or empty directory into a running primary. The command picks the newest
 backup that reaches the target, downloads it, starts PostgreSQL, and waits for the end of
 recovery. Without --to, it restores every acknowledged commit. Make sure first that the
-old primary has stopped.
+old primary has stopped. A backup that has failed 'btrlog pg verify' is picked only if no
+other reaches the target, and the command then warns.
 
 With --standby, the directory becomes a standby instead. It replays the log's complete
 segments, and streams from --primary, which may be 'btrlog pg serve'.
@@ -86,6 +87,10 @@ func pgRestore(shared *pgOptions) *cobra.Command {
 		RunE: func(cmd *cobra.Command, args []string) error {
 			o.restore.Dir = cli.Absolute(args[0])
 			err := cmp.Or(o.parseTarget(cmd), o.parseLists(), postgres.CheckEmpty(o.restore.Dir), o.chooseOwner())
+			if err == nil && o.restore.WALDir != "" {
+				o.restore.WALDir = cli.Absolute(o.restore.WALDir)
+				err = postgres.CheckEmpty(o.restore.WALDir)
+			}
 			if err != nil {
 				return cli.AsUsage(err)
 			}
@@ -99,6 +104,8 @@ func pgRestore(shared *pgOptions) *cobra.Command {
 	f.Uint32Var(&o.timeline, "timeline", 0, "`number` of the timeline to follow (default: the latest)")
 	f.StringVar(&o.backup, "backup", "", "`ID` of the backup to use (default: the newest that reaches the target)")
 	f.StringArrayVar(&o.tablespaces, "tablespace", nil, "move a tablespace, as `OLDDIR=NEWDIR`; may be repeated")
+	f.StringVar(&o.restore.WALDir, "wal-dir", "", "keep the WAL in this absent or empty `directory`, outside DIR")
+	cli.AllowZero(f, "wal-dir") // in DIR
 	f.Uint16Var(&o.port, "port", 0, "`port` of the restored server (default: that of the original)")
 	f.BoolVar(&o.noStart, "no-start", false, "only write the files; the server recovers when you start it")
 	f.BoolVar(&o.restore.Standby, "standby", false, "make the server a standby")

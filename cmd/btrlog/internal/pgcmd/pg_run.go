@@ -59,6 +59,7 @@ func pgRun(shared *pgOptions) *cobra.Command {
 		Args: optionalDSN, ValidArgsFunction: cobra.NoFileCompletions,
 		RunE: o.run,
 	}
+	cli.FollowsLogs(cmd)
 	f := cmd.Flags()
 	receiverFlags(f, &o.receiver)
 	f.StringVar(&o.servers, "servers", "", "`file` that lists logs and their servers, in place of --log and the DSN")

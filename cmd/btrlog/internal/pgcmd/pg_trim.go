@@ -5,6 +5,7 @@ package pgcmd
 import (
 	"context"
 	"fmt"
+	"io"
 
 	"github.com/spf13/cobra"
 
@@ -22,6 +23,7 @@ WAL that stays is recent, the command waits until it is archived.`
 func pgTrim(o *pgOptions) *cobra.Command {
 	var limit postgres.TrimLimit
 	var before string
+	var dryRun bool
 	cmd := &cobra.Command{
 		Use:   "trim",
 		Short: "Remove the WAL before an LSN or an age",
@@ -44,6 +46,9 @@ func pgTrim(o *pgOptions) *cobra.Command {
 			return nil
 		},
 		RunE: o.With(func(ctx context.Context, cmd *cobra.Command, client *btrlog.Client, _ []string) error {
+			if dryRun {
+				return forecastTrim(ctx, cmd.OutOrStdout(), client, o.log, limit)
+			}
 			trimmed := cli.ArchiveNotice(cmd.ErrOrStderr(), "the first WAL that stays")
 			heldBack, err := postgres.Trim(ctx, client, o.log, limit)
 			trimmed()
@@ -71,6 +76,20 @@ func pgTrim(o *pgOptions) *cobra.Command {
 	f := cmd.Flags()
 	f.StringVar(&before, "before", "", "keep the WAL from the segment of this `LSN` on")
 	f.DurationVar(&limit.OlderThan, "older-than", 0, "keep the WAL of this much time, such as 360h")
+	cli.DryRunFlag(cmd, &dryRun)
 	cli.RefuseZero(f, "before", "older-than")
 	return cmd
+}
+
+func forecastTrim(ctx context.Context, w io.Writer, client *btrlog.Client, log string, limit postgres.TrimLimit) error {
+	plan, err := postgres.PlanTrim(ctx, client, log, limit)
+	if err != nil {
+		return err
+	}
+	why := cli.OrElse(plan.HeldBack, "; a backup needs what stays", "")
+	if plan.Records == 0 {
+		return cli.Forecast(w, "remove no WAL%s", why)
+	}
+	return cli.Forecast(w, "remove %s of log %s, and keep the WAL from %v or earlier%s",
+		cli.Plural(int64(plan.Records), "record"), log, plan.Keeps, why)
 }

@@ -16,20 +16,22 @@ import (
 )
 
 const pgVerifyLong = `Prove that the log can be restored. The command restores the newest backup into a new
-directory below --scratch, replays all WAL, and runs pg_amcheck on every database. It then
-removes the directory, and records the result for 'btrlog pg doctor' and for the metrics
-of 'btrlog pg run'.
+directory below --scratch, replays all WAL, and checks the tables, indexes and visibility
+maps of every database. It then removes the directory, and records the result for
+'btrlog pg doctor' and for the metrics of 'btrlog pg run'. Restores, incremental backups
+and retention avoid a backup that has failed, until it passes.
 
-It needs space for the whole database, the server's version of PostgreSQL with pg_amcheck
-and the extension amcheck, and the libraries that the server preloads. The scratch server
-opens no port, archives nothing, and runs no background workers or subscriptions. It does
-not touch the primary. For root, --user is as in 'btrlog pg restore'.`
+It needs space for the whole database, and the libraries that the server preloads. It also
+needs the server's version of PostgreSQL, with pg_amcheck, psql, and the extensions amcheck
+and pg_visibility. The scratch server opens no port, archives nothing, and runs no
+background workers or subscriptions. It does not touch the primary. For root, --user is as
+in 'btrlog pg restore'.`
 
 var verifySteps = map[string]string{
 	postgres.StepPlan:    "Choosing a backup.",
 	postgres.StepRestore: "Restoring it.",
 	postgres.StepReplay:  "Replaying the WAL.",
-	postgres.StepCheck:   "Checking all tables and indexes.",
+	postgres.StepCheck:   "Checking all tables, indexes and visibility maps.",
 }
 
 func pgVerify(shared *pgOptions) *cobra.Command {

@@ -29,6 +29,7 @@ history=DURATION in the database's URI says how long past states are kept.`,
 	cli.Group(cmd)
 	c := new(cli.Connection)
 	c.Flags(cmd)
+	c.LogOf = cli.FirstArgument
 	cmd.AddCommand(sqliteHistory(c), sqliteRestore(c))
 	return cmd
 }

@@ -149,7 +149,7 @@ func (o *historyOptions) begin(ctx context.Context, s span) (btrlog.LSN, error) 
 	case o.since.lsn != 0:
 		first, err = s.log.At(ctx, o.since.lsn)
 	case !o.since.moment.IsZero():
-		first, err = s.log.AtTime(ctx, o.since.moment.Time)
+		first, _, err = s.log.AtTime(ctx, o.since.moment.Time)
 	}
 	return max(first.Last, s.oldest.Last), err
 }

@@ -103,7 +103,7 @@ func (o *restoreOptions) attempt(
 	if err != nil {
 		return sqlitelog.Commit{}, err
 	}
-	chosen, err := o.choose(ctx, log, newest)
+	chosen, err := o.choose(ctx, cmd, log, newest)
 	if err != nil {
 		return sqlitelog.Commit{}, err
 	}
@@ -120,7 +120,7 @@ func (o *restoreOptions) attempt(
 
 // choose finds the state that --at names.
 func (o *restoreOptions) choose(
-	ctx context.Context, log *sqlitelog.Log, newest sqlitelog.Commit,
+	ctx context.Context, cmd *cobra.Command, log *sqlitelog.Log, newest sqlitelog.Commit,
 ) (chosen sqlitelog.Commit, err error) {
 	byTime := !o.at.moment.IsZero()
 	switch {
@@ -130,7 +130,7 @@ func (o *restoreOptions) choose(
 	case o.at.lsn != 0:
 		chosen, err = log.At(ctx, o.at.lsn)
 	case byTime && newest.Time.After(o.at.moment.Time):
-		chosen, err = log.AtTime(ctx, o.at.moment.Time)
+		chosen, err = o.chooseByTime(ctx, cmd, log)
 	default:
 		chosen = newest
 	}
@@ -148,6 +148,17 @@ func (o *restoreOptions) choose(
 		return chosen, o.refuseTooOld(ctx, log, newest)
 	}
 	return chosen, nil
+}
+
+func (o *restoreOptions) chooseByTime(
+	ctx context.Context, cmd *cobra.Command, log *sqlitelog.Log,
+) (sqlitelog.Commit, error) {
+	chosen, doubted, err := log.AtTime(ctx, o.at.moment.Time)
+	if doubted.Last != 0 {
+		cmd.PrintErrf("btrlog: warning: the commit of LSN %d has its time from a clock that was ahead, so it and "+
+			"later ones may be from before %v too; to include them, give --at an LSN\n", doubted.Last, &o.at)
+	}
+	return chosen, err
 }
 
 func (o *restoreOptions) refuseTooOld(ctx context.Context, log *sqlitelog.Log, newest sqlitelog.Commit) error {

@@ -85,10 +85,45 @@ func (l *Log) lastIn(ctx context.Context, from, to btrlog.LSN) (Commit, error) {
 }
 
 // AtTime returns the last transaction that was made at a time or before it. One without a time
-// counts as earlier than any other.
-func (l *Log) AtTime(ctx context.Context, t time.Time) (Commit, error) {
-	last, _, err := l.split(ctx, func(c Commit) bool { return c.Time.After(t) })
-	return last, err
+// counts as earlier than any other. The result doubted is the transaction after it, if that has a
+// time from a wrong clock, and so may be earlier too.
+func (l *Log) AtTime(ctx context.Context, t time.Time) (found, doubted Commit, err error) {
+	found, next, err := l.split(ctx, func(c Commit) bool { return c.Time.After(t) })
+	if err != nil || next.Last == 0 {
+		return found, Commit{}, err
+	}
+	if wrong, err := l.hasWrongTime(ctx, next); err != nil || !wrong {
+		return found, Commit{}, err
+	}
+
+	// The times are out of order, so only a look at each one finds the last.
+	for c, err := range l.Commits(ctx, next.Last, l.End) {
+		switch {
+		case err != nil:
+			return Commit{}, Commit{}, err
+		case !c.Time.After(t):
+			found = c
+			next = Commit{}
+		case next.Last == 0:
+			next = c
+		}
+	}
+	if wrong, err := l.hasWrongTime(ctx, next); err != nil || !wrong {
+		return found, Commit{}, err
+	}
+	return found, next, nil
+}
+
+// hasWrongTime reports whether a transaction's time lies in the future, or did so for the next one.
+// That one then has an earlier time, or in release 0.4.0 the very same.
+func (l *Log) hasWrongTime(ctx context.Context, c Commit) (bool, error) {
+	if c.Last == 0 || time.Until(c.Time) > time.Minute {
+		return c.Last != 0, nil
+	}
+	for next, err := range l.Commits(ctx, c.Last+1, l.End) {
+		return !next.Time.After(c.Time), err
+	}
+	return false, nil
 }
 
 // Oldest returns the first transaction whose state can be restored. If the log has a hole, it may

@@ -3,8 +3,10 @@
 package streamcmd
 
 import (
+	"cmp"
 	"context"
 	"fmt"
+	"io"
 	"log/slog"
 	"time"
 
@@ -31,6 +33,7 @@ records to get places. A group is a log too, and shares the names of logs.`,
 	cli.Group(cmd)
 	c := new(cli.Connection)
 	c.Flags(cmd)
+	c.LogOf = cli.FirstArgument
 	cmd.AddCommand(groupCreate(c), groupJoin(c), groupLeave(c), groupMerge(c), groupInfo(c), groupCat(c), groupTrim(c),
 		groupDelete(c))
 	return cmd
@@ -75,10 +78,8 @@ func groupCreate(c *cli.Connection) *cobra.Command {
 	cmd.Flags().IntVar(&o.Replicas, "n", 0, "number of nodes that store the order log (default 3)")
 	cli.AllowZero(cmd.Flags(), "survive", "n") // as in 'btrlog log create'
 	cmd.RunE = c.With(func(ctx context.Context, cmd *cobra.Command, client *btrlog.Client, args []string) error {
-		for _, log := range args[1:] {
-			if _, err := cli.InfoFor(ctx, client, "join", log); err != nil {
-				return err
-			}
+		if err := checkFounders(ctx, c, client, args[1:]); err != nil {
+			return err
 		}
 		g, err := order.Create(ctx, client, args[0], o)
 		if err != nil {
@@ -90,6 +91,41 @@ func groupCreate(c *cli.Connection) *cobra.Command {
 		return showGroup(cmd, client, args[0], false)
 	})
 	return cmd
+}
+
+// checkFounders refuses the logs that could not join a new group, before that group exists.
+func checkFounders(ctx context.Context, c *cli.Connection, client *btrlog.Client, logs []string) error {
+	ring := "" // of the order log
+	if c.KeyFile != "" {
+		keys, err := btrlog.LoadKeyRing(c.KeyFile)
+		if err != nil {
+			return err
+		}
+		ring = keys.ID()
+	}
+	if len(logs) > order.MaxMembers {
+		return cli.Usagef("a group has at most %d logs", order.MaxMembers)
+	}
+
+	for _, log := range logs {
+		info, err := cli.InfoFor(ctx, client, "join", log)
+		if err != nil {
+			return err
+		}
+		switch {
+		case info.Options.Durability != btrlog.Disk:
+			return fmt.Errorf("%w: log %s cannot join a group, because it lacks disk durability",
+				btrlog.ErrInvalid, log)
+		case info.KeyRing != ring:
+			return fmt.Errorf("%w: log %s would have another key ring than the group; "+
+				"give --key-file if and only if its logs are encrypted", btrlog.ErrInvalid, log)
+		}
+		// Each member gets a hold.
+		if err := cmp.Or(info.CheckWritable(), client.CheckRights(ctx, log, btrlog.RightTrim)); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 func groupJoin(c *cli.Connection) *cobra.Command {
@@ -123,6 +159,7 @@ their places, and stay held until 'btrlog group trim' has passed them.`,
 
 func groupTrim(c *cli.Connection) *cobra.Command {
 	var before uint64
+	var dryRun bool
 	cmd := &cobra.Command{
 		Use:   "trim GROUP",
 		Short: "Give up the oldest places of a group",
@@ -132,13 +169,20 @@ place is recent, the command first waits until the order log is archived up to i
 		Example: "  btrlog group trim --before 1000 shop",
 		Args:    cli.OneArg("the group's name"),
 	}
-	cmd.RunE = onGroup(c, func(ctx context.Context, g *order.Group, _ []string) error {
-		if before == 0 {
-			return cli.Usagef("--before is missing: the first place that stays")
-		}
+	trim := onGroup(c, func(ctx context.Context, g *order.Group, _ []string) error {
 		defer cli.ArchiveNotice(cmd.ErrOrStderr(), "the order log")()
 		return g.Trim(ctx, order.Place(before))
 	})
+	forecast := c.With(func(ctx context.Context, cmd *cobra.Command, client *btrlog.Client, args []string) error {
+		return forecastTrim(ctx, cmd.OutOrStdout(), client, args[0], order.Place(before))
+	})
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		if before == 0 {
+			return cli.Usagef("--before is missing: the first place that stays")
+		}
+		return cli.OrElse(dryRun, forecast, trim)(cmd, args)
+	}
+	cli.DryRunFlag(cmd, &dryRun)
 	cmd.Flags().Uint64Var(&before, "before", 0, "first `place` to keep")
 	cli.RefuseZero(cmd.Flags(), "before")
 	return cmd
@@ -158,6 +202,7 @@ stands by. While none runs, records are still committed, and get their places la
 	cmd.Flags().DurationVar(&o.Linger, "linger", 20*time.Millisecond, "interval at which busy logs are ordered")
 	cli.RefuseZero(cmd.Flags(), "takeover")
 	cli.AllowZero(cmd.Flags(), "linger")
+	cli.FollowsLogs(cmd)
 	cmd.RunE = c.With(func(ctx context.Context, cmd *cobra.Command, client *btrlog.Client, args []string) error {
 		g, err := order.Open(ctx, client, args[0])
 		if err != nil {
@@ -171,28 +216,21 @@ stands by. While none runs, records are still committed, and get their places la
 	return cmd
 }
 
-func groupDelete(c *cli.Connection) *cobra.Command {
-	var sure bool
-	cmd := &cobra.Command{
-		Use:     "delete GROUP",
-		Short:   "Delete a group's order, and keep its logs",
-		Long:    "Release a group's holds, and delete its order for good. Its logs stay.",
-		Example: "  btrlog group delete --yes shop",
-		Args:    cli.OneArg("the group's name"),
-	}
-	cmd.Flags().BoolVar(&sure, "yes", false, "confirm the deletion; required")
-	cmd.RunE = c.With(func(ctx context.Context, cmd *cobra.Command, client *btrlog.Client, args []string) error {
-		if !sure {
-			return cli.Usagef("group %q was not deleted: this cannot be undone; to confirm, add --yes", args[0])
-		}
-		g, err := order.Open(ctx, client, args[0])
-		if err == nil {
-			err = g.Delete(ctx)
-		}
-		if err == nil {
-			_, err = fmt.Fprintf(cmd.OutOrStdout(), "deleted group %s\n", args[0])
-		}
+func forecastTrim(ctx context.Context, w io.Writer, client *btrlog.Client, name string, before order.Place) error {
+	g, err := order.Open(ctx, client, name)
+	if err != nil {
 		return err
-	})
-	return cmd
+	}
+	kept, err := g.PlanTrim(ctx, before)
+	if err != nil {
+		return err
+	}
+	info, err := g.Info(ctx)
+	if err != nil {
+		return err
+	}
+	if kept <= info.First {
+		return cli.Forecast(w, "give up no place of group %s", name)
+	}
+	return cli.Forecast(w, "give up the places %d to %d of group %s", info.First, kept-1, name)
 }

@@ -35,10 +35,10 @@ metadata:
 spec:
   # A second daemon would not heal the files that the database has open.
   restartPolicy: Never
-  # After an eviction, the daemon serves until its database has gone, or for this long.
-  terminationGracePeriodSeconds: 86400
-  # A kubelet neither evicts nor refuses a pod of this class.
-  priorityClassName: system-node-critical
+  # After an eviction, the daemon serves until its database has gone. That may never happen, because a drain can be
+  # cancelled, so these are a hundred years.
+  terminationGracePeriodSeconds: 3153600000
+  priorityClassName: {{ include "btrlog.csiGlobalName" . }}-daemon
   tolerations: [{operator: Exists}]
   # A process that waits for the daemon can be killed only if the daemon sees it in /proc.
   hostPID: true

@@ -15,6 +15,22 @@ app.kubernetes.io/name: btrlog-kafka
 app.kubernetes.io/instance: {{ .Release.Name | quote }}
 {{- end }}
 
+{{/* These labels select the pods of all mirrors. The label btrlog/mirror tells them apart. */}}
+{{- define "btrlog.mirrorSelector" -}}
+app.kubernetes.io/name: btrlog-mirror
+app.kubernetes.io/instance: {{ .Release.Name | quote }}
+{{- end }}
+
+{{/* The name of a mirror's Deployment, from the root and an entry. A log's name allows more characters than that. */}}
+{{- define "btrlog.mirrorName" -}}
+{{ (first .).Release.Name }}-mirror-{{ regexReplaceAll "[._]" (lower (last .).name) "-" }}
+{{- end }}
+
+{{/* The name of a mirror's Secret for this cluster, from the same two arguments. */}}
+{{- define "btrlog.mirrorSecret" -}}
+{{ (last .).secret | default (print (include "btrlog.mirrorName" .) (first .).Values.credentials.secretSuffix) }}
+{{- end }}
+
 {{- define "btrlog.address" -}}
 {{ .Release.Name }}.{{ .Release.Namespace }}.svc:{{ .Values.port }}
 {{- end }}

@@ -15,6 +15,18 @@
 {{- $_ := set $zones $name .zone }}
 {{- end }}
 
+{{- $mirrors := dict }}
+{{- range .Values.mirror }}
+{{- $name := include "btrlog.mirrorName" (list $ .) }}
+{{- if hasKey $mirrors $name }}
+{{- fail (printf "two mirrors would share the Deployment %s: give them different names" $name) }}
+{{- end }}
+{{- if gt (len $name) 63 }}
+{{- fail (printf "the name %s has more than 63 characters: shorten the mirror's name" $name) }}
+{{- end }}
+{{- $_ := set $mirrors $name true }}
+{{- end }}
+
 {{- /* Kubernetes deletes surplus pods at once, whatever the update strategy and the disruption budget say. */}}
 {{- $allowed := concat (splitList " " (include "btrlog.pods" .)) .Values.drained }}
 {{- range $set := (lookup "apps/v1" "StatefulSet" .Release.Namespace "").items }}

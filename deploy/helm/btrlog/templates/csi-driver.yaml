@@ -27,6 +27,16 @@ spec:
     matchExpressions:
       - {scopeName: PriorityClass, operator: In, values: [system-node-critical]}
 ---
+# A kubelet would evict other pods to admit a critical one. This is the highest priority that is not critical.
+apiVersion: scheduling.k8s.io/v1
+kind: PriorityClass
+metadata:
+  name: {{ include "btrlog.csiGlobalName" . }}-daemon
+  labels: {{- include "btrlog.labels" . | nindent 4 }}
+value: 1000000000
+preemptionPolicy: Never
+description: The daemons of BtrLog's volumes. They are evicted last, and displace no other pod.
+---
 apiVersion: storage.k8s.io/v1
 kind: CSIDriver
 metadata:
@@ -80,6 +90,8 @@ deletionPolicy: {{ $class.reclaimPolicy | default "Delete" }}
 parameters:
   csi.storage.k8s.io/snapshotter-secret-name: {{ $secret | replace "${pvc." "${volumesnapshot." | quote }}
   csi.storage.k8s.io/snapshotter-secret-namespace: {{ $namespace }}
+  csi.storage.k8s.io/snapshotter-list-secret-name: {{ $secret | replace "${pvc." "${volumesnapshot." | quote }}
+  csi.storage.k8s.io/snapshotter-list-secret-namespace: {{ $namespace }}
 {{- end }}
 {{- end }}
 {{- end }}

@@ -35,6 +35,8 @@ spec:
       priorityClassName: system-node-critical
       tolerations: [{operator: Exists}]
       nodeSelector: {{ merge (dict "kubernetes.io/os" "linux") $csi.nodeSelector | toJson }}
+      # The plugin kills a daemon that hangs. A kubelet does not shorten the grace of a pod that is already evicted.
+      hostPID: true
       enableServiceLinks: false
       securityContext: {runAsUser: 0, runAsGroup: 0}
       imagePullSecrets: {{ include "btrlog.pullSecrets" . }}

@@ -22,6 +22,16 @@ plugin:
     - {apiGroups: [""], resources: [pods], verbs: [get, delete]}
   Role:
     - {apiGroups: [""], resources: [pods], verbs: [list, create]}
+{{- if .Values.csi.failoverAfter }}
+failover:
+  ClusterRole:
+    - {apiGroups: [""], resources: [nodes], verbs: [get, list]}
+    - {apiGroups: [""], resources: [pods], verbs: [list, delete]}
+    - {apiGroups: [""], resources: [persistentvolumeclaims, persistentvolumes], verbs: [get]}
+    - {apiGroups: [""], resources: [events], verbs: [create]}
+  Role:
+    - {apiGroups: [""], resources: [secrets], verbs: [get]}
+{{- end }}
 {{- end }}
 
 {{- if (.Values.csi).enabled }}

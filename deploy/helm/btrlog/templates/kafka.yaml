@@ -104,9 +104,13 @@ spec:
   podSelector:
     matchLabels: {{- include "btrlog.kafkaSelector" . | nindent 6 }}
   policyTypes: [Ingress]
-  {{- with .Values.networkPolicy.from }}
   ingress:
+    # For transactions, the gateways connect to each other.
+    - from:
+        - podSelector:
+            matchLabels: {{- include "btrlog.kafkaSelector" . | nindent 14 }}
+    {{- with .Values.networkPolicy.from }}
     - from: {{ toJson . }}
-  {{- end }}
+    {{- end }}
 {{- end }}
 {{- end }}

@@ -22,6 +22,10 @@ spec:
         - podSelector:
             matchLabels: {{- include "btrlog.kafkaSelector" . | nindent 14 }}
         {{- end }}
+        {{- if .Values.mirror }}
+        - podSelector:
+            matchLabels: {{- include "btrlog.mirrorSelector" . | nindent 14 }}
+        {{- end }}
         {{- if (.Values.csi).enabled }}
         - namespaceSelector:
             matchLabels: {kubernetes.io/metadata.name: {{ include "btrlog.csiNamespace" . }}}

@@ -20,7 +20,7 @@ import (
 
 var (
 	dir  = flag.String("dir", "/var/tmp", "`directory` for the nodes and the brokers")
-	only = flag.String("only", "speed,takeover,idle,archive,failover", "`parts` to run")
+	only = flag.String("only", "speed,transactions,release,takeover,idle,archive,failover", "`parts` to run")
 	ctx  = context.Background()
 )
 
@@ -44,6 +44,8 @@ func main() {
 		run      func(*bench)
 	}{
 		{name: "speed", gateways: 3, run: (*bench).speed},
+		{name: "transactions", gateways: 3, run: (*bench).transactions},
+		{name: "release", run: (*bench).release},
 		{name: "takeover", gateways: 3, run: (*bench).takeover},
 		{name: "idle", gateways: 1, run: (*bench).idle},
 		{name: "archive", gateways: 1, farStore: true, run: (*bench).archive},

@@ -76,11 +76,20 @@ func metadataOf(client *btrlog.Client) (*meta.Catalog, error) {
 // CheckLevel returns an error that wraps [btrlog.ErrInvalid] if the cluster's format level does not
 // allow users.
 func CheckLevel(ctx context.Context, client *btrlog.Client) error {
+	return require(ctx, client, (*meta.Catalog).RequireKafkaUsers)
+}
+
+// CheckExtensions is like CheckLevel, for transactions, ACLs and the newer groups.
+func CheckExtensions(ctx context.Context, client *btrlog.Client) error {
+	return require(ctx, client, (*meta.Catalog).RequireKafkaExtensions)
+}
+
+func require(ctx context.Context, client *btrlog.Client, level func(*meta.Catalog, context.Context) error) error {
 	catalog, err := metadataOf(client)
 	if err != nil {
 		return err
 	}
-	if err = catalog.RequireKafkaUsers(ctx); errors.Is(err, meta.ErrInvalid) {
+	if err = level(catalog, ctx); errors.Is(err, meta.ErrInvalid) {
 		return fmt.Errorf("%w: %w", btrlog.ErrInvalid, err)
 	}
 	return err

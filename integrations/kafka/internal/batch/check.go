@@ -28,8 +28,10 @@ func (b Batch) Check(limits Limits) error {
 		return fmt.Errorf("%w The topic's max.message.bytes is %d", kerr.MessageTooLarge, limits.MaxBytes)
 	case !b.Intact():
 		return kerr.CorruptMessage
-	case b.flags()&(transactionBit|controlBit) != 0:
-		return invalid("This gateway has no transactions.")
+	case b.IsMarker():
+		return invalid("Only a gateway writes the markers of transactions.")
+	case b.InTransaction() && b.i64(atProducer) < 0:
+		return invalid("A batch of a transaction needs a producer id.")
 	case b.Offsets() != int64(b.i32(atCount)) || b.Offsets() < 1:
 		return invalid("The count does not match the offsets.")
 	case b.flags()&appendTimeBit != 0 && limits.AppendTime == 0:

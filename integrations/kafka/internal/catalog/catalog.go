@@ -25,6 +25,7 @@ import (
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/integrations/kafka/internal/access"
 	"github.com/btrlog/btrlog/integrations/kafka/internal/table"
+	"github.com/btrlog/btrlog/objstore"
 	"github.com/btrlog/btrlog/own"
 	"github.com/btrlog/btrlog/retry"
 )
@@ -43,9 +44,15 @@ const (
 // View is the catalog after one LSN. It never changes.
 type View struct {
 	Roster
-	Topics  map[string]*Topic
-	ByID    map[[16]byte]*Topic
-	Users   map[string]*access.Login
+	Topics       map[string]*Topic
+	ByID         map[[16]byte]*Topic
+	Users        map[string]*access.Login
+	Restrictions Restrictions
+	Groups       map[string]*GroupSettings
+	// Extended and HasTransactions say what is allowed; see extend.go.
+	Extended, HasTransactions bool
+
+	able    map[string]*int32
 	orphans map[string]*orphan
 	lsn     btrlog.LSN
 	lostTo  btrlog.LSN // as in table.Table
@@ -82,6 +89,9 @@ func (c *Catalog) create(ctx context.Context, log, label string, o btrlog.LogOpt
 	return nil
 }
 
+// Log names the catalog's own log.
+func (c *Catalog) Log() string { return c.Name + suffix }
+
 // GroupLog names the log of a shard of groups.
 func (c *Catalog) GroupLog(shard int) string { return fmt.Sprint(c.Name, "-groups-", shard) }
 
@@ -89,7 +99,7 @@ func (c *Catalog) GroupLog(shard int) string { return fmt.Sprint(c.Name, "-group
 // lost one is an error instead of a fresh start.
 func (c *Catalog) Open(ctx context.Context) (err error) {
 	c.turn = make(chan struct{}, 1)
-	log := c.Name + suffix
+	log := c.Log()
 	c.reader, err = c.Client.OpenReader(ctx, log)
 	if errors.Is(err, btrlog.ErrNotFound) {
 		c.reader, err = c.found(ctx, log)
@@ -108,7 +118,7 @@ func (c *Catalog) Open(ctx context.Context) (err error) {
 // Read is like Open, for a program that is no gateway. It founds nothing, and fences nobody.
 func (c *Catalog) Read(ctx context.Context) (err error) {
 	c.turn = make(chan struct{}, 1)
-	if c.reader, err = c.Client.OpenReader(ctx, c.Name+suffix); err != nil {
+	if c.reader, err = c.Client.OpenReader(ctx, c.Log()); err != nil {
 		return err
 	}
 	return c.reload(ctx)
@@ -123,6 +133,9 @@ func (c *Catalog) Close(ctx context.Context) {
 
 // found creates the catalog's log last, so that it proves that the logs of the groups were made.
 func (c *Catalog) found(ctx context.Context, log string) (*btrlog.Reader, error) {
+	if err := c.Client.CheckRights(ctx, log, btrlog.RightCreate|btrlog.RightAppend); err != nil {
+		return nil, err
+	}
 	err := createAll(ctx, 0, GroupShards, func(ctx context.Context, shard int) error {
 		return c.create(ctx, c.GroupLog(shard), fmt.Sprint("consumer groups, shard ", shard), c.Options)
 	})
@@ -150,7 +163,14 @@ func (c *Catalog) reload(ctx context.Context) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.table = t
-	empty := View{Topics: map[string]*Topic{}, Users: map[string]*access.Login{}, orphans: map[string]*orphan{}}
+	empty := View{
+		Topics:       map[string]*Topic{},
+		Users:        map[string]*access.Login{},
+		Restrictions: Restrictions{},
+		Groups:       map[string]*GroupSettings{},
+		able:         map[string]*int32{},
+		orphans:      map[string]*orphan{},
+	}
 	return c.publish(empty, t.Values)
 }
 
@@ -163,24 +183,46 @@ func set[T any](all map[string]*T, name string, value json.RawMessage) error {
 	return json.Unmarshal(value, all[name])
 }
 
+// take applies one change to a view that is not published yet. It ignores an unknown key.
+func (v *View) take(key string, value json.RawMessage) error {
+	switch key {
+	case rosterKey:
+		v.Roster = Roster{}
+		return json.Unmarshal(value, &v.Roster)
+	case extendedKey:
+		return json.Unmarshal(value, &v.Extended)
+	case transactionsKey:
+		return json.Unmarshal(value, &v.HasTransactions)
+	}
+
+	switch kind, name, _ := strings.Cut(key, "/"); kind + "/" {
+	case topicKey:
+		return set(v.Topics, name, value)
+	case orphanKey:
+		return set(v.orphans, name, value)
+	case userKey:
+		return set(v.Users, name, value)
+	case aclKey:
+		return set(v.Restrictions, name, value)
+	case groupKey:
+		return set(v.Groups, name, value)
+	case ableKey:
+		return set(v.able, name, value)
+	}
+	return nil
+}
+
 // publish makes the next view from an earlier one, and wakes those who wait. Callers hold mu.
-func (c *Catalog) publish(v View, changes map[string]json.RawMessage) (err error) {
+func (c *Catalog) publish(v View, changes map[string]json.RawMessage) error {
 	v.Topics = maps.Clone(v.Topics)
 	v.Users = maps.Clone(v.Users)
+	v.Restrictions = maps.Clone(v.Restrictions)
+	v.Groups = maps.Clone(v.Groups)
+	v.able = maps.Clone(v.able)
 	v.orphans = maps.Clone(v.orphans)
 	v.ByID = map[[16]byte]*Topic{}
 	for key, value := range changes {
-		if name, ok := strings.CutPrefix(key, topicKey); ok {
-			err = set(v.Topics, name, value)
-		} else if name, ok := strings.CutPrefix(key, orphanKey); ok {
-			err = set(v.orphans, name, value)
-		} else if name, ok := strings.CutPrefix(key, userKey); ok {
-			err = set(v.Users, name, value)
-		} else if key == rosterKey {
-			v.Roster = Roster{}
-			err = json.Unmarshal(value, &v.Roster)
-		}
-		if err != nil {
+		if err := v.take(key, value); err != nil {
 			return fmt.Errorf("the catalog's entry %s: %w", key, err)
 		}
 	}
@@ -264,7 +306,7 @@ func (c *Catalog) await(ctx context.Context, lsn btrlog.LSN) (*View, error) {
 // is committed too, as an empty change, so it is never stale. Decide may run again after its
 // changes took effect.
 func (c *Catalog) change(ctx context.Context, decide func(*View) (table.Changes, error)) error {
-	ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
+	ctx, cancel := objstore.WithStallTimeout(ctx, 30*time.Second)
 	defer cancel()
 	select {
 	case c.turn <- struct{}{}:
@@ -295,6 +337,11 @@ func (c *Catalog) change(ctx context.Context, decide func(*View) (table.Changes,
 			return err
 		}
 	}
+}
+
+// Refresh returns when the view has every change that was made before the call.
+func (c *Catalog) Refresh(ctx context.Context) error {
+	return c.change(ctx, func(*View) (table.Changes, error) { return nil, nil })
 }
 
 // attempt takes the log over if another gateway has written to it, and commits one change. It

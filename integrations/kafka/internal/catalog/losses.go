@@ -34,7 +34,8 @@ func (v *View) owesRecovery() bool { return v.lostTo > v.Crossed }
 func (r Roster) jumped(lostTo btrlog.LSN, now time.Time) Roster {
 	least := int32(now.Unix() - jumpOrigin)
 	r.Crossed = lostTo
-	r.Sessions = max(r.Sessions+leastJump, least)
+	// After an earlier jump, the sessions are ahead of the clock, so it must vary the step too.
+	r.Sessions = max(r.Sessions+leastJump+int32(now.Unix()%leastJump), least)
 	for slot, term := range r.Terms {
 		r.Terms[slot] = max(term+leastJump, least)
 	}
@@ -56,11 +57,15 @@ func (c *Catalog) recoverLoss(ctx context.Context, v *View) (*View, error) {
 			return v.ByID[t.ID] == nil && v.orphans[logs] == nil
 		})
 	}
+	extension, err := c.findTransactions(ctx)
+	if err != nil {
+		return nil, err
+	}
 	// The roster goes last, because it says that the recovery is complete.
 	roster := table.Changes{rosterKey: v.jumped(v.lostTo, time.Now())}
-	records := append(table.Encode(c.readopt(v, found)), table.Encode(roster)...)
-	c.Logger.Warn("an operator has given up the catalog's last changes; check the topics, their settings " +
-		"and the users")
+	records := slices.Concat(table.Encode(c.readopt(v, found)), table.Encode(extension), table.Encode(roster))
+	c.Logger.Warn("an operator has given up the catalog's last changes; check the topics, their settings, " +
+		"the users and the ACLs")
 	return c.commit(ctx, v.lsn, records)
 }
 
@@ -161,7 +166,7 @@ func (s *Session) outlastLoss(ctx context.Context) bool {
 	c := s.catalog
 	if c.View().owesRecovery() {
 		// Every change begins with the recovery.
-		if err := c.change(ctx, func(*View) (table.Changes, error) { return nil, nil }); err != nil {
+		if err := c.Refresh(ctx); err != nil {
 			c.Logger.Warn("cannot recover the catalog; trying again", "error", err)
 		}
 	}

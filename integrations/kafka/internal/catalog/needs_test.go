@@ -40,3 +40,21 @@ func TestOffsetsNeedTopicsAndTopicsNeedPartitions(t *testing.T) {
 		}
 	}
 }
+
+func TestDecisionsNeedRecordsWithAndWithoutMarks(t *testing.T) {
+	for _, mark := range []btrlog.Mark{{Kind: Kind}, {}} {
+		decisions := btrlog.LogInfo{Name: "shop" + transactionsSuffix, Mark: mark}
+		records := btrlog.LogInfo{Name: "shop-" + strings.Repeat("7f", 16) + "-0", Mark: mark}
+
+		need, err := Needs(t.Context(), own.Site{Info: decisions})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if need == nil || !strings.HasPrefix(records.Name, need.Prefix) || !need.Match(records) {
+			t.Fatalf("with the mark %q, decisions do not wait for records", mark.Kind)
+		}
+		if need.Match(btrlog.LogInfo{Name: "shop-orders"}) {
+			t.Errorf("with the mark %q, decisions wait for a log that is no partition", mark.Kind)
+		}
+	}
+}

@@ -50,7 +50,7 @@ func Renamer(source, copied string) (own.Rewrite, error) {
 				key = orphanKey + rename(logs)
 			}
 			renamed[key] = value
-			if value != nil && strings.HasPrefix(key, topicKey) {
+			if value != nil && strings.HasPrefix(key, topicKey) && key != extendedKey {
 				var t Topic
 				if err := json.Unmarshal(value, &t); err != nil {
 					return nil, err

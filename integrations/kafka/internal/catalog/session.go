@@ -87,14 +87,24 @@ func (c *Catalog) Join(ctx context.Context, g Gateway, silence time.Duration) (*
 
 func (c *Catalog) replace(ctx context.Context, g Gateway, joins bool) error {
 	return c.change(ctx, func(v *View) (table.Changes, error) {
-		return table.Changes{rosterKey: v.replace(g, joins)}, nil
+		roster := v.replace(g, joins)
+		changes := table.Changes{rosterKey: roster}
+		if roster.Sessions > v.Sessions {
+			changes[fmt.Sprint(ableKey, g.ID)] = roster.Sessions
+		}
+		return changes, nil
 	})
+}
+
+// Close ends the session without telling the others, who replace it once it is silent.
+func (s *Session) Close(ctx context.Context) {
+	_ = s.log.Close(ctx) // whatever the result, nothing is confirmed any more
 }
 
 // Leave ends the session, and hands its slots to the others at once.
 func (s *Session) Leave(ctx context.Context) error {
 	// The log is closed first, so the slots are out of use before they change hands.
-	_ = s.log.Close(ctx) // whatever the result, nothing is confirmed any more
+	s.Close(ctx)
 	return s.catalog.replace(ctx, Gateway{ID: s.ID, Epoch: s.Epoch + 1}, false)
 }
 

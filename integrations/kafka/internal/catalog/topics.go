@@ -13,7 +13,6 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/btrlog/btrlog"
-	"github.com/btrlog/btrlog/integrations/kafka/internal/partition"
 	"github.com/btrlog/btrlog/integrations/kafka/internal/table"
 	"github.com/btrlog/btrlog/internal/auth"
 	"github.com/btrlog/btrlog/own"
@@ -187,14 +186,22 @@ func (c *Catalog) Sweep(ctx context.Context) (errs error) {
 	return errs
 }
 
-// deleteLog deletes the chunks first, because only the log's ID leads to them.
+// deleteLog deletes a partition's log, and then its chunks. The nodes remove those that it leaves.
 func (c *Catalog) deleteLog(ctx context.Context, log btrlog.LogInfo) error {
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
-	chunks := own.PlainObjects(c.Client, log.ID, partition.Folder)
-	chunks.Patience = own.Once // the next sweep tries again
-	if _, err := chunks.Sweep(ctx, "", nil); err != nil {
-		return err
+	isPartition := func(now btrlog.LogInfo) error {
+		if !mayBeOurs(now) {
+			return errForeign
+		}
+		return nil
 	}
-	return c.Client.Delete(ctx, log.Name)
+	_, err := own.DeleteLog(ctx, c.Client, log, btrlog.Terms{Reason: isPartition})
+	if errors.Is(err, errForeign) {
+		return nil
+	}
+	return err
 }
+
+// errForeign means that a log only happens to have the prefix of a topic.
+var errForeign = errors.New("the log belongs to another program")

@@ -10,8 +10,22 @@ import (
 	"github.com/btrlog/btrlog/integrations/kafka/internal/table"
 )
 
-// archivePatience limits the wait for a change of a user to be archived.
-const archivePatience = 20 * time.Second
+// archivePatience limits the wait for a change of a user to be archived. By default, a node
+// archives such short records every 40 s, and another steps in after as long again.
+const archivePatience = 2 * time.Minute
+
+// CheckWritable returns the error with which a change would fail for lack of a right, or because
+// the catalog is a read-only copy. It fences nobody.
+func (c *Catalog) CheckWritable(ctx context.Context) error {
+	if err := c.Client.CheckRights(ctx, c.Log(), btrlog.RightAppend); err != nil {
+		return err
+	}
+	info, err := c.Client.Info(ctx, c.Log())
+	if err != nil {
+		return err
+	}
+	return info.CheckWritable()
+}
 
 // EditUser changes a copy of a user, who has no passwords if there is none. A user who is left
 // without a password is deleted. The function may run again after its change took effect.

@@ -30,6 +30,13 @@ type group struct {
 	Protocol   string    `json:"protocol"`
 	Members    []*member `json:"members"` // the first leads
 	Changed    int64     `json:"changed"`
+	// Modern means that the group has the newer protocol. It then has consumers in place of
+	// members, its generation is its epoch, its protocol is its assignor, and its state is empty or
+	// stable.
+	Modern bool `json:"modern,omitempty"`
+
+	consumers map[string]*consumer
+	plan      plan
 
 	shard    *Shard
 	name     string
@@ -142,6 +149,7 @@ func (g *group) save() {
 // resume starts a group that was read from the log. Its members get a full session to find this
 // gateway. A rebalance begins again, because the waiting requests were at the old one.
 func (g *group) resume() {
+	g.resumeConsumers()
 	for _, m := range g.Members {
 		m.heard = time.Now()
 	}
@@ -196,6 +204,7 @@ func (g *group) advance() {
 			m.heard = now
 		}
 	}
+	g.dropLateConsumers(now)
 	overdue := g.State != stable && now.After(g.deadline)
 	joinIsOver := overdue && g.State == preparing
 	g.remove(func(m *member) bool {
@@ -217,7 +226,7 @@ func (g *group) advance() {
 		g.enter(preparing)
 	}
 	g.recount()
-	if len(g.Members)+len(g.invited) > 0 && g.timer == nil {
+	if len(g.Members)+len(g.consumers)+len(g.invited) > 0 && g.timer == nil {
 		g.timer = time.AfterFunc(250*time.Millisecond, g.tick)
 	}
 }

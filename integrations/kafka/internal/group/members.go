@@ -90,6 +90,9 @@ func (s *Shard) join(req *kmsg.JoinGroupRequest, m *member) int16 {
 		return kerr.InvalidRequest.Code
 	}
 	g := s.groups[req.Group]
+	if g != nil && len(g.consumers) > 0 {
+		return kerr.InconsistentGroupProtocol.Code
+	}
 	old, code := g.find(m.ID, m.Instance)
 	// A request with an id must come from a member, or from one that was invited with that id.
 	invited := g != nil && old == nil && !g.invited[m.ID].IsZero()
@@ -117,6 +120,7 @@ func (s *Shard) join(req *kmsg.JoinGroupRequest, m *member) int16 {
 		}
 	}
 	g.Type = req.ProtocolType
+	g.Modern = false
 	if old == nil {
 		g.Members = append(g.Members, m)
 		g.rebalance()
@@ -223,6 +227,9 @@ func (s *Shard) Heartbeat(req *kmsg.HeartbeatRequest) int16 {
 func (s *Shard) Leave(name, id string, instance *string) int16 {
 	defer s.lock()()
 	g := s.groups[name]
+	if g != nil && g.Modern {
+		return g.evict(id, instance)
+	}
 	m, code := g.find(id, instance)
 	if g == nil || g.invited[id].IsZero() && (m == nil || code != 0 && id != "") {
 		return code
@@ -233,14 +240,14 @@ func (s *Shard) Leave(name, id string, instance *string) int16 {
 	return 0
 }
 
-// Describe returns a group that does not exist as "Dead".
+// Describe returns a group that does not exist, or has the newer protocol, as "Dead".
 func (s *Shard) Describe(name string) kmsg.DescribeGroupsResponseGroup {
 	defer s.lock()()
 	d := kmsg.NewDescribeGroupsResponseGroup()
 	g := s.groups[name]
 	d.Group = name
 	d.State = "Dead"
-	if g == nil {
+	if g == nil || g.Modern {
 		return d
 	}
 	d.State = g.State
@@ -262,8 +269,12 @@ func (s *Shard) Describe(name string) kmsg.DescribeGroupsResponseGroup {
 func (s *Shard) List() (all []kmsg.ListGroupsResponseGroup) {
 	defer s.lock()()
 	for name, g := range s.groups {
-		all = append(all,
-			kmsg.ListGroupsResponseGroup{Group: name, ProtocolType: g.Type, GroupState: g.State, GroupType: "classic"})
+		listed := kmsg.ListGroupsResponseGroup{Group: name, ProtocolType: g.Type, GroupState: g.shownState()}
+		listed.GroupType = "classic"
+		if g.Modern {
+			listed.GroupType = "consumer"
+		}
+		all = append(all, listed)
 	}
 	return all
 }

@@ -12,16 +12,14 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/btrlog/btrlog/integrations/kafka/internal/table"
+	"github.com/btrlog/btrlog/integrations/kafka/internal/txn"
 )
 
 // keepOffsets is how long a group without members keeps an offset.
 const keepOffsets = 7 * 24 * time.Hour
 
 // Partition names its topic by ID, so a new topic of the same name has no offsets.
-type Partition struct {
-	Topic [16]byte
-	Index int32
-}
+type Partition = txn.Place
 
 // Offset is what a consumer has committed.
 type Offset struct {
@@ -29,6 +27,9 @@ type Offset struct {
 	Epoch    int32  `json:"epoch"`
 	Metadata []byte `json:"metadata,omitempty"`
 	Time     int64  `json:"time"`
+	// Commit is that of the last transaction that has set the offset, so that none is applied
+	// twice.
+	Commit int64 `json:"commit,omitempty"`
 }
 
 func (g *group) key(p Partition) string {
@@ -53,33 +54,44 @@ func (s *Shard) loadOffset(key string, value []byte) error {
 func (s *Shard) Commit(from *kmsg.OffsetCommitRequest, offsets map[Partition]Offset) int16 {
 	defer s.lock()()
 	g := s.groups[from.Group]
-	if g == nil && from.Generation >= 0 {
-		return kerr.IllegalGeneration.Code
+	if code := g.admitCommit(from, offsets); code != 0 {
+		return code
 	}
-	// A consumer that chooses its own partitions has no generation. It may use an empty group.
-	if from.Generation >= 0 || g != nil && g.State != empty {
-		if _, code := g.hear(from.MemberID, from.InstanceID, from.Generation); code != 0 {
-			return code
-		}
-		if g.State == completing {
-			return kerr.RebalanceInProgress.Code
-		}
+	if !s.hasRoom(from.Group, offsets) {
+		return kerr.InvalidCommitOffsetSize.Code
 	}
-	// In a full shard, offsets may still move as long as they need no more room.
-	for p, o := range offsets {
-		if s.full(from.Group, 1) && (g == nil || g.growth(p, o) > 0) {
-			return kerr.InvalidCommitOffsetSize.Code
-		}
-	}
+
 	changes := table.Changes{}
 	for p, o := range offsets {
 		g = s.make(from.Group)
 		o.Time = time.Now().UnixMilli()
+		o.Commit = g.offsets[p].Commit
 		g.setOffset(p, o)
 		changes[g.key(p)] = o
 	}
 	s.put(changes)
+	s.supersede(from.Group, isIn(offsets)) // last, so that a takeover in between leaves some offset
 	return 0
+}
+
+// admitCommit returns an error code. The group may be nil.
+func (g *group) admitCommit(from *kmsg.OffsetCommitRequest, offsets map[Partition]Offset) int16 {
+	const withEpochs = 9 // the first such version
+	switch {
+	case from.Generation < 0 && (g == nil || g.State == empty): // the consumer chooses its own partitions
+		return 0
+	case g == nil:
+		return kerr.IllegalGeneration.Code
+	case g.consumers[from.MemberID] != nil && from.Version < withEpochs:
+		return kerr.UnsupportedVersion.Code
+	case g.Modern:
+		return g.admitOffsets(from.MemberID, from.Generation, offsets)
+	}
+	_, code := g.hear(from.MemberID, from.InstanceID, from.Generation)
+	if code == 0 && g.State == completing {
+		return kerr.RebalanceInProgress.Code
+	}
+	return code
 }
 
 // Offsets returns a copy of a group's offsets.
@@ -100,6 +112,10 @@ func (g *group) dropOffsets(selects func(Partition, Offset) bool) {
 			changes[g.key(p)] = nil
 		}
 	}
+	if m := &g.shard.txns.markers; len(changes) > 0 && m.Deleted < m.Commit {
+		m.Deleted = m.Commit
+		changes[markersKey] = m
+	}
 	g.shard.put(changes)
 }
 
@@ -119,6 +135,7 @@ func (s *Shard) Delete(name string) int16 {
 	if g.State != empty {
 		return kerr.NonEmptyGroup.Code
 	}
+	s.supersede(name, func(Partition) bool { return true })
 	g.dropOffsets(func(Partition, Offset) bool { return true })
 	g.drop()
 	return 0
@@ -145,7 +162,14 @@ func (s *Shard) DeleteOffsets(name string, topicOf map[Partition]string) (subscr
 			subscribed[topic] = true
 		}
 	}
-	g.dropOffsets(func(p Partition, _ Offset) bool { return topicOf[p] != "" && !subscribed[topicOf[p]] })
+	for _, m := range g.consumers {
+		for _, topic := range m.subscription() {
+			subscribed[topic] = true
+		}
+	}
+	goes := func(p Partition) bool { return topicOf[p] != "" && !subscribed[topicOf[p]] }
+	s.supersede(name, goes)
+	g.dropOffsets(func(p Partition, _ Offset) bool { return goes(p) })
 	return subscribed, 0
 }
 
@@ -167,6 +191,7 @@ func (m *member) subscription() (topics []string, known bool) {
 // Expire removes the offsets of deleted topics, and what a group has left a week ago.
 func (s *Shard) Expire(now time.Time, exists func(topic [16]byte) bool) {
 	defer s.lock()()
+	s.txns.ended = [2]map[int64]int64{{}, s.txns.ended[0]}
 	old := func(millis int64, age time.Duration) bool { return now.Sub(time.UnixMilli(millis)) > age }
 	for _, g := range s.groups {
 		g.dropOffsets(func(p Partition, o Offset) bool {

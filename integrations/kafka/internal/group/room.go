@@ -12,9 +12,10 @@ func (s *Shard) full(name string, times int) bool {
 }
 
 // grow charges memory to the shard and the tenant, or with a negative number gives it back.
-func (g *group) grow(bytes int) {
-	s := g.shard
-	tenant := auth.TenantOf(g.name)
+func (g *group) grow(bytes int) { g.shard.charge(g.name, bytes) }
+
+func (s *Shard) charge(group string, bytes int) {
+	tenant := auth.TenantOf(group)
 	s.bytes += bytes
 	if s.byTenant[tenant] += bytes; s.byTenant[tenant] == 0 {
 		delete(s.byTenant, tenant)
@@ -26,6 +27,9 @@ func (g *group) recount() {
 	bytes := 1000 + len(g.name) + 300*len(g.invited)
 	for _, m := range g.Members {
 		bytes += m.bytes() + len(m.Assignment)
+	}
+	for _, m := range g.consumers {
+		bytes += m.bytes()
 	}
 	g.grow(bytes - g.counted)
 	g.counted = bytes
@@ -39,6 +43,17 @@ func (g *group) growth(p Partition, o Offset) int {
 		return g.sizeOf(o) - g.sizeOf(old)
 	}
 	return g.sizeOf(o)
+}
+
+// hasRoom lets offsets move in a full shard, as long as they need no more room.
+func (s *Shard) hasRoom(name string, offsets map[Partition]Offset) bool {
+	g := s.groups[name]
+	for p, o := range offsets {
+		if s.full(name, 1) && (g == nil || g.growth(p, o) > 0) {
+			return false
+		}
+	}
+	return true
 }
 
 func (g *group) setOffset(p Partition, o Offset) {

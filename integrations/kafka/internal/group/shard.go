@@ -1,4 +1,4 @@
-// Package group coordinates consumer groups by Kafka's classic protocol, and keeps their offsets.
+// Package group coordinates consumer groups by both of Kafka's protocols, and keeps their offsets.
 //
 // A shard appends each change to its log as it makes it. Its caller must call Settle before it
 // passes any result on, so no client sees a generation or an offset that a takeover could undo.
@@ -23,6 +23,7 @@ const groupKey, offsetKey = "group/", "offset/"
 type Shard struct {
 	client  *btrlog.Client
 	writer  *btrlog.Writer
+	reader  *btrlog.Reader
 	trimmer table.Trimmer
 
 	// mu guards the fields below, and all groups and members. Unexported methods of the three types
@@ -30,6 +31,7 @@ type Shard struct {
 	mu       sync.Mutex
 	table    table.Table // what the log will have once the queue is appended
 	groups   map[string]*group
+	txns     transactions
 	started  bool // see lock
 	bytes    int  // see room.go
 	byTenant map[string]int
@@ -46,7 +48,8 @@ type Shard struct {
 
 // Open reads a log whose writer was just opened. It writes nothing.
 func Open(ctx context.Context, client *btrlog.Client, w *btrlog.Writer, r *btrlog.Reader) (s *Shard, err error) {
-	s = &Shard{client: client, writer: w, groups: map[string]*group{}, byTenant: map[string]int{}}
+	s = &Shard{client: client, writer: w, reader: r, groups: map[string]*group{}, byTenant: map[string]int{}}
+	s.txns = transactions{pending: map[int64]*pending{}, ended: [2]map[int64]int64{{}, {}}}
 	if s.table, err = table.Load(ctx, r); err != nil {
 		return nil, err
 	}
@@ -54,16 +57,25 @@ func Open(ctx context.Context, client *btrlog.Client, w *btrlog.Writer, r *btrlo
 		return nil, fmt.Errorf("log %s was taken over, or trimmed by hand", r.Name())
 	}
 	for key, value := range s.table.Values {
-		if name, ok := strings.CutPrefix(key, groupKey); ok {
-			err = json.Unmarshal(value, s.make(name))
-		} else {
-			err = s.loadOffset(key, value)
-		}
-		if err != nil {
+		if err := s.load(key, value); err != nil {
 			return nil, fmt.Errorf("log %s, entry %q: %w", r.Name(), key, err)
 		}
 	}
 	return s, nil
+}
+
+func (s *Shard) load(key string, value []byte) error {
+	switch {
+	case strings.HasPrefix(key, groupKey):
+		return json.Unmarshal(value, s.make(key[len(groupKey):]))
+	case strings.HasPrefix(key, consumerKey):
+		return s.loadConsumer(key, value)
+	case strings.HasPrefix(key, pendingKey):
+		return s.loadPending(value)
+	case key == markersKey:
+		return json.Unmarshal(value, &s.txns.markers)
+	}
+	return s.loadOffset(key, value)
 }
 
 // lock also starts the groups' clocks at the first use, when the caller is sure to own the shard.
@@ -78,23 +90,41 @@ func (s *Shard) lock() (unlock func()) {
 	return s.mu.Unlock
 }
 
+// Has reports whether a group exists.
+func (s *Shard) Has(name string) bool {
+	defer s.lock()()
+	return s.groups[name] != nil
+}
+
 // make returns a group, which it adds in memory if there is none.
 func (s *Shard) make(name string) *group {
 	if s.groups[name] == nil {
 		s.groups[name] = &group{shard: s, name: name, State: empty, Changed: time.Now().UnixMilli(),
-			offsets: map[Partition]Offset{}, invited: map[string]time.Time{}}
+			offsets: map[Partition]Offset{}, invited: map[string]time.Time{},
+			consumers: map[string]*consumer{}, plan: plan{taken: map[Partition]bool{}}}
 		s.groups[name].recount()
 	}
 	return s.groups[name]
 }
 
 // put applies changes to the table, and queues their records, behind a snapshot if one is due.
-func (s *Shard) put(changes table.Changes) {
+func (s *Shard) put(changes table.Changes) { s.enqueue(table.Encode(changes)...) }
+
+// putAtOnce is like put, for changes that no takeover may divide.
+func (s *Shard) putAtOnce(changes table.Changes) {
+	record, err := table.EncodeOne(changes)
+	if err != nil {
+		panic(err) // a type that JSON lacks
+	}
+	s.enqueue(record)
+}
+
+func (s *Shard) enqueue(records ...[]byte) {
 	snapshot := s.table.Snapshot()
 	if snapshot != nil {
 		s.trimTo = s.table.LSN + 1
 	}
-	for _, record := range append(snapshot, table.Encode(changes)...) {
+	for _, record := range append(snapshot, records...) {
 		_, _ = s.table.Apply(s.table.LSN+1, record) // it has just been encoded
 		s.queue = append(s.queue, record)
 	}

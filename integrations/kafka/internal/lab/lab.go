@@ -84,6 +84,9 @@ advertised.listeners=PLAINTEXT://127.0.0.1:%[3]d
 log.dirs=%[5]s
 offsets.topic.replication.factor=1
 offsets.topic.num.partitions=1
+transaction.state.log.replication.factor=1
+transaction.state.log.min.isr=1
+transaction.state.log.num.partitions=1
 group.initial.rebalance.delay.ms=0
 log.cleaner.dedupe.buffer.size=2097152
 `

@@ -49,13 +49,15 @@ type ahead struct {
 // aheadAt returns batches for a fetch at an offset, or nil if the fetch must read by itself. The
 // caller owns the result, and passes it to serveAhead.
 func (p *Partition) aheadAt(ctx context.Context, offset, end, about int64) (*ahead, error) {
-	if a := p.removeAhead(func(a *ahead) bool { return a.offset == offset }); a != nil {
+	// What has been compacted since may have aborted records, which the state no longer lists.
+	isWanted := func(a *ahead) bool { return a.offset == offset && offset >= p.state.inLog() }
+	if a := p.removeAhead(isWanted); a != nil {
 		a.expiry.Stop()
 		return a, nil
 	}
 	_, at, _ := p.locate(offset)
 	continues := at.lsn != 0 && !at.isCached()
-	if !continues || about < aheadFrom || about > aheadBytes/2 || offset == end || !p.AheadMemory.take() {
+	if !continues || about < aheadFrom || about > aheadBytes/2 || !p.AheadMemory.take() {
 		return nil, nil
 	}
 	a := &ahead{offset: offset}
@@ -77,9 +79,9 @@ func (p *Partition) aheadAt(ctx context.Context, offset, end, about int64) (*ahe
 }
 
 // serveAhead returns as many batches as the fetch takes, and keeps the others.
-func (p *Partition) serveAhead(a *ahead, take func(bytes int) bool) (out []byte) {
+func (p *Partition) serveAhead(a *ahead, end int64, take func(bytes int) bool) (out []byte) {
 	taken := 0
-	for b, rest := batch.Split(a.batches); b != nil && take(len(b)); b, rest = batch.Split(rest) {
+	for b, rest := batch.Split(a.batches); b != nil && b.Base() < end && take(len(b)); b, rest = batch.Split(rest) {
 		taken += len(b)
 		a.offset = b.End()
 	}

@@ -5,8 +5,10 @@ import (
 	"crypto/sha256"
 	"math"
 	"slices"
+	"time"
 
 	"github.com/btrlog/btrlog/integrations/kafka/internal/batch"
+	"github.com/btrlog/btrlog/internal/planted"
 )
 
 // A compaction takes dirty batches, which are those of the closed segments that are still in the
@@ -43,6 +45,7 @@ type compaction struct {
 	expired []grave          // whose tombstones it drops
 	graves  []grave          // those that remain afterwards
 	latest  map[digest]int64 // each key's last offset among the dirty batches that it takes
+	aborts  abortIndex       // among those batches
 	end     int64            // of those batches
 	taken   int64            // their bytes
 }
@@ -84,11 +87,20 @@ func (s *state) dirtyEnd(policy Policy, expiring bool, now int64) int64 {
 
 // compact writes the chunks that change, and then commits a state that names them.
 func (p *Partition) compact(ctx context.Context, policy Policy, now int64) error {
+	began := time.Now()
+	stable := p.Stable() // first, so that the view has all aborts before it
 	c := &compaction{state: p.view(), latest: map[digest]int64{}}
 	c.expired = c.expiredGraves(policy.KeepTombstones, now)
 	c.graves = slices.Clone(c.Graves[len(c.expired):])
 	c.end = c.inLog()
-	upTo := min(c.dirtyEnd(policy, len(c.expired) > 0, now), p.End())
+	upTo := min(c.dirtyEnd(policy, len(c.expired) > 0, now), stable)
+	aborts, err := p.abortsIn(ctx, &c.Transactions, c.end, upTo)
+	if err != nil {
+		return err
+	}
+	if !planted.Has(planted.CompactionKeepsAborted) {
+		c.aborts = indexOf(aborts)
+	}
 	if err := p.findLatest(ctx, c, upTo, policy.MinLag, now); err != nil {
 		return err
 	}
@@ -102,7 +114,7 @@ func (p *Partition) compact(ctx context.Context, policy Policy, now int64) error
 		return err
 	}
 	err = p.walk(ctx, c.inLog(), c.end, math.MaxInt32, func(b batch.Batch) error {
-		b, err := b.Filter(c.survives)
+		b, err := c.filter(b)
 		if err != nil || !c.needs(b) {
 			return err
 		}
@@ -116,6 +128,9 @@ func (p *Partition) compact(ctx context.Context, policy Policy, now int64) error
 	}
 	credit := c.Credit + creditPerByte*c.taken - out.written - read/readsPerCredit
 	return p.change(ctx, func(s *state) {
+		if p.surveyed.Add(verdictPatience).After(began) {
+			return
+		}
 		s.Chunks = out.chunks
 		s.Graves = c.graves
 		s.Credit = min(max(credit, 0), creditPerByte*size(out.chunks))
@@ -132,6 +147,9 @@ func (p *Partition) findLatest(ctx context.Context, c *compaction, upTo, minLag,
 		}
 		c.end = b.End()
 		c.taken += int64(len(b))
+		if b.IsMarker() || c.aborts.has(b) {
+			return nil
+		}
 		return b.Each(func(r batch.Record) error {
 			if r.Key == nil {
 				return nil
@@ -167,6 +185,17 @@ func (c *compaction) buried() int64 {
 	return c.expired[len(c.expired)-1].End
 }
 
+// filter returns what survives of a batch.
+func (c *compaction) filter(b batch.Batch) (batch.Batch, error) {
+	switch {
+	case b.IsMarker():
+		return b, nil
+	case c.aborts.has(b):
+		return b.Filter(func(batch.Record) bool { return false })
+	}
+	return b.Filter(c.survives)
+}
+
 func (c *compaction) survives(r batch.Record) bool {
 	switch {
 	case r.Offset < c.Start:
@@ -180,8 +209,10 @@ func (c *compaction) survives(r batch.Record) bool {
 }
 
 // needs reports whether a filtered batch is stored. The last one is, even without a record, because
-// the chunks must reach up to where the log begins.
-func (c *compaction) needs(b batch.Batch) bool { return !b.Empty() || b.End() == c.end }
+// the chunks must reach up to where the log begins. Markers are needless among committed records.
+func (c *compaction) needs(b batch.Batch) bool {
+	return !b.Empty() && !b.IsMarker() || b.End() == c.end
+}
 
 // mayChange reports whether the compaction can remove a record from the chunk with these offsets.
 func (c *compaction) mayChange(from, end int64) bool {
@@ -199,7 +230,7 @@ func (p *Partition) filterChunks(ctx context.Context, c *compaction, out *snapsh
 		if changed || c.mayChange(from, chunk.End) {
 			read += chunk.Bytes
 			err = walkChunk(ctx, p.chunks, chunk.Object, func(old batch.Batch) error {
-				b, err := old.Filter(c.survives)
+				b, err := c.filter(old)
 				if err == nil && c.needs(b) {
 					kept = append(kept, b)
 				}

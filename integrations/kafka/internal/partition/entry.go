@@ -69,7 +69,7 @@ var scratch = sync.Pool{New: func() any { return new([]byte) }}
 
 // write appends an entry. Only its last record has the new position, so an entry that is cut short
 // moves no offset. Callers have the turn.
-func (p *Partition) write(ctx context.Context, kind byte, body []byte, end int64) (first btrlog.LSN, _ error) {
+func (p *Partition) write(ctx context.Context, kind byte, body, tail []byte, end int64) (first btrlog.LSN, _ error) {
 	if len(body) > maxParts*partBytes {
 		return 0, fmt.Errorf("log %s has too many chunks; spread its keys over more partitions", p.reader.Name())
 	}
@@ -89,6 +89,9 @@ func (p *Partition) write(ctx context.Context, kind byte, body []byte, end int64
 		}
 		part := body[i*partBytes : min(len(body), (i+1)*partBytes)]
 		*buffer = append(h.appendTo((*buffer)[:0]), part...)
+		if i == parts-1 {
+			*buffer = append(*buffer, tail...)
+		}
 		lsn, err := p.writer.AppendAt(ctx, btrlog.Position(position), *buffer)
 		if err != nil {
 			return 0, err

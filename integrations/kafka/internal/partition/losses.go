@@ -39,6 +39,7 @@ func (p *Partition) recoverLoss(ctx context.Context) error {
 	}
 	p.state = state{}
 	p.recent = nil
+	p.savedAborts = 0
 	records := crossing(p.reader).Scan(ctx, p.stateAt, p.last)
 	if err := p.replay(entries(p.stateAt, records)); err != nil {
 		return err
@@ -84,11 +85,12 @@ func (p *Partition) jump(ctx context.Context) error {
 	p.state.End = max(known, p.End()) // a batch that has lost its beginning may have set the position
 	b := batch.Placeholder()
 	b.Place(jumpTarget(p.state.End, time.Now())-1, p.Epoch)
-	first, err := p.write(ctx, kindBatch, b, b.End())
+	first, err := p.write(ctx, kindBatch, b, nil, b.End())
 	if err != nil {
 		return err
 	}
-	p.note(b, first, 0)
+	p.note(b, tail{}, first, 0)
+	p.noteGap(known, b.Base())
 	if err := p.save(ctx, &p.state); err != nil {
 		return err
 	}

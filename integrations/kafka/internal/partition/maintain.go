@@ -30,8 +30,11 @@ func (p *Partition) DeleteBefore(ctx context.Context, offset int64) error {
 
 // Maintain applies a policy, and frees what is no longer needed. Only one call may run at a time.
 func (p *Partition) Maintain(ctx context.Context, policy Policy, now time.Time) (err error) {
+	if _, hasGap := p.Unfinished(); hasGap { // the recovery needs the markers
+		return nil
+	}
 	if policy.Delete {
-		err = p.DeleteBefore(ctx, min(p.view().expired(policy, now.UnixMilli()), p.End()))
+		err = p.DeleteBefore(ctx, min(p.view().expired(policy, now.UnixMilli()), p.Stable()))
 	}
 	if err == nil && policy.Compact {
 		err = p.compact(ctx, policy, now.UnixMilli())

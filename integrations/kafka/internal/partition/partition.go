@@ -24,6 +24,7 @@ import (
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/integrations/kafka/internal/batch"
 	"github.com/btrlog/btrlog/integrations/kafka/internal/table"
+	"github.com/btrlog/btrlog/internal/planted"
 	"github.com/btrlog/btrlog/own"
 )
 
@@ -36,6 +37,8 @@ type Leadership struct {
 	AheadMemory *AheadMemory
 	// Segments returns the topic's present settings.
 	Segments func() Segments
+	// HasTransactions means that the gateways have had some, if only in other partitions.
+	HasTransactions bool
 }
 
 // Partition is safe for concurrent use. It lasts as long as its writer.
@@ -54,6 +57,8 @@ type Partition struct {
 	stateEnd    btrlog.LSN // the last record of the state that begins at stateAt
 	stateLength int        // the bytes of the last state that this Partition has written
 	unsaved     int        // what an open would replay behind that state; see replayBytes
+	surveyed    time.Time  // when a recovery last saw commits that it may take back
+	savedAborts int        // how many of the aborted transactions that state has too
 	changed     bool       // since the last cleanup
 
 	// mu guards the rest, and is never held across I/O. A change of state needs the turn too, so
@@ -63,11 +68,13 @@ type Partition struct {
 	recent  []place // of the last batches
 	hints   []place // where lagging consumers have stopped
 	aheads  []*ahead
+	closing []closing
 	waiters map[chan<- struct{}]struct{}
 
 	skipped [2]int64 // see Skipped; only Open writes it
 
 	failed atomic.Int64 // when a read last failed
+	pages  [3]atomic.Pointer[loadedPage]
 
 	// Only Maintain uses these.
 	unclean bool     // a cleanup is owed
@@ -122,14 +129,15 @@ func (p *Partition) replay(all iter.Seq2[entry, error]) error {
 				return table.Foreign(e.first)
 			}
 			p.stateEnd = e.last
+			p.savedAborts = len(p.state.Transactions.Aborted)
 			continue
 		}
-		b, _ := batch.Split(e.body)
+		b, t := splitEntry(e.body)
 		if b == nil || b.Base() < p.state.End || b.Base() > p.state.End && !lost {
 			return table.Foreign(e.first)
 		}
 		lost = false
-		p.note(b, e.first, 0)
+		p.note(b, t, e.first, 0)
 	}
 	return nil
 }
@@ -175,7 +183,7 @@ type Receipt struct {
 //
 // The batch is durable, and visible to consumers, only once it is committed; call Sync with the
 // receipt's LSN. After an error, this call has added no batch.
-func (p *Partition) Append(ctx context.Context, b batch.Batch) (Receipt, error) {
+func (p *Partition) Append(ctx context.Context, b batch.Batch, ticket Ticket) (Receipt, error) {
 	if err := p.takeTurn(ctx); err != nil {
 		return Receipt{}, err
 	}
@@ -188,27 +196,42 @@ func (p *Partition) Append(ctx context.Context, b batch.Batch) (Receipt, error) 
 		// The first copy may still be in flight, so the caller must wait for all that is.
 		return Receipt{Base: earlier.Base, Time: earlier.Time, LSN: p.last, Repeated: true}, nil
 	}
-	// A new state keeps the next open short. A large one is written less often.
-	if p.unsaved > max(replayBytes, 8*p.stateLength) {
-		if err := p.save(ctx, p.pruned()); err != nil {
-			return Receipt{}, err
-		}
-	}
-	b.Place(p.state.End, p.Epoch)
-	first, err := p.write(ctx, kindBatch, b, b.End())
-	if err != nil {
+	if err := p.state.admitToTransaction(b, ticket); err != nil {
 		return Receipt{}, err
 	}
-	p.note(b, first, time.Now().UnixMilli())
+	if err := p.append(ctx, b, tail{serial: ticket.Serial}); err != nil {
+		return Receipt{}, err
+	}
 	return Receipt{Base: b.Base(), Time: b.MaxTime(), LSN: p.last}, nil
 }
 
+// append queues a batch that has been admitted. Callers have the turn.
+func (p *Partition) append(ctx context.Context, b batch.Batch, t tail) error {
+	// A new state keeps the next open short. A large one is written less often.
+	if p.unsaved > max(replayBytes, 8*p.stateLength) {
+		if err := p.save(ctx, p.pruned()); err != nil {
+			return err
+		}
+	}
+	b.Place(p.state.End, p.Epoch)
+	first, err := p.write(ctx, kindBatch, b, t.encode(b), b.End())
+	if err != nil {
+		return err
+	}
+	p.note(b, t, first, time.Now().UnixMilli())
+	return nil
+}
+
 // note adds a batch that begins at an LSN to the state in memory.
-func (p *Partition) note(b batch.Batch, lsn btrlog.LSN, written int64) {
+func (p *Partition) note(b batch.Batch, t tail, lsn btrlog.LSN, written int64) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.unsaved += len(b) + 1024
 	p.state.add(b, p.Segments(), time.Now().UnixMilli())
+	isSkipped := planted.Has(planted.ReplaySkipsMarkers) && written == 0 && b.IsMarker()
+	if b.InTransaction() && !isSkipped {
+		p.noteTransaction(b, t)
+	}
 	if len(p.recent) == recentBatches {
 		p.recent = slices.Delete(p.recent, 0, recentBatches/4)
 	}
@@ -220,6 +243,7 @@ func (p *Partition) pruned() *state {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.state.forget(time.Now().UnixMilli())
+	p.turnPage()
 	return &p.state
 }
 
@@ -229,12 +253,13 @@ func (p *Partition) save(ctx context.Context, s *state) error {
 	if err != nil {
 		return err
 	}
-	if _, err := p.write(ctx, kindState, body, s.End); err != nil {
+	if _, err := p.write(ctx, kindState, body, nil, s.End); err != nil {
 		return err
 	}
 	p.unsaved = 0
 	p.stateLength = len(body)
 	p.stateEnd = p.last
+	p.savedAborts = len(s.Transactions.Aborted)
 	return nil
 }
 
@@ -248,10 +273,14 @@ func (p *Partition) change(ctx context.Context, edit func(*state)) error {
 	edit(&next)
 	next.Chunks = after(next.Chunks, next.Start)
 	next.Spans = after(next.Spans, next.inLog())
+	if next.inLog() > p.state.inLog() {
+		next.Transactions.dropBefore(next.inLog())
+	}
 	if err := p.save(ctx, &next); err != nil {
 		return err
 	}
 	if err := p.Sync(ctx, p.last); err != nil {
+		p.savedAborts = 0
 		_ = p.writer.Close(ctx) // only the next open can tell which state counts
 		return err
 	}

@@ -208,20 +208,27 @@ func (p *Partition) moveHint(from int64, to place) {
 // Read returns whole batches, from the one that has an offset. It stops before the first for which
 // take returns false. Only deleted and future offsets are out of range; an outage or a loss never
 // is.
-func (p *Partition) Read(ctx context.Context, offset, about int64, take func(bytes int) bool) (out []byte, err error) {
+func (p *Partition) Read(ctx context.Context, offset, about int64, take func(bytes int) bool) ([]byte, error) {
+	return p.read(ctx, offset, p.End(), about, take)
+}
+
+// read returns no batch from the offset end on.
+func (p *Partition) read(ctx context.Context, offset, end, about int64, take func(int) bool) (out []byte, err error) {
 	suspect := time.Now().UnixMilli()-p.failed.Load() < suspectMillis
 	if suspect {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, time.Second)
 		defer cancel()
 	}
-	end := p.End()
-	if offset < p.Start() || offset > end {
+	if offset < p.Start() || offset > p.End() {
 		return nil, kerr.OffsetOutOfRange
+	}
+	if offset >= end {
+		return nil, nil
 	}
 	a, err := p.aheadAt(ctx, offset, end, about)
 	if a != nil {
-		return p.serveAhead(a, take), nil
+		return p.serveAhead(a, end, take), nil
 	}
 	if err == nil {
 		err = p.walkForConsumer(ctx, offset, end, about, func(b batch.Batch) error {
@@ -303,6 +310,7 @@ func (p *Partition) view() *state {
 	defer p.mu.Unlock()
 	s := p.state
 	s.Spans = slices.Clone(s.Spans)
+	s.Transactions.Open = slices.Clone(s.Transactions.Open)
 	s.Producers = nil
 	return &s
 }

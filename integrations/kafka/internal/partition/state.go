@@ -44,7 +44,8 @@ type state struct {
 	Active segment `json:"active,omitzero"`
 	// Credit is how many bytes compaction may spend on work that no setting demands; see
 	// compact.go.
-	Credit int64 `json:"credit,omitempty"`
+	Credit       int64        `json:"credit,omitempty"`
+	Transactions transactions `json:"transactions,omitzero"`
 }
 
 // load reports whether a stored state is usable.
@@ -60,6 +61,7 @@ type span struct {
 	MaxTime int64  `json:"max_time"`
 	Begun   int64  `json:"begun"` // on the gateway's clock
 	Object  string `json:"object,omitempty"`
+	Commit  int64  `json:"commit,omitempty"` // the highest so far, if the span has a marker
 }
 
 func (s *span) absorb(o span) {
@@ -67,6 +69,7 @@ func (s *span) absorb(o span) {
 	s.Bytes += o.Bytes
 	s.Batches += o.Batches
 	s.MaxTime = max(s.MaxTime, o.MaxTime)
+	s.Commit = max(s.Commit, o.Commit)
 }
 
 func spanOf(b batch.Batch, now int64) span {
@@ -99,6 +102,9 @@ type producer struct {
 	Epoch   int16  `json:"epoch"`
 	Seen    int64  `json:"seen"`
 	Batches []sent `json:"batches"`
+	Ended   int64  `json:"ended,omitempty"` // the serial of its last marker
+	// OnlyMarked means that it is known from nothing but markers, so it may have any sequence.
+	OnlyMarked bool `json:"only_marked,omitempty"`
 }
 
 // sent is one of a producer's last batches. A producer numbers its records; Sequence is the first.
@@ -117,7 +123,7 @@ func (s *state) admit(b batch.Batch) (*sent, error) {
 	switch {
 	case id < 0: // it is not idempotent
 		return nil, nil
-	case p == nil:
+	case p == nil || p.OnlyMarked && epoch == p.Epoch:
 		// It goes on from anywhere. Its earlier batches may be in a deleted topic of the same name,
 		// or it was idle and has been dropped.
 		return nil, nil
@@ -178,14 +184,22 @@ func (s *state) addToProducer(b batch.Batch, now int64) {
 		s.Producers = map[int64]*producer{}
 	}
 	p := s.Producers[id]
-	if p == nil || p.Epoch != epoch {
-		p = &producer{Epoch: epoch}
+	if p == nil {
+		p = &producer{Epoch: epoch, OnlyMarked: true}
 		s.Producers[id] = p
 	}
+	if p.Epoch < epoch || p.Epoch > epoch && !b.IsMarker() {
+		p.Epoch = epoch
+		p.Batches = nil
+	}
+	p.Seen = now
+	if b.IsMarker() {
+		return
+	}
+	p.OnlyMarked = false
 	p.Batches = slices.Delete(p.Batches, 0, max(0, len(p.Batches)+1-remembered))
 	latest := sent{Sequence: sequence, Count: int32(b.Offsets()), Base: b.Base(), Time: b.MaxTime()}
 	p.Batches = append(p.Batches, latest)
-	p.Seen = now
 }
 
 // forget drops the producers that were idle for a day, and the longest idle beyond the limit.
@@ -194,6 +208,9 @@ func (s *state) forget(now int64) {
 	for _, id := range slices.SortedFunc(maps.Keys(s.Producers), oldestFirst) {
 		if len(s.Producers) <= maxProducers && now-s.Producers[id].Seen < producerLife.Milliseconds() {
 			return
+		}
+		if s.Transactions.openOf(id) != nil {
+			continue
 		}
 		delete(s.Producers, id)
 		if s.Forgotten == nil {

@@ -12,7 +12,7 @@ import (
 // archivePatience limits the wait for one snapshot. After it, the next snapshot tries again.
 const archivePatience = time.Hour
 
-// Written is a committed snapshot: the LSNs of its first and last record, and its writer.
+// Written is an appended snapshot: the LSNs of its first and last record, and its writer.
 type Written struct {
 	First, Last btrlog.LSN
 	Writer      *btrlog.Writer
@@ -59,9 +59,15 @@ func (t *Trimmer) take() *Written {
 func (s *Written) trim(client *btrlog.Client) error {
 	ctx, cancel := context.WithTimeout(context.Background(), archivePatience)
 	defer cancel()
+	if s.Writer.Committed() < s.Last {
+		if err := s.Writer.Sync(ctx, s.Last); err != nil {
+			return err
+		}
+	}
 	if err := s.Writer.Archive(ctx, s.Last); err != nil {
 		return err
 	}
-	_, err := own.Trim(ctx, own.WithoutWriter(client, s.Writer.Info().Log), s.First, nil)
+	log := s.Writer.Info()
+	_, err := own.Trim(ctx, own.ByID(client, log.Log, log.ID), s.First, nil)
 	return err
 }

@@ -13,7 +13,8 @@ import (
 )
 
 var (
-	only     = flag.String("only", "fsync,bytes,restart,replay,large,cold,files,checkpoint,whole", "the parts to run")
+	only = flag.String("only", "fsync,bytes,restart,replay,large,cold,files,checkpoint,whole,cache,pgbench",
+		"parts to run")
 	nodesDir = flag.String("nodes-dir", "/var/tmp", "`directory` for the nodes and the object store")
 	samples  = flag.Int("samples", 10_000, "fsync: samples for each size and path")
 	maxWAL   = flag.String("max-wal-size", "64MB", "bytes: PostgreSQL's max_wal_size; its default of 1GB takes long")
@@ -69,6 +70,7 @@ func main() {
 	parts := map[string]func(*run){
 		"fsync": fsync, "bytes": walBytes, "restart": restart, "replay": replay,
 		"large": large, "cold": coldRead, "files": manyFiles, "checkpoint": duringCheckpoint, "whole": wholeDirectory,
+		"cache": pageCache, "pgbench": cachedCommits,
 	}
 	var r run
 	for name := range strings.SplitSeq(*only, ",") {

@@ -74,3 +74,11 @@ func restart(r *run) {
 		restarts, len(times), stats.At(times, 0.5))
 	r.atMost("longest transaction in seconds", stats.At(times, 1).Seconds(), 1)
 }
+
+// pgbench returns the transactions a second.
+func (r *run) pgbench(pg *testbed.Postgres, clients, seconds string) (rate float64) {
+	_, result, _ := strings.Cut(pg.Start("pgbench", "-n", "-c", clients, "-T", seconds).Succeed(), "tps = ")
+	_, err := fmt.Sscan(result, &rate)
+	check(r, err)
+	return rate
+}

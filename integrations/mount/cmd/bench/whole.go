@@ -2,7 +2,6 @@ package main
 
 import (
 	"fmt"
-	"strings"
 	"time"
 
 	"github.com/btrlog/btrlog/integrations/mount/internal/testbed"
@@ -62,13 +61,8 @@ func wholeDirectory(r *run) {
 		var rates [2][]float64
 		for i := range 2 * rounds {
 			checkpoint := servers[i%2].Start("psql", "-Xc", "checkpoint")
-			_, result, _ := strings.Cut(servers[i%2].Start("pgbench", "-n", "-c", clients, "-T", "4").Succeed(),
-				"tps = ")
+			rates[i%2] = append(rates[i%2], r.pgbench(servers[i%2], clients, "4"))
 			checkpoint.Succeed()
-			var rate float64
-			_, err := fmt.Sscan(result, &rate)
-			check(r, err)
-			rates[i%2] = append(rates[i%2], rate)
 		}
 		fmt.Printf("pgbench, %s clients: WAL alone %.0f, whole directory %.0f\n", clients, rates[0], rates[1])
 		r.rows.AtLeast("pgbench, whole directory over WAL alone, clients="+clients, stats.Compare(rates[1], rates[0]),

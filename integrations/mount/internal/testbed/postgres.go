@@ -50,6 +50,25 @@ func InitWholePostgres(t T, m *Mount) *Postgres {
 	return initPostgres(&Postgres{m.Path("pg"), TempDir(t), t}, m)
 }
 
+// StartLocalPostgres runs a new server without a mount, in a directory below parent.
+func StartLocalPostgres(t T, parent string, settings ...string) *Postgres {
+	home, err := os.MkdirTemp(parent, "btrlog-postgres-")
+	Check(t, err)
+	t.Cleanup(func() { Check(t, os.RemoveAll(home)) })
+	Check(t, os.Chown(home, Nobody, Nobody))
+	pg := &Postgres{Data: filepath.Join(home, "data"), home: home, t: t}
+	pg.Start("initdb", "--no-sync", "-U", "postgres", "-D", pg.Data).Succeed()
+
+	args := []string{"-D", pg.Data, "-k", home, "-c", "listen_addresses="}
+	for _, s := range settings {
+		args = append(args, "-c", s)
+	}
+	server := pg.Start("postgres", args...)
+	t.Cleanup(func() { Check(t, server.End(syscall.SIGINT)) })
+	pg.AwaitReady()
+	return pg
+}
+
 func initPostgres(pg *Postgres, m *Mount, flags ...string) *Postgres {
 	Check(pg.t, os.Chown(pg.home, Nobody, Nobody))
 	Check(pg.t, os.Chown(m.Dir, Nobody, Nobody))

@@ -41,7 +41,8 @@ func main() {
 	flag.StringVar(&d.patroni, "patroni", "patroni", "the program of Patroni 4")
 	flag.StringVar(&d.etcd, "etcd", "etcd", "the program of etcd")
 	flag.StringVar(&d.kit, "kit", "deploy/patroni/patroni.yml", "Patroni's configuration")
-	flag.BoolVar(&d.all, "all", false, "also try a switchover, a standby cluster and a bootstrap from the log")
+	flag.BoolVar(&d.all, "all", false,
+		"also try a switchover, promotions under a pause, a standby cluster and a bootstrap from the log")
 	flag.IntVar(&d.rounds, "rounds", 0, "number of failovers with random faults, in place of Patroni")
 	flag.Uint64Var(&d.seed, "seed", 1, "seed for the faults of -rounds and their timing")
 	flag.Parse()

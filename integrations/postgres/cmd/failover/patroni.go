@@ -38,7 +38,9 @@ func (d *demo) runPatroni(ctx context.Context) (err error) {
 	if d.all {
 		steps = append(steps,
 			func() error { return c.switchOver(ctx, second, first) },
-			func() error { return c.standbyCluster(ctx, first) },
+			func() error { return c.promoteWithoutTheLog(ctx, first, second) },
+			func() error { return c.promoteByHand(ctx, first, second) },
+			func() error { return c.standbyCluster(ctx, second) },
 			func() error { return c.rebuild(ctx, first.Port) },
 		)
 	}

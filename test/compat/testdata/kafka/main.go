@@ -5,6 +5,8 @@ package main
 import (
 	"bytes"
 	"context"
+	"crypto/tls"
+	"crypto/x509"
 	"fmt"
 	"log"
 	"os"
@@ -17,7 +19,8 @@ const topic = "table"
 
 func main() {
 	ctx := context.Background()
-	client, err := kgo.NewClient(kgo.SeedBrokers(os.Getenv("BROKER")), kgo.DefaultProduceTopic(topic))
+	client, err := kgo.NewClient(kgo.SeedBrokers(os.Getenv("BROKER")), kgo.DefaultProduceTopic(topic),
+		kgo.DialTLSConfig(credentials()))
 	must(err)
 	if os.Args[1] == "read" {
 		read(ctx, client)
@@ -37,12 +40,28 @@ func main() {
 	}
 }
 
+// credentials returns the certificate in $BTRLOG_CREDENTIALS, or nil for plain text.
+func credentials() *tls.Config {
+	dir := os.Getenv("BTRLOG_CREDENTIALS")
+	if dir == "" {
+		return nil
+	}
+	own, err := tls.LoadX509KeyPair(dir+"/tls.crt", dir+"/tls.key")
+	must(err)
+	authority, err := os.ReadFile(dir + "/ca.crt")
+	must(err)
+	roots := x509.NewCertPool()
+	roots.AppendCertsFromPEM(authority)
+	return &tls.Config{Certificates: []tls.Certificate{own}, RootCAs: roots}
+}
+
 func create(ctx context.Context, client *kgo.Client) {
 	t := kmsg.NewCreateTopicsRequestTopic()
 	t.Topic, t.NumPartitions, t.ReplicationFactor = topic, 1, -1
 	t.Configs = []kmsg.CreateTopicsRequestTopicConfig{
 		{Name: "cleanup.policy", Value: kmsg.StringPtr("compact")},
 		{Name: "min.cleanable.dirty.ratio", Value: kmsg.StringPtr("0")},
+		{Name: "max.compaction.lag.ms", Value: kmsg.StringPtr("1")}, // or the active segment is spared
 	}
 	request := kmsg.NewPtrCreateTopicsRequest()
 	request.Topics = append(request.Topics, t)

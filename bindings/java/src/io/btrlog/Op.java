@@ -33,4 +33,5 @@ enum Op {
   DELETE_HELD,
   ARCHIVED,
   ARCHIVE,
+  CLUSTER_TIME,
 }

@@ -42,6 +42,16 @@ public final class WriterOptions {
     return set("no_appends", Boolean.toString(value));
   }
 
+  /** The id from the log's info. It protects a new log of the same name. */
+  public WriterOptions logId(String value) {
+    return set("log_id", value);
+  }
+
+  /** With the id, the epoch of this program's last writer. It fails if another has come since. */
+  public WriterOptions resumes(long value) {
+    return set("resumes", Long.toUnsignedString(value));
+  }
+
   /** Instead of the client's kind. */
   public WriterOptions kind(String value) {
     return set("kind", value);

@@ -1,0 +1,118 @@
+package cli
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"io/fs"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"syscall"
+
+	"github.com/spf13/cobra"
+
+	"github.com/btrlog/btrlog/internal/base/input"
+)
+
+// This file changes single keys of the configuration file, and keeps all its other lines.
+
+// configToEdit reads the file that the command would read. If there is none, the result is empty,
+// and has the path at which to make it.
+func configToEdit(cmd *cobra.Command) (*config, error) {
+	path, _ := configPath(cmd.Flag(ConfigName).Value.String())
+	if path == "" {
+		dir, err := os.UserConfigDir()
+		if err != nil {
+			return nil, Usagef("there is no place for a configuration file (%w); name one with --config", err)
+		}
+		path = filepath.Join(dir, "btrlog", "btrlog.conf")
+	}
+	_, err := os.Stat(path)
+	if errors.Is(err, fs.ErrNotExist) {
+		return &config{path: path}, nil
+	}
+	return configOf(cmd)
+}
+
+// edited returns the file's text with new values for some keys. An empty value removes its key.
+func (c *config) edited(values map[string]string) (string, error) {
+	text, err := input.Text([]byte(c.raw))
+	if err != nil || string(text) != c.raw {
+		// A conversion would change which reading of a path is in use; see paths.go.
+		return "", fmt.Errorf("%s is not plain UTF-8 with Unix line ends; change it in an editor", c.path)
+	}
+	lines := slices.Collect(strings.Lines(c.raw))
+	if c.raw != "" && !strings.HasSuffix(c.raw, "\n") {
+		lines[len(lines)-1] += "\n"
+	}
+	for _, key := range slices.Sorted(maps.Keys(values)) {
+		e, found := c.entries[key]
+		switch {
+		case !found:
+			lines = append(lines, lineOf(key, values[key]))
+		case e.value != values[key]:
+			lines[e.line-1] = lineOf(key, values[key])
+		}
+	}
+	return strings.Join(lines, ""), nil
+}
+
+func lineOf(key, value string) string {
+	if value == "" {
+		return ""
+	}
+	if strings.ContainsAny(value, `#;"' `) || Printable(value) != value {
+		value = strconv.Quote(value)
+	}
+	return key + " = " + value + "\n"
+}
+
+// save replaces the file in one step, so that no command and no node ever reads half of it.
+func (c *config) save(values map[string]string) error {
+	text, err := c.edited(values)
+	if err != nil {
+		return err
+	}
+	err = replaceFile(c.path, text)
+	if err != nil {
+		return Hint(fmt.Errorf("cannot change %s: %w", c.path, err), "name a file of your own with --config")
+	}
+	return nil
+}
+
+func replaceFile(path, text string) error {
+	target, _ := filepath.EvalSymlinks(path) // it fails for a new file
+	path = cmp.Or(target, path)
+	old, err := os.Stat(path)
+	if err == nil && !old.Mode().IsRegular() {
+		return errors.New("it is not a regular file")
+	}
+	err = os.MkdirAll(filepath.Dir(path), 0o700)
+	if err != nil {
+		return err
+	}
+	draft, err := os.CreateTemp(filepath.Dir(path), ".btrlog-*.conf")
+	if err != nil {
+		return err
+	}
+	defer func() { _ = os.Remove(draft.Name()) }() // it is gone after the rename
+	_, err = draft.WriteString(text)
+	err = errors.Join(err, keepAccess(draft, old), draft.Sync(), draft.Close())
+	if err != nil {
+		return err
+	}
+	return os.Rename(draft.Name(), path)
+}
+
+// keepAccess gives a draft the owner and the mode of the old file, which a service may read.
+func keepAccess(draft *os.File, old fs.FileInfo) error {
+	if old == nil {
+		return nil
+	}
+	owner := old.Sys().(*syscall.Stat_t)
+	return errors.Join(draft.Chown(int(owner.Uid), int(owner.Gid)), draft.Chmod(old.Mode().Perm()))
+}

@@ -1,0 +1,50 @@
+// Package commands joins the groups of commands, for the program and for the tests that run it in
+// their own process.
+package commands
+
+import (
+	"slices"
+
+	"github.com/spf13/cobra"
+
+	"github.com/btrlog/btrlog/cmd/btrlog/internal/accesscmd"
+	"github.com/btrlog/btrlog/cmd/btrlog/internal/archivecmd"
+	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
+	"github.com/btrlog/btrlog/cmd/btrlog/internal/clustercmd"
+	"github.com/btrlog/btrlog/cmd/btrlog/internal/csicmd"
+	"github.com/btrlog/btrlog/cmd/btrlog/internal/kafkacmd"
+	"github.com/btrlog/btrlog/cmd/btrlog/internal/logcmd"
+	"github.com/btrlog/btrlog/cmd/btrlog/internal/lstcmd"
+	"github.com/btrlog/btrlog/cmd/btrlog/internal/mirrorcmd"
+	"github.com/btrlog/btrlog/cmd/btrlog/internal/mountcmd"
+	"github.com/btrlog/btrlog/cmd/btrlog/internal/nodecmd"
+	"github.com/btrlog/btrlog/cmd/btrlog/internal/pgcmd"
+	"github.com/btrlog/btrlog/cmd/btrlog/internal/simcmd"
+	"github.com/btrlog/btrlog/cmd/btrlog/internal/sqlitecmd"
+	"github.com/btrlog/btrlog/cmd/btrlog/internal/streamcmd"
+	"github.com/btrlog/btrlog/cmd/btrlog/internal/watchcmd"
+)
+
+func init() { cli.NewTree = Tree }
+
+// Tree returns the tree of all commands.
+func Tree() *cobra.Command {
+	root := cli.BareRoot()
+	formats := slices.Concat(mountcmd.Formats(), pgcmd.Formats(), kafkacmd.Formats(), streamcmd.Formats())
+	cli.Grouped(root, "Getting started", nodecmd.DevCommand(kafkacmd.Dev), logcmd.Command(formats),
+		pgcmd.Command(), sqlitecmd.Command(), mountcmd.Command(), kafkacmd.Command())
+	cli.Grouped(root, "Run and monitor a cluster", nodecmd.Command(), clustercmd.Command(), clustercmd.NodesCommand(),
+		archivecmd.Command(formats), mirrorcmd.Command(formats), csicmd.Command(), cli.ConfigCommand(),
+		cli.ContextCommand())
+	cli.Grouped(root, "Find a fault", watchcmd.DoctorCommand(), watchcmd.DebugCommand())
+	cli.Grouped(root, "Watch a cluster", watchcmd.DashboardCommand(), watchcmd.TopCommand(), watchcmd.EventsCommand())
+	cli.Grouped(root, "Control access", accesscmd.CertCommand(), accesscmd.TokenCommand(), accesscmd.TenantCommand(),
+		accesscmd.AuditCommand())
+	cli.Grouped(root, "Order, export and prove", streamcmd.Commands()...)
+	cli.Grouped(root, "Encrypt records", logcmd.KeyCommand())
+	cli.Grouped(root, "Inspect, estimate and test", lstcmd.Command(), archivecmd.CostCommand(), simcmd.Command())
+	cli.Grouped(root, "About this program", cli.VersionCommand(), cli.CompletionCommand())
+	root.SetHelpCommandGroupID("About this program")
+	cli.ReadAllAsTyped(root)
+	return root
+}

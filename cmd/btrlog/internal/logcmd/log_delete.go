@@ -1,0 +1,130 @@
+package logcmd
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
+	"github.com/btrlog/btrlog/own"
+)
+
+const deleteLong = `Permanently delete a log and all its records. The command first fences the log's writer,
+so no further appends are acknowledged. The nodes delete the archived objects in the
+background. You can then reuse the name for a new, unrelated log. The objects beside the
+log go too, such as base backups and checkpoints, but its proofs stay.
+
+The command refuses a log that has a hold, and a mirror's copy. On Linux, it also refuses a
+mount while a fork shares its checkpoints, if the credentials may read those. A refusal
+leaves the writer running.
+
+Deletion cannot be undone, so the command requires --yes. If it fails or is killed, the log
+is either whole or deleted. The nodes remove any objects that it has left.`
+
+func logDelete(c *cli.Connection, formats []own.Format) *cobra.Command {
+	var sure, despiteBoth, dryRun bool
+	var despite cli.Despite
+	cmd := &cobra.Command{
+		Use:   "delete NAME",
+		Short: "Permanently delete a log and all its records",
+		Long:  deleteLong,
+		Example: `  btrlog log delete --dry-run orders
+  btrlog log delete --yes orders`,
+		Args: cli.OneArg("the log's name"), ValidArgsFunction: c.CompleteName,
+	}
+	cmd.Flags().BoolVar(&sure, "yes", false, "confirm the deletion; required")
+	despite.Flag(cmd, "lift a `check`: holds deletes a log that has holds, and role a mirror's copy", "holds", "role")
+	cmd.Flags().BoolVar(&despiteBoth, "despite-holds", false, "lift both checks, like --despite holds,role")
+	cli.DryRunFlag(cmd, &dryRun)
+
+	run := c.With(func(ctx context.Context, cmd *cobra.Command, client *btrlog.Client, args []string) error {
+		log, err := cli.InfoFor(ctx, client, "delete", args[0])
+		if err != nil {
+			return err
+		}
+		terms := btrlog.Terms{DryRun: dryRun, Despite: despite.Lifted}
+		if despiteBoth {
+			terms.Despite = btrlog.DespiteHolds | btrlog.DespiteRole
+		}
+		return withOverride(deleteLog(ctx, cmd.OutOrStdout(), client, log, terms, formats))
+	})
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		if !sure && !dryRun {
+			return cli.Usagef(
+				"log %q was not deleted: %sthis cannot be undone; to confirm, repeat the command with --yes",
+				args[0], goesWith(c, cmd, args[0]))
+		}
+		return run(cmd, args)
+	}
+	return cmd
+}
+
+// withOverride names the flag that lifts the check which has refused a deletion.
+func withOverride(err error) error {
+	switch {
+	case errors.Is(err, btrlog.ErrHeld):
+		return cli.Hint(err, cli.Advice(err)+"; --despite holds deletes the log anyway")
+	case errors.Is(err, btrlog.ErrReadOnly):
+		return cli.Hint(err, "--despite role deletes it anyway, but this cluster can then never take a copy of that "+
+			"log again")
+	}
+	return err
+}
+
+// deleteLog deletes a log with its objects, and reports that.
+func deleteLog(
+	ctx context.Context, w io.Writer, client *btrlog.Client, log btrlog.LogInfo, t btrlog.Terms, formats []own.Format,
+) error {
+	remains, err := own.DeleteLog(ctx, client, log, t, formats...)
+	if err != nil {
+		return err
+	}
+
+	notes := remains.Spared
+	mayRead := client.CheckRights(ctx, log.Name, btrlog.RightRead) == nil
+	if t.DryRun {
+		objects := cli.Plural(remains.Objects, "object") + " beside it (" + cli.HumanBytes(remains.Bytes) + ")"
+		if !mayRead {
+			objects = "any objects beside it"
+			notes = nil
+		}
+		err = cli.Forecast(w, "delete log %s (id %v, kind %v) with %s, and %s", log.Name, log.ID, log.Mark,
+			describeRecords(ctx, client, log), objects)
+	} else {
+		_, err = fmt.Fprintf(w, "deleted log %s\n", log.Name)
+	}
+	if holds := log.HoldsThrough(btrlog.BeyondEnd); len(holds) > 0 {
+		notes = append(notes, "that overrules these holds: "+strings.Join(holds, ", "))
+	}
+	if !mayRead && log.Mark.Kind == "mount" {
+		notes = append(notes, "these credentials may not look for forks; any fork keeps the chunks it shares")
+	}
+	for _, note := range notes {
+		_, failed := fmt.Fprintln(w, cli.Printable(note))
+		err = errors.Join(err, failed)
+	}
+	return err
+}
+
+// describeRecords also works for a caller that may not read, and while the nodes are down.
+func describeRecords(ctx context.Context, client *btrlog.Client, log btrlog.LogInfo) string {
+	ctx, cancel := context.WithTimeout(ctx, cli.ReplyTimeout)
+	defer cancel()
+	var tail btrlog.LSN
+	reader, err := client.OpenReader(ctx, log.Name)
+	if err == nil {
+		tail, err = reader.Tail(ctx)
+	}
+	switch {
+	case err != nil:
+		return "all its records"
+	case tail < log.TrimBefore:
+		return "no records"
+	}
+	return cli.LSNRange(log.TrimBefore, tail)
+}

@@ -1,0 +1,78 @@
+package logcmd
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"strings"
+	"time"
+
+	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
+	"github.com/btrlog/btrlog/internal/archive"
+	"github.com/btrlog/btrlog/internal/base/input"
+	"github.com/btrlog/btrlog/internal/protocol"
+)
+
+func describeLimits(o btrlog.LogOptions) string {
+	return fmt.Sprintf("%s, %s; flush age %s",
+		cli.OrElse(o.RetainAge > 0, o.RetainAge.String(), "any age"),
+		cli.OrElse(o.RetainBytes > 0, input.FormatSize(o.RetainBytes), "any size"),
+		cli.OrElse(o.FlushAge > 0, o.FlushAge.String(), "never"))
+}
+
+// forecastOptions prints the dry run of 'log set'. The log has the options that it would get.
+func forecastOptions(
+	ctx context.Context, w io.Writer, client *btrlog.Client, log btrlog.LogInfo, viaSecureNodes bool,
+) error {
+	if log.Resizing != nil {
+		if err := cli.Forecast(w, "move log %s to %d nodes", log.Name, log.Resizing.Replicas); err != nil {
+			return err
+		}
+	}
+	if err := cli.Forecast(w, "let log %s retain %s", log.Name, describeLimits(log.Options)); err != nil {
+		return err
+	}
+	kept, err := firstRetained(ctx, client, log, viaSecureNodes)
+	if err != nil {
+		return err
+	}
+	if kept <= log.TrimBefore {
+		return cli.Forecast(w, "lose no record to retention yet")
+	}
+	return cli.Forecast(w, "lose %s to retention", cli.LSNRange(log.TrimBefore, kept-1))
+}
+
+// firstRetained applies a log's limits to its archive, by this machine's clock. The nodes also
+// wait until they have seen a record for the whole age.
+func firstRetained(
+	ctx context.Context, client *btrlog.Client, log btrlog.LogInfo, viaSecureNodes bool,
+) (btrlog.LSN, error) {
+	o := log.Options
+	if o.RetainAge == 0 && o.RetainBytes == 0 || log.Role != btrlog.Writable {
+		return log.TrimBefore, nil
+	}
+	limits := archive.Retention{Bytes: o.RetainBytes}
+	for _, lost := range log.Lost {
+		limits.Lost = append(limits.Lost, protocol.Lost{From: protocol.LSN(lost.From), To: protocol.LSN(lost.To)})
+	}
+	if o.RetainAge > 0 {
+		limits.Now = time.Now()
+		limits.Before = limits.Now.Add(-o.RetainAge)
+		limits.Aged = func(archived protocol.LSN) protocol.LSN { return archived }
+	}
+	store, root := client.ObjectStore()
+	if viaSecureNodes { // a tenant sees only its own part of a pack
+		store = archive.Views(store, root, protocol.LogID(log.ID))
+	}
+	a, err := archive.New(store, archive.Options{Root: strings.TrimSuffix(root, "/")})
+	if err != nil {
+		return 0, err
+	}
+	point, err := a.Expired(ctx, protocol.LogID(log.ID), protocol.LSN(log.TrimBefore), limits)
+	kept := btrlog.LSN(point)
+	for _, h := range log.Holds {
+		kept = min(kept, h.From)
+	}
+	return kept, err
+}

@@ -1,0 +1,68 @@
+package logcmd
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+
+	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
+)
+
+// recoveryPlan is what 'log recover --dry-run --json' prints.
+type recoveryPlan struct {
+	Log     string            `json:"log"`
+	Replace map[string]string `json:"replace"`
+	// Archived is the last record in the bucket. Only a plan that accepts a loss has it.
+	Archived *btrlog.LSN `json:"archived_through,omitempty"`
+	Holds    []string    `json:"holds,omitempty"`
+}
+
+// forecast prints a dry run. Only an open can find out what the nodes still have, so it says what
+// is at stake.
+func (o *recoverFlags) forecast(
+	ctx context.Context, w io.Writer, client *btrlog.Client, log btrlog.LogInfo, options btrlog.WriterOptions,
+) error {
+	if err := client.CheckOpen(ctx, log.Name, options); err != nil {
+		return o.explain(log.Name, err)
+	}
+	plan := recoveryPlan{Log: log.Name, Replace: options.Replace}
+	if o.accept {
+		reader, err := client.OpenArchiveReader(ctx, log.Name)
+		if err != nil {
+			return err
+		}
+		archived, err := reader.Tail(ctx)
+		if err != nil {
+			return err
+		}
+		plan.Archived = &archived
+		plan.Holds = log.HoldsThrough(btrlog.BeyondEnd - 1)
+	}
+	if o.json {
+		return cli.PrintJSON(w, plan)
+	}
+	return cli.Forecast(w, "%s", plan.words())
+}
+
+func (p *recoveryPlan) words() string {
+	var moves []string
+	for old, next := range p.Replace {
+		moves = append(moves, old+"="+next)
+	}
+	slices.Sort(moves)
+	text := "fence log " + p.Log
+	if len(moves) > 0 {
+		text += fmt.Sprintf(", move it (%s)", strings.Join(moves, " "))
+	}
+	if p.Archived == nil {
+		return text + ", and give up no record"
+	}
+	text += fmt.Sprintf(", and give up the records after LSN %d that no node has any more", *p.Archived)
+	if len(p.Holds) > 0 {
+		text += "; these holds would not prevent that: " + strings.Join(p.Holds, ", ")
+	}
+	return text
+}

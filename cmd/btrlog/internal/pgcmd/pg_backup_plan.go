@@ -1,0 +1,49 @@
+//go:build !nopg
+
+package pgcmd
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"strings"
+
+	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
+	"github.com/btrlog/btrlog/integrations/postgres"
+)
+
+// planPGBackup is the dry run of a backup and its cleanup.
+func planPGBackup(
+	ctx context.Context, out io.Writer, client *btrlog.Client, config postgres.BackupConfig, r postgres.Retention,
+) error {
+	plan, err := postgres.PlanBackup(ctx, client, config, r)
+	if err != nil {
+		return err
+	}
+
+	var text strings.Builder
+	if plan.Parent == "" {
+		fmt.Fprintf(&text, "would take a full backup of %s\n", plan.Server)
+	} else {
+		fmt.Fprintf(&text, "would take an incremental backup of %s on %s\n", plan.Server, plan.Parent)
+	}
+	for _, b := range plan.Deleted {
+		fmt.Fprintf(&text, "would delete backup %s\n", b.ID)
+	}
+	if plan.Leftovers > 0 {
+		leftovers := cli.Plural(int64(plan.Leftovers), "discarded backup")
+		fmt.Fprintf(&text, "would delete whatever is left of %s\n", leftovers)
+	}
+	if plan.TrimBefore != 0 {
+		fmt.Fprintf(&text, "would trim the WAL before %v\n", plan.TrimBefore)
+		for _, hold := range plan.Holds {
+			fmt.Fprintf(&text, "the hold %q keeps the log from record %d on\n", hold.Name, hold.From)
+		}
+		text.WriteString("up to 16 MiB of that may stay, and more if it is not archived yet or if a running " +
+			"backup needs it\n")
+	}
+	text.WriteString("nothing was changed\n")
+	_, err = io.WriteString(out, text.String())
+	return err
+}

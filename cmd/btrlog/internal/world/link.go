@@ -1,0 +1,127 @@
+package world
+
+import (
+	"context"
+	"errors"
+	"io"
+	"net/http"
+	"strings"
+
+	"github.com/btrlog/btrlog/objstore"
+	"github.com/btrlog/btrlog/retry"
+)
+
+// link is one process's way to a bucket.
+type link struct {
+	process *process
+	bucket  *bucket
+}
+
+var errOutage = errors.New("the world's store does not answer")
+
+// request carries a request to the bucket and its reply back. Only effect touches the objects.
+func (l *link) request(ctx context.Context, op, key string, size int, effect func() error) error {
+	failure := func(kind, cause error) error {
+		return &objstore.Error{Store: l.String(), Op: op, Key: key, Kind: kind, Err: cause}
+	}
+	if isAuditor(l.process.host.Addr) {
+		return l.witness(ctx, op, key, effect)
+	}
+
+	if err := errors.Join(l.bucket.carry(ctx, size), l.travel(ctx, op, key, false)); err != nil {
+		return failure(objstore.ErrUnavailable, err)
+	}
+	for _, denied := range l.bucket.present().denied {
+		if key == denied && op == "get" {
+			return failure(objstore.ErrDenied, errors.New("403 AccessDenied"))
+		}
+	}
+	result := l.witness(ctx, op, key, effect)
+
+	err := l.travel(ctx, op, key, true)
+	switch {
+	case err == nil:
+		return result
+	case op == "put" || op == "delete":
+		return failure(objstore.ErrUnknown, err)
+	}
+	return failure(objstore.ErrUnavailable, err)
+}
+
+// travel is the way of a request, or with back that of its reply.
+func (l *link) travel(ctx context.Context, op, key string, back bool) error {
+	w, from := l.process.world, l.process.host.Addr
+	if err := retry.Sleep(ctx, w.latency/2); err != nil {
+		return err
+	}
+	for _, s := range l.bucket.present().stalls {
+		if s.machine != from || s.op != op || s.after != back || !strings.HasPrefix(key, s.prefix) {
+			continue
+		}
+		select {
+		case <-s.until:
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
+	if l.bucket.present().down || !w.network.Reaches(from, l.bucket.addr) || l.process.ctx.Err() != nil {
+		return errOutage
+	}
+	return nil
+}
+
+// witness shows a request to the ledger. What a node does for an HTTP request, it does as the proxy
+// of the one process that has no access to the bucket.
+func (l *link) witness(ctx context.Context, op, key string, request func() error) error {
+	w := l.process.world
+	proxied := w.proxied.Load()
+	if proxied == nil || ctx.Value(http.LocalAddrContextKey) == nil {
+		return w.ledger.witness(l.process, l.bucket.region, key, request)
+	}
+	return proxied.moments.Also(l).Around(op, key, func() error {
+		return w.ledger.witness(proxied, l.bucket.region, key, request)
+	})
+}
+
+func (l *link) Put(
+	ctx context.Context, key string, body []byte, metadata map[string]string, cond objstore.Condition,
+) (info objstore.Info, _ error) {
+	err := l.request(ctx, "put", key, len(body), func() (err error) {
+		info, err = l.bucket.objects.Put(ctx, key, body, metadata, cond)
+		return err
+	})
+	return info, err
+}
+
+func (l *link) Get(
+	ctx context.Context, key string, r objstore.Range,
+) (body io.ReadCloser, info objstore.Info, _ error) {
+	err := l.request(ctx, "get", key, 0, func() (err error) {
+		body, info, err = l.bucket.objects.Get(ctx, key, r)
+		return err
+	})
+	return body, info, err
+}
+
+func (l *link) Head(ctx context.Context, key string) (info objstore.Info, _ error) {
+	err := l.request(ctx, "head", key, 0, func() (err error) {
+		info, err = l.bucket.objects.Head(ctx, key)
+		return err
+	})
+	return info, err
+}
+
+func (l *link) List(ctx context.Context, prefix, after string, limit int) (page objstore.Page, _ error) {
+	err := l.request(ctx, "list", prefix, 0, func() (err error) {
+		page, err = l.bucket.objects.List(ctx, prefix, after, limit)
+		return err
+	})
+	return page, err
+}
+
+func (l *link) Delete(ctx context.Context, key string) error {
+	return l.request(ctx, "delete", key, 0, func() error { return l.bucket.objects.Delete(ctx, key) })
+}
+
+func (l *link) String() string { return storeURL(l.bucket.region.name) }
+func (*link) Close() error     { return nil }

@@ -1,0 +1,72 @@
+package kafka
+
+import (
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/btrlog/btrlog/integrations/kafka/internal/access"
+	"github.com/btrlog/btrlog/internal/auth"
+)
+
+// right is what a request needs on a topic, a group or a transactional id. The login must have one
+// of the operations, and the user's ACLs can then still refuse.
+type right struct {
+	ops auth.Ops
+	acl kmsg.ACLOperation
+}
+
+// mayDescribe is enough to see a topic's metadata and settings.
+const mayDescribe = auth.AnyOnLog | auth.Monitor
+
+var (
+	toDescribe       = right{ops: mayDescribe, acl: kmsg.ACLOperationDescribe}
+	toListOffsets    = right{ops: auth.Read | auth.Monitor, acl: kmsg.ACLOperationDescribe}
+	toCheckEpochs    = right{ops: auth.Read, acl: kmsg.ACLOperationDescribe}
+	toListProducers  = right{ops: auth.Read | auth.Monitor, acl: kmsg.ACLOperationRead}
+	toRead           = right{ops: auth.Read, acl: kmsg.ACLOperationRead}
+	toWrite          = right{ops: auth.Append, acl: kmsg.ACLOperationWrite}
+	toCreate         = right{ops: auth.Create, acl: kmsg.ACLOperationCreate}
+	toReshape        = right{ops: auth.Create, acl: kmsg.ACLOperationAlter}
+	toDelete         = right{ops: auth.Delete, acl: kmsg.ACLOperationDelete}
+	toDeleteRecords  = right{ops: auth.Trim, acl: kmsg.ACLOperationDelete}
+	toReadSettings   = right{ops: mayDescribe, acl: kmsg.ACLOperationDescribeConfigs}
+	toChangeSettings = right{ops: auth.Trim, acl: kmsg.ACLOperationAlterConfigs}
+)
+
+func (c *call) mayOnTopic(r right, name string) bool {
+	return c.user.May(r.ops, name) && c.aclsPermit(r, kmsg.ACLResourceTypeTopic, name)
+}
+
+func (c *call) mayOnGroup(r right, name string) bool {
+	return c.user.May(r.ops, name) && c.aclsPermit(r, kmsg.ACLResourceTypeGroup, name)
+}
+
+// mayOnTransactions does not ask for the login's prefix; see namespace.
+func (c *call) mayOnTransactions(r right, id string) bool {
+	return c.has(r.ops) && c.aclsPermit(r, kmsg.ACLResourceTypeTransactionalId, id)
+}
+
+func (c *call) has(ops auth.Ops) bool { return c.user == nil || c.user.Has(ops) }
+
+// aclsPermit exempts an administrator, who could delete them.
+func (c *call) aclsPermit(r right, kind kmsg.ACLResourceType, name string) bool {
+	if c.has(auth.Admin) {
+		return true
+	}
+	act := access.Act{Type: kind, Name: name, Operation: r.acl, From: c.conn.from}
+	if kind == kmsg.ACLResourceTypeTransactionalId {
+		act.Alias = c.namespace() + name
+	}
+	return access.Permits(c.gateway.catalog.View().Restrictions, c.user.Subject, act)
+}
+
+// namespace precedes the login's transactional ids in the coordinator. Many programs make their ids
+// up, so they cannot begin with a tenant's name. A login for all topics sees all ids in this form.
+func (c *call) namespace() string {
+	switch {
+	case c.user == nil || c.user.CoversAll():
+		return ""
+	case c.user.Tenant != "":
+		return c.user.Tenant + "/"
+	}
+	return c.user.Prefix + "*/"
+}

@@ -1,0 +1,153 @@
+package mirror
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/internal/meta"
+	"github.com/btrlog/btrlog/internal/meta/pairs"
+	"github.com/btrlog/btrlog/own"
+)
+
+// link is the way from one cluster to another.
+type link struct {
+	from, to *side
+	memory   *budget // for the objects on their way
+	counters *counters
+}
+
+func openLink(ctx context.Context, from, to *btrlog.Client, formats []own.Format) (*link, error) {
+	l := &link{memory: newBudget(), counters: new(counters)}
+	var err error
+	if l.from, err = openSide(ctx, from, formats); err != nil {
+		return nil, fmt.Errorf("the logs' home: %w", err)
+	}
+	if l.to, err = openSide(ctx, to, formats); err != nil {
+		return nil, fmt.Errorf("the cluster of the copies: %w", err)
+	}
+	if l.from.id == l.to.id {
+		return nil, fmt.Errorf("%w: both sides are the cluster %s; copies need a cluster that began with an empty "+
+			"bucket of its own", btrlog.ErrInvalid, l.from.id)
+	}
+	return l, nil
+}
+
+// view is what the two clusters have under one name.
+type view struct {
+	original, replica meta.Log
+	note              meta.CopyNote // zero unless the replica may follow the original
+	// These are as in pairs.Pair.
+	sourceDeletion, copyDeletion pairs.Deletion
+}
+
+// view reads both sides.
+func (l *link) view(ctx context.Context, name string) (*view, error) {
+	original, err := l.from.load(ctx, name)
+	if err != nil {
+		return nil, err
+	}
+	return l.viewBeside(ctx, name, original)
+}
+
+// viewBeside is view for a caller that has read the source already.
+func (l *link) viewBeside(ctx context.Context, name string, original meta.Log) (_ *view, err error) {
+	v := &view{original: original}
+	if v.replica, err = l.to.load(ctx, name); err != nil {
+		return nil, err
+	}
+	o, r := &v.original.Record, &v.replica.Record
+
+	follows := r.Role.Cluster == l.from.id
+	mayFollow := r.ID != 0 && r.ID == o.ID && o.Role.Kind != meta.Copy
+	if follows || mayFollow {
+		if v.note, err = l.to.loadNote(ctx, r.ID); err != nil {
+			return nil, err
+		}
+	}
+
+	hasTombstone := r.ID == 0 && v.replica.ETag != ""
+	switch {
+	case follows && r.ID != o.ID:
+		v.sourceDeletion, err = l.from.deletionOf(ctx, r.ID)
+	case hasTombstone && o.ID != 0 && o.Role.Kind == meta.Writable:
+		v.copyDeletion, err = l.to.deletionOf(ctx, o.ID)
+	}
+	return v, err
+}
+
+// facts returns a view without the ends of its logs, for pairs.Classify.
+func (l *link) facts(v *view) *pairs.Pair {
+	return &pairs.Pair{
+		Source:         &pairs.Side{Cluster: l.from.id, Log: &v.original.Record},
+		Copy:           pairs.Side{Cluster: l.to.id, Log: &v.replica.Record},
+		Note:           &v.note,
+		SourceDeletion: v.sourceDeletion,
+		CopyDeletion:   v.copyDeletion,
+	}
+}
+
+func (l *link) classify(v *view) pairs.Cause { return pairs.Classify(l.facts(v)) }
+
+// advice says in words what is wrong with a log, and what to do.
+func (l *link) advice(cause pairs.Cause, v *view) string {
+	places := pairs.Places{
+		Source: l.from.home,
+		Target: l.to.home,
+		Home:   v.replica.Record.Role.Home,
+		Kind:   v.original.Record.Mark.Kind,
+	}
+	if cause == pairs.SourceMoved {
+		places.Home = v.original.Record.Role.Home
+	}
+	return cause.Advice(places)
+}
+
+// checkRights returns an error unless the clients have the given rights on a log.
+func (l *link) checkRights(ctx context.Context, name string, atSource, atTarget btrlog.Rights) error {
+	if err := l.from.checkRights(ctx, name, atSource); err != nil {
+		return err
+	}
+	return l.to.checkRights(ctx, name, atTarget)
+}
+
+// stuckBy returns the error for a state in which no records flow.
+func (l *link) stuckBy(cause pairs.Cause, v *view) error {
+	return &stuck{cause: cause, why: l.advice(cause, v)}
+}
+
+// stuck is a state of a log that no retry changes. It needs an operator, or time.
+type stuck struct {
+	cause pairs.Cause // empty for the refusal of a command
+	why   string
+}
+
+func stuckf(format string, args ...any) error { return &stuck{why: fmt.Sprintf(format, args...)} }
+
+func (s *stuck) Error() string { return s.why }
+
+// Unwrap makes the error one of the client's kinds.
+func (s *stuck) Unwrap() error { return btrlog.ErrInvalid }
+
+func isStuck(err error) bool { return errors.As(err, new(*stuck)) }
+
+// causeOf returns the state that an error stands for, or "".
+func causeOf(err error) pairs.Cause {
+	var s *stuck
+	if errors.As(err, &s) {
+		return s.cause
+	}
+	return ""
+}
+
+// errBrokenRule means that this package has a fault. The step that found it has changed nothing.
+var errBrokenRule = errors.New("the mirror has stopped before it would break a rule, which is a fault of BtrLog")
+
+// assert guards a step that cannot be undone. The rules are in docs/INVARIANTS.md.
+func assert(holds bool, rule string, log *meta.LogRecord) error {
+	if holds {
+		return nil
+	}
+	return fmt.Errorf("%w: %s, on log %s with the role %+v", errBrokenRule, rule, log.Name, log.Role)
+}

@@ -1,0 +1,11 @@
+//go:build !btrlog_synctest
+
+package slowlock
+
+import "sync"
+
+// Mutex is a lock that may be held while its holder waits.
+type Mutex = sync.Mutex
+
+// LetsTimePass reports whether a simulated clock goes on during a wait for a Mutex.
+const LetsTimePass = false

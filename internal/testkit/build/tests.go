@@ -1,0 +1,44 @@
+package build
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+)
+
+// Simulated has the tags for a simulated clock. They select the event loop that can use a network
+// in memory, the locks that let time pass, and the planted faults.
+const Simulated = "btrlog_portable,btrlog_synctest,btrlog_mutants"
+
+// RunTestsWith builds the tests of the working directory again with some tags, runs them with this
+// process's arguments, and returns their exit code. A TestMain calls it so that a plain 'go test'
+// works.
+func RunTestsWith(tags string) (code int) {
+	dir, err := os.MkdirTemp("", "btrlog-tests-")
+	if err == nil {
+		defer func() { _ = os.RemoveAll(dir) }() // the result matters more
+		tests := filepath.Join(dir, "tagged.test")
+		err = runAttached("go", "test", "-c", "-vet=off", "-tags", tags, "-o", tests)
+		if err == nil {
+			err = runAttached(tests, os.Args[1:]...)
+		}
+	}
+
+	if failed := (*exec.ExitError)(nil); errors.As(err, &failed) {
+		return failed.ExitCode()
+	}
+	if err != nil {
+		fmt.Fprintln(os.Stderr, err)
+		return 1
+	}
+	return 0
+}
+
+func runAttached(program string, args ...string) error {
+	cmd := exec.Command(program, args...)
+	cmd.Stdout = os.Stdout
+	cmd.Stderr = os.Stderr
+	return cmd.Run()
+}

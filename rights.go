@@ -1,0 +1,37 @@
+package btrlog
+
+import (
+	"context"
+
+	"github.com/btrlog/btrlog/internal/client/conn"
+)
+
+// Rights is a set of the operations that a credential can allow on a log. Combine them with |.
+type Rights uint8
+
+// The rights on a log. docs/SECURITY.md lists what each allows.
+const (
+	RightRead   = Rights(conn.Read)
+	RightAppend = Rights(conn.Append)
+	RightCreate = Rights(conn.Create)
+	RightTrim   = Rights(conn.Trim)
+	RightDelete = Rights(conn.Delete)
+)
+
+// String returns the rights as the flag --ops takes them, such as "append,trim".
+func (r Rights) String() string { return conn.Ops(r).String() }
+
+// CheckRights returns [ErrDenied], and names what is missing, unless the client has all of the
+// rights on the named log, which need not exist. Call it before work that a refusal would leave
+// half done. It changes nothing, and rarely needs a request.
+//
+// It returns nil for a client without credentials or with direct access to the object store. It
+// also does so for a token of another issuer if the nodes run release 0.4.0 or an older one. The
+// nodes still check each request.
+func (c *Client) CheckRights(ctx context.Context, name string, rights Rights) error {
+	c, err := c.Home(ctx, name)
+	if err != nil {
+		return err
+	}
+	return public(c.inner.CheckRights(ctx, name, conn.Ops(rights)))
+}

@@ -1,0 +1,107 @@
+package compat
+
+import (
+	"context"
+	"encoding/json"
+	"slices"
+	"strings"
+	"syscall"
+	"testing"
+
+	"github.com/btrlog/btrlog/internal/testkit/wait"
+	"github.com/btrlog/btrlog/objstore"
+)
+
+// setRole gives a log the role that a killed switch of the last release leaves. It changes no other
+// byte of that release's record.
+func (s *secured) setRole(name string, role map[string]any) {
+	key := "logs/" + name + ".json"
+	body, _, err := objstore.ReadAll(context.Background(), s.store, key, 1<<20)
+	check(s.t, err)
+	var record map[string]json.RawMessage
+	check(s.t, json.Unmarshal(body, &record))
+	record["format"] = json.RawMessage("6")
+	record["role"], err = json.Marshal(role)
+	check(s.t, err)
+	body, err = json.Marshal(record)
+	check(s.t, err)
+	_, err = s.store.Put(context.Background(), key, body, nil, objstore.Always())
+	check(s.t, err)
+}
+
+func (s *secured) clusterID() string {
+	body, _, err := objstore.ReadAll(context.Background(), s.store, "cluster.json", 1<<20)
+	check(s.t, err)
+	var record struct {
+		ID string `json:"cluster_id"`
+	}
+	check(s.t, json.Unmarshal(body, &record))
+	return record.ID
+}
+
+// awaitProtected fails the test if a log is ever in a state that would raise an alert.
+func (s *secured) awaitProtected(names ...string) {
+	wait.Until(s.t, wait.Patience, func() string {
+		res := s.try("", head.btrlog, "mirror status --check "+strings.Join(names, " "))
+		if slices.ContainsFunc([]string{"diverged", "stray", "split"}, func(state string) bool {
+			return strings.Contains(res.stdout, state)
+		}) {
+			s.t.Fatal(res.stdout)
+		}
+		if res.code != 0 {
+			return res.stdout + res.stderr
+		}
+		return ""
+	})
+}
+
+// The nodes stay those of the last release, which must keep the notes of this one's mirror.
+func TestCopiesAndRolesOfTheLastRelease(t *testing.T) {
+	t.Parallel()
+	home, far := newSecured(t), newSecured(t)
+	old := home.old
+	home.serve(old).with(everyRight)
+	far.serve(old).with(everyRight)
+	far.want = home.want
+	towards := func(s *secured) string {
+		return " --to-nodes " + strings.Join(s.nodes.Addresses(), ",") + " --to-credentials " + s.holder(everyRight)
+	}
+	names := []string{"copied", "moved", "sealed", "promoting", "cancelled"}
+	home.create(old, "", names...)
+	home.add(old, 300, names...)
+	run := "mirror run --both-ways --scan-every 1s --takeover-after 1s" + towards(far)
+	mirror := home.start(old.btrlog, run)
+	wait.For(t, "the copies", func() bool {
+		return strings.Count(far.try("", old.btrlog, "mirror status").stdout, "s  -\n") == len(names)
+	})
+	if status := far.run(head.btrlog, "mirror status"); !strings.Contains(status, "upgrade the mirror") {
+		t.Errorf("the last release proves nothing, but the status is\n%s", status)
+	}
+	mirror.stop(syscall.SIGKILL)
+
+	home.run(old.btrlog, "mirror switch moved"+towards(far))
+	home.add(old, 7, "copied", "sealed", "cancelled")
+	for _, name := range []string{"sealed", "promoting", "cancelled"} {
+		home.setRole(name, map[string]any{"kind": "sealed", "term": 1, "cluster": far.clusterID(), "home": "far"})
+	}
+	far.setRole("promoting", map[string]any{"kind": "promoting", "term": 1, "shared": 300, "next": 301})
+
+	home.run(head.btrlog, "mirror switch --cancel cancelled"+towards(far))
+	home.run(head.btrlog, "mirror switch sealed promoting"+towards(far))
+	mirror = home.start(head.btrlog, run)
+	home.add(old, 5, "copied", "cancelled")
+	far.add(old, 5, "moved", "sealed", "promoting")
+	far.awaitProtected("copied", "cancelled")
+	home.awaitProtected("moved", "sealed", "promoting")
+	mirror.stop(syscall.SIGTERM)
+
+	// The last release goes on with what this one has left.
+	notes := len(far.keys("copies/", "note.json"))
+	far.run(old.btrlog, "archive gc --yes --store "+far.nodes.StoreURL())
+	if now := len(far.keys("copies/", "note.json")); notes == 0 || now != notes {
+		t.Errorf("of %d notes, the last release has kept %d", notes, now)
+	}
+	home.run(old.btrlog, "mirror switch copied cancelled"+towards(far))
+	far.readAll(old)
+	far.readAll(head)
+}

@@ -1,0 +1,2 @@
+// Package gate tests each call that destroys data against all that can happen while it runs.
+package gate

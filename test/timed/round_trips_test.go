@@ -1,0 +1,49 @@
+package timed_test
+
+import (
+	"testing"
+
+	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/internal/node"
+	"github.com/btrlog/btrlog/internal/testkit/cluster"
+)
+
+func TestOpensTakeFewSerialRequests(t *testing.T) {
+	cluster.Simulate(t, func(t *testing.T) {
+		c := cluster.NewPlain(t, cluster.OneShard, cluster.Three...)
+		store := &cluster.DistantStore{Store: c.Store}
+		connect := func() *btrlog.Client { return c.Client(func(cfg *btrlog.Config) { cfg.Store = store }) }
+
+		first := connect()
+		store.WantSerial(t, "a create", 4, func() { c.Create(first, "a", btrlog.LogOptions{}) })
+		marking := first.As(btrlog.Mark{Kind: "test"})
+		c.Create(marking, "c", btrlog.LogOptions{}) // it reads the cluster's level, once
+		store.WantSerial(t, "a create with a mark", 4, func() { c.Create(marking, "b", btrlog.LogOptions{}) })
+
+		// The first log of a client also stores the list of its nodes.
+		var w *btrlog.Writer
+		store.WantSerial(t, "a client's very first open", 5, func() { w = c.Writer(first, "a") })
+		store.WantSerial(t, "a log's first open", 4, func() { c.Writer(marking, "b") })
+		cluster.Fill(t, w, 3)
+
+		second := connect()
+		store.WantSerial(t, "a new client's takeover", 4, func() { w = c.Writer(second, "a") })
+		cluster.Fill(t, w, 3)
+		store.WantSerial(t, "a warm client's takeover", 3, func() { w = c.Writer(first, "a") })
+		cluster.Check(t, c.Reader(first, "a"), 1, 6)
+	})
+}
+
+func TestAStartTakesFewSerialRequests(t *testing.T) {
+	cluster.Simulate(t, func(t *testing.T) {
+		c := cluster.NewPlain(t, cluster.OneShard, cluster.Three...)
+		name := cluster.Three[0]
+		c.Stop(name)
+		store := &cluster.DistantStore{Store: c.NodeStore}
+		c.Configure = func(cfg *node.Config) {
+			cluster.OneShard(cfg)
+			cfg.Store = store
+		}
+		store.WantSerial(t, "a restart", 12, func() { c.Start(name) })
+	})
+}
