@@ -36,7 +36,7 @@ PG_BIN ?= $(BTRLOG_PG_BIN)
 export BTRLOG_PG_BIN := $(abspath $(PG_BIN))
 
 # "make help" prints the text behind "##" for the targets in FIRST. "make help-all" prints it for all targets.
-FIRST := build demo test check check-lint world stress bench torture fuzz soak release clean help-all
+FIRST := build demo test check check-all check-lint world stress bench torture fuzz soak release clean help-all
 DESCRIBE := sed -nE 's/^([a-z0-9-]+):.*\#\# (.*)/\1\t\2/p' Makefile | expand -t 24
 .PHONY: help help-all
 help:
@@ -53,13 +53,16 @@ build: ## Build bin/btrlog, one static binary
 	@echo 'compiling; with empty caches it takes minutes'
 	go build -C cmd/btrlog $(LEAN) -o ../../bin/btrlog .
 
-.PHONY: test check
+.PHONY: test check check-all
 test: ## Format, lint, and the tests of the log, the storage engine and the command; a few minutes
 	@.ci/checks quick
 
 BASE ?=
 check: ## Run the stages of CI that your unpushed changes touch; BASE=COMMIT compares with that commit
 	@.ci/checks changed $(BASE)
+
+check-all: ## Run both tiers of CI: the short one of .ci/run, and the long one with its servers; an hour or more
+	@.ci/checks quick short long
 
 # The command's workspace has the main module too, so one "go test" can keep all cores busy with the packages of both.
 # Most cluster tests wait more than they compute, so several run at a time. The slowest packages start first.
@@ -89,14 +92,20 @@ check-fmt:
 
 # The command is a separate module, so that embedding the client pulls in no CLI library or cloud SDK. The client and
 # the storage engine also support macOS and Windows, so vet compiles them and their tests for those systems.
+# The modules that VETTED lacks are vetted by their own stages in the short tier.
+VETTED := cmd/btrlog compress/zstd objstore/s3 objstore/gcs objstore/azure integrations/postgres integrations/kafka \
+	integrations/kafka/test/testdata/clients
 .PHONY: check-vet
 check-vet:
 	@go vet ./...
 	@for system in darwin/arm64 darwin/amd64 windows/amd64; do \
 		GOOS=$${system%/*} GOARCH=$${system#*/} go vet . ./internal/client/... ./test/client ./internal/network/ring ./lst ./lst/vfs; \
 	done
-	@cd cmd/btrlog && go vet $(LEAN) ./...
-	@cd compress/zstd && go vet ./...
+	@for module in $(VETTED); do go vet -C $$module $(LEAN) ./... || exit; done
+
+.PHONY: check-linters
+check-linters: ## Lint and type-check the code in Python, Rust, C, C++, Java and JavaScript; installs the tools
+	@.ci/linters
 
 # The lint reads the whole tree and runs go list, so its result must not come from the test cache.
 .PHONY: check-lint
@@ -311,6 +320,14 @@ check-vulnerabilities: ## Scan the shipped modules with govulncheck; VULNDB=pinn
 check-workflows: ## Check the hosted workflows with actionlint
 	@GOWORK=off go run github.com/rhysd/actionlint/cmd/actionlint@v1.7.12 .github/workflows/*.yml
 
+# These modules have further tests in the long tier, with their servers.
+.PHONY: check-units
+check-units: ## Test the backends, the Kafka gateway, the bindings and the PostgreSQL integration without servers
+	@for backend in s3 gcs azure; do go test -C objstore/$$backend -vet=off $(LEAN) -timeout 300s . || exit; done
+	@go test -C integrations/kafka -vet=off . ./internal/...
+	@go test -C integrations/postgres -vet=off ./internal/login
+	@go test -C bindings -vet=off ./internal/guest
+
 # The Prometheus adapter is a separate module.
 .PHONY: check-prometheus
 check-prometheus: ## Test the Prometheus adapter
@@ -464,10 +481,8 @@ test-terraform: ## Test the gateway with OpenTofu; needs root, and tofu or micro
 # BINDINGS='-v -run SQLite -rounds 20' passes flags. See bindings/README.md.
 BINDINGS ?=
 .PHONY: test-bindings test-sqlite
-test-bindings: ## Lint and test libbtrlog, its five languages and three engines; installs what it needs
-	@.ci/bindings sh -c '$(MAKE) -C bindings -j2 --output-sync lint && \
-		go test -C bindings -vet=off -count=1 -parallel 3 -timeout 30m ./test $(BINDINGS) && \
-		go test -C bindings -vet=off ./internal/guest'
+test-bindings: ## Test libbtrlog, its five languages and three engines; installs what it needs
+	@.ci/bindings go test -C bindings -vet=off -count=1 -parallel 3 -timeout 30m ./test $(BINDINGS)
 test-sqlite: ## SQLite at full length: 240 kills, 100 past states, replicas of a bank, 1,000 open databases; minutes
 	@.ci/bindings go test -C bindings -vet=off -count=1 -parallel 3 -timeout 60m -v ./test \
 		-run 'MatchesALedger|AThousand|EachPastState|ShowABank|WhileItsWriterTrims|OutlastMishaps' \

@@ -1,4 +1,4 @@
-# The stages of .ci/run, for every push to main and every pull request.
+# Both tiers of stages, for every push to main and every pull request.
 name: ci
 
 on:
@@ -17,4 +17,4 @@ jobs:
   checks:
     uses: ./.github/workflows/stages.yml
     with:
-      groups: quick rest
+      groups: quick short long

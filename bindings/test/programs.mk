@@ -8,7 +8,7 @@ CARGO = CARGO_INCREMENTAL=0 BTRLOG_LIB_DIR=$(TREE)/lib CARGO_TARGET_DIR=$(OUT)/c
 COMPILE_CXX = $(CXX) -std=c++17 -Wall -Wextra -Wpedantic -Ic/include -Icpp/include
 VPATH := test/programs bench
 
-.PHONY: programs rust-programs rocksdb-plugin installed musl-guest sqlite-versions lint clippy
+.PHONY: programs rust-programs rocksdb-plugin installed musl-guest sqlite-versions lint
 programs: rust-programs installed rocksdb-plugin musl-guest sqlite-versions $(BIN)/sql_driver $(BIN)/clock.so \
 	$(addprefix $(BIN)/,driver-c driver-cpp guest unload contracts sqlite_host btrlog_sqlite.so rocksdb_host ycsb)
 
@@ -45,9 +45,8 @@ musl-guest: | $(BIN)
 		-o $(BIN)/guest-musl
 
 # SlateDB takes minutes to optimize, so it is not.
-clippy: library
-	@cd rust && RUSTC_WORKSPACE_WRAPPER=$(abspath test/clippy) $(CARGO) build --quiet --locked --lib --examples
-rust-programs: clippy | $(BIN)
+rust-programs: | $(BIN)
+	@cd rust && $(CARGO) build --quiet --locked --lib --examples
 	@cd rust && $(CARGO) build --quiet --locked --release -p btrlog --example driver
 	@cp -f $(OUT)/cargo/release/examples/driver $(BIN)/driver-rust && cp -f $(OUT)/cargo/debug/examples/host $(BIN)/slatedb_host
 
@@ -65,7 +64,7 @@ installed: sqlite | $(BIN)
 	@$(BIN)/jdk/bin/javac -J-XX:TieredStopAtLevel=1 -Xlint:all -Werror -cp $(BIN)/btrlog.jar -d $(BIN) \
 		test/programs/*.java
 
-# TOOLS has ruff, mypy and the jars of Checkstyle. "make check-new-code" in the root lints the Go code.
+# "make check-linters" in the root installs the tools in LINTERS, and "make check-new-code" lints the Go code.
 # tidy FILES,STEPS limits the analyzer's steps in each function. Test programs get few: their checks branch endlessly.
 tidy = clang-tidy --quiet $(1) 2>/dev/null -- -D_GNU_SOURCE -Ic/include -Icpp/include \
 	-Xclang -analyzer-config -Xclang max-nodes=$(2)
@@ -77,11 +76,19 @@ lint-plugin:
 	@$(call tidy,rocksdb/*.cc,20000) -std=c++20
 lint-cpp:
 	@$(call tidy,test/programs/*.cc bench/*.cc,5000) -std=c++17
-lint-rust: clippy
+# All checkouts share what clippy knows of SlateDB's dependencies. Cargo judges our own crates by the times of their
+# files, and so could take another checkout's for these.
+lint-rust: export CARGO_TARGET_DIR = $(LINTERS)/cargo
+lint-rust: library
 	@cd rust && cargo fmt --check
+	@cd rust && cargo clean --quiet --locked -p btrlog-sys -p btrlog -p btrlog-slatedb
+	@cd rust && BTRLOG_LIB_DIR=$(TREE)/lib cargo clippy --quiet --locked --lib --examples -- -D warnings
 lint-python:
-	@$(TOOLS)/bin/ruff check --quiet --no-cache . && $(TOOLS)/bin/ruff format --quiet --no-cache --check python/*/ test
-	@$(TOOLS)/bin/mypy --strict --no-error-summary --cache-dir $(OUT)/mypy python/btrlog python/build_backend
+	@ruff check --quiet --no-cache . && ruff format --quiet --no-cache --check python/*/ test
+	@mypy --strict --no-error-summary --cache-dir $(OUT)/mypy python/btrlog python/build_backend
+lint-java: JDK = $(shell java/find-jdk)
 lint-java:
-	@"$$(java/find-jdk)/bin/java" -XX:TieredStopAtLevel=1 -Dorg.checkstyle.google.severity=error -cp '$(TOOLS)/jars/*' \
+	@'$(JDK)/bin/javac' -J-XX:TieredStopAtLevel=1 --release 22 -Xlint:all -Werror -d $(OUT)/linted-classes \
+		java/src/io/btrlog/*.java test/programs/*.java
+	@'$(JDK)/bin/java' -XX:TieredStopAtLevel=1 -Dorg.checkstyle.google.severity=error -cp '$(LINTERS)/checkstyle/*' \
 		com.puppycrawl.tools.checkstyle.Main -c /google_checks.xml java/src test/programs/*.java

@@ -30,7 +30,7 @@ func TestChangesSelectStages(t *testing.T) {
 	}
 	selects := func(change, base, want, spared string) {
 		t.Helper()
-		chosen, err := touched(t.Context(), code, inGroups(code.stages(), quick, rest), base)
+		chosen, err := touched(t.Context(), code, inGroups(code.stages(), quick, short, long), base)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -23,8 +23,8 @@ const usage = `Usage: .ci/checks COMMAND
 
   list            shows the stages
   run STAGE...    runs these stages, and fails if the machine lacks what one needs
-  quick           runs the stages of "make test"
-  rest            runs the other stages of .ci/run
+  GROUP...        runs the stages of these groups, one group after the other: quick is "make test",
+                  short is the rest of .ci/run, and long is the rest of "make check-all"
   changed [BASE]  runs the stages that the changes since BASE touch; by default, those not yet pushed
   fuzz TIME FILES runs each fuzz target whose file matches a regular expression
   soak            runs fresh seeds and the fuzzers until it is stopped, and keeps what fails
@@ -79,10 +79,10 @@ func execute(ctx context.Context, args []string) error {
 		}
 		r.strict = true
 		return r.runAll(ctx, chosen)
-	case (verb == quick || verb == rest) && len(args) == 0:
-		return r.runAll(ctx, inGroups(stages, verb))
+	case slices.Contains(groups, verb):
+		return r.runGroups(ctx, stages, append([]string{verb}, args...))
 	case verb == "changed" && len(args) <= 1:
-		chosen, err := touched(ctx, t, inGroups(stages, quick, rest), strings.Join(args, ""))
+		chosen, err := touched(ctx, t, inGroups(stages, quick, short, long), strings.Join(args, ""))
 		if err != nil {
 			return err
 		}
@@ -127,6 +127,22 @@ func newRunner() (*runner, error) {
 	return r, nil
 }
 
+// runGroups runs each group to its end before the next begins, also after a failure. So no stage in
+// the background competes with the tests of an earlier group.
+func (r *runner) runGroups(ctx context.Context, table []stage, wanted []string) error {
+	for _, group := range wanted {
+		if !slices.Contains(groups, group) {
+			return errUsage
+		}
+	}
+
+	var failures []error
+	for _, group := range wanted {
+		failures = append(failures, r.runAll(ctx, inGroups(table, group)))
+	}
+	return errors.Join(failures...)
+}
+
 // named returns the stages with the given names, in the order of those names.
 func named(table []stage, wanted []string) ([]stage, error) {
 	var chosen []stage
@@ -140,10 +156,10 @@ func named(table []stage, wanted []string) ([]stage, error) {
 	return chosen, nil
 }
 
-func inGroups(table []stage, groups ...string) []stage {
+func inGroups(table []stage, wanted ...string) []stage {
 	var chosen []stage
 	for _, s := range table {
-		if slices.Contains(groups, s.group) {
+		if slices.Contains(wanted, s.group) {
 			chosen = append(chosen, s)
 		}
 	}

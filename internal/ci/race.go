@@ -75,7 +75,7 @@ func (f shortForm) stage(module string) stage {
 	}
 
 	s := stage{
-		name: "race-" + path.Base(module), group: rest, limit: 15 * time.Minute, lane: paired,
+		name: "race-" + path.Base(module), group: long, limit: 15 * time.Minute, lane: paired,
 		needs:   f.needs,
 		code:    module,
 		paths:   ".ci/race",

@@ -8,7 +8,7 @@ import (
 // stage is one check of the project.
 type stage struct {
 	name string
-	// group says who runs it: quick, rest or nightly.
+	// group says who runs it: quick, short, long or nightly.
 	group string
 	needs []need
 	// code has the directories whose Go packages the stage tests, separated by spaces. Each ends
@@ -36,11 +36,16 @@ const (
 	background
 )
 
+// The groups quick and short make up the short tier. It decides whether a change may land, so it
+// holds what is fast and depends little on the machine and on other people's programs.
 const (
 	quick   = "quick"   // make test
-	rest    = "rest"    // .ci/run, after make test
+	short   = "short"   // .ci/run, after make test
+	long    = "long"    // make check-all, after the short tier
 	nightly = "nightly" // only the hosted workflow of that name
 )
+
+var groups = []string{quick, short, long, nightly}
 
 // lowest precedes a command in the background, so that it takes only CPU time that is left over.
 const lowest = ".ci/idle "
@@ -56,8 +61,11 @@ var kafkaTools = []need{namespaces, ip, maven, python, program("kcat", "kcat"),
 	program("javac", "default-jdk-headless"), node}
 
 var bindingTools = []need{ip, maven, python, sqlite, rocksDB, program("g++", "g++"), program("cmake", "cmake"),
-	program("pkg-config", "pkg-config"), program("clang-tidy", "clang-tidy"), program("musl-gcc", "musl-tools"),
-	program("sqlite3", "sqlite3"), program("db_bench", "rocksdb-tools"), node, userMounts}
+	program("pkg-config", "pkg-config"), program("musl-gcc", "musl-tools"), program("sqlite3", "sqlite3"),
+	program("db_bench", "rocksdb-tools"), node, userMounts}
+
+var linterTools = []need{maven, python, node, sqlite, rocksDB, program("g++", "g++"),
+	program("clang-tidy", "clang-tidy")}
 
 var regionTools = []need{root, namespaces, fuse, tun, ip, postgres, sqlite, program("sqlite3", "sqlite3")}
 
@@ -84,107 +92,165 @@ var declared = []stage{
 	},
 
 	{
-		name: "sim", group: rest, limit: 30 * time.Minute, lane: background,
+		name: "sim", group: short, limit: 30 * time.Minute, lane: background,
 		code:    "internal/sim",
 		paths:   "*mutants_test.go",
 		command: lowest + "make check-sim",
 	},
 	{
-		name: "sequential", group: rest, limit: 30 * time.Minute, lane: background,
+		name: "sequential", group: short, limit: 30 * time.Minute, lane: background,
 		code:    "lst",
 		command: lowest + "make check-sequential",
 	},
 	{
-		// The script lowers the priority of its compilers, but not that of its nodes.
-		name: "install", group: rest, limit: 30 * time.Minute, lane: background,
-		paths:   "*go.mod *go.sum .ci/install .ci/pin",
-		command: "make test-install",
-	},
-	{
-		name: "tags", group: rest, limit: 5 * time.Minute, lane: background,
-		paths:   "*go.mod .ci/tag .ci/try-tags .ci/pin",
-		command: lowest + ".ci/try-tags",
-	},
-	{
-		name: "vet", group: rest, limit: 20 * time.Minute, lane: background,
-		code:    product,
+		name: "vet", group: short, limit: 20 * time.Minute, lane: background,
+		code:    product + " objstore/s3 objstore/gcs objstore/azure integrations/postgres integrations/kafka",
 		command: lowest + "make check-vet",
 	},
 	{
-		name: "new-code", group: rest, limit: 30 * time.Minute, lane: background,
+		name: "new-code", group: short, limit: 30 * time.Minute, lane: background,
 		needs:   []need{history},
 		paths:   "*.go .ci/lint-new .ci/golangci.yml",
 		command: lowest + "make check-new-code",
 	},
 	{
-		name: "workflows", group: rest, limit: 20 * time.Minute, lane: background,
+		name: "linters", group: short, limit: 30 * time.Minute, lane: background,
+		needs:   linterTools,
+		paths:   "bindings *.py *.java integrations/kafka/test/testdata .ci/linters .ci/toolchains .ci/jars",
+		command: lowest + "make check-linters",
+	},
+	{
+		name: "workflows", group: short, limit: 20 * time.Minute, lane: background,
 		paths:   ".github",
 		command: lowest + "make check-workflows",
 	},
-	{
-		// A new report can fail this stage without any change to the code.
-		name: "vulns", group: rest, limit: 30 * time.Minute, lane: background,
-		paths:   "*go.mod *go.sum internal/lint/vulnerabilities",
-		command: lowest + "make check-vulnerabilities",
-	},
 
 	{
-		name: "race", group: rest, limit: 50 * time.Minute,
-		code:    ".",
-		command: "make --keep-going check-race check-secure check-portable",
+		name: "demo", group: short, limit: 10 * time.Minute,
+		code:    "demo cmd/btrlog",
+		command: "make demo",
 	},
 	{
-		name: "upgrade", group: rest, limit: 15 * time.Minute,
+		name: "demo-pg", group: short, limit: 15 * time.Minute,
+		needs:   []need{postgres},
+		code:    "integrations/postgres cmd/btrlog/internal/pgcmd",
+		command: "make demo-pg DEMO_PG='-rounds 2'",
+	},
+	{
+		name: "upgrade", group: short, limit: 15 * time.Minute,
 		needs:   []need{history},
 		code:    "cmd/btrlog test/upgrade",
 		paths:   ".ci/releases .ci/build-release",
 		command: "make test-upgrade",
 	},
 	{
-		name: "compat", group: rest, limit: 30 * time.Minute,
+		name: "compat", group: short, limit: 30 * time.Minute,
 		needs:   []need{history, postgres},
 		code:    "cmd/btrlog test/compat",
 		paths:   "integrations bindings .ci/compat .ci/releases .ci/build-release",
 		command: ".ci/compat",
 	},
 	{
+		name: "streams", group: short, limit: 20 * time.Minute,
+		code:    "integrations/streams cmd/btrlog/internal/streamcmd",
+		paths:   "docs/STREAMS.md .ci/streams",
+		command: "make test-streams",
+	},
+	{
+		name: "bench", group: short, limit: 30 * time.Minute, lane: paired,
+		code:    "bench bench/peerlogs",
+		command: "make check-bench",
+	},
+	{
+		name: "units", group: short, limit: 20 * time.Minute, lane: paired,
+		code:    "objstore/s3 objstore/gcs objstore/azure integrations/kafka integrations/postgres bindings",
+		command: "make check-units",
+	},
+	{
+		name: "prometheus", group: short, limit: 10 * time.Minute, lane: paired,
+		code:    "integrations/prometheus",
+		command: "make check-prometheus",
+	},
+	{
+		name: "raft", group: short, limit: 15 * time.Minute, lane: paired,
+		code:    "integrations/raft integrations/raft/migrate",
+		command: "make check-raft",
+	},
+	{
+		name: "pebble", group: short, limit: 15 * time.Minute, lane: paired,
+		code:    "integrations/pebble",
+		command: "make check-pebble",
+	},
+	{
+		name: "mount-records", group: short, limit: 10 * time.Minute, lane: paired,
+		code:    "integrations/mount",
+		command: "make check-mount",
+	},
+	{
+		name: "volumes", group: short, limit: 15 * time.Minute, lane: paired,
+		needs:   []need{root, fuse, namespaces},
+		code:    "integrations/csi cmd/btrlog/internal/csicmd",
+		command: "make test-volumes",
+	},
+	{
+		name: "release", group: short, limit: 25 * time.Minute, lane: paired,
+		code:    "deploy/release",
+		paths:   "deploy bindings/Makefile",
+		command: "make check-release",
+	},
+	{
+		// Only the tests of the tool itself. "make powercut" needs qemu.
+		name: "torture", group: short, limit: 15 * time.Minute, lane: paired,
+		code:    "torture",
+		command: "make check-torture",
+	},
+	{
+		name: "powercut", group: short, limit: 10 * time.Minute, lane: paired,
+		code:    "powercut",
+		command: "make check-powercut",
+	},
+
+	{
+		// The script lowers the priority of its compilers, but not that of its nodes.
+		name: "install", group: long, limit: 30 * time.Minute, lane: background,
+		paths:   "*go.mod *go.sum .ci/install .ci/pin",
+		command: "make test-install",
+	},
+	{
+		name: "tags", group: long, limit: 5 * time.Minute, lane: background,
+		paths:   "*go.mod .ci/tag .ci/try-tags .ci/pin",
+		command: lowest + ".ci/try-tags",
+	},
+	{
+		// A new report can fail this stage without any change to the code.
+		name: "vulns", group: long, limit: 30 * time.Minute, lane: background,
+		paths:   "*go.mod *go.sum internal/lint/vulnerabilities",
+		command: lowest + "make check-vulnerabilities",
+	},
+
+	{
+		name: "race", group: long, limit: 50 * time.Minute,
+		code:    ".",
+		command: "make --keep-going check-race check-secure check-portable",
+	},
+	{
 		// Two faults need an idle machine: node-kill limits pauses to 50 ms, and the moves that a
 		// storm starts must end within seconds.
-		name: "torture-run", group: rest, limit: 15 * time.Minute,
+		name: "torture-run", group: long, limit: 15 * time.Minute,
 		needs: []need{root, namespaces, tun, ip, nft},
 		code:  "torture cmd/btrlog/internal/nodecmd",
 		command: "make torture DURATION=1m " +
 			"ARGS='--name ci --seed 1 --only node-kill+takeover,rough-network,duel,wipe+replace'",
 	},
 	{
-		name: "bench", group: rest, limit: 30 * time.Minute, lane: paired,
-		code:    "bench bench/peerlogs",
-		command: "make check-bench",
-	},
-	{
-		name: "prometheus", group: rest, limit: 10 * time.Minute, lane: paired,
-		code:    "integrations/prometheus",
-		command: "make check-prometheus",
-	},
-	{
-		name: "alerts", group: rest, limit: 20 * time.Minute,
+		name: "alerts", group: long, limit: 20 * time.Minute,
 		needs:   []need{userMounts, program("strace", "strace")},
 		code:    "test/alerts internal/node",
 		paths:   "deploy/monitoring .ci/alerts",
 		command: ".ci/alerts",
 	},
 	{
-		name: "raft", group: rest, limit: 15 * time.Minute, lane: paired,
-		code:    "integrations/raft integrations/raft/migrate",
-		command: "make check-raft",
-	},
-	{
-		name: "pebble", group: rest, limit: 15 * time.Minute, lane: paired,
-		code:    "integrations/pebble",
-		command: "make check-pebble",
-	},
-	{
-		name: "postgres", group: rest, limit: 40 * time.Minute,
+		name: "postgres", group: long, limit: 40 * time.Minute,
 		needs:   []need{postgres},
 		code:    "integrations/postgres cmd/btrlog/internal/pgcmd",
 		paths:   "docs/POSTGRESQL.md",
@@ -192,46 +258,35 @@ var declared = []stage{
 	},
 	{
 		// Debian's PostgreSQL may be too old for incremental backups.
-		name: "postgres-chains", group: rest, limit: 15 * time.Minute,
+		name: "postgres-chains", group: long, limit: 15 * time.Minute,
 		needs:   []need{program("micromamba", "")},
 		code:    "integrations/postgres",
 		paths:   ".ci/postgres-versions",
 		command: "make test-pg-chains CHAINS=",
 	},
 	{
-		name: "patroni", group: rest, limit: 15 * time.Minute, lane: paired,
+		name: "patroni", group: long, limit: 15 * time.Minute, lane: paired,
 		needs:   []need{sudo, postgres},
 		code:    "integrations/postgres cmd/btrlog/internal/pgcmd",
 		paths:   ".ci/patroni",
 		command: "make demo-pg-failover FAILOVER=-all",
 	},
 	{
-		name: "mount-records", group: rest, limit: 10 * time.Minute, lane: paired,
-		code:    "integrations/mount",
-		command: "make check-mount",
-	},
-	{
-		name: "mount", group: rest, limit: 30 * time.Minute,
+		name: "mount", group: long, limit: 30 * time.Minute,
 		needs:   []need{root, fuse, postgres, fusermount, python},
 		code:    "integrations/mount cmd/btrlog/internal/mountcmd",
 		paths:   "docs/DATABASES.md .ci/mount",
 		command: ".ci/mount",
 	},
 	{
-		name: "volumes", group: rest, limit: 15 * time.Minute, lane: paired,
-		needs:   []need{root, fuse, namespaces},
-		code:    "integrations/csi cmd/btrlog/internal/csicmd",
-		command: "make test-volumes",
-	},
-	{
-		name: "doctor", group: rest, limit: 15 * time.Minute, lane: paired,
+		name: "doctor", group: long, limit: 15 * time.Minute, lane: paired,
 		needs: []need{root, namespaces, loop, ip, nft, program("mkfs.ext4", "e2fsprogs"),
 			program("losetup", "mount"), program("fstrim", "util-linux"), program("fsfreeze", "util-linux")},
 		code:    "cmd/btrlog lst test/disks",
 		command: "make test-doctor test-disks",
 	},
 	{
-		name: "drill", group: rest, limit: 20 * time.Minute, lane: paired,
+		name: "drill", group: long, limit: 20 * time.Minute, lane: paired,
 		needs: []need{sudo, fuse, postgres, fusermount, ip, etcd, program("etcdctl", "etcd-client"),
 			program("mariadbd", "mariadb-server"), program("redis-server", "redis-server")},
 		code:    "integrations/mount bench/internal/drill bench/dbhost",
@@ -239,20 +294,14 @@ var declared = []stage{
 		command: ".ci/databases",
 	},
 	{
-		name: "streams", group: rest, limit: 20 * time.Minute,
-		code:    "integrations/streams cmd/btrlog/internal/streamcmd",
-		paths:   "docs/STREAMS.md .ci/streams",
-		command: "make test-streams",
-	},
-	{
-		name: "bindings", group: rest, limit: 30 * time.Minute,
+		name: "bindings", group: long, limit: 30 * time.Minute,
 		needs:   bindingTools,
 		code:    "bindings",
-		paths:   ".ci/bindings .ci/jars",
+		paths:   ".ci/bindings .ci/toolchains",
 		command: "make test-bindings",
 	},
 	{
-		name: "kafka", group: rest, limit: 20 * time.Minute,
+		name: "kafka", group: long, limit: 20 * time.Minute,
 		needs:   kafkaTools,
 		code:    "integrations/kafka cmd/btrlog/internal/kafkacmd",
 		paths:   "docs/KAFKA.md docs/TRANSACTIONS.md .ci/kafka .ci/jars",
@@ -260,63 +309,46 @@ var declared = []stage{
 	},
 	{
 		// It follows "postgres", "bindings" and "kafka", which compile nearly all that it needs.
-		name: "region", group: rest, limit: 10 * time.Minute, lane: paired,
+		name: "region", group: long, limit: 10 * time.Minute, lane: paired,
 		needs:   regionTools,
 		code:    "demo/region cmd/btrlog/internal/mirrorcmd",
 		command: "make demo-region",
 	},
 	{
-		name: "release", group: rest, limit: 25 * time.Minute, lane: paired,
-		code:    "deploy/release",
-		paths:   "deploy bindings/Makefile",
-		command: "make check-release",
-	},
-	{
-		name: "packages", group: rest, limit: 15 * time.Minute, lane: paired,
+		name: "packages", group: long, limit: 15 * time.Minute, lane: paired,
 		needs: []need{root, apt, ip, program("systemd-nspawn", "systemd-container"),
 			program("mmdebstrap", "mmdebstrap"), program("pgrep", "procps")},
 		paths:   "deploy docs/install.md .ci/packages",
 		command: "make test-packages",
 	},
 	{
-		name: "helm", group: rest, limit: 15 * time.Minute, lane: paired,
+		name: "helm", group: long, limit: 15 * time.Minute, lane: paired,
 		needs: []need{kubernetes, etcd, program("skopeo", "skopeo"), program("umoci", "umoci"),
 			program("bwrap", "bubblewrap"), program("openssl", "openssl")},
 		paths:   "deploy docs/KUBERNETES.md .ci/helm",
 		command: "make test-helm",
 	},
 	{
-		// Only the tests of the tool itself. "make powercut" needs qemu.
-		name: "torture", group: rest, limit: 15 * time.Minute, lane: paired,
-		code:    "torture",
-		command: "make check-torture",
-	},
-	{
-		name: "powercut", group: rest, limit: 10 * time.Minute, lane: paired,
-		code:    "powercut",
-		command: "make check-powercut",
-	},
-	{
-		name: "s3", group: rest, limit: 40 * time.Minute, lane: paired,
+		name: "s3", group: long, limit: 40 * time.Minute, lane: paired,
 		code:    "objstore/s3",
 		paths:   ".ci/s3 .ci/servers",
 		command: "make test-s3",
 	},
 	{
-		name: "gcs", group: rest, limit: 20 * time.Minute, lane: paired,
+		name: "gcs", group: long, limit: 20 * time.Minute, lane: paired,
 		code:    "objstore/gcs",
 		paths:   ".ci/cloud .ci/servers",
 		command: "make test-gcs",
 	},
 	{
-		name: "azure", group: rest, limit: 15 * time.Minute, lane: paired,
+		name: "azure", group: long, limit: 15 * time.Minute, lane: paired,
 		needs:   []need{node},
 		code:    "objstore/azure",
 		paths:   ".ci/cloud .ci/servers",
 		command: "make test-azure",
 	},
 	{
-		name: "browser", group: rest, limit: 15 * time.Minute, lane: paired,
+		name: "browser", group: long, limit: 15 * time.Minute, lane: paired,
 		needs:   []need{node, chromium},
 		code:    "internal/ops/dashboard",
 		paths:   ".ci/browser",

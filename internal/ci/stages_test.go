@@ -34,7 +34,7 @@ func TestTable(t *testing.T) {
 	}
 	seen := map[string]bool{}
 	for _, s := range code.stages() {
-		if seen[s.name] || s.limit == 0 || !slices.Contains([]string{quick, rest, nightly}, s.group) {
+		if seen[s.name] || s.limit == 0 || !slices.Contains(groups, s.group) {
 			t.Errorf("stage %q needs a name of its own, a limit and a group", s.name)
 		}
 		seen[s.name] = true
@@ -68,7 +68,7 @@ func TestTable(t *testing.T) {
 func TestEveryPackageIsInAStage(t *testing.T) {
 	code := checkout(t)
 	tested := map[string]bool{}
-	for _, s := range inGroups(declared, quick, rest) {
+	for _, s := range inGroups(declared, quick, short, long) {
 		for _, p := range code.reachOf(s.code).tested {
 			tested[p] = true
 		}
@@ -87,7 +87,7 @@ func TestANewModuleGetsTheRaceDetector(t *testing.T) {
 		"integrations/new/testdata/go.mod": {},
 	})
 	stages := code.raceStages()
-	if len(stages) != 1 || stages[0].group != rest || stages[0].command != ".ci/race integrations/new ./..." {
+	if len(stages) != 1 || stages[0].group != long || stages[0].command != ".ci/race integrations/new ./..." {
 		t.Errorf("the stages are %+v", stages)
 	}
 }
