@@ -5,6 +5,7 @@ import (
 	"sync/atomic"
 	"testing"
 
+	"github.com/btrlog/btrlog/internal/testkit/violation"
 	"github.com/btrlog/btrlog/lst/vfs"
 )
 
@@ -127,7 +128,8 @@ func TestKillAtAnyMomentOfALife(t *testing.T) {
 				t.Fatalf("mode %d, kill %d: %v", mode, kills, err)
 			}
 			if got, _ := c.View().Stat(sid(1)); got.EOF < st.EOF {
-				t.Fatalf("mode %d, kill %d: records up to %d, %d were acknowledged", mode, kills, got.EOF, st.EOF)
+				t.Fatal(violation.Errorf("mode %d, kill %d: records up to %d, %d were acknowledged",
+					mode, kills, got.EOF, st.EOF))
 			}
 			if err := c.Close(); err != nil {
 				t.Fatal(err)

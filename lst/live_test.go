@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/btrlog/btrlog/internal/testkit/violation"
 	"github.com/btrlog/btrlog/lst/vfs"
 )
 
@@ -210,7 +211,7 @@ func TestKill9(t *testing.T) {
 		}
 		st, _ := s.View().Stat(sid(1))
 		if st.EOF <= acked || st.Count != st.EOF-st.First {
-			t.Fatalf("round %d: %+v, acknowledged %d; %+v", round, st, acked, rep)
+			t.Fatal(violation.Errorf("round %d: %+v, acknowledged %d; %+v", round, st, acked, rep))
 		}
 		for seq := st.First; seq < st.EOF; seq++ {
 			if got, err := s.View().Get(sid(1), seq, nil); err != nil || !bytes.Equal(got, payload(1, int(seq), 200)) {
@@ -238,7 +239,7 @@ func TestDirectFallsBack(t *testing.T) {
 		t.Fatalf("opened again: %v %+v", err, rep)
 	}
 	if !s.View().Has(sid(1), 0) {
-		t.Fatal("forced record is lost")
+		t.Fatal(violation.Errorf("forced record is lost"))
 	}
 }
 

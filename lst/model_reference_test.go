@@ -5,6 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+
+	"github.com/btrlog/btrlog/internal/testkit/violation"
 )
 
 // model is the deliberately dumb second implementation: plain maps.
@@ -335,7 +337,7 @@ func (h *history) recovered(v View) error {
 		last = m.differs(v)
 	}
 	if last != "" {
-		return fmt.Errorf("no prefix of the batches gives this state; against what is durable: %s; "+
+		return violation.Errorf("no prefix of the batches gives this state; against what is durable: %s; "+
 			"against everything: %s", first, last)
 	}
 	h.latest = m

@@ -7,6 +7,7 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/btrlog/btrlog/internal/testkit/violation"
 	"github.com/btrlog/btrlog/lst/vfs"
 )
 
@@ -111,7 +112,7 @@ func TestFullDiskWithoutReservation(t *testing.T) {
 	d.SetCapacity(400 << 10)
 	s = mustOpen(t, "/db", opt)
 	if st, _ := s.View().Stat(sid(1)); st.EOF != seq && st.EOF != seq+1 {
-		t.Fatalf("the stream ends at %d, acknowledged were %d", st.EOF, seq)
+		t.Fatal(violation.Errorf("the stream ends at %d, acknowledged were %d", st.EOF, seq))
 	} else {
 		seq = st.EOF // the outcome of the last commit was unknown
 	}

@@ -15,6 +15,7 @@ import (
 	"sync/atomic"
 	"testing"
 
+	"github.com/btrlog/btrlog/internal/testkit/violation"
 	"github.com/btrlog/btrlog/lst/vfs"
 )
 
@@ -80,7 +81,8 @@ func checkHotCopy(t *testing.T, dir string, opt Options, acknowledged uint64) bo
 	gap := r.Report().CutReason == overtaken
 	succeed(t, r.Close())
 	if count < acknowledged {
-		t.Fatalf("the copy has %d batches, but %d were acknowledged before it began", count, acknowledged)
+		t.Fatal(violation.Errorf("the copy has %d batches, but %d were acknowledged before it began",
+			count, acknowledged))
 	}
 	in, err := Inspect(dir, opt)
 	succeed(t, err)

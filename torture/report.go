@@ -14,6 +14,7 @@ import (
 
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/internal/testkit/stats"
+	"github.com/btrlog/btrlog/internal/testkit/violation"
 	"github.com/btrlog/btrlog/torture/fabric"
 	"github.com/btrlog/btrlog/torture/history"
 )
@@ -389,7 +390,7 @@ func (r *result) print(w io.Writer) {
 		r.Frames.Sent, r.Frames.Lost, r.Frames.Cut, r.Frames.Duplicated,
 		r.Frames.Reordered, r.Frames.Overflow)
 	for _, v := range r.Violations {
-		fmt.Fprintln(w, "VIOLATION:", v)
+		fmt.Fprintln(w, violation.Word+":", v)
 	}
 	mode := ""
 	if r.Secure {

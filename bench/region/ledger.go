@@ -10,6 +10,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/btrlog/btrlog/internal/testkit/violation"
 )
 
 // errMissing means that what a program has is a prefix of its writes, but too short a one.
@@ -94,7 +96,7 @@ func (l *ledger) check(rows string, completeUpTo time.Time) (*ledger, error) {
 		lane := w.id % l.lanes
 		switch {
 		case present[w.id] && firstLost[lane] != 0:
-			return nil, fmt.Errorf("write %d is there, but the earlier write %d is not", w.id, firstLost[lane])
+			return nil, violation.Errorf("write %d is there, but the earlier write %d is not", w.id, firstLost[lane])
 		case present[w.id] && w.acked.IsZero():
 			left.writes = append(left.writes, write{id: w.id, acked: now})
 		case present[w.id]:
@@ -102,13 +104,14 @@ func (l *ledger) check(rows string, completeUpTo time.Time) (*ledger, error) {
 		case !w.acked.IsZero() && firstLost[lane] == 0:
 			firstLost[lane] = w.id
 			if w.acked.Before(completeUpTo) {
-				missing = fmt.Errorf("%w: %d, from %v before the limit", errMissing, w.id, completeUpTo.Sub(w.acked))
+				missing = violation.Errorf("%w: %d, from %v before the limit",
+					errMissing, w.id, completeUpTo.Sub(w.acked))
 			}
 		}
 		delete(present, w.id)
 	}
 	for id := range present {
-		return nil, fmt.Errorf("write %d was never made, or was lost and has come back", id)
+		return nil, violation.Errorf("write %d was never made, or was lost and has come back", id)
 	}
 	left.acks = len(left.writes)
 	return left, missing
@@ -119,7 +122,7 @@ func parseRows(rows string) (map[int64]bool, error) {
 	for row := range slices.Chunk(strings.Fields(rows), 2) {
 		id, err := strconv.ParseInt(row[0], 10, 64)
 		if err != nil || len(row) != 2 || present[id] || row[1] != valueOf(id) {
-			return nil, fmt.Errorf("the row %.40q is damaged, or is a duplicate", row[0])
+			return nil, violation.Errorf("the row %.40q is damaged, or is a duplicate", row[0])
 		}
 		present[id] = true
 	}

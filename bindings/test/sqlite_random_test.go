@@ -13,6 +13,7 @@ import (
 	"testing"
 
 	"github.com/btrlog/btrlog/internal/testkit/cluster"
+	"github.com/btrlog/btrlog/internal/testkit/violation"
 )
 
 var sqlRounds = flag.Int("sql-rounds", 2, "kills for each version of SQLite and each journal mode")
@@ -235,8 +236,8 @@ func TestSQLiteMatchesALedger(t *testing.T) {
 						rows = script.steps[answered].committed
 					}
 					if found != rows.String() {
-						t.Fatalf("round %d, killed after %s:\nthe restore has %s\nthe ledger has  %s", round,
-							script.steps[answered-1].command, found, rows)
+						t.Fatal(violation.Errorf("round %d, killed after %s:\nthe restore has %s\nthe ledger has  %s",
+							round, script.steps[answered-1].command, found, rows))
 					}
 				}
 				t.Logf("SQLite %s: %d commands, %d kills, each restore equal to the ledger", number, steps, *sqlRounds)

@@ -18,6 +18,7 @@ import (
 	"google.golang.org/grpc/codes"
 
 	"github.com/btrlog/btrlog/internal/testkit/cluster"
+	"github.com/btrlog/btrlog/internal/testkit/violation"
 	"github.com/btrlog/btrlog/internal/testkit/wait"
 )
 
@@ -71,7 +72,7 @@ func wantCommits(t *testing.T, dir string, least int64) {
 	lines := strings.Fields(content(t, dir, "ledger"))
 	for i := range int(least) {
 		if i >= len(lines) || lines[i] != strconv.Itoa(i) {
-			t.Fatalf("commit %d of %d is lost", i, least)
+			t.Fatal(violation.Errorf("commit %d of %d is lost", i, least))
 		}
 	}
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/btrlog/btrlog/internal/meta/pairs"
 	"github.com/btrlog/btrlog/internal/protocol"
 	"github.com/btrlog/btrlog/internal/testkit/cluster"
+	"github.com/btrlog/btrlog/internal/testkit/violation"
 )
 
 // These tests follow traces of the models in test/spec, and their relatives.
@@ -59,7 +60,7 @@ func wantEqualOrRefused(t *testing.T, east, west *region, switched error) {
 		return
 	}
 	if old, now := east.texts("ledger"), west.texts("ledger"); old != now {
-		t.Errorf("the switch has succeeded; the old home had %q, and the new one has %q", old, now)
+		t.Error(violation.Errorf("the switch has succeeded; the old home had %q, and the new one has %q", old, now))
 	}
 }
 

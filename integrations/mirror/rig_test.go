@@ -17,6 +17,7 @@ import (
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/internal/meta"
 	"github.com/btrlog/btrlog/internal/testkit/cluster"
+	"github.com/btrlog/btrlog/internal/testkit/violation"
 	"github.com/btrlog/btrlog/internal/testkit/wait"
 	"github.com/btrlog/btrlog/objstore"
 	"github.com/btrlog/btrlog/own"
@@ -102,7 +103,8 @@ func wantSame(t *testing.T, home, other *region, name string) {
 	}
 	from := btrlog.LSN(max(original.TrimBefore, original.Role.Trimmed))
 	if want, got := home.stored(name, from), other.stored(name, from); !slices.Equal(want, got) {
-		t.Fatalf("log %s has\n%s\nand its copy\n%s", name, strings.Join(want, "\n"), strings.Join(got, "\n"))
+		t.Fatal(violation.Errorf("log %s has\n%s\nand its copy\n%s",
+			name, strings.Join(want, "\n"), strings.Join(got, "\n")))
 	}
 }
 
@@ -302,7 +304,7 @@ func (k *kept) save(_ context.Context, s Surplus) error {
 			return err
 		}
 		if !bytes.Equal(r.Data, cluster.Payload(r.LSN)) {
-			return fmt.Errorf("LSN %d has other data", r.LSN)
+			return violation.Errorf("LSN %d has other data", r.LSN)
 		}
 		lsns = append(lsns, r.LSN)
 	}
@@ -321,7 +323,7 @@ func (k *kept) want(t *testing.T, from, to btrlog.LSN) {
 	t.Helper()
 	for lsn := from; lsn <= to; lsn++ {
 		if !k.lsns[lsn] {
-			t.Fatalf("LSN %d was not saved", lsn)
+			t.Fatal(violation.Errorf("LSN %d was not saved", lsn))
 		}
 	}
 	if len(k.lsns) != int(to-from+1) {

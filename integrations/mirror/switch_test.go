@@ -16,6 +16,7 @@ import (
 	"github.com/btrlog/btrlog/internal/meta"
 	"github.com/btrlog/btrlog/internal/protocol"
 	"github.com/btrlog/btrlog/internal/testkit/cluster"
+	"github.com/btrlog/btrlog/internal/testkit/violation"
 	"github.com/btrlog/btrlog/internal/testkit/wait"
 	"github.com/btrlog/btrlog/own"
 )
@@ -81,8 +82,8 @@ func TestSwitchesUnderLoadLoseNothing(t *testing.T) {
 		wantReadOnly(t, err, other)
 		tail := other.tail("log")
 		if len(done) != 1 || done[0].Next != tail+1 || tail < acknowledged || !errors.Is(ended, btrlog.ErrFenced) {
-			t.Fatalf("LSN %d was acknowledged, the new home ends at %d, and the switch says %+v",
-				acknowledged, tail, done)
+			t.Fatal(violation.Errorf("LSN %d was acknowledged, the new home ends at %d, and the switch says %+v",
+				acknowledged, tail, done))
 		}
 		cluster.Check(t, other.Reader(other.client, "log"), 1, tail)
 		home, other = other, home
@@ -247,7 +248,7 @@ func TestAPromotionAndTheWayBack(t *testing.T) {
 	}
 	end := east.tail("log")
 	if end < last {
-		t.Fatalf("LSN %d was acknowledged, and the former home ends at %d", last, end)
+		t.Fatal(violation.Errorf("LSN %d was acknowledged, and the former home ends at %d", last, end))
 	}
 	must[[]Rejoined](t)(Rejoin(ctx, west.client, east.client, Options{}, files.save))
 	files.want(t, 11, end)

@@ -14,6 +14,7 @@ import (
 
 	"github.com/btrlog/btrlog/integrations/mount/internal/testbed"
 	"github.com/btrlog/btrlog/internal/testkit/recipe"
+	"github.com/btrlog/btrlog/internal/testkit/violation"
 )
 
 var (
@@ -95,15 +96,17 @@ func wantLedger(t *testing.T, url string, ledger *bankLedger, column string) {
 	got, err := askBank(http.MethodGet, url+"/audit")
 	check(t, err)
 	if !slices.Equal(got.Integrity, []string{"ok"}) || len(got.Wrong) > 0 || !slices.Contains(got.Columns, column) {
-		t.Fatalf("integrity_check says %q, the accounts %v are wrong, and the columns %q should have %s",
-			got.Integrity, got.Wrong, got.Columns, column)
+		t.Fatal(violation.Errorf(
+			"integrity_check says %q, the accounts %v are wrong, and the columns %q should have %s",
+			got.Integrity, got.Wrong, got.Columns, column))
 	}
 	lost := slices.DeleteFunc(slices.Clone(ledger.acknowledged), func(key int64) bool {
 		_, found := slices.BinarySearch(got.Keys, key)
 		return found
 	})
 	if len(lost) > 0 {
-		t.Fatalf("%d of %d acknowledged transfers are lost: %v", len(lost), len(ledger.acknowledged), lost)
+		t.Fatal(violation.Errorf("%d of %d acknowledged transfers are lost: %v",
+			len(lost), len(ledger.acknowledged), lost))
 	}
 	t.Logf("all %d acknowledged transfers are among the %d in the database", len(ledger.acknowledged), len(got.Keys))
 }

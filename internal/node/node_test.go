@@ -16,6 +16,7 @@ import (
 	"github.com/btrlog/btrlog/internal/network/wire"
 	"github.com/btrlog/btrlog/internal/node/report"
 	"github.com/btrlog/btrlog/internal/protocol"
+	"github.com/btrlog/btrlog/internal/testkit/violation"
 	"github.com/btrlog/btrlog/lst/vfs"
 	"github.com/btrlog/btrlog/objstore"
 	"github.com/btrlog/btrlog/objstore/httpstore"
@@ -146,8 +147,8 @@ func TestManyWritersAndACrash(t *testing.T) {
 	for log := 1; log <= logs; log++ {
 		l, _ := logAt(n, protocol.LogID(log))
 		if int64(l.Highest) < acked[log].Load() {
-			t.Fatalf("log %d: record %d was acknowledged, the highest after the crash is %d",
-				log, acked[log].Load(), l.Highest)
+			t.Fatal(violation.Errorf("log %d: record %d was acknowledged, the highest after the crash is %d",
+				log, acked[log].Load(), l.Highest))
 		}
 		r, err := dial(t, n).post(&protocol.Read{
 			Log:      protocol.LogID(log),
@@ -161,8 +162,8 @@ func TestManyWritersAndACrash(t *testing.T) {
 		}
 		if got := r.(*protocol.ReadReply); len(got.Damaged) != 0 ||
 			int64(len(got.Records)) < acked[log].Load() && len(got.Records) < 4000 {
-			t.Fatalf("log %d: %d records, damaged %v, %d acknowledged",
-				log, len(got.Records), got.Damaged, acked[log].Load())
+			t.Fatal(violation.Errorf("log %d: %d records, damaged %v, %d acknowledged",
+				log, len(got.Records), got.Damaged, acked[log].Load()))
 		}
 	}
 }

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog/internal/protocol"
+	"github.com/btrlog/btrlog/internal/testkit/violation"
 	"github.com/btrlog/btrlog/lst"
 	"github.com/btrlog/btrlog/lst/vfs"
 )
@@ -301,11 +302,11 @@ func verify(c *Core, log protocol.LogID, k *acked) error {
 	for lsn, label := range k.records {
 		value, err := v.Get(streamID(log, label), uint64(lsn), nil)
 		if err != nil {
-			return fmt.Errorf("log %v: acknowledged record %d@%d: %w", log, lsn, label, err)
+			return violation.Errorf("log %v: acknowledged record %d@%d: %w", log, lsn, label, err)
 		}
 		s, err := protocol.DecodeStored(lsn, label, value)
 		if err != nil || !bytes.HasPrefix(s.Data, payload(log, label, lsn, 0)) {
-			return fmt.Errorf("log %v: acknowledged record %d@%d reads %q, %v", log, lsn, label, s.Data, err)
+			return violation.Errorf("log %v: acknowledged record %d@%d reads %q, %v", log, lsn, label, s.Data, err)
 		}
 	}
 	return nil

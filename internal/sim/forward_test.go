@@ -8,7 +8,7 @@ func TestForwarders(t *testing.T) {
 	for seed := uint64(61); seed < 100 && (sum.Forwarded == 0 || sum.Fallbacks == 0); seed += 6 {
 		o := runSeed(seed, Mutant{}, false)
 		if o.failure != nil {
-			t.Fatalf("seed %d: %s: %s", seed, o.failure.Rule, o.failure.Message)
+			t.Fatalf("seed %d: %v", seed, o.failure)
 		}
 		sum.Forwarded, sum.Fallbacks = sum.Forwarded+o.counters.Forwarded, sum.Fallbacks+o.counters.Fallbacks
 	}

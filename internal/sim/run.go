@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog/internal/sim/simkit"
+	"github.com/btrlog/btrlog/internal/testkit/violation"
 )
 
 // Failure is the first violation of a run.
@@ -20,7 +21,9 @@ type Failure struct {
 	Trace   []byte        `json:"-"`
 }
 
-func (f *Failure) Error() string {
+func (f *Failure) Error() string { return violation.Errorf("%s", f.describe()).Error() }
+
+func (f *Failure) describe() string {
 	return fmt.Sprintf("%s violated at %v: %s", f.Rule, f.At, f.Message)
 }
 

@@ -198,7 +198,7 @@ func (r *Report) faults() int {
 func (r *Report) Text() string {
 	var b strings.Builder
 	for _, f := range r.Failures {
-		fmt.Fprintf(&b, "seed %d: %v\n%s\n", f.Seed, f, f.Params)
+		fmt.Fprintf(&b, "seed %d: %v\n%s\n", f.Seed, f.describe(), f.Params)
 		b.Write(f.Trace)
 	}
 	if len(r.Failures) == 0 && r.Params != "" {

@@ -13,6 +13,7 @@ import (
 	"github.com/btrlog/btrlog/internal/network/wire"
 	"github.com/btrlog/btrlog/internal/protocol"
 	"github.com/btrlog/btrlog/internal/sim/simkit"
+	"github.com/btrlog/btrlog/internal/testkit/violation"
 	"github.com/btrlog/btrlog/objstore"
 )
 
@@ -266,7 +267,7 @@ func (w *world) fail(rule, format string, args ...any) {
 			At:      time.Duration(w.now),
 			Params:  w.params.String(),
 		}
-		w.tracef("VIOLATION %s: %s", rule, w.failure.Message)
+		w.tracef("%v", violation.Errorf("%s: %s", rule, w.failure.Message))
 	}
 }
 

@@ -11,6 +11,7 @@ import (
 
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/internal/testkit/cluster"
+	"github.com/btrlog/btrlog/internal/testkit/violation"
 	"github.com/btrlog/btrlog/internal/testkit/wait"
 	"github.com/btrlog/btrlog/own"
 )
@@ -156,7 +157,7 @@ func undecidedTail(w *world) {
 	wait.For(w.T, "n1 to have the record", func() bool { return w.HoldsOf("n1", log, next) })
 	first.crash()
 	if <-added == nil {
-		w.T.Fatal("the program has confirmed an entry that only one node has")
+		w.T.Fatal(violation.Errorf("the program has confirmed an entry that only one node has"))
 	}
 	w.Start("n2")
 	w.start()

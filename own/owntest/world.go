@@ -9,6 +9,7 @@ import (
 
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/internal/testkit/cluster"
+	"github.com/btrlog/btrlog/internal/testkit/violation"
 	"github.com/btrlog/btrlog/internal/testkit/wait"
 )
 
@@ -142,12 +143,13 @@ func (w *world) wantPrefix(safe int) {
 		return err
 	})
 	if slices.ContainsFunc(entries, func(entry int) bool { return entry < 1 || entry > w.tried }) {
-		w.T.Fatalf("the program has entries that nobody has added: %v", entries)
+		w.T.Fatal(violation.Errorf("the program has entries that nobody has added: %v", entries))
 	}
 	missing := func(entry int) bool { return !slices.Contains(entries, entry) }
 	kept := slices.DeleteFunc(slices.Clone(w.confirmed), missing)
 	if len(kept) < safe || !slices.Equal(kept, w.confirmed[:len(kept)]) {
-		w.T.Fatalf("want a prefix of the confirmed entries %v with %d or more, got %v", w.confirmed, safe, kept)
+		w.T.Fatal(violation.Errorf("want a prefix of the confirmed entries %v with %d or more, got %v",
+			w.confirmed, safe, kept))
 	}
 	w.confirmed = kept
 	w.confirmed = append(w.confirmed, w.tried)

@@ -23,6 +23,7 @@ import (
 	"github.com/btrlog/btrlog/internal/protocol"
 	"github.com/btrlog/btrlog/internal/testkit/build"
 	"github.com/btrlog/btrlog/internal/testkit/process"
+	"github.com/btrlog/btrlog/internal/testkit/violation"
 )
 
 const records = 400
@@ -118,7 +119,7 @@ func (c *checker) packet(b []byte) error {
 			for x := a.First; x <= a.Last; x++ {
 				c.acked++
 				if !c.durable[uint64(x)] {
-					return fmt.Errorf("LSN %d is acknowledged, and no completed synced write carried it", x)
+					return violation.Errorf("LSN %d is acknowledged, and no completed synced write carried it", x)
 				}
 			}
 		case protocol.KindOpenReply:

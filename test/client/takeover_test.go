@@ -14,6 +14,7 @@ import (
 
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/internal/testkit/cluster"
+	"github.com/btrlog/btrlog/internal/testkit/violation"
 	"github.com/btrlog/btrlog/internal/testkit/wait"
 	"github.com/btrlog/btrlog/objstore"
 )
@@ -28,7 +29,7 @@ func TestTakeoverFencesAndLosesNothing(t *testing.T) {
 	for reign := range 5 {
 		old := c.Writer(c.Client(), "orders")
 		if old.Info().Recovered < total {
-			t.Fatalf("reign %d recovered %d, %d were acknowledged", reign, old.Info().Recovered, total)
+			t.Fatal(violation.Errorf("reign %d recovered %d, %d were acknowledged", reign, old.Info().Recovered, total))
 		}
 		total = old.Info().Recovered
 		// Appends run on while the next writer takes over.
@@ -71,7 +72,7 @@ func TestTakeoverFencesAndLosesNothing(t *testing.T) {
 			t.Fatalf("close of a fenced writer: %v", err)
 		}
 		if next.Info().Recovered < total {
-			t.Fatalf("recovered %d, acknowledged up to %d", next.Info().Recovered, total)
+			t.Fatal(violation.Errorf("recovered %d, acknowledged up to %d", next.Info().Recovered, total))
 		}
 		if err := next.Close(t.Context()); err != nil {
 			t.Fatal(err)
@@ -86,7 +87,7 @@ func TestTakeoverFencesAndLosesNothing(t *testing.T) {
 	}
 	for lsn, rec := range acked {
 		if got[lsn] != rec {
-			t.Errorf("LSN %d is %q, acknowledged was %q", lsn, got[lsn], rec)
+			t.Error(violation.Errorf("LSN %d is %q, acknowledged was %q", lsn, got[lsn], rec))
 		}
 	}
 }

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/internal/testkit/violation"
 )
 
 // TestOnePutForEachSegment: N full segments on three healthy nodes are N objects and N PUT
@@ -107,7 +108,7 @@ func TestRequestsOfATakeover(t *testing.T) {
 		}
 	}
 	if got := w2.Info().Recovered; got != acked {
-		t.Fatalf("the second writer found tail %d, acknowledged were %d", got, acked)
+		t.Fatal(violation.Errorf("the second writer found tail %d, acknowledged were %d", got, acked))
 	}
 
 	mark, began := c.store.mark(), time.Now()

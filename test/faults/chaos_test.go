@@ -13,6 +13,7 @@ import (
 
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/internal/testkit/cluster"
+	"github.com/btrlog/btrlog/internal/testkit/violation"
 	"github.com/btrlog/btrlog/internal/testkit/wait"
 )
 
@@ -66,7 +67,7 @@ func TestTakeoversUnderNodeFailures(t *testing.T) {
 				reigns++
 				mu.Unlock()
 				if w.Info().Recovered < floor {
-					t.Errorf("recovered %d, LSN %d was acknowledged", w.Info().Recovered, floor)
+					t.Error(violation.Errorf("recovered %d, LSN %d was acknowledged", w.Info().Recovered, floor))
 				}
 				for i := 0; ctx.Err() == nil && i < 200; i++ {
 					rec := fmt.Sprintf("client %d reign %d record %d %0200d", id, n, i, 0)
@@ -136,7 +137,7 @@ func TestTakeoversUnderNodeFailures(t *testing.T) {
 				continue // undecided, or too few nodes
 			}
 			if tail < floor {
-				t.Errorf("tail %d, LSN %d was acknowledged or told before", tail, floor)
+				t.Error(violation.Errorf("tail %d, LSN %d was acknowledged or told before", tail, floor))
 			}
 			last = tail
 			if data, err := r.Read(ctx, tail, nil); err == nil {
@@ -199,7 +200,7 @@ func TestTakeoversUnderNodeFailures(t *testing.T) {
 	}
 	for lsn, rec := range acked {
 		if final[lsn] != rec {
-			t.Errorf("LSN %d: acknowledged %.60q, the log has %.60q", lsn, rec, final[lsn])
+			t.Error(violation.Errorf("LSN %d: acknowledged %.60q, the log has %.60q", lsn, rec, final[lsn]))
 		}
 	}
 	for lsn, rec := range seen {

@@ -13,6 +13,7 @@ import (
 	"github.com/btrlog/btrlog/internal/node"
 	"github.com/btrlog/btrlog/internal/node/report"
 	"github.com/btrlog/btrlog/internal/testkit/cluster"
+	"github.com/btrlog/btrlog/internal/testkit/violation"
 	"github.com/btrlog/btrlog/internal/testkit/wait"
 	"github.com/btrlog/btrlog/objstore"
 )
@@ -124,7 +125,7 @@ func TestClonedNode(t *testing.T) {
 	}
 	w = c.Writer(c.Client(), "orders")
 	if got := w.Info().Recovered; got != last {
-		t.Errorf("recovered %d, acknowledged %d", got, last)
+		t.Error(violation.Errorf("recovered %d, acknowledged %d", got, last))
 	}
 	if got := readiness(c, "n1"); !strings.Contains(got, `"ok"`) {
 		t.Errorf("the original: %s", got)

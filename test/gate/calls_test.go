@@ -10,6 +10,7 @@ import (
 
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/internal/testkit/cluster"
+	"github.com/btrlog/btrlog/internal/testkit/violation"
 	"github.com/btrlog/btrlog/objstore"
 	"github.com/btrlog/btrlog/own"
 )
@@ -54,7 +55,7 @@ func (v *victim) damage(t *testing.T, client *btrlog.Client) string {
 func (v *victim) wantWhole(t *testing.T, c *cluster.Cluster, client *btrlog.Client) {
 	t.Helper()
 	if damage := v.damage(t, client); damage != "" {
-		t.Fatalf("log %s was not meant, but %s", v.info.Name, damage)
+		t.Fatal(violation.Errorf("log %s was not meant, but %s", v.info.Name, damage))
 	}
 	cluster.Check(t, c.Reader(client, v.info.Name), 1, records)
 	_, _, err := v.objects.Get(t.Context(), "backup", 10)

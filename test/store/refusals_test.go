@@ -13,6 +13,7 @@ import (
 	"github.com/btrlog/btrlog/internal/testkit/bucket"
 	"github.com/btrlog/btrlog/internal/testkit/build"
 	"github.com/btrlog/btrlog/internal/testkit/process"
+	"github.com/btrlog/btrlog/internal/testkit/violation"
 	"github.com/btrlog/btrlog/internal/testkit/wait"
 	"github.com/btrlog/btrlog/objstore"
 )
@@ -136,7 +137,8 @@ func TestRefusalsOfNodesExportsAndProofs(t *testing.T) {
 			return ""
 		})
 		if got := r.Run("", "log", "cat", "orders", "--lines"); got != records(1, 4000) {
-			t.Errorf("the log has %d lines, want the 4000 records that were acknowledged", strings.Count(got, "\n"))
+			t.Error(violation.Errorf("the log has %d lines, want the 4000 records that were acknowledged",
+				strings.Count(got, "\n")))
 		}
 	})
 }

@@ -36,6 +36,7 @@ import (
 
 	"github.com/btrlog/btrlog/bench/cluster"
 	"github.com/btrlog/btrlog/bench/network"
+	"github.com/btrlog/btrlog/internal/testkit/violation"
 )
 
 type options struct {
@@ -135,7 +136,7 @@ func (o *options) drill(ctx context.Context, k kind) error {
 	}
 	switch {
 	case r.Lost > 0:
-		return fmt.Errorf("%d acknowledged writes are lost", r.Lost)
+		return violation.Errorf("%d acknowledged writes are lost", r.Lost)
 	case r.ControlLost == 0:
 		return errors.New("the control lost nothing, so the drill may be unable to detect a loss")
 	}

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog/bench/dbhost"
+	"github.com/btrlog/btrlog/internal/testkit/violation"
 )
 
 // ledger remembers the writes that servers have acknowledged. It outlives the servers.
@@ -54,7 +55,7 @@ func (l *ledger) lost(rows string) (lost int, err error) {
 		present[id] = true
 	}
 	if len(fields) > 0 {
-		return 0, fmt.Errorf("the row %.40q is damaged, is a duplicate, or was never written", fields[0])
+		return 0, violation.Errorf("the row %.40q is damaged, is a duplicate, or was never written", fields[0])
 	}
 	for _, id := range l.acknowledged {
 		if !present[id] {

@@ -14,6 +14,7 @@ import (
 	"github.com/btrlog/btrlog/integrations/streams/order"
 	"github.com/btrlog/btrlog/integrations/streams/proof"
 	"github.com/btrlog/btrlog/internal/testkit/cluster"
+	"github.com/btrlog/btrlog/internal/testkit/violation"
 	"github.com/btrlog/btrlog/internal/testkit/wait"
 )
 
@@ -139,7 +140,7 @@ func (p *pipeline) checkOrder(g *order.Group, log btrlog.LogID, tail btrlog.LSN)
 	for r, err := range g.ReadCrossingGaps(ctx, order.ReadOptions{}, func(order.Gap) error { return nil }) {
 		data := string(must(r, err)(p.t).Data)
 		if before, given := p.places[r.Place]; given && before != data {
-			p.t.Fatalf("place %d had the record %s, and now has %s", r.Place, before, data)
+			p.t.Fatal(violation.Errorf("place %d had the record %s, and now has %s", r.Place, before, data))
 		}
 		p.places[r.Place] = data
 		all = append(all, data)
@@ -157,7 +158,7 @@ func (p *pipeline) checkExport() {
 		return len(exported) >= p.added
 	})
 	if !slices.IsSorted(exported) || len(exported) != p.added {
-		p.t.Fatalf("after %d records, the export has taken %v; want each once", p.added, exported)
+		p.t.Fatal(violation.Errorf("after %d records, the export has taken %v; want each once", p.added, exported))
 	}
 }
 

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/btrlog/btrlog/internal/protocol"
+	"github.com/btrlog/btrlog/internal/testkit/violation"
 )
 
 func (x *explorer) opened(t *state, c int, e *effect) {
@@ -155,7 +156,8 @@ func (f *Result) Text(o Options) string {
 	fmt.Fprintf(&b, "states=%d steps=%d depth=%d parts=%d messages=%d opens=%d takeovers=%d commits=%d cpu=%.1fs\n",
 		f.States, f.Steps, f.Depth, f.Parts, f.Messages, f.Opens, f.Takeovers, f.Commits, f.CPU.Seconds())
 	if f.Rule != "" {
-		fmt.Fprintf(&b, "VIOLATION %s: %s\nafter %d steps, a shortest path:\n", f.Rule, f.Message, len(f.Trace))
+		fmt.Fprintf(&b, "%v\nafter %d steps, a shortest path:\n",
+			violation.Errorf("%s: %s", f.Rule, f.Message), len(f.Trace))
 		for i, l := range f.Trace {
 			fmt.Fprintf(&b, "%4d  %s\n", i+1, l)
 		}

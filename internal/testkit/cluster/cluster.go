@@ -24,6 +24,7 @@ import (
 	"github.com/btrlog/btrlog/internal/node/engine"
 	"github.com/btrlog/btrlog/internal/protocol"
 	"github.com/btrlog/btrlog/internal/testkit/memnet"
+	"github.com/btrlog/btrlog/internal/testkit/violation"
 	"github.com/btrlog/btrlog/objstore"
 	"github.com/btrlog/btrlog/objstore/memory"
 )
@@ -338,16 +339,19 @@ func Check(t *testing.T, r *btrlog.Reader, from, to btrlog.LSN) {
 	t.Helper()
 	next := from
 	for rec, err := range r.Scan(t.Context(), from, to) {
+		if errors.Is(err, btrlog.ErrDataLoss) || errors.Is(err, btrlog.ErrTrimmed) {
+			err = violation.Errorf("%w", err)
+		}
 		if err != nil {
 			t.Fatalf("scan at LSN %d: %v", next, err)
 		}
 		if rec.LSN != next || string(rec.Data) != string(Payload(next)) {
-			t.Fatalf("scan gave LSN %d %.60q, want %d", rec.LSN, rec.Data, next)
+			t.Fatal(violation.Errorf("scan gave LSN %d %.60q, want %d", rec.LSN, rec.Data, next))
 		}
 		next++
 	}
 	if next != to+1 {
-		t.Fatalf("scan ended before LSN %d, want %d", next, to+1)
+		t.Fatal(violation.Errorf("scan ended before LSN %d, want %d", next, to+1))
 	}
 }
 

@@ -8,6 +8,7 @@ import (
 
 	"github.com/btrlog/btrlog/cmd/btrlog/internal/world"
 	"github.com/btrlog/btrlog/internal/planted"
+	"github.com/btrlog/btrlog/internal/testkit/violation"
 )
 
 func TestEachPlantedFaultIsCaught(t *testing.T) {
@@ -44,6 +45,9 @@ func TestEachPlantedFaultIsCaught(t *testing.T) {
 			script, result := catch(t, fault, readScript(t, "testdata/planted/"+string(fault)+".txt"))
 			if result.Failure == nil || result.Failure.Oracle != oracle {
 				t.Fatalf("the oracle %q should object, and not %v:\n%s", oracle, result.Failure, result.Trace)
+			}
+			if oracle == world.Durability && !strings.HasPrefix(result.Failure.Error(), violation.Word) {
+				t.Errorf("this failure would get a second run: %v", result.Failure)
 			}
 			check(t, script)
 		})

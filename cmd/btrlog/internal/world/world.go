@@ -15,6 +15,7 @@ import (
 	"github.com/btrlog/btrlog/internal/auth/authtest"
 	"github.com/btrlog/btrlog/internal/testkit/cluster"
 	"github.com/btrlog/btrlog/internal/testkit/memnet"
+	"github.com/btrlog/btrlog/internal/testkit/violation"
 )
 
 // Oracle names a rule by which every run is judged.
@@ -38,6 +39,9 @@ const (
 	Mistake Oracle = "the script cannot run"
 )
 
+// guardsData is false for the rules that only demand progress.
+func (o Oracle) guardsData() bool { return o != Recovery && o != Isolation && o != Mistake }
+
 // Failure is the first rule that a run has broken.
 type Failure struct {
 	Oracle Oracle
@@ -46,7 +50,12 @@ type Failure struct {
 	kind string
 }
 
-func (f *Failure) Error() string { return fmt.Sprintf("%s: %s", f.Oracle, f.Text) }
+func (f *Failure) Error() string {
+	if f.Oracle.guardsData() {
+		return violation.Errorf("%s: %s", f.Oracle, f.Text).Error()
+	}
+	return fmt.Sprintf("%s: %s", f.Oracle, f.Text)
+}
 
 // Result is the outcome of a run.
 type Result struct {

@@ -23,6 +23,7 @@ import (
 
 	"github.com/btrlog/btrlog/integrations/postgres/internal/drill"
 	"github.com/btrlog/btrlog/integrations/postgres/internal/pgtest"
+	"github.com/btrlog/btrlog/internal/testkit/violation"
 )
 
 type options struct {
@@ -56,6 +57,7 @@ func main() {
 		fmt.Fprintln(os.Stderr, "demo-pg: failed:", err)
 		os.Exit(1)
 	case d.lost > 0:
+		fmt.Println(violation.Errorf("%d acknowledged commits are lost", d.lost))
 		fmt.Println("demo-pg: failed", d.summary())
 		os.Exit(1)
 	}

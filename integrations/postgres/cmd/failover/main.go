@@ -19,6 +19,7 @@ import (
 
 	"github.com/btrlog/btrlog/integrations/postgres/internal/drill"
 	"github.com/btrlog/btrlog/integrations/postgres/internal/pgtest"
+	"github.com/btrlog/btrlog/internal/testkit/violation"
 )
 
 const ledgerClients = 4
@@ -82,7 +83,7 @@ func (d *demo) run(ctx context.Context) (err error) {
 func (d *demo) checkLedger(ctx context.Context, server *pgtest.Server) error {
 	lost, err := d.ledger.Lost(ctx, server)
 	if err == nil && lost > 0 {
-		err = fmt.Errorf("acknowledged=%d lost=%d", d.ledger.Acknowledged(), lost)
+		err = violation.Errorf("acknowledged=%d lost=%d", d.ledger.Acknowledged(), lost)
 	}
 	return err
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/btrlog/btrlog/integrations/postgres/internal/pgtest"
+	"github.com/btrlog/btrlog/internal/testkit/violation"
 )
 
 // Ledger inserts numbered rows and remembers those that the server acknowledged. It can outlive a
@@ -118,7 +119,7 @@ func (l *Ledger) Lost(ctx context.Context, server *pgtest.Server) (int, error) {
 	for row := range strings.FieldsSeq(rows) {
 		id, err := strconv.Atoi(row)
 		if err != nil || id < 1 || id >= len(present) || present[id] {
-			return 0, fmt.Errorf("the server has the row %q, which is a duplicate or was never inserted", row)
+			return 0, violation.Errorf("the server has the row %q, which is a duplicate or was never inserted", row)
 		}
 		present[id] = true
 	}

@@ -1,0 +1,13 @@
+// Package violation marks the failures of tests that mean lost or changed data. Such a failure
+// counts even if it never repeats, so "make test" gives its test no second run.
+package violation
+
+import "fmt"
+
+// Word begins the text of every violation. internal/ci looks for it in the output of a failed test.
+const Word = "VIOLATION"
+
+// Errorf is like [fmt.Errorf], and marks the error as a violation.
+func Errorf(format string, args ...any) error {
+	return fmt.Errorf("%s %w", Word, fmt.Errorf(format, args...))
+}
