@@ -1,5 +1,5 @@
-# Building and "make test" need Go, git and make, and download only the modules listed in go.sum. The race detector
-# also needs a C compiler. internal/ci/stages.go says which targets CI runs, and what else they need.
+# Building needs Go, git and make, and downloads only the modules listed in go.sum. "make test" also needs a C compiler,
+# for the race detector. internal/ci/stages.go says which targets CI runs, and what else they need.
 
 SHELL := bash
 .SHELLFLAGS := -eu -o pipefail -c
@@ -62,7 +62,7 @@ check: ## Run the stages of CI that your unpushed changes touch; BASE=COMMIT com
 	@.ci/checks changed $(BASE)
 
 check-all: ## Run both tiers of CI: the short one of .ci/run, and the long one with its servers; an hour or more
-	@.ci/checks quick short long
+	@SECOND_RUN=0 .ci/checks quick short long
 
 # The command's workspace has the main module too, so one "go test" can keep all cores busy with the packages of both.
 # Most cluster tests wait more than they compute, so several run at a time. The slowest packages start first.
@@ -74,8 +74,7 @@ QUICK = ./internal/world $(SLOWEST) ./... \
 .PHONY: check-quick
 check-quick:
 	@echo 'compiling; with empty caches it takes minutes'
-	@go test -C cmd/btrlog -json -vet=off -tags nogcs,noazure -p 6 -parallel 4 -timeout 60m -skip '$(LONG_TESTS)' \
-		$(QUICK) | .ci/checks progress
+	@.ci/checks test cmd/btrlog $(QUICK) -vet=off -tags nogcs,noazure -p 6 -parallel 4 -timeout 60m -skip '$(LONG_TESTS)'
 
 # STRESS='-run TestTakeover ./test/client' selects other tests. ROUNDS=10 repeats them more often.
 STRESS ?= $(SLOWEST)
@@ -92,9 +91,9 @@ check-fmt:
 
 # The command is a separate module, so that embedding the client pulls in no CLI library or cloud SDK. The client and
 # the storage engine also support macOS and Windows, so vet compiles them and their tests for those systems.
-# The modules that VETTED lacks are vetted by their own stages in the short tier.
+# The other modules are checked by stages of their own.
 VETTED := cmd/btrlog compress/zstd objstore/s3 objstore/gcs objstore/azure integrations/postgres integrations/kafka \
-	integrations/kafka/test/testdata/clients
+	integrations/kafka/test/testdata/clients integrations/streams
 .PHONY: check-vet
 check-vet:
 	@go vet ./...
@@ -322,10 +321,11 @@ check-workflows: ## Check the hosted workflows with actionlint
 
 # These modules have further tests in the long tier, with their servers.
 .PHONY: check-units
-check-units: ## Test the backends, the Kafka gateway, the bindings and the PostgreSQL integration without servers
+check-units: ## Run those tests of the backends, the integrations and the bindings that need no outside program
 	@for backend in s3 gcs azure; do go test -C objstore/$$backend -vet=off $(LEAN) -timeout 300s . || exit; done
 	@go test -C integrations/kafka -vet=off . ./internal/...
 	@go test -C integrations/postgres -vet=off ./internal/login
+	@go test -C integrations/streams -vet=off ./files
 	@go test -C bindings -vet=off ./internal/guest
 
 # The Prometheus adapter is a separate module.
@@ -378,7 +378,7 @@ test-pg: ## Test btrlog pg on real PostgreSQL servers; PG_BIN=DIR selects the ve
 	@echo 'the control run must lose commits:'
 	@{ BTRLOG_BIN=bin/btrlog-pg bin/demo-pg -control || true; } | grep '^demo-pg: failed .* lost=[1-9]'
 
-# PG_DIR=/var/tmp/btrlog-pg installs the servers there instead of in .cache. This target is not part of .ci/run.
+# PG_DIR=/var/tmp/btrlog-pg installs the servers there instead of in .cache. No stage of CI runs this target.
 PG_VERSIONS ?= 17 18
 .PHONY: test-pg-versions
 test-pg-versions: ## Run test-pg on PostgreSQL 17 and 18, which micromamba installs from conda-forge

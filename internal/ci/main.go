@@ -30,9 +30,11 @@ const usage = `Usage: .ci/checks COMMAND
   soak            runs fresh seeds and the fuzzers until it is stopped, and keeps what fails
   prepare STAGE   installs what a stage needs
   matrix GROUP... prints the names of the stages in these groups, as JSON
-  progress        reads the output of "go test -json", and prints a line for each package
+  test DIR PACKAGE... FLAG...
+                  runs "go test" in a directory, and gives up to three failed tests a second run
 
 LIMITS=3 in the environment triples the time limits, for a slow or busy machine.
+SECOND_RUN=0 makes the first failure of a test count.
 `
 
 // errUsage ends the program with exit code 2.
@@ -104,8 +106,8 @@ func execute(ctx context.Context, args []string) error {
 		return r.machine.provide(ctx, chosen[0].needs)
 	case verb == "matrix" && len(args) > 0:
 		return json.NewEncoder(os.Stdout).Encode(names(inGroups(stages, args...)))
-	case verb == "progress" && len(args) == 0:
-		return progress(os.Stdin, os.Stdout)
+	case verb == "test" && len(args) > 1:
+		return newGoTest(args).run(ctx)
 	}
 	return errUsage
 }

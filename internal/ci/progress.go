@@ -3,9 +3,8 @@ package main
 import (
 	"bufio"
 	"encoding/json"
-	"errors"
-	"fmt"
 	"io"
+	"maps"
 	"slices"
 	"strings"
 )
@@ -21,20 +20,38 @@ type event struct {
 	Elapsed float64 // seconds
 }
 
-// testLog holds the output of a package that is still running.
-type testLog struct {
-	lines  []event
+// report is what one "go test" has found. It counts subtests as parts of their tests.
+type report struct {
 	passed int
+	failed []failedTest
+	// broken has the failures that belong to no single test, each with its package and its reason.
+	broken []string
+}
+
+// failedTest is a test that has failed, with all that it has printed.
+type failedTest struct{ pkg, name, output string }
+
+func (f failedTest) String() string { return shortName(f.pkg) + ": " + f.name }
+
+func shortName(pkg string) string {
+	return strings.TrimPrefix(strings.TrimPrefix(pkg, modulePrefix), "btrlog/")
+}
+
+// packageLog follows a package that is still running.
+type packageLog struct {
+	path string
+	// running has the output of each test that has no verdict yet.
+	running map[string]*strings.Builder
+	// outside is the output that belongs to no running test.
+	outside        strings.Builder
+	passed, failed int
 }
 
 // progress prints a line for each package when it ends, and all output of the tests that fail.
 // Plain "go test" keeps the order of its arguments, so one slow package would hide all progress.
-//
-// It returns an error if a test or a build failed, or if no test ran.
-func progress(in io.Reader, out io.Writer) error {
-	running := map[string]*testLog{}
-	var failures []string
-	passed := 0
+func progress(in io.Reader, out io.Writer) (*report, error) {
+	found := new(report)
+	packages := map[string]*packageLog{}
 
 	lines := bufio.NewScanner(in)
 	lines.Buffer(nil, 64<<20)
@@ -51,62 +68,94 @@ func progress(in io.Reader, out io.Writer) error {
 		if e.Package == "" {
 			continue
 		}
-		if running[e.Package] == nil {
-			running[e.Package] = new(testLog)
+
+		log := packages[e.Package]
+		if log == nil {
+			log = &packageLog{path: e.Package, running: map[string]*strings.Builder{}}
+			packages[e.Package] = log
 		}
-		log := running[e.Package]
-		name := strings.TrimPrefix(strings.TrimPrefix(e.Package, modulePrefix), "btrlog/")
 		switch {
 		case e.Action == "output":
-			log.lines = append(log.lines, e)
-		case e.Test != "" && e.Action == "pass":
-			log.take(e.Test)
-			if !strings.Contains(e.Test, "/") {
-				log.passed++
-			}
-		case e.Test != "" && e.Action == "fail":
-			say(out, "%s", log.take(e.Test))
-			failures = append(failures, name+": "+e.Test)
+			log.keep(e)
 		case e.Test != "":
-		case e.Action == "pass":
-			say(out, "ok    %-44s %4d tests %5.0f s\n", name, log.passed, e.Elapsed)
-			passed += log.passed
-			delete(running, e.Package)
-		case e.Action == "fail":
-			// After a panic or a timeout, this has the output of the tests that never ended.
-			for _, line := range log.lines {
-				say(out, "%s", line.Output)
-			}
-			failures = append(failures, name)
-			delete(running, e.Package)
-		case e.Action == "skip": // the package has no tests
-			delete(running, e.Package)
+			log.follow(e, found, out)
+		case isVerdict(e.Action):
+			log.end(e, found, out)
+			delete(packages, e.Package)
 		}
 	}
 
-	switch {
-	case lines.Err() != nil:
-		return lines.Err()
-	case len(failures) > 0:
-		return fmt.Errorf("these failed:\n  %s", strings.Join(failures, "\n  "))
-	case passed == 0:
-		return errors.New("no test ran")
+	for _, path := range slices.Sorted(maps.Keys(packages)) {
+		packages[path].breaks("it has no verdict", found, out)
 	}
-	say(out, "%d tests passed\n", passed)
-	return nil
+	return found, lines.Err()
 }
 
-// take removes and returns the output of a test that has ended.
-func (l *testLog) take(test string) string {
-	var text strings.Builder
-	l.lines = slices.DeleteFunc(l.lines, func(line event) bool {
-		if line.Test != test {
-			return false
-		}
-		if !strings.HasPrefix(line.Output, "=== ") {
-			text.WriteString(line.Output)
-		}
-		return true
-	})
-	return text.String()
+func isVerdict(action string) bool { return action == "pass" || action == "fail" || action == "skip" }
+
+// keep adds a line to the output of its test.
+func (l *packageLog) keep(e event) {
+	test, _, _ := strings.Cut(e.Test, "/")
+	output := l.running[test]
+	if output == nil {
+		output = &l.outside
+	}
+	if !strings.HasPrefix(e.Output, "=== ") {
+		output.WriteString(e.Output)
+	}
+}
+
+// follow notes the start or the end of a test.
+func (l *packageLog) follow(e event, found *report, out io.Writer) {
+	if strings.Contains(e.Test, "/") {
+		return
+	}
+	if l.running[e.Test] == nil {
+		l.running[e.Test] = new(strings.Builder)
+	}
+	if !isVerdict(e.Action) {
+		return
+	}
+
+	output := l.running[e.Test].String()
+	delete(l.running, e.Test)
+	switch e.Action {
+	case "pass":
+		l.passed++
+	case "fail":
+		l.failed++
+		found.failed = append(found.failed, failedTest{pkg: l.path, name: e.Test, output: output})
+		say(out, "%s", output)
+	}
+}
+
+// end judges a package as a whole.
+func (l *packageLog) end(e event, found *report, out io.Writer) {
+	outside := l.outside.String()
+	// A test binary prints this line when it has run all of its tests, and some have failed.
+	reachedEnd := strings.HasPrefix(outside, "FAIL\n") || strings.Contains(outside, "\nFAIL\n")
+
+	switch {
+	case len(l.running) > 0:
+		l.breaks("it has ended during "+strings.Join(slices.Sorted(maps.Keys(l.running)), ", "), found, out)
+	case e.Action == "skip": // the package has no tests
+	case e.Action == "pass":
+		say(out, "ok    %-44s %4d tests %5.0f s\n", shortName(l.path), l.passed, e.Elapsed)
+	case l.failed == 0 || graveSign(outside) != "":
+		l.breaks("it has failed outside its tests", found, out)
+	case !reachedEnd:
+		l.breaks("it has ended before all of its tests had run", found, out)
+	default:
+		say(out, "%s", outside)
+	}
+	found.passed += l.passed
+}
+
+// breaks reports a package as broken, with all of its output that has not been shown.
+func (l *packageLog) breaks(reason string, found *report, out io.Writer) {
+	for _, test := range slices.Sorted(maps.Keys(l.running)) {
+		say(out, "%s", l.running[test])
+	}
+	say(out, "%s", l.outside.String())
+	found.broken = append(found.broken, shortName(l.path)+": "+reason)
 }

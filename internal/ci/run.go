@@ -33,11 +33,16 @@ type result struct {
 	leftOut error
 	// partsLeftOut are the stage's own lines about tests that it did not run.
 	partsLeftOut []string
-	wall, cpu    time.Duration
+	// flaky are its lines about tests that have passed only their second run.
+	flaky     []string
+	wall, cpu time.Duration
 }
 
 // leftOutLine is how a stage's script says that it runs only some of its tests.
 var leftOutLine = regexp.MustCompile(`(?m)^left out: (.*)$`)
+
+// flakyLine is how ".ci/checks test" names a test that has passed only its second run.
+var flakyLine = regexp.MustCompile(`(?m)^flaky: (.*)$`)
 
 // killDelay is the time that a stage gets to stop its servers and unmount, before it is killed.
 const killDelay = 10 * time.Second
@@ -116,9 +121,8 @@ func (r *runner) run(ctx context.Context, s stage, where place) result {
 	if err == nil {
 		res.cpu, err = r.execute(ctx, s, where)
 		output, _ := os.ReadFile(r.logOf(s)) // execute has reported a log that cannot be written
-		for _, line := range leftOutLine.FindAllSubmatch(output, -1) {
-			res.partsLeftOut = append(res.partsLeftOut, string(line[1]))
-		}
+		res.partsLeftOut = remarks(leftOutLine, output)
+		res.flaky = remarks(flakyLine, output)
 		if err != nil && where == inBackground {
 			say(r.out, "== the output of %s\n%s", s.name, output)
 		}
@@ -127,6 +131,14 @@ func (r *runner) run(ctx context.Context, s stage, where place) result {
 	res.wall = time.Since(began)
 	say(r.out, "== %s: %s after %.0f s\n", s.name, res.verdict(), res.wall.Seconds())
 	return res
+}
+
+// remarks returns the rest of each line of one kind in a stage's output.
+func remarks(kind *regexp.Regexp, output []byte) (all []string) {
+	for _, line := range kind.FindAllSubmatch(output, -1) {
+		all = append(all, string(line[1]))
+	}
+	return all
 }
 
 func (r *runner) logOf(s stage) string { return filepath.Join(r.logs, s.name+".log") }
@@ -178,13 +190,15 @@ func (res result) verdict() string {
 		return "left out"
 	case res.failure != nil:
 		return fmt.Sprintf("FAILED (%v)", res.failure)
+	case len(res.flaky) > 0:
+		return "ok, but flaky"
 	}
 	return "ok"
 }
 
 // summarize prints a line for each stage, and returns an error that names those that failed.
 func (r *runner) summarize(results []result, took time.Duration) error {
-	var failed, leftOut []string
+	var failed, leftOut, flaky []string
 	passed := 0
 	say(r.out, "\n== summary\n   %-16s %8s %8s\n", "stage", "wall", "CPU")
 	for _, res := range results {
@@ -201,9 +215,15 @@ func (r *runner) summarize(results []result, took time.Duration) error {
 		for _, part := range res.partsLeftOut {
 			leftOut = append(leftOut, fmt.Sprintf("in %s, %s", name, part))
 		}
+		for _, test := range res.flaky {
+			flaky = append(flaky, fmt.Sprintf("in %s, %s", name, test))
+		}
 	}
 	for _, line := range leftOut {
 		say(r.out, "   left out: %s\n", line)
+	}
+	for _, line := range flaky {
+		say(r.out, "   flaky: %s\n", line)
 	}
 	say(r.out, "   %d passed and %d failed, in %.0f s\n", passed, len(failed), took.Seconds())
 	if len(failed) == 0 {

@@ -53,6 +53,11 @@ const lowest = ".ci/idle "
 // product is the code of the modules that "make test" covers.
 const product = ". cmd/btrlog compress/zstd"
 
+// withServers is the code of the modules whose main tests need outside programs. The short tier
+// only vets them, and runs their other tests.
+const withServers = "objstore/s3 objstore/gcs objstore/azure integrations/kafka integrations/postgres " +
+	"integrations/streams bindings"
+
 // pages are the documents whose commands the tests run.
 const pages = "README.md docs/runbooks docs/CLI.md docs/METRICS.md docs/MONITORING.md docs/OPERATIONS.md " +
 	"docs/SECURITY.md"
@@ -104,7 +109,7 @@ var declared = []stage{
 	},
 	{
 		name: "vet", group: short, limit: 20 * time.Minute, lane: background,
-		code:    product + " objstore/s3 objstore/gcs objstore/azure integrations/postgres integrations/kafka",
+		code:    product + " " + withServers,
 		command: lowest + "make check-vet",
 	},
 	{
@@ -116,7 +121,7 @@ var declared = []stage{
 	{
 		name: "linters", group: short, limit: 30 * time.Minute, lane: background,
 		needs:   linterTools,
-		paths:   "bindings *.py *.java integrations/kafka/test/testdata .ci/linters .ci/toolchains .ci/jars",
+		paths:   "bindings *.py *.java *.rs integrations/kafka/test/testdata .ci/linters .ci/toolchains .ci/jars",
 		command: lowest + "make check-linters",
 	},
 	{
@@ -151,19 +156,13 @@ var declared = []stage{
 		command: ".ci/compat",
 	},
 	{
-		name: "streams", group: short, limit: 20 * time.Minute,
-		code:    "integrations/streams cmd/btrlog/internal/streamcmd",
-		paths:   "docs/STREAMS.md .ci/streams",
-		command: "make test-streams",
-	},
-	{
 		name: "bench", group: short, limit: 30 * time.Minute, lane: paired,
 		code:    "bench bench/peerlogs",
 		command: "make check-bench",
 	},
 	{
 		name: "units", group: short, limit: 20 * time.Minute, lane: paired,
-		code:    "objstore/s3 objstore/gcs objstore/azure integrations/kafka integrations/postgres bindings",
+		code:    withServers,
 		command: "make check-units",
 	},
 	{
@@ -292,6 +291,12 @@ var declared = []stage{
 		code:    "integrations/mount bench/internal/drill bench/dbhost",
 		paths:   "docs/DATABASES.md .ci/databases",
 		command: ".ci/databases",
+	},
+	{
+		name: "streams", group: long, limit: 20 * time.Minute,
+		code:    "integrations/streams cmd/btrlog/internal/streamcmd",
+		paths:   "docs/STREAMS.md .ci/streams",
+		command: "make test-streams",
 	},
 	{
 		name: "bindings", group: long, limit: 30 * time.Minute,
