@@ -174,7 +174,7 @@ func (t *table) addEarlier(r *meta.MirrorReport) {
 		r.Copies = before.Copies
 		r.Broken = before.Broken
 		r.Split = before.Split
-		r.Behind = before.Behind
+		r.Behind = slices.Clone(before.Behind) // limitClaims edits it, outside the lock
 		r.Others = before.Others
 		r.Ends = before.Ends
 		r.Records = before.Records
