@@ -65,6 +65,7 @@ installed: sqlite | $(BIN)
 		test/programs/*.java
 
 # "make check-linters" in the root installs the tools in LINTERS, and "make check-new-code" lints the Go code.
+LINTERS ?= $(shell ../.ci/shared linters)
 # tidy FILES,STEPS limits the analyzer's steps in each function. Test programs get few: their checks branch endlessly.
 tidy = clang-tidy --quiet $(1) 2>/dev/null -- -D_GNU_SOURCE -Ic/include -Icpp/include \
 	-Xclang -analyzer-config -Xclang max-nodes=$(2)
