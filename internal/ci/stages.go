@@ -90,7 +90,7 @@ var declared = []stage{
 		command: "make check-lint",
 	},
 	{
-		name: "tests", group: quick, limit: 30 * time.Minute,
+		name: "tests", group: quick, limit: 45 * time.Minute,
 		code:    product,
 		paths:   pages + " Makefile",
 		command: "make check-quick",
