@@ -4,4 +4,4 @@ go 1.25.0
 
 replace github.com/btrlog/btrlog => ..
 
-require github.com/btrlog/btrlog v0.0.0-20270101133821-6d93993b1b32
+require github.com/btrlog/btrlog v0.0.0-20270101184839-8b636fc93283
