@@ -122,10 +122,12 @@ func (p *pipeline) meetUndecidedTail() []string {
 	return []string{"1", "a", "b"}
 }
 
+// loseTwoDisks needs the record on n1. A writer closes as soon as any quorum has its records, so n3
+// is down meanwhile.
 func (p *pipeline) loseTwoDisks() []string {
+	p.c.Stop("n3")
 	p.step()
-	tail := must(p.c.Reader(p.client(), p.log).Tail(p.t.Context()))(p.t)
-	wait.For(p.t, "n1 to have the record", func() bool { return p.c.HoldsOf("n1", p.log, tail) })
+	p.c.Start("n3")
 	p.c.LoseDisks("n2", "n3")
 	p.c.AcceptLoss("n2", "n3")
 	return []string{"1", "2"}
