@@ -7,7 +7,6 @@ import (
 	"errors"
 	"flag"
 	"io"
-	"math/rand/v2"
 	"os"
 	"strings"
 	"testing"
@@ -15,6 +14,7 @@ import (
 
 	"github.com/btrlog/btrlog/internal/archive"
 	"github.com/btrlog/btrlog/internal/protocol"
+	"github.com/btrlog/btrlog/internal/testkit/testseed"
 	"github.com/btrlog/btrlog/objstore"
 	"github.com/btrlog/btrlog/objstore/memory"
 )
@@ -241,8 +241,7 @@ func TestMerge(t *testing.T) {
 
 // A group of any length comes back, and none gets more room than it is said to need.
 func TestCodec(t *testing.T) {
-	seed := uint64(time.Now().UnixNano())
-	t.Logf("seed %d", seed)
+	seed := testseed.Of(t)
 	rnd := rand.New(rand.NewPCG(seed, 0))
 	var c codec
 	for _, n := range []int{1, 4, 5, 100, 255, 256, 4096, 65535, 65536, 65537, 131072, 131073, 1 << 20, 8<<20 + 65536} {

@@ -27,6 +27,7 @@ import (
 	"github.com/btrlog/btrlog/internal/testkit/build"
 	"github.com/btrlog/btrlog/internal/testkit/cluster"
 	"github.com/btrlog/btrlog/internal/testkit/process"
+	"github.com/btrlog/btrlog/internal/testkit/violation"
 	"github.com/btrlog/btrlog/internal/testkit/wait"
 )
 
@@ -349,6 +350,6 @@ func wantRefusal(t *testing.T, err error, code codes.Code, text string) {
 func wantContent(t *testing.T, dir, name, want string) {
 	t.Helper()
 	if got := content(t, dir, name); got != want {
-		t.Fatalf("%s has %.40q; want %.40q", name, got, want)
+		t.Fatal(violation.Errorf("%s has %.40q; want %.40q", name, got, want))
 	}
 }

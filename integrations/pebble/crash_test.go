@@ -17,6 +17,7 @@ import (
 
 	"github.com/btrlog/btrlog"
 	rig "github.com/btrlog/btrlog/internal/testkit/cluster"
+	"github.com/btrlog/btrlog/internal/testkit/violation"
 )
 
 var seeds = flag.Uint64("seeds", 2, "number of seeds for TestCrashes and TestMetamorphic")
@@ -116,13 +117,14 @@ func (s *sequence) verify(t *testing.T, db *pebble.DB) {
 	found := 0
 	for it.First(); it.Valid(); it.Next() {
 		if key, value := s.entry(found); !bytes.Equal(it.Key(), key) || !bytes.Equal(it.Value(), value) {
-			t.Fatalf("found %s in place of %s, or a wrong value", it.Key(), key)
+			t.Fatal(violation.Errorf("found %s in place of %s, or a wrong value", it.Key(), key))
 		}
 		found++
 	}
 	check(t, it.Close())
 	if found < s.durable || found > s.sent {
-		t.Fatalf("client %s: %d keys are present, %d were durable and %d were sent", s.name, found, s.durable, s.sent)
+		t.Fatal(violation.Errorf("client %s: %d keys are present, %d were durable and %d were sent",
+			s.name, found, s.durable, s.sent))
 	}
 	s.durable, s.sent = found, found
 }

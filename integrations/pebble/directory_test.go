@@ -12,6 +12,7 @@ import (
 
 	"github.com/btrlog/btrlog"
 	pebblewal "github.com/btrlog/btrlog/integrations/pebble"
+	"github.com/btrlog/btrlog/internal/testkit/violation"
 )
 
 func openLocally(t *testing.T, disk vfs.FS) *pebble.DB {
@@ -169,7 +170,7 @@ func TestRestoreWithAnUndecidedTail(t *testing.T) {
 	brief, cancel := context.WithTimeout(t.Context(), time.Second)
 	defer cancel()
 	if fs.Close(brief) == nil {
-		t.Fatal("the record was committed without a quorum")
+		t.Fatal(violation.Errorf("the record was committed without a quorum"))
 	}
 	check(t, client.Close())
 	c.start(1)

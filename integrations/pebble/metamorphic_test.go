@@ -10,6 +10,8 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/metamorphic"
 	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"github.com/btrlog/btrlog/internal/testkit/violation"
 )
 
 // takeover is the hook through which Pebble's metamorphic test reopens the log after a crash.
@@ -36,7 +38,7 @@ func TestMetamorphic(t *testing.T) {
 			hook := &takeover{c: newCluster(t)}
 			histories := []string{history(t, seed, nil), history(t, seed, hook)}
 			if _, diff := metamorphic.CompareHistories(t, histories); diff != "" {
-				t.Fatal(diff)
+				t.Fatal(violation.Errorf("%s", diff))
 			}
 			if hook.count < 2 {
 				t.Fatal("the operations include no crash")

@@ -14,6 +14,7 @@ import (
 
 	"github.com/btrlog/btrlog"
 	pebblewal "github.com/btrlog/btrlog/integrations/pebble"
+	"github.com/btrlog/btrlog/internal/testkit/violation"
 )
 
 func key(i int) []byte { return fmt.Appendf(nil, "key%06d", i) }
@@ -34,13 +35,13 @@ func expect(t *testing.T, db *pebble.DB, count int) {
 	i := 0
 	for it.First(); it.Valid(); it.Next() {
 		if !bytes.Equal(it.Key(), key(i)) || !bytes.Equal(it.Value(), bytes.Repeat(key(i), 400)) {
-			t.Fatalf("entry %d has the key %s, or a wrong value", i, it.Key())
+			t.Fatal(violation.Errorf("entry %d has the key %s, or a wrong value", i, it.Key()))
 		}
 		i++
 	}
 	check(t, errors.Join(it.Close(), db.Close()))
 	if i != count {
-		t.Fatalf("the database has %d keys, want %d", i, count)
+		t.Fatal(violation.Errorf("the database has %d keys, want %d", i, count))
 	}
 }
 
@@ -169,7 +170,7 @@ func TestFencedDatabaseAcknowledgesNothing(t *testing.T) {
 	func() {
 		defer func() {
 			if fatal := fmt.Sprint(recover()); !strings.Contains(fatal, btrlog.ErrFenced.Error()) {
-				t.Fatalf("a write of the fenced database ended with %q", fatal)
+				t.Fatal(violation.Errorf("a write of the fenced database ended with %q", fatal))
 			}
 		}()
 		fill(t, old, 10, 11)

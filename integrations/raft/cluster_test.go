@@ -14,6 +14,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/btrlog/btrlog/internal/testkit/violation"
 	"github.com/btrlog/btrlog/internal/testkit/wait"
 	"github.com/btrlog/btrlog/lst"
 	"github.com/btrlog/btrlog/lst/vfs"
@@ -239,7 +240,7 @@ func (c *cluster) agree() {
 				continue // compacted there
 			}
 			if err := s.store.GetLog(index, &b); err != nil || a.Term != b.Term || !bytes.Equal(a.Data, b.Data) {
-				c.t.Fatalf("entry %d of server %d is %+v, %v; the leader has %+v", index, i, b, err, a)
+				c.t.Fatal(violation.Errorf("entry %d of server %d is %+v, %v; the leader has %+v", index, i, b, err, a))
 			}
 			compared++
 		}
@@ -341,7 +342,8 @@ func TestConflictingEndIsReplaced(t *testing.T) {
 	c.agree()
 	var now raft.Log
 	if err := c.servers[old].store.GetLog(last+1, &now); err != nil || now.Term <= lonely.Term {
-		t.Errorf("entry %d is of term %d, %v; the one of term %d was overruled", last+1, now.Term, err, lonely.Term)
+		t.Error(violation.Errorf("entry %d is of term %d, %v; the one of term %d was overruled",
+			last+1, now.Term, err, lonely.Term))
 	}
 }
 

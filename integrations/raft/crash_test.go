@@ -13,6 +13,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/btrlog/btrlog/integrations/raft/storetest"
+	"github.com/btrlog/btrlog/internal/testkit/violation"
 	"github.com/btrlog/btrlog/lst/vfs"
 )
 
@@ -104,10 +105,10 @@ func TestPowerLoss(t *testing.T) {
 		opt.FS = disk.Crash()
 		s, err := Open("/raft", opt)
 		if err != nil {
-			t.Fatalf("seed %d: %v", seed, err)
+			t.Fatal(violation.Errorf("seed %d: %v", seed, err))
 		}
 		if err := compareLife(s, rand.New(rand.NewPCG(seed, 2)), acked); err != nil {
-			t.Errorf("seed %d: %v", seed, err)
+			t.Error(violation.Errorf("seed %d: %v", seed, err))
 		}
 		if err := s.Close(); err != nil {
 			t.Fatal(err)
@@ -176,7 +177,7 @@ func TestKill9(t *testing.T) {
 		}
 		s := mustOpen(t, dir, Options{})
 		if err := compareLife(s, rand.New(rand.NewPCG(seed, 2)), acked); err != nil {
-			t.Errorf("seed %d, killed after step %d: %v", seed, acked.steps, err)
+			t.Error(violation.Errorf("seed %d, killed after step %d: %v", seed, acked.steps, err))
 		}
 	}
 }

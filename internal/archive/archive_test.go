@@ -7,12 +7,11 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
-	"os"
-	"strconv"
 	"testing"
 	"time"
 
 	"github.com/btrlog/btrlog/internal/protocol"
+	"github.com/btrlog/btrlog/internal/testkit/testseed"
 	"github.com/btrlog/btrlog/objstore"
 	"github.com/btrlog/btrlog/objstore/faulty"
 	"github.com/btrlog/btrlog/objstore/memory"
@@ -68,15 +67,7 @@ func plan(label protocol.Epoch, segStart, first, last, clsn protocol.LSN, rank i
 
 // seed returns the root seed of a test and prints it; BTRLOG_SEED repeats a run.
 func seed(t testing.TB) uint64 {
-	s := uint64(time.Now().UnixNano())
-	if v := os.Getenv("BTRLOG_SEED"); v != "" {
-		var err error
-		if s, err = strconv.ParseUint(v, 10, 64); err != nil {
-			t.Fatal(err)
-		}
-	}
-	t.Logf("BTRLOG_SEED=%d", s)
-	return s
+	return testseed.Of(t)
 }
 
 func newArchive(t testing.TB, store objstore.Store, o Options) *Archive {

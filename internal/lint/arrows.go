@@ -79,6 +79,7 @@ var Table = []Row{
 		Why: "it counts requests to any store for any user"},
 	{Dir: "internal/testkit/testport", Tests: true,
 		Why: "the tests of any package may use it"},
+	{Dir: "internal/testkit/testseed", Tests: true, Why: "the tests of any package may use it"},
 	{Dir: "internal/testkit/violation", Tests: true, Why: "the checkers of any package may use it"},
 	{Dir: "internal/testkit/wait", Tests: true, Why: "the tests of any package may use it"},
 	{Dir: "internal/testkit/bucket", May: []string{".", "objstore", "internal/testkit"},
@@ -121,7 +122,7 @@ var Table = []Row{
 		"time"},
 		Why: "it samples by numbers alone, so that writers and nodes choose the same appends"},
 	{Dir: "internal/ops/cost", Tests: true, Std: []string{"net", "os"}, Why: "it computes only from its arguments"},
-	{Dir: "internal/protocol", Tests: true,
+	{Dir: "internal/protocol", Tests: true, May: []string{"internal/testkit/violation"},
 		Why: "the protocol is a pure state machine that the node, the simulator and the explorer drive alike; " +
 			"return an output instead"},
 	{Dir: "internal/network/wire", May: []string{"internal/protocol"}, Std: []string{"net", "os"},

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"math/rand/v2"
 	"slices"
 	"strings"
 	"sync"
@@ -13,6 +12,7 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog/internal/protocol"
+	"github.com/btrlog/btrlog/internal/testkit/testseed"
 	"github.com/btrlog/btrlog/objstore"
 	"github.com/btrlog/btrlog/objstore/faulty"
 	"github.com/btrlog/btrlog/objstore/localdir"
@@ -279,8 +279,7 @@ func TestRaiseRepeatedByCaller(t *testing.T) {
 // P1: many openers under every fault, a trimmer between them: each epoch has one owner, nothing
 // falls, nothing is lost.
 func TestRaceOfOpeners(t *testing.T) {
-	seed := rand.Uint64()
-	t.Logf("seed %d", seed)
+	seed := testseed.Of(t)
 	for name, open := range map[string]func() objstore.Store{
 		"memory": func() objstore.Store { return memory.New(memory.Options{}) },
 		"localdir": func() objstore.Store {

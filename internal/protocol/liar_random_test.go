@@ -8,6 +8,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/btrlog/btrlog/internal/testkit/violation"
 )
 
 var liarSeeds = flag.Int("liar-seeds", 300, "how many seeds the test with a lying node runs")
@@ -230,7 +232,8 @@ func TestRandomLiar(t *testing.T) {
 		lies, records = lies+s.lied, records+int(s.acked)
 		if s.harm != nil {
 			failures++
-			t.Errorf("%v\nrepeat with: go test ./internal/protocol -run TestRandomLiar -seed %d", s.harm, seed)
+			t.Error(violation.Errorf("%v\nrepeat with: go test ./internal/protocol -run TestRandomLiar -seed %d",
+				s.harm, seed))
 		}
 		if *simSeed != 0 {
 			t.Logf("liar %s, laggard %s\n%s\n%s", s.liar, s.laggard, s.takeEvents(), s.status())

@@ -12,6 +12,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/btrlog/btrlog/internal/testkit/violation"
 )
 
 // The scenario scripts are in testdata/*.txt. Each block has commands, a line "----" and the
@@ -147,7 +149,7 @@ func TestScripts(t *testing.T) {
 			// Whatever was recorded: the real rules lose and forge nothing, and a mutant is always
 			// seen.
 			if len(s.w.oracle.bad) > 0 {
-				t.Errorf("violations under the real rules:\n%s", strings.Join(s.w.oracle.bad, "\n"))
+				t.Error(violation.Errorf("violations under the real rules:\n%s", strings.Join(s.w.oracle.bad, "\n")))
 			}
 			if strings.Contains(out.String(), ": nothing differs") {
 				t.Errorf("a mutant behaves like the real rules:\n%s", out.String())

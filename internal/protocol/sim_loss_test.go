@@ -6,6 +6,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/btrlog/btrlog/internal/testkit/violation"
 )
 
 var lossCount = flag.Int("loss-seeds", 300, "how many seeds the simulation with accepted losses runs")
@@ -160,8 +162,9 @@ func TestLossSimulation(t *testing.T) {
 			}
 		}
 		if len(s.oracle.bad) > 0 {
-			t.Errorf("seed %d (%s): %v\nrepeat with: go test ./internal/protocol -run TestLossSimulation -v -seed %d",
-				seed, s.params(), s.oracle.bad, seed)
+			t.Error(violation.Errorf("seed %d (%s): %v\n"+
+				"repeat with: go test ./internal/protocol -run TestLossSimulation -v -seed %d",
+				seed, s.params(), s.oracle.bad, seed))
 			if failures++; failures == 10 {
 				t.FailNow()
 			}

@@ -6,6 +6,8 @@ import (
 	"math/rand/v2"
 	"strings"
 	"testing"
+
+	"github.com/btrlog/btrlog/internal/testkit/violation"
 )
 
 // A first randomized simulation of the machines alone: 3 to 5 nodes, several clients that open,
@@ -494,8 +496,9 @@ func TestSimulation(t *testing.T) {
 			reopens += c.reopened
 		}
 		if len(s.oracle.bad) > 0 {
-			t.Errorf("seed %d (%s): %v\nrepeat with: go test ./internal/protocol -run TestSimulation -v -seed %d",
-				seed, s.params(), s.oracle.bad, seed)
+			t.Error(violation.Errorf("seed %d (%s): %v\n"+
+				"repeat with: go test ./internal/protocol -run TestSimulation -v -seed %d",
+				seed, s.params(), s.oracle.bad, seed))
 			if failures++; failures == 10 {
 				t.FailNow()
 			}

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog/internal/testkit/process"
+	"github.com/btrlog/btrlog/internal/testkit/violation"
 	"github.com/btrlog/btrlog/internal/testkit/wait"
 )
 
@@ -92,8 +93,8 @@ func (s *shell) prints(want, program, line string) {
 	for at < min(len(got), len(want)) && got[at] == want[at] {
 		at++
 	}
-	s.t.Errorf("%s %s prints %d bytes, want %d; at byte %d it has %.60q, want %.60q",
-		program, line, len(got), len(want), at, got[at:], want[at:])
+	s.t.Error(violation.Errorf("%s %s prints %d bytes, want %d; at byte %d it has %.60q, want %.60q",
+		program, line, len(got), len(want), at, got[at:], want[at:]))
 }
 
 // daemon is a program that runs in the background until it is stopped, or until the test ends.

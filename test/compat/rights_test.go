@@ -10,6 +10,7 @@ import (
 
 	"github.com/btrlog/btrlog/internal/auth/authtest"
 	"github.com/btrlog/btrlog/internal/testkit/testport"
+	"github.com/btrlog/btrlog/internal/testkit/violation"
 	"github.com/btrlog/btrlog/internal/testkit/wait"
 	"github.com/btrlog/btrlog/objstore"
 	_ "github.com/btrlog/btrlog/objstore/localdir" // the nodes' store
@@ -179,7 +180,7 @@ func TestStoredMountWithItsRights(t *testing.T) {
 	s.with("append,trim")
 	session("fork", func() {
 		if got := readFile(t, mounted, "file"); got != want {
-			t.Errorf("the fork's file has %d bytes, want %d", len(got), len(want))
+			t.Error(violation.Errorf("the fork's file has %d bytes, want %d", len(got), len(want)))
 		}
 	})
 	// The manual named no right to trim for this.

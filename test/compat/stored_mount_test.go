@@ -9,6 +9,7 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/btrlog/btrlog/internal/testkit/violation"
 	"github.com/btrlog/btrlog/internal/testkit/wait"
 )
 
@@ -44,7 +45,7 @@ func TestStoredMount(t *testing.T) {
 		compare := func() {
 			want, got := filesIn(t, model), filesIn(t, mounted)
 			if lost := want.lostIn(got); len(lost) > 0 || len(got) != len(want) {
-				t.Errorf("the mount has %d files, want %d: %.300q", len(got), len(want), lost)
+				t.Error(violation.Errorf("the mount has %d files, want %d: %.300q", len(got), len(want), lost))
 			}
 		}
 		session(old, change("first"))

@@ -10,6 +10,7 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/btrlog/btrlog/internal/testkit/violation"
 	"github.com/btrlog/btrlog/internal/testkit/wait"
 )
 
@@ -37,7 +38,7 @@ func TestStoredPostgreSQL(t *testing.T) {
 		pg.run(command, "pg", "restore", "restored", "--pg-bin", pg.bin)
 		wait.For(c.t, "the end of recovery", func() bool { return pg.query("SELECT pg_is_in_recovery()") == "f\n" })
 		if got := pg.query(all); got != want {
-			t.Errorf("the restored table differs: it has %d bytes, want %d", len(got), len(want))
+			t.Error(violation.Errorf("the restored table differs: it has %d bytes, want %d", len(got), len(want)))
 		}
 	})
 }

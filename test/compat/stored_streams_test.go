@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/btrlog/btrlog/internal/testkit/testport"
+	"github.com/btrlog/btrlog/internal/testkit/violation"
 	"github.com/btrlog/btrlog/internal/testkit/wait"
 )
 
@@ -73,7 +74,7 @@ func TestStoredGroupsExportsAndProofs(t *testing.T) {
 		l.prints(before, head.btrlog, "group cat shop")
 		l.run(head.btrlog, "proof verify --public-key audit.key.pub --checkpoint old.checkpoint")
 		if after := round(head); !strings.HasPrefix(after, before) {
-			t.Error("the group's order has changed")
+			t.Error(violation.Errorf("the group's order has changed"))
 		}
 		l.run(head.btrlog, "proof verify --public-key audit.key.pub --checkpoint orders.checkpoint")
 		l.run(head.btrlog, "proof record --checkpoint orders.checkpoint --lsn 3") // from the release's part of the tree
@@ -82,7 +83,7 @@ func TestStoredGroupsExportsAndProofs(t *testing.T) {
 			exported += strings.Count(content, `"lsn":`)
 		}
 		if exported != 600 {
-			t.Errorf("the export has %d records, want 600", exported)
+			t.Error(violation.Errorf("the export has %d records, want 600", exported))
 		}
 	})
 }

@@ -12,6 +12,7 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/btrlog/btrlog/internal/testkit/violation"
 	"github.com/btrlog/btrlog/internal/testkit/wait"
 )
 
@@ -176,7 +177,8 @@ func keepsValues(t *testing.T, what, was, is string) {
 	flatten("", decodeAll[any](t, was), before)
 	flatten("", decodeAll[any](t, is), now)
 	if lost := before.lostIn(now); len(before) < 2 || len(lost) > 0 {
-		t.Errorf("%s: %d of %d values differ: %.500s", what, len(lost), len(before), strings.Join(lost, "; "))
+		t.Error(violation.Errorf("%s: %d of %d values differ: %.500s",
+			what, len(lost), len(before), strings.Join(lost, "; ")))
 	}
 }
 

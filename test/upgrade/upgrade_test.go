@@ -15,6 +15,7 @@ import (
 
 	"github.com/btrlog/btrlog/internal/testkit/build"
 	"github.com/btrlog/btrlog/internal/testkit/process"
+	"github.com/btrlog/btrlog/internal/testkit/violation"
 )
 
 // beforeHolds is the last release without holds and without several disks. It is also the first one
@@ -239,7 +240,8 @@ func (c *cluster) same(reader, log, got string) {
 		at++
 	}
 	if got != want {
-		c.t.Errorf("%s reads %.80q at byte %d of log %s, want %.80q", reader, got[at:], at, log, want[at:])
+		c.t.Error(violation.Errorf("%s reads %.80q at byte %d of log %s, want %.80q",
+			reader, got[at:], at, log, want[at:]))
 	}
 }
 

@@ -18,6 +18,7 @@ import (
 
 	raftlst "github.com/btrlog/btrlog/integrations/raft"
 	"github.com/btrlog/btrlog/integrations/raft/storetest"
+	"github.com/btrlog/btrlog/internal/testkit/violation"
 )
 
 var opt = raftlst.Options{SegmentBytes: 8 << 20}
@@ -87,7 +88,7 @@ func TestFromBolt(t *testing.T) {
 			mustCompare(t, dir, logs)
 			after, err := os.ReadFile(file)
 			if err != nil || !bytes.Equal(before, after) {
-				t.Errorf("the source has changed: %v", err)
+				t.Error(violation.Errorf("the source has changed: %v", err))
 			}
 			s, err := raftlst.Open(dir, opt)
 			if err != nil {
@@ -96,7 +97,7 @@ func TestFromBolt(t *testing.T) {
 			term, err := s.GetUint64([]byte("CurrentTerm"))
 			vote, err2 := s.Get([]byte("LastVoteCand"))
 			if err := errors.Join(err, err2, s.Close()); err != nil || term != 3 || string(vote) != "server 1" {
-				t.Errorf("the term is %d, the vote %q, %v", term, vote, err)
+				t.Error(violation.Errorf("the term is %d, the vote %q, %v", term, vote, err))
 			}
 		})
 	}

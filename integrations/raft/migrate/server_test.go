@@ -12,6 +12,7 @@ import (
 
 	raftlst "github.com/btrlog/btrlog/integrations/raft"
 	"github.com/btrlog/btrlog/integrations/raft/storetest"
+	"github.com/btrlog/btrlog/internal/testkit/violation"
 )
 
 // serve runs a server alone until it has applied what is in its log and n more commands, and
@@ -75,6 +76,6 @@ func TestServerGoesOn(t *testing.T) {
 	after := serve(t, store, snapshots, 3)
 	want := append(before, "command 31", "command 32", "command 33", "behind the snapshot")
 	if fmt.Sprint(after) != fmt.Sprint(want) {
-		t.Errorf("the server has applied\n%q, want\n%q", after, want)
+		t.Error(violation.Errorf("the server has applied\n%q, want\n%q", after, want))
 	}
 }

@@ -13,14 +13,14 @@ import (
 	"reflect"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/btrlog/btrlog/internal/protocol"
+	"github.com/btrlog/btrlog/internal/testkit/testseed"
 )
 
 var (
 	rewrite  = flag.Bool("rewrite", false, "write testdata/*.golden anew")
-	seedFlag = flag.Uint64("seed", 0, "seed of the property test; zero draws one")
+	seedFlag = flag.Uint64("seed", 0, "seed of the property test; zero takes BTRLOG_SEED")
 )
 
 const testCluster ClusterID = 0xc1c2c3c4c5c6c7c8
@@ -569,7 +569,7 @@ func TestDatagramLimit(t *testing.T) {
 func testSeed(t testing.TB) uint64 {
 	seed := *seedFlag
 	if seed == 0 {
-		seed = uint64(time.Now().UnixNano())
+		seed = testseed.Of(t)
 	}
 	t.Logf("-seed=%d", seed)
 	return seed

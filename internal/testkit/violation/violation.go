@@ -1,5 +1,5 @@
 // Package violation marks the failures of tests that mean lost or changed data. Such a failure
-// counts even if it never repeats, so "make test" gives its test no second run.
+// counts even if it never repeats, so its test gets no second run.
 package violation
 
 import "fmt"

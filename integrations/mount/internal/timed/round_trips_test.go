@@ -10,6 +10,7 @@ import (
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/integrations/mount"
 	"github.com/btrlog/btrlog/internal/testkit/cluster"
+	"github.com/btrlog/btrlog/internal/testkit/violation"
 )
 
 func TestMain(m *testing.M) { os.Exit(cluster.SimulatedMain(m)) }
@@ -35,7 +36,7 @@ func TestAColdMountTakesFewSerialRequests(t *testing.T) {
 			cluster.Must(t, err)
 		})
 		if got, err := next.Read("logged"); string(got) != "after the checkpoint" {
-			t.Errorf("the file has %q, %v", got, err)
+			t.Error(violation.Errorf("the file has %q, %v", got, err))
 		}
 		cluster.Must(t, next.Close())
 	})
