@@ -1,4 +1,5 @@
 // This follows the README's recipe up to its first statement, and obeys commands as sql_driver.c does.
+/* global db */
 require("readline")
   .createInterface({ input: process.stdin })
   .on("line", (line) => {
