@@ -53,16 +53,23 @@ build: ## Build bin/btrlog, one static binary
 	@echo 'compiling; with empty caches it takes minutes'
 	go build -C cmd/btrlog $(LEAN) -o ../../bin/btrlog .
 
-.PHONY: test check check-all
+# The short tier runs its Go tests with this command, which gives a failed test a second run. It takes a directory, then
+# packages, and then flags.
+TEST := .ci/checks test
+
+.PHONY: test check check-all release-check
 test: ## Format, lint, and the tests of the log, the storage engine and the command; a few minutes
 	@.ci/checks quick
 
 BASE ?=
-check: ## Run the stages of CI that your unpushed changes touch; BASE=COMMIT compares with that commit
+check: ## Run the stages whose inputs have changed since they passed; BASE=COMMIT takes only those changed since then
 	@.ci/checks changed $(BASE)
 
-check-all: ## Run both tiers of CI: the short one of .ci/run, and the long one with its servers; an hour or more
-	@SECOND_RUN=0 .ci/checks quick short long
+check-all: ## Run both tiers of CI without second runs, and go on where the last run ended; up to two hours
+	@SECOND_RUN=0 .ci/checks complete quick short long
+
+release-check: ## The same, and then the nightly stages; several hours
+	@SECOND_RUN=0 .ci/checks complete quick short long nightly
 
 # The command's workspace has the main module too, so one "go test" can keep all cores busy with the packages of both.
 # Most cluster tests wait more than they compute, so several run at a time. The slowest packages start first.
@@ -70,18 +77,37 @@ MODULE := github.com/btrlog/btrlog
 SLOWEST := $(addprefix $(MODULE)/,cmd/btrlog test/faults test/client lst internal/node test/e2e test/store test/heal \
 	test/timed test/scale test/security examples/kv own)
 QUICK = ./internal/world $(SLOWEST) ./... \
-	$(MODULE)/compress/zstd $(shell go list ./... | grep -v $(patsubst %,-e '/%$$',$(ELSEWHERE)))
+	$(MODULE)/compress/zstd $(shell go list ./... | grep -v $(patsubst %,-e '/%$$',$(ELSEWHERE) $(READ_THE_TREE)))
 .PHONY: check-quick
 check-quick:
 	@echo 'compiling; with empty caches it takes minutes'
-	@.ci/checks test cmd/btrlog $(QUICK) -vet=off -tags nogcs,noazure -p 6 -parallel 4 -timeout 60m -skip '$(LONG_TESTS)'
+	@$(TEST) cmd/btrlog $(QUICK) -vet=off -tags nogcs,noazure -p 6 -parallel 4 -timeout 60m -skip '$(LONG_TESTS)'
 
-# STRESS='-run TestTakeover ./test/client' selects other tests. ROUNDS=10 repeats them more often.
-STRESS ?= $(SLOWEST)
+READ_THE_TREE := internal/ci internal/testkit/recipe internal/lint/vulnerabilities
+.PHONY: check-tree
+check-tree:
+	@$(TEST) . $(addprefix ./,$(READ_THE_TREE)) -vet=off
+
+# These tests take their seed from internal/testkit/testseed. BTRLOG_SEED=7 repeats a run.
+SEEDED := Codec|RaceOfOpeners|RandomMessages|KilledAtStoreRequests|TakeoversUnderNodeFailures
+.PHONY: test-fresh-seeds
+test-fresh-seeds: ## Run the randomized tests of make test with a new seed
+	@export SECOND_RUN=0 BTRLOG_SEED=$${BTRLOG_SEED:-$$(date +%s)}; \
+	echo "BTRLOG_SEED=$$BTRLOG_SEED"; \
+	$(TEST) cmd/btrlog $(MODULE)/internal/archive -vet=off; \
+	$(TEST) cmd/btrlog $(MODULE)/{compress/zstd,internal/meta,internal/network/wire,test/e2e,test/faults} -vet=off \
+		-timeout 30m -run '^Test($(SEEDED))$$'
+
+# STRESS='-run TestTakeover ./test/client' selects other tests. With BASE, it only passes flags.
+STRESS ?=
 ROUNDS ?= 3
 .PHONY: stress
-stress: ## Repeat the cluster tests in random order beside busy loops, to find flaky ones; ROUNDS=3
-	@.ci/stress $(ROUNDS) -skip '$(LONG_TESTS)' $(patsubst ./%,$(MODULE)/%,$(STRESS))
+stress: ## Repeat the cluster tests beside busy loops, to find flaky ones; BASE=COMMIT takes the new and changed tests
+ifeq ($(BASE),)
+	@.ci/stress $(ROUNDS) test cmd/btrlog -skip '$(LONG_TESTS)' $(patsubst ./%,$(MODULE)/%,$(or $(STRESS),$(SLOWEST)))
+else
+	@.ci/stress $(ROUNDS) test-changed $(BASE) $(STRESS)
+endif
 
 .PHONY: check-fmt
 check-fmt:
@@ -102,14 +128,16 @@ check-vet:
 	done
 	@for module in $(VETTED); do go vet -C $$module $(LEAN) ./... || exit; done
 
-.PHONY: check-linters
-check-linters: ## Lint and type-check the code in Python, Rust, C, C++, Java and JavaScript; installs the tools
+.PHONY: check-linters check-scripts
+check-linters: ## Lint and type-check the code in Python, Rust, C, C++ and Java; installs the tools
 	@.ci/linters
+check-scripts: ## Lint the shell scripts and the JavaScript that release 0.2.0 did not have; installs the tools
+	@.ci/lint-scripts
 
 # The lint reads the whole tree and runs go list, so its result must not come from the test cache.
 .PHONY: check-lint
 check-lint: ## Check the project's own rules: imports, widths, names in the docs; seconds
-	@go test -count=1 -timeout 240s ./internal/lint
+	@$(TEST) . ./internal/lint -count=1 -timeout 240s
 
 # The race detector never runs the tests of these packages. They start no goroutines, so it would find nothing in them
 # and take ten times as long.
@@ -150,7 +178,7 @@ check-command: ## Test the command under the race detector
 
 .PHONY: check-sequential
 check-sequential: ## Run the long tests of the storage engine
-	@go test -vet=off -timeout 60m -run '$(LONG_TESTS)' ./lst
+	@$(TEST) . ./lst -vet=off -timeout 60m -run '$(LONG_TESTS)'
 
 # Outside Linux the client uses a portable socket (internal/network/ring). The build tag selects it on Linux too. This target
 # runs some of the client's tests; "go test -tags btrlog_portable ./test/..." runs them all.
@@ -184,12 +212,13 @@ build-mutants: ## bin/btrlog-mutants, a test build that can break rules: for btr
 # has "Mutant" in its name. Only those tests run with the tag.
 .PHONY: check-sim
 check-sim: build-sim build-mutants ## Run the simulator, the explorer and the mutants; SEEDS=10000 FROM=1 runs more
-	@go test -vet=off -p 2 -timeout 60m ./internal/sim ./internal/sim/explore
+	@$(TEST) . ./internal/sim ./internal/sim/explore -vet=off -p 2 -timeout 60m
 	@bin/btrlog-sim sim run --seeds $(SEEDS) --from $(FROM)
 	@bin/btrlog-sim sim explore --nodes 2
 	@mkdir -p .cache && bin/btrlog-mutants sim mutants | tee .cache/mutants.txt
 	@BTRLOG_MUTANTS_REPORT="$(CURDIR)/.cache/mutants.txt" \
-		go test -vet=off -p 2 -timeout 60m -tags btrlog_mutants -run Mutant $(dir $(wildcard ./internal/*/mutants_test.go ./internal/*/*/mutants_test.go))
+		$(TEST) . $(dir $(wildcard ./internal/*/mutants_test.go ./internal/*/*/mutants_test.go)) \
+		-vet=off -p 2 -timeout 60m -tags btrlog_mutants -run Mutant
 
 # TLC is in no package registry, so CI runs neither formal model. test/spec/README.md says how to set TLC.
 .PHONY: check-roles
@@ -317,37 +346,43 @@ check-vulnerabilities: ## Scan the shipped modules with govulncheck; VULNDB=pinn
 
 .PHONY: check-workflows
 check-workflows: ## Check the hosted workflows with actionlint
-	@GOWORK=off go run github.com/rhysd/actionlint/cmd/actionlint@v1.7.12 .github/workflows/*.yml
+	@GOWORK=off GOBIN='$(CURDIR)/.cache' .ci/again go install github.com/rhysd/actionlint/cmd/actionlint@v1.7.12
+	@.cache/actionlint .github/workflows/*.yml
 
 # These modules have further tests in the long tier, with their servers.
 .PHONY: check-units
 check-units: ## Run those tests of the backends, the integrations and the bindings that need no outside program
-	@for backend in s3 gcs azure; do go test -C objstore/$$backend -vet=off $(LEAN) -timeout 300s . || exit; done
-	@go test -C integrations/kafka -vet=off . ./internal/...
-	@go test -C integrations/postgres -vet=off ./internal/login
-	@go test -C integrations/streams -vet=off ./files
-	@go test -C bindings -vet=off ./internal/guest
+	@for backend in s3 gcs azure; do $(TEST) objstore/$$backend . -vet=off $(LEAN) -timeout 300s || exit; done
+	@$(TEST) integrations/kafka . ./internal/... -vet=off
+	@$(TEST) integrations/postgres ./internal/login -vet=off
+	@$(TEST) integrations/streams ./files -vet=off
+	@$(TEST) bindings ./internal/guest -vet=off
 
 # The Prometheus adapter is a separate module.
 .PHONY: check-prometheus
 check-prometheus: ## Test the Prometheus adapter
-	@cd integrations/prometheus && go vet ./... && go test ./...
+	@go vet -C integrations/prometheus ./...
+	@$(TEST) integrations/prometheus ./...
 
 # The store for hashicorp/raft is a separate module. It is tested with an older and the newest release of raft.
 # The migration from raft-boltdb is a further module.
 .PHONY: check-raft
 check-raft: ## Test the store for hashicorp/raft
-	@cd integrations/raft && go vet ./... && go test -timeout 240s ./...
+	@go vet -C integrations/raft ./...
+	@$(TEST) integrations/raft ./... -timeout 240s
 	@cd integrations/raft && go test -run '^$$' -bench . -benchtime 20x -timeout 120s .
-	@cd integrations/raft && go vet -modfile newest.mod -tags newest . && \
-		go test -modfile newest.mod -tags newest -run 'TestCluster|TestConflictingEnd|TestRestoreCommittedLogs' -timeout 120s .
-	@cd integrations/raft/migrate && go vet ./... && go test -timeout 120s ./...
+	@go vet -C integrations/raft -modfile newest.mod -tags newest .
+	@$(TEST) integrations/raft . -modfile newest.mod -tags newest -timeout 120s \
+		-run 'TestCluster|TestConflictingEnd|TestRestoreCommittedLogs'
+	@go vet -C integrations/raft/migrate ./...
+	@$(TEST) integrations/raft/migrate ./... -timeout 120s
 
 # The WAL for Pebble is a separate module. PEBBLE='-seeds 100' passes flags.
 PEBBLE ?=
 .PHONY: check-pebble test-pebble-upstream
 check-pebble: ## Test the WAL for Pebble
-	@cd integrations/pebble && go vet ./... && go test -vet=off -timeout 0 . $(PEBBLE)
+	@go vet -C integrations/pebble ./...
+	@$(TEST) integrations/pebble . -vet=off -timeout 0 $(PEBBLE)
 test-pebble-upstream: build ## Run the crash tests of Pebble itself with the WAL in a log; a few minutes
 	@integrations/pebble/testdata/upstream/run
 
@@ -415,8 +450,9 @@ demo-pg-failover: ## Kill the primary of a Patroni cluster while its replica lag
 # The file system is a separate module. The tests of its records need neither root nor FUSE.
 .PHONY: check-mount
 check-mount:
-	@cd integrations/mount && go vet ./... && go test -vet=off -run 'Golden|Replay|NewerFormats|RewrittenPage' .
-	@go test -C integrations/mount -vet=off ./internal/timed
+	@go vet -C integrations/mount ./...
+	@$(TEST) integrations/mount . -vet=off -run 'Golden|Replay|NewerFormats|RewrittenPage'
+	@$(TEST) integrations/mount ./internal/timed -vet=off
 
 # MOUNT='-run TestRandomOperations -operations 1000000 -seed 7' passes flags. Most of the tests wait more than they
 # compute, so several run at a time.
@@ -429,8 +465,9 @@ test-mount: ## Test btrlog mount; needs root and FUSE, and .ci/mount installs th
 VOLUMES ?=
 .PHONY: test-volumes
 test-volumes: ## Test the storage class for Kubernetes over its sockets; needs root and FUSE
-	@cd integrations/csi && go vet ./... && go test -vet=off -count=1 -timeout 30m \
-		-exec 'unshare --mount-proc --pid --fork --kill-child' . $(VOLUMES)
+	@go vet -C integrations/csi ./...
+	@$(TEST) integrations/csi . -vet=off -count=1 -timeout 30m \
+		-exec 'unshare --mount-proc --pid --fork --kill-child' $(VOLUMES)
 
 # The short forms of these tests run with the other tests of their modules. The cases wait more than they compute.
 REFUSALS ?= -refuse-for 30s
@@ -503,9 +540,11 @@ test-disks: ## Test the storage engine and nodes on disks that fail, hang, fill 
 
 .PHONY: check-bench
 check-bench: ## Vet and test the benchmark program
-	@cd bench && go vet ./... && go test -vet=off -timeout 240s ./...
+	@go vet -C bench ./...
+	@$(TEST) bench ./... -vet=off -timeout 240s
 	@cd bench && go run . crowd -only counts -length 3s -mtu 0
-	@cd bench/peerlogs && go vet ./... && go test -vet=off -timeout 120s ./...
+	@go vet -C bench/peerlogs ./...
+	@$(TEST) bench/peerlogs ./... -vet=off -timeout 120s
 
 # The torture test is a separate module, which keeps its checker out of users' module graphs. It needs root, Linux,
 # nft and ip. Pass flags with ARGS='--seed 7 --json'.
@@ -520,18 +559,19 @@ torture: ## Run real processes under seeded faults for DURATION; needs root; SEC
 
 .PHONY: check-torture
 check-torture:
-	@cd torture && go vet ./... && go test -count=1 ./...
+	@go vet -C torture ./...
+	@$(TEST) torture ./... -count=1
 
 # Needs a checkout with the commits that .ci/releases names.
 .PHONY: test-upgrade
 test-upgrade: build ## Build the previous release, upgrade from it under load, and roll back
-	@BTRLOG_BIN="$(CURDIR)/bin/btrlog" go test -tags upgrade -count=1 -timeout 800s -v ./test/upgrade
+	@BTRLOG_BIN="$(CURDIR)/bin/btrlog" $(TEST) . ./test/upgrade -tags upgrade -count=1 -timeout 800s -v
 
 # The comparison is a separate module. COMPAT='-v -run Stored/9683b9b' passes flags.
 COMPAT ?=
 .PHONY: test-compat check-new-code
 test-compat: ## Compare API, commands and stored data with every release; needs PostgreSQL
-	@cd test/compat && go test -count=1 -parallel 4 -timeout 1500s . $(COMPAT)
+	@$(TEST) test/compat . -count=1 -parallel 4 -timeout 1500s $(COMPAT)
 check-new-code: ## Run golangci-lint on the files that release 0.2.0 did not have
 	@.ci/lint-new
 
@@ -562,7 +602,8 @@ release: ## Build packages, image, Helm chart, bills of materials and checksums 
 	@go build -C deploy/release -o ../../.cache/release .
 	@.cache/release $(RELEASE)
 check-release: ## Build a release twice, and compare
-	@cd deploy/release && go vet . && go test -vet=off -count=1 -timeout 30m -skip '^Test(Packages|Chart|Pods|Volumes)' . $(RELEASE_TEST)
+	@go vet -C deploy/release .
+	@$(TEST) deploy/release . -vet=off -count=1 -timeout 30m -skip '^Test(Packages|Chart|Pods|Volumes)' $(RELEASE_TEST)
 test-packages: ## Install, upgrade and remove the packages in booted Debian systems; needs root
 	@.ci/packages
 test-helm: ## Install and upgrade the Helm chart on a real Kubernetes control plane
@@ -594,7 +635,8 @@ powercut: ## Cut the power of nodes in a virtual machine and verify the acknowle
 
 .PHONY: check-powercut
 check-powercut:
-	@cd powercut && go vet ./... && go test -timeout 120s ./...
+	@go vet -C powercut ./...
+	@$(TEST) powercut ./... -timeout 120s
 
 .PHONY: clean
 clean: ## Remove bin, dist and .cache

@@ -1,7 +1,6 @@
 package main
 
 import (
-	"os/exec"
 	"slices"
 	"strings"
 	"testing"
@@ -21,13 +20,6 @@ func wantStages(t *testing.T, change string, got []string, want, spared string) 
 func TestChangesSelectStages(t *testing.T) {
 	code := checkout(t)
 	t.Chdir(t.TempDir())
-	git := func(args ...string) {
-		t.Helper()
-		identity := []string{"-c", "user.name=test", "-c", "user.email=test@localhost", "-c", "commit.gpgsign=false"}
-		if out, err := exec.Command("git", append(identity, args...)...).CombinedOutput(); err != nil {
-			t.Fatalf("git %v: %v\n%s", args, err, out)
-		}
-	}
 	selects := func(change, base, want, spared string) {
 		t.Helper()
 		chosen, err := touched(t.Context(), code, inGroups(code.stages(), quick, short, long), base)
@@ -36,27 +28,24 @@ func TestChangesSelectStages(t *testing.T) {
 		}
 		wantStages(t, change, names(chosen), want, spared)
 	}
-	git("init")
-	write(t, "docs/CONCEPTS.md", "old")
-	git("add", ".")
-	git("commit", "-m", "first")
-	selects("no change", "", "", "lint")
+	write(t, "docs/CONTRIBUTING.md", "old")
+	shell(t, "git init && commit")
+	selects("no change", "HEAD", "", "lint")
 
-	write(t, "docs/CONCEPTS.md", "new")
-	selects("an edited page", "", "lint", "tests race kafka sim")
+	write(t, "docs/CONTRIBUTING.md", "new")
+	selects("an edited page", "HEAD", "lint", "tests race kafka sim")
 
 	write(t, "integrations/kafka/new.go", "")
-	selects("a new file of the gateway", "", "kafka race-kafka fmt new-code", "mount sim raft")
+	selects("a new file of the gateway", "HEAD", "kafka race-kafka fmt new-code", "sequential pebble raft")
 
-	git("add", ".")
-	git("commit", "-m", "second")
-	selects("the last commit", "HEAD~1", "kafka", "mount")
+	shell(t, "commit")
+	selects("the last commit", "HEAD~1", "kafka", "raft")
 
-	git("mv", "integrations/kafka/new.go", "docs")
-	selects("a file that has left the gateway", "", "kafka", "mount")
+	shell(t, "git mv integrations/kafka/new.go docs")
+	selects("a file that has left the gateway", "HEAD", "kafka", "raft")
 
 	write(t, "writer.go", "")
-	selects("a change of the API", "", "tests race compat kafka pebble", "helm")
+	selects("a change of the API", "HEAD", "tests race compat kafka pebble helm", "workflows")
 
 	_, err := touched(t.Context(), code, declared, "no-such-branch")
 	mustFail(t, err, "cannot compare with no-such-branch")
@@ -65,17 +54,25 @@ func TestChangesSelectStages(t *testing.T) {
 func TestAStageFollowsTheImportsOfThisProject(t *testing.T) {
 	code := checkout(t)
 	for _, c := range []struct{ file, want, spared string }{
-		{file: "own/takeover.go", want: "tests race postgres mount kafka pebble region", spared: "sim"},
+		{file: "own/takeover.go", want: "tests race postgres mount kafka pebble region", spared: "raft"},
 		{file: "own/copy_test.go", want: "tests race", spared: "postgres"},
-		{file: "retry/retry.go", want: "tests race postgres", spared: "helm"},
+		{file: "retry/retry.go", want: "tests race postgres", spared: "workflows"},
 		{file: "integrations/mirror/switch.go", want: "tests race region", spared: "pebble"},
-		{file: "integrations/mount/record.go", want: "mount volumes drill race-csi", spared: "pebble race"},
+		{file: "integrations/mount/record.go", want: "mount volumes drill race-csi", spared: "pebble"},
 		{file: "internal/protocol/opener.go", want: "sim torture-run", spared: "sequential"},
 		{file: "internal/base/release/release.go", want: "release"},
 		{file: "objstore/objtest/objtest.go", want: "s3 gcs azure"},
 		{file: "bindings/rust/Cargo.toml", want: "bindings", spared: "tests"},
+		{file: "cmd/btrlog/internal/nodecmd/node.go", want: "kafka mount bindings alerts helm browser s3 sim"},
+		{file: "cmd/btrlog/main_test.go", want: "tests s3", spared: "kafka upgrade compat sim"},
+		{file: "deploy/monitoring/alerts.yml", want: "tests alerts torture", spared: "kafka"},
+		{file: "deploy/patroni/patroni.yml", want: "postgres", spared: "tests"},
+		{file: "docs/DATABASES.md", want: "pebble postgres mount drill", spared: "kafka"},
+		{file: ".ci/jars", want: "kafka linters", spared: "tests mount"},
+		{file: ".ci/tools/requirements.txt", want: "linters", spared: "bindings"},
+		{file: "internal/ci/stages.go", want: "tree", spared: "tests race kafka"},
 	} {
-		concerned := slices.DeleteFunc(code.stages(), func(s stage) bool { return !code.reachOf(s.code).has(c.file) })
+		concerned := slices.DeleteFunc(code.stages(), func(s stage) bool { return !code.inputsOf(s).has(c.file) })
 		wantStages(t, c.file, names(concerned), c.want, c.spared)
 	}
 }
@@ -93,7 +90,7 @@ func TestWhatAStageReaches(t *testing.T) {
 		"root_test.go":       importing("/other"),
 		"deep/deep.go":       {}, "rig/rig.go": {}, "other/other.go": {},
 	})
-	reach := code.reachOf("app")
+	reach := code.inputsOf(stage{code: "app"})
 	for file, want := range map[string]bool{
 		"app/testdata/golden": true, "app/go.sum": true, "go.mod": true, "root.go": true, "rig/rig.go": true,
 		"deep/deep.go": true, "deep/assets/page.html": true,

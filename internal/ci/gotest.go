@@ -28,6 +28,8 @@ type goTest struct {
 	dir      string
 	packages []string
 	flags    []string
+	// expected has the names of tests that must be among those that run.
+	expected []string
 
 	secondRun bool
 	// firstOutputs is the directory that keeps what a flaky test has printed when it failed.
@@ -58,11 +60,14 @@ func (g *goTest) run(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if first.isClean() && first.passed == 0 {
+	if missing := first.notPassed(g.expected); first.isClean() && len(missing) > 0 {
+		return fmt.Errorf("these did not run, and may need a build tag: %s", strings.Join(missing, ", "))
+	}
+	if first.isClean() && len(first.passed) == 0 {
 		return errors.New("no test ran")
 	}
 	if first.isClean() {
-		say(g.out, "%d tests passed\n", first.passed)
+		say(g.out, "%d tests passed\n", len(first.passed))
 		return nil
 	}
 	if reason := g.whyNoSecondRun(first); reason != "" {
@@ -82,7 +87,7 @@ func (g *goTest) run(ctx context.Context) error {
 	if !twice.isClean() {
 		return fmt.Errorf("these failed twice:%s", twice.failures())
 	}
-	say(g.out, "%d tests passed, and %d more in their second run\n", first.passed, len(first.failed))
+	say(g.out, "%d tests passed, and %d more in their second run\n", len(first.passed), len(first.failed))
 	return nil
 }
 
@@ -109,7 +114,7 @@ func (g *goTest) repeat(ctx context.Context, test failedTest) (passed bool, err 
 	say(g.out, "running %v once more, alone\n", test)
 	second, err := g.once(ctx, []string{test.pkg}, "-count=1", "-run=^"+test.name+"$")
 	// A test that skips itself, or that is not found again, has not passed.
-	if err != nil || !second.isClean() || second.passed != 1 {
+	if err != nil || !second.isClean() || len(second.passed) != 1 {
 		return false, err
 	}
 
@@ -137,7 +142,7 @@ func (g *goTest) once(ctx context.Context, packages []string, further ...string)
 		return nil, err
 	}
 
-	found, err := progress(events, g.out)
+	found, err := progress(events, g.out, slices.Contains(g.flags, "-v"))
 	if err != nil {
 		_ = cmd.Process.Kill() // it would wait for a reader for ever
 		_ = cmd.Wait()
@@ -152,6 +157,11 @@ func (g *goTest) once(ctx context.Context, packages []string, further ...string)
 }
 
 func (r *report) isClean() bool { return len(r.failed) == 0 && len(r.broken) == 0 }
+
+// notPassed returns those of the tests that have not passed.
+func (r *report) notPassed(tests []string) []string {
+	return slices.DeleteFunc(slices.Clone(tests), func(name string) bool { return slices.Contains(r.passed, name) })
+}
 
 // failures returns an indented line for each failure.
 func (r *report) failures() string {

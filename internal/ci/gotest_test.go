@@ -64,6 +64,14 @@ func TestPassingTestsAreCounted(t *testing.T) {
 	mustLack(t, out.String(), "chatter", "flaky")
 }
 
+func TestVerboseShowsPassingTests(t *testing.T) {
+	run, out := plant(t, "", "-v")
+	if err := run.run(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	mustContain(t, out.String(), "chatter", "--- PASS: TestGood")
+}
+
 func TestATestThatFailsOnceIsFlaky(t *testing.T) {
 	// The second run must leave out this test, although its name begins like that of a flaky one.
 	const onlyOnce = `func TestOneMore(t *testing.T) { if !first(t.Name()) { t.Error("it ran again") } }` + "\n"
@@ -192,7 +200,7 @@ func TestAPackageThatIsCutShortIsBroken(t *testing.T) {
 		failure: "p: it has no verdict",
 		failure + `{"Action":"fail","Package":"p"}`: "p: it has ended before all of its tests had run",
 	} {
-		found, err := progress(strings.NewReader(events), io.Discard)
+		found, err := progress(strings.NewReader(events), io.Discard, false)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -25,13 +25,18 @@ const usage = `Usage: .ci/checks COMMAND
   run STAGE...    runs these stages, and fails if the machine lacks what one needs
   GROUP...        runs the stages of these groups, one group after the other: quick is "make test",
                   short is the rest of .ci/run, and long is the rest of "make check-all"
-  changed [BASE]  runs the stages that the changes since BASE touch; by default, those not yet pushed
+  due             shows the stages of both tiers that have not passed with their present inputs
+  changed [BASE]  runs those stages; with BASE, only the ones that the changes since that commit touch
+  complete GROUP...
+                  runs the stages of these groups that are due, and fails if any is due afterwards
   fuzz TIME FILES runs each fuzz target whose file matches a regular expression
   soak            runs fresh seeds and the fuzzers until it is stopped, and keeps what fails
   prepare STAGE   installs what a stage needs
   matrix GROUP... prints the names of the stages in these groups, as JSON
   test DIR PACKAGE... FLAG...
                   runs "go test" in a directory, and gives up to three failed tests a second run
+  test-changed BASE FLAG...
+                  does the same for the tests that are new or changed since a commit
 
 LIMITS=3 in the environment triples the time limits, for a slow or busy machine.
 SECOND_RUN=0 makes the first failure of a test count.
@@ -60,15 +65,20 @@ func execute(ctx context.Context, args []string) error {
 	}
 	verb := args[0]
 	args = args[1:]
-	r, err := newRunner()
-	if err != nil {
-		return err
+	if verb == "test" && len(args) > 1 { // the stages call this often, and it needs no tree
+		return newGoTest(args).run(ctx)
 	}
+
 	t, err := readTree(os.DirFS("."))
 	if err != nil {
 		return err
 	}
+	r, err := newRunner(t)
+	if err != nil {
+		return err
+	}
 	stages := t.stages()
+	bothTiers := inGroups(stages, quick, short, long)
 
 	switch {
 	case verb == "list" && len(args) == 0:
@@ -81,18 +91,15 @@ func execute(ctx context.Context, args []string) error {
 		}
 		r.strict = true
 		return r.runAll(ctx, chosen)
-	case slices.Contains(groups, verb):
-		return r.runGroups(ctx, stages, append([]string{verb}, args...))
+	case areGroups(verb) && areGroups(args...):
+		return r.runGroups(ctx, inGroups(stages, append(args, verb)...))
+	case verb == "due" && len(args) == 0:
+		_, err := r.reportDue(ctx, bothTiers)
+		return err
 	case verb == "changed" && len(args) <= 1:
-		chosen, err := touched(ctx, t, inGroups(stages, quick, short, long), strings.Join(args, ""))
-		if err != nil {
-			return err
-		}
-		if len(chosen) == 0 {
-			fmt.Println(`Nothing has changed. "make check BASE=HEAD~1" checks the last commit.`)
-			return nil
-		}
-		return r.runAll(ctx, chosen)
+		return r.check(ctx, bothTiers, strings.Join(args, ""))
+	case verb == "complete" && len(args) > 0 && areGroups(args...):
+		return r.complete(ctx, inGroups(stages, args...))
 	case verb == "fuzz" && len(args) == 2:
 		return r.fuzz(ctx, t, args[0], args[1])
 	case verb == "soak" && len(args) == 0:
@@ -106,18 +113,19 @@ func execute(ctx context.Context, args []string) error {
 		return r.machine.provide(ctx, chosen[0].needs)
 	case verb == "matrix" && len(args) > 0:
 		return json.NewEncoder(os.Stdout).Encode(names(inGroups(stages, args...)))
-	case verb == "test" && len(args) > 1:
-		return newGoTest(args).run(ctx)
+	case verb == "test-changed" && len(args) > 0:
+		return testChanged(ctx, t, args[0], args[1:])
 	}
 	return errUsage
 }
 
-func newRunner() (*runner, error) {
+func newRunner(t *tree) (*runner, error) {
 	r := &runner{
 		out:      os.Stdout,
 		logs:     ".cache/stages.d",
 		patience: 1,
 		machine:  &machine{installer: ".ci/debian"},
+		record:   &record{dir: ".cache/passed", tree: t},
 	}
 	if text := os.Getenv("LIMITS"); text != "" {
 		factor, err := strconv.Atoi(text)
@@ -131,18 +139,18 @@ func newRunner() (*runner, error) {
 
 // runGroups runs each group to its end before the next begins, also after a failure. So no stage in
 // the background competes with the tests of an earlier group.
-func (r *runner) runGroups(ctx context.Context, table []stage, wanted []string) error {
-	for _, group := range wanted {
-		if !slices.Contains(groups, group) {
-			return errUsage
+func (r *runner) runGroups(ctx context.Context, chosen []stage) error {
+	var failures []error
+	for _, group := range groups {
+		if members := inGroups(chosen, group); len(members) > 0 {
+			failures = append(failures, r.runAll(ctx, members))
 		}
 	}
-
-	var failures []error
-	for _, group := range wanted {
-		failures = append(failures, r.runAll(ctx, inGroups(table, group)))
-	}
 	return errors.Join(failures...)
+}
+
+func areGroups(words ...string) bool {
+	return !slices.ContainsFunc(words, func(word string) bool { return !slices.Contains(groups, word) })
 }
 
 // named returns the stages with the given names, in the order of those names.

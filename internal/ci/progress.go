@@ -22,7 +22,7 @@ type event struct {
 
 // report is what one "go test" has found. It counts subtests as parts of their tests.
 type report struct {
-	passed int
+	passed []string
 	failed []failedTest
 	// broken has the failures that belong to no single test, each with its package and its reason.
 	broken []string
@@ -40,6 +40,8 @@ func shortName(pkg string) string {
 // packageLog follows a package that is still running.
 type packageLog struct {
 	path string
+	// verbose also shows the output of the tests that pass.
+	verbose bool
 	// running has the output of each test that has no verdict yet.
 	running map[string]*strings.Builder
 	// outside is the output that belongs to no running test.
@@ -49,7 +51,7 @@ type packageLog struct {
 
 // progress prints a line for each package when it ends, and all output of the tests that fail.
 // Plain "go test" keeps the order of its arguments, so one slow package would hide all progress.
-func progress(in io.Reader, out io.Writer) (*report, error) {
+func progress(in io.Reader, out io.Writer, verbose bool) (*report, error) {
 	found := new(report)
 	packages := map[string]*packageLog{}
 
@@ -71,7 +73,7 @@ func progress(in io.Reader, out io.Writer) (*report, error) {
 
 		log := packages[e.Package]
 		if log == nil {
-			log = &packageLog{path: e.Package, running: map[string]*strings.Builder{}}
+			log = &packageLog{path: e.Package, verbose: verbose, running: map[string]*strings.Builder{}}
 			packages[e.Package] = log
 		}
 		switch {
@@ -122,6 +124,10 @@ func (l *packageLog) follow(e event, found *report, out io.Writer) {
 	switch e.Action {
 	case "pass":
 		l.passed++
+		found.passed = append(found.passed, e.Test)
+		if l.verbose {
+			say(out, "%s", output)
+		}
 	case "fail":
 		l.failed++
 		found.failed = append(found.failed, failedTest{pkg: l.path, name: e.Test, output: output})
@@ -148,7 +154,6 @@ func (l *packageLog) end(e event, found *report, out io.Writer) {
 	default:
 		say(out, "%s", outside)
 	}
-	found.passed += l.passed
 }
 
 // breaks reports a package as broken, with all of its output that has not been shown.

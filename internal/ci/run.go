@@ -23,6 +23,7 @@ type runner struct {
 	patience int    // multiplies the time limits
 	strict   bool   // a stage whose needs are missing fails, and is not left out
 	machine  *machine
+	record   *record
 }
 
 // result is the outcome of one stage.
@@ -60,7 +61,12 @@ func (r *runner) runAll(ctx context.Context, chosen []stage) error {
 	queues := queuesOf(chosen)
 	drain := func(l lane, where place) {
 		for i := range queues[l] {
-			results[i] = r.run(ctx, chosen[i], where)
+			s := chosen[i]
+			if ctx.Err() != nil {
+				results[i] = result{stage: s, leftOut: errors.New("the run was interrupted")}
+				continue
+			}
+			results[i] = r.record.watch(ctx, s, func() result { return r.run(ctx, s, where) })
 		}
 	}
 	var others sync.WaitGroup
@@ -101,10 +107,6 @@ const (
 
 func (r *runner) run(ctx context.Context, s stage, where place) result {
 	res := result{stage: s}
-	if ctx.Err() != nil {
-		res.leftOut = errors.New("the run was interrupted")
-		return res
-	}
 	if where == inBackground {
 		say(r.out, "== %s, in the background\n", s.name)
 	} else {
@@ -121,8 +123,8 @@ func (r *runner) run(ctx context.Context, s stage, where place) result {
 	if err == nil {
 		res.cpu, err = r.execute(ctx, s, where)
 		output, _ := os.ReadFile(r.logOf(s)) // execute has reported a log that cannot be written
-		res.partsLeftOut = remarks(leftOutLine, output)
-		res.flaky = remarks(flakyLine, output)
+		res.partsLeftOut = captures(leftOutLine, output)
+		res.flaky = captures(flakyLine, output)
 		if err != nil && where == inBackground {
 			say(r.out, "== the output of %s\n%s", s.name, output)
 		}
@@ -133,10 +135,10 @@ func (r *runner) run(ctx context.Context, s stage, where place) result {
 	return res
 }
 
-// remarks returns the rest of each line of one kind in a stage's output.
-func remarks(kind *regexp.Regexp, output []byte) (all []string) {
-	for _, line := range kind.FindAllSubmatch(output, -1) {
-		all = append(all, string(line[1]))
+// captures returns the first group of each match.
+func captures(pattern *regexp.Regexp, text []byte) (all []string) {
+	for _, match := range pattern.FindAllSubmatch(text, -1) {
+		all = append(all, string(match[1]))
 	}
 	return all
 }
@@ -182,6 +184,11 @@ func (r *runner) execute(ctx context.Context, s stage, where place) (cpu time.Du
 		return cpu, nil // the stage passed, and only a child of it held the output open
 	}
 	return cpu, err
+}
+
+// isClean reports whether all of the stage has run, and has passed at its first try.
+func (res result) isClean() bool {
+	return res.failure == nil && res.leftOut == nil && len(res.partsLeftOut) == 0 && len(res.flaky) == 0
 }
 
 func (res result) verdict() string {

@@ -31,7 +31,13 @@ func newTestRunner(t *testing.T) (*runner, *terminal) {
 	t.Chdir(t.TempDir())
 	write(t, "install", "#!/bin/sh\nfor p; do [ $p != broken ] && touch $p || exit 1; done\n")
 	out := new(terminal)
-	return &runner{out: out, logs: "logs", patience: 1, machine: &machine{installer: "./install"}}, out
+	return &runner{
+		out:      out,
+		logs:     "logs",
+		patience: 1,
+		machine:  &machine{installer: "./install"},
+		record:   &record{dir: "passed", tree: mustRead(t, os.DirFS("."))},
+	}, out
 }
 
 func write(t *testing.T, path, text string) {

@@ -17,6 +17,7 @@ import (
 var seededJobs = []stage{
 	{name: "sim", command: "bin/btrlog-sim sim run --seeds 90 --from $SEED"},
 	{name: "world", command: `make world WORLD="-from $SEED -for 1m"`},
+	{name: "tests", command: "BTRLOG_SEED=$SEED make test-fresh-seeds"},
 }
 
 const (

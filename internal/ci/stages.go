@@ -11,12 +11,21 @@ type stage struct {
 	// group says who runs it: quick, short, long or nightly.
 	group string
 	needs []need
+
+	// The next fields declare the stage's inputs, and inputs.go derives the rest from them. A stage
+	// with neither code nor paths has the whole checkout as its input.
+
 	// code has the directories whose Go packages the stage tests, separated by spaces. Each ends
-	// where another module begins. "make check" runs the stage if one of those packages has
-	// changed, or one that they import.
+	// where another module begins, and a "!" in front leaves one out again.
 	code string
-	// paths are git pathspecs for the other files that concern the stage, such as its scripts.
+	// builds has the further packages that the Makefile or a script compiles for it.
+	builds string
+	// paths has the other files and directories that it reads, such as its script. "*.go" stands
+	// for all names with that ending, and a "!" in front leaves files out again.
 	paths string
+	// clonesHead means that it tests the last commit, and not the working tree.
+	clonesHead bool
+
 	// limit ends a stage that hangs. It leaves room for empty caches.
 	limit   time.Duration
 	command string
@@ -42,7 +51,7 @@ const (
 	quick   = "quick"   // make test
 	short   = "short"   // .ci/run, after make test
 	long    = "long"    // make check-all, after the short tier
-	nightly = "nightly" // only the hosted workflow of that name
+	nightly = "nightly" // make release-check, and the hosted workflow of that name
 )
 
 var groups = []string{quick, short, long, nightly}
@@ -53,14 +62,25 @@ const lowest = ".ci/idle "
 // product is the code of the modules that "make test" covers.
 const product = ". cmd/btrlog compress/zstd"
 
+// elsewhere leaves out the packages of those modules whose tests only other stages run.
+const elsewhere = "!internal/ci !internal/lint !internal/sim !test/alerts !test/disks !test/upgrade"
+
 // withServers is the code of the modules whose main tests need outside programs. The short tier
 // only vets them, and runs their other tests.
 const withServers = "objstore/s3 objstore/gcs objstore/azure integrations/kafka integrations/postgres " +
 	"integrations/streams bindings"
 
-// pages are the documents whose commands the tests run.
-const pages = "README.md docs/runbooks docs/CLI.md docs/METRICS.md docs/MONITORING.md docs/OPERATIONS.md " +
-	"docs/SECURITY.md"
+// onStores has the tests that run the programs on the server of each backend.
+const onStores = "cmd/btrlog integrations/kafka/test integrations/mount integrations/postgres"
+
+const theCommand = "cmd/btrlog"
+
+// sources are the paths of a stage that reads the Go code of all modules, but none of their tests.
+const sources = "*.go *go.mod *go.sum *go.work !*_test.go"
+
+// shipped has the files that go into a release beside the programs, and the pages that its tests
+// follow.
+const shipped = "deploy docs LICENSE .gitignore"
 
 var kafkaTools = []need{namespaces, ip, maven, python, program("kcat", "kcat"),
 	program("javac", "default-jdk-headless"), node}
@@ -69,7 +89,7 @@ var bindingTools = []need{ip, maven, python, sqlite, rocksDB, program("g++", "g+
 	program("pkg-config", "pkg-config"), program("musl-gcc", "musl-tools"), program("sqlite3", "sqlite3"),
 	program("db_bench", "rocksdb-tools"), node, userMounts}
 
-var linterTools = []need{maven, python, node, sqlite, rocksDB, program("g++", "g++"),
+var linterTools = []need{maven, python, sqlite, rocksDB, program("g++", "g++"),
 	program("clang-tidy", "clang-tidy")}
 
 var regionTools = []need{root, namespaces, fuse, tun, ip, postgres, sqlite, program("sqlite3", "sqlite3")}
@@ -86,20 +106,29 @@ var declared = []stage{
 	},
 	{
 		name: "lint", group: quick, limit: 5 * time.Minute,
+		code:    "internal/lint",
 		paths:   ".",
 		command: "make check-lint",
 	},
 	{
+		// These tests read the whole checkout. Within "tests", they would make any change repeat
+		// it.
+		name: "tree", group: quick, limit: 15 * time.Minute,
+		code:    "internal/ci internal/testkit/recipe",
+		paths:   ".",
+		command: "make check-tree",
+	},
+	{
 		name: "tests", group: quick, limit: 45 * time.Minute,
-		code:    product,
-		paths:   pages + " Makefile",
+		code:    product + " " + elsewhere,
 		command: "make check-quick",
 	},
 
 	{
 		name: "sim", group: short, limit: 30 * time.Minute, lane: background,
-		code:    "internal/sim",
-		paths:   "*mutants_test.go",
+		code:    "internal/sim internal/protocol internal/archive",
+		builds:  theCommand,
+		paths:   sources + " *mutants_test.go",
 		command: lowest + "make check-sim",
 	},
 	{
@@ -115,24 +144,32 @@ var declared = []stage{
 	{
 		name: "new-code", group: short, limit: 30 * time.Minute, lane: background,
 		needs:   []need{history},
-		paths:   "*.go .ci/lint-new .ci/golangci.yml",
+		paths:   "*.go *.h *go.mod *go.sum *go.work .ci/lint-new",
 		command: lowest + "make check-new-code",
 	},
 	{
 		name: "linters", group: short, limit: 30 * time.Minute, lane: background,
 		needs:   linterTools,
-		paths:   "bindings *.py *.java *.rs integrations/kafka/test/testdata .ci/linters .ci/toolchains .ci/jars",
+		builds:  "bindings/internal/exports",
+		paths:   "bindings *.py *.java *.rs *.toml .ci/linters !*_test.go",
 		command: lowest + "make check-linters",
 	},
 	{
+		name: "scripts", group: short, limit: 10 * time.Minute, lane: background,
+		needs:   []need{history, node, program("shellcheck", "shellcheck")},
+		paths:   ".",
+		command: lowest + "make check-scripts",
+	},
+	{
 		name: "workflows", group: short, limit: 20 * time.Minute, lane: background,
-		paths:   ".github",
+		paths:   ".github .ci/again",
 		command: lowest + "make check-workflows",
 	},
 
 	{
 		name: "demo", group: short, limit: 10 * time.Minute,
-		code:    "demo cmd/btrlog",
+		code:    "demo",
+		builds:  theCommand,
 		command: "make demo",
 	},
 	{
@@ -144,15 +181,14 @@ var declared = []stage{
 	{
 		name: "upgrade", group: short, limit: 15 * time.Minute,
 		needs:   []need{history},
-		code:    "cmd/btrlog test/upgrade",
-		paths:   ".ci/releases .ci/build-release",
+		code:    "test/upgrade",
 		command: "make test-upgrade",
 	},
 	{
 		name: "compat", group: short, limit: 30 * time.Minute,
 		needs:   []need{history, postgres},
-		code:    "cmd/btrlog test/compat",
-		paths:   "integrations bindings .ci/compat .ci/releases .ci/build-release",
+		code:    "test/compat",
+		paths:   "integrations bindings .ci/compat " + sources,
 		command: ".ci/compat",
 	},
 	{
@@ -194,7 +230,8 @@ var declared = []stage{
 	{
 		name: "release", group: short, limit: 25 * time.Minute, lane: paired,
 		code:    "deploy/release",
-		paths:   "deploy bindings/Makefile",
+		builds:  theCommand,
+		paths:   shipped + " bindings/Makefile",
 		command: "make check-release",
 	},
 	{
@@ -212,32 +249,36 @@ var declared = []stage{
 	{
 		// The script lowers the priority of its compilers, but not that of its nodes.
 		name: "install", group: long, limit: 30 * time.Minute, lane: background,
-		paths:   "*go.mod *go.sum .ci/install .ci/pin",
-		command: "make test-install",
+		builds:     theCommand,
+		paths:      sources + " README.md .ci/install",
+		clonesHead: true,
+		command:    "make test-install",
 	},
 	{
 		name: "tags", group: long, limit: 5 * time.Minute, lane: background,
-		paths:   "*go.mod .ci/tag .ci/try-tags .ci/pin",
-		command: lowest + ".ci/try-tags",
+		paths:      sources + " *.mod .ci/try-tags",
+		clonesHead: true,
+		command:    lowest + ".ci/try-tags",
 	},
 	{
 		// A new report can fail this stage without any change to the code.
 		name: "vulns", group: long, limit: 30 * time.Minute, lane: background,
-		paths:   "*go.mod *go.sum internal/lint/vulnerabilities",
+		paths:   sources + " internal/lint/vulnerabilities",
 		command: lowest + "make check-vulnerabilities",
 	},
 
 	{
 		name: "race", group: long, limit: 50 * time.Minute,
-		code:    ".",
+		code:    ". " + elsewhere,
 		command: "make --keep-going check-race check-secure check-portable",
 	},
 	{
 		// Two faults need an idle machine: node-kill limits pauses to 50 ms, and the moves that a
 		// storm starts must end within seconds.
 		name: "torture-run", group: long, limit: 15 * time.Minute,
-		needs: []need{root, namespaces, tun, ip, nft},
-		code:  "torture cmd/btrlog/internal/nodecmd",
+		needs:  []need{root, namespaces, tun, ip, nft},
+		code:   "torture cmd/btrlog/internal/nodecmd",
+		builds: theCommand,
 		command: "make torture DURATION=1m " +
 			"ARGS='--name ci --seed 1 --only node-kill+takeover,rough-network,duel,wipe+replace'",
 	},
@@ -252,7 +293,7 @@ var declared = []stage{
 		name: "postgres", group: long, limit: 40 * time.Minute,
 		needs:   []need{postgres},
 		code:    "integrations/postgres cmd/btrlog/internal/pgcmd",
-		paths:   "docs/POSTGRESQL.md",
+		paths:   ".ci/patroni",
 		command: "make test-pg",
 	},
 	{
@@ -289,6 +330,7 @@ var declared = []stage{
 		needs: []need{sudo, fuse, postgres, fusermount, ip, etcd, program("etcdctl", "etcd-client"),
 			program("mariadbd", "mariadb-server"), program("redis-server", "redis-server")},
 		code:    "integrations/mount bench/internal/drill bench/dbhost",
+		builds:  theCommand + " bench",
 		paths:   "docs/DATABASES.md .ci/databases",
 		command: ".ci/databases",
 	},
@@ -302,7 +344,7 @@ var declared = []stage{
 		name: "bindings", group: long, limit: 30 * time.Minute,
 		needs:   bindingTools,
 		code:    "bindings",
-		paths:   ".ci/bindings .ci/toolchains",
+		paths:   "LICENSE .ci/bindings",
 		command: "make test-bindings",
 	},
 	{
@@ -317,45 +359,56 @@ var declared = []stage{
 		name: "region", group: long, limit: 10 * time.Minute, lane: paired,
 		needs:   regionTools,
 		code:    "demo/region cmd/btrlog/internal/mirrorcmd",
+		builds:  theCommand,
 		command: "make demo-region",
 	},
 	{
 		name: "packages", group: long, limit: 15 * time.Minute, lane: paired,
 		needs: []need{root, apt, ip, program("systemd-nspawn", "systemd-container"),
 			program("mmdebstrap", "mmdebstrap"), program("pgrep", "procps")},
-		paths:   "deploy docs/install.md .ci/packages",
+		code:    "deploy/release",
+		builds:  theCommand,
+		paths:   shipped + " .ci/packages",
 		command: "make test-packages",
 	},
 	{
 		name: "helm", group: long, limit: 15 * time.Minute, lane: paired,
 		needs: []need{kubernetes, etcd, program("skopeo", "skopeo"), program("umoci", "umoci"),
 			program("bwrap", "bubblewrap"), program("openssl", "openssl")},
-		paths:   "deploy docs/KUBERNETES.md .ci/helm",
+		code:    "deploy/release",
+		builds:  theCommand,
+		paths:   shipped + " .ci/helm",
 		command: "make test-helm",
 	},
 	{
 		name: "s3", group: long, limit: 40 * time.Minute, lane: paired,
-		code:    "objstore/s3",
+		code:    "objstore/s3 " + onStores,
 		paths:   ".ci/s3 .ci/servers",
 		command: "make test-s3",
 	},
 	{
 		name: "gcs", group: long, limit: 20 * time.Minute, lane: paired,
-		code:    "objstore/gcs",
+		code:    "objstore/gcs " + onStores,
 		paths:   ".ci/cloud .ci/servers",
 		command: "make test-gcs",
 	},
 	{
 		name: "azure", group: long, limit: 15 * time.Minute, lane: paired,
 		needs:   []need{node},
-		code:    "objstore/azure",
+		code:    "objstore/azure " + onStores,
 		paths:   ".ci/cloud .ci/servers",
 		command: "make test-azure",
+	},
+	{
+		name: "fresh-seeds", group: long, limit: 20 * time.Minute, lane: paired,
+		code:    ". compress/zstd " + elsewhere,
+		command: "make test-fresh-seeds",
 	},
 	{
 		name: "browser", group: long, limit: 15 * time.Minute, lane: paired,
 		needs:   []need{node, chromium},
 		code:    "internal/ops/dashboard",
+		builds:  theCommand,
 		paths:   ".ci/browser",
 		command: "make test-dashboard",
 	},

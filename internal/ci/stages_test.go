@@ -4,6 +4,7 @@ import (
 	"io/fs"
 	"os"
 	"path"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -44,8 +45,8 @@ func TestTable(t *testing.T) {
 		if s.group != nightly && s.paths == "" && s.code == "" {
 			t.Errorf("stage %s has neither code nor paths", s.name)
 		}
-		for dir := range strings.FieldsSeq(s.code) {
-			if len(code.packagesIn(dir)) == 0 {
+		for dir := range strings.FieldsSeq(s.code + " " + s.builds) {
+			if len(code.packagesIn(strings.TrimPrefix(dir, "!"))) == 0 {
 				t.Errorf("stage %s: %s has no package", s.name, dir)
 			}
 		}
@@ -69,7 +70,7 @@ func TestEveryPackageIsInAStage(t *testing.T) {
 	code := checkout(t)
 	tested := map[string]bool{}
 	for _, s := range inGroups(declared, quick, short, long) {
-		for _, p := range code.reachOf(s.code).tested {
+		for _, p := range code.inputsOf(s).tested {
 			tested[p] = true
 		}
 	}
@@ -117,4 +118,51 @@ func TestShortFormsNameTestsThatExist(t *testing.T) {
 			}
 		}
 	}
+}
+
+// recipesOf returns what the Makefile runs for the targets in a stage's command.
+func recipesOf(t *testing.T, s stage) (recipes string) {
+	makefile, err := os.ReadFile("Makefile")
+	if err != nil {
+		t.Fatal(err)
+	}
+	_, arguments, _ := strings.Cut(s.command, "make ")
+	for word := range strings.FieldsSeq(arguments) {
+		rule := regexp.MustCompile(`\n` + regexp.QuoteMeta(word) + `:.*((\n\t.*)+)`)
+		recipes += strings.Join(captures(rule, makefile), "")
+	}
+	return recipes
+}
+
+func TestWhatARecipeUsesIsAnInput(t *testing.T) {
+	code := checkout(t)
+	for _, s := range code.stages() {
+		recipes := recipesOf(t, s)
+		used := scriptsIn(recipes)
+		if strings.Contains(recipes, "-C cmd/btrlog") || strings.Contains(recipes, "bin/btrlog") {
+			used = append(used, "cmd/btrlog/main.go")
+		}
+		for _, file := range used {
+			if !code.inputsOf(s).has(file) {
+				t.Errorf("stage %s uses %s, but a change there would not repeat it", s.name, file)
+			}
+		}
+	}
+}
+
+func TestTheShortTierGivesItsTestsASecondRun(t *testing.T) {
+	for _, s := range inGroups(checkout(t).stages(), quick, short) {
+		for line := range strings.Lines(recipesOf(t, s)) {
+			if strings.Contains(line, "go test") && !strings.Contains(line, "-bench") {
+				t.Errorf("stage %s should use $(TEST) in: %s", s.name, line)
+			}
+		}
+	}
+}
+
+func TestADownloadIsRepeated(t *testing.T) {
+	t.Setenv("PAUSES", "0 0")
+	t.Setenv("TRIES", t.TempDir()+"/tries")
+	shell(t, `../../.ci/again sh -c 'echo >>"$TRIES"; [ $(wc -l <"$TRIES") = 2 ]'`)
+	shell(t, `../../.ci/again sh -c 'echo >>"$TRIES"; exit 7' || code=$?; [ $code = 7 ]; [ $(wc -l <"$TRIES") = 5 ]`)
 }

@@ -19,23 +19,37 @@ const importPrefix = "github.com/btrlog/btrlog"
 //
 // Modules and packages are named by their directories, with "." for the root.
 type tree struct {
+	files    fs.FS
 	modules  []string
 	packages map[string]*goPackage
 }
 
-// goPackage is a directory with Go files. Its imports are those from within the checkout.
+// goPackage is a directory with Go files.
 type goPackage struct {
-	imports, testImports []string
-	tests                []testFunc
+	uses, testUses uses
+	tests          []testFunc
+}
+
+// uses is what some Go files need of the checkout.
+type uses struct {
+	// packages are imported, or built as a program.
+	packages []string
+	// files are named by a string, as the page of a recipe is. They may be directories.
+	files []string
 }
 
 // testFunc is a test or a fuzz target.
 type testFunc struct{ name, file string }
 
-var testDeclaration = regexp.MustCompile(`\nfunc ((?:Test|Fuzz)\w*)\(`)
+var (
+	testDeclaration = regexp.MustCompile(`\nfunc ((?:Test|Fuzz)\w*)\(`)
+	quotedPath      = regexp.MustCompile(`"([\w-]*[./][\w./-]+)"`)
+	// buildCall matches the calls of the test rig that compile the command.
+	buildCall = regexp.MustCompile(`build\.(Program|Binary|Must)\(`)
+)
 
 func readTree(checkout fs.FS) (*tree, error) {
-	t := &tree{packages: map[string]*goPackage{}}
+	t := &tree{files: checkout, packages: map[string]*goPackage{}}
 	err := fs.WalkDir(checkout, ".", func(file string, entry fs.DirEntry, err error) error {
 		switch {
 		case err != nil:
@@ -66,9 +80,9 @@ func (t *tree) add(file string, source []byte) {
 		t.packages[path.Dir(file)] = p
 	}
 
-	imports := &p.imports
+	u := &p.uses
 	if strings.HasSuffix(file, "_test.go") {
-		imports = &p.testImports
+		u = &p.testUses
 		for _, match := range testDeclaration.FindAllSubmatch(source, -1) {
 			p.tests = append(p.tests, testFunc{name: string(match[1]), file: file})
 		}
@@ -79,9 +93,30 @@ func (t *tree) add(file string, source []byte) {
 	for _, spec := range parsed.Imports {
 		dir, own := strings.CutPrefix(strings.Trim(spec.Path.Value, `"`), importPrefix)
 		if own {
-			*imports = append(*imports, path.Clean("."+dir))
+			u.packages = append(u.packages, path.Clean("."+dir))
 		}
 	}
+	if buildCall.Match(source) {
+		u.packages = append(u.packages, theCommand)
+	}
+	u.files = append(u.files, t.namedIn(path.Dir(file), source)...)
+}
+
+// namedIn returns what the strings of a Go file in dir name: files by their paths from the root,
+// and files or directories by a path that begins with "../".
+func (t *tree) namedIn(dir string, source []byte) (found []string) {
+	for _, name := range captures(quotedPath, source) {
+		relative := strings.HasPrefix(name, "../")
+		if relative {
+			name = path.Join(dir, name)
+		}
+		// A path that only leads upwards is the start of others, which the stage must declare.
+		info, err := fs.Stat(t.files, name)
+		if err == nil && (!info.IsDir() || relative && !isWithin(dir, name)) {
+			found = append(found, name)
+		}
+	}
+	return found
 }
 
 func isWithin(name, dir string) bool {
@@ -101,25 +136,6 @@ func (t *tree) packagesIn(dir string) []string {
 	return slices.DeleteFunc(slices.Sorted(maps.Keys(t.packages)), func(p string) bool {
 		return !isWithin(p, dir) || t.moduleOf(p) != t.moduleOf(dir)
 	})
-}
-
-// importedBy returns the packages that are compiled into the tests of the given ones.
-func (t *tree) importedBy(tested []string) map[string]bool {
-	found := map[string]bool{}
-	var visit func(imports []string)
-	visit = func(imports []string) {
-		for _, dir := range imports {
-			if p := t.packages[dir]; p != nil && !found[dir] {
-				found[dir] = true
-				visit(p.imports)
-			}
-		}
-	}
-	for _, dir := range tested {
-		visit(t.packages[dir].imports)
-		visit(t.packages[dir].testImports)
-	}
-	return found
 }
 
 // packageOf returns the package that a file belongs to, as its source, its test data or a file that

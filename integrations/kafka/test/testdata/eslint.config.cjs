@@ -1,3 +1,0 @@
-const js = require("@eslint/js");
-
-module.exports = [js.configs.recommended, { languageOptions: { globals: { console: "readonly", process: "readonly" } } }];
