@@ -238,7 +238,8 @@ func (m *machine) powerOff(t *testing.T) {
 	}
 	dirs, _ := filepath.Glob(filepath.Join(m.dir, "run/*")) // the pattern is valid
 	for _, dir := range dirs {
-		if output, _ := os.ReadFile(filepath.Join(dir, "output")); t.Failed() {
+		if t.Failed() {
+			output, _ := os.ReadFile(filepath.Join(dir, "output"))
 			t.Logf("the daemon of %s:\n%s", dir, output)
 		}
 		must(t, os.RemoveAll(dir))

@@ -71,7 +71,8 @@ func Serve(ctx context.Context, cfg Config) error {
 	}
 	defer context.AfterFunc(ctx, server.Stop)()
 	cfg.Logger.Info("serving", "socket", cfg.Socket)
-	if err := server.Serve(listener); ctx.Err() == nil {
+	err = server.Serve(listener)
+	if ctx.Err() == nil {
 		return err
 	}
 	return nil

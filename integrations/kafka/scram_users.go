@@ -101,7 +101,8 @@ func (u *userChange) describe(old *access.Login) (action, detail string) {
 			steps = append(steps, "no password for "+string(m))
 		}
 	}
-	switch detail = strings.Join(steps, ", "); {
+	detail = strings.Join(steps, ", ")
+	switch {
 	case len(left) == 0:
 		return actionDeleteUser, detail
 	case old == nil:

@@ -139,7 +139,8 @@ func (c *copier) noteFrames(ctx context.Context, name manifestName) error {
 	}
 	for _, frames := range m.frames {
 		for _, r := range frames {
-			if at := r.in(m.chunks); r.Chunk != 0 {
+			if r.Chunk != 0 {
+				at := r.in(m.chunks)
 				c.chunks[at.chunk].frames[at.offset] = at
 			}
 		}

@@ -142,7 +142,7 @@ func (o *owner) Entries(context.Context) (entries []int, err error) {
 		if err != nil {
 			return err
 		}
-		for it.First(); it.Valid(); it.Next() {
+		for more := it.First(); more; more = it.Next() {
 			entry, _ := strconv.Atoi(string(it.Key())) // The suite refuses zero.
 			entries = append(entries, entry)
 		}

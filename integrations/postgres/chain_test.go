@@ -173,7 +173,8 @@ func TestChainBringsNoRowBackThatAVacuumHasCutOff(t *testing.T) {
 
 	v.cutAndRefill("b", 10000)
 	v.extendAsBefore(cut)
-	if output := v.restoresEqual(tables, "--tablespace", space+"="+pgtest.TempDir(t)); v.hasChains() {
+	output := v.restoresEqual(tables, "--tablespace", space+"="+pgtest.TempDir(t))
+	if v.hasChains() {
 		v.says(output, "Restoring backup "+cut.ID)
 	}
 }
@@ -225,7 +226,8 @@ func TestChainEndsWhenChecksumsAreEnabled(t *testing.T) {
 	// Release 0.4.0 went on with the chain.
 	v.setChecksums(true)
 	v.extendAsBefore(unsummed)
-	if output := v.restoresEqual([]string{"a"}); v.hasChains() {
+	output := v.restoresEqual([]string{"a"})
+	if v.hasChains() {
 		v.says(output, "computed them anew")
 	}
 }

@@ -149,7 +149,8 @@ func commandsOf(words []string, shell bool) ([]hookCommand, error) {
 	}
 	for i, word := range words {
 		program, args := filepath.Base(word), words[i+1:]
-		if script := slices.IndexFunc(args, scriptFlagPattern.MatchString) + 1; shellPattern.MatchString(program) {
+		if shellPattern.MatchString(program) {
+			script := slices.IndexFunc(args, scriptFlagPattern.MatchString) + 1
 			if script == 0 || script == len(args) {
 				return nil, nil
 			}

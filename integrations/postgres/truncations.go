@@ -23,7 +23,8 @@ type truncations map[string]uint32
 // readTruncations adds those of a span. It returns the start of the span's last record, from which
 // a later call can go on.
 func (s *Snapshot) readTruncations(ctx context.Context, span Span, cuts truncations) (last LSN, err error) {
-	if last = span.Start; span.End <= span.Start {
+	last = span.Start
+	if span.End <= span.Start {
 		return last, nil
 	}
 	err = s.walkRecords(ctx, span, func(r walRecord) bool {

@@ -38,7 +38,8 @@ func newSite(t *testing.T, nodes int, configure func(*site, *node.Config)) *site
 		cfg.Buffered = true
 		cfg.PeerInterval = 300 * time.Millisecond
 		cfg.PeerTimeout = 3 * time.Second
-		if configure(s, cfg); cfg.Heal.ReplaceAfter != 0 {
+		configure(s, cfg)
+		if cfg.Heal.ReplaceAfter != 0 {
 			mover.Enable(cfg)
 		}
 	}

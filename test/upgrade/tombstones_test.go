@@ -44,7 +44,8 @@ func TestUpgradeWithTombstones(t *testing.T) {
 
 	c.underLoad(old, "upgrade", func() {
 		c.replaceNodes(current)
-		if c.succeed(c.start(current, "cluster status")); stored() {
+		c.succeed(c.start(current, "cluster status"))
+		if stored() {
 			t.Error("the index was stored before the cluster was finalized")
 		}
 		c.succeed(c.start(current, "cluster finalize"))

@@ -81,7 +81,8 @@ func (s *site) awaitRest(ctx context.Context) error {
 		busy := 0
 		for _, n := range s.Nodes {
 			left, err := s.unfinished(ctx, n.Address)
-			if busy += left; err != nil {
+			busy += left
+			if err != nil {
 				return false, err
 			}
 		}

@@ -38,7 +38,8 @@ func (c *crowd) replay() (owners map[int]string, given int, conflict string) {
 	all := slices.Clone(c.deaths)
 	for _, p := range c.programs {
 		for line := range strings.Lines(p.Stdout()) {
-			if h := (handover{}); strings.HasSuffix(line, "\n") {
+			if strings.HasSuffix(line, "\n") {
+				var h handover
 				must(fmt.Sscan(line, &h.at, &h.member, &h.verb, &h.partition))
 				all = append(all, h)
 			}

@@ -49,7 +49,8 @@ func (s *sharing) follow(log string) (stop func()) {
 	ctx, cancel := context.WithCancel(s.t.Context())
 	var running sync.WaitGroup
 	running.Go(func() {
-		if err := export.Run(ctx, s.client, log, sharer{sharing: s, log: log}, s.options); ctx.Err() == nil {
+		err := export.Run(ctx, s.client, log, sharer{sharing: s, log: log}, s.options)
+		if ctx.Err() == nil {
 			s.t.Errorf("the export of %s has ended: %v", log, err)
 		}
 	})

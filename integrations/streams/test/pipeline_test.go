@@ -91,7 +91,8 @@ func (p *pipeline) start() {
 	var programs sync.WaitGroup
 	run := func(what string, program func() error) {
 		programs.Go(func() {
-			if err := program(); ctx.Err() == nil {
+			err := program()
+			if ctx.Err() == nil {
 				p.t.Errorf("the %s has ended: %v", what, err)
 			}
 		})

@@ -31,7 +31,8 @@ func (v *visit) expireHolds(ctx context.Context, log *meta.Log) error {
 			since = now
 		}
 		a.holds[h.Stamp] = since
-		if end := since + time.Duration(h.ExpiryMS)*time.Millisecond; h.ExpiryMS > 0 && !expired(h) {
+		end := since + time.Duration(h.ExpiryMS)*time.Millisecond
+		if h.ExpiryMS > 0 && !expired(h) {
 			a.holdsEnd = min(cmp.Or(a.holdsEnd, end), end)
 		}
 	}

@@ -116,7 +116,8 @@ func TestRequestsFollowChanges(t *testing.T) {
 		return log
 	}
 	change(known[10])
-	if p.reads(6, known); len(p.ages) == 0 {
+	p.reads(6, known)
+	if len(p.ages) == 0 {
 		t.Error("the listing has not shown a change")
 	}
 	known[10].FlushAgeMS = 1000
@@ -142,11 +143,13 @@ func TestRetentionByAgeWaitsWithoutRequests(t *testing.T) {
 	if reads := p.reads(95, known); reads > logs || p.arch.Counters().List.OK != lists || p.untrimmed(known) != logs {
 		t.Errorf("before the age: %d reads, %d listings", reads, p.arch.Counters().List.OK-lists)
 	}
-	if p.reads(9, known); p.untrimmed(known) > 0 {
+	p.reads(9, known)
+	if p.untrimmed(known) > 0 {
 		t.Errorf("%d logs are not trimmed soon after the age", p.untrimmed(known))
 	}
 	lists = p.arch.Counters().List.OK
-	if p.reads(500, known); p.arch.Counters().List.OK != lists || len(p.c.ages) > 0 {
+	p.reads(500, known)
+	if p.arch.Counters().List.OK != lists || len(p.c.ages) > 0 {
 		t.Errorf("after the trim: %d listings, and ages of %d logs", p.arch.Counters().List.OK-lists, len(p.c.ages))
 	}
 }

@@ -146,7 +146,8 @@ func (s *Survey) catchUp(ctx context.Context, cfg *Config) error {
 		if errors.Is(err, meta.ErrUnavailable) {
 			return err
 		}
-		if timelimit.Progress(ctx); err == nil {
+		timelimit.Progress(ctx)
+		if err == nil {
 			names = append(names, name)
 		}
 	}

@@ -112,7 +112,8 @@ func (c *census) findGateways(ctx context.Context) error {
 		if next == "" && c.after != "" {
 			c.restUntil = time.Now().Add(searchRest)
 		}
-		if c.after = next; next == "" {
+		c.after = next
+		if next == "" {
 			break
 		}
 	}

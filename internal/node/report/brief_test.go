@@ -37,7 +37,8 @@ func TestABriefStatusSaysTheSame(t *testing.T) {
 	}
 
 	packed := &brief.Detail[0].Plain[0].Packed
-	if *packed = (*packed)[:len(*packed)-1]; brief.Check() == nil {
+	*packed = (*packed)[:len(*packed)-1]
+	if brief.Check() == nil {
 		t.Error("a list that was cut off passes")
 	}
 }

@@ -28,7 +28,8 @@ func (c *Cluster) eachUsedLog(what string, do func(*btrlog.Client, btrlog.LogInf
 			var last error
 			err := wait.Poll(ctx, what+" of log "+log.Name, func() (bool, error) {
 				info, err := client.Info(ctx, log.Name)
-				if last = err; err == nil {
+				last = err
+				if err == nil {
 					last = do(client, info)
 				}
 				return last == nil, nil

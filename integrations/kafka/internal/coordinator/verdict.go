@@ -211,7 +211,8 @@ func (v *verdict) end(r *remains, d txn.Decision) {
 // abort also takes back the markers of a commit.
 func (v *verdict) abort(r *remains) {
 	for p, t := range r.traces {
-		switch task := v.tasks[p]; {
+		task := v.tasks[p]
+		switch {
 		case t.Open:
 			task.marks = append(task.marks, t.Decision)
 		case !t.Revoked && !t.Fixed && t.Records > 0:
