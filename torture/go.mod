@@ -6,6 +6,6 @@ replace github.com/btrlog/btrlog => ..
 
 require (
 	github.com/anishathalye/porcupine v1.3.1
-	github.com/btrlog/btrlog v0.0.0-20270101184839-8b636fc93283
+	github.com/btrlog/btrlog v0.0.0-20270101201941-9a485398ce19
 	golang.org/x/sys v0.47.0
 )
