@@ -4,4 +4,4 @@ go 1.25.0
 
 replace github.com/btrlog/btrlog => ..
 
-require github.com/btrlog/btrlog v0.0.0-20270101201941-9a485398ce19
+require github.com/btrlog/btrlog v0.0.0-20270101215718-f7b9b27f7b02
