@@ -77,6 +77,12 @@ func (l *link) viewBeside(ctx context.Context, name string, original meta.Log) (
 	return v, err
 }
 
+// isPaired reports whether both sides have the same log, and the copy's role names this source.
+func (l *link) isPaired(v *view) bool {
+	replica := &v.replica.Record
+	return replica.ID == v.original.Record.ID && replica.Role.Cluster == l.from.id
+}
+
 // facts returns a view without the ends of its logs, for pairs.Classify.
 func (l *link) facts(v *view) *pairs.Pair {
 	return &pairs.Pair{

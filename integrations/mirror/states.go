@@ -27,6 +27,13 @@ func (t *tender) open(ctx context.Context) error {
 		return err
 	}
 	cause := l.link.classify(v)
+	// The reports notice a rebuilt source only after seconds. A role that got the former id
+	// meanwhile would name a cluster that never had the log, and no mirror would follow it.
+	if cause != pairs.Unrelated && !l.link.isPaired(v) {
+		if err := l.link.from.verifyID(ctx); err != nil {
+			return err
+		}
+	}
 	if cause == pairs.Orphan || cause == pairs.NameOfOrphan {
 		t.stopKeeper()
 		if gone, err := t.retire(ctx, cause, v); !gone {
