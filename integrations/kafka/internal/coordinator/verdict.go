@@ -125,7 +125,10 @@ func (ev *evidence) addCommit(name string, e *Entry) {
 	harm := damage{name: name, decision: e.Decision}
 	for i, share := range e.Shares {
 		p := e.Places[i]
-		if gap := ev.surveys[p].Gap; gap.From < share.End && share.End <= gap.End {
+		// A promoted copy of this log may have a decision that a restore took from its original.
+		// The copy of a partition may still have followed the recovery from that restore.
+		_, isRevoked := slices.BinarySearch(ev.surveys[p].Revoked, e.Decision.Commit)
+		if gap := ev.surveys[p].Gap; isRevoked || gap.From < share.End && share.End <= gap.End {
 			harm.lost = append(harm.lost, p)
 		} else {
 			harm.left = append(harm.left, p)

@@ -31,6 +31,8 @@ type aborted struct {
 	Producer int64 `json:"producer"`
 	First    int64 `json:"first"`
 	End      int64 `json:"end"`
+	// Revoked is the commit that a recovery has taken back, or 0 for any other abort.
+	Revoked int64 `json:"revoked,omitempty"`
 }
 
 // page is an earlier state, and the offsets that its aborted transactions span.
@@ -38,6 +40,8 @@ type page struct {
 	State btrlog.LSN `json:"state"`
 	First int64      `json:"first"`
 	End   int64      `json:"end"`
+	// HasRevoked spares a recovery the reading of the other pages.
+	HasRevoked bool `json:"has_revoked,omitempty"`
 }
 
 // loadedPage spares a consumer that lags a read for each fetch.
@@ -57,6 +61,7 @@ func (p *Partition) turnPage() {
 	for _, a := range t.Aborted[:p.savedAborts] {
 		next.First = min(next.First, a.First)
 		next.End = max(next.End, a.End)
+		next.HasRevoked = next.HasRevoked || a.Revoked != 0
 	}
 	if !planted.Has(planted.OldAbortsAreForgotten) {
 		t.Pages = append(t.Pages, next)

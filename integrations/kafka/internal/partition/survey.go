@@ -35,6 +35,9 @@ func (p *Partition) Survey(ctx context.Context, afterCommit int64) (s txn.Survey
 		d := txn.Decision{Serial: o.Serial, Producer: o.Producer}
 		s.Traces = append(s.Traces, txn.Trace{Decision: d, Open: true, Records: o.Records})
 	}
+	if s.Revoked, err = p.revokedCommits(ctx, all); err != nil {
+		return s, err
+	}
 
 	// Only the spans with a later commit are read.
 	s.Folded = all.Folded
@@ -70,6 +73,29 @@ func (p *Partition) Survey(ctx context.Context, afterCommit int64) (s txn.Survey
 		return nil
 	})
 	return s, err
+}
+
+// revokedCommits returns those that recoveries have taken back here, in order.
+func (p *Partition) revokedCommits(ctx context.Context, t *transactions) (commits []int64, _ error) {
+	aborts := slices.Clone(t.Aborted)
+	for _, page := range t.Pages {
+		if !page.HasRevoked {
+			continue
+		}
+		older, err := p.readPage(ctx, page)
+		if err != nil {
+			return nil, err
+		}
+		aborts = append(aborts, older...)
+	}
+
+	for _, a := range aborts {
+		if a.Revoked != 0 {
+			commits = append(commits, a.Revoked)
+		}
+	}
+	slices.Sort(commits)
+	return commits, nil
 }
 
 func (t tail) trace(marker batch.Batch) txn.Trace {
@@ -115,7 +141,8 @@ func (p *Partition) Repair(ctx context.Context, r txn.Repair) error {
 		all := &s.Transactions
 		all.Aborted = slices.Clone(all.Aborted)
 		for _, t := range r.Revoke {
-			all.Aborted = append(all.Aborted, aborted{Producer: t.Decision.Producer.ID, First: t.First, End: t.End})
+			a := aborted{Producer: t.Decision.Producer.ID, First: t.First, End: t.End, Revoked: t.Decision.Commit}
+			all.Aborted = append(all.Aborted, a)
 		}
 		if all.Gap == r.Settled {
 			all.Gap = txn.Gap{}

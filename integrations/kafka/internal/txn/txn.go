@@ -108,6 +108,9 @@ type Survey struct {
 	Traces []Trace `json:"traces,omitempty"`
 	// Folded is the last commit that may have taken effect here without leaving a trace.
 	Folded int64 `json:"folded,omitempty"`
+	// Revoked has the commits that earlier recoveries have taken back here, in order. It includes
+	// those before the one that was asked about.
+	Revoked []int64 `json:"revoked,omitempty"`
 }
 
 // Redo is an offset that a shard may have lost, and its commit.
