@@ -242,6 +242,9 @@ func (p proofs) verify() {
 		if record == nil || record.ID != protocol.LogID(signed.ID) || len(record.LostRanges()) > 0 {
 			continue
 		}
+		if record.Role.Kind == meta.Copy && w.ledger.wasDeleted(signed.Log) { // it has no home any more
+			continue
+		}
 		if record.TrimBefore > protocol.LSN(signed.First) || record.Options.Retention != (meta.Retention{}) {
 			continue
 		}
