@@ -6,6 +6,6 @@ replace github.com/btrlog/btrlog => ..
 
 require (
 	github.com/anishathalye/porcupine v1.3.1
-	github.com/btrlog/btrlog v0.0.0-20270101215718-f7b9b27f7b02
+	github.com/btrlog/btrlog v0.0.0-20270102002737-46c66ce7c718
 	golang.org/x/sys v0.47.0
 )

@@ -10,7 +10,7 @@ require (
 	github.com/aws/aws-sdk-go-v2/credentials v1.21.0
 	github.com/aws/aws-sdk-go-v2/service/s3 v1.114.10
 	github.com/aws/smithy-go v1.28.9
-	github.com/btrlog/btrlog v0.0.0-20270101215718-f7b9b27f7b02
+	github.com/btrlog/btrlog v0.0.0-20270102002737-46c66ce7c718
 	github.com/johannesboyne/gofakes3 v1.2.0
 )
 
