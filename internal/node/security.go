@@ -18,6 +18,7 @@ import (
 	"github.com/btrlog/btrlog/internal/auth/audit"
 	"github.com/btrlog/btrlog/internal/auth/renew"
 	"github.com/btrlog/btrlog/internal/auth/seal"
+	"github.com/btrlog/btrlog/internal/base/lifesign"
 	"github.com/btrlog/btrlog/internal/base/timelimit"
 	"github.com/btrlog/btrlog/internal/meta"
 	"github.com/btrlog/btrlog/internal/network/hostnet"
@@ -355,6 +356,7 @@ func (n *Node) serveAudit(w http.ResponseWriter, _ *http.Request) {
 // peerTransport adds the node's certificate to requests for other nodes.
 func (n *Node) peerTransport(base *http.Transport) peerTransport {
 	base.DialContext = hostnet.Dial(n.network)
+	lifesign.Require(base)
 	p := peerTransport{node: n, plain: base}
 	if n.security.files != nil {
 		p.secure = auth.NewTransport(n.security.files, base)

@@ -15,6 +15,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/btrlog/btrlog/internal/base/lifesign"
 	"github.com/btrlog/btrlog/objstore"
 )
 
@@ -150,7 +151,7 @@ func (s *Store) transport(set func(*http.Protocols)) *http.Transport {
 	if !p.HTTP1() {
 		idle = 0 // the server ends the connection; this timer would keep a closed one in memory
 	}
-	return &http.Transport{
+	t := &http.Transport{
 		DialContext:            s.dialer.DialContext,
 		TLSHandshakeTimeout:    s.options.DialTimeout,
 		TLSClientConfig:        s.options.TLS,
@@ -167,6 +168,8 @@ func (s *Store) transport(set func(*http.Protocols)) *http.Transport {
 			WriteByteTimeout: 10 * time.Second,
 		},
 	}
+	lifesign.Require(t)
+	return t
 }
 
 func newNode(base string) *node { return &node{base: base, secure: strings.HasPrefix(base, "https:")} }

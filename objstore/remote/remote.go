@@ -14,6 +14,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/btrlog/btrlog/internal/base/lifesign"
 	"github.com/btrlog/btrlog/objstore"
 )
 
@@ -22,8 +23,8 @@ import (
 const (
 	DialTimeout   = 5 * time.Second
 	HeaderTimeout = 30 * time.Second
-	IdleTimeout   = 90 * time.Second
-	Connections   = 256 // per host
+	IdleTimeout   = 90 * time.Second // an upper bound; the transports of this project close idle connections sooner
+	Connections   = 256              // per host
 )
 
 // NewTransport returns a transport with this package's limits and the environment's proxy settings.
@@ -31,7 +32,7 @@ const (
 // connection.
 func NewTransport() *http.Transport {
 	d := &net.Dialer{Timeout: DialTimeout, KeepAlive: 30 * time.Second, Control: LimitUnsent}
-	return &http.Transport{
+	t := &http.Transport{
 		Proxy:                 http.ProxyFromEnvironment,
 		DialContext:           d.DialContext,
 		MaxIdleConns:          Connections,
@@ -43,6 +44,8 @@ func NewTransport() *http.Transport {
 		ExpectContinueTimeout: time.Second,
 		DisableCompression:    true,
 	}
+	lifesign.Require(t)
+	return t
 }
 
 // NoRedirect is a CheckRedirect function for http.Client. It disables redirects, so that

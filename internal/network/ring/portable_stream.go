@@ -11,6 +11,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/btrlog/btrlog/internal/base/lifesign"
 )
 
 // errStreamLost means that a packet was dropped because its stream has ended or is backed up.
@@ -143,6 +145,18 @@ func (s *Socket) Connect(a Addr, c net.Conn) error {
 // Alive reports whether a stream is still open.
 func (s *Socket) Alive(a Addr) bool { return s.streams.get(a) != nil }
 
+// Sending reports whether a stream has bytes that the operating system has not taken yet. The stream
+// ends by itself if they stand still.
+func (s *Socket) Sending(a Addr) bool {
+	st := s.streams.get(a)
+	if st == nil {
+		return false
+	}
+	st.mu.Lock()
+	defer st.mu.Unlock()
+	return st.waiting > 0
+}
+
 // Detach ends a stream. Any goroutine may call it, any number of times.
 func (s *Socket) Detach(a Addr) {
 	s.streams.mu.Lock()
@@ -194,6 +208,7 @@ func (t *streams) send(to Addr, head, body []byte) error {
 // write sends queued data until the stream ends.
 func (st *stream) write() {
 	var spare []byte
+	watched := lifesign.Conn{Conn: st.conn, Patience: lifesign.Patience}
 	for {
 		select {
 		case <-st.more:
@@ -204,7 +219,7 @@ func (st *stream) write() {
 		out := st.out
 		st.out = spare
 		st.mu.Unlock()
-		if _, err := st.conn.Write(out); err != nil {
+		if _, err := watched.Write(out); err != nil {
 			return
 		}
 		st.mu.Lock()

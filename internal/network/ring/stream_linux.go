@@ -14,6 +14,8 @@ import (
 	"syscall"
 	"time"
 	"unsafe"
+
+	"github.com/btrlog/btrlog/internal/base/lifesign"
 )
 
 const (
@@ -38,7 +40,8 @@ const (
 	// coarseRTO replaces leastRTO if a tick has 10 ms.
 	coarseRTO = 20 * time.Millisecond
 
-	tcpRTOMinUS = 45 // TCP_RTO_MIN_US
+	tcpRTOMinUS    = 45 // TCP_RTO_MIN_US
+	tcpUserTimeout = 18 // TCP_USER_TIMEOUT
 
 	epollin, epollout, epollrdhup = 0x1, 0x4, 0x2000
 
@@ -189,6 +192,9 @@ func (s *Socket) connect(a Addr, fd int) error {
 	if err := syscall.SetsockoptInt(fd, syscall.IPPROTO_TCP, syscall.TCP_NODELAY, 1); err != nil {
 		return os.NewSyscallError("setsockopt", err)
 	}
+	// Only the kernel sees whether the bytes that it has taken still move. Without the option, the
+	// stream still works.
+	_ = syscall.SetsockoptInt(fd, syscall.IPPROTO_TCP, tcpUserTimeout, int(lifesign.Patience.Milliseconds()))
 	// Kernels before Linux 6.15 reject this option, and keep their default.
 	for _, rto := range []time.Duration{leastRTO, coarseRTO} {
 		if syscall.SetsockoptInt(fd, syscall.IPPROTO_TCP, tcpRTOMinUS, int(rto.Microseconds())) == nil {
@@ -234,6 +240,28 @@ func (t *streams) get(id uint64) *stream {
 func (s *Socket) Alive(a Addr) bool {
 	st := s.streams.get(a.stream())
 	return st != nil && !st.dead.Load()
+}
+
+// Sending reports whether a stream has bytes that the other end has not received yet. The stream
+// ends by itself if they stand still.
+func (s *Socket) Sending(a Addr) bool {
+	if !s.enter() {
+		return false
+	}
+	defer s.leave()
+	st := s.streams.get(a.stream())
+	if st == nil {
+		return false
+	}
+	st.mu.Lock()
+	defer st.mu.Unlock()
+	if st.dead.Load() || st.fd < 0 {
+		return false
+	}
+	var unacknowledged int32 // stays 0 after an error
+	_, _, _ = syscall.RawSyscall(syscall.SYS_IOCTL, uintptr(st.fd), syscall.TIOCOUTQ,
+		uintptr(unsafe.Pointer(&unacknowledged)))
+	return st.out.bytes > 0 || unacknowledged > 0
 }
 
 // Pause stops or resumes the reading of a stream, so that TCP slows its sender. Wait does not sleep

@@ -144,6 +144,8 @@ func (p *Peer) onStreamedAck(now protocol.Time, a *protocol.Ack) {
 	if l := p.lastLane; l != nil {
 		l.light.nodeAnswered(now)
 		l.bulk.nodeAnswered(now)
+		p.endpoint.transport.replaceIfDead(now, &l.light)
+		p.endpoint.transport.replaceIfDead(now, &l.bulk)
 	}
 	s, ok := p.streamed[a.First]
 	if !ok {

@@ -186,6 +186,13 @@ func NewAt(t *testing.T, root string, names ...string) *Cluster {
 // Start starts a node on the directory and port that it had before.
 func (c *Cluster) Start(name string) {
 	c.T.Helper()
+	if err := c.TryStart(name); err != nil {
+		c.T.Fatalf("start node %s: %v", name, err)
+	}
+}
+
+// TryStart is like Start, but returns the error of a node that does not start.
+func (c *Cluster) TryStart(name string) error {
 	if c.Dirs[name] == "" {
 		c.Dirs[name] = c.T.TempDir()
 	}
@@ -195,10 +202,11 @@ func (c *Cluster) Start(name string) {
 	cfg := c.NodeConfig(name)
 	n, err := node.Start(c.on(c.T.Context(), cfg.Listen), cfg)
 	if err != nil {
-		c.T.Fatalf("start node %s: %v", name, err)
+		return err
 	}
 	c.Ports[name] = n.Port()
 	c.Nodes[name] = n
+	return nil
 }
 
 // NodeConfig returns the configuration with which Start starts a node.

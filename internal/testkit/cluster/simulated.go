@@ -64,6 +64,10 @@ func (c *Cluster) on(ctx context.Context, address string) context.Context {
 	return hostnet.With(ctx, c.network.Host(netip.MustParseAddrPort(address).Addr()))
 }
 
+// Network returns the network of a cluster on the simulated clock. A test that needs it belongs in
+// a file with the build tag btrlog_synctest, because the race detector runs on real sockets.
+func (c *Cluster) Network() *memnet.Network { return c.network }
+
 // DialContext connects over the cluster's network.
 func (c *Cluster) DialContext(ctx context.Context, network, address string) (net.Conn, error) {
 	if n := hostnet.Of(c.on(ctx, clientAddress)); n != nil {

@@ -27,12 +27,12 @@ func (h *Host) ListenPacket(at netip.AddrPort) (hostnet.PacketConn, error) {
 	if err != nil {
 		return nil, err
 	}
-	if n.sockets[addr] != nil {
+	if n.sockets[n.outside(addr)] != nil {
 		return nil, syscall.EADDRINUSE
 	}
 
 	s := &socket{host: h, addr: addr, in: n.newQueue(h.Addr)}
-	n.sockets[addr] = s
+	n.sockets[n.outside(addr)] = s
 	h.open[s] = struct{}{}
 	return s, nil
 }
@@ -55,7 +55,7 @@ func (s *socket) WriteToUDPAddrPort(p []byte, to netip.AddrPort) (int, error) {
 	}
 	peer := n.sockets[to]
 	if peer != nil && !n.cut(s.addr.Addr(), to.Addr()) && len(peer.in.packets) < maxWaiting {
-		peer.in.add(s.addr, p)
+		peer.in.add(n.outside(s.addr), p)
 	}
 	return len(p), nil
 }
@@ -67,6 +67,6 @@ func (s *socket) LocalAddr() net.Addr { return net.UDPAddrFromAddrPort(s.addr) }
 func (s *socket) Close() error        { return s.host.close(s) }
 
 func (s *socket) closeLocked() {
-	delete(s.host.network.sockets, s.addr)
+	delete(s.host.network.sockets, s.host.network.outside(s.addr))
 	s.in.closeLocked()
 }

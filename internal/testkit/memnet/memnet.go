@@ -3,6 +3,7 @@
 package memnet
 
 import (
+	"cmp"
 	"context"
 	"net"
 	"net/netip"
@@ -30,6 +31,7 @@ type Network struct {
 	queues    map[*queue]struct{} // all that are open
 	cut       func(a, b netip.Addr) bool
 	ports     map[netip.Addr]uint16 // ephemeral ports used so far
+	published map[netip.AddrPort]netip.AddrPort
 }
 
 // New returns a network in which every host reaches every other.
@@ -40,6 +42,7 @@ func New() *Network {
 		queues:    map[*queue]struct{}{},
 		cut:       func(_, _ netip.Addr) bool { return false },
 		ports:     map[netip.Addr]uint16{},
+		published: map[netip.AddrPort]netip.AddrPort{},
 	}
 }
 
@@ -52,6 +55,29 @@ func (n *Network) SetCuts(cut func(a, b netip.Addr) bool) {
 	for q := range n.queues {
 		q.wake()
 	}
+}
+
+// Silence makes all open connections lose what is sent on them from now on, as a firewall does that
+// has forgotten them. Neither end is told. Datagrams and new connections work.
+func (n *Network) Silence() {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	for q := range n.queues {
+		q.silenced = q.ofStream
+	}
+}
+
+// Publish makes whatever later listens at the inner address listen at the outer one instead, as a
+// container's port does.
+func (n *Network) Publish(inner, outer netip.AddrPort) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.published[inner] = outer
+}
+
+// outside returns the address at which others find a listener or a socket.
+func (n *Network) outside(inner netip.AddrPort) netip.AddrPort {
+	return cmp.Or(n.published[inner], inner)
 }
 
 // Reaches reports whether no cut lies between two addresses.

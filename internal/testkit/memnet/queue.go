@@ -25,6 +25,8 @@ type queue struct {
 	packets  []packet
 	deadline time.Time
 	closed   bool
+	ofStream bool
+	silenced bool // see Network.Silence
 }
 
 func (n *Network) newQueue(to netip.Addr) *queue {
@@ -42,7 +44,7 @@ func (q *queue) wake() {
 
 // add copies data to the queue. The caller holds the network's lock.
 func (q *queue) add(from netip.AddrPort, data []byte) {
-	if q.closed {
+	if q.closed || q.silenced {
 		return
 	}
 	q.packets = append(q.packets, packet{from: from, data: append([]byte(nil), data...), due: time.Now().Add(Delay)})

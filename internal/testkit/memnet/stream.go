@@ -25,12 +25,12 @@ func (h *Host) Listen(at netip.AddrPort) (net.Listener, error) {
 	if err != nil {
 		return nil, err
 	}
-	if n.listeners[addr] != nil {
+	if n.listeners[n.outside(addr)] != nil {
 		return nil, syscall.EADDRINUSE
 	}
 
 	l := &listener{host: h, addr: addr, backlog: make(chan *conn, backlog)}
-	n.listeners[addr] = l
+	n.listeners[n.outside(addr)] = l
 	h.open[l] = struct{}{}
 	return l, nil
 }
@@ -47,7 +47,7 @@ func (l *listener) Addr() net.Addr { return net.TCPAddrFromAddrPort(l.addr) }
 func (l *listener) Close() error   { return l.host.close(l) }
 
 func (l *listener) closeLocked() {
-	delete(l.host.network.listeners, l.addr)
+	delete(l.host.network.listeners, l.host.network.outside(l.addr))
 	close(l.backlog)
 	for c := range l.backlog {
 		c.closeLocked()
@@ -63,6 +63,7 @@ type conn struct {
 
 func (h *Host) newConn(local, remote netip.AddrPort) *conn {
 	c := &conn{host: h, local: local, remote: remote, in: h.network.newQueue(h.Addr)}
+	c.in.ofStream = true
 	h.open[c] = struct{}{}
 	return c
 }

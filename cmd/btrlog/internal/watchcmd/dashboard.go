@@ -26,6 +26,7 @@ import (
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
 	"github.com/btrlog/btrlog/internal/auth"
+	"github.com/btrlog/btrlog/internal/base/lifesign"
 	"github.com/btrlog/btrlog/internal/ops/dashboard"
 	"github.com/btrlog/btrlog/objstore/httpstore"
 )
@@ -59,7 +60,8 @@ func newViewer(ctx context.Context, c *cli.Connection, cmd *cobra.Command) (*vie
 		return nil, err
 	}
 	v := &viewer{addresses: slices.Clone(cfg.Nodes), timeout: min(c.Timeout, maxViewerWait)}
-	base := &http.Transport{DialContext: new(httpstore.Dialer).DialContext, IdleConnTimeout: time.Minute}
+	base := &http.Transport{DialContext: new(httpstore.Dialer).DialContext}
+	lifesign.Require(base)
 	if v.transport = base; c.Files != nil {
 		v.transport = auth.NewTransport(c.Files, base)
 	}

@@ -12,6 +12,7 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"os"
 	"slices"
 	"sync"
 	"time"
@@ -19,6 +20,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/btrlog/btrlog/internal/base/lifesign"
 	"github.com/btrlog/btrlog/internal/network/hostnet"
 )
 
@@ -41,13 +43,14 @@ type Pool struct {
 }
 
 type link struct {
-	socket net.Conn
+	socket *lifesign.Conn
 	in     *bufio.Reader
 	used   time.Time
 }
 
 // Exchange returns the reply to a message, which may arrive more than once.
 func (p *Pool) Exchange(ctx context.Context, address string, message []byte) (reply []byte, err error) {
+	patience := lifesign.Patience
 	for {
 		l := p.take(address)
 		isNew := l == nil
@@ -56,6 +59,7 @@ func (p *Pool) Exchange(ctx context.Context, address string, message []byte) (re
 				return nil, err
 			}
 		}
+		l.socket.Patience = patience
 		isKept := context.AfterFunc(ctx, l.close)
 		reply, err = l.exchange(message)
 		if isKept() && err == nil {
@@ -63,6 +67,10 @@ func (p *Pool) Exchange(ctx context.Context, address string, message []byte) (re
 			return reply, nil
 		}
 		l.close()
+		if errors.Is(err, os.ErrDeadlineExceeded) && ctx.Err() == nil {
+			patience *= 2 // the connection may be dead, or the work may need longer
+			continue
+		}
 		// The other gateway may have closed an idle connection.
 		if isNew || ctx.Err() != nil {
 			return nil, cmp.Or(context.Cause(ctx), err)
@@ -89,7 +97,8 @@ func (p *Pool) dial(ctx context.Context, address string) (*link, error) {
 		}
 		socket = secured
 	}
-	return &link{socket: socket, in: bufio.NewReader(socket)}, nil
+	watched := &lifesign.Conn{Conn: socket}
+	return &link{socket: watched, in: bufio.NewReader(watched)}, nil
 }
 
 func (l *link) exchange(message []byte) ([]byte, error) {
@@ -122,11 +131,13 @@ func (l *link) exchange(message []byte) ([]byte, error) {
 
 func (l *link) close() { _ = l.socket.Close() } // a message counts only with its reply
 
+// take returns the connection that was used last. It leaves one that has long been idle to
+// CloseIdle, or each of the dead ones would cost a message its patience.
 func (p *Pool) take(address string) *link {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	links := p.idle[address]
-	if len(links) == 0 {
+	if len(links) == 0 || time.Since(links[len(links)-1].used) >= lifesign.Patience {
 		return nil
 	}
 	p.idle[address] = links[:len(links)-1]
