@@ -45,7 +45,6 @@ import (
 	"github.com/Azure/azure-sdk-for-go/sdk/azcore"
 	"github.com/Azure/azure-sdk-for-go/sdk/azcore/policy"
 	"github.com/Azure/azure-sdk-for-go/sdk/azcore/streaming"
-	"github.com/Azure/azure-sdk-for-go/sdk/azidentity"
 	"github.com/Azure/azure-sdk-for-go/sdk/storage/azblob/blob"
 	"github.com/Azure/azure-sdk-for-go/sdk/storage/azblob/blockblob"
 	"github.com/Azure/azure-sdk-for-go/sdk/storage/azblob/container"
@@ -184,7 +183,7 @@ func (s *store) connect(o Options) error {
 	default:
 		cred := o.Credential
 		if cred == nil {
-			if cred, err = azidentity.NewDefaultAzureCredential(nil); err != nil {
+			if cred, err = newRereadChain(nil); err != nil {
 				return fmt.Errorf("objstore: %s: looking for credentials: %w", s.name, err)
 			}
 		}

@@ -3,6 +3,8 @@ package gcs
 import (
 	"context"
 	"net/http"
+	"os"
+	"path/filepath"
 	"time"
 
 	"cloud.google.com/go/storage"
@@ -11,6 +13,7 @@ import (
 	"google.golang.org/api/transport"
 	apihttp "google.golang.org/api/transport/http"
 
+	"github.com/btrlog/btrlog/internal/base/reread"
 	"github.com/btrlog/btrlog/objstore/remote"
 )
 
@@ -26,15 +29,59 @@ func authenticated(
 	// timeout limits a renewal instead.
 	ctx = context.WithoutCancel(ctx)
 	if ctx.Value(oauth2.HTTPClient) == nil {
-		ctx = context.WithValue(ctx, oauth2.HTTPClient, &http.Client{Timeout: remote.HeaderTimeout})
+		client := &http.Client{Transport: remote.NewTransport(), Timeout: remote.HeaderTimeout}
+		ctx = context.WithValue(ctx, oauth2.HTTPClient, client)
 	}
 	scope := option.WithScopes(storage.ScopeReadWrite)
 	if len(given) > 0 {
 		return apihttp.NewTransport(ctx, base, append([]option.ClientOption{scope}, given...)...)
 	}
-	creds, err := transport.Creds(ctx, scope)
+
+	load := func(context.Context) (http.RoundTripper, error) {
+		fresh, tokens, err := withDefaults(ctx, base, scope)
+		if err == nil {
+			_, err = tokens.Token()
+		}
+		return fresh, err
+	}
+	transports := reread.New(load, credentialsFile())
+	first, _, err := withDefaults(ctx, base, scope)
 	if err != nil {
 		return nil, err
+	}
+	transports.Set(first)
+	return rereading{transports: transports}, nil
+}
+
+// credentialsFile returns the file in which the library looks for the default credentials.
+func credentialsFile() string {
+	if path := os.Getenv("GOOGLE_APPLICATION_CREDENTIALS"); path != "" {
+		return path
+	}
+	home, _ := os.UserHomeDir() // without one, there is no such file
+	return filepath.Join(home, ".config", "gcloud", "application_default_credentials.json")
+}
+
+// rereading starts over when the file of the credentials changes, or when a token is refused.
+type rereading struct {
+	transports *reread.Value[http.RoundTripper]
+}
+
+func (r rereading) RoundTrip(req *http.Request) (*http.Response, error) {
+	resp, err := r.transports.Get(req.Context()).RoundTrip(req)
+	if err == nil && resp.StatusCode == http.StatusUnauthorized {
+		r.transports.Refused()
+	}
+	return resp, err
+}
+
+// withDefaults returns a transport that adds the default credentials, and the source of its tokens.
+func withDefaults(
+	ctx context.Context, base http.RoundTripper, scope option.ClientOption,
+) (http.RoundTripper, oauth2.TokenSource, error) {
+	creds, err := transport.Creds(ctx, scope)
+	if err != nil {
+		return nil, nil, err
 	}
 	last := creds.TokenSource
 	creds.TokenSource = oauth2.ReuseTokenSourceWithExpiry(nil, tokenFunc(func() (*oauth2.Token, error) {
@@ -52,7 +99,8 @@ func authenticated(
 		own := *token // the caller marks the token with its own margin
 		return &own, nil
 	}), renewEarly)
-	return apihttp.NewTransport(ctx, base, scope, option.WithCredentials(creds))
+	adding, err := apihttp.NewTransport(ctx, base, scope, option.WithCredentials(creds))
+	return adding, creds.TokenSource, err
 }
 
 type tokenFunc func() (*oauth2.Token, error)

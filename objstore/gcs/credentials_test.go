@@ -7,10 +7,13 @@ import (
 	"net/http/httptest"
 	"os"
 	"path/filepath"
+	"strings"
 	"sync/atomic"
 	"testing"
 
 	"golang.org/x/oauth2"
+
+	"github.com/btrlog/btrlog/internal/testkit/wait"
 )
 
 // A token is renewed after the context of New has ended, and well before it expires.
@@ -57,4 +60,52 @@ func TestTokensAreRenewed(t *testing.T) {
 			t.Errorf("%s: sent %q, want %q: %v", c.what, seen.Load(), c.want, err)
 		}
 	}
+}
+
+// A token may be revoked with its credentials, long before it expires.
+func TestRenewedCredentialsAreReadAgain(t *testing.T) {
+	var issued atomic.Int64
+	var used, revoked atomic.Value
+	revoked.Store("none")
+	srv := httptest.NewTLSServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		w.Header().Set("Content-Type", "application/json")
+		switch token := strings.TrimPrefix(r.Header.Get("Authorization"), "Bearer "); {
+		case r.URL.Path == "/token":
+			_, _ = fmt.Fprintf(w, `{"access_token":"%s-%d","expires_in":3600}`, r.FormValue("refresh_token"), issued.Add(1))
+		case token == revoked.Load():
+			w.WriteHeader(http.StatusUnauthorized)
+		default:
+			used.Store(token)
+			_, _ = fmt.Fprint(w, `{}`)
+		}
+	}))
+	defer srv.Close()
+	file := filepath.Join(t.TempDir(), "credentials.json")
+	write := func(secret string) {
+		if err := os.WriteFile(file, fmt.Appendf(nil, `{"type":"authorized_user","client_id":"test",`+
+			`"client_secret":"test","refresh_token":%q,"token_uri":"%s/token"}`, secret, srv.URL), 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+	write("first")
+	t.Setenv("GOOGLE_APPLICATION_CREDENTIALS", file)
+	ctx := context.WithValue(t.Context(), oauth2.HTTPClient, srv.Client())
+	s, err := New(ctx, Options{Bucket: "b", Endpoint: srv.URL, Transport: srv.Client().Transport})
+	if err != nil {
+		t.Fatal(err)
+	}
+	await := func(secret string) {
+		t.Helper()
+		wait.For(t, "a token of the credentials "+secret, func() bool {
+			_, err := s.List(t.Context(), "", "", 0)
+			return err == nil && strings.HasPrefix(used.Load().(string), secret)
+		})
+	}
+	await("first")
+
+	write("second")
+	await("second")
+
+	revoked.Store(used.Load())
+	await("second")
 }

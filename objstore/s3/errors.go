@@ -7,7 +7,6 @@ import (
 	"net/http/httptrace"
 	"sync/atomic"
 
-	"github.com/aws/aws-sdk-go-v2/aws"
 	awshttp "github.com/aws/aws-sdk-go-v2/aws/transport/http"
 	"github.com/aws/smithy-go"
 
@@ -20,14 +19,10 @@ import (
 func (s *store) err(ctx context.Context, op, key string, err error, match, sent bool) error {
 	r, cause := replyOf(err)
 	r.Op, r.Match, r.Sent = op, match, sent
+	s.refuseCredentials(ctx, r.Code)
 	switch {
 	case r.Unexplained():
 		return remote.ConfirmAbsent(ctx, s, op, key)
-	case r.Code == "ExpiredToken", r.Code == "TokenRefreshRequired":
-		// The server's clock decides, so the cached credentials are of no more use.
-		if cache, ok := s.client.Options().Credentials.(*aws.CredentialsCache); ok {
-			cache.Invalidate()
-		}
 	case r.Code == "RequestTimeTooSkewed":
 		cause = fmt.Errorf("%w: set this machine's clock", cause)
 	case op == "list" && (r.Code == "InvalidRequest" || r.Code == "NotImplemented"):

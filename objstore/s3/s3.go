@@ -37,6 +37,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/config"
 	"github.com/aws/aws-sdk-go-v2/service/s3"
 
+	"github.com/btrlog/btrlog/internal/base/lifesign"
 	"github.com/btrlog/btrlog/objstore"
 	"github.com/btrlog/btrlog/objstore/remote"
 )
@@ -131,6 +132,7 @@ func New(ctx context.Context, o Options) (objstore.Store, error) {
 			remote.Connections, remote.Connections, remote.Connections, remote.IdleTimeout
 		t.TLSHandshakeTimeout, t.ResponseHeaderTimeout, t.DisableCompression =
 			remote.DialTimeout, remote.HeaderTimeout, true
+		lifesign.Require(t)
 	})
 	load := []func(*config.LoadOptions) error{
 		config.WithHTTPClient(client),
@@ -151,9 +153,14 @@ func New(ctx context.Context, o Options) (objstore.Store, error) {
 	if o.Credentials != nil {
 		load = append(load, config.WithCredentialsProvider(o.Credentials))
 	}
+	chain := newRereadChain(load)
 	cfg, err := config.LoadDefaultConfig(ctx, load...)
 	if err != nil {
 		return nil, fmt.Errorf("objstore: %s: reading the AWS configuration: %w", s.name, err)
+	}
+	if o.Credentials == nil {
+		chain.providers.Set(cfg.Credentials)
+		cfg.Credentials = chain
 	}
 	if cfg.Region == "" {
 		if o.Endpoint == "" {

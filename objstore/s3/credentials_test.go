@@ -1,0 +1,79 @@
+package s3
+
+import (
+	"fmt"
+	"net/http"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync/atomic"
+	"testing"
+
+	awshttp "github.com/aws/aws-sdk-go-v2/aws/transport/http"
+
+	"github.com/btrlog/btrlog/internal/testkit/wait"
+)
+
+func TestRenewedKeysInTheSharedFileAreReadAgain(t *testing.T) {
+	path := filepath.Join(t.TempDir(), "credentials")
+	write := func(id string) {
+		text := fmt.Appendf(nil, "[default]\naws_access_key_id=%s\naws_secret_access_key=dummy\n", id)
+		if err := os.WriteFile(path, text, 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+	t.Setenv("AWS_SHARED_CREDENTIALS_FILE", path)
+	t.Setenv("AWS_CONFIG_FILE", os.DevNull)
+	t.Setenv("AWS_EC2_METADATA_DISABLED", "true")
+	for _, name := range []string{"AWS_PROFILE", "AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY"} {
+		t.Setenv(name, "")
+	}
+
+	var used, revoked atomic.Value
+	revoked.Store("none")
+	o := refusing(t, func(r *http.Request) (int, string) {
+		_, rest, _ := strings.Cut(r.Header.Get("Authorization"), "Credential=")
+		id, _, _ := strings.Cut(rest, "/")
+		used.Store(id)
+		if id == revoked.Load() {
+			return http.StatusForbidden, "InvalidAccessKeyId"
+		}
+		return 0, ""
+	})
+	o.Credentials = nil
+	write("FIRST")
+	s := mustNew(t, o)
+	await := func(id string) {
+		t.Helper()
+		wait.For(t, "a request with the key "+id, func() bool {
+			_, err := s.List(t.Context(), "", "", 0)
+			return err == nil && used.Load() == id
+		})
+	}
+	await("FIRST")
+
+	write("SECOND")
+	await("SECOND")
+
+	// Only the refusal can tell of a change that leaves the file's size and time as they were.
+	before, err := os.Stat(path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	write("THIRD3")
+	if err := os.Chtimes(path, before.ModTime(), before.ModTime()); err != nil {
+		t.Fatal(err)
+	}
+	revoked.Store("SECOND")
+	await("THIRD3")
+}
+
+// The SDK offers HTTP/2, and without pings it would keep a dead connection for all requests.
+func TestTheSDKsConnectionsMustShowSignsOfLife(t *testing.T) {
+	s := mustNew(t, Options{Bucket: "b", Endpoint: "https://127.0.0.1:1"}).(*store)
+	client := s.client.Options().HTTPClient.(watchful).Base.(viaClient).HTTPClient
+	transport := client.(*awshttp.BuildableClient).GetTransport()
+	if transport.HTTP2 == nil || transport.HTTP2.SendPingTimeout == 0 {
+		t.Errorf("the transport sends no pings: %+v", transport.HTTP2)
+	}
+}
