@@ -124,6 +124,7 @@ type RecoveryReport struct {
 	Direct          bool          // direct I/O is in use
 	DirectReason    string        // why direct I/O is not in use although Mode is Direct
 	Elapsed         time.Duration // measured with Options.Now
+	End             Location      `json:"-"` // where the recovered data ends, if any; see Store.Durable
 }
 
 // Open opens the store in dir for writing. It creates the store if dir is empty or absent. It
@@ -170,6 +171,7 @@ func Open(dir string, opt Options) (*Store, RecoveryReport, error) {
 		// The budget needs exact file sizes. An estimate could drop data too early.
 		s.index.files.measure()
 	}
+	rep.End = Location{Segment: s.resumedAt.seg(), Offset: s.resumedAt.off()}
 	rep.Elapsed = opt.Now().Sub(start)
 	s.snapshot.lastMS = opt.Now().UnixMilli()
 	if isCopy(names) && !rep.Created {
@@ -387,6 +389,16 @@ func (s *Store) Close() error {
 		err = fmt.Errorf("%w: %d writes were in flight at Close", ErrInvalid, inFlight)
 	}
 	return err
+}
+
+// Durable returns the end of the data that would survive a power failure. Once the store has
+// a durable commit, no later Open reports a RecoveryReport.End before it, unless the disk loses
+// synced writes. A program that keeps the result elsewhere can therefore tell that the directory
+// was replaced with an older copy.
+func (s *Store) Durable() Location {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return Location{Segment: s.durable.seg(), Offset: s.durable.off()}
 }
 
 // usable returns an error if the store is stopped or closed.
