@@ -41,7 +41,7 @@ func (n *Node) close() error {
 	if errors.Is(serverErr, context.DeadlineExceeded) {
 		serverErr = n.server.Close() // clients that read slowly are cut off
 	}
-	n.finishUnlessHung(func() {
+	isQuiet := n.finishUnlessHung(func() {
 		n.background.Wait()
 		n.flusher.wg.Wait()
 		n.repairer.wg.Wait()
@@ -50,11 +50,12 @@ func (n *Node) close() error {
 	})
 	n.relay.Close()
 	n.Record(events.Event{Kind: events.NodeStopped, Node: string(n.cfg.ID), Reason: "it was shut down"})
-	return errors.Join(serverErr, n.closeFiles())
+	return errors.Join(serverErr, n.closeFiles(isQuiet))
 }
 
-// closeFiles closes the stores and the node's own files, and releases the directories.
-func (n *Node) closeFiles() error {
+// closeFiles closes the stores and the node's own files, and releases the directories. The flag
+// says that all background work has ended.
+func (n *Node) closeFiles(isQuiet bool) error {
 	errs := make([]error, len(n.threads))
 	closed := make([]chan struct{}, len(n.threads))
 	for i, t := range n.threads {
@@ -87,6 +88,9 @@ func (n *Node) closeFiles() error {
 			failures = append(failures, fmt.Errorf("node: %s was not closed, because its disk hangs. Nothing is "+
 				"lost; the next start recovers it", store.Dir))
 		}
+	}
+	if isQuiet && len(busy) == 0 {
+		n.rollback.outdateCopies()
 	}
 	n.stopWatchingDisks()
 	if len(busy) > 0 {

@@ -190,6 +190,8 @@ type Config struct {
 
 	// Logger receives the node's log messages. By default they are discarded.
 	Logger *slog.Logger
+	// DroppedMessages, if not nil, returns how many of those have not reached their reader.
+	DroppedMessages func() uint64
 	// Observer, if not nil, is notified of every batch.
 	Observer Observer
 
@@ -372,7 +374,7 @@ func (c *Config) replyMTU(ofInterface int) int {
 
 // advertised returns the host:port to publish in the node's metadata record.
 func (c *Config) advertised(listen *net.UDPAddr, port int) (string, error) {
-	host, p := c.Advertise, strconv.Itoa(port)
+	host, p := withoutBrackets(c.Advertise), strconv.Itoa(port)
 	if h, q, err := net.SplitHostPort(c.Advertise); err == nil {
 		host, p = h, q
 		if p == "0" {

@@ -13,6 +13,7 @@ import (
 
 	"github.com/btrlog/btrlog/internal/node/datadir"
 	"github.com/btrlog/btrlog/internal/node/report"
+	"github.com/btrlog/btrlog/internal/node/witness"
 	"github.com/btrlog/btrlog/internal/protocol"
 	"github.com/btrlog/btrlog/internal/shard"
 	"github.com/btrlog/btrlog/internal/shard/archiver/work"
@@ -32,6 +33,8 @@ type shardStore struct {
 	core     *shard.Core
 	recovery lst.RecoveryReport
 	crew     *crew
+
+	recovered witness.Position // where the store ended when it was opened
 }
 
 // diskChanges numbers the stores that were replaced while the node runs.
@@ -99,6 +102,10 @@ func (n *Node) open(place datadir.Store, opt lst.Options) (*shardStore, error) {
 		st.core, st.recovery, err = shard.Reopen(st.Dir, opt, n.dir.Inc, st.Loss, protocol.Rules{}, n.now())
 	} else {
 		st.core, st.recovery, err = shard.Open(st.Dir, opt, n.dir.Inc, protocol.Rules{}, n.now())
+	}
+	if err == nil {
+		end := st.recovery.End
+		st.recovered = witness.Position{Loss: st.core.Loss(), Segment: end.Segment, Offset: end.Offset}
 	}
 	return st, err
 }

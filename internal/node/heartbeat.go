@@ -18,6 +18,7 @@ import (
 	"github.com/btrlog/btrlog/internal/meta"
 	"github.com/btrlog/btrlog/internal/node/report"
 	"github.com/btrlog/btrlog/internal/node/respond"
+	"github.com/btrlog/btrlog/internal/node/witness"
 	"github.com/btrlog/btrlog/internal/protocol"
 	"github.com/btrlog/btrlog/metrics"
 )
@@ -52,6 +53,9 @@ type heartbeatReply struct {
 	Identity
 	Stalls   *stalls   `json:"stalls,omitempty"`
 	Overview *overview `json:"overview,omitempty"`
+
+	Synced *witness.Claim  `json:"synced,omitempty"`
+	Heard  []witness.Claim `json:"heard,omitempty"` // see heardParameter
 }
 
 // beat is the outcome of one heartbeat.
@@ -76,6 +80,8 @@ type watcher struct {
 	living   atomic.Pointer[protocol.Living]
 	client   *http.Client
 	overview atomic.Pointer[overview] // what this node tells the others, or nil
+
+	warnedOfAddress atomic.Bool
 
 	roundTrips metrics.Histogram // of successful heartbeats
 
@@ -230,6 +236,10 @@ func (n *Node) readRegistry(ctx context.Context) error {
 			self = r.Record
 		}
 	}
+	if why := whyUseless(n.advertise, nodes); why != "" && !n.watcher.warnedOfAddress.Swap(true) {
+		n.cfg.Logger.Warn("other machines cannot use the address that the node advertises; restart it with an "+
+			"--advertise that they can reach", "address", n.advertise, "reason", why)
+	}
 	digest := digestOf(all)
 	beside := besideOf(n.cfg.ID, all)
 	n.watcher.mu.Lock()
@@ -303,7 +313,8 @@ func (w *watcher) noteBeat(r *meta.NodeRecord, b beat) {
 func (n *Node) heartbeat(ctx context.Context, client *http.Client, r *meta.NodeRecord) beat {
 	ctx, cancel := context.WithTimeout(ctx, n.cfg.PeerTimeout)
 	defer cancel()
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+r.HTTP+HeartbeatPath+"?"+stallsParameter, nil)
+	address := "http://" + r.HTTP + HeartbeatPath + "?" + stallsParameter + n.rollback.question(r.ID)
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, address, nil)
 	if err != nil {
 		return beat{problem: err.Error()}
 	}
@@ -338,6 +349,7 @@ func (n *Node) heartbeat(ctx context.Context, client *http.Client, r *meta.NodeR
 	case who.Stalls != nil && who.Stalls.Logs == nil:
 		return beat{problem: "the node has stalled logs, and does not say which"}
 	}
+	n.rollback.noteReply(protocol.Incarnation(inc), &who)
 	n.healing.noteFull(r.ID, resp.Header.Get(fullHeader) != "")
 	n.reporter.NoteSigns(r.ID, resp.Header)
 	n.reporter.NoteClock(r.ID, resp.Header, sent, time.Now())
@@ -359,7 +371,10 @@ func (n *Node) serveHeartbeat(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	reply := heartbeatReply{Identity: n.identity(), Stalls: n.stalls(), Overview: n.watcher.overview.Load()}
-	if reply.Stalls != nil && !r.URL.Query().Has(stallsParameter) {
+	query := r.URL.Query()
+	reply.Synced = n.rollback.claim()
+	reply.Heard = n.rollback.answer(query)
+	if reply.Stalls != nil && !query.Has(stallsParameter) {
 		http.Error(w, "a shard is stalled; its disk may hang", http.StatusServiceUnavailable)
 		return
 	}

@@ -12,7 +12,8 @@ import (
 // nodes that came back at each other's address are not down, and no snapshot of their logs is due.
 func TestHeartbeatFromAnotherAddress(t *testing.T) {
 	c := startNode(t, testConfig(t, "c", newStore()))
-	asker := &Node{cfg: Config{ID: "a", PeerTimeout: waitFor}, cluster: c.cluster, base: c.base}
+	asker := &Node{cfg: Config{ID: "a", PeerTimeout: waitFor}, cluster: c.cluster, base: c.base, dir: c.dir}
+	asker.rollback = newRollbackGuard(asker)
 	w := &asker.watcher
 	w.client, w.detector = &http.Client{}, protocol.NewDetector(protocol.Millisecond)
 	w.asked, w.beats = map[protocol.NodeID]bool{}, map[protocol.NodeID]beat{}

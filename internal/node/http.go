@@ -318,7 +318,7 @@ func (n *Node) serveMessage(w http.ResponseWriter, r *http.Request) {
 	if answer == nil {
 		return
 	}
-	frame, err := wire.AppendFrame(nil, n.cluster, n.threads[n.owner(m.LogID())].port, answer)
+	frame, err := wire.AppendFrame(nil, n.cluster, n.threads[n.owner(m.LogID())].published, answer)
 	if err != nil {
 		http.Error(w, err.Error(), http.StatusInternalServerError)
 		return
@@ -419,7 +419,7 @@ func (n *Node) identity() Identity {
 		id.ListingLagMS = n.cfg.PackSettled.Milliseconds()
 	}
 	for _, t := range n.threads {
-		id.Ports = append(id.Ports, int(t.port))
+		id.Ports = append(id.Ports, int(t.published))
 	}
 	return id
 }

@@ -58,6 +58,8 @@ type guard struct {
 	lost error            // why the store is not the cluster's; nil if it is, as far as is known
 	at   time.Time        // when the check that found this began
 	took [3]time.Duration // by the latest successful calls of confirm, newest first
+
+	displaced error // nil unless another directory has the node's name
 }
 
 // wantRenewal makes keepRenewing look for work now. Any goroutine may call it.
@@ -84,6 +86,22 @@ func (g *guard) problem() error {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	return g.lost
+}
+
+// displacement returns why no client finds the node under its name, or nil.
+func (g *guard) displacement() error {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return g.displaced
+}
+
+// setDisplacement reports whether the node has just lost its name.
+func (g *guard) setDisplacement(err error) (isNews bool) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	isNews = err != nil && g.displaced == nil
+	g.displaced = err
+	return isNews
 }
 
 // recordCheck stores the result of a check that began at the given time, and logs a change. It
@@ -196,6 +214,12 @@ func (n *Node) checkIdentity(ctx context.Context) error {
 	defer cancel()
 	began := time.Now()
 	err := n.guard.keeper.Verify(ctx)
+	if err == nil || errors.Is(err, identity.ErrDisplaced) {
+		if n.guard.setDisplacement(err) {
+			n.cfg.Logger.Error("the node has lost its name, and is not ready", "error", err)
+		}
+		err = nil // the store is the cluster's
+	}
 	n.recordCheck(began, err)
 	if err != nil && !errors.Is(err, identity.ErrStoreLost) && ctx.Err() == nil {
 		n.log.Repeat(slog.LevelWarn, "", "cannot check the node's record in the object store", "error", err)
@@ -299,6 +323,7 @@ func (n *Node) whoIs(ctx context.Context, old meta.NodeRecord) identity.Sign {
 	}
 	// Use no proxy, because it could answer for a node that is gone.
 	transport := n.peerTransport(&http.Transport{DisableKeepAlives: true})
+	defer transport.CloseIdleConnections() // ends a dial that is still waiting
 	resp, err := (&http.Client{Transport: transport}).Do(req)
 	switch {
 	case errors.Is(err, syscall.ECONNREFUSED):

@@ -100,6 +100,7 @@ type Node struct {
 	watcher    watcher
 	lookups    lookups
 	guard      guard
+	rollback   *rollbackGuard
 	process    uint64 // random number of this process
 	repairer   repairer
 	healing    healing
@@ -179,6 +180,7 @@ func Start(ctx context.Context, cfg Config) (*Node, error) {
 		security: secure, started: time.Now(), crews: newCrews(dir.Disks()),
 		flusher: flusher{lacking: make(chan protocol.LogID, maxLacking)},
 		failed:  make(chan error, 1), done: make(chan struct{})}
+	n.rollback = newRollbackGuard(n)
 	n.network = hostnet.Of(ctx)
 	background, stop := context.WithCancel(hostnet.With(context.Background(), n.network))
 	n.stop = stop
@@ -235,6 +237,9 @@ func (n *Node) start(ctx, background context.Context) error {
 	if err := n.register(ctx); err != nil {
 		return err
 	}
+	if err := n.rollback.check(); err != nil {
+		return err
+	}
 	n.lookups.init(background)
 	n.background.Go(func() { n.reporter.KeepEvents(background) })
 	n.startRelay()
@@ -262,6 +267,7 @@ func (n *Node) start(ctx, background context.Context) error {
 	n.collector.wg.Go(func() { n.reviewLoop(background) })
 	n.background.Go(func() { n.prober(background) })
 	n.background.Go(func() { n.watchIdentity(background) })
+	n.background.Go(func() { n.rollback.watch(background) })
 	n.background.Go(func() { n.keepLimitMarked(background) })
 	if n.security.files != nil {
 		n.background.Go(func() { n.watchPolicy(background) })
@@ -356,6 +362,9 @@ func (n *Node) joinCluster(ctx context.Context) error {
 		return fmt.Errorf("node: %w", err)
 	}
 	n.makeKeeper()
+	if n.dir.Shards() > 0 { // it has served before
+		n.background.Go(func() { n.rollback.askEarly(ctx) })
+	}
 	return n.probeAndJoin(ctx)
 }
 
@@ -404,6 +413,9 @@ func (n *Node) openShards() error {
 	wg.Wait()
 	err := errors.Join(errs...)
 	if err == nil {
+		err = n.rollback.reopenOlder()
+	}
+	if err == nil {
 		err = n.dropOvertaken()
 	}
 	if err != nil {
@@ -443,8 +455,14 @@ func (n *Node) listen() error {
 		}
 	}
 	var err error
-	n.advertise, err = n.cfg.advertised(&n.udp, n.port)
-	return err
+	if n.advertise, err = n.cfg.advertised(&n.udp, n.port); err != nil {
+		return err
+	}
+	for i, t := range n.threads {
+		t.published = publishedPort(n.advertise, &n.udp, i, t.port)
+		t.outbox.published = t.published
+	}
+	return nil
 }
 
 func (n *Node) listenOnce() error {

@@ -17,10 +17,12 @@ const ringBatch = 64
 type outbox struct {
 	socket  *ring.Socket
 	cluster wire.ClusterID
-	port    uint16 // tells peers which shard to send to next
+	port    uint16
 	mtu     int
 	shard   int
 	now     time.Duration // when the turn began
+
+	published uint16 // tells peers which shard to send to next
 
 	sockets map[uint16]*ring.Socket // of all shards, by port
 	detour  *ring.Batch             // for a reply through another shard's socket
@@ -75,7 +77,7 @@ func (o *outbox) next(to remote) *packet {
 
 func (o *outbox) start(to remote, limit int) *packet {
 	k := o.next(to)
-	k.w.Reset(k.buf, limit, o.cluster, o.port)
+	k.w.Reset(k.buf, limit, o.cluster, o.published)
 	return k
 }
 

@@ -100,6 +100,7 @@ func (h host) Snapshot(depth report.Depth) *report.Snapshot {
 	v.Stopping = n.stopping() // after the shards, or one that has just been stopped would look dead
 	if depth >= report.Readiness {
 		v.StoreLost = n.guard.problem()
+		v.Displaced = n.guard.displacement()
 		v.StoreFailing, v.StoreError = n.requests.health.Failing()
 		v.StoreRefusing, v.StoreRefusal = n.requests.health.Refusing()
 		v.StoreSlow = n.requests.health.Slow()
@@ -112,6 +113,9 @@ func (h host) Snapshot(depth report.Depth) *report.Snapshot {
 	if depth >= report.Everything {
 		r := &n.requests
 		v.ExpectedMemory = n.ExpectedMemory()
+		if dropped := n.cfg.DroppedMessages; dropped != nil {
+			v.DroppedMessages = dropped()
+		}
 		v.Requests = []*storecount.Counter{r.metadata, r.archive, r.proxy,
 			r.probe}
 		if v.Serving() {

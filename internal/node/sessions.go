@@ -184,7 +184,7 @@ func (n *Node) serveSession(w http.ResponseWriter, r *http.Request) {
 		Life: min(n.cfg.SessionLife, time.Until(by.identity.Expires)),
 	}
 	for _, t := range n.threads {
-		reply.Ports = append(reply.Ports, t.port)
+		reply.Ports = append(reply.Ports, t.published)
 	}
 	table := &n.security.sessions
 	s := &session{caller: *by, host: ring.AddrFrom(from).Host(), expires: n.clock() + reply.Life, checked: by.proof}

@@ -52,7 +52,7 @@ func (n *Node) serveStream(w http.ResponseWriter, r *http.Request) {
 	port, _ := strconv.ParseUint(r.URL.Query().Get("port"), 10, 16)
 	var t *thread
 	for _, one := range n.threads {
-		if one.port == uint16(port) {
+		if one.published == uint16(port) {
 			t = one
 		}
 	}

@@ -46,6 +46,9 @@ type thread struct {
 	node  *Node
 	index int
 	port  uint16
+
+	published uint16 // the port at which clients reach the shard
+
 	// maxBatch is maxBatchBytes, or less if the store's files are small. A batch must fit in one
 	// file.
 	maxBatch int

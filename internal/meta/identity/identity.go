@@ -16,7 +16,8 @@
 //     records while a second process, running on a copy of the directory, reports them as absent
 //     (P4).
 //   - A running node periodically records a new start nonce, first in its directory and then in its
-//     metadata record (ID4). After that, every earlier copy of the directory can be detected.
+//     metadata record (ID4). After that, every earlier copy of the directory can be detected. It
+//     also does so when it stops, after its last acknowledgement.
 //   - If two processes have run with the same incarnation anyway, both exit (ID5). Neither process
 //     has all the acknowledged records. The conflict is recorded, and neither directory ever serves
 //     again.
@@ -114,6 +115,9 @@ var (
 	// ErrTwin means that another process has started with a copy of the directory. The process that
 	// gets this error must exit.
 	ErrTwin = errors.New("the data directory was copied")
+	// ErrDisplaced means that another directory has registered under the node's name. No client
+	// finds this process any more. It may go on, because quorums count incarnations, not names.
+	ErrDisplaced = errors.New("another data directory has taken the node's name")
 )
 
 // Join reads the cluster's ID and stores it in the directory. If there is no cluster yet and the
@@ -258,7 +262,7 @@ func (k *Keeper) Register(ctx context.Context, n meta.NodeRecord,
 			"copy, give this machine a new directory and a node id of its own; otherwise stop the other process first",
 			ErrTwin, k.Dir.Node, old.Record.HTTP, k.Dir.Path)
 	}
-	if err := k.write(ctx, n, known, recorded, alive); err != nil {
+	if err := k.write(ctx, n, known, recorded, alive, k.check); err != nil {
 		return err
 	}
 	if sign != Silent {
@@ -275,8 +279,25 @@ func (k *Keeper) Register(ctx context.Context, n meta.NodeRecord,
 
 // write stores a new start nonce in the directory and then in the node's metadata record.
 func (k *Keeper) write(ctx context.Context, n meta.NodeRecord, known *meta.Node, recorded string,
-	alive func(context.Context, meta.NodeRecord) bool) error {
+	alive func(context.Context, meta.NodeRecord) bool, check func(Directory, *meta.NodeRecord) error) error {
 	before := k.directory()
+	register := func() (meta.Node, error) {
+		return k.Catalog.RegisterNode(ctx, meta.Registration{Node: n, Known: known, Alive: alive,
+			Check: func(r meta.NodeRecord) error { return check(before, &r) }})
+	}
+
+	// The write of the last nonce may still be on its way to the store. If the directory forgot
+	// that nonce and the write then landed, it would look like an older copy of itself.
+	if before.Start != recorded && before.Previous == recorded {
+		n.Start = before.Start
+		v, err := register()
+		if err != nil {
+			return err
+		}
+		known = &v
+		recorded = n.Start
+	}
+
 	// Write to the directory first. If the metadata record were written first, a crash between the
 	// two writes would make the directory look like an older copy of itself, and it would be
 	// refused.
@@ -288,8 +309,7 @@ func (k *Keeper) write(ctx context.Context, n meta.NodeRecord, known *meta.Node,
 	if err != nil {
 		return err
 	}
-	v, err := k.Catalog.RegisterNode(ctx, meta.Registration{Node: n, Known: known, Alive: alive,
-		Check: func(r meta.NodeRecord) error { return k.check(before, &r) }})
+	v, err := register()
 	if err != nil {
 		return err
 	}
@@ -300,13 +320,26 @@ func (k *Keeper) write(ctx context.Context, n meta.NodeRecord, known *meta.Node,
 // Renew records a new start nonce, so that earlier copies of the directory can be detected (ID4).
 func (k *Keeper) Renew(ctx context.Context) error {
 	old, err := k.Catalog.LoadNode(ctx, k.Dir.Node)
-	if err != nil || old.Record.Incarnation != k.Dir.Incarnation {
-		return err // another directory has taken the name over, and keeps it
+	if err == nil {
+		err = k.checkRunning(k.directory(), &old.Record)
 	}
-	if err := k.check(k.directory(), &old.Record); err != nil {
-		return err
+	if err == nil {
+		err = k.write(ctx, k.record, nil, old.Record.Start, nil, k.checkRunning)
 	}
-	return k.write(ctx, k.record, nil, old.Record.Start, nil)
+	if errors.Is(err, ErrDisplaced) {
+		return nil // the other directory keeps the name
+	}
+	return err
+}
+
+// checkRunning is like check for a process that has registered, and so must still have the name.
+func (k *Keeper) checkRunning(d Directory, r *meta.NodeRecord) error {
+	if r.Incarnation == d.Incarnation {
+		return k.check(d, r)
+	}
+	return fmt.Errorf("%w: incarnation %v has registered as node %s at %s, so no client finds this process any more. "+
+		"If that is a mistake, stop the other process and then restart this one. Otherwise stop this one, and keep "+
+		"%s until 'btrlog cluster status --check' succeeds", ErrDisplaced, r.Incarnation, d.Node, r.UDP, d.Path)
 }
 
 // VerifyStore checks that the store still belongs to the cluster. ErrStoreLost may be temporary.
@@ -338,14 +371,15 @@ func (k *Keeper) loadOwn(ctx context.Context) (meta.NodeRecord, error) {
 }
 
 // Verify is like VerifyStore, and also checks that this process is still the registered one. A
-// running node calls it periodically. After ErrTwin, the process must exit.
+// running node calls it periodically. After ErrTwin, the process must exit. After ErrDisplaced, it
+// is not ready.
 func (k *Keeper) Verify(ctx context.Context) error {
 	d := k.directory()
 	r, err := k.loadOwn(ctx)
 	if err != nil {
 		return err
 	}
-	if err = k.check(d, &r); !errors.Is(err, ErrTwin) || r.Split {
+	if err = k.checkRunning(d, &r); !errors.Is(err, ErrTwin) || r.Split {
 		return err
 	}
 	if k.directory().Start != d.Start {

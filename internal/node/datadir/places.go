@@ -264,6 +264,9 @@ type Store struct {
 // Outdated reports whether the store, if there is one, is known to be an older copy.
 func (st Store) Outdated() bool { return st.Loss == outdated }
 
+// Outdate records that the store of a shard is an older copy. Its next opening then records a loss.
+func (s *Set) Outdate(shard int) error { return s.SetLoss(shard, outdated) }
+
 // Store returns the store of a shard. If its disk is lost, it first records another disk for it.
 // Call Arrange first.
 func (s *Set) Store(shard int) (Store, error) {

@@ -52,6 +52,8 @@ const (
 	// certificate or its CA is no longer valid.
 	CredentialsExpired ProblemKind = "credentials_expired"
 	CredentialsRevoked ProblemKind = "credentials_revoked"
+	// Displaced means that the node is not ready, because another directory has taken its name.
+	Displaced ProblemKind = "displaced"
 )
 
 // StuckAfter is how long one turn may take before the shard counts as stuck, by default.
@@ -94,6 +96,9 @@ func (rep *Reporter) unready(v *Snapshot) (ps []Problem) {
 		ps = append(ps, Problem{"node", Stopping, "the node is stopping"})
 	}
 	ps = append(ps, unhealthy(v)...)
+	if err := v.Displaced; err != nil {
+		ps = append(ps, Problem{"node", Displaced, err.Error()})
+	}
 	if !allHang(v.Disks) {
 		ps = append(ps, hungDisks(v.Disks)...)
 	}

@@ -34,6 +34,9 @@ var (
 	mShrd      = gauge("btrlog_shard_answers", "1",
 		"1 if the shard replied to this scrape. Otherwise its gauges show their last known values.", "shard")
 
+	mUnread = counter("btrlog_node_dropped_messages_total", "messages",
+		"Log messages that were dropped, because the reader of standard error did not keep up or was gone.")
+
 	mRequests = counter("btrlog_node_requests_total", "requests", "Requests that the shard processed, by kind.",
 		"shard", "request")
 	mRefusals = counter("btrlog_node_refusals_total", "requests", "Requests that were refused, by kind and reason.",
@@ -155,8 +158,8 @@ var (
 )
 
 // Descs describes all metrics of a node, in output order.
-var Descs = slices.Concat([]*ours.Desc{mInfo, mUp, mLive, mRdy, mStoreLost, mShrd, mRequests, mRefusals, mAppend,
-	mRecords, mRecordBytes, mCommits, mPromises, mFencings, mActivations,
+var Descs = slices.Concat([]*ours.Desc{mInfo, mUp, mLive, mRdy, mStoreLost, mUnread, mShrd,
+	mRequests, mRefusals, mAppend, mRecords, mRecordBytes, mCommits, mPromises, mFencings, mActivations,
 	mLogs, mDamaged, mRepaired, mHeld, mUncommitted, mLag, mUnarchived, mUnarchBytes, mFlushLag, mInbox, mInboxBytes,
 	mWaiting, mCredit, mParked, mFlushQueue, mFlushDue, mFlushes, mCollected, mPacks, mHandovers,
 	mHandoverBytes, mHTTP, mHTTPBytes,
@@ -191,6 +194,7 @@ func (rep *Reporter) Metrics() []ours.Family {
 	l.Add(mLive, truth(len(unhealthy(v)) == 0))
 	l.Add(mRdy, truth(len(rep.unready(v)) == 0))
 	l.Add(mStoreLost, truth(v.StoreLost != nil))
+	l.Add(mUnread, float64(v.DroppedMessages))
 	addProcessMetrics(&l, v)
 	for _, c := range v.Requests {
 		c.Collect(&l)

@@ -46,6 +46,7 @@ type Snapshot struct {
 	// Readiness; always
 
 	StoreLost      error         // why the object store is not the cluster's
+	Displaced      error         // why no client finds the node under its name
 	StoreFailing   time.Duration // how long it has not answered
 	StoreError     error
 	StoreRefusing  time.Duration // how long writes of metadata have been failing
@@ -66,6 +67,8 @@ type Snapshot struct {
 
 	ExpectedMemory int64                 // always: in bytes
 	Requests       []*storecount.Counter // always: to the object store; they go on counting
+	// DroppedMessages counts the log messages that have not reached their reader; always.
+	DroppedMessages uint64
 	// These count the requests with which the node tested the store when it started.
 	StartPuts, StartGets, StartLists uint64
 
