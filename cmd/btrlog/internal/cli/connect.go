@@ -307,10 +307,11 @@ func DaemonLogger(cmd *cobra.Command, verbose, json bool, level slog.Level) *slo
 	if verbose {
 		level = slog.LevelDebug
 	}
+	out := SpoolErrors(cmd, json)
 	if json {
-		return slog.New(slog.NewJSONHandler(cmd.ErrOrStderr(), &slog.HandlerOptions{Level: level}))
+		return slog.New(slog.NewJSONHandler(out, &slog.HandlerOptions{Level: level}))
 	}
-	return slog.New(slog.NewTextHandler(cmd.ErrOrStderr(), &slog.HandlerOptions{Level: level}))
+	return slog.New(slog.NewTextHandler(out, &slog.HandlerOptions{Level: level}))
 }
 
 // SleepFor waits for d. If ctx ends first, it returns the context's error.

@@ -9,6 +9,8 @@ import (
 	"syscall"
 	"time"
 	"unsafe"
+
+	"github.com/btrlog/btrlog/internal/base/spool"
 )
 
 // Progress shows a count and a rate on a terminal. If the total is known, it also shows the
@@ -137,6 +139,9 @@ func SizeOf(r io.Reader) int64 {
 
 // IsTerminal reports whether w is a terminal. Only terminals support the TCGETS ioctl.
 func IsTerminal(w any) bool {
+	if spooled, ok := w.(*spool.Writer); ok {
+		w = spooled.Unwrap()
+	}
 	f, ok := w.(*os.File)
 	if !ok {
 		return false

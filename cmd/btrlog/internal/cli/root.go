@@ -258,5 +258,6 @@ func Execute(ctx context.Context, root *cobra.Command, args []string, stdin io.R
 		})
 	}
 	cmd, err := root.ExecuteContextC(ctx)
-	return Report(stderr, cmd, err)
+	defer flushSpools(root.OutOrStdout(), root.ErrOrStderr())
+	return Report(root.ErrOrStderr(), cmd, err)
 }

@@ -69,6 +69,7 @@ func Command() *cobra.Command {
 		}
 		signal.Ignore(syscall.SIGPIPE) // keep serving if nobody reads the output
 		cfg.Logger = cli.DaemonLogger(cmd, conn.Verbose, false, slog.LevelWarn)
+		cli.SpoolOutput(cmd)
 		cfg.Credentials = conn.Credentials.Dir
 		if err := checkContexts(cmd); err != nil {
 			return err

@@ -184,6 +184,8 @@ func (o *nodeFlags) run(ctx context.Context, cmd *cobra.Command) error {
 	o.cfg.ArchiveCacheBytes = int64(o.archiveCache)
 	o.takeZerosLiterally(cmd.Flags().Changed)
 	o.cfg.Logger = serverLogger(cmd, o.verbose, events.LevelNotice)
+	o.cfg.DroppedMessages = cli.SpoolErrors(cmd, false).Dropped
+	cli.SpoolOutput(cmd)
 	if err := checkSegmentFile(o.segment); err != nil {
 		return err
 	}
@@ -354,7 +356,8 @@ func serverLogger(cmd *cobra.Command, verbose bool, level slog.Level) *slog.Logg
 		}
 		return a
 	}
-	return slog.New(slog.NewTextHandler(cmd.ErrOrStderr(), &slog.HandlerOptions{Level: level, ReplaceAttr: name}))
+	out := cli.SpoolErrors(cmd, false)
+	return slog.New(slog.NewTextHandler(out, &slog.HandlerOptions{Level: level, ReplaceAttr: name}))
 }
 
 // explainStart adds advice to common startup errors.
