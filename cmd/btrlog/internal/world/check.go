@@ -16,8 +16,8 @@ var (
 		"count", "disk", "disks", "kib-per-s", "kill", "luck", "max-logs", "mib", "nodes", "regions", "size",
 	}
 	otherFlags = []string{
-		"abort", "after", "aside", "encrypted", "from", "hold-back", "latency", "no-restore", "once", "open", "secure",
-		"stable", "to", "twice",
+		"abort", "after", "aside", "encrypted", "from", "hold-back", "killed", "latency", "no-restore", "once", "open",
+		"secure", "stable", "to", "twice",
 	}
 )
 

@@ -71,7 +71,7 @@ func features() []feature {
 	return slices.Concat(
 		userFeatures(), logFeatures(), clusterFeatures(), faultFeatures(), regionFeatures(),
 		accessFeatures(), ownerFeatures(), streamFeatures(), mountFeatures(), volumeFeatures(), kafkaFeatures(),
-		transactionFeatures(),
+		transactionFeatures(), hostFeatures(),
 	)
 }
 

@@ -36,6 +36,7 @@ type machine struct {
 	addr        netip.Addr
 	disks       []*disk
 	credentials string
+	snapshot    []image // of its disks, or nil
 
 	// These describe the present or the last boot.
 	shutDown func()
@@ -60,6 +61,7 @@ func newMachine(w *world, r *region, index int, ca *authtest.CA) *machine {
 
 // replaceDisks gives a halted machine empty disks.
 func (m *machine) replaceDisks() {
+	m.snapshot = nil
 	for _, d := range m.disks {
 		d.mem = vfs.NewMem(vfs.MemOptions{Seed: uint64(m.world.luck)<<8 + uint64(m.addr.As4()[3])})
 		parsed(0, os.RemoveAll(d.dir))
@@ -94,6 +96,7 @@ func (m *machine) boot() {
 				return
 			}
 			m.world.note("  %s has ended: %v", m.name, err)
+			m.judgeRollback(err)
 			if m.isRetired() {
 				served() // nobody needs to wait for it
 				return

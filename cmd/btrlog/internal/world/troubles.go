@@ -35,7 +35,8 @@ const (
 	outage                        // a bucket is down
 	diskless                      // all nodes of a region have new disks, and its logs are not restored yet
 	cutOffRegion
-	paused // a gateway reaches nobody
+	paused   // a gateway reaches nobody
+	silenced // the connections that were open lose their packets
 )
 
 // troubles has all faults of a run. It may be read from any goroutine.

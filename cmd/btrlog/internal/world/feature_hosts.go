@@ -1,0 +1,125 @@
+package world
+
+import (
+	"errors"
+	"os"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"github.com/btrlog/btrlog/internal/node"
+	"github.com/btrlog/btrlog/internal/node/datadir"
+	"github.com/btrlog/btrlog/lst/vfs"
+)
+
+const (
+	// redialedWithin is the time in which every program must have replaced its dead connections.
+	redialedWithin = time.Minute
+	// heardWithin is enough time for the other nodes to hear what a node has synced.
+	heardWithin = 3 * time.Second
+)
+
+// hostFeatures are the mishaps of firewalls and hypervisors.
+func hostFeatures() []feature {
+	return []feature{{
+		name:    "dead-connections",
+		faults:  true,
+		actions: []action{{name: "silence", generate: func(*dice) string { return "" }, run: silence}},
+	}, {
+		name:    "rollbacks",
+		faults:  true,
+		runbook: snapshotAndRollBack,
+		actions: []action{{name: "snapshot", run: takeSnapshot}, {name: "roll-back", run: rollBack}},
+	}}
+}
+
+// silence makes all open connections lose their packets. Nobody ends this fault, so the programs
+// must get over it by themselves.
+func silence(w *world, _ line) {
+	for _, r := range w.regions {
+		w.troubles.begin(trouble{kind: silenced, region: r, ended: time.Now().Add(redialedWithin - aftermath)})
+	}
+	w.network.Silence()
+}
+
+func snapshotAndRollBack(d *dice) []string {
+	name := d.node()
+	return []string{words("snapshot", name), words("roll-back", name, d.maybe("--killed"))}
+}
+
+// image is the content of a disk at one moment.
+type image struct {
+	files    *vfs.Mem
+	identity []byte // the world keeps it in a real file
+}
+
+func (m *machine) images() (images []image, _ error) {
+	for _, d := range m.disks {
+		identity, err := os.ReadFile(filepath.Join(d.dir, datadir.IdentityName))
+		if err != nil {
+			return nil, err
+		}
+		images = append(images, image{files: d.mem.Clone(), identity: identity})
+	}
+	return images, nil
+}
+
+// install replaces the disks of a halted machine.
+func (m *machine) install(images []image) {
+	for i, d := range m.disks {
+		d.mem = images[i].files
+		parsed(0, os.WriteFile(filepath.Join(d.dir, datadir.IdentityName), images[i].identity, 0o600))
+	}
+}
+
+func takeSnapshot(w *world, l line) {
+	m := w.machine(l.word(0))
+	m.snapshot, _ = m.images() // a node that has never started has nothing to roll back to
+}
+
+// rollBack is "roll-back NODE". The node stops, or is killed, and starts on its snapshot. If it
+// refuses that, the operator puts the original back, as the error says.
+func rollBack(w *world, l line) {
+	m := w.machine(l.word(0))
+	if m.snapshot == nil || !m.isBooted() || !w.canNoticeRollback(m) {
+		return
+	}
+	how := inOrder
+	if l.has("killed") {
+		how = killed
+		<-time.After(heardWithin)
+	}
+
+	w.begin(forgetful, m)
+	w.halt(m, how)
+	original := parsed(m.images())
+	m.install(m.snapshot)
+	m.snapshot = nil
+	m.boot()
+	if !awaits(m.serving, userPatience) {
+		w.halt(m, killed)
+		m.install(original)
+	} else if how == inOrder && !m.isRetired() {
+		w.fail(Durability, "the node %s serves from a snapshot that predates its stop", m.name)
+	}
+	w.boot(m)
+}
+
+// judgeRollback tests the error with which a node has ended. A false alarm would make the node
+// doubt all its logs, and two of them would block those logs.
+func (m *machine) judgeRollback(err error) {
+	hasLostData := func(fault trouble) bool { return fault.machine == m && fault.kind == forgetful }
+	if errors.Is(err, node.ErrRolledBack) && !slices.ContainsFunc(m.world.troubles.present(), hasLostData) {
+		m.world.fail(Truth, "the node %s has lost nothing, but says: %v", m.name, err)
+	}
+}
+
+// canNoticeRollback reports whether a node has what it needs for that: the bucket, and a peer that
+// has heard it. Logs promise to survive a loss of data on only one node.
+func (w *world) canNoticeRollback(m *machine) bool {
+	isInTheWay := func(fault trouble) bool {
+		return fault.machine == m || fault.kind == forgetful && fault.region == m.region
+	}
+	now := time.Now()
+	return w.spared(place{region: m.region}, now, 1) && !slices.ContainsFunc(w.troubles.since(now), isInTheWay)
+}
