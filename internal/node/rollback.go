@@ -43,9 +43,9 @@ func newRollbackGuard(n *Node) *rollbackGuard {
 	return &rollbackGuard{node: n, hearing: witness.NewHearing(n.process)}
 }
 
-// outdateCopies records a last start. Call it after the last acknowledgement, or a copy that is made
-// afterwards would lack records. Call it before the directories are released, or it could overwrite
-// the identity that the next process has written.
+// outdateCopies records a last start. Call it after the last acknowledgement, or a copy that is
+// made afterwards would lack records. Call it before the directories are released, or it could
+// overwrite the identity that the next process has written.
 func (g *rollbackGuard) outdateCopies() {
 	n := g.node
 	ctx, cancel := n.storeContext(context.Background(), lastRenewalPatience)

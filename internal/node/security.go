@@ -18,11 +18,11 @@ import (
 	"github.com/btrlog/btrlog/internal/auth/audit"
 	"github.com/btrlog/btrlog/internal/auth/renew"
 	"github.com/btrlog/btrlog/internal/auth/seal"
-	"github.com/btrlog/btrlog/internal/base/lifesign"
 	"github.com/btrlog/btrlog/internal/base/timelimit"
 	"github.com/btrlog/btrlog/internal/meta"
 	"github.com/btrlog/btrlog/internal/network/hostnet"
 	"github.com/btrlog/btrlog/internal/node/report"
+	"github.com/btrlog/btrlog/lifesign"
 )
 
 // docs/SECURITY.md describes the model. On a node it has these parts:

@@ -8,7 +8,7 @@ import (
 	"github.com/Azure/azure-sdk-for-go/sdk/azcore/policy"
 	"github.com/Azure/azure-sdk-for-go/sdk/azidentity"
 
-	"github.com/btrlog/btrlog/internal/base/reread"
+	"github.com/btrlog/btrlog/objstore/remote/reread"
 )
 
 const storageScope = "https://storage.azure.com/.default"

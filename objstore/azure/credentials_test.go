@@ -24,7 +24,7 @@ import (
 
 const authority = "https://127.0.0.1:1"
 
-// issuer answers in place of the network. Its tokens are the thumbprint of the client's certificate.
+// issuer answers in place of the network. Its tokens name the client's certificate.
 type issuer struct{}
 
 func (issuer) Do(r *http.Request) (*http.Response, error) {
@@ -58,7 +58,8 @@ func writeCertificate(t *testing.T, path string) {
 	}
 
 	text := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: certificate})
-	text = append(text, pem.EncodeToMemory(&pem.Block{Type: "RSA PRIVATE KEY", Bytes: x509.MarshalPKCS1PrivateKey(key)})...)
+	secret := &pem.Block{Type: "RSA PRIVATE KEY", Bytes: x509.MarshalPKCS1PrivateKey(key)}
+	text = append(text, pem.EncodeToMemory(secret)...)
 	if err := os.WriteFile(path+".new", text, 0o600); err != nil {
 		t.Fatal(err)
 	}

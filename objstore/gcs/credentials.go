@@ -13,8 +13,8 @@ import (
 	"google.golang.org/api/transport"
 	apihttp "google.golang.org/api/transport/http"
 
-	"github.com/btrlog/btrlog/internal/base/reread"
 	"github.com/btrlog/btrlog/objstore/remote"
+	"github.com/btrlog/btrlog/objstore/remote/reread"
 )
 
 // renewEarly is how long before its expiry a token is renewed. It then outlasts a slow request,

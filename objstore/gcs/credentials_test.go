@@ -71,7 +71,8 @@ func TestRenewedCredentialsAreReadAgain(t *testing.T) {
 		w.Header().Set("Content-Type", "application/json")
 		switch token := strings.TrimPrefix(r.Header.Get("Authorization"), "Bearer "); {
 		case r.URL.Path == "/token":
-			_, _ = fmt.Fprintf(w, `{"access_token":"%s-%d","expires_in":3600}`, r.FormValue("refresh_token"), issued.Add(1))
+			secret := r.FormValue("refresh_token")
+			_, _ = fmt.Fprintf(w, `{"access_token":"%s-%d","expires_in":3600}`, secret, issued.Add(1))
 		case token == revoked.Load():
 			w.WriteHeader(http.StatusUnauthorized)
 		default:

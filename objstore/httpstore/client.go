@@ -15,7 +15,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/btrlog/btrlog/internal/base/lifesign"
+	"github.com/btrlog/btrlog/lifesign"
 	"github.com/btrlog/btrlog/objstore"
 )
 

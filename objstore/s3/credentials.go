@@ -8,7 +8,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/aws"
 	"github.com/aws/aws-sdk-go-v2/config"
 
-	"github.com/btrlog/btrlog/internal/base/reread"
+	"github.com/btrlog/btrlog/objstore/remote/reread"
 )
 
 // rereadChain is the SDK's default chain of credentials. The SDK reads the shared files only once,

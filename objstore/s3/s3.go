@@ -37,7 +37,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/config"
 	"github.com/aws/aws-sdk-go-v2/service/s3"
 
-	"github.com/btrlog/btrlog/internal/base/lifesign"
+	"github.com/btrlog/btrlog/lifesign"
 	"github.com/btrlog/btrlog/objstore"
 	"github.com/btrlog/btrlog/objstore/remote"
 )

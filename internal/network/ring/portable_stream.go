@@ -12,7 +12,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/btrlog/btrlog/internal/base/lifesign"
+	"github.com/btrlog/btrlog/lifesign"
 )
 
 // errStreamLost means that a packet was dropped because its stream has ended or is backed up.
@@ -145,8 +145,8 @@ func (s *Socket) Connect(a Addr, c net.Conn) error {
 // Alive reports whether a stream is still open.
 func (s *Socket) Alive(a Addr) bool { return s.streams.get(a) != nil }
 
-// Sending reports whether a stream has bytes that the operating system has not taken yet. The stream
-// ends by itself if they stand still.
+// Sending reports whether a stream has bytes that the operating system has not taken yet. The
+// stream ends by itself if they stand still.
 func (s *Socket) Sending(a Addr) bool {
 	st := s.streams.get(a)
 	if st == nil {

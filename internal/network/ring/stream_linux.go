@@ -15,7 +15,7 @@ import (
 	"time"
 	"unsafe"
 
-	"github.com/btrlog/btrlog/internal/base/lifesign"
+	"github.com/btrlog/btrlog/lifesign"
 )
 
 const (

@@ -26,8 +26,8 @@ import (
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
 	"github.com/btrlog/btrlog/internal/auth"
-	"github.com/btrlog/btrlog/internal/base/lifesign"
 	"github.com/btrlog/btrlog/internal/ops/dashboard"
+	"github.com/btrlog/btrlog/lifesign"
 	"github.com/btrlog/btrlog/objstore/httpstore"
 )
 

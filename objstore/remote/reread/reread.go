@@ -12,8 +12,8 @@ import (
 )
 
 const (
-	// lookEvery spaces the looks at the files. It also spaces the loads that refusals cause, each of
-	// which may ask a service for a token.
+	// lookEvery spaces the looks at the files. It also spaces the loads that refusals cause, each
+	// of which may ask a service for a token.
 	lookEvery = 2 * time.Second
 	// loadPatience bounds one load.
 	loadPatience = 30 * time.Second

@@ -53,6 +53,7 @@ type Conn struct {
 	Patience time.Duration
 }
 
+// Read waits for the next bytes for as long as the Patience.
 func (c *Conn) Read(p []byte) (int, error) {
 	if err := c.SetReadDeadline(time.Now().Add(c.Patience)); err != nil {
 		return 0, err
@@ -60,6 +61,7 @@ func (c *Conn) Read(p []byte) (int, error) {
 	return c.Conn.Read(p)
 }
 
+// Write may take any time, as long as each 32 KiB leave within the Patience.
 func (c *Conn) Write(p []byte) (written int, _ error) {
 	for written < len(p) {
 		if err := c.SetWriteDeadline(time.Now().Add(c.Patience)); err != nil {
