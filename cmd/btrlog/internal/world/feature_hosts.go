@@ -42,6 +42,25 @@ func silence(w *world, _ line) {
 	w.network.Silence()
 }
 
+// outlastsSilence reports whether a silence explains a writer's slow commits. A program learns of
+// a dead connection by using it, so the writer goes on for as long as it may take to replace them.
+func (w *world) outlastsSilence(wr *writer, size int) bool {
+	if !slices.ContainsFunc(w.troubles.since(w.began), func(fault trouble) bool { return fault.kind == silenced }) {
+		return false
+	}
+	for end := time.Now().Add(redialedWithin); time.Now().Before(end); {
+		began := time.Now()
+		if err := w.commit(wr, size); err != nil {
+			w.judgeOutage(wr.user, wr.place, began, err)
+			return true
+		}
+		if time.Since(began) <= promptCommit {
+			return true
+		}
+	}
+	return false
+}
+
 func snapshotAndRollBack(d *dice) []string {
 	name := d.node()
 	return []string{words("snapshot", name), words("roll-back", name, d.maybe("--killed"))}

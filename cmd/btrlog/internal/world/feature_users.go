@@ -194,9 +194,9 @@ func appendRecords(w *world, l line) {
 		took = append(took, time.Since(began))
 	}
 
-	// A log that commits at all has a quorum that works, and no fault of the world slows one down.
+	// A log that commits at all has a quorum that works, and only a dead connection slows it down.
 	slices.Sort(took)
-	if len(took) >= 5 && took[len(took)/2] > promptCommit {
+	if len(took) >= 5 && took[len(took)/2] > promptCommit && !w.outlastsSilence(wr, l.number("size", 100)) {
 		w.fail(Isolation, "the log %s has a quorum, but its median commit took %v", wr.name, took[len(took)/2])
 	}
 }
