@@ -10,7 +10,8 @@ VPATH := test/programs bench
 
 .PHONY: programs rust-programs rocksdb-plugin installed musl-guest sqlite-versions lint
 programs: rust-programs installed rocksdb-plugin musl-guest sqlite-versions $(BIN)/sql_driver $(BIN)/clock.so \
-	$(addprefix $(BIN)/,driver-c driver-cpp guest unload contracts sqlite_host btrlog_sqlite.so rocksdb_host ycsb)
+	$(addprefix $(BIN)/,driver-c driver-cpp guest unload contracts sqlite_host btrlog_sqlite.so rocksdb_host ycsb) \
+	$(BIN)/short_of_memory
 
 $(BIN): library
 	@mkdir -p $@
@@ -25,6 +26,8 @@ $(BIN)/contracts: contracts.c $(WORK)/checked.o $(HEADERS) | $(BIN)
 	@$(COMPILE) $(SANITIZE) $< $(WORK)/checked.o -pthread -o $@
 $(BIN)/driver-cpp: driver.cc $(HEADERS) | $(BIN)
 	@$(COMPILE_CXX) $(SANITIZE) $< $(SHARED) -o $@
+$(BIN)/short_of_memory: short_of_memory.cc $(HEADERS) | $(BIN)
+	@$(COMPILE_CXX) $< $(SHARED) -o $@
 $(BIN)/ycsb: ycsb.cc $(HEADERS) | $(BIN)
 	@$(COMPILE_CXX) -O2 $< $(SHARED) -o $@
 $(BIN)/sqlite_host $(BIN)/sql_driver: $(BIN)/%: %.c | $(BIN)
@@ -49,6 +52,7 @@ rust-programs: | $(BIN)
 	@cd rust && $(CARGO) build --quiet --locked --lib --examples
 	@cd rust && $(CARGO) build --quiet --locked --release -p btrlog --example driver
 	@cp -f $(OUT)/cargo/release/examples/driver $(BIN)/driver-rust && cp -f $(OUT)/cargo/debug/examples/host $(BIN)/slatedb_host
+	@cp -f $(OUT)/cargo/debug/examples/guest $(BIN)/guest-rust
 
 rocksdb-plugin: library
 	@cmake --log-level=WARNING -S rocksdb -B $(OUT)/rocksdb -DCMAKE_PREFIX_PATH=$(TREE) >/dev/null

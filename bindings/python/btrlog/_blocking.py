@@ -10,27 +10,44 @@ from ._handles import ClientBase, CursorBase, Handle, Record, Stateful, WriterBa
 from ._header import Code, Op, ScanMode
 from ._native import Data, Queue, Result, lib, operation, unsigned
 from ._options import ClientOptions, Hold, LogOptions, LogUpdate, MoveOptions, WriterOptions
+from ._turns import GreenTurn, has_green_threads
 
-# A sync is fastest inside the library, where Python handles no signal. It stays there this long at most.
+# A sync is fastest inside the library, where Python handles no signal and runs no green thread. It stays there this
+# long at most.
 _SLICE = 0.05
 _SLICE_NS = int(_SLICE * 1e9)
 
+_SIGNAL_DELAY = 0.25
+
+
+def _await_events(descriptor: int) -> None:
+    """Wakes up now and then, because another thread may have received a signal."""
+    if not hasattr(select, "poll"):  # eventlet removes it, and lifts the limit on the descriptors of select
+        while not select.select([descriptor], [], [], _SIGNAL_DELAY)[0]:
+            pass
+        return
+    poller = select.poll()
+    poller.register(descriptor, select.POLLIN)
+    while not poller.poll(_SIGNAL_DELAY * 1000):
+        pass
+
 
 def _run(op: Op) -> Result:
-    """Waits in Python, so that Ctrl-C works. Closing the queue then cancels the operation."""
+    """Waits in Python, so that Ctrl-C and green threads work. Closing the queue then cancels the operation."""
     with contextlib.closing(Queue(op)) as queue:
         queue.submit(op, 0)
-        poller = select.poll()
-        poller.register(queue.descriptor, select.POLLIN)
-        while not poller.poll(250):  # another thread may have received the signal
-            pass
+        _await_events(queue.descriptor)
         [(_, outcome)] = queue.poll()
-    if isinstance(outcome, Error):
+    if isinstance(outcome, Exception):
         raise outcome
     return outcome
 
 
 class _Closing(Handle):
+    def __init__(self, handle: int, owner: Handle | None = None) -> None:
+        super().__init__(handle, owner)
+        self._turn = GreenTurn()
+
     def close(self, timeout: float | None = None) -> None:
         """Releases this object. A writer or a client first waits for its records."""
         if self._first_close():
@@ -53,6 +70,7 @@ class Cursor(CursorBase, _Closing):
 
     def next(self, timeout: float | None = None) -> Record | None:
         """Returns None if no record came in time, and at the end, which sets `ended`."""
+        self._turn.share()
         record = self._take()
         if record is None and not self.ended and timeout != 0:
             _run(operation(Code.AWAIT, self._handle, timeout))
@@ -108,6 +126,7 @@ class Writer(WriterBase, _Readable):
 
     def append(self, record: Data, *, position: int | None = None, timeout: float | None = None) -> int:
         """Sends a record and returns its LSN. It waits only for room. After an `Error`, nothing was written."""
+        self._turn.share()
         if position is None and (lsn := self._try_one(record)):
             return lsn
         return self.append_batch([record], position=position, timeout=timeout)
@@ -116,12 +135,13 @@ class Writer(WriterBase, _Readable):
         self, records: Sequence[Data], *, position: int | None = None, timeout: float | None = None
     ) -> int:
         """Appends all of the records or none, and returns the last LSN."""
+        self._turn.share()
         outcome = self._try_batch(records, position, timeout)
         return outcome if isinstance(outcome, int) else _run(outcome).number
 
     def sync(self, lsn: int, timeout: float | None = None) -> None:
         """Waits until all records up to `lsn` are committed. After an error, they still may be."""
-        if timeout is None or timeout > _SLICE:
+        if (timeout is None or timeout > _SLICE) and not has_green_threads():
             if not lib.btrlog_sync(self._handle, unsigned(lsn), _SLICE_NS, None):
                 return
             timeout = timeout and timeout - _SLICE

@@ -77,18 +77,22 @@ def _take(raw: RawResult) -> Result:
     data = b""
     memory = raw.bytes
     if memory.data:
-        data = ctypes.string_at(memory.data, memory.size)
-        lib.btrlog_free(memory.data)
+        try:
+            data = ctypes.string_at(memory.data, memory.size)
+        finally:
+            lib.btrlog_free(memory.data)
     return Result(raw.number, raw.handle, data)
 
 
-def _outcome(event: Event) -> Result | Error:
-    """Is like `_take`."""
-    if not event.error:
-        return _take(event.result)
-    error = exception(event.error.contents)
-    lib.btrlog_free(event.error)
-    return error
+def _outcome(event: Event) -> Result | Exception:
+    """Is like `_take`. A copy that fails is the outcome, or the events that follow it would be lost."""
+    try:
+        return exception(event.error.contents) if event.error else _take(event.result)
+    except MemoryError as error:
+        return error
+    finally:
+        if event.error:
+            lib.btrlog_free(event.error)
 
 
 def check(function: str, *arguments: object) -> None:
@@ -169,7 +173,7 @@ class Queue:
     def submit(self, op: Op, tag: int) -> None:
         check("btrlog_submit", self.handle, op, tag)
 
-    def poll(self) -> list[tuple[int, Result | Error]]:
+    def poll(self) -> list[tuple[int, Result | Exception]]:
         events = (Event * 64)()
         count = c_uint64()
         check("btrlog_poll", self.handle, events, len(events), count)

@@ -11,6 +11,7 @@ from ._handles import ClientBase, CursorBase, Handle, Record, Stateful, WriterBa
 from ._header import BTRLOG_NO_WAIT, Code, Op, ScanMode
 from ._native import Data, Queue, Result, lib, operation
 from ._options import ClientOptions, Hold, LogOptions, LogUpdate, MoveOptions, WriterOptions
+from ._turns import AsyncTurn
 
 __all__ = ["Client", "Cursor", "Reader", "Writer", "connect"]
 
@@ -22,7 +23,9 @@ class _Dispatcher:
         self.queue = queue
         self.tags = itertools.count()
         self.futures: dict[int, asyncio.Future[Result]] = {}
-        weakref.finalize(self, self.queue.close).atexit = False
+        self.retiring = False
+        self.close_queue = weakref.finalize(self, self.queue.close)
+        self.close_queue.atexit = False
         loop.add_reader(self.queue.descriptor, self.dispatch)
 
     def dispatch(self) -> None:
@@ -30,10 +33,15 @@ class _Dispatcher:
             future = self.futures.pop(tag, None)
             if future is None or future.cancelled():
                 _discard(outcome)
-            elif isinstance(outcome, Error):
+            elif isinstance(outcome, Exception):
                 future.set_exception(outcome)
             else:
                 future.set_result(outcome)
+        if self.retiring and not self.futures:
+            loop = asyncio.get_running_loop()
+            del _dispatchers[loop]
+            loop.remove_reader(self.queue.descriptor)
+            self.close_queue()
 
 
 _dispatchers: weakref.WeakValueDictionary[asyncio.AbstractEventLoop, _Dispatcher] = weakref.WeakValueDictionary()
@@ -47,9 +55,11 @@ def _discard(outcome: object) -> None:
         lib.btrlog_close(outcome.handle, BTRLOG_NO_WAIT, None)
 
 
-async def _run(op: Op) -> Result:
+async def _run(op: Op, *, retire: bool = False) -> Result:
+    """With `retire`, the loop's queue is closed once it is idle. A later call opens another."""
     loop = asyncio.get_running_loop()
     dispatcher = _dispatchers.get(loop) or _dispatchers.setdefault(loop, _Dispatcher(loop, Queue(op)))
+    dispatcher.retiring |= retire
     tag = next(dispatcher.tags)
     dispatcher.queue.submit(op, tag)
     future: asyncio.Future[Result] = loop.create_future()
@@ -63,10 +73,14 @@ async def _run(op: Op) -> Result:
 
 
 class _Closing(Handle):
+    def __init__(self, handle: int, owner: Handle | None = None) -> None:
+        super().__init__(handle, owner)
+        self._turn = AsyncTurn()
+
     async def close(self, timeout: float | None = None) -> None:
         """Releases this object. A writer or a client first waits for its records."""
         if self._first_close():
-            await _run(operation(Code.CLOSE, self._handle, timeout))
+            await _run(operation(Code.CLOSE, self._handle, timeout), retire=isinstance(self, Client))
 
     async def __aenter__(self) -> Self:
         return self
@@ -85,6 +99,8 @@ class Cursor(CursorBase, _Closing):
 
     async def next(self, timeout: float | None = None) -> Record | None:
         """Returns None if no record came in time, and at the end, which sets `ended`."""
+        if self._turn.is_over():  # before the record is taken, or a cancellation would lose it
+            await self._turn.give_way()
         record = self._take()
         if record is None and not self.ended and timeout != 0:
             await _run(operation(Code.AWAIT, self._handle, timeout))
@@ -141,6 +157,8 @@ class Writer(WriterBase, _Readable):
     async def append(self, record: Data, *, position: int | None = None, timeout: float | None = None) -> int:
         """Sends a record and returns its LSN. It waits only for room. After an `Error`, nothing was written."""
         if position is None and (lsn := self._try_one(record)):
+            if self._turn.is_over():  # after the append, or another task's could overtake it
+                await self._turn.give_way()
             return lsn
         return await self.append_batch([record], position=position, timeout=timeout)
 
@@ -149,7 +167,11 @@ class Writer(WriterBase, _Readable):
     ) -> int:
         """Appends all of the records or none, and returns the last LSN."""
         outcome = self._try_batch(records, position, timeout)
-        return outcome if isinstance(outcome, int) else (await _run(outcome)).number
+        if not isinstance(outcome, int):
+            return (await _run(outcome)).number
+        if self._turn.is_over():
+            await self._turn.give_way()
+        return outcome
 
     async def sync(self, lsn: int, timeout: float | None = None) -> None:
         """Waits until all records up to `lsn` are committed. After an error, they still may be."""

@@ -45,6 +45,13 @@ def queues():
     return sum("eventfd" in os.path.realpath(f"/proc/self/fd/{fd}") for fd in os.listdir("/proc/self/fd"))
 
 
+async def close_all(log: str) -> None:
+    """The loop's queue goes with the client, although the loop stays."""
+    before = queues()
+    await crowd(log)
+    expect.assertEqual(queues(), before)
+
+
 forking = multiprocessing.get_context("fork")
 with forking.Pool(3, maxtasksperchild=1) as pool:
     expect.assertEqual(len(set(pool.map(write, ["py-a", "py-b", "py-c"], 1))), 3)
@@ -56,5 +63,6 @@ with forking.Pool(1) as pool, expect.assertRaises(btrlog.Forked):
     pool.apply(write, ["py-late"])
 before = queues()
 for name in ("py-loop-1", "py-loop-2"):
-    asyncio.run(crowd(name))
+    asyncio.run(close_all(name))
+asyncio.run(btrlog.aio.connect(nodes=NODES, timeout=60))  # the queue also goes with its loop
 expect.assertEqual(queues(), before)

@@ -1,8 +1,10 @@
-use std::task::{Context, Poll};
+use std::cell::Cell;
+use std::task::{Context, Poll, ready};
 use std::{ffi::CString, io::IoSlice, pin::Pin, ptr, slice, sync::Arc, time::Duration};
 
 use crate::error::check;
-use crate::{Error, ErrorKind, Fields, Result, queue::Pending, sys};
+use crate::queue::{CLIENTS, Pending};
+use crate::{Error, ErrorKind, Fields, Result, sys, turn::Turn};
 
 /// Owns a handle of the library, and keeps its client open.
 #[derive(Debug, Default)]
@@ -32,16 +34,17 @@ pub(crate) struct Outcome {
 
 impl Outcome {
     /// The result must come from the library, and be taken once.
-    pub unsafe fn take(result: sys::btrlog_result) -> Self {
-        let mut bytes = Vec::new();
+    pub unsafe fn take(result: sys::btrlog_result) -> Result<Self> {
+        let handle = Handle { raw: result.handle, owner: None };
+        let mut bytes = Ok(Vec::new());
         if !result.bytes.data.is_null() {
             // SAFETY: the library has allocated this many bytes, and they are ours.
             unsafe {
-                bytes.extend_from_slice(slice::from_raw_parts(result.bytes.data.cast(), result.bytes.size));
+                bytes = copy(slice::from_raw_parts(result.bytes.data.cast(), result.bytes.size));
                 sys::btrlog_free(result.bytes.data.cast());
             }
         }
-        Outcome { number: result.number, handle: Handle { raw: result.handle, owner: None }, bytes }
+        Ok(Outcome { number: result.number, handle, bytes: bytes? })
     }
 
     pub fn text(self) -> String {
@@ -55,6 +58,24 @@ impl Outcome {
     pub fn fields(self) -> Fields {
         fields(&self.text())
     }
+}
+
+/// Returns an empty vector with room for a record. Without the memory, `Vec`'s own ways would end the process.
+pub(crate) fn room_for(size: usize) -> Result<Vec<u8>> {
+    let mut room = Vec::new();
+    if room.try_reserve_exact(size).is_err() {
+        let message = format!("this process has no memory for {size} bytes; free some, and repeat the call");
+        let mut error = Error::new(sys::BTRLOG_UNAVAILABLE, message);
+        error.0.retryable = true;
+        return Err(error);
+    }
+    Ok(room)
+}
+
+pub(crate) fn copy(data: &[u8]) -> Result<Vec<u8>> {
+    let mut copy = room_for(data.len())?;
+    copy.extend_from_slice(data);
+    Ok(copy)
 }
 
 pub(crate) fn fields(text: &str) -> Fields {
@@ -112,7 +133,7 @@ impl<'a, T> Call<'a, T> {
         self.with_op(timeout, |op| {
             let mut result = Default::default();
             // SAFETY: with_op keeps the operation's memory alive, and a success writes the result.
-            unsafe { check(|e| sys::btrlog_call(op, &mut result, e)).map(|()| Outcome::take(result)) }
+            unsafe { check(|e| sys::btrlog_call(op, &mut result, e)).and_then(|()| Outcome::take(result)) }
         })
     }
 
@@ -151,7 +172,7 @@ impl<'a, T> Call<'a, T> {
 /// Converts an outcome. A handle in it keeps the object that has opened it alive.
 fn finish<T>(mut outcome: Outcome, on: Option<&Arc<Handle>>, convert: fn(Outcome) -> T) -> T {
     if outcome.handle.raw != 0 {
-        outcome.handle.owner = on.cloned();
+        outcome.handle.owner = Some(on.unwrap_or(&CLIENTS).clone());
     }
     convert(outcome)
 }
@@ -160,8 +181,15 @@ fn finish<T>(mut outcome: Outcome, on: Option<&Arc<Handle>>, convert: fn(Outcome
 #[must_use = "only the result tells whether the operation has happened"]
 pub struct CallFuture<T> {
     pending: Pending,
+    /// It is false for a timeout of zero, whose caller may rely on the first poll of an append.
+    may_wait: bool,
     on: Option<Arc<Handle>>,
     convert: fn(Outcome) -> T,
+}
+
+thread_local! {
+    /// Began with the first of this thread's appends since one of its calls has waited.
+    static TURN: Cell<Turn> = Cell::default();
 }
 
 impl<T> IntoFuture for Call<'_, T> {
@@ -170,7 +198,7 @@ impl<T> IntoFuture for Call<'_, T> {
 
     /// Starts the operation at once. A writer's appends get their LSNs in the order of these calls.
     fn into_future(self) -> CallFuture<T> {
-        CallFuture { pending: self.start(), on: self.on.cloned(), convert: self.convert }
+        CallFuture { pending: self.start(), may_wait: self.timeout != 0, on: self.on.cloned(), convert: self.convert }
     }
 }
 
@@ -178,6 +206,16 @@ impl<T> Future for CallFuture<T> {
     type Output = Result<T>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Result<T>> {
-        self.pending.poll(cx).map_ok(|outcome| finish(outcome, self.on.as_ref(), self.convert))
+        if self.may_wait && matches!(self.pending, Pending::Ready(Some(Ok(_)))) {
+            let mut turn = TURN.get();
+            let shared = turn.poll(cx);
+            TURN.set(turn);
+            ready!(shared);
+        }
+        let polled = self.pending.poll(cx);
+        if polled.is_pending() {
+            TURN.set(Turn::default());
+        }
+        polled.map_ok(|outcome| finish(outcome, self.on.as_ref(), self.convert))
     }
 }

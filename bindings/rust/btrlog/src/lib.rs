@@ -10,6 +10,7 @@ mod error;
 mod options;
 mod queue;
 mod reader;
+mod turn;
 mod writer;
 
 use btrlog_sys as sys;

@@ -2,7 +2,8 @@
 
 use std::ffi::{c_int, c_short, c_ulong};
 use std::io::Write;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker};
 
 use crate::call::{Handle, Outcome};
@@ -39,12 +40,15 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 impl Pending {
     /// The operation's pointers must be valid during this call.
     pub unsafe fn submit(op: &sys::btrlog_op) -> Result<Self> {
-        let queue = queue().map_err(|e| abandon(op, e))?;
+        let queue = enlist().map_err(|e| abandon(op, e))?;
         let slot = Arc::<Mutex<Slot>>::default();
         let tag = Arc::into_raw(slot.clone());
         // SAFETY: the tag's reference is released once: here after a failure, or else by the one event.
         unsafe {
-            check(|e| sys::btrlog_submit(queue, op, tag as u64, e)).inspect_err(|_| drop(Arc::from_raw(tag)))?;
+            check(|e| sys::btrlog_submit(queue, op, tag as u64, e)).inspect_err(|_| {
+                drop(Arc::from_raw(tag));
+                lock(&QUEUE).pending -= 1;
+            })?;
         }
         Ok(Pending::Submitted(slot))
     }
@@ -75,11 +79,23 @@ fn abandon(op: &sys::btrlog_op, mut error: Error) -> Error {
     error
 }
 
-/// Returns the queue of this process. The first call that succeeds starts its thread, which owns it and never ends.
-fn queue() -> Result<u64> {
-    static QUEUE: Mutex<u64> = Mutex::new(0);
+/// The owner of every client's handle, so that its count tells whether any is left.
+pub(crate) static CLIENTS: LazyLock<Arc<Handle>> = LazyLock::new(Arc::default);
+
+struct Queue {
+    /// It is 0 while there is no thread.
+    raw: u64,
+    /// The operations whose event the thread has yet to take.
+    pending: usize,
+}
+
+static QUEUE: Mutex<Queue> = Mutex::new(Queue { raw: 0, pending: 0 });
+
+/// Counts one more operation, and returns the queue of this process. It starts the thread if need be, which owns the
+/// queue, and ends when no operation and no client is left.
+fn enlist() -> Result<u64> {
     let mut queue = lock(&QUEUE);
-    if *queue == 0 {
+    if queue.raw == 0 {
         let mut raw = 0;
         let mut fd = 0;
         // SAFETY: both outputs are valid.
@@ -87,9 +103,10 @@ fn queue() -> Result<u64> {
         let handle = Handle { raw, owner: None };
         let thread = std::thread::Builder::new().name("btrlog".into()).spawn(move || dispatch(&handle, fd));
         thread.map_err(|e| Error::new(sys::BTRLOG_UNAVAILABLE, format!("cannot start a thread: {e}")))?;
-        *queue = raw;
+        queue.raw = raw;
     }
-    Ok(*queue)
+    queue.pending += 1;
+    Ok(queue.raw)
 }
 
 #[repr(C)]
@@ -105,22 +122,32 @@ unsafe extern "C" {
 
 const POLLIN: c_short = 1;
 
+/// How often an idle thread looks whether the last client is gone.
+const IDLE_MILLISECONDS: c_int = 1000;
+
 fn dispatch(queue: &Handle, fd: c_int) {
     let mut events = [sys::btrlog_event::default(); 64];
     loop {
         let mut count = 0;
         // SAFETY: the buffers have the given lengths, and only Pending::submit uses this queue.
         unsafe {
-            poll(&mut PollFd { fd, events: POLLIN, revents: 0 }, 1, -1);
+            poll(&mut PollFd { fd, events: POLLIN, revents: 0 }, 1, IDLE_MILLISECONDS);
             sys::btrlog_poll(queue.raw, events.as_mut_ptr(), events.len(), &mut count, std::ptr::null_mut());
             for event in &events[..count] {
                 let result = match event.error.as_ref() {
                     Some(error) => Err(Error::from_raw(error)),
-                    None => Ok(Outcome::take(event.result)),
+                    None => Outcome::take(event.result),
                 };
                 sys::btrlog_free(event.error.cast());
                 complete(&Arc::from_raw(event.tag as *const Mutex<Slot>), result);
             }
+        }
+
+        let mut shared = lock(&QUEUE);
+        shared.pending -= count;
+        if shared.pending == 0 && Arc::strong_count(&CLIENTS) == 1 {
+            shared.raw = 0;
+            return;
         }
     }
 }
@@ -129,6 +156,7 @@ fn dispatch(queue: &Handle, fd: c_int) {
 fn complete(slot: &Mutex<Slot>, result: Result<Outcome>) {
     let mut before = std::mem::replace(&mut *lock(slot), Slot { result: Some(result), waker: None });
     if let Some(waker) = before.waker.take() {
-        waker.wake();
+        // The panic's hook has reported it. It is one executor's, and all other futures still need this thread.
+        let _ = catch_unwind(AssertUnwindSafe(|| waker.wake()));
     }
 }

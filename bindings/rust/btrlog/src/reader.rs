@@ -1,7 +1,7 @@
-use std::{collections::VecDeque, ffi::c_int, sync::Arc, time::Duration};
+use std::{collections::VecDeque, ffi::c_int, future::poll_fn, ops::Range, sync::Arc, time::Duration};
 
-use crate::call::{Handle, Outcome, nanoseconds};
-use crate::{Call, CallFuture, Fields, Lsn, Result, error::check, sys};
+use crate::call::{Handle, Outcome, copy, nanoseconds, room_for};
+use crate::{Call, CallFuture, Fields, Lsn, Result, error::check, sys, turn::Turn};
 
 /// Reads committed records, and fences nobody.
 #[derive(Clone, Debug)]
@@ -58,7 +58,8 @@ impl Reader {
         // SAFETY: the output is valid.
         check(|e| unsafe { sys::btrlog_scan(self.0.raw, from, to, mode, &mut raw, e) })?;
         let handle = Handle { raw, owner: Some(self.0.clone()) }.into();
-        Ok(Cursor { handle, buffer: vec![0; 1 << 16], ready: VecDeque::new(), waiting: None, ended: false })
+        let ready = VecDeque::with_capacity(RECORDS);
+        Ok(Cursor { handle, buffer: vec![0; 1 << 16], ready, waiting: None, turn: Turn::default(), ended: false })
     }
 }
 
@@ -76,19 +77,33 @@ pub struct Record {
     pub data: Vec<u8>,
 }
 
-/// A blocking iterator over records, with an async method too. It ends after its first error.
+/// A cursor takes so many records at once.
+const RECORDS: usize = 128;
+
+/// A record whose data is still in the cursor's buffer.
+struct Buffered {
+    lsn: Lsn,
+    epoch: u64,
+    position: u64,
+    data: Range<usize>,
+}
+
+/// A blocking iterator over records, with an async method too. It ends after the first error of the log. If this
+/// process lacks the memory for a record, the call fails, and the next one tries the same record.
 pub struct Cursor {
     handle: Arc<Handle>,
     buffer: Vec<u8>,
-    ready: VecDeque<Record>,
+    ready: VecDeque<Buffered>,
     /// It outlives a dropped `next_async`, so that the next call continues this wait and starts no second one.
     waiting: Option<CallFuture<()>>,
+    turn: Turn,
     ended: bool,
 }
 
 impl Cursor {
     /// Returns `None` at the end. Dropping the future loses no record.
     pub async fn next_async(&mut self) -> Result<Option<Record>> {
+        poll_fn(|cx| self.turn.poll(cx)).await;
         loop {
             let record = self.fetch(sys::BTRLOG_NO_WAIT)?;
             if record.is_some() || self.ended {
@@ -111,9 +126,17 @@ impl Cursor {
         self.ended
     }
 
+    /// A record leaves `ready` only when its copy exists.
     fn fetch(&mut self, timeout: i64) -> Result<Option<Record>> {
+        self.fill(timeout)?;
+        let Some(next) = self.ready.front() else { return Ok(None) };
+        let data = copy(&self.buffer[next.data.clone()])?;
+        Ok(self.ready.pop_front().map(|r| Record { lsn: r.lsn, epoch: r.epoch, position: r.position, data }))
+    }
+
+    fn fill(&mut self, timeout: i64) -> Result<()> {
         while self.ready.is_empty() && !self.ended {
-            let mut records = [sys::btrlog_record::default(); 128];
+            let mut records = [sys::btrlog_record::default(); RECORDS];
             let mut count = 0;
             let buffer = self.buffer.as_mut_ptr();
             let size = self.buffer.len();
@@ -124,7 +147,7 @@ impl Cursor {
                     buffer.cast(),
                     size,
                     records.as_mut_ptr(),
-                    128,
+                    RECORDS,
                     timeout,
                     &mut count,
                     e,
@@ -133,17 +156,20 @@ impl Cursor {
             match result {
                 Ok(()) if count == 0 => break,
                 Ok(()) => self.ready.extend(records[..count].iter().map(|r| {
-                    let data = self.buffer[r.data.addr() - buffer.addr()..][..r.size].to_vec();
-                    Record { lsn: r.lsn, epoch: r.epoch, position: r.position, data }
+                    let at = r.data.addr() - buffer.addr();
+                    Buffered { lsn: r.lsn, epoch: r.epoch, position: r.position, data: at..at + r.size }
                 })),
-                Err(e) if e.code == sys::BTRLOG_SHORT_BUFFER => self.buffer.resize(records[0].size, 0),
+                Err(e) if e.code == sys::BTRLOG_SHORT_BUFFER => {
+                    self.buffer = room_for(records[0].size)?;
+                    self.buffer.resize(records[0].size, 0);
+                }
                 Err(e) => {
                     self.ended = true;
-                    return if e.code == sys::BTRLOG_END { Ok(None) } else { Err(e) };
+                    return if e.code == sys::BTRLOG_END { Ok(()) } else { Err(e) };
                 }
             }
         }
-        Ok(self.ready.pop_front())
+        Ok(())
     }
 }
 
