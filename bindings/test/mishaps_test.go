@@ -26,6 +26,13 @@ func (n nodes) fillMixed(t *testing.T) string {
 	return string(bytes.TrimSpace(all))
 }
 
+// java runs a class in a heap that is quickly filled.
+func java(class string, args ...string) *exec.Cmd {
+	options := []string{"--enable-native-access=ALL-UNNAMED", "-Xmx16m", "-XX:+UseSerialGC",
+		"-cp", rig.Built("programs") + ":" + rig.Built("programs/btrlog.jar"), class}
+	return rig.Command("jdk/bin/java", append(options, args...)...)
+}
+
 // Each program denies its cursor the memory for a record, checks that the call fails, and repeats
 // it. C and C++ copy no record, so only the growth of the buffer can fail there.
 func TestAFailedCopySkipsNoRecord(t *testing.T) {
@@ -36,6 +43,7 @@ func TestAFailedCopySkipsNoRecord(t *testing.T) {
 		"python":       rig.Command("short_of_memory.py", n.list, "cursor"),
 		"python-async": rig.Command("short_of_memory.py", n.list, "async-cursor"),
 		"rust":         rig.Command("guest-rust", n.list, "cursor"),
+		"java":         java("FullHeap", n.list, "cursor"),
 	} {
 		t.Run(name, func(t *testing.T) { equal(t, run(t, cmd), want) })
 	}
@@ -47,6 +55,7 @@ func TestAMishapFailsOnlyItsOwnFuture(t *testing.T) {
 	for name, cmd := range map[string]*exec.Cmd{
 		"python": rig.Command("short_of_memory.py", n.list, "futures"),
 		"rust":   rig.Command("guest-rust", n.list, "waker"),
+		"java":   java("FullHeap", n.list, "futures"),
 	} {
 		t.Run(name, func(t *testing.T) { equal(t, run(t, cmd), "") })
 	}
@@ -56,6 +65,7 @@ func TestNothingIsLeftWhenAllIsClosed(t *testing.T) {
 	n := startNodes(t, nil)
 	for name, cmd := range map[string]*exec.Cmd{
 		"rust": rig.Command("guest-rust", n.list, "leftovers"),
+		"java": java("Redeploy", n.list),
 	} {
 		t.Run(name, func(t *testing.T) { equal(t, run(t, cmd), "") })
 	}

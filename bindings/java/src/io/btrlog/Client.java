@@ -12,6 +12,7 @@ import java.util.concurrent.CompletableFuture;
 public final class Client extends Resource {
   Client(Result result) {
     super(result.handle());
+    Dispatcher.opened(handle);
   }
 
   private Client(Client same, Duration timeout) {

@@ -6,10 +6,9 @@ import static java.lang.foreign.ValueLayout.JAVA_LONG;
 import java.lang.foreign.Arena;
 import java.lang.foreign.MemorySegment;
 import java.time.Duration;
-import java.util.ArrayDeque;
 import java.util.Iterator;
+import java.util.NoSuchElementException;
 import java.util.Optional;
-import java.util.Queue;
 import java.util.concurrent.CompletableFuture;
 
 /** Records for one consumer. Closing the cursor from another thread ends a wait. */
@@ -21,8 +20,14 @@ public final class Cursor extends Resource implements Iterable<LogRecord> {
   private static final Word DATA = new Word(Header.RECORD, "data");
   private static final Word SIZE = new Word(Header.RECORD, "size");
 
-  private final Queue<LogRecord> ready = new ArrayDeque<>();
+  // The library writes straight into these three, so no failure of ours can lose what it gave.
+  private final MemorySegment records = Arena.ofAuto().allocate(Header.RECORD, RECORDS);
+  private final MemorySegment count = Arena.ofAuto().allocate(JAVA_LONG);
   private MemorySegment buffer = Arena.ofAuto().allocate(1 << 16);
+
+  /** The records at the front that the consumer has. Nothing that can fail follows its increase. */
+  private long taken;
+
   private boolean ended;
 
   Cursor(long handle) {
@@ -35,7 +40,12 @@ public final class Cursor extends Resource implements Iterable<LogRecord> {
       request(Op.AWAIT).timeout(limit).run();
       fill();
     }
-    return Optional.ofNullable(ready.poll());
+    if (!hasRecord()) {
+      return Optional.empty();
+    }
+    Optional<LogRecord> record = Optional.of(copyNext());
+    taken++;
+    return record;
   }
 
   /**
@@ -43,7 +53,7 @@ public final class Cursor extends Resource implements Iterable<LogRecord> {
    * so a future that is abandoned loses none.
    */
   public CompletableFuture<Void> readyAsync() {
-    return ready.isEmpty() ? request(Op.AWAIT).start() : CompletableFuture.completedFuture(null);
+    return hasRecord() ? CompletableFuture.completedFuture(null) : request(Op.AWAIT).start();
   }
 
   /** Tells whether the scan is complete. */
@@ -64,41 +74,51 @@ public final class Cursor extends Resource implements Iterable<LogRecord> {
 
       @Override
       public LogRecord next() {
-        hasNext();
-        return ready.remove();
+        if (!hasNext()) {
+          throw new NoSuchElementException("the scan is complete");
+        }
+        LogRecord record = copyNext();
+        taken++;
+        return record;
       }
     };
   }
 
+  private boolean hasRecord() {
+    return taken < count.get(JAVA_LONG, 0);
+  }
+
+  private LogRecord copyNext() {
+    MemorySegment raw = records.asSlice(taken * Header.RECORD.byteSize());
+    long offset = DATA.get(raw) - buffer.address();
+    byte[] data = buffer.asSlice(offset, SIZE.get(raw)).toArray(JAVA_BYTE);
+    return new LogRecord(LSN.get(raw), EPOCH.get(raw), POSITION.get(raw), data);
+  }
+
   /** Tells whether a record or the end is there. */
   private boolean fill() {
-    if (ended || !ready.isEmpty()) {
+    if (ended || hasRecord()) {
       return true;
     }
+    count.set(JAVA_LONG, 0, 0);
+    taken = 0;
     try (Arena arena = Arena.ofConfined()) {
-      MemorySegment records = arena.allocate(Header.RECORD, RECORDS);
-      MemorySegment count = arena.allocate(JAVA_LONG);
-      Native.check(arena, error -> take(records, count.address(), error));
-      for (long i = 0; i < count.get(JAVA_LONG, 0); i++) {
-        MemorySegment raw = records.asSlice(i * Header.RECORD.byteSize());
-        long offset = DATA.get(raw) - buffer.address();
-        byte[] data = buffer.asSlice(offset, SIZE.get(raw)).toArray(JAVA_BYTE);
-        ready.add(new LogRecord(LSN.get(raw), EPOCH.get(raw), POSITION.get(raw), data));
-      }
+      Native.check(arena, this::take);
     }
-    return ended || !ready.isEmpty();
+    return ended || hasRecord();
   }
 
   /** Calls btrlog_next without a wait, and grows the buffer if the next record needs that. */
-  private int take(MemorySegment records, long count, long error) throws Throwable {
+  private int take(long error) throws Throwable {
     long data = buffer.address();
     long size = buffer.byteSize();
     long list = records.address();
+    long out = count.address();
     long now = Header.BTRLOG_NO_WAIT;
-    int code = (int) Native.NEXT.invokeExact(handle, data, size, list, RECORDS, now, count, error);
+    int code = (int) Native.NEXT.invokeExact(handle, data, size, list, RECORDS, now, out, error);
     if (code == Code.SHORT_BUFFER.ordinal()) {
       buffer = Arena.ofAuto().allocate(Math.max(2 * size, SIZE.get(records)));
-      return take(records, count, error);
+      return take(error);
     }
     ended = code == Code.END.ordinal();
     return ended ? 0 : code;

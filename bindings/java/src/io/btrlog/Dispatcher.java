@@ -5,35 +5,48 @@ import static java.lang.foreign.ValueLayout.JAVA_SHORT;
 
 import java.lang.foreign.Arena;
 import java.lang.foreign.MemorySegment;
+import java.lang.invoke.MethodHandles;
 import java.util.Map;
-import java.util.concurrent.CompletableFuture;
+import java.util.Set;
 import java.util.concurrent.ConcurrentHashMap;
-import java.util.concurrent.atomic.AtomicLong;
-import java.util.function.Function;
 
-/** The queue of this process, and the thread that takes its events. */
+/**
+ * The queue of this class loader, and the thread that takes its events. Both end when no operation
+ * and no client is left, because the thread would keep the class loader alive.
+ */
 final class Dispatcher {
   private static final long EVENTS = 64;
   private static final Word TAG = new Word(Header.EVENT, "tag");
-  private static final Word ERROR = new Word(Header.EVENT, "error");
-  private static final long RESULT_AT = Header.offset(Header.EVENT, "result");
 
+  /** How often an idle thread looks whether the last client is gone. */
+  private static final int IDLE_MILLISECONDS = 1000;
+
+  private static final Set<Long> CLIENTS = ConcurrentHashMap.newKeySet();
+
+  /** It is null while there is no thread. The lock of the class guards it. */
   private static Dispatcher instance;
 
-  private final Map<Long, Pending<?>> pending = new ConcurrentHashMap<>();
-  private final AtomicLong tags = new AtomicLong();
-  private final MemorySegment pollfd = Arena.ofAuto().allocate(Header.POLLFD);
-  private final long queue;
-
-  private record Pending<T>(CompletableFuture<T> future, Function<Result, T> convert) {
-    void complete(Result result, BtrLogException error) {
-      if (error != null) {
-        future.completeExceptionally(error);
-      } else if (!future.complete(convert.apply(result)) && result.handle() != 0) {
-        Native.discard(result.handle()); // The future was cancelled, so nobody would close it.
-      }
+  static {
+    // A class that is first used while the heap is full stays unusable for good.
+    try {
+      MethodHandles.lookup().ensureInitialized(BtrLogException.class);
+      MethodHandles.lookup().ensureInitialized(Cursor.class);
+      MethodHandles.lookup().ensureInitialized(LogWriter.class);
+      MethodHandles.lookup().ensureInitialized(Pending.class);
+      MethodHandles.lookup().ensureInitialized(Result.class);
+    } catch (IllegalAccessException e) {
+      throw new AssertionError(e);
     }
   }
+
+  private final Map<Long, Pending<?>> pending = new ConcurrentHashMap<>();
+  private final MemorySegment pollfd = Arena.ofAuto().allocate(Header.POLLFD);
+  private final MemorySegment events = Arena.ofAuto().allocate(Header.EVENT, EVENTS);
+  private final MemorySegment count = Arena.ofAuto().allocate(JAVA_LONG);
+  private final long queue;
+
+  /** The events at the front that are dealt with. */
+  private long dispatched;
 
   private Dispatcher() {
     try (Arena arena = Arena.ofConfined()) {
@@ -42,52 +55,97 @@ final class Dispatcher {
       Native.check(arena, e -> (int) Native.QUEUE_NEW.invokeExact(handle.address(), descriptor, e));
       queue = handle.get(JAVA_LONG, 0);
     }
-    pollfd.set(JAVA_SHORT, Header.offset(Header.POLLFD, "events"), Header.POLLIN);
-    Thread.ofPlatform().name("btrlog").daemon().start(this::run);
+    try {
+      pollfd.set(JAVA_SHORT, Header.offset(Header.POLLFD, "events"), Header.POLLIN);
+      // The thread may outlive the deployment that starts it, and must keep nothing of that.
+      Thread.Builder builder = Thread.ofPlatform().daemon().inheritInheritableThreadLocals(false);
+      builder.name("btrlog").start(this::run);
+    } catch (VirtualMachineError e) {
+      Native.discard(queue);
+      throw e;
+    }
   }
 
-  static synchronized Dispatcher get() {
+  static void opened(long client) {
+    CLIENTS.add(client);
+  }
+
+  /** Takes a handle of any kind. */
+  static void closed(long handle) {
+    CLIENTS.remove(handle);
+  }
+
+  /**
+   * Returns a dispatcher that stays until the operation has ended. This comes before {@link
+   * #submit}, because the event may arrive before the submission returns.
+   */
+  static synchronized Dispatcher expect(Pending<?> waiter) {
     if (instance == null) {
       instance = new Dispatcher();
     }
+    instance.pending.put(waiter.tag, waiter);
     return instance;
   }
 
-  <T> CompletableFuture<T> submit(Arena arena, long op, Function<Result, T> convert) {
-    long tag = tags.incrementAndGet();
-    CompletableFuture<T> future = new CompletableFuture<>();
-    // The event may arrive before the submission returns.
-    pending.put(tag, new Pending<>(future, convert));
+  void submit(Arena arena, long op, Pending<?> waiter) {
+    long tag = waiter.tag;
     try {
       Native.check(arena, error -> (int) Native.SUBMIT.invokeExact(queue, op, tag, error));
-    } catch (BtrLogException e) {
-      pending.remove(tag);
+    } catch (RuntimeException | Error e) {
+      pending.remove(waiter.tag);
       throw e;
     }
-    return future;
   }
 
+  /** Any step may find the heap full. It then loses nothing, and is repeated. */
   private void run() {
-    MemorySegment events = Arena.global().allocate(Header.EVENT, EVENTS);
-    MemorySegment count = Arena.global().allocate(JAVA_LONG);
+    boolean failed = false;
     while (true) {
-      Native.code(0, unused -> (int) Native.AWAIT_DESCRIPTOR.invokeExact(pollfd.address(), 1L, -1));
-      Native.code(
-          0,
-          e -> (int) Native.POLL.invokeExact(queue, events.address(), EVENTS, count.address(), e));
-      for (long i = 0; i < count.get(JAVA_LONG, 0); i++) {
-        dispatch(events.asSlice(i * Header.EVENT.byteSize()));
+      try {
+        if (failed) {
+          Pending.awaitMemory();
+          failed = false;
+        }
+        if (dispatched < count.get(JAVA_LONG, 0)) {
+          dispatch(events.asSlice(dispatched * Header.EVENT.byteSize()));
+          dispatched++;
+        } else if (retire()) {
+          Native.discard(queue);
+          return;
+        } else {
+          takeEvents();
+        }
+      } catch (VirtualMachineError e) {
+        failed = true;
       }
     }
   }
 
-  /** Completes on another thread, so that a stage which waits for a second future cannot hang. */
+  /** Tells whether this dispatcher gets no more operations. */
+  private boolean retire() {
+    synchronized (Dispatcher.class) {
+      if (instance == this && pending.isEmpty() && CLIENTS.isEmpty()) {
+        instance = null;
+      }
+      return instance != this;
+    }
+  }
+
+  private void takeEvents() {
+    count.set(JAVA_LONG, 0, 0);
+    dispatched = 0;
+    Native.code(
+        0,
+        unused ->
+            (int) Native.AWAIT_DESCRIPTOR.invokeExact(pollfd.address(), 1L, IDLE_MILLISECONDS));
+    Native.code(
+        0, e -> (int) Native.POLL.invokeExact(queue, events.address(), EVENTS, count.address(), e));
+  }
+
   private void dispatch(MemorySegment event) {
-    long raw = ERROR.get(event);
-    var error = raw == 0 ? null : new BtrLogException(Native.at(raw, Header.ERROR.byteSize()));
-    Native.free(raw);
-    Result result = Result.take(event.asSlice(RESULT_AT));
-    Pending<?> waiter = pending.remove(TAG.get(event));
-    Thread.startVirtualThread(() -> waiter.complete(result, error));
+    Pending<?> waiter = pending.get(TAG.get(event));
+    waiter.receive(event);
+    waiter.completeSoon();
+    pending.remove(waiter.tag);
   }
 }

@@ -2,6 +2,7 @@ package io.btrlog;
 
 import java.io.IOException;
 import java.io.InputStream;
+import java.io.OutputStream;
 import java.io.UncheckedIOException;
 import java.lang.foreign.Arena;
 import java.lang.foreign.FunctionDescriptor;
@@ -45,7 +46,9 @@ final class Native {
         }
         Path file = Files.createTempFile("libbtrlog", ".so");
         try {
-          Files.write(file, bundled.readAllBytes());
+          try (OutputStream unpacked = Files.newOutputStream(file)) {
+            bundled.transferTo(unpacked); // A small heap could not hold the library.
+          }
           SymbolLookup library = SymbolLookup.libraryLookup(file, Arena.global());
           System.setProperty("btrlog.library", "libbtrlog.so.1");
           return library;
@@ -91,6 +94,9 @@ final class Native {
   }
 
   static void free(long address) {
+    if (address == 0) {
+      return;
+    }
     code(
         0,
         unused -> {

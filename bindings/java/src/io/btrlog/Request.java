@@ -83,6 +83,9 @@ final class Request<T> {
     try {
       return start().join();
     } catch (CompletionException e) {
+      if (e.getCause() instanceof Error cause) {
+        throw cause;
+      }
       throw e.getCause() instanceof BtrLogException cause ? cause : e;
     }
   }
@@ -99,16 +102,19 @@ final class Request<T> {
       }
     }
     try (Arena arena = Arena.ofConfined()) {
-      return dispatcher().submit(arena, encode(arena, timeout), convert);
+      long raw = encode(arena, timeout);
+      Pending<T> waiter = new Pending<>(convert);
+      dispatcher(waiter).submit(arena, raw, waiter);
+      return waiter.future;
     } catch (BtrLogException e) {
       return CompletableFuture.failedFuture(e);
     }
   }
 
   /** Without a queue, the records may still commit, and a close releases its handle. */
-  private Dispatcher dispatcher() {
+  private Dispatcher dispatcher(Pending<T> waiter) {
     try {
-      return Dispatcher.get();
+      return Dispatcher.expect(waiter);
     } catch (BtrLogException e) {
       if (op == Op.CLOSE) {
         Native.discard(handle);

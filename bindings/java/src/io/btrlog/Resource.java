@@ -36,15 +36,32 @@ public abstract sealed class Resource implements AutoCloseable
   /** Releases this object. A writer or a client first waits for its records, or else throws. */
   @Override
   public void close() {
-    if (!closed.getAndSet(true)) {
-      request(Op.CLOSE).run();
+    if (closed.getAndSet(true)) {
+      return;
+    }
+    try {
+      closing().run();
+    } catch (OutOfMemoryError e) {
+      closed.set(false); // The library may never have heard of it.
+      throw e;
     }
   }
 
   /** Starts {@link #close}. */
   public CompletableFuture<Void> closeAsync() {
-    return closed.getAndSet(true)
-        ? CompletableFuture.completedFuture(null)
-        : request(Op.CLOSE).start();
+    if (closed.getAndSet(true)) {
+      return CompletableFuture.completedFuture(null);
+    }
+    try {
+      return closing().start();
+    } catch (OutOfMemoryError e) {
+      closed.set(false);
+      throw e;
+    }
+  }
+
+  private Request<Void> closing() {
+    Dispatcher.closed(handle);
+    return request(Op.CLOSE);
   }
 }

@@ -13,19 +13,34 @@ record Result(long number, long handle, byte[] bytes) {
   private static final Word NUMBER = new Word(Header.RESULT, "number");
   private static final Word HANDLE = new Word(Header.RESULT, "handle");
   private static final long BYTES_AT = Header.offset(Header.RESULT, "bytes");
-  private static final Word DATA = new Word(Header.BYTES, "data");
-  private static final Word SIZE = new Word(Header.BYTES, "size");
+  private static final Word DATA = new Word(BYTES_AT + Header.offset(Header.BYTES, "data"));
+  private static final Word SIZE = new Word(BYTES_AT + Header.offset(Header.BYTES, "size"));
 
-  /** Copies the library's memory and frees it, so call it once. */
+  /** Copies the library's memory, and frees it even if that fails. */
   static Result take(MemorySegment raw) {
+    try {
+      return copy(raw);
+    } finally {
+      free(raw);
+    }
+  }
+
+  static Result copy(MemorySegment raw) {
     byte[] bytes = null;
-    MemorySegment memory = raw.asSlice(BYTES_AT);
-    long data = DATA.get(memory);
-    if (data != 0) {
-      bytes = Native.at(data, SIZE.get(memory)).toArray(ValueLayout.JAVA_BYTE);
-      Native.free(data);
+    if (hasBytes(raw)) {
+      bytes = Native.at(DATA.get(raw), SIZE.get(raw)).toArray(ValueLayout.JAVA_BYTE);
     }
     return new Result(NUMBER.get(raw), HANDLE.get(raw), bytes);
+  }
+
+  static boolean hasBytes(MemorySegment raw) {
+    return DATA.get(raw) != 0;
+  }
+
+  /** It may be repeated. */
+  static void free(MemorySegment raw) {
+    Native.free(DATA.get(raw));
+    DATA.set(raw, 0);
   }
 
   Void nothing() {
