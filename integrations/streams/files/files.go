@@ -25,7 +25,7 @@ import (
 const (
 	originName = "_origin"
 	// skipPrefix and two LSNs say that all records from the first up to the second were dropped by
-	// a filter, or lost. That counts only while the files end just before the first.
+	// a filter, or lost. That counts only while the files end just before the first; see skipped.
 	skipPrefix = "_next-"
 )
 
@@ -47,6 +47,8 @@ type sink struct {
 	chain    btrlog.LSN // names the next file
 	skips    []string   // the markers that are known
 	buffer   bytes.Buffer
+	unnoted  *Module // the filter, until the folder has its note
+	lastNote uint64  // the number of the newest note that is known
 }
 
 // New returns a sink for one log. Files other than the last may be deleted.
@@ -100,7 +102,7 @@ func number(digits string, found bool) btrlog.LSN {
 }
 
 // look returns the LSNs of the first and the last file at or above from, or zeros. It also
-// collects the markers.
+// collects the markers, and finds the newest note.
 func (s *sink) look(ctx context.Context, from btrlog.LSN) (first, last btrlog.LSN, err error) {
 	s.skips = s.skips[:0]
 	err = s.folder.list(ctx, fmt.Sprintf("%020d", from), func(name string) {
@@ -109,16 +111,21 @@ func (s *sink) look(ctx context.Context, from btrlog.LSN) (first, last btrlog.LS
 			last = max(last, n)
 		} else if strings.HasPrefix(name, skipPrefix) {
 			s.skips = append(s.skips, name)
+		} else {
+			s.lastNote = max(s.lastNote, uint64(number(strings.CutPrefix(name, notePrefix))))
 		}
 	})
 	return first, last, err
 }
 
-// markerPrefix begins the names of the markers that count for the present end of the chain.
-func (s *sink) markerPrefix() string { return fmt.Sprintf("%s%020d-", skipPrefix, s.chain) }
+// markedRange parses the name of a marker. An LSN that is malformed is 0.
+func markedRange(name string) (from, to btrlog.LSN) {
+	first, second, found := strings.Cut(strings.TrimPrefix(name, skipPrefix), "-")
+	return number(first, found), number(second, found)
+}
 
 // Resume follows the chain to its end, and then skips what a marker says was dropped.
-func (s *sink) Resume(ctx context.Context, log btrlog.LogInfo) (next btrlog.LSN, err error) {
+func (s *sink) Resume(ctx context.Context, log btrlog.LogInfo) (_ btrlog.LSN, err error) {
 	if s.chain, err = s.begin(ctx, log); err != nil {
 		return 0, err
 	}
@@ -143,10 +150,29 @@ func (s *sink) Resume(ctx context.Context, log btrlog.LogInfo) (next btrlog.LSN,
 		read = s.chain
 		s.chain = last + 1
 	}
+	return s.skipped(log.TrimBefore), nil
+}
+
+// skipped returns the LSN behind the chain and its markers.
+//
+// Exporters disagree if their filter drops records by chance. One may then end the chain within the
+// range of the other's marker, whose hold has already let those records go. That marker counts too.
+func (s *sink) skipped(trimBefore btrlog.LSN) btrlog.LSN {
+	next := s.chain
+	covered := s.chain
 	for _, name := range s.skips {
-		next = max(next, number(strings.CutPrefix(name, s.markerPrefix())))
+		from, to := markedRange(name)
+		if from == s.chain {
+			next = max(next, to)
+		}
+		if from != 0 && from <= s.chain {
+			covered = max(covered, to)
+		}
 	}
-	return max(next, s.chain), nil
+	if next < trimBefore {
+		return covered
+	}
+	return next
 }
 
 // extend creates the next file, whose last row is given. That its name is free proves nothing,
@@ -180,6 +206,12 @@ func (s *sink) extend(ctx context.Context, last btrlog.LSN) error {
 // Write returns when the batch's file is durable, and also its marker if its last records were
 // dropped.
 func (s *sink) Write(ctx context.Context, b export.Batch) error {
+	if s.unnoted != nil {
+		if err := s.noteModule(ctx, b.First); err != nil {
+			return err
+		}
+		s.unnoted = nil
+	}
 	if len(b.Records) > 0 {
 		s.buffer.Reset()
 		last := b.Records[len(b.Records)-1].LSN
@@ -206,15 +238,17 @@ func (s *sink) Release() { s.buffer = bytes.Buffer{} }
 // skipTo records that there is nothing to write between the last file and next. The older markers
 // go only when the new one is durable, or a crash would make the export step back.
 func (s *sink) skipTo(ctx context.Context, next btrlog.LSN) error {
-	marker := fmt.Sprintf("%s%020d", s.markerPrefix(), next)
+	marker := fmt.Sprintf("%s%020d-%020d", skipPrefix, s.chain, next)
 	if err := s.folder.create(ctx, marker, nil, always); err != nil && !errors.Is(err, fs.ErrExist) {
 		return err
 	}
 	s.skips = slices.DeleteFunc(append(s.skips, marker), func(old string) bool {
-		if old < marker {
+		_, to := markedRange(old)
+		outdated := old < marker && to <= next
+		if outdated {
 			_ = s.folder.remove(ctx, old) // an old marker does no harm
 		}
-		return old < marker
+		return outdated
 	})
 	return nil
 }

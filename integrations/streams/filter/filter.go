@@ -5,14 +5,19 @@
 //
 // For each record, the host asks buffer for the address of that many bytes, writes the record
 // there, and calls filter. That returns −1 to drop the record, or the output's address × 2³² + its
-// size. Any other negative number is an error. A module may import WASI, but gets no files,
-// network, environment, true time or true randomness from it. Its output must depend only on the
-// arguments, because an exporter starts it anew at any record.
+// size. Any other negative number is an error.
+//
+// A module may import WASI. It gets true random bytes from it, but no files, network, environment
+// or true time. An exporter starts the module anew at any record, so it must keep nothing from one
+// record to the next. After a crash, it may see a record again. Its output may then differ, and
+// only one of the two reaches the sink.
 package filter
 
 import (
 	"cmp"
 	"context"
+	"crypto/rand"
+	"crypto/sha256"
 	"errors"
 	"fmt"
 	"strings"
@@ -29,7 +34,7 @@ import (
 // Limits bounds a module. The defaults are 128 MiB and one second.
 type Limits struct {
 	MemoryBytes int64         // at most 2 GiB
-	Time        time.Duration // for each record
+	Time        time.Duration // for each record; a pause of the whole process does not count
 }
 
 const (
@@ -45,6 +50,7 @@ type Filter struct {
 	runtime wazero.Runtime
 	module  wazero.CompiledModule
 	limits  Limits
+	digest  [sha256.Size]byte
 }
 
 // Compile checks and compiles a module. The caller must close the result.
@@ -56,7 +62,7 @@ func Compile(ctx context.Context, wasm []byte, l Limits) (*Filter, error) {
 	config := wazero.NewRuntimeConfig().
 		WithCloseOnContextDone(true). // or a module in an endless loop would outlast its time
 		WithMemoryLimitPages(uint32(l.MemoryBytes / pageBytes))
-	f := &Filter{limits: l, runtime: wazero.NewRuntimeWithConfig(ctx, config)}
+	f := &Filter{limits: l, digest: sha256.Sum256(wasm), runtime: wazero.NewRuntimeWithConfig(ctx, config)}
 	wasm, err := boundTables(wasm)
 	if err == nil {
 		_, err = wasi.Instantiate(ctx, f.runtime)
@@ -88,6 +94,9 @@ func (f *Filter) signature(name string) (text string) {
 	return strings.TrimSpace(text)
 }
 
+// SHA256 returns the digest of the module's file, in hexadecimal.
+func (f *Filter) SHA256() string { return fmt.Sprintf("%x", f.digest) }
+
 // Close releases the module and all its instances.
 func (f *Filter) Close(ctx context.Context) error { return f.runtime.Close(ctx) }
 
@@ -101,17 +110,10 @@ type sink struct {
 	next           export.Sink
 	instance       api.Module
 	buffer, filter api.Function
-	printed        firstBytes
+	clock          clock
+	printed        printed
 	records        []btrlog.Record // the output for the batch in progress
 	data           []byte          // of records
-}
-
-// firstBytes keeps the beginning of what a module prints about one record, such as a panic.
-type firstBytes []byte
-
-func (b *firstBytes) Write(p []byte) (int, error) {
-	*b = append(*b, p[:min(len(p), 200-len(*b))]...)
-	return len(p), nil
 }
 
 // Resume starts a new instance, because a timeout closes the old one, and a trap may leave it in
@@ -129,6 +131,7 @@ func (s *sink) Release() {
 	s.stop()
 	s.records = nil
 	s.data = nil
+	s.printed = nil
 	if next, ok := s.next.(export.Releaser); ok {
 		next.Release()
 	}
@@ -147,12 +150,22 @@ func (s *sink) stop() {
 // start replaces the instance by a new one.
 func (s *sink) start(ctx context.Context) error {
 	s.stop()
-	limited, cancel := context.WithTimeout(ctx, max(s.limits.Time, 10*time.Second))
-	defer cancel()
-	instance, err := s.runtime.InstantiateModule(limited, s.module,
-		wazero.NewModuleConfig().WithName("").WithStartFunctions("_initialize").WithStderr(&s.printed))
+	s.clock = clock{}
+	s.printed = s.printed[:0]
+	config := wazero.NewModuleConfig().
+		WithName("").
+		WithStartFunctions("_initialize").
+		WithStderr(&s.printed).
+		WithRandSource(rand.Reader).
+		WithNanotime(s.clock.read, 1).
+		WithNanosleep(s.clock.sleep)
+
+	limited, w := watch(ctx, max(s.limits.Time, 10*time.Second))
+	defer w.stop()
+	instance, err := s.runtime.InstantiateModule(limited, s.module, config)
 	if err != nil {
-		return cmp.Or(ctx.Err(), fmt.Errorf("the filter does not start: %s", s.explain(err)))
+		cause := s.explain(cmp.Or(context.Cause(limited), err))
+		return cmp.Or(ctx.Err(), fmt.Errorf("the filter does not start: %s", cause))
 	}
 	s.instance = instance
 	s.buffer = instance.ExportedFunction("buffer")
@@ -164,7 +177,7 @@ func (s *sink) start(ctx context.Context) error {
 func (s *sink) explain(err error) string {
 	cause, _, _ := strings.Cut(err.Error(), "\n")
 	if len(s.printed) > 0 {
-		cause += fmt.Sprintf(", after it printed %q", []byte(s.printed))
+		cause += fmt.Sprintf(", after it printed %q", s.printed.lastWords())
 	}
 	return fmt.Sprintf("%s; its limits are %v a record and %g MiB of memory", cause, s.limits.Time,
 		float64(s.limits.MemoryBytes)/(1<<20))
@@ -178,35 +191,44 @@ func (s *sink) Write(ctx context.Context, b export.Batch) error {
 			return err
 		}
 	}
+	done, failure := s.applyAll(ctx, b.Records)
+	if done == len(b.Records) {
+		b.Records = s.records
+		return s.next.Write(ctx, b)
+	}
+
+	// The filter has failed on this record, or the output is large. What precedes it is complete
+	// either way.
+	lsn := b.Records[done].LSN
+	if lsn > b.First {
+		if err := s.next.Write(ctx, export.Batch{First: b.First, Last: lsn - 1, Records: s.records}); err != nil {
+			return err
+		}
+	}
+	if failure != nil {
+		return cmp.Or(ctx.Err(), fmt.Errorf("the filter fails on LSN %d: %s", lsn, s.explain(failure)))
+	}
+	return s.Write(ctx, export.Batch{First: lsn, Last: b.Last, Records: b.Records[done:]})
+}
+
+// applyAll replaces s.records by the output for some records, and returns how many it has done. It
+// stops at a failure, and when the output is large.
+func (s *sink) applyAll(ctx context.Context, records []btrlog.Record) (done int, err error) {
 	s.records = s.records[:0]
 	s.data = s.data[:0]
-	for i, r := range b.Records {
-		var failure error
-		if len(s.data) < outputBytes {
-			if failure = s.apply(ctx, r); failure == nil {
-				continue
-			}
+	ctx, w := watch(ctx, s.limits.Time)
+	defer w.stop()
+	for ; done < len(records) && len(s.data) < outputBytes; done++ {
+		if err := s.apply(ctx, w, records[done]); err != nil {
+			return done, err
 		}
-		// The filter has failed on r, or the output is large. What precedes r is complete either
-		// way.
-		if r.LSN > b.First {
-			if err := s.next.Write(ctx, export.Batch{First: b.First, Last: r.LSN - 1, Records: s.records}); err != nil {
-				return err
-			}
-		}
-		if failure != nil {
-			return cmp.Or(ctx.Err(), fmt.Errorf("the filter fails on LSN %d: %s", r.LSN, s.explain(failure)))
-		}
-		return s.Write(ctx, export.Batch{First: r.LSN, Last: b.Last, Records: b.Records[i:]})
 	}
-	b.Records = s.records
-	return s.next.Write(ctx, b)
+	return done, nil
 }
 
 // apply runs the module on one record, and adds its output to s.records.
-func (s *sink) apply(ctx context.Context, r btrlog.Record) error {
-	ctx, cancel := context.WithTimeoutCause(ctx, s.limits.Time, errTooSlow)
-	defer cancel()
+func (s *sink) apply(ctx context.Context, w *watchdog, r btrlog.Record) error {
+	s.clock.advance(perRecord)
 	s.printed = s.printed[:0]
 	// A call takes its arguments from the stack, and leaves its result in stack[0].
 	stack := []uint64{uint64(len(r.Data)), 0, 0}
@@ -221,6 +243,9 @@ func (s *sink) apply(ctx context.Context, r btrlog.Record) error {
 	stack[2] = uint64(len(r.Data))
 	if err := s.filter.CallWithStack(ctx, stack); err != nil {
 		return cmp.Or(context.Cause(ctx), err)
+	}
+	if err := w.endStep(); err != nil {
+		return err
 	}
 	result := int64(stack[0])
 	output, inside := s.instance.Memory().Read(uint32(result>>32), uint32(result))
@@ -237,5 +262,3 @@ func (s *sink) apply(ctx context.Context, r btrlog.Record) error {
 	}
 	return nil
 }
-
-var errTooSlow = errors.New("it ran out of time")

@@ -1,7 +1,6 @@
 package test
 
 import (
-	"encoding/json"
 	"os"
 	"path/filepath"
 	"slices"
@@ -22,15 +21,7 @@ func filtered(t *testing.T, client *btrlog.Client, dir string, wasm []byte) (str
 	err := export.Run(t.Context(), client, "log", f.Before(files.New(files.InDirectory(dir), files.JSONLines)),
 		export.Options{})
 	cluster.Must(t, f.Close(t.Context()))
-	var all []string
-	for _, path := range must(filepath.Glob(dir + "/*.jsonl"))(t) {
-		for line := range strings.Lines(string(must(os.ReadFile(path))(t))) {
-			var row struct{ Text string }
-			cluster.Must(t, json.Unmarshal([]byte(line), &row))
-			all = append(all, row.Text)
-		}
-	}
-	return strings.Join(all, ","), err
+	return strings.Join(textsIn(t, dir), ","), err
 }
 
 // The manual's test runs the example in Go.

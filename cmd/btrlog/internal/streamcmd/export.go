@@ -198,7 +198,8 @@ again, see 'btrlog log export'.`,
 				return err
 			}
 			sink = func(f files.Folder, kind files.Format) export.Sink {
-				return module.Before(files.NewFiltered(f, kind))
+				described := files.Module{SHA256: module.SHA256(), Logger: r.Logger}
+				return module.Before(files.NewFilteredBy(f, kind, described))
 			}
 		}
 		return r.run(cmd, client, logs, func(log string) (export.Sink, error) {
