@@ -12,7 +12,6 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"strings"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -21,7 +20,6 @@ import (
 
 	raftlst "github.com/btrlog/btrlog/integrations/raft"
 	"github.com/btrlog/btrlog/lst"
-	"github.com/btrlog/btrlog/lst/vfs"
 )
 
 // Report describes the progress or the result of a migration.
@@ -35,13 +33,17 @@ type Report struct {
 	Superseded uint64
 }
 
-// incomplete is the suffix of the temporary directory in which the new store is built.
+// incomplete is the suffix of the temporary directory in which the new store is built, if
+// the target does not exist.
 const incomplete = ".incomplete"
 
 // FromBolt copies the raft-boltdb store in the given file into a new store in dir, and verifies the
 // copy. Stop the server first. FromBolt does not change the source file. The directory must be
 // empty or absent. The store appears there only after it is verified. If FromBolt fails or is
 // interrupted, call it again to start over.
+//
+// A directory that exists keeps its owner and its mode, and may be a link or a mount point. Only
+// the calling user can read the copy.
 //
 // If progress is not nil, it is called after each chunk of entries. opt must match the options that
 // the server will use to open the store.
@@ -64,6 +66,8 @@ type migration struct {
 	progress func(Report)
 	report   Report
 
+	target target
+
 	logs *raftboltdb.BoltStore
 	keys map[string][]byte
 }
@@ -72,18 +76,16 @@ func (m *migration) run(file string) error {
 	if m.opt.FS != nil || m.opt.Existing {
 		return errors.New("the options must not set FS or Existing")
 	}
-	if names, err := os.ReadDir(m.dir); err == nil && len(names) > 0 {
-		return fmt.Errorf("the target has files, such as %s; choose another directory, or empty it if it is not in use",
-			names[0].Name())
-	} else if err != nil && !errors.Is(err, fs.ErrNotExist) {
+	var err error
+	if m.target, err = inspect(m.dir); err != nil {
 		return err
 	}
 	if err := m.open(file); err != nil {
 		return err
 	}
 	defer func() { _ = m.logs.Close() }()
-	if err := removeStore(m.dir + incomplete); err != nil {
-		return fmt.Errorf("clean up after an earlier migration: %w", err)
+	if err := m.target.prepare(); err != nil {
+		return err
 	}
 	if err := m.write(); err != nil {
 		return err
@@ -93,13 +95,7 @@ func (m *migration) run(file string) error {
 	}
 	// Rename only now that the whole copy is durable. Otherwise a crash could leave a store that
 	// looks complete but lacks the server's vote.
-	if err := os.Remove(m.dir); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return err
-	}
-	if err := os.Rename(m.dir+incomplete, m.dir); err != nil {
-		return err
-	}
-	return vfs.OS.SyncDir(filepath.Dir(m.dir))
+	return m.target.publish()
 }
 
 // open opens the source, reads its keys, and finds the range of entries to copy.
@@ -157,7 +153,7 @@ func (m *migration) scan(tx *bbolt.Tx) error {
 const partBytes = 4 << 20
 
 func (m *migration) write() error {
-	s, err := raftlst.Open(m.dir+incomplete, m.opt)
+	s, err := raftlst.Open(m.target.draft(), m.opt)
 	if err != nil {
 		return err
 	}
@@ -204,7 +200,7 @@ func (m *migration) verify() error {
 	opt := m.opt
 	opt.Existing = m.report.Copied > 0 || m.report.Keys > 0
 	opt.Snapshots = nil // otherwise Open would remove superseded entries
-	s, err := raftlst.Open(m.dir+incomplete, opt)
+	s, err := raftlst.Open(m.target.draft(), opt)
 	if err != nil {
 		return err
 	}
@@ -259,7 +255,7 @@ func removeStore(dir string) error {
 		return err
 	}
 	for _, f := range files {
-		if f.Name() != "LOCK" && !strings.HasSuffix(f.Name(), ".lst") {
+		if !belongsToStore(f.Name()) {
 			return fmt.Errorf("%s does not belong to a store; move or delete it", filepath.Join(dir, f.Name()))
 		}
 	}

@@ -190,32 +190,19 @@ they are signed, the command stops, and does that only with --restart-at-gap.`,
 	return cmd
 }
 
-// replaceFile is atomic and durable.
-func replaceFile(path string, content []byte) error {
-	temporary := path + "." + rand.Text()
-	if err := createFile(temporary, 0o644, string(content)); err != nil {
-		return err
-	}
-	dir, err := os.Open(filepath.Dir(path))
-	if err != nil {
-		return err
-	}
-	return errors.Join(os.Rename(temporary, path), dir.Sync(), dir.Close())
-}
-
 // keepIn makes a signer keep its checkpoint in a file, and that of each ended tree beside it.
 func keepIn(s *proof.Signer, path string) error {
 	var last []byte
 	s.Keep = func(signed []byte) error {
 		next, err := proof.Parse(signed)
 		if old, none := proof.Parse(last); err == nil && none == nil && old.First != next.First {
-			err = replaceFile(fmt.Sprintf("%s.%d-%d", path, old.First, old.Last), last)
+			err = replaceFile(fmt.Sprintf("%s.%d-%d", path, old.First, old.Last), path, last)
 		}
 		if err != nil {
 			return err
 		}
 		last = signed
-		return replaceFile(path, signed)
+		return replaceFile(path, path, signed)
 	}
 	kept, _, err := readCheckpoint("keep", path)
 	if errors.Is(err, fs.ErrNotExist) {
