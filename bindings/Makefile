@@ -42,6 +42,7 @@ $(WORK)/go.a: always
 	@cmp -s $(WORK)/exports.a $@ || cp $(WORK)/exports.a $@
 
 # c/gate.c starts the runtime, through the only entry of .init_array, and edits its table of signals.
+# c/stack.c answers its question about a thread's stack.
 $(WORK)/go.o: $(WORK)/go.a Makefile
 	@$(CROSS)ld -r -d -S --whole-archive $< -o $@
 	@[ "$$($(CROSS)size -A $@ | awk '/^\.((pre)?init_array|ctors)/ { print $$1, $$2 }')" = '.init_array 8' ] || \
@@ -50,12 +51,13 @@ $(WORK)/go.o: $(WORK)/go.a Makefile
 		{ echo 'this version of Go has another table of signals; c/gate.c must be adapted'; exit 1; }
 	@$(CROSS)objcopy --rename-section .init_array=.data.rel.ro.go_entry --redefine-sym runtime.sigtable=go_signals $@
 	@$(CROSS)objcopy --add-symbol go_entry=.data.rel.ro.go_entry:0,global,object --globalize-symbol go_signals $@
+	@$(CROSS)objcopy --redefine-sym pthread_getattr_np=stack_attributes $@
 
 # One object, in which only the header's functions are global. SHIM_FLAGS is for sanitizers.
 $(WORK)/btrlog.o $(WORK)/checked.o: $(WORK)/go.o $(wildcard c/*.[ch] c/include/*.h)
-	@for part in api gate; do \
+	@for part in api gate stack; do \
 		$(COMPILE) $(SHIM_FLAGS) -I$(WORK) '-DBTRLOG_VERSION="$(VERSION)"' -c c/$$part.c -o $@.$$part; done
-	@$(CROSS)ld -r $@.api $@.gate $< -o $@
+	@$(CROSS)ld -r $@.api $@.gate $@.stack $< -o $@
 	@$(CROSS)objcopy --wildcard --keep-global-symbol 'btrlog_*' $@
 
 $(TREE)/lib/libbtrlog.a: $(WORK)/btrlog.o

@@ -237,6 +237,34 @@ static void fibers(void) {
   }
   CHECK(commit("x") == 201);
 }
+
+/* Counts the bytes that this thread has read, from files and sockets alike. */
+static long bytes_read(void) {
+  char line[64];
+  FILE *io = fopen("/proc/thread-self/io", "r");
+  CHECK(io && fgets(line, sizeof line, io) && fclose(io) == 0);
+  return strtol(line + strlen("rchar:"), NULL, 10);
+}
+
+static void calls_in_fiber(void) {
+  enum { CALLS = 1000 };
+  btrlog_words words;
+  long before = bytes_read();
+  for (int i = 0; i < CALLS; i++) OK(progress, writer, &words);
+  CHECK(bytes_read() - before < CALLS);
+}
+
+/* glibc finds the main thread's stack in /proc/self/maps, and Go asks for it at every call from another stack. */
+static void fibers_read_no_file(void) {
+  open_log("0");
+  static char stack[65536];
+  ucontext_t back, fiber;
+  CHECK(getcontext(&fiber) == 0);
+  fiber.uc_stack = (stack_t){.ss_sp = stack, .ss_size = sizeof stack};
+  fiber.uc_link = &back;
+  makecontext(&fiber, calls_in_fiber, 0);
+  CHECK(swapcontext(&back, &fiber) == 0);
+}
 #endif
 
 int main(int argc, char **argv) {
@@ -254,6 +282,7 @@ int main(int argc, char **argv) {
       {"limits", limits},
 #ifdef __GLIBC__
       {"fibers", fibers},
+      {"fibers-read-no-file", fibers_read_no_file},
 #endif
       {0},
   };
