@@ -331,3 +331,16 @@ func TestCrashesWhileAddingADisk(t *testing.T) {
 		}
 	}
 }
+
+func TestAStoreThatMovesStaysPrivate(t *testing.T) {
+	a, b, _ := newDirs(t)
+	run(t, "a a a", 3, a)
+	check(t, os.Chmod(a, 0o700))
+	run(t, "a a b b", 4, a, b)
+
+	info, err := os.Stat(filepath.Join(b, "shard-2"))
+	check(t, err)
+	if mode := info.Mode().Perm(); mode != 0o700 {
+		t.Errorf("the store has the mode %o on its new disk", mode)
+	}
+}
