@@ -250,7 +250,12 @@ func fullDisk(t *testing.T, dir string, args ...string) {
 		}
 		return refused || t.Failed()
 	})
-	status := run(t, "", "cluster", "status", "--store", store, "--check")
+	// Until archiving has failed, the node expects space soon, and does not call itself full.
+	var status result
+	wait.For(t, "the node to report its refusals", func() bool {
+		status = run(t, "", "cluster", "status", "--store", store, "--check")
+		return status.code != 0
+	})
 	if bad(t, status, 1, "1 of 1 node unhealthy"); !strings.Contains(status.out, "appends are refused") {
 		t.Errorf("the status of a node that has refused an append: %s", status.out)
 	}
