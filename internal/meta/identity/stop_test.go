@@ -24,7 +24,8 @@ func (d *dyingProcess) step() error {
 	if d.between != nil {
 		d.between()
 	}
-	if d.steps--; d.steps < 0 {
+	d.steps--
+	if d.steps < 0 {
 		return errDied
 	}
 	return nil
