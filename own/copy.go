@@ -79,6 +79,7 @@ func Copy(
 	if o.Step == nil {
 		o.Step = func(string) {}
 	}
+
 	c := &Copying{options: o, written: sha256.New()}
 	format, err := c.inspect(ctx, from, source)
 	if err != nil {
@@ -201,7 +202,10 @@ func (c *Copying) run(ctx context.Context, format Format) error {
 	if err := c.openTarget(ctx); err != nil {
 		return err
 	}
+
 	c.options.Step("copying")
+
+	// The end is fixed first, because a format copies the objects that the records up to it need.
 	if err := c.settleWithFolders(ctx); err != nil {
 		return err
 	}
@@ -217,10 +221,14 @@ func (c *Copying) run(ctx context.Context, format Format) error {
 			rewrite = special
 		}
 	}
+
+	// This is set before the first append, because one that fails may still leave a record.
 	c.hasRecords = true
 	if err := c.copyRecords(ctx, rewrite); err != nil {
 		return err
 	}
+
+	// Until the copy has passed, it keeps the mark that makes programs refuse it.
 	c.options.Step("reading the copy back")
 	if err := c.verify(ctx, format); err != nil {
 		return err
@@ -244,6 +252,10 @@ func (c *Copying) settleSource(ctx context.Context) (err error) {
 	} else if from.Tail, err = from.Reader.Tail(ctx); err != nil {
 		return err
 	}
+
+	// The metadata is read after the fence, because a deletion of the source compares it with this
+	// result. With the epoch of a later writer in it, that would delete records that the copy
+	// lacks.
 	info, err := from.Client.Info(ctx, from.Info.Name)
 	switch {
 	case err != nil:
@@ -252,6 +264,7 @@ func (c *Copying) settleSource(ctx context.Context) (err error) {
 		return fmt.Errorf("%w: %s has opened log %s meanwhile; stop that program first",
 			btrlog.ErrFenced, info.Opener, info.Name)
 	}
+
 	from.Info = info
 	from.Tail = max(from.Tail, info.TrimBefore-1)
 	return nil
@@ -261,6 +274,7 @@ func (c *Copying) copyRecords(ctx context.Context, rewrite Rewrite) error {
 	if err := c.copyTrim(ctx); err != nil {
 		return err
 	}
+
 	gap := func(lost btrlog.LostRange) error {
 		lost.From = max(lost.From, c.From.Info.TrimBefore)
 		return c.out.Skip(ctx, lost)
@@ -278,6 +292,8 @@ func (c *Copying) copyRecords(ctx context.Context, rewrite Rewrite) error {
 		if err != nil {
 			return err
 		}
+
+		// The digest is of the rewritten record, because that is what verify reads back.
 		digest(c.written, r)
 		c.options.Progress(1, int64(len(r.Data)))
 	}
@@ -291,6 +307,7 @@ func (c *Copying) copyTrim(ctx context.Context) error {
 	if last == 0 {
 		return nil
 	}
+
 	if last > 1 {
 		if err := c.out.Skip(ctx, btrlog.LostRange{From: 1, To: last - 1, Skipped: true}); err != nil {
 			return err
@@ -299,6 +316,8 @@ func (c *Copying) copyTrim(ctx context.Context) error {
 	if err := c.out.Append(ctx, btrlog.Record{LSN: last, Position: c.From.Info.TrimmedPosition}); err != nil {
 		return err
 	}
+
+	// A log can be trimmed only as far as it is committed.
 	if err := c.out.Sync(ctx); err != nil {
 		return err
 	}
@@ -315,9 +334,11 @@ func digest(h hash.Hash, r btrlog.Record) {
 }
 
 func (c *Copying) verify(ctx context.Context, format Format) error {
+	// The copy may have got a trim point since it was created, and the scan must begin there.
 	if err := c.To.reload(ctx); err != nil {
 		return err
 	}
+
 	read := sha256.New()
 	for r, err := range c.To.Records(ctx, func(btrlog.LostRange) error { return nil }) {
 		if err != nil {
@@ -328,12 +349,16 @@ func (c *Copying) verify(ctx context.Context, format Format) error {
 	if !bytes.Equal(read.Sum(nil), c.written.Sum(nil)) {
 		return fmt.Errorf("%w: the copy has other records than were appended", btrlog.ErrDataLoss)
 	}
+
 	return Verify(ctx, c.To, []Format{format}, true)
 }
 
 // finish makes the copy as safe as its source, and hands it to the source's program.
 func (c *Copying) finish(ctx context.Context) error {
 	from, to := c.From.Info, c.To.Info
+
+	// The caller may delete the source next, so the nodes must not have the only copy. The wait
+	// precedes the new mark, with which abandon would no longer delete a copy that has failed.
 	if c.options.Fence {
 		c.options.Step("waiting until the copy is archived")
 		c.out.Close(ctx) // that ends the last segment
@@ -345,7 +370,9 @@ func (c *Copying) finish(ctx context.Context) error {
 			}
 		}
 	}
+
 	if to.Mark.Kind != "" {
+		// One kind cannot replace another, so the mark is removed first.
 		if err := c.To.Client.SetMark(ctx, to.Name, to.ID, btrlog.Mark{}); err != nil {
 			return err
 		}
@@ -357,6 +384,7 @@ func (c *Copying) finish(ctx context.Context) error {
 			return err
 		}
 	}
+
 	if from.Options.RetainAge == 0 && from.Options.RetainBytes == 0 {
 		return nil
 	}
@@ -369,6 +397,7 @@ func (c *Copying) finish(ctx context.Context) error {
 func (c *Copying) abandon(ctx context.Context, format Format, cause error) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), defaultPatience)
 	defer cancel()
+
 	created := c.out.Log
 	stillUnfinished := func(now btrlog.LogInfo) error {
 		if now.Mark != created.Mark {
@@ -377,6 +406,7 @@ func (c *Copying) abandon(ctx context.Context, format Format, cause error) error
 		return nil
 	}
 	_, err := DeleteLog(ctx, c.To.Client, created, btrlog.Terms{Reason: stillUnfinished})
+
 	// A sweep spares a folder whose index is missing. But no fork comes from a log without records.
 	if err == nil && format.Folder != "" && !c.hasRecords {
 		_, err = PlainObjects(c.To.Client, created.ID, format.Folder).Sweep(ctx, "", nil)

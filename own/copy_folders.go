@@ -34,6 +34,9 @@ func (c *Copying) settleWithFolders(ctx context.Context) error {
 	for i := range folders {
 		folders[i] = folderCopy{from: from[i], to: to[i], copied: map[string]string{}}
 	}
+
+	// A fenced log grows no more, so its end is fixed once. That of any other is fixed anew between
+	// each two listings.
 	if c.options.Fence {
 		if err := c.settleSource(ctx); err != nil {
 			return err
@@ -56,6 +59,7 @@ func (c *Copying) settleWithFolders(ctx context.Context) error {
 		if !changed && round > 0 {
 			return nil
 		}
+
 		if c.options.Fence {
 			continue
 		}
@@ -105,6 +109,7 @@ func (f *folderCopy) update(ctx context.Context, c *Copying) (differed bool, _ e
 		}
 		delete(f.copied, name)
 	}
+
 	for name, version := range listed {
 		if had, found := f.copied[name]; found && had == version {
 			continue

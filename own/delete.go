@@ -27,9 +27,13 @@ func DeleteLog(
 			return btrlog.Remains{}, err
 		}
 	}
+
+	// The log goes before its objects. In the other order, a refusal or a crash would leave a log
+	// without the checkpoints that it needs.
 	if err := client.DeleteLog(ctx, log, t); err != nil {
 		return btrlog.Remains{}, err
 	}
+
 	if t.DryRun {
 		return despiteRights(client.ForecastSweep(ctx, log.ID))
 	}
@@ -43,6 +47,7 @@ func DeleteLog(
 func Delete(
 	ctx context.Context, client *btrlog.Client, name string, remove func(context.Context, string) error,
 ) error {
+	// The objects are found by the log's ID, which the name no longer gives after the deletion.
 	log, err := client.Info(ctx, name)
 	if Passes(err) {
 		return err
@@ -50,6 +55,7 @@ func Delete(
 	if err != nil { // remove has the better error, and may need fewer rights
 		return remove(ctx, name)
 	}
+
 	if err := remove(ctx, name); err != nil {
 		return err
 	}

@@ -45,6 +45,7 @@ func AtHome(
 	if !client.HasSeveralClusters() {
 		return work(ctx, client)
 	}
+
 	h.Logger = cmp.Or(h.Logger, slog.Default())
 	s := &search{Homing: h}
 	former := ""
@@ -53,11 +54,13 @@ func AtHome(
 		if err != nil {
 			return err
 		}
+
 		present := home.Cluster().Name
 		if former != "" && former != present {
 			h.Logger.Warn("following the log to its new home", "log", h.Log, "from", former, "to", present)
 		}
 		former = present
+
 		moved, err := workUntilMoved(ctx, home, work)
 		if !moved || ctx.Err() != nil {
 			return err
@@ -113,7 +116,10 @@ func workUntilMoved(
 			leave(ErrMoved)
 		}
 	}()
+
 	err := work(stay, home)
+
+	// The first cause stays, so this ends the watcher without hiding a move that it has seen.
 	leave(nil)
 	<-watched
 	return errors.Is(context.Cause(stay), ErrMoved) || errors.Is(err, btrlog.ErrReadOnly), err

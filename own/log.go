@@ -71,6 +71,7 @@ func (l *Log) Commit(ctx context.Context, record []byte) (btrlog.LSN, error) {
 }
 
 func (l *Log) giveUp(ctx context.Context, cause error) {
+	// The cause is stored first, or whoever wakes at the writer's end would see only ErrClosed.
 	l.gaveUp.CompareAndSwap(nil, &cause)
 	l.release(ctx)
 }
@@ -166,16 +167,20 @@ func Trim(ctx context.Context, w Trimmer, before btrlog.LSN, boundary func(btrlo
 		if before <= 1 {
 			return 0, nil
 		}
+
 		if named, ok := w.(unowned); ok { // each attempt must mean the same log
 			var err error
 			if w, err = named.resolve(ctx); err != nil {
 				return 0, err
 			}
 		}
+
 		err := w.Trim(ctx, before)
 		if err == nil {
 			return before, nil
 		}
+
+		// A hold may move back before the next attempt. The LSN falls each time, so the loop ends.
 		var held *btrlog.Error
 		if !errors.As(err, &held) || !errors.Is(held.Kind, btrlog.ErrHeld) || held.From >= before {
 			return 0, err

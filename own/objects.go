@@ -131,6 +131,7 @@ func (o Objects) repeat(ctx context.Context, request func(context.Context) error
 			o.Waiting(nil)
 		}
 	}()
+
 	var firstFailure time.Time
 	pauses := retry.Backoff{First: 10 * time.Millisecond, Longest: time.Second}
 	for {
@@ -141,6 +142,7 @@ func (o Objects) repeat(ctx context.Context, request func(context.Context) error
 		if o.Patience == Once || !raced && !o.passes(err) {
 			return err
 		}
+
 		if firstFailure.IsZero() {
 			firstFailure = time.Now()
 		}
@@ -148,6 +150,7 @@ func (o Objects) repeat(ctx context.Context, request func(context.Context) error
 			o.Waiting(err)
 			reported = true
 		}
+
 		if time.Since(firstFailure) > cmp.Or(o.Patience, defaultPatience) {
 			return fmt.Errorf("the object store is %w: %w", btrlog.ErrUnavailable, err)
 		}
@@ -236,13 +239,18 @@ func (o Objects) get(ctx context.Context, name string, maxBytes int64) ([]byte, 
 // After a conflict or a lost reply, change is called again, perhaps on its own earlier result. Each
 // new content should differ from all earlier ones, because some stores derive the version from it.
 func (o Objects) Update(ctx context.Context, name string, change func(old []byte, lost error) ([]byte, error)) error {
+	// Only the whole round is repeated. After a lost reply, just a new read tells whether the write
+	// has happened.
 	single := o
 	single.Patience = Once
+
 	return o.repeat(ctx, func(ctx context.Context) error {
 		old, version, lost := o.get(ctx, name, objstore.MaxBodyBytes)
 		if lost != nil && !objstore.Lost(lost) {
 			return lost
 		}
+
+		// A failed read gives no version, and without one the swap could not replace the object.
 		if errors.Is(lost, objstore.ErrDamaged) {
 			info, err := o.store.Head(ctx, o.Key(name))
 			if err != nil && !errors.Is(err, objstore.ErrNotFound) {
@@ -250,6 +258,7 @@ func (o Objects) Update(ctx context.Context, name string, change func(old []byte
 			}
 			version = Version{etag: info.ETag}
 		}
+
 		body, err := change(old, lost)
 		if err != nil || body == nil {
 			return err
@@ -375,6 +384,7 @@ func (o Objects) Empty(ctx context.Context) (empty bool, err error) {
 func (o Objects) Sweep(ctx context.Context, prefix string, dead func(name string) bool) (listed int, _ error) {
 	ctx, fail := context.WithCancelCause(ctx)
 	defer fail(nil)
+
 	var deletes sync.WaitGroup
 	slots := make(chan struct{}, maxDeletes)
 	for object, err := range o.List(ctx, prefix) {
@@ -394,6 +404,8 @@ func (o Objects) Sweep(ctx context.Context, prefix string, dead func(name string
 			}
 		})
 	}
+
+	// The cause is read only after the last deletion, which may still fail.
 	deletes.Wait()
 	return listed, context.Cause(ctx)
 }

@@ -90,6 +90,7 @@ func Acquire(ctx context.Context, client *btrlog.Client, cfg Config) (*Log, erro
 	if err := cfg.checkMovable(client); err != nil {
 		return nil, err
 	}
+
 	client, err := client.Home(ctx, cfg.Log)
 	if err != nil {
 		return nil, err
@@ -98,6 +99,7 @@ func Acquire(ctx context.Context, client *btrlog.Client, cfg Config) (*Log, erro
 	if err != nil {
 		return nil, err
 	}
+
 	// A copy's writer is the mirror, which nobody should be told to stop.
 	if c.reader.Info().Role != btrlog.Writable {
 		info, err := c.client.Info(ctx, cfg.Log) // a reader of the caller's may be old
@@ -105,9 +107,13 @@ func Acquire(ctx context.Context, client *btrlog.Client, cfg Config) (*Log, erro
 			return nil, err
 		}
 	}
+
+	// Even Force waits for the replay. A program that cannot read the log must not fence one that
+	// can (rule 1).
 	if err := c.rehearse(ctx); err != nil {
 		return nil, err
 	}
+
 	if cfg.Force {
 		return c.takeOver(ctx, 0)
 	}
@@ -153,6 +159,7 @@ func StandBy(ctx context.Context, client *btrlog.Client, cfg Config) (log *Log, 
 			return err
 		})
 	})
+
 	if err != nil && log != nil {
 		log.release(ctx)
 		return nil, err

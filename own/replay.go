@@ -95,10 +95,12 @@ func (p *replay) Finish(ctx context.Context, opened btrlog.WriterInfo) error {
 		return err
 	}
 	end := opened.Recovered
+
 	// With memory durability, a power failure can take committed records without leaving a gap.
 	if info.Options.Durability == btrlog.Memory || slices.ContainsFunc(info.Lost, p.hasApplied) {
 		p.begun = false
 	}
+
 	if err := p.through(ctx, end); err != nil {
 		return err
 	}
@@ -129,10 +131,12 @@ func (p *replay) run(ctx context.Context, read func(*btrlog.Reader) records) err
 			}
 			*p = replay{cfg: p.cfg, client: p.client, reader: p.reader, begun: true, next: next}
 		}
+
 		err := p.apply(read(p.reader.CrossingGaps(p.cross)))
 		if !errors.Is(err, btrlog.ErrTrimmed) && !errors.Is(err, errAhead) {
 			return err
 		}
+
 		p.begun = false
 		fruitless++
 		if p.last != 0 {
@@ -153,6 +157,7 @@ func (p *replay) apply(all records) error {
 			p.begun = false // the record may be applied in part
 			return fmt.Errorf("LSN %d of log %s: %w", record.LSN, p.cfg.Log, err)
 		}
+
 		if p.first == 0 {
 			p.first = record.LSN
 		}
@@ -168,10 +173,14 @@ func (p *replay) cross(lost btrlog.LostRange) error {
 	}
 	p.cfg.Logger.Warn("crossing records that an operator has given up", "log", p.cfg.Log,
 		"from", uint64(lost.From), "to", uint64(lost.To), "skipped", lost.Skipped)
+
 	if err := p.cfg.State.Gap(lost); err != nil {
 		p.begun = false
 		return err
 	}
+
+	// A gap lies between records that were applied, so without this note hasApplied would later
+	// take it for a new loss.
 	p.crossed = append(p.crossed, lost.From)
 	p.next = lost.To + 1
 	return nil

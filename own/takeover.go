@@ -25,11 +25,13 @@ func newCandidate(ctx context.Context, client *btrlog.Client, cfg *Config) (*can
 	if err := client.CheckRights(ctx, cfg.Log, btrlog.RightAppend); errors.Is(err, btrlog.ErrDenied) {
 		return nil, err
 	}
+
 	if c.reader == nil {
 		if err := c.openReader(ctx); err != nil {
 			return nil, err
 		}
 	}
+
 	if cfg.State != nil {
 		c.replay = &replay{cfg: cfg, client: c.client, reader: c.reader}
 	}
@@ -44,6 +46,8 @@ func (c *candidate) openReader(ctx context.Context) error {
 	if err := c.check(info); err != nil {
 		return err
 	}
+
+	// The reader is opened by name, so it may have found a newer log than the one just checked.
 	c.reader, err = c.client.OpenReader(ctx, c.cfg.Log)
 	if err != nil {
 		return err
@@ -112,6 +116,7 @@ func (c *candidate) standBy(ctx context.Context) (*Log, error) {
 	if err := c.rehearse(ctx); err != nil {
 		return nil, err
 	}
+
 	var log *Log
 	err := c.cfg.persist(ctx, func() error {
 		need, err := c.followUntilSilent(ctx)
@@ -130,16 +135,22 @@ func (c *candidate) followUntilSilent(parent context.Context) (need time.Duratio
 	errSilent := errors.New("the writer is silent")
 	ctx, stop := context.WithCancelCause(parent)
 	defer stop(nil)
+
 	var follower sync.WaitGroup
 	if c.replay != nil {
 		follower.Go(func() { stop(c.replay.Follow(ctx)) })
 	}
+
 	need, err = c.awaitSilence(ctx, nil)
 	if err == nil {
 		err = errSilent
 	}
+
+	// The follower may be inside the State, which takes one call at a time. So it must have
+	// returned before the takeover replays the rest.
 	stop(err) // the first cause stays
 	follower.Wait()
+
 	if cause := context.Cause(ctx); !errors.Is(cause, errSilent) {
 		return 0, cause
 	}
@@ -152,11 +163,14 @@ func (c *candidate) takeOver(ctx context.Context, silentFor time.Duration) (*Log
 	options := c.cfg.Writer
 	options.IfSilentFor = silentFor
 	options.Log = c.reader.ID() // a new log of the same name has a writer of its own
+
 	if c.cfg.Permit != nil {
 		if err := c.cfg.Permit(); err != nil {
 			return nil, err
 		}
 	}
+
+	// The open checks the silence again, because the writer may have come back since the wait.
 	w, err := c.client.OpenWriter(ctx, c.cfg.Log, options)
 	if errors.Is(err, btrlog.ErrReplaced) {
 		return nil, c.replaced()
@@ -164,12 +178,15 @@ func (c *candidate) takeOver(ctx context.Context, silentFor time.Duration) (*Log
 	if err != nil {
 		return nil, err
 	}
+
 	// The heartbeats begin at once. Otherwise a long replay would look like a failure.
 	log := newLog(c.client, w, c.cfg)
 	if err := c.catchUp(ctx, w.Info()); err != nil {
 		log.release(ctx)
 		return nil, err
 	}
+
+	// Healthy is asked only from now on, because the program has had no complete state to judge.
 	log.serving.Store(true)
 	return log, nil
 }

@@ -32,6 +32,7 @@ func (t *Transcript) Append(ctx context.Context, r btrlog.Record) error {
 	if r.LSN != t.next {
 		return fmt.Errorf("%w: another program has appended to log %s", btrlog.ErrFenced, t.Log.Name)
 	}
+
 	t.next++
 	t.position = r.Position
 	if r.More {
@@ -100,6 +101,8 @@ func (t *Transcript) Sync(ctx context.Context) error {
 
 // Skip records a range of LSNs as lost; see [btrlog.Client.Discard].
 func (t *Transcript) Skip(ctx context.Context, lost btrlog.LostRange) error {
+	// The discard ends the log's writer, and refuses a log that stops short of the gap. So the
+	// records before it are committed first.
 	if err := t.Sync(ctx); err != nil {
 		return err
 	}
