@@ -64,9 +64,11 @@ func (p *publication) bind() error {
 	if err != nil || b == boundToOwn {
 		return err
 	}
+
 	if err := detach(p.Target); err != nil {
 		return err
 	}
+
 	flags := uintptr(unix.MS_NOSUID | unix.MS_NODEV | unix.MS_NOATIME)
 	if p.ReadOnly {
 		flags |= unix.MS_RDONLY

@@ -79,8 +79,10 @@ func (c *controller) with(
 		return err
 	}
 	defer release()
+
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), workTimeout)
 	defer cancel()
+
 	dir, err := os.MkdirTemp(c.SecretDir, c.secretPrefix)
 	if err != nil {
 		return err
@@ -89,6 +91,8 @@ func (c *controller) with(
 	if err := s.store(dir); err != nil {
 		return err
 	}
+
+	// The client reads its credentials from the directory, so it is closed before that goes.
 	session := &session{controller: c, secret: s, dir: dir}
 	if session.client, err = session.connect(ctx, false); err != nil {
 		return err
@@ -239,6 +243,7 @@ func (c *controller) ControllerExpandVolume(
 	if err != nil {
 		return nil, err
 	}
+
 	reply := &spec.ControllerExpandVolumeResponse{NodeExpansionRequired: true}
 	return reply, c.with(ctx, r.GetVolumeId(), r.GetSecrets(), func(ctx context.Context, s *session) error {
 		v, err := s.find(ctx, r.GetVolumeId(), volumeKind)
@@ -252,6 +257,7 @@ func (c *controller) ControllerExpandVolume(
 		if err := v.log.CheckWritable(); err != nil { // the mirror would undo the change
 			return err
 		}
+
 		d, err := updateDescriptor(ctx, s.client, v.log.ID, func(d *descriptor) bool {
 			grows := d.Version != 0 && d.Capacity < size
 			d.Capacity = max(d.Capacity, size)

@@ -37,6 +37,9 @@ func (s *session) create(ctx context.Context, o order) (v volume, err error) {
 	if v.Version != 0 {
 		return v, o.matches(&v)
 	}
+
+	// The source is looked up only now, so that the repeat of a finished call succeeds even if the
+	// source has been deleted since.
 	var source volume
 	if o.source != "" {
 		if source, err = s.find(ctx, o.source, o.sourceKind); err != nil {
@@ -47,9 +50,13 @@ func (s *session) create(ctx context.Context, o order) (v volume, err error) {
 	if err != nil {
 		return v, err
 	}
+
 	if v.log, err = s.makeLog(ctx, o.name, v.log, &source, wanted); err != nil {
 		return v, err
 	}
+
+	// The descriptor declares the log complete. If it came earlier, the call after a crash would
+	// hand out an unfinished fork. One that another controller has written meanwhile stays.
 	v.descriptor, err = updateDescriptor(ctx, s.client, v.log.ID, func(d *descriptor) bool {
 		isNew := d.Version == 0
 		if isNew {
@@ -60,6 +67,7 @@ func (s *session) create(ctx context.Context, o order) (v volume, err error) {
 	if err != nil {
 		return v, err
 	}
+
 	s.Logger.Info("created", "id", v.handle().String(), "bytes", v.Capacity, "source", o.source)
 	return v, o.matches(&v)
 }
@@ -106,12 +114,15 @@ func (s *session) makeLog(
 	if kind := left.Mark.Kind; kind != "" && kind != mount.Kind {
 		return left, status.Errorf(codes.AlreadyExists, "log %s belongs to a program of kind %s", name, kind)
 	}
+
 	client, err := s.connect(ctx, d.Class.Encrypted)
 	if err != nil {
 		return left, err
 	}
 	defer func() { _ = client.Close() }() // a fork has closed its writer
 	client = client.As(btrlog.Mark{Kind: mount.Kind})
+
+	// An interrupted fork is not continued. It has the name, so it must go before the next begins.
 	if left.ID != 0 && source.log.ID != 0 {
 		if left, err = s.keepIfUsable(ctx, left); err != nil {
 			return left, err
@@ -122,6 +133,7 @@ func (s *session) makeLog(
 			return left, err
 		}
 	}
+
 	// A fork begins with the profile of its source.
 	if want := d.Class.Survive; want != "" && want != left.Options.Survive && left.Resizing == nil {
 		return client.UpdateLog(ctx, name, btrlog.LogUpdate{Log: left.ID, Resize: &btrlog.Resize{Survive: want}})
@@ -142,6 +154,7 @@ func (s *session) startLog(
 	if end == 0 { // there is no source, or it was never mounted
 		return client.Create(ctx, name, btrlog.LogOptions{Survive: d.Class.Survive})
 	}
+
 	cfg := mount.Config{
 		Log:      source.log.Name,
 		CacheDir: cmp.Or(s.CacheDir, os.TempDir()),

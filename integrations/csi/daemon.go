@@ -48,6 +48,7 @@ func RunDaemon(dir string, logger *slog.Logger) error {
 	signal.Ignore(syscall.SIGTERM, syscall.SIGINT)
 	// To kill the daemon would free little memory, and end a database as well.
 	_ = os.WriteFile("/proc/self/oom_score_adj", []byte(lastVictim), 0) // it needs a capability
+
 	p, err := readPublication(dir)
 	if err != nil {
 		return err
@@ -55,15 +56,20 @@ func RunDaemon(dir string, logger *slog.Logger) error {
 	if p.Volume == "" {
 		return fmt.Errorf("%s describes no volume; only the plugin starts this command", dir)
 	}
+
+	// The lock comes before the look at the stop file, and the plugin writes that file before it
+	// looks at the lock. So either this daemon gives up, or the plugin waits for it.
 	lock, err := p.lock()
 	if err != nil {
 		return err
 	}
 	defer func() { _ = lock.Close() }() // nothing was written
+
 	// A second daemon would not heal the files that the pod has open.
 	if p.has(stopFile) || p.has(reportFile) || !p.has(orderFile) {
 		return errors.New("this publication has ended")
 	}
+
 	d := &daemon{publication: p}
 	d.report = report{Process: os.Getpid(), Message: "connecting to the nodes", Unfinished: true}
 	if p.Pod.Name != "" {
@@ -71,10 +77,14 @@ func RunDaemon(dir string, logger *slog.Logger) error {
 		p.Cluster.opener = opener[:min(len(opener), maxOpenerBytes)]
 	}
 	d.logger = slog.New(progress{Handler: logger.Handler(), daemon: d})
+
+	// The first and the last report are both written under the lock. The plugin takes a report
+	// beside a free lock for the daemon's last word.
 	if err := p.write(reportFile, d.report); err != nil {
 		return err
 	}
 	defer d.tell(func(r *report) { r.Unfinished = false })
+
 	err = d.run()
 	if err != nil {
 		d.tell(func(r *report) {
@@ -104,12 +114,17 @@ func (d *daemon) tell(change func(*report)) {
 func (d *daemon) run() error {
 	ctx, stop := context.WithCancelCause(context.Background())
 	defer stop(nil)
+
+	// This begins before the wait for the volume, so that the plugin can stop a daemon that still
+	// waits.
 	resizes := make(chan int64)
 	go d.obey(ctx, stop, resizes)
+
 	v, err := d.awaitVolume(ctx)
 	if err != nil {
 		return err
 	}
+
 	cfg := mount.Config{
 		Log: v.log.Name,
 		Dir: d.path(mountDir),
@@ -134,6 +149,7 @@ func (d *daemon) run() error {
 		cfg.SyncWrites = &v.Class.SyncWrites
 	}
 	d.tell(func(r *report) { r.Capacity = v.Capacity })
+
 	err = mount.Run(ctx, cfg)
 	if cause := context.Cause(ctx); cause != nil && !errors.Is(cause, context.Canceled) {
 		return cause
@@ -168,6 +184,7 @@ func (d *daemon) awaitVolume(ctx context.Context) (v volume, err error) {
 		return v, err
 	}
 	defer func() { _ = client.Close() }() // it has no writer
+
 	if v, err = findVolume(ctx, client, d.Volume); err != nil {
 		return v, err
 	}
@@ -177,6 +194,7 @@ func (d *daemon) awaitVolume(ctx context.Context) (v volume, err error) {
 	if err := v.log.CheckWritable(); err != nil {
 		return v, err
 	}
+
 	reader, err := client.OpenReader(ctx, v.log.Name)
 	if err != nil {
 		return v, err
@@ -191,6 +209,7 @@ func (d *daemon) awaitVolume(ctx context.Context) (v volume, err error) {
 	if err != nil {
 		return v, err
 	}
+
 	return findVolume(ctx, client, d.Volume) // it may have grown or gone meanwhile
 }
 
@@ -202,6 +221,9 @@ func (d *daemon) finishStart(stop context.CancelCauseFunc) {
 			return
 		}
 	}
+
+	// The plugin binds the mount as soon as it sees this, and giveToGroup is safe only while no pod
+	// has the files.
 	d.tell(func(r *report) { r.Ready = true })
 }
 

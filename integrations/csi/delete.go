@@ -130,6 +130,7 @@ func (s *session) removeIfHidden(ctx context.Context, h handle) error {
 	if err != nil {
 		return err
 	}
+
 	log, err := s.client.Info(ctx, h.name)
 	switch {
 	case d.Version == 0:
@@ -145,6 +146,7 @@ func (s *session) removeIfHidden(ctx context.Context, h handle) error {
 	case err == nil:
 		err = s.deleteLog(ctx, log)
 	}
+
 	if errors.Is(err, mount.ErrHasForks) {
 		s.Logger.Info("hidden until its snapshots and clones are deleted", "id", h.String())
 		return s.shed(ctx, log)
@@ -152,12 +154,15 @@ func (s *session) removeIfHidden(ctx context.Context, h handle) error {
 	if err != nil {
 		return err
 	}
+
+	// The nearest comes first, because it may itself be the last fork of the next.
 	for _, text := range d.Ancestors {
 		ancestor, _ := parseHandle(text) // the driver has written it
 		if err := s.removeIfHidden(ctx, ancestor); err != nil {
 			return err
 		}
 	}
+
 	s.Logger.Info("deleted", "id", h.String())
 	return objectsOf(s.client, h.id).Remove(ctx, descriptorName)
 }

@@ -109,13 +109,18 @@ func (n *node) NodePublishVolume(
 		return nil, err
 	}
 	defer release()
+
 	p, err := n.admit(ctx, wanted)
 	if err != nil {
 		return nil, err
 	}
+
+	// The Secret is stored before both of the next steps: a new daemon connects with it, and a
+	// running one gets renewed credentials in no other way.
 	if err := secret(r.GetSecrets()).store(p.path(secretDir)); err != nil {
 		return nil, err
 	}
+
 	if done, err := p.isPublished(); err != nil || done {
 		return &spec.NodePublishVolumeResponse{}, err
 	}
@@ -214,6 +219,8 @@ func (n *node) admit(ctx context.Context, wanted *publication) (*publication, er
 // publish waits for the daemon, and binds its mount. If the call ends first, the daemon goes on
 // with its replay, and the next call finds it.
 func (n *node) publish(ctx context.Context, p *publication) error {
+	// This tells the watcher that somebody still waits, or it would end a daemon with a long
+	// replay.
 	if err := p.write(askedFile, nil); err != nil {
 		return err
 	}
@@ -222,6 +229,10 @@ func (n *node) publish(ctx context.Context, p *publication) error {
 			return fmt.Errorf("starting the volume's daemon: %w", err)
 		}
 	}
+
+	// The publication counts as in use only after the bind, because the watcher deletes the pod of
+	// such a one if its daemon ends. After a crash in between, the next call finds the bind in
+	// place.
 	err := n.awaitDaemon(ctx, p)
 	if err == nil {
 		err = p.bind()
@@ -230,9 +241,11 @@ func (n *node) publish(ctx context.Context, p *publication) error {
 		n.Logger.Info("published", "volume", p.Volume, "pod", p.Pod.Name)
 		return p.write(publishedFile, nil)
 	}
+
 	if status.Code(err) == codes.DeadlineExceeded {
 		return err
 	}
+
 	// After most errors the kubelet does not unpublish, so nothing may be left.
 	if failed := n.remove(ctx, p); failed != nil {
 		return fmt.Errorf("%s; then: %w", status.Convert(err).Message(), failed)
@@ -288,6 +301,7 @@ func (n *node) NodeUnpublishVolume(
 		return nil, err
 	}
 	defer release()
+
 	target := filepath.Clean(r.GetTargetPath())
 	found, err := publications(n.Dir, dirPrefix(r.GetVolumeId()))
 	if err != nil {
@@ -301,6 +315,7 @@ func (n *node) NodeUnpublishVolume(
 			n.Logger.Info("unpublished", "volume", r.GetVolumeId(), "pod", p.Pod.Name)
 		}
 	}
+
 	// The machine's restart leaves the target, and no publication.
 	return &spec.NodeUnpublishVolumeResponse{}, detach(target)
 }
@@ -330,6 +345,7 @@ func (n *node) NodeExpandVolume(
 		return nil, err
 	}
 	defer release()
+
 	p, err := n.published(r.GetVolumeId(), r.GetVolumePath())
 	if err != nil {
 		return nil, err
@@ -338,9 +354,13 @@ func (n *node) NodeExpandVolume(
 	if _, err := capacityFor(r.GetCapacityRange(), 0); err != nil {
 		return nil, err
 	}
+
+	// The request is a file, so the daemon takes it even if this call ends first. A late repeat of
+	// an earlier call must not lower it.
 	if err := p.write(capacityFile, max(size, p.capacity())); err != nil {
 		return nil, err
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	for {

@@ -85,6 +85,8 @@ func (d *pods) start(ctx context.Context, p *publication) error {
 // squeezeIn replaces a pod that the kubelet has refused for lack of room with one that asks for
 // none. The scheduler has placed the database without knowing of its daemon, and would not move it.
 func (d *pods) squeezeIn(ctx context.Context, p *publication) error {
+	// Both pods have one name, and create takes a conflict for success. So the refused one goes
+	// first.
 	if err := d.removePod(ctx, p.id()); err != nil {
 		return err
 	}
@@ -93,6 +95,7 @@ func (d *pods) squeezeIn(ctx context.Context, p *publication) error {
 		reason:  "VolumeUnreserved",
 		message: "the machine has no room for its daemon's requests, so the daemon runs without them",
 	})
+
 	return d.create(ctx, p, func(spec object) {
 		containers, _ := spec["containers"].([]any)
 		for _, c := range containers {

@@ -100,6 +100,8 @@ func (p *publication) create(root string) error {
 	if err := os.Chmod(p.path(mountDir), 0o755); err != nil {
 		return err
 	}
+
+	// The order comes last. A directory that a crash leaves without one is known to be garbage.
 	return p.write(orderFile, p)
 }
 
@@ -217,6 +219,9 @@ func (p *publication) daemon() (daemonState, report, error) {
 	if !p.has(reportFile) {
 		return notStarted, r, nil
 	}
+
+	// The report is read after the look at the lock. One from before it could lack the error with
+	// which the daemon has ended.
 	lives, err := p.isLocked()
 	if err != nil {
 		return notStarted, r, err

@@ -27,6 +27,9 @@ const (
 func (n *node) remove(ctx context.Context, p *publication) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 2*stopPatience)
 	defer cancel()
+
+	// The stop file comes first. With it, the watcher finishes a removal that a crash has cut
+	// short, and does not take the daemon's end for a failure that needs a new pod.
 	if err := p.write(stopFile, nil); err != nil {
 		return err
 	}
@@ -36,6 +39,7 @@ func (n *node) remove(ctx context.Context, p *publication) error {
 		}
 	}
 
+	// Removing the daemon kills it, so it first gets the time to commit its last changes.
 	if err := n.awaitStop(ctx, p); err != nil {
 		return err
 	}
@@ -46,9 +50,12 @@ func (n *node) remove(ctx context.Context, p *publication) error {
 		return errors.New("the volume's daemon has not ended yet")
 	}
 
+	// No daemon can mount any more. The mount must be gone before RemoveAll, which would descend
+	// into it.
 	if err := detach(p.path(mountDir)); err != nil {
 		return err
 	}
+
 	// Without its order, whatever remains is known to be garbage, and no late daemon starts.
 	if err := os.Remove(p.path(orderFile)); err != nil && !errors.Is(err, os.ErrNotExist) {
 		return err
@@ -80,6 +87,7 @@ func (n *node) awaitStop(ctx context.Context, p *publication) error {
 			return status.Error(codes.Unavailable, flushingMessage)
 		}
 	}
+
 	n.warn(ctx, p, lostChangesReason,
 		"its daemon does not stop and is killed, so changes after the last fsync may be lost")
 	p.abortRequests()

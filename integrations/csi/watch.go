@@ -130,6 +130,7 @@ func (p *publication) isForgotten() bool {
 
 // end leaves the publication to a call that is under way, or that has just changed it.
 func (k *keeper) end(ctx context.Context, why string) {
+	// The reason was found without the claim, so the publication is looked at again under it.
 	wasInUse := k.p.isInUse()
 	release, err := k.node.busy.claim(dirPrefix(k.p.Volume))
 	if err != nil {
@@ -139,6 +140,7 @@ func (k *keeper) end(ctx context.Context, why string) {
 	if !k.p.has(orderFile) || k.p.isInUse() && !wasInUse {
 		return
 	}
+
 	k.node.Logger.Info("ending a publication", "volume", k.p.Volume, "why", why)
 	if err := k.node.remove(ctx, k.p); err != nil {
 		k.node.Logger.Warn("cannot end a publication; trying again", "volume", k.p.Volume, "error", err)
@@ -149,11 +151,15 @@ func (k *keeper) end(ctx context.Context, why string) {
 // the pod replaced: a new mount could not heal the files that the database has open.
 func (k *keeper) tend(ctx context.Context) {
 	n, p := k.node, k.p
+
 	began := time.Now()
 	now := n.examine(ctx, p)
+
+	// This is asked after the examination, because a removal may have begun during it.
 	if !p.isInUse() { // the daemon has ended because it was asked to
 		return
 	}
+
 	if now.reason != k.known.reason {
 		n.announce(ctx, p, now)
 		k.hangsSince = began
