@@ -50,6 +50,7 @@ func (c *call) begin() error {
 	if err != nil {
 		return err
 	}
+
 	key := kmsg.Key(c.request.body.Key())
 	handler := apis[key]
 	if !handler.beforeLogin {
@@ -57,6 +58,7 @@ func (c *call) begin() error {
 			return err
 		}
 	}
+
 	c.user = c.conn.login
 	c.gateway.counters.requests[key].Add(1)
 	c.finish = handler.begin(c)

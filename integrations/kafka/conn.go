@@ -79,6 +79,7 @@ func (g *gateway) serve(socket net.Conn) {
 		in:      bufio.NewReader(socket),
 		loginBy: time.Now().Add(patience),
 	}
+
 	go func() {
 		defer close(c.begun)
 		defer hangUp()

@@ -35,15 +35,18 @@ func (c *call) fetch(req *kmsg.FetchRequest) *kmsg.FetchResponse {
 		r.ErrorCode = kerr.FetchSessionIDNotFound.Code
 		return r
 	}
+
 	f := &fetching{call: c, limit: min(max(int64(req.MaxBytes), 0), maxFetchBytes, c.user.ReadBytes())}
 	f.isIsolated = req.IsolationLevel == readCommitted
 	for _, topic := range req.Topics {
 		r.Topics = append(r.Topics, f.addTopic(topic, req.Version))
 	}
+
 	c.cleanUp() // the request's bytes are not needed during the wait
 	f.gather(int64(req.MinBytes), min(time.Duration(req.MaxWaitMillis)*time.Millisecond, patience))
 	c.user.Charge(auth.Rates{ReadBytes: f.bytes})
 	c.gateway.counters.bytesOut.Add(f.bytes)
+
 	f.finish()
 	return r
 }
@@ -116,9 +119,11 @@ func (f *fetching) gather(enough int64, wait time.Duration) {
 			defer p.partition.Watch(news, false)
 		}
 	}
+
 	if c.awaitQuota(c.limited(ctx, max(wait, 5*time.Second)), auth.Rates{ReadBytes: 1}) != nil {
 		return // the reply has no batches, and no error
 	}
+
 	outdated := c.gateway.catalog.View().Outdated
 	for {
 		f.readAll(ctx)

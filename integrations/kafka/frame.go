@@ -48,6 +48,8 @@ func (c *conn) readFrame(owner *call) ([]byte, error) {
 	if err := checkSize(size, key, c.anonymous()); err != nil {
 		return nil, err
 	}
+
+	// Memory is taken only after the check, because the size is whatever the client has sent.
 	buffer := new([]byte)
 	if size > smallRequest {
 		if buffer, err = owner.borrowBuffer(c.login, size); err != nil {
@@ -56,6 +58,7 @@ func (c *conn) readFrame(owner *call) ([]byte, error) {
 		// A slow sender must not keep shared memory for as long as an idle one may stay.
 		_ = c.socket.SetReadDeadline(time.Now().Add(patience))
 	}
+
 	whole := int(sizeBytes + size)
 	*buffer = slices.Grow((*buffer)[:0], whole)[:whole]
 	_, err = io.ReadFull(c.in, *buffer)

@@ -194,6 +194,9 @@ func (g *gateway) run(ctx context.Context, stop context.CancelCauseFunc) (err er
 		g.peers.TLS = g.guard.PeerTLS(g.catalog.Log())
 	}
 	defer g.peers.CloseIdle(0)
+
+	// The addresses come first, so that a wrong one fails before the catalog is founded or its
+	// writer is fenced.
 	listener, err := g.listen(cfg.Listen)
 	if err != nil {
 		return err
@@ -205,6 +208,7 @@ func (g *gateway) run(ctx context.Context, stop context.CancelCauseFunc) (err er
 	if err := g.serveMetrics(); err != nil {
 		return err
 	}
+
 	if err := g.catalog.Open(ctx); err != nil {
 		return err
 	}
@@ -226,6 +230,8 @@ func (g *gateway) run(ctx context.Context, stop context.CancelCauseFunc) (err er
 		}
 		err = g.stayMember(self)
 	}
+
+	// The deferred wait ends only when the chores and the connections have been stopped.
 	stop(err)
 	if ctx.Err() != nil {
 		return nil
@@ -328,6 +334,7 @@ func (g *gateway) stayMember(self catalog.Gateway) error {
 			return err
 		}
 	}
+
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(g.ctx), g.leavePatience())
 	defer cancel()
 	if err := g.session.Load().Leave(ctx); err != nil {

@@ -83,10 +83,12 @@ func (c *call) onShard(l *shardLeader, use func(*group.Shard) (settled bool, _ *
 	if err != nil {
 		return kerr.CoordinatorNotAvailable
 	}
+
 	settled, refusal := use(shard)
 	if refusal != nil {
 		return refusal
 	}
+
 	// Even a request that only reads must settle. It may have seen another's change in flight.
 	if !settled {
 		if err := shard.Settle(c.limited(c.ctx, commitPatience)); err != nil {
@@ -94,6 +96,8 @@ func (c *call) onShard(l *shardLeader, use func(*group.Shard) (settled bool, _ *
 			return kerr.CoordinatorNotAvailable
 		}
 	}
+
+	// The term is checked after the proof. A session that lives may have given the slot away.
 	if !c.confirm(l.session) || l.ended() {
 		return kerr.NotCoordinator
 	}

@@ -59,6 +59,8 @@ func (g *gateway) leavePatience() time.Duration {
 func (g *gateway) closeLogs() {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(g.ctx), movedPatience)
 	defer cancel()
+
+	// The session ends first, because release closes only the logs whose term has ended.
 	session := g.session.Load()
 	if session != nil {
 		session.Close(ctx)

@@ -205,11 +205,13 @@ func (ls *leaders[T]) get(g *gateway, key group.Partition, o opener[T]) *leader[
 	if old != nil && !old.ended() {
 		return old
 	}
+
 	session := g.session.Load()
 	term := session.Term(o.slot)
 	if term < 0 {
 		return nil
 	}
+
 	wait := patience / 3
 	failing := old != nil && old.isOpened() && old.openErr != nil
 	if failing {
@@ -227,7 +229,10 @@ func (ls *leaders[T]) get(g *gateway, key group.Partition, o opener[T]) *leader[
 		ls.all = map[group.Partition]*leader[T]{}
 	}
 	ls.all[key] = l
+
 	go func() {
+		// This runs after opened is closed. Otherwise tendTransactions could clear the flag while
+		// the log does not serve yet, and overlook its gap.
 		defer g.hasNewLogs.Store(true)
 		defer close(l.opened)
 		if old != nil {
@@ -250,9 +255,11 @@ func (ls *leaders[T]) get(g *gateway, key group.Partition, o opener[T]) *leader[
 func (l *leader[T]) open(g *gateway, log string, o opener[T]) (err error) {
 	g.opening <- struct{}{}
 	defer func() { <-g.opening }()
+
 	if l.session.Renew(g.ctx) != nil || !l.current() {
 		return kerr.NotLeaderForPartition
 	}
+
 	if l.writer, err = g.client.OpenWriter(g.ctx, log, btrlog.WriterOptions{}); err != nil {
 		return err
 	}
@@ -261,6 +268,7 @@ func (l *leader[T]) open(g *gateway, log string, o opener[T]) (err error) {
 	if err == nil && (l.session.Confirm(g.ctx) != nil || !l.current()) {
 		err = kerr.NotLeaderForPartition
 	}
+
 	if err == nil {
 		l.value, err = o.load(l.writer, r, l.term)
 	}
@@ -282,6 +290,8 @@ func (ls *leaders[T]) release(ctx context.Context, c *catalog.Catalog) {
 		}
 	}
 	ls.mu.Unlock()
+
+	// A close waits for its open and for the nodes, and every request needs the lock.
 	inParallel(len(gone), func(i int) { gone[i].close(ctx) })
 }
 

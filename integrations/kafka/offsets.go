@@ -38,10 +38,12 @@ func (c *call) runQueries(all []query) {
 		q.leader = leader
 		led = append(led, q)
 	}
+
 	ctx := c.limited(c.ctx, patience)
 	found := make([]partition.Found, len(led))
 	errs := make([]error, len(led))
 	inParallel(len(led), func(i int) { found[i], errs[i] = led[i].run(ctx) })
+
 	for i, q := range led {
 		// The proof comes after the reading, and overrules any error of it.
 		if err := cmp.Or(c.vouch(q.leader), errs[i]); err != nil {

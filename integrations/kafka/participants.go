@@ -193,6 +193,8 @@ func (g *gateway) tendTransactions() func(context.Context) error {
 	return func(ctx context.Context) error {
 		g.leadCoordinator()
 		g.peers.CloseIdle(time.Minute)
+
+		// The flag is cleared before the look, so that a log which opens meanwhile gets another.
 		if !g.hasNewLogs.Swap(false) && time.Since(looked) < strayAfter {
 			return nil
 		}
@@ -217,10 +219,14 @@ func (g *gateway) isRecoveryDue(ctx context.Context) (bool, error) {
 	if len(serials) == 0 && !hasGap {
 		return false, nil
 	}
+
 	// A second region may have got the records of the very first transactions, and nothing else.
 	if err := g.catalog.AllowTransactions(ctx); err != nil || hasGap {
 		return err == nil, err
 	}
+
+	// A transaction that ends during the question is unknown to the coordinator too. So only one
+	// that is open both before and after it is a stray.
 	a, err := g.tellCoordinator(ctx, message{Strays: serials})
 	if err != nil {
 		return false, err

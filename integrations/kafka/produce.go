@@ -85,6 +85,7 @@ func (p *production) checkAll(ctx context.Context) (checked []producePart) {
 	// Checks decompress, so a tenant may run only a few at once.
 	admitted := c.awaitQuota(ctx, auth.Rates{Appends: 1, Bytes: 1}) == nil && c.gateway.checks.Take(ctx, c.user, 1)
 	deadline := time.Now().Add(checkFor)
+
 	for _, in := range p.req.Topics {
 		outs := p.addTopic(in)
 		topic, err := p.findTopic(in.Topic)
@@ -114,6 +115,7 @@ func (p *production) checkAll(ctx context.Context) (checked []producePart) {
 			cost.Appends += part.batch.Offsets()
 		}
 	}
+
 	if admitted {
 		c.gateway.checks.Return(c.user, 1)
 		c.user.Charge(cost)
@@ -214,6 +216,7 @@ func (p *production) finish(ctx context.Context) {
 		}
 		p.call.gateway.counters.bytesIn.Add(int64(len(part.batch)))
 	}
+
 	// A gateway that was replaced does not know the producer's latest batches. Its refusal may be
 	// wrong, so it sends the producer to the new leader instead.
 	for _, part := range p.doubted {

@@ -144,6 +144,7 @@ func (c *call) grow(in kmsg.CreatePartitionsRequestTopic, dryRun bool) error {
 	case len(in.Assignment) > 0:
 		return errAssignment
 	}
+
 	if err := c.pay(auth.Rates{Opens: int64(in.Count - t.Partitions)}); err != nil {
 		return err
 	}
@@ -151,6 +152,7 @@ func (c *call) grow(in kmsg.CreatePartitionsRequestTopic, dryRun bool) error {
 	if err != nil || dryRun {
 		return err
 	}
+
 	end := c.announceTopic(actionChangeTopic, t, fmt.Sprint(in.Count, " partitions"))
 	return end(c.gateway.catalog.Grow(c.ctx, t, in.Count, admit))
 }

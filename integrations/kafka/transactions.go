@@ -70,9 +70,11 @@ func (c *call) onCoordinator(id string, use coordinated) int16 {
 	if err == nil && c.pay(auth.Rates{Appends: 1, Bytes: c.size}) != nil {
 		err = kerr.CoordinatorLoadInProgress
 	}
+
 	if err == nil && !c.gateway.catalog.View().HasTransactions {
 		err = c.gateway.catalog.AllowTransactions(c.limited(c.gateway.ctx, patience))
 	}
+
 	var co *coordinator.Coordinator
 	if err == nil {
 		co, err = c.gateway.awaitCoordinator(c.ctx)
@@ -258,6 +260,8 @@ func (c *call) storePending(req *kmsg.TxnOffsetCommitRequest, offsets map[group.
 		return code
 	}
 	return c.codeOf(req.Group, toRead, func(s *group.Shard) int16 {
+		// The shard is enlisted before it takes the offsets, or a crash could leave them pending
+		// with no marker to come.
 		serial, err := c.enlist(c.ctx, txn.Enlistment{
 			Name:       name,
 			Producer:   txn.Producer{ID: req.ProducerID, Epoch: req.ProducerEpoch},
@@ -267,6 +271,7 @@ func (c *call) storePending(req *kmsg.TxnOffsetCommitRequest, offsets map[group.
 		if code, _ := c.gateway.explain(err, nil); code != 0 {
 			return code
 		}
+
 		return s.CommitPending(req, serial, offsets)
 	})
 }

@@ -107,6 +107,7 @@ func (c *Catalog) Open(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
+
 	// Only a writer can always tell where the log ends.
 	c.writer, err = c.Client.OpenWriter(ctx, log, btrlog.WriterOptions{})
 	if err != nil && !errors.Is(err, btrlog.ErrFenced) {
@@ -136,12 +137,14 @@ func (c *Catalog) found(ctx context.Context, log string) (*btrlog.Reader, error)
 	if err := c.Client.CheckRights(ctx, log, btrlog.RightCreate|btrlog.RightAppend); err != nil {
 		return nil, err
 	}
+
 	err := createAll(ctx, 0, GroupShards, func(ctx context.Context, shard int) error {
 		return c.create(ctx, c.GroupLog(shard), fmt.Sprint("consumer groups, shard ", shard), c.Options)
 	})
 	if err != nil {
 		return nil, err
 	}
+
 	if err := c.create(ctx, log, "catalog", c.Options); err != nil {
 		return nil, err
 	}
@@ -221,6 +224,7 @@ func (c *Catalog) publish(v View, changes map[string]json.RawMessage) error {
 	v.able = maps.Clone(v.able)
 	v.orphans = maps.Clone(v.orphans)
 	v.ByID = map[[16]byte]*Topic{}
+
 	for key, value := range changes {
 		if err := v.take(key, value); err != nil {
 			return fmt.Errorf("the catalog's entry %s: %w", key, err)
@@ -229,9 +233,12 @@ func (c *Catalog) publish(v View, changes map[string]json.RawMessage) error {
 	for _, t := range v.Topics {
 		v.ByID[t.ID] = t
 	}
+
 	v.lsn = c.table.LSN
 	v.lostTo = c.table.LostTo
 	v.Outdated = make(chan struct{})
+
+	// The new view is in place before the signal, so that whoever wakes finds it.
 	if old := c.view.Swap(&v); old != nil {
 		close(old.Outdated)
 	}
@@ -314,6 +321,7 @@ func (c *Catalog) change(ctx context.Context, decide func(*View) (table.Changes,
 	case <-ctx.Done():
 		return ctx.Err()
 	}
+
 	pauses := retry.Backoff{Longest: 8 * time.Second}
 	for {
 		var refusal error
@@ -331,6 +339,7 @@ func (c *Catalog) change(ctx context.Context, decide func(*View) (table.Changes,
 		if !errors.Is(err, btrlog.ErrFenced) {
 			return err
 		}
+
 		// A rival needs about as long as this attempt took, which is seconds on some stores.
 		pauses.First = 3 * time.Since(began)
 		if retry.Sleep(ctx, rand.N(1+pauses.Next())) != nil {
@@ -355,6 +364,7 @@ func (c *Catalog) attempt(ctx context.Context, decide func(*View) table.Changes)
 			return err
 		}
 	}
+
 	// The decision must see all that the log has, so the view first catches up with the writer.
 	before := c.writer.Info().Next - 1
 	v, err := c.commit(ctx, before, nil)
@@ -365,6 +375,8 @@ func (c *Catalog) attempt(ctx context.Context, decide func(*View) table.Changes)
 	if err != nil {
 		return err
 	}
+
+	// The snapshot has the values from before the change, so it must precede the change in the log.
 	c.mu.Lock()
 	snapshot := c.table.Snapshot()
 	c.mu.Unlock()
@@ -372,6 +384,7 @@ func (c *Catalog) attempt(ctx context.Context, decide func(*View) table.Changes)
 	if _, err := c.commit(ctx, before, records); err != nil {
 		return err
 	}
+
 	if snapshot != nil {
 		last := before + btrlog.LSN(len(snapshot))
 		c.trimmer.Schedule(c.Client, table.Written{First: before + 1, Last: last, Writer: c.writer})

@@ -72,6 +72,8 @@ func (c *Catalog) Extend(ctx context.Context) error {
 	if err := c.CheckExtensible(ctx); err != nil || c.View().Extended {
 		return err
 	}
+
+	// The members are checked again in the change, because an older gateway may have joined since.
 	err := c.change(ctx, func(v *View) (table.Changes, error) {
 		return table.Changes{extendedKey: true}, v.checkMembers()
 	})
@@ -87,9 +89,12 @@ func (c *Catalog) AllowTransactions(ctx context.Context) error {
 	if err := c.Extend(ctx); err != nil || c.View().HasTransactions {
 		return err
 	}
+
+	// The log exists before the catalog says so, because nobody creates it afterwards.
 	if err := c.create(ctx, c.TransactionLog(), "transactions", c.Options); err != nil {
 		return err
 	}
+
 	return c.change(ctx, func(*View) (table.Changes, error) { return table.Changes{transactionsKey: true}, nil })
 }
 

@@ -57,10 +57,12 @@ func (c *Catalog) recoverLoss(ctx context.Context, v *View) (*View, error) {
 			return v.ByID[t.ID] == nil && v.orphans[logs] == nil
 		})
 	}
+
 	extension, err := c.findTransactions(ctx)
 	if err != nil {
 		return nil, err
 	}
+
 	// The roster goes last, because it says that the recovery is complete.
 	roster := table.Changes{rosterKey: v.jumped(v.lostTo, time.Now())}
 	records := slices.Concat(table.Encode(c.readopt(v, found)), table.Encode(extension), table.Encode(roster))

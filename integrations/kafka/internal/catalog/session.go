@@ -64,14 +64,17 @@ func (c *Catalog) Join(ctx context.Context, g Gateway, silence time.Duration) (*
 	cfg := c.Membership(g.ID, silence)
 	cfg.Force = !slices.ContainsFunc(c.View().Gateways, isSelf) // its last session has ended
 	cfg.Healthy = func() bool { return ctx.Err() == nil }
+
 	// The heartbeats begin before the roster has the session, or the others would find it silent.
 	log, err := own.Acquire(ctx, c.Client, cfg)
 	if err != nil {
 		return nil, err
 	}
+
 	g.Epoch = log.Info().Epoch
 	s := &Session{Gateway: g, catalog: c, silence: silence, log: log.Writer}
 	s.confirmed.Store(new(time.Time))
+
 	if err = c.replace(ctx, g, true); err == nil {
 		for _, member := range c.View().Gateways {
 			if member.ID == g.ID && member.Epoch == g.Epoch {
@@ -81,6 +84,7 @@ func (c *Catalog) Join(ctx context.Context, g Gateway, silence time.Duration) (*
 		}
 		err = &btrlog.Error{Kind: btrlog.ErrFenced, Op: "join"}
 	}
+
 	_ = log.Close(ctx) // it has no records
 	return nil, err
 }
@@ -125,6 +129,8 @@ func (s *Session) Term(slot int) int32 {
 // Confirm proves that the session was alive after the call began. What was read before the call is
 // then not stale, if Term is still the same after it.
 func (s *Session) Confirm(ctx context.Context) error {
+	// The lease counts from before the proof. The session may be fenced while the reply is on its
+	// way.
 	began := time.Now()
 	// Full nodes commit nothing, but consumers must still get what they have.
 	if !s.commits(ctx) {
@@ -132,6 +138,7 @@ func (s *Session) Confirm(ctx context.Context) error {
 			return err
 		}
 	}
+
 	s.confirmed.Store(&began)
 	return nil
 }
@@ -187,6 +194,7 @@ func (s *Session) Run(ctx context.Context) {
 		if !s.outlastLoss(ctx) {
 			return
 		}
+
 		v := s.catalog.View()
 		var checks sync.WaitGroup
 		for _, g := range v.Gateways {
@@ -198,6 +206,7 @@ func (s *Session) Run(ctx context.Context) {
 			}
 		}
 		checks.Wait()
+
 		// A new gateway gets its share at once. One that has gone may only be restarting.
 		v = s.catalog.View()
 		if len(v.Gateways) != members {
@@ -207,6 +216,7 @@ func (s *Session) Run(ctx context.Context) {
 			}
 			members = len(v.Gateways)
 		}
+
 		if err := s.yield(ctx, v, time.Now().After(quietUntil)); err != nil && ctx.Err() == nil {
 			s.catalog.Logger.Warn("cannot hand over partitions; trying again", "error", err)
 		}
@@ -225,12 +235,14 @@ func (s *Session) replaceIfSilent(ctx context.Context, g Gateway, r *btrlog.Read
 		return
 	}
 	s.silent.Store(g.Session, true)
+
 	w, err := s.catalog.Client.OpenWriter(ctx, r.Name(), btrlog.WriterOptions{IfSilentFor: s.silence})
 	if err == nil {
 		g.Epoch = w.Info().Epoch
 		err = s.catalog.replace(ctx, g, false)
 		_ = w.Close(ctx) // the open has fenced the session
 	}
+
 	if err == nil {
 		s.silent.Delete(g.Session)
 		s.catalog.Logger.Warn("a gateway fell silent, and its partitions were dealt out", "silent", g.ID)
@@ -247,6 +259,7 @@ func (s *Session) yield(ctx context.Context, v *View, evenOut bool) error {
 		return v.Owner(slot).Session == s.Session &&
 			(evenOut && v.fair(slot) != s.Session || v.Terms[slot] < s.yielded[slot].Load())
 	}
+
 	some := false
 	for slot := range Slots {
 		some = some || due(v, slot)
@@ -254,10 +267,13 @@ func (s *Session) yield(ctx context.Context, v *View, evenOut bool) error {
 	if !some {
 		return nil
 	}
+
 	return s.catalog.change(ctx, func(v *View) (table.Changes, error) {
 		r := v.Roster
 		for slot := range Slots {
 			if due(v, slot) {
+				// The slot is out of use before the change is appended, because the next owner may
+				// see that sooner than this gateway does (rule 1).
 				s.yielded[slot].Store(r.Terms[slot] + 1)
 				r.give(slot, r.fair(slot))
 			}

@@ -86,6 +86,7 @@ func (s *Session) CreateTopic(ctx context.Context, t *Topic, admit Admit) error 
 		// With a dot, the tenant's tokens would reach these logs past the gateway's checks.
 		t.Logs = fmt.Sprintf("%s-%s-%x-", c.Name, tenant, t.ID)
 	}
+
 	// step commits changes, unless the topic can no longer be created.
 	step := func(changes table.Changes, needsOrphan bool) error {
 		return c.change(ctx, func(v *View) (table.Changes, error) {
@@ -101,14 +102,18 @@ func (s *Session) CreateTopic(ctx context.Context, t *Topic, admit Admit) error 
 			return changes, admit(v, t.Partitions)
 		})
 	}
+
 	// The logs are listed as orphans before they exist, or a crash would leave them for ever.
 	if err := step(table.Changes{orphanKey + t.Logs: orphan{Session: s.Session}}, false); err != nil {
 		return err
 	}
+
 	err := c.createPartitions(ctx, t, 0, t.Partitions)
 	if err == nil {
+		// One record ends the orphan and adds the topic, so Sweep never finds both.
 		err = step(table.Changes{orphanKey + t.Logs: nil, topicKey + t.Name: t}, true)
 	}
+
 	if err != nil {
 		// An orphan without a session is swept at once. If this fails too, the logs go when the
 		// session ends.
@@ -137,9 +142,11 @@ func (c *Catalog) Edit(ctx context.Context, id [16]byte, edit func(*View, *Topic
 
 // Grow gives a topic at least so many partitions.
 func (c *Catalog) Grow(ctx context.Context, t *Topic, partitions int32, admit Admit) error {
+	// The logs come first, because a leader opens a partition's log and never creates it.
 	if err := c.createPartitions(ctx, t, t.Partitions, partitions); err != nil {
 		return err
 	}
+
 	return c.Edit(ctx, t.ID, func(v *View, t *Topic) error {
 		more := max(0, partitions-t.Partitions)
 		t.Partitions += more
@@ -167,6 +174,7 @@ func (c *Catalog) Sweep(ctx context.Context) (errs error) {
 		if v.session(o.Session).ID >= 0 {
 			continue
 		}
+
 		var failure error
 		for log, err := range c.Client.Logs(ctx, prefix) {
 			if err == nil {
@@ -176,6 +184,8 @@ func (c *Catalog) Sweep(ctx context.Context) (errs error) {
 				failure = err
 			}
 		}
+
+		// The entry goes last, because nothing else leads a later sweep to the logs that remain.
 		if failure == nil {
 			failure = c.change(ctx, func(*View) (table.Changes, error) {
 				return table.Changes{orphanKey + prefix: nil}, nil

@@ -46,6 +46,7 @@ func (c *Catalog) EditUser(ctx context.Context, name string, edit func(*access.L
 	if err != nil {
 		return err
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, archivePatience)
 	defer cancel()
 	if err := writer.Archive(ctx, writer.Committed()); err != nil {

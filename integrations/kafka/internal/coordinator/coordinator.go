@@ -112,6 +112,9 @@ func (c *Coordinator) commit(ctx context.Context, step func() error) error {
 		}
 		return nil
 	})
+
+	// A refusal waits for the commit too, because it may rest on a change in flight. The wait is
+	// outside the turn, so that other steps go on meanwhile.
 	if err == nil {
 		err = c.journal.writer.Sync(ctx, lsn)
 	}
@@ -176,6 +179,9 @@ func (c *Coordinator) store(name string, e Entry) error {
 	if err := c.journal.put(c.ctx, map[string]*Entry{name: &e}); err != nil {
 		return err
 	}
+
+	// This follows the append, because the markers wait for the journal's last LSN, which must
+	// cover the decision.
 	if e.Phase == decided {
 		c.beginFinish(name)
 	}

@@ -112,6 +112,7 @@ func (c *Coordinator) finish(name string, e Entry, lsn btrlog.LSN) {
 			return
 		}
 	}
+
 	if e.Decision.Commits() {
 		c.host.Counters.Committed.Add(1)
 	} else {
@@ -133,9 +134,13 @@ func (c *Coordinator) finish(name string, e Entry, lsn btrlog.LSN) {
 func (c *Coordinator) mark(e Entry, lsn btrlog.LSN) error {
 	ctx, cancel := context.WithTimeout(c.ctx, markPatience)
 	defer cancel()
+
+	// The decision is committed first (rule 3). Otherwise a successor could abort a transaction
+	// that one partition already shows as committed.
 	if err := c.journal.writer.Sync(ctx, lsn); err != nil {
 		return err
 	}
+
 	_, err := c.host.Send(ctx, e.Places, txn.Order{Mark: &e.Decision})
 	return err
 }

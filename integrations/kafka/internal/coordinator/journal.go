@@ -208,6 +208,8 @@ func (j *journal) append(ctx context.Context, changes map[string]*Entry) error {
 		_ = j.writer.Close(ctx) // the next open finds out what the log has
 		return err
 	}
+
+	// Memory changes only after the append, so that a change which is too large leaves no trace.
 	j.last = lsn
 	j.header = r.header
 	for name, e := range changes {
@@ -225,17 +227,20 @@ func (j *journal) sweep(ctx context.Context) error {
 		j.sweepFrom = j.last + 1
 		j.unswept = slices.Collect(maps.Keys(j.entries))
 	}
+
 	if len(j.unswept) > 0 {
 		name := j.unswept[0]
 		j.unswept = j.unswept[1:]
 		return j.append(ctx, map[string]*Entry{name: j.entries[name]})
 	}
 
+	// The replay may begin later only now that every entry has a record from there on.
 	j.header.From = j.sweepFrom
 	j.sweepFrom = 0
 	if err := j.append(ctx, nil); err != nil {
 		return err
 	}
+
 	// A gap takes many LSNs, and must not count as history.
 	if j.header.From > j.lostTo+historyRecords {
 		kept := table.Written{First: j.header.From - historyRecords, Last: j.last, Writer: j.writer}

@@ -41,6 +41,7 @@ func (c *Coordinator) recover() error {
 	if err != nil {
 		return err
 	}
+
 	// A coordinator that was replaced would take its successor's transactions for strays.
 	if err := c.commit(c.ctx, func() error { return nil }); err != nil {
 		return err
@@ -50,9 +51,12 @@ func (c *Coordinator) recover() error {
 	if err := c.carryOut(v); err != nil {
 		return err
 	}
+
 	// The report comes while the evidence lasts. After a crash, it is made twice.
 	c.report(v.damages)
 	c.reportFolded(ev)
+
+	// The log notes the recovery only after the repairs, or a successor would take them for done.
 	if err := c.commit(c.ctx, func() error { return c.conclude(ev, v) }); err != nil {
 		return err
 	}
@@ -67,6 +71,7 @@ func (c *Coordinator) recover() error {
 	if err != nil {
 		return err
 	}
+
 	c.host.Logger.Warn("the transactions are settled after a loss of records", "damaged", len(v.damages))
 	return c.commit(c.ctx, func() error {
 		c.recovering = false
@@ -110,6 +115,7 @@ func (c *Coordinator) gather() (*evidence, error) {
 		}
 	}
 
+	// The decisions are read after the surveys, because addCommit compares each with their gaps.
 	for r, err := range c.journal.scan(c.ctx, 0, last, `"shares":`) {
 		if err != nil {
 			return nil, err
@@ -176,6 +182,9 @@ func (c *Coordinator) conclude(ev *evidence, v *verdict) (err error) {
 			return err
 		}
 	}
+
+	// The header changes last. Every record carries it, so after a crash an earlier one would
+	// declare the gap crossed with entries still to change.
 	j.header.Number = max(j.header.Number, v.highest)
 	j.header.Settled = j.header.Number
 	j.header.Recovered = time.Now().UTC().Truncate(time.Second)

@@ -156,6 +156,9 @@ func (c *Coordinator) End(ctx context.Context, in Ending) (next txn.Producer, _ 
 	if err != nil {
 		return next, err
 	}
+
+	// The votes are gathered outside the turn, where a slow partition would stop all transactions.
+	// So the step below checks that they still cover this one.
 	var votes []txn.Answer
 	if in.Commit && voted.Phase == ongoing && voted.Producer == in.Producer {
 		if votes, err = c.host.Send(ctx, voted.Places, txn.Order{Vote: &voted.Decision.Serial}); err != nil {
@@ -184,6 +187,7 @@ func (c *Coordinator) End(ctx context.Context, in Ending) (next txn.Producer, _ 
 		next = e.Producer
 		return c.store(in.Name, e)
 	})
+
 	if planted.Has(planted.DoubtPassesForAbort) && errors.Is(err, context.DeadlineExceeded) {
 		return next, kerr.InvalidTxnState
 	}

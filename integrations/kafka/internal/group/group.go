@@ -204,6 +204,8 @@ func (g *group) advance() {
 			m.heard = now
 		}
 	}
+
+	// Late members go before the count, so that the join does not wait for them.
 	g.dropLateConsumers(now)
 	overdue := g.State != stable && now.After(g.deadline)
 	joinIsOver := overdue && g.State == preparing
@@ -212,6 +214,7 @@ func (g *group) advance() {
 		late := overdue && (!joinIsOver || m.Instance == nil)
 		return m.joining == nil && m.syncing == nil && (late || now.Sub(m.heard) > millis(m.Session))
 	})
+
 	joined := 0
 	for _, m := range g.Members {
 		if m.joining != nil {
@@ -225,6 +228,7 @@ func (g *group) advance() {
 	case joinIsOver: // nobody could assign the partitions
 		g.enter(preparing)
 	}
+
 	g.recount()
 	if len(g.Members)+len(g.consumers)+len(g.invited) > 0 && g.timer == nil {
 		g.timer = time.AfterFunc(250*time.Millisecond, g.tick)

@@ -135,6 +135,9 @@ func (s *Shard) Delete(name string) int16 {
 	if g.State != empty {
 		return kerr.NonEmptyGroup.Code
 	}
+
+	// Pending offsets go first. After a takeover between these records, their transaction could
+	// otherwise bring the deleted group back.
 	s.supersede(name, func(Partition) bool { return true })
 	g.dropOffsets(func(Partition, Offset) bool { return true })
 	g.drop()
@@ -167,6 +170,7 @@ func (s *Shard) DeleteOffsets(name string, topicOf map[Partition]string) (subscr
 			subscribed[topic] = true
 		}
 	}
+
 	goes := func(p Partition) bool { return topicOf[p] != "" && !subscribed[topicOf[p]] }
 	s.supersede(name, goes)
 	g.dropOffsets(func(p Partition, _ Offset) bool { return goes(p) })

@@ -120,6 +120,7 @@ func (s *Shard) putAtOnce(changes table.Changes) {
 }
 
 func (s *Shard) enqueue(records ...[]byte) {
+	// The snapshot has the values from before these records, so it must precede them in the log.
 	snapshot := s.table.Snapshot()
 	if snapshot != nil {
 		s.trimTo = s.table.LSN + 1
@@ -154,6 +155,8 @@ func (s *Shard) MembersSettled(name string) bool {
 
 // Settle waits until all changes so far are committed.
 func (s *Shard) Settle(ctx context.Context) error {
+	// The table has already given each record its LSN. So no other call may take the queue until
+	// this part of it is appended.
 	s.appending.Lock()
 	s.mu.Lock()
 	queue := s.queue
@@ -166,6 +169,7 @@ func (s *Shard) Settle(ctx context.Context) error {
 		s.awaitedSince = time.Now()
 	}
 	s.mu.Unlock()
+
 	var err error
 	for i := 0; i < len(queue) && err == nil; i++ {
 		// The queue has other requests' changes too, so this one's end must not drop them.
@@ -175,6 +179,8 @@ func (s *Shard) Settle(ctx context.Context) error {
 		}
 	}
 	s.appending.Unlock()
+
+	// The wait holds no lock, so that the commits of many requests overlap.
 	if err == nil {
 		err = s.writer.Sync(ctx, last)
 	}

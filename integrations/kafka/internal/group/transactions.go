@@ -178,6 +178,7 @@ func (s *Shard) Mark(ctx context.Context, d txn.Decision) error {
 		unlock()
 		return kerr.CoordinatorLoadInProgress
 	}
+
 	changes := table.Changes{keyOfPending(d.Serial): nil}
 	if p := s.txns.pending[d.Serial]; p != nil && d.Commits() {
 		// A gap may have taken later offsets of the transaction, so those of a recovery must win.
@@ -192,10 +193,14 @@ func (s *Shard) Mark(ctx context.Context, d txn.Decision) error {
 		s.txns.markers.Commit = max(s.txns.markers.Commit, d.Commit)
 		changes[markersKey] = s.txns.markers
 	}
+
+	// One record applies the offsets and ends the transaction. With two, a takeover in between
+	// could drop the offsets, and the repeated marker would find nothing to apply.
 	s.setPending(d.Serial, nil)
 	s.txns.ended[0][d.Producer.ID] = max(s.txns.ended[0][d.Producer.ID], d.Serial)
 	s.putAtOnce(changes)
 	unlock()
+
 	return s.Settle(ctx)
 }
 
@@ -271,11 +276,15 @@ func (s *Shard) Repair(ctx context.Context, r txn.Repair) error {
 		}
 	}
 	s.put(changes)
+
+	// The markers follow the offsets, which may take several records. A takeover in between must
+	// not find the gap settled.
 	if r.Settled == s.gap() {
 		m.Crossed = max(m.Crossed, s.table.LostTo)
 	}
 	s.put(table.Changes{markersKey: m})
 	unlock()
+
 	return s.Settle(ctx)
 }
 

@@ -55,11 +55,13 @@ func (p *Partition) aheadAt(ctx context.Context, offset, end, about int64) (*ahe
 		a.expiry.Stop()
 		return a, nil
 	}
+
 	_, at, _ := p.locate(offset)
 	continues := at.lsn != 0 && !at.isCached()
 	if !continues || about < aheadFrom || about > aheadBytes/2 || !p.AheadMemory.take() {
 		return nil, nil
 	}
+
 	a := &ahead{offset: offset}
 	err := p.walkForConsumer(ctx, offset, end, aheadBytes, func(b batch.Batch) error {
 		if len(a.batches) > 0 && len(a.batches)+len(b) > aheadBytes {
@@ -71,6 +73,7 @@ func (p *Partition) aheadAt(ctx context.Context, offset, end, about int64) (*ahe
 		a.batches = append(a.batches, b...)
 		return nil
 	})
+
 	if len(a.batches) == 0 {
 		p.AheadMemory.release()
 		return nil, err
@@ -91,6 +94,9 @@ func (p *Partition) serveAhead(a *ahead, end int64, take func(bytes int) bool) (
 		p.AheadMemory.release()
 		return out
 	}
+
+	// The entry and its timer appear under one lock, because whoever takes the entry stops the
+	// timer.
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.aheads = append(p.aheads, a)

@@ -34,6 +34,7 @@ func (p *Partition) clean(ctx context.Context) error {
 
 // planCleanup sets p.waiting if a cleanup is owed.
 func (p *Partition) planCleanup(ctx context.Context) error {
+	// In the turn, the view and the LSNs belong to the same state.
 	if err := p.takeTurn(ctx); err != nil {
 		return err
 	}
@@ -43,12 +44,17 @@ func (p *Partition) planCleanup(ctx context.Context) error {
 	p.changed = false
 	ended := p.writer.Err() // a change may have ended it, and be in the log but not in the view
 	p.endTurn()
+
 	if ended != nil || !p.unclean {
 		return ended
 	}
+
+	// deleteChunks needs a committed LSN. A successor could end below one in flight, and its new
+	// chunks would then look old.
 	if err := p.writer.Sync(ctx, plan.committed); err != nil {
 		return err
 	}
+
 	if view.inLog() < view.End {
 		firstNeeded, err := p.seek(ctx, view.inLog())
 		if err != nil {
@@ -56,6 +62,7 @@ func (p *Partition) planCleanup(ctx context.Context) error {
 		}
 		plan.trimBefore = min(plan.trimBefore, firstNeeded)
 	}
+
 	p.waiting = &plan
 	p.unclean = false
 	return nil
@@ -70,6 +77,7 @@ func (p *Partition) finishCleanup(ctx context.Context) error {
 	if err := p.writer.Err(); err != nil {
 		return err
 	}
+
 	archived, err := p.writer.Archived(ctx)
 	if err != nil {
 		return err
@@ -80,12 +88,14 @@ func (p *Partition) finishCleanup(ctx context.Context) error {
 		}
 		return nil
 	}
+
 	p.waiting = nil
 	err = p.deleteChunks(ctx, plan.chunks, plan.committed)
 	var trimmed btrlog.LSN
 	if err == nil {
 		trimmed, err = own.Trim(ctx, p.writer, plan.trimBefore, nil)
 	}
+
 	held := max(trimmed, 1) < plan.trimBefore
 	p.unclean = p.unclean || err != nil || held
 	return err

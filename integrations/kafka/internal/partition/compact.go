@@ -93,6 +93,7 @@ func (p *Partition) compact(ctx context.Context, policy Policy, now int64) error
 	c.expired = c.expiredGraves(policy.KeepTombstones, now)
 	c.graves = slices.Clone(c.Graves[len(c.expired):])
 	c.end = c.inLog()
+
 	upTo := min(c.dirtyEnd(policy, len(c.expired) > 0, now), stable)
 	aborts, err := p.abortsIn(ctx, &c.Transactions, c.end, upTo)
 	if err != nil {
@@ -107,12 +108,14 @@ func (p *Partition) compact(ctx context.Context, policy Policy, now int64) error
 	if c.taken == 0 && len(c.expired) == 0 {
 		return nil
 	}
+
 	p.unclean = true // a failure from here on leaves chunks behind
 	out := p.newSnapshot(now)
 	read, err := p.filterChunks(ctx, c, out)
 	if err != nil {
 		return err
 	}
+
 	err = p.walk(ctx, c.inLog(), c.end, math.MaxInt32, func(b batch.Batch) error {
 		b, err := c.filter(b)
 		if err != nil || !c.needs(b) {
@@ -123,11 +126,16 @@ func (p *Partition) compact(ctx context.Context, policy Policy, now int64) error
 	if err != nil {
 		return err
 	}
+
+	// The last chunk is stored before the state that names it, or a crash would leave a partition
+	// that cannot be read.
 	if err := out.flush(ctx); err != nil {
 		return err
 	}
+
 	credit := c.Credit + creditPerByte*c.taken - out.written - read/readsPerCredit
 	return p.change(ctx, func(s *state) {
+		// This is checked in the turn, in which a survey sets the time too; see verdictPatience.
 		if p.surveyed.Add(verdictPatience).After(began) {
 			return
 		}

@@ -73,12 +73,14 @@ func (p *Partition) write(ctx context.Context, kind byte, body, tail []byte, end
 	if len(body) > maxParts*partBytes {
 		return 0, fmt.Errorf("log %s has too many chunks; spread its keys over more partitions", p.reader.Name())
 	}
+
 	buffer := scratch.Get().(*[]byte)
 	defer scratch.Put(buffer)
 	first = p.last + 1
 	parts := (len(body) + partBytes - 1) / partBytes
 	h := head{kind: kind, state: p.stateAt, count: uint16(parts)}
 	position := p.state.End
+
 	for i := range parts {
 		h.index = uint16(i)
 		if i == parts-1 {
@@ -98,6 +100,8 @@ func (p *Partition) write(ctx context.Context, kind byte, body, tail []byte, end
 		}
 		p.last = lsn
 	}
+
+	// Later records name a new state only if all its parts were appended.
 	p.stateAt = h.state
 	return first, nil
 }

@@ -37,6 +37,8 @@ func (p *Partition) recoverLoss(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
+	// The first replay has stopped at the loss, and may have applied some entries.
 	p.state = state{}
 	p.recent = nil
 	p.savedAborts = 0
@@ -44,6 +46,7 @@ func (p *Partition) recoverLoss(ctx context.Context) error {
 	if err := p.replay(entries(p.stateAt, records)); err != nil {
 		return err
 	}
+
 	return p.jump(ctx)
 }
 
@@ -90,11 +93,15 @@ func (p *Partition) jump(ctx context.Context) error {
 		return err
 	}
 	p.note(b, tail{}, first, 0)
+
+	// The gap is noted before the state is saved, because the next open begins there and no longer
+	// meets the loss.
 	p.noteGap(known, b.Base())
 	if err := p.save(ctx, &p.state); err != nil {
 		return err
 	}
 	p.skipped = [2]int64{known, b.Base()}
+
 	return p.writer.Sync(ctx, p.last)
 }
 

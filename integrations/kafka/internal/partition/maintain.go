@@ -33,12 +33,15 @@ func (p *Partition) Maintain(ctx context.Context, policy Policy, now time.Time) 
 	if _, hasGap := p.Unfinished(); hasGap { // the recovery needs the markers
 		return nil
 	}
+
 	if policy.Delete {
 		err = p.DeleteBefore(ctx, min(p.view().expired(policy, now.UnixMilli()), p.Stable()))
 	}
 	if err == nil && policy.Compact {
 		err = p.compact(ctx, policy, now.UnixMilli())
 	}
+
+	// The cleanup runs even after a failure, which may have left chunks behind.
 	return errors.Join(err, p.clean(ctx))
 }
 

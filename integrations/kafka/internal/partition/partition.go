@@ -91,6 +91,7 @@ func Open(
 	if p.last == 0 {
 		return p, nil
 	}
+
 	err := p.load(ctx)
 	if errors.Is(err, btrlog.ErrDataLoss) {
 		err = p.recoverLoss(ctx)
@@ -98,6 +99,7 @@ func Open(
 	if err != nil {
 		return nil, fmt.Errorf("log %s: %w", r.Name(), err)
 	}
+
 	if p.state.End != p.End() {
 		return nil, fmt.Errorf("log %s ends at offset %d, but its batches at %d", r.Name(), p.End(), p.state.End)
 	}
@@ -188,6 +190,9 @@ func (p *Partition) Append(ctx context.Context, b batch.Batch, ticket Ticket) (R
 		return Receipt{}, err
 	}
 	defer p.endTurn()
+
+	// A repetition is recognised first. Its transaction may have ended since, and the batch would
+	// then be refused although the log has it.
 	earlier, err := p.state.admit(b)
 	if err != nil {
 		return Receipt{}, err
@@ -196,6 +201,7 @@ func (p *Partition) Append(ctx context.Context, b batch.Batch, ticket Ticket) (R
 		// The first copy may still be in flight, so the caller must wait for all that is.
 		return Receipt{Base: earlier.Base, Time: earlier.Time, LSN: p.last, Repeated: true}, nil
 	}
+
 	if err := p.state.admitToTransaction(b, ticket); err != nil {
 		return Receipt{}, err
 	}
@@ -213,11 +219,15 @@ func (p *Partition) append(ctx context.Context, b batch.Batch, t tail) error {
 			return err
 		}
 	}
+
 	b.Place(p.state.End, p.Epoch)
 	first, err := p.write(ctx, kindBatch, b, t.encode(b), b.End())
 	if err != nil {
 		return err
 	}
+
+	// The state takes only a batch that is queued. Otherwise the retry of a failed one would pass
+	// for a repetition.
 	p.note(b, t, first, time.Now().UnixMilli())
 	return nil
 }
@@ -256,6 +266,7 @@ func (p *Partition) save(ctx context.Context, s *state) error {
 	if _, err := p.write(ctx, kindState, body, nil, s.End); err != nil {
 		return err
 	}
+
 	p.unsaved = 0
 	p.stateLength = len(body)
 	p.stateEnd = p.last
@@ -269,6 +280,7 @@ func (p *Partition) change(ctx context.Context, edit func(*state)) error {
 		return err
 	}
 	defer p.endTurn()
+
 	next := *p.pruned()
 	edit(&next)
 	next.Chunks = after(next.Chunks, next.Start)
@@ -276,6 +288,7 @@ func (p *Partition) change(ctx context.Context, edit func(*state)) error {
 	if next.inLog() > p.state.inLog() {
 		next.Transactions.dropBefore(next.inLog())
 	}
+
 	if err := p.save(ctx, &next); err != nil {
 		return err
 	}
@@ -284,6 +297,9 @@ func (p *Partition) change(ctx context.Context, edit func(*state)) error {
 		_ = p.writer.Close(ctx) // only the next open can tell which state counts
 		return err
 	}
+
+	// Readers get the state only after its commit, so none sees a deletion that a takeover could
+	// undo (rule 2).
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.state = next

@@ -220,12 +220,14 @@ func (p *Partition) read(ctx context.Context, offset, end, about int64, take fun
 		ctx, cancel = context.WithTimeout(ctx, time.Second)
 		defer cancel()
 	}
+
 	if offset < p.Start() || offset > p.End() {
 		return nil, kerr.OffsetOutOfRange
 	}
 	if offset >= end {
 		return nil, nil
 	}
+
 	a, err := p.aheadAt(ctx, offset, end, about)
 	if a != nil {
 		return p.serveAhead(a, end, take), nil
@@ -239,6 +241,7 @@ func (p *Partition) read(ctx context.Context, offset, end, about int64, take fun
 			return nil
 		})
 	}
+
 	if err != nil && !suspect && ctx.Err() != context.Canceled {
 		p.failed.Store(time.Now().UnixMilli())
 	}

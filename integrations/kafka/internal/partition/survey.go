@@ -19,6 +19,9 @@ const verdictPatience = 30 * time.Minute
 // Survey implements [txn.Participant].
 func (p *Partition) Survey(ctx context.Context, afterCommit int64) (s txn.Survey, _ error) {
 	var view *state
+
+	// The view includes batches in flight. They must be committed before a verdict relies on them,
+	// and before the walk below can read them.
 	err := p.synced(ctx, func() error {
 		view = p.view()
 		if view.Transactions.Commit > afterCommit {
@@ -29,6 +32,7 @@ func (p *Partition) Survey(ctx context.Context, afterCommit int64) (s txn.Survey
 	if err != nil {
 		return s, err
 	}
+
 	all := &view.Transactions
 	s.Gap = all.Gap
 	for _, o := range all.Open {

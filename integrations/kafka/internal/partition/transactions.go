@@ -216,6 +216,8 @@ func (p *Partition) synced(ctx context.Context, step func() error) error {
 	err := step()
 	last := p.last
 	p.endTurn()
+
+	// The wait is outside the turn, so that other producers' batches go on meanwhile.
 	if err != nil {
 		return err
 	}

@@ -59,13 +59,18 @@ func (p *Pool) Exchange(ctx context.Context, address string, message []byte) (re
 				return nil, err
 			}
 		}
+
 		l.socket.Patience = patience
 		isKept := context.AfterFunc(ctx, l.close)
 		reply, err = l.exchange(message)
+
+		// The watch on ctx is ended first, so that the pool never gets a connection that is being
+		// closed.
 		if isKept() && err == nil {
 			p.give(address, l)
 			return reply, nil
 		}
+
 		l.close()
 		if errors.Is(err, os.ErrDeadlineExceeded) && ctx.Err() == nil {
 			patience *= 2 // the connection may be dead, or the work may need longer

@@ -59,6 +59,7 @@ func (t *Trimmer) take() *Written {
 func (s *Written) trim(client *btrlog.Client) error {
 	ctx, cancel := context.WithTimeout(context.Background(), archivePatience)
 	defer cancel()
+
 	if s.Writer.Committed() < s.Last {
 		if err := s.Writer.Sync(ctx, s.Last); err != nil {
 			return err
@@ -67,6 +68,7 @@ func (s *Written) trim(client *btrlog.Client) error {
 	if err := s.Writer.Archive(ctx, s.Last); err != nil {
 		return err
 	}
+
 	log := s.Writer.Info()
 	_, err := own.Trim(ctx, own.ByID(client, log.Log, log.ID), s.First, nil)
 	return err
