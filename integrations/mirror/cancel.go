@@ -31,6 +31,7 @@ func CancelSwitch(ctx context.Context, from, to *btrlog.Client, o Options) ([]st
 	if err != nil {
 		return nil, fmt.Errorf("nothing was changed: %w", err)
 	}
+
 	var names []string
 	for _, v := range views {
 		names = append(names, v.original.Record.Name)
@@ -39,6 +40,8 @@ func CancelSwitch(ctx context.Context, from, to *btrlog.Client, o Options) ([]st
 		return names, nil
 	}
 
+	// All new homes are closed before any old one opens. If a switch that still runs has opened one
+	// log there, this call fails before it opens that log's relatives here.
 	o.step("closing the new home of %s", countLogs(len(views)))
 	err = l.eachView(ctx, views, l.closeNewHome)
 	if err == nil {
@@ -61,6 +64,7 @@ func (l *link) planCancel(ctx context.Context, o *Options) (views []*view, _ err
 	if err != nil {
 		return nil, err
 	}
+
 	all := make([]*view, len(logs))
 	plan := make([]Planned, len(logs))
 	err = each(ctx, logs, logsAtOnce, func(ctx context.Context, i int) (err error) {
@@ -87,6 +91,7 @@ func (l *link) planCancel(ctx context.Context, o *Options) (views []*view, _ err
 	if err != nil {
 		return nil, err
 	}
+
 	for i := range plan {
 		if plan[i].Action == ActionReopen {
 			views = append(views, all[i])
@@ -161,6 +166,7 @@ func (l *link) eachView(ctx context.Context, planned []*view, step func(context.
 			if err != nil {
 				return err
 			}
+
 			now := &v.original.Record
 			switch {
 			case now.ID == was.ID && now.Role.Kind == meta.Writable: // a second call was faster
@@ -168,6 +174,7 @@ func (l *link) eachView(ctx context.Context, planned []*view, step func(context.
 			case now.ID != was.ID, now.Role.Kind == meta.Sealed && now.Role.Term != was.Role.Term:
 				return stuckf("another command has moved it meanwhile")
 			}
+
 			if err := l.checkCancel(v); err != nil {
 				return err
 			}
@@ -196,6 +203,9 @@ func (l *link) reopenOldHome(ctx context.Context, v *view) error {
 		if err := assert(l.isClosed(v), "MR20", &log.Record); err != nil {
 			return err
 		}
+
+		// The switch may have died between its seal and its fence, so the old writer may still
+		// append. Only a fence tells where the new term begins.
 		fenced, end, err := l.from.fence(ctx, &log.Record)
 		if err != nil {
 			return err
@@ -206,6 +216,7 @@ func (l *link) reopenOldHome(ctx context.Context, v *view) error {
 			return err
 		}
 	}
+
 	_, err := l.from.finishPromotion(ctx, &log.Record)
 	return err
 }

@@ -44,6 +44,7 @@ func Check(ctx context.Context, from, to *btrlog.Client, o Options) (r Readiness
 			return r, err
 		}
 	}
+
 	logs, err := l.from.chosen(ctx, o.Logs)
 	if err != nil {
 		return r, err
@@ -55,6 +56,7 @@ func Check(ctx context.Context, from, to *btrlog.Client, o Options) (r Readiness
 	if err := l.checkCopies(ctx, logs, &r); err != nil {
 		return r, err
 	}
+
 	left, err := l.leftOut(ctx, o.Logs)
 	if err != nil {
 		return r, err
@@ -67,11 +69,14 @@ func Check(ctx context.Context, from, to *btrlog.Client, o Options) (r Readiness
 }
 
 func (l *link) checkCopies(ctx context.Context, logs []meta.Log, r *Readiness) error {
+	// The reports are read before the copies' ends. A later report could claim records beyond the
+	// end that was read, and would look false.
 	heard, err := l.to.testimony(ctx)
 	if err != nil {
 		return err
 	}
 	heardAt := time.Now()
+
 	hasCopy := make([]bool, len(logs))
 	problems := make([][]string, len(logs))
 	err = each(ctx, logs, logsAtOnce, func(ctx context.Context, i int) error {
@@ -89,6 +94,7 @@ func (l *link) checkCopies(ctx context.Context, logs []meta.Log, r *Readiness) e
 	if err != nil {
 		return err
 	}
+
 	for i := range logs {
 		name := logs[i].Record.Name
 		if hasCopy[i] {

@@ -94,12 +94,16 @@ func (c *side) finishPromotion(ctx context.Context, log *meta.LogRecord) (meta.L
 	if err != nil {
 		return meta.Log{}, err
 	}
+
 	if role.Seed.LSN >= log.TrimBefore {
 		// The log lacks those records anyway, and a reader's hold must not keep it from its writer.
 		if _, err := c.trimDespite(ctx, log, role.Seed, meta.CheckHolds); err != nil {
 			return meta.Log{}, err
 		}
 	}
+
+	// The log becomes writable last. Before the gap, a writer would get LSNs that the former home
+	// may have given out too.
 	return c.setRole(ctx, log, meta.Role{
 		Kind:    meta.Writable,
 		Term:    role.Term,

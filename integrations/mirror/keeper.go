@@ -39,6 +39,7 @@ func (t *tender) ensureKeeper(ctx context.Context) {
 		}
 		t.stopKeeper()
 	}
+
 	k := &keeper{
 		leader:   t.leader,
 		name:     t.entry.name,
@@ -49,6 +50,7 @@ func (t *tender) ensureKeeper(ctx context.Context) {
 		replica:  *t.pair.replica(),
 		done:     make(chan struct{}),
 	}
+
 	ctx, k.stop = context.WithCancel(ctx)
 	t.keeper = k
 	go k.run(ctx)
@@ -58,9 +60,13 @@ func (t *tender) stopKeeper() {
 	if t.keeper == nil {
 		return
 	}
+
+	// The keeper must have ended before its results are cleared, or its last pass would publish
+	// them again. That takes mu, so the wait is outside the lock.
 	t.keeper.stop()
 	<-t.keeper.done
 	t.keeper = nil
+
 	t.leader.mu.Lock()
 	defer t.leader.mu.Unlock()
 	t.work.trouble = nil
@@ -78,6 +84,7 @@ func (k *keeper) run(ctx context.Context) {
 		broken, err := k.pass(ctx)
 		k.checked()
 		used := k.publish(ctx, began, broken, err)
+
 		due, waiting := k.upkeep.waits.nextDue()
 		switch {
 		case used, err != nil:
@@ -87,6 +94,7 @@ func (k *keeper) run(ctx context.Context) {
 		default:
 			return
 		}
+
 		sleep := pause
 		if errors.Is(err, btrlog.ErrFenced) {
 			sleep = min(sleep, fencedPause)
@@ -124,9 +132,13 @@ func (k *keeper) pass(ctx context.Context) (meta.Breakage, error) {
 	if err != nil {
 		return "", err
 	}
+
+	// The indexes that the look has read may name records that the copy lacks. Only a round that
+	// begins after it is sure to bring those.
 	if err := k.awaitRound(ctx); err != nil {
 		return "", err
 	}
+
 	err = k.upkeep.finish(ctx, p)
 	if errors.Is(err, btrlog.ErrHeld) { // a reader of the copy needs the records a little longer
 		k.upkeep.waits.postpone(k.leader.cfg.ScanEvery)
@@ -147,6 +159,7 @@ func (k *keeper) awaitRound(ctx context.Context) error {
 		signal(k.work.hurry)
 	}
 	k.leader.mu.Unlock()
+
 	return k.leader.until(ctx, func(*table) bool { return k.work.completed > before && !k.work.rounded.Before(at) })
 }
 

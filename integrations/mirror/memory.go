@@ -31,6 +31,7 @@ func (p *pair) fenceForProof(ctx context.Context) error {
 	if !p.mayLoseRecords() || old.Differs || !unfenced && pairs.Describes(old, p.original()) {
 		return nil
 	}
+
 	note, first, err := p.link.noteFor(ctx, unsealed(p.view), protocol.MaxLSN)
 	if err != nil || note.Inherited && first == (protocol.Range{}) {
 		return err
@@ -41,6 +42,8 @@ func (p *pair) fenceForProof(ctx context.Context) error {
 		return err
 	}
 
+	// The fence follows the note. In the other order, a writer could open the copy in between,
+	// still find the old note, and append records that the proof never sees.
 	p.out.Close(ctx)
 	fenced, end, err := p.link.to.fence(ctx, p.replica())
 	if err != nil {
@@ -80,6 +83,9 @@ func (o *outlet) flush(ctx context.Context) error {
 	if len(o.held) == 0 {
 		return nil
 	}
+
+	// The history is read after the records. If it is still that of the note, none of them has
+	// taken the place of a lost one.
 	original, err := p.link.from.reload(ctx, p.original())
 	if err != nil {
 		return err
@@ -108,6 +114,7 @@ func (o *outlet) open(ctx context.Context) error {
 	if err != nil || !opened {
 		return err
 	}
+
 	note, err := p.link.to.loadNote(ctx, p.replica().ID)
 	if err == nil && (note.Source != p.link.from.id || !pairs.Describes(&note, p.original())) {
 		err = errNewEpoch

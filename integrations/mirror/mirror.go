@@ -185,6 +185,8 @@ func (m *Mirror) lead(ctx context.Context, own *own.Log) error {
 		table:       newTable(),
 	}
 	l.delay = delay{length: m.cfg.Delay, mirror: l.id.String(), origin: l.started}
+
+	// The last leader's report sets the clock of the delay, so it is read before any task starts.
 	if err := l.recall(ctx); err != nil {
 		return err
 	}
@@ -197,9 +199,11 @@ func (m *Mirror) lead(ctx context.Context, own *own.Log) error {
 	if l.table.earlier != nil {
 		verifiedAt = l.table.earlier.Written
 	}
+
 	l.tasks.Go(func() { l.dispatch(ctx) })
 	l.tasks.Go(func() { l.watchNodes(ctx) })
 	l.tasks.Go(func() { l.keepScanning(ctx) })
+
 	err := l.keepReporting(ctx, verifiedAt)
 	stop()
 	l.tasks.Wait()

@@ -172,6 +172,7 @@ func (m *move) open(ctx context.Context) error {
 	if !flows {
 		return err
 	}
+
 	if m.link.isClosed(&m.view) { // a cancellation has died halfway, and a still higher term overrules it
 		role := m.original().Role
 		role.Term = m.replica().Role.Term + 1
@@ -181,6 +182,7 @@ func (m *move) open(ctx context.Context) error {
 		}
 		m.view.original = sealed
 	}
+
 	if m.pair, err = m.link.openPair(ctx, &m.view); err != nil {
 		return err
 	}
@@ -206,6 +208,8 @@ func (m *move) needs(other *move) bool {
 
 // seal ends the original's writer, and keeps others out.
 func (m *move) seal(ctx context.Context) error {
+	// The seal comes before the fence. Otherwise a standby could open the log in between, and
+	// append behind the end that the fence has found.
 	if role := m.original().Role; m.flows && role.Kind == meta.Writable {
 		role.Term++
 		sealed, err := m.link.from.seal(ctx, m.original(), m.link.to, role)
@@ -221,6 +225,8 @@ func (m *move) seal(ctx context.Context) error {
 	if !m.isPaused() {
 		return nil
 	}
+
+	// A log that an earlier call has sealed is fenced too, because that call may have died first.
 	fenced, end, err := m.link.from.fence(ctx, m.original())
 	if err != nil {
 		return err
@@ -228,6 +234,7 @@ func (m *move) seal(ctx context.Context) error {
 	m.view.original = fenced
 	m.fenced = end
 	m.hasEnded = true
+
 	if m.flows {
 		m.pair.view.original = fenced
 		m.pair.stale = true
@@ -264,9 +271,11 @@ func (m *move) complete(ctx context.Context, transfers slots) error {
 			return err
 		}
 	}
+
 	if err := m.followMirror(ctx); err != nil {
 		return err
 	}
+
 	// A running mirror may have copied more meanwhile.
 	tail := max(m.tail, m.pair.end)
 	var g gate
@@ -276,6 +285,9 @@ func (m *move) complete(ctx context.Context, transfers slots) error {
 	if err := m.pair.copyThrough(ctx, tail, g); err != nil {
 		return err
 	}
+
+	// The indexes follow the records that they name. A look serves only once, so that a failed
+	// attempt is not repeated with indexes that are out of date.
 	seen := m.seen
 	m.seen = nil
 	if err := m.upkeep.finish(ctx, seen); err != nil {
@@ -284,6 +296,7 @@ func (m *move) complete(ctx context.Context, transfers slots) error {
 	if why := seen.replica.Record.Role.Broken; why != "" {
 		return m.link.stuckBy(pairs.OfBreakage(why), &m.view)
 	}
+
 	for m.pair.inherited != nil {
 		if err := m.pair.compareInherited(ctx); err != nil {
 			return err
@@ -304,6 +317,7 @@ func (m *move) followMirror(ctx context.Context) error {
 			m.mirrored = false
 		}
 	}
+
 	if m.pair.end >= m.tail {
 		return nil
 	}
@@ -318,6 +332,7 @@ func (m *move) handOver(ctx context.Context) (err error) {
 		return nil
 	}
 	m.moved = true
+
 	var equalAt time.Time // a time at which the new home had no record of its own yet
 	if m.flows {
 		equalAt = time.Now()
@@ -327,15 +342,20 @@ func (m *move) handOver(ctx context.Context) (err error) {
 		}
 		m.view.replica = promoting
 	}
+
 	if m.replica().Role.Kind == meta.Promoting {
 		if m.view.replica, err = m.link.to.finishPromotion(ctx, m.replica()); err != nil {
 			return err
 		}
 	}
+
 	home := m.replica()
 	if !m.isTakenOver(m.fenced) {
 		return errPromotedInstead
 	}
+
+	// The original becomes a copy last. A repeated switch passes over a copy, so it would make up
+	// for no step that a crash had left undone.
 	if !equalAt.IsZero() {
 		_ = m.vouchForOriginal(ctx, equalAt) // without it, the lag is unknown until a mirror's first round
 	}
@@ -383,6 +403,8 @@ func (m *move) takeOver(ctx context.Context) (meta.Log, error) {
 	if err := assert(m.pair.view.note.Doubt == protocol.Range{}, "MR16", m.replica()); err != nil {
 		return meta.Log{}, err
 	}
+
+	// The copy's end counts only behind a fence, because a mirror may have it open too.
 	m.close(ctx)
 	fenced, end, err := m.link.to.fence(ctx, m.replica())
 	if err != nil {
@@ -392,6 +414,7 @@ func (m *move) takeOver(ctx context.Context) (meta.Log, error) {
 		return fenced, fmt.Errorf("%w: the copy ends at LSN %d and the original at %d, or the copy is broken",
 			btrlog.ErrUnavailable, end, m.fenced)
 	}
+
 	role := meta.Role{Term: fenced.Record.Role.Term + 1, Shared: end, Next: end + 1}
 	return m.link.to.beginPromotion(ctx, &fenced.Record, role)
 }

@@ -23,6 +23,7 @@ const (
 // until waits for a condition on the table.
 func (l *leader) until(ctx context.Context, holds func(*table) bool) error {
 	for {
+		// The condition and the channel are read under one lock, so no change falls between them.
 		l.mu.Lock()
 		done := holds(&l.table)
 		changed := l.table.changed
@@ -30,6 +31,7 @@ func (l *leader) until(ctx context.Context, holds func(*table) bool) error {
 		if done {
 			return nil
 		}
+
 		select {
 		case <-changed:
 		case <-ctx.Done():
@@ -54,6 +56,9 @@ type barrier struct {
 func (b *barrier) await(ctx context.Context, isNew bool) error {
 	ctx, cancel := context.WithTimeout(ctx, needPatience)
 	defer cancel()
+
+	// The logs are found first. One whose entry is out of date might not match the need, and would
+	// not be waited for.
 	err := b.findLogs(ctx)
 	if err == nil {
 		err = b.leader.until(ctx, b.haveRecords)
@@ -61,6 +66,7 @@ func (b *barrier) await(ctx context.Context, isNew bool) error {
 	if err == nil && isNew && b.need.Indexes {
 		err = b.awaitUpkeep(ctx)
 	}
+
 	if errors.Is(err, context.DeadlineExceeded) && b.blocker != "" {
 		return fmt.Errorf("%w: its records wait for those of log %s", btrlog.ErrUnavailable, b.blocker)
 	}

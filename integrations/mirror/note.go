@@ -21,10 +21,13 @@ func (p *pair) prove(ctx context.Context, opening bool) (err error) {
 			return err
 		}
 	}
+
+	// The fence may replace the note, and compareEpochOf needs the history of the old one.
 	noted := p.view.note
 	if err := p.fenceForProof(ctx); err != nil {
 		return err
 	}
+
 	progress := func(note meta.CopyNote) error { return p.storeNote(ctx, note) }
 	proof, err := p.link.prove(ctx, unsealed(p.view), p.end, progress)
 	if err != nil {
@@ -33,9 +36,13 @@ func (p *pair) prove(ctx context.Context, opening bool) (err error) {
 	if err := proof.compareEpochOf(ctx, &noted); err != nil {
 		return err
 	}
+
+	// The role changes before the final note. After a crash in the other order, the note would have
+	// no doubt left, and nothing would mark the records that were never compared.
 	if err := p.dropUnproved(ctx, proof); err != nil {
 		return err
 	}
+
 	p.inherited = nil
 	if proof.note.Inherited {
 		p.inherited = proof
@@ -79,6 +86,7 @@ func (p *pair) storeNote(ctx context.Context, note meta.CopyNote) error {
 	note.End = old.End
 	note.Covered = old.Covered
 	note.BySwitch = old.BySwitch
+
 	anew := note.Source != old.Source || note.Term != old.Term || note.Differs != old.Differs || old.Left ||
 		old.End > p.end
 	if anew {
@@ -87,6 +95,7 @@ func (p *pair) storeNote(ctx context.Context, note meta.CopyNote) error {
 		note.Covered = time.Time{}
 		note.BySwitch = false
 	}
+
 	same := slices.Equal(note.History, old.History) && note.Owner == old.Owner && note.Doubt == old.Doubt &&
 		note.Inherited == old.Inherited
 	if same && !anew {
@@ -140,9 +149,11 @@ func (p *pair) compareInherited(ctx context.Context) error {
 	if err := proof.advance(ctx); err != nil {
 		return err
 	}
+
 	if err := p.dropUnproved(ctx, proof); err != nil {
 		return err
 	}
+
 	if proof.note.Inherited && time.Since(p.notedAt) < noteProgressEvery {
 		return nil
 	}
@@ -152,6 +163,7 @@ func (p *pair) compareInherited(ctx context.Context) error {
 	if err := p.storeNote(ctx, proof.note); err != nil {
 		return err
 	}
+
 	if proof.note.Doubt == (protocol.Range{}) || proof.note.Inherited {
 		return nil
 	}

@@ -190,6 +190,7 @@ func (p *pair) copyLeadingObjects(ctx context.Context) error {
 	if len(leading) == 0 {
 		return nil
 	}
+
 	listed, err := p.link.from.objectsOf(ctx, log, leading)
 	if err != nil {
 		return err
@@ -201,12 +202,14 @@ func (p *pair) copyLeadingObjects(ctx context.Context) error {
 			fresh = append(fresh, o)
 		}
 	}
+
 	if len(fresh) > 0 {
 		p.needKnown = false
 		if err := p.copyMissing(ctx, fresh, leading); err != nil {
 			return err
 		}
 	}
+
 	p.led = make(map[string]bool, len(listed))
 	for key := range listed {
 		p.led[key] = true

@@ -53,12 +53,16 @@ func (l *link) openPair(ctx context.Context, v *view) (_ *pair, err error) {
 			return nil, err
 		}
 	}
+
 	if p.source, err = l.from.openReader(ctx, p.original()); err != nil {
 		return nil, err
 	}
 	if p.target, err = l.to.openReader(ctx, p.replica()); err != nil {
 		return nil, err
 	}
+
+	// The copy's end is settled before the proof, which must also cover a last record that a dead
+	// mirror has left undecided.
 	end, err := own.SettledTail(ctx, l.to.asMirror(p.replica()), p.target, settleAfter)
 	if err != nil {
 		return nil, err
@@ -67,6 +71,8 @@ func (l *link) openPair(ctx context.Context, v *view) (_ *pair, err error) {
 	if err := p.reconcile(ctx, true); err != nil {
 		return nil, err
 	}
+
+	// The client is tied to the copy's term, which reconcile may just have raised.
 	p.out = own.Transcript{Client: l.to.asMirror(p.replica()), Log: p.target.Info()}
 	return p, nil
 }
@@ -163,6 +169,7 @@ func (p *pair) reconcile(ctx context.Context, opening bool) (err error) {
 			return err
 		}
 	}
+
 	p.breakage = p.replica().Role.Broken
 	p.view.replica, err = limited(ctx, func(ctx context.Context) (meta.Log, error) {
 		return to.catalog.Imitate(ctx, p.view.replica, original)
@@ -198,6 +205,7 @@ func (p *pair) readTail(ctx context.Context, ahead *sighting) (s sighting, err e
 	} else if s, err = p.sight(ctx); err != nil {
 		return s, err
 	}
+
 	if p.stale || !p.source.Info().Updated.Equal(p.original().Updated) {
 		if err := p.refresh(ctx); err != nil {
 			return s, err
@@ -222,6 +230,7 @@ func (p *pair) refresh(ctx context.Context) (err error) {
 			return err
 		}
 	}
+
 	p.needKnown = false
 	p.stale = false
 	return p.reconcile(ctx, false)
@@ -245,6 +254,7 @@ func (p *pair) copyThrough(ctx context.Context, tail protocol.LSN, g gate) error
 	if tail < p.end && !pairs.Classify(facts).Flows() { // the next open finds the first such record
 		return fmt.Errorf("%w: log %s has lost records", btrlog.ErrFenced, p.original().Name)
 	}
+
 	if p.end+1 < p.original().TrimBefore {
 		if err := p.seed(ctx); err != nil {
 			return err
@@ -253,15 +263,20 @@ func (p *pair) copyThrough(ctx context.Context, tail protocol.LSN, g gate) error
 	if err := p.trimBareSeed(ctx); err != nil {
 		return err
 	}
+
 	if p.breakage != "" && g.broken != nil {
 		g.broken(p.breakage)
 	}
 	p.breakage = ""
+
 	if p.end < tail {
 		if err := p.transfer(ctx, tail, g); err != nil {
 			return err
 		}
 	}
+
+	// The trim point is noted last, because it counts only once the copy has all that the original
+	// had at that time.
 	return p.noteTrim(ctx)
 }
 
@@ -274,6 +289,9 @@ func (p *pair) seed(ctx context.Context) (err error) {
 		return err
 	}
 	intact := pairs.LastRecord(p.replica(), 1, p.end)
+
+	// The copy is marked as broken before it gets the gap. After a crash in the other order, a
+	// promotion would take it for whole.
 	p.view.replica, err = p.link.to.amendRole(ctx, p.replica(), func(role *meta.Role) {
 		if role.Broken == "" {
 			role.Broken = meta.LostPlace
@@ -284,10 +302,12 @@ func (p *pair) seed(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
+
 	p.out.Close(ctx)
 	if err := p.link.to.discard(ctx, p.replica(), protocol.Lost{From: p.end + 1, To: trimmed.LSN}); err != nil {
 		return err
 	}
+
 	p.end = trimmed.LSN
 	p.breakage = p.replica().Role.Broken
 	p.view.replica, err = p.link.to.reload(ctx, p.replica())
@@ -319,6 +339,8 @@ func (p *pair) transfer(ctx context.Context, tail protocol.LSN, g gate) error {
 		return err
 	}
 
+	// Records may be read meanwhile, but each append and each gap waits for this. The copy may be
+	// promoted at any moment, and must then have all that its records name.
 	prepared := slowlock.OnceValue(func() error { return p.prepare(ctx, g) })
 	defer func() { _ = prepared() }() // it must not outlive the round
 	if g.transfers == nil || tail-p.end <= fewRecords {
@@ -333,6 +355,7 @@ func (p *pair) transfer(ctx context.Context, tail protocol.LSN, g gate) error {
 		}
 		defer g.transfers.give()
 	}
+
 	out := outlet{pair: p}
 	next := btrlog.LSN(p.end + 1)
 	skip := func(lost btrlog.LostRange) error {
@@ -343,6 +366,7 @@ func (p *pair) transfer(ctx context.Context, tail protocol.LSN, g gate) error {
 		if _, known := p.original().LostRanges().At(protocol.LSN(next)); !known {
 			return fmt.Errorf("%w: log %s has got a new gap", btrlog.ErrFenced, p.original().Name)
 		}
+
 		if err := out.flush(ctx); err != nil {
 			return err
 		}
@@ -350,6 +374,7 @@ func (p *pair) transfer(ctx context.Context, tail protocol.LSN, g gate) error {
 		next = lost.To + 1
 		return p.out.Skip(ctx, lost)
 	}
+
 	for r, err := range p.source.CrossingGaps(skip).ScanStored(ctx, next, btrlog.LSN(tail)) {
 		if err == nil {
 			err = prepared()
@@ -364,6 +389,8 @@ func (p *pair) transfer(ctx context.Context, tail protocol.LSN, g gate) error {
 		p.link.counters.records.Add(1)
 		p.link.counters.recordBytes.Add(int64(len(r.Data)))
 	}
+
+	// The end moves only after the commit, because the note and the report claim it.
 	if err := out.flush(ctx); err != nil {
 		return err
 	}
@@ -376,9 +403,11 @@ func (p *pair) transfer(ctx context.Context, tail protocol.LSN, g gate) error {
 
 // prepare makes sure that the copy has all that the next records may need.
 func (p *pair) prepare(ctx context.Context, g gate) error {
+	// The objects come first, because a new one makes the need unknown again.
 	if err := p.copyLeadingObjects(ctx); err != nil {
 		return err
 	}
+
 	isNew := !p.needKnown
 	if err := p.findNeed(ctx); err != nil || p.need == nil || g.await == nil {
 		return err

@@ -68,6 +68,7 @@ func Promote(ctx context.Context, client *btrlog.Client, o Options) ([]Promoted,
 			done[i].Covered, done[i].Warning = logs[i].completeness()
 		}
 	}
+
 	promote := c.forecastPromotion
 	pending := slices.DeleteFunc(slices.Clone(done), func(p Promoted) bool { return p.Already })
 	if !o.DryRun && len(pending) > 0 {
@@ -79,6 +80,7 @@ func Promote(ctx context.Context, client *btrlog.Client, o Options) ([]Promoted,
 			return nil, err
 		}
 	}
+
 	// One log that cannot be opened must not keep the others from their writers.
 	failures := make([]error, len(logs))
 	err = each(ctx, logs, logsAtOnce, func(ctx context.Context, i int) error {
@@ -107,11 +109,15 @@ func (c *side) promote(ctx context.Context, chosen *meta.LogRecord, done *Promot
 	if log.Record.ID != chosen.ID {
 		return stuckf("it was deleted meanwhile")
 	}
+
 	// A later term is the work of another command, which may have moved the log away again.
 	role := log.Record.Role
 	if (role.Kind == meta.Copy || role.Kind == meta.Sealed) && role.Term != chosen.Role.Term {
 		return stuckf("another command has moved it meanwhile")
 	}
+
+	// The gap is stored in the role before it is made. So a call after a crash finishes the same
+	// promotion, and does not choose a second gap.
 	if role.Kind == meta.Copy || role.Kind == meta.Sealed {
 		if log, err = c.fixEnd(ctx, &log.Record); err != nil {
 			return err
@@ -122,6 +128,7 @@ func (c *side) promote(ctx context.Context, chosen *meta.LogRecord, done *Promot
 			return err
 		}
 	}
+
 	done.note(&log.Record, log.Record.Role)
 	return nil
 }

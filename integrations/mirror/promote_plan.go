@@ -32,6 +32,7 @@ func (p *promotion) plan(ctx context.Context) (taken []standing, err error) {
 	if err != nil {
 		return nil, err
 	}
+
 	if p.heard, err = p.side.testimony(ctx); err != nil {
 		return nil, err
 	}
@@ -61,6 +62,7 @@ func (p *promotion) plan(ctx context.Context) (taken []standing, err error) {
 			taken = append(taken, s)
 		}
 	}
+
 	rest, err := p.unsealedRest(ctx, taken)
 	if err != nil {
 		return nil, err
@@ -71,6 +73,7 @@ func (p *promotion) plan(ctx context.Context) (taken []standing, err error) {
 		plan = append(plan, p.planLog(ctx, &s, now))
 		taken = append(taken, s)
 	}
+
 	for _, claim := range p.heard.uncopied(logs, p.wants) {
 		if p.source == "" || claim.Report.Source == p.source {
 			plan = append(plan, p.planMissing(claim, now))

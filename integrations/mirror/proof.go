@@ -202,6 +202,7 @@ func (p *proof) open(ctx context.Context) (err error) {
 	if p.source != nil {
 		return nil
 	}
+
 	if p.target, err = p.link.to.openReader(ctx, p.replica); err != nil {
 		return err
 	}
@@ -213,6 +214,7 @@ func (p *proof) open(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
+
 	p.source = source
 	p.tail = protocol.LSN(tail)
 	p.stride = firstStride

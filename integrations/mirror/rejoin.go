@@ -129,15 +129,20 @@ func (r *rejoiner) rejoin(ctx context.Context, name string) (Rejoined, error) {
 		return Rejoined{Log: name, Already: true}, nil
 	}
 
+	// The seal comes first, or a writer could add new surplus behind what is given up.
 	if v.replica.Record.Role.Term < home.Role.Term || isRival(cause) {
 		if v.replica, err = l.to.seal(ctx, &v.replica.Record, l.from, home.Role); err != nil {
 			return Rejoined{}, err
 		}
 	}
+
 	done := Rejoined{Log: name}
 	if err := r.dropSurplus(ctx, v, &done); err != nil {
 		return Rejoined{}, err
 	}
+
+	// The role changes last. A log that is still sealed after a crash gets no records from a
+	// mirror, and the next call takes it up again.
 	role := r.rejoinedRole(home, &v.replica.Record)
 	if role.Broken == meta.Incomplete {
 		done.Warning = l.advice(pairs.Incomplete, v)
@@ -191,10 +196,14 @@ func (r *rejoiner) dropSurplus(ctx context.Context, v *view, done *Rejoined) err
 			return err
 		}
 		v.replica = fenced
+
 		lost, found, err := r.surplusOf(ctx, v, end)
 		if !found {
 			return err
 		}
+
+		// The discard cannot be undone, so the records are saved first. A crash in between only has
+		// them saved again.
 		if err := r.saveRange(ctx, &fenced.Record, lost.From, min(lost.To, end)); err != nil {
 			return fmt.Errorf("its last records were not saved, so it keeps them: %w", err)
 		}

@@ -75,11 +75,14 @@ func (l *leader) keepReporting(ctx context.Context, verifiedAt time.Time) error 
 	// The first reports come sooner, because an operator looks right after the start.
 	longest := min(meta.MirrorReportEvery, l.cfg.ScanEvery)
 	for pause := longest / 16; retry.Sleep(ctx, pause) == nil; pause = min(2*pause, longest) {
+		// The ids are checked after the report is made. An earlier check would not show that its
+		// claims are about the same clusters.
 		r := l.report()
 		if err := ids.verify(ctx, r.Written); err != nil {
 			return err
 		}
 		limitClaims(&r, ids.verifiedAt)
+
 		err := limitedStep(ctx, func(ctx context.Context) error {
 			return l.link.to.catalog.StoreMirrorReport(ctx, l.id, r)
 		})

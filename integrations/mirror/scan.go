@@ -24,6 +24,7 @@ func (l *leader) keepScanning(ctx context.Context) {
 	_ = l.until(brief, func(t *table) bool { return !t.coverage.heard.IsZero() })
 	cancel()
 	_ = retry.Sleep(ctx, pollEvery) // for the other nodes
+
 	for ctx.Err() == nil {
 		pause := l.cfg.ScanEvery
 		if err := l.scan(ctx); err != nil {
@@ -68,6 +69,7 @@ func (l *leader) scan(ctx context.Context) error {
 	if copies == nil {
 		l.doubted.Do(l.warnOfTypos)
 	}
+
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.table.scanned = true
@@ -110,11 +112,13 @@ func (l *leader) scanCopies(ctx context.Context, prefix string) error {
 
 // scanOriginals brings the entries with a prefix up to date.
 func (l *leader) scanOriginals(ctx context.Context, prefix string) error {
+	// The time is taken before the listing, which proves nothing about later changes.
 	began := time.Now()
 	if err := l.scans.take(ctx); err != nil {
 		return err
 	}
 	defer l.scans.give()
+
 	var changed []*entry
 	for listed, err := range l.link.from.list(ctx, prefix) {
 		if err != nil {
@@ -133,6 +137,7 @@ func (l *leader) scanOriginals(ctx context.Context, prefix string) error {
 		}
 		l.mu.Unlock()
 	}
+
 	return each(ctx, changed, logsAtOnce, func(ctx context.Context, i int) error { return l.notice(ctx, changed[i]) })
 }
 

@@ -55,6 +55,7 @@ func (c *side) members(ctx context.Context, wanted func(meta.Role) bool) ([]*mem
 			return nil, err
 		}
 	}
+
 	all := slices.Collect(maps.Values(c.census.members))
 	all = slices.DeleteFunc(all, func(m *member) bool { return m.info.ID == 0 || m.info.Mark.Kind == Kind })
 	slices.SortFunc(all, func(a, b *member) int { return strings.Compare(a.info.Name, b.info.Name) })
@@ -97,6 +98,9 @@ func (c *side) relist(ctx context.Context) error {
 		m.role = log.Record.Role
 		return err
 	})
+
+	// The census changes only if all was read. A member that has its version but not its record
+	// would never be read again.
 	if err == nil {
 		c.census.members = members
 		c.census.began = began
@@ -230,6 +234,8 @@ func (l *link) mayReplace(ctx context.Context, replica *meta.LogRecord) error {
 		}
 	}
 
+	// The role is checked last, because the census may take long, and the copy may be promoted
+	// meanwhile.
 	now, err := l.to.reload(ctx, replica)
 	if err != nil {
 		return err

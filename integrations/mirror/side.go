@@ -264,8 +264,11 @@ func (c *side) fence(ctx context.Context, seen *meta.LogRecord) (meta.Log, proto
 	if err != nil {
 		return meta.Log{}, 0, err
 	}
+
 	opened := w.Info()
 	_ = w.Close(ctx) // it has no records
+
+	// The end is still the log's only if nobody has opened it since, which the epoch shows.
 	log, err := c.reload(ctx, seen)
 	if err == nil && btrlog.Epoch(log.Record.UserEpoch()) != opened.Epoch {
 		err = fmt.Errorf("%w: %s has opened log %s meanwhile", btrlog.ErrFenced, log.Record.Opener, seen.Name)

@@ -34,7 +34,9 @@ func (t *tender) open(ctx context.Context) error {
 			return err
 		}
 	}
+
 	if cause == pairs.Orphan || cause == pairs.NameOfOrphan {
+		// The keeper stores the copy's waits too, and could overwrite the time of the deletion.
 		t.stopKeeper()
 		if gone, err := t.retire(ctx, cause, v); !gone {
 			return err
@@ -48,6 +50,7 @@ func (t *tender) open(ctx context.Context) error {
 		t.stopKeeper()
 		return t.halt(ctx, cause, v)
 	}
+
 	t.fenced = false
 	t.pair, err = l.link.openPair(ctx, v)
 	if isStuck(err) { // no trim may reach the records that only the copy has
@@ -194,6 +197,9 @@ func (t *tender) fenceOnce(ctx context.Context, in *side, sealed *meta.LogRecord
 func (t *tender) retire(ctx context.Context, cause pairs.Cause, v *view) (gone bool, err error) {
 	l := t.leader
 	replica := &v.replica.Record
+
+	// The time is stored before the mark. After a crash in between, the delay begins anew. In the
+	// other order, the time of an earlier deletion could count.
 	if t.deleteAt.IsZero() {
 		if t.deleteAt, err = l.delay.deletionDue(ctx, l.link.to, replica, !replica.Role.Orphan); err != nil {
 			return false, err

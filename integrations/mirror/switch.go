@@ -42,6 +42,7 @@ func Switch(ctx context.Context, from, to *btrlog.Client, o Options) ([]Switched
 	if err := errors.Join(l.from.admitRoles(ctx), l.to.admitRoles(ctx)); err != nil {
 		return nil, err
 	}
+
 	s := &switcher{link: l, options: &o, transfers: make(slots, transfersAtOnce)}
 	defer s.close(ctx)
 	logs, err := s.choose(ctx)
@@ -57,16 +58,21 @@ func Switch(ctx context.Context, from, to *btrlog.Client, o Options) ([]Switched
 		return s.forecast(ctx, checked)
 	}
 
+	// The bulk is copied before the seal, so that the writers pause only for the rest.
 	if err := s.prepare(ctx, logs); err != nil {
 		return nil, s.outcome(err)
 	}
+
 	if err := s.sealAll(ctx); err != nil {
 		return nil, s.outcome(err)
 	}
+
+	// Only a pass that begins after all writers are fenced is sure to reach the logs' ends.
 	o.step("copying the last records")
 	if err := s.pass(ctx); err != nil {
 		return nil, s.outcome(err)
 	}
+
 	// No log opens before all are complete, because their records may refer to each other.
 	o.step("opening the logs in their new home")
 	if err := s.eachMove(ctx, s.moves, (*move).handOver); err != nil {
@@ -89,6 +95,8 @@ type switcher struct {
 
 // choose returns the logs that are to move.
 func (s *switcher) choose(ctx context.Context) ([]meta.Log, error) {
+	// The versions are listed before the logs are chosen. In the other order, a log that was
+	// created in between would be neither chosen nor new to sealAll.
 	s.listed = map[string]meta.Version{}
 	for listed, err := range s.link.from.list(ctx, choice(s.options.Logs).prefix()) {
 		if err != nil {
@@ -96,6 +104,7 @@ func (s *switcher) choose(ctx context.Context) ([]meta.Log, error) {
 		}
 		s.listed[listed.Name] = listed.Version
 	}
+
 	logs, err := s.link.from.chosen(ctx, s.options.Logs)
 	if err != nil {
 		return nil, err
@@ -168,6 +177,7 @@ func (s *switcher) prepare(ctx context.Context, logs []meta.Log) error {
 	if slices.ContainsFunc(s.moves, (*move).isPaused) {
 		return nil
 	}
+
 	flowing := slices.DeleteFunc(slices.Clone(s.moves), func(m *move) bool { return !m.flows })
 	s.options.step("bringing the copies of %s up to date", countLogs(len(flowing)))
 	for last := time.Duration(0); ; {
@@ -205,6 +215,7 @@ func (s *switcher) sealAll(ctx context.Context) error {
 			return err
 		}
 		sealed = len(s.moves)
+
 		known := map[string]bool{}
 		for _, m := range s.moves {
 			known[m.name] = m.original().ID != 0
@@ -227,14 +238,20 @@ func (s *switcher) sealAll(ctx context.Context) error {
 func (s *switcher) pass(ctx context.Context) error {
 	tiers := inTiers(slices.DeleteFunc(slices.Clone(s.moves), func(m *move) bool { return !m.flows }))
 	all := slices.Concat(tiers...)
+
+	// The indexes are read before the tails, so that the pass copies every record that they name.
 	if err := s.eachMove(ctx, all, (*move).look); err != nil {
 		return err
 	}
+
 	for _, tier := range slices.Backward(tiers) {
 		if err := s.eachMove(ctx, tier, (*move).readTail); err != nil {
 			return err
 		}
 	}
+
+	// A disaster may end the pass anywhere, and no copy may then refer to records that have not
+	// arrived.
 	for _, tier := range tiers {
 		err := s.eachMove(ctx, tier, func(m *move, ctx context.Context) error { return m.complete(ctx, s.transfers) })
 		if err != nil {

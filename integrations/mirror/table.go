@@ -136,6 +136,8 @@ func (t *table) touch(e *entry) *work {
 		w = &work{wake: make(chan struct{}, 1), hurry: make(chan struct{}, 1), upkeep: make(chan struct{}, 1)}
 		t.busy[e] = w
 	}
+
+	// The time is taken before the log counts as behind, because from then on it stands still.
 	w.covered = t.covered(e)
 	w.behind = true
 	w.again = true
@@ -170,6 +172,9 @@ func (t *table) describe(e *entry, original *meta.Log, members protocol.Ensemble
 	e.summary = summarize(r)
 	isHome := r.Role.Kind == meta.Writable || r.Role.Kind == meta.Sealed && e.followed
 	t.follow(e, r.ID != 0 && r.Mark.Kind != Kind && isHome)
+
+	// The join comes first. An ensemble that lost its last log would be made anew, and would forget
+	// how far the reports cover it.
 	nodes := t.coverage.join(r, members, readAt)
 	t.coverage.leave(e.nodes)
 	e.nodes = nodes

@@ -53,12 +53,14 @@ func (t *tender) run(ctx context.Context) {
 	defer t.checked()
 	defer t.stopKeeper()
 	defer t.closePair(ctx)
+
 	pauses := retry.Backoff{First: t.leader.cfg.Interval}
 	for ctx.Err() == nil {
 		done := t.awaitTurn(ctx)
 		began := t.begin()
 		err := t.round(ctx, began, done)
 		t.end(ctx, began, err)
+
 		if err != nil {
 			t.closePair(ctx)
 			t.checked()
@@ -68,6 +70,7 @@ func (t *tender) run(ctx context.Context) {
 			}
 			continue
 		}
+
 		pauses.Reset()
 		if !t.awaitWork(ctx) {
 			return
@@ -99,6 +102,9 @@ func (t *tender) isRescanned() bool {
 func (t *tender) begin() time.Time {
 	t.leader.mu.Lock()
 	defer t.leader.mu.Unlock()
+
+	// The requests are cleared before the tail is read, so that one which comes during the round
+	// gets a round of its own.
 	t.work.again = false
 	t.work.rescanned = false
 	t.work.began = time.Now()
@@ -113,6 +119,7 @@ func (t *tender) begin() time.Time {
 		default:
 		}
 	}
+
 	if t.ahead != nil {
 		// Another round must follow, for all that has happened since that tail was read.
 		t.work.began = t.ahead.began
@@ -132,6 +139,7 @@ func (t *tender) round(ctx context.Context, began time.Time, haveTail func()) er
 			return err
 		}
 	}
+
 	p := t.pair
 	seen, err := p.readTail(ctx, ahead)
 	haveTail()
@@ -142,6 +150,7 @@ func (t *tender) round(ctx context.Context, began time.Time, haveTail func()) er
 		return err
 	}
 	t.noteTail(seen.tail)
+
 	var next *lookout
 	g := gate{await: func(waiting context.Context, need *own.Need, isNew bool) error {
 		t.setDependent()
@@ -153,6 +162,8 @@ func (t *tender) round(ctx context.Context, began time.Time, haveTail func()) er
 	if t.isFarBehind() {
 		g.transfers = t.leader.transfers
 	}
+
+	// The lookout is collected even after a failure, so that it does not outlive the round.
 	err = p.copyThrough(ctx, seen.tail, g)
 	later := next.collect()
 	if err != nil {
@@ -161,6 +172,7 @@ func (t *tender) round(ctx context.Context, began time.Time, haveTail func()) er
 	if later != nil && later.tail > p.end {
 		t.ahead = later
 	}
+
 	if err := p.completed(ctx, began); err != nil {
 		return err
 	}

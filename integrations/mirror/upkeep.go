@@ -54,6 +54,7 @@ func (u *upkeep) look(ctx context.Context, original, replica *meta.LogRecord) (_
 	if p.replica, err = u.link.to.reload(ctx, replica); err != nil {
 		return nil, err
 	}
+
 	in := foldersOf(&p.original.Record)
 	wanted, err := u.link.from.objectsOf(ctx, original, in)
 	if err != nil {
@@ -64,6 +65,7 @@ func (u *upkeep) look(ctx context.Context, original, replica *meta.LogRecord) (_
 		return nil, err
 	}
 	u.hasObjects = len(wanted)+len(has) > 0
+
 	changed, err := u.readIndexes(ctx, p, wanted, has)
 	if err == nil && len(p.indexes) > 0 {
 		// Only a later listing is sure to have all that the indexes name.
@@ -72,6 +74,7 @@ func (u *upkeep) look(ctx context.Context, original, replica *meta.LogRecord) (_
 	if err != nil {
 		return nil, err
 	}
+
 	for key, o := range wanted {
 		if there, found := has[key]; !o.index && (!found || !o.changes && there.size != o.size) {
 			changed = append(changed, o)
@@ -82,6 +85,7 @@ func (u *upkeep) look(ctx context.Context, original, replica *meta.LogRecord) (_
 			p.extra = append(p.extra, key)
 		}
 	}
+
 	if slices.ContainsFunc(changed, func(o object) bool { return has[o.key].etag != "" }) {
 		if err := u.link.mayReplace(ctx, &p.replica.Record); err != nil {
 			return nil, err
@@ -150,6 +154,7 @@ func (u *upkeep) finish(ctx context.Context, p *pass) error {
 	if err != nil {
 		return err
 	}
+
 	if slices.ContainsFunc(p.indexes, func(c content) bool { return c.replaces != "" }) {
 		if err := u.link.mayReplace(ctx, &replica.Record); err != nil {
 			return err
@@ -164,16 +169,21 @@ func (u *upkeep) finish(ctx context.Context, p *pass) error {
 			return err
 		}
 	}
+
+	// The copy counts as whole only after its indexes have arrived, or a promotion would give no
+	// warning about a log that its program cannot open.
 	if replica, err = u.mend(ctx, p, replica); err != nil {
 		return err
 	}
 	p.replica = replica
+
 	if err := u.waits.update(ctx, u.link.to, &p.original.Record, &replica.Record, p.extra); err != nil {
 		return err
 	}
 	if replica.Record.Role.Intact != 0 { // its old records and objects are all that is usable
 		return nil
 	}
+
 	// The records that name an object must go before it.
 	if err := u.trimDue(ctx, p); err != nil {
 		return err
@@ -213,6 +223,8 @@ func (u *upkeep) trimDue(ctx context.Context, p *pass) error {
 
 func (u *upkeep) deleteDue(ctx context.Context, replica *meta.LogRecord) error {
 	for keys := range slices.Chunk(u.waits.dueObjects(), deletionsPerCheck) {
+		// The gate is asked again for each chunk, because the copy may be promoted during a long
+		// deletion.
 		if err := u.link.mayReplace(ctx, replica); err != nil {
 			return err
 		}
@@ -242,6 +254,7 @@ func (l *link) deleteOrphan(ctx context.Context, replica *meta.LogRecord) error 
 	if err != nil {
 		return err
 	}
+
 	info, err := l.to.client.Info(ctx, replica.Name)
 	if err != nil {
 		return err
@@ -255,12 +268,15 @@ func (l *link) deleteOrphan(ctx context.Context, replica *meta.LogRecord) error 
 			return err
 		}
 	}
+
 	if err := l.copyKeptIndexes(ctx, kept, has); err != nil {
 		return err
 	}
 	if err := l.to.client.DeleteLog(ctx, info, orphanTerms(&now.Record)); err != nil {
 		return err
 	}
+
+	// The objects go after the log, because a promotion or a hold may still stop its deletion.
 	maps.DeleteFunc(has, func(key string, _ object) bool {
 		_, found := kept[key]
 		return found

@@ -94,6 +94,8 @@ type waitingTrim struct {
 // update starts the delay of what the original has trimmed and deleted since the last call. The
 // keys are those of the objects that only the copy has.
 func (w *waits) update(ctx context.Context, in *side, original, replica *meta.LogRecord, keys []string) error {
+	// The stored waits are adopted first, or the next store would replace them and begin every
+	// delay anew.
 	if !w.recalled && w.delay.length > 0 && (len(keys) > 0 || original.TrimBefore > replica.TrimBefore) {
 		stored, err := w.delay.recall(ctx, in, replica)
 		if err != nil {
@@ -101,6 +103,7 @@ func (w *waits) update(ctx context.Context, in *side, original, replica *meta.Lo
 		}
 		w.adopt(&stored, replica)
 	}
+
 	trims, doomed := slices.Clone(w.trims), w.doomed
 	w.noteTrim(lastTrimmed(original), replica)
 	w.noteObjects(keys)

@@ -50,10 +50,12 @@ func (l *leader) watchNodes(ctx context.Context) {
 func (l *leader) keepPolling(ctx, polling context.Context, node string) {
 	pauses := retry.Backoff{First: pollEvery, Longest: longestOutagePause}
 	for cursor := ""; polling.Err() == nil; {
+		// A reply vouches only for the time before its request was sent.
 		sent := time.Now()
 		brief, cancel := context.WithTimeout(polling, pollTimeout)
 		activity, err := l.link.from.client.Activity(brief, node, cursor)
 		cancel()
+
 		if err == nil {
 			cursor = activity.Cursor
 			pauses.Reset()
@@ -69,6 +71,7 @@ func (l *leader) noteActivity(ctx context.Context, node protocol.NodeID, sent ti
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	t := &l.table
+
 	// The logs come first, so that they keep the time that was covered without this report.
 	for _, name := range activity.Logs {
 		if !choice(l.cfg.Logs).has(name) {
@@ -87,9 +90,12 @@ func (l *leader) noteActivity(ctx context.Context, node protocol.NodeID, sent ti
 			l.start(ctx, e, w)
 		}
 	}
+
 	now := time.Now()
 	t.coverage.report(node, sent, now, activity.Complete)
 	for _, blind := range t.coverage.advance(now) {
+		// The logs are queued before the gap is passed over, so that they keep the time from before
+		// it.
 		for _, e := range t.logs {
 			if e.nodes == blind {
 				t.enqueue(e)
