@@ -11,6 +11,7 @@ import (
 	"github.com/btrlog/btrlog/internal/network/wire"
 	"github.com/btrlog/btrlog/internal/node/respond"
 	"github.com/btrlog/btrlog/internal/protocol"
+	"github.com/btrlog/btrlog/internal/shard"
 )
 
 // journalLength is how many entries a reader may fall behind.
@@ -20,6 +21,7 @@ const journalLength = 1 << 16
 // gets one entry between two reads, however many appends it has. Until the first read, it gets
 // none. The journal is kept in memory, and the protocol never reads it.
 type journal struct {
+	node  protocol.NodeID
 	reads atomic.Uint64
 
 	mu      sync.Mutex
@@ -33,15 +35,14 @@ type journalEntry struct {
 	opened bool // it is the first entry of an epoch
 }
 
-// noteActivity makes an entry unless the log has one since the last read. It must follow the step
+// note makes an entry unless the log has one since the last read. It must follow the step
 // of m. A reader that finds the earlier entry asks the shard afterwards, so it sees m too.
-func (t *thread) noteActivity(h *heard, m protocol.Request) {
-	j := &t.node.journal
+func (j *journal) note(core *shard.Core, h *heard, m protocol.Request) {
 	reads := j.reads.Load()
 	if h.noted == reads || m.MessageKind() == protocol.KindWatermark { // a heartbeat changes nothing
 		return
 	}
-	name, _ := t.core.Machine().Name(m.LogID())
+	name, _ := core.Machine().Name(m.LogID())
 	if name == "" {
 		return
 	}
@@ -77,9 +78,9 @@ func (j *journal) read(cursor string) wire.Activity {
 	return a
 }
 
-func (n *Node) serveActivity(w http.ResponseWriter, r *http.Request) {
-	a := n.journal.read(r.URL.Query().Get("after"))
-	a.Node = n.cfg.ID
+func (j *journal) serve(w http.ResponseWriter, r *http.Request) {
+	a := j.read(r.URL.Query().Get("after"))
+	a.Node = j.node
 	a.Logs = visibleTo(callerOf(r), a.Logs)
 	a.Opened = visibleTo(callerOf(r), a.Opened)
 	respond.JSON(w, a)

@@ -124,7 +124,7 @@ func (n *Node) routes() (http.Handler, error) {
 		{"POST " + wire.SessionPath, logs, n.serveSession},
 		{"GET " + StreamPath, logs, n.serveStream},
 		{"GET " + wire.SilencePath, access{needs: auth.Read, logs: true}, n.serveSilence},
-		{"GET " + wire.ActivityPath, access{needs: auth.Read, logs: true}, n.serveActivity},
+		{"GET " + wire.ActivityPath, access{needs: auth.Read, logs: true}, n.journal.serve},
 		{"GET " + IdentityPath, anyone, n.serveIdentity},
 		{"GET " + StatusPath, monitor, rep.ServeStatus},
 		{"GET /status", monitor, rep.ServePage}, // for people

@@ -196,6 +196,7 @@ func Start(ctx context.Context, cfg Config) (*Node, error) {
 	n.reviewer.wake = make(chan struct{}, 1)
 	n.owners.Init(n.active, nil)
 	n.makeThreads()
+	n.connectParts()
 	if err := n.start(ctx, background); err != nil {
 		n.abandon()
 		return nil, err

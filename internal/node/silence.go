@@ -97,7 +97,7 @@ func (t *thread) hear(m protocol.Request) {
 	}
 	log := m.LogID()
 	if h := t.hearing.logs[log]; h != nil && h.epoch == epoch {
-		t.noteActivity(h, m)
+		t.node.journal.note(t.core, h, m)
 		if a, ok := m.(*protocol.Append); ok {
 			// If a writer keeps repeating an append that is already stored, the replies are not
 			// reaching it. Such a writer cannot commit, so it does not count as active.
@@ -110,7 +110,7 @@ func (t *thread) hear(m protocol.Request) {
 	} else if promised, deleted := t.core.Machine().Promised(log); promised == epoch && !deleted {
 		h = t.heardOf(log)
 		*h = heard{at: t.hearing.clock, epoch: epoch, newest: epoch}
-		t.noteActivity(h, m)
+		t.node.journal.note(t.core, h, m)
 	}
 }
 

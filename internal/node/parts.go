@@ -1,0 +1,7 @@
+package node
+
+// connectParts gives each part of the node the few things that it may see. It needs the threads,
+// and starts nothing. The catalog and the archive do not exist yet, so a part gets those later.
+func (n *Node) connectParts() {
+	n.journal.node = n.cfg.ID
+}
