@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"time"
 
 	"github.com/btrlog/btrlog/internal/cluster/events"
@@ -32,7 +31,7 @@ func (n *Node) close() error {
 		t.stop()
 	}
 	for _, t := range n.threads {
-		n.awaitUnlessHung(t.ended, t.store.Load().Disk)
+		n.disks.awaitUnlessHung(t.ended, t.store.Load().Disk)
 	}
 	n.stop()
 	ctx, cancel := context.WithTimeout(context.Background(), closeTimeout)
@@ -41,7 +40,7 @@ func (n *Node) close() error {
 	if errors.Is(serverErr, context.DeadlineExceeded) {
 		serverErr = n.server.Close() // clients that read slowly are cut off
 	}
-	isQuiet := n.finishUnlessHung(func() {
+	isQuiet := n.disks.finishUnlessHung(func() {
 		n.background.Wait()
 		n.flusher.wg.Wait()
 		n.repairer.wg.Wait()
@@ -72,7 +71,7 @@ func (n *Node) closeFiles(isQuiet bool) error {
 		n.reporter.SaveEvents()
 		ownErr = n.security.close()
 	}
-	if n.finishUnlessHung(closeOwn) {
+	if n.disks.finishUnlessHung(closeOwn) {
 		failures = append(failures, ownErr)
 	}
 	var busy []*datadir.Disk
@@ -80,7 +79,7 @@ func (n *Node) closeFiles(isQuiet bool) error {
 		store := t.store.Load()
 		switch {
 		case store.Disk.Lost() != nil: // its errors are known, and it may hang unnoticed
-		case n.awaitUnlessHung(closed[i], store.Disk):
+		case n.disks.awaitUnlessHung(closed[i], store.Disk):
 			failures = append(failures, errs[i])
 		default:
 			_ = t.socket.Close() // only to free its port; the thread may have done so already
@@ -92,7 +91,7 @@ func (n *Node) closeFiles(isQuiet bool) error {
 	if isQuiet && len(busy) == 0 {
 		n.rollback.outdateCopies()
 	}
-	n.stopWatchingDisks()
+	n.disks.stop()
 	if len(busy) > 0 {
 		go func() {
 			for _, c := range closed {
@@ -102,31 +101,4 @@ func (n *Node) closeFiles(isQuiet bool) error {
 		}()
 	}
 	return errors.Join(append(failures, n.dir.Close(busy...))...)
-}
-
-// finishUnlessHung calls f, which may need any disk, and reports whether it has returned.
-func (n *Node) finishUnlessHung(f func()) bool {
-	done := make(chan struct{})
-	go func() {
-		defer close(done)
-		f()
-	}()
-	return n.awaitUnlessHung(done, n.dir.Disks()...)
-}
-
-// awaitUnlessHung waits for done, and reports whether it was closed. It gives up if one of the
-// disks hangs, but not before the work on the other disks has had a moment to end.
-func (n *Node) awaitUnlessHung(done <-chan struct{}, disks ...*datadir.Disk) bool {
-	checks := time.NewTicker(time.Second)
-	defer checks.Stop()
-	for {
-		select {
-		case <-done:
-			return true
-		case <-checks.C:
-		}
-		if slices.ContainsFunc(disks, func(d *datadir.Disk) bool { return n.hungFor(d) > 0 }) {
-			return false
-		}
-	}
 }

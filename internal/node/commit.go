@@ -5,7 +5,6 @@ import (
 	"log/slog"
 	"time"
 
-	"github.com/btrlog/btrlog/internal/node/datadir"
 	"github.com/btrlog/btrlog/internal/node/engine"
 	"github.com/btrlog/btrlog/internal/protocol"
 	"github.com/btrlog/btrlog/internal/shard"
@@ -104,7 +103,7 @@ func (t *thread) commit(turn protocol.Time, messages int) (protocol.Time, error)
 		return turn, err
 	}
 	after := t.core.Stats()
-	t.noteFull(after.Full)
+	t.vitals.noteFull(after.Full)
 	// A batch that wrote nothing, such as a batch of duplicates, counts as forced.
 	b.wrote = after.ForcedCommits > before.ForcedCommits
 	b.forced = b.wrote || after.Commits == before.Commits
@@ -196,21 +195,6 @@ func (t *thread) answer(b *batch, answers shard.Answers, began protocol.Time) (p
 		t.metrics.Times(b.appends, b.forced, time.Duration(b.ended-b.began), written, time.Duration(end-now))
 	}
 	return end, err
-}
-
-// noteFull publishes whether appends are refused for lack of space, and logs each change.
-func (t *thread) noteFull(full bool) {
-	if full == t.metrics.Full.Load() {
-		return
-	}
-	t.diskRefuses.Store(full && datadir.IsNoSpace(t.core.Store().Stats().NoSpace))
-	t.metrics.Full.Store(full)
-	if full {
-		t.node.cfg.Logger.Warn("disk budget used up, or disk full: appends are refused until space stays available",
-			"shard", t.index, "dir", t.store.Load().Disk.Path)
-	} else {
-		t.node.cfg.Logger.Warn("appends are accepted again", "shard", t.index)
-	}
 }
 
 // reply sends one reply, or parks it.

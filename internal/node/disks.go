@@ -127,7 +127,7 @@ func (n *Node) openWatched(place datadir.Store) (*shardStore, error) {
 		st, err := n.open(place, opt)
 		opened <- outcome{store: st, err: err}
 	}()
-	probes := time.NewTicker(n.probeEvery())
+	probes := time.NewTicker(n.cfg.probeEvery())
 	defer probes.Stop()
 	for place.Disk.HungFor() < n.cfg.StartTimeout {
 		select {
@@ -156,7 +156,7 @@ func (t *thread) openFirstStore() error {
 	}
 	t.core = standIn.core
 	t.store.Store(standIn)
-	t.storeless.Store(int64(n.now()))
+	t.vitals.storeless.Store(int64(n.now()))
 	return nil
 }
 
@@ -218,14 +218,14 @@ func (t *thread) replaceStore() error {
 		if !errors.Is(err, lst.ErrNoSpace) && !datadir.IsTrouble(err) {
 			return err
 		}
-		t.storeless.CompareAndSwap(0, int64(n.now()))
+		t.vitals.storeless.CompareAndSwap(0, int64(n.now()))
 		n.log.Repeat(slog.LevelWarn, "", "a shard has lost its store, and waits until a disk can take a new one",
 			"shard", t.index, "error", err)
 		select {
 		case <-n.done:
 			t.stopping.Store(true)
 			return nil
-		case <-time.After(n.probeEvery()):
+		case <-time.After(n.cfg.probeEvery()):
 		}
 	}
 	go func() { _ = old.Close() }() // its disk has failed, and may hang
@@ -233,11 +233,11 @@ func (t *thread) replaceStore() error {
 	if err := n.dir.SetLoss(t.index, t.core.Loss()); err != nil && !datadir.IsTrouble(err) {
 		return err
 	}
-	t.beat.Store(int64(n.now()))
-	t.storeless.Store(0)
+	t.vitals.beat.Store(int64(n.now()))
+	t.vitals.storeless.Store(0)
 	t.useStore()
 	t.startEngine()
-	t.alive.Store(true)
+	t.vitals.alive.Store(true)
 	for _, o := range n.threads {
 		// Not by Post, because a shard that hangs must learn of the loss when it goes on.
 		o.inbox.ask(report.Query{Answer: func(protocol.Time) { o.core.Forgot() }, Abandon: func() {}})

@@ -56,7 +56,6 @@ func (n *Node) startBalancing() {
 	b := &n.balancing
 	every := n.cfg.BalanceEvery
 	b.Host = shardHost{n}
-	b.Owners = &n.owners
 	b.Logger = n.cfg.Logger
 	if every < 0 || len(n.threads) < 2 {
 		return
@@ -82,6 +81,12 @@ func (n *Node) stopBalancing() {
 			n.cfg.Logger.Warn("a handover between shards has not ended; the next start finishes it")
 		}
 	}
+}
+
+// logsOf returns the logs that wait if the given shards are stalled. A frozen log waits for two
+// shards, and either may be the stalled one.
+func (b *balancing) logsOf(shards []int) *balance.Logs {
+	return b.Owners.LogsOf(shards, protocol.LogID(b.frozen.Load()))
 }
 
 // shardHost implements balance.Host.

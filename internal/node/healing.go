@@ -199,7 +199,7 @@ func (n healHost) Peers() []heal.Peer {
 // latestBeat returns what a node's latest heartbeat has said, or what this node's own would say.
 func (n healHost) latestBeat(id protocol.NodeID) beat {
 	if id == n.cfg.ID {
-		return beat{stalls: n.stalls(), doubts: n.reporter.HasDamagedLogs(), opens: n.opens()}
+		return beat{stalls: n.disks.stalls(), doubts: n.reporter.HasDamagedLogs(), opens: n.opens()}
 	}
 	n.watcher.mu.Lock()
 	defer n.watcher.mu.Unlock()

@@ -370,7 +370,7 @@ func (n *Node) serveHeartbeat(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, err.Error(), http.StatusServiceUnavailable)
 		return
 	}
-	reply := heartbeatReply{Identity: n.identity(), Stalls: n.stalls(), Overview: n.watcher.overview.Load()}
+	reply := heartbeatReply{Identity: n.identity(), Stalls: n.disks.stalls(), Overview: n.watcher.overview.Load()}
 	query := r.URL.Query()
 	reply.Synced = n.rollback.claim()
 	reply.Heard = n.rollback.answer(query)

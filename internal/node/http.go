@@ -348,7 +348,7 @@ func (n *Node) ask(w http.ResponseWriter, r *http.Request, m protocol.Request) (
 	}
 	t.socket.Wake()
 	patience := replyTimeout
-	if t.stuckFor() > 0 {
+	if t.vitals.stuckFor() > 0 {
 		patience = stuckReplyTimeout
 	}
 	timer := time.NewTimer(patience)

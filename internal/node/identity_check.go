@@ -245,7 +245,7 @@ func (n *Node) keepRenewing(ctx context.Context) {
 		due := time.Since(renewed) >= renewEvery || doubted
 		// A renewal is a sign of life. A healer of an earlier release moves the logs of a hung disk
 		// only if their node gives none.
-		if !due || len(n.reporter.Unhealthy()) > 0 || n.hasHungDisk() {
+		if !due || len(n.reporter.Unhealthy()) > 0 || n.disks.hasHungDisk() {
 			continue
 		}
 		if err := n.renew(ctx); err == nil {

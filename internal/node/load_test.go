@@ -88,7 +88,7 @@ func TestStuckShardIsNotReady(t *testing.T) {
 	if s := n.Status(); s.Detail[0].Problem == "" {
 		t.Fatalf("status of a shard that does not answer: %+v", s.Detail[0])
 	}
-	n.threads[0].beat.Add(-int64(report.StuckAfter + time.Second))
+	n.threads[0].vitals.beat.Add(-int64(report.StuckAfter + time.Second))
 	if err := n.reporter.Ready(); err == nil || !strings.Contains(err.Error(), "disk may hang") {
 		t.Fatalf("ready: %v", err)
 	}

@@ -70,6 +70,7 @@ type Node struct {
 	threads []*thread
 	active  int // number of shards, from shard 0, that accept new logs
 	owners  balance.Owners
+	disks   diskWatch
 	changes diskChanges
 
 	network   hostnet.Network // nil but in tests
@@ -117,7 +118,6 @@ type Node struct {
 	closed     error
 	done       chan struct{} // closed when Close has begun
 
-	stopWatchingDisks func() // Close needs the probes until its very end
 }
 
 // Run runs a node until ctx ends or a component fails. It returns nil after a clean shutdown. After
@@ -247,8 +247,8 @@ func (n *Node) start(ctx, background context.Context) error {
 	n.startWatcher(background) // before the threads, which need to know which nodes are down
 	for _, t := range n.threads {
 		t.outbox.cluster = n.cluster
-		t.beat.Store(int64(n.now()))
-		t.alive.Store(true)
+		t.vitals.beat.Store(int64(n.now()))
+		t.vitals.alive.Store(true)
 		t.countLogs()
 		t.reclaim = make(chan struct{}, 1)
 		n.background.Go(func() { n.reclaimer(background, t) })
@@ -259,7 +259,7 @@ func (n *Node) start(ctx, background context.Context) error {
 			}
 		}()
 	}
-	n.stopWatchingDisks = n.watchDisks()
+	n.disks.start()
 	n.startArchiving(background)
 	n.repairer.start(background, n)
 	n.repairer.wg.Go(func() { n.keepRenewing(background) })
@@ -389,6 +389,7 @@ func (n *Node) makeThreads() {
 		t.hearing.logs = make(map[protocol.LogID]*heard)
 		t.tracer.every = stagetrace.Interval(n.cfg.TraceEvery)
 		t.inbox.maxItems, t.inbox.maxBytes = n.cfg.InboxMessages, n.cfg.InboxBytes
+		t.vitals = vitals{index: i, cfg: &n.cfg, now: n.now, store: &t.store, metrics: &t.metrics}
 		t.reporter = n.reporter.AddShard(t, &t.metrics)
 		n.threads = append(n.threads, t)
 	}

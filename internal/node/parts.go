@@ -4,4 +4,10 @@ package node
 // and starts nothing. The catalog and the archive do not exist yet, so a part gets those later.
 func (n *Node) connectParts() {
 	n.journal.node = n.cfg.ID
+	n.balancing.Owners = &n.owners
+
+	n.disks = diskWatch{cfg: &n.cfg, dir: n.dir, logsOf: n.balancing.logsOf, reviewLogs: n.ReviewLogs}
+	for _, t := range n.threads {
+		n.disks.shards = append(n.disks.shards, &t.vitals)
+	}
 }

@@ -104,7 +104,7 @@ func TestThreadFinishesIfPinFails(t *testing.T) {
 	case <-time.After(waitFor):
 		t.Fatal("the node runs on a CPU that does not exist")
 	}
-	if n.threads[0].alive.Load() {
+	if n.threads[0].vitals.alive.Load() {
 		t.Error("the thread has returned but still counts as alive")
 	}
 }

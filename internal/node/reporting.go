@@ -137,13 +137,14 @@ func (n *Node) addVitals(v *report.Snapshot) {
 	v.Shards = make([]report.ShardSnapshot, len(n.threads))
 	for i, t := range n.threads {
 		store := t.store.Load()
-		v.Shards[i] = report.ShardSnapshot{Dir: store.Disk.Path, Alive: t.alive.Load(), StuckFor: t.stuckFor(),
-			Stalled: t.stalledFor() > 0, Storeless: t.storeless.Load() != 0}
+		v.Shards[i] = report.ShardSnapshot{Dir: store.Disk.Path, Alive: t.vitals.alive.Load(),
+			StuckFor: t.vitals.stuckFor(), Stalled: n.disks.stalledFor(&t.vitals) > 0,
+			Storeless: t.vitals.storeless.Load() != 0}
 		if store.Disk.Lost() == nil { // otherwise the shard is getting another store
 			v.Shards[i].Latched = store.core.Store().Err()
 		}
 	}
-	v.Disks = n.diskStates()
+	v.Disks = n.disks.states()
 }
 
 func (n *Node) addWatch(v *report.Snapshot) {
@@ -235,7 +236,7 @@ func (h host) EachRefusal(visit func(tenant, limit string, refused uint64)) {
 
 func (h host) FreeBytes() map[int]int64 {
 	shares := map[int]int64{}
-	disks := h.n.diskStates()
+	disks := h.n.disks.states()
 	sharing := map[string]int64{}
 	for _, d := range disks {
 		sharing[d.Mount] += int64(len(d.Shards))
@@ -255,7 +256,7 @@ func (h host) FreeBytes() map[int]int64 {
 
 // Post implements report.Thread.
 func (t *thread) Post(q report.Query) {
-	if t.stuckFor() > 0 || !t.inbox.ask(q) { // queries would pile up at a thread that hangs
+	if t.vitals.stuckFor() > 0 || !t.inbox.ask(q) { // queries would pile up at a thread that hangs
 		q.Abandon()
 	}
 	t.socket.Wake()

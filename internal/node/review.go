@@ -110,7 +110,7 @@ func (n *Node) logsToReview(ctx context.Context) []collect.Known {
 	for {
 		logs, complete := n.reporter.KnownLogs()
 		// A stalled shard may never answer. Its logs get a review when its disk does.
-		if complete || n.stalls() != nil || sleep(ctx, reviewRetry) != nil {
+		if complete || n.disks.stalls() != nil || sleep(ctx, reviewRetry) != nil {
 			logs = slices.DeleteFunc(logs, func(l collect.Known) bool { return l.Left || l.Deleted })
 			slices.SortStableFunc(logs, func(a, b collect.Known) int { return cmp.Compare(b.Unarchived, a.Unarchived) })
 			return logs

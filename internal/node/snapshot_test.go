@@ -102,9 +102,9 @@ func TestFailureSnapshot(t *testing.T) {
 	// What is written from here on has its quorum among the living, and is no reason for another
 	// snapshot.
 	x.send(w.append(1, 200), 3)
-	turned := x.nodes[0].threads[0].beat.Load()
+	turned := x.nodes[0].threads[0].vitals.beat.Load()
 	eventually(t, "the shard to look for endangered logs again", func() bool {
-		return x.nodes[0].threads[0].beat.Load() > turned+2*int64(watchEvery)
+		return x.nodes[0].threads[0].vitals.beat.Load() > turned+2*int64(watchEvery)
 	})
 	for _, n := range x.nodes[:2] {
 		if s := n.Status().Flush; s.Snapshots != 1 {
@@ -210,9 +210,9 @@ func TestNoSnapshotForEachRecord(t *testing.T) {
 	for range 2 {
 		write(3)
 		for _, n := range x.nodes[:2] {
-			turned := n.threads[0].beat.Load()
+			turned := n.threads[0].vitals.beat.Load()
 			eventually(t, "two looks for endangered logs", func() bool {
-				return n.threads[0].beat.Load() > turned+3*int64(watchEvery)/2
+				return n.threads[0].vitals.beat.Load() > turned+3*int64(watchEvery)/2
 			})
 		}
 	}
@@ -227,9 +227,9 @@ func TestHeartbeatOfASickNode(t *testing.T) {
 	if code, body := httpGet(t, n, HeartbeatPath); code != 200 {
 		t.Fatal(code, body)
 	}
-	n.threads[0].alive.Store(false)
+	n.threads[0].vitals.alive.Store(false)
 	if code, body := httpGet(t, n, HeartbeatPath); code != 503 {
 		t.Errorf("%d %s", code, body)
 	}
-	n.threads[0].alive.Store(true)
+	n.threads[0].vitals.alive.Store(true)
 }

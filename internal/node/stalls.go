@@ -23,27 +23,25 @@ type stalls struct {
 	ForMS int64 `json:"for_ms"`
 }
 
-// stuckFor returns how long the thread has been unable to serve, or zero while that is shorter than
-// Config.StuckAfter. Any goroutine may call it.
-func (t *thread) stuckFor() time.Duration {
-	now := t.node.now()
-	if since := t.storeless.Load(); since != 0 {
-		return max(time.Duration(now-protocol.Time(since)), 1)
-	}
-	silent := time.Duration(now - protocol.Time(t.beat.Load()))
-	if silent <= t.node.cfg.StuckAfter || !t.alive.Load() {
-		return 0
-	}
-	return silent
+// diskWatch finds the disks that hang or are full, and the shards that are stalled.
+type diskWatch struct {
+	cfg        *Config
+	dir        *datadir.Set
+	shards     []*vitals
+	logsOf     func(shards []int) *balance.Logs // the logs that wait for those shards
+	reviewLogs func(...protocol.LogID)
+
+	cancel  context.CancelFunc
+	probers sync.WaitGroup
 }
 
 // hungFor returns how long a disk has been hanging, or zero. Its probe finds out while the disk is
 // idle, and its shards do while they are busy.
-func (n *Node) hungFor(d *datadir.Disk) time.Duration {
+func (w *diskWatch) hungFor(d *datadir.Disk) time.Duration {
 	hung := d.HungFor()
-	for _, t := range n.threads {
-		if t.storeless.Load() == 0 && t.store.Load().Disk == d {
-			hung = max(hung, t.stuckFor())
+	for _, v := range w.shards {
+		if v.storeless.Load() == 0 && v.disk() == d {
+			hung = max(hung, v.stuckFor())
 		}
 	}
 	return hung
@@ -51,30 +49,30 @@ func (n *Node) hungFor(d *datadir.Disk) time.Duration {
 
 // isFull reports whether a disk lacks space. The last few blocks suffice for its probe, but not for
 // the next file of a shard.
-func (n *Node) isFull(d *datadir.Disk) bool {
-	refused := func(t *thread) bool { return t.diskRefuses.Load() && t.store.Load().Disk == d }
-	return d.Full() || slices.ContainsFunc(n.threads, refused)
+func (w *diskWatch) isFull(d *datadir.Disk) bool {
+	refused := func(v *vitals) bool { return v.diskRefuses.Load() && v.disk() == d }
+	return d.Full() || slices.ContainsFunc(w.shards, refused)
 }
 
-func (n *Node) hasHungDisk() bool {
-	return slices.ContainsFunc(n.dir.Disks(), func(d *datadir.Disk) bool { return d.Lost() == nil && n.hungFor(d) > 0 })
+func (w *diskWatch) hasHungDisk() bool {
+	return slices.ContainsFunc(w.dir.Disks(), func(d *datadir.Disk) bool { return d.Lost() == nil && w.hungFor(d) > 0 })
 }
 
 // stalledFor returns how long the shard has been stalled, or zero. An idle shard on a hung disk
 // counts although its thread runs, because its next write would stop it.
-func (t *thread) stalledFor() time.Duration {
-	if t.storeless.Load() != 0 {
-		return t.stuckFor()
+func (w *diskWatch) stalledFor(v *vitals) time.Duration {
+	if v.storeless.Load() != 0 {
+		return v.stuckFor()
 	}
-	return t.node.hungFor(t.store.Load().Disk)
+	return w.hungFor(v.disk())
 }
 
 // stalls returns the stalled logs, or nil if no shard is stalled.
-func (n *Node) stalls() *stalls {
+func (w *diskWatch) stalls() *stalls {
 	var shards []int
 	var shortest time.Duration
-	for i, t := range n.threads {
-		if d := t.stalledFor(); d > 0 {
+	for i, v := range w.shards {
+		if d := w.stalledFor(v); d > 0 {
 			if len(shards) == 0 || d < shortest {
 				shortest = d
 			}
@@ -84,60 +82,60 @@ func (n *Node) stalls() *stalls {
 	if len(shards) == 0 {
 		return nil
 	}
-	// A frozen log waits for two shards, and either may be the stalled one.
-	frozen := protocol.LogID(n.balancing.frozen.Load())
-	return &stalls{Logs: n.owners.LogsOf(shards, frozen), ForMS: shortest.Milliseconds()}
+	return &stalls{Logs: w.logsOf(shards), ForMS: shortest.Milliseconds()}
 }
 
-// diskStates describes the directories, including what their shards show about them.
-func (n *Node) diskStates() []datadir.State {
-	states := n.dir.States()
-	for i, d := range n.dir.Disks() {
+// states describes the directories, including what their shards show about them.
+func (w *diskWatch) states() []datadir.State {
+	states := w.dir.States()
+	for i, d := range w.dir.Disks() {
 		if d.Lost() == nil {
-			states[i].HungForMS = n.hungFor(d).Milliseconds()
-			states[i].Full = n.isFull(d)
+			states[i].HungForMS = w.hungFor(d).Milliseconds()
+			states[i].Full = w.isFull(d)
 		}
 	}
 	return states
 }
 
-// watchDisks probes each disk until the returned function is called. A node with one directory has
-// no probe: it has no other shards to protect, and its next commit finds any fault.
-func (n *Node) watchDisks() (stop func()) {
+// start probes each disk until stop. A node with one directory has no probe: it has no other shards
+// to protect, and its next commit finds any fault.
+func (w *diskWatch) start() {
+	// The probes have a context of their own, because Close needs them until its very end.
 	ctx, cancel := context.WithCancel(context.Background())
-	var watchers sync.WaitGroup
-	if disks := n.dir.Disks(); len(disks) > 1 {
+	w.cancel = cancel
+	if disks := w.dir.Disks(); len(disks) > 1 {
 		for _, d := range disks {
-			watchers.Go(func() { n.watchDisk(ctx, d) })
+			w.probers.Go(func() { w.watch(ctx, d) })
 		}
-	}
-	return func() {
-		cancel()
-		watchers.Wait()
 	}
 }
 
-// probeEvery returns the interval between two probes of a disk.
-func (n *Node) probeEvery() time.Duration { return n.cfg.StuckAfter / 4 }
+func (w *diskWatch) stop() {
+	w.cancel()
+	w.probers.Wait()
+}
 
-// watchDisk probes one disk, and tells the operator of each change.
-func (n *Node) watchDisk(ctx context.Context, d *datadir.Disk) {
-	logger := n.cfg.Logger.With("dir", d.Path)
+// probeEvery returns the interval between two probes of a disk.
+func (c *Config) probeEvery() time.Duration { return c.StuckAfter / 4 }
+
+// watch probes one disk, and tells the operator of each change.
+func (w *diskWatch) watch(ctx context.Context, d *datadir.Disk) {
+	logger := w.cfg.Logger.With("dir", d.Path)
 	wasHung := false
 	wasFull := false
-	for retry.Sleep(ctx, n.probeEvery()) == nil {
-		n.dir.Probe(d)
+	for retry.Sleep(ctx, w.cfg.probeEvery()) == nil {
+		w.dir.Probe(d)
 		if d.Lost() != nil {
 			return // its shards move at their next turn, and announceChanges tells the operator
 		}
-		hung := n.hungFor(d) > 0
+		hung := w.hungFor(d) > 0
 		if hung && !wasHung {
 			logger.Warn("a disk hangs; its shards wait for it, and those of the other disks go on")
 		} else if wasHung && !hung {
 			logger.Warn("the disk answers again")
-			n.ReviewLogs() // its logs may have moved meanwhile
+			w.reviewLogs() // its logs may have moved meanwhile
 		}
-		full := n.isFull(d)
+		full := w.isFull(d)
 		if full && !wasFull {
 			logger.Warn("a disk is full; it keeps its records, and takes appends while its files have room")
 		} else if wasFull && !full {
@@ -145,5 +143,32 @@ func (n *Node) watchDisk(ctx context.Context, d *datadir.Disk) {
 		}
 		wasHung = hung
 		wasFull = full
+	}
+}
+
+// finishUnlessHung calls f, which may need any disk, and reports whether it has returned.
+func (w *diskWatch) finishUnlessHung(f func()) bool {
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		f()
+	}()
+	return w.awaitUnlessHung(done, w.dir.Disks()...)
+}
+
+// awaitUnlessHung waits for done, and reports whether it was closed. It gives up if one of the
+// disks hangs, but not before the work on the other disks has had a moment to end.
+func (w *diskWatch) awaitUnlessHung(done <-chan struct{}, disks ...*datadir.Disk) bool {
+	checks := time.NewTicker(time.Second)
+	defer checks.Stop()
+	for {
+		select {
+		case <-done:
+			return true
+		case <-checks.C:
+		}
+		if slices.ContainsFunc(disks, func(d *datadir.Disk) bool { return w.hungFor(d) > 0 }) {
+			return false
+		}
 	}
 }

@@ -64,7 +64,7 @@ func (n *Node) serveStream(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Upgrade", streamProtocol)
 		http.Error(w, "upgrade to "+streamProtocol, http.StatusUpgradeRequired)
 		return
-	case t.stuckFor() > 0: // only the thread frees a stream's slot, and all shards share the slots
+	case t.vitals.stuckFor() > 0: // only the thread frees a stream's slot, and all shards share the slots
 		respond.Busy(w, "the shard is stalled; its disk may hang")
 		return
 	}

@@ -57,17 +57,12 @@ type thread struct {
 	socket   *ring.Socket
 	inbox    inbox
 	hearing  hearing
+	vitals   vitals
 	reporter *report.Shard
 
 	reclaim  chan struct{} // wakes the reclaimer
 	stopping atomic.Bool
-	alive    atomic.Bool  // the loop is running and the store has not failed
-	beat     atomic.Int64 // protocol.Time of the last turn
-	// storeless is the protocol.Time since which the shard has been waiting for a store, or zero.
-	storeless atomic.Int64
-	// diskRefuses means that the shard is full because of its file system, not of its budget.
-	diskRefuses atomic.Bool
-	ended       chan struct{} // closed when run has returned
+	ended    chan struct{} // closed when run has returned
 
 	// The shard's thread owns the remaining fields.
 	reader   wire.Reader
@@ -152,7 +147,7 @@ func (t *thread) run() error {
 	}
 	t.startEngine()
 	var err error
-	if t.storeless.Load() != 0 {
+	if t.vitals.storeless.Load() != 0 {
 		err = t.replaceStore()
 	}
 	for err == nil && !t.stopping.Load() {
@@ -161,7 +156,7 @@ func (t *thread) run() error {
 	if err != nil {
 		return fmt.Errorf("node: shard %d: %w", t.index, err)
 	}
-	if t.storeless.Load() != 0 {
+	if t.vitals.storeless.Load() != 0 {
 		return nil // it has stopped while it waited for a store
 	}
 	if err := t.land(0); err != nil {
@@ -186,7 +181,7 @@ func (t *thread) turn() error {
 		return err
 	}
 	now := t.node.now()
-	t.beat.Store(int64(now))
+	t.vitals.beat.Store(int64(now))
 	t.hearing.advance(now)
 	t.outbox.now = time.Duration(now)
 	before := t.counters.messages.Load()
@@ -547,7 +542,7 @@ func (t *thread) resume(log protocol.LogID, due func(*parkedRead) bool) {
 // finish closes the socket and the inbox, and fails every waiting request. It never acknowledges a
 // write. It runs on the shard's thread because only the socket's owner may close the socket.
 func (t *thread) finish() {
-	t.alive.Store(false)
+	t.vitals.alive.Store(false)
 	t.stopEngine()
 	if err := t.socket.Close(); err != nil {
 		t.node.cfg.Logger.Warn("closing a socket", "shard", t.index, "error", err)
