@@ -45,7 +45,7 @@ func signal(c chan<- struct{}) {
 // startArchiving starts the goroutines of all crews. They end with ctx.
 func (n *Node) startArchiving(ctx context.Context) {
 	f := &n.flusher
-	f.wg.Go(func() { n.askForTails(ctx) })
+	f.wg.Go(func() { n.tails.run(ctx) })
 	for _, c := range n.crews {
 		worker := n.newWorker(c)
 		for range n.cfg.FlushWorkers {
@@ -84,7 +84,7 @@ func (n *Node) carryOut(ctx context.Context, w *work.Worker, j job) {
 	began := time.Now()
 	w.Archive.Expect(j.Segment, j.sums)
 	var r work.Result
-	n.atFittingPriority(func() {
+	n.urgency.atFittingPriority(func() {
 		objects, err := w.Do(ctx, j.Job, j.view)
 		r = work.ResultOfJob(&j.Job, objects, err)
 	})

@@ -66,13 +66,11 @@ type workReport struct {
 
 // flusher holds what the crews share: their goroutines and counters.
 type flusher struct {
-	wg          sync.WaitGroup
-	flushed     atomic.Uint64 // jobs carried out
-	failed      atomic.Uint64 // jobs that ended with an error
-	running     atomic.Int64
-	link        linkGauge
-	lacking     chan protocol.LogID // see askForTails
-	urgentUntil atomic.Int64        // a protocol.Time; see Node.urgent
+	wg      sync.WaitGroup
+	flushed atomic.Uint64 // jobs carried out
+	failed  atomic.Uint64 // jobs that ended with an error
+	running atomic.Int64
+	link    linkGauge
 	// snapshots counts completed failure snapshots.
 	snapshots atomic.Uint64
 	mu        sync.Mutex
@@ -86,7 +84,8 @@ type flusher struct {
 // newWorker returns the worker that carries out a crew's jobs. The node must already have its
 // catalog and its archive.
 func (n *Node) newWorker(c *crew) *work.Worker {
-	return &work.Worker{Archive: n.archive, Catalog: n.catalog, Now: n.now, Sleep: sleep, Yield: n.yieldUnlessUrgent,
+	return &work.Worker{Archive: n.archive, Catalog: n.catalog, Now: n.now, Sleep: sleep,
+		Yield: n.urgency.yieldUnlessUrgent,
 		Bound: func(ctx context.Context) (context.Context, context.CancelFunc) {
 			return timelimit.Transfer(ctx, flushTimeout)
 		},
@@ -156,10 +155,9 @@ type planning struct {
 	dispatch  func(archiver.Job) bool // thread.dispatch
 	monitor   func(protocol.Incarnation, protocol.Time)
 	lacks     func(protocol.LogID)
-	nextHurry protocol.Time // see hurryEvery
-	pending   atomic.Int64  // ranges that are or will be due
-	snapshots uint64        // the count already added to flusher.snapshots
-	gather    gathering     // not nil while the packer waits for ranges to pack
+	pending   atomic.Int64 // ranges that are or will be due
+	snapshots uint64       // the count already added to flusher.snapshots
+	gather    gathering    // not nil while the packer waits for ranges to pack
 	gathered  work.Gathered
 	tally     work.Tally
 }
@@ -167,7 +165,7 @@ type planning struct {
 // makePlanner makes the thread's planner. The thread must already have its core.
 func (t *thread) makePlanner() {
 	n := t.node
-	t.plan.dispatch, t.plan.monitor, t.plan.lacks = t.dispatch, n.watcher.seek, n.flusher.lacks
+	t.plan.dispatch, t.plan.monitor, t.plan.lacks = t.dispatch, n.watcher.seek, n.tails.lacks
 	t.plan.tally = work.Tally{}
 	if n.cfg.Compression == archive.NoCompression { // The tally is of the records as they are.
 		t.core.Watch(&t.plan.tally)
@@ -183,13 +181,14 @@ func (t *thread) makePlanner() {
 func (t *thread) archive(now protocol.Time) {
 	w := &t.node.watcher
 	world := archiver.World{Answered: t.node.flusher.flushed.Load(), Living: w.living.Load(), Monitor: t.plan.monitor,
-		Short: t.relieve(now), Lacks: t.plan.lacks, Written: uint64(t.core.Store().Stats().WrittenBytes)}
+		Short: t.relief.relieve(now, t.store.Load(), t.plan.Planner), Lacks: t.plan.lacks,
+		Written: uint64(t.core.Store().Stats().WrittenBytes)}
 	if t.plan.Tick(now, world, t.plan.dispatch) {
 		signal(t.crew().wake)
 	}
 	t.core.Store().ResizeTailCache(int(t.plan.CacheBytes()))
 	if t.plan.CacheTight() {
-		t.node.flusher.urgentUntil.Store(int64(now + urgentFor))
+		t.node.urgency.raise(now)
 	}
 	t.gatherSome(now)
 	t.plan.pending.Store(int64(t.plan.Pending()))

@@ -96,6 +96,8 @@ type Node struct {
 	registered atomic.Bool
 	crews      map[*datadir.Disk]*crew
 	flusher    flusher
+	urgency    urgency
+	tails      tailAsker
 	collector  collector
 	packer     packer
 	watcher    watcher
@@ -178,8 +180,7 @@ func Start(ctx context.Context, cfg Config) (*Node, error) {
 	}
 	n := &Node{cfg: cfg, dir: dir, process: random64(), active: cfg.Shards, udp: *udp, base: time.Now(),
 		security: secure, started: time.Now(), crews: newCrews(dir.Disks()),
-		flusher: flusher{lacking: make(chan protocol.LogID, maxLacking)},
-		failed:  make(chan error, 1), done: make(chan struct{})}
+		failed: make(chan error, 1), done: make(chan struct{})}
 	n.rollback = newRollbackGuard(n)
 	n.network = hostnet.Of(ctx)
 	background, stop := context.WithCancel(hostnet.With(context.Background(), n.network))
@@ -390,6 +391,7 @@ func (n *Node) makeThreads() {
 		t.tracer.every = stagetrace.Interval(n.cfg.TraceEvery)
 		t.inbox.maxItems, t.inbox.maxBytes = n.cfg.InboxMessages, n.cfg.InboxBytes
 		t.vitals = vitals{index: i, cfg: &n.cfg, now: n.now, store: &t.store, metrics: &t.metrics}
+		t.relief = relief{urgency: &n.urgency, wakeReclaimer: t.wakeReclaimer}
 		t.reporter = n.reporter.AddShard(t, &t.metrics)
 		n.threads = append(n.threads, t)
 	}

@@ -61,7 +61,7 @@ func (n *Node) packRound(ctx context.Context, p *work.Packer) (now protocol.Time
 	n.flusher.running.Add(1)
 	defer n.flusher.running.Add(-1)
 	var err error
-	n.atFittingPriority(func() { more, err = p.Round(ctx) })
+	n.urgency.atFittingPriority(func() { more, err = p.Round(ctx) })
 	if err != nil && ctx.Err() == nil {
 		n.log.Repeat(slog.LevelWarn, "", "short ranges of records not archived, will be tried again", "error", err)
 		pause = protocol.Time(packRetry)

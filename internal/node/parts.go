@@ -1,5 +1,9 @@
 package node
 
+import (
+	"github.com/btrlog/btrlog/internal/protocol"
+)
+
 // connectParts gives each part of the node the few things that it may see. It needs the threads,
 // and starts nothing. The catalog and the archive do not exist yet, so a part gets those later.
 func (n *Node) connectParts() {
@@ -10,4 +14,7 @@ func (n *Node) connectParts() {
 	for _, t := range n.threads {
 		n.disks.shards = append(n.disks.shards, &t.vitals)
 	}
+
+	n.urgency.now = n.now
+	n.tails = tailAsker{watcher: &n.watcher, reporter: &n.reporter, lacking: make(chan protocol.LogID, maxLacking)}
 }

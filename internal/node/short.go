@@ -4,10 +4,13 @@ import (
 	"context"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/btrlog/btrlog/internal/meta"
+	"github.com/btrlog/btrlog/internal/node/report"
 	"github.com/btrlog/btrlog/internal/protocol"
+	"github.com/btrlog/btrlog/internal/shard/archiver"
 )
 
 // What a node does for a shard that is short of disk space; see internal/shard/relief.go.
@@ -23,41 +26,26 @@ const (
 	maxLacking = 1024
 )
 
+// relief frees space for one shard. Only the shard's thread uses it.
+type relief struct {
+	urgency       *urgency
+	wakeReclaimer func()
+
+	nextHurry protocol.Time // see hurryEvery
+}
+
 // relieve runs at every tick, and reports whether the shard is short of space.
-func (t *thread) relieve(now protocol.Time) (short bool) {
-	if !t.core.Relieve(now, t.plan.Works(now)) {
+func (r *relief) relieve(now protocol.Time, store *shardStore, plan *archiver.Planner) (short bool) {
+	if !store.core.Relieve(now, plan.Works(now)) {
 		return false
 	}
-	t.node.flusher.urgentUntil.Store(int64(now + urgentFor))
-	if now >= t.plan.nextHurry && !t.plan.Gathering() && !t.plan.Idle() {
-		t.plan.nextHurry = now + hurryEvery
-		signal(t.crew().hurry)
+	r.urgency.raise(now)
+	if now >= r.nextHurry && !plan.Gathering() && !plan.Idle() {
+		r.nextHurry = now + hurryEvery
+		signal(store.crew.hurry)
 	}
-	t.wakeReclaimer()
+	r.wakeReclaimer()
 	return true
-}
-
-// urgent reports whether appends wait for archiving or soon will, or whether unread records are
-// about to leave a cache. Archiving must then get its full share of the CPU. In the background, on
-// a busy host, it takes many seconds to free a file.
-func (n *Node) urgent() bool { return n.now() < protocol.Time(n.flusher.urgentUntil.Load()) }
-
-func (n *Node) yieldUnlessUrgent() {
-	if !n.urgent() {
-		yieldCPU()
-	}
-}
-
-// atFittingPriority calls archive for a background thread. Only a privileged thread can regain its
-// priority, so urgent work moves to another one.
-func (n *Node) atFittingPriority(archive func()) {
-	if !n.urgent() {
-		archive()
-		return
-	}
-	var wg sync.WaitGroup
-	wg.Go(archive)
-	wg.Wait()
 }
 
 func (t *thread) wakeReclaimer() {
@@ -67,37 +55,77 @@ func (t *thread) wakeReclaimer() {
 	}
 }
 
+// urgency sets the priority of archiving. Any goroutine may use it.
+type urgency struct {
+	now   func() protocol.Time
+	until atomic.Int64 // a protocol.Time
+}
+
+// raise makes archiving urgent for a while.
+func (u *urgency) raise(now protocol.Time) { u.until.Store(int64(now + urgentFor)) }
+
+// urgent reports whether appends wait for archiving or soon will, or whether unread records are
+// about to leave a cache. Archiving must then get its full share of the CPU. In the background, on
+// a busy host, it takes many seconds to free a file.
+func (u *urgency) urgent() bool { return u.now() < protocol.Time(u.until.Load()) }
+
+func (u *urgency) yieldUnlessUrgent() {
+	if !u.urgent() {
+		yieldCPU()
+	}
+}
+
+// atFittingPriority calls archive for a background thread. Only a privileged thread can regain its
+// priority, so urgent work moves to another one.
+func (u *urgency) atFittingPriority(archive func()) {
+	if !u.urgent() {
+		archive()
+		return
+	}
+	var wg sync.WaitGroup
+	wg.Go(archive)
+	wg.Wait()
+}
+
+// tailAsker has the other nodes archive the records that this node lacks.
+type tailAsker struct {
+	watcher  *watcher
+	reporter *report.Reporter
+
+	lacking chan protocol.LogID
+}
+
 // lacks notes a log that has a hole on this node, which no archived object closes.
-func (f *flusher) lacks(log protocol.LogID) {
+func (a *tailAsker) lacks(log protocol.LogID) {
 	select {
-	case f.lacking <- log:
+	case a.lacking <- log:
 	default:
 	}
 }
 
-// askForTails asks the other nodes to archive the logs that this node lacks records of, until ctx
+// run asks the other nodes to archive the logs that this node lacks records of, until ctx
 // ends. They may have space, and would then wait for the flush age.
-func (n *Node) askForTails(ctx context.Context) {
+func (a *tailAsker) run(ctx context.Context) {
 	for {
 		var logs []protocol.LogID
 		select {
 		case <-ctx.Done():
 			return
-		case log := <-n.flusher.lacking:
+		case log := <-a.lacking:
 			logs = append(logs, log)
 		}
-		for len(n.flusher.lacking) > 0 && len(logs) < maxLacking {
-			logs = append(logs, <-n.flusher.lacking)
+		for len(a.lacking) > 0 && len(logs) < maxLacking {
+			logs = append(logs, <-a.lacking)
 		}
-		n.watcher.mu.Lock()
-		peers := slices.Clone(n.watcher.nodes)
-		n.watcher.mu.Unlock()
+		a.watcher.mu.Lock()
+		peers := slices.Clone(a.watcher.nodes)
+		a.watcher.mu.Unlock()
 		each := map[protocol.NodeID][]protocol.LogID{}
 		for _, peer := range peers {
 			if peer.State != meta.Retired && !peer.Stopped && !peer.Failed {
 				each[peer.ID] = logs
 			}
 		}
-		n.reporter.AskToArchive(ctx, peers, each)
+		a.reporter.AskToArchive(ctx, peers, each)
 	}
 }

@@ -91,6 +91,7 @@ type thread struct {
 	looking     []protocol.Lookup
 	outbox      outbox
 	plan        planning
+	relief      relief
 	parked      map[protocol.LogID][]parkedRead
 	parkedCount int
 	postponed   []workReport // about the frozen log; see passReport
