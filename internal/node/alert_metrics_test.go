@@ -50,7 +50,7 @@ func TestEmptyListingDoesNotEndAFailureToArchive(t *testing.T) {
 		{work.ResultOf(write, nil, objstore.ErrDenied), true},
 		{work.ResultOf(write, found, nil), false},
 	} {
-		n.flusher.note(n, &c.result)
+		n.flusher.note(n.log, &c.result)
 		if _, why := n.flusher.failing(); (why != "") != c.failing {
 			t.Errorf("after job %d: failure %q, want one: %v", i, why, c.failing)
 		}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"time"
 
+	"github.com/btrlog/btrlog/internal/base/sparselog"
 	"github.com/btrlog/btrlog/internal/node/datadir"
 	"github.com/btrlog/btrlog/internal/shard/archiver"
 	"github.com/btrlog/btrlog/internal/shard/archiver/work"
@@ -18,6 +19,27 @@ type crew struct {
 	wake, hurry chan struct{}
 	// queued is signalled with each job that is new or has ended; see lendSpares.
 	queued chan struct{}
+}
+
+// crewHost is what the crews need of the node.
+type crewHost interface {
+	newWorker(*crew) *work.Worker
+	packing() bool
+	packLoop(context.Context, *crew, *work.Worker)
+	runInBackground()
+}
+
+// crewPool runs the crews of all disks, and lends them spare workers.
+type crewPool struct {
+	host         crewHost
+	cfg          *Config
+	log          *sparselog.Logger
+	flusher      *flusher
+	urgency      *urgency
+	storeLatency func() time.Duration
+
+	byDisk map[*datadir.Disk]*crew
+	link   linkGauge
 }
 
 // newCrews returns a crew for each disk.
@@ -42,18 +64,17 @@ func signal(c chan<- struct{}) {
 	}
 }
 
-// startArchiving starts the goroutines of all crews. They end with ctx.
-func (n *Node) startArchiving(ctx context.Context) {
-	f := &n.flusher
-	f.wg.Go(func() { n.tails.run(ctx) })
-	for _, c := range n.crews {
-		worker := n.newWorker(c)
-		for range n.cfg.FlushWorkers {
-			f.wg.Go(func() { n.flushLoop(ctx, c, worker) })
+// start starts the goroutines of all crews. They end with ctx.
+func (p *crewPool) start(ctx context.Context) {
+	f := p.flusher
+	for _, c := range p.byDisk {
+		worker := p.host.newWorker(c)
+		for range p.cfg.FlushWorkers {
+			f.wg.Go(func() { p.flushLoop(ctx, c, worker) })
 		}
-		f.wg.Go(func() { n.lendSpares(ctx, c, worker) })
-		if n.packing() {
-			f.wg.Go(func() { n.packLoop(ctx, c, worker) })
+		f.wg.Go(func() { p.lendSpares(ctx, c, worker) })
+		if p.host.packing() {
+			f.wg.Go(func() { p.host.packLoop(ctx, c, worker) })
 		}
 	}
 }
@@ -66,38 +87,38 @@ func (n *Node) runInBackground() {
 }
 
 // flushLoop carries out a crew's jobs until ctx ends.
-func (n *Node) flushLoop(ctx context.Context, c *crew, w *work.Worker) {
-	n.runInBackground()
+func (p *crewPool) flushLoop(ctx context.Context, c *crew, w *work.Worker) {
+	p.host.runInBackground()
 	for {
 		select {
 		case <-ctx.Done():
 			return
 		case j := <-c.jobs:
-			n.carryOut(ctx, w, j)
+			p.carryOut(ctx, w, j)
 		}
 	}
 }
 
-func (n *Node) carryOut(ctx context.Context, w *work.Worker, j job) {
-	f := &n.flusher
+func (p *crewPool) carryOut(ctx context.Context, w *work.Worker, j job) {
+	f := p.flusher
 	f.running.Add(1)
 	began := time.Now()
 	w.Archive.Expect(j.Segment, j.sums)
 	var r work.Result
-	n.urgency.atFittingPriority(func() {
+	p.urgency.atFittingPriority(func() {
 		objects, err := w.Do(ctx, j.Job, j.view)
 		r = work.ResultOfJob(&j.Job, objects, err)
 	})
 	f.running.Add(-1)
-	f.note(n, &r)
-	f.link.noteEnded(uploadBytes(&j.Job), time.Since(began), r.Outcome == archiver.Done)
+	f.note(p.log, &r)
+	p.link.noteEnded(uploadBytes(&j.Job), time.Since(began), r.Outcome == archiver.Done)
 	signal(j.thread.crew().queued)
 	j.thread.notify(workReport{Report: r.Report})
 }
 
 // waitingJobs returns the number of jobs that wait for a worker.
-func (n *Node) waitingJobs() (jobs int64) {
-	for _, c := range n.crews {
+func (p *crewPool) waitingJobs() (jobs int64) {
+	for _, c := range p.byDisk {
 		jobs += int64(len(c.jobs))
 	}
 	return jobs

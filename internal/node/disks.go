@@ -96,7 +96,7 @@ func (t *thread) tryDisks() (*shardStore, error) {
 
 // open opens the store at a place. The result is not nil even after an error.
 func (n *Node) open(place datadir.Store, opt lst.Options) (*shardStore, error) {
-	st := &shardStore{Store: place, crew: n.crews[place.Disk]}
+	st := &shardStore{Store: place, crew: n.crews.byDisk[place.Disk]}
 	var err error
 	if st.Existed {
 		st.core, st.recovery, err = shard.Reopen(st.Dir, opt, n.dir.Inc, st.Loss, protocol.Rules{}, n.now())

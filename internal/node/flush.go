@@ -13,6 +13,7 @@ import (
 
 	"github.com/btrlog/btrlog/internal/archive"
 	"github.com/btrlog/btrlog/internal/auth"
+	"github.com/btrlog/btrlog/internal/base/sparselog"
 	"github.com/btrlog/btrlog/internal/base/timelimit"
 	"github.com/btrlog/btrlog/internal/node/respond"
 	"github.com/btrlog/btrlog/internal/protocol"
@@ -70,7 +71,6 @@ type flusher struct {
 	flushed atomic.Uint64 // jobs carried out
 	failed  atomic.Uint64 // jobs that ended with an error
 	running atomic.Int64
-	link    linkGauge
 	// snapshots counts completed failure snapshots.
 	snapshots atomic.Uint64
 	mu        sync.Mutex
@@ -93,7 +93,7 @@ func (n *Node) newWorker(c *crew) *work.Worker {
 }
 
 // note counts the outcome of a job.
-func (f *flusher) note(n *Node, r *work.Result) {
+func (f *flusher) note(log *sparselog.Logger, r *work.Result) {
 	switch {
 	case r.Outcome == archiver.Done:
 		f.flushed.Add(1)
@@ -120,7 +120,7 @@ func (f *flusher) note(n *Node, r *work.Result) {
 		f.since = f.lastTime
 	}
 	f.mu.Unlock()
-	n.log.Repeat(slog.LevelWarn, "", "segment not archived, will be tried again",
+	log.Repeat(slog.LevelWarn, "", "segment not archived, will be tried again",
 		"log", r.Key.Log.String(), "first", r.Key.First, "error", r.Err)
 }
 
@@ -201,7 +201,7 @@ func (t *thread) archive(now protocol.Time) {
 // dispatch passes a job to the workers. It returns false if their queue is full.
 func (t *thread) dispatch(j archiver.Job) bool {
 	c := t.crew()
-	t.node.flusher.link.noteQueued(uploadBytes(&j), t.node.waitingJobs())
+	t.node.crews.link.noteQueued(uploadBytes(&j), t.node.crews.waitingJobs())
 	select {
 	case c.jobs <- job{Job: j, thread: t, view: t.core.View(), sums: t.plan.tally.Of(j.Segment)}:
 		signal(c.queued)

@@ -94,7 +94,7 @@ type Node struct {
 	base       time.Time
 	started    time.Time
 	registered atomic.Bool
-	crews      map[*datadir.Disk]*crew
+	crews      crewPool
 	flusher    flusher
 	urgency    urgency
 	tails      tailAsker
@@ -179,7 +179,7 @@ func Start(ctx context.Context, cfg Config) (*Node, error) {
 		return nil, err
 	}
 	n := &Node{cfg: cfg, dir: dir, process: random64(), active: cfg.Shards, udp: *udp, base: time.Now(),
-		security: secure, started: time.Now(), crews: newCrews(dir.Disks()),
+		security: secure, started: time.Now(),
 		failed: make(chan error, 1), done: make(chan struct{})}
 	n.rollback = newRollbackGuard(n)
 	n.network = hostnet.Of(ctx)
@@ -261,7 +261,8 @@ func (n *Node) start(ctx, background context.Context) error {
 		}()
 	}
 	n.disks.start()
-	n.startArchiving(background)
+	n.flusher.wg.Go(func() { n.tails.run(background) })
+	n.crews.start(background)
 	n.repairer.start(background, n)
 	n.repairer.wg.Go(func() { n.keepRenewing(background) })
 	n.collector.Collector = n.newCollector()

@@ -87,7 +87,7 @@ func (s packedShard) Report(ctx context.Context, results []work.Result) {
 		for i := range portion {
 			r := workReport{Report: portion[i].Report}
 			if r.Outcome != archiver.Learned && r.Outcome != archiver.Untried && r.Outcome != archiver.NoRound {
-				s.thread.node.flusher.note(s.thread.node, &portion[i])
+				s.thread.node.flusher.note(s.thread.node.log, &portion[i])
 			}
 			if i == len(portion)-1 {
 				r.taken = taken

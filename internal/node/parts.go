@@ -17,4 +17,13 @@ func (n *Node) connectParts() {
 
 	n.urgency.now = n.now
 	n.tails = tailAsker{watcher: &n.watcher, reporter: &n.reporter, lacking: make(chan protocol.LogID, maxLacking)}
+	n.crews = crewPool{
+		host:         n,
+		cfg:          &n.cfg,
+		log:          n.log,
+		flusher:      &n.flusher,
+		urgency:      &n.urgency,
+		storeLatency: n.guard.latency,
+		byDisk:       newCrews(n.dir.Disks()),
+	}
 }

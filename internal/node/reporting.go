@@ -70,7 +70,7 @@ func (n *Node) ExpectedMemory() int64 {
 		names = int64(n.index.Names())
 	}
 	sessions := int64(n.security.sessions.count() * len(n.threads))
-	workers := int64(n.cfg.FlushWorkers*len(n.crews)) + n.allowedSpares()
+	workers := int64(n.cfg.FlushWorkers*len(n.crews.byDisk)) + n.crews.allowedSpares()
 	archiving := workers*protocol.DefaultSegmentBytes + n.cfg.ArchiveCacheBytes
 	return n.cfg.MemoryBudgetBytes + archiving + baseMemory + logs*logMemory + names*nameMemory +
 		sessions*sessionMemory
@@ -178,7 +178,7 @@ func (n *Node) addWork(v *report.Snapshot) {
 	v.Repairs = n.repairer.status()
 	v.HandedOver, v.HandoversAborted, v.HandoverBytes = n.balancing.Counts()
 	v.Forgotten = n.collector.Counts().Forgotten
-	v.FlushWaiting = n.waitingJobs()
+	v.FlushWaiting = n.crews.waitingJobs()
 	f := &n.flusher
 	t := &n.traffic
 	v.Flush = report.FlushStatus{Done: f.flushed.Load(), Failed: f.failed.Load(), Running: f.running.Load(),

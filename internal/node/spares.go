@@ -21,9 +21,9 @@ import (
 const latencyPerSpare = 20 * time.Millisecond
 
 // allowedSpares returns how many spare workers all crews together may have.
-func (n *Node) allowedSpares() int64 {
-	fit := n.cfg.ArchiveCacheBytes / 2 / protocol.DefaultSegmentBytes
-	return min(fit, int64(n.guard.latency()/latencyPerSpare))
+func (p *crewPool) allowedSpares() int64 {
+	fit := p.cfg.ArchiveCacheBytes / 2 / protocol.DefaultSegmentBytes
+	return min(fit, int64(p.storeLatency()/latencyPerSpare))
 }
 
 // promptUpload is how long an upload may take on a link that has room for more.
@@ -79,8 +79,8 @@ func (g *linkGauge) hasRoom() bool {
 
 // lendSpares starts spare workers for a crew's waiting jobs, until ctx ends. A crew takes only its
 // share of them, because those of a disk that hangs do not come back.
-func (n *Node) lendSpares(ctx context.Context, c *crew, w *work.Worker) {
-	f := &n.flusher
+func (p *crewPool) lendSpares(ctx context.Context, c *crew, w *work.Worker) {
+	f := p.flusher
 	ended := make(chan struct{})
 	for lent := int64(0); ; {
 		select {
@@ -90,14 +90,14 @@ func (n *Node) lendSpares(ctx context.Context, c *crew, w *work.Worker) {
 			lent--
 		case <-c.queued:
 		}
-		if !f.link.hasRoom() {
+		if !p.link.hasRoom() {
 			continue
 		}
-		share := n.allowedSpares() / int64(len(n.crews))
+		share := p.allowedSpares() / int64(len(p.byDisk))
 		for range min(share-lent, int64(len(c.jobs))) {
 			lent++
 			f.wg.Go(func() {
-				n.workAsSpare(ctx, c, w)
+				p.workAsSpare(ctx, c, w)
 				select {
 				case ended <- struct{}{}:
 				case <-ctx.Done():
@@ -108,12 +108,12 @@ func (n *Node) lendSpares(ctx context.Context, c *crew, w *work.Worker) {
 }
 
 // workAsSpare carries out jobs until none waits, or the link turns out to be slow.
-func (n *Node) workAsSpare(ctx context.Context, c *crew, w *work.Worker) {
-	n.runInBackground()
-	for ctx.Err() == nil && n.flusher.link.hasRoom() {
+func (p *crewPool) workAsSpare(ctx context.Context, c *crew, w *work.Worker) {
+	p.host.runInBackground()
+	for ctx.Err() == nil && p.link.hasRoom() {
 		select {
 		case j := <-c.jobs:
-			n.carryOut(ctx, w, j)
+			p.carryOut(ctx, w, j)
 		default:
 			return
 		}

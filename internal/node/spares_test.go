@@ -72,7 +72,7 @@ func TestADistantStoreGetsAsManyUploadsAsFitInMemory(t *testing.T) {
 	defer release()
 	x.segments(w, 12, first)
 	eventually(t, "five uploads, and seven that wait", func() bool {
-		return store.uploads.Load() == 3+5 && n.waitingJobs() == 7
+		return store.uploads.Load() == 3+5 && n.crews.waitingJobs() == 7
 	})
 	if more := n.ExpectedMemory() - before; more < 3*protocol.DefaultSegmentBytes {
 		t.Errorf("with three spare workers, the node expects only %d more bytes of memory", more)
@@ -82,15 +82,16 @@ func TestADistantStoreGetsAsManyUploadsAsFitInMemory(t *testing.T) {
 }
 
 func TestOneSlowCheckAddsNoWorker(t *testing.T) {
-	n := &Node{cfg: Config{ArchiveCacheBytes: 256 << 20}}
+	var checks guard
+	pool := crewPool{cfg: &Config{ArchiveCacheBytes: 256 << 20}, storeLatency: checks.latency}
 	for i, step := range []struct {
 		took time.Duration
 		want int64
 	}{{time.Millisecond, 0}, {time.Second, 0}, {3 * latencyPerSpare, 0}, {time.Second, 3}, {time.Second, 3},
 		{time.Second, 8}, {time.Millisecond, 0}} {
-		n.guard.noteLatency(step.took)
-		if n.allowedSpares() != step.want {
-			t.Errorf("after check %d, %d spare workers are allowed, want %d", i+1, n.allowedSpares(), step.want)
+		checks.noteLatency(step.took)
+		if pool.allowedSpares() != step.want {
+			t.Errorf("after check %d, %d spare workers are allowed, want %d", i+1, pool.allowedSpares(), step.want)
 		}
 	}
 }
