@@ -59,7 +59,7 @@ func (n *Node) mayAbandonDisks(ctx context.Context) error {
 func (n *Node) logsOnSoundDisks() (map[protocol.LogID]bool, error) {
 	sound := map[protocol.LogID]bool{}
 	for _, place := range n.dir.Current() {
-		st, err := n.openWatched(place)
+		st, err := n.stores.openWatched(place)
 		if err != nil {
 			return nil, err
 		}

@@ -3,7 +3,6 @@ package node
 import (
 	"context"
 	"errors"
-	"fmt"
 	"log/slog"
 	"os"
 	"path/filepath"
@@ -11,6 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/btrlog/btrlog/internal/base/sparselog"
 	"github.com/btrlog/btrlog/internal/node/datadir"
 	"github.com/btrlog/btrlog/internal/node/report"
 	"github.com/btrlog/btrlog/internal/node/witness"
@@ -44,6 +44,12 @@ type shardStore struct {
 // It must also wait for a new start to be recorded (DK3). So each read notes the value of announced
 // when it begins, and a shard ignores reads from before its own change.
 type diskChanges struct {
+	cfg         *Config
+	log         *sparselog.Logger
+	stores      *storeOpener
+	renew       func(context.Context) error // records a new start
+	startRecall func(context.Context)       // has the shards restore their logs, in the background
+
 	made, announced atomic.Uint64
 }
 
@@ -56,88 +62,15 @@ func Claimed(dir string) bool {
 	return err == nil
 }
 
-// arrangeDisks gives each shard its disk.
-func (n *Node) arrangeDisks() error {
-	stayed, err := n.dir.Arrange(n.cfg.Shards, func(from, to string) {
-		n.enter("moving " + from + " to " + to)
-		n.cfg.Logger.Warn("moving a shard's store, to use all disks", "from", from, "to", to)
-	})
-	for _, why := range stayed {
-		n.cfg.Logger.Warn("the shards are not spread evenly over the disks", "error", why)
-	}
-	return err
-}
-
 // openStore gives the thread its core. It tries other disks while they fail.
 func (t *thread) openStore() error {
-	_, err := t.tryDisks()
-	return err
-}
-
-// tryDisks is like openStore. After an error, it returns the last store that it tried, if any.
-func (t *thread) tryDisks() (*shardStore, error) {
-	n := t.node
-	for {
-		place, err := n.dir.Store(t.index)
-		if err != nil {
-			return nil, err
-		}
-		st, err := n.openWatched(place)
-		if err == nil {
-			t.core = st.core
-			t.store.Store(st)
-			return st, nil
-		}
-		if !n.dir.Lose(place.Disk, err) {
-			return st, err
-		}
+	st, err := t.node.stores.tryDisks(t.index)
+	if err != nil {
+		return err
 	}
-}
-
-// open opens the store at a place. The result is not nil even after an error.
-func (n *Node) open(place datadir.Store, opt lst.Options) (*shardStore, error) {
-	st := &shardStore{Store: place, crew: n.crews.byDisk[place.Disk]}
-	var err error
-	if st.Existed {
-		st.core, st.recovery, err = shard.Reopen(st.Dir, opt, n.dir.Inc, st.Loss, protocol.Rules{}, n.now())
-	} else {
-		st.core, st.recovery, err = shard.Open(st.Dir, opt, n.dir.Inc, protocol.Rules{}, n.now())
-	}
-	if err == nil {
-		end := st.recovery.End
-		st.recovered = witness.Position{Loss: st.core.Loss(), Segment: end.Segment, Offset: end.Offset}
-	}
-	return st, err
-}
-
-// openWatched opens the store at a place. A recovery may take long, so it has no deadline. But
-// while the node starts, it fails if one of several disks stops answering its probes. The next
-// start then finds that disk hung, and can go on without it.
-func (n *Node) openWatched(place datadir.Store) (*shardStore, error) {
-	opt := n.cfg.storeOptions(len(n.threads))
-	if n.serving() || len(n.dir.Working()) == 1 {
-		return n.open(place, opt)
-	}
-	type outcome struct {
-		store *shardStore
-		err   error
-	}
-	opened := make(chan outcome, 1)
-	go func() {
-		st, err := n.open(place, opt)
-		opened <- outcome{store: st, err: err}
-	}()
-	probes := time.NewTicker(n.cfg.probeEvery())
-	defer probes.Stop()
-	for place.Disk.HungFor() < n.cfg.StartTimeout {
-		select {
-		case o := <-opened:
-			return o.store, o.err
-		case <-probes.C:
-			n.dir.Probe(place.Disk)
-		}
-	}
-	return nil, fmt.Errorf("the disk of %s has begun to hang during the start; start the node again", place.Dir)
+	t.core = st.core
+	t.store.Store(st)
+	return nil
 }
 
 // openFirstStore is openStore for a node that starts. If the shard has lost its store, and no disk
@@ -145,12 +78,18 @@ func (n *Node) openWatched(place datadir.Store) (*shardStore, error) {
 // memory, which serves no request, and its thread waits for space.
 func (t *thread) openFirstStore() error {
 	n := t.node
-	tried, err := t.tryDisks()
+	tried, err := n.stores.tryDisks(t.index)
+	if err == nil {
+		t.core = tried.core
+		t.store.Store(tried)
+		return nil
+	}
 	if !errors.Is(err, lst.ErrNoSpace) || !tried.Existed || !tried.recovery.Created {
 		return err
 	}
+
 	inMemory := lst.Options{FS: vfs.NewMem(vfs.MemOptions{}), SegmentBytes: 1 << 20, Salvage: true}
-	standIn, err := n.open(tried.Store, inMemory)
+	standIn, err := n.stores.open(tried.Store, inMemory)
 	if err != nil {
 		return err
 	}
@@ -270,29 +209,18 @@ func (t *thread) abandonStore() {
 	t.plan.snapshots = 0
 }
 
-// announceChanges records a new start after a store was replaced (DK3), and then has the shard
+// announce records a new start after a store was replaced (DK3), and then has the shard
 // restore its logs.
-func (n *Node) announceChanges(ctx context.Context) {
-	made := n.changes.made.Load()
-	n.logDisks(datadir.Lost)
-	for err := n.renew(ctx); err != nil; err = n.renew(ctx) {
-		if retry.Sleep(ctx, min(time.Second, n.cfg.IdentityCheckEvery)) != nil {
+func (c *diskChanges) announce(ctx context.Context) {
+	made := c.made.Load()
+	c.stores.logDisks(datadir.Lost)
+	for err := c.renew(ctx); err != nil; err = c.renew(ctx) {
+		if retry.Sleep(ctx, min(time.Second, c.cfg.IdentityCheckEvery)) != nil {
 			return
 		}
-		n.log.Repeat(slog.LevelWarn, "", "cannot record the loss of a disk in the object store; its logs "+
+		c.log.Repeat(slog.LevelWarn, "", "cannot record the loss of a disk in the object store; its logs "+
 			"wait for that", "error", err)
 	}
-	n.changes.announced.Store(made)
-	n.repairer.wg.Go(func() { n.recall(ctx) })
-}
-
-// logDisks logs what the operator must know about the disks in one condition, or about all.
-func (n *Node) logDisks(only datadir.Condition) {
-	states := n.dir.States()
-	if only != "" {
-		states = slices.DeleteFunc(states, func(s datadir.State) bool { return s.Condition != only })
-	}
-	for _, f := range report.JudgeDisks(states) {
-		n.cfg.Logger.Warn(f.Message, "fix", f.Fix)
-	}
+	c.announced.Store(made)
+	c.startRecall(ctx)
 }

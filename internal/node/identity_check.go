@@ -238,7 +238,7 @@ func (n *Node) keepRenewing(ctx context.Context) {
 		case <-n.guard.renewal:
 		}
 		if n.changes.made.Load() > n.changes.announced.Load() {
-			n.announceChanges(ctx)
+			n.changes.announce(ctx)
 			continue
 		}
 		doubted := n.requests.health.DoubtsWrites() // a renewal shows whether writes fail

@@ -71,6 +71,7 @@ type Node struct {
 	active  int // number of shards, from shard 0, that accept new logs
 	owners  balance.Owners
 	disks   diskWatch
+	stores  storeOpener
 	changes diskChanges
 
 	network   hostnet.Network // nil but in tests
@@ -406,7 +407,7 @@ func (n *Node) openShards() error {
 			"bytes; give it %d bytes or more, or smaller segment files",
 			b, n.dir.Home, total, minFiles, n.cfg.SegmentBytes, int64(total)*minFiles*n.cfg.SegmentBytes)
 	}
-	if err := n.arrangeDisks(); err != nil {
+	if err := n.stores.arrangeDisks(); err != nil {
 		return err
 	}
 	n.enter("recovering the shards' stores")
@@ -426,7 +427,7 @@ func (n *Node) openShards() error {
 	if err != nil {
 		return fmt.Errorf("node: %w", err)
 	}
-	n.logDisks("")
+	n.stores.logDisks("")
 	n.logLosses()
 	if err := n.settleOwners(); err != nil {
 		return err

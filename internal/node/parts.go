@@ -1,6 +1,8 @@
 package node
 
 import (
+	"context"
+
 	"github.com/btrlog/btrlog/internal/protocol"
 )
 
@@ -25,5 +27,16 @@ func (n *Node) connectParts() {
 		urgency:      &n.urgency,
 		storeLatency: n.guard.latency,
 		byDisk:       newCrews(n.dir.Disks()),
+	}
+
+	n.stores = storeOpener{host: n, cfg: &n.cfg, dir: n.dir, crews: n.crews.byDisk, shards: len(n.threads)}
+	n.changes = diskChanges{
+		cfg:    &n.cfg,
+		log:    n.log,
+		stores: &n.stores,
+		renew:  n.renew,
+		startRecall: func(ctx context.Context) {
+			n.repairer.wg.Go(func() { n.recall(ctx) })
+		},
 	}
 }

@@ -126,7 +126,7 @@ func (w *diskWatch) watch(ctx context.Context, d *datadir.Disk) {
 	for retry.Sleep(ctx, w.cfg.probeEvery()) == nil {
 		w.dir.Probe(d)
 		if d.Lost() != nil {
-			return // its shards move at their next turn, and announceChanges tells the operator
+			return // its shards move at their next turn, and diskChanges tells the operator
 		}
 		hung := w.hungFor(d) > 0
 		if hung && !wasHung {
