@@ -9,8 +9,24 @@ import (
 
 	"github.com/btrlog/btrlog/internal/meta"
 	"github.com/btrlog/btrlog/internal/meta/index"
+	"github.com/btrlog/btrlog/internal/node/datadir"
 	"github.com/btrlog/btrlog/internal/protocol"
 )
+
+// abandonHost is what an abandonCheck needs of the node.
+type abandonHost interface {
+	enter(phase string)
+	newPeerClient() *http.Client
+	heartbeat(context.Context, *http.Client, *meta.NodeRecord) beat
+}
+
+// abandonCheck keeps a start from giving up records that a log still needs.
+type abandonCheck struct {
+	host    abandonHost
+	dir     *datadir.Set
+	catalog *meta.Catalog
+	stores  *storeOpener
+}
 
 // mayAbandonDisks decides whether a start goes on without the disks that hang. Their shards then
 // begin empty, as after a failed disk, and that cannot be undone. It is safe for a log only while a
@@ -20,21 +36,27 @@ import (
 // Nobody can tell which logs a hung disk has, so this must hold for each log of the node that its
 // other disks do not have. What the healer says of a node does not count: a log names a failed node
 // until it has moved.
-func (n *Node) mayAbandonDisks(ctx context.Context) error {
-	dirs := n.dir.Abandoned()
+func (c *abandonCheck) mayAbandonDisks(ctx context.Context) error {
+	dirs := c.dir.Abandoned()
 	if len(dirs) == 0 {
 		return nil
 	}
-	n.enter("reading the logs' metadata and asking their nodes, because a disk hangs")
-	logs := index.New(n.catalog.WithAhead(indexReadAhead), "")
+	c.host.enter("reading the logs' metadata and asking their nodes, because a disk hangs")
+	logs := index.New(c.catalog.WithAhead(indexReadAhead), "")
 	if err := logs.Refresh(ctx, index.Listing{}); err != nil {
 		return fmt.Errorf("node: %w", err)
 	}
 
-	others := witnesses{node: n, client: n.newPeerClient(), troubles: map[protocol.Member]string{}}
+	others := witnesses{
+		host:     c.host,
+		own:      c.dir.Inc,
+		catalog:  c.catalog,
+		client:   c.host.newPeerClient(),
+		troubles: map[protocol.Member]string{},
+	}
 	defer others.client.CloseIdleConnections()
 	// This recovers the stores an extra time, so it is done only if a log depends on it.
-	onSoundDisks := sync.OnceValues(n.logsOnSoundDisks)
+	onSoundDisks := sync.OnceValues(c.logsOnSoundDisks)
 	for _, log := range logs.Logs() {
 		why := others.cannotVouchFor(ctx, log)
 		if why == "" {
@@ -56,10 +78,10 @@ func (n *Node) mayAbandonDisks(ctx context.Context) error {
 
 // logsOnSoundDisks returns the logs of which no hung disk can have a newer copy. A log is served
 // elsewhere only after its shard has dropped it (SH4), and a partial copy is in doubt (SH5).
-func (n *Node) logsOnSoundDisks() (map[protocol.LogID]bool, error) {
+func (c *abandonCheck) logsOnSoundDisks() (map[protocol.LogID]bool, error) {
 	sound := map[protocol.LogID]bool{}
-	for _, place := range n.dir.Current() {
-		st, err := n.stores.openWatched(place)
+	for _, place := range c.dir.Current() {
+		st, err := c.stores.openWatched(place)
 		if err != nil {
 			return nil, err
 		}
@@ -77,7 +99,9 @@ func (n *Node) logsOnSoundDisks() (map[protocol.LogID]bool, error) {
 
 // witnesses asks each member of the node's logs once.
 type witnesses struct {
-	node     *Node
+	host     abandonHost
+	own      protocol.Incarnation
+	catalog  *meta.Catalog
 	client   *http.Client
 	troubles map[protocol.Member]string // empty for a member that is well
 }
@@ -87,15 +111,15 @@ func (w *witnesses) cannotVouchFor(ctx context.Context, log *index.Log) string {
 	if err := log.Err(); err != nil {
 		return fmt.Sprintf("log %s may need them, and its metadata is unusable (%v)", log.Name, err)
 	}
-	members, own := log.Members(), w.node.dir.Inc
-	if members.Index(own) < 0 {
+	members := log.Members()
+	if members.Index(w.own) < 0 {
 		return ""
 	}
 
 	well := 0
 	why := fmt.Sprintf("log %s has too few other nodes", log.Name)
 	for _, m := range members {
-		if m.Incarnation == own {
+		if m.Incarnation == w.own {
 			continue
 		}
 		if _, asked := w.troubles[m]; !asked {
@@ -114,14 +138,14 @@ func (w *witnesses) cannotVouchFor(ctx context.Context, log *index.Log) string {
 }
 
 func (w *witnesses) ask(ctx context.Context, m protocol.Member) (trouble string) {
-	peer, err := w.node.catalog.LoadNode(ctx, m.Node)
+	peer, err := w.catalog.LoadNode(ctx, m.Node)
 	if err != nil {
 		return err.Error()
 	}
 	if peer.Record.State == meta.Retired {
 		return "it is retired"
 	}
-	switch beat := w.node.heartbeat(ctx, w.client, &peer.Record); {
+	switch beat := w.host.heartbeat(ctx, w.client, &peer.Record); {
 	case beat.problem != "":
 		return strings.TrimSpace(beat.problem)
 	case beat.inc != m.Incarnation:

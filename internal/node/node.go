@@ -230,7 +230,8 @@ func (n *Node) start(ctx, background context.Context) error {
 	if err := n.startSecurity(joining); err != nil {
 		return err
 	}
-	if err := n.mayAbandonDisks(ctx); err != nil {
+	check := abandonCheck{host: n, dir: n.dir, catalog: n.catalog, stores: &n.stores}
+	if err := check.mayAbandonDisks(ctx); err != nil {
 		return err
 	}
 	if err := n.openShards(); err != nil {
