@@ -111,6 +111,8 @@ type Node struct {
 	reviewer   reviewer
 	balancing  balancing
 
+	inheritance inheritance
+
 	relay         *transport.Relay
 	crossedByHTTP atomic.Uint64 // bytes of messages from other zones
 
@@ -212,7 +214,7 @@ func (n *Node) start(ctx, background context.Context) error {
 	// Set a phase before serving HTTP, because a node without a phase counts as started.
 	n.enter("waiting for the object store")
 	if n.security.inherited {
-		if err := n.checkInherited(joining); err != nil {
+		if err := n.inheritance.check(joining); err != nil {
 			return err
 		}
 	}

@@ -3,6 +3,7 @@ package node
 import (
 	"context"
 
+	"github.com/btrlog/btrlog/internal/meta"
 	"github.com/btrlog/btrlog/internal/protocol"
 )
 
@@ -38,5 +39,13 @@ func (n *Node) connectParts() {
 		startRecall: func(ctx context.Context) {
 			n.repairer.wg.Go(func() { n.recall(ctx) })
 		},
+	}
+
+	n.inheritance = inheritance{
+		cfg:        &n.cfg,
+		dir:        n.dir,
+		udp:        &n.udp,
+		probe:      n.probe,
+		newCatalog: func() (*meta.Catalog, error) { return n.newCatalog(n.requests.metadata.Wrap(n.cfg.Store)) },
 	}
 }

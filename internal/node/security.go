@@ -164,7 +164,7 @@ func (n *Node) startSecurity(ctx context.Context) (err error) {
 		err = n.readPolicy(ctx)
 	}
 	if err == nil {
-		err = n.endInheritance(ctx)
+		err = n.inheritance.end(ctx, n.catalog, n.security.policy.Load().Revision > 0)
 	}
 	if err != nil {
 		return fmt.Errorf("node: %w", err)

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
+	"net"
 	"net/http"
 	"os"
 	"path/filepath"
@@ -42,54 +43,63 @@ func mayInherit(dir string) bool {
 		!has(report.EventsName))
 }
 
-// checkInherited must succeed before the node listens, because the store proxy serves at once.
-func (n *Node) checkInherited(ctx context.Context) error {
-	if err := n.probe(ctx); err != nil {
+// inheritance grants and ends the right to run without credentials.
+type inheritance struct {
+	cfg        *Config
+	dir        *datadir.Set
+	udp        *net.UDPAddr
+	probe      func(context.Context) error   // waits for the object store, and tests it
+	newCatalog func() (*meta.Catalog, error) // the node has none before it listens
+}
+
+// check must succeed before the node listens, because the store proxy serves at once.
+func (h *inheritance) check(ctx context.Context) error {
+	if err := h.probe(ctx); err != nil {
 		return err
 	}
-	catalog, err := n.newCatalog(n.requests.metadata.Wrap(n.cfg.Store))
+	catalog, err := h.newCatalog()
 	if err != nil {
 		return err
 	}
-	address, err := n.cfg.advertised(&n.udp, n.udp.Port)
+	address, err := h.cfg.advertised(h.udp, h.udp.Port)
 	if err != nil { // no release has started with this configuration
-		return fmt.Errorf("node: refusing to listen on %s: %w", n.cfg.Listen, ErrNoCredentials)
+		return fmt.Errorf("node: refusing to listen on %s: %w", h.cfg.Listen, ErrNoCredentials)
 	}
-	why, err := n.whyNotInherited(ctx, catalog, address)
+	why, err := h.whyNot(ctx, catalog, address)
 	if err != nil {
 		return fmt.Errorf("node: cannot tell whether it may run without credentials: %w", err)
 	}
 	if why != "" {
-		return fmt.Errorf("node: refusing to listen on %s, because %s: %w", n.cfg.Listen, why, ErrNoCredentials)
+		return fmt.Errorf("node: refusing to listen on %s, because %s: %w", h.cfg.Listen, why, ErrNoCredentials)
 	}
 	// The file is durable before the first event is. Otherwise a crash would end the right.
-	if err := n.dir.WriteFile(inheritedName, []byte(address)); err != nil {
+	if err := h.dir.WriteFile(inheritedName, []byte(address)); err != nil {
 		return err
 	}
-	n.cfg.Logger.Warn("the node runs without credentials only because release 0.1.0 did, at this address; "+
+	h.cfg.Logger.Warn("the node runs without credentials only because release 0.1.0 did, at this address; "+
 		"give it credentials, or declare it insecure", "address", address)
 	return nil
 }
 
-func (n *Node) whyNotInherited(ctx context.Context, catalog *meta.Catalog, address string) (string, error) {
+func (h *inheritance) whyNot(ctx context.Context, catalog *meta.Catalog, address string) (string, error) {
 	cluster, err := catalog.LoadCluster(ctx)
 	var own meta.Node
 	if err == nil {
-		own, err = catalog.LoadNode(ctx, n.cfg.ID)
+		own, err = catalog.LoadNode(ctx, h.cfg.ID)
 	}
 	if errors.Is(err, meta.ErrNotFound) {
 		return "the object store has no record of this node", nil
 	} else if err != nil {
 		return "", err
 	}
-	inherited, err := os.ReadFile(filepath.Join(n.dir.Home, inheritedName))
+	inherited, err := os.ReadFile(filepath.Join(h.dir.Home, inheritedName))
 	first := errors.Is(err, fs.ErrNotExist)
 	switch {
 	case err != nil && !first:
 		return "", err
-	case n.dir.Several(), !mayInherit(n.dir.Home), first && own.Record.Host != "":
+	case h.dir.Several(), !mayInherit(h.dir.Home), first && own.Record.Host != "":
 		return "a release with authentication has run it", nil
-	case cluster.ID != uint64(n.dir.Cluster), own.Record.Incarnation != n.dir.Inc:
+	case cluster.ID != uint64(h.dir.Cluster), own.Record.Incarnation != h.dir.Inc:
 		return "the object store has no record of this directory", nil
 	case own.Record.UDP != address:
 		return fmt.Sprintf("it is recorded at %q, not at %s", own.Record.UDP, address), nil
@@ -108,7 +118,7 @@ func (n *Node) whyNotInherited(ctx context.Context, catalog *meta.Catalog, addre
 		}
 		peer := listed.Record
 		wg.Go(func() {
-			if peer.ID != n.cfg.ID && hasCredentials(ctx, peer, n.dir.Cluster.String()) {
+			if peer.ID != h.cfg.ID && hasCredentials(ctx, peer, h.dir.Cluster.String()) {
 				mu.Lock()
 				defer mu.Unlock()
 				why = fmt.Sprintf("node %s of its cluster has credentials", peer.ID)
@@ -140,13 +150,13 @@ func hasCredentials(ctx context.Context, peer meta.NodeRecord, cluster string) b
 			(id.Auth == AuthRequired || id.Auth == AuthTransitional)
 }
 
-// endInheritance records that the node and its cluster have credentials (3 and 4).
-func (n *Node) endInheritance(ctx context.Context) error {
-	if err := os.Remove(filepath.Join(n.dir.Home, inheritedName)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+// end records that the node and its cluster have credentials (3 and 4).
+func (h *inheritance) end(ctx context.Context, catalog *meta.Catalog, hasPolicy bool) error {
+	if err := os.Remove(filepath.Join(h.dir.Home, inheritedName)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
-	if n.security.policy.Load().Revision > 0 {
+	if hasPolicy {
 		return nil
 	}
-	return n.catalog.CreatePolicy(ctx)
+	return catalog.CreatePolicy(ctx)
 }
