@@ -6,6 +6,9 @@ import (
 	"slices"
 	"time"
 
+	"github.com/btrlog/btrlog/internal/base/sparselog"
+	"github.com/btrlog/btrlog/internal/meta"
+	"github.com/btrlog/btrlog/internal/node/report"
 	"github.com/btrlog/btrlog/internal/protocol"
 )
 
@@ -26,43 +29,53 @@ func (t *thread) countLogs() {
 	t.metrics.Held.Store(int64(known - t.core.Machine().CountLeft()))
 }
 
+// limitMarker tells the clients whether the node takes new logs.
+type limitMarker struct {
+	cfg          *Config
+	log          *sparselog.Logger
+	shards       []*report.Meter // of those that accept new logs
+	watcher      *watcher
+	storeProblem func() error
+	storeContext func(context.Context, time.Duration) (context.Context, context.CancelFunc)
+}
+
 // atLimit reports whether a shard that accepts new logs has as many as it may. The log's id chooses
 // the shard, so one such shard is enough. A log that has moved away leaves its state (P17), which
 // counts only towards protocol.MaxLogs.
-func (n *Node) atLimit() bool {
-	return slices.ContainsFunc(n.threads[:n.active], func(t *thread) bool {
-		return t.metrics.Held.Load() >= int64(n.cfg.MaxLogs) || t.metrics.Logs.Load() >= HighestMaxLogs
+func (m *limitMarker) atLimit() bool {
+	return slices.ContainsFunc(m.shards, func(counts *report.Meter) bool {
+		return counts.Held.Load() >= int64(m.cfg.MaxLogs) || counts.Logs.Load() >= HighestMaxLogs
 	})
 }
 
-// keepLimitMarked keeps the node's marker true. It compares with the latest listing of the nodes,
+// run keeps the node's marker true. It compares with the latest listing of the nodes,
 // so it also mends a marker that a restore or a late request has changed.
-func (n *Node) keepLimitMarked(ctx context.Context) {
-	w := &n.watcher
-	pause := n.cfg.PeerInterval
+func (m *limitMarker) run(ctx context.Context, catalog *meta.Catalog) {
+	w := m.watcher
+	pause := m.cfg.PeerInterval
 	for sleep(ctx, pause) == nil {
-		pause = n.cfg.PeerInterval
-		full := n.atLimit()
+		pause = m.cfg.PeerInterval
+		full := m.atLimit()
 		w.mu.Lock()
 		marked := w.self.AtLimit
 		w.mu.Unlock()
-		if full == marked || n.guard.problem() != nil {
+		if full == marked || m.storeProblem() != nil {
 			continue
 		}
-		request, cancel := n.storeContext(ctx, checkTimeout)
-		err := n.catalog.MarkFull(request, n.cfg.ID, full)
+		request, cancel := m.storeContext(ctx, checkTimeout)
+		err := catalog.MarkFull(request, m.cfg.ID, full)
 		cancel()
 		if err != nil {
-			n.log.Repeat(slog.LevelWarn, "", "cannot tell the clients whether the node takes new logs", "error", err)
-			pause = min(registryEvery*n.cfg.PeerInterval, time.Minute)
+			m.log.Repeat(slog.LevelWarn, "", "cannot tell the clients whether the node takes new logs", "error", err)
+			pause = min(registryEvery*m.cfg.PeerInterval, time.Minute)
 			continue
 		}
 		w.mu.Lock()
 		w.self.AtLimit = full
 		w.mu.Unlock()
 		if full {
-			n.log.Repeat(slog.LevelWarn, "", "a shard has reached --max-logs, so the node takes no new logs; add "+
-				"nodes, or delete logs", "max_logs", n.cfg.MaxLogs)
+			m.log.Repeat(slog.LevelWarn, "", "a shard has reached --max-logs, so the node takes no new logs; add "+
+				"nodes, or delete logs", "max_logs", m.cfg.MaxLogs)
 		}
 	}
 }

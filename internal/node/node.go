@@ -112,6 +112,7 @@ type Node struct {
 	balancing  balancing
 
 	inheritance inheritance
+	limit       limitMarker
 
 	relay         *transport.Relay
 	crossedByHTTP atomic.Uint64 // bytes of messages from other zones
@@ -275,7 +276,7 @@ func (n *Node) start(ctx, background context.Context) error {
 	n.background.Go(func() { n.prober(background) })
 	n.background.Go(func() { n.watchIdentity(background) })
 	n.background.Go(func() { n.rollback.watch(background) })
-	n.background.Go(func() { n.keepLimitMarked(background) })
+	n.background.Go(func() { n.limit.run(background, n.catalog) })
 	if n.security.files != nil {
 		n.background.Go(func() { n.watchPolicy(background) })
 		n.background.Go(func() { n.keepSecure(background) })

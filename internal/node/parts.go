@@ -48,4 +48,15 @@ func (n *Node) connectParts() {
 		probe:      n.probe,
 		newCatalog: func() (*meta.Catalog, error) { return n.newCatalog(n.requests.metadata.Wrap(n.cfg.Store)) },
 	}
+
+	n.limit = limitMarker{
+		cfg:          &n.cfg,
+		log:          n.log,
+		watcher:      &n.watcher,
+		storeProblem: n.guard.problem,
+		storeContext: n.storeContext,
+	}
+	for _, t := range n.threads[:n.active] {
+		n.limit.shards = append(n.limit.shards, &t.metrics)
+	}
 }
