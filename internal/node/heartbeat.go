@@ -76,28 +76,24 @@ const registryEvery = 60
 
 // watcher sends heartbeats and tracks which nodes are down.
 type watcher struct {
-	wg       sync.WaitGroup
-	living   atomic.Pointer[protocol.Living]
-	client   *http.Client
-	overview atomic.Pointer[overview] // what this node tells the others, or nil
+	wg     sync.WaitGroup
+	living atomic.Pointer[protocol.Living]
+	client *http.Client
 
 	warnedOfAddress atomic.Bool
 
 	roundTrips metrics.Histogram // of successful heartbeats
 
-	mu           sync.Mutex
-	detector     *protocol.Detector
-	nodes        []meta.NodeRecord // the other nodes
-	self         meta.NodeRecord
-	beside       []protocol.NodeID                 // see besideOf
-	digest       string                            // of the records of all nodes
-	digestSought string                            // the leader's, when that last made the list stale
-	vouched      bool                              // by the leader's overview; see neighbours.go
-	stale        bool                              // the list lacks a needed node, or has an outdated address
-	finder       protocol.Finder                   // decides when an unexpected reply makes the list stale
-	asked        map[protocol.NodeID]bool          // a heartbeat is in flight
-	beats        map[protocol.NodeID]beat          // the latest
-	rtt          map[protocol.NodeID]time.Duration // smoothed round trip of the heartbeats
+	mu       sync.Mutex
+	detector *protocol.Detector
+	nodes    []meta.NodeRecord // the other nodes
+	self     meta.NodeRecord
+	vouched  bool                              // by the leader's overview; see neighbours.go
+	stale    bool                              // the list lacks a needed node, or has an outdated address
+	finder   protocol.Finder                   // decides when an unexpected reply makes the list stale
+	asked    map[protocol.NodeID]bool          // a heartbeat is in flight
+	beats    map[protocol.NodeID]beat          // the latest
+	rtt      map[protocol.NodeID]time.Duration // smoothed round trip of the heartbeats
 }
 
 func (n *Node) startWatcher(ctx context.Context) {
@@ -130,7 +126,7 @@ func (n *Node) watch(ctx context.Context) {
 	for i := 0; ; i++ {
 		sharing := n.reporter.Neighbours()
 		w.mu.Lock()
-		watched := n.chooseWatched(sharing)
+		watched := n.neighbours.chooseWatched(sharing)
 		w.vouched = watched != nil
 		stale := w.stale || i%registryEvery == 0 && !w.vouched
 		w.stale = false
@@ -151,7 +147,7 @@ func (n *Node) watch(ctx context.Context) {
 				continue
 			}
 			if watched != nil && !watched(&r) {
-				n.noteHearsay(&r)
+				n.neighbours.noteHearsay(&r)
 				continue
 			}
 			w.asked[r.ID] = true
@@ -244,8 +240,8 @@ func (n *Node) readRegistry(ctx context.Context) error {
 	beside := besideOf(n.cfg.ID, all)
 	n.watcher.mu.Lock()
 	defer n.watcher.mu.Unlock()
-	n.watcher.digest = digest
-	n.watcher.beside = beside
+	n.neighbours.digest = digest
+	n.neighbours.beside = beside
 	n.watcher.finder.LookupDone(n.now(), !slices.EqualFunc(n.watcher.nodes, nodes, sameButRenewed))
 	n.watcher.nodes, n.watcher.self = nodes, self
 	n.setZonePeers(nodes)
@@ -370,7 +366,7 @@ func (n *Node) serveHeartbeat(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, err.Error(), http.StatusServiceUnavailable)
 		return
 	}
-	reply := heartbeatReply{Identity: n.identity(), Stalls: n.disks.stalls(), Overview: n.watcher.overview.Load()}
+	reply := heartbeatReply{Identity: n.identity(), Stalls: n.disks.stalls(), Overview: n.neighbours.overview.Load()}
 	query := r.URL.Query()
 	reply.Synced = n.rollback.claim()
 	reply.Heard = n.rollback.answer(query)

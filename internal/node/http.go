@@ -129,7 +129,7 @@ func (n *Node) routes() (http.Handler, error) {
 		{"GET " + StatusPath, monitor, rep.ServeStatus},
 		{"GET /status", monitor, rep.ServePage}, // for people
 		{"GET " + HeartbeatPath, monitor, n.serveHeartbeat},
-		{"GET " + packsPath, monitor, n.servePacks},
+		{"GET " + packsPath, monitor, n.packs.serve},
 		{"GET " + ProtectionPath, monitor, rep.ServeProtection},
 		{"GET " + report.AssessmentPath, monitor, rep.ServeAssessment},
 		{"GET " + report.MirrorsPath, monitor, rep.ServeMirrors},

@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/btrlog/btrlog/internal/archive"
@@ -63,10 +64,32 @@ func besideOf(id protocol.NodeID, records []meta.NodeRecord) []protocol.NodeID {
 	return placement.Beside(id, besideWidth, nodes)
 }
 
+// neighbourHost is what a neighbourhood needs of the node.
+type neighbourHost interface {
+	now() protocol.Time
+	healingLeader() (holder protocol.NodeID, leads bool)
+}
+
+// neighbourhood decides which nodes the watcher asks, and for which it takes the leader's word.
+type neighbourhood struct {
+	host      neighbourHost
+	cfg       *Config
+	watcher   *watcher
+	noteHeard func(inc protocol.Incarnation, firstHand bool)
+	noteWell  func(protocol.NodeID)
+
+	overview atomic.Pointer[overview] // what this node tells the others, or nil
+
+	// The watcher's mu guards the remaining fields, because they change with its list of nodes.
+	beside       []protocol.NodeID // see besideOf
+	digest       string            // of the records of all nodes
+	digestSought string            // the leader's, when that last made the list stale
+}
+
 // makeOverview returns the overview of a leader. Callers hold the watcher's mu.
-func (n *Node) makeOverview() *overview {
-	w := &n.watcher
-	o := &overview{Registry: w.digest}
+func (h *neighbourhood) makeOverview() *overview {
+	w := h.watcher
+	o := &overview{Registry: h.digest}
 	active := 1
 	for _, r := range w.nodes {
 		if r.State == meta.Retired {
@@ -74,9 +97,9 @@ func (n *Node) makeOverview() *overview {
 		}
 		active++
 		b := w.beats[r.ID]
-		silence := time.Duration(w.detector.Silence(r.Incarnation, n.now()))
+		silence := time.Duration(w.detector.Silence(r.Incarnation, h.host.now()))
 		if b.inc != r.Incarnation || b.problem != "" || b.stalls != nil || b.signs || b.hearsay ||
-			silence > overviewBeats*n.cfg.PeerInterval {
+			silence > overviewBeats*h.cfg.PeerInterval {
 			o.Troubled = append(o.Troubled, r.ID)
 		}
 	}
@@ -88,52 +111,61 @@ func (n *Node) makeOverview() *overview {
 
 // chooseWatched decides which nodes get a heartbeat, and renews this node's own overview. It
 // returns nil for all nodes. Callers hold the watcher's mu.
-func (n *Node) chooseWatched(sharing []protocol.Incarnation) (watched func(*meta.NodeRecord) bool) {
-	w := &n.watcher
-	leader, leads := n.healingLeader()
+func (h *neighbourhood) chooseWatched(sharing []protocol.Incarnation) (watched func(*meta.NodeRecord) bool) {
+	w := h.watcher
+	leader, leads := h.host.healingLeader()
 	if leads {
-		w.overview.Store(n.makeOverview())
+		h.overview.Store(h.makeOverview())
 		return nil
 	}
-	w.overview.Store(nil)
+	h.overview.Store(nil)
 	b := w.beats[leader]
-	if b.overview == nil || time.Since(b.at) > overviewBeats*n.cfg.PeerInterval {
+	if b.overview == nil || time.Since(b.at) > overviewBeats*h.cfg.PeerInterval {
 		return nil
 	}
-	if b.overview.Registry != w.digest {
+	if b.overview.Registry != h.digest {
 		// If the leader's list is the older one, another read would not help.
-		w.stale = w.stale || b.overview.Registry != w.digestSought
-		w.digestSought = b.overview.Registry
+		w.stale = w.stale || b.overview.Registry != h.digestSought
+		h.digestSought = b.overview.Registry
 		return nil
 	}
 	return func(r *meta.NodeRecord) bool {
-		return r.ID == leader || slices.Contains(sharing, r.Incarnation) || slices.Contains(w.beside, r.ID) ||
+		return r.ID == leader || slices.Contains(sharing, r.Incarnation) || slices.Contains(h.beside, r.ID) ||
 			slices.Contains(b.overview.Troubled, r.ID)
 	}
 }
 
 // noteHearsay takes the leader's word for a node. Callers hold the watcher's mu.
-func (n *Node) noteHearsay(r *meta.NodeRecord) {
-	w := &n.watcher
-	w.detector.Heard(r.Incarnation, n.now())
+func (h *neighbourhood) noteHearsay(r *meta.NodeRecord) {
+	w := h.watcher
+	w.detector.Heard(r.Incarnation, h.host.now())
 	if b := w.beats[r.ID]; !b.hearsay || b.inc != r.Incarnation {
 		w.noteBeat(r, beat{inc: r.Incarnation, hearsay: true})
-		n.healing.noteHeard(r.Incarnation, false) // this node is no witness for it
-		n.reporter.NoteWell(r.ID)
+		h.noteHeard(r.Incarnation, false) // this node is no witness for it
+		h.noteWell(r.ID)
 	}
 }
 
 // packsPath serves the node's latest packs, as a JSON array of archive.PackRef.
 const packsPath = "/btrlog/v1/packs"
 
-func (n *Node) servePacks(w http.ResponseWriter, _ *http.Request) {
-	respond.JSON(w, n.archive.WrittenPacks())
+// packExchange lets nodes that share logs learn of each other's packs without a listing.
+type packExchange struct {
+	cfg     *Config
+	watcher *watcher
+	sharing func() []protocol.Incarnation // the nodes that share a log with this one
+	written func() []archive.PackRef      // this node's latest packs
+	call    func(ctx context.Context, address, path string, in, out any) error
 }
 
-// nearbyPacks implements work.Packer.Nearby. In a small cluster, one listing is cheaper.
-func (n *Node) nearbyPacks(ctx context.Context) (packs []archive.PackRef, known bool) {
-	w := &n.watcher
-	sharing := n.reporter.Neighbours()
+func (x *packExchange) serve(w http.ResponseWriter, _ *http.Request) {
+	respond.JSON(w, x.written())
+}
+
+// nearby implements work.Packer.Nearby. In a small cluster, one listing is cheaper.
+func (x *packExchange) nearby(ctx context.Context) (packs []archive.PackRef, known bool) {
+	w := x.watcher
+	sharing := x.sharing()
 	w.mu.Lock()
 	large := len(w.nodes) >= smallCluster
 	neighbours := slices.DeleteFunc(slices.Clone(w.nodes), func(r meta.NodeRecord) bool {
@@ -145,15 +177,15 @@ func (n *Node) nearbyPacks(ctx context.Context) (packs []archive.PackRef, known 
 	if !large {
 		return nil, false
 	}
-	ctx, cancel := context.WithTimeout(ctx, n.cfg.PeerTimeout)
+	ctx, cancel := context.WithTimeout(ctx, x.cfg.PeerTimeout)
 	defer cancel()
 	replies := make([][]archive.PackRef, len(neighbours))
 	errs := make([]error, len(neighbours))
 	var wg sync.WaitGroup
 	for i, r := range neighbours {
-		wg.Go(func() { errs[i] = healHost{n}.Call(ctx, r.HTTP, packsPath, nil, &replies[i]) })
+		wg.Go(func() { errs[i] = x.call(ctx, r.HTTP, packsPath, nil, &replies[i]) })
 	}
 	wg.Wait()
 	known = !slices.ContainsFunc(errs, func(err error) bool { return err != nil })
-	return append(slices.Concat(replies...), n.archive.WrittenPacks()...), known
+	return append(slices.Concat(replies...), x.written()...), known
 }

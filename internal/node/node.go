@@ -113,6 +113,8 @@ type Node struct {
 
 	inheritance inheritance
 	limit       limitMarker
+	neighbours  neighbourhood
+	packs       packExchange
 
 	relay         *transport.Relay
 	crossedByHTTP atomic.Uint64 // bytes of messages from other zones

@@ -28,7 +28,7 @@ func (n *Node) packing() bool { return n.cfg.PackEvery > 0 }
 // packLoop packs for one crew until ctx ends.
 func (n *Node) packLoop(ctx context.Context, c *crew, w *work.Worker) {
 	n.runInBackground()
-	p := work.Packer{Worker: w, Owner: n.owner, Wall: time.Now, Nearby: n.nearbyPacks, Wrote: func(ranges int) {
+	p := work.Packer{Worker: w, Owner: n.owner, Wall: time.Now, Nearby: n.packs.nearby, Wrote: func(ranges int) {
 		n.packer.packs.Add(1)
 		n.packer.packed.Add(uint64(ranges))
 	}}

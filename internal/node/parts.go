@@ -3,6 +3,7 @@ package node
 import (
 	"context"
 
+	"github.com/btrlog/btrlog/internal/archive"
 	"github.com/btrlog/btrlog/internal/meta"
 	"github.com/btrlog/btrlog/internal/protocol"
 )
@@ -58,5 +59,20 @@ func (n *Node) connectParts() {
 	}
 	for _, t := range n.threads[:n.active] {
 		n.limit.shards = append(n.limit.shards, &t.metrics)
+	}
+
+	n.neighbours = neighbourhood{
+		host:      n,
+		cfg:       &n.cfg,
+		watcher:   &n.watcher,
+		noteHeard: n.healing.noteHeard,
+		noteWell:  n.reporter.NoteWell,
+	}
+	n.packs = packExchange{
+		cfg:     &n.cfg,
+		watcher: &n.watcher,
+		sharing: n.reporter.Neighbours,
+		written: func() []archive.PackRef { return n.archive.WrittenPacks() },
+		call:    healHost{n}.Call,
 	}
 }
