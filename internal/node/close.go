@@ -26,7 +26,7 @@ func (n *Node) Close() error {
 
 func (n *Node) close() error {
 	close(n.done)
-	n.stopBalancing()
+	n.balancing.stop()
 	for _, t := range n.threads {
 		t.stop()
 	}

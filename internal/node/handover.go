@@ -22,63 +22,61 @@ import (
 // balancing is a node's balancer and its goroutine.
 type balancing struct {
 	balance.Balancer
+	active int // see Node.active
+
 	ceded   atomic.Uint64 // rises before a source deletes a log's records
 	frozen  atomic.Uint64 // the protocol.LogID whose requests wait for a handover, or zero
-	stop    context.CancelFunc
+	cancel  context.CancelFunc
 	stopped chan struct{} // nil if the balancer does not run
 }
 
 // settleOwners finds the shard of each stored log, and finishes a handover that was interrupted.
-func (n *Node) settleOwners() error {
-	cores := make([]*shard.Core, len(n.threads))
-	for i, t := range n.threads {
-		cores[i] = t.core
+func (b *balancing) settleOwners(stores []*shardStore, now protocol.Time) (hasLogs bool, _ error) {
+	cores := make([]*shard.Core, len(stores))
+	for i, st := range stores {
+		cores[i] = st.core
 	}
-	stored, dropped, err := shard.Settle(cores, n.now())
+	stored, dropped, err := shard.Settle(cores, now)
 	if twice := (*shard.Twice)(nil); errors.As(err, &twice) {
-		return fmt.Errorf("node: log %v is in %s and in %s: one of them is a copy from elsewhere; "+
+		return false, fmt.Errorf("node: log %v is in %s and in %s: one of them is a copy from elsewhere; "+
 			"move that one out of the data directory, and keep it, because it may hold other logs too",
-			twice.Log, n.threads[twice.Shards[0]].store.Load().Dir, n.threads[twice.Shards[1]].store.Load().Dir)
+			twice.Log, stores[twice.Shards[0]].Dir, stores[twice.Shards[1]].Dir)
 	}
 	if err != nil {
-		return fmt.Errorf("node: %w", err)
+		return false, fmt.Errorf("node: %w", err)
 	}
 	for _, d := range dropped {
-		n.cfg.Logger.Info("a log was in two shards; one copy is dropped", "log", d.Log.String(), "kept", d.Kept,
+		b.Logger.Info("a log was in two shards; one copy is dropped", "log", d.Log.String(), "kept", d.Kept,
 			"dropped", d.Dropped, "needs_repair", d.Doubtful)
 	}
-	n.owners.Init(n.active, stored)
-	n.reviewer.all = len(stored) > 0 // a log may have moved while the node was down
-	return nil
+	b.Owners.Init(b.active, stored)
+	return len(stored) > 0, nil
 }
 
-func (n *Node) startBalancing() {
-	b := &n.balancing
-	every := n.cfg.BalanceEvery
-	b.Host = shardHost{n}
-	b.Logger = n.cfg.Logger
-	if every < 0 || len(n.threads) < 2 {
+func (b *balancing) start(cfg *Config, shards int) {
+	every := cfg.BalanceEvery
+	if every < 0 || shards < 2 {
 		return
 	}
 	var ctx context.Context
-	ctx, b.stop = context.WithCancel(context.Background())
+	ctx, b.cancel = context.WithCancel(context.Background())
 	b.stopped = make(chan struct{})
 	go func() {
 		defer close(b.stopped)
-		b.Run(ctx, len(n.threads), every,
-			balance.Policy{Floor: uint64(float64(n.cfg.BalanceAbove) * every.Seconds()), Targets: n.active})
+		b.Run(ctx, shards, every,
+			balance.Policy{Floor: uint64(float64(cfg.BalanceAbove) * every.Seconds()), Targets: b.active})
 	}()
 }
 
-// stopBalancing lets a handover end while the threads still run. Releases that know no handovers
+// stop lets a handover end while the threads still run. Releases that know no handovers
 // refuse a directory with an unfinished one.
-func (n *Node) stopBalancing() {
-	if b := &n.balancing; b.stopped != nil {
-		b.stop()
+func (b *balancing) stop() {
+	if b.stopped != nil {
+		b.cancel()
 		select {
 		case <-b.stopped:
 		case <-time.After(closeTimeout):
-			n.cfg.Logger.Warn("a handover between shards has not ended; the next start finishes it")
+			b.Logger.Warn("a handover between shards has not ended; the next start finishes it")
 		}
 	}
 }
@@ -123,7 +121,7 @@ func (s shardHost) Run(c balance.Choice, h *shard.Handover, route func()) (durab
 		if step := h.Next(); (step == shard.StepDrop || step == shard.StepDiscard) &&
 			t.change > s.n.changes.announced.Load() {
 			ended.end(callLost) // the copy on a lost disk is gone only once that loss is on record (DK3)
-		} else if t.handOver(c.Log, h, route) {
+		} else if t.handovers.run(t.core, c.Log, h, route) {
 			// A reply leaves only when its batch is durable (SH1).
 			t.refuse(&protocol.Watermark{Log: c.Log}, origin{call: ended}, protocol.Verdict{})
 		} else {
@@ -136,35 +134,63 @@ func (s shardHost) Run(c balance.Choice, h *shard.Handover, route func()) (durab
 	return ended.kind == callAck, nil
 }
 
-// handOver runs one step of a handover. It reports whether the next must wait for the batch.
-func (t *thread) handOver(log protocol.LogID, h *shard.Handover, route func()) (waits bool) {
+// handoverHost is what a handoverSide needs of its thread.
+type handoverHost interface {
+	heardOf(protocol.LogID) *heard
+	dropHeard(protocol.LogID)
+	resume(log protocol.LogID, due func(*parkedRead) bool)
+	notify(workReport)
+}
+
+// handoverSide is one shard's part in handovers, as source or target. Only its thread uses it.
+type handoverSide struct {
+	host      handoverHost
+	balancing *balancing
+	gate      *protocol.Gate[origin]
+	backlog   *backlog
+	hearing   *hearing
+
+	postponed []workReport // about the frozen log
+}
+
+// postpone keeps a report until the handover ends, if its log is frozen.
+func (s *handoverSide) postpone(log protocol.LogID, r *workReport) (kept bool) {
+	if frozen := s.backlog.frozen; frozen == nil || frozen.log != log {
+		return false
+	}
+	s.postponed = append(s.postponed, *r)
+	return true
+}
+
+// run takes one step of a handover. It reports whether the next must wait for the batch.
+func (s *handoverSide) run(core *shard.Core, log protocol.LogID, h *shard.Handover, route func()) (waits bool) {
 	step := h.Next()
 	switch step {
 	case shard.StepFreeze:
-		if t.gate.Holds(log) {
+		if s.gate.Holds(log) {
 			h.Abort(shard.ErrUnsettled)
 		}
-		t.backlog.freeze(log)
-		t.node.balancing.frozen.Store(uint64(log))
+		s.backlog.freeze(log)
+		s.balancing.frozen.Store(uint64(log))
 	case shard.StepDrop:
-		t.node.balancing.ceded.Add(1)
+		s.balancing.ceded.Add(1)
 	}
-	h.Run(t.core)
+	h.Run(core)
 	switch step {
 	case shard.StepAdopt:
 		// Without an entry, the writer would count as silent since the node's start.
-		promised, _ := t.core.Machine().Promised(log)
-		*t.heardOf(log) = heard{at: t.hearing.clock, epoch: promised, newest: promised}
+		promised, _ := core.Machine().Promised(log)
+		*s.host.heardOf(log) = heard{at: s.hearing.clock, epoch: promised, newest: promised}
 	case shard.StepResume:
 		route()
-		t.resume(log, func(*parkedRead) bool { return true })
-		t.backlog.thaw()
-		t.node.balancing.frozen.Store(0)
-		t.dropHeard(log)
-		for _, r := range t.postponed {
-			t.notify(r)
+		s.host.resume(log, func(*parkedRead) bool { return true })
+		s.backlog.thaw()
+		s.balancing.frozen.Store(0)
+		s.host.dropHeard(log)
+		for _, r := range s.postponed {
+			s.host.notify(r)
 		}
-		t.postponed = nil
+		s.postponed = nil
 	default:
 		return true
 	}
@@ -188,8 +214,7 @@ func (t *thread) passReport(r *workReport) (passed bool) {
 	case r.silence != nil:
 		log = r.silence.log
 	case r.repairResult != nil:
-		if log = r.repairResult.log; t.backlog.frozen != nil && t.backlog.frozen.log == log {
-			t.postponed = append(t.postponed, *r)
+		if log = r.repairResult.log; t.handovers.postpone(log, r) {
 			return true
 		}
 	case !r.tail && !r.deleted && r.forget == 0 && r.leave == nil && r.flushAge == nil:

@@ -285,7 +285,7 @@ func (n *Node) start(ctx, background context.Context) error {
 		n.background.Go(func() { n.security.keys.Run(background) })
 	}
 	n.startHealing(background)
-	n.startBalancing()
+	n.balancing.start(&n.cfg, len(n.threads))
 	n.reporter.Start(background, &n.background, n.cluster, n.catalog, n.index, n.watcher.client)
 	n.Record(events.Event{Kind: events.NodeStarted, Node: string(n.cfg.ID),
 		Reason: "it runs release " + release.Version + " as incarnation " + n.dir.Inc.String()})
@@ -400,6 +400,8 @@ func (n *Node) makeThreads() {
 		t.inbox.maxItems, t.inbox.maxBytes = n.cfg.InboxMessages, n.cfg.InboxBytes
 		t.vitals = vitals{index: i, cfg: &n.cfg, now: n.now, store: &t.store, metrics: &t.metrics}
 		t.relief = relief{urgency: &n.urgency, wakeReclaimer: t.wakeReclaimer}
+		t.handovers = handoverSide{host: t, balancing: &n.balancing, gate: t.gate, backlog: &t.backlog,
+			hearing: &t.hearing}
 		t.reporter = n.reporter.AddShard(t, &t.metrics)
 		n.threads = append(n.threads, t)
 	}
@@ -435,9 +437,15 @@ func (n *Node) openShards() error {
 	}
 	n.stores.logDisks("")
 	n.logLosses()
-	if err := n.settleOwners(); err != nil {
+	stores := make([]*shardStore, total)
+	for i, t := range n.threads {
+		stores[i] = t.store.Load()
+	}
+	hasLogs, err := n.balancing.settleOwners(stores, n.now())
+	if err != nil {
 		return err
 	}
+	n.reviewer.all = hasLogs // a log may have moved while the node was down
 	for _, t := range n.threads {
 		t.useStore()
 	}

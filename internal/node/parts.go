@@ -12,7 +12,11 @@ import (
 // and starts nothing. The catalog and the archive do not exist yet, so a part gets those later.
 func (n *Node) connectParts() {
 	n.journal.node = n.cfg.ID
+
+	n.balancing.Host = shardHost{n}
 	n.balancing.Owners = &n.owners
+	n.balancing.Logger = n.cfg.Logger
+	n.balancing.active = n.active
 
 	n.disks = diskWatch{cfg: &n.cfg, dir: n.dir, logsOf: n.balancing.logsOf, reviewLogs: n.ReviewLogs}
 	for _, t := range n.threads {

@@ -94,7 +94,7 @@ type thread struct {
 	relief      relief
 	parked      map[protocol.LogID][]parkedRead
 	parkedCount int
-	postponed   []workReport // about the frozen log; see passReport
+	handovers   handoverSide
 
 	nextTick, nextRelease protocol.Time
 	yielded, released     protocol.Time
