@@ -161,7 +161,7 @@ func (t *thread) answer(b *batch, answers shard.Answers, began protocol.Time) (p
 		o := &b.origins[a.To-1]
 		a.Ack.RetryAfter = o.by.pause(t.index, now)
 		a.Ack.Followed = t.parkedCount > 0 && len(t.parked[a.Ack.Log]) > 0
-		a.Ack.Credit = t.creditor.grant(o.by.tenant(), &t.backlog.senders)
+		a.Ack.Credit = t.scheduler.creditor.grant(o.by.tenant(), &t.backlog.senders)
 		if o.call != nil {
 			o.call.ack = a.Ack
 			o.call.end(callAck)

@@ -37,14 +37,14 @@ func (c *creditor) grant(of *tenant, waiting *senders) uint32 {
 }
 
 // steerCredit runs at the end of each turn. A lone log delays no other, and so gets no limit.
-func (t *thread) steerCredit(now protocol.Time) {
-	before := t.creditor.Credit()
-	if t.hasSeveralLogs(now) {
-		t.creditor.note(now, t.core.BatchBytes(), &t.backlog.senders)
+func (s *scheduler) steerCredit(now protocol.Time, batchBytes int) {
+	before := s.creditor.Credit()
+	if s.hasSeveralLogs(now) {
+		s.creditor.note(now, batchBytes, &s.backlog.senders)
 	} else {
-		t.creditor.Reset(now)
+		s.creditor.Reset(now)
 	}
-	if credit := t.creditor.Credit(); credit != before {
-		t.metrics.Credit.Store(uint32(credit))
+	if credit := s.creditor.Credit(); credit != before {
+		s.metrics.Credit.Store(uint32(credit))
 	}
 }

@@ -350,7 +350,7 @@ func (t *thread) admit(now protocol.Time, m protocol.Request, to remote) {
 	log := m.LogID()
 	t.shares.saw(now, m)
 	cost := t.shares.costOf(m, false, now)
-	if !t.backlog.waits(log) && !t.overtakes(now, m) && t.hasSpace() && !t.shares.yields(now, log) &&
+	if !t.backlog.waits(log) && !t.scheduler.overtakes(now, m) && t.hasSpace() && !t.shares.yields(now, log) &&
 		t.shares.charge(log, cost) {
 		t.step(now, m, from)
 		return
@@ -372,30 +372,12 @@ func (t *thread) admit(now protocol.Time, m protocol.Request, to remote) {
 		c := *a
 		m = &c
 	}
-	t.enqueue(now, item{msg: m, size: size, from: from, copied: true})
-}
-
-// hasSeveralLogs remembers longer than isMixed, because one turn of a crowded shard can take as
-// long as mixedFor.
-func (t *thread) hasSeveralLogs(now protocol.Time) bool {
-	return len(t.backlog.order) > 1 || t.shares.mixed != 0 && now-t.shares.mixed < protocol.BulkFor
-}
-
-// enqueue adds a request to the backlog.
-func (t *thread) enqueue(now protocol.Time, it item) {
-	log := it.msg.LogID()
-	t.backlog.push(now, log, it, t.shares.of(log).isBulk(now))
+	t.scheduler.enqueue(now, item{msg: m, size: size, from: from, copied: true})
 }
 
 // hasSpace reports whether the current batch may take another message.
 func (t *thread) hasSpace() bool {
 	return t.core.BatchBytes() < t.maxBatch && len(t.origins) < maxBatchMessages
-}
-
-// overtakes reports whether a request would take the place of those that wait for their turn. All
-// but the appends of a bulk load may.
-func (t *thread) overtakes(now protocol.Time, m protocol.Request) bool {
-	return t.backlog.bulkWaits && m.MessageKind() == protocol.KindAppend && t.shares.of(m.LogID()).isBulk(now)
 }
 
 // dequeued frees the room that a request has taken in the inbox or in its stream's share.

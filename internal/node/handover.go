@@ -197,8 +197,12 @@ func (s *handoverSide) run(core *shard.Core, log protocol.LogID, h *shard.Handov
 	return false
 }
 
-// passQueue passes the requests that wait for a log to the shard that now owns it.
-func (t *thread) passQueue(q *queue, owner int) {
+// passIfMoved passes on the requests that wait for a log, if another shard now owns it.
+func (t *thread) passIfMoved(q *queue) {
+	owner := t.node.owner(q.log)
+	if owner == t.index {
+		return
+	}
 	for q.first < len(q.items) {
 		it := t.backlog.pop(q)
 		t.dequeued(q.log, &it)

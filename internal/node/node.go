@@ -402,6 +402,7 @@ func (n *Node) makeThreads() {
 		t.relief = relief{urgency: &n.urgency, wakeReclaimer: t.wakeReclaimer}
 		t.handovers = handoverSide{host: t, balancing: &n.balancing, gate: t.gate, backlog: &t.backlog,
 			hearing: &t.hearing}
+		t.scheduler = scheduler{host: t, backlog: &t.backlog, shares: &t.shares, metrics: &t.metrics}
 		t.reporter = n.reporter.AddShard(t, &t.metrics)
 		n.threads = append(n.threads, t)
 	}

@@ -73,7 +73,8 @@ type thread struct {
 	shares   shares
 	backlog  backlog
 	queued   streamQueues
-	creditor creditor
+
+	scheduler scheduler
 
 	attached attached
 	change   uint64 // the number of the latest replacement of the store; see diskChanges
@@ -193,7 +194,7 @@ func (t *thread) turn() error {
 		if err := t.socket.Flush(); err != nil {
 			return err
 		}
-		t.serveBulk(now)
+		t.scheduler.serveBulk(now)
 	}
 	more, err := t.receive(now)
 	if err != nil {
@@ -202,8 +203,8 @@ func (t *thread) turn() error {
 	if err := t.drain(now); err != nil {
 		return err
 	}
-	t.serve(now)
-	t.steerCredit(now)
+	t.scheduler.serve(now)
+	t.scheduler.steerCredit(now, t.core.BatchBytes())
 	t.lookUp()
 	if now >= t.nextTick {
 		if err := t.land(0); err != nil { // archiving must see nothing of a write in flight (SH7)
@@ -240,7 +241,7 @@ func (t *thread) receive(now protocol.Time) (more bool, err error) {
 		// Stop at a full batch, unless there are several logs. A quiet one's datagram may be
 		// waiting behind others in the socket (FA1), and the credit follows the queue that the
 		// shard can see.
-		if !t.hasSpace() && !t.hasSeveralLogs(now) {
+		if !t.hasSpace() && !t.scheduler.hasSeveralLogs(now) {
 			break
 		}
 		packets, err := t.socket.Recv()
@@ -422,7 +423,7 @@ func (t *thread) drain(now protocol.Time) error {
 		}
 		it.inbox = true
 		t.shares.saw(now, it.msg)
-		t.enqueue(now, it)
+		t.scheduler.enqueue(now, it)
 	}
 	if len(t.in.reports) == 0 && len(t.in.queries) == 0 {
 		return nil
@@ -526,7 +527,7 @@ func (t *thread) resume(log protocol.LogID, due func(*parkedRead) bool) {
 	for i := range list {
 		if due(&list[i]) {
 			list[i].call.waitAbove = 0 // do not park the read again
-			t.enqueue(t.shares.began, item{msg: list[i].msg, size: 256, from: list[i].origin})
+			t.scheduler.enqueue(t.shares.began, item{msg: list[i].msg, size: 256, from: list[i].origin})
 			t.parkedCount--
 		} else {
 			keep = append(keep, list[i])

@@ -4,6 +4,7 @@ import (
 	"cmp"
 
 	"github.com/btrlog/btrlog/internal/network/ring"
+	"github.com/btrlog/btrlog/internal/node/report"
 	"github.com/btrlog/btrlog/internal/protocol"
 )
 
@@ -158,60 +159,89 @@ func (s *senders) charge(from *sender, bytes int64) {
 	s.clock += bytes / int64(len(s.byTenant))
 }
 
-// serve fills the batch from the backlog. A batch with a small commit takes no bulk requests, so
-// that its write is short. If that has happened, they come first in the next batch (FA4).
-func (t *thread) serve(now protocol.Time) {
-	b := &t.backlog
-	for _, q := range b.order {
-		t.passIfMoved(q)
-		if !q.bulk {
-			t.serveShare(now, q)
-		}
-	}
-	if !t.shares.hasSmallCommit {
-		t.serveBulk(now)
-	}
-	b.drop()
-	b.skipped = b.bulkWaits && t.shares.bulk == 0
+// schedulerHost is what a scheduler needs of its thread.
+type schedulerHost interface {
+	hasSpace() bool
+	passIfMoved(*queue)
+	serveHead(protocol.Time, *queue)
 }
 
-// passIfMoved empties the queue of a log that now belongs to another shard.
-func (t *thread) passIfMoved(q *queue) {
-	if owner := t.node.owner(q.log); owner != t.index {
-		t.passQueue(q, owner)
+// scheduler gives the queued requests their turns, and steers the credit by how long they wait.
+// Only the shard's thread uses it.
+type scheduler struct {
+	host    schedulerHost
+	backlog *backlog
+	shares  *shares
+	metrics *report.Meter
+
+	creditor creditor
+}
+
+// serve fills the batch from the backlog. A batch with a small commit takes no bulk requests, so
+// that its write is short. If that has happened, they come first in the next batch (FA4).
+func (s *scheduler) serve(now protocol.Time) {
+	b := s.backlog
+	for _, q := range b.order {
+		s.host.passIfMoved(q)
+		if !q.bulk {
+			s.serveShare(now, q)
+		}
 	}
+	if !s.shares.hasSmallCommit {
+		s.serveBulk(now)
+	}
+	b.drop()
+	b.skipped = b.bulkWaits && s.shares.bulk == 0
 }
 
 // serveShare processes as many of a log's requests as fit its share of the batch.
-func (t *thread) serveShare(now protocol.Time, q *queue) {
-	q.served = t.hasSpace()
-	for it := q.head(); it != nil && t.hasSpace(); it = q.head() {
-		if !t.shares.charge(q.log, t.shares.costOf(it.msg, it.from.call != nil, now)) {
+func (s *scheduler) serveShare(now protocol.Time, q *queue) {
+	q.served = s.host.hasSpace()
+	for it := q.head(); it != nil && s.host.hasSpace(); it = q.head() {
+		if !s.shares.charge(q.log, s.shares.costOf(it.msg, it.from.call != nil, now)) {
 			return
 		}
-		t.serveHead(now, q)
+		s.host.serveHead(now, q)
 	}
 }
 
 // serveBulk gives turns until the batch has as many bulk requests as it may.
-func (t *thread) serveBulk(now protocol.Time) {
-	b := &t.backlog
-	limit := t.shares.bulkLimit(now, len(b.order))
-	for t.hasSpace() && t.shares.bulk < limit {
+func (s *scheduler) serveBulk(now protocol.Time) {
+	b := s.backlog
+	limit := s.shares.bulkLimit(now, len(b.order))
+	for s.host.hasSpace() && s.shares.bulk < limit {
 		q := b.nextTurn()
 		if q == nil {
 			return
 		}
-		t.creditor.NoteWait(b.beginTurn(now, q))
-		t.passIfMoved(q)
-		end := min(t.shares.bulk+protocol.TurnBytes, limit)
-		for it := q.head(); it != nil && t.hasSpace() && t.shares.bulk < end; it = q.head() {
-			cost := max(1, t.shares.costOf(it.msg, it.from.call != nil, now))
-			t.shares.bulk += cost
+		s.creditor.NoteWait(b.beginTurn(now, q))
+		s.host.passIfMoved(q)
+		end := min(s.shares.bulk+protocol.TurnBytes, limit)
+		for it := q.head(); it != nil && s.host.hasSpace() && s.shares.bulk < end; it = q.head() {
+			cost := max(1, s.shares.costOf(it.msg, it.from.call != nil, now))
+			s.shares.bulk += cost
 			b.senders.charge(it.sender, int64(cost))
-			t.serveHead(now, q)
+			s.host.serveHead(now, q)
 		}
 	}
+}
+
+// enqueue adds a request to the backlog.
+func (s *scheduler) enqueue(now protocol.Time, it item) {
+	log := it.msg.LogID()
+	s.backlog.push(now, log, it, s.shares.of(log).isBulk(now))
+}
+
+// overtakes reports whether a request would take the place of those that wait for their turn. All
+// but the appends of a bulk load may.
+func (s *scheduler) overtakes(now protocol.Time, m protocol.Request) bool {
+	return s.backlog.bulkWaits && m.MessageKind() == protocol.KindAppend && s.shares.of(m.LogID()).isBulk(now)
+}
+
+// hasSeveralLogs remembers longer than isMixed, because one turn of a crowded shard can take as
+// long as mixedFor.
+func (s *scheduler) hasSeveralLogs(now protocol.Time) bool {
+	return len(s.backlog.order) > 1 || s.shares.mixed != 0 && now-s.shares.mixed < protocol.BulkFor
 }
 
 // serveHead processes the next request of a queue.
