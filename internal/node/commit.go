@@ -1,11 +1,8 @@
 package node
 
 import (
-	"context"
-	"log/slog"
 	"time"
 
-	"github.com/btrlog/btrlog/internal/node/engine"
 	"github.com/btrlog/btrlog/internal/protocol"
 	"github.com/btrlog/btrlog/internal/shard"
 )
@@ -23,37 +20,6 @@ type batch struct {
 	forced, wrote, beside bool
 }
 
-// startEngine gives the core its queue for overlapped writes, which belongs to this goroutine.
-func (t *thread) startEngine() {
-	cfg := &t.node.cfg
-	t.policy = engine.NewPolicy(cfg.Engine)
-	queue, why := cfg.Engine.Open(cfg.FS, t.socket)
-	if queue != nil {
-		t.core.Overlap(queue)
-	}
-	if why != nil {
-		level := slog.LevelDebug
-		if cfg.Engine == engine.URing {
-			level = slog.LevelWarn
-		}
-		cfg.Logger.Log(context.Background(), level, "no io_uring, so writes overlap by threads", "shard", t.index,
-			"reason", why)
-	}
-}
-
-// stopEngine waits for the writes in flight, which remain only after a failure. Their requests get
-// no reply from the core, and join those of the current batch.
-func (t *thread) stopEngine() {
-	_ = t.core.EndOverlap() // that failure is the one that counts
-	for i := range t.flights {
-		t.origins = append(t.origins, t.flights[i].origins...)
-	}
-	clear(t.flights[:])
-	t.oldest = 0
-	t.recorded = 0
-	t.walking = false
-}
-
 // commit ends the batch that began at the given time, and returns the current time. If it can, it
 // only starts the batch's write, and leaves the replies to land. Otherwise it waits for the earlier
 // writes and for this one. The core returns replies only for a written batch, so clients cannot
@@ -63,35 +29,24 @@ func (t *thread) commit(turn protocol.Time, messages int) (protocol.Time, error)
 	if flying > 0 && t.core.Idle() && len(t.origins) == 0 {
 		return turn, t.outbox.queue()
 	}
+
 	before := t.core.Stats()
 	b := batch{began: turn, ended: t.node.now(), messages: messages, appends: t.metrics.Appends,
-		records: int(before.Records - t.recorded), sampled: t.tracer.sampled, beside: flying > 0}
+		sampled: t.tracer.sampled, beside: flying > 0}
 	t.metrics.Appends = 0
-	t.recorded = before.Records
 	t.tracer.lsn = 0
-	if b.records > 0 {
-		b.load = engine.Load(b.records, t.core.BatchBytes())
-		appends := b.appends
-		load := b.load
-		for i := range flying {
-			f := &t.flights[(t.oldest+i)%len(t.flights)]
-			appends += f.appends
-			load += f.load
+	t.pipeline.weigh(t.core, &b, before.Records)
+
+	if !t.walking {
+		if next, started := t.pipeline.overlap(t.core, &b, t.origins); started {
+			t.origins = next
+			return b.ended, t.outbox.queue()
 		}
-		t.policy.Batch(appends, load)
 	}
-	if !t.walking && t.policy.Overlaps() && t.core.Start() {
-		f := &t.flights[(t.oldest+flying)%len(t.flights)]
-		b.origins = t.origins
-		t.origins = f.origins[:0]
-		b.forced = true
-		b.wrote = b.records > 0
-		*f = b
-		return b.ended, t.outbox.queue()
-	}
+
 	began := b.ended
 	if flying > 0 {
-		if err := t.land(0); err != nil {
+		if err := t.pipeline.land(t.core, 0); err != nil {
 			return turn, err
 		}
 		before = t.core.Stats()
@@ -112,31 +67,6 @@ func (t *thread) commit(turn protocol.Time, messages int) (protocol.Time, error)
 	return t.answer(&b, answers, began)
 }
 
-// land sends the replies of the batches whose writes have finished. It waits for the oldest ones
-// until at most the given number remain in flight.
-func (t *thread) land(most int) error {
-	for t.core.InFlight() > 0 {
-		// Earlier replies must not wait for this write, and the outbox is about to reuse their
-		// memory.
-		if err := t.socket.Flush(); err != nil {
-			return err
-		}
-		answers, ok, err := t.core.Landed(t.core.InFlight() > most)
-		if !ok {
-			return err
-		}
-		b := &t.flights[t.oldest]
-		t.oldest = (t.oldest + 1) % len(t.flights)
-		if _, err := t.answer(b, answers, b.ended); err != nil {
-			return err
-		}
-		if t.core.InFlight() == 0 {
-			return t.socket.Flush()
-		}
-	}
-	return t.core.Err()
-}
-
 // answer routes each reply of a written batch to its HTTP call or to the outbox, and wakes the long
 // polls whose watermark has risen. It records the latencies of the batch, whose write began at the
 // given time, and returns the current time.
@@ -144,7 +74,7 @@ func (t *thread) answer(b *batch, answers shard.Answers, began protocol.Time) (p
 	now := t.node.now()
 	written := time.Duration(now - b.ended)
 	if b.wrote {
-		t.policy.Wrote(time.Duration(now-began), b.load, b.beside)
+		t.pipeline.policy.Wrote(time.Duration(now-began), b.load, b.beside)
 	}
 	if len(b.origins) > 0 {
 		t.counters.batches.Add(1)

@@ -175,7 +175,7 @@ func (t *thread) replaceStore() error {
 	t.vitals.beat.Store(int64(n.now()))
 	t.vitals.storeless.Store(0)
 	t.useStore()
-	t.startEngine()
+	t.pipeline.start(t.core, t.socket)
 	t.vitals.alive.Store(true)
 	for _, o := range n.threads {
 		// Not by Post, because a shard that hangs must learn of the loss when it goes on.
@@ -189,7 +189,7 @@ func (t *thread) replaceStore() error {
 
 // abandonStore ends the work that depends on the thread's core. Requests that wait stay queued.
 func (t *thread) abandonStore() {
-	t.stopEngine()
+	t.origins = t.pipeline.stop(t.core, t.origins)
 	for i := range t.origins {
 		if c := t.origins[i].call; c != nil {
 			c.end(callLost)
@@ -198,6 +198,7 @@ func (t *thread) abandonStore() {
 	clear(t.origins)
 	t.origins = t.origins[:0]
 	t.metrics.Appends = 0
+	t.walking = false
 	for _, w := range t.walks {
 		w.Abandon()
 	}

@@ -403,6 +403,7 @@ func (n *Node) makeThreads() {
 		t.handovers = handoverSide{host: t, balancing: &n.balancing, gate: t.gate, backlog: &t.backlog,
 			hearing: &t.hearing}
 		t.scheduler = scheduler{host: t, backlog: &t.backlog, shares: &t.shares, metrics: &t.metrics}
+		t.pipeline = pipeline{index: i, cfg: &n.cfg, answer: t.answer}
 		t.reporter = n.reporter.AddShard(t, &t.metrics)
 		n.threads = append(n.threads, t)
 	}

@@ -10,7 +10,6 @@ import (
 	"github.com/btrlog/btrlog/internal/auth/seal"
 	"github.com/btrlog/btrlog/internal/network/ring"
 	"github.com/btrlog/btrlog/internal/network/wire"
-	"github.com/btrlog/btrlog/internal/node/engine"
 	"github.com/btrlog/btrlog/internal/node/report"
 	"github.com/btrlog/btrlog/internal/ops/doctor"
 	"github.com/btrlog/btrlog/internal/protocol"
@@ -80,11 +79,8 @@ type thread struct {
 	change   uint64 // the number of the latest replacement of the store; see diskChanges
 	walks    []report.Walk
 
-	policy   engine.Policy
-	flights  [shard.MaxInFlight]batch // a ring of the core's batches in flight
-	oldest   int                      // index in flights
-	recorded uint64                   // the core's count of records when the last batch ended
-	walking  bool                     // a walk is in progress
+	pipeline pipeline
+	walking  bool // a walk is in progress
 
 	origins     []origin
 	gate        *protocol.Gate[origin]
@@ -147,7 +143,7 @@ func (t *thread) run() error {
 			return fmt.Errorf("node: shard %d: %w", t.index, err)
 		}
 	}
-	t.startEngine()
+	t.pipeline.start(t.core, t.socket)
 	var err error
 	if t.vitals.storeless.Load() != 0 {
 		err = t.replaceStore()
@@ -161,7 +157,7 @@ func (t *thread) run() error {
 	if t.vitals.storeless.Load() != 0 {
 		return nil // it has stopped while it waited for a store
 	}
-	if err := t.land(0); err != nil {
+	if err := t.pipeline.land(t.core, 0); err != nil {
 		return fmt.Errorf("node: shard %d: %w", t.index, err)
 	}
 	return t.socket.Flush() // sends the replies of the last batch
@@ -179,7 +175,7 @@ func (t *thread) stop() {
 // If no work remains, turn sleeps until a message arrives, a write finishes or the next tick is
 // due.
 func (t *thread) turn() error {
-	if err := t.land(shard.MaxInFlight - 1); err != nil {
+	if err := t.pipeline.land(t.core, shard.MaxInFlight-1); err != nil {
 		return err
 	}
 	now := t.node.now()
@@ -207,7 +203,7 @@ func (t *thread) turn() error {
 	t.scheduler.steerCredit(now, t.core.BatchBytes())
 	t.lookUp()
 	if now >= t.nextTick {
-		if err := t.land(0); err != nil { // archiving must see nothing of a write in flight (SH7)
+		if err := t.pipeline.land(t.core, 0); err != nil { // archiving must see nothing of a write in flight (SH7)
 			return err
 		}
 		t.tick(now)
@@ -428,7 +424,7 @@ func (t *thread) drain(now protocol.Time) error {
 	if len(t.in.reports) == 0 && len(t.in.queries) == 0 {
 		return nil
 	}
-	if err := t.land(0); err != nil { // they must see nothing of a write in flight (SH7)
+	if err := t.pipeline.land(t.core, 0); err != nil { // they must see nothing of a write in flight (SH7)
 		for _, q := range t.in.queries {
 			q.Abandon()
 		}
@@ -479,11 +475,7 @@ func (t *thread) releaseIdle(now protocol.Time) {
 func (t *thread) shrink() {
 	n := t.counters.messages.Load()
 	if n == t.stepped && len(t.origins) == 0 && t.outbox.used == 0 {
-		for i := range t.flights { // a tick has nothing in flight
-			if cap(t.flights[i].origins) > ringBatch {
-				t.flights[i].origins = nil
-			}
-		}
+		t.pipeline.shrink() // a tick has nothing in flight
 		t.backlog.shrink()
 		t.outbox.packets, t.origins, t.in.items = nil, nil, nil
 		if len(t.in.done) == 0 { // otherwise the inbox has yet to count requests that screen refused
@@ -545,7 +537,7 @@ func (t *thread) resume(log protocol.LogID, due func(*parkedRead) bool) {
 // write. It runs on the shard's thread because only the socket's owner may close the socket.
 func (t *thread) finish() {
 	t.vitals.alive.Store(false)
-	t.stopEngine()
+	t.origins = t.pipeline.stop(t.core, t.origins)
 	if err := t.socket.Close(); err != nil {
 		t.node.cfg.Logger.Warn("closing a socket", "shard", t.index, "error", err)
 	}
