@@ -1,6 +1,10 @@
 package write
 
-import "github.com/btrlog/btrlog/internal/protocol"
+import (
+	"github.com/btrlog/btrlog/internal/client/conn"
+	"github.com/btrlog/btrlog/internal/network/transport"
+	"github.com/btrlog/btrlog/internal/protocol"
+)
 
 // This file keeps a writer within what it shares with the client's other logs: the bytes in flight
 // to each node (see the transport's budget.go), and the memory for committed records.
@@ -20,8 +24,18 @@ const (
 	outageAfter = 3000 * protocol.Millisecond
 )
 
-// account is a writer's part of the shared limits.
+// account is a writer's part of the shared limits. The writer's mu guards it.
 type account struct {
+	client   *conn.Conn
+	endpoint *transport.Endpoint
+	claimant transport.Claimant // is told when the log's turn has come
+	machine  *protocol.Writer
+	space    *waitQueue
+	stamps   *stamps
+
+	peers  []*transport.Peer // whose budgets are charged
+	closed bool              // the writer has ended, and claims nothing
+
 	uncommitted int  // bytes at the last call of settle
 	wanted      int  // size of the append that last found no room
 	granted     int  // bytes that are reserved for the first waiting append
@@ -50,121 +64,142 @@ const (
 	waits                 // it joins the writer's queue before it unlocks
 )
 
-// hasRoom reports whether the nodes' budgets admit an append of the given size. Callers hold mu.
-func (w *Writer) hasRoom(size int, by caller) bool {
-	if w.account.granted > 0 || size <= w.account.turn || w.fitsWithoutTurn(size, by) {
+// hasRoom reports whether the nodes' budgets admit an append of the given size.
+func (a *account) hasRoom(size int, by caller) bool {
+	if a.granted > 0 || size <= a.turn || a.fitsWithoutTurn(size, by) {
 		return true
 	}
-	if by == waits && w.endpoint.Turn() != 0 {
-		w.machine.ExpectAppend()
+	if by == waits && a.endpoint.Turn() != 0 {
+		a.machine.ExpectAppend()
 	}
-	if w.machine.Committed() < w.machine.Next()-1 {
+	if a.machine.Committed() < a.machine.Next()-1 {
 		return false // the log's next commit wakes the caller
 	}
 	if by == waits {
-		w.account.wanted = size
-		w.machine.ExpectAppend()
-		w.endpoint.Await(writerHandler{w})
+		a.wanted = size
+		a.machine.ExpectAppend()
+		a.endpoint.Await(a.claimant)
 	}
 	return by == tries // nothing would tell it when to try again
 }
 
-// noteOutage runs after each step. Retransmissions make sure that there are steps. Callers hold mu.
-func (w *Writer) noteOutage(now protocol.Time) {
-	oldest := w.machine.Committed() + 1
-	before := w.account.outage
-	w.account.outage = oldest < w.machine.Next() && now-w.stamps.at(oldest).assigned > outageAfter
-	if w.account.outage && !before {
-		w.space.wakeFirst()
+// noteOutage runs after each step. Retransmissions make sure that there are steps.
+func (a *account) noteOutage(now protocol.Time) {
+	oldest := a.machine.Committed() + 1
+	before := a.outage
+	a.outage = oldest < a.machine.Next() && now-a.stamps.at(oldest).assigned > outageAfter
+	if a.outage && !before {
+		a.space.wakeFirst()
 	}
 }
 
 // fitsWithoutTurn reports whether an append may go at once. While the log's shards are crowded,
-// their credit takes the place of the budget, except for small commits. Callers hold mu.
-func (w *Writer) fitsWithoutTurn(size int, by caller) bool {
-	own := w.machine.UncommittedBytes()
-	inBudget := w.endpoint.HasRoom(own, size, by == tries || w.account.outage)
-	if w.endpoint.Turn() == 0 {
+// their credit takes the place of the budget, except for small commits.
+func (a *account) fitsWithoutTurn(size int, by caller) bool {
+	own := a.machine.UncommittedBytes()
+	inBudget := a.endpoint.HasRoom(own, size, by == tries || a.outage)
+	if a.endpoint.Turn() == 0 {
 		return inBudget
 	}
-	now := w.client.Now()
+	now := a.client.Now()
 	if own+size > protocol.SmallBytes {
-		w.account.bulkUntil = now + protocol.BulkFor
+		a.bulkUntil = now + protocol.BulkFor
 	}
-	small := by != waits && now >= w.account.bulkUntil
-	return small && inBudget || w.endpoint.HasCredit(size)
+	small := by != waits && now >= a.bulkUntil
+	return small && inBudget || a.endpoint.HasCredit(size)
 }
 
-// spend counts an append, and reports whether more of the log's turn may follow. Callers hold mu.
-func (w *Writer) spend(size int) (inTurn bool) {
-	w.account.granted = 0
-	w.account.turn = max(0, w.account.turn-size)
-	return w.account.turn > 0
+// spend counts an append, and reports whether more of the log's turn may follow.
+func (a *account) spend(size int) (inTurn bool) {
+	a.granted = 0
+	a.turn = max(0, a.turn-size)
+	return a.turn > 0
 }
 
 // Grant implements transport.Claimant.
 func (w writerHandler) Grant() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.err == nil && !w.space.empty() {
-		w.account.turn = w.endpoint.Turn()
-		w.account.granted = max(w.account.wanted, w.account.turn)
-		w.settle()
-		w.space.wakeFirst()
-	}
+	w.account.grant()
 }
 
-// settle charges each node for what it has yet to acknowledge. Callers hold mu.
-func (w *Writer) settle() {
-	w.account.uncommitted = w.machine.UncommittedBytes()
-	if w.space.empty() {
-		w.account.granted = 0 // the append has given up
+// grant reserves the log's turn for the first waiting append, and wakes it.
+func (a *account) grant() {
+	if a.closed || a.space.empty() {
+		return
 	}
-	for i, p := range w.peers {
+	a.turn = a.endpoint.Turn()
+	a.granted = max(a.wanted, a.turn)
+	a.settle()
+	a.space.wakeFirst()
+}
+
+// settle charges each node for what it has yet to acknowledge.
+func (a *account) settle() {
+	a.uncommitted = a.machine.UncommittedBytes()
+	if a.space.empty() {
+		a.granted = 0 // the append has given up
+	}
+	for i, p := range a.peers {
 		bytes := 0
-		if w.err == nil {
-			bytes = w.account.granted
-			if w.machine.WaitsFor(i) {
-				bytes += w.account.uncommitted + w.account.turn
+		if !a.closed {
+			bytes = a.granted
+			if a.machine.WaitsFor(i) {
+				bytes += a.uncommitted + a.turn
 			}
 		}
 		p.Charge(bytes)
 	}
 }
 
-// noteWaits lets each node's budget see whether the log's charge is stuck. Callers hold mu.
-func (w *Writer) noteWaits(now protocol.Time) {
-	for _, p := range w.peers {
+// noteWaits lets each node's budget see whether the log's charge is stuck.
+func (a *account) noteWaits(now protocol.Time) {
+	for _, p := range a.peers {
 		p.NoteWait(now)
 	}
 }
 
-// pace tells the nodes' budgets how long the commit of the given LSN took. Callers hold mu.
-func (w *Writer) pace(now protocol.Time, committed protocol.LSN) {
-	if len(w.stamps.ring) == 0 {
+// pace tells the nodes' budgets how long the commit of the given LSN took.
+func (a *account) pace(now protocol.Time, committed protocol.LSN) {
+	if len(a.stamps.ring) == 0 {
 		return
 	}
-	bytes := max(0, w.account.uncommitted-w.machine.UncommittedBytes())
-	took := now - w.stamps.at(committed).assigned
-	for _, p := range w.peers {
+	bytes := max(0, a.uncommitted-a.machine.UncommittedBytes())
+	took := now - a.stamps.at(committed).assigned
+	for _, p := range a.peers {
 		p.Committed(now, bytes, took)
 	}
 	// A log may have filled its window before the credit came. If it had to wait until all of that
 	// has drained, its appends could time out although it commits.
-	if w.machine.UncommittedBytes() > drainAbove && w.endpoint.Turn() != 0 {
-		w.account.turn += bytes / drainRatio
+	if a.machine.UncommittedBytes() > drainAbove && a.endpoint.Turn() != 0 {
+		a.turn += bytes / drainRatio
 	}
 }
 
-// shareMemory counts the memory that the writer keeps, and renews its ration. Callers hold mu.
-func (w *Writer) shareMemory() {
+// shareMemory counts the memory that the writer keeps, and renews its ration.
+func (a *account) shareMemory() {
 	kept := 0
-	if w.err == nil {
-		kept = w.machine.Kept() &^ (keptUnit - 1)
+	if !a.closed {
+		kept = a.machine.Kept() &^ (keptUnit - 1)
 	}
-	if kept != w.account.kept {
-		w.client.KeptBytes.Add(int64(kept - w.account.kept))
-		w.account.kept = kept
+	if kept != a.kept {
+		a.client.KeptBytes.Add(int64(kept - a.kept))
+		a.kept = kept
 	}
-	w.machine.Ration(sharedMemory - int(w.client.KeptBytes.Load()))
+	a.machine.Ration(sharedMemory - int(a.client.KeptBytes.Load()))
+}
+
+// moveTo releases the budgets of the former nodes. The next settle charges the given ones.
+func (a *account) moveTo(peers []*transport.Peer) {
+	for _, p := range a.peers {
+		p.Charge(0)
+	}
+	a.peers = peers
+}
+
+// close gives the writer's part back to the client's other logs.
+func (a *account) close() {
+	a.closed = true
+	a.settle()
+	a.shareMemory()
 }

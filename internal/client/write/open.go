@@ -113,6 +113,14 @@ func newWriter(ctx context.Context, c *open.Client, name string, t *open.Result,
 		drained:     make(chan struct{}),
 	}
 	w.endpoint = c.Transport.NewEndpoint(w.id, writerHandler{w})
+	w.account = account{
+		client:   c.Conn,
+		endpoint: w.endpoint,
+		claimant: writerHandler{w},
+		machine:  m,
+		space:    &w.space,
+		stamps:   &w.stamps,
+	}
 	w.ErrFull = w.refused("append", errNoSpace)
 	w.mode = conn.ModeOf(t.Metadata.Options.Durability)
 	w.optionsAt = c.Now()

@@ -105,9 +105,7 @@ func (w writerHandler) Closed() { w.clientClosed() }
 
 // setPeers installs the nodes of a new epoch.
 func (w *Writer) setPeers(peers []*transport.Peer, writeQuorum int) {
-	for _, p := range w.peers {
-		p.Charge(0)
-	}
+	w.account.moveTo(peers)
 	w.peers, w.quorum = peers, writeQuorum
 	clear(w.statuses[:])
 	clear(w.pauses[:])

@@ -355,5 +355,5 @@ func (w *Writer) wakeNext(wt *waiter) {
 		w.space.awake = nil
 		w.space.wakeFirst()
 	}
-	w.settle()
+	w.account.settle()
 }

@@ -224,7 +224,7 @@ func (w *Writer) appendLocked(
 		return 0, 0, errNoSpace
 	}
 	size := sizeOf(rec, recs)
-	if size <= protocol.MaxRecordBytes && !w.hasRoom(size, by) {
+	if size <= protocol.MaxRecordBytes && !w.account.hasRoom(size, by) {
 		return 0, 0, errNoSpace
 	}
 	now := w.client.Now()
@@ -251,9 +251,9 @@ func (w *Writer) appendLocked(
 	w.tracer.begin(w.id, w.machine.Epoch(), first, last, now, stamp.queued)
 	w.client.Counters.Appended[w.mode].Add(uint64(last - first + 1))
 	w.unsentBytes += size
-	inTurn := w.spend(size)
+	inTurn := w.account.spend(size)
 	w.machine.SetBurst(now, w.burst.note(now) && w.callbacks.fns == nil || inTurn)
-	w.settle()
+	w.account.settle()
 	w.sendOrDefer(now, out)
 	return first, last, nil
 }
@@ -278,7 +278,7 @@ func (w *Writer) advance(now protocol.Time, out *transport.Outbox) {
 	}
 	if c := uint64(w.machine.Committed()); c > w.committed.Load() {
 		w.countCommit(now, protocol.LSN(w.committed.Load()), protocol.LSN(c))
-		w.pace(now, protocol.LSN(c))
+		w.account.pace(now, protocol.LSN(c))
 		w.tracer.commit(protocol.LSN(c), now)
 		if pos := w.machine.CommittedPosition(); pos != 0 {
 			// Publish the position first. Otherwise Sync could return before CommittedPosition
@@ -298,10 +298,10 @@ func (w *Writer) advance(now protocol.Time, out *transport.Outbox) {
 	if w.nextExpiry <= now {
 		w.expireWaiters(now)
 	}
-	w.noteOutage(now)
-	w.settle()
-	w.noteWaits(now)
-	w.shareMemory()
+	w.account.noteOutage(now)
+	w.account.settle()
+	w.account.noteWaits(now)
+	w.account.shareMemory()
 	if w.needsMending() && !w.mending.running {
 		w.mending.running = w.client.Transport.Go(w.mend)
 	}
@@ -345,8 +345,7 @@ func (w *Writer) end(e *failure.Error) {
 	w.stamps = stamps{}
 	w.syncs.fail()
 	w.space.fail()
-	w.settle()
-	w.shareMemory()
+	w.account.close()
 	w.endpoint.Unregister()
 	w.cancel()
 	close(w.done)
