@@ -1,7 +1,6 @@
 package write
 
 import (
-	"github.com/btrlog/btrlog/internal/network/transport"
 	"github.com/btrlog/btrlog/internal/protocol"
 )
 
@@ -25,13 +24,14 @@ func (b *burst) note(now protocol.Time) bool {
 	return b.until-now > burstLead
 }
 
-// endBurst sends what a burst has held back, because the caller must now wait for a commit. Callers
-// hold mu.
-func (w *Writer) endBurst(out *transport.Outbox) {
-	w.burst = burst{}
-	if w.machine.InBurst() {
-		now := w.client.Now()
-		w.machine.SetBurst(now, false)
-		w.sendOrDefer(now, out)
+// end releases what a burst has held back, because the caller must now wait for a commit. It reads
+// the clock only if there was a burst. The writer must then send, as of the returned time.
+func (b *burst) end(machine *protocol.Writer, clock func() protocol.Time) (now protocol.Time, mustSend bool) {
+	b.until = 0
+	if !machine.InBurst() {
+		return 0, false
 	}
+	now = clock()
+	machine.SetBurst(now, false)
+	return now, true
 }

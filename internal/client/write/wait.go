@@ -217,7 +217,9 @@ func (w *Writer) Sync(ctx context.Context, lsn protocol.LSN) error {
 		return w.lost(op, lsn)
 	}
 	var out transport.Outbox
-	w.endBurst(&out)
+	if now, mustSend := w.burst.end(w.machine, w.client.Now); mustSend {
+		w.sendOrDefer(now, &out)
+	}
 	w.mu.Unlock()
 	w.client.Transport.Send(&out)
 

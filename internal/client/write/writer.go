@@ -195,7 +195,9 @@ func (w *Writer) append(
 	w.mu.Lock()
 	first, last, err = w.appendLocked(&out, pos, rec, recs, 0, by)
 	if err == errNoSpace {
-		w.endBurst(&out)
+		if now, mustSend := w.burst.end(w.machine, w.client.Now); mustSend {
+			w.sendOrDefer(now, &out)
+		}
 		if w.machine.Full() {
 			w.windowFull.Store(true)
 		}
