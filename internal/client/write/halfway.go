@@ -42,30 +42,29 @@ func needsStore(err error) bool {
 	return errors.Is(err, meta.ErrUnavailable) || errors.Is(err, meta.ErrUnknown)
 }
 
-// explainMove adds the move to err, if one stands in the writer's way. Callers hold mu.
-func (w *Writer) explainMove(err error) error {
+// explain adds the move to err, if one stands in the writer's way.
+func (p *progress) explain(err error, machine *protocol.Writer, reopening bool, store fmt.Stringer) error {
 	var what string
-	p := &w.progress
 	switch {
-	case w.machine.Unconfirmed() && errors.Is(w.machine.Err(), protocol.ErrFenced):
+	case machine.Unconfirmed() && errors.Is(machine.Err(), protocol.ErrFenced):
 		what = "a move of the log or a new writer has fenced this one; telling which"
-	case w.machine.Displaced():
+	case machine.Displaced():
 		what = "a move of the log has displaced the writer; reopening the log"
-	case w.reopening && p.to != nil:
+	case reopening && p.to != nil:
 		what = fmt.Sprintf("the log's move to %s is unfinished; it", strings.Join(p.to.Names(), ", "))
-	case w.reopening:
+	case reopening:
 		what = "a move of the log is unfinished; it"
 	default:
 		return err
 	}
-	store := fmt.Sprintf("waits for the object store %s", w.client.Store)
+	waiting := fmt.Sprintf("waits for the object store %s", store)
 	switch {
 	case needsStore(p.err):
-		return fmt.Errorf("%w; %s %s (%v)", err, what, store, p.err)
+		return fmt.Errorf("%w; %s %s (%v)", err, what, waiting, p.err)
 	case p.step == open.Fencing || p.step == open.Fenced:
 		return fmt.Errorf("%w; %s waits for the nodes, which need the object store too", err, what)
 	case p.err != nil && p.step != open.Installing:
 		return fmt.Errorf("%w; %s has failed (%v)", err, what, p.err)
 	}
-	return fmt.Errorf("%w; %s %s", err, what, store)
+	return fmt.Errorf("%w; %s %s", err, what, waiting)
 }

@@ -291,7 +291,7 @@ func (w *Writer) addNodeStatus(e *failure.Error) *failure.Error {
 	for _, s := range slices.Sorted(maps.Keys(byStatus)) {
 		e.Err = fmt.Errorf("%w; %s: %s", e.Err, strings.Join(byStatus[s], ", "), s.Explain())
 	}
-	if e.Err = w.explainMove(e.Err); w.paused() {
+	if e.Err = w.progress.explain(e.Err, w.machine, w.reopening, w.client.Store); w.paused() {
 		e.RetryAfter, e.Err = w.pause(), fmt.Errorf("%w; %w", e.Err, errPaused)
 	}
 	return w.client.ExplainMissing(e)
