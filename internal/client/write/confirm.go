@@ -4,8 +4,10 @@ import (
 	"context"
 	"time"
 
+	"github.com/btrlog/btrlog/internal/client/conn"
 	"github.com/btrlog/btrlog/internal/client/failure"
 	"github.com/btrlog/btrlog/internal/planted"
+	"github.com/btrlog/btrlog/internal/protocol"
 	"github.com/btrlog/btrlog/retry"
 )
 
@@ -23,7 +25,20 @@ func (w *Writer) Confirm(ctx context.Context) error {
 		if err := w.Err(); err != nil {
 			return err
 		}
-		if planted.Has(planted.ConfirmAsksNobody) || w.stillPromised(ctx) {
+
+		// The log may have moved since the last round.
+		w.mu.Lock()
+		opened := &w.result.Config
+		poll := promisePoll{
+			client:  w.client,
+			log:     w.id,
+			epoch:   opened.Epoch,
+			members: opened.Ensemble,
+			quorum:  opened.Qw,
+		}
+		w.mu.Unlock()
+
+		if planted.Has(planted.ConfirmAsksNobody) || poll.stillPromised(ctx) {
 			return nil
 		}
 		w.Heartbeat() // its replies tell a writer that it was fenced, or that its log has moved
@@ -33,24 +48,30 @@ func (w *Writer) Confirm(ctx context.Context) error {
 	}
 }
 
+// promisePoll asks the nodes of one epoch whether they still promise it.
+type promisePoll struct {
+	client  *conn.Conn
+	log     protocol.LogID
+	epoch   protocol.Epoch
+	members protocol.Ensemble
+	quorum  int
+}
+
 // stillPromised asks each node once.
-func (w *Writer) stillPromised(ctx context.Context) bool {
-	w.mu.Lock()
-	epoch := w.result.Config.Epoch
-	members := w.result.Config.Ensemble
-	missing := w.result.Config.Qw
-	w.mu.Unlock()
-	votes := make(chan bool, len(members))
-	for _, m := range members {
+func (p promisePoll) stillPromised(ctx context.Context) bool {
+	votes := make(chan bool, len(p.members))
+	for _, m := range p.members {
 		ask := func() {
-			s, err := w.client.Transport.AskSilence(m, w.id, epoch)
-			votes <- err == nil && s.Promised == epoch && !s.Deleted
+			s, err := p.client.Transport.AskSilence(m, p.log, p.epoch)
+			votes <- err == nil && s.Promised == p.epoch && !s.Deleted
 		}
-		if !w.client.Transport.Go(ask) {
+		if !p.client.Transport.Go(ask) {
 			return false
 		}
 	}
-	for left := len(members); missing > 0 && missing <= left; left-- {
+
+	missing := p.quorum
+	for left := len(p.members); missing > 0 && missing <= left; left-- {
 		select {
 		case agrees := <-votes:
 			if agrees {
