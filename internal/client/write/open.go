@@ -121,6 +121,7 @@ func newWriter(ctx context.Context, c *open.Client, name string, t *open.Result,
 		space:    &w.space,
 		stamps:   &w.stamps,
 	}
+	w.orders = orderTaker{client: c.Conn, name: name, mu: &w.mu, machine: m, obey: w.obey}
 	w.ErrFull = w.refused("append", errNoSpace)
 	w.mode = conn.ModeOf(t.Metadata.Options.Durability)
 	w.optionsAt = c.Now()

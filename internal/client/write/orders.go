@@ -4,32 +4,46 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"sync"
+	"sync/atomic"
 
+	"github.com/btrlog/btrlog/internal/client/conn"
 	"github.com/btrlog/btrlog/internal/client/open"
 	"github.com/btrlog/btrlog/internal/meta"
 	"github.com/btrlog/btrlog/internal/network/wire"
 	"github.com/btrlog/btrlog/internal/protocol"
 )
 
-// Claim implements conn.Mover.
-func (w *Writer) Claim(o wire.Order, slots chan struct{}) bool {
-	if w.maintenance || w.isPast(o.Epoch) {
+// orderTaker accepts the healer's orders for one writer, one at a time.
+type orderTaker struct {
+	client  *conn.Conn
+	name    string
+	mu      *sync.Mutex // the writer's, which guards machine
+	machine *protocol.Writer
+	obey    func(wire.Order) error
+
+	obeying atomic.Bool // an order is being carried out
+}
+
+// take reports whether the order is accepted. It is carried out in the background, unless ctx ends.
+func (t *orderTaker) take(ctx context.Context, o wire.Order, slots chan struct{}) bool {
+	if t.isPast(o.Epoch) {
 		return false
 	}
-	if !w.obeying.CompareAndSwap(false, true) {
+	if !t.obeying.CompareAndSwap(false, true) {
 		return true
 	}
-	w.client.Transport.Go(func() {
-		defer w.obeying.Store(false)
+	t.client.Transport.Go(func() {
+		defer t.obeying.Store(false)
 		select {
 		case slots <- struct{}{}:
 			defer func() { <-slots }()
-		case <-w.ctx.Done():
+		case <-ctx.Done():
 			return
 		}
-		if err := w.obey(o); err != nil && w.ctx.Err() == nil {
-			w.client.Log.Repeat(slog.LevelWarn, w.name, "btrlog: the writer cannot move its log as the healer asks",
-				"log", w.name, "nodes", o.Nodes, "error", err)
+		if err := t.obey(o); err != nil && ctx.Err() == nil {
+			t.client.Log.Repeat(slog.LevelWarn, t.name, "btrlog: the writer cannot move its log as the healer asks",
+				"log", t.name, "nodes", o.Nodes, "error", err)
 		}
 	})
 	return true
@@ -38,10 +52,15 @@ func (w *Writer) Claim(o wire.Order, slots chan struct{}) bool {
 // isPast reports whether the writer has a higher epoch. Nodes replay recent orders to a client that
 // is new to them. A void order must not occupy the writer, or the next order would be claimed and
 // dropped, and the healer would wait for that move until its deadline.
-func (w *Writer) isPast(epoch protocol.Epoch) bool {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	return w.machine.Epoch() > epoch
+func (t *orderTaker) isPast(epoch protocol.Epoch) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.machine.Epoch() > epoch
+}
+
+// Claim implements conn.Mover.
+func (w *Writer) Claim(o wire.Order, slots chan struct{}) bool {
+	return !w.maintenance && w.orders.take(w.ctx, o, slots)
 }
 
 func (w *Writer) obey(o wire.Order) error {

@@ -46,8 +46,8 @@ type Writer struct {
 	pausedUntil atomic.Int64 // protocol.Time before which no LSN is assigned; see notePause
 	askedAt     atomic.Int64 // protocol.Time; see askAgain
 
-	reopen  chan struct{} // its one slot is held during a reopen
-	obeying atomic.Bool   // an order of the healer is being carried out
+	reopen chan struct{} // its one slot is held during a reopen
+	orders orderTaker
 
 	mu          sync.Mutex
 	machine     *protocol.Writer
