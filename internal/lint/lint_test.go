@@ -94,6 +94,11 @@ func TestHouse(t *testing.T) {
 			t.Error(p)
 		}
 	})
+	t.Run("Methods", func(t *testing.T) {
+		for _, p := range Methods(tree, MethodLimits) {
+			t.Error(p)
+		}
+	})
 	t.Run("PackageTable", func(t *testing.T) {
 		for _, p := range missingRows(tree, Table) {
 			t.Error(p)
