@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
@@ -15,6 +14,7 @@ import (
 
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/integrations/mount"
+	"github.com/btrlog/btrlog/notation"
 )
 
 const (
@@ -41,11 +41,11 @@ func parseClass(parameters map[string]string) (c class, err error) {
 		case key == "survive":
 			c.Survive = btrlog.Profile(value)
 		case key == "keepFor":
-			c.KeepFor, err = parseTime(value)
+			c.KeepFor, err = parseKeepFor(value)
 		case key == "encrypted":
-			c.Encrypted, err = parseBool(value)
+			c.Encrypted, err = notation.Bool(value)
 		case key == "syncWrites":
-			c.SyncWrites, err = parseBool(value)
+			c.SyncWrites, err = notation.Bool(value)
 		case !strings.HasPrefix(key, kubernetesKeys):
 			err = errors.New("the parameters are survive, keepFor, encrypted and syncWrites")
 		}
@@ -56,22 +56,10 @@ func parseClass(parameters map[string]string) (c class, err error) {
 	return c, nil
 }
 
-func parseTime(text string) (time.Duration, error) {
-	count, inDays := strings.CutSuffix(text, "d")
-	if days, err := strconv.ParseUint(count, 10, 16); inDays && err == nil {
-		return time.Duration(days) * 24 * time.Hour, nil
-	}
-	value, err := time.ParseDuration(text)
+func parseKeepFor(text string) (time.Duration, error) {
+	value, err := notation.Duration(text)
 	if err != nil || value < 0 {
 		return 0, errors.New("write a time such as 0s, 30m, 48h or 7d")
-	}
-	return value, nil
-}
-
-func parseBool(text string) (bool, error) {
-	value, err := strconv.ParseBool(text)
-	if err != nil {
-		return false, errors.New(`write "true" or "false"`)
 	}
 	return value, nil
 }

@@ -26,7 +26,6 @@ import (
 	"net"
 	"net/http"
 	"net/url"
-	"strconv"
 	"strings"
 	"sync/atomic"
 	"time"
@@ -38,6 +37,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/s3"
 
 	"github.com/btrlog/btrlog/lifesign"
+	"github.com/btrlog/btrlog/notation"
 	"github.com/btrlog/btrlog/objstore"
 	"github.com/btrlog/btrlog/objstore/remote"
 )
@@ -90,7 +90,7 @@ func open(ctx context.Context, u *url.URL) (_ objstore.Store, err error) {
 	o.Bucket, o.Prefix, err = remote.ReadURL(u, "s3://bucket/prefix?region=eu-west-1", map[string]remote.Param{
 		"region": remote.Text(&o.Region), "endpoint": remote.Text(&o.Endpoint), "profile": remote.Text(&o.Profile),
 		"path-style": func(v string) (err error) {
-			if o.PathStyle, err = strconv.ParseBool(v); err != nil {
+			if o.PathStyle, err = notation.Bool(v); err != nil {
 				return fmt.Errorf("true or false, not %q", v)
 			}
 			return nil
