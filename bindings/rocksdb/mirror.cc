@@ -2,6 +2,7 @@
 
 #include <fcntl.h>
 #include <rocksdb/db.h>
+#include <strings.h>
 #include <sys/file.h>
 #include <unistd.h>
 
@@ -17,6 +18,22 @@ namespace {
 
 namespace fs = std::filesystem;
 using btrlog::detail::split;
+
+// Reads a boolean as docs/VALUES.md describes it. An option that is absent or empty is false.
+bool ReadFlag(const std::string& name, const std::string& text) {
+  const char* spaces = " \t\r\n";
+  size_t first = text.find_first_not_of(spaces);
+  if (first == std::string::npos) return false;
+  std::string word = text.substr(first, text.find_last_not_of(spaces) + 1 - first);
+
+  for (const char* yes : {"true", "t", "yes", "y", "on", "1"}) {
+    if (strcasecmp(word.c_str(), yes) == 0) return true;
+  }
+  for (const char* no : {"false", "f", "no", "n", "off", "0"}) {
+    if (strcasecmp(word.c_str(), no) == 0) return false;
+  }
+  throw std::runtime_error("option " + name + " is \"" + text + "\", but must be true or false");
+}
 
 // Runs an operation with one option set to true, and returns its number.
 uint64_t CallWith(const char* option, btrlog_op op) {
@@ -356,7 +373,7 @@ Target::Target(const std::string& uri) {
     options[pair.substr(0, colon)] = pair.substr(colon + 1);
   }
   for (auto [name, flag] : {std::pair{"adopt", &adopt}, {"allow_gap", &allow_gap}, {"destroy", &destroy}}) {
-    *flag = options[name] == "true";
+    *flag = ReadFlag(name, options[name]);
     options.erase(name);
   }
   client.emplace(options, std::chrono::seconds(10));

@@ -309,6 +309,10 @@ void unmap_index(Locks *all, Holder *own);
 const void *index_header(Locks *all); /* or NULL */
 void empty_index(Locks *all);         /* it needs the mutex */
 
+/* notation.c */
+bool parse_duration(const char *text, int64_t *ms);
+bool parse_boolean(const char *text, bool *value);
+
 /* request.c */
 int parse_request(const Database *db, const char *uri_name, int flags, Request *request);
 bool is_own_parameter(const char *name);

@@ -1,11 +1,9 @@
 /* Reads what a URI asks for, and decides whether the log and the process's other connections allow it. */
-#include <ctype.h>
 #include <string.h>
 
 #include "database.h"
 
 enum { MIN_TAKEOVER_MS = 100, DEFAULT_TAKEOVER_MS = 5000, DEFAULT_TIMEOUT_MS = 10000 };
-static const double century_ms = 100 * 365 * 864e5;
 
 /* Drivers for Go pass their own parameters on to SQLite, and begin them with an underscore. */
 bool is_own_parameter(const char *name) {
@@ -16,51 +14,6 @@ bool is_own_parameter(const char *name) {
     if (strcmp(*other, name) == 0) return true;
   }
   return false;
-}
-
-/* Unlike strtod, this does not depend on the locale. It returns a negative number if there is no digit. */
-static double take_number(const char **at) {
-  if (!isdigit((unsigned char)**at)) return -1;
-  double number = 0;
-  double place = 1;
-  for (; isdigit((unsigned char)**at); ++*at) number = 10 * number + (**at - '0');
-  if (**at == '.') ++*at;
-  for (; isdigit((unsigned char)**at); ++*at) {
-    place /= 10;
-    number += place * (**at - '0');
-  }
-  return number;
-}
-
-/* Returns the milliseconds of a unit, or 0. */
-static double take_unit(const char **at) {
-  static const struct {
-    const char *name;
-    double ms;
-  } units[] = {{"ns", 1e-6}, {"us", 1e-3}, {"ms", 1}, {"s", 1e3}, {"m", 6e4}, {"h", 36e5}, {"d", 864e5}};
-  for (size_t i = 0; i < sizeof units / sizeof *units; i++) {
-    size_t length = strlen(units[i].name);
-    if (strncmp(*at, units[i].name, length) != 0) continue;
-    *at += length;
-    return units[i].ms;
-  }
-  return 0;
-}
-
-/* Takes "0", or a text such as "7d" or "1h30m". It rounds up, so that only zero gives zero. */
-static bool parse_duration(const char *text, int64_t *ms) {
-  double sum = 0;
-  if (strcmp(text, "0") != 0) {
-    do {
-      double number = take_number(&text);
-      double unit = take_unit(&text);
-      if (number < 0 || unit == 0) return false;
-      sum += number * unit;
-    } while (*text);
-  }
-  if (sum > century_ms) return false;
-  *ms = (int64_t)(sum + 0.999999);
-  return true;
 }
 
 static int read_duration(const Database *db, const char *uri, const char *name, int64_t *ms) {
@@ -74,8 +27,12 @@ static int read_duration(const Database *db, const char *uri, const char *name, 
 /* SQLite would take a misspelled value for the default, and a standby would then fence the writer. */
 static int read_flag(const Database *db, const char *uri, const char *name, bool *flag) {
   const char *text = sqlite3_uri_parameter(uri, name);
+  *flag = false;
+  if (!text || parse_boolean(text, flag)) return SQLITE_OK;
+
+  /* SQLite's own booleans include all numbers. It knows a value if the default makes no difference. */
   *flag = sqlite3_uri_boolean(uri, name, 0);
-  if (!text || *flag == sqlite3_uri_boolean(uri, name, 1)) return SQLITE_OK;
+  if (*flag == sqlite3_uri_boolean(uri, name, 1)) return SQLITE_OK;
   return fail(db, SQLITE_CANTOPEN, "%s is \"%s\", but must be true or false", name, text);
 }
 
@@ -98,10 +55,14 @@ int parse_request(const Database *db, const char *uri_name, int flags, Request *
   *request = (Request){.creates = flags & SQLITE_OPEN_CREATE};
   int rc = read_flag(db, uri_name, "follow", &follows);
   if (rc == SQLITE_OK) rc = read_flag(db, uri_name, "standby", &stands_by);
+  const char *archive_only = sqlite3_uri_parameter(uri_name, "archive_only");
+  if (rc == SQLITE_OK && archive_only && *archive_only) { /* programs may rely on an empty one being false */
+    rc = read_flag(db, uri_name, "archive_only", &request->archive_only);
+  }
   if (rc == SQLITE_OK) rc = read_duration(db, uri_name, "history", &request->history_ms);
   if (rc == SQLITE_OK) rc = read_duration(db, uri_name, "takeover_after", &request->takeover_ms);
   if (rc != SQLITE_OK) return rc;
-  request->archive_only = sqlite3_uri_boolean(uri_name, "archive_only", 0);
+
   const char *timeout = sqlite3_uri_parameter(uri_name, "timeout"); /* the client refuses a wrong one */
   if (!timeout || !parse_duration(timeout, &request->timeout_ms) || request->timeout_ms == 0) {
     request->timeout_ms = DEFAULT_TIMEOUT_MS;

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/internal/base/input"
 )
 
 // fields maps the names of options to pointers, or the names in a description to values.
@@ -80,7 +81,7 @@ func (f fields) parse(options [][2]string) error {
 		if !known {
 			return Refuse(btrlog.ErrInvalid, "unknown option %q; this call has %s", o[0], strings.Join(f.names(), ", "))
 		}
-		if want, err := set(field, o[1]); err != nil {
+		if want, err := set(o[0], field, o[1]); err != nil {
 			return Refuse(btrlog.ErrInvalid, "option %s is %q, but must be %s", o[0], o[1], want)
 		}
 	}
@@ -91,28 +92,39 @@ func items(list string) []string {
 	return strings.FieldsFunc(list, func(r rune) bool { return r == ',' || r == ' ' })
 }
 
-func set(field any, text string) (want string, err error) {
+// wholeNumber reads a number. An option that counts bytes also takes a size.
+func wholeNumber(option, text string) (n int64, want string, err error) {
+	n, err = input.Int(text, 64) // first, because a negative number turns some limits off, and is no size
+	if err == nil || !strings.HasSuffix(option, "_bytes") {
+		return n, "a whole number", err
+	}
+	n, err = input.Size(text)
+	return n, "a size, such as 4096, 64KiB or 1.5GB", err
+}
+
+func set(option string, field any, text string) (want string, err error) {
 	switch p := field.(type) {
 	case *time.Duration:
-		*p, err = time.ParseDuration(text)
-		return "a duration with a unit, such as 1.5s", err
+		*p, err = input.Duration(text)
+		return "a duration with a unit, such as 1.5s or 7d", err
 	case *int:
-		*p, err = strconv.Atoi(text)
-		return "a whole number", err
+		n, want, err := wholeNumber(option, text)
+		*p = int(n) // the library is built only for 64 bits
+		return want, err
 	case *int64:
-		*p, err = strconv.ParseInt(text, 10, 64)
-		return "a whole number", err
+		*p, want, err = wholeNumber(option, text)
+		return want, err
 	case *btrlog.LSN:
-		*(*uint64)(p), err = strconv.ParseUint(text, 10, 64)
+		*(*uint64)(p), err = input.Uint(text, 64)
 		return "an LSN", err
 	case *btrlog.Epoch:
-		*(*uint64)(p), err = strconv.ParseUint(text, 10, 64)
+		*(*uint64)(p), err = input.Uint(text, 64)
 		return "an epoch", err
 	case *btrlog.LogID:
 		*(*uint64)(p), err = strconv.ParseUint(text, 16, 64)
 		return "a log's id, in hexadecimal digits", err
 	case *bool:
-		*p, err = strconv.ParseBool(text)
+		*p, err = input.Bool(text)
 		return "true or false", err
 	case *[]string:
 		*p = items(text)
@@ -129,7 +141,7 @@ func set(field any, text string) (want string, err error) {
 		v := reflect.ValueOf(field).Elem()
 		if v.Kind() == reflect.Pointer {
 			v.Set(reflect.New(v.Type().Elem()))
-			return set(v.Interface(), text)
+			return set(option, v.Interface(), text)
 		}
 		v.SetString(text)
 	}

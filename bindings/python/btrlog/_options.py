@@ -1,4 +1,7 @@
-"""The keyword arguments that become options. btrlog.h explains each. Durations are seconds."""
+"""The keyword arguments that become options. btrlog.h explains each.
+
+A duration is a number of seconds or a text such as "7d". A size is a number of bytes or a text such as "4GiB".
+"""
 
 import os
 from collections.abc import Iterable, Mapping, Sequence
@@ -18,15 +21,15 @@ class ClusterOptions(TypedDict, total=False):
     zone: str
     no_forwarding: bool
     opener: str
-    max_datagram_bytes: int
-    listing_lag: float
+    max_datagram_bytes: int | str
+    listing_lag: float | str
     no_marks: bool
 
 
 class ClientOptions(ClusterOptions, total=False):
     """For `connect`. Set either `nodes` or `store`."""
 
-    timeout: float
+    timeout: float | str
     kind: str
 
 
@@ -37,9 +40,9 @@ class LogUpdate(TypedDict, total=False):
     replicas: int
     write_quorum: int
     zones: int
-    flush_age: float
-    retain_age: float
-    retain_bytes: int
+    flush_age: float | str
+    retain_age: float | str
+    retain_bytes: int | str
 
 
 class LogOptions(LogUpdate, total=False):
@@ -48,7 +51,7 @@ class LogOptions(LogUpdate, total=False):
     nodes: Sequence[str]
     window: int
     durability: Literal["disk", "memory"]
-    segment_bytes: int
+    segment_bytes: int | str
     positions: bool
     kind: str
     label: str
@@ -60,8 +63,8 @@ class Hold(TypedDict, total=False):
 
     name: Required[str]
     from_lsn: int
-    expiry: float
-    stuck_after: float
+    expiry: float | str
+    stuck_after: float | str
     log_id: str
 
 
@@ -76,18 +79,18 @@ class MoveOptions(TypedDict, total=False):
 class WriterOptions(MoveOptions, total=False):
     """For `Client.open_writer`."""
 
-    if_silent_for: float
-    window_bytes: int
+    if_silent_for: float | str
+    window_bytes: int | str
     retain_records: int
-    retain_bytes: int
+    retain_bytes: int | str
     no_appends: bool
     log_id: str
     resumes: int
     kind: str
-    takeover_after: float
+    takeover_after: float | str
     stand_by: bool
     force: bool
-    healthy_for: float
+    healthy_for: float | str
     trimmable: bool
 
 

@@ -32,7 +32,7 @@ class Options(ClusterOptions, total=False):
     """How long the writer must be silent before a standby takes over."""
     standby: bool
     """Be a live replica that becomes the writer after that silence."""
-    log_timeout: float
+    log_timeout: float | str
     """The seconds that each request to the cluster may take. `btrlog.connect` calls it `timeout`."""
 
 

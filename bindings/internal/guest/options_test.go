@@ -1,0 +1,53 @@
+package guest
+
+import (
+	"reflect"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/internal/testkit/spellings"
+)
+
+// readerOf returns a function that sets an option, and returns what its field then holds.
+func readerOf[T any](options fields, name string) func(string) (T, error) {
+	return func(text string) (T, error) {
+		err := options.parse([][2]string{{name, text}})
+		field := reflect.Indirect(reflect.ValueOf(options[name]).Elem())
+		return field.Convert(reflect.TypeFor[T]()).Interface().(T), err
+	}
+}
+
+func TestSpellingsOfOptions(t *testing.T) {
+	for _, options := range []fields{
+		clientOptions(new(btrlog.Config), nil, nil),
+		logOptions(new(btrlog.LogOptions)),
+		markOptions(new(btrlog.Mark)),
+		updateOptions(&btrlog.LogUpdate{Resize: new(btrlog.Resize)}),
+		holdOptions(new(btrlog.Hold)),
+		writerOptions(new(btrlog.WriterOptions)),
+		new(ownership).fields(),
+	} {
+		for name, field := range options {
+			switch field.(type) {
+			case *time.Duration, **time.Duration:
+				spellings.Durations.Check(t, name, readerOf[time.Duration](options, name))
+			case *bool:
+				spellings.Booleans.Check(t, name, readerOf[bool](options, name))
+			}
+			if strings.Contains(name, "bytes") {
+				spellings.Sizes.Check(t, name, readerOf[int64](options, name))
+			}
+		}
+	}
+}
+
+func TestPlainNumbersKeepTheirMeaning(t *testing.T) {
+	options := writerOptions(new(btrlog.WriterOptions))
+	numbers := spellings.Table[int64]{Accepted: map[string]int64{"-1": -1, "+5": 5, "010": 10}}
+	numbers.Check(t, "retain_bytes", readerOf[int64](options, "retain_bytes"))
+
+	numbers.Refused = []string{"1KiB"}
+	numbers.Check(t, "retain_records", readerOf[int64](options, "retain_records"))
+}
