@@ -47,7 +47,7 @@ func TestChartRefusesBadValues(t *testing.T) {
 		"--set shard=2":                                                 "'shard' not allowed",
 		"--set store=bucket":                                            "does not match pattern",
 		"--set shards=17":                                               "raise udpPorts",
-		"--set csi.failoverAfter=4s":                                    "does not match pattern",
+		"--set csi.failoverAfter=4s":                                    "must be at least 5s",
 		"--set csi.enabled=true,csi.namespace=default":                  "must not be the nodes' namespace",
 		"--set csi.enabled=true,storage.className=btrlog":               "cannot keep their own data",
 		"--set csi.classes[0].parameters.keep=1h,csi.classes[0].name=a": "'keep' not allowed",

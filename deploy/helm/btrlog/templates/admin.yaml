@@ -1,3 +1,4 @@
+{{- include "btrlog.readSwitches" . }}
 {{- if .Values.admin.enabled }}
 # A place to run commands. They must reach every node at its pod's address, which an operator's own machine usually
 # cannot. The pod's main process serves the dashboard on loopback, for "kubectl port-forward".

@@ -3,6 +3,15 @@
 {{- fail "each shard needs a UDP port: raise udpPorts to at least the number of shards" }}
 {{- end }}
 
+{{- include "btrlog.checkDuration" (dict "name" "replaceAfter" "value" .Values.replaceAfter "least" 0) }}
+{{- include "btrlog.checkDuration" (dict "name" "csi.failoverAfter" "value" (.Values.csi).failoverAfter "least" 5) }}
+{{- range (.Values.csi).classes }}
+{{- include "btrlog.checkDuration" (dict "name" "keepFor" "value" (.parameters).keepFor "least" 0) }}
+{{- end }}
+{{- range .Values.mirror }}
+{{- include "btrlog.checkDuration" (dict "name" "a mirror's delay" "value" .delay "least" 1) }}
+{{- end }}
+
 {{- $zones := dict }}
 {{- range .Values.zones }}
 {{- $name := printf "%s-%s" $.Release.Name .name }}

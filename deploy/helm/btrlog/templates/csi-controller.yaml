@@ -1,3 +1,4 @@
+{{- include "btrlog.readSwitches" . }}
 {{- if (.Values.csi).enabled }}
 # A mounted volume and a failover do without the controller, so one pod is enough.
 apiVersion: apps/v1

@@ -1,3 +1,4 @@
+{{- include "btrlog.readSwitches" . }}
 {{- if (.Values.csi).enabled }}
 {{- $namespace := include "btrlog.csiNamespace" . }}
 {{- if eq $namespace .Release.Namespace }}
@@ -55,7 +56,7 @@ spec:
 {{- if eq $class.name $.Values.storage.className }}
 {{- fail (printf "the nodes cannot keep their own data on the class %s; storage.className needs local disks" .name) }}
 {{- end }}
-{{- $encrypted := eq (toString ($class.parameters).encrypted) "true" }}
+{{- $encrypted := eq (include "btrlog.boolean" ($class.parameters).encrypted) "true" }}
 {{- $secret := ternary "" $class.secret (and $.Values.credentials.insecure (not $encrypted)) }}
 ---
 apiVersion: storage.k8s.io/v1

@@ -1,3 +1,4 @@
+{{- include "btrlog.readSwitches" . }}
 {{- if and (.Values.csi).enabled (.Values.csi).failoverAfter }}
 # Both pods work at once. They run on different machines, so one outlives the machine that fails.
 apiVersion: apps/v1

@@ -1,3 +1,4 @@
+{{- include "btrlog.readSwitches" . }}
 {{- if (.Values.csi).enabled }}
 {{- $csi := .Values.csi }}
 {{- $template := include "btrlog.daemonPod" . | fromYaml | toJson }}
@@ -52,7 +53,7 @@ spec:
             - --machine=$(MACHINE)
             - --dir={{ $mounts }}
             - --cache={{ $csi.cache.path }}
-            - --cache-size={{ $csi.cache.size }}
+            - --cache-size={{ include "btrlog.text" $csi.cache.size }}
             - --keep-free={{ $csi.cache.keepFree }}
             - --pod-template=/etc/btrlog/daemon/pod.json
           env:

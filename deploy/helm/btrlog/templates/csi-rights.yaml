@@ -1,3 +1,4 @@
+{{- include "btrlog.readSwitches" . }}
 {{- /* Each part of the driver has rules for the whole cluster, and rules for its own namespace. */}}
 {{- define "btrlog.csiRules" -}}
 controller:

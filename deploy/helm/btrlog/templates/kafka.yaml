@@ -1,3 +1,4 @@
+{{- include "btrlog.readSwitches" . }}
 {{- if (.Values.kafka).replicas }}
 {{- $name := print .Release.Name "-kafka" }}
 {{- if semverCompare "<1.28.0-0" .Capabilities.KubeVersion.Version }}

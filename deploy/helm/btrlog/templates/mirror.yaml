@@ -1,3 +1,4 @@
+{{- include "btrlog.readSwitches" . }}
 {{- range .Values.mirror }}
 {{- $name := include "btrlog.mirrorName" (list $ .) }}
 {{- $selector := printf "%s\nbtrlog/mirror: %q" (include "btrlog.mirrorSelector" $) $name }}

@@ -1,3 +1,4 @@
+{{- include "btrlog.readSwitches" . }}
 {{- if .Values.networkPolicy.enabled }}
 # Outgoing traffic is not limited, because a policy cannot name an object store.
 apiVersion: networking.k8s.io/v1

@@ -1,3 +1,4 @@
+{{- include "btrlog.readSwitches" . }}
 {{- $extraDisks := untilStep 1 (int (default 1 .Values.storage.disks)) 1 }}
 {{- range $zone := .Values.zones }}
 {{- with $ }}
@@ -90,7 +91,7 @@ spec:
             {{- else }}
             - --credentials=/etc/btrlog/nodes/$(POD_NAME)
             {{- end }}
-            {{- with .Values.storage.budget }}
+            {{- with include "btrlog.text" .Values.storage.budget }}
             - --disk-budget={{ . }}
             {{- end }}
             {{- range .Values.extraArgs }}
@@ -103,7 +104,7 @@ spec:
               valueFrom: {fieldRef: {fieldPath: status.podIP}}
             - name: BTRLOG_NODE_HOST_ID
               valueFrom: {fieldRef: {fieldPath: spec.nodeName}}
-            {{- with .Values.replaceAfter }}
+            {{- with include "btrlog.text" .Values.replaceAfter }}
             - {name: BTRLOG_NODE_REPLACE_AFTER, value: {{ quote . }}}
             {{- end }}
             # These two are for commands that "kubectl exec" runs.
@@ -188,7 +189,7 @@ spec:
         storageClassName: {{ $.Values.storage.className | quote }}
         resources:
           requests:
-            storage: {{ $.Values.storage.size }}
+            storage: {{ include "btrlog.quantity" $.Values.storage.size | quote }}
     {{- end }}
 {{- end }}
 {{- end }}
