@@ -92,3 +92,28 @@ func TestAWrongFileIsNoForgery(t *testing.T) {
 		}
 	}
 }
+
+func TestAVerdictInJSON(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	log := newLog(t)
+	good(t, "one\ntwo\n", onShared(t, "append", log)...)
+	proof := func(line string) result {
+		return runIn(t, dir, strings.Fields("proof "+line+" --nodes "+sharedNodes(t))...)
+	}
+	hasAll(t, proof("key k").out, "k.pub")
+	hasAll(t, proof("sign --key k "+log).out, "2 new records")
+	checkpoint := " --json --checkpoint " + log + ".checkpoint"
+	verify := "verify --public-key k.pub" + checkpoint
+	hasAll(t, proof(verify).out, `"from":1,"to":2,"as_signed":true}`)
+
+	record := proof("record --lsn 2" + checkpoint).out
+	writeFile(t, filepath.Join(dir, "real"), record)
+	hasAll(t, proof(verify+" --record real").out, `"from":2,"to":2,"as_signed":true,"sha256":"`)
+
+	writeFile(t, filepath.Join(dir, "changed"), strings.Replace(record, `"dHdv"`, `"c2l4"`, 1))
+	res := proof(verify + " --record changed")
+	if res.code != 1 || !strings.Contains(res.out, `"as_signed":false,"problems":["`) {
+		t.Errorf("a changed record: %+v", res)
+	}
+}

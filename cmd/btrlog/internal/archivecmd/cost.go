@@ -86,7 +86,7 @@ func CostCommand() *cobra.Command {
 		"how often the short segments of all logs are archived together in one object; 0 means one object per segment")
 	f.Float64Var(&w.ReadShare, "read", 0, "average number of times that an archived record is read")
 	f.StringVar(&w.Instance, "instance", w.Instance, "instance type of the log nodes, as named in the price table")
-	f.Float64Var(&w.Use, "use", w.Use, "planned utilization of an instance's write and network capacity")
+	f.Float64Var(&w.Use, "use", w.Use, "planned utilization of an instance's write and network capacity, such as 50%")
 	f.BoolVar(&shared, "shared", false, "price only the workload's share of the instances")
 	f.DurationVar(&w.Batch, "object-batch", 0,
 		"batching interval for the object-per-append estimate; each log then writes one object per interval")
@@ -122,7 +122,7 @@ func CostCommand() *cobra.Command {
 		}
 		return printBills(cmd.OutOrStdout(), p, bills)
 	}
-	cmd.AddCommand(&cobra.Command{
+	table := &cobra.Command{
 		Use:     "prices",
 		Short:   "Print the built-in price table for editing",
 		Example: `  btrlog cost prices > prices.json`,
@@ -132,7 +132,9 @@ func CostCommand() *cobra.Command {
 			_, err := cmd.OutOrStdout().Write(text)
 			return err
 		},
-	})
+	}
+	cli.AlwaysJSON(table)
+	cmd.AddCommand(table)
 	return cmd
 }
 

@@ -38,9 +38,11 @@ Flags, variables and the file take values in the same forms:
 
   numbers     100, 0100 (also decimal), 0x64
   sizes       4096, 64KiB, 1.5 GiB, 100Gi, 100GB; GB is 10^9 bytes, Gi and GiB are 2^30
+  shares      20%
   durations   500ms, 1h30m, 7d, 2 weeks
   times       2030-01-31T14:00:00Z, or 2030-01-31 14:00 with UTC, +0530 or Europe/Berlin
   switches    true, yes, on; false, no, off
+  sockets     /run/csi.sock, unix:///run/csi.sock
   paths       may begin with ~ or $HOME
 
 Text files may be UTF-8 or UTF-16, with any line ends. If a path, store or root already

@@ -14,6 +14,7 @@ import (
 
 	"github.com/btrlog/btrlog/internal/base/input"
 	"github.com/btrlog/btrlog/internal/ops/cost"
+	"github.com/btrlog/btrlog/notation"
 )
 
 // Commands define their flags with pflag's own types. ReadAsTyped then puts package input in front
@@ -25,7 +26,7 @@ var (
 	// addressFlags take a host, or host:port.
 	addressFlags = []string{"advertise", "kafka-listen", "listen", "metrics"}
 	// sizeFlags are plain numbers that count bytes.
-	sizeFlags = []string{"bytes", "size"}
+	sizeFlags = []string{"bytes", "mtu", "size"}
 )
 
 // Auto is the value of a numeric flag that was given as "auto". No flag accepts that number.
@@ -121,10 +122,15 @@ func plainFormOf(f *pflag.Flag) func(string) (string, error) {
 		return func(s string) (string, error) { return input.Word(s), nil }
 	case kind == "string" && slices.Contains(addressFlags, f.Name):
 		return plainSingleAddress
+	case kind == "string" && f.Name == "socket":
+		return notation.Socket
 	case kind == "stringArray" && f.Name == "id": // any id can be revoked, so a stray CR would go unnoticed
 		return func(s string) (string, error) { return input.Trim(s), nil }
 	default:
 		return nil
+	}
+	if shareFlags[f.Name] != nil {
+		return orShare(f.Name, plain)
 	}
 	if !slices.Contains(sizeFlags, f.Name) {
 		return plain
@@ -288,6 +294,10 @@ func Repeated(names []string) string {
 func JSONFlag(cmd *cobra.Command, p *bool, what string) {
 	cmd.Flags().BoolVar(p, "json", false, "print "+what)
 }
+
+// AlwaysJSON defines --json for a command that prints nothing else, so that a script can pass the
+// flag to every report.
+func AlwaysJSON(cmd *cobra.Command) { JSONFlag(cmd, new(bool), "JSON, as the command always does") }
 
 // SwapOf parses OLD=NEW pairs.
 func SwapOf(pairs []string) (map[string]string, error) {

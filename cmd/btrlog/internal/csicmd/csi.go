@@ -51,7 +51,7 @@ type plugin struct {
 }
 
 func (p *plugin) flags(cmd *cobra.Command) {
-	cmd.Flags().StringVar(&p.socket, "socket", "/csi/csi.sock", "the Unix socket's `file`")
+	cmd.Flags().StringVar(&p.socket, "socket", "/csi/csi.sock", "the Unix socket's `file`, as /path or unix:///path")
 	cli.RefuseZero(cmd.Flags(), "socket")
 	p.clusterFlags(cmd)
 }
@@ -167,7 +167,8 @@ func nodeCommand() *cobra.Command {
 	f.StringVar(&o.node.Cache.Dir, "cache", "/var/lib/btrlog-csi", "local `directory` for the volumes' caches")
 	f.Var(&o.cacheSize, "cache-size", "limit on the cache of each volume")
 	f.IntVar(&o.node.Cache.KeepFree, "keep-free", defaultKeepFree,
-		"percentage of the caches' disk that they leave free; keep it above the kubelet's limit for evictions")
+		"`share` of the caches' disk that they leave free, such as 20%; "+
+			"keep it above the kubelet's limit for evictions")
 	f.StringVar(&o.podTemplate, "pod-template", "", "`file` with the JSON of a daemon's pod")
 	cli.RefuseZero(f, "machine", "dir", "cache", "cache-size", "pod-template")
 	cli.AllowZero(f, "keep-free")

@@ -33,7 +33,7 @@ that release 0.2.0 cannot read. Upgrade every host that runs 'btrlog pg' first.`
 func pgBackup(o *pgOptions) *cobra.Command {
 	var config postgres.BackupConfig
 	var retention postgres.Retention
-	var list, relist, dryRun bool
+	var list, relist, dryRun, asJSON bool
 	cmd := &cobra.Command{
 		Use:   "backup [DSN]",
 		Short: "Take a base backup, and delete old backups and WAL",
@@ -52,16 +52,16 @@ func pgBackup(o *pgOptions) *cobra.Command {
 		RunE: o.With(func(ctx context.Context, cmd *cobra.Command, client *btrlog.Client, args []string) error {
 			out, stderr := cmd.OutOrStdout(), cmd.ErrOrStderr()
 			if list {
-				return listPGBackups(ctx, out, client, o.log)
+				return listPGBackups(ctx, out, client, o.log, asJSON)
 			}
 			if relist {
-				return relistPGBackups(ctx, out, client, o.log)
+				return relistPGBackups(ctx, out, client, o.log, asJSON)
 			}
 			meter := newByteMeter(stderr, "copied")
 			config.DSN, config.Log, config.Progress = dsnOf(args), o.log, meter.show
 			config.Logger = slog.New(slog.NewTextHandler(stderr, nil))
 			if dryRun {
-				return planPGBackup(ctx, out, client, config, retention)
+				return planPGBackup(ctx, out, client, config, retention, asJSON)
 			}
 			if err := postgres.CheckRetention(ctx, client, o.log, retention); err != nil {
 				return err
@@ -72,6 +72,9 @@ func pgBackup(o *pgOptions) *cobra.Command {
 			b, err := postgres.TakeBackup(ctx, client, config)
 			if meter.done(); err != nil {
 				return err
+			}
+			if asJSON {
+				out = io.Discard // one object follows the cleanup
 			}
 			fmt.Fprintf(out, "backup %s: %s, restorable from %v on timeline %d\n",
 				b.ID, cli.HumanBytes(b.Bytes), b.End, b.Timeline)
@@ -85,10 +88,14 @@ func pgBackup(o *pgOptions) *cobra.Command {
 			for _, old := range deleted {
 				fmt.Fprintf(out, "deleted backup %s\n", old.ID)
 			}
+			var printErr error
+			if asJSON {
+				printErr = cli.PrintJSON(cmd.OutOrStdout(), takenBackup{Backup: b, Deleted: backupIDs(deleted)})
+			}
 			if err != nil {
 				return fmt.Errorf("the backup is complete, but the next one must finish the cleanup: %w", err)
 			}
-			return nil
+			return printErr
 		}),
 	}
 	f := cmd.Flags()
@@ -111,7 +118,22 @@ func pgBackup(o *pgOptions) *cobra.Command {
 	f.BoolVar(&list, "list", false, "only list the backups, with the point each can restore to on the latest timeline")
 	f.BoolVar(&relist, "relist", false, "only put the backups that the index lacks back into it")
 	cli.DryRunFlag(cmd, &dryRun)
+	cli.JSONFlag(cmd, &asJSON, "the result as one JSON object; with --list or --relist, one for each backup")
 	return cmd
+}
+
+// takenBackup is what 'pg backup --json' prints.
+type takenBackup struct {
+	Backup  postgres.Backup `json:"backup"`
+	Deleted []string        `json:"deleted"`
+}
+
+func backupIDs(backups []postgres.Backup) []string {
+	ids := make([]string, len(backups))
+	for i, b := range backups {
+		ids[i] = b.ID
+	}
+	return ids
 }
 
 // awaitSuccessor waits until a new backup may displace all others, if there are any.

@@ -14,7 +14,7 @@ import (
 	"github.com/btrlog/btrlog/integrations/postgres"
 )
 
-func listPGBackups(ctx context.Context, out io.Writer, client *btrlog.Client, log string) error {
+func listPGBackups(ctx context.Context, out io.Writer, client *btrlog.Client, log string, asJSON bool) error {
 	s, err := postgres.OpenSnapshot(ctx, client, log)
 	if err != nil {
 		return err
@@ -23,6 +23,9 @@ func listPGBackups(ctx context.Context, out io.Writer, client *btrlog.Client, lo
 	windows, err := s.RestoreWindows(ctx, latest)
 	if err != nil {
 		return err
+	}
+	if asJSON {
+		return printJSONLines(out, windows)
 	}
 
 	rows := [][]string{{"ID", "SIZE", "TIMELINE", "FINISHED", "FROM", "TO"}}
@@ -62,11 +65,15 @@ func windowNotes(w postgres.RestoreWindow) string {
 	return strings.Join(notes, ", ")
 }
 
-func relistPGBackups(ctx context.Context, out io.Writer, client *btrlog.Client, log string) error {
+func relistPGBackups(ctx context.Context, out io.Writer, client *btrlog.Client, log string, asJSON bool) error {
 	added, err := postgres.Relist(ctx, client, log)
 	if err != nil {
 		return err
 	}
+	if asJSON {
+		return printJSONLines(out, added)
+	}
+
 	var text strings.Builder
 	for _, b := range added {
 		fmt.Fprintf(&text, "relisted backup %s\n", b.ID)
@@ -76,4 +83,13 @@ func relistPGBackups(ctx context.Context, out io.Writer, client *btrlog.Client, 
 	}
 	_, err = io.WriteString(out, text.String())
 	return err
+}
+
+func printJSONLines[T any](out io.Writer, items []T) error {
+	for _, item := range items {
+		if err := cli.PrintJSON(out, item); err != nil {
+			return err
+		}
+	}
+	return nil
 }

@@ -13,13 +13,37 @@ import (
 	"github.com/btrlog/btrlog/integrations/postgres"
 )
 
+// plannedBackup is what 'pg backup --dry-run --json' prints.
+type plannedBackup struct {
+	Server      string       `json:"server"`
+	Parent      string       `json:"parent,omitempty"`
+	WouldDelete []string     `json:"would_delete"`
+	Leftovers   int          `json:"leftovers"`
+	TrimBefore  postgres.LSN `json:"trim_before,omitzero"`
+	Holds       []string     `json:"holds,omitempty"`
+}
+
 // planPGBackup is the dry run of a backup and its cleanup.
 func planPGBackup(
 	ctx context.Context, out io.Writer, client *btrlog.Client, config postgres.BackupConfig, r postgres.Retention,
+	asJSON bool,
 ) error {
 	plan, err := postgres.PlanBackup(ctx, client, config, r)
 	if err != nil {
 		return err
+	}
+	if asJSON {
+		planned := plannedBackup{
+			Server:      plan.Server,
+			Parent:      plan.Parent,
+			WouldDelete: backupIDs(plan.Deleted),
+			Leftovers:   plan.Leftovers,
+			TrimBefore:  plan.TrimBefore,
+		}
+		for _, hold := range plan.Holds {
+			planned.Holds = append(planned.Holds, hold.Name)
+		}
+		return cli.PrintJSON(out, planned)
 	}
 
 	var text strings.Builder

@@ -10,6 +10,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -36,6 +37,7 @@ record. If the record is trimmed, give a copy of it with --data and --position.`
 	f.Uint64Var((*uint64)(&r.Position), "position", 0, "`position` of the record in --data")
 	cli.RefuseZero(f, "checkpoint", "lsn", "data")
 	cli.AllowZero(f, "position")
+	cli.AlwaysJSON(cmd)
 	cmd.RunE = c.With(func(ctx context.Context, cmd *cobra.Command, client *btrlog.Client, _ []string) error {
 		_, point, err := readCheckpoint("checkpoint", checkpoint)
 		if err != nil {
@@ -74,6 +76,7 @@ func storedRecord(ctx context.Context, client *btrlog.Client, log string, lsn bt
 func proofVerify(c *cli.Connection) *cobra.Command {
 	var keyFile, checkpoint, record string
 	var o proof.AuditOptions
+	var asJSON bool
 	cmd := &cobra.Command{
 		Use:   "verify",
 		Short: "Check a record or a whole log against a checkpoint",
@@ -94,6 +97,7 @@ you pass over them with --from. The exit code is 0 only if all is as it was sign
 	f.BoolVar(&o.ArchiveOnly, "archive-only", false, "read only the object store, without the nodes")
 	cli.RefuseZero(f, "public-key", "checkpoint", "record")
 	cli.AllowZero(f, "from")
+	cli.JSONFlag(cmd, &asJSON, "the verdict as one JSON object")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		keys, err := readPublicKeys("public-key", keyFile)
 		if err != nil {
@@ -108,16 +112,37 @@ you pass over them with --from. The exit code is 0 only if all is as it was sign
 			return err
 		}
 		if f.Changed("record") {
-			return verifyRecord(cmd, point, record)
+			return verifyRecord(cmd, point, record, asJSON)
 		}
 		return c.With(func(_ context.Context, cmd *cobra.Command, client *btrlog.Client, _ []string) error {
-			return verifyLog(cmd, client, point, o)
+			return verifyLog(cmd, client, point, o, asJSON)
 		})(cmd, nil)
 	}
 	return cmd
 }
 
-func verifyRecord(cmd *cobra.Command, point proof.Checkpoint, path string) error {
+// verdict is what 'proof verify --json' prints about a range of records.
+type verdict struct {
+	Log      string     `json:"log"`
+	From     btrlog.LSN `json:"from"`
+	To       btrlog.LSN `json:"to"`
+	AsSigned bool       `json:"as_signed"`
+	// SHA256 is that of the record's data, if --record has proved it.
+	SHA256   string   `json:"sha256,omitempty"`
+	Problems []string `json:"problems,omitempty"`
+}
+
+// print completes the verdict with the mismatch, which may be nil, and fails if there is one.
+func (v verdict) print(cmd *cobra.Command, mismatch error) error {
+	if mismatch == nil {
+		v.AsSigned = true
+		return cli.PrintJSON(cmd.OutOrStdout(), v)
+	}
+	v.Problems = strings.Split(mismatch.Error(), "\n")
+	return cmp.Or(cli.PrintJSON(cmd.OutOrStdout(), v), proof.ErrMismatch)
+}
+
+func verifyRecord(cmd *cobra.Command, point proof.Checkpoint, path string, asJSON bool) error {
 	text, err := readText("record", path)
 	if err != nil {
 		return err
@@ -126,7 +151,16 @@ func verifyRecord(cmd *cobra.Command, point proof.Checkpoint, path string) error
 	if err != nil {
 		return fmt.Errorf("%s is no proof from 'btrlog proof record': %w", path, err)
 	}
-	if err := p.Verify(point); err != nil {
+
+	err = p.Verify(point)
+	if asJSON {
+		v := verdict{Log: point.Log, From: p.LSN, To: p.LSN}
+		if err == nil {
+			v.SHA256 = fmt.Sprintf("%x", sha256.Sum256(p.Data))
+		}
+		return v.print(cmd, err)
+	}
+	if err != nil {
 		return err
 	}
 	_, err = fmt.Fprintf(cmd.OutOrStdout(), "LSN %d of log %s is as signed: %s with the SHA-256 %x\n", p.LSN, point.Log,
@@ -134,7 +168,9 @@ func verifyRecord(cmd *cobra.Command, point proof.Checkpoint, path string) error
 	return err
 }
 
-func verifyLog(cmd *cobra.Command, client *btrlog.Client, point proof.Checkpoint, o proof.AuditOptions) error {
+func verifyLog(
+	cmd *cobra.Command, client *btrlog.Client, point proof.Checkpoint, o proof.AuditOptions, asJSON bool,
+) error {
 	var records, size int64
 	progress := cli.NewProgress(cmd.ErrOrStderr(), "", 0)
 	o.Progress = func(r btrlog.Record) {
@@ -144,6 +180,10 @@ func verifyLog(cmd *cobra.Command, client *btrlog.Client, point proof.Checkpoint
 	}
 	err := proof.Audit(cmd.Context(), client, point, o)
 	progress.Done()
+
+	if asJSON && (err == nil || errors.Is(err, proof.ErrMismatch)) {
+		return verdict{Log: point.Log, From: max(o.From, point.First), To: point.Last}.print(cmd, err)
+	}
 	if errors.Is(err, proof.ErrMismatch) {
 		_, err = fmt.Fprintln(cmd.OutOrStdout(), err)
 		return cmp.Or(err, fmt.Errorf("log %s is %w", point.Log, proof.ErrMismatch))
