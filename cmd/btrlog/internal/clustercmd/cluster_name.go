@@ -31,6 +31,9 @@ func clusterName(c *cli.Connection) *cobra.Command {
 	run := c.WithCatalog(func(ctx context.Context, cmd *cobra.Command, _ *btrlog.Client, cat *meta.Catalog) error {
 		ctx, cancel := context.WithTimeout(ctx, c.Timeout)
 		defer cancel()
+		if err := checkNoSubcommand(ctx, cmd, cat); err != nil {
+			return err
+		}
 		n, err := nameCluster(ctx, cat, cmd.Flags().Arg(0))
 		if err != nil {
 			return err
@@ -51,6 +54,18 @@ func clusterName(c *cli.Connection) *cobra.Command {
 		return run(cmd, args)
 	}
 	return cmd
+}
+
+// checkNoSubcommand keeps 'cluster name show' from renaming the cluster.
+func checkNoSubcommand(ctx context.Context, cmd *cobra.Command, cat *meta.Catalog) error {
+	if !cli.LooksLikeSubcommand(cmd, 0, "clear", "unset") {
+		return nil
+	}
+	word := cmd.Flags().Arg(0)
+	if present, err := cat.ClusterName(ctx); err != nil || present == word {
+		return err
+	}
+	return cli.NoSuchSubcommand(cmd, word, "cluster")
 }
 
 // named is what 'cluster name' prints.

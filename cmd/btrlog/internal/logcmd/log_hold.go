@@ -51,6 +51,23 @@ func logAndHold(_ *cobra.Command, args []string) error {
 	return nil
 }
 
+// checkHoldIsMeant keeps 'log hold orders list' from setting a hold, which would stop retention.
+func checkHoldIsMeant(ctx context.Context, cmd *cobra.Command, client *btrlog.Client, log, name string) error {
+	if !cli.LooksLikeSubcommand(cmd, 1) {
+		return nil
+	}
+	info, err := client.Info(ctx, log)
+	if err != nil {
+		return err
+	}
+	for _, h := range info.Holds {
+		if h.Name == name {
+			return nil
+		}
+	}
+	return cli.NoSuchSubcommand(cmd, name, "hold")
+}
+
 func logHold(c *cli.Connection) *cobra.Command {
 	var h btrlog.Hold
 	cmd := &cobra.Command{
@@ -76,6 +93,9 @@ has one, so upgrade its writer and its readers first.`,
 	cli.AllowZero(f, "from", "expiry", "stuck-after")
 	cmd.RunE = c.With(func(ctx context.Context, cmd *cobra.Command, client *btrlog.Client, args []string) error {
 		h.Name = args[1]
+		if err := checkHoldIsMeant(ctx, cmd, client, args[0], h.Name); err != nil {
+			return err
+		}
 		if err := keepTimes(ctx, client, args[0], &h, f.Changed); err != nil {
 			return err
 		}

@@ -26,6 +26,9 @@ exist, and runs until Ctrl-C or SIGTERM. It needs Linux and FUSE. Run it as root
 users need the directory. In a script, use --exec or --background, so that the database
 cannot start before the directory is mounted.
 
+A log whose name looks like a subcommand, such as status or stop, is mounted as with
+--no-create. To create it, end the command line with: -- LOG DIR
+
 Only one host can mount a log at a time. A second host takes over when the first has been
 silent for five seconds, or at once with --force. A host that has lost the log stops
 answering file requests within four seconds. With --exec, the database stops answering
@@ -174,11 +177,11 @@ func (o *mountOptions) run(cmd *cobra.Command, args []string) error {
 	if isFork(args) {
 		return o.fork(cmd, cfg, args)
 	}
-	if cfg.Log == "fork" {
-		cfg.Logger.Warn("mounting the log named fork; to make a fork, name two logs: btrlog mount fork LOG NEW")
-	}
 	if err := cfg.Check(); err != nil {
 		return cli.AsUsage(err)
+	}
+	if looksGuessed(cmd) {
+		return mountError(cmd.Context(), mountIfExists(cmd.Context(), cfg))
 	}
 	return mountError(cmd.Context(), mount.Run(cmd.Context(), cfg))
 }

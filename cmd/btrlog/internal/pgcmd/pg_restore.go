@@ -83,7 +83,12 @@ func pgRestore(shared *pgOptions) *cobra.Command {
 		Example: `  btrlog pg restore /var/lib/postgresql/restored
   btrlog pg restore /srv/copy --to '2030-01-31 14:05:00+01' --port 5433 --set archive_mode=off
   btrlog pg restore /srv/replica --standby --primary 'host=log1 port=5440 user=replica'`,
-		Args: cli.OneArg("the directory"),
+		Args: func(cmd *cobra.Command, args []string) error {
+			if cli.LooksLikeSubcommand(cmd, 0) && !cli.Exists(args[0]) {
+				return cli.NoSuchSubcommand(cmd, args[0], "directory")
+			}
+			return cli.OneArg("the directory")(cmd, args)
+		},
 		RunE: func(cmd *cobra.Command, args []string) error {
 			o.restore.Dir = cli.Absolute(args[0])
 			err := cmp.Or(o.parseTarget(cmd), o.parseLists(), postgres.CheckEmpty(o.restore.Dir), o.chooseOwner())

@@ -115,6 +115,9 @@ func proofKey() *cobra.Command {
 		Example: "  btrlog proof key audit.key",
 		Args:    cli.OneArg("the key's file"),
 		RunE: func(cmd *cobra.Command, args []string) error {
+			if cli.LooksLikeSubcommand(cmd, 0, "generate", "rotate") {
+				return cli.NoSuchSubcommand(cmd, args[0], "file")
+			}
 			secret, public, err := note.GenerateKey(rand.Reader, name)
 			if _, invalid := proof.PublicKey(secret); err != nil || invalid != nil {
 				return cli.Usagef("--signer must be a word without '+'")
