@@ -116,6 +116,9 @@ func writeCommand(w io.Writer, cmd *cobra.Command, shared map[string]bool) {
 	} else {
 		fmt.Fprintf(w, "```\n%s\n```\n\n", cmd.UseLine())
 	}
+	for _, alias := range cmd.Aliases {
+		fmt.Fprintf(w, "`%s %s` is an alias.\n\n", cmd.Parent().CommandPath(), alias)
+	}
 	if cmd.Example != "" {
 		fmt.Fprintf(w, "Examples:\n\n```sh\n%s\n```\n\n", strings.ReplaceAll("\n"+cmd.Example, "\n  ", "\n")[1:])
 	}

@@ -43,7 +43,7 @@ func TestEveryNewFlagDeclaresItsZero(t *testing.T) {
 		command, _, _ := strings.Cut(name, " --")
 		same := shared.PersistentFlags().Lookup(f.Name)
 		isShared := same != nil && same.Usage == f.Usage
-		if cli.ZeroRuleOf(f) == "" && !isShared && !slices.Contains(old[command], f.Name) {
+		if cli.ZeroRuleOf(f) == "" && !isShared && !cli.IsAlias(f) && !slices.Contains(old[command], f.Name) {
 			t.Errorf("%s does not say what 0 or an empty value means; declare it with cli.RefuseZero, or make "+
 				"the command take it literally and declare it with cli.AllowZero", name)
 		}

@@ -165,7 +165,7 @@ func (p clusterPlace) holdsCluster(ctx context.Context, other clusterPlace) (boo
 // settle chooses the reading of every flag that has two. The configuration may be nil.
 func settle(cmd *cobra.Command, c *config) (err error) {
 	cmd.Flags().VisitAll(func(f *pflag.Flag) {
-		if err != nil || f.Name == ConfigName || f.Value.Type() != "string" {
+		if err != nil || f.Name == ConfigName || IsAlias(f) || f.Value.Type() != "string" {
 			return
 		}
 		switch r := c.readingOf(cmd, f); {

@@ -46,5 +46,6 @@ func Tree() *cobra.Command {
 	cli.Grouped(root, "About this program", cli.VersionCommand(), cli.CompletionCommand())
 	root.SetHelpCommandGroupID("About this program")
 	cli.ReadAllAsTyped(root)
+	cli.AddAliases(root)
 	return root
 }

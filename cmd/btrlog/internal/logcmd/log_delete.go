@@ -39,7 +39,7 @@ func logDelete(c *cli.Connection, formats []own.Format) *cobra.Command {
 	}
 	cmd.Flags().BoolVar(&sure, "yes", false, "confirm the deletion; required")
 	despite.Flag(cmd, "lift a `check`: holds deletes a log that has holds, and role a mirror's copy", "holds", "role")
-	cmd.Flags().BoolVar(&despiteBoth, "despite-holds", false, "lift both checks, like --despite holds,role")
+	cmd.Flags().BoolVar(&despiteBoth, "despite-holds", false, "alias of --despite holds,role")
 	cli.DryRunFlag(cmd, &dryRun)
 
 	run := c.With(func(ctx context.Context, cmd *cobra.Command, client *btrlog.Client, args []string) error {
