@@ -9,7 +9,6 @@ import (
 	"hash/crc32"
 	"io"
 
-	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/internal/protocol"
 )
 
@@ -27,8 +26,16 @@ const (
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
+// Record is one record of an export.
+type Record struct {
+	LSN      protocol.LSN
+	Epoch    protocol.Epoch
+	Position protocol.Position
+	Data     []byte
+}
+
 // Head returns the header of a log's export.
-func Head(id btrlog.LogID, positions, encrypted bool) []byte {
+func Head(id protocol.LogID, positions, encrypted bool) []byte {
 	version := uint16(versionPlain)
 	flags := byte(0)
 	switch {
@@ -49,7 +56,7 @@ func Head(id btrlog.LogID, positions, encrypted bool) []byte {
 
 // Append appends a record frame to b. If length is End, the frame is the end marker and
 // lsn is the last exported LSN.
-func Append(b []byte, lsn btrlog.LSN, epoch btrlog.Epoch, length uint32, data []byte) []byte {
+func Append(b []byte, lsn protocol.LSN, epoch protocol.Epoch, length uint32, data []byte) []byte {
 	from := len(b)
 	b = binary.LittleEndian.AppendUint64(b, uint64(lsn))
 	b = binary.LittleEndian.AppendUint64(b, uint64(epoch))
@@ -65,7 +72,7 @@ type Encoder struct {
 }
 
 // Encode returns a record's frame, which is valid until the next call.
-func (e *Encoder) Encode(rec btrlog.Record) []byte {
+func (e *Encoder) Encode(rec Record) []byte {
 	if e.Positions {
 		e.data = append(binary.LittleEndian.AppendUint64(e.data[:0], uint64(rec.Position)), rec.Data...)
 		rec.Data = e.data
@@ -76,11 +83,12 @@ func (e *Encoder) Encode(rec btrlog.Record) []byte {
 
 // Scan summarizes the contents of an export file.
 type Scan struct {
-	ID        btrlog.LogID
+	ID        protocol.LogID
 	Encrypted bool
+	Positions bool
 	Records   int64
 	Bytes     int64 // total size of the records
-	Last      btrlog.LSN
+	Last      protocol.LSN
 	Whole     bool  // the file ends with the end marker
 	Good      int64 // file offset after the last complete record
 	LastGood  error // why the bytes after Good are invalid; nil if there are none
@@ -92,7 +100,7 @@ var ErrNoExport = errors.New("not a log export")
 // Read reads an export and calls visit for each record, with the summary so far. The
 // record's data is valid only during the call. An incomplete ending is reported in the result and
 // is not an error, because it is normal for an interrupted or running export.
-func Read(r io.Reader, visit func(*Scan, btrlog.Record) error) (s Scan, err error) {
+func Read(r io.Reader, visit func(*Scan, Record) error) (s Scan, err error) {
 	in := bufio.NewReaderSize(r, 1<<20)
 	var head [HeadBytes]byte
 	if _, err := io.ReadFull(in, head[:]); err != nil || string(head[:8]) != Magic ||
@@ -104,7 +112,8 @@ func Read(r io.Reader, visit func(*Scan, btrlog.Record) error) (s Scan, err erro
 		return s, fmt.Errorf("the export has format version %d, this program reads up to %d", v, versionEncrypted)
 	}
 	s.Encrypted = v == versionEncrypted
-	s.ID = btrlog.LogID(binary.LittleEndian.Uint64(head[12:]))
+	s.Positions = v == versionPositions || s.Encrypted && head[10]&1 != 0
+	s.ID = protocol.LogID(binary.LittleEndian.Uint64(head[12:]))
 	s.Good = HeadBytes
 	var frame [frameBytes]byte
 	var data []byte
@@ -115,12 +124,12 @@ func Read(r io.Reader, visit func(*Scan, btrlog.Record) error) (s Scan, err erro
 			}
 			return s, nil
 		}
-		lsn, n := btrlog.LSN(binary.LittleEndian.Uint64(frame[:])), binary.LittleEndian.Uint32(frame[16:])
+		lsn, n := protocol.LSN(binary.LittleEndian.Uint64(frame[:])), binary.LittleEndian.Uint32(frame[16:])
 		end := n == End
 		if end {
 			n = 0
 		}
-		if n > btrlog.MaxRecordBytes {
+		if n > protocol.MaxRecordBytes {
 			s.LastGood = fmt.Errorf("damaged after LSN %d", s.Last)
 			return s, nil
 		}
@@ -147,10 +156,10 @@ func Read(r io.Reader, visit func(*Scan, btrlog.Record) error) (s Scan, err erro
 			s.Whole = true
 			return s, nil
 		}
-		rec := btrlog.Record{LSN: lsn, Epoch: btrlog.Epoch(binary.LittleEndian.Uint64(frame[8:])), Data: data}
-		if v == versionPositions || s.Encrypted && head[10]&1 != 0 {
+		rec := Record{LSN: lsn, Epoch: protocol.Epoch(binary.LittleEndian.Uint64(frame[8:])), Data: data}
+		if s.Positions {
 			pos, rest := protocol.SplitPosition(data)
-			rec.Position, rec.Data = btrlog.Position(pos), rest
+			rec.Position, rec.Data = pos, rest
 		}
 		if visit != nil {
 			if err := visit(&s, rec); err != nil {

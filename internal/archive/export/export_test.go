@@ -8,14 +8,14 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/internal/protocol"
 )
 
 func someExport(end bool) []byte {
 	b := Head(77, false, false)
 	for i := range 5 {
 		data := []byte(strings.Repeat("x", i*10))
-		b = Append(b, btrlog.LSN(3+i), 2, uint32(len(data)), data)
+		b = Append(b, protocol.LSN(3+i), 2, uint32(len(data)), data)
 	}
 	if end {
 		b = Append(b, 7, 0, End, nil)
@@ -29,12 +29,12 @@ func TestExportGolden(t *testing.T) {
 	checkGoldenExport(t, "testdata/export.golden", someExport(true))
 
 	frames := Encoder{Positions: true}
-	frame := frames.Encode(btrlog.Record{LSN: 3, Position: 1 << 60, Data: []byte("x")})
+	frame := frames.Encode(Record{LSN: 3, Position: 1 << 60, Data: []byte("x")})
 	for file, encrypted := range map[string]bool{"export-v2.golden": false, "export-v3.golden": true} {
 		b := Append(append(Head(77, true, encrypted), frame...), 3, 0, End, nil)
 		checkGoldenExport(t, "testdata/"+file, b)
-		var got btrlog.Record
-		s, err := Read(bytes.NewReader(b), func(_ *Scan, r btrlog.Record) error { got = r; return nil })
+		var got Record
+		s, err := Read(bytes.NewReader(b), func(_ *Scan, r Record) error { got = r; return nil })
 		if err != nil || !s.Whole || s.Bytes != 1 || got.Position != 1<<60 || s.Encrypted != encrypted {
 			t.Errorf("%+v with %+v, %v", s, got, err)
 		}
@@ -93,7 +93,7 @@ func TestExportCutAndDamaged(t *testing.T) {
 	for i := range whole {
 		bent := bytes.Clone(whole)
 		bent[i] ^= 4
-		s, err := Read(bytes.NewReader(bent), func(_ *Scan, r btrlog.Record) error {
+		s, err := Read(bytes.NewReader(bent), func(_ *Scan, r Record) error {
 			if want := strings.Repeat("x", 10*int(r.LSN-3)); string(r.Data) != want {
 				t.Errorf("byte %d changed: LSN %d is %q", i, r.LSN, r.Data)
 			}

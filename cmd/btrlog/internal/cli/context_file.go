@@ -16,6 +16,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/btrlog/btrlog/internal/base/input"
+	"github.com/btrlog/btrlog/internal/base/wholefile"
 )
 
 // This file changes single keys of the configuration file, and keeps all its other lines.
@@ -95,17 +96,10 @@ func replaceFile(path, text string) error {
 	if err != nil {
 		return err
 	}
-	draft, err := os.CreateTemp(filepath.Dir(path), ".btrlog-*.conf")
-	if err != nil {
-		return err
-	}
-	defer func() { _ = os.Remove(draft.Name()) }() // it is gone after the rename
-	_, err = draft.WriteString(text)
-	err = errors.Join(err, keepAccess(draft, old), draft.Sync(), draft.Close())
-	if err != nil {
-		return err
-	}
-	return os.Rename(draft.Name(), path)
+	return wholefile.Write(path, func(draft *os.File) error {
+		_, err := draft.WriteString(text)
+		return errors.Join(err, keepAccess(draft, old))
+	})
 }
 
 // keepAccess gives a draft the owner and the mode of the old file, which a service may read.

@@ -14,7 +14,7 @@ import (
 
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
-	"github.com/btrlog/btrlog/cmd/btrlog/internal/export"
+	"github.com/btrlog/btrlog/internal/archive/export"
 	"github.com/btrlog/btrlog/internal/client/encrypt"
 	"github.com/btrlog/btrlog/internal/protocol"
 )
@@ -141,8 +141,8 @@ func (o *exportFlags) write(
 	first, last, err := o.cat.bounds(ctx, client, r)
 	if err != nil && have.Records > 0 && o.cat.from > max(from, 1) {
 		tail, terr := r.Tail(ctx)
-		if terr == nil && tail == have.Last && (o.cat.to == 0 || o.cat.to == uint64(tail)) {
-			first, last, err = have.Last+1, have.Last, nil // only the end marker was missing
+		if terr == nil && tail == btrlog.LSN(have.Last) && (o.cat.to == 0 || o.cat.to == uint64(tail)) {
+			first, last, err = tail+1, tail, nil // only the end marker was missing
 		}
 	}
 	if err != nil {
@@ -155,24 +155,25 @@ func (o *exportFlags) write(
 	defer p.Done()
 	out := bufio.NewWriterSize(w, 1<<20)
 	if have.Good == 0 {
-		if _, err := out.Write(export.Head(info.ID, info.Options.Positions, info.KeyRing != "")); err != nil {
+		head := export.Head(protocol.LogID(info.ID), info.Options.Positions, info.KeyRing != "")
+		if _, err := out.Write(head); err != nil {
 			return err
 		}
-		have.ID = info.ID
+		have.ID = protocol.LogID(info.ID)
 	}
 	begun := have.Records
 	frames := export.Encoder{Positions: info.Options.Positions}
 	if last >= first {
 		for rec, rerr := range r.ScanStored(ctx, first, last) {
 			if err = rerr; err == nil {
-				_, err = out.Write(frames.Encode(rec))
+				_, err = out.Write(frames.Encode(cli.Exported(rec)))
 			}
 			if err != nil {
 				break
 			}
 			have.Records++
 			have.Bytes += int64(len(rec.Data))
-			have.Last = rec.LSN
+			have.Last = protocol.LSN(rec.LSN)
 			p.Show(have.Records-begun, have.Bytes)
 		}
 	}
@@ -300,7 +301,7 @@ func (o *exportFlags) open(id btrlog.LogID) (*os.File, export.Scan, error) {
 	if err != nil {
 		return fail(err)
 	}
-	if have.ID != id {
+	if have.ID != protocol.LogID(id) {
 		return fail(fmt.Errorf("it is an export of the log with id %016x", uint64(have.ID)))
 	}
 	if !have.Whole {
@@ -317,7 +318,7 @@ func (o *exportFlags) open(id btrlog.LogID) (*os.File, export.Scan, error) {
 func (o *exportFlags) report(cmd *cobra.Command, name string, s export.Scan) error {
 	if o.asJSON {
 		return cli.PrintJSON(cmd.OutOrStdout(),
-			exported{fmt.Sprintf("%016x", uint64(s.ID)), s.Records, s.Bytes, s.Last, s.Whole})
+			exported{fmt.Sprintf("%016x", uint64(s.ID)), s.Records, s.Bytes, btrlog.LSN(s.Last), s.Whole})
 	}
 	_, err := fmt.Fprintf(cmd.OutOrStdout(), "%s holds %s of log %s, %s\n",
 		o.output, cli.Plural(s.Records, "record"), name, cli.HumanBytes(s.Bytes))
@@ -326,9 +327,9 @@ func (o *exportFlags) report(cmd *cobra.Command, name string, s export.Scan) err
 
 // plainTo returns a visitor for export.Read that writes the plain text of each record to w. ring is
 // nil if there is no key file.
-func plainTo(w io.Writer, ring *encrypt.Ring) func(*export.Scan, btrlog.Record) error {
+func plainTo(w io.Writer, ring *encrypt.Ring) func(*export.Scan, export.Record) error {
 	var d *encrypt.Decrypter
-	return func(s *export.Scan, rec btrlog.Record) (err error) {
+	return func(s *export.Scan, rec export.Record) (err error) {
 		switch {
 		case s.Encrypted && ring == nil:
 			return cli.Hint(errors.New("the export is encrypted"), "give the log's key file with --key-file")
@@ -336,9 +337,9 @@ func plainTo(w io.Writer, ring *encrypt.Ring) func(*export.Scan, btrlog.Record) 
 			return cli.Hint(errors.New("the export is not encrypted"), "use --key-file= to read it anyway")
 		case s.Encrypted:
 			if d == nil {
-				d = ring.Decrypter(encrypt.Records(protocol.LogID(s.ID)))
+				d = ring.Decrypter(encrypt.Records(s.ID))
 			}
-			if rec.Data, err = d.InPlace(protocol.LSN(rec.LSN), protocol.Position(rec.Position), rec.Data); err != nil {
+			if rec.Data, err = d.InPlace(rec.LSN, rec.Position, rec.Data); err != nil {
 				return fmt.Errorf("LSN %d: %w", rec.LSN, err)
 			}
 		}
@@ -374,7 +375,7 @@ func (o *exportFlags) show(cmd *cobra.Command, keyFile string) (err error) {
 	}
 	if err == nil && o.asJSON {
 		err = cli.PrintJSON(cmd.OutOrStdout(),
-			exported{fmt.Sprintf("%016x", uint64(s.ID)), s.Records, s.Bytes, s.Last, s.Whole})
+			exported{fmt.Sprintf("%016x", uint64(s.ID)), s.Records, s.Bytes, btrlog.LSN(s.Last), s.Whole})
 	}
 	if err == nil && !s.Whole {
 		err = fmt.Errorf("the export is incomplete: it ends with LSN %d", s.Last)

@@ -12,8 +12,10 @@ import (
 	"sync"
 
 	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
-	"github.com/btrlog/btrlog/cmd/btrlog/internal/export"
 	"github.com/btrlog/btrlog/integrations/mirror"
+	"github.com/btrlog/btrlog/internal/archive/export"
+	"github.com/btrlog/btrlog/internal/base/wholefile"
+	"github.com/btrlog/btrlog/internal/protocol"
 )
 
 // surplusFiles saves records. It is safe for concurrent use.
@@ -41,7 +43,7 @@ func (f *surplusFiles) prepare() error {
 	if err := os.MkdirAll(f.dir, 0o700); err != nil {
 		return err
 	}
-	file, err := os.CreateTemp(f.dir, ".unfinished-")
+	file, err := os.CreateTemp(f.dir, wholefile.DraftPattern)
 	if err != nil {
 		return err
 	}
@@ -52,22 +54,19 @@ func (f *surplusFiles) prepare() error {
 // so a repeated call can only replace it with the same content.
 func (f *surplusFiles) save(_ context.Context, s mirror.Surplus) error {
 	path := filepath.Join(f.dir, fmt.Sprintf("%s-%v-%d-%d.export", s.Log.Name, s.Log.ID, s.From, s.To))
-	file, err := os.CreateTemp(f.dir, ".unfinished-")
+	var records int64
+	err := wholefile.Write(path, func(draft *os.File) (err error) {
+		records, err = writeExport(draft, s)
+		return err
+	})
 	if err != nil {
 		return err
 	}
-	defer func() { _ = os.Remove(file.Name()) }() // after the rename there is none
-	records, err := writeExport(file, s)
-	if err := errors.Join(err, file.Sync(), file.Close()); err != nil {
-		return err
-	}
-	if err := os.Rename(file.Name(), path); err != nil {
-		return err
-	}
 	// The directory may be new too.
-	if err := errors.Join(syncDir(f.dir), syncDir(filepath.Dir(cli.Absolute(f.dir)))); err != nil {
+	if err := wholefile.SyncDir(filepath.Dir(cli.Absolute(f.dir))); err != nil {
 		return err
 	}
+
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	// A step is repeated if a mirror has got in its way.
@@ -81,25 +80,18 @@ func (f *surplusFiles) save(_ context.Context, s mirror.Surplus) error {
 func writeExport(w io.Writer, s mirror.Surplus) (records int64, _ error) {
 	out := bufio.NewWriterSize(w, 1<<20)
 	positions := s.Log.Options.Positions
-	_, _ = out.Write(export.Head(s.Log.ID, positions, s.Log.KeyRing != "")) // the error stays for Flush
+	id := protocol.LogID(s.Log.ID)
+	_, _ = out.Write(export.Head(id, positions, s.Log.KeyRing != "")) // the error stays for Flush
 	encoder := export.Encoder{Positions: positions}
 	for r, err := range s.Records {
 		if err == nil {
-			_, err = out.Write(encoder.Encode(r))
+			_, err = out.Write(encoder.Encode(cli.Exported(r)))
 		}
 		if err != nil {
 			return records, err
 		}
 		records++
 	}
-	_, _ = out.Write(export.Append(nil, s.To, 0, export.End, nil))
+	_, _ = out.Write(export.Append(nil, protocol.LSN(s.To), 0, export.End, nil))
 	return records, out.Flush()
-}
-
-func syncDir(path string) error {
-	dir, err := os.Open(path)
-	if err != nil {
-		return err
-	}
-	return errors.Join(dir.Sync(), dir.Close())
 }

@@ -1,7 +1,6 @@
 package sqlitecmd
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -15,6 +14,7 @@ import (
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
 	"github.com/btrlog/btrlog/cmd/btrlog/internal/sqlitelog"
+	"github.com/btrlog/btrlog/internal/base/wholefile"
 )
 
 const restoreLong = `Write a state of a database to a new file, which any SQLite can open. The command fences
@@ -185,28 +185,18 @@ func lacksBase(log *sqlitelog.Log, newest sqlitelog.Commit) error {
 
 // writeNew makes a file appear whole and durable, or not at all.
 func writeNew(path string, fill func(*os.File) error) error {
-	dir, err := os.Open(filepath.Dir(path))
-	if err != nil {
+	if _, err := os.Stat(filepath.Dir(path)); err != nil {
 		return cli.AsBadValue(err)
 	}
-	defer func() { _ = dir.Close() }() // nothing was written through it
-	draft, err := os.CreateTemp(dir.Name(), filepath.Base(path)+".restoring-*")
-	if err != nil {
-		return err
-	}
-	defer func() { _ = os.Remove(draft.Name()) }() // after a success, the file has its other name
-	err = fill(draft)
-	if err == nil {
-		err = draft.Sync()
-	}
-	if err := cmp.Or(err, draft.Close()); err != nil {
-		return err
-	}
-	if err := checkFree(path); err != nil { // a restore may take long
-		return err
-	}
-	if err := os.Rename(draft.Name(), path); err != nil {
-		return err
-	}
-	return dir.Sync()
+	return wholefile.Write(path, func(draft *os.File) error {
+		if err := fill(draft); err != nil {
+			return err
+		}
+
+		// A restore and its sync may take long, so the last look for another file follows both.
+		if err := draft.Sync(); err != nil {
+			return err
+		}
+		return checkFree(path)
+	})
 }

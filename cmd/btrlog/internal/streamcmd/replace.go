@@ -4,12 +4,13 @@ package streamcmd
 
 import (
 	"cmp"
-	"crypto/rand"
 	"errors"
 	"io/fs"
 	"os"
 	"path/filepath"
 	"syscall"
+
+	"github.com/btrlog/btrlog/internal/base/wholefile"
 )
 
 // replaceFile is atomic and durable. It leaves a link in place. The file gets the owner and the
@@ -18,28 +19,17 @@ func replaceFile(path, like string, content []byte) error {
 	target, _ := filepath.EvalSymlinks(path) // it fails for a new file
 	path = cmp.Or(target, path)
 	model, err := os.Stat(like)
-	mode := fs.FileMode(0o600) // until it has the model's group
 	if errors.Is(err, fs.ErrNotExist) {
-		mode = 0o644
-	} else if err != nil {
-		return err
+		return wholefile.WriteShared(path, content)
 	}
-
-	temporary := path + "." + rand.Text()
-	if err := createFile(temporary, mode, string(content)); err != nil {
-		return err
-	}
-	defer func() { _ = os.Remove(temporary) }() // it is gone after the rename
-	if model != nil {
-		if err := copyAccess(temporary, model); err != nil {
-			return err
-		}
-	}
-	dir, err := os.Open(filepath.Dir(path))
 	if err != nil {
 		return err
 	}
-	return errors.Join(os.Rename(temporary, path), dir.Sync(), dir.Close())
+
+	return wholefile.Write(path, func(draft *os.File) error {
+		_, err := draft.Write(content)
+		return errors.Join(err, copyAccess(draft.Name(), model))
+	})
 }
 
 // copyAccess does what this process may. A group that is not the model's gets only what all get.
