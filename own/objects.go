@@ -10,10 +10,10 @@ import (
 	"math"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/internal/base/parallel"
 	"github.com/btrlog/btrlog/objstore"
 	"github.com/btrlog/btrlog/retry"
 )
@@ -382,30 +382,19 @@ func (o Objects) Empty(ctx context.Context) (empty bool, err error) {
 // Sweep deletes the objects with a prefix for which dead returns true, or all of them if dead is
 // nil. It stops at the first failure, and returns how many objects it has listed.
 func (o Objects) Sweep(ctx context.Context, prefix string, dead func(name string) bool) (listed int, _ error) {
-	ctx, fail := context.WithCancelCause(ctx)
-	defer fail(nil)
-
-	var deletes sync.WaitGroup
-	slots := make(chan struct{}, maxDeletes)
-	for object, err := range o.List(ctx, prefix) {
-		if err != nil || ctx.Err() != nil {
-			fail(err)
-			break
-		}
-		listed++
-		if dead != nil && !dead(object.Name) {
-			continue
-		}
-		slots <- struct{}{}
-		deletes.Go(func() {
-			defer func() { <-slots }()
-			if err := o.Remove(ctx, object.Name); err != nil {
-				fail(err)
+	// The listing and dead run in this goroutine, so dead needs no lock.
+	doomed := func(yield func(string, error) bool) {
+		for object, err := range o.List(ctx, prefix) {
+			if err != nil {
+				yield("", err)
+				return
 			}
-		})
+			listed++
+			if (dead == nil || dead(object.Name)) && !yield(object.Name, nil) {
+				return
+			}
+		}
 	}
-
-	// The cause is read only after the last deletion, which may still fail.
-	deletes.Wait()
-	return listed, context.Cause(ctx)
+	err := parallel.Each(ctx, maxDeletes, doomed, o.Remove)
+	return listed, err
 }

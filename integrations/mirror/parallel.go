@@ -2,7 +2,8 @@ package mirror
 
 import (
 	"context"
-	"sync"
+
+	"github.com/btrlog/btrlog/internal/base/parallel"
 )
 
 const (
@@ -32,23 +33,7 @@ func (s slots) give() { <-s }
 
 // each calls work with the index of every item, several at once. The first error ends the others.
 func each[T any](ctx context.Context, items []T, atOnce int, work func(ctx context.Context, i int) error) error {
-	ctx, fail := context.WithCancelCause(ctx)
-	defer fail(nil)
-	running := make(slots, atOnce)
-	var all sync.WaitGroup
-	for i := range items {
-		if ctx.Err() != nil || running.take(ctx) != nil {
-			break
-		}
-		all.Go(func() {
-			defer running.give()
-			if err := work(ctx, i); err != nil {
-				fail(err)
-			}
-		})
-	}
-	all.Wait()
-	return context.Cause(ctx)
+	return parallel.Each(ctx, atOnce, parallel.Indexes(items), work)
 }
 
 // budget limits memory. Callers take turns, so that two large ones cannot each hold a part.

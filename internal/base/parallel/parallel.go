@@ -1,0 +1,55 @@
+// Package parallel works on several inputs at once, in no particular order. A caller that needs
+// the results in order uses package inorder, in which one slow input holds up the rest.
+package parallel
+
+import (
+	"context"
+	"iter"
+	"sync"
+)
+
+// Each calls work for every input, and waits for all calls. The first error, of a call or of the
+// inputs, cancels the other calls and is returned. So is the cause of a context that has ended.
+func Each[T any](
+	ctx context.Context, atOnce int, inputs iter.Seq2[T, error], work func(context.Context, T) error,
+) error {
+	ctx, fail := context.WithCancelCause(ctx)
+	defer fail(nil)
+	running := make(chan struct{}, atOnce)
+	var all sync.WaitGroup
+
+	for input, err := range inputs {
+		if err != nil {
+			fail(err)
+		}
+		select {
+		case running <- struct{}{}:
+		case <-ctx.Done():
+		}
+		if ctx.Err() != nil {
+			break
+		}
+
+		all.Go(func() {
+			// The place is free only after fail, so that no further call starts in it.
+			defer func() { <-running }()
+			if err := work(ctx, input); err != nil {
+				fail(err)
+			}
+		})
+	}
+
+	all.Wait()
+	return context.Cause(ctx)
+}
+
+// Indexes yields the indexes of a slice, as inputs for Each.
+func Indexes[T any](items []T) iter.Seq2[int, error] {
+	return func(yield func(int, error) bool) {
+		for i := range items {
+			if !yield(i, nil) {
+				return
+			}
+		}
+	}
+}
