@@ -160,6 +160,10 @@ func (c *candidate) followUntilSilent(parent context.Context) (need time.Duratio
 // takeOver fences the previous writer if that has been silent for long enough, and replays the rest
 // of the log.
 func (c *candidate) takeOver(ctx context.Context, silentFor time.Duration) (*Log, error) {
+	if silentFor <= 0 && !c.cfg.Force {
+		panic("own: a takeover without a silence would fence a healthy owner")
+	}
+
 	options := c.cfg.Writer
 	options.IfSilentFor = silentFor
 	options.Log = c.reader.ID() // a new log of the same name has a writer of its own

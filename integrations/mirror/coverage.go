@@ -59,6 +59,9 @@ func (c *coverage) leave(e *ensemble) {
 	if e == nil {
 		return
 	}
+	if e.logs <= 0 || c.ensembles[e.key] != e {
+		panic("mirror: a log leaves an ensemble that it has not joined")
+	}
 	e.logs--
 	if e.logs == 0 {
 		delete(c.ensembles, e.key)

@@ -43,6 +43,9 @@ func (l *leader) start(ctx context.Context, e *entry, w *work) {
 }
 
 func (l *leader) spawn(ctx context.Context, t *tender) {
+	if t.work.started {
+		panic("mirror: a second goroutine would write to the same copy")
+	}
 	t.work.started = true
 	l.tasks.Go(func() { t.run(ctx) })
 }

@@ -92,6 +92,9 @@ func (c *Coordinator) expire() error {
 
 // beginFinish has a decision carried out, unless that is under way. Its caller has the turn.
 func (c *Coordinator) beginFinish(name string) {
+	if c.journal.entry(name).Phase != decided {
+		panic("coordinator: markers would be written for a transaction that is not decided")
+	}
 	if c.finishing[name] == nil {
 		c.finishing[name] = make(chan struct{})
 		go c.finish(name, c.journal.entry(name), c.journal.last)
