@@ -65,11 +65,8 @@ func newNode(cfg Node) (*node, error) {
 	if err := (&mount.Config{CacheSize: &cfg.Cache.Bytes, KeepFree: cfg.Cache.KeepFree}).Check(); err != nil {
 		return nil, err
 	}
-	if err := os.MkdirAll(cfg.Dir, 0o700); err != nil {
-		return nil, err
-	}
-	// The kubelet makes the directory readable for all, and it has the volumes' files.
-	return &node{Node: cfg}, os.Chmod(cfg.Dir, 0o700)
+	// An existing directory keeps its mode. Each publication has a private one below it.
+	return &node{Node: cfg}, os.MkdirAll(cfg.Dir, 0o700)
 }
 
 func (n *node) NodeGetInfo(context.Context, *spec.NodeGetInfoRequest) (*spec.NodeGetInfoResponse, error) {
