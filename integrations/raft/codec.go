@@ -33,10 +33,6 @@ const (
 	hasCommit     = 1 << 6
 	laterVersion  = 1 << 7
 	overflowMark  = 0xff
-
-	// maxHeadBytes is the maximum that appendHead writes: head, type, term, the longest time,
-	// commit, and the length of the extensions.
-	maxHeadBytes = 2 + 10 + 1 + 16 + 10 + 10
 )
 
 var errEntry = errors.New("cannot decode the entry")

@@ -45,7 +45,6 @@ const (
 	frameBatch, frameLeaf, frameTable, frameRoot = 2, 3, 4, 5
 	frameVersion                                 = 2
 	frameHeadBytes                               = 24
-	segmentHeaderBytes                           = 64
 )
 
 func newProbe() *probeFS {

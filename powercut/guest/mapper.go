@@ -12,9 +12,7 @@ import (
 // The interface of the device mapper: linux/dm-ioctl.h.
 const (
 	dmHeaderBytes = 312
-	dmTargetBytes = 40
 	dmCreate      = 3
-	dmRemove      = 4
 	dmSuspend     = 6
 	dmTableLoad   = 9
 

@@ -103,7 +103,6 @@ var (
 	typeTime        = reflect.TypeFor[protocol.Time]()
 	typeIncarnation = reflect.TypeFor[protocol.Incarnation]()
 	typeNodeID      = reflect.TypeFor[protocol.NodeID]()
-	typeEnsemble    = reflect.TypeFor[protocol.Ensemble]()
 	typeWriter      = reflect.TypeFor[protocol.Writer]()
 	typeOpener      = reflect.TypeFor[protocol.Opener]()
 	typeError       = reflect.TypeFor[error]()
