@@ -274,6 +274,14 @@ groups:
         annotations:
           summary: "A writer or the bucket of {{ $labels.job }} was cloned. Nodes refuse it as {{ $labels.reason }}."
           runbook_url: https://github.com/btrlog/btrlog/blob/main/docs/runbooks/epoch-conflict.md
+      - alert: BtrlogRecordsReplaced
+        expr: btrlog_node_contested_files{state="replaced"} > 0
+        for: 1m
+        labels:
+          severity: page
+        annotations:
+          summary: "A log has replaced committed records, and {{ $labels.instance }} has saved them in a file."
+          runbook_url: https://github.com/btrlog/btrlog/blob/main/docs/runbooks/records-replaced.md
       - alert: BtrlogDroppedPackets
         expr: |
           sum by (job, instance, reason) (

@@ -473,6 +473,21 @@ tests:
       - {eval_time: 11m, expr: 'count by (alertstate) (ALERTS{alertname="BtrlogEpochConflict"})',
          exp_samples: [{labels: '{alertstate="firing"}', value: 1}]}
 
+  - name: BtrlogRecordsReplaced
+    interval: 1m
+    input_series:
+      - series: 'btrlog_node_contested_files{job="btrlog",instance="n1",state="replaced"}'
+        values: 0+0x9 1+0x2
+      - series: 'btrlog_node_contested_files{job="btrlog",instance="n1",state="unchecked"}'
+        values: 1+0x12
+    promql_expr_test:
+      - {eval_time: 9m, expr: 'count by (alertstate) (ALERTS{alertname="BtrlogRecordsReplaced"})',
+         exp_samples: []}
+      - {eval_time: 10m, expr: 'count by (alertstate) (ALERTS{alertname="BtrlogRecordsReplaced"})',
+         exp_samples: [{labels: '{alertstate="pending"}', value: 1}]}
+      - {eval_time: 11m, expr: 'count by (alertstate) (ALERTS{alertname="BtrlogRecordsReplaced"})',
+         exp_samples: [{labels: '{alertstate="firing"}', value: 1}]}
+
   - name: BtrlogDroppedPackets, malformed
     interval: 1m
     input_series:

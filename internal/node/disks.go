@@ -102,6 +102,7 @@ func (t *thread) openFirstStore() error {
 // useStore points the thread's helpers at its core.
 func (t *thread) useStore() {
 	st := t.store.Load()
+	t.node.contests.attach(st)
 	t.makePlanner()
 	t.walks = t.reporter.Open(t.core, st.Dir, &st.recovery)
 }

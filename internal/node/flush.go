@@ -63,6 +63,8 @@ type workReport struct {
 	flushAge *uint32 // if not nil, the flush age from the log's metadata, in milliseconds
 	// leave, if not nil, is an installed epoch whose ensemble does not include this node.
 	leave *protocol.Activate
+	// missed, if not nil, is an installed epoch that this member may not have activated.
+	missed *protocol.Activate
 }
 
 // flusher holds what the crews share: their goroutines and counters.
@@ -238,6 +240,8 @@ func (t *thread) reported(now protocol.Time, r *workReport) {
 		t.core.SetFlushAge(r.Key.Log, *r.flushAge)
 	case r.leave != nil:
 		t.leaveLog(r.leave)
+	case r.missed != nil:
+		t.core.Contest(r.missed)
 	case r.tail:
 		t.plan.ArchiveTail(r.Key.Log, t.core.Machine().Highest(r.Key.Log))
 	case r.deleted:

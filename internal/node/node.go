@@ -51,6 +51,7 @@ import (
 	"github.com/btrlog/btrlog/internal/network/transport"
 	"github.com/btrlog/btrlog/internal/network/wire"
 	"github.com/btrlog/btrlog/internal/node/balance"
+	"github.com/btrlog/btrlog/internal/node/contested"
 	"github.com/btrlog/btrlog/internal/node/datadir"
 	"github.com/btrlog/btrlog/internal/node/report"
 	"github.com/btrlog/btrlog/internal/ops/doctor"
@@ -104,6 +105,7 @@ type Node struct {
 	watcher    watcher
 	lookups    lookups
 	guard      guard
+	contests   contests
 	rollback   *rollbackGuard
 	process    uint64 // random number of this process
 	repairer   repairer
@@ -278,6 +280,8 @@ func (n *Node) start(ctx, background context.Context) error {
 	n.background.Go(func() { n.prober(background) })
 	n.background.Go(func() { n.watchIdentity(background) })
 	n.background.Go(func() { n.rollback.watch(background) })
+	others := contested.Cluster{Self: n.dir.Inc, Catalog: n.catalog, Archive: n.archive, ReadPeer: n.readPeer}
+	n.background.Go(func() { n.contests.keeper.Run(background, others) })
 	n.background.Go(func() { n.limit.run(background, n.catalog) })
 	if n.security.files != nil {
 		n.background.Go(func() { n.watchPolicy(background) })
@@ -421,6 +425,7 @@ func (n *Node) openShards() error {
 		return err
 	}
 	n.enter("recovering the shards' stores")
+	n.contests.find(n.dir.Disks())
 	errs := make([]error, total)
 	var wg sync.WaitGroup
 	for i, t := range n.threads {

@@ -5,6 +5,7 @@ import (
 
 	"github.com/btrlog/btrlog/internal/archive"
 	"github.com/btrlog/btrlog/internal/meta"
+	"github.com/btrlog/btrlog/internal/node/contested"
 	"github.com/btrlog/btrlog/internal/protocol"
 )
 
@@ -12,6 +13,7 @@ import (
 // and starts nothing. The catalog and the archive do not exist yet, so a part gets those later.
 func (n *Node) connectParts() {
 	n.journal.node = n.cfg.ID
+	n.contests.keeper = contested.NewKeeper(n.cfg.Logger)
 
 	n.balancing.Host = shardHost{n}
 	n.balancing.Owners = &n.owners

@@ -113,6 +113,7 @@ func (h host) Snapshot(depth report.Depth) *report.Snapshot {
 	if depth >= report.Everything {
 		r := &n.requests
 		v.ExpectedMemory = n.ExpectedMemory()
+		v.UncheckedFiles, v.ReplacedFiles = n.contests.keeper.Count()
 		if dropped := n.cfg.DroppedMessages; dropped != nil {
 			v.DroppedMessages = dropped()
 		}

@@ -1,7 +1,6 @@
 package protocol
 
 import (
-	"errors"
 	"fmt"
 	"iter"
 	"maps"
@@ -83,6 +82,8 @@ type Out struct {
 	// Forgotten lists the logs whose state values must be deleted in the same commit, before State
 	// is written.
 	Forgotten []LogID
+	// Contests lists records that the driver should save before the commit, which may drop them.
+	Contests []Contest
 
 	heads []byte
 	state []byte
@@ -675,6 +676,3 @@ func (s *Shard) watermark(from Peer, m *Watermark, out *Out) {
 	}
 	s.ack(from, m.Incarnation, l, a, out)
 }
-
-// ErrNoSuchLog is returned for a log that this shard does not know.
-var ErrNoSuchLog = errors.New("no such log at this node")

@@ -297,6 +297,7 @@ func (s *Shard) Archived(now Time, log LogID, objects []ArchivedObject, out *Out
 	if l == nil || l.deleted {
 		return
 	}
+	l.contestByArchive(objects, out)
 	a, label := l.archived, Epoch(0)
 	for raised := true; raised; {
 		raised = false

@@ -34,6 +34,8 @@ type nodeLog struct {
 	loss      uint32 // the last loss of the shard that this state value has taken into account
 	// peerArchived is the highest archived-through that a peer has reported during repair.
 	peerArchived LSN
+	// contested is the lowest LSN of the activated epoch that a Contest has named, or zero.
+	contested LSN
 
 	dirty      bool   // state value must be written in this step's batch
 	touched    bool   // something changed since Touched
@@ -323,6 +325,8 @@ func (s *Shard) applyActivation(l *nodeLog, m *Activate, out *Out) {
 		s.blank--
 	}
 	out.Activations++
+	l.contest(m.Epoch, m.History.VoidFrom(l.activated), out)
+	l.contested = 0
 	l.dropEmptied(out)
 	l.activated, l.start = m.Epoch, m.Start
 	s.setLeft(l, false)

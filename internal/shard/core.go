@@ -61,6 +61,7 @@ type Core struct {
 	space      protocol.Space         // which kinds of append there is space for
 
 	watcher Watcher // may be nil
+	keeper  Keeper  // may be nil
 	overlap overlap
 	full    fullness
 	relief  relief
@@ -328,6 +329,9 @@ const recordOverhead = 96
 // drain copies the state machine's pending writes into the store's batch, in order (SH3). The
 // request's memory can then be reused.
 func (c *Core) drain() {
+	if len(c.out.Contests) > 0 {
+		c.drainContests()
+	}
 	if c.out.Activations > c.activations {
 		c.activations, c.last = c.out.Activations, lastRecord{}
 		c.voided = c.voided || len(c.copies.added) > 0

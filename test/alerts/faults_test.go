@@ -36,6 +36,9 @@ var scenarios = []scenario{
 	{name: "last-copy", zones: "abc", steps: []step{
 		{both(denyArchiving, kill(1, 2)), []string{"BtrlogDataAtRisk"}},
 	}},
+	{name: "rollback", zones: "abc", steps: []step{
+		{loseWritesUnnoticed, []string{"BtrlogRecordsReplaced"}},
+	}},
 	{name: "failing-disk", zones: "a", steps: []step{
 		{failWrites, []string{"BtrlogStoreLatched"}},
 		{corruptRecord, []string{"BtrlogDamageNotRepaired"}},

@@ -42,8 +42,12 @@ func (c *Collector) leave(ctx context.Context, l Known, rec *meta.LogRecord) err
 		return nil
 	}
 	r, err := c.cfg.Catalog.RecordedOf(ctx, rec)
-	if err == nil && r.Installed != nil && !slices.Contains(r.Installed.Settings.Peers, c.cfg.Incarnation) {
+	switch {
+	case err != nil || r.Installed == nil:
+	case !slices.Contains(r.Installed.Settings.Peers, c.cfg.Incarnation):
 		c.cfg.Leave(l, r.Installed)
+	case c.cfg.Missed != nil:
+		c.cfg.Missed(l, r.Installed)
 	}
 	return err
 }

@@ -34,6 +34,10 @@ var (
 	mShrd      = gauge("btrlog_shard_answers", "1",
 		"1 if the shard replied to this scrape. Otherwise its gauges show their last known values.", "shard")
 
+	mContested = gauge("btrlog_node_contested_files", "files",
+		"Saved files of committed records whose LSNs a later writer has taken, by state: unchecked, or replaced if "+
+			"the log has other records or none.", "state")
+
 	mUnread = counter("btrlog_node_dropped_messages_total", "messages",
 		"Log messages that were dropped, because the reader of standard error did not keep up or was gone.")
 
@@ -158,7 +162,7 @@ var (
 )
 
 // Descs describes all metrics of a node, in output order.
-var Descs = slices.Concat([]*ours.Desc{mInfo, mUp, mLive, mRdy, mStoreLost, mUnread, mShrd,
+var Descs = slices.Concat([]*ours.Desc{mInfo, mUp, mLive, mRdy, mStoreLost, mUnread, mContested, mShrd,
 	mRequests, mRefusals, mAppend, mRecords, mRecordBytes, mCommits, mPromises, mFencings, mActivations,
 	mLogs, mDamaged, mRepaired, mHeld, mUncommitted, mLag, mUnarchived, mUnarchBytes, mFlushLag, mInbox, mInboxBytes,
 	mWaiting, mCredit, mParked, mFlushQueue, mFlushDue, mFlushes, mCollected, mPacks, mHandovers,
@@ -195,6 +199,8 @@ func (rep *Reporter) Metrics() []ours.Family {
 	l.Add(mRdy, truth(len(rep.unready(v)) == 0))
 	l.Add(mStoreLost, truth(v.StoreLost != nil))
 	l.Add(mUnread, float64(v.DroppedMessages))
+	l.Add(mContested, float64(v.UncheckedFiles), "unchecked")
+	l.Add(mContested, float64(v.ReplacedFiles), "replaced")
 	addProcessMetrics(&l, v)
 	for _, c := range v.Requests {
 		c.Collect(&l)

@@ -133,6 +133,18 @@ func (m *machine) judgeRollback(err error) {
 	}
 }
 
+// verifyContests looks for files of replaced records. The world makes no rollback that may go
+// unnoticed, so such a file means either a loss or a false alarm.
+func (w *world) verifyContests(r *region) {
+	for _, m := range r.machines {
+		for _, d := range m.disks {
+			for _, path := range parsed(filepath.Glob(filepath.Join(d.dir, "contested", "*.export"))) {
+				w.fail(Truth, "the node %s says that committed records were replaced: %s", m.name, path)
+			}
+		}
+	}
+}
+
 // canNoticeRollback reports whether a node has what it needs for that: the bucket, and a peer that
 // has heard it. Logs promise to survive a loss of data on only one node.
 func (w *world) canNoticeRollback(m *machine) bool {

@@ -24,7 +24,8 @@ const recoveryLimit = 5 * time.Minute
 func (w *world) settle(mostPhases int) {
 	phases := []func(){w.heal, w.finishCommands, w.restore, w.reunite, w.verifyPrograms}
 	for _, r := range w.regions {
-		phases = append(phases, func() { w.verifyLogs(r) }, func() { w.verifyHealth(r) })
+		phases = append(phases, func() { w.verifyLogs(r) }, func() { w.verifyHealth(r) },
+			func() { w.verifyContests(r) })
 	}
 	phases = append(phases, w.askAboutCopies, w.stopAll)
 	for _, r := range w.regions {

@@ -1,0 +1,30 @@
+package node
+
+import (
+	"iter"
+
+	"github.com/btrlog/btrlog/internal/node/contested"
+	"github.com/btrlog/btrlog/internal/node/datadir"
+	"github.com/btrlog/btrlog/internal/protocol"
+)
+
+// contests connects package contested to the disks and the stores.
+type contests struct {
+	keeper *contested.Keeper
+}
+
+// find must precede the start of the shards. It also looks on disks that have no shard any more.
+func (c contests) find(disks []*datadir.Disk) {
+	for _, d := range disks {
+		if d.Lost() == nil {
+			c.keeper.Find(d.Path)
+		}
+	}
+}
+
+// attach makes a shard save on its own disk, so that it never waits for another.
+func (c contests) attach(st *shardStore) {
+	st.core.KeepContested(func(contest protocol.Contest, records iter.Seq[protocol.Record]) {
+		c.keeper.Save(st.Disk.Path, contest, records)
+	})
+}
