@@ -1,0 +1,6 @@
+// Package hosts tests what real hosts do to nodes and clients: a firewall forgets their
+// connections, and a stop is cut short.
+//
+// The tests have the build tag hosts, as have those of the integrations' own connections. They need
+// root and a network namespace. Run them with 'make test-hosts'.
+package hosts
