@@ -68,8 +68,8 @@ check: ## Run the stages whose inputs have changed since they passed; BASE=COMMI
 check-all: ## Run both tiers of CI without second runs, and go on where the last run ended; up to two hours
 	@SECOND_RUN=0 .ci/checks complete quick short long
 
-release-check: ## The same, and then the nightly stages; several hours
-	@SECOND_RUN=0 .ci/checks complete quick short long nightly
+release-check: ## The same, and then the long forms, real faults, formal models and fuzzers; many hours
+	@SECOND_RUN=0 .ci/checks complete quick short long nightly final
 
 # The command's workspace has the main module too, so one "go test" can keep all cores busy with the packages of both.
 # Most cluster tests wait more than they compute, so several run at a time. The slowest packages start first.
@@ -220,8 +220,11 @@ check-sim: build-sim build-mutants ## Run the simulator, the explorer and the mu
 		$(TEST) . $(dir $(wildcard ./internal/*/mutants_test.go ./internal/*/*/mutants_test.go)) \
 		-vet=off -p 2 -timeout 60m -tags btrlog_mutants -run Mutant
 
-# TLC is in no package registry, so CI runs neither formal model. test/spec/README.md says how to set TLC.
-.PHONY: check-roles
+# TLC is in no package registry, so neither tier runs the formal models. test/spec/README.md says how to set TLC.
+.PHONY: check-models check-roles
+check-models: check-roles ## Check all TLA+ models and their mutants; needs TLC
+	@test/spec/check.sh quick
+	@test/spec/check.sh mutants
 check-roles: ## Check the TLA+ models of the mirror and its commands, with a mutant for each modelled rule; needs TLC
 	@test/spec/check.sh roles/quick
 	@test/spec/check.sh roles/mutants $$(seq -f MR%g 15) MR20 MR20overrule Classify
@@ -413,7 +416,7 @@ test-pg: ## Test btrlog pg on real PostgreSQL servers; PG_BIN=DIR selects the ve
 	@echo 'the control run must lose commits:'
 	@{ BTRLOG_BIN=bin/btrlog-pg bin/demo-pg -control || true; } | grep '^demo-pg: failed .* lost=[1-9]'
 
-# PG_DIR=/var/tmp/btrlog-pg installs the servers there instead of in .cache. No stage of CI runs this target.
+# PG_DIR=/var/tmp/btrlog-pg installs the servers there instead of in .cache.
 PG_VERSIONS ?= 17 18
 .PHONY: test-pg-versions
 test-pg-versions: ## Run test-pg on PostgreSQL 17 and 18, which micromamba installs from conda-forge
@@ -529,6 +532,12 @@ test-sqlite: ## SQLite at full length: 240 kills, 100 past states, replicas of a
 test-doctor: ## Test btrlog doctor on bad disks and networks; needs root, ip and nft
 	@[ "$$(id -u)" = 0 ] || { echo "make test-doctor needs root: it mounts file systems and makes namespaces"; exit 1; }
 	@cd cmd/btrlog && unshare -m go test -count=1 -tags btrlog_root,nos3,nogcs,noazure,nocsi -run '^TestRoot' .
+
+# HOSTS=-v shows how long each program takes to recover.
+HOSTS ?=
+.PHONY: test-hosts
+test-hosts: ## Silence each kind of connection, and kill a node while it stops; needs root, nft and PostgreSQL
+	@.ci/hosts $(HOSTS)
 
 # BAD_DISKS='-v -full' is the full form, which takes five minutes on an idle machine.
 BAD_DISKS ?=

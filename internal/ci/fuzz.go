@@ -36,6 +36,17 @@ func fuzzing(target testFunc, length string, limit time.Duration) stage {
 	}
 }
 
+// fuzzStages returns a stage for each target, so that an interrupted run repeats at most one.
+func (t *tree) fuzzStages() (stages []stage) {
+	for _, target := range t.fuzzTargets() {
+		s := fuzzing(target, "1m", 15*time.Minute)
+		s.group = final
+		s.code = path.Dir(target.file)
+		stages = append(stages, s)
+	}
+	return stages
+}
+
 // fuzz runs the targets whose files match a pattern, until one of them fails.
 func (r *runner) fuzz(ctx context.Context, t *tree, length, pattern string) error {
 	const unlimited = 365 * 24 * time.Hour // the user has chosen the length

@@ -35,6 +35,9 @@ var (
 	userMounts = need{name: "root or user namespaces", probe: "unshare --map-root-user --mount true"}
 	apt        = need{name: "apt-get", probe: "command -v apt-get"}
 	node       = need{name: "Node.js with npm", probe: "command -v node && command -v npm"}
+	micromamba = program("micromamba", "")
+	cgroupV1   = need{name: "cgroup v1", probe: "[ -d /sys/fs/cgroup/memory ]"}
+	tlc        = need{name: "TLC (see test/spec)", probe: `[ -n "${TLC:-}" ] || [ -f test/spec/tla2tools.jar ]`}
 	kubernetes = need{name: "micromamba or kube-apiserver",
 		probe: "command -v micromamba || command -v kube-apiserver"}
 	history = need{name: `the commits of the releases ("git fetch --unshallow" gets them)`,
@@ -50,6 +53,7 @@ var (
 	python = need{name: "Python with venv and pip", debian: "python3-venv python3-pip",
 		probe: "python3 -c 'import ensurepip, pip'"}
 	chromium = need{name: "Chromium", debian: "chromium fonts-inter", probe: `command -v "${CHROMIUM:-chromium}"`}
+	wine     = need{name: "Wine", debian: "wine64", probe: "command -v wine64 /usr/lib/wine/wine64 wine"}
 	sqlite   = need{name: "SQLite's headers", debian: "libsqlite3-dev", probe: "[ -f /usr/include/sqlite3ext.h ]"}
 	rocksDB  = need{name: "RocksDB's headers", debian: "librocksdb-dev", probe: "[ -f /usr/include/rocksdb/db.h ]"}
 )

@@ -8,7 +8,7 @@ import (
 // stage is one check of the project.
 type stage struct {
 	name string
-	// group says who runs it: quick, short, long or nightly.
+	// group says who runs it: quick, short, long, nightly or final.
 	group string
 	needs []need
 
@@ -52,9 +52,10 @@ const (
 	short   = "short"   // .ci/run, after make test
 	long    = "long"    // make check-all, after the short tier
 	nightly = "nightly" // make release-check, and the hosted workflow of that name
+	final   = "final"   // only make release-check
 )
 
-var groups = []string{quick, short, long, nightly}
+var groups = []string{quick, short, long, nightly, final}
 
 // lowest precedes a command in the background, so that it takes only CPU time that is left over.
 const lowest = ".ci/idle "
@@ -63,7 +64,7 @@ const lowest = ".ci/idle "
 const product = ". cmd/btrlog compress/zstd"
 
 // elsewhere leaves out the packages of those modules whose tests only other stages run.
-const elsewhere = "!internal/ci !internal/lint !internal/sim !test/alerts !test/disks !test/upgrade"
+const elsewhere = "!internal/ci !internal/lint !internal/sim !test/alerts !test/disks !test/hosts !test/upgrade"
 
 // withServers is the code of the modules whose main tests need outside programs. The short tier
 // only vets them, and runs their other tests.
@@ -82,6 +83,8 @@ const sources = "*.go *go.mod *go.sum *go.work !*_test.go"
 // follow.
 const shipped = "deploy docs LICENSE .gitignore"
 
+const kafkaFiles = "docs/KAFKA.md docs/TRANSACTIONS.md .ci/kafka .ci/jars"
+
 var kafkaTools = []need{namespaces, ip, maven, python, program("kcat", "kcat"),
 	program("javac", "default-jdk-headless"), node}
 
@@ -95,9 +98,11 @@ var linterTools = []need{maven, python, sqlite, rocksDB, program("g++", "g++"),
 var regionTools = []need{root, namespaces, fuse, tun, ip, postgres, sqlite, program("sqlite3", "sqlite3")}
 
 // stages returns all checks. Each lane runs its stages in this order.
-func (t *tree) stages() []stage { return slices.Concat(declared, t.raceStages()) }
+func (t *tree) stages() []stage {
+	return slices.Concat(declared, t.raceStages(), beforeRelease, t.fuzzStages())
+}
 
-// declared is the table of the stages that are not derived from the modules.
+// declared is the table of both tiers' stages that are not derived from the modules.
 var declared = []stage{
 	{
 		name: "fmt", group: quick, limit: 2 * time.Minute,
@@ -299,7 +304,7 @@ var declared = []stage{
 	{
 		// Debian's PostgreSQL may be too old for incremental backups.
 		name: "postgres-chains", group: long, limit: 15 * time.Minute,
-		needs:   []need{program("micromamba", "")},
+		needs:   []need{micromamba},
 		code:    "integrations/postgres",
 		paths:   ".ci/postgres-versions",
 		command: "make test-pg-chains CHAINS=",
@@ -324,6 +329,14 @@ var declared = []stage{
 			program("losetup", "mount"), program("fstrim", "util-linux"), program("fsfreeze", "util-linux")},
 		code:    "cmd/btrlog lst test/disks",
 		command: "make test-doctor test-disks",
+	},
+	{
+		name: "hosts", group: long, limit: 15 * time.Minute, lane: paired,
+		needs:   []need{root, namespaces, ip, nft, postgres},
+		code:    "test/hosts integrations/kafka integrations/postgres",
+		builds:  theCommand,
+		paths:   ".ci/hosts",
+		command: "make test-hosts",
 	},
 	{
 		name: "drill", group: long, limit: 20 * time.Minute, lane: paired,
@@ -351,7 +364,7 @@ var declared = []stage{
 		name: "kafka", group: long, limit: 20 * time.Minute,
 		needs:   kafkaTools,
 		code:    "integrations/kafka cmd/btrlog/internal/kafkacmd",
-		paths:   "docs/KAFKA.md docs/TRANSACTIONS.md .ci/kafka .ci/jars",
+		paths:   kafkaFiles,
 		command: "make test-kafka",
 	},
 	{
@@ -411,43 +424,5 @@ var declared = []stage{
 		builds:  theCommand,
 		paths:   ".ci/browser",
 		command: "make test-dashboard",
-	},
-
-	{
-		name: "stress", group: nightly, limit: 80 * time.Minute,
-		command: "make stress",
-	},
-	{
-		name: "race-all", group: nightly, limit: 80 * time.Minute,
-		needs:   kafkaTools,
-		command: "DETECT_RACES=1 make --keep-going check-race-all check-command test-streams test-kafka",
-	},
-	{
-		name: "exactly-once", group: nightly, limit: 40 * time.Minute,
-		needs:   kafkaTools,
-		command: "make test-exactly-once",
-	},
-	{
-		name: "long-sqlite", group: nightly, limit: 60 * time.Minute,
-		needs:   bindingTools,
-		command: "make test-sqlite",
-	},
-	{
-		name: "long-mount", group: nightly, limit: 60 * time.Minute,
-		needs:   []need{root, fuse, postgres, fusermount, python},
-		command: `MOUNT='-run "RandomOperations|OneFileExercise|PowerCuts" -operations 300000' .ci/mount`,
-	},
-	{
-		name: "long-region", group: nightly, limit: 60 * time.Minute,
-		needs:   regionTools,
-		command: "make test-region",
-	},
-	{
-		name: "plain-install", group: nightly, limit: 60 * time.Minute,
-		command: "PLAIN=1 make test-install",
-	},
-	{
-		name: "long-sim", group: nightly, limit: 80 * time.Minute,
-		command: "make long-sim",
 	},
 }

@@ -42,7 +42,7 @@ func TestTable(t *testing.T) {
 		if s.group == quick && len(s.needs) > 0 {
 			t.Errorf("stage %s has needs, but make test must run with Go, git, make and a C compiler", s.name)
 		}
-		if s.group != nightly && s.paths == "" && s.code == "" {
+		if s.paths == "" && s.code == "" {
 			t.Errorf("stage %s has neither code nor paths", s.name)
 		}
 		for dir := range strings.FieldsSeq(s.code + " " + s.builds) {
@@ -90,6 +90,17 @@ func TestANewModuleGetsTheRaceDetector(t *testing.T) {
 	stages := code.raceStages()
 	if len(stages) != 1 || stages[0].group != long || stages[0].command != ".ci/race integrations/new ./..." {
 		t.Errorf("the stages are %+v", stages)
+	}
+}
+
+func TestANewFuzzTargetRunsBeforeARelease(t *testing.T) {
+	code := mustRead(t, fstest.MapFS{
+		"go.mod":          {},
+		"new/new_test.go": {Data: []byte("package new\n\nfunc FuzzNew(f *testing.F) {}\n")},
+	})
+	chosen, err := named(inGroups(code.stages(), final), []string{"new-FuzzNew"})
+	if err != nil || !strings.Contains(chosen[0].command, "-fuzztime 1m") {
+		t.Errorf("the stage is %+v: %v", chosen, err)
 	}
 }
 
