@@ -14,7 +14,7 @@ import (
 	"github.com/btrlog/btrlog/own"
 )
 
-const deleteLong = `Permanently delete a log and all its records. The command first fences the log's writer,
+const deleteLong = `Permanently delete a log and all its records. The deletion ends the log's writer,
 so no further appends are acknowledged. The nodes delete the archived objects in the
 background. You can then reuse the name for a new, unrelated log. The objects beside the
 log go too, such as base backups and checkpoints, but its proofs stay.
