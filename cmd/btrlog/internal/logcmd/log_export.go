@@ -57,6 +57,10 @@ func logExport(c *cli.Connection) *cobra.Command {
 	f.BoolVar(&o.resume, "resume", false, "continue an interrupted export to --output")
 	f.StringVar(&o.read, "read", "",
 		"verify this export file and print its records, or a summary with --json; takes no log name")
+	form := &o.cat.form
+	f.BoolVar(&form.lines, "lines", false, "with --read, print a newline after each record")
+	f.BoolVar(&form.prefixed, "length-prefixed", false,
+		"with --read, print a four-byte big-endian length before each record")
 	cli.JSONFlag(cmd, &o.asJSON, "a summary as one JSON object; requires --output or --read")
 	run := c.With(func(ctx context.Context, cmd *cobra.Command, client *btrlog.Client, args []string) error {
 		return o.run(ctx, cmd, client, args[0])
@@ -65,6 +69,8 @@ func logExport(c *cli.Connection) *cobra.Command {
 		switch {
 		case o.read != "" && (len(args) > 0 || o.output != "" || o.resume):
 			return cli.Usagef("--read takes neither a log, nor --output, nor --resume")
+		case (form.lines || form.prefixed) && (o.read == "" || o.asJSON || form.check() != nil):
+			return cli.Usagef("--lines and --length-prefixed need --read, and exclude each other and --json")
 		case o.read != "":
 			return o.show(cmd, c.KeyFile)
 		case len(args) == 0:
@@ -327,8 +333,9 @@ func (o *exportFlags) report(cmd *cobra.Command, name string, s export.Scan) err
 
 // plainTo returns a visitor for export.Read that writes the plain text of each record to w. ring is
 // nil if there is no key file.
-func plainTo(w io.Writer, ring *encrypt.Ring) func(*export.Scan, export.Record) error {
+func plainTo(w io.Writer, form recordForm, ring *encrypt.Ring) func(*export.Scan, export.Record) error {
 	var d *encrypt.Decrypter
+	var text []byte
 	return func(s *export.Scan, rec export.Record) (err error) {
 		switch {
 		case s.Encrypted && ring == nil:
@@ -343,7 +350,10 @@ func plainTo(w io.Writer, ring *encrypt.Ring) func(*export.Scan, export.Record) 
 				return fmt.Errorf("LSN %d: %w", rec.LSN, err)
 			}
 		}
-		_, err = w.Write(rec.Data)
+		if text, err = form.append(text[:0], btrlog.Record{Data: rec.Data}); err != nil {
+			return err
+		}
+		_, err = w.Write(text)
 		return err
 	}
 }
@@ -362,12 +372,12 @@ func (o *exportFlags) show(cmd *cobra.Command, keyFile string) (err error) {
 	}
 	defer file.Close() // nothing was written
 	out := bufio.NewWriterSize(cmd.OutOrStdout(), 1<<20)
-	visit := plainTo(out, ring)
+	visit := plainTo(out, o.cat.form, ring)
 	switch {
 	case o.asJSON && ring == nil:
 		visit = nil
 	case o.asJSON:
-		visit = plainTo(io.Discard, ring) // authenticates the records
+		visit = plainTo(io.Discard, recordForm{}, ring) // authenticates the records
 	}
 	s, err := export.Read(file, visit)
 	if ferr := out.Flush(); err == nil {
