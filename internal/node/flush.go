@@ -65,6 +65,8 @@ type workReport struct {
 	leave *protocol.Activate
 	// missed, if not nil, is an installed epoch that this member may not have activated.
 	missed *protocol.Activate
+	// concede, if not nil, is the metadata of a log that has replaced records of this node.
+	concede *protocol.Recorded
 }
 
 // flusher holds what the crews share: their goroutines and counters.
@@ -242,6 +244,8 @@ func (t *thread) reported(now protocol.Time, r *workReport) {
 		t.leaveLog(r.leave)
 	case r.missed != nil:
 		t.core.Contest(r.missed)
+	case r.concede != nil:
+		t.core.Concede(r.concede)
 	case r.tail:
 		t.plan.ArchiveTail(r.Key.Log, t.core.Machine().Highest(r.Key.Log))
 	case r.deleted:

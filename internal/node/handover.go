@@ -221,7 +221,12 @@ func (t *thread) passReport(r *workReport) (passed bool) {
 		if log = r.repairResult.log; t.handovers.postpone(log, r) {
 			return true
 		}
-	case !r.tail && !r.deleted && r.forget == 0 && r.leave == nil && r.missed == nil && r.flushAge == nil:
+	case r.missed != nil:
+	case r.concede != nil:
+		if t.handovers.postpone(log, r) {
+			return true
+		}
+	case !r.tail && !r.deleted && r.forget == 0 && r.leave == nil && r.flushAge == nil:
 		return false // it answers something that this shard has begun
 	}
 	owner := t.node.threads[t.node.owner(log)]

@@ -280,7 +280,16 @@ func (n *Node) start(ctx, background context.Context) error {
 	n.background.Go(func() { n.prober(background) })
 	n.background.Go(func() { n.watchIdentity(background) })
 	n.background.Go(func() { n.rollback.watch(background) })
-	others := contested.Cluster{Self: n.dir.Inc, Catalog: n.catalog, Archive: n.archive, ReadPeer: n.readPeer}
+	others := contested.Cluster{
+		Self:     n.dir.Inc,
+		Catalog:  n.catalog,
+		Archive:  n.archive,
+		ReadPeer: n.readPeer,
+		Concede: func(r *protocol.Recorded) {
+			log := r.Installed.Log
+			n.threads[n.owner(log)].notify(about(log, workReport{concede: r}))
+		},
+	}
 	n.background.Go(func() { n.contests.keeper.Run(background, others) })
 	n.background.Go(func() { n.limit.run(background, n.catalog) })
 	if n.security.files != nil {

@@ -101,6 +101,7 @@ func (h host) Snapshot(depth report.Depth) *report.Snapshot {
 	if depth >= report.Readiness {
 		v.StoreLost = n.guard.problem()
 		v.Displaced = n.guard.displacement()
+		v.UncheckedFiles, v.ReplacedFiles = n.contests.keeper.Files()
 		v.StoreFailing, v.StoreError = n.requests.health.Failing()
 		v.StoreRefusing, v.StoreRefusal = n.requests.health.Refusing()
 		v.StoreSlow = n.requests.health.Slow()
@@ -113,7 +114,6 @@ func (h host) Snapshot(depth report.Depth) *report.Snapshot {
 	if depth >= report.Everything {
 		r := &n.requests
 		v.ExpectedMemory = n.ExpectedMemory()
-		v.UncheckedFiles, v.ReplacedFiles = n.contests.keeper.Count()
 		if dropped := n.cfg.DroppedMessages; dropped != nil {
 			v.DroppedMessages = dropped()
 		}

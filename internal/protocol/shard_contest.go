@@ -1,5 +1,7 @@
 package protocol
 
+import "slices"
+
 // Contest names records that this node knows as committed, although a later epoch has their LSNs.
 //
 // An ordinary takeover causes that if it has not heard this node's watermark, and it then has
@@ -21,6 +23,24 @@ func (s *Shard) Contest(installed *Activate, out *Out) {
 	if l := s.logs[installed.Log]; l != nil {
 		l.contest(installed.Epoch, installed.History.VoidFrom(l.activated), out)
 	}
+}
+
+// Concede activates the installed epoch, as a late Activate would. The driver calls it when the log
+// has really replaced contested records, which this node would otherwise go on serving.
+func (s *Shard) Concede(r *Recorded, out *Out) {
+	installed := r.Installed
+	l := s.logs[installed.Log]
+	if l == nil || l.deleted || l.unsure || l.activated >= installed.Epoch ||
+		!slices.Contains(installed.Settings.Peers, s.incarnation) {
+		return
+	}
+
+	if l.promised < r.Epoch {
+		l.promised = r.Epoch
+		l.nonce = r.Nonce
+	}
+	s.applyActivation(l, installed, out)
+	l.watermark = installed.B // what lay above it was about the replaced records
 }
 
 // contestByArchive reports the records in whose place the archive has those of a later epoch.

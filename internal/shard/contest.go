@@ -24,6 +24,16 @@ func (c *Core) Contest(installed *protocol.Activate) {
 	c.drain()
 }
 
+// Concede stops serving records that the log has replaced (see protocol.Shard.Concede).
+func (c *Core) Concede(r *protocol.Recorded) {
+	if c.err != nil {
+		return
+	}
+	c.begin()
+	c.machine.Concede(r, &c.out)
+	c.drain()
+}
+
 func (c *Core) drainContests() {
 	for _, contest := range c.out.Contests {
 		if c.keeper != nil && !c.wasRewritten(contest) {

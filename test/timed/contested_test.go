@@ -4,6 +4,7 @@ package timed_test
 
 import (
 	"bytes"
+	"net/http"
 	"os"
 	"path/filepath"
 	"slices"
@@ -95,6 +96,40 @@ func TestANodeKeepsCommittedRecordsThatItsLogHasReplaced(t *testing.T) {
 			})
 		})
 	}
+}
+
+// No writer is left to tell n2 of the new epoch.
+func TestReplacedRecordsAreNoLongerServedAndFailTheHealthCheck(t *testing.T) {
+	cluster.Simulate(t, func(t *testing.T) {
+		r := newRollback(t)
+		w := r.goOnUnnoticed()
+		last := cluster.AppendSizes(cluster.Patient(t), t, w, 100, 100)
+		cluster.Must(t, w.Close(cluster.Patient(t)))
+		r.Start("n2")
+		r.awaitContested(0, 1)
+
+		r.Stop("n1")
+		reader := r.Reader(r.Client(), "log")
+		if tail, err := reader.Tail(cluster.Patient(t)); tail != last {
+			t.Errorf("the tail is %d, want %d: %v", tail, last, err)
+		}
+		for record, err := range reader.Scan(cluster.Patient(t), 6, last) {
+			cluster.Must(t, err)
+			if !bytes.Equal(record.Data, cluster.Record(record.LSN, 100)) {
+				t.Error(violation.Errorf("record %d is the replaced %q", record.LSN, record.Data))
+			}
+		}
+
+		r.Start("n1")
+		scraper := &http.Client{Transport: &http.Transport{DialContext: r.DialContext, DisableKeepAlives: true}}
+		wait.Within(t, time.Minute, "the finding", func() bool {
+			reply, err := scraper.Get("http://" + r.Address("n1") + "/metrics") // only that starts an assessment
+			cluster.Must(t, err)
+			cluster.Must(t, reply.Body.Close())
+			<-time.After(time.Second)
+			return r.Total("btrlog_cluster_findings", "records_replaced") > 0
+		})
+	})
 }
 
 // wantLastFive includes the very last record, whose commit the writer has never announced.

@@ -111,7 +111,7 @@ func (a *Assessment) summarize(l *Log) {
 
 func (a *Assessment) addNodes(nodes []Node) {
 	absent := map[string][]string{}
-	var unready, warned, draining, lost, full []string
+	var unready, warned, draining, lost, replaced, full []string
 	var whyUnready, warning string // of the first node
 	for i := range nodes {
 		n := &nodes[i]
@@ -130,6 +130,9 @@ func (a *Assessment) addNodes(nodes []Node) {
 		}
 		for _, disk := range n.LostDisks {
 			lost = append(lost, disk+" of "+n.Name)
+		}
+		for _, file := range n.ReplacedFiles {
+			replaced = append(replaced, file+" on "+n.Name)
 		}
 		if n.AtLimit {
 			full = append(full, n.Name)
@@ -150,6 +153,10 @@ func (a *Assessment) addNodes(nodes []Node) {
 	}
 	if len(lost) > 0 {
 		a.add(Warning, DiskLost, len(lost), "%s lost: %s.", agree(len(lost), "A disk is", "Disks are"), some(lost, 3))
+	}
+	if len(replaced) > 0 {
+		a.add(Critical, RecordsReplaced, len(replaced),
+			"Committed records were replaced after a disk had lost writes. They are saved in %s.", some(replaced, 3))
 	}
 	if len(warned) > 0 {
 		a.add(Warning, Credentials, len(warned), "%s%s.", nodesThat(warned, "has credentials that need attention"),

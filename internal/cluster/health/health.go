@@ -56,6 +56,8 @@ type Node struct {
 	Expires  time.Time
 	// LostDisks names the data directories that the node goes on without, each with the reason.
 	LostDisks []string
+	// ReplacedFiles hold committed records that their logs have replaced.
+	ReplacedFiles []string
 }
 
 // Log is the state of one log.
@@ -147,13 +149,14 @@ const (
 	MirrorBehind    Kind = "mirror_behind"
 	MirrorStopped   Kind = "mirror_stopped"
 	CopyUnfollowed  Kind = "copy_unfollowed"
+	RecordsReplaced Kind = "records_replaced"
 )
 
 // Kinds lists all kinds. Findings of one severity have this order.
 var Kinds = []Kind{LogDown, DataUnreachable, StoreFailing, DataAtRisk, CannotOpen, OpenUnfinished, LogUnknown,
 	MirrorSplit, BelowProfile, LacksCopy, NodeAbsent, NodeNotReady, DiskLost, Credentials, ZoneLossBlocks,
 	HealerWaiting, HealerBlocked, SingleCopy, NodeDraining, HoldStuck, NodeAtLimit, MirrorStopped, CopyUnfollowed,
-	MirrorBroken, MirrorBehind}
+	MirrorBroken, MirrorBehind, RecordsReplaced}
 
 // Finding is one thing that is wrong.
 type Finding struct {

@@ -32,6 +32,7 @@ func (s *Survey) Health() *health.Assessment {
 			n.Warnings = a.Warnings
 			n.Expires = a.Expires
 			n.LostDisks = a.LostDisks
+			n.ReplacedFiles = a.ReplacedFiles
 			if !a.OnlyStore {
 				n.NotReady = a.NotReady
 			}

@@ -50,8 +50,9 @@ type Answer struct {
 	// Warnings and Expires are as in health.Node.
 	Warnings []string
 	Expires  time.Time
-	// LostDisks is as in health.Node.
-	LostDisks []string
+	// LostDisks and ReplacedFiles are as in health.Node.
+	LostDisks     []string
+	ReplacedFiles []string
 	// Healer is the node's copy of the healer's status, or the original if the node leads.
 	Healer  health.Healer
 	Leads   bool

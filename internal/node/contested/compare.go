@@ -33,6 +33,8 @@ type Cluster struct {
 	Catalog  *meta.Catalog
 	Archive  *archive.Archive
 	ReadPeer func(context.Context, protocol.Incarnation, *protocol.Read) (*protocol.ReadReply, protocol.NodeID, error)
+	// Concede tells the shard that the log has replaced its records.
+	Concede func(*protocol.Recorded)
 }
 
 // compareFile returns nil if the log has a file's committed records, or has given up their LSNs.
@@ -71,7 +73,7 @@ func (c Cluster) compareFile(ctx context.Context, path string, committed protoco
 }
 
 func (c Cluster) compare(ctx context.Context, id protocol.LogID, records []*saved) error {
-	log, installed, err := c.load(ctx, id)
+	log, recorded, err := c.load(ctx, id)
 	if errors.Is(err, meta.ErrDeleted) {
 		return nil
 	}
@@ -89,9 +91,16 @@ func (c Cluster) compare(ctx context.Context, id protocol.LogID, records []*save
 		return nil
 	}
 
+	err = c.hear(ctx, hearing{installed: recorded.Installed, records: records})
+	if errors.Is(err, errReplaced) {
+		c.Concede(recorded)
+	}
+	return err
+}
+
+func (c Cluster) hear(ctx context.Context, h hearing) error {
 	// Records move from the nodes to the archive, so in this order none slips through.
-	h := hearing{installed: installed, records: records}
-	for _, peer := range installed.Settings.Peers {
+	for _, peer := range h.installed.Settings.Peers {
 		if peer != c.Self {
 			c.askPeer(ctx, peer, h)
 		}
@@ -105,7 +114,7 @@ func (c Cluster) compare(ctx context.Context, id protocol.LogID, records []*save
 	return h.verdict()
 }
 
-func (c Cluster) load(ctx context.Context, id protocol.LogID) (*meta.LogRecord, *protocol.Activate, error) {
+func (c Cluster) load(ctx context.Context, id protocol.LogID) (*meta.LogRecord, *protocol.Recorded, error) {
 	ctx, cancel := timelimit.Transfer(ctx, storePatience)
 	defer cancel()
 	log, err := c.Catalog.LoadByID(ctx, id)
@@ -117,7 +126,7 @@ func (c Cluster) load(ctx context.Context, id protocol.LogID) (*meta.LogRecord, 
 	if err == nil && recorded.Installed == nil {
 		err = errors.New("the log's metadata has no epoch")
 	}
-	return &log.Record, recorded.Installed, err
+	return &log.Record, &recorded, err
 }
 
 // askPeer ends at the first failure. The verdict then lacks that node's answers.

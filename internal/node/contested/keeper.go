@@ -52,13 +52,13 @@ func NewKeeper(logger *slog.Logger) *Keeper {
 	return &Keeper{logger: logger, wake: make(chan struct{}, 1), paths: map[string]bool{}}
 }
 
-// Count returns the number of files in each state. It needs no disk.
-func (k *Keeper) Count() (unchecked, replaced int) {
+// Files returns the paths of the files in each state. It needs no disk.
+func (k *Keeper) Files() (unchecked, replaced []string) {
 	for _, path := range k.list() {
 		if strings.HasSuffix(path, replacedSuffix) {
-			replaced++
+			replaced = append(replaced, path)
 		} else {
-			unchecked++
+			unchecked = append(unchecked, path)
 		}
 	}
 	return unchecked, replaced

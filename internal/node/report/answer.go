@@ -18,7 +18,8 @@ import (
 // Answer converts a status into the input of a survey.
 func (s *Status) Answer() *survey.Answer {
 	a := &survey.Answer{Logs: map[protocol.LogID]survey.Copy{}, Uptime: time.Duration(s.UptimeMS) * time.Millisecond,
-		Left: map[protocol.LogID]survey.Copy{}, Process: s.Process, LostDisks: lostDisks(s.Disks)}
+		Left: map[protocol.LogID]survey.Copy{}, Process: s.Process, LostDisks: lostDisks(s.Disks),
+		ReplacedFiles: s.ReplacedFiles}
 	s.addReadiness(a)
 	s.addCredentials(a)
 	s.addHealer(a)

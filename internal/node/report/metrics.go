@@ -199,8 +199,8 @@ func (rep *Reporter) Metrics() []ours.Family {
 	l.Add(mRdy, truth(len(rep.unready(v)) == 0))
 	l.Add(mStoreLost, truth(v.StoreLost != nil))
 	l.Add(mUnread, float64(v.DroppedMessages))
-	l.Add(mContested, float64(v.UncheckedFiles), "unchecked")
-	l.Add(mContested, float64(v.ReplacedFiles), "replaced")
+	l.Add(mContested, float64(len(v.UncheckedFiles)), "unchecked")
+	l.Add(mContested, float64(len(v.ReplacedFiles)), "replaced")
 	addProcessMetrics(&l, v)
 	for _, c := range v.Requests {
 		c.Collect(&l)

@@ -55,6 +55,8 @@ type Snapshot struct {
 	Credentials    error         // why others must refuse the node's credentials
 	ArchiveFailing time.Duration // how long nothing could be archived
 	ArchiveError   string
+	// These are the files of package contested.
+	UncheckedFiles, ReplacedFiles []string
 
 	// Watch
 
@@ -69,8 +71,6 @@ type Snapshot struct {
 	Requests       []*storecount.Counter // always: to the object store; they go on counting
 	// DroppedMessages counts the log messages that have not reached their reader; always.
 	DroppedMessages uint64
-	// These count the files of package contested; always.
-	UncheckedFiles, ReplacedFiles int
 	// These count the requests with which the node tested the store when it started.
 	StartPuts, StartGets, StartLists uint64
 

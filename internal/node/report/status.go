@@ -53,6 +53,8 @@ type Status struct {
 	Detail  []ShardStatus `json:"shard_status"`
 	// Disks describes the data directories. Release 0.2.0 omits it.
 	Disks []datadir.State `json:"disks,omitempty"`
+	// ReplacedFiles hold committed records that their logs have replaced.
+	ReplacedFiles []string `json:"replaced_files,omitempty"`
 }
 
 // FlushStatus reports on archiving.
@@ -283,7 +285,8 @@ func (rep *Reporter) status(q statusQuery) Status {
 		UptimeMS: v.Uptime.Milliseconds(), Durability: rep.cfg.Durability, Ready: "ready",
 		DiskBudget: rep.cfg.DiskBudget,
 		Flush:      v.Flush, Pack: v.Pack, Collect: v.Collect, HTTP: v.HTTP, Security: v.Security, Heal: v.Heal,
-		Repairs: v.Repairs, Disks: v.Disks, Peers: make([]PeerStatus, 0, len(v.Peers)),
+		ReplacedFiles: v.ReplacedFiles,
+		Repairs:       v.Repairs, Disks: v.Disks, Peers: make([]PeerStatus, 0, len(v.Peers)),
 	}
 	for _, p := range v.Peers {
 		s.Peers = append(s.Peers, PeerStatus{Node: string(p.ID), Incarnation: p.Incarnation.String(), Down: p.Down,
