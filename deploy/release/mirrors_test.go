@@ -54,7 +54,7 @@ func TestChartMirrors(t *testing.T) {
 	for flags, reason := range map[string]string{
 		",mirror[1].name=other":          "sourceNodes",
 		",mirror[0].log=shop":            "'log' not allowed",
-		",mirror[0].delay=0s":            "does not match pattern",
+		",mirror[0].delay=0s":            "must be at least 1s",
 		",mirror[0].sourceNodes[0]=east": "does not match pattern",
 		second + "DR":                    "two mirrors would share the Deployment logs-mirror-dr",
 		second + strings.Repeat("x", 52): "more than 63 characters",
