@@ -47,7 +47,7 @@ func TestAKilledStopKeepsTheDirectoryAndAWholeOneOutdatesItsCopies(t *testing.T)
 		last = cluster.Fill(t, w, 3)
 		cluster.Must(t, w.Close(cluster.Patient(t)))
 
-		store.Arm(kills+1, n.Process.Kill)
+		store.Arm(kills+1, n.Kill)
 		err := n.End(syscall.SIGTERM)
 		if !store.Disarm() {
 			cluster.Must(t, err)
