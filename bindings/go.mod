@@ -11,11 +11,11 @@ replace (
 )
 
 require (
-	github.com/btrlog/btrlog v0.0.0-20270102033407-970c88f49d02
-	github.com/btrlog/btrlog/compress/zstd v0.0.0-20270102033407-970c88f49d02
-	github.com/btrlog/btrlog/objstore/azure v0.0.0-20270102033407-970c88f49d02
-	github.com/btrlog/btrlog/objstore/gcs v0.0.0-20270102033407-970c88f49d02
-	github.com/btrlog/btrlog/objstore/s3 v0.0.0-20270102033407-970c88f49d02
+	github.com/btrlog/btrlog v0.0.0-20270102062815-a46705462bbe
+	github.com/btrlog/btrlog/compress/zstd v0.0.0-20270102062815-a46705462bbe
+	github.com/btrlog/btrlog/objstore/azure v0.0.0-20270102062815-a46705462bbe
+	github.com/btrlog/btrlog/objstore/gcs v0.0.0-20270102062815-a46705462bbe
+	github.com/btrlog/btrlog/objstore/s3 v0.0.0-20270102062815-a46705462bbe
 )
 
 require (

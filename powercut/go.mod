@@ -4,4 +4,4 @@ go 1.25.0
 
 replace github.com/btrlog/btrlog => ..
 
-require github.com/btrlog/btrlog v0.0.0-20270102033407-970c88f49d02
+require github.com/btrlog/btrlog v0.0.0-20270102062815-a46705462bbe

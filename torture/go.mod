@@ -6,6 +6,6 @@ replace github.com/btrlog/btrlog => ..
 
 require (
 	github.com/anishathalye/porcupine v1.3.1
-	github.com/btrlog/btrlog v0.0.0-20270102033407-970c88f49d02
+	github.com/btrlog/btrlog v0.0.0-20270102062815-a46705462bbe
 	golang.org/x/sys v0.47.0
 )

@@ -8,7 +8,7 @@ require (
 	github.com/Azure/azure-sdk-for-go/sdk/azcore v1.23.3
 	github.com/Azure/azure-sdk-for-go/sdk/azidentity v1.15.0
 	github.com/Azure/azure-sdk-for-go/sdk/storage/azblob v1.8.0
-	github.com/btrlog/btrlog v0.0.0-20270102033407-970c88f49d02
+	github.com/btrlog/btrlog v0.0.0-20270102062815-a46705462bbe
 )
 
 require (
