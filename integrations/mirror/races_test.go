@@ -211,3 +211,23 @@ func TestASlowMirrorAppendsNothingBehindANewerNote(t *testing.T) {
 	_, err := Switch(ctx, east.client, west.client, Options{Step: step})
 	wantEqualOrRefused(t, east, west, err)
 }
+
+// The nodes report the mirror's own fence as an open, which must not lead to the next fence.
+func TestAFormerHomeIsFencedOnce(t *testing.T) {
+	east, west := twoRegions(t)
+	promoted(t, east, west, "a")
+	writers := east.record("a").Epoch
+	m := startMirror(t, east.client, west.client)
+	m.awaitReport(t, "the fence", func(r meta.MirrorReport) bool {
+		return east.record("a").History.Last().Epoch > writers && r.Copies == 0
+	})
+	m.awaitCovered(t)
+
+	fenced := east.record("a")
+	for range 10 {
+		m.awaitCovered(t)
+	}
+	if now := east.record("a"); now.UserEpoch() != fenced.UserEpoch() {
+		t.Errorf("the sealed log has gone from epoch %d to %d", fenced.UserEpoch(), now.UserEpoch())
+	}
+}

@@ -51,7 +51,7 @@ func (t *tender) open(ctx context.Context) error {
 		return t.halt(ctx, cause, v)
 	}
 
-	t.fenced = false
+	t.entry.fenced = nil
 	t.pair, err = l.link.openPair(ctx, v)
 	if isStuck(err) { // no trim may reach the records that only the copy has
 		t.stopKeeper()
@@ -185,12 +185,15 @@ func (t *tender) mendSplit(ctx context.Context, v *view) error {
 
 // fenceOnce ends the writer of a sealed log. Whoever has sealed it may have died before that.
 func (t *tender) fenceOnce(ctx context.Context, in *side, sealed *meta.LogRecord) error {
-	if t.fenced {
+	seal := sealID{in: in, log: sealed.ID, term: sealed.Role.Term}
+	if last := t.entry.fenced; last != nil && *last == seal {
 		return nil
 	}
-	_, _, err := in.fence(ctx, sealed)
-	t.fenced = err == nil
-	return err
+	if _, _, err := in.fence(ctx, sealed); err != nil {
+		return err
+	}
+	t.entry.fenced = &seal
+	return nil
 }
 
 // retire lets a copy follow the deletion of its original, and reports whether it is gone.

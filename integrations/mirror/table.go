@@ -39,6 +39,16 @@ type entry struct {
 	readAt  time.Time
 	// followed means that the log's home is the source, so it should have a copy.
 	followed bool
+	// fenced is the last seal after which the log's writer was ended, or nil. Only the log's tender
+	// uses it. It must outlast that tender, because a fence is an open, which wakes the next one.
+	fenced *sealID
+}
+
+// sealID tells one seal of a log from all others.
+type sealID struct {
+	in   *side
+	log  protocol.LogID
+	term uint64
 }
 
 // work is the state of a log that is not at rest.

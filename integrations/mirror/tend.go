@@ -41,7 +41,6 @@ type tender struct {
 	keeper *keeper // nil while the log needs no upkeep
 	// deleteAt is when the copy follows the deletion of its original, or zero.
 	deleteAt time.Time
-	fenced   bool // the sealed side has no writer any more
 	// ahead is the tail for the next round, if the last one has read it.
 	ahead *sighting
 
