@@ -27,6 +27,8 @@ type bucket struct {
 	mu     sync.Mutex
 	faults bucketFaults
 	free   time.Time // when the link has carried all that it was given
+	// decoded has the last metadata of each name, because the oracles ask at every request.
+	decoded map[string]*meta.Log
 }
 
 type bucketFaults struct {
@@ -46,6 +48,7 @@ type stall struct {
 
 func newBucket(w *world, r *region, objects *memory.Store) *bucket {
 	b := &bucket{world: w, region: r, addr: r.address(bucketKind, 1), objects: objects}
+	b.decoded = map[string]*meta.Log{}
 	b.catalog = parsed(meta.New(b.objects, meta.Config{
 		Now:    time.Now,
 		Random: func() uint64 { return 1 }, // it never writes
@@ -66,12 +69,23 @@ func (b *bucket) present() bucketFaults {
 	return b.faults
 }
 
-// record returns the metadata of the log that has a name, or nil.
+// record returns the metadata of the log that has a name, or nil. The caller must not change it.
 func (b *bucket) record(name string) *meta.LogRecord {
+	stored, err := b.objects.Head(context.Background(), keyOfLog(name))
+	if err != nil {
+		return nil
+	}
+
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if known := b.decoded[name]; known != nil && known.ETag == stored.ETag {
+		return &known.Record
+	}
 	log, err := b.catalog.Load(context.Background(), name)
 	if err != nil {
 		return nil
 	}
+	b.decoded[name] = &log
 	return &log.Record
 }
 

@@ -25,7 +25,7 @@ func (w *world) askAboutCopies() {
 	if len(w.regions) == 1 {
 		return
 	}
-	w.sleep(noticedBehind + time.Second)
+	w.rest(noticedBehind + time.Second)
 	for _, r := range w.regions {
 		var status mirror.Status
 		if w.operate(r, "mirror status --json").printed(&status) {

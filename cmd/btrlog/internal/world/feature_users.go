@@ -62,7 +62,7 @@ func (d *dice) appendStep() string {
 	return words(d.user(), flag("count", count), flag("size", d.pick("8", "100", "8192", "40000")))
 }
 
-func sleep(w *world, l line) { w.sleep(parsed(time.ParseDuration(l.word(0)))) }
+func sleep(w *world, l line) { w.rest(parsed(time.ParseDuration(l.word(0)))) }
 
 // user is a plain program with one client.
 type user struct {
