@@ -24,9 +24,10 @@ those. Programs that list both clusters then go on by themselves; start the othe
 home. Trims that still wait for the mirror's delay happen now.
 
 Logs that refer to each other, such as those of Kafka or a mount and its forks, move together
-or not at all. The command needs the rights read, append, create, trim and delete in both
-clusters. If it fails or is killed, run it again. Or add --cancel, which opens the logs in
-their old home again, as long as the new one has not been opened.`
+or not at all. The command needs the rights read, append, trim and delete in both clusters,
+and create in the new home for a log that has no copy yet. If it fails or is killed, run it
+again. Or add --cancel, which opens the logs in their old home again, as long as the new one
+has not been opened.`
 
 func (g *group) switchOver() *cobra.Command {
 	var cancel bool

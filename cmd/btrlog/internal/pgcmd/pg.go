@@ -33,7 +33,7 @@ Additional exit codes of these commands, except wal-get:
   7  the server or the log's nodes rejected the login, or a privilege is missing
   8  the log's nodes or the object store are unavailable; try again
   9  doctor found a problem, promote found unsafe settings, or verify found damage
- 10  the log is sealed for another standby`
+ 10  the timeline is sealed for another standby`
 
 // The exit codes in pgLong.
 const (

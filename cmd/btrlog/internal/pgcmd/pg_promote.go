@@ -18,7 +18,7 @@ const pgPromoteLong = `Prepare the running standby in DIR to become the primary,
 the command on the standby's host as the server's user, or as Patroni's pre_promote hook.
 If it succeeds, promote the standby with 'pg_ctl promote'. The receivers then follow it.
 
-The command first seals the log. From then on, the old primary cannot acknowledge a commit,
+The command first seals the timeline. From then on, the old primary cannot acknowledge a commit,
 even if it is alive and well. It then writes the WAL that the standby lacks into pg_wal,
 and waits until the standby has replayed it. You may repeat the command. But once another
 server has become the primary, the command begins a new failover.
@@ -28,7 +28,7 @@ do not have to wait for the log, by the standby's settings or by those of a prim
 the DSN's other hosts. It changes nothing if it refuses the settings or the standby.
 It also refuses a member of another Patroni scope than that of a primary that is alive.
 
-For a server that was promoted without this command, it only seals the log. It refuses if
+For a server that was promoted without this command, it only seals the timeline. It refuses if
 that server lacks commits, and then says how to go on.
 
 Only one standby can hold the seal. If it dies before its promotion, run the command on
@@ -42,7 +42,7 @@ func pgPromote(o *pgOptions) *cobra.Command {
 	var asJSON bool
 	cmd := &cobra.Command{
 		Use:   "promote DIR [DSN]",
-		Short: "Seal the log, and bring a standby to its end",
+		Short: "Seal the timeline, and bring a standby to its end",
 		Long:  pgPromoteLong,
 		Example: `  btrlog pg promote /srv/db 'host=localhost user=btrlog' && pg_ctl promote -D /srv/db
   btrlog pg promote /srv/db 'host=localhost user=btrlog' --replace db2:5432`,
@@ -93,7 +93,7 @@ func pgPromote(o *pgOptions) *cobra.Command {
 	f.BoolVar(&config.AcceptUnprotected, "accept-unprotected", false,
 		"go on although commits did not have to wait for the log; such commits may be lost")
 	f.BoolVar(&config.AcceptOtherScope, "accept-other-scope", false,
-		"seal the log even if its primary is alive, and belongs to another Patroni scope")
+		"seal the timeline even if its primary is alive, and belongs to another Patroni scope")
 	f.DurationVar(&config.Patience, "wait", postgres.DefaultPatience, "how long the standby's replay may stand still")
 	cli.RefuseZero(f, "slot", "name", "replace-after", "wait")
 	cli.AllowZero(f, "candidate", "replace")
