@@ -15,6 +15,9 @@ import (
 
 var errExpired = errors.New("retention has removed that state meanwhile; try again, or raise the mount's --keep-for")
 
+// ErrUnfinishedFork accompanies an error of [Fork] that has left the new log behind.
+var ErrUnfinishedFork = errors.New("the fork is unfinished")
+
 // Fork creates the log name as a writable copy of the files in cfg.Log, as they are now or were at
 // cfg.At. It fences nobody. The copy shares the chunks of the checkpoint before that time, so only
 // later changes are stored again. It inherits the settings that cfg does not give.
@@ -60,7 +63,7 @@ func Fork(ctx context.Context, client *btrlog.Client, cfg Config, name string) e
 		err = errors.Join(p.forkInto(ctx, client, info, writer), writer.Close(ctx))
 	}
 	if err != nil {
-		return fmt.Errorf("%w; the fork is unfinished, so delete log %s before you repeat the command", err, name)
+		return fmt.Errorf("%w; %w, so delete log %s before you repeat the command", err, ErrUnfinishedFork, name)
 	}
 	return nil
 }

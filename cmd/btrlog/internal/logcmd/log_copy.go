@@ -117,7 +117,7 @@ func (o *copying) run(
 			"delete the copy, and try again")
 	}
 	if err != nil && !o.dryRun {
-		return fmt.Errorf("the copy is complete, but: %w", err)
+		return cli.Halfway(fmt.Errorf("the copy is complete, but: %w", err))
 	}
 	return err
 }

@@ -28,6 +28,7 @@ type planned struct {
 	options mirror.Options
 	plan    mirror.Plan
 	failed  error // to print the plan
+	begun   bool  // it has announced a step of the plan
 }
 
 // plan returns a run whose options show the plan as soon as it is known. That of a dry run is its
@@ -44,6 +45,12 @@ func (g *group) plan(cmd *cobra.Command, logs []string) *planned {
 		default:
 			_ = printPlan(cmd.ErrOrStderr(), plan) // a closed terminal is no reason to stop
 		}
+	}
+
+	announce := p.options.Step
+	p.options.Step = func(what string) {
+		p.begun = len(p.plan.Logs) > 0 // a step before the plan only reads
+		announce(what)
 	}
 	return p
 }
@@ -85,6 +92,10 @@ func (p *planned) left() []mirror.Planned {
 
 // finish prints the results, as JSON or with the given function, and returns the command's error.
 func finish[T any](p *planned, results []T, failure error, asText func(io.Writer) error) error {
+	if p.begun {
+		failure = cli.Halfway(failure)
+	}
+
 	out := p.cmd.OutOrStdout()
 	if !p.asJSON {
 		return errors.Join(failure, p.failed, asText(out))

@@ -200,6 +200,8 @@ func mountError(ctx context.Context, err error) error {
 		return &cli.Coded{Err: err, Code: exitMountWrongLog}
 	case errors.Is(err, context.Canceled):
 		return cli.Interrupted(ctx, err)
+	case errors.Is(err, mount.ErrUnfinishedFork):
+		return cli.Halfway(err)
 	}
 	return err
 }

@@ -9,9 +9,7 @@ import (
 // judgeRefusal is the oracle Refusal. A failure counts as a refusal if no fault can explain it.
 func (w *world) judgeRefusal(c *call) {
 	refused := c.code != 0 && w.calmSince(c.began) && (!c.inSteps || c.wasAlone() && !c.again)
-	// A command that works in steps may meet another's change as a bad state, once it has
-	// announced a step.
-	invalid := c.code == exitUsage && (!c.again || !strings.Contains(c.stderr.String(), "…"))
+	invalid := c.code == exitUsage
 	saysSo := c.again && strings.Contains(c.stderr.String(), "nothing was changed:")
 	if !refused && !invalid && !saysSo && !c.line.has("dry-run") {
 		return
