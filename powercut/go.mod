@@ -4,4 +4,4 @@ go 1.25.0
 
 replace github.com/btrlog/btrlog => ..
 
-require github.com/btrlog/btrlog v0.0.0-20270102062815-a46705462bbe
+require github.com/btrlog/btrlog v0.0.0-20270102095342-ced5063b5a8f

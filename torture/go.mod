@@ -6,6 +6,6 @@ replace github.com/btrlog/btrlog => ..
 
 require (
 	github.com/anishathalye/porcupine v1.3.1
-	github.com/btrlog/btrlog v0.0.0-20270102062815-a46705462bbe
+	github.com/btrlog/btrlog v0.0.0-20270102095342-ced5063b5a8f
 	golang.org/x/sys v0.47.0
 )
