@@ -356,7 +356,7 @@ func (p *pair) transfer(ctx context.Context, tail protocol.LSN, g gate) error {
 		defer g.transfers.give()
 	}
 
-	out := outlet{pair: p}
+	out := outlet{pair: p, movedAt: time.Now()}
 	next := btrlog.LSN(p.end + 1)
 	skip := func(lost btrlog.LostRange) error {
 		if err := prepared(); err != nil {
@@ -364,7 +364,7 @@ func (p *pair) transfer(ctx context.Context, tail protocol.LSN, g gate) error {
 		}
 		// A newer gap may belong to a term that the copy has not taken over yet.
 		if _, known := p.original().LostRanges().At(protocol.LSN(next)); !known {
-			return fmt.Errorf("%w: log %s has got a new gap", btrlog.ErrFenced, p.original().Name)
+			return errNewGap(p.original().Name)
 		}
 
 		if err := out.flush(ctx); err != nil {

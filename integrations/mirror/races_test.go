@@ -2,6 +2,7 @@ package mirror
 
 import (
 	"context"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -229,5 +230,34 @@ func TestAFormerHomeIsFencedOnce(t *testing.T) {
 	}
 	if now := east.record("a"); now.UserEpoch() != fenced.UserEpoch() {
 		t.Errorf("the sealed log has gone from epoch %d to %d", fenced.UserEpoch(), now.UserEpoch())
+	}
+}
+
+// The rejoin finds nothing to save in this copy, and frees the logs for which its round waits.
+func TestARoundThatHasWaitedCopiesNothingThatWasGivenUpMeanwhile(t *testing.T) {
+	east, west := twoRegions(t)
+	ctx := cluster.Patient(t)
+	east.fill("log", 3)
+	p := pairOf(t, east, west, "log")
+	defer p.close(ctx)
+	var read []btrlog.Record
+	for r, err := range p.source.ScanStored(ctx, 1, 3) {
+		cluster.Must(t, err)
+		r.Data = slices.Clone(r.Data)
+		read = append(read, r)
+	}
+	out := outlet{pair: p}
+	addAfterWait := func(r btrlog.Record) error {
+		out.movedAt = time.Now().Add(-needPatience)
+		return out.add(ctx, r)
+	}
+	cluster.Must(t, addAfterWait(read[0]))
+
+	east.LoseDisks(cluster.Three...)
+	east.AcceptLoss(cluster.Three...)
+	wantError(t, addAfterWait(read[1]), "new gap")
+	cluster.Must(t, p.out.Sync(ctx))
+	if tail := west.tail("log"); tail != 1 {
+		t.Errorf("the copy ends at LSN %d, want 1", tail)
 	}
 }

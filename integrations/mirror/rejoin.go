@@ -231,7 +231,7 @@ func (r *rejoiner) saveRange(ctx context.Context, log *meta.LogRecord, from, to 
 	cross := func(gap btrlog.LostRange) error {
 		// A second call has given them up meanwhile. What it has saved must not get shorter.
 		if _, known := log.LostRanges().At(protocol.LSN(gap.From)); !known {
-			return fmt.Errorf("%w: log %s has got a new gap", btrlog.ErrFenced, log.Name)
+			return errNewGap(log.Name)
 		}
 		return nil
 	}
