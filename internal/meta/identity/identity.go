@@ -229,7 +229,8 @@ func (k *Keeper) check(d Directory, r *meta.NodeRecord) error {
 		return nil // the store was restored from an older backup, so the record is outdated
 	}
 	return fmt.Errorf("%w: data directory %s is an older copy: the node's record names a later start of incarnation "+
-		"%v, at %s. The copy lacks the records acknowledged since. Use the original if it exists. %s",
+		"%v, at %s. The copy lacks the records acknowledged since. Use the original if it exists. "+
+		"If it is lost, the node needs a new incarnation. %s",
 		ErrTwin, d.Path, d.Incarnation, r.UDP, StartAnew)
 }
 

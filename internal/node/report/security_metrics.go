@@ -21,7 +21,7 @@ var (
 		"Packets that were dropped without a reply because they could not be authenticated, by reason.", "reason")
 	mAnonymous = counter("btrlog_node_anonymous_total", "requests", "Requests and packets without credentials "+
 		"that transitional mode accepted. Once this stops rising, you can require authentication.")
-	mSessions = gauge("btrlog_node_sessions", "sessions", "Sessions for sealed packets.")
+	mSessions = gauge("btrlog_node_sessions", "sessions", "Sessions for encrypted packets.")
 	mExpiry   = gauge("btrlog_node_credential_expiry_seconds", "seconds",
 		"Time until the node's certificate expires, or the longest-lived CA that it trusts.", "credential")
 	mWarnings = gauge("btrlog_node_credential_warnings", "warnings",

@@ -15,7 +15,8 @@ import (
 // Advice for a command that cannot use its nodes.
 const (
 	// AdviceOnNoServer fits if nothing listens at the nodes' addresses.
-	AdviceOnNoServer = "is the cluster running? 'btrlog dev' starts one; --nodes or --store selects another"
+	AdviceOnNoServer = "is the cluster running? 'btrlog dev' starts one for trials; " +
+		"--nodes or --store selects another"
 	// AdviceOnSilence fits if the requests time out.
 	AdviceOnSilence = "the node does not answer, so it hangs or is cut off; " +
 		"'btrlog cluster status --store URL' works without it"
