@@ -40,11 +40,10 @@ var withoutReport = []string{
 	"cluster retire", "cluster undrain",
 	"context delete", "context set", "context use",
 	"export",
-	"group create", "group delete", "group join", "group leave", "group trim",
-	"kafka user add", "kafka user delete", "kafka user grant", "kafka user password", "kafka user reset-acls",
-	"log copy", "log delete", "log discard", "log hold", "log mark", "log protect", "log release", "log replace",
-	"log set", "log trim",
-	"pg restore", "pg trim", "pg wal-get",
+	"group create", "group join", "group leave",
+	"kafka user add", "kafka user grant", "kafka user password",
+	"log hold", "log mark", "log protect", "log release", "log replace",
+	"pg restore", "pg wal-get",
 	"proof key", "proof sign",
 }
 
@@ -53,7 +52,8 @@ func TestConventionEveryReportHasJSON(t *testing.T) {
 		if cmd.HasSubCommands() || cmd.Hidden {
 			return
 		}
-		reports := !slices.Contains(withoutReport, name) || cmd.Flag("list") != nil || cmd.Flag("status") != nil
+		reports := !slices.Contains(withoutReport, name) || cmd.Flag("list") != nil || cmd.Flag("status") != nil ||
+			cmd.Flag("dry-run") != nil
 		if hasJSON := cmd.Flag("json") != nil; hasJSON != reports {
 			t.Errorf("%s must either have --json or be listed in withoutReport", name)
 		}

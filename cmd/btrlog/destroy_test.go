@@ -86,6 +86,21 @@ func TestADryRunSaysWhatWouldGoAndChangesNothing(t *testing.T) {
 		s.do("group delete --dry-run shop", "release its holds on shop-member")
 		s.do("archive gc --dry-run --yes", "/part", "would be deleted")
 
+		for line, want := range map[string]string{
+			"log delete --yes orders":           `{"action":"delete","name":"orders","from":1,"to":8,"objects":2,`,
+			"log trim --before 4 orders":        `{"action":"trim","name":"orders","from":1,"to":3,`,
+			"log trim --before 1 orders":        `{"action":"trim","name":"orders","text":`,
+			"log discard --yes --from 7 orders": `{"action":"discard","name":"orders","from":7,"to":8,`,
+			"log set --retain 1 orders":         `{"action":"trim","name":"orders","from":1,"to":6,`,
+			"log copy orders new":               `{"action":"copy","name":"orders","affects":["new"],`,
+			"group trim --before 7 shop":        `{"action":"trim","name":"shop","from":1,"to":6,`,
+			"group delete --yes shop":           `{"action":"delete","name":"shop","affects":["shop-member"],`,
+		} {
+			s.do(line+" --dry-run --json", want)
+			s.wantCode(2, line+" --json", "needs --dry-run")
+		}
+		s.do("log delete --dry-run --json --despite holds shop-member", `"notes":["that overrules these holds`)
+
 		s.wantCode(1, "log delete --dry-run shop-member", "held")
 		s.wantCode(1, "log trim --dry-run --before 4 shop-member", "held")
 		s.wantCode(1, "log discard --dry-run --from 4 shop-member", "--despite holds")

@@ -86,6 +86,7 @@ func TestACLsOnlyNarrowAndLastUntilAReset(t *testing.T) {
 	contains(t, d.run("btrlog kafka user list | grep free"), "restricted")
 
 	contains(t, d.run("btrlog kafka user reset-acls billing --dry-run"), "would delete ALLOW READ")
+	contains(t, d.run("btrlog kafka user reset-acls billing --dry-run --json"), `"affects":["ALLOW `)
 	admin.ask(deleteAllACLs())
 	cluster.Must(t, gateway.Stop())
 	password = d.run("btrlog kafka user delete billing; btrlog kafka user add billing --tenant acme")

@@ -63,6 +63,7 @@ func TestEveryChangeIsAudited(t *testing.T) {
 	const epoch = "btrlog log info --json kafka-catalog | grep -o '\"epoch\": *[0-9]*'"
 	before := d.run(epoch)
 	contains(t, d.run("btrlog kafka user delete --dry-run billing"), "would delete", "billing", "read")
+	contains(t, d.run("btrlog kafka user delete --dry-run --json billing"), `{"action":"delete","name":"billing",`)
 	contains(t, d.run("! btrlog kafka user delete --dry-run nobody 2>&1"), "no such user")
 	contains(t, d.run("! btrlog kafka user delete nobody 2>&1"), "no such user")
 	equal(t, "the catalog's epoch after dry runs and a refusal", d.run(epoch), before)

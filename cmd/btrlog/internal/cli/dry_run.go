@@ -2,8 +2,6 @@ package cli
 
 import (
 	"errors"
-	"fmt"
-	"io"
 	"slices"
 	"strings"
 
@@ -15,12 +13,6 @@ import (
 // DryRunFlag adds the flag that each command has which destroys something.
 func DryRunFlag(cmd *cobra.Command, dryRun *bool) {
 	cmd.Flags().BoolVar(dryRun, "dry-run", false, "make the checks and say what would go, but change nothing")
-}
-
-// Forecast prints a line of a dry run.
-func Forecast(w io.Writer, format string, args ...any) error {
-	_, err := fmt.Fprintf(w, "would "+format+"\n", args...)
-	return err
 }
 
 // overrides are the values of --despite.

@@ -210,7 +210,7 @@ func (u *userCommands) delete() *cobra.Command {
 	cmd := aboutOneUser("delete", "Delete a user",
 		"Delete a user, and close its connections. Its topics, groups and ACLs stay.", "delete billing")
 	var dryRun bool
-	cmd.Flags().BoolVar(&dryRun, "dry-run", false, "make the same checks, say what would go, and change nothing")
+	cli.ForecastFlags(cmd, &dryRun)
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		return u.run(cmd, func(ctx context.Context, users kafka.Users) error {
 			if !dryRun {
@@ -220,6 +220,11 @@ func (u *userCommands) delete() *cobra.Command {
 			if err != nil {
 				return err
 			}
+			if cli.WantsJSON(cmd) {
+				step := cli.Step{Action: "delete", Name: args[0]}
+				return cli.Forecast(cmd, step, "delete user %s, and close its connections", args[0])
+			}
+
 			out := cmd.OutOrStdout()
 			if _, err := fmt.Fprintln(out, "would delete this user, and close its connections:"); err != nil {
 				return err
@@ -237,13 +242,18 @@ also be the subject of a certificate or a token.`
 func (u *userCommands) resetACLs() *cobra.Command {
 	cmd := aboutOneUser("reset-acls", "Free a user from its ACLs", resetLong, "reset-acls billing")
 	var dryRun bool
-	cmd.Flags().BoolVar(&dryRun, "dry-run", false, "make the same checks, say what would go, and change nothing")
+	cli.ForecastFlags(cmd, &dryRun)
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		return u.run(cmd, func(ctx context.Context, users kafka.Users) error {
 			acls, err := users.ResetACLs(ctx, strings.TrimPrefix(args[0], "User:"), dryRun)
 			if err != nil {
 				return err
 			}
+			if cli.WantsJSON(cmd) {
+				step := cli.Step{Action: "reset-acls", Name: args[0], Affects: acls}
+				return cli.Forecast(cmd, step, "give %s all rights of its login again", args[0])
+			}
+
 			var lines []string
 			for _, acl := range acls {
 				lines = append(lines, cli.OrElse(dryRun, "would delete ", "deleted ")+acl)

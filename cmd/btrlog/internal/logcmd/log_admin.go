@@ -31,7 +31,7 @@ of the log removes all records.`,
 	cmd.Flags().Uint64Var(&before, "before", 0, "LSN of the first record to keep")
 	cmd.Flags().Uint64Var(&position, "before-position", 0, "lowest position to keep, instead of --before")
 	as.flag(cmd)
-	cli.DryRunFlag(cmd, &terms.DryRun)
+	cli.ForecastFlags(cmd, &terms.DryRun)
 	run := c.With(func(ctx context.Context, cmd *cobra.Command, client *btrlog.Client, args []string) error {
 		info, err := cli.InfoFor(ctx, client, "trim", args[0])
 		if err != nil {
@@ -51,7 +51,7 @@ of the log removes all records.`,
 			if kept > info.TrimBefore {
 				gone = cli.LSNRange(info.TrimBefore, kept-1)
 			}
-			return cli.Forecast(cmd.OutOrStdout(), "trim %s of log %s", gone, info.Name)
+			return cli.Forecast(cmd, losingBefore(kept, "trim", info), "trim %s of log %s", gone, info.Name)
 		}
 		if kept = max(kept, info.TrimBefore); kept > 1 {
 			gone = cli.LSNRange(1, kept-1)
@@ -101,7 +101,7 @@ Retention removes records permanently. The nodes trim only whole, archived segme
 	}
 	f := cmd.Flags()
 	shape.flags(cmd)
-	cli.DryRunFlag(cmd, &dryRun)
+	cli.ForecastFlags(cmd, &dryRun)
 	as.flag(cmd)
 	f.Var(&retain, "retain", "keep this many archived bytes, such as 100GiB; 0 means no limit")
 	f.DurationVar(&retainAge, "retain-age", 0, "keep archived records for this long, such as 168h; 0 means no limit")
@@ -127,7 +127,7 @@ Retention removes records permanently. The nodes trim only whole, archived segme
 			return as.explain(err)
 		}
 		if dryRun {
-			return forecastOptions(ctx, cmd.OutOrStdout(), client, info, c.Files != nil && !cli.UsesStore(cmd))
+			return forecastOptions(ctx, cmd, client, info, c.Files != nil && !cli.UsesStore(cmd))
 		}
 		if resize != nil {
 			return shape.await(ctx, cmd, &admin.Healer{Connection: c, Client: client}, info)

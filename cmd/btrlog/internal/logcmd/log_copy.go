@@ -54,7 +54,7 @@ func logCopy(c *cli.Connection, formats []own.Format) *cobra.Command {
 	}
 	o.to.Flags(cmd)
 	cmd.Flags().BoolVar(&o.move, "delete-source", false, "fence the source first, and delete it once it is copied")
-	cli.DryRunFlag(cmd, &o.dryRun)
+	cli.ForecastFlags(cmd, &o.dryRun)
 	cmd.RunE = c.With(func(ctx context.Context, cmd *cobra.Command, from *btrlog.Client, args []string) error {
 		to, err := c.ConnectElsewhere(ctx, cmd, o.to)
 		if err != nil {
@@ -101,7 +101,8 @@ func (o *copying) run(
 		return err
 	}
 	if o.dryRun {
-		err = cli.Forecast(cmd.OutOrStdout(), "copy log %s to %s", source, name)
+		step := cli.Step{Action: "copy", Name: source, Affects: []string{name}}
+		err = cli.Forecast(cmd, step, "copy log %s to %s", source, name)
 	} else {
 		_, err = fmt.Fprintf(cmd.OutOrStdout(), "copied log %s to %s and verified it: %s, %s; the next LSN is %d\n",
 			source, name, cli.Plural(records, "record"), cli.HumanBytes(bytes), copied.Tail+1)
@@ -111,7 +112,7 @@ func (o *copying) run(
 	}
 
 	terms := btrlog.Terms{Unchanged: true, DryRun: o.dryRun}
-	err = deleteLog(ctx, cmd.OutOrStdout(), from, copied.Info, terms, o.formats)
+	err = deleteLog(ctx, cmd, from, copied.Info, terms, o.formats)
 	if errors.Is(err, btrlog.ErrFenced) {
 		return cli.Hint(err, "the source is kept, and may have records that the copy lacks; stop its program, "+
 			"delete the copy, and try again")

@@ -3,8 +3,6 @@ package logcmd
 import (
 	"context"
 	"errors"
-	"fmt"
-	"io"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -40,7 +38,7 @@ func logDelete(c *cli.Connection, formats []own.Format) *cobra.Command {
 	cmd.Flags().BoolVar(&sure, "yes", false, "confirm the deletion; required")
 	despite.Flag(cmd, "lift a `check`: holds deletes a log that has holds, and role a mirror's copy", "holds", "role")
 	cmd.Flags().BoolVar(&despiteBoth, "despite-holds", false, "alias of --despite holds,role")
-	cli.DryRunFlag(cmd, &dryRun)
+	cli.ForecastFlags(cmd, &dryRun)
 
 	run := c.With(func(ctx context.Context, cmd *cobra.Command, client *btrlog.Client, args []string) error {
 		log, err := cli.InfoFor(ctx, client, "delete", args[0])
@@ -51,7 +49,7 @@ func logDelete(c *cli.Connection, formats []own.Format) *cobra.Command {
 		if despiteBoth {
 			terms.Despite = btrlog.DespiteHolds | btrlog.DespiteRole
 		}
-		return withOverride(deleteLog(ctx, cmd.OutOrStdout(), client, log, terms, formats))
+		return withOverride(deleteLog(ctx, cmd, client, log, terms, formats))
 	})
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		if !sure && !dryRun {
@@ -78,7 +76,8 @@ func withOverride(err error) error {
 
 // deleteLog deletes a log with its objects, and reports that.
 func deleteLog(
-	ctx context.Context, w io.Writer, client *btrlog.Client, log btrlog.LogInfo, t btrlog.Terms, formats []own.Format,
+	ctx context.Context, cmd *cobra.Command, client *btrlog.Client, log btrlog.LogInfo, t btrlog.Terms,
+	formats []own.Format,
 ) error {
 	remains, err := own.DeleteLog(ctx, client, log, t, formats...)
 	if err != nil {
@@ -87,16 +86,8 @@ func deleteLog(
 
 	notes := remains.Spared
 	mayRead := client.CheckRights(ctx, log.Name, btrlog.RightRead) == nil
-	if t.DryRun {
-		objects := cli.Plural(remains.Objects, "object") + " beside it (" + cli.HumanBytes(remains.Bytes) + ")"
-		if !mayRead {
-			objects = "any objects beside it"
-			notes = nil
-		}
-		err = cli.Forecast(w, "delete log %s (id %v, kind %v) with %s, and %s", log.Name, log.ID, log.Mark,
-			describeRecords(ctx, client, log), objects)
-	} else {
-		_, err = fmt.Fprintf(w, "deleted log %s\n", log.Name)
+	if t.DryRun && !mayRead {
+		notes = nil
 	}
 	if holds := log.HoldsThrough(btrlog.BeyondEnd); len(holds) > 0 {
 		notes = append(notes, "that overrules these holds: "+strings.Join(holds, ", "))
@@ -104,15 +95,23 @@ func deleteLog(
 	if !mayRead && log.Mark.Kind == "mount" {
 		notes = append(notes, "these credentials may not look for forks; any fork keeps the chunks it shares")
 	}
-	for _, note := range notes {
-		_, failed := fmt.Fprintln(w, cli.Printable(note))
-		err = errors.Join(err, failed)
+	if !t.DryRun {
+		return cli.PrintWithNotes(cmd, "deleted log "+log.Name, notes)
 	}
-	return err
+
+	step, records := describeDeletion(ctx, client, log)
+	step.Notes = notes
+	objects := "any objects beside it"
+	if mayRead {
+		step.Objects = remains.Objects
+		objects = cli.Plural(remains.Objects, "object") + " beside it (" + cli.HumanBytes(remains.Bytes) + ")"
+	}
+	return cli.Forecast(cmd, step, "delete log %s (id %v, kind %v) with %s, and %s", log.Name, log.ID, log.Mark,
+		records, objects)
 }
 
-// describeRecords also works for a caller that may not read, and while the nodes are down.
-func describeRecords(ctx context.Context, client *btrlog.Client, log btrlog.LogInfo) string {
+// describeDeletion also works for a caller that may not read, and while the nodes are down.
+func describeDeletion(ctx context.Context, client *btrlog.Client, log btrlog.LogInfo) (_ cli.Step, records string) {
 	ctx, cancel := context.WithTimeout(ctx, cli.ReplyTimeout)
 	defer cancel()
 	var tail btrlog.LSN
@@ -120,11 +119,14 @@ func describeRecords(ctx context.Context, client *btrlog.Client, log btrlog.LogI
 	if err == nil {
 		tail, err = reader.Tail(ctx)
 	}
+
+	step := losingBefore(tail+1, "delete", log)
 	switch {
 	case err != nil:
-		return "all its records"
+		step.From = uint64(log.TrimBefore)
+		return step, "all its records"
 	case tail < log.TrimBefore:
-		return "no records"
+		return step, "no records"
 	}
-	return cli.LSNRange(log.TrimBefore, tail)
+	return step, cli.LSNRange(log.TrimBefore, tail)
 }

@@ -42,7 +42,7 @@ func logDiscard(c *cli.Connection) *cobra.Command {
 	cli.RefuseZero(cmd.Flags(), "from")
 	as.flag(cmd)
 	despite.Flag(cmd, "lift a `check`: holds gives up records that a hold keeps", "holds")
-	cli.DryRunFlag(cmd, &dryRun)
+	cli.ForecastFlags(cmd, &dryRun)
 	run := c.With(func(ctx context.Context, cmd *cobra.Command, client *btrlog.Client, args []string) error {
 		if sure || dryRun {
 			if err := client.CheckRights(ctx, args[0], btrlog.RightAppend|btrlog.RightTrim); err != nil {
@@ -82,7 +82,8 @@ func logDiscard(c *cli.Connection) *cobra.Command {
 			return as.explain(err)
 		}
 		if dryRun {
-			return cli.Forecast(cmd.OutOrStdout(), "give up %s of log %s%s", cli.LSNRange(end.From, end.To), args[0],
+			step := cli.Step{Action: "discard", Name: args[0], From: uint64(end.From), To: uint64(end.To)}
+			return cli.Forecast(cmd, step, "give up %s of log %s%s", cli.LSNRange(end.From, end.To), args[0],
 				preview(ctx, reader, end))
 		}
 		_, err = fmt.Fprintf(cmd.OutOrStdout(), "log %s has given up %s\n", args[0], cli.LSNRange(end.From, end.To))

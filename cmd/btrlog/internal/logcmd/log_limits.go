@@ -3,9 +3,10 @@ package logcmd
 import (
 	"context"
 	"fmt"
-	"io"
 	"strings"
 	"time"
+
+	"github.com/spf13/cobra"
 
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
@@ -23,24 +24,39 @@ func describeLimits(o btrlog.LogOptions) string {
 
 // forecastOptions prints the dry run of 'log set'. The log has the options that it would get.
 func forecastOptions(
-	ctx context.Context, w io.Writer, client *btrlog.Client, log btrlog.LogInfo, viaSecureNodes bool,
+	ctx context.Context, cmd *cobra.Command, client *btrlog.Client, log btrlog.LogInfo, viaSecureNodes bool,
 ) error {
 	if log.Resizing != nil {
-		if err := cli.Forecast(w, "move log %s to %d nodes", log.Name, log.Resizing.Replicas); err != nil {
+		resize := cli.Step{Action: "resize", Name: log.Name}
+		if err := cli.Forecast(cmd, resize, "move log %s to %d nodes", log.Name, log.Resizing.Replicas); err != nil {
 			return err
 		}
 	}
-	if err := cli.Forecast(w, "let log %s retain %s", log.Name, describeLimits(log.Options)); err != nil {
+
+	set := cli.Step{Action: "set", Name: log.Name}
+	if err := cli.Forecast(cmd, set, "let log %s retain %s", log.Name, describeLimits(log.Options)); err != nil {
 		return err
 	}
+
 	kept, err := firstRetained(ctx, client, log, viaSecureNodes)
 	if err != nil {
 		return err
 	}
+	trim := losingBefore(kept, "trim", log)
 	if kept <= log.TrimBefore {
-		return cli.Forecast(w, "lose no record to retention yet")
+		return cli.Forecast(cmd, trim, "lose no record to retention yet")
 	}
-	return cli.Forecast(w, "lose %s to retention", cli.LSNRange(log.TrimBefore, kept-1))
+	return cli.Forecast(cmd, trim, "lose %s to retention", cli.LSNRange(log.TrimBefore, kept-1))
+}
+
+// losingBefore returns the step in which a log loses its records below an LSN, if it has any.
+func losingBefore(kept btrlog.LSN, action string, log btrlog.LogInfo) cli.Step {
+	step := cli.Step{Action: action, Name: log.Name}
+	if kept > log.TrimBefore {
+		step.From = uint64(log.TrimBefore)
+		step.To = uint64(kept - 1)
+	}
+	return step
 }
 
 // firstRetained applies a log's limits to its archive, by this machine's clock. The nodes also

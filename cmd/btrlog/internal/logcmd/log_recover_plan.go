@@ -44,7 +44,8 @@ func (o *recoverFlags) forecast(
 	if o.json {
 		return cli.PrintJSON(w, plan)
 	}
-	return cli.Forecast(w, "%s", plan.words())
+	_, err := fmt.Fprintln(w, "would", plan.words())
+	return err
 }
 
 func (p *recoveryPlan) words() string {

@@ -5,7 +5,6 @@ package pgcmd
 import (
 	"context"
 	"fmt"
-	"io"
 
 	"github.com/spf13/cobra"
 
@@ -47,7 +46,7 @@ func pgTrim(o *pgOptions) *cobra.Command {
 		},
 		RunE: o.With(func(ctx context.Context, cmd *cobra.Command, client *btrlog.Client, _ []string) error {
 			if dryRun {
-				return forecastTrim(ctx, cmd.OutOrStdout(), client, o.log, limit)
+				return forecastTrim(ctx, cmd, client, o.log, limit)
 			}
 			trimmed := cli.ArchiveNotice(cmd.ErrOrStderr(), "the first WAL that stays")
 			heldBack, err := postgres.Trim(ctx, client, o.log, limit)
@@ -76,20 +75,24 @@ func pgTrim(o *pgOptions) *cobra.Command {
 	f := cmd.Flags()
 	f.StringVar(&before, "before", "", "keep the WAL from the segment of this `LSN` on")
 	f.DurationVar(&limit.OlderThan, "older-than", 0, "keep the WAL of this much time, such as 360h")
-	cli.DryRunFlag(cmd, &dryRun)
+	cli.ForecastFlags(cmd, &dryRun)
 	cli.RefuseZero(f, "before", "older-than")
 	return cmd
 }
 
-func forecastTrim(ctx context.Context, w io.Writer, client *btrlog.Client, log string, limit postgres.TrimLimit) error {
+func forecastTrim(
+	ctx context.Context, cmd *cobra.Command, client *btrlog.Client, log string, limit postgres.TrimLimit,
+) error {
 	plan, err := postgres.PlanTrim(ctx, client, log, limit)
 	if err != nil {
 		return err
 	}
+
+	step := cli.Step{Action: "trim", Name: log, Records: plan.Records}
 	why := cli.OrElse(plan.HeldBack, "; a backup needs what stays", "")
 	if plan.Records == 0 {
-		return cli.Forecast(w, "remove no WAL%s", why)
+		return cli.Forecast(cmd, step, "remove no WAL%s", why)
 	}
-	return cli.Forecast(w, "remove %s of log %s, and keep the WAL from %v or earlier%s",
+	return cli.Forecast(cmd, step, "remove %s of log %s, and keep the WAL from %v or earlier%s",
 		cli.Plural(int64(plan.Records), "record"), log, plan.Keeps, why)
 }

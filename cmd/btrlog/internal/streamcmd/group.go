@@ -6,7 +6,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"io"
 	"log/slog"
 	"time"
 
@@ -174,7 +173,7 @@ place is recent, the command first waits until the order log is archived up to i
 		return g.Trim(ctx, order.Place(before))
 	})
 	forecast := c.With(func(ctx context.Context, cmd *cobra.Command, client *btrlog.Client, args []string) error {
-		return forecastTrim(ctx, cmd.OutOrStdout(), client, args[0], order.Place(before))
+		return forecastTrim(ctx, cmd, client, args[0], order.Place(before))
 	})
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		if before == 0 {
@@ -182,7 +181,7 @@ place is recent, the command first waits until the order log is archived up to i
 		}
 		return cli.OrElse(dryRun, forecast, trim)(cmd, args)
 	}
-	cli.DryRunFlag(cmd, &dryRun)
+	cli.ForecastFlags(cmd, &dryRun)
 	cmd.Flags().Uint64Var(&before, "before", 0, "first `place` to keep")
 	cli.RefuseZero(cmd.Flags(), "before")
 	return cmd
@@ -216,7 +215,9 @@ stands by. While none runs, records are still committed, and get their places la
 	return cmd
 }
 
-func forecastTrim(ctx context.Context, w io.Writer, client *btrlog.Client, name string, before order.Place) error {
+func forecastTrim(
+	ctx context.Context, cmd *cobra.Command, client *btrlog.Client, name string, before order.Place,
+) error {
 	g, err := order.Open(ctx, client, name)
 	if err != nil {
 		return err
@@ -229,8 +230,12 @@ func forecastTrim(ctx context.Context, w io.Writer, client *btrlog.Client, name 
 	if err != nil {
 		return err
 	}
+
+	step := cli.Step{Action: "trim", Name: name}
 	if kept <= info.First {
-		return cli.Forecast(w, "give up no place of group %s", name)
+		return cli.Forecast(cmd, step, "give up no place of group %s", name)
 	}
-	return cli.Forecast(w, "give up the places %d to %d of group %s", info.First, kept-1, name)
+	step.From = uint64(info.First)
+	step.To = uint64(kept - 1)
+	return cli.Forecast(cmd, step, "give up the places %d to %d of group %s", info.First, kept-1, name)
 }

@@ -6,7 +6,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -27,47 +26,51 @@ or is killed, run it again. It then releases the holds that deleted groups have 
 		Args:    cli.OneArg("the group's name"),
 	}
 	cmd.Flags().BoolVar(&sure, "yes", false, "confirm the deletion; required")
-	cli.DryRunFlag(cmd, &dryRun)
+	cli.ForecastFlags(cmd, &dryRun)
 	cmd.RunE = c.With(func(ctx context.Context, cmd *cobra.Command, client *btrlog.Client, args []string) error {
-		name, out := args[0], cmd.OutOrStdout()
+		name := args[0]
 		if !sure && !dryRun {
 			return cli.Usagef("group %q was not deleted: this cannot be undone; to confirm, add --yes", name)
 		}
 		g, err := order.Open(ctx, client, name)
 		switch {
 		case errors.Is(err, btrlog.ErrDeleted):
-			return releaseLeftovers(ctx, out, client, dryRun, err)
+			return releaseLeftovers(ctx, cmd, client, name, dryRun, err)
 		case err != nil:
 			return err
 		case dryRun:
-			return forecastDeletion(ctx, out, g, name)
+			return forecastDeletion(ctx, cmd, g, name)
 		}
 		if err := g.Delete(ctx); err != nil {
 			return err
 		}
-		_, err = fmt.Fprintf(out, "deleted group %s\n", name)
+		_, err = fmt.Fprintf(cmd.OutOrStdout(), "deleted group %s\n", name)
 		return err
 	})
 	return cmd
 }
 
-func forecastDeletion(ctx context.Context, w io.Writer, g *order.Group, name string) error {
+func forecastDeletion(ctx context.Context, cmd *cobra.Command, g *order.Group, name string) error {
 	members, err := g.PlanDelete(ctx)
 	if err != nil {
 		return err
 	}
+
+	step := cli.Step{Action: "delete", Name: name}
 	if len(members) == 0 {
-		return cli.Forecast(w, "delete group %s, which has no members", name)
+		return cli.Forecast(cmd, step, "delete group %s, which has no members", name)
 	}
-	var names []string
 	for _, m := range members {
-		names = append(names, m.Name)
+		step.Affects = append(step.Affects, m.Name)
 	}
-	return cli.Forecast(w, "delete the order of group %s, and release its holds on %s", name, strings.Join(names, ", "))
+	return cli.Forecast(cmd, step, "delete the order of group %s, and release its holds on %s", name,
+		strings.Join(step.Affects, ", "))
 }
 
 // releaseLeftovers finishes an earlier deletion. It returns notFound if that had left nothing.
-func releaseLeftovers(ctx context.Context, w io.Writer, client *btrlog.Client, dryRun bool, notFound error) error {
+func releaseLeftovers(
+	ctx context.Context, cmd *cobra.Command, client *btrlog.Client, name string, dryRun bool, notFound error,
+) error {
 	logs, err := order.ReleaseLeftovers(ctx, client, dryRun)
 	switch {
 	case err != nil:
@@ -75,8 +78,9 @@ func releaseLeftovers(ctx context.Context, w io.Writer, client *btrlog.Client, d
 	case len(logs) == 0:
 		return notFound
 	case dryRun:
-		return cli.Forecast(w, "release the holds of deleted groups on %s", strings.Join(logs, ", "))
+		step := cli.Step{Action: "release", Name: name, Affects: logs}
+		return cli.Forecast(cmd, step, "release the holds of deleted groups on %s", strings.Join(logs, ", "))
 	}
-	_, err = fmt.Fprintf(w, "released the holds of deleted groups on %s\n", strings.Join(logs, ", "))
+	_, err = fmt.Fprintf(cmd.OutOrStdout(), "released the holds of deleted groups on %s\n", strings.Join(logs, ", "))
 	return err
 }
