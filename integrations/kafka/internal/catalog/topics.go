@@ -147,11 +147,32 @@ func (c *Catalog) Grow(ctx context.Context, t *Topic, partitions int32, admit Ad
 		return err
 	}
 
-	return c.Edit(ctx, t.ID, func(v *View, t *Topic) error {
+	err := c.Edit(ctx, t.ID, func(v *View, t *Topic) error {
 		more := max(0, partitions-t.Partitions)
 		t.Partitions += more
 		return admit(v, more)
 	})
+
+	// Sweep may have listed the topic's logs before the new ones existed.
+	if errors.Is(err, kerr.UnknownTopicOrPartition) && c.wasDeleted(ctx, t) {
+		if failure := c.deleteLogs(ctx, t.Logs); failure != nil {
+			c.Logger.Warn("a deleted topic may leave empty logs", "prefix", t.Logs, "error", failure)
+		}
+	}
+	return err
+}
+
+// wasDeleted tells a deleted topic from one that the catalog has lost in a restore.
+func (c *Catalog) wasDeleted(ctx context.Context, t *Topic) bool {
+	v := c.View()
+	if v.owesRecovery() || v.ByID[t.ID] != nil {
+		return false
+	}
+	if o := v.orphans[t.Logs]; o != nil {
+		return o.Session == 0
+	}
+	_, err := c.Client.Info(ctx, t.Log(0))
+	return errors.Is(err, btrlog.ErrDeleted)
 }
 
 // Delete removes a topic. Sweep deletes its logs.
@@ -175,15 +196,7 @@ func (c *Catalog) Sweep(ctx context.Context) (errs error) {
 			continue
 		}
 
-		var failure error
-		for log, err := range c.Client.Logs(ctx, prefix) {
-			if err == nil {
-				err = c.deleteLog(ctx, log)
-			}
-			if !errors.Is(err, btrlog.ErrNotFound) && failure == nil {
-				failure = err
-			}
-		}
+		failure := c.deleteLogs(ctx, prefix)
 
 		// The entry goes last, because nothing else leads a later sweep to the logs that remain.
 		if failure == nil {
@@ -194,6 +207,20 @@ func (c *Catalog) Sweep(ctx context.Context) (errs error) {
 		errs = errors.Join(errs, failure)
 	}
 	return errs
+}
+
+// deleteLogs tries each log with the prefix, and returns the first failure.
+func (c *Catalog) deleteLogs(ctx context.Context, prefix string) error {
+	var failure error
+	for log, err := range c.Client.Logs(ctx, prefix) {
+		if err == nil {
+			err = c.deleteLog(ctx, log)
+		}
+		if !errors.Is(err, btrlog.ErrNotFound) && failure == nil {
+			failure = err
+		}
+	}
+	return failure
 }
 
 // deleteLog deletes a partition's log, and then its chunks. The nodes remove those that it leaves.
