@@ -2,8 +2,10 @@
 package figure
 
 import (
+	"bytes"
 	"image/color"
 	"math"
+	"os"
 	"path/filepath"
 	"strconv"
 
@@ -11,6 +13,8 @@ import (
 	"gonum.org/v1/plot/plotter"
 	"gonum.org/v1/plot/plotutil"
 	"gonum.org/v1/plot/vg"
+	"gonum.org/v1/plot/vg/draw"
+	"gonum.org/v1/plot/vg/vgsvg"
 )
 
 // Line is a series of a figure.
@@ -83,11 +87,28 @@ func (d Dir) save(name, title, x, y string, logX, logY bool, lines []Line) error
 	} else {
 		p.Y.Max *= 1.3
 	}
-	return p.Save(16*vg.Centimeter, 10*vg.Centimeter, filepath.Join(string(d), name+".svg"))
+	return writeSVG(p, filepath.Join(string(d), name+".svg"))
+}
+
+// writeSVG leaves a margin on the right. A browser without the plot's font may use a wider one, and
+// would cut the last digit off the last label.
+func writeSVG(p *plot.Plot, path string) error {
+	const margin = vg.Centimeter
+	canvas := vgsvg.New(16*vg.Centimeter+margin, 10*vg.Centimeter)
+	page := draw.New(canvas)
+	page.SetColor(p.BackgroundColor)
+	page.Fill(page.Path())
+	p.Draw(draw.Crop(page, 0, -margin, 0, 0))
+
+	var svg bytes.Buffer
+	if _, err := canvas.WriteTo(&svg); err != nil {
+		return err
+	}
+	return os.WriteFile(path, svg.Bytes(), 0o644)
 }
 
 // logTicks places ticks at multiples of powers of ten. On a short axis, it also labels the
-// multiples 2 and 5.
+// multiples 2 and 5, and on a very short one all of them.
 type logTicks struct{}
 
 func (logTicks) Ticks(least, most float64) []plot.Tick {
@@ -99,7 +120,7 @@ func (logTicks) Ticks(least, most float64) []plot.Tick {
 				continue
 			}
 			t := plot.Tick{Value: v}
-			if m == 1 || most/least < 1000 && (m == 2 || m == 5) {
+			if m == 1 || most/least < 5 || most/least < 1000 && (m == 2 || m == 5) {
 				t.Label = strconv.FormatFloat(v, 'g', 3, 64)
 				if v >= 1000 {
 					t.Label = strconv.FormatFloat(v, 'f', 0, 64)
