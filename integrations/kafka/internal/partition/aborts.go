@@ -40,8 +40,6 @@ type page struct {
 	State btrlog.LSN `json:"state"`
 	First int64      `json:"first"`
 	End   int64      `json:"end"`
-	// HasRevoked spares a recovery the reading of the other pages.
-	HasRevoked bool `json:"has_revoked,omitempty"`
 }
 
 // loadedPage spares a consumer that lags a read for each fetch.
@@ -57,16 +55,27 @@ func (p *Partition) turnPage() {
 	if p.savedAborts < pageAborts || p.stateEnd > p.writer.Committed() {
 		return
 	}
+
+	// A revoked commit stays in each state. Its marker still says that it has committed, so after
+	// the loss of a page, nothing else would keep its records from consumers.
+	var revoked []aborted
 	next := page{State: p.stateAt, First: math.MaxInt64}
 	for _, a := range t.Aborted[:p.savedAborts] {
+		if a.Revoked != 0 {
+			revoked = append(revoked, a)
+			continue
+		}
 		next.First = min(next.First, a.First)
 		next.End = max(next.End, a.End)
-		next.HasRevoked = next.HasRevoked || a.Revoked != 0
 	}
+	if p.savedAborts-len(revoked) < pageAborts {
+		return
+	}
+
 	if !planted.Has(planted.OldAbortsAreForgotten) {
 		t.Pages = append(t.Pages, next)
 	}
-	t.Aborted = slices.Clone(t.Aborted[p.savedAborts:])
+	t.Aborted = slices.Concat(revoked, t.Aborted[p.savedAborts:])
 	p.savedAborts = 0
 }
 

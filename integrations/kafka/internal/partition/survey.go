@@ -39,9 +39,7 @@ func (p *Partition) Survey(ctx context.Context, afterCommit int64) (s txn.Survey
 		d := txn.Decision{Serial: o.Serial, Producer: o.Producer}
 		s.Traces = append(s.Traces, txn.Trace{Decision: d, Open: true, Records: o.Records})
 	}
-	if s.Revoked, err = p.revokedCommits(ctx, all); err != nil {
-		return s, err
-	}
+	s.Revoked = all.revokedCommits()
 
 	// Only the spans with a later commit are read.
 	s.Folded = all.Folded
@@ -80,26 +78,14 @@ func (p *Partition) Survey(ctx context.Context, afterCommit int64) (s txn.Survey
 }
 
 // revokedCommits returns those that recoveries have taken back here, in order.
-func (p *Partition) revokedCommits(ctx context.Context, t *transactions) (commits []int64, _ error) {
-	aborts := slices.Clone(t.Aborted)
-	for _, page := range t.Pages {
-		if !page.HasRevoked {
-			continue
-		}
-		older, err := p.readPage(ctx, page)
-		if err != nil {
-			return nil, err
-		}
-		aborts = append(aborts, older...)
-	}
-
-	for _, a := range aborts {
+func (t *transactions) revokedCommits() (commits []int64) {
+	for _, a := range t.Aborted {
 		if a.Revoked != 0 {
 			commits = append(commits, a.Revoked)
 		}
 	}
 	slices.Sort(commits)
-	return commits, nil
+	return commits
 }
 
 func (t tail) trace(marker batch.Batch) txn.Trace {
