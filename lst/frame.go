@@ -143,6 +143,7 @@ func decodeHeader(b []byte, number uint32) (h segHeader, reason string) {
 		h.repaired = true
 	}
 	if b[8] < firstVersion || b[8] > formatVersion {
+		h.version = b[8]
 		return h, fmt.Sprintf("segment has format version %d, this program reads %d to %d", b[8], firstVersion,
 			formatVersion)
 	}

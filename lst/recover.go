@@ -198,6 +198,10 @@ func (r *recovery) neverUsed(s *recSegment, f vfs.File) error {
 	if err != nil {
 		return err
 	}
+	if !zero && s.head.version > formatVersion {
+		// This is no Corruption, because a salvage would give up records that are intact.
+		return fmt.Errorf("lst: %s: %s; open the store with the later release that wrote it", s.path, s.reason)
+	}
 	if !zero {
 		return &Corruption{
 			File:   s.path,
