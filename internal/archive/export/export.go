@@ -94,6 +94,12 @@ type Scan struct {
 	LastGood  error // why the bytes after Good are invalid; nil if there are none
 }
 
+// With these values of Scan.LastGood, the rest of the file may have intact records.
+var (
+	ErrDamaged   = errors.New("damaged")
+	ErrExtraData = errors.New("extra data follows the end marker")
+)
+
 // ErrNoExport means that a file does not begin with the header of an export.
 var ErrNoExport = errors.New("not a log export")
 
@@ -103,7 +109,11 @@ var ErrNoExport = errors.New("not a log export")
 func Read(r io.Reader, visit func(*Scan, Record) error) (s Scan, err error) {
 	in := bufio.NewReaderSize(r, 1<<20)
 	var head [HeadBytes]byte
-	if _, err := io.ReadFull(in, head[:]); err != nil || string(head[:8]) != Magic ||
+	_, err = io.ReadFull(in, head[:])
+	if unlessEnd(err) != nil {
+		return s, err
+	}
+	if err != nil || string(head[:8]) != Magic ||
 		crc32.Checksum(head[:20], castagnoli) != binary.LittleEndian.Uint32(head[20:]) {
 		return s, ErrNoExport
 	}
@@ -122,7 +132,7 @@ func Read(r io.Reader, visit func(*Scan, Record) error) (s Scan, err error) {
 			if err != io.EOF {
 				s.LastGood = errors.New("it ends within a record")
 			}
-			return s, nil
+			return s, unlessEnd(err)
 		}
 		lsn, n := protocol.LSN(binary.LittleEndian.Uint64(frame[:])), binary.LittleEndian.Uint32(frame[16:])
 		end := n == End
@@ -130,7 +140,7 @@ func Read(r io.Reader, visit func(*Scan, Record) error) (s Scan, err error) {
 			n = 0
 		}
 		if n > protocol.MaxRecordBytes {
-			s.LastGood = fmt.Errorf("damaged after LSN %d", s.Last)
+			s.LastGood = fmt.Errorf("%w after LSN %d", ErrDamaged, s.Last)
 			return s, nil
 		}
 		if cap(data) < int(n) {
@@ -139,19 +149,19 @@ func Read(r io.Reader, visit func(*Scan, Record) error) (s Scan, err error) {
 		data = data[:n]
 		if _, err := io.ReadFull(in, data); err != nil {
 			s.LastGood = errors.New("it ends within a record")
-			return s, nil
+			return s, unlessEnd(err)
 		}
 		sum := crc32.Update(crc32.Checksum(frame[:20], castagnoli), castagnoli, data)
 		if sum != binary.LittleEndian.Uint32(frame[20:]) || s.Records > 0 && !end && lsn <= s.Last {
-			s.LastGood = fmt.Errorf("damaged after LSN %d", s.Last)
+			s.LastGood = fmt.Errorf("%w after LSN %d", ErrDamaged, s.Last)
 			return s, nil
 		}
 		if end {
 			// The file may hold two concatenated exports. Do not report the first as the whole
 			// file.
 			if _, err := in.ReadByte(); err != io.EOF {
-				s.LastGood = errors.New("extra data follows the end marker")
-				return s, nil
+				s.LastGood = ErrExtraData
+				return s, err
 			}
 			s.Whole = true
 			return s, nil
@@ -171,4 +181,12 @@ func Read(r io.Reader, visit func(*Scan, Record) error) (s Scan, err error) {
 		s.Last = lsn
 		s.Good += frameBytes + int64(n)
 	}
+}
+
+// unlessEnd returns a read's error, or nil if the file has merely ended.
+func unlessEnd(err error) error {
+	if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
+		return nil
+	}
+	return err
 }

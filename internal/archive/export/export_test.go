@@ -3,10 +3,14 @@ package export
 import (
 	"bytes"
 	"encoding/hex"
+	"errors"
 	"flag"
+	"io"
 	"os"
 	"strings"
+	"syscall"
 	"testing"
+	"testing/iotest"
 
 	"github.com/btrlog/btrlog/internal/protocol"
 )
@@ -116,4 +120,14 @@ func FuzzReadExport(f *testing.F) {
 			t.Fatalf("%+v of %d bytes", s, len(b))
 		}
 	})
+}
+
+func TestAFailedReadIsNoEndOfTheFile(t *testing.T) {
+	whole := someExport(true)
+	for at := range len(whole) + 1 {
+		failing := io.MultiReader(bytes.NewReader(whole[:at]), iotest.ErrReader(syscall.EIO))
+		if _, err := Read(failing, nil); !errors.Is(err, syscall.EIO) {
+			t.Fatalf("a failure after %d bytes gives %v", at, err)
+		}
+	}
 }

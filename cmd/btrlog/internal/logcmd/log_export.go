@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"slices"
 	"strings"
 	"time"
 
@@ -105,7 +106,7 @@ func (o *exportFlags) run(ctx context.Context, cmd *cobra.Command, client *btrlo
 	if o.output == "" {
 		return o.write(ctx, cmd, client, &info, cmd.OutOrStdout(), &export.Scan{})
 	}
-	file, have, err := o.open(info.ID)
+	file, have, err := o.open(&info)
 	if err != nil {
 		return err
 	}
@@ -270,7 +271,7 @@ func (o *exportFlags) advise(err error, last btrlog.LSN) string {
 
 // open creates the output file. With --resume, it scans the existing file and seeks to the end of
 // the last complete record.
-func (o *exportFlags) open(id btrlog.LogID) (*os.File, export.Scan, error) {
+func (o *exportFlags) open(log *btrlog.LogInfo) (*os.File, export.Scan, error) {
 	if !o.resume {
 		file, err := os.OpenFile(o.output, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o666)
 		if errors.Is(err, os.ErrExist) {
@@ -307,8 +308,12 @@ func (o *exportFlags) open(id btrlog.LogID) (*os.File, export.Scan, error) {
 	if err != nil {
 		return fail(err)
 	}
-	if have.ID != protocol.LogID(id) {
+	if have.ID != protocol.LogID(log.ID) {
 		return fail(fmt.Errorf("it is an export of the log with id %016x", uint64(have.ID)))
+	}
+	if !mayCutRest(&have, log) {
+		return fail(fmt.Errorf("%w, and the rest of the file may have records that the log lacks; "+
+			"keep the file, and give --output another name", have.LastGood))
 	}
 	if !have.Whole {
 		if err := file.Truncate(have.Good); err != nil {
@@ -319,6 +324,16 @@ func (o *exportFlags) open(id btrlog.LogID) (*os.File, export.Scan, error) {
 		}
 	}
 	return file, have, nil
+}
+
+// mayCutRest reports whether the log can replace all that follows an export's last good record.
+func mayCutRest(have *export.Scan, log *btrlog.LogInfo) bool {
+	if !errors.Is(have.LastGood, export.ErrDamaged) {
+		return !errors.Is(have.LastGood, export.ErrExtraData)
+	}
+	next := btrlog.LSN(have.Last) + 1
+	isLater := func(lost btrlog.LostRange) bool { return lost.To >= next }
+	return log.TrimBefore <= next && !slices.ContainsFunc(log.Lost, isLater)
 }
 
 func (o *exportFlags) report(cmd *cobra.Command, name string, s export.Scan) error {
