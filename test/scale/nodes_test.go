@@ -149,9 +149,12 @@ func TestARestartReadsFewRecords(t *testing.T) {
 	s.makeLogs(logs, btrlog.LogOptions{}, "the only record")
 	held := func() []string {
 		var names []string
-		for _, l := range s.Nodes["n01"].Status().Detail[0].Logs {
-			names = append(names, l.Name)
-		}
+		wait.For(t, "a status with the shard's logs", func() bool { // a busy shard may not answer in time
+			for _, l := range s.Nodes["n01"].Status().Detail[0].Logs {
+				names = append(names, l.Name)
+			}
+			return len(names) > 0
+		})
 		return names
 	}
 	before := held()
