@@ -99,7 +99,7 @@ func parseHead(b []byte) (head, error) {
 	}
 	v := le.Uint16(b[8:])
 	if v < formatV1 || v > newestFormat {
-		return head{}, versionError(v)
+		return head{}, versionError(v, newestFormat)
 	}
 	if le.Uint32(b[68:]) != crc(b[:68]) {
 		return head{}, damage("header", "checksum")
@@ -180,7 +180,7 @@ func tailSize(b []byte, size int64) (int64, error) {
 	}
 	v := le.Uint16(b[36:])
 	if v < formatV1 || v > newestFormat {
-		return 0, versionError(v)
+		return 0, versionError(v, newestFormat)
 	}
 	h := head{compression: Compression(b[38]), positions: v == formatV3}
 	if v != h.version() || b[39] != 0 {
@@ -330,9 +330,9 @@ func (t *tail) checkGroup(i int, k Key, b []byte, visit func(Record) bool) (more
 
 func damage(part, what string) error { return fmt.Errorf("%w: %s: %s", ErrDamaged, part, what) }
 
-func versionError(v uint16) error {
+func versionError(v, newest uint16) error {
 	if v == 0 {
 		return damage("version", "zero")
 	}
-	return fmt.Errorf("%w: format version %d, this program reads up to %d", ErrTooNew, v, newestFormat)
+	return fmt.Errorf("%w: format version %d, this program reads up to %d", ErrTooNew, v, newest)
 }

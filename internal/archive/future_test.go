@@ -3,6 +3,7 @@ package archive
 import (
 	"encoding/binary"
 	"errors"
+	"strings"
 	"testing"
 
 	"github.com/btrlog/btrlog/objstore"
@@ -95,5 +96,15 @@ func TestFutureFormatIsNeitherLostNorGarbage(t *testing.T) {
 				t.Errorf("%s, moved=%v: %v", layout, moved, err)
 			}
 		}
+	}
+}
+
+func TestAPackOfALaterReleaseNamesTheVersionsOfPacks(t *testing.T) {
+	trailer := make([]byte, packTailBytes)
+	copy(trailer[48:], packTailMagic)
+	binary.LittleEndian.PutUint16(trailer[44:], 3)
+	_, err := packTailSize(trailer, packKey{}, packTailBytes)
+	if !errors.Is(err, ErrTooNew) || !strings.HasSuffix(err.Error(), "version 3, this program reads up to 2") {
+		t.Errorf("got %v", err)
 	}
 }

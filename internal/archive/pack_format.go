@@ -284,7 +284,7 @@ func packTailSize(b []byte, k packKey, size int64) (int64, error) {
 		return 0, damage("trailer", "no pack trailer")
 	}
 	if v := le.Uint16(b[44:]); v != packFormatV1 && v != packFormatV2 {
-		return 0, versionError(v)
+		return 0, versionError(v, packFormatV2)
 	}
 	members, blocks, sources, at := le.Uint32(b[16:]), le.Uint32(b[20:]), le.Uint32(b[24:]), int64(le.Uint64(b[32:]))
 	switch {
