@@ -49,8 +49,8 @@ var scenarios = []scenario{
 		{crashRepeatedly, []string{"BtrlogNodeRestarting"}},
 	}},
 	{name: "mirror", prepare: addMirror, steps: []step{
-		{killMirror, []string{"BtrlogMirrorStopped"}},
-		{worsenReport, []string{"BtrlogMirrorBehind", "BtrlogMirrorCopyBroken", "BtrlogWritableInBothRegions"}},
+		{killMirror, []string{"BtrlogMirrorStopped", "BtrlogMirrorBehind"}},
+		{worsenReport, []string{"BtrlogMirrorCopyBroken", "BtrlogWritableInBothRegions"}},
 		{retireMirror, []string{"BtrlogCopyUnfollowed"}},
 	}},
 	{name: "slow-disk", zones: "a", steps: []step{

@@ -6,7 +6,6 @@ import (
 	"encoding/json"
 	"errors"
 	"path"
-	"time"
 
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/objstore"
@@ -56,11 +55,9 @@ func killMirror(c *cluster) {
 	c.mirror.Kill()
 }
 
-// worsenReport makes the dead mirror's last report that of one in trouble. A real lag would take a
-// minute to grow.
+// worsenReport makes the dead mirror's last report that of one in trouble.
 func worsenReport(c *cluster) {
 	key, report := c.mirrorReport()
-	report["covered"] = time.Now().Add(-2 * time.Minute)
 	report["broken"] = 1
 	report["split"] = 1
 	body, err := json.Marshal(report)
