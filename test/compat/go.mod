@@ -5,7 +5,7 @@ go 1.26.0
 replace github.com/btrlog/btrlog => ../..
 
 require (
-	github.com/btrlog/btrlog v0.0.0-20270102141129-eeca7625202a
+	github.com/btrlog/btrlog v0.0.0-20270102145148-88697fb52a3c
 	golang.org/x/exp v0.0.0-20261211212107-2c960c75c82f
 )
 
