@@ -32,7 +32,7 @@ func (c *Client) Takeover(
 	for try := 0; ; try++ {
 		// Consent to a loss holds only for the epoch that it was checked against.
 		res, err := c.takeoverOnce(ctx, op, name, o, live, try < abstainRetries && o.AcceptLoss == nil)
-		if err != errAbstained {
+		if err != errAbstained && err != errStranded {
 			return res, err
 		}
 		if live == nil { // the next epoch must not fence an open that has come in between

@@ -134,7 +134,8 @@ type Result struct {
 	FirstEpoch protocol.Epoch
 }
 
-// takeoverOnce is takeover with a single epoch. If mayRetry is set, it can return errAbstained.
+// takeoverOnce is takeover with a single epoch. If mayRetry is set, it can return errAbstained or
+// errStranded.
 func (c *Client) takeoverOnce(
 	ctx context.Context, op, name string, o *Options, live Live, mayRetry bool,
 ) (_ *Result, err error) {
@@ -194,7 +195,8 @@ func (c *Client) takeoverOnce(
 	o.candidates = ahead.await()
 	defer func() { o.candidates = nil }()
 	to := o // a rescue changes where the log goes, and no other option
-	if len(o.Nodes) == 0 && len(o.Replace) == 0 && o.AcceptLoss == nil {
+	mayRescue := len(o.Nodes) == 0 && len(o.Replace) == 0 && o.AcceptLoss == nil && needsRescues(rec)
+	if mayRescue {
 		to = cmp.Or(c.Rescue(ctx, rec), o)
 	}
 	recorded, target, qw, err := c.target(ctx, rec, to)
@@ -234,8 +236,13 @@ func (c *Client) takeoverOnce(
 	call.clock.times.Token = call.clock.since.Sub(began)
 	call.endpoint.Register()
 	defer call.release()
+	// A writer watches its own moves, and a loss must not be recorded twice.
+	if mayRescue && mayRetry && live == nil && o.loses == nil {
+		stop := call.watchTarget(ctx, rec, qw)
+		defer stop()
+	}
 	installed, err := c.drive(ctx, call, &raised, qw)
-	if err == errAbstained {
+	if err == errAbstained || err == errStranded {
 		return nil, err
 	}
 	if err != nil {
@@ -439,6 +446,7 @@ type openCall struct {
 	tries     map[openKey]int
 	clock     openClock
 	abstained abstentions
+	stranded  bool              // see watchTarget
 	loses     *meta.Destruction // see Options
 	heir      string            // see Options
 	consent   *AcceptLoss       // may be nil
@@ -522,6 +530,9 @@ func (c *Client) drive(ctx context.Context, call *openCall, raised *meta.Log, qw
 		listAfter, read, check := call.listAfter, call.read, call.check
 		if err == nil && result == nil && install == nil && call.abstained.tooMany(c.Now()) {
 			err = errAbstained
+		}
+		if err == nil && result == nil && call.stranded {
+			err = errStranded
 		}
 		call.install, call.listAfter, call.read, call.check = nil, nil, nil, false
 		call.mu.Unlock()

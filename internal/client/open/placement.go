@@ -37,10 +37,10 @@ func (c *Client) checkPromise(
 // log's profile promises to survive failures that leave no write quorum, and that has happened. The
 // log is then below its profile until the healer finds better nodes.
 func (c *Client) Rescue(ctx context.Context, rec *meta.LogRecord) *Options {
-	g := placement.GoalOf(rec.Options.Survive)
-	if 2*g.Qw <= g.N+1 {
-		return nil // whatever can be opened can also commit
+	if !needsRescues(rec) {
+		return nil
 	}
+	g := placement.GoalOf(rec.Options.Survive)
 	_, members, qw, err := c.target(ctx, rec, &Options{})
 	if err != nil {
 		return nil
@@ -76,6 +76,12 @@ func (c *Client) Rescue(ctx context.Context, rec *meta.LogRecord) *Options {
 		return nil
 	}
 	return &Options{Nodes: to.Ensemble.Names(), WriteQuorum: to.Qw, Automatic: true, rescues: true}
+}
+
+// needsRescues reports whether the nodes that suffice to open the log can be too few to commit.
+func needsRescues(rec *meta.LogRecord) bool {
+	g := placement.GoalOf(rec.Options.Survive)
+	return 2*g.Qw > g.N+1
 }
 
 // silent returns the nodes that have not replied by the time that enough others have.
