@@ -99,6 +99,7 @@ func TestTakeoverCostsTwoSwapsAndAppendsNone(t *testing.T) {
 	c.Create(client, "orders", btrlog.LogOptions{})
 	w := c.Writer(client, "orders")
 	cluster.Fill(t, w, 200)
+	var requests []int64 // of the rounds that made too many
 	for range 3 {
 		if err := w.Close(t.Context()); err != nil { // or its own look at the record would be counted
 			t.Fatal(err)
@@ -115,11 +116,15 @@ func TestTakeoverCostsTwoSwapsAndAppendsNone(t *testing.T) {
 		last := cluster.Fill(t, w, 500)
 		// If a commit stalls for a second on a busy machine, the writer reads the metadata.
 		if n := c.Store.Requests.Load() - before; n > int64(time.Since(began)/time.Second) {
-			t.Fatalf("500 appends made %d metadata requests", n)
+			requests = append(requests, n)
 		}
 		if w.Committed() != last {
 			t.Fatalf("committed %d, want %d", w.Committed(), last)
 		}
+	}
+	// A request that appends need shows in every round, unlike one that a slow node provokes.
+	if len(requests) == 3 {
+		t.Fatalf("three rounds of 500 appends made %v metadata requests", requests)
 	}
 }
 

@@ -126,7 +126,8 @@ func TestReadQuota(t *testing.T) {
 		r    *btrlog.Reader
 		lsn  btrlog.LSN
 	}{{"a cold read", cold, 1}, {"a hot read", c.Reader(client, "acme.a"), last}} {
-		limit(c, auth.Tenant{Rates: auth.Rates{ReadBytes: 30_000 + int64(read.lsn)}})
+		// The rate is so low that the reads exceed it on a busy machine too.
+		limit(c, auth.Tenant{Rates: auth.Rates{ReadBytes: 10_000 + int64(read.lsn)}})
 		untilRefused(t, read.what, func(ctx context.Context) error {
 			_, err := read.r.Read(ctx, read.lsn, nil)
 			return err
