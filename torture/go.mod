@@ -6,6 +6,6 @@ replace github.com/btrlog/btrlog => ..
 
 require (
 	github.com/anishathalye/porcupine v1.3.1
-	github.com/btrlog/btrlog v0.0.0-20270102145148-88697fb52a3c
+	github.com/btrlog/btrlog v0.0.0-20270102162031-fd138544d93e
 	golang.org/x/sys v0.47.0
 )
