@@ -11,7 +11,7 @@ import (
 	"github.com/btrlog/btrlog/internal/meta"
 )
 
-// An open chooses its nodes by one roll call. If a reply to that is late, or a node fails afterwards,
+// An open chooses its nodes by one roll call. If a reply to that is late, or a node fails later,
 // the open is stranded: its nodes form no write quorum, although a rescue would find some that do.
 
 // errStranded means that an open must choose its nodes again, which takes a new epoch.
