@@ -11,11 +11,11 @@ replace (
 )
 
 require (
-	github.com/btrlog/btrlog v0.0.0-20270102162031-fd138544d93e
-	github.com/btrlog/btrlog/compress/zstd v0.0.0-20270102162031-fd138544d93e
-	github.com/btrlog/btrlog/objstore/azure v0.0.0-20270102162031-fd138544d93e
-	github.com/btrlog/btrlog/objstore/gcs v0.0.0-20270102162031-fd138544d93e
-	github.com/btrlog/btrlog/objstore/s3 v0.0.0-20270102162031-fd138544d93e
+	github.com/btrlog/btrlog v0.0.0-20270102162322-67cbc540ddf1
+	github.com/btrlog/btrlog/compress/zstd v0.0.0-20270102162322-67cbc540ddf1
+	github.com/btrlog/btrlog/objstore/azure v0.0.0-20270102162322-67cbc540ddf1
+	github.com/btrlog/btrlog/objstore/gcs v0.0.0-20270102162322-67cbc540ddf1
+	github.com/btrlog/btrlog/objstore/s3 v0.0.0-20270102162322-67cbc540ddf1
 )
 
 require (

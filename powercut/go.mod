@@ -4,4 +4,4 @@ go 1.25.0
 
 replace github.com/btrlog/btrlog => ..
 
-require github.com/btrlog/btrlog v0.0.0-20270102162031-fd138544d93e
+require github.com/btrlog/btrlog v0.0.0-20270102162322-67cbc540ddf1

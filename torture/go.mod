@@ -6,6 +6,6 @@ replace github.com/btrlog/btrlog => ..
 
 require (
 	github.com/anishathalye/porcupine v1.3.1
-	github.com/btrlog/btrlog v0.0.0-20270102162031-fd138544d93e
+	github.com/btrlog/btrlog v0.0.0-20270102162322-67cbc540ddf1
 	golang.org/x/sys v0.47.0
 )

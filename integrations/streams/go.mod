@@ -5,7 +5,7 @@ go 1.26.0
 replace github.com/btrlog/btrlog => ../..
 
 require (
-	github.com/btrlog/btrlog v0.0.0-20270102162031-fd138544d93e
+	github.com/btrlog/btrlog v0.0.0-20270102162322-67cbc540ddf1
 	github.com/klauspost/compress v1.20.4
 	github.com/parquet-go/parquet-go v0.32.1
 	github.com/tetratelabs/wazero v1.12.0
