@@ -71,9 +71,11 @@ func TestCompressedBackupResumesAndLeavesOldReadersAnIndexTheyKnow(t *testing.T)
 		c.Compress = true
 		c.Resume = true
 		c.Jobs = 1
-		c.Patience = time.Millisecond
 	}
-	_, err := v.backupWith(resumable)
+	_, err := v.backupWith(func(c *BackupConfig) {
+		resumable(c)
+		c.Patience = time.Millisecond
+	})
 	v.fails(err, btrlog.ErrUnavailable)
 	v.hasBackups(0)
 
