@@ -6,6 +6,6 @@ replace github.com/btrlog/btrlog => ..
 
 require (
 	github.com/anishathalye/porcupine v1.3.1
-	github.com/btrlog/btrlog v0.0.0-20270102162322-67cbc540ddf1
+	github.com/btrlog/btrlog v0.0.0-20270102180128-30c283f80328
 	golang.org/x/sys v0.47.0
 )
