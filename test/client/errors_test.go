@@ -3,6 +3,7 @@ package client_test
 import (
 	"cmp"
 	"context"
+	"errors"
 	"regexp"
 	"strings"
 	"testing"
@@ -109,13 +110,7 @@ func TestMessages(t *testing.T) {
 
 	c.Start("n1")
 	c.Start("n2")
-	c.Create(client, "other", btrlog.LogOptions{})
-	w = c.Writer(client, "other")
-	c.Writer(client, "other")
-	lsn, err := w.Append(ctx, nil) // it learns of the other by the answers
-	if err != nil {
-		t.Fatal(err)
-	}
+	w, lsn := appendAfterTakeover(t, c, client, "other")
 	<-w.Done()
 	_, err = w.Append(ctx, nil)
 	// The rest depends on what it hears first: two refusals, or one and then the record.
@@ -139,4 +134,26 @@ func TestMessages(t *testing.T) {
 	expect(`btrlog: append of log "other": closed (epoch 3)`, err)
 	_, err = client.Info(ctx, "orders")
 	expect(`btrlog: info of log "orders": closed`, err)
+}
+
+// appendAfterTakeover creates a log, and returns its first writer with a record that it has
+// accepted after a takeover. A writer whose own open is still on its way to the last node can hear
+// of the takeover before it appends. The log is then made anew.
+func appendAfterTakeover(
+	t *testing.T, c *cluster.Cluster, client *btrlog.Client, log string,
+) (*btrlog.Writer, btrlog.LSN) {
+	t.Helper()
+	ctx := cluster.Patient(t)
+	for {
+		c.Create(client, log, btrlog.LogOptions{})
+		replaced := c.Writer(client, log)
+		c.Writer(client, log)
+
+		lsn, err := replaced.Append(ctx, nil)
+		if !errors.Is(err, btrlog.ErrFenced) {
+			cluster.Must(t, err)
+			return replaced, lsn
+		}
+		cluster.Must(t, client.Delete(ctx, log))
+	}
 }
