@@ -161,6 +161,7 @@ func TestBatchIsFreeAfterItsComplete(t *testing.T) {
 // A read of a record whose index was written allocates nothing.
 func TestReadsAllocateNothing(t *testing.T) {
 	s := mustOpen(t, t.TempDir(), Options{})
+	defer s.Close()
 	const n = 100_000 // so many that most of the index was written
 	for seq := uint64(1); seq <= n; seq++ {
 		appendOne(t, s, sid(1), seq, payload(1, int(seq), 100), Acknowledged)
