@@ -176,6 +176,9 @@ func (n *Node) guarded(a access, h http.HandlerFunc) http.HandlerFunc {
 			r = r.WithContext(proxy.WithCaller(context.WithValue(r.Context(), callerKey{}, by), by))
 			r.Body = &guardedBody{r.Body, n, by.proof}
 		}
+		if by != nil && by.identity.Node {
+			n.security.retireIfRenewed(w, r)
+		}
 		h(w, r)
 	}
 }

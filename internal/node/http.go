@@ -196,7 +196,7 @@ func (n *Node) serve() error {
 		Handler:           intake.Bounded(routes, bodyTimeout),
 		Protocols:         &p,
 		BaseContext:       n.baseContext,
-		ConnContext:       rememberProof,
+		ConnContext:       n.security.connContext,
 		ReadHeaderTimeout: headerTimeout,
 		IdleTimeout:       2 * time.Minute,
 		MaxHeaderBytes:    64 << 10,

@@ -28,6 +28,7 @@ import (
 // docs/SECURITY.md describes the model. On a node it has these parts:
 //
 //	authenticate.go   who sent an HTTP request, and which paths it may use
+//	renewal.go        how peers get the node's new certificate
 //	sessions.go       who sent a packet
 //	authorize.go      what a sender may do to a log, on the shard's thread
 //	tenants.go        quotas

@@ -19,6 +19,9 @@ type CA struct {
 
 	authority *auth.Authority
 	tokenKey  ed25519.PrivateKey
+
+	// Life is that of the certificates which it issues from now on.
+	Life time.Duration
 }
 
 // New returns a new CA that is valid for a day.
@@ -31,7 +34,7 @@ func New() *CA {
 	check(err)
 	tokenKey, err := auth.ParseTokenKey(private)
 	check(err)
-	return &CA{bundle, public, authority, tokenKey}
+	return &CA{bundle, public, authority, tokenKey, 12 * time.Hour}
 }
 
 // Node writes the credentials of a node into dir, and returns dir.
@@ -46,7 +49,7 @@ func (c *CA) Client(dir, subject string, g auth.Grant) string {
 }
 
 func (c *CA) issue(dir string, r auth.Request) string {
-	r.Life = 12 * time.Hour
+	r.Life = c.Life
 	cert, key, err := c.authority.Issue(r, time.Now())
 	check(err)
 	Write(dir, auth.CAFile, c.Bundle)
