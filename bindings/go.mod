@@ -11,11 +11,11 @@ replace (
 )
 
 require (
-	github.com/btrlog/btrlog v0.0.0-20270102180128-30c283f80328
-	github.com/btrlog/btrlog/compress/zstd v0.0.0-20270102180128-30c283f80328
-	github.com/btrlog/btrlog/objstore/azure v0.0.0-20270102180128-30c283f80328
-	github.com/btrlog/btrlog/objstore/gcs v0.0.0-20270102180128-30c283f80328
-	github.com/btrlog/btrlog/objstore/s3 v0.0.0-20270102180128-30c283f80328
+	github.com/btrlog/btrlog v0.0.0-20270102205131-885d6be07b9c
+	github.com/btrlog/btrlog/compress/zstd v0.0.0-20270102205131-885d6be07b9c
+	github.com/btrlog/btrlog/objstore/azure v0.0.0-20270102205131-885d6be07b9c
+	github.com/btrlog/btrlog/objstore/gcs v0.0.0-20270102205131-885d6be07b9c
+	github.com/btrlog/btrlog/objstore/s3 v0.0.0-20270102205131-885d6be07b9c
 )
 
 require (

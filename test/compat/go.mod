@@ -5,7 +5,7 @@ go 1.26.0
 replace github.com/btrlog/btrlog => ../..
 
 require (
-	github.com/btrlog/btrlog v0.0.0-20270102180128-30c283f80328
+	github.com/btrlog/btrlog v0.0.0-20270102205131-885d6be07b9c
 	golang.org/x/exp v0.0.0-20261211212107-2c960c75c82f
 )
 
