@@ -227,11 +227,12 @@ func TestFullNodePacksAtOnce(t *testing.T) {
 		}
 		return w, a.Status
 	}
-	first, _ := one(20) // the first pack does not wait, the next one would for an hour
+	first, _ := one(20) // the first round does not wait, the next one would for an hour
 	eventually(t, "the first log to be archived", func() bool {
 		l, _ := logAt(n, first.log)
 		return l.ArchivedThrough == 1
 	})
+	before := n.Status().Pack.Packs // a lone range gets an object of its own, which is no pack
 	// Twice the budget goes in. The node may refuse for a moment, or make room before it is full.
 	for range 400 {
 		eventually(t, "an append to be taken", func() bool {
@@ -243,7 +244,7 @@ func TestFullNodePacksAtOnce(t *testing.T) {
 		l, _ := logAt(n, first.log+1)
 		return l.ArchivedThrough == 1
 	})
-	if s := n.Status().Pack; s.Packs < 2 {
-		t.Fatalf("room was made without a second pack: %+v", s)
+	if s := n.Status().Pack; s.Packs == before {
+		t.Fatalf("room was made without a pack: %+v", s)
 	}
 }
