@@ -4,4 +4,4 @@ go 1.25.0
 
 replace github.com/btrlog/btrlog => ..
 
-require github.com/btrlog/btrlog v0.0.0-20270102205131-885d6be07b9c
+require github.com/btrlog/btrlog v0.0.0-20270102210413-4b3dd556421b
