@@ -57,7 +57,14 @@ func (t *trial) takeDown(ctx context.Context, f fault) (undo func() error, err e
 		for _, n := range hung {
 			c.nodes[n].process().Resume()
 		}
-		return errors.Join(free(), c.each(dead, func(n string) error { return c.startNode(ctx, n) }))
+		err := errors.Join(free(), c.each(dead, func(n string) error { return c.startNode(ctx, n) }))
+		if err != nil || f.Kind != fullAndDead {
+			return err
+		}
+
+		// The store is back first, so the healer may give the dead node up. Writers then pause
+		// until they have copied all that filled the other node, which outlasts settleTime.
+		return t.movesEnded(ctx)
 	}, nil
 }
 

@@ -42,11 +42,16 @@ func (t *trial) injectMove(ctx context.Context, f fault) (heal func() error, err
 		if err := undo(); err != nil {
 			return err
 		}
-		if err := t.atProfiles(ctx); err != nil {
-			return err
-		}
-		return t.commits(ctx, clients)
+		return t.movesEnded(ctx)
 	}, err
+}
+
+// movesEnded waits until the healer has no reason to move a log, and every writer commits again.
+func (t *trial) movesEnded(ctx context.Context) error {
+	if err := t.atProfiles(ctx); err != nil {
+		return err
+	}
+	return t.commits(ctx, clients)
 }
 
 // verb runs a btrlog command as an operator would. It runs on the store's host, which is in no
