@@ -148,10 +148,13 @@ func FuzzLineage(f *testing.F) {
 func FuzzStream(f *testing.F) {
 	f.Add([]byte{0: 'd', 4: 49, 5: 'w', 13: 5, 49: 1, 50: 'c', 54: 4})
 	f.Add([]byte{0: 'd', 4: 22, 5: 'k', 22: 1, 23: 'E', 27: 5, 28: 0})
+	f.Add([]byte("m"))
+	f.Add([]byte("nbase.tar\x00\x00"))
 	f.Fuzz(func(t *testing.T, input []byte) {
 		defer boundAllocation(t, len(input))()
 		// A base backup arrives in messages of another form. Only the uploads are left out.
-		backup, u := &backupJob{}, &uploader{}
+		backup := &backupJob{}
+		u := &uploader{contents: &backup.contents}
 		if _ = backup.readRow(bytes.Split(input, []byte{0})); !bytes.HasPrefix(input, []byte("d")) {
 			_ = backup.readData(t.Context(), u, input)
 		}
