@@ -3,6 +3,7 @@ package archive
 import (
 	"bytes"
 	"encoding/binary"
+	"errors"
 	"io"
 	"runtime"
 	"slices"
@@ -33,6 +34,10 @@ func FuzzDecode(f *testing.F) {
 			f.Fatal(err)
 		}
 		f.Add(body)
+
+		newer := slices.Clone(body)
+		newer[len(newer)-packTailBytes+44] = packFormatV2 + 1
+		f.Add(newer)
 	}
 	f.Fuzz(func(t *testing.T, b []byte) {
 		var before, after runtime.MemStats
@@ -162,10 +167,11 @@ func holding(t *testing.T, b []byte, key func(*Archive) string) *Archive {
 func readEveryWay(t *testing.T, a *Archive, log protocol.LogID) {
 	ctx := t.Context()
 	c, err := a.Contents(ctx, log)
-	if err == nil {
-		_, err = a.ListGenuine(ctx, log, 0)
-	}
 	if err != nil {
+		t.Fatal(err)
+	}
+	// A listing skips damage. It reports a newer format, which may hold records.
+	if _, err := a.ListGenuine(ctx, log, 0); err != nil && !errors.Is(err, ErrTooNew) {
 		t.Fatal(err)
 	}
 	if len(c.Stored) == 0 {
