@@ -98,7 +98,15 @@ func (l *ledger) cutOff(what, script string) {
 	l.lab.await("kubectl wait --timeout 0 --for condition=Ready node/" + old)
 	l.awaitOneDaemon()
 	awaitReady(l.lab, 3)
-	l.lab.await("admin cluster status --check")
+	l.awaitAllCopies()
+}
+
+// awaitAllCopies has the records archived that a node has missed, as an operator would before the
+// next stop. Left alone, they would lack a copy for the five minutes of the flush age.
+func (l *ledger) awaitAllCopies() {
+	l.lab.t.Helper()
+	l.lab.await(`for node in btrlog-{a,b,c}-0; do admin cluster ok-to-stop --wait 1m $node; done
+		admin cluster status --check`)
 }
 
 func deleteByForce(l *ledger) {
@@ -149,7 +157,7 @@ func stopLogNodes(l *ledger) {
 }
 
 func killMachine(l *ledger, machines map[string]*exec.Cmd) {
-	l.lab.await("admin cluster status --check")
+	l.awaitAllCopies()
 	l.lab.await("kubectl -n btrlog-csi get deploy/btrlog-failover -o jsonpath='{.status.readyReplicas}' | grep -x 2")
 	check(l.lab.t, machines[l.machine].Process.Kill())
 	l.replace("the machine is killed", "")
