@@ -31,7 +31,7 @@ func (d *disaster) run(ctx context.Context) error {
 	survivor := d.region.other
 	err := inOrder(ctx, survivor.awaitCopies, d.startReplica, d.strike, d.promote)
 	if err == nil && d.goesOn { // soon, before the region has trimmed what the two share
-		err = d.comparePrefixes(ctx)
+		err = inOrder(ctx, d.comparePrefixes, d.expireInLostRegion)
 	}
 	if err != nil {
 		return err
@@ -39,7 +39,22 @@ func (d *disaster) run(ctx context.Context) error {
 	if err := d.moveFleet(ctx, arrival{promoted: true, completeUpTo: d.completeUpTo}); err != nil {
 		return err
 	}
-	return inOrder(ctx, d.bringBack, d.awaitSeal, d.rejoin, d.region.awaitCopies)
+	return inOrder(ctx, d.bringBack, d.awaitSeal, d.rejoin, d.trimToPromotion, d.region.awaitCopies)
+}
+
+// membershipLog is the only log here that retention trims, which it does every ten minutes.
+const membershipLog = "kafka-gateway-0"
+
+// expireInLostRegion does now what retention would do in a longer drill. The region then lacks
+// records that the promoted one still has.
+func (d *disaster) expireInLostRegion(ctx context.Context) error {
+	return d.region.trim(ctx, membershipLog, d.last[membershipLog]+1)
+}
+
+// trimToPromotion follows the runbook for such a copy. The other logs need no help, because their
+// programs trim them within seconds.
+func (d *disaster) trimToPromotion(ctx context.Context) error {
+	return d.region.other.trim(ctx, membershipLog, d.last[membershipLog]+1)
 }
 
 func (d *disaster) strike(ctx context.Context) error {

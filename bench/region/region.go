@@ -107,6 +107,11 @@ func (r *region) does(args ...string) step {
 	}
 }
 
+func (r *region) trim(ctx context.Context, log string, before btrlog.LSN) error {
+	_, err := r.finish(ctx, r.command("log", "trim", "--before", fmt.Sprint(before), log))
+	return err
+}
+
 // inbound returns the arguments of a command of 'btrlog mirror' whose home is the other region.
 func (r *region) inbound(verb string, args ...string) []string {
 	return append([]string{"mirror", verb, "--nodes", r.other.addresses(), "--to-nodes", r.addresses()}, args...)
