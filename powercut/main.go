@@ -88,7 +88,8 @@ func (w *world) nodeCuts(plan []kind, n *int) error {
 	if _, _, err := w.connect(ctx, true); err != nil {
 		return err
 	}
-	for i, k := range plan {
+	for i := 0; i < len(plan); {
+		k := plan[i]
 		*n++
 		rec := &record{N: *n, Seed: w.set.seed, Kind: string(k), Control: k.control(), Time: time.Now()}
 		err := w.nodeCut(k, rec)
@@ -102,6 +103,9 @@ func (w *world) nodeCuts(plan []kind, n *int) error {
 		if err := w.finish(rec, err); err != nil {
 			return err
 		}
+		if !rec.Again {
+			i++
+		}
 	}
 	return w.load.end()
 }
@@ -114,13 +118,16 @@ func (w *world) engineCuts(count int, n *int) error {
 	if count > 0 {
 		plan = append(plan, engineControls...)
 	}
-	for i := range plan {
+	for i := 0; i < len(plan); {
 		e := &plan[i]
 		*n++
 		rec := &record{N: *n, Seed: w.set.seed, Kind: e.name(), Control: e.control(), Time: time.Now()}
 		err := w.engineCut(e, rec)
 		if err := w.finish(rec, err); err != nil {
 			return err
+		}
+		if !rec.Again {
+			i++
 		}
 	}
 	return nil
@@ -145,7 +152,9 @@ func (w *world) finish(rec *record, err error) error {
 		word = "refused: a loss, as it must be"
 	case rec.Control && rec.lost() > 0:
 		word = "lost, as it must"
-	case rec.Control:
+	case rec.Again && rec.ok():
+		word = "nothing lost, so it runs again"
+	case rec.Control || rec.spared() && rec.ok():
 		word = "FAILED: nothing lost"
 	}
 	fmt.Printf("%3d %-34s %s load=%d", rec.N, rec.Kind, word, rec.LoadRecords)

@@ -32,6 +32,7 @@ type record struct {
 	Verdicts    []checker.Verdict `json:"verdicts"`
 	Memory      *checker.Verdict  `json:"memory,omitempty"`  // of a log with memory durability, which may lose
 	Refused     bool              `json:"refused,omitempty"` // a control left a device unusable
+	Again       bool              `json:"again,omitempty"`   // a control lost nothing, and is repeated
 	Error       string            `json:"error,omitempty"`
 
 	cutAt time.Time
@@ -43,6 +44,7 @@ type records struct {
 	started time.Time
 	kinds   map[string]*sum
 	total   sum
+	repeats int // of the present control
 }
 
 type sum struct {
@@ -78,10 +80,29 @@ func (r *record) lost() (n uint64) {
 	return n
 }
 
+// controlTries is how often a control may run. It can lose nothing by chance: a device keeps a
+// random part of its cache, and any forced write of a node saves its unforced records too.
+const controlTries = 5
+
+// spared reports whether the cut is a control that ran to its end, and lost nothing.
+func (r *record) spared() bool {
+	return r.Error == "" && (r.Control && r.lost() == 0 || r.Memory != nil && r.Memory.Lost == 0)
+}
+
 func (rs *records) add(r *record) error {
+	isFirstTry := rs.repeats == 0
+	r.Again = r.spared() && rs.repeats+1 < controlTries
+	if r.Again {
+		rs.repeats++
+	} else {
+		rs.repeats = 0
+	}
+
 	for _, s := range []*sum{rs.of(r.Kind), &rs.total} {
-		if r.Control {
+		if isFirstTry && (r.Control || r.Memory != nil) {
 			s.controls++
+		}
+		if r.Control {
 			s.controlLost += r.lost()
 			if r.lost() > 0 || r.Refused {
 				s.controlsLost++
@@ -107,7 +128,6 @@ func (rs *records) add(r *record) error {
 			s.gone += uint64(d.Dropped + d.Torn)
 		}
 		if r.Memory != nil {
-			s.controls++
 			s.controlLost += r.Memory.Lost
 			if r.Memory.Lost > 0 {
 				s.controlsLost++

@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
@@ -31,6 +32,9 @@ func TestRecords(t *testing.T) {
 		{"sound, and a control that does not start any more", []record{sound, refused}, true},
 		{"a control that failed otherwise", []record{sound, control(broken)}, false},
 		{"sound, and a memory log that lost", []record{sound, memory(3)}, true},
+		{"a control that lost at its second try", []record{sound, control(sound), control(losing)}, true},
+		{"a control that never lost, and one that did", slices.Concat([]record{sound},
+			slices.Repeat([]record{control(sound)}, controlTries), []record{control(losing)}), false},
 		{"no control", []record{sound}, false},
 		{"no cut", []record{control(losing)}, false},
 		{"a control that lost nothing", []record{sound, control(losing), control(sound)}, false},
