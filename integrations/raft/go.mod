@@ -7,7 +7,7 @@ replace github.com/btrlog/btrlog => ../..
 // Not the newest hashicorp/raft: 1.8.0 and later cannot be built with raft-boltdb, which migrating
 // users still need. Tests against the newest version use newest.mod.
 require (
-	github.com/btrlog/btrlog v0.0.0-20270102213631-237e6148cea0
+	github.com/btrlog/btrlog v0.0.0-20270103015732-0d0d240d1fc7
 	github.com/hashicorp/raft v1.7.3
 )
 
