@@ -5,6 +5,7 @@ package streamcmd
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"time"
@@ -85,6 +86,11 @@ func groupCreate(c *cli.Connection) *cobra.Command {
 			return err
 		}
 		if err := g.Join(ctx, args[1:]...); err != nil {
+			// A log may have been replaced since its check. The exit code for bad input would say
+			// that nothing was changed.
+			if errors.Is(err, btrlog.ErrInvalid) {
+				err = &cli.Coded{Err: err, Code: cli.ExitFailure}
+			}
 			return cli.Hint(err, "the group exists; add its logs with 'btrlog group join'")
 		}
 		return showGroup(cmd, client, args[0], false)
