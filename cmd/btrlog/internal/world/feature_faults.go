@@ -142,6 +142,8 @@ func (w *world) heal() {
 	for _, r := range w.regions {
 		r.bucket.change(func(f *bucketFaults) { *f = bucketFaults{} })
 	}
+	w.troubles.healing.Store(true)
+	defer w.troubles.healing.Store(false)
 	w.network.SetCuts(noCuts)
 	for _, r := range w.regions {
 		for _, m := range r.machines {
@@ -157,7 +159,6 @@ func (w *world) heal() {
 		}
 	}
 	w.troubles.end(func(fault trouble) bool { return fault.kind != forgetful && fault.kind != diskless })
-	w.applyCuts() // the end of a gateway's pause may have brought some back
 }
 
 func isolate(w *world, l line) {

@@ -4,6 +4,7 @@ import (
 	"net/netip"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 )
 
@@ -41,6 +42,9 @@ const (
 
 // troubles has all faults of a run. It may be read from any goroutine.
 type troubles struct {
+	// healing is set while faults are lifted, but still count because nodes are starting.
+	healing atomic.Bool
+
 	mu  sync.Mutex
 	all []trouble
 }
@@ -100,6 +104,10 @@ func noCuts(_, _ netip.Addr) bool { return false }
 
 // applyCuts makes the network what the present faults say.
 func (w *world) applyCuts() {
+	if w.troubles.healing.Load() {
+		return
+	}
+
 	var alone []netip.Addr
 	var apart []byte
 	for _, fault := range w.troubles.present() {
