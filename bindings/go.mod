@@ -11,11 +11,11 @@ replace (
 )
 
 require (
-	github.com/btrlog/btrlog v0.0.0-20270103020442-08801cfc2f00
-	github.com/btrlog/btrlog/compress/zstd v0.0.0-20270103020442-08801cfc2f00
-	github.com/btrlog/btrlog/objstore/azure v0.0.0-20270103020442-08801cfc2f00
-	github.com/btrlog/btrlog/objstore/gcs v0.0.0-20270103020442-08801cfc2f00
-	github.com/btrlog/btrlog/objstore/s3 v0.0.0-20270103020442-08801cfc2f00
+	github.com/btrlog/btrlog v0.0.0-20270103021839-b602085998cc
+	github.com/btrlog/btrlog/compress/zstd v0.0.0-20270103021839-b602085998cc
+	github.com/btrlog/btrlog/objstore/azure v0.0.0-20270103021839-b602085998cc
+	github.com/btrlog/btrlog/objstore/gcs v0.0.0-20270103021839-b602085998cc
+	github.com/btrlog/btrlog/objstore/s3 v0.0.0-20270103021839-b602085998cc
 )
 
 require (

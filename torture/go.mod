@@ -6,6 +6,6 @@ replace github.com/btrlog/btrlog => ..
 
 require (
 	github.com/anishathalye/porcupine v1.3.1
-	github.com/btrlog/btrlog v0.0.0-20270103020442-08801cfc2f00
+	github.com/btrlog/btrlog v0.0.0-20270103021839-b602085998cc
 	golang.org/x/sys v0.47.0
 )

@@ -5,7 +5,7 @@ go 1.25.0
 replace github.com/btrlog/btrlog => ../..
 
 require (
-	github.com/btrlog/btrlog v0.0.0-20270103020442-08801cfc2f00
+	github.com/btrlog/btrlog v0.0.0-20270103021839-b602085998cc
 	github.com/cockroachdb/pebble/v2 v2.1.7
 )
 

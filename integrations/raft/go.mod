@@ -7,7 +7,7 @@ replace github.com/btrlog/btrlog => ../..
 // Not the newest hashicorp/raft: 1.8.0 and later cannot be built with raft-boltdb, which migrating
 // users still need. Tests against the newest version use newest.mod.
 require (
-	github.com/btrlog/btrlog v0.0.0-20270103020442-08801cfc2f00
+	github.com/btrlog/btrlog v0.0.0-20270103021839-b602085998cc
 	github.com/hashicorp/raft v1.7.3
 )
 

@@ -5,7 +5,7 @@ go 1.26.0
 replace github.com/btrlog/btrlog => ../..
 
 require (
-	github.com/btrlog/btrlog v0.0.0-20270103020442-08801cfc2f00
+	github.com/btrlog/btrlog v0.0.0-20270103021839-b602085998cc
 	golang.org/x/exp v0.0.0-20261211212107-2c960c75c82f
 )
 
