@@ -144,7 +144,10 @@ func stopLogNodes(l *ledger) {
 	l.lab.run(scale + "0; kubectl -n btrlog wait --for delete --timeout 3m pods -l btrlog/set")
 	l.lab.run(route("add"))
 	l.outlast(2 * time.Minute)
-	l.lab.run(unreachable + "; kubectl -n shop get events | grep -c VolumeFailover | grep -x 1")
+	l.lab.run(unreachable)
+	// Both replicas may have reported the earlier failover, so this counts pods and not events.
+	l.lab.prints(`kubectl -n shop get events --field-selector reason=VolumeFailover \
+		-o jsonpath='{.items[*].involvedObject.uid}' | tr ' ' '\n' | sort -u | grep -c .`, "1")
 	l.lab.await("kubectl -n btrlog-csi logs -l app.kubernetes.io/name=btrlog-csi-failover >said\n" +
 		"grep 'stays.*db-0' said")
 
