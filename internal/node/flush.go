@@ -63,8 +63,8 @@ type workReport struct {
 	flushAge *uint32 // if not nil, the flush age from the log's metadata, in milliseconds
 	// leave, if not nil, is an installed epoch whose ensemble does not include this node.
 	leave *protocol.Activate
-	// missed, if not nil, is an installed epoch that this member may not have activated.
-	missed *protocol.Activate
+	// missed, if not nil, is metadata whose installed epoch this member may not have activated.
+	missed *protocol.Recorded
 	// concede, if not nil, is the metadata of a log that has replaced records of this node.
 	concede *protocol.Recorded
 }
@@ -90,6 +90,7 @@ type flusher struct {
 func (n *Node) newWorker(c *crew) *work.Worker {
 	return &work.Worker{Archive: n.archive, Catalog: n.catalog, Now: n.now, Sleep: sleep,
 		Yield: n.urgency.yieldUnlessUrgent,
+		Sync:  func(ctx context.Context, s *protocol.Segment) protocol.LSN { return newSyncer(n).sync(ctx, s) },
 		Bound: func(ctx context.Context) (context.Context, context.CancelFunc) {
 			return timelimit.Transfer(ctx, flushTimeout)
 		},
@@ -113,6 +114,10 @@ func (f *flusher) note(log *sparselog.Logger, r *work.Result) {
 		return
 	case r.Outcome == archiver.Stale, r.Outcome == archiver.Untried, r.Outcome == archiver.Hashed:
 		return // planned again
+	case r.Outcome == archiver.Unsynced: // the counters below would blame the object store
+		log.Repeat(slog.LevelWarn, "", "records not archived yet, will be tried again",
+			"log", r.Key.Log.String(), "reason", r.Err)
+		return
 	case errors.Is(r.Err, context.Canceled):
 		return // the node stops
 	}
@@ -243,7 +248,10 @@ func (t *thread) reported(now protocol.Time, r *workReport) {
 	case r.leave != nil:
 		t.leaveLog(r.leave)
 	case r.missed != nil:
-		t.core.Contest(r.missed)
+		t.core.Contest(r.missed.Installed)
+		if r.missed.Installed.Settings.Memory {
+			t.core.Concede(r.missed) // the other nodes sync only for their own epoch (A9)
+		}
 	case r.concede != nil:
 		t.core.Concede(r.concede)
 	case r.tail:

@@ -67,8 +67,8 @@ func (n *Node) newCollector() *collect.Collector {
 		Leave: func(l collect.Known, installed *protocol.Activate) {
 			n.threads[l.Shard].notify(about(l.ID, workReport{leave: installed}))
 		},
-		Missed: func(l collect.Known, installed *protocol.Activate) {
-			n.threads[l.Shard].notify(about(l.ID, workReport{missed: installed}))
+		Missed: func(l collect.Known, r *protocol.Recorded) {
+			n.threads[l.Shard].notify(about(l.ID, workReport{missed: r}))
 		},
 		FlushAge: func(l collect.Known, ms uint32) {
 			n.threads[l.Shard].notify(about(l.ID, workReport{flushAge: &ms}))

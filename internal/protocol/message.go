@@ -513,6 +513,7 @@ type Read struct {
 	// Raw asks for uncommitted copies as well, except those that are void according to the node's
 	// history. The reader may serve such a copy only if a watermark from another source covers it.
 	// The copy must also be valid according to a history that includes that watermark's epoch (P8).
+	// With From = 0, it makes the read a SyncRequest.
 	Raw bool
 }
 

@@ -13,6 +13,7 @@ type ReadView struct {
 	History    History
 	TrimBefore LSN
 	Lost       LostRanges
+	Memory     bool // the log has memory durability
 }
 
 // Qr returns the read quorum.
@@ -60,6 +61,9 @@ func (m *Merge) Observe(r *ReadReply) int {
 	i := m.view.Ensemble.Index(r.Incarnation)
 	if i < 0 || r.Status != StatusOK || !r.wellFormed() {
 		return -1
+	}
+	if m.view.Memory {
+		r.withdrawReplaced(m.view.History)
 	}
 	m.outdated = m.outdated || m.ahead(r)
 	m.raise(r, r.shown(m.Rules))

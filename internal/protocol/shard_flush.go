@@ -40,6 +40,8 @@ type Segment struct {
 	// Late is set by the driver. It means that the segment has been complete for so long that the
 	// node with the next rank may already be archiving it.
 	Late bool
+	// Volatile is set for a log with memory durability; see NeedsSync.
+	Volatile Volatile
 }
 
 // Flushable visits the ranges that can be archived, for all logs. It visits only committed records,
@@ -83,6 +85,7 @@ func (s *Shard) Touched(visit func(LogID)) {
 }
 
 func (s *Shard) touch(l *nodeLog) {
+	l.synced = false
 	if !l.touched {
 		l.touched = true
 		s.touched = append(s.touched, l.id)
@@ -122,6 +125,7 @@ func (l *nodeLog) flushable(inc Incarnation, now Time, from, limit LSN, rules Ru
 			FlushAge:  Time(l.settings.FlushAgeMS) * Millisecond,
 			Limit:     l.settings.SegmentBytes,
 			Positions: l.settings.Positions,
+			Volatile:  l.volatile(),
 		}
 		if r.Next != unknownOff {
 			seg.Filled = r.Next

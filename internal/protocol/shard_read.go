@@ -55,6 +55,9 @@ func (s *Shard) read(from Peer, m *Read, out *Out) {
 	} else if l == nil && s.forgot && !Mutated(s.rules.DoubtIsAbsent) {
 		r.Damaged = []Range{{1, MaxLSN}} // the node may have lost the whole log
 	} else if l != nil {
+		if m.Syncs() {
+			s.sync(l, out)
+		}
 		r.Activated, r.Start, r.CLSN, r.ArchivedThrough = l.activated, l.start, l.watermark, l.archived
 		r.Highest, r.HighestLabel = l.stored.highest()
 		r.End = l.end

@@ -39,6 +39,7 @@ type nodeLog struct {
 
 	dirty      bool   // state value must be written in this step's batch
 	touched    bool   // something changed since Touched
+	synced     bool   // nothing changed since Shard.sync
 	load       uint64 // see Shard.Loads
 	lastAppend Time   // when the last record was stored
 	oldest     Time   // arrival of the oldest record that is not archived yet; 0 when there is none

@@ -58,7 +58,9 @@ func (c *Core) mayOverlap(m protocol.Request) bool {
 	switch m := m.(type) {
 	case *protocol.Append:
 		return m.Kind == protocol.AppendNormal && c.space == protocol.SpaceFree
-	case *protocol.Watermark, *protocol.Read:
+	case *protocol.Read:
+		return !m.Syncs()
+	case *protocol.Watermark:
 		return true
 	}
 	return false

@@ -2,11 +2,14 @@ package client_test
 
 import (
 	"context"
+	"fmt"
 	"testing"
 	"time"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/internal/node"
 	"github.com/btrlog/btrlog/internal/testkit/cluster"
+	"github.com/btrlog/btrlog/internal/testkit/wait"
 )
 
 func TestArchivedRecordsSurviveAllNodes(t *testing.T) {
@@ -49,4 +52,34 @@ func TestArchivedRecordsSurviveAllNodes(t *testing.T) {
 	cluster.Must(t, err)
 	expect(cold.Archived, 5)
 	cluster.Check(t, cold, 1, 5)
+}
+
+// These logs are archived only after their nodes have synced (A9), for which a quorum is enough.
+func TestLogsInMemoryAreArchived(t *testing.T) {
+	t.Parallel()
+	c := cluster.NewSecure(t, func(cfg *node.Config) { cfg.PackEvery = 100 * time.Millisecond })
+	client := c.Client()
+	options := btrlog.LogOptions{Durability: btrlog.Memory, FlushAge: time.Second, SegmentBytes: 256 << 10}
+	var writers []*btrlog.Writer
+	for i := range 20 {
+		c.Create(client, fmt.Sprint(i), options)
+		writers = append(writers, c.Writer(client, fmt.Sprint(i)))
+	}
+	round := func() {
+		cluster.Fill(t, writers[0], 15_000) // whole segments; the other logs go into packs
+		var ends []btrlog.LSN
+		for _, w := range writers {
+			ends = append(ends, cluster.Fill(t, w, 3))
+		}
+		for i, end := range ends {
+			wait.For(t, "the archive", func() bool { return c.ArchivedOf(fmt.Sprint(i)) >= end })
+			cold, err := client.OpenArchiveReader(t.Context(), fmt.Sprint(i))
+			cluster.Must(t, err)
+			cluster.Check(t, cold, 1, end)
+		}
+	}
+
+	round()
+	c.Stop("n3")
+	round()
 }

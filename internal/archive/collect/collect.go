@@ -66,7 +66,7 @@ type Config struct {
 	Leave func(k Known, installed *protocol.Activate)
 	// Missed, if not nil, tells a shard of an installed epoch that includes this node, and that it
 	// may not have activated.
-	Missed func(k Known, installed *protocol.Activate)
+	Missed func(k Known, r *protocol.Recorded)
 	// FlushAge is called when the flush age in a log's metadata differs from the shard's value.
 	FlushAge func(k Known, ms uint32)
 	// Failed is called for each error. A later round retries the work.

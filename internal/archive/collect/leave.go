@@ -47,7 +47,7 @@ func (c *Collector) leave(ctx context.Context, l Known, rec *meta.LogRecord) err
 	case !slices.Contains(r.Installed.Settings.Peers, c.cfg.Incarnation):
 		c.cfg.Leave(l, r.Installed)
 	case c.cfg.Missed != nil:
-		c.cfg.Missed(l, r.Installed)
+		c.cfg.Missed(l, &r)
 	}
 	return err
 }

@@ -153,6 +153,7 @@ func (r *Reader) reload(ctx context.Context) error {
 
 func (r *Reader) adopt(ctx context.Context, rec *meta.LogRecord) error {
 	v := protocol.ReadView{Qw: rec.Options.Qw, History: rec.History, TrimBefore: rec.TrimBefore, Lost: rec.LostRanges()}
+	v.Memory = rec.Options.Durability == meta.Memory
 	if rec.Ensemble != "" {
 		e, err := r.client.Catalog.LoadEnsemble(ctx, rec.Ensemble)
 		if err != nil {

@@ -180,6 +180,9 @@ const (
 	// Hashed means that a job with HashOnly has ended. If it failed, the range's next job runs into
 	// the same error.
 	Hashed
+	// Unsynced means that too few nodes have synced the records (A9). The job is retried after a
+	// pause.
+	Unsynced
 )
 
 // Report describes how a job ended and which objects are now known to exist. Even a failed job may

@@ -91,7 +91,7 @@ func (p *Packer) Round(ctx context.Context) (more bool, err error) {
 	}
 	due.plans = append(due.plans, along.plans...)
 	due.of, due.keys = append(due.of, along.of...), append(due.keys, along.keys...)
-	p.report(ctx, due, p.pack(ctx, due.plans), false)
+	p.report(ctx, due, p.packSynced(ctx, due.plans), false)
 	return more, ctx.Err()
 }
 

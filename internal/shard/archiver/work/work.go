@@ -18,8 +18,8 @@ import (
 	"github.com/btrlog/btrlog/lst"
 )
 
-// Worker carries out jobs. All fields except Yield are required and must not change. Any number of
-// goroutines may use it.
+// Worker carries out jobs. All fields except Yield and Sync are required and must not change. Any
+// number of goroutines may use it.
 type Worker struct {
 	Archive *archive.Archive
 	Catalog *meta.Catalog
@@ -34,6 +34,9 @@ type Worker struct {
 	Waiting func() int
 	// Yield, if not nil, is called after every yieldBytes of records.
 	Yield func()
+	// Sync sends a protocol.SyncRequest to the nodes of a range's log, and returns the result of
+	// Volatile.SyncedThrough. Only logs with memory durability need it.
+	Sync func(context.Context, *protocol.Segment) protocol.LSN
 }
 
 // Do carries out job j, reading from the view of the shard's store that was taken for the job. On
@@ -57,6 +60,9 @@ func (w *Worker) Do(ctx context.Context, j archiver.Job, v lst.View) ([]protocol
 	}
 	if j.HashOnly {
 		return nil, w.Archive.HashAhead(j.Segment, src)
+	}
+	if j.Segment.NeedsSync() {
+		return w.flushSynced(ctx, j, src)
 	}
 	j.Segment.Late = w.Now() > j.Late
 	return w.Archive.Flush(ctx, j.Segment, src)
@@ -90,6 +96,8 @@ func ResultOf(key archiver.Key, objects []protocol.ArchivedObject, err error) Re
 		r.Outcome = archiver.Stale
 	case errors.Is(err, archive.ErrUnavailable):
 		r.Outcome = archiver.Unreachable
+	case errors.Is(err, errUnsynced):
+		r.Outcome = archiver.Unsynced
 	default:
 		r.Outcome = archiver.Failed
 	}
