@@ -90,7 +90,9 @@ type flusher struct {
 func (n *Node) newWorker(c *crew) *work.Worker {
 	return &work.Worker{Archive: n.archive, Catalog: n.catalog, Now: n.now, Sleep: sleep,
 		Yield: n.urgency.yieldUnlessUrgent,
-		Sync:  func(ctx context.Context, s *protocol.Segment) protocol.LSN { return newSyncer(n).sync(ctx, s) },
+		Sync: func(ctx context.Context, plans []*protocol.Segment) []protocol.LSN {
+			return newSyncer(n).syncAll(ctx, plans)
+		},
 		Bound: func(ctx context.Context) (context.Context, context.CancelFunc) {
 			return timelimit.Transfer(ctx, flushTimeout)
 		},

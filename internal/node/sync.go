@@ -4,12 +4,19 @@ import (
 	"context"
 	"time"
 
+	"github.com/btrlog/btrlog/internal/base/parallel"
 	"github.com/btrlog/btrlog/internal/protocol"
 )
 
-// stragglerWait is how long a sync waits for the nodes beyond the quorum. Their copies fill the
-// others' holes, and a request that is cancelled costs its connection.
-const stragglerWait = 50 * time.Millisecond
+const (
+	// syncPatience bounds the syncs of one job, or of one pack.
+	syncPatience = 10 * time.Second
+	// syncsAtOnce is for the logs of a pack. Requests that reach a shard together share one sync.
+	syncsAtOnce = 8
+	// stragglerWait is how long a sync waits for the nodes beyond the quorum. Their copies fill the
+	// others' holes, and a request that is cancelled costs its connection.
+	stragglerWait = 50 * time.Millisecond
+)
 
 // syncer has the nodes of a log with memory durability sync records before they are archived (A9).
 type syncer struct {
@@ -30,7 +37,20 @@ func newSyncer(n *Node) syncer {
 	}
 }
 
-// sync implements work.Worker.Sync.
+// syncAll implements work.Worker.Sync.
+func (s syncer) syncAll(ctx context.Context, plans []*protocol.Segment) []protocol.LSN {
+	ctx, cancel := context.WithTimeout(ctx, syncPatience)
+	defer cancel()
+	synced := make([]protocol.LSN, len(plans))
+	syncOne := func(ctx context.Context, i int) error {
+		synced[i] = s.sync(ctx, plans[i])
+		return nil
+	}
+	// A range that the deadline leaves out keeps its zero, and so waits for the next round.
+	_ = parallel.Each(ctx, syncsAtOnce, parallel.Indexes(plans), syncOne)
+	return synced
+}
+
 func (s syncer) sync(ctx context.Context, plan *protocol.Segment) protocol.LSN {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()

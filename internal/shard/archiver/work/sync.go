@@ -4,23 +4,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"time"
 
 	"github.com/btrlog/btrlog/internal/archive"
-	"github.com/btrlog/btrlog/internal/base/parallel"
 	"github.com/btrlog/btrlog/internal/protocol"
 	"github.com/btrlog/btrlog/internal/shard/archiver"
 )
 
 // An object outlasts any power failure, so it may prove only records that do so too (A9). Before a
 // worker writes records of a log with memory durability, it has the log's nodes sync them.
-
-const (
-	// syncPatience bounds the syncs of one job, or of one pack.
-	syncPatience = 10 * time.Second
-	// syncsAtOnce is for the logs of a pack. Requests that reach a shard together share one sync.
-	syncsAtOnce = 8
-)
 
 // errUnsynced means that a range must wait for other nodes. The object store is not at fault.
 var errUnsynced = errors.New("the log has memory durability, and too few of its nodes have these records on disk")
@@ -43,9 +34,7 @@ func (w *Worker) flushSynced(
 		}
 	}
 
-	syncing, cancel := context.WithTimeout(ctx, syncPatience)
-	defer cancel()
-	synced := w.Sync(syncing, &j.Segment)
+	synced := w.Sync(ctx, []*protocol.Segment{&j.Segment})[0]
 	switch {
 	case j.Key.Snapshot:
 		// These may be the last copies. The object keeps them all, and only proves fewer.
@@ -103,26 +92,20 @@ func (p *Packer) packSynced(ctx context.Context, plans []archive.PackPlan) []arc
 // syncAll returns for each range the LSN up to which it may be archived.
 func (w *Worker) syncAll(ctx context.Context, plans []archive.PackPlan) []protocol.LSN {
 	synced := make([]protocol.LSN, len(plans))
-	var volatile []int
+	var volatile []*protocol.Segment
+	var places []int
 	for i := range plans {
+		synced[i] = plans[i].Plan.Last
 		if plans[i].Plan.NeedsSync() {
-			volatile = append(volatile, i)
-		} else {
-			synced[i] = plans[i].Plan.Last
+			volatile = append(volatile, &plans[i].Plan)
+			places = append(places, i)
 		}
 	}
-	if len(volatile) == 0 {
-		return synced
-	}
 
-	ctx, cancel := context.WithTimeout(ctx, syncPatience)
-	defer cancel()
-	syncOne := func(ctx context.Context, turn int) error {
-		i := volatile[turn]
-		synced[i] = w.Sync(ctx, &plans[i].Plan)
-		return nil
+	if len(volatile) > 0 {
+		for i, lsn := range w.Sync(ctx, volatile) {
+			synced[places[i]] = lsn
+		}
 	}
-	// The ranges that the deadline leaves out wait for the next round.
-	_ = parallel.Each(ctx, syncsAtOnce, parallel.Indexes(volatile), syncOne)
 	return synced
 }

@@ -38,7 +38,12 @@ func TestObjectsProveOnlySyncedRecords(t *testing.T) {
 			Archive: a,
 			Bound:   context.WithCancel,
 			Now:     func() protocol.Time { return 1 },
-			Sync:    func(_ context.Context, s *protocol.Segment) protocol.LSN { return synced[s.Log-1] },
+			Sync: func(_ context.Context, ranges []*protocol.Segment) (lsns []protocol.LSN) {
+				for _, s := range ranges {
+					lsns = append(lsns, synced[s.Log-1])
+				}
+				return lsns
+			},
 		}}
 		results := make([]archive.PackResult, len(plans))
 		if way == "pack" {

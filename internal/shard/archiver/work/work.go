@@ -34,9 +34,9 @@ type Worker struct {
 	Waiting func() int
 	// Yield, if not nil, is called after every yieldBytes of records.
 	Yield func()
-	// Sync sends a protocol.SyncRequest to the nodes of a range's log, and returns the result of
-	// Volatile.SyncedThrough. Only logs with memory durability need it.
-	Sync func(context.Context, *protocol.Segment) protocol.LSN
+	// Sync sends a protocol.SyncRequest to the nodes of each range's log, and returns the results
+	// of Volatile.SyncedThrough. Only logs with memory durability need it.
+	Sync func(context.Context, []*protocol.Segment) []protocol.LSN
 }
 
 // Do carries out job j, reading from the view of the shard's store that was taken for the job. On
