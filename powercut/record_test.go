@@ -96,3 +96,15 @@ func TestPlan(t *testing.T) {
 		t.Errorf("plan %v", plan)
 	}
 }
+
+func TestABrokenFileSystemIsTheDevicesFault(t *testing.T) {
+	for said, want := range map[string]bool{
+		"open /mnt/vda/node/LOCK: bad message":              true,
+		"open /mnt/vda/node/LOCK: structure needs cleaning": true,
+		"bind: address already in use":                      false,
+	} {
+		if blamesDevice(said) != want {
+			t.Errorf("%q blames the device: %v", said, !want)
+		}
+	}
+}

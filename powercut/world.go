@@ -242,8 +242,7 @@ func (w *world) ready(node int) error {
 		return r.StatusCode == http.StatusOK
 	})
 	switch {
-	case ended != nil && (strings.Contains(ended.Error(), "damaged data") ||
-		strings.Contains(ended.Error(), "is an older copy")): // a device has lost node.json's last write
+	case ended != nil && blamesDevice(ended.Error()):
 		return fmt.Errorf("%w: node %s does not start: %w", errRefused, nodeName(node), ended)
 	case ended != nil:
 		return fmt.Errorf("node %s does not start: %w", nodeName(node), ended)
@@ -252,6 +251,21 @@ func (w *world) ready(node int) error {
 			nodeName(node), err, last, w.m.Console())
 	}
 	return nil
+}
+
+// blamesDevice reports whether a node's last words show that its device has lost synced writes.
+func blamesDevice(said string) bool {
+	for _, sign := range []string{
+		"damaged data",
+		"is an older copy",           // the last write of node.json is gone
+		": bad message",              // the file system has found a wrong checksum in its metadata
+		": structure needs cleaning", // or other damage there
+	} {
+		if strings.Contains(said, sign) {
+			return true
+		}
+	}
+	return false
 }
 
 var (
