@@ -70,6 +70,7 @@ func (m *modelRun) commitOverlapped() {
 	q := &heldQueue{r: m.r}
 	p := m.s.Pipeline(q)
 	var flying [][]mop
+	var places []Location // of the flying batches
 	next := map[StreamID]uint64{}
 	for left := 4 + m.r.IntN(30); left > 0 || len(flying) > 0; left-- {
 		switch k := m.r.IntN(40); {
@@ -87,6 +88,8 @@ func (m *modelRun) commitOverlapped() {
 			fill(&m.b, ops)
 			if p.Start(&m.b) {
 				flying = append(flying, ops)
+				at := p.slots[(p.first+p.n-1)%len(p.slots)].write.p.batches[0].at
+				places = append(places, Location{Segment: at.seg(), Offset: at.off()})
 				next[id] = ops[0].seq + 1
 			}
 		case len(q.held) > 0:
@@ -104,7 +107,9 @@ func (m *modelRun) commitOverlapped() {
 				break
 			}
 			m.h.commit(flying[0], true)
+			m.remember(places[0])
 			flying = flying[1:]
+			places = places[1:]
 			m.ops++
 		}
 	}
@@ -375,4 +380,11 @@ func TestOpenWaitsForWritesOfAKilledProcess(t *testing.T) {
 	}
 	r.opt.FS = r.disk
 	r.open() // the lock is free again
+}
+
+// This seed compares a snapshot that follows overlapped commits.
+func TestModelKnowsThePastOfOverlappedCommits(t *testing.T) {
+	if m := runModel(t, 2486, 5, &modelTotals{}); m.pasts == 0 {
+		t.Fatal("the seed compares no snapshot any more")
+	}
 }
