@@ -105,6 +105,11 @@ func (c *coldState) fetch(key []byte) (*index, error) {
 	for i := len(chain) - 1; i >= 0; i-- {
 		for _, k := range chain[i].piecesFor(key) {
 			if err := c.rec.loadPiece(tmp, chain[i], k); err != nil {
+				if c.index.cold.Load() != c {
+					// Everything was adopted meanwhile, so a reclaim may have dropped the piece,
+					// and the caller will not use it.
+					return tmp, nil
+				}
 				return nil, err
 			}
 		}
