@@ -181,12 +181,18 @@ func TestAClaimCountsOnlyIfTheCopyHasItsEnd(t *testing.T) {
 	east.fill("log", 10)
 	m := startMirror(t, east.client, west.client)
 	west.awaitState("log", Following)
+
+	// The note alone gives that state, and a report from before the note says nothing of the copy.
+	own := west.record(m.Name()).ID
+	var report meta.MirrorReport
+	wait.For(t, "a stored report that is newer than the copy", func() bool {
+		report = must[meta.MirrorReport](t)(west.Catalog().LoadMirrorReport(ctx, own))
+		return report.Written.After(west.note("log").Since)
+	})
 	m.stop()
 	limit := Options{MaxLoss: wait.Patience, DryRun: true}
 	must[[]Promoted](t)(Promote(ctx, west.client, limit))
 
-	own := west.record(m.Name()).ID
-	report := must[meta.MirrorReport](t)(west.Catalog().LoadMirrorReport(ctx, own))
 	report.Ends = map[string]protocol.LSN{west.record("log").ID.String(): 11}
 	cluster.Must(t, west.Catalog().StoreMirrorReport(ctx, own, report))
 	if s := west.status("log"); s.State != Unknown || s.LagSeconds != nil || s.InOrder() {

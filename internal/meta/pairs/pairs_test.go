@@ -95,6 +95,23 @@ func TestAClaimIsTestedAgainstTheCopy(t *testing.T) {
 	}
 }
 
+// A report from before the copy's present course has the end of another course.
+func TestAnEarlierReportNeitherContradictsNorExtendsTheNote(t *testing.T) {
+	p := protected()
+	p.Source = nil
+	p.Note.Covered = p.Now.Add(-time.Minute)
+	p.Claim.Report.Ends = map[string]protocol.LSN{p.Copy.Log.ID.String(): 11}
+	if got := Classify(p); got != Contradicted {
+		t.Errorf("with a current report, the cause is %s", got)
+	}
+
+	p.Note.Since = p.Claim.Report.Written.Add(time.Millisecond)
+	covered, proved := p.Covered()
+	if got := Classify(p); got != Proved || !proved || !covered.Equal(p.Note.Covered) {
+		t.Errorf("with an earlier report, the cause is %s, and the claim %v, proved: %t", got, covered, proved)
+	}
+}
+
 // A mirror that has missed the opening of the new home would count the log among its idle ones.
 func TestAReportDoesNotExtendTheClaimOfASwitch(t *testing.T) {
 	p := protected()
