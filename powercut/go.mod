@@ -4,4 +4,4 @@ go 1.25.0
 
 replace github.com/btrlog/btrlog => ..
 
-require github.com/btrlog/btrlog v0.0.0-20270103045805-f2263bcb482f
+require github.com/btrlog/btrlog v0.0.0-20270103062734-2f4289a149c2
