@@ -46,9 +46,10 @@ func clusterFeatures() []feature {
 	}, {
 		name:    "restores",
 		actions: []action{{name: "lose-disks", generate: (*dice).region, run: loseAllDisks}},
-		commands: []command{
-			{path: "cluster restore", consent: consentToRestore, judge: judgeRestore, inSteps: true, again: true},
-		},
+		commands: []command{{
+			path: "cluster restore", consent: consentToRestore, judge: judgeRestore, inSteps: true, again: true,
+			pausedTimeout: time.Minute,
+		}},
 		sweeps: []sweep{{
 			stage: plainStage("", "sleep 10s", "lose-disks east --no-restore"),
 			line:  inEast("cluster restore --accept-loss --gone=e1,e2,e3"),

@@ -3,6 +3,7 @@ package world
 import (
 	"slices"
 	"strings"
+	"time"
 )
 
 // feature is a part of the product or a kind of fault, with all that a script can do with it.
@@ -56,6 +57,9 @@ type command struct {
 	again bool
 	// acrossRegions adds the flags for a second cluster.
 	acrossRegions bool
+	// pausedTimeout, if not 0, replaces the --timeout of an hour with which a command outlasts its
+	// pause. A command that waits for a share of its timeout would not reach its later moments.
+	pausedTimeout time.Duration
 }
 
 // program is something that runs beside the steps, and keeps its data in logs of its own.

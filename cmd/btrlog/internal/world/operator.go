@@ -36,6 +36,8 @@ type call struct {
 	right string
 	// stopsAtMoment means that the step pauses or kills it.
 	stopsAtMoment bool
+	// missedMoment means that the steps went on before it had paused or ended.
+	missedMoment bool
 	// overlapped means that other steps or commands ran meanwhile. The world's lock guards it.
 	overlapped bool
 
@@ -71,7 +73,8 @@ func runWithRight(w *world, l line) {
 // runUntilMoment is "pause N btrlog ...". Moment 1 precedes the first request to a bucket, moment 2
 // follows its effect, and so on. The command goes on at the next resume.
 func runUntilMoment(w *world, l line) {
-	c := w.newCall(parseLine(words(l.after(2), "--timeout=1h")))
+	timeout := cmp.Or(findCommand(l.after(2)).pausedTimeout, time.Hour)
+	c := w.newCall(parseLine(words(l.after(2), flag("timeout", timeout))))
 	c.stopsAtMoment = true
 	resumed := w.nextResume()
 	paused := make(chan struct{})
@@ -84,6 +87,7 @@ func runUntilMoment(w *world, l line) {
 	case <-c.done:
 	case <-paused:
 	case <-time.After(operatorPatience):
+		c.missedMoment = true
 	}
 	w.await(c, 0)
 }

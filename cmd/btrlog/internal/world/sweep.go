@@ -48,7 +48,7 @@ func plainIntrusions() (all [][]string) {
 }
 
 // Sweeps returns a script for each command, each of its moments, and each intrusion or a kill. It
-// first runs each command once, to count its moments.
+// first runs each command undisturbed, to count its moments.
 func Sweeps(t *testing.T, o Options) (scripts []Script) {
 	for _, f := range features() {
 		if f.unmended && !o.Unmended || len(o.With) > 0 && !o.wants(f) {
@@ -62,14 +62,20 @@ func Sweeps(t *testing.T, o Options) (scripts []Script) {
 }
 
 func (s sweep) scripts(t *testing.T) (scripts []Script) {
-	undisturbed := Script(slices.Concat(s.stage, []string{words("kill 0", s.line)}))
+	// No command has a moment 0.
+	undisturbed := Script(slices.Concat(s.stage, []string{words("pause 0", s.line)}))
 	result := Run(t, undisturbed)
 	if result.Failure != nil {
 		return []Script{undisturbed}
 	}
+
 	if result.moments == 0 {
 		t.Errorf("%s makes no request to a bucket", s.line)
 	}
+	if result.missedMoment {
+		t.Errorf("%s takes more than %v, so intrusions miss its later moments", s.line, operatorPatience)
+	}
+
 	intrusions := s.intrusions
 	if intrusions == nil {
 		intrusions = plainIntrusions()

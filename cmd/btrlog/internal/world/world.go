@@ -65,8 +65,10 @@ type Result struct {
 	Samples Samples
 	// moments is the number of moments that the last paused or killed command has had.
 	moments int
-	steps   int // that have begun
-	phases  int // of the end that have begun
+	// missedMoment means that the steps went on before that command had paused or ended.
+	missedMoment bool
+	steps        int // that have begun
+	phases       int // of the end that have begun
 }
 
 // world is the state of one run. The steps run on one goroutine, which owns all fields that have no
@@ -125,6 +127,7 @@ func runUpTo(t *testing.T, script Script, phases int) (result Result) {
 	for _, c := range w.calls {
 		if c.stopsAtMoment {
 			result.moments = c.moments
+			result.missedMoment = c.missedMoment
 		}
 	}
 	return result
