@@ -2,7 +2,6 @@ package lst
 
 import (
 	"errors"
-	"io"
 	"path/filepath"
 	"slices"
 
@@ -18,16 +17,11 @@ import (
 //
 //   - The directory is a copy (isCopy), and Store.Backup has not made it.
 //   - They are in the newest file, or in the one before if the newest is empty.
-//   - They replace the newest file's header, a frame's head, or a whole page of a frame.
+//   - They explain why the newest file's header or a frame is invalid (recover_hole.go).
 //   - No root of a Close follows them.
 
 // overtaken is the RecoveryReport.CutReason of a gap.
 const overtaken = "the files were copied from a running store, and its writer overtook the copy here"
-
-const (
-	gapSector = 512  // no tool reads in smaller pieces
-	gapPage   = 4096 // the page cache holds direct writes back, or shows them, in these units
-)
 
 // gap is the part of a copied segment that does not belong to the store.
 type gap struct {
@@ -45,9 +39,9 @@ func (r *recovery) hideGap() error {
 	probe := rereader(count, r.dir)
 	probe.numbers = r.numbers
 	newest := r.numbers[len(r.numbers)-1]
-	g, empty, err := probe.gapIn(newest, r.exists(newest-1))
+	g, empty, err := probe.gapIn(newest)
 	if empty && err == nil && r.exists(newest-1) {
-		g, _, err = probe.gapIn(newest-1, false)
+		g, _, err = probe.gapIn(newest - 1)
 	}
 	var damage *Corruption
 	if errors.As(err, &damage) {
@@ -60,9 +54,8 @@ func (r *recovery) hideGap() error {
 	return err
 }
 
-// gapIn returns the gap of a segment, or reports whether the writer had yet to use the file. A file
-// that may have been new when it was copied can lack even its header and its link.
-func (r *recovery) gapIn(n uint32, mayBeNew bool) (g *gap, empty bool, err error) {
+// gapIn returns the gap of a segment, or reports whether the writer had yet to use the file.
+func (r *recovery) gapIn(n uint32) (g *gap, empty bool, err error) {
 	f, err := r.fs.Open(segmentPath(r.dir, n), vfs.ReadOnly)
 	if err != nil {
 		return nil, false, err
@@ -72,13 +65,24 @@ func (r *recovery) gapIn(n uint32, mayBeNew bool) (g *gap, empty bool, err error
 	if err != nil {
 		return nil, false, err
 	}
-	first, empty, err := r.zeros(f, 0, size)
-	if empty || err != nil {
-		return nil, empty, err
+
+	// The next file is made once this one has a header, but need not wait for its link. A gap never
+	// takes the whole of the oldest file, because no store would be left.
+	mayLackLink := r.exists(n - 1)
+	mayLackHeader := mayLackLink && !r.exists(n+1)
+
+	headless, err := lacksHeader(f, n)
+	if err != nil {
+		return nil, false, err
 	}
-	if first >= gapSector && mayBeNew {
+	if headless {
+		_, empty, err = r.zeros(f, headerBytes, size)
+		if empty || err != nil || !mayLackHeader {
+			return nil, empty, err
+		}
 		return &gap{number: n, size: size}, false, nil
 	}
+
 	s, err := r.segment(n)
 	if err != nil || s.reason != "" || s.head.size == s.head.dataStart { // only Backup writes such a header (BU4)
 		return nil, false, err
@@ -88,10 +92,11 @@ func (r *recovery) gapIn(n uint32, mayBeNew bool) (g *gap, empty bool, err error
 		return nil, false, err
 	}
 	next, clean, err := r.zeros(f, end, size)
-	if clean || err != nil || !s.link && !mayBeNew {
+	if clean || err != nil || !s.link && !mayLackLink {
 		return nil, clean && !s.link, err
 	}
-	unwritten, err := r.wasUnwritten(s, f, end)
+
+	unwritten, err := s.lacksFrame(f, end)
 	if !unwritten || err != nil {
 		return nil, false, err
 	}
@@ -100,34 +105,6 @@ func (r *recovery) gapIn(n uint32, mayBeNew bool) (g *gap, empty bool, err error
 		return nil, false, err
 	}
 	return &gap{number: n, from: end, size: size}, false, nil
-}
-
-// wasUnwritten reports whether zeros explain why there is no valid frame at an offset.
-func (r *recovery) wasUnwritten(s *recSegment, f vfs.File, off int64) (bool, error) {
-	var head [frameHeadBytes]byte
-	if _, err := f.ReadAt(head[:], off); err != nil && !errors.Is(err, io.EOF) {
-		return false, err
-	}
-	var ranges [][2]int64 // one of them must be all zeros
-	if h, ok := readFrameHead(head[:], mkpos(s.number, off), s.head.salt); ok {
-		// The frame was being written. Then it lacks a page, or the next frame is missing too.
-		end := off + frameHeadBytes + int64(h.length)
-		for page := alignUp(off, gapPage); page+gapPage <= end; page += gapPage {
-			ranges = append(ranges, [2]int64{page, page + gapPage})
-		}
-		ranges = append(ranges, [2]int64{end, alignUp(end, int64(s.head.block)) + frameHeadBytes})
-	} else {
-		// The head lacks its start, up to where a read ended, or its end and what follows.
-		last := off + frameHeadBytes - 1
-		ranges = [][2]int64{{off, min(last+1, alignUp(off+1, gapSector))}, {last, last + frameHeadBytes}}
-	}
-	for _, part := range ranges {
-		_, zero, err := r.zeros(f, part[0], part[1])
-		if zero || err != nil {
-			return zero, err
-		}
-	}
-	return false, nil
 }
 
 // writerRanOn reports whether the frames from an offset on claim that end was durable, and come

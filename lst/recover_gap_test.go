@@ -30,9 +30,8 @@ func succeed(t *testing.T, err error) {
 	}
 }
 
-// commitNumber commits a batch from which the whole state follows.
-func commitNumber(s *Store, n uint64, durability Durability) error {
-	var b Batch
+// fillNumber makes a batch from which the whole state follows.
+func fillNumber(b *Batch, n uint64) {
 	b.Append(sid(1), n, payload(1, int(n), 300))
 	b.Append(sid(2), n, payload(2, int(n), 20))
 	b.Put([]byte("last"), fmt.Append(nil, n))
@@ -40,6 +39,11 @@ func commitNumber(s *Store, n uint64, durability Durability) error {
 		b.Trim(sid(1), n+1-keptByLedger)
 		b.Trim(sid(2), n+1-keptByLedger)
 	}
+}
+
+func commitNumber(s *Store, n uint64, durability Durability) error {
+	var b Batch
+	fillNumber(&b, n)
 	_, err := s.Commit(&b, durability)
 	return err
 }
@@ -271,11 +275,25 @@ func TestDamageInACopyIsNoGap(t *testing.T) {
 	}
 }
 
+// keptIfFailed returns a directory that outlives a failed test, because no seed repeats a race.
+func keptIfFailed(t *testing.T) string {
+	dir, err := os.MkdirTemp("", "lst-copy-")
+	succeed(t, err)
+	t.Cleanup(func() {
+		if t.Failed() {
+			t.Logf("the last copy stays in %s", dir)
+			return
+		}
+		succeed(t, os.RemoveAll(dir))
+	})
+	return dir
+}
+
 // backUpBesideWriter makes copies of real files. The writer commits in bursts, which begin before
 // and during each copy.
 func backUpBesideWriter(t *testing.T, mode Mode, copies int) {
 	dir := t.TempDir()
-	to := filepath.Join(t.TempDir(), "copy")
+	to := keptIfFailed(t)
 	opt := Options{Mode: mode, SegmentBytes: 64 << 10, SnapshotRecords: 200}
 	s := mustOpen(t, dir, opt)
 	succeed(t, commitNumber(s, 0, Forced))
