@@ -6,6 +6,6 @@ replace github.com/btrlog/btrlog => ..
 
 require (
 	github.com/anishathalye/porcupine v1.3.1
-	github.com/btrlog/btrlog v0.0.0-20270103122521-98c392f394b3
+	github.com/btrlog/btrlog v0.0.0-20270103164616-b7c397a88b4e
 	golang.org/x/sys v0.47.0
 )
