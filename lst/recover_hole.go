@@ -2,6 +2,7 @@ package lst
 
 import (
 	"bytes"
+	"encoding/binary"
 	"errors"
 	"io"
 	"math/bits"
@@ -87,7 +88,8 @@ func lacksBody(raw []byte, head frameHead, at pos, salt uint32) bool {
 // bodyPart is a range of bytes in the body of a frame.
 type bodyPart struct{ from, to int }
 
-// unverifiedParts returns the parts of a body outside the payloads whose own checksum matches.
+// unverifiedParts returns the parts of a body outside the records whose own checksum matches. That
+// checksum also vouches for itself and for the stream, the sequence and the length before it.
 func unverifiedParts(body []byte, kind frameKind, at pos, salt uint32) []bodyPart {
 	var parts []bodyPart
 	from := 0
@@ -95,10 +97,13 @@ func unverifiedParts(body []byte, kind frameKind, at pos, salt uint32) []bodyPar
 		// A hole can end the decoding. All that follows is then unverified.
 		_ = decodeOps(body, func(op *batchOp) error {
 			end := op.off + op.n
-			if op.isRecord() && recordOK(body[op.off-recordCRCBytes:end], at+pos(op.off), salt, op.stream, op.seq) {
-				parts = append(parts, bodyPart{from: from, to: op.off})
-				from = end
+			if !op.isRecord() || !recordOK(body[op.off-recordCRCBytes:end], at+pos(op.off), salt, op.stream, op.seq) {
+				return nil
 			}
+			if start := recordStart(op); from < start {
+				parts = append(parts, bodyPart{from: from, to: start})
+			}
+			from = end
 			return nil
 		})
 	}
@@ -106,6 +111,16 @@ func unverifiedParts(body []byte, kind frameKind, at pos, salt uint32) []bodyPar
 		parts = append(parts, bodyPart{from: from, to: len(body)})
 	}
 	return parts
+}
+
+// recordStart returns the offset of a record's operation code in the body of its frame.
+func recordStart(op *batchOp) int {
+	var number [binary.MaxVarintLen64]byte
+	head := 1 + binary.PutUvarint(number[:], uint64(op.n)) + recordCRCBytes
+	if op.code != opAppendNext {
+		head += len(op.stream) + binary.PutUvarint(number[:], op.seq)
+	}
+	return op.off - head
 }
 
 // readForHoles reads n bytes, and those into which a hole at their end would extend. The bytes

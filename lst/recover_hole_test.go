@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"math/rand/v2"
 	"slices"
 	"testing"
 
@@ -22,9 +23,18 @@ type runningCopy struct {
 // copyInSecondFile commits until the second file has a dozen batches. The third is then a spare.
 func copyInSecondFile(t *testing.T, mode Mode, fill func(b *Batch, n uint64)) runningCopy {
 	t.Helper()
+	return copyWithSalts(t, mode, 0, fill)
+}
+
+// copyWithSalts draws the salts of the files, and so all checksums, from a seed.
+func copyWithSalts(t *testing.T, mode Mode, seed byte, fill func(b *Batch, n uint64)) runningCopy {
+	t.Helper()
 	c := runningCopy{mode: mode, active: 2}
 	disk := vfs.NewMem(vfs.MemOptions{Seed: 1})
-	s := mustOpen(t, "/db", c.options(disk))
+	options := c.options(disk)
+	random := rand.NewChaCha8([32]byte{seed})
+	options.Random = func(p []byte) { _, _ = random.Read(p) }
+	s := mustOpen(t, "/db", options)
 	for inActive := 0; inActive < 12; {
 		var b Batch
 		fill(&b, uint64(len(c.batches)))
@@ -154,14 +164,16 @@ func TestACopyEndsAtAHoleInItsNewestHeader(t *testing.T) {
 	c.wantEnd(t, c.with(c.active, halfAHeader), c.firstInActive(), "a hole in the newest file")
 }
 
+func fillBetweenZeros(b *Batch, n uint64) {
+	b.Append(sid(2), n, make([]byte, 8192))
+	b.Append(sid(3), n, bytes.Repeat([]byte{0xee}, 100))
+	b.Append(sid(1), n, make([]byte, 100))
+}
+
 // Pages of a database are full of zeros, which must not pass for a hole.
-func TestDamageAmongZerosIsNoHole(t *testing.T) {
+func TestAFlippedBitAmongZerosIsNoHole(t *testing.T) {
 	inBothModes(t, func(t *testing.T, mode Mode) {
-		c := copyInSecondFile(t, mode, func(b *Batch, n uint64) {
-			b.Append(sid(2), n, make([]byte, 8192))
-			b.Append(sid(3), n, bytes.Repeat([]byte{0xee}, 100))
-			b.Append(sid(1), n, make([]byte, 100))
-		})
+		c := copyInSecondFile(t, mode, fillBetweenZeros)
 		frame := c.batches[c.firstInActive()+1]
 		end := frame.Offset + int64(frame.Length)
 		var flips []int64
@@ -179,7 +191,25 @@ func TestDamageAmongZerosIsNoHole(t *testing.T) {
 			disk := c.with(c.active, func(data []byte) { data[off] ^= 2 })
 			c.wantNoCut(t, disk, fmt.Sprintf("a flipped bit at %d in %+v", off, frame))
 		}
-		noise := c.with(c.active, func(data []byte) { copy(data[end-180:], "some other program's bytes") })
-		c.wantNoCut(t, noise, "noise in a record between records of zeros")
 	})
+}
+
+// One checksum in 256 ends in a zero, which the zeros of its payload continue.
+func TestNoiseBetweenRecordsOfZerosIsNoHole(t *testing.T) {
+	met := 0
+	for seed := range byte(100) {
+		c := copyWithSalts(t, Direct, seed, fillBetweenZeros)
+		for _, frame := range c.batches[c.firstInActive() : len(c.batches)-1] {
+			end := frame.Offset + int64(frame.Length)
+			if lastOfChecksum := c.files[segmentName(c.active)][end-101]; lastOfChecksum != 0 {
+				continue
+			}
+			met++
+			disk := c.with(c.active, func(data []byte) { copy(data[end-180:], "some other program's bytes") })
+			c.wantNoCut(t, disk, fmt.Sprintf("noise in %+v", frame))
+		}
+	}
+	if met == 0 {
+		t.Fatal("no checksum ends in a zero")
+	}
 }
