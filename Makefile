@@ -168,7 +168,7 @@ check-race: ## Test the client, the node, the mirror and the storage engine unde
 	@$(RACE) $(THREADED)
 	@$(RACE) -run '^Test($(THREADED_MIRROR))$$' ./integrations/mirror
 	@$(RACE) -skip '$(LONG_TESTS)' -run '^($(THREADED_LST))$$' ./lst
-check-race-all: ## Test the whole main module under the race detector; 15 minutes
+check-race-all: ## Test the whole main module under the race detector; about an hour
 	@$(RACE) -skip '$(LONG_TESTS)' ./lst $$(go list ./... | grep -v $(patsubst %,-e '/%$$',$(SEQUENTIAL) $(ELSEWHERE)))
 	@$(RACE) -run '^TestSeeds$$' ./internal/sim
 
