@@ -6,6 +6,6 @@ replace github.com/btrlog/btrlog => ..
 
 require (
 	github.com/anishathalye/porcupine v1.3.1
-	github.com/btrlog/btrlog v0.0.0-20270103164616-b7c397a88b4e
+	github.com/btrlog/btrlog v0.0.0-20270104005759-53ad0c97ad50
 	golang.org/x/sys v0.47.0
 )

@@ -5,7 +5,7 @@ go 1.25.0
 replace github.com/btrlog/btrlog => ../..
 
 require (
-	github.com/btrlog/btrlog v0.0.0-20270103164616-b7c397a88b4e
+	github.com/btrlog/btrlog v0.0.0-20270104005759-53ad0c97ad50
 	github.com/cockroachdb/pebble/v2 v2.1.7
 )
 

@@ -5,7 +5,7 @@ go 1.26.0
 replace github.com/btrlog/btrlog => ../..
 
 require (
-	github.com/btrlog/btrlog v0.0.0-20270103164616-b7c397a88b4e
+	github.com/btrlog/btrlog v0.0.0-20270104005759-53ad0c97ad50
 	golang.org/x/exp v0.0.0-20261211212107-2c960c75c82f
 )
 
