@@ -31,8 +31,8 @@ func fuzzing(target testFunc, length string, limit time.Duration) stage {
 	return stage{
 		name:  strings.ReplaceAll(dir, "/", "-") + "-" + target.name,
 		limit: limit,
-		command: fmt.Sprintf("go test -C %s -vet=off -run '^$' -fuzz '^%s$' -fuzztime %s -fuzzminimizetime 20x "+
-			"-timeout 0 .", dir, target.name, length),
+		command: fmt.Sprintf(".ci/fuzz go test -C %s -vet=off -run '^$' -fuzz '^%s$' -fuzztime %s "+
+			"-fuzzminimizetime 20x -timeout 0 .", dir, target.name, length),
 	}
 }
 

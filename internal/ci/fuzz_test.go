@@ -16,11 +16,28 @@ func TestTheGatewaysFuzzTargetsAreFound(t *testing.T) {
 	}
 }
 
-// fakeGo puts a go command on the path that prints its arguments, and fails for FuzzBad.
+// packageDir is where the tests begin, before they move to a directory of their own.
+var packageDir, _ = os.Getwd()
+
+// fakeGo puts a go command on the path that prints its arguments. It fails for FuzzBad, and ends
+// the first run of FuzzDeep as Go 1.26 sometimes does when the time is up.
 func fakeGo(t *testing.T) {
 	dir := t.TempDir()
-	write(t, filepath.Join(dir, "go"), "#!/bin/sh\necho \"go $*\"\ncase $* in *FuzzBad*) exit 1 ;; esac\n")
+	write(t, filepath.Join(dir, "go"), `#!/bin/sh
+echo "go $*"
+case $* in
+*FuzzBad*) echo '    weak_test.go:9: context deadline exceeded' && exit 1 ;;
+*FuzzDeep*) mkdir "$0.ran" 2>/dev/null && echo '    context deadline exceeded' && exit 1 ;;
+esac
+exit 0
+`)
 	t.Setenv("PATH", dir+":"+os.Getenv("PATH"))
+
+	script, err := os.ReadFile(filepath.Join(packageDir, "../../.ci/fuzz"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	write(t, ".ci/fuzz", string(script))
 }
 
 func fuzzedTree(t *testing.T) *tree {
@@ -47,4 +64,16 @@ func TestFuzzRunsTheTargetsOfEveryModule(t *testing.T) {
 
 	mustFail(t, r.fuzz(t.Context(), fuzzedTree(t), "1x", "."), "weak/testdata/fuzz")
 	mustFail(t, r.fuzz(t.Context(), fuzzedTree(t), "1x", "nowhere"), "no fuzz target")
+}
+
+func TestOnlyTheFuzzersOwnDeadlineGetsASecondRun(t *testing.T) {
+	r, out := newTestRunner(t)
+	fakeGo(t)
+	mustFail(t, r.fuzz(t.Context(), fuzzedTree(t), "1m", "."), "FuzzBad")
+
+	for target, want := range map[string]int{"FuzzStore": 1, "FuzzDeep": 2, "FuzzBad": 1} {
+		if runs := strings.Count(out.text.String(), "-fuzz ^"+target); runs != want {
+			t.Errorf("%s ran %d times, want %d\n%s", target, runs, want, &out.text)
+		}
+	}
 }
