@@ -6,6 +6,7 @@ import (
 	"io"
 	"net/http"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"syscall"
@@ -167,8 +168,11 @@ func TestAMoveThatIsStuckHalfwayIsDown(t *testing.T) {
 		t.Fatalf("the move has finished: %+v", res)
 	}
 	awaitHeadline(t, "The only log, orders, accepts no appends.", on("cluster", "status")...)
-	awaitMetrics(t, addresses[1], `btrlog_cluster_findings{kind="log_down"} 1`,
-		`btrlog_cluster_findings{kind="store_failing"} 1`)
+	// The store's finding counts the nodes that have met a refusal so far.
+	storeFails := regexp.MustCompile(`btrlog_cluster_findings\{kind="store_failing"\} [12]\n`)
+	wait.For(t, "the metrics to show the store's fault beside the log's", func() bool {
+		return storeFails.MatchString(awaitMetrics(t, addresses[1], `btrlog_cluster_findings{kind="log_down"} 1`))
+	})
 	wait.For(t, "the status to name the store and the move", func() bool {
 		out := run(t, "", on("cluster", "status")...).out
 		return strings.Contains(out, "The object store refuses writes.") && strings.Contains(out, "is stuck halfway")
