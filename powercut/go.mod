@@ -4,4 +4,4 @@ go 1.25.0
 
 replace github.com/btrlog/btrlog => ..
 
-require github.com/btrlog/btrlog v0.0.0-20270104005759-53ad0c97ad50
+require github.com/btrlog/btrlog v0.0.0-20270104025950-d1c333c8c834

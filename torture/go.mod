@@ -6,6 +6,6 @@ replace github.com/btrlog/btrlog => ..
 
 require (
 	github.com/anishathalye/porcupine v1.3.1
-	github.com/btrlog/btrlog v0.0.0-20270104005759-53ad0c97ad50
+	github.com/btrlog/btrlog v0.0.0-20270104025950-d1c333c8c834
 	golang.org/x/sys v0.47.0
 )
