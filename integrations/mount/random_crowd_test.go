@@ -132,8 +132,8 @@ type crowd struct {
 	fullUntil moment
 	// failedAt is when a sync first reported that a file has lost a write, or 0.
 	failedAt [sharedFiles]moment
-	// timesWereCut says that a worker was killed in a call that writes the file's times back.
-	timesWereCut [sharedFiles]bool
+	// timesCuts counts the workers that were killed in a call that writes the file's times back.
+	timesCuts [sharedFiles]struct{ possible, reportedAsEIO int }
 }
 
 func (c *crowd) start(r *rand.Rand) {
@@ -241,13 +241,26 @@ func (c *crowd) mayFail(s *step, errno syscall.Errno) bool {
 		return true
 	case errno == syscall.EFAULT && c.files[s.File].wasTruncatedSince(s.began):
 		return true
-	case c.pageCache == mount.CacheWrites && errno == syscall.EINTR:
-		// The kernel itself withdraws that request, and tells the file's next sync or close.
-		return c.timesWereCut[s.File] && (s.syncs() || s.Verb == verbReopen)
+	case c.pageCache == mount.CacheWrites && c.reportsCutTimes(s, errno):
+		return true
 	case c.pageCache == mount.CacheWrites && c.fullUntil > 0: // A file stays failed until the next mount.
 		return errno == syscall.ENOSPC || errno == syscall.EIO || errno == syscall.EFAULT
 	}
 	return errno == syscall.ENOSPC && c.fullUntil > s.began
+}
+
+// reportsCutTimes excuses the errors that the kernel records when it withdraws a write-back of the
+// times. That leaves one EIO for the whole file, and one EINTR for each opener.
+func (c *crowd) reportsCutTimes(s *step, errno syscall.Errno) bool {
+	cuts := &c.timesCuts[s.File]
+	switch {
+	case !s.syncs() && s.Verb != verbReopen:
+		return false
+	case errno == syscall.EIO:
+		cuts.reportedAsEIO++
+		return cuts.reportedAsEIO <= cuts.possible
+	}
+	return errno == syscall.EINTR && cuts.possible > 0
 }
 
 // signal sends a signal to the worker in a place, and returns that worker.
@@ -257,7 +270,7 @@ func (c *crowd) signal(place int, sig syscall.Signal) (m *member) {
 		m.Signal(sig)
 		latest := c.latest[place]
 		if sig == syscall.SIGKILL && (latest.Verb == verbReopen || latest.Verb == verbRename) {
-			c.timesWereCut[latest.File] = true
+			c.timesCuts[latest.File].possible++
 		}
 	})
 	return m
