@@ -39,9 +39,9 @@
 //	(reads); its pages are        (before 7.3: forgets the page, and  end of the file, even if
 //	everybody's                   what mappings have stored in it)    it is full or killed
 //
-//	SETATTR of the times          tells each open file's next sync    ignores kills
-//	(writes): a sync, close,      once, and gives one sync or close
-//	munmap, rename, link, unlink  EIO, in any process
+//	SETATTR of the times          tells each open file's next sync,   ignores kills
+//	(writes): a sync, close,      and one sync or close; a munmap
+//	munmap, rename, link, unlink  turns the error into EIO
 //
 //	READ of pages: read-ahead,    leaves the page empty; each waiter  may end it after a kill;
 //	a fault, splice, a partial    asks again for itself, and gets     answers short only at the
@@ -67,7 +67,7 @@
 //
 // The daemon cannot prevent the following. The kernel withdraws a request that the daemon has not
 // read when its caller is killed. After a withdrawn SETATTR of the times, another process's sync
-// may thus get EIO and then EINTR, without a loss. After a withdrawn WRITE through the cache, reads
+// may thus get EINTR or EIO twice, without a loss. After a withdrawn WRITE through the cache, reads
 // may show the bytes of that call until all have closed the file (withdrawn.go). And stat may show
 // the new size just before a write returns, when a mapping cannot reach that far yet. With reads,
 // some kernels lose changes to a page that gets both write calls and stores (mixing.go).

@@ -133,7 +133,7 @@ type crowd struct {
 	// failedAt is when a sync first reported that a file has lost a write, or 0.
 	failedAt [sharedFiles]moment
 	// timesCuts counts the workers that were killed in a call that writes the file's times back.
-	timesCuts [sharedFiles]struct{ possible, reportedAsEIO int }
+	timesCuts [sharedFiles]struct{ possible, reported int }
 }
 
 func (c *crowd) start(r *rand.Rand) {
@@ -250,17 +250,16 @@ func (c *crowd) mayFail(s *step, errno syscall.Errno) bool {
 }
 
 // reportsCutTimes excuses the errors that the kernel records when it withdraws a write-back of the
-// times. That leaves one EIO for the whole file, and one EINTR for each opener.
+// times. They are few, whereas a file that has lost a write fails for good.
 func (c *crowd) reportsCutTimes(s *step, errno syscall.Errno) bool {
-	cuts := &c.timesCuts[s.File]
-	switch {
-	case !s.syncs() && s.Verb != verbReopen:
+	const mostForEachWorker = 2
+	isItsError := errno == syscall.EINTR || errno == syscall.EIO
+	if !isItsError || !s.syncs() && s.Verb != verbReopen {
 		return false
-	case errno == syscall.EIO:
-		cuts.reportedAsEIO++
-		return cuts.reportedAsEIO <= cuts.possible
 	}
-	return errno == syscall.EINTR && cuts.possible > 0
+	cuts := &c.timesCuts[s.File]
+	cuts.reported++
+	return cuts.reported <= cuts.possible*crowdSize*mostForEachWorker
 }
 
 // signal sends a signal to the worker in a place, and returns that worker.
