@@ -1,6 +1,7 @@
 package heal
 
 import (
+	"maps"
 	"slices"
 	"time"
 
@@ -36,13 +37,16 @@ func (d *doubt) postpone() {
 	d.dueAt = time.Now().Add(d.pauses.Next())
 }
 
-// watchDoubts keeps l.doubts up to date until the term ends. It asks the nodes only while a
+// watchDoubts keeps l.doubts up to date until the term ends. It asks the nodes often only while a
 // heartbeat says that one of them has damaged logs.
 func (l *leader) watchDoubts() {
 	pauses := retry.Backoff{First: doubtsEvery, Longest: doubtsAtLeastEvery}
 	pause := pauses.Next()
+	tails := tailWatch{dueAt: time.Now().Add(tailsEvery)}
 	for retry.Sleep(l.ctx, pause) == nil {
 		peers := l.host.Peers()
+		began := time.Now()
+		stranded := tails.look(l, peers)
 		var doubting []protocol.Incarnation
 		for _, p := range peers {
 			if p.Answers && p.Doubts {
@@ -50,13 +54,13 @@ func (l *leader) watchDoubts() {
 			}
 		}
 		if len(doubting) == 0 {
-			l.setDoubts(nil)
+			l.setDoubts(stranded)
 			pauses.Reset()
-			pause = pauses.Next()
+			pause = max(pauses.Next(), 4*time.Since(began))
 			continue
 		}
-		began := time.Now()
 		found := findDoubts(peers, l.usageByNode(l.ctx, doubting))
+		maps.Copy(found, stranded)
 		l.setDoubts(found)
 		if len(found) > 0 {
 			pauses.Reset()
@@ -66,7 +70,7 @@ func (l *leader) watchDoubts() {
 }
 
 // findDoubts returns the logs that a member is in doubt about, and that an open can repair.
-func findDoubts(peers []Peer, reports map[protocol.Incarnation]map[protocol.LogID]Usage) map[protocol.LogID]*doubt {
+func findDoubts(peers []Peer, reports usageReports) map[protocol.LogID]*doubt {
 	found := map[protocol.LogID]*doubt{}
 	for _, logs := range reports {
 		for id, u := range logs {
@@ -90,9 +94,7 @@ func findDoubts(peers []Peer, reports map[protocol.Incarnation]map[protocol.LogI
 // openHelps reports whether an open of a log would end a member's doubt, and could finish. An open
 // needs a read quorum of nodes that know where the log ends. Without one, it would only fence a
 // writer that can still commit.
-func openHelps(
-	id protocol.LogID, log Usage, peers []Peer, reports map[protocol.Incarnation]map[protocol.LogID]Usage,
-) bool {
+func openHelps(id protocol.LogID, log Usage, peers []Peer, reports usageReports) bool {
 	doubting := 0
 	knowing := 0
 	for _, member := range log.Members {

@@ -1,0 +1,56 @@
+package heal
+
+import (
+	"testing"
+
+	"github.com/btrlog/btrlog/internal/meta"
+	"github.com/btrlog/btrlog/internal/protocol"
+)
+
+func TestOnlyAnUnevenTailThatRestsNeedsAnOpen(t *testing.T) {
+	const log protocol.LogID = 7
+	members := []protocol.Incarnation{1, 2, 3}
+	at := func(committed, highest, lastMissing protocol.LSN) Usage {
+		return Usage{Name: "orders", Activated: 4, Members: members, Qw: 2,
+			Committed: committed, Highest: highest, LastMissing: lastMissing}
+	}
+	reportsOf := func(all []Usage) usageReports {
+		reports := usageReports{}
+		for i, u := range all {
+			reports[members[i]] = map[protocol.LogID]Usage{log: u}
+		}
+		return reports
+	}
+	uneven := []Usage{at(5, 6, 0), at(5, 6, 0), at(3, 4, 0)}
+	for _, c := range []struct {
+		name         string
+		earlier, now []Usage // earlier is the same as now if it is nil
+		isFull, want bool
+	}{
+		{name: "one lacks the end", now: uneven, want: true},
+		{name: "one has a gap in it", now: []Usage{at(5, 7, 0), at(5, 7, 0), at(5, 7, 6)}, want: true},
+		{name: "the writer goes on", earlier: []Usage{at(4, 5, 0), at(4, 5, 0), at(3, 4, 0)}, now: uneven},
+		{name: "all have it", now: []Usage{at(5, 6, 0), at(5, 6, 0), at(5, 6, 0)}},
+		{name: "no quorum has it", now: []Usage{at(5, 6, 0), at(5, 5, 0), at(5, 5, 0)}},
+		{name: "the archive will have it", now: []Usage{at(6, 6, 0), at(5, 6, 0), at(3, 4, 0)}},
+		{name: "the archive will have the gap", now: []Usage{at(5, 6, 0), at(5, 6, 0), at(5, 6, 5)}},
+		{name: "one is silent", now: uneven[:2]},
+		{name: "the nodes are full", now: uneven, isFull: true},
+	} {
+		var peers []Peer
+		for _, inc := range members {
+			peers = append(peers, Peer{NodeRecord: meta.NodeRecord{Incarnation: inc}, Answers: true, Full: c.isFull})
+		}
+		if c.earlier == nil {
+			c.earlier = c.now
+		}
+
+		var w tailWatch
+		if len(w.compare(peers, reportsOf(c.earlier))) > 0 {
+			t.Errorf("%s: the healer would open the log at first sight", c.name)
+		}
+		if got := w.compare(peers, reportsOf(c.now))[log] != nil; got != c.want {
+			t.Errorf("%s: the healer would open the log: %v, want %v", c.name, got, c.want)
+		}
+	}
+}
