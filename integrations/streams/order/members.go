@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/internal/base/halfway"
 	"github.com/btrlog/btrlog/own"
 	"github.com/btrlog/btrlog/retry"
 )
@@ -199,7 +200,7 @@ func (g *Group) change(ctx context.Context, edit, finish func(*cut) error) error
 	pauses := retry.Backoff{First: retryAfter, Longest: (maxAttempts - 1) * retryAfter}
 	for attempt := 1; ; attempt++ {
 		err := g.seize(ctx, func(ctx context.Context, w *btrlog.Writer, c cut) error {
-			return g.commitChange(ctx, w, c, edit, finish)
+			return halfway.Mark(g.commitChange(ctx, w, c, edit, finish))
 		})
 		if !errors.Is(err, btrlog.ErrFenced) || attempt == maxAttempts ||
 			retry.Sleep(ctx, rand.N(pauses.Next())) != nil {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
+	"github.com/btrlog/btrlog/internal/base/halfway"
 	"github.com/btrlog/btrlog/own"
 )
 
@@ -118,7 +119,7 @@ func (o *copying) run(
 			"delete the copy, and try again")
 	}
 	if err != nil && !o.dryRun {
-		return cli.Halfway(fmt.Errorf("the copy is complete, but: %w", err))
+		return halfway.Mark(fmt.Errorf("the copy is complete, but: %w", err))
 	}
 	return err
 }

@@ -12,6 +12,7 @@ import (
 
 	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
 	"github.com/btrlog/btrlog/integrations/mirror"
+	"github.com/btrlog/btrlog/internal/base/halfway"
 )
 
 // planFlags adds the flags of the commands that plan first.
@@ -93,7 +94,7 @@ func (p *planned) left() []mirror.Planned {
 // finish prints the results, as JSON or with the given function, and returns the command's error.
 func finish[T any](p *planned, results []T, failure error, asText func(io.Writer) error) error {
 	if p.begun {
-		failure = cli.Halfway(failure)
+		failure = halfway.Mark(failure)
 	}
 
 	out := p.cmd.OutOrStdout()

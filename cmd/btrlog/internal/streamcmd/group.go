@@ -5,7 +5,6 @@ package streamcmd
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"log/slog"
 	"time"
@@ -15,6 +14,7 @@ import (
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
 	"github.com/btrlog/btrlog/integrations/streams/order"
+	"github.com/btrlog/btrlog/internal/base/halfway"
 )
 
 // Commands returns the package's commands.
@@ -86,12 +86,8 @@ func groupCreate(c *cli.Connection) *cobra.Command {
 			return err
 		}
 		if err := g.Join(ctx, args[1:]...); err != nil {
-			// A log may have been replaced since its check. The exit code for bad input would say
-			// that nothing was changed.
-			if errors.Is(err, btrlog.ErrInvalid) {
-				err = &cli.Coded{Err: err, Code: cli.ExitFailure}
-			}
-			return cli.Hint(err, "the group exists; add its logs with 'btrlog group join'")
+			// A log may have been replaced since its check.
+			return cli.Hint(halfway.Mark(err), "the group exists; add its logs with 'btrlog group join'")
 		}
 		return showGroup(cmd, client, args[0], false)
 	})
