@@ -120,8 +120,8 @@ type Options struct {
 	Directories *Directories
 	// Rules disables safety rules. Only the simulator sets it.
 	Rules Rules
-
-	packBytes int // overrides MaxPackBytes in tests
+	// PackBytes, if not 0, replaces MaxPackBytes with a smaller size. Only tests set it.
+	PackBytes int
 }
 
 // Rules holds switches that each break one safety rule. Production code uses the zero value. See
@@ -180,7 +180,7 @@ func New(store objstore.Store, o Options) (*Archive, error) {
 	setDefault(&o.Parallel, DefaultParallel)
 	setDefault(&o.ReadBytes, DefaultReadBytes)
 	setDefault(&o.MaxObjects, DefaultMaxObjects)
-	setDefault(&o.packBytes, MaxPackBytes)
+	setDefault(&o.PackBytes, MaxPackBytes)
 	if o.Sleep == nil {
 		o.Sleep = sleep
 	}

@@ -41,7 +41,7 @@ func newActor(t *testing.T, shared objstore.Store, rules Rules, work func(a *Arc
 			}
 			return nil
 		}
-		o := Options{Attempts: 1, packBytes: 3000, Rules: rules}
+		o := Options{Attempts: 1, PackBytes: 3000, Rules: rules}
 		err := work(newArchive(t, faulty.New(shared, faulty.Config{Delay: gate}), o))
 		if err != nil && !x.died && !errors.Is(err, ErrUnavailable) {
 			t.Error(err)
@@ -160,7 +160,7 @@ func disorder(t *testing.T, store objstore.Store, rng *rand.Rand) map[protocol.L
 func TestGarbageBesideAMergeInTwoPacks(t *testing.T) {
 	for _, again := range []bool{false, true} { // the collector goes on, or another one begins anew
 		store := memory.New(memory.Options{})
-		a := newArchive(t, store, Options{packBytes: 3000})
+		a := newArchive(t, store, Options{PackBytes: 3000})
 		for i := range protocol.LogID(mergeFan) {
 			flushPack(t, a, packPlan(1+i, 1, 1, 20), packPlan(100+i, 1, 1, 2))
 		}
@@ -189,7 +189,7 @@ func TestGarbageBesideAMergeInTwoPacks(t *testing.T) {
 			}
 		}
 		for range 3 {
-			if err := merges(newArchive(t, store, Options{packBytes: 3000})); err != nil {
+			if err := merges(newArchive(t, store, Options{PackBytes: 3000})); err != nil {
 				t.Fatal(err)
 			}
 		}

@@ -45,7 +45,7 @@ func (a *Archive) FlushPack(ctx context.Context, plans []PackPlan) []PackResult 
 	})
 	buf := a.bodies.get()
 	defer a.bodies.put(buf)
-	p := packBuilder{limit: a.options.packBytes}
+	p := packBuilder{limit: a.options.PackBytes}
 	p.begin(*buf, 0)
 	var in []int // the plans in the current pack
 	put := func() {

@@ -102,7 +102,7 @@ func (a *Archive) MergePacks(ctx context.Context, old time.Time, keep Keep) (r M
 			return r, err
 		}
 	}
-	group := mergeGroup(left)
+	group := mergeGroup(left, a.options.PackBytes)
 	if group == nil {
 		return r, nil
 	}
@@ -297,7 +297,7 @@ func (n *packNotes) keeps(p *pack, level uint8) bool {
 
 // mergeGroup selects the packs to merge. It searches each level for at least mergeFan packs that
 // overlap the same pack, and prefers the oldest of them.
-func mergeGroup(packs []*pack) []*pack {
+func mergeGroup(packs []*pack, packBytes int) []*pack {
 	for len(packs) > 0 {
 		n := 1
 		for n < len(packs) && packs[n].level == packs[0].level {
@@ -316,7 +316,7 @@ func mergeGroup(packs []*pack) []*pack {
 				}
 				group = append(group, q)
 			}
-			if len(group) < mergeFan || fullyMerged(group) {
+			if len(group) < mergeFan || fullyMerged(group, packBytes) {
 				continue
 			}
 			slices.SortStableFunc(group, func(a, b *pack) int { return a.modified.Compare(b.modified) })
@@ -336,9 +336,9 @@ func mergeGroup(packs []*pack) []*pack {
 
 // fullyMerged reports whether merging would gain nothing, because all packs are at least half full
 // and contain the same single log.
-func fullyMerged(group []*pack) bool {
+func fullyMerged(group []*pack, packBytes int) bool {
 	for _, p := range group {
-		if p.lowest != p.highest || p.lowest != group[0].lowest || p.size < MaxPackBytes/2 {
+		if p.lowest != p.highest || p.lowest != group[0].lowest || p.size < int64(packBytes/2) {
 			return false
 		}
 	}
@@ -407,7 +407,7 @@ func (a *Archive) merge(ctx context.Context, group []*pack, keep Keep) (r MergeR
 	buf := a.bodies.get()
 	defer a.bodies.put(buf)
 	m := merger{a: a, ctx: ctx, keepCache: keepCache{ctx: ctx, keep: keep}, buf: buf, level: min(level, maxLevel-1) + 1}
-	m.out.limit = a.options.packBytes
+	m.out.limit = a.options.PackBytes
 	m.out.begin(*buf, m.level)
 	for _, p := range sources {
 		m.sources = append(m.sources, p.hash)

@@ -128,6 +128,8 @@ type Config struct {
 	// merge, the same wait applies before the original packs can be deleted. This period must
 	// exceed the lag of the store's listings. Default 5 min.
 	PackSettled time.Duration
+	// PackBytes, if not 0, closes packs at a smaller size than usual. Only tests set it.
+	PackBytes int
 	// IdleRelease is how long a log must be idle before the node drops its remaining copies of the
 	// log's archived records. While a log is active, the node keeps the most recent window of
 	// records even if they are archived. Default 1 min.

@@ -380,7 +380,7 @@ func (n *Node) joinCluster(ctx context.Context) error {
 	n.index = index.New(n.catalog.WithAhead(indexReadAhead), "")
 	n.archive, err = archive.New(ownStore{n.requests.archive.Wrap(n.cfg.Store), n}, archive.Options{Root: n.cfg.Root,
 		Sleep: sleep, Rand: mathrand.Float64, Compression: n.cfg.Compression, Elapsed: n.elapsed,
-		Settled: n.cfg.PackSettled, KeepAhead: collectAtOnce})
+		Settled: n.cfg.PackSettled, KeepAhead: collectAtOnce, PackBytes: n.cfg.PackBytes})
 	if err != nil {
 		return fmt.Errorf("node: %w", err)
 	}

@@ -90,7 +90,7 @@ func collectorSweeps() []sweep {
 	startOver := []string{inEast("log delete a --yes"), inEast("log create a"), "append bob east a --count=20"}
 	// Each writer leaves a short range. A node packs only if it has two, which one of three must
 	// have.
-	manyRanges := []string{"world", inEast("log create a --flush-age=10s")}
+	manyRanges := []string{words("world", smallPacks), inEast("log create a --flush-age=10s")}
 	for range 6 {
 		manyRanges = append(manyRanges, "open alice east a", "append alice east a --count=2")
 	}

@@ -8,7 +8,11 @@ import (
 	"strings"
 )
 
-const generatedSteps = 30
+const (
+	generatedSteps = 30
+	// smallPacks makes a round or a merge write several packs, as it does with much more data.
+	smallPacks = "--pack-bytes=200"
+)
 
 // Options says what a seed may generate.
 type Options struct {
@@ -192,6 +196,9 @@ func (d *dice) world(o Options) string {
 		step := words("world", flag("regions", d.regions()),
 			flag("nodes", d.pick("3", "3", "4", "5")), d.maybe("--disks=2"), d.seldom("--max-logs=4"),
 			flag("latency", d.pick("1ms", "30ms", "100ms")), d.seldom("--secure"), flag("luck", d.IntN(100)))
+		if parseSetup(parseLine(step)).luck%3 == 0 {
+			step = words(step, smallPacks)
+		}
 		d.setup = parseSetup(parseLine(step))
 		unfit := func(f feature) bool { return o.wants(f) && f.fits != nil && !f.fits(d.setup) }
 		if !slices.ContainsFunc(features(), unfit) && d.setup.regions*d.setup.nodes <= 9 {

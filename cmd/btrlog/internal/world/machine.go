@@ -137,6 +137,7 @@ func (m *machine) runNode(booted context.Context, p *process, files mounts, serv
 		CollectEvery:  collectEvery,
 		PackEvery:     packEvery,
 		PackSettled:   collectEvery,
+		PackBytes:     m.world.packBytes,
 		Heal:          heal.Config{ReplaceAfter: replaceAfter},
 		Logger:        p.logger(),
 	}

@@ -96,6 +96,8 @@ type setup struct {
 	// latency is the time that the store takes for a request.
 	latency time.Duration
 	secure  bool
+	// packBytes is the size at which nodes close a pack. Zero means their default.
+	packBytes int
 	// luck decides which unsynced writes survive a power failure.
 	luck int
 }
@@ -109,6 +111,7 @@ func parseSetup(l line) setup {
 		latency: l.duration("latency"),
 		secure:  l.has("secure"),
 
-		luck: l.number("luck", 0),
+		packBytes: l.number("pack-bytes", 0),
+		luck:      l.number("luck", 0),
 	}
 }
