@@ -75,7 +75,7 @@ func (d *dice) twoNodes() string { return words(d.node(), d.node()) }
 // judgeStatus tests that a report exists, has every log, and calls no dead node alive.
 func judgeStatus(w *world, c *call) {
 	var report admin.Report
-	if c.right != "" || !c.line.has("json") {
+	if c.right != "" || !c.line.has("json") { // A lesser right need not show all logs.
 		return
 	}
 	if !c.printed(&report) {
@@ -125,6 +125,7 @@ func rebootIfOK(w *world, l line) {
 		if unforeseen || !w.isPlain(record) || !slices.Contains(m.region.membersOf(record), m.name) {
 			continue
 		}
+		// A first open may meet one of the healer, or a node that has yet to notice the stop.
 		if err := w.eventually(time.Minute, func() error { return w.probe(m.region, record) }); err != nil {
 			w.fail(Truth, "'cluster ok-to-stop %s' has said yes, but then: %v", m.name, err)
 		}

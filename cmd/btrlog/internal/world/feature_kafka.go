@@ -237,28 +237,39 @@ func (b *brokers) deleteTopic() {
 	b.doubtful = b.doubtful || err != nil
 }
 
-// consume fails unless the topic has each record at its offset, and only once.
+// consume returns an error unless it reaches all records that are owed. It fails the run if one
+// comes twice, has other bytes, or is passed over.
 func (b *brokers) consume(owed []produced) error {
 	return b.withClient(func(ctx context.Context, client *kgo.Client) error {
 		seen := map[string]bool{}
-		for len(owed) > 0 {
+		for len(owed) > 0 && !b.world.failed() {
 			fetches := client.PollFetches(ctx)
 			if err := fetches.Err(); err != nil {
 				return fmt.Errorf("offset %d of partition %d is missing: %w", owed[0].offset, owed[0].partition, err)
 			}
 			for _, record := range fetches.Records() {
 				if seen[string(record.Value)] {
-					return fmt.Errorf("offset %d of partition %d is a duplicate", record.Offset, record.Partition)
+					b.world.fail(Durability, "Kafka has a duplicate at offset %d of partition %d",
+						record.Offset, record.Partition)
 				}
 				seen[string(record.Value)] = true
-				owed = slices.DeleteFunc(owed, func(p produced) bool {
-					inPlace := p.partition == record.Partition && p.offset == record.Offset
-					return inPlace && bytes.Equal(p.bytes(), record.Value)
-				})
+				owed = slices.DeleteFunc(owed, func(p produced) bool { return b.settles(record, p) })
 			}
 		}
 		return nil
 	}, kgo.ConsumeTopics(topic))
+}
+
+// settles reports whether a consumer has reached an owed record, and then judges what it has got.
+func (b *brokers) settles(got *kgo.Record, owed produced) bool {
+	if got.Partition != owed.partition || got.Offset < owed.offset {
+		return false
+	}
+	if got.Offset > owed.offset || !bytes.Equal(got.Value, owed.bytes()) {
+		b.world.fail(Durability, "Kafka omits offset %d of partition %d, or has other bytes there",
+			owed.offset, owed.partition)
+	}
+	return true
 }
 
 func (*brokers) owns(log string) bool { return strings.HasPrefix(log, "kafka") }

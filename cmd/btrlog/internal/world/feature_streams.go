@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"sync"
 
 	"github.com/btrlog/btrlog/integrations/streams/proof"
@@ -120,7 +121,8 @@ func (g *groups) killMergers() {
 	}
 }
 
-// judgeOrder tests that each member keeps its own order, and that no place ever changes its record.
+// judgeOrder tests that each member keeps its own order and bytes, and that no place ever changes
+// its record.
 func judgeOrder(w *world, c *call) {
 	w.ledger.mu.Lock()
 	id := c.process.meant[place{c.region, c.line.word(2)}]
@@ -137,12 +139,28 @@ func judgeOrder(w *world, c *call) {
 		if now.LSN <= last[now.Log] && !w.ledger.wasDeleted(now.Log) {
 			w.fail(Durability, "%s has LSN %d of %s twice, or too late", c.process.name, now.LSN, now.Log)
 		}
+		w.judgeOrdered(c, now, last[now.Log])
 		last[now.Log] = now.LSN
 		old, known := g.seen[id][now.Place]
 		if known && (old.Log != now.Log || old.LSN != now.LSN || !bytes.Equal(old.Data, now.Data)) {
 			w.fail(Durability, "%s has another record at place %d than before", c.process.name, now.Place)
 		}
 		g.seen[id][now.Place] = now
+	}
+}
+
+// judgeOrdered compares a record of the order with what its member has acknowledged since the
+// record before, which is 0 for the first. A member that leaves returns where it has left off.
+func (w *world) judgeOrdered(c *call, now ordered, before protocol.LSN) {
+	member := c.region.bucket.record(now.Log)
+	if member == nil || w.ledger.wasDeleted(now.Log) { // The output does not say which log had the name.
+		return
+	}
+	for _, e := range w.ledger.owed(c.region, member.ID) {
+		isOmitted := before != 0 && before < e.lsn && e.lsn < now.LSN
+		if isOmitted || e.lsn == now.LSN && !bytes.Equal(e.bytes(), now.Data) {
+			w.fail(Durability, "%s omits LSN %d of %s, or has other bytes there", c.process.name, e.lsn, now.Log)
+		}
 	}
 }
 
@@ -208,6 +226,7 @@ func (g *groups) verify() {
 	if err := w.eventually(recoveryLimit, allOrdered); err != nil {
 		w.fail(Recovery, "the group does not work again: %v", err)
 	}
+	// What it prints is judged. It may end early, because operators may have deleted a member.
 	w.operate(r, "group cat", groupLog, "--json")
 }
 
@@ -261,11 +280,16 @@ func (p proofs) verify() {
 		if record.Role.Kind == meta.Copy && w.ledger.wasDeleted(signed.Log) { // it has no home any more
 			continue
 		}
+		// Retention may trim at any moment, and the command rightly misses what is gone.
 		if record.TrimBefore > protocol.LSN(signed.First) || record.Options.Retention != (meta.Retention{}) {
 			continue
 		}
 		verifies := func() error {
-			return w.operate(r, "proof verify --public-key=./key.pub --checkpoint=./"+filepath.Base(file)).err()
+			c := w.operate(r, "proof verify --public-key=./key.pub --checkpoint=./"+filepath.Base(file))
+			if strings.Contains(c.stderr.String(), proof.ErrMismatch.Error()) {
+				w.fail(Truth, "nobody has touched the records of %s, but %v", signed.Log, c.err())
+			}
+			return c.err()
 		}
 		if err := w.eventually(recoveryLimit, verifies); err != nil {
 			w.fail(Truth, "the signed checkpoint of %s does not verify: %v", signed.Log, err)

@@ -167,6 +167,10 @@ func (c *checker) see(value string, isRepeated bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	t := c.byValue[value]
+	if t == nil {
+		c.world.fail(Durability, "a consumer has got %q, which nobody has produced", value)
+		return
+	}
 	t.confirm()
 	if t.outcome == uncommitted {
 		c.world.fail(Durability, "an aborted read: a consumer has got %s of %v", value, t)
@@ -208,6 +212,8 @@ func (c *checker) verify(owed debt) {
 	for _, step := range []func() error{func() error { return c.createTopics(cashier.wire) }, read, copyRest, read} {
 		if err := w.eventually(recoveryLimit, step); err != nil {
 			w.fail(Recovery, "transactions do not work again: %v", err)
+		}
+		if w.failed() {
 			return
 		}
 	}

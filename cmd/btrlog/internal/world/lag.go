@@ -139,7 +139,8 @@ func (w *world) wantAllBefore(ctx context.Context, r *region, replica *meta.LogR
 	if replica.Options.Durability != meta.Memory {
 		return
 	}
-	// Only such a log can get another record at the same LSN.
+	// Only such a log can get another record at the same LSN. The bytes of all other copies are
+	// compared at the end, because a scan at each sample would be slow.
 	if err := r.compare(replica.Name, owed); errors.Is(err, errOtherBytes) {
 		w.fail(Truth, "by its lag, %s in %s has all from before %.3f s, but: %v",
 			replica.Name, r.name, before.Sub(w.began).Seconds(), err)

@@ -304,6 +304,8 @@ func (c *call) err() error {
 // printed reads the JSON that the command has printed, and reports whether there is any.
 func (c *call) printed(into any) bool { return json.Unmarshal(c.stdout.Bytes(), into) == nil }
 
+// wasAlone reports whether no other step or command has run during the call. Oracles judge a claim
+// against the state at the call's end, and another command may have made a true one false by then.
 func (c *call) wasAlone() bool {
 	w := c.process.world
 	w.mu.Lock()

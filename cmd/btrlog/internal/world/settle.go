@@ -78,7 +78,7 @@ func (w *world) verifyPrograms() {
 // verifyLogs reads all that a region owes, before and after it takes each log over.
 func (w *world) verifyLogs(r *region) {
 	for _, record := range r.bucket.logs() {
-		if record.Role.Kind != meta.Writable {
+		if record.Role.Kind != meta.Writable { // A copy owes what its lag says; see askAboutCopies.
 			continue
 		}
 		w.verifyRecords(r, record)
@@ -121,7 +121,8 @@ func (w *world) probe(r *region, record *meta.LogRecord) error {
 	return err
 }
 
-// verifyHealth waits until the logs have all their copies again.
+// verifyHealth waits until the logs have all their copies again. It believes the status, because
+// wantCopies tests the same count against the disks.
 func (w *world) verifyHealth(r *region) {
 	protected := func() error {
 		var report struct {

@@ -265,7 +265,9 @@ func awaits(done <-chan struct{}, limit time.Duration) bool {
 	}
 }
 
-// eventually repeats an attempt until it succeeds, and returns its last error after the limit.
+// eventually repeats an attempt until it succeeds, and returns its last error after the limit. It
+// is for rules that demand progress. An attempt that sees wrong data must fail the run itself,
+// because the next one may see the right data.
 func (w *world) eventually(limit time.Duration, attempt func() error) error {
 	deadline := time.Now().Add(limit)
 	for pause := time.Second / 4; ; pause = min(2*pause, 15*time.Second) {
