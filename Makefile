@@ -58,7 +58,7 @@ build: ## Build bin/btrlog, one static binary
 TEST := .ci/checks test
 
 .PHONY: test check check-all release-check
-test: ## Format, lint, and the tests of the log, the storage engine and the command; a few minutes
+test: ## Test the log, the storage engine and the command; a few minutes
 	@.ci/checks quick
 
 BASE ?=
@@ -74,14 +74,20 @@ release-check: ## The same, and then the long forms, real faults, formal models 
 # The command's workspace has the main module too, so one "go test" can keep all cores busy with the packages of both.
 # Most cluster tests wait more than they compute, so several run at a time. The slowest packages start first.
 MODULE := github.com/btrlog/btrlog
+IN_PARALLEL := -vet=off -tags nogcs,noazure -p 6 -parallel 4 -timeout 60m
 SLOWEST := $(addprefix $(MODULE)/,cmd/btrlog test/faults test/client lst internal/node test/e2e test/store test/heal \
 	test/timed test/scale test/security examples/kv own)
-QUICK = ./internal/world $(SLOWEST) ./... \
-	$(MODULE)/compress/zstd $(shell go list ./... | grep -v $(patsubst %,-e '/%$$',$(ELSEWHERE) $(READ_THE_TREE)))
-.PHONY: check-quick
+# "make test" leaves these packages out, with those of the command's module. Most compile the clouds' libraries, or the
+# whole product once more for a simulated clock or a planted fault.
+SCENARIOS := test/store integrations/mirror test/heal test/timed test/scale test/security test/gate test/acktrace
+QUICK = $(addprefix $(MODULE)/,lst test/e2e test/faults test/client internal/node examples/kv compress/zstd) \
+	$(shell go list ./... | grep -v $(patsubst %,-e '/%$$',$(SCENARIOS) $(ELSEWHERE) $(READ_THE_TREE)))
+.PHONY: check-quick check-scenarios
 check-quick:
-	@echo 'compiling; with empty caches it takes minutes'
-	@$(TEST) cmd/btrlog $(QUICK) -vet=off -tags nogcs,noazure -p 6 -parallel 4 -timeout 60m -skip '$(LONG_TESTS)'
+	@echo 'compiling; with empty caches it takes a minute'
+	@$(TEST) cmd/btrlog $(QUICK) $(IN_PARALLEL) -skip '$(LONG_TESTS)'
+check-scenarios: ## Run the world, the tests of each command, and those of healing, credentials and the mirror
+	@$(TEST) cmd/btrlog ./internal/world . $(addprefix $(MODULE)/,$(SCENARIOS)) ./... $(IN_PARALLEL)
 
 READ_THE_TREE := internal/ci internal/mutate internal/testkit/recipe internal/lint/vulnerabilities
 .PHONY: check-tree
@@ -91,7 +97,7 @@ check-tree:
 # These tests take their seed from internal/testkit/testseed. BTRLOG_SEED=7 repeats a run.
 SEEDED := Codec|RaceOfOpeners|RandomMessages|KilledAtStoreRequests|TakeoversUnderNodeFailures
 .PHONY: test-fresh-seeds
-test-fresh-seeds: ## Run the randomized tests of make test with a new seed
+test-fresh-seeds: ## Run the randomized tests of the short tier with a new seed
 	@export SECOND_RUN=0 BTRLOG_SEED=$${BTRLOG_SEED:-$$(date +%s)}; \
 	echo "BTRLOG_SEED=$$BTRLOG_SEED"; \
 	$(TEST) cmd/btrlog $(MODULE)/internal/archive -vet=off; \
@@ -276,7 +282,7 @@ FUZZ ?= .
 fuzz: ## Run each fuzz target for FUZZTIME, by default ten minutes
 	@.ci/checks fuzz $(FUZZTIME) '$(FUZZ)'
 
-# docs/WORLD.md explains the world and the flags for WORLD. Its tests are also part of "make test".
+# docs/WORLD.md explains the world and the flags for WORLD. Its tests are also part of "make check-scenarios".
 WORLD ?=
 SCRIPT ?=
 IN_WORLD := go test -C cmd/btrlog -vet=off -count=1 -timeout 0 -tags btrlog_portable,btrlog_synctest,btrlog_mutants \

@@ -2,6 +2,7 @@ package main
 
 import (
 	"slices"
+	"strings"
 	"time"
 )
 
@@ -60,11 +61,15 @@ var groups = []string{quick, short, long, nightly, final}
 // lowest precedes a command in the background, so that it takes only CPU time that is left over.
 const lowest = ".ci/idle "
 
-// product is the code of the modules that "make test" covers.
+// product is the code of the modules that the stages "tests" and "scenarios" cover.
 const product = ". cmd/btrlog compress/zstd"
 
 // elsewhere leaves out the packages of those modules whose tests only other stages run.
 const elsewhere = "!internal/ci !internal/lint !internal/sim !test/alerts !test/disks !test/hosts !test/upgrade"
+
+// scenarios has the packages of those modules that "make test" leaves to the short tier.
+const scenarios = "cmd/btrlog integrations/mirror test/acktrace test/gate test/heal test/scale test/security " +
+	"test/store test/timed"
 
 // withServers is the code of the modules whose main tests need outside programs. The short tier
 // only vets them, and runs their other tests.
@@ -105,12 +110,24 @@ func (t *tree) stages() []stage {
 // declared is the table of both tiers' stages that are not derived from the modules.
 var declared = []stage{
 	{
-		name: "fmt", group: quick, limit: 2 * time.Minute,
+		name: "tests", group: quick, limit: 20 * time.Minute,
+		code:    ". compress/zstd " + elsewhere + " !" + strings.ReplaceAll(scenarios, " ", " !"),
+		builds:  theCommand,
+		command: "make check-quick",
+	},
+
+	{
+		name: "scenarios", group: short, limit: 45 * time.Minute,
+		code:    scenarios,
+		command: "make check-scenarios",
+	},
+	{
+		name: "fmt", group: short, limit: 2 * time.Minute, lane: paired,
 		paths:   "*.go",
 		command: "make check-fmt",
 	},
 	{
-		name: "lint", group: quick, limit: 5 * time.Minute,
+		name: "lint", group: short, limit: 5 * time.Minute, lane: paired,
 		code:    "internal/lint",
 		paths:   ".",
 		command: "make check-lint",
@@ -118,17 +135,11 @@ var declared = []stage{
 	{
 		// These tests read the whole checkout. Within "tests", they would make any change repeat
 		// it.
-		name: "tree", group: quick, limit: 15 * time.Minute,
+		name: "tree", group: short, limit: 15 * time.Minute, lane: paired,
 		code:    "internal/ci internal/mutate internal/testkit/recipe",
 		paths:   ".",
 		command: "make check-tree",
 	},
-	{
-		name: "tests", group: quick, limit: 45 * time.Minute,
-		code:    product + " " + elsewhere,
-		command: "make check-quick",
-	},
-
 	{
 		name: "sim", group: short, limit: 30 * time.Minute, lane: background,
 		code:    "internal/sim internal/protocol internal/archive",
