@@ -486,6 +486,24 @@ func TestARejoinThatDiesAtAnyStepIsRepeated(t *testing.T) {
 	})
 }
 
+func TestARejoinThatWasFrozenLeavesAFormerHomeThatIsTheHomeAgain(t *testing.T) {
+	east, west := twoRegions(t)
+	ctx := cluster.Patient(t)
+	promoted(t, east, west, "log")
+	var files kept
+	moveBack := func(what string) {
+		if strings.HasPrefix(what, "rejoining") {
+			must[[]Rejoined](t)(Rejoin(ctx, west.client, east.client, Options{}, files.save))
+			must[[]Switched](t)(Switch(ctx, west.client, east.client, Options{}))
+		}
+	}
+
+	_, err := Rejoin(ctx, west.client, east.client, Options{Step: moveBack}, files.save)
+	if role := east.record("log").Role; !isStuck(err) || role.Kind != meta.Writable {
+		t.Errorf("the rejoin ends with %v, and the home has the role %+v; want a refusal", err, role)
+	}
+}
+
 func TestAMirrorThatDiesAtAnyStepIsReplaced(t *testing.T) {
 	east, west := twoRegions(t)
 	atEveryStep(t, 15, func(name string, writes int) *dying {

@@ -39,7 +39,11 @@ var areas = []*area{{
 	name: "collection",
 	files: "internal/archive/collect/*.go internal/archive/folders/*.go internal/archive/expire.go " +
 		"internal/archive/garbage.go internal/archive/pack_merge.go internal/archive/pack_redundancy.go",
-	tests: []goTest{in(".", "./internal/archive/..."), world("trims,deletions,slow-store")},
+	tests: []goTest{
+		in(".", "./internal/archive/..."),
+		in(".", "./test/gate -run Sweep|Fork|Object"),
+		world("trims,deletions,slow-store"),
+	},
 }, {
 	name:  "witness",
 	files: "internal/node/witness/*.go internal/node/rollback.go",

@@ -60,7 +60,7 @@ func TestStartOnASlowStore(t *testing.T) {
 	s.Set(bucket.Fault{Delay: delay})
 
 	n := s.Nodes[2]
-	s.Run("", "cluster", "ok-to-stop", n.ID)
+	s.Run("", "cluster", "ok-to-stop", n.ID, "--wait", "2m") // Another node may still lack the record.
 	n.Flags = append(n.Flags, "--start-timeout", startTimeout.String())
 	began := time.Now()
 	if err := n.Restart(t.Context()); err != nil {
