@@ -255,8 +255,10 @@ func (w *world) verifyEmpty(r *region) {
 	}
 	// An upload or a mirror's note that lands after its log's deletion waits for the nodes' walk.
 	// A node that merges packs also believes for 36 rounds that another node's log lives.
-	limit := recoveryLimit
-	if w.nodes > 3 && len(r.bucket.keys("pack/")) > 0 {
+	// It removes one pack in each round.
+	packs := len(r.bucket.keys("pack/"))
+	limit := recoveryLimit + time.Duration(packs)*collectEvery
+	if w.nodes > 3 && packs > 0 {
 		limit += 36 * collectEvery
 	}
 	isSlow := func(fault trouble) bool {
