@@ -27,8 +27,12 @@ type killed struct {
 	check func()
 }
 
-// atEachMoment calls try one moment later each time, until that no longer kills its command.
-func atEachMoment(t *testing.T, try func(moment int) (killed bool)) {
+// killAtEachMoment prepares and kills a command again and again, one moment later each time, until
+// that no longer kills it. The checks follow an 'archive gc'.
+//
+// The world's sweeps kill every command. These tests add what the world lacks, such as the objects
+// that programs keep beside a log.
+func (s *site) killAtEachMoment(prepare func(name string) killed) {
 	const sampled = 5 // one moment in so many
 	random := rand.New(rand.NewPCG(*killSeed, 0))
 	kills := 0
@@ -36,26 +40,19 @@ func atEachMoment(t *testing.T, try func(moment int) (killed bool)) {
 		if !*everyMoment && random.IntN(sampled) != 0 {
 			continue
 		}
-		if !try(moment) {
+		k := prepare(fmt.Sprint("log-", moment))
+		wasKilled := s.kill(moment, k.line)
+		s.do("archive gc --yes")
+		k.check()
+		if !wasKilled {
 			break
 		}
 		kills++
 	}
 	if kills == 0 {
-		t.Fatal("the command was never killed")
+		s.T.Fatal("the command was never killed")
 	}
-	t.Logf("%d kills", kills)
-}
-
-// killAtEachMoment prepares and kills a command again and again. The checks follow an 'archive gc'.
-func (s *site) killAtEachMoment(prepare func(name string) killed) {
-	atEachMoment(s.T, func(moment int) bool {
-		k := prepare(fmt.Sprint("log-", moment))
-		wasKilled := s.kill(moment, k.line)
-		s.do("archive gc --yes")
-		k.check()
-		return wasKilled
-	})
+	s.T.Logf("%d kills", kills)
 }
 
 // wantWholeOrGone returns true if the log is gone.
@@ -102,31 +99,6 @@ func TestAKilledCollectionIsFinishedByTheNext(t *testing.T) {
 			if !s.wantWholeOrGone(log) || s.wantWholeOrGone(live) {
 				t.Fatal("the wrong log is gone")
 			}
-		}}
-	})
-}
-
-func TestAKilledTrimOrDiscardKeepsTheRest(t *testing.T) {
-	t.Parallel()
-	s := newSite(t)
-	s.killAtEachMoment(func(name string) killed {
-		log := s.fill(name, "pg")
-		rig.Must(t, log.Archive(t.Context(), logRecords))
-		return killed{line: "log trim --before 4 " + name, check: func() {
-			s.wantWhole(name, min(4, s.info(name).TrimBefore), logRecords, log.objects)
-			rig.Fill(t, log.Writer, 1)
-		}}
-	})
-	s.killAtEachMoment(func(name string) killed {
-		name += "-discarded"
-		log := s.fill(name, "pg")
-		return killed{line: "log discard --from 4 --yes " + name, check: func() {
-			last := btrlog.LSN(logRecords)
-			if len(s.info(name).Lost) > 0 {
-				last = 3
-			}
-			s.wantWhole(name, 1, last, log.objects)
-			rig.Fill(t, s.Writer(s.client, name), 1)
 		}}
 	})
 }
@@ -188,27 +160,6 @@ func TestAKilledRecoveryKeepsWhatIsArchived(t *testing.T) {
 			s.wantWhole(name, 1, logRecords, 2)
 			rig.Fill(t, s.Writer(s.client, name), 1)
 		}}
-	})
-}
-
-// A restore takes all logs at once, so each kill needs a cluster of its own.
-func TestAKilledRestoreKeepsWhatIsArchived(t *testing.T) {
-	t.Parallel()
-	// A restore waits a third of its timeout for the lost nodes.
-	const line = "cluster restore --accept-loss --gone n2,n3 --timeout 12s"
-	atEachMoment(t, func(moment int) (wasKilled bool) {
-		t.Run(fmt.Sprint(moment), func(t *testing.T) {
-			s := newSite(t)
-			rig.Must(t, s.fill("lost", "pg").Close(t.Context()))
-			s.loseTwoDisks()
-
-			wasKilled = s.kill(moment, line)
-			s.do("archive gc --yes")
-			s.do(line)
-			s.wantWhole("lost", 1, logRecords, 2)
-			rig.Fill(t, s.Writer(s.client, "lost"), 1)
-		})
-		return wasKilled
 	})
 }
 
