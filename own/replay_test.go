@@ -28,3 +28,34 @@ func TestAGapAtTheEndIsReportedOnce(t *testing.T) {
 		t.Errorf("the state is %q", state.all)
 	}
 }
+
+// interrupted is like linesAndGaps, but calls a function behind each record.
+type interrupted struct {
+	linesAndGaps
+	after func(btrlog.LSN)
+}
+
+func (i *interrupted) Apply(r btrlog.Record) error {
+	defer i.after(r.LSN)
+	return i.lines.Apply(r)
+}
+
+func TestATakeoverForgetsRecordsThatWereDiscardedAfterItHadReadThem(t *testing.T) {
+	t.Parallel()
+	c := cluster.New(t, cluster.Three...)
+	cfg := config()
+	cfg.Force = true
+	id := acquire(t, c.Client(), cfg, "a", "b").Info().ID
+	operator := c.Client().As(cfg.Mark)
+	state := &interrupted{after: func(lsn btrlog.LSN) {
+		if lsn == 2 {
+			cluster.Must(t, operator.Discard(cluster.Patient(t), "log", id, btrlog.LostRange{From: 2, To: 2}))
+		}
+	}}
+
+	cfg.State = state
+	acquire(t, c.Client(), cfg)
+	if !state.equal("a", "-") {
+		t.Errorf("the state is %q", state.all)
+	}
+}

@@ -76,7 +76,7 @@ var areas = []*area{{
 	files: "integrations/kafka/internal/coordinator/*.go integrations/kafka/internal/partition/aborts.go " +
 		"integrations/kafka/internal/partition/transactions.go",
 	tests: []goTest{
-		in("integrations/kafka", "./internal/partition"),
+		in("integrations/kafka", "./internal/partition ./internal/coordinator"),
 		in("integrations/kafka", "./test -parallel 6 -run AbortsHold|TheCoordinator|ATransactionIs|Recovery|AMarker"),
 		world("transactions"),
 	},
