@@ -2,8 +2,10 @@ package own_test
 
 import (
 	"context"
+	"crypto/rand"
 	"errors"
 	"fmt"
+	"strings"
 	"testing"
 	"time"
 
@@ -120,5 +122,35 @@ func TestAFailedCopyLeavesNothingBehind(t *testing.T) {
 	}
 	if page, err := c.Store.List(ctx, "mount/", "", 0); err != nil || len(page.Objects) != 1 {
 		t.Errorf("the store has %v, %v; want only the source's object", page.Objects, err)
+	}
+}
+
+// restless is a store in which a program changes an object after each listing of its folder.
+type restless struct {
+	objstore.Store
+	change func()
+}
+
+func (s restless) List(ctx context.Context, prefix, startAfter string, limit int) (objstore.Page, error) {
+	if strings.HasPrefix(prefix, "objects/") {
+		defer s.change()
+	}
+	return s.Store.List(ctx, prefix, startAfter, limit)
+}
+
+func TestACopyIsRefusedWhileItsObjectsKeepChanging(t *testing.T) {
+	t.Parallel()
+	ctx := cluster.Patient(t)
+	c := cluster.New(t, cluster.Three...)
+	client := c.Client()
+	c.Create(client, "log", btrlog.LogOptions{})
+	objects := own.ObjectsOf(client, c.Reader(client, "log"), "shop")
+	change := func() { cluster.Must(t, objects.Put(ctx, rand.Text(), nil)) }
+	change()
+
+	from := c.Client(func(cfg *btrlog.Config) { cfg.Store = restless{Store: c.Store, change: change} })
+	_, err := own.Copy(ctx, from, "log", client, "copy", own.CopyOptions{})
+	if !errors.Is(err, btrlog.ErrWriterActive) {
+		t.Errorf("the copy ends with %v, want ErrWriterActive", err)
 	}
 }

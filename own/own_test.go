@@ -146,6 +146,20 @@ func TestStandbyReplacesAnOwnerThatIsNotHealthy(t *testing.T) {
 	}
 }
 
+func TestAStandbyThatIsStoppedHasNotFailed(t *testing.T) {
+	t.Parallel()
+	c := cluster.New(t, cluster.Three...)
+	cfg := config()
+	cfg.TakeoverAfter = time.Hour
+	acquire(t, c.Client(), cfg, "a")
+	ctx, stop := context.WithCancel(cluster.Patient(t))
+	defer stop()
+
+	cfg.State = &interrupted{after: func(btrlog.LSN) { stop() }}
+	serve := func(context.Context, *own.Log) error { return errors.New("the standby has taken the log") }
+	cluster.Must(t, own.Run(ctx, c.Client(), cfg, serve))
+}
+
 func TestRefusalsFenceNobody(t *testing.T) {
 	t.Parallel()
 	ctx := cluster.Patient(t)
