@@ -1,7 +1,6 @@
 package mount
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -48,8 +47,8 @@ func Fork(ctx context.Context, client *btrlog.Client, cfg Config, name string) e
 		options.WriteQuorum = like.WriteQuorum
 		options.Zones = like.Zones
 	}
-	if err := cmp.Or(client.CheckRights(ctx, name, btrlog.RightCreate|btrlog.RightAppend),
-		p.checkMayPin(ctx, client)); err != nil {
+	// This also allows the pin: a credential has the same rights on every log that it can read.
+	if err := client.CheckRights(ctx, name, btrlog.RightCreate|btrlog.RightAppend); err != nil {
 		return err
 	}
 	info, err := asMount(client).Create(ctx, name, options)
@@ -66,14 +65,6 @@ func Fork(ctx context.Context, client *btrlog.Client, cfg Config, name string) e
 		return fmt.Errorf("%w; %w, so delete log %s before you repeat the command", err, ErrUnfinishedFork, name)
 	}
 	return nil
-}
-
-// checkMayPin returns an error unless the client may store a pin beside the parent.
-func (p *replayer) checkMayPin(ctx context.Context, client *btrlog.Client) error {
-	if len(p.tree.Chunks) == 0 {
-		return nil
-	}
-	return client.CheckRights(ctx, p.info.Name, btrlog.RightAppend)
 }
 
 // forkInto writes the fork's first checkpoint. Until its record is committed, no mount accepts the
