@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog"
-	"github.com/btrlog/btrlog/internal/base/halfway"
 	"github.com/btrlog/btrlog/own"
 	"github.com/btrlog/btrlog/retry"
 )
@@ -200,7 +199,10 @@ func (g *Group) change(ctx context.Context, edit, finish func(*cut) error) error
 	pauses := retry.Backoff{First: retryAfter, Longest: (maxAttempts - 1) * retryAfter}
 	for attempt := 1; ; attempt++ {
 		err := g.seize(ctx, func(ctx context.Context, w *btrlog.Writer, c cut) error {
-			return halfway.Mark(g.commitChange(ctx, w, c, edit, finish))
+			if err := g.commitChange(ctx, w, c, edit, finish); err != nil {
+				return halfwayError{err}
+			}
+			return nil
 		})
 		if !errors.Is(err, btrlog.ErrFenced) || attempt == maxAttempts ||
 			retry.Sleep(ctx, rand.N(pauses.Next())) != nil {
@@ -208,6 +210,12 @@ func (g *Group) change(ctx context.Context, edit, finish func(*cut) error) error
 		}
 	}
 }
+
+// halfwayError ends a change that has fenced the merger. The command must not call that a refusal.
+type halfwayError struct{ error }
+
+func (e halfwayError) Unwrap() error { return e.error }
+func (halfwayError) IsHalfway() bool { return true }
 
 // commitChange is one attempt of change, by the owner of the order log.
 func (g *Group) commitChange(ctx context.Context, w *btrlog.Writer, last cut, edit, finish func(*cut) error) error {

@@ -12,7 +12,6 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/btrlog/btrlog"
-	"github.com/btrlog/btrlog/internal/base/halfway"
 	"github.com/btrlog/btrlog/internal/base/input"
 	"github.com/btrlog/btrlog/internal/meta"
 	"github.com/btrlog/btrlog/objstore"
@@ -111,7 +110,7 @@ func Report(stderr io.Writer, cmd *cobra.Command, err error) int {
 	if c := (*Coded)(nil); errors.As(err, &c) {
 		return c.Code
 	}
-	if errors.Is(err, btrlog.ErrInvalid) && !halfway.Is(err) {
+	if errors.Is(err, btrlog.ErrInvalid) && !isHalfway(err) {
 		return ExitUsage // an invalid name or option
 	}
 	return ExitFailure

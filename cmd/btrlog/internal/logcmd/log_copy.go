@@ -9,7 +9,6 @@ import (
 
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
-	"github.com/btrlog/btrlog/internal/base/halfway"
 	"github.com/btrlog/btrlog/own"
 )
 
@@ -119,7 +118,7 @@ func (o *copying) run(
 			"delete the copy, and try again")
 	}
 	if err != nil && !o.dryRun {
-		return halfway.Mark(fmt.Errorf("the copy is complete, but: %w", err))
+		return cli.Halfway(fmt.Errorf("the copy is complete, but: %w", err))
 	}
 	return err
 }

@@ -12,7 +12,6 @@ import (
 
 	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
 	"github.com/btrlog/btrlog/integrations/mirror"
-	"github.com/btrlog/btrlog/internal/base/halfway"
 )
 
 // planFlags adds the flags of the commands that plan first.
@@ -94,7 +93,7 @@ func (p *planned) left() []mirror.Planned {
 // finish prints the results, as JSON or with the given function, and returns the command's error.
 func finish[T any](p *planned, results []T, failure error, asText func(io.Writer) error) error {
 	if p.begun {
-		failure = halfway.Mark(failure)
+		failure = cli.Halfway(failure)
 	}
 
 	out := p.cmd.OutOrStdout()

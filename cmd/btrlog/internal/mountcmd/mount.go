@@ -18,7 +18,6 @@ import (
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
 	"github.com/btrlog/btrlog/integrations/mount"
-	"github.com/btrlog/btrlog/internal/base/halfway"
 )
 
 const mountLong = `Serve a log as a directory, for an unmodified database or its write-ahead log. An fsync
@@ -202,7 +201,7 @@ func mountError(ctx context.Context, err error) error {
 	case errors.Is(err, context.Canceled):
 		return cli.Interrupted(ctx, err)
 	case errors.Is(err, mount.ErrUnfinishedFork):
-		return halfway.Mark(err)
+		return cli.Halfway(err)
 	}
 	return err
 }

@@ -14,7 +14,6 @@ import (
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
 	"github.com/btrlog/btrlog/integrations/streams/order"
-	"github.com/btrlog/btrlog/internal/base/halfway"
 )
 
 // Commands returns the package's commands.
@@ -87,7 +86,7 @@ func groupCreate(c *cli.Connection) *cobra.Command {
 		}
 		if err := g.Join(ctx, args[1:]...); err != nil {
 			// A log may have been replaced since its check.
-			return cli.Hint(halfway.Mark(err), "the group exists; add its logs with 'btrlog group join'")
+			return cli.Hint(cli.Halfway(err), "the group exists; add its logs with 'btrlog group join'")
 		}
 		return showGroup(cmd, client, args[0], false)
 	})
