@@ -18,6 +18,8 @@ const (
 	tailsEvery = time.Minute
 	// tailsShare keeps those questions to a small share of the time, however many logs there are.
 	tailsShare = 1000
+	// tailsAtLeastEvery bounds that pause, which one slow answer would stretch to hours.
+	tailsAtLeastEvery = 10 * time.Minute
 )
 
 // usageReports has what each node says about its logs.
@@ -43,7 +45,8 @@ func (w *tailWatch) look(l *leader, peers []Peer) map[protocol.LogID]*doubt {
 	}
 	stranded := w.compare(peers, l.usageByNode(l.ctx, nil))
 	if len(stranded) == 0 { // Otherwise, the next look shows whether the opens have helped.
-		w.dueAt = began.Add(max(tailsEvery, tailsShare*time.Since(began)))
+		pause := max(tailsEvery, tailsShare*time.Since(began))
+		w.dueAt = began.Add(min(pause, tailsAtLeastEvery))
 	}
 	return stranded
 }
