@@ -81,7 +81,7 @@ func Copy(
 	}
 
 	c := &Copying{options: o, written: sha256.New()}
-	format, err := c.inspect(ctx, from, source)
+	format, err := c.inspect(ctx, from, source, name)
 	if err != nil {
 		return Site{}, err
 	}
@@ -103,7 +103,7 @@ func Copy(
 }
 
 // inspect finds what would make the copy fail from the start.
-func (c *Copying) inspect(ctx context.Context, client *btrlog.Client, source string) (format Format, err error) {
+func (c *Copying) inspect(ctx context.Context, client *btrlog.Client, source, name string) (format Format, err error) {
 	if c.From, err = openSite(ctx, client, source); err != nil {
 		return format, err
 	}
@@ -126,6 +126,11 @@ func (c *Copying) inspect(ctx context.Context, client *btrlog.Client, source str
 	for _, f := range formats {
 		if f.NoCopy != "" {
 			return format, fmt.Errorf("%w: log %s cannot be copied: %s", btrlog.ErrInvalid, source, f.NoCopy)
+		}
+		if f.CheckCopy != nil {
+			if err := f.CheckCopy(c.From.Info, name); err != nil {
+				return format, err
+			}
 		}
 		if f.Copy != nil {
 			format = f

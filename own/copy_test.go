@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/internal/auth"
 	"github.com/btrlog/btrlog/internal/testkit/cluster"
 	"github.com/btrlog/btrlog/objstore"
 	"github.com/btrlog/btrlog/own"
@@ -110,6 +111,16 @@ func TestAFailedCopyLeavesNothingBehind(t *testing.T) {
 		t.Fatalf("a copy that would lack a mount's files ends with %v, want ErrInvalid", err)
 	}
 	failure := errors.New("a failure")
+
+	// A refusal of the name must come before the fence.
+	w := c.Writer(client, "log")
+	choosy := own.Format{Folder: "mount", CheckCopy: func(btrlog.LogInfo, string) error { return failure }}
+	fencing := own.CopyOptions{Formats: []own.Format{choosy}, Fence: true}
+	if _, err := own.Copy(ctx, client, "log", client, "copy", fencing); !errors.Is(err, failure) {
+		t.Fatalf("a copy with a wrong name ends with %v", err)
+	}
+	cluster.Fill(t, w, 1)
+
 	failing := own.Format{Folder: "mount", Copy: func(ctx context.Context, c *own.Copying) (own.Rewrite, error) {
 		if _, err := client.OpenWriter(ctx, "copy", btrlog.WriterOptions{}); !errors.Is(err, btrlog.ErrWrongKind) {
 			t.Errorf("the open of an unfinished copy ends with %v, want ErrWrongKind", err)
@@ -152,5 +163,30 @@ func TestACopyIsRefusedWhileItsObjectsKeepChanging(t *testing.T) {
 	_, err := own.Copy(ctx, from, "log", client, "copy", own.CopyOptions{})
 	if !errors.Is(err, btrlog.ErrWriterActive) {
 		t.Errorf("the copy ends with %v, want ErrWriterActive", err)
+	}
+}
+
+func TestEachMissingRightRefusesACopyBeforeTheFence(t *testing.T) {
+	t.Parallel()
+	ctx := cluster.Patient(t)
+	c := cluster.NewSecure(t)
+	client := c.Client()
+	c.Create(client, "acme.log", btrlog.LogOptions{})
+	w := c.Writer(client, "acme.log")
+	cluster.Fill(t, w, 3)
+	cluster.Must(t, w.Trim(ctx, 2))
+
+	const all = auth.Read | auth.Append | auth.Create | auth.Trim | auth.Delete
+	for _, missing := range []auth.Ops{auth.Append, auth.Create, auth.Trim, auth.Delete} {
+		to := c.Client(func(cfg *btrlog.Config) {
+			cfg.Store = nil
+			cfg.Nodes = []string{c.Address("n1")}
+			cfg.Credentials.Dir = c.CA.Client(t.TempDir(), "copier", auth.Grant{Tenant: "acme", Ops: all &^ missing})
+		})
+		_, err := own.Copy(ctx, client, "acme.log", to, "acme.copy", own.CopyOptions{Fence: true})
+		if !errors.Is(err, btrlog.ErrDenied) {
+			t.Fatalf("without the right %v, the copy ends with %v", missing, err)
+		}
+		cluster.Fill(t, w, 1)
 	}
 }

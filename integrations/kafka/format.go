@@ -3,6 +3,7 @@ package kafka
 import (
 	"context"
 
+	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/integrations/kafka/internal/catalog"
 	"github.com/btrlog/btrlog/integrations/kafka/internal/partition"
 	"github.com/btrlog/btrlog/own"
@@ -15,10 +16,16 @@ func Format() own.Format {
 		Kind:      catalog.Kind,
 		Folder:    partition.Folder,
 		Recognize: catalog.IsCatalog,
+		CheckCopy: checkCopy,
 		Copy:      copyLog,
 		Verify:    partition.VerifyChunks,
 		Needs:     catalog.Needs,
 	}
+}
+
+func checkCopy(source btrlog.LogInfo, name string) error {
+	_, err := catalog.Renamer(source.Name, name)
+	return err
 }
 
 func copyLog(ctx context.Context, c *own.Copying) (own.Rewrite, error) {
