@@ -165,13 +165,17 @@ func (c *Core) Recorded(log protocol.LogID, r protocol.Recorded) {
 	}
 }
 
-// Begins gives the shard the log metadata that a Gate has looked up (see protocol.Shard.Begins).
+// Begins gives the shard the log metadata that a Gate has looked up (see protocol.Shard.Begins and
+// protocol.Shard.DropSpareCopies).
 func (c *Core) Begins(log protocol.LogID, r protocol.OnRecord) {
 	if c.err != nil {
 		return
 	}
 	c.begin()
 	c.machine.Begins(log, r, &c.out)
+	c.drain()
+	c.machine.DropSpareCopies(log, r, c.areSame, &c.out)
+	c.noteSpares(c.out.Trims)
 	c.drain()
 }
 

@@ -2,13 +2,17 @@ package world
 
 import (
 	"errors"
+	"fmt"
+	"math"
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/btrlog/btrlog/internal/node"
 	"github.com/btrlog/btrlog/internal/node/datadir"
+	"github.com/btrlog/btrlog/lst"
 	"github.com/btrlog/btrlog/lst/vfs"
 )
 
@@ -61,9 +65,31 @@ func (w *world) outlastsSilence(wr *writer, size int) bool {
 	return false
 }
 
+// snapshotAndRollBack may also make the rolled-back node one of only two that had a log's last
+// records, and let the next writer meet only the others.
 func snapshotAndRollBack(d *dice) []string {
-	name := d.node()
-	return []string{words("snapshot", name), words("roll-back", name, d.maybe("--killed"))}
+	region := d.region()
+	order := d.Perm(d.setup.nodes)
+	rolled, behind, witness := nodeName(region, order[0]), nodeName(region, order[1]), nodeName(region, order[2])
+	damage := d.maybe(flag("damaged", 1+d.IntN(8)))
+	if d.oneIn(2) {
+		return []string{words("snapshot", rolled), words("roll-back", rolled, d.maybe("--killed"), damage)}
+	}
+
+	log := d.log()
+	story := []string{
+		words("append alice", region, log, "--count=5"),
+		words("snapshot", rolled),
+		words("stop", behind),
+		words("append alice", region, log, "--count=5"),
+		words("crash alice", region),
+		words("roll-back", rolled, "--killed", damage),
+		words("kill-node", witness),
+		words("start", behind),
+		words("append bob", region, log),
+		words("start", witness),
+	}
+	return []string{strings.Join(story, "\n")}
 }
 
 // image is the content of a disk at one moment.
@@ -97,7 +123,8 @@ func takeSnapshot(w *world, l line) {
 }
 
 // rollBack is "roll-back NODE". The node stops, or is killed, and starts on its snapshot. If it
-// refuses that, the operator puts the original back, as the error says.
+// refuses that, the operator puts the original back, as the error says. With --damaged=N, a record
+// of the snapshot is damaged too.
 func rollBack(w *world, l line) {
 	m := w.machine(l.word(0))
 	if m.snapshot == nil || !m.isBooted() || !w.canNoticeRollback(m) {
@@ -114,6 +141,9 @@ func rollBack(w *world, l line) {
 	original := parsed(m.images())
 	m.install(m.snapshot)
 	m.snapshot = nil
+	if l.has("damaged") {
+		m.damageRecord(l.number("damaged", 1))
+	}
 	m.boot()
 	if !awaits(m.serving, userPatience) {
 		w.halt(m, killed)
@@ -122,6 +152,41 @@ func rollBack(w *world, l line) {
 		w.fail(Durability, "the node %s serves from a snapshot that predates its stop", m.name)
 	}
 	w.boot(m)
+}
+
+// damageRecord flips a bit in the nth record of each shard of a halted machine. It counts on from
+// the first one if there are fewer.
+func (m *machine) damageRecord(n int) {
+	for i, d := range m.disks {
+		shard := filepath.Join(d.dir, fmt.Sprint("shard-", i))
+		places := recordPlaces(d.mem, shard)
+		if len(places) == 0 {
+			continue
+		}
+
+		at := places[(n-1)%len(places)]
+		path := filepath.Join(shard, fmt.Sprintf("%08x.lst", at.Segment))
+		content := parsed(d.mem.ReadFile(path))
+		content[at.Offset] ^= 1
+		d.mem.WriteFile(path, content)
+	}
+}
+
+func recordPlaces(files *vfs.Mem, shard string) (places []lst.Location) {
+	store, err := lst.OpenReadOnly(shard, lst.Options{FS: files.Clone()})
+	if err != nil {
+		return nil // the shard is elsewhere, or damaged already
+	}
+	defer func() { _ = store.Close() }() // it was only read
+
+	view := store.View()
+	view.Streams(nil, func(id lst.StreamID) bool {
+		for records := view.Range(id, 0, math.MaxUint64); records.Next(); {
+			places = append(places, parsed(view.Locate(id, records.Seq())))
+		}
+		return true
+	})
+	return places
 }
 
 // judgeRollback tests the error with which a node has ended. A false alarm would make the node
