@@ -60,7 +60,8 @@ type Config struct {
 	// open and a change of a log make several requests to the object store. Their limit restarts
 	// with each answer of a slow store, and Logger is told. The limit of an Append restarts while
 	// it waits for its turn on nodes that are crowded but at work. That of a read, an open or a
-	// move restarts while large amounts of records arrive or are copied.
+	// move restarts while large amounts of records arrive or are copied, and that of an Append, a
+	// Sync or a Close whenever earlier records commit.
 	Timeout time.Duration
 	// MaxDatagramBytes limits the size of the UDP packets that the client sends. Larger messages
 	// travel over TCP. Zero means that each path's MTU sets the limit. Any other value must be at

@@ -22,6 +22,9 @@ type OnRecord struct {
 	New    bool
 	Reopen bool   // the previous writer itself has acquired Epoch; no decision depends on this
 	Name   string // of a live log
+
+	// Installed is the last entry of the history. No epoch between it and Epoch can ever follow.
+	Installed HistoryEntry
 }
 
 // Lookup is a Gate's request that its driver read a log's metadata. Name is the log name to try

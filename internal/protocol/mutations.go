@@ -155,6 +155,11 @@ type Rules struct {
 	LeaveDespitePromise bool
 	// LeaveSilently breaks P17: a node drops a log's copies but stays at its old epoch.
 	LeaveSilently bool
+	// KeepSpareCopies breaks P18: a node keeps the repair of every failed open.
+	KeepSpareCopies bool
+	// SpareByOwnHistory breaks P18 as in H25: a node takes each epoch that it has not activated for
+	// a failed open.
+	SpareByOwnHistory bool
 	// NoCarry breaks L4: a shard that is short of space leaves uncommitted records in its oldest
 	// file.
 	NoCarry bool

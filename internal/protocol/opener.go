@@ -122,6 +122,7 @@ type contact struct {
 	repaired      int        // number of repair units that it has stored
 	completeBelow LSN        // below this LSN, it stores every record that must be copied
 	copied        []Range    // acknowledged copies above completeBelow, ascending
+	highestCopy   LSN        // of those that it has ever acknowledged
 	pace          pace
 	refused       Status
 	tailReq       uint64   // request number of the tail prefetch sent with Open; 0 if none

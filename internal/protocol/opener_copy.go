@@ -34,6 +34,7 @@ type copying struct {
 	copyBytes  int    // total size of the blocks in copies
 	counted    LSN    // copied includes every record below it
 	copied     int
+	delivered  int  // units that a node has stored for the first time, also those of the repair
 	advancedTo int  // see Advanced
 	waits      bool // waiting, since waitSince, for nodes beyond the quorum
 	waitSince  Time

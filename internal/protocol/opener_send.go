@@ -157,8 +157,13 @@ func (o *Opener) stored(c *contact, no uint64, u *unit) {
 		u.holders = append(u.holders, c.member.Incarnation)
 		if no < uint64(len(o.repairs)) {
 			c.repaired++
+			o.delivered++
 		} else {
 			c.copied = withRange(c.copied, Range{u.first, u.last()})
+			if u.last() > c.highestCopy { // a copy may be read and sent again
+				c.highestCopy = u.last()
+				o.delivered++
+			}
 		}
 		o.noteProgress()
 	}

@@ -4,6 +4,7 @@ import (
 	"bytes"
 
 	"github.com/btrlog/btrlog/internal/protocol"
+	"github.com/btrlog/btrlog/lst"
 )
 
 // copies compares retransmitted records with the stored ones (protocol.Copies). It reads records of
@@ -80,4 +81,30 @@ func (c *copies) Compare(log protocol.LogID, label protocol.Epoch, lsn protocol.
 		c.core.stats.Conflicts++
 	}
 	return status
+}
+
+// areSame implements protocol.SameCopies. It does not see the records of the current batch.
+func (c *Core) areSame(log protocol.LogID, lsns protocol.Range, a, b protocol.Epoch) bool {
+	view := c.store.View()
+	left := view.Range(streamID(log, a), uint64(lsns.From), uint64(lsns.To)+1)
+	right := view.Range(streamID(log, b), uint64(lsns.From), uint64(lsns.To)+1)
+	left.Prefetch()
+	right.Prefetch()
+	for lsn := lsns.From; lsn <= lsns.To; lsn++ {
+		one, hasOne := nextCopy(left, lsn, a)
+		other, hasOther := nextCopy(right, lsn, b)
+		if !hasOne || !hasOther || !bytes.Equal(one, other) {
+			return false
+		}
+	}
+	return true
+}
+
+// nextCopy returns the data of an iterator's next record, if that is readable and has the LSN.
+func nextCopy(it *lst.Iterator, lsn protocol.LSN, label protocol.Epoch) (data []byte, ok bool) {
+	if !it.Next() || it.Seq() != uint64(lsn) {
+		return nil, false
+	}
+	stored, err := protocol.DecodeStored(lsn, label, it.Value())
+	return stored.Data, err == nil
 }

@@ -668,6 +668,9 @@ func (c *Core) Stats() Stats {
 // Loss returns the ID of the store's latest data loss, or 0 if there has been none.
 func (c *Core) Loss() uint32 { return c.lastLoss }
 
+// UnknownLoss returns the ID of the store's latest loss of unknown extent, or 0.
+func (c *Core) UnknownLoss() uint32 { return c.loss }
+
 // Forgetful reports whether the store may have lost whole logs.
 func (c *Core) Forgetful() bool { return c.loss != 0 }
 

@@ -76,7 +76,7 @@ func (c *Core) checkSpace(now protocol.Time, a *protocol.Append) {
 		(c.space == protocol.SpaceRepairs || c.space == protocol.SpaceNone && now-f.reserveChecked >= recheckEvery) {
 		f.reserveChecked = now
 		space := protocol.SpaceRepairs
-		if !c.store.HasReserve(need) {
+		if !c.leavesRoomToCarry(need) || !c.store.HasReserve(need) {
 			space = protocol.SpaceNone
 		}
 		c.setSpace(now, space)

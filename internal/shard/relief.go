@@ -24,6 +24,10 @@ import (
 // Rationing stops while the object store fails. It would use up the reserve and free nothing. Only
 // small remainders are carried then: compacting whole files would occupy the reserve that takeovers
 // need, and the shard would switch between full and not full with every file.
+//
+// The dropped repairs of failed opens (P18) lie behind the tail that they repeat, which pins its file
+// until an open succeeds. The shard carries past them even if it has space, or they would fill any
+// disk. Meanwhile, further repairs must leave it the room for that.
 
 const (
 	// shortFor is how long a shard counts as short of space after it last was.
@@ -53,6 +57,9 @@ type relief struct {
 	rationLeft int64         // bytes of the reserve that rationing may still use
 	rationedAt protocol.Time // when the last ration was admitted; 0 once owes has acted on it
 	owed       int64         // bytes to carry even if that seems to gain too little
+
+	sparedBytes   int64  // of the copies that were dropped since sparedThrough was set
+	sparedThrough uint32 // the last file that may have such copies
 
 	oldest uint32        // the oldest file with records
 	since  protocol.Time // since when it has been the oldest
@@ -85,7 +92,8 @@ func (c *Core) Relieve(now protocol.Time, archiving bool) (short bool) {
 	if short && !wasShort {
 		c.Release(now, 0)
 	}
-	if !short || s.Oldest != r.oldest {
+	frees := short || r.hasSpares(s)
+	if !frees || s.Oldest != r.oldest {
 		r.oldest = s.Oldest
 		r.since = now
 	}
@@ -97,8 +105,9 @@ func (c *Core) Relieve(now protocol.Time, archiving bool) (short bool) {
 	// Carrying must free more than it writes, or a store full of live records would never rest.
 	gains := s.FinishedBytes-s.LiveBytes >= max(file/2, s.FinishedBytes/4)
 	gains = r.owes(now, short, s.LiveBytes, file) || gains
+	gains = gains || r.hasSpares(s) && s.FreeBytes <= 0 && s.LiveBytes <= mostOwedFiles*file
 	gains = gains && (archiving || s.OldestBytes <= file/8)
-	r.carry = short && s.Oldest != 0 && gains && now-r.since >= patience && !protocol.Mutated(c.rules.NoCarry)
+	r.carry = frees && s.Oldest != 0 && gains && now-r.since >= patience && !protocol.Mutated(c.rules.NoCarry)
 	c.RecheckSpace(now)
 	return short
 }
@@ -116,6 +125,31 @@ func (r *relief) owes(now protocol.Time, short bool, liveBytes, file int64) bool
 		r.rationedAt = 0
 	}
 	return r.owed > 0
+}
+
+// noteSpares takes the labels that failed opens have left, before the batch drops them. It lets
+// their space add up, because a few records are not worth the carrying.
+func (c *Core) noteSpares(labels []protocol.Trim) {
+	r := &c.relief
+	for _, t := range labels {
+		stream, _ := c.store.View().Stat(streamID(t.Log, t.Label))
+		r.sparedBytes += int64(stream.Bytes) + commitPadding
+	}
+	if r.sparedBytes >= c.full.half/2 {
+		r.sparedBytes = 0
+		r.sparedThrough = c.store.Stats().Active
+	}
+}
+
+// hasSpares reports whether the space of dropped repairs has yet to return.
+func (r *relief) hasSpares(s lst.Room) bool { return s.Oldest != 0 && s.Oldest <= r.sparedThrough }
+
+// leavesRoomToCarry reports whether a repair may take that much of the reserve.
+func (c *Core) leavesRoomToCarry(need int64) bool {
+	s := c.store.Room()
+	// Carried records are padded to blocks, and a commit does not span two files.
+	waste := c.full.half / 4
+	return !c.relief.hasSpares(s) || need+s.OldestBytes+waste <= s.FreeBytes+s.ReserveBytes
 }
 
 // shortBelow returns the free bytes below which the shard is short of space.

@@ -217,6 +217,7 @@ type openOptions struct {
 	maintenance bool  // the open leaves the log's last user on record (P16)
 	resize      shape // if not zero, the shape to install
 
+	breakOff   *breakOff   // if not nil, the open fails there
 	discarding *discarding // if not nil, the open ends with errPassedToHeir once it has recorded that
 
 	// These fields are for an owner that reopens its log.
@@ -412,8 +413,14 @@ func (c *client) drive(
 		}
 		sends = op.Sends(sends[:0])
 		for _, s := range sends {
+			if o.breakOff.comesBefore(s.Msg) {
+				return nil, errBrokenOff
+			}
 			c.sendVia(s.To, s.Msg, s.Also)
 			c.dieRepairing(op.Stage())
+		}
+		if o.breakOff.comesIn(op.Stage()) {
+			return nil, errBrokenOff
 		}
 		if op.NeedsRecordCheck() {
 			look := protocol.Lookup{Log: rec.ID, Name: rec.Name}

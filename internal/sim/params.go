@@ -104,6 +104,7 @@ type params struct {
 	handovers    bool // nodes have two shards, and keep handing logs from one to the other
 	steady       bool // writers neither pause for long nor reopen their logs unasked
 	listedCovers bool // check that every listing shows the records of a deleted object elsewhere
+	failedOpens  int  // how many opens in a row fail (failed_opens.go)
 }
 
 type weighted struct {

@@ -1,6 +1,6 @@
 ------------------------------- MODULE BtrLog -------------------------------
 (***************************************************************************)
-(* The replication protocol of BtrLog as implemented: rules P1 to P17 of   *)
+(* The replication protocol of BtrLog as implemented: rules P1 to P18 of   *)
 (* docs/PROTOCOL.md for one log. The model covers record contents,         *)
 (* ensemble changes, restarts, wiped and damaged disks, the archive and    *)
 (* takeovers. README.md maps each action to its rule and its Go function,  *)
@@ -368,6 +368,19 @@ NodeLeave(n, h) ==
                       ![n].cop = {}, ![n].dmg = {}, ![n].lost = 0]
   /\ UNCHANGED <<tok, op, obj, com, used>>
 
+\* P18: a node reads metadata with the epoch t, which it has not promised yet, and the last installed
+\* epoch i. The read may be of any age. It drops a copy that it has not activated, if the copy is void or
+\* has a substitute that stays valid as long. The code drops only whole labels.
+NodeSpare(n, t) ==
+  /\ t <= tok /\ nd[n].prom < t
+  /\ \E i \in IF M("H25") THEN {nd[n].act} \ {0} ELSE {Max(ReadHist(t) \cup {1})} \cup (RecHist \cap {t}) :
+     \E c \in nd[n].cop :
+       /\ c[2] > nd[n].act /\ c[2] /= i
+       /\ \/ c[2] < i /\ c[1] >= Start(i)
+          \/ \E d \in At(nd[n].cop, c[1]) \ {c} : d[2] >= Min(c[2], i)
+       /\ nd' = [nd EXCEPT ![n].cop = @ \ {c}]
+  /\ UNCHANGED <<tok, op, obj, com, used>>
+
 -----------------------------------------------------------------------------
 (* Nodes: the archive. *)
 
@@ -491,7 +504,7 @@ Next ==
   \/ \E e \in Epoch, n \in Node :
        \/ NodeOpen(n, e) \/ NoteArchived(n, e) \/ NodeRepair(n, e) \/ NodeCopy(n, e)
        \/ NodeActivate(n, e) \/ NodeAppend(n, e) \/ NodeWatermark(n, e)
-       \/ NodeLeave(n, e) \/ StrangerAppend(n, e)
+       \/ NodeLeave(n, e) \/ NodeSpare(n, e) \/ StrangerAppend(n, e)
   \/ \E n \in Node : \/ NodeFlush(n) \/ NodeSnapshot(n) \/ NodePut(n) \/ NodeLearn(n) \/ NodeDrop(n)
                      \/ Crash(n) \/ Wipe(n) \/ Damage(n) \/ Lose(n)
 

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/objstore"
 )
 
 // OpCode is a btrlog_op_code.
@@ -163,12 +164,16 @@ func start(ctx context.Context, o performer, borrowed *Op, done func(Result, err
 		op.Records[i] = bytes.Clone(r)
 	}
 	// The client applies its default to each step of an operation, so a long listing can finish.
+	withTimeout := context.WithTimeout
 	if c := o.base().client; op.Timeout < 0 && c != nil && op.limitedAsAWhole() {
 		op.Timeout = c.timeout
+		if op.Code == opClose {
+			withTimeout = objstore.WithStallTimeout // each commit restarts it
+		}
 	}
 	cancel := func() {}
 	if op.Timeout >= 0 {
-		ctx, cancel = context.WithTimeout(ctx, op.Timeout)
+		ctx, cancel = withTimeout(ctx, op.Timeout)
 	}
 	// The place is taken before the goroutine starts, or appends would get their LSNs in any order.
 	var place *turn

@@ -166,6 +166,9 @@ func Connect(ctx context.Context, cfg Config) (*Conn, error) {
 		return fail(failure.ErrUnavailable, err)
 	}
 	c.watchKeys()
+	if !c.IsNode() { // a node watches its store itself
+		c.Transport.Go(func() { storecount.WatchCredentials(c.Ctx, c.Store, c.Log.Warn) })
+	}
 	if len(cfg.Nodes) > 0 && c.usesLogs() {
 		c.FollowOrders() // the replies name the nodes that replace the given ones
 	}

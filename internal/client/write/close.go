@@ -3,6 +3,7 @@ package write
 import (
 	"context"
 
+	"github.com/btrlog/btrlog/internal/base/timelimit"
 	"github.com/btrlog/btrlog/internal/client/failure"
 )
 
@@ -13,16 +14,15 @@ func (w *Writer) Close(ctx context.Context) error {
 	defer done()
 	w.mu.Lock()
 	w.closing = true
+	if w.draining == nil {
+		w.draining = make(chan struct{}, 1)
+	}
 	w.space.fail()
 	w.advanceAndUnlock()
 
 	w.client.Transport.BeginWait()
 	defer w.client.Transport.EndWait()
-	select {
-	case <-w.drained:
-	case <-w.done:
-	case <-ctx.Done():
-	}
+	w.awaitDrained(ctx)
 	w.mu.Lock()
 	if !w.closed {
 		w.closed = true
@@ -40,6 +40,22 @@ func (w *Writer) Close(ctx context.Context) error {
 		return nil
 	}
 	return err
+}
+
+// awaitDrained also returns when the writer or ctx ends. Each commit counts as progress.
+func (w *Writer) awaitDrained(ctx context.Context) {
+	for {
+		select {
+		case <-w.draining:
+			timelimit.Moved(ctx)
+		case <-w.drained:
+			return
+		case <-w.done:
+			return
+		case <-ctx.Done():
+			return
+		}
+	}
 }
 
 // release ends the writer after Close has finished waiting, and returns the result of Close.

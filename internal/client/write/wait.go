@@ -163,11 +163,25 @@ func (w *Writer) startWait(ctx context.Context, lsn protocol.LSN) *waiter {
 	return wt
 }
 
+// noteProgress restarts the limits of all waits, because a full window may take any time on a slow
+// link. Each wait is for a fixed number of records, so it still ends. Callers hold mu.
+func (w *Writer) noteProgress(now protocol.Time) {
+	w.committedAt = now
+	if w.draining != nil {
+		select {
+		case w.draining <- struct{}{}:
+		default:
+		}
+	}
+}
+
 // expireWaiters ends the waits whose limit has passed. Callers hold mu.
 func (w *Writer) expireWaiters(now protocol.Time) {
 	w.nextExpiry = open.Never
+	stalledAt := w.committedAt + protocol.Time(w.client.Config.Timeout)
 	var late []*waiter
 	for _, wt := range w.syncs {
+		wt.limit = max(wt.limit, stalledAt)
 		if wt.limit <= now {
 			late = append(late, wt)
 		} else {
@@ -181,6 +195,7 @@ func (w *Writer) expireWaiters(now protocol.Time) {
 	}
 	late = late[:0]
 	for _, wt := range w.space.waiters {
+		wt.limit = max(wt.limit, stalledAt)
 		if wt.limit <= now && w.endpoint.TurnIsComing(now) {
 			wt.limit = now + protocol.Time(w.client.Config.Timeout)
 		}

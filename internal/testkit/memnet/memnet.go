@@ -32,6 +32,7 @@ type Network struct {
 	cut       func(a, b netip.Addr) bool
 	ports     map[netip.Addr]uint16 // ephemeral ports used so far
 	published map[netip.AddrPort]netip.AddrPort
+	rates     map[netip.Addr]int // see SetRate
 }
 
 // New returns a network in which every host reaches every other.
@@ -43,6 +44,7 @@ func New() *Network {
 		cut:       func(_, _ netip.Addr) bool { return false },
 		ports:     map[netip.Addr]uint16{},
 		published: map[netip.AddrPort]netip.AddrPort{},
+		rates:     map[netip.Addr]int{},
 	}
 }
 
@@ -55,6 +57,14 @@ func (n *Network) SetCuts(cut func(a, b netip.Addr) bool) {
 	for q := range n.queues {
 		q.wake()
 	}
+}
+
+// SetRate limits what a host sends on each connection, and to each socket. That is what fair shares
+// of a slow link come to.
+func (n *Network) SetRate(from netip.Addr, bytesPerSecond int) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.rates[from] = bytesPerSecond
 }
 
 // Silence makes all open connections lose what is sent on them from now on, as a firewall does that

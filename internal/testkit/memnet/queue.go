@@ -47,7 +47,14 @@ func (q *queue) add(from netip.AddrPort, data []byte) {
 	if q.closed || q.silenced {
 		return
 	}
-	q.packets = append(q.packets, packet{from: from, data: append([]byte(nil), data...), due: time.Now().Add(Delay)})
+	due := time.Now().Add(Delay)
+	if rate := q.network.rates[from.Addr()]; rate > 0 {
+		if last := len(q.packets) - 1; last >= 0 && q.packets[last].due.After(due) {
+			due = q.packets[last].due
+		}
+		due = due.Add(time.Duration(len(data)) * time.Second / time.Duration(rate))
+	}
+	q.packets = append(q.packets, packet{from: from, data: append([]byte(nil), data...), due: due})
 	if len(q.packets) == 1 {
 		q.wake()
 	}

@@ -260,11 +260,7 @@ func (a *appender) settle(command context.Context, cause *error) btrlog.LSN {
 	var refused *btrlog.Error
 	// If an append failed, the writer has already timed out or been fenced. Do not wait again.
 	if a.last != 0 && !errors.As(*cause, &refused) {
-		sync := func() error {
-			ctx, done := context.WithTimeout(context.Background(), a.timeout)
-			defer done()
-			return a.writer.Sync(ctx, a.last)
-		}
+		sync := func() error { return a.writer.Sync(context.Background(), a.last) } // the client has the limit
 		err := sync()
 		for a.quota.Again(command, err) {
 			err = sync()

@@ -14,6 +14,7 @@ import (
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/cmd/btrlog/internal/admin"
 	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
+	"github.com/btrlog/btrlog/internal/base/timelimit"
 )
 
 const recoverLong = `Recover a log that cannot be opened because nodes or disks are gone, and move it to
@@ -143,7 +144,7 @@ func (o *recoverFlags) run(
 			Waiting: waitNotice(cmd.ErrOrStderr(), time.Now)}
 		// --timeout covers the wait for the nodes. The listing lag is added to it.
 		var done context.CancelFunc
-		ctx, done = context.WithTimeout(ctx, c.Timeout+client.ListingLag())
+		ctx, done = timelimit.Transfer(ctx, c.Timeout+client.ListingLag())
 		defer done()
 	}
 	if o.dryRun {
