@@ -93,8 +93,8 @@ func getBuffer() *[]byte { return buffers.Get().(*[]byte) }
 // Scan yields the records in [from, to] in order, each LSN once. Record.Data is valid until the
 // next iteration. Scan also finds records that are archived while it runs.
 //
-// Scan reads ahead with up to Options.Parallel ranged reads. Adjacent members of a pack share one
-// read. If the caller stops early or ctx ends, Scan cancels the reads in flight and waits for them.
+// Scan reads ahead with up to Options.Parallel ranged reads. Neighbouring members of a pack share
+// one read. If the caller stops early or ctx ends, Scan cancels the reads in flight and waits for them.
 //
 // The rules and errors are the same as for Read. Scan yields all records before the first error,
 // and then stops. At a gap, the error is a *NotFoundError with the missing LSN, so the caller can
@@ -184,21 +184,16 @@ type ahead struct {
 	tail  *tail
 	whole []byte
 	err   error
-}
-
-// span is a list of pieces whose footers are read together.
-type span struct {
-	pieces []*ahead
-	done   chan struct{}
+	done  <-chan struct{} // closed when the footer has been read
 }
 
 const (
-	// footersAhead limits the spans whose footers are read ahead. Reading the footer of a small
-	// object fetches the whole object, so this limit sets the parallelism for small objects. For
-	// large objects, the total buffer size limits the read-ahead first. If the consumer stops
+	// footersAhead limits the requests for footers that are made ahead. Reading the footer of a
+	// small object fetches the whole object, so this limit sets the parallelism for small objects.
+	// For large objects, the total buffer size limits the read-ahead first. If the consumer stops
 	// early, only a few indexes have then been read in vain.
 	footersAhead = 32
-	// spanBytes limits a combined read of adjacent pack members.
+	// spanBytes limits the members of a span, and each combined read of them.
 	spanBytes = 512 << 10
 )
 
@@ -231,21 +226,18 @@ func (s *scan) plan() {
 	defer close(s.jobs)
 	var queue []*span
 	var bytes int64 // of the objects in the queue
+	var reads int   // that the queue needs
 	most := int64(s.r.a.options.Parallel) * int64(s.r.a.options.ReadBytes)
 	for {
-		for len(queue) == 0 || len(queue) < footersAhead && bytes < most {
+		for len(queue) == 0 || reads < footersAhead && bytes < most {
 			x := s.span()
 			if x == nil {
 				break
 			}
 			queue = append(queue, x)
 			bytes += x.bytes()
-			s.wait.Add(1)
-			go func() {
-				defer s.wait.Done()
-				defer close(x.done)
-				s.footers(x)
-			}()
+			reads += len(x.reads)
+			s.begin(x)
 		}
 		if len(queue) == 0 {
 			return
@@ -253,8 +245,9 @@ func (s *scan) plan() {
 		x := queue[0]
 		queue = queue[1:]
 		bytes -= x.bytes()
-		<-x.done
+		reads -= len(x.reads)
 		for _, h := range x.pieces {
+			<-h.done
 			if !s.cut(h) {
 				return
 			}
@@ -291,52 +284,6 @@ func (s *scan) locate() *ahead {
 	}
 	s.ended = err != nil || s.next > s.to
 	return &ahead{piece: p, err: err}
-}
-
-// span returns the next piece and the pieces that directly follow it in the same pack.
-func (s *scan) span() *span {
-	h := s.locate()
-	if h == nil {
-		return nil
-	}
-	x := &span{pieces: []*ahead{h}, done: make(chan struct{})}
-	if h.err != nil || h.o.pack == nil {
-		return x
-	}
-	for from, last := h.o.base, h.o; ; {
-		if s.located = s.locate(); s.located == nil {
-			return x
-		}
-		n := s.located
-		if n.err != nil || n.o.pack == nil || n.o.pack.name != last.pack.name || n.o.base != last.base+last.size ||
-			n.o.base+n.o.size-from > spanBytes {
-			return x
-		}
-		x.pieces, last = append(x.pieces, n), n.o
-		s.located = nil
-	}
-}
-
-// footers reads the footers of a span. It fetches multiple pieces with one request.
-func (s *scan) footers(x *span) {
-	if n := len(x.pieces); n > 1 {
-		first, last := x.pieces[0].o, x.pieces[n-1].o
-		b, err := s.r.a.rangeOf(s.ctx, first, 0, last.base+last.size-first.base, nil)
-		for _, h := range x.pieces {
-			if err == nil {
-				at := h.o.base - first.base
-				h.whole = b[at : at+h.o.size : at+h.o.size]
-				h.tail, h.err = s.r.parseFooter(h.o, h.whole)
-			}
-			if err != nil || h.err != nil { // retry individually to identify the unreadable piece
-				h.tail, h.whole, h.err = s.r.footer(s.ctx, h.o)
-			}
-		}
-		return
-	}
-	if h := x.pieces[0]; h.err == nil {
-		h.tail, h.whole, h.err = s.r.footer(s.ctx, h.o)
-	}
 }
 
 // cut splits a piece into jobs. It reports whether the scan should continue.
