@@ -39,11 +39,8 @@ func TestFailedOpensDoNotFillTheNodes(t *testing.T) {
 					}
 				}
 
-				c.Start("n3")
 				client := c.Client()
-				if got := c.Writer(client, "log").Info().Recovered; got != last {
-					t.Errorf("the log ends at %d, want %d", got, last)
-				}
+				recoverTail(c, client, last)
 				c.Create(client, "neighbour", btrlog.LogOptions{})
 				cluster.Fill(t, c.Writer(client, "neighbour"), 10)
 			})

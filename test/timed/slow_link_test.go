@@ -4,6 +4,7 @@ package timed_test
 
 import (
 	"net/netip"
+	"sync"
 	"testing"
 	"time"
 
@@ -50,6 +51,23 @@ func abandonTail(c *cluster.Cluster, records, size int) btrlog.LSN {
 	return last
 }
 
+// recoverTail takes the log over, and starts n3 meanwhile. If n3 answered first, the open would
+// rightly drop the tail.
+func recoverTail(c *cluster.Cluster, client *btrlog.Client, last btrlog.LSN) {
+	var opening sync.WaitGroup
+	defer opening.Wait()
+	opening.Go(func() {
+		w, err := client.OpenWriter(c.T.Context(), "log", btrlog.WriterOptions{})
+		if err != nil {
+			c.T.Error(err)
+		} else if got := w.Info().Recovered; got != last {
+			c.T.Errorf("the log ends at %d, want %d", got, last)
+		}
+	})
+	time.Sleep(time.Second)
+	c.Start("n3")
+}
+
 func wantLongerThanTheLimit(t *testing.T, began time.Time) {
 	t.Helper()
 	if took := time.Since(began); took < 2*linkTimeout {
@@ -61,15 +79,10 @@ func TestATakeoverEndsOverASlowLink(t *testing.T) {
 	cluster.Simulate(t, func(t *testing.T) {
 		c := cluster.New(t, cluster.Three...)
 		last := abandonTail(c, linkRecords, linkRecord)
-		c.Start("n3")
 
 		began := time.Now()
-		w, err := farClient(c).OpenWriter(t.Context(), "log", btrlog.WriterOptions{})
-		cluster.Must(t, err)
+		recoverTail(c, farClient(c), last)
 		wantLongerThanTheLimit(t, began)
-		if got := w.Info().Recovered; got != last {
-			t.Errorf("the log ends at %d, want %d", got, last)
-		}
 	})
 }
 
