@@ -107,7 +107,7 @@ func TestIdleOwnerIsFencedOnlyByForce(t *testing.T) {
 	t.Parallel()
 	c := cluster.New(t, cluster.Three...)
 	cfg := config()
-	cfg.TakeoverAfter = own.DefaultTakeoverAfter // a busy machine must not look like a failure
+	cfg.TakeoverAfter = time.Hour // a sign of life must end the wait long before
 	first := acquire(t, c.Client(), cfg, "a")
 	_, err := own.Acquire(cluster.Patient(t), c.Client(), cfg)
 	if !errors.Is(err, btrlog.ErrWriterActive) || !strings.Contains(err.Error(), "opened by "+t.Name()) {
@@ -247,9 +247,13 @@ func TestTailDoesNotWaitForAnUndecidedEnd(t *testing.T) {
 	wait.For(t, "n1 to store the record", func() bool { return c.Holds("n1", lsn) })
 	cluster.Must(t, client.Close())
 	c.Start("n2")
-	_, err = own.Tail(t.Context(), c.Reader(c.Client(), "log"))
+	ctx := cluster.Patient(t)
+	_, err = own.Tail(ctx, c.Reader(c.Client(), "log"))
 	if !errors.Is(err, btrlog.ErrUndecided) || !errors.Is(err, btrlog.ErrUnavailable) {
 		t.Errorf("want ErrUndecided and ErrUnavailable, got %v", err)
+	}
+	if ctx.Err() != nil {
+		t.Error("it has waited until its deadline")
 	}
 }
 

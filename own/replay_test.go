@@ -1,10 +1,12 @@
 package own_test
 
 import (
+	"errors"
 	"testing"
 
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/internal/testkit/cluster"
+	"github.com/btrlog/btrlog/own"
 )
 
 // linesAndGaps is like lines, but keeps a "-" for each gap.
@@ -57,5 +59,19 @@ func TestATakeoverForgetsRecordsThatWereDiscardedAfterItHadReadThem(t *testing.T
 	acquire(t, c.Client(), cfg)
 	if !state.equal("a", "-") {
 		t.Errorf("the state is %q", state.all)
+	}
+}
+
+func TestACheckpointThatStaysBehindTheTrimEndsTheReplay(t *testing.T) {
+	t.Parallel()
+	ctx := cluster.Patient(t)
+	client := cluster.New(t, cluster.Three...).Client()
+	cfg := config()
+	cluster.Must(t, acquire(t, client, cfg, "a", "b", "c").Trim(ctx, 3))
+
+	cfg.State = &lines{from: 1}
+	cfg.Force = true
+	if _, err := own.Acquire(ctx, client, cfg); !errors.Is(err, btrlog.ErrTrimmed) || ctx.Err() != nil {
+		t.Errorf("the takeover ends with %v (deadline: %v), want ErrTrimmed at once", err, ctx.Err())
 	}
 }

@@ -160,3 +160,19 @@ func mustList(t *testing.T, a *Archive) []objstore.Info {
 	}
 	return all
 }
+
+// Retention would stop for good if it overlooked an object that ends at the trim point.
+func TestExpiryGoesOnFromEveryTrimPoint(t *testing.T) {
+	const last = 8
+	a := newArchive(t, memory.New(memory.Options{Now: time.Now}), Options{})
+	for x := protocol.LSN(1); x < last; x += 4 {
+		flush(t, a, plan(1, x, x, x+1, x+1, 0))
+		flushPack(t, a, packPlan(testLog, 1, x+2, x+3))
+	}
+	all := Retention{Before: time.Now().Add(time.Hour), Aged: allAged}
+	for from := protocol.LSN(1); from <= last; from++ {
+		if got, err := a.Expired(t.Context(), testLog, from, all); got != last+1 || err != nil {
+			t.Errorf("from %d, the trim point becomes %d, with the error %v", from, got, err)
+		}
+	}
+}

@@ -24,3 +24,15 @@ func TestGoldenRecordWithAHold(t *testing.T) {
 		t.Error("a trim point above a hold was accepted")
 	}
 }
+
+// A loss has happened already. A hold that stopped its acceptance would only keep the log closed.
+func TestAHoldStopsADiscardButNotAnAcceptedLoss(t *testing.T) {
+	r := sampleRecord()
+	r.Holds = []Hold{{Name: "lake", From: r.TrimBefore}}
+	for act, isStopped := range map[Act]bool{Discard: true, AcceptLoss: false} {
+		d := Destruction{Act: act, Name: r.Name, ID: r.ID, Through: r.TrimBefore + 9}
+		if err := d.Decide(&r); (err != nil) != isStopped {
+			t.Errorf("%s: %v", act, err)
+		}
+	}
+}

@@ -68,7 +68,8 @@ var areas = []*area{{
 		"integrations/mount/index.go integrations/mount/trim.go",
 	tests: []goTest{
 		in("integrations/mount", "./internal/timed"),
-		in("integrations/mount", ". -parallel 6 -run Checkpoint|Fork|Collect|Trim|Past -skip Largest|Memory|Allocate"),
+		in("integrations/mount", ". -parallel 6 -run Checkpoint|Fork|Collect|Trim|Past|Bounded "+
+			"-skip Largest|Memory|Allocate"),
 		world("mounts"),
 	},
 }, {

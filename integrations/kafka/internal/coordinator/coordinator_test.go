@@ -31,6 +31,7 @@ type held struct {
 	ctx      context.Context
 	nodes    *cluster.Cluster
 	orders   chan txn.Order
+	votes    chan chan struct{} // each is given when the test closes it
 	answers  chan txn.Answer
 	failures chan error
 }
@@ -44,7 +45,8 @@ func start(t *testing.T) *held {
 
 func takeOver(t *testing.T, nodes *cluster.Cluster) *held {
 	h := &held{t: t, ctx: cluster.Patient(t), nodes: nodes,
-		orders: make(chan txn.Order, 1), answers: make(chan txn.Answer), failures: make(chan error, 1)}
+		orders: make(chan txn.Order, 1), answers: make(chan txn.Answer), failures: make(chan error, 1),
+		votes: make(chan chan struct{})}
 	var lastID atomic.Int64
 	host := coordinator.Host{
 		Send:       h.send,
@@ -65,10 +67,24 @@ func takeOver(t *testing.T, nodes *cluster.Cluster) *held {
 
 // send outlasts its context, as a request does that is already on its way.
 func (h *held) send(_ context.Context, _ []txn.Place, order txn.Order) ([]txn.Answer, error) {
+	if order.Vote != nil {
+		return h.vote()
+	}
 	h.orders <- order
 	select {
 	case answer := <-h.answers:
 		return []txn.Answer{answer}, nil
+	case <-h.t.Context().Done():
+		return nil, context.Canceled
+	}
+}
+
+func (h *held) vote() ([]txn.Answer, error) {
+	given := make(chan struct{})
+	h.votes <- given
+	select {
+	case <-given:
+		return []txn.Answer{{}}, nil
 	case <-h.t.Context().Done():
 		return nil, context.Canceled
 	}
@@ -141,6 +157,30 @@ func TestNoBatchJoinsATransactionThatIsDecided(t *testing.T) {
 	h.answers <- txn.Answer{}
 	if serial, err := h.enlist(p); err != nil || serial == decided {
 		t.Errorf("after the marker of %d, a batch gets the serial %d, with the error %v", decided, serial, err)
+	}
+}
+
+func TestALateVoteDoesNotCommitTheNextTransaction(t *testing.T) {
+	h := start(t)
+	p := h.newInstance()
+	_, err := h.enlist(p)
+	cluster.Must(t, err)
+	ended := make(chan error)
+	go func() {
+		_, err := h.End(h.ctx, coordinator.Ending{Name: name, Producer: p, Commit: true})
+		ended <- err
+	}()
+	vote := <-h.votes
+
+	// The producer gives up on that request, aborts, and begins again in the same place.
+	h.decide(p)
+	h.answers <- txn.Answer{}
+	_, err = h.enlist(p)
+	cluster.Must(t, err)
+
+	close(vote)
+	if err := <-ended; !errors.Is(err, kerr.ConcurrentTransactions) {
+		t.Errorf("the first request ends with %v", err)
 	}
 }
 
