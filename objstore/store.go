@@ -100,6 +100,14 @@ type PromptLister interface {
 	ListsPromptly()
 }
 
+// CredentialRenewer is a Store that reads its credentials again when their file changes. It goes on
+// with the old ones until the new ones have worked, or the old ones have failed.
+type CredentialRenewer interface {
+	Store
+	// WaitingCredentials returns why it does not use the file's present credentials, or nil.
+	WaitingCredentials() error
+}
+
 // Info describes one version of an object.
 type Info struct {
 	Key  string

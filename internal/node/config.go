@@ -55,6 +55,9 @@ type Config struct {
 	// is DefaultMaxLogs.
 	MaxLogs int
 
+	// Flags is what the program was started with, for SettingsPath. It must hold no secret.
+	Flags map[string]string
+
 	// Store is the object store for the metadata and the archive. The caller closes it. Root is the
 	// optional prefix of the cluster's keys, without a leading or trailing slash.
 	Store objstore.Store

@@ -454,7 +454,7 @@ func (n *Node) serveSettings(w http.ResponseWriter, _ *http.Request) {
 		"host_id": c.Host, "replace_after": c.Heal.ReplaceAfter.String(), "max_failed": c.Heal.MaxFailed,
 		"replace_stopped_after": c.Heal.ReplaceStoppedAfter.String(), "heal_rate": c.Heal.SwapsPerSecond,
 		"start_timeout": c.StartTimeout.String(), "balance_every": c.BalanceEvery.String(),
-		"balance_above_bytes": c.BalanceAbove, "extra_dirs": c.ExtraDirs,
+		"balance_above_bytes": c.BalanceAbove, "extra_dirs": c.ExtraDirs, "flags": c.Flags,
 	})
 }
 

@@ -48,6 +48,7 @@ import (
 	"github.com/btrlog/btrlog/internal/network/hostnet"
 	"github.com/btrlog/btrlog/internal/network/ring"
 	"github.com/btrlog/btrlog/internal/network/stagetrace"
+	"github.com/btrlog/btrlog/internal/network/storecount"
 	"github.com/btrlog/btrlog/internal/network/transport"
 	"github.com/btrlog/btrlog/internal/network/wire"
 	"github.com/btrlog/btrlog/internal/node/balance"
@@ -278,6 +279,7 @@ func (n *Node) start(ctx, background context.Context) error {
 	n.collector.wg.Go(func() { n.collectLoop(background) })
 	n.collector.wg.Go(func() { n.reviewLoop(background) })
 	n.background.Go(func() { n.prober(background) })
+	n.background.Go(func() { storecount.WatchCredentials(background, n.cfg.Store, n.cfg.Logger.Warn) })
 	n.background.Go(func() { n.watchIdentity(background) })
 	n.background.Go(func() { n.rollback.watch(background) })
 	others := contested.Cluster{

@@ -70,7 +70,7 @@ func (s *storeOpener) open(place datadir.Store, opt lst.Options) (*shardStore, e
 	}
 	if err == nil {
 		end := st.recovery.End
-		st.recovered = witness.Position{Loss: st.core.Loss(), Segment: end.Segment, Offset: end.Offset}
+		st.recovered = witness.Position{Loss: st.core.UnknownLoss(), Segment: end.Segment, Offset: end.Offset}
 	}
 	return st, err
 }

@@ -51,6 +51,7 @@ import (
 
 	"github.com/btrlog/btrlog/objstore"
 	"github.com/btrlog/btrlog/objstore/remote"
+	"github.com/btrlog/btrlog/objstore/remote/reread"
 )
 
 func init() { objstore.Register("az", open) }
@@ -93,6 +94,8 @@ type store struct {
 	transport *http.Client
 	prefix    string // with a slash at its end, or empty
 	name      string
+
+	chains *reread.Value[azcore.TokenCredential] // nil unless the default chain gives the credentials
 }
 
 func open(ctx context.Context, u *url.URL) (_ objstore.Store, err error) {
@@ -183,9 +186,13 @@ func (s *store) connect(o Options) error {
 	default:
 		cred := o.Credential
 		if cred == nil {
-			if cred, err = newRereadChain(nil); err != nil {
+			chain, err := newRereadChain(nil)
+			if err != nil {
 				return fmt.Errorf("objstore: %s: looking for credentials: %w", s.name, err)
 			}
+			chain.chains.SetTrial(trialOf(where, s.prefix, opts))
+			s.chains = chain.chains
+			cred = chain
 		}
 		s.client, err = container.NewClient(where, cred, opts)
 	}

@@ -20,6 +20,7 @@ import (
 
 	"github.com/Azure/azure-sdk-for-go/sdk/azcore/policy"
 	"github.com/Azure/azure-sdk-for-go/sdk/azidentity"
+	"github.com/Azure/azure-sdk-for-go/sdk/storage/azblob/container"
 )
 
 const authority = "https://127.0.0.1:1"
@@ -43,6 +44,18 @@ func (issuer) Do(r *http.Request) (*http.Response, error) {
 		body = fmt.Sprintf(`{"access_token":%q,"expires_in":3600}`, fmt.Sprint(header["x5t"], header["x5t#S256"]))
 	}
 	return &http.Response{StatusCode: http.StatusOK, Request: r, Body: io.NopCloser(strings.NewReader(body))}, nil
+}
+
+// blobService answers a listing. If only is set, it refuses all other tokens.
+type blobService struct{ only string }
+
+func (b *blobService) Do(r *http.Request) (*http.Response, error) {
+	status := http.StatusOK
+	if b.only != "" && r.Header.Get("Authorization") != "Bearer "+b.only {
+		status = http.StatusForbidden
+	}
+	body := io.NopCloser(strings.NewReader("<EnumerationResults></EnumerationResults>"))
+	return &http.Response{StatusCode: status, Request: r, Header: http.Header{}, Body: body}, nil
 }
 
 func writeCertificate(t *testing.T, path string) {
@@ -85,6 +98,10 @@ func TestARenewedCertificateIsReadAgain(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+		blobs := &blobService{}
+		clientOptions := &container.ClientOptions{}
+		clientOptions.Transport = blobs
+		chain.chains.SetTrial(trialOf(authority+"/container", "", clientOptions))
 		tokenLater := func() string {
 			<-time.After(time.Minute)
 			token, err := chain.GetToken(t.Context(), policy.TokenRequestOptions{Scopes: []string{storageScope}})
@@ -101,7 +118,12 @@ func TestARenewedCertificateIsReadAgain(t *testing.T) {
 		if got := tokenLater(); got != first {
 			t.Errorf("beside a half-written file, the token is %q, want %q", got, first)
 		}
+		blobs.only = first
 		writeCertificate(t, path)
+		if got := tokenLater(); got != first || chain.chains.Waiting() == nil {
+			t.Errorf("while the store refuses the new identity, the token is %q, want %q", got, first)
+		}
+		blobs.only = ""
 		if tokenLater() == first {
 			t.Error("the token is still that of the old certificate")
 		}

@@ -14,6 +14,7 @@ import (
 	"golang.org/x/oauth2"
 
 	"github.com/btrlog/btrlog/internal/testkit/wait"
+	"github.com/btrlog/btrlog/objstore"
 )
 
 // A token is renewed after the context of New has ended, and well before it expires.
@@ -73,6 +74,8 @@ func TestRenewedCredentialsAreReadAgain(t *testing.T) {
 		case r.URL.Path == "/token":
 			secret := r.FormValue("refresh_token")
 			_, _ = fmt.Fprintf(w, `{"access_token":"%s-%d","expires_in":3600}`, secret, issued.Add(1))
+		case strings.HasPrefix(token, "stranger"):
+			w.WriteHeader(http.StatusForbidden)
 		case token == revoked.Load():
 			w.WriteHeader(http.StatusUnauthorized)
 		default:
@@ -103,6 +106,15 @@ func TestRenewedCredentialsAreReadAgain(t *testing.T) {
 		})
 	}
 	await("first")
+
+	// These credentials get a token, but have no rights.
+	write("stranger")
+	wait.For(t, "the refused credentials to wait", func() bool {
+		if _, err := s.List(t.Context(), "", "", 0); err != nil {
+			t.Fatal(err)
+		}
+		return s.(objstore.CredentialRenewer).WaitingCredentials() != nil
+	})
 
 	write("second")
 	await("second")

@@ -118,6 +118,9 @@ func New(ctx context.Context, o Options) (objstore.Store, error) {
 			return nil, fmt.Errorf("objstore: %s: looking for credentials: %w", s.name, err)
 		}
 	}
+	if r, ok := base.(rereading); ok {
+		r.transports.SetTrial(trialOf(endpoint, o.Bucket, s.prefix))
+	}
 	s.http = &http.Client{Transport: base, CheckRedirect: remote.NoRedirect}
 	// The HTTP client already has any required credentials, so the SDK need not load them.
 	opts := []option.ClientOption{option.WithHTTPClient(s.http), option.WithoutAuthentication()}

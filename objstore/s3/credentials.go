@@ -7,6 +7,7 @@ import (
 
 	"github.com/aws/aws-sdk-go-v2/aws"
 	"github.com/aws/aws-sdk-go-v2/config"
+	"github.com/aws/aws-sdk-go-v2/service/s3"
 
 	"github.com/btrlog/btrlog/objstore/remote/reread"
 )
@@ -37,6 +38,24 @@ func (c rereadChain) Retrieve(ctx context.Context) (aws.Credentials, error) {
 		c.providers.Refused() // the keys with which a role is assumed may have been renewed
 	}
 	return credentials, err
+}
+
+// tryCredentials lists one key. Every user of a store may do that, and it changes nothing.
+func (s *store) tryCredentials(ctx context.Context, provider aws.CredentialsProvider) error {
+	in := &s3.ListObjectsV2Input{Bucket: &s.bucket, Prefix: s.key(""), MaxKeys: aws.Int32(1)}
+	_, err := s.client.ListObjectsV2(ctx, in, once, func(o *s3.Options) { o.Credentials = provider })
+	if err != nil {
+		_, err = replyOf(err)
+	}
+	return err
+}
+
+// WaitingCredentials implements objstore.CredentialRenewer.
+func (s *store) WaitingCredentials() error {
+	if chain, ok := s.client.Options().Credentials.(rereadChain); ok {
+		return chain.providers.Waiting()
+	}
+	return nil
 }
 
 // refuseCredentials reacts to an error code that blames the keys, and not their rights.

@@ -12,6 +12,7 @@ import (
 	awshttp "github.com/aws/aws-sdk-go-v2/aws/transport/http"
 
 	"github.com/btrlog/btrlog/internal/testkit/wait"
+	"github.com/btrlog/btrlog/objstore"
 )
 
 func TestRenewedKeysInTheSharedFileAreReadAgain(t *testing.T) {
@@ -51,6 +52,16 @@ func TestRenewedKeysInTheSharedFileAreReadAgain(t *testing.T) {
 		})
 	}
 	await("FIRST")
+
+	// Until the store takes new keys, no request may fail.
+	revoked.Store("TYPO")
+	write("TYPO")
+	wait.For(t, "the refused keys to wait", func() bool {
+		if _, err := s.List(t.Context(), "", "", 0); err != nil {
+			t.Fatal(err)
+		}
+		return s.(objstore.CredentialRenewer).WaitingCredentials() != nil
+	})
 
 	write("SECOND")
 	await("SECOND")

@@ -160,6 +160,7 @@ func New(ctx context.Context, o Options) (objstore.Store, error) {
 	}
 	if o.Credentials == nil {
 		chain.providers.Set(cfg.Credentials)
+		chain.providers.SetTrial(s.tryCredentials)
 		cfg.Credentials = chain
 	}
 	if cfg.Region == "" {

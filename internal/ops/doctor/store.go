@@ -63,12 +63,19 @@ func (s Store) Examine(ctx context.Context, limit time.Duration) (findings []Fin
 	return findings
 }
 
+// AdviceOnConditions is the next step for an error that BreaksConditions accepts.
+const AdviceOnConditions = "use a store that enforces If-Match and If-None-Match, and no proxy that drops them; " +
+	"MinIO's releases before 2025-09-06 do not, and docs/OPERATIONS.md lists other servers under 'Object store'"
+
+// BreaksConditions reports whether the self-test has found that conditional writes are unsafe.
+func BreaksConditions(err error) bool { return strings.Contains(err.Error(), " is broken") }
+
 func (s Store) conditions(ctx context.Context) (Finding, error) {
 	const name = "store_conditions"
 	lacks, err := objstore.SelfTest(ctx, s.Store, s.Root)
-	if err != nil && ctx.Err() == nil && strings.Contains(err.Error(), " is broken") {
+	if err != nil && ctx.Err() == nil && BreaksConditions(err) {
 		return Found(Problem, name, "%v; two writers could own one log", err).
-			WithFix("use a store that enforces If-Match and If-None-Match, and no proxy that drops them"), nil
+			WithFix(AdviceOnConditions), nil
 	}
 	if len(lacks) == 0 || ctx.Err() != nil {
 		return Found(OK, name, "%s enforced create-if-absent and replace-if-match, also when writers raced; "+

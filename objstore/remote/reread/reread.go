@@ -15,7 +15,10 @@ const (
 	// lookEvery spaces the looks at the files. It also spaces the loads that refusals cause, each
 	// of which may ask a service for a token.
 	lookEvery = 2 * time.Second
-	// loadPatience bounds one load.
+	// retryEvery spaces the loads of files that do not work. A service may take a while to learn of
+	// new keys.
+	retryEvery = 10 * time.Second
+	// loadPatience bounds one load, with its trials.
 	loadPatience = 30 * time.Second
 )
 
@@ -23,12 +26,15 @@ const (
 type Value[T any] struct {
 	paths []string
 	load  func(context.Context) (T, error)
+	trial func(context.Context, T) error
 
 	current   atomic.Pointer[T]
+	waiting   atomic.Pointer[error] // see Waiting
 	isRefused atomic.Bool
 	isLooking atomic.Bool // its holder owns the fields below
 
 	lookedAt time.Time
+	loadedAt time.Time
 	seen     []fs.FileInfo // nil for a file that is absent
 }
 
@@ -36,7 +42,21 @@ type Value[T any] struct {
 // is missed, and then call Set. The load function must fail unless its result works, because a file
 // may be half written.
 func New[T any](load func(context.Context) (T, error), paths ...string) *Value[T] {
-	return &Value[T]{paths: paths, load: load, lookedAt: time.Now(), seen: look(paths)}
+	noTrial := func(context.Context, T) error { return nil }
+	return &Value[T]{paths: paths, load: load, trial: noTrial, lookedAt: time.Now(), seen: look(paths)}
+}
+
+// SetTrial sets a function that uses some content as its consumer would. New content then replaces
+// the old only if it passes that trial, or if the old one was refused and fails it too. Call SetTrial
+// before the first Get. The function must not call Get or Refused.
+func (v *Value[T]) SetTrial(trial func(context.Context, T) error) { v.trial = trial }
+
+// Waiting returns why changed files are not in use yet, or nil.
+func (v *Value[T]) Waiting() error {
+	if why := v.waiting.Load(); why != nil {
+		return *why
+	}
+	return nil
 }
 
 // Set replaces the content.
@@ -61,22 +81,48 @@ func (v *Value[T]) refresh(ctx context.Context) {
 	}
 	defer func() { v.lookedAt = time.Now() }()
 	present := look(v.paths)
+	hasChanged := !slices.EqualFunc(present, v.seen, isUnchanged)
+	isWaiting := v.Waiting() != nil
+	isRetryDue := isWaiting && time.Since(v.loadedAt) >= retryEvery
 	wasRefused := v.isRefused.Swap(false)
-	if !wasRefused && slices.EqualFunc(present, v.seen, isUnchanged) {
+	if !hasChanged && !isRetryDue && !wasRefused {
 		return
 	}
 
-	limited, cancel := context.WithTimeout(ctx, loadPatience)
+	err := v.replace(ctx, wasRefused)
+	if err != nil && ctx.Err() != nil {
+		// A caller that has left says nothing about the files.
+		v.isRefused.CompareAndSwap(false, wasRefused)
+		return
+	}
+	v.seen = present
+	v.loadedAt = time.Now()
+	switch {
+	case err == nil:
+		v.waiting.Store(nil)
+	case hasChanged || isWaiting:
+		v.waiting.Store(&err)
+	}
+}
+
+// replace loads new content, and returns why the old one stays.
+func (v *Value[T]) replace(ctx context.Context, wasRefused bool) error {
+	ctx, cancel := context.WithTimeout(ctx, loadPatience)
 	defer cancel()
-	content, err := v.load(limited)
-	if err == nil {
-		v.Set(content)
+	content, err := v.load(ctx)
+	if err != nil {
+		return err
 	}
-	// Files that do not work are tried again after their next change, or after a refusal. A caller
-	// that has left says nothing about them.
-	if err == nil || ctx.Err() == nil {
-		v.seen = present
+
+	if err := v.trial(ctx, content); err != nil {
+		// The trial may need a right that neither has, so it cannot keep refused content in use.
+		oldHasFailed := wasRefused && v.trial(ctx, *v.current.Load()) != nil && ctx.Err() == nil
+		if !oldHasFailed {
+			return err
+		}
 	}
+	v.Set(content)
+	return nil
 }
 
 func look(paths []string) []fs.FileInfo {

@@ -60,3 +60,50 @@ func TestAValueFollowsItsFile(t *testing.T) {
 		}
 	})
 }
+
+func TestNewContentWaitsForItsTrial(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		path := filepath.Join(t.TempDir(), "keys")
+		write := func(text string) {
+			if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
+				t.Fatal(err)
+			}
+		}
+		v := New(func(context.Context) (string, error) {
+			text, err := os.ReadFile(path)
+			return string(text), err
+		}, path)
+		v.Set("old")
+		valid := map[string]bool{"old": true}
+		v.SetTrial(func(_ context.Context, keys string) error {
+			if !valid[keys] {
+				return errors.New("refused")
+			}
+			return nil
+		})
+
+		for _, step := range []struct {
+			what  string
+			act   func()
+			want  string
+			waits bool
+		}{
+			{what: "the new keys are refused", act: func() { write("second") }, want: "old", waits: true},
+			{what: "one request is refused by mistake", act: v.Refused, want: "old", waits: true},
+			{what: "the service learns of them", act: func() { valid["second"] = true }, want: "second"},
+			{what: "the next have a typo", act: func() { write("tihrd") }, want: "second", waits: true},
+			{what: "the file is put back", act: func() { write("second") }, want: "second"},
+			{what: "the next may not be tried", act: func() { write("the third") }, want: "second", waits: true},
+			{what: "the old keys are revoked", want: "the third", act: func() {
+				valid["second"] = false
+				v.Refused()
+			}},
+		} {
+			step.act()
+			<-time.After(retryEvery)
+			if got := v.Get(t.Context()); got != step.want || (v.Waiting() != nil) != step.waits {
+				t.Errorf("%s: got %q, want %q; waiting: %v", step.what, got, step.want, v.Waiting())
+			}
+		}
+	})
+}
