@@ -79,9 +79,10 @@ func TestALogWhoseNodesAreAllDarkIsDownEverywhere(t *testing.T) {
 	awaitMetrics(t, addresses[2], `btrlog_cluster_findings{kind="log_down"} 1`, "btrlog_node_logs_without_quorum 1")
 	awaitHeadline(t, down, on("cluster", "status")...)
 	awaitHeadline(t, down, on("top")...)
-	wait.For(t, "top counts down to the replacement", func() bool {
+	wait.For(t, "top asks for the node, and promises no replacement", func() bool {
 		out := good(t, "", on("top")...)
-		return strings.Contains(out, "■ "+down) && strings.Contains(out, "Unless node n1 returns, the healer replaces")
+		return strings.Contains(out, "■ Node n1 does not answer. "+down) && strings.Contains(out, "Bring it back") &&
+			!strings.Contains(out, "the healer replaces")
 	})
 	bad(t, run(t, "", on("cluster", "status", "--check")...), 1, "accepts no appends", "unknown amount not archived")
 	wait.Until(t, wait.Patience, func() string {
@@ -123,7 +124,7 @@ func TestAFormerMemberDoesNotPage(t *testing.T) {
 		`btrlog_cluster_findings{kind="log_down"} 0`, "btrlog_node_logs_without_quorum 0")
 	wait.For(t, "top counts the log once", func() bool {
 		a := shownHealth(t, on("top")...)
-		return a.Protection.Logs == 1 && a.Headline() == "Node n2 does not answer."
+		return a.Protection.Logs == 1 && a.Headline() == "Node n2 does not answer. Bring it back, or retire it."
 	})
 }
 

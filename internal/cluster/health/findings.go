@@ -110,13 +110,11 @@ func (a *Assessment) summarize(l *Log) {
 }
 
 func (a *Assessment) addNodes(nodes []Node) {
-	absent := map[string][]string{}
 	var unready, warned, draining, lost, replaced, full []string
 	var whyUnready, warning string // of the first node
 	for i := range nodes {
 		n := &nodes[i]
 		if n.Absent != "" {
-			absent[n.Absent] = append(absent[n.Absent], n.Name)
 			continue
 		}
 		a.ByNode[n.Name] = new(protection.Summary)
@@ -144,9 +142,7 @@ func (a *Assessment) addNodes(nodes []Node) {
 			a.CredentialsExpire = n.Expires
 		}
 	}
-	for _, why := range slices.Sorted(maps.Keys(absent)) {
-		a.add(Warning, NodeAbsent, len(absent[why]), "%s.%s", nodesThat(absent[why], why), darkZones(nodes, why))
-	}
+	a.addAbsent(nodes)
 	if len(unready) > 0 {
 		a.add(Warning, NodeNotReady, len(unready), "%s%s.", nodesThat(unready, "is not ready"),
 			because(unready, whyUnready))

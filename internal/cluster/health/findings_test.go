@@ -47,7 +47,7 @@ func TestADarkZoneIsNamed(t *testing.T) {
 		for i, zone := range []string{"a", "a", "b", "c", ""} {
 			c.Nodes = append(c.Nodes, Node{Name: "n" + string(rune('1'+i)), Zone: zone, Absent: absent[i]})
 		}
-		if got := Assess(&c).Headline(); got != want {
+		if got := Assess(&c).Headline(); !strings.HasPrefix(got, want+" Bring ") {
 			t.Errorf("%q, want %q", got, want)
 		}
 	}

@@ -45,6 +45,7 @@ type Node struct {
 	Zone string // empty: in no zone
 	// Absent, if not empty, says why the node serves no log, for example "does not answer".
 	Absent   string
+	Spare    Spare // for an absent node
 	Draining bool
 	AtLimit  bool // it takes no new logs
 	// NotReady says why the node should get no work, unless the reason is in Store.
@@ -184,6 +185,10 @@ type Assessment struct {
 	Severity Severity  `json:"severity"`   // of the first finding, or OK
 	Findings []Finding `json:"findings"`   // the worst first
 	Worst    []Trouble `json:"worst_logs"` // logs that are down come first
+	// Lead names the cause, the effect and the next step, if absent nodes explain the worst finding.
+	Lead string `json:"lead,omitempty"`
+	// Replaceable names the absent nodes that have a log which can move to another node.
+	Replaceable []string `json:"replaceable,omitempty"`
 	// Margins says in words what Protection says about further failures. It may be empty.
 	Margins    string             `json:"margins,omitempty"`
 	Protection protection.Summary `json:"protection"`
@@ -217,6 +222,7 @@ func Assess(c *Cluster) *Assessment {
 	})
 	if len(a.Findings) > 0 {
 		a.Severity = a.Findings[0].Severity
+		a.Lead = leadOf(c, a.Findings[0])
 	}
 	if c.Unjudged == 0 && (a.Protection.Logs > 0 || !a.FromNodes) {
 		a.Margins = a.Protection.Margins()

@@ -58,6 +58,23 @@ func (g groups) spare(s set, need int) int {
 	return n
 }
 
+// spareOfAny returns how many groups may fail while one member remains of any n members of s. Only
+// those that count can remain, so the worst choice begins with the others, and then takes the
+// largest groups.
+func (g groups) spareOfAny(s set, n int, counts set) int {
+	var grouped set
+	for _, o := range g {
+		grouped |= o & s & counts
+	}
+	n -= (s &^ grouped).size()
+	if n <= 0 {
+		return 0
+	}
+	// Failures leave none of the n members if they leave at most this many of all.
+	others := grouped.size() - n
+	return g.spare(grouped, others+1)
+}
+
 // domains holds the failure domains of an ensemble.
 type domains struct {
 	hosts groups
@@ -103,6 +120,11 @@ func (d *domains) margin(s set, need int) Margin {
 		return Margin{Gone, Gone}
 	}
 	return Margin{nodes, max(0, d.zones.spare(s, need))}
+}
+
+// marginOfAny is the margin of a record that any n members of s may have; see spareOfAny.
+func (d *domains) marginOfAny(s set, n int, counts set) Margin {
+	return Margin{Nodes: d.hosts.spareOfAny(s, n, counts), Zones: d.zones.spareOfAny(s, n, counts)}
 }
 
 // survivesZoneAndNode reports whether a member of s remains after any zone and one more host fail.

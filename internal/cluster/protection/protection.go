@@ -90,6 +90,8 @@ func (m Margin) Min(o Margin) Margin { return Margin{min(m.Nodes, o.Nodes), min(
 type Result struct {
 	// Data is the margin without losing a committed record.
 	Data Margin `json:"without_losing_data"`
+	// Guaranteed is like Data, but also holds for the next commit, which only a write quorum may have.
+	Guaranteed Margin `json:"guaranteed_without_losing_data"`
 	// Appends is the margin without stopping appends.
 	Appends Margin `json:"without_stopping_appends"`
 	// Archived means that no committed record depends on the nodes. Data then counts all hosts and
@@ -180,6 +182,10 @@ func Assess(l *Log) Result {
 	}
 	if knowing != answering {
 		r.countOnly(knowing, l, &d, accepting, c.holders)
+	}
+	r.Guaranteed = r.Data
+	if r.Appends.Nodes != Gone {
+		r.Guaranteed = r.Data.Min(d.marginOfAny(accepting, l.Qw, knowing))
 	}
 	for i := range l.Members {
 		if answering.has(i) && c.lacks[i].ranges == 0 {

@@ -250,11 +250,31 @@ func TestAFullNodeThatLacksRecordsIsCalledFull(t *testing.T) {
 	}
 }
 
+func TestTheNextCommitIsOnAWriteQuorumOnly(t *testing.T) {
+	for _, c := range []struct {
+		members string
+		qw      int
+		want    Margin
+	}{
+		{members: "a b c", qw: 2, want: Margin{Nodes: 1, Zones: 1}},
+		{members: "a b c", qw: 3, want: Margin{Nodes: 2, Zones: 2}},
+		{members: "a b c", qw: 1},
+		{members: "a a b", qw: 2, want: Margin{Nodes: 1}},
+		{members: "a b c-", qw: 2, want: Margin{Nodes: 1, Zones: 1}},
+		{members: "a a b b c c", qw: 4, want: Margin{Nodes: 3, Zones: 1}},
+	} {
+		goal := placement.Goal{N: len(strings.Fields(c.members)), Qw: c.qw}
+		if r := Assess(logOf(goal, c.qw, c.members)); r.Guaranteed != c.want {
+			t.Errorf("%s with a quorum of %d: %v, want %v", c.members, c.qw, r.Guaranteed, c.want)
+		}
+	}
+}
+
 func TestSentence(t *testing.T) {
 	var s Summary
 	g := placement.Goal{N: 3, Qw: 2, Zones: 3}
 	for _, c := range [][2]string{
-		{"a b c", "The only log can lose 2 nodes or 2 zones without losing data, " +
+		{"a b c", "The only log can lose 1 node or 1 zone without losing data, " +
 			"and 1 node or 1 zone without stopping appends."},
 		{"a a c-", "1 of 2 logs is below its profile. " +
 			"Every log can still lose 1 node (but not a whole zone) without losing data. " +

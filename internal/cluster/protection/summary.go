@@ -15,6 +15,8 @@ type Summary struct {
 	// log whose records are all archived counts for Data only if that holds for every log.
 	Data    Margin `json:"without_losing_data"`
 	Appends Margin `json:"without_stopping_appends"`
+	// Guaranteed is the smallest margin for data that also holds for the next commit of every log.
+	Guaranteed Margin `json:"guaranteed_without_losing_data"`
 	// Unarchived counts the logs that have committed records outside the archive.
 	Unarchived int `json:"logs_with_unarchived_records"`
 	Below      int `json:"logs_below_profile"`
@@ -32,7 +34,9 @@ type Summary struct {
 func (s *Summary) Add(g placement.Goal, r *Result, n int) {
 	if s.Logs == 0 {
 		s.Data, s.Appends = r.Data, r.Appends
+		s.Guaranteed = r.Guaranteed
 	}
+	s.Guaranteed = s.Guaranteed.Min(r.Guaranteed)
 	switch {
 	case !r.Archived && s.Unarchived == 0:
 		s.Data = r.Data
@@ -89,11 +93,11 @@ func (s *Summary) Sentence() string {
 	return strings.Join(append(parts, s.Margins()), " ")
 }
 
-const allArchived = "All records are archived, so no failure of nodes can lose data."
+const allArchived = "All records so far are archived, so no failure of nodes can lose those."
 
 // Margins says what further failures would do, or returns "" if records may be lost already. While
 // logs are in trouble, each margin has a sentence of its own, because the two may stem from
-// different logs.
+// different logs. The margin for data is the guaranteed one.
 func (s *Summary) Margins() string {
 	var data string
 	switch {
@@ -103,14 +107,14 @@ func (s *Summary) Margins() string {
 		return ""
 	case s.WithoutQuorum == 0 && s.Below == 0:
 		return s.allWell()
-	case s.Unarchived == 0:
+	case s.Unarchived == 0 && s.WithoutQuorum > 0:
 		data = allArchived
-	case s.Data.Nodes == 0 && s.Appends.Nodes == 0:
+	case s.Guaranteed.Nodes <= 0 && s.Appends.Nodes == 0:
 		return "If one more node fails, data may be lost and appends may stop."
-	case s.Data.Nodes == 0:
+	case s.Guaranteed.Nodes <= 0:
 		data = "If one more node fails, data may be lost."
 	default:
-		data = "Every log can still lose " + s.Data.Words(s.Zoned) + " without losing data."
+		data = "Every log can still lose " + s.Guaranteed.Words(s.Zoned) + " without losing data."
 	}
 	switch {
 	case s.WithoutQuorum > 0:
@@ -128,15 +132,15 @@ func (s *Summary) allWell() string {
 		all = "The only log"
 	}
 	switch {
-	case s.Zoned && s.Unarchived > 0 && s.Data.Nodes > 0 && s.Data.Zones == 0:
+	case s.Zoned && s.Guaranteed.Nodes > 0 && s.Guaranteed.Zones == 0:
 		appends += " If a whole zone fails, data may be lost and appends may stop."
 	case s.Zoned && s.Appends.Nodes > 0 && s.Appends.Zones == 0:
 		appends += " If a whole zone fails, appends may stop."
 	}
 	if s.Unarchived == 0 {
-		return fmt.Sprintf("%s can lose %s %s", all, appends, allArchived)
+		appends += " " + allArchived
 	}
-	return fmt.Sprintf("%s can lose %s without losing data, and %s", all, s.Data.Words(false), appends)
+	return fmt.Sprintf("%s can lose %s without losing data, and %s", all, s.Guaranteed.Words(false), appends)
 }
 
 // String returns, for example, "2 nodes or 1 zone".

@@ -19,13 +19,14 @@ func (s *Survey) Health() *health.Assessment {
 	c := health.Cluster{Store: s.Store, Unjudged: s.Unjudged, Unreadable: slices.Sorted(maps.Keys(s.Unreadable))}
 	c.Mirrors = s.Mirrors
 	c.Copies = s.Copies
+	spares := s.spares()
 	led := false
 	for i := range s.Nodes {
 		r := &s.Nodes[i]
 		if r.State == meta.Retired {
 			continue
 		}
-		n := health.Node{Name: string(r.ID), Zone: r.Zone, Absent: s.nodeAbsence(r),
+		n := health.Node{Name: string(r.ID), Zone: r.Zone, Absent: s.nodeAbsence(r), Spare: spares[r.ID],
 			Draining: r.State == meta.Draining, AtLimit: r.AtLimit}
 		if a := s.Answers[r.ID]; a != nil {
 			n.Store = a.Store

@@ -37,7 +37,7 @@ func TestTheHeadlineStatesTheWorstFact(t *testing.T) {
 		level  Level
 		text   string
 	}{
-		{func(*collector, *health.Cluster) {}, Good, "Nothing is at risk. All 1,200 logs can lose 2 nodes or 2 zones"},
+		{func(*collector, *health.Cluster) {}, Good, "Nothing is at risk. All 1,200 logs can lose 1 node or 1 zone"},
 		// The assessment still counts on the node.
 		{kill, Unknown, "not yet known whether anything is at risk. Node c does not answer."},
 		{func(c *collector, _ *health.Cluster) { c.peers["c"].heard = epoch.Add(-4 * time.Second) }, Unknown,
@@ -46,10 +46,11 @@ func TestTheHeadlineStatesTheWorstFact(t *testing.T) {
 			kill(c, h)
 			c.peers["c"].ReplaceIn, h.Nodes[2].Absent, h.Logs[7].Below = 89500*time.Millisecond, "does not answer",
 				"why"
-		}, Warning, "1 of 1,200 logs is below its profile: log7. Node c does not answer."},
+		}, Warning, "Node c does not answer. 1 of 1,200 logs is below its profile: log7. Bring it back"},
 		{func(c *collector, h *health.Cluster) {
 			kill(c, h)
 			c.peers["c"].ReplaceIn, h.Nodes[2].Absent = 89500*time.Millisecond, "does not answer"
+			h.Nodes[2].Spare.Takes = true
 		}, Warning, "Unless node c returns, the healer replaces it in 1m30s."},
 		{func(c *collector, h *health.Cluster) {
 			kill(c, h)
@@ -76,12 +77,27 @@ func TestTheHeadlineStatesTheWorstFact(t *testing.T) {
 	}
 }
 
+func TestNoCountdownWithoutASpareNode(t *testing.T) {
+	c, cluster := three(), healthy()
+	c.peers["c"].err = errors.New("refused")
+	c.peers["c"].ReplaceIn = time.Minute
+	cluster.Nodes[2].Absent = "does not answer"
+	cluster.Nodes[2].Spare.Obstacle = health.NoSpare
+
+	v := c.assemble(epoch, health.Assess(cluster))
+	if v.Nodes[2].ReplaceInMS != 0 || strings.Contains(fmt.Sprint(v.Headline), "replaces it") ||
+		!strings.Contains(v.Headline.Sentence, "add a node") {
+		t.Errorf("%+v, %+v", v.Headline, v.Nodes[2])
+	}
+}
+
 // healthy returns the nodes of three with 1,200 logs.
 func healthy() *health.Cluster {
 	c := &health.Cluster{Nodes: []health.Node{{Name: "a"}, {Name: "b"}, {Name: "c"}}}
 	for i := range 1200 {
 		c.Logs = append(c.Logs, health.Log{Name: fmt.Sprint("log", i), Result: &protection.Result{CanOpen: true,
-			Data: protection.Margin{Nodes: 2, Zones: 2}, Appends: protection.Margin{Nodes: 1, Zones: 1}}})
+			Data: protection.Margin{Nodes: 2, Zones: 2}, Appends: protection.Margin{Nodes: 1, Zones: 1},
+			Guaranteed: protection.Margin{Nodes: 1, Zones: 1}}})
 	}
 	return c
 }

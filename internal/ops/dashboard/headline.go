@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/btrlog/btrlog/internal/cluster/health"
@@ -54,6 +55,7 @@ var levels = map[health.Severity]Level{
 func (v *View) present(a *health.Assessment) {
 	v.Headline = Headline{Unknown, "It is not yet known whether anything is at risk.", []string{}}
 	h := &v.Headline
+	v.keepTrueCountdowns(a)
 	silent := false
 	for _, n := range v.Nodes {
 		if !n.Answers && (a == nil || a.ByNode[n.Name] != nil || a.Count(health.NodeAbsent) == 0) {
@@ -68,14 +70,15 @@ func (v *View) present(a *health.Assessment) {
 	shown.ByNode = nil
 	v.Health = &shown
 	v.Protection = Protection{!silent, a.Protection, a.BelowForMS}
-	findings := a.Findings
 	if !silent || a.Severity == health.Critical {
 		h.Level = cmp.Or(levels[a.Severity], Warning)
-		h.Sentence = a.Headline()
-		findings = findings[min(1, len(findings)):]
+		h.Sentence = cmp.Or(a.Lead, a.Headline())
 	}
-	for _, f := range findings {
-		h.Notes = append(h.Notes, f.Text)
+	for _, f := range a.Findings {
+		isInLead := f.Kind == health.NodeAbsent && h.Sentence == a.Lead
+		if !isInLead && !strings.Contains(h.Sentence, f.Text) {
+			h.Notes = append(h.Notes, f.Text)
+		}
 	}
 	if !silent && a.Margins != "" {
 		h.Notes = append(h.Notes, a.Margins)
@@ -87,6 +90,15 @@ func (v *View) present(a *health.Assessment) {
 	h.Notes = slices.Concat(h.Notes, replacements(v.Nodes), v.Healing.notes())
 	for _, m := range a.Mirrors {
 		h.Notes = append(h.Notes, m.Sentence())
+	}
+}
+
+// keepTrueCountdowns drops those that would end in no replacement. The assessment may be nil.
+func (v *View) keepTrueCountdowns(a *health.Assessment) {
+	for i := range v.Nodes {
+		if n := &v.Nodes[i]; a == nil || !slices.Contains(a.Replaceable, n.Name) {
+			n.ReplaceInMS = 0
+		}
 	}
 }
 

@@ -83,6 +83,7 @@ type NodeView struct {
 	Problem string    `json:"problem,omitempty"`
 	Since   time.Time `json:"since,omitzero"` // if it does not answer: its last answer, if known
 	// ReplaceInMS, if not zero, is the time until the healer gives up a node that does not answer.
+	// It is zero if no other node could take its logs.
 	ReplaceInMS int64 `json:"replace_in_ms,omitempty"`
 	// The remaining fields are set only if the node answers.
 	Answers          bool    `json:"answers"`

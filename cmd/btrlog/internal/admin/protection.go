@@ -175,8 +175,14 @@ func PrintProtection(row func(key, format string, args ...any), l *survey.Log) {
 		return
 	case l.Data.Nodes == protection.Gone:
 		row("may lose", "no node: some committed records may be on no node that answers")
-	case l.Archived:
+	case l.Archived && l.Appends.Nodes == protection.Gone:
 		row("may lose", "all nodes without losing data: every record is archived")
+	case l.Archived:
+		row("may lose", "%s without losing the next commit", l.Guaranteed.Words(l.Zoned))
+		row("", "all nodes without losing data: every record is archived")
+	case l.Guaranteed != l.Data:
+		row("may lose", "%s without losing the next commit", l.Guaranteed.Words(l.Zoned))
+		row("", "%s without losing data that is committed already", l.Data.Words(l.Zoned))
 	default:
 		row("may lose", "%s without losing data", l.Data.Words(l.Zoned))
 	}

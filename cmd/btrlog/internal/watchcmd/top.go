@@ -240,7 +240,7 @@ func (s *screen) figures() []string {
 		spare, risk = "-", cli.HumanBytes(int64(p.AtRiskBytes))
 	}
 	if p.Known && p.Logs > 0 {
-		spare = fmt.Sprintf("%s without losing data, %s without stopping appends", p.Data.Words(p.Zoned),
+		spare = fmt.Sprintf("%s without losing data, %s without stopping appends", p.Guaranteed.Words(p.Zoned),
 			p.Appends.Words(p.Zoned))
 	}
 	if p.Logs > 0 && p.Data.Nodes == protection.Gone {

@@ -181,8 +181,8 @@ function numbers() {
       : m.nodes < 0 ? tile(name, 'no node', '', gone, 'bad')
         : tile(name, margin(m), '', note, m.nodes === 0 && 'warning');
   return [
-    spare('May fail without losing data', p.without_losing_data, 'records may be on no node that answers',
-      p.logs_with_unarchived_records ? 'at once, for the weakest log' : 'all records are archived'),
+    spare('May fail without losing data', p.guaranteed_without_losing_data, 'records may be on no node that answers',
+      p.logs_with_unarchived_records ? 'at once, for the weakest log' : 'for the next commit; the others are archived'),
     spare('May fail without stopping appends', p.without_stopping_appends, 'some logs accept no appends',
       'at once, for the weakest log'),
     tile('Bytes at risk', p.known && !dark || p.bytes_below_quorum ? bytes(p.bytes_below_quorum) : 'unknown', '',
