@@ -38,6 +38,9 @@ type Config struct {
 	From, To *btrlog.Client
 	// Logs are names or patterns, as in [path.Match]. None chooses all logs.
 	Logs []string
+	// Mentioned are names or patterns that the user may have meant to put into Logs, such as the
+	// words of a comment beside them. The status shows their logs that have no copy as a problem.
+	Mentioned []string
 	// Formats tell which logs refer to others.
 	Formats []own.Format
 	// Name is that of the mirror's own log in To. Mirrors of the same name stand by for each other.
@@ -156,7 +159,6 @@ type leader struct {
 	log     *sparselog.Logger
 	started time.Time // stands in for the time of a copy of which nothing is known
 	tasks   sync.WaitGroup
-	doubted sync.Once // for warnOfTypos
 
 	opens       slots // for the logs that are being opened
 	rereads     slots // for the open logs whose records a scan has found changed
@@ -166,6 +168,7 @@ type leader struct {
 
 	mu         sync.Mutex
 	table      table
+	typos      typos
 	reportedAt time.Time
 }
 

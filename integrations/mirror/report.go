@@ -157,6 +157,9 @@ func (l *leader) report() meta.MirrorReport {
 		Written: time.Now(),
 		Copies:  t.followed,
 		Others:  t.coverage.all(),
+
+		Unmatched: l.typos.unmatched,
+		LeftOut:   l.typos.leftOut,
 	}
 	if t.scanned {
 		t.addLogs(&r)

@@ -3,8 +3,6 @@ package mirror
 import (
 	"context"
 	"errors"
-	"maps"
-	"slices"
 	"time"
 
 	"github.com/btrlog/btrlog/internal/meta"
@@ -67,7 +65,7 @@ func (l *leader) scan(ctx context.Context) error {
 		return errors.Join(copies, err)
 	}
 	if copies == nil {
-		l.doubted.Do(l.warnOfTypos)
+		l.lookForTypos(ctx)
 	}
 
 	l.mu.Lock()
@@ -76,19 +74,6 @@ func (l *leader) scan(ctx context.Context) error {
 	l.table.earlier = nil
 	l.table.announce()
 	return copies
-}
-
-// warnOfTypos names the patterns that choose no log in either cluster. They are no error, because
-// the logs may be created later.
-func (l *leader) warnOfTypos() {
-	l.mu.Lock()
-	names := slices.Collect(maps.Keys(l.table.logs))
-	l.mu.Unlock()
-	for _, pattern := range l.cfg.Logs {
-		if !slices.ContainsFunc(names, choice{pattern}.has) {
-			l.log.Warn("no log has this name yet; check its spelling", "name", pattern, "cluster", l.link.from.home)
-		}
-	}
 }
 
 func (l *leader) scanCopies(ctx context.Context, prefix string) error {

@@ -35,6 +35,10 @@ type MirrorStatus struct {
 	Copies     int       `json:"copies"`
 	// LagRecords counts the records that the mirror has seen at its source, and has not copied.
 	LagRecords uint64 `json:"lag_records"`
+	// Problems say why the patterns may choose fewer logs than was meant. Unmatched has those that
+	// choose no log yet, which is no problem.
+	Problems  []string `json:"problems,omitempty"`
+	Unmatched []string `json:"unmatched,omitempty"`
 }
 
 // LogStatus describes one log. A log that a mirror has failed to copy has no role.
@@ -64,9 +68,11 @@ func (s *LogStatus) InOrder() bool {
 // InOrder reports whether all logs are, and all mirrors run. It is false if no log is [Following],
 // because the caller may then have asked the wrong cluster.
 func (s *Status) InOrder() bool {
-	isBehind := func(m MirrorStatus) bool { return m.Stopped || m.LagSeconds > TolerableLag.Seconds() }
+	isAmiss := func(m MirrorStatus) bool {
+		return m.Stopped || m.LagSeconds > TolerableLag.Seconds() || len(m.Problems) > 0
+	}
 	isProtected := func(log LogStatus) bool { return log.State == Following }
-	return slices.ContainsFunc(s.Logs, isProtected) && !slices.ContainsFunc(s.Mirrors, isBehind) &&
+	return slices.ContainsFunc(s.Logs, isProtected) && !slices.ContainsFunc(s.Mirrors, isAmiss) &&
 		!slices.ContainsFunc(s.Logs, func(log LogStatus) bool { return !log.InOrder() })
 }
 
@@ -104,7 +110,11 @@ func ReadStatus(ctx context.Context, client *btrlog.Client, patterns []string) (
 
 	s := Status{Mirrors: []MirrorStatus{}, Logs: []LogStatus{}, Hidden: heard.hidden}
 	for i := range heard.reports {
-		s.Mirrors = append(s.Mirrors, mirrorStatus(&heard.reports[i], now))
+		m := mirrorStatus(&heard.reports[i], now)
+		if err := m.addTypos(ctx, &heard.reports[i], c); err != nil {
+			return Status{}, err
+		}
+		s.Mirrors = append(s.Mirrors, m)
 	}
 	for i := range standings {
 		if standings[i].log.Role != (meta.Role{}) {

@@ -278,7 +278,8 @@ func (r *LogRecord) onRecord() protocol.OnRecord {
 		return protocol.OnRecord{State: protocol.RecordDeleted}
 	}
 	return protocol.OnRecord{State: protocol.RecordLive, Epoch: r.Epoch, Nonce: r.Owner().Short(),
-		New: r.History.Last().Epoch == 0, Reopen: strings.HasPrefix(r.OpenNonce, ReopenNonce), Name: r.Name}
+		New: r.History.Last().Epoch == 0, Reopen: strings.HasPrefix(r.OpenNonce, ReopenNonce), Name: r.Name,
+		Installed: r.History.Last()}
 }
 
 // Logs iterates, in name order, over the live logs whose names start with prefix. It reads each
