@@ -95,8 +95,33 @@ func TestContextCommandsKeepTheRestOfTheFile(t *testing.T) {
 
 	o.write("context.east.node = a:1\n")
 	bad(t, o.try("context list"), 2, "btrlog.conf:1", "a context has the keys nodes")
-	o.write("timeout = 3s\r\n")
-	bad(t, o.try("context set east --nodes a:1"), 1, "change it in an editor")
+}
+
+func TestContextCommandsKeepLineEndsAndComments(t *testing.T) {
+	t.Parallel()
+	const before = "# mine\ncontext.east.nodes = a:1 ; take care\ncontext.east.root = r # old\ntimeout = 3s"
+	const after = "# mine\ncontext.east.nodes = a:2  # take care\n# old\ntimeout = 3s\ncontext = east\n"
+	withEnds := func(end string) func(string) string {
+		return func(text string) string { return strings.ReplaceAll(text, "\n", end) }
+	}
+	withMark := func(text string) string { return "\ufeff" + text }
+	asUTF16 := func(text string) string { return "\xff\xfe" + strings.Join(strings.Split(text, ""), "\x00") + "\x00" }
+
+	for name, c := range map[string]struct{ saved, kept func(string) string }{
+		"LF":     {saved: withEnds("\n"), kept: withEnds("\n")},
+		"CRLF":   {saved: withEnds("\r\n"), kept: withEnds("\r\n")},
+		"CR":     {saved: withEnds("\r"), kept: withEnds("\r")},
+		"mark":   {saved: withMark, kept: withMark},
+		"UTF-16": {saved: asUTF16, kept: withMark},
+	} {
+		o := operator{t: t, file: filepath.Join(t.TempDir(), "btrlog.conf")}
+		o.write(c.saved(before))
+		o.do("context set east --nodes a:2 --root=")
+		o.do("context use east")
+		if got, err := os.ReadFile(o.file); string(got) != c.kept(after) {
+			t.Errorf("%s: the file has %q: %v", name, got, err)
+		}
+	}
 }
 
 // The two clusters have different authorities, so a command works only with the right credentials.

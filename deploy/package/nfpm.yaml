@@ -17,6 +17,20 @@ recommends:
 contents:
   - {src: "${STAGE}/btrlog", dst: /usr/bin/btrlog, expand: true, file_info: {mode: 0755}}
   - {src: "${STAGE}/btrlog.1.gz", dst: /usr/share/man/man1/btrlog.1.gz, expand: true, file_info: {mode: 0644}}
+  - src: deploy/package/completions/btrlog.bash
+    dst: /usr/share/bash-completion/completions/btrlog
+    file_info: {mode: 0644}
+  - src: deploy/package/completions/btrlog.fish
+    dst: /usr/share/fish/vendor_completions.d/btrlog.fish
+    file_info: {mode: 0644}
+  - src: deploy/package/completions/btrlog.zsh
+    dst: /usr/share/zsh/vendor-completions/_btrlog
+    packager: deb
+    file_info: {mode: 0644}
+  - src: deploy/package/completions/btrlog.zsh
+    dst: /usr/share/zsh/site-functions/_btrlog
+    packager: rpm
+    file_info: {mode: 0644}
   - {src: deploy/package/btrlog.service, dst: /usr/lib/systemd/system/btrlog.service, file_info: {mode: 0644}}
   - src: deploy/package/btrlog-kafka.service
     dst: /usr/lib/systemd/system/btrlog-kafka.service

@@ -108,10 +108,12 @@ func TestPackages(t *testing.T) {
 	}
 	operator.run("AWS_ACCESS_KEY_ID=id AWS_SECRET_ACCESS_KEY=secret\n" +
 		step("3. Give the machines access to the store"))
+	operator.run(step("Check the store"))
 	operator.run(step("4. Create the credentials") + step("5. Start the nodes"))
 	if out := operator.run(step("6. Try it")); !strings.HasSuffix(out, "\nfirst record") {
 		t.Fatalf("the last step prints:\n%s", out)
 	}
+	operator.run(step("Check a node"))
 	variables, _, _ := strings.Cut(step("6. Try it"), "\n")
 	operator.setup += "\ncd /srv/new\n" + variables
 	checkUnit(nodes[0])
@@ -169,6 +171,8 @@ func checkUnit(n shell) {
 	n.prints("stat -c '%a %U:%G' /etc/btrlog/node.env /etc/btrlog/node/tls.key /var/lib/btrlog",
 		"600 root:root\n640 root:btrlog\n700 btrlog:btrlog")
 	n.run("zgrep -q '^.TH BTRLOG' /usr/share/man/man1/btrlog.1.gz")
+	n.prints(". /usr/share/bash-completion/completions/btrlog; complete -p btrlog | grep -o __start_btrlog",
+		"__start_btrlog")
 	n.prints("dpkg --verify btrlog | awk '{ print $NF }'", "/etc/btrlog/btrlog.conf")
 }
 

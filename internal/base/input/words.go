@@ -53,10 +53,16 @@ func cutQuoted(s string) (inner, rest string, ok bool) {
 // Value returns the value of a setting without the spaces and quotes around it, and without a
 // comment. A comment begins with a word that starts with '#' or ';', or with "; " or " // ".
 func Value(s string) string {
+	value, _ := CutComment(s)
+	return value
+}
+
+// CutComment is like Value, and also returns the comment with its mark.
+func CutComment(s string) (value, comment string) {
 	s = Trim(s)
 	if inner, rest, ok := cutQuoted(s); ok {
 		if rest = Trim(rest); rest == "" || rest[0] == '#' || rest[0] == ';' || strings.HasPrefix(rest, "//") {
-			return inner
+			return inner, rest
 		}
 	}
 	afterBlank := true
@@ -64,11 +70,11 @@ func Value(s string) string {
 		endsWord := func(n int) bool { return i+n == len(s) || blank([]rune(s[i+n : min(len(s), i+n+4)])[0]) }
 		if afterBlank && (r == '#' || r == ';') || r == ';' && endsWord(1) ||
 			afterBlank && i > 0 && strings.HasPrefix(s[i:], "//") && endsWord(2) {
-			return Trim(s[:i])
+			return Trim(s[:i]), s[i:]
 		}
 		afterBlank = blank(r)
 	}
-	return s
+	return s, ""
 }
 
 // List splits s at commas and line ends. Brackets may enclose the list, quotes each item, and a

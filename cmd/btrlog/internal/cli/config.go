@@ -105,6 +105,10 @@ with BTRLOG_ are listed at the end, because they may be typos.`,
 				}
 			}
 			list = append(list, Setting{KeyOf(f), redacted(KeyOf(f), value), from.Place})
+			c.warnOfLostItems(cmd, f)
+		}
+		for _, name := range c.contextNames() {
+			c.warnOfLostNodes(cmd, name)
 		}
 		assumeNodes(list)
 		list = append(list, c.contextEntries()...)

@@ -8,6 +8,7 @@ import (
 	"maps"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -39,37 +40,63 @@ func configToEdit(cmd *cobra.Command) (*config, error) {
 	return configOf(cmd)
 }
 
+// rawLine matches a line with its end, as input.Text counts lines.
+var rawLine = regexp.MustCompile(`([^\r\n]*)(\r\r\n|\r\n|\r|\n|$)`)
+
+const byteOrderMark = "\ufeff"
+
 // edited returns the file's text with new values for some keys. An empty value removes its key.
+// Comments stay. So do the line ends and a byte order mark, because they decide which reading of a
+// path is in use; see paths.go.
 func (c *config) edited(values map[string]string) (string, error) {
-	text, err := input.Text([]byte(c.raw))
-	if err != nil || string(text) != c.raw {
-		// A conversion would change which reading of a path is in use; see paths.go.
-		return "", fmt.Errorf("%s is not plain UTF-8 with Unix line ends; change it in an editor", c.path)
+	raw := strings.TrimSuffix(c.raw, "\x1a")
+	if strings.Contains(raw, "\x00") { // UTF-16 is read in the same way as UTF-8 with a mark
+		text, err := input.Text([]byte(c.raw))
+		if err != nil {
+			return "", fmt.Errorf("%s: %w", c.path, err)
+		}
+		raw = byteOrderMark + string(text)
 	}
-	lines := slices.Collect(strings.Lines(c.raw))
-	if c.raw != "" && !strings.HasSuffix(c.raw, "\n") {
-		lines[len(lines)-1] += "\n"
+	raw, hasMark := strings.CutPrefix(raw, byteOrderMark)
+
+	lineEnd := cmp.Or(rawLine.FindStringSubmatch(raw)[2], "\n")
+	var lines []string
+	for _, m := range rawLine.FindAllStringSubmatch(raw, -1) {
+		if m[0] != "" {
+			lines = append(lines, m[1]+cmp.Or(m[2], lineEnd))
+		}
 	}
+
 	for _, key := range slices.Sorted(maps.Keys(values)) {
 		e, found := c.entries[key]
 		switch {
 		case !found:
-			lines = append(lines, lineOf(key, values[key]))
+			lines = append(lines, lineOf(key, values[key], "", lineEnd))
 		case e.value != values[key]:
-			lines[e.line-1] = lineOf(key, values[key])
+			lines[e.line-1] = lineOf(key, values[key], e.comment, lineEnd)
 		}
 	}
-	return strings.Join(lines, ""), nil
+	return OrElse(hasMark, byteOrderMark, "") + strings.Join(lines, ""), nil
 }
 
-func lineOf(key, value string) string {
-	if value == "" {
-		return ""
-	}
+// lineOf returns the comment alone if the value is empty.
+func lineOf(key, value, comment, lineEnd string) string {
+	var parts []string
 	if strings.ContainsAny(value, `#;"' `) || Printable(value) != value {
 		value = strconv.Quote(value)
 	}
-	return key + " = " + value + "\n"
+	if value != "" {
+		parts = append(parts, key+" = "+value)
+	}
+
+	// Only '#' begins a comment in both readings of a value.
+	if text := strings.TrimLeft(comment, ";/"); text != "" {
+		parts = append(parts, "#"+strings.TrimPrefix(text, "#"))
+	}
+	if len(parts) == 0 {
+		return ""
+	}
+	return strings.Join(parts, "  ") + lineEnd
 }
 
 // save replaces the file in one step, so that no command and no node ever reads half of it.

@@ -40,7 +40,12 @@ func BareRoot() *cobra.Command {
 		SilenceErrors: true, // report prints them, on one line
 		SilenceUsage:  true,
 	}
-	root.SetFlagErrorFunc(func(_ *cobra.Command, err error) error { return Usagef("%s", plainFlagError(err.Error())) })
+	root.SetFlagErrorFunc(func(cmd *cobra.Command, err error) error {
+		if cmd.HasSubCommands() && cmd.Flags().NArg() > 0 { // the flag belongs to a command that does not exist
+			return unknownCommand(cmd, cmd.Flags().Arg(0))
+		}
+		return Usagef("%s", plainFlagError(err.Error()))
+	})
 	root.CompletionOptions.DisableDefaultCmd = true // CompletionCommand replaces it
 	root.SetHelpCommand(helpCommand())
 	root.Version = ReadVersions().Version
@@ -123,11 +128,14 @@ func plainFlagError(msg string) string {
 }
 
 // suggestions returns the subcommands that start with the typed text. If there are none, it returns
-// those with the most similar names.
+// those with the most similar names. It never returns one that destroys.
 func suggestions(cmd *cobra.Command, typed string) []string {
+	if own := ownWordsFor(cmd, typed); len(own) > 0 {
+		return own
+	}
 	var begun, names []string
 	for _, sub := range cmd.Commands() {
-		if !sub.IsAvailableCommand() {
+		if !sub.IsAvailableCommand() || Destroys(sub) {
 			continue
 		}
 		names = append(names, sub.Name())
@@ -250,6 +258,9 @@ func Execute(ctx context.Context, root *cobra.Command, args []string, stdin io.R
 	root.SetIn(stdin)
 	root.SetOut(stdout)
 	root.SetErr(stderr)
+	if len(args) > 0 && strings.HasPrefix(args[0], cobra.ShellCompRequestCmd) {
+		completeValues(root) // cobra keeps these functions for ever, so no other command pays for them
+	}
 	if isRestoreCommand(args) {
 		return asRestoreCommand(stderr, func() error {
 			cmd, err := root.ExecuteContextC(ctx)

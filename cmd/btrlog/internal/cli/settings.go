@@ -119,6 +119,7 @@ func configPath(named string) (path string, must bool) {
 type entry struct {
 	key, value string
 	line       int
+	comment    string // after the value, with its mark
 }
 
 // parseConfig parses lines of the form key = value and skips empty lines. Comments and quotes are
@@ -146,6 +147,7 @@ func parseConfig(text string) ([]entry, error) {
 		}
 		first[key] = n
 		literal := literalValue(value) // two single quotes may be the name of a root that is in use
+		comment := commentAfter(value)
 		value, err := unquoted(value)
 		if err == nil && value == "" && literal != "''" {
 			err = errors.New("there is no value; leave the line out for the default")
@@ -153,7 +155,7 @@ func parseConfig(text string) ([]entry, error) {
 		if err != nil {
 			return nil, fmt.Errorf("%d: %s: %w", n, key, err)
 		}
-		out = append(out, entry{key, value, n})
+		out = append(out, entry{key, value, n, comment})
 	}
 	return out, nil
 }
@@ -310,6 +312,7 @@ func ApplySettings(cmd *cobra.Command) error {
 		}
 		f.Changed = true // treat the value as explicit, so that no computed default replaces it
 		remember(f, from)
+		c.warnOfLostItems(cmd, f)
 	})
 	if err != nil {
 		return err
@@ -318,7 +321,11 @@ func ApplySettings(cmd *cobra.Command) error {
 	if err != nil {
 		return err
 	}
-	return c.applyContexts(cmd)
+	if err := c.applyContexts(cmd); err != nil {
+		return err
+	}
+	c.borrowStoreKeys(cmd)
+	return nil
 }
 
 // Lookup returns a key's value from the environment, or else from the file.

@@ -3,6 +3,7 @@
 package mirrorcmd
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 
@@ -66,6 +67,11 @@ func (g *group) prepare(cmd *cobra.Command, args []string) error {
 		return err
 	}
 	connectsBoth := cmd.Flags().Lookup("to-nodes") != nil
+	if onlyReads := cmd.Name() == "status" || cmd.Name() == "check"; onlyReads {
+		if err := g.borrowClusters(cmd, connectsBoth); err != nil {
+			return err
+		}
+	}
 	switch {
 	case g.fromContext != "" && g.fromContext == g.toContext:
 		return cli.Usagef("--from and --to are both %s; name two clusters", g.toContext)
@@ -76,6 +82,35 @@ func (g *group) prepare(cmd *cobra.Command, args []string) error {
 	}
 	if err == nil && g.fromContext != "" && connectsBoth {
 		err = cli.UseContext(cmd, "from")
+	}
+	return err
+}
+
+// borrowClusters lets a command look at the mirror that this host is set up for, unless the user
+// names other clusters.
+func (g *group) borrowClusters(cmd *cobra.Command, connectsBoth bool) error {
+	given := cmd.Flags().Changed
+	if given("to") || given("to-nodes") || given("to-store") || !connectsBoth && cli.NamesCluster(cmd) {
+		return nil
+	}
+
+	err := cli.Borrow(cmd, "to", "mirror.to")
+	if g.toContext == g.fromContext {
+		g.toContext = "" // --from asks about the other direction
+	}
+	if !connectsBoth {
+		return err
+	}
+
+	flags := []string{"to-root", "to-credentials"}
+	if g.toContext == "" {
+		flags = append(flags, "to-nodes", "to-store")
+	}
+	if !cli.NamesCluster(cmd) {
+		flags = append(flags, "from")
+	}
+	for _, flag := range flags {
+		err = cmp.Or(err, cli.Borrow(cmd, flag, "mirror."+flag))
 	}
 	return err
 }

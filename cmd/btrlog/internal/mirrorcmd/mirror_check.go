@@ -31,7 +31,8 @@ with the files that its programs would use. It changes nothing, and checks these
   keys         for each encrypted log, a --program-key-file decrypts the oldest and the newest
                record of the copy
 
-It needs the rights read and monitor in both clusters, and exits with 1 if it finds a problem.`
+It needs the rights read and monitor in both clusters, and exits with 1 if it finds a problem.
+Without flags, it takes the two clusters from the settings of 'mirror run', such as mirror.to.`
 
 // shownProblems is how many problems of one kind are printed. --json prints all of them.
 const shownProblems = 10

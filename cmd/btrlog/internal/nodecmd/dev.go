@@ -128,6 +128,7 @@ func (o *devFlags) run(ctx context.Context, cmd *cobra.Command) error {
 	}
 	defer store.Close() // runs after the nodes have finished their requests
 	base := node.Config{
+		Flags:        cli.FlagValues(cmd),
 		Shards:       o.shards,
 		Store:        store,
 		Insecure:     o.insecure,

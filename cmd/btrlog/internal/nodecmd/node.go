@@ -26,6 +26,7 @@ import (
 	"github.com/btrlog/btrlog/internal/meta"
 	"github.com/btrlog/btrlog/internal/node"
 	"github.com/btrlog/btrlog/internal/node/mover"
+	"github.com/btrlog/btrlog/internal/ops/doctor"
 	"github.com/btrlog/btrlog/internal/protocol"
 	"github.com/btrlog/btrlog/lst"
 	"github.com/btrlog/btrlog/objstore"
@@ -203,6 +204,7 @@ func (o *nodeFlags) run(ctx context.Context, cmd *cobra.Command) error {
 		return err
 	}
 	o.cfg.Prices = &prices
+	o.cfg.Flags = cli.FlagValues(cmd)
 	o.setGC(cmd)
 	endProfile, err := profileCPU(o.profile)
 	if err != nil {
@@ -375,6 +377,8 @@ func explainStart(err error) error {
 		return cli.Hint(err, "run it as the user who owns the directory, or choose another with --dir")
 	case errors.Is(err, syscall.ENOSPC), errors.Is(err, lst.ErrNoSpace):
 		return cli.Hint(err, "free space in the file system of --dir, or choose another")
+	case doctor.BreaksConditions(err):
+		return cli.Hint(err, doctor.AdviceOnConditions)
 	case errors.As(err, &damage):
 		return cli.Hint(
 			err, fmt.Sprintf("'btrlog lst verify %s' finds all damage; start with a new, empty --dir, "+
