@@ -2,6 +2,7 @@ package shard
 
 import (
 	"errors"
+	"slices"
 
 	"github.com/btrlog/btrlog/internal/protocol"
 	"github.com/btrlog/btrlog/lst"
@@ -179,10 +180,14 @@ func (c *Core) carry() error {
 	limit := min(carryBytes, int(c.full.half/2))
 	err := c.store.Pins(r.oldest, func(id lst.StreamID, seq uint64) bool {
 		data, err := v.Get(id, seq, r.record[:0])
-		if err != nil {
+		switch {
+		case err == nil:
+			r.record = data
+		case errors.As(err, new(*lst.Corruption)) && c.hasComeAgain(id, protocol.LSN(seq)):
+			data = nil // an empty value cannot be decoded, so the record stays damaged (P3)
+		default:
 			return true // a damaged record must be repaired instead; see admitGap
 		}
-		r.record = data
 		if r.batch.Len() > 0 && r.batch.Bytes()+len(data) > limit {
 			return false
 		}
@@ -205,4 +210,25 @@ func (c *Core) carry() error {
 		return nil
 	}
 	return err
+}
+
+// hasComeAgain reports whether a record is known to be damaged, and an open has brought its LSN
+// again. No peer replaces such a record before it is committed. It would pin its file while the
+// opens fail, and their repairs would use up the reserve that the last one needs.
+func (c *Core) hasComeAgain(id lst.StreamID, lsn protocol.LSN) (has bool) {
+	log, label := logOf(id)
+	status, _ := c.machine.Log(log)
+	if !slices.ContainsFunc(status.Damaged, func(r protocol.Range) bool { return r.From <= lsn && lsn <= r.To }) {
+		return false
+	}
+
+	v := c.store.View()
+	v.Streams(id[:8], func(other lst.StreamID) bool {
+		if _, later := logOf(other); later > label {
+			value, err := v.Get(other, uint64(lsn), nil)
+			has = err == nil && len(value) > 0
+		}
+		return !has
+	})
+	return has
 }

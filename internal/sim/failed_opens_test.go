@@ -25,6 +25,15 @@ func TestFailedOpensLeaveNothingBehind(t *testing.T) {
 	}
 }
 
+// In these seeds, a node that the log needs has a damaged record in its uncommitted tail.
+func TestADamagedTailDoesNotPinTheRepairsOfFailedOpens(t *testing.T) {
+	for _, seed := range []uint64{700756, 700933} {
+		if o := runSeed(seed, Mutant{focus: failingOpens}, false); o.failure != nil {
+			t.Errorf("seed %d: %v", seed, o.failure)
+		}
+	}
+}
+
 func TestALogOpensAfterAThousandFailedOpens(t *testing.T) {
 	thousand := &focus{name: "thousand-opens", adjust: func(p *params) {
 		p.letOpensFail()
