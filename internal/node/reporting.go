@@ -11,7 +11,6 @@ import (
 	"github.com/btrlog/btrlog/internal/node/report"
 	"github.com/btrlog/btrlog/internal/protocol"
 	"github.com/btrlog/btrlog/metrics"
-	"github.com/btrlog/btrlog/objstore"
 )
 
 // This file is the border to package report: the only code that reads the node on its behalf.
@@ -79,13 +78,11 @@ func (n *Node) ExpectedMemory() int64 {
 
 func (n *Node) reportConfig() report.Config {
 	c := &n.cfg
-	renewer, _ := c.Store.(objstore.CredentialRenewer)
 	return report.Config{
-		Renewer: renewer,
-		ID:      c.ID, Process: n.process, Zone: c.Zone, Dir: n.dir.Home, Store: c.Store.String(), Prices: c.Prices,
+		ID: c.ID, Process: n.process, Zone: c.Zone, Dir: n.dir.Home, Store: c.Store.String(), Prices: c.Prices,
 		Durability: c.durability(), Buffered: c.Buffered, DiskBudget: c.DiskBudgetBytes, StoreGrace: c.StoreGrace,
 		PeerInterval: c.PeerInterval, Credentials: n.security.files, Logger: c.Logger, Sparse: n.log, Stopping: n.done,
-		CheckStart: n.checkStart,
+		CheckStart: n.checkStart, WaitingCredentials: n.waitingCredentials,
 	}
 }
 

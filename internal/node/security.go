@@ -435,5 +435,8 @@ func (n *Node) securityStatus() report.SecurityStatus {
 			out.Expires[e.What] = e.Until
 		}
 	}
+	if err := n.waitingCredentials(); err != nil {
+		out.Warnings = append(out.Warnings, err.Error())
+	}
 	return out
 }

@@ -8,17 +8,21 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"time"
 
+	"github.com/aws/aws-sdk-go-v2/aws"
+	v4 "github.com/aws/aws-sdk-go-v2/aws/signer/v4"
 	awshttp "github.com/aws/aws-sdk-go-v2/aws/transport/http"
 
 	"github.com/btrlog/btrlog/internal/testkit/wait"
 	"github.com/btrlog/btrlog/objstore"
 )
 
-func TestRenewedKeysInTheSharedFileAreReadAgain(t *testing.T) {
-	path := filepath.Join(t.TempDir(), "credentials")
-	write := func(id string) {
-		text := fmt.Appendf(nil, "[default]\naws_access_key_id=%s\naws_secret_access_key=dummy\n", id)
+// sharedFile makes a file the only source of keys.
+func sharedFile(t *testing.T) (path string, write func(id, secret string)) {
+	path = filepath.Join(t.TempDir(), "credentials")
+	write = func(id, secret string) {
+		text := fmt.Appendf(nil, "[default]\naws_access_key_id=%s\naws_secret_access_key=%s\n", id, secret)
 		if err := os.WriteFile(path, text, 0o600); err != nil {
 			t.Fatal(err)
 		}
@@ -29,6 +33,12 @@ func TestRenewedKeysInTheSharedFileAreReadAgain(t *testing.T) {
 	for _, name := range []string{"AWS_PROFILE", "AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY"} {
 		t.Setenv(name, "")
 	}
+	return path, write
+}
+
+func TestRenewedKeysInTheSharedFileAreReadAgain(t *testing.T) {
+	path, writeKeys := sharedFile(t)
+	write := func(id string) { writeKeys(id, "dummy") }
 
 	var used, revoked atomic.Value
 	revoked.Store("none")
@@ -77,6 +87,55 @@ func TestRenewedKeysInTheSharedFileAreReadAgain(t *testing.T) {
 	}
 	revoked.Store("SECOND")
 	await("THIRD3")
+}
+
+// isSignedWith repeats a request's signature, as a server does.
+func isSignedWith(r *http.Request, keys aws.Credentials) bool {
+	given := r.Header.Get("Authorization")
+	_, rest, _ := strings.Cut(given, "SignedHeaders=")
+	names, _, _ := strings.Cut(rest, ",")
+	again := r.Clone(r.Context())
+	again.Header = http.Header{}
+	for name := range strings.SplitSeq(names, ";") {
+		if name != "host" {
+			again.Header.Set(name, r.Header.Get(name))
+		}
+	}
+
+	at, _ := time.Parse("20060102T150405Z", r.Header.Get("X-Amz-Date"))
+	region := strings.Split(given, "/")[2]
+	err := v4.NewSigner().SignHTTP(r.Context(), keys, again, r.Header.Get("X-Amz-Content-Sha256"), "s3", region, at)
+	return err == nil && again.Header.Get("Authorization") == given
+}
+
+func TestANewSecretUnderTheSameIDIsTriedAndUsed(t *testing.T) {
+	_, write := sharedFile(t)
+	var valid atomic.Value
+	valid.Store("old")
+	o := refusing(t, func(r *http.Request) (int, string) {
+		if !isSignedWith(r, aws.Credentials{AccessKeyID: "ID", SecretAccessKey: valid.Load().(string)}) {
+			return http.StatusForbidden, "SignatureDoesNotMatch"
+		}
+		return 0, ""
+	})
+	o.Credentials = nil
+	write("ID", "old")
+	s := mustNew(t, o)
+	renewer := s.(objstore.CredentialRenewer)
+
+	write("ID", "changed")
+	wait.For(t, "the refused secret to wait", func() bool {
+		if _, err := s.List(t.Context(), "", "", 0); err != nil {
+			t.Fatal(err)
+		}
+		return renewer.WaitingCredentials() != nil
+	})
+
+	valid.Store("changed")
+	wait.For(t, "a request with the new secret", func() bool {
+		_, err := s.List(t.Context(), "", "", 0)
+		return err == nil && renewer.WaitingCredentials() == nil
+	})
 }
 
 // The SDK offers HTTP/2, and without pings it would keep a dead connection for all requests.

@@ -171,6 +171,7 @@ func New(ctx context.Context, o Options) (objstore.Store, error) {
 	}
 	s.client = s3.NewFromConfig(cfg, func(so *s3.Options) {
 		so.UsePathStyle = o.PathStyle
+		so.HTTPSignerV4 = new(signer)
 		if o.Transport != nil {
 			// Set this after LoadDefaultConfig, which needs the SDK's client type for
 			// AWS_CA_BUNDLE.

@@ -17,6 +17,7 @@ import (
 	"github.com/btrlog/btrlog/internal/node"
 	"github.com/btrlog/btrlog/internal/testkit/cluster"
 	"github.com/btrlog/btrlog/internal/testkit/wait"
+	"github.com/btrlog/btrlog/objstore"
 	"github.com/btrlog/btrlog/objstore/faulty"
 )
 
@@ -69,6 +70,22 @@ func TestNoStopWithoutAStoreToStartOn(t *testing.T) {
 		store.Heal()
 		hangs.Store(false)
 		awaitVerdict(c, "n1", "n2", "ok=true")
+	}
+}
+
+// renewing is a store whose file of credentials has changed to ones that it refuses.
+type renewing struct{ objstore.Store }
+
+func (renewing) WaitingCredentials() error { return objstore.ErrDenied }
+
+func TestNoStopWhileTheStoreRefusesTheNewCredentials(t *testing.T) {
+	t.Parallel()
+	c := cluster.New(t, "n1")
+	c.Configure = func(cfg *node.Config) { cfg.Store = renewing{cfg.Store} }
+	c.Start("n2")
+	awaitVerdict(c, "n1", "n2", "ok=false [{ n2 could not start again a start must write to the object store")
+	if warnings := c.Nodes["n2"].Status().Security.Warnings; len(warnings) != 1 {
+		t.Errorf("the node warns of %q", warnings)
 	}
 }
 

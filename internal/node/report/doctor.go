@@ -13,7 +13,6 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog/internal/meta"
-	"github.com/btrlog/btrlog/internal/network/storecount"
 	"github.com/btrlog/btrlog/internal/node/respond"
 	"github.com/btrlog/btrlog/internal/ops/doctor"
 )
@@ -110,12 +109,9 @@ func (rep *Reporter) examine(ctx context.Context, limit time.Duration) doctor.Re
 			"next to the CA, run 'btrlog cert renew' on the node's directory, and copy the result to "+files.Dir(),
 			time.Now())...)
 	}
-	if store := rep.cfg.Renewer; store != nil {
-		if why := store.WaitingCredentials(); why != nil {
-			report.Findings = append(report.Findings, doctor.Found(doctor.Warning, "store", "%s: %v",
-				storecount.WaitingCredentials, why).
-				WithFix("correct the file before you revoke the old credentials or restart the node"))
-		}
+	if why := rep.cfg.WaitingCredentials(); why != nil {
+		report.Findings = append(report.Findings, doctor.Found(doctor.Warning, "store", "%v", why).
+			WithFix("correct the file before you revoke the old credentials or restart the node"))
 	}
 	wg.Wait()
 	return report

@@ -23,7 +23,6 @@ import (
 	"github.com/btrlog/btrlog/internal/protocol"
 	"github.com/btrlog/btrlog/internal/shard"
 	"github.com/btrlog/btrlog/lst"
-	"github.com/btrlog/btrlog/objstore"
 )
 
 // Config holds what is known when the node is created, and never changes.
@@ -42,9 +41,8 @@ type Config struct {
 
 	// CheckStart tries what a start of the node would need, until its context ends.
 	CheckStart func(context.Context) StartCheck
-
-	// Renewer is the object store, if that reads its credentials again.
-	Renewer objstore.CredentialRenewer
+	// WaitingCredentials returns why the store's changed credentials are not in use, or nil.
+	WaitingCredentials func() error
 
 	Credentials *auth.Files // nil if the node has none
 	Logger      *slog.Logger
