@@ -193,7 +193,7 @@ step('a killed node is shown within 5 seconds', async t => {
   await says('2 of 2 logs are below their profile');
   await page.locator('#logs .state.warning').first().waitFor();
   await page.locator('#events li', {hasText: 'Node down n3'}).waitFor();
-  await says('No spare node can take over from n3');
+  await says('No spare node can take over, so bring n3 back');
   assert.equal(await page.locator('.countdown').count(), 0);
   await accessible('light', 'dark');
 });

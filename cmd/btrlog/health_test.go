@@ -81,7 +81,7 @@ func TestALogWhoseNodesAreAllDarkIsDownEverywhere(t *testing.T) {
 	awaitHeadline(t, down, on("top")...)
 	wait.For(t, "top asks for the node, and promises no replacement", func() bool {
 		out := good(t, "", on("top")...)
-		return strings.Contains(out, "■ Node n1 does not answer. "+down) && strings.Contains(out, "Bring it back") &&
+		return strings.Contains(out, "■ Node n1 does not answer. "+down) && strings.Contains(out, "Bring n1 back") &&
 			!strings.Contains(out, "the healer replaces")
 	})
 	bad(t, run(t, "", on("cluster", "status", "--check")...), 1, "accepts no appends", "unknown amount not archived")
@@ -124,7 +124,7 @@ func TestAFormerMemberDoesNotPage(t *testing.T) {
 		`btrlog_cluster_findings{kind="log_down"} 0`, "btrlog_node_logs_without_quorum 0")
 	wait.For(t, "top counts the log once", func() bool {
 		a := shownHealth(t, on("top")...)
-		return a.Protection.Logs == 1 && a.Headline() == "Node n2 does not answer. Bring it back, or retire it."
+		return a.Protection.Logs == 1 && a.Headline() == "Node n2 does not answer. Bring n2 back, or retire it."
 	})
 }
 

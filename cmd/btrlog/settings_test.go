@@ -46,15 +46,30 @@ func TestTheMirrorsReadersTakeItsClustersFromTheFile(t *testing.T) {
 	bad(t, o.try("mirror switch"), 2, "name the other cluster")
 }
 
+func TestTheMirrorsCheckTakesItsLogsFromTheFile(t *testing.T) {
+	t.Parallel()
+	east, west := storeURL(t), storeURL(t)
+	for _, store := range []string{east, west} {
+		nodeProcess(t, "n1", t.TempDir(), store)
+	}
+	for _, name := range []string{"shop", "orders"} {
+		good(t, "", "log", "create", name, "--n", "1", "--store", east)
+	}
+	o := operatorWith(t, "store = "+east+"\nmirror.to-store = "+west+"\nmirror.logs = shop")
+	if out := o.try("mirror check").out; !strings.Contains(out, "log shop") || strings.Contains(out, "log orders") {
+		t.Errorf("the check says:\n%s", out)
+	}
+}
+
 func TestTheValuesOfFlagsAreCompleted(t *testing.T) {
 	t.Parallel()
 	o := operatorWith(t, "context.east.nodes = a:1\ncontext.west.nodes = b:1")
 	for line, want := range map[string]string{
-		"log create --survive z":    "zone+node-cheap",
-		"log list --context east,w": "east,west",
-		"mirror switch --to w":      "west",
-		"mirror run --from e":       "east",
-		"context use e":             "east",
+		"log create --survive z":   "zone+node-cheap",
+		"log list --context east,": "east,west",
+		"mirror switch --to w":     "west",
+		"mirror run --from e":      "east",
+		"context use e":            "east",
 	} {
 		hasAll(t, o.do("__complete "+line), want)
 	}

@@ -66,21 +66,21 @@ func absence(all, group []Node) string {
 // nextStep tells the operator what to do about some absent nodes.
 func nextStep(absent []Node) string {
 	worst := slices.MaxFunc(absent, func(a, b Node) int { return cmp.Compare(a.Spare.Obstacle, b.Spare.Obstacle) })
-	them := agree(len(absent), "it", "them")
+	them := agree(len(absent), worst.Name, "those nodes")
 	add := strings.TrimSpace("add a node " + worst.Spare.Where)
 	switch worst.Spare.Obstacle {
 	case NoQuorum:
-		return fmt.Sprintf("Bring %[1]s back: some logs cannot move without %[1]s.", them)
+		return fmt.Sprintf("Bring %s back, because some logs cannot move until then.", them)
 	case NoSpare:
-		return fmt.Sprintf("No spare node can take over from %s, so bring %s back or %s.", worst.Name, them, add)
+		return fmt.Sprintf("No spare node can take over, so bring %s back or %s.", them, add)
 	case WrongPlace:
 		return fmt.Sprintf("The spare nodes share a zone or a host with the logs' other nodes, so bring %s back or %s.",
 			them, add)
 	}
 	if worst.Spare.Takes {
-		return fmt.Sprintf("Bring %s back, or let a spare node take over.", them)
+		return fmt.Sprintf("Bring %s back, or move the logs to a spare node with 'btrlog cluster replace'.", them)
 	}
-	return fmt.Sprintf("Bring %[1]s back, or retire %[1]s.", them)
+	return fmt.Sprintf("Bring %s back, or retire %s.", them, agree(len(absent), "it", "them"))
 }
 
 // effectsOfAbsence are the findings that an absent node can explain.

@@ -13,8 +13,8 @@ func TestStatusPromisesOnlyAReplacementThatCanHappen(t *testing.T) {
 	const (
 		cause    = "Node c does not answer. "
 		effect   = "1 log stops if one more node fails. "
-		noSpare  = effect + "No spare node can take over from c, so bring it back or add a node in zone z2, on a host"
-		badPlace = effect + "The spare nodes share a zone or a host with the logs' other nodes, so bring it back or add"
+		noSpare  = effect + "No spare node can take over, so bring c back or add a node in zone z2, on a host"
+		badPlace = effect + "The spare nodes share a zone or a host with the logs' other nodes, so bring c back or add"
 	)
 	for _, c := range []struct {
 		name        string
@@ -25,7 +25,7 @@ func TestStatusPromisesOnlyAReplacementThatCanHappen(t *testing.T) {
 	}{
 		{name: "three nodes", want: noSpare},
 		{name: "a spare", spare: &meta.NodeRecord{Zone: "z2"}, replaceable: true,
-			want: effect + "Bring it back, or let a spare node take over."},
+			want: effect + "Bring c back, or move the logs to a spare node"},
 		{name: "a spare without a zone", spare: &meta.NodeRecord{}, want: noSpare},
 		{name: "a draining spare", spare: &meta.NodeRecord{Zone: "z2", State: meta.Draining}, want: noSpare},
 		{name: "a spare in a used zone", spare: &meta.NodeRecord{Zone: "z0"}, replaceable: true, want: badPlace},
@@ -36,7 +36,7 @@ func TestStatusPromisesOnlyAReplacementThatCanHappen(t *testing.T) {
 			}},
 		{name: "no quorum", spare: &meta.NodeRecord{Zone: "z2"},
 			change: func(s *Survey) { s.Answers["b"].Unfit = "has a replaced disk" },
-			want:   "accepts no appends. Bring them back: some logs cannot move without them."},
+			want:   "accepts no appends. Bring those nodes back, because some logs cannot move"},
 	} {
 		s := surveyOf(t, placement.Goal{N: 3, Qw: 2, Zones: 3, Survive: protocol.SurviveZone}, []int{9, 9, 9})
 		delete(s.Answers, "c")

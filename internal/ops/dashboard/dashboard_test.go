@@ -46,7 +46,7 @@ func TestTheHeadlineStatesTheWorstFact(t *testing.T) {
 			kill(c, h)
 			c.peers["c"].ReplaceIn, h.Nodes[2].Absent, h.Logs[7].Below = 89500*time.Millisecond, "does not answer",
 				"why"
-		}, Warning, "Node c does not answer. 1 of 1,200 logs is below its profile: log7. Bring it back"},
+		}, Warning, "Node c does not answer. 1 of 1,200 logs is below its profile: log7. Bring c back"},
 		{func(c *collector, h *health.Cluster) {
 			kill(c, h)
 			c.peers["c"].ReplaceIn, h.Nodes[2].Absent = 89500*time.Millisecond, "does not answer"

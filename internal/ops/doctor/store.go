@@ -53,7 +53,8 @@ func (s Store) Examine(ctx context.Context, limit time.Duration) (findings []Fin
 				f = Found(Unchecked, c.name, "the nodes do not let you write test objects: %v", err).
 					WithFix("use the administrator's --credentials, or give --store")
 			case errors.Is(err, objstore.ErrDenied):
-				f = Found(Problem, c.name, "%v", err).WithFix("allow get, put, list and delete below the root")
+				f = Found(Problem, c.name, "%v", err).
+					WithFix("check the store's keys, and allow get, put, list and delete below the root")
 			default:
 				f = Found(Problem, c.name, "%v", err).WithFix("check the store's URL, and that the store is running")
 			}

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -53,7 +54,9 @@ func completeContexts(cmd *cobra.Command, _ []string, typed string) (lists []str
 	}
 	earlier := typed[:strings.LastIndex(typed, ",")+1]
 	for _, name := range c.contextNames() {
-		lists = append(lists, earlier+name)
+		if !slices.Contains(strings.Split(earlier, ","), name) {
+			lists = append(lists, earlier+name)
+		}
 	}
 	return lists, cobra.ShellCompDirectiveNoFileComp
 }

@@ -170,7 +170,7 @@ func Advice(err error) string {
 		return "run the command again later; an administrator can check the quota with 'btrlog tenant show'"
 	}
 	if errors.Is(err, objstore.ErrDenied) {
-		return "the object store denied the request; check its permissions"
+		return "the object store denied the request; check its permissions, and the keys for it"
 	}
 	var e *btrlog.Error
 	if !errors.As(err, &e) {

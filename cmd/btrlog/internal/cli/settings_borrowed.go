@@ -34,6 +34,16 @@ func Borrow(cmd *cobra.Command, flag, key string) error {
 	return nil
 }
 
+// BorrowList returns the items of another command's setting.
+func BorrowList(cmd *cobra.Command, key string) ([]string, error) {
+	c, err := configOf(cmd)
+	if err != nil {
+		return nil, err
+	}
+	value, _ := c.Lookup(key)
+	return input.List(value), nil
+}
+
 // NamesCluster reports whether a flag or a variable, and not the file, has chosen the cluster.
 func NamesCluster(cmd *cobra.Command) bool {
 	return max(SourceOf(cmd, "nodes").Rank, SourceOf(cmd, "store").Rank, SourceOf(cmd, ContextName).Rank) > fromFile

@@ -79,7 +79,7 @@ func warnOfJoinedItems(cmd *cobra.Command, place, list string) {
 
 func warnOfCutList(cmd *cobra.Command, place, comment string) {
 	if rest, found := strings.CutPrefix(comment, ";"); found && input.Trim(rest) != "" {
-		warn(cmd, "%s: the semicolon begins a comment, so the list lacks %q; if that is meant, begin the comment "+
-			"with # instead", place, input.Trim(rest))
+		warn(cmd, "%s: the semicolon begins a comment, so the list lacks %q; if that is meant, put the comment "+
+			"on a line of its own", place, input.Trim(rest))
 	}
 }

@@ -57,6 +57,8 @@ type group struct {
 
 	fromContext string // the value of --from
 	toContext   string // the value of --to
+
+	mirrored []string // the logs of the mirror whose clusters were borrowed; none means all
 }
 
 // prepare lets --from and --to choose the clusters. Cobra runs only the nearest such hook, so it
@@ -106,8 +108,9 @@ func (g *group) borrowClusters(cmd *cobra.Command, connectsBoth bool) error {
 	if g.toContext == "" {
 		flags = append(flags, "to-nodes", "to-store")
 	}
-	if !cli.NamesCluster(cmd) {
+	if err == nil && !cli.NamesCluster(cmd) {
 		flags = append(flags, "from")
+		g.mirrored, err = cli.BorrowList(cmd, "mirror.logs")
 	}
 	for _, flag := range flags {
 		err = cmp.Or(err, cli.Borrow(cmd, flag, "mirror."+flag))

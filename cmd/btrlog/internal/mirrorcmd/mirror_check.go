@@ -32,7 +32,8 @@ with the files that its programs would use. It changes nothing, and checks these
                record of the copy
 
 It needs the rights read and monitor in both clusters, and exits with 1 if it finds a problem.
-Without flags, it takes the two clusters from the settings of 'mirror run', such as mirror.to.`
+Without flags, it takes the two clusters and the logs from the settings of 'mirror run', such as
+mirror.to.`
 
 // shownProblems is how many problems of one kind are printed. --json prints all of them.
 const shownProblems = 10
@@ -77,6 +78,9 @@ func (c *checking) run(ctx context.Context, cmd *cobra.Command, s sides, logs []
 	if err := cmp.Or(settle(cmd, "--program-credentials", c.credentials),
 		settle(cmd, "--program-key-file", c.keyFiles)); err != nil {
 		return err
+	}
+	if len(logs) == 0 {
+		logs = c.mirrored
 	}
 	ready, err := mirror.Check(ctx, s.from, s.to, c.options(cmd, logs))
 	if err != nil {
