@@ -21,8 +21,8 @@ type Format struct {
 	Recognize func(context.Context, Site) bool
 	// NoCopy, if not empty, says why such a log cannot be copied, and what to do instead.
 	NoCopy string
-	// CheckCopy, if not nil, returns an error if the copy of a log must not have the given name. It is
-	// asked before anything is created or fenced, so Copy itself should refuse no arguments.
+	// CheckCopy, if not nil, returns an error if the copy of a log must not have the given name. It
+	// is asked before anything is created or fenced, so Copy itself should refuse no arguments.
 	CheckCopy func(source btrlog.LogInfo, name string) error
 	// Copy, if not nil, copies the objects that the records need. It may return a Rewrite.
 	Copy func(context.Context, *Copying) (Rewrite, error)

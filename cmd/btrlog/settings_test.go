@@ -21,7 +21,7 @@ func operatorWith(t *testing.T, settings string) operator {
 func TestAListThatMayLoseItemsCausesAWarning(t *testing.T) {
 	t.Parallel()
 	for line, want := range map[string]string{
-		"mirror.logs = shop; orders":          `btrlog.conf:1: the semicolon begins a comment, so the list lacks "orders"`,
+		"mirror.logs = shop; orders":          `conf:1: the semicolon begins a comment, so the list lacks "orders"`,
 		"mirror.logs = shop, orders kafka-*":  `"orders kafka-*" is one item`,
 		"nodes = a:1;b:1":                     `"a:1;b:1" is one item`,
 		"context.east.nodes = a:1 ; b:1":      `the list lacks "b:1"`,

@@ -94,7 +94,8 @@ func getBuffer() *[]byte { return buffers.Get().(*[]byte) }
 // next iteration. Scan also finds records that are archived while it runs.
 //
 // Scan reads ahead with up to Options.Parallel ranged reads. Neighbouring members of a pack share
-// one read. If the caller stops early or ctx ends, Scan cancels the reads in flight and waits for them.
+// one read. If the caller stops early or ctx ends, Scan cancels the reads in flight and waits for
+// them.
 //
 // The rules and errors are the same as for Read. Scan yields all records before the first error,
 // and then stops. At a gap, the error is a *NotFoundError with the missing LSN, so the caller can

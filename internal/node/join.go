@@ -128,7 +128,7 @@ func (n *Node) checkStart(ctx context.Context) (c report.StartCheck) {
 		err = n.freshProblem()
 	}
 	if err == nil {
-		err = n.waitingCredentials() // a start would have only the file
+		err = storecount.WaitingCredentials(n.cfg.Store) // a start would have only the file
 	}
 	if err != nil {
 		c.Store = fmt.Sprintf("a start must write to the object store %s: %v", n.cfg.Store, err)
@@ -151,18 +151,6 @@ func (n *Node) checkStart(ctx context.Context) (c report.StartCheck) {
 		c.Credentials = fmt.Sprintf("a start needs valid credentials: %v", err)
 	}
 	return c
-}
-
-// waitingCredentials returns why the store's changed credentials are not in use, or nil.
-func (n *Node) waitingCredentials() error {
-	store, ok := n.cfg.Store.(objstore.CredentialRenewer)
-	if !ok {
-		return nil
-	}
-	if why := store.WaitingCredentials(); why != nil {
-		return fmt.Errorf("%s: %w", storecount.WaitingCredentials, why)
-	}
-	return nil
 }
 
 // writeScratch creates and deletes an object. It is the least that the self-test of a start does.

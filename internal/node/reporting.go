@@ -82,7 +82,8 @@ func (n *Node) reportConfig() report.Config {
 		ID: c.ID, Process: n.process, Zone: c.Zone, Dir: n.dir.Home, Store: c.Store.String(), Prices: c.Prices,
 		Durability: c.durability(), Buffered: c.Buffered, DiskBudget: c.DiskBudgetBytes, StoreGrace: c.StoreGrace,
 		PeerInterval: c.PeerInterval, Credentials: n.security.files, Logger: c.Logger, Sparse: n.log, Stopping: n.done,
-		CheckStart: n.checkStart, WaitingCredentials: n.waitingCredentials,
+		CheckStart:         n.checkStart,
+		WaitingCredentials: func() error { return storecount.WaitingCredentials(c.Store) },
 	}
 }
 

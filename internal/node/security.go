@@ -21,6 +21,7 @@ import (
 	"github.com/btrlog/btrlog/internal/base/timelimit"
 	"github.com/btrlog/btrlog/internal/meta"
 	"github.com/btrlog/btrlog/internal/network/hostnet"
+	"github.com/btrlog/btrlog/internal/network/storecount"
 	"github.com/btrlog/btrlog/internal/node/report"
 	"github.com/btrlog/btrlog/lifesign"
 )
@@ -435,7 +436,7 @@ func (n *Node) securityStatus() report.SecurityStatus {
 			out.Expires[e.What] = e.Until
 		}
 	}
-	if err := n.waitingCredentials(); err != nil {
+	if err := storecount.WaitingCredentials(n.cfg.Store); err != nil {
 		out.Warnings = append(out.Warnings, err.Error())
 	}
 	return out

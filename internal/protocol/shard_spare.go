@@ -9,8 +9,8 @@ import "slices"
 // SameCopies reports whether the copies of some LSNs under two labels are all readable and equal.
 type SameCopies func(log LogID, lsns Range, a, b Epoch) bool
 
-// DropSpareCopies drops the spare labels of a log that is about to be opened again. The metadata may
-// be of any age. The driver calls it before Gate.Found, so that the opener never hears of them.
+// DropSpareCopies drops the spare labels of a log that is about to be opened again. The metadata
+// may be of any age. The driver calls it before Gate.Found, so that the opener never hears of them.
 func (s *Shard) DropSpareCopies(log LogID, r OnRecord, areSame SameCopies, out *Out) {
 	l := s.logs[log]
 	// The open that this node has promised may be reading the copies that it was told of.

@@ -26,9 +26,9 @@ import (
 // small remainders are carried then: compacting whole files would occupy the reserve that takeovers
 // need, and the shard would switch between full and not full with every file.
 //
-// The dropped repairs of failed opens (P18) lie behind the tail that they repeat, which pins its file
-// until an open succeeds. The shard carries past them even if it has space, or they would fill any
-// disk. Meanwhile, further repairs must leave it the room for that.
+// The dropped repairs of failed opens (P18) lie behind the tail that they repeat, which pins its
+// file until an open succeeds. The shard carries past them even if it has space, or they would fill
+// any disk. Meanwhile, further repairs must leave it the room for that.
 
 const (
 	// shortFor is how long a shard counts as short of space after it last was.

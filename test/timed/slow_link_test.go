@@ -64,7 +64,7 @@ func recoverTail(c *cluster.Cluster, client *btrlog.Client, last btrlog.LSN) {
 			c.T.Errorf("the log ends at %d, want %d", got, last)
 		}
 	})
-	time.Sleep(time.Second)
+	<-time.After(time.Second) // on the simulated clock
 	c.Start("n3")
 }
 

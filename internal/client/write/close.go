@@ -3,7 +3,6 @@ package write
 import (
 	"context"
 
-	"github.com/btrlog/btrlog/internal/base/timelimit"
 	"github.com/btrlog/btrlog/internal/client/failure"
 )
 
@@ -14,15 +13,13 @@ func (w *Writer) Close(ctx context.Context) error {
 	defer done()
 	w.mu.Lock()
 	w.closing = true
-	if w.draining == nil {
-		w.draining = make(chan struct{}, 1)
-	}
+	w.patience.watch()
 	w.space.fail()
 	w.advanceAndUnlock()
 
 	w.client.Transport.BeginWait()
 	defer w.client.Transport.EndWait()
-	w.awaitDrained(ctx)
+	w.patience.await(ctx, w.drained, w.done)
 	w.mu.Lock()
 	if !w.closed {
 		w.closed = true
@@ -40,22 +37,6 @@ func (w *Writer) Close(ctx context.Context) error {
 		return nil
 	}
 	return err
-}
-
-// awaitDrained also returns when the writer or ctx ends. Each commit counts as progress.
-func (w *Writer) awaitDrained(ctx context.Context) {
-	for {
-		select {
-		case <-w.draining:
-			timelimit.Moved(ctx)
-		case <-w.drained:
-			return
-		case <-w.done:
-			return
-		case <-ctx.Done():
-			return
-		}
-	}
 }
 
 // release ends the writer after Close has finished waiting, and returns the result of Close.

@@ -163,22 +163,10 @@ func (w *Writer) startWait(ctx context.Context, lsn protocol.LSN) *waiter {
 	return wt
 }
 
-// noteProgress restarts the limits of all waits, because a full window may take any time on a slow
-// link. Each wait is for a fixed number of records, so it still ends. Callers hold mu.
-func (w *Writer) noteProgress(now protocol.Time) {
-	w.committedAt = now
-	if w.draining != nil {
-		select {
-		case w.draining <- struct{}{}:
-		default:
-		}
-	}
-}
-
 // expireWaiters ends the waits whose limit has passed. Callers hold mu.
 func (w *Writer) expireWaiters(now protocol.Time) {
 	w.nextExpiry = open.Never
-	stalledAt := w.committedAt + protocol.Time(w.client.Config.Timeout)
+	stalledAt := w.patience.committedAt + protocol.Time(w.client.Config.Timeout)
 	var late []*waiter
 	for _, wt := range w.syncs {
 		wt.limit = max(wt.limit, stalledAt)

@@ -84,8 +84,7 @@ type Writer struct {
 	syncs       waitHeap
 	space       waitQueue
 	nextExpiry  protocol.Time // earliest time limit of a waiter
-	committedAt protocol.Time // when the watermark last rose
-	draining    chan struct{} // once Close waits, it gets a value when the watermark rises
+	patience    patience
 
 	callbacks callbacks
 	reader    ownReader
@@ -294,7 +293,7 @@ func (w *Writer) advance(now protocol.Time, out *transport.Outbox) {
 		w.syncs.release(protocol.LSN(c))
 		w.space.wakeFirst()
 		w.callbacks.notify()
-		w.noteProgress(now)
+		w.patience.note(now)
 	}
 	if err := w.machine.Err(); err != nil && w.fatal(err) {
 		w.fail(err)

@@ -185,7 +185,8 @@ type Assessment struct {
 	Severity Severity  `json:"severity"`   // of the first finding, or OK
 	Findings []Finding `json:"findings"`   // the worst first
 	Worst    []Trouble `json:"worst_logs"` // logs that are down come first
-	// Lead names the cause, the effect and the next step, if absent nodes explain the worst finding.
+	// Lead names the cause, the effect and the next step, if absent nodes explain the worst
+	// finding.
 	Lead string `json:"lead,omitempty"`
 	// Replaceable names the absent nodes that have a log which can move to another node.
 	Replaceable []string `json:"replaceable,omitempty"`

@@ -90,7 +90,8 @@ func (m Margin) Min(o Margin) Margin { return Margin{min(m.Nodes, o.Nodes), min(
 type Result struct {
 	// Data is the margin without losing a committed record.
 	Data Margin `json:"without_losing_data"`
-	// Guaranteed is like Data, but also holds for the next commit, which only a write quorum may have.
+	// Guaranteed is like Data, but also holds for the next commit, which only a write quorum may
+	// have.
 	Guaranteed Margin `json:"guaranteed_without_losing_data"`
 	// Appends is the margin without stopping appends.
 	Appends Margin `json:"without_stopping_appends"`

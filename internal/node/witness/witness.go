@@ -19,9 +19,10 @@ import (
 
 // Position is a place in the store of a shard.
 type Position struct {
-	// Loss names the store's latest loss of unknown extent. Only positions with the same one compare,
-	// because such a loss has put all logs in doubt, and the store goes on from an earlier place.
-	// The loss of particular records settles nothing about the others, so it does not count here.
+	// Loss names the store's latest loss of unknown extent. Only positions with the same one
+	// compare, because such a loss has put all logs in doubt, and the store goes on from an earlier
+	// place. The loss of particular records settles nothing about the others, so it does not count
+	// here.
 	Loss    uint32 `json:"loss,omitempty"`
 	Segment uint32 `json:"segment"`
 	Offset  int64  `json:"offset"`

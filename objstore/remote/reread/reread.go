@@ -47,8 +47,8 @@ func New[T any](load func(context.Context) (T, error), paths ...string) *Value[T
 }
 
 // SetTrial sets a function that uses some content as its consumer would. New content then replaces
-// the old only if it passes that trial, or if the old one was refused and fails it too. Call SetTrial
-// before the first Get. The function must not call Get or Refused.
+// the old only if it passes that trial, or if the old one was refused and fails it too. Call
+// SetTrial before the first Get. The function must not call Get or Refused.
 func (v *Value[T]) SetTrial(trial func(context.Context, T) error) { v.trial = trial }
 
 // Waiting returns why changed files are not in use yet, or nil.

@@ -73,8 +73,8 @@ func (g *group) run() *cobra.Command {
 		"`name` of the mirror's own log in the other cluster (default btrlog-mirror- and the source's id)")
 	f.StringVar(&r.metrics, "metrics", "", "serve /metrics and /readyz at this `host:port`")
 	f.StringSliceVar(&r.cfg.Logs, "logs", nil, "comma-separated names or patterns, if there are no arguments")
-	// These two are settings only here, and only commands that read borrow them. A switch must never
-	// take its direction from a file.
+	// These two are settings only here, and only commands that read borrow them. A switch must
+	// never take its direction from a file.
 	f.StringVar(&g.fromContext, "from", "", "`context` of the logs' home")
 	f.StringVar(&g.toContext, "to", "", "`context` of the cluster that gets the copies")
 	cli.RefuseZero(f, "delay", "interval", "scan-every", "takeover-after", "name", "logs", "from", "to")
