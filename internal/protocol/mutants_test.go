@@ -33,6 +33,7 @@ var mutantSeeds = flag.Int("mutant-seeds", 4000, "how many seeds the search for 
 //   - LoseUnlisted needs a lagging listing: script loss_unlisted, internal/sim.
 //   - NoCarry needs a real store that is full: internal/sim.
 //   - KeepEarlierCopy and HandOverPart need a node with several shards: internal/sim.
+//   - KeepSpareCopies and SpareByOwnHistory need a driver that reads the metadata: internal/sim.
 var simKills = map[string]bool{
 	"RefusalIsGone": false, "AckForPeers": false,
 	"ReadWithoutFence": true, "PromiseNotDurable": true, "DecideEarly": true, "DamagedIsAbsent": false,
@@ -54,7 +55,7 @@ var simKills = map[string]bool{
 	"BelieveLoneArchived": false, "AckUnstored": false,
 	"AfterMaintenance": false, "MaintenanceAppends": false, "MaintenanceFences": false,
 	"LeaveDespitePromise": false, "LeaveSilently": false, "NoCarry": false,
-	"KeepEarlierCopy": false, "HandOverPart": false,
+	"KeepEarlierCopy": false, "HandOverPart": false, "KeepSpareCopies": false, "SpareByOwnHistory": false,
 }
 
 // lateKills gives a starting seed for mutants that only a high seed detects. This keeps the search

@@ -3,6 +3,7 @@
 mod mishaps;
 mod turns;
 
+use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use btrlog::{Client, Config, Result};
@@ -26,27 +27,34 @@ fn main() -> Result<()> {
     }
 }
 
-/// Counts the threads that wake futures, and the descriptors of queues and of Go's runtime.
-fn threads_and_descriptors() -> (usize, usize) {
-    let paths = |directory| std::fs::read_dir(directory).expect("procfs").flatten().map(|entry| entry.path());
-    let names = paths("/proc/self/task").flat_map(|task| std::fs::read_to_string(task.join("comm")));
+fn paths(directory: &str) -> impl Iterator<Item = PathBuf> {
+    std::fs::read_dir(directory).expect("procfs").flatten().map(|entry| entry.path())
+}
+
+/// Lists the threads that wake futures. A thread that Go's runtime starts from one of them inherits
+/// its name, and never ends.
+fn waking_threads() -> Vec<PathBuf> {
+    let is_waking = |task: &PathBuf| std::fs::read_to_string(task.join("comm")).is_ok_and(|name| name == "btrlog\n");
+    paths("/proc/self/task").filter(is_waking).collect()
+}
+
+/// Counts the descriptors of queues and of Go's runtime.
+fn descriptors() -> usize {
     let targets = paths("/proc/self/fd").flat_map(std::fs::read_link);
-    (
-        names.filter(|name| name == "btrlog\n").count(),
-        targets.filter(|target| target.to_string_lossy().contains("eventfd")).count(),
-    )
+    targets.filter(|target| target.to_string_lossy().contains("eventfd")).count()
 }
 
 async fn leave_nothing(config: Config) -> Result<()> {
-    let before = threads_and_descriptors();
+    let before = descriptors();
     let client = Client::connect(config).await?;
     client.logs("").await?;
-    assert_ne!(threads_and_descriptors(), before);
+    let threads = waking_threads();
+    assert!(!threads.is_empty());
     drop(client);
 
     let began = Instant::now();
-    while threads_and_descriptors() != before {
-        assert!(began.elapsed() < PATIENCE, "want {before:?}, got {:?}", threads_and_descriptors());
+    while descriptors() > before || threads.iter().all(|task| task.exists()) {
+        assert!(began.elapsed() < PATIENCE, "{} descriptors after {before}, threads {threads:?}", descriptors());
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
     Ok(())
