@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/internal/meta"
 )
 
@@ -33,7 +34,7 @@ func (w *world) wantCopies(stopped *machine, c *call) {
 		if record.Role.Kind != meta.Writable || record.Options.Durability == meta.Memory {
 			continue
 		}
-		if !slices.Contains(r.membersOf(record), stopped.name) {
+		if !stopped.countsFor(record) {
 			continue
 		}
 		archived := r.archivedOf(record.Name)
@@ -44,6 +45,15 @@ func (w *world) wantCopies(stopped *machine, c *call) {
 			}
 		}
 	}
+}
+
+// countsFor reports whether a machine is one of a log's nodes, with the disk that it had then. The
+// stop of any other takes nothing from that log.
+func (m *machine) countsFor(record *meta.LogRecord) bool {
+	ctx, cancel := m.region.within(userPatience)
+	defer cancel()
+	info, _ := m.region.auditor.Info(ctx, record.Name) // a log that has gone has no nodes
+	return slices.ContainsFunc(info.Nodes, func(n btrlog.NodeInfo) bool { return n.Name == m.name && !n.Replaced })
 }
 
 // payloads returns the serial numbers of those on a machine's disks.

@@ -122,7 +122,7 @@ func rebootIfOK(w *world, l line) {
 	w.halt(m, inOrder)
 	w.wantCopies(m, asked)
 	for _, record := range m.region.bucket.logs() {
-		if unforeseen || !w.isPlain(record) || !slices.Contains(m.region.membersOf(record), m.name) {
+		if unforeseen || !w.isPlain(record) || !m.countsFor(record) {
 			continue
 		}
 		// A first open may meet one of the healer, or a node that has yet to notice the stop.

@@ -171,6 +171,7 @@ const (
 // halt returns when the node is gone. A disk that hung works again afterwards.
 func (m *machine) halt(how halting) {
 	if !m.isBooted() {
+		m.thaw()
 		return
 	}
 	if how != inOrder {
