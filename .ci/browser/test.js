@@ -190,7 +190,7 @@ step('a killed node is shown within 5 seconds', async t => {
   t.diagnostic(`shown after ${Math.round(took)} ms`);
   assert.ok(took <= (process.env.CI ? 30e3 : 5e3)); // a shared machine may stall for seconds
   assert.equal(await page.locator('#headline.good').count(), 0);
-  await says('2 of 2 logs are below their profile');
+  await says('2 logs stop if one more node fails');
   await page.locator('#logs .state.warning').first().waitFor();
   await page.locator('#events li', {hasText: 'Node down n3'}).waitFor();
   await says('No spare node can take over, so bring n3 back');
