@@ -1,11 +1,13 @@
 package mirror
 
 import (
+	"fmt"
 	"slices"
 	"strings"
 	"testing"
 
 	"github.com/btrlog/btrlog/internal/meta"
+	"github.com/btrlog/btrlog/internal/testkit/wait"
 )
 
 func TestAListThatMayHaveLostItemsShowsInTheStatus(t *testing.T) {
@@ -39,12 +41,15 @@ func TestAListThatMayHaveLostItemsShowsInTheStatus(t *testing.T) {
 			m.awaitCovered(t)
 			west.awaitState("shop", Following)
 
-			s := must[Status](t)(ReadStatus(t.Context(), west.client, nil))
-			problems := strings.Join(s.Mirrors[0].Problems, "; ")
-			if s.InOrder() != (c.problem == "") || !strings.Contains(problems, c.problem) ||
-				!slices.Equal(s.Mirrors[0].Unmatched, c.unmatched) {
-				t.Errorf("in order: %v; %+v", s.InOrder(), s.Mirrors[0])
-			}
+			wait.Until(t, wait.Patience, func() string {
+				s := must[Status](t)(ReadStatus(t.Context(), west.client, nil))
+				problems := strings.Join(s.Mirrors[0].Problems, "; ")
+				if s.InOrder() != (c.problem == "") || !strings.Contains(problems, c.problem) ||
+					!slices.Equal(s.Mirrors[0].Unmatched, c.unmatched) {
+					return fmt.Sprintf("in order: %v; %+v", s.InOrder(), s)
+				}
+				return ""
+			})
 		})
 	}
 }

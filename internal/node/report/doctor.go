@@ -109,9 +109,11 @@ func (rep *Reporter) examine(ctx context.Context, limit time.Duration) doctor.Re
 			"next to the CA, run 'btrlog cert renew' on the node's directory, and copy the result to "+files.Dir(),
 			time.Now())...)
 	}
-	if why := rep.cfg.WaitingCredentials(); why != nil {
-		report.Findings = append(report.Findings, doctor.Found(doctor.Warning, "store", "%v", why).
-			WithFix("correct the file before you revoke the old credentials or restart the node"))
+	if waiting := rep.cfg.WaitingCredentials; waiting != nil {
+		if why := waiting(); why != nil {
+			report.Findings = append(report.Findings, doctor.Found(doctor.Warning, "store", "%v", why).
+				WithFix("correct the file before you revoke the old credentials or restart the node"))
+		}
 	}
 	wg.Wait()
 	return report
