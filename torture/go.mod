@@ -6,6 +6,6 @@ replace github.com/btrlog/btrlog => ..
 
 require (
 	github.com/anishathalye/porcupine v1.3.1
-	github.com/btrlog/btrlog v0.0.0-20270104180140-15e1a9d9b9a0
+	github.com/btrlog/btrlog v0.0.0-20270104182727-af22848bdb30
 	golang.org/x/sys v0.47.0
 )
