@@ -71,11 +71,11 @@ func Check(ctx context.Context, from, to *btrlog.Client, o Options) (r Readiness
 func (l *link) checkCopies(ctx context.Context, logs []meta.Log, r *Readiness) error {
 	// The reports are read before the copies' ends. A later report could claim records beyond the
 	// end that was read, and would look false.
-	heard, err := l.to.testimony(ctx)
+	reports, err := l.to.readReports(ctx)
 	if err != nil {
 		return err
 	}
-	heardAt := time.Now()
+	readAt := time.Now()
 
 	hasCopy := make([]bool, len(logs))
 	problems := make([][]string, len(logs))
@@ -87,7 +87,7 @@ func (l *link) checkCopies(ctx context.Context, logs []meta.Log, r *Readiness) e
 				return err
 			}
 			hasCopy[i] = v.replica.Record.ID == v.original.Record.ID
-			problems[i], err = l.problemsOf(ctx, v, &heard, heardAt)
+			problems[i], err = l.problemsOf(ctx, v, &reports, readAt)
 			return err
 		}))
 	})
@@ -108,7 +108,7 @@ func (l *link) checkCopies(ctx context.Context, logs []meta.Log, r *Readiness) e
 }
 
 // problemsOf judges a log by both sides, and then as an operator would have to in a disaster.
-func (l *link) problemsOf(ctx context.Context, v *view, heard *testimony, now time.Time) (problems []string, _ error) {
+func (l *link) problemsOf(ctx context.Context, v *view, reports *reportSet, now time.Time) (problems []string, _ error) {
 	original, replica := &v.original.Record, &v.replica.Record
 	cause, end, err := l.examine(ctx, v)
 	if err != nil {
@@ -117,11 +117,11 @@ func (l *link) problemsOf(ctx context.Context, v *view, heard *testimony, now ti
 	facts := &pairs.Pair{
 		Copy:  pairs.Side{Cluster: l.to.id, Log: replica, End: end, HasEnd: true},
 		Note:  &v.note,
-		Claim: pairs.BestClaim(heard.reports, replica, now),
+		Claim: pairs.BestClaim(reports.all, replica, now),
 		Now:   now,
 	}
-	facts.Claim.Hidden = heard.hidden
-	s := standing{log: replica, note: v.note}
+	facts.Claim.Hidden = reports.hidden
+	s := assessment{log: replica, note: v.note}
 	s.judge(facts)
 	status := s.status(l.to, now)
 

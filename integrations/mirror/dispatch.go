@@ -27,7 +27,7 @@ func (l *leader) startNext(ctx context.Context, done func()) bool {
 		e := t.queue[0]
 		t.queue = t.queue[1:]
 		if w := t.busy[e]; w != nil && !w.started {
-			l.spawn(ctx, &tender{leader: l, entry: e, work: w, checked: sync.OnceFunc(done)})
+			l.spawn(ctx, &worker{leader: l, entry: e, work: w, checked: sync.OnceFunc(done)})
 			return true
 		}
 	}
@@ -38,11 +38,11 @@ func (l *leader) startNext(ctx context.Context, done func()) bool {
 // start gives a busy log its goroutine at once, if it has none. Callers hold mu.
 func (l *leader) start(ctx context.Context, e *entry, w *work) {
 	if !w.started {
-		l.spawn(ctx, &tender{leader: l, entry: e, work: w, checked: func() {}})
+		l.spawn(ctx, &worker{leader: l, entry: e, work: w, checked: func() {}})
 	}
 }
 
-func (l *leader) spawn(ctx context.Context, t *tender) {
+func (l *leader) spawn(ctx context.Context, t *worker) {
 	if t.work.started {
 		panic("mirror: a second goroutine would write to the same copy")
 	}

@@ -14,12 +14,12 @@
 //     may name, waits for the logs to which they may refer, and then appends.
 //   - An upkeep copies the other objects, and lets trims and deletions follow after a delay
 //     (upkeep.go, waits.go).
-//   - A [Mirror] has a tender for each busy log, which acts on its state (tend.go, states.go). It
+//   - A [Mirror] has a worker for each busy log, which acts on its state (worker.go, states.go). It
 //     learns from the source's nodes which logs need a round (watch.go), and from listings which
 //     have other changes (scan.go). Its report claims how old each copy is (report.go).
 //   - The commands find the logs that belong together (sets.go), make a [Plan], and only then act.
 //     [Switch] runs the rounds itself. [ReadStatus] and [Promote] need only the copies' cluster,
-//     and test the report against each copy (standing.go).
+//     and test the report against each copy (assess.go).
 //
 // Unlike the other integrations, this package belongs to the client's module, because it works on
 // the metadata and needs no other library.

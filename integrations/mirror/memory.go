@@ -9,7 +9,7 @@ import (
 )
 
 // A log with memory durability can lose records, and get others at their LSNs, while a pair reads
-// it or a second process appends to the copy. This file and the outlet keep such records out
+// it or a second process appends to the copy. This file and the appender keep such records out
 // (MR16), and test/spec/Proof.tla is their model.
 
 func (p *pair) mayLoseRecords() bool { return p.original().Options.Durability == meta.Memory }

@@ -586,7 +586,7 @@ func TestASmallLogDoesNotQueueBehindLargeTransfers(t *testing.T) {
 	l := must[*link](t)(openLink(ctx, east.client, west.client, nil))
 	p := must[*pair](t)(l.openPair(ctx, must[*view](t)(l.view(ctx, "small"))))
 	defer p.close(ctx)
-	cluster.Must(t, p.copyThrough(ctx, fewRecords, gate{transfers: make(slots)}))
+	cluster.Must(t, p.copyThrough(ctx, fewRecords, roundHooks{transfers: make(slots)}))
 	if got := west.tail("small"); got != fewRecords {
 		t.Errorf("the copy ends at LSN %d", got)
 	}

@@ -278,11 +278,11 @@ func (m *move) complete(ctx context.Context, transfers slots) error {
 
 	// A running mirror may have copied more meanwhile.
 	tail := max(m.tail, m.pair.end)
-	var g gate
+	var hooks roundHooks
 	if tail-m.pair.end > largeTransfer {
-		g.transfers = transfers
+		hooks.transfers = transfers
 	}
-	if err := m.pair.copyThrough(ctx, tail, g); err != nil {
+	if err := m.pair.copyThrough(ctx, tail, hooks); err != nil {
 		return err
 	}
 

@@ -183,26 +183,26 @@ func markIncomplete(role *meta.Role, original, replica *meta.LogRecord) {
 	role.Intact = cmp.Or(role.Intact, pairs.Intact(original, replica))
 }
 
-// sighting is an end of the original.
-type sighting struct {
+// tailReading is an end of the original.
+type tailReading struct {
 	tail protocol.LSN
 	// The tail has all that was committed before began, and nothing that was committed after at.
 	began, at time.Time
 }
 
-// sight asks for the original's end. Unlike the other methods, it may run beside a round.
-func (p *pair) sight(ctx context.Context) (sighting, error) {
+// askForTail reads the original's end. Unlike the other methods, it may run beside a round.
+func (p *pair) askForTail(ctx context.Context) (tailReading, error) {
 	began := time.Now()
 	tail, err := p.source.Tail(ctx)
-	return sighting{tail: protocol.LSN(tail), began: began, at: time.Now()}, err
+	return tailReading{tail: protocol.LSN(tail), began: began, at: time.Now()}, err
 }
 
 // readTail begins a round. It returns the original's end, which is the given one if that is not nil
 // and the two records are still as the pair knows them.
-func (p *pair) readTail(ctx context.Context, ahead *sighting) (s sighting, err error) {
+func (p *pair) readTail(ctx context.Context, ahead *tailReading) (s tailReading, err error) {
 	if ahead != nil {
 		s = *ahead
-	} else if s, err = p.sight(ctx); err != nil {
+	} else if s, err = p.askForTail(ctx); err != nil {
 		return s, err
 	}
 
@@ -211,7 +211,7 @@ func (p *pair) readTail(ctx context.Context, ahead *sighting) (s sighting, err e
 			return s, err
 		}
 		// The tail must be later than the record, whose trim point the copy is about to note.
-		s, err = p.sight(ctx)
+		s, err = p.askForTail(ctx)
 	}
 	s.tail = max(s.tail, p.original().TrimBefore-1)
 	return s, err
@@ -236,8 +236,8 @@ func (p *pair) refresh(ctx context.Context) (err error) {
 	return p.reconcile(ctx, false)
 }
 
-// gate is what a round does between the objects and the records.
-type gate struct {
+// roundHooks is what a round does between the objects and the records.
+type roundHooks struct {
 	// await waits for the logs that the records need. It is told whether the Need is a new one.
 	await func(ctx context.Context, need *own.Need, isNew bool) error
 	// transfers, if not nil, limits the rounds that may have much to copy.
@@ -247,7 +247,7 @@ type gate struct {
 }
 
 // copyThrough completes a round.
-func (p *pair) copyThrough(ctx context.Context, tail protocol.LSN, g gate) error {
+func (p *pair) copyThrough(ctx context.Context, tail protocol.LSN, hooks roundHooks) error {
 	facts := p.facts()
 	facts.Source.End = tail
 	facts.Source.HasEnd = true
@@ -264,13 +264,13 @@ func (p *pair) copyThrough(ctx context.Context, tail protocol.LSN, g gate) error
 		return err
 	}
 
-	if p.breakage != "" && g.broken != nil {
-		g.broken(p.breakage)
+	if p.breakage != "" && hooks.broken != nil {
+		hooks.broken(p.breakage)
 	}
 	p.breakage = ""
 
 	if p.end < tail {
-		if err := p.transfer(ctx, tail, g); err != nil {
+		if err := p.transfer(ctx, tail, hooks); err != nil {
 			return err
 		}
 	}
@@ -332,7 +332,7 @@ func (p *pair) trimBareSeed(ctx context.Context) error {
 }
 
 // transfer appends the original's records up to its tail.
-func (p *pair) transfer(ctx context.Context, tail protocol.LSN, g gate) error {
+func (p *pair) transfer(ctx context.Context, tail protocol.LSN, hooks roundHooks) error {
 	proved := p.view.note.Source == p.link.from.id && pairs.Describes(&p.view.note, p.original()) &&
 		(p.view.note.Doubt == protocol.Range{} || p.view.note.Inherited)
 	if err := assert(proved, "MR16", p.replica()); err != nil {
@@ -341,22 +341,22 @@ func (p *pair) transfer(ctx context.Context, tail protocol.LSN, g gate) error {
 
 	// Records may be read meanwhile, but each append and each gap waits for this. The copy may be
 	// promoted at any moment, and must then have all that its records name.
-	prepared := slowlock.OnceValue(func() error { return p.prepare(ctx, g) })
+	prepared := slowlock.OnceValue(func() error { return p.prepare(ctx, hooks) })
 	defer func() { _ = prepared() }() // it must not outlive the round
-	if g.transfers == nil || tail-p.end <= fewRecords {
+	if hooks.transfers == nil || tail-p.end <= fewRecords {
 		go func() { _ = prepared() }() // the first records cross the link meanwhile
 	} else {
 		// The logs that it waits for may need a slot too.
 		if err := prepared(); err != nil {
 			return err
 		}
-		if err := g.transfers.take(ctx); err != nil {
+		if err := hooks.transfers.take(ctx); err != nil {
 			return err
 		}
-		defer g.transfers.give()
+		defer hooks.transfers.give()
 	}
 
-	out := outlet{pair: p, movedAt: time.Now()}
+	out := appender{pair: p, movedAt: time.Now()}
 	next := btrlog.LSN(p.end + 1)
 	skip := func(lost btrlog.LostRange) error {
 		if err := prepared(); err != nil {
@@ -402,17 +402,17 @@ func (p *pair) transfer(ctx context.Context, tail protocol.LSN, g gate) error {
 }
 
 // prepare makes sure that the copy has all that the next records may need.
-func (p *pair) prepare(ctx context.Context, g gate) error {
+func (p *pair) prepare(ctx context.Context, hooks roundHooks) error {
 	// The objects come first, because a new one makes the need unknown again.
 	if err := p.copyLeadingObjects(ctx); err != nil {
 		return err
 	}
 
 	isNew := !p.needKnown
-	if err := p.findNeed(ctx); err != nil || p.need == nil || g.await == nil {
+	if err := p.findNeed(ctx); err != nil || p.need == nil || hooks.await == nil {
 		return err
 	}
-	return g.await(ctx, p.need, isNew)
+	return hooks.await(ctx, p.need, isNew)
 }
 
 func (p *pair) findNeed(ctx context.Context) (err error) {

@@ -18,7 +18,7 @@ import (
 type promotion struct {
 	side    *side
 	options *Options
-	heard   testimony
+	reports reportSet
 	// set has the chosen logs and those that belong with them. It is nil if all are chosen.
 	set     []*member
 	source  string // the id of the former home, or "" for any
@@ -27,29 +27,29 @@ type promotion struct {
 }
 
 // plan returns the logs that are to be writable afterwards.
-func (p *promotion) plan(ctx context.Context) (taken []standing, err error) {
+func (p *promotion) plan(ctx context.Context) (taken []assessment, err error) {
 	logs, err := p.choose(ctx)
 	if err != nil {
 		return nil, err
 	}
 
-	if p.heard, err = p.side.testimony(ctx); err != nil {
+	if p.reports, err = p.side.readReports(ctx); err != nil {
 		return nil, err
 	}
 	isLocal := func(log meta.Log) bool { return log.Record.Role == meta.Role{} }
 	withRoles := slices.DeleteFunc(slices.Clone(logs), isLocal)
-	standings, err := p.side.standings(ctx, withRoles, &p.heard)
+	assessments, err := p.side.assess(ctx, withRoles, &p.reports)
 	if err != nil {
 		return nil, err
 	}
-	if err := p.chooseSource(standings); err != nil {
+	if err := p.chooseSource(assessments); err != nil {
 		return nil, err
 	}
 
 	now := time.Now()
 	var plan []Planned
 	foreign := map[string][]string{} // the logs of other sources, by their descriptions
-	for _, s := range standings {
+	for _, s := range assessments {
 		if p.source != "" && s.source() != p.source && s.source() != "" {
 			if role := s.log.Role; role.Kind != meta.Writable {
 				foreign[role.Home] = append(foreign[role.Home], s.log.Name)
@@ -69,12 +69,12 @@ func (p *promotion) plan(ctx context.Context) (taken []standing, err error) {
 	}
 	for _, s := range rest {
 		plan = slices.DeleteFunc(plan, func(row Planned) bool { return row.Log == s.log.Name })
-		taken = slices.DeleteFunc(taken, func(other standing) bool { return other.log.Name == s.log.Name })
+		taken = slices.DeleteFunc(taken, func(other assessment) bool { return other.log.Name == s.log.Name })
 		plan = append(plan, p.planLog(ctx, &s, now))
 		taken = append(taken, s)
 	}
 
-	for _, claim := range p.heard.uncopied(logs, p.wants) {
+	for _, claim := range p.reports.uncopied(logs, p.wants) {
 		if p.source == "" || claim.Report.Source == p.source {
 			plan = append(plan, p.planMissing(claim, now))
 		}
@@ -121,10 +121,10 @@ func (p *promotion) wants(entry meta.MirroredLog) bool {
 }
 
 // chooseSource keeps a promotion from the logs of a second home, which may be well.
-func (p *promotion) chooseSource(standings []standing) error {
+func (p *promotion) chooseSource(assessments []assessment) error {
 	sources := map[string]string{} // their descriptions, by id
 	allNamed := true
-	for _, s := range standings {
+	for _, s := range assessments {
 		if role := s.log.Role; role.Cluster != "" && !role.Orphan {
 			sources[role.Cluster] = role.Home
 			allNamed = allNamed && slices.Contains(p.options.Logs, s.log.Name)
@@ -134,7 +134,7 @@ func (p *promotion) chooseSource(standings []standing) error {
 	// copies.
 	if len(p.options.Logs) == 0 || len(p.options.From) > 0 {
 		allNamed = false
-		for _, r := range p.heard.reports {
+		for _, r := range p.reports.all {
 			sources[r.Source] = r.Home
 		}
 	}
@@ -158,7 +158,7 @@ func (p *promotion) chooseSource(standings []standing) error {
 	return nil
 }
 
-func (p *promotion) planLog(ctx context.Context, s *standing, now time.Time) Planned {
+func (p *promotion) planLog(ctx context.Context, s *assessment, now time.Time) Planned {
 	role := s.log.Role
 	row := planned(s.log.Name, s.cause, ActionPromote)
 	switch {
@@ -231,7 +231,7 @@ func (p *promotion) noteUnseen() {
 	if len(p.options.Logs) > 0 {
 		return
 	}
-	for _, r := range p.heard.reports {
+	for _, r := range p.reports.all {
 		switch {
 		case p.source != "" && r.Source != p.source:
 		case len(r.Logs) > 0:
@@ -248,7 +248,7 @@ func (p *promotion) noteUnseen() {
 
 // completeness returns up to when a copy is known to be complete, and a warning if it may lack
 // more.
-func (s *standing) completeness() (covered time.Time, warning string) {
+func (s *assessment) completeness() (covered time.Time, warning string) {
 	role := s.log.Role
 	switch {
 	case role.Kind == meta.Sealed:

@@ -14,7 +14,7 @@ import (
 
 // unsealedRest returns the writable logs that belong with the sealed ones among the taken. Each has
 // the role that its seal will give it.
-func (p *promotion) unsealedRest(ctx context.Context, taken []standing) (rest []standing, _ error) {
+func (p *promotion) unsealedRest(ctx context.Context, taken []assessment) (rest []assessment, _ error) {
 	sealed := map[string]meta.Role{}
 	for _, s := range taken {
 		if s.log.Role.Kind == meta.Sealed {
@@ -43,15 +43,15 @@ func (p *promotion) unsealedRest(ctx context.Context, taken []standing) (rest []
 			if role := log.Record.Role; log.Record.ID != 0 && role.Kind == meta.Writable && role.Term < away.Term {
 				p.toSeal = append(p.toSeal, sealing{log: log.Record, role: sealedLike(away, role)})
 				log.Record.Role = sealedLike(away, role)
-				rest = append(rest, standing{log: &log.Record, cause: causeAmong(taken, first)})
+				rest = append(rest, assessment{log: &log.Record, cause: causeAmong(taken, first)})
 			}
 		}
 	}
 	return rest, nil
 }
 
-func causeAmong(all []standing, name string) pairs.Cause {
-	return all[slices.IndexFunc(all, func(s standing) bool { return s.log.Name == name })].cause
+func causeAmong(all []assessment, name string) pairs.Cause {
+	return all[slices.IndexFunc(all, func(s assessment) bool { return s.log.Name == name })].cause
 }
 
 // sealing is a log as the plan has seen it, and its next role.

@@ -43,7 +43,7 @@ func pairOf(t *testing.T, east, west *region, name string) *pair {
 // oneRound is a round of a mirror that is killed afterwards.
 func oneRound(t *testing.T, p *pair) {
 	ctx := cluster.Patient(t)
-	cluster.Must(t, p.copyThrough(ctx, must[sighting](t)(p.readTail(ctx, nil)).tail, gate{}))
+	cluster.Must(t, p.copyThrough(ctx, must[tailReading](t)(p.readTail(ctx, nil)).tail, roundHooks{}))
 	p.close(ctx)
 }
 
@@ -74,7 +74,7 @@ func TestASwitchVouchesOnlyForRecordsThatItHasSeen(t *testing.T) {
 		if strings.HasPrefix(what, "bringing") {
 			appendTexts(t, w, "pay 5", "commit")
 			cluster.Must(t, w.Close(cluster.Patient(t)))
-			cluster.Must(t, mirror.copyThrough(cluster.Patient(t), 3, gate{}))
+			cluster.Must(t, mirror.copyThrough(cluster.Patient(t), 3, roundHooks{}))
 			mirror.close(cluster.Patient(t))
 			rollBack()
 			east.write("ledger") // the next epoch is a later one, as after a power failure
@@ -103,12 +103,12 @@ func TestARoundSplicesNoTwoHistories(t *testing.T) {
 	ctx := cluster.Patient(t)
 	east.write("ledger", "pay 5", "pay 6")
 	p := pairOf(t, east, west, "ledger")
-	must[sighting](t)(p.readTail(ctx, nil))
-	cluster.Must(t, p.copyThrough(ctx, 2, gate{}))
+	must[tailReading](t)(p.readTail(ctx, nil))
+	cluster.Must(t, p.copyThrough(ctx, 2, roundHooks{}))
 	rollBack()
 	east.write("ledger")
 	east.write("ledger", "pay 70", "pay 80")
-	err := p.copyThrough(ctx, 3, gate{})
+	err := p.copyThrough(ctx, 3, roundHooks{})
 	p.close(ctx)
 	if got := west.texts("ledger"); strings.Contains(got, "pay 80") {
 		t.Errorf("the copy has %q; its note has %v, and the source %v", got, west.note("ledger").History,
@@ -196,7 +196,7 @@ func TestASlowMirrorAppendsNothingBehindANewerNote(t *testing.T) {
 	l := must[*link](t)(openLink(ctx, east.client, to, nil))
 	mirror := must[*pair](t)(l.openPair(ctx, must[*view](t)(l.view(ctx, "ledger"))))
 	slow.Store(true)
-	go func() { done <- mirror.copyThrough(ctx, 3, gate{}) }()
+	go func() { done <- mirror.copyThrough(ctx, 3, roundHooks{}) }()
 	<-waiting
 	rollBack()
 	east.write("ledger")
@@ -246,7 +246,7 @@ func TestARoundThatHasWaitedCopiesNothingThatWasGivenUpMeanwhile(t *testing.T) {
 		r.Data = slices.Clone(r.Data)
 		read = append(read, r)
 	}
-	out := outlet{pair: p}
+	out := appender{pair: p}
 	addAfterWait := func(r btrlog.Record) error {
 		out.movedAt = time.Now().Add(-needPatience)
 		return out.add(ctx, r)

@@ -34,8 +34,8 @@ func refersTo(name string, need *own.Need, other btrlog.LogInfo) bool {
 	return need != nil && other.Name != name && strings.HasPrefix(other.Name, need.Prefix) && need.Match(other)
 }
 
-// census remembers the logs of one cluster, so that a listing is enough to bring it up to date.
-type census struct {
+// memberCache remembers the logs of one cluster, so that a listing is enough to bring it up to date.
+type memberCache struct {
 	turn    slots // guards the rest, across requests
 	members map[string]*member
 	began   time.Time // of the last listing
@@ -45,18 +45,18 @@ type census struct {
 // their needs. Calls that wait for each other share a listing.
 func (c *side) members(ctx context.Context, wanted func(meta.Role) bool) ([]*member, error) {
 	called := time.Now()
-	if err := c.census.turn.take(ctx); err != nil {
+	if err := c.cache.turn.take(ctx); err != nil {
 		return nil, err
 	}
-	defer c.census.turn.give()
+	defer c.cache.turn.give()
 
-	if !c.census.began.After(called) {
+	if !c.cache.began.After(called) {
 		if err := c.relist(ctx); err != nil {
 			return nil, err
 		}
 	}
 
-	all := slices.Collect(maps.Values(c.census.members))
+	all := slices.Collect(maps.Values(c.cache.members))
 	all = slices.DeleteFunc(all, func(m *member) bool { return m.info.ID == 0 || m.info.Mark.Kind == Kind })
 	slices.SortFunc(all, func(a, b *member) int { return strings.Compare(a.info.Name, b.info.Name) })
 	err := each(ctx, all, logsAtOnce, func(ctx context.Context, i int) (err error) {
@@ -66,7 +66,7 @@ func (c *side) members(ctx context.Context, wanted func(meta.Role) bool) ([]*mem
 		return err
 	})
 	for _, m := range all {
-		c.census.members[m.info.Name] = m
+		c.cache.members[m.info.Name] = m
 	}
 	return all, err
 }
@@ -79,7 +79,7 @@ func (c *side) relist(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		m := c.census.members[listed.Name]
+		m := c.cache.members[listed.Name]
 		if m == nil || m.version != listed.Version || listed.Version == 0 {
 			m = &member{side: c, version: listed.Version, info: btrlog.LogInfo{Name: listed.Name}}
 			changed = append(changed, m)
@@ -99,11 +99,11 @@ func (c *side) relist(ctx context.Context) error {
 		return err
 	})
 
-	// The census changes only if all was read. A member that has its version but not its record
+	// The cache changes only if all was read. A member that has its version but not its record
 	// would never be read again.
 	if err == nil {
-		c.census.members = members
-		c.census.began = began
+		c.cache.members = members
+		c.cache.began = began
 	}
 	return err
 }
@@ -219,7 +219,7 @@ func errLeftOut(left []string) error {
 // refuseSharers refuses the move of each log that shares the objects of a log whose home has left
 // the source, as a fork from the time of a cut does. That home may lack the objects.
 func (l *link) refuseSharers(ctx context.Context, plan []Planned) error {
-	// No mirror copies the records of such a log, so a switch of protected logs needs no census.
+	// No mirror copies the records of such a log, so a switch of protected logs lists none.
 	isSuspect := func(p Planned) bool { return p.Action == ActionMove && p.State != Following }
 	if len(l.from.formats) == 0 || !slices.ContainsFunc(plan, isSuspect) {
 		return nil
@@ -271,7 +271,7 @@ func (l *link) mayReplace(ctx context.Context, replica *meta.LogRecord) error {
 		}
 	}
 
-	// The role is checked last, because the census may take long, and the copy may be promoted
+	// The role is checked last, because the listing may take long, and the copy may be promoted
 	// meanwhile.
 	now, err := l.to.reload(ctx, replica)
 	if err != nil {

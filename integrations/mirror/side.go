@@ -40,12 +40,12 @@ type side struct {
 	id   string
 	home string // tells a writer in the other cluster where to go
 
-	census     census
+	cache      memberCache
 	admittedAt atomic.Pointer[time.Time] // see admitRoles
 }
 
 func openSide(ctx context.Context, client *btrlog.Client, formats []own.Format) (*side, error) {
-	c := &side{client: client.As(btrlog.Mark{}), formats: formats, census: census{turn: make(slots, 1)}}
+	c := &side{client: client.As(btrlog.Mark{}), formats: formats, cache: memberCache{turn: make(slots, 1)}}
 	c.store, c.root = client.ObjectStore()
 	var err error
 	c.catalog, err = meta.New(c.store, meta.Config{

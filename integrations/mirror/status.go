@@ -98,31 +98,31 @@ func ReadStatus(ctx context.Context, client *btrlog.Client, patterns []string) (
 		return Status{}, err
 	}
 	unmatched := err
-	heard, err := c.testimony(ctx)
+	reports, err := c.readReports(ctx)
 	if err != nil {
 		return Status{}, err
 	}
 	now := time.Now()
-	standings, err := c.standings(ctx, logs, &heard)
+	assessments, err := c.assess(ctx, logs, &reports)
 	if err != nil {
 		return Status{}, err
 	}
 
-	s := Status{Mirrors: []MirrorStatus{}, Logs: []LogStatus{}, Hidden: heard.hidden}
-	for i := range heard.reports {
-		m := mirrorStatus(&heard.reports[i], now)
-		if err := m.addTypos(ctx, &heard.reports[i], c); err != nil {
+	s := Status{Mirrors: []MirrorStatus{}, Logs: []LogStatus{}, Hidden: reports.hidden}
+	for i := range reports.all {
+		m := mirrorStatus(&reports.all[i], now)
+		if err := m.addTypos(ctx, &reports.all[i], c); err != nil {
 			return Status{}, err
 		}
 		s.Mirrors = append(s.Mirrors, m)
 	}
-	for i := range standings {
-		if standings[i].log.Role != (meta.Role{}) {
-			s.Logs = append(s.Logs, standings[i].status(c, now))
+	for i := range assessments {
+		if assessments[i].log.Role != (meta.Role{}) {
+			s.Logs = append(s.Logs, assessments[i].status(c, now))
 		}
 	}
 	isChosen := func(entry meta.MirroredLog) bool { return choice(patterns).has(entry.Name) }
-	s.addUncopied(heard.uncopied(logs, isChosen))
+	s.addUncopied(reports.uncopied(logs, isChosen))
 	slices.SortFunc(s.Logs, func(a, b LogStatus) int { return cmp.Compare(a.Name, b.Name) })
 	if len(s.Logs) > 0 {
 		return s, nil
@@ -144,7 +144,7 @@ func mirrorStatus(r *meta.MirrorReport, now time.Time) MirrorStatus {
 	}
 }
 
-func (s *standing) status(in *side, now time.Time) LogStatus {
+func (s *assessment) status(in *side, now time.Time) LogStatus {
 	role := s.log.Role
 	status := LogStatus{
 		Name:       s.log.Name,
@@ -201,7 +201,7 @@ func IsMirrored(ctx context.Context, from, to *btrlog.Client) (bool, error) {
 
 // runningMirrors returns the reports of the mirrors that work in the link's direction.
 func (l *link) runningMirrors(ctx context.Context) ([]meta.MirrorReport, error) {
-	heard, err := l.to.testimony(ctx)
+	reports, err := l.to.readReports(ctx)
 	isOther := func(r meta.MirrorReport) bool { return r.Source != l.from.id || r.Stopped(time.Now()) }
-	return slices.DeleteFunc(heard.reports, isOther), err
+	return slices.DeleteFunc(reports.all, isOther), err
 }

@@ -39,8 +39,8 @@ type entry struct {
 	readAt  time.Time
 	// followed means that the log's home is the source, so it should have a copy.
 	followed bool
-	// fenced is the last seal after which the log's writer was ended, or nil. Only the log's tender
-	// uses it. It must outlast that tender, because a fence is an open, which wakes the next one.
+	// fenced is the last seal after which the log's writer was ended, or nil. Only the log's worker
+	// uses it. It must outlast that worker, because a fence is an open, which wakes the next one.
 	fenced *sealID
 }
 

@@ -56,7 +56,7 @@ var areas = []*area{{
 	name: "mirror",
 	files: "integrations/mirror/cancel.go integrations/mirror/coverage.go integrations/mirror/move.go " +
 		"integrations/mirror/needs.go integrations/mirror/objects.go integrations/mirror/pro*.go " +
-		"integrations/mirror/rejoin*.go integrations/mirror/switch.go integrations/mirror/tend.go",
+		"integrations/mirror/rejoin*.go integrations/mirror/switch.go integrations/mirror/worker.go",
 	tests: []goTest{in(".", "./integrations/mirror"), world("switches,lost-regions")},
 }, {
 	name:  "own",

@@ -17,20 +17,20 @@ import (
 // endPatience limits the wait for the end of one copy.
 const endPatience = 5 * time.Second
 
-// testimony has the reports of the mirrors that write to a cluster.
-type testimony struct {
-	reports []meta.MirrorReport
-	hidden  bool // the caller may not read the logs beside which other reports could lie
+// reportSet has the reports of the mirrors that write to a cluster.
+type reportSet struct {
+	all    []meta.MirrorReport
+	hidden bool // the caller may not read the logs beside which other reports could lie
 }
 
-func (c *side) testimony(ctx context.Context) (t testimony, err error) {
-	t.reports, err = limited(ctx, c.catalog.MirrorReports)
+func (c *side) readReports(ctx context.Context) (t reportSet, err error) {
+	t.all, err = limited(ctx, c.catalog.MirrorReports)
 	if errors.Is(err, btrlog.ErrDenied) {
 		// Only an administrator may list the reports. Others find the mirrors among their logs.
-		t.reports, err = c.reportsBesideLogs(ctx)
+		t.all, err = c.reportsBesideLogs(ctx)
 		t.hidden = errors.Is(c.client.CheckRights(ctx, namePrefix+c.id, btrlog.RightRead), btrlog.ErrDenied)
 	}
-	t.reports = slices.DeleteFunc(t.reports, func(r meta.MirrorReport) bool { return !pairs.IsFor(&r, c.id) })
+	t.all = slices.DeleteFunc(t.all, func(r meta.MirrorReport) bool { return !pairs.IsFor(&r, c.id) })
 	return t, err
 }
 
@@ -56,8 +56,8 @@ func (c *side) reportsBesideLogs(ctx context.Context) (reports []meta.MirrorRepo
 	return reports, nil
 }
 
-// standing is what can be said about a log in the cluster of the copies.
-type standing struct {
+// assessment is what can be said about a log in the cluster of the copies.
+type assessment struct {
 	log   *meta.LogRecord
 	note  meta.CopyNote
 	claim pairs.Claim
@@ -67,9 +67,9 @@ type standing struct {
 	proved  bool
 }
 
-// standings judges logs. It reads each copy's end last, so a claim that is true cannot be ahead.
-func (c *side) standings(ctx context.Context, logs []meta.Log, t *testimony) ([]standing, error) {
-	all := make([]standing, len(logs))
+// assess judges logs. It reads each copy's end last, so a claim that is true cannot be ahead.
+func (c *side) assess(ctx context.Context, logs []meta.Log, t *reportSet) ([]assessment, error) {
+	all := make([]assessment, len(logs))
 	now := time.Now() // a slow judgement must not make the mirrors look stopped
 	var silent atomic.Int32
 	err := each(ctx, logs, logsAtOnce, func(ctx context.Context, i int) (err error) {
@@ -84,7 +84,7 @@ func (c *side) standings(ctx context.Context, logs []meta.Log, t *testimony) ([]
 			return err
 		}
 		if !denied {
-			p.Claim = pairs.BestClaim(t.reports, s.log, now)
+			p.Claim = pairs.BestClaim(t.all, s.log, now)
 		}
 		p.Claim.Hidden = t.hidden || denied
 
@@ -104,14 +104,14 @@ func (c *side) standings(ctx context.Context, logs []meta.Log, t *testimony) ([]
 	return all, err
 }
 
-func (s *standing) judge(p *pairs.Pair) {
+func (s *assessment) judge(p *pairs.Pair) {
 	s.claim = p.Claim
 	s.cause = pairs.Classify(p)
 	s.covered, s.proved = p.Covered()
 }
 
 // source returns the id of the cluster from which the log has its records, or "".
-func (s *standing) source() string {
+func (s *assessment) source() string {
 	if s.log.Role.Cluster != "" {
 		return s.log.Role.Cluster
 	}
@@ -120,7 +120,7 @@ func (s *standing) source() string {
 
 // problem returns what is wrong with the log in words, or "". The mirror's own words are the better
 // ones for what it has found itself, because it knows both sides.
-func (s *standing) problem(in *side) string {
+func (s *assessment) problem(in *side) string {
 	entry := s.claim.Entry
 	// An entry without a cause has a passing problem, such as an outage.
 	passing := entry.Cause == "" && s.cause.State() != pairs.Moving && s.cause != pairs.Stopped
@@ -134,14 +134,14 @@ func (s *standing) problem(in *side) string {
 
 // uncopied returns what the reports say about the logs that have no copy here. The given logs are
 // all that the cluster has among the wanted names.
-func (t *testimony) uncopied(logs []meta.Log, wanted func(meta.MirroredLog) bool) (claims []pairs.Claim) {
+func (t *reportSet) uncopied(logs []meta.Log, wanted func(meta.MirroredLog) bool) (claims []pairs.Claim) {
 	here := map[string]*meta.LogRecord{}
 	for i := range logs {
 		here[logs[i].Record.Name] = &logs[i].Record
 	}
 	found := map[string]bool{}
-	for i := range t.reports {
-		r := &t.reports[i]
+	for i := range t.all {
+		r := &t.all[i]
 		for _, entry := range r.Behind {
 			if found[entry.Name] || !wanted(entry) || !pairs.SpeaksFor(r.Name, r.Logs, entry.Name) {
 				continue

@@ -24,8 +24,8 @@ func errNewGap(name string) error {
 	return fmt.Errorf("%w: log %s has got a new gap", btrlog.ErrFenced, name)
 }
 
-// outlet passes the records of one round to the copy.
-type outlet struct {
+// appender passes the records of one round to the copy.
+type appender struct {
 	pair  *pair
 	held  []btrlog.Record
 	bytes int
@@ -33,7 +33,7 @@ type outlet struct {
 	movedAt time.Time
 }
 
-func (o *outlet) add(ctx context.Context, r btrlog.Record) error {
+func (o *appender) add(ctx context.Context, r btrlog.Record) error {
 	if time.Since(o.movedAt) > longWait {
 		if err := o.checkGaps(ctx, protocol.LSN(r.LSN)); err != nil {
 			return err
@@ -56,7 +56,7 @@ func (o *outlet) add(ctx context.Context, r btrlog.Record) error {
 // checkGaps fails if the original has given up records from the given LSN on since the round began.
 // A wait for other logs can outlast a restore and its rejoin, and the records that were read before
 // it would make the copy diverge again.
-func (o *outlet) checkGaps(ctx context.Context, from protocol.LSN) error {
+func (o *appender) checkGaps(ctx context.Context, from protocol.LSN) error {
 	known := o.pair.original()
 	now, err := o.pair.link.from.reload(ctx, known)
 	if err != nil {
@@ -74,7 +74,7 @@ func (o *outlet) checkGaps(ctx context.Context, from protocol.LSN) error {
 const recordOverhead = 64
 
 // flush appends the held records, if the source's history is still that of the copy's note.
-func (o *outlet) flush(ctx context.Context) error {
+func (o *appender) flush(ctx context.Context) error {
 	p := o.pair
 	if len(o.held) == 0 {
 		return nil
@@ -104,7 +104,7 @@ func (o *outlet) flush(ctx context.Context) error {
 }
 
 // open reads the note behind an open of the copy. Whoever changes it later fences this writer.
-func (o *outlet) open(ctx context.Context) error {
+func (o *appender) open(ctx context.Context) error {
 	p := o.pair
 	opened, err := p.out.Open(ctx)
 	if err != nil || !opened {

@@ -9,7 +9,7 @@ func TestARoundForAScanWaitsItsTurnUntilTheLogIsUsed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := &leader{rereads: make(slots), table: newTable()} // no turn is ever free
 		e := l.table.entryOf("log")
-		open := &tender{leader: l, entry: e, work: l.table.touch(e)}
+		open := &worker{leader: l, entry: e, work: l.table.touch(e)}
 		open.work.started = true
 		open.begin()
 		l.table.enqueue(e)
