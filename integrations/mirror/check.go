@@ -108,7 +108,9 @@ func (l *link) checkCopies(ctx context.Context, logs []meta.Log, r *Readiness) e
 }
 
 // problemsOf judges a log by both sides, and then as an operator would have to in a disaster.
-func (l *link) problemsOf(ctx context.Context, v *view, reports *reportSet, now time.Time) (problems []string, _ error) {
+func (l *link) problemsOf(
+	ctx context.Context, v *view, reports *reportSet, now time.Time,
+) (problems []string, _ error) {
 	original, replica := &v.original.Record, &v.replica.Record
 	cause, end, err := l.examine(ctx, v)
 	if err != nil {

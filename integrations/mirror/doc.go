@@ -14,9 +14,10 @@
 //     may name, waits for the logs to which they may refer, and then appends.
 //   - An upkeep copies the other objects, and lets trims and deletions follow after a delay
 //     (upkeep.go, waits.go).
-//   - A [Mirror] has a worker for each busy log, which acts on its state (worker.go, states.go). It
-//     learns from the source's nodes which logs need a round (watch.go), and from listings which
-//     have other changes (scan.go). Its report claims how old each copy is (report.go).
+//   - A [Mirror] has a worker for each busy log, which acts on its state (worker.go, states.go).
+//     It learns from the source's nodes which logs need a round (watch.go), and from listings which
+//     have other changes (scan.go). Both feed one table (table.go), which has the state of each
+//     busy log (progress.go). Its report claims how old each copy is (report.go).
 //   - The commands find the logs that belong together (sets.go), make a [Plan], and only then act.
 //     [Switch] runs the rounds itself. [ReadStatus] and [Promote] need only the copies' cluster,
 //     and test the report against each copy (assess.go).

@@ -127,9 +127,8 @@ func (m *Mirror) Ready() bool {
 	if l == nil {
 		return true
 	}
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.table.scanned && time.Since(l.reportedAt) < unreadyAfter
+	reportedAt := l.reportedAt.Load()
+	return l.table.isScanned() && reportedAt != nil && time.Since(*reportedAt) < unreadyAfter
 }
 
 // Name returns the name of the mirror's own log.
@@ -166,10 +165,9 @@ type leader struct {
 	comparisons slots // for the copies that are compared between their rounds
 	scans       slots // its one slot is held during a scan
 
-	mu         sync.Mutex
-	table      table
-	typos      typos
-	reportedAt time.Time
+	table      *table
+	typos      atomic.Pointer[typos]     // of the last scan
+	reportedAt atomic.Pointer[time.Time] // nil until a report is stored
 }
 
 func (m *Mirror) lead(ctx context.Context, own *own.Log) error {
@@ -188,6 +186,7 @@ func (m *Mirror) lead(ctx context.Context, own *own.Log) error {
 		table:       newTable(),
 	}
 	l.delay = delay{length: m.cfg.Delay, mirror: l.id.String(), origin: l.started}
+	l.typos.Store(new(typos))
 
 	// The last leader's report sets the clock of the delay, so it is read before any task starts.
 	if err := l.recall(ctx); err != nil {
@@ -203,6 +202,10 @@ func (m *Mirror) lead(ctx context.Context, own *own.Log) error {
 		verifiedAt = l.table.earlier.Written
 	}
 
+	l.table.spawn = func(log *busyLog, checked func()) {
+		w := &worker{leader: l, log: log, checked: checked}
+		l.tasks.Go(func() { w.run(ctx) })
+	}
 	l.tasks.Go(func() { l.dispatch(ctx) })
 	l.tasks.Go(func() { l.watchNodes(ctx) })
 	l.tasks.Go(func() { l.keepScanning(ctx) })
@@ -211,4 +214,18 @@ func (m *Mirror) lead(ctx context.Context, own *own.Log) error {
 	stop()
 	l.tasks.Wait()
 	return err
+}
+
+// dispatch starts the logs of the queue, a few at a time.
+func (l *leader) dispatch(ctx context.Context) {
+	turns := make(slots, logsAtOnce)
+	for turns.take(ctx) == nil {
+		for !l.table.startNext(turns.give) {
+			select {
+			case <-l.table.queued:
+			case <-ctx.Done():
+				return
+			}
+		}
+	}
 }

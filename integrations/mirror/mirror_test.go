@@ -467,8 +467,8 @@ func TestIdleLogsCostNothing(t *testing.T) {
 	m.awaitCovered(t)
 	wait.For(t, "scans without another request", quietScans)
 	l := m.active.Load()
-	l.mu.Lock()
-	defer l.mu.Unlock()
+	l.table.mu.Lock()
+	defer l.table.mu.Unlock()
 	if len(l.table.busy) != 0 || l.table.followed != 20 {
 		t.Errorf("%d of %d logs are busy", len(l.table.busy), l.table.followed)
 	}
@@ -484,7 +484,7 @@ func TestCommitsThatNoNodeReportsAreFound(t *testing.T) {
 	// Each poller stops at the mutex after its next reply. So the nodes restart before they have
 	// reported the last commits.
 	l := m.active.Load()
-	l.mu.Lock()
+	l.table.mu.Lock()
 	since := time.Now()
 	for time.Since(since) < 5*pollEvery {
 		cluster.Fill(t, busy, 1)
@@ -495,7 +495,7 @@ func TestCommitsThatNoNodeReportsAreFound(t *testing.T) {
 		east.Stop(node)
 		east.Start(node)
 	}
-	l.mu.Unlock()
+	l.table.mu.Unlock()
 	m.awaitCovered(t)
 	wantSame(t, east, west, "log")
 }

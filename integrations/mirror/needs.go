@@ -20,30 +20,9 @@ const (
 	needPatience = 30 * time.Second
 )
 
-// until waits for a condition on the table.
-func (l *leader) until(ctx context.Context, holds func(*table) bool) error {
-	for {
-		// The condition and the channel are read under one lock, so no change falls between them.
-		l.mu.Lock()
-		done := holds(&l.table)
-		changed := l.table.changed
-		l.mu.Unlock()
-		if done {
-			return nil
-		}
-
-		select {
-		case <-changed:
-		case <-ctx.Done():
-			return context.Cause(ctx)
-		}
-	}
-}
-
 // barrier is one round's wait for the logs that its records need.
 type barrier struct {
 	leader *leader
-	ctx    context.Context // of the leader
 	self   *entry
 	need   *own.Need
 	// at is later than the commits of the round's records.
@@ -61,7 +40,7 @@ func (b *barrier) await(ctx context.Context, isNew bool) error {
 	// not be waited for.
 	err := b.findLogs(ctx)
 	if err == nil {
-		err = b.leader.until(ctx, b.haveRecords)
+		err = b.leader.table.until(ctx, b.haveRecords)
 	}
 	if err == nil && isNew && b.need.Indexes {
 		err = b.awaitUpkeep(ctx)
@@ -78,7 +57,7 @@ func (b *barrier) findLogs(ctx context.Context) error {
 	if !b.need.Unopened {
 		brief, cancel := context.WithTimeout(ctx, readPatience)
 		defer cancel()
-		if b.leader.until(brief, b.knowsLogs) == nil {
+		if b.leader.table.until(brief, b.knowsLogs) == nil {
 			return nil
 		}
 	}
@@ -89,24 +68,24 @@ func (b *barrier) findLogs(ctx context.Context) error {
 // member of a group at any time.
 func (b *barrier) knowsLogs(t *table) bool {
 	known := b.isReported(t)
-	for e, work := range t.busy {
-		if !b.mayMatter(e, work) {
+	for e, log := range t.busy {
+		if !b.mayMatter(log) {
 			continue
 		}
 		needed := b.need.Match(e.info())
 		if needed {
-			b.hurry(e, work)
+			b.hurry(t, log)
 		}
-		known = known && (needed || work.dependent || !e.readAt.Before(b.at))
+		known = known && (needed || log.progress.dependent || !e.readAt.Before(b.at))
 	}
 	return known
 }
 
 func (b *barrier) haveRecords(t *table) bool {
 	b.blocker = ""
-	for e, work := range t.busy {
-		if b.mayMatter(e, work) && (e.readAt.IsZero() || b.need.Match(e.info())) {
-			b.hurry(e, work)
+	for e, log := range t.busy {
+		if b.mayMatter(log) && (e.readAt.IsZero() || b.need.Match(e.info())) {
+			b.hurry(t, log)
 			b.blocker = e.name
 		}
 	}
@@ -116,34 +95,34 @@ func (b *barrier) haveRecords(t *table) bool {
 // isReported reports whether every log with an earlier commit is known to be busy.
 func (b *barrier) isReported(t *table) bool { return t.scanned && !t.coverage.all().Before(b.at) }
 
-func (b *barrier) mayMatter(e *entry, work *work) bool {
-	if b.need.Partial && work.halted == pairs.CopyDeleted { // it will never arrive, and has its own alert
+func (b *barrier) mayMatter(log *busyLog) bool {
+	if b.need.Partial && log.progress.halted == pairs.CopyDeleted { // it will never arrive, and has its own alert
 		return false
 	}
-	behind := work.behind && work.covered.Before(b.at)
-	return e != b.self && behind && (e.followed || e.summary.id == 0) && strings.HasPrefix(e.name, b.need.Prefix)
+	e := log.entry
+	mayBeNeeded := e != b.self && (e.followed || e.summary.id == 0) && strings.HasPrefix(e.name, b.need.Prefix)
+	return mayBeNeeded && log.progress.mayLackBefore(b.at)
 }
 
 // hurry gets a log a round that begins after b.at, unless it has one or has a problem.
-func (b *barrier) hurry(e *entry, work *work) {
-	b.leader.start(b.ctx, e, work)
-	if work.began.Before(b.at) && work.problem == nil {
-		work.again = true
-		work.rescanned = false
-		signal(work.wake)
-		signal(work.hurry)
+func (b *barrier) hurry(t *table, log *busyLog) {
+	t.start(log)
+	if log.progress.neededAfter(b.at) {
+		signal(log.wake)
+		signal(log.hurry)
 	}
 }
 
 // awaitUpkeep waits until the needed logs' indexes were copied after b.at.
-func (b *barrier) awaitUpkeep(ctx context.Context) error {
-	needed, err := b.beginUpkeep()
+func (b *barrier) awaitUpkeep(ctx context.Context) (err error) {
+	var needed []*entry
+	b.leader.table.locked(func(t *table) { needed, err = b.beginUpkeep(t) })
 	if err != nil {
 		return err
 	}
-	return b.leader.until(ctx, func(t *table) bool {
+	return b.leader.table.until(ctx, func(t *table) bool {
 		for _, e := range needed {
-			if work := t.busy[e]; work != nil && work.keptUp.Before(b.at) {
+			if log := t.busy[e]; log != nil && log.progress.upkeep.succeeded.Before(b.at) {
 				b.blocker = e.name
 				return false
 			}
@@ -154,21 +133,18 @@ func (b *barrier) awaitUpkeep(ctx context.Context) error {
 
 // beginUpkeep returns the needed logs. It refuses one whose home is elsewhere, because its objects
 // here are not the ones that the source has.
-func (b *barrier) beginUpkeep() (needed []*entry, _ error) {
-	l := b.leader
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	for _, e := range l.table.logs {
+func (b *barrier) beginUpkeep(t *table) (needed []*entry, _ error) {
+	for _, e := range t.logs {
 		if e.summary.id == 0 || !refersTo(b.self.name, b.need, e.info()) {
 			continue
 		}
 		if !e.followed {
-			return nil, l.link.stuckBySharing(b.self.name, e.name)
+			return nil, b.leader.link.stuckBySharing(b.self.name, e.name)
 		}
 		needed = append(needed, e)
-		work := l.table.touch(e)
-		signal(work.upkeep)
-		l.start(b.ctx, e, work)
+		log := t.rouse(e, (*progress).fellBehind)
+		signal(log.wakeUpkeep)
+		t.start(log)
 	}
 	return needed, nil
 }

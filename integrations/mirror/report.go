@@ -7,12 +7,9 @@ import (
 	"fmt"
 	"os"
 	"slices"
-	"strings"
 	"sync"
 	"time"
-	"unicode"
 
-	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/internal/meta"
 	"github.com/btrlog/btrlog/internal/meta/pairs"
 	"github.com/btrlog/btrlog/internal/protocol"
@@ -90,9 +87,8 @@ func (l *leader) keepReporting(ctx context.Context, verifiedAt time.Time) error 
 			l.warn(ctx, "report", "cannot store the mirror's report", err)
 			continue
 		}
-		l.mu.Lock()
-		l.reportedAt = time.Now()
-		l.mu.Unlock()
+		now := time.Now()
+		l.reportedAt.Store(&now)
 	}
 	return nil
 }
@@ -143,29 +139,30 @@ func limitClaims(r *meta.MirrorReport, to time.Time) {
 
 func (l *leader) report() meta.MirrorReport {
 	host, _ := os.Hostname() // it is only shown
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	t := &l.table
+	typos := l.typos.Load()
 	r := meta.MirrorReport{
-		Name:    l.cfg.Name,
-		Holder:  fmt.Sprintf("%s, process %d", host, os.Getpid()),
-		Source:  l.link.from.id,
-		Home:    l.link.from.home,
-		Target:  l.link.to.id,
-		RanMS:   l.delay.stamp(time.Now()),
-		Logs:    l.cfg.Logs,
-		Written: time.Now(),
-		Copies:  t.followed,
-		Others:  t.coverage.all(),
+		Name:   l.cfg.Name,
+		Holder: fmt.Sprintf("%s, process %d", host, os.Getpid()),
+		Source: l.link.from.id,
+		Home:   l.link.from.home,
+		Target: l.link.to.id,
+		RanMS:  l.delay.stamp(time.Now()),
+		Logs:   l.cfg.Logs,
 
-		Unmatched: l.typos.unmatched,
-		LeftOut:   l.typos.leftOut,
+		Unmatched: typos.unmatched,
+		LeftOut:   typos.leftOut,
 	}
-	if t.scanned {
-		t.addLogs(&r)
-	} else {
-		t.addEarlier(&r)
-	}
+	l.table.locked(func(t *table) {
+		r.Written = time.Now()
+		r.Copies = t.followed
+		r.Others = t.coverage.all()
+		if t.scanned {
+			t.addLogs(&r)
+		} else {
+			t.addEarlier(&r)
+		}
+	})
+
 	r.Covered = cmp.Or(r.Others, l.started)
 	for _, log := range r.Behind {
 		r.Covered = earlier(r.Covered, cmp.Or(log.Covered, l.started))
@@ -189,30 +186,31 @@ func (t *table) addEarlier(r *meta.MirrorReport) {
 
 func (t *table) addLogs(r *meta.MirrorReport) {
 	r.Ends = map[string]protocol.LSN{}
-	for e, w := range t.busy {
+	for e, b := range t.busy {
+		p := &b.progress
 		if !e.followed && (e.summary.id != 0 || !e.readAt.IsZero()) {
-			if w.opened { // it may have been promoted
+			if p.lag == behindAfterOpen { // it may have been promoted
 				r.Others = earlier(r.Others, t.covered(e))
 			}
 			continue
 		}
-		cause := w.cause()
+		cause := p.cause()
 		if cause.State() == pairs.Split {
 			r.Split++
 		} else if cause != "" && cause.Broken() {
 			r.Broken++
 		}
-		if w.end != 0 && len(r.Ends) < maxEnds {
-			r.Ends[w.endOf.String()] = w.end
+		if p.completed.end != 0 && len(r.Ends) < maxEnds {
+			r.Ends[p.completed.copy.String()] = p.completed.end
 		}
-		r.Records += w.records
+		r.Records += p.lacking
 
 		log := meta.MirroredLog{
 			Name:    e.name,
 			Covered: t.covered(e),
-			Problem: w.describe(e.summary.kind),
+			Problem: p.problem(e.summary.kind),
 			Cause:   string(cause),
-			Records: w.records,
+			Records: p.lacking,
 		}
 		if e.summary.id != 0 {
 			log.ID = e.summary.id.String()
@@ -240,27 +238,4 @@ func earlier(a, b time.Time) time.Time {
 		return b
 	}
 	return a
-}
-
-// cause returns why the log is not protected, or "" if the mirror knows of nothing that would last.
-func (w *work) cause() pairs.Cause {
-	return cmp.Or(w.halted, causeOf(w.trouble), pairs.OfBreakage(w.broken))
-}
-
-// describe returns the problem of a log of the given kind as one line, or "".
-func (w *work) describe(kind string) string {
-	text := ""
-	switch {
-	case isStuck(w.trouble):
-		text = w.trouble.Error()
-	case w.broken != "":
-		text = pairs.OfBreakage(w.broken).Advice(pairs.Places{Kind: kind})
-	case w.trouble != nil:
-		text = "its objects, trims or deletions are not copied: " + w.trouble.Error()
-	}
-	if w.problem != nil && !errors.Is(w.problem, btrlog.ErrFenced) {
-		text = w.problem.Error()
-	}
-	text = strings.Join(strings.FieldsFunc(text, unicode.IsControl), " ")
-	return strings.ToValidUTF8(text[:min(len(text), maxProblemBytes)], "")
 }

@@ -19,7 +19,7 @@ const eagerScan = 5 * time.Second
 func (l *leader) keepScanning(ctx context.Context) {
 	// A log that is checked before the nodes are watched would have to be checked again.
 	brief, cancel := context.WithTimeout(ctx, pollTimeout)
-	_ = l.until(brief, func(t *table) bool { return !t.coverage.heard.IsZero() })
+	_ = l.table.until(brief, func(t *table) bool { return !t.coverage.heard.IsZero() })
 	cancel()
 	_ = retry.Sleep(ctx, pollEvery) // for the other nodes
 
@@ -37,24 +37,11 @@ func (l *leader) keepScanning(ctx context.Context) {
 // has helped. It spends at most about one request a second on each listing for that.
 func (l *leader) awaitScan(ctx context.Context, pause time.Duration) {
 	for end := time.Now().Add(pause); time.Now().Before(end); {
-		l.mu.Lock()
-		step := eagerScan + time.Duration(len(l.table.logs)/meta.PageNames)*time.Second
-		l.mu.Unlock()
-		if retry.Sleep(ctx, min(step, time.Until(end))) != nil || l.awaitsOperator() {
+		step := eagerScan + time.Duration(l.table.size()/meta.PageNames)*time.Second
+		if retry.Sleep(ctx, min(step, time.Until(end))) != nil || l.table.awaitsOperator() {
 			return
 		}
 	}
-}
-
-func (l *leader) awaitsOperator() bool {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	for _, w := range l.table.busy {
-		if w.halted != "" {
-			return true
-		}
-	}
-	return false
 }
 
 func (l *leader) scan(ctx context.Context) error {
@@ -68,11 +55,7 @@ func (l *leader) scan(ctx context.Context) error {
 		l.lookForTypos(ctx)
 	}
 
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.table.scanned = true
-	l.table.earlier = nil
-	l.table.announce()
+	l.table.noteScanned()
 	return copies
 }
 
@@ -81,16 +64,9 @@ func (l *leader) scanCopies(ctx context.Context, prefix string) error {
 		if err != nil {
 			return err
 		}
-		if !choice(l.cfg.Logs).has(listed.Name) {
-			continue
+		if choice(l.cfg.Logs).has(listed.Name) {
+			l.table.noteListedCopy(listed)
 		}
-		l.mu.Lock()
-		if e := l.table.entryOf(listed.Name); e.replica != listed.Version {
-			e.replica = listed.Version
-			l.table.enqueue(e)
-			l.table.busy[e].replicaChanged = true
-		}
-		l.mu.Unlock()
 	}
 	return nil
 }
@@ -112,43 +88,24 @@ func (l *leader) scanOriginals(ctx context.Context, prefix string) error {
 		if !choice(l.cfg.Logs).has(listed.Name) {
 			continue
 		}
-		l.mu.Lock()
-		switch e := l.table.entryOf(listed.Name); {
-		case e.original != listed.Version || listed.Version == 0:
+		if e := l.table.noteListedOriginal(listed, began, quietScans*l.cfg.ScanEvery); e != nil {
 			changed = append(changed, e)
-		case e.readAt.Before(began):
-			e.readAt = began
-			l.recheckMemory(e)
 		}
-		l.mu.Unlock()
 	}
 
 	return each(ctx, changed, logsAtOnce, func(ctx context.Context, i int) error { return l.notice(ctx, changed[i]) })
 }
 
-// recheckMemory has the ends of a quiet log read again, if either side may have lost records
-// without a word. Callers hold mu.
-func (l *leader) recheckMemory(e *entry) {
-	w := l.table.busy[e]
-	if e.followed && e.summary.memory && (w == nil || time.Since(w.began) > quietScans*l.cfg.ScanEvery) {
-		l.table.enqueue(e)
-	}
-}
-
 // notice reads a record that has changed, and has its log checked if that concerns the mirror.
 func (l *leader) notice(ctx context.Context, e *entry) error {
 	_, err := l.readOriginal(ctx, e)
-	unusable := meta.Unusable(err)
-	if err != nil && !unusable {
+	switch {
+	case meta.Unusable(err):
+		l.table.noteUnusableOriginal(e)
+	case err != nil:
 		return err
-	}
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if unusable { // its round reports the problem
-		l.table.follow(e, true)
-	}
-	if e.followed || e.replica != 0 {
-		l.table.enqueue(e)
+	default:
+		l.table.noteChangedOriginal(e)
 	}
 	return nil
 }
@@ -173,9 +130,6 @@ func (l *leader) describe(ctx context.Context, e *entry, original *meta.Log, rea
 	if err != nil {
 		return err
 	}
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.table.describe(e, original, members, readAt)
-	l.table.announce()
+	l.table.noteOriginal(e, original, members, readAt)
 	return nil
 }

@@ -34,7 +34,7 @@ func refersTo(name string, need *own.Need, other btrlog.LogInfo) bool {
 	return need != nil && other.Name != name && strings.HasPrefix(other.Name, need.Prefix) && need.Match(other)
 }
 
-// memberCache remembers the logs of one cluster, so that a listing is enough to bring it up to date.
+// memberCache remembers the logs of one cluster, so that one listing brings it up to date.
 type memberCache struct {
 	turn    slots // guards the rest, across requests
 	members map[string]*member

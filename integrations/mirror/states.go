@@ -51,42 +51,30 @@ func (w *worker) open(ctx context.Context) error {
 		return w.halt(ctx, cause, v)
 	}
 
-	w.entry.fenced = nil
+	w.log.entry.fenced = nil
 	w.pair, err = l.link.openPair(ctx, v)
 	if isStuck(err) { // no trim may reach the records that only the copy has
 		w.stopUpkeep()
 	}
 	if err == nil {
-		w.noteFlowing()
+		w.log.update((*progress).pairOpened)
 	}
 	return err
 }
 
-// noteFlowing ends the last verdict at once, because the round may take long or wait for another
-// log. Only a later step of the round can tell whether objects are still shared.
-func (w *worker) noteFlowing() {
-	w.leader.mu.Lock()
-	defer w.leader.mu.Unlock()
-	if w.work.halted != pairs.SharedHere && w.work.halted != pairs.SharedThere {
-		w.work.halted = ""
-	}
-}
-
 func (w *worker) look(ctx context.Context) (*view, error) {
-	original, err := w.leader.readOriginal(ctx, w.entry)
+	original, err := w.leader.readOriginal(ctx, w.log.entry)
 	if err != nil {
 		return nil, err
 	}
-	v, err := w.leader.link.viewBeside(ctx, w.entry.name, original)
+	v, err := w.leader.link.viewBeside(ctx, w.log.entry.name, original)
 	if err != nil {
 		return nil, err
 	}
-	w.noteReplica(v.replica)
+	w.log.noteReplica(v.replica)
 
 	// The source was sealed at the last look, and a new log has replaced its tombstone since.
-	w.leader.mu.Lock()
-	wasMoving := w.work.halted == pairs.Unfinished
-	w.leader.mu.Unlock()
+	wasMoving := w.log.snapshot().halted == pairs.Unfinished
 	if wasMoving && v.sourceDeletion.Deleted && v.sourceDeletion.Epoch == 0 {
 		err = w.noteLeft(ctx, v)
 	}
@@ -101,12 +89,12 @@ func (w *worker) halt(ctx context.Context, cause pairs.Cause, v *view) error {
 		if original.ID == replica.ID && original.Role.Kind == meta.Sealed && replica.Role.Kind == meta.Writable {
 			_ = w.fenceOnce(ctx, link.from, original) // the mirror of the other direction has the rights
 		}
-		w.follow(false)
+		w.log.setFollowed(false)
 		return nil
 	}
 
 	// The log counts as behind, so that those that need it wait.
-	w.follow(true)
+	w.log.setFollowed(true)
 	problem := link.stuckBy(cause, v)
 	switch cause {
 	case pairs.TwoHomes:
@@ -117,12 +105,6 @@ func (w *worker) halt(ctx context.Context, cause pairs.Cause, v *view) error {
 		return errors.Join(w.noteLeft(ctx, v), problem)
 	}
 	return problem
-}
-
-func (w *worker) follow(followed bool) {
-	w.leader.mu.Lock()
-	defer w.leader.mu.Unlock()
-	w.leader.table.follow(w.entry, followed)
 }
 
 // noteLeft remembers that the source is not the home. If that cluster deletes the log and reuses
@@ -179,20 +161,20 @@ func (w *worker) mendSplit(ctx context.Context, v *view) error {
 	if staleIn == link.to {
 		return link.stuckBy(pairs.LeftBehind, v)
 	}
-	w.follow(false)
+	w.log.setFollowed(false)
 	return nil
 }
 
 // fenceOnce ends the writer of a sealed log. Whoever has sealed it may have died before that.
 func (w *worker) fenceOnce(ctx context.Context, in *side, sealed *meta.LogRecord) error {
 	seal := sealID{in: in, log: sealed.ID, term: sealed.Role.Term}
-	if last := w.entry.fenced; last != nil && *last == seal {
+	if last := w.log.entry.fenced; last != nil && *last == seal {
 		return nil
 	}
 	if _, _, err := in.fence(ctx, sealed); err != nil {
 		return err
 	}
-	w.entry.fenced = &seal
+	w.log.entry.fenced = &seal
 	return nil
 }
 

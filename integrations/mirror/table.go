@@ -1,23 +1,30 @@
 package mirror
 
 import (
+	"context"
+	"maps"
+	"slices"
+	"sync"
 	"time"
-	"unique"
 
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/internal/meta"
-	"github.com/btrlog/btrlog/internal/meta/pairs"
 	"github.com/btrlog/btrlog/internal/protocol"
 )
 
 // table is what a leader knows about the logs. It only schedules work and measures the lag. Every
-// change of a copy rests on records that were read for it. The leader's mutex guards it all.
+// change of a copy rests on records that were read for it. It sends no request.
 type table struct {
-	logs map[string]*entry
-	busy map[*entry]*work // the logs that are not at rest
-	// queue has the busy logs that no node has reported, and that wait for their turn.
-	queue  []*entry
+	// spawn starts the worker of a log, which calls checked once it has only a wait before it.
+	spawn  func(log *busyLog, checked func())
 	queued chan struct{} // wakes the dispatcher
+
+	// mu guards the rest, and all entries and busy logs. Only this file and busy.go take it.
+	mu   sync.Mutex
+	logs map[string]*entry
+	busy map[*entry]*busyLog
+	// queue has the busy logs that no node has reported, and that wait for their turn.
+	queue []*entry
 	// changed is closed and replaced when a waiter may be able to go on.
 	changed chan struct{}
 
@@ -28,151 +35,156 @@ type table struct {
 	earlier *meta.MirrorReport
 }
 
-// entry is all that a log at rest costs.
-type entry struct {
-	name string
-	// The versions of the two records that were handled last. Zero means that there is none.
-	original, replica meta.Version
-	// These describe the original, as of readAt.
-	summary summary
-	nodes   *ensemble
-	readAt  time.Time
-	// followed means that the log's home is the source, so it should have a copy.
-	followed bool
-	// fenced is the last seal after which the log's writer was ended, or nil. Only the log's worker
-	// uses it. It must outlast that worker, because a fence is an open, which wakes the next one.
-	fenced *sealID
-}
-
-// sealID tells one seal of a log from all others.
-type sealID struct {
-	in   *side
-	log  protocol.LogID
-	term uint64
-}
-
-// work is the state of a log that is not at rest.
-type work struct {
-	// behind means that the copy may lack records. It has all that was committed before covered,
-	// which is zero if nothing is known.
-	behind  bool
-	covered time.Time
-	again   bool // the log was used after the present round had begun
-	// replicaChanged means that the copy's record has changed since the last round began.
-	replicaChanged bool
-	// rescanned means that only a scan has asked for the next round.
-	rescanned bool
-	// opened means that a writer has opened the original since the last round that has succeeded.
-	opened bool
-
-	// The copy with the id endOf had the LSN end after its last round, and lacked that many records
-	// when its original was last seen.
-	endOf   protocol.LogID
-	end     protocol.LSN
-	records uint64
-
-	started bool          // a goroutine tends the log
-	wake    chan struct{} // ends its pause
-	hurry   chan struct{} // ends its pause even if the interval is not over
-	upkeep  chan struct{} // ends the pause of its upkeep
-
-	problem error // of the last round
-	trouble error // of the last upkeep
-	// halted is the state in which the last verdict has let no record flow, or "". It outlasts an
-	// outage, in which the mirror cannot look.
-	halted    pairs.Cause
-	broken    meta.Breakage
-	dependent bool // its records need other logs
-
-	used              bool      // a node has reported the log, or its record has changed, since the last upkeep
-	began             time.Time // when the last round began
-	rounded           time.Time // when the last one began that has completed the copy
-	rounds, completed int       // how many have begun, and the number of that last one
-	keptUp            time.Time // when the last upkeep that has succeeded began
-}
-
-func newTable() table {
-	return table{
-		logs:     map[string]*entry{},
-		busy:     map[*entry]*work{},
+func newTable() *table {
+	return &table{
 		queued:   make(chan struct{}, 1),
+		logs:     map[string]*entry{},
+		busy:     map[*entry]*busyLog{},
 		changed:  make(chan struct{}),
 		coverage: newCoverage(),
 	}
 }
 
-func signal(c chan struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
+// locked calls a function that may read and change the table, and must not wait.
+func (t *table) locked(use func(*table)) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	use(t)
+}
+
+// until waits for a condition, which it tests under the mutex.
+func (t *table) until(ctx context.Context, holds func(*table) bool) error {
+	for {
+		// The condition and the channel are read under one lock, so no change falls between them.
+		t.mu.Lock()
+		done := holds(t)
+		changed := t.changed
+		t.mu.Unlock()
+		if done {
+			return nil
+		}
+
+		select {
+		case <-changed:
+		case <-ctx.Done():
+			return context.Cause(ctx)
+		}
 	}
 }
 
-func (t *table) announce() {
-	close(t.changed)
-	t.changed = make(chan struct{})
+func (t *table) names() []string {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return slices.Collect(maps.Keys(t.logs))
 }
 
-func (t *table) entryOf(name string) *entry {
-	if t.logs[name] == nil {
-		t.logs[name] = &entry{name: name}
-	}
-	return t.logs[name]
+func (t *table) size() int {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return len(t.logs)
 }
 
-// coveredAtRest returns the time before which a log has no commit that the nodes have not reported.
-func (t *table) coveredAtRest(e *entry) time.Time {
-	if !t.scanned {
-		return recalled(t.earlier, e.name)
-	}
-	if e.nodes != nil {
-		return e.nodes.covered
-	}
-	return t.coverage.all()
+func (t *table) isScanned() bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.scanned
 }
 
-// covered returns a time before which the original has no commit that the copy lacks.
-func (t *table) covered(e *entry) time.Time {
-	if w := t.busy[e]; w != nil && w.behind {
-		return w.covered
+func (t *table) awaitsOperator() bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for _, b := range t.busy {
+		if b.progress.halted != "" {
+			return true
+		}
 	}
-	return t.coveredAtRest(e)
+	return false
 }
 
-// touch notes that a log needs a round.
-func (t *table) touch(e *entry) *work {
-	w := t.busy[e]
-	if w == nil {
-		w = &work{wake: make(chan struct{}, 1), hurry: make(chan struct{}, 1), upkeep: make(chan struct{}, 1)}
-		t.busy[e] = w
+// noteActivity takes a node's reply to a poll that was sent at the given time.
+func (t *table) noteActivity(node protocol.NodeID, sent time.Time, activity btrlog.Activity, chosen choice) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+
+	// The logs come first, so that they keep the time that was covered without this report.
+	for _, name := range activity.Logs {
+		if chosen.has(name) {
+			_, opened := slices.BinarySearch(activity.Opened, name)
+			t.noteUse(t.entryOf(name), opened)
+		}
 	}
 
-	// The time is taken before the log counts as behind, because from then on it stands still.
-	w.covered = t.covered(e)
-	w.behind = true
-	w.again = true
-	w.rescanned = false
-	signal(w.wake)
-	return w
-}
-
-// enqueue is touch for a log that may wait behind those that are in use.
-func (t *table) enqueue(e *entry) {
-	before, waiting := t.busy[e]
-	// A round that a node's report has asked for must not be put back.
-	urgent := waiting && before.again && !before.rescanned
-	w := t.touch(e)
-	w.rescanned = w.started && !urgent
-	w.used = w.used || w.started
-	if !waiting {
-		t.queue = append(t.queue, e)
-		signal(t.queued)
+	now := time.Now()
+	t.coverage.report(node, sent, now, activity.Complete)
+	for _, blind := range t.coverage.advance(now) {
+		// The logs are queued before the gap is passed over, so that they keep the time from before
+		// it.
+		for _, e := range t.logs {
+			if e.nodes == blind {
+				t.enqueue(e)
+			}
+		}
+		blind.resume(now)
 	}
-	signal(w.hurry) // a new record may have ended its problem
+	t.announce()
 }
 
-// describe notes what the original's record says. The members are those of its ensemble.
-func (t *table) describe(e *entry, original *meta.Log, members protocol.Ensemble, readAt time.Time) {
+// noteListedCopy takes a line of the target's listing.
+func (t *table) noteListedCopy(listed meta.Listed) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if e := t.entryOf(listed.Name); e.replica != listed.Version {
+		e.replica = listed.Version
+		t.enqueue(e).progress.scanFoundChangedCopy()
+	}
+}
+
+// noteListedOriginal takes a line of the source's listing, which began at the given time. It
+// returns the log's entry if its record must be read, or else nil.
+//
+// A log with memory durability gets a round once it has had none for the time quiet, because either
+// side may have lost records without a word.
+func (t *table) noteListedOriginal(listed meta.Listed, began time.Time, quiet time.Duration) *entry {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	e := t.entryOf(listed.Name)
+	if e.original != listed.Version || listed.Version == 0 {
+		return e
+	}
+	if !e.readAt.Before(began) {
+		return nil
+	}
+
+	e.readAt = began
+	b := t.busy[e]
+	if e.followed && e.summary.memory && (b == nil || time.Since(b.progress.round.began) > quiet) {
+		t.enqueue(e)
+	}
+	return nil
+}
+
+// noteChangedOriginal has a log checked whose record has changed, if that concerns the mirror.
+func (t *table) noteChangedOriginal(e *entry) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if e.followed || e.replica != 0 {
+		t.enqueue(e)
+	}
+}
+
+// noteUnusableOriginal gives a log a round, which reports its problem.
+func (t *table) noteUnusableOriginal(e *entry) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.follow(e, true)
+	t.enqueue(e)
+}
+
+// noteOriginal notes what the original's record says. The members are those of its ensemble.
+func (t *table) noteOriginal(e *entry, original *meta.Log, members protocol.Ensemble, readAt time.Time) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	defer t.announce()
 	if readAt.Before(e.readAt) {
 		return
 	}
@@ -190,6 +202,104 @@ func (t *table) describe(e *entry, original *meta.Log, members protocol.Ensemble
 	e.nodes = nodes
 }
 
+// noteScanned follows a whole listing of the source.
+func (t *table) noteScanned() {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.scanned = true
+	t.earlier = nil
+	t.announce()
+}
+
+// startNext returns false if no log waits. Otherwise done is called after that log's check.
+func (t *table) startNext(done func()) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for len(t.queue) > 0 {
+		b := t.busy[t.queue[0]]
+		t.queue = t.queue[1:]
+		if b != nil && b.progress.stage == queued {
+			b.progress.workerStarted()
+			t.spawn(b, sync.OnceFunc(done))
+			return true
+		}
+	}
+	t.queue = nil
+	return false
+}
+
+// Callers of the methods below hold the mutex.
+
+func (t *table) announce() {
+	close(t.changed)
+	t.changed = make(chan struct{})
+}
+
+func (t *table) entryOf(name string) *entry {
+	if t.logs[name] == nil {
+		t.logs[name] = &entry{name: name}
+	}
+	return t.logs[name]
+}
+
+// covered returns a time before which the original has no commit that the copy lacks. For a log at
+// rest, that is how far the nodes have reported.
+func (t *table) covered(e *entry) time.Time {
+	switch b := t.busy[e]; {
+	case b != nil && b.progress.lag != caughtUp:
+		return b.progress.covered
+	case !t.scanned:
+		return recalled(t.earlier, e.name)
+	case e.nodes != nil:
+		return e.nodes.covered
+	}
+	return t.coverage.all()
+}
+
+// rouse makes a log busy, and wakes its worker. The transition learns how far the log was covered
+// before, because from then on that time stands still.
+func (t *table) rouse(e *entry, transition func(p *progress, covered time.Time)) *busyLog {
+	if t.busy[e] == nil {
+		t.busy[e] = newBusyLog(t, e)
+	}
+	b := t.busy[e]
+	transition(&b.progress, t.covered(e))
+	signal(b.wake)
+	return b
+}
+
+func (t *table) noteUse(e *entry, opened bool) {
+	// A copy that another mirror writes is of interest only when it may have been promoted.
+	if !e.followed && e.summary.id != 0 && !opened {
+		return
+	}
+	b := t.rouse(e, (*progress).nodeReportedUse)
+	if opened { // a command may have ended its problem
+		b.progress.nodeReportedOpen()
+		signal(b.hurry)
+	}
+	t.start(b)
+}
+
+// enqueue asks for a round that may wait behind those of the logs in use.
+func (t *table) enqueue(e *entry) *busyLog {
+	if t.busy[e] == nil {
+		t.queue = append(t.queue, e)
+		signal(t.queued)
+	}
+	b := t.rouse(e, (*progress).scanFoundChange)
+	signal(b.hurry) // a new record may have ended its problem
+	return b
+}
+
+// start gives a busy log its worker at once, if it has none.
+func (t *table) start(b *busyLog) {
+	if b.progress.stage == queued {
+		b.progress.workerStarted()
+		t.spawn(b, func() {})
+	}
+}
+
 func (t *table) follow(e *entry, followed bool) {
 	switch {
 	case followed && !e.followed:
@@ -199,29 +309,3 @@ func (t *table) follow(e *entry, followed bool) {
 	}
 	e.followed = followed
 }
-
-// summary is what own.Need.Match may know about a log.
-type summary struct {
-	id     protocol.LogID
-	kind   string
-	holds  []string
-	memory bool // a power failure may take its last records, and no node reports that
-}
-
-func summarize(r *meta.LogRecord) summary {
-	s := summary{id: r.ID, kind: unique.Make(r.Mark.Kind).Value(), memory: r.Options.Durability == meta.Memory}
-	for _, h := range r.Holds {
-		s.holds = append(s.holds, h.Name)
-	}
-	return s
-}
-
-func (s summary) info(name string) btrlog.LogInfo {
-	info := btrlog.LogInfo{Name: name, ID: btrlog.LogID(s.id), Mark: btrlog.Mark{Kind: s.kind}}
-	for _, hold := range s.holds {
-		info.Holds = append(info.Holds, btrlog.Hold{Name: hold})
-	}
-	return info
-}
-
-func (e *entry) info() btrlog.LogInfo { return e.summary.info(e.name) }

@@ -3,7 +3,6 @@ package mirror
 import (
 	"context"
 	"fmt"
-	"maps"
 	"path"
 	"regexp"
 	"slices"
@@ -23,10 +22,8 @@ type typos struct{ unmatched, leftOut []string }
 
 // lookForTypos needs the table of a complete scan. It warns once of each finding.
 func (l *leader) lookForTypos(ctx context.Context) {
-	l.mu.Lock()
-	before := l.typos
-	names := slices.Collect(maps.Keys(l.table.logs))
-	l.mu.Unlock()
+	before := l.typos.Load()
+	names := l.table.names()
 
 	var found typos
 	for _, pattern := range l.cfg.Logs {
@@ -50,9 +47,7 @@ func (l *leader) lookForTypos(ctx context.Context) {
 		}
 	}
 
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.typos = found
+	l.typos.Store(&found)
 }
 
 // mentionedLogs returns logs of the source that Config.Mentioned chooses, and Config.Logs does not.

@@ -15,8 +15,7 @@ const longestUpkeepPause = 24 * time.Hour
 // upkeepLoop runs a log's upkeep beside its rounds, so that a base backup holds up no record.
 type upkeepLoop struct {
 	leader  *leader
-	name    string
-	work    *work
+	log     *busyLog
 	checked func() // as in worker
 
 	upkeep            upkeep
@@ -42,8 +41,7 @@ func (w *worker) ensureUpkeep(ctx context.Context) {
 
 	u := &upkeepLoop{
 		leader:   w.leader,
-		name:     w.entry.name,
-		work:     w.work,
+		log:      w.log,
 		checked:  w.checked,
 		upkeep:   upkeep{link: w.leader.link, waits: waits{delay: &w.leader.delay}},
 		original: *w.pair.original(),
@@ -62,15 +60,11 @@ func (w *worker) stopUpkeep() {
 	}
 
 	// The upkeep must have ended before its results are cleared, or its last pass would publish
-	// them again. That takes mu, so the wait is outside the lock.
+	// them again.
 	w.upkeep.stop()
 	<-w.upkeep.done
 	w.upkeep = nil
-
-	w.leader.mu.Lock()
-	defer w.leader.mu.Unlock()
-	w.work.trouble = nil
-	w.work.broken = ""
+	w.log.update((*progress).upkeepStopped)
 }
 
 // run makes passes until the log has been idle for one of them, and nothing is left to wait for.
@@ -112,15 +106,12 @@ func (u *upkeepLoop) sleep(ctx context.Context, d time.Duration) {
 	for end := time.Now().Add(d); time.Now().Before(end); {
 		select {
 		case <-time.After(min(time.Until(end), u.leader.cfg.ScanEvery)):
-		case <-u.work.upkeep:
+		case <-u.log.wakeUpkeep:
 			return
 		case <-ctx.Done():
 			return
 		}
-		u.leader.mu.Lock()
-		used := u.work.used
-		u.leader.mu.Unlock()
-		if used {
+		if u.log.snapshot().upkeep.outdated {
 			return
 		}
 	}
@@ -135,7 +126,7 @@ func (u *upkeepLoop) pass(ctx context.Context) (meta.Breakage, error) {
 
 	// The indexes that the look has read may name records that the copy lacks. Only a round that
 	// begins after it is sure to bring those.
-	if err := u.awaitRound(ctx); err != nil {
+	if err := u.log.awaitRound(ctx); err != nil {
 		return "", err
 	}
 
@@ -147,40 +138,12 @@ func (u *upkeepLoop) pass(ctx context.Context) (meta.Breakage, error) {
 	return p.replica.Record.Role.Broken, err
 }
 
-// awaitRound waits for a round that begins after the call. The log's problem, if it has one, is
-// reported by its worker.
-func (u *upkeepLoop) awaitRound(ctx context.Context) error {
-	u.leader.mu.Lock()
-	at := time.Now()
-	before := u.work.rounds // a coarse clock may not tell two rounds apart
-	u.work.again = true
-	signal(u.work.wake)
-	if u.work.problem == nil {
-		signal(u.work.hurry)
-	}
-	u.leader.mu.Unlock()
-
-	return u.leader.until(ctx, func(*table) bool { return u.work.completed > before && !u.work.rounded.Before(at) })
-}
-
 // publish notes the result of a pass, and reports whether the log was used since the last one.
 func (u *upkeepLoop) publish(ctx context.Context, began time.Time, broken meta.Breakage, err error) (used bool) {
 	if err != nil && !errors.Is(err, btrlog.ErrFenced) {
 		u.leader.warn(ctx, "upkeep", "cannot copy a log's objects, trims or deletions; trying again", err,
-			"log", u.name)
+			"log", u.log.entry.name)
 	}
-	u.leader.mu.Lock()
-	defer u.leader.mu.Unlock()
-	used = u.work.used
-	u.work.used = false
-	u.work.trouble = err
-	if errors.Is(err, btrlog.ErrFenced) {
-		u.work.trouble = nil
-	}
-	if err == nil {
-		u.work.keptUp = began
-		u.work.broken = broken
-	}
-	u.leader.table.announce()
+	u.log.publish(func(p *progress) { used = p.upkeepPassed(began, broken, err) })
 	return used
 }

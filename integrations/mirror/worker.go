@@ -32,8 +32,7 @@ const (
 // worker looks after one log until that is at rest.
 type worker struct {
 	leader *leader
-	entry  *entry
-	work   *work
+	log    *busyLog
 	// checked frees the log's turn in the queue, once it has no more than a wait before it.
 	checked func()
 
@@ -81,51 +80,23 @@ func (w *worker) run(ctx context.Context) {
 // awaitTurn holds up a round for which only a scan has asked. A scan may wake thousands of open
 // logs at once, which would take much memory and delay those that are being written.
 func (w *worker) awaitTurn(ctx context.Context) (done func()) {
-	for w.isRescanned() && ctx.Err() == nil {
+	for w.log.snapshot().demand == scanDemand && ctx.Err() == nil {
 		select {
 		case w.leader.rereads <- struct{}{}:
 			return sync.OnceFunc(w.leader.rereads.give)
-		case <-w.work.wake:
+		case <-w.log.wake:
 		case <-ctx.Done():
 		}
 	}
 	return func() {}
 }
 
-func (w *worker) isRescanned() bool {
-	w.leader.mu.Lock()
-	defer w.leader.mu.Unlock()
-	return w.work.rescanned
-}
-
 func (w *worker) begin() time.Time {
-	w.leader.mu.Lock()
-	defer w.leader.mu.Unlock()
-
-	// The requests are cleared before the tail is read, so that one which comes during the round
-	// gets a round of its own.
-	w.work.again = false
-	w.work.rescanned = false
-	w.work.began = time.Now()
-	w.work.rounds++
-	if w.pair != nil && w.work.replicaChanged {
+	began, copyChanged := w.log.beginRound(w.ahead)
+	if w.pair != nil && copyChanged {
 		w.pair.stale = true
 	}
-	w.work.replicaChanged = false
-	for _, c := range []chan struct{}{w.work.wake, w.work.hurry} {
-		select {
-		case <-c:
-		default:
-		}
-	}
-
-	if w.ahead != nil {
-		// Another round must follow, for all that has happened since that tail was read.
-		w.work.began = w.ahead.began
-		w.work.again = true
-		signal(w.work.wake)
-	}
-	return w.work.began
+	return began
 }
 
 // round calls haveTail before it may wait for other logs.
@@ -145,20 +116,20 @@ func (w *worker) round(ctx context.Context, began time.Time, haveTail func()) er
 	if err != nil {
 		return err
 	}
-	if err := w.leader.describe(ctx, w.entry, &p.view.original, began); err != nil {
+	if err := w.leader.describe(ctx, w.log.entry, &p.view.original, began); err != nil {
 		return err
 	}
 	w.noteTail(seen.tail)
 
 	var next *tailPrefetch
 	hooks := roundHooks{await: func(waiting context.Context, need *own.Need, isNew bool) error {
-		w.setDependent()
+		w.log.update((*progress).foundDependent)
 		next = prefetchTail(waiting, p, began.Add(w.leader.cfg.Interval))
-		b := barrier{leader: w.leader, ctx: ctx, self: w.entry, need: need, at: seen.at}
+		b := barrier{leader: w.leader, self: w.log.entry, need: need, at: seen.at}
 		return b.await(waiting, isNew)
 	}}
 	hooks.broken = w.noteBroken
-	if w.isFarBehind() {
+	if time.Since(w.log.snapshot().covered) > behindAfter {
 		hooks.transfers = w.leader.transfers
 	}
 
@@ -193,10 +164,7 @@ func (w *worker) compareInherited(ctx context.Context) error {
 	default:
 	}
 	if w.pair.inherited != nil {
-		w.leader.mu.Lock()
-		defer w.leader.mu.Unlock()
-		w.work.again = true
-		signal(w.work.wake)
+		w.log.wantRound()
 	}
 	return err
 }
@@ -204,65 +172,36 @@ func (w *worker) compareInherited(ctx context.Context) error {
 // noteTail publishes how many records the copy lacks.
 func (w *worker) noteTail(tail protocol.LSN) {
 	records := pairs.Count(w.pair.original(), protocol.Range{From: w.pair.end + 1, To: tail})
-	w.leader.mu.Lock()
-	defer w.leader.mu.Unlock()
-	w.work.records = records
+	w.log.update(func(p *progress) { p.tailRead(records) })
 }
 
-// noteBroken shows at once that a copy is broken, and has its upkeep mend it soon.
 func (w *worker) noteBroken(why meta.Breakage) {
 	if why == meta.LostPlace || why == meta.Incomplete {
-		w.leader.log.Repeat(slog.LevelWarn, "log "+w.entry.name, "a copy is broken", "log", w.entry.name,
+		w.leader.log.Repeat(slog.LevelWarn, "log "+w.log.entry.name, "a copy is broken", "log", w.log.entry.name,
 			"why", pairs.OfBreakage(why).Advice(pairs.Places{Kind: w.pair.original().Mark.Kind}))
 	}
-	w.leader.mu.Lock()
-	defer w.leader.mu.Unlock()
-	w.work.broken = why
-	if why == meta.LostPlace {
-		signal(w.work.upkeep)
-	}
-}
-
-func (w *worker) setDependent() {
-	w.leader.mu.Lock()
-	defer w.leader.mu.Unlock()
-	w.work.dependent = true
-}
-
-func (w *worker) isFarBehind() bool {
-	w.leader.mu.Lock()
-	defer w.leader.mu.Unlock()
-	return time.Since(w.work.covered) > behindAfter
+	w.log.noteBroken(why)
 }
 
 // end publishes the result of a round.
 func (w *worker) end(ctx context.Context, began time.Time, err error) {
-	w.leader.mu.Lock()
-	w.work.problem = err
-	if err == nil || isStuck(err) {
-		w.work.halted = causeOf(err)
-	}
-	if err == nil {
-		w.work.covered = began
-		w.work.behind = w.work.again
-		w.work.opened = w.work.opened && w.work.again
-		w.work.records = 0
-	}
-	if err == nil && w.pair != nil {
-		w.work.rounded = began
-		w.work.completed = w.work.rounds
-		w.work.endOf = w.pair.replica().ID
-		w.work.end = w.pair.end
-	}
-	w.leader.table.announce()
-	w.leader.mu.Unlock()
+	w.log.publish(func(p *progress) {
+		switch {
+		case err != nil:
+			p.roundFailed(err)
+		case w.pair == nil:
+			p.roundSucceeded()
+		default:
+			p.roundCompletedCopy(w.pair.replica().ID, w.pair.end)
+		}
+	})
 	w.logResult(ctx, began, err)
 }
 
 func (w *worker) logResult(ctx context.Context, began time.Time, err error) {
 	if err == nil {
 		if w.warned {
-			w.leader.log.Info("the log's problem has ended", "log", w.entry.name)
+			w.leader.log.Info("the log's problem has ended", "log", w.log.entry.name)
 		}
 		w.warned = false
 		w.failingSince = time.Time{}
@@ -274,10 +213,10 @@ func (w *worker) logResult(ctx context.Context, began time.Time, err error) {
 	switch {
 	case betweenRoles && time.Since(w.failingSince) < commandPatience: // as in every switch
 	case isStuck(err):
-		w.leader.warn(ctx, "log "+w.entry.name, "cannot mirror a log", err, "log", w.entry.name)
+		w.leader.warn(ctx, "log "+w.log.entry.name, "cannot mirror a log", err, "log", w.log.entry.name)
 		w.warned = true
 	case !errors.Is(err, btrlog.ErrFenced):
-		w.leader.warn(ctx, "round", "a round has failed; trying again", err, "log", w.entry.name)
+		w.leader.warn(ctx, "round", "a round has failed; trying again", err, "log", w.log.entry.name)
 	}
 }
 
@@ -302,7 +241,7 @@ func (w *worker) pause(ctx context.Context, d time.Duration) (hurried bool) {
 	defer timer.Stop()
 	select {
 	case <-timer.C:
-	case <-w.work.hurry:
+	case <-w.log.hurry:
 		return true
 	case <-ctx.Done():
 	}
@@ -324,10 +263,10 @@ func (w *worker) awaitWork(ctx context.Context) bool {
 			due = time.After(time.Until(w.deleteAt))
 		default:
 			w.closePair(ctx)
-			return !w.rest()
+			return !w.log.rest()
 		}
 		select {
-		case <-w.work.wake:
+		case <-w.log.wake:
 			return true
 		case <-due:
 			return true
@@ -341,18 +280,6 @@ func (w *worker) awaitWork(ctx context.Context) bool {
 	}
 }
 
-// rest takes the log off the busy ones, unless there is new work.
-func (w *worker) rest() bool {
-	w.leader.mu.Lock()
-	defer w.leader.mu.Unlock()
-	if w.work.again {
-		return false
-	}
-	delete(w.leader.table.busy, w.entry)
-	w.leader.table.announce()
-	return true
-}
-
 // closePair also notes the version that the mirror's own writes have given the copy's record, so
 // that the next scan does not take them for news.
 func (w *worker) closePair(ctx context.Context) {
@@ -363,14 +290,8 @@ func (w *worker) closePair(ctx context.Context) {
 	w.pair.close(ctx)
 	replica, err := w.leader.link.to.reload(ctx, w.pair.replica())
 	if err == nil {
-		w.noteReplica(replica)
+		w.log.noteReplica(replica)
 		_ = w.pair.vouch(ctx) // without it, the note only claims less
 	}
 	w.pair = nil
-}
-
-func (w *worker) noteReplica(replica meta.Log) {
-	w.leader.mu.Lock()
-	defer w.leader.mu.Unlock()
-	w.entry.replica = meta.VersionOf(replica.ETag)
 }

@@ -8,9 +8,10 @@ import (
 func TestARoundForAScanWaitsItsTurnUntilTheLogIsUsed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := &leader{rereads: make(slots), table: newTable()} // no turn is ever free
+		l.table.spawn = func(*busyLog, func()) {}
 		e := l.table.entryOf("log")
-		open := &worker{leader: l, entry: e, work: l.table.touch(e)}
-		open.work.started = true
+		l.table.noteUse(e, false)
+		open := &worker{leader: l, log: l.table.busy[e]}
 		open.begin()
 		l.table.enqueue(e)
 		began := make(chan struct{}, 1)
@@ -22,10 +23,10 @@ func TestARoundForAScanWaitsItsTurnUntilTheLogIsUsed(t *testing.T) {
 		if len(began) > 0 {
 			t.Fatal("the round has not waited for its turn")
 		}
-		l.mu.Lock()
-		l.table.touch(e)
-		l.table.enqueue(e) // a second scan must not put it back
-		l.mu.Unlock()
+		l.table.locked(func(t *table) {
+			t.noteUse(e, false)
+			t.enqueue(e) // a second scan must not put it back
+		})
 		<-began
 	})
 }
