@@ -225,17 +225,18 @@ func write(ctx context.Context, o options, m pgwal.Manifest, nodes []*process) (
 	return res, nil
 }
 
-// readBack runs the reader process. It first waits until every node has archived and dropped a
-// quarter of the log, so that the reader uses both the archive and the nodes.
+// readBack runs the reader process. It first waits until the nodes that stayed up have archived and
+// dropped a quarter of the log, so that the reader uses both the archive and the nodes. The killed
+// node may have less than that, because the writer waits only for a quorum.
 func readBack(ctx context.Context, o options, m pgwal.Manifest, ports []int) (progress, error) {
-	for i, port := range ports {
-		through, err := dropped(ctx, o, nodeNames[i], address(port), uint64(m.Records)/4)
+	for i := 1; i < len(ports); i++ {
+		through, err := dropped(ctx, o, nodeNames[i], address(ports[i]), uint64(m.Records)/4)
 		if err != nil {
 			return progress{}, err
 		}
 		fmt.Printf("node %s: everything up to LSN %d is archived and dropped here\n", nodeNames[i], through)
 	}
-	fmt.Printf("(node %s missed the rest, so the other nodes store and archive it)\n", nodeNames[0])
+	fmt.Printf("(node %s missed much of the log, so the other nodes store and archive it)\n", nodeNames[0])
 	objects, err := objects(ctx, o)
 	if err != nil {
 		return progress{}, err
