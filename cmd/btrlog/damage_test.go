@@ -64,11 +64,15 @@ func TestDamagedNode(t *testing.T) {
 	wait.For(t, "the first node has records 500 and 999", func() bool { // they arrive in any order
 		return has("record 500") && has("record 999")
 	})
-	in.WriteString("the last record\n")
-	if _, err := io.WriteString(pipe, "the last record\n"); err != nil {
-		t.Fatal(err)
+	// Eight writes may be in flight at once, and damage among the last of those is a tear too.
+	for i := range 9 {
+		line := fmt.Sprintf("later line %d", i)
+		in.WriteString(line + "\n")
+		if _, err := io.WriteString(pipe, line+"\n"); err != nil {
+			t.Fatal(err)
+		}
+		wait.For(t, "the first node has "+line, func() bool { return has(line) })
 	}
-	wait.For(t, "the first node has the last record", func() bool { return has("the last record") })
 	w.end(syscall.SIGKILL)
 	procs[0].end(syscall.SIGKILL)
 
