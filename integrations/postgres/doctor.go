@@ -45,6 +45,7 @@ type examiner struct {
 	Source
 	server   string
 	findings []Finding
+	calls    []Call
 }
 
 // add returns a pointer that is valid until the next call.
@@ -86,9 +87,19 @@ func Doctor(ctx context.Context, client *btrlog.Client, source Source) ([]Findin
 // store. If a receiver confirms no WAL, the first Problem among them is named as the cause. Only a
 // fault that stops appends should therefore be a Problem.
 func DoctorWith(ctx context.Context, client *btrlog.Client, source Source, cluster []Finding) ([]Finding, error) {
+	findings, _, err := examine(ctx, client, source, cluster)
+	return findings, err
+}
+
+// DoctorAndCalls is like Doctor, and also returns the calls in the servers' restore_command.
+func DoctorAndCalls(ctx context.Context, client *btrlog.Client, source Source) ([]Finding, []Call, error) {
+	return examine(ctx, client, source, nil)
+}
+
+func examine(ctx context.Context, client *btrlog.Client, source Source, cluster []Finding) ([]Finding, []Call, error) {
 	hosts, err := parseHosts(source.DSN)
 	if err := cmp.Or(err, source.Check()); err != nil {
-		return nil, err
+		return nil, nil, err
 	}
 	e := examiner{Source: source.withDefaults(), findings: slices.Clone(cluster)}
 	log := logState{Snapshot: e.checkLog(ctx, client)}
@@ -103,6 +114,10 @@ func DoctorWith(ctx context.Context, client *btrlog.Client, source Source, clust
 		exam := serverExam{examiner: examiner{Source: e.Source, server: h.address}}
 		exam.run(ctx, h, log)
 		e.findings = append(e.findings, exam.findings...)
+		if exam.view != nil {
+			where := "the restore_command of " + h.address
+			e.calls = append(e.calls, callsIn(where, exam.view.Settings["restore_command"].Value)...)
+		}
 		patroni = patroni || exam.view != nil && exam.view.scope() != ""
 		if exam.primary {
 			primaries = append(primaries, h.address)
@@ -125,7 +140,7 @@ func DoctorWith(ctx context.Context, client *btrlog.Client, source Source, clust
 		"applications can set synchronous_commit, cancel a commit's wait, or use unlogged tables")
 	e.add(Unchecked, "other_hosts", "logins were tried only as %q and only from this host", hosts[0].config.User).
 		fix("run this check with the receivers' DSN on each of their hosts")
-	return e.sorted(), ctx.Err()
+	return e.sorted(), e.calls, ctx.Err()
 }
 
 // rivalsAdvice takes the primary from which a receiver streams, or "".
@@ -160,6 +175,12 @@ func (e *examiner) checkLog(ctx context.Context, client *btrlog.Client) *Snapsho
 	if status.Cut != "" {
 		reason, remedy, _ := strings.Cut(status.Cut, "; ")
 		e.add(Problem, "log", "%s", reason).fix("%s", remedy)
+	}
+	if status.Role != btrlog.Writable {
+		e.add(Problem, "home", "log %q is a read-only copy here, which may be behind; its home is %s", e.Log,
+			cmp.Or(status.Home, "still moving here")).
+			fix("run this check and the receivers there, or list both clusters")
+		return status.snapshot // Its writer is the mirror.
 	}
 	if seal, ok := status.snapshot.Seal(); ok {
 		e.add(Problem, "seal", "%s: %v, and no receiver has followed it yet", commitsBlocked, seal).

@@ -49,19 +49,24 @@ type hookExam struct {
 }
 
 func examineHooks(name, log string, config section, refusal error) []Finding {
-	e := hookExam{examiner: examiner{Source: Source{Log: log}}, name: name, config: config, server: section{}}
 	if refusal != nil {
+		var e examiner
 		e.add(Problem, hooksCheck, "%v", refusal).fix("correct the file; 'patroni --validate-config' checks it")
 		return e.findings
 	}
+	return newHookExam(name, log, config).sorted()
+}
 
+// newHookExam returns a check that is complete.
+func newHookExam(name, log string, config section) *hookExam {
+	e := &hookExam{examiner: examiner{Source: Source{Log: log}}, name: name, config: config, server: section{}}
 	maps.Copy(e.server, e.shared().at("postgresql"))
 	maps.Copy(e.server, config.at("postgresql"))
 	e.checkPrePromote()
 	e.checkScriptLogs(name, e.server.at("recovery_conf").text("restore_command"))
 	e.checkMethods("bootstrap", config.at("bootstrap"))
 	e.checkMethods("postgresql", e.server)
-	return e.sorted()
+	return e
 }
 
 // shared returns the settings that 'patronictl edit-config' changes.
@@ -171,6 +176,7 @@ func (e *examiner) checkScriptLogs(where, line string) {
 }
 
 func (e *examiner) checkHookLog(where string, c hookCommand) {
+	e.calls = append(e.calls, c.call(where))
 	if named := c.log(); named != e.Log {
 		e.add(Problem, hooksCheck, "%s runs 'btrlog pg %s' on log %q, and not on %q", where, c.name, named, e.Log).
 			fix("give that command --log %s, on every member", e.Log)

@@ -33,7 +33,11 @@ type Status struct {
 	Cut string `json:"cut,omitempty"`
 	// Seal is set while the log waits for the promotion of a standby.
 	Seal Seal `json:"seal,omitzero"`
-	// Receiver is nil if no receiver has ever streamed.
+	// Role is empty in the log's home. Otherwise the log is a read-only copy that may be behind,
+	// and Home says where its home is.
+	Role btrlog.Role `json:"role,omitempty"`
+	Home string      `json:"home,omitempty"`
+	// Receiver is nil if no receiver has ever streamed, and for a copy, whose writer is the mirror.
 	Receiver *WriterStatus `json:"receiver"`
 	// Primary is nil if the primary could not be queried. PrimaryError then says why.
 	Primary      *PrimaryStatus `json:"primary"`
@@ -132,6 +136,7 @@ func readLogStatus(ctx context.Context, client *btrlog.Client, log string) (*Sta
 	status := &Status{
 		Log: log, Seal: s.end.Seal, Identity: s.Identity(), EndTime: s.EndTime(), snapshot: s,
 		Stored: []Span{}, Missing: []Span{}, Restorable: []RestorableRange{}, Abandoned: []Span{},
+		Role: s.info.Role, Home: s.info.Home,
 	}
 	if status.Timeline, status.End = s.End(); status.Timeline == 0 {
 		return status, nil
@@ -139,11 +144,13 @@ func readLogStatus(ctx context.Context, client *btrlog.Client, log string) (*Sta
 	if s.Cut() != nil {
 		status.Cut = s.Cut().Error()
 	}
-	silence, err := s.reader.WriterSilence(ctx)
-	if err != nil {
-		return nil, err
+	if status.Role == btrlog.Writable {
+		silence, err := s.reader.WriterSilence(ctx)
+		if err != nil {
+			return nil, err
+		}
+		status.Receiver = &WriterStatus{s.info.Opener, s.info.Epoch, silence.Seconds(), silence < DefaultTakeoverAfter}
 	}
-	status.Receiver = &WriterStatus{s.info.Opener, s.info.Epoch, silence.Seconds(), silence < DefaultTakeoverAfter}
 	stored, missing, err := s.Coverage(ctx, status.Timeline)
 	if err != nil {
 		return nil, err

@@ -206,6 +206,9 @@ func (c *Connection) Connect(ctx context.Context, cmd *cobra.Command) (*btrlog.C
 		}
 	}
 	client, err := btrlog.Connect(ctx, cfg)
+	if err == nil {
+		c.warnReader(ctx, cmd, client)
+	}
 	if literal := cmd.Flag("root").Annotations[literalMark]; err != nil && ctx.Err() == nil &&
 		len(literal) == 1 && literal[0] != cfg.Root && objstore.CheckKey(literal[0]) == nil {
 		cfg.Root = literal[0]

@@ -55,6 +55,11 @@ type pgOptions struct {
 
 // Command returns the command 'btrlog pg'.
 func Command() *cobra.Command {
+	cmd, _ := commandWithOptions()
+	return cmd
+}
+
+func commandWithOptions() (*cobra.Command, *pgOptions) {
 	cmd := &cobra.Command{Use: "pg", Short: "Protect a PostgreSQL server against the loss of commits", Long: pgLong}
 	cli.Group(cmd)
 	var o pgOptions
@@ -68,7 +73,7 @@ func Command() *cobra.Command {
 		run := sub.RunE
 		sub.RunE = func(cmd *cobra.Command, args []string) error { return pgError(run(cmd, args)) }
 	}
-	return cmd
+	return cmd, &o
 }
 
 func slotFlags(f *pflag.FlagSet, slot, name *string) {

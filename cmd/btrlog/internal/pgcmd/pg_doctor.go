@@ -26,7 +26,8 @@ func pgDoctor(o *pgOptions) *cobra.Command {
 		Long: `Check the log, its backups and every server of the DSN, and print each finding with its
 fix. Run the command on each receiver's host, with the receiver's DSN. It needs no
 superuser, and changes nothing on the servers. With Patroni, give --patroni on each member,
-because a server does not show which log Patroni's hooks name.
+because a server does not show which log Patroni's hooks name. If a hook or a server's
+restore_command names a cluster, the command also checks that it is the log's home.
 
 A finding has one of four severities:
   problem    commits can be lost, or are blocked; the exit code is 9
@@ -49,13 +50,16 @@ A finding has one of four severities:
 				return fmt.Errorf("--patroni: %w", err)
 			}
 		}
-		findings, err := postgres.Doctor(ctx, client, *source)
+		findings, calls, err := postgres.DoctorAndCalls(ctx, client, *source)
 		if err != nil {
 			return err
 		}
 		if patroni != "" {
 			findings = withHooks(findings, hooks)
+			ofPatroni, _ := postgres.PatroniCalls(patroni) // the hooks' findings have the reason
+			calls = append(calls, ofPatroni...)
 		}
+		findings = problemsFirst(findings, checkCalls(ctx, calls))
 		var cluster []postgres.Finding
 		for _, f := range admin.Diagnose(ctx, &o.Connection, client, source.Log) {
 			cluster = append(cluster,
@@ -94,8 +98,12 @@ func withHooks(findings, hooks []postgres.Finding) []postgres.Finding {
 	findings = slices.DeleteFunc(findings, func(f postgres.Finding) bool {
 		return f.Check == "hooks" && f.Severity == postgres.Unchecked
 	})
+	return problemsFirst(hooks, findings)
+}
+
+func problemsFirst(lists ...[]postgres.Finding) []postgres.Finding {
 	var problems, others []postgres.Finding
-	for _, f := range slices.Concat(hooks, findings) {
+	for _, f := range slices.Concat(lists...) {
 		if f.Severity == postgres.Problem {
 			problems = append(problems, f)
 		} else {

@@ -68,7 +68,10 @@ func printPGStatus(w io.Writer, s *postgres.Status) {
 	}
 	row("log", "%s", s.Log)
 	row("belongs to", "%s", cli.OrElse(s.Identity.SystemID != 0, s.Identity.String(), "no server yet"))
-	if r := s.Receiver; r == nil {
+	if r := s.Receiver; s.Role != btrlog.Writable {
+		row("COPY", "the log is read-only here, and may be behind; its home is %s", cli.OrDash(s.Home))
+		row("end", "%s on timeline %d", point(s.End, s.EndTime), s.Timeline)
+	} else if r == nil {
 		row("receiver", "none yet; start 'btrlog pg run'")
 	} else {
 		row("receiver", "%s: %s, epoch %d, last heard %s ago",

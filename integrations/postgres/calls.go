@@ -1,0 +1,34 @@
+package postgres
+
+// Call is a use of 'btrlog pg' in a hook or in a server's settings. Only the command can tell which
+// cluster its arguments select, so this package does not check that.
+type Call struct {
+	// Where names the file or the setting.
+	Where string
+	// Command is "promote", "restore" or "wal-get".
+	Command string
+	// Args are the words after the program's name.
+	Args []string
+}
+
+func (c hookCommand) call(where string) Call {
+	return Call{Where: where, Command: c.name, Args: c.words}
+}
+
+// callsIn takes a line for a shell.
+func callsIn(where, line string) (calls []Call) {
+	commands, _ := commandsIn(line, true) // The server reports a line that the shell refuses.
+	for _, c := range commands {
+		calls = append(calls, c.call(where))
+	}
+	return calls
+}
+
+// PatroniCalls returns the calls in the hooks that CheckPatroni examines.
+func PatroniCalls(path string) ([]Call, error) {
+	config, err := readPatroni(path)
+	if err != nil {
+		return nil, err
+	}
+	return newHookExam(path, "", config).calls, nil
+}
