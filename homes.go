@@ -2,6 +2,7 @@ package btrlog
 
 import (
 	"context"
+	"errors"
 	"slices"
 
 	"github.com/btrlog/btrlog/internal/client/failure"
@@ -32,7 +33,8 @@ type Cluster struct {
 //
 // Home waits at most two seconds for a silent cluster. It returns [ErrUnavailable] while the log
 // moves, while its home is silent, and if only a silent cluster may have the log. It returns
-// [ErrInvalid] if the home is not listed, or if two clusters have an equal claim to the name.
+// [ErrInvalid] if the home is not listed, or if two clusters have an equal claim to the name. It
+// returns [ErrNotFound] for a deleted log whose copy keeps the name where a new log would belong.
 func (c *Client) Home(ctx context.Context, name string) (*Client, error) {
 	if c.several == nil {
 		return c, nil
@@ -58,8 +60,9 @@ func (c *Client) Cluster() Cluster {
 }
 
 // AwaitMove returns nil once the log for which [Client.Home] has returned this client has another
-// of the listed clusters as its home. It asks those clusters once a second, so it also notices a
-// promotion while this cluster is dead. Package own has the loop that most programs need.
+// of the listed clusters as its home, or was deleted in such a home. It asks those clusters once a
+// second, so it also notices a promotion while this cluster is dead. Package own has the loop that
+// most programs need.
 //
 // It returns [ErrUnavailable] when ctx ends, and [ErrInvalid] unless Home has chosen this client
 // among several.
@@ -105,7 +108,11 @@ func connectToListed(ctx context.Context, cfg Config) (*Client, error) {
 // homeOfNew returns the client of the cluster that may create a log.
 func (c *Client) homeOfNew(ctx context.Context, name string) (*Client, error) {
 	if c.place == nil {
-		return c.Home(ctx, name)
+		home, err := c.Home(ctx, name)
+		if refusal := (*Error)(nil); errors.Is(err, homes.ErrLeftover) && errors.As(err, &refusal) {
+			return nil, &Error{Kind: ErrExists, Op: "create", Log: name, Err: refusal.Err}
+		}
+		return home, err
 	}
 	return c, public(c.place.AdmitCreate(ctx, name))
 }

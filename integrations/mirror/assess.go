@@ -21,6 +21,8 @@ const endPatience = 5 * time.Second
 type reportSet struct {
 	all    []meta.MirrorReport
 	hidden bool // the caller may not read the logs beside which other reports could lie
+	// undated means that no node has told the time, so the age of the reports is unknown.
+	undated bool
 }
 
 func (c *side) readReports(ctx context.Context) (t reportSet, err error) {
@@ -31,6 +33,9 @@ func (c *side) readReports(ctx context.Context) (t reportSet, err error) {
 		t.hidden = errors.Is(c.client.CheckRights(ctx, namePrefix+c.id, btrlog.RightRead), btrlog.ErrDenied)
 	}
 	t.all = slices.DeleteFunc(t.all, func(r meta.MirrorReport) bool { return !pairs.IsFor(&r, c.id) })
+	if err == nil {
+		c.date(ctx, &t)
+	}
 	return t, err
 }
 
@@ -87,6 +92,7 @@ func (c *side) assess(ctx context.Context, logs []meta.Log, t *reportSet) ([]ass
 			p.Claim = pairs.BestClaim(t.all, s.log, now)
 		}
 		p.Claim.Hidden = t.hidden || denied
+		p.Claim.Undated = t.undated
 
 		// If the cluster's nodes are down, an operator must not wait for each log in turn.
 		if s.log.Role.Kind == meta.Copy && !denied && silent.Load() < logsAtOnce {

@@ -123,6 +123,7 @@ func (l *link) problemsOf(
 		Now:   now,
 	}
 	facts.Claim.Hidden = reports.hidden
+	facts.Claim.Undated = reports.undated
 	s := assessment{log: replica, note: v.note}
 	s.judge(facts)
 	status := s.status(l.to, now)
@@ -170,10 +171,14 @@ func (l *link) lacksBackups(ctx context.Context, log *meta.LogRecord) (bool, err
 	if err != nil {
 		return false, err
 	}
+	clock, err := l.from.readClock(ctx)
+	if err != nil {
+		return false, err
+	}
 	for key, o := range wanted {
 		_, found := has[key]
 		isList := path.Base(key) == backupList
-		if !found && (isList || time.Since(o.modified) > backupPatience) {
+		if !found && (isList || time.Since(clock.Local(o.modified)) > backupPatience) {
 			return true, nil
 		}
 	}

@@ -40,6 +40,10 @@ type Options struct {
 	MaxLoss time.Duration
 	// Overrule lets [Rejoin] decide between two homes of which neither is the newer one.
 	Overrule bool
+	// SaveObjects gets the objects that only the former home has, under the rules for the function
+	// with which [Rejoin] saves records. If it is nil, the mirror deletes them unsaved after its
+	// delay, and the plan and the result warn of that.
+	SaveObjects func(context.Context, SurplusObjects) error
 }
 
 // changesHome are the rights that a command needs in a cluster where it changes a log's role.

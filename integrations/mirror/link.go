@@ -39,7 +39,7 @@ type view struct {
 	original, replica meta.Log
 	note              meta.CopyNote // zero unless the replica may follow the original
 	// These are as in pairs.Pair.
-	sourceDeletion, copyDeletion pairs.Deletion
+	sourceDeletion, copyDeletion meta.Deletion
 }
 
 // view reads both sides.
@@ -67,11 +67,17 @@ func (l *link) viewBeside(ctx context.Context, name string, original meta.Log) (
 		}
 	}
 
-	hasTombstone := r.ID == 0 && v.replica.ETag != ""
-	switch {
-	case follows && r.ID != o.ID:
-		v.sourceDeletion, err = l.from.deletionOf(ctx, r.ID)
-	case hasTombstone && o.ID != 0 && o.Role.Kind == meta.Writable:
+	if r.ID == o.ID {
+		return v, nil
+	}
+
+	// A cluster that has no record of the name, not even a tombstone, has never deleted such a log.
+	if follows || r.ID != 0 && r.Role.Kind == meta.Writable && v.original.ETag != "" {
+		if v.sourceDeletion, err = l.from.deletionOf(ctx, r.ID); err != nil {
+			return nil, err
+		}
+	}
+	if o.ID != 0 && o.Role.Kind == meta.Writable && v.replica.ETag != "" {
 		v.copyDeletion, err = l.to.deletionOf(ctx, o.ID)
 	}
 	return v, err
@@ -81,6 +87,15 @@ func (l *link) viewBeside(ctx context.Context, name string, original meta.Log) (
 func (l *link) isPaired(v *view) bool {
 	replica := &v.replica.Record
 	return replica.ID == v.original.Record.ID && replica.Role.Cluster == l.from.id
+}
+
+// isDeletedAtSource reports whether the replica is the former home of a log that the source has
+// deleted as its newer home. A seal of a later term is that of a switch whose target was deleted.
+func (l *link) isDeletedAtSource(v *view) bool {
+	former := &v.replica.Record
+	isSealed := former.Role.Kind == meta.Sealed && former.Role.Cluster == l.from.id
+	return pairs.IsOutranked(former, v.sourceDeletion) ||
+		isSealed && v.sourceDeletion.Deleted && v.sourceDeletion.Term() >= former.Role.Term
 }
 
 // facts returns a view without the ends of its logs, for pairs.Classify.

@@ -122,11 +122,11 @@ func (p *promotion) wants(entry meta.MirroredLog) bool {
 
 // chooseSource keeps a promotion from the logs of a second home, which may be well.
 func (p *promotion) chooseSource(assessments []assessment) error {
-	sources := map[string]string{} // their descriptions, by id
+	sources := descriptions{}
 	allNamed := true
 	for _, s := range assessments {
 		if role := s.log.Role; role.Cluster != "" && !role.Orphan {
-			sources[role.Cluster] = role.Home
+			sources.add(role.Cluster, role.Home)
 			allNamed = allNamed && slices.Contains(p.options.Logs, s.log.Name)
 		}
 	}
@@ -135,14 +135,17 @@ func (p *promotion) chooseSource(assessments []assessment) error {
 	if len(p.options.Logs) == 0 || len(p.options.From) > 0 {
 		allNamed = false
 		for _, r := range p.reports.all {
-			sources[r.Source] = r.Home
+			sources.add(r.Source, r.Home)
 		}
 	}
 
-	named := slices.DeleteFunc(slices.Collect(maps.Keys(sources)), func(id string) bool {
-		return !isCalled(sources[id], p.options.From)
-	})
-	known := strings.Join(slices.Sorted(maps.Values(sources)), "; ")
+	named := sources.called(p.options.From)
+	var newest []string
+	for _, all := range sources {
+		newest = append(newest, all[len(all)-1]) // the reports have come last
+	}
+	slices.Sort(newest)
+	known := strings.Join(newest, "; ")
 	switch {
 	case len(named) == 1:
 		p.source = named[0]
@@ -186,7 +189,7 @@ func (p *promotion) planMissing(claim pairs.Claim, now time.Time) Planned {
 	row := planned(claim.Entry.Name, causeWithoutCopy(claim), ActionLeave)
 	row.Problem = "it has no copy in this cluster, so its program must create it again"
 	covered := claim.Covered
-	if !pairs.Cause(claim.Entry.Cause).Flows() && claim.Entry.Problem != "" {
+	if !pairs.Cause(claim.Entry.Cause).Flows() && claim.Entry.Problem != "" || p.reports.undated {
 		covered = time.Time{}
 	}
 	p.limitLoss(&row, covered, "", now)

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/internal/meta"
@@ -11,7 +12,7 @@ import (
 )
 
 // plan looks at the logs of both sides, and changes nothing. It returns the forecast for each log
-// that both have, and whose home is the first.
+// that the second has, and whose home is the first or has deleted it there.
 func (r *rejoiner) plan(ctx context.Context) ([]Rejoined, error) {
 	l := r.link
 	names := choice(r.options.Logs)
@@ -65,6 +66,9 @@ func (r *rejoiner) planLog(ctx context.Context, name string) (Planned, Rejoined,
 	if err != nil {
 		return Planned{}, Rejoined{}, err
 	}
+	if l.isDeletedAtSource(v) {
+		return r.planDeleted(ctx, cause, v)
+	}
 	home, former := &v.original.Record, &v.replica.Record
 	if home.ID != former.ID || home.Role.Kind != meta.Writable || home.ID == 0 {
 		return r.planWithout(name, cause, v), Rejoined{}, nil
@@ -84,13 +88,68 @@ func (r *rejoiner) planLog(ctx context.Context, name string) (Planned, Rejoined,
 		p.Action = ActionNone
 		return p, done, nil
 	}
-	err = r.forecast(ctx, cause, v, &done)
+	if err := r.forecast(ctx, cause, v, &done); err != nil {
+		return p, done, err
+	}
+	if done.From != 0 || former.Role.Kind != meta.Copy {
+		err = r.forecastObjects(ctx, former, &done)
+	}
+
+	var trimmed string
+	if former.Role.Kind != meta.Copy && former.TrimBefore > home.Role.Shared+1 && former.TrimBefore <= home.Role.Next {
+		trimmed = fmt.Sprintf("LSNs %d to %d are trimmed there, so only that side's objects can have their data",
+			home.Role.Shared+1, former.TrimBefore-1)
+	}
+	r.describeLoss(&p, &done, trimmed)
+	return p, done, err
+}
+
+// planDeleted is planLog for the former home of a deleted log.
+func (r *rejoiner) planDeleted(ctx context.Context, cause pairs.Cause, v *view) (Planned, Rejoined, error) {
+	former := &v.replica.Record
+	p := planned(former.Name, cause, ActionRejoin)
+	if err := r.link.checkRights(ctx, former.Name, btrlog.RightRead, changesHome); err != nil {
+		p.refuse(err)
+		return p, Rejoined{}, nil
+	}
+	_, end, err := r.link.to.endOf(ctx, former)
+	if err != nil {
+		return p, Rejoined{}, err
+	}
+
+	done := Rejoined{Log: former.Name, Deleted: true}
+	if from := pairs.SurplusOfDeleted(v.sourceDeletion, former, end); from != 0 {
+		done.From = btrlog.LSN(from)
+		done.To = btrlog.LSN(end)
+	}
+	if done.From != 0 || mayHaveTrimmedSurplus(v.sourceDeletion, former) {
+		err = r.forecastObjects(ctx, former, &done)
+	}
+	r.describeLoss(&p, &done, "its home has deleted it, so the mirror deletes it after the delay")
+	return p, done, err
+}
+
+// describeLoss says what a forecast has found, after a first remark that may be empty.
+func (r *rejoiner) describeLoss(p *Planned, done *Rejoined, remark string) {
+	parts := []string{remark}
+	switch {
+	case done.Objects > 0 && r.options.SaveObjects != nil:
+		parts = append(parts, describeObjects(done)+" are saved")
+	case done.Objects > 0:
+		parts = append(parts, done.Warning)
+	}
+	if done.From != 0 {
+		parts = append(parts, fmt.Sprintf("LSNs %d to %d leave the log, and are saved", done.From, done.To))
+	}
 	p.From = done.From
 	p.To = done.To
-	if done.From != 0 {
-		p.Loss = fmt.Sprintf("LSNs %d to %d leave the log, and are saved", done.From, done.To)
-	}
-	return p, done, err
+	p.Loss = strings.TrimPrefix(strings.Join(parts, "; "), "; ")
+}
+
+func (r *rejoiner) forecastObjects(ctx context.Context, former *meta.LogRecord, done *Rejoined) error {
+	objects, err := r.link.surplusObjects(ctx, former)
+	r.noteObjects(objects, done)
+	return err
 }
 
 func (r *rejoiner) forecast(ctx context.Context, cause pairs.Cause, v *view, done *Rejoined) error {
@@ -123,6 +182,12 @@ func (r *rejoiner) planWithout(name string, cause pairs.Cause, v *view) Planned 
 		p.Problem = fmt.Sprintf("each cluster has its own log of that name; rename the one in the former home, %s, "+
 			"with 'btrlog log copy %s NEW --delete-source --context THAT-CLUSTER'", r.link.to.home, name)
 		p.Blocks = true
+	case cause == pairs.DeletedElsewhere:
+		p.Problem = "the second cluster has deleted it as its newer home, so rejoin with the two sides swapped"
+		p.Blocks = true
+	case cause == pairs.HomeDeleted:
+		p.Problem = "it is sealed for a move, and the first cluster has deleted what it had; 'btrlog mirror promote' " +
+			"takes it back, and 'btrlog log delete --despite role' deletes it"
 	case cause != pairs.Unrelated:
 		p.Problem = r.link.advice(cause, v)
 	case former.ID == home.ID && home.Role.Kind == meta.Sealed:

@@ -35,9 +35,7 @@ const (
 // recall reads the previous leader's report, so that a restart forgets neither the lag nor how long
 // the delays have run.
 func (l *leader) recall(ctx context.Context) error {
-	previous, err := limited(ctx, func(ctx context.Context) (meta.MirrorReport, error) {
-		return l.link.to.catalog.LoadMirrorReport(ctx, l.id)
-	})
+	previous, err := l.link.to.loadReport(ctx, l.id)
 	if own.IsOutage(err) {
 		return err
 	}
@@ -80,10 +78,7 @@ func (l *leader) keepReporting(ctx context.Context, verifiedAt time.Time) error 
 		}
 		limitClaims(&r, ids.verifiedAt)
 
-		err := limitedStep(ctx, func(ctx context.Context) error {
-			return l.link.to.catalog.StoreMirrorReport(ctx, l.id, r)
-		})
-		if err != nil {
+		if err := l.link.to.storeReport(ctx, l.id, &r); err != nil {
 			l.warn(ctx, "report", "cannot store the mirror's report", err)
 			continue
 		}

@@ -13,7 +13,6 @@ import (
 
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/internal/meta"
-	"github.com/btrlog/btrlog/internal/meta/pairs"
 	"github.com/btrlog/btrlog/internal/protocol"
 	"github.com/btrlog/btrlog/objstore"
 	"github.com/btrlog/btrlog/own"
@@ -41,11 +40,14 @@ type side struct {
 	home string // tells a writer in the other cluster where to go
 
 	cache      memberCache
+	clock      storeClock
 	admittedAt atomic.Pointer[time.Time] // see admitRoles
 }
 
 func openSide(ctx context.Context, client *btrlog.Client, formats []own.Format) (*side, error) {
-	c := &side{client: client.As(btrlog.Mark{}), formats: formats, cache: memberCache{turn: make(slots, 1)}}
+	c := &side{client: client.As(btrlog.Mark{}), formats: formats}
+	c.cache.turn = make(slots, 1)
+	c.clock.turn = make(slots, 1)
 	c.store, c.root = client.ObjectStore()
 	var err error
 	c.catalog, err = meta.New(c.store, meta.Config{
@@ -103,6 +105,26 @@ func describe(id, name string, nodes []btrlog.NodeInfo) string {
 		return fmt.Sprintf("the cluster %s (nodes %s)", id, strings.Join(addresses, ","))
 	}
 	return fmt.Sprintf("the cluster %s (id %s, nodes %s)", name, id, strings.Join(addresses, ","))
+}
+
+// descriptions has all the words in which roles and reports describe clusters, by their ids. Those
+// differ for one cluster if it has got a name or other nodes.
+type descriptions map[string][]string
+
+func (d descriptions) add(id, description string) {
+	if id != "" && !slices.Contains(d[id], description) {
+		d[id] = append(d[id], description)
+	}
+}
+
+// called returns the ids of the clusters that any of the words stands for.
+func (d descriptions) called(words []string) (ids []string) {
+	for id, all := range d {
+		if slices.ContainsFunc(all, func(description string) bool { return isCalled(description, words) }) {
+			ids = append(ids, id)
+		}
+	}
+	return ids
 }
 
 // isCalled reports whether any of the words is the id, the name or an address in a description.
@@ -180,31 +202,12 @@ func (c *side) reload(ctx context.Context, seen *meta.LogRecord) (meta.Log, erro
 	return log, err
 }
 
-// deletionOf returns what is on record about an id. A missing log proves nothing, because the
-// bucket may be incomplete.
-func (c *side) deletionOf(ctx context.Context, id protocol.LogID) (pairs.Deletion, error) {
-	log, err := limited(ctx, func(ctx context.Context) (meta.Log, error) { return c.catalog.LoadByID(ctx, id) })
-	switch {
-	case errors.Is(err, meta.ErrDeleted):
-		return pairs.Deletion{Deleted: true, Epoch: log.Record.Epoch}, nil
-	case errors.Is(err, meta.ErrNotFound), errors.Is(err, btrlog.ErrDenied): // a tenant's answer for an unknown id
-		return pairs.Deletion{}, nil
-	}
-	return pairs.Deletion{}, err
+func (c *side) deletionOf(ctx context.Context, id protocol.LogID) (meta.Deletion, error) {
+	return limited(ctx, func(ctx context.Context) (meta.Deletion, error) { return c.catalog.DeletionOf(ctx, id) })
 }
 
 // isGone reports whether a log was deleted since it was listed.
 func isGone(err error) bool { return errors.Is(err, btrlog.ErrNotFound) }
-
-func (c *side) loadNote(ctx context.Context, id protocol.LogID) (meta.CopyNote, error) {
-	return limited(ctx, func(ctx context.Context) (meta.CopyNote, error) { return c.catalog.LoadCopyNote(ctx, id) })
-}
-
-func (c *side) storeNote(ctx context.Context, id protocol.LogID, note meta.CopyNote) (meta.CopyNote, error) {
-	return limited(ctx, func(ctx context.Context) (meta.CopyNote, error) {
-		return c.catalog.StoreCopyNote(ctx, id, note)
-	})
-}
 
 // openReader returns a reader of the very log that the caller has seen.
 func (c *side) openReader(ctx context.Context, seen *meta.LogRecord) (*btrlog.Reader, error) {
@@ -285,6 +288,27 @@ func (c *side) seal(ctx context.Context, seen *meta.LogRecord, home *side, of me
 	role.Next = max(role.Next, of.Next)
 	role.Cluster = home.id
 	role.Home = home.home
+	return c.setRole(ctx, seen, role)
+}
+
+// sealDeleted is seal for a log that the other cluster has deleted as its newer home. The log is
+// marked as an orphan, so that no client or promotion takes it for a living one.
+func (c *side) sealDeleted(
+	ctx context.Context, seen *meta.LogRecord, home *side, deletion meta.Deletion,
+) (meta.Log, error) {
+	role := seen.Role
+	role.Kind = meta.Sealed
+	role.Orphan = true
+	role.Term = max(role.Term, deletion.Term())
+	role.Cluster = home.id
+	role.Home = home.home
+
+	// A promotion may yet take the log back, and must skip the LSNs of the deleted one (MR10).
+	if deletion.Tombstone != nil {
+		role.Next = max(role.Next, deletion.Tombstone.History.Last().Start)
+	} else {
+		role.Next = max(role.Next, 1) + protocol.LSN(role.Term-seen.Role.Term)*promotionSkip
+	}
 	return c.setRole(ctx, seen, role)
 }
 

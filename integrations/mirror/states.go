@@ -3,6 +3,7 @@ package mirror
 import (
 	"context"
 	"errors"
+	"fmt"
 	"time"
 
 	"github.com/btrlog/btrlog"
@@ -99,6 +100,12 @@ func (w *worker) halt(ctx context.Context, cause pairs.Cause, v *view) error {
 	switch cause {
 	case pairs.TwoHomes:
 		return w.mendSplit(ctx, v)
+	case pairs.DeletedElsewhere:
+		return w.sealDeleted(ctx, v)
+	case pairs.HomeDeleted:
+		if link.isDeletedAtSource(v) {
+			return errors.Join(w.sealDeleted(ctx, v), problem)
+		}
 	case pairs.LeftBehind:
 		return errors.Join(w.fenceOnce(ctx, link.to, replica), problem)
 	case pairs.SourceMoved, pairs.SourceDeleted, pairs.Homeless:
@@ -136,32 +143,62 @@ func (w *worker) mendSplit(ctx context.Context, v *view) error {
 		staleIn, homeIn = homeIn, staleIn
 	}
 
-	// A node of an older release could no longer read a sealed log.
-	var sealed meta.Log
-	err := staleIn.admitRoles(ctx)
-	if err == nil {
-		sealed, err = staleIn.seal(ctx, stale, homeIn, home.Role)
-	}
-	if err == nil {
-		err = w.fenceOnce(ctx, staleIn, &sealed.Record)
-	}
-	switch {
-	case errors.Is(err, btrlog.ErrFenced):
+	seal := func() (meta.Log, error) { return staleIn.seal(ctx, stale, homeIn, home.Role) }
+	if err := w.closeFormerHome(ctx, pairs.TwoHomes, v, staleIn, seal); err != nil {
 		return err
-	case errors.Is(err, btrlog.ErrDenied):
-		return &stuck{cause: pairs.TwoHomes, why: link.advice(pairs.TwoHomes, v) + "; this mirror may not seal it in " +
-			staleIn.home}
-	case err != nil:
-		return &stuck{cause: pairs.TwoHomes, why: link.advice(pairs.TwoHomes, v) + "; this mirror cannot seal it: " +
-			err.Error()}
 	}
-
-	w.leader.log.Warn("sealed a log in its former home; 'btrlog mirror rejoin' saves its last records",
-		"log", stale.Name, "cluster", staleIn.home)
 	if staleIn == link.to {
 		return link.stuckBy(pairs.LeftBehind, v)
 	}
 	w.log.setFollowed(false)
+	return nil
+}
+
+// sealDeleted closes the former home of a log that was deleted in a later term (MR21). It deletes
+// nothing, because that side may have records of its own.
+func (w *worker) sealDeleted(ctx context.Context, v *view) error {
+	link := w.leader.link
+	stale, staleIn, homeIn, deletion := &v.original.Record, link.from, link.to, v.copyDeletion
+	if link.isDeletedAtSource(v) {
+		stale, staleIn, homeIn, deletion = &v.replica.Record, link.to, link.from, v.sourceDeletion
+	}
+	if stale.Role.Orphan {
+		return w.fenceOnce(ctx, staleIn, stale)
+	}
+
+	seal := func() (meta.Log, error) { return staleIn.sealDeleted(ctx, stale, homeIn, deletion) }
+	if err := w.closeFormerHome(ctx, link.classify(v), v, staleIn, seal); err != nil {
+		return err
+	}
+	// The name may belong to a new log by now, so the next round looks again.
+	return fmt.Errorf("%w: log %s has got another role", btrlog.ErrFenced, stale.Name)
+}
+
+// closeFormerHome seals a log and ends its writer. The cause is the log's state until then.
+func (w *worker) closeFormerHome(
+	ctx context.Context, cause pairs.Cause, v *view, in *side, seal func() (meta.Log, error),
+) error {
+	// A node of an older release could no longer read a sealed log.
+	var sealed meta.Log
+	err := in.admitRoles(ctx)
+	if err == nil {
+		sealed, err = seal()
+	}
+	if err == nil {
+		err = w.fenceOnce(ctx, in, &sealed.Record)
+	}
+
+	advice := w.leader.link.advice(cause, v)
+	switch {
+	case errors.Is(err, btrlog.ErrFenced):
+		return err
+	case errors.Is(err, btrlog.ErrDenied):
+		return &stuck{cause: cause, why: advice + "; this mirror may not seal it in " + in.home}
+	case err != nil:
+		return &stuck{cause: cause, why: advice + "; this mirror cannot seal it: " + err.Error()}
+	}
+	w.leader.log.Warn("sealed a log in its former home; 'btrlog mirror rejoin' saves its last records",
+		"log", sealed.Record.Name, "cluster", in.home)
 	return nil
 }
 

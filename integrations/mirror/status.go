@@ -39,6 +39,8 @@ type MirrorStatus struct {
 	// choose no log yet, which is no problem.
 	Problems  []string `json:"problems,omitempty"`
 	Unmatched []string `json:"unmatched,omitempty"`
+	// SourceID is the id of the cluster that Source describes.
+	SourceID string `json:"source_id,omitempty"`
 }
 
 // LogStatus describes one log. A log that a mirror has failed to copy has no role.
@@ -54,6 +56,9 @@ type LogStatus struct {
 	// Deleted means that the original was deleted, and that the copy waits for the mirror's delay.
 	Deleted bool   `json:"deleted,omitempty"`
 	Problem string `json:"problem,omitempty"`
+	// SourceID is the id of the other cluster that the row is about. It is empty for a log that is
+	// at home here, and has no problem.
+	SourceID string `json:"source_id,omitempty"`
 }
 
 // InOrder reports whether the log is protected with a lag of at most [TolerableLag], or needs no
@@ -78,8 +83,19 @@ func (s *Status) InOrder() bool {
 
 // From returns the mirrors and the logs of one source, which is given as in [Options.From].
 func (s *Status) From(words []string) Status {
-	readsAnother := func(m MirrorStatus) bool { return !isCalled(m.Source, words) }
-	followsAnother := func(log LogStatus) bool { return !isCalled(log.Home, words) }
+	sources := descriptions{}
+	for _, m := range s.Mirrors {
+		sources.add(m.SourceID, m.Source)
+	}
+	for _, log := range s.Logs {
+		sources.add(log.SourceID, log.Home)
+	}
+	ids := sources.called(words)
+
+	// A status that was decoded from an older release's JSON has no ids.
+	isOther := func(id, description string) bool { return !slices.Contains(ids, id) && !isCalled(description, words) }
+	readsAnother := func(m MirrorStatus) bool { return isOther(m.SourceID, m.Source) }
+	followsAnother := func(log LogStatus) bool { return isOther(log.SourceID, log.Home) }
 	return Status{
 		Mirrors: slices.DeleteFunc(slices.Clone(s.Mirrors), readsAnother),
 		Logs:    slices.DeleteFunc(slices.Clone(s.Logs), followsAnother),
@@ -134,6 +150,7 @@ func mirrorStatus(r *meta.MirrorReport, now time.Time) MirrorStatus {
 	return MirrorStatus{
 		Name:       r.Name,
 		Source:     r.Home,
+		SourceID:   r.Source,
 		Holder:     r.Holder,
 		Patterns:   append([]string{}, r.Logs...),
 		Reported:   r.Written,
@@ -154,6 +171,11 @@ func (s *assessment) status(in *side, now time.Time) LogStatus {
 		LagRecords: s.claim.Entry.Records,
 		Deleted:    role.Orphan,
 		Problem:    s.problem(in),
+	}
+	if role.Kind != meta.Writable {
+		status.SourceID = s.source()
+	} else if status.Problem != "" && s.claim.Report != nil {
+		status.SourceID = s.claim.Report.Source
 	}
 	// The note alone may be days old for an idle copy, which would look like a lag.
 	if !s.covered.IsZero() && s.cause != pairs.Hidden {
@@ -179,6 +201,7 @@ func (s *Status) addUncopied(claims []pairs.Claim) {
 			Role:       "missing",
 			State:      State(cause.State()),
 			Home:       claim.Report.Home,
+			SourceID:   claim.Report.Source,
 			LagRecords: claim.Entry.Records,
 			Problem:    cmp.Or(claim.Entry.Problem, "the mirror has not copied it yet"),
 		})

@@ -118,7 +118,7 @@ func (u *upkeep) readIndexes(
 		case !o.index && (o.size > maxIndexBytes || held > maxHeldBytes):
 			others = append(others, o)
 		default:
-			c, err := u.link.read(ctx, key, there.etag)
+			c, err := u.link.from.read(ctx, key, there.etag)
 			if errors.Is(err, objstore.ErrNotFound) {
 				continue
 			}
@@ -133,7 +133,7 @@ func (u *upkeep) readIndexes(
 	return others, nil
 }
 
-// isEqual asks the copy's object which version it came from. Two stores' ETags cannot be compared.
+// isEqual asks the copy's object which version it came from, unless it has done so before.
 func (u *upkeep) isEqual(ctx context.Context, o, there object) (bool, error) {
 	if there.etag == "" || there.size != o.size {
 		return false, nil
@@ -141,10 +141,7 @@ func (u *upkeep) isEqual(ctx context.Context, o, there object) (bool, error) {
 	if u.equal[o.key] == [2]string{o.etag, there.etag} {
 		return true, nil
 	}
-	info, err := limited(ctx, func(ctx context.Context) (objstore.Info, error) {
-		return u.link.to.store.Head(ctx, u.link.to.root+o.key)
-	})
-	return info.Metadata[versionKey] == versionOf(o.etag), err
+	return u.link.to.isCopyOf(ctx, o.key, o.etag)
 }
 
 // finish writes the indexes, declares the copy whole, and does the trims and deletions that are
@@ -292,7 +289,7 @@ func (l *link) copyKeptIndexes(ctx context.Context, kept, has map[string]object)
 		if !o.index || !found {
 			continue
 		}
-		index, err := l.read(ctx, key, there.etag)
+		index, err := l.from.read(ctx, key, there.etag)
 		if err == nil {
 			err = l.write(ctx, index)
 		}

@@ -25,6 +25,7 @@ const (
 )
 
 // CopyNote says of which history a copy is a prefix. It stays when the copy becomes the home.
+// Its times are as in a MirrorReport.
 type CopyNote struct {
 	Format  int       `json:"format"`
 	Written time.Time `json:"written"`
@@ -96,7 +97,6 @@ func (c *Catalog) LoadCopyNote(ctx context.Context, id protocol.LogID) (CopyNote
 // another program has written one since, and ErrUnavailable.
 func (c *Catalog) StoreCopyNote(ctx context.Context, id protocol.LogID, note CopyNote) (CopyNote, error) {
 	note.Format = firstVersion
-	note.Written = c.cfg.Now()
 	when := objstore.IfAbsent()
 	if note.ETag != "" {
 		when = objstore.IfMatch(note.ETag)

@@ -131,7 +131,9 @@ func (d *Destruction) checkRoleAndMark(r *LogRecord) error {
 		return r.AdmitAppends(d.Kind)
 	case Delete:
 		// A cluster never reuses an id, so it could not take a copy of a living log again.
-		if r.Role.Kind != Writable && !r.Role.Orphan && d.Despite&CheckRole == 0 {
+		// The former home of a deleted log may have records that nobody has saved.
+		isWaitingCopy := r.Role.Kind == Copy && r.Role.Orphan
+		if r.Role.Kind != Writable && !isWaitingCopy && d.Despite&CheckRole == 0 {
 			return d.operation().err(ErrInvalid, r.Role.ReadOnly())
 		}
 		return nil

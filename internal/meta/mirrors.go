@@ -30,7 +30,8 @@ const (
 )
 
 // MirrorReport says how far the copies of one mirror are behind. It lies in the bucket of the
-// copies, so it outlasts the source and the mirror. All its times are from the mirror's clock.
+// copies, so it outlasts the source and the mirror. Its times are on that bucket's clock; see
+// StoreClock. Releases before 0.6.0 write the mirror's own.
 type MirrorReport struct {
 	Format  int       `json:"format"`
 	Name    string    `json:"name"`    // of the mirror's own log
@@ -149,7 +150,7 @@ func (c *Catalog) LoadMirrorReport(ctx context.Context, id protocol.LogID) (r Mi
 }
 
 // aheadOfStore returns how far the clock of an object's writer was ahead of the store's, or zero if
-// that does not matter. A report from the future would keep a dead mirror alive.
+// that does not matter. An older release's report from the future would keep a dead mirror alive.
 func aheadOfStore(written time.Time, stored objstore.Info) time.Duration {
 	ahead := written.Sub(stored.Modified)
 	if stored.Modified.IsZero() || ahead < MirrorReportEvery {

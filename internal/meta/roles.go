@@ -72,7 +72,7 @@ type Role struct {
 	// Seed is the last record that the original had trimmed when the copy was seeded. The copy
 	// lacks records up to there, so it must be trimmed before it gets a writer.
 	Seed protocol.Mark `json:"seed,omitzero"`
-	// Orphan means that the original of a copy was deleted.
+	// Orphan means that the log was deleted in its home. A sealed orphan awaits its rejoin.
 	Orphan bool `json:"orphan,omitempty"`
 }
 
@@ -113,6 +113,9 @@ func (r Role) ReadOnly() error {
 	case r.Kind == Promoting:
 		return fmt.Errorf("%w until 'btrlog mirror switch' or 'promote' has finished; "+
 			"if that command has ended, repeat it", ErrReadOnly)
+	case r.Orphan && r.Kind == Sealed:
+		return fmt.Errorf("%w, because it was deleted in its newer home, %s; "+
+			"'btrlog mirror rejoin' saves its last records", ErrReadOnly, r.Home)
 	case r.Orphan:
 		return fmt.Errorf("%w, as the copy of a log that was deleted in %s", ErrReadOnly, r.Home)
 	default:

@@ -1,11 +1,13 @@
 package node
 
 import (
+	"context"
 	"net/http"
 	"time"
 
 	"github.com/btrlog/btrlog/internal/auth"
 	"github.com/btrlog/btrlog/internal/cluster/events"
+	"github.com/btrlog/btrlog/internal/meta"
 	"github.com/btrlog/btrlog/internal/network/storecount"
 	"github.com/btrlog/btrlog/internal/network/transport"
 	"github.com/btrlog/btrlog/internal/node/report"
@@ -84,6 +86,9 @@ func (n *Node) reportConfig() report.Config {
 		PeerInterval: c.PeerInterval, Credentials: n.security.files, Logger: c.Logger, Sparse: n.log, Stopping: n.done,
 		CheckStart:         n.checkStart,
 		WaitingCredentials: func() error { return storecount.WaitingCredentials(c.Store) },
+		ReadStoreClock: func(ctx context.Context) (meta.StoreClock, error) {
+			return meta.ReadStoreClock(ctx, n.requests.probe.Wrap(c.Store), c.Root, c.ID)
+		},
 	}
 }
 

@@ -248,3 +248,56 @@ func callWith(method reflect.Value, arguments []any) {
 	}
 	method.Call(in)
 }
+
+func TestHomeIsNeverTheCopyOfADeletedLog(t *testing.T) {
+	cluster.Simulate(t, func(t *testing.T) {
+		east, west := eastAndWest(t)
+		west.fill("log")
+		west.copyTo(east)
+		client := listing(east, west)
+		ctx := cluster.Patient(t)
+		cluster.Must(t, client.Delete(ctx, "log"))
+		wantError(t, client.Delete(ctx, "log"), btrlog.ErrNotFound, "")
+		_, err := client.OpenReader(ctx, "log")
+		wantError(t, err, btrlog.ErrNotFound, "")
+
+		// A new log would belong beside this one, where the copy keeps the name.
+		east.fill("other")
+		wantHome(t, client, "other", east)
+		_, err = client.OpenReader(ctx, "log")
+		wantError(t, err, btrlog.ErrNotFound, "a leftover keeps its name in cluster east")
+		_, err = client.Create(ctx, "log", btrlog.LogOptions{})
+		wantError(t, err, btrlog.ErrExists, "a leftover keeps its name in cluster east")
+	})
+}
+
+func TestADeletionOutranksTheFormerHome(t *testing.T) {
+	cluster.Simulate(t, func(t *testing.T) {
+		east, west := eastAndWest(t)
+		east.fill("log")
+		east.copyTo(west)
+		client := listing(east, west)
+		former := wantHome(t, client, "log", east)
+		west.promote() // the east stays writable, because no mirror seals it
+		ctx := cluster.Patient(t)
+		cluster.Must(t, listing(east, west).Delete(ctx, "log"))
+
+		cluster.Must(t, former.AwaitMove(ctx))
+		_, err := client.Info(ctx, "log")
+		wantError(t, err, btrlog.ErrNotFound, "")
+		for log, err := range client.Logs(ctx, "log") {
+			t.Errorf("the list has %s: %v", log.Name, err)
+		}
+		west.path.muted.Store(true)
+		_, err = client.Info(ctx, "log")
+		wantError(t, err, btrlog.ErrUnavailable, "cluster east is only its former home")
+		west.path.muted.Store(false)
+
+		// The marker keeps the term when the tombstone is replaced.
+		west.fill("log")
+		wantHome(t, listing(east, west), "log", west)
+		cluster.Must(t, listing(east, west).Delete(ctx, "log"))
+		_, err = listing(east, west).Info(ctx, "log")
+		wantError(t, err, btrlog.ErrNotFound, "")
+	})
+}

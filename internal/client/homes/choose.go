@@ -27,7 +27,26 @@ type answer struct {
 	silence error           // why the cluster has not answered; the rest is then zero
 	cluster string          // the cluster's id, as a role spells it
 	record  *meta.LogRecord // nil if no log has the name
-	deleted bool            // the last log of that name was deleted
+	// tombstone is nil unless the last log of that name was deleted.
+	tombstone *meta.LogRecord
+	// deletions has the logs of that name that the cluster is known to have deleted, with the terms
+	// of those deletions.
+	deletions []version
+}
+
+// take notes the cluster's last record of the name.
+func (a *answer) take(last *meta.LogRecord) {
+	if last.State != meta.Deleted {
+		a.record = last
+		return
+	}
+	a.tombstone = last
+	a.deletions = append(a.deletions, version{id: last.ID, term: meta.TermOf(last.Epoch)})
+}
+
+// outranks reports whether the cluster has deleted a log in a later term than the given one.
+func (a answer) outranks(v version) bool {
+	return slices.ContainsFunc(a.deletions, func(d version) bool { return d.id == v.id && d.term > v.term })
 }
 
 func (a answer) isWritable() bool { return a.record != nil && a.record.Role.Kind == meta.Writable }
@@ -53,14 +72,17 @@ func (all answers) from(cluster string) *answer {
 	return nil
 }
 
-// isLeftover reports whether a record is only the copy of a deleted log. The mirror keeps such a
-// copy for hours, and it must not block the name meanwhile.
+// isLeftover reports whether a record is only the copy or the former home of a deleted log. Those
+// stay for hours, and must neither pass for the log nor block its name meanwhile.
 func (all answers) isLeftover(r *meta.LogRecord) bool {
+	if slices.ContainsFunc(all, func(a answer) bool { return a.outranks(versionOf(r)) }) {
+		return true
+	}
 	if r.Role.Kind == meta.Writable {
 		return false
 	}
 	home := all.from(r.Role.Cluster)
-	gone := home != nil && (home.deleted || home.record != nil && home.record.ID != r.ID)
+	gone := home != nil && (home.tombstone != nil || home.record != nil && home.record.ID != r.ID)
 	return gone || r.Role.Orphan
 }
 

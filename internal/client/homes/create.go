@@ -3,6 +3,7 @@ package homes
 import (
 	"context"
 	"fmt"
+	"slices"
 
 	"github.com/btrlog/btrlog/internal/client/failure"
 	"github.com/btrlog/btrlog/internal/meta"
@@ -45,16 +46,23 @@ func (s *Set) placeNew(ctx context.Context, name string, all answers) (*member, 
 			return nil, failure.Wrap(findOp, name, err)
 		}
 	}
-	for _, m := range s.members {
-		found, err := m.sample(ctx, isAtHome)
+
+	// A cluster with a leftover of the name comes last, because it can neither create the log nor
+	// tell that it is gone.
+	hasLeftover := func(a answer) bool { return a.record != nil }
+	isFree := func(a answer) bool { return a.record == nil }
+	candidates := slices.Concat(
+		slices.DeleteFunc(slices.Clone(all), hasLeftover), slices.DeleteFunc(slices.Clone(all), isFree))
+	for _, a := range candidates {
+		found, err := a.member.sample(ctx, func(r *meta.LogRecord) bool { return isAtHome(r) && r.Name != name })
 		if err != nil {
 			return nil, failure.Wrap(findOp, name, err)
 		}
 		if found != nil {
-			return m, nil
+			return a.member, nil
 		}
 	}
-	return s.members[0], nil
+	return candidates[0].member, nil
 }
 
 // placeDespiteSilence returns the first cluster that has replaced the silent one.
@@ -83,6 +91,7 @@ func (p *Place) AdmitCreate(ctx context.Context, name string) error {
 		return nil // the cluster refuses it
 	}
 	all := askAll(ctx, p.set.members, name)
+	all.askAboutRivals(ctx, name)
 	err := p.set.interruption(ctx, name)
 	if err != nil {
 		return err

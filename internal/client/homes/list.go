@@ -42,7 +42,7 @@ func (s *Set) Logs(ctx context.Context, prefix string) iter.Seq2[client.Log, err
 				yield(client.Log{}, first.err)
 				return
 			}
-			log, err := take(lists, first.head.Name)
+			log, err := take(ctx, lists, first.head.Name)
 			if log.Name != "" && !yield(log, err) {
 				return
 			}
@@ -55,7 +55,7 @@ func (m *member) logs(ctx context.Context, prefix string) iter.Seq2[client.Log, 
 	defer cancel()
 	c, err := m.await(brief)
 	if err == nil {
-		return c.Logs(ctx, prefix)
+		return c.LogsAndTombstones(ctx, prefix)
 	}
 	failed := unheard("list logs", "", []error{m.named(err)}, "the list needs all clusters")
 	return func(yield func(client.Log, error) bool) { yield(client.Log{}, failed) }
@@ -72,27 +72,33 @@ func firstOf(lists []*listing) (first *listing) {
 }
 
 // take removes a name from the heads of the listings, and returns its newest record. The result has
-// no name if there is only the copy of a deleted log.
-func take(lists []*listing, name string) (client.Log, error) {
+// no name if there are only tombstones and leftovers.
+func take(ctx context.Context, lists []*listing, name string) (client.Log, error) {
 	var all answers
 	var damage error
 	logs := map[*meta.LogRecord]client.Log{}
 	for _, l := range lists {
 		a := answer{member: l.member, cluster: l.member.client.Load().ClusterID()}
 		if l.more && l.head.Name == name {
-			a.record = l.head.Record
-			logs[a.record] = l.head
 			if l.err != nil {
 				damage = l.err
+			} else {
+				a.take(l.head.Record)
+				logs[l.head.Record] = l.head
 			}
 			l.advance()
 		}
 		all = append(all, a)
 	}
-	holders := all.holders()
 	if damage != nil {
 		return client.Log{Name: name}, damage
 	}
+
+	all.askAboutRivals(ctx, name)
+	if silences := all.silences(); len(silences) > 0 {
+		return client.Log{Name: name}, unheard("list logs", name, silences, "the list needs all clusters")
+	}
+	holders := all.holders()
 	if len(holders) == 0 {
 		return client.Log{}, nil
 	}

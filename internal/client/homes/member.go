@@ -13,6 +13,7 @@ import (
 	"github.com/btrlog/btrlog/internal/client"
 	"github.com/btrlog/btrlog/internal/client/failure"
 	"github.com/btrlog/btrlog/internal/meta"
+	"github.com/btrlog/btrlog/internal/protocol"
 	"github.com/btrlog/btrlog/retry"
 )
 
@@ -90,18 +91,51 @@ func (m *member) ask(ctx context.Context, name string) answer {
 		return answer{member: m, silence: m.named(err)}
 	}
 	a := answer{member: m, cluster: c.ClusterID()}
-	log, err := c.Catalog.Load(ctx, name)
+	log, err := c.Catalog.LoadLast(ctx, name)
 	switch {
 	case err == nil:
-		a.record = &log.Record
-	case errors.Is(err, meta.ErrNotFound):
-		a.deleted = errors.Is(err, meta.ErrTombstone)
-	case ctx.Err() != nil:
-		a.silence = m.named(context.Cause(ctx))
-	default:
-		a.silence = m.named(failure.Wrap("read", name, err))
+		a.take(&log.Record)
+	case !errors.Is(err, meta.ErrNotFound):
+		return m.silent(ctx, name, err)
 	}
 	return a
+}
+
+// silent returns the answer of a cluster whose read has failed.
+func (m *member) silent(ctx context.Context, name string, err error) answer {
+	if ctx.Err() != nil {
+		return answer{member: m, silence: m.named(context.Cause(ctx))}
+	}
+	return answer{member: m, silence: m.named(failure.Wrap("read", name, err))}
+}
+
+// askAbout finds out whether clusters that have reused a name have deleted the given log before.
+// Only that tells a former home from an equal rival.
+func (all answers) askAbout(ctx context.Context, name string, id protocol.LogID) {
+	ctx, cancel := context.WithTimeoutCause(ctx, Patience, errSilent)
+	defer cancel()
+	for i, a := range all {
+		last := cmp.Or(a.record, a.tombstone)
+		if last == nil || last.ID == id || last.Role.Kind != meta.Writable {
+			continue
+		}
+		deletion, err := a.member.client.Load().Catalog.DeletionOf(ctx, id)
+		switch {
+		case err != nil:
+			all[i] = a.member.silent(ctx, name, err)
+		case deletion.Deleted:
+			all[i].deletions = append(a.deletions, version{id: id, term: deletion.Term()})
+		}
+	}
+}
+
+// askAboutRivals calls askAbout for each writable log among the answers.
+func (all answers) askAboutRivals(ctx context.Context, name string) {
+	for _, a := range all {
+		if a.isWritable() {
+			all.askAbout(ctx, name, a.record.ID)
+		}
+	}
 }
 
 // askAll returns an answer for each of the members, in their order, within Patience (rule 1).

@@ -29,8 +29,8 @@ func (p *Place) Index() int { return p.member.index }
 // Close closes the connections to all clusters.
 func (p *Place) Close() error { return p.set.Close() }
 
-// AwaitMove returns nil once another cluster is the log's home. It does not ask its own cluster,
-// which may be dead, or cut off and unaware of a promotion.
+// AwaitMove returns nil once another cluster is the log's home, or was that and has deleted it. It
+// does not ask its own cluster, which may be dead, or cut off and unaware of a promotion.
 func (p *Place) AwaitMove(ctx context.Context) error {
 	others := slices.Delete(slices.Clone(p.set.members), p.member.index, p.member.index+1)
 	here := p.version
@@ -51,6 +51,7 @@ func (p *Place) AwaitMove(ctx context.Context) error {
 			here = home.version
 		}
 		all := askAll(ctx, others, p.log)
+		all.askAbout(ctx, p.log, here.id)
 		p.set.note(p.log, all)
 		if slices.ContainsFunc(all, here.isSucceededBy) {
 			return nil
@@ -59,5 +60,5 @@ func (p *Place) AwaitMove(ctx context.Context) error {
 }
 
 func (v version) isSucceededBy(a answer) bool {
-	return a.isWritable() && a.record.ID == v.id && a.record.Role.Term > v.term
+	return a.isWritable() && a.record.ID == v.id && a.record.Role.Term > v.term || a.outranks(v)
 }

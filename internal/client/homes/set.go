@@ -3,7 +3,8 @@
 //
 //  1. A search asks all listed clusters and no other, and waits at most Patience for a silent one.
 //  2. The home has the writable log of the highest term. If any cluster shows a higher term, or has
-//     shown one before it fell silent, the log has no home at present.
+//     shown one before it fell silent, the log has no home at present. A deletion in a higher term
+//     is final.
 //  3. No log is created while a cluster is silent, unless the creating cluster was promoted.
 //  4. A Place never changes its cluster. So no writer, reader or object crosses to another.
 //

@@ -51,6 +51,8 @@ const (
 	SourceDeleted Cause = "source-deleted"
 	HomeDeleted   Cause = "home-deleted"
 	Homeless      Cause = "homeless"
+
+	DeletedElsewhere Cause = "deleted-elsewhere"
 )
 
 // The causes that lie in a log's relatives. A mirror finds them when it is about to touch objects.
@@ -67,7 +69,11 @@ const (
 	Stopped      Cause = "stopped"
 	OldMirror    Cause = "old-mirror"
 	Unchecked    Cause = "unchecked"
+	Undated      Cause = "undated"
 	Contradicted Cause = "contradicted"
+
+	UnattendedOrphan Cause = "unattended-orphan"
+	HeldOrphan       Cause = "held-orphan"
 )
 
 // meaning is a row of the table of causes. In its advice, SOURCE and TARGET stand for the two
@@ -94,6 +100,11 @@ var meanings = map[Cause]meaning{
 	Unrelated: {Home, ""},
 	Proved:    {Following, ""},
 	Orphan:    {Orphaned, ""},
+
+	UnattendedOrphan: {Orphaned, "no running mirror will delete this copy of a deleted log; start " +
+		"'btrlog mirror run' from SOURCE, or delete the copy with 'btrlog log delete' in TARGET"},
+	HeldOrphan: {Orphaned, "a reader's hold keeps the mirror from deleting this copy of a deleted log; see " +
+		"'btrlog log info' in TARGET, and end the hold with 'btrlog log release'"},
 
 	NoCopy: {Uncopied, "it has no copy yet; start 'btrlog mirror run', or see 'btrlog mirror status'"},
 	NameTaken: {Uncopied, "another log has its name in TARGET, and each has records of its own; find out which " +
@@ -122,6 +133,8 @@ var meanings = map[Cause]meaning{
 		"'btrlog mirror rejoin' from that home, or promote the copy if that home is gone"},
 	OtherHome: {Split, "SOURCE lets it be written, but its copy follows HOME, which is no older; choose one, and " +
 		"run 'btrlog mirror rejoin --overrule' from that"},
+	DeletedElsewhere: {Split, "its newer home has deleted it, but its former home still lets it be written; stop its " +
+		"writers there, and run 'btrlog mirror rejoin' from the newer home"},
 	SharedHere: {Split, "a log in TARGET that has another home shares its objects, so the mirror leaves those as " +
 		"they are; in TARGET, replace that log with 'btrlog log copy NAME NEW --delete-source'"},
 	SharedThere: {Split, "it shares the objects of a log whose home is not SOURCE any more; in SOURCE, " +
@@ -138,7 +151,8 @@ var meanings = map[Cause]meaning{
 	SourceMoved: {Stray, "its home is no longer SOURCE but HOME; start 'btrlog mirror run' from there"},
 	SourceDeleted: {Stray, "SOURCE has deleted it, but was not its home any more; start 'btrlog mirror run' from " +
 		"its present home, or " + saveIt},
-	HomeDeleted: {Stray, "it is sealed in its former home, and its new home has deleted it; " + saveIt},
+	HomeDeleted: {Stray, "it is sealed in its former home, and its new home has deleted it; 'btrlog mirror rejoin' " +
+		"saves its last records, and the mirror then deletes it after the delay"},
 	Homeless: {Stray, "each cluster has a copy of the other's log, as after a restore of an old bucket; promote " +
 		"the one that has more records"},
 
@@ -148,6 +162,8 @@ var meanings = map[Cause]meaning{
 	Stopped:   {Unknown, "its mirror has stopped; start it again with 'btrlog mirror run'"},
 	OldMirror: {Unknown, "its mirror is of release 0.4.0, which does not prove a copy; upgrade the mirror"},
 	Unchecked: {Unknown, "its mirror has not reached its original yet; if that lasts, read the mirror's output"},
+	Undated: {Unknown, "its nodes do not answer, or cannot write to the store, so the age of its mirror's report is " +
+		"unknown; see 'btrlog cluster status'"},
 	Contradicted: {Unknown, "the copy lacks records that its mirror has reported, or its nodes do not answer; see " +
 		"'btrlog cluster status', and restart the mirror if that lasts"},
 }

@@ -25,6 +25,8 @@ type Claim struct {
 	Covered time.Time
 	// Hidden means that the reader may not see every report.
 	Hidden bool
+	// Undated means that the reader cannot tell how old the reports are.
+	Undated bool
 }
 
 // Chooses reports whether any of the patterns matches a name. No pattern chooses all logs.
@@ -101,22 +103,36 @@ func (p *Pair) byClaim() Cause {
 		return said
 	case log.Role.Kind == meta.Promoting:
 		return Unfinished
+	case log.Role.Kind == meta.Sealed && log.Role.Orphan:
+		return HomeDeleted
 	case log.Role.Kind == meta.Sealed && said.State() == Stray:
 		return said
 	case log.Role.Kind == meta.Sealed:
 		return SealedHere
+	case log.Role.Orphan && (said.Flows() || said == HomeDeleted || p.isOutdated()): // it may have rejoined since
+		return p.ofOrphan()
 	case p.differs() && said != GivenUp:
 		return Differs
 	case said == LeftBehind: // it has rejoined since
 		return Unchecked
 	case !said.Flows() && !p.isOutdated():
 		return said
-	case log.Role.Orphan:
-		return Orphan
 	case p.Note != nil && p.Note.Left:
 		return SourceMoved
 	}
 	return p.byTrust()
+}
+
+// ofOrphan tells whether the copy of a deleted log will ever go.
+func (p *Pair) ofOrphan() Cause {
+	report := p.Claim.Report
+	switch {
+	case report == nil && !p.Claim.Hidden, report != nil && report.Stopped(p.Now):
+		return UnattendedOrphan
+	case slices.ContainsFunc(p.Copy.Log.Holds, func(h meta.Hold) bool { return !h.IsMirrored() }):
+		return HeldOrphan
+	}
+	return Orphan
 }
 
 // byTrust judges a copy against which nothing is known.
@@ -127,6 +143,8 @@ func (p *Pair) byTrust() Cause {
 		return Hidden
 	case report == nil:
 		return Unfollowed
+	case p.Claim.Undated:
+		return Undated
 	case report.Stopped(p.Now):
 		return Stopped
 	case report.Target == "" && p.Copy.Log.Role.Broken == "":
@@ -183,7 +201,7 @@ func (p *Pair) Covered() (_ time.Time, proved bool) {
 	said := p.Claim.cause()
 	// While a command moves the log, or after its home has moved on, the last claim still holds.
 	contested := !said.Flows() && said != Unfinished && said != SourceMoved && !p.isOutdated()
-	if !whole || contested || !p.hasClaimedEnd() {
+	if !whole || contested || p.Claim.Undated || !p.hasClaimedEnd() {
 		return time.Time{}, false
 	}
 	report := p.Claim.Report

@@ -22,13 +22,6 @@ type Side struct {
 	HasEnd bool
 }
 
-// Deletion is what a cluster has on record about the id of a log that it lacks.
-type Deletion struct {
-	Deleted bool
-	// Epoch is the last epoch of the deleted log. It is zero once a new log has taken the name.
-	Epoch protocol.Epoch
-}
-
 // Pair is all that is known about one name in two clusters.
 type Pair struct {
 	// Source is the side from which records would flow. It is nil if only the copy's cluster was
@@ -39,7 +32,7 @@ type Pair struct {
 
 	// SourceDeletion is about the copy's id, and CopyDeletion about the original's. Each matters
 	// only if the two sides have different ids.
-	SourceDeletion, CopyDeletion Deletion
+	SourceDeletion, CopyDeletion meta.Deletion
 
 	Claim Claim
 	Now   time.Time
@@ -65,10 +58,18 @@ func Classify(p *Pair) Cause {
 // followsSource reports whether the copy's side names the source as the log's home.
 func (p *Pair) followsSource() bool { return p.Copy.Log.Role.Cluster == p.Source.Cluster }
 
+// IsOutranked reports whether a log can be written, although another cluster has deleted it in a
+// later term (MR21).
+func IsOutranked(log *meta.LogRecord, elsewhere meta.Deletion) bool {
+	return log.Role.Kind == meta.Writable && elsewhere.Outranks(log.Role)
+}
+
 func (p *Pair) ofDifferentLogs() Cause {
 	original := p.Source.Log
 	isHome := original.ID != 0 && original.Role.Kind == meta.Writable && original.Mark.Kind != meta.MirrorMark
 	switch {
+	case IsOutranked(p.Copy.Log, p.SourceDeletion), IsOutranked(original, p.CopyDeletion):
+		return DeletedElsewhere
 	case p.followsSource():
 		return p.withoutOriginal(isHome)
 	case !isHome:
@@ -88,7 +89,7 @@ func (p *Pair) withoutOriginal(nameReused bool) Cause {
 	deletion := p.SourceDeletion
 	hadLeft := p.Note != nil && p.Note.Left
 	if deletion.Epoch != 0 {
-		hadLeft = meta.TermOf(deletion.Epoch) != role.Term
+		hadLeft = deletion.Term() != role.Term
 	}
 	switch {
 	case !deletion.Deleted:

@@ -31,7 +31,7 @@ func protected() *Pair {
 func TestBothSidesNameTheCause(t *testing.T) {
 	deleted := func(p *Pair, epoch protocol.Epoch) {
 		p.Source.Log.ID = 0
-		p.SourceDeletion = Deletion{Deleted: true, Epoch: epoch}
+		p.SourceDeletion = meta.Deletion{Deleted: true, Epoch: epoch}
 	}
 	for want, change := range map[Cause]func(*Pair){
 		Proved:    func(*Pair) {},
@@ -49,6 +49,14 @@ func TestBothSidesNameTheCause(t *testing.T) {
 		NameOfOrphan: func(p *Pair) {
 			deleted(p, 0)
 			p.Source.Log.ID = 8
+		},
+		DeletedElsewhere: func(p *Pair) {
+			p.Copy.Log = new(meta.LogRecord)
+			p.CopyDeletion = meta.Deletion{Deleted: true, Epoch: termOne}
+		},
+		CopyDeleted: func(p *Pair) {
+			p.Copy.Log = new(meta.LogRecord)
+			p.CopyDeletion = meta.Deletion{Deleted: true, Epoch: 2}
 		},
 		SourceMoved:   func(p *Pair) { p.Source.Log.Role = meta.Role{Kind: meta.Copy, Term: 1, Cluster: "north"} },
 		Homeless:      func(p *Pair) { p.Source.Log.Role = meta.Role{Kind: meta.Copy, Term: 1, Cluster: "west"} },
@@ -83,6 +91,7 @@ func TestAClaimIsTestedAgainstTheCopy(t *testing.T) {
 		"another log":       {func(p *Pair) { p.Claim.Entry.ID = protocol.LogID(8).String() }, Unchecked, false},
 		"an earlier report": {func(p *Pair) { p.Note.Since = p.Now.Add(time.Second) }, Unchecked, false},
 		"release 0.4.0":     {func(p *Pair) { p.Claim.Report.Target = "" }, OldMirror, false},
+		"no clock":          {func(p *Pair) { p.Claim.Undated = true }, Undated, false},
 		"a later release":   {func(p *Pair) { p.Claim.Entry.Cause = "new" }, "new", false},
 	} {
 		p := protected()
@@ -141,7 +150,7 @@ func TestEachProblemHasAWayOn(t *testing.T) {
 	passes := map[Cause]bool{NewCopy: true, LostPlace: true, Unproved: true}
 	for cause, m := range meanings {
 		advice := cause.Advice(Places{})
-		inOrder := m.state == Home || m.state == Following || m.state == Orphaned
+		inOrder := m.state == Home || m.state == Following || cause == Orphan
 		if inOrder != (advice == "") || !inOrder && !passes[cause] && !strings.Contains(advice, ";") {
 			t.Errorf("%s has the advice %q", cause, advice)
 		}
@@ -172,6 +181,28 @@ func TestWhatIsInDoubt(t *testing.T) {
 		note, first := Prove(source, Noted{Cluster: "west", Log: p.Copy.Log, Note: p.Note}, 10)
 		if note.Doubt.From != c.from || note.Inherited || first != (protocol.Range{}) || !Describes(&note, source.Log) {
 			t.Errorf("%s: the note is %+v, want doubt from LSN %d", name, note, c.from)
+		}
+	}
+}
+
+func TestAnOrphanThatWillNeverGoIsAProblem(t *testing.T) {
+	for name, c := range map[string]struct {
+		change func(*Pair)
+		want   Cause
+	}{
+		"a running mirror": {func(*Pair) {}, Orphan},
+		"a hidden report":  {func(p *Pair) { p.Claim = Claim{Hidden: true} }, Orphan},
+		"no mirror":        {func(p *Pair) { p.Claim = Claim{} }, UnattendedOrphan},
+		"a dead mirror":    {func(p *Pair) { p.Now = p.Now.Add(time.Minute) }, UnattendedOrphan},
+		"a reader's hold":  {func(p *Pair) { p.Copy.Log.Holds = []meta.Hold{{Name: "export"}} }, HeldOrphan},
+		"no rejoin yet":    {func(p *Pair) { p.Copy.Log.Role.Kind = meta.Sealed }, HomeDeleted},
+	} {
+		p := protected()
+		p.Source = nil
+		p.Copy.Log.Role.Orphan = true
+		c.change(p)
+		if got := Classify(p); got != c.want || (got.Advice(Places{}) == "") != (got == Orphan) {
+			t.Errorf("%s: the cause is %s, with the advice %q", name, got, got.Advice(Places{}))
 		}
 	}
 }

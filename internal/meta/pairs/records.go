@@ -99,3 +99,26 @@ func Intact(original, replica *meta.LogRecord) protocol.LSN {
 	}
 	return 0
 }
+
+// SurplusOfDeleted returns the first LSN of the records that the former home of a deleted log may
+// have alone, or 0 if there are none. That log ends at the given LSN. If the deletion does not tell
+// which records the last home has had, all count.
+func SurplusOfDeleted(deletion meta.Deletion, former *meta.LogRecord, end protocol.LSN) protocol.LSN {
+	from := former.TrimBefore
+	home := deletion.Tombstone
+	// A trim that has passed the end may have dropped the record of a promotion's gap. A power
+	// failure may have replaced records without one.
+	if home != nil && home.TrimBefore <= end+1 && former.Options.Durability != meta.Memory {
+		lacks := slices.IndexFunc(home.Lost, func(lost meta.LostRange) bool {
+			return LastRecord(former, lost.From, min(lost.To, end)) != 0
+		})
+		if lacks < 0 {
+			return 0
+		}
+		from = max(from, home.Lost[lacks].From)
+	}
+	if LastRecord(former, from, end) == 0 {
+		return 0
+	}
+	return from
+}

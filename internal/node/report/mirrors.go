@@ -80,7 +80,16 @@ func (rep *Reporter) startMirrors(ctx context.Context, cluster wire.ClusterID) {
 		defer cancel()
 		reports, err := rep.catalog.MirrorReports(ctx)
 		isForeign := func(r meta.MirrorReport) bool { return !pairs.IsFor(&r, fmt.Sprintf("%016x", uint64(cluster))) }
-		return slices.DeleteFunc(reports, isForeign), err
+		reports = slices.DeleteFunc(reports, isForeign)
+		if err != nil || len(reports) == 0 {
+			return nil, err
+		}
+
+		clock, err := rep.storeClock.current(ctx)
+		for i := range reports {
+			reports[i].ToLocal(clock)
+		}
+		return reports, err
 	}
 	m.spawn = func(read func()) {
 		if ctx.Err() == nil {

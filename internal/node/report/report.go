@@ -43,6 +43,8 @@ type Config struct {
 	CheckStart func(context.Context) StartCheck
 	// WaitingCredentials returns why the store's changed credentials are not in use, or nil.
 	WaitingCredentials func() error
+	// ReadStoreClock writes to the object store, to learn its time.
+	ReadStoreClock func(context.Context) (meta.StoreClock, error)
 
 	Credentials *auth.Files // nil if the node has none
 	Logger      *slog.Logger
@@ -125,6 +127,7 @@ type Reporter struct {
 	assessor    assessor
 	alerting    alerting
 	mirrors     mirrors
+	storeClock  storeClock
 	examination examination
 	startChecks startChecks
 	surveying   chan struct{} // holds a token while a survey runs
@@ -134,6 +137,7 @@ type Reporter struct {
 func (rep *Reporter) Init(cfg Config, host Host) {
 	rep.cfg = cfg
 	rep.host = host
+	rep.storeClock = storeClock{read: cfg.ReadStoreClock, turn: make(chan struct{}, 1)}
 	rep.surveying = make(chan struct{}, 1)
 	rep.assessor.wake = make(chan struct{}, 1)
 	rep.assessor.renewed = make(chan struct{})

@@ -21,10 +21,13 @@ const rejoinLong = `Make the former home of promoted logs a copy of their new ho
 The command checks both clusters, and prints its plan. It seals each log in the former home,
 which ends its writer. It saves the records that only that side has to a file in the directory
 --save, and then gives them up there. The files are exports, as from 'btrlog log export', and
-stay encrypted if the log is. A mirror towards the former home then copies what is new.
+stay encrypted if the log is. The objects that only that side has, such as checkpoints, base
+backups and proofs, go into a tar file there. A mirror towards the former home then copies what
+is new.
 
-It does the same for a copy that has diverged from its original. It names and leaves a log that
-only the former home has. It exits with 1 if such a log is in the way of a copy.
+It does the same for a copy that has diverged from its original. If the new home has deleted a
+log, it saves the same, and the mirror deletes the log after its delay. It names and leaves a
+log that only the former home has. It exits with 1 if such a log is in the way of a copy.
 
 It needs the right to read in the new home, and the rights read, append, trim and delete in the
 other. If it fails or is killed, run it again.`
@@ -33,8 +36,10 @@ other. If it fails or is killed, run it again.`
 type rejoined struct {
 	Log     string     `json:"log"`
 	Already bool       `json:"already"`
+	Deleted bool       `json:"deleted,omitempty"`
 	From    btrlog.LSN `json:"from,omitempty"`
 	To      btrlog.LSN `json:"to,omitempty"`
+	Objects int        `json:"objects,omitempty"`
 	Files   []string   `json:"files,omitempty"`
 	Warning string     `json:"warning,omitempty"`
 	Holds   string     `json:"holds,omitempty"`
@@ -52,7 +57,7 @@ func (g *group) rejoin() *cobra.Command {
 		Args:              cobra.ArbitraryArgs,
 	}
 	f := cmd.Flags()
-	f.StringVar(&files.dir, "save", "", "`directory` for the records that only the former home has; required")
+	f.StringVar(&files.dir, "save", "", "`directory` for what only the former home has; required")
 	f.BoolVar(&overrule, "overrule", false, "also take a log of which neither cluster is the newer home")
 	cli.RefuseZero(f, "save")
 	g.other.ClusterFlags(cmd)
@@ -65,6 +70,7 @@ func (g *group) rejoin() *cobra.Command {
 		}
 		p := g.plan(cmd, logs)
 		p.options.Overrule = overrule
+		p.options.SaveObjects = files.saveObjects
 		return rejoin(ctx, p, s, files)
 	})
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
@@ -90,7 +96,7 @@ func rejoin(ctx context.Context, p *planned, s sides, files *surplusFiles) error
 	case len(inTheWay) > 0:
 		err = cli.AsOutcome(fmt.Errorf("not all logs can be protected until you have dealt with these, as the plan "+
 			"says: %s", strings.Join(inTheWay, ", ")))
-	case len(done) == 0:
+	case len(done) == 0 && !p.hasState(mirror.Orphaned): // an earlier call may have made those
 		err = cli.AsBadValue(errors.New("the first cluster is the home of no log that the other has; " +
 			"are the two sides swapped?"))
 	}
@@ -99,6 +105,8 @@ func rejoin(ctx context.Context, p *planned, s sides, files *surplusFiles) error
 		results = append(results, rejoined{
 			Log:     log.Log,
 			Already: log.Already,
+			Deleted: log.Deleted,
+			Objects: log.Objects,
 			From:    log.From,
 			To:      log.To,
 			Files:   files.pathsOf(log.Log),
@@ -133,10 +141,11 @@ func rejoinedRows(done []mirror.Rejoined, left []mirror.Planned, files *surplusF
 	for _, log := range done {
 		var saved []string
 		for _, file := range files.saved[log.Log] {
-			saved = append(saved, cli.Plural(file.records, "record")+" in "+file.path)
+			saved = append(saved, cli.Plural(file.count, file.of)+" in "+file.path)
 		}
 		nothing := cli.OrElse(log.Already, "nothing; it was a copy already", "nothing")
-		rows = append(rows, []string{log.Log, cmp.Or(strings.Join(saved, ", "), nothing), cli.OrDash(log.Warning)})
+		warning := cli.OrElse(log.Deleted, "its home has deleted it, and the mirror will follow", log.Warning)
+		rows = append(rows, []string{log.Log, cmp.Or(strings.Join(saved, ", "), nothing), cli.OrDash(warning)})
 	}
 	for _, log := range left {
 		rows = append(rows, []string{log.Log, "nothing; NOT rejoined", cli.OneLine(log.Problem)})

@@ -83,6 +83,10 @@ func (p *planned) has(action mirror.Action) bool {
 	return slices.ContainsFunc(p.plan.Logs, func(log mirror.Planned) bool { return log.Action == action })
 }
 
+func (p *planned) hasState(state mirror.State) bool {
+	return slices.ContainsFunc(p.plan.Logs, func(log mirror.Planned) bool { return log.State == state })
+}
+
 // left returns the logs that the command goes on without.
 func (p *planned) left() []mirror.Planned {
 	return slices.DeleteFunc(slices.Clone(p.plan.Logs), func(log mirror.Planned) bool {

@@ -1,6 +1,7 @@
 package mirrorcmd
 
 import (
+	"archive/tar"
 	"bufio"
 	"context"
 	"errors"
@@ -18,7 +19,7 @@ import (
 	"github.com/btrlog/btrlog/internal/protocol"
 )
 
-// surplusFiles saves records. It is safe for concurrent use.
+// surplusFiles saves records and objects. It is safe for concurrent use.
 type surplusFiles struct {
 	dir string
 
@@ -27,8 +28,9 @@ type surplusFiles struct {
 }
 
 type savedFile struct {
-	path    string
-	records int64
+	path  string
+	count int64
+	of    string // "record" or "object"
 }
 
 func (f *surplusFiles) pathsOf(log string) (paths []string) {
@@ -50,13 +52,22 @@ func (f *surplusFiles) prepare() error {
 	return errors.Join(file.Close(), os.Remove(file.Name()))
 }
 
-// save gives a file its name only when it is whole and durable. The name says which records it has,
-// so a repeated call can only replace it with the same content.
 func (f *surplusFiles) save(_ context.Context, s mirror.Surplus) error {
-	path := filepath.Join(f.dir, fmt.Sprintf("%s-%v-%d-%d.export", s.Log.Name, s.Log.ID, s.From, s.To))
-	var records int64
-	err := wholefile.Write(path, func(draft *os.File) (err error) {
-		records, err = writeExport(draft, s)
+	name := fmt.Sprintf("%s-%v-%d-%d.export", s.Log.Name, s.Log.ID, s.From, s.To)
+	return f.write(s.Log.Name, name, "record", func(w io.Writer) (int64, error) { return writeExport(w, s) })
+}
+
+func (f *surplusFiles) saveObjects(_ context.Context, s mirror.SurplusObjects) error {
+	name := fmt.Sprintf("%s-%v-objects-%s.tar", s.Log.Name, s.Log.ID, s.Digest)
+	return f.write(s.Log.Name, name, "object", func(w io.Writer) (int64, error) { return writeTar(w, s) })
+}
+
+// write gives a file its name only when it is whole and durable. The name says what the file has,
+// so a repeated call can only replace it with the same content.
+func (f *surplusFiles) write(log, name, of string, fill func(io.Writer) (count int64, _ error)) error {
+	saved := savedFile{path: filepath.Join(f.dir, name), of: of}
+	err := wholefile.Write(saved.path, func(draft *os.File) (err error) {
+		saved.count, err = fill(draft)
 		return err
 	})
 	if err != nil {
@@ -70,11 +81,27 @@ func (f *surplusFiles) save(_ context.Context, s mirror.Surplus) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	// A step is repeated if a mirror has got in its way.
-	saved := savedFile{path: path, records: records}
-	if !slices.Contains(f.saved[s.Log.Name], saved) {
-		f.saved[s.Log.Name] = append(f.saved[s.Log.Name], saved)
+	if !slices.Contains(f.saved[log], saved) {
+		f.saved[log] = append(f.saved[log], saved)
 	}
 	return nil
+}
+
+func writeTar(w io.Writer, s mirror.SurplusObjects) (objects int64, _ error) {
+	out := tar.NewWriter(w)
+	for o, err := range s.Objects {
+		if err == nil {
+			err = out.WriteHeader(&tar.Header{Name: o.Key, Size: int64(len(o.Data)), Mode: 0o600})
+		}
+		if err == nil {
+			_, err = out.Write(o.Data)
+		}
+		if err != nil {
+			return objects, err
+		}
+		objects++
+	}
+	return objects, out.Close()
 }
 
 func writeExport(w io.Writer, s mirror.Surplus) (records int64, _ error) {

@@ -17,8 +17,8 @@ var (
 		"regions", "size",
 	}
 	otherFlags = []string{
-		"abort", "after", "aside", "encrypted", "from", "hold-back", "killed", "latency", "no-restore", "once", "open",
-		"secure", "stable", "to", "twice",
+		"abort", "after", "aside", "clocks", "encrypted", "from", "hold-back", "killed", "latency", "no-restore",
+		"once", "open", "secure", "stable", "to", "twice",
 	}
 )
 
@@ -42,6 +42,9 @@ func (s Script) mistakes() (all []string) {
 }
 
 func flagMistakes(l line) (all []string) {
+	if l.word(0) == anywhere {
+		return nil
+	}
 	if slices.Contains(l.words, "btrlog") {
 		if !l.has("store") && !strings.Contains(l.String(), "btrlog proof key") {
 			return []string{"name the region, as in --store=world://east"}

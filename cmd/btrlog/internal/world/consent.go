@@ -51,6 +51,8 @@ type consent struct {
 	byRetention bool
 	// unused limits it to a log that the process has created, and to which no user has appended.
 	unused bool
+	// atHome limits it to a log that can be written.
+	atHome bool
 	// onCopies limits it to read-only logs, and lifts all checks there.
 	onCopies bool
 	// following limits it to records that another region has given up.
@@ -212,6 +214,8 @@ func (l *ledger) objection(p *process, given consent, c change, d destruction) s
 		return "that region still lets the log be written"
 	case given.savedIn != "" && slices.ContainsFunc(taken, unsaved):
 		return "it has not saved them"
+	case given.atHome && old.Role.Kind != meta.Writable:
+		return "it was asked about the log's home, and that is only a copy"
 	case given.onCopies && old.Role.Kind == meta.Writable:
 		return "that region is the log's home"
 	case given.onCopies, given.act == lose, given.unused && given.act == trim:
@@ -232,7 +236,7 @@ func (given consent) checks(old *meta.LogRecord, d destruction, taken []*entry) 
 		return given.act == erase || hold.From <= d.through
 	}
 	foreign := old.Mark.Kind != "" && old.Mark.Kind != given.kind
-	deletesOrphan := given.act == erase && old.Role.Orphan
+	deletesOrphan := given.act == erase && old.Role.Orphan && old.Role.Kind == meta.Copy
 
 	switch {
 	case old.Role.Kind != meta.Writable && !given.despiteRole && !deletesOrphan:

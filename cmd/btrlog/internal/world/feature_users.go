@@ -126,7 +126,10 @@ func (w *world) open(l line) *writer {
 		w.judgeOutage(u, at, began, err)
 		return nil
 	}
+	return w.noteOpened(u, at, opened)
+}
 
+func (w *world) noteOpened(u *user, at place, opened *btrlog.Writer) *writer {
 	fresh := &writer{Writer: opened, place: at, user: u, id: protocol.LogID(opened.Info().ID)}
 	w.ledger.with(fresh.id, func(h *history) {
 		for _, old := range w.writers {

@@ -79,7 +79,7 @@ func features() []feature {
 	return slices.Concat(
 		userFeatures(), logFeatures(), clusterFeatures(), faultFeatures(), regionFeatures(),
 		accessFeatures(), ownerFeatures(), streamFeatures(), mountFeatures(), volumeFeatures(), kafkaFeatures(),
-		transactionFeatures(), hostFeatures(), readerFeatures(),
+		transactionFeatures(), hostFeatures(), readerFeatures(), homeFeatures(),
 	)
 }
 

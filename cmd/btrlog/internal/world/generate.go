@@ -199,6 +199,9 @@ func (d *dice) world(o Options) string {
 		if parseSetup(parseLine(step)).luck%3 == 0 {
 			step = words(step, smallPacks)
 		}
+		if s := parseSetup(parseLine(step)); s.regions > 1 && s.luck%4 < 2 {
+			step = words(step, flag("clocks", []string{"4m", "-4m"}[s.luck%4]))
+		}
 		d.setup = parseSetup(parseLine(step))
 		unfit := func(f feature) bool { return o.wants(f) && f.fits != nil && !f.fits(d.setup) }
 		if !slices.ContainsFunc(features(), unfit) && d.setup.regions*d.setup.nodes <= 9 {

@@ -30,6 +30,8 @@ type history struct {
 	// records has the last metadata in each region, also after a deletion.
 	records map[*region]*meta.LogRecord
 	deleted map[*region]bool
+	// deletedAtHome is when each region has deleted the log while it could be written there.
+	deletedAtHome map[*region]time.Time
 	// owner is the process that has last completed a takeover in each region, other than a move.
 	owner map[*region]*process
 	// archived is how far the bucket had the log when its region last lost all disks.
@@ -137,6 +139,7 @@ func (l *ledger) of(id protocol.LogID) *history {
 			powerLost: map[*region]time.Time{},
 			stamped:   map[string]time.Time{},
 
+			deletedAtHome: map[*region]time.Time{},
 			mayBeLostFrom: map[*process]time.Time{},
 		}
 	}
@@ -262,6 +265,7 @@ func (l *ledger) witness(p *process, r *region, key string, request func() error
 	}
 	l.judge(p, c)
 	l.judgeHolds(p, c)
+	l.judgeRejoined(p, c)
 	l.apply(p, c)
 	l.noteOperator(p, c)
 	p.changes = append(p.changes, c)
@@ -308,6 +312,9 @@ func (l *ledger) noteOperator(p *process, c change) {
 func (l *ledger) apply(p *process, c change) {
 	if c.deletes() {
 		l.of(c.before.ID).deleted[c.region] = true
+	}
+	if c.deletes() && c.before.Role.Kind == meta.Writable {
+		l.of(c.before.ID).deletedAtHome[c.region] = time.Now()
 	}
 	if c.after == nil {
 		return

@@ -98,6 +98,9 @@ func (l *link) Put(
 ) (info objstore.Info, _ error) {
 	err := l.request(ctx, "put", key, len(body), func() (err error) {
 		info, err = l.bucket.objects.Put(ctx, key, body, metadata, cond)
+		if err == nil {
+			l.bucket.noteWritten(key)
+		}
 		return err
 	})
 	return info, err

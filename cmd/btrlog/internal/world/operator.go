@@ -34,6 +34,8 @@ type call struct {
 	done    <-chan struct{}
 	// right, if not empty, is the only one that the operator has.
 	right string
+	// config, if not empty, is the file with its contexts.
+	config string
 	// stopsAtMoment means that the step pauses or kills it.
 	stopsAtMoment bool
 	// missedMoment means that the steps went on before it had paused or ended.
@@ -229,7 +231,7 @@ func (c *call) execute() int {
 			args = append(args, side+"-credentials="+w.credentials(cmp.Or(c.right, "admin")))
 		}
 	}
-	args = append(args, flag("config", os.DevNull))
+	args = append(args, flag("config", cmp.Or(c.config, os.DevNull)))
 
 	stderr := io.MultiWriter(&c.stderr, c.process)
 	return cli.Execute(c.process.ctx, commands.Tree(), args, strings.NewReader("a line\n"), &c.stdout, stderr)

@@ -8,6 +8,7 @@ import (
 	"net/url"
 	"slices"
 	"sync/atomic"
+	"time"
 
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
@@ -40,6 +41,7 @@ type process struct {
 	name  string
 	addr  netip.Addr
 	host  *memnet.Host
+	began time.Time
 	keys  *btrlog.KeyRing // of its clients, or nil
 	// daemon is empty for commands and users, and machine is nil for all but nodes.
 	daemon  daemon
@@ -76,6 +78,7 @@ func (w *world) newProcess(name string, r *region) *process {
 
 func (w *world) newProcessAt(name string, addr netip.Addr) *process {
 	p := &process{world: w, name: name, addr: addr, host: w.network.Host(addr), meant: map[place]protocol.LogID{}}
+	p.began = time.Now()
 	p.ctx, p.cancel = context.WithCancel(hostnet.With(context.WithValue(w.ctx, processKey{}, p), p.host))
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -104,13 +107,30 @@ func (p *process) store(r *region) objstore.Store {
 
 // connect returns a client with all rights, which closes when the process is killed.
 func (p *process) connect(r *region) (*btrlog.Client, error) {
-	client, err := btrlog.Connect(p.ctx, btrlog.Config{
+	return p.connectWith(btrlog.Config{
 		Store:       p.store(r),
-		Opener:      p.name,
-		Keys:        p.keys,
-		Logger:      p.logger(),
 		Credentials: btrlog.Credentials{Dir: p.world.credentials("admin")},
 	})
+}
+
+// connectToAll is like connect, for a client that lists all regions.
+func (p *process) connectToAll() (*btrlog.Client, error) {
+	var cfg btrlog.Config
+	for _, r := range p.world.regions {
+		cfg.Clusters = append(cfg.Clusters, btrlog.Cluster{
+			Name:        r.name,
+			Store:       p.store(r),
+			Credentials: btrlog.Credentials{Dir: p.world.credentials("admin")},
+		})
+	}
+	return p.connectWith(cfg)
+}
+
+func (p *process) connectWith(cfg btrlog.Config) (*btrlog.Client, error) {
+	cfg.Opener = p.name
+	cfg.Keys = p.keys
+	cfg.Logger = p.logger()
+	client, err := btrlog.Connect(p.ctx, cfg)
 	if err != nil {
 		return nil, err
 	}

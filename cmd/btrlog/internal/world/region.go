@@ -58,7 +58,9 @@ func (w *world) build() {
 	}
 	for i, name := range regionNames[:w.setup.regions] {
 		r := &region{name: name, number: byte(i)}
-		r.bucket = newBucket(w, r, memory.New(memory.Options{Name: name, Now: time.Now}))
+		skew := w.clocks * time.Duration(1-i%2*2)
+		now := func() time.Time { return time.Now().Add(skew) }
+		r.bucket = newBucket(w, r, memory.New(memory.Options{Name: name, Now: now}))
 		w.regions = append(w.regions, r)
 	}
 	for _, r := range w.regions {

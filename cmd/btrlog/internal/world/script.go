@@ -98,6 +98,9 @@ type setup struct {
 	secure  bool
 	// packBytes is the size at which nodes close a pack. Zero means their default.
 	packBytes int
+	// clocks is how far the first bucket's clock is ahead of the hosts'. The second one's is behind
+	// by as much, and the third one's ahead again.
+	clocks time.Duration
 	// luck decides which unsynced writes survive a power failure.
 	luck int
 }
@@ -112,6 +115,7 @@ func parseSetup(l line) setup {
 		secure:  l.has("secure"),
 
 		packBytes: l.number("pack-bytes", 0),
+		clocks:    l.duration("clocks"),
 		luck:      l.number("luck", 0),
 	}
 }

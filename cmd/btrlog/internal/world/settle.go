@@ -23,7 +23,7 @@ const countingPhases = 2
 
 // settle ends every script. It ends all faults, and does what the manual asks of an operator then.
 func (w *world) settle(mostPhases int) {
-	phases := []func(){w.heal, w.finishCommands, w.restore, w.reunite, w.verifyPrograms}
+	phases := []func(){w.heal, w.finishCommands, w.restore, w.buryDeleted, w.reunite, w.verifyPrograms}
 	for _, r := range w.regions {
 		phases = append(phases, func() { w.verifyLogs(r) }, func() { w.verifyHealth(r) },
 			func() { w.verifyContests(r) })
