@@ -136,7 +136,9 @@ func TestContextsOfTwoClusters(t *testing.T) {
 	checkContextConflicts(o, west)
 	checkFurtherContext(o, west)
 
+	o.do("log create postgres --positions --context east")
 	o.runScript(recipe.Take(t, "docs/HOMES.md", "context use east,west"))
+	checkCopiesAreNamed(o)
 	hasAll(t, o.do("log cat --lines orders --context west"), "tea", "cake")
 	hasAll(t, o.do("mirror status --to east --from west"), "orders copy")
 	hasAll(t, o.do("log list"), "orders")
