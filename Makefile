@@ -416,7 +416,7 @@ drill-databases: build ## Destroy the hosts of nine databases 20 times each; nee
 REGION ?=
 .PHONY: test-region
 test-region: ## Switch and lose regions under the load of all programs, with kills; needs root; 8 minutes
-	@bench/region/run -only homes,drill $(REGION)
+	@bench/region/run -only homes,standbys,listed-standbys,drill $(REGION)
 
 # The PostgreSQL integration is a separate module. The test of pgtest runs first, so that a missing server causes one
 # message. Go's test cache cannot see changes to the server or the command.

@@ -67,10 +67,21 @@ func (c *Client) Cluster() Cluster {
 // It returns [ErrUnavailable] when ctx ends, and [ErrInvalid] unless Home has chosen this client
 // among several.
 func (c *Client) AwaitMove(ctx context.Context) error {
+	_, err := c.AwaitNewHome(ctx)
+	return err
+}
+
+// AwaitNewHome is like [Client.AwaitMove], and returns the cluster to which the log has moved.
+func (c *Client) AwaitNewHome(ctx context.Context) (Cluster, error) {
 	if c.place == nil {
-		return public(failure.Invalid("await a move", "", "Client.Home has not chosen this client among several"))
+		refusal := failure.Invalid("await a move", "", "Client.Home has not chosen this client among several")
+		return Cluster{}, public(refusal)
 	}
-	return public(c.place.AwaitMove(ctx))
+	index, err := c.place.AwaitMove(ctx)
+	if err != nil {
+		return Cluster{}, public(err)
+	}
+	return (*c.listed)[index], nil
 }
 
 // at returns the configuration for one of the listed clusters.

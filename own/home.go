@@ -72,6 +72,20 @@ func AtHome(
 	}
 }
 
+// AwaitLoss returns an error once the log for which [btrlog.Client.Home] has chosen a client has
+// moved away. That error matches [btrlog.ErrFenced] and [ErrMoved], and names the new home. It is
+// for a program that does not follow its log, and must not go on in a region that is cut off.
+//
+// AwaitLoss returns nil when ctx ends or the client is closed, and at once for any other client.
+func AwaitLoss(ctx context.Context, home *btrlog.Client, log string) error {
+	next, err := home.AwaitNewHome(ctx)
+	if err != nil {
+		return nil
+	}
+	cause := fmt.Errorf("%w, and its home is cluster %s", ErrMoved, next.Name)
+	return &btrlog.Error{Kind: btrlog.ErrFenced, Op: "use", Log: log, Err: cause}
+}
+
 // search is what AtHome remembers between its rounds.
 type search struct {
 	Homing

@@ -32,6 +32,8 @@ const (
 	// triesPerTakeover is how often a standby tries again within TakeoverAfter.
 	triesPerTakeover = 8
 	warnEvery        = time.Minute
+	// roleEvery is how often a standby on a copy asks whether that has become the home.
+	roleEvery = 2 * time.Second
 )
 
 // Config describes a program and its log. Only Log and Mark.Kind are required.
@@ -71,6 +73,10 @@ type Config struct {
 	// OutlastRefusals makes a standby wait while its credentials are refused, as it does in an
 	// outage. Set it if they may be renewed meanwhile.
 	OutlastRefusals bool
+	// OnCopy lets a standby wait while its log is a read-only copy, as in a second region. It
+	// follows that copy, and takes over after a switch or a promotion. Otherwise a copy is an
+	// error.
+	OnCopy bool
 	// Writer sets the limits of the writer. Its IfSilentFor is replaced.
 	Writer btrlog.WriterOptions
 	// Logger receives outages and accepted losses. Nil means slog.Default().

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/retry"
 )
 
 // candidate is a program on its way to owning a log.
@@ -80,7 +81,7 @@ func (c *candidate) check(info btrlog.LogInfo) error {
 	case info.Mark.Kind != "" && info.Mark.Kind != c.cfg.Mark.Kind:
 		return c.refusal(btrlog.ErrInvalid,
 			fmt.Errorf("%w, of kind %v: check the name of the log", btrlog.ErrWrongKind, info.Mark))
-	case info.Role != btrlog.Writable:
+	case info.Role != btrlog.Writable && !c.cfg.OnCopy:
 		return info.CheckWritable()
 	case limited && !c.cfg.Mark.Trimmable:
 		return c.refusal(btrlog.ErrInvalid,
@@ -124,6 +125,9 @@ func (c *candidate) standBy(ctx context.Context) (*Log, error) {
 			return err
 		}
 		log, err = c.takeOver(ctx, need)
+		if c.cfg.OnCopy && errors.Is(err, btrlog.ErrReadOnly) { // it has moved away during the wait
+			return c.refusal(btrlog.ErrFenced, err)
+		}
 		return err
 	})
 	return log, err
@@ -141,7 +145,9 @@ func (c *candidate) followUntilSilent(parent context.Context) (need time.Duratio
 		follower.Go(func() { stop(c.replay.Follow(ctx)) })
 	}
 
-	need, err = c.awaitSilence(ctx, nil)
+	if err = c.awaitHome(ctx); err == nil {
+		need, err = c.awaitSilence(ctx, nil)
+	}
 	if err == nil {
 		err = errSilent
 	}
@@ -155,6 +161,29 @@ func (c *candidate) followUntilSilent(parent context.Context) (need time.Duratio
 		return 0, cause
 	}
 	return need, nil
+}
+
+// awaitHome holds a standby back while its log is a copy. The writer of that is the mirror, whose
+// silence means nothing.
+func (c *candidate) awaitHome(ctx context.Context) error {
+	for told := false; c.cfg.OnCopy; told = true {
+		info, err := c.client.Info(ctx, c.cfg.Log)
+		switch {
+		case err != nil:
+			return err
+		case info.ID != c.reader.ID():
+			return c.replaced()
+		case info.Role == btrlog.Writable:
+			return nil
+		case !told:
+			c.cfg.Logger.Warn("the log is a read-only copy here, so this standby takes over only after a switch or a "+
+				"promotion", "log", c.cfg.Log, "home", info.Home)
+		}
+		if err := retry.Sleep(ctx, roleEvery); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // takeOver fences the previous writer if that has been silent for long enough, and replays the rest

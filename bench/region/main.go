@@ -28,6 +28,7 @@ import (
 
 type options struct {
 	dir, extension string
+	python         string
 	linkRate       string
 	seed           uint64
 	rounds         int
@@ -49,12 +50,14 @@ func (o *options) writeEvery() time.Duration {
 
 // parts are what -only chooses from. Each gets two new clusters.
 var parts = map[string]func(context.Context, *world, *stats.Rows) error{
-	"drill":   runDrill,
-	"homes":   runHomes,
-	"lag":     measureLag,
-	"catchup": measureCatchUp,
-	"appends": measureAppends,
-	"idle":    measureIdleLogs,
+	"drill":           runDrill,
+	"homes":           runHomes,
+	"standbys":        runStandbysOnCopies,
+	"listed-standbys": runStandbysOfBoth,
+	"lag":             measureLag,
+	"catchup":         measureCatchUp,
+	"appends":         measureAppends,
+	"idle":            measureIdleLogs,
 }
 
 func main() {
@@ -68,9 +71,11 @@ func main() {
 
 func run() error {
 	var o options
-	only := flag.String("only", "lag,appends,catchup,idle", "parts to run; 'drill' and 'homes' test correctness")
+	only := flag.String("only", "lag,appends,catchup,idle",
+		"parts to run; 'drill', 'homes', 'standbys' and 'listed-standbys' test correctness")
 	flag.StringVar(&o.dir, "dir", os.TempDir(), "directory for nodes, stores and hosts; every user must reach it")
 	flag.StringVar(&o.extension, "extension", "", "path of btrlog_sqlite.so; required")
+	flag.StringVar(&o.python, "python", "", "directory of the package for Python; the standbys need it")
 	flag.StringVar(&o.traffic, "traffic", "", "path of the program in integrations/kafka/cmd/traffic; required")
 	flag.StringVar(&o.linkRate, "link-rate", "", "limit of the link, such as 100mbit; without one, the cores limit it")
 	flag.Uint64Var(&o.seed, "seed", 1, "seed of the faults")

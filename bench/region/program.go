@@ -60,6 +60,8 @@ type instance struct {
 	site    *site
 	program program
 	ledger  *ledger
+	// succeeded is when it had committed its first writes in a new home.
+	succeeded time.Time
 
 	stopClient func() error
 	ended      chan struct{} // is closed when the client has ended
@@ -88,7 +90,9 @@ func (in *instance) succeed(ctx context.Context, old *instance, a arrival) error
 	if in.ledger, err = old.ledger.check(rows, a.completeUpTo); err != nil {
 		return err
 	}
-	return inOrder(ctx, in.startClient, in.awaitWrites)
+	err = inOrder(ctx, in.startClient, in.awaitWrites)
+	in.succeeded = time.Now()
+	return err
 }
 
 // startClient writes until a write fails or the instance is destroyed.

@@ -21,6 +21,8 @@ type site struct {
 	processes []*process.Process
 	// listsBoth means that its daemons know both clusters, and follow their logs.
 	listsBoth bool
+	// standbyDir, if not empty, is where its standby mounts a log.
+	standbyDir string
 }
 
 var sitesMade atomic.Int64
@@ -86,18 +88,22 @@ func (s shell) ask(ctx context.Context, request string) (string, error) {
 	return strings.TrimSpace(reply), nil
 }
 
-// startWriter starts a shell that prints 1 once it has stored a write. The request is a format for
-// an ID and a value.
+// startWriter starts a shell, and returns its writer.
 func (s *site) startWriter(cmd *exec.Cmd, request string) (putFunc, error) {
 	sh, err := s.startShell(cmd)
-	put := func(ctx context.Context, id int64, value string) error {
-		reply, err := sh.ask(ctx, fmt.Sprintf(request, id, value))
+	return sh.writer(request), err
+}
+
+// writer is for a shell that prints 1 once it has stored a write. The request is a format for an ID
+// and a value.
+func (s shell) writer(request string) putFunc {
+	return func(ctx context.Context, id int64, value string) error {
+		reply, err := s.ask(ctx, fmt.Sprintf(request, id, value))
 		if err == nil && reply != "1" {
-			err = fmt.Errorf("%s has answered %q", cmd.Path, reply)
+			err = fmt.Errorf("%s has answered %q", s.Cmd.Path, reply)
 		}
 		return err
 	}
-	return put, err
 }
 
 // output returns the last lines that the site's programs have printed.
@@ -116,6 +122,7 @@ func (s *site) destroy() error {
 		// A program that waits for a mount ends only with that mount.
 		_ = p.Cmd.Process.Kill() // it may have ended
 	}
+	s.detachStandby()
 	w := s.region.world
 	w.mu.Lock()
 	w.sites = slices.DeleteFunc(w.sites, func(other *site) bool { return other == s })

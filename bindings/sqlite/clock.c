@@ -18,7 +18,7 @@ static int64_t read_clock(clockid_t which) {
 int64_t steady_ns(void) { return read_clock(CLOCK_BOOTTIME); }
 
 static bool ask_nodes(const Database *db, int64_t timeout_ns, int64_t *now) {
-  btrlog_op op = {.code = BTRLOG_OP_CLUSTER_TIME, .handle = db->client, .timeout = timeout_ns};
+  btrlog_op op = {.code = BTRLOG_OP_CLUSTER_TIME, .handle = db->reader, .timeout = timeout_ns};
   btrlog_result answer = {0};
   if (btrlog_call(&op, &answer, NULL) != BTRLOG_OK) return false;
   *now = (int64_t)answer.number;

@@ -85,6 +85,7 @@ typedef struct {
   Role role;
   bool creates;                    /* a missing log */
   bool archive_only;               /* it is read without the nodes */
+  bool has_clusters;               /* it names several, between which the log may move */
   int64_t history_ms, takeover_ms; /* or NOT_GIVEN */
   int64_t timeout_ms;
 } Request;
@@ -97,6 +98,7 @@ typedef struct {
   uint64_t started_epoch;  /* of the last open that was completed; lost_ends has all losses up to it */
   bool marked, in_memory;
   bool foreign; /* it has the mark of another kind of program */
+  bool is_copy; /* a mirror writes it, and its home is another cluster */
   Ranges lost_ends; /* see next_lost_end */
   uint64_t doubted; /* see check_base */
 } LogFacts;
@@ -198,7 +200,8 @@ typedef struct Database {
   int connections;
   int users;                    /* guarded by the list's lock */
   atomic_int marker, file;      /* descriptors, or -1 */
-  btrlog_handle client, reader; /* or 0 */
+  btrlog_handle client;         /* or 0 */
+  _Atomic btrlog_handle reader; /* or 0; see renew_reader */
   _Atomic btrlog_handle writer; /* or 0 */
   Clock *clock;
   Request request;
@@ -267,7 +270,7 @@ int fail(const Database *db, int code, const char *format, ...);
 int fail_for_now(const Database *db, int code, const char *format, ...);
 int system_failure(const Database *db, const char *what);
 int overtaken(const Database *db, const char *cause);
-int log_failure(const Database *db, int code, const btrlog_error *error); /* it returns OVERTAKEN after a trim */
+int log_failure(const Database *db, int code, const btrlog_error *error); /* OVERTAKEN after a trim or a move */
 int writer_failure(const Database *db, int code, const char *outcome, const btrlog_error *error);
 bool failure_may_pass(void);
 bool failure_is_loss(void);
@@ -322,6 +325,7 @@ int check_standby(const Database *db);
 
 /* log.c */
 int open_log(Database *db, bool had_log);
+int renew_reader(Database *db);
 int look(Database *db, bool before_takeover, uint64_t *end);
 Range next_lost_end(const Database *db, uint64_t lsn);
 int find_last(const Database *db, uint64_t end, Header *last);

@@ -6,6 +6,8 @@
 
 #include "database.h"
 
+#define HAS_MOVED "the log has moved to another cluster"
+
 static _Thread_local char failure[MESSAGE_BYTES];
 static _Thread_local enum { LASTS, PASSES, IS_LOSS } nature;
 
@@ -61,7 +63,8 @@ int overtaken(const Database *db, const char *cause) {
 }
 
 int log_failure(const Database *db, int code, const btrlog_error *error) {
-  if (error->code == BTRLOG_TRIMMED) return overtaken(db, error->message);
+  bool has_moved = error->code == BTRLOG_FENCED && strstr(error->message, HAS_MOVED);
+  if (error->code == BTRLOG_TRIMMED || has_moved) return overtaken(db, error->message);
   fail(db, code, "%s", error->message);
   if (passes(error)) nature = error->code == BTRLOG_DATA_LOSS ? IS_LOSS : PASSES;
   return code;
@@ -71,6 +74,8 @@ int writer_failure(const Database *db, int code, const char *outcome, const btrl
   /* After a switch of regions, the message ends with the log's new home, which SQLite's error log would cut off. */
   const char *moved = strstr(error->message, "it is read-only here");
   if (moved) return fail(db, code, "%s: the log has moved, and %s", outcome, moved);
+  moved = strstr(error->message, HAS_MOVED);
+  if (moved) return fail(db, code, "%s: %s", outcome, moved);
   bool must_stop = error->code == BTRLOG_FENCED && db->request.role != STANDBY;
   const char *advice = must_stop ? "another host has the log, so do not open it for writing; " : "";
   fail(db, code, "%s: %s%s", outcome, advice, error->message);

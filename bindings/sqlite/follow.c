@@ -152,7 +152,8 @@ static int promote(Follower *f) {
   Database *db = f->db;
   uint64_t end = 0;
   close_cursor(f);
-  int rc = resynchronize(db, &end);
+  int rc = db->request.has_clusters ? renew_reader(db) : SQLITE_OK; /* it may not have noticed a move yet */
+  if (rc == SQLITE_OK) rc = resynchronize(db, &end);
   if (rc == SQLITE_OK) rc = check_alone(db, end);
   if (rc == SQLITE_OK) rc = choose_settings(db);
   if (rc == SQLITE_OK) {

@@ -109,6 +109,7 @@ static int learn_facts(Database *db) {
   facts->started_epoch = last_epoch(value_of(&lines, "\nhistory="));
   facts->marked = strstr(lines.data, "\nkind=sqlite\n") != NULL;
   facts->foreign = !facts->marked && strcspn(value_of(&lines, "\nkind="), "\n") > 0;
+  facts->is_copy = strcspn(value_of(&lines, "\nrole="), "\n") > 0;
   facts->in_memory = strstr(lines.data, "\ndurability=memory\n") != NULL;
   free(facts->lost_ends.all);
   Ranges holes = {0};
@@ -122,7 +123,23 @@ static int learn_facts(Database *db) {
 
 static int open_reader(Database *db, btrlog_error *e) {
   const char *options[] = {"archive_only", db->request.archive_only ? "true" : "false", NULL};
-  return btrlog_open_reader(db->client, db->log, options, BTRLOG_DEFAULT, &db->reader, e);
+  btrlog_handle reader = 0;
+  int code = btrlog_open_reader(db->client, db->log, options, BTRLOG_DEFAULT, &reader, e);
+  btrlog_handle former = code ? 0 : atomic_exchange(&db->reader, reader);
+  if (former) btrlog_close(former, BTRLOG_NO_WAIT, NULL);
+  return code;
+}
+
+/* Lets db->reader read in the log's present home. The file may be ahead of that log, which find_news then tells. */
+int renew_reader(Database *db) {
+  btrlog_error e;
+  uint64_t id = db->facts.id;
+  if (open_reader(db, &e)) return log_failure(db, SQLITE_CANTOPEN, &e);
+  if (db->closing) return overtaken(db, "the database is being closed"); /* which has ended only the former reader */
+  int rc = learn_facts(db);
+  if (db->facts.id == id) return rc;
+  db->facts.id = id;
+  return fail(db, SQLITE_CANTOPEN, "the log %s was deleted, and its name belongs to a new log", db->log);
 }
 
 /* Opens db->reader. It creates a missing log, unless the file was the copy of one. */
@@ -148,6 +165,10 @@ int look(Database *db, bool before_takeover, uint64_t *end) {
   btrlog_error e;
   int code = btrlog_call(&op, &tail, &e);
   *end = tail.number;
+  if (code == BTRLOG_FENCED) {
+    int rc = renew_reader(db);
+    return rc == SQLITE_OK ? overtaken(db, "the log has moved to another cluster") : rc;
+  }
   if (code && !(before_takeover && code == BTRLOG_UNAVAILABLE)) return log_failure(db, SQLITE_CANTOPEN, &e);
   return learn_facts(db);
 }

@@ -34,8 +34,9 @@ static int open_writer(Database *db, const char **options, btrlog_error *e) {
   return code;
 }
 
-/* A standby gets no writer if the present one is alive. */
+/* A standby gets no writer if the present one is alive, or is in another cluster. */
 int take_log(Database *db) {
+  if (db->role == STANDBY && db->facts.is_copy) return SQLITE_OK;
   const char *options[MOST_OPTIONS] = {NULL};
   btrlog_error e;
   int code = open_writer(db, options, &e);

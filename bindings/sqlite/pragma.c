@@ -65,7 +65,11 @@ static int wanted_lsn(Database *db, const char *value, uint64_t *lsn) {
     *lsn = db->committed;
     return SQLITE_OK;
   }
-  if (!value) return btrlog_tail(db->reader, BTRLOG_DEFAULT, lsn, &e) ? log_failure(db, SQLITE_BUSY, &e) : SQLITE_OK;
+  if (!value) {
+    if (btrlog_tail(db->reader, BTRLOG_DEFAULT, lsn, &e) == BTRLOG_OK) return SQLITE_OK;
+    log_failure(db, SQLITE_BUSY, &e);
+    return SQLITE_BUSY; /* also after a move, which the follower handles */
+  }
   char *end = NULL;
   errno = 0;
   *lsn = strtoull(value, &end, 10);

@@ -48,11 +48,20 @@ static const char *contradiction(const Request *r, bool reads_only, bool follows
   return NULL;
 }
 
+static bool names_clusters(const char *uri) {
+  static const char prefix[] = "cluster.";
+  const char *name = NULL;
+  for (int i = 0; (name = sqlite3_uri_key(uri, i)); i++) {
+    if (strncmp(name, prefix, sizeof prefix - 1) == 0) return true;
+  }
+  return false;
+}
+
 int parse_request(const Database *db, const char *uri_name, int flags, Request *request) {
   bool reads_only = flags & SQLITE_OPEN_READONLY;
   bool follows = false;
   bool stands_by = false;
-  *request = (Request){.creates = flags & SQLITE_OPEN_CREATE};
+  *request = (Request){.creates = flags & SQLITE_OPEN_CREATE, .has_clusters = names_clusters(uri_name)};
   int rc = read_flag(db, uri_name, "follow", &follows);
   if (rc == SQLITE_OK) rc = read_flag(db, uri_name, "standby", &stands_by);
   const char *archive_only = sqlite3_uri_parameter(uri_name, "archive_only");

@@ -21,6 +21,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/own"
 )
 
 // The defaults of the command.
@@ -62,6 +63,8 @@ type Config struct {
 	// Dir is the mount point. It must be empty, missing, or a mount whose daemon has ended.
 	Dir string
 	// Connect opens the client, which Run closes. Run may call Connect again after a failure.
+	// If it lists several clusters, a standby follows the log to each new home. A running mount
+	// stays, and fails when the log has left.
 	Connect func(context.Context) (*btrlog.Client, error)
 	// CacheDir is the local directory for the cache. The cache is an unnamed file, at most as large
 	// as all mounted files together. Empty means DefaultCacheDir.
@@ -102,7 +105,8 @@ type Config struct {
 	// At is like ReadOnly for the state at that time, by the clock of the host that wrote it.
 	At time.Time
 	// Standby follows the log while another mount is alive, and mounts it when that one falls
-	// silent. It implies NoCreate. With Background, Run returns once the standby has caught up.
+	// silent. On a read-only copy, it first waits for a switch or a promotion. It implies NoCreate.
+	// With Background, Run returns once the standby has caught up.
 	Standby bool
 	// BackupTime is the start of a backup that is to be restored with the log. Run returns
 	// [ErrWrongLog] if .history may lack a file that was removed since then.
@@ -147,6 +151,19 @@ func (cfg *Config) setDefaults() {
 	cfg.StopSignal = cmp.Or(cfg.StopSignal, syscall.SIGTERM)
 	cfg.StopTimeout = cmp.Or(cfg.StopTimeout, DefaultStopTimeout)
 	cfg.Logger = cmp.Or(cfg.Logger, slog.Default())
+}
+
+// connectToHome returns a client of one cluster.
+func (cfg *Config) connectToHome(ctx context.Context) (*btrlog.Client, error) {
+	client, err := cfg.Connect(ctx)
+	if err != nil {
+		return nil, err
+	}
+	home, err := client.Home(ctx, cfg.Log)
+	if err != nil {
+		_ = client.Close() // It has only read.
+	}
+	return home, err
 }
 
 // daemon is a running mount.
@@ -277,7 +294,7 @@ func (d *daemon) mount(ctx context.Context, root attrs) error {
 		return err
 	}
 	if d.volume == nil {
-		if d.client, err = cfg.Connect(ctx); err == nil {
+		if d.client, err = cfg.connectToHome(ctx); err == nil {
 			d.volume, err = openVolume(ctx, d.client, cfg, root)
 		}
 	}
@@ -360,6 +377,9 @@ func notifyReady() {
 func (d *daemon) run(ctx context.Context) error {
 	v := d.volume
 	v.startChores(d.client, d.cfg.Log, d.guard.send)
+	if v.writer != nil {
+		go d.watchHome()
+	}
 	if d.cfg.ShareCache && v.checkpoints && v.writer != nil {
 		go v.keepSharing()
 	}
@@ -385,6 +405,14 @@ func (d *daemon) run(ctx context.Context) error {
 		case <-v.ctx.Done():
 			return d.abandon()
 		}
+	}
+}
+
+// watchHome ends a mount whose log was promoted elsewhere. No fence reaches a region that is cut
+// off.
+func (d *daemon) watchHome() {
+	if moved := own.AwaitLoss(d.volume.ctx, d.client, d.cfg.Log); moved != nil {
+		d.volume.fail(moved)
 	}
 }
 

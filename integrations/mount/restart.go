@@ -61,7 +61,7 @@ type handover struct {
 // checkAsSuccessor runs in a trial copy of the new program. It shows that the program starts with
 // these arguments, reaches the log, has its keys and understands the handover.
 func checkAsSuccessor(ctx context.Context, cfg *Config, asked string) error {
-	client, err := cfg.Connect(ctx)
+	client, err := cfg.connectToHome(ctx)
 	if err != nil {
 		return err
 	}
@@ -242,7 +242,7 @@ func (d *daemon) resume(ctx context.Context, descriptor string) error {
 // reopen takes the log over from the previous daemon, unless another mount has taken it meanwhile.
 func (d *daemon) reopen(ctx context.Context, h *handover) (err error) {
 	if d.client == nil {
-		if d.client, err = d.cfg.Connect(ctx); err != nil {
+		if d.client, err = d.cfg.connectToHome(ctx); err != nil {
 			return err
 		}
 	}

@@ -25,6 +25,7 @@ func (p *replayer) standBy(ctx context.Context, client *btrlog.Client, ready fun
 	cfg := p.ownership()
 	cfg.Replayer = &standby{replayer: p, client: client, ready: ready}
 	cfg.OutlastRefusals = true
+	cfg.OnCopy = true
 	cfg.Permit = func() error {
 		p.logger.Info("taking over, because the active mount is silent", "log", p.cfg.Log)
 		return check()
@@ -107,10 +108,6 @@ func (d *daemon) standBy(ctx context.Context, root attrs) (err error) {
 	if d.client, err = cfg.Connect(ctx); err != nil {
 		return err
 	}
-	p, err := newReplayer(ctx, d.client, cfg, root)
-	if err != nil {
-		return err
-	}
 	ready := sync.OnceFunc(func() {
 		cfg.Logger.Info("standing by", "log", cfg.Log, "dir", cfg.Dir, "pid", os.Getpid())
 		notifyReady()
@@ -120,10 +117,34 @@ func (d *daemon) standBy(ctx context.Context, root attrs) (err error) {
 		_, err := checkMountpoint(cfg.Dir)
 		return err
 	}
-	writer, err := p.standBy(ctx, d.client, ready, check)
+
+	// Each home gets a new replay, because a promotion may have lost records that the last one has.
+	var p *replayer
+	var writer *btrlog.Writer
+	discard := func() {
+		if writer != nil { // It was won just as the log moved on.
+			_ = writer.Close(ctx) // It has no records.
+		}
+		if p != nil {
+			p.close()
+		}
+	}
+	homing := own.Homing{Log: cfg.Log, OutlastRefusals: true, Logger: cfg.Logger}
+	err = own.AtHome(ctx, d.client, homing, func(stay context.Context, home *btrlog.Client) (err error) {
+		discard()
+		d.client = home
+		writer = nil
+		if p, err = newReplayer(stay, home, cfg, root); err != nil {
+			return err
+		}
+		writer, err = p.standBy(stay, home, ready, check)
+		return err
+	})
 	if err != nil {
+		discard()
 		return err
 	}
+
 	d.volume, err = p.own(ctx, writer)
 	if err != nil {
 		return err

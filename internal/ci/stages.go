@@ -100,7 +100,7 @@ var bindingTools = []need{ip, maven, python, sqlite, rocksDB, program("g++", "g+
 var linterTools = []need{maven, python, sqlite, rocksDB, program("g++", "g++"),
 	program("clang-tidy", "clang-tidy")}
 
-var regionTools = []need{root, namespaces, fuse, tun, ip, postgres, sqlite, program("sqlite3", "sqlite3")}
+var regionTools = []need{root, namespaces, fuse, tun, ip, postgres, python, sqlite, program("sqlite3", "sqlite3")}
 
 // stages returns all checks. Each lane runs its stages in this order.
 func (t *tree) stages() []stage {

@@ -13,6 +13,7 @@ import (
 	"github.com/btrlog/btrlog/internal/testkit/cluster"
 	"github.com/btrlog/btrlog/internal/testkit/wait"
 	"github.com/btrlog/btrlog/objstore"
+	"github.com/btrlog/btrlog/own"
 )
 
 func TestHomeFollowsSwitchesButNoWriterDoes(t *testing.T) {
@@ -299,5 +300,39 @@ func TestADeletionOutranksTheFormerHome(t *testing.T) {
 		cluster.Must(t, listing(east, west).Delete(ctx, "log"))
 		_, err = listing(east, west).Info(ctx, "log")
 		wantError(t, err, btrlog.ErrNotFound, "")
+	})
+}
+
+func TestAStandbyOnACopyTakesOverOnlyAfterAPromotion(t *testing.T) {
+	cluster.Simulate(t, func(t *testing.T) {
+		east, west := eastAndWest(t)
+		east.fill("log")
+		east.copyTo(west)
+		former := wantHome(t, listing(east, west), "log", east)
+
+		ctx := t.Context()
+		cfg := own.Config{Log: "log", Mark: btrlog.Mark{Kind: "shop"}, OnCopy: true, Logger: cluster.Logger(t)}
+		won := make(chan error, 1)
+		go func() {
+			log, err := own.StandBy(ctx, west.Client(), cfg)
+			if err == nil {
+				err = log.Close(ctx)
+			}
+			won <- err
+		}()
+		select {
+		case err := <-won:
+			t.Fatalf("the standby has not waited: %v", err)
+		case <-time.After(time.Minute):
+		}
+
+		west.promote()
+		select {
+		case err := <-won:
+			cluster.Must(t, err)
+		case <-time.After(2 * own.DefaultTakeoverAfter):
+			t.Fatal("the standby does not take over")
+		}
+		wantError(t, own.AwaitLoss(cluster.Patient(t), former, "log"), btrlog.ErrFenced, "its home is cluster west")
 	})
 }

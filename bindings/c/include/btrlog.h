@@ -110,7 +110,11 @@ int btrlog_block_signals(btrlog_error *error);
  *   max_datagram_bytes  by default the path's MTU decides
  *   listing_lag         how late the store may list a new object
  *   kind                names this program. New logs get it as their mark, and logs of other kinds refuse its writes
- *   no_marks            create logs without a mark, so that programs older than release 0.4.0 can use them too */
+ *   no_marks            create logs without a mark, so that programs older than release 0.4.0 can use them too
+ *
+ * For logs that a mirror may move, set the first five options for each cluster, as in "cluster.east.nodes". Each call
+ * that names a log then goes to the log's home. A writer, a reader or a cursor ends with BTRLOG_FENCED when its log has
+ * moved; open it again. Trim through the writer, which stays with its cluster. btrlog_nodes then fails. */
 int btrlog_connect(btrlog_options options, int64_t timeout, btrlog_handle *client, btrlog_error *error);
 
 /* Releases any handle, even if it fails. A writer first waits for its records. A client waits for those of its writers,
@@ -165,6 +169,7 @@ int btrlog_update(btrlog_handle client, const char *log, btrlog_options options,
 int btrlog_delete(btrlog_handle client, const char *log, int64_t timeout, btrlog_error *error);
 
 /* Lines of "name=value": the options, and id, epoch, opener, trim_before, key_ring, history, holds, lost and created.
+ * role is empty in the log's home, and else says why it is read-only.
  * lost_ends has those ranges of lost that were the log's end when the loss was accepted; a replay may skip them.
  * lost_holes has the others that lie before a lost end. The records between may depend on them, so lost_tails has each
  * lost end from the first of its holes on. A replay that skips those gets a prefix of what was written. */
@@ -220,7 +225,8 @@ int btrlog_delete_held(btrlog_handle client, const char *log, int64_t timeout, b
  * Each of the next options makes the writer an owner; see docs/OWNERS.md. An owner needs a kind, and refuses a log with
  * a retention limit unless it sets "trimmable". The library then sends its heartbeats.
  *   takeover_after                wait until the previous writer has been silent this long, and fail if it is alive; 5s
- *   stand_by                      wait for that through outages too; BTRLOG_DEFAULT then means no limit
+ *   stand_by                      wait for that through outages too; BTRLOG_DEFAULT then means no limit. On a read-only
+ *                                 copy, first wait for a switch or a promotion
  *   force                         fence it at once
  *   healthy_for                   send heartbeats only for this long after each btrlog_heartbeat; by default always */
 int btrlog_open_writer(btrlog_handle client, const char *log, btrlog_options options, int64_t timeout,
@@ -333,6 +339,7 @@ enum btrlog_op_code {
   BTRLOG_OP_DELETE_HELD = 28,
   BTRLOG_OP_ARCHIVED = 29,
   BTRLOG_OP_ARCHIVE = 30,
+  /* On a client of one cluster, or on a reader. */
   BTRLOG_OP_CLUSTER_TIME = 31 /* the result's number is the nodes' time, in nanoseconds since 1970, to a second */
 };
 

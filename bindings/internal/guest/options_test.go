@@ -51,3 +51,23 @@ func TestPlainNumbersKeepTheirMeaning(t *testing.T) {
 	numbers.Refused = []string{"1KiB"}
 	numbers.Check(t, "retain_records", readerOf[int64](options, "retain_records"))
 }
+
+func TestOptionsOfSeveralClusters(t *testing.T) {
+	clusters, rest, err := takeClusters([][2]string{
+		{"cluster.west.1.nodes", "a:1,b:1"}, {"zone", "z"}, {"cluster.east.store", "file:///e"},
+		{"cluster.west.1.root", "r"},
+	})
+	want := []btrlog.Cluster{
+		{Name: "west.1", Nodes: []string{"a:1", "b:1"}, Root: "r"},
+		{Name: "east", StoreURL: "file:///e"},
+	}
+	if err != nil || !reflect.DeepEqual(clusters, want) || len(rest) != 1 {
+		t.Errorf("got %+v and %q: %v", clusters, rest, err)
+	}
+
+	for _, name := range []string{"cluster.nodes", "cluster.east.zone", "cluster.", "cluster..nodes"} {
+		if _, _, err := takeClusters([][2]string{{name, "x"}}); !is(err, btrlog.ErrInvalid) {
+			t.Errorf("%s: got %v", name, err)
+		}
+	}
+}

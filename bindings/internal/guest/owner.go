@@ -53,13 +53,21 @@ func (c *client) openWriter(ctx context.Context, op *Op) (Result, error) {
 		return Result{}, err
 	}
 	w := &writer{name: op.Text, pulse: pulse{origin: time.Now()}}
+	var home *btrlog.Client
 	var err error
-	if owner == (ownership{}) {
-		w.Writer, err = c.as(mark).OpenWriter(ctx, op.Text, o)
-	} else {
+	if owner != (ownership{}) {
 		mark.Kind = cmp.Or(mark.Kind, c.kind)
-		w.Writer, err = c.acquire(ctx, own.Config{Log: op.Text, ID: o.Log, Mark: mark, Writer: o}, owner, &w.pulse)
+		cfg := own.Config{Log: op.Text, ID: o.Log, Mark: mark, Writer: o}
+		w.Writer, home, err = c.acquire(ctx, cfg, owner, &w.pulse)
+	} else if home, err = c.as(mark).Home(ctx, op.Text); err == nil {
+		w.Writer, err = home.OpenWriter(ctx, op.Text, o)
 	}
+	if err == nil {
+		// The context has ended, so this waits for nothing. The host's close reports what is in
+		// flight.
+		w.stay.begin(home, op.Text, func(ended context.Context) { _ = w.Close(ended) })
+	}
+
 	result, err := c.adopt(w, err)
 	if err == nil {
 		w.enrol()
@@ -67,14 +75,16 @@ func (c *client) openWriter(ctx context.Context, op *Op) (Result, error) {
 	return result, err
 }
 
-func (c *client) acquire(ctx context.Context, cfg own.Config, o ownership, p *pulse) (*btrlog.Writer, error) {
+func (c *client) acquire(
+	ctx context.Context, cfg own.Config, o ownership, p *pulse,
+) (_ *btrlog.Writer, home *btrlog.Client, _ error) {
 	switch {
 	case cfg.Mark.Kind == "":
-		return nil, Refuse(btrlog.ErrInvalid, `an owner needs the option "kind", here or on its client`)
+		return nil, nil, Refuse(btrlog.ErrInvalid, `an owner needs the option "kind", here or on its client`)
 	case cfg.Writer.IfSilentFor != 0:
-		return nil, Refuse(btrlog.ErrInvalid, `an owner takes "takeover_after" instead of "if_silent_for"`)
+		return nil, nil, Refuse(btrlog.ErrInvalid, `an owner takes "takeover_after" instead of "if_silent_for"`)
 	case o.healthyFor < 0:
-		return nil, Refuse(btrlog.ErrInvalid, `the option "healthy_for" must not be negative`)
+		return nil, nil, Refuse(btrlog.ErrInvalid, `the option "healthy_for" must not be negative`)
 	}
 	cfg.TakeoverAfter = o.takeoverAfter
 	cfg.Force = o.force
@@ -85,6 +95,7 @@ func (c *client) acquire(ctx context.Context, cfg own.Config, o ownership, p *pu
 	take := own.Acquire
 	if o.standBy {
 		take = own.StandBy
+		cfg.OnCopy = true
 	}
 	log, err := take(ctx, c.Client, cfg)
 	if err != nil && ctx.Err() != nil { // the pause between two looks has no error of its own
@@ -95,10 +106,10 @@ func (c *client) acquire(ctx context.Context, cfg own.Config, o ownership, p *pu
 		known = Details(Refuse(btrlog.ErrInvalid, "%v", err))
 	}
 	if err != nil {
-		return nil, cmp.Or(known, Details(err))
+		return nil, nil, cmp.Or(known, Details(err))
 	}
 	p.beat()
-	return log.Writer, nil
+	return log.Writer, log.Client(), nil
 }
 
 // trimming has the options of BTRLOG_OP_TRIM that both a client and a writer take.

@@ -7,17 +7,34 @@ import (
 	"unsafe"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/own"
 )
 
 type reader struct {
 	common
 	*btrlog.Reader
+	home *btrlog.Client
+	stay stay
 }
 
-func (*reader) release(context.Context) error { return nil }
+func (r *reader) release(context.Context) error {
+	r.stay.leave()
+	return nil
+}
 
 func (r *reader) perform(ctx context.Context, op *Op) (Result, error) {
+	if moved := r.stay.moved.Load(); moved != nil && op.Code != opState {
+		return Result{}, moved
+	}
+	result, err := r.performAtHome(ctx, op)
+	return result, r.stay.explain(err)
+}
+
+func (r *reader) performAtHome(ctx context.Context, op *Op) (Result, error) {
 	switch op.Code {
+	case opClusterTime:
+		now, err := r.home.ClusterTime(ctx)
+		return number(now.UnixNano(), err)
 	case opRead:
 		data, err := r.Read(ctx, btrlog.LSN(op.Number), []byte{})
 		return Result{Bytes: data}, err
@@ -80,6 +97,14 @@ func Scan(h Handle, from, to uint64, mode ScanMode) (Handle, error) {
 	ctx, stop := context.WithCancel(context.Background())
 	c := &cursor{stop: stop}
 	c.changed.L = &c.mu
+	if r.home.Cluster().Name != "" { // a cursor may outlive its reader
+		go func() {
+			if moved := own.AwaitLoss(ctx, r.home, r.Name()); moved != nil {
+				c.add(btrlog.Record{}, moved)
+				stop()
+			}
+		}()
+	}
 	switch mode {
 	case scan:
 		go c.fill(r.Scan(ctx, btrlog.LSN(from), btrlog.LSN(to)))
@@ -92,6 +117,7 @@ func Scan(h Handle, from, to uint64, mode ScanMode) (Handle, error) {
 }
 
 func (c *cursor) fill(records iter.Seq2[btrlog.Record, error]) {
+	defer c.stop()
 	for r, err := range records {
 		if !c.add(r, err) {
 			return

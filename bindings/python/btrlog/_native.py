@@ -9,7 +9,7 @@ from typing import NamedTuple
 
 from ._errors import BY_CODE, Error
 from ._header import BTRLOG_DEFAULT, BTRLOG_NO_WAIT, FUNCTIONS, Code, Event, Op, RawError, RawResult, Vector
-from ._options import spell
+from ._options import flatten, spell
 
 Data = bytes | bytearray | memoryview
 
@@ -136,7 +136,7 @@ def operation(
     """Builds a btrlog_op. ctypes keeps the texts and the records alive as long as the result."""
     op = Op(code, handle, nanoseconds(timeout), unsigned(number), _string(text))
     if options:
-        flat = [_string(part) for name, value in options.items() for part in (name, spell(name, value))]
+        flat = [_string(part) for name, value in flatten(options).items() for part in (name, spell(name, value))]
         op.options = (c_char_p * (len(flat) + 1))(*flat)
     if records:
         op.records = (Vector * len(records))(*(Vector(r, len(r)) for r in map(as_bytes, records)))

@@ -8,14 +8,20 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import Literal, Required, TypedDict
 
 
-class ClusterOptions(TypedDict, total=False):
-    """How to reach a cluster. Set either `nodes` or `store`."""
+class Cluster(TypedDict, total=False):
+    """Where one cluster is. Set either `nodes` or `store`."""
 
     nodes: str | Sequence[str]
     store: str
     root: str
     credentials: str | os.PathLike[str]
     token_file: str | os.PathLike[str]
+
+
+class ClusterOptions(Cluster, total=False):
+    """How to reach a cluster. Set either `nodes` or `store`, or name several `clusters` for logs that may move."""
+
+    clusters: Mapping[str, Cluster]
     key_file: str | os.PathLike[str]
     keys: str
     zone: str
@@ -109,3 +115,14 @@ def spell(name: str, value: object) -> str:
     if isinstance(value, int | float):
         return f"{value:.9f}s" if name in _DURATIONS else str(value)
     raise TypeError(f"option {name} cannot be {value!r}")
+
+
+def flatten(options: Mapping[str, object]) -> dict[str, object]:
+    """Returns the options with each setting of `clusters` as an option of its own."""
+    flat = dict(options)
+    clusters = flat.pop("clusters", {})
+    if not isinstance(clusters, Mapping) or not all(isinstance(one, Mapping) for one in clusters.values()):
+        raise TypeError(f"option clusters must map names to settings, as in {{'east': {{'nodes': ...}}}}: {clusters!r}")
+    for name, settings in clusters.items():
+        flat.update({f"cluster.{name}.{setting}": value for setting, value in settings.items()})
+    return flat

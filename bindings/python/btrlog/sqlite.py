@@ -10,7 +10,7 @@ import urllib.parse
 from typing import Any, Literal, TypedDict, Unpack
 
 from . import _extension
-from ._options import ClusterOptions, spell
+from ._options import ClusterOptions, flatten, spell
 
 __all__ = ["ConnectOptions", "KeptConnection", "Options", "connect", "last_error", "uri"]
 
@@ -144,7 +144,7 @@ def _parameters(options: Options) -> dict[str, str]:
     given.pop("create", None)
     if options.get("create") is False:
         parameters.setdefault("mode", "rw")
-    for name, value in given.items():
+    for name, value in flatten(given).items():
         if name in ("history", "takeover_after"):
             parameters[name] = _duration(name, value)
         elif name == "log_timeout":

@@ -29,16 +29,17 @@ func (p *Place) Index() int { return p.member.index }
 // Close closes the connections to all clusters.
 func (p *Place) Close() error { return p.set.Close() }
 
-// AwaitMove returns nil once another cluster is the log's home, or was that and has deleted it. It
-// does not ask its own cluster, which may be dead, or cut off and unaware of a promotion.
-func (p *Place) AwaitMove(ctx context.Context) error {
+// AwaitMove returns the index of another cluster once that is the log's home, or was that and has
+// deleted it. It does not ask its own cluster, which may be dead, or cut off and unaware of a
+// promotion.
+func (p *Place) AwaitMove(ctx context.Context) (index int, _ error) {
 	others := slices.Delete(slices.Clone(p.set.members), p.member.index, p.member.index+1)
 	here := p.version
 	for {
 		_ = retry.Sleep(ctx, watchEvery) // the next line reports the end of ctx
 		err := p.set.interruption(ctx, p.log)
 		if err != nil {
-			return err
+			return 0, err
 		}
 		if here.id == 0 {
 			home, _, _ := p.set.search(ctx, p.log) // the next look tries again
@@ -46,15 +47,15 @@ func (p *Place) AwaitMove(ctx context.Context) error {
 				continue
 			}
 			if home.member != p.member {
-				return nil
+				return home.Index(), nil
 			}
 			here = home.version
 		}
 		all := askAll(ctx, others, p.log)
 		all.askAbout(ctx, p.log, here.id)
 		p.set.note(p.log, all)
-		if slices.ContainsFunc(all, here.isSucceededBy) {
-			return nil
+		if i := slices.IndexFunc(all, here.isSucceededBy); i >= 0 {
+			return all[i].member.index, nil
 		}
 	}
 }

@@ -177,3 +177,15 @@ options! {
         log_id: &str,
     }
 }
+
+impl Config {
+    /// Adds one of several clusters between which a mirror may move logs. Of its options, only `nodes`, `store`,
+    /// `root`, `credentials` and `token_file` may be set.
+    pub fn cluster(mut self, name: &str, place: Config) -> Self {
+        for pair in place.0.chunks_exact(2) {
+            let option = [format!("cluster.{name}.").as_bytes(), &pair[0]].concat();
+            self.0.extend([option, pair[1].clone()]);
+        }
+        self
+    }
+}

@@ -35,6 +35,9 @@ answering file requests within four seconds. With --exec, the database stops ans
 too. While no quorum of nodes answers, requests wait. Deleted and renamed files stay
 readable under DIR/.history until the log is trimmed.
 
+A --standby in a second region follows the log's copy there, and mounts it after a switch or
+a promotion. With several contexts, it follows the log to each new home instead.
+
 For a whole database, use --checkpoints. A new host then serves at once, and fetches blocks
 on demand. Such a log remembers its sizes, times and --sync-writes.
 
@@ -173,12 +176,21 @@ func (o *mountOptions) run(cmd *cobra.Command, args []string) error {
 	}
 	o.Logger = cli.DaemonLogger(cmd, o.Verbose, o.json, slog.LevelWarn)
 	cfg.Logger, cfg.Version = cli.DaemonLogger(cmd, o.Verbose, o.json, slog.LevelInfo), cli.ReadVersions().Version
-	cfg.Connect = func(ctx context.Context) (*btrlog.Client, error) { return o.Connect(ctx, cmd) }
+	cfg.Connect = func(ctx context.Context) (*btrlog.Client, error) {
+		client, err := o.Connect(ctx, cmd)
+		if err == nil && (cfg.ReadOnly || !cfg.At.IsZero()) {
+			cli.WarnOfCopies(ctx, cmd, client, cfg.Log)
+		}
+		return client, err
+	}
 	if isFork(args) {
 		return o.fork(cmd, cfg, args)
 	}
 	if err := cfg.Check(); err != nil {
 		return cli.AsUsage(err)
+	}
+	if cfg.Standby {
+		cli.FollowsLogs(cmd)
 	}
 	if looksGuessed(cmd) {
 		return mountError(cmd.Context(), mountIfExists(cmd.Context(), cfg))

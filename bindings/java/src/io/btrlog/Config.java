@@ -2,12 +2,12 @@ package io.btrlog;
 
 import java.nio.file.Path;
 import java.time.Duration;
-import java.util.HashMap;
+import java.util.LinkedHashMap;
 import java.util.Map;
 
 /** The options of a client. Set either {@code nodes} or {@code store}. */
 public final class Config {
-  final Map<String, String> values = new HashMap<>();
+  final Map<String, String> values = new LinkedHashMap<>();
 
   /** Starts with the defaults. */
   public Config() {}
@@ -21,6 +21,15 @@ public final class Config {
   /** The addresses (host:port) of some nodes. One that replies is enough. */
   public Config nodes(String... value) {
     return set("nodes", String.join(",", value));
+  }
+
+  /**
+   * Adds one of several clusters between which a mirror may move logs. Of its options, only {@code
+   * nodes}, {@code store}, {@code root}, {@code credentials} and {@code tokenFile} may be set.
+   */
+  public Config cluster(String name, Config where) {
+    where.values.forEach((option, value) -> set("cluster." + name + "." + option, value));
+    return this;
   }
 
   /** The object store's URL. */
