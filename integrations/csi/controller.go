@@ -65,15 +65,19 @@ func newController(cfg Controller, socket string) (*controller, error) {
 // session is one call's access to the cluster, with the credentials of its Secret.
 type session struct {
 	*controller
-	secret secret
-	dir    string
-	client *btrlog.Client // without keys
+	secret  secret
+	dir     string
+	cluster Cluster        // the controller's, until settle has chosen one of several
+	client  *btrlog.Client // without keys
 }
 
 // with runs work unless another call about the same key is under way.
 func (c *controller) with(
 	ctx context.Context, key string, s secret, work func(context.Context, *session) error,
 ) error {
+	if err := s.checkClusters(); err != nil {
+		return err
+	}
 	release, err := c.busy.claim(key)
 	if err != nil {
 		return err
@@ -93,7 +97,7 @@ func (c *controller) with(
 	}
 
 	// The client reads its credentials from the directory, so it is closed before that goes.
-	session := &session{controller: c, secret: s, dir: dir}
+	session := &session{controller: c, secret: s, dir: dir, cluster: c.Cluster}
 	if session.client, err = session.connect(ctx, false); err != nil {
 		return err
 	}
@@ -105,7 +109,7 @@ func (c *controller) with(
 func (s *session) connect(ctx context.Context, encrypted bool) (*btrlog.Client, error) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
-	return s.Cluster.connect(ctx, s.dir, encrypted, s.Logger)
+	return s.cluster.connect(ctx, s.dir, encrypted, s.Logger)
 }
 
 // lookUp returns whatever has a name. Its log has no id if there is none.
@@ -123,8 +127,14 @@ func (s *session) lookUp(ctx context.Context, name string) (v volume, err error)
 // find returns a volume or a snapshot of the Secret's tenant. A log that the driver has not made
 // passes for either.
 func (s *session) find(ctx context.Context, id string, wanted kind) (volume, error) {
-	if h, _ := parseHandle(id); s.secret.isForeign(h) {
+	h, isHandle := parseHandle(id)
+	if s.secret.isForeign(h) {
 		return volume{}, status.Errorf(codes.NotFound, "the Secret's tenant has no %s %q", wanted, id)
+	}
+	if isHandle {
+		if err := s.settle(ctx, h.name); err != nil {
+			return volume{}, err
+		}
 	}
 	v, err := findVolume(ctx, s.client, id)
 	if err == nil && v.Version != 0 && v.kind() != wanted {
@@ -242,7 +252,9 @@ func (c *controller) delete(ctx context.Context, secrets secret, id string, k ki
 	if !ok || secrets.isForeign(h) {
 		return required("id", id) // any other names nothing that could be deleted
 	}
-	return c.with(ctx, h.name, secrets, func(ctx context.Context, s *session) error { return s.delete(ctx, h, k) })
+	return c.with(ctx, h.name, secrets, func(ctx context.Context, s *session) error {
+		return s.deleteAtHome(ctx, h, k)
+	})
 }
 
 func (c *controller) ControllerExpandVolume(

@@ -27,6 +27,14 @@ type order struct {
 
 // create returns the volume or the snapshot of an order, and makes it unless an earlier call has.
 func (s *session) create(ctx context.Context, o order) (volume, error) {
+	logs := []string{o.name}
+	if h, isHandle := parseHandle(o.source); isHandle && !s.secret.isForeign(h) {
+		logs = append(logs, h.name) // a fork belongs beside its source
+	}
+	if err := s.settle(ctx, logs...); err != nil {
+		return volume{}, err
+	}
+
 	v, err := s.lookUp(ctx, o.name)
 	if err != nil {
 		return v, err

@@ -180,7 +180,7 @@ func (d *daemon) obey(ctx context.Context, stop context.CancelCauseFunc, resizes
 // awaitVolume returns when no other daemon seems to serve the volume. The pod thus gets it as soon
 // as the other has let go, and not only at the kubelet's next attempt.
 func (d *daemon) awaitVolume(ctx context.Context) (v volume, err error) {
-	client, err := d.Cluster.connect(ctx, d.path(secretDir), false, d.logger)
+	client, err := d.Cluster.connectToHome(ctx, d.path(secretDir), d.Volume, d.logger)
 	if err != nil {
 		return v, err
 	}

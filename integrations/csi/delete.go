@@ -168,7 +168,7 @@ func (s *session) removeIfHidden(ctx context.Context, h handle) error {
 			return err
 		}
 		_, err = s.client.Sweep(ctx, h.id)
-	case !d.Hidden:
+	case !d.Hidden, err == nil && log.Role != btrlog.Writable: // a copy is the mirror's to delete
 		return nil
 	case err == nil:
 		err = s.deleteLog(ctx, log)

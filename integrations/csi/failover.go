@@ -239,8 +239,10 @@ func (f *failover) checkSilent(ctx context.Context, v source) error {
 		}
 	}
 	credentials := secret{}
-	for _, name := range credentialFiles {
-		credentials[name] = string(stored.Data[name])
+	for key, content := range stored.Data {
+		if key != keysKey {
+			credentials[key] = string(content)
+		}
 	}
 	dir, err := os.MkdirTemp("", "secret-")
 	if err != nil {

@@ -42,7 +42,7 @@ const (
 func (s *session) connectAsMaker(ctx context.Context, encrypted bool) (*btrlog.Client, error) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
-	cluster := s.Cluster
+	cluster := s.cluster
 	cluster.opener = makerName
 	client, err := cluster.connect(ctx, s.dir, encrypted, s.Logger)
 	if err != nil {

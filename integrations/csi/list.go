@@ -74,8 +74,12 @@ func (s *session) list(ctx context.Context, l *listing) error {
 		if log.Name <= after || !mayBeOurs || log.Role != btrlog.Writable {
 			continue
 		}
+		home, err := s.client.Home(ctx, log.Name)
+		if err != nil {
+			return err
+		}
 		v := volume{log: log}
-		if v.descriptor, err = readDescriptor(ctx, s.client, log.ID); err != nil {
+		if v.descriptor, err = readDescriptor(ctx, home, log.ID); err != nil {
 			return err
 		}
 		if v.Version == 0 || v.Hidden || !l.has(&v) {

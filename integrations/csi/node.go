@@ -121,6 +121,10 @@ func (n *node) NodePublishVolume(
 	if done, err := p.isPublished(); err != nil || done {
 		return &spec.NodePublishVolumeResponse{}, err
 	}
+	// This comes so late because a mistake in the Secret must not cost a running pod its mount.
+	if err := secret(r.GetSecrets()).checkClusters(); err != nil {
+		return nil, errors.Join(err, n.remove(ctx, p))
+	}
 	return &spec.NodePublishVolumeResponse{}, n.publish(ctx, p)
 }
 

@@ -16,7 +16,7 @@ import (
 	"github.com/btrlog/btrlog"
 )
 
-// The keys of a Secret, beside those in credentialFiles.
+// The keys of a Secret, beside those in credentialFiles and those of further clusters (homes.go).
 const (
 	tenantKey = "tenant"
 	keysKey   = "keys"
@@ -40,16 +40,24 @@ func (s secret) prefix() string {
 // driver's own, so there the Secret must be wrong, and the nodes say that.
 func (s secret) isForeign(h handle) bool { return h.id == 0 && !strings.HasPrefix(h.name, s.prefix()) }
 
-// store makes a directory hold the Secret's credentials and keys. A client that uses the directory
-// picks up renewed ones by itself.
+// store makes a directory hold the Secret's credentials, keys and clusters. A client that uses the
+// directory picks up renewed credentials and keys by itself.
 func (s secret) store(dir string) error {
+	if err := s.storeFiles(dir, "", append([]string{keysKey}, credentialFiles...)); err != nil {
+		return err
+	}
+	return s.storeClusters(dir)
+}
+
+// storeFiles takes the content of each file from the key that is the prefix and its name.
+func (s secret) storeFiles(dir, prefix string, names []string) error {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return err
 	}
-	for _, name := range append([]string{keysKey}, credentialFiles...) {
+	for _, name := range names {
 		path := filepath.Join(dir, name)
 		old, err := os.ReadFile(path)
-		switch content := []byte(s[name]); {
+		switch content := []byte(s[prefix+name]); {
 		case len(content) == 0 && err == nil && name != keysKey: // a mounted volume needs its keys
 			err = os.Remove(path)
 		case len(content) == 0, err == nil && bytes.Equal(old, content):
@@ -84,14 +92,16 @@ type Cluster struct {
 	Nodes []string `json:"nodes"`
 
 	opener string // names the volume's user to whoever finds the log taken
+	only   string // if not empty, names the one of a Secret's clusters to use
 }
 
-// connect uses the credentials in a directory that secret.store has filled.
+// connect uses the credentials and the clusters in a directory that secret.store has filled.
 func (c Cluster) connect(ctx context.Context, dir string, encrypted bool, logger *slog.Logger) (*btrlog.Client, error) {
-	cfg := btrlog.Config{Nodes: c.Nodes, Opener: c.opener, Logger: logger}
-	if exists(filepath.Join(dir, credentialFiles[0])) {
-		cfg.Credentials.Dir = dir
+	clusters, err := c.listed(dir)
+	if err != nil {
+		return nil, err
 	}
+	cfg := btrlog.Config{Clusters: clusters, Opener: c.opener, Logger: logger}
 	if encrypted {
 		path := filepath.Join(dir, keysKey)
 		if !exists(path) {
@@ -99,7 +109,6 @@ func (c Cluster) connect(ctx context.Context, dir string, encrypted bool, logger
 			return nil, status.Errorf(codes.FailedPrecondition,
 				"the volume is encrypted, so its Secret needs a key file under the key %q; see 'btrlog key'", keysKey)
 		}
-		var err error
 		if cfg.Keys, err = btrlog.LoadKeyRing(path); err != nil {
 			return nil, status.Errorf(codes.FailedPrecondition, "the key %q of the volume's Secret: %v", keysKey, err)
 		}
@@ -112,7 +121,7 @@ func (c Cluster) connect(ctx context.Context, dir string, encrypted bool, logger
 func (c Cluster) silenceOf(ctx context.Context, dir, id string, logger *slog.Logger) (time.Duration, error) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
-	client, err := c.connect(ctx, dir, false, logger)
+	client, err := c.connectToHome(ctx, dir, id, logger)
 	if err != nil {
 		return 0, err
 	}
