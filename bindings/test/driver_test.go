@@ -19,8 +19,15 @@ type driver struct {
 	language string
 }
 
-// connect starts a driver and its client. At the end of the test, the driver must exit in silence.
+// connect starts a driver and its client.
 func connect(t *testing.T, n nodes, language string, options ...string) driver {
+	d := startDriver(t, language)
+	d.do(strings.Join(append([]string{"connect timeout 60000ms nodes", n.list}, options...), " "))
+	return d
+}
+
+// startDriver returns a driver that must exit in silence at the end of the test.
+func startDriver(t *testing.T, language string) driver {
 	p, err := rig.Start(language)
 	cluster.Must(t, err)
 	t.Cleanup(func() {
@@ -30,9 +37,7 @@ func connect(t *testing.T, n nodes, language string, options ...string) driver {
 			}
 		}
 	})
-	d := driver{Driver: p, t: t, language: language}
-	d.do(strings.Join(append([]string{"connect timeout 60000ms nodes", n.list}, options...), " "))
-	return d
+	return driver{Driver: p, t: t, language: language}
 }
 
 // These are the timeouts of the commands below.

@@ -31,6 +31,11 @@ type nodes struct {
 
 func startNodes(t *testing.T, configure func(int, *process.Node)) nodes {
 	t.Parallel()
+	return startGroup(t, configure)
+}
+
+// startGroup is for a test's second cluster.
+func startGroup(t *testing.T, configure func(int, *process.Node)) nodes {
 	program, err := build.Program(build.Small)
 	cluster.Must(t, err)
 	g := &process.Group{Program: program, Dir: t.TempDir(), Configure: configure}

@@ -53,6 +53,12 @@ final class Driver {
     Hold hold = new Hold();
     switch (words[0]) {
       case "connect" -> client = Client.connect(options(1, config, config::set));
+      case "connect-both" ->
+          client =
+              Client.connect(
+                  config
+                      .cluster("east", new Config().nodes(words[1]))
+                      .cluster("west", new Config().nodes(words[2])));
       case "create" -> client.create(words[1], options(2, log, log::set));
       case "update" -> client.update(words[1], options(2, log, log::set));
       case "delete" -> client.delete(words[1]);

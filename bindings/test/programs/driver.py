@@ -87,6 +87,7 @@ def obey(held, w):
     n = [int(word) if word.isdigit() else 0 for word in w]
     return {
         "connect": lambda: api.connect(**options(w[1:])),
+        "connect-both": lambda: api.connect(clusters={"east": {"nodes": w[1]}, "west": {"nodes": w[2].split(",")}}),
         "create": lambda: client.create(w[1], **options(w[2:])),
         "update": lambda: client.update(w[1], **options(w[2:])),
         "delete": lambda: client.delete(w[1]),
@@ -138,8 +139,8 @@ def main():
         try:
             signal.setitimer(signal.ITIMER_REAL, 0.2 if line.startswith("interrupted") else 0)
             result = done(obey(held, words))
-            if words[0] in ("connect", "writer", "reader"):
-                held[words[0]] = result
+            if words[0] in ("connect", "connect-both", "writer", "reader"):
+                held[words[0].removesuffix("-both")] = result
             else:
                 show(result)
             print("=ok", flush=True)

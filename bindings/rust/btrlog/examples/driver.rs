@@ -69,6 +69,10 @@ impl Driver {
         let (writer, reader) = (|| self.writer.as_ref().unwrap(), || self.reader.as_ref().unwrap());
         match w[0] {
             "connect" => self.client = Some(run(Client::connect(options(&w[1..], Config::set)))?),
+            "connect-both" => {
+                let at = |i: usize| Config::new().nodes(&[w[i]]);
+                self.client = Some(run(Client::connect(Config::new().cluster("east", at(1)).cluster("west", at(2))))?)
+            }
             "create" => run(client().create(w[1], options(&w[2..], LogOptions::set)))?,
             "update" => run(client().update(w[1], options(&w[2..], LogOptions::set)))?,
             "delete" => run(client().delete(w[1]))?,
