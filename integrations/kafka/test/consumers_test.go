@@ -80,6 +80,31 @@ func TestAPartitionChangesHandsOnlyOnceItIsReleased(t *testing.T) {
 	code(t, "a late commit for one that has moved", l.commit(early), kerr.StaleMemberEpoch)
 }
 
+// Like librdkafka, the member leaves out all that it has said before, even after a lost reply.
+func TestAnAssignmentIsRepeatedUntilItIsConfirmed(t *testing.T) {
+	l := startLocal(t)
+	l.create("t", 1)
+	a := firstBeat("g", "a", "t")
+	l.owns(a)
+	isTold := func(owned []kmsg.ConsumerGroupHeartbeatRequestTopic) bool {
+		brief := &heartbeat{Version: 1, Group: "g", MemberID: "a", MemberEpoch: a.MemberEpoch,
+			RebalanceTimeoutMillis: -1, Topics: owned}
+		var r *kmsg.ConsumerGroupHeartbeatResponse
+		awaitCode(t, "a brief heartbeat", nil, func() int16 {
+			r = l.ask(brief).(*kmsg.ConsumerGroupHeartbeatResponse)
+			return r.ErrorCode
+		})
+		return r.Assignment != nil
+	}
+
+	equal(t, "a repeat before any answer", isTold(nil), true)
+	equal(t, "a repeat to a member that lacks it", isTold([]kmsg.ConsumerGroupHeartbeatRequestTopic{}), true)
+	equal(t, "a repeat at its confirmation", isTold(a.Topics), false)
+	equal(t, "a repeat after that", isTold(nil), false)
+	l.restart()
+	equal(t, "a repeat by a new coordinator", isTold(nil), true)
+}
+
 func TestAMemberThatClingsToAPartitionIsDropped(t *testing.T) {
 	l := startLocal(t)
 	l.create("t", 2)

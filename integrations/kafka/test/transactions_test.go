@@ -355,5 +355,5 @@ func TestKafkasToolAbortsATransactionAsAWhole(t *testing.T) {
 	}
 	l.awaitMarkers("stuck")
 	equal(t, "the records of the other topic", l.readCommitted("b", 0), "behind")
-	code(t, "a commit after that", x.tryEnd(true), kerr.InvalidTxnState)
+	code(t, "a commit after that", x.tryEnd(true), kerr.ProducerFenced)
 }

@@ -146,6 +146,23 @@ func TestAnInstanceThatWasReplacedCannotRecover(t *testing.T) {
 	}
 }
 
+func TestACommitAfterTheTimeoutIsFenced(t *testing.T) {
+	h := start(t)
+	p, err := h.Init(h.ctx, coordinator.Start{Name: name, Timeout: 1, Was: txn.Producer{ID: -1, Epoch: -1}})
+	cluster.Must(t, err)
+	_, err = h.enlist(p)
+	cluster.Must(t, err)
+	h.nextOrder()
+	h.answers <- txn.Answer{}
+
+	for _, raises := range []bool{false, true} {
+		_, err = h.End(h.ctx, coordinator.Ending{Name: name, Producer: p, Commit: true, Raises: raises})
+		if !errors.Is(err, kerr.ProducerFenced) {
+			t.Errorf("with KIP-890 %t, the commit gets %v", raises, err)
+		}
+	}
+}
+
 func TestNoBatchJoinsATransactionThatIsDecided(t *testing.T) {
 	h := start(t)
 	p := h.newInstance()

@@ -201,6 +201,8 @@ func (c *Coordinator) End(ctx context.Context, in Ending) (next txn.Producer, _ 
 // had.
 func (e *Entry) judge(in Ending) (isRepeated bool, _ error) {
 	switch refusal := e.admit(in.Producer); {
+	case e.wasJust(in.Producer) && e.Cause == byAbort && in.Commit:
+		return false, kerr.ProducerFenced // Kafka Streams recovers from this, and from no invalid state
 	case e.wasJust(in.Producer) && (e.Cause == byEnd || e.Cause == byAbort && in.Raises):
 	case refusal != nil:
 		return false, refusal

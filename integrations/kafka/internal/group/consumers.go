@@ -63,6 +63,8 @@ type consumer struct {
 	heard      time.Time
 	revokeBy   time.Time
 	matchedIn  uint64 // a Catalog.Version
+	// hasConfirmed means that it has listed exactly Assigned since that last changed.
+	hasConfirmed bool
 }
 
 // Topic is what an assignor must know of one.
@@ -171,8 +173,16 @@ func (s *Shard) Beat(b Beat) (*kmsg.ConsumerGroupHeartbeatResponse, error) {
 	if len(m.Assigned) < len(m.target) {
 		r.HeartbeatIntervalMillis = min(b.Interval, eagerMillis)
 	}
-	// After a failure, a client sends all fields, because it may have missed a reply.
-	if isFull := req.RebalanceTimeoutMillis >= 0 && req.Topics != nil; isFull || isNews {
+
+	// Any reply may be lost, so each has the assignment until the member has confirmed it. After a
+	// failure, Kafka's own client asks for it by sending all fields, but librdkafka does not.
+	switch {
+	case isNews:
+		m.hasConfirmed = false
+	case req.Topics != nil:
+		m.hasConfirmed = m.ownsExactly(req.Topics)
+	}
+	if isFull := req.RebalanceTimeoutMillis >= 0 && req.Topics != nil; isFull || !m.hasConfirmed {
 		r.Assignment = &kmsg.ConsumerGroupHeartbeatResponseAssignment{}
 		for _, t := range byTopic(slices.Collect(maps.Keys(m.Assigned))) {
 			r.Assignment.Topics = append(r.Assignment.Topics,

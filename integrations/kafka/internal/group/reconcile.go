@@ -161,13 +161,21 @@ func countIn(set map[Partition]int32, owned []kmsg.ConsumerGroupHeartbeatRequest
 	return n
 }
 
+func countListed(owned []kmsg.ConsumerGroupHeartbeatRequestTopic) (n int) {
+	for _, t := range owned {
+		n += len(t.Partitions)
+	}
+	return n
+}
+
 // mayOwn reports whether a member lists only partitions that it has.
 func (m *consumer) mayOwn(owned []kmsg.ConsumerGroupHeartbeatRequestTopic) bool {
-	listed := 0
-	for _, t := range owned {
-		listed += len(t.Partitions)
-	}
-	return owned != nil && countIn(m.Assigned, owned)+countIn(m.Revoking, owned) == listed
+	return owned != nil && countIn(m.Assigned, owned)+countIn(m.Revoking, owned) == countListed(owned)
+}
+
+// ownsExactly reports whether a member lists its assignment, and nothing else.
+func (m *consumer) ownsExactly(owned []kmsg.ConsumerGroupHeartbeatRequestTopic) bool {
+	return countListed(owned) == len(m.Assigned) && countIn(m.Assigned, owned) == len(m.Assigned)
 }
 
 // admitOffsets returns an error code unless a member may commit offsets, or with nil fetch them. An
