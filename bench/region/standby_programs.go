@@ -35,7 +35,9 @@ type sqliteStandby struct {
 	shell shell
 }
 
-func (s *sqliteStandby) standBy(ctx context.Context) (err error) {
+func (s *sqliteStandby) standBy(ctx context.Context) error { return s.open(ctx, "rw") }
+
+func (s *sqliteStandby) open(ctx context.Context, mode string) (err error) {
 	where := "&nodes=" + s.region.addresses()
 	if s.listsBoth {
 		where = ""
@@ -43,8 +45,8 @@ func (s *sqliteStandby) standBy(ctx context.Context) (err error) {
 			where += fmt.Sprintf("&cluster.%s.nodes=%s", r.name, r.addresses())
 		}
 	}
-	uri := fmt.Sprintf("file:%s?vfs=btrlog&log=%s%s&standby=true&takeover_after=5s",
-		s.Path("shop.db"), sqliteLog, where)
+	uri := fmt.Sprintf("file:%s?vfs=btrlog&log=%s%s&standby=true&takeover_after=5s&mode=%s",
+		s.Path("shop.db"), sqliteLog, where, mode)
 	cmd := sqliteShell("-cmd", ".load "+s.region.extension, "-cmd", ".open "+uri, ":memory:")
 	if s.shell, err = s.startShell(cmd); err == nil {
 		_, err = s.shell.ask(ctx, "PRAGMA btrlog_role;")
@@ -53,7 +55,7 @@ func (s *sqliteStandby) standBy(ctx context.Context) (err error) {
 }
 
 func (s *sqliteStandby) create(ctx context.Context) error {
-	err := s.standBy(ctx)
+	err := s.open(ctx, "rwc")
 	if err == nil {
 		_, err = s.shell.ask(ctx, sqliteCreate)
 	}

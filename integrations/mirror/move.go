@@ -34,6 +34,7 @@ type move struct {
 	view     view
 	moved    bool // this call has changed a role
 	mirrored bool // a mirror is believed to copy the log
+	replaced bool // its seal is that of a promotion, and no switch can take it back
 
 	flows  bool  // the copy still takes records
 	pair   *pair // nil unless it flows
@@ -104,6 +105,7 @@ func (m *move) plan(ctx context.Context) (Planned, error) {
 	}
 	if err == nil && !flows && m.isPaused() {
 		err = m.checkTakenOver(ctx)
+		m.replaced = errors.Is(err, errPromotedInstead)
 	}
 	switch {
 	case err == nil && m.original().ID == 0:

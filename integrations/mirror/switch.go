@@ -129,6 +129,9 @@ func (s *switcher) check(ctx context.Context, logs []meta.Log) ([]*move, error) 
 		return nil, err
 	}
 
+	// Only the plans can tell the seal of a promotion from that of a switch.
+	s.wasPaused = slices.ContainsFunc(moves, func(m *move) bool { return m.isPaused() && !m.replaced })
+
 	if err := s.link.refuseSharers(ctx, plan); err != nil {
 		return nil, err
 	}

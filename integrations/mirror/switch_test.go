@@ -242,6 +242,8 @@ func TestAPromotionAndTheWayBack(t *testing.T) {
 	last, ended := writeUntilFenced(ctx, stale)
 	wantReadOnly(t, ended, west)
 	back.awaitProblem(t, "log", "rejoin")
+	_, err = Switch(ctx, east.client, west.client, Options{DryRun: true})
+	wantError(t, err, "promoted instead", "has stopped no writer")
 	failing := func(context.Context, Surplus) error { return errors.New("the disk is full") }
 	if _, err := Rejoin(ctx, west.client, east.client, Options{}, failing); err == nil {
 		t.Fatal("the rejoin has ignored a failure to save")

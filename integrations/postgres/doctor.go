@@ -228,6 +228,10 @@ func (e *examiner) checkBackups(windows []RestoreWindow) {
 func (e *examiner) checkRestorable(status *Status) {
 	gaps := Note
 	switch {
+	case len(status.Restorable) == 0 && status.Role != btrlog.Writable:
+		gaps = Warning
+		e.add(Warning, "backup", "this copy has no usable base backup, and WAL alone cannot be restored").
+			fix("ask 'btrlog mirror check' whether one is on its way, or run 'btrlog pg backup' in the log's home")
 	case len(status.Restorable) == 0:
 		gaps = Warning
 		e.add(Warning, "backup", "the log has no usable base backup, and WAL alone cannot be restored").

@@ -25,6 +25,7 @@ func clusterOptions(c *btrlog.Cluster) fields {
 
 // takeClusters returns the clusters in the order of their first options, and all other options.
 func takeClusters(options [][2]string) (clusters []btrlog.Cluster, rest [][2]string, _ error) {
+	seen := map[string]bool{}
 	for _, o := range options {
 		key, isCluster := strings.CutPrefix(o[0], clusterPrefix)
 		if !isCluster {
@@ -44,8 +45,19 @@ func takeClusters(options [][2]string) (clusters []btrlog.Cluster, rest [][2]str
 			return nil, nil, Refuse(btrlog.ErrInvalid, "unknown option %q; write cluster.NAME. and one of %s",
 				o[0], strings.Join(known.names(), ", "))
 		}
+		if seen[key] {
+			return nil, nil, Refuse(btrlog.ErrInvalid, "%q is given twice; each cluster needs its own name", o[0])
+		}
+		seen[key] = true
 		if err := known.parse([][2]string{{setting, o[1]}}); err != nil {
 			return nil, nil, err
+		}
+	}
+
+	for _, c := range clusters {
+		if (len(c.Nodes) == 0) == (c.StoreURL == "") {
+			return nil, nil, Refuse(btrlog.ErrInvalid,
+				`set exactly one of the options "cluster.%[1]s.nodes" and "cluster.%[1]s.store"`, c.Name)
 		}
 	}
 	return clusters, rest, nil

@@ -65,8 +65,12 @@ func TestOptionsOfSeveralClusters(t *testing.T) {
 		t.Errorf("got %+v and %q: %v", clusters, rest, err)
 	}
 
-	for _, name := range []string{"cluster.nodes", "cluster.east.zone", "cluster.", "cluster..nodes"} {
-		if _, _, err := takeClusters([][2]string{{name, "x"}}); !is(err, btrlog.ErrInvalid) {
+	for _, name := range []string{
+		"cluster.nodes", "cluster.east.zone", "cluster.", "cluster..nodes", "cluster.east.nodes", "cluster.east.store",
+		"cluster.esat.root",
+	} {
+		options := [][2]string{{"cluster.east.nodes", "a:1"}, {name, "x"}}
+		if _, _, err := takeClusters(options); !is(err, btrlog.ErrInvalid) {
 			t.Errorf("%s: got %v", name, err)
 		}
 	}

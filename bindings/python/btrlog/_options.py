@@ -124,5 +124,6 @@ def flatten(options: Mapping[str, object]) -> dict[str, object]:
     if not isinstance(clusters, Mapping) or not all(isinstance(one, Mapping) for one in clusters.values()):
         raise TypeError(f"option clusters must map names to settings, as in {{'east': {{'nodes': ...}}}}: {clusters!r}")
     for name, settings in clusters.items():
-        flat.update({f"cluster.{name}.{setting}": value for setting, value in settings.items()})
+        given = settings or {"nodes": ""}  # the library refuses that, and would not miss a cluster without options
+        flat.update({f"cluster.{name}.{setting}": value for setting, value in given.items()})
     return flat

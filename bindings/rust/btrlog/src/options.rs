@@ -182,6 +182,8 @@ impl Config {
     /// Adds one of several clusters between which a mirror may move logs. Of its options, only `nodes`, `store`,
     /// `root`, `credentials` and `token_file` may be set.
     pub fn cluster(mut self, name: &str, place: Config) -> Self {
+        // The library refuses empty nodes, and would not miss a cluster without options.
+        let place = if place.0.is_empty() { place.nodes(&[]) } else { place };
         for pair in place.0.chunks_exact(2) {
             let option = [format!("cluster.{name}.").as_bytes(), &pair[0]].concat();
             self.0.extend([option, pair[1].clone()]);

@@ -146,7 +146,7 @@ func printPromoted(w io.Writer, done []mirror.Promoted, left []mirror.Planned, n
 func completeness(p mirror.Promoted, now time.Time) string {
 	switch {
 	case p.Already:
-		return "it was writable already"
+		return "it was writable already; the LSNs are those of its last move"
 	case p.Warning != "":
 		return "unknown: " + p.Warning
 	case p.Covered.IsZero():

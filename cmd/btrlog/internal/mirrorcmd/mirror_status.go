@@ -91,6 +91,10 @@ func printStatus(w io.Writer, s mirror.Status) error {
 		fmt.Fprintf(&text, "%s %s\n  it follows %s from %s, and its lag is %s and %s\n", m.Name, state,
 			cli.Plural(int64(m.Copies), "log"), m.Source, seconds(&m.LagSeconds),
 			cli.Plural(int64(m.LagRecords), "record"))
+		if !m.Stopped && m.LagSeconds > mirror.TolerableLag.Seconds() {
+			fmt.Fprintf(&text, "  PROBLEM: that is more than %v; see docs/runbooks/mirror-behind.md\n",
+				mirror.TolerableLag)
+		}
 		for _, problem := range m.Problems {
 			fmt.Fprintf(&text, "  PROBLEM: %s\n", problem)
 		}
@@ -103,7 +107,10 @@ func printStatus(w io.Writer, s mirror.Status) error {
 	}
 	rows := [][]string{{"LOG", "ROLE", "STATE", "LAG", "RECORDS BEHIND", "PROBLEM"}}
 	for _, log := range s.Logs {
-		role := log.Role + cli.OrElse(log.Deleted, " of a deleted log", "")
+		role := log.Role
+		if log.Deleted {
+			role += cli.OrElse(role == "copy", " of a deleted log", ", and deleted in its home")
+		}
 		behind := cli.OrElse(log.LagSeconds == nil && log.LagRecords == 0, "-", fmt.Sprint(log.LagRecords))
 		rows = append(rows,
 			[]string{log.Name, role, string(log.State), seconds(log.LagSeconds), behind, cli.OrDash(log.Problem)})

@@ -71,6 +71,7 @@ type pgRestoreOptions struct {
 	launcher postgres.Launcher
 
 	needsNewLog  bool // no receiver can continue the log
+	isCopy       bool // the log is read-only in this cluster
 	asynchronous bool // the new server's synchronous_standby_names is known to be empty
 }
 
@@ -248,6 +249,7 @@ func (o *pgRestoreOptions) run(ctx context.Context, cmd *cobra.Command, client *
 		return err
 	}
 	o.needsNewLog = s.Cut() != nil
+	o.isCopy = s.Info().Role != btrlog.Writable
 	planned := cli.SlowNotice(stderr, "looking for the target in the WAL")
 	plan, err := s.PlanRestore(ctx, o.target)
 	if planned(); err != nil {
@@ -362,6 +364,11 @@ func (o *pgRestoreOptions) printNextStep(cmd *cobra.Command, plan postgres.Resto
 	fmt.Fprintln(out, cli.OrElse(o.asynchronous,
 		"\nCommits do not wait for the log, because synchronous_standby_names is empty.",
 		"\nSynchronous commits wait until a receiver connects."))
+	if o.isCopy && !o.archiveOnly {
+		fmt.Fprintln(out, "This server is from a read-only copy, and may lack commits. To replace the old one,\n"+
+			"move the log here with 'btrlog mirror switch' or 'btrlog mirror promote', and restore again.")
+		return
+	}
 	fmt.Fprintln(out, cli.OrElse(o.archiveOnly || o.needsNewLog || plan.Abandons,
 		"If this server replaces the old one, stop any running receivers, and run:",
 		"Running receivers reconnect by themselves if their DSN names this server.\n"+

@@ -164,3 +164,14 @@ func TestPGCommandsCarryCredentials(t *testing.T) {
 		t.Errorf("%d of 4 suggested commands have the credentials:\n%s", n, text)
 	}
 }
+
+func TestARestoreFromACopyAdvisesNoReceiver(t *testing.T) {
+	var out strings.Builder
+	cmd, options := commandWithOptions()
+	cmd.SetOut(&out)
+	o := pgRestoreOptions{walSource: walSource{pgOptions: options}, isCopy: true}
+	o.printNextStep(cmd, postgres.RestorePlan{}, 2)
+	if text := out.String(); strings.Contains(text, "pg run") || !strings.Contains(text, "mirror promote") {
+		t.Errorf("the advice is:\n%s", text)
+	}
+}

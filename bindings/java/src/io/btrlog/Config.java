@@ -28,6 +28,7 @@ public final class Config {
    * nodes}, {@code store}, {@code root}, {@code credentials} and {@code tokenFile} may be set.
    */
   public Config cluster(String name, Config where) {
+    set("cluster." + name + ".nodes", ""); // so that a cluster without options is refused
     where.values.forEach((option, value) -> set("cluster." + name + "." + option, value));
     return this;
   }
