@@ -33,7 +33,7 @@ type mutant struct {
 
 func (m mutant) String() string {
 	oneLine := strings.Join(strings.Fields(m.old), " ")
-	return fmt.Sprintf("%d. %s:%d: %s: %s", m.number, m.file, m.line, m.kind, oneLine)
+	return fmt.Sprintf("%d. (%s) %s:%d: %s: %s", m.number, m.area.name, m.file, m.line, m.kind, oneLine)
 }
 
 // draw returns different mutants, from each area in turn. More of them begin with the same ones.
@@ -123,7 +123,7 @@ func (f *finder) visitCondition(condition ast.Expr) {
 		f.add(condition, "condition negated", "!("+text+")")
 	default:
 		f.add(condition, "condition negated", "!("+text+")")
-		f.add(condition, "condition dropped", "false && ("+text+")")
+		f.add(condition, "always false", "false && ("+text+")")
 	}
 }
 
@@ -138,7 +138,7 @@ func (f *finder) visitOperation(n *ast.BinaryExpr) {
 	case isLogical(n):
 		for _, operand := range []ast.Expr{n.X, n.Y} {
 			if !isLogical(operand) {
-				f.add(operand, "condition dropped", "("+neutral[n.Op]+"("+f.text(operand)+"))")
+				f.add(operand, "always "+strings.Fields(neutral[n.Op])[0], "("+neutral[n.Op]+"("+f.text(operand)+"))")
 			}
 		}
 	}

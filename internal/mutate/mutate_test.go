@@ -92,13 +92,28 @@ func TestMutantsAreCaughtOnlyByTestsThatNoticeThem(t *testing.T) {
 		want        outcome
 	}{
 		{">=", ">", outcome{fate: wasCaught, evidence: "by TestKeeps"}},
-		{"<", "<=", outcome{fate: survived}},
+		{"<", "<=", outcome{fate: survived, evidence: "although all its tests ran"}},
 		{"1000", "unknown", outcome{fate: invalid, evidence: "because it does not compile"}},
 	} {
 		at := strings.Index(source, c.old)
 		m := mutant{area: a, change: change{file: "sample.go", from: at, to: at + len(c.old), result: c.result}}
 		if got, err := m.try(t.Context(), 10*time.Minute); got != c.want || err != nil {
 			t.Errorf("%s in place of %s gives %v and %v, want %v", c.result, c.old, got, err, c.want)
+		}
+	}
+}
+
+func TestSlipsInTheFlagsAreRefused(t *testing.T) {
+	t.Chdir("../..")
+	for line, want := range map[string]string{
+		"-count 0":               "at least 1",
+		"-limit 0":               "positive",
+		"-control false -seed 5": `"false" is no flag`,
+		"-only 1,miror":          `"miror"; the areas are gate,`,
+		"-only 21":               "the 20 mutants of -count",
+	} {
+		if err := run(strings.Fields("-list " + line)); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%s: got %v, want %q", line, err, want)
 		}
 	}
 }

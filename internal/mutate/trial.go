@@ -21,6 +21,8 @@ type fate string
 const (
 	wasCaught fate = "caught"
 	survived  fate = "SURVIVED"
+	// undecided is a mutant whose time was over. It counts as not caught.
+	undecided fate = "UNDECIDED"
 	// invalid is a mutant that does not compile. It counts for nothing.
 	invalid fate = "invalid"
 )
@@ -71,14 +73,14 @@ func (m mutant) try(ctx context.Context, limit time.Duration) (outcome, error) {
 		switch {
 		case err == nil:
 		case ctx.Err() != nil:
-			return outcome{fate: survived, evidence: "because the time was over"}, nil
+			return outcome{fate: undecided, evidence: "because the time was over"}, nil
 		case !errors.As(err, &exit):
 			return outcome{}, err
 		default:
 			return judge(output), nil
 		}
 	}
-	return outcome{fate: survived}, nil
+	return outcome{fate: survived, evidence: "although all its tests ran"}, nil
 }
 
 var failure = regexp.MustCompile(`(?m)--- FAIL: (\S+)|^(panic: .*|fatal error: .*)`)
