@@ -101,6 +101,8 @@ func (c *call) describeConsumers(req *kmsg.ConsumerGroupDescribeRequest) *kmsg.C
 		if err = cmp.Or(kerr.ErrorForCode(code), err); err != nil {
 			d = kmsg.NewConsumerGroupDescribeResponseGroup()
 			d.ErrorCode, d.ErrorMessage = c.gateway.explain(err, nil)
+		} else if req.IncludeAuthorizedOperations {
+			d.AuthorizedOperations = c.groupOperations(name)
 		}
 		d.Group = name
 		r.Groups = append(r.Groups, d)

@@ -185,6 +185,8 @@ func (c *call) describeGroups(req *kmsg.DescribeGroupsRequest) *kmsg.DescribeGro
 			d = kmsg.NewDescribeGroupsResponseGroup()
 			d.Group = name
 			d.ErrorCode = code
+		} else if req.IncludeAuthorizedOperations {
+			d.AuthorizedOperations = c.groupOperations(name)
 		}
 		r.Groups = append(r.Groups, d)
 	}

@@ -53,6 +53,15 @@ func (c *call) metadata(req *kmsg.MetadataRequest) *kmsg.MetadataResponse {
 			r.Topics = append(r.Topics, describeTopic(v, t))
 		}
 	}
+
+	if req.IncludeClusterAuthorizedOperations {
+		r.AuthorizedOperations = c.clusterOperations()
+	}
+	for i, t := range r.Topics {
+		if req.IncludeTopicAuthorizedOperations && t.ErrorCode == 0 {
+			r.Topics[i].AuthorizedOperations = c.topicOperations(*t.Topic)
+		}
+	}
 	return r
 }
 

@@ -59,14 +59,9 @@ func (c *call) aclsPermit(r right, kind kmsg.ACLResourceType, name string) bool 
 	return access.Permits(c.gateway.catalog.View().Restrictions, c.user.Subject, act)
 }
 
-// namespace precedes the login's transactional ids in the coordinator. Many programs make their ids
-// up, so they cannot begin with a tenant's name. A login for all topics sees all ids in this form.
 func (c *call) namespace() string {
-	switch {
-	case c.user == nil || c.user.CoversAll():
+	if c.user == nil {
 		return ""
-	case c.user.Tenant != "":
-		return c.user.Tenant + "/"
 	}
-	return c.user.Prefix + "*/"
+	return namespaceOf(&c.user.Grant)
 }

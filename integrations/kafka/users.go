@@ -151,6 +151,11 @@ func (u Users) edit(ctx context.Context, e userEdit) error {
 	if err != nil {
 		return err
 	}
+	return e.commit(ctx, c)
+}
+
+// commit takes the catalog that check has returned.
+func (e userEdit) commit(ctx context.Context, c *catalog.Catalog) error {
 	checked := false // the edit may run again, and find its own change
 	apply := func(l *access.Login) error {
 		if err := e.admits(l); err != nil && !checked {
@@ -230,8 +235,19 @@ func (u Users) Grant(ctx context.Context, name string, r Rights) error {
 	if err != nil {
 		return err
 	}
-	return u.edit(ctx, userEdit{name: name, action: actionChangeUser, detail: rightsText(grant),
-		apply: func(l *access.Login) { l.Grant = grant }})
+	e := userEdit{name: name, action: actionChangeUser, detail: rightsText(grant),
+		apply: func(l *access.Login) { l.Grant = grant }}
+	c, err := u.check(ctx, e)
+	if err != nil {
+		return err
+	}
+
+	former := c.View().Users[name].Clone().Grant
+	if err := e.commit(ctx, c); err != nil {
+		return err
+	}
+	warnOfOrphans(ctx, c, name, former, grant)
+	return nil
 }
 
 func deletionOf(name string) userEdit {

@@ -279,8 +279,25 @@ func TestACLsEqualKafkas(t *testing.T) {
 			ResourcePatternType: kmsg.ACLResourcePatternTypeAny, PermissionType: kmsg.ACLPermissionTypeAny}, 1)
 		for _, name := range []string{"ab", "b"} {
 			equal(t, "the refusals for "+name, apps[1].refusalsFor(name), apps[0].refusalsFor(name))
+			equal(t, "the operations on "+name, apps[1].operationsOn(name), apps[0].operationsOn(name))
 		}
 	}
+}
+
+// operationsOn returns the bits of what the user may do with the topic and the group of a name.
+func (w *wire) operationsOn(name string) (bits [2]int32) {
+	ofTopic := metadata(name)
+	ofTopic.Version = 12
+	ofTopic.IncludeTopicAuthorizedOperations = true
+	if topic := w.ask(ofTopic).(*kmsg.MetadataResponse).Topics[0]; topic.ErrorCode == 0 {
+		bits[0] = topic.AuthorizedOperations
+	}
+
+	ofGroup := &kmsg.DescribeGroupsRequest{Version: 5, Groups: []string{name}, IncludeAuthorizedOperations: true}
+	if group := w.ask(ofGroup).(*kmsg.DescribeGroupsResponse).Groups[0]; group.ErrorCode == 0 {
+		bits[1] = group.AuthorizedOperations
+	}
+	return bits
 }
 
 // refusalsFor lists the requests for which the user lacks a right on the resources with a name.

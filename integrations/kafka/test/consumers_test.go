@@ -72,6 +72,9 @@ func TestAPartitionChangesHandsOnlyOnceItIsReleased(t *testing.T) {
 	equal(t, "the second member's at a new coordinator", l.owns(b), nil)
 	equal(t, "what the first keeps", l.owns(a), []int32{0})
 	equal(t, "the second member's before the release", l.owns(b), nil)
+	described := l.ask(&kmsg.ConsumerGroupDescribeRequest{Groups: []string{"g"}}).(*kmsg.ConsumerGroupDescribeResponse)
+	shown := described.Groups[0].Members[0].Assignment.TopicPartitions[0].Partitions
+	equal(t, "what the first is shown with", shown, []int32{0, 1})
 	l.ask(a)
 	equal(t, "the first member's after it has missed its epoch", l.owns(a), []int32{0})
 	equal(t, "the second member's after the release", l.owns(b), []int32{1})

@@ -131,6 +131,23 @@ func (w *wire) setPassword(user, password string) int16 {
 	return w.ask(req).(*kmsg.AlterUserSCRAMCredentialsResponse).Results[0].ErrorCode
 }
 
+func TestAGrantNamesTheTransactionsThatItOrphans(t *testing.T) {
+	d := startDev(t, "--secure")
+	d.serveGateway("")
+	w := d.scram("sink", d.run("btrlog kafka user add sink --ops read,append,create --prefix shop."))
+	w.create("shop.t", 1)
+	w.transactor("idle")
+	w.transactor("job").write("shop.t", "open")
+	other := d.login("other", "--tenant other")
+	other.create("other.t", 1)
+	other.transactor("foreign").write("other.t", "open")
+
+	grant := func(rights string) string { return d.run("btrlog kafka user grant sink " + rights + " 2>&1") }
+	equal(t, "the warning within one prefix", grant("--ops read,append --prefix shop."), "")
+	contains(t, grant("--ops read,append --all-topics")+"$", "cannot end these open transactions", "transactions=job$")
+	equal(t, "the warning without an open transaction", grant("--ops read,append --prefix shop."), "")
+}
+
 func TestOnlyAnAdministratorManagesUsers(t *testing.T) {
 	d := startDev(t, "--secure")
 	d.serveGateway("")

@@ -82,12 +82,36 @@ type journal struct {
 }
 
 func openJournal(ctx context.Context, client *btrlog.Client, w *btrlog.Writer, r *btrlog.Reader) (*journal, error) {
+	j, err := replay(ctx, r, w.Committed())
+	if err != nil {
+		return nil, err
+	}
+	j.client = client
+	j.writer = w
+	return j, nil
+}
+
+// ReadOngoing returns the transactions that wait for their producers, by their ids. It does not
+// disturb a running coordinator.
+func ReadOngoing(ctx context.Context, r *btrlog.Reader) (map[string]*Entry, error) {
+	last, err := r.Tail(ctx)
+	if err != nil {
+		return nil, err
+	}
+	j, err := replay(ctx, r, last)
+	if err != nil {
+		return nil, err
+	}
+	maps.DeleteFunc(j.active, func(_ string, e *Entry) bool { return e.Phase != ongoing })
+	return j.active, nil
+}
+
+// replay returns a journal that cannot write yet.
+func replay(ctx context.Context, r *btrlog.Reader, last btrlog.LSN) (*journal, error) {
 	j := &journal{
-		client:   client,
-		writer:   w,
 		reader:   r,
 		header:   header{From: 1},
-		last:     w.Committed(),
+		last:     last,
 		entries:  map[string]*Entry{},
 		active:   map[string]*Entry{},
 		byTenant: map[string]int{},

@@ -238,6 +238,8 @@ func (s *Shard) DescribeConsumers(name string) (kmsg.ConsumerGroupDescribeRespon
 	d.AssignmentEpoch = g.plan.epoch
 	d.AssignorName = g.Protocol
 	for _, m := range g.sortedConsumers() {
+		// What a member has yet to give up is shown too, so that an operator sees who blocks.
+		owned := slices.AppendSeq(slices.Collect(maps.Keys(m.Assigned)), maps.Keys(m.Revoking))
 		d.Members = append(d.Members, kmsg.ConsumerGroupDescribeResponseGroupMember{
 			MemberID:             m.ID,
 			InstanceID:           m.Instance,
@@ -247,7 +249,7 @@ func (s *Shard) DescribeConsumers(name string) (kmsg.ConsumerGroupDescribeRespon
 			ClientHost:           m.Host,
 			SubscribedTopics:     m.Topics,
 			SubscribedTopicRegex: new(m.Pattern),
-			Assignment:           kmsg.Assignment{TopicPartitions: byTopic(slices.Collect(maps.Keys(m.Assigned)))},
+			Assignment:           kmsg.Assignment{TopicPartitions: byTopic(owned)},
 			TargetAssignment:     kmsg.Assignment{TopicPartitions: byTopic(m.target)},
 			MemberType:           ofNewerProtocol,
 		})

@@ -1,0 +1,60 @@
+package kafka
+
+// Each tenant and each prefix has transactional ids of its own. A user who gets another can thus
+// neither commit nor abort its open transactions, which hold consumers back until their timeout.
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/btrlog/btrlog/integrations/kafka/internal/catalog"
+	"github.com/btrlog/btrlog/integrations/kafka/internal/coordinator"
+	"github.com/btrlog/btrlog/internal/auth"
+)
+
+// namespaceOf precedes a login's transactional ids in the coordinator. Many programs make their ids
+// up, so they cannot begin with a tenant's name. A login for all topics sees all ids in this form.
+func namespaceOf(g *auth.Grant) string {
+	switch {
+	case g.CoversAll():
+		return ""
+	case g.Tenant != "":
+		return g.Tenant + "/"
+	}
+	return g.Prefix + "*/"
+}
+
+// warnOfOrphans follows the change of a user's rights. The coordinator does not know which user has
+// begun a transaction, so this names all that the former rights could have begun.
+func warnOfOrphans(ctx context.Context, c *catalog.Catalog, user string, former, now *auth.Grant) {
+	if former == nil || namespaceOf(former) == namespaceOf(now) || !c.View().HasTransactions {
+		return
+	}
+	open, err := openTransactions(ctx, c, namespaceOf(former))
+	switch {
+	case err != nil:
+		c.Logger.Warn("the user has other transactional ids now, and may have left a transaction open",
+			"user", user, "error", err)
+	case len(open) > 0:
+		c.Logger.Warn("the user has other transactional ids now, and cannot end these open transactions; "+
+			"if they are its own, grant its former rights until they have ended, or they are aborted at their timeout",
+			"user", user, "transactions", strings.Join(open, ", "))
+	}
+}
+
+// openTransactions returns the ids as the logins of a namespace call them.
+func openTransactions(ctx context.Context, c *catalog.Catalog, namespace string) (ids []string, _ error) {
+	reader, err := c.Client.OpenReader(ctx, c.TransactionLog())
+	if err != nil {
+		return nil, err
+	}
+	ongoing, err := coordinator.ReadOngoing(ctx, reader)
+	for _, name := range slices.Sorted(maps.Keys(ongoing)) {
+		if ongoing[name].Tenant == namespace {
+			ids = append(ids, strings.TrimPrefix(name, namespace))
+		}
+	}
+	return ids, err
+}
