@@ -1,6 +1,7 @@
 package world
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"errors"
@@ -140,16 +141,19 @@ func (c *claims) attempt(call string, l line, killAt int) error {
 	var consents []consent
 	for _, claim := range unfinished {
 		if c.ids[claim] == "" {
-			hashed := fmt.Sprintf("*_%.16x", sha256.Sum256([]byte(claim))) // if Kubernetes would not choose the name
-			consents = append(consents, consent{act: erase, log: claim}, consent{act: erase, log: hashed})
+			consents = append(consents, consent{act: erase, log: claim}, consent{act: erase, log: hashedLog(claim)})
 		}
 	}
-	rightCall := call == "csi-delete-volume" && strings.HasPrefix(name, "pvc") ||
-		call == "csi-delete-snapshot" && strings.HasPrefix(name, "snapshot")
+	log := cmp.Or(c.ids[name], name) // the driver's name for it begins with its kind
+	rightCall := call == "csi-delete-volume" && strings.HasPrefix(log, "pvc") ||
+		call == "csi-delete-snapshot" && strings.HasPrefix(log, "snapshot")
 	if rightCall {
 		c.released = append(c.released, name)
 	}
 	for _, released := range c.released { // a hidden one loses its records at once, and goes with its last fork
+		if !strings.HasPrefix(released, "pvc-") && !strings.HasPrefix(released, "snapshot-") {
+			released = hashedLog(released)
+		}
 		consents = append(consents, consent{act: erase, log: released})
 		consents = append(consents, consent{act: trim, log: released, kind: mount.Kind})
 	}
@@ -167,6 +171,9 @@ func (c *claims) attempt(call string, l line, killAt int) error {
 		return err
 	})
 }
+
+// hashedLog is a pattern for the log of a claim whose name Kubernetes would not choose.
+func hashedLog(claim string) string { return fmt.Sprintf("*_%.16x", sha256.Sum256([]byte(claim))) }
 
 func (c *claims) create(s server, call string, l line) error {
 	name, source := l.word(0), c.ids[l.flags["from"]]

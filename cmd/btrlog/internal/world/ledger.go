@@ -195,7 +195,23 @@ func (l *ledger) forgetRegion(r *region) {
 			h.promoted = true
 			h.altered = true
 			h.mayBeLostFrom[nil] = time.Time{}
+			h.forgetUnknownTerm(r)
 		}
+	}
+}
+
+// forgetUnknownTerm drops what a lost region has acknowledged after a promotion of which no other
+// region has learned. The former home then goes on, and nothing is left that could tell of the
+// loss.
+func (h *history) forgetUnknownTerm(lost *region) {
+	role := h.records[lost].Role
+	for r, record := range h.records {
+		if r != lost && record.Role.Term >= role.Term {
+			return
+		}
+	}
+	if role.Next > role.Shared+1 {
+		h.forget(func(e *entry) bool { return e.owedBy[0] == lost && e.lsn >= role.Next })
 	}
 }
 
