@@ -4,4 +4,4 @@ go 1.25.0
 
 replace github.com/btrlog/btrlog => ..
 
-require github.com/btrlog/btrlog v0.0.0-20270104182727-af22848bdb30
+require github.com/btrlog/btrlog v0.0.0-20270104205244-545707149931

@@ -6,6 +6,6 @@ replace github.com/btrlog/btrlog => ..
 
 require (
 	github.com/anishathalye/porcupine v1.3.1
-	github.com/btrlog/btrlog v0.0.0-20270104182727-af22848bdb30
+	github.com/btrlog/btrlog v0.0.0-20270104205244-545707149931
 	golang.org/x/sys v0.47.0
 )
