@@ -246,6 +246,9 @@ func ReadConfig(named string) (*config, error) {
 	if err != nil {
 		return nil, Usagef("%s:%w", path, err)
 	}
+	if len(entries) == 0 { // Settings would build the whole tree of commands once more
+		return c, nil
+	}
 	known := Settings()
 	for _, e := range entries {
 		setting, err := settingOf(e.key)
