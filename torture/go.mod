@@ -6,6 +6,6 @@ replace github.com/btrlog/btrlog => ..
 
 require (
 	github.com/anishathalye/porcupine v1.3.1
-	github.com/btrlog/btrlog v0.0.0-20270104205244-545707149931
+	github.com/btrlog/btrlog v0.0.0-20270104210737-4ca7b346027e
 	golang.org/x/sys v0.47.0
 )

@@ -5,7 +5,7 @@ go 1.26.0
 replace github.com/btrlog/btrlog => ../..
 
 require (
-	github.com/btrlog/btrlog v0.0.0-20270104205244-545707149931
+	github.com/btrlog/btrlog v0.0.0-20270104210737-4ca7b346027e
 	golang.org/x/exp v0.0.0-20261211212107-2c960c75c82f
 )
 
