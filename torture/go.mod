@@ -6,6 +6,6 @@ replace github.com/btrlog/btrlog => ..
 
 require (
 	github.com/anishathalye/porcupine v1.3.1
-	github.com/btrlog/btrlog v0.0.0-20270104210737-4ca7b346027e
+	github.com/btrlog/btrlog v0.0.0-20270104212923-3e7e24f814a7
 	golang.org/x/sys v0.47.0
 )
