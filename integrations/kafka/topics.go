@@ -154,7 +154,7 @@ func (c *call) grow(in kmsg.CreatePartitionsRequestTopic, dryRun bool) error {
 	}
 
 	end := c.announceTopic(actionChangeTopic, t, fmt.Sprint(in.Count, " partitions"))
-	return end(c.gateway.catalog.Grow(c.ctx, t, in.Count, admit))
+	return end(c.gateway.session.Load().Grow(c.ctx, t, in.Count, admit))
 }
 
 // createPartitions answers CreatePartitions, versions 0 to 3. It grows each topic to the given

@@ -140,41 +140,6 @@ func (c *Catalog) Edit(ctx context.Context, id [16]byte, edit func(*View, *Topic
 	})
 }
 
-// Grow gives a topic at least so many partitions.
-func (c *Catalog) Grow(ctx context.Context, t *Topic, partitions int32, admit Admit) error {
-	// The logs come first, because a leader opens a partition's log and never creates it.
-	if err := c.createPartitions(ctx, t, t.Partitions, partitions); err != nil {
-		return err
-	}
-
-	err := c.Edit(ctx, t.ID, func(v *View, t *Topic) error {
-		more := max(0, partitions-t.Partitions)
-		t.Partitions += more
-		return admit(v, more)
-	})
-
-	// Sweep may have listed the topic's logs before the new ones existed.
-	if errors.Is(err, kerr.UnknownTopicOrPartition) && c.wasDeleted(ctx, t) {
-		if failure := c.deleteLogs(ctx, t.Logs); failure != nil {
-			c.Logger.Warn("a deleted topic may leave empty logs", "prefix", t.Logs, "error", failure)
-		}
-	}
-	return err
-}
-
-// wasDeleted tells a deleted topic from one that the catalog has lost in a restore.
-func (c *Catalog) wasDeleted(ctx context.Context, t *Topic) bool {
-	v := c.View()
-	if v.owesRecovery() || v.ByID[t.ID] != nil {
-		return false
-	}
-	if o := v.orphans[t.Logs]; o != nil {
-		return o.Session == 0
-	}
-	_, err := c.Client.Info(ctx, t.Log(0))
-	return errors.Is(err, btrlog.ErrDeleted)
-}
-
 // Delete removes a topic. Sweep deletes its logs.
 func (c *Catalog) Delete(ctx context.Context, t *Topic) error {
 	return c.change(ctx, func(v *View) (table.Changes, error) {
@@ -196,7 +161,12 @@ func (c *Catalog) Sweep(ctx context.Context) (errs error) {
 			continue
 		}
 
-		failure := c.deleteLogs(ctx, prefix)
+		var failure error
+		if logs, isGrowth := growthOf(prefix); isGrowth {
+			failure = c.sweepGrowth(ctx, logs)
+		} else {
+			failure = c.deleteLogs(ctx, prefix)
+		}
 
 		// The entry goes last, because nothing else leads a later sweep to the logs that remain.
 		if failure == nil {
