@@ -189,6 +189,44 @@ func TestARecoveryRestoresTheLastOffsetOfATransaction(t *testing.T) {
 	equal(t, "the offset", l.awaitStableOffset("g", "t"), 20)
 }
 
+func TestTheOffsetThatWasStagedLastCounts(t *testing.T) {
+	l := startLocal(t)
+	l.create("t", 1)
+	x, y := l.transactor("x"), l.transactor("y")
+	restart := func() {
+		l.restart()
+		x.wire = l.wire
+		y.wire = l.wire
+	}
+
+	y.write("t", "y begins first")
+	x.consumed("g", "t", 10)
+	y.consumed("g", "t", 20)
+	y.end(true)
+	restart()
+	x.end(true)
+	equal(t, "the offset after commits in reverse order", l.awaitStableOffset("g", "t"), 20)
+
+	x.consumed("g", "t", 30)
+	y.consumed("g", "t", 40)
+	restart()
+	y.end(true)
+	x.end(true)
+	equal(t, "the offset with a takeover before both", l.awaitStableOffset("g", "t"), 40)
+
+	x.consumed("g", "t", 50)
+	y.consumed("g", "t", 60)
+	x.end(true)
+	y.end(true)
+	equal(t, "the offset after commits in order", l.awaitStableOffset("g", "t"), 60)
+
+	x.consumed("g", "t", 70)
+	y.consumed("g", "t", 80)
+	y.end(false)
+	x.end(true)
+	equal(t, "the offset after an abort of the later one", l.awaitStableOffset("g", "t"), 70)
+}
+
 func TestASecondLossCannotUndoARecovery(t *testing.T) {
 	l := startLocal(t)
 	l.create("a", 1)

@@ -155,6 +155,14 @@ func (c *Coordinator) atEach(places []txn.Place, ordersOf func(txn.Place) []txn.
 func (c *Coordinator) carryOut(v *verdict) error {
 	return c.atEach(slices.Collect(maps.Keys(v.tasks)), func(p txn.Place) (orders []txn.Order) {
 		t := v.tasks[p]
+
+		// The note of an abort precedes its marker, because nothing tells of it afterwards.
+		for some := range slices.Chunk(t.repair.Abandon, repairsAtOnce) {
+			orders = append(orders, txn.Order{Repair: &txn.Repair{Abandon: some}})
+		}
+
+		// A commit may have overtaken the offsets of a transaction that began before it.
+		slices.SortStableFunc(t.marks, func(a, b txn.Decision) int { return cmp.Compare(a.Commit, b.Commit) })
 		for _, d := range t.marks {
 			orders = append(orders, txn.Order{Mark: &d})
 		}

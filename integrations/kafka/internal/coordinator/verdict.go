@@ -127,8 +127,9 @@ func (ev *evidence) addCommit(name string, e *Entry) {
 		p := e.Places[i]
 		// A promoted copy of this log may have a decision that a restore took from its original.
 		// The copy of a partition may still have followed the recovery from that restore.
-		_, isRevoked := slices.BinarySearch(ev.surveys[p].Revoked, e.Decision.Commit)
-		if gap := ev.surveys[p].Gap; isRevoked || gap.From < share.End && share.End <= gap.End {
+		survey := ev.surveys[p]
+		isInGap := survey.Gap.From < share.End && share.End <= survey.Gap.End
+		if isInGap || survey.HasUndone(e.Decision) {
 			harm.lost = append(harm.lost, p)
 		} else {
 			harm.left = append(harm.left, p)
@@ -218,6 +219,9 @@ func (v *verdict) abort(r *remains) {
 		switch {
 		case t.Open:
 			task.marks = append(task.marks, t.Decision)
+			if t.Records > 0 {
+				task.repair.Abandon = append(task.repair.Abandon, t.Decision)
+			}
 		case !t.Revoked && !t.Fixed && t.Records > 0:
 			task.repair.Revoke = append(task.repair.Revoke, t)
 		}

@@ -31,6 +31,8 @@ type transactions struct {
 	// ended has each producer's last serial, since the last two calls of Expire. It need not be
 	// stored, because a request does not outlast its shard.
 	ended [2]map[int64]int64
+	// stagings counts the calls of CommitPending.
+	stagings int64
 }
 
 // pending is the offsets of an open transaction.
@@ -38,6 +40,21 @@ type pending struct {
 	Serial   int64        `json:"serial"`
 	Producer txn.Producer `json:"producer"`
 	Offsets  []txn.Offset `json:"offsets"`
+	// stagedAt has the count of stagings for each offset, and lacks those from before the shard's
+	// open.
+	stagedAt map[offsetID]int64
+}
+
+// offsetID says which of a shard's offsets is meant.
+type offsetID struct {
+	group     string
+	partition Partition
+}
+
+// precedes reports whether a transaction has staged an offset before another did. If both did that
+// before the shard's open, the order in which they began decides.
+func (p *pending) precedes(other *pending, id offsetID) bool {
+	return cmp.Or(cmp.Compare(p.stagedAt[id], other.stagedAt[id]), cmp.Compare(p.Serial, other.Serial)) < 0
 }
 
 // markers sums up the transactions that have ended.
@@ -103,6 +120,27 @@ func (s *Shard) supersede(group string, selects func(Partition) bool) {
 	}
 }
 
+// overtake removes the offsets that other transactions have staged before one that commits. So the
+// offset that was staged last counts, whichever transaction commits last.
+func (s *Shard) overtake(winner *pending, changes table.Changes) {
+	isSet := map[offsetID]bool{}
+	for _, o := range winner.Offsets {
+		isSet[offsetID{group: o.Group, partition: o.Partition}] = true
+	}
+	for _, p := range slices.Collect(maps.Values(s.txns.pending)) {
+		isOvertaken := func(o txn.Offset) bool {
+			id := offsetID{group: o.Group, partition: o.Partition}
+			return isSet[id] && p.precedes(winner, id)
+		}
+		if slices.ContainsFunc(p.Offsets, isOvertaken) {
+			rest := *p
+			rest.Offsets = slices.DeleteFunc(slices.Clone(p.Offsets), isOvertaken)
+			s.setPending(p.Serial, &rest)
+			changes[keyOfPending(p.Serial)] = &rest
+		}
+	}
+}
+
 // CommitPending stores offsets that count once their transaction commits. It returns an error code.
 func (s *Shard) CommitPending(from *kmsg.TxnOffsetCommitRequest, serial int64, offsets map[Partition]Offset) int16 {
 	defer s.lock()()
@@ -130,6 +168,14 @@ func (s *Shard) CommitPending(from *kmsg.TxnOffsetCommitRequest, serial int64, o
 	}
 	if bytes > maxPendingBytes || s.full(from.Group, 2) || !s.hasRoom(from.Group, offsets) {
 		return kerr.InvalidCommitOffsetSize.Code
+	}
+
+	s.txns.stagings++
+	if p.stagedAt == nil {
+		p.stagedAt = map[offsetID]int64{}
+	}
+	for at := range offsets {
+		p.stagedAt[offsetID{group: from.Group, partition: at}] = s.txns.stagings
 	}
 
 	s.make(from.Group)
@@ -181,14 +227,17 @@ func (s *Shard) Mark(ctx context.Context, d txn.Decision) error {
 
 	changes := table.Changes{keyOfPending(d.Serial): nil}
 	if p := s.txns.pending[d.Serial]; p != nil && d.Commits() {
-		// A gap may have taken later offsets of the transaction, so those of a recovery must win.
-		rank := d.Commit
-		if s.gap() != (txn.Gap{}) {
-			rank--
-		}
+		hasGap := s.gap() != txn.Gap{}
 		for _, o := range p.Offsets {
-			s.applyOffset(o, rank, changes)
+			if hasGap {
+				// The gap may have taken later offsets of the transaction, so those of a recovery
+				// must win.
+				s.redoOffset(o, d.Commit-1, changes)
+			} else {
+				s.applyOffset(o, d.Commit, changes)
+			}
 		}
+		s.overtake(p, changes)
 		s.txns.markers.Last = d
 		s.txns.markers.Commit = max(s.txns.markers.Commit, d.Commit)
 		changes[markersKey] = s.txns.markers
@@ -204,15 +253,19 @@ func (s *Shard) Mark(ctx context.Context, d txn.Decision) error {
 	return s.Settle(ctx)
 }
 
-// applyOffset leaves that of a later commit alone.
 func (s *Shard) applyOffset(o txn.Offset, commit int64, changes table.Changes) {
 	g := s.make(o.Group)
-	if g.offsets[o.Partition].Commit >= commit {
-		return
-	}
-	next := Offset{Offset: o.Offset, Epoch: o.Epoch, Metadata: o.Metadata, Time: time.Now().UnixMilli(), Commit: commit}
+	next := Offset{Offset: o.Offset, Epoch: o.Epoch, Metadata: o.Metadata, Time: time.Now().UnixMilli()}
+	next.Commit = max(commit, g.offsets[o.Partition].Commit)
 	g.setOffset(o.Partition, next)
 	changes[g.key(o.Partition)] = next
+}
+
+// redoOffset is like applyOffset, but leaves that of a later commit alone.
+func (s *Shard) redoOffset(o txn.Offset, commit int64, changes table.Changes) {
+	if s.make(o.Group).offsets[o.Partition].Commit < commit {
+		s.applyOffset(o, commit, changes)
+	}
 }
 
 // gap is zero unless the log has lost records since the last recovery.
@@ -271,7 +324,7 @@ func (s *Shard) Repair(ctx context.Context, r txn.Repair) error {
 		g := s.groups[redo.Offset.Group]
 		mayBeDeleted := redo.Commit <= m.Deleted && (g == nil || g.offsets[redo.Offset.Partition].Commit == 0)
 		if !mayBeDeleted {
-			s.applyOffset(redo.Offset, redo.Commit, changes)
+			s.redoOffset(redo.Offset, redo.Commit, changes)
 			m.Commit = max(m.Commit, redo.Commit)
 		}
 	}

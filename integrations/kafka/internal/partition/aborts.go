@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"math"
 	"slices"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -26,12 +27,19 @@ import (
 // pageAborts is how many aborted transactions are worth a page.
 const pageAborts = 128
 
-// aborted is the offsets from a transaction's first record up to and including its marker.
+// keepNotes is how far a note of a recovery may fall behind the partition's last commit. The
+// numbers of commits follow the time in microseconds.
+const keepNotes = int64(30 * 24 * time.Hour / time.Microsecond)
+
+// aborted is the offsets from a transaction's first record up to and including its marker. Without
+// offsets, it is only a note of what a recovery has undone. A later recovery needs that if it finds
+// the decision to commit, in a promoted copy of the coordinator's log.
 type aborted struct {
 	Producer int64 `json:"producer"`
 	First    int64 `json:"first"`
 	End      int64 `json:"end"`
-	// Revoked is the commit that a recovery has taken back, or 0 for any other abort.
+	// Revoked is the commit that a recovery has taken back, or the serial of an open transaction
+	// that it has aborted. It is 0 for any other abort.
 	Revoked int64 `json:"revoked,omitempty"`
 }
 
@@ -81,7 +89,16 @@ func (p *Partition) turnPage() {
 
 // dropBefore follows a change that has taken batches out of the log.
 func (t *transactions) dropBefore(offset int64) {
-	t.Aborted = slices.DeleteFunc(slices.Clone(t.Aborted), func(a aborted) bool { return a.End <= offset })
+	var kept []aborted
+	for _, a := range t.Aborted {
+		switch {
+		case a.End > offset:
+			kept = append(kept, a)
+		case a.Revoked != 0 && t.Commit-a.Revoked < keepNotes:
+			kept = append(kept, aborted{Producer: a.Producer, Revoked: a.Revoked})
+		}
+	}
+	t.Aborted = kept
 	t.Pages = slices.DeleteFunc(slices.Clone(t.Pages), func(p page) bool { return p.End <= offset })
 	t.Folded = t.Commit
 }

@@ -39,7 +39,7 @@ func (p *Partition) Survey(ctx context.Context, afterCommit int64) (s txn.Survey
 		d := txn.Decision{Serial: o.Serial, Producer: o.Producer}
 		s.Traces = append(s.Traces, txn.Trace{Decision: d, Open: true, Records: o.Records})
 	}
-	s.Revoked = all.revokedCommits()
+	s.Revoked = all.revoked()
 
 	// Only the spans with a later commit are read.
 	s.Folded = all.Folded
@@ -77,15 +77,17 @@ func (p *Partition) Survey(ctx context.Context, afterCommit int64) (s txn.Survey
 	return s, err
 }
 
-// revokedCommits returns those that recoveries have taken back here, in order.
-func (t *transactions) revokedCommits() (commits []int64) {
+// revoked returns the numbers of what recoveries have undone here, in order.
+func (t *transactions) revoked() (numbers []int64) {
 	for _, a := range t.Aborted {
-		if a.Revoked != 0 {
-			commits = append(commits, a.Revoked)
+		current := t.openOf(a.Producer)
+		lacksMarker := current != nil && current.Serial == a.Revoked
+		if a.Revoked != 0 && !lacksMarker {
+			numbers = append(numbers, a.Revoked)
 		}
 	}
-	slices.Sort(commits)
-	return commits
+	slices.Sort(numbers)
+	return numbers
 }
 
 func (t tail) trace(marker batch.Batch) txn.Trace {
@@ -130,6 +132,9 @@ func (p *Partition) Repair(ctx context.Context, r txn.Repair) error {
 	return p.change(ctx, func(s *state) {
 		all := &s.Transactions
 		all.Aborted = slices.Clone(all.Aborted)
+		for _, d := range r.Abandon {
+			all.Aborted = append(all.Aborted, aborted{Producer: d.Producer.ID, Revoked: d.Serial})
+		}
 		for _, t := range r.Revoke {
 			a := aborted{Producer: t.Decision.Producer.ID, First: t.First, End: t.End, Revoked: t.Decision.Commit}
 			all.Aborted = append(all.Aborted, a)

@@ -12,6 +12,7 @@ import (
 	"encoding/hex"
 	"errors"
 	"fmt"
+	"slices"
 	"strconv"
 )
 
@@ -108,9 +109,17 @@ type Survey struct {
 	Traces []Trace `json:"traces,omitempty"`
 	// Folded is the last commit that may have taken effect here without leaving a trace.
 	Folded int64 `json:"folded,omitempty"`
-	// Revoked has the commits that earlier recoveries have taken back here, in order. It includes
-	// those before the one that was asked about.
+	// Revoked has the commits that earlier recoveries have taken back here, and the serials of the
+	// open transactions that they have aborted. Both come from one counter. It is in order, and
+	// includes those before the commit that was asked about.
 	Revoked []int64 `json:"revoked,omitempty"`
+}
+
+// HasUndone reports whether an earlier recovery has aborted a transaction's part.
+func (s Survey) HasUndone(d Decision) bool {
+	_, hasCommit := slices.BinarySearch(s.Revoked, d.Commit)
+	_, hasSerial := slices.BinarySearch(s.Revoked, d.Serial)
+	return hasCommit || hasSerial
 }
 
 // Redo is an offset that a shard may have lost, and its commit.
@@ -121,9 +130,11 @@ type Redo struct {
 
 // Repair is what a recovery asks of a participant, beside markers.
 type Repair struct {
-	Revoke  []Trace `json:"revoke,omitempty"`
-	Redo    []Redo  `json:"redo,omitempty"`
-	Settled Gap     `json:"settled,omitzero"`
+	// Abandon has the open transactions that are about to be aborted for lack of a decision.
+	Abandon []Decision `json:"abandon,omitempty"`
+	Revoke  []Trace    `json:"revoke,omitempty"`
+	Redo    []Redo     `json:"redo,omitempty"`
+	Settled Gap        `json:"settled,omitzero"`
 }
 
 // Participant returns from each call only when what it has done or seen is committed.
