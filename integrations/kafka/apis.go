@@ -51,6 +51,7 @@ func advice[Q kmsg.Request, R kmsg.Response](least, most int16, handle func(*cal
 	return inTurn(least, most, func(c *call, req Q) kmsg.Response {
 		if c.gateway.session.Load().Renew(c.ctx) != nil {
 			c.hangUp = true
+			c.conn.isTurnedAway.Store(true)
 			return nil
 		}
 		return handle(c, req)
@@ -127,7 +128,11 @@ var features = map[string]int16{"transaction.version": 2, "group.version": 1}
 //
 // A client begins with the newest version that it has. If that is too new, it gets an error and
 // only the versions of ApiVersions itself, and asks again.
-func (c *call) apiVersions(*kmsg.ApiVersionsRequest) *kmsg.ApiVersionsResponse {
+func (c *call) apiVersions(req *kmsg.ApiVersionsRequest) *kmsg.ApiVersionsResponse {
+	// Its bindings give their own names, and mostly add the library's to their version.
+	software := req.ClientSoftwareName + req.ClientSoftwareVersion
+	c.conn.isLibrdkafka.Store(strings.Contains(software, "rdkafka") || strings.HasPrefix(software, "confluent-kafka"))
+
 	r := kmsg.NewPtrApiVersionsResponse()
 	keys := slices.DeleteFunc(slices.Sorted(maps.Keys(apis)), func(key kmsg.Key) bool { return key == kmsg.Envelope })
 	if c.request.tooNew {

@@ -89,6 +89,9 @@ func (g *gateway) watchSession() func(context.Context) error {
 	}
 }
 
+// isOnline reports whether watchSession lets clients in.
+func (g *gateway) isOnline() bool { return (*g.online.Load()).Err() == nil }
+
 // maintain applies retention and compaction to this gateway's partitions, one after another, and
 // expires old offsets in its shards. It opens the logs that no request has used yet, and goes on
 // after a failure.

@@ -8,6 +8,7 @@ import (
 	"net"
 	"net/netip"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/btrlog/btrlog/integrations/kafka/internal/access"
@@ -38,11 +39,25 @@ func (g *gateway) accept(l net.Listener) {
 		all.Go(func() {
 			open := g.counters.connections.Add(1)
 			defer g.counters.connections.Add(-1)
+			resetOnClose(socket, true)
 			if open <= maxConnections {
 				g.serve(socket)
 			}
 			_ = socket.Close() // all replies are written
 		})
+	}
+}
+
+// resetOnClose decides whether a connection ends with a reset, also if this process dies. That is
+// for a passing trouble. If a new connection ends in order, franz-go suspects its settings of TLS
+// or SASL, and gives up its records.
+func resetOnClose(socket net.Conn, resets bool) {
+	seconds := -1
+	if resets {
+		seconds = 0
+	}
+	if tcp, isTCP := socket.(*net.TCPConn); isTCP {
+		_ = tcp.SetLinger(seconds) // it fails only if the connection has ended
 	}
 }
 
@@ -53,6 +68,10 @@ type conn struct {
 	socket  net.Conn
 	from    netip.Addr
 	isPeer  bool // see checkPeer; only the replying goroutine uses it
+	// isLibrdkafka is what the client has said of itself; see keepAsking.
+	isLibrdkafka atomic.Bool
+	// isTurnedAway means that the client should try another gateway.
+	isTurnedAway atomic.Bool
 	// begun passes each call from the reading goroutine to the replying one.
 	begun chan *call
 
@@ -67,9 +86,9 @@ type conn struct {
 
 // serve returns when the connection has ended, and all its calls are finished.
 func (g *gateway) serve(socket net.Conn) {
-	ctx, hangUp := context.WithCancel(*g.online.Load())
+	online := *g.online.Load()
+	ctx, hangUp := context.WithCancel(online)
 	defer hangUp()
-	context.AfterFunc(ctx, func() { _ = socket.Close() })          // this ends a blocked read or write
 	remote, _ := netip.ParseAddrPort(socket.RemoteAddr().String()) // without one, no ACL's host matches
 	c := &conn{
 		from:    remote.Addr().WithZone(""),
@@ -79,6 +98,13 @@ func (g *gateway) serve(socket net.Conn) {
 		in:      bufio.NewReader(socket),
 		loginBy: time.Now().Add(patience),
 	}
+
+	end := sync.OnceFunc(func() {
+		resetOnClose(socket, online.Err() != nil || c.isTurnedAway.Load())
+		_ = socket.Close() // this ends a blocked read or write
+	})
+	defer end()
+	context.AfterFunc(ctx, end)
 
 	go func() {
 		defer close(c.begun)

@@ -130,6 +130,7 @@ func (c *call) offsetsOf(in kmsg.OffsetFetchRequestGroup, needsStable bool) kmsg
 		}
 		return code
 	})
+	r.ErrorCode = c.keepAsking(r.ErrorCode)
 	if in.Topics == nil && r.ErrorCode == 0 {
 		in.Topics = c.allOf(found.Offsets)
 	}
@@ -160,6 +161,17 @@ func (c *call) offsetsOf(in kmsg.OffsetFetchRequestGroup, needsStable bool) kmsg
 		r.Topics = append(r.Topics, out)
 	}
 	return r
+}
+
+// keepAsking replaces an error code after which librdkafka would not ask for its offsets again. Its
+// new partitions would then stay unread until the next rebalance. It repeats the request for a
+// coordinator that is loading, and looks for the right one when its connection ends.
+func (c *call) keepAsking(code int16) int16 {
+	if code != kerr.NotCoordinator.Code || !c.conn.isLibrdkafka.Load() {
+		return code
+	}
+	c.hangUp = true
+	return kerr.CoordinatorLoadInProgress.Code
 }
 
 // offsetDelete answers OffsetDelete, version 0. It removes some offsets of a group, except those

@@ -88,7 +88,7 @@ func (g *gateway) leadShard(index int) *shardLeader {
 		slot: index,
 		name: g.catalog.GroupLog,
 		load: func(w *btrlog.Writer, r *btrlog.Reader, _ int32) (*group.Shard, error) {
-			return group.Open(g.ctx, g.client, w, r)
+			return group.Open(g.ctx, g.client, w, r, g.isOnline)
 		},
 	})
 }

@@ -90,11 +90,11 @@ func TestAnAssignmentIsRepeatedUntilItIsConfirmed(t *testing.T) {
 	a := firstBeat("g", "a", "t")
 	l.owns(a)
 	isTold := func(owned []kmsg.ConsumerGroupHeartbeatRequestTopic) bool {
-		brief := &heartbeat{Version: 1, Group: "g", MemberID: "a", MemberEpoch: a.MemberEpoch,
-			RebalanceTimeoutMillis: -1, Topics: owned}
+		req := brief(a)
+		req.Topics = owned
 		var r *kmsg.ConsumerGroupHeartbeatResponse
 		awaitCode(t, "a brief heartbeat", nil, func() int16 {
-			r = l.ask(brief).(*kmsg.ConsumerGroupHeartbeatResponse)
+			r = l.ask(req).(*kmsg.ConsumerGroupHeartbeatResponse)
 			return r.ErrorCode
 		})
 		return r.Assignment != nil
@@ -170,4 +170,49 @@ func TestSubscriptionsCountTowardsATenantsRoom(t *testing.T) {
 	}
 	small.SubscribedTopicNames = []string{huge}
 	awaitCode(t, "a member that grows", kerr.GroupMaxSizeReached, func() int16 { return l.beat(small).ErrorCode })
+}
+
+// brief is a heartbeat like librdkafka's, which leaves out all that it has said before.
+func brief(of *heartbeat) *heartbeat {
+	return &heartbeat{Version: 1, Group: of.Group, MemberID: of.MemberID, MemberEpoch: of.MemberEpoch,
+		RebalanceTimeoutMillis: -1}
+}
+
+// missGrant leaves the member a with one partition of two. It has missed the reply that gave it the
+// other, which is now meant for c.
+func (l *local) missGrant() (a, c *heartbeat) {
+	l.create("t", 2)
+	a, b, c := firstBeat("g", "a", "t"), firstBeat("g", "b", "t"), firstBeat("g", "c", "t")
+	l.owns(a)
+	l.owns(b)
+	l.owns(a)
+	equal(l.t, "the member's first partitions", l.owns(a), []int32{0})
+	b.MemberEpoch = -1
+	l.owns(b)
+	a.MemberEpoch = l.ask(brief(a)).(*kmsg.ConsumerGroupHeartbeatResponse).MemberEpoch
+	equal(l.t, "the newcomer's", l.owns(c), nil)
+	return a, c
+}
+
+// Like the real clients, the member lists its partitions only if a reply has changed them.
+func TestAMissedGrantDoesNotBlockItsRevocation(t *testing.T) {
+	l := startLocal(t)
+	a, c := l.missGrant()
+	for range 4 {
+		before := fmt.Sprint(a.Topics)
+		obey(a, l.beat(brief(a)))
+		if fmt.Sprint(a.Topics) != before {
+			l.owns(a)
+			l.owns(a)
+		}
+	}
+	equal(t, "the newcomer's", l.owns(c), []int32{1})
+}
+
+func TestAMemberThatIgnoresAGrantIsAskedForItsPartitions(t *testing.T) {
+	l := startLocal(t)
+	a, c := l.missGrant()
+	awaitCode(t, "a brief heartbeat", kerr.NotCoordinator, func() int16 { return l.beat(brief(a)).ErrorCode })
+	equal(t, "what it keeps", l.owns(a), []int32{0})
+	equal(t, "the newcomer's", l.owns(c), []int32{1})
 }

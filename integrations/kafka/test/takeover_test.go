@@ -1,17 +1,22 @@
 package test
 
 import (
+	"errors"
 	"fmt"
+	"io"
 	"net"
 	"os/exec"
 	"strings"
+	"syscall"
 	"testing"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/btrlog/btrlog/internal/testkit/cluster"
 	"github.com/btrlog/btrlog/internal/testkit/wait"
+	"github.com/btrlog/btrlog/retry"
 )
 
 // groupAt returns a group that a gateway coordinates.
@@ -216,4 +221,67 @@ func TestACutOffGatewaySendsItsClientsAway(t *testing.T) {
 	}
 	heal()
 	wait.For(t, "its return", func() bool { return !f.dial(0).hangsUp(metadata("spread")) })
+}
+
+// A member that was dropped unheard would read on beside the next owner of its partitions.
+func TestSessionsWaitWhileTheGatewayCannotHear(t *testing.T) {
+	t.Parallel()
+	for name, fault := range map[string]func(*fleet, int) func(){
+		"frozen": (*fleet).freeze, "cut off": (*fleet).cutFromNodes,
+	} {
+		t.Run(name, func(t *testing.T) {
+			const session = 9 * time.Second
+			f := startFleet(t, 1, "--takeover=2s")
+			w := f.dial(0)
+			w.ask(alterGroup("g", "consumer.session.timeout.ms", fmt.Sprint(session.Milliseconds())))
+			m := firstBeat("g", "m", "spread")
+			w.owns(m)
+
+			heal := fault(f, 0)
+			cluster.Must(t, retry.Sleep(t.Context(), session+time.Second)) // the length of the fault
+			heal()
+			wait.For(t, "the gateway's return", func() bool { return !f.dial(0).hangsUp(metadata("spread")) })
+			w = f.dial(0)
+			var err error
+			wait.For(t, "an answer", func() bool {
+				err = errorOf(w.beat(m).ErrorCode)
+				return !kerr.IsRetriable(err)
+			})
+			cluster.Must(t, err)
+		})
+	}
+}
+
+func TestLibrdkafkaGetsItsOffsetsFromACoordinatorThatHasMoved(t *testing.T) {
+	f := startFleet(t, 2)
+	group := f.groupAt(1)
+	cluster.Must(t, f.gateways[1].Stop())
+	w := f.dial(0)
+	awaitCode(t, "a produce", nil, func() int16 { return w.tryProduce("spread", batchOf("k=first")) })
+	consumer := drive(t, "python3", "testdata/late_offsets.py", f.gateways[0].Address, group)
+	must(consumer.FirstLine(t.Context()))
+
+	cluster.Must(t, f.gateways[1].Start(t.Context()))
+	wait.For(t, "the group's return", func() bool { return w.coordinator(group) == 1 })
+	must(fmt.Fprintln(consumer.commands))
+	cluster.Must(t, consumer.Wait())
+	equal(t, "what it has read", consumer.Stdout(), "connected\nfirst\n")
+}
+
+// After an orderly end of a new connection, franz-go would give up its records.
+func TestAGatewayInTroubleResetsItsConnections(t *testing.T) {
+	f := startFleet(t, 1, "--takeover=2s")
+	expectReset := func(when string, w *wire) {
+		// If the dial has seen the reset, the connection is a closed pipe.
+		_, err := w.receive(metadata("t"))
+		if !errors.Is(err, syscall.ECONNRESET) && !errors.Is(err, io.ErrClosedPipe) {
+			t.Errorf("a connection %s ends with %v", when, err)
+		}
+	}
+
+	old := f.dial(0)
+	heal := f.cutFromNodes(0)
+	defer heal()
+	expectReset("from before the cut", old)
+	expectReset("during the cut", f.dial(0))
 }

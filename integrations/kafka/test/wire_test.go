@@ -2,12 +2,14 @@ package test
 
 import (
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"hash/crc32"
 	"io"
 	"net"
 	"os"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
@@ -27,7 +29,12 @@ type wire struct {
 }
 
 func dial(t *testing.T, address string) *wire {
-	c := must(net.Dial("tcp", address))
+	c, err := net.Dial("tcp", address)
+	if errors.Is(err, syscall.ECONNRESET) { // the gateway has hung up before the dial could return
+		c, _ = net.Pipe()
+		err = c.Close()
+	}
+	cluster.Must(t, err)
 	t.Cleanup(func() { _ = c.Close() })
 	return &wire{Conn: c, t: t}
 }

@@ -31,6 +31,8 @@ const (
 
 	// eagerMillis is the interval of a member that waits for another to release a partition.
 	eagerMillis = 500
+	// confirmPatience is how long a revocation waits for a member to confirm what it was given.
+	confirmPatience = 5 * time.Second
 	// maxSubscription limits the bytes of one member's topics.
 	maxSubscription = 1 << 20
 )
@@ -65,6 +67,8 @@ type consumer struct {
 	matchedIn  uint64 // a Catalog.Version
 	// hasConfirmed means that it has listed exactly Assigned since that last changed.
 	hasConfirmed bool
+	// deferredSince is when a revocation began to wait for that, or zero.
+	deferredSince time.Time
 }
 
 // Topic is what an assignor must know of one.
@@ -148,6 +152,9 @@ func (s *Shard) Beat(b Beat) (*kmsg.ConsumerGroupHeartbeatResponse, error) {
 	if err != nil {
 		return nil, err
 	}
+	if req.MemberEpoch > 0 && req.Topics == nil && m.isOverdue() {
+		return nil, kerr.NotCoordinator // after this, every client lists its partitions
+	}
 	r := &kmsg.ConsumerGroupHeartbeatResponse{MemberID: new(m.ID), MemberEpoch: req.MemberEpoch}
 	m.heard = time.Now()
 
@@ -167,7 +174,12 @@ func (s *Shard) Beat(b Beat) (*kmsg.ConsumerGroupHeartbeatResponse, error) {
 	topics := b.Catalog()
 	g.subscribe(m, b, topics)
 	g.retarget(topics)
-	isNews := g.reconcile(m, req.Topics)
+	if req.Topics != nil {
+		m.hasConfirmed = m.ownsExactly(req.Topics)
+	}
+	if isNews := g.reconcile(m, req.Topics); isNews {
+		m.hasConfirmed = false
+	}
 	r.MemberEpoch = m.Epoch
 	r.HeartbeatIntervalMillis = b.Interval
 	if len(m.Assigned) < len(m.target) {
@@ -176,12 +188,6 @@ func (s *Shard) Beat(b Beat) (*kmsg.ConsumerGroupHeartbeatResponse, error) {
 
 	// Any reply may be lost, so each has the assignment until the member has confirmed it. After a
 	// failure, Kafka's own client asks for it by sending all fields, but librdkafka does not.
-	switch {
-	case isNews:
-		m.hasConfirmed = false
-	case req.Topics != nil:
-		m.hasConfirmed = m.ownsExactly(req.Topics)
-	}
 	if isFull := req.RebalanceTimeoutMillis >= 0 && req.Topics != nil; isFull || !m.hasConfirmed {
 		r.Assignment = &kmsg.ConsumerGroupHeartbeatResponseAssignment{}
 		for _, t := range byTopic(slices.Collect(maps.Keys(m.Assigned))) {
@@ -349,12 +355,10 @@ func (g *group) dropConsumer(m *consumer) {
 
 // dropLateConsumers removes those that are silent, or do not give up their partitions in time.
 func (g *group) dropLateConsumers(now time.Time) {
-	isStalled := g.shard.stalled()
 	for _, m := range g.consumers {
-		switch {
-		case isStalled:
-			m.renew(now)
-		case now.Sub(m.heard) > millis(m.Session), len(m.Revoking) > 0 && now.After(m.revokeBy):
+		isSilent := now.Sub(m.heard) > millis(m.Session)
+		clings := len(m.Revoking) > 0 && now.After(m.revokeBy)
+		if isSilent || clings {
 			g.dropConsumer(m)
 		}
 	}

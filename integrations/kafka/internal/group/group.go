@@ -22,6 +22,9 @@ const (
 	stable     = "Stable"
 )
 
+// tickEvery is how often a group with members looks for those that are late.
+const tickEvery = 250 * time.Millisecond
+
 // group is guarded by its shard's lock. Its exported fields are stored.
 type group struct {
 	State      string    `json:"state"`
@@ -43,7 +46,7 @@ type group struct {
 	offsets  map[Partition]Offset
 	invited  map[string]time.Time // ids that were handed out, until they expire
 	deadline time.Time            // of the present step of a rebalance
-	timer    *time.Timer          // is set while a tick is to come
+	tickAt   time.Time            // when the next tick is due, or zero
 	savedAt  btrlog.LSN           // the last record with the group's state and members
 	counted  int                  // the bytes that recount has charged to the shard
 }
@@ -150,9 +153,7 @@ func (g *group) save() {
 // gateway. A rebalance begins again, because the waiting requests were at the old one.
 func (g *group) resume() {
 	g.resumeConsumers()
-	for _, m := range g.Members {
-		m.heard = time.Now()
-	}
+	g.renewAll(time.Now())
 	if g.State == preparing || g.State == completing {
 		g.enter(preparing)
 	}
@@ -197,12 +198,8 @@ func (g *group) remove(gone func(*member) bool) {
 func (g *group) advance() {
 	now := time.Now()
 	maps.DeleteFunc(g.invited, func(_ string, until time.Time) bool { return now.After(until) })
-	if g.shard.stalled() {
-		// A member's heartbeat may be queued behind its commit. And if it were dropped, it could
-		// not join again.
-		for _, m := range g.Members {
-			m.heard = now
-		}
+	if g.isDeaf(now) {
+		g.renewAll(now)
 	}
 
 	// Late members go before the count, so that the join does not wait for them.
@@ -230,8 +227,28 @@ func (g *group) advance() {
 	}
 
 	g.recount()
-	if len(g.Members)+len(g.consumers)+len(g.invited) > 0 && g.timer == nil {
-		g.timer = time.AfterFunc(250*time.Millisecond, g.tick)
+	if len(g.Members)+len(g.consumers)+len(g.invited) > 0 && g.tickAt.IsZero() {
+		g.tickAt = now.Add(tickEvery)
+		time.AfterFunc(tickEvery, g.tick)
+	}
+}
+
+// isDeaf reports whether the members' silence may be this gateway's fault. A member that was
+// dropped meanwhile would not hear of it, and would read on beside the next owner of its
+// partitions.
+func (g *group) isDeaf(now time.Time) bool {
+	wasFrozen := !g.tickAt.IsZero() && now.Sub(g.tickAt) > stallAfter
+	// While the log is stalled, a member's heartbeat may be queued behind its commit.
+	return wasFrozen || g.shard.stalled() || !g.shard.isReachable()
+}
+
+// renewAll begins each member's session anew.
+func (g *group) renewAll(now time.Time) {
+	for _, m := range g.Members {
+		m.heard = now
+	}
+	for _, m := range g.consumers {
+		m.renew(now)
 	}
 }
 
@@ -239,7 +256,10 @@ func (g *group) advance() {
 func (g *group) tick() {
 	s := g.shard
 	s.mu.Lock()
-	g.timer = nil
+	if now := time.Now(); g.isDeaf(now) { // first, because that goes by tickAt
+		g.renewAll(now)
+	}
+	g.tickAt = time.Time{}
 	if s.writer.Err() == nil && s.groups[g.name] == g {
 		g.advance()
 	}

@@ -23,11 +23,10 @@ type plan struct {
 	taken map[Partition]bool
 }
 
-// resumeConsumers gives the members of a group from the log time to find this gateway.
+// resumeConsumers rebuilds the plan of a group that was read from the log.
 func (g *group) resumeConsumers() {
 	g.plan.epoch = g.Generation
 	for _, m := range g.consumers {
-		m.renew(time.Now())
 		m.target = slices.SortedFunc(maps.Keys(m.Assigned), inOrder)
 		for p := range m.Assigned {
 			g.plan.taken[p] = true
@@ -103,19 +102,21 @@ func (g *group) retarget(c Catalog) {
 // free. The list of what it owns is nil if that is as before.
 func (g *group) reconcile(m *consumer, owned []kmsg.ConsumerGroupHeartbeatRequestTopic) (isNews bool) {
 	hasReleased := len(m.Revoking) > 0
-	if hasReleased && (owned == nil || countIn(m.Revoking, owned) > 0) {
+	if hasReleased && m.mayCling(owned) {
 		return false
 	}
 	g.release(m.Revoking)
 
-	for p, since := range m.Assigned {
-		if _, stays := slices.BinarySearchFunc(m.target, p, inOrder); !stays {
-			m.Revoking[p] = since
-			delete(m.Assigned, p)
-			isNews = true
-		}
+	surplus := m.surplus()
+	if m.defers(surplus) {
+		return false
 	}
-	if m.Epoch == joins { // it has just said that it owns nothing
+	for _, p := range surplus {
+		m.Revoking[p] = m.Assigned[p]
+		delete(m.Assigned, p)
+		isNews = true
+	}
+	if !m.mayCling(owned) {
 		g.release(m.Revoking)
 	}
 	if len(m.Revoking) > 0 {
@@ -140,6 +141,41 @@ func (g *group) reconcile(m *consumer, owned []kmsg.ConsumerGroupHeartbeatReques
 		g.saveConsumer(m)
 	}
 	return isNews
+}
+
+// surplus returns the partitions that a member has been given, and that its target lacks.
+func (m *consumer) surplus() (partitions []Partition) {
+	for p := range m.Assigned {
+		if _, stays := slices.BinarySearchFunc(m.target, p, inOrder); !stays {
+			partitions = append(partitions, p)
+		}
+	}
+	return partitions
+}
+
+// defers reports whether a revocation must wait until the member has confirmed its assignment.
+// Clients answer only what is a change to them. So one that has missed a grant would never answer
+// its revocation, and one that is about to obey the grant would share the partition with its next
+// owner. A client may also be unable to obey, so the wait has a limit.
+func (m *consumer) defers(surplus []Partition) bool {
+	mustWait := len(surplus) > 0 && !m.hasConfirmed && m.Epoch != joins && !m.isOverdue()
+	switch {
+	case !mustWait:
+		m.deferredSince = time.Time{}
+	case m.deferredSince.IsZero():
+		m.deferredSince = time.Now()
+	}
+	return mustWait
+}
+
+// isOverdue reports whether a revocation has waited long enough. The member's next list decides.
+func (m *consumer) isOverdue() bool {
+	return !m.deferredSince.IsZero() && time.Since(m.deferredSince) > confirmPatience
+}
+
+// mayCling reports whether a member may still have a partition that it must give up.
+func (m *consumer) mayCling(owned []kmsg.ConsumerGroupHeartbeatRequestTopic) bool {
+	return owned == nil || countIn(m.Revoking, owned) > 0
 }
 
 // release empties one of a member's sets.

@@ -25,6 +25,8 @@ type Shard struct {
 	writer  *btrlog.Writer
 	reader  *btrlog.Reader
 	trimmer table.Trimmer
+	// isReachable reports whether the gateway accepts clients.
+	isReachable func() bool
 
 	// mu guards the fields below, and all groups and members. Unexported methods of the three types
 	// expect it to be held, except for lock and tick.
@@ -47,8 +49,17 @@ type Shard struct {
 }
 
 // Open reads a log whose writer was just opened. It writes nothing.
-func Open(ctx context.Context, client *btrlog.Client, w *btrlog.Writer, r *btrlog.Reader) (s *Shard, err error) {
-	s = &Shard{client: client, writer: w, reader: r, groups: map[string]*group{}, byTenant: map[string]int{}}
+func Open(
+	ctx context.Context, client *btrlog.Client, w *btrlog.Writer, r *btrlog.Reader, isReachable func() bool,
+) (s *Shard, err error) {
+	s = &Shard{
+		client:      client,
+		writer:      w,
+		reader:      r,
+		isReachable: isReachable,
+		groups:      map[string]*group{},
+		byTenant:    map[string]int{},
+	}
 	s.txns = transactions{pending: map[int64]*pending{}, ended: [2]map[int64]int64{{}, {}}}
 	if s.table, err = table.Load(ctx, r); err != nil {
 		return nil, err
