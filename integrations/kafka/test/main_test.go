@@ -28,7 +28,7 @@ import (
 
 var (
 	seed     = flag.Uint64("seed", 1, "of all random choices")
-	duration = flag.Duration("duration", 0, "of the run with faults; it has each fault at least once")
+	duration = flag.Duration("duration", 0, "of each run with faults, if that is more than its least")
 	scale    = flag.Int("scale", 1, "multiplies the random requests, the compactions and franz-go's records")
 )
 
