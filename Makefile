@@ -313,7 +313,7 @@ test-world-regions: ## Run an hour of scripts with several regions, and the swee
 	[ -z "$$failed" ] || { echo "these failed:$$failed" >&2; exit 1; }
 
 .PHONY: test-world-transactions
-TRANSACTION_FEATURES := outages,cuts blackouts,faulty-store restores lost-regions switches restores,lost-regions
+TRANSACTION_FEATURES := consumers,outages,cuts blackouts,faulty-store restores lost-regions switches restores,lost-regions
 test-world-transactions: ## Run an hour of scripts with Kafka's transactions, also with restores and two regions
 	@failed=; \
 	for with in $(TRANSACTION_FEATURES); do \

@@ -13,8 +13,8 @@ const largestRecord = 256 << 10
 // The flags of the world's own steps.
 var (
 	numberFlags = []string{
-		"count", "damaged", "disk", "disks", "kib-per-s", "kill", "luck", "max-logs", "mib", "nodes", "pack-bytes",
-		"regions", "size",
+		"count", "damaged", "disk", "disks", "kib-per-s", "kill", "luck", "max-logs", "mib", "miss", "nodes",
+		"pack-bytes", "regions", "size",
 	}
 	otherFlags = []string{
 		"abort", "after", "aside", "clocks", "encrypted", "from", "hold-back", "killed", "latency", "no-restore",

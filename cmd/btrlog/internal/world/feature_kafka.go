@@ -80,6 +80,9 @@ type brokers struct {
 	doubtful bool
 	keys     *btrlog.KeyRing // nil unless the gateways encrypt
 	checker  *checker        // nil without transactions
+
+	consumers map[string]*consumer
+	joins     int
 }
 
 type produced struct {
@@ -90,7 +93,9 @@ type produced struct {
 }
 
 func brokersOf(w *world) *brokers {
-	return programOf(w, "kafka", func() *brokers { return &brokers{world: w, gateways: map[string]*process{}} })
+	return programOf(w, "kafka", func() *brokers {
+		return &brokers{world: w, gateways: map[string]*process{}, consumers: map[string]*consumer{}}
+	})
 }
 
 func gatewayAddress(p *process) string { return netip.AddrPortFrom(p.host.Addr, 9092).String() }
@@ -285,6 +290,7 @@ func (b *brokers) verify() {
 	if b.checker != nil {
 		b.checker.stopProducers()
 	}
+	b.verifyConsumers()
 	killAll()
 	defer killAll()
 	owed, altered := w.debtOf(kafkaKind)

@@ -15,6 +15,8 @@ type feature struct {
 	faults bool
 	// rare means that few scripts should have it, because it makes them slow.
 	rare bool
+	// onRequest means that only Options.With generates it.
+	onRequest bool
 	// unmended means that the feature has known faults, so only Options.Unmended generates it.
 	unmended bool
 	// prologue, if not nil, returns steps that come before all others.
@@ -79,7 +81,7 @@ func features() []feature {
 	return slices.Concat(
 		userFeatures(), logFeatures(), clusterFeatures(), faultFeatures(), regionFeatures(),
 		accessFeatures(), ownerFeatures(), streamFeatures(), mountFeatures(), volumeFeatures(), kafkaFeatures(),
-		transactionFeatures(), hostFeatures(), readerFeatures(), homeFeatures(),
+		transactionFeatures(), hostFeatures(), readerFeatures(), homeFeatures(), consumerFeatures(),
 	)
 }
 

@@ -217,7 +217,7 @@ func (d *dice) features(o Options) (chosen []feature) {
 	for _, f := range features() {
 		switch {
 		case o.wants(f):
-		case f.fits != nil && !f.fits(d.setup), f.unmended && !o.Unmended:
+		case f.fits != nil && !f.fits(d.setup), f.unmended && !o.Unmended, f.onRequest:
 			continue
 		case f.name == "writers", f.name == "mirror":
 		case (len(o.With) > 0 || f.rare) && !d.oneIn(4):

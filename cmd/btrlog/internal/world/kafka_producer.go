@@ -36,6 +36,8 @@ type sent struct {
 
 func (p *producer) isOld() bool { return strings.Contains(p.name, "old") }
 
+func (p *producer) isHasty() bool { return strings.Contains(p.name, "hasty") }
+
 // version returns the first of a request that has KIP-890, or for an old producer the one before.
 func (p *producer) version(first int16) int16 {
 	if p.isOld() {
@@ -54,7 +56,7 @@ func (p *producer) start() error {
 	p.current = nil
 	p.id = -1
 	timeout := 20 * time.Second
-	if strings.Contains(p.name, "hasty") {
+	if p.isHasty() {
 		timeout = time.Second
 	}
 	req := &kmsg.InitProducerIDRequest{TransactionalID: &p.name,
@@ -175,6 +177,8 @@ func (p *producer) end(commits bool) error {
 
 	r, err := ask[*kmsg.EndTxnResponse](p.wire, routeOfTransactions(p.name), req)
 	switch {
+	case errors.Is(err, kerr.InvalidTxnState) && req.Commit && p.isHasty():
+		p.checker.world.fail(Recovery, "%s ends, as Kafka Streams does if a commit gets %v", p.name, err)
 	case errors.Is(err, kerr.InvalidTxnState):
 		p.checker.note(t, uncommitted)
 	case err == nil && req.Commit:

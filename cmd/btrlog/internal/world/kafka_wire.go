@@ -28,8 +28,10 @@ type wire struct {
 	process  *process
 	seeds    []string
 	patience time.Duration
-	conns    map[string]net.Conn
-	routes   map[route]string
+	// replyLimit is for one reply, and patience for all attempts.
+	replyLimit time.Duration
+	conns      map[string]net.Conn
+	routes     map[route]string
 	// isShaken means that a request has had no reply, and may still arrive.
 	isShaken bool
 }
@@ -47,11 +49,12 @@ func routeOfTransactions(id string) route { return route{key: id, keyType: 1} }
 
 func newWire(p *process, seeds []string) *wire {
 	return &wire{
-		process:  p,
-		seeds:    seeds,
-		patience: retryPatience,
-		conns:    map[string]net.Conn{},
-		routes:   map[route]string{},
+		process:    p,
+		seeds:      seeds,
+		patience:   retryPatience,
+		replyLimit: replyPatience,
+		conns:      map[string]net.Conn{},
+		routes:     map[route]string{},
 	}
 }
 
@@ -129,7 +132,7 @@ func (w *wire) exchange(address string, req kmsg.Request) (kmsg.Response, error)
 		}
 		w.conns[address] = conn
 	}
-	r, err := roundTrip(w.conns[address], req)
+	r, err := roundTrip(w.conns[address], req, w.replyLimit)
 	if err != nil {
 		delete(w.conns, address) // it stays open, so that a gateway which wakes up still obeys
 		w.isShaken = true
@@ -138,8 +141,8 @@ func (w *wire) exchange(address string, req kmsg.Request) (kmsg.Response, error)
 	return r, kerr.ErrorForCode(codeOf(r))
 }
 
-func roundTrip(conn net.Conn, req kmsg.Request) (kmsg.Response, error) {
-	_ = conn.SetDeadline(time.Now().Add(replyPatience)) // if it is closed, the write says so
+func roundTrip(conn net.Conn, req kmsg.Request, limit time.Duration) (kmsg.Response, error) {
+	_ = conn.SetDeadline(time.Now().Add(limit)) // if it is closed, the write says so
 	if _, err := conn.Write(new(kmsg.RequestFormatter).AppendRequest(nil, req, 0)); err != nil {
 		return nil, err
 	}
@@ -168,6 +171,8 @@ func codeOf(r kmsg.Response) int16 {
 	case *kmsg.AddOffsetsToTxnResponse:
 		return r.ErrorCode
 	case *kmsg.EndTxnResponse:
+		return r.ErrorCode
+	case *kmsg.ConsumerGroupHeartbeatResponse:
 		return r.ErrorCode
 	case *kmsg.MetadataResponse:
 		return r.Topics[0].ErrorCode

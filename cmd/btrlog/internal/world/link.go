@@ -81,11 +81,12 @@ func (l *link) travel(ctx context.Context, op, key string, back bool) error {
 }
 
 // witness shows a request to the ledger. What a node does for an HTTP request, it does as the proxy
-// of the one process that has no access to the bucket.
+// of the one process that has no access to the bucket. But it reads the store's clock for
+// everybody.
 func (l *link) witness(ctx context.Context, op, key string, request func() error) error {
 	w := l.process.world
 	proxied := w.proxied.Load()
-	if proxied == nil || ctx.Value(http.LocalAddrContextKey) == nil {
+	if proxied == nil || ctx.Value(http.LocalAddrContextKey) == nil || strings.HasSuffix(key, "@now") {
 		return w.ledger.witness(l.process, l.bucket.region, key, request)
 	}
 	return proxied.moments.Also(l).Around(op, key, func() error {
