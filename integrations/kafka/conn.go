@@ -143,12 +143,16 @@ func (c *conn) report(err error) {
 // writeReplies finishes every call that was begun. It goes on after a hang-up, because the calls
 // still hold memory, and batches in flight must still wake their consumers.
 func (c *conn) writeReplies(hangUp func()) {
+	// The socket closes a moment after the hang-up. A client would take a reply in between for that
+	// which it has not got.
+	hasHungUp := false
 	for next := range c.begun {
 		var err error
-		if response := next.finish(); response != nil {
+		if response := next.finish(); response != nil && !hasHungUp {
 			err = c.writeFrame(next.request, response)
 		}
 		if err != nil || next.hangUp {
+			hasHungUp = true
 			hangUp()
 		}
 		next.cleanUp()

@@ -9,7 +9,6 @@ import (
 	"slices"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"testing"
 	"time"
 
@@ -19,7 +18,6 @@ import (
 	"github.com/btrlog/btrlog/internal/testkit/cluster"
 	"github.com/btrlog/btrlog/internal/testkit/process"
 	"github.com/btrlog/btrlog/internal/testkit/wait"
-	"github.com/btrlog/btrlog/retry"
 )
 
 const (
@@ -162,14 +160,15 @@ func (r *trial) expectAlive() {
 // nextRound returns faults that overlap, and that each have their own victim. Most rounds restart a
 // member, so that there is a rebalance to disturb.
 func (r *trial) nextRound() (round []mishap) {
-	kinds := []func() mishap{
-		r.pauseNode, r.pauseGateway, r.pauseGateway, r.pauseApplication, r.restartGateway, r.loseReplies, r.loseReplies,
-	}
+	kinds := []func() mishap{r.pauseNode, r.pauseGateway, r.pauseGateway, r.pauseApplication, r.restartGateway}
 	var drawn []mishap
 	if r.random.IntN(4) > 0 {
 		drawn = append(drawn, r.restartApplication())
 	}
-	for range 1 + r.random.IntN(3) {
+	if r.random.IntN(2) > 0 {
+		drawn = append(drawn, r.loseReplies())
+	}
+	for range r.random.IntN(3) + max(0, 2-len(drawn)) {
 		drawn = append(drawn, pick(r.random, kinds...)())
 	}
 	for _, m := range drawn {
@@ -186,9 +185,6 @@ func (r *trial) length() time.Duration {
 	share := math.Pow(r.random.Float64(), 2)
 	return (shortestPause + time.Duration(share*float64(longestPause-shortestPause))).Round(time.Millisecond)
 }
-
-// pass lets the time of a fault go by.
-func (r *trial) pass(d time.Duration) { _ = retry.Sleep(r.t.Context(), d) }
 
 func (r *trial) pause(victim string, p *process.Process) mishap {
 	length := r.length()
@@ -253,16 +249,20 @@ var lossKinds = map[string][]kmsg.Key{
 	"transactions": {kmsg.InitProducerID, kmsg.Produce, kmsg.TxnOffsetCommit, kmsg.EndTxn, kmsg.Envelope},
 }
 
-// loseReplies takes every other reply of one kind. Its connection is silent until the fault ends,
-// or is closed at once.
+// loseReplies takes each reply of one kind, unless it has taken an equal one before. The connection
+// is silent until the fault ends, or is reset at once.
 func (r *trial) loseReplies() mishap {
+	const rebalanceTime = 15 * time.Second
 	kind := pick(r.random, "assignments", "assignments", "groups", "transactions")
-	length := max(r.length(), 10*time.Second)
+	length := max(r.length(), rebalanceTime)
 	isSilent := r.random.IntN(4) > 0
-	var count atomic.Int64
+	var taken sync.Map
 	takes := func(key kmsg.Key, version int16, body []byte) bool {
-		fits := slices.Contains(lossKinds[kind], key) && (kind != "assignments" || hasAssignment(version, body))
-		return fits && count.Add(1)%2 == 1
+		if !slices.Contains(lossKinds[kind], key) || kind == "assignments" && !hasAssignment(version, body) {
+			return false
+		}
+		_, isRepeated := taken.LoadOrStore(string(body), true)
+		return !isRepeated
 	}
 	what := fmt.Sprintf("loses replies of %s for %v; in silence: %v", kind, length, isSilent)
 	return mishap{victim: "the network", what: what, run: func() {

@@ -4,6 +4,7 @@ import (
 	"testing"
 
 	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
 func TestAProducerOutlivesItsTopic(t *testing.T) {
@@ -34,4 +35,19 @@ func TestABatchDoesNotOvertakeOneThatWasRefused(t *testing.T) {
 	equal(t, "the offset of the first batch", l.produce("t", from(repeating, 0, "a")), 0)
 	equal(t, "the offset of the second", l.produce("t", from(repeating, 1, "b")), 1)
 	equal(t, "the offset for a producer that has given up its first", l.produce("t", from(resigning, 1, "b")), 2)
+}
+
+// Kafka's Java client ends if it gets a reply in the place of another.
+func TestNoReplyFollowsAHangUp(t *testing.T) {
+	l := startLocal(t)
+	refused := produce("missing", batchOf("k=v"))
+	refused.Acks = 0
+	next := &kmsg.ApiVersionsRequest{}
+	for range 200 {
+		w := dial(t, l.cfg.Listen)
+		must(w.Write(append(frame(refused), frame(next)...)))
+		if _, err := w.receive(next); err == nil {
+			t.Fatal("a request was answered behind one that has ended the connection")
+		}
+	}
 }

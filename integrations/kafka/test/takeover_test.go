@@ -16,7 +16,6 @@ import (
 
 	"github.com/btrlog/btrlog/internal/testkit/cluster"
 	"github.com/btrlog/btrlog/internal/testkit/wait"
-	"github.com/btrlog/btrlog/retry"
 )
 
 // groupAt returns a group that a gateway coordinates.
@@ -55,6 +54,14 @@ func (f *fleet) cutFromNodes(gateway int) (heal func()) {
 func (f *fleet) freeze(gateway int) (heal func()) {
 	f.gateways[gateway].Pause()
 	return f.gateways[gateway].Resume
+}
+
+// pass lets a fault last. Its length is the test's input, so there is no condition to wait for.
+func (f *fleet) pass(length time.Duration) {
+	select {
+	case <-time.After(length):
+	case <-f.t.Context().Done():
+	}
 }
 
 // replaceAtOnce restarts the other of two gateways with little patience, and connects to it.
@@ -238,7 +245,7 @@ func TestSessionsWaitWhileTheGatewayCannotHear(t *testing.T) {
 			w.owns(m)
 
 			heal := fault(f, 0)
-			cluster.Must(t, retry.Sleep(t.Context(), session+time.Second)) // the length of the fault
+			f.pass(session + time.Second)
 			heal()
 			wait.For(t, "the gateway's return", func() bool { return !f.dial(0).hangsUp(metadata("spread")) })
 			w = f.dial(0)
