@@ -130,7 +130,10 @@ func (c *call) offsetsOf(in kmsg.OffsetFetchRequestGroup, needsStable bool) kmsg
 		}
 		return code
 	})
-	r.ErrorCode = c.keepAsking(r.ErrorCode)
+	// An admin client sends neither by default, and needs the true code.
+	if isConsumer := needsStable || in.MemberEpoch > 0; isConsumer {
+		r.ErrorCode = c.keepAsking(r.ErrorCode)
+	}
 	if in.Topics == nil && r.ErrorCode == 0 {
 		in.Topics = c.allOf(found.Offsets)
 	}
