@@ -69,6 +69,17 @@ func (a *application) lastRead(at seat) (number int64, isOwner bool) {
 	return number, isOwner
 }
 
+func (a *application) shareOf(group string) (partitions int) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	for at := range a.owned {
+		if at.group == group {
+			partitions++
+		}
+	}
+	return partitions
+}
+
 // leave lets the clients close in order.
 func (a *application) leave() error {
 	_ = a.In.Close() // the exit code tells

@@ -1,7 +1,6 @@
 package test
 
 import (
-	"context"
 	"fmt"
 	"math"
 	"math/rand/v2"
@@ -21,9 +20,17 @@ import (
 )
 
 const (
-	trialPartitions = 12
-	shortestPause   = 100 * time.Millisecond
-	longestPause    = 30 * time.Second
+	// A reader that returns gets one partition from each of the others.
+	trialReaders, trialShare = 5, 4
+	trialPartitions          = trialReaders * trialShare
+	shortestPause            = 100 * time.Millisecond
+	longestPause             = 30 * time.Second
+	// longestAbsence lets the others take all partitions of a member that restarts.
+	longestAbsence = 8 * time.Second
+	// briefSilence outlasts librdkafka's wait for a heartbeat's reply, but not Java's.
+	briefSilence = 6 * time.Second
+	// rebalanceTime lets each member take part.
+	rebalanceTime = 20 * time.Second
 	// sessionTimeout is the default in both protocols.
 	sessionTimeout = 45 * time.Second
 	// handoverTime is for a group that has had to wait out the session of a dead member. The others
@@ -53,10 +60,11 @@ func TestRealClientsSurviveAnyPause(t *testing.T) {
 	r.awaitReaders(2 * wait.Patience)
 
 	rounds := 0
+	round := r.firstRound()
 	for end := time.Now().Add(max(*duration, 2*time.Minute)); time.Now().Before(end) && !t.Failed(); rounds++ {
 		limit := sessionTimeout
 		var running sync.WaitGroup
-		for _, m := range r.nextRound() {
+		for _, m := range round {
 			t.Logf("round %d, after %v: %s %s", rounds, m.after, m.victim, m.what)
 			if m.endsMember {
 				limit = sessionTimeout + handoverTime
@@ -71,6 +79,7 @@ func TestRealClientsSurviveAnyPause(t *testing.T) {
 		healed := time.Now()
 		r.awaitReaders(limit)
 		t.Logf("round %d: all partitions are read after %.1f s, of %v", rounds, time.Since(healed).Seconds(), limit)
+		round = r.nextRound()
 	}
 
 	r.expectOnce("out", r.load.stop())
@@ -111,6 +120,7 @@ func startTrial(t *testing.T) *trial {
 }
 
 // awaitReaders waits until each partition has one owner in each group, which has read a new record.
+// The shares must be even too, or a rebalance could be stuck with the old owners.
 func (r *trial) awaitReaders(limit time.Duration) {
 	r.t.Helper()
 	newest := r.load.count.Load()
@@ -121,6 +131,11 @@ func (r *trial) awaitReaders(limit time.Duration) {
 			for partition := range trialPartitions {
 				if problem := r.problemAt(seat{group: group, partition: partition}, newest); problem != "" {
 					problems = append(problems, fmt.Sprintf("partition %d in %q %s", partition, group, problem))
+				}
+			}
+			for _, a := range r.applications[:trialReaders] {
+				if share := a.shareOf(group); share != trialShare {
+					problems = append(problems, fmt.Sprintf("%s has %d partitions in %q", a.name, share, group))
 				}
 			}
 		}
@@ -155,6 +170,14 @@ func (r *trial) expectAlive() {
 			r.t.Fatalf("%s has ended: %s", a.name, a.Tail())
 		}
 	}
+}
+
+// firstRound has the case that any further fault is likely to mend: a newcomer must wait for its
+// partitions, and misses the reply that brings them.
+func (r *trial) firstRound() []mishap {
+	lost := r.lose("assignments", rebalanceTime, briefSilence)
+	lost.after = longestAbsence - time.Second
+	return []mishap{r.restart(r.applications[0], false, longestAbsence), lost}
 }
 
 // nextRound returns faults that overlap, and that each have their own victim. Most rounds restart a
@@ -221,12 +244,15 @@ func (r *trial) restartGateway() mishap {
 	}}
 }
 
-// restartApplication ends when the new process has had the time to join.
 func (r *trial) restartApplication() mishap {
+	absence := pick(r.random, 0, longestAbsence/4, longestAbsence)
+	return r.restart(pick(r.random, r.applications...), r.random.IntN(6) == 0, absence)
+}
+
+// restart ends when the new process has had the time to join.
+func (r *trial) restart(a *application, crashes bool, absence time.Duration) mishap {
 	const joinTime = 8 * time.Second
-	a := pick(r.random, r.applications...)
-	crashes := r.random.IntN(6) == 0
-	what := fmt.Sprint("restarts; by a crash: ", crashes)
+	what := fmt.Sprintf("returns after %v; from a crash: %v", absence, crashes)
 	return mishap{victim: a.name, what: what, endsMember: true, run: func() {
 		if crashes && !a.Exited() {
 			a.Kill()
@@ -234,6 +260,7 @@ func (r *trial) restartApplication() mishap {
 			r.t.Errorf("%s: %v: %s", a.name, err, a.Tail())
 			return
 		}
+		r.pass(absence)
 		a.start(r.t)
 		r.pass(joinTime)
 	}}
@@ -249,36 +276,34 @@ var lossKinds = map[string][]kmsg.Key{
 	"transactions": {kmsg.InitProducerID, kmsg.Produce, kmsg.TxnOffsetCommit, kmsg.EndTxn, kmsg.Envelope},
 }
 
-// loseReplies takes each reply of one kind, unless it has taken an equal one before. The connection
-// is silent until the fault ends, or is reset at once.
 func (r *trial) loseReplies() mishap {
-	const rebalanceTime = 15 * time.Second
 	kind := pick(r.random, "assignments", "assignments", "groups", "transactions")
-	length := max(r.length(), rebalanceTime)
-	isSilent := r.random.IntN(4) > 0
+	return r.lose(kind, max(r.length(), rebalanceTime), pick(r.random, 0, briefSilence, longestPause))
+}
+
+// lose takes each reply of one kind, unless it has taken an equal one before. The connection is
+// reset after a silence, or when the fault ends.
+func (r *trial) lose(kind string, length, silence time.Duration) mishap {
 	var taken sync.Map
 	takes := func(key kmsg.Key, version int16, body []byte) bool {
-		if !slices.Contains(lossKinds[kind], key) || kind == "assignments" && !hasAssignment(version, body) {
+		if !slices.Contains(lossKinds[kind], key) || kind == "assignments" && !hasPartitions(version, body) {
 			return false
 		}
 		_, isRepeated := taken.LoadOrStore(string(body), true)
 		return !isRepeated
 	}
-	what := fmt.Sprintf("loses replies of %s for %v; in silence: %v", kind, length, isSilent)
+	what := fmt.Sprintf("loses replies of %s for %v; each with a silence of %v", kind, length, silence)
 	return mishap{victim: "the network", what: what, run: func() {
-		silence, end := context.WithCancel(r.t.Context())
-		defer end()
-		if !isSilent {
-			end()
-		}
-		r.relays.loss.Store(&loss{takes: takes, silence: silence})
+		over := make(chan struct{})
+		defer close(over)
+		r.relays.loss.Store(&loss{takes: takes, silence: silence, over: over})
 		r.pass(length)
 		r.relays.loss.Store(nil)
 	}}
 }
 
-func hasAssignment(version int16, body []byte) bool {
+func hasPartitions(version int16, body []byte) bool {
 	reply := kmsg.ConsumerGroupHeartbeatResponse{Version: version}
 	const headerTags = 1
-	return reply.ReadFrom(body[headerTags:]) == nil && reply.Assignment != nil
+	return reply.ReadFrom(body[headerTags:]) == nil && reply.Assignment != nil && len(reply.Assignment.Topics) > 0
 }

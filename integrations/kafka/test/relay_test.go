@@ -1,7 +1,6 @@
 package test
 
 import (
-	"context"
 	"encoding/binary"
 	"errors"
 	"io"
@@ -9,6 +8,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
@@ -19,9 +19,10 @@ import (
 type loss struct {
 	// takes decides on a reply. Several goroutines call it.
 	takes func(key kmsg.Key, version int16, body []byte) bool
-	// silence ends when a connection that has lost a reply is closed. Replies come in order, so it
+	// silence is how long a connection stays open after a lost reply. Replies come in order, so it
 	// gets no further one.
-	silence context.Context
+	silence time.Duration
+	over    <-chan struct{}
 }
 
 // relays stand between the gateways and their clients.
@@ -76,7 +77,10 @@ func (r *relays) serve(client net.Conn, address string) {
 			return true
 		}
 		r.lost.Add(1)
-		<-l.silence.Done()
+		select {
+		case <-time.After(l.silence):
+		case <-l.over:
+		}
 		return false
 	})
 	if errors.Is(err, io.EOF) {
