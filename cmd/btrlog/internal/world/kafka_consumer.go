@@ -202,13 +202,18 @@ func (b *brokers) verifyConsumers() {
 	}()
 
 	// A member knows only the gateways that ran at its start.
-	_, altered := w.debtOf(kafkaKind)
-	running := b.addressesIn(w.homeFor("kafka-catalog"))
+	var running []string
+	for _, p := range b.gateways {
+		if p.ctx.Err() == nil && regionOf(p.addr) == w.homeFor("kafka-catalog").number {
+			running = append(running, gatewayAddress(p))
+		}
+	}
 	for _, c := range b.consumers {
 		if !slices.ContainsFunc(c.seeds, func(seed string) bool { return slices.Contains(running, seed) }) {
 			return
 		}
 	}
+	_, altered := w.debtOf(kafkaKind)
 	if altered || w.isHandedOver("kafka-catalog") || b.produce(partitions) != nil {
 		return
 	}
