@@ -5,6 +5,6 @@ go 1.25.0
 replace github.com/btrlog/btrlog => ../..
 
 require (
-	github.com/btrlog/btrlog v0.0.0-20270104212923-3e7e24f814a7
+	github.com/btrlog/btrlog v0.0.0-20270104224658-61a269c05206
 	github.com/klauspost/compress v1.20.4
 )
