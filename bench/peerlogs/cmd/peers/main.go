@@ -9,6 +9,8 @@
 //	go run ./cmd/peers -quick
 //	# another record size, with its own targets; writes no document
 //	go run ./cmd/peers -bytes 8192 -json pages.json
+//	# a flood of small records
+//	go run ./cmd/peers -targets -flood-bytes 128 -window 16384
 //
 // The command downloads the other systems through the Go module proxy and Maven. If it cannot run a
 // system, it reports why. There are four measurements:
@@ -16,8 +18,8 @@
 //   - The latency test alternates between BtrLog and one peer, with one append in flight. No
 //     process is pinned to a CPU. Each client uses its fastest API, which for a peer in Java means
 //     a loop in Java. Nodes that wait busily are frozen during BtrLog's turns.
-//   - The flood test alternates in the same way, while every log appends random records of 8 KiB as
-//     fast as it may. Afterwards, a peer in Java reads back all that it has acknowledged.
+//   - The flood test alternates in the same way, while every log appends random records as fast as
+//     it may. Afterwards, a peer in Java reads back all that it has acknowledged.
 //   - The sweep, which -rounds turns on, runs one system at a time. It raises the rate until the
 //     p99 reaches the value of -limit or fewer than 99 % of appends complete. A failed rate is
 //     retried once. Only the client is pinned, to the last CPU. The clients of etcd and NATS send
@@ -47,7 +49,8 @@ type options struct {
 	binary, dir, cache, cpus, out, document, only string
 	self, memory                                  string
 	blocks, appends, bytes, traced                int
-	logs, refine, rounds, floods, window          int
+	logs, refine, rounds                          int
+	floods, floodBytes, window                    int
 	first, factor                                 float64
 	length, limit, warm, floodLength              time.Duration
 	quick, keep, brief                            bool
@@ -106,6 +109,7 @@ func compare(ctx context.Context, args []string) error {
 	f.IntVar(&o.traced, "traced", 200, "appends under strace")
 	f.IntVar(&o.bytes, "bytes", smallBytes, "size of a record")
 	f.IntVar(&o.floods, "floods", 3, "turns per system in the flood test; 0 skips the test")
+	f.IntVar(&o.floodBytes, "flood-bytes", pageBytes, "size of a flood's records; small ones need -window 16384")
 	f.IntVar(&o.window, "window", 2048, "appends in flight in the flood test, over all logs")
 	f.DurationVar(&o.floodLength, "flood-length", 6*time.Second,
 		"length of a turn in the flood test; it should fill several segments of each log")

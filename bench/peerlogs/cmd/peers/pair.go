@@ -10,8 +10,8 @@ import (
 	"github.com/btrlog/btrlog/internal/testkit/stats"
 )
 
-// floodBytes is the size of a record in the flood test: a database's page.
-const floodBytes = 8 << 10
+// pageBytes is the default size of a record in the flood test: a database's page.
+const pageBytes = 8 << 10
 
 // side is a running system with its client.
 type side struct {
@@ -111,10 +111,11 @@ func (o *options) warmUp(s side) (err error) {
 
 // flood compares the rates of logs that append as fast as they may. The first turn warms up.
 func (o *options) flood(ctx context.Context, sides [2]side, out *result) error {
+	f := load.Flood{Logs: o.logs, RecordBytes: o.floodBytes, Window: o.window, Length: o.floodLength}
 	var rates [2][]float64
 	err := alternate(ctx, sides, 1+o.floods, func(i int, s side) error {
-		rate, err := s.Flood(load.Flood{Logs: o.logs, RecordBytes: floodBytes, Window: o.window, Length: o.floodLength})
-		rates[i] = append(rates[i], rate*floodBytes/1e6)
+		rate, err := s.Flood(f)
+		rates[i] = append(rates[i], rate*float64(f.RecordBytes)/1e6)
 		s.settle()
 		return err
 	})

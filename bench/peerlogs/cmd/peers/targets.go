@@ -17,8 +17,8 @@ func (r *report) targets(o *options) (rows stats.Rows) {
 	higher := func(a, b float64) bool { return a > b }
 
 	v, name := r.hardest(all, flood, lower)
-	rows.AtLeast(fmt.Sprintf("highest rate of 8 KiB records, %d logs, over the best peer (%s), "+
-		"with BtrLog's archive on tmpfs", o.logs, name), v, 1.5, 3)
+	rows.AtLeast(fmt.Sprintf("highest rate of records of %d bytes, %d logs, over the best peer (%s), "+
+		"with BtrLog's archive on tmpfs", o.floodBytes, o.logs, name), v, 1.5, 3)
 	v, name = r.hardest(sleeping, p50, higher)
 	rows.AtMost("p50 of a lone durable append over the best of etcd, NATS, BookKeeper and Kafka ("+name+")",
 		v, 0.5, 0.25)
