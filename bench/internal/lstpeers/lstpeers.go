@@ -28,7 +28,7 @@ func Main(args []string) error {
 	quick := f.Bool("quick", false, "use less data")
 	large := f.Bool("large", false, "use the full data sizes; needs 14 GB of disk")
 	rows := f.String("rows", "", "comma-separated lst benchmarks to run; 'none' skips them")
-	with := f.String("peers", "unforced,forced,tail,reopen,raft",
+	with := f.String("peers", "unforced,forced,tail,reopen",
 		"comma-separated comparisons with other engines; 'none' skips them")
 	rounds := f.Int("rounds", 6, "how many writers of each engine are killed")
 	blocks := f.Int("blocks", 30, "interleaved blocks of each comparison with a peer")
@@ -91,7 +91,6 @@ func Main(args []string) error {
 		"forced":   b.Forced,
 		"tail":     b.Tail,
 		"reopen":   func() ([]lstbench.Result, error) { return b.Reopen() },
-		"raft":     func() ([]lstbench.Result, error) { return b.Raft(raftEntries(scale)) },
 		"none":     func() ([]lstbench.Result, error) { return nil, nil },
 	}
 	for _, name := range strings.Split(*with, ",") {
@@ -136,11 +135,4 @@ func statusLine() func(text string) {
 		return func(string) {}
 	}
 	return func(text string) { fmt.Fprintf(os.Stderr, "\r%s\x1b[K", text) }
-}
-
-func raftEntries(s lstbench.Scale) int {
-	if s == lstbench.Small {
-		return 200_000
-	}
-	return 1_000_000
 }

@@ -51,9 +51,6 @@ var headlines = []struct{ row, phrase, label string }{
 	{"read-cached", "", "cached read, relative to `pread`"},
 	{"read-cold", "", "cold read, relative to `pread`"},
 	{"peers-reopen", "", "open, first read and first append, relative to bbolt"},
-	{"raft-read", "", "Raft's read, relative to raft-wal"},
-	{"raft-append", "", "Raft's append, relative to raft-wal"},
-	{"raft-delete-first", "", "Raft's deletion of the oldest entries, relative to raft-wal"},
 	{"commit-tail", "", "p99 of a commit during index snapshots, relative to a control that writes as much"},
 	{"recovery", "", "recovery after a kill, million records/s"},
 	{"open-size", "bytes read", "bytes read to open a store of ten times the size, relative"},
@@ -66,12 +63,9 @@ var headlines = []struct{ row, phrase, label string }{
 
 // variants names the results of each row that has several, in the order of their measurement.
 var variants = map[string][]string{
-	"peers-reopen":      {"buffered", "direct"},
-	"raft-read":         {"buffered", "direct"},
-	"raft-append":       {"buffered", "direct"},
-	"raft-delete-first": {"buffered", "direct"},
-	"commit-tail":       {"disk", "tmpfs"},
-	"space-steady":      {"under a disk budget", "with the caller's trims"},
+	"peers-reopen": {"buffered", "direct"},
+	"commit-tail":  {"disk", "tmpfs"},
+	"space-steady": {"under a disk budget", "with the caller's trims"},
 }
 
 func failed(x lstbench.Result) bool {
