@@ -174,7 +174,9 @@ func twiceInBatch(op *batchOp) error {
 type batchStreams struct {
 	at   map[StreamID]int32
 	list []batchStream
-	seen map[batchSeq]struct{}
+	// seen finds the word in added that has a bit for each of 64 sequences.
+	seen  map[batchSeq]int32
+	added []uint64
 }
 
 type batchStream struct {
@@ -193,21 +195,21 @@ type batchSeq struct {
 // stream. That is enough as long as the records of each stream are in ascending order.
 func (o *batchStreams) check(ops []batchOp, exact bool) error {
 	if o.at == nil {
-		o.at, o.seen = map[StreamID]int32{}, map[batchSeq]struct{}{}
+		o.at, o.seen = map[StreamID]int32{}, map[batchSeq]int32{}
 	}
 	clear(o.at)
 	clear(o.seen)
 	o.list = o.list[:0]
+	o.added = o.added[:0]
+	// The records of a run share these.
+	var streamIndex, word int32
 	for i := range ops {
 		op := &ops[i]
 		if op.code == opPut || op.code == opDelete {
 			continue
 		}
-		streamIndex, ok := o.at[op.stream]
-		if !ok {
-			streamIndex = int32(len(o.list))
-			o.at[op.stream] = streamIndex
-			o.list = append(o.list, batchStream{})
+		if op.code != opAppendNext {
+			streamIndex = o.indexOf(op.stream)
 		}
 		own := &o.list[streamIndex]
 		switch {
@@ -220,11 +222,7 @@ func (o *batchStreams) check(ops []batchOp, exact bool) error {
 		case op.code == opTruncate:
 			own.next = min(own.next, op.seq)
 			own.cut = min(own.cut-1, op.seq) + 1 // 0-1 wraps to the maximum
-			for key := range o.seen {
-				if key.stream == streamIndex && key.seq >= op.seq {
-					delete(o.seen, key)
-				}
-			}
+			o.forgetFrom(streamIndex, op.seq)
 			continue
 		case op.seq < own.trim:
 			return trimmedByBatch(op, own.trim)
@@ -233,15 +231,48 @@ func (o *batchStreams) check(ops []batchOp, exact bool) error {
 		}
 		own.next = max(own.next, op.seq+1)
 		if exact {
-			key := batchSeq{streamIndex, own.lives, op.seq}
-			if _, was := o.seen[key]; was && op.code != opReplace {
+			if op.code != opAppendNext || op.seq%64 == 0 {
+				word = o.wordOf(batchSeq{streamIndex, own.lives, op.seq &^ 63})
+			}
+			bit := uint64(1) << (op.seq % 64)
+			if o.added[word]&bit != 0 && op.code != opReplace {
 				return twiceInBatch(op)
 			}
-			o.seen[key] = struct{}{}
+			o.added[word] |= bit
 		}
 		if err := checkRest(op, own.lives > 0, own.cut != 0 && op.seq >= own.cut-1); err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+func (o *batchStreams) indexOf(id StreamID) int32 {
+	index, ok := o.at[id]
+	if !ok {
+		index = int32(len(o.list))
+		o.at[id] = index
+		o.list = append(o.list, batchStream{})
+	}
+	return index
+}
+
+func (o *batchStreams) wordOf(first batchSeq) int32 {
+	word, ok := o.seen[first]
+	if !ok {
+		word = int32(len(o.added))
+		o.seen[first] = word
+		o.added = append(o.added, 0)
+	}
+	return word
+}
+
+// forgetFrom follows a truncation.
+func (o *batchStreams) forgetFrom(stream int32, from uint64) {
+	for first, word := range o.seen {
+		if first.stream == stream {
+			kept := from - min(from, first.seq)
+			o.added[word] &= 1<<kept - 1 // a shift by 64 or more gives 0, and so keeps all
+		}
+	}
 }

@@ -3,6 +3,9 @@ package lst
 import (
 	"errors"
 	"fmt"
+	"maps"
+	"math/rand/v2"
+	"reflect"
 	"testing"
 
 	"github.com/btrlog/btrlog/lst/vfs"
@@ -103,5 +106,41 @@ func TestBatchMeetsItself(t *testing.T) {
 				}
 			})
 		}
+	}
+}
+
+// Long batches note their records in words of 64 bits.
+func TestALongBatchFindsEachRecordThatItHasTwice(t *testing.T) {
+	refused := 0
+	for seed := range uint64(2000) {
+		random := rand.New(rand.NewPCG(seed, 0))
+		var b Batch
+		added := [2]map[uint64]bool{{}, {}}
+		var want *Exists
+		for steps := 0; steps < 6 && want == nil; steps++ {
+			stream := random.IntN(len(added))
+			from := random.Uint64N(400)
+			if random.IntN(4) == 0 {
+				b.Truncate(sid(stream), from)
+				maps.DeleteFunc(added[stream], func(seq uint64, _ bool) bool { return seq >= from })
+				continue
+			}
+			for seq, end := from, from+random.Uint64N(140); seq < end; seq++ {
+				b.Append(sid(stream), seq, nil)
+				if added[stream][seq] && want == nil {
+					want = &Exists{Stream: sid(stream), Seq: seq}
+					refused++
+				}
+				added[stream][seq] = true
+			}
+		}
+
+		got, _ := errors.AsType[*Exists](new(batchStreams).check(b.ops, false))
+		if !reflect.DeepEqual(got, want) {
+			t.Fatalf("seed %d: got %v, want %v", seed, got, want)
+		}
+	}
+	if refused < 200 || refused > 1800 {
+		t.Errorf("%d batches were refused; the test needs both kinds", refused)
 	}
 }
