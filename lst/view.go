@@ -483,15 +483,15 @@ func (it *Iterator) windowed(seq uint64, at pos, n int, sequential bool) bool {
 	if inside() {
 		return true
 	}
+	if it.view.index.cache.has(at) {
+		return it.readCachedRun(seq, at, n)
+	}
 	length := readAhead
 	if it.ahead.wanted {
 		length = min(length, it.runAt(seq, at))
 		sequential = length > n
 	}
 	if !sequential || n > readAhead/2 {
-		return false
-	}
-	if it.view.index.cache.has(at) {
 		return false
 	}
 	if cap(it.window) < readAhead {
