@@ -37,6 +37,30 @@ func (c *Checksums) Add(data []byte, more bool) {
 	c.open.crc = crc32.Update(c.open.crc, castagnoli, data)
 }
 
+// AddBlock is like Add for each record of a block that has passed protocol.CheckBlock. An object
+// frames its records in the same way, so each group's part of the block is summed in one piece.
+func (c *Checksums) AddBlock(block []byte) {
+	var last []byte
+	summed := 0
+	sumTo := func(end int) {
+		if end > summed {
+			c.open.crc = crc32.Update(c.open.crc, castagnoli, block[summed:end])
+			c.position, _ = protocol.SplitPosition(last)
+			summed = end
+		}
+	}
+
+	for rest := block; len(rest) > 0; {
+		if c.groupIsFull() {
+			sumTo(len(block) - len(rest))
+			c.endGroup()
+		}
+		last, _, rest, _ = protocol.NextRecord(rest)
+		c.count(len(last))
+	}
+	sumTo(len(block))
+}
+
 // Summary is all that [Checksums] needs of a record.
 type Summary struct {
 	bytes    int
@@ -59,13 +83,21 @@ func (c *Checksums) AddSummary(r Summary) {
 
 // place adds all of a record but its data.
 func (c *Checksums) place(bytes int, more bool, position protocol.Position) {
-	if groupIsFull(int(c.records-c.open.delta), int(c.content-uint64(c.open.offset))) {
+	if c.groupIsFull() {
 		c.endGroup()
 	}
 
 	head := protocol.AppendRecordHead(c.scratch[:0], bytes, more)
 	c.open.crc = crc32.Update(c.open.crc, castagnoli, head)
 	c.position = position
+	c.count(bytes)
+}
+
+func (c *Checksums) groupIsFull() bool {
+	return groupIsFull(int(c.records-c.open.delta), int(c.content-uint64(c.open.offset)))
+}
+
+func (c *Checksums) count(bytes int) {
 	c.records++
 	c.content += uint64(protocol.EncodedSize(bytes))
 }

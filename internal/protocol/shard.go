@@ -20,6 +20,16 @@ type RecordWrite struct {
 	Data  []byte // aliases the request's Block
 }
 
+// Run is consecutive records of one segment that a batch stores.
+type Run struct {
+	Log      LogID
+	Label    Epoch
+	SegStart LSN
+	First    LSN
+	Count    int
+	Block    []byte // aliases the request's Block
+}
+
 // StateWrite replaces the state value of a log.
 type StateWrite struct {
 	Log   LogID
@@ -69,6 +79,7 @@ type ReplyOut struct {
 // the shard reports as present.
 type Out struct {
 	Records []RecordWrite
+	Runs    []Run // the same records again, for those who need not take them apart
 	State   []StateWrite
 	Trims   []Trim
 	Acks    []AckOut
@@ -94,6 +105,7 @@ func (o *Out) Reset() {
 	clear(o.Replies)
 	*o = Out{
 		Records:   o.Records[:0],
+		Runs:      o.Runs[:0],
 		State:     o.State[:0],
 		Trims:     o.Trims[:0],
 		Acks:      o.Acks[:0],
@@ -576,6 +588,7 @@ func (s *Shard) store(now Time, l *nodeLog, m *Append, stamp LSN, out *Out) (las
 	runs := l.stored.ensure(m.Label)
 	off, rest := m.SegOff, m.Block
 	for i := range m.Count {
+		block := rest
 		data, more, tail, _ := NextRecord(rest)
 		rest = tail
 		lsn, size := m.First+LSN(i), EncodedSize(len(data))
@@ -587,6 +600,13 @@ func (s *Shard) store(now Time, l *nodeLog, m *Append, stamp LSN, out *Out) (las
 			out.heads = appendStoredHead(out.heads, lsn, m.SegStart, off, stamp, more)
 			out.Records = append(out.Records,
 				RecordWrite{l.id, m.Label, lsn, out.heads[from:len(out.heads):len(out.heads)], data})
+			if last == 0 || last+1 != lsn {
+				run := Run{Log: l.id, Label: m.Label, SegStart: m.SegStart, First: lsn, Block: block[:0]}
+				out.Runs = append(out.Runs, run)
+			}
+			run := &out.Runs[len(out.Runs)-1]
+			run.Count++
+			run.Block = run.Block[:len(run.Block)+size]
 			last = lsn
 		}
 		off += uint64(size)

@@ -182,6 +182,8 @@ func (s *Shard) put(now Time, l *nodeLog, rec *Record, out *Out) {
 	out.heads = appendStoredHead(out.heads, rec.LSN, rec.SegStart, rec.SegOff, 0, rec.More)
 	head := out.heads[from:len(out.heads):len(out.heads)]
 	out.Records = append(out.Records, RecordWrite{l.id, rec.Label, rec.LSN, head, rec.Data})
+	out.Runs = append(out.Runs, Run{Log: l.id, Label: rec.Label, SegStart: rec.SegStart, First: rec.LSN, Count: 1,
+		Block: AppendRecord(nil, rec.Data, rec.More)})
 	s.touch(l)
 	s.noteRepaired(l)
 	if l.oldest == 0 {

@@ -339,6 +339,7 @@ func (c *Core) drain() {
 	for i := range c.out.Records {
 		c.addRecord(&c.out.Records[i])
 	}
+	c.showWritten()
 	for i := range c.out.Trims {
 		t := &c.out.Trims[i]
 		if id := streamID(t.Log, t.Label); t.Whole {
@@ -351,6 +352,8 @@ func (c *Core) drain() {
 		}
 	}
 	clear(c.out.Records) // lets go of the requests' memory
+	clear(c.out.Runs)
+	c.out.Runs = c.out.Runs[:0]
 	c.out.Records, c.out.Trims = c.out.Records[:0], c.out.Trims[:0]
 }
 
@@ -386,7 +389,6 @@ func (c *Core) addRecord(r *protocol.RecordWrite) {
 
 func (c *Core) wrote(r *protocol.RecordWrite) {
 	c.copies.add(r)
-	c.showWritten(r)
 	c.stats.Records++
 	c.stats.RecordBytes += uint64(len(r.Data))
 }

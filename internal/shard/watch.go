@@ -9,8 +9,8 @@ import (
 // Watcher sees the records of a shard as they join a batch. That batch may still fail, and its
 // records then come again. Those of a restart or a handover do not come at all.
 type Watcher interface {
-	// Wrote must not keep the record's data.
-	Wrote(log protocol.LogID, r protocol.Record)
+	// Wrote must not keep the run's block.
+	Wrote(protocol.Run)
 	// Dropped says that a log's records up to an LSN are gone, under one label at least.
 	Dropped(log protocol.LogID, through protocol.LSN)
 }
@@ -21,13 +21,12 @@ const allRecords = protocol.LSN(math.MaxUint64)
 // Watch sets the shard's only watcher.
 func (c *Core) Watch(w Watcher) { c.watcher = w }
 
-func (c *Core) showWritten(r *protocol.RecordWrite) {
+func (c *Core) showWritten() {
 	if c.watcher == nil {
 		return
 	}
-	if stored, err := protocol.DecodeStored(r.LSN, r.Label, r.Head); err == nil {
-		stored.Data = r.Data
-		c.watcher.Wrote(r.Log, stored.Record)
+	for _, run := range c.out.Runs {
+		c.watcher.Wrote(run)
 	}
 }
 

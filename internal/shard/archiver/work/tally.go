@@ -16,7 +16,7 @@ import (
 type Tally struct {
 	logs map[protocol.LogID][]tallied // oldest first
 	// early has the records that have overtaken others, on another of a client's paths.
-	early map[recordID]archive.Summary
+	early earlyRecords
 }
 
 // tallied is the beginning of a segment, without a hole.
@@ -29,66 +29,39 @@ type tallied struct {
 
 func (s *tallied) next() protocol.LSN { return s.first + protocol.LSN(s.sums.Records()) }
 
-type recordID struct {
-	log   protocol.LogID
-	label protocol.Epoch
-	lsn   protocol.LSN
-}
-
 const (
 	// maxTallied bounds the segments of a log, which pile up while the object store is away.
 	maxTallied = 64
 	// maxLead is how far a record may be ahead of a hole. It is a writer's default window, behind
 	// which a hole rarely closes.
 	maxLead = 1024
-	// maxEarly bounds the records behind all holes together.
-	maxEarly = 16 << 10
 )
 
 // Wrote implements shard.Watcher.
-func (t *Tally) Wrote(log protocol.LogID, r protocol.Record) {
-	if followsSmallRecords(r) {
-		return
-	}
-
-	s := t.find(log, r.Label, r.SegStart)
+func (t *Tally) Wrote(r protocol.Run) {
+	s := t.find(r.Log, r.Label, r.SegStart)
 	if s == nil {
-		s = t.begin(log, r.Label, r.SegStart)
+		s = t.begin(r.Log, r.Label, r.SegStart)
 	}
 
 	switch next := s.next(); {
-	case r.LSN == next:
-		s.sums.Add(r.Data, r.More)
-		t.catchUp(log, s)
-	case r.LSN < next: // it replaces a record that was counted
+	case r.First == next:
+		s.sums.AddBlock(r.Block)
+		t.catchUp(r.Log, s)
+	case r.First < next: // it replaces a record that was counted
 		*s = tallied{label: s.label, first: s.first}
-	case r.LSN-next <= maxLead:
-		if len(t.early) == maxEarly {
-			clear(t.early)
-		}
-		t.early[recordID{log: log, label: r.Label, lsn: r.LSN}] = archive.Summarize(r.Data, r.More)
-		s.lastEarly = max(s.lastEarly, r.LSN)
+	case r.First-next <= maxLead:
+		t.early.keep(r)
+		s.lastEarly = max(s.lastEarly, r.First+protocol.LSN(r.Count)-1)
 	}
-}
-
-// followsSmallRecords reports whether a record's segment is better read by a worker. With small
-// records, the shard's thread is the limit, and not the disk.
-func followsSmallRecords(r protocol.Record) bool {
-	const sample, smallBytes = 1024, 512
-	before := uint64(r.LSN - r.SegStart)
-	return before >= sample && r.SegOff < before*smallBytes
 }
 
 // catchUp adds the records that have waited for a hole to close.
 func (t *Tally) catchUp(log protocol.LogID, s *tallied) {
 	for s.next() <= s.lastEarly {
-		id := recordID{log: log, label: s.label, lsn: s.next()}
-		summary, ok := t.early[id]
-		if !ok {
+		if !t.early.addTo(&s.sums, recordID{log: log, label: s.label, lsn: s.next()}) {
 			return
 		}
-		delete(t.early, id)
-		s.sums.AddSummary(summary)
 	}
 }
 
@@ -123,7 +96,6 @@ func (t *Tally) find(log protocol.LogID, label protocol.Epoch, first protocol.LS
 func (t *Tally) begin(log protocol.LogID, label protocol.Epoch, first protocol.LSN) *tallied {
 	if t.logs == nil {
 		t.logs = map[protocol.LogID][]tallied{}
-		t.early = map[recordID]archive.Summary{}
 	}
 	segments := t.logs[log]
 	if len(segments) == maxTallied {

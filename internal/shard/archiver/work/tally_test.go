@@ -30,61 +30,81 @@ func sumsOf(records []protocol.Record) (sums archive.Checksums) {
 	return sums
 }
 
-func tallyOf(records []protocol.Record) *Tally {
-	tally := new(Tally)
+// runOf takes consecutive records.
+func runOf(records []protocol.Record) protocol.Run {
+	first := records[0]
+	run := protocol.Run{Log: segment.Log, Label: first.Label, SegStart: first.SegStart, First: first.LSN}
 	for _, r := range records {
-		tally.Wrote(segment.Log, r)
+		run.Block = protocol.AppendRecord(run.Block, r.Data, r.More)
+		run.Count++
+	}
+	return run
+}
+
+func tallyOf(runs ...[]protocol.Record) *Tally {
+	tally := new(Tally)
+	for _, records := range runs {
+		run := runOf(records)
+		tally.Wrote(run)
+		clear(run.Block)
+
 		// The same LSN in another log, or under another label, is another record.
-		r.Data = []byte("other")
-		tally.Wrote(segment.Log+1, r)
-		r.Label++
-		tally.Wrote(segment.Log, r)
+		run.Block = make([]byte, run.Count*protocol.RecordOverhead)
+		run.Log++
+		tally.Wrote(run)
+		run.Log--
+		run.Label++
+		tally.Wrote(run)
 	}
 	return tally
 }
 
-func TestTallyTakesRecordsInAnyOrder(t *testing.T) {
-	for seed := range uint64(20) {
+// isSame leaves out the buffer in which the sums are made.
+func isSame(a, b archive.Checksums) bool {
+	end := make([]byte, 1<<20)
+	for range 2 {
+		a.Add(end, false)
+		b.Add(end, false)
+	}
+	return a == b
+}
+
+func TestTallyTakesRunsInAnyOrder(t *testing.T) {
+	for seed := range uint64(40) {
 		rng := rand.New(rand.NewPCG(seed, 0))
-		records := mixedRecords(rng, 300)
-		want := sumsOf(records)
-		for part := range slices.Chunk(records, 1+rng.IntN(len(records))) {
+		records := mixedRecords(rng, 900)
+		for i := range records { // every other segment has only small records
+			records[i].Data = records[i].Data[:len(records[i].Data)>>(seed%2*7)]
+		}
+		var runs [][]protocol.Record
+		for rest := records; len(rest) > 0; {
+			count := min(len(rest), 1+rng.IntN(1<<rng.IntN(9)))
+			runs = append(runs, rest[:count])
+			rest = rest[count:]
+		}
+		for part := range slices.Chunk(runs, 1+rng.IntN(len(runs))) {
 			rng.Shuffle(len(part), func(i, j int) { part[i], part[j] = part[j], part[i] })
 		}
 
-		tally := tallyOf(records)
-		if got := tally.Of(segment); got != want || len(tally.early) > 0 {
-			t.Errorf("seed %d: %+v, and %d records wait; want %+v", seed, got, len(tally.early), want)
+		tally := tallyOf(runs...)
+		if got, want := tally.Of(segment), sumsOf(records); !isSame(got, want) || len(tally.early.byFirst) > 0 {
+			t.Errorf("seed %d: %+v, and %d runs wait; want %+v", seed, got, len(tally.early.byFirst), want)
 		}
 	}
 }
 
 func TestTallyVouchesOnlyForWhatItHasSeen(t *testing.T) {
 	all := mixedRecords(rand.New(rand.NewPCG(1, 0)), 100)
-	for name, c := range map[string]struct{ written, counted []protocol.Record }{
-		"a hole":            {written: slices.Concat(all[:40], all[41:]), counted: all[:40]},
-		"a restart":         {written: all[40:]},
-		"a replaced record": {written: slices.Concat(all, all[40:41])},
+	for name, c := range map[string]struct {
+		tally   *Tally
+		counted []protocol.Record
+	}{
+		"a hole":            {tally: tallyOf(all[:40], all[41:]), counted: all[:40]},
+		"a restart":         {tally: tallyOf(all[40:])},
+		"a replaced record": {tally: tallyOf(all, all[40:41])},
 	} {
-		if got := tallyOf(c.written).Of(segment); got != sumsOf(c.counted) {
+		if got := c.tally.Of(segment); !isSame(got, sumsOf(c.counted)) {
 			t.Errorf("after %s, it has counted %d records, want %d", name, got.Records(), len(c.counted))
-		}
-	}
-}
-
-func TestTallyLeavesSmallRecordsToTheWorkers(t *testing.T) {
-	const records = 3000
-	for size, wantWhole := range map[int]bool{128: false, 2 << 10: true} {
-		var tally Tally
-		r := protocol.Record{LSN: segment.SegStart, Label: segment.Label, SegStart: segment.SegStart,
-			Data: make([]byte, size)}
-		for range records {
-			tally.Wrote(segment.Log, r)
-			r.LSN++
-			r.SegOff += uint64(protocol.EncodedSize(size))
-		}
-		if sums := tally.Of(segment); (sums.Records() == records) != wantWhole {
-			t.Errorf("it has counted %d of %d records of %d bytes", sums.Records(), records, size)
 		}
 	}
 }
@@ -93,10 +113,13 @@ func TestTallyStaysSmall(t *testing.T) {
 	var tally Tally
 	const last = 8 * maxEarly
 	for first := protocol.LSN(1); first < last; first += 2 { // each segment lacks its first record
-		tally.Wrote(1, protocol.Record{LSN: first + 1, Label: 1, SegStart: first})
-	}
-	if len(tally.early) > maxEarly || len(tally.logs[1]) > maxTallied {
-		t.Errorf("it keeps %d records and %d segments", len(tally.early), len(tally.logs[1]))
+		size := []int{0, smallBytes / 2, smallBytes}[3*first/last]
+		block := protocol.AppendRecord(nil, make([]byte, size), false)
+		tally.Wrote(protocol.Run{Log: 1, Label: 1, SegStart: first, First: first + 1, Count: 1, Block: block})
+		runs, bytes := len(tally.early.byFirst), tally.early.bytes
+		if runs > maxEarly || bytes > maxEarlyBytes+smallBytes || len(tally.logs[1]) > maxTallied {
+			t.Fatalf("it keeps %d runs, %d bytes and %d segments", runs, bytes, len(tally.logs[1]))
+		}
 	}
 
 	tally.Dropped(1, last)
@@ -105,17 +128,26 @@ func TestTallyStaysSmall(t *testing.T) {
 	}
 }
 
-func TestTallyAllocatesNothingForARecord(t *testing.T) {
+func TestTallyAllocatesNothingForARun(t *testing.T) {
 	var tally Tally
-	r := protocol.Record{Label: 1, SegStart: 1, Data: make([]byte, 8<<10)}
+	run := protocol.Run{Label: 1, SegStart: 1, Count: 1}
+	large := protocol.AppendRecord(nil, make([]byte, 8<<10), false)
+	small := protocol.AppendRecord(nil, make([]byte, 128), false)
+	write := func(lsn protocol.LSN, block []byte) {
+		run.First = lsn
+		run.Block = block
+		tally.Wrote(run)
+	}
+	next := protocol.LSN(1)
 	allocations := testing.AllocsPerRun(10, func() {
-		for range 100 {
-			r.LSN++
-			tally.Wrote(1, r)
-			r.SegOff += uint64(protocol.EncodedSize(len(r.Data)))
+		for range 33 {
+			write(next+2, small)
+			write(next+1, large)
+			write(next, small)
+			next += 3
 		}
 	})
 	if allocations > 0 {
-		t.Errorf("%v allocations for 100 records", allocations)
+		t.Errorf("%v allocations for 99 runs", allocations)
 	}
 }
