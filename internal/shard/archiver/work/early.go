@@ -33,6 +33,8 @@ type early struct {
 	summary archive.Summary // if there is no block
 }
 
+func hasSmallRecords(r protocol.Run) bool { return len(r.Block) < r.Count*smallBytes }
+
 // keep forgets all other records if there are too many. Their segments are then read instead.
 func (e *earlyRecords) keep(r protocol.Run) {
 	if e.byFirst == nil || len(e.byFirst)+r.Count > maxEarly || e.bytes > maxEarlyBytes {
@@ -40,7 +42,7 @@ func (e *earlyRecords) keep(r protocol.Run) {
 	}
 
 	id := recordID{log: r.Log, label: r.Label, lsn: r.First}
-	if len(r.Block) < r.Count*smallBytes {
+	if hasSmallRecords(r) {
 		e.byFirst[id] = early{block: e.copyOf(r.Block)}
 		return
 	}

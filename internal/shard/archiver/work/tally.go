@@ -32,8 +32,9 @@ func (s *tallied) next() protocol.LSN { return s.first + protocol.LSN(s.sums.Rec
 const (
 	// maxTallied bounds the segments of a log, which pile up while the object store is away.
 	maxTallied = 64
-	// maxLead is how far a record may be ahead of a hole. It is a writer's default window, behind
-	// which a hole rarely closes.
+	// maxLead is how far a large record may be ahead of a hole. It is a writer's default window,
+	// behind which a hole rarely closes. With small records, a node that lags catches up from much
+	// further behind.
 	maxLead = 1024
 )
 
@@ -50,7 +51,7 @@ func (t *Tally) Wrote(r protocol.Run) {
 		t.catchUp(r.Log, s)
 	case r.First < next: // it replaces a record that was counted
 		*s = tallied{label: s.label, first: s.first}
-	case r.First-next <= maxLead:
+	case r.First-next <= maxLead || hasSmallRecords(r):
 		t.early.keep(r)
 		s.lastEarly = max(s.lastEarly, r.First+protocol.LSN(r.Count)-1)
 	}

@@ -109,6 +109,18 @@ func TestTallyVouchesOnlyForWhatItHasSeen(t *testing.T) {
 	}
 }
 
+func TestTallyWaitsLongForAHoleAmongSmallRecords(t *testing.T) {
+	records := make([]protocol.Record, 20*maxLead)
+	for i := range records {
+		records[i] = protocol.Record{LSN: segment.SegStart + protocol.LSN(i), Label: segment.Label,
+			SegStart: segment.SegStart, Data: []byte{byte(i)}}
+	}
+	runs := slices.Collect(slices.Chunk(records, 200))
+	if got := tallyOf(append(runs[1:], runs[0])...).Of(segment); !isSame(got, sumsOf(records)) {
+		t.Errorf("it has counted %d of %d records", got.Records(), len(records))
+	}
+}
+
 func TestTallyStaysSmall(t *testing.T) {
 	var tally Tally
 	const last = 8 * maxEarly
