@@ -135,7 +135,10 @@ func TestALongBatchFindsEachRecordThatItHasTwice(t *testing.T) {
 			}
 		}
 
-		got, _ := errors.AsType[*Exists](new(batchStreams).check(b.ops, false))
+		var got *Exists
+		if err := new(batchStreams).check(b.ops, false); err != nil && !errors.As(err, &got) {
+			t.Fatalf("seed %d: %v", seed, err)
+		}
 		if !reflect.DeepEqual(got, want) {
 			t.Fatalf("seed %d: got %v, want %v", seed, got, want)
 		}

@@ -42,6 +42,7 @@ type index struct {
 	seal         []sealItem
 	sealMem      []sealItem // backing array of seal
 	slab         []leaf
+	lists        [][]*leaf // see publishLeaves
 	slots        slotArena
 	sealedSlab   []sealedLeaf
 	cached       []*sealedLeaf // leaves whose slots are in memory, oldest first
@@ -165,12 +166,24 @@ func (x *index) leafFor(st *stream, seq uint64, seg uint32) *leaf {
 	if i == len(ls) {
 		// Readers of the old slice never look beyond its length, so sharing the
 		// array is safe.
-		l.hdr = append(ls, l)
+		ls = append(ls, l)
 	} else {
-		l.hdr = append(append(append(make([]*leaf, 0, len(ls)+8), ls[:i]...), l), ls[i:]...)
+		ls = append(append(append(make([]*leaf, 0, len(ls)+8), ls[:i]...), l), ls[i:]...)
 	}
-	st.leaves.Store(&l.hdr)
+	x.publishLeaves(st, ls)
 	return l
+}
+
+// publishLeaves replaces the list of a stream's leaves. Readers need a pointer to the list, and
+// those are allocated in bulk. They must not lie in the leaves: each leaf that fills a hole makes
+// a copy of the list, and would keep that copy alive.
+func (x *index) publishLeaves(st *stream, ls []*leaf) {
+	if len(x.lists) == 0 {
+		x.lists = make([][]*leaf, 32)
+	}
+	x.lists[0] = ls
+	st.leaves.Store(&x.lists[0])
+	x.lists = x.lists[1:]
 }
 
 // add makes a record visible. A record below the trim point is ignored; a record that is already

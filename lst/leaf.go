@@ -85,7 +85,6 @@ type leaf struct {
 	open    atomic.Pointer[openSlots]
 	sealed  atomic.Pointer[sealedLeaf]
 	present [leafWords]atomic.Uint64 // if sealed: slots with a record, including trimmed ones
-	hdr     []*leaf                  // storage for the leaves slice published when this leaf was added
 	old     atomic.Pointer[leafOld]  // old versions for frozen views, newest first
 
 	// Writer only.
