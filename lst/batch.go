@@ -99,6 +99,9 @@ func (p *pending) detach() {
 		b := p.batches[i].b
 		p.batches[i].b = &Batch{frame: slices.Clone(b.frame), ops: slices.Clone(b.ops)}
 	}
+	if p.borrowed {
+		p.buf = slices.Clone(p.buf)
+	}
 }
 
 // open returns the frame with capacity for n more bytes.
@@ -108,7 +111,7 @@ func (b *Batch) open(n int) []byte {
 		n += frameHeadBytes
 	}
 	if cap(f)-len(f) < n {
-		f = append(make([]byte, 0, max(2*cap(f), len(f)+n, 256)), f...)
+		f = append(newFrame(max(2*cap(f), len(f)+n, 256)), f...)
 	}
 	if len(f) == 0 {
 		f = f[:frameHeadBytes]
@@ -151,8 +154,7 @@ func (b *Batch) record(code uint8, stream StreamID, seq uint64, parts [][]byte) 
 	f := b.open(maxRecordHead + n)
 	head := f[len(f) : len(f)+maxRecordHead]
 	k, h := len(b.ops), 0
-	if code == opAppend && k > 0 && b.ops[k-1].code <= opAppendNext && b.ops[k-1].seq+1 == seq &&
-		b.ops[k-1].stream == stream {
+	if code == opAppend && b.endsBefore(&stream, seq) {
 		code = opAppendNext
 		head[0], h = code, 1
 	} else {

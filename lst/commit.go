@@ -81,6 +81,8 @@ type pending struct {
 	owned        bool // the caller of Prepare performs and completes the write
 	done         bool
 	kept         Batch // see keepBatch
+	borrowed     bool  // buf belongs to the batch; see borrow
+	ownBuf       []byte
 }
 
 func (p *pending) pos() pos { return mkpos(p.seg.head.number, p.off+int64(len(p.buf))) }
@@ -100,7 +102,11 @@ func (p *pending) appendFrame(kind frameKind, claim pos, fill func(b []byte) []b
 // appendBatch copies a batch's frame and binds its checksums to its position.
 func (p *pending) appendBatch(b *Batch, claim pos) pos {
 	start := len(p.buf)
-	p.buf = append(p.buf, b.frame...)
+	if p.borrowed {
+		p.buf = b.frame
+	} else {
+		p.buf = append(p.buf, b.frame...)
+	}
 	start, at := p.place(kindBatch, start)
 	b.bind(p.buf[start:], p.stamp, claim, at, p.seg.head.salt)
 	return at
@@ -120,7 +126,7 @@ func (b *Batch) bind(frame []byte, stamp frameStamp, claim, at pos, salt uint32)
 			binary.LittleEndian.PutUint32(body[op.off-recordCRCBytes:], sum)
 		}
 	}
-	putFrameHead(frame, kindBatch, stamp, claim, at, salt)
+	putSummedHead(frame, b.bodySum(body), kindBatch, stamp, claim, at, salt)
 }
 
 // Prepare encodes a batch and reserves its position. The caller then performs the write, with
@@ -185,7 +191,7 @@ func (s *Store) prepare(batches []*Batch, through bool) (*pending, error) {
 	if s.expiry.commits != checked && len(batches) > 0 || s.active.head.block != block && len(batches) > 1 {
 		return nil, errCheckAgain
 	}
-	return s.encode(batches, int(need), through), nil
+	return s.encode(batches, int(need), through, true), nil
 }
 
 // awaitRoom returns once a write of need bytes can get its offset. Caller holds mu, which may be
@@ -208,13 +214,21 @@ func (s *Store) awaitRoom(need int64, class roomClass) error {
 }
 
 // encode builds the next write from batches that take at most need bytes, and marks it as in
-// flight. The caller has held mu since awaitRoom returned.
-func (s *Store) encode(batches []*Batch, need int, through bool) *pending {
+// flight. If lent is set, the batches are the store's until the write is complete. The caller has
+// held mu since awaitRoom returned.
+func (s *Store) encode(batches []*Batch, need int, through, lent bool) *pending {
 	ops, bytes := 0, 0
 	for _, b := range batches {
 		ops, bytes = ops+len(b.ops), bytes+b.Bytes()
 	}
-	p := s.newPending(need + s.indexRoom(ops) + s.snapshot.rootDue)
+	room := need + s.indexRoom(ops) + s.snapshot.rootDue
+	var p *pending
+	if lent && len(batches) == 1 && !s.needsLink && batches[0].holdsWrite(s.bufferBytes(room)) {
+		p = s.newPending(0)
+		p.borrow(batches[0])
+	} else {
+		p = s.newPending(room)
+	}
 	claim := s.durable
 	if s.needsLink {
 		p.appendFrame(kindLink, claim, s.appendLink)
@@ -271,12 +285,8 @@ func (s *Store) newPending(room int) *pending {
 	} else {
 		p = new(pending)
 	}
-	size := int(alignUp(int64(room+linkRoom), bufferAlign)) + bufferAlign
-	if block := int(s.active.head.block); block > bufferAlign {
-		size += 2 * block
-	}
 	buf := p.buf
-	if cap(buf) < size {
+	if size := s.bufferBytes(room); cap(buf) < size {
 		buf = alignedBuffer(size)
 	}
 	*p = pending{
@@ -284,6 +294,15 @@ func (s *Store) newPending(room int) *pending {
 		buf: buf[:0], batches: p.batches[:0], seals: p.seals[:0], kept: Batch{ops: p.kept.ops},
 	}
 	return p
+}
+
+// bufferBytes returns the size of a buffer for frames of the given size, a link and the padding.
+func (s *Store) bufferBytes(room int) int {
+	size := int(alignUp(int64(room+linkRoom), bufferAlign)) + bufferAlign
+	if block := int(s.active.head.block); block > bufferAlign {
+		size += 2 * block
+	}
+	return size
 }
 
 // tooLarge reports whether a write of this size exceeds the largest possible segment.
@@ -572,6 +591,7 @@ func (s *Store) applyWrite(p *pending) {
 		s.snapDone(p.root)
 	}
 	s.written += int64(len(p.buf))
+	p.giveBack()
 	if p != &s.alone && (len(s.pool) < 4 && cap(p.buf) <= 4<<20 ||
 		len(s.pool) <= vfs.QueueDepth && cap(p.buf) <= overlapSpan) {
 		clear(p.batches)

@@ -188,12 +188,17 @@ type frameStamp uint16
 const stampNext frameStamp = 1 << 8
 
 func putFrameHead(b []byte, kind frameKind, stamp frameStamp, claim pos, at pos, salt uint32) {
+	putSummedHead(b, checksum(b[frameHeadBytes:]), kind, stamp, claim, at, salt)
+}
+
+// putSummedHead is like putFrameHead for a body whose checksum is known.
+func putSummedHead(b []byte, sum uint32, kind frameKind, stamp frameStamp, claim, at pos, salt uint32) {
 	body := b[frameHeadBytes:]
 	b[0], b[1], b[2], b[3] = byte(kind), byte(stamp), byte(stamp>>8), 0
 	binary.LittleEndian.PutUint32(b[4:], uint32(len(body)))
 	binary.LittleEndian.PutUint64(b[8:], uint64(claim))
 	bound := bind(at, salt)
-	binary.LittleEndian.PutUint32(b[16:], checksum(body)^bound)
+	binary.LittleEndian.PutUint32(b[16:], sum^bound)
 	binary.LittleEndian.PutUint32(b[20:], checksum(b[:20])^bound)
 }
 

@@ -68,7 +68,7 @@ func (p *Pipeline) Start(b *Batch) bool {
 		s.mu.Unlock()
 		return false
 	}
-	w := s.encode([]*Batch{b}, b.Bytes(), true)
+	w := s.encode([]*Batch{b}, b.Bytes(), true, false)
 	w.keepBatch()
 	s.mu.Unlock()
 	slot := (p.first + p.n) % len(p.slots)

@@ -178,7 +178,7 @@ func (s *Store) commitTrims(plan []plannedTrim, c cutoff) error {
 		s.mu.Unlock()
 		return err
 	}
-	p := s.encode([]*Batch{&b}, b.Bytes(), s.writeThrough(true))
+	p := s.encode([]*Batch{&b}, b.Bytes(), s.writeThrough(true), false)
 	// The trims take effect at once, so that later batches are checked against them. Otherwise a
 	// record could be acknowledged although it lies below the trim point. No write in flight
 	// depends on the order, and applying a trim twice changes nothing.
