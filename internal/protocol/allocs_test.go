@@ -29,7 +29,7 @@ func TestShardAppendAllocatesNothing(t *testing.T) {
 		out.Reset()
 		s.Step(1, 0, m, &out)
 		s.Finish(&out)
-		if len(out.Records) != 1 || out.Acks[0].Ack.Status != StatusOK {
+		if len(out.Runs) != 1 || out.Acks[0].Ack.Status != StatusOK {
 			t.Fatalf("%+v", out.Acks)
 		}
 		m.First++

@@ -361,15 +361,15 @@ func FuzzShardStep(f *testing.F) {
 		s.Finish(&out)
 		a := out.Acks[0].Ack
 		if a.Status != StatusOK {
-			if len(out.Records) != 0 || !out.Empty() {
-				t.Fatalf("%s, and yet %d records and %d states are written", a.Status, len(out.Records), len(out.State))
+			if len(out.records()) != 0 || !out.Empty() {
+				t.Fatalf("%s, and yet %d records and %d states are written", a.Status, len(out.records()), len(out.State))
 			}
 			return
 		}
-		if len(out.Records) != int(count) {
-			t.Fatalf("%d of %d records stored", len(out.Records), count)
+		if len(out.records()) != int(count) {
+			t.Fatalf("%d of %d records stored", len(out.records()), count)
 		}
-		for _, r := range out.Records {
+		for _, r := range out.records() {
 			st, err := DecodeStored(r.LSN, r.Label, append(bytes.Clone(r.Head), r.Data...))
 			if err != nil || st.SegStart != LSN(segStart) {
 				t.Fatalf("LSN %d cannot be read back: %v", r.LSN, err)

@@ -164,7 +164,7 @@ func testAppendIsCompared(t *testing.T, uncompared bool) {
 	send := func(m Request) Ack {
 		out.Reset()
 		s.Step(0, 0, m, &out)
-		for _, r := range out.Records {
+		for _, r := range out.records() {
 			stored[r.LSN] = bytes.Clone(r.Data)
 		}
 		return out.Acks[0].Ack
@@ -177,7 +177,7 @@ func testAppendIsCompared(t *testing.T, uncompared bool) {
 	if a := send(record("mine")); a.Status != StatusOK {
 		t.Fatalf("an append: %v", a.Status)
 	}
-	if a := send(record("mine")); a.Status != StatusOK || len(out.Records) != 0 {
+	if a := send(record("mine")); a.Status != StatusOK || len(out.records()) != 0 {
 		t.Errorf("the same again: %v", a.Status)
 	}
 	other := send(record("yours"))

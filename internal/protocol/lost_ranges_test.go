@@ -172,7 +172,7 @@ func TestLostIsVoidAfterRestart(t *testing.T) {
 			SegOff:      uint64(x-1) * 5,
 			Block:       AppendRecord(nil, []byte{byte(x)}, false),
 		})
-		records[x] = append(slices.Clone(out.Records[0].Head), out.Records[0].Data...)
+		records[x] = append(slices.Clone(out.records()[0].Head), out.records()[0].Data...)
 	}
 	for _, bad := range [][]Range{{{3, 9}, {8, 12}}, {{12, 20}}, {{0, 1}}, make([]Range, MaxLost+1)} {
 		if st := step(&Activate{

@@ -93,7 +93,7 @@ func (v *move) fill(node *wnode, n LSN, size int) {
 		node.shard.Step(0, 0, &Append{Log: testLog, Epoch: 1, Label: 1, Incarnation: node.inc, First: x, Count: 1,
 			SegStart: seg, SegOff: off, CLSN: x,
 			Block: AppendRecord(nil, data, false)}, &out)
-		r := out.Records[0]
+		r := out.records()[0]
 		node.recs[recKey{1, x}] = append(append([]byte(nil), r.Head...), r.Data...)
 		if off += uint64(EncodedSize(size)); off > DefaultSegmentBytes {
 			off, seg = 0, x+1
@@ -157,7 +157,7 @@ func (v *move) serve(a arrival) {
 	}
 	var out Out
 	n.shard.Step(v.now, 0, a.m.(Request), &out)
-	for _, r := range out.Records {
+	for _, r := range out.records() {
 		n.recs[recKey{r.Label, r.LSN}] = append(append([]byte(nil), r.Head...), r.Data...)
 	}
 	for i := range out.Acks {

@@ -57,7 +57,7 @@ func openSize(t testing.TB, n LSN, blockBytes int) time.Duration {
 				CLSN:        x,
 				Block:       AppendRecord(nil, data, false),
 			}, &out)
-			r := out.Records[0]
+			r := out.records()[0]
 			node.recs[recKey{1, x}] = append(append([]byte(nil), r.Head...), r.Data...)
 			if off += uint64(EncodedSize(len(data))); off > DefaultSegmentBytes {
 				off, seg = 0, x+1
@@ -94,7 +94,7 @@ func openSize(t testing.TB, n LSN, blockBytes int) time.Duration {
 				}
 				out.Reset()
 				node.shard.Step(0, 0, s.Msg, &out)
-				for _, r := range out.Records {
+				for _, r := range out.records() {
 					node.recs[recKey{r.Label, r.LSN}] = append(append([]byte(nil), r.Head...), r.Data...)
 				}
 				for i := range out.Acks {

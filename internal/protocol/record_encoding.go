@@ -53,6 +53,13 @@ func NextRecord(block []byte) (data []byte, more bool, rest []byte, err error) {
 	return block[RecordOverhead : RecordOverhead+n], more, block[RecordOverhead+n:], nil
 }
 
+// nextChecked is NextRecord for a block that has passed CheckBlock.
+func nextChecked(block []byte) (data []byte, more bool, rest []byte) {
+	n := binary.LittleEndian.Uint32(block)
+	end := RecordOverhead + n&^moreBit
+	return block[RecordOverhead:end], n&moreBit != 0, block[end:]
+}
+
 // CheckBlock verifies that the block holds exactly the given number of records. This ensures that a
 // node never stores part of a run.
 func CheckBlock(block []byte, count uint32) error {

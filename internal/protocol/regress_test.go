@@ -414,7 +414,7 @@ func TestAppendRefusesWrappedLSNs(t *testing.T) {
 			}, &out)
 			if a := out.Acks[0].Ack; a.Status != StatusBad || !out.Empty() {
 				t.Errorf("%s of three records from LSN %d: %s, %d records stored",
-					kind, first, a.Status, len(out.Records))
+					kind, first, a.Status, len(out.records()))
 			}
 		}
 	}

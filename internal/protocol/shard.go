@@ -11,25 +11,6 @@ import (
 // and gets it back with the reply.
 type Peer uint64
 
-// RecordWrite is one record to store under (Log, Label, LSN): the value is Head followed by Data.
-type RecordWrite struct {
-	Log   LogID
-	Label Epoch
-	LSN   LSN
-	Head  []byte // owned by Out
-	Data  []byte // aliases the request's Block
-}
-
-// Run is consecutive records of one segment that a batch stores.
-type Run struct {
-	Log      LogID
-	Label    Epoch
-	SegStart LSN
-	First    LSN
-	Count    int
-	Block    []byte // aliases the request's Block
-}
-
 // StateWrite replaces the state value of a log.
 type StateWrite struct {
 	Log   LogID
@@ -69,17 +50,16 @@ type ReplyOut struct {
 	MaxBytes int
 }
 
-// Out accumulates the writes and replies of one batch. The driver makes Records, State and Trims
+// Out accumulates the writes and replies of one batch. The driver makes Runs, State and Trims
 // durable in one atomic commit, and only then sends Acks and Replies. Otherwise a power failure
 // could lose an acknowledged record or a promise (P2, P14). Logs with memory durability are the
 // exception; see NeedForce.
 //
-// Within the commit, Trims must precede Records. A batch may drop all copies with a given label and
+// Within the commit, Trims must precede Runs. A batch may drop all copies with a given label and
 // then store a new copy with that label. If the trim came last, it would delete the new copy, which
 // the shard reports as present.
 type Out struct {
-	Records []RecordWrite
-	Runs    []Run // the same records again, for those who need not take them apart
+	Runs    []Run
 	State   []StateWrite
 	Trims   []Trim
 	Acks    []AckOut
@@ -96,7 +76,6 @@ type Out struct {
 	// Contests lists records that the driver should save before the commit, which may drop them.
 	Contests []Contest
 
-	heads []byte
 	state []byte
 }
 
@@ -104,21 +83,19 @@ type Out struct {
 func (o *Out) Reset() {
 	clear(o.Replies)
 	*o = Out{
-		Records:   o.Records[:0],
 		Runs:      o.Runs[:0],
 		State:     o.State[:0],
 		Trims:     o.Trims[:0],
 		Acks:      o.Acks[:0],
 		Replies:   o.Replies[:0],
 		Forgotten: o.Forgotten[:0],
-		heads:     o.heads[:0],
 		state:     o.state[:0],
 	}
 }
 
 // Empty reports whether o contains no writes.
 func (o *Out) Empty() bool {
-	return len(o.Records) == 0 && len(o.State) == 0 && len(o.Trims) == 0 && len(o.Forgotten) == 0
+	return len(o.Runs) == 0 && len(o.State) == 0 && len(o.Trims) == 0 && len(o.Forgotten) == 0
 }
 
 // Shard is the node side of the protocol for all logs of one shard.
@@ -525,7 +502,8 @@ func (s *Shard) admit(l *nodeLog, m *Append) Status {
 	if !s.space.admits(m.Kind) && !l.storesAll(m) {
 		return StatusNoSpace // a duplicate needs no space and is still acknowledged
 	}
-	if runs := l.stored.label(m.Label); runs != nil {
+	whole := runOf(m, 0)
+	if runs := l.stored.label(m.Label); runs != nil && !runs.admitsWhole(whole.indexed()) {
 		off, rest := m.SegOff, m.Block
 		for i := range m.Count {
 			data, _, tail, _ := NextRecord(rest)
@@ -586,30 +564,19 @@ func (l *nodeLog) storesAll(m *Append) bool {
 // Duplicates are safe to acknowledge, because they are either durable or part of this batch.
 func (s *Shard) store(now Time, l *nodeLog, m *Append, stamp LSN, out *Out) (last LSN) {
 	runs := l.stored.ensure(m.Label)
-	off, rest := m.SegOff, m.Block
-	for i := range m.Count {
-		block := rest
-		data, more, tail, _ := NextRecord(rest)
-		rest = tail
-		lsn, size := m.First+LSN(i), EncodedSize(len(data))
+	for rest := runOf(m, stamp); rest.Count > 0; {
+		skip, through := runs.stretch(rest.First)
 		// A normal append of an archived LSN is a late duplicate and need not be stored. A repair
 		// is always stored, because its label may outrank the archived copy.
-		if !runs.has(lsn) && !(m.Kind == AppendNormal && lsn <= l.archived) {
-			runs.add(lsn, m.SegStart, off, size)
-			from := len(out.heads)
-			out.heads = appendStoredHead(out.heads, lsn, m.SegStart, off, stamp, more)
-			out.Records = append(out.Records,
-				RecordWrite{l.id, m.Label, lsn, out.heads[from:len(out.heads):len(out.heads)], data})
-			if last == 0 || last+1 != lsn {
-				run := Run{Log: l.id, Label: m.Label, SegStart: m.SegStart, First: lsn, Block: block[:0]}
-				out.Runs = append(out.Runs, run)
-			}
-			run := &out.Runs[len(out.Runs)-1]
-			run.Count++
-			run.Block = run.Block[:len(run.Block)+size]
-			last = lsn
+		if m.Kind == AppendNormal && rest.First <= l.archived {
+			skip, through = true, l.archived
 		}
-		off += uint64(size)
+		run := rest.cut(int(min(through, rest.Last())-rest.First) + 1)
+		if !skip {
+			runs.insert(run.indexed())
+			out.Runs = append(out.Runs, run)
+			last = run.Last()
+		}
 	}
 	if last != 0 {
 		s.touch(l)

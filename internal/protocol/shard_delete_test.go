@@ -31,8 +31,8 @@ func TestDeletedIsSaidBeforeFenced(t *testing.T) {
 		SegStart:    1,
 		Block:       AppendRecord(nil, []byte("late"), false),
 	})
-	if len(out.Acks) != 1 || out.Acks[0].Ack.Status != StatusDeleted || len(out.Records) != 0 {
-		t.Fatalf("a late append to a deleted log: %+v, %d records stored", out.Acks, len(out.Records))
+	if len(out.Acks) != 1 || out.Acks[0].Ack.Status != StatusDeleted || len(out.records()) != 0 {
+		t.Fatalf("a late append to a deleted log: %+v, %d records stored", out.Acks, len(out.records()))
 	}
 	step(&Open{Log: log, Epoch: 1, Req: 1})
 	if len(out.Replies) != 1 || out.Replies[0].Msg.(*OpenReply).Status != StatusDeleted {
@@ -80,7 +80,7 @@ func TestDeletedOverAHigherPromise(t *testing.T) {
 		t.Fatalf("%d trims, %d states written", len(out.Trims), len(out.State))
 	}
 	step(late)
-	if out.Acks[0].Ack.Status != StatusDeleted || len(out.Records) != 0 {
-		t.Fatalf("a late append to a deleted log: %v, %d records stored", out.Acks[0].Ack.Status, len(out.Records))
+	if out.Acks[0].Ack.Status != StatusDeleted || len(out.records()) != 0 {
+		t.Fatalf("a late append to a deleted log: %v, %d records stored", out.Acks[0].Ack.Status, len(out.records()))
 	}
 }

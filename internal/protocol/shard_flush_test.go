@@ -171,8 +171,8 @@ func TestRepairOfWhatIsDroppedGoesAgain(t *testing.T) {
 		}
 		step(&Open{Log: 1, Epoch: 2, Name: "x"})
 		add(AppendCopy, 2, 1, 2)
-		if len(out.Records) != 1 {
-			t.Fatalf("the copy wrote %d records, want 1: its label may outrank what is archived", len(out.Records))
+		if len(out.records()) != 1 {
+			t.Fatalf("the copy wrote %d records, want 1: its label may outrank what is archived", len(out.records()))
 		}
 		out.Reset()
 		if idle {

@@ -82,18 +82,22 @@ func (l *labelRuns) fits(lsn, segStart LSN, off uint64, size int) bool {
 
 // add inserts a record that is not in the index yet.
 func (l *labelRuns) add(lsn, segStart LSN, off uint64, size int) {
-	r := run{lsn, lsn, segStart, off, off + uint64(size)}
-	i := l.find(lsn)
-	joinsPrev := i > 0 && l.runs[i-1].To+1 == lsn && l.runs[i-1].SegStart == segStart
-	joinsNext := i < len(l.runs) && l.runs[i].From == lsn+1 && l.runs[i].SegStart == segStart
+	l.insert(run{lsn, lsn, segStart, off, off + uint64(size)})
+}
+
+// insert adds records of which none is in the index yet.
+func (l *labelRuns) insert(r run) {
+	i := l.find(r.From)
+	joinsPrev := i > 0 && l.runs[i-1].To+1 == r.From && l.runs[i-1].SegStart == r.SegStart
+	joinsNext := i < len(l.runs) && l.runs[i].From == r.To+1 && l.runs[i].SegStart == r.SegStart
 	switch {
 	case joinsPrev && joinsNext:
 		l.runs[i-1].To, l.runs[i-1].Next = l.runs[i].To, l.runs[i].Next
 		l.runs = append(l.runs[:i], l.runs[i+1:]...)
 	case joinsPrev:
-		l.runs[i-1].To, l.runs[i-1].Next = lsn, r.Next
+		l.runs[i-1].To, l.runs[i-1].Next = r.To, r.Next
 	case joinsNext:
-		l.runs[i].From, l.runs[i].Off = lsn, off
+		l.runs[i].From, l.runs[i].Off = r.From, r.Off
 	default:
 		l.runs = append(l.runs, run{})
 		copy(l.runs[i+1:], l.runs[i:])

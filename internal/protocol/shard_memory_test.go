@@ -32,7 +32,7 @@ func TestAnEpochLowersTheWatermarkOfALogInMemory(t *testing.T) {
 	if err := restarted.Restore(testLog, out.State[len(out.State)-1].Value); err != nil {
 		t.Fatal(err)
 	}
-	for _, r := range out.Records {
+	for _, r := range out.records() {
 		if _, err := restarted.RestoreRecord(testLog, r.Label, r.LSN, append(r.Head, r.Data...), 0); err != nil {
 			t.Fatal(err)
 		}

@@ -178,12 +178,8 @@ func (l *nodeLog) lacks(rec *Record) bool {
 // put stores one record that was received from another node.
 func (s *Shard) put(now Time, l *nodeLog, rec *Record, out *Out) {
 	l.stored.ensure(rec.Label).add(rec.LSN, rec.SegStart, rec.SegOff, EncodedSize(len(rec.Data)))
-	from := len(out.heads)
-	out.heads = appendStoredHead(out.heads, rec.LSN, rec.SegStart, rec.SegOff, 0, rec.More)
-	head := out.heads[from:len(out.heads):len(out.heads)]
-	out.Records = append(out.Records, RecordWrite{l.id, rec.Label, rec.LSN, head, rec.Data})
-	out.Runs = append(out.Runs, Run{Log: l.id, Label: rec.Label, SegStart: rec.SegStart, First: rec.LSN, Count: 1,
-		Block: AppendRecord(nil, rec.Data, rec.More)})
+	out.Runs = append(out.Runs, Run{Log: l.id, Label: rec.Label, SegStart: rec.SegStart, SegOff: rec.SegOff,
+		First: rec.LSN, Count: 1, Block: AppendRecord(nil, rec.Data, rec.More)})
 	s.touch(l)
 	s.noteRepaired(l)
 	if l.oldest == 0 {

@@ -61,7 +61,7 @@ func TestFullNodeAcknowledgesWhatItHolds(t *testing.T) {
 		if got := step(c.m); got != c.want {
 			t.Errorf("append of %d to %d on a full node: %v, want %v", c.m.First, c.m.Last(), got, c.want)
 		}
-		if c.want == StatusOK && len(out.Records) != 0 {
+		if c.want == StatusOK && len(out.records()) != 0 {
 			t.Errorf("append of %d to %d was stored twice", c.m.First, c.m.Last())
 		}
 	}

@@ -16,9 +16,9 @@ func TestWhatIsForced(t *testing.T) {
 			out.Reset()
 			s.Step(1, 0, m, &out)
 			s.Finish(&out)
-			if len(out.State) != wantState || len(out.Records) != wantRecords || out.NeedForce != force {
+			if len(out.State) != wantState || len(out.records()) != wantRecords || out.NeedForce != force {
 				t.Errorf("memory %v: %s writes %d states, %d records, forced %v; want %d, %d, %v",
-					memory, describe(m), len(out.State), len(out.Records), out.NeedForce,
+					memory, describe(m), len(out.State), len(out.records()), out.NeedForce,
 					wantState, wantRecords, force)
 			}
 		}
@@ -154,9 +154,9 @@ func TestFullNode(t *testing.T) {
 			if len(out.Replies) == 1 {
 				return out.Replies[0].Msg.(*OpenReply).Status
 			}
-			if st := out.Acks[0].Ack.Status; (st == StatusOK) == (len(out.Records) == 0) {
+			if st := out.Acks[0].Ack.Status; (st == StatusOK) == (len(out.records()) == 0) {
 				if _, ok := m.(*Append); ok {
-					t.Errorf("space %d: %s, %d records", c.space, st, len(out.Records))
+					t.Errorf("space %d: %s, %d records", c.space, st, len(out.records()))
 				}
 			}
 			return out.Acks[0].Ack.Status

@@ -251,7 +251,7 @@ func (w *world) commit(n *wnode) {
 			}
 		}
 	}
-	for _, r := range w.out.Records {
+	for _, r := range w.out.records() {
 		k := recKey{r.Label, r.LSN}
 		n.recs[k] = append(append([]byte(nil), r.Head...), r.Data...)
 		w.ever[n.inc][k] = true

@@ -78,6 +78,14 @@ func (w *Writer) Held() int { return int(w.next - 1 - w.inFlight.lastSent) }
 // InBurst reports whether rule FL7 applies.
 func (w *Writer) InBurst() bool { return w.inFlight.burst }
 
+// WouldHold reports whether an append of so many records and payload bytes would only join the held
+// records of a burst. It would then send nothing, and leave NextTick as it is or later (FL9).
+func (w *Writer) WouldHold(records, bytes int) bool {
+	size := bytes + records*(w.addedBytes+RecordOverhead)
+	// The held records are sent as soon as another append of this size would not fit.
+	return w.inFlight.burst && w.inFlight.heldBytes > 0 && !w.maySend() && w.fits(2*records, 2*size)
+}
+
 // SetBurst begins or ends a burst (FL7). At its end, the held records are sent if FL1 allows it.
 func (w *Writer) SetBurst(now Time, on bool) {
 	ends := w.inFlight.burst && !on

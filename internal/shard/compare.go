@@ -13,10 +13,11 @@ import (
 type copies struct {
 	core  *Core
 	value []byte // buffer for the record that was read last
-	added []addedRecord
-	// ops indexes the first len(ops) entries of added. It is filled only when a record is
+	added []addedRun
+	// ops finds the records of added[:indexed] in the batch. It is filled only when a record is
 	// compared.
-	ops map[recordKey]int
+	ops     map[recordKey]int
+	indexed int
 }
 
 type recordKey struct {
@@ -25,9 +26,10 @@ type recordKey struct {
 	lsn   protocol.LSN
 }
 
-type addedRecord struct {
-	recordKey
-	op int // its place in the batch
+type addedRun struct {
+	first recordKey
+	op    int // the place of the first record in the batch
+	count int
 }
 
 func newCopies(c *Core) *copies {
@@ -35,22 +37,25 @@ func newCopies(c *Core) *copies {
 }
 
 func (c *copies) begin() {
-	c.added = c.added[:0]
+	c.added, c.indexed = c.added[:0], 0
 	if len(c.ops) > 0 {
 		clear(c.ops)
 	}
 }
 
-// add notes the record that was just added to the batch.
-func (c *copies) add(r *protocol.RecordWrite) {
-	c.added = append(c.added, addedRecord{recordKey{r.Log, r.Label, r.LSN}, c.core.batch.Len() - 1})
+// add notes the consecutive records that were just added to the batch.
+func (c *copies) add(first recordKey, count int) {
+	c.added = append(c.added, addedRun{first, c.core.batch.Len() - count, count})
 }
 
 // Compare implements protocol.Copies.
 func (c *copies) Compare(log protocol.LogID, label protocol.Epoch, lsn protocol.LSN, data []byte) protocol.Status {
-	for _, a := range c.added[len(c.ops):] {
-		c.ops[a.recordKey] = a.op
+	for _, a := range c.added[c.indexed:] {
+		for i := range a.count {
+			c.ops[recordKey{a.first.log, a.first.label, a.first.lsn + protocol.LSN(i)}] = a.op + i
+		}
 	}
+	c.indexed = len(c.added)
 	status := protocol.StatusOK
 	if op, ok := c.ops[recordKey{log, label, lsn}]; ok {
 		added, err := protocol.DecodeStored(lsn, label, c.core.batch.Payload(op))

@@ -67,22 +67,14 @@ type Core struct {
 	relief  relief
 	err     error // the error that stopped this core
 
-	last  lastRecord
-	stats Stats
+	values protocol.Values // of the run that is being added
+	stats  Stats
 
 	// The store's view does not include the current, uncommitted batch, so these fields describe
 	// what that batch has removed.
 	trims       map[lst.StreamID]uint64 // new trim points
 	activations int                     // number of activations that drain has seen
 	voided      bool                    // an activation may have voided records of this batch
-}
-
-// lastRecord identifies the batch's latest record. The record that directly follows it can be
-// written without a lookup in the store.
-type lastRecord struct {
-	log   protocol.LogID
-	label protocol.Epoch
-	lsn   protocol.LSN
 }
 
 // Stats holds a shard's counters since Open.
@@ -182,7 +174,7 @@ func (c *Core) open() {
 		c.batch.Reset()
 		c.copies.begin()
 		clear(c.trims)
-		c.last, c.activations, c.voided = lastRecord{}, 0, false
+		c.activations, c.voided = 0, false
 		c.batchEnded, c.overlap.alone = false, false
 	}
 }
@@ -213,7 +205,7 @@ func (c *Core) Step(now protocol.Time, from protocol.Peer, m protocol.Request) {
 		if len(c.out.Acks) > n && c.out.Acks[n].Ack.Status == protocol.StatusNoSpace {
 			c.stats.RefusedNoSpace++
 		}
-		if a.Kind == protocol.AppendRepair && len(c.out.Records) > 0 {
+		if a.Kind == protocol.AppendRepair && len(c.out.Runs) > 0 {
 			// Let this batch use the reserved space. The rest of the batch is already known to fit
 			// without the reserve.
 			c.batch.UseReserve()
@@ -333,11 +325,11 @@ func (c *Core) drain() {
 		c.drainContests()
 	}
 	if c.out.Activations > c.activations {
-		c.activations, c.last = c.out.Activations, lastRecord{}
+		c.activations = c.out.Activations
 		c.voided = c.voided || len(c.copies.added) > 0
 	}
-	for i := range c.out.Records {
-		c.addRecord(&c.out.Records[i])
+	for i := range c.out.Runs {
+		c.addRun(&c.out.Runs[i])
 	}
 	c.showWritten()
 	for i := range c.out.Trims {
@@ -351,46 +343,14 @@ func (c *Core) drain() {
 			c.showDropped(t.Log, t.Through)
 		}
 	}
-	clear(c.out.Records) // lets go of the requests' memory
-	clear(c.out.Runs)
-	c.out.Runs = c.out.Runs[:0]
-	c.out.Records, c.out.Trims = c.out.Records[:0], c.out.Trims[:0]
+	clear(c.out.Runs) // lets go of the requests' memory
+	c.out.Runs, c.out.Trims = c.out.Runs[:0], c.out.Trims[:0]
 }
 
 // trim drops a stream's records up to and including an LSN.
 func (c *Core) trim(id lst.StreamID, through protocol.LSN) {
 	c.batch.Trim(id, uint64(through)+1)
-	c.trims[id], c.last = max(c.trims[id], uint64(through)+1), lastRecord{}
-}
-
-func (c *Core) addRecord(r *protocol.RecordWrite) {
-	id := streamID(r.Log, r.Label)
-	next := c.last.log == r.Log && c.last.label == r.Label && c.last.lsn+1 == r.LSN
-	if !next {
-		switch c.place(id, r.LSN) {
-		case placeTrimmed:
-			return
-		case placeTaken:
-			c.batch.Replace(id, uint64(r.LSN), r.Head, r.Data)
-			c.wrote(r)
-			c.last = lastRecord{}
-			return
-		case placeHole:
-			c.last = lastRecord{} // its successor may be present already
-		case placeEnd:
-			c.last = lastRecord{r.Log, r.Label, r.LSN}
-		}
-	} else {
-		c.last.lsn = r.LSN
-	}
-	c.batch.Append(id, uint64(r.LSN), r.Head, r.Data)
-	c.wrote(r)
-}
-
-func (c *Core) wrote(r *protocol.RecordWrite) {
-	c.copies.add(r)
-	c.stats.Records++
-	c.stats.RecordBytes += uint64(len(r.Data))
+	c.trims[id] = max(c.trims[id], uint64(through)+1)
 }
 
 type place uint8

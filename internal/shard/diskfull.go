@@ -128,12 +128,13 @@ func (c *Core) admitGap(now protocol.Time, need int64) bool {
 // useReserve lets the batch use the reserve for the records that the last step has added, if any.
 // It returns the space that they take.
 func (c *Core) useReserve() (bytes int64) {
-	if len(c.out.Records) == 0 {
+	if len(c.out.Runs) == 0 {
 		return 0
 	}
 	c.batch.UseReserve()
-	for i := range c.out.Records {
-		bytes += int64(len(c.out.Records[i].Data)) + recordOverhead
+	for i := range c.out.Runs {
+		run := &c.out.Runs[i]
+		bytes += int64(run.PayloadBytes() + run.Count*recordOverhead)
 	}
 	return bytes + commitPadding
 }

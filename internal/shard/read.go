@@ -3,6 +3,7 @@ package shard
 import (
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/btrlog/btrlog/internal/protocol"
 	"github.com/btrlog/btrlog/lst"
@@ -55,6 +56,7 @@ func fill(v lst.View, r *protocol.ReplyOut, maxBytes int, strict bool) {
 		return
 	}
 	used := 0
+	values := refReader{view: v, log: r.Log, refs: r.Refs}
 	for i, ref := range r.Refs {
 		id := streamID(r.Log, ref.Label)
 		if strict {
@@ -70,7 +72,7 @@ func fill(v lst.View, r *protocol.ReplyOut, maxBytes int, strict bool) {
 			r.Refs = r.Refs[:i]
 			return
 		}
-		value, err := v.Get(id, uint64(ref.LSN), nil)
+		value, err := values.next()
 		if err != nil {
 			addDamage(damaged, ref.LSN)
 			used += 16
@@ -81,6 +83,9 @@ func fill(v lst.View, r *protocol.ReplyOut, maxBytes int, strict bool) {
 			addDamage(damaged, ref.LSN)
 			used += 16
 			continue
+		}
+		if len(*records) == 0 { // the others are probably as large as the first
+			*records = slices.Grow(*records, min(len(r.Refs), 1+maxBytes/len(value)))
 		}
 		*records = append(*records, s.Record)
 		used += protocol.EncodedSize(len(s.Data))
@@ -133,6 +138,8 @@ type Source struct {
 	it    *lst.Iterator
 	seg   protocol.Segment
 	next  protocol.LSN
+	run   [][]byte // stored values; those from taken on begin at next
+	taken int
 	rec   protocol.Record
 	err   error
 	ended bool
@@ -160,7 +167,7 @@ func (s *Source) Next() bool {
 		s.ended = true
 		return false
 	}
-	if !s.it.Next() || protocol.LSN(s.it.Seq()) != s.next {
+	if s.taken == len(s.run) && !s.readRun() {
 		if err := s.it.Err(); err != nil {
 			s.err = fmt.Errorf("log %v: record %d of label %d: %w", s.seg.Log, s.next, s.seg.Label, err)
 		} else {
@@ -168,14 +175,21 @@ func (s *Source) Next() bool {
 		}
 		return false
 	}
-	st, err := protocol.DecodeStored(s.next, s.seg.Label, s.it.Value())
+	st, err := protocol.DecodeStored(s.next, s.seg.Label, s.run[s.taken])
 	if err != nil {
 		s.err = fmt.Errorf("log %v: %w", s.seg.Log, err)
 		return false
 	}
 	s.rec = st.Record
 	s.next++
+	s.taken++
 	return true
+}
+
+// readRun reports whether the store has the next record, and keeps it with those that follow.
+func (s *Source) readRun() bool {
+	s.run, s.taken = s.it.NextRun(s.run[:0]), 0
+	return beginsAt(s.it, s.run, s.next)
 }
 
 // Record returns the current record. Its Data is valid until the next call of Next.

@@ -210,8 +210,13 @@ func (m *machine) stepNode(in input) (e effect, out []message) {
 			}
 		}
 	}
-	for _, r := range o.Records {
-		m.recs[protocol.Ref{Label: r.Label, LSN: r.LSN}] = append(slices.Clone(r.Head), r.Data...)
+	for _, run := range o.Runs {
+		var values protocol.Values
+		values.Set(&run)
+		for i := range run.Count {
+			ref := protocol.Ref{Label: run.Label, LSN: run.First + protocol.LSN(i)}
+			m.recs[ref] = slices.Concat(values.Heads[i], values.Data[i])
+		}
 	}
 	for _, s := range o.State {
 		m.state = slices.Clone(s.Value)
