@@ -33,6 +33,8 @@ import (
 const (
 	// lightBytes is how much of one log may be unanswered on the light stream.
 	lightBytes = 128 << 10
+	// lagBytes is how much of one log may be unanswered on streams while it still sends datagrams.
+	lagBytes = 16 << 10
 	// bridgedMessages is how many appends may go to a node by HTTP until its shard's port is known.
 	bridgedMessages = 8
 	// crowdedBytes is the load of a node above which large datagrams could overflow its socket.
@@ -101,6 +103,14 @@ func (p *Peer) prefersStream() bool {
 	load, _ := p.Node.budget.rivals(p.stuck)
 	crowded := p.credit() != 0 || load > crowdedBytes
 	return crowded && l != nil && !l.light.bypassed() && !l.bulk.bypassed()
+}
+
+// lagsOnStream reports whether the node has a backlog of the log's appends on a stream that works.
+// Even a small append must then queue behind them. A datagram would overtake them, and its ack
+// would make them look lost. The node would also have to store them all as holes, which is slow.
+func (p *Peer) lagsOnStream() bool {
+	l := p.lastLane
+	return p.light.unanswered()+p.bulk.unanswered() > lagBytes && !l.light.bypassed() && !l.bulk.bypassed()
 }
 
 // lost reports whether an append that was not overtaken needs a second copy.

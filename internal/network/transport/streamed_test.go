@@ -1,6 +1,7 @@
 package transport
 
 import (
+	"cmp"
 	"context"
 	"net"
 	"testing"
@@ -222,4 +223,27 @@ func TestCrowdedShardGetsNoSecondCopySoon(t *testing.T) {
 	s.expect(2*crowdedPatience, 1, 200_000, notSent) // it still owes an answer by HTTP
 	s.Node.postedMessages.Store(0)
 	s.expect(2*crowdedPatience, 1, 200_000, viaHTTP)
+}
+
+func TestASmallAppendStaysBehindItsLogsBacklog(t *testing.T) {
+	r := newRig(t)
+	lagging, quiet := r.streaming(1), r.streaming(2)
+	small := func(s streaming, lsn protocol.LSN, want string) {
+		t.Helper()
+		var out Outbox
+		s.SendAppend(testNow, &out, s.record(&out, lsn, 128))
+		if got := cmp.Or(s.names[out.buffers.packets[0].to], "a datagram"); got != want {
+			t.Fatalf("LSN %d of log %d left by %s, want %s", lsn, s.endpoint.log, got, want)
+		}
+	}
+
+	lagging.expect(0, 1, 100_000, viaLight)
+	small(lagging, 2, viaLight)
+	lagging.expect(0, 3, 200_000, viaBulk)
+	small(lagging, 4, viaBulk)
+	small(quiet, 1, "a datagram")
+	for lsn := protocol.LSN(1); lsn <= 4; lsn++ {
+		lagging.answer(0, lsn, protocol.StatusOK)
+	}
+	small(lagging, 5, "a datagram")
 }
