@@ -83,6 +83,11 @@ func (a *account) hasRoom(size int, by caller) bool {
 	return by == tries // nothing would tell it when to try again
 }
 
+// hasSpareRoom reports whether appends of the given total size could go without any turn.
+func (a *account) hasSpareRoom(size int) bool {
+	return a.turn == 0 && a.endpoint.Turn() == 0 && a.endpoint.HasRoom(a.machine.UncommittedBytes(), size, false)
+}
+
 // noteOutage runs after each step. Retransmissions make sure that there are steps.
 func (a *account) noteOutage(now protocol.Time) {
 	oldest := a.machine.Committed() + 1

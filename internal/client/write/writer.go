@@ -76,6 +76,7 @@ type Writer struct {
 	sealed      bool
 	reopening   bool // Reopen has acquired an epoch but not yet activated it
 	burst       burst
+	joining     joining
 	progress    progress
 	mending     mending
 	account     account
@@ -196,7 +197,7 @@ func (w *Writer) append(
 	w.mu.Lock()
 	first, last, err = w.appendLocked(&out, pos, rec, recs, 0, by)
 	if err == errNoSpace {
-		if now, mustSend := w.burst.end(w.machine, w.client.Now); mustSend {
+		if now, mustSend := w.burst.pause(w.machine, w.client.Now); mustSend {
 			w.sendOrDefer(now, &out)
 		}
 		if w.machine.Full() {
@@ -226,7 +227,16 @@ func (w *Writer) appendLocked(
 	case w.progress.fenced || w.machine.Unconfirmed() || (since == 0 && !w.space.empty()):
 		return 0, 0, errNoSpace
 	}
-	size := sizeOf(rec, recs)
+	size, records := sizeOf(rec, recs), max(1, len(recs))
+	if since == 0 && w.mayJoin(records, size) {
+		if first, last, err = w.assign(stamp{assigned: w.joining.at}, pos, rec, recs); err == nil {
+			w.unsentBytes += size
+			w.noteJoined(records, size)
+		}
+		return first, last, err
+	}
+
+	w.endJoining()
 	if size <= protocol.MaxRecordBytes && !w.account.hasRoom(size, by) {
 		return 0, 0, errNoSpace
 	}
@@ -234,30 +244,43 @@ func (w *Writer) appendLocked(
 	if w.account.granted > 0 && w.account.turn > size && w.wide {
 		w.machine.Gather(now, turnBlock)
 	}
-	switch {
-	case pos != nil:
-		first, last, err = w.machine.AppendAt(now, *pos, rec, recs)
-	case recs == nil:
-		first, err = w.machine.Append(now, rec)
-		last = first
-	default:
-		first, last, err = w.machine.AppendBatch(now, recs)
-	}
-	if err != nil {
-		return 0, 0, err
-	}
 	stamp := stamp{assigned: now}
 	if since != 0 {
 		stamp.queued = now - since
 	}
-	w.stamps.add(w.machine.Committed(), first, last, stamp)
-	w.tracer.begin(w.id, w.machine.Epoch(), first, last, now, stamp.queued)
-	w.client.Counters.Appended[w.mode].Add(uint64(last - first + 1))
+	if first, last, err = w.assign(stamp, pos, rec, recs); err != nil {
+		return 0, 0, err
+	}
+
+	w.client.Counters.Appended[w.mode].Add(uint64(records))
 	w.unsentBytes += size
 	inTurn := w.account.spend(size)
 	w.machine.SetBurst(now, w.burst.note(now) && w.callbacks.fns == nil || inTurn)
 	w.account.settle()
 	w.sendOrDefer(now, out)
+	w.beginJoining(now, size)
+	return first, last, nil
+}
+
+// assign hands an append to the state machine, and notes its time. Callers hold mu.
+func (w *Writer) assign(
+	at stamp, pos *protocol.Position, rec []byte, recs [][]byte,
+) (first, last protocol.LSN, err error) {
+	switch {
+	case pos != nil:
+		first, last, err = w.machine.AppendAt(at.assigned, *pos, rec, recs)
+	case recs == nil:
+		first, err = w.machine.Append(at.assigned, rec)
+		last = first
+	default:
+		first, last, err = w.machine.AppendBatch(at.assigned, recs)
+	}
+	if err != nil {
+		return 0, 0, err
+	}
+
+	w.stamps.add(w.machine.Committed(), first, last, at)
+	w.tracer.begin(w.id, w.machine.Epoch(), first, last, at.assigned, at.queued)
 	return first, last, nil
 }
 
@@ -279,6 +302,7 @@ func (w *Writer) advance(now protocol.Time, out *transport.Outbox) {
 	if w.err != nil {
 		return
 	}
+	w.endJoining()
 	if c := uint64(w.machine.Committed()); c > w.committed.Load() {
 		w.countCommit(now, protocol.LSN(w.committed.Load()), protocol.LSN(c))
 		w.account.pace(now, protocol.LSN(c))
@@ -344,6 +368,7 @@ func (w *Writer) end(e *failure.Error) {
 		return
 	}
 	w.err = e
+	w.endJoining()
 	w.windowFull.Store(false) // so that TryAppend reports e
 	w.client.CountEnd(e)
 	w.stamps = stamps{}
