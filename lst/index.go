@@ -292,7 +292,11 @@ func (x *index) applyBatch(ops []batchOp, body []byte, at pos) {
 			run = st.run[:]
 		}
 		if run == nil || op.seq != st.eof.Load() || at.seg()-st.runSeg > cellReach {
-			x.apply(op, body, at)
+			if op.code == opAppendNext && st != nil {
+				i += x.fillHole(st, ops[i:], at)
+				ops[i].st = st
+			}
+			x.apply(&ops[i], body, at)
 			i++
 			continue
 		}
