@@ -36,8 +36,12 @@ func Profile(args []string) error {
 	if err := network.Enter(*mtu); err != nil {
 		return err
 	}
-	return p.profile(*out, block{128, 1, 30 * time.Second}, block{128, 64, 8 * time.Second},
-		block{8 << 10, 1, 4 * time.Second}, block{8 << 10, 0, time.Second})
+	return p.profile(*out,
+		block{Bytes: 128, InFlight: 1, Length: 30 * time.Second},
+		block{Bytes: 128, InFlight: 64, Length: 8 * time.Second},
+		block{Bytes: 128, Length: 4 * time.Second},
+		block{Bytes: 8 << 10, InFlight: 1, Length: 4 * time.Second},
+		block{Bytes: 8 << 10, Length: time.Second})
 }
 
 func (p programs) profile(out string, blocks ...block) (err error) {

@@ -27,13 +27,16 @@ import (
 // archiving lags have the disk to themselves, and catch up in the pause.
 const rateBlock = 8 * time.Second
 
+const smallBlock = 50 * time.Millisecond
+
 // programs are one side of the comparison.
 type programs struct{ source, node, client string }
 
 // block and outcome are those of the client program.
 type block struct {
-	Bytes, InFlight int
-	Length          time.Duration
+	Task                     string
+	Bytes, InFlight, Records int
+	Length                   time.Duration
 }
 
 type outcome struct {
@@ -55,8 +58,8 @@ func Main(args []string) error {
 	f.StringVar(&old.source, "old-source", "", "checkout to compare with, instead of the last release")
 	f.StringVar(&old.node, "old-btrlog", "", "the command of -old-source")
 	dir := f.String("dir", "/var/tmp", "directory of the nodes and the store, for large records")
-	only := f.String("only", "small,large", "the records to compare")
-	rounds := f.Int("rounds", 4, "blocks of large records; there are eight times as many of small ones")
+	only := f.String("only", "small,flood,large", "the parts to run")
+	rounds := f.Int("rounds", 4, "floods, and blocks of large records; there are eight times as many of small ones")
 	mtu := network.Flag(f)
 	if err := f.Parse(args); err != nil {
 		return err
@@ -75,6 +78,11 @@ func Main(args []string) error {
 	sides := [2]programs{now, old}
 	if strings.Contains(*only, "small") {
 		if err := smallRows(sides, 8**rounds, &rows); err != nil {
+			return err
+		}
+	}
+	if strings.Contains(*only, "flood") {
+		if err := floodRows(sides, *rounds, &rows); err != nil {
 			return err
 		}
 	}
@@ -109,7 +117,7 @@ func (p *programs) buildClient() error {
 
 func smallRows(sides [2]programs, rounds int, rows *stats.Rows) error {
 	for _, inFlight := range []int{1, 4, 16, 64} {
-		c, err := compare(sides, "/dev/shm", rounds, block{128, inFlight, 50 * time.Millisecond})
+		c, err := compare(sides, "/dev/shm", rounds, block{Bytes: 128, InFlight: inFlight, Length: smallBlock})
 		if err != nil {
 			return err
 		}
@@ -124,7 +132,7 @@ func smallRows(sides [2]programs, rounds int, rows *stats.Rows) error {
 
 func largeRows(sides [2]programs, dir string, rounds int, rows *stats.Rows) error {
 	for _, size := range []int{128, 8 << 10, 1 << 20} {
-		c, err := compare(sides, dir, rounds, block{size, 0, rateBlock})
+		c, err := compare(sides, dir, rounds, block{Bytes: size, Length: rateBlock})
 		if err != nil {
 			return err
 		}
@@ -140,9 +148,12 @@ func largeRows(sides [2]programs, dir string, rounds int, rows *stats.Rows) erro
 // comparison holds the samples of both sides.
 type comparison [2][]sample
 
-func (c comparison) ratio(of func(sample) float64) stats.Ratio {
+func (c comparison) ratio(of func(sample) float64) stats.Ratio { return ratioOf(c, of) }
+
+// ratioOf compares one figure of both sides' samples.
+func ratioOf[S any](sides [2][]S, of func(S) float64) stats.Ratio {
 	var values [2][]float64
-	for i, samples := range c {
+	for i, samples := range sides {
 		for _, s := range samples {
 			values[i] = append(values[i], of(s))
 		}

@@ -16,10 +16,16 @@ import (
 	"github.com/btrlog/btrlog"
 )
 
-// block asks for appends. Without a limit on the records in flight, they go as fast as they may.
+// block asks for some work. By default, that is appends for the given time, which go as fast as
+// they may if InFlight sets no limit. The other tasks are these:
+//
+//	append   appends so many Records, and times only all of them together
+//	archive  waits until the archive has all records
+//	scan     reads the newest Records again and again, for the given time
 type block struct {
-	Bytes, InFlight int
-	Length          time.Duration
+	Task                     string
+	Bytes, InFlight, Records int
+	Length                   time.Duration
 }
 
 type outcome struct {
@@ -53,7 +59,17 @@ func serve(ctx context.Context, node string) error {
 		} else if err != nil {
 			return err
 		}
-		o, err := b.run(ctx, w)
+		var o outcome
+		switch b.Task {
+		case "append":
+			o, err = b.append(ctx, w)
+		case "archive":
+			err = w.Archive(ctx, w.Committed())
+		case "scan":
+			o, err = b.scan(ctx, c, w.Committed())
+		default:
+			o, err = b.run(ctx, w)
+		}
 		if err == nil {
 			err = out.Encode(o)
 		}
@@ -89,4 +105,34 @@ func (b block) run(ctx context.Context, w *btrlog.Writer) (o outcome, err error)
 	slices.Sort(gaps)
 	o.P50 = gaps[len(gaps)/2]
 	return o, err
+}
+
+func (b block) append(ctx context.Context, w *btrlog.Writer) (o outcome, err error) {
+	record := make([]byte, b.Bytes)
+	_, _ = rand.Read(record) // never fails
+	began := time.Now()
+	var last btrlog.LSN
+	for range b.Records {
+		if last, err = w.Append(ctx, record); err != nil {
+			return o, err
+		}
+	}
+	err = w.Sync(ctx, last)
+	return outcome{Records: b.Records, Took: time.Since(began)}, err
+}
+
+func (b block) scan(ctx context.Context, c *btrlog.Client, last btrlog.LSN) (o outcome, _ error) {
+	for began := time.Now(); o.Took < b.Length; o.Took = time.Since(began) {
+		r, err := c.OpenReader(ctx, "log")
+		if err != nil {
+			return o, err
+		}
+		for _, err := range r.Scan(ctx, last+1-btrlog.LSN(b.Records), last) {
+			if err != nil {
+				return o, err
+			}
+			o.Records++
+		}
+	}
+	return o, nil
 }
