@@ -23,6 +23,8 @@ type Target struct {
 
 	mu   sync.Mutex
 	logs []*openLog
+
+	flooded []*btrlog.Writer // see Flood
 }
 
 // Kind is the name under which Connect is registered with load.ServeClient.
@@ -107,12 +109,15 @@ func (t *Target) Open(ctx context.Context, logs int) error {
 	return nil
 }
 
-func (t *Target) open(ctx context.Context, i int) (*openLog, error) {
-	name := fmt.Sprintf("%s%d", t.prefix, i)
-	if _, err := t.c.Create(ctx, name, t.o); err != nil && !errors.Is(err, btrlog.ErrExists) {
+func (t *Target) openWriter(ctx context.Context, name string, o btrlog.LogOptions) (*btrlog.Writer, error) {
+	if _, err := t.c.Create(ctx, name, o); err != nil && !errors.Is(err, btrlog.ErrExists) {
 		return nil, err
 	}
-	w, err := t.c.OpenWriter(ctx, name, btrlog.WriterOptions{})
+	return t.c.OpenWriter(ctx, name, btrlog.WriterOptions{})
+}
+
+func (t *Target) open(ctx context.Context, i int) (*openLog, error) {
+	w, err := t.openWriter(ctx, fmt.Sprintf("%s%d", t.prefix, i), t.o)
 	if err != nil {
 		return nil, err
 	}
