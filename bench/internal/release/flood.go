@@ -84,7 +84,7 @@ func (p programs) flood() (f flood, err error) {
 	rate(block{Task: "archive"})
 	f.archived = floodRecords / time.Since(began).Seconds() / 1e6
 
-	err = errors.Join(err, nodes.Rest(500*time.Millisecond, 25*time.Millisecond))
+	err = errors.Join(err, nodes.Rest(200*time.Millisecond, 20*time.Millisecond))
 	f.archivedScan = rate(block{Task: "scan", Records: floodRecords, Length: time.Second})
 	rate(block{Task: "append", Bytes: floodBytes, Records: hotRecords})
 	f.hotScan = rate(block{Task: "scan", Records: hotRecords, Length: 2 * time.Second})

@@ -45,10 +45,16 @@ func Profile(args []string) error {
 }
 
 func (p programs) profile(out string, blocks ...block) (err error) {
+	dir, err := os.MkdirTemp("", "btrlog-profile")
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
+
 	var profiles []string
 	nodes, err := cluster.Start(cluster.Config{Binary: p.node, Dir: "/dev/shm", Nodes: 3,
 		Configure: func(i int, n *process.Node) {
-			profiles = append(profiles, filepath.Join(filepath.Dir(n.Dir), fmt.Sprint("cpu", i)))
+			profiles = append(profiles, filepath.Join(dir, fmt.Sprint("cpu", i)))
 			n.Flags = append(n.Flags, "--cpu-profile", profiles[i])
 		}})
 	if err != nil {
