@@ -56,7 +56,7 @@ func fill(v lst.View, r *protocol.ReplyOut, maxBytes int, strict bool) {
 		return
 	}
 	used := 0
-	values := refReader{view: v, log: r.Log, refs: r.Refs}
+	values := refReader{view: v, log: r.Log, refs: r.Refs, maxBytes: maxBytes}
 	for i, ref := range r.Refs {
 		id := streamID(r.Log, ref.Label)
 		if strict {

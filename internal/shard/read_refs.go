@@ -17,11 +17,13 @@ type refReader struct {
 	view lst.View
 	log  protocol.LogID
 	refs []protocol.Ref // the records that next has not returned yet
+	// maxBytes is the reply's limit, beyond which reading ahead would be wasted.
+	maxBytes int
 
-	afterSmall bool          // the last value was small, so the next ones probably are
-	it         *lst.Iterator // nil, or at the record that follows ahead
-	ahead      [][]byte      // the values of the first refs
-	run        [][]byte      // backs ahead
+	lastSize int           // of the last value, which the next ones probably resemble; 0 after an error
+	it       *lst.Iterator // nil, or at the record that follows ahead
+	ahead    [][]byte      // the values of the first refs
+	run      [][]byte      // backs ahead
 }
 
 // next returns the value of the next record.
@@ -36,19 +38,19 @@ func (r *refReader) next() (value []byte, err error) {
 	}
 
 	r.refs = r.refs[1:]
-	r.afterSmall = err == nil && len(value) <= smallValue
+	r.lastSize = len(value)
 	return value, err
 }
 
 // readAhead loads a run of records if that pays. It leaves a missing or unreadable record to next.
 func (r *refReader) readAhead() {
 	first := r.refs[0]
-	if !r.afterSmall {
+	if r.lastSize == 0 || r.lastSize > smallValue {
 		r.it = nil
 		return
 	}
 	if r.it == nil {
-		count := consecutive(r.refs)
+		count := consecutive(r.refs[:min(len(r.refs), 1+r.maxBytes/r.lastSize)])
 		if count < shortestRun {
 			return
 		}

@@ -63,6 +63,14 @@ type flow struct {
 
 func (f *flow) unanswered() int64 { return f.sent - f.answered }
 
+// awaited is like unanswered, but leaves out a flow that is so old that it may never be answered.
+func (f *flow) awaited(now protocol.Time) int64 {
+	if now-f.lastSend >= streamPatience {
+		return 0
+	}
+	return f.unanswered()
+}
+
 // streamedAppend is an append on a stream that has no reply yet.
 type streamedAppend struct {
 	on       ring.Addr
@@ -108,9 +116,9 @@ func (p *Peer) prefersStream() bool {
 // lagsOnStream reports whether the node has a backlog of the log's appends on a stream that works.
 // Even a small append must then queue behind them. A datagram would overtake them, and its ack
 // would make them look lost. The node would also have to store them all as holes, which is slow.
-func (p *Peer) lagsOnStream() bool {
+func (p *Peer) lagsOnStream(now protocol.Time) bool {
 	l := p.lastLane
-	return p.light.unanswered()+p.bulk.unanswered() > lagBytes && !l.light.bypassed() && !l.bulk.bypassed()
+	return p.light.awaited(now)+p.bulk.awaited(now) > lagBytes && !l.light.bypassed() && !l.bulk.bypassed()
 }
 
 // lost reports whether an append that was not overtaken needs a second copy.
@@ -251,10 +259,7 @@ func (p *Peer) chooseStream(now protocol.Time, size int) (ring.Addr, *flow) {
 	if l == nil {
 		return ring.Addr{}, nil
 	}
-	light := int64(size)
-	if now-p.light.lastSend < streamPatience { // older appends may never be answered
-		light += p.light.unanswered()
-	}
+	light := int64(size) + p.light.awaited(now)
 	// A log with a backlog stays on the bulk stream, or its appends would overtake each other.
 	if light > lightBytes || p.bulk.unanswered() > lightBytes {
 		if to, ok := t.earlyStream(l, &l.bulk); ok {

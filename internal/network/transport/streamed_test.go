@@ -228,10 +228,11 @@ func TestCrowdedShardGetsNoSecondCopySoon(t *testing.T) {
 func TestASmallAppendStaysBehindItsLogsBacklog(t *testing.T) {
 	r := newRig(t)
 	lagging, quiet := r.streaming(1), r.streaming(2)
+	now := testNow
 	small := func(s streaming, lsn protocol.LSN, want string) {
 		t.Helper()
 		var out Outbox
-		s.SendAppend(testNow, &out, s.record(&out, lsn, 128))
+		s.SendAppend(now, &out, s.record(&out, lsn, 128))
 		if got := cmp.Or(s.names[out.buffers.packets[0].to], "a datagram"); got != want {
 			t.Fatalf("LSN %d of log %d left by %s, want %s", lsn, s.endpoint.log, got, want)
 		}
@@ -246,4 +247,10 @@ func TestASmallAppendStaysBehindItsLogsBacklog(t *testing.T) {
 		lagging.answer(0, lsn, protocol.StatusOK)
 	}
 	small(lagging, 5, "a datagram")
+
+	lagging.expect(0, 6, 100_000, viaLight) // it never gets a reply
+	lagging.answer(0, 5, protocol.StatusOK)
+	lagging.OnReply(wire.Header{})
+	now += streamPatience
+	small(lagging, 7, "a datagram")
 }
