@@ -362,7 +362,8 @@ func FuzzShardStep(f *testing.F) {
 		a := out.Acks[0].Ack
 		if a.Status != StatusOK {
 			if len(out.records()) != 0 || !out.Empty() {
-				t.Fatalf("%s, and yet %d records and %d states are written", a.Status, len(out.records()), len(out.State))
+				t.Fatalf("%s, and yet %d records and %d states are written", a.Status, len(out.records()),
+					len(out.State))
 			}
 			return
 		}

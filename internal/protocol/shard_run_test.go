@@ -110,7 +110,7 @@ func TestAnAppendThatWouldBeHeldSendsNothing(t *testing.T) {
 		if holds {
 			held++
 			if w.HasSends() || w.NextTick() < due {
-				t.Fatalf("append %d has sent %v, or moved the next tick from %d to %d", now, w.outbox, due, w.NextTick())
+				t.Fatalf("append %d has sent %v, or moved the tick from %d to %d", now, w.outbox, due, w.NextTick())
 			}
 		}
 	}

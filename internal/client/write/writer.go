@@ -228,60 +228,57 @@ func (w *Writer) appendLocked(
 		return 0, 0, errNoSpace
 	}
 	size, records := sizeOf(rec, recs), max(1, len(recs))
-	if since == 0 && w.mayJoin(records, size) {
-		if first, last, err = w.assign(stamp{assigned: w.joining.at}, pos, rec, recs); err == nil {
-			w.unsentBytes += size
-			w.noteJoined(records, size)
+	appended := &w.client.Counters.Appended[w.mode]
+	now := w.joining.at
+	joins := since == 0 && w.joining.admits(records, size, w.machine)
+	if !joins {
+		w.joining.end(appended)
+		if size <= protocol.MaxRecordBytes && !w.account.hasRoom(size, by) {
+			return 0, 0, errNoSpace
 		}
-		return first, last, err
+		now = w.client.Now()
+		if w.account.granted > 0 && w.account.turn > size && w.wide {
+			w.machine.Gather(now, turnBlock)
+		}
 	}
 
-	w.endJoining()
-	if size <= protocol.MaxRecordBytes && !w.account.hasRoom(size, by) {
-		return 0, 0, errNoSpace
-	}
-	now := w.client.Now()
-	if w.account.granted > 0 && w.account.turn > size && w.wide {
-		w.machine.Gather(now, turnBlock)
+	if first, last, err = assign(w.machine, now, pos, rec, recs); err != nil {
+		return 0, 0, err
 	}
 	stamp := stamp{assigned: now}
 	if since != 0 {
 		stamp.queued = now - since
 	}
-	if first, last, err = w.assign(stamp, pos, rec, recs); err != nil {
-		return 0, 0, err
+	w.stamps.add(w.machine.Committed(), first, last, stamp)
+	w.tracer.begin(w.id, w.machine.Epoch(), first, last, now, stamp.queued)
+	w.unsentBytes += size
+	inBurst := w.burst.note(now) && w.callbacks.fns == nil
+	if joins {
+		w.joining.add(records, size)
+		return first, last, nil
 	}
 
-	w.client.Counters.Appended[w.mode].Add(uint64(records))
-	w.unsentBytes += size
+	appended.Add(uint64(records))
 	inTurn := w.account.spend(size)
-	w.machine.SetBurst(now, w.burst.note(now) && w.callbacks.fns == nil || inTurn)
+	w.machine.SetBurst(now, inBurst || inTurn)
 	w.account.settle()
 	w.sendOrDefer(now, out)
-	w.beginJoining(now, size)
+	w.joining.begin(now, size, &w.account)
 	return first, last, nil
 }
 
-// assign hands an append to the state machine, and notes its time. Callers hold mu.
-func (w *Writer) assign(
-	at stamp, pos *protocol.Position, rec []byte, recs [][]byte,
+// assign hands an append to the state machine.
+func assign(
+	machine *protocol.Writer, now protocol.Time, pos *protocol.Position, rec []byte, recs [][]byte,
 ) (first, last protocol.LSN, err error) {
 	switch {
 	case pos != nil:
-		first, last, err = w.machine.AppendAt(at.assigned, *pos, rec, recs)
-	case recs == nil:
-		first, err = w.machine.Append(at.assigned, rec)
-		last = first
-	default:
-		first, last, err = w.machine.AppendBatch(at.assigned, recs)
+		return machine.AppendAt(now, *pos, rec, recs)
+	case recs != nil:
+		return machine.AppendBatch(now, recs)
 	}
-	if err != nil {
-		return 0, 0, err
-	}
-
-	w.stamps.add(w.machine.Committed(), first, last, at)
-	w.tracer.begin(w.id, w.machine.Epoch(), first, last, at.assigned, at.queued)
-	return first, last, nil
+	first, err = machine.Append(now, rec)
+	return first, first, err
 }
 
 // refused returns the error for an append that assigned no LSN.
@@ -302,7 +299,7 @@ func (w *Writer) advance(now protocol.Time, out *transport.Outbox) {
 	if w.err != nil {
 		return
 	}
-	w.endJoining()
+	w.joining.end(&w.client.Counters.Appended[w.mode])
 	if c := uint64(w.machine.Committed()); c > w.committed.Load() {
 		w.countCommit(now, protocol.LSN(w.committed.Load()), protocol.LSN(c))
 		w.account.pace(now, protocol.LSN(c))
@@ -368,7 +365,7 @@ func (w *Writer) end(e *failure.Error) {
 		return
 	}
 	w.err = e
-	w.endJoining()
+	w.joining.end(&w.client.Counters.Appended[w.mode])
 	w.windowFull.Store(false) // so that TryAppend reports e
 	w.client.CountEnd(e)
 	w.stamps = stamps{}

@@ -235,7 +235,8 @@ func (p *Peer) SendAppend(now protocol.Time, out *Outbox, m *Message) (noStream 
 	}
 	path, again := &p.Node.path, m.run.Again
 	large, blocked := m.Len() > wire.SafeDatagramBytes, path.blocksUDP()
-	if !again && (large && p.prefersStream() || p.lagsOnStream(now)) && p.stream(now, out, at, p.target(at, keys, false), m) {
+	streams := !again && (large && p.prefersStream() || p.lagsOnStream(now))
+	if streams && p.stream(now, out, at, p.target(at, keys, false), m) {
 		return false
 	}
 	if large && m.Len() <= at.limit {
