@@ -212,7 +212,8 @@ type WriterOptions struct {
 	// 8 MiB for each node, and a node that many clients crowd allows each of them less.
 	WindowBytes int
 	// RetainRecords and RetainBytes limit the writer's cache of committed records. The cache serves
-	// local reads and lets slow nodes catch up. The defaults are LogOptions.Window and 8 MiB, or
+	// local reads and lets slow nodes catch up. A node that is behind by more than either limit
+	// lacks those records until they are archived. The defaults are LogOptions.Window and 8 MiB, or
 	// less if the client has more than a few busy logs. After 30 seconds without an append, the
 	// cache shrinks to at most 16 records and 16 KiB. If a node has not caught up, the writer waits
 	// ten minutes instead of 30 seconds.

@@ -7,7 +7,8 @@ import (
 )
 
 // AppendRun adds records with consecutive sequences, from first on. It has the same effect as one
-// Append for each, but takes less time if the records are small.
+// Append for each, but takes less time if the records are small. So it copies the records, each
+// of them counts in Len, and a run without records adds nothing.
 //
 // Record i is the concatenation of element i of each list, so one list holds whole records, and two
 // may hold headers and bodies. The batch fails with ErrInvalid if the lists differ in length.

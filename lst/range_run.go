@@ -4,10 +4,18 @@ import "encoding/binary"
 
 // NextRun is like Next, but also takes the following records, as long as their sequences are
 // consecutive and they need no further read. It appends the payloads to dst, and none at the end of
-// the range or after an error. They are valid until the iterator advances again.
+// the range or after an error. They are valid only until the next call of Next or NextRun, so copy
+// those that you keep, and do not change them.
 //
-// Afterwards, Seq and Value describe the last record of the run. An unreadable record ends a run,
-// and the next call reports it. An iterator that runs backwards takes one record at a time.
+// Afterwards, Seq and Value describe the last record of the run:
+//
+//	for run := it.NextRun(nil); len(run) > 0; run = it.NextRun(run[:0]) {
+//		first := it.Seq() + 1 - uint64(len(run))
+//		…
+//	}
+//
+// An unreadable record ends a run, and the next call reports it through Err. An iterator that runs
+// backwards takes one record at a time.
 func (it *Iterator) NextRun(dst [][]byte) [][]byte {
 	if !it.Next() {
 		return dst

@@ -80,7 +80,9 @@ func TestRunsHoldTheRecordsOfARange(t *testing.T) {
 		if got, _ = readRuns(frozen.Range(sid(1), 0, 1<<62)); !reflect.DeepEqual(got, before) {
 			t.Fatalf("seed %d: the frozen view has %d records, want %d", seed, len(got), len(before))
 		}
-		frozen.Close()
+		if err := frozen.Close(); err != nil {
+			t.Fatal(err)
+		}
 	}
 }
 
