@@ -4,4 +4,4 @@ go 1.25.0
 
 replace github.com/btrlog/btrlog => ..
 
-require github.com/btrlog/btrlog v0.0.0-20270104224658-61a269c05206
+require github.com/btrlog/btrlog v0.0.0-20270105040807-d5d325c71453

@@ -6,6 +6,6 @@ replace github.com/btrlog/btrlog => ..
 
 require (
 	github.com/anishathalye/porcupine v1.3.1
-	github.com/btrlog/btrlog v0.0.0-20270104224658-61a269c05206
+	github.com/btrlog/btrlog v0.0.0-20270105040807-d5d325c71453
 	golang.org/x/sys v0.47.0
 )
