@@ -7,9 +7,11 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"runtime/debug"
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
@@ -33,6 +35,8 @@ import (
 // troubledFS is the real file system, except that one directory can hang and one can be full.
 type troubledFS struct {
 	vfs.FS
+	// onlyWorkers limits a hang to the workers that archive.
+	onlyWorkers atomic.Bool
 
 	mu      sync.Mutex
 	hung    string
@@ -63,7 +67,12 @@ func (fs *troubledFS) fill(dir string) {
 
 func below(name, dir string) bool { return dir != "" && strings.HasPrefix(name, dir+"/") }
 
+func inWorker() bool { return strings.Contains(string(debug.Stack()), "/archiver/work.") }
+
 func (fs *troubledFS) await(name string, read bool) {
+	if fs.onlyWorkers.Load() && !inWorker() {
+		return
+	}
 	fs.mu.Lock()
 	hangs := below(name, fs.hung)
 	thawed := fs.thawed
@@ -224,9 +233,13 @@ func TestHungDiskStopsNoUploadOfTheOther(t *testing.T) {
 
 	d.NodeStore.ArchiveDown.Store(true)
 	cluster.AppendSizes(cluster.Patient(t), t, writers[1], sizes...)
+
+	// A shard that waits for its disk hands out no jobs, so the workers must get stuck first.
+	fs.onlyWorkers.Store(true)
 	fs.hang(t, d.b)
 	d.NodeStore.ArchiveDown.Store(false)
 	wait.For(t, "two workers wait for the hung disk", func() bool { return fs.waitingReads() >= 2 })
+	fs.onlyWorkers.Store(false)
 
 	// The last record is a short segment, which only the packer archives.
 	tail := cluster.AppendSizes(cluster.Patient(t), t, writers[0], append(sizes[:12], 10)...)
