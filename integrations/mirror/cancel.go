@@ -7,6 +7,7 @@ import (
 
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/internal/meta"
+	"github.com/btrlog/btrlog/internal/meta/pairs"
 )
 
 // A switch is taken back in two steps (MR20). Each names a term above the seal's, so that a switch
@@ -133,6 +134,8 @@ func (l *link) checkCancel(v *view) error {
 	from, to := v.original.Record.Role, v.replica.Record.Role
 	isCopy := to.Kind == meta.Copy && to.Cluster == l.from.id
 	switch {
+	case l.isDeletedAtTarget(v):
+		return l.stuckBy(pairs.HomeDeleted, v)
 	case v.replica.Record.ID != v.original.Record.ID:
 		return stuckf("%s lacks its copy, so nobody can tell whether that was opened; 'btrlog mirror promote' takes "+
 			"it back at that risk", l.to.home)

@@ -77,7 +77,8 @@ func (l *link) viewBeside(ctx context.Context, name string, original meta.Log) (
 			return nil, err
 		}
 	}
-	if o.ID != 0 && o.Role.Kind == meta.Writable && v.replica.ETag != "" {
+	mayMove := o.Role.Kind == meta.Writable || o.Role.Kind == meta.Sealed
+	if o.ID != 0 && mayMove && v.replica.ETag != "" {
 		v.copyDeletion, err = l.to.deletionOf(ctx, o.ID)
 	}
 	return v, err
@@ -90,12 +91,23 @@ func (l *link) isPaired(v *view) bool {
 }
 
 // isDeletedAtSource reports whether the replica is the former home of a log that the source has
-// deleted as its newer home. A seal of a later term is that of a switch whose target was deleted.
+// deleted as its newer home.
 func (l *link) isDeletedAtSource(v *view) bool {
 	former := &v.replica.Record
-	isSealed := former.Role.Kind == meta.Sealed && former.Role.Cluster == l.from.id
-	return pairs.IsOutranked(former, v.sourceDeletion) ||
-		isSealed && v.sourceDeletion.Deleted && v.sourceDeletion.Term() >= former.Role.Term
+	return pairs.IsOutranked(former, v.sourceDeletion) || isSealedAndDeleted(former, l.from.id, v.sourceDeletion)
+}
+
+// isDeletedAtTarget reports whether the original is the sealed former home of a log that the target
+// has deleted as its newer home.
+func (l *link) isDeletedAtTarget(v *view) bool {
+	return isSealedAndDeleted(&v.original.Record, l.to.id, v.copyDeletion)
+}
+
+// isSealedAndDeleted reports whether a log is sealed for a cluster that has become its home, and
+// has then deleted it. A seal of a later term is that of a switch whose target was deleted.
+func isSealedAndDeleted(former *meta.LogRecord, cluster string, there meta.Deletion) bool {
+	isSealed := former.Role.Kind == meta.Sealed && former.Role.Cluster == cluster
+	return isSealed && there.Deleted && there.Term() >= former.Role.Term
 }
 
 // facts returns a view without the ends of its logs, for pairs.Classify.

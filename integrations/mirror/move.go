@@ -34,7 +34,7 @@ type move struct {
 	view     view
 	moved    bool // this call has changed a role
 	mirrored bool // a mirror is believed to copy the log
-	replaced bool // its seal is that of a promotion, and no switch can take it back
+	replaced bool // its seal is that of a promotion or a deletion, and no switch can take it back
 
 	flows  bool  // the copy still takes records
 	pair   *pair // nil unless it flows
@@ -77,6 +77,8 @@ func (m *move) check(ctx context.Context) (flows bool, _ error) {
 		return false, m.link.stuckBy(pairs.Unfinished, v)
 	case from.Kind == meta.Sealed && from.Cluster != m.link.to.id:
 		return false, stuckf("it is moving to %s", from.Home)
+	case m.link.isDeletedAtTarget(v):
+		return false, m.link.stuckBy(pairs.HomeDeleted, v)
 	case from.Kind == meta.Sealed && hasMoved:
 		return false, nil
 	case m.link.isClosed(v):
@@ -106,6 +108,10 @@ func (m *move) plan(ctx context.Context) (Planned, error) {
 	if err == nil && !flows && m.isPaused() {
 		err = m.checkTakenOver(ctx)
 		m.replaced = errors.Is(err, errPromotedInstead)
+	}
+	if causeOf(err) == pairs.HomeDeleted {
+		m.replaced = true
+		p.State = Stray
 	}
 	switch {
 	case err == nil && m.original().ID == 0:

@@ -44,6 +44,36 @@ func TestTheFormerHomeOfADeletedLogIsSealedSavedAndThenDeleted(t *testing.T) {
 	wait.For(t, "the deletion", func() bool { return east.record("log").ID == 0 })
 }
 
+func TestTheFormerHomeOfADeletedLogIsNeitherSwitchedNorTakenBack(t *testing.T) {
+	east, west := twoRegions(t)
+	ctx := cluster.Patient(t)
+	promoted(t, east, west, "log")
+	cluster.Must(t, west.client.Delete(ctx, "log"))
+	startMirror(t, west.client, east.client)
+	east.awaitState("log", Stray)
+	other := east.fill("other", 1)
+
+	for _, dryRun := range []bool{true, false} {
+		_, err := Switch(ctx, east.client, west.client, Options{DryRun: dryRun})
+		wantError(t, err, "its new home has deleted it", "mirror rejoin", "stopped no writer")
+		_, err = CancelSwitch(ctx, east.client, west.client, Options{DryRun: dryRun})
+		wantError(t, err, "its new home has deleted it", "mirror rejoin")
+	}
+	if west.record("other").ID != 0 {
+		t.Error("the refused switch has made a copy of another log")
+	}
+	cluster.Fill(t, other, 1)
+
+	// The advice leads on.
+	var files kept
+	must[[]Rejoined](t)(Rejoin(ctx, west.client, east.client, Options{Logs: []string{"log"}}, files.save))
+	must[[]Switched](t)(Switch(ctx, east.client, west.client, Options{}))
+	cluster.Fill(t, west.Writer(west.client, "other"), 1)
+	if west.record("log").ID != 0 {
+		t.Error("the deleted log is back")
+	}
+}
+
 func TestARejoinSavesTheObjectsAndPromisesNoTrimmedRecord(t *testing.T) {
 	east, west := twoRegions(t)
 	ctx := cluster.Patient(t)
