@@ -20,6 +20,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/backoff"
 	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/connectivity"
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/status"
 
@@ -127,6 +128,7 @@ type plugin struct {
 	spec.NodeClient
 	t      *testing.T
 	socket string
+	conn   *grpc.ClientConn
 	args   []string
 	under  []string // a command that runs the plugin
 	// program, if not empty, takes the place of this checkout's command.
@@ -148,6 +150,7 @@ func (r *rig) startPlugin(name string, args ...string) *plugin {
 		grpc.WithDefaultCallOptions(grpc.WaitForReady(true)),
 		grpc.WithConnectParams(grpc.ConnectParams{Backoff: soon, MinConnectTimeout: wait.Patience}))
 	must(r.t, err)
+	p.conn = conn
 	p.ControllerClient = spec.NewControllerClient(conn)
 	p.NodeClient = spec.NewNodeClient(conn)
 	p.restart()
@@ -166,6 +169,12 @@ func (p *plugin) restart() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.process.Kill()
+
+	// Until the client has noticed the death, it sends calls over the old connection.
+	if !p.conn.WaitForStateChange(cluster.Patient(p.t), connectivity.Ready) {
+		p.t.Error("the connection has outlived its plugin")
+	}
+
 	program, err := build.Program(build.Volumes)
 	must(p.t, err)
 	line := slices.Concat(p.under, []string{cmp.Or(p.program, program)}, p.args)
