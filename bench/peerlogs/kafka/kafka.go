@@ -71,6 +71,8 @@ func Start(ctx context.Context, o jvm.Installation, dir, setup string) (*jvm.Clu
 		linger := "0"
 		batch := 2 << 20
 		if setup == "one" {
+			// With records of 128 bytes, a linger of 0 or 20 ms lowers Kafka's rate, and so do
+			// smaller batches.
 			linger = "5"
 			batch = 4 << 20
 		}
