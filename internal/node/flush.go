@@ -53,7 +53,7 @@ type workReport struct {
 	archiver.Report
 	tail         bool            // the tail of the log of Key should be archived now
 	deleted      bool            // the log of Key is deleted
-	forget       protocol.Epoch  // if not zero, the log of Key can be forgotten; the value is its promised epoch
+	forget       *protocol.Epoch // if not nil, the log of Key can be forgotten; the value is its promised epoch
 	gather       gathering       // if not nil, the packer is requesting the ranges to pack
 	found        *found          // if not nil, the metadata record of the log of Key
 	repairResult *repairResult   // if not nil, the data that a damaged log requested
@@ -261,9 +261,9 @@ func (t *thread) reported(now protocol.Time, r *workReport) {
 	case r.deleted:
 		t.core.Deleted(r.Key.Log)
 		t.dropHeard(r.Key.Log)
-	case r.forget != 0:
+	case r.forget != nil:
 		if !t.gate.Holds(r.Key.Log) { // otherwise a later collection round does it
-			t.core.Forget(r.Key.Log, r.forget)
+			t.core.Forget(r.Key.Log, *r.forget)
 			t.dropHeard(r.Key.Log)
 		}
 	default:

@@ -62,7 +62,7 @@ func (n *Node) newCollector() *collect.Collector {
 		Bound: func(ctx context.Context) (context.Context, context.CancelFunc) {
 			return timelimit.Transfer(ctx, collectTimeout)
 		},
-		Forget:  func(l collect.Known) { n.threads[l.Shard].notify(about(l.ID, workReport{forget: l.Promised})) },
+		Forget:  func(l collect.Known) { n.threads[l.Shard].notify(about(l.ID, workReport{forget: &l.Promised})) },
 		Deleted: func(l collect.Known) { n.threads[l.Shard].notify(about(l.ID, workReport{deleted: true})) },
 		Leave: func(l collect.Known, installed *protocol.Activate) {
 			n.threads[l.Shard].notify(about(l.ID, workReport{leave: installed}))

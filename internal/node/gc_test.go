@@ -2,6 +2,8 @@ package node
 
 import (
 	"context"
+	"os"
+	"path/filepath"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -120,4 +122,37 @@ func TestNodeLearnsOfADeletionThatItDidNotHear(t *testing.T) {
 	if !gone() {
 		t.Error("the node knows the log again")
 	}
+}
+
+// A node that has lost a log's state knows of no promise. That must not keep the log in its count
+// after the deletion.
+func TestNodeForgetsADeletedLogWhoseStateItHadLost(t *testing.T) {
+	cfg := testConfig(t, "a", memory.New(memory.Options{}))
+	cfg.CollectEvery = -1
+	stopNode(t, startNode(t, cfg))
+	if err := os.RemoveAll(filepath.Join(cfg.Dir, "shard-0")); err != nil {
+		t.Fatal(err)
+	}
+	n := startNode(t, cfg)
+	ctx := context.Background()
+	log, err := n.catalog.Create(ctx, "orders", meta.DefaultOptions())
+	if err != nil {
+		t.Fatal(err)
+	}
+	id := log.Record.ID
+	if err := n.catalog.Delete(ctx, "orders", meta.Owner{ID: id}); err != nil {
+		t.Fatal(err)
+	}
+
+	dial(t, n).call(newWriter(id).open(1)) // it has passed the gate just before the deletion
+	eventually(t, "the node to learn of the deletion", func() bool {
+		l, _ := logAt(n, id)
+		return l.Deleted && l.Promised == 0
+	})
+
+	n.collect(ctx, 1)
+	eventually(t, "the node to forget the log", func() bool {
+		_, shard := logAt(n, id)
+		return shard < 0
+	})
 }

@@ -226,7 +226,7 @@ func (t *thread) passReport(r *workReport) (passed bool) {
 		if t.handovers.postpone(log, r) {
 			return true
 		}
-	case !r.tail && !r.deleted && r.forget == 0 && r.leave == nil && r.flushAge == nil:
+	case !r.tail && !r.deleted && r.forget == nil && r.leave == nil && r.flushAge == nil:
 		return false // it answers something that this shard has begun
 	}
 	owner := t.node.threads[t.node.owner(log)]

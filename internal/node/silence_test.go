@@ -18,7 +18,8 @@ func TestHearingDropsDeletedLogs(t *testing.T) {
 	c.begin(newWriter(4))
 	c.ack(&protocol.Drop{Log: 1, Epoch: 1, Incarnation: c.inc}, protocol.StatusOK)
 	c.call(to(c.inc, late.append(1, 10)))
-	deleted, forgotten := workReport{deleted: true}, workReport{forget: 1}
+	promised := protocol.Epoch(1)
+	deleted, forgotten := workReport{deleted: true}, workReport{forget: &promised}
 	deleted.Key.Log, forgotten.Key.Log = 2, 3
 	th.notify(deleted)
 	th.notify(forgotten)
