@@ -6,6 +6,6 @@ replace github.com/btrlog/btrlog => ..
 
 require (
 	github.com/anishathalye/porcupine v1.3.1
-	github.com/btrlog/btrlog v0.0.0-20270105040807-d5d325c71453
+	github.com/btrlog/btrlog v0.0.0-20270105075550-8aff789f8ffb
 	golang.org/x/sys v0.47.0
 )
