@@ -1,5 +1,4 @@
-// Command bench holds BtrLog's benchmarks and the drill of databases. Without an argument, it lists
-// its subcommands:
+// Command bench holds BtrLog's benchmarks. Without an argument, it lists its subcommands:
 //
 //	go run -C bench .
 //	go run -C bench . latency -h
@@ -19,7 +18,6 @@ import (
 	"github.com/btrlog/btrlog/bench/internal/archive"
 	"github.com/btrlog/btrlog/bench/internal/crowd"
 	"github.com/btrlog/btrlog/bench/internal/databases"
-	"github.com/btrlog/btrlog/bench/internal/drill"
 	"github.com/btrlog/btrlog/bench/internal/failover"
 	"github.com/btrlog/btrlog/bench/internal/heal"
 	"github.com/btrlog/btrlog/bench/internal/latency"
@@ -50,7 +48,6 @@ var commands = []command{
 	{"archive", "the cost of archiving, and the speed of reading the archive", archive.Main},
 	{"crowd", "rate and fairness of many client processes, and a lone commit beside them", crowd.Main},
 	{"databases", "pgbench and YCSB-A, by where the database's log is", databases.Main},
-	{"drill", "destroy the hosts of four databases, restore them, and count the lost writes", drill.Main},
 	{"failover", "each stage of a takeover, compared with its floor", failover.Main},
 	{"heal", "a zone outage, a dead node, drains and idle writers", heal.Main},
 	{"latency", "one append compared with the hardware floor", latency.Main},
