@@ -408,15 +408,15 @@ DRILL ?=
 AS_ROOT ?=
 .PHONY: drill-databases
 drill-databases: build ## Destroy the hosts of nine databases 20 times each; needs root
-	@go build -C bench -o ../.cache/bench .
-	$(AS_ROOT) .cache/bench drill -btrlog bin/btrlog $(DRILL)
+	@go build -o .cache/drill-databases ./test/databases
+	$(AS_ROOT) .cache/drill-databases -btrlog bin/btrlog $(DRILL)
 
 # The drill needs root, FUSE, PostgreSQL and SQLite, which ".ci/checks prepare region" installs. REGION='-seed 7' passes
 # flags.
 REGION ?=
 .PHONY: test-region
 test-region: ## Switch and lose regions under the load of all programs, with kills; needs root; 8 minutes
-	@bench/region/run -only homes,standbys,listed-standbys,drill $(REGION)
+	@test/region/run $(REGION)
 
 # The PostgreSQL integration is a separate module. The test of pgtest runs first, so that a missing server causes one
 # message. Go's test cache cannot see changes to the server or the command.
@@ -576,13 +576,14 @@ torture: ## Run real processes under seeded faults for DURATION; needs root; SEC
 	@[ "$$(id -u)" = 0 ] || { echo "make torture needs root: it makes network namespaces and mounts tmpfs"; exit 1; }
 	@for tool in ip nft; do command -v $$tool >/dev/null || { echo "make torture needs $$tool: install iproute2 and nftables"; exit 1; }; done
 	@$(MAKE) build
-	@mkdir -p .cache && cd torture && go build -o ../.cache/torture-program .
+	@mkdir -p .cache && cd test/torture && go build -o ../../.cache/torture-program .
 	.cache/torture-program --duration $(DURATION) $(if $(filter-out 0,$(SECURE)),--secure) $(ARGS)
 
 .PHONY: check-torture
 check-torture:
-	@go vet -C torture ./...
-	@$(TEST) torture ./... -count=1
+	@go vet -C test/torture ./...
+	@$(TEST) test/torture ./... -count=1
+	@go vet -C test/region ./...
 
 # Needs a checkout with the commits that .ci/releases names.
 .PHONY: test-upgrade
@@ -657,8 +658,8 @@ powercut: ## Cut the power of nodes in a virtual machine and verify the acknowle
 
 .PHONY: check-powercut
 check-powercut:
-	@go vet -C powercut ./...
-	@$(TEST) powercut ./... -timeout 120s
+	@go vet -C test/powercut ./...
+	@$(TEST) test/powercut ./... -timeout 120s
 
 .PHONY: clean
 clean: ## Remove bin, dist and .cache

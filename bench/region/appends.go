@@ -10,6 +10,7 @@ import (
 	benchload "github.com/btrlog/btrlog/bench/load"
 	"github.com/btrlog/btrlog/internal/testkit/process"
 	"github.com/btrlog/btrlog/internal/testkit/stats"
+	"github.com/btrlog/btrlog/test/region"
 )
 
 const (
@@ -28,18 +29,18 @@ type readLog struct {
 
 // measureAppends compares a log that a mirror copies with one that 'btrlog log follow' reads. Their
 // blocks take turns, and each reader is frozen during the blocks of the other.
-func measureAppends(ctx context.Context, w *world, rows *stats.Rows) error {
-	mirrored, err := w.newReadLog(ctx, "mirrored", w.west.inbound("run", "mirrored"))
+func measureAppends(ctx context.Context, rig *region.Rig, rows *stats.Rows) error {
+	mirrored, err := newReadLog(ctx, rig, "mirrored", rig.West.Inbound("run", "mirrored"))
 	if err != nil {
 		return err
 	}
 	defer mirrored.reader.Kill()
-	followed, err := w.newReadLog(ctx, "followed", []string{"log", "follow", "--nodes", w.east.addresses(), "followed"})
+	followed, err := newReadLog(ctx, rig, "followed", []string{"log", "follow", "--nodes", rig.East.Addresses(), "followed"})
 	if err != nil {
 		return err
 	}
 	defer followed.reader.Kill()
-	if err := w.west.awaitTails(ctx, map[string]btrlog.LSN{"mirrored": 0}); err != nil {
+	if err := rig.West.AwaitTails(ctx, map[string]btrlog.LSN{"mirrored": 0}); err != nil {
 		return err
 	}
 	for _, size := range []int{128, 2000, 8 << 10} {
@@ -51,7 +52,7 @@ func measureAppends(ctx context.Context, w *world, rows *stats.Rows) error {
 				return err
 			}
 			tails := map[string]btrlog.LSN{"mirrored": mirrored.writer.Committed()}
-			if err := w.west.awaitTails(ctx, tails); err != nil {
+			if err := rig.West.AwaitTails(ctx, tails); err != nil {
 				return err
 			}
 			mirrored.reader.Pause()
@@ -63,7 +64,7 @@ func measureAppends(ctx context.Context, w *world, rows *stats.Rows) error {
 			without = append(without, b)
 		}
 		ratio := stats.Compare(with, without)
-		w.say("%d bytes: %.0f µs with a mirror, and %.0f µs with a follower", size, ratio.A, ratio.B)
+		rig.Say("%d bytes: %.0f µs with a mirror, and %.0f µs with a follower", size, ratio.A, ratio.B)
 		rows.AtMost(fmt.Sprintf("p50 of an append of %d bytes with a mirror, over a follower", size), ratio, 1.1, 0)
 	}
 	if followed.reader.Exited() {
@@ -72,11 +73,11 @@ func measureAppends(ctx context.Context, w *world, rows *stats.Rows) error {
 	return nil
 }
 
-func (w *world) newReadLog(ctx context.Context, name string, readerArgs []string) (l readLog, err error) {
-	if err := w.east.does("log", "create", name)(ctx); err != nil {
+func newReadLog(ctx context.Context, rig *region.Rig, name string, readerArgs []string) (l readLog, err error) {
+	if err := rig.East.Does("log", "create", name)(ctx); err != nil {
 		return l, err
 	}
-	if l.writer, err = w.east.client.OpenWriter(ctx, name, btrlog.WriterOptions{}); err != nil {
+	if l.writer, err = rig.East.Client.OpenWriter(ctx, name, btrlog.WriterOptions{}); err != nil {
 		return l, err
 	}
 	discard, err := os.OpenFile(os.DevNull, os.O_WRONLY, 0)
@@ -84,9 +85,9 @@ func (w *world) newReadLog(ctx context.Context, name string, readerArgs []string
 		return l, err
 	}
 	defer func() { _ = discard.Close() }() // the reader has its own copy
-	cmd := w.west.command(readerArgs...)
+	cmd := rig.West.Command(readerArgs...)
 	cmd.Stdout = discard
-	l.reader, err = w.west.start(cmd)
+	l.reader, err = rig.West.Start(cmd)
 	return l, err
 }
 
@@ -100,7 +101,7 @@ func (l readLog) medianAppend(ctx context.Context, size int) (float64, error) {
 	for i := range warmAppends + timedAppends {
 		benchload.Sleep(time.Until(began.Add(time.Duration(i) * appendEvery)))
 		sent := time.Now()
-		if err := commit(ctx, l.writer, record); err != nil {
+		if err := region.Commit(ctx, l.writer, record); err != nil {
 			return 0, err
 		}
 		times = append(times, time.Since(sent).Seconds()*1e6)

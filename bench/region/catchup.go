@@ -11,6 +11,7 @@ import (
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/internal/testkit/stats"
 	"github.com/btrlog/btrlog/retry"
+	"github.com/btrlog/btrlog/test/region"
 )
 
 const (
@@ -21,66 +22,66 @@ const (
 // measureCatchUp cuts the link under load. It times the mirror from the link's return until the
 // copies have all that the originals had then. A plain TCP connection then carries as many bytes
 // through the link. The load goes on beside both.
-func measureCatchUp(ctx context.Context, w *world, rows *stats.Rows) error {
-	if err := w.east.does("log", "create", bulkLog)(ctx); err != nil {
+func measureCatchUp(ctx context.Context, rig *region.Rig, rows *stats.Rows) error {
+	if err := rig.East.Does("log", "create", bulkLog)(ctx); err != nil {
 		return err
 	}
-	d, err := startMeasuredLoad(ctx, w)
-	defer d.stop()
+	d, err := region.StartSteadyLoad(ctx, rig)
+	defer d.Stop()
 	if err != nil {
 		return err
 	}
-	before, err := w.east.tails(ctx)
+	before, err := rig.East.Tails(ctx)
 	if err != nil {
 		return err
 	}
-	hadObjects, err := w.west.objectBytes(ctx, "")
+	hadObjects, err := rig.West.ObjectBytes(ctx, "")
 	if err != nil {
 		return err
 	}
-	w.cutLink()
-	w.say("the link is cut for %v", w.outage)
-	if err := w.writeBulk(ctx); err != nil {
+	rig.CutLink()
+	rig.Say("the link is cut for %v", *outage)
+	if err := writeBulk(ctx, rig); err != nil {
 		return err
 	}
-	after, err := w.east.tails(ctx)
+	after, err := rig.East.Tails(ctx)
 	if err != nil {
 		return err
 	}
-	w.mendLink()
-	w.say("the link is back")
+	rig.MendLink()
+	rig.Say("the link is back")
 	began := time.Now()
 	ticks := readTicks()
-	frames := w.network.Counts().Sent
-	if err := w.west.awaitTails(ctx, map[string]btrlog.LSN{bulkLog: 1}); err != nil {
+	frames := rig.Network.Counts().Sent
+	if err := rig.West.AwaitTails(ctx, map[string]btrlog.LSN{bulkLog: 1}); err != nil {
 		return err
 	}
-	w.say("the first record has arrived")
-	if err := w.west.awaitTails(ctx, map[string]btrlog.LSN{bulkLog: after[bulkLog]}); err != nil {
+	rig.Say("the first record has arrived")
+	if err := rig.West.AwaitTails(ctx, map[string]btrlog.LSN{bulkLog: after[bulkLog]}); err != nil {
 		return err
 	}
-	w.say("the largest log has caught up")
-	if err := w.west.awaitTails(ctx, after); err != nil {
+	rig.Say("the largest log has caught up")
+	if err := rig.West.AwaitTails(ctx, after); err != nil {
 		return err
 	}
 	mirrored := time.Since(began)
-	w.say("all logs have caught up with %d frames, and the cores were %.0f %% busy",
-		w.network.Counts().Sent-frames, ticks.busyPercent())
-	objects, err := w.west.objectBytes(ctx, "")
+	rig.Say("all logs have caught up with %d frames, and the cores were %.0f %% busy",
+		rig.Network.Counts().Sent-frames, ticks.busyPercent())
+	objects, err := rig.West.ObjectBytes(ctx, "")
 	if err != nil {
 		return err
 	}
 	objects -= hadObjects
-	records, err := w.west.recordBytes(ctx, before, after)
+	records, err := recordBytes(ctx, rig.West, before, after)
 	if err != nil {
 		return err
 	}
-	w.say("the mirror has copied %d MB of records and %d MB of objects in %v", records/1e6, objects/1e6, mirrored)
+	rig.Say("the mirror has copied %d MB of records and %d MB of objects in %v", records/1e6, objects/1e6, mirrored)
 	ticks = readTicks()
-	frames = w.network.Counts().Sent
-	plain, err := w.timePlainCopy(records + objects)
-	w.say("a plain copy has taken %v and %d frames, and the cores were %.0f %% busy",
-		plain, w.network.Counts().Sent-frames, ticks.busyPercent())
+	frames = rig.Network.Counts().Sent
+	plain, err := timePlainCopy(rig, records+objects)
+	rig.Say("a plain copy has taken %v and %d frames, and the cores were %.0f %% busy",
+		plain, rig.Network.Counts().Sent-frames, ticks.busyPercent())
 	ratio := stats.Ratio{Ratio: plain.Seconds() / mirrored.Seconds()}
 	rows.AtLeast("rate of catching up, over that of a plain copy", ratio, 0.6, 0)
 	return err
@@ -88,15 +89,15 @@ func measureCatchUp(ctx context.Context, w *world, rows *stats.Rows) error {
 
 // writeBulk lasts for the outage. The other programs write so little that round trips would
 // dominate both rates.
-func (w *world) writeBulk(ctx context.Context) error {
-	writer, err := w.east.client.OpenWriter(ctx, bulkLog, btrlog.WriterOptions{})
+func writeBulk(ctx context.Context, rig *region.Rig) error {
+	writer, err := rig.East.Client.OpenWriter(ctx, bulkLog, btrlog.WriterOptions{})
 	if err != nil {
 		return err
 	}
 	record := make([]byte, bulkRecordBytes)
 	began := time.Now()
-	for written := 0; time.Since(began) < w.outage; written += len(record) {
-		due := began.Add(time.Duration(float64(written) / float64(w.bulk) * float64(time.Second)))
+	for written := 0; time.Since(began) < *outage; written += len(record) {
+		due := began.Add(time.Duration(float64(written) / float64(*bulkRate) * float64(time.Second)))
 		if err := retry.Sleep(ctx, time.Until(due)); err != nil {
 			return err
 		}
@@ -109,9 +110,9 @@ func (w *world) writeBulk(ctx context.Context) error {
 }
 
 // recordBytes returns the size of the records between two sets of tails.
-func (r *region) recordBytes(ctx context.Context, before, after map[string]btrlog.LSN) (bytes int64, _ error) {
+func recordBytes(ctx context.Context, r *region.Region, before, after map[string]btrlog.LSN) (bytes int64, _ error) {
 	for name, last := range after {
-		reader, err := r.client.OpenReader(ctx, name)
+		reader, err := r.Client.OpenReader(ctx, name)
 		if err != nil {
 			return 0, err
 		}
@@ -119,7 +120,7 @@ func (r *region) recordBytes(ctx context.Context, before, after map[string]btrlo
 		if from > last {
 			continue
 		}
-		for record, err := range reader.CrossingGaps(ignoreGap).ScanStored(ctx, from, last) {
+		for record, err := range reader.CrossingGaps(region.IgnoreGap).ScanStored(ctx, from, last) {
 			if err != nil {
 				return 0, err
 			}
@@ -130,10 +131,10 @@ func (r *region) recordBytes(ctx context.Context, before, after map[string]btrlo
 }
 
 // timePlainCopy sends bytes from the east to the west, through one new TCP connection.
-func (w *world) timePlainCopy(bytes int64) (time.Duration, error) {
+func timePlainCopy(rig *region.Rig, bytes int64) (time.Duration, error) {
 	var listener net.Listener
-	err := w.east.host.In(func() (err error) {
-		listener, err = net.Listen("tcp", w.east.host.IP+":0")
+	err := rig.East.Host.In(func() (err error) {
+		listener, err = net.Listen("tcp", rig.East.Host.IP+":0")
 		return err
 	})
 	if err != nil {
@@ -143,7 +144,7 @@ func (w *world) timePlainCopy(bytes int64) (time.Duration, error) {
 	go sendZeros(listener, bytes)
 	began := time.Now()
 	var conn net.Conn
-	err = w.west.host.In(func() (err error) {
+	err = rig.West.Host.In(func() (err error) {
 		conn, err = net.Dial("tcp", listener.Addr().String())
 		return err
 	})

@@ -15,6 +15,7 @@ import (
 	"github.com/btrlog/btrlog/integrations/mirror"
 	"github.com/btrlog/btrlog/internal/testkit/stats"
 	"github.com/btrlog/btrlog/retry"
+	"github.com/btrlog/btrlog/test/region"
 )
 
 const (
@@ -34,20 +35,20 @@ type idleCost struct {
 }
 
 // measureIdleLogs has no other client than the mirror in the west, so all requests are its own.
-func measureIdleLogs(ctx context.Context, w *world, rows *stats.Rows) error {
-	if err := w.west.restartMirror(); err != nil {
+func measureIdleLogs(ctx context.Context, rig *region.Rig, rows *stats.Rows) error {
+	if err := rig.West.RestartMirror(); err != nil {
 		return err
 	}
-	few, err := w.idleCostAfterAdding(ctx, 0, w.logs/10)
+	few, err := idleCostAfterAdding(ctx, rig, 0, *idleLogs/10)
 	if err != nil {
 		return err
 	}
-	many, err := w.idleCostAfterAdding(ctx, w.logs/10, w.logs)
+	many, err := idleCostAfterAdding(ctx, rig, *idleLogs/10, *idleLogs)
 	if err != nil {
 		return err
 	}
 	add := func(what string, a, b, must float64) {
-		what = fmt.Sprintf("%s with %d idle logs, over %d", what, w.logs, w.logs/10)
+		what = fmt.Sprintf("%s with %d idle logs, over %d", what, *idleLogs, *idleLogs/10)
 		rows.AtMost(what, stats.Ratio{Ratio: a / b}, must, 0)
 	}
 	add("requests to both stores", many.storeRequests, few.storeRequests, 3)
@@ -57,25 +58,25 @@ func measureIdleLogs(ctx context.Context, w *world, rows *stats.Rows) error {
 	return nil
 }
 
-func (w *world) idleCostAfterAdding(ctx context.Context, from, to int) (idleCost, error) {
-	if err := w.addIdleLogs(ctx, from, to); err != nil {
+func idleCostAfterAdding(ctx context.Context, rig *region.Rig, from, to int) (idleCost, error) {
+	if err := addIdleLogs(ctx, rig, from, to); err != nil {
 		return idleCost{}, err
 	}
-	w.say("the west has copies of %d logs", to)
+	rig.Say("the west has copies of %d logs", to)
 	if err := retry.Sleep(ctx, settleFor); err != nil {
 		return idleCost{}, err
 	}
-	before, errBefore := w.countRequests()
+	before, errBefore := countRequests(rig)
 	errSleep := retry.Sleep(ctx, countFor)
-	after, errAfter := w.countRequests()
-	memory, peak, err := benchload.Memory(w.west.mirror.Pid)
+	after, errAfter := countRequests(rig)
+	memory, peak, err := benchload.Memory(rig.West.Mirror.Pid)
 	cost := idleCost{
 		storeRequests: (after.storeRequests - before.storeRequests) / countFor.Minutes(),
 		nodeRequests:  (after.nodeRequests - before.nodeRequests) / countFor.Minutes(),
 		frames:        (after.frames - before.frames) / countFor.Minutes(),
 		memory:        float64(memory),
 	}
-	w.say("each minute, %.0f requests to stores, %.0f to nodes and %.0f frames; %d MiB, and %d MiB at the peak",
+	rig.Say("each minute, %.0f requests to stores, %.0f to nodes and %.0f frames; %d MiB, and %d MiB at the peak",
 		cost.storeRequests, cost.nodeRequests, cost.frames, memory>>20, peak>>20)
 	return cost, errors.Join(errBefore, errSleep, errAfter, err)
 }
@@ -83,39 +84,39 @@ func (w *world) idleCostAfterAdding(ctx context.Context, from, to int) (idleCost
 func idleName(i int) string { return fmt.Sprintf("idle-%06d", i) }
 
 // addIdleLogs creates logs with a record each, and waits for their copies.
-func (w *world) addIdleLogs(ctx context.Context, from, to int) error {
+func addIdleLogs(ctx context.Context, rig *region.Rig, from, to int) error {
 	var firsts []int
 	for i := range creatorsAtOnce {
 		firsts = append(firsts, from+i)
 	}
-	return together(ctx, firsts, func(ctx context.Context, first int) error {
+	return region.Together(ctx, firsts, func(ctx context.Context, first int) error {
 		tails := map[string]btrlog.LSN{}
 		for i := first; i < to; i += creatorsAtOnce {
-			if err := w.east.addIdleLog(ctx, idleName(i)); err != nil {
+			if err := addIdleLog(ctx, rig.East, idleName(i)); err != nil {
 				return err
 			}
 			tails[idleName(i)] = 1
 		}
 		patient, cancel := context.WithTimeout(ctx, time.Hour)
 		defer cancel()
-		return w.west.awaitTails(patient, tails)
+		return rig.West.AwaitTails(patient, tails)
 	})
 }
 
-func (r *region) addIdleLog(ctx context.Context, name string) error {
-	if _, err := r.client.Create(ctx, name, btrlog.LogOptions{}); err != nil {
+func addIdleLog(ctx context.Context, r *region.Region, name string) error {
+	if _, err := r.Client.Create(ctx, name, btrlog.LogOptions{}); err != nil {
 		return err
 	}
-	writer, err := r.client.OpenWriter(ctx, name, btrlog.WriterOptions{})
+	writer, err := r.Client.OpenWriter(ctx, name, btrlog.WriterOptions{})
 	if err != nil {
 		return err
 	}
-	return errors.Join(commit(ctx, writer, []byte(name)), writer.Close(ctx))
+	return errors.Join(region.Commit(ctx, writer, []byte(name)), writer.Close(ctx))
 }
 
-func (w *world) countRequests() (idleCost, error) {
-	total := idleCost{frames: float64(w.network.Counts().Sent)}
-	for _, address := range append(w.east.nodes.Addresses(), w.west.nodes.Addresses()...) {
+func countRequests(rig *region.Rig) (idleCost, error) {
+	total := idleCost{frames: float64(rig.Network.Counts().Sent)}
+	for _, address := range append(rig.East.Nodes.Addresses(), rig.West.Nodes.Addresses()...) {
 		response, err := http.Get("http://" + address + "/metrics")
 		if err != nil {
 			return total, err

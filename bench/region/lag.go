@@ -11,6 +11,7 @@ import (
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/internal/testkit/stats"
 	"github.com/btrlog/btrlog/retry"
+	"github.com/btrlog/btrlog/test/region"
 )
 
 const (
@@ -20,33 +21,33 @@ const (
 	switches = 2
 )
 
-// sighting is a time from which a log had all records through an LSN.
-type sighting struct {
+// progress is a time from which a log had all records through an LSN.
+type progress struct {
 	lsn btrlog.LSN
 	at  time.Time
 }
 
-// timeline is a log's sightings in one region. It is safe for concurrent use.
+// timeline is a log's progress in one region. It is safe for concurrent use.
 type timeline struct {
-	mu        sync.Mutex
-	sightings []sighting
+	mu      sync.Mutex
+	history []progress
 }
 
 func (t *timeline) note(lsn btrlog.LSN) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.sightings = append(t.sightings, sighting{lsn: lsn, at: time.Now()})
+	t.history = append(t.history, progress{lsn: lsn, at: time.Now()})
 }
 
-func (t *timeline) snapshot() []sighting {
+func (t *timeline) snapshot() []progress {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return slices.Clone(t.sightings)
+	return slices.Clone(t.history)
 }
 
 // follow notes when a reader in a region can have each record, until ctx ends.
-func (t *timeline) follow(ctx context.Context, r *region, log string) error {
-	reader, err := r.client.OpenReader(ctx, log)
+func (t *timeline) follow(ctx context.Context, r *region.Region, log string) error {
+	reader, err := r.Client.OpenReader(ctx, log)
 	for seen := btrlog.LSN(0); err == nil; {
 		if seen, err = reader.Await(ctx, seen+1); err == nil {
 			t.note(seen)
@@ -86,68 +87,59 @@ func (p *probe) lags(from, to time.Time) (lags []float64, _ error) {
 }
 
 // measureLag runs the whole load with the mirrors' default settings. It then switches a few times.
-func measureLag(ctx context.Context, w *world, rows *stats.Rows) error {
-	d, err := startMeasuredLoad(ctx, w)
-	defer d.stop()
+func measureLag(ctx context.Context, rig *region.Rig, rows *stats.Rows) error {
+	d, err := region.StartSteadyLoad(ctx, rig)
+	defer d.Stop()
 	if err != nil {
 		return err
 	}
-	if err := d.probeLags(ctx, rows); err != nil {
+	if err := probeLags(ctx, d, rows); err != nil {
 		return err
 	}
 	for range switches {
-		if err := d.switchOver(ctx); err != nil {
+		if err := d.SwitchOver(ctx); err != nil {
 			return err
 		}
 	}
-	pause := stats.Ratio{Ratio: slices.Max(d.pauses).Seconds()}
+	pause := stats.Ratio{Ratio: slices.Max(d.Pauses).Seconds()}
 	rows.AtMost("longest pause of the plain writer in a switch, s", pause, 5, 0)
 	return nil
 }
 
-// startMeasuredLoad returns once the copies are whole. Stop the load even after an error.
-func startMeasuredLoad(ctx context.Context, w *world) (*drill, error) {
-	w.mountFlags = []string{"--checkpoint-every=10s"}
-	d := &drill{load: load{world: w}}
-	startMirrors := func(context.Context) error { return w.startMirrors() }
-	return d, inOrder(ctx, d.start, startMirrors, d.noteLogs, w.west.awaitCopies)
-}
-
-func (d *drill) probeLags(ctx context.Context, rows *stats.Rows) error {
+func probeLags(ctx context.Context, d *region.Drill, rows *stats.Rows) error {
 	var probes []*probe
-	var followers []step
-	for _, name := range d.names {
+	var followers []region.Step
+	for _, name := range d.Names {
 		p := &probe{log: name}
 		probes = append(probes, p)
-		followers = append(followers, func(ctx context.Context) error { return p.replica.follow(ctx, d.west, name) })
-		if name == plainLog { // the other programs do not tell which LSN a write has got
-			acknowledged := p.original.note
-			d.plain.onCommit.Store(&acknowledged)
+		followers = append(followers, func(ctx context.Context) error { return p.replica.follow(ctx, d.West, name) })
+		if name == region.PlainLog { // the other programs do not tell which LSN a write has got
+			d.OnPlainCommit(p.original.note)
 			continue
 		}
-		followers = append(followers, func(ctx context.Context) error { return p.original.follow(ctx, d.east, name) })
+		followers = append(followers, func(ctx context.Context) error { return p.original.follow(ctx, d.East, name) })
 	}
-	stop := inBackground(ctx, func(ctx context.Context) error {
-		return together(ctx, followers, func(ctx context.Context, follow step) error { return follow(ctx) })
+	stop := region.InBackground(ctx, func(ctx context.Context) error {
+		return region.Together(ctx, followers, func(ctx context.Context, follow region.Step) error { return follow(ctx) })
 	})
-	// A follower's first sightings are of older records.
+	// A follower first reports older records.
 	from := time.Now().Add(settleFollowers)
 	ticks := readTicks()
 	err := retry.Sleep(ctx, settleFollowers+lagFor)
 	to := time.Now()
-	d.say("the cores were %.0f %% busy", ticks.busyPercent())
+	d.Say("the cores were %.0f %% busy", ticks.busyPercent())
 	// The followers get a second to see the last records.
-	err = errors.Join(err, d.west.awaitCopies(ctx), retry.Sleep(ctx, time.Second))
+	err = errors.Join(err, d.West.AwaitCopies(ctx), retry.Sleep(ctx, time.Second))
 	if stopped := stop(); !errors.Is(stopped, context.Canceled) {
 		err = errors.Join(err, stopped)
 	}
 	if err != nil {
 		return err
 	}
-	return d.reportLags(ctx, probes, from, to, rows)
+	return reportLags(ctx, d, probes, from, to, rows)
 }
 
-func (d *drill) reportLags(ctx context.Context, probes []*probe, from, to time.Time, rows *stats.Rows) error {
+func reportLags(ctx context.Context, d *region.Drill, probes []*probe, from, to time.Time, rows *stats.Rows) error {
 	table := stats.NewTable("log\trecords\tp50 s\tp99 s\tlongest s")
 	worst := 0.0
 	for _, p := range probes {
@@ -160,14 +152,14 @@ func (d *drill) reportLags(ctx context.Context, probes []*probe, from, to time.T
 		}
 		p99 := stats.At(lags, 0.99)
 		table.Add("%s\t%d\t%.2f\t%.2f\t%.2f", p.log, len(lags), stats.Median(lags), p99, slices.Max(lags))
-		if p.log == plainLog {
+		if p.log == region.PlainLog {
 			rows.AtMost("p99 of the lag from the plain writer's acknowledgement, s", stats.Ratio{Ratio: p99}, 1, 0)
 		}
-		info, err := d.east.client.Info(ctx, p.log)
+		info, err := d.East.Client.Info(ctx, p.log)
 		if err != nil {
 			return err
 		}
-		objects, err := d.east.objectBytes(ctx, info.ID.String())
+		objects, err := d.East.ObjectBytes(ctx, info.ID.String())
 		if err != nil {
 			return err
 		}

@@ -43,7 +43,7 @@ var shortForms = map[string]shortForm{
 	"objstore/gcs":   {packages: ".", tests: "Outcomes List", flags: "-tags disable_grpc_modules"},
 	"objstore/s3":    {packages: ".", tests: "Outcomes EmptyPages"},
 
-	"powercut": {packages: "./disk"},
+	"test/powercut": {packages: "./disk"},
 }
 
 // withoutRaceStage names the modules that get no such stage, and why.
@@ -53,6 +53,7 @@ var withoutRaceStage = map[string]string{
 	"bench/peerlogs": "the same",
 	"deploy/release": "it is not shipped, and only builds files",
 	"test/compat":    "it only runs other programs",
+	"test/region":    "it is a program that needs root, and has no tests",
 }
 
 // raceStages returns a stage for each module. A new module thus gets one without any entry here.

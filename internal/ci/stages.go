@@ -253,12 +253,12 @@ var declared = []stage{
 	{
 		// Only the tests of the tool itself. "make powercut" needs qemu.
 		name: "torture", group: short, limit: 15 * time.Minute, lane: paired,
-		code:    "torture",
+		code:    "test/torture test/region",
 		command: "make check-torture",
 	},
 	{
 		name: "powercut", group: short, limit: 10 * time.Minute, lane: paired,
-		code:    "powercut",
+		code:    "test/powercut",
 		command: "make check-powercut",
 	},
 
@@ -293,7 +293,7 @@ var declared = []stage{
 		// storm starts must end within seconds.
 		name: "torture-run", group: long, limit: 15 * time.Minute,
 		needs:  []need{root, namespaces, tun, ip, nft},
-		code:   "torture cmd/btrlog/internal/nodecmd",
+		code:   "test/torture cmd/btrlog/internal/nodecmd",
 		builds: theCommand,
 		command: "make torture DURATION=1m " +
 			"ARGS='--name ci --seed 1 --only node-kill+takeover,rough-network,duel,wipe+replace'",
@@ -353,8 +353,8 @@ var declared = []stage{
 		name: "drill", group: long, limit: 20 * time.Minute, lane: paired,
 		needs: []need{sudo, fuse, postgres, fusermount, ip, etcd, program("etcdctl", "etcd-client"),
 			program("mariadbd", "mariadb-server"), program("redis-server", "redis-server")},
-		code:    "integrations/mount bench/internal/drill bench/dbhost",
-		builds:  theCommand + " bench",
+		code:    "integrations/mount test/databases",
+		builds:  theCommand,
 		paths:   "docs/DATABASES.md .ci/databases",
 		command: ".ci/databases",
 	},

@@ -1,7 +1,0 @@
-module github.com/btrlog/btrlog/powercut
-
-go 1.25.0
-
-replace github.com/btrlog/btrlog => ..
-
-require github.com/btrlog/btrlog v0.0.0-20270105075550-8aff789f8ffb

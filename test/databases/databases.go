@@ -1,0 +1,135 @@
+//go:build linux
+
+package main
+
+import (
+	"bufio"
+	"bytes"
+	"context"
+	"fmt"
+	"io"
+	"os/exec"
+	"strings"
+
+	"github.com/btrlog/btrlog/internal/testkit/recipe"
+)
+
+// database runs the recipe of docs/DATABASES.md for one server.
+type database interface {
+	// create starts a new, empty database with its log on the mount.
+	create(context.Context) error
+	// connect opens a session that ends with the context.
+	connect(context.Context) (session, error)
+	// save writes a backup into site.backup while clients are writing.
+	save(context.Context) error
+	// deleteLogs makes the server delete the log files that it no longer needs itself.
+	deleteLogs(context.Context) error
+	// restore starts the server on a new host, from the backup and the mount.
+	restore(context.Context) error
+	// rows returns all IDs and values in the form that ledger.lost takes.
+	rows(context.Context) (string, error)
+}
+
+type kind struct {
+	name       string
+	version    []string // the command that prints it
+	largeBytes int
+	clients    int    // 0 for a random number
+	flags      string // of the mount
+	new        func(*site) database
+}
+
+// walOnly takes a small value for --keep, so that the mount trims its log.
+func walOnly(name, server string, largeBytes int, keep string, new func(*site) database) kind {
+	return kind{name, []string{server, "--version"}, largeBytes, 0, "--keep=" + keep, new}
+}
+
+var kinds = append([]kind{
+	walOnly("postgresql", "postgres", 20<<10, "32MiB", func(s *site) database { return postgres{s} }),
+	walOnly("mariadb", "mariadbd", 20<<10, "12MiB", func(s *site) database { return mariadb{s} }),
+	walOnly("redis", "redis-server", 20<<10, "1MiB", func(s *site) database { return redis{s} }),
+	// Larger values make etcd fill a WAL file of 64 MB within twenty rounds.
+	walOnly("etcd", "etcd", 100<<10, "1MiB", func(s *site) database { return etcd{s} }),
+}, wholeKinds...)
+
+// shell is a session that uses a database's own command-line client.
+type shell struct {
+	cmd    *exec.Cmd
+	in     io.WriteCloser
+	out    *bufio.Reader
+	stderr bytes.Buffer
+	// request formats a write from its ID and value. The client must print one line if the server
+	// acknowledges the write, and that line must be "1".
+	request string
+}
+
+func newShell(cmd *exec.Cmd, request string) (session, error) {
+	s := &shell{cmd: cmd, request: request + "\n"}
+	cmd.Stderr = &s.stderr
+	out, err := cmd.StdoutPipe()
+	if err != nil {
+		return nil, err
+	}
+	if s.in, err = cmd.StdinPipe(); err != nil {
+		return nil, err
+	}
+	s.out = bufio.NewReader(out)
+	return s, cmd.Start()
+}
+
+func (s *shell) put(id int64, value string) error {
+	var reply string
+	_, err := fmt.Fprintf(s.in, s.request, id, value)
+	if err == nil {
+		reply, err = s.out.ReadString('\n')
+	}
+	if err != nil || strings.TrimSpace(reply) != "1" {
+		s.close()
+		return fmt.Errorf("%s printed %q and %.300q", s.cmd.Path, reply, &s.stderr)
+	}
+	return nil
+}
+
+func (s *shell) close() {
+	_ = s.cmd.Process.Kill()
+	_ = s.cmd.Wait()
+}
+
+// page is a recipe from the documentation.
+type page struct {
+	*site
+	text string
+	err  error
+	// prelude defines shell functions that give the recipe's programs the drill's settings. The
+	// function for a server must use exec, so that the host notices when the server ends.
+	prelude string
+}
+
+// script returns a step of the recipe, with the paths of this host.
+func (p page) script(step string) ([]string, error) {
+	if p.err != nil {
+		return nil, p.err
+	}
+	text, err := recipe.Step(p.text, step)
+	text = strings.NewReplacer("/mnt/log", p.Path("log"), "/srv/db", p.Path("data"), "/srv/etcd", p.Path("data"),
+		"/backup", p.backup).Replace(text)
+	return []string{"-e", "-o", "pipefail", "-c", p.prelude + "\n" + text}, err
+}
+
+// run runs a step on the host as the database's user.
+func (p page) run(ctx context.Context, step string) error {
+	args, err := p.script(step)
+	if err == nil {
+		_, err = p.Run(ctx, "bash", args...)
+	}
+	return err
+}
+
+// serve runs a step that ends by starting the server, and waits until ready returns nil.
+func (p page) serve(ctx context.Context, step string, ready func() error) error {
+	args, err := p.script(step)
+	if err != nil {
+		return err
+	}
+	return p.Serve(ctx, p.Command(ctx, "bash", args...), ready)
+}

@@ -1,0 +1,171 @@
+package region
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/btrlog/btrlog/internal/testkit/wait"
+	"github.com/btrlog/btrlog/retry"
+)
+
+// putFunc returns nil if the program has acknowledged the write.
+type putFunc func(ctx context.Context, id int64, value string) error
+
+// program is software that keeps its state in logs, on one site.
+type program interface {
+	// create starts it for the first time.
+	create(context.Context) error
+	// resume starts it in the logs' new home, checks its integrity, and returns its rows.
+	resume(context.Context, arrival) (rows string, _ error)
+	// connect starts its load, and the client of its ledger.
+	connect(context.Context) (putFunc, error)
+	// confirm checks what must hold once it has acknowledged new writes.
+	confirm(context.Context) error
+}
+
+// copyReader is a program that can use the copies of its logs.
+type copyReader interface {
+	// readCopy returns the rows, and checks their integrity. It runs on a site of its own.
+	readCopy(context.Context) (rows string, _ error)
+}
+
+// arrival describes how a program's logs have come to their new home.
+type arrival struct {
+	previous program
+	promoted bool
+	// completeUpTo is the time before which no acknowledged write may be lost.
+	completeUpTo time.Time
+}
+
+type kind struct {
+	name  string
+	lanes int64
+	on    func(*site) program
+}
+
+var kinds = []kind{
+	{name: "postgres", lanes: 1, on: func(s *site) program { return &postgres{site: s} }},
+	{name: "sqlite", lanes: 1, on: func(s *site) program { return &sqlite{site: s} }},
+	{name: "mount", lanes: 1, on: func(s *site) program { return &mount{site: s} }},
+	{name: "kafka", lanes: 3, on: func(s *site) program { return &kafka{site: s} }},
+	{name: "group", lanes: 2, on: func(s *site) program { return &group{site: s} }},
+}
+
+// instance is a program on a site, with its ledger and its client.
+type instance struct {
+	kind
+	site    *site
+	program program
+	ledger  *ledger
+	// succeeded is when it had committed its first writes in a new home.
+	succeeded time.Time
+
+	stopClient func() error
+	ended      chan struct{} // is closed when the client has ended
+	failure    error         // of the client; valid once it has ended
+}
+
+func (k kind) place(r *Region) (*instance, error) {
+	s, err := r.newSite(k.name)
+	if err != nil {
+		return nil, err
+	}
+	return &instance{kind: k, site: s, program: k.on(s), ledger: &ledger{lanes: k.lanes}}, nil
+}
+
+func (in *instance) create(ctx context.Context) error {
+	return inOrder(ctx, in.program.create, in.startClient, in.awaitWrites)
+}
+
+// succeed takes over from the instance in the logs' former home.
+func (in *instance) succeed(ctx context.Context, old *instance, a arrival) error {
+	a.previous = old.program
+	rows, err := in.program.resume(ctx, a)
+	if err != nil {
+		return err
+	}
+	if in.ledger, err = old.ledger.check(rows, a.completeUpTo); err != nil {
+		return err
+	}
+	err = inOrder(ctx, in.startClient, in.awaitWrites)
+	in.succeeded = time.Now()
+	return err
+}
+
+// startClient writes until a write fails or the instance is destroyed.
+func (in *instance) startClient(ctx context.Context) error {
+	ctx = context.WithoutCancel(ctx)
+	put, err := in.program.connect(ctx)
+	if err != nil {
+		return err
+	}
+	in.ended = make(chan struct{})
+	in.stopClient = InBackground(ctx, func(ctx context.Context) error {
+		defer close(in.ended)
+		for in.failure == nil {
+			in.failure = in.ledger.record(func(id int64, value string) error { return put(ctx, id, value) })
+			in.failure = errors.Join(in.failure, retry.Sleep(ctx, in.site.region.writeEvery()))
+		}
+		return nil
+	})
+	return nil
+}
+
+// clientError returns nil while the client goes on.
+func (in *instance) clientError() error {
+	select {
+	case <-in.ended:
+		return in.failure
+	default:
+		return nil
+	}
+}
+
+func (in *instance) awaitWrites(ctx context.Context) error {
+	goal := in.ledger.acknowledged() + 10
+	err := wait.Poll(ctx, "new writes", func() (bool, error) {
+		return in.ledger.acknowledged() >= goal, in.clientError()
+	})
+	if err != nil {
+		return err
+	}
+	return in.program.confirm(ctx)
+}
+
+// awaitRedirection waits until the program has told its operator where its logs have gone.
+func (in *instance) awaitRedirection(ctx context.Context) error {
+	home := in.site.region.other.Nodes.Addresses()[0]
+	return wait.Poll(ctx, "an error that names the new home", func() (bool, error) {
+		return strings.Contains(fmt.Sprint(in.site.output(), in.clientError()), home), nil
+	})
+}
+
+// useCopy reads the program's rows from the other region, while it goes on writing.
+func (in *instance) useCopy(ctx context.Context, completeUpTo time.Time) error {
+	if _, can := in.program.(copyReader); !can {
+		return nil
+	}
+	s, err := in.site.region.other.newSite(in.name + "-copy")
+	if err != nil {
+		return err
+	}
+	rows, err := in.on(s).(copyReader).readCopy(ctx)
+	if err != nil {
+		return err
+	}
+	if _, err := in.ledger.check(rows, completeUpTo); err != nil {
+		return err
+	}
+	return s.destroy()
+}
+
+func (in *instance) destroy() error {
+	err := in.site.destroy()
+	if in.stopClient != nil {
+		err = errors.Join(err, in.stopClient())
+	}
+	return err
+}

@@ -1,0 +1,11 @@
+module github.com/btrlog/btrlog/test/torture
+
+go 1.25.0
+
+replace github.com/btrlog/btrlog => ../..
+
+require (
+	github.com/anishathalye/porcupine v1.3.1
+	github.com/btrlog/btrlog v0.0.0-20270105075550-8aff789f8ffb
+	golang.org/x/sys v0.47.0
+)
