@@ -160,7 +160,7 @@ func (c *Client) Create(ctx context.Context, name string, o LogOptions) (LogInfo
 	}
 	o.takeDeprecated()
 	shape := Resize{o.Survive, o.Replicas, o.WriteQuorum, o.Zones}
-	return logInfo(c.inner.Create(ctx, name, o.options(), *shape.inner(), o.Nodes, meta.Mark(c.mark)))
+	return logInfo(c.inner.Create(ctx, name, o.options(), *shape.inner(), o.Nodes, meta.ProgramMark(c.mark)))
 }
 
 // Info returns a log's metadata. It also reads the metadata of the log's nodes to set
@@ -191,6 +191,40 @@ func (c *Client) Logs(ctx context.Context, prefix string) iter.Seq2[LogInfo, err
 			}
 		}
 	}
+}
+
+// Activity is one node's report of the logs that were used.
+type Activity struct {
+	// Logs names the logs that the node has seen opened or appended to, as far as the client may
+	// read them. The appends may not be committed yet.
+	Logs []string
+	// Opened names those of them that may have been opened.
+	Opened []string
+	// Cursor is for the next call.
+	Cursor string
+	// Complete is false if the node cannot tell what has happened since the given cursor. That is
+	// so for an empty cursor, after the node's restart, and after 65,536 further entries.
+	Complete bool
+}
+
+// Activity returns the logs that one node has seen used since the call that returned the cursor.
+// With it, a program can follow any number of logs and ask nothing about the idle ones. Every
+// commit shows at a write quorum of its log's nodes, and a read that follows those reports finds
+// it. Changes of the metadata alone, such as trims, do not show.
+//
+// A call sends one request to the node, and does not retry. The node must run release 0.4.0 or
+// later. It can fail with [ErrUnavailable] or [ErrClosed].
+func (c *Client) Activity(ctx context.Context, node, cursor string) (Activity, error) {
+	if c.several != nil {
+		return Activity{}, public(homes.Refuse("query activity"))
+	}
+	ctx, done := c.inner.CallContext(ctx)
+	defer done()
+	a, err := c.inner.Transport.AskActivity(ctx, protocol.NodeID(node), cursor)
+	if err != nil {
+		return Activity{}, public(c.inner.Finish("query activity", "", err))
+	}
+	return Activity{Logs: a.Logs, Opened: a.Opened, Cursor: a.Cursor, Complete: a.Complete}, nil
 }
 
 // UpdateLog changes a log's options and returns the updated metadata. It does not interrupt the
@@ -324,7 +358,7 @@ type Mark struct {
 }
 
 // String returns the kind and the label, or "none".
-func (m Mark) String() string { return meta.Mark(m).String() }
+func (m Mark) String() string { return meta.ProgramMark(m).String() }
 
 // As returns a client that acts as a program of the mark's kind. It can use the logs of that kind,
 // and those without a mark. Both clients share one connection, so closing either closes both.
@@ -360,6 +394,6 @@ func (c *Client) SetMark(ctx context.Context, name string, id LogID, m Mark) err
 		return err
 	}
 	return public(c.inner.Change(ctx, "mark", name, func(ctx context.Context) (meta.Log, error) {
-		return c.inner.Catalog.SetMark(ctx, name, protocol.LogID(id), meta.Mark(m))
+		return c.inner.Catalog.SetMark(ctx, name, protocol.LogID(id), meta.ProgramMark(m))
 	}))
 }

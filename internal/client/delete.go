@@ -187,22 +187,22 @@ func (c *Client) IsDeleted(ctx context.Context, id protocol.LogID) (bool, error)
 	return deleted, c.Finish(op, "", err)
 }
 
-// Remains is the inner form of btrlog.Remains.
-type Remains = folders.Remains
+// SweepTally is the inner form of btrlog.Remains.
+type SweepTally = folders.Tally
 
 // Sweep implements btrlog.Client.Sweep and, with forecast, btrlog.Client.ForecastSweep.
-func (c *Client) Sweep(ctx context.Context, id protocol.LogID, forecast bool) (Remains, error) {
+func (c *Client) Sweep(ctx context.Context, id protocol.LogID, forecast bool) (SweepTally, error) {
 	op := fmt.Sprintf("sweep the objects of log %v", id)
 	if c.Closed() {
-		return Remains{}, failure.Closed(op, "")
+		return SweepTally{}, failure.Closed(op, "")
 	}
 	ctx, done := timelimit.WithoutProgress(ctx, c.Config.Timeout, "the object store did not answer")
 	defer done()
 	sweeper := folders.New(c.Store, c.Catalog)
 	if forecast {
-		remains, err := sweeper.Forecast(ctx, id, nil)
-		return remains, c.Finish(op, "", err)
+		tally, err := sweeper.Forecast(ctx, id, nil)
+		return tally, c.Finish(op, "", err)
 	}
-	remains, err := sweeper.Sweep(ctx, id, nil)
-	return remains, c.Finish(op, "", err)
+	tally, err := sweeper.Sweep(ctx, id, nil)
+	return tally, c.Finish(op, "", err)
 }

@@ -53,7 +53,7 @@ type Destruction struct {
 	Act  Act
 	Name string
 	ID   protocol.LogID
-	// Kind is that of the program that asks; see Mark.
+	// Kind is that of the program that asks; see ProgramMark.
 	Kind string
 	// Through is the last record that a trim or a discard takes, or zero if it takes none.
 	Through protocol.LSN
@@ -283,7 +283,7 @@ func (c *Catalog) delete(ctx context.Context, d Destruction, o Owner, known *Log
 		next.State = Deleted
 		next.Holds = nil
 		// Without these, any release can reuse the name.
-		next.Mark = Mark{}
+		next.Mark = ProgramMark{}
 		next.Role = Role{}
 		return next, nil
 	})

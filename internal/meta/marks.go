@@ -21,19 +21,19 @@ const (
 // ErrWrongKind is the cause of an ErrInvalid for a log that another kind of program owns.
 var ErrWrongKind = errors.New("it belongs to another program")
 
-// Mark is the inner form of btrlog.Mark, which documents the fields. It is part of the log's
+// ProgramMark is the inner form of btrlog.Mark, which documents the fields. It is part of the log's
 // record, so one compare-and-swap orders it against every open and every trim.
-type Mark struct {
+type ProgramMark struct {
 	Kind      string `json:"kind"`
 	Label     string `json:"label,omitempty"`
 	Trimmable bool   `json:"trimmable,omitempty"`
 }
 
-// Check accepts the zero Mark too.
-func (m Mark) Check() error {
+// Check accepts the zero mark too.
+func (m ProgramMark) Check() error {
 	const allowed = "abcdefghijklmnopqrstuvwxyz0123456789.-"
 	switch {
-	case m == Mark{}:
+	case m == ProgramMark{}:
 		return nil
 	case m.Kind == "" || len(m.Kind) > maxKindBytes || strings.Trim(m.Kind, allowed) != "":
 		return fmt.Errorf("the kind is %.80q; it must have 1 to %d lower-case letters, digits, '.' and '-'",
@@ -47,7 +47,7 @@ func (m Mark) Check() error {
 }
 
 // String returns the kind and the label, or "none".
-func (m Mark) String() string {
+func (m ProgramMark) String() string {
 	switch {
 	case m.Kind == "":
 		return "none"
@@ -112,13 +112,13 @@ func (c *Catalog) AllowsMarks(ctx context.Context) (bool, error) {
 	return err == nil, err
 }
 
-// SetMark replaces a log's mark. The zero Mark removes it. Errors are those of Trim.
-func (c *Catalog) SetMark(ctx context.Context, name string, id protocol.LogID, mark Mark) (Log, error) {
+// SetMark replaces a log's mark. The zero mark removes it. Errors are those of Trim.
+func (c *Catalog) SetMark(ctx context.Context, name string, id protocol.LogID, mark ProgramMark) (Log, error) {
 	w := logOperation("mark", name)
 	if err := mark.Check(); err != nil {
 		return Log{}, w.err(ErrInvalid, err)
 	}
-	if mark != (Mark{}) {
+	if mark != (ProgramMark{}) {
 		if err := c.admitMarks(ctx, w); err != nil {
 			return Log{}, err
 		}

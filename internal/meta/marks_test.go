@@ -12,7 +12,7 @@ import (
 
 func TestGoldenRecordWithAMark(t *testing.T) {
 	r := sampleRecord()
-	r.Mark = Mark{Kind: "kafka", Label: "topic orders, partition 0", Trimmable: true}
+	r.Mark = ProgramMark{Kind: "kafka", Label: "topic orders, partition 0", Trimmable: true}
 	body, err := r.encode()
 	if err != nil {
 		t.Fatal(err)
@@ -28,7 +28,7 @@ func TestGoldenRecordWithAMark(t *testing.T) {
 }
 
 func TestBadMarksAreRefused(t *testing.T) {
-	for _, m := range []Mark{
+	for _, m := range []ProgramMark{
 		{Label: "no kind"}, {Trimmable: true}, {Kind: "Mount"}, {Kind: "a b"}, {Kind: strings.Repeat("k", 65)},
 		{Kind: "k", Label: "a\x1b[2J"}, {Kind: "k", Label: "\xff"}, {Kind: "k", Label: strings.Repeat("x", 513)},
 	} {
@@ -43,14 +43,14 @@ func TestBadMarksAreRefused(t *testing.T) {
 func TestMarksWaitForLevel4(t *testing.T) {
 	ctx := t.Context()
 	w := newWorld(t, 5)
-	mark := Mark{Kind: "mount"}
+	mark := ProgramMark{Kind: "mount"}
 	old, err := w.catalog(1).cluster(ctx, 7, release.Level3)
 	if err != nil || old.Level != release.Level3 {
 		t.Fatalf("a cluster of 0.3.0: %+v, %v", old, err)
 	}
 	c := w.catalog(2)
 	early, err := c.CreateMarked(ctx, "early", DefaultOptions(), mark)
-	if err != nil || early.Record.Mark != (Mark{}) || early.Record.version() != firstVersion {
+	if err != nil || early.Record.Mark != (ProgramMark{}) || early.Record.version() != firstVersion {
 		t.Fatalf("want a log without a mark at level 3, got %+v, %v", early.Record, err)
 	}
 	_, err = c.SetMark(ctx, "early", 0, mark)

@@ -95,9 +95,9 @@ type LogRecord struct {
 	// Lost lists the ranges whose loss the application accepted during an open (P5). They are
 	// ascending and disjoint. Ranges below the trim point are dropped.
 	Lost             []LostRange
-	Holds            []Hold // sorted by name; none is below the trim point
-	Mark             Mark   // zero if any program may open the log
-	Role             Role   // zero if the log was never in another cluster
+	Holds            []Hold      // sorted by name; none is below the trim point
+	Mark             ProgramMark // zero if any program may open the log
+	Role             Role        // zero if the log was never in another cluster
 	Created, Updated time.Time
 	Revision         int64  // number of writes of this object
 	Write            string // nonce of the last write (ME2)
@@ -242,7 +242,7 @@ type logJSON struct {
 	TrimMark   protocol.Mark    `json:"trim_mark,omitzero"`
 	Lost       []lostJSON       `json:"lost,omitempty"`
 	Holds      []Hold           `json:"holds,omitempty"`
-	Mark       Mark             `json:"mark,omitzero"`
+	Mark       ProgramMark      `json:"mark,omitzero"`
 	Role       Role             `json:"role,omitzero"`
 	Created    time.Time        `json:"created"`
 	Updated    time.Time        `json:"updated"`
@@ -286,7 +286,7 @@ func (r *LogRecord) version() int {
 	switch {
 	case r.Role != Role{}:
 		return roleVersion
-	case r.Mark != Mark{}:
+	case r.Mark != ProgramMark{}:
 		return markVersion
 	case len(r.Holds) > 0:
 		return holdVersion

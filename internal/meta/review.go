@@ -382,7 +382,7 @@ func (r *reviewer) steps(name string, old, next *LogRecord) (steps []Step, err e
 		steps = append(steps, Step{audit.ChangeHolds, change, auth.Trim})
 	}
 	if next.Mark != old.Mark {
-		if err := r.RequireMarks(r.ctx); err != nil && old.Mark == (Mark{}) {
+		if err := r.RequireMarks(r.ctx); err != nil && old.Mark == (ProgramMark{}) {
 			return nil, err
 		}
 		// A mark locks the log's programs out, or lets strangers in. Either can end its use.
@@ -449,7 +449,7 @@ func (r *reviewer) creation(tombstone, next *LogRecord) error {
 	if next.Role != (Role{}) {
 		return r.requireRoles(r.ctx)
 	}
-	if next.Mark != (Mark{}) {
+	if next.Mark != (ProgramMark{}) {
 		return r.RequireMarks(r.ctx)
 	}
 	return nil

@@ -320,7 +320,8 @@ func TestNodeMetricsAreDescribed(t *testing.T) {
 	cfg.PeerInterval, cfg.PeerTimeout = 50*time.Millisecond, 500*time.Millisecond
 	n := startNode(t, cfg)
 	eventually(t, "b is down", func() bool { return metric(n, "btrlog_node_peer_down b") == 1 })
-	own := meta.LogRecord{Name: "dr", ID: 1, Options: meta.DefaultOptions(), Mark: meta.Mark{Kind: meta.MirrorMark}}
+	own := meta.LogRecord{Name: "dr", ID: 1, Options: meta.DefaultOptions(),
+		Mark: meta.ProgramMark{Kind: meta.MirrorMark}}
 	if _, err := n.catalog.CreateCopy(t.Context(), &own, meta.Role{}); err != nil {
 		t.Fatal(err)
 	}

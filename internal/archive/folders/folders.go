@@ -58,8 +58,8 @@ func New(store objstore.Store, catalog *meta.Catalog) *Sweeper {
 	return &Sweeper{store: store, root: catalog.Root(), catalog: catalog.ForScans()}
 }
 
-// Remains is the inner form of btrlog.Remains, which documents the fields.
-type Remains struct {
+// Tally is the inner form of btrlog.Remains, which documents the fields.
+type Tally struct {
 	Objects, Bytes int64
 	Spared         []string
 }
@@ -70,36 +70,36 @@ type Report func(log protocol.LogID, object objstore.Info) error
 // sweep is one call of Sweep or Forecast.
 type sweep struct {
 	*Sweeper
-	report  Report
-	remains Remains
+	report Report
+	tally  Tally
 	// forecast is the log that counts as deleted, or zero if objects are really deleted.
 	forecast protocol.LogID
 }
 
 // Sweep deletes the objects beside a log, or returns ErrNotDeleted. It goes on with the deleted
 // mounts whose chunks only this log has kept. The function report may be nil.
-func (s *Sweeper) Sweep(ctx context.Context, id protocol.LogID, report Report) (Remains, error) {
+func (s *Sweeper) Sweep(ctx context.Context, id protocol.LogID, report Report) (Tally, error) {
 	deleted, err := s.catalog.IsDeleted(ctx, id)
 	if err != nil {
-		return Remains{}, err
+		return Tally{}, err
 	}
 	if !deleted {
-		return Remains{}, &meta.Error{Op: "sweep", Object: "log id " + id.String(), Kind: meta.ErrInvalid,
+		return Tally{}, &meta.Error{Op: "sweep", Object: "log id " + id.String(), Kind: meta.ErrInvalid,
 			Err: ErrNotDeleted}
 	}
 	w := &sweep{Sweeper: s, report: report}
 	err = w.log(ctx, id)
-	return w.remains, err
+	return w.tally, err
 }
 
 // Forecast is like Sweep if the log were deleted, but changes nothing and leaves out other logs.
-func (s *Sweeper) Forecast(ctx context.Context, id protocol.LogID, report Report) (Remains, error) {
+func (s *Sweeper) Forecast(ctx context.Context, id protocol.LogID, report Report) (Tally, error) {
 	if id == 0 {
-		return Remains{}, nil
+		return Tally{}, nil
 	}
 	w := &sweep{Sweeper: s, report: report, forecast: id}
 	err := w.log(ctx, id)
-	return w.remains, err
+	return w.tally, err
 }
 
 func (w *sweep) log(ctx context.Context, id protocol.LogID) error {
@@ -151,8 +151,8 @@ func (w *sweep) remove(ctx context.Context, id protocol.LogID, objects iter.Seq2
 		if r.Err != nil {
 			return r.Err
 		}
-		w.remains.Objects++
-		w.remains.Bytes += r.In.Size
+		w.tally.Objects++
+		w.tally.Bytes += r.In.Size
 		if w.report == nil {
 			continue
 		}
@@ -164,7 +164,7 @@ func (w *sweep) remove(ctx context.Context, id protocol.LogID, objects iter.Seq2
 }
 
 func (w *sweep) spare(prefix, why string) {
-	w.remains.Spared = append(w.remains.Spared, prefix+" stays, because "+why)
+	w.tally.Spared = append(w.tally.Spared, prefix+" stays, because "+why)
 }
 
 // isDeleted is false in doubt, as for a log whose record the caller may not read.

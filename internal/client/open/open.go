@@ -71,7 +71,7 @@ type Options struct {
 	Log                        protocol.LogID
 	Resumes                    protocol.Epoch
 
-	Kind        string     // of the program that opens; see meta.Mark
+	Kind        string     // of the program that opens; see meta.ProgramMark
 	Automatic   bool       // no user has named the nodes, so they may be below the log's profile
 	rescues     bool       // the nodes come from Client.Rescue
 	Maintenance bool       // see write.MoveLog

@@ -30,7 +30,7 @@ type Writer struct {
 	ErrFull  error // TryAppend's ErrWindowFull, preallocated so that overload creates no garbage
 
 	noAppends   bool               // see WriterOptions.NoAppends
-	kind        string             // see meta.Mark
+	kind        string             // see meta.ProgramMark
 	maintenance bool               // see Client.MoveLog
 	decrypter   *encrypt.Decrypter // nil if the client has no keys
 
@@ -252,6 +252,8 @@ func (w *Writer) appendLocked(
 	w.stamps.add(w.machine.Committed(), first, last, stamp)
 	w.tracer.begin(w.id, w.machine.Epoch(), first, last, now, stamp.queued)
 	w.unsentBytes += size
+	// A burst delays commits, so it is only for records that nobody waits for (FL7). A function of
+	// OnCommit waits for all of them.
 	inBurst := w.burst.note(now) && w.callbacks.fns == nil
 	if joins {
 		w.joining.add(records, size)
@@ -260,6 +262,9 @@ func (w *Writer) appendLocked(
 
 	appended.Add(uint64(records))
 	inTurn := w.account.spend(size)
+	// The rest of a turn is held back like a burst, so that the turn leaves in few messages (FL8).
+	// This follows assign and precedes the send: the append that ends a burst or a turn releases
+	// the held records, and leaves with them.
 	w.machine.SetBurst(now, inBurst || inTurn)
 	w.account.settle()
 	w.sendOrDefer(now, out)

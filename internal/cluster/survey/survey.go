@@ -153,7 +153,7 @@ type Log struct {
 	N       int              `json:"n"`
 	Qw      int              `json:"qw"`
 	Profile protocol.Profile `json:"profile,omitempty"`
-	Mark    meta.Mark        `json:"mark,omitzero"`
+	Mark    meta.ProgramMark `json:"mark,omitzero"`
 	protection.Result
 	// BelowForMS is how long the log has been below its profile. It is zero if no node knows.
 	BelowForMS int64 `json:"below_profile_for_ms,omitempty"`

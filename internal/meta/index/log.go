@@ -32,7 +32,7 @@ type Log struct {
 	TrimBefore protocol.LSN
 	Lost       []protocol.Range
 	Holds      []meta.Hold
-	Mark       meta.Mark
+	Mark       meta.ProgramMark
 	UpdatedMS  int64 // since 1970
 
 	// Role is the kind of the log's role, and Source the cluster that a living copy follows. An
@@ -92,7 +92,7 @@ func (l *Log) Members() protocol.Ensemble { return l.members }
 // has read the record itself.
 func (l *Log) Needs() (level release.Level, sure bool) {
 	if l.needs == 0 {
-		return release.Level4, l.Mark != meta.Mark{}
+		return release.Level4, l.Mark != meta.ProgramMark{}
 	}
 	return l.needs, true
 }

@@ -251,7 +251,7 @@ func TestOperations(t *testing.T) {
 			return only(w.catalog.SetHold(ctx, log, 0, meta.Hold{Name: "reader"}))
 		})
 		check(t, "mark "+log, allowed("delete"), func(ctx context.Context, w *world) error {
-			return only(w.catalog.SetMark(ctx, log, 0, meta.Mark{Kind: "mount"}))
+			return only(w.catalog.SetMark(ctx, log, 0, meta.ProgramMark{Kind: "mount"}))
 		})
 		check(t, "delete "+log, allowed("delete"), func(ctx context.Context, w *world) error {
 			return w.catalog.Delete(ctx, log, meta.Owner{})

@@ -253,18 +253,18 @@ func tailOf(ctx context.Context, client *btrlog.Client, name string) (btrlog.LSN
 
 // description is the JSON form of a log. A key ends with its unit, if it has one.
 type description struct {
-	Name       string      `json:"name"`
-	ID         string      `json:"id"`
-	Epoch      uint64      `json:"epoch"`
-	Opener     string      `json:"opener,omitempty"`
-	Tail       *btrlog.LSN `json:"tail,omitempty"` // omitted if not requested or too few nodes replied
-	TrimBefore btrlog.LSN  `json:"trim_before"`
-	Holds      []hold      `json:"holds,omitempty"`
-	Mark       meta.Mark   `json:"mark,omitzero"`
-	Role       btrlog.Role `json:"role,omitempty"` // omitted in the log's home
-	Home       string      `json:"home,omitempty"`
-	Nodes      []member    `json:"nodes"`
-	KeyRing    string      `json:"key_ring,omitempty"` // omitted if the log is not encrypted
+	Name       string           `json:"name"`
+	ID         string           `json:"id"`
+	Epoch      uint64           `json:"epoch"`
+	Opener     string           `json:"opener,omitempty"`
+	Tail       *btrlog.LSN      `json:"tail,omitempty"` // omitted if not requested or too few nodes replied
+	TrimBefore btrlog.LSN       `json:"trim_before"`
+	Holds      []hold           `json:"holds,omitempty"`
+	Mark       meta.ProgramMark `json:"mark,omitzero"`
+	Role       btrlog.Role      `json:"role,omitempty"` // omitted in the log's home
+	Home       string           `json:"home,omitempty"`
+	Nodes      []member         `json:"nodes"`
+	KeyRing    string           `json:"key_ring,omitempty"` // omitted if the log is not encrypted
 	optionKeys
 	FlushAge  int64        `json:"flush_age_ms"` // -1: never
 	RetainAge int64        `json:"retain_age_ms"`
@@ -347,7 +347,7 @@ func describe(i btrlog.LogInfo) description {
 		Opener:     i.Opener,
 		TrimBefore: i.TrimBefore,
 		Holds:      holdsOf(i.Holds),
-		Mark:       meta.Mark(i.Mark),
+		Mark:       meta.ProgramMark(i.Mark),
 		Role:       i.Role,
 		Home:       i.Home,
 		Nodes:      membersOf(i.Nodes),

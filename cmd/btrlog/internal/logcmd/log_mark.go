@@ -59,7 +59,7 @@ func logMark(c *cli.Connection, formats []own.Format) *cobra.Command {
 		return err
 	})
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		if err := meta.Mark(mark).Check(); err != nil {
+		if err := meta.ProgramMark(mark).Check(); err != nil {
 			return cli.AsUsage(err)
 		}
 		switch {
