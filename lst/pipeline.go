@@ -92,13 +92,27 @@ func (b *Batch) onlyAdds() bool {
 // mayOverlap reports whether a write of b would keep OV3 and OV4, would be durable by itself, and
 // needs no space that it would have to wait for. Caller holds mu.
 func (s *Store) mayOverlap(b *Batch) bool {
+	// A write that needs a sync of its own would have to wait for those in flight.
+	if s.err != nil || !s.writeThrough(true) {
+		return false
+	}
+
+	// Writes are padded to blocks, so they share no sector if a block is at least one (OV4).
 	block := int64(s.active.head.block)
+	hasOwnSectors := block > 1 && block >= s.direct.sector.Load()
+
+	// OV3 has two parts: where the writes in flight may begin, and how far they may reach.
+	segmentStart := mkpos(s.active.head.number, int64(s.active.head.dataStart))
+	followsOwnWrite := s.durable > s.resumedAt && s.durable > segmentStart
 	want := int64(b.Bytes()) + linkRoom + block
 	most := want + int64(s.indexRoom(len(b.ops))+s.snapshot.rootDue) + 2*max(block, bufferAlign)
-	return s.err == nil && s.writeThrough(true) && block > 1 && block >= s.direct.sector.Load() &&
-		s.durable > s.resumedAt && s.durable > mkpos(s.active.head.number, int64(s.active.head.dataStart)) &&
-		s.nextOffset+most-s.durable.off() <= overlapSpan &&
-		want <= s.room() && !s.isTight(int64(b.Bytes()), roomRecords) && s.overBudget(0, roomRecords) == nil
+	staysInSpan := s.nextOffset+most-s.durable.off() <= overlapSpan
+	if !hasOwnSectors || !followsOwnWrite || !staysInSpan {
+		return false
+	}
+
+	fitsSegment := want <= s.room()
+	return fitsSegment && !s.isTight(int64(b.Bytes()), roomRecords) && s.overBudget(0, roomRecords) == nil
 }
 
 // keepBatch makes a write of one batch independent of the caller's Batch.

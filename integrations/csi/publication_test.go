@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// A keeper looks at a daemon while a call removes its directory.
+// A supervisor looks at a daemon while a call removes its directory.
 func TestALookAtADaemonCreatesNothing(t *testing.T) {
 	p := &publication{dir: t.TempDir()}
 	if !p.awaitEnd(t.Context(), time.Second) {

@@ -50,7 +50,7 @@ func (n *node) watch(ctx context.Context) {
 			if _, known := watched.LoadOrStore(p.id(), nil); !known {
 				go func() {
 					defer watched.Delete(p.id())
-					(&keeper{node: n, p: p}).run(ctx)
+					(&supervisor{node: n, p: p}).run(ctx)
 				}()
 			}
 		}
@@ -61,8 +61,8 @@ func (n *node) watch(ctx context.Context) {
 	}
 }
 
-// keeper looks after one publication.
-type keeper struct {
+// supervisor looks after one publication.
+type supervisor struct {
 	node *node
 	p    *publication
 
@@ -73,19 +73,19 @@ type keeper struct {
 	podWasGone  bool
 }
 
-func (k *keeper) run(ctx context.Context) {
+func (s *supervisor) run(ctx context.Context) {
 	examined := time.Now()
-	for ; k.p.has(orderFile) && ctx.Err() == nil; _ = retry.Sleep(ctx, watchEvery) {
-		state, _, err := k.p.daemon()
-		isNews := state == ended && k.p.isInUse() && k.known.reason != lostReason
+	for ; s.p.has(orderFile) && ctx.Err() == nil; _ = retry.Sleep(ctx, watchEvery) {
+		state, _, err := s.p.daemon()
+		isNews := state == ended && s.p.isInUse() && s.known.reason != lostReason
 		if err != nil || !isNews && time.Since(examined) < examineEvery {
 			continue
 		}
 
-		if why := k.whyUnwanted(ctx); why != "" {
-			k.end(ctx, why)
-		} else if k.p.isInUse() && !k.hasReplaced {
-			k.tend(ctx)
+		if why := s.whyUnwanted(ctx); why != "" {
+			s.end(ctx, why)
+		} else if s.p.isInUse() && !s.hasReplaced {
+			s.checkHealth(ctx)
 		}
 		examined = time.Now()
 	}
@@ -94,8 +94,8 @@ func (k *keeper) run(ctx context.Context) {
 func (p *publication) isInUse() bool { return p.has(publishedFile) && !p.has(stopFile) }
 
 // whyUnwanted returns "" unless the publication should end.
-func (k *keeper) whyUnwanted(ctx context.Context) string {
-	p := k.p
+func (s *supervisor) whyUnwanted(ctx context.Context) string {
+	p := s.p
 	switch {
 	case p.has(stopFile):
 		if _, r, _ := p.daemon(); r.isFlushing() { // it ends by itself
@@ -103,16 +103,16 @@ func (k *keeper) whyUnwanted(ctx context.Context) string {
 		}
 		return "its removal is unfinished"
 	case p.has(publishedFile):
-		if time.Since(k.askedForPod) < userEvery {
+		if time.Since(s.askedForPod) < userEvery {
 			return ""
 		}
-		wasGone := k.podWasGone
-		k.askedForPod = time.Now()
-		k.podWasGone = k.node.Daemons.user(ctx, p) == userIsGone
-		if wasGone && k.podWasGone {
+		wasGone := s.podWasGone
+		s.askedForPod = time.Now()
+		s.podWasGone = s.node.Daemons.user(ctx, p) == userIsGone
+		if wasGone && s.podWasGone {
 			return p.Pod.String() + " is gone"
 		}
-	case k.node.Daemons.user(ctx, p) != userLives:
+	case s.node.Daemons.user(ctx, p) != userLives:
 		return p.Pod.String() + " was deleted"
 	case p.isForgotten():
 		return "no call has asked for it any more"
@@ -129,28 +129,28 @@ func (p *publication) isForgotten() bool {
 }
 
 // end leaves the publication to a call that is under way, or that has just changed it.
-func (k *keeper) end(ctx context.Context, why string) {
+func (s *supervisor) end(ctx context.Context, why string) {
 	// The reason was found without the claim, so the publication is looked at again under it.
-	wasInUse := k.p.isInUse()
-	release, err := k.node.busy.claim(dirPrefix(k.p.Volume))
+	wasInUse := s.p.isInUse()
+	release, err := s.node.busy.claim(dirPrefix(s.p.Volume))
 	if err != nil {
 		return
 	}
 	defer release()
-	if !k.p.has(orderFile) || k.p.isInUse() && !wasInUse {
+	if !s.p.has(orderFile) || s.p.isInUse() && !wasInUse {
 		return
 	}
 
-	k.node.Logger.Info("ending a publication", "volume", k.p.Volume, "why", why)
-	if err := k.node.remove(ctx, k.p); err != nil {
-		k.node.Logger.Warn("cannot end a publication; trying again", "volume", k.p.Volume, "error", err)
+	s.node.Logger.Info("ending a publication", "volume", s.p.Volume, "why", why)
+	if err := s.node.remove(ctx, s.p); err != nil {
+		s.node.Logger.Warn("cannot end a publication; trying again", "volume", s.p.Volume, "error", err)
 	}
 }
 
-// tend tells the pod's owner about each change of the volume's health. If the daemon ends, it has
-// the pod replaced: a new mount could not heal the files that the database has open.
-func (k *keeper) tend(ctx context.Context) {
-	n, p := k.node, k.p
+// checkHealth tells the pod's owner about each change of the volume's health. If the daemon ends,
+// it has the pod replaced: a new mount could not heal the database's open files.
+func (s *supervisor) checkHealth(ctx context.Context) {
+	n, p := s.node, s.p
 
 	began := time.Now()
 	now := n.examine(ctx, p)
@@ -160,28 +160,28 @@ func (k *keeper) tend(ctx context.Context) {
 		return
 	}
 
-	if now.reason != k.known.reason {
+	if now.reason != s.known.reason {
 		n.announce(ctx, p, now)
-		k.hangsSince = began
+		s.hangsSince = began
 	}
-	k.known = now
+	s.known = now
 
 	switch now.reason {
 	case lostReason:
 		err := n.Daemons.replaceUser(ctx, p)
-		k.hasReplaced = err == nil
+		s.hasReplaced = err == nil
 		if err != nil {
 			n.Logger.Warn("cannot delete the pod of a lost volume; trying again", "pod", p.Pod.Name, "error", err)
 		}
 	case hangsReason:
-		k.killIfHopeless(ctx)
+		s.killIfHopeless(ctx)
 	}
 }
 
 // killIfHopeless spares a daemon while its nodes are away, because a new one could not start.
-func (k *keeper) killIfHopeless(ctx context.Context) {
-	n, p := k.node, k.p
-	hung := time.Since(k.hangsSince).Round(time.Second)
+func (s *supervisor) killIfHopeless(ctx context.Context) {
+	n, p := s.node, s.p
+	hung := time.Since(s.hangsSince).Round(time.Second)
 	if n.Daemons.user(ctx, p) == userLives {
 		if hung < hangPatience {
 			return

@@ -40,10 +40,12 @@ func (b binding) passes(f aclFilter) bool {
 	if f.ResourcePatternType == kmsg.ACLResourcePatternTypeMatch {
 		isResource = f.ResourceName == nil || a.Covers(*f.ResourceName)
 	}
-	return isResource && is(f.Principal, access.PrincipalPrefix+b.user) && is(f.Host, a.Host) &&
-		(f.ResourceType == kmsg.ACLResourceTypeAny || f.ResourceType == a.Type) &&
-		(f.Operation == kmsg.ACLOperationAny || f.Operation == a.Operation) &&
-		(f.PermissionType == kmsg.ACLPermissionTypeAny || f.PermissionType == a.Permission)
+
+	isType := f.ResourceType == kmsg.ACLResourceTypeAny || f.ResourceType == a.Type
+	isCaller := is(f.Principal, access.PrincipalPrefix+b.user) && is(f.Host, a.Host)
+	isOperation := f.Operation == kmsg.ACLOperationAny || f.Operation == a.Operation
+	isPermission := f.PermissionType == kmsg.ACLPermissionTypeAny || f.PermissionType == a.Permission
+	return isResource && isType && isCaller && isOperation && isPermission
 }
 
 func findACLs(all catalog.Restrictions, f aclFilter) (found []binding) {

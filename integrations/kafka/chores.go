@@ -26,7 +26,7 @@ func (g *gateway) startChores(work *sync.WaitGroup) {
 	}
 	every(500*time.Millisecond, "cut off or replaced, and so closing all connections", g.watchSession())
 	every(g.cfg.MaintainEvery, "retention or compaction has failed, and will be repeated", g.maintain)
-	every(500*time.Millisecond, "cannot reach the coordinator of transactions", g.tendTransactions())
+	every(500*time.Millisecond, "cannot reach the coordinator of transactions", g.watchCoordinator())
 	sweepEvery := min(g.cfg.MaintainEvery, 10*time.Second)
 	every(sweepEvery, "cannot delete a topic's logs yet", func(ctx context.Context) error {
 		if g.session.Load().Term(0) < 0 { // one gateway is enough, so the owner of slot 0 does it

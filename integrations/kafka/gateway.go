@@ -131,7 +131,7 @@ type gateway struct {
 
 	coordinators leaders[*coordinator.Coordinator] // of transactions; there is at most one
 	peers        peer.Pool
-	hasNewLogs   atomic.Bool // some were opened since tendTransactions has looked
+	hasNewLogs   atomic.Bool // some were opened since watchCoordinator has looked
 
 	// requestMemory and fetchMemory are apart, because a fetch may wait for one while it has the
 	// other.

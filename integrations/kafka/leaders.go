@@ -231,7 +231,7 @@ func (ls *leaders[T]) get(g *gateway, key group.Partition, o opener[T]) *leader[
 	ls.all[key] = l
 
 	go func() {
-		// This runs after opened is closed. Otherwise tendTransactions could clear the flag while
+		// This runs after opened is closed. Otherwise watchCoordinator could clear the flag while
 		// the log does not serve yet, and overlook its gap.
 		defer g.hasNewLogs.Store(true)
 		defer close(l.opened)

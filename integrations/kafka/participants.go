@@ -186,9 +186,9 @@ func (g *gateway) unfinished() (serials []int64, hasGap bool) {
 	return serials, hasGap
 }
 
-// tendTransactions returns a chore that keeps the coordinator open for its timeouts, and asks for a
+// watchCoordinator returns a chore that keeps the coordinator open for its timeouts, and asks for a
 // recovery when a log has a gap, or a transaction that the coordinator does not know.
-func (g *gateway) tendTransactions() func(context.Context) error {
+func (g *gateway) watchCoordinator() func(context.Context) error {
 	var looked time.Time
 	return func(ctx context.Context) error {
 		g.leadCoordinator()

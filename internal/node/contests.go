@@ -10,21 +10,21 @@ import (
 
 // contests connects package contested to the disks and the stores.
 type contests struct {
-	keeper *contested.Keeper
+	files *contested.FileSet
 }
 
 // find must precede the start of the shards. It also looks on disks that have no shard any more.
 func (c contests) find(disks []*datadir.Disk) {
 	for _, d := range disks {
 		if d.Lost() == nil {
-			c.keeper.Find(d.Path)
+			c.files.Find(d.Path)
 		}
 	}
 }
 
 // attach makes a shard save on its own disk, so that it never waits for another.
 func (c contests) attach(st *shardStore) {
-	st.core.KeepContested(func(contest protocol.Contest, records iter.Seq[protocol.Record]) {
-		c.keeper.Save(st.Disk.Path, contest, records)
+	st.core.OnContested(func(contest protocol.Contest, records iter.Seq[protocol.Record]) {
+		c.files.Save(st.Disk.Path, contest, records)
 	})
 }

@@ -196,7 +196,7 @@ func Start(ctx context.Context, cfg Config) (*Node, error) {
 	n.stop = stop
 	n.log = sparselog.New(cfg.Logger)
 	if secure.files != nil {
-		secure.keys = n.newKeeper()
+		secure.keys = n.newKeyRenewer()
 	}
 	n.reporter.Init(n.reportConfig(), host{n})
 	n.requests.init()
@@ -292,7 +292,7 @@ func (n *Node) start(ctx, background context.Context) error {
 			n.threads[n.owner(log)].notify(about(log, workReport{concede: r}))
 		},
 	}
-	n.background.Go(func() { n.contests.keeper.Run(background, others) })
+	n.background.Go(func() { n.contests.files.Run(background, others) })
 	n.background.Go(func() { n.limit.run(background, n.catalog) })
 	if n.security.files != nil {
 		n.background.Go(func() { n.watchPolicy(background) })

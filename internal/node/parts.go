@@ -13,7 +13,7 @@ import (
 // and starts nothing. The catalog and the archive do not exist yet, so a part gets those later.
 func (n *Node) connectParts() {
 	n.journal.node = n.cfg.ID
-	n.contests.keeper = contested.NewKeeper(n.cfg.Logger)
+	n.contests.files = contested.NewFileSet(n.cfg.Logger)
 
 	n.balancing.Host = shardHost{n}
 	n.balancing.Owners = &n.owners

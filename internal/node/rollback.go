@@ -34,13 +34,13 @@ const (
 var ErrRolledBack = errors.New("a disk was rolled back")
 
 type rollbackGuard struct {
-	node    *Node
-	memory  witness.Memory   // about the peers
-	hearing *witness.Hearing // about this node
+	node   *Node
+	memory witness.Memory      // about the peers
+	claims *witness.PeerClaims // about this node
 }
 
 func newRollbackGuard(n *Node) *rollbackGuard {
-	return &rollbackGuard{node: n, hearing: witness.NewHearing(n.process)}
+	return &rollbackGuard{node: n, claims: witness.NewPeerClaims(n.process)}
 }
 
 // outdateCopies records a last start. Call it after the last acknowledgement, or a copy that is
@@ -79,7 +79,7 @@ func (g *rollbackGuard) answer(query url.Values) []witness.Claim {
 
 // question returns what to add to the query of a heartbeat. It is empty once the peer has answered.
 func (g *rollbackGuard) question(peer protocol.NodeID) string {
-	if !g.hearing.Awaits(peer) {
+	if !g.claims.Awaits(peer) {
 		return ""
 	}
 	return "&" + heardParameter + "=" + g.node.dir.Inc.String()
@@ -90,8 +90,8 @@ func (g *rollbackGuard) noteReply(from protocol.Incarnation, reply *heartbeatRep
 	if reply.Synced != nil {
 		g.memory.Note(reply.Node, from, *reply.Synced)
 	}
-	if g.hearing.Awaits(reply.Node) {
-		g.hearing.Add(reply.Node, reply.Heard)
+	if g.claims.Awaits(reply.Node) {
+		g.claims.Add(reply.Node, reply.Heard)
 	}
 }
 
@@ -126,14 +126,14 @@ func (g *rollbackGuard) ask(ctx context.Context, client *http.Client, peer *meta
 	var reply heartbeatReply
 	err = json.NewDecoder(io.LimitReader(resp.Body, maxHeartbeatBytes)).Decode(&reply)
 	if err == nil && resp.StatusCode == http.StatusOK && reply.Node == peer.ID {
-		g.hearing.Add(peer.ID, reply.Heard)
+		g.claims.Add(peer.ID, reply.Heard)
 	}
 }
 
 // mark records that a shard's store is an older copy, if a peer has said so.
 func (g *rollbackGuard) mark(t *thread) (isOlder bool, _ error) {
 	st := t.store.Load()
-	peer, isOlder := g.hearing.Against(t.index, st.recovered)
+	peer, isOlder := g.claims.Against(t.index, st.recovered)
 	if !isOlder {
 		return false, nil
 	}
@@ -183,7 +183,7 @@ func (g *rollbackGuard) watch(ctx context.Context) {
 		select {
 		case <-ctx.Done():
 			return
-		case <-g.hearing.News():
+		case <-g.claims.News():
 		}
 		if err := g.check(); err != nil {
 			g.node.fail(err)

@@ -56,7 +56,7 @@ type security struct {
 	inherited bool        // the mode is AuthInsecure without Config.Insecure; see security_inherited.go
 	files     *auth.Files // nil without credentials; all fields below are then unused
 	audit     *audit.Log
-	keys      *renew.Keeper
+	keys      *renew.Renewer
 	verified  atomic.Pointer[auth.Material] // the last version that passed checkOwnCertificate
 
 	policy   atomic.Pointer[meta.PolicyRecord] // nil until the node has joined its cluster
@@ -114,7 +114,7 @@ func (s *security) loadCredentials(cfg *Config, listen *net.UDPAddr) (err error)
 // node can restart while an issuer is down.
 const issuerKeysName = "issuer-keys.json"
 
-func (n *Node) newKeeper() *renew.Keeper {
+func (n *Node) newKeyRenewer() *renew.Renewer {
 	fetch := n.cfg.FetchKeys
 	if fetch == nil {
 		fetch = func(context.Context, auth.Discovery) ([]byte, error) { return nil, errors.ErrUnsupported }

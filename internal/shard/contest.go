@@ -6,15 +6,14 @@ import (
 	"github.com/btrlog/btrlog/internal/protocol"
 )
 
-// Keeper saves contested records. It is called before the commit that may drop them, and must not
+// SaveFunc saves contested records. It is called before the commit that may drop them, and must not
 // keep a record's data.
-type Keeper func(protocol.Contest, iter.Seq[protocol.Record])
+type SaveFunc func(protocol.Contest, iter.Seq[protocol.Record])
 
-// KeepContested sets the shard's keeper.
-func (c *Core) KeepContested(keep Keeper) { c.keeper = keep }
+// OnContested sets the function that saves the shard's contested records.
+func (c *Core) OnContested(save SaveFunc) { c.saveContested = save }
 
-// Contest gives the keeper the records that an installed epoch contests (see
-// protocol.Shard.Contest).
+// Contest saves the records that an installed epoch contests (see protocol.Shard.Contest).
 func (c *Core) Contest(installed *protocol.Activate) {
 	if c.err != nil {
 		return
@@ -36,8 +35,8 @@ func (c *Core) Concede(r *protocol.Recorded) {
 
 func (c *Core) drainContests() {
 	for _, contest := range c.out.Contests {
-		if c.keeper != nil && !c.wasRewritten(contest) {
-			c.keeper(contest, c.recordsOf(contest, contest.Highest))
+		if c.saveContested != nil && !c.wasRewritten(contest) {
+			c.saveContested(contest, c.recordsOf(contest, contest.Highest))
 		}
 	}
 	c.out.Contests = c.out.Contests[:0]

@@ -61,7 +61,9 @@ type Core struct {
 	space      protocol.Space         // which kinds of append there is space for
 
 	watcher Watcher // may be nil
-	keeper  Keeper  // may be nil
+
+	saveContested SaveFunc // may be nil
+
 	overlap overlap
 	full    fullness
 	relief  relief

@@ -54,7 +54,7 @@ func Run(t *testing.T, newProgram func(client *btrlog.Client, log string) Progra
 
 type check struct {
 	name string
-	run  func(*world)
+	run  func(*fixture)
 }
 
 var checks = []check{
@@ -75,197 +75,197 @@ func runChecks(t *testing.T, chosen []check, setUp func(*testing.T) func(Host) P
 	for _, c := range chosen {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
-			c.run(newWorld(t, setUp))
+			c.run(newFixture(t, setUp))
 		})
 	}
 }
 
-func otherKind(w *world) {
-	other := w.operator.As(btrlog.Mark{Kind: "owntest-other"})
-	name := w.name
-	if many, ok := feature[ManyLogs](w.newProgram(w.host(w.operator))); ok {
+func otherKind(f *fixture) {
+	other := f.operator.As(btrlog.Mark{Kind: "owntest-other"})
+	name := f.name
+	if many, ok := feature[ManyLogs](f.newProgram(f.host(f.operator))); ok {
 		name = many.FirstLog()
 	}
-	w.Create(other, name, btrlog.LogOptions{})
-	writer := w.Writer(other, name)
-	p := w.start()
+	f.Create(other, name, btrlog.LogOptions{})
+	writer := f.Writer(other, name)
+	p := f.start()
 	select {
 	case <-p.ended:
 	case <-time.After(wait.Patience):
-		w.T.Fatal("the program accepts an empty log of another kind")
+		f.T.Fatal("the program accepts an empty log of another kind")
 	}
 	if !errors.Is(p.err, btrlog.ErrWrongKind) {
-		w.T.Errorf("want btrlog.ErrWrongKind from Run, got %v", p.err)
+		f.T.Errorf("want btrlog.ErrWrongKind from Run, got %v", p.err)
 	}
-	cluster.Fill(w.T, writer, 1) // it fails if the writer is fenced
+	cluster.Fill(f.T, writer, 1) // it fails if the writer is fenced
 }
 
 // strayWrites accepts a trim that the program's mark allows, but then nothing may be missing.
-func strayWrites(w *world) {
-	first := w.start()
-	w.add(5)
-	ctx := cluster.Patient(w.T)
-	_, err := w.operator.OpenWriter(ctx, w.entryLog(), btrlog.WriterOptions{})
+func strayWrites(f *fixture) {
+	first := f.start()
+	f.add(5)
+	ctx := cluster.Patient(f.T)
+	_, err := f.operator.OpenWriter(ctx, f.entryLog(), btrlog.WriterOptions{})
 	if !errors.Is(err, btrlog.ErrWrongKind) {
-		w.T.Fatalf("want btrlog.ErrWrongKind for a stray writer, got %v; does the program mark its log?", err)
+		f.T.Fatalf("want btrlog.ErrWrongKind for a stray writer, got %v; does the program mark its log?", err)
 	}
 	limit := int64(1)
-	_, err = w.operator.UpdateLog(ctx, w.entryLog(), btrlog.LogUpdate{RetainBytes: &limit})
-	if !errors.Is(err, btrlog.ErrWrongKind) && !w.info().Mark.Trimmable {
-		w.T.Errorf("want btrlog.ErrWrongKind for a retention limit, got %v", err)
+	_, err = f.operator.UpdateLog(ctx, f.entryLog(), btrlog.LogUpdate{RetainBytes: &limit})
+	if !errors.Is(err, btrlog.ErrWrongKind) && !f.info().Mark.Trimmable {
+		f.T.Errorf("want btrlog.ErrWrongKind for a retention limit, got %v", err)
 	}
-	err = w.operator.Trim(ctx, w.entryLog(), w.tail()+1)
+	err = f.operator.Trim(ctx, f.entryLog(), f.tail()+1)
 	if err != nil && !errors.Is(err, btrlog.ErrWrongKind) && !errors.Is(err, btrlog.ErrHeld) {
-		w.T.Errorf("a stray trim: %v", err)
+		f.T.Errorf("a stray trim: %v", err)
 	}
-	w.add(1)
+	f.add(1)
 	first.crash()
-	w.start()
-	w.wantAll()
+	f.start()
+	f.wantAll()
 }
 
-func hold(w *world) {
-	first := w.start()
-	w.add(3)
-	h := btrlog.Hold{Name: "reader", From: w.tail()}
-	cluster.Must(w.T, w.operator.SetHold(cluster.Patient(w.T), w.entryLog(), h))
-	w.add(3)
-	w.checkpoint() // a hold must not make it fail
+func hold(f *fixture) {
+	first := f.start()
+	f.add(3)
+	h := btrlog.Hold{Name: "reader", From: f.tail()}
+	cluster.Must(f.T, f.operator.SetHold(cluster.Patient(f.T), f.entryLog(), h))
+	f.add(3)
+	f.checkpoint() // a hold must not make it fail
 	first.crash()
-	w.start()
-	w.wantAll()
+	f.start()
+	f.wantAll()
 
-	cluster.Must(w.T, w.operator.ReleaseHold(cluster.Patient(w.T), w.entryLog(), h))
-	w.add(1)
-	w.checkpoint()
-	if begins := w.info().TrimBefore; begins <= h.From {
-		w.T.Errorf("the hold at LSN %d has ended, but after a checkpoint the log begins at %d", h.From, begins)
+	cluster.Must(f.T, f.operator.ReleaseHold(cluster.Patient(f.T), f.entryLog(), h))
+	f.add(1)
+	f.checkpoint()
+	if begins := f.info().TrimBefore; begins <= h.From {
+		f.T.Errorf("the hold at LSN %d has ended, but after a checkpoint the log begins at %d", h.From, begins)
 	}
 }
 
 // undecidedTail leaves a record on n1 alone, and keeps n3 down. Two standbys then race for the log.
-func undecidedTail(w *world) {
-	first := w.start()
-	w.add(3)
-	log := w.entryLog()
-	next := w.tail() + 1
-	w.Stop("n2")
-	w.Stop("n3")
-	entry := w.newEntry()
+func undecidedTail(f *fixture) {
+	first := f.start()
+	f.add(3)
+	log := f.entryLog()
+	next := f.tail() + 1
+	f.Stop("n2")
+	f.Stop("n3")
+	entry := f.newEntry()
 	added := make(chan error, 1)
-	go func() { added <- first.Add(cluster.Patient(w.T), entry) }()
-	wait.For(w.T, "n1 to have the record", func() bool { return w.HoldsOf("n1", log, next) })
+	go func() { added <- first.Add(cluster.Patient(f.T), entry) }()
+	wait.For(f.T, "n1 to have the record", func() bool { return f.HoldsOf("n1", log, next) })
 	first.crash()
 	if <-added == nil {
-		w.T.Fatal(violation.Errorf("the program has confirmed an entry that only one node has"))
+		f.T.Fatal(violation.Errorf("the program has confirmed an entry that only one node has"))
 	}
-	w.Start("n2")
-	w.start()
-	w.start()
-	w.add(3)
-	w.wantAll()
-	wait.For(w.T, "exactly one owner", func() bool { return len(w.owners()) == 1 })
+	f.Start("n2")
+	f.start()
+	f.start()
+	f.add(3)
+	f.wantAll()
+	wait.For(f.T, "exactly one owner", func() bool { return len(f.owners()) == 1 })
 }
 
 // diskLoss is the loss of two of three disks, and of what its fields name. Either the owner or its
 // standby survives, and has seen the records that are lost.
 type diskLoss struct{ tail, host bool }
 
-func (lost diskLoss) run(w *world) {
-	first := w.start()
-	w.add(3)
-	w.checkpoint()
-	w.add(2)
-	log := w.entryLog()
-	tail := w.tail()
-	wait.For(w.T, "n1 to have all records", func() bool { return w.HoldsOf("n1", log, tail) })
-	safe := len(w.confirmed)
+func (lost diskLoss) run(f *fixture) {
+	first := f.start()
+	f.add(3)
+	f.checkpoint()
+	f.add(2)
+	log := f.entryLog()
+	tail := f.tail()
+	wait.For(f.T, "n1 to have all records", func() bool { return f.HoldsOf("n1", log, tail) })
+	safe := len(f.confirmed)
 	if lost.host {
-		w.start()
+		f.start()
 	}
-	w.NodeStore.ArchiveDown.Store(true)
+	f.NodeStore.ArchiveDown.Store(true)
 	if lost.tail {
-		w.Stop("n1")
-		w.add(3)
+		f.Stop("n1")
+		f.add(3)
 	}
-	w.LoseDisks("n2", "n3")
+	f.LoseDisks("n2", "n3")
 	if lost.host {
 		first.crash()
 	}
 	if lost.tail {
-		w.Start("n1")
+		f.Start("n1")
 	}
-	w.acceptLoss("n2", "n3")
-	w.wantPrefix(safe)
-	w.wantWritesToLast()
+	f.acceptLoss("n2", "n3")
+	f.wantPrefix(safe)
+	f.wantWritesToLast()
 }
 
-func allNodesLost(w *world) {
-	w.start()
-	w.add(3)
-	w.checkpoint()
-	w.add(2)
-	w.archive()
-	safe := len(w.confirmed)
-	w.start()
-	w.NodeStore.ArchiveDown.Store(true)
-	w.add(2)
-	w.crashAll()
-	w.LoseDisks(cluster.Three...)
-	w.acceptLoss(cluster.Three...)
-	w.start()
-	w.wantPrefix(safe)
-	w.wantWritesToLast()
+func allNodesLost(f *fixture) {
+	f.start()
+	f.add(3)
+	f.checkpoint()
+	f.add(2)
+	f.archive()
+	safe := len(f.confirmed)
+	f.start()
+	f.NodeStore.ArchiveDown.Store(true)
+	f.add(2)
+	f.crashAll()
+	f.LoseDisks(cluster.Three...)
+	f.acceptLoss(cluster.Three...)
+	f.start()
+	f.wantPrefix(safe)
+	f.wantWritesToLast()
 }
 
-func olderBucket(w *world) {
-	w.start()
-	w.add(3)
-	w.archive()
-	safe := len(w.confirmed)
-	older := w.CopyBucket()
-	w.start()
-	w.add(3)
-	w.checkpoint()
-	w.crashAll()
-	w.LoseDisks(cluster.Three...)
-	w.RestoreBucket(older)
-	w.acceptLoss(cluster.Three...)
-	w.start()
-	w.wantPrefix(safe)
-	w.wantWritesToLast()
+func olderBucket(f *fixture) {
+	f.start()
+	f.add(3)
+	f.archive()
+	safe := len(f.confirmed)
+	older := f.CopyBucket()
+	f.start()
+	f.add(3)
+	f.checkpoint()
+	f.crashAll()
+	f.LoseDisks(cluster.Three...)
+	f.RestoreBucket(older)
+	f.acceptLoss(cluster.Three...)
+	f.start()
+	f.wantPrefix(safe)
+	f.wantWritesToLast()
 }
 
 // newKeyRing does what the recipe for a leaked key does, with each log.
-func newKeyRing(w *world) {
-	w.newKeys()
-	p := w.start()
-	w.add(3)
-	w.checkpoint()
-	w.add(2)
-	w.crashAll()
+func newKeyRing(f *fixture) {
+	f.newKeys()
+	p := f.start()
+	f.add(3)
+	f.checkpoint()
+	f.add(2)
+	f.crashAll()
 	options := own.CopyOptions{Fence: true}
-	if f, ok := feature[Formatted](p.Program); ok {
-		options.Formats = []own.Format{f.Format()}
+	if formatted, ok := feature[Formatted](p.Program); ok {
+		options.Formats = []own.Format{formatted.Format()}
 	}
-	from, oldName, oldKeys := w.newClient(), w.name, w.keyFile
-	w.newKeys()
-	w.name = "copied"
-	to := w.newClient()
-	ctx := cluster.Patient(w.T)
+	from, oldName, oldKeys := f.newClient(), f.name, f.keyFile
+	f.newKeys()
+	f.name = "copied"
+	to := f.newClient()
+	ctx := cluster.Patient(f.T)
 	for log, err := range from.Logs(ctx, oldName) {
-		cluster.Must(w.T, err)
-		name := w.name + strings.TrimPrefix(log.Name, oldName)
+		cluster.Must(f.T, err)
+		name := f.name + strings.TrimPrefix(log.Name, oldName)
 		if cluster.ByRunbooks() {
-			w.ReplaceKeysByRunbook(log.Name, oldKeys, name, w.keyFile)
+			f.ReplaceKeysByRunbook(log.Name, oldKeys, name, f.keyFile)
 			continue
 		}
 		source, err := own.Copy(ctx, from, log.Name, to, name, options)
-		cluster.Must(w.T, err)
+		cluster.Must(f.T, err)
 		_, err = own.DeleteLog(ctx, from, source.Info, btrlog.Terms{Unchanged: true}, options.Formats...)
-		cluster.Must(w.T, err)
+		cluster.Must(f.T, err)
 	}
-	w.start()
-	w.wantAll()
-	w.wantWritesToLast()
+	f.start()
+	f.wantAll()
+	f.wantWritesToLast()
 }

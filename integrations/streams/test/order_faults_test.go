@@ -82,15 +82,15 @@ func (o *output) lines() int {
 // actor is started by a call, and killed by the result.
 type actor func() (kill func())
 
-// world is eight writers, two mergers, three nodes and three readers.
-type world struct {
+// deployment is eight writers, two mergers, three nodes and three readers.
+type deployment struct {
 	writer func(log string, out io.Writer) actor
 	merger actor
 	node   func(i int) actor // the first call finds the node running
 	reader func(out io.Writer) actor
 }
 
-func (w world) shake(t *testing.T, client *btrlog.Client, seed uint64, more func(faults int) bool) {
+func (d deployment) shake(t *testing.T, client *btrlog.Client, seed uint64, more func(faults int) bool) {
 	ctx := t.Context()
 	random := rand.New(rand.NewPCG(seed, 0))
 	g := must(order.Create(ctx, client, "group", btrlog.LogOptions{}))(t)
@@ -98,11 +98,11 @@ func (w world) shake(t *testing.T, client *btrlog.Client, seed uint64, more func
 	outputs := make([]output, 8+3)
 	for i, log := range members {
 		must(client.Create(ctx, log, btrlog.LogOptions{SegmentBytes: 64 << 10, FlushAge: time.Second}))(t)
-		actors = append(actors, w.writer(log, &outputs[i]))
+		actors = append(actors, d.writer(log, &outputs[i]))
 	}
 	cluster.Must(t, g.Join(ctx, members...))
-	actors = append(actors, w.merger, w.merger, w.node(0), w.node(1), w.node(2),
-		w.reader(&outputs[8]), w.reader(&outputs[9]), w.reader(&outputs[10]))
+	actors = append(actors, d.merger, d.merger, d.node(0), d.node(1), d.node(2),
+		d.reader(&outputs[8]), d.reader(&outputs[9]), d.reader(&outputs[10]))
 	var kill []func()
 	for _, start := range actors {
 		kill = append(kill, start())
@@ -221,7 +221,7 @@ func shakeInProcess(t *testing.T, s uint64) {
 			return kill
 		}
 	}
-	world{
+	deployment{
 		func(log string, out io.Writer) actor {
 			return host(func(client *btrlog.Client, _ *order.Group) error {
 				return write(ctx, client, log, out)
@@ -262,7 +262,7 @@ func TestOrderUnderFaultsWithProcesses(t *testing.T) {
 		}
 	}
 	began := time.Now()
-	world{
+	deployment{
 		func(log string, out io.Writer) actor {
 			return program(func() *exec.Cmd {
 				return exec.Command("env", "GROUP_WRITER="+log+" "+n.StoreURL(),

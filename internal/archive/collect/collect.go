@@ -125,13 +125,13 @@ type Collector struct {
 	cfg   Config
 	round uint64
 	// clock is the object store's time in this round. If it could not be read, clockErr says why.
-	clock    time.Time
-	clockErr error
-	agendas  map[protocol.LogID]*agenda // nil before the first round
-	cursor   meta.Cursor                // of the next page of logs
-	orphans  orphanSearch
-	remains  remainsSearch
-	scrub    string // where the next search for dead packs begins
+	clock      time.Time
+	clockErr   error
+	agendas    map[protocol.LogID]*agenda // nil before the first round
+	cursor     meta.Cursor                // of the next page of logs
+	orphans    orphanSearch
+	folderWalk folderWalk
+	scrub      string // where the next search for dead packs begins
 	// unavailable counts the logs that have just failed for lack of the store, in a row.
 	unavailable int
 
@@ -192,7 +192,7 @@ func (c *Collector) Round(ctx context.Context, round uint64, logs []Known) error
 	if err := c.searchOrphans(ctx); err != nil {
 		return err
 	}
-	if err := c.searchRemains(ctx); err != nil {
+	if err := c.walkFolders(ctx); err != nil {
 		return err
 	}
 	c.rounds.Add(1)
@@ -208,7 +208,7 @@ func (c *Collector) shiftRounds(round uint64) {
 			a.seen -= min(back, a.seen)
 		}
 		c.orphans.from -= min(back, c.orphans.from)
-		c.remains.from -= min(back, c.remains.from)
+		c.folderWalk.from -= min(back, c.folderWalk.from)
 	}
 	c.round = round
 }

@@ -27,13 +27,13 @@ func (c *Collector) sweep(ctx context.Context, id protocol.LogID) error {
 	if c.cfg.Folders == nil {
 		return nil
 	}
-	remains, err := c.cfg.Folders.Sweep(ctx, id, nil)
-	c.deleted.Add(uint64(remains.Objects))
+	swept, err := c.cfg.Folders.Sweep(ctx, id, nil)
+	c.deleted.Add(uint64(swept.Objects))
 	return err
 }
 
-// remainsSearch is a node's place in the walk through the folders.
-type remainsSearch struct {
+// folderWalk is a node's place in the walk through the folders.
+type folderWalk struct {
 	folder int            // an index of folders.Swept
 	after  protocol.LogID // the last log of that folder that it has examined
 	from   uint64         // the round until which it rests
@@ -42,15 +42,15 @@ type remainsSearch struct {
 }
 
 // begin makes the first lap follow that of the orphans, which begins at a random log if it is long.
-func (s *remainsSearch) begin(c *Collector) {
+func (s *folderWalk) begin(c *Collector) {
 	s.from = c.orphans.from
 	s.first = c.orphans.after
 	s.after = s.first
 }
 
-// searchRemains continues the walk, until it has met enough live logs of other nodes.
-func (c *Collector) searchRemains(ctx context.Context) error {
-	s := &c.remains
+// walkFolders continues the walk, until it has met enough live logs of other nodes.
+func (c *Collector) walkFolders(ctx context.Context) error {
+	s := &c.folderWalk
 	if c.cfg.Folders == nil || c.round < s.from {
 		return nil
 	}
@@ -79,7 +79,7 @@ func (c *Collector) searchRemains(ctx context.Context) error {
 		}
 		s.after = s.first
 	}
-	*s = remainsSearch{from: c.round + c.cfg.Orphans}
+	*s = folderWalk{from: c.round + c.cfg.Orphans}
 	return nil
 }
 

@@ -104,7 +104,7 @@ func (c *Collector) plan(logs []Known, last uint64, page listing) (due []visit) 
 	if c.agendas == nil {
 		c.agendas = make(map[protocol.LogID]*agenda, len(logs))
 		c.orphans.begin(c, spread)
-		c.remains.begin(c)
+		c.folderWalk.begin(c)
 	}
 	noticed := c.takeNoticed()
 	now := c.cfg.Elapsed()
@@ -180,9 +180,12 @@ func (c *Collector) observe(a *agenda, l *Known, last uint64, now time.Duration)
 	if a.searched != a.extent() && c.nextRound(l, last+1, c.cfg.Thorough) <= c.round {
 		a.thorough = true
 	}
-	unvisited := a.trim == 0
-	return opened || a.expiring || a.thorough || grew && (unvisited || a.trim > 1) ||
-		a.holdsEnd != 0 && now >= a.holdsEnd
+
+	// New objects can be garbage only below a trim point. Before the first visit, that is unknown.
+	mayBeTrimmed := a.trim == 0 || a.trim > 1
+	mayHaveNewGarbage := grew && mayBeTrimmed
+	holdMayExpire := a.holdsEnd != 0 && now >= a.holdsEnd
+	return opened || a.expiring || a.thorough || mayHaveNewGarbage || holdMayExpire
 }
 
 // hasAged reports whether untrimmed records of a log have reached the age of its retention. It

@@ -29,7 +29,7 @@ const (
 	awaitTimeout = 2 * time.Second
 	// staleAfter is how long fetches may fail before that is a warning, if there are fetched keys.
 	staleAfter = time.Hour
-	// filesEvery is how often the keeper looks for changed files and due fetches.
+	// filesEvery is how often the renewer looks for changed files and due fetches.
 	filesEvery = time.Second
 	// maxAsked bounds the key ids that are remembered for an issuer.
 	maxAsked = 64
@@ -41,7 +41,7 @@ var ErrPending = errors.New("the node does not know the token's key, and has not
 // Fetch returns an issuer's JWK set. It must return when ctx ends.
 type Fetch func(ctx context.Context, d auth.Discovery) ([]byte, error)
 
-// Config holds the parts of a Keeper.
+// Config holds the parts of a Renewer.
 type Config struct {
 	Files *auth.Files
 	Fetch Fetch
@@ -51,8 +51,8 @@ type Config struct {
 	Logger *slog.Logger
 }
 
-// Keeper renews the keys. It is safe for concurrent use.
-type Keeper struct {
+// Renewer renews the keys. It is safe for concurrent use.
+type Renewer struct {
 	cfg  Config
 	wake chan struct{}
 
@@ -79,30 +79,30 @@ type issuer struct {
 	failures     uint64
 }
 
-// New returns a keeper, and makes the files trust the saved keys.
-func New(cfg Config) *Keeper {
-	k := &Keeper{cfg: cfg, wake: make(chan struct{}, 1), saved: map[string]string{}, issuers: map[string]*issuer{}}
+// New returns a renewer, and makes the files trust the saved keys.
+func New(cfg Config) *Renewer {
+	r := &Renewer{cfg: cfg, wake: make(chan struct{}, 1), saved: map[string]string{}, issuers: map[string]*issuer{}}
 	var saved map[string]string
 	if err := json.Unmarshal(cfg.Saved, &saved); err != nil && cfg.Saved != nil {
 		cfg.Logger.Warn("the saved keys of the issuers are damaged; the next fetch replaces them", "error", err)
 	}
-	k.follow(cfg.Files.Current().Discovery)
-	for name, s := range k.issuers {
+	r.follow(cfg.Files.Current().Discovery)
+	for name, s := range r.issuers {
 		if s.hasKeys = cfg.Files.TrustKeys(name, []byte(saved[name])) == nil; s.hasKeys {
-			k.saved[name] = saved[name]
+			r.saved[name] = saved[name]
 		}
 	}
-	return k
+	return r
 }
 
 // follow adopts the list in the files. Callers hold mu.
-func (k *Keeper) follow(sources []auth.Discovery) {
-	maps.DeleteFunc(k.issuers, func(name string, _ *issuer) bool {
+func (r *Renewer) follow(sources []auth.Discovery) {
+	maps.DeleteFunc(r.issuers, func(name string, _ *issuer) bool {
 		return !slices.ContainsFunc(sources, func(d auth.Discovery) bool { return d.Issuer == name })
 	})
 	for _, d := range sources {
-		if s := k.issuers[d.Issuer]; s == nil {
-			k.issuers[d.Issuer] = &issuer{source: d, done: make(chan struct{})}
+		if s := r.issuers[d.Issuer]; s == nil {
+			r.issuers[d.Issuer] = &issuer{source: d, done: make(chan struct{})}
 		} else if s.source != d {
 			s.source = d
 			s.due = time.Time{}
@@ -111,17 +111,17 @@ func (k *Keeper) follow(sources []auth.Discovery) {
 }
 
 // Run fetches keys until ctx ends. One issuer never waits for another.
-func (k *Keeper) Run(ctx context.Context) {
+func (r *Renewer) Run(ctx context.Context) {
 	var fetches sync.WaitGroup
 	defer fetches.Wait()
 	ticker := time.NewTicker(filesEvery)
 	defer ticker.Stop()
 	for ctx.Err() == nil {
-		sources := k.cfg.Files.Current().Discovery
+		sources := r.cfg.Files.Current().Discovery
 		now := time.Now()
-		k.mu.Lock()
-		k.follow(sources)
-		for _, s := range k.issuers {
+		r.mu.Lock()
+		r.follow(sources)
+		for _, s := range r.issuers {
 			demanded := len(s.asked) > 0 && now.Sub(s.demanded) >= demandGap
 			if s.fetching || !demanded && now.Before(s.due) {
 				continue
@@ -133,34 +133,34 @@ func (k *Keeper) Run(ctx context.Context) {
 			asked := s.asked
 			s.fetching = true
 			s.asked = nil
-			fetches.Go(func() { k.renew(ctx, s, source, asked) })
+			fetches.Go(func() { r.renew(ctx, s, source, asked) })
 		}
-		k.mu.Unlock()
+		r.mu.Unlock()
 		select {
 		case <-ticker.C:
-		case <-k.wake:
+		case <-r.wake:
 		case <-ctx.Done():
 		}
 	}
 }
 
-func (k *Keeper) renew(ctx context.Context, s *issuer, source auth.Discovery, asked []string) {
+func (r *Renewer) renew(ctx context.Context, s *issuer, source auth.Discovery, asked []string) {
 	limited, cancel := context.WithTimeout(ctx, fetchTimeout)
 	defer cancel()
-	set, err := k.cfg.Fetch(limited, source)
+	set, err := r.cfg.Fetch(limited, source)
 	if err == nil {
-		err = k.cfg.Files.TrustKeys(source.Issuer, set)
+		err = r.cfg.Files.TrustKeys(source.Issuer, set)
 	}
 	if err != nil && ctx.Err() == nil {
-		k.cfg.Logger.Warn("cannot fetch an issuer's keys; the last ones stay in force",
+		r.cfg.Logger.Warn("cannot fetch an issuer's keys; the last ones stay in force",
 			"issuer", source.Issuer, "error", err)
 	}
-	k.mu.Lock()
+	r.mu.Lock()
 	s.finish(time.Now(), asked, err)
-	k.mu.Unlock()
-	k.wakeUp() // a token may have asked meanwhile
+	r.mu.Unlock()
+	r.wakeUp() // a token may have asked meanwhile
 	if err == nil {
-		k.save(source.Issuer, string(set))
+		r.save(source.Issuer, string(set))
 	}
 }
 
@@ -183,23 +183,23 @@ func (s *issuer) finish(now time.Time, asked []string, err error) {
 	s.done = make(chan struct{})
 }
 
-func (k *Keeper) save(name, set string) {
-	k.saving.Lock()
-	defer k.saving.Unlock()
-	if k.saved[name] == set {
+func (r *Renewer) save(name, set string) {
+	r.saving.Lock()
+	defer r.saving.Unlock()
+	if r.saved[name] == set {
 		return
 	}
-	k.saved[name] = set
-	text, _ := json.Marshal(k.saved) // strings always encode
-	if err := k.cfg.Save(text); err != nil {
-		delete(k.saved, name) // so the next fetch tries again
-		k.cfg.Logger.Warn("cannot save an issuer's keys for a restart", "issuer", name, "error", err)
+	r.saved[name] = set
+	text, _ := json.Marshal(r.saved) // strings always encode
+	if err := r.cfg.Save(text); err != nil {
+		delete(r.saved, name) // so the next fetch tries again
+		r.cfg.Logger.Warn("cannot save an issuer's keys for a restart", "issuer", name, "error", err)
 	}
 }
 
-func (k *Keeper) wakeUp() {
+func (r *Renewer) wakeUp() {
 	select {
-	case k.wake <- struct{}{}:
+	case r.wake <- struct{}{}:
 	default:
 	}
 }
@@ -208,24 +208,24 @@ func (k *Keeper) wakeUp() {
 // the function known after each fetch. If it returns nil, the token's verification is final: the
 // key is known now, or the issuer did not list it after it was first seen. The only error is
 // ErrPending.
-func (k *Keeper) Await(ctx context.Context, key *auth.UnknownKey, known func() bool) error {
+func (r *Renewer) Await(ctx context.Context, key *auth.UnknownKey, known func() bool) error {
 	ctx, cancel := context.WithTimeout(ctx, awaitTimeout)
 	defer cancel()
 	for first := true; ; first = false {
-		k.mu.Lock()
-		s := k.issuers[key.Issuer]
+		r.mu.Lock()
+		s := r.issuers[key.Issuer]
 		if s == nil { // the files have just changed
-			k.mu.Unlock()
+			r.mu.Unlock()
 			return ErrPending
 		}
 		// Ask even for a checked key, because the issuer may have published it late.
 		if first && len(s.asked) < maxAsked && !slices.Contains(s.asked, key.KeyID) {
 			s.asked = append(s.asked, key.KeyID)
-			k.wakeUp()
+			r.wakeUp()
 		}
 		done := s.done
 		checked := slices.Contains(s.checked, key.KeyID)
-		k.mu.Unlock()
+		r.mu.Unlock()
 		if checked || known() {
 			return nil
 		}
@@ -238,11 +238,11 @@ func (k *Keeper) Await(ctx context.Context, key *auth.UnknownKey, known func() b
 }
 
 // Status returns what an operator must fix, and the number of failed fetches of each issuer.
-func (k *Keeper) Status() (warnings []string, failures map[string]uint64) {
-	k.mu.Lock()
-	defer k.mu.Unlock()
+func (r *Renewer) Status() (warnings []string, failures map[string]uint64) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
 	failures = make(map[string]uint64)
-	for name, s := range k.issuers {
+	for name, s := range r.issuers {
 		failures[name] = s.failures
 		if s.problem != nil && (!s.hasKeys || time.Since(s.failingSince) >= staleAfter) {
 			warnings = append(warnings, fmt.Sprintf("the keys of issuer %s cannot be fetched since %s, so tokens "+

@@ -17,69 +17,69 @@ import (
 
 const url = "https://issuer.test/tenant"
 
-// world is a node's keeper and one issuer, on the clock of package synctest.
-type world struct {
+// fixture is a node's renewer and one issuer, on the clock of package synctest.
+type fixture struct {
 	*testing.T
 	dir     string
 	files   *auth.Files
-	keeper  *Keeper
+	renewer *Renewer
 	stop    func()
 	set     atomic.Pointer[[]byte] // what the issuer publishes; with nil it hangs
 	saved   []byte
 	fetches atomic.Int64
 }
 
-// inWorld runs a test whose node has the saved key "file", and is not started yet.
-func inWorld(t *testing.T, test func(w *world)) {
+// withFixture runs a test whose node has the saved key "file", and is not started yet.
+func withFixture(t *testing.T, test func(f *fixture)) {
 	synctest.Test(t, func(t *testing.T) {
-		w := &world{T: t, dir: authtest.New().Node(t.TempDir(), "n1"), stop: func() {}}
-		authtest.Trust(w.dir, url, "saved.jwks")
-		authtest.Write(w.dir, "saved.jwks", authtest.KeySet("file"))
-		authtest.Write(w.dir, auth.DiscoveryFile, fmt.Appendf(nil, `[{"issuer": %q}]`, url))
-		defer func() { w.stop() }()
-		test(w)
+		f := &fixture{T: t, dir: authtest.New().Node(t.TempDir(), "n1"), stop: func() {}}
+		authtest.Trust(f.dir, url, "saved.jwks")
+		authtest.Write(f.dir, "saved.jwks", authtest.KeySet("file"))
+		authtest.Write(f.dir, auth.DiscoveryFile, fmt.Appendf(nil, `[{"issuer": %q}]`, url))
+		defer func() { f.stop() }()
+		test(f)
 	})
 }
 
-func (w *world) publish(set []byte) { w.set.Store(&set) }
+func (f *fixture) publish(set []byte) { f.set.Store(&set) }
 
-func (w *world) restart() {
-	w.stop()
+func (f *fixture) restart() {
+	f.stop()
 	var err error
-	if w.files, err = auth.OpenNodeFiles(w.dir, "n1"); err != nil {
-		w.Fatal(err)
+	if f.files, err = auth.OpenNodeFiles(f.dir, "n1"); err != nil {
+		f.Fatal(err)
 	}
-	w.keeper = New(Config{Files: w.files, Saved: w.saved, Logger: slog.New(slog.DiscardHandler),
-		Save: func(text []byte) error { w.saved = text; return nil },
+	f.renewer = New(Config{Files: f.files, Saved: f.saved, Logger: slog.New(slog.DiscardHandler),
+		Save: func(text []byte) error { f.saved = text; return nil },
 		Fetch: func(ctx context.Context, _ auth.Discovery) ([]byte, error) {
-			w.fetches.Add(1)
-			if set := w.set.Load(); set != nil {
+			f.fetches.Add(1)
+			if set := f.set.Load(); set != nil {
 				return *set, nil
 			}
 			<-ctx.Done()
 			return nil, ctx.Err()
 		}})
-	ctx, cancel := context.WithCancel(w.Context())
+	ctx, cancel := context.WithCancel(f.Context())
 	done := make(chan struct{})
-	go func() { w.keeper.Run(ctx); close(done) }()
-	w.stop = func() { cancel(); <-done }
+	go func() { f.renewer.Run(ctx); close(done) }()
+	f.stop = func() { cancel(); <-done }
 	synctest.Wait()
 }
 
-func (w *world) pass(d time.Duration) {
+func (f *fixture) pass(d time.Duration) {
 	<-time.After(d)
 	synctest.Wait()
 }
 
 // present shows a token to the node, and returns "accepted", "refused" or "pending".
-func (w *world) present(token string) string {
+func (f *fixture) present(token string) string {
 	var unknown *auth.UnknownKey
 	var err error
 	known := func() bool {
-		_, err = w.files.Current().VerifyToken(token, auth.TokenRules{}, time.Now())
+		_, err = f.files.Current().VerifyToken(token, auth.TokenRules{}, time.Now())
 		return !errors.As(err, &unknown)
 	}
-	if !known() && w.keeper.Await(w.Context(), unknown, known) != nil {
+	if !known() && f.renewer.Await(f.Context(), unknown, known) != nil {
 		return "pending"
 	}
 	known()
@@ -89,122 +89,122 @@ func (w *world) present(token string) string {
 	return "accepted"
 }
 
-func (w *world) expect(key authtest.IssuerKey, want string) {
-	w.Helper()
-	if got := w.present(key.Token(url)); got != want {
-		w.Fatalf("a token with key %q is %s, want %s", key, got, want)
+func (f *fixture) expect(key authtest.IssuerKey, want string) {
+	f.Helper()
+	if got := f.present(key.Token(url)); got != want {
+		f.Fatalf("a token with key %q is %s, want %s", key, got, want)
 	}
 }
 
-func (w *world) warns() bool {
-	warnings, _ := w.keeper.Status()
+func (f *fixture) warns() bool {
+	warnings, _ := f.renewer.Status()
 	return len(warnings) > 0
 }
 
 func TestRotationNeedsNoOperator(t *testing.T) {
-	inWorld(t, func(w *world) {
-		w.publish(authtest.KeySet("a"))
-		w.restart()
-		w.expect("a", "accepted")
-		w.publish(authtest.KeySet("a", "b"))
-		w.expect("b", "accepted")
+	withFixture(t, func(f *fixture) {
+		f.publish(authtest.KeySet("a"))
+		f.restart()
+		f.expect("a", "accepted")
+		f.publish(authtest.KeySet("a", "b"))
+		f.expect("b", "accepted")
 
-		w.publish(authtest.KeySet("b", "c"))
-		w.expect("c", "pending") // too soon for another fetch
-		w.pass(demandGap)
-		w.expect("c", "accepted")
+		f.publish(authtest.KeySet("b", "c"))
+		f.expect("c", "pending") // too soon for another fetch
+		f.pass(demandGap)
+		f.expect("c", "accepted")
 
-		same := w.files.Current()
-		w.pass(renewEvery + filesEvery)
-		if w.files.Current() != same {
-			w.Error("unchanged keys made a new version")
+		same := f.files.Current()
+		f.pass(renewEvery + filesEvery)
+		if f.files.Current() != same {
+			f.Error("unchanged keys made a new version")
 		}
-		w.publish(authtest.KeySet("c"))
-		w.pass(renewEvery + filesEvery)
-		authtest.Write(w.dir, "saved.jwks", authtest.KeySet("file", "b")) // fetched keys outlast a reload
-		w.pass(demandGap)
-		w.expect("c", "accepted")
-		w.expect("b", "refused")
-		w.pass(demandGap)
-		w.expect("file", "refused")
+		f.publish(authtest.KeySet("c"))
+		f.pass(renewEvery + filesEvery)
+		authtest.Write(f.dir, "saved.jwks", authtest.KeySet("file", "b")) // fetched keys outlast a reload
+		f.pass(demandGap)
+		f.expect("c", "accepted")
+		f.expect("b", "refused")
+		f.pass(demandGap)
+		f.expect("file", "refused")
 	})
 }
 
 func TestStrangersCauseFewFetches(t *testing.T) {
-	inWorld(t, func(w *world) {
-		w.publish(authtest.KeySet("a"))
-		w.restart()
+	withFixture(t, func(f *fixture) {
+		f.publish(authtest.KeySet("a"))
+		f.restart()
 		good := authtest.IssuerKey("a").Token(url)
 		forged := good[:strings.LastIndex(good, ".")+1] + "AAAA"
 		for _, token := range []string{forged, authtest.IssuerKey("b").Token("https://other.test")} {
-			if got := w.present(token); got != "refused" || w.fetches.Load() != 1 {
-				w.Fatalf("%s after %d fetches", got, w.fetches.Load())
+			if got := f.present(token); got != "refused" || f.fetches.Load() != 1 {
+				f.Fatalf("%s after %d fetches", got, f.fetches.Load())
 			}
 		}
 		for i := range 600 {
-			go w.present(authtest.IssuerKey(fmt.Sprint(i)).Token(url))
-			w.pass(time.Minute / 600)
+			go f.present(authtest.IssuerKey(fmt.Sprint(i)).Token(url))
+			f.pass(time.Minute / 600)
 		}
-		if n := w.fetches.Load(); n > 2+int64(time.Minute/demandGap) {
-			w.Errorf("%d fetches in a minute", n)
+		if n := f.fetches.Load(); n > 2+int64(time.Minute/demandGap) {
+			f.Errorf("%d fetches in a minute", n)
 		}
-		w.pass(awaitTimeout)
+		f.pass(awaitTimeout)
 	})
 }
 
 func TestKeysSurviveAnOutage(t *testing.T) {
-	inWorld(t, func(w *world) {
-		w.restart()
-		w.expect("file", "accepted")
-		w.expect("a", "pending")
-		w.pass(fetchTimeout)
-		if !w.warns() {
-			w.Error("no warning although nothing was ever fetched")
+	withFixture(t, func(f *fixture) {
+		f.restart()
+		f.expect("file", "accepted")
+		f.expect("a", "pending")
+		f.pass(fetchTimeout)
+		if !f.warns() {
+			f.Error("no warning although nothing was ever fetched")
 		}
-		w.publish(authtest.KeySet("a"))
-		w.pass(fetchTimeout + retryEvery + filesEvery)
+		f.publish(authtest.KeySet("a"))
+		f.pass(fetchTimeout + retryEvery + filesEvery)
 		for _, bad := range []string{`{"keys": []}`, "<html>"} {
-			w.publish([]byte(bad))
-			w.pass(renewEvery + filesEvery)
-			w.expect("a", "accepted")
+			f.publish([]byte(bad))
+			f.pass(renewEvery + filesEvery)
+			f.expect("a", "accepted")
 		}
-		w.set.Store(nil)
-		w.restart()
-		w.expect("a", "accepted")
-		w.pass(time.Minute)
-		if _, failures := w.keeper.Status(); w.warns() || failures[url] == 0 {
-			w.Errorf("after a short outage: warning %v, failures %v", w.warns(), failures)
+		f.set.Store(nil)
+		f.restart()
+		f.expect("a", "accepted")
+		f.pass(time.Minute)
+		if _, failures := f.renewer.Status(); f.warns() || failures[url] == 0 {
+			f.Errorf("after a short outage: warning %v, failures %v", f.warns(), failures)
 		}
-		w.pass(staleAfter)
-		if !w.warns() {
-			w.Error("no warning after a long outage")
+		f.pass(staleAfter)
+		if !f.warns() {
+			f.Error("no warning after a long outage")
 		}
-		w.expect("a", "accepted")
+		f.expect("a", "accepted")
 
-		w.stop()
-		w.saved = []byte("{damaged")
-		w.publish(authtest.KeySet("b"))
-		w.restart()
-		w.expect("b", "accepted")
+		f.stop()
+		f.saved = []byte("{damaged")
+		f.publish(authtest.KeySet("b"))
+		f.restart()
+		f.expect("b", "accepted")
 	})
 }
 
 func TestDiscoveryFollowsTheFiles(t *testing.T) {
-	inWorld(t, func(w *world) {
-		authtest.Write(w.dir, auth.DiscoveryFile, []byte("[]"))
-		w.publish(authtest.KeySet("a"))
-		w.restart()
-		w.expect("file", "accepted")
-		w.expect("a", "refused")
-		if w.fetches.Load() != 0 {
-			w.Error("keys were fetched for an issuer that is not listed")
+	withFixture(t, func(f *fixture) {
+		authtest.Write(f.dir, auth.DiscoveryFile, []byte("[]"))
+		f.publish(authtest.KeySet("a"))
+		f.restart()
+		f.expect("file", "accepted")
+		f.expect("a", "refused")
+		if f.fetches.Load() != 0 {
+			f.Error("keys were fetched for an issuer that is not listed")
 		}
-		authtest.Write(w.dir, auth.DiscoveryFile, fmt.Appendf(nil, `[{"issuer": %q}]`, url))
-		w.pass(3 * filesEvery)
-		w.expect("a", "accepted")
-		authtest.Write(w.dir, auth.DiscoveryFile, []byte("[]"))
-		w.pass(3 * filesEvery)
-		w.expect("a", "refused")
+		authtest.Write(f.dir, auth.DiscoveryFile, fmt.Appendf(nil, `[{"issuer": %q}]`, url))
+		f.pass(3 * filesEvery)
+		f.expect("a", "accepted")
+		authtest.Write(f.dir, auth.DiscoveryFile, []byte("[]"))
+		f.pass(3 * filesEvery)
+		f.expect("a", "refused")
 	})
 }
 

@@ -68,8 +68,11 @@ func CutComment(s string) (value, comment string) {
 	afterBlank := true
 	for i, r := range s {
 		endsWord := func(n int) bool { return i+n == len(s) || blank([]rune(s[i+n : min(len(s), i+n+4)])[0]) }
-		if afterBlank && (r == '#' || r == ';') || r == ';' && endsWord(1) ||
-			afterBlank && i > 0 && strings.HasPrefix(s[i:], "//") && endsWord(2) {
+		// Within a word these characters belong to the value, as in a URL.
+		markBeginsWord := afterBlank && (r == '#' || r == ';')
+		semicolonEndsWord := r == ';' && endsWord(1)
+		slashesStandAlone := afterBlank && i > 0 && strings.HasPrefix(s[i:], "//") && endsWord(2)
+		if markBeginsWord || semicolonEndsWord || slashesStandAlone {
 			return Trim(s[:i]), s[i:]
 		}
 		afterBlank = blank(r)

@@ -18,15 +18,23 @@ func (c *Conn) NodeRecords(ctx context.Context) ([]meta.NodeRecord, error) {
 	return c.readNodeRecords(ctx, true)
 }
 
+// maySkipNode reports whether a list of nodes may go on without the record that has failed. A
+// refusal or an outage says nothing about that node, and would hide healthy ones.
+func maySkipNode(err error, skipDamaged bool) bool {
+	if errors.Is(err, failure.ErrDenied) {
+		return false
+	}
+	isDamaged := errors.Is(err, meta.ErrCorrupt) || errors.Is(err, meta.ErrUnreadable)
+	return !failure.IsUnavailable(err) || skipDamaged && isDamaged
+}
+
 func (c *Conn) readNodeRecords(ctx context.Context, skipDamaged bool) ([]meta.NodeRecord, error) {
 	var out []meta.NodeRecord
 	for n, err := range c.Catalog.Nodes(ctx) {
 		switch {
 		case err == nil:
 			out = append(out, n.Record)
-		case n.Record.ID != "" && ctx.Err() == nil && !errors.Is(err, failure.ErrDenied) &&
-			(!failure.IsUnavailable(err) ||
-				skipDamaged && (errors.Is(err, meta.ErrCorrupt) || errors.Is(err, meta.ErrUnreadable))):
+		case n.Record.ID != "" && ctx.Err() == nil && maySkipNode(err, skipDamaged):
 			c.Log.Repeat(slog.LevelWarn, string(n.Record.ID), "btrlog: node record cannot be used",
 				"node", string(n.Record.ID), "error", err)
 		default:

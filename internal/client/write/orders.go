@@ -87,8 +87,12 @@ func (w *Writer) obey(o wire.Order) error {
 // does not ask for. One faulty node could otherwise take a log for itself alone.
 func checkOrder(rec *meta.LogRecord, o wire.Order) error {
 	n, goal := len(o.Nodes), rec.Goal()
-	if n == goal.N && o.Qw == goal.Qw || n == rec.Options.N && o.Qw == rec.Options.Qw ||
-		goal.Survive == protocol.SurviveZoneAndNodeCheap && n == o.Qw && n >= 2 && n <= goal.N {
+	reachesGoal := n == goal.N && o.Qw == goal.Qw
+	keepsShape := n == rec.Options.N && o.Qw == rec.Options.Qw
+	// The cheap profile commits on all its nodes, so after a failure it must go on with fewer. Two
+	// are the fewest that keep one node from having the log alone.
+	usesSurvivors := goal.Survive == protocol.SurviveZoneAndNodeCheap && n == o.Qw && n >= 2 && n <= goal.N
+	if reachesGoal || keepsShape || usesSurvivors {
 		return nil
 	}
 	return fmt.Errorf("the order is for %d nodes and a write quorum of %d, but the log should have %s", n, o.Qw, goal)

@@ -9,9 +9,11 @@ import (
 // would refuse the other pairs.
 func (a Addr) canReach(to Addr) bool {
 	from := netip.AddrFrom16(a.ip).Unmap()
-	return a.ip != [16]byte{} && a.Is4() == to.Is4() &&
-		(!from.IsLoopback() || netip.AddrFrom16(to.ip).Unmap().IsLoopback()) &&
-		(a.Is4() || !from.IsLinkLocalUnicast() || to.scope != 0)
+	isSet := a.ip != [16]byte{}
+	leavesLoopback := from.IsLoopback() && !netip.AddrFrom16(to.ip).Unmap().IsLoopback()
+	// Every interface has the same link-local prefix in IPv6, so only a scope can choose one.
+	lacksScope := !a.Is4() && from.IsLinkLocalUnicast() && to.scope == 0
+	return isSet && a.Is4() == to.Is4() && !leavesLoopback && !lacksScope
 }
 
 // InterfaceMTU returns the MTU of the interface that has a local address. A wildcard address may

@@ -91,27 +91,27 @@ func (c Cluster) compare(ctx context.Context, id protocol.LogID, records []*save
 		return nil
 	}
 
-	err = c.hear(ctx, hearing{installed: recorded.Installed, records: records})
+	err = c.gatherVerdict(ctx, evidence{installed: recorded.Installed, records: records})
 	if errors.Is(err, errReplaced) {
 		c.Concede(recorded)
 	}
 	return err
 }
 
-func (c Cluster) hear(ctx context.Context, h hearing) error {
+func (c Cluster) gatherVerdict(ctx context.Context, ev evidence) error {
 	// Records move from the nodes to the archive, so in this order none slips through.
-	for _, peer := range h.installed.Settings.Peers {
+	for _, peer := range ev.installed.Settings.Peers {
 		if peer != c.Self {
-			c.askPeer(ctx, peer, h)
+			c.askPeer(ctx, peer, ev)
 		}
 	}
-	if err := h.verdict(); !errors.Is(err, errUndecided) {
+	if err := ev.verdict(); !errors.Is(err, errUndecided) {
 		return err
 	}
-	if err := c.askArchive(ctx, h); err != nil {
+	if err := c.askArchive(ctx, ev); err != nil {
 		return err
 	}
-	return h.verdict()
+	return ev.verdict()
 }
 
 func (c Cluster) load(ctx context.Context, id protocol.LogID) (*meta.LogRecord, *protocol.Recorded, error) {
@@ -130,31 +130,31 @@ func (c Cluster) load(ctx context.Context, id protocol.LogID) (*meta.LogRecord, 
 }
 
 // askPeer ends at the first failure. The verdict then lacks that node's answers.
-func (c Cluster) askPeer(ctx context.Context, peer protocol.Incarnation, h hearing) {
+func (c Cluster) askPeer(ctx context.Context, peer protocol.Incarnation, ev evidence) {
 	ctx, cancel := timelimit.Transfer(ctx, peerPatience)
 	defer cancel()
-	lsns := h.lsns()
-	read := protocol.Read{Log: h.installed.Log, From: lsns.From, To: lsns.To, MaxBytes: replyBytes, Raw: true}
+	lsns := ev.lsns()
+	read := protocol.Read{Log: ev.installed.Log, From: lsns.From, To: lsns.To, MaxBytes: replyBytes, Raw: true}
 	for read.From <= read.To {
 		reply, _, err := c.ReadPeer(ctx, peer, &read)
 		if err != nil || reply.Status != protocol.StatusOK || reply.Through < read.From {
 			return
 		}
-		h.noteReply(reply)
+		ev.noteReply(reply)
 		read.From = min(reply.Through, read.To) + 1
 	}
 }
 
-func (c Cluster) askArchive(ctx context.Context, h hearing) error {
+func (c Cluster) askArchive(ctx context.Context, ev evidence) error {
 	ctx, cancel := timelimit.Transfer(ctx, storePatience)
 	defer cancel()
-	lsns := h.lsns()
-	committed := archive.Watermark{LSN: h.installed.B, Epoch: h.installed.Epoch, History: h.installed.History}
-	for found, err := range c.Archive.Reader(h.installed.Log).Copies(ctx, lsns.From, lsns.To, committed) {
+	lsns := ev.lsns()
+	committed := archive.Watermark{LSN: ev.installed.B, Epoch: ev.installed.Epoch, History: ev.installed.History}
+	for found, err := range c.Archive.Reader(ev.installed.Log).Copies(ctx, lsns.From, lsns.To, committed) {
 		if err != nil {
 			return err
 		}
-		h.noteArchived(found.Record)
+		ev.noteArchived(found.Record)
 	}
 	return nil
 }

@@ -29,41 +29,41 @@ type saved struct {
 	isArchived   bool // the archive has the contested record itself
 }
 
-// hearing gathers the evidence on some records of one log.
-type hearing struct {
+// evidence is what the other nodes and the archive have at the LSNs of some contested records.
+type evidence struct {
 	installed *protocol.Activate
 	records   []*saved // in order, and at least one
 }
 
-func (h hearing) lsns() protocol.Range {
-	return protocol.Range{From: h.records[0].lsn, To: h.records[len(h.records)-1].lsn}
+func (ev evidence) lsns() protocol.Range {
+	return protocol.Range{From: ev.records[0].lsn, To: ev.records[len(ev.records)-1].lsn}
 }
 
-func (h hearing) find(lsn protocol.LSN) *saved {
-	i, found := slices.BinarySearchFunc(h.records, lsn, func(r *saved, lsn protocol.LSN) int {
+func (ev evidence) find(lsn protocol.LSN) *saved {
+	i, found := slices.BinarySearchFunc(ev.records, lsn, func(r *saved, lsn protocol.LSN) int {
 		return cmp.Compare(r.lsn, lsn)
 	})
 	if !found {
 		return nil
 	}
-	return h.records[i]
+	return ev.records[i]
 }
 
 // noteReply takes a node's reply to a raw read.
-func (h hearing) noteReply(reply *protocol.ReadReply) {
-	if reply.Activated > h.installed.Epoch {
+func (ev evidence) noteReply(reply *protocol.ReadReply) {
+	if reply.Activated > ev.installed.Epoch {
 		return // the log may have moved on since its metadata was read
 	}
 
 	for _, theirs := range reply.Records {
 		// A copy of an epoch that is not installed may never become part of the log.
-		isValid := theirs.Label <= h.installed.Epoch && !h.installed.History.Void(theirs.Label, theirs.LSN)
-		if r := h.find(theirs.LSN); r != nil && theirs.Label > r.label {
+		isValid := theirs.Label <= ev.installed.Epoch && !ev.installed.History.Void(theirs.Label, theirs.LSN)
+		if r := ev.find(theirs.LSN); r != nil && theirs.Label > r.label {
 			r.noteCopy(theirs.Data, isValid)
 		}
 	}
 
-	for _, r := range h.records {
+	for _, r := range ev.records {
 		isDamaged := slices.ContainsFunc(reply.Damaged, func(d protocol.Range) bool {
 			return d.From <= r.lsn && r.lsn <= d.To
 		})
@@ -77,8 +77,8 @@ func (h hearing) noteReply(reply *protocol.ReadReply) {
 	}
 }
 
-func (h hearing) noteArchived(theirs archive.Record) {
-	switch r := h.find(theirs.LSN); {
+func (ev evidence) noteArchived(theirs archive.Record) {
+	switch r := ev.find(theirs.LSN); {
 	case r == nil:
 	case theirs.Label > r.label:
 		r.noteCopy(theirs.Data, true)
@@ -99,12 +99,12 @@ func (r *saved) noteCopy(data []byte, isValid bool) {
 }
 
 // verdict returns nil if the log has all the records, and otherwise errReplaced or errUndecided.
-func (h hearing) verdict() (err error) {
-	settings := &h.installed.Settings
+func (ev evidence) verdict() (err error) {
+	settings := &ev.installed.Settings
 	readQuorum := len(settings.Peers) - int(settings.Qw) + 1
-	for _, r := range h.records {
+	for _, r := range ev.records {
 		// The installed epoch has put all that it took over from its start on a write quorum (P6).
-		mustBeRewritten := h.installed.Epoch > r.label && r.lsn >= h.installed.Start
+		mustBeRewritten := ev.installed.Epoch > r.label && r.lsn >= ev.installed.Start
 
 		switch {
 		case r.differs:

@@ -40,7 +40,7 @@ func TestVerdicts(t *testing.T) {
 		{"the others rely on that object", replies{dropped, dropped}, []archive.Record{own}, nil},
 		{"the archive has both", replies{dropped, dropped}, []archive.Record{own, other}, errReplaced},
 	} {
-		h := hearing{
+		ev := evidence{
 			installed: &protocol.Activate{Epoch: 2, Start: 6,
 				History:  protocol.History{{Epoch: 1, Start: 1}, {Epoch: 2, Start: 6}},
 				Settings: protocol.Settings{Peers: make([]protocol.Incarnation, 3), Qw: 2}},
@@ -49,12 +49,12 @@ func TestVerdicts(t *testing.T) {
 		for _, reply := range c.replies {
 			reply.From = 7
 			reply.Through = 7
-			h.noteReply(&reply)
+			ev.noteReply(&reply)
 		}
 		for _, record := range c.archived {
-			h.noteArchived(record)
+			ev.noteArchived(record)
 		}
-		if got := h.verdict(); !errors.Is(got, c.want) {
+		if got := ev.verdict(); !errors.Is(got, c.want) {
 			t.Errorf("%s: got %v, want %v", c.name, got, c.want)
 		}
 	}

@@ -38,8 +38,8 @@ const (
 	replacedSuffix  = ".export"
 )
 
-// Keeper has the files of one node. It is safe for concurrent use.
-type Keeper struct {
+// FileSet has the files of one node. It is safe for concurrent use.
+type FileSet struct {
 	logger *slog.Logger
 	wake   chan struct{}
 
@@ -47,14 +47,14 @@ type Keeper struct {
 	paths map[string]bool
 }
 
-// NewKeeper returns a keeper that knows no file yet.
-func NewKeeper(logger *slog.Logger) *Keeper {
-	return &Keeper{logger: logger, wake: make(chan struct{}, 1), paths: map[string]bool{}}
+// NewFileSet returns an empty set.
+func NewFileSet(logger *slog.Logger) *FileSet {
+	return &FileSet{logger: logger, wake: make(chan struct{}, 1), paths: map[string]bool{}}
 }
 
-// Files returns the paths of the files in each state. It needs no disk.
-func (k *Keeper) Files() (unchecked, replaced []string) {
-	for _, path := range k.list() {
+// Paths returns the paths of the files in each state. It needs no disk.
+func (s *FileSet) Paths() (unchecked, replaced []string) {
+	for _, path := range s.list() {
 		if strings.HasSuffix(path, replacedSuffix) {
 			replaced = append(replaced, path)
 		} else {
@@ -66,11 +66,11 @@ func (k *Keeper) Files() (unchecked, replaced []string) {
 
 // Find adds the files that earlier processes have left in a data directory. No Save may run there
 // meanwhile.
-func (k *Keeper) Find(dir string) {
+func (s *FileSet) Find(dir string) {
 	folder := filepath.Join(dir, folderName)
 	entries, err := os.ReadDir(folder)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		k.logger.Warn("cannot look for contested records", "error", err)
+		s.logger.Warn("cannot look for contested records", "error", err)
 	}
 
 	for _, entry := range entries {
@@ -80,19 +80,19 @@ func (k *Keeper) Find(dir string) {
 		case isDraft:
 			_ = os.Remove(path) // the store still has its records
 		case strings.HasSuffix(path, replacedSuffix):
-			k.announce(path)
+			s.announce(path)
 		case strings.HasSuffix(path, uncheckedSuffix):
-			k.add(path)
+			s.add(path)
 		}
 	}
 }
 
 // Save writes records durably into a data directory. A failure is only logged: nearly always the
 // log has the same records, and a full disk must not stop the takeover that may relieve it.
-func (k *Keeper) Save(dir string, c protocol.Contest, records iter.Seq[protocol.Record]) {
+func (s *FileSet) Save(dir string, c protocol.Contest, records iter.Seq[protocol.Record]) {
 	name := fmt.Sprintf("%v-%d-%d-%d", c.Log, c.Label, c.From, c.To)
 	stem := filepath.Join(dir, folderName, name)
-	known := k.list()
+	known := s.list()
 	if slices.Contains(known, stem+uncheckedSuffix) || slices.Contains(known, stem+replacedSuffix) {
 		return // a restart reports the same records again
 	}
@@ -103,12 +103,12 @@ func (k *Keeper) Save(dir string, c protocol.Contest, records iter.Seq[protocol.
 		err = wholefile.Write(path, func(draft *os.File) error { return writeExport(draft, c, records) })
 	}
 	if err != nil {
-		k.logger.Warn("cannot save committed records whose LSNs a later writer has taken, so they are not compared "+
+		s.logger.Warn("cannot save committed records whose LSNs a later writer has taken, so they are not compared "+
 			"with the log; that matters only if another node's disk was rolled back",
 			"log", c.Log.String(), "from", uint64(c.From), "to", uint64(c.To), "error", err)
 		return
 	}
-	k.add(path)
+	s.add(path)
 }
 
 func writeExport(file *os.File, c protocol.Contest, records iter.Seq[protocol.Record]) error {
@@ -130,28 +130,28 @@ func writeExport(file *os.File, c protocol.Contest, records iter.Seq[protocol.Re
 
 // Run compares the files with their logs, and notices those that an operator has taken away, until
 // ctx ends. Without files it touches no disk.
-func (k *Keeper) Run(ctx context.Context, cluster Cluster) {
+func (s *FileSet) Run(ctx context.Context, cluster Cluster) {
 	for {
 		select {
 		case <-ctx.Done():
 			return
-		case <-k.wake:
+		case <-s.wake:
 		}
 
 		pauses := retry.Backoff{First: time.Second, Longest: 30 * time.Second}
-		for len(k.list()) > 0 && retry.Sleep(ctx, pauses.Next()) == nil {
-			for _, path := range k.list() {
-				if err := k.settle(ctx, cluster, path); err != nil {
-					k.logger.Debug("contested records are not yet compared", "file", path, "error", err)
+		for len(s.list()) > 0 && retry.Sleep(ctx, pauses.Next()) == nil {
+			for _, path := range s.list() {
+				if err := s.settle(ctx, cluster, path); err != nil {
+					s.logger.Debug("contested records are not yet compared", "file", path, "error", err)
 				}
 			}
 		}
 	}
 }
 
-func (k *Keeper) settle(ctx context.Context, cluster Cluster, path string) error {
+func (s *FileSet) settle(ctx context.Context, cluster Cluster, path string) error {
 	if _, err := os.Stat(path); errors.Is(err, fs.ErrNotExist) {
-		k.forget(path)
+		s.forget(path)
 		return nil
 	}
 	stem, isUnchecked := strings.CutSuffix(path, uncheckedSuffix)
@@ -170,7 +170,7 @@ func (k *Keeper) settle(ctx context.Context, cluster Cluster, path string) error
 		if err := os.Rename(path, stem+replacedSuffix); err != nil {
 			return err
 		}
-		k.announce(stem + replacedSuffix)
+		s.announce(stem + replacedSuffix)
 	case err != nil:
 		return err
 	default:
@@ -178,34 +178,34 @@ func (k *Keeper) settle(ctx context.Context, cluster Cluster, path string) error
 			return err
 		}
 	}
-	k.forget(path)
+	s.forget(path)
 	return nil
 }
 
-func (k *Keeper) announce(path string) {
-	k.logger.Error("a log has replaced committed records, so another node's disk was rolled back or has lost "+
+func (s *FileSet) announce(path string) {
+	s.logger.Error("a log has replaced committed records, so another node's disk was rolled back or has lost "+
 		"writes; this file may have their last copy, so give it to the log's owner", "file", path)
-	k.add(path)
+	s.add(path)
 }
 
-func (k *Keeper) add(path string) {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	k.paths[path] = true
+func (s *FileSet) add(path string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.paths[path] = true
 	select {
-	case k.wake <- struct{}{}:
+	case s.wake <- struct{}{}:
 	default:
 	}
 }
 
-func (k *Keeper) forget(path string) {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	delete(k.paths, path)
+func (s *FileSet) forget(path string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	delete(s.paths, path)
 }
 
-func (k *Keeper) list() []string {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	return slices.Sorted(maps.Keys(k.paths))
+func (s *FileSet) list() []string {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return slices.Sorted(maps.Keys(s.paths))
 }

@@ -82,9 +82,9 @@ func (m *Memory) Of(incarnation protocol.Incarnation) (claims []Claim) {
 	return slices.DeleteFunc(claims, func(c Claim) bool { return len(c.Shards) == 0 })
 }
 
-// Hearing collects what the peers say about a node's earlier processes. It is safe for concurrent
-// use.
-type Hearing struct {
+// PeerClaims collects what the peers say about a node's earlier processes. It is safe for
+// concurrent use.
+type PeerClaims struct {
 	process uint64
 	news    chan struct{}
 
@@ -92,40 +92,40 @@ type Hearing struct {
 	answers map[protocol.NodeID][]Claim
 }
 
-// NewHearing returns the hearing of the given process.
-func NewHearing(process uint64) *Hearing {
-	return &Hearing{process: process, news: make(chan struct{}, 1), answers: map[protocol.NodeID][]Claim{}}
+// NewPeerClaims returns an empty collection for the given process.
+func NewPeerClaims(process uint64) *PeerClaims {
+	return &PeerClaims{process: process, news: make(chan struct{}, 1), answers: map[protocol.NodeID][]Claim{}}
 }
 
 // Awaits reports whether a peer has not answered yet.
-func (h *Hearing) Awaits(peer protocol.NodeID) bool {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	_, hasAnswered := h.answers[peer]
+func (p *PeerClaims) Awaits(peer protocol.NodeID) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	_, hasAnswered := p.answers[peer]
 	return !hasAnswered
 }
 
 // Add takes a peer's answer, which may be empty.
-func (h *Hearing) Add(peer protocol.NodeID, claims []Claim) {
-	isOwn := func(c Claim) bool { return c.Process == h.process }
-	h.mu.Lock()
-	h.answers[peer] = append(h.answers[peer], slices.DeleteFunc(claims, isOwn)...)
-	h.mu.Unlock()
+func (p *PeerClaims) Add(peer protocol.NodeID, claims []Claim) {
+	isOwn := func(c Claim) bool { return c.Process == p.process }
+	p.mu.Lock()
+	p.answers[peer] = append(p.answers[peer], slices.DeleteFunc(claims, isOwn)...)
+	p.mu.Unlock()
 
 	select {
-	case h.news <- struct{}{}:
+	case p.news <- struct{}{}:
 	default:
 	}
 }
 
 // News delivers a value after there have been new answers.
-func (h *Hearing) News() <-chan struct{} { return h.news }
+func (p *PeerClaims) News() <-chan struct{} { return p.news }
 
 // Against returns a peer that has heard of more than a shard's store had when it was opened.
-func (h *Hearing) Against(shard int, recovered Position) (peer protocol.NodeID, found bool) {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	for peer, claims := range h.answers {
+func (p *PeerClaims) Against(shard int, recovered Position) (peer protocol.NodeID, found bool) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for peer, claims := range p.answers {
 		for _, c := range claims {
 			if shard < len(c.Shards) && recovered.precedes(c.Shards[shard]) {
 				return peer, true

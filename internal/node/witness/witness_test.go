@@ -22,7 +22,7 @@ func TestWhichClaimsShowARollback(t *testing.T) {
 		peer.Note("n1", 11, Claim{Process: own, Shards: []Position{c.heard}}) // before it has asked
 		peer.Note("n3", 33, Claim{Process: before, Shards: []Position{{Loss: 7, Segment: 9}}})
 
-		h := NewHearing(own)
+		h := NewPeerClaims(own)
 		h.Add("n2", peer.Of(11))
 		if _, got := h.Against(0, recovered); got != c.want || h.Awaits("n2") {
 			t.Errorf("%s: a rollback is %v, and the peer is awaited: %v", what, got, h.Awaits("n2"))

@@ -14,8 +14,8 @@ import (
 
 // issuers fetches keys by the rules of a node. It saves none, because a gateway has no disk.
 type issuers struct {
-	keeper *renew.Keeper
-	trust  func(issuer string, set []byte) error // is set before the keeper runs
+	renewer *renew.Renewer
+	trust   func(issuer string, set []byte) error // is set before the renewer runs
 }
 
 // issuersOf returns nil for a gateway without credentials.
@@ -28,7 +28,7 @@ func issuersOf(dir string, logger *slog.Logger) (kafka.Issuers, error) {
 		return nil, err
 	}
 	i := new(issuers)
-	i.keeper = renew.New(renew.Config{
+	i.renewer = renew.New(renew.Config{
 		Files:  files,
 		Fetch:  i.fetch,
 		Save:   func([]byte) error { return nil },
@@ -47,9 +47,9 @@ func (i *issuers) fetch(ctx context.Context, d auth.Discovery) ([]byte, error) {
 
 func (i *issuers) Run(ctx context.Context, trust func(issuer string, set []byte) error) {
 	i.trust = trust
-	i.keeper.Run(ctx)
+	i.renewer.Run(ctx)
 }
 
 func (i *issuers) Await(ctx context.Context, issuer, keyID string, known func() bool) error {
-	return i.keeper.Await(ctx, &auth.UnknownKey{Issuer: issuer, KeyID: keyID}, known)
+	return i.renewer.Await(ctx, &auth.UnknownKey{Issuer: issuer, KeyID: keyID}, known)
 }

@@ -15,7 +15,7 @@ import (
 )
 
 const (
-	tendEvery   = 250 * time.Millisecond
+	checkEvery  = 250 * time.Millisecond
 	expireEvery = time.Minute
 	// idLife is how long a transactional id is remembered after its last use.
 	idLife = 7 * 24 * time.Hour
@@ -29,7 +29,7 @@ const (
 // run does the work that no client asks for, until the coordinator ends.
 func (c *Coordinator) run() {
 	expired := time.Now()
-	for ; c.ctx.Err() == nil; _ = retry.Sleep(c.ctx, tendEvery) {
+	for ; c.ctx.Err() == nil; _ = retry.Sleep(c.ctx, checkEvery) {
 		var recovering bool
 		_, err := c.inTurn(c.ctx, func() error {
 			recovering = c.recovering
@@ -37,7 +37,7 @@ func (c *Coordinator) run() {
 				return nil
 			}
 			if time.Since(expired) < expireEvery {
-				return c.tend()
+				return c.endDue()
 			}
 			expired = time.Now()
 			return c.expire()
@@ -47,14 +47,14 @@ func (c *Coordinator) run() {
 		if recovering {
 			if err := c.recover(); err != nil {
 				c.host.Warn("cannot settle the transactions after a loss; trying again", err)
-				_ = retry.Sleep(c.ctx, 4*tendEvery) // the loop checks the context
+				_ = retry.Sleep(c.ctx, 4*checkEvery) // the loop checks the context
 			}
 		}
 	}
 }
 
-// tend aborts the overdue transactions, and finishes those that a predecessor has decided.
-func (c *Coordinator) tend() error {
+// endDue aborts the overdue transactions, and finishes those that a predecessor has decided.
+func (c *Coordinator) endDue() error {
 	now := time.Now()
 	for name, e := range c.journal.active {
 		switch {

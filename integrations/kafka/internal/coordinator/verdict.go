@@ -52,8 +52,8 @@ type damage struct {
 	isUncertain bool
 }
 
-// remains is all traces of one transaction.
-type remains struct {
+// transaction is all that the participants have left of one transaction.
+type transaction struct {
 	decision txn.Decision // from a marker, if there is one
 	traces   map[txn.Place]txn.Trace
 }
@@ -82,31 +82,34 @@ func (ev *evidence) judge() *verdict {
 		isLive[e.Decision.Serial] = e.isActive() && !ev.hasGap
 	}
 	isBroken := map[int64]bool{} // by producer
-	for _, r := range ev.remains() {
-		d := r.decision
+	for _, tx := range ev.transactions() {
+		d := tx.decision
 		v.highest = max(v.highest, d.Serial, d.Commit)
 		if known, isKnown := ev.commits[d.Serial]; isKnown {
-			v.end(r, known)
+			v.end(tx, known)
 			continue
 		}
 		if !d.Commits() {
 			if !isLive[d.Serial] {
-				v.abort(r)
+				v.abort(tx)
 			}
 			continue
 		}
 
-		found := ev.examine(r)
-		harm := damage{name: nameOf[d.Producer.ID], decision: d, left: slices.Collect(maps.Keys(r.traces))}
+		found := ev.examine(tx)
+		harm := damage{name: nameOf[d.Producer.ID], decision: d, left: slices.Collect(maps.Keys(tx.traces))}
 		harm.isUncertain = found.mayBeFolded
-		mustGo := !found.isWhole || isBroken[d.Producer.ID]
-		canGo := !found.isFixed && (found.isWhole || !found.mayBeFolded) && !planted.Has(planted.TornCommitStays)
-		harm.isRevoked = found.wasRevoked || mustGo && canGo
+
+		// A commit with a missing part is not atomic. A whole one may build on an earlier commit of
+		// its producer that is taken back.
+		shouldRevoke := !found.isWhole || isBroken[d.Producer.ID]
+		// What an earlier recovery has begun to take back must not stand in the other places.
+		harm.isRevoked = found.wasRevoked || shouldRevoke && found.isRevocable()
 		if harm.isRevoked {
 			isBroken[d.Producer.ID] = true
-			v.abort(r)
+			v.abort(tx)
 		} else {
-			v.end(r, d)
+			v.end(tx, d)
 		}
 		if harm.isRevoked || !found.isWhole {
 			v.damages = append(v.damages, harm)
@@ -146,39 +149,51 @@ func (ev *evidence) addCommit(name string, e *Entry) {
 	}
 }
 
-// remains returns the transactions of the surveys, in the order in which they began.
-func (ev *evidence) remains() []*remains {
-	bySerial := map[int64]*remains{}
+// transactions returns the transactions of the surveys, in the order in which they began.
+func (ev *evidence) transactions() []*transaction {
+	bySerial := map[int64]*transaction{}
 	for p, survey := range ev.surveys {
 		for _, t := range survey.Traces {
-			r := bySerial[t.Decision.Serial]
-			if r == nil {
-				r = &remains{decision: t.Decision, traces: map[txn.Place]txn.Trace{}}
-				bySerial[t.Decision.Serial] = r
+			tx := bySerial[t.Decision.Serial]
+			if tx == nil {
+				tx = &transaction{decision: t.Decision, traces: map[txn.Place]txn.Trace{}}
+				bySerial[t.Decision.Serial] = tx
 			}
-			r.traces[p] = t
+			tx.traces[p] = t
 			if !t.Open {
-				r.decision = t.Decision
+				tx.decision = t.Decision
 			}
 		}
 	}
-	return slices.SortedFunc(maps.Values(bySerial), func(a, b *remains) int {
+	return slices.SortedFunc(maps.Values(bySerial), func(a, b *transaction) int {
 		return cmp.Compare(a.decision.Serial, b.decision.Serial)
 	})
 }
 
 // finding is the condition of a commit whose decision is lost.
 type finding struct {
-	isWhole     bool
+	isWhole     bool // all its records and offsets are there
 	isFixed     bool // a part has taken an effect that cannot be undone
-	mayBeFolded bool
-	wasRevoked  bool
+	mayBeFolded bool // the missing records may have taken effect without leaving a trace
+	wasRevoked  bool // an earlier recovery has taken a part back
 }
 
-func (ev *evidence) examine(r *remains) (f finding) {
-	d := r.decision
+// isRevocable reports whether all parts of the commit can be taken back. Taking back only some
+// would tear a commit that may be whole.
+func (f finding) isRevocable() bool {
+	if planted.Has(planted.TornCommitStays) {
+		return false
+	}
+
+	// Records that were compacted or deleted look like lost ones, but consumers may have read them.
+	mayHaveHiddenPart := !f.isWhole && f.mayBeFolded
+	return !f.isFixed && !mayHaveHiddenPart
+}
+
+func (ev *evidence) examine(tx *transaction) (f finding) {
+	d := tx.decision
 	records := int64(0)
-	for _, t := range r.traces {
+	for _, t := range tx.traces {
 		records += t.Records
 		f.isFixed = f.isFixed || t.Fixed
 		f.wasRevoked = f.wasRevoked || t.Revoked
@@ -188,7 +203,7 @@ func (ev *evidence) examine(r *remains) (f finding) {
 	lacksOffsets := false
 	for p, survey := range ev.surveys {
 		isPast := survey.Folded >= d.Commit
-		t, hasTrace := r.traces[p]
+		t, hasTrace := tx.traces[p]
 		switch {
 		case !p.IsShard():
 			f.mayBeFolded = f.mayBeFolded || lacksRecords && isPast && !hasTrace
@@ -204,8 +219,8 @@ func (ev *evidence) examine(r *remains) (f finding) {
 }
 
 // end gives a transaction the markers that it lacks.
-func (v *verdict) end(r *remains, d txn.Decision) {
-	for p, t := range r.traces {
+func (v *verdict) end(tx *transaction, d txn.Decision) {
+	for p, t := range tx.traces {
 		if t.Open {
 			v.tasks[p].marks = append(v.tasks[p].marks, d)
 		}
@@ -213,8 +228,8 @@ func (v *verdict) end(r *remains, d txn.Decision) {
 }
 
 // abort also takes back the markers of a commit.
-func (v *verdict) abort(r *remains) {
-	for p, t := range r.traces {
+func (v *verdict) abort(tx *transaction) {
+	for p, t := range tx.traces {
 		task := v.tasks[p]
 		switch {
 		case t.Open:
