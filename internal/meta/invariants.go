@@ -72,6 +72,9 @@ func (r *LogRecord) follows(old *LogRecord) error {
 		return err
 	}
 	if old == nil {
+		if r.Revision != 1 {
+			return fmt.Errorf("the first record of a name has the revision %d", r.Revision)
+		}
 		return r.isNew()
 	}
 	if r.Name != old.Name {
@@ -120,6 +123,9 @@ func (r *LogRecord) isNew() error {
 		return fmt.Errorf("a new log has a state %q, epoch %d, ensemble %q, history of %d entries, trim point %d",
 			r.State, r.Epoch, r.Ensemble, len(r.History), r.TrimBefore)
 	}
+	if r.Opener != "" || r.TrimMark != (protocol.Mark{}) {
+		return fmt.Errorf("a new log has the opener %.80q and the trim mark %+v", r.Opener, r.TrimMark)
+	}
 	return nil
 }
 
@@ -127,8 +133,13 @@ func (r *LogRecord) onlyStateChanges(old *LogRecord) error {
 	if r.Epoch != old.Epoch || r.OpenNonce != old.OpenNonce || r.Ensemble != old.Ensemble ||
 		!slices.Equal(r.History, old.History) ||
 		r.TrimBefore != old.TrimBefore || r.TrimMark != old.TrimMark ||
-		!sameLost(r.Lost, old.Lost) || r.Options != old.Options || r.Displaced != old.Displaced {
+		!sameLost(r.Lost, old.Lost) || r.Options != old.Options || r.Displaced != old.Displaced ||
+		r.Opener != old.Opener || r.Wanted != old.Wanted {
 		return fmt.Errorf("a deletion changes more than the state")
+	}
+	// Either would keep the releases that do not know it from reusing the name.
+	if r.Mark != (ProgramMark{}) || r.Role != (Role{}) {
+		return fmt.Errorf("a deletion leaves a mark or a role")
 	}
 	return nil
 }

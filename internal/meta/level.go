@@ -27,6 +27,16 @@ var markerNames = map[release.Level]string{
 	release.Level5: level5Name,
 }
 
+// levelOfMarker returns the level that the object at a path shows, or zero if it is no marker.
+func levelOfMarker(path string) release.Level {
+	for level, name := range markerNames {
+		if name == path {
+			return level
+		}
+	}
+	return 0
+}
+
 type levelJSON struct {
 	Format int `json:"format"`
 }

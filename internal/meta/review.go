@@ -42,8 +42,11 @@ var classDirs = map[string]Class{
 // Classify returns the class of a path. The path is a key or a listing's prefix, and is relative to
 // the root. Classify also returns the part of the path that follows the class's directory.
 func Classify(path string) (class Class, rest string) {
+	if levelOfMarker(path) != 0 {
+		return ClusterObject, ""
+	}
 	switch path {
-	case clusterName, level3Name, level4Name, level5Name, nameObject:
+	case clusterName, nameObject:
 		return ClusterObject, ""
 	case policyName:
 		return PolicyObject, ""
@@ -110,12 +113,9 @@ func (c *Catalog) Review(
 	class, file := Classify(path)
 	name, named := RecordName(file)
 	switch {
-	case path == level3Name:
-		return adminReview(audit.Finalize, "format level 3"), r.immutable(new(levelJSON).decode)
-	case path == level4Name:
-		return adminReview(audit.Finalize, "format level 4"), r.immutable(new(levelJSON).decode)
-	case path == level5Name:
-		return adminReview(audit.Finalize, "format level 5"), r.immutable(new(levelJSON).decode)
+	case levelOfMarker(path) != 0:
+		detail := fmt.Sprintf("format level %d", levelOfMarker(path))
+		return adminReview(audit.Finalize, detail), r.immutable(new(levelJSON).decode)
 	case path == nameObject:
 		return r.clusterName()
 	case class == ClusterObject:
