@@ -11,6 +11,7 @@ import (
 	"os/exec"
 	"strings"
 
+	"github.com/btrlog/btrlog/internal/testkit/ledger"
 	"github.com/btrlog/btrlog/internal/testkit/recipe"
 )
 
@@ -19,14 +20,14 @@ type database interface {
 	// create starts a new, empty database with its log on the mount.
 	create(context.Context) error
 	// connect opens a session that ends with the context.
-	connect(context.Context) (session, error)
+	connect(context.Context) (ledger.Session, error)
 	// save writes a backup into site.backup while clients are writing.
 	save(context.Context) error
 	// deleteLogs makes the server delete the log files that it no longer needs itself.
 	deleteLogs(context.Context) error
 	// restore starts the server on a new host, from the backup and the mount.
 	restore(context.Context) error
-	// rows returns all IDs and values in the form that ledger.lost takes.
+	// rows returns all IDs and values in the form that ledger.Lost takes.
 	rows(context.Context) (string, error)
 }
 
@@ -63,7 +64,7 @@ type shell struct {
 	request string
 }
 
-func newShell(cmd *exec.Cmd, request string) (session, error) {
+func newShell(cmd *exec.Cmd, request string) (ledger.Session, error) {
 	s := &shell{cmd: cmd, request: request + "\n"}
 	cmd.Stderr = &s.stderr
 	out, err := cmd.StdoutPipe()
@@ -77,20 +78,20 @@ func newShell(cmd *exec.Cmd, request string) (session, error) {
 	return s, cmd.Start()
 }
 
-func (s *shell) put(id int64, value string) error {
+func (s *shell) Put(id int64, value string) error {
 	var reply string
 	_, err := fmt.Fprintf(s.in, s.request, id, value)
 	if err == nil {
 		reply, err = s.out.ReadString('\n')
 	}
 	if err != nil || strings.TrimSpace(reply) != "1" {
-		s.close()
+		s.Close()
 		return fmt.Errorf("%s printed %q and %.300q", s.cmd.Path, reply, &s.stderr)
 	}
 	return nil
 }
 
-func (s *shell) close() {
+func (s *shell) Close() {
 	_ = s.cmd.Process.Kill()
 	_ = s.cmd.Wait()
 }

@@ -10,6 +10,7 @@ import (
 	"io"
 	"net/http"
 
+	"github.com/btrlog/btrlog/internal/testkit/ledger"
 	"github.com/btrlog/btrlog/internal/testkit/recipe"
 )
 
@@ -38,11 +39,11 @@ type etcdSession struct {
 	client *http.Client
 }
 
-func (etcd) connect(ctx context.Context) (session, error) {
+func (etcd) connect(ctx context.Context) (ledger.Session, error) {
 	return etcdSession{ctx, &http.Client{Transport: &http.Transport{}}}, nil
 }
 
-func (s etcdSession) put(id int64, value string) error {
+func (s etcdSession) Put(id int64, value string) error {
 	body, err := json.Marshal(map[string][]byte{"key": fmt.Append(nil, id), "value": []byte(value)})
 	if err != nil {
 		return err
@@ -62,7 +63,7 @@ func (s etcdSession) put(id int64, value string) error {
 	return err
 }
 
-func (s etcdSession) close() { s.client.CloseIdleConnections() }
+func (s etcdSession) Close() { s.client.CloseIdleConnections() }
 
 func (d etcd) save(ctx context.Context) error { return d.page().run(ctx, "back up") }
 

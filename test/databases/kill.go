@@ -43,31 +43,33 @@ func (s *site) startSurvivor(ctx context.Context) (dismiss func(), err error) {
 	if err != nil {
 		return nil, err
 	}
-	return worker.close, s.ledger.write(worker)
+	return worker.Close, s.ledger.Record(worker.Put)
 }
 
 // killClients runs a load, and kills its clients and a reader with SIGKILL.
 func (s *site) killClients(ctx context.Context, p plan) error {
-	load := s.ledger.start(ctx, p.clients, s.db.connect)
-	defer load.stop()
-	if err := load.await(50); err != nil {
+	victims, killVictims := context.WithCancel(ctx)
+	defer killVictims()
+	load := s.startLoad(victims, p)
+	defer load.Stop()
+	if err := load.Await(ctx, 50); err != nil {
 		return err
 	}
-	reader, err := newShell(s.Command(load.ctx, "bash", "-c", holdFiles), "%d %s")
+	reader, err := newShell(s.Command(victims, "bash", "-c", holdFiles), "%d %s")
 	if err != nil {
 		return err
 	}
-	defer reader.close()
-	if err := reader.put(0, ""); err != nil {
+	defer reader.Close()
+	if err := reader.Put(0, ""); err != nil {
 		return err
 	}
 	// These writes leave changed pages in the files that the reader holds.
-	if err := load.await(50); err != nil {
+	if err := load.Await(ctx, 50); err != nil {
 		return err
 	}
 
 	if !p.kill.backend || !strings.HasPrefix(s.kind.name, "postgresql") {
-		s.strike(p.kill, load.cancel)
+		s.strike(p.kill, killVictims)
 		return nil
 	}
 	backend, err := s.findBackend()
@@ -76,7 +78,7 @@ func (s *site) killClients(ctx context.Context, p plan) error {
 	}
 	s.strike(p.kill, func() {
 		err = backend.Kill()
-		load.cancel()
+		killVictims()
 	})
 	if err != nil {
 		return err

@@ -11,6 +11,7 @@ import (
 	"regexp"
 	"strings"
 
+	"github.com/btrlog/btrlog/internal/testkit/ledger"
 	"github.com/btrlog/btrlog/internal/testkit/recipe"
 )
 
@@ -69,7 +70,7 @@ func (d mariadb) createLedger(ctx context.Context) error {
 	return err
 }
 
-func (d mariadb) connect(ctx context.Context) (session, error) {
+func (d mariadb) connect(ctx context.Context) (ledger.Session, error) {
 	// In batch mode, the client exits at the first error.
 	cmd := d.Command(ctx, "mariadb", d.client("--batch", "--skip-column-names", "--unbuffered", "--skip-reconnect")...)
 	return newShell(cmd, "INSERT INTO drill.ledger VALUES (%d, '%s'); SELECT 1;")

@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/btrlog/btrlog/internal/testkit/dbhost"
+	"github.com/btrlog/btrlog/internal/testkit/ledger"
 	"github.com/btrlog/btrlog/internal/testkit/recipe"
 )
 
@@ -40,7 +41,7 @@ func (d postgres) create(ctx context.Context) error {
 	return err
 }
 
-func (d postgres) connect(ctx context.Context) (session, error) {
+func (d postgres) connect(ctx context.Context) (ledger.Session, error) {
 	// psql prints the row only after the commit.
 	return newShell(d.Command(ctx, "psql", dbhost.PsqlFlags...), "INSERT INTO ledger VALUES (%d, '%s') RETURNING 1;")
 }

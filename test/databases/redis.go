@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"strings"
 
+	"github.com/btrlog/btrlog/internal/testkit/ledger"
 	"github.com/btrlog/btrlog/internal/testkit/recipe"
 )
 
@@ -33,7 +34,7 @@ func (d redis) create(ctx context.Context) error {
 	})
 }
 
-func (d redis) connect(ctx context.Context) (session, error) {
+func (d redis) connect(ctx context.Context) (ledger.Session, error) {
 	// redis-cli would report a lost connection only on its error output, and wait for more input.
 	cmd := d.Command(ctx, "bash", "-c", `exec redis-cli -s "$PWD/socket" 2>&1`)
 	return newShell(cmd, "HSET ledger %d %s")

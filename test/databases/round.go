@@ -16,6 +16,7 @@ import (
 
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/internal/testkit/dbhost"
+	"github.com/btrlog/btrlog/internal/testkit/ledger"
 	"github.com/btrlog/btrlog/internal/testkit/process"
 )
 
@@ -50,7 +51,7 @@ type site struct {
 	oldBackup   bool // the previous round did not take a backup
 	nodes       process.Group
 	db          database
-	ledger      *ledger
+	ledger      *ledger.Ledger
 	rng         *rand.Rand
 }
 
@@ -63,7 +64,7 @@ func (o *options) series(ctx context.Context, k kind, m mode, rounds int) (r res
 	defer os.RemoveAll(dir)
 	s := &site{
 		mode: m, backup: filepath.Join(dir, "backup"), binary: o.binary, dir: dir, kind: k,
-		ledger: &ledger{largeBytes: k.largeBytes}, rng: rand.New(rand.NewPCG(o.seed, uint64(m))),
+		ledger: &ledger.Ledger{LargeBytes: k.largeBytes}, rng: rand.New(rand.NewPCG(o.seed, uint64(m))),
 	}
 	s.db = k.new(s)
 	s.nodes = process.Group{Program: o.binary, Dir: dir}
@@ -96,7 +97,7 @@ func (o *options) series(ctx context.Context, k kind, m mode, rounds int) (r res
 		if r.Lost, err = s.round(ctx, p); err != nil {
 			return r, fmt.Errorf("round %d (%v): %w", r.Rounds, p, err)
 		}
-		r.Acknowledged, r.FromHistory, r.DuringCheckpoint = s.ledger.count(), s.fromHistory, s.duringCheckpoint
+		r.Acknowledged, r.FromHistory, r.DuringCheckpoint = s.ledger.Acknowledged(), s.fromHistory, s.duringCheckpoint
 		fmt.Fprintf(os.Stderr, "%s %s: %v: acknowledged=%d lost=%d\n",
 			k.name, m.pick(fmt.Sprint("round ", r.Rounds), "control"), p, r.Acknowledged, r.Lost)
 	}
@@ -180,7 +181,7 @@ func (s *site) round(ctx context.Context, p plan) (lost int, err error) {
 	if err != nil {
 		return 0, err
 	}
-	if lost, err = s.ledger.lost(rows); err != nil {
+	if lost, err = s.ledger.Lost(rows); err != nil {
 		return 0, err
 	}
 	return lost, s.startNodes(ctx, stillDown)
@@ -193,6 +194,11 @@ func (s *site) startNodes(ctx context.Context, nodes []int) error {
 		}
 	}
 	return nil
+}
+
+func (s *site) startLoad(ctx context.Context, p plan) *ledger.Load {
+	// The pause bounds the data that piles up while a backup runs on a slow machine.
+	return s.ledger.Start(ctx, p.clients, time.Millisecond, s.db.connect)
 }
 
 // disaster runs the load, takes the backup, and destroys the host.
@@ -208,9 +214,9 @@ func (s *site) disaster(ctx context.Context, p plan) error {
 		}
 	}
 
-	load := s.ledger.start(ctx, p.clients, s.db.connect)
-	defer load.stop()
-	if err := load.await(p.writes[0]); err != nil {
+	load := s.startLoad(ctx, p)
+	defer load.Stop()
+	if err := load.Await(ctx, p.writes[0]); err != nil {
 		return err
 	}
 	if p.newBackup {
@@ -221,7 +227,7 @@ func (s *site) disaster(ctx context.Context, p plan) error {
 			return fmt.Errorf("backup: %w", err)
 		}
 	}
-	if err := load.await(p.writes[1]); err != nil {
+	if err := load.Await(ctx, p.writes[1]); err != nil {
 		return err
 	}
 	if s.mode == synced { // In the control, this step could make the server wait for a sync.
@@ -232,7 +238,7 @@ func (s *site) disaster(ctx context.Context, p plan) error {
 	if len(p.victims) > 0 {
 		s.nodes.Nodes[p.victims[0]].Kill()
 	}
-	if err := load.await(p.writes[2]); err != nil {
+	if err := load.Await(ctx, p.writes[2]); err != nil {
 		return err
 	}
 	if len(p.victims) > 1 {
@@ -240,7 +246,9 @@ func (s *site) disaster(ctx context.Context, p plan) error {
 			s.nodes.Nodes[i].Kill()
 		}
 		// Nothing can become durable now. Whatever the server still acknowledges will be lost.
-		_ = load.awaitWithin(50, p.outage)
+		outage, cancel := context.WithTimeout(ctx, p.outage)
+		defer cancel()
+		_ = load.Await(outage, 50)
 	}
 	if err := s.noteCheckpoint(ctx); err != nil {
 		return err

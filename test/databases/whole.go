@@ -12,6 +12,7 @@ import (
 	"strings"
 
 	"github.com/btrlog/btrlog/internal/testkit/dbhost"
+	"github.com/btrlog/btrlog/internal/testkit/ledger"
 	"github.com/btrlog/btrlog/internal/testkit/recipe"
 )
 
@@ -33,7 +34,7 @@ var wholeKinds = []kind{
 // directory is a database that needs no backup.
 type directory interface {
 	create(context.Context) error
-	connect(context.Context) (session, error)
+	connect(context.Context) (ledger.Session, error)
 	deleteLogs(context.Context) error
 	restore(context.Context) error
 	rows(context.Context) (string, error)
@@ -97,7 +98,7 @@ func (d scripted) create(ctx context.Context) error {
 	return err
 }
 
-func (d scripted) connect(ctx context.Context) (session, error) {
+func (d scripted) connect(ctx context.Context) (ledger.Session, error) {
 	return newShell(d.Command(ctx, python, d.args("put")...), "%d %s")
 }
 

@@ -55,7 +55,7 @@ func runDrill(ctx context.Context, rig *Rig, rows *stats.Rows) error {
 	rows.Printed("processes killed at random moments", float64(d.killed))
 	rows.Printed("longest pause of the plain writer in a switch without kills, s", slices.Max(d.Pauses).Seconds())
 	for _, in := range d.fleet {
-		rows.Printed("acknowledged writes that were checked: "+in.name, float64(in.ledger.acknowledged()))
+		rows.Printed("acknowledged writes that were checked: "+in.name, float64(in.ledger.Acknowledged()))
 	}
 	return nil
 }
@@ -115,7 +115,7 @@ func (d *Drill) SwitchOver(ctx context.Context) error {
 	if err := d.plain.check(ctx, to, d.saved); err != nil {
 		return err
 	}
-	pause := d.plain.ledger.longestPause(began)
+	pause := d.plain.ledger.LongestPause(began)
 	if !d.kills {
 		d.Pauses = append(d.Pauses, pause)
 	}

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/btrlog/btrlog/internal/testkit/ledger"
 	"github.com/btrlog/btrlog/internal/testkit/stats"
 	"github.com/btrlog/btrlog/internal/testkit/wait"
 	"github.com/btrlog/btrlog/own"
@@ -17,7 +18,7 @@ const maxPause = 5 * time.Second
 // follower is a writer that lists both clusters.
 type follower struct {
 	name    string
-	ledger  *ledger
+	ledger  *ledger.Ledger
 	failure func() error // nil if the writer tries again for ever
 	// silence is how long the program waits before any takeover.
 	silence time.Duration
@@ -60,8 +61,8 @@ func (h *homes) start(ctx context.Context) (err error) {
 	}
 	h.owners = startOwners(ctx, h.Rig)
 	h.followers = []*follower{
-		{name: "plain", ledger: &h.plain.ledger},
-		{name: "own", ledger: &h.owners.ledger, silence: own.DefaultTakeoverAfter},
+		{name: "plain", ledger: h.plain.ledger},
+		{name: "own", ledger: h.owners.ledger, silence: own.DefaultTakeoverAfter},
 	}
 	// A receiver waits only this long once the server has seen its predecessor leave.
 	silences := map[string]time.Duration{"postgres": 300 * time.Millisecond, "kafka": 2 * time.Second}
@@ -95,12 +96,12 @@ func (h *homes) stop() {
 // awaitWrites waits until each program has had ten more writes acknowledged.
 func (h *homes) awaitWrites(ctx context.Context) error {
 	return Together(ctx, h.followers, func(ctx context.Context, f *follower) error {
-		goal := f.ledger.acknowledged() + 10
+		goal := f.ledger.Acknowledged() + 10
 		return wait.Poll(ctx, "new writes of "+f.name, func() (bool, error) {
 			if f.failure != nil && f.failure() != nil {
 				return false, fmt.Errorf("%s: %w", f.name, f.failure())
 			}
-			return f.ledger.acknowledged() >= goal, nil
+			return f.ledger.Acknowledged() >= goal, nil
 		})
 	})
 }
@@ -123,7 +124,7 @@ func (h *homes) switchOver(ctx context.Context) error {
 		return err
 	}
 	for _, f := range h.followers {
-		pause := f.ledger.longestPause(began)
+		pause := f.ledger.LongestPause(began)
 		f.pauses = append(f.pauses, pause)
 		report += fmt.Sprintf(" %s %.1fs", f.name, pause.Seconds())
 	}
@@ -138,7 +139,7 @@ func (h *homes) checkLedgers(ctx context.Context) error {
 	err := inOrder(ctx,
 		h.home.other.AwaitCopies,
 		func(ctx context.Context) error { return h.plain.check(ctx, h.home, "") },
-		func(ctx context.Context) error { return h.home.checkLog(ctx, ownedLog, &h.owners.ledger, "") })
+		func(ctx context.Context) error { return h.home.checkLog(ctx, ownedLog, h.owners.ledger, "") })
 	if err != nil {
 		return err
 	}
@@ -149,7 +150,7 @@ func (h *homes) checkLedgers(ctx context.Context) error {
 		}
 		rows, err := gateway.rows(ctx)
 		if err == nil {
-			_, err = in.ledger.check(rows, now)
+			_, err = in.ledger.CheckPrefix(rows, now)
 		}
 		return err
 	})
@@ -182,7 +183,7 @@ func (h *homes) loseHome(ctx context.Context) error {
 	}
 	report := "lost the " + h.home.name + "; from the promotion to the next write:"
 	for _, f := range standbys.followers {
-		report += fmt.Sprintf(" %s %.1fs", f.name, f.ledger.longestPause(promoted).Seconds())
+		report += fmt.Sprintf(" %s %.1fs", f.name, f.ledger.LongestPause(promoted).Seconds())
 	}
 	h.Say("%s", report)
 	return nil

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/internal/testkit/ledger"
 	"github.com/btrlog/btrlog/own"
 	"github.com/btrlog/btrlog/retry"
 )
@@ -16,12 +17,12 @@ const ownedLog = "owned"
 
 // owners is a program on own.Run and its standby. Both list both clusters, and share a ledger.
 type owners struct {
-	ledger ledger
+	ledger *ledger.Ledger
 	stop   func() error
 }
 
 func startOwners(ctx context.Context, rig *Rig) *owners {
-	o := &owners{ledger: ledger{lanes: 1}}
+	o := &owners{ledger: newLedger(1)}
 	o.stop = InBackground(ctx, func(ctx context.Context) error {
 		return Together(ctx, rig.regions(), func(ctx context.Context, r *Region) error { return o.run(ctx, r.Rig) })
 	})
@@ -47,7 +48,7 @@ func (o *owners) run(ctx context.Context, rig *Rig) error {
 
 func (o *owners) serve(ctx context.Context, log *own.Log, every time.Duration) error {
 	for retry.Sleep(ctx, every) == nil {
-		err := o.ledger.record(func(id int64, value string) error {
+		err := o.ledger.Record(func(id int64, value string) error {
 			return Commit(ctx, log.Writer, fmt.Appendln(nil, id, value))
 		})
 		if err != nil {

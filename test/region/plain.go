@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/internal/testkit/ledger"
 	"github.com/btrlog/btrlog/internal/testkit/wait"
 	"github.com/btrlog/btrlog/retry"
 )
@@ -22,7 +23,7 @@ const (
 // plainWriter is a program that knows both regions. It is never restarted. After each failure, it
 // opens its log again.
 type plainWriter struct {
-	ledger ledger
+	ledger *ledger.Ledger
 	stop   func() error
 	// home is where its last write was acknowledged.
 	home atomic.Pointer[Region]
@@ -47,7 +48,7 @@ func startPlainWriter(ctx context.Context, r *Region) (*plainWriter, error) {
 	if err != nil {
 		return nil, err
 	}
-	p := &plainWriter{ledger: ledger{lanes: 1}}
+	p := &plainWriter{ledger: newLedger(1)}
 	p.stop = InBackground(ctx, func(ctx context.Context) error {
 		for retry.Sleep(ctx, reopenEvery) == nil {
 			_ = p.write(ctx, r.Rig, client) // the ledger knows what was acknowledged
@@ -70,7 +71,7 @@ func (p *plainWriter) write(ctx context.Context, both *Rig, client *btrlog.Clien
 	}
 	defer func() { _ = w.Close(ctx) }() // the ledger knows what was acknowledged
 	for {
-		err := p.ledger.record(func(id int64, value string) error {
+		err := p.ledger.Record(func(id int64, value string) error {
 			return Commit(ctx, w, fmt.Appendln(nil, id, value))
 		})
 		if err != nil {
@@ -93,7 +94,7 @@ func (p *plainWriter) check(ctx context.Context, home *Region, saved string) err
 	if err != nil {
 		return err
 	}
-	err = home.checkLog(ctx, PlainLog, &p.ledger, saved)
+	err = home.checkLog(ctx, PlainLog, p.ledger, saved)
 	if err != nil {
 		return fmt.Errorf("the plain writer: %w", err)
 	}
@@ -101,7 +102,7 @@ func (p *plainWriter) check(ctx context.Context, home *Region, saved string) err
 }
 
 // checkLog compares a ledger with a log that has one row in each record, and with further rows.
-func (r *Region) checkLog(ctx context.Context, log string, l *ledger, further string) error {
+func (r *Region) checkLog(ctx context.Context, log string, l *ledger.Ledger, further string) error {
 	now := time.Now()
 	reader, err := r.Client.OpenReader(ctx, log)
 	if err != nil {
@@ -114,6 +115,6 @@ func (r *Region) checkLog(ctx context.Context, log string, l *ledger, further st
 		}
 		rows.Write(record.Data)
 	}
-	_, err = l.check(rows.String()+further, now)
+	_, err = l.CheckPrefix(rows.String()+further, now)
 	return err
 }

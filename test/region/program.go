@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/btrlog/btrlog/internal/testkit/ledger"
 	"github.com/btrlog/btrlog/internal/testkit/wait"
 	"github.com/btrlog/btrlog/retry"
 )
@@ -59,7 +60,7 @@ type instance struct {
 	kind
 	site    *site
 	program program
-	ledger  *ledger
+	ledger  *ledger.Ledger
 	// succeeded is when it had committed its first writes in a new home.
 	succeeded time.Time
 
@@ -68,12 +69,15 @@ type instance struct {
 	failure    error         // of the client; valid once it has ended
 }
 
+// newLedger returns a ledger in which some values exceed a datagram.
+func newLedger(lanes int64) *ledger.Ledger { return &ledger.Ledger{Lanes: lanes, LargeBytes: 8 << 10} }
+
 func (k kind) place(r *Region) (*instance, error) {
 	s, err := r.newSite(k.name)
 	if err != nil {
 		return nil, err
 	}
-	return &instance{kind: k, site: s, program: k.on(s), ledger: &ledger{lanes: k.lanes}}, nil
+	return &instance{kind: k, site: s, program: k.on(s), ledger: newLedger(k.lanes)}, nil
 }
 
 func (in *instance) create(ctx context.Context) error {
@@ -87,7 +91,7 @@ func (in *instance) succeed(ctx context.Context, old *instance, a arrival) error
 	if err != nil {
 		return err
 	}
-	if in.ledger, err = old.ledger.check(rows, a.completeUpTo); err != nil {
+	if in.ledger, err = old.ledger.CheckPrefix(rows, a.completeUpTo); err != nil {
 		return err
 	}
 	err = inOrder(ctx, in.startClient, in.awaitWrites)
@@ -106,7 +110,7 @@ func (in *instance) startClient(ctx context.Context) error {
 	in.stopClient = InBackground(ctx, func(ctx context.Context) error {
 		defer close(in.ended)
 		for in.failure == nil {
-			in.failure = in.ledger.record(func(id int64, value string) error { return put(ctx, id, value) })
+			in.failure = in.ledger.Record(func(id int64, value string) error { return put(ctx, id, value) })
 			in.failure = errors.Join(in.failure, retry.Sleep(ctx, in.site.region.writeEvery()))
 		}
 		return nil
@@ -125,9 +129,9 @@ func (in *instance) clientError() error {
 }
 
 func (in *instance) awaitWrites(ctx context.Context) error {
-	goal := in.ledger.acknowledged() + 10
+	goal := in.ledger.Acknowledged() + 10
 	err := wait.Poll(ctx, "new writes", func() (bool, error) {
-		return in.ledger.acknowledged() >= goal, in.clientError()
+		return in.ledger.Acknowledged() >= goal, in.clientError()
 	})
 	if err != nil {
 		return err
@@ -156,7 +160,7 @@ func (in *instance) useCopy(ctx context.Context, completeUpTo time.Time) error {
 	if err != nil {
 		return err
 	}
-	if _, err := in.ledger.check(rows, completeUpTo); err != nil {
+	if _, err := in.ledger.CheckPrefix(rows, completeUpTo); err != nil {
 		return err
 	}
 	return s.destroy()

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/btrlog/btrlog/internal/testkit/dbhost"
+	"github.com/btrlog/btrlog/internal/testkit/ledger"
 	"github.com/btrlog/btrlog/internal/testkit/process"
 	"github.com/btrlog/btrlog/internal/testkit/wait"
 )
@@ -90,7 +91,7 @@ func (s *sqlite) startReplica(ctx context.Context) error {
 
 // awaitNewRow waits until a replica shows a write that begins after the call.
 func awaitNewRow(ctx context.Context, replica shell) error {
-	query := fmt.Sprintf("SELECT max(id) > %d FROM ledger;", lastID.Load())
+	query := fmt.Sprintf("SELECT max(id) > %d FROM ledger;", ledger.LastID())
 	return wait.Poll(ctx, "a new row in the replica", func() (bool, error) {
 		reply, err := replica.ask(ctx, query)
 		return reply == "1", err

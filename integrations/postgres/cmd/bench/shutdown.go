@@ -50,7 +50,7 @@ func (b *bench) shutdown(ctx context.Context, site *drill.Site) error {
 }
 
 func stopUnderLoad(ctx context.Context, site *drill.Site) (time.Duration, error) {
-	var ledger drill.Ledger
+	var ledger drill.Clients
 	defer ledger.Start(ctx, site.Server, 8)()
 	if err := ledger.AwaitMore(ctx, site, 2000); err != nil {
 		return 0, err

@@ -65,7 +65,7 @@ func takeovers(receivers ...*drill.Program) (n int) {
 
 func (b *bench) takeover(ctx context.Context, site *drill.Site) error {
 	fmt.Printf("4 clients commit without a pause; %d faults of each kind, including the receiver's return\n", b.faults)
-	var ledger drill.Ledger
+	var ledger drill.Clients
 	defer ledger.Start(ctx, site.Server, 4)()
 	for _, kind := range []struct {
 		name    string
@@ -87,7 +87,7 @@ func (b *bench) takeover(ctx context.Context, site *drill.Site) error {
 }
 
 // survive disables the active receiver until the other one confirms commits, and brings it back.
-func survive(ctx context.Context, site *drill.Site, ledger *drill.Ledger, inject fault) error {
+func survive(ctx context.Context, site *drill.Site, ledger *drill.Clients, inject fault) error {
 	// The random pause varies where the fault falls between two heartbeats.
 	if err := drill.Sleep(ctx, 300*time.Millisecond+rand.N(300*time.Millisecond)); err != nil {
 		return err
@@ -127,7 +127,7 @@ func (b *bench) calm(ctx context.Context, site *drill.Site) (err error) {
 		defer func() { err = errors.Join(err, loop.Check(), drill.Kill(loop)) }()
 	}
 	before := takeovers(site.Receivers...)
-	ledger := drill.Ledger{Pause: 5 * time.Millisecond}
+	ledger := drill.Clients{Pause: 5 * time.Millisecond}
 	used, err := usageDuring(func() error {
 		const cycles = 10
 		for range cycles {

@@ -20,7 +20,7 @@ type demo struct {
 	began   time.Time
 	site    *drill.Site
 	pgbench *drill.Program
-	ledger  drill.Ledger
+	ledger  drill.Clients
 	events  []string // of the current round
 
 	finished, lost               int

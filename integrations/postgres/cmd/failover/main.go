@@ -32,12 +32,12 @@ type demo struct {
 
 	began     time.Time
 	site      *drill.Site
-	ledger    drill.Ledger
+	ledger    drill.Clients
 	failovers int
 }
 
 func main() {
-	d := &demo{began: time.Now(), ledger: drill.Ledger{Pause: 2 * time.Millisecond}}
+	d := &demo{began: time.Now(), ledger: drill.Clients{Pause: 2 * time.Millisecond}}
 	flag.StringVar(&d.dir, "dir", "/var/tmp", "where to put all files; the server's user must be able to reach it")
 	flag.StringVar(&d.patroni, "patroni", "patroni", "the program of Patroni 4")
 	flag.StringVar(&d.etcd, "etcd", "etcd", "the program of etcd")

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"syscall"
 
+	"github.com/btrlog/btrlog/integrations/postgres/internal/drill"
 	"github.com/btrlog/btrlog/integrations/postgres/internal/pgtest"
 )
 
@@ -64,7 +65,7 @@ func (c *cluster) setUp(ctx context.Context, primary, replica *member) error {
 		},
 		func() error {
 			c.say("btrlog pg run      one receiver streams, and a second one stands by")
-			_, err := primary.Query(ctx, "CREATE TABLE ledger (id bigint)")
+			_, err := primary.Query(ctx, drill.CreateTable)
 			return errors.Join(err, c.btrlog(ctx, "pg", "backup", "--fast", "--compress", c.site.DSN()))
 		},
 		replica.patroni.Start,

@@ -66,14 +66,14 @@ func StartNodes(ctx context.Context, parent string) (_ *Site, err error) {
 	return s, nil
 }
 
-// StartServer starts an unprotected server that has the table for a Ledger.
+// StartServer starts an unprotected server that has the table for Clients.
 func StartServer(ctx context.Context, o pgtest.Options) (*pgtest.Server, error) {
 	server, err := pgtest.New(ctx, o)
 	if err != nil {
 		return nil, err
 	}
 	if err = server.Start(ctx); err == nil {
-		_, err = server.Query(ctx, "CREATE TABLE ledger (id bigint)")
+		_, err = server.Query(ctx, CreateTable)
 	}
 	if err != nil {
 		return nil, errors.Join(err, server.Close())

@@ -1,0 +1,88 @@
+package drill
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/btrlog/btrlog/integrations/postgres/internal/pgtest"
+	"github.com/btrlog/btrlog/internal/testkit/ledger"
+)
+
+// CreateTable creates the table that Clients write to.
+const CreateTable = "CREATE TABLE ledger (id bigint, value text)"
+
+// Clients insert the writes of a ledger into a server. The zero value is ready to use.
+type Clients struct {
+	ledger.Ledger
+	// Pause is how long each client rests between commits.
+	Pause time.Duration
+
+	latest *ledger.Load
+}
+
+// Start runs clients that commit until their connection fails or stop is called.
+func (c *Clients) Start(ctx context.Context, server *pgtest.Server, clients int) (stop func()) {
+	ctx, cancel := context.WithCancel(ctx)
+	load := c.Ledger.Start(ctx, clients, c.Pause, func(ctx context.Context) (ledger.Session, error) {
+		return connect(ctx, server.DSN())
+	})
+	c.latest = load
+	return func() {
+		cancel()
+		load.Stop()
+	}
+}
+
+// AwaitMore waits for n more acknowledgements. It gives up if a program fails, or a client of the
+// latest Start.
+func (c *Clients) AwaitMore(ctx context.Context, site *Site, n int) error {
+	goal := c.Acknowledged() + n
+	return pgtest.Poll(ctx, "commits to be acknowledged", func() (bool, error) {
+		return c.Acknowledged() >= goal, errors.Join(c.latest.Err(), site.Check())
+	})
+}
+
+// Lost returns the number of acknowledged rows that are missing from the server. Stop the clients
+// first.
+func (c *Clients) Lost(ctx context.Context, server *pgtest.Server) (int, error) {
+	rows, err := server.Query(ctx, "SELECT string_agg(id || ' ' || value, ' ') FROM ledger")
+	if err != nil {
+		return 0, err
+	}
+	return c.Ledger.Lost(rows)
+}
+
+type session struct {
+	ctx    context.Context
+	conn   *pgconn.PgConn
+	warned bool // during the latest commit
+}
+
+func connect(ctx context.Context, dsn string) (*session, error) {
+	config, err := pgconn.ParseConfig(dsn)
+	if err != nil {
+		return nil, err
+	}
+	s := &session{ctx: ctx}
+	config.OnNotice = func(_ *pgconn.PgConn, n *pgconn.Notice) {
+		s.warned = s.warned || n.SeverityUnlocalized == "WARNING"
+	}
+	s.conn, err = pgconn.ConnectConfig(ctx, config)
+	return s, err
+}
+
+func (s *session) Put(id int64, value string) error {
+	s.warned = false
+	_, err := pgtest.Exec(s.ctx, s.conn, fmt.Sprintf("INSERT INTO ledger VALUES (%d, '%s')", id, value))
+	// If the wait for the standby is cancelled, PostgreSQL reports success with a warning.
+	if err == nil && s.warned {
+		return ledger.ErrUnconfirmed
+	}
+	return err
+}
+
+func (s *session) Close() { _ = s.conn.Close(s.ctx) } // the server may be dead
