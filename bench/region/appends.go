@@ -35,7 +35,8 @@ func measureAppends(ctx context.Context, rig *region.Rig, rows *stats.Rows) erro
 		return err
 	}
 	defer mirrored.reader.Kill()
-	followed, err := newReadLog(ctx, rig, "followed", []string{"log", "follow", "--nodes", rig.East.Addresses(), "followed"})
+	follow := []string{"log", "follow", "--nodes", rig.East.Addresses(), "followed"}
+	followed, err := newReadLog(ctx, rig, "followed", follow)
 	if err != nil {
 		return err
 	}

@@ -120,7 +120,9 @@ func probeLags(ctx context.Context, d *region.Drill, rows *stats.Rows) error {
 		followers = append(followers, func(ctx context.Context) error { return p.original.follow(ctx, d.East, name) })
 	}
 	stop := region.InBackground(ctx, func(ctx context.Context) error {
-		return region.Together(ctx, followers, func(ctx context.Context, follow region.Step) error { return follow(ctx) })
+		return region.Together(ctx, followers, func(ctx context.Context, follow region.Step) error {
+			return follow(ctx)
+		})
 	})
 	// A follower first reports older records.
 	from := time.Now().Add(settleFollowers)

@@ -11,6 +11,7 @@ import (
 
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/integrations/postgres/internal/pgtest"
+	"github.com/btrlog/btrlog/internal/testkit/pgserver"
 	"github.com/btrlog/btrlog/objstore"
 	"github.com/btrlog/btrlog/objstore/faulty"
 )
@@ -143,7 +144,7 @@ func TestRetentionTrimsOnlyBelowTheOldestKeptBackup(t *testing.T) {
 	v.insert(2)
 
 	await, release := v.stall(func(op, key string) bool { return op == "delete" && strings.Contains(key, first.ID) })
-	p, err := pgtest.Spawn(v.Command("pg", "backup", "--fast", "--keep=2", v.db.DSN()))
+	p, err := pgserver.Spawn(v.Command("pg", "backup", "--fast", "--keep=2", v.db.DSN()))
 	v.check(err)
 	await()
 	if v.hasBackups(2); v.snapshot().info.TrimBefore != 1 {
@@ -182,7 +183,7 @@ func TestRetentionTrimsUpToAHold(t *testing.T) {
 func TestRetentionSparesABackupInProgress(t *testing.T) {
 	v := newVault(t, pgtest.Options{})
 	await, release := v.stall(isBackupPart)
-	slow, err := pgtest.Spawn(v.Command("pg", "backup", "--fast", v.db.DSN()))
+	slow, err := pgserver.Spawn(v.Command("pg", "backup", "--fast", v.db.DSN()))
 	v.check(err)
 	await()
 	v.write(catalogEveryBytes>>20 + 1)
@@ -198,7 +199,7 @@ func TestRetentionCollectsKilledAndStalledBackups(t *testing.T) {
 	v := newVault(t, pgtest.Options{})
 	for _, killed := range []bool{true, false} {
 		await, release := v.stall(func(_, key string) bool { return strings.HasSuffix(key, contentsKey) })
-		p, err := pgtest.Spawn(v.Command("pg", "backup", "--fast", v.db.DSN()))
+		p, err := pgserver.Spawn(v.Command("pg", "backup", "--fast", v.db.DSN()))
 		v.check(err)
 		if await(); killed {
 			v.check(p.Kill())

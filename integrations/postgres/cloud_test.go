@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/btrlog/btrlog/integrations/postgres/internal/pgtest"
+	"github.com/btrlog/btrlog/internal/testkit/pgserver"
 	"github.com/btrlog/btrlog/internal/testkit/process"
 )
 
@@ -17,7 +18,7 @@ func TestProgramsOnAStore(t *testing.T) {
 	nodes.Store, err = process.StoreBelow(nodes.Dir, "postgres")
 	pgtest.Check(t, err)
 	command := func(args ...string) *exec.Cmd {
-		cmd := pgtest.Command(pgtest.Context(t), program, args...)
+		cmd := pgserver.Command(pgtest.Context(t), program, args...)
 		cmd.Env = append(cmd.Env, "BTRLOG_STORE="+nodes.Store, "BTRLOG_TIMEOUT=1m")
 		return cmd
 	}

@@ -15,13 +15,14 @@ import (
 
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/integrations/postgres/internal/pgtest"
+	"github.com/btrlog/btrlog/internal/testkit/pgserver"
 )
 
-func (s *site) spawn(cmd *exec.Cmd) *pgtest.Process {
+func (s *site) spawn(cmd *exec.Cmd) *pgserver.Process {
 	s.t.Helper()
 	cmd.Stdout = s.t.Output()
 	cmd.Stderr = cmd.Stdout
-	p, err := pgtest.Spawn(cmd)
+	p, err := pgserver.Spawn(cmd)
 	pgtest.Check(s.t, err)
 	s.t.Cleanup(func() { pgtest.Check(s.t, p.Kill()) })
 	return p
@@ -36,8 +37,8 @@ func TestCommandsThatInitPrintsProtectAServer(t *testing.T) {
 	if len(steps) != 6 {
 		t.Fatalf("got the steps %q", steps)
 	}
-	shell := func(line string) *pgtest.Process {
-		cmd := pgtest.Command(t.Context(), "/bin/sh", "-c", "exec "+line)
+	shell := func(line string) *pgserver.Process {
+		cmd := pgserver.Command(t.Context(), "/bin/sh", "-c", "exec "+line)
 		cmd.Env = append(cmd.Env, "BTRLOG_TIMEOUT=1m", "PATH="+filepath.Dir(s.cluster.Command().Path))
 		return s.spawn(cmd)
 	}
@@ -104,7 +105,7 @@ func TestCommandRunServesManyServers(t *testing.T) {
 	var messages strings.Builder
 	cmd := s.cluster.Command("pg", "run", "--json", "--servers", s.db.Dir+"/servers", "--metrics", address)
 	cmd.Stderr = &messages
-	run, err := pgtest.Spawn(cmd)
+	run, err := pgserver.Spawn(cmd)
 	pgtest.Check(t, err)
 	for _, sample := range []string{
 		`btrlog_pg_state{log="postgres",state="streaming"} 1`, `btrlog_pg_state{log="second",state="streaming"} 1`,

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog/integrations/postgres/internal/pgtest"
+	"github.com/btrlog/btrlog/internal/testkit/pgserver"
 )
 
 // writeCertificate writes a self-signed certificate that has only a common name, as the recipe in
@@ -35,7 +36,7 @@ func writeCertificate(t *testing.T, dir, name string) (certificate, key string) 
 		certificate: {Type: "CERTIFICATE", Bytes: der}, key: {Type: "PRIVATE KEY", Bytes: secret},
 	} {
 		pgtest.Check(t, os.WriteFile(path, pem.EncodeToMemory(block), 0o600))
-		pgtest.Check(t, pgtest.Chown(path))
+		pgtest.Check(t, pgserver.Chown(path))
 	}
 	return certificate, key
 }
@@ -68,7 +69,7 @@ func TestDSNsWorkAsInPsql(t *testing.T) {
 		plain + "ssl_min_protocol_version=new":                           "ssl_min_protocol_version",
 		plain + "gssencmode=require":                                     "gssencmode",
 	} {
-		if _, err := pgtest.Run(t.Context(), "psql", "-Xw", dsn, "-c", ""); (err == nil) != (failure == "") {
+		if _, err := pgserver.Run(t.Context(), "psql", "-Xw", dsn, "-c", ""); (err == nil) != (failure == "") {
 			t.Errorf("%s: psql gets %v", dsn, err)
 		}
 		c, err := connectPrimary(pgtest.Context(t), dsn, modeSQL)

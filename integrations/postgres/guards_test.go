@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/btrlog/btrlog/integrations/postgres/internal/pgtest"
+	"github.com/btrlog/btrlog/internal/testkit/pgserver"
 )
 
 // The primary has crashed with WAL that the log lacks, and recovers in its own directory.
@@ -74,7 +75,7 @@ func TestTablespaceRecordAcrossTwoSegments(t *testing.T) {
 	space := pgtest.TempDir(t)
 	top := space
 	space = filepath.Join(top, strings.Repeat("a", 250), strings.Repeat("b", 250), strings.Repeat("c", 250))
-	pgtest.Check(t, errors.Join(os.MkdirAll(space, 0o700), pgtest.Chown(top)))
+	pgtest.Check(t, errors.Join(os.MkdirAll(space, 0o700), pgserver.Chown(top)))
 	create := "CREATE TABLESPACE s LOCATION '" + space + "'"
 	id := Identity{SegmentBytes: 1 << 20, PageBytes: 8 << 10}
 	db.SQL(create, "DROP TABLESPACE s", "SELECT pg_switch_wal()") // Later changes log no whole pages.

@@ -16,6 +16,7 @@ import (
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/integrations/postgres/internal/pgtest"
 	"github.com/btrlog/btrlog/internal/testkit/cluster"
+	"github.com/btrlog/btrlog/internal/testkit/pgserver"
 	"github.com/btrlog/btrlog/own"
 	"github.com/btrlog/btrlog/own/owntest"
 )
@@ -122,12 +123,12 @@ func (h *ownerHost) restore(ctx context.Context) error {
 	if h.KeyFile != "" { // The server's user cannot reach the original.
 		path := filepath.Join(server.Home, "keys")
 		keys, err := os.ReadFile(h.KeyFile)
-		if err := errors.Join(err, os.WriteFile(path, keys, 0o600), pgtest.Chown(path)); err != nil {
+		if err := errors.Join(err, os.WriteFile(path, keys, 0o600), pgserver.Chown(path)); err != nil {
 			return err
 		}
 		args = append(args, "--key-file", path)
 	}
-	if _, err := pgtest.Run(ctx, program, args...); err != nil {
+	if _, err := pgserver.Run(ctx, program, args...); err != nil {
 		return errors.Join(err, server.Close())
 	}
 	h.keep(server)

@@ -12,6 +12,7 @@ import (
 	"testing"
 
 	"github.com/btrlog/btrlog/integrations/postgres/internal/pgtest"
+	"github.com/btrlog/btrlog/internal/testkit/pgserver"
 	"github.com/btrlog/btrlog/internal/testkit/recipe"
 	"github.com/btrlog/btrlog/objstore/httpstore"
 )
@@ -25,7 +26,7 @@ type terminal struct {
 
 // newTerminal also stops the server that a recipe leaves running in the directory of db.
 func newTerminal(t *testing.T, cluster *pgtest.Cluster, db *pgtest.DB) terminal {
-	t.Cleanup(func() { _, _ = pgtest.Run(context.Background(), "pg_ctl", "stop", "-m", "immediate", "-D", db.Dir) })
+	t.Cleanup(func() { _, _ = pgserver.Run(context.Background(), "pg_ctl", "stop", "-m", "immediate", "-D", db.Dir) })
 	return terminal{t, cluster, db}
 }
 
@@ -33,7 +34,7 @@ func (v *vault) terminal(db *pgtest.DB) terminal { return newTerminal(v.t, v.Clu
 
 func (m terminal) command(script string) *exec.Cmd {
 	program := m.cluster.Command()
-	cmd := pgtest.Command(pgtest.Context(m.t), "/bin/sh", "-ec", "PATH="+filepath.Dir(program.Path)+":$PATH\n"+script)
+	cmd := pgserver.Command(pgtest.Context(m.t), "/bin/sh", "-ec", "PATH="+filepath.Dir(program.Path)+":$PATH\n"+script)
 	cmd.Env = append(program.Env, "BTRLOG_TIMEOUT=1m", "HOME="+m.db.Home, "DSN="+m.db.DSN(),
 		"PGHOST=127.0.0.1", fmt.Sprint("PGPORT=", m.db.Port), "PGUSER=postgres")
 	return cmd
@@ -52,7 +53,7 @@ func (m terminal) run(script string) string {
 		return string(output)
 	}
 	arguments, rest, _ := strings.Cut(rest, "\n")
-	p, err := pgtest.Spawn(m.command("exec btrlog pg run" + arguments))
+	p, err := pgserver.Spawn(m.command("exec btrlog pg run" + arguments))
 	pgtest.Check(m.t, err)
 	m.t.Cleanup(func() { pgtest.Check(m.t, p.Kill()) })
 	m.awaits(receiversCaughtUp, "1")
@@ -211,14 +212,14 @@ func TestRecipeToStreamFromTheLog(t *testing.T) {
 	certificate, key := writeCertificate(t, replica.db.Home, "localhost")
 	users := filepath.Join(replica.db.Home, "users")
 	pgtest.Check(t, os.WriteFile(users, []byte("replica:secret\n"), 0o600))
-	pgtest.Check(t, pgtest.Chown(replica.db.Home))
+	pgtest.Check(t, pgserver.Chown(replica.db.Home))
 	port, err := pgtest.FreePort()
 	pgtest.Check(t, err)
 	serve, restore, _ := strings.Cut(recipe.Take(t, "docs/POSTGRESQL.md", "serve --listen",
 		":5440", fmt.Sprint("127.0.0.1:", port), "/etc/btrlog/pg-users", users, "tls.crt", certificate, "tls.key", key,
 		"/srv/replica", fmt.Sprint(replica.db.Dir, " --port ", replica.db.Port),
 		"host=log1 port=5440", fmt.Sprint("host=localhost port=", port, " sslrootcert=", certificate)), "\n")
-	p, err := pgtest.Spawn(replica.command("exec " + serve))
+	p, err := pgserver.Spawn(replica.command("exec " + serve))
 	pgtest.Check(t, err)
 	t.Cleanup(func() { pgtest.Check(t, p.Kill()) })
 	replica.run("PGPASSWORD=secret " + restore)

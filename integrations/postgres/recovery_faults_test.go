@@ -12,6 +12,7 @@ import (
 
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/integrations/postgres/internal/pgtest"
+	"github.com/btrlog/btrlog/internal/testkit/pgserver"
 )
 
 // An operator restores a copy to save the commits that a stale standby lacks. The log accepts that
@@ -36,7 +37,7 @@ func TestRestoreNoticesThatRecoveryEndedEarly(t *testing.T) {
 	v.backup()
 	v.write(2)
 	last := v.snapshot().Identity().SegmentName(1, v.insert(1)-1)
-	installed, err := pgtest.BinDir()
+	installed, err := pgserver.BinDir()
 	v.check(err)
 	dir, err := pgtest.MkdirTemp(os.TempDir()) // /dev/shm may forbid programs.
 	v.check(err)

@@ -16,6 +16,7 @@ import (
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/integrations/postgres/internal/pgtest"
 	"github.com/btrlog/btrlog/internal/node"
+	"github.com/btrlog/btrlog/internal/testkit/pgserver"
 )
 
 func TestFlushNeedsQuorum(t *testing.T) {
@@ -111,12 +112,12 @@ func TestFastShutdownEndsWithCheckpointInLog(t *testing.T) {
 		began := time.Now()
 		b.db.Stop()
 		longest = max(longest, time.Since(began))
-		control, err := pgtest.Run(b.ctx(), "pg_controldata", b.db.Dir)
+		control, err := pgserver.Run(b.ctx(), "pg_controldata", b.db.Dir)
 		b.check(err)
 		checkpoint := regexp.MustCompile(`checkpoint location: +(\S+)`).FindStringSubmatch(control)[1]
 		// This fails unless the range ends exactly with a record.
 		_, end := b.snapshot().End()
-		dump, err := pgtest.Run(b.ctx(), "pg_waldump", "-p", b.db.Dir, "-s", checkpoint, "-e", end.String())
+		dump, err := pgserver.Run(b.ctx(), "pg_waldump", "-p", b.db.Dir, "-s", checkpoint, "-e", end.String())
 		if err != nil || !strings.Contains(dump, "CHECKPOINT_SHUTDOWN") {
 			t.Fatalf("the log ends at %v, without the checkpoint at %s: %v\n%s", end, checkpoint, err, dump)
 		}
@@ -285,8 +286,9 @@ func TestLogEqualsPgReceivewalAcrossPromotions(t *testing.T) {
 	b.run(b.client, ReceiverConfig{DSN: both + " target_session_attrs=read-write"}).awaitState(Streaming)
 	var start LSN
 	for timeline := Timeline(1); timeline <= 11; timeline++ {
-		witness, err := pgtest.Spawn(
-			pgtest.Command(t.Context(), "pg_receivewal", "-d", primary.DSN(), "-D", dir, "--synchronous", "--no-loop"))
+		witness, err := pgserver.Spawn(
+			pgserver.Command(t.Context(), "pg_receivewal", "-d", primary.DSN(),
+				"-D", dir, "--synchronous", "--no-loop"))
 		b.check(err)
 		primary.Await("SELECT count(*) FROM pg_stat_replication WHERE state = 'streaming' AND flush_lsn >= "+
 			"pg_current_wal_flush_lsn() AND application_name IN ('pg_receivewal', 'standby')", "2")

@@ -9,6 +9,7 @@ import (
 
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/integrations/postgres/internal/pgtest"
+	"github.com/btrlog/btrlog/internal/testkit/pgserver"
 )
 
 func TestRestoredServerUsesNoFileOfTheOriginal(t *testing.T) {
@@ -55,7 +56,7 @@ func TestRestoredStandbyStreamsFromServe(t *testing.T) {
 	v.insert(1)
 	port, err := pgtest.FreePort()
 	v.check(err)
-	serve, err := pgtest.Spawn(v.Command("pg", "serve", "--no-login", "--listen", fmt.Sprint("127.0.0.1:", port)))
+	serve, err := pgserver.Spawn(v.Command("pg", "serve", "--no-login", "--listen", fmt.Sprint("127.0.0.1:", port)))
 	v.check(err)
 	defer func() { v.check(serve.Kill()) }()
 	v.refuses(2, "excludes --to", "--standby", "--to", "immediate")

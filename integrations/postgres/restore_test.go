@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog/integrations/postgres/internal/pgtest"
+	"github.com/btrlog/btrlog/internal/testkit/pgserver"
 	"github.com/btrlog/btrlog/objstore"
 	"github.com/btrlog/btrlog/objstore/httpstore"
 )
@@ -24,7 +25,7 @@ import (
 // launch lets restore start the server. It runs as the test's own user, who may be root.
 func (v *vault) launch(flags ...string) (db *pgtest.DB, output string, err error) {
 	db = pgtest.BlankDB(v.t)
-	v.t.Cleanup(func() { _, _ = pgtest.Run(context.Background(), "pg_ctl", "stop", "-m", "immediate", "-D", db.Dir) })
+	v.t.Cleanup(func() { _, _ = pgserver.Run(context.Background(), "pg_ctl", "stop", "-m", "immediate", "-D", db.Dir) })
 	cmd := v.Command(append([]string{"pg", "restore", db.Dir, "--port", fmt.Sprint(db.Port)}, flags...)...)
 	cmd.SysProcAttr = nil
 	cmd.Path = cmd.Path + `'s 100%p \` + fmt.Sprint(db.Port) // restore_command must quote this.
@@ -65,7 +66,7 @@ func TestRestoreStartsAServerWithEveryCommit(t *testing.T) {
 	}
 	// Checkpoints before the receiver arrives must not cause a gap.
 	db.SQL("SELECT pg_switch_wal()", "CHECKPOINT", "SELECT pg_switch_wal()", "CHECKPOINT")
-	receiver, err := pgtest.Spawn(v.Command("pg", "run", db.DSN()))
+	receiver, err := pgserver.Spawn(v.Command("pg", "run", db.DSN()))
 	v.check(err)
 	defer receiver.Kill()
 	db.SQL("INSERT INTO t VALUES (2)")
@@ -292,7 +293,7 @@ func TestRestoreThatFailsCannotBeStarted(t *testing.T) {
 	isManifest := func(_, key string) bool { return strings.Contains(key, manifestStream) }
 	await, release := v.stall(isManifest)
 	db := pgtest.BlankDB(t)
-	p, err := pgtest.Spawn(v.Command("pg", "restore", db.Dir, "--no-start"))
+	p, err := pgserver.Spawn(v.Command("pg", "restore", db.Dir, "--no-start"))
 	v.check(err)
 	await()
 	v.check(p.Kill())

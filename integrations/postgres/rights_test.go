@@ -13,6 +13,7 @@ import (
 	"github.com/btrlog/btrlog/internal/auth"
 	"github.com/btrlog/btrlog/internal/auth/authtest"
 	"github.com/btrlog/btrlog/internal/node"
+	"github.com/btrlog/btrlog/internal/testkit/pgserver"
 	"github.com/btrlog/btrlog/objstore"
 )
 
@@ -45,7 +46,7 @@ func (g *guarded) protect() *testbedReceiver {
 
 func (g *guarded) token(ops auth.Ops) string {
 	dir := g.ca.Token(pgtest.TempDir(g), "job", auth.Grant{Tenant: "acme", Ops: ops}, time.Hour)
-	g.check(pgtest.Chown(dir))
+	g.check(pgserver.Chown(dir))
 	return dir
 }
 

@@ -14,6 +14,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/btrlog/btrlog/integrations/postgres/internal/pgtest"
+	"github.com/btrlog/btrlog/internal/testkit/pgserver"
 )
 
 // serve runs a Sender on a port until stop is called.
@@ -57,11 +58,11 @@ func TestSenderServesThePrimarysBytesAcrossTimelinesAndARestart(t *testing.T) {
 	follower.Start()
 
 	live := pgtest.TempDir(t)
-	receiveWAL := func(dir string, flags ...string) *pgtest.Process {
-		cmd := pgtest.Command(b.ctx(), "pg_receivewal", append(flags, "--synchronous", "-D", dir, "-d",
+	receiveWAL := func(dir string, flags ...string) *pgserver.Process {
+		cmd := pgserver.Command(b.ctx(), "pg_receivewal", append(flags, "--synchronous", "-D", dir, "-d",
 			pgtest.DSN(port))...)
 		cmd.Stderr = t.Output()
-		p, err := pgtest.Spawn(cmd)
+		p, err := pgserver.Spawn(cmd)
 		b.check(err)
 		t.Cleanup(func() { b.check(p.Kill()) })
 		return p
@@ -95,7 +96,7 @@ func TestSenderServesThePrimarysBytesAcrossTimelinesAndARestart(t *testing.T) {
 	// A client that starts late gets the same from the stored WAL.
 	late := pgtest.TempDir(t)
 	b.check(os.WriteFile(filepath.Join(late, first), nil, 0o600))
-	b.check(pgtest.Chown(late))
+	b.check(pgserver.Chown(late))
 	b.check(receiveWAL(late, "--no-loop", "--endpos", b.snapshot().Identity().SegmentStart(end+1<<20).String()).Wait())
 
 	s := b.snapshot()
@@ -170,7 +171,7 @@ func TestSenderChecksLoginsAndCommands(t *testing.T) {
 	} {
 		// Earlier sessions may still be ending.
 		pgtest.Eventually(t, "a free session", func() bool {
-			out, _ := pgtest.Run(b.ctx(), "psql", "-XAtw", dsn+c[0], "-c", c[1])
+			out, _ := pgserver.Run(b.ctx(), "psql", "-XAtw", dsn+c[0], "-c", c[1])
 			if !strings.Contains(out, c[2]) && !strings.Contains(out, "--max-clients") {
 				t.Fatalf("%s: %s: got %q, want %q", c[0], c[1], out, c[2])
 			}

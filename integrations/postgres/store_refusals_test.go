@@ -8,6 +8,7 @@ import (
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/integrations/postgres/internal/pgtest"
 	"github.com/btrlog/btrlog/internal/testkit/bucket"
+	"github.com/btrlog/btrlog/internal/testkit/pgserver"
 	"github.com/btrlog/btrlog/internal/testkit/process"
 )
 
@@ -23,7 +24,7 @@ func TestRefusalsOfBackups(t *testing.T) {
 			"synchronous_standby_names = 'btrlog'", "wal_keep_size = 1GB", "unix_socket_directories = ''",
 		}}))
 		command := func(args ...string) *exec.Cmd {
-			cmd := pgtest.Command(v.ctx, r.Program, args...)
+			cmd := pgserver.Command(v.ctx, r.Program, args...)
 			cmd.Env = append(cmd.Env, "BTRLOG_NODES="+r.NodesFlag())
 			return cmd
 		}

@@ -15,6 +15,7 @@ import (
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/integrations/postgres/internal/pgtest"
 	"github.com/btrlog/btrlog/internal/node"
+	"github.com/btrlog/btrlog/internal/testkit/pgserver"
 	"github.com/btrlog/btrlog/objstore"
 )
 
@@ -145,7 +146,7 @@ func (v *vault) exits(code int, dir string, args ...string) string {
 
 func (v *vault) tool(name string, args ...string) string {
 	v.t.Helper()
-	output, err := pgtest.Run(v.ctx, name, args...)
+	output, err := pgserver.Run(v.ctx, name, args...)
 	v.check(err)
 	return output
 }

@@ -13,6 +13,7 @@ import (
 
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/integrations/postgres/internal/pgtest"
+	"github.com/btrlog/btrlog/internal/testkit/pgserver"
 )
 
 // walGet runs wal-get in a directory, and returns the file.
@@ -59,7 +60,8 @@ func TestWALGetEqualsPgReceivewal(t *testing.T) {
 
 // runTimeline writes WAL beside pg_receivewal, and then stops the server.
 func (v *vault) runTimeline(dir string, timeline, segmentMiB int) {
-	p, err := pgtest.Spawn(pgtest.Command(v.ctx, "pg_receivewal", "-d", v.db.DSN(), "-D", dir, "--synchronous", "-n"))
+	p, err := pgserver.Spawn(
+		pgserver.Command(v.ctx, "pg_receivewal", "-d", v.db.DSN(), "-D", dir, "--synchronous", "-n"))
 	v.check(err)
 	v.write(1)
 	v.db.Await("SELECT count(*) FROM pg_stat_replication WHERE flush_lsn = pg_current_wal_flush_lsn()", "2")
@@ -170,7 +172,7 @@ func TestWALGetLeavesNoFileWhenKilled(t *testing.T) {
 	} {
 		dir := pgtest.TempDir(t)
 		await, release := v.stall(func(_, _ string) bool { return len(namesIn(dir)) > 0 })
-		p, err := pgtest.Spawn(v.Command("pg", "wal-get", "--archive-only", name, dir+"/out"))
+		p, err := pgserver.Spawn(v.Command("pg", "wal-get", "--archive-only", name, dir+"/out"))
 		v.check(err)
 		await()
 		v.check(p.Signal(signal))
@@ -211,12 +213,12 @@ func TestPrefetchIsBoundedAndNeedsNoConnection(t *testing.T) {
 	// A power cut leaves an unlocked run with unsynced files.
 	stale := filepath.Dir(files[0]) + "X"
 	v.check(errors.Join(os.Mkdir(stale, 0o700), os.WriteFile(filepath.Join(stale, name(8)), nil, 0o600),
-		os.WriteFile(filepath.Join(stale, runLock), nil, 0o600), pgtest.Chown(stale)))
+		os.WriteFile(filepath.Join(stale, runLock), nil, 0o600), pgserver.Chown(stale)))
 	get(8)
 
-	var processes []*pgtest.Process
+	var processes []*pgserver.Process
 	for i := range 8 {
-		p, err := pgtest.Spawn(v.Command("pg", "wal-get", name(i/2+7), fmt.Sprint(dir, "/", i)))
+		p, err := pgserver.Spawn(v.Command("pg", "wal-get", name(i/2+7), fmt.Sprint(dir, "/", i)))
 		v.check(err)
 		processes = append(processes, p)
 	}

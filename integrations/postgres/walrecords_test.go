@@ -10,7 +10,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/btrlog/btrlog/integrations/postgres/internal/pgtest"
+	"github.com/btrlog/btrlog/internal/testkit/pgserver"
 )
 
 // writeVariedWAL covers every kind of commit, a segment switch and a record that a crash cut short.
@@ -38,7 +38,7 @@ func TestCountCommitsAgreesWithPgWaldump(t *testing.T) {
 	b.writeVariedWAL(id)
 	end := b.flushed(b.db)
 	wal := b.readFiles(filepath.Join(b.db.Dir, "pg_wal"), id, Lineage{{1, 0, endless}}, start, end)
-	dump, err := pgtest.Run(b.ctx(), "pg_waldump", "-p", b.db.Dir, "-s", start.String(), "-e", end.String())
+	dump, err := pgserver.Run(b.ctx(), "pg_waldump", "-p", b.db.Dir, "-s", start.String(), "-e", end.String())
 	b.check(err)
 	b.equal("the WAL has an abandoned record", strings.Contains(dump, "OVERWRITE_CONTRECORD"), true)
 

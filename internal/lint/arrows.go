@@ -97,6 +97,8 @@ var Table = []Row{
 		Why: "it runs a database and its mount as processes"},
 	{Dir: "internal/testkit/ledger", Tests: true, May: []string{"internal/testkit/violation", "internal/testkit/wait"},
 		Why: "it judges the rows of any program; its drill reads them"},
+	{Dir: "internal/testkit/pgserver", Tests: true, May: []string{"internal/testkit/process", "internal/testkit/wait"},
+		Why: "it runs PostgreSQL for any module, and knows nothing of logs"},
 	{Dir: "internal/testkit/realdata", Tests: true, Std: []string{"net", "os", "time"},
 		Why: "it makes bytes from a seed, for the tests of any package and for the simulator"},
 	{Dir: "internal/testkit/stats", Tests: true, Std: []string{"net", "os"},

@@ -43,7 +43,7 @@ func (d postgres) create(ctx context.Context) error {
 
 func (d postgres) connect(ctx context.Context) (ledger.Session, error) {
 	// psql prints the row only after the commit.
-	return newShell(d.Command(ctx, "psql", dbhost.PsqlFlags...), "INSERT INTO ledger VALUES (%d, '%s') RETURNING 1;")
+	return newShell(d.Postgres().Shell(ctx), "INSERT INTO ledger VALUES (%d, '%s') RETURNING 1;")
 }
 
 func (d postgres) save(ctx context.Context) error { return d.page().run(ctx, "back up") }

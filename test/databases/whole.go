@@ -125,8 +125,9 @@ func (d mongodb) restore(ctx context.Context) error {
 type wholePostgres struct{ postgres }
 
 func (d wholePostgres) create(ctx context.Context) error {
-	if _, err := d.Run(ctx, "initdb", "-D", d.Path("log", "data"), "-U", "postgres", "--no-sync", "--wal-segsize=1",
-		"--data-checksums"); err != nil {
+	server := d.Postgres()
+	server.Dir = d.Path("log", "data")
+	if err := server.Init(ctx, "--wal-segsize=1", "--data-checksums"); err != nil {
 		return err
 	}
 	if err := d.restore(ctx); err != nil {

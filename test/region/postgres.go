@@ -6,7 +6,6 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
-	"strings"
 
 	"github.com/btrlog/btrlog/internal/testkit/dbhost"
 	"github.com/btrlog/btrlog/internal/testkit/process"
@@ -59,7 +58,7 @@ func (p *postgres) executes(statements ...string) Step {
 // expect fails unless a query returns true.
 func (p *postgres) expect(ctx context.Context, query string) error {
 	out, err := p.Psql(ctx, query)
-	if err == nil && strings.TrimSpace(out) != "t" {
+	if err == nil && out != "t" {
 		err = fmt.Errorf("%s returns %q", query, out)
 	}
 	return err
@@ -129,8 +128,7 @@ func (p *postgres) connect(ctx context.Context) (_ putFunc, err error) {
 		return nil, err
 	}
 	// psql prints the row only after the commit.
-	psql := p.Command(ctx, "psql", dbhost.PsqlFlags...)
-	return p.startWriter(psql, "INSERT INTO ledger VALUES (%d, '%s') RETURNING 1;")
+	return p.startWriter(p.Postgres().Shell(ctx), "INSERT INTO ledger VALUES (%d, '%s') RETURNING 1;")
 }
 
 func (p *postgres) confirm(context.Context) error {

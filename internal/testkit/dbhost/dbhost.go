@@ -17,6 +17,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/btrlog/btrlog/internal/testkit/pgserver"
 	"github.com/btrlog/btrlog/internal/testkit/process"
 )
 
@@ -26,7 +27,7 @@ const Patience = 3 * time.Minute
 // Extras is where .ci/databases puts the programs that Debian lacks.
 const Extras = "/var/tmp/btrlog-databases/bin"
 
-const nobody = 65534
+const nobody = pgserver.Nobody
 
 // Host is one machine. Only Command, Path and Run may be called concurrently.
 type Host struct {
@@ -73,10 +74,11 @@ func (h *Host) Path(elements ...string) string {
 // Find returns the path of a database's program. It also searches the places where Debian puts
 // programs that are not in a user's PATH.
 func Find(program string) (string, error) {
-	if found, _ := filepath.Glob("/usr/lib/postgresql/??/bin/" + program); len(found) > 0 {
-		return slices.Max(found), nil
+	names := []string{program, "/usr/sbin/" + program, Extras + "/" + program}
+	if dir, err := pgserver.BinDir(); err == nil {
+		names = slices.Insert(names, 0, filepath.Join(dir, program))
 	}
-	for _, name := range []string{program, "/usr/sbin/" + program, Extras + "/" + program} {
+	for _, name := range names {
 		if path, err := exec.LookPath(name); err == nil {
 			return path, nil
 		}

@@ -4,47 +4,38 @@ package dbhost
 
 import (
 	"context"
-	"errors"
-	"strings"
+
+	"github.com/btrlog/btrlog/internal/testkit/pgserver"
 )
 
-// InitPostgres creates a PostgreSQL cluster in Path("data"), with its WAL in the given directory.
-func (h *Host) InitPostgres(ctx context.Context, wal string, flags ...string) error {
-	_, err := h.Run(ctx, "initdb",
-		append([]string{"-D", h.Path("data"), "--waldir", wal, "-U", "postgres", "--no-sync"}, flags...)...)
-	return err
+// Postgres returns the host's PostgreSQL, which has its data in Path("data") and a Unix socket.
+func (h *Host) Postgres() *pgserver.Server { return &pgserver.Server{Home: h.dir, Dir: h.Path("data")} }
+
+// InitPostgres creates the data directory, with the WAL in the given directory.
+func (h *Host) InitPostgres(ctx context.Context, wal string) error {
+	return h.Postgres().Init(ctx, "--waldir", wal)
 }
 
-// StartPostgres starts the server on a Unix socket, and waits until it accepts writes. Each setting
+// StartPostgres makes PostgreSQL the host's server, and waits until it accepts writes. Each setting
 // and each entry of env has the form name=value.
 func (h *Host) StartPostgres(ctx context.Context, env []string, settings ...string) error {
-	args := []string{"-D", h.Path("data"), "-k", h.dir, "-h", ""}
+	server := h.Postgres()
+	server.Env = env
 	// A killed server would leave these segments behind in /dev/shm.
-	for _, s := range append(settings, "dynamic_shared_memory_type=mmap") {
-		args = append(args, "-c", s)
-	}
-	cmd := h.Command(ctx, "postgres", args...)
-	cmd.Env = append(cmd.Env, env...)
+	cmd := server.Postmaster(ctx, append(settings, "dynamic_shared_memory_type=mmap")...)
 	return h.Serve(ctx, cmd, func() error { return h.IsPrimary(ctx) })
 }
 
-// IsPrimary returns an error unless PostgreSQL accepts writes.
+// IsPrimary is that of Postgres, for at most Patience.
 func (h *Host) IsPrimary(ctx context.Context) error {
-	out, err := h.Psql(ctx, "SELECT pg_is_in_recovery()")
-	if err == nil && strings.TrimSpace(out) != "f" {
-		return errors.New("PostgreSQL is still in recovery")
-	}
-	return err
+	ctx, cancel := context.WithTimeout(ctx, Patience)
+	defer cancel()
+	return h.Postgres().IsPrimary(ctx)
 }
 
-// PsqlFlags makes psql print only the values of rows, and stop at an error.
-var PsqlFlags = []string{"-XqAt", "-F", " ", "-v", "ON_ERROR_STOP=1"}
-
-// Psql runs SQL statements and returns their rows.
+// Psql is that of Postgres, for at most Patience.
 func (h *Host) Psql(ctx context.Context, statements ...string) (string, error) {
-	var args []string
-	for _, s := range statements {
-		args = append(args, "-c", s)
-	}
-	return h.Run(ctx, "psql", append(args, PsqlFlags...)...)
+	ctx, cancel := context.WithTimeout(ctx, Patience)
+	defer cancel()
+	return h.Postgres().Psql(ctx, statements...)
 }

@@ -1,53 +1,45 @@
 package testbed
 
 import (
+	"context"
 	"fmt"
 	"os"
-	"os/exec"
 	"path/filepath"
-	"slices"
 	"strconv"
-	"strings"
-	"syscall"
+
+	"github.com/btrlog/btrlog/internal/testkit/pgserver"
 )
 
 // Nobody is the user and group that runs PostgreSQL, which refuses to run as root.
-const Nobody = 65534
+const Nobody = pgserver.Nobody
 
 // Postgres is a server whose WAL is in the directory pg of a mount.
 type Postgres struct {
 	// Data is the data directory.
 	Data string
 
-	home string // has the socket
-	t    T
+	server *pgserver.Server
+	t      T
 }
 
-// PostgresProgram returns the path of one of PostgreSQL's programs. It prefers $BTRLOG_PG_BIN, and
-// then the newest packaged version.
+// PostgresProgram returns the path of one of PostgreSQL's programs.
 func PostgresProgram(t T, name string) string {
-	if dir := os.Getenv("BTRLOG_PG_BIN"); dir != "" {
-		return filepath.Join(dir, name)
-	}
-	if found, _ := filepath.Glob("/usr/lib/postgresql/??/bin/" + name); len(found) > 0 {
-		return slices.Max(found)
-	}
-	path, err := exec.LookPath(name)
-	if err != nil {
-		t.Fatalf("%v; install PostgreSQL 15 or later, or set PG_BIN (BTRLOG_PG_BIN)", err)
-	}
-	return path
+	dir, err := pgserver.BinDir()
+	Check(t, err)
+	return filepath.Join(dir, name)
 }
 
 // InitPostgres creates a database cluster.
 func InitPostgres(t T, m *Mount) *Postgres {
+	Check(t, os.Chown(m.Dir, Nobody, Nobody))
 	home := TempDir(t)
-	return initPostgres(&Postgres{filepath.Join(home, "data"), home, t}, m, "-X", m.Path("pg"))
+	return initPostgres(t, home, filepath.Join(home, "data"), "-X", m.Path("pg"))
 }
 
 // InitWholePostgres creates a database cluster whose data directory is in the mount too.
 func InitWholePostgres(t T, m *Mount) *Postgres {
-	return initPostgres(&Postgres{m.Path("pg"), TempDir(t), t}, m)
+	Check(t, os.Chown(m.Dir, Nobody, Nobody))
+	return initPostgres(t, TempDir(t), m.Path("pg"))
 }
 
 // StartLocalPostgres runs a new server without a mount, in a directory below parent.
@@ -55,67 +47,46 @@ func StartLocalPostgres(t T, parent string, settings ...string) *Postgres {
 	home, err := os.MkdirTemp(parent, "btrlog-postgres-")
 	Check(t, err)
 	t.Cleanup(func() { Check(t, os.RemoveAll(home)) })
-	Check(t, os.Chown(home, Nobody, Nobody))
-	pg := &Postgres{Data: filepath.Join(home, "data"), home: home, t: t}
-	pg.Start("initdb", "--no-sync", "-U", "postgres", "-D", pg.Data).Succeed()
-
-	args := []string{"-D", pg.Data, "-k", home, "-c", "listen_addresses="}
+	pg := initPostgres(t, home, filepath.Join(home, "data"))
 	for _, s := range settings {
-		args = append(args, "-c", s)
+		pg.server.Args = append(pg.server.Args, "-c", s)
 	}
-	server := pg.Start("postgres", args...)
-	t.Cleanup(func() { Check(t, server.End(syscall.SIGINT)) })
-	pg.AwaitReady()
+	t.Cleanup(func() { Check(t, pg.server.Stop()) })
+	Check(t, pg.server.Start(context.Background()))
 	return pg
 }
 
-func initPostgres(pg *Postgres, m *Mount, flags ...string) *Postgres {
-	Check(pg.t, os.Chown(pg.home, Nobody, Nobody))
-	Check(pg.t, os.Chown(m.Dir, Nobody, Nobody))
-	pg.Start("initdb", append(flags, "--no-sync", "-U", "postgres", "-D", pg.Data)...).Succeed()
-	return pg
+func initPostgres(t T, home, data string, flags ...string) *Postgres {
+	Check(t, pgserver.Chown(home))
+	server := &pgserver.Server{Home: home, Dir: data}
+	Check(t, server.Init(context.Background(), flags...))
+	return &Postgres{Data: data, server: server, t: t}
 }
 
 // ServerFlags returns the flags of 'btrlog mount' that run the server with the given settings.
 func (pg *Postgres) ServerFlags(settings ...string) []string {
-	command := fmt.Sprintf("exec setpriv --reuid %d --regid %[1]d --clear-groups %s -D %s -k %s -c listen_addresses=",
-		Nobody, PostgresProgram(pg.t, "postgres"), pg.Data, pg.home)
-	for _, s := range settings {
-		command += " -c " + s
-	}
+	postmaster := pg.server.Postmaster(context.Background(), settings...)
+	command := fmt.Sprintf("exec setpriv --reuid %d --regid %[1]d --clear-groups %s", Nobody, postmaster)
 	return []string{"--stop-signal", "INT", "--exec", command}
 }
 
 // Start starts one of PostgreSQL's programs, with the server's address in its environment.
 func (pg *Postgres) Start(program string, args ...string) *Process {
-	return Start(pg.t, pg.command(program, args...))
-}
-
-func (pg *Postgres) command(program string, args ...string) *exec.Cmd {
-	cmd := exec.Command(PostgresProgram(pg.t, program), args...)
-	cmd.Dir = pg.home
-	cmd.Env = []string{"LC_ALL=C", "PGUSER=postgres", "PGHOST=" + cmd.Dir, "PATH=" + os.Getenv("PATH")}
-	cmd.SysProcAttr = &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: Nobody, Gid: Nobody}}
-	return cmd
+	return Start(pg.t, pg.server.Client(context.Background(), program, args...))
 }
 
 // AwaitReady waits until the server accepts writes.
 func (pg *Postgres) AwaitReady() {
 	pg.t.Helper()
-	Await(pg.t, "PostgreSQL", func() bool {
-		out, _ := pg.command("psql", "-XAtc", "select pg_is_in_recovery()").Output()
-		return string(out) == "f\n"
-	})
+	Await(pg.t, "PostgreSQL", func() bool { return pg.server.IsPrimary(context.Background()) == nil })
 }
 
 // Query runs SQL and returns the result as text.
 func (pg *Postgres) Query(sql string) string {
 	pg.t.Helper()
-	out, err := pg.command("psql", "-XAtqc", sql).CombinedOutput()
-	if err != nil {
-		pg.t.Fatalf("%s: %v: %s", sql, err, out)
-	}
-	return strings.TrimSpace(string(out))
+	out, err := pg.server.Psql(context.Background(), sql)
+	Check(pg.t, err)
+	return out
 }
 
 // Number runs SQL that returns one integer.

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog/integrations/postgres/internal/drill"
-	"github.com/btrlog/btrlog/integrations/postgres/internal/pgtest"
+	"github.com/btrlog/btrlog/internal/testkit/pgserver"
 	"github.com/btrlog/btrlog/internal/testkit/stats"
 )
 
@@ -39,7 +39,7 @@ func (b *bench) backup(ctx context.Context) (err error) {
 	if site.Server, err = drill.StartServer(ctx, b.server()); err != nil {
 		return err
 	}
-	fill := pgtest.Command(ctx, "pgbench", "--initialize", "--quiet", fmt.Sprint("--scale=", b.backupMB/15),
+	fill := pgserver.Command(ctx, "pgbench", "--initialize", "--quiet", fmt.Sprint("--scale=", b.backupMB/15),
 		site.Server.DSN())
 	if _, err := timed(fill); err != nil {
 		return err
@@ -52,7 +52,7 @@ func (b *bench) backup(ctx context.Context) (err error) {
 	}
 	repository := filepath.Join(site.Server.Home, "repository")
 	pgBackRest := func(dir string, args ...string) *exec.Cmd {
-		cmd := pgtest.Command(ctx, program, append(args, "--no-config", "--stanza=bench", "--pg1-path="+dir,
+		cmd := pgserver.Command(ctx, program, append(args, "--no-config", "--stanza=bench", "--pg1-path="+dir,
 			"--repo1-path="+repository, "--lock-path="+site.Server.Home, "--log-level-file=off")...)
 		cmd.Env = append(cmd.Env, "PGHOST=127.0.0.1", "PGUSER=postgres")
 		return cmd

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog/integrations/postgres/internal/pgtest"
+	"github.com/btrlog/btrlog/internal/testkit/pgserver"
 	"github.com/btrlog/btrlog/internal/testkit/stats"
 )
 
@@ -124,10 +125,10 @@ func (b *bench) commits(ctx context.Context) error {
 
 func commitBlock(ctx context.Context, server *pgtest.Server, scratch string, clients int) (block, error) {
 	script, prefix := filepath.Join(scratch, "script.sql"), filepath.Join(scratch, "latency")
-	if err := errors.Join(os.WriteFile(script, []byte(insertRow), 0o644), pgtest.Chown(script)); err != nil {
+	if err := errors.Join(os.WriteFile(script, []byte(insertRow), 0o644), pgserver.Chown(script)); err != nil {
 		return block{}, err
 	}
-	out, err := pgtest.Run(ctx, "pgbench", "--no-vacuum", "--protocol=prepared", "--time=1", "--file", script,
+	out, err := pgserver.Run(ctx, "pgbench", "--no-vacuum", "--protocol=prepared", "--time=1", "--file", script,
 		"--client", strconv.Itoa(clients), "--log", "--log-prefix", prefix, server.DSN())
 	if err != nil {
 		return block{}, err

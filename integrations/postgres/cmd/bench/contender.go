@@ -11,6 +11,7 @@ import (
 
 	"github.com/btrlog/btrlog/integrations/postgres/internal/drill"
 	"github.com/btrlog/btrlog/integrations/postgres/internal/pgtest"
+	"github.com/btrlog/btrlog/internal/testkit/pgserver"
 )
 
 // targetRival is the rival that the targets refer to. Like BtrLog, it waits for 2 of 3 copies.
@@ -79,7 +80,7 @@ func (c *contender) startReceiveWAL(ctx context.Context, names string, copies in
 			return err
 		}
 		p := drill.NewProgram("pg_receivewal "+name, func() *exec.Cmd {
-			return pgtest.Command(ctx, "pg_receivewal", "--synchronous", "--no-loop", "--slot", name,
+			return pgserver.Command(ctx, "pg_receivewal", "--synchronous", "--no-loop", "--slot", name,
 				"--directory", dir, "--dbname", c.primary.DSN()+" application_name="+name)
 		})
 		c.programs = append(c.programs, p)

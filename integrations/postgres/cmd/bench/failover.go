@@ -12,6 +12,7 @@ import (
 
 	"github.com/btrlog/btrlog/integrations/postgres/internal/drill"
 	"github.com/btrlog/btrlog/integrations/postgres/internal/pgtest"
+	"github.com/btrlog/btrlog/internal/testkit/pgserver"
 	"github.com/btrlog/btrlog/internal/testkit/stats"
 	"github.com/btrlog/btrlog/retry"
 )
@@ -79,10 +80,10 @@ func (b *bench) serve(ctx context.Context, site *drill.Site) (err error) {
 		return site.Btrlog(ctx, "pg", "serve", "--no-login", "--listen", fmt.Sprint("127.0.0.1:", port))
 	})
 	pgbench := drill.NewProgram("pgbench", func() *exec.Cmd {
-		return pgtest.Command(ctx, "pgbench", "--no-vacuum", "--client=4", "--time=3600", site.Server.DSN())
+		return pgserver.Command(ctx, "pgbench", "--no-vacuum", "--client=4", "--time=3600", site.Server.DSN())
 	})
 	defer func() { err = errors.Join(err, drill.Kill(serve, pgbench)) }()
-	_, err = pgtest.Run(ctx, "pgbench", "--initialize", "--scale=4", site.Server.DSN())
+	_, err = pgserver.Run(ctx, "pgbench", "--initialize", "--scale=4", site.Server.DSN())
 	if err := errors.Join(err, serve.Start()); err != nil {
 		return err
 	}

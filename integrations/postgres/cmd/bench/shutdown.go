@@ -15,6 +15,7 @@ import (
 	"github.com/btrlog/btrlog/integrations/postgres"
 	"github.com/btrlog/btrlog/integrations/postgres/internal/drill"
 	"github.com/btrlog/btrlog/integrations/postgres/internal/pgtest"
+	"github.com/btrlog/btrlog/internal/testkit/pgserver"
 	"github.com/btrlog/btrlog/internal/testkit/stats"
 )
 
@@ -64,7 +65,7 @@ var checkpointLine = regexp.MustCompile(`Latest checkpoint location: +(\S+)`)
 
 // dumpFromCheckpoint runs pg_waldump on the log's WAL, from the stopped server's last checkpoint.
 func dumpFromCheckpoint(ctx context.Context, site *drill.Site) (string, error) {
-	control, err := pgtest.Run(ctx, "pg_controldata", site.Server.Dir)
+	control, err := pgserver.Run(ctx, "pg_controldata", site.Server.Dir)
 	if err != nil {
 		return "", err
 	}
@@ -90,7 +91,7 @@ func dumpFromCheckpoint(ctx context.Context, site *drill.Site) (string, error) {
 			return "", err
 		}
 	}
-	dump, err := pgtest.Run(ctx, "pg_waldump", "--path", dir, "--start", checkpoint.String())
+	dump, err := pgserver.Run(ctx, "pg_waldump", "--path", dir, "--start", checkpoint.String())
 	if errors.As(err, &exit) { // It reports the end of the WAL as an error.
 		return dump, nil
 	}

@@ -13,6 +13,7 @@ import (
 
 	"github.com/btrlog/btrlog/integrations/postgres/internal/drill"
 	"github.com/btrlog/btrlog/integrations/postgres/internal/pgtest"
+	"github.com/btrlog/btrlog/internal/testkit/pgserver"
 	"github.com/btrlog/btrlog/internal/testkit/stats"
 )
 
@@ -119,7 +120,7 @@ func (b *bench) calm(ctx context.Context, site *drill.Site) (err error) {
 	fmt.Printf("two receivers; the server is alternately loaded and idle; %d busy loops started here\n", b.busyLoops)
 	for range b.busyLoops {
 		loop := drill.NewProgram("busy loop", func() *exec.Cmd {
-			return pgtest.Command(ctx, "/bin/sh", "-c", "while :; do :; done")
+			return pgserver.Command(ctx, "/bin/sh", "-c", "while :; do :; done")
 		})
 		if err := loop.Start(); err != nil {
 			return err

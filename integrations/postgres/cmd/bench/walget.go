@@ -13,6 +13,7 @@ import (
 	"github.com/btrlog/btrlog/integrations/postgres"
 	"github.com/btrlog/btrlog/integrations/postgres/internal/drill"
 	"github.com/btrlog/btrlog/integrations/postgres/internal/pgtest"
+	"github.com/btrlog/btrlog/internal/testkit/pgserver"
 	"github.com/btrlog/btrlog/internal/testkit/stats"
 )
 
@@ -46,7 +47,7 @@ func (b *bench) walGet(ctx context.Context, site *drill.Site) error {
 		return site.Run(ctx, "pg", "wal-get", file, to)
 	}}
 	plain := &fetcher{name: "cp", files: objects, fetch: func(file, to string) (string, error) {
-		return pgtest.Run(ctx, "/bin/cp", "--reflink=never", file, to)
+		return pgserver.Run(ctx, "/bin/cp", "--reflink=never", file, to)
 	}}
 	// The comparison has its own pass, because it would give the prefetcher extra time.
 	to := filepath.Join(site.Dir, "RECOVERYXLOG")

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog/integrations/postgres/internal/drill"
-	"github.com/btrlog/btrlog/integrations/postgres/internal/pgtest"
+	"github.com/btrlog/btrlog/internal/testkit/pgserver"
 )
 
 const ledgerClients = 4
@@ -34,9 +34,9 @@ func (d *demo) prepare(ctx context.Context) error {
 	d.say("btrlog pg init     created the role, the replication slot and the log")
 	d.say("btrlog pg run      one receiver is the synchronous standby, and a second one stands by")
 	d.pgbench = drill.NewProgram("pgbench", func() *exec.Cmd {
-		return pgtest.Command(ctx, "pgbench", "--no-vacuum", "--client=2", "--time=3600", server.DSN())
+		return pgserver.Command(ctx, "pgbench", "--no-vacuum", "--client=2", "--time=3600", server.DSN())
 	})
-	if _, err := pgtest.Run(ctx, "pgbench", "--initialize", server.DSN()); err != nil {
+	if _, err := pgserver.Run(ctx, "pgbench", "--initialize", server.DSN()); err != nil {
 		return err
 	}
 	return d.backUp(ctx)

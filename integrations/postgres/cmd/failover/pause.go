@@ -8,7 +8,7 @@ import (
 	"strings"
 	"syscall"
 
-	"github.com/btrlog/btrlog/integrations/postgres/internal/pgtest"
+	"github.com/btrlog/btrlog/internal/testkit/pgserver"
 )
 
 // A paused Patroni runs no hook when an operator promotes a server by hand, and leaves the old
@@ -88,6 +88,6 @@ func (m *member) promote(ctx context.Context) error {
 }
 
 func pgCtl(ctx context.Context, m *member, args ...string) error {
-	_, err := pgtest.Run(ctx, "pg_ctl", append(args, "-D", m.Dir)...)
+	_, err := pgserver.Run(ctx, "pg_ctl", append(args, "-D", m.Dir)...)
 	return err
 }

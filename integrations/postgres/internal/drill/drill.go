@@ -14,6 +14,7 @@ import (
 	"strings"
 
 	"github.com/btrlog/btrlog/integrations/postgres/internal/pgtest"
+	"github.com/btrlog/btrlog/internal/testkit/pgserver"
 	"github.com/btrlog/btrlog/internal/testkit/process"
 )
 
@@ -219,9 +220,9 @@ func (s *Site) Btrlog(ctx context.Context, args ...string) *exec.Cmd {
 	return s.Command(ctx, s.binary, args...)
 }
 
-// Command is like pgtest.Command for a program that may call btrlog.
+// Command is like pgserver.Command for a program that may call btrlog.
 func (s *Site) Command(ctx context.Context, program string, args ...string) *exec.Cmd {
-	cmd := pgtest.Command(ctx, program, args...)
+	cmd := pgserver.Command(ctx, program, args...)
 	// The caller's settings could point to a real cluster.
 	cmd.Env = slices.DeleteFunc(cmd.Env, func(v string) bool {
 		return strings.HasPrefix(v, "BTRLOG_") || strings.HasPrefix(v, "PATRONI_") || strings.HasPrefix(v, "ETCD_")
@@ -272,7 +273,7 @@ func PrintEnd(name, output string) {
 
 // Describe names PostgreSQL's version and the file system that contains dir.
 func Describe(ctx context.Context, dir string) (string, error) {
-	version, err := pgtest.Run(ctx, "postgres", "--version")
+	version, err := pgserver.Run(ctx, "postgres", "--version")
 	if err != nil {
 		return "", err
 	}

@@ -10,14 +10,14 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/btrlog/btrlog/integrations/postgres/internal/pgtest"
+	"github.com/btrlog/btrlog/internal/testkit/pgserver"
 	"github.com/btrlog/btrlog/internal/testkit/process"
 )
 
 // Program is a background process that can be killed and started again.
 type Program struct {
 	Name    string
-	Process *pgtest.Process // nil before Start and after Kill
+	Process *pgserver.Process // nil before Start and after Kill
 
 	launch func() (*process.Process, error)
 	latest *process.Process // it outlasts Kill, for its output
@@ -37,7 +37,7 @@ func (p *Program) Start() error {
 	}
 	started, err := p.launch()
 	if err == nil {
-		p.Process, p.latest = &pgtest.Process{Process: started}, started
+		p.Process, p.latest = &pgserver.Process{Process: started}, started
 	}
 	return err
 }

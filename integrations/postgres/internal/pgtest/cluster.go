@@ -15,6 +15,7 @@ import (
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/internal/node"
 	"github.com/btrlog/btrlog/internal/protocol"
+	"github.com/btrlog/btrlog/internal/testkit/pgserver"
 	"github.com/btrlog/btrlog/objstore"
 	"github.com/btrlog/btrlog/objstore/memory"
 )
@@ -96,7 +97,7 @@ func (c *Cluster) Command(args ...string) *exec.Cmd {
 	c.t.Helper()
 	program, err := Binary()
 	Check(c.t, err)
-	cmd := Command(Context(c.t), program, args...)
+	cmd := pgserver.Command(Context(c.t), program, args...)
 	cmd.Env = append(cmd.Env, "BTRLOG_NODES="+c.Addresses())
 	return cmd
 }

@@ -4,17 +4,16 @@ import (
 	"bytes"
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"strconv"
 	"strings"
 	"sync"
-	"syscall"
 
 	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/btrlog/btrlog/internal/testkit/pgserver"
 )
 
 // Options configures a new server.
@@ -42,17 +41,8 @@ dynamic_shared_memory_type = mmap
 wal_init_zero = off
 wal_retrieve_retry_interval = 100ms`
 
-// Server is a PostgreSQL server on 127.0.0.1. It trusts every user, and its superuser is
-// "postgres". Queries may run concurrently with any method. Starts and stops must not overlap.
-type Server struct {
-	Home string // a private directory, which contains Dir and the server's log
-	Dir  string // the data directory
-	Port int
-	Env  []string // additional variables, for example for restore_command
-	Args []string // additional ones for postgres
-
-	process *Process
-}
+// Server listens on 127.0.0.1. Queries may run concurrently with any method.
+type Server struct{ *pgserver.Server }
 
 // Blank returns a server whose data directory does not exist yet. Put the data files in Dir, and
 // then call Start.
@@ -65,7 +55,7 @@ func Blank(parent string) (*Server, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &Server{Home: home, Dir: filepath.Join(home, "data"), Port: port}, nil
+	return &Server{Server: &pgserver.Server{Home: home, Dir: filepath.Join(home, "data"), Port: port}}, nil
 }
 
 // New creates a server, but does not start it.
@@ -88,9 +78,7 @@ func New(ctx context.Context, o Options) (*Server, error) {
 }
 
 func (s *Server) initdb(ctx context.Context, segmentMiB int) error {
-	_, err := Run(ctx, "initdb", "-D", s.Dir, "-U", "postgres", "-A", "trust", "-E", "UTF8", "--no-locale",
-		"--no-sync", "--wal-segsize", strconv.Itoa(segmentMiB))
-	return err
+	return s.Init(ctx, "--wal-segsize", strconv.Itoa(segmentMiB))
 }
 
 var templates sync.Map // from the segment size to a function that returns the directory
@@ -101,7 +89,7 @@ func (s *Server) copyTemplate(ctx context.Context, segmentMiB int) error {
 	}))
 	dir, err := template.(func() (string, error))()
 	if err == nil {
-		_, err = Run(ctx, "/bin/cp", "-a", dir, s.Dir)
+		_, err = pgserver.Run(ctx, "/bin/cp", "-a", dir, s.Dir)
 	}
 	return err
 }
@@ -117,12 +105,12 @@ func makeTemplate(segmentMiB int) (string, error) {
 	if err := s.initdb(ctx, segmentMiB); err != nil {
 		return "", err
 	}
-	cmd := Command(ctx, "postgres", "--single", "-F", "-D", s.Dir,
+	cmd := pgserver.Command(ctx, "postgres", "--single", "-F", "-D", s.Dir,
 		"-c", "exit_on_error=on", "-c", "wal_recycle=off",
 		"-c", "max_connections=10", "postgres") // A standby refuses to start with a lower limit than this.
 	cmd.Stdin = strings.NewReader("UPDATE pg_database SET datistemplate = false\n" +
 		"DROP DATABASE template0\nDROP DATABASE template1\n")
-	_, err = output(cmd)
+	_, err = pgserver.Output(cmd)
 	return s.Dir, err
 }
 
@@ -138,7 +126,7 @@ func (s *Server) Configure(lines ...string) error {
 // WriteFile replaces a file in the data directory.
 func (s *Server) WriteFile(name, content string) error {
 	path := filepath.Join(s.Dir, name)
-	return cmp.Or(os.WriteFile(path, []byte(content), 0o600), Chown(path))
+	return cmp.Or(os.WriteFile(path, []byte(content), 0o600), pgserver.Chown(path))
 }
 
 // DSN returns a connection string for the superuser. To override a setting, append its keyword with
@@ -155,53 +143,9 @@ func DSN(ports ...int) string {
 		strings.Join(hosts, ","), strings.Join(numbers, ","))
 }
 
-// Start waits until the server accepts connections. If the server exits first, the error includes
-// the server's log. After Start returns, the server may still be in recovery; see AwaitPrimary.
-func (s *Server) Start(ctx context.Context) error {
-	if err := Chown(s.Dir); err != nil {
-		return err
-	}
-	log, err := os.OpenFile(filepath.Join(s.Home, "server.log"), os.O_WRONLY|os.O_CREATE|os.O_APPEND, 0o644)
-	if err != nil {
-		return err
-	}
-	defer log.Close()
-	cmd := Command(context.Background(), "postgres", "-D", s.Dir, "-p", strconv.Itoa(s.Port),
-		"-h", "127.0.0.1", "-c", "unix_socket_directories=")
-	cmd.Args = append(cmd.Args, s.Args...)
-	cmd.Stdout, cmd.Stderr, cmd.Env = log, log, append(cmd.Env, s.Env...)
-	if s.process, err = Spawn(cmd); err != nil {
-		return err
-	}
-	return s.await(ctx, "the server to start", func() bool {
-		lines := s.pidFile()
-		return lines[0] == strconv.Itoa(s.process.Pid) &&
-			(strings.HasPrefix(lines[7], "ready") || strings.HasPrefix(lines[7], "standby"))
-	})
-}
-
-func (s *Server) pidFile() (lines [8]string) {
-	text, _ := os.ReadFile(filepath.Join(s.Dir, "postmaster.pid"))
-	copy(lines[:], strings.Split(string(text), "\n"))
-	return lines
-}
-
-func (s *Server) await(ctx context.Context, what string, done func() bool) error {
-	err := Poll(ctx, what, func() (bool, error) {
-		if !s.Running() {
-			return false, fmt.Errorf("waiting for %s: the server has exited", what)
-		}
-		return done(), nil
-	})
-	if err != nil {
-		return fmt.Errorf("%w; its log ends with:\n%s", err, s.logTail())
-	}
-	return nil
-}
-
 // Await repeats a query until it returns the wanted result. It ignores errors of the query.
 func (s *Server) Await(ctx context.Context, sql, want string) error {
-	return s.await(ctx, fmt.Sprintf("%q to return %q", sql, want), func() bool {
+	return s.Poll(ctx, fmt.Sprintf("%q to return %q", sql, want), func() bool {
 		got, err := s.Query(ctx, sql)
 		return err == nil && got == want
 	})
@@ -212,51 +156,6 @@ func (s *Server) AwaitPrimary(ctx context.Context) error {
 	return s.Await(ctx, "SELECT pg_is_in_recovery()", "f")
 }
 
-// Running reports whether the server's main process exists.
-func (s *Server) Running() bool { return s.process != nil && !s.process.Exited() }
-
-// Stop performs a fast shutdown.
-func (s *Server) Stop() error {
-	if !s.Running() {
-		return nil
-	}
-	return cmp.Or(s.process.Signal(syscall.SIGINT), s.process.Wait())
-}
-
-// Kill ends all processes of the server with SIGKILL.
-func (s *Server) Kill() error {
-	if !s.Running() {
-		return nil
-	}
-	return s.killWith(s.process.Kill)
-}
-
-// KillDetached is like Kill for a server that another program has started in Dir.
-func (s *Server) KillDetached() error {
-	if dir, _ := os.Readlink(fmt.Sprintf("/proc/%d/cwd", s.PID())); dir != s.Dir {
-		return nil
-	}
-	return s.killWith(func() error { return killFamily(s.PID(), func() bool { return true }) })
-}
-
-func (s *Server) killWith(kill func() error) error {
-	memory := strings.Fields(s.pidFile()[6])
-	err := kill()
-	if len(memory) == 2 { // The kernel would keep the server's shared memory segment forever.
-		_ = exec.Command("ipcrm", "-m", memory[1]).Run()
-	}
-	return err
-}
-
-// PID returns the main process in the server's lock file, or zero.
-func (s *Server) PID() int {
-	pid, _ := strconv.Atoi(s.pidFile()[0])
-	return pid
-}
-
-// Freeze stops all processes of a running server with SIGSTOP, and returns them.
-func (s *Server) Freeze() []int { return freeze(s.process.Pid) }
-
 // Senders returns the processes that stream to clients whose names match a pattern of LIKE.
 func (s *Server) Senders(ctx context.Context, pattern string) (pids []int, err error) {
 	rows, err := s.Query(ctx, "SELECT pid FROM pg_stat_replication WHERE application_name LIKE '"+pattern+"'")
@@ -266,9 +165,6 @@ func (s *Server) Senders(ctx context.Context, pattern string) (pids []int, err e
 	}
 	return pids, err
 }
-
-// Close kills the server and deletes Home.
-func (s *Server) Close() error { return errors.Join(s.Kill(), os.RemoveAll(s.Home)) }
 
 // Promote turns a standby into a primary.
 func (s *Server) Promote(ctx context.Context) error {
@@ -289,9 +185,10 @@ func (s *Server) Clone(ctx context.Context) (*Server, error) {
 		return nil, err
 	}
 	if s.Running() {
-		_, err = Run(ctx, "pg_basebackup", "-d", s.DSN(), "-D", clone.Dir, "-c", "fast", "--no-sync", "--no-manifest")
+		_, err = pgserver.Run(ctx, "pg_basebackup", "-d", s.DSN(), "-D", clone.Dir,
+			"-c", "fast", "--no-sync", "--no-manifest")
 	} else {
-		_, err = Run(ctx, "/bin/cp", "-a", s.Dir, clone.Dir)
+		_, err = pgserver.Run(ctx, "/bin/cp", "-a", s.Dir, clone.Dir)
 	}
 	return clone, err
 }
@@ -350,15 +247,4 @@ func (s *Server) Set(ctx context.Context, name, value string) error {
 		return err
 	}
 	return s.Await(ctx, "SELECT pg_conf_load_time() > '"+loaded+"'", "t")
-}
-
-// Log returns everything that the server has logged.
-func (s *Server) Log() string {
-	text, _ := os.ReadFile(filepath.Join(s.Home, "server.log"))
-	return string(text)
-}
-
-func (s *Server) logTail() string {
-	lines := strings.SplitAfter(s.Log(), "\n")
-	return strings.Join(lines[max(0, len(lines)-25):], "")
 }

@@ -61,7 +61,7 @@ func own(t testing.TB, s *Server, err error) *DB {
 	Check(t, err)
 	t.Cleanup(func() {
 		if t.Failed() {
-			fmt.Fprintf(t.Output(), "The log of the server on port %d ends with:\n%s", s.Port, s.logTail())
+			fmt.Fprintf(t.Output(), "The log of the server on port %d ends with:\n%s", s.Port, s.LogTail())
 		}
 		Check(t, s.Close())
 	})

@@ -1,4 +1,6 @@
-package pgtest
+//go:build linux
+
+package pgserver
 
 import (
 	"context"
@@ -11,6 +13,7 @@ import (
 	"syscall"
 
 	"github.com/btrlog/btrlog/internal/testkit/process"
+	"github.com/btrlog/btrlog/internal/testkit/wait"
 )
 
 // Process is a background program. It receives SIGQUIT if the program that spawned it dies.
@@ -45,7 +48,7 @@ func killFamily(pid int, reaped func() bool) error {
 	for _, pid := range family {
 		_ = syscall.Kill(pid, syscall.SIGKILL) // It may have exited by itself.
 	}
-	return Poll(context.Background(), "killed processes to exit", func() (bool, error) {
+	return wait.Poll(context.Background(), "killed processes to exit", func() (bool, error) {
 		for _, pid := range family {
 			if state, _ := processState(pid); state != "Z" {
 				return false, nil
