@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/integrations/kafka"
 	"github.com/btrlog/btrlog/integrations/mirror"
 	"github.com/btrlog/btrlog/integrations/postgres"
 	"github.com/btrlog/btrlog/internal/node/report"
@@ -41,6 +42,7 @@ func writeMetrics(w io.Writer) {
 	fmt.Fprint(w, "# Metrics\n\nThis file is generated from the code. Do not edit it.\n"+
 		"To update it, run `go test -C cmd/btrlog -run TestMetricsDocs -rewrite`.\n"+
 		"[MONITORING.md](MONITORING.md) explains which metrics to watch and how to respond.\n\n"+
+		"Nodes, PostgreSQL's receivers, mirrors and Kafka's gateways serve metrics; no other command does.\n"+
 		"Counters are zero when the process or client starts.\n"+
 		"Histograms have two buckets for each power of two from 8 µs to 17 s.\n\n")
 	fmt.Fprint(w, "## Node metrics\n\n"+
@@ -58,6 +60,11 @@ func writeMetrics(w io.Writer) {
 		"`btrlog mirror run --metrics ADDRESS` serves these metrics at `/metrics`. The nodes of the second\n"+
 		"[region](REGIONS.md) export the lag too, also while no mirror runs.\n\n")
 	metricsTable(w, mirror.MetricDescs())
+	fmt.Fprint(w, "\n## Metrics of the Kafka gateway\n\n"+
+		"`btrlog kafka --metrics ADDRESS` serves these metrics and the client metrics at `/metrics`. Only the\n"+
+		"gateway that coordinates the transactions counts them.\n"+
+		"[KAFKA.md](KAFKA.md) says who may scrape a gateway.\n\n")
+	metricsTable(w, kafka.MetricDescs())
 }
 
 func metricsTable(w io.Writer, descs []*metrics.Desc) {

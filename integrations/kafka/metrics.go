@@ -38,19 +38,25 @@ var (
 	mGateways    = desc(metrics.Gauge, "gateways", "1", "Gateways in the cluster.")
 	mPartitions  = desc(metrics.Gauge, "partitions", "1", "Partitions that this gateway leads.")
 	mLeaderless  = desc(metrics.Gauge, "partitions_without_leader", "1",
-		"Partitions that take no requests, as far as this gateway knows.", "cause")
+		"Partitions that take no requests, by cause: their gateway is silent and not replaced yet (gateway), "+
+			"or this gateway cannot open their log (log).", "cause")
 	mLag = desc(metrics.Gauge, "consumer_lag", "records",
-		"Offsets behind the committed one, for this gateway's groups.", "group", "topic", "partition")
-	mRequests  = desc(metrics.Counter, "requests_total", "1", "Requests that were read.", "api")
-	mRefused   = desc(metrics.Counter, "refused_total", "1", "Connections that were closed for a request or a token.")
-	mFailures  = desc(metrics.Counter, "failures_total", "1", "Work that BtrLog did not do.", "of")
-	mBytes     = desc(metrics.Counter, "bytes_total", "bytes", "Batches that were produced or fetched.", "direction")
+		"The end of a partition minus the offset that a group has committed, for the groups that this gateway "+
+			"coordinates.", "group", "topic", "partition")
+	mRequests = desc(metrics.Counter, "requests_total", "1", "Requests that were read, by their kind.", "api")
+	mRefused  = desc(metrics.Counter, "refused_total", "1",
+		"Connections that the gateway closed because of a bad request or login.")
+	mFailures = desc(metrics.Counter, "failures_total", "1",
+		"Failures because BtrLog did not serve the gateway, of requests or of maintenance.", "of")
+	mBytes = desc(metrics.Counter, "bytes_total", "bytes",
+		"Size of the batches that were produced (in) or fetched (out).", "direction")
 	mThrottled = desc(metrics.Counter, "throttled_seconds_total", "seconds", "Time that requests waited for quotas.")
 	mProduce   = desc(metrics.Distribution, "produce_seconds", "seconds", "Time from an append to its reply.")
 
-	mEnded   = desc(metrics.Counter, "transactions_total", "1", "Transactions that have ended.", "outcome")
+	mEnded = desc(metrics.Counter, "transactions_total", "1",
+		"Transactions that have ended, by outcome: commit or abort.", "outcome")
 	mDamaged = desc(metrics.Counter, "damaged_transactions_total", "1",
-		"Committed transactions that have lost a part, by what has become of the rest.", "rest")
+		"Committed transactions that have lost a part, by what has become of the rest: aborted or kept.", "rest")
 	mOpen     = desc(metrics.Gauge, "open_transactions", "1", "Transactions that hold consumers back.")
 	mOldest   = desc(metrics.Gauge, "oldest_transaction_seconds", "seconds", "Age of the oldest open transaction.")
 	mSettling = desc(metrics.Gauge, "settling_transactions", "1", "1 while transactions wait for a recovery.")
