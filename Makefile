@@ -44,14 +44,13 @@ help:
 help-all: ## List all targets; ".ci/checks list" lists the stages of CI
 	@$(DESCRIBE) | sort
 
-# Google's SDK links gRPC extensions that the backend does not use. They slow down each build and each start.
-LEAN := -tags disable_grpc_modules
+include internal/testkit/build/tags.env
 
 .PHONY: build
 build: ## Build bin/btrlog, one static binary
 	@mkdir -p bin
 	@echo 'compiling; with empty caches it takes minutes'
-	go build -C cmd/btrlog $(LEAN) -o ../../bin/btrlog .
+	go build -C cmd/btrlog -tags $(TAGS_FULL) -o ../../bin/btrlog .
 
 # The short tier runs its Go tests with this command, which gives a failed test a second run. It takes a directory, then
 # packages, and then flags.
@@ -74,7 +73,7 @@ release-check: ## The same, and then the long forms, real faults, formal models 
 # The command's workspace has the main module too, so one "go test" can keep all cores busy with the packages of both.
 # Most cluster tests wait more than they compute, so several run at a time. The slowest packages start first.
 MODULE := github.com/btrlog/btrlog
-IN_PARALLEL := -vet=off -tags nogcs,noazure -p 6 -parallel 4 -timeout 60m
+IN_PARALLEL := -vet=off -tags $(TAGS_ONLY_S3) -p 6 -parallel 4 -timeout 60m
 SLOWEST := $(addprefix $(MODULE)/,cmd/btrlog test/faults test/client lst internal/node test/e2e test/store test/heal \
 	test/timed test/scale test/security examples/kv own)
 # "make test" leaves these packages out, with those of the command's module. Most compile the clouds' libraries, or the
@@ -133,7 +132,7 @@ check-vet:
 	@for system in darwin/arm64 darwin/amd64 windows/amd64; do \
 		GOOS=$${system%/*} GOARCH=$${system#*/} go vet . ./internal/client/... ./test/client ./internal/network/ring ./lst ./lst/vfs; \
 	done
-	@for module in $(VETTED); do go vet -C $$module $(LEAN) ./... || exit; done
+	@for module in $(VETTED); do go vet -C $$module -tags $(TAGS_FULL) ./... || exit; done
 
 .PHONY: check-linters check-scripts
 check-linters: ## Lint and type-check the code in Python, Rust, C, C++ and Java; installs the tools
@@ -181,7 +180,7 @@ check-race-all: ## Test the whole main module under the race detector; about an 
 
 .PHONY: check-command
 check-command: ## Test the command under the race detector
-	@cd cmd/btrlog && $(RACE) -tags nogcs,noazure ./...
+	@cd cmd/btrlog && $(RACE) -tags $(TAGS_ONLY_S3) ./...
 
 .PHONY: check-sequential
 check-sequential: ## Run the long tests of the storage engine
@@ -202,17 +201,16 @@ check-secure:
 		./test/client ./test/faults -secure
 
 # The simulator has a program of its own, because its stage runs beside others that build bin/btrlog.
-SMALL := nos3,nogcs,noazure,nopg,nomount,nostreams,nokafka
 .PHONY: build-sim
 build-sim:
 	@mkdir -p bin
-	@go build -C cmd/btrlog -tags $(SMALL) -o ../../bin/btrlog-sim .
+	@go build -C cmd/btrlog -tags $(TAGS_SMALL) -o ../../bin/btrlog-sim .
 
 # Code that breaks a rule on purpose exists only under the build tag btrlog_mutants. Never deploy this program.
 .PHONY: build-mutants
 build-mutants: ## bin/btrlog-mutants, a test build that can break rules: for btrlog sim mutants
 	@mkdir -p bin
-	go build -C cmd/btrlog -tags btrlog_mutants,$(SMALL) -o ../../bin/btrlog-mutants .
+	go build -C cmd/btrlog -tags btrlog_mutants,$(TAGS_SMALL) -o ../../bin/btrlog-mutants .
 
 # Seeds and explorations run on the production build. The tests of internal/sim/explore cover the default world of
 # "sim explore", so the command gets a tiny one here. A test that needs the tag belongs in a file mutants_test.go and
@@ -242,7 +240,7 @@ check-roles: ## Check the TLA+ models of the mirror and its commands, with a mut
 demo: ## Start three nodes, kill a writer, take over its log and verify every byte; SECURE=1 adds credentials
 	@mkdir -p bin
 	@echo 'compiling without the backends for clouds, which the demo does not use; with empty caches it takes a minute'
-	@go build -C cmd/btrlog -tags $(SMALL) -o ../../bin/btrlog-small .
+	@go build -C cmd/btrlog -tags $(TAGS_SMALL) -o ../../bin/btrlog-small .
 	@go build -o bin/demo ./demo
 	bin/demo -bin bin/btrlog-small $(if $(filter-out 0,$(SECURE)),-secure)
 
@@ -250,14 +248,14 @@ demo: ## Start three nodes, kill a writer, take over its log and verify every by
 demo-region: ## Mirror a log into a second cluster, switch to it, lose it, promote the copy and rejoin
 	@mkdir -p bin
 	@echo 'compiling without the backends for clouds, which the demo does not use; with empty caches it takes a minute'
-	@go build -C cmd/btrlog -tags $(SMALL) -o ../../bin/btrlog-small .
+	@go build -C cmd/btrlog -tags $(TAGS_SMALL) -o ../../bin/btrlog-small .
 	@go build -o bin/demo-region ./demo/region
 	@bin/demo-region -bin bin/btrlog-small
 
 .PHONY: test-gate
 test-gate: ## Disturb each call that destroys data, and kill each such command, at every request; needs PostgreSQL
 	go test -vet=off -count=1 ./test/gate
-	go test -C cmd/btrlog -vet=off -tags nogcs,noazure -count=1 -parallel 4 -timeout 30m -v -run '^TestAKilled' . \
+	go test -C cmd/btrlog -vet=off -tags $(TAGS_ONLY_S3) -count=1 -parallel 4 -timeout 30m -v -run '^TestAKilled' . \
 		-every-moment | grep -e kills -e '^--- ' -e '^ok' -e FAIL
 	go test -C integrations/postgres -vet=off -count=1 -timeout 30m -v -run '^TestAKilledPrune' . \
 		-first-kill 1 -kill-every 1 | grep -e kills -e '^--- ' -e '^ok' -e FAIL
@@ -358,7 +356,7 @@ VULNDB ?= auto
 MODULES ?=
 .PHONY: check-vulnerabilities
 check-vulnerabilities: ## Scan the shipped modules with govulncheck; VULNDB=pinned needs only a module proxy
-	@GOGC=400 GOMEMLIMIT=4GiB go run ./internal/lint/vulnerabilities -db '$(VULNDB)' $(LEAN) $(MODULES)
+	@GOGC=400 GOMEMLIMIT=4GiB go run ./internal/lint/vulnerabilities -db '$(VULNDB)' -tags $(TAGS_FULL) $(MODULES)
 
 .PHONY: check-workflows
 check-workflows: ## Check the hosted workflows with actionlint
@@ -368,7 +366,9 @@ check-workflows: ## Check the hosted workflows with actionlint
 # These modules have further tests in the long tier, with their servers.
 .PHONY: check-units
 check-units: ## Run those tests of the backends, the integrations and the bindings that need no outside program
-	@for backend in s3 gcs azure; do $(TEST) objstore/$$backend . -vet=off $(LEAN) -timeout 300s || exit; done
+	@for backend in s3 gcs azure; do \
+		$(TEST) objstore/$$backend . -vet=off -tags $(TAGS_FULL) -timeout 300s || exit; \
+	done
 	@$(TEST) integrations/kafka . ./internal/... -vet=off
 	@$(TEST) integrations/postgres ./internal/login -vet=off
 	@$(TEST) integrations/streams ./files -vet=off
@@ -449,7 +449,7 @@ DEMO_PG ?=
 demo-pg: ## Destroy a PostgreSQL server under load, restore it and find every commit
 	@mkdir -p bin
 	@echo 'compiling; with empty caches it takes a minute'
-	@go build -C cmd/btrlog -tags nos3,nogcs,noazure,nocsi -o ../../bin/btrlog-pg .
+	@go build -C cmd/btrlog -tags $(TAGS_NO_CLOUDS) -o ../../bin/btrlog-pg .
 	@go build -C integrations/postgres -o ../../bin/demo-pg ./cmd/demo
 	@BTRLOG_BIN=bin/btrlog-pg bin/demo-pg $(DEMO_PG)
 
@@ -458,7 +458,7 @@ FAILOVER ?=
 .PHONY: demo-pg-failover
 demo-pg-failover: ## Kill the primary of a Patroni cluster while its replica lags, and find every commit
 	@mkdir -p bin
-	@go build -C cmd/btrlog -tags nos3,nogcs,noazure,nocsi -o ../../bin/btrlog-pg .
+	@go build -C cmd/btrlog -tags $(TAGS_NO_CLOUDS) -o ../../bin/btrlog-pg .
 	@go build -C integrations/postgres -o ../../bin/demo-pg-failover ./cmd/failover
 	@tools=$$($(if $(filter -rounds%,$(FAILOVER)),true,.ci/patroni)) && \
 		BTRLOG_BIN=bin/btrlog-pg bin/demo-pg-failover $$tools $(FAILOVER)
@@ -544,7 +544,7 @@ test-sqlite: ## SQLite at full length: 240 kills, 100 past states, replicas of a
 .PHONY: test-doctor
 test-doctor: ## Test btrlog doctor on bad disks and networks; needs root, ip and nft
 	@[ "$$(id -u)" = 0 ] || { echo "make test-doctor needs root: it mounts file systems and makes namespaces"; exit 1; }
-	@cd cmd/btrlog && unshare -m go test -count=1 -tags btrlog_root,nos3,nogcs,noazure,nocsi -run '^TestRoot' .
+	@cd cmd/btrlog && unshare -m go test -count=1 -tags btrlog_root,$(TAGS_NO_CLOUDS) -run '^TestRoot' .
 
 # HOSTS=-v shows how long each program takes to recover.
 HOSTS ?=

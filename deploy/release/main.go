@@ -22,6 +22,7 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog/internal/base/release"
+	tagsets "github.com/btrlog/btrlog/internal/testkit/build"
 )
 
 const sumsFile = "SHA256SUMS"
@@ -37,7 +38,7 @@ type build struct {
 func main() {
 	out := flag.String("out", "dist", "`directory` for the results; a previous release in it is replaced")
 	arches := flag.String("arch", "amd64,arm64", "comma-separated `list` of architectures")
-	tags := flag.String("tags", "disable_grpc_modules", "comma-separated `list` of build tags")
+	tags := flag.String("tags", tagsets.Full, "comma-separated `list` of build tags")
 	bindings := flag.String("bindings", "c,rust,python,java", "comma-separated `list` of libbtrlog's packages")
 	flag.Parse()
 	if err := run(*out, strings.Split(*arches, ","), *tags, *bindings); err != nil {

@@ -154,7 +154,7 @@ func checkout(t *testing.T, setup string) shell {
 }
 
 const makeRelease = "make release RELEASE='-arch " + runtime.GOARCH +
-	" -bindings= -tags nos3,nogcs,noazure,nopg,nomount,nostreams'"
+	" -bindings= -tags $(TAGS_ONLY_KAFKA)'"
 
 // load appends the numbers from 1 to a new log until stop is called. stop checks that no append
 // failed, and that the log holds every number once. advance waits for more records to commit.

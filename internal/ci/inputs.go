@@ -8,9 +8,12 @@ import (
 	"strings"
 )
 
+// tagSets has the sets of build tags.
+const tagSets = "internal/testkit/build/tags.env"
+
 // everyStageReads has the files that start any stage, or judge it. The table of stages is not among
 // them, so that a change to one row leaves the other stages alone.
-const everyStageReads = "Makefile .ci/checks .ci/debian .ci/idle " +
+const everyStageReads = "Makefile .ci/checks .ci/debian .ci/idle " + tagSets + " " +
 	"internal/ci/run.go internal/ci/gotest.go internal/ci/progress.go"
 
 // inputs are the files of the checkout that a stage compiles or reads. A file too many only costs

@@ -22,7 +22,7 @@ type shortForm struct {
 // time, memory or allocations, all of which the detector changes.
 var shortForms = map[string]shortForm{
 	"bindings":   {packages: "./internal/guest", tests: "AKindProtectsItsLog AHoleCutsTheTailBehindIt"},
-	"cmd/btrlog": {packages: "./internal/logcmd", flags: "-tags nos3,nogcs,noazure"},
+	"cmd/btrlog": {packages: "./internal/logcmd", flags: tagsFlag("TAGS_VOLUMES")},
 
 	"integrations/csi": {packages: ".", tests: "ASnapshotOutlivesItsVolume AVolumeOutlivesThePlugin", program: true,
 		flags: "-exec 'unshare --mount-proc --pid --fork --kill-child'", needs: []need{root, fuse, namespaces}},
@@ -40,11 +40,14 @@ var shortForms = map[string]shortForm{
 		tests: "FollowersFillWholeBatchesInTurns PlacesHoldsAndTrims ProofsOutlastTrimsAndKeys"},
 
 	"objstore/azure": {packages: ".", tests: "Outcomes List"},
-	"objstore/gcs":   {packages: ".", tests: "Outcomes List", flags: "-tags disable_grpc_modules"},
+	"objstore/gcs":   {packages: ".", tests: "Outcomes List", flags: tagsFlag("TAGS_FULL")},
 	"objstore/s3":    {packages: ".", tests: "Outcomes EmptyPages"},
 
 	"test/powercut": {packages: "./disk"},
 }
+
+// tagsFlag lets the stage's shell read a set of build tags.
+func tagsFlag(set string) string { return fmt.Sprintf(`-tags "$(. %s && echo "$%s")"`, tagSets, set) }
 
 // withoutRaceStage names the modules that get no such stage, and why.
 var withoutRaceStage = map[string]string{

@@ -49,6 +49,7 @@ var rules = map[string]func(*Tree) []string{
 	"Widths":        Widths,
 	"DocNames":      DocNames,
 	"Tags":          Tags,
+	"BuildTags":     BuildTags,
 	"References":    References,
 	"GoMod":         func(t *Tree) []string { return GoMod(t, "go.mod", Modules) },
 	"ProgramGoMod":  func(t *Tree) []string { return GoMod(t, program+"/go.mod", ProgramModules) },

@@ -38,8 +38,7 @@ func TestWaitingTimes(t *testing.T) {
 
 func TestFaultsRaiseAlerts(t *testing.T) {
 	t.Parallel()
-	withKafka := strings.Replace(build.Small, ",nokafka", "", 1)
-	w := &world{program: build.Must(t, build.Options{Tags: withKafka}), ca: filepath.Join(t.TempDir(), "ca")}
+	w := &world{program: build.Must(t, build.Options{Tags: build.OnlyKafka}), ca: filepath.Join(t.TempDir(), "ca")}
 	run(t, w.program, "cert", "init", "--ca", w.ca)
 	w.prometheus = startPrometheus(t, w.program, w.ca)
 	began := time.Now()

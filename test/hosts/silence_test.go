@@ -95,7 +95,7 @@ func unheardPeers(c *cluster.Cluster) (errs error) {
 // The bucket speaks HTTP/1.1, so the node has a pool of connections to it.
 func TestSilentConnectionsToABucketAreReplaced(t *testing.T) {
 	t.Parallel()
-	program, err := build.Program("nogcs,noazure")
+	program, err := build.Program(build.OnlyS3)
 	cluster.Must(t, err)
 	b := bucket.New(t)
 	b.Set(bucket.Fault{Delay: 30 * time.Millisecond})

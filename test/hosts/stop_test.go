@@ -20,7 +20,7 @@ import (
 // A stop is killed before and after each of its requests to the store, until one runs to its end.
 func TestAKilledStopKeepsTheDirectoryAndAWholeOneOutdatesItsCopies(t *testing.T) {
 	t.Parallel()
-	program, err := build.Program("nogcs,noazure")
+	program, err := build.Program(build.OnlyS3)
 	cluster.Must(t, err)
 	c := cluster.NewPlain(t, nil)
 	store := &cluster.Tripwire{Store: c.NodeStore}

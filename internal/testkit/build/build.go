@@ -15,18 +15,6 @@ import (
 	"sync"
 )
 
-// These sets of build tags are also those of the Makefile, so Go's cache serves both.
-const (
-	// Full is the command as 'make build' builds it.
-	Full = "disable_grpc_modules"
-	// Volumes lacks the cloud stores, which take most of the build time.
-	Volumes = "nos3,nogcs,noazure"
-	// NoClouds also lacks the driver for Kubernetes, and with it gRPC.
-	NoClouds = Volumes + ",nocsi"
-	// Small also lacks the commands for PostgreSQL and the mount.
-	Small = NoClouds + ",nopg,nomount,nostreams,nokafka"
-)
-
 // Options describes a build. The zero value is this checkout's command, without tags.
 type Options struct {
 	Tags   string   // separated by commas

@@ -1,0 +1,29 @@
+package build
+
+import (
+	_ "embed"
+	"os"
+	"strings"
+)
+
+//go:embed tags.env
+var tagsFile string
+
+// These are sets of build tags. The file tags.env says what each leaves out.
+var (
+	Full      = tagSet("TAGS_FULL")
+	OnlyS3    = tagSet("TAGS_ONLY_S3")
+	Volumes   = tagSet("TAGS_VOLUMES")
+	NoClouds  = tagSet("TAGS_NO_CLOUDS")
+	OnlyKafka = tagSet("TAGS_ONLY_KAFKA")
+	Small     = tagSet("TAGS_SMALL")
+)
+
+func tagSet(name string) string {
+	for line := range strings.Lines(tagsFile) {
+		if value, found := strings.CutPrefix(line, name+"="); found {
+			return os.Expand(strings.TrimSpace(value), tagSet)
+		}
+	}
+	panic("tags.env has no set " + name)
+}
