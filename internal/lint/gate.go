@@ -28,8 +28,7 @@ var demandEvidence = []string{"a", "sweeper", "c.cfg.Folders", "users"}
 var Destroyers = map[string]string{
 	"bindings/internal/guest/client.go": "it offers the public calls by name to other languages",
 	"logs.go":                           "it declares the public calls by name",
-	"holds.go":                          "it declares the public calls by name",
-	"destroy.go":                        "it declares the public calls by id",
+	"destroy.go":                        "it declares the public calls by id, and DeleteHeld",
 
 	"internal/archive/garbage.go":         "a trim point, a tombstone or a copy that it has read (AD1, AD2)",
 	"internal/archive/folders/folders.go": "the tombstone of the objects' log (GA4)",
