@@ -13,25 +13,52 @@ import (
 	"github.com/btrlog/btrlog/internal/testkit/recipe"
 )
 
-const (
-	publicURL   = "https://github.com/btrlog/btrlog"
-	unoptimized = "CFLAGS=-O0" // Go's cache does not depend on it
-)
+const unoptimized = "CFLAGS=-O0" // Go's cache does not depend on it
 
-// snapshot commits a language's directory and the library's sources as they are now, and returns
-// the new repository's path and URL. A build from there also proves that an sdist has all it needs.
+// snapshot commits the library's sources and some more of bindings as they are now, and returns the
+// new repository's path and URL. A build from there also proves that an sdist has all it needs.
 // The path has a space, which make cannot handle.
-func snapshot(t *testing.T, language string) (dir, url string) {
+func snapshot(t *testing.T, more ...string) (dir, url string) {
 	dir = t.TempDir() + "/a clone"
 	run(t, shell(rig.Source(".."), `
 		mkdir "$CLONE"
-		{ bindings/list-sources && echo "$LANGUAGE_DIR"; } | tar -c --exclude=target -T - | tar -x -C "$CLONE"
+		{ bindings/list-sources && printf 'bindings/%s\n' $MORE; } | tar -c --exclude=target -T - | tar -x -C "$CLONE"
 		cd "$CLONE"
 		git init -q
 		git -c core.compression=0 add -A
 		git -c user.name=test -c user.email=test@localhost commit -q -m snapshot`,
-		"CLONE="+dir, "LANGUAGE_DIR=bindings/"+language, "GIT_CONFIG_GLOBAL=/dev/null"))
+		"CLONE="+dir, "MORE="+strings.Join(more, " "), "GIT_CONFIG_GLOBAL=/dev/null"))
 	return dir, "file://" + strings.ReplaceAll(dir, " ", "%20")
+}
+
+// Each page's first run works with a clone in which nothing was built. That of SlateDB takes
+// minutes, so TestCargoBuildsFromSource runs all of it but the build.
+func TestFirstRunsWorkFromAClone(t *testing.T) {
+	t.Parallel()
+	clone, _ := snapshot(t, "python", "rust", "java", "rocksdb", "package")
+	jdk := strings.TrimSpace(run(t, exec.Command(rig.Source("java/find-jdk"))))
+	for _, c := range []struct {
+		name, commands, want string
+		files                map[string]string
+	}{
+		{"c", recipe.Take(t, "bindings/README.md", "pkg-config --cflags"), "2 hello",
+			map[string]string{"hello.c": recipe.Take(t, "bindings/README.md", "int main")}},
+		{"cpp", recipe.Take(t, "bindings/cpp/README.md", "cmake --build"), "1 hello", cppExample(t)},
+		{"python", recipe.Take(t, "bindings/python/README.md", "-m venv") + "\n" +
+			recipe.Take(t, "bindings/python/README.md", "python shop.py"), pythonOutput, pythonExamples(t)},
+		{"rust", recipe.Take(t, "bindings/rust/README.md", "cargo add --path"), "1 hello",
+			map[string]string{"src/main.rs": recipe.Take(t, "bindings/rust/README.md", "fn main")}},
+		{"java", recipe.Take(t, "bindings/java/README.md", "java --enable"), "2 again",
+			map[string]string{"Hello.java": recipe.Take(t, "bindings/java/README.md", "void main")}},
+		{"sqlite", recipe.Take(t, "bindings/sqlite/README.md", "build-library"), "1|tea", nil},
+		{"rocksdb", recipe.Take(t, "bindings/rocksdb/README.md", "cmake --build"), "\nworld", nil},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			n := startNodes(t, nil)
+			runExample(t, n, t.TempDir(), c.files, c.commands, c.want,
+				"CLONE="+clone, "PATH="+jdk+"/bin:"+os.Getenv("PATH"), unoptimized)
+		})
+	}
 }
 
 // without returns a PATH that has the tools of the build, except for some.
@@ -60,9 +87,9 @@ func TestPipInstallsFromSource(t *testing.T) {
 	n := startNodes(t, nil)
 	clone, url := snapshot(t, "python")
 	env := []string{"PROJECT=" + clone + "/bindings/python", "TOOLS=" + rig.Built("tools"), "LIB=" + rig.Library(""),
-		"NO_GO=" + without(t, "go"), unoptimized}
+		"NO_GO=" + without(t, "go"), "URL=" + url, unoptimized}
 	runExample(t, n, t.TempDir(), pythonExamples(t), newEnvironment+
-		recipe.Take(t, "bindings/python/README.md", "git+https", publicURL, url)+
+		recipe.Take(t, "bindings/python/README.md", "git+$URL")+
 		"\npython hello.py && python shop.py", pythonOutput, env...)
 
 	// These would compile in the same way, so they take the libraries that are built.
@@ -101,12 +128,12 @@ func ownCargoHome(t *testing.T) string {
 
 func TestCargoBuildsFromSource(t *testing.T) {
 	n := startNodes(t, nil)
-	_, url := snapshot(t, "rust")
+	clone, url := snapshot(t, "rust")
 	home := ownCargoHome(t)
 	dir := t.TempDir() + "/a project"
 	example := map[string]string{"src/main.rs": recipe.Take(t, "bindings/rust/README.md", "fn main")}
-	commands := recipe.Take(t, "bindings/rust/README.md", "cargo add --git", publicURL, url)
-	runExample(t, n, dir, example, commands, "1 hello", home, unoptimized)
+	commands := recipe.Take(t, "bindings/rust/README.md", "cargo add --git")
+	runExample(t, n, dir, example, commands, "1 hello", home, "URL="+url, unoptimized)
 
 	again := func(command string) *exec.Cmd { return shell(dir, command, append(plainCargo, home)...) }
 	equal(t, matches(`(Compiling)`, run(t, again("cargo build"))), "")
@@ -117,11 +144,16 @@ func TestCargoBuildsFromSource(t *testing.T) {
 
 	// SlateDB would take minutes to compile once more. It is enough that all crates get the same
 	// library. Those that the tests have compiled are at hand.
-	add := recipe.Take(t, "bindings/rust/btrlog-slatedb/README.md", "cargo add --git", publicURL, url)
+	add := recipe.Take(t, "bindings/rust/btrlog-slatedb/README.md", "cargo add --git")
 	tree := run(t, shell(t.TempDir(), "cargo init -q --name orders && "+add+
 		` && cp "$TESTED" . && cargo tree -q --invert btrlog-sys --prefix none`,
-		home, "TESTED="+rig.Source("rust/Cargo.lock")))
+		home, "URL="+url, "TESTED="+rig.Source("rust/Cargo.lock")))
 	equal(t, matches(`(?m)^(btrlog\S*) v\S+ \(file:`, tree), "btrlog btrlog-slatedb btrlog-sys")
+
+	fromClone := recipe.Take(t, "bindings/rust/btrlog-slatedb/README.md", "cargo run",
+		"cargo run", `cp "$TESTED" . && cargo tree -q --invert btrlog-sys --prefix none`)
+	tree = run(t, shell(t.TempDir(), fromClone, home, "CLONE="+clone, "TESTED="+rig.Source("rust/Cargo.lock")))
+	equal(t, matches(`(?m)^(btrlog\S*) v\S+ \(/.*\)$`, tree), "btrlog btrlog-slatedb btrlog-sys")
 }
 
 func TestABuildNamesWhatIsMissing(t *testing.T) {

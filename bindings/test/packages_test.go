@@ -13,23 +13,29 @@ import (
 	"github.com/btrlog/btrlog/internal/testkit/recipe"
 )
 
-// Each README's commands install its package in an empty directory, and run its example.
+// Each README's example runs with a package in place of the clone, as bindings/README.md describes.
 func TestPackagesRunTheirExamples(t *testing.T) {
 	t.Parallel()
+	unpackLibrary := recipe.Take(t, "bindings/README.md", "mkdir -p libbtrlog") + "\n"
+	unpackCrates := recipe.Take(t, "bindings/README.md", "mkdir -p crates") + "\n"
+	wheel := recipe.Take(t, "bindings/README.md", `"$(uname -m)".whl`)
+	firstSQLite := recipe.Take(t, "bindings/sqlite/README.md", "build-library", buildExtension, unpackLibrary)
+
 	for _, c := range []struct {
 		name, commands, want string
 		files                map[string]string
 	}{
-		{"c", recipe.Take(t, "bindings/README.md", "pkg-config --cflags"), "2 hello",
+		{"c", recipe.Take(t, "bindings/README.md", "pkg-config --cflags", buildLibrary, unpackLibrary), "2 hello",
 			map[string]string{"hello.c": recipe.Take(t, "bindings/README.md", "int main")}},
-		{"cpp", recipe.Take(t, "bindings/cpp/README.md", "cmake --build"), "1 hello", map[string]string{
-			"hello.cc":       recipe.Take(t, "bindings/cpp/README.md", "int main"),
-			"CMakeLists.txt": recipe.Take(t, "bindings/cpp/README.md", "add_executable")}},
-		{"rust", recipe.Take(t, "bindings/rust/README.md", "cargo add --path"), "1 hello",
+		{"cpp", recipe.Take(t, "bindings/cpp/README.md", "cmake --build", buildLibrary, unpackLibrary), "1 hello",
+			cppExample(t)},
+		{"rust", unpackCrates + recipe.Take(t, "bindings/rust/README.md", "cargo add --path",
+			"$CLONE/bindings/rust", "crates"), "1 hello",
 			map[string]string{"src/main.rs": recipe.Take(t, "bindings/rust/README.md", "fn main")}},
 		{"python", newEnvironment + recipe.Take(t, "bindings/python/README.md", "-m venv",
-			"python3 -m venv venv && venv/bin/pip", "pip") + "\npython shop.py", pythonOutput, pythonExamples(t)},
-		{"java", recipe.Take(t, "bindings/java/README.md", "java --enable"), "2 again",
+			"python3 -m venv venv && venv/bin/pip", "pip", `"$CLONE/bindings/python"`, wheel) +
+			"\npython shop.py", pythonOutput, pythonExamples(t)},
+		{"java", lastLine(recipe.Take(t, "bindings/java/README.md", "java --enable")), "2 again",
 			map[string]string{"Hello.java": recipe.Take(t, "bindings/java/README.md", "void main")}},
 		// Maven takes seconds to start, so one run does both commands.
 		{"maven", ownMavenRepository + recipe.Take(t, "bindings/java/README.md", "install-file",
@@ -38,21 +44,22 @@ func TestPackagesRunTheirExamples(t *testing.T) {
 				"src/main/java/Hello.java": recipe.Take(t, "bindings/java/README.md", "void main"),
 				"pom.xml": recipe.Take(t, "bindings/java/README.md", "<project",
 					"VERSION", release.Version)}},
-		{"sqlite", recipe.Take(t, "bindings/sqlite/README.md", "mkdir -p libbtrlog"), "1|tea", nil},
-		{"sqlite-history", recipe.Take(t, "bindings/sqlite/README.md", "mkdir -p libbtrlog") + "\n" +
+		{"sqlite", firstSQLite, "1|tea", nil},
+		{"sqlite-history", firstSQLite + "\n" +
 			recipe.Take(t, "bindings/sqlite/README.md", "sqlite restore"), "saved tea", nil},
 		// The driver takes a minute to compile, so this uses the one that the other tests have.
-		{"sqlite-node", `ln -s "$TOOLS/../node/node_modules" . && ` + unpackLibrary(t) + "node shop.js", "orders: 1",
+		{"sqlite-node", `ln -s "$TOOLS/../node/node_modules" . && ` + unpackLibrary + "node shop.js", "orders: 1",
 			map[string]string{"shop.js": recipe.Take(t, "bindings/sqlite/README.md", "SQLITE_USE_URI")}},
-		{"sqlite-go", unpackLibrary(t) + "export GOFLAGS+=' -tags=libsqlite3' GOWORK=off CGO_ENABLED=1\n" +
+		{"sqlite-go", unpackLibrary + "export GOFLAGS+=' -tags=libsqlite3' GOWORK=off CGO_ENABLED=1\n" +
 			recipe.Take(t, "bindings/sqlite/README.md", "go mod init"), "orders: 1",
 			map[string]string{"main.go": recipe.Take(t, "bindings/sqlite/README.md", "package main")}},
-		{"sqlite-rust", unpackLibrary(t) + recipe.Take(t, "bindings/sqlite/README.md", "cargo init"), "orders: 1",
+		{"sqlite-rust", unpackLibrary + recipe.Take(t, "bindings/sqlite/README.md", "cargo init"), "orders: 1",
 			map[string]string{"src/main.rs": recipe.Take(t, "bindings/sqlite/README.md", "use rusqlite")}},
-		{"rocksdb", recipe.Take(t, "bindings/rocksdb/README.md", "cmake --build"), "\nworld", nil},
+		{"rocksdb", recipe.Take(t, "bindings/rocksdb/README.md", "cmake --build", buildLibrary, unpackLibrary,
+			"$CLONE/bindings/rocksdb", "libbtrlog/share/btrlog-rocksdb"), "\nworld", nil},
 		// With the tested versions, SlateDB is compiled once. "cargo add" would discard them.
-		{"slatedb", recipe.Take(t, "bindings/rust/btrlog-slatedb/README.md", "cargo run",
-			"cargo run", "cp tested.lock Cargo.lock && cargo run"), `Some(b"world")`,
+		{"slatedb", unpackCrates + recipe.Take(t, "bindings/rust/btrlog-slatedb/README.md", "cargo run",
+			"$CLONE/bindings/rust", "crates", "cargo run", "cp tested.lock Cargo.lock && cargo run"), `Some(b"world")`,
 			map[string]string{
 				"src/main.rs": recipe.Take(t, "bindings/rust/btrlog-slatedb/README.md", "fn main"),
 				"tested.lock": source(t, "rust/Cargo.lock")}},
@@ -69,11 +76,13 @@ func TestPackagesRunTheirExamples(t *testing.T) {
 	}
 }
 
-// unpackLibrary returns the first line of SQLite's first run.
-func unpackLibrary(t *testing.T) string {
-	line, _, _ := strings.Cut(recipe.Take(t, "bindings/sqlite/README.md", "mkdir -p libbtrlog"), "\n")
-	return line + "\n"
-}
+// These lines of the first runs build from the clone.
+const (
+	buildLibrary   = `"$CLONE/bindings/build-library" library libbtrlog` + "\n"
+	buildExtension = `"$CLONE/bindings/build-library" sqlite libbtrlog` + "\n"
+)
+
+func lastLine(text string) string { return text[strings.LastIndexByte(text, '\n')+1:] }
 
 // ownMavenRepository leaves the user's repository alone, and removes the jar of an earlier run.
 const ownMavenRepository = `rm -rf "$MAVEN_REPOSITORY/io/btrlog"
@@ -89,6 +98,13 @@ func pythonExamples(t *testing.T) map[string]string {
 	return map[string]string{
 		"hello.py": recipe.Take(t, "bindings/python/README.md", "import asyncio"),
 		"shop.py":  recipe.Take(t, "bindings/python/README.md", "CREATE TABLE"),
+	}
+}
+
+func cppExample(t *testing.T) map[string]string {
+	return map[string]string{
+		"hello.cc":       recipe.Take(t, "bindings/cpp/README.md", "int main"),
+		"CMakeLists.txt": recipe.Take(t, "bindings/cpp/README.md", "add_executable"),
 	}
 }
 
