@@ -111,8 +111,8 @@ func TestDecodeRefuses(t *testing.T) {
 		from, to string
 		kind     error
 	}{
-		{`"format": 1`, `"format": 7`, ErrNewer},
-		{`"format": 1`, `"format": 7, "new_field": {}`, ErrNewer},
+		{`"format": 1`, fmt.Sprintf(`"format": %d`, FormatVersion+1), ErrNewer},
+		{`"format": 1`, fmt.Sprintf(`"format": %d, "new_field": {}`, FormatVersion+1), ErrNewer},
 		{`"format": 1`, `"format": 2`, nil},
 		{`"format": 1`, `"format": 0`, nil},
 		{`"format": 1,`, ``, nil},
