@@ -167,7 +167,7 @@ func TestRecipesToMountAndFailOver(t *testing.T) {
 
 	before, undo := testbed.Mountpoint(t), testbed.Mountpoint(t)
 	shell(recipe.Take(t, "docs/DATABASES.md", "--max-size 100GiB", "/mnt/db", next, "postgres", "nobody")).Succeed()
-	daemon(next)
+	pid = daemon(next)
 	check(t, put(next+"/f", []byte("right")))
 	at := now()
 	check(t, put(next+"/f", []byte("wrong")))
@@ -177,6 +177,11 @@ func TestRecipesToMountAndFailOver(t *testing.T) {
 		daemon(dir)
 		wantContent(t, dir+"/f", []byte("right"))
 	}
+
+	check(t, syscall.Kill(pid, syscall.SIGKILL))
+	shell(recipe.Take(t, "docs/DATABASES.md", "shop /mnt/db --no-create", "/mnt/db", next)).Succeed()
+	daemon(next)
+	wantContent(t, next+"/f", []byte("wrong"))
 }
 
 // Other mounts attach first, but a standby attaches only when it has won the log. Until then,

@@ -15,7 +15,7 @@ import (
 )
 
 // keysPage describes the stored form of each field.
-const keysPage = "RECORD.md"
+const keysPage = "../../docs/format/RECORD.md"
 
 // keysOfVersion counts the keys of each version of the record, without the added options. A release
 // takes an unknown key in a version that it knows for corruption, so a released count never grows.
@@ -113,7 +113,7 @@ func TestEveryFieldHasItsVersion(t *testing.T) {
 
 		switch row, isDocumented := documented[key]; {
 		case !isDocumented:
-			t.Errorf("add a row for the key %s to internal/meta/%s", key, keysPage)
+			t.Errorf("add a row for the key %s to docs/format/RECORD.md", key)
 		case row.version != version:
 			t.Errorf("%s gives %s the version %d, and LogRecord.version %d", keysPage, key, row.version, version)
 		case version > FormatVersion:
