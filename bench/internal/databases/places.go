@@ -14,7 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/btrlog/btrlog/bench/cluster"
-	"github.com/btrlog/btrlog/bench/dbhost"
+	"github.com/btrlog/btrlog/internal/testkit/dbhost"
 	"github.com/btrlog/btrlog/internal/testkit/stats"
 )
 

@@ -18,9 +18,9 @@ import (
 
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/bench/bookkeeper"
-	"github.com/btrlog/btrlog/bench/dbhost"
 	"github.com/btrlog/btrlog/bench/jvm"
 	pebblewal "github.com/btrlog/btrlog/integrations/pebble"
+	"github.com/btrlog/btrlog/internal/testkit/dbhost"
 )
 
 // YCSB-A reads and updates records in equal shares. It picks them with a Zipfian distribution.
