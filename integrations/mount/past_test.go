@@ -33,7 +33,7 @@ func TestRandomOperationsWithCheckpoints(t *testing.T) {
 	for _, root := range []string{m.Dir, r.current, r.confirmed} {
 		check(t, put(root+"/constant", noise(1, 3<<20)))
 	}
-	c.Intercept(testbed.Distant) // Many operations then fall into a checkpoint.
+	c.Proxy.SetDistance(testbed.Distant) // Many operations then fall into a checkpoint.
 	var points []point
 	forks := 0
 	view := testbed.Mountpoint(t)

@@ -5,22 +5,20 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
-	"net"
 	"net/http"
-	"net/url"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
-	"sync"
 	"testing"
 	"time"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/internal/testkit/bucket"
 	"github.com/btrlog/btrlog/internal/testkit/build"
 	"github.com/btrlog/btrlog/internal/testkit/process"
 	"github.com/btrlog/btrlog/internal/testkit/testport"
 	"github.com/btrlog/btrlog/internal/testkit/wait"
-	"github.com/btrlog/btrlog/objstore/httpstore"
 	"github.com/btrlog/btrlog/objstore/localdir"
 )
 
@@ -40,102 +38,50 @@ func TestMain(m *testing.M) {
 	m.Run()
 }
 
-// request is one request that the store saw.
-type request struct{ Method, Key, Condition string }
-
-// counter is the proxy: an HTTP server of its own in front of a local directory.
-type counter struct {
-	url string
-	mu  sync.Mutex
-	log []request
-}
-
-func newCounter(t *testing.T) *counter {
+// newProxy serves a local directory until the test ends.
+func newProxy(t *testing.T) *bucket.Proxy {
 	t.Helper()
 	store, err := localdir.Open(filepath.Join(t.TempDir(), "store"), localdir.Options{})
 	if err != nil {
 		t.Fatal(err)
 	}
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	c := &counter{url: "http://" + l.Addr().String()}
-	inner := httpstore.Handler(store, "", httpstore.HandlerOptions{})
-	srv := &http.Server{
-		Protocols: new(http.Protocols),
-		Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-			c.note(r)
-			inner.ServeHTTP(w, r)
-		}),
-	}
-	srv.Protocols.SetHTTP1(true)
-	srv.Protocols.SetUnencryptedHTTP2(true)
-	go srv.Serve(l)
+	proxy := bucket.NewStoreProxy(store)
 	t.Cleanup(func() {
-		srv.Close()
+		proxy.Close()
 		if err := store.Close(); err != nil {
 			t.Error(err)
 		}
 	})
-	return c
+	return proxy
 }
 
-func (c *counter) note(r *http.Request) {
-	key, err := url.PathUnescape(strings.TrimPrefix(r.URL.EscapedPath(), httpstore.Path))
-	if err != nil {
-		key = r.URL.Path
-	}
-	q := request{Method: r.Method, Key: key}
-	if r.Header.Get("If-None-Match") != "" {
-		q.Condition = "absent"
-	} else if r.Header.Get("If-Match") != "" {
-		q.Condition = "match"
-	}
-	c.mu.Lock()
-	c.log = append(c.log, q)
-	c.mu.Unlock()
+// matching returns the requests that match.
+func matching(requests []bucket.Request, match func(bucket.Request) bool) []bucket.Request {
+	return slices.DeleteFunc(slices.Clone(requests), func(q bucket.Request) bool { return !match(q) })
 }
 
-// mark returns the number of requests so far; since, those after a mark that match.
-func (c *counter) mark() int {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	return len(c.log)
-}
-
-func (c *counter) since(mark int, match func(request) bool) []request {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	var out []request
-	for _, q := range c.log[mark:] {
-		if match(q) {
-			out = append(out, q)
-		}
-	}
-	return out
-}
-
-func segment(q request) bool { return strings.HasPrefix(q.Key, "arch/") }
+func segment(q bucket.Request) bool { return strings.HasPrefix(q.Key, "arch/") }
 
 // nodeProcess is one node as a process of its own.
 type nodeProcess struct{ process.Node }
 
 type cluster struct {
-	t     *testing.T
-	ctx   context.Context
-	store *counter
-	nodes []*nodeProcess
+	t        *testing.T
+	ctx      context.Context
+	storeURL string
+	proxy    *bucket.Proxy // nil if the nodes use the store directly
+	nodes    []*nodeProcess
 }
 
 func newCluster(t *testing.T, names ...string) *cluster {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Minute)
-	c := &cluster{t: t, ctx: ctx, store: newCounter(t)}
+	c := &cluster{t: t, ctx: ctx, proxy: newProxy(t)}
+	c.storeURL = c.proxy.URL
 	t.Cleanup(cancel)
 	for _, name := range names {
 		n := c.add(name)
-		n.Program, n.Store = binary, c.store.url
+		n.Program, n.Store = binary, c.storeURL
 		n.MustLaunch(t)
 	}
 	c.awaitReady(c.nodes...)
@@ -213,7 +159,7 @@ func (c *cluster) await(what string, ok func() bool) {
 
 func (c *cluster) client() *btrlog.Client {
 	c.t.Helper()
-	client, err := btrlog.Connect(c.ctx, btrlog.Config{StoreURL: c.store.url})
+	client, err := btrlog.Connect(c.ctx, btrlog.Config{StoreURL: c.storeURL})
 	if err != nil {
 		c.t.Fatal(err)
 	}

@@ -31,7 +31,7 @@ func newOperator(t *testing.T, flushAge string) *operator {
 	t.Parallel()
 	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Minute)
 	o := &operator{dir: t.TempDir()}
-	o.cluster = &cluster{t: t, ctx: ctx, store: &counter{url: "file://" + o.dir + "/store"}}
+	o.cluster = &cluster{t: t, ctx: ctx, storeURL: "file://" + o.dir + "/store"}
 	t.Cleanup(cancel)
 	o.up(1, 2, 3)
 	o.run("btrlog log create orders --flush-age " + flushAge + "\nprintf '" + orders + "' | btrlog log append orders")
@@ -49,7 +49,7 @@ func (o *operator) prepare(cmd *exec.Cmd) {
 	cmd.WaitDelay = time.Second
 	cmd.Env = []string{
 		"PATH=" + filepath.Dir(binary) + ":" + os.Getenv("PATH"), "BTRLOG_CONFIG=" + os.DevNull,
-		"BTRLOG_STORE=" + o.store.url, "BTRLOG_TIMEOUT=1m", "BTRLOG_NODE_SEGMENT_FILE=20MiB",
+		"BTRLOG_STORE=" + o.storeURL, "BTRLOG_TIMEOUT=1m", "BTRLOG_NODE_SEGMENT_FILE=20MiB",
 		"BTRLOG_NODE_PACK_EVERY=2s",
 	}
 }
@@ -160,10 +160,10 @@ func TestRecipeToRestoreIntoANewCluster(t *testing.T) {
 	o.awaitArchive()
 	o.down(1, 2, 3)
 	o.run(recipe.Take(t, "docs/runbooks/restore-into-new-cluster.md", "archive verify",
-		"s3://bucket/prefix", o.store.url))
+		"s3://bucket/prefix", o.storeURL))
 	for number := 4; number <= 6; number++ {
 		o.launch(number, recipe.Take(t, "docs/runbooks/restore-into-new-cluster.md", "btrlog node --id",
-			"n4", fmt.Sprint("n", number), "/var/lib/btrlog", o.disk(), "s3://bucket/prefix", o.store.url))
+			"n4", fmt.Sprint("n", number), "/var/lib/btrlog", o.disk(), "s3://bucket/prefix", o.storeURL))
 	}
 	o.run(recipe.Take(t, "docs/runbooks/restore-into-new-cluster.md", "--dry-run"))
 	o.run(recipe.Take(t, "docs/runbooks/restore-into-new-cluster.md", "--accept-loss", "--gone", "--timeout 9s --gone"))

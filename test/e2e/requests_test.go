@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/internal/testkit/bucket"
 	"github.com/btrlog/btrlog/internal/testkit/violation"
 )
 
@@ -23,7 +24,7 @@ func TestOnePutForEachSegment(t *testing.T) {
 		t.Fatal(err)
 	}
 	w := c.writer(client, "full")
-	before := c.store.mark()
+	c.proxy.Take()
 	// with its frame of 4 bytes sixteen of them fill a segment exactly
 	rec := bytes.Repeat([]byte{'x'}, (64<<10)/perSegment-4)
 	for range segments * perSegment {
@@ -39,18 +40,26 @@ func TestOnePutForEachSegment(t *testing.T) {
 			return n.archived(c.ctx, "full") == segments*perSegment
 		})
 	}
-	puts := c.store.since(before, func(q request) bool { return segment(q) && q.Method == "PUT" })
+	requests := c.proxy.Take()
+	puts := matching(requests, func(q bucket.Request) bool { return segment(q) && q.Method == "PUT" })
 	objects := map[string]bool{}
+	var uploaded int64
 	for _, q := range puts {
 		objects[q.Key] = true
+		uploaded += q.Bytes
 		if q.Condition != "absent" {
 			t.Errorf("PUT of %s without If-None-Match", q.Key)
 		}
 	}
-	looks := c.store.since(before, func(q request) bool { return segment(q) && q.Method != "PUT" || q.Key == "" })
+	looks := matching(requests, func(q bucket.Request) bool {
+		return segment(q) && q.Method != "PUT" || q.Method == "LIST"
+	})
 	t.Logf("%d segments: %d objects, %d PUT attempts, %d other requests", segments, len(objects), len(puts), len(looks))
 	if len(objects) != segments || len(puts) != segments {
 		t.Fatalf("%d segments made %d objects with %d PUT attempts", segments, len(objects), len(puts))
+	}
+	if perByte := float64(uploaded) / float64(segments*perSegment*len(rec)); perByte < 1 || perByte > 1.02 {
+		t.Errorf("the archive takes %.3f bytes for each byte of a record", perByte)
 	}
 }
 
@@ -90,13 +99,16 @@ func TestRequestsOfATakeover(t *testing.T) {
 
 	second := c.client()
 	c.nodes[0].Kill() // two of three are Qr
-	mark := c.store.mark()
+	c.proxy.Take()
 	w2 := c.writer(second, "moved")
-	swaps := c.store.since(mark, func(q request) bool {
+	requests := c.proxy.Take()
+	swaps := matching(requests, func(q bucket.Request) bool {
 		return q.Method == "PUT" && q.Key == "logs/moved.json"
 	})
-	reads := c.store.since(mark, func(q request) bool { return q.Method == "GET" && strings.HasPrefix(q.Key, "logs/") })
-	gets := c.store.since(mark, func(q request) bool { return q.Method == "GET" && segment(q) })
+	reads := matching(requests, func(q bucket.Request) bool {
+		return q.Method == "GET" && strings.HasPrefix(q.Key, "logs/")
+	})
+	gets := matching(requests, func(q bucket.Request) bool { return q.Method == "GET" && segment(q) })
 	t.Logf("takeover with two of three nodes: %d compare-and-swaps, %d reads of the log's record, %d reads of segments",
 		len(swaps), len(reads), len(gets))
 	if len(swaps) != 2 || len(gets) != 0 || len(reads) > 1+2 {
@@ -111,7 +123,8 @@ func TestRequestsOfATakeover(t *testing.T) {
 		t.Fatal(violation.Errorf("the second writer found tail %d, acknowledged were %d", got, acked))
 	}
 
-	mark, began := c.store.mark(), time.Now()
+	c.proxy.Take()
+	began := time.Now()
 	for i := range 200 {
 		lsn, err := w2.Append(c.ctx, fmt.Appendf(nil, "second writer, record %d", i))
 		if err != nil {
@@ -124,14 +137,16 @@ func TestRequestsOfATakeover(t *testing.T) {
 	// Nodes look after each other, their store and the healer's lease by the clock, however many
 	// appends there are meanwhile. One that has started beside the founder of the cluster may also
 	// still look for the format level.
-	byTheClock := func(q request) bool {
+	byTheClock := func(q bucket.Request) bool {
 		return q.Key == "cluster.json" || q.Key == "healer.json" || strings.HasPrefix(q.Key, "nodes/") ||
 			strings.HasPrefix(q.Key, "level-")
 	}
-	meta := c.store.since(mark, func(q request) bool { return q.Key != "" && !segment(q) && !byTheClock(q) })
+	meta := matching(c.proxy.Take(), func(q bucket.Request) bool {
+		return q.Method != "LIST" && !segment(q) && !byTheClock(q)
+	})
 	// If a commit stalls for a second on a busy machine, the writer reads the log's record. So do
 	// the nodes, with its ensemble, when the killed one has been silent for five seconds.
-	other := func(q request) bool {
+	other := func(q bucket.Request) bool {
 		return q.Method != "GET" || q.Key != "logs/moved.json" && !strings.HasPrefix(q.Key, "ensembles/")
 	}
 	if slices.ContainsFunc(meta, other) || len(meta) > int(time.Since(began)/time.Second) {

@@ -4,17 +4,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
-	"log"
 	"net"
-	"net/http"
-	"net/http/httptest"
-	"net/http/httputil"
-	"net/url"
 	"os"
 	"os/exec"
 	"path/filepath"
-	"time"
 
 	"github.com/btrlog/btrlog/internal/testkit/bucket"
 	"github.com/btrlog/btrlog/internal/testkit/build"
@@ -49,8 +42,10 @@ func withSite(parent string, use func(*site) error) (err error) {
 	if err != nil {
 		return err
 	}
-	proxy := httptest.NewServer(delayed(address))
+	proxy := bucket.NewS3Proxy(address)
 	defer proxy.Close()
+	// Without the latency of a cloud's store, serial requests would be free.
+	proxy.SetDistance(bucket.Distance{Request: *storeDelay})
 	s.endpoint = proxy.URL
 
 	s.nodes = process.Group{
@@ -90,21 +85,6 @@ func startS3(dir, address string) (*process.Process, error) {
 		conn, err := net.Dial("tcp", address)
 		return err == nil && conn.Close() == nil
 	})
-}
-
-// delayed gives a server the latency of a cloud's store. Without it, serial requests would be free.
-func delayed(address string) http.Handler {
-	return &httputil.ReverseProxy{
-		Rewrite: func(r *httputil.ProxyRequest) {
-			time.Sleep(*storeDelay)
-			r.SetURL(&url.URL{Scheme: "http", Host: address})
-			r.Out.Host = r.In.Host // the client's signature covers it
-		},
-		Transport: &http.Transport{MaxIdleConnsPerHost: 256, DisableCompression: true},
-		// A host that is killed leaves its requests behind.
-		ErrorHandler: func(w http.ResponseWriter, _ *http.Request, _ error) { w.WriteHeader(http.StatusBadGateway) },
-		ErrorLog:     log.New(io.Discard, "", 0),
-	}
 }
 
 // newName returns a name for a database or a host.

@@ -1,5 +1,6 @@
 // Package bucket serves an S3 bucket on loopback whose replies a test can spoil, and runs programs
-// against each kind of refusal. The programs use their real S3 backend.
+// against each kind of refusal. The programs use their real S3 backend. Its Proxy counts and delays
+// the requests to any store, for tests and benchmarks.
 package bucket
 
 import (

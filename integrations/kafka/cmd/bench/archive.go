@@ -3,16 +3,14 @@ package main
 import (
 	"context"
 	"fmt"
-	"net/http"
-	"net/http/httptest"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/btrlog/btrlog/internal/testkit/bucket"
 	"github.com/btrlog/btrlog/internal/testkit/stats"
 	"github.com/btrlog/btrlog/internal/testkit/wait"
 	"github.com/btrlog/btrlog/objstore"
-	"github.com/btrlog/btrlog/objstore/httpstore"
 	_ "github.com/btrlog/btrlog/objstore/localdir" // file://
 )
 
@@ -20,12 +18,10 @@ import (
 const storeDelay = 30 * time.Millisecond
 
 // distant serves a store over HTTP, with storeDelay.
-func distant(url string) *httptest.Server {
-	serve := httpstore.Handler(must(objstore.Open(ctx, url)), "", httpstore.HandlerOptions{})
-	return httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		time.Sleep(storeDelay)
-		serve.ServeHTTP(w, r)
-	}))
+func distant(url string) *bucket.Proxy {
+	proxy := bucket.NewStoreProxy(must(objstore.Open(ctx, url)))
+	proxy.SetDistance(bucket.Distance{Request: storeDelay})
+	return proxy
 }
 
 // archive times a consumer that reads one partition from its beginning, which is only in the store.

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io"
 	"math/rand/v2"
-	"net/http"
 	"os"
 	"strings"
 	"sync"
@@ -14,6 +13,7 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog/integrations/mount/internal/testbed"
+	"github.com/btrlog/btrlog/internal/testkit/bucket"
 	"github.com/btrlog/btrlog/internal/testkit/stats"
 	"github.com/btrlog/btrlog/objstore"
 )
@@ -53,7 +53,7 @@ func large(r *run) {
 		fmt.Printf("%s: %d MB of files\n", logs[i], m.Checkpoint().FileBytes/1e6)
 		m.Kill()
 	}
-	c.Intercept(testbed.Distant)
+	c.Proxy.SetDistance(testbed.Distant)
 	var seconds [2][]float64
 	for i := range 2 * rounds {
 		began := time.Now()
@@ -67,20 +67,23 @@ func large(r *run) {
 	fmt.Printf("seconds from the mount command to the first query: %.2f\n", seconds)
 	r.rows.AtMost("time to the first query, 5 GB over 0.5 GB", stats.Compare(seconds[1], seconds[0]), 1.5, 0)
 
-	c.Intercept(nil)
+	c.Proxy.SetDistance(bucket.Distance{})
 	m := c.Mount("large", dir, "--force")
 	before := m.Checkpoint()
-	var put atomic.Int64
-	c.Intercept(func(request *http.Request) { put.Add(max(request.ContentLength, 0)) })
+	c.Proxy.Take()
 	const hot, checkpoints = 16 << 20, 10
 	for range checkpoints {
 		r.overwrite(m.Path("hot"), hot, 8<<10)
 		m.Checkpoint()
 	}
 	time.Sleep(3 * time.Second) // for the nodes' last full segment
+	var put int64
+	for _, request := range c.Proxy.Take() {
+		put += request.Bytes
+	}
 	r.atMost("bytes to the log per byte written",
 		float64(m.Status().AppendedBytes-before.AppendedBytes)/hot/checkpoints, 1.3)
-	r.atMost("bytes to the store per byte written, with the log's archive", float64(put.Load())/hot/checkpoints, 3)
+	r.atMost("bytes to the store per byte written, with the log's archive", float64(put)/hot/checkpoints, 3)
 }
 
 // coldRead compares reading a file on a new host with a download of its chunks into a local file.
@@ -101,7 +104,7 @@ func coldRead(r *run) {
 	}
 	store, err := objstore.Open(ctx, c.StoreURL)
 	check(r, err)
-	c.Intercept(testbed.Distant)
+	c.Proxy.SetDistance(testbed.Distant)
 	var mounted, plain []float64
 	for range 1 + rounds {
 		m = c.Mount("log", dir, "--force", "--store", c.StoreURL)

@@ -7,7 +7,6 @@ import (
 	"errors"
 	"log/slog"
 	"net/http"
-	"net/http/httptest"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -18,6 +17,7 @@ import (
 
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/integrations/mount"
+	"github.com/btrlog/btrlog/internal/testkit/bucket"
 	"github.com/btrlog/btrlog/internal/testkit/build"
 	"github.com/btrlog/btrlog/internal/testkit/process"
 	"github.com/btrlog/btrlog/internal/testkit/wait"
@@ -106,6 +106,8 @@ type Cluster struct {
 	Store objstore.Store
 	// StoreURL reaches the object store without a node.
 	StoreURL string
+	// Proxy counts and delays the requests to StoreURL.
+	Proxy *bucket.Proxy
 
 	intercept atomic.Pointer[func(*http.Request)]
 
@@ -120,7 +122,7 @@ func NewCluster(t T, dir string) *Cluster {
 	store, err := localdir.Open(filepath.Join(dir, "store"), localdir.Options{})
 	Check(t, err)
 	handler := httpstore.Handler(store, "", httpstore.HandlerOptions{})
-	server := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	c.Proxy = bucket.NewProxy(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if c.StoreAway.Load() {
 			http.Error(w, "away", http.StatusServiceUnavailable)
 			return
@@ -130,16 +132,12 @@ func NewCluster(t T, dir string) *Cluster {
 		}
 		handler.ServeHTTP(w, r)
 	}))
-	server.Config.Protocols = new(http.Protocols)
-	server.Config.Protocols.SetHTTP1(true)
-	server.Config.Protocols.SetUnencryptedHTTP2(true)
-	server.Start()
-	c.Store, c.StoreURL = store, server.URL
+	c.Store, c.StoreURL = store, c.Proxy.URL
 	t.Cleanup(func() {
-		server.Close()
+		c.Proxy.Close()
 		Check(t, store.Close())
 	})
-	c.group = &process.Group{Program: Program(t), Dir: dir, Store: server.URL,
+	c.group = &process.Group{Program: Program(t), Dir: dir, Store: c.Proxy.URL,
 		Flags: []string{"--segment-file", "20MiB", "--pack-every", "100ms"}}
 	c.group.MustStart(t, 3)
 	c.Nodes = c.group.Nodes
@@ -149,8 +147,8 @@ func NewCluster(t T, dir string) *Cluster {
 // Intercept calls f before each request to the object store, until it is called with nil.
 func (c *Cluster) Intercept(f func(*http.Request)) { c.intercept.Store(&f) }
 
-// Distant is an argument for Intercept that gives the object store the latency of a cloud's.
-func Distant(*http.Request) { time.Sleep(20 * time.Millisecond) }
+// Distant gives the object store the latency of a cloud's.
+var Distant = bucket.Distance{Request: 20 * time.Millisecond}
 
 // StartNode starts a node. If the node was killed earlier, it gets its previous directory and
 // address.
