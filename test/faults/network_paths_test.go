@@ -70,6 +70,14 @@ type pathFaults struct {
 	most    atomic.Int64 // larger datagrams are dropped
 	tcpDead atomic.Bool  // connections stay open but deliver nothing
 	tcpShut atomic.Bool  // connections end at once
+	// watch, if not nil, sees all bytes that pass, as "udp" or "tcp".
+	watch func(protocol string, data []byte)
+}
+
+func (f *pathFaults) show(protocol string, data []byte) {
+	if f.watch != nil {
+		f.watch(protocol, data)
+	}
 }
 
 type faultyWriter struct {
@@ -84,13 +92,20 @@ func (w faultyWriter) Write(p []byte) (int, error) {
 	if w.faults.tcpDead.Load() {
 		return len(p), nil
 	}
+	w.faults.show("tcp", p)
 	return w.Writer.Write(p)
 }
 
 // newClusterWithFaultyPaths starts three nodes, each behind a narrowPath that has no faults yet.
 func newClusterWithFaultyPaths(t *testing.T) (*cluster.Cluster, *pathFaults) {
-	hosts := map[string]string{"n1": "127.0.0.11", "n2": "127.0.0.12", "n3": "127.0.0.13"}
 	c, faults := cluster.New(t), new(pathFaults)
+	startBehindFaultyPaths(c, faults)
+	return c, faults
+}
+
+// startBehindFaultyPaths does the same for a cluster without nodes, and returns their addresses.
+func startBehindFaultyPaths(c *cluster.Cluster, faults *pathFaults) (addresses []string) {
+	hosts := map[string]string{"n1": "127.0.0.11", "n2": "127.0.0.12", "n3": "127.0.0.13"}
 	faults.most.Store(1 << 16)
 	c.Configure = func(cfg *node.Config) {
 		cfg.Shards = 1 // narrowPath forwards only one port
@@ -98,9 +113,11 @@ func newClusterWithFaultyPaths(t *testing.T) (*cluster.Cluster, *pathFaults) {
 	}
 	for name, host := range hosts {
 		c.Start(name)
-		narrowPath(t, fmt.Sprintf("%s:%d", host, c.Ports[name]), c.Address(name), faults)
+		address := fmt.Sprintf("%s:%d", host, c.Ports[name])
+		narrowPath(c.T, address, c.Address(name), faults)
+		addresses = append(addresses, address)
 	}
-	return c, faults
+	return addresses
 }
 
 // narrowPath forwards TCP and UDP to a node, and silently drops large datagrams. It models a
@@ -172,11 +189,13 @@ func narrowPath(t *testing.T, at, behind string, faults *pathFaults) {
 							return
 						}
 						if int64(n) <= faults.most.Load() {
+							faults.show("udp", buf[:n])
 							_, _ = udp.WriteTo(buf[:n], from)
 						}
 					}
 				})
 			}
+			faults.show("udp", buf[:n])
 			_, _ = back.Write(buf[:n]) // lost, as on a network
 		}
 	})

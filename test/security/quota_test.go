@@ -214,6 +214,31 @@ func TestRetransmissionAboveTheQuota(t *testing.T) {
 	}
 }
 
+// A client that ignores the pauses gains nothing by it, and costs other tenants no append.
+func TestAFloodStaysWithinItsQuota(t *testing.T) {
+	t.Parallel()
+	const perSecond = 20
+	c := cluster.NewSecure(t)
+	send := handMade(c, token(c, "billing", tenant("acme")), "acme.a")
+	_, neighbour := tenantWriter(c, token(c, "shop", tenant("other")), "other.a")
+	began := time.Now()
+	limit(c, auth.Tenant{Rates: auth.Rates{Appends: perSecond}})
+
+	stored := 0
+	for range 10 * perSecond {
+		if send(protocol.LSN(stored+1), 10) == protocol.StatusOK {
+			stored++
+		}
+		lsn, err := neighbour.TryAppend(nil)
+		cluster.Must(t, errors.Join(err, neighbour.Sync(cluster.Patient(t), lsn)))
+	}
+
+	// Burst and overdraft cover one second.
+	if most := 1 + int(perSecond*(time.Since(began)+time.Second).Seconds()); stored == 0 || stored > most {
+		t.Errorf("the node has stored %d appends, want at most %d", stored, most)
+	}
+}
+
 // handMade opens a new log on node n1, and returns a function that appends a record at any LSN. It
 // sends no watermark.
 func handMade(c *cluster.Cluster, credentials, log string) func(lsn protocol.LSN, size int) protocol.Status {

@@ -14,23 +14,30 @@ import (
 	"github.com/btrlog/btrlog/lst/vfs"
 )
 
-// meteredDisk counts the bytes that are read from it.
+// meteredDisk counts the bytes that are read from it and written to it.
 type meteredDisk struct {
 	vfs.FS
-	read *atomic.Int64
+	read, written *atomic.Int64
 }
 
 type meteredFile struct {
 	vfs.File
-	read *atomic.Int64
+	read, written *atomic.Int64
+}
+
+func (d meteredDisk) Create(name string, flag vfs.Flag) (vfs.File, error) {
+	return d.meter(d.FS.Create(name, flag))
 }
 
 func (d meteredDisk) Open(name string, flag vfs.Flag) (vfs.File, error) {
-	file, err := d.FS.Open(name, flag)
+	return d.meter(d.FS.Open(name, flag))
+}
+
+func (d meteredDisk) meter(file vfs.File, err error) (vfs.File, error) {
 	if err != nil {
 		return nil, err
 	}
-	return meteredFile{File: file, read: d.read}, nil
+	return meteredFile{File: file, read: d.read, written: d.written}, nil
 }
 
 func (f meteredFile) ReadAt(p []byte, off int64) (int, error) {
@@ -38,14 +45,19 @@ func (f meteredFile) ReadAt(p []byte, off int64) (int, error) {
 	return f.File.ReadAt(p, off)
 }
 
+func (f meteredFile) WriteAt(p []byte, off int64) (int, error) {
+	f.written.Add(int64(len(p)))
+	return f.File.WriteAt(p, off)
+}
+
 // The open segments of many busy logs exceed the cache, so archiving needs the disk. But only the
 // node that uploads a segment reads it, and it reads no other log's records with it.
 func TestManyBusyLogsAreReadBackOnce(t *testing.T) {
 	cluster.Simulate(t, func(t *testing.T) {
 		const logs, turns, recordsInTurn, recordBytes = 8, 40, 4, 8 << 10
-		var read atomic.Int64
+		var read, written atomic.Int64
 		c := cluster.NewPlain(t, func(cfg *node.Config) {
-			cfg.FS = meteredDisk{FS: vfs.NewMem(vfs.MemOptions{}), read: &read}
+			cfg.FS = meteredDisk{FS: vfs.NewMem(vfs.MemOptions{}), read: &read, written: &written}
 			cfg.Shards = 1
 			cfg.MemoryBudgetBytes = 1 << 20
 			cfg.FlushGrace = 5 * time.Second // so that no node takes another's turn
