@@ -56,12 +56,13 @@ require (
 	github.com/RaduBerinde/axisds v0.1.0 // indirect
 	github.com/RaduBerinde/btreemap v0.0.0-20250419174037-3d62b7205d54 // indirect
 	github.com/armon/go-metrics v0.4.1 // indirect
-	github.com/aws/aws-sdk-go-v2 v1.48.0
+	github.com/aws/aws-sdk-go-v2 v1.48.0 // indirect
 	github.com/benbjohnson/immutable v0.4.0 // indirect
 	github.com/beorn7/perks v1.0.1 // indirect
 	github.com/btrlog/btrlog/integrations/pebble v0.0.0-20270105075550-8aff789f8ffb
 	github.com/btrlog/btrlog/objstore/s3 v0.0.0-20270105075550-8aff789f8ffb
-	github.com/btrlog/btrlog/torture v0.0.0-20270105075550-8aff789f8ffb
+	github.com/btrlog/btrlog/test/region v0.0.0-20270105075550-8aff789f8ffb
+	github.com/btrlog/btrlog/test/torture v0.0.0-20270105075550-8aff789f8ffb
 	github.com/cespare/xxhash/v2 v2.3.0 // indirect
 	github.com/cockroachdb/crlib v0.0.0-20241112164430-1264a2edc35b // indirect
 	github.com/cockroachdb/errors v1.11.3 // indirect
@@ -116,4 +117,6 @@ replace github.com/btrlog/btrlog/integrations/pebble => ../integrations/pebble
 
 replace github.com/btrlog/btrlog/integrations/raft => ../integrations/raft
 
-replace github.com/btrlog/btrlog/torture => ../torture
+replace github.com/btrlog/btrlog/test/torture => ../test/torture
+
+replace github.com/btrlog/btrlog/test/region => ../test/region

@@ -14,21 +14,18 @@ import (
 
 	"github.com/btrlog/btrlog/bench/cluster"
 	"github.com/btrlog/btrlog/bench/floor"
-	"github.com/btrlog/btrlog/bench/internal/appendpath"
-	"github.com/btrlog/btrlog/bench/internal/archive"
+	"github.com/btrlog/btrlog/bench/internal/bulk"
 	"github.com/btrlog/btrlog/bench/internal/crowd"
 	"github.com/btrlog/btrlog/bench/internal/databases"
 	"github.com/btrlog/btrlog/bench/internal/failover"
 	"github.com/btrlog/btrlog/bench/internal/heal"
 	"github.com/btrlog/btrlog/bench/internal/latency"
 	"github.com/btrlog/btrlog/bench/internal/lstpeers"
-	"github.com/btrlog/btrlog/bench/internal/manylogs"
 	"github.com/btrlog/btrlog/bench/internal/overlap"
 	"github.com/btrlog/btrlog/bench/internal/paper"
 	"github.com/btrlog/btrlog/bench/internal/raft"
 	"github.com/btrlog/btrlog/bench/internal/release"
 	"github.com/btrlog/btrlog/bench/internal/scale"
-	"github.com/btrlog/btrlog/bench/internal/security"
 	"github.com/btrlog/btrlog/bench/internal/sharing"
 	"github.com/btrlog/btrlog/bench/internal/zones"
 	"github.com/btrlog/btrlog/bench/load"
@@ -44,22 +41,19 @@ type command struct {
 }
 
 var commands = []command{
-	{"appendpath", "appends under pipelining, loss and overload, and by record size", appendpath.Main},
-	{"archive", "the cost of archiving, and the speed of reading the archive", archive.Main},
+	{"bulk", "an import, an overload and a cold scan of one log", bulk.Main},
 	{"crowd", "rate and fairness of many client processes, and a lone commit beside them", crowd.Main},
 	{"databases", "pgbench and YCSB-A, by where the database's log is", databases.Main},
 	{"failover", "each stage of a takeover, compared with its floor", failover.Main},
 	{"heal", "a zone outage, a dead node, drains and idle writers", heal.Main},
 	{"latency", "one append compared with the hardware floor", latency.Main},
 	{"lstpeers", "the storage engine against its targets and against other engines", lstpeers.Main},
-	{"manylogs", "memory, fairness, takeover, listing and the dashboard with many logs", manylogs.Main},
 	{"overlap", "latency with several writes in flight, for each engine", overlap.Main},
 	{"paper", "the experiments of the BtrLog paper", paper.Main},
 	{"profile", "the nodes' CPU profile, which guides the compiler", release.Profile},
 	{"raft", "the store for hashicorp/raft compared with raft-wal and raft-boltdb", raft.Main},
 	{"release", "one log's latency, rate and CPU time compared with the last release", release.Main},
 	{"scale", "idle requests, status, restarts and healing with 100,000 logs or 60 nodes", scale.Main},
-	{"security", "the cost of sealed traffic, rotation under load, and quotas", security.Main},
 	{"sharing", "many logs of one client compared with a single log", sharing.Main},
 	{"zones", "bytes across zones and latency, with and without forwarding", zones.Main},
 }
@@ -69,12 +63,12 @@ var commands = []command{
 // comparison.
 var children = []func(args []string) (mine bool, err error){
 	floor.Serve, cluster.ServeNode, serveClient,
-	appendpath.Child, archive.Child, crowd.Child, heal.Child, latency.Child, manylogs.Child, zones.Child,
+	crowd.Child, heal.Child, latency.Child, zones.Child,
 }
 
 func serveClient(args []string) (mine bool, err error) {
 	return load.ServeClient(context.Background(), args, map[string]load.Connect{
-		cluster.Kind: cluster.Connect, load.FileKind: load.ConnectFile, security.FloodKind: security.ConnectFlood,
+		cluster.Kind: cluster.Connect, load.FileKind: load.ConnectFile,
 	})
 }
 

@@ -55,10 +55,7 @@ type Config struct {
 	Configure func(i int, n *process.Node)
 	// Store is the URL of the object store. Empty means a directory of the cluster.
 	Store string
-	// Sessions gives each node its own session, like a service. The kernel divides CPU time among
-	// sessions first, so processes in one session compete for a single share.
-	Sessions bool
-	// Secure gives the nodes certificates. Clients then need credentials; see Cluster.Credentials.
+	// Secure gives certificates to the nodes and to the clients of Tenant; see Cluster.Credentials.
 	// Secure cannot be combined with Jitter.
 	Secure bool
 	// Stderr receives the nodes' messages. Nil means os.Stderr.
@@ -70,7 +67,7 @@ type Cluster struct {
 	process.Group
 	// ClientProgram is the program that client processes run. If it is empty, this program is used.
 	ClientProgram string
-	// Credentials is the credentials directory for client processes that are started from now on.
+	// Credentials is the directory of the clients' credentials, if the cluster is secure.
 	Credentials string
 
 	cfg    Config
@@ -120,13 +117,18 @@ func Start(cfg Config) (*Cluster, error) {
 			return nil, errors.Join(err, c.Stop())
 		}
 	}
+	if cfg.Secure {
+		if err := c.admitTenant(); err != nil {
+			return nil, errors.Join(err, c.Stop())
+		}
+	}
 	return c, nil
 }
 
 func (c *Cluster) configure(i int, n *process.Node) {
 	n.Prepare = func(cmd *exec.Cmd) {
 		cmd.Stderr = cmp.Or(c.cfg.Stderr, os.Stderr)
-		cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: c.cfg.Sessions, Setpgid: !c.cfg.Sessions}
+		cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	}
 	if c.cfg.Secure {
 		n.Flags = append(n.Flags, "--credentials", c.InCA("nodes", n.ID))

@@ -39,4 +39,26 @@ func (c *Cluster) issueToNodes() error {
 	return c.Authority(args...)
 }
 
+// Tenant owns the logs of a secure cluster, so their names must begin with it and a dot.
+const Tenant = "bench"
+
+// admitTenant issues the clients' certificate. Their quota is never reached, but a measurement
+// includes the cost of counting.
+func (c *Cluster) admitTenant() error {
+	if err := c.Administer("tenant", "set", Tenant, "--appends", "100000000", "--bytes", "100GiB"); err != nil {
+		return err
+	}
+
+	// A running node would apply the quota only after a delay.
+	for i := range c.Nodes {
+		c.KillNode(i)
+		if err := c.StartNode(i); err != nil {
+			return err
+		}
+	}
+
+	c.Credentials = c.InCA("clients", Tenant)
+	return c.Authority("cert", "issue", "--client", Tenant, "--tenant", Tenant)
+}
+
 func nodeName(i int) string { return fmt.Sprintf("n%d", i+1) }

@@ -210,34 +210,3 @@ func (t *Target) Closed(ctx context.Context, count int, record []byte) ([]time.D
 }
 
 func (t *Target) Close() error { return t.c.Close() }
-
-// Steady appends to a log at an even rate, whether or not earlier records are committed. It returns
-// the time from each append's scheduled time to its commit.
-func Steady(ctx context.Context, w *btrlog.Writer, rate float64, length time.Duration, bytes int) (
-	took []time.Duration, err error,
-) {
-	type sent struct {
-		lsn btrlog.LSN
-		due time.Duration
-	}
-	queue, record := make(chan sent, int(rate*length.Seconds())+1), make([]byte, bytes)
-	began, offered := time.Now().Add(10*time.Millisecond), make(chan error, 1)
-	go func() {
-		defer close(queue)
-		offered <- load.Offer(ctx, began, load.Even(rate, length), load.Timers(0), func(due, _ time.Duration) error {
-			lsn, err := w.Append(ctx, record)
-			if err == nil {
-				queue <- sent{lsn, due}
-			}
-			return err
-		})
-	}()
-	took = make([]time.Duration, 0, cap(queue))
-	for s := range queue {
-		if err := w.Sync(ctx, s.lsn); err != nil {
-			return nil, err
-		}
-		took = append(took, time.Since(began)-s.due)
-	}
-	return took, <-offered
-}

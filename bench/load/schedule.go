@@ -3,24 +3,9 @@ package load
 import (
 	"context"
 	"iter"
-	"math"
 	"math/rand/v2"
 	"time"
 )
-
-// Forever is the length of arrivals that only a context ends.
-const Forever = time.Duration(math.MaxInt64)
-
-// Even returns evenly spaced arrivals, at a rate per second. The first one is at 0.
-func Even(rate float64, length time.Duration) iter.Seq[time.Duration] {
-	return func(yield func(time.Duration) bool) {
-		for i := 0.0; ; i++ {
-			if due := time.Duration(i * 1e9 / rate); due >= length || !yield(due) {
-				return
-			}
-		}
-	}
-}
 
 // Poisson returns the arrivals of a Poisson process, at a rate per second.
 func Poisson(rng *rand.Rand, rate float64, length time.Duration) iter.Seq[time.Duration] {
@@ -33,12 +18,6 @@ func Poisson(rng *rand.Rand, rate float64, length time.Duration) iter.Seq[time.D
 
 func poissonGap(rng *rand.Rand, rate float64) time.Duration {
 	return time.Duration(rng.ExpFloat64() / rate * 1e9)
-}
-
-// Timers returns a sleep on Go's timers that lasts at least tick. It holds no thread, but it can be
-// a millisecond late. [Sleep] is precise.
-func Timers(tick time.Duration) func(time.Duration) {
-	return func(d time.Duration) { time.Sleep(max(d, tick)) }
 }
 
 // Offer is the open loop of all benchmarks. It calls send for each arrival when that is due, and

@@ -3,6 +3,7 @@ package load
 import (
 	"context"
 	"errors"
+	"iter"
 	"math/rand/v2"
 	"slices"
 	"testing"
@@ -10,12 +11,20 @@ import (
 	"time"
 )
 
+func arrivalsAt(milliseconds ...time.Duration) iter.Seq[time.Duration] {
+	for i := range milliseconds {
+		milliseconds[i] *= time.Millisecond
+	}
+	return slices.Values(milliseconds)
+}
+
 // A stall must show in the latency of the arrivals behind it, so none may be dropped or postponed.
 func TestOfferKeepsItsScheduleThroughAStall(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var dues, sent []int64
 		began := time.Now()
-		err := Offer(t.Context(), began, Even(100, 60*time.Millisecond), Timers(0), func(due, _ time.Duration) error {
+		sleep := func(d time.Duration) { <-time.After(d) }
+		err := Offer(t.Context(), began, arrivalsAt(0, 10, 20, 30, 40, 50), sleep, func(due, _ time.Duration) error {
 			dues = append(dues, due.Milliseconds())
 			sent = append(sent, time.Since(began).Milliseconds())
 			if len(dues) == 2 {
@@ -34,7 +43,7 @@ func TestOfferEndsWithItsContext(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 	sent := 0
-	err := Offer(ctx, time.Now(), Even(1, Forever), func(time.Duration) {}, func(_, _ time.Duration) error {
+	err := Offer(ctx, time.Now(), arrivalsAt(0, 1, 2, 3, 4), func(time.Duration) {}, func(_, _ time.Duration) error {
 		sent++
 		if sent == 3 {
 			cancel()

@@ -51,7 +51,6 @@ func heap() uint64 {
 }
 
 // This test measures the memory, files and takeover requests of many logs with one append each.
-// bench/internal/manylogs does the same with ten thousand logs and separate processes.
 func TestManyLogsAreCheap(t *testing.T) {
 	const logs = 150
 	c := cluster.New(t, "n1", "n2", "n3")

@@ -48,7 +48,7 @@ func Main(args []string) error {
 	f.StringVar(&b.nodes.Dir, "dir", "/var/tmp", "directory of the nodes and the store")
 	f.DurationVar(&b.length, "length", 30*time.Second, "length of a run; 4 times that for store, 6 for archived")
 	f.IntVar(&b.rounds, "rounds", 1, "runs of each kind")
-	only := f.String("only", "rates,latency,archived,store", "the rows: rates, latency, archived, store or counts")
+	only := f.String("only", "rates,latency,archived,store", "the rows: rates, latency, archived or store")
 	clients := f.Int("clients", 0, "make only one run, with this many clients, to profile it")
 	logs := f.Int("logs", logsEach, "with -clients: the logs of each client")
 	bytes := f.Int("bytes", 8<<10, "with -clients: the size of a record")
@@ -89,11 +89,6 @@ func Main(args []string) error {
 	}
 	if strings.Contains(*only, "store") {
 		if err := b.storeRows(ctx); err != nil {
-			return err
-		}
-	}
-	if strings.Contains(*only, "counts") {
-		if err := b.countRows(ctx); err != nil {
 			return err
 		}
 	}
@@ -169,18 +164,5 @@ func (b *bench) latencyRows(ctx context.Context, clients int) error {
 			100*row.quantile, clients, crowded, control)
 		b.rows.AtMost(what, stats.Ratio{Ratio: crowded / control}, row.must, 1.2)
 	}
-	return nil
-}
-
-// countRows makes one run and times nothing, so its rows must hold on a busy machine too.
-func (b *bench) countRows(ctx context.Context) error {
-	// Without credit, each client could keep 8 MiB in flight.
-	const clients, mostQueuedMiB = 24, 64
-	o, err := b.measure(ctx, plan{clients: clients, logs: logsEach, bytes: 8 << 10, lone: true})
-	if err != nil {
-		return err
-	}
-	b.rows.AtMost("MiB in flight at the end", stats.Ratio{Ratio: float64(o.queued) / (1 << 20)}, mostQueuedMiB, 0)
-	b.rows.AtLeast("lone commits", stats.Ratio{Ratio: float64(len(o.lone.Crowded))}, 1, 0)
 	return nil
 }

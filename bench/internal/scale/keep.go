@@ -44,11 +44,12 @@ func (o *options) restore(ctx context.Context, kept string) (*site, error) {
 	if err != nil {
 		return s, err
 	}
-	endpoint, err := s.startVersitygw(ctx)
+	address, err := s.startVersitygw(ctx)
 	if err != nil {
 		return s, err
 	}
-	return s, s.serveProxy(endpoint)
+	s.serveProxy(address)
+	return s, nil
 }
 
 // copySite copies the nodes' directories, and links the objects, which are never changed in place.
@@ -66,10 +67,10 @@ func copySite(ctx context.Context, from, to string) error {
 // s3Dir is versitygw's directory, beside those of the nodes.
 const s3Dir = "s3"
 
-func (s *site) startVersitygw(ctx context.Context) (endpoint string, _ error) {
-	server, endpoint, err := cluster.StartVersitygw(ctx, []string{s.versitygw}, filepath.Join(s.Dir, s3Dir))
+func (s *site) startVersitygw(ctx context.Context) (address string, _ error) {
+	server, address, err := cluster.StartVersitygw(ctx, s.versitygw, filepath.Join(s.Dir, s3Dir))
 	if err == nil {
 		s.stops = append(s.stops, server.Kill)
 	}
-	return endpoint, err
+	return address, err
 }

@@ -5,19 +5,18 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"net/http"
 	"net/http/httptest"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 
 	"golang.org/x/sys/unix"
 
 	"github.com/btrlog/btrlog/bench/cluster"
 	"github.com/btrlog/btrlog/internal/cluster/heal"
+	"github.com/btrlog/btrlog/internal/testkit/bucket"
 	"github.com/btrlog/btrlog/internal/testkit/process"
 	"github.com/btrlog/btrlog/internal/testkit/wait"
 	"github.com/btrlog/btrlog/objstore"
@@ -34,10 +33,8 @@ type site struct {
 	dir    string
 	memory *memory.Store // nil once the store has moved
 	url    string        // of the store
+	proxy  *bucket.Proxy // nil until the store has moved
 	stops  []func()
-
-	mu       sync.Mutex
-	requests counts
 }
 
 // counts has the requests to the S3 server by method and directory, such as "LIST logs".
@@ -55,7 +52,7 @@ var nodeFlags = []string{"--json", "--buffered"}
 
 // start starts the nodes on a store in memory. The caller must close the site, even after an error.
 func (o *options) start(nodes int, configure func(int, *process.Node)) (s *site, err error) {
-	s = &site{options: o, memory: memory.New(memory.Options{Now: time.Now}), requests: counts{}}
+	s = &site{options: o, memory: memory.New(memory.Options{Now: time.Now})}
 	if s.dir, err = os.MkdirTemp(o.dir, "btrlog-scale-"); err != nil {
 		return s, err
 	}
@@ -82,11 +79,11 @@ func (s *site) moveStore(ctx context.Context) error {
 	if err := s.Group.Stop(); err != nil {
 		return err
 	}
-	endpoint, err := s.startVersitygw(ctx)
+	address, err := s.startVersitygw(ctx)
 	if err != nil {
 		return err
 	}
-	direct, err := objstore.Open(ctx, cluster.S3URL(endpoint))
+	direct, err := objstore.Open(ctx, cluster.S3URL("http://"+address))
 	if err != nil {
 		return err
 	}
@@ -100,16 +97,17 @@ func (s *site) moveStore(ctx context.Context) error {
 	}
 	s.memory = nil
 	unix.Sync() // or writing the files back would fall into a measurement
-	return errors.Join(direct.Close(), s.serveProxy(endpoint))
+	s.serveProxy(address)
+	return direct.Close()
 }
 
 // copyObject writes the many small records as the files that versitygw would make of them.
-func (s *site) copyObject(ctx context.Context, key string, server objstore.Store, bucket string) error {
+func (s *site) copyObject(ctx context.Context, key string, server objstore.Store, dir string) error {
 	body, info, err := objstore.ReadAll(ctx, s.memory, key, 1<<31)
 	if err != nil {
 		return err
 	}
-	path := filepath.Join(bucket, key)
+	path := filepath.Join(dir, key)
 	_, missing := os.Stat(filepath.Dir(path))
 	if missing != nil || !strings.HasPrefix(key, "logs/") && !strings.HasPrefix(key, "ids/") {
 		_, err := server.Put(ctx, key, body, info.Metadata, objstore.Always())
@@ -121,35 +119,20 @@ func (s *site) copyObject(ctx context.Context, key string, server objstore.Store
 	return unix.Setxattr(path, "user.etag", []byte(`"`+info.ETag+`"`), 0)
 }
 
-func (s *site) serveProxy(endpoint string) error {
-	proxy, err := cluster.Proxy(endpoint)
-	if err != nil {
-		return err
-	}
-	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		method, key := r.Method, strings.TrimPrefix(r.URL.Path, "/"+cluster.Bucket+"/")
-		if query := r.URL.Query(); query.Has("list-type") {
-			method, key = "LIST", query.Get("prefix")
-		}
-		dir, _, _ := strings.Cut(key, "/")
-		s.mu.Lock()
-		s.requests[method+" "+dir]++
-		s.mu.Unlock()
-		if retry.Sleep(r.Context(), s.delay) == nil {
-			proxy.ServeHTTP(w, r)
-		}
-	}))
-	s.stops = append(s.stops, server.Close)
-	s.url = cluster.S3URL(server.URL)
-	return nil
+func (s *site) serveProxy(address string) {
+	s.proxy = bucket.NewS3Proxy(address)
+	s.proxy.SetDistance(bucket.Distance{Request: s.delay})
+	s.stops = append(s.stops, s.proxy.Close)
+	s.url = cluster.S3URL(s.proxy.URL)
 }
 
 // takeCounts returns the requests since the last call.
 func (s *site) takeCounts() counts {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	taken := maps.Clone(s.requests)
-	clear(s.requests)
+	taken := counts{}
+	for _, r := range s.proxy.Take() {
+		dir, _, _ := strings.Cut(r.Key, "/")
+		taken[r.Method+" "+dir]++
+	}
 	return taken
 }
 
