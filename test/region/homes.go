@@ -40,7 +40,7 @@ func runHomes(ctx context.Context, rig *Rig, rows *stats.Rows) error {
 		return err
 	}
 	h := &homes{load: load{Rig: rig, home: rig.East}}
-	defer h.stop()
+	defer h.Stop()
 	err = inOrder(ctx, rig.setContexts, h.start, h.switchOver, h.switchOver, h.checkLedgers, h.switchOver, h.loseHome)
 	if err != nil {
 		return err
@@ -86,7 +86,7 @@ func (h *homes) start(ctx context.Context) (err error) {
 	return h.awaitWrites(ctx)
 }
 
-func (h *homes) stop() {
+func (h *homes) Stop() {
 	if h.owners != nil {
 		_ = h.owners.stop() // it reports only that it was stopped
 	}
