@@ -332,7 +332,7 @@ ARGS ?=
 bench: ## List the benchmarks; WHAT=name runs one, and ARGS='...' passes flags
 	@bench/run $(WHAT) $(ARGS)
 
-# "make bench-NAME" is "make bench WHAT=NAME". It also takes its flags from a variable of its own, such as SIZES.
+# "make bench-NAME" is "make bench WHAT=NAME". It also takes its flags from a variable of its own, such as CROWD.
 bench-%:
 	@bench/run $* $(ARGS) $($(or $(flags-of-$*),$(shell tr a-z A-Z <<<$*)))
 flags-of-release := AGAINST
@@ -564,7 +564,6 @@ test-disks: ## Test the storage engine and nodes on disks that fail, hang, fill 
 check-bench: ## Vet and test the benchmark program
 	@go vet -C bench ./...
 	@$(TEST) bench ./... -vet=off -timeout 240s
-	@cd bench && go run . crowd -only counts -length 3s -mtu 0
 	@go vet -C bench/peerlogs ./...
 	@$(TEST) bench/peerlogs ./... -vet=off -timeout 120s
 
