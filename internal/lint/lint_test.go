@@ -50,6 +50,7 @@ var rules = map[string]func(*Tree) []string{
 	"DocNames":      DocNames,
 	"Tags":          Tags,
 	"BuildTags":     BuildTags,
+	"Links":         Links,
 	"References":    References,
 	"GoMod":         func(t *Tree) []string { return GoMod(t, "go.mod", Modules) },
 	"ProgramGoMod":  func(t *Tree) []string { return GoMod(t, program+"/go.mod", ProgramModules) },

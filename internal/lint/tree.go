@@ -24,6 +24,7 @@ type Tree struct {
 	Module string // the module path of the root's go.mod
 	Files  []*File
 	fset   *token.FileSet
+	fsys   fs.FS
 	// scripts are the paths of the scenario scripts.
 	scripts []string
 	// paths lists the loaded files and the direct entries of testdata directories.
@@ -81,7 +82,7 @@ const maxTextBytes = 1 << 20
 // Load reads all text files in fsys. It skips testdata, build output and hidden directories other
 // than .ci and .github. It fails if a Go file does not parse.
 func Load(fsys fs.FS) (*Tree, error) {
-	t := &Tree{fset: token.NewFileSet()}
+	t := &Tree{fset: token.NewFileSet(), fsys: fsys}
 	nested := make(map[string]bool)
 	err := fs.WalkDir(fsys, ".", func(p string, d fs.DirEntry, err error) error {
 		if err != nil {
