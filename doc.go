@@ -34,11 +34,9 @@
 // # Cost of a record
 //
 // A record that fits a datagram travels by UDP, and a larger one uses an open TCP connection. Up to
-// about 1 KiB, size hardly affects latency. Not counting the disk and the network, an 8 KiB record
-// takes about twice as long as a small one, and a 128 KiB record seven times as long. Above
-// 128 KiB, the cost is proportional to the size. Small records are much cheaper if several are
-// appended before each Sync, because they share packets and disk writes. "make bench WHAT=sizes"
-// measures this.
+// about 1 KiB, size hardly affects latency. For large records, the cost is proportional to the
+// size. Small records are much cheaper if several are appended before each Sync, because they share
+// packets and disk writes. docs/BENCHMARKS.md has the figures.
 //
 // # Failover
 //

@@ -22,11 +22,11 @@ import (
 	"github.com/btrlog/btrlog/bench/internal/latency"
 	"github.com/btrlog/btrlog/bench/internal/lstpeers"
 	"github.com/btrlog/btrlog/bench/internal/overlap"
+	"github.com/btrlog/btrlog/bench/internal/page"
 	"github.com/btrlog/btrlog/bench/internal/paper"
 	"github.com/btrlog/btrlog/bench/internal/raft"
 	"github.com/btrlog/btrlog/bench/internal/release"
 	"github.com/btrlog/btrlog/bench/internal/scale"
-	"github.com/btrlog/btrlog/bench/internal/sharing"
 	"github.com/btrlog/btrlog/bench/internal/zones"
 	"github.com/btrlog/btrlog/bench/load"
 	"github.com/btrlog/btrlog/bench/peers"
@@ -49,12 +49,12 @@ var commands = []command{
 	{"latency", "one append compared with the hardware floor", latency.Main},
 	{"lstpeers", "the storage engine against its targets and against other engines", lstpeers.Main},
 	{"overlap", "latency with several writes in flight, for each engine", overlap.Main},
+	{"page", "all that the page of benchmarks shows, which it then writes", page.Main},
 	{"paper", "the experiments of the BtrLog paper", paper.Main},
 	{"profile", "the nodes' CPU profile, which guides the compiler", release.Profile},
 	{"raft", "the store for hashicorp/raft compared with raft-wal and raft-boltdb", raft.Main},
 	{"release", "one log's latency, rate and CPU time compared with the last release", release.Main},
 	{"scale", "idle requests, status, restarts and healing with 100,000 logs or 60 nodes", scale.Main},
-	{"sharing", "many logs of one client compared with a single log", sharing.Main},
 	{"zones", "bytes across zones and latency, with and without forwarding", zones.Main},
 }
 

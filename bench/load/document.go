@@ -1,7 +1,6 @@
 package load
 
 import (
-	"bytes"
 	"cmp"
 	"encoding/json"
 	"fmt"
@@ -16,22 +15,6 @@ import (
 	"github.com/btrlog/btrlog/bench/network"
 	"github.com/btrlog/btrlog/internal/testkit/build"
 )
-
-// Document replaces the text between <!-- name: begin --> and <!-- name: end --> in a file.
-func Document(path, name, content string) error {
-	text, err := os.ReadFile(path)
-	if err != nil {
-		return err
-	}
-	begin, end := fmt.Appendf(nil, "<!-- %s: begin -->", name), fmt.Appendf(nil, "<!-- %s: end -->", name)
-	head, rest, ok1 := bytes.Cut(text, begin)
-	_, tail, ok2 := bytes.Cut(rest, end)
-	if !ok1 || !ok2 {
-		return fmt.Errorf("%s lacks the lines %s and %s", path, begin, end)
-	}
-	return os.WriteFile(path,
-		fmt.Appendf(nil, "%s%s\n\n%s\n\n%s%s", head, begin, strings.TrimSpace(content), end, tail), 0o644)
-}
 
 // Machine describes where and when a benchmark ran.
 type Machine struct {
@@ -70,11 +53,15 @@ func Here(dir string) Machine {
 	return m
 }
 
+// Hardware describes what stays the same from one run to the next.
+func (m Machine) Hardware() string {
+	kernel, _, _ := strings.Cut(m.Kernel, "-")
+	return fmt.Sprintf("%d × %s, Linux %s, %s, %s", m.Processors, cmp.Or(m.Processor, "CPU"), kernel, m.Go, m.Device)
+}
+
 // String describes the hardware and the conditions in one line. Only JSON has the date and commit.
 func (m Machine) String() string {
-	kernel, _, _ := strings.Cut(m.Kernel, "-")
-	text := fmt.Sprintf("%d × %s, Linux %s, %s, %s, load average %.1f",
-		m.Processors, cmp.Or(m.Processor, "CPU"), kernel, m.Go, m.Device, m.LoadBefore)
+	text := fmt.Sprintf("%s, load average %.1f", m.Hardware(), m.LoadBefore)
 	if m.MTU > 0 {
 		text += fmt.Sprint(", MTU ", m.MTU)
 	}

@@ -3,8 +3,6 @@ package load
 import (
 	"context"
 	"errors"
-	"os"
-	"path/filepath"
 	"testing"
 	"time"
 )
@@ -110,22 +108,6 @@ func TestRunEndsByAnyOtherError(t *testing.T) {
 type broken struct{ *prompt }
 
 func (broken) Append(int, []byte, Completion) error { return errFail }
-
-func TestDocument(t *testing.T) {
-	path := filepath.Join(t.TempDir(), "d.md")
-	if err := os.WriteFile(path, []byte("a\n<!-- x: begin -->\nold\n<!-- x: end -->\nb\n"), 0o644); err != nil {
-		t.Fatal(err)
-	}
-	if err := Document(path, "x", "new"); err != nil {
-		t.Fatal(err)
-	}
-	if got, _ := os.ReadFile(path); string(got) != "a\n<!-- x: begin -->\n\nnew\n\n<!-- x: end -->\nb\n" {
-		t.Errorf("%q", got)
-	}
-	if Document(path, "y", "new") == nil {
-		t.Error("a file without the marks was written")
-	}
-}
 
 func TestFileWAL(t *testing.T) {
 	w, err := ConnectFile(t.Context(), []string{t.TempDir()})

@@ -86,4 +86,6 @@ require (
 
 replace github.com/btrlog/btrlog/integrations/pebble => ../../integrations/pebble
 
-replace github.com/btrlog/btrlog/torture => ../../torture
+replace github.com/btrlog/btrlog/test/torture => ../../test/torture
+
+replace github.com/btrlog/btrlog/test/region => ../../test/region

@@ -103,6 +103,8 @@ var Table = []Row{
 		Why: "it makes bytes from a seed, for the tests of any package and for the simulator"},
 	{Dir: "internal/testkit/stats", Tests: true, Std: []string{"net", "os"},
 		Why: "it computes only from its arguments, for the benchmarks of any module"},
+	{Dir: "internal/testkit/result", Tests: true, May: []string{"internal/testkit/stats"},
+		Why: "the benchmarks of any module hand over their results with it"},
 	{Dir: "internal/testkit/recipe", Tests: true, Why: "it reads the documentation for the tests of any package"},
 	{Dir: "internal/base/timelimit", Tests: true, Std: []string{"net", "os"},
 		Why: "it times out any kind of work; callers report the progress"},

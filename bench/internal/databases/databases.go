@@ -1,6 +1,5 @@
 // Package databases reproduces figure 9 of the BtrLog paper: the throughput of a database,
-// depending on where its log is stored. It writes docs/BENCHMARKS.md and docs/figures. Run it with
-// "make bench-databases". It needs root.
+// depending on where its log is stored. Run it with "make bench-databases". It needs root.
 //
 // The workloads are pgbench on PostgreSQL, and YCSB-A on Pebble. There is one database for each log
 // location being compared. Each database keeps its other files on the local disk. All databases of
@@ -16,7 +15,6 @@ import (
 	"fmt"
 	"os"
 	"os/signal"
-	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
@@ -26,14 +24,16 @@ import (
 	"github.com/btrlog/btrlog/bench/figure"
 	"github.com/btrlog/btrlog/bench/load"
 	"github.com/btrlog/btrlog/bench/network"
+	"github.com/btrlog/btrlog/internal/testkit/result"
 	"github.com/btrlog/btrlog/internal/testkit/stats"
 )
 
 type options struct {
-	binary, disk, tmpfs, cache, document string
-	blocks                               int
-	json                                 bool
-	places                               *regexp.Regexp // nil means all
+	binary, disk, tmpfs, cache string
+	figures                    figure.Dir
+	blocks                     int
+	json                       bool
+	places                     *regexp.Regexp // nil means all
 }
 
 // block runs a database's workload for a moment, and returns its rate per second.
@@ -48,7 +48,7 @@ type workload struct {
 
 var workloads = []workload{
 	{"pgbench", "pgbench on PostgreSQL", "transactions/s", openPostgres},
-	{"ycsb", "YCSB-A on Pebble", "operations/s", openPebble},
+	{paperWorkload, "YCSB-A on Pebble", "operations/s", openPebble},
 }
 
 var clientCounts = []int{1, 4, 16}
@@ -61,15 +61,13 @@ func Main(args []string) error {
 	f.StringVar(&o.disk, "disk", os.TempDir(), "directory on the disk that is measured; every user must reach it")
 	f.StringVar(&o.tmpfs, "tmpfs", "/dev/shm", "directory on a tmpfs; the run needs 6 GB there")
 	f.StringVar(&o.cache, "cache", load.InCheckout(".cache/peers"), "directory for downloads")
-	f.StringVar(&o.document, "doc", load.InCheckout("docs/BENCHMARKS.md"),
-		"document to update, beside the directory of the figures; empty for none")
+	f.StringVar((*string)(&o.figures), "figures", load.InCheckout(".cache/figures"), "directory for the figures")
 	f.IntVar(&o.blocks, "blocks", 7, "blocks for each place and number of clients")
 	f.BoolVar(&o.json, "json", false, "print the results as JSON")
 	only := f.String("only", "", "run one workload: pgbench or ycsb")
 	f.Func("places", "compare only the places whose names match this regular expression with the local disk",
 		func(pattern string) (err error) {
 			o.places, err = regexp.Compile(pattern)
-			o.document = "" // its table would be incomplete
 			return err
 		})
 	mtu := network.Flag(f)
@@ -91,16 +89,20 @@ func Main(args []string) error {
 	}
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
+	if err := os.MkdirAll(string(o.figures), 0o755); err != nil {
+		return err
+	}
+	all := result.Result{Tables: map[string]string{}}
 	for _, w := range chosen {
 		r, err := o.measure(ctx, w)
 		if err == nil {
-			err = o.publish(w, r)
+			err = o.publish(w, r, &all)
 		}
 		if err != nil {
 			return fmt.Errorf("%s: %w", w.name, err)
 		}
 	}
-	return nil
+	return all.Save()
 }
 
 type report struct {
@@ -157,16 +159,23 @@ func (o *options) measure(ctx context.Context, w workload) (_ *report, err error
 	return r, nil
 }
 
-func (o *options) publish(w workload, r *report) error {
-	conditions, t := fmt.Sprintf("%s; %d blocks.", r.Machine, o.blocks), r.table(w)
+// publish prints a workload's report, draws it, and adds it to all.
+func (o *options) publish(w workload, r *report, all *result.Result) error {
+	rates := r.table(w)
+	all.Tables[w.name] = rates.Markdown()
+	text := rates.String()
+	if w.name == paperWorkload {
+		claims := r.claims(&all.Rows)
+		all.Tables["ebs"] = claims.Markdown()
+		text += "\n" + claims.String()
+	}
+
 	if !o.json {
-		fmt.Printf("%s\n\n%s\n%s\n", conditions, t, strings.Join(r.Notes, "\n"))
+		fmt.Printf("%s; %d blocks.\n\n%s\n%s\n", r.Machine, o.blocks, text, strings.Join(r.Notes, "\n"))
 	} else if err := json.NewEncoder(os.Stdout).Encode(r); err != nil {
 		return err
 	}
-	if o.document == "" {
-		return nil
-	}
+
 	lines := make([]figure.Line, len(r.Rows))
 	for i, row := range r.Rows {
 		lines[i].Name = row.Place
@@ -174,21 +183,12 @@ func (o *options) publish(w workload, r *report) error {
 			lines[i].Add(float64(clients), stats.Median(row.Rates[c]))
 		}
 	}
-	figures := figure.Dir(filepath.Join(filepath.Dir(o.document), "figures"))
-	if err := figures.DrawLog(w.name, w.title+", by where the log is", "clients", w.unit, lines...); err != nil {
-		return err
-	}
-	return load.Document(o.document, w.name,
-		fmt.Sprintf("%s\n\n%s\n![%s](figures/%s.svg)", conditions, t.Markdown(), w.title, w.name))
+	return o.figures.DrawLog(w.name, w.title+", by where the log is", "clients", w.unit, lines...)
 }
 
 // table gives the rate with the log on the local disk, and the other rates relative to it.
 func (r *report) table(w workload) *stats.Table {
-	head := "log"
-	for _, clients := range r.Clients {
-		head += fmt.Sprintf("\t%d at a time", clients)
-	}
-	t := stats.NewTable(head)
+	t := stats.NewTable("log" + r.clientColumns())
 	for i, row := range r.Rows {
 		cells := row.Place
 		switch i {

@@ -55,19 +55,28 @@ type place struct {
 	latency time.Duration // for injected: the duration of a sync
 }
 
+// The names of the places that the paper compares.
+const (
+	clientOnDisk   = "BtrLog client"
+	clientModelled = "BtrLog client, modelled devices"
+	onBookKeeper   = "BookKeeper"
+	onIO2          = "injected 318 µs, as EBS io2"
+	onGP3          = "injected 1 ms, as EBS gp3"
+)
+
 var places = []place{
 	{name: "local disk", way: localDisk},
-	{name: "BtrLog client", way: client},
+	{name: clientOnDisk, way: client},
 	{name: "BtrLog mount", way: mount},
 	{name: "BtrLog client, nodes on tmpfs", way: client, device: tmpfs},
 	{name: "BtrLog mount, nodes on tmpfs", way: mount, device: tmpfs},
-	{name: "BtrLog client, modelled devices", way: client, device: modelled},
+	{name: clientModelled, way: client, device: modelled},
 	{name: "BtrLog mount, modelled devices", way: mount, device: modelled},
-	{name: "BookKeeper", way: bookKeeper},
+	{name: onBookKeeper, way: bookKeeper},
 	// This is the best median that the paper measured on io2.
-	{name: "injected 318 µs, as EBS io2", way: injected, latency: 318 * time.Microsecond},
+	{name: onIO2, way: injected, latency: 318 * time.Microsecond},
 	// This is the low end of the "single-digit millisecond latency" that is published for gp3.
-	{name: "injected 1 ms, as EBS gp3", way: injected, latency: time.Millisecond},
+	{name: onGP3, way: injected, latency: time.Millisecond},
 }
 
 // testbed holds what the databases of one workload share.

@@ -73,8 +73,8 @@ type row struct {
 	// FloorP99 is the same sum of their p99s.
 	FloorP50 float64 `json:"floor_p50_us"`
 	FloorP99 float64 `json:"floor_p99_us"`
-	RatioP50 float64 `json:"ratio_p50"` // of the first log: must be at most 1.5
-	RatioP99 float64 `json:"ratio_p99"` // must be at most 3
+	RatioP50 float64 `json:"ratio_p50"`
+	RatioP99 float64 `json:"ratio_p99"`
 	// RatioOfSums divides the median takeover time by the median of the summed floors. On a busy
 	// machine, the median of a sum is well above the sum of the medians.
 	RatioOfSums float64 `json:"ratio_of_sums_p50"`
@@ -103,7 +103,7 @@ func Main(args []string) error {
 	if err != nil {
 		return err
 	}
-	return load.WriteJSON("-", r)
+	return errors.Join(load.WriteJSON("-", r), r.save())
 }
 
 type options struct {

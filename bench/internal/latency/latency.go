@@ -11,6 +11,9 @@
 // A run is invalid if the Go floor takes more than 1.3 times as long as the C floor. Without a C
 // compiler, the report notes that this check was skipped.
 //
+// The C floor takes only records of 128 bytes. For larger ones, the floor is the faster of two in
+// Go, which use datagrams and TCP.
+//
 // Writes to tmpfs are not durable and cost almost nothing, which exposes the software overhead.
 // Tail latency is therefore compared on tmpfs.
 package latency
@@ -21,6 +24,7 @@ import (
 	"fmt"
 	"os"
 	"os/signal"
+	"strconv"
 	"strings"
 	"syscall"
 
@@ -32,10 +36,10 @@ import (
 
 // Child runs this process in a role that the subcommand starts, if args names one.
 func Child(args []string) (mine bool, err error) {
-	if len(args) != 5 || args[0] != clientRole {
+	if len(args) != 6 || args[0] != clientRole {
 		return false, nil
 	}
-	return true, productClient(context.Background(), args[1], args[2], args[3], args[4])
+	return true, productClient(context.Background(), args[1], args[2], args[3], args[4], args[5])
 }
 
 // variants are the values of -variant.
@@ -46,6 +50,7 @@ type variant struct {
 	name           string
 	binary, client string // others than the default ones
 	flags          []string
+	secure         bool // nodes and client have credentials
 }
 
 func (v *variants) String() string { return "" }
@@ -72,7 +77,8 @@ func (v *variants) Set(text string) error {
 type options struct {
 	binary, tmpfs, disk, scenarios, out string
 	blocks, rounds, depth               int
-	check                               bool
+	sizes                               []int
+	check, secure                       bool
 	variants                            variants
 	work                                string // for programs that are built
 	floorC                              string // empty: no compiler
@@ -90,6 +96,8 @@ func Main(args []string) error {
 		"directory on the disk that is measured (default: the directory for temporary files)")
 	f.StringVar(&o.scenarios, "scenarios", "tmpfs3,disk3,disk1",
 		"comma-separated scenarios (device and node count): tmpfs3, tmpfs1, disk3, disk1")
+	sizes := f.String("sizes", strconv.Itoa(smallBytes), "comma-separated sizes of records, in bytes")
+	f.BoolVar(&o.secure, "secure", false, "also compare records of 128 bytes with and without credentials")
 	f.IntVar(&o.blocks, "blocks", 24, "number of blocks per system; tail latencies need at least 20")
 	f.IntVar(&o.rounds, "rounds", 1000, "appends per block on tmpfs; a disk gets a third as many")
 	f.IntVar(&o.depth, "depth", 1, "appends in flight; above 1, the times are intervals between commits and can be "+
@@ -108,6 +116,13 @@ func Main(args []string) error {
 	}
 	if len(o.variants) == 0 {
 		o.variants = variants{{name: "btrlog"}}
+	}
+	for text := range strings.SplitSeq(*sizes, ",") {
+		size, err := strconv.Atoi(text)
+		if err != nil || size < 1 || !floor.Stream.Carries(size) {
+			return fmt.Errorf("-sizes: %q is no size that the floor can carry", text)
+		}
+		o.sizes = append(o.sizes, size)
 	}
 	if o.depth < 1 || o.depth > 1024 || (o.check && o.depth > 1) {
 		return fmt.Errorf("%d appends in flight; 1 to 1024 are possible, and what is promised is of one", o.depth)
@@ -138,5 +153,8 @@ func Main(args []string) error {
 			return err
 		}
 	}
-	return r.verdict(o.check)
+	if err := r.verdict(o.check); err != nil {
+		return err
+	}
+	return r.save()
 }

@@ -18,8 +18,10 @@ import (
 )
 
 const (
-	floorCName  = "floor (C)"
-	floorGoName = "floor (Go)"
+	floorCName   = "floor (C)"
+	floorGoName  = "floor (Go)"
+	floorTCPName = "floor (Go, TCP)"
+	secureName   = "with credentials"
 )
 
 // scenario is a device and a number of nodes.
@@ -55,9 +57,15 @@ type scenarioResult struct {
 	Device   string `json:"device"`
 	Nodes    int    `json:"nodes"`
 	Quorum   int    `json:"quorum"`
+	Bytes    int    `json:"record_bytes"`
 	Rounds   int    `json:"most_rounds_in_a_block"`
 	Samples  int    `json:"samples"` // of all subjects and blocks
 	Rows     []row  `json:"rows"`
+	// Floor and Product are the indexes in Rows of the floor that counts and of the first variant.
+	Floor   int `json:"floor_row"`
+	Product int `json:"product_row"`
+	// Credentials divides the p50 with credentials by that of the first variant.
+	Credentials *stats.Ratio `json:"p50_with_credentials,omitempty"`
 }
 
 // row is one subject. Times are medians over the blocks, in microseconds. CPU times are given for
@@ -94,16 +102,18 @@ func (o *options) run(ctx context.Context) (*result, error) {
 		if i < 0 {
 			return nil, fmt.Errorf("no scenario %q", name)
 		}
-		s, err := o.scenario(ctx, scenarios[i], r)
-		if err != nil {
-			return nil, fmt.Errorf("%s: %w", name, err)
+		for _, bytes := range o.sizes {
+			s, err := o.scenario(ctx, scenarios[i], bytes, r)
+			if err != nil {
+				return nil, fmt.Errorf("%s, %d bytes: %w", name, bytes, err)
+			}
+			r.Scenarios = append(r.Scenarios, *s)
 		}
-		r.Scenarios = append(r.Scenarios, *s)
 	}
 	return r, nil
 }
 
-func (o *options) scenario(ctx context.Context, sc scenario, r *result) (*scenarioResult, error) {
+func (o *options) scenario(ctx context.Context, sc scenario, bytes int, r *result) (*scenarioResult, error) {
 	parent, device, rounds := o.disk, "disk, direct synced writes", max(o.rounds/3, 30)
 	if sc.tmpfs {
 		parent, device, rounds = o.tmpfs, "tmpfs, not durable", o.rounds
@@ -127,15 +137,30 @@ func (o *options) scenario(ctx context.Context, sc scenario, r *result) (*scenar
 		subjects = append(subjects, s)
 		return err
 	}
-	if o.floorC != "" {
+	withC := o.floorC != "" && bytes == smallBytes
+	if withC {
 		f, fail := floor.StartC(o.floorC, dir, sc.nodes, sc.quorum)
 		err = begin(floorSubject(floorCName, f, fail))
 	}
-	if err == nil {
+	firstFloor := len(subjects)
+	if err == nil && floor.Datagrams.Carries(bytes) {
 		f, fail := floor.Start(dir, floor.Datagrams, sc.nodes, sc.quorum)
 		err = begin(floorSubject(floorGoName, f, fail))
 	}
-	for _, v := range o.variants {
+	if err == nil && bytes > smallBytes {
+		f, fail := floor.Start(dir, floor.Stream, sc.nodes, sc.quorum)
+		err = begin(floorSubject(floorTCPName, f, fail))
+	}
+	product := len(subjects)
+	variants := slices.Clone(o.variants)
+	withCredentials := o.secure && bytes == smallBytes
+	if withCredentials {
+		secure := variants[0]
+		secure.name = secureName
+		secure.secure = true
+		variants = append(variants, secure)
+	}
+	for _, v := range variants {
 		if err == nil {
 			err = begin(o.product(ctx, sc, v, dir))
 		}
@@ -146,7 +171,7 @@ func (o *options) scenario(ctx context.Context, sc scenario, r *result) (*scenar
 	blocks, samples := make([][]*block, len(subjects)), 0
 	for turn := range o.blocks + 1 { // the first one warms up
 		for i, s := range subjects {
-			b, err := s.block(rounds)
+			b, err := s.block(rounds, bytes)
 			if err != nil {
 				return nil, err
 			}
@@ -161,15 +186,21 @@ func (o *options) scenario(ctx context.Context, sc scenario, r *result) (*scenar
 		Device:   device,
 		Nodes:    sc.nodes,
 		Quorum:   sc.quorum,
+		Bytes:    bytes,
 		Rounds:   rounds,
 		Samples:  samples,
+		Floor:    firstFloor + fastest(blocks[firstFloor:product]),
+		Product:  product,
 	}
-	base := slices.IndexFunc(subjects, func(s *subject) bool { return s.name == floorGoName })
 	for i, s := range subjects {
-		out.Rows = append(out.Rows, summarise(s.name, blocks[i], blocks[base], i > base))
+		out.Rows = append(out.Rows, summarise(s.name, blocks[i], blocks[out.Floor], i >= product))
 	}
-	if base > 0 {
-		if q := out.Rows[base].P50 / out.Rows[0].P50; q > 1.3 {
+	if withCredentials {
+		ratio := stats.Compare(values(blocks[len(blocks)-1], quantile(0.5)), values(blocks[product], quantile(0.5)))
+		out.Credentials = &ratio
+	}
+	if withC {
+		if q := out.Rows[out.Floor].P50 / out.Rows[0].P50; q > 1.3 {
 			r.Void = append(r.Void,
 				fmt.Sprintf("%s: the Go floor takes %.2f times as long as the C floor; the limit is 1.3", sc.name, q))
 		}
@@ -177,10 +208,20 @@ func (o *options) scenario(ctx context.Context, sc scenario, r *result) (*scenar
 	return out, nil
 }
 
-func summarise(name string, own, floor []*block, product bool) row {
-	quantile := func(q float64) func(*block) float64 {
-		return func(b *block) float64 { return micro(stats.At(b.took, q)) }
+// fastest returns the index of the subject with the lowest p50.
+func fastest(subjects [][]*block) int {
+	var medians []float64
+	for _, blocks := range subjects {
+		medians = append(medians, stats.Median(values(blocks, quantile(0.5))))
 	}
+	return slices.Index(medians, slices.Min(medians))
+}
+
+func quantile(q float64) func(*block) float64 {
+	return func(b *block) float64 { return micro(stats.At(b.took, q)) }
+}
+
+func summarise(name string, own, floor []*block, product bool) row {
 	typical := func(value func(*block) float64) float64 { return round(stats.Median(values(own, value))) }
 	p50, p99, p999 := quantile(0.5), quantile(0.99), quantile(0.999)
 	r := row{
@@ -222,7 +263,7 @@ func (r *result) table(out io.Writer) {
 	for _, s := range r.Scenarios {
 		fmt.Fprintf(out, "%s: %d of %d nodes, %s, %d bytes, one in flight, MTU %d; %d blocks of at most %d, "+
 			"%d samples\n", s.Scenario, s.Quorum, s.Nodes,
-			s.Device, recordBytes, r.MTU, r.Blocks, s.Rounds, s.Samples)
+			s.Device, s.Bytes, r.MTU, r.Blocks, s.Rounds, s.Samples)
 		t := stats.NewTable("\tp50 µs\tp99\tp99.9\tmax\tnodes' CPU\tclient's CPU\tp50/floor\tp99/floor\tp99.9/floor")
 		for _, row := range s.Rows {
 			t.Add("%s\t%.1f\t%.1f\t%.1f\t%.0f\t%.1f\t%.1f\t%v\t%v\t%v",
@@ -230,6 +271,9 @@ func (r *result) table(out io.Writer) {
 				row.P50Ratio, row.P99Ratio, row.P999Ratio)
 		}
 		fmt.Fprintln(out, t)
+		if s.Credentials != nil {
+			fmt.Fprintf(out, "p50 with credentials over without: %v; target ≤ %g\n\n", s.Credentials, mostCredentials)
+		}
 	}
 	if r.Note != "" {
 		fmt.Fprintln(out, r.Note)
@@ -247,6 +291,10 @@ func (r *ratio) String() string {
 const (
 	mostP50 = 1.5
 	mostP99 = 2.0 // on tmpfs with three nodes: a disk's own tail varies more than that
+	// mostLargeP50 is lower, because the floor's copies take a larger share of a large append.
+	mostLargeP50    = 1.4
+	mostCPU         = 2.0  // of the nodes
+	mostCredentials = 1.05 // relative to the same cluster without credentials
 )
 
 // verdict returns an error if the run is invalid. If check is set, it also returns an error if a

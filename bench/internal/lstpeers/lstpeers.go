@@ -1,5 +1,5 @@
-// Package lstpeers benchmarks the lst storage engine and compares it with other Go engines. It
-// updates its section of docs/BENCHMARKS.md. Run it in the bench directory:
+// Package lstpeers benchmarks the lst storage engine and compares it with other Go engines. Run it
+// in the bench directory:
 //
 //	go run . lstpeers
 package lstpeers
@@ -21,8 +21,6 @@ import (
 // Main runs the subcommand.
 func Main(args []string) error {
 	f := flag.NewFlagSet("lstpeers", flag.ExitOnError)
-	out := f.String("out", load.InCheckout("docs/BENCHMARKS.md"),
-		"write the tables between the markers of this file if everything was measured; - prints them")
 	jsonFile := f.String("json", "", "output file for all results and their methods, as JSON")
 	dir := f.String("dir", "", "directory on the device to measure (default: the temporary directory)")
 	quick := f.Bool("quick", false, "use less data")
@@ -121,11 +119,8 @@ func Main(args []string) error {
 			return err
 		}
 	}
-	if *out == "-" || *rows != "" || *with != f.Lookup("peers").DefValue {
-		fmt.Print("\n", rep.markdown())
-		return nil
-	}
-	return load.Document(*out, "lstpeers", rep.markdown())
+	fmt.Print("\n", rep.markdown())
+	return rep.result().Save()
 }
 
 // statusLine shows the running benchmark, but only on a terminal. An empty text removes the line.

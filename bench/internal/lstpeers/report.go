@@ -8,6 +8,7 @@ import (
 
 	"github.com/btrlog/btrlog/bench/load"
 	"github.com/btrlog/btrlog/bench/peers"
+	"github.com/btrlog/btrlog/internal/testkit/result"
 	"github.com/btrlog/btrlog/internal/testkit/stats"
 	"github.com/btrlog/btrlog/lst/lstbench"
 )
@@ -138,6 +139,16 @@ func (r *report) engines() *stats.Table {
 
 // markdown returns the report's section of the document.
 func (r *report) markdown() string {
-	return fmt.Sprintf("%s; %s scale; %s.\n\n%s\n%s", r.Machine, r.Scale, r.Peers,
-		r.engines().Markdown(), r.targets().Markdown())
+	return fmt.Sprintf("The other engines are %s.\n\n%s\n%s", r.Peers, r.engines().Markdown(), r.targets().Markdown())
+}
+
+// result has a row for each miss. A void comparison is none: its two sides are not equally durable.
+func (r *report) result() result.Result {
+	var misses stats.Rows
+	for _, x := range r.Results {
+		if x.Verdict == lstbench.Missed {
+			misses = append(misses, &stats.Row{What: x.What, Value: x.Value, Must: x.Must.String(), Verdict: x.Verdict})
+		}
+	}
+	return result.Result{Tables: map[string]string{"lst": r.markdown()}, Rows: misses}
 }

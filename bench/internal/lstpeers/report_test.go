@@ -25,4 +25,7 @@ func TestTheDocumentHidesNoMissedTarget(t *testing.T) {
 	if got := r.targets().Markdown(); got != want {
 		t.Errorf("got\n%swant\n%s", got, want)
 	}
+	if misses := r.result().Rows.Failed(); len(misses) != 2 || misses[1].What != "a minor miss" {
+		t.Errorf("the list of misses is\n%s", misses.Table())
+	}
 }

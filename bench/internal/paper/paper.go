@@ -1,5 +1,5 @@
-// Package paper reproduces the figures of the BtrLog paper on this machine. It writes
-// docs/BENCHMARKS.md, docs/figures and paper.json. Run it in the bench directory:
+// Package paper reproduces the figures of the BtrLog paper on this machine. It draws them in
+// .cache/figures, and writes paper.json. Run it in the bench directory:
 //
 //	go run . paper
 //	go run . paper -quick -only failure
@@ -38,16 +38,16 @@ import (
 )
 
 type options struct {
-	before, sizes                                  string
-	binary, disk, tmpfs, cpus, only, out, document string
-	figures                                        figure.Dir
-	quick, check                                   bool
-	seed                                           uint64
-	rate, peak                                     float64
-	blocks                                         int
-	length                                         time.Duration
-	jitter                                         cluster.Jitter
-	began                                          time.Time
+	before                               string
+	binary, disk, tmpfs, cpus, only, out string
+	figures                              figure.Dir
+	quick, check                         bool
+	seed                                 uint64
+	rate, peak                           float64
+	blocks                               int
+	length                               time.Duration
+	jitter                               cluster.Jitter
+	began                                time.Time
 }
 
 // part is one of the figures.
@@ -93,31 +93,21 @@ func Main(args []string) error {
 	f.Float64Var(&o.jitter.StallChance, "stall-chance", 0.01, "chance of an injected stall")
 	f.DurationVar(&o.jitter.StallLeast, "stall-least", 2*time.Millisecond, "shortest injected stall")
 	f.DurationVar(&o.jitter.StallMax, "stall-most", 8*time.Millisecond, "longest injected stall")
-	f.BoolVar(&o.quick, "quick", false, "run a short smoke test and write no document; the results are not meaningful")
+	f.BoolVar(&o.quick, "quick", false, "run a short smoke test; the results are not meaningful")
 	f.BoolVar(&o.check, "check", false, "fail if a target is missed")
 	f.StringVar(&o.out, "json", "paper.json", "output file for the JSON results")
-	f.StringVar((*string)(&o.figures), "figures", load.InCheckout("docs/figures"),
-		"directory for the figures; with -quick, the default is .cache/figures")
-	f.StringVar(&o.document, "doc", load.InCheckout("docs/BENCHMARKS.md"),
-		"document to update if all experiments ran; empty for none")
+	f.StringVar((*string)(&o.figures), "figures", load.InCheckout(".cache/figures"), "directory for the figures")
 	f.StringVar(&o.before, "before", "",
 		"directory with older builds of btrlog and of this program (named load), for a curve in the load figure")
-	f.StringVar(&o.sizes, "sizes", "", "draw the curve in this JSON file from 'appendpath sizes', and measure nothing")
 	mtu := network.Flag(f)
 	if err := f.Parse(args); err != nil {
 		return err
-	}
-	if o.sizes != "" {
-		return o.sizesFigure()
 	}
 	if err := network.Enter(*mtu); err != nil {
 		return err
 	}
 	if o.quick {
-		o.blocks, o.length, o.document = 3, time.Second, ""
-		if string(o.figures) == f.Lookup("figures").DefValue {
-			o.figures = figure.Dir(load.InCheckout(".cache/figures"))
-		}
+		o.blocks, o.length = 3, time.Second
 	}
 	chosen := strings.Split(o.only, ",")
 	for _, c := range chosen {
@@ -126,19 +116,14 @@ func Main(args []string) error {
 		}
 	}
 	o.jitter.Seed, o.began = o.seed, time.Now()
-	return o.measure(ctx, chosen, len(chosen) == len(parts))
+	return o.measure(ctx, chosen)
 }
 
 func (o *options) say(format string, a ...any) {
 	fmt.Fprintf(os.Stderr, "%v "+format+"\n", append([]any{time.Since(o.began).Round(time.Second)}, a...)...)
 }
 
-func (o *options) measure(ctx context.Context, chosen []string, all bool) error {
-	work, err := os.MkdirTemp("", "paper-")
-	if err != nil {
-		return err
-	}
-	defer os.RemoveAll(work)
+func (o *options) measure(ctx context.Context, chosen []string) error {
 	if err := cluster.Build(&o.binary); err != nil {
 		return err
 	}
@@ -167,10 +152,8 @@ func (o *options) measure(ctx context.Context, chosen []string, all bool) error 
 	if len(r.Cost) > 0 {
 		fmt.Println(r.costs())
 	}
-	if o.document != "" && all {
-		if err := load.Document(o.document, "paper", r.markdown()); err != nil {
-			return err
-		}
+	if err := r.result().Save(); err != nil {
+		return err
 	}
 	if o.check {
 		return r.Rows.Missed()

@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/btrlog/btrlog/bench/load"
+	"github.com/btrlog/btrlog/internal/testkit/result"
 	"github.com/btrlog/btrlog/internal/testkit/stats"
 )
 
@@ -27,10 +28,10 @@ type report struct {
 
 // compare adds the ratios of two quantiles. Each must be at most its limit, unless that is 0.
 func (r *report) compare(what string, p50, p99 [2][]float64, p50Most, p99Most float64) {
-	a, b := stats.Compare(p50[0], p50[1]), stats.Compare(p99[0], p99[1])
-	r.Rows.AtMost("p50, "+what, a, p50Most, 0)
-	r.Rows.AtMost("p99, "+what, b, p99Most, 0)
-	r.summary.Add("%s\t%s\t%s", what, a, b)
+	r.Rows.AtMost("p50, "+what, stats.Compare(p50[0], p50[1]), p50Most, 0)
+	median := r.Rows.Last()
+	r.Rows.AtMost("p99, "+what, stats.Compare(p99[0], p99[1]), p99Most, 0)
+	r.summary.Add("%s\t%s\t%s", what, median.Cell(), r.Rows.Last().Cell())
 }
 
 // summarizeLoad adds the first and the last interval in which 99 % of the appends were committed.
@@ -62,17 +63,7 @@ func (r *report) costs() *stats.Table {
 	return t
 }
 
-const figureLinks = `![Latency against load](figures/load.svg) ![A node fails](figures/failure.svg)
-![Quorums](figures/quorum.svg) ![Zones](figures/zones.svg) ![Memory durability](figures/ssd.svg)
-
-The cost of an append: ![by logs](figures/cost-logs.svg) ![by size](figures/cost-bytes.svg)
-![by batch](figures/cost-batch.svg) ![by window](figures/cost-window.svg) ![by nodes](figures/cost-nodes.svg)`
-
-// markdown returns the report's section of the document. It names every missed target.
-func (r *report) markdown() string {
-	text := r.conditions() + "\n\n" + r.summary.Markdown()
-	if failed := r.Rows.Failed(); len(failed) > 0 {
-		text += "\n" + failed.Table().Markdown()
-	}
-	return text + "\n" + figureLinks
+func (r *report) result() result.Result {
+	text := fmt.Sprintf("The injected delay is %s.\n\n%s", r.Jitter, r.summary.Markdown())
+	return result.Result{Tables: map[string]string{"paper": text}, Rows: r.Rows}
 }

@@ -26,6 +26,7 @@ import (
 
 	raftlst "github.com/btrlog/btrlog/integrations/raft"
 	"github.com/btrlog/btrlog/integrations/raft/storetest"
+	"github.com/btrlog/btrlog/internal/testkit/result"
 	"github.com/btrlog/btrlog/internal/testkit/stats"
 	"github.com/btrlog/btrlog/lst/vfs"
 )
@@ -87,13 +88,14 @@ func run(parent string, rounds int) error {
 		return err
 	}
 	out := stats.NewTable("call\tfloor\traftlst\traft-wal\tto raftlst\traft-boltdb\tto raftlst")
+	var rows stats.Rows
 	for _, c := range calls {
-		if err := c.measure(out, peers, floor, rounds); err != nil {
+		if err := c.measure(out, &rows, peers, floor, rounds); err != nil {
 			return fmt.Errorf("%s: %w", c.name, err)
 		}
 	}
 	fmt.Print(out)
-	return floor.file.Close()
+	return errors.Join(floor.file.Close(), result.Result{Rows: rows}.Save())
 }
 
 // append stores n entries with size bytes of data.
@@ -139,7 +141,7 @@ var calls = []call{
 	{"store a vote", 20, nil, func(p *peer) error { return p.store.SetUint64([]byte("CurrentTerm"), p.next) }},
 }
 
-func (c *call) measure(out *stats.Table, peers []*peer, floor *floor, rounds int) error {
+func (c *call) measure(out *stats.Table, rows *stats.Rows, peers []*peer, floor *floor, rounds int) error {
 	times := make([][]time.Duration, len(peers))
 	ratios := make([][]float64, len(peers))
 	var floors []time.Duration
@@ -179,7 +181,15 @@ func (c *call) measure(out *stats.Table, peers []*peer, floor *floor, rounds int
 		}
 	}
 	out.Add("%s", row)
+	rows.AtMost(c.name+", relative to "+peers[1].name, stats.Compare(seconds(times[0]), seconds(times[1])), 0, 0)
 	return nil
+}
+
+func seconds(times []time.Duration) (all []float64) {
+	for _, t := range times {
+		all = append(all, t.Seconds())
+	}
+	return all
 }
 
 // block returns the median time of n calls.

@@ -15,6 +15,7 @@ import (
 	"github.com/btrlog/btrlog/bindings/internal/rig"
 	"github.com/btrlog/btrlog/internal/testkit/build"
 	"github.com/btrlog/btrlog/internal/testkit/process"
+	"github.com/btrlog/btrlog/internal/testkit/result"
 	"github.com/btrlog/btrlog/internal/testkit/stats"
 )
 
@@ -38,6 +39,9 @@ func main() {
 	}
 	build.Cleanup()
 	fmt.Print(rows.Table())
+	if err == nil {
+		err = result.Result{Rows: rows}.Save()
+	}
 	if err = errors.Join(err, rows.Missed()); err != nil {
 		fmt.Fprintln(os.Stderr, "compare:", err)
 		os.Exit(1)

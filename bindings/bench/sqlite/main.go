@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog/internal/testkit/build"
+	"github.com/btrlog/btrlog/internal/testkit/result"
 	"github.com/btrlog/btrlog/internal/testkit/stats"
 )
 
@@ -80,6 +81,9 @@ func run(parts []part) error {
 		}
 	}
 	fmt.Print(rows.Table())
+	if err == nil {
+		err = result.Result{Rows: rows}.Save()
+	}
 	return errors.Join(err, save(setup, rows), rows.Missed())
 }
 

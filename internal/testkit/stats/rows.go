@@ -40,6 +40,21 @@ func (x *Row) spread() string {
 	return fmt.Sprintf("%.3g-%.3g", x.Blocks.Low, x.Blocks.High)
 }
 
+// Cell returns the value for a table in Markdown, with its spread. It is bold if it fails its
+// target.
+func (x *Row) Cell() string {
+	text := fmt.Sprintf("%.2f", x.Value)
+	if x.failed() {
+		text = "**" + text + "**"
+	}
+	if x.Blocks != nil {
+		text += fmt.Sprintf(" (%.2f–%.2f)", x.Blocks.Low, x.Blocks.High)
+	}
+	return text
+}
+
+func (x *Row) failed() bool { return x.Verdict == missed || x.Verdict == void }
+
 // Rows holds the results of a benchmark that has targets.
 type Rows []*Row
 
@@ -90,6 +105,9 @@ func (r *Rows) add(what string, v Ratio, sign string, must, aim float64, holds f
 	*r = append(*r, x)
 }
 
+// Last returns the row that was added last.
+func (r Rows) Last() *Row { return r[len(r)-1] }
+
 // Table returns the rows with their bounds and verdicts.
 func (r Rows) Table() *Table {
 	t := NewTable("what\tvalue\tspread\tmust\taim\tverdict")
@@ -101,7 +119,7 @@ func (r Rows) Table() *Table {
 
 // Failed returns the rows whose target was missed or could not be measured.
 func (r Rows) Failed() Rows {
-	return slices.DeleteFunc(slices.Clone(r), func(x *Row) bool { return x.Verdict != missed && x.Verdict != void })
+	return slices.DeleteFunc(slices.Clone(r), func(x *Row) bool { return !x.failed() })
 }
 
 // Missed returns an error that lists the missed targets, or nil.

@@ -1,13 +1,13 @@
 // Command peers compares BtrLog with etcd, NATS, BookKeeper, Kafka and Aeron Cluster. All nodes run
 // as separate processes on one machine and share one disk. Run it in the bench/peerlogs directory:
 //
-//	# writes docs/BENCHMARKS.md and peers.json
+//	# prints tables, and writes peers.json
 //	go run ./cmd/peers
-//	# only the targets against the best peer; writes no document
+//	# only the targets against the best peer
 //	go run ./cmd/peers -targets
 //	# a smoke test of a few seconds per system
 //	go run ./cmd/peers -quick
-//	# another record size, with its own targets; writes no document
+//	# another record size, with its own targets
 //	go run ./cmd/peers -bytes 8192 -json pages.json
 //	# a flood of small records
 //	go run ./cmd/peers -targets -flood-bytes 128 -window 16384
@@ -46,15 +46,15 @@ import (
 )
 
 type options struct {
-	binary, dir, cache, cpus, out, document, only string
-	self, memory                                  string
-	blocks, appends, bytes, traced                int
-	logs, refine, rounds                          int
-	floods, floodBytes, window                    int
-	first, factor                                 float64
-	length, limit, warm, floodLength              time.Duration
-	quick, keep, brief                            bool
-	seed                                          uint64
+	binary, dir, cache, cpus, out, only string
+	self, memory                        string
+	blocks, appends, bytes, traced      int
+	logs, refine, rounds                int
+	floods, floodBytes, window          int
+	first, factor                       float64
+	length, limit, warm, floodLength    time.Duration
+	quick, keep, brief                  bool
+	seed                                uint64
 }
 
 func main() {
@@ -126,8 +126,6 @@ func compare(ctx context.Context, args []string) error {
 	f.BoolVar(&o.brief, "targets", false, "skip the sweeps and the configurations that are never the best")
 	f.BoolVar(&o.keep, "keep", false, "keep each system's directory and error output")
 	f.StringVar(&o.out, "json", "peers.json", "output file for the JSON results")
-	f.StringVar(&o.document, "doc", load.InCheckout("docs/BENCHMARKS.md"),
-		"document to update; empty for none; ignored with -quick or a non-default record size")
 	mtu := network.Flag(f)
 	if err := f.Parse(args); err != nil {
 		return err
@@ -136,18 +134,15 @@ func compare(ctx context.Context, args []string) error {
 		return err
 	}
 	if o.quick {
-		o.blocks, o.appends, o.traced, o.rounds, o.length, o.factor, o.refine, o.limit, o.warm, o.document =
-			3, 50, 50, 1, time.Second, 4, 0, time.Second, time.Second, ""
+		o.blocks, o.appends, o.traced, o.rounds, o.length, o.factor, o.refine, o.limit, o.warm =
+			3, 50, 50, 1, time.Second, 4, 0, time.Second, time.Second
 		o.floods, o.floodLength = 1, 300*time.Millisecond
 	}
 	if o.brief {
-		o.rounds, o.document, o.appends = 0, "", min(o.appends, 50)
+		o.rounds, o.appends = 0, min(o.appends, 50)
 		if o.only == f.Lookup("systems").DefValue {
 			o.only = contenders
 		}
-	}
-	if o.bytes != smallBytes {
-		o.document = ""
 	}
 	if o.factor <= 1 || o.first <= 0 {
 		return fmt.Errorf("-first %g and -factor %g: the first must be positive, and the other above 1",
@@ -179,10 +174,7 @@ func compare(ctx context.Context, args []string) error {
 	}
 	conditions, latencies, rates := r.conditions(&o), r.latencies(goalsOf(o.bytes)), r.rates(goalsOf(o.bytes))
 	fmt.Printf("%s\n\n%s\n%s\n%s\n%s", conditions, r.details(), latencies, rates, r.Targets.Table())
-	if o.document != "" {
-		return load.Document(o.document, "peers", r.Machine.String()+".\n\n"+latencies.Markdown())
-	}
-	return nil
+	return r.save(&o)
 }
 
 func (o *options) measure(ctx context.Context) (*report, error) {

@@ -14,6 +14,7 @@ import (
 
 	"github.com/btrlog/btrlog/integrations/kafka/internal/lab"
 	"github.com/btrlog/btrlog/internal/testkit/build"
+	"github.com/btrlog/btrlog/internal/testkit/result"
 	"github.com/btrlog/btrlog/internal/testkit/stats"
 	"github.com/btrlog/btrlog/internal/testkit/wait"
 )
@@ -57,6 +58,7 @@ func main() {
 		}
 	}
 	fmt.Print(rows.Table())
+	check(result.Result{Rows: rows}.Save())
 	if err := rows.Missed(); err != nil {
 		fmt.Fprintln(os.Stderr, "bench:", err)
 		os.Exit(1)

@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/btrlog/btrlog/integrations/mount/internal/testbed"
+	"github.com/btrlog/btrlog/internal/testkit/result"
 	"github.com/btrlog/btrlog/internal/testkit/stats"
 )
 
@@ -83,6 +84,7 @@ func main() {
 	}
 	testbed.Cleanup()
 	fmt.Printf("\n%s", r.rows.Table())
+	check(&r, result.Result{Rows: r.rows}.Save())
 	if err := r.rows.Missed(); err != nil {
 		fmt.Println(err)
 		os.Exit(1)

@@ -92,7 +92,7 @@ func (b *bench) compareBackups(ours, theirs *backupTool) {
 	}
 	fmt.Printf("about %d MB from pgbench; medians of %d passes\n%v", b.backupMB, b.passes, t)
 	report := func(what string, r stats.Ratio) {
-		b.target(r.Ratio <= 1.2, "%s over pgBackRest: %v; target ≤ 1.2", what, r)
+		b.rows.AtMost(what+" over pgBackRest", r, 1.2, 0)
 	}
 	report("time of a backup", stats.Compare(ours.backups, theirs.backups))
 	report("time of a restore", stats.Compare(ours.restores, theirs.restores))

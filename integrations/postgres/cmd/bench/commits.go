@@ -82,13 +82,12 @@ func (b *bench) interleave(
 	return results, nil
 }
 
-// compare prints a ratio. The ratio is checked against a target only for targetRival.
-func (b *bench) compare(rival *contender, what string, r stats.Ratio, met bool, target string) {
+// targetFor returns the bound for targetRival. For other rivals it returns 0, which means none.
+func targetFor(rival *contender, bound float64) float64 {
 	if rival.name == targetRival {
-		b.target(met, "%s over %s: %v; target %s", what, rival.name, r, target)
-	} else {
-		fmt.Printf("        %s over %s: %v\n", what, rival.name, r)
+		return bound
 	}
+	return 0
 }
 
 func (b *bench) commits(ctx context.Context) error {
@@ -115,8 +114,9 @@ func (b *bench) commits(ctx context.Context) error {
 			for i := 1; i < len(all); i++ {
 				rate := stats.Compare(results[0].rate, results[i].rate)
 				p99 := stats.Compare(results[0].p99, results[i].p99)
-				b.compare(all[i], load+", commits/s", rate, rate.Ratio >= 0.9, "≥ 0.9, aim 1.0")
-				b.compare(all[i], load+", p99", p99, p99.Ratio <= 1.2, "≤ 1.2")
+				against := fmt.Sprintf("with %d in flight, over %s", clients, all[i].name)
+				b.rows.AtLeast("commits/s "+against, rate, targetFor(all[i], 0.9), targetFor(all[i], 1))
+				b.rows.AtMost("p99 of a commit "+against, p99, targetFor(all[i], 1.2), 0)
 			}
 		}
 		return nil
@@ -171,7 +171,7 @@ func (b *bench) bulk(ctx context.Context) error {
 		fmt.Print(t)
 		for i := 1; i < len(all); i++ {
 			rate := stats.Compare(results[0].rate, results[i].rate)
-			b.compare(all[i], "bulk load", rate, rate.Ratio >= 0.9, "≥ 0.9")
+			b.rows.AtLeast("bulk load over "+all[i].name, rate, targetFor(all[i], 0.9), 0)
 		}
 		return nil
 	})

@@ -64,9 +64,8 @@ func (b *bench) promote(ctx context.Context) error {
 			return err
 		}
 	}
-	longest := stats.At(seconds, 1)
-	b.target(longest <= 2, "promote of a standby that is 16 MiB behind: median %.2f s, longest %.2f s; target ≤ 2 s",
-		stats.Median(seconds), longest)
+	fmt.Printf("the median is %.2f s\n", stats.Median(seconds))
+	b.atMost("seconds of the longest promote of a standby that is 16 MiB behind", stats.At(seconds, 1), 2)
 	return nil
 }
 
@@ -113,8 +112,9 @@ func (b *bench) serve(ctx context.Context, site *drill.Site) (err error) {
 		return err
 	}
 	direct, served := stats.Median(lags[0]), stats.Median(lags[1])
-	b.target(served-direct <= 5, "p50 of the lag under pgbench: direct %.2f ms, behind serve %.2f ms, so %+.2f ms; "+
-		"target ≤ 5 ms", direct, served, served-direct)
+	fmt.Printf("p50 of the lag under pgbench: direct %.2f ms, behind serve %.2f ms\n", direct, served)
+	const resolution = 0.01 // a row takes 0 or less for a failed measurement
+	b.atMost("milliseconds that serve adds to the p50 of the lag", max(served-direct, resolution), 5)
 	return nil
 }
 

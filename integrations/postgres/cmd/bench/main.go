@@ -30,6 +30,8 @@ import (
 
 	"github.com/btrlog/btrlog/integrations/postgres/internal/drill"
 	"github.com/btrlog/btrlog/integrations/postgres/internal/pgtest"
+	"github.com/btrlog/btrlog/internal/testkit/result"
+	"github.com/btrlog/btrlog/internal/testkit/stats"
 )
 
 var parts = map[string]func(*bench, context.Context) error{
@@ -51,8 +53,7 @@ type bench struct {
 	bulkMiB, walMiB, backupMB     int
 	calmFor                       time.Duration
 
-	met    int
-	missed []string
+	rows stats.Rows
 }
 
 func main() {
@@ -81,7 +82,7 @@ func main() {
 		fmt.Fprintln(os.Stderr, "\nbench-pg: failed:", err)
 		os.Exit(1)
 	}
-	fmt.Printf("\nbench-pg: ok targets=%d missed=0\n", b.met)
+	fmt.Printf("\nbench-pg: ok targets=%d missed=0\n", len(b.rows))
 }
 
 func (b *bench) checkFlags() error {
@@ -125,10 +126,8 @@ func (b *bench) run(ctx context.Context) error {
 		}
 		fmt.Printf("(%.0f s)\n", time.Since(began).Seconds())
 	}
-	if len(b.missed) > 0 {
-		return fmt.Errorf("these targets were missed:\n  %s", strings.Join(b.missed, "\n  "))
-	}
-	return nil
+	fmt.Print("\n", b.rows.Table())
+	return errors.Join(result.Result{Rows: b.rows}.Save(), b.rows.Missed())
 }
 
 // server keeps PostgreSQL's defaults, except for background work that would start at arbitrary
@@ -151,14 +150,7 @@ func withSite(
 	}
 }
 
-// target prints a result and records whether it met its target.
-func (b *bench) target(met bool, format string, args ...any) {
-	text := fmt.Sprintf(format, args...)
-	if met {
-		b.met++
-		fmt.Println("ok     ", text)
-	} else {
-		b.missed = append(b.missed, text)
-		fmt.Println("MISSED ", text)
-	}
+// atMost adds a target for a figure that is no ratio.
+func (b *bench) atMost(what string, value, most float64) {
+	b.rows.AtMost(what, stats.Ratio{Ratio: value}, most, 0)
 }

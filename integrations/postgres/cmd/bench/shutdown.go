@@ -44,9 +44,9 @@ func (b *bench) shutdown(ctx context.Context, site *drill.Site) error {
 			return err
 		}
 	}
-	longest := slices.Max(seconds)
-	b.target(longest < 5, "longest shutdown: %.2f s (median %.2f s); target < 5 s", longest, stats.Median(seconds))
-	b.target(complete == b.stops, "the log ended with the shutdown checkpoint %d of %d times", complete, b.stops)
+	fmt.Printf("the median is %.2f s\n", stats.Median(seconds))
+	b.atMost("seconds of the longest shutdown", slices.Max(seconds), 5)
+	b.rows.None("shutdowns after which the log did not end with their checkpoint", int64(b.stops-complete))
 	return nil
 }
 

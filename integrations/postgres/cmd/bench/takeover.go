@@ -80,9 +80,8 @@ func (b *bench) takeover(ctx context.Context, site *drill.Site) error {
 			}
 			waits = append(waits, ledger.TakeLongest().Seconds())
 		}
-		longest := slices.Max(waits)
-		b.target(longest <= kind.seconds, "receiver %s: longest commit wait %.2f s (median %.2f s); target ≤ %v s",
-			kind.name, longest, stats.Median(waits), kind.seconds)
+		fmt.Printf("receiver %s: the median of the longest commit waits is %.2f s\n", kind.name, stats.Median(waits))
+		b.atMost("seconds of the longest commit wait, receiver "+kind.name, slices.Max(waits), kind.seconds)
 	}
 	return nil
 }
@@ -147,6 +146,6 @@ func (b *bench) calm(ctx context.Context, site *drill.Site) (err error) {
 	fmt.Printf("the CPUs were %.0f%% busy; %d commits; the longest waited %d ms\n",
 		used.percentBusy(), ledger.Acknowledged(), ledger.TakeLongest().Milliseconds())
 	n := takeovers(site.Receivers...) - before
-	b.target(n == 0, "takeovers in %v: %d; target 0", b.calmFor, n)
+	b.rows.None(fmt.Sprint("takeovers in ", b.calmFor), int64(n))
 	return nil
 }

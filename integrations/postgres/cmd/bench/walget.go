@@ -75,7 +75,7 @@ func (b *bench) walGet(ctx context.Context, site *drill.Site) error {
 			f.name, stats.Median(f.rate), stats.Median(f.cpu))
 	}
 	rate := stats.Compare(ours.rate, plain.rate)
-	b.target(rate.Ratio >= 0.8, "wal-get over cp: %v; target ≥ 0.8", rate)
+	b.rows.AtLeast("wal-get over cp", rate, 0.8, 0)
 	return nil
 }
 

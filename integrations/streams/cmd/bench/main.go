@@ -14,6 +14,7 @@ import (
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/internal/testkit/build"
 	"github.com/btrlog/btrlog/internal/testkit/process"
+	"github.com/btrlog/btrlog/internal/testkit/result"
 	"github.com/btrlog/btrlog/internal/testkit/stats"
 )
 
@@ -71,6 +72,7 @@ func run(dir, only string) (err error) {
 		b.export()
 	}
 	fmt.Print(b.rows.Table())
+	check(result.Result{Rows: b.rows}.Save())
 	return errors.Join(b.client.Close(), b.rows.Missed())
 }
 
