@@ -95,7 +95,7 @@ var Table = []Row{
 		Why: "it runs the command of any release from outside; nodes inside the test belong in testkit/cluster"},
 	{Dir: "internal/testkit/dbhost", Tests: true, May: []string{"internal/testkit"},
 		Why: "it runs a database and its mount as processes"},
-	{Dir: "internal/testkit/ledger", Tests: true, May: []string{"internal/testkit/violation", "internal/testkit/wait"},
+	{Dir: "internal/testkit/ledger", Tests: true, May: []string{"internal/testkit", "retry"},
 		Why: "it judges the rows of any program; its drill reads them"},
 	{Dir: "internal/testkit/pgserver", Tests: true, May: []string{"internal/testkit/process", "internal/testkit/wait"},
 		Why: "it runs PostgreSQL for any module, and knows nothing of logs"},

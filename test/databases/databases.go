@@ -3,15 +3,12 @@
 package main
 
 import (
-	"bufio"
-	"bytes"
 	"context"
-	"fmt"
-	"io"
 	"os/exec"
 	"strings"
 
 	"github.com/btrlog/btrlog/internal/testkit/ledger"
+	"github.com/btrlog/btrlog/internal/testkit/process"
 	"github.com/btrlog/btrlog/internal/testkit/recipe"
 )
 
@@ -53,47 +50,11 @@ var kinds = append([]kind{
 	walOnly("etcd", "etcd", 100<<10, "1MiB", func(s *site) database { return etcd{s} }),
 }, wholeKinds...)
 
-// shell is a session that uses a database's own command-line client.
-type shell struct {
-	cmd    *exec.Cmd
-	in     io.WriteCloser
-	out    *bufio.Reader
-	stderr bytes.Buffer
-	// request formats a write from its ID and value. The client must print one line if the server
-	// acknowledges the write, and that line must be "1".
-	request string
-}
-
+// newShell connects through a database's own command-line client, which ends with the command's
+// context. The request is as for [ledger.Shell.Writer].
 func newShell(cmd *exec.Cmd, request string) (ledger.Session, error) {
-	s := &shell{cmd: cmd, request: request + "\n"}
-	cmd.Stderr = &s.stderr
-	out, err := cmd.StdoutPipe()
-	if err != nil {
-		return nil, err
-	}
-	if s.in, err = cmd.StdinPipe(); err != nil {
-		return nil, err
-	}
-	s.out = bufio.NewReader(out)
-	return s, cmd.Start()
-}
-
-func (s *shell) Put(id int64, value string) error {
-	var reply string
-	_, err := fmt.Fprintf(s.in, s.request, id, value)
-	if err == nil {
-		reply, err = s.out.ReadString('\n')
-	}
-	if err != nil || strings.TrimSpace(reply) != "1" {
-		s.Close()
-		return fmt.Errorf("%s printed %q and %.300q", s.cmd.Path, reply, &s.stderr)
-	}
-	return nil
-}
-
-func (s *shell) Close() {
-	_ = s.cmd.Process.Kill()
-	_ = s.cmd.Wait()
+	client, err := process.Options{Pipes: true}.Start(cmd)
+	return ledger.Session{Put: ledger.Shell{Process: client}.Writer(request), Close: client.Kill}, err
 }
 
 // page is a recipe from the documentation.

@@ -34,21 +34,19 @@ func (d etcd) create(ctx context.Context) error {
 }
 
 // etcdSession writes through etcd's JSON gateway.
-type etcdSession struct {
-	ctx    context.Context
-	client *http.Client
-}
+type etcdSession struct{ client *http.Client }
 
 func (etcd) connect(ctx context.Context) (ledger.Session, error) {
-	return etcdSession{ctx, &http.Client{Transport: &http.Transport{}}}, nil
+	s := etcdSession{&http.Client{Transport: &http.Transport{}}}
+	return ledger.Session{Put: s.put, Close: s.client.CloseIdleConnections}, nil
 }
 
-func (s etcdSession) Put(id int64, value string) error {
+func (s etcdSession) put(ctx context.Context, id int64, value string) error {
 	body, err := json.Marshal(map[string][]byte{"key": fmt.Append(nil, id), "value": []byte(value)})
 	if err != nil {
 		return err
 	}
-	request, err := http.NewRequestWithContext(s.ctx, "POST", "http://127.0.0.1:2379/v3/kv/put", bytes.NewReader(body))
+	request, err := http.NewRequestWithContext(ctx, "POST", "http://127.0.0.1:2379/v3/kv/put", bytes.NewReader(body))
 	if err != nil {
 		return err
 	}
@@ -62,8 +60,6 @@ func (s etcdSession) Put(id int64, value string) error {
 	}
 	return err
 }
-
-func (s etcdSession) Close() { s.client.CloseIdleConnections() }
 
 func (d etcd) save(ctx context.Context) error { return d.page().run(ctx, "back up") }
 

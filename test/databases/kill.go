@@ -43,7 +43,7 @@ func (s *site) startSurvivor(ctx context.Context) (dismiss func(), err error) {
 	if err != nil {
 		return nil, err
 	}
-	return worker.Close, s.ledger.Record(worker.Put)
+	return worker.Close, s.ledger.Record(ctx, worker.Put)
 }
 
 // killClients runs a load, and kills its clients and a reader with SIGKILL.
@@ -51,7 +51,7 @@ func (s *site) killClients(ctx context.Context, p plan) error {
 	victims, killVictims := context.WithCancel(ctx)
 	defer killVictims()
 	load := s.startLoad(victims, p)
-	defer load.Stop()
+	defer load.Drain()
 	if err := load.Await(ctx, 50); err != nil {
 		return err
 	}
@@ -60,7 +60,7 @@ func (s *site) killClients(ctx context.Context, p plan) error {
 		return err
 	}
 	defer reader.Close()
-	if err := reader.Put(0, ""); err != nil {
+	if err := reader.Put(ctx, 0, ""); err != nil {
 		return err
 	}
 	// These writes leave changed pages in the files that the reader holds.

@@ -215,7 +215,7 @@ func (s *site) disaster(ctx context.Context, p plan) error {
 	}
 
 	load := s.startLoad(ctx, p)
-	defer load.Stop()
+	defer load.Drain()
 	if err := load.Await(ctx, p.writes[0]); err != nil {
 		return err
 	}

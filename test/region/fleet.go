@@ -87,8 +87,6 @@ func (l *load) Stop() {
 		_ = l.plain.stop() // it has no result
 	}
 	for _, in := range l.fleet {
-		if in.stopClient != nil {
-			_ = in.stopClient() // it has no result
-		}
+		in.stopClient()
 	}
 }

@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/internal/testkit/ledger"
 )
 
 const groupLog = "ordered"
@@ -100,7 +101,7 @@ func (g *group) readCopy(ctx context.Context) (string, error) {
 	return g.rows(ctx)
 }
 
-func (g *group) connect(ctx context.Context) (putFunc, error) {
+func (g *group) connect(ctx context.Context) (ledger.Put, error) {
 	var writers []*btrlog.Writer
 	for _, name := range members {
 		w, err := g.region.Client.OpenWriter(ctx, name, btrlog.WriterOptions{})

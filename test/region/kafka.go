@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/btrlog/btrlog/internal/testkit/ledger"
 	"github.com/btrlog/btrlog/internal/testkit/process"
 	"github.com/btrlog/btrlog/internal/testkit/wait"
 )
@@ -104,7 +105,7 @@ func rowsOf(dump []partition) string {
 	return rows.String()
 }
 
-func (k *kafka) connect(context.Context) (_ putFunc, err error) {
+func (k *kafka) connect(context.Context) (_ ledger.Put, err error) {
 	if k.consumer, err = k.start(k.client("consume")); err != nil {
 		return nil, err
 	}

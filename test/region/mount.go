@@ -3,6 +3,8 @@ package region
 import (
 	"context"
 	"path/filepath"
+
+	"github.com/btrlog/btrlog/internal/testkit/ledger"
 )
 
 const mountLog = "volume"
@@ -40,7 +42,7 @@ func (m *mount) resume(ctx context.Context, _ arrival) (string, error) {
 	return m.sqliteRows(ctx, m.database())
 }
 
-func (m *mount) connect(context.Context) (putFunc, error) {
+func (m *mount) connect(context.Context) (ledger.Put, error) {
 	return m.startWriter(sqliteShell("-cmd", "PRAGMA synchronous = FULL", m.database()), sqliteInsert)
 }
 

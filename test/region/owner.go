@@ -48,7 +48,7 @@ func (o *owners) run(ctx context.Context, rig *Rig) error {
 
 func (o *owners) serve(ctx context.Context, log *own.Log, every time.Duration) error {
 	for retry.Sleep(ctx, every) == nil {
-		err := o.ledger.Record(func(id int64, value string) error {
+		err := o.ledger.Record(ctx, func(ctx context.Context, id int64, value string) error {
 			return Commit(ctx, log.Writer, fmt.Appendln(nil, id, value))
 		})
 		if err != nil {

@@ -71,7 +71,7 @@ func (p *plainWriter) write(ctx context.Context, both *Rig, client *btrlog.Clien
 	}
 	defer func() { _ = w.Close(ctx) }() // the ledger knows what was acknowledged
 	for {
-		err := p.ledger.Record(func(id int64, value string) error {
+		err := p.ledger.Record(ctx, func(ctx context.Context, id int64, value string) error {
 			return Commit(ctx, w, fmt.Appendln(nil, id, value))
 		})
 		if err != nil {

@@ -8,6 +8,7 @@ import (
 	"regexp"
 
 	"github.com/btrlog/btrlog/internal/testkit/dbhost"
+	"github.com/btrlog/btrlog/internal/testkit/ledger"
 	"github.com/btrlog/btrlog/internal/testkit/process"
 	"github.com/btrlog/btrlog/internal/testkit/wait"
 )
@@ -121,7 +122,7 @@ func (p *postgres) readCopy(ctx context.Context) (string, error) {
 	return p.restore(ctx)
 }
 
-func (p *postgres) connect(ctx context.Context) (_ putFunc, err error) {
+func (p *postgres) connect(ctx context.Context) (_ ledger.Put, err error) {
 	rate := fmt.Sprint("--rate=", 1/p.region.writeEvery().Seconds())
 	p.pgbench, err = p.start(p.Command(ctx, "pgbench", "--no-vacuum", "--client=2", rate, "--time=7200"))
 	if err != nil {

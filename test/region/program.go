@@ -2,18 +2,13 @@ package region
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"strings"
 	"time"
 
 	"github.com/btrlog/btrlog/internal/testkit/ledger"
 	"github.com/btrlog/btrlog/internal/testkit/wait"
-	"github.com/btrlog/btrlog/retry"
 )
-
-// putFunc returns nil if the program has acknowledged the write.
-type putFunc func(ctx context.Context, id int64, value string) error
 
 // program is software that keeps its state in logs, on one site.
 type program interface {
@@ -22,7 +17,7 @@ type program interface {
 	// resume starts it in the logs' new home, checks its integrity, and returns its rows.
 	resume(context.Context, arrival) (rows string, _ error)
 	// connect starts its load, and the client of its ledger.
-	connect(context.Context) (putFunc, error)
+	connect(context.Context) (ledger.Put, error)
 	// confirm checks what must hold once it has acknowledged new writes.
 	confirm(context.Context) error
 }
@@ -63,10 +58,7 @@ type instance struct {
 	ledger  *ledger.Ledger
 	// succeeded is when it had committed its first writes in a new home.
 	succeeded time.Time
-
-	stopClient func() error
-	ended      chan struct{} // is closed when the client has ended
-	failure    error         // of the client; valid once it has ended
+	client    *ledger.Load // nil before startClient
 }
 
 // newLedger returns a ledger in which some values exceed a datagram.
@@ -106,33 +98,23 @@ func (in *instance) startClient(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	in.ended = make(chan struct{})
-	in.stopClient = InBackground(ctx, func(ctx context.Context) error {
-		defer close(in.ended)
-		for in.failure == nil {
-			in.failure = in.ledger.Record(func(id int64, value string) error { return put(ctx, id, value) })
-			in.failure = errors.Join(in.failure, retry.Sleep(ctx, in.site.region.writeEvery()))
-		}
-		return nil
-	})
+	session := ledger.Session{Put: put, Close: func() {}} // the site ends its programs
+	connected := func(context.Context) (ledger.Session, error) { return session, nil }
+	in.client = in.ledger.Start(ctx, 1, in.site.region.writeEvery(), connected)
 	return nil
 }
 
 // clientError returns nil while the client goes on.
-func (in *instance) clientError() error {
-	select {
-	case <-in.ended:
-		return in.failure
-	default:
-		return nil
+func (in *instance) clientError() error { return in.client.Err() }
+
+func (in *instance) stopClient() {
+	if in.client != nil {
+		in.client.Stop()
 	}
 }
 
 func (in *instance) awaitWrites(ctx context.Context) error {
-	goal := in.ledger.Acknowledged() + 10
-	err := wait.Poll(ctx, "new writes", func() (bool, error) {
-		return in.ledger.Acknowledged() >= goal, in.clientError()
-	})
+	err := in.client.Await(ctx, 10)
 	if err != nil {
 		return err
 	}
@@ -167,9 +149,6 @@ func (in *instance) useCopy(ctx context.Context, completeUpTo time.Time) error {
 }
 
 func (in *instance) destroy() error {
-	err := in.site.destroy()
-	if in.stopClient != nil {
-		err = errors.Join(err, in.stopClient())
-	}
-	return err
+	defer in.stopClient()
+	return in.site.destroy()
 }

@@ -1,7 +1,6 @@
 package region
 
 import (
-	"context"
 	"fmt"
 	"os/exec"
 	"path/filepath"
@@ -10,6 +9,7 @@ import (
 	"sync/atomic"
 
 	"github.com/btrlog/btrlog/internal/testkit/dbhost"
+	"github.com/btrlog/btrlog/internal/testkit/ledger"
 	"github.com/btrlog/btrlog/internal/testkit/process"
 )
 
@@ -68,42 +68,15 @@ func (s *site) startWith(o process.Options, cmd *exec.Cmd) (*process.Process, er
 	return p, err
 }
 
-// shell is a program that answers each line of its input with one line.
-type shell struct{ *process.Process }
-
-func (s *site) startShell(cmd *exec.Cmd) (shell, error) {
+func (s *site) startShell(cmd *exec.Cmd) (ledger.Shell, error) {
 	p, err := s.startWith(process.Options{Pipes: true}, cmd)
-	return shell{Process: p}, err
-}
-
-func (s shell) ask(ctx context.Context, request string) (string, error) {
-	defer context.AfterFunc(ctx, s.Kill)()
-	if _, err := fmt.Fprintln(s.In, request); err != nil {
-		return "", fmt.Errorf("%s: %w: %s", s.Cmd.Path, err, s.Tail())
-	}
-	reply, err := s.Out.ReadString('\n')
-	if err != nil {
-		return "", fmt.Errorf("%s: %w: %s", s.Cmd.Path, err, s.Tail())
-	}
-	return strings.TrimSpace(reply), nil
+	return ledger.Shell{Process: p}, err
 }
 
 // startWriter starts a shell, and returns its writer.
-func (s *site) startWriter(cmd *exec.Cmd, request string) (putFunc, error) {
+func (s *site) startWriter(cmd *exec.Cmd, request string) (ledger.Put, error) {
 	sh, err := s.startShell(cmd)
-	return sh.writer(request), err
-}
-
-// writer is for a shell that prints 1 once it has stored a write. The request is a format for an ID
-// and a value.
-func (s shell) writer(request string) putFunc {
-	return func(ctx context.Context, id int64, value string) error {
-		reply, err := s.ask(ctx, fmt.Sprintf(request, id, value))
-		if err == nil && reply != "1" {
-			err = fmt.Errorf("%s has answered %q", s.Cmd.Path, reply)
-		}
-		return err
-	}
+	return sh.Writer(request), err
 }
 
 // output returns the last lines that the site's programs have printed.

@@ -22,9 +22,9 @@ const (
 // the other region, which must go on when the copy there becomes the original.
 type sqlite struct {
 	*site
-	replica shell
+	replica ledger.Shell
 	// inherited is the replica of the previous instance, if there was one.
-	inherited shell
+	inherited ledger.Shell
 }
 
 // sqliteShell prepares SQLite's shell, which ends at the first error.
@@ -65,7 +65,7 @@ func (s *sqlite) resume(ctx context.Context, a arrival) (string, error) {
 	return s.sqliteRows(ctx, opening(s.site, "&mode=rw")...)
 }
 
-func (s *sqlite) connect(context.Context) (putFunc, error) {
+func (s *sqlite) connect(context.Context) (ledger.Put, error) {
 	return s.startWriter(sqliteShell(opening(s.site, "&mode=rw")...), sqliteInsert)
 }
 
@@ -90,10 +90,10 @@ func (s *sqlite) startReplica(ctx context.Context) error {
 }
 
 // awaitNewRow waits until a replica shows a write that begins after the call.
-func awaitNewRow(ctx context.Context, replica shell) error {
+func awaitNewRow(ctx context.Context, replica ledger.Shell) error {
 	query := fmt.Sprintf("SELECT max(id) > %d FROM ledger;", ledger.LastID())
 	return wait.Poll(ctx, "a new row in the replica", func() (bool, error) {
-		reply, err := replica.ask(ctx, query)
+		reply, err := replica.Ask(ctx, query)
 		return reply == "1", err
 	})
 }
@@ -105,11 +105,11 @@ func (s *sqlite) confirm(ctx context.Context) error {
 	if err := awaitNewRow(ctx, s.inherited); err != nil {
 		return err
 	}
-	reply, err := s.inherited.ask(ctx, "PRAGMA integrity_check;")
+	reply, err := s.inherited.Ask(ctx, "PRAGMA integrity_check;")
 	if err == nil && reply != "ok" {
 		err = fmt.Errorf("integrity_check says %q on the replica", reply)
 	}
 	s.inherited.Kill()
-	s.inherited = shell{}
+	s.inherited = ledger.Shell{}
 	return err
 }

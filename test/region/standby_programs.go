@@ -13,6 +13,7 @@ import (
 	"syscall"
 
 	"github.com/btrlog/btrlog/internal/testkit/dbhost"
+	"github.com/btrlog/btrlog/internal/testkit/ledger"
 	"github.com/btrlog/btrlog/internal/testkit/process"
 	"github.com/btrlog/btrlog/internal/testkit/wait"
 )
@@ -32,7 +33,7 @@ var standbyKinds = []kind{
 // sqliteStandby keeps one connection from its start to its end.
 type sqliteStandby struct {
 	*site
-	shell shell
+	shell ledger.Shell
 }
 
 func (s *sqliteStandby) standBy(ctx context.Context) error { return s.open(ctx, "rw") }
@@ -49,7 +50,7 @@ func (s *sqliteStandby) open(ctx context.Context, mode string) (err error) {
 		s.Path("shop.db"), sqliteLog, where, mode)
 	cmd := sqliteShell("-cmd", ".load "+s.region.extension, "-cmd", ".open "+uri, ":memory:")
 	if s.shell, err = s.startShell(cmd); err == nil {
-		_, err = s.shell.ask(ctx, "PRAGMA btrlog_role;")
+		_, err = s.shell.Ask(ctx, "PRAGMA btrlog_role;")
 	}
 	return err
 }
@@ -57,27 +58,27 @@ func (s *sqliteStandby) open(ctx context.Context, mode string) (err error) {
 func (s *sqliteStandby) create(ctx context.Context) error {
 	err := s.open(ctx, "rwc")
 	if err == nil {
-		_, err = s.shell.ask(ctx, sqliteCreate)
+		_, err = s.shell.Ask(ctx, sqliteCreate)
 	}
 	return err
 }
 
 func (s *sqliteStandby) resume(ctx context.Context, _ arrival) (string, error) {
 	err := wait.Poll(ctx, "SQLite's takeover", func() (bool, error) {
-		role, err := s.shell.ask(ctx, "PRAGMA btrlog_role;")
+		role, err := s.shell.Ask(ctx, "PRAGMA btrlog_role;")
 		return role == "writer", err
 	})
 	if err != nil {
 		return "", err
 	}
-	if reply, err := s.shell.ask(ctx, "PRAGMA integrity_check;"); err != nil || reply != "ok" {
+	if reply, err := s.shell.Ask(ctx, "PRAGMA integrity_check;"); err != nil || reply != "ok" {
 		return "", errors.Join(fmt.Errorf("integrity_check says %q", reply), err)
 	}
-	return s.shell.ask(ctx, "SELECT group_concat(id || ' ' || value, ' ') FROM ledger;")
+	return s.shell.Ask(ctx, "SELECT group_concat(id || ' ' || value, ' ') FROM ledger;")
 }
 
-func (s *sqliteStandby) connect(context.Context) (putFunc, error) {
-	return s.shell.writer(sqliteInsert), nil
+func (s *sqliteStandby) connect(context.Context) (ledger.Put, error) {
+	return s.shell.Writer(sqliteInsert), nil
 }
 
 // confirm asks nothing, because the client has the only connection.
@@ -127,7 +128,7 @@ var pythonProgram string
 // pythonStandby owns a log through the package for Python.
 type pythonStandby struct {
 	*site
-	shell shell
+	shell ledger.Shell
 }
 
 func (p *pythonStandby) standBy(context.Context) error {
@@ -158,11 +159,11 @@ func (p *pythonStandby) create(ctx context.Context) error {
 
 // resume gets its answer only after the takeover.
 func (p *pythonStandby) resume(ctx context.Context, _ arrival) (string, error) {
-	return p.shell.ask(ctx, "rows")
+	return p.shell.Ask(ctx, "rows")
 }
 
-func (p *pythonStandby) connect(context.Context) (putFunc, error) {
-	return p.shell.writer("%d %s"), nil
+func (p *pythonStandby) connect(context.Context) (ledger.Put, error) {
+	return p.shell.Writer("%d %s"), nil
 }
 
 func (*pythonStandby) confirm(context.Context) error { return nil }

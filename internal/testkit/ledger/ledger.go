@@ -6,6 +6,7 @@
 package ledger
 
 import (
+	"context"
 	"math/rand/v2"
 	"slices"
 	"strconv"
@@ -60,7 +61,7 @@ func (l *Ledger) value(id int64) string {
 }
 
 // Record makes the next write. It counts as acknowledged if put returns nil.
-func (l *Ledger) Record(put func(id int64, value string) error) error {
+func (l *Ledger) Record(ctx context.Context, put Put) error {
 	l.mu.Lock()
 	index := len(l.writes)
 	id := lastID.Add(1)*l.lanes() + int64(index)%l.lanes()
@@ -68,7 +69,7 @@ func (l *Ledger) Record(put func(id int64, value string) error) error {
 	l.mu.Unlock()
 
 	began := time.Now()
-	if err := put(id, l.value(id)); err != nil {
+	if err := put(ctx, id, l.value(id)); err != nil {
 		return err
 	}
 

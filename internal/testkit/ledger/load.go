@@ -9,19 +9,27 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog/internal/testkit/wait"
+	"github.com/btrlog/btrlog/retry"
 )
 
+// Put makes a write through one client's connection. It returns nil if the server has acknowledged
+// the write.
+type Put func(ctx context.Context, id int64, value string) error
+
 // Session is one client's connection.
-type Session interface {
-	// Put returns nil if the server has acknowledged the write.
-	Put(id int64, value string) error
-	Close()
+type Session struct {
+	Put Put
+	// Close returns once the client is gone, so that the next one finds no lock of it.
+	Close func()
 }
 
-// ErrUnconfirmed is a result of Put after which the session goes on.
+// Connect opens a session.
+type Connect func(context.Context) (Session, error)
+
+// ErrUnconfirmed is a result of Put after which the client goes on.
 var ErrUnconfirmed = errors.New("the server has answered without a promise")
 
-// Load is a set of running clients. Each writes until its session fails.
+// Load is a set of running clients. Each writes until a write fails.
 type Load struct {
 	ledger  *Ledger
 	cancel  context.CancelFunc
@@ -29,31 +37,32 @@ type Load struct {
 	failure atomic.Pointer[error] // the first one
 }
 
-// Start starts clients, which rest for pause after each write. A session must end with its context.
-func (l *Ledger) Start(
-	ctx context.Context, clients int, pause time.Duration, connect func(context.Context) (Session, error),
-) *Load {
+// Start starts clients, which rest for pause before each write.
+func (l *Ledger) Start(ctx context.Context, clients int, pause time.Duration, connect Connect) *Load {
 	ctx, cancel := context.WithCancel(ctx)
 	load := &Load{ledger: l, cancel: cancel}
 	for range clients {
 		load.clients.Go(func() {
-			session, err := connect(ctx)
-			if err == nil {
-				err = l.keepWriting(session, pause)
-			}
+			err := l.runClient(ctx, pause, connect)
 			load.failure.CompareAndSwap(nil, &err)
 		})
 	}
 	return load
 }
 
-func (l *Ledger) keepWriting(session Session, pause time.Duration) error {
+func (l *Ledger) runClient(ctx context.Context, pause time.Duration, connect Connect) error {
+	session, err := connect(ctx)
+	if err != nil {
+		return err
+	}
 	defer session.Close()
 	for {
-		if err := l.Record(session.Put); err != nil && !errors.Is(err, ErrUnconfirmed) {
+		if err := retry.Sleep(ctx, pause); err != nil {
 			return err
 		}
-		time.Sleep(pause)
+		if err := l.Record(ctx, session.Put); err != nil && !errors.Is(err, ErrUnconfirmed) {
+			return err
+		}
 	}
 }
 
@@ -73,8 +82,14 @@ func (load *Load) Await(ctx context.Context, n int) error {
 	})
 }
 
-// Stop gives the clients a moment to read the last replies of a dead server, and then ends them.
+// Stop ends the clients at once.
 func (load *Load) Stop() {
+	load.cancel()
+	load.clients.Wait()
+}
+
+// Drain gives the clients a moment to read the last replies of a dead server, and then ends them.
+func (load *Load) Drain() {
 	defer load.cancel()
 	defer time.AfterFunc(2*time.Second, load.cancel).Stop()
 	load.clients.Wait()

@@ -26,15 +26,10 @@ type Clients struct {
 
 // Start runs clients that commit until their connection fails or stop is called.
 func (c *Clients) Start(ctx context.Context, server *pgtest.Server, clients int) (stop func()) {
-	ctx, cancel := context.WithCancel(ctx)
-	load := c.Ledger.Start(ctx, clients, c.Pause, func(ctx context.Context) (ledger.Session, error) {
+	c.latest = c.Ledger.Start(ctx, clients, c.Pause, func(ctx context.Context) (ledger.Session, error) {
 		return connect(ctx, server.DSN())
 	})
-	c.latest = load
-	return func() {
-		cancel()
-		load.Stop()
-	}
+	return c.latest.Stop
 }
 
 // AwaitMore waits for n more acknowledgements. It gives up if a program fails, or a client of the
@@ -56,33 +51,26 @@ func (c *Clients) Lost(ctx context.Context, server *pgtest.Server) (int, error) 
 	return c.Ledger.Lost(rows)
 }
 
-type session struct {
-	ctx    context.Context
-	conn   *pgconn.PgConn
-	warned bool // during the latest commit
-}
-
-func connect(ctx context.Context, dsn string) (*session, error) {
+func connect(ctx context.Context, dsn string) (ledger.Session, error) {
 	config, err := pgconn.ParseConfig(dsn)
 	if err != nil {
-		return nil, err
+		return ledger.Session{}, err
 	}
-	s := &session{ctx: ctx}
-	config.OnNotice = func(_ *pgconn.PgConn, n *pgconn.Notice) {
-		s.warned = s.warned || n.SeverityUnlocalized == "WARNING"
-	}
-	s.conn, err = pgconn.ConnectConfig(ctx, config)
-	return s, err
-}
-
-func (s *session) Put(id int64, value string) error {
-	s.warned = false
-	_, err := pgtest.Exec(s.ctx, s.conn, fmt.Sprintf("INSERT INTO ledger VALUES (%d, '%s')", id, value))
 	// If the wait for the standby is cancelled, PostgreSQL reports success with a warning.
-	if err == nil && s.warned {
-		return ledger.ErrUnconfirmed
+	var warned bool
+	config.OnNotice = func(_ *pgconn.PgConn, n *pgconn.Notice) { warned = warned || n.SeverityUnlocalized == "WARNING" }
+	conn, err := pgconn.ConnectConfig(ctx, config)
+	if err != nil {
+		return ledger.Session{}, err
 	}
-	return err
-}
 
-func (s *session) Close() { _ = s.conn.Close(s.ctx) } // the server may be dead
+	put := func(ctx context.Context, id int64, value string) error {
+		warned = false
+		_, err := pgtest.Exec(ctx, conn, fmt.Sprintf("INSERT INTO ledger VALUES (%d, '%s')", id, value))
+		if err == nil && warned {
+			return ledger.ErrUnconfirmed
+		}
+		return err
+	}
+	return ledger.Session{Put: put, Close: func() { _ = conn.Close(ctx) }}, nil // the server may be dead
+}
