@@ -12,7 +12,7 @@ func TestEveryLogOptionReachesTheRecord(t *testing.T) {
 	// Placement reads the first two, and the others are deprecated names.
 	elsewhere := []string{"Survive", "Nodes", "N", "Qw"}
 
-	for option := range reflect.TypeFor[LogOptions]().Fields() {
+	for _, option := range reflect.VisibleFields(reflect.TypeFor[LogOptions]()) {
 		if !option.IsExported() || slices.Contains(elsewhere, option.Name) {
 			continue
 		}

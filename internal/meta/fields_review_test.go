@@ -36,14 +36,9 @@ var allowedWrites = []allowedWrite{
 		remedy:  "let isNew in invariants.go refuse it",
 	},
 	{
-		name: "a deletion",
-		records: changing(func(next *LogRecord) {
-			next.State = Deleted
-			next.Holds = nil
-			next.Mark = ProgramMark{}
-			next.Role = Role{}
-		}),
-		remedy: "let onlyStateChanges in invariants.go refuse it",
+		name:    "a deletion",
+		records: changing(func(next *LogRecord) { *next = *next.asTombstone() }),
+		remedy:  "let onlyStateChanges in invariants.go refuse it",
 	},
 	{
 		name:    "a new flush age",
@@ -100,6 +95,19 @@ func TestEveryFieldIsReviewed(t *testing.T) {
 					break
 				}
 			}
+		}
+	})
+}
+
+// A field that a tombstone must not have would otherwise make its log impossible to delete.
+func TestEveryFieldLetsItsLogBeDeleted(t *testing.T) {
+	eachField(t, func(t *testing.T, f field) {
+		if f.path == "State" {
+			return // that change is the deletion
+		}
+		old := f.changed(t)
+		if err := successor(old).asTombstone().follows(old); err != nil {
+			t.Errorf("clear %s in asTombstone in gate.go: %v", f.path, err)
 		}
 	})
 }

@@ -35,7 +35,8 @@ func fieldsOf(t *testing.T, path string, of reflect.Type) (fields []field) {
 		return []field{{path: path}}
 	}
 
-	for part := range of.Fields() {
+	for i := range of.NumField() {
+		part := of.Field(i)
 		partPath := strings.TrimPrefix(path+"."+part.Name, ".")
 		if !part.IsExported() {
 			t.Fatalf("export LogRecord.%s, or it cannot be stored", partPath)

@@ -279,15 +279,20 @@ func (c *Catalog) delete(ctx context.Context, d Destruction, o Owner, known *Log
 		}
 
 		tried = true
-		next := old.clone()
-		next.State = Deleted
-		next.Holds = nil
-		// Without these, any release can reuse the name.
-		next.Mark = ProgramMark{}
-		next.Role = Role{}
-		return next, nil
+		return old.asTombstone(), nil
 	})
 	return err
+}
+
+// asTombstone returns the record that a deletion leaves of r.
+func (r *LogRecord) asTombstone() *LogRecord {
+	next := r.clone()
+	next.State = Deleted
+	next.Holds = nil
+	// Without these, any release can reuse the name.
+	next.Mark = ProgramMark{}
+	next.Role = Role{}
+	return next
 }
 
 // recordLoss adds the lost ranges of an install to next, which is about to replace old.
