@@ -84,9 +84,9 @@ func cell(x lstbench.Result) string {
 	return text
 }
 
-// targets shows the headlines, and every other target that is missed or void.
-func (r *report) targets() *stats.Table {
-	t := stats.NewTable("what\tresult\ttarget")
+// shown returns the headlines, and every other target that is missed or void. Each has the
+// description that the document gives it.
+func (r *report) shown() (all []lstbench.Result) {
 	rest := slices.DeleteFunc(slices.Clone(r.Results), func(x lstbench.Result) bool { return x.Must == nil })
 	for _, h := range headlines {
 		var covered []lstbench.Result
@@ -98,20 +98,28 @@ func (r *report) targets() *stats.Table {
 			return match
 		})
 		for i, x := range covered {
-			label := x.What // if the results are not the expected ones, each describes itself
+			// If the results are not the expected ones, each describes itself.
 			switch names := variants[h.row]; {
 			case len(covered) == len(names):
-				label = h.label + ": " + names[i]
+				x.What = h.label + ": " + names[i]
 			case len(covered) == 1:
-				label = h.label
+				x.What = h.label
 			}
-			t.Add("%s\t%s\t%s", label, cell(x), x.Must)
+			all = append(all, x)
 		}
 	}
 	for _, x := range rest {
 		if failed(x) {
-			t.Add("%s\t%s\t%s", x.What, cell(x), x.Must)
+			all = append(all, x)
 		}
+	}
+	return all
+}
+
+func (r *report) targets() *stats.Table {
+	t := stats.NewTable("what\tresult\ttarget")
+	for _, x := range r.shown() {
+		t.Add("%s\t%s\t%s", x.What, cell(x), x.Must)
 	}
 	return t
 }
@@ -145,7 +153,7 @@ func (r *report) markdown() string {
 // result has a row for each miss. A void comparison is none: its two sides are not equally durable.
 func (r *report) result() result.Result {
 	var misses stats.Rows
-	for _, x := range r.Results {
+	for _, x := range r.shown() {
 		if x.Verdict == lstbench.Missed {
 			misses = append(misses, &stats.Row{What: x.What, Value: x.Value, Must: x.Must.String(), Verdict: x.Verdict})
 		}
