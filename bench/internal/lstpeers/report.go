@@ -119,10 +119,19 @@ func (r *report) shown() (all []lstbench.Result) {
 func (r *report) targets() *stats.Table {
 	t := stats.NewTable("what\tresult\ttarget")
 	for _, x := range r.shown() {
+		if x.Row == forcedRow || x.Row == unforcedRow {
+			continue // the table of engines has its figure
+		}
 		t.Add("%s\t%s\t%s", x.What, cell(x), x.Must)
 	}
 	return t
 }
+
+// These rows compare lst with another engine.
+const (
+	forcedRow   = "peers-forced"
+	unforcedRow = "peers-unforced"
+)
 
 // engines compares the append rates of lst and each other engine.
 func (r *report) engines() *stats.Table {
@@ -140,7 +149,7 @@ func (r *report) engines() *stats.Table {
 		if !proof.Survives {
 			lost += ", **does not survive**"
 		}
-		t.Add("%s\t%s\t%s\t%s", proof.Engine, rate("peers-forced"), rate("peers-unforced"), lost)
+		t.Add("%s\t%s\t%s\t%s", proof.Engine, rate(forcedRow), rate(unforcedRow), lost)
 	}
 	return t
 }

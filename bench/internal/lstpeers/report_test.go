@@ -14,6 +14,7 @@ func TestTheDocumentHidesNoMissedTarget(t *testing.T) {
 		{Row: "peers-reopen", Value: 3, Low: 2, High: 4, Blocks: 20, Must: one, Verdict: lstbench.Missed},
 		{Row: "stat", What: "a minor success", Value: 1, Must: one, Verdict: lstbench.AimReached},
 		{Row: "stat", What: "a minor miss", Value: 2, Must: one, Verdict: lstbench.Missed},
+		{Row: unforcedRow, What: "a miss against an engine", Value: 2, Must: one, Verdict: lstbench.Missed},
 		{Row: "stat", What: "a void one", Value: 1, Must: one, Verdict: lstbench.Void},
 	}}
 	const want = "| what | result | target |\n|---|---|---|\n" +
@@ -25,7 +26,7 @@ func TestTheDocumentHidesNoMissedTarget(t *testing.T) {
 	if got := r.targets().Markdown(); got != want {
 		t.Errorf("got\n%swant\n%s", got, want)
 	}
-	if misses := r.result().Rows.Failed(); len(misses) != 2 || misses[1].What != "a minor miss" {
+	if misses := r.result().Rows.Failed(); len(misses) != 3 || misses[1].What != "a minor miss" {
 		t.Errorf("the list of misses is\n%s", misses.Table())
 	}
 }
