@@ -22,7 +22,7 @@ Until you run this command, nodes and clients write only formats that the previo
 can read. You can therefore upgrade or roll back one process at a time. Finalizing cannot
 be undone. Afterwards, nodes and clients that do not support the new formats refuse to
 start. Levels 3 to 5 are milder: an older release then refuses only what uses them, such as
-a log with a hold or a mark, or a mirror's copy. docs/UPGRADING.md lists that by release.
+a log with a hold or a mark, or a mirror's copy. docs/UPGRADING.md lists that by level.
 From level 4 on, programs such as the mount mark each log that they create.
 
 The command queries every node that is not retired. If a node runs an older release or
