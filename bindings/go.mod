@@ -11,11 +11,11 @@ replace (
 )
 
 require (
-	github.com/btrlog/btrlog v0.0.0-20270105105455-18782007db75
-	github.com/btrlog/btrlog/compress/zstd v0.0.0-20270105105455-18782007db75
-	github.com/btrlog/btrlog/objstore/azure v0.0.0-20270105105455-18782007db75
-	github.com/btrlog/btrlog/objstore/gcs v0.0.0-20270105105455-18782007db75
-	github.com/btrlog/btrlog/objstore/s3 v0.0.0-20270105105455-18782007db75
+	github.com/btrlog/btrlog v0.0.0-20270105132451-03a772016319
+	github.com/btrlog/btrlog/compress/zstd v0.0.0-20270105132451-03a772016319
+	github.com/btrlog/btrlog/objstore/azure v0.0.0-20270105132451-03a772016319
+	github.com/btrlog/btrlog/objstore/gcs v0.0.0-20270105132451-03a772016319
+	github.com/btrlog/btrlog/objstore/s3 v0.0.0-20270105132451-03a772016319
 )
 
 require (

@@ -4,4 +4,4 @@ go 1.25.0
 
 replace github.com/btrlog/btrlog => ../..
 
-require github.com/btrlog/btrlog v0.0.0-20270105105455-18782007db75
+require github.com/btrlog/btrlog v0.0.0-20270105132451-03a772016319
