@@ -592,7 +592,7 @@ test-upgrade: build ## Build the previous release, upgrade from it under load, a
 # The comparison is a separate module. COMPAT='-v -run Stored/9683b9b' passes flags.
 COMPAT ?=
 .PHONY: test-compat check-new-code
-test-compat: ## Compare API, commands and stored data with every release; needs PostgreSQL
+test-compat: ## Compare API and commands with the last release, and open the data of all; needs PostgreSQL
 	@$(TEST) test/compat . -count=1 -parallel 4 -timeout 1500s $(COMPAT)
 check-new-code: ## Run golangci-lint on the files that release 0.2.0 did not have
 	@.ci/lint-new

@@ -14,11 +14,10 @@ import (
 const modulePath = "github.com/btrlog/btrlog"
 
 func TestGoAPI(t *testing.T) {
-	eachRelease(t, func(t *testing.T, old *tree) {
-		was := publicPackages(t, old)
-		atLeast(t, 10, len(was), "public packages")
-		judge(t, old, "api", apiDifferences(was, publicPackages(t, head)))
-	})
+	t.Parallel()
+	was := publicPackages(t, last)
+	atLeast(t, 10, len(was), "public packages")
+	judge(t, "api", apiDifferences(was, publicPackages(t, head)))
 }
 
 // apiDifferences returns apidiff's incompatible changes. It takes all packages as one module, so a
@@ -36,7 +35,8 @@ func apiDifferences(was, is []*types.Package) (differences []string) {
 
 // The defaults of the Go API are no part of its types, so a program reports them.
 func TestGoDefaults(t *testing.T) {
-	defaults := once(func(t *testing.T, tr *tree) facts {
+	t.Parallel()
+	defaults := func(t *testing.T, tr *tree) facts {
 		c := newCluster(t)
 		c.up(tr, "")
 		d := c.start(tr.program(t, ".", "defaults"), "")
@@ -54,8 +54,6 @@ func TestGoDefaults(t *testing.T) {
 		}
 		atLeast(t, 8, len(found), "defaults")
 		return found
-	})
-	eachRelease(t, func(t *testing.T, old *tree) {
-		judge(t, old, "defaults", defaults(t, old).lostIn(defaults(t, head)))
-	})
+	}
+	judge(t, "defaults", defaults(t, last).lostIn(defaults(t, head)))
 }

@@ -7,20 +7,19 @@ import (
 	"testing"
 )
 
-// A name counts only while the help shows it. That goes for a deprecated name too.
+// A name counts only while the help shows it.
 func TestCommandsFlagsAndKeys(t *testing.T) {
-	offered := once(func(t *testing.T, tr *tree) facts {
+	t.Parallel()
+	offered := func(t *testing.T, tr *tree) facts {
 		s := newShell(t)
 		found := facts{}
 		walkCommands(s, tr, "", found)
 		addSettings(s, tr, found)
 		return found
-	})
-	eachRelease(t, func(t *testing.T, old *tree) {
-		was := offered(t, old)
-		atLeast(t, 500, len(was), "facts about commands, flags and keys")
-		judge(t, old, "commands", was.lostIn(offered(t, head)))
-	})
+	}
+	was := offered(t, last)
+	atLeast(t, 500, len(was), "facts about commands, flags and keys")
+	judge(t, "commands", was.lostIn(offered(t, head)))
 }
 
 var (

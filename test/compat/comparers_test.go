@@ -89,14 +89,13 @@ func TestComparerOfMetrics(t *testing.T) {
 }
 
 func TestComparerOfExceptions(t *testing.T) {
-	known := []string{"old", "older"}
-	accepted, err := parseExceptions("# Why.\nold,older api T.A: removed\n", known)
+	accepted, err := parseExceptions("# Why.\nold api T.A: removed\n", "old")
 	check(t, err)
-	expect(t, objections(accepted, "older", "api", []string{"T.A: removed"}))
+	expect(t, objections(accepted, "old", "api", []string{"T.A: removed"}))
 	expect(t, objections(accepted, "old", "api", []string{"T.B: removed"}), "broken promise: old api T.B: removed",
 		"this exception matches nothing; remove it: old api T.A: removed")
 	for _, bad := range []string{"# Why.\n\nold api T.A", "# Why.\nother api T.A", "# Why.\nold stored T.A"} {
-		if _, err := parseExceptions(bad, known); err == nil {
+		if _, err := parseExceptions(bad, "old"); err == nil {
 			t.Errorf("%q is accepted", bad)
 		}
 	}

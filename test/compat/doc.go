@@ -1,11 +1,11 @@
-// Package compat checks this checkout against every release in .ci/releases. Run it with
+// Package compat checks this checkout against the releases in .ci/releases. Run it with
 // "make test-compat".
 //
 // It holds BtrLog to two promises:
 //
-//  1. A program that was written against a release keeps working: the Go API, commands, flags,
-//     defaults, configuration keys, exit codes, JSON, metrics and routes.
-//  2. What a release stored opens whole.
+//  1. A program that follows the manual of the last release keeps working: the Go API, commands,
+//     flags, defaults, configuration keys, exit codes, JSON, metrics and routes.
+//  2. What any release stored opens whole. An earlier release's programs only write that data.
 //
 // Nothing is recorded in advance. Each release is built from its commit, and its own code says what
 // it offers and writes the data. The accepted differences are in exceptions.txt.

@@ -9,13 +9,13 @@ import (
 
 // checks names the kinds of difference that exceptions.txt may accept. Stored data has no
 // exceptions.
-var checks = []string{"api", "defaults", "commands", "json", "metrics", "running", "mixed"}
+var checks = []string{"api", "defaults", "commands", "json", "metrics", "running"}
 
-// exception accepts one difference from one release.
+// exception accepts one difference from the last release.
 type exception struct{ release, check, difference string }
 
 // parseExceptions reads paragraphs. Each has comment lines with a reason, and then its exceptions.
-func parseExceptions(text string, known []string) (all []exception, err error) {
+func parseExceptions(text, release string) (all []exception, err error) {
 	reason := false
 	for line := range strings.Lines(text) {
 		line = strings.TrimSpace(line)
@@ -25,17 +25,15 @@ func parseExceptions(text string, known []string) (all []exception, err error) {
 		}
 		words := strings.SplitN(line, " ", 3)
 		if len(words) < 3 || !slices.Contains(checks, words[1]) {
-			return nil, fmt.Errorf("%q: want RELEASES CHECK DIFFERENCE, with one of the checks %v", line, checks)
+			return nil, fmt.Errorf("%q: want RELEASE CHECK DIFFERENCE, with one of the checks %v", line, checks)
 		}
 		if !reason {
 			return nil, fmt.Errorf("%q: its paragraph gives no reason", line)
 		}
-		for release := range strings.SplitSeq(words[0], ",") {
-			if !slices.Contains(known, release) {
-				return nil, fmt.Errorf("%q: %s is not in .ci/releases", line, release)
-			}
-			all = append(all, exception{release, words[1], words[2]})
+		if words[0] != release {
+			return nil, fmt.Errorf("%q: %s is not the last release in .ci/releases", line, words[0])
 		}
+		all = append(all, exception{release, words[1], words[2]})
 	}
 	return all, nil
 }
@@ -58,15 +56,11 @@ func objections(accepted []exception, release, check string, differences []strin
 }
 
 // judge fails the test unless the differences are exactly those that exceptions.txt accepts.
-func judge(t *testing.T, old *tree, name string, differences []string) {
+func judge(t *testing.T, name string, differences []string) {
 	t.Helper()
-	var known []string
-	for _, r := range releases {
-		known = append(known, r.name)
-	}
-	accepted, err := parseExceptions(readFile(t, "exceptions.txt"), known)
+	accepted, err := parseExceptions(readFile(t, "exceptions.txt"), last.name)
 	check(t, err)
-	for _, o := range objections(accepted, old.name, name, differences) {
+	for _, o := range objections(accepted, last.name, name, differences) {
 		t.Error(o)
 	}
 }

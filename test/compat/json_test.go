@@ -19,11 +19,10 @@ import (
 // that is omitted when empty, because such a key may come and go with timing. TestJSONKeys compares
 // the declarations. It sees those keys too, and the outputs that TestRunning does not provoke.
 func TestJSONKeys(t *testing.T) {
-	eachRelease(t, func(t *testing.T, old *tree) {
-		was := declaredObjects(t, old)
-		atLeast(t, 50, len(was), "structs")
-		judge(t, old, "json", lostKeys(was, declaredObjects(t, head)))
-	})
+	t.Parallel()
+	was := declaredObjects(t, last)
+	atLeast(t, 50, len(was), "structs")
+	judge(t, "json", lostKeys(was, declaredObjects(t, head)))
 }
 
 // object is a struct as encoding/json sees it.

@@ -9,11 +9,10 @@ import (
 // docs/METRICS.md is generated from the code, and a test keeps it current. It also has the metrics
 // of clients, and those that appear only after a fault. TestRunning compares a real scrape.
 func TestMetrics(t *testing.T) {
-	eachRelease(t, func(t *testing.T, old *tree) {
-		was := documentedMetrics(readFile(t, old.src, "docs/METRICS.md"))
-		atLeast(t, 100, len(was), "metrics and labels")
-		judge(t, old, "metrics", was.lostIn(documentedMetrics(readFile(t, head.src, "docs/METRICS.md"))))
-	})
+	t.Parallel()
+	was := documentedMetrics(readFile(t, last.src, "docs/METRICS.md"))
+	atLeast(t, 100, len(was), "metrics and labels")
+	judge(t, "metrics", was.lostIn(documentedMetrics(readFile(t, head.src, "docs/METRICS.md"))))
 }
 
 var (

@@ -12,15 +12,14 @@ import (
 // A program may upgrade the client, and keep the integrations that it has. Some of those import
 // internal packages of the client, which no comparison of the public API covers.
 func TestIntegrationsBuildWithThisClient(t *testing.T) {
-	eachReleaseWith(t, "integrations/postgres", func(t *testing.T, old *tree) {
-		built := 0
-		for _, file := range old.files(t, "go.mod") {
-			if strings.HasPrefix(file, "integrations/") || strings.HasPrefix(file, "compress/") {
-				built += buildWithHead(t, filepath.Join(old.src, filepath.Dir(file)))
-			}
+	t.Parallel()
+	built := 0
+	for _, file := range last.files(t, "go.mod") {
+		if strings.HasPrefix(file, "integrations/") || strings.HasPrefix(file, "compress/") {
+			built += buildWithHead(t, filepath.Join(last.src, filepath.Dir(file)))
 		}
-		atLeast(t, 6, built, "packages")
-	})
+	}
+	atLeast(t, 6, built, "packages")
 }
 
 // buildWithHead builds the importable packages of a module against this checkout's client, and

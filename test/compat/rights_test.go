@@ -24,9 +24,12 @@ type secured struct {
 	store objstore.Store
 }
 
-const everyRight = "read,append,create,trim,delete"
+const (
+	everyRight      = "read,append,create,trim,delete"
+	withCredentials = "--credentials btrlog-ca/nodes/NODE"
+)
 
-func newSecured(t *testing.T) *secured { return newSecuredBy(t, releases[len(releases)-1]) }
+func newSecured(t *testing.T) *secured { return newSecuredBy(t, last) }
 
 func newSecuredBy(t *testing.T, old *tree) *secured {
 	s := &secured{logs: newLogs(t), old: old}
@@ -36,7 +39,7 @@ func newSecuredBy(t *testing.T, old *tree) *secured {
 }
 
 func (s *secured) serve(nodes *tree) *secured {
-	s.up(nodes, "--credentials btrlog-ca/nodes/NODE")
+	s.up(nodes, withCredentials)
 	var err error
 	s.store, err = objstore.Open(s.t.Context(), s.nodes.StoreURL())
 	check(s.t, err)
@@ -104,12 +107,10 @@ func TestRightsOfClientsAndSigners(t *testing.T) {
 	s.with("delete").run(old.btrlog, "log delete --yes twin")
 }
 
-// Later releases check their rights before they delete a backup, so only 0.4.0 puts the nodes'
-// refusal to the test.
-func TestRightsOfReceiversAndBackups(t *testing.T) { lastReleaseAnd(t, "0.4.0", receiveAndBackUp) }
-
-func receiveAndBackUp(t *testing.T, old *tree) {
-	s := newSecuredBy(t, old).serve(head)
+func TestRightsOfReceiversAndBackups(t *testing.T) {
+	t.Parallel()
+	s := newSecured(t).serve(head)
+	old := s.old
 	pg := newPostgres(s.shell)
 	dsn, receiver := pg.protect(s.with("append,create").cluster, old)
 	s.run(old.btrlog, "log set --flush-age 1s postgres") // retention waits for the archive
@@ -132,7 +133,7 @@ func receiveAndBackUp(t *testing.T, old *tree) {
 		t.Error("the resumed backup has not cleaned up")
 	}
 
-	// The nodes keep each backup and its entry from a job that may only append.
+	// A job that may only append removes neither a backup nor its entry.
 	before := s.keys("pg/", "Z-")
 	refused := s.try("", old.btrlog, "pg backup --fast --keep 1 "+dsn)
 	if refused.code == 0 || !strings.Contains(refused.stderr, "the operation trim") {
@@ -250,14 +251,10 @@ func TestRightsOfMirrors(t *testing.T) {
 	far.readAll(old)
 }
 
-// The nodes of 0.4.0 do not know the routes for rights and for a gateway's reports.
-func TestThisCheckoutWithSecureNodesOfARelease(t *testing.T) {
-	lastReleaseAnd(t, "0.4.0", useSecureNodes)
-}
-
-func useSecureNodes(t *testing.T, old *tree) {
+func TestThisCheckoutWithSecureNodesOfTheLastRelease(t *testing.T) {
+	t.Parallel()
 	const issuer, key = "https://issuer.example", authtest.IssuerKey("key")
-	s := newSecuredBy(t, old)
+	s := newSecured(t)
 	for _, node := range []string{"n1", "n2", "n3"} {
 		dir := s.path("btrlog-ca/nodes/" + node)
 		authtest.Write(dir, "keys.jwks", authtest.KeySet(key))
@@ -270,7 +267,7 @@ func useSecureNodes(t *testing.T, old *tree) {
 	s.add(head, 10, "orders")
 	s.trim(head, 5, "orders")
 	s.readAll(head)
-	s.run(head.btrlog, "log discard --from 9 --yes orders") // they refuse it as maintenance
+	s.run(head.btrlog, "log discard --from 9 --yes orders")
 	s.run(head.btrlog, "log delete --yes orders")
 	s.with("admin").run(head.btrlog, "kafka user add billing --tenant acme")
 	users := s.run(s.old.btrlog, "kafka user list")

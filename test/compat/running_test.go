@@ -14,28 +14,26 @@ import (
 	"github.com/btrlog/btrlog/internal/testkit/wait"
 )
 
-// TestRunning gives each release and this checkout the same session, each on a cluster of its own.
+// TestRunning gives the last release and this checkout the same session, each on a cluster of its own.
 func TestRunning(t *testing.T) {
-	observed := once(observe)
-	eachRelease(t, func(t *testing.T, old *tree) {
-		was, is := observed(t, old), observed(t, head)
-		atLeast(t, 80, len(was), "commands and routes")
-		var differences []string
-		for what, before := range was {
-			now, ok := is[what]
-			lost := []string{"removed"}
-			if ok {
-				lost = before.lostIn(now, declaredObjects(t, old))
-			}
-			for _, l := range lost {
-				differences = append(differences, what+": "+l)
-			}
-			if before.outcome != now.outcome {
-				t.Logf("%s\nbefore: %.300s\nnow: %.300s", what, before.complaint, now.complaint)
-			}
+	t.Parallel()
+	was, is := observe(t, last), observe(t, head)
+	atLeast(t, 80, len(was), "commands and routes")
+	var differences []string
+	for what, before := range was {
+		now, ok := is[what]
+		lost := []string{"removed"}
+		if ok {
+			lost = before.lostIn(now, declaredObjects(t, last))
 		}
-		judge(t, old, "running", differences)
-	})
+		for _, l := range lost {
+			differences = append(differences, what+": "+l)
+		}
+		if before.outcome != now.outcome {
+			t.Logf("%s\nbefore: %.300s\nnow: %.300s", what, before.complaint, now.complaint)
+		}
+	}
+	judge(t, "running", differences)
 }
 
 // answer is what a command or a route returned.
@@ -79,11 +77,9 @@ func observe(t *testing.T, tr *tree) map[string]answer {
 		s.path("x-store"))
 	s.answers["node, at SIGTERM"] = answer{outcome: fmt.Sprint("exit code ", node.stop(syscall.SIGTERM))}
 
-	if strings.Contains(s.run(tr.btrlog, "dev --help"), "--secure") {
-		s.serve("dev --secure --json --dir secure --listen 127.0.0.1:0 --segment-file 20MiB")
-		s.env = append(s.env, "BTRLOG_CA=secure/ca", "BTRLOG_CREDENTIALS=secure/ca/admin")
-		s.play(script[2])
-	}
+	s.serve("dev --secure --json --dir secure --listen 127.0.0.1:0 --segment-file 20MiB")
+	s.env = append(s.env, "BTRLOG_CA=secure/ca", "BTRLOG_CREDENTIALS=secure/ca/admin")
+	s.play(script[2])
 	return s.answers
 }
 

@@ -58,9 +58,10 @@ func (s *secured) awaitProtected(names ...string) {
 // withoutProofs is the release whose mirror does not prove its copies.
 const withoutProofs = "0.4.0"
 
-// The nodes stay those of the release, which must keep the notes of this checkout's mirror.
+// The last release's nodes stay, and must keep the notes of this checkout's mirror. An earlier
+// release only leaves its data.
 func TestCopiesAndRolesOfARelease(t *testing.T) {
-	lastReleaseAnd(t, withoutProofs, continueCopiesAndRoles)
+	eachReleaseWith(t, "integrations/mirror", continueCopiesAndRoles)
 }
 
 func continueCopiesAndRoles(t *testing.T, old *tree) {
@@ -74,18 +75,14 @@ func continueCopiesAndRoles(t *testing.T, old *tree) {
 	names := []string{"copied", "moved", "sealed", "promoting", "cancelled"}
 	home.create(old, "", names...)
 	home.add(old, 300, names...)
-	run := "mirror run --both-ways --scan-every 1s --takeover-after 1s" + towards(far)
-	mirror := home.start(old.btrlog, run)
+	const run = "mirror run --both-ways --scan-every 1s --takeover-after 1s"
+	mirror := home.start(old.btrlog, run+towards(far))
 	wait.For(t, "the copies", func() bool {
 		if old.version == withoutProofs {
 			return strings.Count(far.try("", old.btrlog, "mirror status").stdout, "s  -\n") == len(names)
 		}
 		return far.try("", old.btrlog, "mirror status --check "+strings.Join(names, " ")).code == 0
 	})
-	status := far.run(head.btrlog, "mirror status")
-	if strings.Contains(status, "upgrade the mirror") != (old.version == withoutProofs) {
-		t.Errorf("only the mirror of %s needs an upgrade, but the status is\n%s", withoutProofs, status)
-	}
 	mirror.stop(syscall.SIGKILL)
 
 	home.run(old.btrlog, "mirror switch moved"+towards(far))
@@ -95,9 +92,14 @@ func continueCopiesAndRoles(t *testing.T, old *tree) {
 	}
 	far.setRole("promoting", map[string]any{"kind": "promoting", "term": 1, "shared": 300, "next": 301})
 
+	if old != last {
+		old = head
+		home.upgrade(withCredentials)
+		far.upgrade(withCredentials)
+	}
 	home.run(head.btrlog, "mirror switch --cancel cancelled"+towards(far))
 	home.run(head.btrlog, "mirror switch sealed promoting"+towards(far))
-	mirror = home.start(head.btrlog, run)
+	mirror = home.start(head.btrlog, run+towards(far))
 	home.add(old, 5, "copied", "cancelled")
 	far.add(old, 5, "moved", "sealed", "promoting")
 	far.awaitProtected("copied", "cancelled")

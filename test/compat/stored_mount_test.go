@@ -16,58 +16,75 @@ import (
 // This test needs root and FUSE.
 func TestStoredMount(t *testing.T) {
 	eachReleaseWith(t, "integrations/mount", func(t *testing.T, old *tree) {
-		c := newCluster(t)
-		c.up(old, "")
-		mounted, model := c.path("mounted"), c.path("model")
-		check(t, os.Mkdir(mounted, 0o755))
-		check(t, os.Mkdir(model, 0o755))
-		t.Cleanup(func() { _ = syscall.Unmount(mounted, syscall.MNT_DETACH) }) // needed only after a failure
-		command := "mount --cache " + c.dir + " files " + mounted
-		session := func(tr *tree, work func(), flags ...string) {
-			d := c.start(tr.btrlog, strings.Join(append([]string{command}, flags...), " "))
-			wait.For(c.t, "the mount", func() bool {
-				return d.Exited() || strings.Contains(readFile(t, "/proc/self/mounts"), " "+mounted+" ")
-			})
-			if d.Exited() {
-				t.Fatalf("%s does not mount", tr.name)
-			}
-			work()
-			if code := d.stop(syscall.SIGTERM); code != 0 {
-				t.Fatalf("mount of %s: exit code %d", tr.name, code)
-			}
+		continueMount(t, old, false)
+		if old.has("integrations/mount/checkpoint.go") {
+			continueMount(t, old, true)
 		}
-		change := func(name string) func() {
-			return func() {
-				changeFiles(t, filepath.Join(mounted, name))
-				changeFiles(t, filepath.Join(model, name))
-			}
-		}
-		compare := func() {
-			want, got := filesIn(t, model), filesIn(t, mounted)
-			if lost := want.lostIn(got); len(lost) > 0 || len(got) != len(want) {
-				t.Error(violation.Errorf("the mount has %d files, want %d: %.300q", len(got), len(want), lost))
-			}
-		}
-		session(old, change("first"))
-		session(old, change("second"))
-		c.upgrade("")
-		session(head, func() { compare(); change("third")() })
-		session(head, compare)
-		session(old, compare)
+	})
+}
 
-		// A running daemon passes from one release to the other, unless its log has checkpoints and
-		// the other release knows none.
+func continueMount(t *testing.T, old *tree, withCheckpoint bool) {
+	c := newCluster(t)
+	c.up(old, "")
+	mounted, model := c.path("mounted"), c.path("model")
+	check(t, os.Mkdir(mounted, 0o755))
+	check(t, os.Mkdir(model, 0o755))
+	t.Cleanup(func() { _ = syscall.Unmount(mounted, syscall.MNT_DETACH) }) // needed only after a failure
+	command := "mount --cache " + c.dir + " files " + mounted
+	session := func(tr *tree, work func(), flags ...string) {
+		d := c.start(tr.btrlog, strings.Join(append([]string{command}, flags...), " "))
+		wait.For(c.t, "the mount", func() bool {
+			return d.Exited() || strings.Contains(readFile(t, "/proc/self/mounts"), " "+mounted+" ")
+		})
+		if d.Exited() {
+			t.Fatalf("%s does not mount", tr.name)
+		}
+		work()
+		if code := d.stop(syscall.SIGTERM); code != 0 {
+			t.Fatalf("mount of %s: exit code %d", tr.name, code)
+		}
+	}
+	change := func(name string) func() {
+		return func() {
+			changeFiles(t, filepath.Join(mounted, name))
+			changeFiles(t, filepath.Join(model, name))
+		}
+	}
+	compare := func() {
+		want, got := filesIn(t, model), filesIn(t, mounted)
+		if lost := want.lostIn(got); len(lost) > 0 || len(got) != len(want) {
+			t.Error(violation.Errorf("the mount has %d files, want %d: %.300q", len(got), len(want), lost))
+		}
+	}
+	says := func(tr *tree, line, want string) {
+		wait.For(t, line+" to say "+want, func() bool { // A busy machine can cause a refusal.
+			d := c.start(tr.btrlog, line)
+			wait.For(t, line, d.Exited)
+			return strings.Contains(d.Output(), want)
+		})
+	}
+	checkpoint := func(tr *tree, name string) {
+		session(tr, func() {
+			compare()
+			change(name)()
+			says(tr, "mount --checkpoint-now "+mounted, "in chunks")
+		}, "--checkpoints")
+	}
+	session(old, change("first"))
+	if withCheckpoint {
+		checkpoint(old, "saved")
+	}
+	session(old, change("second"))
+	c.upgrade("")
+	session(head, func() { compare(); change("third")() })
+	session(head, compare)
+
+	if old == last {
+		// A running daemon passes from one release to the other.
 		link := &tree{name: "a link", btrlog: c.path("btrlog")}
 		install := func(tr *tree) {
 			check(t, os.RemoveAll(link.btrlog))
 			check(t, os.Symlink(tr.btrlog, link.btrlog))
-		}
-		says := func(tr *tree, line, want string) {
-			wait.For(t, line+" to say "+want, func() bool { // A busy machine can cause a refusal.
-				d := c.start(tr.btrlog, line)
-				wait.For(t, line, d.Exited)
-				return strings.Contains(d.Output(), want)
-			})
 		}
 		install(old)
 		session(link, func() {
@@ -78,31 +95,12 @@ func TestStoredMount(t *testing.T) {
 				change(fmt.Sprint("restart", i))()
 			}
 		})
-		knowsCheckpoints := old.has("integrations/mount/checkpoint.go")
-		install(head)
-		if knowsCheckpoints {
-			// Each side restores from the other's checkpoint.
-			for i, tr := range []*tree{old, head, old} {
-				session(tr, func() {
-					compare()
-					change(fmt.Sprint("checkpoint", i))()
-					says(tr, "mount --checkpoint-now "+mounted, "in chunks")
-				}, "--checkpoints")
-			}
-			session(head, compare)
-			return
-		}
-		session(head, compare, "--checkpoints")
-		session(link, func() {
-			compare()
-			says(head, "mount --checkpoint-now "+mounted, "in chunks")
-			install(old)
-			says(head, "mount --restart "+mounted, "cannot continue")
-			change("fourth")()
-		})
-		says(old, command, "mount format 2")
-		session(head, compare)
-	})
+	}
+	checkpoint(head, "fourth")
+	if old == last {
+		checkpoint(old, "fifth")
+	}
+	session(head, compare)
 }
 
 // changeFiles does in a new directory what a database does to its log files.

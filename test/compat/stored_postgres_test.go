@@ -46,7 +46,7 @@ func TestStoredPostgreSQL(t *testing.T) {
 // Receivers of the last release and of this checkout take over from each other.
 func TestMixedPostgreSQLReceivers(t *testing.T) {
 	t.Parallel()
-	old := releases[len(releases)-1]
+	old := last
 	c := newCluster(t)
 	pg := newPostgres(c.shell)
 	c.up(old, "")
@@ -58,36 +58,6 @@ func TestMixedPostgreSQLReceivers(t *testing.T) {
 		active.stop(syscall.SIGKILL)
 		pg.query("INSERT INTO t SELECT generate_series(1, 5000)") // This waits for the standby.
 		active = standby
-	}
-}
-
-// A receiver that knows no seals must not go on confirming the old primary's commits. Its release
-// still restores the plain backups of this checkout, once a new primary has ended the seal.
-func TestReceiverWithoutSealsStopsAtOne(t *testing.T) {
-	t.Parallel()
-	const lastWithoutSeals = "9683b9b"
-	old := releases[slices.IndexFunc(releases, func(tr *tree) bool { return tr.name == lastWithoutSeals })]
-	c := newCluster(t)
-	pg := newPostgres(c.shell)
-	c.up(old, "")
-	dsn, receiver := pg.protect(c, old)
-	c.run(head.btrlog, "pg backup --fast "+dsn)
-	pg.run("pg_basebackup", "-h", pg.dir, "-U", "postgres", "-D", "restored", "-R", "-N", "-c", "fast")
-	pg.run("pg_ctl", "start", "-D", "restored", "-l", "standby.log", "-t", "180", "-o", "-p 5433")
-	c.run(head.btrlog, "pg promote pg/restored "+dsn+"&port=5433")
-	wait.For(t, "the receiver to stop", receiver.Exited)
-	if code := receiver.ExitCode(); code != 4 || !strings.Contains(receiver.Stderr(), "a newer release") {
-		t.Errorf("the receiver exited with %d: %s", code, receiver.Stderr())
-	}
-
-	pg.run("pg_ctl", "promote", "-D", "restored", "-t", "180")
-	c.start(head.btrlog, "pg run "+dsn+"&port=5433")
-	pg.run("psql", "-X", "-h", pg.dir, "-p", "5433", "-U", "postgres", "-c", "CREATE TABLE t ()")
-	command := filepath.Join(pg.dir, "btrlog")
-	c.run("cp", old.btrlog+" "+command)
-	check(t, os.Chmod(command, 0o755))
-	if out := pg.run(command, "pg", "restore", "copy", "--no-start"); !strings.Contains(out, "on timeline 2") {
-		t.Errorf("the release restores: %s", out)
 	}
 }
 

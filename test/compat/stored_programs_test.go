@@ -39,20 +39,19 @@ func TestStoredEngine(t *testing.T) {
 	})
 }
 
-// A release with the same format recovers what a power failure leaves of overlapped writes.
+// After a rollback, the last release recovers what a power failure has left of overlapped writes.
 func TestStoredOverlappedWrites(t *testing.T) {
-	eachReleaseWith(t, "lst/segment_successor.go", func(t *testing.T, old *tree) {
-		writer := head.program(t, ".", "overlap")
-		reader := old.program(t, ".", "engine")
-		s := newShell(t)
-		for seed := range 6 {
-			store := fmt.Sprint("direct-", seed)
-			want := s.run(writer, fmt.Sprint(store, " ", seed))
-			for _, verb := range []string{"read-only", "churn", "read"} {
-				s.prints(want, reader, verb+" "+store)
-			}
+	t.Parallel()
+	writer := head.program(t, ".", "overlap")
+	reader := last.program(t, ".", "engine")
+	s := newShell(t)
+	for seed := range 6 {
+		store := fmt.Sprint("direct-", seed)
+		want := s.run(writer, fmt.Sprint(store, " ", seed))
+		for _, verb := range []string{"read-only", "churn", "read"} {
+			s.prints(want, reader, verb+" "+store)
 		}
-	})
+	}
 }
 
 func TestStoredRaft(t *testing.T) {

@@ -200,44 +200,30 @@ func flatten(path string, v any, into facts) {
 
 // Clients and nodes of both versions work together, and the old nodes can return before finalize.
 func TestMixedVersions(t *testing.T) {
-	eachRelease(t, func(t *testing.T, old *tree) {
-		l := newLogs(t)
-		var differences []string
-		use := func(client *tree, what string) {
-			// One that cannot talk to the nodes fails only at its time limit, so ask for the
-			// versions first.
-			if !speakTogether(l.shell, old, head) {
-				differences = append(differences, what+": no wire version in common")
-				return
-			}
-			l.add(client, 2000, "shared")
-			l.readAll(client)
-		}
-		l.up(old, "")
-		l.create(old, "--segment 64KiB --flush-age 1s", "shared")
-		l.add(old, 2000, "shared")
-		use(head, "new client, old nodes")
-		l.down(syscall.SIGTERM)
-		l.up(head, "")
-		l.add(head, 2000, "shared")
-		l.awaitArchive(head, "shared")
-		use(old, "old client, new nodes")
-		l.down(syscall.SIGTERM)
-		if err := l.tryUp(old, ""); err != nil {
-			t.Log(err)
-			differences = append(differences, "rollback: the old nodes do not start")
-		} else {
-			l.add(old, 10, "shared")
-			l.readAll(old)
-		}
-		judge(t, old, "mixed", differences)
-	})
+	t.Parallel()
+	l := newLogs(t)
+	l.up(last, "")
+	l.create(last, "--segment 64KiB --flush-age 1s", "shared")
+	l.add(last, 2000, "shared")
+	l.add(head, 2000, "shared")
+	l.readAll(head)
+	l.down(syscall.SIGTERM)
+
+	l.up(head, "")
+	l.add(head, 2000, "shared")
+	l.awaitArchive(head, "shared")
+	l.add(last, 2000, "shared")
+	l.readAll(last)
+	l.down(syscall.SIGTERM)
+
+	l.up(last, "")
+	l.add(last, 10, "shared")
+	l.readAll(last)
 }
 
-// A discard displaces the writer before it ends it, and 0.4.0 knows nothing of that.
-func TestADiscardEndsAWriterOfARelease(t *testing.T) { lastReleaseAnd(t, "0.4.0", discardUnderAWriter) }
-
-func discardUnderAWriter(t *testing.T, old *tree) {
+func TestADiscardEndsAWriterOfTheLastRelease(t *testing.T) {
+	t.Parallel()
+	old := last
 	l := newLogs(t)
 	l.up(head, "")
 	l.create(old, "", "shared")
@@ -256,17 +242,4 @@ func discardUnderAWriter(t *testing.T, old *tree) {
 	}
 	l.feed("next\n", old.btrlog, "log append shared")
 	l.prints("next\n", old.btrlog, "log cat --lines --from 7 shared")
-}
-
-// speakTogether reports whether two programs claim a common version of the wire protocol.
-func speakTogether(s *shell, older, newer *tree) bool {
-	speaks := func(tr *tree) (oldest, newest int) {
-		_, rest, _ := strings.Cut(s.run(tr.btrlog, "version"), "(speaks ")
-		_, err := fmt.Sscanf(rest, "%d to %d", &oldest, &newest)
-		check(s.t, err)
-		return oldest, newest
-	}
-	_, newest := speaks(older)
-	oldest, _ := speaks(newer)
-	return oldest <= newest
 }

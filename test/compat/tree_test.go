@@ -24,6 +24,7 @@ type tree struct {
 var (
 	head     *tree
 	releases []*tree // oldest first
+	last     *tree   // the only release whose programs must work beside this checkout's
 )
 
 func TestMain(m *testing.M) {
@@ -55,6 +56,7 @@ func buildTrees() error {
 		}
 		releases = append(releases, tr)
 	}
+	last = releases[len(releases)-1]
 	return nil
 }
 
@@ -94,7 +96,7 @@ func (tr *tree) files(t *testing.T, suffix string) (paths []string) {
 	return paths
 }
 
-// eachRelease runs f for every release, in parallel.
+// eachRelease runs a test of stored data for every release, in parallel.
 func eachRelease(t *testing.T, f func(t *testing.T, old *tree)) { eachReleaseWith(t, ".", f) }
 
 // eachReleaseWith runs f for every release that has a page or a module, which stands for a feature.
@@ -113,22 +115,7 @@ func eachReleaseWith(t *testing.T, path string, f func(t *testing.T, old *tree))
 	}
 }
 
-// lastReleaseAnd runs f for the last release, and for an earlier one that lacks what the test is
-// about.
-func lastReleaseAnd(t *testing.T, version string, f func(t *testing.T, old *tree)) {
-	t.Parallel()
-	for i, old := range releases {
-		if old.version == version || i == len(releases)-1 {
-			t.Run(old.name, func(t *testing.T) {
-				t.Parallel()
-				f(t, old)
-			})
-		}
-	}
-}
-
-// once makes f examine each tree only once, because all releases are compared with the same
-// checkout.
+// once makes f examine each tree only once, because several tests need the result.
 func once[T any](f func(*testing.T, *tree) T) func(*testing.T, *tree) T {
 	type result struct {
 		sync.Mutex

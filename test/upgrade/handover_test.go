@@ -15,10 +15,8 @@ import (
 
 // Writers and followers of a release keep working while their logs change shards. The lines
 // need datagrams and streams. Nodes of that release then serve the directories.
-func TestReleasesFollowHandovers(t *testing.T) { eachRelease(t, followHandovers) }
-
-func followHandovers(t *testing.T, version string) {
-	old, current := programs(t, version)
+func TestTheLastReleaseFollowsHandovers(t *testing.T) {
+	old, current := programs(t)
 	c := &cluster{t: t, clients: []string{old}, want: map[string]string{}}
 	c.Group = process.Group{Program: old, Dir: t.TempDir(), Flags: []string{"--segment-file", "20MiB"}}
 	c.MustStart(t, 3)

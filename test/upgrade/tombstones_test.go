@@ -20,17 +20,13 @@ const beforeIndex = "0.3.0"
 
 // The cluster has so many tombstones that its healer stores an index, once the level allows it.
 func TestUpgradeWithTombstones(t *testing.T) {
-	old, current := programs(t, beforeIndex)
-	c := &cluster{t: t, clients: []string{old, current}, want: map[string]string{}}
-	c.Group = process.Group{Program: old, Dir: t.TempDir(),
-		Flags: []string{"--segment-file", "20MiB", "--pack-every", "2s", "--replace-after", "8s"}}
-	c.MustStart(t, 4)
-	for _, log := range logs {
-		c.succeed(c.start(old, "log create --on n1,n2,n3 --segment 64KiB --flush-age 2s "+log))
-	}
-	for _, line := range []string{"log create job", "log fence job", "log delete --yes job"} {
-		c.succeed(c.start(old, line))
-	}
+	group := process.Group{Flags: []string{"--segment-file", "20MiB", "--pack-every", "2s", "--replace-after", "8s"}}
+	c := storedBy(t, beforeIndex, 4, group, func(c *cluster, old string) {
+		for _, line := range []string{"log create job", "log fence job", "log delete --yes job"} {
+			c.succeed(c.start(old, line))
+		}
+	})
+	current := c.clients[0]
 	ctx := t.Context()
 	store, err := objstore.Open(ctx, c.StoreURL())
 	check(t, err)
@@ -42,7 +38,7 @@ func TestUpgradeWithTombstones(t *testing.T) {
 		return err == nil
 	}
 
-	c.underLoad(old, "upgrade", func() {
+	c.underLoad(current, "upgrade", func() {
 		c.replaceNodes(current)
 		c.succeed(c.start(current, "cluster status"))
 		if stored() {
@@ -52,7 +48,7 @@ func TestUpgradeWithTombstones(t *testing.T) {
 		c.Nodes[2].Kill()
 		wait.Until(t, wait.Patience, func() string {
 			<-time.After(time.Second) // each check starts a program
-			if info := c.succeed(c.start(old, "log info --json steady")); !strings.Contains(info, `"n4"`) {
+			if info := c.succeed(c.start(current, "log info --json steady")); !strings.Contains(info, `"n4"`) {
 				return "the log has not moved: " + info
 			}
 			return ""
@@ -60,13 +56,11 @@ func TestUpgradeWithTombstones(t *testing.T) {
 	})
 	wait.For(t, "the healer to store its index", stored)
 	check(t, c.Nodes[2].Start(ctx))
-	for _, program := range c.clients {
-		c.readBack(program)
-		if status := c.succeed(c.start(program, "cluster status")); !strings.Contains(status, "2 logs") {
-			t.Errorf("the status of %s does not show two logs:\n%s", program, status)
-		}
+	c.readBack(current)
+	if status := c.succeed(c.start(current, "cluster status")); !strings.Contains(status, "2 logs") {
+		t.Errorf("the status does not show two logs:\n%s", status)
 	}
-	c.succeed(c.start(old, "log create job-7")) // a deleted name is free
+	c.succeed(c.start(current, "log create job-7")) // a deleted name is free
 	kept := 0
 	for _, err := range objstore.All(ctx, store, "logs/job") {
 		check(t, err)

@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"io"
 	"os/exec"
-	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -18,37 +17,45 @@ import (
 	"github.com/btrlog/btrlog/internal/testkit/violation"
 )
 
-// beforeHolds is the last release without holds and without several disks. It is also the first one
-// that must work together with all later ones.
-const beforeHolds = "0.2.0"
-
 func TestMain(m *testing.M) {
 	defer build.Cleanup()
 	m.Run()
 }
 
-// programs returns the commands of a release and of this checkout.
-func programs(t *testing.T, version string) (old, current string) {
-	old, err1 := build.ReleaseProgram(version)
+// programs returns the commands of the last release and of this checkout.
+func programs(t *testing.T) (old, current string) {
+	old, err1 := build.LastRelease()
 	current, err2 := build.Program(build.NoClouds)
 	check(t, errors.Join(err1, err2))
 	return old, current
 }
 
-// eachRelease runs a test for every release from beforeHolds on.
-func eachRelease(t *testing.T, test func(t *testing.T, version string)) {
-	releases, err := build.Releases()
+// storedBy lets an earlier release fill a cluster, and returns it with the nodes of this checkout.
+func storedBy(t *testing.T, version string, nodes int, group process.Group, fill func(c *cluster, old string)) *cluster {
+	old, err := build.ReleaseProgram(version)
 	check(t, err)
-	first := slices.IndexFunc(releases, func(r build.Release) bool { return r.Version == beforeHolds })
-	for _, r := range releases[first:] {
-		t.Run(r.Version, func(t *testing.T) { test(t, r.Version) })
+	_, current := programs(t)
+	c := &cluster{t: t, Group: group, clients: []string{old}, want: map[string]string{}}
+	c.Program, c.Dir = old, t.TempDir()
+	c.MustStart(t, nodes)
+	for _, log := range logs {
+		c.succeed(c.start(old, "log create --on n1,n2,n3 --segment 64KiB --flush-age 2s "+log))
 	}
+	c.takeTurns()
+	fill(c, old)
+	for _, n := range c.Nodes {
+		check(t, n.Stop())
+	}
+	c.clients = []string{current}
+	for _, n := range c.Nodes {
+		n.Program = current
+		n.MustStart(t)
+	}
+	return c
 }
 
-func TestUpgradeAndRollBackUnderLoad(t *testing.T) { eachRelease(t, upgradeAndRollBack) }
-
-func upgradeAndRollBack(t *testing.T, version string) {
-	old, current := programs(t, version)
+func TestUpgradeAndRollBackUnderLoad(t *testing.T) {
+	old, current := programs(t)
 	// This checkout as if it were the next release, with one more format level.
 	next := build.Must(t, build.Options{Tags: build.Small + ",btrlog_rehearsal"})
 
@@ -68,10 +75,6 @@ func upgradeAndRollBack(t *testing.T, version string) {
 	c.underLoad(current, "way back", func() { c.replaceNodes(old) })
 	c.readBack(old)
 	c.readBack(current)
-
-	if version == beforeHolds {
-		c.holdsAfterFinalize(old, current)
-	}
 
 	t.Log("nodes to the next release, and finalize")
 	c.underLoad(next, "finalize", func() {
@@ -93,19 +96,6 @@ func upgradeAndRollBack(t *testing.T, version string) {
 	first.MustStart(t)
 	c.readBack(next)
 	t.Logf("%d records were appended and read back", strings.Count(c.want["steady"]+c.want["turns"], "\n"))
-}
-
-// holdsAfterFinalize shows that level 3 costs an old client only the logs that have a hold.
-func (c *cluster) holdsAfterFinalize(old, current string) {
-	c.refused("finalize with old nodes", c.start(current, "cluster finalize").Process)
-	c.replaceNodes(current)
-	c.refused("a hold before finalize", c.start(current, "log hold steady audit").Process)
-	c.succeed(c.start(current, "cluster finalize"))
-	c.succeed(c.start(current, "log hold steady audit"))
-	c.refused("an old client's trim of a held log", c.start(old, "log trim --before 2 steady").Process)
-	c.succeed(c.start(old, "log fence turns"))
-	c.succeed(c.start(current, "log release steady audit"))
-	c.readBack(old)
 }
 
 // logs names a log that keeps its writer while nodes are replaced, and one that the clients take
@@ -179,14 +169,19 @@ func (c *cluster) replaceNodes(program string) {
 		check(c.t, n.Stop())
 		n.Program = program
 		n.MustStart(c.t)
-		for _, program := range c.clients {
-			c.turn++
-			writer := c.start(program, "log append --json turns")
-			lines := numbered(fmt.Sprint("turn ", c.turn), 0, 300)
-			_, err := io.WriteString(writer.input, lines)
-			check(c.t, err)
-			c.committed(writer, "turns", lines)
-		}
+		c.takeTurns()
+	}
+}
+
+// takeTurns lets each client take over a log and append to it.
+func (c *cluster) takeTurns() {
+	for _, program := range c.clients {
+		c.turn++
+		writer := c.start(program, "log append --json turns")
+		lines := numbered(fmt.Sprint("turn ", c.turn), 0, 300)
+		_, err := io.WriteString(writer.input, lines)
+		check(c.t, err)
+		c.committed(writer, "turns", lines)
 	}
 }
 

@@ -23,7 +23,7 @@ import "fmt"
 
 // Version is the release of this program. Between releases, it is the next version with the suffix
 // "-dev". The file .ci/releases lists the commits of each release.
-const Version = "0.6.0-dev"
+const Version = "0.7.0-dev"
 
 // Level is a format level. Zero means that a program reported no level, as is the case for 0.1.0.
 type Level int
