@@ -13,6 +13,7 @@ import (
 	"github.com/btrlog/btrlog/integrations/kafka/internal/catalog"
 	"github.com/btrlog/btrlog/integrations/kafka/internal/coordinator"
 	"github.com/btrlog/btrlog/internal/auth"
+	"github.com/btrlog/btrlog/internal/base/hostguard"
 	"github.com/btrlog/btrlog/metrics"
 )
 
@@ -93,7 +94,8 @@ func (g *gateway) serveMetrics() error {
 		w.Header().Set("Content-Type", metrics.ContentType)
 		_ = metrics.Write(w, append(g.measure(ctx), g.client.Metrics()...)) // it fails only if the scraper has left
 	})
-	server := &http.Server{Handler: mux, ReadTimeout: patience, WriteTimeout: patience,
+	guarded := hostguard.For(l, g.cfg.Metrics, g.cfg.Listen, g.cfg.Advertise).Wrap(mux)
+	server := &http.Server{Handler: guarded, ReadTimeout: patience, WriteTimeout: patience,
 		ErrorLog: slog.NewLogLogger(g.cfg.Logger.Handler(), slog.LevelDebug)}
 	go func() {
 		g.warn("no longer serving metrics", server.Serve(l))

@@ -113,6 +113,7 @@ var Table = []Row{
 	{Dir: "internal/base/parallel", Tests: true, Std: []string{"net", "os"}, Why: "it runs any function on any inputs"},
 	{Dir: "internal/base/wholefile", Tests: true, Std: []string{"net"}, Why: "it writes files of any content"},
 	{Dir: "internal/base/intake", Tests: true, Why: "it bounds requests of any kind for any server"},
+	{Dir: "internal/base/hostguard", Tests: true, Why: "it checks the host name for any server"},
 	{Dir: "lifesign", Why: "it limits the silence of any connection"},
 	{Dir: "internal/base/spool", Tests: true, Std: []string{"net", "os"}, Why: "it queues any messages for any reader"},
 	{Dir: "internal/base/input", Tests: true, Std: []string{"net"},

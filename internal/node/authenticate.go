@@ -17,6 +17,7 @@ import (
 
 	"github.com/btrlog/btrlog/internal/auth"
 	"github.com/btrlog/btrlog/internal/auth/renew"
+	"github.com/btrlog/btrlog/internal/base/hostguard"
 	"github.com/btrlog/btrlog/internal/network/wire"
 	"github.com/btrlog/btrlog/internal/node/proxy"
 	"github.com/btrlog/btrlog/internal/ops/dashboard"
@@ -146,6 +147,22 @@ func refuseBrowser(r *http.Request) error {
 		return auth.Refuse(auth.Browser, "this path is not for browsers")
 	}
 	return nil
+}
+
+// checkingHosts refuses foreign host names, unless the node demands credentials. The health checks
+// are open on every node, because load balancers send any name.
+func (n *Node) checkingHosts(next http.Handler) http.Handler {
+	if n.security.mode == AuthRequired {
+		return next
+	}
+	guard := hostguard.New(n.security.mode != AuthLoopback, n.cfg.Listen, n.cfg.Advertise)
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if err := guard.Check(r); err != nil && r.URL.Path != HealthPath && r.URL.Path != ReadyPath {
+			n.deny(w, r, auth.Refuse(auth.Browser, "%v", err))
+			return
+		}
+		next.ServeHTTP(w, r)
+	})
 }
 
 // guarded refuses requests that may not use the path, before any of their body is read.

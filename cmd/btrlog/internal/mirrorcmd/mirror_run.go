@@ -18,6 +18,7 @@ import (
 
 	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
 	"github.com/btrlog/btrlog/integrations/mirror"
+	"github.com/btrlog/btrlog/internal/base/hostguard"
 	"github.com/btrlog/btrlog/metrics"
 	"github.com/btrlog/btrlog/own"
 )
@@ -186,7 +187,8 @@ func (r *running) serveMetrics() (stop func(), _ error) {
 		_ = metrics.Write(w, list.Families()) // it fails only if the scraper has left
 	})
 	mux.HandleFunc("GET /readyz", r.serveReadiness)
-	server := &http.Server{Handler: mux, ReadTimeout: cli.ReplyTimeout, WriteTimeout: cli.ReplyTimeout}
+	guarded := hostguard.For(listener, r.metrics).Wrap(mux)
+	server := &http.Server{Handler: guarded, ReadTimeout: cli.ReplyTimeout, WriteTimeout: cli.ReplyTimeout}
 	r.cfg.Logger.Info("serving metrics", "address", listener.Addr().String())
 	go func() {
 		if err := server.Serve(listener); !errors.Is(err, http.ErrServerClosed) {

@@ -18,6 +18,7 @@ import (
 
 	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
 	"github.com/btrlog/btrlog/integrations/postgres"
+	"github.com/btrlog/btrlog/internal/base/hostguard"
 	"github.com/btrlog/btrlog/internal/base/input"
 	"github.com/btrlog/btrlog/metrics"
 )
@@ -144,7 +145,8 @@ func (o *pgRunOptions) serveMetrics(collect func() []metrics.Family, problems fu
 			_, _ = io.WriteString(w, "ready\n")
 		}
 	})
-	server := &http.Server{Handler: mux, ReadTimeout: time.Minute, WriteTimeout: time.Minute}
+	guarded := hostguard.For(listener, o.metrics).Wrap(mux)
+	server := &http.Server{Handler: guarded, ReadTimeout: time.Minute, WriteTimeout: time.Minute}
 	o.receiver.Logger.Info("serving metrics", "address", listener.Addr().String())
 	go func() {
 		if err := server.Serve(listener); !errors.Is(err, http.ErrServerClosed) {

@@ -26,6 +26,7 @@ import (
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
 	"github.com/btrlog/btrlog/internal/auth"
+	"github.com/btrlog/btrlog/internal/base/hostguard"
 	"github.com/btrlog/btrlog/internal/ops/dashboard"
 	"github.com/btrlog/btrlog/lifesign"
 	"github.com/btrlog/btrlog/objstore/httpstore"
@@ -234,7 +235,7 @@ func DashboardCommand() *cobra.Command {
 		} else {
 			fmt.Fprintf(cmd.OutOrStdout(), "The dashboard is at %s\nCtrl-C closes it.\n", address)
 		}
-		server := &http.Server{Handler: v.proxy(secret), ReadHeaderTimeout: 10 * time.Second}
+		server := &http.Server{Handler: hostguard.For(listener).Wrap(v.proxy(secret)), ReadHeaderTimeout: 10 * time.Second}
 		defer context.AfterFunc(ctx, func() { server.Close() })()
 		if err := server.Serve(listener); ctx.Err() == nil {
 			return err
