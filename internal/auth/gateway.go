@@ -8,6 +8,8 @@ const (
 	// CatalogSuffix follows the gateways' name in the name of their catalog. Whoever may append to
 	// that log decides who their users are.
 	CatalogSuffix = "-catalog"
+	// DefaultCatalog is the catalog of gateways with the default name. No prefix covers it.
+	DefaultCatalog = DefaultGatewayName + CatalogSuffix
 )
 
 // GatewayOf returns the name of the gateways whose catalog would be the given log, or false if no

@@ -152,6 +152,9 @@ func (g *Grant) CoversAll() bool { return g.Tenant == "" && g.Prefix == "" }
 
 // Covers reports whether the grant applies to the named log. It does not allocate.
 func (g *Grant) Covers(log string) bool {
+	if log == DefaultCatalog { // its writer could forge a user who has more than the prefix
+		return g.CoversAll()
+	}
 	return strings.HasPrefix(log, g.Prefix) && (g.Tenant == "" || TenantOf(log) == g.Tenant)
 }
 

@@ -6,6 +6,10 @@ import "fmt"
 // on the named log.
 func (id *Identity) Require(ops Ops, log string) error {
 	if !id.Covers(log) {
+		if log == DefaultCatalog {
+			return id.Forbid(fmt.Sprintf("use log %q, which has Kafka's users and needs a credential without a "+
+				"tenant or a prefix", log))
+		}
 		return id.Forbid(fmt.Sprintf("use log %q", log))
 	}
 	var missing Ops

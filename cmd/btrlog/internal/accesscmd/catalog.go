@@ -1,35 +1,46 @@
 package accesscmd
 
 import (
-	"fmt"
 	"strings"
 
 	"github.com/spf13/cobra"
 
+	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
 	"github.com/btrlog/btrlog/internal/auth"
 )
 
-// warnOfCatalog warns if a prefix lets a client into the catalog of Kafka's gateways. The command
-// does not ask the cluster, so it knows a catalog by its usual name, or by a prefix that reaches
-// into the word "catalog". A prefix that merely ends in a hyphen is too common to warn of.
-func warnOfCatalog(cmd *cobra.Command, g auth.Grant) {
+// catalogGuard refuses a prefix that reaches the catalog of Kafka's gateways. The commands do not
+// ask the cluster, so it knows a catalog by its usual name, or by a prefix that reaches into the
+// word "catalog". A prefix that merely ends in a hyphen is too common to refuse.
+type catalogGuard struct{ notKafka bool }
+
+func (c *catalogGuard) define(cmd *cobra.Command) {
+	cmd.Flags().BoolVar(&c.notKafka, "not-kafka", false,
+		"allow a --prefix that reaches into NAME-catalog, because no Kafka gateways have that --name")
+}
+
+func (c *catalogGuard) check(g auth.Grant) error {
 	if g.Prefix == "" || g.Tenant != "" {
-		return
+		return nil
 	}
-	catalog := auth.DefaultGatewayName + auth.CatalogSuffix
-	hyphen := strings.LastIndexByte(g.Prefix, '-')
-	if hyphen > 0 && hyphen < len(g.Prefix)-1 && !g.Covers(catalog) {
-		catalog = g.Prefix[:hyphen] + auth.CatalogSuffix
-	}
-	name, ok := auth.GatewayOf(catalog)
-	if !ok || !g.Covers(catalog) {
-		return
-	}
-	danger := "reach their users and all their topics"
+	danger := "read their users"
 	if g.Has(auth.Append) {
 		danger = "make itself their administrator"
 	}
-	_, _ = fmt.Fprintf(cmd.ErrOrStderr(), "btrlog: warning: the prefix %q covers the log %s. If Kafka gateways have "+
-		"the name %s, this client can %s; a tenant or a prefix with a dot keeps it out\n",
-		g.Prefix, catalog, name, danger)
+	if strings.HasPrefix(auth.DefaultCatalog, g.Prefix) {
+		return cli.Usagef("the prefix %q reaches the log %s of Kafka's gateways, with which a client could %s; "+
+			"give a longer prefix, one with a dot, or a --tenant", g.Prefix, auth.DefaultCatalog, danger)
+	}
+
+	hyphen := strings.LastIndexByte(g.Prefix, '-')
+	if c.notKafka || hyphen <= 0 || hyphen == len(g.Prefix)-1 {
+		return nil
+	}
+	catalog := g.Prefix[:hyphen] + auth.CatalogSuffix
+	if name, ok := auth.GatewayOf(catalog); ok && g.Covers(catalog) {
+		return cli.Usagef("the prefix %q covers the log %s, so if Kafka gateways have the name %s, this client could "+
+			"%s; give a prefix with a dot or a --tenant, or add --not-kafka if none has that name",
+			g.Prefix, catalog, name, danger)
+	}
+	return nil
 }

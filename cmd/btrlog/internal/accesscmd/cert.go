@@ -124,6 +124,7 @@ type issueFlags struct {
 	gateways []string
 	ca.Authority
 	cli.GrantFlags
+	catalog       catalogGuard
 	nodes         []string
 	client, out   string
 	life          cli.LongDuration
@@ -150,6 +151,7 @@ func certIssue() *cobra.Command {
 	cli.RefuseZero(f, "gateway")
 	f.StringVar(&o.client, "client", "", "issue a certificate to the client with this `name`, which audit logs show")
 	o.GrantFlags.Define(cmd)
+	o.catalog.define(cmd)
 	f.StringVar(&o.out, "out", "", "credentials `directory` to write, for a single holder")
 	f.Var(&o.life, "life", "time until the certificate expires; it never outlives the CA")
 	f.BoolVar(&o.replace, "replace", false, "overwrite an existing certificate; this does not revoke it")
@@ -163,12 +165,14 @@ func certIssue() *cobra.Command {
 			return cmp.Or(o.out, o.Path(cli.OrElse(r.Node, ca.NodesDir, ca.ClientsDir), r.Subject))
 		}
 		for _, r := range requests {
+			if err := o.catalog.check(r.Grant); err != nil {
+				return err
+			}
 			if err := o.CheckTarget(dirOf(r), auth.Certificate, o.replace); err != nil {
 				return err
 			}
 		}
 		for _, r := range requests {
-			warnOfCatalog(cmd, r.Grant)
 			r.Life = time.Duration(o.life)
 			c, err := o.Issue(dirOf(r), r)
 			if err == nil {

@@ -50,6 +50,7 @@ The command needs only token.key and ca.crt from the CA directory.
 type tokenFlags struct {
 	ca.Authority
 	cli.GrantFlags
+	catalog       catalogGuard
 	audience, out string
 	life          cli.LongDuration
 	replace, json bool
@@ -68,6 +69,7 @@ func tokenIssue() *cobra.Command {
 	}
 	tokenSettings(cmd, &o.Authority, &o.audience)
 	o.GrantFlags.Define(cmd)
+	o.catalog.define(cmd)
 	f := cmd.Flags()
 	f.StringVar(&o.out, "out", "", "credentials `directory` to write, instead of printing the token")
 	f.Var(&o.life, "life", "time until the token expires; at most the nodes' --token-max-life")
@@ -80,6 +82,9 @@ func tokenIssue() *cobra.Command {
 func (o *tokenFlags) run(cmd *cobra.Command, subject string) error {
 	grant, err := o.GrantFlags.Parse(cmd)
 	if err != nil {
+		return err
+	}
+	if err := o.catalog.check(grant); err != nil {
 		return err
 	}
 	if cmd.Flags().Changed("out") && o.out == "" { // printing instead could leak the token into a job's log
@@ -101,7 +106,6 @@ func (o *tokenFlags) run(cmd *cobra.Command, subject string) error {
 	if err != nil {
 		return err
 	}
-	warnOfCatalog(cmd, grant)
 	if time.Duration(o.life) > auth.DefaultTokenLife {
 		fmt.Fprintf(cmd.ErrOrStderr(), "btrlog: warning: nodes refuse this token unless their --token-max-life is "+
 			"at least %v; a certificate has no such limit\n", &o.life)
