@@ -244,6 +244,7 @@ class Survey {
         close();
         open = e.number;
         out.open(Name(open, ".restoring"), std::ios::binary | (creates ? std::ios::trunc : std::ios::app));
+        if (out) fs::permissions(Name(open, ".restoring"), fs::perms::owner_read | fs::perms::owner_write);
       }
       Check(out << e.body, Name(open, ".restoring"));
       return true;

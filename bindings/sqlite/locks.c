@@ -21,7 +21,8 @@ static pid_t locker(int fd) {
 int lock_file(Database *db) {
   if (db->file < 0 || locker(db->file) != getpid()) {
     close_file(db);
-    db->file = open(db->path, O_RDWR | O_CREAT | O_CLOEXEC, 0644);
+    /* The file holds the log's records, decrypted. SQLite gives its mode to the WAL and the journal. */
+    db->file = open(db->path, O_RDWR | O_CREAT | O_CLOEXEC, 0600);
     if (db->file < 0) return fail(db, SQLITE_CANTOPEN, "cannot open the file: %s", strerror(errno));
   }
   if (fcntl(db->file, F_OFD_SETLK, &(struct flock){.l_type = F_WRLCK}) == 0) return SQLITE_OK;

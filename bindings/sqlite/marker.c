@@ -11,7 +11,7 @@
 static int64_t modified_ns(const struct stat *s) { return s->st_mtim.tv_sec * SECOND_NS + s->st_mtim.tv_nsec; }
 
 int lock_marker(Database *db) {
-  db->marker = open(beside(db, "-btrlog").text, O_RDWR | O_CREAT | O_CLOEXEC, 0644);
+  db->marker = open(beside(db, "-btrlog").text, O_RDWR | O_CREAT | O_CLOEXEC, 0600);
   if (db->marker < 0) return system_failure(db, "open the marker");
   if (flock(db->marker, LOCK_EX | LOCK_NB) == 0) return SQLITE_OK;
   close_marker(db);

@@ -1,6 +1,7 @@
 package test
 
 import (
+	"os"
 	"os/exec"
 	"testing"
 )
@@ -21,6 +22,18 @@ func TestSQLiteOpensACurrentFileWithFewRequests(t *testing.T) {
 		host.do(open+c.parameters, "0 SELECT * FROM t")
 		if made := requests() - before; made == 0 || made > c.most {
 			t.Errorf("the open with %q has made %d requests; want 1 to %d", c.parameters, made, c.most)
+		}
+	}
+}
+
+func TestSQLiteCreatesPrivateFiles(t *testing.T) {
+	n := startNodes(t, nil)
+	file := t.TempDir() + "/db"
+	host := startSQL(t, "newest")
+	host.do("0 .open "+n.sqliteURI(file, "db"), "0 PRAGMA journal_mode = WAL", "0 CREATE TABLE t AS SELECT 1")
+	for _, path := range []string{file, file + "-wal"} {
+		if info, err := os.Stat(path); err != nil || info.Mode().Perm() != 0o600 {
+			t.Errorf("%s is not private: %v, %v", path, info, err)
 		}
 	}
 }

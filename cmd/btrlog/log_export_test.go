@@ -24,6 +24,9 @@ func TestExport(t *testing.T) {
 		"holds 400 records") {
 		t.Errorf("%q", out)
 	}
+	if info, err := os.Stat(file); err != nil || info.Mode().Perm() != 0o600 {
+		t.Errorf("the export is not private: %v, %v", info, err)
+	}
 	want := strings.ReplaceAll(lines.String(), "\n", "")
 	if got := good(t, "", "log", "export", "--read", file); got != want {
 		t.Errorf("the export holds %d bytes of records, want %d", len(got), len(want))

@@ -185,7 +185,7 @@ func (n *Node) rememberMode() error {
 		_, err := os.Stat(path)
 		switch secured := err == nil; {
 		case n.security.files != nil && !secured:
-			err = os.WriteFile(path, nil, 0o644)
+			err = os.WriteFile(path, nil, 0o600)
 		case secured && n.security.mode == AuthLoopback:
 			err = fmt.Errorf("%s was last used with credentials, so the node refuses to start without: %w",
 				dir, ErrNoCredentials)

@@ -10,7 +10,7 @@ import (
 	"time"
 )
 
-// OS is the operating system's file system.
+// OS is the operating system's file system. What it creates is private to its owner.
 var OS FS = osFS{}
 
 // Delayed returns OS with a delay before each write to a file with DSync. It stands in for a slower
@@ -40,7 +40,7 @@ func (osFS) MkdirAll(dir string) error {
 			return err
 		}
 	}
-	if err := os.Mkdir(dir, 0o755); err != nil && !errors.Is(err, fs.ErrExist) {
+	if err := os.Mkdir(dir, 0o700); err != nil && !errors.Is(err, fs.ErrExist) {
 		return classify(err)
 	}
 	// Without this sync, a power failure can lose the new directory and all synced files in it.
@@ -77,7 +77,7 @@ func (osFS) List(dir string) ([]string, error) {
 func (osFS) SyncDir(dir string) error { return syncDir(dir) }
 
 func (osFS) Lock(name string) (io.Closer, error) {
-	f, err := os.OpenFile(name, os.O_RDWR|os.O_CREATE, 0o644)
+	f, err := os.OpenFile(name, os.O_RDWR|os.O_CREATE, 0o600)
 	if err != nil {
 		return nil, classify(err)
 	}

@@ -24,7 +24,7 @@ func openOS(name string, mode int, flag Flag) (File, error) {
 	if flag&DSync != 0 && syncing {
 		mode |= syscall.O_DSYNC
 	}
-	f, err := os.OpenFile(name, mode, 0o644)
+	f, err := os.OpenFile(name, mode, 0o600)
 	if err != nil {
 		if flag&Direct != 0 && errors.Is(err, syscall.EINVAL) {
 			// O_CREAT|O_DIRECT on a file system without direct I/O leaves the

@@ -8,7 +8,7 @@ func openOS(name string, mode int, flag Flag) (File, error) {
 	if flag&Direct != 0 {
 		return nil, ErrNoDirect
 	}
-	f, err := os.OpenFile(name, mode, 0o644)
+	f, err := os.OpenFile(name, mode, 0o600)
 	if err != nil {
 		return nil, err
 	}

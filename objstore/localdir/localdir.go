@@ -23,6 +23,9 @@
 // You can back up the store with ordinary tools while no process is using it. The backup can skip
 // names that start with a dot, except for the marker file .btrlog-objstore.
 //
+// The objects are private to the user who writes them. If the store's directory has the setgid bit,
+// its group may read them too.
+//
 // Importing the package registers the scheme "file": file:///absolute/path.
 package localdir
 
@@ -53,8 +56,8 @@ const (
 	tempDir    = ".tmp"
 	lockDir    = ".locks"
 
-	dirMode  = 0o750
-	fileMode = 0o640
+	dirMode  = 0o700
+	fileMode = 0o600
 )
 
 // Store implements objstore.Store on a directory.
@@ -136,6 +139,10 @@ func (s *Store) prepare() error {
 	if err := os.MkdirAll(s.dir, dirMode); err != nil {
 		return err
 	}
+	var err error
+	if s.self, err = os.Stat(s.dir); err != nil {
+		return err
+	}
 	marker := filepath.Join(s.dir, markerName)
 	text, err := readSmall(marker, 256)
 	switch {
@@ -150,12 +157,19 @@ func (s *Store) prepare() error {
 		}
 	}
 	for _, d := range []string{tempDir, lockDir} {
-		if err := os.MkdirAll(filepath.Join(s.dir, d), dirMode); err != nil {
+		if err := os.MkdirAll(filepath.Join(s.dir, d), s.shared(dirMode)); err != nil {
 			return err
 		}
 	}
-	s.self, err = os.Stat(s.dir)
-	return err
+	return nil
+}
+
+// shared adds the group's right to read to a mode, if the store's directory asks for that.
+func (s *Store) shared(mode fs.FileMode) fs.FileMode {
+	if s.self.Mode()&fs.ModeSetgid == 0 {
+		return mode
+	}
+	return mode | mode>>3&0o050
 }
 
 // checkSameDir verifies that the path still refers to the directory that was opened. After an
@@ -186,7 +200,7 @@ func (s *Store) initialise(marker string) error {
 		}
 	}
 	temp := marker + "." + randomName()
-	if err := writeSynced(temp, []byte(markerText)); err != nil {
+	if err := writeSynced(temp, []byte(markerText), s.shared(fileMode)); err != nil {
 		os.Remove(temp)
 		return err
 	}
@@ -396,7 +410,7 @@ func (s *Store) put(ctx context.Context, key, path string, h *header, body []byt
 // writeTemp writes and syncs a temporary file. It returns the file open and locked, so that
 // removeLeftovers skips it.
 func (s *Store) writeTemp(ctx context.Context, temp string, h *header, body []byte, small bool) (*os.File, error) {
-	f, err := os.OpenFile(temp, os.O_RDWR|os.O_CREATE|os.O_EXCL, fileMode)
+	f, err := os.OpenFile(temp, os.O_RDWR|os.O_CREATE|os.O_EXCL, s.shared(fileMode))
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, fmt.Errorf("%w; was the store's directory removed?", err)
 	}
@@ -485,7 +499,7 @@ func (s *Store) makeDir(dir string) error {
 	if err := s.makeDir(parent); err != nil {
 		return err
 	}
-	if err := os.Mkdir(dir, dirMode); err != nil && !errors.Is(err, fs.ErrExist) {
+	if err := os.Mkdir(dir, s.shared(dirMode)); err != nil && !errors.Is(err, fs.ErrExist) {
 		return err
 	}
 	if err := s.sync(parent); err != nil {

@@ -96,7 +96,7 @@ func (t *lockTable) lock(ctx context.Context, key string, timeout time.Duration)
 // try opens the bucket's file if necessary and tries to lock it.
 func (b *lockBucket) try(path string) (bool, error) {
 	if b.file == nil {
-		f, err := os.OpenFile(path, os.O_RDWR|os.O_CREATE, fileMode)
+		f, err := os.OpenFile(path, os.O_RDWR|os.O_CREATE, 0o640) // it stays empty
 		if err != nil {
 			return false, err
 		}

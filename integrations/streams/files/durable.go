@@ -3,7 +3,9 @@ package files
 import (
 	"cmp"
 	"errors"
+	"io/fs"
 	"os"
+	"path/filepath"
 	"slices"
 )
 
@@ -13,7 +15,7 @@ const pieceBytes = 2 << 20
 // writeSynced creates a file and syncs it. The disk takes the first pieces of the body while the
 // later ones are still being copied.
 func writeSynced(path string, body []byte) error {
-	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o666)
+	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, modeFor(path, 0o600))
 	if err != nil {
 		return err
 	}
@@ -37,4 +39,13 @@ func writeSynced(path string, body []byte) error {
 	}
 	close(dirty)
 	return errors.Join(err, <-synced, f.Close())
+}
+
+// modeFor returns the mode of a new file or directory. It is private, unless the user has shared
+// the parent with its group by the setgid bit, which new directories inherit.
+func modeFor(path string, private fs.FileMode) fs.FileMode {
+	if parent, err := os.Stat(filepath.Dir(path)); err == nil && parent.Mode()&fs.ModeSetgid != 0 {
+		return private | private>>3
+	}
+	return private
 }

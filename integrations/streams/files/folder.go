@@ -105,7 +105,7 @@ func makeDirectory(path string) error {
 		return err
 	}
 	parent := filepath.Dir(path)
-	return errors.Join(makeDirectory(parent), os.MkdirAll(path, 0o777), syncPath(parent))
+	return errors.Join(makeDirectory(parent), os.MkdirAll(path, modeFor(path, 0o700)), syncPath(parent))
 }
 
 // create writes a temporary file before it asks. Whoever goes on to a later name removes that file

@@ -136,7 +136,7 @@ func (j *Journal) Save() error {
 }
 
 func write(path string, flag int, text []byte) error {
-	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|flag, 0o640)
+	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|flag, 0o600)
 	if err != nil {
 		return err
 	}

@@ -115,7 +115,7 @@ type errUnusable struct{ error }
 
 func (e errUnusable) Unwrap() error { return e.error }
 
-// open locks the directory and reads its record. It writes only the lock file.
+// open locks the directory and reads its record. It writes only the lock file, and modes.
 func (d *Disk) open(node protocol.NodeID, others []*Disk) (err error) {
 	if err = vfs.OS.MkdirAll(d.given); err == nil {
 		d.info, err = os.Stat(d.given)
@@ -140,7 +140,10 @@ func (d *Disk) open(node protocol.NodeID, others []*Disk) (err error) {
 	r, err := readRecord(d.given)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
-		return d.checkEmpty()
+		if err := d.checkEmpty(); err != nil {
+			return err
+		}
+		return d.makePrivate()
 	case err != nil:
 		return err
 	case r.Node != node:
@@ -150,7 +153,7 @@ func (d *Disk) open(node protocol.NodeID, others []*Disk) (err error) {
 	d.found = r
 	d.ID = r.Layout.Disk
 	d.Before = r.Layout.Round
-	return nil
+	return d.makePrivate()
 }
 
 func readRecord(dir string) (*record, error) {
@@ -217,7 +220,7 @@ func (d *Disk) checkStillThere() error {
 func (d *Disk) writeFile(name string, body []byte) error {
 	path := filepath.Join(d.given, name)
 	temp := path + ".tmp"
-	f, err := os.OpenFile(temp, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o644)
+	f, err := os.OpenFile(temp, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
 	if err == nil {
 		_, err = f.Write(body)
 		// Sync before renaming. Otherwise a power cut could leave an empty node.json, and the

@@ -197,7 +197,7 @@ func (s *Set) copyStore(shard int, from, to *Disk) error {
 			size>>20, maxMoveBytes>>20)
 	}
 	scratch := filepath.Join(to.given, scratchName)
-	err = os.Mkdir(scratch, strictestMode(from.given, from.shardDir(shard)))
+	err = os.Mkdir(scratch, 0o700)
 	for i := 0; i < len(entries) && err == nil; i++ {
 		name := entries[i].Name()
 		err = copyFile(filepath.Join(from.shardDir(shard), name), filepath.Join(scratch, name))
@@ -222,11 +222,7 @@ func copyFile(from, to string) error {
 		return err
 	}
 	defer func() { _ = in.Close() }() // it was only read
-	info, err := in.Stat()
-	if err != nil {
-		return err
-	}
-	out, err := os.OpenFile(to, os.O_WRONLY|os.O_CREATE|os.O_EXCL, info.Mode().Perm())
+	out, err := os.OpenFile(to, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
 	if err != nil {
 		return err
 	}
@@ -303,18 +299,3 @@ func (s *Set) Current() (stores []Store) {
 // SetAside keeps an outdated store under another name, so that its shard begins with an empty one.
 // The store must be closed.
 func (s *Set) SetAside(st Store) error { return s.setAside(st.Disk, filepath.Base(st.Dir)) }
-
-// strictestMode returns the permissions that all given directories grant. A store that moves gets
-// them, so that nobody can read it on the new disk who could not on the old one.
-func strictestMode(dirs ...string) os.FileMode {
-	const owner = 0o700
-	mode := os.FileMode(0o755)
-	for _, dir := range dirs {
-		info, err := os.Stat(dir)
-		if err != nil {
-			return owner
-		}
-		mode &= info.Mode().Perm()
-	}
-	return mode | owner
-}

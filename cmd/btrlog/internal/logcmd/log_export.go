@@ -273,7 +273,7 @@ func (o *exportFlags) advise(err error, last btrlog.LSN) string {
 // the last complete record.
 func (o *exportFlags) open(log *btrlog.LogInfo) (*os.File, export.Scan, error) {
 	if !o.resume {
-		file, err := os.OpenFile(o.output, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o666)
+		file, err := os.OpenFile(o.output, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
 		if errors.Is(err, os.ErrExist) {
 			return nil, export.Scan{}, cli.Hint(
 				fmt.Errorf("file %s exists, and is not replaced", o.output),
@@ -282,7 +282,7 @@ func (o *exportFlags) open(log *btrlog.LogInfo) (*os.File, export.Scan, error) {
 		}
 		return file, export.Scan{}, err
 	}
-	file, err := os.OpenFile(o.output, os.O_RDWR|os.O_CREATE, 0o666)
+	file, err := os.OpenFile(o.output, os.O_RDWR|os.O_CREATE, 0o600)
 	if err != nil {
 		return nil, export.Scan{}, err
 	}
