@@ -138,7 +138,7 @@ func restart(ctx context.Context, o options, port int) (*process, error) {
 
 func startNode(o options, name string, port int) (*process, error) {
 	args := []string{"node", "--id", name, "--dir", filepath.Join(o.dir, "node-"+name),
-		"--listen", address(port), "--store", o.store}
+		"--listen", address(port), "--store", o.store, "--accept-unsafe", "one-machine,tmpfs,nobarrier,nfs,minio"}
 	if o.secure {
 		args = append(args, "--credentials", o.holder("nodes", name))
 	}

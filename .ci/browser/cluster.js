@@ -50,7 +50,7 @@ export const stopAll = () => Promise.all([...children].map(child => stop(child, 
 
 export const startNode = (name, zone, address = '127.0.0.1:0', ...flags) => serve('node', '--id', name,
   '--zone', zone, '--host-id', name, '--listen', address, '--dir', join(dir, name), '--store', `file://${dir}/store`,
-  '--segment-file', '20MiB', ...flags);
+  '--segment-file', '20MiB', '--accept-unsafe', 'tmpfs', ...flags);
 
 // write appends about the given number of records per second until the result is stopped.
 export function write(address, log, perSecond, size, ...flags) {

@@ -170,6 +170,7 @@ const claimStore = `echo '---
 // testValues replaces the bucket by a shared volume.
 const testValues = `sed -i 's|^store: .*|store: file:///store|' values.yaml; cat >>values.yaml <<END
 port: %d
+acceptUnsafe: [tmpfs]
 extraArgs: [--segment-file=20MiB]
 extraVolumes: [{name: store, persistentVolumeClaim: {claimName: store}}]
 extraVolumeMounts: [{name: store, mountPath: /store}]

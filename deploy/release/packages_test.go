@@ -80,6 +80,7 @@ const (
 const allowStore = `install -d -o btrlog -g btrlog /mnt/shared/btrlog
 	mkdir -p /etc/systemd/system/btrlog.service.d
 	printf '[Service]\nReadWritePaths=/mnt/shared/btrlog\n' >/etc/systemd/system/btrlog.service.d/store.conf
+	echo Environment=BTRLOG_NODE_ACCEPT_UNSAFE=tmpfs >>/etc/systemd/system/btrlog.service.d/store.conf
 	systemctl daemon-reload`
 
 // TestPackages follows docs/install.md on four machines.

@@ -14,6 +14,7 @@ import (
 	"github.com/btrlog/btrlog/internal/auth"
 	"github.com/btrlog/btrlog/internal/auth/renew"
 	"github.com/btrlog/btrlog/internal/auth/seal"
+	"github.com/btrlog/btrlog/internal/base/hazard"
 	"github.com/btrlog/btrlog/internal/cluster/heal"
 	"github.com/btrlog/btrlog/internal/meta"
 	"github.com/btrlog/btrlog/internal/node/engine"
@@ -46,6 +47,8 @@ type Config struct {
 	Zone string
 	// Host names the node's machine or rack. Nodes that share it count as one. It may be empty.
 	Host string
+	// Refuse lists the hazards that the operator has not accepted; see hazards.go.
+	Refuse hazard.Set
 	// Heal configures the node's part in healing. Without Heal.Connect, the node takes no part; see
 	// package mover.
 	Heal heal.Config

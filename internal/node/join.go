@@ -35,6 +35,9 @@ func (n *Node) probeAndJoin(ctx context.Context) error {
 	if err := <-probed; err != nil {
 		return err
 	}
+	if err := n.hazards.checkStore(); err != nil {
+		return err
+	}
 
 	if !isAtHome {
 		if err := keeper.Join(ctx); err != nil {

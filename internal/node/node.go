@@ -115,6 +115,7 @@ type Node struct {
 	balancing  balancing
 
 	inheritance inheritance
+	hazards     hazardCheck
 	limit       limitMarker
 	neighbours  neighbourhood
 	packs       packExchange
@@ -219,6 +220,9 @@ func (n *Node) start(ctx, background context.Context) error {
 	defer cancel()
 	// Set a phase before serving HTTP, because a node without a phase counts as started.
 	n.enter("waiting for the object store")
+	if err := n.hazards.checkDirs(); err != nil {
+		return err
+	}
 	if n.security.inherited {
 		if err := n.inheritance.check(joining); err != nil {
 			return err

@@ -56,6 +56,8 @@ func (n *Node) connectParts() {
 		newCatalog: func() (*meta.Catalog, error) { return n.newCatalog(n.requests.metadata.Wrap(n.cfg.Store)) },
 	}
 
+	n.hazards = hazardCheck{cfg: &n.cfg, dir: n.dir}
+
 	n.limit = limitMarker{
 		cfg:          &n.cfg,
 		log:          n.log,

@@ -140,6 +140,7 @@ func (n *Node) addVitals(v *report.Snapshot) {
 	v.Incarnation = n.dir.Inc
 	v.Cluster = n.cluster
 	v.Address = n.advertise
+	v.Hazards = n.hazards.found
 	v.Living = n.watcher.living.Load()
 	v.Shards = make([]report.ShardSnapshot, len(n.threads))
 	for i, t := range n.threads {

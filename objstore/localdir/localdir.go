@@ -245,6 +245,9 @@ func (s *Store) removeLeftovers() {
 
 func (s *Store) String() string { return "file://" + s.dir }
 
+// Dir returns the directory that holds the objects.
+func (s *Store) Dir() string { return s.dir }
+
 // ListsPromptly implements objstore.PromptLister. Listings read the directory, so they never lag.
 func (*Store) ListsPromptly() {}
 

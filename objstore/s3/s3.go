@@ -83,6 +83,7 @@ type store struct {
 	name        string
 	quotes      atomic.Int32 // how the server wants an ETag in If-Match
 	bareHeaders atomic.Bool  // the server sends ETags without quotes in its headers
+	minio       atomic.Bool  // see noteServer
 }
 
 func open(ctx context.Context, u *url.URL) (_ objstore.Store, err error) {
@@ -177,7 +178,7 @@ func New(ctx context.Context, o Options) (objstore.Store, error) {
 			// AWS_CA_BUNDLE.
 			so.HTTPClient = &http.Client{Transport: o.Transport, CheckRedirect: remote.NoRedirect}
 		}
-		so.HTTPClient = watchful{remote.Watchful{Base: viaClient{so.HTTPClient}}}
+		so.HTTPClient = watchful{remote.Watchful{Base: viaClient{so.HTTPClient, s}}}
 		if o.Endpoint != "" {
 			so.BaseEndpoint = aws.String(o.Endpoint)
 		}
@@ -188,11 +189,21 @@ func New(ctx context.Context, o Options) (objstore.Store, error) {
 // The SDK's HTTP client is no http.RoundTripper. These two types put remote.Watchful around it.
 type (
 	watchful  struct{ remote.Watchful }
-	viaClient struct{ s3.HTTPClient }
+	viaClient struct {
+		s3.HTTPClient
+		store *store
+	}
 )
 
-func (w watchful) Do(req *http.Request) (*http.Response, error)         { return w.RoundTrip(req) }
-func (c viaClient) RoundTrip(req *http.Request) (*http.Response, error) { return c.Do(req) }
+func (w watchful) Do(req *http.Request) (*http.Response, error) { return w.RoundTrip(req) }
+
+func (c viaClient) RoundTrip(req *http.Request) (*http.Response, error) {
+	resp, err := c.Do(req)
+	if err == nil {
+		c.store.noteServer(resp.Header)
+	}
+	return resp, err
+}
 
 // once disables SDK retries for a write. After a lost reply, a retry would conflict with the first
 // attempt and look like a lost race. The caller gets ErrUnknown instead and checks the object.

@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/btrlog/btrlog/internal/testkit/process"
 	"github.com/btrlog/btrlog/internal/testkit/recipe"
 )
 
@@ -50,7 +51,7 @@ func (o *operator) prepare(cmd *exec.Cmd) {
 	cmd.Env = []string{
 		"PATH=" + filepath.Dir(binary) + ":" + os.Getenv("PATH"), "BTRLOG_CONFIG=" + os.DevNull,
 		"BTRLOG_STORE=" + o.storeURL, "BTRLOG_TIMEOUT=1m", "BTRLOG_NODE_SEGMENT_FILE=20MiB",
-		"BTRLOG_NODE_PACK_EVERY=2s",
+		"BTRLOG_NODE_PACK_EVERY=2s", process.AcceptUnsafe,
 	}
 }
 

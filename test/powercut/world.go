@@ -211,6 +211,7 @@ func (w *world) launch(i int) error {
 	args := []string{guest.BtrlogPath, "node", "--id", nodeName(i), "--dir", mountPoint(nodeDevices[i]) + "/node",
 		"--listen", fmt.Sprintf("0.0.0.0:%d", w.ports[i]), "--advertise", fmt.Sprintf("127.0.0.1:%d", w.ports[i]),
 		"--store", "file://" + mountPoint(storeDevice) + "/store", "--segment-file", "20MiB", "--start-timeout", "150s",
+		"--accept-unsafe", "one-machine,nobarrier",
 		"--insecure"} // qemu forwards ports to the guest's interface, not to its loopback
 	if i > 0 { // the first node keeps the layout of a single directory, and hands no log over
 		args = append(args, "--extra-dir", mountPoint(nodeDevices[i])+"/extra",

@@ -75,6 +75,8 @@ shards: 1
 udpPorts: 16
 # The node's --replace-after, such as 30m; -1s means never. If it is empty, the node's default applies.
 replaceAfter: ""
+# The node's --accept-unsafe, for a trial: any of one-machine, tmpfs, nobarrier, nfs and minio.
+acceptUnsafe: []
 # More flags of "btrlog node", such as --compress=zstd.
 extraArgs: []
 extraEnv: []

@@ -98,6 +98,8 @@ type Conn struct {
 	rights  rights
 	auditor auditor
 
+	crowdsAccepted atomic.Pointer[time.Time] // when a node last did; see crowding.go
+
 	Counters counters
 	Requests requests
 
@@ -323,6 +325,8 @@ func (c *Conn) rootOf(ctx context.Context, urls []string) (string, error) {
 
 // identity is the part of a node's self-description that the client needs.
 type identity struct {
+	KeepsCopiesApart bool `json:"keeps_copies_apart"`
+
 	Root string
 	Lag  *int64 `json:"listing_lag_ms"` // older nodes omit it
 

@@ -27,13 +27,14 @@ func (c *Conn) describe(records []meta.NodeRecord) []placement.Node {
 	return nodes
 }
 
-// CheckPossible returns ErrUnavailable if the registered nodes cannot meet the goal.
+// CheckPossible returns ErrUnavailable if the registered nodes cannot meet the goal, and
+// ErrInvalid as CheckApart does.
 func (c *Conn) CheckPossible(ctx context.Context, g placement.Goal) error {
-	nodes, err := c.Candidates(ctx)
+	records, err := c.NodeRecords(ctx)
 	if err != nil {
 		return err
 	}
-	return possible(g, nodes)
+	return c.checkGoalApart(ctx, g, records)
 }
 
 func possible(g placement.Goal, nodes []placement.Node) error {
@@ -55,7 +56,7 @@ func (c *Conn) CheckRoom(ctx context.Context, g placement.Goal) error {
 	}
 	roomy, full := withRoom(records)
 	if len(full) == 0 || placement.Possible(g, c.describe(roomy)) == nil {
-		return nil
+		return c.checkGoalApart(ctx, g, roomy)
 	}
 	const most = 10
 	return &failure.Error{Kind: failure.ErrUnavailable, Err: fmt.Errorf("the cluster is full: %d of its nodes have "+

@@ -18,7 +18,11 @@ func (c *Client) checkPromise(
 ) error {
 	g := rec.Goal()
 	if g.Survive == protocol.NoProfile {
-		return nil
+		var from placement.Layout
+		if rec.Ensemble != "" {
+			from = placement.Layout{Ensemble: recorded, Qw: rec.Options.Qw}
+		}
+		return c.CheckApart(ctx, from, placement.Layout{Ensemble: target, Qw: qw})
 	}
 	nodes, err := c.Candidates(ctx)
 	if err != nil {

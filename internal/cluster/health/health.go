@@ -17,6 +17,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/btrlog/btrlog/internal/base/hazard"
 	"github.com/btrlog/btrlog/internal/cluster/protection"
 	"github.com/btrlog/btrlog/internal/meta/placement"
 )
@@ -59,6 +60,8 @@ type Node struct {
 	LostDisks []string
 	// ReplacedFiles hold committed records that their logs have replaced.
 	ReplacedFiles []string
+	// Hazards lists what is unsafe in the node's set-up, and was not accepted.
+	Hazards []hazard.Found
 }
 
 // Log is the state of one log.
@@ -72,6 +75,8 @@ type Log struct {
 	Opening   bool
 	BelowFor  time.Duration // zero if unknown
 	HoldStuck bool
+	// Crowd names members of one machine that make a write quorum, unless they accept that.
+	Crowd []string
 }
 
 // Store is the state of the object store. The zero Store works.
@@ -137,6 +142,7 @@ const (
 	NodeAbsent      Kind = "node_absent"
 	NodeNotReady    Kind = "node_not_ready"
 	DiskLost        Kind = "disk_lost"
+	Unsafe          Kind = "unsafe"
 	Credentials     Kind = "credentials"
 	ZoneLossBlocks  Kind = "zone_loss_would_block"
 	HealerWaiting   Kind = "healer_waiting"
@@ -157,7 +163,7 @@ const (
 var Kinds = []Kind{LogDown, DataUnreachable, StoreFailing, DataAtRisk, CannotOpen, OpenUnfinished, LogUnknown,
 	MirrorSplit, BelowProfile, LacksCopy, NodeAbsent, NodeNotReady, DiskLost, Credentials, ZoneLossBlocks,
 	HealerWaiting, HealerBlocked, SingleCopy, NodeDraining, HoldStuck, NodeAtLimit, MirrorStopped, CopyUnfollowed,
-	MirrorBroken, MirrorBehind, RecordsReplaced}
+	MirrorBroken, MirrorBehind, RecordsReplaced, Unsafe}
 
 // Finding is one thing that is wrong.
 type Finding struct {
@@ -213,6 +219,7 @@ func Assess(c *Cluster) *Assessment {
 		ByNode: map[string]*protection.Summary{}}
 	a.addNodes(c.Nodes)
 	a.addLogs(c)
+	a.addHazards(c)
 	a.addStore(c)
 	a.addHealer(&c.Healer)
 	a.addMirrors(c.Mirrors)

@@ -8,6 +8,7 @@ import (
 
 	"github.com/btrlog/btrlog/internal/cluster/health"
 	"github.com/btrlog/btrlog/internal/meta"
+	"github.com/btrlog/btrlog/internal/meta/placement"
 	"github.com/btrlog/btrlog/internal/protocol"
 )
 
@@ -34,6 +35,7 @@ func (s *Survey) Health() *health.Assessment {
 			n.Expires = a.Expires
 			n.LostDisks = a.LostDisks
 			n.ReplacedFiles = a.ReplacedFiles
+			n.Hazards = a.Hazards
 			if !a.OnlyStore {
 				n.NotReady = a.NotReady
 			}
@@ -44,10 +46,12 @@ func (s *Survey) Health() *health.Assessment {
 		}
 		c.Nodes = append(c.Nodes, n)
 	}
+	strict := s.strictHosts()
 	c.Logs = make([]health.Log, 0, len(s.Logs))
 	for _, l := range s.Logs {
 		h := l.Health()
 		h.HoldStuck = slices.ContainsFunc(s.holdsOf(l), func(h Hold) bool { return h.Stuck })
+		h.Crowd = s.crowdOf(l, strict)
 		c.Logs = append(c.Logs, h)
 	}
 	return health.Assess(&c)
@@ -68,6 +72,32 @@ func (l *Log) Health() health.Log {
 		h.Goal.Zones = max(h.Goal.Zones, len(zones))
 	}
 	return h
+}
+
+// strictHosts returns the hosts whose nodes all refuse a write quorum there, as far as they answer.
+func (s *Survey) strictHosts() map[string]bool {
+	strict := map[string]bool{}
+	for i := range s.Nodes {
+		if a := s.Answers[s.Nodes[i].ID]; a != nil {
+			others, seen := strict[s.Nodes[i].Host]
+			strict[s.Nodes[i].Host] = a.KeepsCopiesApart && (others || !seen)
+		}
+	}
+	return strict
+}
+
+// crowdOf returns the value of health.Log.Crowd.
+func (s *Survey) crowdOf(l *Log, strict map[string]bool) (names []string) {
+	hostOf := func(id protocol.NodeID) string {
+		if n := s.byID[id]; n != nil && strict[n.Host] {
+			return n.Host
+		}
+		return ""
+	}
+	for _, id := range placement.CrowdOf(placement.Layout{Ensemble: l.ensemble, Qw: l.Qw}, hostOf) {
+		names = append(names, string(id))
+	}
+	return names
 }
 
 // nodeAbsence says why a node serves no log, or returns "".

@@ -29,7 +29,7 @@ func TestStatusPromisesOnlyAReplacementThatCanHappen(t *testing.T) {
 		{name: "a spare without a zone", spare: &meta.NodeRecord{}, want: noSpare},
 		{name: "a draining spare", spare: &meta.NodeRecord{Zone: "z2", State: meta.Draining}, want: noSpare},
 		{name: "a spare in a used zone", spare: &meta.NodeRecord{Zone: "z0"}, replaceable: true, want: badPlace},
-		{name: "a spare on a used host", spare: &meta.NodeRecord{Zone: "z2"}, replaceable: true, want: badPlace,
+		{name: "a spare on a used host", spare: &meta.NodeRecord{Zone: "z2"}, want: noSpare,
 			change: func(s *Survey) {
 				s.Nodes[0].Host = "shared"
 				s.Nodes[3].Host = "shared"

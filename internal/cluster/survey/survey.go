@@ -9,6 +9,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/btrlog/btrlog/internal/base/hazard"
 	"github.com/btrlog/btrlog/internal/base/release"
 	"github.com/btrlog/btrlog/internal/base/timelimit"
 	"github.com/btrlog/btrlog/internal/cluster/health"
@@ -53,6 +54,10 @@ type Answer struct {
 	// LostDisks and ReplacedFiles are as in health.Node.
 	LostDisks     []string
 	ReplacedFiles []string
+	// Hazards is as in health.Node. KeepsCopiesApart means that the node does not accept a write
+	// quorum on its machine.
+	Hazards          []hazard.Found
+	KeepsCopiesApart bool
 	// Healer is the node's copy of the healer's status, or the original if the node leads.
 	Healer  health.Healer
 	Leads   bool

@@ -123,7 +123,8 @@ func (b *balancer) exchanged(l *Log, at int, to Node) protocol.Ensemble {
 	slices.SortFunc(e, func(a, b protocol.Member) int { return cmp.Compare(a.Node, b.Node) })
 	was, is := b.spread(l.Ensemble), b.spread(e)
 	if is.zones != was.zones || is.largestZone != was.largestZone || is.sharedHosts > was.sharedHosts ||
-		Check(l.Goal, e, l.Qw, b.nodes) != nil {
+		Check(l.Goal, e, l.Qw, b.nodes) != nil ||
+		Crowd(Layout{e, l.Qw}, b.nodes) != nil && Crowd(l.Layout, b.nodes) == nil {
 		return nil
 	}
 	return e

@@ -65,7 +65,19 @@ func ChooseFirst(log protocol.LogID, g Goal, nodes []Node) (Layout, error) {
 //
 // With the cheap profile all nodes must acknowledge, so one dead member stops all appends. Improve
 // then drops that member even if it finds no replacement, as long as two nodes are left.
+//
+// A log that keeps its size never gets a Crowd. Without the dead member, each commit still reaches
+// two hosts. With the crowd, it might reach only one.
 func Improve(log protocol.LogID, g Goal, current Layout, nodes []Node) Layout {
+	next := closest(log, g, current, nodes)
+	if len(next.Ensemble) == len(current.Ensemble) && next.Qw == current.Qw &&
+		Crowd(next, nodes) != nil && Crowd(current, nodes) == nil {
+		return current
+	}
+	return next
+}
+
+func closest(log protocol.LogID, g Goal, current Layout, nodes []Node) Layout {
 	e := arrange(log, g, g.N, current.Ensemble, nodes)
 	living := slices.DeleteFunc(slices.Clone(e), func(m protocol.Member) bool { return conditionOf(m, nodes) >= Dead })
 	switch {
@@ -192,11 +204,13 @@ func (g Goal) rank(c *candidate, picked []Node, left []candidate, n int) rank {
 func (g Goal) breaks(c Node, picked []Node, n int) (harm int) {
 	sameZone, sameHost := shares(c, picked)
 	if g.Survive != protocol.NoProfile {
-		harm = sameHost*protocol.MaxEnsemble + max(0, sameZone+1-g.perZone())
+		harm = 2 * (sameHost*protocol.MaxEnsemble + max(0, sameZone+1-g.perZone()))
 	} else if sameZone > 0 && g.Zones-zonesOf(picked) >= n-len(picked) {
-		harm = 1 // the remaining places are needed for other zones
+		harm = 2 // the remaining places are needed for other zones
+	} else {
+		harm = count(isCrowd(sameHost+1, g.Qw))
 	}
-	return harm + count(c.Zone == "" && g.needsZones())
+	return harm + 2*count(c.Zone == "" && g.needsZones())
 }
 
 func zonesOf(nodes []Node) (zones int) {

@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog/internal/auth"
+	"github.com/btrlog/btrlog/internal/base/hazard"
 	"github.com/btrlog/btrlog/internal/cluster/heal"
 	"github.com/btrlog/btrlog/internal/meta"
 	"github.com/btrlog/btrlog/internal/network/ring"
@@ -42,6 +43,7 @@ type Snapshot struct {
 	Living      *protocol.Living
 	Shards      []ShardSnapshot
 	Disks       []datadir.State
+	Hazards     []hazard.Found
 
 	// Readiness; always
 

@@ -12,6 +12,7 @@ import (
 
 	"github.com/btrlog/btrlog/internal/archive"
 	"github.com/btrlog/btrlog/internal/archive/collect"
+	"github.com/btrlog/btrlog/internal/base/hazard"
 	"github.com/btrlog/btrlog/internal/base/release"
 	"github.com/btrlog/btrlog/internal/cluster/heal"
 	"github.com/btrlog/btrlog/internal/cluster/health"
@@ -55,6 +56,8 @@ type Status struct {
 	Disks []datadir.State `json:"disks,omitempty"`
 	// ReplacedFiles hold committed records that their logs have replaced.
 	ReplacedFiles []string `json:"replaced_files,omitempty"`
+	// Hazards lists what is unsafe in the node's set-up, and was not accepted.
+	Hazards []hazard.Found `json:"unsafe,omitempty"`
 }
 
 // FlushStatus reports on archiving.
@@ -293,8 +296,8 @@ func (rep *Reporter) status(q statusQuery) Status {
 		UptimeMS: v.Uptime.Milliseconds(), Durability: rep.cfg.Durability, Ready: "ready",
 		DiskBudget: rep.cfg.DiskBudget,
 		Flush:      v.Flush, Pack: v.Pack, Collect: v.Collect, HTTP: v.HTTP, Security: v.Security, Heal: v.Heal,
-		ReplacedFiles: v.ReplacedFiles,
-		Repairs:       v.Repairs, Disks: v.Disks, Peers: make([]PeerStatus, 0, len(v.Peers)),
+		ReplacedFiles: v.ReplacedFiles, Hazards: v.Hazards,
+		Repairs: v.Repairs, Disks: v.Disks, Peers: make([]PeerStatus, 0, len(v.Peers)),
 	}
 	for _, p := range v.Peers {
 		s.Peers = append(s.Peers, PeerStatus{Node: string(p.ID), Incarnation: p.Incarnation.String(), Down: p.Down,
@@ -494,6 +497,8 @@ type Identity struct {
 	Level       release.Level `json:"format_level"`
 	// Auth says how the node treats callers without credentials. Release 0.1.0 omits it.
 	Auth AuthMode `json:"auth"`
+	// KeepsCopiesApart asks clients to place no write quorum of a log on the node's machine.
+	KeepsCopiesApart bool `json:"keeps_copies_apart,omitempty"`
 }
 
 // AuthMode says how a node treats callers without credentials.

@@ -58,11 +58,7 @@ func storage(dir string) (findings []Finding, platter bool) {
 		return []Finding{Found(Unchecked, "file_system", "/proc/self/mountinfo lists no mount for %s", dir)}, false
 	}
 	findings = m.judge(dir)
-	device, err := filepath.EvalSymlinks("/sys/dev/block/" + m.device)
-	if err != nil && strings.HasPrefix(m.source, "/dev/") { // Btrfs reports a device number of its own
-		source, _ := filepath.EvalSymlinks(m.source)
-		device, err = filepath.EvalSymlinks("/sys/class/block/" + filepath.Base(source))
-	}
+	device, err := m.blockDevice()
 	if err != nil {
 		return append(findings, Found(Unchecked, "write_cache", "no block device is visible below %s", dir)), false
 	}
@@ -74,13 +70,31 @@ func storage(dir string) (findings []Finding, platter bool) {
 	return findings, platter
 }
 
+// blockDevice returns the sysfs directory of the mount's device.
+func (m mount) blockDevice() (string, error) {
+	device, err := filepath.EvalSymlinks("/sys/dev/block/" + m.device)
+	if err != nil && strings.HasPrefix(m.source, "/dev/") { // Btrfs reports a device number of its own
+		source, _ := filepath.EvalSymlinks(m.source)
+		device, err = filepath.EvalSymlinks("/sys/class/block/" + filepath.Base(source))
+	}
+	return device, err
+}
+
+func (m mount) inMemory() bool {
+	return slices.Contains([]string{"tmpfs", "ramfs", "devtmpfs", "rootfs", "hugetlbfs"}, m.kind)
+}
+
+func isRAMDisk(disk string) bool {
+	return strings.HasPrefix(filepath.Base(disk), "ram") || strings.HasPrefix(filepath.Base(disk), "zram")
+}
+
 var remoteKinds = []string{"nfs", "nfs4", "cifs", "smb3", "9p", "ceph", "virtiofs", "lustre", "fuse", "fuseblk"}
 
 func (m mount) judge(dir string) []Finding {
 	f := Found(OK, "file_system", "%s is on %s, mounted at %s", dir, m.kind, m.point)
 	kind, _, _ := strings.Cut(m.kind, ".") // as in fuse.sshfs
 	switch {
-	case kind == "tmpfs", kind == "ramfs", kind == "devtmpfs", kind == "rootfs":
+	case m.inMemory():
 		f = f.raised(Problem, "it is in memory, so a reboot loses every record").WithFix(otherDisk)
 	case m.has("volatile", "fsync=volatile"):
 		f = f.raised(Problem, "the option volatile ignores every flush").WithFix(otherDisk)
@@ -134,7 +148,7 @@ func writeCache(disk string) Finding {
 	backing := readText(disk + "/loop/backing_file")
 	f := Found(OK, "write_cache", "the cache mode of %s is %q", name, mode)
 	switch {
-	case strings.HasPrefix(name, "ram"), strings.HasPrefix(name, "zram"):
+	case isRAMDisk(disk):
 		return Found(Problem, "write_cache", "%s is in memory, so a reboot loses every record", name).WithFix(otherDisk)
 	case mode == "":
 		return Found(Unchecked, "write_cache", "the kernel does not show the cache mode of %s", name)

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/btrlog/btrlog/internal/base/hazard"
 	"github.com/btrlog/btrlog/objstore"
 )
 
@@ -77,6 +78,10 @@ func (s Store) conditions(ctx context.Context) (Finding, error) {
 	if err != nil && ctx.Err() == nil && BreaksConditions(err) {
 		return Found(Problem, name, "%v; two writers could own one log", err).
 			WithFix(AdviceOnConditions), nil
+	}
+	if found := StoreHazards(s.Store); err == nil && len(lacks) == 0 && len(found) > 0 &&
+		(found[0].Name == hazard.MinIO || found[0].Name == hazard.NFS) {
+		return Found(Warning, name, "%s", found[0].Why).WithFix("%s", found[0].Name.Advice()), nil
 	}
 	if len(lacks) == 0 || ctx.Err() != nil {
 		return Found(OK, name, "%s enforced create-if-absent and replace-if-match, also when writers raced; "+

@@ -23,11 +23,15 @@ import (
 )
 
 // Environ returns this process's environment and the given entries. It leaves out the user's BtrLog
-// settings, which could point to a real cluster.
+// settings, which could point to a real cluster. Nodes accept what a test's machine may have:
+// they all run on it, and its temporary directory may be in memory.
 func Environ(more ...string) []string {
 	env := slices.DeleteFunc(os.Environ(), func(e string) bool { return strings.HasPrefix(e, "BTRLOG_") })
-	return append(append(env, "BTRLOG_CONFIG=/dev/null"), more...)
+	return append(append(env, "BTRLOG_CONFIG=/dev/null", AcceptUnsafe), more...)
 }
+
+// AcceptUnsafe is the entry of the environment with which nodes accept every unsafe set-up.
+const AcceptUnsafe = "BTRLOG_NODE_ACCEPT_UNSAFE=one-machine,tmpfs,nobarrier,nfs,minio"
 
 // Options holds what an exec.Cmd cannot express.
 type Options struct {

@@ -10,16 +10,17 @@ import (
 
 // flagValues lists the values of the flags that have only a few.
 var flagValues = map[string][]string{
-	"auth":        {"required", "transitional"},
-	"by":          {"bytes", "count", "eof", "id"},
-	"compress":    {"none", "zstd"},
-	"durability":  {"disk", "memory"},
-	"engine":      {"auto", "plain", "threads", "uring"},
-	"format":      {"parquet", "jsonl"},
-	"page-cache":  {"off", "reads", "writes"},
-	"sort":        {"risk", "lag", "rate"},
-	"stop-signal": {"TERM", "INT", "QUIT", "HUP"},
-	"survive":     {"node", "zone", "zone+node", "zone+node-cheap"},
+	"auth":          {"required", "transitional"},
+	"by":            {"bytes", "count", "eof", "id"},
+	"accept-unsafe": {"one-machine", "tmpfs", "nobarrier", "nfs", "minio"},
+	"compress":      {"none", "zstd"},
+	"durability":    {"disk", "memory"},
+	"engine":        {"auto", "plain", "threads", "uring"},
+	"format":        {"parquet", "jsonl"},
+	"page-cache":    {"off", "reads", "writes"},
+	"sort":          {"risk", "lag", "rate"},
+	"stop-signal":   {"TERM", "INT", "QUIT", "HUP"},
+	"survive":       {"node", "zone", "zone+node", "zone+node-cheap"},
 }
 
 // completeValues lets a shell complete the values of flags, for a command and all below it.

@@ -21,6 +21,7 @@ import (
 	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
 	"github.com/btrlog/btrlog/cmd/btrlog/internal/discover"
 	"github.com/btrlog/btrlog/internal/archive"
+	"github.com/btrlog/btrlog/internal/base/hazard"
 	"github.com/btrlog/btrlog/internal/base/input"
 	"github.com/btrlog/btrlog/internal/cluster/events"
 	"github.com/btrlog/btrlog/internal/meta"
@@ -38,6 +39,10 @@ The node keeps its data in a dedicated directory. Metadata and the archive are i
 cluster's object store. Give all nodes of a cluster the same store. The first node to
 start creates the cluster. The --store flag has no default, because nodes with separate
 stores would silently form separate clusters.
+
+A new node refuses a directory or a store that is in memory, on a network file system or
+mounted without flushes, and it refuses MinIO. A new log is refused if one machine would
+have a write quorum of it. --accept-unsafe allows each of these by name.
 
 ` + nodeDisksHelp + `
 
@@ -60,6 +65,7 @@ type nodeFlags struct {
 	store    string
 	compress string
 	pin      string
+	accepted []string
 	segment  cli.ByteSize
 	budget   cli.ByteSize
 	memory   cli.ByteSize
@@ -79,7 +85,8 @@ func Command() *cobra.Command {
 		Long:  nodeLong,
 		Example: `  btrlog node --id n1 --dir /var/lib/btrlog --listen 10.0.0.1:4460 --store s3://my-bucket/btrlog \
     --credentials /etc/btrlog/node
-  btrlog node --id n2 --dir ./n2 --listen 127.0.0.1:4470 --store file:///tmp/btrlog/store --shards 2 --zone b`,
+  btrlog node --id n2 --dir ./n2 --listen 127.0.0.1:4470 --store file:///tmp/btrlog/store \
+    --accept-unsafe one-machine,tmpfs`,
 		Args: cli.NoArgs,
 	}
 	f := cmd.Flags()
@@ -102,6 +109,8 @@ func Command() *cobra.Command {
 	f.StringVar(&o.store, "store", "", "the cluster's object store, as a URL such as file:///var/lib/btrlog/store "+
 		"(environment: "+cli.EnvStore+"); required")
 	f.StringVar(&o.cfg.Root, "root", "", "prefix of the cluster's keys in the store (environment: "+cli.EnvRoot+")")
+	f.StringSliceVar(&o.accepted, "accept-unsafe", nil, "`names` of the unsafe set-ups to allow, for trials and "+
+		"benchmarks: one-machine, tmpfs, nobarrier, nfs or minio")
 	healFlags(f, &o.cfg)
 	engineFlag(f, &o.cfg.Engine)
 	o.security.flags(cmd, &o.cfg)
@@ -138,6 +147,7 @@ func Command() *cobra.Command {
 		"maximum wait for each answer of the object store at startup")
 	f.BoolVarP(&o.verbose, "verbose", "v", false, "log routine activity to standard error, besides warnings and events")
 	cli.RefuseZero(f, "engine", "max-logs", "collect-every")
+	cli.AllowZero(f, "accept-unsafe")
 	cli.AllowZero(f, "extra-dir", "mtu", "archive-cache", "balance-every", "balance-above", "cpu-profile")
 	cli.Configurable(f, "node", "store", "root")
 	cli.JSONFlag(cmd, &o.json, "the ready message as a JSON object")
@@ -296,6 +306,9 @@ func (o *nodeFlags) check() error {
 	var err error
 	if o.cfg.Compression, err = archive.ParseCompression(o.compress); err != nil {
 		return cli.Usagef("--compress: %w", err)
+	}
+	if o.cfg.Refuse, err = hazard.AllBut(o.accepted); err != nil {
+		return cli.Usagef("--accept-unsafe: %w", err)
 	}
 	if o.cfg.Spin < 0 || o.cfg.Spin > 10*time.Millisecond {
 		return cli.Usagef("--spin is %v; 0 to 10ms are allowed", o.cfg.Spin)

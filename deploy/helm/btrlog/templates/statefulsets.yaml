@@ -107,6 +107,9 @@ spec:
             {{- with include "btrlog.text" .Values.replaceAfter }}
             - {name: BTRLOG_NODE_REPLACE_AFTER, value: {{ quote . }}}
             {{- end }}
+            {{- with .Values.acceptUnsafe }}
+            - {name: BTRLOG_NODE_ACCEPT_UNSAFE, value: {{ join "," . | quote }}}
+            {{- end }}
             # These two are for commands that "kubectl exec" runs.
             - name: BTRLOG_NODES
               value: {{ include "btrlog.address" . | quote }}

@@ -87,7 +87,7 @@ func (s *Site) startNodes(ctx context.Context) error {
 		n.ID, n.Options.Merge = string(rune('a'+i)), true
 		n.Prepare = func(cmd *exec.Cmd) {
 			like := s.Btrlog(ctx)
-			cmd.Dir, cmd.Env, cmd.SysProcAttr = like.Dir, like.Env, like.SysProcAttr
+			cmd.Dir, cmd.Env, cmd.SysProcAttr = like.Dir, append(like.Env, process.AcceptUnsafe), like.SysProcAttr
 		}
 	}}
 	for range 3 {
