@@ -99,7 +99,7 @@ func TestContextCommandsKeepTheRestOfTheFile(t *testing.T) {
 
 func TestContextCommandsKeepLineEndsAndComments(t *testing.T) {
 	t.Parallel()
-	const before = "# mine\ncontext.east.nodes = a:1 ; take care\ncontext.east.root = r # old\ntimeout = 3s"
+	const before = "# mine\ncontext.east.nodes = a:1 // take care\ncontext.east.root = r # old\ntimeout = 3s"
 	const after = "# mine\ncontext.east.nodes = a:2  # take care\n# old\ntimeout = 3s\ncontext = east\n"
 	withEnds := func(end string) func(string) string {
 		return func(text string) string { return strings.ReplaceAll(text, "\n", end) }

@@ -79,7 +79,7 @@ func TestADryRunSaysWhatWouldGoAndChangesNothing(t *testing.T) {
 		s.do("log delete --dry-run --yes orders", "would delete log orders", "LSN 1..8", "2 objects")
 		s.do("log trim --dry-run --before 4 orders", "would trim LSN 1..3")
 		s.do("log discard --dry-run --from 7 orders", "would give up LSN 7..8", `"record 7"`)
-		s.do("log set --dry-run --retain 1 orders", "would lose LSN 1..6 to retention")
+		s.do("log set --dry-run --retain 1B orders", "would lose LSN 1..6 to retention")
 		s.do("log recover --dry-run --accept-loss orders", "give up the records after LSN 8")
 		s.do("log copy --dry-run --delete-source orders new", "would copy log orders to new", "would delete log orders")
 		s.do("group trim --dry-run --before 7 shop", "would give up the places 1 to 6")
@@ -91,7 +91,7 @@ func TestADryRunSaysWhatWouldGoAndChangesNothing(t *testing.T) {
 			"log trim --before 4 orders":        `{"action":"trim","name":"orders","from":1,"to":3,`,
 			"log trim --before 1 orders":        `{"action":"trim","name":"orders","text":`,
 			"log discard --yes --from 7 orders": `{"action":"discard","name":"orders","from":7,"to":8,`,
-			"log set --retain 1 orders":         `{"action":"trim","name":"orders","from":1,"to":6,`,
+			"log set --retain 1B orders":        `{"action":"trim","name":"orders","from":1,"to":6,`,
 			"log copy orders new":               `{"action":"copy","name":"orders","affects":["new"],`,
 			"group trim --before 7 shop":        `{"action":"trim","name":"shop","from":1,"to":6,`,
 			"group delete --yes shop":           `{"action":"delete","name":"shop","affects":["shop-member"],`,

@@ -18,21 +18,78 @@ func operatorWith(t *testing.T, settings string) operator {
 	return o
 }
 
-func TestAListThatMayLoseItemsCausesAWarning(t *testing.T) {
+func TestAnAmbiguousListIsRefused(t *testing.T) {
 	t.Parallel()
 	for line, want := range map[string]string{
-		"mirror.logs = shop; orders":          `conf:1: the semicolon begins a comment, so the list lacks "orders"`,
-		"mirror.logs = shop, orders kafka-*":  `"orders kafka-*" is one item`,
-		"nodes = a:1;b:1":                     `"a:1;b:1" is one item`,
-		"context.east.nodes = a:1 ; b:1":      `the list lacks "b:1"`,
-		"node.extra-dir = /a; /b":             `the list lacks "/b"`,
-		"mirror.logs = shop, orders # no tmp": "",
-		"timeout = 3s ; short":                "",
+		"mirror.logs = shop; orders":         `conf:1: "orders" after the semicolon could be an item`,
+		`mirror.logs = "shop" ; orders`:      `"orders" after the semicolon`,
+		"mirror.logs = shop, orders kafka-*": `"orders kafka-*" could be one item or several`,
+		"nodes = a:1;b:1":                    `"a:1;b:1" could be one item`,
+		"context.east.nodes = a:1 ; b:1":     `"b:1" after the semicolon`,
+		"node.extra-dir = /a; /b":            "separate items with colons",
 	} {
-		res := operatorWith(t, line).try("config show")
-		if res.code != 0 || !strings.Contains(res.err, want) || want == "" && res.err != "" {
-			t.Errorf("%s: exit code %d and %q, want %q", line, res.code, res.err, want)
-		}
+		bad(t, operatorWith(t, line).try("config show"), 2, want)
+	}
+	o := operatorWith(t, "mirror.logs = shop, orders # no tmp\ntimeout = 3s ; short\nnode.extra-dir = /my disk")
+	o.do("config show")
+	bad(t, o.try("mirror run", "BTRLOG_MIRROR_LOGS=shop; orders"), 2, "BTRLOG_MIRROR_LOGS", "after the semicolon")
+	bad(t, o.try("mirror check", "BTRLOG_MIRROR_LOGS=shop; orders"), 2, "BTRLOG_MIRROR_LOGS", "after the semicolon")
+	bad(t, o.try("mirror check", "BTRLOG_MIRROR_LOGS=shop orders"), 2, "BTRLOG_MIRROR_LOGS", "one item or several")
+	bad(t, o.try("mirror run --logs shop;orders"), 2, "one item or several")
+}
+
+func TestANearMissOfAVariableIsRefused(t *testing.T) {
+	t.Parallel()
+	o := operatorWith(t, "nodes = "+sharedNodes(t))
+	for typed, meant := range map[string]string{
+		"BTRLOG_KEYFILE": "KEY_FILE", "btrlog_key_file": "KEY_FILE", "BTLROG_KEY_FILE": "KEY_FILE",
+		"BTRLOG_KEYS": "KEY_FILE", "BTRLOG_KEY_PATH": "KEY_FILE", "BTRLOG_KEYRING": "KEY_FILE",
+		"BTRLOG_KAFKA_KEY_FILE": "KEY_FILE", "BTRLOG_ENCRYPTION_KEY": "KEY_FILE", "BTRLOG_CREDENTIAL": "CREDENTIALS",
+		"BTRLOG_CONFIG_FILE": "CONFIG", "BTRLOG_CONTXT": "CONTEXT", "BTRLOG_NODE_HOSTID": "NODE_HOST_ID",
+	} {
+		bad(t, o.try("log create never-made", typed+"=x"), 2, typed, "BTRLOG_"+meant)
+	}
+	bad(t, o.try("log create never-made", "BTRLOG_KEY_FILE="), 2, "BTRLOG_KEY_FILE is empty")
+	bad(t, o.try("log create never-made --key-file="), 2, "--key-file is empty")
+	bad(t, o.try("log info never-made"), 1, "not found")
+
+	var others []string
+	for _, name := range strings.Fields("PORT PORT_4460_TCP PORT_4460_UDP_ADDR SERVICE_HOST SERVICE_PORT " +
+		"SERVICE_PORT_HTTP NODE_PORT KAFKA_PORT KAFKA_SERVICE_HOST HOME HOST VERSION BIN PG_BIN SEED CI DIR") {
+		others = append(others, "BTRLOG_"+name+"=1")
+	}
+	o.do("log list", others...)
+}
+
+func TestASizeThatDestroysNeedsAUnit(t *testing.T) {
+	t.Parallel()
+	name := newLog(t)
+	bad(t, run(t, "", onShared(t, "set", "--retain", "30", name)...), 2, "the unit is missing", "30B")
+	bad(t, run(t, "", onShared(t, "create", "--retain", "+30", "never-made")...), 2, "the unit is missing")
+	good(t, "", onShared(t, "set", "--retain", "30B", name)...)
+	good(t, "", onShared(t, "set", "--retain", "0", name)...)
+}
+
+func TestAContextIsNotChosenInVain(t *testing.T) {
+	t.Parallel()
+	o := operatorWith(t, "context.west.nodes = b:1")
+	for _, variable := range []string{"BTRLOG_NODES=a:1", "BTRLOG_STORE=file:///east", "BTRLOG_CONTEXT=east"} {
+		bad(t, o.try("context use west", variable), 2, "was not changed", "would override it")
+	}
+	o.do("context use west", "BTRLOG_CONTEXT=west")
+}
+
+func TestAHookGetsNoneOfTheLoadedKeys(t *testing.T) {
+	t.Parallel()
+	store := storeURL(t)
+	nodeProcess(t, "n1", t.TempDir(), store)
+	o := operatorWith(t, "store = "+store)
+	noError(t, os.WriteFile(filepath.Join(filepath.Dir(o.file), "node.env"), []byte("STORE_KEY=canary\n"), 0o600))
+
+	env := []string{"BTRLOG_CONFIG=" + o.file, "USERS_OWN=stays"}
+	res := runEnv(t, env, "", "cluster", "roll", "--exec", "env; : {node}; false")
+	if said := res.out + res.err; !strings.Contains(said, "USERS_OWN=stays") || strings.Contains(said, "canary") {
+		t.Errorf("the roll and its command say:\n%s", said)
 	}
 }
 

@@ -43,6 +43,8 @@ func checkSpellings(t *testing.T, place string, f *pflag.Flag, set setter) {
 		checkTable(t, place, spellings.Booleans, set, strconv.ParseBool)
 	case kind == "duration":
 		checkTable(t, place, spellings.Durations, set, notation.Duration)
+	case kind == "size" && (f.Name == "retain" || f.Name == "keep"):
+		checkTable(t, place, spellings.SizesWithUnits(), set, notation.Size)
 	case kind == "size":
 		checkTable(t, place, spellings.Sizes, set, notation.Size)
 	case strings.Contains(f.Usage, "Unix socket"):

@@ -125,6 +125,8 @@ type Config struct {
 	// and all its descendants have exited. These processes are suspended while the mount has no
 	// lease, and killed if the mount fails.
 	Exec string
+	// Environ, if not nil, returns the environment of that command. The default is os.Environ.
+	Environ func() []string
 	// StopSignal asks the command to exit; zero means SIGTERM. The command is killed after
 	// StopTimeout; zero means DefaultStopTimeout.
 	StopSignal  syscall.Signal

@@ -138,6 +138,9 @@ func runGuard(cfg *Config) error {
 		return nil
 	}
 	cmd := exec.Command("/bin/sh", "-c", cfg.Exec)
+	if cfg.Environ != nil {
+		cmd.Env = cfg.Environ()
+	}
 	cmd.Stdout, cmd.Stderr, cmd.SysProcAttr = os.Stdout, os.Stderr, &syscall.SysProcAttr{Setpgid: true}
 	if err := cmd.Start(); err != nil {
 		return fmt.Errorf("starting the command: %w", err)

@@ -36,6 +36,7 @@ func FindPgCtl(ctx context.Context, dir string, major int) (string, error) {
 	}
 	for _, place := range places {
 		cmd := exec.CommandContext(ctx, place, "--version")
+		cmd.Env = withoutSecrets()
 		version, _ := cmd.Output() // A failure has no version.
 		var found int
 		if _, err := fmt.Sscanf(string(version), "pg_ctl (PostgreSQL) %d", &found); err == nil && found == major {
@@ -57,6 +58,7 @@ func (c RestoreConfig) CheckAccess(ctx context.Context) error {
 	// Only a process of that user sees the effect of groups, access lists and mount options.
 	denied := func(test, path string) bool {
 		cmd := exec.CommandContext(ctx, "/bin/sh", "-c", `test "$0" "$1"`, test, path)
+		cmd.Env = withoutSecrets()
 		cmd.SysProcAttr = &syscall.SysProcAttr{Credential: c.Owner}
 		return cmd.Run() != nil && cmd.ProcessState.ExitCode() == 1
 	}
@@ -108,6 +110,12 @@ func CheckPort(settings map[string]string) error {
 			settings["port"])
 	}
 	return nil
+}
+
+// withoutSecrets is the environment of a program that only answers a question. It has just what
+// finds programs and libraries.
+func withoutSecrets() []string {
+	return []string{"PATH=" + os.Getenv("PATH"), "LD_LIBRARY_PATH=" + os.Getenv("LD_LIBRARY_PATH")}
 }
 
 // Launcher starts a server in a restored directory.

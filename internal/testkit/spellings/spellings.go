@@ -5,6 +5,7 @@
 package spellings
 
 import (
+	"maps"
 	"testing"
 	"time"
 )
@@ -34,6 +35,14 @@ var Sizes = Table[int64]{
 		"5000kB":        5e6,
 	},
 	Refused: []string{"4g", "4000K", "1.5", "1,5GiB", "GiB", "-4Gi", "4Gi4Mi", "4Gbit", "20%"},
+}
+
+// SizesWithUnits is Sizes for a limit that destroys what exceeds it.
+func SizesWithUnits() Table[int64] {
+	const bare = "1073741824"
+	accepted := maps.Clone(Sizes.Accepted)
+	delete(accepted, bare)
+	return Table[int64]{Accepted: accepted, Refused: append([]string{bare, "30", "0x30"}, Sizes.Refused...)}
 }
 
 // Shares are in percent.

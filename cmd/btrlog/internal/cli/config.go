@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"io"
 	"net/url"
-	"os"
 	"slices"
 	"strconv"
 	"strings"
@@ -26,13 +25,14 @@ timeouts. You can give a setting in three ways, from highest to lowest precedenc
 
 Only one configuration file is read. Select it with --config or BTRLOG_CONFIG; the flag
 takes precedence. The default is ~/.config/btrlog/btrlog.conf if it exists, and otherwise
-/etc/btrlog/btrlog.conf.
+/etc/btrlog/btrlog.conf. If the first would hide a protective setting of the second, such
+as key-file, the command refuses.
 
-Each line has the form key = value. A '#' or ';' starts a comment, and commas separate
-list items. Quote a value if it contains one of the two, or has leading or trailing
-spaces. Every command that reads the file rejects unknown keys, repeated keys and invalid
-values, and reports the line number. The file can also give names to clusters; see
-'btrlog context'.
+Each line has the form key = value. A '#' or ';' starts a comment, but only '#' may follow
+a list, whose items are separated by commas. Quote a value if it contains one of the two,
+or has leading or trailing spaces. Every command that reads the file rejects unknown keys,
+repeated keys and invalid values, and reports the line number. It also rejects a variable
+that narrowly misses a setting. The file can give names to clusters; see 'btrlog context'.
 
 Flags, variables and the file take values in the same forms:
 
@@ -78,10 +78,11 @@ func configShow() *cobra.Command {
 		Short: "Show every setting, its value, and where it comes from",
 		Long: `Show the value of each setting when no flag overrides it. Each value comes from the
 configuration file, an environment variable, or the default. Unknown variables that start
-with BTRLOG_ are listed at the end, because they may be typos.`,
+with BTRLOG_ are listed at the end. Other commands refuse those that are close to a setting.`,
 		Example: `  btrlog config show
   btrlog config show --json | jq -r '.settings[] | select(.from != "default") | .key'`,
-		Args: NoArgs,
+		Args:        NoArgs,
+		Annotations: map[string]string{showsMistakes: "yes"},
 	}
 	Configurable(cmd.Flags(), "") // it has no settings of its own, but reads the file
 	JSONFlag(cmd, &asJSON, "one JSON object")
@@ -105,10 +106,9 @@ with BTRLOG_ are listed at the end, because they may be typos.`,
 				}
 			}
 			list = append(list, Setting{KeyOf(f), redacted(KeyOf(f), value), from.Place})
-			c.warnOfLostItems(cmd, f)
-		}
-		for _, name := range c.contextNames() {
-			c.warnOfLostNodes(cmd, name)
+			if err := refuseCutVariable(f); err != nil {
+				return err
+			}
 		}
 		assumeNodes(list)
 		list = append(list, c.contextEntries()...)
@@ -173,28 +173,12 @@ func redacted(key, value string) string {
 	return value
 }
 
-// unknownVariables describes the BTRLOG_ environment variables that match no setting. They are not
-// an error, because container platforms set variables that start with the name of a service.
-func unknownVariables(known []*pflag.Flag) []string {
-	var variables []string
-	for _, f := range known {
-		variables = append(variables, Variable(KeyOf(f)))
+// unknownVariables describes the variables that seem meant for us, but match no setting.
+func unknownVariables(known []*pflag.Flag) (notes []string) {
+	for _, s := range strangers(variablesForUs(), known) {
+		notes = append(notes, s.String())
 	}
-	variables = append(variables, EnvConfig)
-	var out []string
-	for _, e := range os.Environ() {
-		name, _, _ := strings.Cut(e, "=")
-		if !strings.HasPrefix(name, EnvPrefix) || slices.Contains(variables, name) {
-			continue
-		}
-		note := fmt.Sprintf("%s is set but matches no setting", name)
-		if near := nearest(name, variables); len(near) > 0 {
-			note += "; did you mean " + strings.Join(near, " or ") + "?"
-		}
-		out = append(out, note)
-	}
-	slices.Sort(out)
-	return out
+	return notes
 }
 
 func configTemplate() *cobra.Command {

@@ -209,8 +209,10 @@ func useContexts(cmd *cobra.Command, names []string) error {
 		}
 	}
 	for _, key := range []string{ContextName, "nodes", "store"} {
-		if os.Getenv(Variable(key)) != "" {
-			warn(cmd, "%s is set, and takes precedence over the default", Variable(key))
+		// The next command would go to another cluster than the one that was just chosen.
+		if value := os.Getenv(Variable(key)); value != "" && len(names) > 0 && !slices.Equal(input.List(value), names) {
+			return Usagef("the default was not changed: %s is set, and would override it; unset that first",
+				Variable(key))
 		}
 	}
 	selection := strings.Join(names, ",")

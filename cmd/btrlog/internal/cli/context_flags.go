@@ -82,7 +82,6 @@ func (c *config) selected(cmd *cobra.Command, names []string, from source) (cont
 		if err != nil {
 			return nil, err
 		}
-		c.warnOfLostNodes(cmd, name)
 		for flag, text := range x.texts() {
 			if keepsItsValue(cmd, flag, from) {
 				*text = cmd.Flags().Lookup(flag).Value.String()

@@ -180,6 +180,9 @@ func plainList(flag, s string) (string, error) {
 		case flag == "on" || flag == "gone" || flag == "ignore": // 'log info' prints nodes as NAME@ZONE
 			item, _, _ = strings.Cut(item, "@")
 		}
+		if err := checkOneItem(item); err != nil {
+			return "", err
+		}
 		items[i] = `"` + strings.ReplaceAll(item, `"`, `""`) + `"` // pflag reads CSV
 	}
 	return strings.Join(items, ","), nil
@@ -205,6 +208,18 @@ func (b *ByteSize) Set(s string) error {
 		*b = ByteSize(n)
 	}
 	return err
+}
+
+// KeptSize is a ByteSize beyond which data is destroyed. It needs a unit, because a bare number
+// could mean days or records.
+type KeptSize struct{ ByteSize }
+
+// Set implements pflag.Value.
+func (k *KeptSize) Set(s string) error {
+	if n, err := input.Int(s, 64); err == nil && n > 0 {
+		return fmt.Errorf("the unit is missing; this flag takes a size such as 100GiB, or %dB for bytes", n)
+	}
+	return k.ByteSize.Set(s)
 }
 
 // LongDuration is a flag for a duration of at least a second. It prints whole days as such.

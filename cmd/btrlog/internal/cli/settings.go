@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -91,7 +92,7 @@ func Variable(key string) string {
 
 // configPlaces returns the default configuration paths as the help shows them.
 func configPlaces() []string {
-	return []string{"~/.config/btrlog/btrlog.conf", "/etc/btrlog/btrlog.conf"}
+	return []string{"~/.config/btrlog/btrlog.conf", machineConfig}
 }
 
 // configPath returns the file to read, or "" for none. An explicitly named file must exist.
@@ -216,6 +217,8 @@ type config struct {
 	path    string // "": there is none
 	entries map[string]entry
 	raw     string // the file's bytes
+	// hidesMachines is set for the user's default file, which is read in place of machineConfig.
+	hidesMachines bool
 }
 
 func (c *config) place(e entry) string { return fmt.Sprintf("%s:%d", c.path, e.line) }
@@ -224,7 +227,7 @@ func (c *config) place(e entry) string { return fmt.Sprintf("%s:%d", c.path, e.l
 // settings of other commands, so that mistakes show up early.
 func ReadConfig(named string) (*config, error) {
 	path, must := configPath(named)
-	c := &config{path: path, entries: map[string]entry{}}
+	c := &config{path: path, entries: map[string]entry{}, hidesMachines: !must && path != "" && path != machineConfig}
 	if path == "" {
 		return c, nil
 	}
@@ -262,6 +265,9 @@ func ReadConfig(named string) (*config, error) {
 		if err := known[i].Value.Set(e.value); err != nil {
 			return nil, Usagef("%s: %s: %s", c.place(e), e.key, badValue(e.value, err))
 		}
+		if err := refuseCutList(known[i], c.place(e), e.comment); err != nil {
+			return nil, err
+		}
 		c.entries[e.key] = e
 	}
 	return c, nil
@@ -293,7 +299,7 @@ func ApplySettings(cmd *cobra.Command) error {
 		return settle(cmd, nil)
 	}
 	c, err := ReadConfig(named.Value.String())
-	if err != nil {
+	if err = cmp.Or(err, refuseNearMisses(cmd)); err != nil {
 		return err
 	}
 	flags.VisitAll(func(f *pflag.Flag) {
@@ -315,9 +321,9 @@ func ApplySettings(cmd *cobra.Command) error {
 		}
 		f.Changed = true // treat the value as explicit, so that no computed default replaces it
 		remember(f, from)
-		c.warnOfLostItems(cmd, f)
+		err = refuseCutVariable(f)
 	})
-	if err != nil {
+	if err = cmp.Or(err, c.refuseEmptyKeyFile(cmd), c.refuseHiddenProtection(cmd)); err != nil {
 		return err
 	}
 	err = settle(cmd, c)

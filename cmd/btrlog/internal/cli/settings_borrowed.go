@@ -3,8 +3,10 @@ package cli
 import (
 	"errors"
 	"io/fs"
+	"maps"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -40,7 +42,15 @@ func BorrowList(cmd *cobra.Command, key string) ([]string, error) {
 	if err != nil {
 		return nil, err
 	}
-	value, _ := c.Lookup(key)
+	value, from := c.Lookup(key)
+	if from.Rank == fromEnv { // ReadConfig has checked the file
+		if _, err := plainList("", value); err != nil {
+			return nil, Usagef("%s: %w", from.Place, err)
+		}
+		if err := refuseCutItems(from.Place, c.commentOn(key), "commas"); err != nil {
+			return nil, err
+		}
+	}
 	return input.List(value), nil
 }
 
@@ -105,4 +115,22 @@ func (c *config) borrowStoreKeys(cmd *cobra.Command) {
 	for name, value := range variables {
 		_ = os.Setenv(name, value) // it fails only for a name that no library asks for
 	}
+	_ = os.Setenv(envBorrowed, strings.Join(slices.Sorted(maps.Keys(variables)), ","))
+}
+
+// envBorrowed lists the variables that borrowStoreKeys has set. It is a variable itself, so that it
+// goes with them into the copies of this program that a mount starts.
+const envBorrowed = "BTRLOG_BORROWED"
+
+// HasBorrowedKeys reports whether the store's keys come from the file beside the settings.
+func HasBorrowedKeys() bool { return os.Getenv(envBorrowed) != "" }
+
+// ChildEnviron returns the environment for any other program that a command starts. It lacks the
+// keys that the command has loaded for itself, which would give that program the whole cluster.
+func ChildEnviron() []string {
+	borrowed := append(strings.Split(os.Getenv(envBorrowed), ","), envBorrowed)
+	return slices.DeleteFunc(os.Environ(), func(entry string) bool {
+		name, _, _ := strings.Cut(entry, "=")
+		return slices.Contains(borrowed, name)
+	})
 }

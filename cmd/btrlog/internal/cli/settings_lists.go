@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"fmt"
 	"os"
 	"strconv"
 	"strings"
@@ -12,9 +13,9 @@ import (
 	"github.com/btrlog/btrlog/internal/base/input"
 )
 
-// Only commas separate the items of a list. A semicolon begins a comment, and a space stays within
-// its item. Either may be a mistake that loses items, but releases have accepted both. So a command
-// warns of them, and never refuses.
+// Only commas separate the items of a list. A semicolon could separate two items or begin a
+// comment, and a space could separate two or belong to one. A wrong guess loses items, so both are
+// refused.
 
 // commentAfter returns the comment that follows a value in the configuration file.
 func commentAfter(value string) string {
@@ -50,36 +51,37 @@ func WordsInComment(cmd *cobra.Command, flag string) ([]string, error) {
 	return words, nil
 }
 
-// warnOfLostItems does nothing unless the flag takes a list, and a setting has a value for it.
-func (c *config) warnOfLostItems(cmd *cobra.Command, f *pflag.Flag) {
-	if f.Value.Type() != "stringSlice" && f.Value.Type() != "stringArray" {
-		return
-	}
-	value, from := c.Lookup(KeyOf(f))
-	if f.Value.Type() == "stringSlice" {
-		warnOfJoinedItems(cmd, from.Place, value)
-	}
-	warnOfCutList(cmd, from.Place, c.commentOn(KeyOf(f)))
+// refuseCutVariable applies refuseCutList to a setting's variable.
+func refuseCutVariable(f *pflag.Flag) error {
+	name := Variable(KeyOf(f))
+	_, comment := input.CutComment(os.Getenv(name))
+	return refuseCutList(f, name, comment)
 }
 
-// warnOfLostNodes is like warnOfLostItems, for a context.
-func (c *config) warnOfLostNodes(cmd *cobra.Command, name string) {
-	e := c.entries[contextKey(name, "nodes")]
-	warnOfJoinedItems(cmd, c.place(e), e.value)
-	warnOfCutList(cmd, c.place(e), e.comment)
+// refuseCutList refuses a list whose comment may be more items.
+func refuseCutList(f *pflag.Flag, place, comment string) error {
+	switch f.Value.Type() {
+	case "stringSlice":
+		return refuseCutItems(place, comment, "commas")
+	case "stringArray":
+		return refuseCutItems(place, comment, "colons")
+	}
+	return nil
 }
 
-func warnOfJoinedItems(cmd *cobra.Command, place, list string) {
-	for _, item := range input.List(list) {
-		if strings.ContainsAny(item, "; \t") {
-			warn(cmd, "%s: %q is one item of the list; separate items with commas", place, item)
-		}
+func refuseCutItems(place, comment, separators string) error {
+	rest, isCut := strings.CutPrefix(comment, ";")
+	if rest = input.Trim(rest); !isCut || rest == "" {
+		return nil
 	}
+	return Usagef("%s: %q after the semicolon could be an item or a comment; separate items with %s, and begin a "+
+		"comment with '#'", place, rest, separators)
 }
 
-func warnOfCutList(cmd *cobra.Command, place, comment string) {
-	if rest, found := strings.CutPrefix(comment, ";"); found && input.Trim(rest) != "" {
-		warn(cmd, "%s: the semicolon begins a comment, so the list lacks %q; if that is meant, put the comment "+
-			"on a line of its own", place, input.Trim(rest))
+// checkOneItem refuses an item of a list that may be several.
+func checkOneItem(item string) error {
+	if strings.ContainsFunc(item, func(r rune) bool { return r == ';' || unicode.IsSpace(r) }) {
+		return fmt.Errorf("%q could be one item or several; separate items with commas", item)
 	}
+	return nil
 }

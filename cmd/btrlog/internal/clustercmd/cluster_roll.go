@@ -309,6 +309,7 @@ func (r *roller) restart(ctx context.Context, n *survey.Node) error {
 	ctx, cancel := context.WithTimeout(ctx, r.wait)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, "sh", "-c", line)
+	cmd.Env = cli.ChildEnviron()
 	cmd.Stdout, cmd.Stderr, cmd.WaitDelay = r.errs, r.errs, time.Second
 	if err := cmd.Run(); ctx.Err() != nil {
 		return fmt.Errorf("the command did not end within %v: %s", r.wait, line)

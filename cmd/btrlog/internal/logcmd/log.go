@@ -44,7 +44,8 @@ where 'btrlog dev' listens.`,
 
 func logCreate(c *cli.Connection) *cobra.Command {
 	var o btrlog.LogOptions
-	var segment, retain cli.ByteSize
+	var segment cli.ByteSize
+	var retain cli.KeptSize
 	var durability string
 	var mark btrlog.Mark
 	var asJSON bool
@@ -92,7 +93,7 @@ if the cluster cannot keep that promise, and says what is missing.
 	markFlags(cmd, &mark)
 	cli.JSONFlag(cmd, &asJSON, "the new log as one JSON object, as 'log info' prints it")
 	run := c.With(func(ctx context.Context, cmd *cobra.Command, client *btrlog.Client, args []string) error {
-		o.SegmentBytes, o.RetainBytes, o.Durability = int64(segment), int64(retain), btrlog.Durability(durability)
+		o.SegmentBytes, o.RetainBytes, o.Durability = int64(segment), int64(retain.ByteSize), btrlog.Durability(durability)
 		info, err := client.As(mark).Create(ctx, args[0], o)
 		if err != nil {
 			return err

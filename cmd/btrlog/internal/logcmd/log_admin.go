@@ -74,7 +74,7 @@ of the log removes all records.`,
 }
 
 func logSet(c *cli.Connection) *cobra.Command {
-	var retain cli.ByteSize
+	var retain cli.KeptSize
 	var retainAge, flushAge time.Duration
 	var shape resizeFlags
 	var dryRun bool
@@ -114,7 +114,7 @@ Retention removes records permanently. The nodes trim only whole, archived segme
 		}
 		u := btrlog.LogUpdate{Resize: resize, DryRun: dryRun}
 		if f.Changed("retain") {
-			u.RetainBytes = (*int64)(&retain)
+			u.RetainBytes = (*int64)(&retain.ByteSize)
 		}
 		if f.Changed("retain-age") {
 			u.RetainAge = &retainAge

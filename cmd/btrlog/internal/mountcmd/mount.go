@@ -71,15 +71,16 @@ var stopSignals = map[string]syscall.Signal{
 
 type mountOptions struct {
 	cli.Connection
-	mount                    mount.Config
-	keepFor                  cli.LongDuration
-	at, backupTime           cli.Moment
-	checkpoint, syncWrites   bool
-	waitForBucket            bool
-	cacheSize, keep, maxSize cli.ByteSize
-	stopSignal               string
-	replace                  []string
-	status, restart, json    bool
+	mount                  mount.Config
+	keepFor                cli.LongDuration
+	at, backupTime         cli.Moment
+	checkpoint, syncWrites bool
+	waitForBucket          bool
+	cacheSize, maxSize     cli.ByteSize
+	keep                   cli.KeptSize
+	stopSignal             string
+	replace                []string
+	status, restart, json  bool
 }
 
 // Command returns the command 'btrlog mount'.
@@ -176,6 +177,7 @@ func (o *mountOptions) run(cmd *cobra.Command, args []string) error {
 	}
 	o.Logger = cli.DaemonLogger(cmd, o.Verbose, o.json, slog.LevelWarn)
 	cfg.Logger, cfg.Version = cli.DaemonLogger(cmd, o.Verbose, o.json, slog.LevelInfo), cli.ReadVersions().Version
+	cfg.Environ = cli.ChildEnviron
 	cfg.Connect = func(ctx context.Context) (*btrlog.Client, error) {
 		client, err := o.Connect(ctx, cmd)
 		if err == nil && (cfg.ReadOnly || !cfg.At.IsZero()) {

@@ -59,7 +59,7 @@ func (o *mountOptions) config(cmd *cobra.Command) mount.Config {
 	cfg.At = o.at.Time
 	cfg.BackupTime = o.backupTime.Time
 	cfg.MaxSize = cli.OrElse(given("max-size") || o.maxSize != mount.DefaultMaxSize, int64(o.maxSize), 0)
-	cfg.Keep = cli.OrElse(given("keep"), (*int64)(&o.keep), nil)
+	cfg.Keep = cli.OrElse(given("keep"), (*int64)(&o.keep.ByteSize), nil)
 	cfg.KeepFor = cli.OrElse(given("keep-for"), (*time.Duration)(&o.keepFor), nil)
 	cfg.CacheSize = cli.OrElse(given("cache-size"), (*int64)(&o.cacheSize), nil)
 	cfg.SyncWrites = cli.OrElse(given("sync-writes"), &o.syncWrites, nil)

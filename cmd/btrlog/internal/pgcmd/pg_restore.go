@@ -188,6 +188,7 @@ func (o *pgRestoreOptions) parseLists() error {
 
 // chooseOwner finds the user for the server, if this process is root.
 func (o *pgRestoreOptions) chooseOwner() error {
+	o.launcher.Env = cli.ChildEnviron()
 	if os.Geteuid() != 0 {
 		if o.user != "" {
 			return cli.Usagef("only root can use --user")
@@ -217,15 +218,19 @@ func (o *pgRestoreOptions) chooseOwner() error {
 	for _, id := range groups {
 		o.restore.Owner.Groups = append(o.restore.Owner.Groups, number(id))
 	}
-	o.launcher.Env = append(os.Environ(), "HOME="+u.HomeDir, "USER="+u.Username, "LOGNAME="+u.Username)
+	o.launcher.Env = append(o.launcher.Env, "HOME="+u.HomeDir, "USER="+u.Username, "LOGNAME="+u.Username)
 	return nil
 }
 
 // restoreCommand contains no secret, only the paths of the credentials. The server inherits the
-// store's credentials from the environment.
+// store's credentials only if the user has put them into the environment.
 func (o *pgRestoreOptions) restoreCommand(cmd *cobra.Command, wal postgres.WALOptions) ([]string, error) {
 	if endpointLogin.MatchString(o.Store) {
 		return nil, cli.Usagef("the store's URL contains a login, which restore_command would reveal; use --nodes")
+	}
+	if cli.HasBorrowedKeys() && !o.noStart && !strings.HasPrefix(o.Store, "file:") {
+		return nil, cli.Usagef("the server would need the store's keys to fetch WAL, and does not get those of " +
+			"node.env; use --nodes, or put keys that the server may have into the environment")
 	}
 	program, errProgram := os.Executable()
 	source, errSource := o.arguments(cmd)
