@@ -86,6 +86,12 @@ var ErrReadOnly = meta.ErrReadOnly
 // Error.To are the LSNs in doubt. The next [Client.OpenWriter] decides them.
 var ErrUndecided = failure.ErrUndecided
 
+// ErrStaleCopy matches an [ErrUnavailable] for a read that relies on the end of a mirror's copy, if
+// that copy is not following its original, or is more than a minute behind. It is never the Kind of
+// an error. Such reads are [Reader.Tail], a scan without an end, and a [Reader.Seek] that finds
+// nothing. Read the log in its home, which the message names, or set [Config.AcceptLag].
+var ErrStaleCopy = failure.ErrStaleCopy
+
 // Error is the type of every error that this package returns.
 type Error struct {
 	// Kind is one of the Err variables.

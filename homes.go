@@ -7,6 +7,7 @@ import (
 
 	"github.com/btrlog/btrlog/internal/client/failure"
 	"github.com/btrlog/btrlog/internal/client/homes"
+	"github.com/btrlog/btrlog/internal/client/read"
 	"github.com/btrlog/btrlog/internal/meta"
 	"github.com/btrlog/btrlog/objstore"
 )
@@ -26,7 +27,7 @@ type Cluster struct {
 
 // Role says what a cluster may do with a log that a mirror keeps in two clusters; see
 // docs/REGIONS.md. In any role but [Writable], appends, trims and deletions fail with
-// [ErrReadOnly]. Readers work in every role.
+// [ErrReadOnly]. Readers work in every role, but see [ErrStaleCopy].
 type Role string
 
 // The roles of a log.
@@ -71,7 +72,7 @@ func (c *Client) Home(ctx context.Context, name string) (*Client, error) {
 	if err != nil {
 		return nil, public(err)
 	}
-	return &Client{inner: place.Client, mark: c.mark, place: place, listed: c.listed}, nil
+	return &Client{inner: place.Client, mark: c.mark, lag: c.lag, place: place, listed: c.listed}, nil
 }
 
 // HasSeveralClusters reports whether the client chooses among [Config.Clusters] in each call. It is
@@ -141,7 +142,7 @@ func connectToListed(ctx context.Context, cfg Config) (*Client, error) {
 	if err != nil {
 		return nil, public(err)
 	}
-	return &Client{several: set, listed: &listed}, nil
+	return &Client{several: set, listed: &listed, lag: read.Lag(cfg.AcceptLag)}, nil
 }
 
 // homeOfNew returns the client of the cluster that may create a log.

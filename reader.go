@@ -17,6 +17,7 @@ type Reader struct {
 	inner *read.Reader
 	// onGap is set by CrossingGaps. It is a pointer, so that Readers stay comparable.
 	onGap *func(LostRange) error
+	lag   read.Lag
 }
 
 // Record is one record of a log.
@@ -48,7 +49,7 @@ func (c *Client) OpenReader(ctx context.Context, name string) (*Reader, error) {
 	if err != nil {
 		return nil, err
 	}
-	return newReader(read.Open(ctx, c.inner.Conn, name))
+	return c.newReader(read.Open(ctx, c.inner.Conn, name))
 }
 
 // OpenArchiveReader opens a reader that uses only the object store. It is meant for use when all
@@ -64,14 +65,27 @@ func (c *Client) OpenArchiveReader(ctx context.Context, name string) (*Reader, e
 	if err != nil {
 		return nil, err
 	}
-	return newReader(read.OpenArchive(ctx, c.inner.Conn, name))
+	return c.newReader(read.OpenArchive(ctx, c.inner.Conn, name))
 }
 
-func newReader(r *read.Reader, err error) (*Reader, error) {
+func (c *Client) newReader(r *read.Reader, err error) (*Reader, error) {
 	if err != nil {
 		return nil, public(err)
 	}
-	return &Reader{inner: r}, nil
+	return &Reader{inner: r, lag: c.lag}, nil
+}
+
+// AcceptingLag returns a client whose readers act as with [Config.AcceptLag]. It shares its
+// connections with c, so closing either closes both.
+func (c *Client) AcceptingLag() *Client {
+	accepting := *c
+	accepting.lag = read.AcceptLag
+	return &accepting
+}
+
+// AcceptingLag returns a Reader of the same log that acts as with [Config.AcceptLag].
+func (r *Reader) AcceptingLag() *Reader {
+	return &Reader{inner: r.inner, onGap: r.onGap, lag: read.AcceptLag}
 }
 
 // Name returns the log's name.
@@ -101,7 +115,9 @@ func (r *Reader) Committed() LSN { return LSN(r.inner.Committed()) }
 // Tail then waits for the nodes that have not replied, or for the next open of the log. If the wait
 // times out, Tail returns [ErrUnavailable] with the undecided range, which matches [ErrUndecided].
 // It can also fail with [ErrNotFound], [ErrOverloaded] or [ErrClosed].
-func (r *Reader) Tail(ctx context.Context) (LSN, error) { return lsnOf(r.inner.Tail(ctx)) }
+//
+// The tail of a mirror's copy may be a minute old. If it may be older, Tail returns [ErrStaleCopy].
+func (r *Reader) Tail(ctx context.Context) (LSN, error) { return lsnOf(r.inner.End(ctx, r.lag)) }
 
 // Read appends the committed record at lsn to dst and returns the extended slice, which the caller
 // owns. If a Writer of the same Client still caches the record, Read sends no request. If ctx has
@@ -132,7 +148,7 @@ func (r *Reader) Read(ctx context.Context, lsn LSN, dst []byte) ([]byte, error) 
 //   - [ErrUnavailable], [ErrOverloaded] or [ErrClosed].
 func (r *Reader) Scan(ctx context.Context, from, to LSN) iter.Seq2[Record, error] {
 	return r.records(from, to, func(from protocol.LSN) iter.Seq2[read.Record, error] {
-		return r.inner.Scan(ctx, from, protocol.LSN(to))
+		return r.inner.Scan(ctx, from, protocol.LSN(to), r.lag)
 	})
 }
 
@@ -140,7 +156,7 @@ func (r *Reader) Scan(ctx context.Context, from, to LSN) iter.Seq2[Record, error
 // or authenticating them. It needs no keys, so a backup job can use it.
 func (r *Reader) ScanStored(ctx context.Context, from, to LSN) iter.Seq2[Record, error] {
 	return r.records(from, to, func(from protocol.LSN) iter.Seq2[read.Record, error] {
-		return r.inner.ScanStored(ctx, from, protocol.LSN(to))
+		return r.inner.ScanStored(ctx, from, protocol.LSN(to), r.lag)
 	})
 }
 
@@ -195,7 +211,7 @@ func (r *Reader) Follow(ctx context.Context, from LSN) iter.Seq2[Record, error] 
 // The gap may cut a transaction, and records in it may have been acknowledged. If the caller has
 // seen one of them, its state is ahead of the log, and it must not append changes on top of that.
 func (r *Reader) CrossingGaps(report func(LostRange) error) *Reader {
-	return &Reader{inner: r.inner, onGap: &report}
+	return &Reader{inner: r.inner, onGap: &report, lag: r.lag}
 }
 
 func (r *Reader) records(
@@ -231,7 +247,7 @@ func records(inner iter.Seq2[read.Record, error]) iter.Seq2[Record, error] {
 //   - [ErrInvalid]: the log was created without positions.
 //   - [ErrUnavailable], [ErrOverloaded] or [ErrClosed].
 func (r *Reader) Seek(ctx context.Context, pos Position) (LSN, error) {
-	return lsnOf(r.inner.Seek(ctx, protocol.Position(pos)))
+	return lsnOf(r.inner.Seek(ctx, protocol.Position(pos), r.lag))
 }
 
 // WriterSilence returns how long the log's writer has gone without reaching enough nodes to commit

@@ -23,7 +23,7 @@ func DeleteLog(
 		if f.Deletable == nil {
 			continue
 		}
-		if err := f.Deletable(ctx, client, log); err != nil {
+		if err := f.Deletable(ctx, client.AcceptingLag(), log); err != nil {
 			return btrlog.Remains{}, err
 		}
 	}

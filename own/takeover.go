@@ -49,7 +49,8 @@ func (c *candidate) openReader(ctx context.Context) error {
 	}
 
 	// The reader is opened by name, so it may have found a newer log than the one just checked.
-	c.reader, err = c.client.OpenReader(ctx, c.cfg.Log)
+	// A standby may wait on any copy, because only the log's home lets it take over.
+	c.reader, err = c.client.AcceptingLag().OpenReader(ctx, c.cfg.Log)
 	if err != nil {
 		return err
 	}

@@ -32,7 +32,7 @@ static int check_before_takeover(Database *db, const Local *local) {
   const Marker *marker = &local->marker;
   bool was_last = marker->epoch && marker->id == db->facts.id && marker->epoch == db->facts.epoch;
   uint64_t end = marker->lsn;
-  int rc = was_last ? SQLITE_OK : look(db, true, &end);
+  int rc = was_last ? SQLITE_OK : look(db, TO_TAKE_OVER, &end);
   bool is_decided = end > 0 || db->facts.started_epoch == 0;
   if (rc == SQLITE_OK && is_decided) rc = inspect(db, local, end);
   if (rc == SQLITE_OK) rc = choose_settings(db);
@@ -66,7 +66,7 @@ static int synchronize(Database *db) {
   }
 
   uint64_t end = 0;
-  rc = db->writer ? writer_end(db, &end) : look(db, false, &end);
+  rc = db->writer ? writer_end(db, &end) : look(db, db->role == STANDBY ? TO_FOLLOW : TO_SHOW, &end);
   if (rc == SQLITE_OK) rc = inspect(db, &local, end);
   if (rc == SQLITE_OK && db->writer) rc = choose_settings(db);
   if (rc == SQLITE_OK && db->writer && db->settings.takeover_ms && !db->beats) return take_log_again(db);

@@ -326,7 +326,9 @@ int check_standby(const Database *db);
 /* log.c */
 int open_log(Database *db, bool had_log);
 int renew_reader(Database *db);
-int look(Database *db, bool before_takeover, uint64_t *end);
+/* Why the end of the log is wanted. A stale copy refuses only TO_SHOW, which promises every commit. */
+typedef enum { TO_SHOW, TO_FOLLOW, TO_TAKE_OVER } Purpose;
+int look(Database *db, Purpose purpose, uint64_t *end);
 Range next_lost_end(const Database *db, uint64_t lsn);
 int find_last(const Database *db, uint64_t end, Header *last);
 int check_base(Database *db, const Header *last);

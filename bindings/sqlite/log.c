@@ -158,8 +158,10 @@ int open_log(Database *db, bool had_log) {
 }
 
 /* Finds the end of the log, and renews the facts. Before a takeover, the end may be undecided, and is then 0. */
-int look(Database *db, bool before_takeover, uint64_t *end) {
-  const char *options[] = {"before_takeover", before_takeover ? "true" : "false", NULL};
+int look(Database *db, Purpose purpose, uint64_t *end) {
+  bool before_takeover = purpose == TO_TAKE_OVER;
+  const char *options[] = {before_takeover ? "before_takeover" : "accept_lag", purpose == TO_SHOW ? "false" : "true",
+                           NULL};
   btrlog_op op = {.code = BTRLOG_OP_TAIL, .handle = db->reader, .timeout = BTRLOG_DEFAULT, .options = options};
   btrlog_result tail = {0};
   btrlog_error e;
@@ -190,7 +192,7 @@ int check_base(Database *db, const Header *last) {
 /* Finds the log's end and its last transaction, and checks that the log still has all that the file has shown. */
 int find_news(Database *db, Header *last, uint64_t *end) {
   uint64_t shown = db->last.last;
-  int rc = look(db, false, end);
+  int rc = look(db, TO_FOLLOW, end);
   if (rc == SQLITE_OK && next_lost_end(db, shown).from <= shown) {
     return fail(db, SQLITE_CORRUPT,
                 "this database has shown commits that the log has lost; close it, and move the file to a new log to "

@@ -175,7 +175,7 @@ func (w *watch) look(ctx context.Context, client *btrlog.Client) (err error) {
 			return nil
 		}
 	}
-	tail, err := w.reader.Tail(ctx)
+	tail, err := w.reader.AcceptingLag().Tail(ctx)
 	if err != nil {
 		return err
 	}

@@ -31,7 +31,7 @@ type region struct {
 
 func newRegion(t *testing.T) *region {
 	c := cluster.NewPlain(t, cluster.OneShard, cluster.Three...)
-	return &region{Cluster: c, client: c.Client()}
+	return &region{Cluster: c, client: c.Client().AcceptingLag()}
 }
 
 // twoRegions runs its test in parallel with the others.

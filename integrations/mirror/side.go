@@ -45,7 +45,7 @@ type side struct {
 }
 
 func openSide(ctx context.Context, client *btrlog.Client, formats []own.Format) (*side, error) {
-	c := &side{client: client.As(btrlog.Mark{}), formats: formats}
+	c := &side{client: client.As(btrlog.Mark{}).AcceptingLag(), formats: formats}
 	c.cache.turn = make(slots, 1)
 	c.clock.turn = make(slots, 1)
 	c.store, c.root = client.ObjectStore()

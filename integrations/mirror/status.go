@@ -13,7 +13,7 @@ import (
 )
 
 // TolerableLag is the lag up to which a copy is in order. The alerts have the same limit.
-const TolerableLag = time.Minute
+const TolerableLag = pairs.TolerableLag
 
 // Status describes the mirrors that write to a cluster, and the logs that have a role there.
 type Status struct {

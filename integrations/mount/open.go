@@ -152,7 +152,7 @@ func inspect(ctx context.Context, o objects, info btrlog.LogInfo) (unmounted boo
 func IsUnmounted(ctx context.Context, reader *btrlog.Reader, info btrlog.LogInfo) (unmounted bool) {
 	ctx, cancel := context.WithTimeout(ctx, inspectTimeout)
 	defer cancel()
-	tail, err := reader.Tail(ctx)
+	tail, err := reader.AcceptingLag().Tail(ctx)
 	if err != nil {
 		return false
 	}

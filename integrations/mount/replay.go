@@ -65,7 +65,7 @@ func (p *replayer) reset() error {
 func (p *replayer) rehearse(ctx context.Context) error {
 	for range 4 {
 		start := p.start
-		tail, err := own.Tail(ctx, p.reader)
+		tail, err := own.Tail(ctx, p.reader.AcceptingLag()) // only the home allows the takeover
 		if err == nil && tail < origin(p.info) {
 			return nil
 		}

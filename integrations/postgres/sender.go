@@ -185,7 +185,7 @@ func commandError(state, format string, args ...any) error {
 }
 
 func (s *session) refresh(ctx context.Context) error {
-	log, err := OpenSnapshot(ctx, s.client, s.config.Log)
+	log, err := OpenSnapshot(ctx, s.client.AcceptingLag(), s.config.Log) // a standby waits for the rest
 	switch {
 	case err != nil:
 		return login.Fatal(stateNotReady, "cannot read the log: %v", err)

@@ -99,7 +99,7 @@ func ReadStatus(ctx context.Context, client *btrlog.Client, source Source) (*Sta
 	// Ask the server first, so that the time spent on reading the log does not appear as lag.
 	var primary observedPrimary
 	c, primaryErr := connectBest(ctx, source.DSN, modeControl, host.connectIfPrimary, sync.OnceValue(func() Timeline {
-		s, err := OpenSnapshot(ctx, client, source.Log)
+		s, err := OpenSnapshot(ctx, client.AcceptingLag(), source.Log)
 		if err != nil {
 			return 0 // readLogStatus reports it.
 		}
@@ -129,7 +129,7 @@ func ReadStatus(ctx context.Context, client *btrlog.Client, source Source) (*Sta
 }
 
 func readLogStatus(ctx context.Context, client *btrlog.Client, log string) (*Status, error) {
-	s, err := OpenSnapshot(ctx, client, log)
+	s, err := OpenSnapshot(ctx, client.AcceptingLag(), log)
 	if err != nil {
 		return nil, err
 	}

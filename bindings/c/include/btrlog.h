@@ -111,6 +111,7 @@ int btrlog_block_signals(btrlog_error *error);
  *   listing_lag         how late the store may list a new object
  *   kind                names this program. New logs get it as their mark, and logs of other kinds refuse its writes
  *   no_marks            create logs without a mark, so that programs older than release 0.4.0 can use them too
+ *   accept_lag          read a mirror's copy to its end even if it is not following, or is more than a minute behind
  *
  * For logs that a mirror may move, set the first five options for each cluster, as in "cluster.east.nodes". Each call
  * that names a log then goes to the log's home. A writer, a reader or a cursor ends with BTRLOG_FENCED when its log has
@@ -276,7 +277,9 @@ int btrlog_open_reader(btrlog_handle client, const char *log, btrlog_options opt
 int btrlog_read(btrlog_handle handle, uint64_t lsn, int64_t timeout, btrlog_bytes *record, btrlog_error *error);
 
 /* The highest committed LSN, or 0. It covers every sync that returned before the call. If only a takeover can tell,
- * BTRLOG_OP_TAIL with the option "before_takeover" fails after a second, with BTRLOG_UNAVAILABLE. */
+ * BTRLOG_OP_TAIL with the option "before_takeover" fails after a second, with BTRLOG_UNAVAILABLE.
+ * A stale copy gives that code too, as it does to a scan without an end, unless the client or the operation has the
+ * option "accept_lag". */
 int btrlog_tail(btrlog_handle reader, int64_t timeout, uint64_t *lsn, btrlog_error *error);
 
 /* The first record whose position is at least the given one. */

@@ -136,12 +136,15 @@ func (c *client) trim(ctx context.Context, op *Op) (Result, error) {
 }
 
 func (r *reader) tail(ctx context.Context, op *Op) (Result, error) {
-	var beforeTakeover bool
-	if err := (fields{"before_takeover": &beforeTakeover}).parse(op.Options); err != nil {
+	var beforeTakeover, acceptLag bool
+	if err := (fields{"before_takeover": &beforeTakeover, "accept_lag": &acceptLag}).parse(op.Options); err != nil {
 		return Result{}, err
 	}
-	if beforeTakeover {
-		return number(own.Tail(ctx, r.Reader))
+	switch {
+	case beforeTakeover: // only the log's home allows the takeover
+		return number(own.Tail(ctx, r.AcceptingLag()))
+	case acceptLag:
+		return number(r.AcceptingLag().Tail(ctx))
 	}
 	return number(r.Tail(ctx))
 }

@@ -30,6 +30,7 @@ class ClusterOptions(Cluster, total=False):
     max_datagram_bytes: int | str
     listing_lag: float | str
     no_marks: bool
+    accept_lag: bool
 
 
 class ClientOptions(ClusterOptions, total=False):

@@ -111,6 +111,9 @@ func Run(ctx context.Context, client *btrlog.Client, log string, sink Sink, o Op
 		return fmt.Errorf("%w: a batch needs positive limits, and a hold must outlast four batch ages",
 			btrlog.ErrInvalid)
 	}
+	if o.Follow { // it waits for what a copy lacks
+		client = client.AcceptingLag()
+	}
 	reader, err := client.OpenReader(ctx, log)
 	if err != nil {
 		return err

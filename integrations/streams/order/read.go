@@ -45,9 +45,13 @@ func (g *Group) Read(ctx context.Context, o ReadOptions) iter.Seq2[Record, error
 // behind the gap, so a reader that had seen the lost cut gets that record again.
 func (g *Group) ReadCrossingGaps(ctx context.Context, o ReadOptions, report func(Gap) error) iter.Seq2[Record, error] {
 	return func(yield func(Record, error) bool) {
-		r := reading{ReadOptions: o, open: g.client.OpenReader, report: report, sources: map[btrlog.LogID]*source{}}
+		client := g.client
+		if o.Follow { // it waits for what a copy lacks
+			client = client.AcceptingLag()
+		}
+		r := reading{ReadOptions: o, open: client.OpenReader, report: report, sources: map[btrlog.LogID]*source{}}
 		if o.ArchiveOnly {
-			r.open = g.client.OpenArchiveReader
+			r.open = client.OpenArchiveReader
 		}
 		err := r.run(ctx, g, yield)
 		for o.Follow && own.Passes(err) && retry.Sleep(ctx, retryAfter) == nil {

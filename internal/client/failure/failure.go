@@ -44,6 +44,9 @@ var (
 // ErrUndecided is a cause of ErrUnavailable. Package btrlog documents it.
 var ErrUndecided = errors.New("the end of the log is undecided")
 
+// ErrStaleCopy is a cause of ErrUnavailable. Package btrlog documents it.
+var ErrStaleCopy = errors.New("this copy may lack records")
+
 // Error is the inner form of btrlog.Error, which documents the exported fields.
 type Error struct {
 	Kind         error

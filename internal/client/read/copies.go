@@ -76,7 +76,7 @@ func (c *copies) run(ctx context.Context, e extent) error {
 		return err
 	}
 	// Metadata that was rolled back can hide an intact archive from readers.
-	for _, err := range r.ScanStored(ctx, e.to, e.to) {
+	for _, err := range r.ScanStored(ctx, e.to, e.to, AcceptLag) {
 		if end := new(failure.Error); errors.As(err, &end) && errors.Is(err, failure.ErrNotFound) {
 			end.From = min(max(e.from, r.Committed()+1), e.to)
 			return end
@@ -167,7 +167,7 @@ func (c *copies) cold(ctx context.Context, e extent) (runs []extent, _ error) {
 // scan yields what an ordinary reader gets of e, and goes on behind missing records.
 func (c *copies) scan(ctx context.Context, e extent) error {
 	for e.from <= e.to {
-		for rec, err := range c.reader.ScanStored(ctx, e.from, e.to) {
+		for rec, err := range c.reader.ScanStored(ctx, e.from, e.to, AcceptLag) {
 			var gap *failure.Error
 			switch {
 			case err == nil:

@@ -62,6 +62,7 @@ type Reader struct {
 	latency                 atomic.Int64 // duration of the last successful read from a node
 	// awaited is since when calls of Await have waited in vain, or nil.
 	awaited atomic.Pointer[time.Time]
+	vouched atomic.Pointer[voucher] // the last verdict that a copy is in order, or nil
 
 	metadata *meta.LogRecord // the metadata that merge uses; guarded by mu, and never modified
 }

@@ -62,12 +62,12 @@ func (s *sink) recycle(c *coldChunk) {
 }
 
 // Scan implements btrlog.Reader.Scan.
-func (r *Reader) Scan(ctx context.Context, from, to protocol.LSN) iter.Seq2[Record, error] {
-	return r.decrypted(ctx, r.ScanStored(ctx, from, to))
+func (r *Reader) Scan(ctx context.Context, from, to protocol.LSN, lag Lag) iter.Seq2[Record, error] {
+	return r.decrypted(ctx, r.ScanStored(ctx, from, to, lag))
 }
 
 // ScanStored implements btrlog.Reader.ScanStored.
-func (r *Reader) ScanStored(ctx context.Context, from, to protocol.LSN) iter.Seq2[Record, error] {
+func (r *Reader) ScanStored(ctx context.Context, from, to protocol.LSN, lag Lag) iter.Seq2[Record, error] {
 	return r.stream(ctx, func(ctx context.Context, out *sink) error {
 		const op = "scan"
 		first, err := r.oldest(ctx, op, from)
@@ -76,7 +76,7 @@ func (r *Reader) ScanStored(ctx context.Context, from, to protocol.LSN) iter.Seq
 		}
 		last := to
 		if to == 0 {
-			tail, err := r.Tail(ctx)
+			tail, err := r.End(ctx, lag)
 			if err != nil {
 				return err
 			}

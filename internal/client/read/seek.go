@@ -11,7 +11,7 @@ import (
 )
 
 // Seek implements btrlog.Reader.Seek.
-func (r *Reader) Seek(ctx context.Context, pos protocol.Position) (protocol.LSN, error) {
+func (r *Reader) Seek(ctx context.Context, pos protocol.Position, lag Lag) (protocol.LSN, error) {
 	const op = "seek"
 	if r.client.Closed() {
 		return 0, failure.Closed(op, r.name)
@@ -19,6 +19,9 @@ func (r *Reader) Seek(ctx context.Context, pos protocol.Position) (protocol.LSN,
 	ctx, done := r.client.CallContext(ctx)
 	defer done()
 	s, err := r.seek(ctx, op, pos)
+	if err == nil && s.found == 0 && lag == RefuseLag { // the original may have reached the position
+		err = r.checkCopy(ctx, op, nil)
+	}
 	switch {
 	case err != nil:
 	case s.below.LSN+1 < s.oldest:

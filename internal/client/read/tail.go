@@ -12,7 +12,7 @@ import (
 	"github.com/btrlog/btrlog/internal/protocol"
 )
 
-// Tail implements btrlog.Reader.Tail.
+// Tail returns the last committed record in this cluster, whatever the log's role. See also End.
 func (r *Reader) Tail(ctx context.Context) (protocol.LSN, error) {
 	const op = "tail"
 	if r.client.Closed() {

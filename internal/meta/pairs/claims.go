@@ -14,6 +14,9 @@ import (
 // copy is. It claims that the source had nothing above an LSN at a time. That counts only if the
 // copy has the LSN, and its note names the same source (MR18).
 
+// TolerableLag is the lag up to which a copy is in order, and stands in for its original.
+const TolerableLag = time.Minute
+
 // overdue is the age of a report from which its mirror may be dead.
 const overdue = meta.MirrorReportEvery + 2*time.Second
 

@@ -286,7 +286,9 @@ func (s *Store) Get(ctx context.Context, key string, rng objstore.Range) (io.Rea
 	}
 	var body io.ReadCloser
 	var info objstore.Info
-	if log, pack, ok := r.view(); !ok {
+	if excerpt := r.excerpt(); excerpt != nil {
+		body, info, err = r.serve(excerpt, rng)
+	} else if log, pack, ok := r.view(); !ok {
 		body, info, err = s.Store.Get(ctx, key, rng)
 	} else if body, info, err = s.archive.GetPackView(ctx, pack, log, rng); err != nil {
 		err = r.unviewed(err)

@@ -85,6 +85,8 @@ options! {
         kind: &str,
         /// Creates logs without a mark, so that programs older than release 0.4.0 can use them too.
         no_marks: bool,
+        /// Reads a mirror's copy to its end even if it is not following, or is more than a minute behind.
+        accept_lag: bool,
     }
 }
 

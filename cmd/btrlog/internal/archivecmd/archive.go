@@ -107,7 +107,6 @@ too. For other ranges, use 'archive verify --deep' to get the uncompressed size.
 	}
 	cli.JSONFlag(cmd, &asJSON, "one line of JSON per log")
 	cmd.RunE = c.With(func(ctx context.Context, cmd *cobra.Command, client *btrlog.Client, args []string) error {
-		cli.WarnOfCopies(ctx, cmd, client, args...)
 		open := openArchives(cmd, c, client)
 		done := cli.SlowNotice(cmd.ErrOrStderr(), "listing the archive")
 		defer done()

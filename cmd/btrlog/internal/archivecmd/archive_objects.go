@@ -84,11 +84,11 @@ func (x *objectChecker) check(ctx context.Context, info btrlog.LogInfo, v *verdi
 
 // verify checks what the archived records need, because only those survive the loss of the nodes.
 func (x *objectChecker) verify(ctx context.Context, log string, formats []own.Format) (err error) {
-	s := own.Site{Client: x.client}
+	s := own.Site{Client: x.client.AcceptingLag()}
 	if s.Info, err = x.client.Info(ctx, log); err != nil {
 		return err
 	}
-	if s.Reader, err = x.client.OpenArchiveReader(ctx, log); err != nil {
+	if s.Reader, err = x.client.AcceptingLag().OpenArchiveReader(ctx, log); err != nil {
 		return err
 	}
 	if s.Tail, err = s.Reader.Tail(ctx); err != nil {

@@ -98,7 +98,6 @@ func archiveVerify(c *cli.Connection, formats []own.Format) *cobra.Command {
 	cmd.Flags().BoolVar(&deep, "deep", false, "read every byte and compare every checksum")
 	cli.JSONFlag(cmd, &asJSON, "one line of JSON per log")
 	cmd.RunE = c.With(func(ctx context.Context, cmd *cobra.Command, client *btrlog.Client, args []string) error {
-		cli.WarnOfCopies(ctx, cmd, client, args...)
 		p := &sharedProgress{line: cli.NewProgress(cmd.ErrOrStderr(), "verified", 0), out: cmd.OutOrStdout()}
 		defer p.line.Done()
 		x := verifier{client: client, open: openArchives(cmd, c, client), deep: deep, progress: p.add}

@@ -44,6 +44,8 @@ type Connection struct {
 	zone    string
 	direct  bool
 	noMarks bool
+	// AcceptLag is as in btrlog.Config.
+	AcceptLag bool
 	// Lag is the maximum listing lag of the object store. If it is 0, the store or the nodes supply
 	// the value. Only 'log recover' and 'cluster restore' have a flag for it.
 	Lag time.Duration
@@ -72,6 +74,8 @@ func (c *Connection) Flags(cmd *cobra.Command) {
 	f.BoolVar(&c.direct, "no-forwarding", false, "send to every node directly, even with --zone")
 	f.BoolVar(&c.noMarks, "no-marks", false,
 		"create logs without a mark, so that programs older than release 0.4.0 can use them too")
+	f.BoolVar(&c.AcceptLag, "accept-lag", false,
+		"read a mirror's copy to its end even if it is not following, or is more than a minute behind")
 	c.Login.Flags(f)
 	f.DurationVar(&c.Timeout, "timeout", 10*time.Second,
 		"maximum wait for a reply, or for progress in a long operation")
@@ -125,7 +129,7 @@ func (c *Connection) Config(cmd *cobra.Command) (btrlog.Config, error) {
 // clientConfig returns the part of a configuration that is the same for every cluster.
 func (c *Connection) clientConfig(cmd *cobra.Command) (btrlog.Config, error) {
 	cfg := btrlog.Config{Timeout: c.Timeout, ListingLag: c.Lag, Zone: c.zone, NoForwarding: c.direct,
-		NoMarks: c.noMarks, Logger: cmp.Or(c.Logger, logger(cmd, c.Verbose))}
+		NoMarks: c.noMarks, AcceptLag: c.AcceptLag, Logger: cmp.Or(c.Logger, logger(cmd, c.Verbose))}
 	if c.Timeout <= 0 {
 		return cfg, Usagef("--timeout is %v; it must be positive", c.Timeout)
 	}
@@ -206,9 +210,6 @@ func (c *Connection) Connect(ctx context.Context, cmd *cobra.Command) (*btrlog.C
 		}
 	}
 	client, err := btrlog.Connect(ctx, cfg)
-	if err == nil {
-		c.warnReader(ctx, cmd, client)
-	}
 	if literal := cmd.Flag("root").Annotations[literalMark]; err != nil && ctx.Err() == nil &&
 		len(literal) == 1 && literal[0] != cfg.Root && objstore.CheckKey(literal[0]) == nil {
 		cfg.Root = literal[0]

@@ -289,7 +289,7 @@ func (r *restorer) attempt(ctx context.Context, name string) (restored, error) {
 }
 
 func (r *restorer) archived(ctx context.Context, name string) (*btrlog.LSN, error) {
-	reader, err := r.client.OpenArchiveReader(ctx, name)
+	reader, err := r.client.AcceptingLag().OpenArchiveReader(ctx, name)
 	if err != nil {
 		return nil, err
 	}

@@ -19,7 +19,7 @@ func (r *restorer) copiedBeyond(ctx context.Context, log btrlog.LogInfo, lsn btr
 	if r.copies == nil {
 		return 0, nil
 	}
-	reader, err := r.copies.OpenReader(ctx, log.Name)
+	reader, err := r.copies.AcceptingLag().OpenReader(ctx, log.Name)
 	if errors.Is(err, btrlog.ErrNotFound) || err == nil && reader.ID() != log.ID {
 		return 0, nil
 	}

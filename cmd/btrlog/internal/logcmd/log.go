@@ -245,7 +245,7 @@ until you adopt it with 'btrlog log replace'.`,
 }
 
 func tailOf(ctx context.Context, client *btrlog.Client, name string) (btrlog.LSN, error) {
-	r, err := client.OpenReader(ctx, name)
+	r, err := client.AcceptingLag().OpenReader(ctx, name)
 	if err != nil {
 		return 0, err
 	}

@@ -164,6 +164,11 @@ func (o *catFlags) bounds(
 		return 0, 0, err
 	}
 	tail, err := r.Tail(ctx)
+	if errors.Is(err, btrlog.ErrStaleCopy) && o.to != 0 { // an explicit range needs only its records
+		if end, endErr := r.AcceptingLag().Tail(ctx); endErr == nil && btrlog.LSN(o.to) > end {
+			return 0, 0, fmt.Errorf("--to %d is beyond LSN %d, where the log ends here: %w", o.to, end, err)
+		}
+	}
 	if err != nil && (o.to == 0 || !errors.Is(err, btrlog.ErrUnavailable)) {
 		return 0, 0, err
 	}

@@ -115,7 +115,7 @@ func describeDeletion(ctx context.Context, client *btrlog.Client, log btrlog.Log
 	ctx, cancel := context.WithTimeout(ctx, cli.ReplyTimeout)
 	defer cancel()
 	var tail btrlog.LSN
-	reader, err := client.OpenReader(ctx, log.Name)
+	reader, err := client.AcceptingLag().OpenReader(ctx, log.Name)
 	if err == nil {
 		tail, err = reader.Tail(ctx)
 	}

@@ -49,7 +49,7 @@ func logDiscard(c *cli.Connection) *cobra.Command {
 				return err
 			}
 		}
-		reader, err := client.OpenReader(ctx, args[0])
+		reader, err := client.AcceptingLag().OpenReader(ctx, args[0])
 		if err != nil {
 			return err
 		}

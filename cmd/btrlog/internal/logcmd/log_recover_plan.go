@@ -30,7 +30,7 @@ func (o *recoverFlags) forecast(
 	}
 	plan := recoveryPlan{Log: log.Name, Replace: options.Replace}
 	if o.accept {
-		reader, err := client.OpenArchiveReader(ctx, log.Name)
+		reader, err := client.AcceptingLag().OpenArchiveReader(ctx, log.Name)
 		if err != nil {
 			return err
 		}

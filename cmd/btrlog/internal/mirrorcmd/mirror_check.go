@@ -239,7 +239,7 @@ func (c *checking) checkKeys(
 
 // readEnds decrypts the oldest and the newest record, which need the oldest and the newest key.
 func readEnds(ctx context.Context, client *btrlog.Client, name string) error {
-	reader, err := client.OpenReader(ctx, name)
+	reader, err := client.AcceptingLag().OpenReader(ctx, name)
 	if err != nil {
 		return err
 	}

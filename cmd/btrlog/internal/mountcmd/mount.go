@@ -178,13 +178,7 @@ func (o *mountOptions) run(cmd *cobra.Command, args []string) error {
 	o.Logger = cli.DaemonLogger(cmd, o.Verbose, o.json, slog.LevelWarn)
 	cfg.Logger, cfg.Version = cli.DaemonLogger(cmd, o.Verbose, o.json, slog.LevelInfo), cli.ReadVersions().Version
 	cfg.Environ = cli.ChildEnviron
-	cfg.Connect = func(ctx context.Context) (*btrlog.Client, error) {
-		client, err := o.Connect(ctx, cmd)
-		if err == nil && (cfg.ReadOnly || !cfg.At.IsZero()) {
-			cli.WarnOfCopies(ctx, cmd, client, cfg.Log)
-		}
-		return client, err
-	}
+	cfg.Connect = func(ctx context.Context) (*btrlog.Client, error) { return o.Connect(ctx, cmd) }
 	if isFork(args) {
 		return o.fork(cmd, cfg, args)
 	}

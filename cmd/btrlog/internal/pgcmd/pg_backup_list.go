@@ -15,7 +15,7 @@ import (
 )
 
 func listPGBackups(ctx context.Context, out io.Writer, client *btrlog.Client, log string, asJSON bool) error {
-	s, err := postgres.OpenSnapshot(ctx, client, log)
+	s, err := postgres.OpenSnapshot(ctx, client.AcceptingLag(), log)
 	if err != nil {
 		return err
 	}

@@ -249,6 +249,9 @@ func (o *pgRestoreOptions) restoreCommand(cmd *cobra.Command, wal postgres.WALOp
 
 func (o *pgRestoreOptions) run(ctx context.Context, cmd *cobra.Command, client *btrlog.Client, _ []string) error {
 	out, stderr := cmd.OutOrStdout(), cmd.ErrOrStderr()
+	if o.restore.Standby { // it waits for what a copy lacks
+		client = client.AcceptingLag()
+	}
 	s, err := o.open(ctx, cmd, client)
 	if err != nil {
 		return err

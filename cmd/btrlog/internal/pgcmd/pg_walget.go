@@ -28,8 +28,8 @@ directory beside PATH, and removes that directory afterwards.
 Exit codes:
   0    the file was written
   1    the file never existed, which is the normal end of a recovery
-  255  anything else, including missing WAL and a wrong command line; PostgreSQL then
-       stops instead of opening the database without some of its commits`
+  255  anything else, including missing WAL, a stale copy and a wrong command line;
+       PostgreSQL then stops instead of opening the database without some of its commits`
 
 // envPrefetchRun turns wal-get into the background process that fills the named directory.
 const envPrefetchRun = "_BTRLOG_PREFETCH_RUN"
@@ -74,6 +74,9 @@ func (w *walSource) arguments(cmd *cobra.Command) ([]string, error) {
 	}
 	if w.archiveOnly {
 		args = append(args, "--archive-only")
+	}
+	if w.AcceptLag {
+		args = append(args, "--accept-lag")
 	}
 	return args, err
 }
@@ -142,6 +145,9 @@ func (o *walGetOptions) run(ctx context.Context, cmd *cobra.Command, name, path 
 		return err
 	}
 	defer client.Close()
+	if options.NoTail { // a standby asks again, so it takes no answer for the end of the WAL
+		client = client.AcceptingLag()
+	}
 	s, err := o.open(ctx, cmd, client)
 	if err != nil {
 		return err

@@ -172,7 +172,6 @@ again, see 'btrlog log export'.`,
 	f.DurationVar(&limits.Time, "filter-time", time.Second, "limit for the filter's time on one record")
 	cli.RefuseZero(f, "to", "format", "filter", "filter-memory", "filter-time")
 	cmd.RunE = c.With(func(ctx context.Context, cmd *cobra.Command, client *btrlog.Client, logs []string) error {
-		cli.WarnOfCopies(ctx, cmd, client, logs...)
 		kind := files.Format(input.Word(format))
 		if kind == "ndjson" || kind == "jsonlines" {
 			kind = files.JSONLines

@@ -32,7 +32,7 @@ or is killed, run it again. It then releases the holds that deleted groups have 
 		if !sure && !dryRun {
 			return cli.Usagef("group %q was not deleted: this cannot be undone; to confirm, add --yes", name)
 		}
-		g, err := order.Open(ctx, client, name)
+		g, err := order.Open(ctx, client.AcceptingLag(), name)
 		switch {
 		case errors.Is(err, btrlog.ErrDeleted):
 			return releaseLeftovers(ctx, cmd, client, name, dryRun, err)

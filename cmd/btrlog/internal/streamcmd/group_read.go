@@ -51,7 +51,7 @@ func groupInfo(c *cli.Connection) *cobra.Command {
 
 func describeMember(ctx context.Context, client *btrlog.Client, m order.Member) memberReport {
 	report := memberReport{Name: m.Name, ID: m.ID.String(), Ordered: m.Ordered, Left: m.Left}
-	r, err := client.OpenReader(ctx, m.Name)
+	r, err := client.AcceptingLag().OpenReader(ctx, m.Name)
 	if err == nil && r.ID() != m.ID {
 		report.Problem = "deleted"
 	} else if err == nil && !m.Left {
@@ -66,7 +66,7 @@ func describeMember(ctx context.Context, client *btrlog.Client, m order.Member) 
 
 func showGroup(cmd *cobra.Command, client *btrlog.Client, name string, asJSON bool) error {
 	ctx := cmd.Context()
-	g, err := order.Open(ctx, client, name)
+	g, err := order.Open(ctx, client.AcceptingLag(), name)
 	if err != nil {
 		return err
 	}

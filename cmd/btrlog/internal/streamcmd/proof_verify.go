@@ -114,8 +114,7 @@ you pass over them with --from. The exit code is 0 only if all is as it was sign
 		if f.Changed("record") {
 			return verifyRecord(cmd, point, record, asJSON)
 		}
-		return c.With(func(ctx context.Context, cmd *cobra.Command, client *btrlog.Client, _ []string) error {
-			cli.WarnOfCopies(ctx, cmd, client, point.Log)
+		return c.With(func(_ context.Context, cmd *cobra.Command, client *btrlog.Client, _ []string) error {
 			return verifyLog(cmd, client, point, o, asJSON)
 		})(cmd, nil)
 	}

@@ -102,4 +102,9 @@ public final class Config {
   public Config noMarks(boolean value) {
     return set("no_marks", Boolean.toString(value));
   }
+
+  /** Reads a mirror's copy to its end even if it is not following, or is more than a minute behind. */
+  public Config acceptLag(boolean value) {
+    return set("accept_lag", Boolean.toString(value));
+  }
 }
