@@ -116,6 +116,7 @@ type Node struct {
 
 	inheritance inheritance
 	hazards     hazardCheck
+	adoption    adoption
 	limit       limitMarker
 	neighbours  neighbourhood
 	packs       packExchange
@@ -303,6 +304,7 @@ func (n *Node) start(ctx, background context.Context) error {
 		n.background.Go(func() { n.keepSecure(background) })
 		n.background.Go(func() { n.security.keys.Run(background) })
 	}
+	n.adoption.start(background, n.catalog, n.guard.keeper.Former, n.background.Go)
 	n.startHealing(background)
 	n.balancing.start(&n.cfg, len(n.threads))
 	n.reporter.Start(background, &n.background, n.cluster, n.catalog, n.index, n.watcher.client)

@@ -57,6 +57,7 @@ func (n *Node) connectParts() {
 	}
 
 	n.hazards = hazardCheck{cfg: &n.cfg, dir: n.dir}
+	n.adoption = adoption{cfg: &n.cfg, dir: n.dir, storeContext: n.storeContext}
 
 	n.limit = limitMarker{
 		cfg:          &n.cfg,

@@ -107,6 +107,7 @@ func (h host) Snapshot(depth report.Depth) *report.Snapshot {
 	if depth >= report.Readiness {
 		v.StoreLost = n.guard.problem()
 		v.Displaced = n.guard.displacement()
+		v.Unadopted = n.adoption.problem()
 		v.UncheckedFiles, v.ReplacedFiles = n.contests.files.Paths()
 		v.StoreFailing, v.StoreError = n.requests.health.Failing()
 		v.StoreRefusing, v.StoreRefusal = n.requests.health.Refusing()

@@ -6,6 +6,7 @@
 //	ballast        space for the next node.json, in case the disk fills up
 //	shard-0 …      the stores
 //	old-shard-0-…  a store that the node has gone on without; never read, and never deleted
+//	adopted        no log names an earlier incarnation of the node
 //	contested      saved records; see package contested
 //
 // The first startup proceeds in this order:

@@ -54,6 +54,8 @@ const (
 	CredentialsRevoked ProblemKind = "credentials_revoked"
 	// Displaced means that the node is not ready, because another directory has taken its name.
 	Displaced ProblemKind = "displaced"
+	// DiskReplaced means that the node is not ready, because a log still names its former disk.
+	DiskReplaced ProblemKind = "disk_replaced"
 )
 
 // StuckAfter is how long one turn may take before the shard counts as stuck, by default.
@@ -98,6 +100,9 @@ func (rep *Reporter) unready(v *Snapshot) (ps []Problem) {
 	ps = append(ps, unhealthy(v)...)
 	if err := v.Displaced; err != nil {
 		ps = append(ps, Problem{"node", Displaced, err.Error()})
+	}
+	if err := v.Unadopted; err != nil {
+		ps = append(ps, Problem{"node", DiskReplaced, err.Error()})
 	}
 	if !allHang(v.Disks) {
 		ps = append(ps, hungDisks(v.Disks)...)

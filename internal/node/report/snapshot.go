@@ -49,6 +49,7 @@ type Snapshot struct {
 
 	StoreLost      error         // why the object store is not the cluster's
 	Displaced      error         // why no client finds the node under its name
+	Unadopted      error         // why the logs do not count on the node's disk yet
 	StoreFailing   time.Duration // how long it has not answered
 	StoreError     error
 	StoreRefusing  time.Duration // how long writes of metadata have been failing
