@@ -46,7 +46,8 @@ func TestARestoreTellsOfACopyThatHasMore(t *testing.T) {
 	hasAll(t, o.try(restore+"--dry-run").err, "add --copies")
 	hasAll(t, o.do(restore+"--dry-run --copies west"), warning)
 	bad(t, o.try(restore+"--accept-loss --copies north"), 2, "north")
-	hasAll(t, o.do(restore+"--accept-loss --copies west"), "has moved", warning)
+	hasAll(t, o.try(restore+"--accept-loss --copies west").out, "FAILED: it is unchanged", warning)
+	hasAll(t, o.try(restore+"--accept-loss").out, "has moved")
 	if got := o.do(readCopy); got != records {
 		t.Errorf("after the restore, the copy has %q", got)
 	}

@@ -243,6 +243,12 @@ func (n *Node) start(ctx, background context.Context) error {
 	if err := n.startSecurity(joining); err != nil {
 		return err
 	}
+	if n.guard.keeper.Dir.Start == "" { // it has never registered
+		same := storeCheck{&n.cfg, n.requests.metadata.Wrap(n.cfg.Store), n.catalog, n.newPeerClient()}
+		if err := same.run(joining); err != nil {
+			return err
+		}
+	}
 	check := abandonCheck{host: n, dir: n.dir, catalog: n.catalog, stores: &n.stores}
 	if err := check.mayAbandonDisks(ctx); err != nil {
 		return err

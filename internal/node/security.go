@@ -166,7 +166,13 @@ func (n *Node) startSecurity(ctx context.Context) (err error) {
 		err = n.readPolicy(ctx)
 	}
 	if err == nil {
+		err = checkPolicyNote(n.dir, s.policy.Load().Revision > 0)
+	}
+	if err == nil {
 		err = n.inheritance.end(ctx, n.catalog, n.security.policy.Load().Revision > 0)
+	}
+	if err == nil {
+		err = notePolicy(n.dir)
 	}
 	if err != nil {
 		return fmt.Errorf("node: %w", err)
@@ -218,6 +224,10 @@ func (n *Node) readPolicy(ctx context.Context) error {
 	if old != nil && p.Revision == 0 && old.Revision != 0 {
 		// An emptied bucket must not undo the revocations.
 		return errors.New("access.json has vanished from the object store; restore it")
+	}
+	if old != nil && p.Revision == 1 && old.Revision > 1 && p.Updated.After(old.Updated) {
+		return errors.New("access.json has vanished from the object store, and was begun anew without its " +
+			"revocations; restore it, or restart the node to accept the new one")
 	}
 	s.policyAt.Store(int64(n.clock()))
 	if old != nil && old.Write == p.Write {

@@ -30,8 +30,8 @@ objects of the lost nodes; see --listing-lag. It then prints what each log has l
 that can be opened without a loss loses nothing. Accepting a loss cannot be undone.
 
 If a mirror copies these logs to a second region, the copies likely have records that the
-bucket lacks. --copies names that cluster, and the plan then says which copies have more. To
-keep those records in the logs, promote the copies instead; see 'btrlog mirror promote'.
+bucket lacks. --copies names that cluster, and the plan then says which copies have more. Such
+a log is not restored. To keep its records, promote the copy; see 'btrlog mirror promote'.
 
 If the command fails or is killed, run it again. It leaves the logs alone that are already
 restored. With --dry-run, it only prints the plan, and how far each log is archived.`
@@ -67,7 +67,7 @@ type restored struct {
 	Replace map[string]string `json:"replace,omitempty"` // empty if an earlier run has done it
 	// Archived is the last record in the bucket. Only a dry run has it.
 	Archived *btrlog.LSN `json:"archived_through,omitempty"`
-	// Copied is the last record of a copy that has more than the bucket, or than the restored log.
+	// Copied is the last record of a copy that has more than the bucket. Only a dry run has it.
 	Copied btrlog.LSN      `json:"copied_through,omitempty"`
 	Lost   []admin.Lost    `json:"lost"`
 	Holds  admin.LostHolds `json:"holds,omitempty"`
@@ -270,10 +270,10 @@ func (r *restorer) attempt(ctx context.Context, name string) (restored, error) {
 		log.Copied, err = r.copiedBeyond(ctx, info, *log.Archived)
 		return log, err
 	}
-	// A copy that cannot be read is found before any loss is accepted.
-	copied, err := r.copiedBeyond(ctx, info, 0)
-	if err != nil {
-		return log, err
+	if len(gone) >= info.Options.WriteQuorum {
+		if err := r.checkCopyHasNoMore(ctx, info); err != nil {
+			return log, err
+		}
 	}
 	w, err := r.client.OpenWriter(opening, name, options)
 	if err != nil {
@@ -282,9 +282,6 @@ func (r *restorer) attempt(ctx context.Context, name string) (restored, error) {
 	_ = w.Close(opening) // the open has recorded the result, and the next one recovers the tail
 	log.Lost = append(log.Lost, admin.LostOf(w.Info().Lost)...)
 	log.Holds = admin.HoldsOfLoss(info, w.Info().Lost)
-	if slices.ContainsFunc(w.Info().Lost, func(lost btrlog.LostRange) bool { return lost.From <= copied }) {
-		log.Copied = copied
-	}
 	return log, nil
 }
 

@@ -14,6 +14,23 @@ import (
 const copiesNotice = "If a mirror copies these logs to a second region, the copies may have records that the " +
 	"bucket lacks. To see that, add --copies with that cluster's context."
 
+// checkCopyHasNoMore refuses to give up records as lost that the log's copy still has.
+func (r *restorer) checkCopyHasNoMore(ctx context.Context, log btrlog.LogInfo) error {
+	if r.copies == nil {
+		return nil
+	}
+	archived, err := r.archived(ctx, log.Name)
+	if err != nil {
+		return err
+	}
+	copied, err := r.copiedBeyond(ctx, log, *archived)
+	if err != nil || copied == 0 {
+		return err
+	}
+	return fmt.Errorf("it is unchanged, because its copy in %s has more, up to LSN %d; 'btrlog mirror promote' "+
+		"keeps those records in the log. To restore it without them, leave --copies out", r.copiesIn, copied)
+}
+
 // copiedBeyond returns the last record of a log's copy, if that lies above the given LSN.
 func (r *restorer) copiedBeyond(ctx context.Context, log btrlog.LogInfo, lsn btrlog.LSN) (btrlog.LSN, error) {
 	if r.copies == nil {
