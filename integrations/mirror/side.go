@@ -15,6 +15,7 @@ import (
 	"github.com/btrlog/btrlog/internal/meta"
 	"github.com/btrlog/btrlog/internal/protocol"
 	"github.com/btrlog/btrlog/objstore"
+	"github.com/btrlog/btrlog/objstore/httpstore"
 	"github.com/btrlog/btrlog/own"
 	"github.com/btrlog/btrlog/retry"
 )
@@ -85,6 +86,9 @@ func (c *side) loadID(ctx context.Context) (string, error) {
 // verifyID returns ErrOtherCluster if the bucket is no longer the one that the side was opened on.
 func (c *side) verifyID(ctx context.Context) error {
 	id, err := c.loadID(ctx)
+	if errors.Is(err, httpstore.ErrOtherCluster) {
+		return fmt.Errorf("%w: %w", ErrOtherCluster, err)
+	}
 	if err == nil && id != c.id {
 		return fmt.Errorf("%w: the cluster %s has taken the place of %s", ErrOtherCluster, id, c.home)
 	}

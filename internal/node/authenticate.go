@@ -189,6 +189,9 @@ func (n *Node) guarded(a access, h http.HandlerFunc) http.HandlerFunc {
 			n.deny(w, r, err)
 			return
 		}
+		if n.guard.refuseStranger(w, r) {
+			return
+		}
 		if by != nil {
 			r = r.WithContext(proxy.WithCaller(context.WithValue(r.Context(), callerKey{}, by), by))
 			r.Body = &guardedBody{r.Body, n, by.proof}

@@ -16,6 +16,7 @@ import (
 	"github.com/btrlog/btrlog/internal/meta/identity"
 	"github.com/btrlog/btrlog/internal/network/storecount"
 	"github.com/btrlog/btrlog/objstore"
+	"github.com/btrlog/btrlog/objstore/httpstore"
 )
 
 // Package identity decides whether this node may serve. It checks the object store at startup and
@@ -45,6 +46,8 @@ const (
 // guard holds the node's identity.Keeper and the result of its last check.
 type guard struct {
 	keeper identity.Keeper
+	// cluster is the id for requests that arrive while the node starts. It is nil before the join.
+	cluster atomic.Pointer[string]
 
 	// renewal wakes keepRenewing, the only goroutine that records new starts. A renewal waits for
 	// the disks and for the store, so nothing else may wait for it.
@@ -387,4 +390,12 @@ func (n *Node) prober(ctx context.Context) {
 			n.cfg.Logger.Warn("object store answers again", "store", n.cfg.Store.String())
 		}
 	}
+}
+
+// refuseStranger refuses a request of another cluster's client, and reports whether it has.
+func (g *guard) refuseStranger(w http.ResponseWriter, r *http.Request) bool {
+	if own := g.cluster.Load(); own != nil {
+		return httpstore.RefuseStranger(w, r, *own)
+	}
+	return httpstore.RefuseStranger(w, r, "")
 }

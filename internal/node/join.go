@@ -48,6 +48,8 @@ func (n *Node) probeAndJoin(ctx context.Context) error {
 		}
 	}
 	n.cluster = n.dir.Cluster
+	id := n.cluster.String()
+	n.guard.cluster.Store(&id)
 	return nil
 }
 

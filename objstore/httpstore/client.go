@@ -125,6 +125,7 @@ type Store struct {
 	http1, http2, tls Transport
 	dialer            Dialer
 	closed            atomic.Bool
+	cluster           atomic.Pointer[string] // see StayWith
 	// slowest is the time.Duration that the winner of the last race took; see patience.
 	slowest atomic.Int64
 }

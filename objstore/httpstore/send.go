@@ -263,6 +263,9 @@ func (s *Store) roundTrip(
 		req.Header = r.header.Clone()
 	}
 	req.Header.Set(headerProgress, "1")
+	if cluster := s.cluster.Load(); cluster != nil {
+		req.Header.Set(HeaderCluster, *cluster)
+	}
 	if r.body != nil && len(r.body.bytes) > 0 {
 		// Leave GetBody nil. Otherwise the transport would resend a request after an HTTP/2 reset.
 		req.Body = io.NopCloser(timelimit.Metered(moving, r.body.reader()))
@@ -353,6 +356,9 @@ func (a *response) verdict(write bool) *failure {
 			// A proxy may send these statuses after it has forwarded the request.
 			f.kind, f.next = objstore.ErrUnknown, false
 		}
+		return f
+	}
+	if f := strangerOf(a.resp); f != nil {
 		return f
 	}
 	name := a.resp.Header.Get(headerError)

@@ -6,10 +6,8 @@ import (
 	"context"
 	"crypto/rand"
 	"encoding/binary"
-	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"log/slog"
 	"net"
 	"net/http"
@@ -45,8 +43,6 @@ const SlowStore = "btrlog: the object store is slow, but it answers, so the call
 
 // minDatagram is the lowest Config.MaxDatagramBytes. Every small message of an open must fit.
 const minDatagram = 512
-
-const identityPath = "/btrlog/v1/identity"
 
 // ReadAhead is the number of metadata records that a listing reads concurrently. The value is high
 // enough to list 100,000 logs in 10 s at 20 ms per read, and lower than the number of concurrent
@@ -146,7 +142,10 @@ func Connect(ctx context.Context, cfg Config) (*Conn, error) {
 		}
 		return nil, &failure.Error{Kind: kind, Op: op, Retryable: retryable && kind == failure.ErrUnavailable, Err: err}
 	}
-	if err := c.openStore(ctx); err != nil {
+	asking, stopAsking := context.WithCancel(ctx)
+	defer stopAsking()
+	given, err := c.openStore(asking)
+	if err != nil {
 		return fail(failure.ErrUnavailable, err)
 	}
 	catalog, err := meta.New(c.Requests.Metadata.Wrap(c.Store),
@@ -156,6 +155,14 @@ func Connect(ctx context.Context, cfg Config) (*Conn, error) {
 	}
 	c.Catalog = catalog
 	cluster, err := catalog.LoadCluster(ctx)
+	if c.cluster = wire.ClusterID(cluster.ID); err == nil {
+		c.stayWithCluster()
+	}
+	if given != nil { // a mixed list may also be why the cluster was not found
+		if err := c.refuseMixedList(ctx, given, err == nil); err != nil {
+			return fail(failure.ErrInvalid, err)
+		}
+	}
 	if errors.Is(err, meta.ErrNotFound) {
 		err = fmt.Errorf("there is no cluster at root %q of %s: check the store and the root, "+
 			"or start a log node first", cfg.Root, c.Store)
@@ -163,7 +170,6 @@ func Connect(ctx context.Context, cfg Config) (*Conn, error) {
 	if err != nil {
 		return fail(failure.ErrUnavailable, err)
 	}
-	c.cluster = wire.ClusterID(cluster.ID)
 	if err := c.Transport.Start(c.cluster, catalog); err != nil {
 		return fail(failure.ErrUnavailable, err)
 	}
@@ -270,15 +276,16 @@ func (c *Conn) ListingLag() time.Duration {
 	return defaultListingLag
 }
 
-func (c *Conn) openStore(ctx context.Context) error {
+// openStore returns the answers of Config.Nodes, if it has had to ask them.
+func (c *Conn) openStore(ctx context.Context) (*introductions, error) {
 	switch {
 	case c.Config.Store != nil:
 		c.Store = c.Config.Store
-		return nil
+		return nil, nil
 	case c.Config.StoreURL != "":
 		s, err := objstore.Open(ctx, c.Config.StoreURL)
 		c.Store, c.ownsStore = s, err == nil
-		return err
+		return nil, err
 	}
 	urls := c.withAddresses(ctx, c.givenNodes())
 	for i := range urls {
@@ -293,101 +300,23 @@ func (c *Conn) openStore(ctx context.Context) error {
 	}
 	s, err := httpstore.New(urls, o)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	c.Store, c.ownsStore = nodeStore{s.(*httpstore.Store), c.Config.Timeout}, true
-	if c.Config.Root == "" {
-		c.Config.Root, err = c.rootOf(ctx, urls)
+	switch {
+	case c.Config.Root == "":
+		return c.learnRoot(ctx, urls)
+	case len(urls) > 1:
+		return c.askIdentities(ctx, urls), nil
 	}
-	return err
+	return nil, nil
 }
 
-// startingPause is the delay between requests to nodes that are still starting.
-const startingPause = 50 * time.Millisecond
-
-// rootOf asks the nodes for the cluster's key prefix. It waits for nodes that are still starting,
-// because programs often start together with their cluster. It also asks again if nodes are slow.
-func (c *Conn) rootOf(ctx context.Context, urls []string) (string, error) {
-	var waiting error
-	for {
-		root, starting, err := c.askRoot(ctx, urls)
-		if ctx.Err() != nil && waiting != nil {
-			return "", waiting // more informative than the timeout
-		}
-		if err == nil || !starting && !errors.Is(err, context.DeadlineExceeded) {
-			return root, err
-		}
-		if waiting = err; Sleep(ctx, startingPause) != nil {
-			return "", waiting
-		}
+// stayWithCluster keeps a client that reaches the store through nodes from those of other clusters.
+func (c *Conn) stayWithCluster() {
+	if s, ok := c.Store.(interface{ StayWith(cluster string) }); ok && c.ownsStore {
+		s.StayWith(c.ClusterID())
 	}
-}
-
-// identity is the part of a node's self-description that the client needs.
-type identity struct {
-	KeepsCopiesApart bool `json:"keeps_copies_apart"`
-
-	Root string
-	Lag  *int64 `json:"listing_lag_ms"` // older nodes omit it
-
-	starting bool // the node is not ready yet
-}
-
-// askRoot queries all nodes concurrently and uses the first successful reply, so a hung node causes
-// no delay. If all fail, starting reports whether any node is still starting.
-func (c *Conn) askRoot(ctx context.Context, urls []string) (root string, starting bool, err error) {
-	ctx, cancel := context.WithTimeout(ctx, AskTimeout)
-	defer cancel()
-	type nodeReply struct {
-		id  identity
-		err error
-	}
-	replies := make(chan nodeReply, len(urls))
-	for _, u := range urls {
-		go func() {
-			id, err := c.askIdentity(ctx, u)
-			replies <- nodeReply{id, err}
-		}()
-	}
-	var errs []error
-	var denied error
-	for range urls {
-		a := <-replies
-		if a.err == nil {
-			if a.id.Lag != nil && c.Config.ListingLag == 0 {
-				if c.Config.ListingLag = time.Duration(*a.id.Lag) * time.Millisecond; *a.id.Lag == 0 {
-					c.Config.ListingLag = -1 // no lag
-				}
-			}
-			return a.id.Root, false, nil
-		}
-		if kind, _, _ := failure.KindOf(a.err); kind == failure.ErrDenied {
-			denied = a.err
-		}
-		starting = starting || a.id.starting
-		errs = append(errs, a.err)
-	}
-	if denied != nil && !starting { // one reason is easier to read than the same one from each node
-		return "", false, denied
-	}
-	return "", starting, fmt.Errorf("no node reported its identity: %w", errors.Join(errs...))
-}
-
-func (c *Conn) askIdentity(ctx context.Context, url string) (id identity, err error) {
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, url+identityPath, nil)
-	if err != nil {
-		return id, err
-	}
-	resp, err := c.Transport.HTTP().Do(req)
-	if err != nil {
-		return id, err
-	}
-	defer resp.Body.Close()
-	if resp.StatusCode != http.StatusOK {
-		id.starting = resp.StatusCode == http.StatusServiceUnavailable
-		return id, fmt.Errorf("%s: %w", req.URL.Host, transport.ResponseError(resp))
-	}
-	return id, json.NewDecoder(io.LimitReader(resp.Body, 64<<10)).Decode(&id)
 }
 
 // Close implements btrlog.Client.Close.

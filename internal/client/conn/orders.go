@@ -16,6 +16,7 @@ import (
 	"github.com/btrlog/btrlog/internal/meta"
 	"github.com/btrlog/btrlog/internal/network/transport"
 	"github.com/btrlog/btrlog/internal/network/wire"
+	"github.com/btrlog/btrlog/objstore/httpstore"
 )
 
 // The healer decides where a log belongs, but a live writer makes the move itself (P11), because
@@ -122,6 +123,7 @@ func (c *Conn) ordersRequest(ctx context.Context, method, address string, query 
 	if err != nil {
 		return nil, err
 	}
+	req.Header.Set(httpstore.HeaderCluster, c.ClusterID()) // a copy has the same id as its log
 	resp, err := c.Transport.HTTP().Do(req)
 	if err != nil || resp.StatusCode == http.StatusOK {
 		return resp, err
