@@ -268,6 +268,7 @@ func TestSurviveFlags(t *testing.T) {
 	}
 	h.start("c1")
 	hasAll(t, h.do("log set --survive zone orders").out, "log orders is on", "profile zone, 2 of 3")
+	refused(t, h.try("log set --zones 1 orders"), 2, "would lose its profile zone", "--yes")
 	hasAll(t, h.nodesOf("orders"), " b1 c1")
 	hasAll(t, h.do("log info --json orders").out, `"survive":"zone"`)
 	h.goesOn(w)

@@ -239,3 +239,38 @@ func TestAChangeOfHomeHasADryRunAndReportsHolds(t *testing.T) {
 		t.Error(output)
 	}
 }
+
+func TestALimitThatTakesRecordsAtOnceNeedsConsent(t *testing.T) {
+	t.Parallel()
+	s := newSite(t)
+	log := s.fill("orders", "shop")
+	rig.Must(t, log.Archive(t.Context(), logRecords))
+	rig.Must(t, log.Archive(t.Context(), rig.Fill(t, log.Writer, 2))) // the newest object always stays
+
+	unchanged(func() {
+		s.wantCode(2, "log set --retain 1B orders", "was not changed", "LSN 1..6", "--yes")
+		s.wantCode(2, "log set --retain-age 1ns orders", "was not changed", "--yes")
+	}, s)
+	s.do("log set --retain 1GiB --retain-age 30d orders")
+	s.do("log set --retain 1B --yes orders")
+	s.do("log set --retain 2B orders")
+}
+
+func TestAGroupsHoldsChangeOnlyWithConsent(t *testing.T) {
+	t.Parallel()
+	s := newSite(t)
+	s.do("log create orders")
+	s.do("group create shop orders")
+	info, err := s.client.Info(t.Context(), "orders")
+	rig.Must(t, err)
+	hold := info.Holds[0].Name
+
+	unchanged(func() {
+		for _, line := range []string{"release orders " + hold, "hold --expiry 1s orders " + hold, "release shop order"} {
+			s.wantCode(2, "log "+line, "a group's hold", "--yes")
+		}
+		s.wantCode(2, "export --to "+t.TempDir()+" --hold "+hold+" orders", "choose another name")
+		s.wantCode(2, "export --to "+t.TempDir()+" --hold protect orders", "choose another name")
+	}, s)
+	s.do("log release --yes orders " + hold)
+}

@@ -2,10 +2,15 @@ package main_test
 
 import (
 	"encoding/json"
+	"net/http/httptest"
 	"os"
 	"path/filepath"
+	"strconv"
 	"strings"
 	"testing"
+
+	"github.com/btrlog/btrlog/objstore/httpstore"
+	"github.com/btrlog/btrlog/objstore/memory"
 )
 
 func TestKeyCommands(t *testing.T) {
@@ -95,4 +100,20 @@ func TestEncryptedLog(t *testing.T) {
 	prints(`"whole":true`, "", "export", "--read", export, "--json")
 	bad(t, run(t, "", "log", "export", "--read", export), 1, "is encrypted", "--key-file")
 	bad(t, run(t, "", "log", "export", "--read", export, "--key-file", other), 1, "LSN 1", "is not in this copy")
+}
+
+func TestAnEncryptedLogGoesToABucketOnlyWithConsent(t *testing.T) {
+	t.Parallel()
+	keys := filepath.Join(t.TempDir(), "team.keys")
+	good(t, "", "key", "new", keys)
+	name := "plain-text-" + strconv.Itoa(os.Getpid())
+	good(t, "", onShared(t, "create", "--key-file", keys, name)...)
+	deleteAfter(t, name)
+	good(t, "card\n", onShared(t, "append", "--key-file", keys, name)...)
+
+	lake := httptest.NewServer(httpstore.Handler(memory.New(memory.Options{}), "", httpstore.HandlerOptions{}))
+	defer lake.Close()
+	line := []string{"export", "--nodes", sharedNodes(t), "--key-file", keys, "--to", lake.URL, name}
+	bad(t, run(t, "", line...), 2, "is encrypted", "--decrypt")
+	hasAll(t, good(t, "", append(line, "--decrypt")...), "1 new record")
 }

@@ -65,3 +65,15 @@ func TestClusterRetire(t *testing.T) {
 		"retired", "new node id")
 	bad(t, run(t, "", args("log", "create", "--on", "n1", "--n", "1", "other")...), 2, `node "n1" is retired`)
 }
+
+func TestResumingAFinishedExportNeedsTheLogUnchanged(t *testing.T) {
+	t.Parallel()
+	name := newLog(t)
+	resume := onShared(t, "export", "--output", filepath.Join(t.TempDir(), "nightly"), "--resume", name)
+	good(t, "one\n", onShared(t, "append", name)...)
+	good(t, "", resume...)
+	good(t, "", resume...)
+	good(t, "two\nthree\n", onShared(t, "append", name)...)
+	bad(t, run(t, "", resume...), 1, "is finished, and lacks LSN 2..3", "--from 2")
+	good(t, "", append(resume, "--to", "1")...)
+}

@@ -14,6 +14,7 @@ func TestMarksAfterAnUpgrade(t *testing.T) {
 	current := c.clients[0]
 	const mark = "log mark --kind mount --yes turns"
 	c.refused("a mark before finalize", c.start(current, mark).Process)
+	c.refused("a new log that cannot get its mark", c.start(current, "log create --kind mount shop").Process)
 	c.succeed(c.start(current, "cluster finalize"))
 	c.succeed(c.start(current, mark))
 	c.succeed(c.start(current, "log mark --remove turns"))

@@ -20,12 +20,17 @@ const notePrefix = "_filter-"
 type Module struct {
 	// SHA256 identifies it, as the method of that name in package filter does.
 	SHA256 string
-	// Logger receives the warning about a change. Nil means slog.Default().
+	// MayDiffer lets it continue a folder whose last records have passed another module.
+	MayDiffer bool
+	// Logger is told of such a change. Nil means slog.Default().
 	Logger *slog.Logger
 }
 
-// NewFilteredBy is like [NewFiltered], and notes the module in the folder. It warns if the folder's
-// last records have passed another one.
+// ErrOtherModule means that a folder's last records have passed another module of the filter.
+var ErrOtherModule = errors.New("its records have passed another module of the filter, and would stay as they are")
+
+// NewFilteredBy is like [NewFiltered], and notes the module in the folder. Its first write fails
+// with [ErrOtherModule] if that has changed, unless the module may differ.
 func NewFilteredBy(folder Folder, format Format, module Module) export.Sink {
 	module.Logger = cmp.Or(module.Logger, slog.Default())
 	return &sink{folder: folder, format: format, filtered: true, unnoted: &module}
@@ -39,8 +44,7 @@ type note struct {
 
 func noteName(n uint64) string { return fmt.Sprintf("%s%020d", notePrefix, n) }
 
-// noteModule runs before the sink's first batch, which begins at first. It warns before it writes,
-// so a crash may repeat the warning but never loses it.
+// noteModule runs before the sink's first batch, which begins at first.
 func (s *sink) noteModule(ctx context.Context, first btrlog.LSN) error {
 	module := s.unnoted
 	if s.lastNote != 0 {
@@ -53,8 +57,10 @@ func (s *sink) noteModule(ctx context.Context, first btrlog.LSN) error {
 		if last.SHA256 == module.SHA256 {
 			return nil
 		}
-		module.Logger.Warn("the folder's earlier records have passed another module of the filter, and stay as "+
-			"they are; to filter all alike, choose a new destination",
+		if !module.MayDiffer {
+			return fmt.Errorf("%v: %w", s.folder, ErrOtherModule)
+		}
+		module.Logger.Info("the folder goes on with another module of the filter",
 			"folder", s.folder.String(), "from", uint64(first), "old", last.SHA256, "new", module.SHA256)
 	}
 

@@ -100,25 +100,26 @@ func TestAPauseIsNotTheFiltersTime(t *testing.T) {
 	equal(t, len(textsIn(t, n.Dir+"/lake/log")), records)
 }
 
-func TestAChangedModuleIsAnnouncedOnce(t *testing.T) {
+func TestAChangedModuleNeedsConsentOnce(t *testing.T) {
 	n := startNodes(t)
 	client := n.client(t)
-	const nothing = "\x01"
-	for _, step := range []struct{ code, warning string }{
-		{code: ""},
-		{code: ""},
-		{code: nothing, warning: "from=3"},
-		{code: nothing},
-		{code: "", warning: "from=5"},
-	} {
+	const nothing, line = "\x01", "export --to lake --format jsonl --filter filter.wasm log"
+	for i, step := range []struct {
+		code      string
+		isChanged bool
+	}{{"", false}, {"", false}, {nothing, true}, {nothing, false}, {"", true}} {
 		add(t, client, "log", "record")
 		cluster.Must(t, os.WriteFile(n.Dir+"/filter.wasm", module(step.code), 0o644))
-		p := process.MustStart(t, n.command("export --to lake --format jsonl --filter filter.wasm log"))
-		cluster.Must(t, p.Wait())
-		said := p.Stderr()
-		if strings.Contains(said, "another module") != (step.warning != "") || !strings.Contains(said, step.warning) {
-			t.Fatalf("want the warning %q, got %q", step.warning, said)
+		p := process.MustStart(t, n.command(line))
+		if !step.isChanged {
+			cluster.Must(t, p.Wait())
+			continue
 		}
+		if p.Wait() == nil || !strings.Contains(p.Stderr(), "--filter-changed") {
+			t.Fatalf("the export with another module says %q", p.Stderr())
+		}
+		equal(t, len(textsIn(t, n.Dir+"/lake/log")), i)
+		cluster.Must(t, process.MustStart(t, n.command(line+" --filter-changed")).Wait())
 	}
 	equal(t, len(textsIn(t, n.Dir+"/lake/log")), 5)
 }

@@ -48,7 +48,7 @@ func logCreate(c *cli.Connection) *cobra.Command {
 	var retain cli.KeptSize
 	var durability string
 	var mark btrlog.Mark
-	var asJSON bool
+	var asJSON, exactKind bool
 	cmd := &cobra.Command{
 		Use:   "create NAME",
 		Short: "Create a log",
@@ -91,19 +91,17 @@ if the cluster cannot keep that promise, and says what is missing.
 	f.BoolVar(&o.Positions, "positions", false,
 		"let the writer give each record a position, such as a byte offset or a timestamp")
 	markFlags(cmd, &mark)
+	f.BoolVar(&exactKind, "exact-kind", false, "take the kind even if it looks misspelt")
 	cli.JSONFlag(cmd, &asJSON, "the new log as one JSON object, as 'log info' prints it")
 	run := c.With(func(ctx context.Context, cmd *cobra.Command, client *btrlog.Client, args []string) error {
-		o.SegmentBytes, o.RetainBytes, o.Durability = int64(segment), int64(retain.ByteSize), btrlog.Durability(durability)
+		o.SegmentBytes, o.RetainBytes = int64(segment), int64(retain.ByteSize)
+		o.Durability = btrlog.Durability(durability)
+		if err := checkMarkable(ctx, cmd, client, args[0], mark); err != nil {
+			return err
+		}
 		info, err := client.As(mark).Create(ctx, args[0], o)
 		if err != nil {
 			return err
-		}
-		if meant := meantKind(mark.Kind); meant != "" && info.Mark.Kind != "" {
-			cmd.PrintErrf("warning: a program of kind %s cannot open this log; if you meant that kind, change the "+
-				"mark with 'btrlog log mark'\n", meant)
-		}
-		if info.Mark.Kind != mark.Kind {
-			cmd.PrintErrln("warning: the log has no mark; 'btrlog log mark' sets one, or says why it cannot")
 		}
 		if asJSON {
 			return cli.PrintJSON(cmd.OutOrStdout(), describe(info))
@@ -119,6 +117,10 @@ if the cluster cannot keep that promise, and says what is missing.
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		if twice := cli.Repeated(o.Nodes); twice != "" { // validate before connecting
 			return cli.Usagef("--on names %s twice; a log has each node once", twice)
+		}
+		if meant := meantKind(mark.Kind); meant != "" && !exactKind {
+			return cli.Usagef("log %q was not created: did you mean --kind %s? That program could not open a log of "+
+				"kind %s; if this is your own program's kind, add --exact-kind", args[0], meant, mark.Kind)
 		}
 		return run(cmd, args)
 	}

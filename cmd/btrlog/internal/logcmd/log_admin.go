@@ -93,7 +93,8 @@ rereads the options. The nodes take turns, so with three nodes, a change reaches
 them within half an hour. A writer rereads the flush age when it cuts a segment by age, at
 most once every ten minutes.
 
-Retention removes records permanently. The nodes trim only whole, archived segments.`,
+Retention removes records permanently. The nodes trim only whole, archived segments. A limit
+that would remove records at once needs --yes.`,
 		Example: `  btrlog log set --survive zone+node orders
   btrlog log set --retain 100GiB orders
   btrlog log set --retain-age 168h --retain 0 orders    # keep a week, regardless of size`,
@@ -108,7 +109,7 @@ Retention removes records permanently. The nodes trim only whole, archived segme
 	f.DurationVar(&flushAge, "flush-age", 0,
 		"age at which a partial segment is archived, such as 5m; negative means never")
 	run := c.With(func(ctx context.Context, cmd *cobra.Command, client *btrlog.Client, args []string) error {
-		resize, err := shape.resize(ctx, cmd, client, args[0])
+		resize, err := shape.resize(ctx, cmd, client, args[0], dryRun)
 		if err != nil {
 			return err
 		}
@@ -122,12 +123,18 @@ Retention removes records permanently. The nodes trim only whole, archived segme
 		if f.Changed("flush-age") {
 			u.FlushAge = &flushAge
 		}
+		viaSecureNodes := c.Files != nil && !cli.UsesStore(cmd)
+		if !dryRun && !shape.sure {
+			if err := refuseLossToRetention(ctx, as.client(client), args[0], u, viaSecureNodes); err != nil {
+				return as.explain(err)
+			}
+		}
 		info, err := as.client(client).UpdateLog(ctx, args[0], u)
 		if err != nil {
 			return as.explain(err)
 		}
 		if dryRun {
-			return forecastOptions(ctx, cmd, client, info, c.Files != nil && !cli.UsesStore(cmd))
+			return forecastOptions(ctx, cmd, client, info, viaSecureNodes)
 		}
 		if resize != nil {
 			return shape.await(ctx, cmd, &admin.Healer{Connection: c, Client: client}, info)

@@ -131,8 +131,9 @@ func (o *copying) checkDeletable(ctx context.Context, client *btrlog.Client, sou
 	}
 	_, err = own.DeleteLog(ctx, client, log, btrlog.Terms{DryRun: true}, o.formats...)
 	if holds := log.HoldsThrough(btrlog.BeyondEnd - 1); errors.Is(err, btrlog.ErrHeld) && len(holds) > 0 {
-		return log, fmt.Errorf("the hold %q would keep log %s from being deleted; end its reader, "+
-			"and run 'btrlog log release %[2]s %[1]s'", holds[0], source)
+		step := cli.OrElse(cli.IsGroupsHold(holds[0]), "see 'btrlog group leave' and 'btrlog group delete'",
+			"end its reader, and run 'btrlog log release "+source+" "+holds[0]+"'")
+		return log, fmt.Errorf("the hold %q would keep log %s from being deleted; %s", holds[0], source, step)
 	}
 	return log, err
 }

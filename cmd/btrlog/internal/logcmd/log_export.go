@@ -110,7 +110,9 @@ func (o *exportFlags) run(ctx context.Context, cmd *cobra.Command, client *btrlo
 	if err != nil {
 		return err
 	}
-	if !have.Whole {
+	if have.Whole {
+		err = o.checkUpToDate(ctx, client, info, have)
+	} else {
 		err = o.write(ctx, cmd, client, &info, file, &have)
 	}
 	// Make the file durable before reporting success. Sync after a failure too, for --resume.
@@ -121,6 +123,32 @@ func (o *exportFlags) run(ctx context.Context, cmd *cobra.Command, client *btrlo
 		return err
 	}
 	return o.report(cmd, name, have)
+}
+
+// checkUpToDate fails if a finished export lacks records that the command has asked for. A nightly
+// --resume would otherwise succeed for ever with the first night's file.
+func (o *exportFlags) checkUpToDate(
+	ctx context.Context, client *btrlog.Client, log btrlog.LogInfo, have export.Scan,
+) error {
+	last := btrlog.LSN(o.cat.to)
+	if last == 0 {
+		r, err := client.OpenReader(ctx, log.Name)
+		if err == nil {
+			last, err = r.Tail(ctx)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	next := max(btrlog.LSN(have.Last)+1, btrlog.LSN(o.cat.from))
+	if have.Records == 0 {
+		next = max(next, log.TrimBefore)
+	}
+	if last < next {
+		return nil
+	}
+	return cli.Hint(fmt.Errorf("the export in %s is finished, and lacks %s", o.output, cli.LSNRange(next, last)),
+		fmt.Sprintf("export those to another file, with --from %d", next))
 }
 
 // write sends the rest of an export to w. It updates the argument named have, which describes the

@@ -68,8 +68,21 @@ func checkHoldIsMeant(ctx context.Context, cmd *cobra.Command, client *btrlog.Cl
 	return cli.NoSuchSubcommand(cmd, name, "hold")
 }
 
+const groupsHoldHelp = "allow this for a hold of a group, whose readers may then lose records"
+
+// refuseGroupsHold keeps the holds that a group sets and moves by itself.
+func refuseGroupsHold(log, name string, sure bool) error {
+	if sure || !cli.IsGroupsHold(name) {
+		return nil
+	}
+	return cli.Usagef("the hold %s of log %s was not changed: the name is that of a group's hold, without which its "+
+		"readers may lose records; use 'btrlog group trim', 'group leave' or 'group delete', or repeat the command "+
+		"with --yes", name, log)
+}
+
 func logHold(c *cli.Connection) *cobra.Command {
 	var h btrlog.Hold
+	var sure bool
 	cmd := &cobra.Command{
 		Use:   "hold NAME HOLD",
 		Short: "Keep a log from being trimmed past an LSN",
@@ -90,9 +103,13 @@ has one, so upgrade its writer and its readers first.`,
 		"let the hold end if it is not renewed for this long, or never (default: as it is, or never)")
 	f.DurationVar(&h.StuckAfter, "stuck-after", 0,
 		"raise an alert if it is not renewed for this long, or never (default: as it is, or never)")
+	f.BoolVar(&sure, "yes", false, groupsHoldHelp)
 	cli.AllowZero(f, "from", "expiry", "stuck-after")
 	cmd.RunE = c.With(func(ctx context.Context, cmd *cobra.Command, client *btrlog.Client, args []string) error {
 		h.Name = args[1]
+		if err := refuseGroupsHold(args[0], h.Name, sure); err != nil {
+			return err
+		}
 		if err := checkHoldIsMeant(ctx, cmd, client, args[0], h.Name); err != nil {
 			return err
 		}
@@ -145,7 +162,8 @@ func keepTimes(ctx context.Context, client *btrlog.Client, log string, h *btrlog
 }
 
 func logRelease(c *cli.Connection) *cobra.Command {
-	return &cobra.Command{
+	var sure bool
+	cmd := &cobra.Command{
 		Use:   "release NAME HOLD",
 		Short: "Remove a hold",
 		Long: `Remove a hold; 'btrlog log info' lists them. Retention and trims may then remove records
@@ -161,6 +179,9 @@ that the hold's owner has yet to read. An exporter that is running sets its hold
 			if i < 0 {
 				return cli.Hint(fmt.Errorf("log %s has no hold %q", info.Name, args[1]), "'btrlog log info' lists them")
 			}
+			if err := refuseGroupsHold(info.Name, args[1], sure); err != nil {
+				return err
+			}
 			if err := client.ReleaseHold(ctx, info.Name, info.Holds[i]); err != nil {
 				return err
 			}
@@ -168,4 +189,6 @@ that the hold's owner has yet to read. An exporter that is running sets its hold
 			return err
 		}),
 	}
+	cmd.Flags().BoolVar(&sure, "yes", false, groupsHoldHelp)
+	return cmd
 }

@@ -1,6 +1,7 @@
 package logcmd
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"strings"
@@ -16,10 +17,12 @@ import (
 )
 
 func describeLimits(o btrlog.LogOptions) string {
-	return fmt.Sprintf("%s, %s; flush age %s",
-		cli.OrElse(o.RetainAge > 0, o.RetainAge.String(), "any age"),
-		cli.OrElse(o.RetainBytes > 0, input.FormatSize(o.RetainBytes), "any size"),
-		cli.OrElse(o.FlushAge > 0, o.FlushAge.String(), "never"))
+	return describeRetention(o) + "; flush age " + cli.OrElse(o.FlushAge > 0, o.FlushAge.String(), "never")
+}
+
+func describeRetention(o btrlog.LogOptions) string {
+	return cli.OrElse(o.RetainAge > 0, o.RetainAge.String(), "any age") + ", " +
+		cli.OrElse(o.RetainBytes > 0, input.FormatSize(o.RetainBytes), "any size")
 }
 
 // forecastOptions prints the dry run of 'log set'. The log has the options that it would get.
@@ -48,6 +51,45 @@ func forecastOptions(
 	}
 	return cli.Forecast(cmd, trim, "lose %s to retention", cli.LSNRange(log.TrimBefore, kept-1))
 }
+
+// refuseLossToRetention refuses new limits that take records which the present limits keep. A slip
+// in a unit, such as 6m for six months, would otherwise cost the log's history.
+func refuseLossToRetention(
+	ctx context.Context, client *btrlog.Client, name string, u btrlog.LogUpdate, viaSecureNodes bool,
+) error {
+	if u.RetainAge == nil && u.RetainBytes == nil {
+		return nil
+	}
+	u.DryRun = true
+	planned, err := client.UpdateLog(ctx, name, u)
+	if err != nil {
+		return err
+	}
+	present, err := client.Info(ctx, name)
+	if err != nil {
+		return err
+	}
+	was, will := present.Options, planned.Options
+	if !isTighter(will.RetainAge, was.RetainAge) && !isTighter(will.RetainBytes, was.RetainBytes) {
+		return nil
+	}
+
+	const consent = "to confirm, repeat the command with --yes"
+	keptSoFar, errSoFar := firstRetained(ctx, client, present, viaSecureNodes)
+	kept, err := firstRetained(ctx, client, planned, viaSecureNodes)
+	switch err = cmp.Or(err, errSoFar); {
+	case err != nil:
+		return cli.Hint(fmt.Errorf("log %q was not changed: cannot tell which records the limit would remove: %w",
+			name, err), consent)
+	case kept > max(keptSoFar, planned.TrimBefore):
+		return cli.Usagef("log %q was not changed: to retain %s, the nodes would permanently remove %s; %s",
+			name, describeRetention(will), cli.LSNRange(planned.TrimBefore, kept-1), consent)
+	}
+	return nil
+}
+
+// isTighter compares two limits, of which 0 means none.
+func isTighter[T ~int64](limit, than T) bool { return limit > 0 && (than == 0 || limit < than) }
 
 // losingBefore returns the step in which a log loses its records below an LSN, if it has any.
 func losingBefore(kept btrlog.LSN, action string, log btrlog.LogInfo) cli.Step {

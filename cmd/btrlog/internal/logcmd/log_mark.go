@@ -83,6 +83,20 @@ func markFlags(cmd *cobra.Command, mark *btrlog.Mark) {
 	cli.AllowZero(f, "label")
 }
 
+// checkMarkable refuses to create a log that would lack the mark which the user has asked for. Any
+// append or trim could destroy its program's data.
+func checkMarkable(ctx context.Context, cmd *cobra.Command, client *btrlog.Client, name string, m btrlog.Mark) error {
+	if m.Kind == "" || cmd.Flag("no-marks").Value.String() == "true" {
+		return nil
+	}
+	allowed, err := client.AllowsMarks(ctx)
+	if err == nil && !allowed {
+		return cli.Hint(fmt.Errorf("log %q was not created: the cluster cannot mark logs yet", name),
+			"upgrade all nodes and run 'btrlog cluster finalize', or leave --kind out")
+	}
+	return err
+}
+
 // override is the flag --as of the commands that a mark forbids.
 type override struct{ kind string }
 

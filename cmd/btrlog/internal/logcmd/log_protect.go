@@ -12,7 +12,7 @@ import (
 )
 
 // protectHold is the name of the hold that 'log protect' sets.
-const protectHold = "protect"
+const protectHold = cli.ProtectHold
 
 const protectLong = `Keep a log from being deleted, by any command or program. Trims and retention go on as usual.
 To keep records too, see 'btrlog log hold'.

@@ -32,7 +32,8 @@ func (o *resizeFlags) flags(cmd *cobra.Command) {
 	f.IntVar(&o.to.Replicas, "n", 0, "number of nodes that store the log; this removes the log's profile")
 	f.IntVar(&o.to.WriteQuorum, "qw", 0, "write quorum (default with --n: a majority)")
 	f.IntVar(&o.to.Zones, "zones", 0, "minimum number of zones that the nodes must span")
-	f.BoolVar(&o.sure, "yes", false, "allow a write quorum of 1, with which one lost disk may lose records")
+	f.BoolVar(&o.sure, "yes", false,
+		"allow a limit that removes records at once, the removal of a profile, or a write quorum of 1")
 	f.BoolVar(&o.noWait, "no-wait", false, "do not wait until the log has its new nodes")
 }
 
@@ -42,7 +43,7 @@ func (*resizeFlags) given(cmd *cobra.Command) bool {
 
 // resize returns the new shape. Without a profile, what the flags do not name stays as it is.
 func (o *resizeFlags) resize(
-	ctx context.Context, cmd *cobra.Command, client *btrlog.Client, name string,
+	ctx context.Context, cmd *cobra.Command, client *btrlog.Client, name string, dryRun bool,
 ) (*btrlog.Resize, error) {
 	if !o.given(cmd) || o.to.Survive != "" {
 		return cli.OrElse(o.given(cmd), &o.to, nil), nil
@@ -60,6 +61,10 @@ func (o *resizeFlags) resize(
 	if err == nil && !o.sure && cmp.Or(to.WriteQuorum, to.Replicas/2+1) == 1 && info.Options.WriteQuorum > 1 {
 		return nil, cli.Usagef("log %q was not changed: with a write quorum of 1, one lost disk may lose acknowledged "+
 			"records; to confirm, repeat the command with --yes", name)
+	}
+	if profile := info.Options.Survive; err == nil && !o.sure && !dryRun && profile != "" {
+		return nil, cli.Usagef("log %q was not changed: it would lose its profile %s, and might no longer survive "+
+			"those failures; choose another with --survive, or repeat the command with --yes", name, profile)
 	}
 	return &to, err
 }

@@ -63,6 +63,9 @@ func (r *running) run(
 		return cli.Usagef("--hold-expiry must not be negative; write never for a hold that does not end")
 	case r.Hold.Expiry != 0 && r.Hold.Name == "":
 		return cli.Usagef("--hold-expiry needs --hold")
+	case r.Hold.Name == cli.ProtectHold, cli.IsGroupsHold(r.Hold.Name):
+		return cli.Usagef("--hold %s would move the hold of a group or of 'log protect'; choose another name",
+			r.Hold.Name)
 	}
 	if len(logs) > 1 { // a single log has nobody to take turns with, and is faster if it keeps its buffers
 		var err error
@@ -100,6 +103,8 @@ func (r *running) run(
 			}
 			if errors.Is(err, btrlog.ErrTrimmed) || errors.Is(err, btrlog.ErrDataLoss) {
 				fail(gapHint(err, s))
+			} else if errors.Is(err, files.ErrOtherModule) {
+				fail(cli.Hint(err, "choose a new destination to filter all records alike, or give --filter-changed"))
 			} else if err != nil {
 				fail(fmt.Errorf("log %s: %w", log, err))
 			}
@@ -146,13 +151,15 @@ func exportCommand() *cobra.Command {
 	var r running
 	var format, wasm string
 	var limits filter.Limits
+	var decrypt, filterChanged bool
 	cmd := &cobra.Command{
 		Use:   "export LOG...",
 		Short: "Write logs as Parquet or JSON Lines, each record once",
 		Long: `Write logs as Parquet or JSON Lines, for DuckDB or Spark. Each log gets a folder below
 --to. The command continues where that folder ends, so each record is written once, even
-after a crash or beside a second exporter. With --key-file, the files are not encrypted.
-It warns of records that an operator has given up, and goes on behind them.
+after a crash or beside a second exporter. The files are never encrypted, so an
+encrypted log needs --decrypt to go to an object store. The command warns of records that
+an operator has given up, and goes on behind them.
 
 A filter is a WebAssembly module that changes or drops records; see docs/STREAMS.md. If it
 fails, the export stops before that record. For a copy that can be appended to a log
@@ -170,6 +177,8 @@ again, see 'btrlog log export'.`,
 	f.StringVar(&wasm, "filter", "", "pass each record through the WebAssembly module in this `file`")
 	f.Var((*cli.ByteSize)(&limits.MemoryBytes), "filter-memory", "limit for the filter's memory")
 	f.DurationVar(&limits.Time, "filter-time", time.Second, "limit for the filter's time on one record")
+	f.BoolVar(&filterChanged, "filter-changed", false, "continue a folder whose records have passed another module")
+	f.BoolVar(&decrypt, "decrypt", false, "allow an encrypted log's records into an object store, as plain text")
 	cli.RefuseZero(f, "to", "format", "filter", "filter-memory", "filter-time")
 	cmd.RunE = c.With(func(ctx context.Context, cmd *cobra.Command, client *btrlog.Client, logs []string) error {
 		kind := files.Format(input.Word(format))
@@ -182,6 +191,11 @@ again, see 'btrlog log export'.`,
 		to, err := cli.ReadDestination(cmd, "to")
 		if err != nil {
 			return err
+		}
+		if to.Directory == "" && !decrypt {
+			if err := refuseEncrypted(ctx, client, logs); err != nil {
+				return err
+			}
 		}
 		folder, err := foldersAt(cmd, to)
 		if err != nil {
@@ -198,7 +212,7 @@ again, see 'btrlog log export'.`,
 				return err
 			}
 			sink = func(f files.Folder, kind files.Format) export.Sink {
-				described := files.Module{SHA256: module.SHA256(), Logger: r.Logger}
+				described := files.Module{SHA256: module.SHA256(), MayDiffer: filterChanged, Logger: r.Logger}
 				return module.Before(files.NewFilteredBy(f, kind, described))
 			}
 		}
@@ -210,6 +224,22 @@ again, see 'btrlog log export'.`,
 		})
 	})
 	return cmd
+}
+
+// refuseEncrypted keeps plain text from a bucket, whose readers are whom the key was meant to keep
+// out. A directory needs no consent, because its files are private.
+func refuseEncrypted(ctx context.Context, client *btrlog.Client, logs []string) error {
+	for _, log := range logs {
+		info, err := cli.InfoFor(ctx, client, "export", log)
+		if err != nil {
+			return err
+		}
+		if info.KeyRing != "" {
+			return cli.Usagef("log %s is encrypted, but its files in the object store would not be; to confirm, "+
+				"repeat the command with --decrypt, or use 'btrlog log export', which keeps it encrypted", log)
+		}
+	}
+	return nil
 }
 
 // foldersAt returns each log's folder. A store stays open until the process ends.

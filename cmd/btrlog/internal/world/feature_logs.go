@@ -17,7 +17,7 @@ func logFeatures() []feature {
 			{path: "log set", generate: (*dice).retention},
 		},
 		sweeps: append(
-			plainSweeps("log trim a --before=5", "log discard a --from=10 --yes", "log set a --retain=64KiB"),
+			plainSweeps("log trim a --before=5", "log discard a --from=10 --yes", "log set a --retain=64KiB --yes"),
 			collectorSweeps()...),
 	}, {
 		name:    "deletions",
@@ -79,7 +79,7 @@ func outwaitRetention(d *dice) []string {
 	log := d.log()
 	return []string{
 		inEast(d.pick(words("log hold", log, "audit"), words("log protect", log))),
-		inEast(words("log set", log, "--retain-age=20s")),
+		inEast(words("log set", log, "--retain-age=20s --yes")),
 		words("append alice east", log, "--count=20 --size=8192"),
 		"sleep 90s",
 	}
@@ -97,13 +97,13 @@ func collectorSweeps() []sweep {
 
 	return []sweep{{
 		// The log has three segments and one more record, and retention must keep two of them.
-		stage: plainStage("", "append alice east a --count=10 --size=8192", inEast("log set a --retain=100KiB")),
+		stage: plainStage("", "append alice east a --count=10 --size=8192", inEast("log set a --retain=100KiB --yes")),
 		line:  "node put logs/",
 		intrusions: [][]string{
 			startOver,
 			{inEast("log hold a audit")},
 			{inEast("log set a --retain=0")},
-			{inEast("log set a --retain=1MiB")},
+			{inEast("log set a --retain=1MiB --yes")},
 		},
 	}, {
 		stage:      plainStage("", inEast("log trim a --before=10")),
@@ -152,7 +152,7 @@ func (d *dice) deletion() string {
 }
 
 func (d *dice) retention() string {
-	return words(d.log(), d.pick("--retain=64KiB", "--retain-age=20s", "--retain=0 --retain-age=0"))
+	return words(d.log(), d.pick("--retain=64KiB --yes", "--retain-age=20s --yes", "--retain=0 --retain-age=0"))
 }
 
 func (d *dice) hold() string {
