@@ -249,7 +249,7 @@ func TestALimitThatTakesRecordsAtOnceNeedsConsent(t *testing.T) {
 
 	unchanged(func() {
 		s.wantCode(2, "log set --retain 1B orders", "was not changed", "LSN 1..6", "--yes")
-		s.wantCode(2, "log set --retain-age 1ns orders", "was not changed", "--yes")
+		s.wantCode(2, "log set --retain-age 1ms orders", "was not changed", "--yes")
 	}, s)
 	s.do("log set --retain 1GiB --retain-age 30d orders")
 	s.do("log set --retain 1B --yes orders")

@@ -30,7 +30,8 @@ func newShell(t *testing.T) *shell {
 	dir, err := os.MkdirTemp("", "compat")
 	check(t, err)
 	t.Cleanup(func() { check(t, os.RemoveAll(dir)) })
-	return &shell{t: t, dir: dir, env: []string{"PATH=" + os.Getenv("PATH"), "HOME=" + dir, "BTRLOG_CONFIG=/dev/null"}}
+	env := []string{"PATH=" + os.Getenv("PATH"), "HOME=" + dir, "BTRLOG_CONFIG=/dev/null", process.AcceptUnsafe}
+	return &shell{t: t, dir: dir, env: env}
 }
 
 func (s *shell) path(name string) string { return filepath.Join(s.dir, name) }
