@@ -26,7 +26,6 @@ var destroysNothing = map[string]string{
 	"btrlog context delete":    "it changes only the configuration file",
 	"btrlog csi controller":    "Kubernetes decides what this server deletes",
 	"btrlog log hold":          "it keeps records from a trim",
-	"btrlog log create":        "its --yes accepts a small quorum",
 	"btrlog log mark":          "its --yes confirms an upgrade",
 	"btrlog log release":       "it removes a hold",
 	"btrlog group leave":       "the log's records keep their places",
