@@ -106,7 +106,7 @@ func DevCommand(gateway Gateway) *cobra.Command {
 
 func (o *devFlags) run(ctx context.Context, cmd *cobra.Command) error {
 	signal.Ignore(syscall.SIGPIPE) // keep running if the output pipe is closed
-	if err := errors.Join(o.check(cmd), checkSegmentFile(o.segment)); err != nil {
+	if err := errors.Join(o.check(cmd), checkSegmentFile(o.segment), o.kafka.loadKeys(cmd)); err != nil {
 		return err
 	}
 	lock, err := o.claim(cmd.Flags().Changed("nodes"))

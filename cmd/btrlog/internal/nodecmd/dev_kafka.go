@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"net"
 
+	"github.com/spf13/cobra"
+
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/cmd/btrlog/internal/ca"
 	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
@@ -21,6 +23,15 @@ type devKafka struct {
 	run             Gateway
 	wanted          bool
 	listen, address string
+	keys            *btrlog.KeyRing // may be nil
+}
+
+// loadKeys reads the user's setting key-file, as 'btrlog kafka' would.
+func (k *devKafka) loadKeys(cmd *cobra.Command) (err error) {
+	if k.wanted {
+		k.keys, err = cli.BorrowKeys(cmd)
+	}
+	return err
 }
 
 // startKafka waits until the gateway serves. Call stop before the nodes are closed.
@@ -28,7 +39,7 @@ func (o *devFlags) startKafka(ctx context.Context, base node.Config, failed chan
 	if !o.kafka.wanted {
 		return func() {}, nil
 	}
-	to := btrlog.Config{Store: base.Store, Logger: base.Logger.With("gateway", 0)}
+	to := btrlog.Config{Store: base.Store, Keys: o.kafka.keys, Logger: base.Logger.With("gateway", 0)}
 	if o.secure {
 		host, _, _ := net.SplitHostPort(o.kafka.listen)
 		to.Credentials.Dir = o.authority().Path(ca.ClientsDir, "kafka")
