@@ -5,6 +5,8 @@ package kafka
 
 import (
 	"context"
+	"errors"
+	"fmt"
 	"maps"
 	"slices"
 	"strings"
@@ -26,22 +28,23 @@ func namespaceOf(g *auth.Grant) string {
 	return g.Prefix + "*/"
 }
 
-// warnOfOrphans follows the change of a user's rights. The coordinator does not know which user has
-// begun a transaction, so this names all that the former rights could have begun.
-func warnOfOrphans(ctx context.Context, c *catalog.Catalog, user string, former, now *auth.Grant) {
+// ErrOpenTransactions means that a user's new rights could leave a transaction without its owner.
+var ErrOpenTransactions = errors.New("with another tenant or prefix, the user cannot end its open transactions")
+
+// refuseOrphans precedes the change of a user's rights. The coordinator does not know which user
+// has begun a transaction, so this names all that the former rights could have begun.
+func refuseOrphans(ctx context.Context, c *catalog.Catalog, former, now *auth.Grant) error {
 	if former == nil || namespaceOf(former) == namespaceOf(now) || !c.View().HasTransactions {
-		return
+		return nil
 	}
 	open, err := openTransactions(ctx, c, namespaceOf(former))
 	switch {
 	case err != nil:
-		c.Logger.Warn("the user has other transactional ids now, and may have left a transaction open",
-			"user", user, "error", err)
+		return fmt.Errorf("%w, and those cannot be read: %w", ErrOpenTransactions, err)
 	case len(open) > 0:
-		c.Logger.Warn("the user has other transactional ids now, and cannot end these open transactions; "+
-			"if they are its own, grant its former rights until they have ended, or they are aborted at their timeout",
-			"user", user, "transactions", strings.Join(open, ", "))
+		return fmt.Errorf("%w, and these may be its own: %s", ErrOpenTransactions, strings.Join(open, ", "))
 	}
+	return nil
 }
 
 // openTransactions returns the ids as the logins of a namespace call them.

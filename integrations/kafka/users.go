@@ -54,6 +54,8 @@ type Users struct {
 	Client *btrlog.Client
 	Name   string       // as in [Config]
 	Logger *slog.Logger // may be nil
+	// Force lets Grant go on where it would fail with [ErrOpenTransactions].
+	Force bool
 }
 
 func (u Users) read(ctx context.Context) (*catalog.Catalog, error) {
@@ -242,12 +244,12 @@ func (u Users) Grant(ctx context.Context, name string, r Rights) error {
 		return err
 	}
 
-	former := c.View().Users[name].Clone().Grant
-	if err := e.commit(ctx, c); err != nil {
-		return err
+	if !u.Force {
+		if err := refuseOrphans(ctx, c, c.View().Users[name].Clone().Grant, grant); err != nil {
+			return err
+		}
 	}
-	warnOfOrphans(ctx, c, name, former, grant)
-	return nil
+	return e.commit(ctx, c)
 }
 
 func deletionOf(name string) userEdit {

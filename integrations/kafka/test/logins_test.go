@@ -131,7 +131,7 @@ func (w *wire) setPassword(user, password string) int16 {
 	return w.ask(req).(*kmsg.AlterUserSCRAMCredentialsResponse).Results[0].ErrorCode
 }
 
-func TestAGrantNamesTheTransactionsThatItOrphans(t *testing.T) {
+func TestAGrantRefusesToOrphanTransactions(t *testing.T) {
 	d := startDev(t, "--secure")
 	d.serveGateway("")
 	w := d.scram("sink", d.run("btrlog kafka user add sink --ops read,append,create --prefix shop."))
@@ -143,9 +143,12 @@ func TestAGrantNamesTheTransactionsThatItOrphans(t *testing.T) {
 	other.transactor("foreign").write("other.t", "open")
 
 	grant := func(rights string) string { return d.run("btrlog kafka user grant sink " + rights + " 2>&1") }
-	equal(t, "the warning within one prefix", grant("--ops read,append --prefix shop."), "")
-	contains(t, grant("--ops read,append --all-topics")+"$", "cannot end these open transactions", "transactions=job$")
-	equal(t, "the warning without an open transaction", grant("--ops read,append --prefix shop."), "")
+	equal(t, "the output within one prefix", grant("--ops read,append --prefix shop."), "")
+	refusal := d.run("! btrlog kafka user grant sink --ops read,append --all-topics 2>&1")
+	contains(t, refusal, "cannot end its open transactions", "may be its own: job", "--force")
+	contains(t, d.run("btrlog kafka user list"), "shop.")
+	equal(t, "the output with --force", grant("--ops read,append --all-topics --force"), "")
+	equal(t, "the output without an open transaction", grant("--ops read,append --prefix shop."), "")
 }
 
 func TestOnlyAnAdministratorManagesUsers(t *testing.T) {

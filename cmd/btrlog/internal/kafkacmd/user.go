@@ -65,6 +65,9 @@ func (u *userCommands) run(cmd *cobra.Command, work func(context.Context, kafka.
 			return cli.Hint(err, "'btrlog kafka user list' shows the users")
 		case errors.Is(err, kafka.ErrUserExists):
 			return cli.Hint(err, "change it with 'btrlog kafka user grant' or 'btrlog kafka user password'")
+		case errors.Is(err, kafka.ErrOpenTransactions):
+			return cli.Hint(err, "stop the user's producers first; with --force, its transactions hold consumers "+
+				"back until their timeout, and are then aborted")
 		case errors.Is(err, kafka.ErrUnrestricted):
 			return cli.Hint(err, "'btrlog kafka user list' marks the restricted users")
 		case errors.Is(err, btrlog.ErrNotFound):
@@ -159,7 +162,8 @@ func (u *userCommands) grant() *cobra.Command {
 		"Replace a user's rights. A user that one of Kafka's tools has created has none before that.\n\n"+userRights,
 		"grant billing --tenant acme --ops read")
 	defineRights(cmd, &flags)
-	var everywhere bool
+	var everywhere, force bool
+	cmd.Flags().BoolVar(&force, "force", false, "change the tenant or prefix even if the user may have open transactions")
 	cmd.Flags().BoolVar(&everywhere, "all-topics", false, "let a user who had a tenant or a prefix lose it")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		rights, err := rightsOf(cmd, &flags)
@@ -172,6 +176,7 @@ func (u *userCommands) grant() *cobra.Command {
 					return err
 				}
 			}
+			users.Force = force
 			return users.Grant(ctx, args[0], rights)
 		})
 	}
