@@ -27,6 +27,7 @@ func (g *gateway) startChores(work *sync.WaitGroup) {
 	every(500*time.Millisecond, "cut off or replaced, and so closing all connections", g.watchSession())
 	every(g.cfg.MaintainEvery, "retention or compaction has failed, and will be repeated", g.maintain)
 	every(500*time.Millisecond, "cannot reach the coordinator of transactions", g.watchCoordinator())
+	every(min(g.cfg.MaintainEvery, nodesMaxAge), "cannot ask the nodes", g.watchNodes)
 	sweepEvery := min(g.cfg.MaintainEvery, 10*time.Second)
 	every(sweepEvery, "cannot delete a topic's logs yet", func(ctx context.Context) error {
 		if g.session.Load().Term(0) < 0 { // one gateway is enough, so the owner of slot 0 does it
@@ -55,7 +56,10 @@ func (g *gateway) followChanges() {
 			g.ahead.noteTakeover()
 		}
 		members = len(v.Gateways)
-		g.release(g.ctx)
+		g.followCopies(v)
+		if !g.isLeaving.Load() { // leave closes them, with a context that outlasts g.ctx
+			g.release(g.ctx)
+		}
 		select {
 		case <-v.Outdated:
 		case <-g.ctx.Done():

@@ -31,6 +31,20 @@ func describeSettings(s catalog.Settings) (all []described) {
 	return all
 }
 
+// describeTopicSettings shows no higher min.insync.replicas than the topic's logs have.
+func (c *call) describeTopicSettings(t *catalog.Topic) ([]described, error) {
+	quorum, known := c.gateway.trueQuorum(c.ctx, t)
+	if !known {
+		return nil, fmt.Errorf("%w The gateway cannot read the topic's logs; try again", kerr.RequestTimedOut)
+	}
+	s := t.Settings
+	if quorum < s.Quorum() {
+		s = maps.Clone(s)
+		s[catalog.MinInSync] = fmt.Sprint(quorum)
+	}
+	return describeSettings(s), nil
+}
+
 func (c *call) describeResource(in kmsg.DescribeConfigsRequestResource) (all []described, _ error) {
 	switch in.ResourceType {
 	case kmsg.ConfigResourceTypeTopic:
@@ -38,7 +52,7 @@ func (c *call) describeResource(in kmsg.DescribeConfigsRequestResource) (all []d
 		if err != nil {
 			return nil, err
 		}
-		return describeSettings(t.Settings), nil
+		return c.describeTopicSettings(t)
 	case kmsg.ConfigResourceTypeGroupConfig:
 		return c.describeGroupSettings(in.ResourceName)
 	case kmsg.ConfigResourceTypeBroker:
@@ -47,7 +61,7 @@ func (c *call) describeResource(in kmsg.DescribeConfigsRequestResource) (all []d
 			"num.partitions":             c.gateway.cfg.Partitions,
 			"auto.create.topics.enable":  !c.gateway.cfg.NoAutoCreate,
 			"default.replication.factor": 1,
-			"min.insync.replicas":        catalog.Known["min.insync.replicas"].Default,
+			"min.insync.replicas":        catalog.Known[catalog.MinInSync].Default,
 			"delete.topic.enable":        true,
 			"log.cleanup.policy":         catalog.Known["cleanup.policy"].Default,
 			"message.max.bytes":          catalog.Known["max.message.bytes"].Default,
@@ -97,17 +111,30 @@ func (c *call) alter(kind kmsg.ConfigResourceType, name string, dryRun bool, edi
 	if err != nil {
 		return err
 	}
-	planned := maps.Collect(maps.All(t.Settings)) // a copy that is never nil
-	if err := edit(planned); err != nil || dryRun {
+	planned := catalog.Settings(maps.Collect(maps.All(t.Settings))) // a copy that is never nil
+	named := catalog.Settings{}
+	if err := cmp.Or(edit(planned), edit(named)); err != nil {
+		return err
+	}
+	cat := c.gateway.catalog
+	need := catalog.Shape{Quorum: named.Quorum()} // a change of other settings resizes no log
+	if err := cat.Strengthen(c.ctx, t, need, true); err != nil || dryRun {
 		return err
 	}
 	if err := c.pay(auth.Rates{Opens: 1}); err != nil {
 		return err
 	}
+
+	// The logs are at least as safe as the setting says, before and after each step.
 	end := c.announceTopic(actionChangeTopic, t, settingsText(planned))
-	return end(c.gateway.catalog.Edit(c.ctx, t.ID, func(_ *catalog.View, t *catalog.Topic) error {
-		return edit(t.Settings)
-	}))
+	err = cat.Strengthen(c.ctx, t, need, false)
+	if err == nil {
+		err = cat.EditStrengthened(c.ctx, t, func(t *catalog.Topic) error { return edit(t.Settings) })
+	}
+	if err == nil {
+		err = cat.Relax(c.ctx, t, t.Settings.Quorum(), planned.Quorum())
+	}
+	return end(err)
 }
 
 // alterConfigs answers AlterConfigs, versions 0 to 2. It replaces all settings of a topic, so those

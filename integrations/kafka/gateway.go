@@ -53,7 +53,8 @@ type Config struct {
 	// TokenAudience and TokenMaxLife should be those of the nodes.
 	TokenAudience string
 	TokenMaxLife  time.Duration
-	// Survive and Replicas shape new logs, as in [btrlog.LogOptions].
+	// Survive and Replicas shape new logs, as in [btrlog.LogOptions]. Without Survive, a topic may
+	// ask for more.
 	Survive  btrlog.Profile
 	Replicas int
 	// Partitions is the size of a topic whose creator does not say, by default 1.
@@ -114,6 +115,7 @@ func (c *Config) complete() error {
 type gateway struct {
 	cfg     Config
 	ctx     context.Context // ends when the gateway stops serving
+	stop    context.CancelCauseFunc
 	client  *btrlog.Client
 	catalog *catalog.Catalog
 	guard   *access.Guard // nil without credentials
@@ -122,12 +124,15 @@ type gateway struct {
 	session atomic.Pointer[catalog.Session]
 	// online is the parent of each connection's context. Only watchSession ends and replaces it.
 	online atomic.Pointer[context.Context]
+	// isLeaving means that the gateway serves only until it has handed over its slots.
+	isLeaving atomic.Bool
 
 	partitions leaders[*partition.Partition]
 	shards     leaders[*group.Shard]
 	opening    chan struct{} // limits how many logs are being opened at once
 	ahead      openAhead
 	ends       ends
+	copies     copies
 
 	coordinators leaders[*coordinator.Coordinator] // of transactions; there is at most one
 	peers        peer.Pool
@@ -146,12 +151,15 @@ type gateway struct {
 	warned   sync.Map // from each message to its *warning
 }
 
+// newGateway returns a gateway that outlasts ctx, because it serves while it leaves.
 func newGateway(ctx context.Context, client *btrlog.Client, cfg Config) *gateway {
+	ctx, stop := context.WithCancelCause(context.WithoutCancel(ctx))
 	client = client.As(btrlog.Mark{Kind: catalog.Kind})
 	halfOfCores := int64(runtime.GOMAXPROCS(0)+1) / 2
-	return &gateway{
+	g := &gateway{
 		cfg:    cfg,
 		ctx:    ctx,
+		stop:   stop,
 		client: client,
 		catalog: &catalog.Catalog{
 			Client:  client,
@@ -167,6 +175,8 @@ func newGateway(ctx context.Context, client *btrlog.Client, cfg Config) *gateway
 		checks:        access.NewBudget(maxConnections, halfOfCores),
 		searches:      access.NewBudget(64, 4),
 	}
+	g.prepareCopies()
+	return g
 }
 
 // Run serves until ctx ends. It then hands its partitions to the other gateways, and returns nil.
@@ -179,13 +189,12 @@ func Run(ctx context.Context, client *btrlog.Client, cfg Config) error {
 	if client.HasSeveralClusters() {
 		return followCatalog(ctx, client, cfg)
 	}
-	serving, stop := context.WithCancelCause(ctx)
-	defer stop(nil)
-	return newGateway(serving, client, cfg).run(ctx, stop)
+	return newGateway(ctx, client, cfg).run(ctx)
 }
 
-// run serves in one cluster. ctx is the parent of g.ctx, which stop ends.
-func (g *gateway) run(ctx context.Context, stop context.CancelCauseFunc) (err error) {
+// run serves in one cluster, and leaves it when ctx ends.
+func (g *gateway) run(ctx context.Context) (err error) {
+	defer g.stop(nil)
 	cfg := g.cfg
 	if cfg.Credentials != "" {
 		if g.guard, err = access.Open(ctx, g.client, g.accessConfig()); err != nil {
@@ -218,21 +227,21 @@ func (g *gateway) run(ctx context.Context, stop context.CancelCauseFunc) (err er
 	// The catalog is followed beyond the end of ctx, because leaving the cluster changes it.
 	following, unfollow := context.WithCancel(context.WithoutCancel(ctx))
 	defer unfollow()
-	work.Go(func() { stop(g.catalog.Follow(following)) })
+	work.Go(func() { g.stop(g.catalog.Follow(following)) })
 
-	err = g.join(self)
+	err = g.join(ctx, self)
 	if err == nil {
-		g.reserveOffsetsTopic()
+		g.reserveOffsetsTopic(ctx)
 		g.startChores(&work) // sets g.online, which connections need
 		work.Go(func() { g.accept(listener) })
 		if cfg.Ready != nil {
 			cfg.Ready(net.JoinHostPort(self.Host, fmt.Sprint(self.Port)))
 		}
-		err = g.stayMember(self)
+		err = g.stayMember(ctx, self)
 	}
 
 	// The deferred wait ends only when the chores and the connections have been stopped.
-	stop(err)
+	g.stop(err)
 	if ctx.Err() != nil {
 		return nil
 	}
@@ -297,7 +306,9 @@ func (g *gateway) identity(listener *net.TCPAddr) (catalog.Gateway, error) {
 }
 
 // join begins a new session. It outlasts outages, but not another process with the same id.
-func (g *gateway) join(self catalog.Gateway) error {
+func (g *gateway) join(ctx context.Context, self catalog.Gateway) error {
+	// Without a session there is nothing to hand over, so the end of ctx stops the gateway at once.
+	defer context.AfterFunc(ctx, func() { g.stop(context.Cause(ctx)) })()
 	giveUp := time.Now().Add(10 * g.cfg.Takeover)
 	var refusal error
 	err := own.Persist(g.ctx, g.catalog.Membership(self.ID, g.cfg.Takeover), func() error {
@@ -322,26 +333,23 @@ func (g *gateway) join(self catalog.Gateway) error {
 	return cmp.Or(refusal, err)
 }
 
-// stayMember runs one session after another until the gateway stops, and then leaves the cluster.
-func (g *gateway) stayMember(self catalog.Gateway) error {
+// stayMember runs one session after another until ctx ends or the gateway fails, and then leaves
+// the cluster.
+func (g *gateway) stayMember(ctx context.Context, self catalog.Gateway) error {
+	staying, cancel := context.WithCancel(ctx)
+	defer cancel()
+	defer context.AfterFunc(g.ctx, cancel)()
 	for {
-		g.session.Load().Run(g.ctx)
-		if g.ctx.Err() != nil {
-			break
+		g.session.Load().Run(staying)
+		if staying.Err() != nil {
+			g.leave(context.Cause(ctx))
+			return nil
 		}
 		g.cfg.Logger.Warn("this gateway was replaced, and joins again")
-		if err := g.join(self); err != nil {
+		if err := g.join(ctx, self); err != nil {
 			return err
 		}
 	}
-
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(g.ctx), g.leavePatience())
-	defer cancel()
-	if err := g.session.Load().Leave(ctx); err != nil {
-		g.cfg.Logger.Warn("cannot hand over the partitions; the others will take them", "error", err)
-	}
-	g.release(ctx) // all terms have ended, so this closes all logs
-	return nil
 }
 
 // warning is the recent history of one message.

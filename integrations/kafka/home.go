@@ -2,7 +2,6 @@ package kafka
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"time"
 
@@ -35,24 +34,14 @@ func followCatalog(ctx context.Context, client *btrlog.Client, cfg Config) error
 				return fmt.Errorf("cluster %s: %w", home.Cluster().Name, err)
 			}
 		}
-		serving, stop := context.WithCancelCause(ctx)
-		defer stop(nil)
-		g := newGateway(serving, home, there)
+		g := newGateway(ctx, home, there)
 		defer g.closeLogs()
-		return g.run(ctx, stop)
+		return g.run(ctx)
 	})
 	if ctx.Err() != nil {
 		return nil
 	}
 	return err
-}
-
-// leavePatience is how long a gateway that stops may take to hand over its partitions.
-func (g *gateway) leavePatience() time.Duration {
-	if errors.Is(context.Cause(g.ctx), own.ErrMoved) {
-		return movedPatience
-	}
-	return 10 * time.Second
 }
 
 // closeLogs ends the writers of a gateway that has stopped, because its client stays open.

@@ -33,7 +33,7 @@ func (c *call) metadata(req *kmsg.MetadataRequest) *kmsg.MetadataResponse {
 	if req.Topics == nil || req.Version == 0 && len(req.Topics) == 0 {
 		for _, name := range slices.Sorted(maps.Keys(v.Topics)) {
 			if c.mayOnTopic(toDescribe, name) {
-				r.Topics = append(r.Topics, describeTopic(v, v.Topics[name]))
+				r.Topics = append(r.Topics, c.describeTopic(v, v.Topics[name]))
 			}
 		}
 	}
@@ -50,7 +50,7 @@ func (c *call) metadata(req *kmsg.MetadataRequest) *kmsg.MetadataResponse {
 			out.ErrorCode, _ = c.gateway.explain(err, kerr.LeaderNotAvailable)
 			r.Topics = append(r.Topics, out)
 		} else if seen.first(t.ID) {
-			r.Topics = append(r.Topics, describeTopic(v, t))
+			r.Topics = append(r.Topics, c.describeTopic(v, t))
 		}
 	}
 
@@ -86,8 +86,9 @@ func (c *call) findOrCreate(name string, create bool) (*catalog.Topic, error) {
 	return c.topic(name, toDescribe)
 }
 
-// describeTopic shows as many replicas as the topic's creator has asked for; see replicas.go.
-func describeTopic(v *catalog.View, t *catalog.Topic) kmsg.MetadataResponseTopic {
+// describeTopic names a gateway for each replica; see replicas.go.
+func (c *call) describeTopic(v *catalog.View, t *catalog.Topic) kmsg.MetadataResponseTopic {
+	counts := c.gateway.countReplicas(c.ctx, t)
 	out := kmsg.NewMetadataResponseTopic()
 	out.Topic = &t.Name
 	out.TopicID = t.ID
@@ -95,11 +96,11 @@ func describeTopic(v *catalog.View, t *catalog.Topic) kmsg.MetadataResponseTopic
 	for i := range t.Partitions {
 		p := kmsg.MetadataResponseTopicPartition{Partition: i, Leader: v.Owner(t.Slot(i)).ID,
 			LeaderEpoch: v.Terms[t.Slot(i)]}
-		p.Replicas = v.Replicas(p.Leader, t.Replicas)
+		p.Replicas = v.Replicas(p.Leader, counts[i].all)
 		if p.Leader < 0 {
 			p.ErrorCode = kerr.LeaderNotAvailable.Code
 		} else {
-			p.ISR = p.Replicas
+			p.ISR = p.Replicas[:counts[i].inSync]
 		}
 		out.Partitions = append(out.Partitions, p)
 	}

@@ -80,7 +80,7 @@ func (g *gateway) serveMetrics() error {
 	}
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /readyz", func(w http.ResponseWriter, r *http.Request) {
-		if s := g.session.Load(); s == nil || s.Renew(r.Context()) != nil {
+		if s := g.session.Load(); s == nil || g.isLeaving.Load() || s.Renew(r.Context()) != nil {
 			http.Error(w, "not a member of the cluster", http.StatusServiceUnavailable)
 		}
 	})

@@ -12,9 +12,9 @@ import (
 	"github.com/btrlog/btrlog/internal/auth"
 )
 
-// The copies of a partition are on the log nodes, so a gateway has no replicas to move. But tools
-// compare a topic's replication factor with the one that they asked for, and some replace the topic
-// if it differs. So the catalog remembers that number, and the calls here can change it.
+// The copies of a partition are on the log nodes, so a gateway has no replicas to move. A log has
+// at least as many copies as its topic's replication factor. Tools compare that factor with the one
+// that they asked for, so clients are not shown further copies.
 
 var (
 	errReplicas = fmt.Errorf("%w A topic has 1 to %d replicas", kerr.InvalidReplicationFactor, catalog.MaxReplicas)
@@ -52,6 +52,7 @@ func (c *call) reassign(in kmsg.AlterPartitionAssignmentsRequestTopic, mayResize
 	named := map[int32]bool{}
 	counts := map[int]bool{}
 	changes := false
+	shown := c.gateway.countReplicas(c.ctx, t)
 	for _, p := range in.Partitions {
 		switch {
 		case p.Partition < 0 || p.Partition >= t.Partitions:
@@ -61,14 +62,18 @@ func (c *call) reassign(in kmsg.AlterPartitionAssignmentsRequestTopic, mayResize
 		}
 		named[p.Partition] = true
 		counts[len(p.Replicas)] = true
-		changes = changes || !slices.Equal(p.Replicas, v.Replicas(v.Owner(t.Slot(p.Partition)).ID, t.Replicas))
+		leader := v.Owner(t.Slot(p.Partition)).ID
+		changes = changes || len(p.Replicas) != t.Needs().Copies ||
+			!slices.Equal(p.Replicas, v.Replicas(leader, shown[p.Partition].all))
 	}
 	if !changes {
 		return nil
 	}
 	count := len(in.Partitions[0].Replicas)
+	differs := func(s replicaCount) bool { return s.all != count }
+	isSame := count == t.Needs().Copies && !slices.ContainsFunc(shown, differs)
 	switch {
-	case len(named) < int(t.Partitions) || len(counts) > 1 || count == int(max(t.Replicas, 1)):
+	case len(named) < int(t.Partitions) || len(counts) > 1 || isSame:
 		return errMove
 	case count < 1 || count > catalog.MaxReplicas:
 		return errReplicas
@@ -79,7 +84,10 @@ func (c *call) reassign(in kmsg.AlterPartitionAssignmentsRequestTopic, mayResize
 		return err
 	}
 	end := c.announceTopic(actionChangeTopic, t, fmt.Sprint(count, " replicas"))
-	return end(c.gateway.catalog.Edit(c.ctx, t.ID, func(_ *catalog.View, t *catalog.Topic) error {
+	if err := c.gateway.catalog.Strengthen(c.ctx, t, catalog.Shape{Copies: count}, false); err != nil {
+		return end(err)
+	}
+	return end(c.gateway.catalog.EditStrengthened(c.ctx, t, func(t *catalog.Topic) error {
 		t.Replicas = int16(count)
 		return nil
 	}))

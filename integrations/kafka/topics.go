@@ -1,6 +1,7 @@
 package kafka
 
 import (
+	"context"
 	"errors"
 	"fmt"
 
@@ -23,11 +24,11 @@ var (
 // offsetsTopic exists because tools expect it. It stays empty: the offsets are in the groups' logs.
 const offsetsTopic = "__consumer_offsets"
 
-func (g *gateway) reserveOffsetsTopic() {
+func (g *gateway) reserveOffsetsTopic(ctx context.Context) {
 	if g.catalog.View().Topics[offsetsTopic] != nil {
 		return
 	}
-	err := g.session.Load().CreateTopic(g.ctx, &catalog.Topic{Name: offsetsTopic, Partitions: 1}, admitAll)
+	err := g.session.Load().CreateTopic(ctx, &catalog.Topic{Name: offsetsTopic, Partitions: 1}, admitAll)
 	if !errors.Is(err, kerr.TopicAlreadyExists) {
 		g.warn("cannot create "+offsetsTopic, err)
 	}
@@ -92,13 +93,19 @@ func (c *call) plan(in kmsg.CreateTopicsRequestTopic) (*catalog.Topic, error) {
 			return nil, err
 		}
 	}
-	return t, nil
+
+	usual := catalog.ShapeOf(c.gateway.catalog.Options)
+	if err := catalog.CheckQuorum(t.Settings.Quorum(), max(int(t.Replicas), usual.Copies)); err != nil {
+		return nil, err
+	}
+	_, err := c.gateway.catalog.OptionsFor(c.limited(c.ctx, patience), t)
+	return t, err
 }
 
 // createTopics answers CreateTopics, versions 2 to 7. The reply waits until all logs of a topic
 // exist and the catalog has it, whatever the request's timeout is.
 //
-// The replication factor is only remembered; see replicas.go. An assignment of replicas is refused.
+// The logs are at least as safe as the request asks. An assignment of replicas is refused.
 func (c *call) createTopics(req *kmsg.CreateTopicsRequest) *kmsg.CreateTopicsResponse {
 	r := kmsg.NewPtrCreateTopicsResponse()
 	for i, in := range req.Topics {
@@ -143,6 +150,9 @@ func (c *call) grow(in kmsg.CreatePartitionsRequestTopic, dryRun bool) error {
 		return errPartitions
 	case len(in.Assignment) > 0:
 		return errAssignment
+	}
+	if _, err := c.gateway.catalog.OptionsFor(c.limited(c.ctx, patience), t); err != nil {
+		return err
 	}
 
 	if err := c.pay(auth.Rates{Opens: int64(in.Count - t.Partitions)}); err != nil {

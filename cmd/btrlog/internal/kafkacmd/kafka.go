@@ -49,7 +49,7 @@ func Command() *cobra.Command {
 	cfg.TokenMaxLife = auth.DefaultTokenLife
 	f.Var((*cli.LongDuration)(&cfg.TokenMaxLife), "token-max-life", "the value that the nodes have for this flag")
 	f.StringVar((*string)(&cfg.Survive), "survive", "", "`profile` of new logs, as in 'btrlog log create'")
-	f.IntVar(&cfg.Replicas, "replicas", 0, "nodes of each new log (default 3, or as --survive says)")
+	f.IntVar(&cfg.Replicas, "replicas", 0, "least nodes of each new log (default 3, or as --survive says)")
 	f.Int32Var(&cfg.Partitions, "partitions", 1, "partitions of a topic whose creator does not say")
 	f.BoolVar(&cfg.NoAutoCreate, "no-auto-create", false, "do not create a topic because a client asks about it")
 	f.DurationVar(&cfg.Takeover, "takeover", 2*time.Second, "silence after which another gateway is replaced")

@@ -40,6 +40,9 @@ func (s *Session) Grow(ctx context.Context, t *Topic, partitions int32, admit Ad
 				return nil, kerr.UnknownTopicOrPartition
 			}
 			grown := *v.ByID[t.ID]
+			if !t.Needs().Covers(grown.Needs()) {
+				return nil, errChanged
+			}
 			more := max(0, partitions-grown.Partitions)
 			grown.Partitions += more
 			return changes(&grown), admit(v, more)
@@ -51,6 +54,9 @@ func (s *Session) Grow(ctx context.Context, t *Topic, partitions int32, admit Ad
 
 	// The logs come first, because a leader opens a partition's log and never creates it.
 	err := c.createPartitions(ctx, t, t.Partitions, partitions)
+	if err == nil { // a growth that has failed may have left weaker logs
+		err = c.strengthen(ctx, t, t.Partitions, partitions, t.Needs(), false)
+	}
 	if err == nil {
 		err = step(func(grown *Topic) table.Changes { return table.Changes{key: nil, topicKey + grown.Name: grown} })
 	}

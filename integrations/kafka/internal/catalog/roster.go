@@ -51,7 +51,7 @@ func (r *Roster) session(number int32) Gateway {
 // Replicas returns as many broker ids as a partition is said to have replicas, its leader's first.
 // The other gateways follow, any of which can take over without a loss. If those are too few, ids
 // that no gateway has make up the number.
-func (r *Roster) Replicas(leader int32, count int16) []int32 {
+func (r *Roster) Replicas(leader int32, count int) []int32 {
 	ids := make([]int32, 0, max(count, 1))
 	at := slices.IndexFunc(r.Gateways, func(g Gateway) bool { return g.ID == leader })
 	for i := 0; i < len(r.Gateways) && len(ids) < cap(ids); i++ {

@@ -105,11 +105,17 @@ func (s *Session) Close(ctx context.Context) {
 	_ = s.log.Close(ctx) // whatever the result, nothing is confirmed any more
 }
 
-// Leave ends the session, and hands its slots to the others at once.
+// Leave hands the session's slots to the others. As in yield, it stops using them only once it has
+// the catalog's log, which can take a second. Close must follow.
 func (s *Session) Leave(ctx context.Context) error {
-	// The log is closed first, so the slots are out of use before they change hands.
-	s.Close(ctx)
-	return s.catalog.replace(ctx, Gateway{ID: s.ID, Epoch: s.Epoch + 1}, false)
+	return s.catalog.change(ctx, func(v *View) (table.Changes, error) {
+		for slot := range Slots {
+			if v.Owners[slot] == s.Session {
+				s.yielded[slot].Store(v.Terms[slot] + 1) // rule 1
+			}
+		}
+		return table.Changes{rosterKey: v.replace(Gateway{ID: s.ID, Epoch: s.Epoch + 1}, false)}, nil
+	})
 }
 
 // Term returns a slot's term if this session has it, as far as it knows, and otherwise −1.

@@ -57,6 +57,7 @@ var Known = map[string]Setting{
 	"min.cleanable.dirty.ratio":       {Default: "0.5", Type: kmsg.ConfigTypeDouble},
 	"segment.bytes":                   integer("1073741824", 14, math.MaxInt32),
 	"segment.ms":                      long("604800000", 1),
+	MinInSync:                         integer("1", 1, math.MaxInt32),
 	// Kafka 3 has this one for both directions.
 	"message.timestamp.difference.max.ms": long(forever, 0),
 
@@ -66,7 +67,6 @@ var Known = map[string]Setting{
 	"compression.gzip.level":         integer("-1", -1, 9),
 	"compression.lz4.level":          integer("9", 1, 17),
 	"compression.zstd.level":         integer("3", -131072, 22),
-	"min.insync.replicas":            integer("1", 1, math.MaxInt32),
 	"unclean.leader.election.enable": choice(kmsg.ConfigTypeBoolean, "false true"),
 	"preallocate":                    choice(kmsg.ConfigTypeBoolean, "false true"),
 	"segment.index.bytes":            integer("10485760", 4, math.MaxInt32),

@@ -31,7 +31,7 @@ type Topic struct {
 	Logs       string   `json:"logs"` // the prefix of their names
 	Partitions int32    `json:"partitions"`
 	Settings   Settings `json:"settings,omitempty"`
-	// Replicas is the replication factor that clients are shown, or 0 for one.
+	// Replicas is the replication factor that was asked for, or 0 for one.
 	Replicas int16 `json:"replicas,omitempty"`
 }
 
@@ -66,8 +66,10 @@ func createAll(ctx context.Context, from, to int, create func(context.Context, i
 }
 
 func (c *Catalog) createPartitions(ctx context.Context, t *Topic, from, to int32) error {
-	o := c.Options
-	o.Positions = true
+	o, err := c.OptionsFor(ctx, t)
+	if err != nil {
+		return err
+	}
 	return createAll(ctx, int(from), int(to), func(ctx context.Context, i int) error {
 		return c.create(ctx, t.Log(i), fmt.Sprintf(partitionLabel, t.Name, i), o)
 	})
