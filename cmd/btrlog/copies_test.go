@@ -9,16 +9,19 @@ import (
 
 // checkCopiesAreNamed needs the logs orders and postgres, with their home in the west.
 func checkCopiesAreNamed(o operator) {
-	const warning = "is a read-only copy here, and its home is"
 	for _, line := range []string{
-		"log cat orders", "log info orders", "archive verify orders", "pg status",
-		"export orders --to " + o.t.TempDir(),
+		"log cat orders", "log export orders", "log copy orders drill", "export orders --to " + o.t.TempDir(),
 		"pg restore " + filepath.Join(o.t.TempDir(), "data"),
 		"sqlite restore orders " + filepath.Join(o.t.TempDir(), "db"),
 	} {
-		if res := o.try(line + " --context east"); !strings.Contains(res.err, warning) {
-			o.t.Errorf("%s does not name the copy: %s", line, res.err)
+		if res := o.try(line + " --context east"); res.code == 0 || !strings.Contains(res.err, "--accept-lag") {
+			o.t.Errorf("%s takes a copy without a mirror for the log: %+v", line, res)
 		}
+	}
+	walGet := "pg wal-get 00000002.history " + filepath.Join(o.t.TempDir(), "RECOVERYHISTORY")
+	bad(o.t, o.try(walGet+" --context east"), 255, "--accept-lag")
+	for _, line := range []string{"log cat orders --accept-lag", "log info orders", "archive verify orders"} {
+		o.do(line + " --context east")
 	}
 	for _, contexts := range []string{"west", "east,west"} {
 		if res := o.try("log cat orders --context " + contexts); res.err != "" {

@@ -220,14 +220,14 @@ func TestAChangeOfHomeHasADryRunAndReportsHolds(t *testing.T) {
 	toWest, toEast := " --to-store "+west.url(), " --to-store "+east.url()
 
 	unchanged(func() {
-		east.do("mirror switch --dry-run"+toWest, "move", "the trim below LSN 3")
+		east.do("mirror switch --accept-loss --dry-run"+toWest, "move", "the trim below LSN 3")
 		west.do("mirror promote --dry-run", "orders  6 ", "gap: export", "nothing was changed")
 	}, east, west)
 
 	// A reader of the copy needs what the switch would trim.
 	rig.Must(t, west.client.SetHold(t.Context(), "orders", btrlog.Hold{Name: "local", From: 1}))
 	unchanged(func() {
-		east.wantCode(1, "mirror switch"+toWest, "the hold local", "has stopped no writer")
+		east.wantCode(1, "mirror switch --accept-loss"+toWest, "the hold local", "has stopped no writer")
 	}, east, west)
 	rig.Fill(t, log.Writer, 1)
 

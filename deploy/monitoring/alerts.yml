@@ -399,6 +399,22 @@ groups:
         annotations:
           summary: "{{ $labels.job }} has copies that no mirror follows."
           runbook_url: https://github.com/btrlog/btrlog/blob/main/docs/runbooks/mirror-behind.md
+      - alert: BtrlogRevocationNotCopied
+        expr: min by (job) (btrlog_cluster_findings{kind="revocation_not_copied"}) > 0
+        for: 5m
+        labels:
+          severity: page
+        annotations:
+          summary: "{{ $labels.job }} lets a revoked client read its copies."
+          runbook_url: https://github.com/btrlog/btrlog/blob/main/docs/runbooks/mirror-behind.md
+      - alert: BtrlogMirrorMissesLog
+        expr: min by (job) (btrlog_cluster_findings{kind="mirror_misses_log"}) > 0
+        for: 5m
+        labels:
+          severity: ticket
+        annotations:
+          summary: "A mirror into {{ $labels.job }} has a name in its list that matches no log."
+          runbook_url: https://github.com/btrlog/btrlog/blob/main/docs/runbooks/mirror-behind.md
       - alert: BtrlogMirrorBehind
         expr: min by (job, mirror) (btrlog_cluster_mirror_lag_seconds) > 60
         for: 5m

@@ -708,6 +708,32 @@ tests:
       - {eval_time: 15m, expr: 'count by (alertstate) (ALERTS{alertname="BtrlogCopyUnfollowed"})',
          exp_samples: [{labels: '{alertstate="firing"}', value: 1}]}
 
+  - name: BtrlogRevocationNotCopied
+    interval: 1m
+    input_series:
+      - series: 'btrlog_cluster_findings{kind="revocation_not_copied",job="btrlog",instance="n1"}'
+        values: 0x9 1x6
+    promql_expr_test:
+      - {eval_time: 9m, expr: 'count by (alertstate) (ALERTS{alertname="BtrlogRevocationNotCopied"})',
+         exp_samples: []}
+      - {eval_time: 14m, expr: 'count by (alertstate) (ALERTS{alertname="BtrlogRevocationNotCopied"})',
+         exp_samples: [{labels: '{alertstate="pending"}', value: 1}]}
+      - {eval_time: 15m, expr: 'count by (alertstate) (ALERTS{alertname="BtrlogRevocationNotCopied"})',
+         exp_samples: [{labels: '{alertstate="firing"}', value: 1}]}
+
+  - name: BtrlogMirrorMissesLog
+    interval: 1m
+    input_series:
+      - series: 'btrlog_cluster_findings{kind="mirror_misses_log",job="btrlog",instance="n1"}'
+        values: 0x9 1x6
+    promql_expr_test:
+      - {eval_time: 9m, expr: 'count by (alertstate) (ALERTS{alertname="BtrlogMirrorMissesLog"})',
+         exp_samples: []}
+      - {eval_time: 14m, expr: 'count by (alertstate) (ALERTS{alertname="BtrlogMirrorMissesLog"})',
+         exp_samples: [{labels: '{alertstate="pending"}', value: 1}]}
+      - {eval_time: 15m, expr: 'count by (alertstate) (ALERTS{alertname="BtrlogMirrorMissesLog"})',
+         exp_samples: [{labels: '{alertstate="firing"}', value: 1}]}
+
   - name: BtrlogMirrorBehind
     interval: 1m
     input_series:

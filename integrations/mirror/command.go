@@ -38,11 +38,16 @@ type Options struct {
 	// MaxLoss, if not zero, makes [Promote] refuse unless every log is known to have all that was
 	// committed until that long ago. The time since the former home fell silent counts too.
 	MaxLoss time.Duration
+	// Source, if not nil, is a client of the former home. [Promote] then refuses a log that works
+	// there, and that [Switch] would move without a loss.
+	Source *btrlog.Client
+	// AcceptLoss lets [Switch] remove the trimmed records and deleted objects that only the copies
+	// still have, because they wait for the mirror's delay.
+	AcceptLoss bool
 	// Overrule lets [Rejoin] decide between two homes of which neither is the newer one.
 	Overrule bool
 	// SaveObjects gets the objects that only the former home has, under the rules for the function
-	// with which [Rejoin] saves records. If it is nil, the mirror deletes them unsaved after its
-	// delay, and the plan and the result warn of that.
+	// with which [Rejoin] saves records. If it is nil, Rejoin refuses a log that has such objects.
 	SaveObjects func(context.Context, SurplusObjects) error
 }
 

@@ -34,13 +34,11 @@ var ErrOtherCluster = errors.New("a cluster was replaced")
 // Config describes a mirror. Only From and To are required.
 type Config struct {
 	// From is the logs' home, where the mirror needs the right to read. To gets the copies, and the
-	// mirror needs all five rights on logs there. Neither client should have keys.
+	// mirror needs all five rights on logs there. To carry revocations, it also needs the right
+	// admin there. Neither client should have keys.
 	From, To *btrlog.Client
 	// Logs are names or patterns, as in [path.Match]. None chooses all logs.
 	Logs []string
-	// Mentioned are names or patterns that the user may have meant to put into Logs, such as the
-	// words of a comment beside them. The status shows their logs that have no copy as a problem.
-	Mentioned []string
 	// Formats tell which logs refer to others.
 	Formats []own.Format
 	// Name is that of the mirror's own log in To. Mirrors of the same name stand by for each other.
@@ -135,17 +133,28 @@ func (m *Mirror) Ready() bool {
 func (m *Mirror) Name() string { return m.cfg.Name }
 
 // Run stands by until no other mirror of the same name is alive, and then copies. It outlasts
-// outages of either cluster, and the problems of single logs. It returns nil when ctx ends. See
-// also [ErrOtherCluster].
+// outages of either cluster, and the problems of single logs. It returns nil when ctx ends. It
+// fails if a running mirror of the same name has logs that this one lacks. See also
+// [ErrOtherCluster].
 func (m *Mirror) Run(ctx context.Context) error {
 	m.cfg.Logger.Info("standing by", "mirror", m.cfg.Name, "from", m.link.from.home, "to", m.link.to.home)
-	return own.Run(ctx, m.cfg.To, own.Config{
+	ctx, stop := context.WithCancel(ctx)
+	rival := make(chan error)
+	go func() {
+		err := m.awaitRival(ctx)
+		stop()
+		rival <- err
+	}()
+
+	err := own.Run(ctx, m.cfg.To, own.Config{
 		Log:           m.cfg.Name,
 		Mark:          btrlog.Mark{Kind: Kind},
 		Create:        &btrlog.LogOptions{},
 		TakeoverAfter: m.cfg.TakeoverAfter,
 		Logger:        m.cfg.Logger,
 	}, m.lead)
+	stop()
+	return cmp.Or(<-rival, err)
 }
 
 // leader is a mirror for as long as it owns its log. That log only saves work: two leaders would
@@ -166,7 +175,8 @@ type leader struct {
 	scans       slots // its one slot is held during a scan
 
 	table      *table
-	typos      atomic.Pointer[typos]     // of the last scan
+	unmatched  atomic.Pointer[[]string]  // the patterns without a log, as of the last scan
+	unrevoked  atomic.Pointer[string]    // see meta.MirrorReport
 	reportedAt atomic.Pointer[time.Time] // nil until a report is stored
 }
 
@@ -186,7 +196,8 @@ func (m *Mirror) lead(ctx context.Context, own *own.Log) error {
 		table:       newTable(),
 	}
 	l.delay = delay{length: m.cfg.Delay, mirror: l.id.String(), origin: l.started}
-	l.typos.Store(new(typos))
+	l.unmatched.Store(new([]string))
+	l.unrevoked.Store(new(string))
 
 	// The last leader's report sets the clock of the delay, so it is read before any task starts.
 	if err := l.recall(ctx); err != nil {
@@ -201,6 +212,11 @@ func (m *Mirror) lead(ctx context.Context, own *own.Log) error {
 	if l.table.earlier != nil {
 		verifiedAt = l.table.earlier.Written
 	}
+
+	// A new copy should not show its records to a client that was revoked long ago.
+	first, carried := context.WithTimeout(ctx, firstCarryPatience)
+	l.tasks.Go(func() { l.keepCarrying(ctx, carried) })
+	<-first.Done()
 
 	l.table.spawn = func(log *busyLog, checked func()) {
 		w := &worker{leader: l, log: log, checked: checked}

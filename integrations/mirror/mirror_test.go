@@ -453,7 +453,7 @@ func TestIdleLogsCostNothing(t *testing.T) {
 	count := func(_ context.Context, op, key string) error {
 		if op == "list" && key == "logs/" {
 			scans.Add(1)
-		} else if !strings.HasPrefix(key, "nodes/") && !strings.Contains(key, "mirror") && key != "cluster.json" {
+		} else if !strings.HasPrefix(key, "nodes/") && !strings.Contains(key, "mirror") && strings.Contains(key, "/") {
 			aboutLogs.Add(1)
 		}
 		return nil

@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
+	"strings"
 	"time"
 
 	"github.com/btrlog/btrlog"
@@ -126,8 +128,8 @@ func (m *move) plan(ctx context.Context) (Planned, error) {
 	case err == nil:
 		err = m.checkPermitted(ctx)
 	}
-	if m.replica().ID == m.original().ID && m.replica().TrimBefore < m.original().TrimBefore {
-		p.Loss = fmt.Sprintf("the copy follows the trim below LSN %d at once", m.original().TrimBefore)
+	if err == nil && m.replica().ID == m.original().ID {
+		p.Loss, err = m.waitingLoss(ctx)
 	}
 	if err != nil && !own.IsOutage(err) && !errors.Is(err, btrlog.ErrFenced) {
 		p.refuse(err)
@@ -135,6 +137,41 @@ func (m *move) plan(ctx context.Context) (Planned, error) {
 	}
 	return p, err
 }
+
+// waitingLoss describes what the copy keeps only for the mirror's delay, or returns "". A switch
+// removes that, because the former home could otherwise never be a whole copy.
+func (m *move) waitingLoss(ctx context.Context) (string, error) {
+	original, replica := m.original(), m.replica()
+	var losses []string
+	if replica.TrimBefore < original.TrimBefore {
+		_, end, err := m.link.to.endOf(ctx, replica)
+		if err != nil {
+			return "", err
+		}
+		if pairs.LastRecord(replica, replica.TrimBefore, min(end, original.TrimBefore-1)) != 0 {
+			losses = append(losses, fmt.Sprintf("the trim below LSN %d", original.TrimBefore))
+		}
+	}
+
+	// The copy is listed first, or an object that has just arrived would seem to be deleted.
+	in := foldersOf(original)
+	has, err := m.link.to.objectsOf(ctx, original, in)
+	if err == nil && len(has) > 0 {
+		var atHome map[string]object
+		atHome, err = m.link.from.objectsOf(ctx, original, in)
+		maps.DeleteFunc(has, func(key string, _ object) bool { return atHome[key].key != "" })
+	}
+	if len(has) > 0 {
+		losses = append(losses, fmt.Sprintf("the deletion of objects (%d)", len(has)))
+	}
+	if err != nil || len(losses) == 0 {
+		return "", err
+	}
+	return "the copy follows " + strings.Join(losses, " and ") + " at once", nil
+}
+
+var errWaitingLoss = stuckf("only its copy still has what was trimmed or deleted within the mirror's delay, and a " +
+	"switch removes that; save what you need with 'btrlog log copy' there, and add --accept-loss")
 
 var errPromotedInstead = stuckf("its copy was promoted instead; make this side a copy with 'btrlog mirror rejoin'")
 

@@ -232,6 +232,11 @@ func (p *progress) problem(kind string) string {
 	case p.upkeep.err != nil:
 		text = "its objects, trims or deletions are not copied: " + p.upkeep.err.Error()
 	}
+	return oneLine(text)
+}
+
+// oneLine makes a text fit into a report.
+func oneLine(text string) string {
 	text = strings.Join(strings.FieldsFunc(text, unicode.IsControl), " ")
 	return strings.ToValidUTF8(text[:min(len(text), maxProblemBytes)], "")
 }

@@ -20,7 +20,7 @@ import (
 
 func (r *region) texts(name string) string {
 	var all []string
-	for rec, err := range r.Reader(r.client, name).ScanStored(cluster.Patient(r.T), 1, 0) {
+	for rec, err := range r.Reader(r.client, name).AcceptingLag().ScanStored(cluster.Patient(r.T), 1, 0) {
 		cluster.Must(r.T, err)
 		all = append(all, string(rec.Data))
 	}

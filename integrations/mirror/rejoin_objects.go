@@ -91,9 +91,10 @@ func (r *rejoiner) noteObjects(objects []object, done *Rejoined) {
 	for _, o := range objects {
 		done.ObjectBytes += o.size
 	}
-	if len(objects) > 0 && r.options.SaveObjects == nil {
-		done.Warning = describeObjects(done) + " are not saved, and the mirror deletes them after its delay"
-	}
+}
+
+func errUnsaved(done *Rejoined) error {
+	return stuckf("%s would be deleted, and are not saved; set Options.SaveObjects", describeObjects(done))
 }
 
 func describeObjects(done *Rejoined) string {
@@ -107,7 +108,10 @@ func (r *rejoiner) saveObjects(ctx context.Context, log *meta.LogRecord, done *R
 		return err
 	}
 	r.noteObjects(objects, done)
-	if len(objects) == 0 || r.options.SaveObjects == nil {
+	if len(objects) > 0 && r.options.SaveObjects == nil {
+		return errUnsaved(done)
+	}
+	if len(objects) == 0 {
 		return nil
 	}
 

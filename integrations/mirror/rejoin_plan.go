@@ -136,7 +136,7 @@ func (r *rejoiner) describeLoss(p *Planned, done *Rejoined, remark string) {
 	case done.Objects > 0 && r.options.SaveObjects != nil:
 		parts = append(parts, describeObjects(done)+" are saved")
 	case done.Objects > 0:
-		parts = append(parts, done.Warning)
+		p.refuse(errUnsaved(done))
 	}
 	if done.From != 0 {
 		parts = append(parts, fmt.Sprintf("LSNs %d to %d leave the log, and are saved", done.From, done.To))

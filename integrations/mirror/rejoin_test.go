@@ -87,13 +87,16 @@ func TestARejoinSavesTheObjectsAndPromisesNoTrimmedRecord(t *testing.T) {
 	var files kept
 	var loss string
 	o := Options{DryRun: true, Plan: func(p Plan) { loss = p.Logs[0].Loss }}
+	_, err := Rejoin(ctx, west.client, east.client, o, files.save)
+	wantError(t, err, "set Options.SaveObjects")
+	o.SaveObjects = func(context.Context, SurplusObjects) error { return nil }
 	done := must[[]Rejoined](t)(Rejoin(ctx, west.client, east.client, o, files.save))
-	if done[0].From != last-1 || !strings.Contains(loss, "are trimmed there") || !strings.Contains(loss, "not saved") {
-		t.Errorf("without SaveObjects, the plan is %q, and the forecast %+v", loss, done)
+	if done[0].From != last-1 || !strings.Contains(loss, "are trimmed there") {
+		t.Errorf("the plan is %q, and the forecast %+v", loss, done)
 	}
 
 	o = Options{SaveObjects: func(context.Context, SurplusObjects) error { return errors.New("the disk is full") }}
-	_, err := Rejoin(ctx, west.client, east.client, o, files.save)
+	_, err = Rejoin(ctx, west.client, east.client, o, files.save)
 	wantError(t, err, "its objects were not saved")
 
 	saved := map[string]string{}

@@ -47,10 +47,10 @@ func (l *leader) recall(ctx context.Context) error {
 		return nil
 	}
 	l.table.earlier = &previous
+	l.unrevoked.Store(&previous.Unrevoked)
 	l.started = earlier(l.started, previous.Covered)
-	if !slices.Equal(previous.Logs, l.cfg.Logs) {
-		l.log.Warn("the previous mirror of this name chose other logs; to run both, give one another name",
-			"previous", previous.Logs, "now", l.cfg.Logs)
+	if slices.Equal(previous.Logs, l.cfg.Logs) { // a restart must not end a finding
+		l.unmatched.Store(&previous.Unmatched)
 	}
 	return nil
 }
@@ -134,7 +134,6 @@ func limitClaims(r *meta.MirrorReport, to time.Time) {
 
 func (l *leader) report() meta.MirrorReport {
 	host, _ := os.Hostname() // it is only shown
-	typos := l.typos.Load()
 	r := meta.MirrorReport{
 		Name:   l.cfg.Name,
 		Holder: fmt.Sprintf("%s, process %d", host, os.Getpid()),
@@ -144,8 +143,8 @@ func (l *leader) report() meta.MirrorReport {
 		RanMS:  l.delay.stamp(time.Now()),
 		Logs:   l.cfg.Logs,
 
-		Unmatched: typos.unmatched,
-		LeftOut:   typos.leftOut,
+		Unmatched: *l.unmatched.Load(),
+		Unrevoked: *l.unrevoked.Load(),
 	}
 	l.table.locked(func(t *table) {
 		r.Written = time.Now()

@@ -38,7 +38,8 @@ func (l *leader) keepScanning(ctx context.Context) {
 func (l *leader) awaitScan(ctx context.Context, pause time.Duration) {
 	for end := time.Now().Add(pause); time.Now().Before(end); {
 		step := eagerScan + time.Duration(l.table.size()/meta.PageNames)*time.Second
-		if retry.Sleep(ctx, min(step, time.Until(end))) != nil || l.table.awaitsOperator() {
+		awaitsLog := len(*l.unmatched.Load()) > 0
+		if retry.Sleep(ctx, min(step, time.Until(end))) != nil || awaitsLog || l.table.awaitsOperator() {
 			return
 		}
 	}

@@ -63,7 +63,7 @@ func TestAForkFromTheCutKeepsItsObjects(t *testing.T) {
 	must[[]Promoted](t)(Promote(ctx, west.client, Options{}))
 	west.fill("twice", 2)
 
-	o := Options{Formats: forksNeedParents}
+	o := Options{Formats: forksNeedParents, SaveObjects: func(context.Context, SurplusObjects) error { return nil }}
 	plan := planOf(&o)
 	var files kept
 	must[[]Rejoined](t)(Rejoin(ctx, west.client, east.client, o, files.save))

@@ -35,8 +35,8 @@ type MirrorStatus struct {
 	Copies     int       `json:"copies"`
 	// LagRecords counts the records that the mirror has seen at its source, and has not copied.
 	LagRecords uint64 `json:"lag_records"`
-	// Problems say why the patterns may choose fewer logs than was meant. Unmatched has those that
-	// choose no log yet, which is no problem.
+	// Problems say why the patterns may choose fewer logs than was meant, or why a revocation has
+	// not reached the copies. Unmatched has the patterns that choose no log.
 	Problems  []string `json:"problems,omitempty"`
 	Unmatched []string `json:"unmatched,omitempty"`
 	// SourceID is the id of the cluster that Source describes.
@@ -127,8 +127,9 @@ func ReadStatus(ctx context.Context, client *btrlog.Client, patterns []string) (
 	s := Status{Mirrors: []MirrorStatus{}, Logs: []LogStatus{}, Hidden: reports.hidden}
 	for i := range reports.all {
 		m := mirrorStatus(&reports.all[i], now)
-		if err := m.addTypos(ctx, &reports.all[i], c); err != nil {
-			return Status{}, err
+		m.addTypos(&reports.all[i])
+		if why := reports.all[i].Unrevoked; why != "" {
+			m.Problems = append(m.Problems, why)
 		}
 		s.Mirrors = append(s.Mirrors, m)
 	}

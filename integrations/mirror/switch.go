@@ -132,6 +132,12 @@ func (s *switcher) check(ctx context.Context, logs []meta.Log) ([]*move, error) 
 	// Only the plans can tell the seal of a promotion from that of a switch.
 	s.wasPaused = slices.ContainsFunc(moves, func(m *move) bool { return m.isPaused() && !m.replaced })
 
+	for i := range plan {
+		// The writers of a switch that was begun must not wait for a second consent.
+		if plan[i].Loss != "" && plan[i].Action == ActionMove && !s.options.AcceptLoss && !s.wasPaused {
+			plan[i].refuse(errWaitingLoss)
+		}
+	}
 	if err := s.link.refuseSharers(ctx, plan); err != nil {
 		return nil, err
 	}
@@ -182,6 +188,15 @@ func (s *switcher) prepare(ctx context.Context, logs []meta.Log) error {
 	// While logs are sealed, their writers wait already.
 	if slices.ContainsFunc(s.moves, (*move).isPaused) {
 		return nil
+	}
+
+	// No mirror may run, and the new home must refuse whom the old one does.
+	revocations, err := (&carrier{link: s.link}).carry(ctx)
+	if err != nil {
+		return err
+	}
+	if revocations.revision != 0 && revocations.problem != "" {
+		return stuckf("no log was moved: %s", revocations.problem)
 	}
 
 	flowing := slices.DeleteFunc(slices.Clone(s.moves), func(m *move) bool { return !m.flows })

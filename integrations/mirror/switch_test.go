@@ -164,7 +164,7 @@ func TestASwitchNeedsNoMirrorAndLeavesTheSameLog(t *testing.T) {
 	east.Create(east.client, "empty", btrlog.LogOptions{})
 
 	var late sync.Once
-	o := Options{Step: func(what string) {
+	o := Options{AcceptLoss: true, Step: func(what string) {
 		if strings.HasPrefix(what, "sealing") {
 			late.Do(func() { east.fill("late", 3) })
 		}
@@ -564,7 +564,7 @@ func TestTheFewestRightsWork(t *testing.T) {
 	t.Parallel()
 	ctx := cluster.Patient(t)
 	east, west := &region{Cluster: cluster.NewSecure(t)}, &region{Cluster: cluster.NewSecure(t)}
-	east.client, west.client = east.Client(), west.Client()
+	east.client, west.client = east.Client().AcceptingLag(), west.Client().AcceptingLag()
 	const all = auth.Read | auth.Append | auth.Create | auth.Trim | auth.Delete
 	as := func(r *region, ops auth.Ops) *btrlog.Client {
 		return r.Client(func(cfg *btrlog.Config) {

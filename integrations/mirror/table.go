@@ -78,6 +78,18 @@ func (t *table) names() []string {
 	return slices.Collect(maps.Keys(t.logs))
 }
 
+// namesAtSource leaves out the logs that the source lacks or has deleted.
+func (t *table) namesAtSource() (names []string) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for name, e := range t.logs {
+		if e.summary.id != 0 {
+			names = append(names, name)
+		}
+	}
+	return names
+}
+
 func (t *table) size() int {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -14,64 +14,32 @@ import (
 // A mirror that copies fewer logs than its user meant has no lag and no broken copy. So it looks
 // for signs of that in its list. None is an error, because it must go on copying the others.
 
-// mostLeftOut limits the logs that a scan reads for each word of Config.Mentioned.
-const mostLeftOut = 10
-
-// typos is what a scan has found; see the fields of meta.MirrorReport. Its slices never change.
-type typos struct{ unmatched, leftOut []string }
-
 // lookForTypos needs the table of a complete scan. It warns once of each finding.
 func (l *leader) lookForTypos(ctx context.Context) {
-	before := l.typos.Load()
 	names := l.table.names()
-
-	var found typos
-	for _, pattern := range l.cfg.Logs {
-		if !slices.ContainsFunc(names, choice{pattern}.has) {
-			found.unmatched = append(found.unmatched, pattern)
+	atSource := l.table.namesAtSource()
+	unmatched := slices.DeleteFunc(slices.Clone(l.cfg.Logs), func(pattern string) bool {
+		return slices.ContainsFunc(atSource, choice{pattern}.has) || l.matchesAtTarget(ctx, pattern, names)
+	})
+	before := l.unmatched.Swap(&unmatched)
+	for _, pattern := range unmatched {
+		if !slices.Contains(*before, pattern) {
+			l.log.Warn("no log has this name; check its spelling", "name", pattern, "cluster", l.link.from.home)
 		}
 	}
-	var err error
-	if found.leftOut, err = l.mentionedLogs(ctx); err != nil {
-		found.leftOut = before.leftOut // the credentials may end at the chosen logs
-	}
-
-	for _, pattern := range found.unmatched {
-		if !slices.Contains(before.unmatched, pattern) {
-			l.log.Warn("no log has this name yet; check its spelling", "name", pattern, "cluster", l.link.from.home)
-		}
-	}
-	for _, name := range found.leftOut {
-		if !slices.Contains(before.leftOut, name) {
-			l.log.Warn("this log is not copied, because only a comment names it", "name", name)
-		}
-	}
-
-	l.typos.Store(&found)
 }
 
-// mentionedLogs returns logs of the source that Config.Mentioned chooses, and Config.Logs does not.
-func (l *leader) mentionedLogs(ctx context.Context) (names []string, _ error) {
-	for _, word := range l.cfg.Mentioned {
-		if !canMatch(word) || strings.Trim(word, "*?") == "" {
-			continue
+// matchesAtTarget reports whether a pattern chooses a log whose home is not the source. It reads
+// the records, because the given names include those of deleted logs.
+func (l *leader) matchesAtTarget(ctx context.Context, pattern string, names []string) bool {
+	isChosen := choice{pattern}.has
+	return slices.ContainsFunc(names, func(name string) bool {
+		if !isChosen(name) {
+			return false
 		}
-		wanted := 0
-		logs, err := l.link.from.logs(ctx, choice{word}.prefix(), func(listed meta.Listed) bool {
-			if !(choice{word}).has(listed.Name) || choice(l.cfg.Logs).has(listed.Name) {
-				return false
-			}
-			wanted++
-			return wanted <= mostLeftOut
-		})
-		if err != nil {
-			return nil, err
-		}
-		for _, log := range withoutMirrors(logs) {
-			names = append(names, log.Record.Name)
-		}
-	}
-	return slices.Compact(slices.Sorted(slices.Values(names))), nil
+		log, err := l.link.to.load(ctx, name)
+		return err != nil || log.Record.ID != 0 && !log.Record.Role.Orphan
+	})
 }
 
 // wildcard matches the parts of a pattern that stand for other characters.
@@ -84,9 +52,8 @@ func canMatch(pattern string) bool {
 	return err == nil && meta.CheckName(example) == nil
 }
 
-// addTypos fills in what is wrong with a mirror's list. A log that is left out may have its copy
-// from another mirror.
-func (m *MirrorStatus) addTypos(ctx context.Context, r *meta.MirrorReport, copies *side) error {
+// addTypos fills in what is wrong with a mirror's list.
+func (m *MirrorStatus) addTypos(r *meta.MirrorReport) {
 	for _, pattern := range r.Logs {
 		switch {
 		case !canMatch(pattern):
@@ -94,18 +61,8 @@ func (m *MirrorStatus) addTypos(ctx context.Context, r *meta.MirrorReport, copie
 				"separate the items of mirror.logs with commas, and restart the mirror", pattern))
 		case slices.Contains(r.Unmatched, pattern):
 			m.Unmatched = append(m.Unmatched, pattern)
+			m.Problems = append(m.Problems, fmt.Sprintf("no log matches %q; create that log, or correct "+
+				"mirror.logs and restart the mirror", pattern))
 		}
 	}
-
-	for _, name := range r.LeftOut {
-		log, err := copies.load(ctx, name)
-		if err != nil {
-			return err
-		}
-		if log.Record.Role == (meta.Role{}) {
-			m.Problems = append(m.Problems, fmt.Sprintf("log %s has no copy, because only the comment after "+
-				"mirror.logs names it; add it with a comma or move the comment, and restart the mirror", name))
-		}
-	}
-	return nil
 }

@@ -5,38 +5,31 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/btrlog/btrlog/internal/meta"
+	"github.com/btrlog/btrlog/internal/testkit/cluster"
 	"github.com/btrlog/btrlog/internal/testkit/wait"
 )
 
 func TestAListThatMayHaveLostItemsShowsInTheStatus(t *testing.T) {
 	for _, c := range []struct {
-		name            string
-		logs, mentioned []string
-		problem         string
-		unmatched       []string
+		name, problem   string
+		logs, unmatched []string
 	}{
-		{name: "a comment names a log", logs: []string{"shop"}, mentioned: []string{"orders"},
-			problem: "log orders has no copy"},
-		{name: "a comment has a pattern", logs: []string{"shop"}, mentioned: []string{"ord*"},
-			problem: "log orders has no copy"},
 		{name: "an item has a space", logs: []string{"shop", "orders kafka-*"},
 			problem: `"orders kafka-*" cannot be the name`},
-		{name: "a comment has other words", logs: []string{"shop", "kafka-*"},
-			mentioned: []string{"the", "shop", "order", "*", "[x"}, unmatched: []string{"kafka-*"}},
+		{name: "a pattern matches nothing", logs: []string{"shop", "kafka-*"}, unmatched: []string{"kafka-*"},
+			problem: `no log matches "kafka-*"`},
+		{name: "a name is misspelled", logs: []string{"shop", "ordres"}, unmatched: []string{"ordres"},
+			problem: `no log matches "ordres"`},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			east, west := twoRegions(t)
 			east.fill("shop", 1)
 			east.fill("orders", 1)
-			m := startMirror(t, east.client, west.client, func(cfg *Config) {
-				cfg.Logs = c.logs
-				cfg.Mentioned = c.mentioned
-			})
-			m.awaitReport(t, "a scan's findings", func(r meta.MirrorReport) bool {
-				return len(r.Unmatched)+len(r.LeftOut) > 0
-			})
+			m := startMirror(t, east.client, west.client, func(cfg *Config) { cfg.Logs = c.logs })
+			m.awaitReport(t, "a scan's findings", func(r meta.MirrorReport) bool { return len(r.Unmatched) > 0 })
 			awaitCopy(t, east, west, "shop")
 			m.awaitCovered(t)
 			west.awaitState("shop", Following)
@@ -44,7 +37,7 @@ func TestAListThatMayHaveLostItemsShowsInTheStatus(t *testing.T) {
 			wait.Until(t, wait.Patience, func() string {
 				s := must[Status](t)(ReadStatus(t.Context(), west.client, nil))
 				problems := strings.Join(s.Mirrors[0].Problems, "; ")
-				if s.InOrder() != (c.problem == "") || !strings.Contains(problems, c.problem) ||
+				if s.InOrder() || !strings.Contains(problems, c.problem) ||
 					!slices.Equal(s.Mirrors[0].Unmatched, c.unmatched) {
 					return fmt.Sprintf("in order: %v; %+v", s.InOrder(), s)
 				}
@@ -52,4 +45,32 @@ func TestAListThatMayHaveLostItemsShowsInTheStatus(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestANameIsUnmatchedWhileNeitherClusterHasItsLog(t *testing.T) {
+	east, west := twoRegions(t)
+	west.fill("at-home-there", 1)
+	m := startMirror(t, east.client, west.client, func(cfg *Config) { cfg.Logs = []string{"late", "at-home-there"} })
+	awaitUnmatched := func(want ...string) {
+		t.Helper()
+		m.awaitReport(t, fmt.Sprint("the unmatched names ", want), func(r meta.MirrorReport) bool {
+			return slices.Equal(r.Unmatched, want)
+		})
+	}
+	awaitUnmatched("late")
+	east.fill("late", 1)
+	awaitUnmatched()
+	awaitCopy(t, east, west, "late")
+	cluster.Must(t, east.client.Delete(t.Context(), "late"))
+	awaitUnmatched("late")
+}
+
+func TestAMirrorWithOtherLogsDoesNotStandBy(t *testing.T) {
+	east, west := twoRegions(t)
+	east.fill("shop", 1)
+	startMirror(t, east.client, west.client, func(cfg *Config) { cfg.Logs = []string{"shop"} })
+	awaitCopy(t, east, west, "shop")
+	second := must[*Mirror](t)(New(t.Context(), Config{From: east.client, To: west.client, Logs: []string{"orders"},
+		ScanEvery: 100 * time.Millisecond, TakeoverAfter: time.Hour, Logger: cluster.Logger(t)}))
+	wantError(t, second.Run(cluster.Patient(t)), "another name")
 }

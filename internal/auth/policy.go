@@ -125,8 +125,8 @@ func (p *Policy) Changes(old *Policy) (changes []string) {
 		}
 	}
 	for _, k := range []Kind{Token, Certificate} {
-		for id := range p.Revoked(k) {
-			if _, ok := old.Revoked(k)[id]; !ok {
+		for id, r := range p.Revoked(k) {
+			if was, ok := old.Revoked(k)[id]; !ok || was.Reason != r.Reason {
 				changes = append(changes, fmt.Sprintf("revoked %s %s", k, id))
 			}
 		}

@@ -52,11 +52,10 @@ type MirrorReport struct {
 	// an idle one. No time in this report counts for a copy that ends below.
 	Ends map[string]protocol.LSN `json:"ends,omitempty"`
 
-	// Unmatched has the patterns that choose no log. LeftOut has some logs that the patterns do not
-	// choose, although the user has written their names beside them. Both are only advice, and
-	// releases before 0.6.0 neither write nor read them.
+	// Unmatched has the patterns that choose no log. Releases before 0.6.0 lack it.
 	Unmatched []string `json:"unmatched,omitempty"`
-	LeftOut   []string `json:"left_out,omitempty"`
+	// Unrevoked, if not empty, says why this cluster may admit credentials that the source refuses.
+	Unrevoked string `json:"unrevoked,omitempty"`
 
 	Copies int `json:"copies"` // the logs that it follows
 	Broken int `json:"broken"` // those whose copy is unusable, or has lost its place
@@ -177,7 +176,7 @@ func (r *MirrorReport) turnBack(by time.Duration) {
 // validate keeps control characters from an operator's terminal. Any client that may append to a
 // log can write an object in this place.
 func (r *MirrorReport) validate() error {
-	texts := slices.Concat([]string{r.Holder, r.Source, r.Home}, r.Logs, r.Unmatched, r.LeftOut)
+	texts := slices.Concat([]string{r.Holder, r.Source, r.Home, r.Unrevoked}, r.Logs, r.Unmatched)
 	for _, log := range r.Behind {
 		texts = append(texts, log.Name, log.Problem, log.Cause)
 	}

@@ -50,7 +50,8 @@ var scenarios = []scenario{
 	}},
 	{name: "mirror", prepare: addMirror, steps: []step{
 		{killMirror, []string{"BtrlogMirrorStopped", "BtrlogMirrorBehind"}},
-		{worsenReport, []string{"BtrlogMirrorCopyBroken", "BtrlogWritableInBothRegions"}},
+		{worsenReport, []string{"BtrlogMirrorCopyBroken", "BtrlogWritableInBothRegions",
+			"BtrlogRevocationNotCopied", "BtrlogMirrorMissesLog"}},
 		{retireMirror, []string{"BtrlogCopyUnfollowed"}},
 	}},
 	{name: "slow-disk", zones: "a", steps: []step{

@@ -60,10 +60,13 @@ func worsenReport(c *cluster) {
 	key, report := c.mirrorReport()
 	report["broken"] = 1
 	report["split"] = 1
+	report["unmatched"] = []string{"ordres"}
+	report["unrevoked"] = "the mirror lacks a right"
 	body, err := json.Marshal(report)
 	must(c.t, err)
 	_, err = c.store.Put(c.t.Context(), key, body, nil, objstore.Always())
 	must(c.t, err)
+	keepViewing(c)
 }
 
 // retireMirror deletes the mirror's own log, but leaves its copy. That must end the mirror's own

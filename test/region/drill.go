@@ -141,7 +141,7 @@ func (d *Drill) switchLogs(ctx context.Context, to *Region) error {
 		}
 		return nil
 	})
-	_, err := d.runDespiteKills(ctx, to, switchMoments, to.Inbound("switch"))
+	_, err := d.runDespiteKills(ctx, to, switchMoments, append(to.Inbound("switch"), "--accept-loss"))
 	if err := errors.Join(err, stopWatching()); err != nil {
 		return err
 	}

@@ -113,7 +113,7 @@ func (h *homes) switchOver(ctx context.Context) error {
 		return err
 	}
 	began := time.Now()
-	_, err = to.finish(ctx, h.withContexts("mirror", "switch", "--from", h.home.name, "--to", to.name))
+	_, err = to.finish(ctx, h.withContexts("mirror", "switch", "--accept-loss", "--from", h.home.name, "--to", to.name))
 	if err != nil {
 		return err
 	}

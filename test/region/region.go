@@ -50,7 +50,9 @@ func (r *Region) startCluster(ctx context.Context) (err error) {
 	r.Client, err = btrlog.Connect(ctx, btrlog.Config{
 		Nodes:   r.Nodes.Addresses(),
 		Timeout: dbhost.Patience,
-		Logger:  slog.New(slog.DiscardHandler),
+		// It measures how far the copies have come.
+		AcceptLag: true,
+		Logger:    slog.New(slog.DiscardHandler),
 	})
 	return err
 }

@@ -82,7 +82,8 @@ func (s *standbys) switchOver(ctx context.Context) error {
 	}
 	began := time.Now()
 	to := s.home.other
-	_, err := to.finish(ctx, s.withContexts("mirror", "switch", "--from", s.home.name, "--to", to.name))
+	command := s.withContexts("mirror", "switch", "--accept-loss", "--from", s.home.name, "--to", to.name)
+	_, err := to.finish(ctx, command)
 	if err != nil {
 		return err
 	}

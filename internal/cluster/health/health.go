@@ -156,13 +156,17 @@ const (
 	MirrorBehind    Kind = "mirror_behind"
 	MirrorStopped   Kind = "mirror_stopped"
 	CopyUnfollowed  Kind = "copy_unfollowed"
-	RecordsReplaced Kind = "records_replaced"
+	MirrorMissesLog Kind = "mirror_misses_log"
+
+	RevocationNotCopied Kind = "revocation_not_copied"
+	RecordsReplaced     Kind = "records_replaced"
 )
 
 // Kinds lists all kinds. Findings of one severity have this order.
 var Kinds = []Kind{LogDown, DataUnreachable, StoreFailing, DataAtRisk, CannotOpen, OpenUnfinished, LogUnknown,
 	MirrorSplit, BelowProfile, LacksCopy, NodeAbsent, NodeNotReady, DiskLost, Credentials, ZoneLossBlocks,
 	HealerWaiting, HealerBlocked, SingleCopy, NodeDraining, HoldStuck, NodeAtLimit, MirrorStopped, CopyUnfollowed,
+	RevocationNotCopied, MirrorMissesLog,
 	MirrorBroken, MirrorBehind, RecordsReplaced, Unsafe}
 
 // Finding is one thing that is wrong.

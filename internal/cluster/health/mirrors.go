@@ -29,6 +29,10 @@ type Mirror struct {
 	SourceID   string   `json:"source_id,omitempty"`
 	Patterns   []string `json:"patterns,omitempty"` // none chooses all logs
 	LagRecords uint64   `json:"lag_records"`
+
+	// These are as in meta.MirrorReport.
+	Unmatched []string `json:"unmatched,omitempty"`
+	Unrevoked string   `json:"unrevoked,omitempty"`
 }
 
 // Copy is a log whose original lives in the cluster with the id Source.
@@ -76,6 +80,13 @@ func (a *Assessment) addMirrors(mirrors []Mirror) {
 		if m.Lag() > MaxMirrorLag {
 			a.add(Warning, MirrorBehind, 1, "Mirror %s is %v behind, and a promotion could lose that much.", m.Name,
 				m.shownLag())
+		}
+		if m.Unrevoked != "" {
+			a.add(Warning, RevocationNotCopied, 1, "Mirror %s reports that %s.", m.Name, m.Unrevoked)
+		}
+		if n := len(m.Unmatched); n > 0 {
+			a.add(Warning, MirrorMissesLog, n, "No log matches %s in the list of mirror %s.", some(m.Unmatched, 3),
+				m.Name)
 		}
 	}
 }

@@ -7,7 +7,9 @@ import (
 	"encoding/json"
 	"errors"
 	"io"
+	"strings"
 
+	"github.com/btrlog/btrlog/internal/auth"
 	"github.com/btrlog/btrlog/internal/meta"
 	"github.com/btrlog/btrlog/internal/meta/pairs"
 	"github.com/btrlog/btrlog/internal/protocol"
@@ -23,7 +25,31 @@ func (r *request) excerpt() func() (any, error) {
 	if o, ok := r.besideLog(); ok && o.folder+"/" == meta.CopyDir && "/"+o.name == meta.ExcerptsName {
 		return func() (any, error) { return r.reportsAbout(o.log) }
 	}
+	if r.path == meta.RevocationsName {
+		return func() (any, error) { return r.revocations() }
+	}
 	return nil
+}
+
+// revocations leaves out the tenants of whose logs the caller can read none.
+func (r *request) revocations() (meta.Revocations, error) {
+	p, err := r.catalog.LoadPolicy(r.ctx)
+	shows := func(tenant string) bool {
+		scope := r.id.Scope()
+		return strings.HasPrefix(tenant+".", scope) || strings.HasPrefix(scope, tenant+".")
+	}
+	return meta.Revocations{Policy: p.Revocations(shows), Revision: p.Revision}, err
+}
+
+// mayLeaveReceipt checks the only write of a mirror to its source.
+func (r *request) mayLeaveReceipt(body []byte) error {
+	if err := r.need(auth.Read); err != nil {
+		return err
+	}
+	if len(body) > meta.MaxReceiptBytes {
+		return r.id.Forbid("store a receipt of that size")
+	}
+	return r.by.Take(Opens, 1)
 }
 
 func (r *request) reportsAbout(id protocol.LogID) ([]meta.MirrorReport, error) {

@@ -5,6 +5,8 @@
 //	key below the root         read                     write
 //	cluster.json, nodes/       anyone                   admin: format level, node state
 //	access.json                monitor                  admin
+//	revocations.json           read; see excerpts.go    nobody
+//	receipts/                  admin                    read: the receipt of a mirror
 //	ensembles/                 anyone                   append: a valid new ensemble
 //	logs/, ids/, deleted/      any operation on the log the operation that the write amounts to
 //	index/                     as for all of logs/      nobody
@@ -240,6 +242,9 @@ func (r *request) mayRead() error {
 	case meta.ClaimObject, meta.DeletedObject:
 		return r.needOn(auth.AnyOnLog, rest)
 	}
+	if r.path == meta.RevocationsName && r.op == "get" {
+		return r.need(auth.Read)
+	}
 	if strings.HasPrefix(r.path, meta.IndexDir) && r.id.Has(auth.AnyOnLog|auth.Monitor) && r.id.CoversAll() {
 		return nil
 	}
@@ -382,7 +387,8 @@ func (r *request) listLogs(start, after string, limit int) (objstore.Page, error
 
 // isNodesOwn reports whether only nodes write objects with the key, although it is not metadata.
 func (r *request) isNodesOwn() bool {
-	return isArchive(r.path) || strings.HasPrefix(r.path, meta.NotesDir) || strings.HasPrefix(r.path, meta.IndexDir)
+	return isArchive(r.path) || strings.HasPrefix(r.path, meta.NotesDir) || strings.HasPrefix(r.path, meta.IndexDir) ||
+		r.path == meta.RevocationsName
 }
 
 // mayChange checks a deletion, or a write outside the metadata, of an object that is beside no log.
@@ -432,7 +438,12 @@ func (s *Store) Put(
 		added, err := o.write(body, metadata, cond, put)
 		return *cmp.Or(added, &info), err
 	}
-	if err := r.mayChange(); err != nil {
+	if meta.IsReceipt(r.path) {
+		err = r.mayLeaveReceipt(body)
+	} else {
+		err = r.mayChange()
+	}
+	if err != nil {
 		return info, r.fail(err)
 	}
 	err = put()

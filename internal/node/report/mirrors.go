@@ -177,6 +177,8 @@ func (m *mirrors) current() []health.Mirror {
 			SourceID:   r.Source,
 			Patterns:   r.Logs,
 			LagRecords: r.Records,
+			Unmatched:  r.Unmatched,
+			Unrevoked:  r.Unrevoked,
 		})
 	}
 	return all

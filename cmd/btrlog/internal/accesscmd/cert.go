@@ -242,9 +242,8 @@ func certRenew() *cobra.Command {
 rights and the hosts stay the same. The old certificate must come from this CA, but it may
 have expired. Running programs switch to the new certificate without a restart.
 
-The old certificate stays valid until it expires or is revoked. The new one has a new id,
-so renewing a revoked certificate restores the holder's access. For that reason, --all
-leaves out revoked certificates.
+The old certificate stays valid until it expires or is revoked. The command refuses a
+revoked certificate, and --all leaves those out.
 
 ` + revokedHelp,
 		Example: `  btrlog cert renew btrlog-ca/nodes/n1
@@ -263,12 +262,12 @@ leaves out revoked certificates.
 		if _, err := a.Trust(); err != nil {
 			return err
 		}
+		policy, unread := clusterPolicy(cmd, &cluster, &a)
+		if unread != nil && !errors.Is(unread, errUnread) {
+			return unread
+		}
 		if all {
 			inside, err := a.Holders()
-			if err != nil {
-				return err
-			}
-			policy, err := clusterPolicy(cmd, &cluster, &a)
 			if err != nil {
 				return err
 			}
@@ -282,6 +281,10 @@ leaves out revoked certificates.
 		}
 		var errs []error // one bad directory must not let the other certificates expire
 		for _, dir := range dirs {
+			if err := checkRenewal(&a, dir, policy, unread); err != nil {
+				errs = append(errs, err)
+				continue
+			}
 			c, err := a.Renew(dir, time.Duration(life))
 			if err == nil {
 				err = printIssued(cmd.OutOrStdout(), asJSON, c)

@@ -3,6 +3,7 @@ package accesscmd
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"maps"
@@ -20,14 +21,13 @@ import (
 	"github.com/btrlog/btrlog/internal/meta"
 )
 
-// pruneAfter is how long a revocation outlives its credential. A node whose clock is behind would
-// otherwise accept the credential again.
-const pruneAfter = time.Hour
-
 const revokeLong = `Revoke %[1]ss. The nodes refuse them within about ten seconds, even on open connections.
 Name each %[1]s by its file or credentials directory, or by --id. To find an id, use
 'btrlog %[2]s' or 'btrlog audit'. To revoke all credentials of a tenant, use
-'btrlog tenant set --revoke-issued'.
+'btrlog tenant set --revoke-issued'. A directory also stands for the earlier %[1]ss
+that it has held, because its holder may still have those.
+
+` + copiesHelp + `
 
 The list of revocations is kept in the object store. To change it, you need --store or
 credentials that allow the admin operation. The command refuses to revoke the credential
@@ -43,6 +43,7 @@ type revokeFlags struct {
 	reason                         string
 	undo, prune, list, force, json bool
 
+	reach     reach
 	authority ca.Authority
 	targets   []*ca.Credential
 }
@@ -83,6 +84,7 @@ func revokeCommand(kind auth.Kind) *cobra.Command {
 	f.BoolVar(&o.undo, "undo", false, fmt.Sprintf("make the %ss valid again", kind))
 	f.BoolVar(&o.prune, "prune", false, fmt.Sprintf("remove the entries of expired %ss", kind))
 	f.BoolVar(&o.list, "list", false, fmt.Sprintf("list the revoked %ss, and change nothing", kind))
+	o.reach.flag(cmd)
 	cli.JSONFlag(cmd, &o.json, "one line of JSON per "+string(kind))
 	cmd.RunE = func(cmd *cobra.Command, paths []string) error {
 		if err := o.check(cmd, paths); err != nil { // validate before connecting
@@ -154,12 +156,19 @@ func (o *revokeFlags) check(cmd *cobra.Command, paths []string) (err error) {
 			return err
 		}
 		o.targets = append(o.targets, c)
+		if !o.undo { // an earlier one may have been revoked for a reason of its own
+			earlier, err := ca.Replaced(path, o.kind)
+			if err != nil {
+				return err
+			}
+			o.targets = append(o.targets, earlier...)
+		}
 	}
 	return nil
 }
 
-func (o *revokeFlags) run(ctx context.Context, cmd *cobra.Command, _ *btrlog.Client, cat *meta.Catalog) error {
-	ctx, cancel := context.WithTimeout(ctx, o.Timeout)
+func (o *revokeFlags) run(whole context.Context, cmd *cobra.Command, _ *btrlog.Client, cat *meta.Catalog) error {
+	ctx, cancel := context.WithTimeout(whole, o.Timeout)
 	defer cancel()
 	var done []revocation
 	if o.list {
@@ -168,7 +177,9 @@ func (o *revokeFlags) run(ctx context.Context, cmd *cobra.Command, _ *btrlog.Cli
 			return err
 		}
 		for id, r := range p.Revoked(o.kind) {
-			done = append(done, revocation{o.kind, id, r, ""})
+			if !auth.IsDisabledID(id) {
+				done = append(done, revocation{o.kind, id, r, ""})
+			}
 		}
 		slices.SortFunc(done, func(a, b revocation) int { return cmp.Or(a.At.Compare(b.At), cmp.Compare(a.ID, b.ID)) })
 		return o.print(cmd.OutOrStdout(), done)
@@ -176,15 +187,28 @@ func (o *revokeFlags) run(ctx context.Context, cmd *cobra.Command, _ *btrlog.Cli
 	if err := o.checkLockout(cmd); err != nil {
 		return err
 	}
-	now := time.Now().UTC().Truncate(time.Second)
-	if _, err := cat.UpdatePolicy(ctx, func(p *auth.Policy) error {
-		done = o.apply(p.Revoked(o.kind), now)
-		return nil
-	}); err != nil {
+	running, err := runningSources(ctx, cat)
+	if err != nil && o.undo {
 		return err
 	}
-	o.note(cmd)
-	return o.print(cmd.OutOrStdout(), done)
+	now := time.Now().UTC().Truncate(time.Second)
+	stored, err := cat.UpdatePolicy(ctx, func(p *auth.Policy) error {
+		for _, c := range o.targets {
+			if err := running.checkUndo(p.Revoked(o.kind)[c.ID]); err != nil && o.undo {
+				return err
+			}
+		}
+		done = o.apply(p.Revoked(o.kind), now)
+		return nil
+	})
+	if err != nil {
+		return err
+	}
+	err = errors.Join(o.note(), o.print(cmd.OutOrStdout(), done))
+	if o.undo || len(o.targets) == 0 {
+		return err
+	}
+	return errors.Join(err, o.reach.await(whole, cat, stored.Revision, o.Timeout))
 }
 
 // checkLockout refuses to revoke the credential in use. Its holder could not undo that.
@@ -214,7 +238,7 @@ func (o *revokeFlags) checkLockout(cmd *cobra.Command) error {
 func (o *revokeFlags) apply(revoked map[string]auth.Revocation, now time.Time) (done []revocation) {
 	if o.prune {
 		for _, id := range slices.Sorted(maps.Keys(revoked)) {
-			if r := revoked[id]; !r.Expires.IsZero() && now.Sub(r.Expires) > pruneAfter {
+			if r := revoked[id]; !r.Expires.IsZero() && now.Sub(r.Expires) > auth.PruneAfter {
 				delete(revoked, id)
 				done = append(done, revocation{o.kind, id, r, "pruned"})
 			}
@@ -227,7 +251,7 @@ func (o *revokeFlags) apply(revoked map[string]auth.Revocation, now time.Time) (
 		case o.undo:
 			delete(revoked, c.ID)
 			outcome = cli.OrElse(listed, "no longer revoked", "was not revoked")
-		case listed:
+		case listed && r.CarriedFrom() == "": // one that a mirror has brought becomes this cluster's own
 			outcome = "already revoked"
 		default:
 			r, outcome = auth.Revocation{At: now, Reason: o.reason, Expires: c.Expires}, "revoked"

@@ -1,6 +1,7 @@
 package accesscmd
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -28,7 +29,12 @@ func certRotate() *cobra.Command {
 	rotate := cmd.RunE
 	cmd.RunE = func(cmd *cobra.Command, args []string) (err error) {
 		if input.Word(args[0]) != ca.StepAdd {
-			if r.Policy, err = clusterPolicy(cmd, &cluster, &r.Authority); err != nil {
+			r.Policy, err = clusterPolicy(cmd, &cluster, &r.Authority)
+			switch unread := errors.Is(err, errUnread); {
+			case unread && !r.Force && input.Word(args[0]) == ca.StepSwitch:
+				return cli.Hint(fmt.Errorf("nothing was changed, because %w", err),
+					"repeat this when the cluster answers, or add --force to go by the notes in the CA directory")
+			case err != nil && !unread:
 				return err
 			}
 		}

@@ -15,6 +15,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/cmd/btrlog/internal/ca"
 	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
 	"github.com/btrlog/btrlog/internal/auth"
 	"github.com/btrlog/btrlog/internal/base/input"
@@ -57,9 +58,14 @@ an unknown class gets the tenant's rates.
 --disable refuses all credentials of the tenant until you give --enable. --revoke-issued
 permanently refuses the credentials issued so far; later ones are accepted. The cutoff for
 --revoke-issued is the current time on this host's clock. Neither flag affects the
-tenant's logs.`
+tenant's logs.
+
+` + copiesHelp
 
 type tenantFlags struct {
+	reach     reach
+	authority ca.Authority
+
 	appends, opens, logs          int64
 	bytes, readBytes, unarchived  cli.ByteSize
 	class, removeClass            string
@@ -80,6 +86,10 @@ func tenantSet(c *cli.Connection) *cobra.Command {
 		Args: cli.OneArg("the tenant's name"), ValidArgsFunction: cobra.NoFileCompletions,
 	}
 	f := cmd.Flags()
+	f.StringVar(&o.authority.Dir, "ca", "./btrlog-ca", "the CA `directory`, in which --revoke-issued leaves a note "+
+		"for renewals (environment: "+cli.Variable("ca")+")")
+	cli.Configurable(f, "")
+	o.reach.flag(cmd)
 	f.Int64Var(&o.appends, "appends", 0, "limit on appended records per second")
 	f.Var(&o.bytes, "bytes", "limit on appended bytes per second, such as 50MiB")
 	f.Int64Var(&o.opens, "opens", 0, "limit on opens and other changes of log metadata per second")
@@ -102,7 +112,7 @@ func tenantSet(c *cli.Connection) *cobra.Command {
 			update, cancel := context.WithTimeout(ctx, c.Timeout)
 			defer cancel()
 			now := time.Now().UTC().Truncate(time.Second)
-			p, err := cat.UpdatePolicy(update, func(p *auth.Policy) error { return o.apply(f, p, name, now) })
+			p, err := o.store(update, f, cat, name, now)
 			if err != nil {
 				return err
 			}
@@ -114,11 +124,39 @@ func tenantSet(c *cli.Connection) *cobra.Command {
 				// that a credential issued after this command is valid.
 				_ = cli.SleepFor(ctx, time.Until(now.Add(time.Second))) // the change is done either way
 			}
-			return printTenants(cmd.OutOrStdout(), o.json, &p.Policy, []string{name})
+			err = printTenants(cmd.OutOrStdout(), o.json, &p.Policy, []string{name})
+			if o.revoke {
+				note := func(a *ca.Authority) error { return a.NoteRevokedThrough(name, now) }
+				err = errors.Join(err, noteIn(note, o.authority.Dir, above(c.Credentials.Dir, 1)))
+			}
+			if o.revoke || o.disable {
+				err = errors.Join(err, o.reach.await(ctx, cat, p.Revision, c.Timeout))
+			}
+			return err
 		}
 		return c.WithCatalog(set)(cmd, nil)
 	}
 	return cmd
+}
+
+func (o *tenantFlags) store(
+	ctx context.Context, f *pflag.FlagSet, cat *meta.Catalog, name string, now time.Time,
+) (_ meta.PolicyRecord, err error) {
+	var running sources
+	if o.enable {
+		if running, err = runningSources(ctx, cat); err != nil {
+			return meta.PolicyRecord{}, err
+		}
+	}
+	return cat.UpdatePolicy(ctx, func(p *auth.Policy) error {
+		if err := running.checkUndo(p.Tokens[auth.DisabledID(name)]); err != nil {
+			return err
+		}
+		if o.enable || o.disable { // the choice is this cluster's own from here on
+			delete(p.Tokens, auth.DisabledID(name))
+		}
+		return o.apply(f, p, name, now)
+	})
 }
 
 func (o *tenantFlags) check(f *pflag.FlagSet, name string) error {

@@ -113,7 +113,7 @@ func (o *tokenFlags) run(cmd *cobra.Command, subject string) error {
 	out := cmd.OutOrStdout()
 	switch {
 	case o.out != "":
-		if err := o.write(token); err != nil {
+		if err := o.write(token, subject); err != nil {
 			return err
 		}
 		c.Path = filepath.Join(o.out, auth.TokenFile)
@@ -128,12 +128,15 @@ func (o *tokenFlags) run(cmd *cobra.Command, subject string) error {
 	return err
 }
 
-func (o *tokenFlags) write(token string) error {
+func (o *tokenFlags) write(token, subject string) error {
 	bundle, err := o.Read(auth.CAFile)
 	if err != nil {
 		return err
 	}
 	if err := o.CheckTarget(o.out, auth.Token, o.replace); err != nil {
+		return err
+	}
+	if err := ca.NoteReplaced(o.out, auth.Token, subject); err != nil {
 		return err
 	}
 	return ca.WriteFiles(o.out, ca.File{Name: auth.CAFile, Content: bundle},

@@ -137,6 +137,9 @@ func (a *Authority) Issue(dir string, r auth.Request) (*Credential, error) {
 		}
 		files = append(files, File{Name: auth.TokenKeysFile, Content: keys})
 	}
+	if err := NoteReplaced(dir, auth.Certificate, r.Subject); err != nil {
+		return nil, err
+	}
 	// Write the bundle first. Otherwise the holder could briefly distrust its own certificate.
 	files = append(files, Secret(auth.KeyFile, key), File{Name: auth.CertFile, Content: cert})
 	if err := WriteFiles(dir, files...); err != nil {

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
+	"time"
 
 	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
 	"github.com/btrlog/btrlog/internal/auth"
@@ -26,11 +27,33 @@ func (a *Authority) NoteRevoked(id string, revoked bool) error {
 	return nil
 }
 
+// tenantNote begins the name of a file in revokedDir that has a time as text.
+const tenantNote = "tenant-"
+
+// NoteRevokedThrough records that a tenant's certificates up to a time are revoked.
+func (a *Authority) NoteRevokedThrough(tenant string, through time.Time) error {
+	if a.revokedThrough(tenant).After(through) {
+		return nil
+	}
+	text := through.Format(time.RFC3339)
+	return WriteFiles(a.Path(revokedDir), File{Name: tenantNote + tenant, Content: []byte(text)})
+}
+
+// revokedThrough returns the zero time if there is no note.
+func (a *Authority) revokedThrough(tenant string) time.Time {
+	text, _ := os.ReadFile(a.Path(revokedDir, tenantNote+tenant))
+	through, _ := time.Parse(time.RFC3339, string(text))
+	return through
+}
+
 // Revoked reports whether the CA directory or the cluster's policy says that a certificate is
 // revoked. The policy may be nil. A disabled tenant does not count, because a new certificate does
 // not restore its access.
 func (a *Authority) Revoked(c *Credential, p *auth.Policy) bool {
 	if cli.Exists(a.Path(revokedDir, c.ID)) {
+		return true
+	}
+	if c.Grant != nil && c.Tenant != "" && !c.Issued.After(a.revokedThrough(c.Tenant)) {
 		return true
 	}
 	if p == nil {

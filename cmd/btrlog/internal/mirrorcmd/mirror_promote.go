@@ -21,7 +21,7 @@ from that home. Each log loses the records that the mirror had not copied, and g
 their place, as after a restore. The plan, which --dry-run prints alone, says how much each
 log may lose, and names the logs that have no copy. That time includes all since the home fell
 silent, because it may be only cut off. With --max-loss, the command refuses a larger or
-unknown loss.
+unknown loss, and also a log that still works in the context --from.
 
 If the cluster has several sources, name the lost one with --from. The command also takes
 the logs that belong with the chosen ones, such as the parent of a fork.
@@ -72,6 +72,11 @@ func (g *group) promote() *cobra.Command {
 		if p.options.From, err = g.sourceNames(cmd); err != nil {
 			return err
 		}
+		if !accept {
+			if p.options.Source = g.answeringSource(ctx, cmd); p.options.Source != nil {
+				defer func() { _ = p.options.Source.Close() }() // it has only read
+			}
+		}
 		return promote(ctx, p, client)
 	})
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
@@ -82,6 +87,20 @@ func (g *group) promote() *cobra.Command {
 		return run(cmd, args)
 	}
 	return cmd
+}
+
+// sourcePatience is how long a lost region delays a promotion.
+const sourcePatience = 2 * time.Second
+
+// answeringSource returns a client of the context --from, or nil if that is none or does not answer.
+func (g *group) answeringSource(ctx context.Context, cmd *cobra.Command) *btrlog.Client {
+	if g.fromContext == "" {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, sourcePatience)
+	defer cancel()
+	client, _ := g.conn.ConnectContext(ctx, cmd, g.fromContext, "--from") // a failure is the usual case
+	return client
 }
 
 func promote(ctx context.Context, p *planned, client *btrlog.Client) error {

@@ -29,7 +29,8 @@ before those records. Trims and deletions reach the copies only after --delay.
 
 Run the mirror in the region of the copies, on two machines: they stand by for each other.
 It needs the right to read in the logs' home, and never holds up a writer there. In the other
-cluster it needs the rights read, append, create, trim and delete.
+cluster it needs the rights read, append, create, trim and delete. With the right admin there,
+it also carries the home's revocations over. Without it, you must repeat each one there.
 
 A mirror copies only the logs whose home is its source. So run one in each direction, and a
 switch reverses the flow by itself. With --both-ways, this process does both.
@@ -87,14 +88,8 @@ func (g *group) run() *cobra.Command {
 
 func (r *running) serve(cmd *cobra.Command, logs []string) error {
 	signal.Ignore(syscall.SIGPIPE) // keep copying if nobody reads the output
-	mentioned, err := cli.WordsInComment(cmd, "logs")
-	if err != nil {
-		return err
-	}
 	if len(logs) > 0 {
 		r.cfg.Logs = logs
-	} else {
-		r.cfg.Mentioned = mentioned
 	}
 	r.cfg.Formats = r.formats
 	r.cfg.Logger = cli.DaemonLogger(cmd, r.conn.Verbose, false, slog.LevelInfo)

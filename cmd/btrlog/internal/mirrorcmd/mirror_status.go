@@ -26,9 +26,9 @@ every five seconds, so a copy may be further behind by the age of that report. I
 only if the copy really has the records that it names.
 
 With --check, the command exits with 1 unless every log that should have a copy here is
-following, and at most a minute behind. It also does so if the cluster has no such log,
-or if a mirror's list of logs seems to have lost an item. Unless a flag or a variable names the
-cluster, the command takes it from the setting mirror.to.`
+following, and at most a minute behind. It also does so if the cluster has no such log, if an
+item in a mirror's list matches no log, or if a revocation has not reached the copies. Unless a
+flag or a variable names the cluster, the command takes it from the setting mirror.to.`
 
 func (g *group) status() *cobra.Command {
 	var check bool
@@ -97,9 +97,6 @@ func printStatus(w io.Writer, s mirror.Status) error {
 		}
 		for _, problem := range m.Problems {
 			fmt.Fprintf(&text, "  PROBLEM: %s\n", problem)
-		}
-		if len(m.Unmatched) > 0 {
-			fmt.Fprintf(&text, "  no log matches %s yet\n", strings.Join(m.Unmatched, ", "))
 		}
 	}
 	if _, err := io.WriteString(w, text.String()); err != nil || len(s.Logs) == 0 {

@@ -14,14 +14,17 @@ import (
 	"github.com/btrlog/btrlog/integrations/mirror"
 )
 
-const switchLong = `Move the home of logs to the cluster that has their copies. Nothing is lost, and no LSN is
-skipped. At no moment do both clusters admit a writer.
+const switchLong = `Move the home of logs to the cluster that has their copies. No record of a log is lost, and
+no LSN is skipped. At no moment do both clusters admit a writer.
 
 The command checks both clusters, prints its plan, and brings the copies up to date while the
 writers go on. Then it seals the logs, which ends their writers with an error that names the
 new home. It copies the last records, opens the copies, and makes the originals copies of
 those. Programs that list both clusters then go on by themselves; start the others in the new
-home. Trims that still wait for the mirror's delay happen now.
+home.
+
+Trims and deletions that still wait for the mirror's delay must happen now. The copies have
+the last of that data, so the command refuses such logs without --accept-loss.
 
 Logs that refer to each other, such as those of Kafka or a mount and its forks, move together
 or not at all. The command needs the rights read, append, trim and delete in both clusters,
@@ -30,7 +33,7 @@ again. Or add --cancel, which opens the logs in their old home again, as long as
 has not been opened.`
 
 func (g *group) switchOver() *cobra.Command {
-	var cancel bool
+	var cancel, accept bool
 	cmd := &cobra.Command{
 		Use:               "switch [LOG...]",
 		Short:             "Move the home of logs to the other cluster, without loss",
@@ -40,13 +43,17 @@ func (g *group) switchOver() *cobra.Command {
 		Args:              cobra.ArbitraryArgs,
 	}
 	cmd.Flags().BoolVar(&cancel, "cancel", false, "take an unfinished switch back; name the clusters as before")
+	cmd.Flags().BoolVar(&accept, "accept-loss", false,
+		"give up the trimmed records and deleted objects that the copies keep for the mirror's delay")
 	g.other.ClusterFlags(cmd)
 	g.planFlags(cmd)
 	cmd.RunE = g.withBoth(func(ctx context.Context, cmd *cobra.Command, s sides, logs []string) error {
 		if cancel {
 			return cancelSwitch(ctx, g.plan(cmd, logs), s)
 		}
-		return switchOver(ctx, g.plan(cmd, logs), s)
+		p := g.plan(cmd, logs)
+		p.options.AcceptLoss = accept
+		return switchOver(ctx, p, s)
 	})
 	return cmd
 }

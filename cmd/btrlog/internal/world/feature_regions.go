@@ -11,7 +11,7 @@ import (
 const (
 	mirrorLogs = "btrlog-mirror-*"
 	promote    = "btrlog mirror promote --accept-loss --json --from=east --store=world://west"
-	switchWest = "btrlog mirror switch --to-store=world://west --store=world://east"
+	switchWest = "btrlog mirror switch --accept-loss --to-store=world://west --store=world://east"
 	rejoin     = "btrlog mirror rejoin --save=./lost --store=world://west --to-store=world://east"
 )
 
@@ -57,7 +57,9 @@ func regionFeatures() []feature {
 		runbook: plannedSwitch,
 		commands: []command{{
 			path: "mirror switch", consent: consentToFollow, acrossRegions: true, inSteps: true, again: true,
-			generate: func(d *dice) string { return words(some(d), d.seldom("--cancel"), d.seldom("--dry-run")) },
+			generate: func(d *dice) string {
+				return words(some(d), "--accept-loss", d.seldom("--cancel"), d.seldom("--dry-run"))
+			},
 		}},
 		sweeps: []sweep{{
 			stage: mirroredStage(),
@@ -145,7 +147,7 @@ func startMirrors(d *dice) []string {
 }
 
 func plannedSwitch(d *dice) []string {
-	return []string{"sleep 8s", inEast(words("mirror switch", d.someLogs(), "--to-store=world://west"))}
+	return []string{"sleep 8s", inEast(words("mirror switch --accept-loss", d.someLogs(), "--to-store=world://west"))}
 }
 
 func disasterAndReturn(*dice) []string {

@@ -129,6 +129,7 @@ func (p *process) connectToAll() (*btrlog.Client, error) {
 func (p *process) connectWith(cfg btrlog.Config) (*btrlog.Client, error) {
 	cfg.Opener = p.name
 	cfg.Keys = p.keys
+	cfg.AcceptLag = true // the oracles know what each copy owes
 	cfg.Logger = p.logger()
 	client, err := btrlog.Connect(p.ctx, cfg)
 	if err != nil {

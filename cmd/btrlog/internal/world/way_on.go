@@ -112,7 +112,7 @@ func (w *world) findHome(places []placed) {
 			slices.Reverse(ways)
 		}
 		for _, way := range ways {
-			if w.operate(p.region, "mirror switch", name, way, flag("to-store", storeURL(target.name))).code == 0 {
+			if w.operate(p.region, "mirror switch --accept-loss", name, way, flag("to-store", storeURL(target.name))).code == 0 {
 				return
 			}
 		}
