@@ -151,14 +151,16 @@ func refuseBrowser(r *http.Request) error {
 
 // checkingHosts refuses foreign host names, unless the node demands credentials. The health checks
 // are open on every node, because load balancers send any name.
-func (n *Node) checkingHosts(next http.Handler) http.Handler {
-	if n.security.mode == AuthRequired {
+func (s *security) checkingHosts(
+	cfg *Config, deny func(http.ResponseWriter, *http.Request, error), next http.Handler,
+) http.Handler {
+	if s.mode == AuthRequired {
 		return next
 	}
-	guard := hostguard.New(n.security.mode != AuthLoopback, n.cfg.Listen, n.cfg.Advertise)
+	guard := hostguard.New(s.mode != AuthLoopback, cfg.Listen, cfg.Advertise)
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if err := guard.Check(r); err != nil && r.URL.Path != HealthPath && r.URL.Path != ReadyPath {
-			n.deny(w, r, auth.Refuse(auth.Browser, "%v", err))
+			deny(w, r, auth.Refuse(auth.Browser, "%v", err))
 			return
 		}
 		next.ServeHTTP(w, r)

@@ -35,7 +35,7 @@ func TestANodeWithoutCredentialsChecksTheHostName(t *testing.T) {
 		}
 		_ = resp.Body.Close()
 		if resp.StatusCode != c.want {
-			t.Errorf("%s asks node %s for %s%s: %s, want %d", c.agent, c.node.cfg.ID, c.host, c.path, resp.Status, c.want)
+			t.Errorf("%s asks %s for %s%s: %s, want %d", c.agent, c.node.cfg.ID, c.host, c.path, resp.Status, c.want)
 		}
 	}
 }

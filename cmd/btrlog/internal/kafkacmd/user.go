@@ -163,7 +163,8 @@ func (u *userCommands) grant() *cobra.Command {
 		"grant billing --tenant acme --ops read")
 	defineRights(cmd, &flags)
 	var everywhere, force bool
-	cmd.Flags().BoolVar(&force, "force", false, "change the tenant or prefix even if the user may have open transactions")
+	cmd.Flags().BoolVar(&force, "force", false,
+		"change the tenant or prefix even if the user may have open transactions")
 	cmd.Flags().BoolVar(&everywhere, "all-topics", false, "let a user who had a tenant or a prefix lose it")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		rights, err := rightsOf(cmd, &flags)

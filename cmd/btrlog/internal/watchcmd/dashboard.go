@@ -235,7 +235,8 @@ func DashboardCommand() *cobra.Command {
 		} else {
 			fmt.Fprintf(cmd.OutOrStdout(), "The dashboard is at %s\nCtrl-C closes it.\n", address)
 		}
-		server := &http.Server{Handler: hostguard.For(listener).Wrap(v.proxy(secret)), ReadHeaderTimeout: 10 * time.Second}
+		guarded := hostguard.For(listener).Wrap(v.proxy(secret))
+		server := &http.Server{Handler: guarded, ReadHeaderTimeout: 10 * time.Second}
 		defer context.AfterFunc(ctx, func() { server.Close() })()
 		if err := server.Serve(listener); ctx.Err() == nil {
 			return err
