@@ -31,7 +31,9 @@ func programs(t *testing.T) (old, current string) {
 }
 
 // storedBy lets an earlier release fill a cluster, and returns it with the nodes of this checkout.
-func storedBy(t *testing.T, version string, nodes int, group process.Group, fill func(c *cluster, old string)) *cluster {
+func storedBy(
+	t *testing.T, version string, nodes int, group process.Group, fill func(c *cluster, old string),
+) *cluster {
 	old, err := build.ReleaseProgram(version)
 	check(t, err)
 	_, current := programs(t)
