@@ -47,7 +47,8 @@ func BorrowList(cmd *cobra.Command, key string) ([]string, error) {
 		if _, err := plainList("", value); err != nil {
 			return nil, Usagef("%s: %w", from.Place, err)
 		}
-		if err := refuseCutItems(from.Place, c.commentOn(key), "commas"); err != nil {
+		_, comment := input.CutComment(os.Getenv(from.Place))
+		if err := refuseCutItems(from.Place, comment, "commas"); err != nil {
 			return nil, err
 		}
 	}

@@ -7,7 +7,6 @@ import (
 	"strings"
 	"unicode"
 
-	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
 	"github.com/btrlog/btrlog/internal/base/input"
@@ -24,31 +23,6 @@ func commentAfter(value string) string {
 	}
 	_, comment := input.CutComment(value)
 	return comment
-}
-
-// commentOn returns the comment beside the value that Lookup returns.
-func (c *config) commentOn(key string) string {
-	if value, comment := input.CutComment(os.Getenv(Variable(key))); value != "" {
-		return comment
-	}
-	return c.entries[key].comment
-}
-
-// WordsInComment returns the words of the comment beside a flag's value, if a setting gave it.
-func WordsInComment(cmd *cobra.Command, flag string) ([]string, error) {
-	if rank := SourceOf(cmd, flag).Rank; rank != fromFile && rank != fromEnv {
-		return nil, nil
-	}
-	c, err := configOf(cmd)
-	if err != nil {
-		return nil, err
-	}
-	separates := func(r rune) bool { return unicode.IsSpace(r) || strings.ContainsRune(`,;:#/()"'`, r) }
-	words := strings.FieldsFunc(c.commentOn(KeyOf(cmd.Flag(flag))), separates)
-	for i := range words {
-		words[i] = strings.TrimRight(words[i], ".!")
-	}
-	return words, nil
 }
 
 // refuseCutVariable applies refuseCutList to a setting's variable.
