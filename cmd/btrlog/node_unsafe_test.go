@@ -72,7 +72,7 @@ func TestAWriteQuorumOnOneMachineIsRefused(t *testing.T) {
 	bad(t, run(t, "", "log", "replace", "old", "--node", "n4=n2", "--nodes", n3.Address), 2, "share one machine")
 }
 
-func TestOnlyANewDirectoryInMemoryIsRefused(t *testing.T) {
+func TestMemoryIsRefusedForWhatIsNew(t *testing.T) {
 	t.Parallel()
 	memory, err := os.MkdirTemp("/dev/shm", "btrlog-test-") //nolint:usetesting // it must be in memory
 	if err != nil {
@@ -88,6 +88,7 @@ func TestOnlyANewDirectoryInMemoryIsRefused(t *testing.T) {
 	good(t, "", "cluster", "status", "--check", "--nodes", n.Address)
 	restartWith(t, n, "--accept-unsafe", "nfs")
 	wantFinding(t, n.Address, "n1 is set up unsafely", "is on tmpfs")
+	bad(t, run(t, "", "log", "create", "new", "--n", "1", "--nodes", n.Address), 2, "n1 is set up unsafely (tmpfs)")
 }
 
 func TestANodeWithAnEmptyDiskIsReadyOnceItsLogsHaveAdoptedIt(t *testing.T) {

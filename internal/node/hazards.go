@@ -32,6 +32,16 @@ func (c *hazardCheck) checkStore() error {
 	return c.judge(doctor.StoreHazards(c.cfg.Store), c.dir.Cluster == 0)
 }
 
+// names returns the kinds of the hazards that were found.
+func (c *hazardCheck) names() (names hazard.Set) {
+	for _, f := range c.found {
+		if !names.Has(f.Name) {
+			names = append(names, f.Name)
+		}
+	}
+	return names
+}
+
 func (c *hazardCheck) judge(found []hazard.Found, isNew bool) error {
 	for _, f := range found {
 		switch {

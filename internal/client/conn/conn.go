@@ -95,6 +95,7 @@ type Conn struct {
 	auditor auditor
 
 	crowdsAccepted atomic.Pointer[time.Time] // when a node last did; see crowding.go
+	setUpFoundSafe atomic.Pointer[time.Time] // see hazards.go
 
 	Counters counters
 	Requests requests

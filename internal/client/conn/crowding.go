@@ -15,12 +15,12 @@ import (
 	"github.com/btrlog/btrlog/internal/protocol"
 )
 
-// crowdsAcceptedFor is how long a node's consent spares the client from asking again.
-const crowdsAcceptedFor = 10 * time.Second
+// isRecent reports whether an answer of the nodes spares the client from asking again.
+func isRecent(at *time.Time) bool { return at != nil && time.Since(*at) < 10*time.Second }
 
 // CheckApart returns ErrInvalid if one machine would have a write quorum of a log that moves between
 // two layouts, unless the nodes accept that. A log that is crowded already may move anywhere, because
-// that may be the way out. For a new log, from is zero.
+// that may be the way out. For a log without nodes, from is zero.
 func (c *Conn) CheckApart(ctx context.Context, from, to placement.Layout) error {
 	records, err := c.NodeRecords(ctx)
 	if err != nil || placement.Crowd(from, c.describe(records)) != nil {
@@ -29,18 +29,9 @@ func (c *Conn) CheckApart(ctx context.Context, from, to placement.Layout) error 
 	return c.checkApart(ctx, to, records)
 }
 
-// checkGoalApart is like CheckApart for the layout that the nodes would give to a goal.
-func (c *Conn) checkGoalApart(ctx context.Context, g placement.Goal, records []meta.NodeRecord) error {
-	l, err := placement.Choose(1, g, c.describe(records))
-	if err != nil {
-		return &failure.Error{Kind: failure.ErrUnavailable, Retryable: true, Err: err}
-	}
-	return c.checkApart(ctx, l, records)
-}
-
 func (c *Conn) checkApart(ctx context.Context, l placement.Layout, records []meta.NodeRecord) error {
 	crowd := placement.Crowd(l, c.describe(records))
-	if at := c.crowdsAccepted.Load(); crowd == nil || at != nil && time.Since(*at) < crowdsAcceptedFor {
+	if crowd == nil || isRecent(c.crowdsAccepted.Load()) {
 		return nil
 	}
 	names := make([]string, len(crowd))

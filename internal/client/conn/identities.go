@@ -12,6 +12,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/btrlog/btrlog/internal/base/hazard"
 	"github.com/btrlog/btrlog/internal/client/failure"
 	"github.com/btrlog/btrlog/internal/meta"
 	"github.com/btrlog/btrlog/internal/network/transport"
@@ -35,7 +36,8 @@ type identity struct {
 	Root    string
 	Lag     *int64 `json:"listing_lag_ms"` // older nodes omit it
 
-	KeepsCopiesApart bool `json:"keeps_copies_apart"`
+	KeepsCopiesApart bool       `json:"keeps_copies_apart"`
+	Unsafe           hazard.Set `json:"unsafe_names"`
 
 	starting bool // the node is not ready yet
 }

@@ -34,7 +34,20 @@ func (c *Conn) CheckPossible(ctx context.Context, g placement.Goal) error {
 	if err != nil {
 		return err
 	}
-	return c.checkGoalApart(ctx, g, records)
+	l, err := c.typical(g, records)
+	if err != nil {
+		return err
+	}
+	return c.checkApart(ctx, l, records)
+}
+
+// typical returns the layout that the nodes would give to some log with this goal.
+func (c *Conn) typical(g placement.Goal, records []meta.NodeRecord) (placement.Layout, error) {
+	l, err := placement.Choose(1, g, c.describe(records))
+	if err != nil {
+		return l, &failure.Error{Kind: failure.ErrUnavailable, Retryable: true, Err: err}
+	}
+	return l, nil
 }
 
 func possible(g placement.Goal, nodes []placement.Node) error {
@@ -55,8 +68,8 @@ func (c *Conn) CheckRoom(ctx context.Context, g placement.Goal) error {
 		return err
 	}
 	roomy, full := withRoom(records)
-	if len(full) == 0 || placement.Possible(g, c.describe(roomy)) == nil {
-		return c.checkGoalApart(ctx, g, roomy)
+	if l, err := c.typical(g, roomy); err == nil {
+		return c.checkNewPlace(ctx, l, roomy)
 	}
 	const most = 10
 	return &failure.Error{Kind: failure.ErrUnavailable, Err: fmt.Errorf("the cluster is full: %d of its nodes have "+

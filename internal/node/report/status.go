@@ -499,6 +499,8 @@ type Identity struct {
 	Auth AuthMode `json:"auth"`
 	// KeepsCopiesApart asks clients to place no write quorum of a log on the node's machine.
 	KeepsCopiesApart bool `json:"keeps_copies_apart,omitempty"`
+	// Unsafe names the hazards of Status.Hazards. Clients create no log on a node that has one.
+	Unsafe hazard.Set `json:"unsafe_names,omitempty"`
 }
 
 // AuthMode says how a node treats callers without credentials.

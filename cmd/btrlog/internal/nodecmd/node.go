@@ -41,8 +41,8 @@ start creates the cluster. The --store flag has no default, because nodes with s
 stores would silently form separate clusters.
 
 A new node refuses a directory or a store that is in memory, on a network file system or
-mounted without flushes, and it refuses MinIO. A new log is refused if one machine would
-have a write quorum of it. --accept-unsafe allows each of these by name.
+mounted without flushes, and it refuses MinIO. A new log is refused on such a node, and if
+one machine would have a write quorum of it. --accept-unsafe allows each of these by name.
 
 ` + nodeDisksHelp + `
 
