@@ -196,7 +196,7 @@ func TestClusterStatus(t *testing.T) {
 	})
 	res = check()
 	bad(t, res, 1, "2 of 2 logs accept no appends: all, one",
-		"1 of 3 nodes unhealthy; 2 logs under-protected, with at least 29 B not archived")
+		"2 of 3 nodes unhealthy; 2 logs under-protected, with at least 29 B not archived")
 	if !strings.Contains(res.out,
 		"  0/1     1       unknown     cannot be opened, 1 node must answer; n1 does not answer\n") ||
 		!strings.Contains(res.out, "  1/3     2       29 B        cannot be opened, 2 nodes must answer; n1 ") {

@@ -217,9 +217,9 @@ func TestNodeGarbage(t *testing.T) {
 		send(append(packet, randomBytes(r, wire.HeaderBytes+n)...))
 	}
 	for _, body := range [][]byte{
-		[]byte(strings.Repeat("\xb7", 4096)), []byte("POST /btrlog/v1/message HTTP/1.1\r\nHost: n\r\n" +
+		[]byte(strings.Repeat("\xb7", 4096)), []byte("POST /btrlog/v1/message HTTP/1.1\r\nHost: localhost\r\n" +
 			"Content-Length: 40\r\n\r\n" + strings.Repeat("\xff", 40)),
-		[]byte("POST /btrlog/v1/message HTTP/1.1\r\nHost: n\r\nContent-Length: 99999999999\r\n\r\n"),
+		[]byte("POST /btrlog/v1/message HTTP/1.1\r\nHost: localhost\r\nContent-Length: 99999999999\r\n\r\n"),
 	} {
 		tcp, err := net.Dial("tcp", address)
 		if err != nil {

@@ -98,7 +98,8 @@ func (h *handing) stream() (net.Conn, *bufio.Reader) {
 		h.t.Fatal(err)
 	}
 	h.t.Cleanup(func() { _ = conn.Close() })
-	_, _ = fmt.Fprintf(conn, "GET %s?port=%d HTTP/1.1\r\nHost: n\r\nConnection: Upgrade\r\nUpgrade: %s\r\n\r\n",
+	_, _ = fmt.Fprintf(conn,
+		"GET %s?port=%d HTTP/1.1\r\nHost: localhost\r\nConnection: Upgrade\r\nUpgrade: %s\r\n\r\n",
 		StreamPath, h.Port(), streamProtocol) // a failure shows in the reply
 	in := bufio.NewReader(conn)
 	resp, err := http.ReadResponse(in, nil)

@@ -27,7 +27,8 @@ func TestSlowClientsHoldUpNobody(t *testing.T) {
 		if i%2 == 0 {
 			what, size = "POST "+MessagePath, maxRequestBytes
 		}
-		if _, err := fmt.Fprintf(conn, "%s HTTP/1.1\r\nHost: x\r\nContent-Length: %d\r\n\r\n", what, size); err != nil {
+		_, err = fmt.Fprintf(conn, "%s HTTP/1.1\r\nHost: localhost\r\nContent-Length: %d\r\n\r\n", what, size)
+		if err != nil {
 			t.Fatal(err)
 		}
 	}

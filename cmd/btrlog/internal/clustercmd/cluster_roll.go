@@ -243,7 +243,13 @@ func (r *roller) roll(ctx context.Context) error {
 		return err
 	}
 	after, err := r.until(ctx, "starting", func(v *survey.Verdict) string {
-		return stillStarting(&before.Nodes[0], &v.Nodes[0], time.Since(began))
+		why := stillStarting(&before.Nodes[0], &v.Nodes[0], time.Since(began))
+		if why != "" && v.Nodes[0].UptimeMS > 0 {
+			if now, err := r.incarnation(ctx); err == nil && now != disk {
+				return "" // it came back empty, so it would be ready only once its logs have given the disk up
+			}
+		}
+		return why
 	})
 	if err != nil {
 		return err
