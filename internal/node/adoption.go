@@ -17,8 +17,8 @@ import (
 )
 
 // A node that returns with an empty disk has a new incarnation, and its logs lack a copy until they
-// have adopted it. Whoever replaces machines takes the next one as soon as this node is ready. So it
-// is not ready while a log names its former disk, unless that log cannot be opened anyway.
+// have adopted it. Whoever replaces machines takes the next one as soon as this node is ready. So
+// it is not ready while a log names its former disk, unless that log cannot be opened anyway.
 
 const (
 	// adoptedName is a file in the data directory. It names the incarnation once no log waits for

@@ -18,9 +18,9 @@ import (
 // isRecent reports whether an answer of the nodes spares the client from asking again.
 func isRecent(at *time.Time) bool { return at != nil && time.Since(*at) < 10*time.Second }
 
-// CheckApart returns ErrInvalid if one machine would have a write quorum of a log that moves between
-// two layouts, unless the nodes accept that. A log that is crowded already may move anywhere, because
-// that may be the way out. For a log without nodes, from is zero.
+// CheckApart returns ErrInvalid if one machine would have a write quorum of a log that moves
+// between two layouts, unless the nodes accept that. A log that is crowded already may move
+// anywhere, because that may be the way out. For a log without nodes, from is zero.
 func (c *Conn) CheckApart(ctx context.Context, from, to placement.Layout) error {
 	records, err := c.NodeRecords(ctx)
 	if err != nil || placement.Crowd(from, c.describe(records)) != nil {
