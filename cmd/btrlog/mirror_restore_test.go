@@ -13,7 +13,7 @@ import (
 
 func TestARestoreTellsOfACopyThatHasMore(t *testing.T) {
 	t.Parallel()
-	const readCopy, records = "log cat --lines orders --context west", "1\n2\n3\n"
+	const readCopy, records = "log cat --lines orders --accept-lag --context west", "1\n2\n3\n"
 	eastDir := t.TempDir()
 	east, west := mustCluster(t, eastDir), mustCluster(t, t.TempDir())
 	o := newOperator(t)
@@ -48,7 +48,7 @@ func TestARestoreTellsOfACopyThatHasMore(t *testing.T) {
 	bad(t, o.try(restore+"--accept-loss --copies north"), 2, "north")
 	hasAll(t, o.try(restore+"--accept-loss --copies west").out, "FAILED: it is unchanged", warning)
 	hasAll(t, o.try(restore+"--accept-loss").out, "has moved")
-	if got := o.do(readCopy); got != records {
+	if got := o.do(readCopy + " --accept-lag"); got != records {
 		t.Errorf("after the restore, the copy has %q", got)
 	}
 }

@@ -52,3 +52,11 @@ func TestACopyThatNoMirrorFollowsIsAWarning(t *testing.T) {
 		}
 	}
 }
+
+func TestAMissedLogAndAMissedRevocationAreFindings(t *testing.T) {
+	var a Assessment
+	a.addMirrors([]Mirror{{Name: "dr", Unmatched: []string{"ordres"}, Unrevoked: "a right is missing"}, {Name: "well"}})
+	if a.Count(MirrorMissesLog) != 1 || a.Count(RevocationNotCopied) != 1 || len(a.Findings) != 2 {
+		t.Errorf("the findings are %+v", a.Findings)
+	}
+}

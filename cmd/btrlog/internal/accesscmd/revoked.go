@@ -63,7 +63,7 @@ func checkRenewal(a *ca.Authority, dir string, policy *auth.Policy, unread error
 			"to give its holder access again, use 'btrlog cert issue --replace'")
 	case unread != nil && c.Grant != nil && cli.Absolute(dir) != cli.Absolute(a.Path(cli.AdminDir)):
 		return cli.Hint(fmt.Errorf("%s was not renewed, because %w", c.Path, unread),
-			"repeat this when the cluster answers; the certificates of its nodes and of admin are renewed without it")
+			"repeat this as its administrator when it answers; those of the nodes and of admin are renewed without it")
 	}
 	return nil
 }

@@ -92,7 +92,7 @@ func (g *group) promote() *cobra.Command {
 // sourcePatience is how long a lost region delays a promotion.
 const sourcePatience = 2 * time.Second
 
-// answeringSource returns a client of the context --from, or nil if that is none or does not answer.
+// answeringSource returns a client of the context --from, or nil if no such context answers.
 func (g *group) answeringSource(ctx context.Context, cmd *cobra.Command) *btrlog.Client {
 	if g.fromContext == "" {
 		return nil

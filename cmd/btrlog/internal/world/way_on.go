@@ -112,7 +112,8 @@ func (w *world) findHome(places []placed) {
 			slices.Reverse(ways)
 		}
 		for _, way := range ways {
-			if w.operate(p.region, "mirror switch --accept-loss", name, way, flag("to-store", storeURL(target.name))).code == 0 {
+			towards := flag("to-store", storeURL(target.name))
+			if w.operate(p.region, "mirror switch --accept-loss", name, way, towards).code == 0 {
 				return
 			}
 		}
