@@ -34,6 +34,7 @@ var Destroyers = map[string]string{
 	"internal/archive/folders/folders.go": "the tombstone of the objects' log (GA4)",
 	"internal/meta/full.go":               "its own note that a node is full",
 	"internal/node/join.go":               "its own probe",
+	"internal/node/one_store.go":          "its own probe",
 	"internal/node/proxy/objects.go":      "it passes on what a client has the right to ask",
 	"internal/ops/doctor/store.go":        "its own probe",
 
