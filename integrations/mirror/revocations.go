@@ -9,6 +9,7 @@ import (
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/internal/auth"
 	"github.com/btrlog/btrlog/internal/meta"
+	"github.com/btrlog/btrlog/internal/protocol"
 	"github.com/btrlog/btrlog/retry"
 )
 
@@ -29,6 +30,10 @@ type carrier struct {
 	link *link
 	// deniedAt is when the other cluster has last refused a change of its policy.
 	deniedAt time.Time
+
+	// left is the last receipt, which needs no new attempt before renewAt.
+	left    meta.Receipt
+	renewAt time.Time
 }
 
 // carried is the result of one attempt.
@@ -95,6 +100,23 @@ func (c *carrier) change(ctx context.Context, update func(*auth.Policy)) string 
 	return ""
 }
 
+// leave stores a receipt of the mirror whose own log has the given id, if one is due.
+func (c *carrier) leave(ctx context.Context, id protocol.LogID, receipt meta.Receipt) error {
+	if receipt == c.left && time.Now().Before(c.renewAt) {
+		return nil
+	}
+	err := limitedStep(ctx, func(ctx context.Context) error {
+		return c.link.from.catalog.StoreReceipt(ctx, id, receipt)
+	})
+	switch {
+	case err == nil:
+		c.left, c.renewAt = receipt, time.Now().Add(receiptEvery)
+	case errors.Is(err, btrlog.ErrDenied):
+		c.left, c.renewAt = receipt, time.Now().Add(deniedPause)
+	}
+	return err
+}
+
 func firstAndMore(all []string) string {
 	if len(all) == 1 {
 		return all[0]
@@ -105,25 +127,17 @@ func firstAndMore(all []string) string {
 // keepCarrying calls tried after each attempt.
 func (l *leader) keepCarrying(ctx context.Context, tried func()) {
 	c := carrier{link: l.link}
-	var left meta.Receipt
-	var leftAt time.Time
 	for {
 		result, err := c.carry(ctx)
 		tried()
 		if err == nil {
 			l.noteCarried(result)
 		}
-
-		receipt := meta.Receipt{Mirror: l.cfg.Name, Target: l.link.to.id, Place: l.link.to.home,
-			Revision: result.revision, Problem: result.problem}
-		if result.revision != 0 && (receipt != left || time.Since(leftAt) > receiptEvery) {
-			err := limitedStep(ctx, func(ctx context.Context) error {
-				return l.link.from.catalog.StoreReceipt(ctx, l.id, receipt)
-			})
-			if err != nil {
+		if result.revision != 0 {
+			receipt := meta.Receipt{Mirror: l.cfg.Name, Target: l.link.to.id, Place: l.link.to.home,
+				Revision: result.revision, Problem: result.problem}
+			if err := c.leave(ctx, l.id, receipt); err != nil {
 				l.warn(ctx, "receipt", "cannot tell the source which revocations have reached the copies", err)
-			} else {
-				left, leftAt = receipt, time.Now()
 			}
 		}
 

@@ -180,6 +180,9 @@ func verifyLog(
 	}
 	err := proof.Audit(cmd.Context(), client, point, o)
 	progress.Done()
+	if errors.Is(err, proof.ErrMismatch) {
+		err = errors.Join(err, staleness(cmd.Context(), client, point.Log))
+	}
 
 	if asJSON && (err == nil || errors.Is(err, proof.ErrMismatch)) {
 		return verdict{Log: point.Log, From: max(o.From, point.First), To: point.Last}.print(cmd, err)
@@ -193,4 +196,13 @@ func verifyLog(
 	_, err = fmt.Fprintf(cmd.OutOrStdout(), "log %s is as signed: %s, up to LSN %d\n", point.Log,
 		cli.Plural(int64(point.Last+1-max(o.From, point.First)), "record"), point.Last)
 	return err
+}
+
+// staleness returns an error only for a stale copy, whose missing records are no sign of tampering.
+func staleness(ctx context.Context, client *btrlog.Client, log string) error {
+	reader, err := client.OpenReader(ctx, log)
+	if err == nil && reader.Info().Role != btrlog.Writable {
+		_, err = reader.Tail(ctx)
+	}
+	return cli.OrElse(errors.Is(err, btrlog.ErrStaleCopy), err, nil)
 }
