@@ -9,8 +9,6 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/btrlog/btrlog"
-	"github.com/btrlog/btrlog/internal/meta/placement"
-	"github.com/btrlog/btrlog/internal/protocol"
 	"github.com/btrlog/btrlog/retry"
 )
 
@@ -28,10 +26,15 @@ var AnyShape = Shape{Copies: 1, Quorum: 1}
 
 // ShapeOf returns the shape of a log with the given options.
 func ShapeOf(o btrlog.LogOptions) Shape {
-	profile, _ := protocol.ParseProfile(string(o.Survive)) // the creation of a log reports a wrong one
-	goal := placement.GoalOf(profile)
-	copies := cmp.Or(o.Replicas, goal.N, 3)
-	return Shape{Copies: copies, Quorum: cmp.Or(o.WriteQuorum, goal.Qw, copies/2+1)}
+	usual := Shape{Copies: 3}
+	switch o.Survive {
+	case btrlog.SurviveZoneAndNode:
+		usual = Shape{Copies: 6, Quorum: 4}
+	case btrlog.SurviveZoneAndNodeCheap:
+		usual = Shape{Copies: 4, Quorum: 4}
+	}
+	copies := cmp.Or(o.Replicas, usual.Copies)
+	return Shape{Copies: copies, Quorum: cmp.Or(o.WriteQuorum, usual.Quorum, copies/2+1)}
 }
 
 // Covers reports whether s is at least as safe as need.
@@ -94,7 +97,7 @@ func (c *Catalog) raise(ctx context.Context, o btrlog.LogOptions, need Shape) (S
 			usable++
 		}
 	}
-	if most := min(usable, protocol.MaxEnsemble); shape.Copies > most {
+	if most := min(usable, MaxReplicas); shape.Copies > most {
 		return has, fmt.Errorf("%w The topic asks for %d replicas, but the cluster's log nodes can keep only %d; "+
 			"lower its replication factor, or add nodes", refusal, shape.Copies, most)
 	}

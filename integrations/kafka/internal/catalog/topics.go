@@ -19,7 +19,7 @@ import (
 )
 
 // MaxPartitions and MaxReplicas limit a topic.
-const MaxPartitions, MaxReplicas = 10_000, 64
+const MaxPartitions, MaxReplicas = 10_000, 15
 
 // partitionLabel is the format of the label in the mark of a partition's log.
 const partitionLabel = "topic %s, partition %d"
