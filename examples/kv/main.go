@@ -16,13 +16,13 @@ import (
 	"log"
 	"net"
 	"net/http"
-	"net/url"
 	"os"
 	"os/signal"
 	"time"
 	"unicode/utf8"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/hostguard"
 	"github.com/btrlog/btrlog/own"
 )
 
@@ -51,22 +51,10 @@ func run(node, name, listen string) (err error) {
 		return err
 	}
 	s := new(store)
-	server := &http.Server{Handler: byAddress(routes(s)), ReadTimeout: time.Minute}
+	server := &http.Server{Handler: hostguard.For(listener, listen).Wrap(routes(s)), ReadTimeout: time.Minute}
 	go func() { log.Print(server.Serve(listener)) }()
 	log.Printf("listening on %s", listener.Addr())
 	return s.run(ctx, client, name, own.DefaultTakeoverAfter)
-}
-
-// byAddress refuses host names other than localhost. The server asks for no credentials, and a web
-// page could point its own name at it.
-func byAddress(next http.Handler) http.Handler {
-	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if host := (&url.URL{Host: r.Host}).Hostname(); host != "localhost" && net.ParseIP(host) == nil {
-			http.Error(w, "use this server's IP address instead of a name", http.StatusForbidden)
-			return
-		}
-		next.ServeHTTP(w, r)
-	})
 }
 
 func routes(s *store) http.Handler {

@@ -17,8 +17,8 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
+	"github.com/btrlog/btrlog/hostguard"
 	"github.com/btrlog/btrlog/integrations/postgres"
-	"github.com/btrlog/btrlog/internal/base/hostguard"
 	"github.com/btrlog/btrlog/internal/base/input"
 	"github.com/btrlog/btrlog/metrics"
 )
