@@ -3,6 +3,7 @@ package world
 import (
 	"context"
 	"errors"
+	"slices"
 	"strings"
 	"time"
 
@@ -72,9 +73,18 @@ func knock(w *world, l line) {
 	case !revocationSettled, !settingSettled, !w.calmSince(began):
 	case banned && !errors.Is(err, btrlog.ErrDenied):
 		w.fail(Truth, "operators have banned %s, but its request ends with: %v", holder, err)
-	case !banned && err != nil:
+	case !banned && err != nil && !w.wasBannedOutside(r, holder):
 		w.fail(Recovery, "nobody has banned %s, but: %v", holder, err)
 	}
+}
+
+// wasBannedOutside reports whether a mirror may have brought a ban from another region. The ban's
+// end follows only while that mirror runs.
+func (w *world) wasBannedOutside(r *region, holder string) bool {
+	return slices.ContainsFunc(w.calls, func(c *call) bool {
+		revokes := strings.HasSuffix(c.path, " revoke") && c.line.word(2) == "./credentials/"+holder
+		return c.region != r && (revokes && !c.line.has("undo") || c.path == "tenant set" && c.line.has("disable"))
+	})
 }
 
 func (w *world) listAs(r *region, holder string) error {

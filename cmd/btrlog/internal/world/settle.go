@@ -278,7 +278,7 @@ func (w *world) verifyEmpty(r *region) {
 // for ever.
 func outlivesLogs(key string) bool {
 	folder, _, inFolder := strings.Cut(key, "/")
-	metadata := []string{"logs", "ids", "deleted", "nodes", "ensembles", "clock", "index", "mirror"}
+	metadata := []string{"logs", "ids", "deleted", "nodes", "ensembles", "clock", "index", "mirror", "receipts"}
 	return !inFolder || folder == "proofs" || slices.Contains(metadata, folder)
 }
 
