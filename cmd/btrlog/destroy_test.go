@@ -265,7 +265,9 @@ func TestAGroupsHoldsChangeOnlyWithConsent(t *testing.T) {
 	hold := info.Holds[0].Name
 
 	unchanged(func() {
-		for _, line := range []string{"release orders " + hold, "hold --expiry 1s orders " + hold, "release shop order"} {
+		for _, line := range []string{
+			"release orders " + hold, "hold --expiry 1s orders " + hold, "release shop order",
+		} {
 			s.wantCode(2, "log "+line, "a group's hold", "--yes")
 		}
 		s.wantCode(2, "export --to "+t.TempDir()+" --hold "+hold+" orders", "choose another name")

@@ -14,7 +14,7 @@ import (
 	"github.com/btrlog/btrlog/internal/testkit/wait"
 )
 
-// TestRunning gives the last release and this checkout the same session, each on a cluster of its own.
+// TestRunning gives the last release and this checkout the same session, each on its own cluster.
 func TestRunning(t *testing.T) {
 	t.Parallel()
 	was, is := observe(t, last), observe(t, head)

@@ -25,8 +25,8 @@ const (
 	identityPath = "/btrlog/v1/identity"
 	// startingPause is the delay between requests to nodes that are still starting.
 	startingPause = 50 * time.Millisecond
-	// nearbyWait is how long a connect waits for the remaining answers before it looks up whether it
-	// needs them.
+	// nearbyWait is how long a connect waits for the remaining answers before it looks up whether
+	// it needs them.
 	nearbyWait = 50 * time.Millisecond
 )
 
@@ -137,8 +137,9 @@ func (c *Conn) refuseMixedList(ctx context.Context, in *introductions, hasCluste
 	return in.mixed()
 }
 
-// learnRoot asks the nodes for the cluster's key prefix. It waits for nodes that are still starting,
-// because programs often start together with their cluster. It also asks again if nodes are slow.
+// learnRoot asks the nodes for the cluster's key prefix. It waits for nodes that are still
+// starting, because programs often start together with their cluster. It also asks again if nodes
+// are slow.
 func (c *Conn) learnRoot(ctx context.Context, urls []string) (*introductions, error) {
 	var waiting error
 	for {
