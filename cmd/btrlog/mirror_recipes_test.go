@@ -59,7 +59,7 @@ func TestADisasterAndTheReturnByTheRunbook(t *testing.T) {
 	bad(t, o.try("cluster status --context east --timeout 1s"), 1)
 	o.runScript(strings.Join(first[1:], "\n"))
 	refused := o.try("mirror promote --from east --to west --max-loss 1ms")
-	hasAll(t, refused.err, "refuse what was committed", "the limit is 1ms", "nothing was changed")
+	hasAll(t, refused.err, "orders following refuse", "the limit is 1ms", "nothing was changed")
 	if refused.code != 2 {
 		t.Errorf("a refused promotion exits with %d", refused.code)
 	}

@@ -107,7 +107,14 @@ func (o *operator) launch(number int, line string) {
 	n.Args = []string{"-ec", "exec " + line + " --listen " + n.Listen}
 	n.Prepare = o.prepare
 	n.MustLaunch(o.t)
-	o.awaitReady(n)
+	// A node with an empty disk gets ready only through the recipe that follows.
+	err := n.Await(o.ctx, "node "+n.ID+" to serve", func() bool {
+		ready := n.status(o.ctx).Ready
+		return ready == "ready" || strings.Contains(ready, "still names the node's former disk")
+	})
+	if err != nil {
+		o.t.Fatal(err)
+	}
 }
 
 func (o *operator) down(numbers ...int) {
@@ -123,6 +130,9 @@ func (o *operator) awaitArchive() {
 // works checks that the log has its first records, takes a new one, and lives on the given nodes.
 func (o *operator) works(nodes string) {
 	o.t.Helper()
+	for name := range strings.FieldsSeq(nodes) {
+		o.awaitReady(o.node(int(name[1] - '0')))
+	}
 	if got := o.run("btrlog log cat --lines --to 3 orders"); got != orders {
 		o.t.Fatalf("the log begins with %q", got)
 	}

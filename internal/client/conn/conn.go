@@ -156,7 +156,8 @@ func Connect(ctx context.Context, cfg Config) (*Conn, error) {
 	}
 	c.Catalog = catalog
 	cluster, err := catalog.LoadCluster(ctx)
-	if c.cluster = wire.ClusterID(cluster.ID); err == nil {
+	if err == nil {
+		c.cluster = wire.ClusterID(cluster.ID)
 		c.stayWithCluster()
 	}
 	if given != nil { // a mixed list may also be why the cluster was not found

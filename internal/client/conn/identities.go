@@ -151,7 +151,8 @@ func (c *Conn) learnRoot(ctx context.Context, urls []string) (*introductions, er
 		if err == nil || !starting && !errors.Is(err, context.DeadlineExceeded) {
 			return in, err
 		}
-		if waiting = err; Sleep(ctx, startingPause) != nil {
+		waiting = err
+		if Sleep(ctx, startingPause) != nil {
 			return nil, waiting
 		}
 	}
@@ -166,7 +167,8 @@ func (c *Conn) takeRoot(in *introductions) (starting bool, _ error) {
 		r := in.note(<-in.replies)
 		if r.err == nil {
 			if r.Lag != nil && c.Config.ListingLag == 0 {
-				if c.Config.ListingLag = time.Duration(*r.Lag) * time.Millisecond; *r.Lag == 0 {
+				c.Config.ListingLag = time.Duration(*r.Lag) * time.Millisecond
+				if *r.Lag == 0 {
 					c.Config.ListingLag = -1 // no lag
 				}
 			}

@@ -11,7 +11,8 @@ func (a *Assessment) addHazards(c *Cluster) {
 	var crowded, crowd []string
 	for i := range c.Logs {
 		if l := &c.Logs[i]; l.Crowd != nil {
-			if crowded = append(crowded, l.Name); crowd == nil {
+			crowded = append(crowded, l.Name)
+			if crowd == nil {
 				crowd = l.Crowd
 			}
 		}
