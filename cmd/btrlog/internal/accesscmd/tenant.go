@@ -88,6 +88,7 @@ func tenantSet(c *cli.Connection) *cobra.Command {
 	f := cmd.Flags()
 	f.StringVar(&o.authority.Dir, "ca", "./btrlog-ca", "the CA `directory`, in which --revoke-issued leaves a note "+
 		"for renewals (environment: "+cli.Variable("ca")+")")
+	cli.RefuseZero(f, "ca")
 	cli.Configurable(f, "")
 	o.reach.flag(cmd)
 	f.Int64Var(&o.appends, "appends", 0, "limit on appended records per second")
