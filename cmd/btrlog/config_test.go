@@ -169,10 +169,10 @@ func TestConfigOfNode(t *testing.T) {
 	}
 }
 
-// Variables that look like ours are no mistake, but 'config show' tells of them.
+// 'config show' tells of all variables that look like ours, and fails for a near miss.
 func TestConfigStrangers(t *testing.T) {
 	res := runEnv(t, []string{"BTRLOG_STOER=x", "BTRLOG_SERVICE_HOST=10.0.0.1"}, "", "config", "show")
-	if res.code != 0 ||
+	if res.code != 2 ||
 		!strings.Contains(res.out, "\nBTRLOG_STOER is set but matches no setting; did you mean BTRLOG_STORE?\n") ||
 		!strings.Contains(res.out, "\nBTRLOG_SERVICE_HOST is set but matches no setting\n") {
 		t.Errorf("config show: code %d, stderr %q\n%s", res.code, res.err, res.out)

@@ -253,6 +253,12 @@ func TestALimitThatTakesRecordsAtOnceNeedsConsent(t *testing.T) {
 	s.do("log set --retain 1GiB --retain-age 30d orders")
 	s.do("log set --retain 1B --yes orders")
 	s.do("log set --retain 2B orders")
+
+	s.fill("unarchived")
+	s.wantCode(2, "log set --retain 9B unarchived", "LSN 1..6", "--yes")
+	s.wantCode(2, "log set --retain-age 6m unarchived", "LSN 1..6", "--yes")
+	s.do("log set --dry-run --retain-age 6m unarchived", "would lose LSN 1..6")
+	s.do("log set --retain 1MiB --retain-age 2h unarchived")
 }
 
 func TestAGroupsHoldsChangeOnlyWithConsent(t *testing.T) {

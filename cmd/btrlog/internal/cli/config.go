@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"fmt"
 	"io"
 	"net/url"
@@ -78,7 +79,7 @@ func configShow() *cobra.Command {
 		Short: "Show every setting, its value, and where it comes from",
 		Long: `Show the value of each setting when no flag overrides it. Each value comes from the
 configuration file, an environment variable, or the default. Unknown variables that start
-with BTRLOG_ are listed at the end. Other commands refuse those that are close to a setting.`,
+with BTRLOG_ are listed at the end. The command fails if one is close to a setting.`,
 		Example: `  btrlog config show
   btrlog config show --json | jq -r '.settings[] | select(.from != "default") | .key'`,
 		Args:        NoArgs,
@@ -112,7 +113,8 @@ with BTRLOG_ are listed at the end. Other commands refuse those that are close t
 		}
 		assumeNodes(list)
 		list = append(list, c.contextEntries()...)
-		return printSettings(cmd.OutOrStdout(), c.path, list, unknownVariables(known), asJSON)
+		err = printSettings(cmd.OutOrStdout(), c.path, list, unknownVariables(known), asJSON)
+		return cmp.Or(err, refuseNearMisses(cmd))
 	}
 	return cmd
 }

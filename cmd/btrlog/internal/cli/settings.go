@@ -299,7 +299,10 @@ func ApplySettings(cmd *cobra.Command) error {
 		return settle(cmd, nil)
 	}
 	c, err := ReadConfig(named.Value.String())
-	if err = cmp.Or(err, refuseNearMisses(cmd)); err != nil {
+	if err == nil && cmd.Annotations[showsMistakes] == "" {
+		err = refuseNearMisses(cmd)
+	}
+	if err != nil {
 		return err
 	}
 	flags.VisitAll(func(f *pflag.Flag) {

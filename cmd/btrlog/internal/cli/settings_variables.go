@@ -22,7 +22,7 @@ var injected = regexp.MustCompile(`_(SERVICE_HOST|SERVICE_PORT(_.+)?|PORT|PORT_\
 // kindOfValue matches the last word of a name, which people add, drop and swap.
 var kindOfValue = regexp.MustCompile(`(FILE|FILES|DIR|PATH|URL|RING)$`)
 
-// showsMistakes names the annotation of a command that lists the mistakes instead of refusing them.
+// showsMistakes names the annotation of a command that prints its report before it refuses.
 const showsMistakes = "btrlog_shows_mistakes"
 
 // stranger is a variable that seems meant for us, but matches no setting.
@@ -41,9 +41,6 @@ func (s stranger) String() string {
 
 // refuseNearMisses returns an error for the first variable that is a near miss.
 func refuseNearMisses(cmd *cobra.Command) error {
-	if cmd.Annotations[showsMistakes] != "" {
-		return nil
-	}
 	names := variablesForUs()
 	cmd.Flags().VisitAll(func(f *pflag.Flag) {
 		names = slices.DeleteFunc(names, func(name string) bool { return name == Variable(KeyOf(f)) })

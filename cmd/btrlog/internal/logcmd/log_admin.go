@@ -94,7 +94,7 @@ them within half an hour. A writer rereads the flush age when it cuts a segment 
 most once every ten minutes.
 
 Retention removes records permanently. The nodes trim only whole, archived segments. A limit
-that would remove records at once needs --yes.`,
+that would remove records within an hour needs --yes.`,
 		Example: `  btrlog log set --survive zone+node orders
   btrlog log set --retain 100GiB orders
   btrlog log set --retain-age 168h --retain 0 orders    # keep a week, regardless of size`,

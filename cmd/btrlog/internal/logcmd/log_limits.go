@@ -82,7 +82,7 @@ func refuseLossToRetention(
 		return cli.Hint(fmt.Errorf("log %q was not changed: cannot tell which records the limit would remove: %w",
 			name, err), consent)
 	case kept > max(keptSoFar, planned.TrimBefore):
-		return cli.Usagef("log %q was not changed: to retain %s, the nodes would permanently remove %s; %s",
+		return cli.Usagef("log %q was not changed: to retain %s, the nodes may permanently remove %s; %s",
 			name, describeRetention(will), cli.LSNRange(planned.TrimBefore, kept-1), consent)
 	}
 	return nil
@@ -101,8 +101,11 @@ func losingBefore(kept btrlog.LSN, action string, log btrlog.LogInfo) cli.Step {
 	return step
 }
 
-// firstRetained applies a log's limits to its archive, by this machine's clock. The nodes also
-// wait until they have seen a record for the whole age.
+// horizon is how far a forecast looks ahead. The nodes may take half of it to learn of a limit.
+const horizon = time.Hour
+
+// firstRetained returns the first record that a log's limits keep beyond the horizon, by this
+// machine's clock. The records that are not archived yet count, because they soon will be.
 func firstRetained(
 	ctx context.Context, client *btrlog.Client, log btrlog.LogInfo, viaSecureNodes bool,
 ) (btrlog.LSN, error) {
@@ -110,12 +113,25 @@ func firstRetained(
 	if o.RetainAge == 0 && o.RetainBytes == 0 || log.Role != btrlog.Writable {
 		return log.TrimBefore, nil
 	}
-	limits := archive.Retention{Bytes: o.RetainBytes}
+	pending, err := findUnarchived(ctx, client, log)
+	if err != nil {
+		return 0, err
+	}
+	isTooOld := o.RetainAge > 0 && o.RetainAge < horizon
+	isTooLarge := o.RetainBytes > 0 && pending.bytes > o.RetainBytes
+	if pending.last != 0 && (isTooOld || isTooLarge) {
+		return belowHolds(pending.last+1, log), nil
+	}
+
+	var limits archive.Retention
+	if o.RetainBytes > 0 {
+		limits.Bytes = max(o.RetainBytes-pending.bytes, 1)
+	}
 	for _, lost := range log.Lost {
 		limits.Lost = append(limits.Lost, protocol.Lost{From: protocol.LSN(lost.From), To: protocol.LSN(lost.To)})
 	}
 	if o.RetainAge > 0 {
-		limits.Now = time.Now()
+		limits.Now = time.Now().Add(horizon)
 		limits.Before = limits.Now.Add(-o.RetainAge)
 		limits.Aged = func(archived protocol.LSN) protocol.LSN { return archived }
 	}
@@ -128,9 +144,45 @@ func firstRetained(
 		return 0, err
 	}
 	point, err := a.Expired(ctx, protocol.LogID(log.ID), protocol.LSN(log.TrimBefore), limits)
-	kept := btrlog.LSN(point)
+	return belowHolds(btrlog.LSN(point), log), err
+}
+
+func belowHolds(kept btrlog.LSN, log btrlog.LogInfo) btrlog.LSN {
 	for _, h := range log.Holds {
 		kept = min(kept, h.From)
 	}
-	return kept, err
+	return kept
+}
+
+// unarchived describes the records that only the nodes have. It is zero if there are none.
+type unarchived struct {
+	last  btrlog.LSN
+	bytes int64 // counted only for a limit on the size, and only until they exceed it
+}
+
+func findUnarchived(ctx context.Context, client *btrlog.Client, log btrlog.LogInfo) (u unarchived, _ error) {
+	if log.Epoch == 0 { // it was never opened
+		return u, nil
+	}
+	reader, err := client.OpenReader(ctx, log.Name)
+	if err != nil {
+		return u, err
+	}
+	archived, errArchived := reader.Archived(ctx)
+	tail, err := reader.Tail(ctx)
+	if err = cmp.Or(err, errArchived); err != nil || tail <= archived {
+		return u, err
+	}
+	u.last = tail
+	if log.Options.RetainBytes == 0 {
+		return u, nil
+	}
+	skip := func(btrlog.LostRange) error { return nil }
+	for record, err := range reader.CrossingGaps(skip).ScanStored(ctx, archived+1, tail) {
+		u.bytes += int64(len(record.Data))
+		if err != nil || u.bytes > log.Options.RetainBytes {
+			return u, err
+		}
+	}
+	return u, nil
 }
