@@ -159,7 +159,8 @@ func TestAMarkDoesNotLockAProgramOut(t *testing.T) {
 	}
 	s.do("log mark --yes --kind count --exact-kind plain")
 
-	s.do("log create --kind mout new", "a program of kind mount cannot open")
+	s.wantCode(2, "log create --kind mout new", "was not created", "did you mean --kind mount")
+	s.do("log create --kind mout --exact-kind new")
 
 	s.fill("stranger")
 	s.do("log mark --yes --kind shop stranger")

@@ -57,12 +57,3 @@ func TestDoctorSuggestsMarks(t *testing.T) {
 		return strings.Contains(run(t, "", append([]string{"doctor"}, nodes...)...).out, "btrlog log mark")
 	})
 }
-
-func TestALogIsNotCreatedWithAMisspeltKind(t *testing.T) {
-	t.Parallel()
-	const name = "misspelt-kind"
-	create := onShared(t, "create", "--kind", "postgress", name)
-	bad(t, run(t, "", create...), 2, "was not created", "--kind postgres?", "--exact-kind")
-	good(t, "", append(create, "--exact-kind")...)
-	deleteAfter(t, name)
-}
