@@ -48,7 +48,11 @@ func (s *secured) awaitProtected(names ...string) {
 		}) {
 			s.t.Fatal(res.stdout)
 		}
-		if res.code != 0 {
+		// The nodes of 0.6.0 hide their revocations from a mirror, which reports that and copies on.
+		waitsForNodes := s.nodes.Program != head.btrlog && strings.Count(res.stdout, "PROBLEM:") == 1 &&
+			strings.Contains(res.stdout, "upgrade the source's nodes") &&
+			strings.Count(res.stdout, " following ") == len(names)
+		if res.code != 0 && !waitsForNodes {
 			return res.stdout + res.stderr
 		}
 		return ""
