@@ -103,7 +103,7 @@ public final class Config {
     return set("no_marks", Boolean.toString(value));
   }
 
-  /** Reads a mirror's copy to its end even if it is not following, or is more than a minute behind. */
+  /** Reads a mirror's copy to its end even if it is not following, or is over a minute behind. */
   public Config acceptLag(boolean value) {
     return set("accept_lag", Boolean.toString(value));
   }
