@@ -11,11 +11,11 @@ replace (
 )
 
 require (
-	github.com/btrlog/btrlog v0.0.0-20270105132451-03a772016319
-	github.com/btrlog/btrlog/compress/zstd v0.0.0-20270105132451-03a772016319
-	github.com/btrlog/btrlog/objstore/azure v0.0.0-20270105132451-03a772016319
-	github.com/btrlog/btrlog/objstore/gcs v0.0.0-20270105132451-03a772016319
-	github.com/btrlog/btrlog/objstore/s3 v0.0.0-20270105132451-03a772016319
+	github.com/btrlog/btrlog v0.0.0-20270105185833-b6315a9a4e72
+	github.com/btrlog/btrlog/compress/zstd v0.0.0-20270105185833-b6315a9a4e72
+	github.com/btrlog/btrlog/objstore/azure v0.0.0-20270105185833-b6315a9a4e72
+	github.com/btrlog/btrlog/objstore/gcs v0.0.0-20270105185833-b6315a9a4e72
+	github.com/btrlog/btrlog/objstore/s3 v0.0.0-20270105185833-b6315a9a4e72
 )
 
 require (
