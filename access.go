@@ -3,8 +3,8 @@ package btrlog
 import (
 	"context"
 
+	"github.com/btrlog/btrlog/internal/base/retry"
 	"github.com/btrlog/btrlog/internal/client/conn"
-	"github.com/btrlog/btrlog/retry"
 )
 
 // Rights is a set of the operations that a credential can allow on a log. Combine them with |.

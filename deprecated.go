@@ -8,7 +8,7 @@ import (
 	"time"
 	"unicode"
 
-	"github.com/btrlog/btrlog/retry"
+	"github.com/btrlog/btrlog/internal/base/retry"
 )
 
 // This file keeps deprecated names working. Deprecated fields stand in their structs, and are

@@ -4,13 +4,13 @@ import (
 	"context"
 	"time"
 
+	"github.com/btrlog/btrlog/internal/base/retry"
 	"github.com/btrlog/btrlog/internal/client"
 	"github.com/btrlog/btrlog/internal/client/failure"
 	"github.com/btrlog/btrlog/internal/client/homes"
 	"github.com/btrlog/btrlog/internal/client/read"
 	"github.com/btrlog/btrlog/internal/meta"
 	"github.com/btrlog/btrlog/internal/protocol"
-	"github.com/btrlog/btrlog/retry"
 )
 
 // Terms says under which conditions a call may destroy records. With the zero value, a log's

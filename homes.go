@@ -5,12 +5,12 @@ import (
 	"errors"
 	"slices"
 
+	"github.com/btrlog/btrlog/internal/base/retry"
 	"github.com/btrlog/btrlog/internal/client/failure"
 	"github.com/btrlog/btrlog/internal/client/homes"
 	"github.com/btrlog/btrlog/internal/client/read"
 	"github.com/btrlog/btrlog/internal/meta"
 	"github.com/btrlog/btrlog/objstore"
-	"github.com/btrlog/btrlog/retry"
 )
 
 // Cluster is one of [Config.Clusters]. Set exactly one of StoreURL, Store and Nodes. These fields,

@@ -6,6 +6,7 @@ import (
 	"iter"
 	"time"
 
+	"github.com/btrlog/btrlog/internal/base/retry"
 	"github.com/btrlog/btrlog/internal/client"
 	"github.com/btrlog/btrlog/internal/client/homes"
 	"github.com/btrlog/btrlog/internal/client/open"
@@ -14,7 +15,6 @@ import (
 	"github.com/btrlog/btrlog/internal/meta"
 	"github.com/btrlog/btrlog/internal/meta/placement"
 	"github.com/btrlog/btrlog/internal/protocol"
-	"github.com/btrlog/btrlog/retry"
 )
 
 // LSN is a log sequence number. The records of a log are numbered consecutively from 1. Zero is the

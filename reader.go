@@ -5,10 +5,10 @@ import (
 	"iter"
 	"time"
 
+	"github.com/btrlog/btrlog/internal/base/retry"
 	"github.com/btrlog/btrlog/internal/client"
 	"github.com/btrlog/btrlog/internal/client/read"
 	"github.com/btrlog/btrlog/internal/protocol"
-	"github.com/btrlog/btrlog/retry"
 )
 
 // Reader reads the committed records of a log, from the nodes or from the archive. It never fences

@@ -3,9 +3,9 @@ package btrlog
 import (
 	"context"
 
+	"github.com/btrlog/btrlog/internal/base/retry"
 	"github.com/btrlog/btrlog/internal/client/write"
 	"github.com/btrlog/btrlog/internal/protocol"
-	"github.com/btrlog/btrlog/retry"
 )
 
 // Writer appends records to a log. It owns the log until the Writer is closed or is fenced by

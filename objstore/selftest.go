@@ -10,7 +10,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/btrlog/btrlog/retry"
+	"github.com/btrlog/btrlog/internal/base/retry"
 )
 
 // Lack is a property that a store did not show in [SelfTest].

@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/internal/base/retry"
 	"github.com/btrlog/btrlog/objstore"
-	"github.com/btrlog/btrlog/retry"
 )
 
 // Copy cannot tell how the records and the objects of a program without a Format refer to each

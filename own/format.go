@@ -8,8 +8,8 @@ import (
 	"slices"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/internal/base/retry"
 	"github.com/btrlog/btrlog/objstore"
-	"github.com/btrlog/btrlog/retry"
 )
 
 // Format tells [Copy] and [Verify] how the records and objects of one kind of program refer to each

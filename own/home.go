@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog"
-	"github.com/btrlog/btrlog/retry"
+	"github.com/btrlog/btrlog/internal/base/retry"
 )
 
 // searchEvery is the pause between two searches for a home. In a switch, the writer waits for it.

@@ -14,8 +14,8 @@ import (
 
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/internal/base/parallel"
+	"github.com/btrlog/btrlog/internal/base/retry"
 	"github.com/btrlog/btrlog/objstore"
-	"github.com/btrlog/btrlog/retry"
 )
 
 const (

@@ -13,8 +13,8 @@ import (
 	"github.com/btrlog/btrlog"
 	benchload "github.com/btrlog/btrlog/bench/load"
 	"github.com/btrlog/btrlog/integrations/mirror"
+	"github.com/btrlog/btrlog/internal/base/retry"
 	"github.com/btrlog/btrlog/internal/testkit/stats"
-	"github.com/btrlog/btrlog/retry"
 	"github.com/btrlog/btrlog/test/region"
 )
 

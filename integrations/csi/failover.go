@@ -15,7 +15,7 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog/integrations/mount"
-	"github.com/btrlog/btrlog/retry"
+	"github.com/btrlog/btrlog/internal/base/retry"
 )
 
 const (

@@ -11,7 +11,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/btrlog/btrlog/retry"
+	"github.com/btrlog/btrlog/internal/base/retry"
 )
 
 const (

@@ -7,7 +7,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/btrlog/btrlog/retry"
+	"github.com/btrlog/btrlog/internal/base/retry"
 )
 
 // A node does not rely on the kubelet's calls, which may never come. It compares each publication

@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog/integrations/kafka/internal/catalog"
+	"github.com/btrlog/btrlog/internal/base/retry"
 	"github.com/btrlog/btrlog/own"
-	"github.com/btrlog/btrlog/retry"
 )
 
 // policyEvery leaves time for the read, so that a revocation takes effect within five seconds.

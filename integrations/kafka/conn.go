@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog/integrations/kafka/internal/access"
-	"github.com/btrlog/btrlog/retry"
+	"github.com/btrlog/btrlog/internal/base/retry"
 )
 
 const (

@@ -22,9 +22,9 @@ import (
 	"github.com/btrlog/btrlog/integrations/kafka/internal/partition"
 	"github.com/btrlog/btrlog/integrations/kafka/internal/peer"
 	"github.com/btrlog/btrlog/internal/auth"
+	"github.com/btrlog/btrlog/internal/base/retry"
 	"github.com/btrlog/btrlog/internal/network/hostnet"
 	"github.com/btrlog/btrlog/own"
-	"github.com/btrlog/btrlog/retry"
 )
 
 const defaultName = "kafka"

@@ -12,8 +12,8 @@ import (
 	"github.com/btrlog/btrlog/integrations/kafka/internal/access"
 	"github.com/btrlog/btrlog/integrations/kafka/internal/catalog"
 	"github.com/btrlog/btrlog/internal/auth"
+	"github.com/btrlog/btrlog/internal/base/retry"
 	"github.com/btrlog/btrlog/internal/meta"
-	"github.com/btrlog/btrlog/retry"
 )
 
 // A tenant's rates work on credit. A request waits until the tenant has no debt, and is then

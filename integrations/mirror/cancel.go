@@ -6,9 +6,9 @@ import (
 	"fmt"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/internal/base/retry"
 	"github.com/btrlog/btrlog/internal/meta"
 	"github.com/btrlog/btrlog/internal/meta/pairs"
-	"github.com/btrlog/btrlog/retry"
 )
 
 // A switch is taken back in two steps (MR20). Each names a term above the seal's, so that a switch

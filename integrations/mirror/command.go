@@ -8,9 +8,9 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/internal/base/retry"
 	"github.com/btrlog/btrlog/internal/meta"
 	"github.com/btrlog/btrlog/own"
-	"github.com/btrlog/btrlog/retry"
 )
 
 // maxRaces is how often a command lets another program get in its way on one log.

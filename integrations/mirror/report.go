@@ -10,11 +10,11 @@ import (
 	"sync"
 	"time"
 
+	"github.com/btrlog/btrlog/internal/base/retry"
 	"github.com/btrlog/btrlog/internal/meta"
 	"github.com/btrlog/btrlog/internal/meta/pairs"
 	"github.com/btrlog/btrlog/internal/protocol"
 	"github.com/btrlog/btrlog/own"
-	"github.com/btrlog/btrlog/retry"
 )
 
 const (

@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/internal/base/retry"
 	"github.com/btrlog/btrlog/internal/meta"
-	"github.com/btrlog/btrlog/retry"
 )
 
 // awaitRival returns an error once another mirror of this name works with a list that has logs

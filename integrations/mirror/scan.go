@@ -5,9 +5,9 @@ import (
 	"errors"
 	"time"
 
+	"github.com/btrlog/btrlog/internal/base/retry"
 	"github.com/btrlog/btrlog/internal/meta"
 	"github.com/btrlog/btrlog/internal/protocol"
-	"github.com/btrlog/btrlog/retry"
 )
 
 // A listing shows the versions of a thousand records, so a scan reads only those that have changed.

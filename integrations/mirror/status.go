@@ -8,9 +8,9 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/internal/base/retry"
 	"github.com/btrlog/btrlog/internal/meta"
 	"github.com/btrlog/btrlog/internal/meta/pairs"
-	"github.com/btrlog/btrlog/retry"
 )
 
 // TolerableLag is the lag up to which a copy is in order. The alerts have the same limit.

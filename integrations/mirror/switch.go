@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/internal/base/retry"
 	"github.com/btrlog/btrlog/internal/meta"
-	"github.com/btrlog/btrlog/retry"
 )
 
 // shortPass is the time below which another pass before the seal would not shorten the pause.

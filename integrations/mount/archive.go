@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/internal/base/retry"
 	"github.com/btrlog/btrlog/objstore"
-	"github.com/btrlog/btrlog/retry"
 )
 
 // A checkpoint's chunks are in the object store at once, but its records are only on the nodes

@@ -6,7 +6,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/btrlog/btrlog/retry"
+	"github.com/btrlog/btrlog/internal/base/retry"
 )
 
 // A checkpoint takes these steps, while programs keep writing:

@@ -10,7 +10,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/btrlog/btrlog/retry"
+	"github.com/btrlog/btrlog/internal/base/retry"
 )
 
 // A keep record that names a checkpoint declares dead every object of an earlier cut that this

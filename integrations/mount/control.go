@@ -15,8 +15,8 @@ import (
 	"github.com/hanwen/go-fuse/v2/fuse"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/internal/base/retry"
 	"github.com/btrlog/btrlog/objstore"
-	"github.com/btrlog/btrlog/retry"
 )
 
 // Commands reach the daemon as ioctls on the mounted directory. They therefore need no socket, and

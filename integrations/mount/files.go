@@ -11,7 +11,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/btrlog/btrlog/retry"
+	"github.com/btrlog/btrlog/internal/base/retry"
 )
 
 const (

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog"
-	"github.com/btrlog/btrlog/retry"
+	"github.com/btrlog/btrlog/internal/base/retry"
 )
 
 var errExpired = errors.New("retention has removed that state meanwhile; try again, or raise the mount's --keep-for")

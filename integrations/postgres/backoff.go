@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/btrlog/btrlog/retry"
+	"github.com/btrlog/btrlog/internal/base/retry"
 )
 
 // backoffRange is the first and the longest of a series of backoffs.

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog"
-	"github.com/btrlog/btrlog/retry"
+	"github.com/btrlog/btrlog/internal/base/retry"
 )
 
 // bindWait is how long bind waits for another opener. A receiver or another Init reserves the log

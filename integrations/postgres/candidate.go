@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog/integrations/postgres/internal/pgdata"
-	"github.com/btrlog/btrlog/retry"
+	"github.com/btrlog/btrlog/internal/base/retry"
 )
 
 // A candidate gets the missing WAL as files in its pg_wal, where a standby looks whenever its

@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/internal/base/retry"
 	"github.com/btrlog/btrlog/metrics"
-	"github.com/btrlog/btrlog/retry"
 )
 
 // The ages from which doctor warns. They are those of deploy/monitoring/postgres-alerts.yml.

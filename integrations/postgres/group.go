@@ -9,8 +9,8 @@ import (
 	"sync"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/internal/base/retry"
 	"github.com/btrlog/btrlog/metrics"
-	"github.com/btrlog/btrlog/retry"
 )
 
 // Group is a set of receivers for different logs. They share a client and fail independently.

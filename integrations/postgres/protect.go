@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog"
-	"github.com/btrlog/btrlog/retry"
+	"github.com/btrlog/btrlog/internal/base/retry"
 )
 
 // ProtectConfig configures Protect. Its DSN must name a superuser, and should list every server

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog"
-	"github.com/btrlog/btrlog/retry"
+	"github.com/btrlog/btrlog/internal/base/retry"
 )
 
 // protectionEvery is how often a streaming receiver asks whether commits wait for it.

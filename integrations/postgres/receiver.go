@@ -13,8 +13,8 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/internal/base/retry"
 	"github.com/btrlog/btrlog/internal/base/sparselog"
-	"github.com/btrlog/btrlog/retry"
 )
 
 const (

@@ -16,7 +16,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/btrlog/btrlog/retry"
+	"github.com/btrlog/btrlog/internal/base/retry"
 )
 
 const (

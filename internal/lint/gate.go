@@ -12,8 +12,8 @@ import (
 const gateFile = "internal/meta/gate.go"
 
 // outsideGate are no programs of the product. They define or test the stores, or own their data.
-var outsideGate = []string{"objstore", "lst", "internal/sim", "internal/testkit", "bench", "test",
-	"demo", "examples", "own/owntest", "cmd/btrlog/internal/world"}
+var outsideGate = []string{"objstore", "internal/network/remote", "lst", "internal/sim", "internal/testkit",
+	"bench", "test", "demo", "examples", "own/owntest", "cmd/btrlog/internal/world"}
 
 // byName maps the calls that find their log by its name to their number of arguments.
 var byName = map[string]int{

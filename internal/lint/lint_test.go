@@ -36,7 +36,6 @@ const exampleCheckout = "/checkout/of/" + "btrlog"
 var rules = map[string]func(*Tree) []string{
 	"Arrows":        func(t *Tree) []string { return Arrows(t, Table) },
 	"Purity":        func(t *Tree) []string { return Purity(t, "internal/protocol") },
-	"Borders":       Borders,
 	"PackageNames":  PackageNames,
 	"FileLength":    FileLength,
 	"TestManners":   TestManners,

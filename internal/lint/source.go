@@ -127,8 +127,8 @@ func TestManners(t *Tree) []string {
 			}
 		}
 		selectors(f.AST, importName(f.AST, "time"), refuseSleep)
-		if f.Dir() != "retry" {
-			selectors(f.AST, importName(f.AST, t.Module+"/retry"), refuseSleep)
+		if f.Dir() != "internal/base/retry" {
+			selectors(f.AST, importName(f.AST, t.Module+"/internal/base/retry"), refuseSleep)
 		}
 		ast.Inspect(f.AST, func(n ast.Node) bool {
 			call, ok := n.(*ast.CallExpr)

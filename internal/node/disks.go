@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/btrlog/btrlog/internal/base/retry"
 	"github.com/btrlog/btrlog/internal/base/sparselog"
 	"github.com/btrlog/btrlog/internal/node/datadir"
 	"github.com/btrlog/btrlog/internal/node/report"
@@ -19,7 +20,6 @@ import (
 	"github.com/btrlog/btrlog/internal/shard/archiver/work"
 	"github.com/btrlog/btrlog/lst"
 	"github.com/btrlog/btrlog/lst/vfs"
-	"github.com/btrlog/btrlog/retry"
 )
 
 // A shard whose disk is lost keeps its thread, its port and its logs, and gets an empty store on

@@ -21,9 +21,9 @@ import (
 	"github.com/btrlog/btrlog/internal/base/timelimit"
 	"github.com/btrlog/btrlog/internal/meta"
 	"github.com/btrlog/btrlog/internal/network/hostnet"
+	"github.com/btrlog/btrlog/internal/network/lifesign"
 	"github.com/btrlog/btrlog/internal/network/storecount"
 	"github.com/btrlog/btrlog/internal/node/report"
-	"github.com/btrlog/btrlog/lifesign"
 )
 
 // docs/SECURITY.md describes the model. On a node it has these parts:

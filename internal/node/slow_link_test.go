@@ -10,8 +10,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	cloud "github.com/btrlog/btrlog/internal/network/remote"
 	"github.com/btrlog/btrlog/internal/protocol"
-	cloud "github.com/btrlog/btrlog/objstore/remote"
 )
 
 // slowLink takes 100 KB of an upload each second, and stalls after so many bytes.

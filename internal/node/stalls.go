@@ -6,10 +6,10 @@ import (
 	"sync"
 	"time"
 
+	"github.com/btrlog/btrlog/internal/base/retry"
 	"github.com/btrlog/btrlog/internal/node/balance"
 	"github.com/btrlog/btrlog/internal/node/datadir"
 	"github.com/btrlog/btrlog/internal/protocol"
-	"github.com/btrlog/btrlog/retry"
 )
 
 // A shard is stalled while its disk hangs, or while it waits for space for a new store. It keeps

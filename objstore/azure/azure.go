@@ -49,9 +49,9 @@ import (
 	"github.com/Azure/azure-sdk-for-go/sdk/storage/azblob/blockblob"
 	"github.com/Azure/azure-sdk-for-go/sdk/storage/azblob/container"
 
+	"github.com/btrlog/btrlog/internal/network/remote"
+	"github.com/btrlog/btrlog/internal/network/remote/reread"
 	"github.com/btrlog/btrlog/objstore"
-	"github.com/btrlog/btrlog/objstore/remote"
-	"github.com/btrlog/btrlog/objstore/remote/reread"
 )
 
 func init() { objstore.Register("az", open) }

@@ -9,8 +9,8 @@ import (
 	"github.com/Azure/azure-sdk-for-go/sdk/azidentity"
 	"github.com/Azure/azure-sdk-for-go/sdk/storage/azblob/container"
 
+	"github.com/btrlog/btrlog/internal/network/remote/reread"
 	"github.com/btrlog/btrlog/objstore"
-	"github.com/btrlog/btrlog/objstore/remote/reread"
 )
 
 const storageScope = "https://storage.azure.com/.default"

@@ -10,8 +10,8 @@ import (
 	"github.com/Azure/azure-sdk-for-go/sdk/azcore"
 	"github.com/Azure/azure-sdk-for-go/sdk/storage/azblob/blob"
 
+	"github.com/btrlog/btrlog/internal/network/remote"
 	"github.com/btrlog/btrlog/objstore"
-	"github.com/btrlog/btrlog/objstore/remote"
 )
 
 // err converts an SDK error into an *objstore.Error. The match flag is true for a Put with IfMatch.

@@ -5,8 +5,8 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/btrlog/btrlog/internal/network/remote"
 	"github.com/btrlog/btrlog/objstore"
-	"github.com/btrlog/btrlog/objstore/remote"
 )
 
 // Reply is an error reply of a cloud's object store, or of a gateway in front of it.

@@ -13,9 +13,9 @@ import (
 	"google.golang.org/api/transport"
 	apihttp "google.golang.org/api/transport/http"
 
+	"github.com/btrlog/btrlog/internal/network/remote"
+	"github.com/btrlog/btrlog/internal/network/remote/reread"
 	"github.com/btrlog/btrlog/objstore"
-	"github.com/btrlog/btrlog/objstore/remote"
-	"github.com/btrlog/btrlog/objstore/remote/reread"
 )
 
 // renewEarly is how long before its expiry a token is renewed. It then outlasts a slow request,

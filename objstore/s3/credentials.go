@@ -9,7 +9,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/config"
 	"github.com/aws/aws-sdk-go-v2/service/s3"
 
-	"github.com/btrlog/btrlog/objstore/remote/reread"
+	"github.com/btrlog/btrlog/internal/network/remote/reread"
 )
 
 // rereadChain is the SDK's default chain of credentials. The SDK reads the shared files only once,

@@ -10,8 +10,8 @@ import (
 	awshttp "github.com/aws/aws-sdk-go-v2/aws/transport/http"
 	"github.com/aws/smithy-go"
 
+	"github.com/btrlog/btrlog/internal/network/remote"
 	"github.com/btrlog/btrlog/objstore"
-	"github.com/btrlog/btrlog/objstore/remote"
 )
 
 // err converts an SDK error into an *objstore.Error. The match flag is true for a Put with IfMatch.

@@ -36,10 +36,10 @@ import (
 	"github.com/aws/aws-sdk-go-v2/config"
 	"github.com/aws/aws-sdk-go-v2/service/s3"
 
-	"github.com/btrlog/btrlog/lifesign"
+	"github.com/btrlog/btrlog/internal/network/lifesign"
+	"github.com/btrlog/btrlog/internal/network/remote"
 	"github.com/btrlog/btrlog/notation"
 	"github.com/btrlog/btrlog/objstore"
-	"github.com/btrlog/btrlog/objstore/remote"
 )
 
 func init() { objstore.Register("s3", open) }

@@ -23,9 +23,9 @@ import (
 	"github.com/johannesboyne/gofakes3"
 	"github.com/johannesboyne/gofakes3/backend/s3mem"
 
+	"github.com/btrlog/btrlog/internal/network/remote"
 	"github.com/btrlog/btrlog/objstore"
 	"github.com/btrlog/btrlog/objstore/objtest"
-	"github.com/btrlog/btrlog/objstore/remote"
 )
 
 var keys = credentials.NewStaticCredentialsProvider("test", "testtest", "")

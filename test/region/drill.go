@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/internal/base/retry"
 	"github.com/btrlog/btrlog/internal/testkit/stats"
-	"github.com/btrlog/btrlog/retry"
 )
 
 // Drill moves the load between the regions, and checks every program after each move.

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/btrlog/btrlog/retry"
+	"github.com/btrlog/btrlog/internal/base/retry"
 )
 
 // moment is when a command is killed: at a random time after it has announced a step.

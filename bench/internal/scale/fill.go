@@ -8,9 +8,9 @@ import (
 
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/internal/base/inorder"
+	"github.com/btrlog/btrlog/internal/base/retry"
 	"github.com/btrlog/btrlog/internal/meta"
 	"github.com/btrlog/btrlog/objstore"
-	"github.com/btrlog/btrlog/retry"
 )
 
 // fillAtOnce is the number of logs that are filled at once. Dozens of nodes on one machine leave

@@ -9,9 +9,9 @@ import (
 	"strings"
 	"time"
 
+	"github.com/btrlog/btrlog/internal/base/retry"
 	"github.com/btrlog/btrlog/internal/testkit/process"
 	"github.com/btrlog/btrlog/internal/testkit/stats"
-	"github.com/btrlog/btrlog/retry"
 )
 
 const (

@@ -15,6 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/btrlog/btrlog/bench/cluster"
+	"github.com/btrlog/btrlog/internal/base/retry"
 	"github.com/btrlog/btrlog/internal/cluster/heal"
 	"github.com/btrlog/btrlog/internal/testkit/bucket"
 	"github.com/btrlog/btrlog/internal/testkit/process"
@@ -23,7 +24,6 @@ import (
 	"github.com/btrlog/btrlog/objstore/httpstore"
 	"github.com/btrlog/btrlog/objstore/memory"
 	_ "github.com/btrlog/btrlog/objstore/s3" // s3://
-	"github.com/btrlog/btrlog/retry"
 )
 
 // site is a cluster whose store is first in memory, and then in versitygw.

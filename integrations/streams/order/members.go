@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/internal/base/retry"
 	"github.com/btrlog/btrlog/own"
-	"github.com/btrlog/btrlog/retry"
 )
 
 // Join adds logs to the group, with all their records that have no place yet. Each gets a

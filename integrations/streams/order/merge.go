@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/internal/base/retry"
 	"github.com/btrlog/btrlog/own"
-	"github.com/btrlog/btrlog/retry"
 )
 
 // MergeOptions configures [Group.Merge].

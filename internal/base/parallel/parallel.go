@@ -7,7 +7,7 @@ import (
 	"iter"
 	"sync"
 
-	"github.com/btrlog/btrlog/retry"
+	"github.com/btrlog/btrlog/internal/base/retry"
 )
 
 // Each calls work for every input, and waits for all calls. The first error, of a call or of the

@@ -5,8 +5,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/btrlog/btrlog/internal/base/retry"
 	"github.com/btrlog/btrlog/internal/client"
-	"github.com/btrlog/btrlog/retry"
 )
 
 // watchEvery is the pause between two looks for a move. Each costs one request to each other

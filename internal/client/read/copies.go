@@ -8,10 +8,10 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog/internal/archive"
+	"github.com/btrlog/btrlog/internal/base/retry"
 	"github.com/btrlog/btrlog/internal/base/timelimit"
 	"github.com/btrlog/btrlog/internal/client/failure"
 	"github.com/btrlog/btrlog/internal/protocol"
-	"github.com/btrlog/btrlog/retry"
 )
 
 const copiesOp = "read copies"

@@ -4,9 +4,9 @@ import (
 	"context"
 	"time"
 
+	"github.com/btrlog/btrlog/internal/base/retry"
 	"github.com/btrlog/btrlog/internal/client/conn"
 	"github.com/btrlog/btrlog/internal/protocol"
-	"github.com/btrlog/btrlog/retry"
 )
 
 // A node that hangs looks to a long poll like a log that is idle. So a follower whose poll stays

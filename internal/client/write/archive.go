@@ -4,9 +4,9 @@ import (
 	"context"
 	"time"
 
+	"github.com/btrlog/btrlog/internal/base/retry"
 	"github.com/btrlog/btrlog/internal/client/failure"
 	"github.com/btrlog/btrlog/internal/protocol"
-	"github.com/btrlog/btrlog/retry"
 )
 
 // fillPatience is how long Archive lets a busy writer fill its segment. A short segment would wait

@@ -9,11 +9,11 @@ import (
 	"strings"
 	"sync"
 
+	"github.com/btrlog/btrlog/internal/base/retry"
 	"github.com/btrlog/btrlog/internal/client/failure"
 	"github.com/btrlog/btrlog/internal/client/open"
 	"github.com/btrlog/btrlog/internal/network/transport"
 	"github.com/btrlog/btrlog/internal/protocol"
-	"github.com/btrlog/btrlog/retry"
 )
 
 // waiter represents a goroutine that waits for a commit or for window space. Waiters are pooled.

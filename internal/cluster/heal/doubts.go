@@ -5,8 +5,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/btrlog/btrlog/internal/base/retry"
 	"github.com/btrlog/btrlog/internal/protocol"
-	"github.com/btrlog/btrlog/retry"
 )
 
 // A node that has lost a disk cannot tell where its open logs end (D1). A busy log settles that by

@@ -12,7 +12,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/btrlog/btrlog/lifesign"
+	"github.com/btrlog/btrlog/internal/network/lifesign"
 )
 
 // errStreamLost means that a packet was dropped because its stream has ended or is backed up.

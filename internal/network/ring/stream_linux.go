@@ -15,7 +15,7 @@ import (
 	"time"
 	"unsafe"
 
-	"github.com/btrlog/btrlog/lifesign"
+	"github.com/btrlog/btrlog/internal/network/lifesign"
 )
 
 const (

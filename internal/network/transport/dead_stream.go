@@ -1,8 +1,8 @@
 package transport
 
 import (
+	"github.com/btrlog/btrlog/internal/network/lifesign"
 	"github.com/btrlog/btrlog/internal/protocol"
-	"github.com/btrlog/btrlog/lifesign"
 )
 
 // replaceIfDead closes a stream that has long stayed silent while its node answers by other paths.

@@ -27,9 +27,9 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog/internal/archive/export"
+	"github.com/btrlog/btrlog/internal/base/retry"
 	"github.com/btrlog/btrlog/internal/base/wholefile"
 	"github.com/btrlog/btrlog/internal/protocol"
-	"github.com/btrlog/btrlog/retry"
 )
 
 const (

@@ -8,8 +8,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/btrlog/btrlog/internal/base/retry"
 	"github.com/btrlog/btrlog/internal/testkit/wait"
-	"github.com/btrlog/btrlog/retry"
 )
 
 // Put makes a write through one client's connection. It returns nil if the server has acknowledged

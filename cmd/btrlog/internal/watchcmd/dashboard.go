@@ -27,8 +27,8 @@ import (
 	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
 	"github.com/btrlog/btrlog/hostguard"
 	"github.com/btrlog/btrlog/internal/auth"
+	"github.com/btrlog/btrlog/internal/network/lifesign"
 	"github.com/btrlog/btrlog/internal/ops/dashboard"
-	"github.com/btrlog/btrlog/lifesign"
 	"github.com/btrlog/btrlog/objstore/httpstore"
 )
 

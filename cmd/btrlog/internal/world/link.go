@@ -8,8 +8,8 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/btrlog/btrlog/internal/base/retry"
 	"github.com/btrlog/btrlog/objstore"
-	"github.com/btrlog/btrlog/retry"
 )
 
 // link is one process's way to a bucket.

@@ -25,9 +25,9 @@ import (
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/integrations/kafka/internal/access"
 	"github.com/btrlog/btrlog/integrations/kafka/internal/table"
+	"github.com/btrlog/btrlog/internal/base/retry"
 	"github.com/btrlog/btrlog/objstore"
 	"github.com/btrlog/btrlog/own"
-	"github.com/btrlog/btrlog/retry"
 )
 
 // Kind is the kind in the mark of all logs of a gateway. The mark's label tells them apart.

@@ -9,7 +9,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/btrlog/btrlog"
-	"github.com/btrlog/btrlog/retry"
+	"github.com/btrlog/btrlog/internal/base/retry"
 )
 
 // MinInSync is the setting that bounds the write quorum of a topic's logs from below.

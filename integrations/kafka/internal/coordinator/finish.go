@@ -10,8 +10,8 @@ import (
 
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/integrations/kafka/internal/txn"
+	"github.com/btrlog/btrlog/internal/base/retry"
 	"github.com/btrlog/btrlog/internal/planted"
-	"github.com/btrlog/btrlog/retry"
 )
 
 const (

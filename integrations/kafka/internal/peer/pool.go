@@ -21,7 +21,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/btrlog/btrlog/internal/network/hostnet"
-	"github.com/btrlog/btrlog/lifesign"
+	"github.com/btrlog/btrlog/internal/network/lifesign"
 )
 
 const (

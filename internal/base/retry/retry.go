@@ -1,9 +1,6 @@
 // Package retry paces a loop that tries something again. [Backoff] computes pauses that grow, and
 // [Sleep] waits unless a context ends. The caller keeps the loop, and decides which errors deserve
 // another attempt. [Ended] and [HideCause] keep the cause of a caller's context out of its errors.
-//
-// The package is public because the integrations are modules of their own, and must keep building
-// with later releases of the client.
 package retry
 
 import (

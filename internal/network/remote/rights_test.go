@@ -3,10 +3,10 @@ package remote_test
 import (
 	"testing"
 
+	"github.com/btrlog/btrlog/internal/network/remote"
 	"github.com/btrlog/btrlog/objstore"
 	"github.com/btrlog/btrlog/objstore/faulty"
 	"github.com/btrlog/btrlog/objstore/memory"
-	"github.com/btrlog/btrlog/objstore/remote"
 )
 
 func TestATrialNeedsTheRightsThatWereUsed(t *testing.T) {

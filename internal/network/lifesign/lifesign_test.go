@@ -12,8 +12,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/btrlog/btrlog/internal/network/lifesign"
 	"github.com/btrlog/btrlog/internal/testkit/memnet"
-	"github.com/btrlog/btrlog/lifesign"
 )
 
 func TestRequestsWorkAgainWithinAMinuteOfASilence(t *testing.T) {

@@ -14,7 +14,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/btrlog/btrlog/lifesign"
+	"github.com/btrlog/btrlog/internal/network/lifesign"
 	"github.com/btrlog/btrlog/objstore"
 )
 

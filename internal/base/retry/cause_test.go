@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/btrlog/btrlog/retry"
+	"github.com/btrlog/btrlog/internal/base/retry"
 )
 
 func TestAHiddenCauseKeepsOnlyItsText(t *testing.T) {

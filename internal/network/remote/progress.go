@@ -9,8 +9,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/btrlog/btrlog/internal/base/retry"
 	"github.com/btrlog/btrlog/internal/base/timelimit"
-	"github.com/btrlog/btrlog/retry"
 )
 
 // BodyTimeout limits the wait for the next bytes of a reply's body.
