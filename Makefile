@@ -416,7 +416,7 @@ drill-databases: build ## Destroy the hosts of nine databases 20 times each; nee
 REGION ?=
 .PHONY: test-region
 test-region: ## Switch and lose regions under the load of all programs, with kills; needs root; 8 minutes
-	@test/region/run $(REGION)
+	@test/drills/region/run $(REGION)
 
 # The PostgreSQL integration is a separate module. The test of pgtest runs first, so that a missing server causes one
 # message. Go's test cache cannot see changes to the server or the command.
@@ -575,14 +575,14 @@ torture: ## Run real processes under seeded faults for DURATION; needs root; SEC
 	@[ "$$(id -u)" = 0 ] || { echo "make torture needs root: it makes network namespaces and mounts tmpfs"; exit 1; }
 	@for tool in ip nft; do command -v $$tool >/dev/null || { echo "make torture needs $$tool: install iproute2 and nftables"; exit 1; }; done
 	@$(MAKE) build
-	@mkdir -p .cache && cd test/torture && go build -o ../../.cache/torture-program .
+	@mkdir -p .cache && cd test/drills/torture && go build -o ../../../.cache/torture-program .
 	.cache/torture-program --duration $(DURATION) $(if $(filter-out 0,$(SECURE)),--secure) $(ARGS)
 
 .PHONY: check-torture
 check-torture:
-	@go vet -C test/torture ./...
-	@$(TEST) test/torture ./... -count=1
-	@go vet -C test/region ./...
+	@go vet -C test/drills/torture ./...
+	@$(TEST) test/drills/torture ./... -count=1
+	@go vet -C test/drills/region ./...
 
 # Needs a checkout with the commits that .ci/releases names.
 .PHONY: test-upgrade
@@ -657,8 +657,8 @@ powercut: ## Cut the power of nodes in a virtual machine and verify the acknowle
 
 .PHONY: check-powercut
 check-powercut:
-	@go vet -C test/powercut ./...
-	@$(TEST) test/powercut ./... -timeout 120s
+	@go vet -C test/drills/powercut ./...
+	@$(TEST) test/drills/powercut ./... -timeout 120s
 
 .PHONY: clean
 clean: ## Remove bin, dist and .cache

@@ -61,8 +61,7 @@ require (
 	github.com/beorn7/perks v1.0.1 // indirect
 	github.com/btrlog/btrlog/integrations/pebble v0.0.0-20270108113113-547e23c1a00b
 	github.com/btrlog/btrlog/objstore/s3 v0.0.0-20270108113113-547e23c1a00b
-	github.com/btrlog/btrlog/test/region v0.0.0-20270108113113-547e23c1a00b
-	github.com/btrlog/btrlog/test/torture v0.0.0-20270108113113-547e23c1a00b
+	github.com/btrlog/btrlog/test/drills v0.0.0-20270108113113-547e23c1a00b
 	github.com/cespare/xxhash/v2 v2.3.0 // indirect
 	github.com/cockroachdb/crlib v0.0.0-20241112164430-1264a2edc35b // indirect
 	github.com/cockroachdb/errors v1.11.3 // indirect
@@ -117,6 +116,4 @@ replace github.com/btrlog/btrlog/integrations/pebble => ../integrations/pebble
 
 replace github.com/btrlog/btrlog/integrations/raft => ../integrations/raft
 
-replace github.com/btrlog/btrlog/test/torture => ../test/torture
-
-replace github.com/btrlog/btrlog/test/region => ../test/region
+replace github.com/btrlog/btrlog/test/drills => ../test/drills

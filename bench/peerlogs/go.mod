@@ -86,6 +86,4 @@ require (
 
 replace github.com/btrlog/btrlog/integrations/pebble => ../../integrations/pebble
 
-replace github.com/btrlog/btrlog/test/torture => ../../test/torture
-
-replace github.com/btrlog/btrlog/test/region => ../../test/region
+replace github.com/btrlog/btrlog/test/drills => ../../test/drills

@@ -10,7 +10,7 @@ import (
 	benchload "github.com/btrlog/btrlog/bench/load"
 	"github.com/btrlog/btrlog/internal/testkit/process"
 	"github.com/btrlog/btrlog/internal/testkit/stats"
-	"github.com/btrlog/btrlog/test/region"
+	"github.com/btrlog/btrlog/test/drills/region"
 )
 
 const (

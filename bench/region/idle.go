@@ -15,7 +15,7 @@ import (
 	"github.com/btrlog/btrlog/integrations/mirror"
 	"github.com/btrlog/btrlog/internal/base/retry"
 	"github.com/btrlog/btrlog/internal/testkit/stats"
-	"github.com/btrlog/btrlog/test/region"
+	"github.com/btrlog/btrlog/test/drills/region"
 )
 
 const (

@@ -11,7 +11,7 @@ import (
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/internal/base/retry"
 	"github.com/btrlog/btrlog/internal/testkit/stats"
-	"github.com/btrlog/btrlog/test/region"
+	"github.com/btrlog/btrlog/test/drills/region"
 )
 
 const (

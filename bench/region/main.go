@@ -1,4 +1,4 @@
-// Command region measures 'btrlog mirror' on the rig of test/region: the lag, the pause in a
+// Command region measures 'btrlog mirror' on the rig of test/drills/region: the lag, the pause in a
 // switch, catching up, the source's latency, and idle logs. "make bench WHAT=region" runs it. It
 // needs root.
 package main
@@ -7,7 +7,7 @@ import (
 	"flag"
 	"time"
 
-	"github.com/btrlog/btrlog/test/region"
+	"github.com/btrlog/btrlog/test/drills/region"
 )
 
 var (

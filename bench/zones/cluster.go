@@ -12,7 +12,7 @@ import (
 
 	"github.com/btrlog/btrlog/bench/cluster"
 	"github.com/btrlog/btrlog/internal/testkit/process"
-	"github.com/btrlog/btrlog/test/torture/fabric"
+	"github.com/btrlog/btrlog/test/drills/torture/fabric"
 )
 
 // Config describes a cluster.

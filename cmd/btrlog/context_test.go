@@ -228,7 +228,7 @@ func checkFurtherContext(o operator, west *secureCluster) {
 	}
 }
 
-// The rig in test/region has a producer and a consumer behind such a gateway.
+// The rig in test/drills/region has a producer and a consumer behind such a gateway.
 func TestGatewayKeepsItsPortAndUsesTheCredentialsOfItsHome(t *testing.T) {
 	t.Parallel()
 	east, west := startSecure(t), startSecure(t)

@@ -43,7 +43,7 @@ var shortForms = map[string]shortForm{
 	"objstore/gcs":   {packages: ".", tests: "Outcomes List", flags: tagsFlag("TAGS_FULL")},
 	"objstore/s3":    {packages: ".", tests: "Outcomes EmptyPages"},
 
-	"test/powercut": {packages: "./disk"},
+	"test/drills": {packages: "./torture ./torture/fabric ./torture/history ./powercut/disk"},
 }
 
 // tagsFlag lets the stage's shell read a set of build tags.
@@ -56,7 +56,6 @@ var withoutRaceStage = map[string]string{
 	"bench/peerlogs": "the same",
 	"deploy/release": "it is not shipped, and only builds files",
 	"test/compat":    "it only runs other programs",
-	"test/region":    "it is a program that needs root, and has no tests",
 }
 
 // raceStages returns a stage for each module. A new module thus gets one without any entry here.

@@ -47,9 +47,9 @@ var beforeRelease = []stage{
 	{
 		name: "long-region", group: nightly, limit: 60 * time.Minute,
 		needs:   regionTools,
-		code:    "test/region",
+		code:    "test/drills/region",
 		builds:  theCommand,
-		paths:   "bindings test/region",
+		paths:   "bindings test/drills/region",
 		command: "make test-region",
 	},
 	{
@@ -69,21 +69,21 @@ var beforeRelease = []stage{
 	{
 		name: "long-torture", group: final, limit: 30 * time.Minute,
 		needs:   []need{root, namespaces, tun, ip, nft},
-		code:    "test/torture",
+		code:    "test/drills/torture",
 		builds:  theCommand,
 		command: "make torture DURATION=10m",
 	},
 	{
 		name: "secure-torture", group: final, limit: 30 * time.Minute,
 		needs:   []need{root, namespaces, tun, ip, nft},
-		code:    "test/torture",
+		code:    "test/drills/torture",
 		builds:  theCommand,
 		command: "make torture DURATION=10m SECURE=1",
 	},
 	{
 		name: "power-cuts", group: final, limit: 60 * time.Minute,
 		needs:   []need{apt, program("qemu-system-x86_64", "qemu-system-x86"), program("mkfs.ext4", "e2fsprogs")},
-		code:    "test/powercut",
+		code:    "test/drills/powercut",
 		builds:  theCommand,
 		paths:   ".ci/powercut",
 		command: "make powercut",

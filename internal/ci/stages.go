@@ -253,12 +253,12 @@ var declared = []stage{
 	{
 		// Only the tests of the tool itself. "make powercut" needs qemu.
 		name: "torture", group: short, limit: 15 * time.Minute, lane: paired,
-		code:    "test/torture test/region",
+		code:    "test/drills/torture test/drills/region",
 		command: "make check-torture",
 	},
 	{
 		name: "powercut", group: short, limit: 10 * time.Minute, lane: paired,
-		code:    "test/powercut",
+		code:    "test/drills/powercut",
 		command: "make check-powercut",
 	},
 
@@ -293,7 +293,7 @@ var declared = []stage{
 		// storm starts must end within seconds.
 		name: "torture-run", group: long, limit: 15 * time.Minute,
 		needs:  []need{root, namespaces, tun, ip, nft},
-		code:   "test/torture cmd/btrlog/internal/nodecmd",
+		code:   "test/drills/torture cmd/btrlog/internal/nodecmd",
 		builds: theCommand,
 		command: "make torture DURATION=1m " +
 			"ARGS='--name ci --seed 1 --only node-kill+takeover,rough-network,duel,wipe+replace'",

@@ -54,7 +54,7 @@ var rules = map[string]func(*Tree) []string{
 	"GoMod":         func(t *Tree) []string { return GoMod(t, "go.mod", Modules) },
 	"ProgramGoMod":  func(t *Tree) []string { return GoMod(t, program+"/go.mod", ProgramModules) },
 	"CompressGoMod": func(t *Tree) []string { return GoMod(t, "compress/zstd/go.mod", CompressModules) },
-	"TortureGoMod":  func(t *Tree) []string { return GoMod(t, "test/torture/go.mod", TortureModules) },
+	"DrillsGoMod":   func(t *Tree) []string { return GoMod(t, "test/drills/go.mod", DrillsModules) },
 	"PostgresGoMod": func(t *Tree) []string { return GoMod(t, "integrations/postgres/go.mod", PostgresModules) },
 	"MountGoMod":    func(t *Tree) []string { return GoMod(t, "integrations/mount/go.mod", MountModules) },
 	"CSIGoMod":      func(t *Tree) []string { return GoMod(t, "integrations/csi/go.mod", CSIModules) },

@@ -94,8 +94,8 @@ var KafkaModules = []Module{
 	{"golang.org/x/sync", "BSD-3-Clause", "semaphores with weights, and bounded groups"},
 }
 
-// TortureModules lists the allowed direct dependencies of the torture test.
-var TortureModules = []Module{
+// DrillsModules lists the allowed direct dependencies of the drills.
+var DrillsModules = []Module{
 	{"github.com/btrlog/btrlog", "Apache-2.0", "the system under test"},
 	{"github.com/anishathalye/porcupine", "MIT", "an independent linearizability checker"},
 	{"golang.org/x/sys", "BSD-3-Clause", "system calls and constants that package syscall lacks"},

@@ -32,7 +32,7 @@ const (
 )
 
 // notShipped names the directories that hold no modules for users.
-var notShipped = []string{"bench", "powercut", "region", "testdata", "torture"}
+var notShipped = []string{"bench", "drills", "testdata"}
 
 func main() {
 	database := flag.String("db", "auto", "auto (live if it answers, otherwise pinned), live, pinned, or a URL")

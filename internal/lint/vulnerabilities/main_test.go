@@ -9,7 +9,7 @@ import (
 
 func TestShippedModules(t *testing.T) {
 	tree := fstest.MapFS{}
-	for _, dir := range []string{"", "objstore/new/", "integrations/raft/", "integrations/raft/bench/", "torture/",
+	for _, dir := range []string{"", "objstore/new/", "integrations/raft/", "integrations/raft/bench/", "test/drills/",
 		".cache/mod/"} {
 		tree[dir+"go.mod"] = &fstest.MapFile{}
 	}

@@ -6,9 +6,9 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog"
-	"github.com/btrlog/btrlog/test/powercut/checker"
-	"github.com/btrlog/btrlog/test/powercut/disk"
-	"github.com/btrlog/btrlog/test/powercut/guest"
+	"github.com/btrlog/btrlog/test/drills/powercut/checker"
+	"github.com/btrlog/btrlog/test/drills/powercut/disk"
+	"github.com/btrlog/btrlog/test/drills/powercut/guest"
 )
 
 // kind is a type of power cut.

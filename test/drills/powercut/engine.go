@@ -9,8 +9,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/btrlog/btrlog/test/powercut/checker"
-	"github.com/btrlog/btrlog/test/powercut/guest"
+	"github.com/btrlog/btrlog/test/drills/powercut/checker"
+	"github.com/btrlog/btrlog/test/drills/powercut/guest"
 )
 
 // engineCut describes a power cut of the storage engine without a node.

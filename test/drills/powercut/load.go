@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog"
-	"github.com/btrlog/btrlog/test/powercut/checker"
+	"github.com/btrlog/btrlog/test/drills/powercut/checker"
 )
 
 // load is a client on the host with one writer per log. After each cut, a new load takes the logs

@@ -9,8 +9,8 @@ import (
 	"text/tabwriter"
 	"time"
 
-	"github.com/btrlog/btrlog/test/powercut/checker"
-	"github.com/btrlog/btrlog/test/powercut/disk"
+	"github.com/btrlog/btrlog/test/drills/powercut/checker"
+	"github.com/btrlog/btrlog/test/drills/powercut/disk"
 )
 
 // record is one line of the output: one cut.

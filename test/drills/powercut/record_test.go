@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/btrlog/btrlog/test/powercut/checker"
+	"github.com/btrlog/btrlog/test/drills/powercut/checker"
 )
 
 // A run is good only if no cut failed and every control lost something.

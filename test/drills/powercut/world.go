@@ -11,10 +11,10 @@ import (
 	"strings"
 	"time"
 
-	"github.com/btrlog/btrlog/test/powercut/checker"
-	"github.com/btrlog/btrlog/test/powercut/disk"
-	"github.com/btrlog/btrlog/test/powercut/guest"
-	"github.com/btrlog/btrlog/test/powercut/vm"
+	"github.com/btrlog/btrlog/test/drills/powercut/checker"
+	"github.com/btrlog/btrlog/test/drills/powercut/disk"
+	"github.com/btrlog/btrlog/test/drills/powercut/guest"
+	"github.com/btrlog/btrlog/test/drills/powercut/vm"
 )
 
 // Devices of the guest, in the order of Config.Disks.

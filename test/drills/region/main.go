@@ -91,7 +91,7 @@ func run(parts []Part) error {
 		o.rounds = 1
 	}
 	if o.extension == "" || o.traffic == "" || os.Getenv("BTRLOG_BIN") == "" {
-		return errors.New("test/region/run builds what this program needs; use that, or a target of make")
+		return errors.New("test/drills/region/run builds what this program needs; use that, or a target of make")
 	}
 	// From here on, no address outside the rig can be reached.
 	err := process.Isolate(mtu)

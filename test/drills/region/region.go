@@ -13,7 +13,7 @@ import (
 	"github.com/btrlog/btrlog/integrations/mirror"
 	"github.com/btrlog/btrlog/internal/testkit/dbhost"
 	"github.com/btrlog/btrlog/internal/testkit/process"
-	"github.com/btrlog/btrlog/test/torture/fabric"
+	"github.com/btrlog/btrlog/test/drills/torture/fabric"
 )
 
 // Region is a network namespace with three nodes, their store, and the mirror that reads the other

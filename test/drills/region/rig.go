@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog/internal/testkit/dbhost"
-	"github.com/btrlog/btrlog/test/torture/fabric"
+	"github.com/btrlog/btrlog/test/drills/torture/fabric"
 )
 
 const (

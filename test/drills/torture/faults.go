@@ -12,7 +12,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/btrlog/btrlog/test/torture/fabric"
+	"github.com/btrlog/btrlog/test/drills/torture/fabric"
 )
 
 // takeoverAfter is the simulated time that it takes to detect a failed client.

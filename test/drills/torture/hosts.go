@@ -13,7 +13,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/btrlog/btrlog/test/torture/fabric"
+	"github.com/btrlog/btrlog/test/drills/torture/fabric"
 )
 
 // network is all hosts. They share one zone of the fabric, so each has one interface; the faults

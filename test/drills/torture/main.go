@@ -28,7 +28,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/btrlog/btrlog/test/torture/history"
+	"github.com/btrlog/btrlog/test/drills/torture/history"
 )
 
 type options struct {

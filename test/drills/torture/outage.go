@@ -10,7 +10,7 @@ import (
 	"slices"
 
 	"github.com/btrlog/btrlog"
-	"github.com/btrlog/btrlog/test/torture/fabric"
+	"github.com/btrlog/btrlog/test/drills/torture/fabric"
 )
 
 // takeDown injects a fault that keeps logs from committing for as long as it lasts. It destroys no

@@ -10,7 +10,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/btrlog/btrlog/test/torture/fabric"
+	"github.com/btrlog/btrlog/test/drills/torture/fabric"
 )
 
 // kind is a type of fault.

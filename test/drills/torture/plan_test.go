@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/btrlog/btrlog/test/torture/history"
+	"github.com/btrlog/btrlog/test/drills/torture/history"
 )
 
 func all(t *testing.T) []kind {

@@ -11,7 +11,7 @@ import (
 	"path/filepath"
 
 	"github.com/btrlog/btrlog/internal/testkit/process"
-	"github.com/btrlog/btrlog/test/torture/fabric"
+	"github.com/btrlog/btrlog/test/drills/torture/fabric"
 )
 
 // child is a process on a host. Its standard error goes to a file.

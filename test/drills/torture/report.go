@@ -15,8 +15,8 @@ import (
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/internal/testkit/stats"
 	"github.com/btrlog/btrlog/internal/testkit/violation"
-	"github.com/btrlog/btrlog/test/torture/fabric"
-	"github.com/btrlog/btrlog/test/torture/history"
+	"github.com/btrlog/btrlog/test/drills/torture/fabric"
+	"github.com/btrlog/btrlog/test/drills/torture/history"
 )
 
 // Pass criteria of a run.

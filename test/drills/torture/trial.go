@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog"
-	"github.com/btrlog/btrlog/test/torture/history"
+	"github.com/btrlog/btrlog/test/drills/torture/history"
 )
 
 // window is a period with one fault, or a control period with none.

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog/internal/cluster/health"
-	"github.com/btrlog/btrlog/test/torture/history"
+	"github.com/btrlog/btrlog/test/drills/torture/history"
 )
 
 // This file compares the assessment with what the writers have recorded.

@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog/internal/cluster/health"
-	"github.com/btrlog/btrlog/test/torture/history"
+	"github.com/btrlog/btrlog/test/drills/torture/history"
 )
 
 const sec = int64(time.Second)
@@ -175,7 +175,7 @@ func TestPagingCountsTakeTheMinimum(t *testing.T) {
 }
 
 func TestPagingRulesAreThoseOfTheAlerts(t *testing.T) {
-	file, err := os.ReadFile("../../deploy/monitoring/alerts.yml")
+	file, err := os.ReadFile("../../../deploy/monitoring/alerts.yml")
 	if err != nil {
 		t.Fatal(err)
 	}

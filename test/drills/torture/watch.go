@@ -18,7 +18,7 @@ import (
 
 	"github.com/btrlog/btrlog/internal/cluster/health"
 	"github.com/btrlog/btrlog/internal/cluster/protection"
-	"github.com/btrlog/btrlog/test/torture/history"
+	"github.com/btrlog/btrlog/test/drills/torture/history"
 )
 
 const (

@@ -18,7 +18,7 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog"
-	"github.com/btrlog/btrlog/test/torture/history"
+	"github.com/btrlog/btrlog/test/drills/torture/history"
 )
 
 // command is one line of a worker's input. The worker prints a reply when it is done.

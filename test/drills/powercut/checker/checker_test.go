@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/btrlog/btrlog/test/powercut/guest"
+	"github.com/btrlog/btrlog/test/drills/powercut/guest"
 )
 
 // written is a log of ten records, the last four of them a batch, acknowledged up to acked.

@@ -5,7 +5,7 @@ import (
 	"encoding/binary"
 	"time"
 
-	"github.com/btrlog/btrlog/test/powercut/guest"
+	"github.com/btrlog/btrlog/test/drills/powercut/guest"
 )
 
 // SoftSlack is added to the snapshot interval to give the time for which an unforced commit remains

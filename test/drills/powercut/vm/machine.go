@@ -15,7 +15,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/btrlog/btrlog/test/powercut/guest"
+	"github.com/btrlog/btrlog/test/drills/powercut/guest"
 )
 
 // Program is the name of the QEMU binary.

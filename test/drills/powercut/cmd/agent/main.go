@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"os"
 
-	"github.com/btrlog/btrlog/test/powercut/guest"
+	"github.com/btrlog/btrlog/test/drills/powercut/guest"
 )
 
 func main() {

@@ -1,4 +1,4 @@
-module github.com/btrlog/btrlog/test/torture
+module github.com/btrlog/btrlog/test/drills
 
 go 1.25.0
 
