@@ -56,7 +56,7 @@ func TestAStageFollowsTheImportsOfThisProject(t *testing.T) {
 	for _, c := range []struct{ file, want, spared string }{
 		{file: "own/takeover.go", want: "tests race postgres mount kafka pebble region", spared: "raft"},
 		{file: "own/copy_test.go", want: "tests race", spared: "postgres"},
-		{file: "retry/retry.go", want: "tests race postgres", spared: "workflows"},
+		{file: "internal/base/retry/retry.go", want: "tests race postgres", spared: "workflows"},
 		{file: "integrations/mirror/switch.go", want: "tests scenarios race region", spared: "pebble"},
 		{file: "integrations/mount/record.go", want: "mount volumes drill race-csi", spared: "pebble"},
 		{file: "internal/protocol/opener.go", want: "sim torture-run", spared: "sequential"},
