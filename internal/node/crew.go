@@ -113,7 +113,7 @@ func (p *crewPool) carryOut(ctx context.Context, w *work.Worker, j job) {
 	f.note(p.log, &r)
 	p.link.noteEnded(uploadBytes(&j.Job), time.Since(began), r.Outcome == archiver.Done)
 	signal(j.thread.crew().queued)
-	j.thread.notify(workReport{Report: r.Report})
+	j.thread.notify(jobEnded(r.Report))
 }
 
 // waitingJobs returns the number of jobs that wait for a worker.

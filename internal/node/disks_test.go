@@ -68,10 +68,11 @@ func TestNewStoreIgnoresEarlierReads(t *testing.T) {
 	installed := w.activate(n.Incarnation(), 1, 1)
 	installed.Settings.Peers = []protocol.Incarnation{n.Incarnation()}
 	restores := func(asOf uint64) bool {
-		taken := make(chan struct{})
-		n.threads[n.owner(w.log)].notify(about(w.log, workReport{taken: taken, repairResult: &repairResult{
-			log: w.log, asOf: asOf, recorded: &protocol.Recorded{Epoch: 1, Installed: installed}}}))
-		<-taken
+		th := n.threads[n.owner(w.log)]
+		th.notify(&repairResult{log: w.log, asOf: asOf, recorded: &protocol.Recorded{Epoch: 1, Installed: installed}})
+		behind := packEnded{taken: make(chan struct{})}
+		th.notify(behind)
+		<-behind.taken
 		_, at := logAt(n, w.log)
 		return at >= 0
 	}

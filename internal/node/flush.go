@@ -48,27 +48,6 @@ type job struct {
 	sums   archive.Checksums
 }
 
-// workReport is a message from a worker, the packer or the collector to a shard.
-type workReport struct {
-	archiver.Report
-	tail         bool            // the tail of the log of Key should be archived now
-	deleted      bool            // the log of Key is deleted
-	forget       *protocol.Epoch // if not nil, the log of Key can be forgotten; the value is its promised epoch
-	gather       gathering       // if not nil, the packer is requesting the ranges to pack
-	found        *found          // if not nil, the metadata record of the log of Key
-	repairResult *repairResult   // if not nil, the data that a damaged log requested
-	silence      *silenceQuery   // if not nil, a client's question about a writer
-	taken        chan<- struct{} // if not nil, closed once the shard has processed the report
-
-	flushAge *uint32 // if not nil, the flush age from the log's metadata, in milliseconds
-	// leave, if not nil, is an installed epoch whose ensemble does not include this node.
-	leave *protocol.Activate
-	// missed, if not nil, is metadata whose installed epoch this member may not have activated.
-	missed *protocol.Recorded
-	// concede, if not nil, is the metadata of a log that has replaced records of this node.
-	concede *protocol.Recorded
-}
-
 // flusher holds what the crews share: their goroutines and counters.
 type flusher struct {
 	wg      sync.WaitGroup
@@ -224,55 +203,6 @@ func (t *thread) dispatch(j archiver.Job) bool {
 	}
 }
 
-// notify sends a report to the thread.
-func (t *thread) notify(r workReport) {
-	t.inbox.report(r)
-	t.socket.Wake()
-}
-
-// reported adds a report to the shard's batch.
-func (t *thread) reported(now protocol.Time, r *workReport) {
-	if t.passReport(r) {
-		return
-	}
-	if r.taken != nil {
-		defer close(r.taken)
-	}
-	switch {
-	case r.silence != nil:
-		t.answerSilence(r.silence)
-	case r.found != nil:
-		t.found(now, r.Key.Log, r.found)
-	case r.repairResult != nil:
-		t.applyRepair(now, r.repairResult)
-	case r.gather != nil:
-		t.beginGathering(r.gather)
-	case r.flushAge != nil:
-		t.core.SetFlushAge(r.Key.Log, *r.flushAge)
-	case r.leave != nil:
-		t.leaveLog(r.leave)
-	case r.missed != nil:
-		t.core.Contest(r.missed.Installed)
-		if r.missed.Installed.Settings.Memory {
-			t.core.Concede(r.missed) // the other nodes sync only for their own epoch (A9)
-		}
-	case r.concede != nil:
-		t.core.Concede(r.concede)
-	case r.tail:
-		t.plan.ArchiveTail(r.Key.Log, t.core.Machine().Highest(r.Key.Log))
-	case r.deleted:
-		t.core.Deleted(r.Key.Log)
-		t.dropHeard(r.Key.Log)
-	case r.forget != nil:
-		if !t.gate.Holds(r.Key.Log) { // otherwise a later collection round does it
-			t.core.Forget(r.Key.Log, *r.forget)
-			t.dropHeard(r.Key.Log)
-		}
-	default:
-		t.plan.Reported(now, r.Report)
-	}
-}
-
 func (n *Node) serveArchiveTails(w http.ResponseWriter, r *http.Request) {
 	by, _ := r.Context().Value(callerKey{}).(*caller)
 	if by != nil && !by.identity.Node && !by.identity.Has(auth.Admin) {
@@ -286,7 +216,7 @@ func (n *Node) serveArchiveTails(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	for _, log := range logs {
-		n.threads[n.owner(log)].notify(workReport{Report: archiver.Report{Key: archiver.Key{Log: log}}, tail: true})
+		n.threads[n.owner(log)].notify(tailWanted{log})
 	}
 	respond.JSON(w, struct{}{})
 }

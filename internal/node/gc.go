@@ -62,17 +62,13 @@ func (n *Node) newCollector() *collect.Collector {
 		Bound: func(ctx context.Context) (context.Context, context.CancelFunc) {
 			return timelimit.Transfer(ctx, collectTimeout)
 		},
-		Forget:  func(l collect.Known) { n.threads[l.Shard].notify(about(l.ID, workReport{forget: &l.Promised})) },
-		Deleted: func(l collect.Known) { n.threads[l.Shard].notify(about(l.ID, workReport{deleted: true})) },
+		Forget:  func(l collect.Known) { n.threads[l.Shard].notify(logForgettable{l.ID, l.Promised}) },
+		Deleted: func(l collect.Known) { n.threads[l.Shard].notify(logDeleted{l.ID}) },
 		Leave: func(l collect.Known, installed *protocol.Activate) {
-			n.threads[l.Shard].notify(about(l.ID, workReport{leave: installed}))
+			n.threads[l.Shard].notify(logLeft{l.ID, installed})
 		},
-		Missed: func(l collect.Known, r *protocol.Recorded) {
-			n.threads[l.Shard].notify(about(l.ID, workReport{missed: r}))
-		},
-		FlushAge: func(l collect.Known, ms uint32) {
-			n.threads[l.Shard].notify(about(l.ID, workReport{flushAge: &ms}))
-		},
+		Missed:   func(l collect.Known, r *protocol.Recorded) { n.threads[l.Shard].notify(epochMissed{l.ID, r}) },
+		FlushAge: func(l collect.Known, ms uint32) { n.threads[l.Shard].notify(flushAgeRead{l.ID, ms}) },
 		Failed: func(id protocol.LogID, err error) {
 			c := &n.collector
 			c.mu.Lock()
@@ -86,12 +82,6 @@ func (n *Node) newCollector() *collect.Collector {
 				"log", id.String(), "error", err)
 		},
 	})
-}
-
-// about addresses a report to a log.
-func about(log protocol.LogID, r workReport) workReport {
-	r.Key.Log = log
-	return r
 }
 
 // collectLoop collects garbage until ctx ends. Each node starts its rounds at a different offset

@@ -154,11 +154,11 @@ type handoverSide struct {
 }
 
 // postpone keeps a report until the handover ends, if its log is frozen.
-func (s *handoverSide) postpone(log protocol.LogID, r *workReport) (kept bool) {
+func (s *handoverSide) postpone(log protocol.LogID, r workReport) (kept bool) {
 	if frozen := s.backlog.frozen; frozen == nil || frozen.log != log {
 		return false
 	}
-	s.postponed = append(s.postponed, *r)
+	s.postponed = append(s.postponed, r)
 	return true
 }
 
@@ -208,35 +208,4 @@ func (t *thread) passIfMoved(q *queue) {
 		t.dequeued(q.log, &it)
 		t.pass(owner, item{msg: it.msg, size: it.size, from: it.from, screened: true})
 	}
-}
-
-// passReport keeps a report about a log from a shard that does not own the log. The shard would
-// ignore most kinds, but would restore the log from its metadata as if it had lost it (D5).
-func (t *thread) passReport(r *workReport) (passed bool) {
-	log := r.Key.Log
-	switch {
-	case r.silence != nil:
-		log = r.silence.log
-	case r.repairResult != nil:
-		if log = r.repairResult.log; t.handovers.postpone(log, r) {
-			return true
-		}
-	case r.missed != nil:
-	case r.concede != nil:
-		if t.handovers.postpone(log, r) {
-			return true
-		}
-	case !r.tail && !r.deleted && r.forget == nil && r.leave == nil && r.flushAge == nil:
-		return false // it answers something that this shard has begun
-	}
-	owner := t.node.threads[t.node.owner(log)]
-	if owner == t {
-		return false
-	}
-	if r.silence != nil {
-		t.hearing.queries.Add(-1)
-		owner.hearing.queries.Add(1)
-	}
-	owner.notify(*r)
-	return true
 }

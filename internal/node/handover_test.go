@@ -177,7 +177,7 @@ func TestAHandoverKeepsFollowersAndStandbysInformed(t *testing.T) {
 		t.Errorf("the waiting read gets %+v", r)
 	}
 	q := &silenceQuery{log: h.w.log, epoch: 1, answer: make(chan wire.Silence, 1)}
-	h.threads[0].notify(workReport{silence: q})
+	h.threads[0].notify(q)
 	if s := <-q.answer; s.Promised != 1 {
 		t.Errorf("the old shard answers %+v", s)
 	}
@@ -214,8 +214,8 @@ func TestTheOldShardDoesNotRecallALogThatItHandedOver(t *testing.T) {
 	installed := h.w.activate(h.c.inc, 1, 1)
 	installed.Settings.Peers = []protocol.Incarnation{h.c.inc}
 	recall := func(shard.Step) {
-		h.threads[0].notify(workReport{repairResult: &repairResult{log: h.w.log,
-			recorded: &protocol.Recorded{Epoch: 1, Installed: installed}}})
+		h.threads[0].notify(&repairResult{log: h.w.log,
+			recorded: &protocol.Recorded{Epoch: 1, Installed: installed}})
 	}
 	h.mustHandOver(recall)
 	recall(shard.StepDone)

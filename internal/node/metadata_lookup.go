@@ -9,7 +9,6 @@ import (
 
 	"github.com/btrlog/btrlog/internal/base/timelimit"
 	"github.com/btrlog/btrlog/internal/protocol"
-	"github.com/btrlog/btrlog/internal/shard/archiver"
 )
 
 // A node promises an epoch only if the log's metadata in its own object store lists the open that
@@ -28,6 +27,7 @@ const (
 
 // found is the result of reading a log's metadata.
 type found struct {
+	log    protocol.LogID
 	record protocol.OnRecord
 	err    error
 	asOf   uint64 // see diskChanges
@@ -59,8 +59,8 @@ func (t *thread) lookUp() {
 		t.node.background.Go(func() {
 			asOf := t.node.changes.announced.Load()
 			f := t.node.onRecord(l)
-			f.asOf = asOf
-			t.notify(workReport{Report: archiver.Report{Key: archiver.Key{Log: l.Log}}, found: &f})
+			f.log, f.asOf = l.Log, asOf
+			t.notify(&f)
 		})
 	}
 }
@@ -97,8 +97,9 @@ func (n *Node) onRecord(l protocol.Lookup) (f found) {
 	return f
 }
 
-// found processes or refuses the requests that were waiting for a log's metadata.
-func (t *thread) found(now protocol.Time, log protocol.LogID, f *found) {
+// apply processes or refuses the requests that were waiting for a log's metadata.
+func (f *found) apply(t *thread, now protocol.Time) {
+	log := f.log
 	if f.asOf < t.change {
 		*f = found{err: errBeforeLoss}
 	}

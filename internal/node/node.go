@@ -302,7 +302,7 @@ func (n *Node) start(ctx, background context.Context) error {
 		ReadPeer: n.readPeer,
 		Concede: func(r *protocol.Recorded) {
 			log := r.Installed.Log
-			n.threads[n.owner(log)].notify(about(log, workReport{concede: r}))
+			n.threads[n.owner(log)].notify(recordsReplaced{log, r})
 		},
 	}
 	n.background.Go(func() { n.contests.files.Run(background, others) })

@@ -83,20 +83,17 @@ func (s packedShard) Report(ctx context.Context, results []work.Result) {
 		return
 	}
 	for portion := range slices.Chunk(results, archiver.PackSlice) {
-		taken := make(chan struct{})
+		ended := packEnded{reports: make([]archiver.Report, len(portion)), taken: make(chan struct{})}
 		for i := range portion {
-			r := workReport{Report: portion[i].Report}
+			r := &portion[i]
 			if r.Outcome != archiver.Learned && r.Outcome != archiver.Untried && r.Outcome != archiver.NoRound {
-				s.thread.node.flusher.note(s.thread.node.log, &portion[i])
+				s.thread.node.flusher.note(s.thread.node.log, r)
 			}
-			if i == len(portion)-1 {
-				r.taken = taken
-			}
-			s.thread.inbox.report(r)
+			ended.reports[i] = r.Report
 		}
-		s.thread.socket.Wake()
+		s.thread.notify(ended)
 		select {
-		case <-taken:
+		case <-ended.taken:
 		case <-ctx.Done(): // the node stops
 			return
 		}
@@ -109,7 +106,7 @@ func (s packedShard) Gather(ctx context.Context) work.Gathered {
 		return work.Gathered{}
 	}
 	answer := make(gathering, 1)
-	s.thread.notify(workReport{gather: answer})
+	s.thread.notify(answer)
 	select {
 	case has := <-answer:
 		return has
@@ -122,7 +119,8 @@ func (s packedShard) Gather(ctx context.Context) work.Gathered {
 // never waits.
 type gathering chan work.Gathered
 
-func (t *thread) beginGathering(answer gathering) {
+// apply begins to gather.
+func (answer gathering) apply(t *thread, _ protocol.Time) {
 	if t.plan.gather != nil { // the shard has just changed disks, and both packers ask
 		answer <- work.Gathered{More: true}
 		return

@@ -110,8 +110,7 @@ func (n *Node) recall(ctx context.Context) {
 		asOf := n.changes.announced.Load()
 		err := n.catalog.EachRecorded(ctx, func(log protocol.LogID, r protocol.Recorded) {
 			if r.Installed != nil && slices.Contains(r.Installed.Settings.Peers, n.dir.Inc) {
-				n.threads[n.owner(log)].notify(about(log, workReport{repairResult: &repairResult{log: log,
-					recorded: &r, asOf: asOf}}))
+				n.threads[n.owner(log)].notify(&repairResult{log: log, recorded: &r, asOf: asOf})
 			}
 		})
 		if err == nil || ctx.Err() != nil {
@@ -174,7 +173,7 @@ func (n *Node) repair(ctx context.Context, j *repairJob) {
 			"error", err)
 		return
 	}
-	j.thread.notify(workReport{repairResult: got})
+	j.thread.notify(got)
 	if got.reply != nil && len(got.reply.Records) > 0 {
 		_ = sleep(ctx, repairPause) // ends early if the node stops or the request took too long
 	}
@@ -237,8 +236,10 @@ func (w *watcher) address(inc protocol.Incarnation) (protocol.NodeID, string) {
 	return "", ""
 }
 
-// applyRepair adds the result of a repair request to the shard's batch.
-func (t *thread) applyRepair(now protocol.Time, m *repairResult) {
+func (m *repairResult) about() protocol.LogID { return m.log }
+
+// apply adds the result of a repair request to the shard's batch.
+func (m *repairResult) apply(t *thread, now protocol.Time) {
 	if m.asOf < t.change {
 		return // the shard asks again
 	}

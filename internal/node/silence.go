@@ -148,6 +148,10 @@ type silenceQuery struct {
 	answer chan wire.Silence
 }
 
+func (q *silenceQuery) about() protocol.LogID { return q.log }
+
+func (q *silenceQuery) apply(t *thread, _ protocol.Time) { t.answerSilence(q) }
+
 func (t *thread) answerSilence(q *silenceQuery) {
 	t.hearing.queries.Add(-1)
 	if name, known := t.core.Machine().Name(q.log); known && q.by != nil && !q.by.identity.Covers(name) {
@@ -198,7 +202,7 @@ func (n *Node) serveSilence(w http.ResponseWriter, r *http.Request) {
 		respond.Busy(w, "the log's shard is overloaded or stopping")
 		return
 	}
-	t.notify(workReport{silence: q})
+	t.notify(q)
 	select {
 	case s, ok := <-q.answer:
 		if !ok {

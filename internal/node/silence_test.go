@@ -18,11 +18,8 @@ func TestHearingDropsDeletedLogs(t *testing.T) {
 	c.begin(newWriter(4))
 	c.ack(&protocol.Drop{Log: 1, Epoch: 1, Incarnation: c.inc}, protocol.StatusOK)
 	c.call(to(c.inc, late.append(1, 10)))
-	promised := protocol.Epoch(1)
-	deleted, forgotten := workReport{deleted: true}, workReport{forget: &promised}
-	deleted.Key.Log, forgotten.Key.Log = 2, 3
-	th.notify(deleted)
-	th.notify(forgotten)
+	th.notify(logDeleted{log: 2})
+	th.notify(logForgettable{log: 3, promised: 1})
 	eventually(t, "log 3 to be forgotten", func() bool { return len(n.Status().Detail[0].Logs) == 3 })
 	stopNode(t, n)
 	q := &silenceQuery{log: 1, epoch: 2, answer: make(chan wire.Silence, 1)}

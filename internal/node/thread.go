@@ -430,8 +430,8 @@ func (t *thread) drain(now protocol.Time) error {
 		}
 		return err
 	}
-	for i := range t.in.reports {
-		t.reported(now, &t.in.reports[i])
+	for _, r := range t.in.reports {
+		t.reported(now, r)
 	}
 	for _, q := range t.in.queries {
 		q.Answer(now)
