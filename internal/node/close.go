@@ -40,13 +40,7 @@ func (n *Node) close() error {
 	if errors.Is(serverErr, context.DeadlineExceeded) {
 		serverErr = n.server.Close() // clients that read slowly are cut off
 	}
-	isQuiet := n.disks.finishUnlessHung(func() {
-		n.background.Wait()
-		n.flusher.wg.Wait()
-		n.repairer.wg.Wait()
-		n.collector.wg.Wait()
-		n.watcher.wg.Wait()
-	})
+	isQuiet := n.disks.finishUnlessHung(n.background.Wait)
 	n.relay.Close()
 	n.Record(events.Event{Kind: events.NodeStopped, Node: string(n.cfg.ID), Reason: "it was shut down"})
 	return errors.Join(serverErr, n.closeFiles(isQuiet))

@@ -37,6 +37,7 @@ type crewPool struct {
 	flusher      *flusher
 	urgency      *urgency
 	storeLatency func() time.Duration
+	spawn        func(func()) // starts a goroutine for which Close waits
 
 	byDisk map[*datadir.Disk]*crew
 	link   linkGauge
@@ -64,19 +65,19 @@ func signal(c chan<- struct{}) {
 	}
 }
 
-// start starts the goroutines of all crews. They end with ctx.
-func (p *crewPool) start(ctx context.Context) {
-	f := p.flusher
+// tasks returns the workers and packers of all crews.
+func (p *crewPool) tasks() (tasks []task) {
 	for _, c := range p.byDisk {
 		worker := p.host.newWorker(c)
 		for range p.cfg.FlushWorkers {
-			f.wg.Go(func() { p.flushLoop(ctx, c, worker) })
+			tasks = append(tasks, func(ctx context.Context) { p.flushLoop(ctx, c, worker) })
 		}
-		f.wg.Go(func() { p.lendSpares(ctx, c, worker) })
+		tasks = append(tasks, func(ctx context.Context) { p.lendSpares(ctx, c, worker) })
 		if p.host.packing() {
-			f.wg.Go(func() { p.host.packLoop(ctx, c, worker) })
+			tasks = append(tasks, func(ctx context.Context) { p.host.packLoop(ctx, c, worker) })
 		}
 	}
+	return tasks
 }
 
 // runInBackground lowers the priority of the calling goroutine for good, unless that is turned off.

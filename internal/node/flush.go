@@ -48,9 +48,8 @@ type job struct {
 	sums   archive.Checksums
 }
 
-// flusher holds what the crews share: their goroutines and counters.
+// flusher holds the counters that the crews share.
 type flusher struct {
-	wg      sync.WaitGroup
 	flushed atomic.Uint64 // jobs carried out
 	failed  atomic.Uint64 // jobs that ended with an error
 	running atomic.Int64

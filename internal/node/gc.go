@@ -28,7 +28,6 @@ const (
 // the shards' threads (A7).
 type collector struct {
 	*collect.Collector
-	wg sync.WaitGroup
 
 	mu       sync.Mutex
 	lastErr  string

@@ -76,7 +76,6 @@ const registryEvery = 60
 
 // watcher sends heartbeats and tracks which nodes are down.
 type watcher struct {
-	wg     sync.WaitGroup
 	living atomic.Pointer[protocol.Living]
 	client *http.Client
 
@@ -96,17 +95,13 @@ type watcher struct {
 	rtt      map[protocol.NodeID]time.Duration // smoothed round trip of the heartbeats
 }
 
-func (n *Node) startWatcher(ctx context.Context) {
+func (n *Node) initWatcher() {
 	w := &n.watcher
 	w.detector = protocol.NewDetector(protocol.Time(n.cfg.PeerTimeout))
 	w.finder.Slowest = registryEvery * protocol.Time(n.cfg.PeerInterval) // then it is read anyway
 	w.asked, w.beats = make(map[protocol.NodeID]bool), make(map[protocol.NodeID]beat)
 	w.rtt = make(map[protocol.NodeID]time.Duration)
 	w.client = n.newPeerClient()
-	w.wg.Go(func() {
-		defer w.client.CloseIdleConnections()
-		n.watch(ctx)
-	})
 }
 
 func (n *Node) newPeerClient() *http.Client {
@@ -117,6 +112,7 @@ func (n *Node) newPeerClient() *http.Client {
 
 func (n *Node) watch(ctx context.Context) {
 	w := &n.watcher
+	defer w.client.CloseIdleConnections()
 	ticker := time.NewTicker(n.cfg.PeerInterval)
 	defer ticker.Stop()
 	var all sync.WaitGroup

@@ -48,11 +48,9 @@ import (
 	"github.com/btrlog/btrlog/internal/network/hostnet"
 	"github.com/btrlog/btrlog/internal/network/ring"
 	"github.com/btrlog/btrlog/internal/network/stagetrace"
-	"github.com/btrlog/btrlog/internal/network/storecount"
 	"github.com/btrlog/btrlog/internal/network/transport"
 	"github.com/btrlog/btrlog/internal/network/wire"
 	"github.com/btrlog/btrlog/internal/node/balance"
-	"github.com/btrlog/btrlog/internal/node/contested"
 	"github.com/btrlog/btrlog/internal/node/datadir"
 	"github.com/btrlog/btrlog/internal/node/report"
 	"github.com/btrlog/btrlog/internal/ops/doctor"
@@ -126,7 +124,7 @@ type Node struct {
 	crossedByHTTP atomic.Uint64 // bytes of messages from other zones
 
 	stop       context.CancelFunc
-	background sync.WaitGroup // flusher's context: reclaimers, HTTP
+	background sync.WaitGroup // the tasks in tasks.go, what they start, and HTTP
 	failed     chan error     // the first error of a part
 	closing    sync.Once
 	closed     error
@@ -265,16 +263,14 @@ func (n *Node) start(ctx, background context.Context) error {
 		return err
 	}
 	n.lookups.init(background)
-	n.background.Go(func() { n.reporter.KeepEvents(background) })
 	n.startRelay()
-	n.startWatcher(background) // before the threads, which need to know which nodes are down
+	n.initWatcher() // before the threads, which ask it which nodes are down
 	for _, t := range n.threads {
 		t.outbox.cluster = n.cluster
 		t.vitals.beat.Store(int64(n.now()))
 		t.vitals.alive.Store(true)
 		t.countLogs()
 		t.reclaim = make(chan struct{}, 1)
-		n.background.Go(func() { n.reclaimer(background, t) })
 		go func() {
 			defer close(t.ended)
 			if err := t.run(); err != nil {
@@ -282,40 +278,8 @@ func (n *Node) start(ctx, background context.Context) error {
 			}
 		}()
 	}
-	n.disks.start()
-	n.flusher.wg.Go(func() { n.tails.run(background) })
-	n.crews.start(background)
-	n.repairer.start(background, n)
-	n.repairer.wg.Go(func() { n.keepRenewing(background) })
 	n.collector.Collector = n.newCollector()
-	n.collector.wg.Go(func() { n.collectLoop(background) })
-	n.collector.wg.Go(func() { n.reviewLoop(background) })
-	n.collector.wg.Go(func() { n.bucket.run(background, n) })
-	n.background.Go(func() { n.prober(background) })
-	n.background.Go(func() { storecount.WatchCredentials(background, n.cfg.Store, n.cfg.Logger.Warn) })
-	n.background.Go(func() { n.watchIdentity(background) })
-	n.background.Go(func() { n.rollback.watch(background) })
-	others := contested.Cluster{
-		Self:     n.dir.Inc,
-		Catalog:  n.catalog,
-		Archive:  n.archive,
-		ReadPeer: n.readPeer,
-		Concede: func(r *protocol.Recorded) {
-			log := r.Installed.Log
-			n.threads[n.owner(log)].notify(recordsReplaced{log, r})
-		},
-	}
-	n.background.Go(func() { n.contests.files.Run(background, others) })
-	n.background.Go(func() { n.limit.run(background, n.catalog) })
-	if n.security.files != nil {
-		n.background.Go(func() { n.watchPolicy(background) })
-		n.background.Go(func() { n.keepSecure(background) })
-		n.background.Go(func() { n.security.keys.Run(background) })
-	}
-	n.adoption.start(background, n.catalog, n.guard.keeper.Former, n.background.Go)
-	n.startHealing(background)
-	n.balancing.start(&n.cfg, len(n.threads))
-	n.reporter.Start(background, &n.background, n.cluster, n.catalog, n.index, n.watcher.client)
+	n.startTasks(background)
 	n.Record(events.Event{Kind: events.NodeStarted, Node: string(n.cfg.ID),
 		Reason: "it runs release " + release.Version + " as incarnation " + n.dir.Inc.String()})
 	n.phase.Store(nil)

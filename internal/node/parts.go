@@ -34,6 +34,7 @@ func (n *Node) connectParts() {
 		flusher:      &n.flusher,
 		urgency:      &n.urgency,
 		storeLatency: n.guard.latency,
+		spawn:        n.background.Go,
 		byDisk:       newCrews(n.dir.Disks()),
 	}
 
@@ -44,7 +45,7 @@ func (n *Node) connectParts() {
 		stores: &n.stores,
 		renew:  n.renew,
 		startRecall: func(ctx context.Context) {
-			n.repairer.wg.Go(func() { n.recall(ctx) })
+			n.background.Go(func() { n.recall(ctx) })
 		},
 	}
 

@@ -38,7 +38,6 @@ const (
 
 // repairer holds the workers that make the requests for damaged logs.
 type repairer struct {
-	wg    sync.WaitGroup
 	wants chan repairJob
 	// forgetful means that a store may have lost whole logs before the node started.
 	forgetful bool
@@ -82,22 +81,16 @@ type repairResult struct {
 	asOf     uint64 // see diskChanges
 }
 
-func (m *repairer) start(ctx context.Context, n *Node) {
-	if m.forgetful {
-		m.wg.Go(func() { n.recall(ctx) })
-	}
-	for range repairWorkers {
-		m.wg.Go(func() {
-			n.runInBackground()
-			for {
-				select {
-				case <-ctx.Done():
-					return
-				case j := <-m.wants:
-					n.repair(ctx, &j)
-				}
-			}
-		})
+// repairLoop is one worker. It makes repair requests until ctx ends.
+func (n *Node) repairLoop(ctx context.Context) {
+	n.runInBackground()
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case j := <-n.repairer.wants:
+			n.repair(ctx, &j)
+		}
 	}
 }
 

@@ -80,7 +80,6 @@ func (g *linkGauge) hasRoom() bool {
 // lendSpares starts spare workers for a crew's waiting jobs, until ctx ends. A crew takes only its
 // share of them, because those of a disk that hangs do not come back.
 func (p *crewPool) lendSpares(ctx context.Context, c *crew, w *work.Worker) {
-	f := p.flusher
 	ended := make(chan struct{})
 	for lent := int64(0); ; {
 		select {
@@ -96,7 +95,7 @@ func (p *crewPool) lendSpares(ctx context.Context, c *crew, w *work.Worker) {
 		share := p.allowedSpares() / int64(len(p.byDisk))
 		for range min(share-lent, int64(len(c.jobs))) {
 			lent++
-			f.wg.Go(func() {
+			p.spawn(func() {
 				p.workAsSpare(ctx, c, w)
 				select {
 				case ended <- struct{}{}:
