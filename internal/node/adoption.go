@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/btrlog/btrlog/internal/base/retry"
 	"github.com/btrlog/btrlog/internal/meta"
 	"github.com/btrlog/btrlog/internal/meta/index"
 	"github.com/btrlog/btrlog/internal/node/datadir"
@@ -90,7 +91,7 @@ func (a *adoption) run(ctx context.Context, catalog *meta.Catalog, looked func()
 		}
 		a.waiting.Store(&err)
 		looked()
-		if sleep(ctx, 2*a.cfg.PeerInterval) != nil {
+		if retry.Sleep(ctx, 2*a.cfg.PeerInterval) != nil {
 			return
 		}
 	}

@@ -4,6 +4,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/btrlog/btrlog/internal/base/retry"
 	"github.com/btrlog/btrlog/internal/meta"
 	"github.com/btrlog/btrlog/internal/protocol"
 )
@@ -14,7 +15,8 @@ func TestPromisesForNoLogAreForgotten(t *testing.T) {
 	cfg := testConfig(t, "a", newStore())
 	cfg.CollectEvery = 50 * time.Millisecond
 	n := startNode(t, cfg)
-	catalog, err := meta.New(cfg.Store, meta.Config{Root: cfg.Root, Random: random64, Now: time.Now, Sleep: sleep})
+	catalog, err := meta.New(cfg.Store,
+		meta.Config{Root: cfg.Root, Random: random64, Now: time.Now, Sleep: retry.Sleep})
 	if err != nil {
 		t.Fatal(err)
 	}

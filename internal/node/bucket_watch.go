@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/btrlog/btrlog/internal/base/retry"
 	"github.com/btrlog/btrlog/internal/base/timelimit"
 	"github.com/btrlog/btrlog/internal/node/presence"
 )
@@ -44,7 +45,7 @@ func (w *bucketWatch) run(ctx context.Context, n *Node) {
 	w.checker.Store(c)
 
 	var losses uint64
-	for sleep(ctx, every) == nil {
+	for retry.Sleep(ctx, every) == nil {
 		if n.guard.problem() != nil {
 			continue // the node reports that the whole bucket is missing
 		}

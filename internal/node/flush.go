@@ -13,6 +13,7 @@ import (
 
 	"github.com/btrlog/btrlog/internal/archive"
 	"github.com/btrlog/btrlog/internal/auth"
+	"github.com/btrlog/btrlog/internal/base/retry"
 	"github.com/btrlog/btrlog/internal/base/sparselog"
 	"github.com/btrlog/btrlog/internal/base/timelimit"
 	"github.com/btrlog/btrlog/internal/node/respond"
@@ -68,7 +69,7 @@ type flusher struct {
 // newWorker returns the worker that carries out a crew's jobs. The node must already have its
 // catalog and its archive.
 func (n *Node) newWorker(c *crew) *work.Worker {
-	return &work.Worker{Archive: n.archive, Catalog: n.catalog, Now: n.now, Sleep: sleep,
+	return &work.Worker{Archive: n.archive, Catalog: n.catalog, Now: n.now, Sleep: retry.Sleep,
 		Yield: n.urgency.yieldUnlessUrgent,
 		Sync: func(ctx context.Context, plans []*protocol.Segment) []protocol.LSN {
 			return newSyncer(n).syncAll(ctx, plans)

@@ -12,6 +12,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/btrlog/btrlog/internal/base/retry"
 	"github.com/btrlog/btrlog/internal/meta"
 	"github.com/btrlog/btrlog/internal/meta/identity"
 	"github.com/btrlog/btrlog/internal/network/storecount"
@@ -83,7 +84,8 @@ func (n *Node) makeKeeper() {
 func (n *Node) settle(ctx context.Context, d time.Duration) error {
 	n.cfg.Logger.Warn("the node's previous address does not answer; waiting before serving, in case a process "+
 		"still runs there", "address", n.guard.keeper.Former.HTTP, "wait", d)
-	return sleep(ctx, d)
+	_ = retry.Sleep(ctx, d) // it returns the cause, which need not match the error of ctx
+	return ctx.Err()
 }
 
 // problem returns why the object store is not the cluster's, or nil.
@@ -203,7 +205,7 @@ func (n *Node) freshProblem() error {
 // watchIdentity periodically checks that the store belongs to the cluster and that no other process
 // has replaced this node.
 func (n *Node) watchIdentity(ctx context.Context) {
-	for sleep(ctx, n.cfg.IdentityCheckEvery) == nil {
+	for retry.Sleep(ctx, n.cfg.IdentityCheckEvery) == nil {
 		err := n.checkIdentity(ctx)
 		if errors.Is(err, identity.ErrTwin) {
 			n.fail(fmt.Errorf("node: %w", err))
@@ -376,7 +378,7 @@ func (n *Node) prober(ctx context.Context) {
 	}
 	silent := false
 	pause := min(n.cfg.StoreProbe, 5*time.Second)
-	for sleep(ctx, pause) == nil {
+	for retry.Sleep(ctx, pause) == nil {
 		if d, _ := n.requests.health.Failing(); d > 0 || n.requests.health.Quiet() >= n.cfg.StoreProbe {
 			ask, cancel := context.WithTimeout(ctx, max(n.cfg.StoreProbe, time.Second))
 			// Read the body, which may stall after good headers. The outcome is in the counters.

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog/internal/auth"
+	"github.com/btrlog/btrlog/internal/base/retry"
 	"github.com/btrlog/btrlog/internal/base/timelimit"
 	"github.com/btrlog/btrlog/internal/meta"
 	"github.com/btrlog/btrlog/internal/network/storecount"
@@ -72,7 +73,7 @@ func (n *Node) probe(ctx context.Context) error {
 		if !objstore.Retryable(err) && !errors.Is(err, objstore.ErrUnknown) && ctx.Err() == nil {
 			return fmt.Errorf("node: %w", err)
 		}
-		if sleep(ctx, pause) != nil {
+		if retry.Sleep(ctx, pause) != nil {
 			return fmt.Errorf("node: object store %s did not answer within %v: %w",
 				n.cfg.Store, n.cfg.StartTimeout, err)
 		}
@@ -182,7 +183,7 @@ func repeatBriefly(ctx context.Context, write func() error) error {
 	for try := 1; ; try++ {
 		err := write()
 		mayPass := errors.Is(err, objstore.ErrUnknown) || objstore.Retryable(err)
-		if !mayPass || try == tries || sleep(ctx, 100*time.Millisecond) != nil {
+		if !mayPass || try == tries || retry.Sleep(ctx, 100*time.Millisecond) != nil {
 			return err
 		}
 	}

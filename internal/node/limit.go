@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/btrlog/btrlog/internal/base/retry"
 	"github.com/btrlog/btrlog/internal/base/sparselog"
 	"github.com/btrlog/btrlog/internal/meta"
 	"github.com/btrlog/btrlog/internal/node/report"
@@ -53,7 +54,7 @@ func (m *limitMarker) atLimit() bool {
 func (m *limitMarker) run(ctx context.Context, catalog *meta.Catalog) {
 	w := m.watcher
 	pause := m.cfg.PeerInterval
-	for sleep(ctx, pause) == nil {
+	for retry.Sleep(ctx, pause) == nil {
 		pause = m.cfg.PeerInterval
 		full := m.atLimit()
 		w.mu.Lock()

@@ -41,6 +41,7 @@ import (
 	"github.com/btrlog/btrlog/internal/archive"
 	"github.com/btrlog/btrlog/internal/base/intake"
 	"github.com/btrlog/btrlog/internal/base/release"
+	"github.com/btrlog/btrlog/internal/base/retry"
 	"github.com/btrlog/btrlog/internal/base/sparselog"
 	"github.com/btrlog/btrlog/internal/cluster/events"
 	"github.com/btrlog/btrlog/internal/meta"
@@ -359,7 +360,7 @@ func (n *Node) joinCluster(ctx context.Context) error {
 	}
 	n.index = index.New(n.catalog.WithAhead(indexReadAhead), "")
 	n.archive, err = archive.New(ownStore{n.requests.archive.Wrap(n.cfg.Store), n}, archive.Options{Root: n.cfg.Root,
-		Sleep: sleep, Rand: mathrand.Float64, Compression: n.cfg.Compression, Elapsed: n.elapsed,
+		Sleep: retry.Sleep, Rand: mathrand.Float64, Compression: n.cfg.Compression, Elapsed: n.elapsed,
 		Settled: n.cfg.PackSettled, KeepAhead: collectAtOnce, PackBytes: n.cfg.PackBytes,
 		Spoilt: func(why error) { n.flusher.noteSpoilt(n.log, why) }})
 	if err != nil {
@@ -374,7 +375,7 @@ func (n *Node) joinCluster(ctx context.Context) error {
 
 func (n *Node) newCatalog(store objstore.Store) (*meta.Catalog, error) {
 	c, err := meta.New(store,
-		meta.Config{Root: n.cfg.Root, Random: random64, Now: time.Now, Sleep: sleep, Ahead: 16, Polls: true})
+		meta.Config{Root: n.cfg.Root, Random: random64, Now: time.Now, Sleep: retry.Sleep, Ahead: 16, Polls: true})
 	if err != nil {
 		return nil, fmt.Errorf("node: %w", err)
 	}
@@ -582,17 +583,6 @@ func random64() uint64 {
 	var b [8]byte
 	rand.Read(b[:])
 	return binary.LittleEndian.Uint64(b[:])
-}
-
-func sleep(ctx context.Context, d time.Duration) error {
-	timer := time.NewTimer(d)
-	defer timer.Stop()
-	select {
-	case <-ctx.Done():
-		return ctx.Err()
-	case <-timer.C:
-		return nil
-	}
 }
 
 func (n *Node) stopping() bool {

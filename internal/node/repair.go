@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog/internal/auth"
+	"github.com/btrlog/btrlog/internal/base/retry"
 	"github.com/btrlog/btrlog/internal/base/timelimit"
 	"github.com/btrlog/btrlog/internal/network/hostnet"
 	"github.com/btrlog/btrlog/internal/network/wire"
@@ -110,7 +111,7 @@ func (n *Node) recall(ctx context.Context) {
 			return
 		}
 		n.log.Repeat(slog.LevelWarn, "", "damaged disk: not all logs' records read, will be tried again", "error", err)
-		if sleep(ctx, pause) != nil {
+		if retry.Sleep(ctx, pause) != nil {
 			return
 		}
 	}
@@ -168,7 +169,7 @@ func (n *Node) repair(ctx context.Context, j *repairJob) {
 	}
 	j.thread.notify(got)
 	if got.reply != nil && len(got.reply.Records) > 0 {
-		_ = sleep(ctx, repairPause) // ends early if the node stops or the request took too long
+		_ = retry.Sleep(ctx, repairPause) // ends early if the node stops or the request took too long
 	}
 }
 

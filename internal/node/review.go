@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog/internal/archive/collect"
+	"github.com/btrlog/btrlog/internal/base/retry"
 	"github.com/btrlog/btrlog/internal/meta"
 	"github.com/btrlog/btrlog/internal/protocol"
 )
@@ -110,7 +111,7 @@ func (n *Node) logsToReview(ctx context.Context) []collect.Known {
 	for {
 		logs, complete := n.reporter.KnownLogs()
 		// A stalled shard may never answer. Its logs get a review when its disk does.
-		if complete || n.disks.stalls() != nil || sleep(ctx, reviewRetry) != nil {
+		if complete || n.disks.stalls() != nil || retry.Sleep(ctx, reviewRetry) != nil {
 			logs = slices.DeleteFunc(logs, func(l collect.Known) bool { return l.Left || l.Deleted })
 			slices.SortStableFunc(logs, func(a, b collect.Known) int { return cmp.Compare(b.Unarchived, a.Unarchived) })
 			return logs
@@ -127,10 +128,10 @@ func (n *Node) review(ctx context.Context, l collect.Known) {
 				"log", l.ID.String(), "error", err)
 		}
 		if !errors.Is(err, meta.ErrUnavailable) {
-			_ = sleep(ctx, reviewPause) // ends early if the node stops
+			_ = retry.Sleep(ctx, reviewPause) // ends early if the node stops
 			return
 		}
-		if sleep(ctx, reviewRetry) != nil {
+		if retry.Sleep(ctx, reviewRetry) != nil {
 			return
 		}
 	}

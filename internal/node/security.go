@@ -18,6 +18,7 @@ import (
 	"github.com/btrlog/btrlog/internal/auth/audit"
 	"github.com/btrlog/btrlog/internal/auth/renew"
 	"github.com/btrlog/btrlog/internal/auth/seal"
+	"github.com/btrlog/btrlog/internal/base/retry"
 	"github.com/btrlog/btrlog/internal/base/timelimit"
 	"github.com/btrlog/btrlog/internal/meta"
 	"github.com/btrlog/btrlog/internal/network/hostnet"
@@ -247,7 +248,7 @@ func (n *Node) policyAge() time.Duration {
 
 // watchPolicy rereads the policy. It is separate from keepSecure, because the store may hang.
 func (n *Node) watchPolicy(ctx context.Context) {
-	for sleep(ctx, n.cfg.PolicyEvery) == nil {
+	for retry.Sleep(ctx, n.cfg.PolicyEvery) == nil {
 		read, cancel := context.WithTimeout(ctx, policyTimeout)
 		err := n.readPolicy(read)
 		cancel()

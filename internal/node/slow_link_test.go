@@ -10,6 +10,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/btrlog/btrlog/internal/base/retry"
 	cloud "github.com/btrlog/btrlog/internal/network/remote"
 	"github.com/btrlog/btrlog/internal/protocol"
 )
@@ -19,7 +20,7 @@ type slowLink struct{ stallsAt int64 }
 
 func (l slowLink) RoundTrip(req *http.Request) (*http.Response, error) {
 	ctx := req.Context()
-	for sent := int64(0); sent < l.stallsAt && sleep(ctx, time.Second) == nil; {
+	for sent := int64(0); sent < l.stallsAt && retry.Sleep(ctx, time.Second) == nil; {
 		n, err := io.CopyN(io.Discard, req.Body, 100_000)
 		if err != nil {
 			return &http.Response{StatusCode: http.StatusOK, Body: http.NoBody}, nil

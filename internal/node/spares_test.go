@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/btrlog/btrlog/internal/base/retry"
 	"github.com/btrlog/btrlog/internal/protocol"
 	"github.com/btrlog/btrlog/objstore"
 )
@@ -39,7 +40,7 @@ func (s *distantStore) Get(ctx context.Context, key string, r objstore.Range) (i
 		s.checks.Add(1)
 		s.checking.RLock()
 		defer s.checking.RUnlock()
-		_ = sleep(ctx, time.Duration(s.latency.Load()))
+		_ = retry.Sleep(ctx, time.Duration(s.latency.Load()))
 	}
 	return body, info, err
 }

@@ -14,6 +14,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/btrlog/btrlog/internal/base/retry"
 	"github.com/btrlog/btrlog/internal/meta"
 	"github.com/btrlog/btrlog/internal/network/wire"
 	"github.com/btrlog/btrlog/internal/protocol"
@@ -378,7 +379,8 @@ func runNode(t testing.TB, cfg Config) (*client, <-chan error, context.CancelFun
 		cancel()
 		<-ended
 	})
-	catalog, err := meta.New(cfg.Store, meta.Config{Root: cfg.Root, Random: random64, Now: time.Now, Sleep: sleep})
+	catalog, err := meta.New(cfg.Store,
+		meta.Config{Root: cfg.Root, Random: random64, Now: time.Now, Sleep: retry.Sleep})
 	if err != nil {
 		t.Fatal(err)
 	}
