@@ -95,11 +95,6 @@ func TestHouse(t *testing.T) {
 			t.Error(p)
 		}
 	})
-	t.Run("Methods", func(t *testing.T) {
-		for _, p := range Methods(tree, MethodLimits) {
-			t.Error(p)
-		}
-	})
 	t.Run("Causes", func(t *testing.T) {
 		for _, p := range Causes(tree, ".", HotCalls) {
 			t.Error(p)

@@ -44,7 +44,7 @@ func (n *Node) startHealing(ctx context.Context) {
 	if n.cfg.Heal.Connect == nil {
 		return
 	}
-	n.healing.healer = heal.New(ctx, n.cfg.Heal, healHost{n}, n.catalog, n.index, n.cfg.ID, n.advertise, n.log)
+	n.healing.healer = heal.New(ctx, n.cfg.Heal, n, n.catalog, n.index, n.cfg.ID, n.advertise, n.log)
 	n.background.Go(n.healing.healer.Run)
 }
 
@@ -169,10 +169,8 @@ func (n *Node) announceStop() {
 	}
 }
 
-// healHost implements heal.Host.
-type healHost struct{ *Node }
-
-func (n healHost) Peers() []heal.Peer {
+// Peers implements heal.Host.
+func (n *Node) Peers() []heal.Peer {
 	h := &n.healing
 	h.lock()
 	peers := make([]heal.Peer, len(h.registry))
@@ -197,7 +195,7 @@ func (n healHost) Peers() []heal.Peer {
 }
 
 // latestBeat returns what a node's latest heartbeat has said, or what this node's own would say.
-func (n healHost) latestBeat(id protocol.NodeID) beat {
+func (n *Node) latestBeat(id protocol.NodeID) beat {
 	if id == n.cfg.ID {
 		return beat{stalls: n.disks.stalls(), doubts: n.reporter.HasDamagedLogs(), opens: n.opens()}
 	}
@@ -206,7 +204,8 @@ func (n healHost) latestBeat(id protocol.NodeID) beat {
 	return n.watcher.beats[id]
 }
 
-func (n healHost) Silence(inc protocol.Incarnation) (time.Duration, bool) {
+// Silence implements heal.Host.
+func (n *Node) Silence(inc protocol.Incarnation) (time.Duration, bool) {
 	if inc == n.dir.Inc {
 		return 0, true
 	}
@@ -218,7 +217,8 @@ func (n healHost) Silence(inc protocol.Incarnation) (time.Duration, bool) {
 	return time.Duration(silence), n.healing.heard[inc]
 }
 
-func (n healHost) Refresh(ctx context.Context) error {
+// Refresh implements heal.Host.
+func (n *Node) Refresh(ctx context.Context) error {
 	if err := n.readRegistry(ctx); err != nil {
 		return err
 	}
@@ -241,7 +241,8 @@ func (n healHost) Refresh(ctx context.Context) error {
 	return nil
 }
 
-func (n healHost) Call(ctx context.Context, address, path string, in, out any) error {
+// Call implements heal.Host.
+func (n *Node) Call(ctx context.Context, address, path string, in, out any) error {
 	method, body := http.MethodGet, []byte(nil)
 	if in != nil {
 		var err error
@@ -269,7 +270,8 @@ func (n healHost) Call(ctx context.Context, address, path string, in, out any) e
 	return json.NewDecoder(io.LimitReader(resp.Body, 256<<20)).Decode(out)
 }
 
-func (n healHost) Usage(
+// Usage implements heal.Host.
+func (n *Node) Usage(
 	ctx context.Context, address string, with []protocol.Incarnation,
 ) (map[protocol.LogID]heal.Usage, error) {
 	var s struct {
@@ -293,4 +295,5 @@ func (n healHost) Usage(
 	return out, nil
 }
 
-func (n healHost) LogChanged(c heal.Change) { n.collector.Changed(c.Log, c.Version) }
+// LogChanged implements heal.Host.
+func (n *Node) LogChanged(c heal.Change) { n.collector.Changed(c.Log, c.Version) }

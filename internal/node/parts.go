@@ -83,6 +83,6 @@ func (n *Node) connectParts() {
 		watcher: &n.watcher,
 		sharing: n.reporter.Neighbours,
 		written: func() []archive.PackRef { return n.archive.WrittenPacks() },
-		call:    healHost{n}.Call,
+		call:    n.Call,
 	}
 }
