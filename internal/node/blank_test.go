@@ -4,7 +4,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/btrlog/btrlog/internal/base/retry"
 	"github.com/btrlog/btrlog/internal/meta"
 	"github.com/btrlog/btrlog/internal/protocol"
 )
@@ -15,8 +14,7 @@ func TestPromisesForNoLogAreForgotten(t *testing.T) {
 	cfg := testConfig(t, "a", newStore())
 	cfg.CollectEvery = 50 * time.Millisecond
 	n := startNode(t, cfg)
-	catalog, err := meta.New(cfg.Store,
-		meta.Config{Root: cfg.Root, Random: random64, Now: time.Now, Sleep: retry.Sleep})
+	catalog, err := n.newCatalog(cfg.Store)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -10,7 +10,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/btrlog/btrlog/internal/base/retry"
 	cloud "github.com/btrlog/btrlog/internal/network/remote"
 	"github.com/btrlog/btrlog/internal/protocol"
 )
@@ -20,7 +19,12 @@ type slowLink struct{ stallsAt int64 }
 
 func (l slowLink) RoundTrip(req *http.Request) (*http.Response, error) {
 	ctx := req.Context()
-	for sent := int64(0); sent < l.stallsAt && retry.Sleep(ctx, time.Second) == nil; {
+	for sent := int64(0); sent < l.stallsAt; {
+		select {
+		case <-time.After(time.Second):
+		case <-ctx.Done():
+			return nil, ctx.Err()
+		}
 		n, err := io.CopyN(io.Discard, req.Body, 100_000)
 		if err != nil {
 			return &http.Response{StatusCode: http.StatusOK, Body: http.NoBody}, nil

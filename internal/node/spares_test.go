@@ -9,7 +9,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/btrlog/btrlog/internal/base/retry"
 	"github.com/btrlog/btrlog/internal/protocol"
 	"github.com/btrlog/btrlog/objstore"
 )
@@ -40,7 +39,10 @@ func (s *distantStore) Get(ctx context.Context, key string, r objstore.Range) (i
 		s.checks.Add(1)
 		s.checking.RLock()
 		defer s.checking.RUnlock()
-		_ = retry.Sleep(ctx, time.Duration(s.latency.Load()))
+		select {
+		case <-time.After(time.Duration(s.latency.Load())):
+		case <-ctx.Done():
+		}
 	}
 	return body, info, err
 }

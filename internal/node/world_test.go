@@ -14,7 +14,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/btrlog/btrlog/internal/base/retry"
 	"github.com/btrlog/btrlog/internal/meta"
 	"github.com/btrlog/btrlog/internal/network/wire"
 	"github.com/btrlog/btrlog/internal/protocol"
@@ -379,8 +378,7 @@ func runNode(t testing.TB, cfg Config) (*client, <-chan error, context.CancelFun
 		cancel()
 		<-ended
 	})
-	catalog, err := meta.New(cfg.Store,
-		meta.Config{Root: cfg.Root, Random: random64, Now: time.Now, Sleep: retry.Sleep})
+	catalog, err := (&Node{cfg: cfg}).newCatalog(cfg.Store)
 	if err != nil {
 		t.Fatal(err)
 	}
