@@ -418,7 +418,7 @@ func descriptors(r *run) ([]Result, error) {
 	res := Result{
 		What: "write descriptors with 100,000 streams, directory and lock not counted",
 		Unit: "descriptors",
-		Must: most(1),
+		Must: most(2), // the current segment, and the next or the previous one
 		Mode: "buffered",
 		Counted: "segment files that are open for writing in /proc/self/fd, sampled during appends; " +
 			"median and quartiles",
