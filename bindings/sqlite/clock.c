@@ -1,7 +1,8 @@
 /* Tells the time of a commit, and the time by which history expires. Neither rests on this host's clock alone.
  *
  * The nodes are asked once, and the steady clock carries their answer on. They are asked again only when the time of
- * day leaves that course, so a commit does not usually wait for them. */
+ * day leaves that course, so a commit does not usually wait for them. The bucket's clock is not used, because a
+ * client behind the nodes cannot read it. */
 #include <stdlib.h>
 #include <time.h>
 

@@ -19,4 +19,10 @@
 //     log removes it before it gives a final error (leftover.go).
 //  7. A node repairs what it finds, whether or not the kubelet calls (watch.go). A [Failover] does
 //     that for the machines that have no node any more.
+//
+// Each daemon has a pod of its own, so its death hits one database. It outlasts an eviction by a
+// grace of a hundred years, because a disruption budget would keep an autoscaler from removing the
+// machine. The daemons' caches share their disk through locks on its directory, because the plugin
+// may be away. A deleted volume stays hidden until its last fork is gone, so a snapshot copies
+// nothing.
 package csi

@@ -22,6 +22,11 @@
 //     [Switch] runs the rounds itself. [ReadStatus] and [Promote] need only the copies' cluster,
 //     and test the report against each copy (assess.go).
 //
+// Only what a later epoch may have replaced needs a comparison, because a note beside the copy
+// names the source's history. So writers compute no running hash. A pair's state and the sets of
+// logs are computed, because a restore or a new fork would falsify stored ones. The mirror places
+// no hold at the source, so a lost region cannot fill the other's bucket.
+//
 // Unlike the other integrations, this package belongs to the client's module, because it works on
 // the metadata and needs no other library.
 package mirror

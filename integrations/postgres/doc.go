@@ -9,6 +9,11 @@
 // has it on disk. A [Snapshot] turns the log back into the files that PostgreSQL expects.
 // [Promote] brings a standby to the end of the log, and a [Sender] streams the log to standbys.
 //
+// The receiver appends whatever WAL has arrived as one record, without a timer. The database's
+// identity and timeline histories are records too, so a fenced receiver cannot change them. It
+// encodes its own status updates, because pglogrepl replaces a zero apply position with the write
+// position, which would falsely confirm commits under remote_apply.
+//
 // # Three kinds of number
 //
 // An [LSN] is a byte offset in PostgreSQL's WAL. The same LSN can occur on more than one timeline.

@@ -14,6 +14,11 @@
 // The leader keeps nothing that matters in memory. Drains and failures are in the nodes' records,
 // resizes are in the logs' records, and the lease notes a rebalance, so any other node can take
 // over. No rule of safety depends on this package, because every move is an open.
+//
+// A live writer moves its own log, because it knows its pending records and need not be fenced.
+// Orders in acks would miss idle writers, and polling the store would cost requests for each log.
+// One node always leads, so commands have an address and opens do not fence each other. The lease
+// has no deadline: each node times it on its own clock, so wrong clocks do no harm.
 package heal
 
 import (

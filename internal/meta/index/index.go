@@ -2,7 +2,9 @@
 // healer, the surveys, and the count of a tenant's logs. A refresh costs one request for every
 // thousand names, and one for each record that has changed. So a tombstone is read only once.
 //
-// The healer's leader also stores its index, and any other process begins with that copy.
+// The healer's leader also stores its index, and any other process begins with that copy, which
+// works while the leader is down. Tombstones stay, because a late DELETE could hit a new log of the
+// same name. No list of each node's logs is stored, because every open would have to write it.
 //
 // # Invariants
 //

@@ -1,6 +1,7 @@
 // Package sqlitelog reads the log of a SQLite database, to list and restore its past states. The
 // extension writes that log, and bindings/sqlite/database.h gives its format. Both must choose the
-// same transactions behind a loss, which the tests of the bindings check.
+// same transactions behind a loss, which the tests of the bindings check. A restore thus needs
+// neither SQLite nor a C library, and works from the bucket alone.
 package sqlitelog
 
 import (
