@@ -3,7 +3,7 @@
 // hour to give up. New connections work meanwhile, so the cure is to dial again.
 //
 // One rule holds for all: a connection that owes something, and moves no byte for [Patience], is
-// closed. A slow one moves bytes, so it stays. docs/reference/OPERATIONS.md lists the connections.
+// closed. A slow one moves bytes, so it stays.
 package lifesign
 
 import (
