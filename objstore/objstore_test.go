@@ -32,7 +32,7 @@ func TestProbeReportsUnreachableStore(t *testing.T) {
 	if !errors.Is(err, objstore.ErrDenied) {
 		t.Fatalf("Probe of a store that denies access: %v", err)
 	}
-	if strings.Contains(err.Error(), "broken") {
+	if errors.Is(err, objstore.ErrBrokenCondition) || strings.Contains(err.Error(), "broken") {
 		t.Fatalf("access is denied, and the blame is on the conditions: %v", err)
 	}
 }

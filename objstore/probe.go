@@ -61,9 +61,19 @@ func (p *prober) key(name string) string {
 	return k
 }
 
+// ErrBrokenCondition is matched by an error of [Probe] or [SelfTest] that shows that the store does
+// not enforce a write condition.
+var ErrBrokenCondition = errors.New("a write condition is broken")
+
+// brokenCondition is the ErrBrokenCondition of the condition that it names.
+type brokenCondition string
+
+func (c brokenCondition) Error() string      { return string(c) + " is broken" }
+func (brokenCondition) Is(target error) bool { return target == ErrBrokenCondition }
+
 const (
-	createBroken  = "create-if-absent (If-None-Match: *) is broken"
-	replaceBroken = "replace-if-match (If-Match) is broken"
+	createBroken  brokenCondition = "create-if-absent (If-None-Match: *)"
+	replaceBroken brokenCondition = "replace-if-match (If-Match)"
 )
 
 // together runs steps at once, and returns the first error in their order. Each request to a store
@@ -122,11 +132,11 @@ func (p *prober) raceToReplace(key string) error {
 }
 
 // broken attributes err to a broken condition, unless err is an access or availability error.
-func broken(condition, what string, err error) error {
+func broken(condition brokenCondition, what string, err error) error {
 	if errors.Is(err, ErrDenied) || Retryable(err) {
 		return fmt.Errorf("%s: %w", what, err)
 	}
-	return fmt.Errorf("%s: %s: %w", condition, what, err)
+	return fmt.Errorf("%w: %s: %w", condition, what, err)
 }
 
 func (p *prober) create(key string) error {
@@ -245,7 +255,7 @@ func (p *prober) readBack(key, want string) (Info, error) {
 }
 
 // race runs concurrent writes with the same condition and returns the winner's version.
-func (p *prober) race(key, name string, c Condition, condition string) (Info, error) {
+func (p *prober) race(key, name string, c Condition, condition brokenCondition) (Info, error) {
 	var (
 		wg      sync.WaitGroup
 		ready   sync.WaitGroup
@@ -274,14 +284,14 @@ func (p *prober) race(key, name string, c Condition, condition string) (Info, er
 		}
 	}
 	if len(winners) > 1 {
-		return Info{}, fmt.Errorf("%s under concurrency: writers %v all succeeded on one key", condition, winners)
+		return Info{}, fmt.Errorf("%w under concurrency: writers %v all succeeded on one key", condition, winners)
 	}
 	got, info, err := ReadAll(p.ctx, p.s, key, 1024)
 	if err != nil {
 		return Info{}, fmt.Errorf("reading %q after a race: %w", key, err)
 	}
 	if len(winners) == 1 && string(got) != body(winners[0]) {
-		return Info{}, fmt.Errorf("%s under concurrency: writer %d succeeded but the key holds %q",
+		return Info{}, fmt.Errorf("%w under concurrency: writer %d succeeded but the key holds %q",
 			condition, winners[0], got)
 	}
 	if len(winners) == 0 && !open {
@@ -291,7 +301,7 @@ func (p *prober) race(key, name string, c Condition, condition string) (Info, er
 				return info, nil
 			}
 		}
-		return Info{}, fmt.Errorf("%s under concurrency: all writers were refused", condition)
+		return Info{}, fmt.Errorf("%w under concurrency: all writers were refused", condition)
 	}
 	return info, nil
 }

@@ -457,6 +457,7 @@ func (j *backupJob) judge(err *pgconn.PgError) error {
 	case err.Code == stateNoPrivilege && err.Routine == "ReadDirExtended":
 		return fmt.Errorf("%w; the server copies every directory within its own, even a lost+found, so let its "+
 			"user read that one", err)
+	// The next two have no SQLSTATE of their own, so PostgreSQL's wording decides.
 	case j.Parent != "" && j.Bytes == 0 && j.Backup.Standby && strings.HasPrefix(err.Message, "manifest requires"):
 		return fmt.Errorf("%w; the standby needs a restartpoint after the parent %s, so run CHECKPOINT on the "+
 			"primary and then on the standby", err, j.Parent)

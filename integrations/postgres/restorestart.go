@@ -265,6 +265,7 @@ func (l Launcher) failure(what string) error {
 		lines = lines[:i+1]
 	}
 	lines = slices.DeleteFunc(lines[max(0, len(lines)-6):], func(line string) bool { return line == "" })
+	// The server has exited, so only the wording of its log tells why.
 	remedy := "fix the cause and run: " + l.StartLine()
 	if excerpt := strings.Join(lines, " "); strings.Contains(excerpt, "already in use") ||
 		strings.Contains(excerpt, `.lock" already exists`) {

@@ -132,6 +132,7 @@ func (e *connectError) Error() string {
 	var reasons []string
 	for line := range strings.Lines(cmp.Or(errors.Unwrap(e.err), e.err).Error()) {
 		reason := attemptPrefix.ReplaceAllString(strings.TrimSpace(line), "")
+		// pgconn has no type for this error.
 		harmless := optionalTLS && strings.Contains(reason, "server refused TLS connection")
 		if !harmless && !slices.Contains(reasons, reason) {
 			reasons = append(reasons, reason)

@@ -62,6 +62,7 @@ type heartbeatReply struct {
 type beat struct {
 	inc      protocol.Incarnation // of the node that replied; 0 if no node of this cluster did
 	problem  string               // empty if the expected node replied and is healthy
+	unwell   bool                 // the problem is a reply with the status 503
 	stalls   *stalls              // nil if it serves all its logs
 	doubts   bool                 // see doubtsHeader
 	opens    uint64               // see opensHeader
@@ -318,7 +319,8 @@ func (n *Node) heartbeat(ctx context.Context, client *http.Client, r *meta.NodeR
 	defer resp.Body.Close()
 	if resp.StatusCode != http.StatusOK {
 		text, _ := io.ReadAll(io.LimitReader(resp.Body, 64<<10)) // only for the message
-		return beat{problem: resp.Status + ": " + string(text)}
+		unwell := resp.StatusCode == http.StatusServiceUnavailable
+		return beat{problem: resp.Status + ": " + string(text), unwell: unwell}
 	}
 	body, err := io.ReadAll(io.LimitReader(resp.Body, maxHeartbeatBytes))
 	if err != nil {

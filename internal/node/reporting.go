@@ -172,7 +172,8 @@ func (n *Node) addWatch(v *report.Snapshot) {
 	for i, r := range w.nodes {
 		down, _ := v.Living.Down(r.Incarnation)
 		b := w.beats[r.ID]
-		v.Peers[i] = report.Peer{NodeRecord: r, Down: down, Problem: b.problem, RTT: w.rtt[r.ID], Hearsay: b.hearsay}
+		v.Peers[i] = report.Peer{NodeRecord: r, Down: down, Problem: b.problem, Unwell: b.unwell,
+			RTT: w.rtt[r.ID], Hearsay: b.hearsay}
 	}
 }
 

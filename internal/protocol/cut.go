@@ -54,6 +54,6 @@ func (o *Opener) awaitsWitnesses(x LSN) bool {
 	if witnesses >= o.qr() || !o.awaitsNodesUntil(&o.cutWaitUntil, cutPatiences*o.cfg.Patience) {
 		return false
 	}
-	o.missing = fmt.Sprintf("LSN %d: a node that reports it absent has cut off its last write", x)
+	o.missing = fmt.Errorf("LSN %d: a node that reports it absent has cut off its last write", x)
 	return true
 }

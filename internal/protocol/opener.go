@@ -172,7 +172,7 @@ type Opener struct {
 	resendAt     Time
 	fetchTimeout Time // timeout for one recovery read
 	result       *OpenResult
-	missing      string // what the open is waiting for, for error messages
+	missing      error // what the open is waiting for, for error messages
 	now          Time
 	loss         lossState
 	copyMissing  bool // some committed LSN is neither stored nor archived according to the replies
@@ -477,13 +477,13 @@ func (o *Opener) decide() {
 		}
 	}
 	if o.t < o.cfg.Committed {
-		o.missing = fmt.Sprintf("the replies end at LSN %d, but this writer has committed LSN %d", o.t, o.cfg.Committed)
+		o.missing = fmt.Errorf("the replies end at LSN %d, but this writer has committed LSN %d", o.t, o.cfg.Committed)
 		return
 	}
 	if o.awaitsWitnesses(o.t + 1) {
 		return
 	}
-	o.missing = ""
+	o.missing = nil
 	if err := o.addToHistory(); err != nil {
 		o.fail(fmt.Errorf("open of log %s: %w", o.cfg.Log, err))
 		return

@@ -146,7 +146,7 @@ func (o *Opener) checkClaims() bool {
 			continue
 		}
 		if wait || top-second > LossSkip && o.cfg.Qw > 1 {
-			o.missing = fmt.Sprintf("node %s reports LSN %d as committed, and no other node confirms LSN %d",
+			o.missing = fmt.Errorf("node %s reports LSN %d as committed, and no other node confirms LSN %d",
 				c.member.Node, top, gap)
 			return false
 		}
@@ -155,7 +155,7 @@ func (o *Opener) checkClaims() bool {
 	for i := range o.contacts {
 		c := &o.contacts[i]
 		if c.disputed && !o.loss.everListed && c.reply.ArchivedThrough > o.agreedArchived() {
-			o.missing = fmt.Sprintf("node %s reports LSN %d as archived; checking the archive",
+			o.missing = fmt.Errorf("node %s reports LSN %d as archived; checking the archive",
 				c.member.Node, c.reply.ArchivedThrough)
 			o.requestListing()
 			return false
@@ -248,7 +248,7 @@ func (o *Opener) judge(x LSN) (Epoch, tailVerdict) {
 		if denied {
 			return 0, beyondTail
 		}
-		o.missing = fmt.Sprintf("LSN %d: no copy, %d nodes report it absent, need %d", x, absent, o.qr())
+		o.missing = fmt.Errorf("LSN %d: no copy, %d nodes report it absent, need %d", x, absent, o.qr())
 		return 0, undecided
 	}
 	if copies > 1 || Mutated(o.cfg.Rules.BelieveLoneCopies) {
@@ -260,7 +260,7 @@ func (o *Opener) judge(x LSN) (Epoch, tailVerdict) {
 	case denied && (far || o.suspect(c)):
 		return 0, beyondTail
 	case far && (o.awaitsNodes() || x-o.b > maxLoneWindows*o.window()):
-		o.missing = fmt.Sprintf("LSN %d: only node %s has a copy, more than a window above LSN %d; "+
+		o.missing = fmt.Errorf("LSN %d: only node %s has a copy, more than a window above LSN %d; "+
 			"%d nodes report it absent, need %d", x, c.member.Node, o.b, absent, o.qr())
 		return 0, undecided
 	}
@@ -345,7 +345,7 @@ func (o *Opener) reconsider(c *contact, f *fetchCall) bool {
 // nodes that may have a copy.
 func (o *Opener) believeArchived(x LSN) bool {
 	if o.awaitsNodes() {
-		o.missing = fmt.Sprintf("only one node reports LSN %d as archived, and the archive does not list it", x)
+		o.missing = fmt.Errorf("only one node reports LSN %d as archived, and the archive does not list it", x)
 		return false
 	}
 	end := o.loneArchived()

@@ -93,7 +93,7 @@ func (o *Opener) copyBelow() bool {
 		}
 		if source == nil {
 			o.copyMissing = true
-			o.missing = fmt.Sprintf("LSN %d is committed but neither found nor archived", o.copyAt)
+			o.missing = fmt.Errorf("LSN %d is %w", o.copyAt, ErrCommittedAbsent)
 			return false
 		}
 		if o.storedByTargets(o.copyAt) {
@@ -330,7 +330,7 @@ func (o *Opener) repairComplete() bool {
 	}
 	switch {
 	case full < o.cfg.TargetQw:
-		o.missing = fmt.Sprintf("all records from LSN %d upward are on %d of %d nodes, need %d",
+		o.missing = fmt.Errorf("all records from LSN %d upward are on %d of %d nodes, need %d",
 			min(o.copyBase, o.r), full, len(o.cfg.Target), o.cfg.TargetQw)
 		return false
 	case !sent && !o.waitedEnough():
@@ -343,6 +343,6 @@ func (o *Opener) repairComplete() bool {
 			return false
 		}
 	}
-	o.missing = ""
+	o.missing = nil
 	return true
 }

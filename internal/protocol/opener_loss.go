@@ -306,7 +306,7 @@ func (o *Opener) giveUpTail() error {
 	// [R, T] must not have holes, so leave it empty. All records found are copied under their own
 	// labels instead of being repaired.
 	o.r, o.t, o.choices, o.fetched = o.b+1, o.b, nil, nil
-	o.stage, o.missing = StageFetch, ""
+	o.stage, o.missing = StageFetch, nil
 	return o.addToHistory()
 }
 

@@ -11,6 +11,17 @@ import (
 // token in a different store, or in a copy of the nodes' store.
 var ErrNotOnRecord = errors.New("the log's nodes use another object store than this client")
 
+// ErrCommittedAbsent means that an open waits for a committed record of which it finds no copy.
+var ErrCommittedAbsent = errors.New("committed but neither found nor archived")
+
+// Refusal is a status other than StatusOK, as an error.
+type Refusal Status
+
+func (r Refusal) Error() string { return Status(r).Explain() }
+
+// ErrNoSpace is the refusal of a node whose disk is full.
+const ErrNoSpace = Refusal(StatusNoSpace)
+
 // refusedBy records a node's refusal, which may cite a promised epoch. One refusal proves nothing
 // (LY2). The open fails if the metadata confirms it, or if permanent refusals leave too few nodes
 // for a quorum.
@@ -75,12 +86,16 @@ func (o *Opener) RecordSeen(e Epoch, deleted bool) {
 	}
 }
 
+// Obstacle returns what holds the open up, or nil if it only waits for the nodes to answer. The
+// error may match ErrCommittedAbsent or a Refusal.
+func (o *Opener) Obstacle() error { return o.missing }
+
 // Lacks describes what the open is waiting for. It does not name the nodes that have not replied at
 // all.
 func (o *Opener) Lacks() string {
-	out := o.missing
-	if out == "" {
-		out = fmt.Sprintf("%d of %d recorded nodes answered, need %d", o.voters(), len(o.cfg.Recorded), o.qr())
+	out := fmt.Sprintf("%d of %d recorded nodes answered, need %d", o.voters(), len(o.cfg.Recorded), o.qr())
+	if o.missing != nil {
+		out = o.missing.Error()
 	}
 	for _, c := range o.contacts {
 		if c.reply == nil && c.refused != StatusOK {

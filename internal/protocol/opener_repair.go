@@ -120,7 +120,7 @@ func (o *Opener) sendFetch(from, to LSN, label Epoch, copying bool) {
 		// All sources have failed. When the timer fires, the open starts over with the first
 		// source, unless a late OpenReply adds a source before then.
 		o.fetching = nil
-		o.missing = fmt.Sprintf("LSN %d@%d cannot be read from any node that replied", from, label)
+		o.missing = fmt.Errorf("LSN %d@%d cannot be read from any node that replied", from, label)
 		return
 	}
 	o.req++
@@ -250,7 +250,7 @@ func (o *Opener) onRead(c *contact, f *fetchCall, r *FetchReply) {
 	if c.wasted += o.now - f.asked; next > f.wanted || bytes >= o.cfg.FetchBytes/2 || next-f.from >= maxRefs {
 		c.wasted = 0
 	}
-	o.missing = ""
+	o.missing = nil
 	o.noteProgress()
 	o.advance()
 }
@@ -269,7 +269,7 @@ func (o *Opener) undelivered(c *contact, f *fetchCall, r *FetchReply) {
 		// Try another source, or wait. With no source left, advance would retry the first one
 		// without a pause.
 		f.tried[f.inc] = true
-		o.missing = fmt.Sprintf("LSN %d@%d cannot be read at the node that listed it", f.from, f.label)
+		o.missing = fmt.Errorf("LSN %d@%d cannot be read at the node that listed it", f.from, f.label)
 		o.fetching = f
 		o.sendFetch(f.from, f.to, f.label, f.copying)
 	}
@@ -412,7 +412,7 @@ func (o *Opener) onAck(a *Ack) {
 	switch {
 	case a.Status != StatusOK:
 		o.refusedBy(c, a.Status, a.Promised)
-		o.missing = fmt.Sprintf("node %s refuses: %s", c.member.Node, a.Status.Explain())
+		o.missing = fmt.Errorf("node %s refuses: %w", c.member.Node, Refusal(a.Status))
 	case a.Kind == AckAppend && (o.stage == StageFetch || o.stage == StageRepair):
 		if no, u := o.unitOf(a); u != nil {
 			o.stored(c, no, u)
@@ -444,7 +444,7 @@ func (o *Opener) Installed(now Time, err error) {
 }
 
 func (o *Opener) sendActivates() {
-	o.missing = fmt.Sprintf("activation needs %d nodes", o.cfg.TargetQw)
+	o.missing = fmt.Errorf("activation needs %d nodes", o.cfg.TargetQw)
 	for i := range o.contacts {
 		c := &o.contacts[i]
 		if c.target && !c.active {

@@ -211,7 +211,7 @@ func testProbe(t *testing.T, s objstore.Store) {
 		{racy{s}, "concurren"},
 	} {
 		err := objstore.Probe(t.Context(), c.store, "probe")
-		if err == nil || !strings.Contains(err.Error(), c.want) {
+		if !errors.Is(err, objstore.ErrBrokenCondition) || !strings.Contains(err.Error(), c.want) {
 			t.Errorf("Probe of a broken store %T: %v, want an error about %q", c.store, err, c.want)
 		}
 	}

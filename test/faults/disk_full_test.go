@@ -9,6 +9,7 @@ import (
 
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/internal/node"
+	"github.com/btrlog/btrlog/internal/protocol"
 	"github.com/btrlog/btrlog/internal/testkit/cluster"
 	"github.com/btrlog/btrlog/internal/testkit/wait"
 )
@@ -80,7 +81,7 @@ func TestTakeoverOnFullNodes(t *testing.T) {
 		return w.Sync(ctx, next)
 	})
 	if !errors.Is(err, btrlog.ErrUnavailable) || !strings.Contains(err.Error(), "no-space") ||
-		!strings.Contains(err.Error(), "disk budget") {
+		!strings.Contains(err.Error(), "disk budget") || !errors.Is(err, protocol.ErrNoSpace) {
 		t.Fatalf("sync of an append to full nodes: %v", err)
 	}
 	t.Logf("%v", err)

@@ -426,6 +426,11 @@ func (c *Conn) ExplainMissing(e *failure.Error) *failure.Error {
 	}
 	if denied && e.Err != nil {
 		e.Err = transport.Denied(e.Err)
+		for _, reason := range reasons { // the transport keeps only their text
+			if errors.Is(auth.ReadRefusal(errors.New(reason)), auth.ErrByPolicy) {
+				e.Err = auth.ByPolicy(e.Err)
+			}
+		}
 	}
 	return e
 }

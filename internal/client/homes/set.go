@@ -19,6 +19,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/btrlog/btrlog/internal/auth"
 	"github.com/btrlog/btrlog/internal/client"
 	"github.com/btrlog/btrlog/internal/client/conn"
 	"github.com/btrlog/btrlog/internal/client/failure"
@@ -156,6 +157,6 @@ func unheard(op, log string, silences []error, consequence string) *failure.Erro
 		}
 	}
 	// The causes are not wrapped, or one cluster's ErrNotFound would pass for that of the log.
-	e.Err = errors.New(text)
+	e.Err = auth.ReadRefusal(errors.New(text))
 	return e
 }

@@ -633,7 +633,8 @@ func (call *openCall) explain(ctx context.Context, err error) error {
 		return e
 	}
 	if errors.Is(err, protocol.ErrUnavailable) {
-		e.Err = failure.Reworded(fmt.Sprintf("%s, in stage %q", call.lacks(), call.opener.FailedIn()), err)
+		text := fmt.Sprintf("%s, in stage %q", call.lacks(), call.opener.FailedIn())
+		e.Err = failure.Reworded(text, errors.Join(err, call.opener.Obstacle()))
 	}
 	for _, m := range call.members {
 		if call.replied[m.Incarnation] {

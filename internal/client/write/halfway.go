@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"strings"
 
+	"github.com/btrlog/btrlog/internal/client/failure"
 	"github.com/btrlog/btrlog/internal/client/open"
 	"github.com/btrlog/btrlog/internal/meta"
 	"github.com/btrlog/btrlog/internal/protocol"
@@ -64,7 +65,11 @@ func (p *progress) explain(err error, machine *protocol.Writer, reopening bool, 
 	case p.step == open.Fencing || p.step == open.Fenced:
 		return fmt.Errorf("%w; %s waits for the nodes, which need the object store too", err, what)
 	case p.err != nil && p.step != open.Installing:
-		return fmt.Errorf("%w; %s has failed (%v)", err, what, p.err)
+		err = fmt.Errorf("%w; %s has failed (%v)", err, what, p.err)
+		if errors.Is(p.err, protocol.ErrNoSpace) { // the rest of p.err must not decide the kind of err
+			return failure.Reworded(err.Error(), errors.Join(err, protocol.ErrNoSpace))
+		}
+		return err
 	}
 	return fmt.Errorf("%w; %s %s", err, what, waiting)
 }

@@ -293,7 +293,7 @@ func (w *Writer) addNodeStatus(e *failure.Error) *failure.Error {
 		}
 	}
 	for _, s := range slices.Sorted(maps.Keys(byStatus)) {
-		e.Err = fmt.Errorf("%w; %s: %s", e.Err, strings.Join(byStatus[s], ", "), s.Explain())
+		e.Err = fmt.Errorf("%w; %s: %w", e.Err, strings.Join(byStatus[s], ", "), protocol.Refusal(s))
 	}
 	if e.Err = w.progress.explain(e.Err, w.machine, w.reopening, w.client.Store); w.paused() {
 		e.RetryAfter, e.Err = w.pause(), fmt.Errorf("%w; %w", e.Err, errPaused)

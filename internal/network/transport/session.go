@@ -246,7 +246,7 @@ var ErrDenied = errors.New("access denied")
 
 // Denied returns an error that has the same message as the given reason, and that matches both the
 // reason and ErrDenied.
-func Denied(reason error) error { return &deniedError{reason} }
+func Denied(reason error) error { return &deniedError{auth.ReadRefusal(reason)} }
 
 type deniedError struct{ error }
 

@@ -505,9 +505,7 @@ func (r *request) change(body []byte, cond objstore.Condition, put func() error)
 		if full, err := r.census.hasLogs(r.ctx, r.id.Tenant, limit); err != nil {
 			return r.fail(err)
 		} else if full {
-			return r.fail(auth.Refuse(auth.Forbidden, "tenant %q has reached its limit of %d logs; "+
-				"Kafka's partitions count too; delete one, or raise the limit with 'btrlog tenant set'",
-				r.id.Tenant, limit))
+			return r.fail(auth.RefuseAtLogLimit(r.id.Tenant, limit))
 		}
 	}
 	return r.audited(events, put)

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/btrlog/btrlog/internal/auth"
 	"github.com/btrlog/btrlog/internal/cluster/health"
 	"github.com/btrlog/btrlog/internal/cluster/protection"
 	"github.com/btrlog/btrlog/internal/cluster/survey"
@@ -90,14 +91,11 @@ func (s *Status) addCredentials(a *survey.Answer) {
 			a.Expires = at
 		}
 	}
-	// Every release tells why a heartbeat failed, but only as text. It may be about this node's own
-	// credentials, so the peer's name must be in it.
 	for _, p := range s.Peers {
-		switch subject := fmt.Sprintf("of %q ", p.Node); {
-		case strings.Contains(p.Problem, subject+"was revoked"):
+		switch reason, found := auth.ReadPeerProblem(p.Problem, string(p.Node)); {
+		case found && reason == auth.Revoked:
 			a.Refuses[protocol.NodeID(p.Node)] = survey.Revoked
-		case strings.Contains(p.Problem, subject+"expired"), strings.Contains(p.Problem,
-			"x509: certificate has expired"):
+		case found && reason == auth.Expired:
 			a.Refuses[protocol.NodeID(p.Node)] = survey.Expired
 		}
 	}

@@ -438,6 +438,6 @@ func (rep *Reporter) callLiving(ctx context.Context, r *meta.NodeRecord, path st
 // still tell what is wrong.
 func (rep *Reporter) silent(r *meta.NodeRecord) bool {
 	return slices.ContainsFunc(rep.host.Snapshot(Watch).Peers, func(p Peer) bool {
-		return p.Incarnation == r.Incarnation && p.HTTP == r.HTTP && p.Down && !strings.HasPrefix(p.Problem, "503")
+		return p.Incarnation == r.Incarnation && p.HTTP == r.HTTP && p.Down && !p.Unwell
 	})
 }

@@ -133,6 +133,7 @@ type Peer struct {
 	meta.NodeRecord
 	Down    bool
 	Problem string        // why the last heartbeat failed
+	Unwell  bool          // it has answered that heartbeat with the status 503
 	RTT     time.Duration // smoothed
 	Hearsay bool          // see PeerStatus
 }

@@ -65,17 +65,14 @@ func (s Store) Examine(ctx context.Context, limit time.Duration) (findings []Fin
 	return findings
 }
 
-// AdviceOnConditions is the next step for an error that BreaksConditions accepts.
+// AdviceOnConditions is the next step for objstore.ErrBrokenCondition.
 const AdviceOnConditions = "use a store that enforces If-Match and If-None-Match, and no proxy that drops them; " +
 	"MinIO's releases before 2025-09-06 do not, and docs/OPERATIONS.md lists other servers under 'Object store'"
-
-// BreaksConditions reports whether the self-test has found that conditional writes are unsafe.
-func BreaksConditions(err error) bool { return strings.Contains(err.Error(), " is broken") }
 
 func (s Store) conditions(ctx context.Context) (Finding, error) {
 	const name = "store_conditions"
 	lacks, err := objstore.SelfTest(ctx, s.Store, s.Root)
-	if err != nil && ctx.Err() == nil && BreaksConditions(err) {
+	if ctx.Err() == nil && errors.Is(err, objstore.ErrBrokenCondition) {
 		return Found(Problem, name, "%v; two writers could own one log", err).
 			WithFix(AdviceOnConditions), nil
 	}

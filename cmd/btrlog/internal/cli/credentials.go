@@ -149,7 +149,7 @@ func (l *Login) Request(ctx context.Context, method, address, path string, body 
 	}
 	defer resp.Body.Close()
 	if resp.StatusCode == http.StatusForbidden {
-		return nil, &DeniedError{address, httpstore.RefusalOf(resp)}
+		return nil, DeniedBy(address, resp)
 	}
 	text, _ := io.ReadAll(io.LimitReader(resp.Body, 512)) // only for the message
 	return nil, &ReplyError{address, resp.StatusCode, Printable(strings.TrimSpace(string(text)))}
@@ -172,8 +172,16 @@ type DeniedError struct {
 	Reason  error
 }
 
-func (e *DeniedError) Error() string      { return e.Address + " refused: " + Printable(e.Reason.Error()) }
-func (*DeniedError) Is(target error) bool { return target == btrlog.ErrDenied }
+func (e *DeniedError) Error() string { return e.Address + " refused: " + Printable(e.Reason.Error()) }
+
+func (e *DeniedError) Is(target error) bool {
+	return target == btrlog.ErrDenied || target == auth.ErrByPolicy && errors.Is(e.Reason, target)
+}
+
+// DeniedBy returns the *DeniedError for a node's response with the status 403.
+func DeniedBy(address string, resp *http.Response) error {
+	return &DeniedError{address, auth.ReadRefusal(httpstore.RefusalOf(resp))}
+}
 
 // AdviceOnAccess suggests what to do if the nodes refuse the user, or the user refuses the nodes.
 func AdviceOnAccess(cmd *cobra.Command, err error) string {
@@ -188,9 +196,8 @@ func AdviceOnAccess(cmd *cobra.Command, err error) string {
 		return ""
 	case dir.Value.String() == "":
 		return "'btrlog cert --help' explains --credentials and " + EnvCredentials
-	case strings.Contains(err.Error(), " revoked"), strings.Contains(err.Error(), " is disabled"),
-		strings.Contains(err.Error(), "has reached its limit"):
-		return "" // the credential itself does not show these
+	case errors.Is(err, auth.ErrByPolicy):
+		return "" // the credential itself does not show the cause
 	}
 	show := "cert show " + ShellWord(dir.Value.String())
 	if f := cmd.Flag("token-file"); f != nil && f.Value.String() != "" {

@@ -14,6 +14,7 @@ import (
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/internal/base/input"
 	"github.com/btrlog/btrlog/internal/meta"
+	"github.com/btrlog/btrlog/internal/protocol"
 	"github.com/btrlog/btrlog/objstore"
 )
 
@@ -157,6 +158,10 @@ func cause(err, kind error) error {
 // plainKinds are the metadata error kinds that the client's error kind already expresses.
 var plainKinds = []error{meta.ErrNotFound, meta.ErrExists, meta.ErrInvalid, meta.ErrFenced, meta.ErrUnavailable}
 
+// RunAgain is part of each Advice that tells the user to repeat the command. A command that is not
+// safe to repeat looks for it, and adds a warning.
+const RunAgain = "run the command again"
+
 // Advice suggests what the user can do about a client error.
 func Advice(err error) string {
 	var h *hinted
@@ -170,7 +175,7 @@ func Advice(err error) string {
 		return "" // see AdviceOnAccess
 	}
 	if errors.Is(err, btrlog.ErrOverloaded) {
-		return "run the command again later; an administrator can check the quota with 'btrlog tenant show'"
+		return RunAgain + " later; an administrator can check the quota with 'btrlog tenant show'"
 	}
 	if errors.Is(err, objstore.ErrDenied) {
 		return "the object store denied the request; check its permissions, and the keys for it"
@@ -197,7 +202,7 @@ func Advice(err error) string {
 		if errors.Is(err, btrlog.ErrReadOnly) {
 			return "" // the error names the new home
 		}
-		return "another writer owns the log now; run the command again only if you want to take the log back"
+		return "another writer owns the log now; " + RunAgain + " only if you want to take the log back"
 	case btrlog.ErrWriterActive:
 		return "nothing was changed; stop that writer first if you want to take the log over"
 	case btrlog.ErrUnavailable:
@@ -208,13 +213,13 @@ func Advice(err error) string {
 			return "" // the error already explains each node, and waiting does not help
 		case len(e.Replaced) > 0:
 			return adviceOnReplaced(e)
-		case strings.Contains(e.Error(), ": no-space: "): // the nodes' status text; more nodes would fill up too
+		case errors.Is(e, protocol.ErrNoSpace): // more nodes would fill up too
 			return "'btrlog cluster status' shows whose disk is full and why nothing is archived; " +
-				"run the command again when there is space"
+				RunAgain + " when there is space"
 		case len(e.Missing) > 0:
-			return "start the missing nodes, then run the command again"
+			return "start the missing nodes, then " + RunAgain
 		case silent:
-			return "run the command again when the nodes and the object store answer; " +
+			return RunAgain + " when the nodes and the object store answer; " +
 				"'btrlog cluster status' shows their state"
 		}
 	case btrlog.ErrDataLoss:

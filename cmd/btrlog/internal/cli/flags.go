@@ -320,26 +320,26 @@ func JSONFlag(cmd *cobra.Command, p *bool, what string) {
 // flag to every report.
 func AlwaysJSON(cmd *cobra.Command) { JSONFlag(cmd, new(bool), "JSON, as the command always does") }
 
-// SwapOf parses OLD=NEW pairs.
-func SwapOf(pairs []string) (map[string]string, error) {
+// SwapOf parses the OLD=NEW pairs of a flag, which its errors name.
+func SwapOf(flag string, pairs []string) (map[string]string, error) {
 	if len(pairs) == 0 {
-		return nil, errors.New("--node is missing: OLD=NEW, for example n3=n4, or n3=n3 for a replaced disk")
+		return nil, fmt.Errorf("%s is missing: OLD=NEW, for example n3=n4, or n3=n3 for a replaced disk", flag)
 	}
 	swap := map[string]string{}
 	var taken []string
 	for _, p := range pairs {
 		from, to, ok := strings.Cut(p, "=")
 		if !ok || from == "" || to == "" {
-			return nil, fmt.Errorf("--node %q is not OLD=NEW, for example n3=n4", p)
+			return nil, fmt.Errorf("%s %q is not OLD=NEW, for example n3=n4", flag, p)
 		}
 		if _, dup := swap[from]; dup {
-			return nil, fmt.Errorf("--node replaces %s twice", from)
+			return nil, fmt.Errorf("%s replaces %s twice", flag, from)
 		}
 		swap[from] = to
 		taken = append(taken, to)
 	}
 	if twice := Repeated(taken); twice != "" {
-		return nil, fmt.Errorf("--node puts %s in two places; a log has each node once", twice)
+		return nil, fmt.Errorf("%s puts %s in two places; a log has each node once", flag, twice)
 	}
 	return swap, nil
 }

@@ -74,11 +74,13 @@ func (l *Login) probe(ctx context.Context, address string) listener {
 	case err == nil && got.Status == "ok":
 		return runningNode
 	case errors.As(err, &reply) && reply.Status == http.StatusServiceUnavailable:
-		if strings.Contains(reply.Text, `"problems"`) {
+		if strings.Contains(reply.Text, `"problems"`) { // a key of HealthReport; Text may be too short to decode
 			return runningNode
 		}
 		return nobody // a proxy without a node behind it
-	case err == nil, reply != nil, errors.Is(err, errInvalidReply), strings.Contains(err.Error(), "malformed HTTP"):
+	case err == nil, reply != nil, errors.Is(err, errInvalidReply):
+		return otherServer
+	case strings.Contains(err.Error(), "malformed HTTP"): // net/http has no type for this error
 		return otherServer
 	case ctx.Err() != nil:
 		return silentServer

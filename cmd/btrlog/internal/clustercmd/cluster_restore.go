@@ -107,7 +107,7 @@ func clusterRestore(c *cli.Connection) *cobra.Command {
 			return cli.Usagef("nothing was changed: see the plan with --dry-run, and carry it out with --accept-loss")
 		}
 		if len(r.pairs) > 0 {
-			if named, err = cli.SwapOf(r.pairs); err != nil {
+			if named, err = cli.SwapOf("--node", r.pairs); err != nil {
 				return cli.AsUsage(err)
 			}
 		}

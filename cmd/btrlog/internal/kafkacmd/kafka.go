@@ -19,6 +19,7 @@ import (
 	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
 	"github.com/btrlog/btrlog/integrations/kafka"
 	"github.com/btrlog/btrlog/internal/auth"
+	"github.com/btrlog/btrlog/internal/protocol"
 )
 
 const long = `Run a gateway for Kafka's clients. Each partition is a log, and an acknowledgement means
@@ -133,7 +134,8 @@ func (q quiet) WithAttrs(attrs []slog.Attr) slog.Handler { return quiet{q.Handle
 
 func (q quiet) Handle(ctx context.Context, r slog.Record) error {
 	for a := range r.Attrs {
-		if strings.HasPrefix(a.Value.String(), "fenced by") && !q.Enabled(ctx, slog.LevelDebug) {
+		err, _ := a.Value.Any().(error)
+		if errors.Is(err, protocol.ErrFenced) && !q.Enabled(ctx, slog.LevelDebug) {
 			return nil
 		}
 	}

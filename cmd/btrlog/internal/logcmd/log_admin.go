@@ -209,7 +209,7 @@ log stays on its old nodes, but its writer may be fenced. The command is safe to
 		return err
 	})
 	cmd.RunE = func(cmd *cobra.Command, args []string) (err error) {
-		if swap, err = cli.SwapOf(pairs); err != nil { // validate before connecting
+		if swap, err = cli.SwapOf("--node", pairs); err != nil { // validate before connecting
 			return cli.AsUsage(err)
 		}
 		return run(cmd, args)

@@ -301,7 +301,7 @@ func (a *appender) committed() string {
 // has reached the log, and that may include those of unknown outcome.
 func (a *appender) advice(cause error) string {
 	advice := cli.Advice(cause)
-	if a.records == 0 || !strings.Contains(advice, "run the command again") {
+	if a.records == 0 || !strings.Contains(advice, cli.RunAgain) {
 		return advice
 	}
 	return advice + fmt.Sprintf("; first run 'btrlog log fence' and read from LSN %d on, "+

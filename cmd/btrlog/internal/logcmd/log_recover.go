@@ -15,6 +15,7 @@ import (
 	"github.com/btrlog/btrlog/cmd/btrlog/internal/admin"
 	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
 	"github.com/btrlog/btrlog/internal/base/timelimit"
+	"github.com/btrlog/btrlog/internal/protocol"
 )
 
 const recoverLong = `Recover a log that cannot be opened because nodes or disks are gone, and move it to
@@ -97,7 +98,7 @@ func logRecover(c *cli.Connection) *cobra.Command {
 			return cli.Usagef("--gone names %s twice", twice)
 		}
 		if len(o.pairs) > 0 {
-			if swap, err = cli.SwapOf(o.pairs); err != nil {
+			if swap, err = cli.SwapOf("--node", o.pairs); err != nil {
 				return cli.AsUsage(err)
 			}
 		}
@@ -180,7 +181,7 @@ func waitNotice(w io.Writer, now func() time.Time) func(what string) {
 func (o *recoverFlags) explain(name string, err error) error {
 	var e *btrlog.Error
 	if !errors.As(err, &e) || !errors.Is(err, btrlog.ErrUnavailable) ||
-		len(e.Missing) == 0 && !strings.Contains(err.Error(), "neither found nor archived") {
+		len(e.Missing) == 0 && !errors.Is(err, protocol.ErrCommittedAbsent) {
 		return err
 	}
 	hint := "start the nodes that do not answer"

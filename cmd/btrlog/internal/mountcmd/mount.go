@@ -228,9 +228,9 @@ func (o *mountOptions) control(cmd *cobra.Command, dir string) error {
 	} else if o.checkpoint {
 		ask, timeout = mount.Checkpoint, mountControlTimeout
 	} else if o.replace != nil {
-		swap, err := cli.SwapOf(o.replace)
+		swap, err := cli.SwapOf("--replace", o.replace)
 		if err != nil {
-			return cli.AsUsage(errors.New(strings.ReplaceAll(err.Error(), "--node", "--replace")))
+			return cli.AsUsage(err)
 		}
 		ask = func(ctx context.Context, dir string) (mount.Status, error) { return mount.ReplaceNodes(ctx, dir, swap) }
 		timeout = mountControlTimeout

@@ -390,7 +390,7 @@ func explainStart(err error) error {
 		return cli.Hint(err, "run it as the user who owns the directory, or choose another with --dir")
 	case errors.Is(err, syscall.ENOSPC), errors.Is(err, lst.ErrNoSpace):
 		return cli.Hint(err, "free space in the file system of --dir, or choose another")
-	case doctor.BreaksConditions(err):
+	case errors.Is(err, objstore.ErrBrokenCondition):
 		return cli.Hint(err, doctor.AdviceOnConditions)
 	case errors.As(err, &damage):
 		return cli.Hint(

@@ -162,7 +162,7 @@ func (v *viewer) get(ctx context.Context, path string, into any) error {
 	defer resp.Body.Close()
 	defer time.AfterFunc(v.timeout, cancel).Stop()
 	if resp.StatusCode == http.StatusForbidden {
-		return &cli.DeniedError{Address: resp.Request.URL.Host, Reason: httpstore.RefusalOf(resp)}
+		return cli.DeniedBy(resp.Request.URL.Host, resp)
 	}
 	const maxReply = 256 << 20
 	if err := json.NewDecoder(io.LimitReader(resp.Body, maxReply)).Decode(into); err != nil {

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"maps"
+	"net/http"
 	"net/url"
 	"os"
 	"slices"
@@ -343,9 +344,10 @@ func (e *examination) examineNode(ctx context.Context, t doctor.Target) *node.Id
 	if err := ask(2*limit+cli.ReplyTimeout, doctor.ReportPath+"?limit="+limit.String(), &report); err != nil {
 		f := doctor.Found(doctor.Problem, "node", "the node did not examine itself: %v", err).
 			WithFix("read the node's log, and follow docs/runbooks/node-lost.md")
+		var reply *cli.ReplyError
 		if errors.Is(err, btrlog.ErrDenied) {
 			f.Severity, f.Fix = doctor.Unchecked, "give --credentials that allow the monitor operation"
-		} else if strings.Contains(err.Error(), "404 Not Found") {
+		} else if errors.As(err, &reply) && reply.Status == http.StatusNotFound {
 			f.Severity, f.Fix = doctor.Unchecked, "upgrade the node, or run 'btrlog doctor --dir DIR' on its host"
 		}
 		e.add(f.On(t.Name))
