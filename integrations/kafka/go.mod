@@ -12,3 +12,10 @@ require (
 	github.com/twmb/franz-go/pkg/kmsg v1.15.1
 	golang.org/x/sync v0.24.0
 )
+
+require (
+	github.com/go-jose/go-jose/v4 v4.1.8 // indirect
+	github.com/moby/sys/mountinfo v0.7.3 // indirect
+	golang.org/x/sys v0.49.0 // indirect
+	golang.org/x/text v0.43.0 // indirect
+)

@@ -6,7 +6,15 @@ replace github.com/btrlog/btrlog => ../..
 
 require (
 	github.com/btrlog/btrlog v0.0.0-20270108113113-547e23c1a00b
+	github.com/coreos/go-systemd/v22 v22.7.0
 	github.com/hanwen/go-fuse/v2 v2.12.1
 	github.com/klauspost/compress v1.20.4
+	github.com/moby/sys/mountinfo v0.7.3
 	golang.org/x/sys v0.47.0
+)
+
+require (
+	github.com/go-jose/go-jose/v4 v4.1.8 // indirect
+	golang.org/x/sync v0.22.0 // indirect
+	golang.org/x/text v0.41.0 // indirect
 )

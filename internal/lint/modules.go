@@ -13,9 +13,15 @@ type Module struct {
 	Why     string // why the standard library is not enough
 }
 
-// Modules lists the allowed dependencies of the root module. It is empty, so embedding the client
-// or the engine adds no third-party code.
-var Modules []Module
+// Modules lists the allowed dependencies of the root module. Programs that embed the client or the
+// engine inherit them, so they must be few and small; see Weights.
+var Modules = []Module{
+	{"github.com/go-jose/go-jose/v4", "Apache-2.0", "signed tokens, and sets of their keys"},
+	{"github.com/moby/sys/mountinfo", "Apache-2.0", "the kernel's table of mounts"},
+	{"golang.org/x/sync", "BSD-3-Clause", "semaphores with weights"},
+	{"golang.org/x/sys", "BSD-3-Clause", "system calls and constants that package syscall lacks"},
+	{"golang.org/x/text", "BSD-3-Clause", "byte order marks and UTF-16 in text files"},
+}
 
 // ProgramModules lists the allowed direct dependencies of the btrlog command.
 var ProgramModules = []Module{
@@ -37,6 +43,10 @@ var ProgramModules = []Module{
 	{"github.com/twmb/franz-go/pkg/kmsg", "BSD-3-Clause", "that client's requests"},
 	{"github.com/spf13/cobra", "Apache-2.0", "command tree, help and completion from one source"},
 	{"github.com/spf13/pflag", "BSD-3-Clause", "flags of cobra's commands"},
+	{"github.com/coreos/go-systemd/v22", "Apache-2.0", "a node's reports to systemd"},
+	{"github.com/hbollon/go-edlib", "MIT", "an edit distance that counts a swap as one mistake"},
+	{"golang.org/x/sys", "BSD-3-Clause", "poll, which package syscall lacks"},
+	{"golang.org/x/term", "BSD-3-Clause", "whether a file is a terminal, and its size"},
 }
 
 // CompressModules lists the allowed direct dependencies of the zstd module.
@@ -59,6 +69,8 @@ var PostgresModules = []Module{
 // MountModules lists the allowed direct dependencies of the file system.
 var MountModules = []Module{
 	{"github.com/btrlog/btrlog", "Apache-2.0", "the log that stores the files"},
+	{"github.com/coreos/go-systemd/v22", "Apache-2.0", "the daemon's report to systemd"},
+	{"github.com/moby/sys/mountinfo", "Apache-2.0", "the kernel's table of mounts"},
 	{"github.com/hanwen/go-fuse/v2", "BSD-3-Clause", "the messages of the kernel's FUSE protocol"},
 	{"github.com/klauspost/compress", "BSD-3-Clause", "zstd for checkpoints"},
 	{"golang.org/x/sys", "BSD-3-Clause", "system calls and constants that package syscall lacks"},
@@ -70,6 +82,7 @@ var CSIModules = []Module{
 	{"github.com/btrlog/btrlog/integrations/mount", "Apache-2.0", "serves and forks the volumes"},
 	{"github.com/container-storage-interface/spec", "Apache-2.0", "the interface's messages"},
 	{"github.com/kubernetes-csi/csi-test/v5", "Apache-2.0", "the tests of conformance"},
+	{"github.com/moby/sys/mountinfo", "Apache-2.0", "the kernel's table of mounts"},
 	{"golang.org/x/sys", "BSD-3-Clause", "system calls and constants that package syscall lacks"},
 	{"google.golang.org/grpc", "Apache-2.0", "the interface's transport"},
 	{"google.golang.org/protobuf", "BSD-3-Clause", "the times in its messages"},
@@ -217,16 +230,21 @@ type Weight struct {
 // Weights lists the limits for the packages that other programs embed.
 var Weights = []Weight{
 	{
-		Dir: ".",
+		Dir:     ".",
+		Modules: []string{"github.com/go-jose/go-jose/v4", "golang.org/x/sys", "golang.org/x/text"},
 		Not: []string{
 			"github.com/btrlog/btrlog/lst", "github.com/btrlog/btrlog/internal/node",
 			"github.com/btrlog/btrlog/internal/shard", "testing", "database/sql", "plugin",
 		},
-		Why: "a database that embeds the client gets the standard library and this module, nothing else; " +
+		Why: "a database that embeds the client gets only a few small modules with it; " +
 			"move the import into cmd/btrlog or a module of its own",
 	},
-	{Dir: "./lst", Not: []string{"net", "crypto/tls", "testing", "encoding/json", "database/sql", "plugin"},
-		Why: "the engine is embedded alone and touches files only; move the import to its user"},
+	{
+		Dir:     "./lst",
+		Modules: []string{"golang.org/x/sys"},
+		Not:     []string{"net", "crypto/tls", "testing", "encoding/json", "database/sql", "plugin"},
+		Why:     "the engine is embedded alone and touches files only; move the import to its user",
+	},
 }
 
 // Dependency is one line of the output of "go list -deps".

@@ -5,7 +5,8 @@ import (
 	"os"
 	"runtime"
 	"syscall"
-	"unsafe"
+
+	"golang.org/x/sys/unix"
 )
 
 // backgroundNice is added to the nice value of background threads.
@@ -40,11 +41,10 @@ func pin(cpu int) error {
 	if cpu < 0 || cpu >= maxCPUs {
 		return fmt.Errorf("there is no processor %d", cpu)
 	}
-	var mask [maxCPUs / 64]uint64
-	mask[cpu/64] = 1 << (cpu % 64)
-	if _, _, e := syscall.RawSyscall(syscall.SYS_SCHED_SETAFFINITY, 0, unsafe.Sizeof(mask),
-		uintptr(unsafe.Pointer(&mask))); e != 0 {
-		return fmt.Errorf("pin to processor %d: %w", cpu, os.NewSyscallError("sched_setaffinity", e))
+	var mask unix.CPUSet
+	mask.Set(cpu)
+	if err := unix.SchedSetaffinity(0, &mask); err != nil {
+		return fmt.Errorf("pin to processor %d: %w", cpu, os.NewSyscallError("sched_setaffinity", err))
 	}
 	return nil
 }

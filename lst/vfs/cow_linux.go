@@ -4,33 +4,26 @@ import (
 	"os"
 	"syscall"
 	"time"
-	"unsafe"
+
+	"golang.org/x/sys/unix"
 )
 
 // btrfsMagic, zfsMagic and bcachefsMagic are the types of the file systems that copy on write.
 const btrfsMagic, zfsMagic, bcachefsMagic uint32 = 0x9123683e, 0x2fc12fc1, 0xca451a4e
 
-const (
-	// FS_IOC_GETFLAGS and FS_IOC_SETFLAGS, whose numbers contain the size of a long.
-	getFlags = 0x80006601 | unsafe.Sizeof(uintptr(0))<<16
-	setFlags = 0x40006602 | unsafe.Sizeof(uintptr(0))<<16
-	// noCopyOnWrite is FS_NOCOW_FL, the attribute C of chattr.
-	noCopyOnWrite = 0x00800000
-)
-
-func attributes(f *os.File, request uintptr, flags *uint32) bool {
-	_, _, errno := syscall.Syscall(syscall.SYS_IOCTL, f.Fd(), request, uintptr(unsafe.Pointer(flags)))
-	return errno == 0
-}
+// noCopyOnWrite is FS_NOCOW_FL, the attribute C of chattr.
+const noCopyOnWrite = 0x00800000
 
 // overwriteInPlace asks btrfs to keep the blocks of an empty file where they are, so that space
 // which is reserved or zeroed stays the file's. If that fails, the cushion must do.
 func overwriteInPlace(f *os.File) {
 	var fs syscall.Statfs_t
-	var flags uint32
-	if syscall.Fstatfs(int(f.Fd()), &fs) == nil && uint32(fs.Type) == btrfsMagic && attributes(f, getFlags, &flags) {
-		flags |= noCopyOnWrite
-		attributes(f, setFlags, &flags)
+	fd := int(f.Fd())
+	if syscall.Fstatfs(fd, &fs) != nil || uint32(fs.Type) != btrfsMagic {
+		return
+	}
+	if flags, err := unix.IoctlGetUint32(fd, unix.FS_IOC_GETFLAGS); err == nil {
+		_ = unix.IoctlSetPointerInt(fd, unix.FS_IOC_SETFLAGS, int(flags|noCopyOnWrite))
 	}
 }
 

@@ -8,11 +8,12 @@ import (
 	"runtime"
 	"sync"
 	"syscall"
-	"unsafe"
+
+	"golang.org/x/sys/unix"
 )
 
 // ext4Magic, xfsMagic and tmpfsMagic are file system types, as statfs reports them.
-const ext4Magic, xfsMagic, tmpfsMagic = 0xef53, 0x58465342, 0x01021994
+const ext4Magic, xfsMagic, tmpfsMagic = unix.EXT4_SUPER_MAGIC, unix.XFS_SUPER_MAGIC, unix.TMPFS_MAGIC
 
 // sectorBytes is the smallest block that a device has.
 const sectorBytes = 512
@@ -98,11 +99,9 @@ func readiness(fd int) (r readyUnits) {
 func (o *osFile) Warm(off, n int64) {
 	// The kernel limits each request to its read-ahead size, which is almost always at least 128
 	// KiB.
-	const willNeed, atOnce = 3, 128 << 10
+	const atOnce = 128 << 10
 	for end := off + n; off < end; off += atOnce {
-		size := uintptr(min(atOnce, end-off))
-		_, _, errno := syscall.Syscall6(syscall.SYS_FADVISE64, uintptr(o.fd), uintptr(off), size, willNeed, 0, 0)
-		if errno != 0 {
+		if unix.Fadvise(o.fd, off, min(atOnce, end-off), unix.FADV_WILLNEED) != nil {
 			return
 		}
 	}
@@ -111,20 +110,9 @@ func (o *osFile) Warm(off, n int64) {
 
 // kernel returns the version of the running kernel, or zeros if it cannot be parsed.
 var kernel = sync.OnceValue(func() (v [2]int) {
-	var u syscall.Utsname
-	if syscall.Uname(&u) != nil {
-		return v
-	}
-	i := 0
-	for _, c := range u.Release {
-		switch {
-		case c >= '0' && c <= '9':
-			v[i] = v[i]*10 + int(c-'0')
-		case c == '.' && i == 0:
-			i = 1
-		default:
-			return v
-		}
+	var u unix.Utsname
+	if unix.Uname(&u) == nil {
+		_, _ = fmt.Sscanf(unix.ByteSliceToString(u.Release[:]), "%d.%d", &v[0], &v[1]) // what is missing stays zero
 	}
 	return v
 })
@@ -214,34 +202,13 @@ func directAlign(f *os.File) int {
 	if syscall.Fstatfs(int(f.Fd()), &fs) == nil && fs.Type == tmpfsMagic {
 		return sectorBytes
 	}
-	const (
-		atEmptyPath   = 0x1000
-		statxDioAlign = 0x2000
-		fallback      = 4096
-	)
-	var nr uintptr
-	switch runtime.GOARCH {
-	case "amd64":
-		nr = 332
-	case "arm64", "riscv64", "loong64":
-		nr = 291
-	default:
+	const fallback = 4096
+	var st unix.Statx_t
+	if unix.Statx(int(f.Fd()), "", unix.AT_EMPTY_PATH, unix.STATX_DIOALIGN, &st) != nil {
 		return fallback
 	}
-	// struct statx is 256 bytes; stx_mask at 0, stx_dio_mem_align at 152,
-	// stx_dio_offset_align at 156.
-	var buf [256]byte
-	var empty [1]byte
-	_, _, e := syscall.Syscall6(nr, f.Fd(), uintptr(unsafe.Pointer(&empty[0])), atEmptyPath, statxDioAlign,
-		uintptr(unsafe.Pointer(&buf[0])), 0)
-	if e != 0 {
-		return fallback
-	}
-	mask := *(*uint32)(unsafe.Pointer(&buf[0]))
-	mem := int(*(*uint32)(unsafe.Pointer(&buf[152])))
-	off := int(*(*uint32)(unsafe.Pointer(&buf[156])))
-	align := max(mem, off, sectorBytes)
-	if mask&statxDioAlign == 0 || off == 0 || align > 4096 || align&(align-1) != 0 {
+	align := int(max(st.Dio_mem_align, st.Dio_offset_align, sectorBytes))
+	if st.Mask&unix.STATX_DIOALIGN == 0 || st.Dio_offset_align == 0 || align > 4096 || align&(align-1) != 0 {
 		return fallback
 	}
 	return align
@@ -261,9 +228,8 @@ func dataSync(f *os.File) error {
 }
 
 func allocate(f *os.File, size int64) error {
-	const keepSize = 1
 	for {
-		err := syscall.Fallocate(int(f.Fd()), keepSize, 0, size)
+		err := syscall.Fallocate(int(f.Fd()), unix.FALLOC_FL_KEEP_SIZE, 0, size)
 		switch err {
 		case nil:
 			return nil

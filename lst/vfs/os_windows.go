@@ -6,7 +6,8 @@ import (
 	"io"
 	"os"
 	"syscall"
-	"unsafe"
+
+	"golang.org/x/sys/windows"
 )
 
 // openOS opens a file so that it can be removed while it is open. os.OpenFile does not allow such a
@@ -38,40 +39,35 @@ func openOS(name string, mode int, flag Flag) (File, error) {
 // in order, so syncing a new file also makes its name durable. FAT has no journal.
 func syncDir(string) error { return nil }
 
-var lockFileEx = syscall.NewLazyDLL("kernel32.dll").NewProc("LockFileEx")
-
 // lockFile locks one byte far beyond the end of the file. The byte lies there because other
 // processes cannot read a locked byte, and programs that copy the directory must be able to read
 // the lock file.
 func lockFile(f *os.File) error {
-	const exclusive, failAtOnce = 2, 1
-	at := syscall.Overlapped{OffsetHigh: 1 << 30}
-	ok, _, err := lockFileEx.Call(f.Fd(), exclusive|failAtOnce, 0, 1, 0, uintptr(unsafe.Pointer(&at)))
+	const flags = windows.LOCKFILE_EXCLUSIVE_LOCK | windows.LOCKFILE_FAIL_IMMEDIATELY
+	err := windows.LockFileEx(windows.Handle(f.Fd()), flags, 0, 1, 0, &windows.Overlapped{OffsetHigh: 1 << 30})
 	switch {
-	case ok != 0:
+	case err == nil:
 		return nil
-	case errors.Is(err, errLockViolation), errors.Is(err, syscall.ERROR_IO_PENDING):
+	case errors.Is(err, windows.ERROR_LOCK_VIOLATION), errors.Is(err, windows.ERROR_IO_PENDING):
 		return ErrLocked
 	}
 	return &os.PathError{Op: "lock", Path: f.Name(), Err: err}
 }
 
-const errLockViolation = syscall.Errno(33)
-
 // kinds maps Windows error codes to the portable errors that callers check for.
 var kinds = map[syscall.Errno]error{
-	4:                syscall.EMFILE, // ERROR_TOO_MANY_OPEN_FILES
-	8:                syscall.ENOMEM, // ERROR_NOT_ENOUGH_MEMORY
-	14:               syscall.ENOMEM, // ERROR_OUTOFMEMORY
-	1450:             syscall.ENOMEM, // ERROR_NO_SYSTEM_RESOURCES
-	1455:             syscall.ENOMEM, // ERROR_COMMITMENT_LIMIT
-	39:               syscall.ENOSPC, // ERROR_HANDLE_DISK_FULL
-	112:              syscall.ENOSPC, // ERROR_DISK_FULL
-	1295:             syscall.EDQUOT, // ERROR_DISK_QUOTA_EXCEEDED
-	32:               ErrInUse,       // ERROR_SHARING_VIOLATION
-	errLockViolation: ErrInUse,
-	303:              ErrInUse, // ERROR_DELETE_PENDING: removed but still open; not on NTFS
-	1224:             ErrInUse, // ERROR_USER_MAPPED_FILE
+	windows.ERROR_TOO_MANY_OPEN_FILES: syscall.EMFILE,
+	windows.ERROR_NOT_ENOUGH_MEMORY:   syscall.ENOMEM,
+	windows.ERROR_OUTOFMEMORY:         syscall.ENOMEM,
+	windows.ERROR_NO_SYSTEM_RESOURCES: syscall.ENOMEM,
+	windows.ERROR_COMMITMENT_LIMIT:    syscall.ENOMEM,
+	windows.ERROR_HANDLE_DISK_FULL:    syscall.ENOSPC,
+	windows.ERROR_DISK_FULL:           syscall.ENOSPC,
+	windows.ERROR_DISK_QUOTA_EXCEEDED: syscall.EDQUOT,
+	windows.ERROR_SHARING_VIOLATION:   ErrInUse,
+	windows.ERROR_LOCK_VIOLATION:      ErrInUse,
+	windows.ERROR_DELETE_PENDING:      ErrInUse, // removed but still open; not on NTFS
+	windows.ERROR_USER_MAPPED_FILE:    ErrInUse,
 }
 
 // classify wraps err so that errors.Is matches the errors that FS documents. The message keeps the

@@ -9,4 +9,8 @@ require (
 	golang.org/x/exp v0.0.0-20261211212107-2c960c75c82f
 )
 
-require golang.org/x/tools v0.54.0 // indirect
+require (
+	github.com/go-jose/go-jose/v4 v4.1.8 // indirect
+	golang.org/x/text v0.43.0 // indirect
+	golang.org/x/tools v0.54.0 // indirect
+)

@@ -9,3 +9,10 @@ require (
 	github.com/btrlog/btrlog v0.0.0-20270108113113-547e23c1a00b
 	golang.org/x/sys v0.47.0
 )
+
+require (
+	github.com/go-jose/go-jose/v4 v4.1.8 // indirect
+	github.com/moby/sys/mountinfo v0.7.3 // indirect
+	golang.org/x/sync v0.22.0 // indirect
+	golang.org/x/text v0.41.0 // indirect
+)

@@ -5,20 +5,17 @@ package ring
 import (
 	"net/netip"
 	"syscall"
-)
 
-const (
-	optMTU4 = 14 // IP_MTU
-	optMTU6 = 24 // IPV6_MTU
+	"golang.org/x/sys/unix"
 )
 
 // PathMTU returns the kernel's current estimate of the path MTU to addr. It connects a temporary
 // datagram socket, which sends nothing.
 func PathMTU(addr netip.AddrPort) int {
-	family, level, opt := syscall.AF_INET6, syscall.IPPROTO_IPV6, optMTU6
+	family, level, opt := syscall.AF_INET6, syscall.IPPROTO_IPV6, unix.IPV6_MTU
 	var sa syscall.Sockaddr = &syscall.SockaddrInet6{Port: int(addr.Port()), Addr: addr.Addr().As16()}
 	if addr.Addr().Is4() {
-		family, level, opt = syscall.AF_INET, syscall.IPPROTO_IP, optMTU4
+		family, level, opt = syscall.AF_INET, syscall.IPPROTO_IP, unix.IP_MTU
 		sa = &syscall.SockaddrInet4{Port: int(addr.Port()), Addr: addr.Addr().As4()}
 	}
 	fd, err := syscall.Socket(family, syscall.SOCK_DGRAM|syscall.SOCK_CLOEXEC, 0)

@@ -5,6 +5,8 @@ package ring
 import (
 	"syscall"
 	"unsafe"
+
+	"golang.org/x/sys/unix"
 )
 
 // sendTries and sendPauseNS let a full socket buffer block a sender for about a millisecond.
@@ -164,8 +166,8 @@ func (s *Socket) SendBatch(b *Batch) (int, error) {
 	var bytes uint64
 	for i, tries := 0, 0; i < b.n; {
 		s.sendCalls.Add(1)
-		n, _, e := syscall.RawSyscall6(sysSendmmsg, uintptr(s.fd), uintptr(unsafe.Pointer(&b.hdrs[i])), uintptr(b.n-i),
-			syscall.MSG_DONTWAIT, 0, 0)
+		n, _, e := syscall.RawSyscall6(unix.SYS_SENDMMSG, uintptr(s.fd), uintptr(unsafe.Pointer(&b.hdrs[i])),
+			uintptr(b.n-i), syscall.MSG_DONTWAIT, 0, 0)
 		switch e {
 		case 0:
 			for j := range int(n) {
@@ -213,7 +215,7 @@ func (s *Socket) fail(n uint64, e syscall.Errno) {
 
 // waitWritable waits up to sendPauseNS for space in the socket's buffer.
 func (s *Socket) waitWritable() {
-	p := pollfd{fd: int32(s.fd), events: pollout}
+	p := unix.PollFd{Fd: int32(s.fd), Events: unix.POLLOUT}
 	ts := syscall.NsecToTimespec(sendPauseNS)
 	syscall.Syscall6(syscall.SYS_PPOLL, uintptr(unsafe.Pointer(&p)), 1, uintptr(unsafe.Pointer(&ts)), 0, 0, 0)
 }

@@ -13,6 +13,8 @@ import (
 	"syscall"
 	"time"
 	"unsafe"
+
+	"golang.org/x/sys/unix"
 )
 
 // mmsghdr is the kernel's struct mmsghdr.
@@ -21,22 +23,6 @@ type mmsghdr struct {
 	n   uint32
 	_   [4]byte
 }
-
-type pollfd struct {
-	fd      int32
-	events  int16
-	revents int16
-}
-
-const (
-	pollin  = 0x1
-	pollout = 0x4
-
-	soRcvbufForce = 33
-	soSndbufForce = 32
-	soBusyPoll    = 46
-	msgWaitForOne = 0x10000
-)
 
 // Socket is an event loop over one UDP socket. One goroutine at a time owns it. Other goroutines
 // may call only Wake, NewBatch, SendBatch, Expect, Connect, Attach, Detach, Alive, Stats,
@@ -140,15 +126,15 @@ func (s *Socket) open(addr netip.AddrPort, cfg Config) error {
 			return os.NewSyscallError("setsockopt", err)
 		}
 	}
-	s.rcvbuf = buffer(s.fd, soRcvbufForce, syscall.SO_RCVBUF, cfg.SocketBytes)
-	s.sndbuf = buffer(s.fd, soSndbufForce, syscall.SO_SNDBUF, cfg.SocketBytes)
+	s.rcvbuf = buffer(s.fd, unix.SO_RCVBUFFORCE, syscall.SO_RCVBUF, cfg.SocketBytes)
+	s.sndbuf = buffer(s.fd, unix.SO_SNDBUFFORCE, syscall.SO_SNDBUF, cfg.SocketBytes)
 	// The timeout applies only to RecvWait. All other calls pass MSG_DONTWAIT.
 	wait := syscall.NsecToTimeval(int64(RecvWaitTime))
 	if err := syscall.SetsockoptTimeval(s.fd, syscall.SOL_SOCKET, syscall.SO_RCVTIMEO, &wait); err != nil {
 		return os.NewSyscallError("setsockopt", err)
 	}
 	if us := int(cfg.BusyPoll.Microseconds()); us > 0 {
-		_ = syscall.SetsockoptInt(s.fd, syscall.SOL_SOCKET, soBusyPoll, us) // best effort
+		_ = syscall.SetsockoptInt(s.fd, syscall.SOL_SOCKET, unix.SO_BUSY_POLL, us) // best effort
 	}
 	var name syscall.RawSockaddrInet6
 	a := AddrFrom(addr)
@@ -265,7 +251,7 @@ func (s *Socket) pollFor(timeout time.Duration) (int, syscall.Errno) {
 		s.sleeps.Add(1)
 	}
 	if timeout > 0 && timeout < time.Millisecond { // epoll_pwait cannot wait so briefly
-		p := pollfd{fd: int32(s.streams.epfd), events: pollin}
+		p := unix.PollFd{Fd: int32(s.streams.epfd), Events: unix.POLLIN}
 		limit := syscall.NsecToTimespec(int64(timeout))
 		n, _, e := syscall.Syscall6(syscall.SYS_PPOLL, uintptr(unsafe.Pointer(&p)), 1,
 			uintptr(unsafe.Pointer(&limit)), 0, 0, 0)
@@ -366,7 +352,7 @@ func (s *Socket) datagrams(wait bool) ([]Packet, error) {
 		var e syscall.Errno
 		if wait {
 			n, _, e = syscall.Syscall6(syscall.SYS_RECVMMSG, uintptr(s.fd), uintptr(unsafe.Pointer(&s.recvHeaders[0])),
-				uintptr(len(s.recvHeaders)), msgWaitForOne, 0, 0)
+				uintptr(len(s.recvHeaders)), unix.MSG_WAITFORONE, 0, 0)
 		} else {
 			n, _, e = syscall.RawSyscall6(syscall.SYS_RECVMMSG, uintptr(s.fd),
 				uintptr(unsafe.Pointer(&s.recvHeaders[0])), uintptr(len(s.recvHeaders)),

@@ -15,6 +15,8 @@ import (
 	"time"
 	"unsafe"
 
+	"golang.org/x/sys/unix"
+
 	"github.com/btrlog/btrlog/internal/network/lifesign"
 )
 
@@ -40,10 +42,7 @@ const (
 	// coarseRTO replaces leastRTO if a tick has 10 ms.
 	coarseRTO = 20 * time.Millisecond
 
-	tcpRTOMinUS    = 45 // TCP_RTO_MIN_US
-	tcpUserTimeout = 18 // TCP_USER_TIMEOUT
-
-	epollin, epollout, epollrdhup = 0x1, 0x4, 0x2000
+	tcpRTOMinUS = 45 // TCP_RTO_MIN_US
 
 	// One epoll instance watches all descriptors, so one system call finds those that are ready.
 	// These event ids are above those of all streams.
@@ -110,7 +109,8 @@ func (t *streams) open(datagrams, wake int) error {
 }
 
 func newEvent(id uint64) syscall.EpollEvent {
-	return syscall.EpollEvent{Events: epollin | epollrdhup, Fd: int32(uint32(id)), Pad: int32(uint32(id >> 32))}
+	const events = unix.EPOLLIN | unix.EPOLLRDHUP
+	return syscall.EpollEvent{Events: events, Fd: int32(uint32(id)), Pad: int32(uint32(id >> 32))}
 }
 
 func eventID(e *syscall.EpollEvent) uint64 { return uint64(uint32(e.Fd)) | uint64(uint32(e.Pad))<<32 }
@@ -194,7 +194,7 @@ func (s *Socket) connect(a Addr, fd int) error {
 	}
 	// Only the kernel sees whether the bytes that it has taken still move. Without the option, the
 	// stream still works.
-	_ = syscall.SetsockoptInt(fd, syscall.IPPROTO_TCP, tcpUserTimeout, int(lifesign.Patience.Milliseconds()))
+	_ = syscall.SetsockoptInt(fd, syscall.IPPROTO_TCP, unix.TCP_USER_TIMEOUT, int(lifesign.Patience.Milliseconds()))
 	// Kernels before Linux 6.15 reject this option, and keep their default.
 	for _, rto := range []time.Duration{leastRTO, coarseRTO} {
 		if syscall.SetsockoptInt(fd, syscall.IPPROTO_TCP, tcpRTOMinUS, int(rto.Microseconds())) == nil {
@@ -225,7 +225,7 @@ func (s *Socket) connect(a Addr, fd int) error {
 func (t *streams) watch(op int, st *stream, full bool) error {
 	e := newEvent(st.addr.stream())
 	if full {
-		e.Events |= epollout
+		e.Events |= unix.EPOLLOUT
 	}
 	return syscall.EpollCtl(t.epfd, op, st.fd, &e)
 }
@@ -468,10 +468,10 @@ func (s *Socket) recvStreams(packets []Packet, wait bool) []Packet {
 		if st == nil {
 			continue
 		}
-		if e.Events&epollout != 0 {
+		if e.Events&unix.EPOLLOUT != 0 {
 			t.flush(st)
 		}
-		if e.Events&^epollout != 0 && !st.paused || st.dead.Load() {
+		if e.Events&^unix.EPOLLOUT != 0 && !st.paused || st.dead.Load() {
 			packets = s.read(st, packets)
 		}
 	}

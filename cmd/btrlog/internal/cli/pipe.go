@@ -6,9 +6,9 @@ import (
 	"io"
 	"io/fs"
 	"os"
-	"syscall"
 	"time"
-	"unsafe"
+
+	"golang.org/x/sys/unix"
 )
 
 // ErrReaderGone means that the read end of the output pipe was closed.
@@ -38,21 +38,11 @@ func isPipe(f *os.File) bool {
 	return err == nil && st.Mode()&(fs.ModeNamedPipe|fs.ModeSocket) != 0
 }
 
-const (
-	pollErr = 0x8  // POLLERR: the reader of a pipe is gone
-	pollHup = 0x10 // POLLHUP: the peer of a socket is gone
-)
-
 // readerGone waits up to limit for the other end of fd to close. It requests no events, because
-// ppoll(2) always reports POLLERR and POLLHUP.
+// poll(2) always reports POLLERR for a pipe without a reader, and POLLHUP for a socket without a
+// peer.
 func readerGone(fd uintptr, limit time.Duration) bool {
-	p := struct {
-		fd      int32
-		events  int16
-		revents int16
-	}{fd: int32(fd)}
-	ts := syscall.NsecToTimespec(int64(limit))
-	n, _, errno := syscall.Syscall6(syscall.SYS_PPOLL, uintptr(unsafe.Pointer(&p)), 1,
-		uintptr(unsafe.Pointer(&ts)), 0, 0, 0)
-	return errno == 0 && n == 1 && p.revents&(pollErr|pollHup) != 0
+	polled := []unix.PollFd{{Fd: int32(fd)}}
+	_, err := unix.Poll(polled, int(limit.Milliseconds()))
+	return err == nil && polled[0].Revents&(unix.POLLERR|unix.POLLHUP) != 0
 }
