@@ -11,9 +11,10 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"math/big"
 	"slices"
 	"strings"
+
+	"github.com/go-jose/go-jose/v4"
 
 	"github.com/btrlog/btrlog/internal/base/input"
 )
@@ -73,7 +74,7 @@ func parseIssuers(text []byte, read func(name string) ([]byte, error)) ([]Issuer
 			slices.ContainsFunc(issuers[:i], func(o Issuer) bool { return o.Issuer == s.Issuer }) {
 			return nil, fmt.Errorf("issuer %q is empty, reserved or listed twice", s.Issuer)
 		}
-		if algorithms[s.Algorithm] == nil {
+		if !slices.Contains(algorithms, jose.SignatureAlgorithm(s.Algorithm)) {
 			return nil, fmt.Errorf("issuer %q: algorithm %q is not RS256, ES256 or EdDSA", s.Issuer, s.Algorithm)
 		}
 		for _, r := range s.Rules {
@@ -108,13 +109,15 @@ func parsePublicKeys(text []byte) (keys []crypto.PublicKey, err error) {
 
 // parseKeySet returns the usable keys of a JWK set, and their ids.
 func parseKeySet(text []byte) (keys []crypto.PublicKey, ids []string, err error) {
-	var set struct{ Keys []webKey }
+	var set struct{ Keys []json.RawMessage }
 	if err := json.Unmarshal(text, &set); err != nil {
 		return nil, nil, err
 	}
-	for _, k := range set.Keys {
-		if key := k.public(); key != nil {
-			keys, ids = append(keys, key), append(ids, keyID(k.Kid))
+	for _, member := range set.Keys {
+		// RFC 7517 says to ignore a key that is malformed or unsupported, so each is decoded alone.
+		var k jose.JSONWebKey
+		if k.UnmarshalJSON(member) == nil && (k.Use == "" || k.Use == "sig") && isSupported(k.Public().Key) {
+			keys, ids = append(keys, k.Public().Key), append(ids, k.KeyID)
 		}
 	}
 	if len(keys) == 0 {
@@ -123,36 +126,12 @@ func parseKeySet(text []byte) (keys []crypto.PublicKey, ids []string, err error)
 	return keys, ids, nil
 }
 
-// keyID returns the member "kid". One that is not a string counts as missing.
-func keyID(member any) string {
-	id, _ := member.(string)
-	return id
-}
-
-type webKey struct {
-	Kty, Crv, Use, N, E, X, Y string
-	Kid                       any
-}
-
-// public returns nil for a key that is malformed or unsupported. RFC 7517 says to ignore such keys.
-func (k *webKey) public() crypto.PublicKey {
-	decode := func(s string) []byte {
-		if b, err := base64URL.DecodeString(s); err == nil {
-			return b
-		}
-		return nil
+func isSupported(key crypto.PublicKey) bool {
+	switch key := key.(type) {
+	case *rsa.PublicKey, ed25519.PublicKey:
+		return true
+	case *ecdsa.PublicKey:
+		return key.Curve == elliptic.P256()
 	}
-	n, e, x, y := decode(k.N), decode(k.E), decode(k.X), decode(k.Y)
-	switch {
-	case k.Use != "" && k.Use != "sig":
-	case k.Kty == "RSA" && len(n) > 0 && len(e) > 0 && len(e) <= 3:
-		return &rsa.PublicKey{N: new(big.Int).SetBytes(n), E: int(new(big.Int).SetBytes(e).Int64())}
-	case k.Kty == "OKP" && k.Crv == "Ed25519" && len(x) == ed25519.PublicKeySize:
-		return ed25519.PublicKey(x)
-	case k.Kty == "EC" && k.Crv == "P-256":
-		if key, err := ecdsa.ParseUncompressedPublicKey(elliptic.P256(), slices.Concat([]byte{4}, x, y)); err == nil {
-			return key
-		}
-	}
-	return nil
+	return false
 }

@@ -40,11 +40,11 @@ func TestNamesInTokensAreCaseSensitive(t *testing.T) {
 	}
 	got := parse(`{"alg":"RS256","ALG":"none","Crit":1}`,
 		`{"sub":"a","Sub":"b","aud":"x","AUD":"btrlog","exp":1,"Exp":"never","BTRLOG":{"ops":"admin"}}`)
-	if c := got.Claims; got.Algorithm != "RS256" || c.Subject != "a" || c.Audience[0] != "x" || c.Expires != 1 ||
-		c.Grant != nil {
+	if c := got.Claims; got.header.Algorithm != "RS256" || c.Subject != "a" || c.Audience[0] != "x" ||
+		c.Expires != 1 || c.Grant != nil {
 		t.Errorf("got %+v", got)
 	}
-	if got := parse(`{}`, `{"Sub":"b"}`); got.Claims.Subject != "" {
+	if got := parse(`{"alg":"EdDSA"}`, `{"Sub":"b"}`); got.Claims.Subject != "" {
 		t.Errorf("the subject is %q", got.Claims.Subject)
 	}
 }

@@ -1,11 +1,8 @@
 package auth
 
 import (
-	"bytes"
 	"crypto"
-	"crypto/ecdsa"
 	"crypto/ed25519"
-	"crypto/elliptic"
 	"crypto/rand"
 	"crypto/rsa"
 	"crypto/sha256"
@@ -15,10 +12,13 @@ import (
 	"errors"
 	"fmt"
 	"math"
-	"math/big"
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/go-jose/go-jose/v4"
+	josejson "github.com/go-jose/go-jose/v4/json"
+	"github.com/go-jose/go-jose/v4/jwt"
 
 	"github.com/btrlog/btrlog/internal/base/input"
 )
@@ -40,95 +40,54 @@ const (
 	edDSA     = "EdDSA"
 )
 
-var base64URL = base64.RawURLEncoding.Strict()
+// algorithms lists the supported JWS algorithms (RFC 7518, RFC 8037).
+var algorithms = []jose.SignatureAlgorithm{jose.RS256, jose.ES256, jose.EdDSA}
 
-type header struct {
-	Algorithm string          `json:"alg"`
-	Type      string          `json:"typ,omitempty"`
-	Critical  json.RawMessage `json:"crit,omitempty"`
-	KeyID     any             `json:"kid,omitempty"`
-}
+var base64URL = base64.RawURLEncoding.Strict()
 
 // Claims is the payload of a token. Times are in Unix seconds.
 type Claims struct {
-	Issuer    string   `json:"iss"`
-	Subject   string   `json:"sub"`
-	Audience  Audience `json:"aud"`
-	ID        string   `json:"jti,omitempty"`
-	IssuedAt  int64    `json:"iat"`
-	NotBefore int64    `json:"nbf,omitempty"`
-	Expires   int64    `json:"exp"`
+	Issuer    string       `json:"iss"`
+	Subject   string       `json:"sub"`
+	Audience  jwt.Audience `json:"aud"`
+	ID        string       `json:"jti,omitempty"`
+	IssuedAt  int64        `json:"iat"`
+	NotBefore int64        `json:"nbf,omitempty"`
+	Expires   int64        `json:"exp"`
 	// Grant is honored only in tokens that the cluster itself issued. For tokens from other
 	// issuers, a Rule supplies the grant.
 	Grant *Grant `json:"btrlog,omitempty"`
 }
 
-// UnmarshalJSON ignores unknown claims, but rejects unknown fields in the grant. An unknown field
+// parseClaims ignores unknown claims, but rejects unknown fields in the grant. An unknown field
 // there may be a restriction, and ignoring it would grant too much.
-func (c *Claims) UnmarshalJSON(text []byte) error {
-	var grant json.RawMessage
-	var issued, notBefore, expires float64 // RFC 7519 allows fractions
-	err := decodeMembers(text, map[string]any{"iss": &c.Issuer, "sub": &c.Subject, "aud": &c.Audience, "jti": &c.ID,
-		"iat": &issued, "nbf": &notBefore, "exp": &expires, "btrlog": &grant})
+func parseClaims(payload []byte) (Claims, error) {
+	var raw struct {
+		jwt.Claims
+		IssuedAt  float64         `json:"iat"` // RFC 7519 allows fractions
+		NotBefore float64         `json:"nbf"`
+		Expires   float64         `json:"exp"`
+		Grant     json.RawMessage `json:"btrlog"`
+	}
+	// Unlike encoding/json, this decoder refuses a repeated name, and does not let somebody's
+	// private claim "Sub" replace "sub" (RFC 7519, section 7.3).
+	if err := josejson.Unmarshal(payload, &raw); err != nil {
+		return Claims{}, err
+	}
+
 	// Each time is rounded so that the token gains nothing.
 	whole := func(seconds float64) int64 { return int64(max(-1<<53, min(seconds, 1<<53))) }
-	c.IssuedAt, c.NotBefore, c.Expires =
-		whole(math.Floor(issued)), whole(math.Ceil(notBefore)), whole(math.Floor(expires))
-	if err != nil || grant == nil {
-		return err
+	c := Claims{
+		Issuer: raw.Issuer, Subject: raw.Subject, Audience: raw.Audience, ID: raw.ID,
+		IssuedAt:  whole(math.Floor(raw.IssuedAt)),
+		NotBefore: whole(math.Ceil(raw.NotBefore)),
+		Expires:   whole(math.Floor(raw.Expires)),
 	}
-	return input.JSON(grant, &c.Grant)
-}
-
-// UnmarshalJSON compares names exactly.
-func (h *header) UnmarshalJSON(text []byte) error {
-	return decodeMembers(text, map[string]any{"alg": &h.Algorithm, "typ": &h.Type, "crit": &h.Critical,
-		"kid": &h.KeyID})
-}
-
-// decodeMembers decodes the named members of an object. Decoding into a struct would ignore case,
-// and so let somebody's private claim "Sub" replace "sub" (RFC 7519, section 7.3).
-// A named member that is there twice is an error, because readers differ in which one they take.
-func decodeMembers(text []byte, into map[string]any) error {
-	d := json.NewDecoder(bytes.NewReader(text))
-	if first, err := d.Token(); err != nil || first != json.Delim('{') {
-		return errors.New("it is not a JSON object")
+	if raw.Grant == nil {
+		return c, nil
 	}
-	seen := map[string]bool{}
-	var skipped json.RawMessage
-	for d.More() {
-		token, err := d.Token()
-		if err != nil {
-			return err
-		}
-		name, _ := token.(string) // in an object, the decoder returns nothing else here
-		v, named := into[name]
-		switch {
-		case !named:
-			v = &skipped
-		case seen[name]:
-			return fmt.Errorf("%s: it is there twice", name)
-		default:
-			seen[name] = true
-		}
-		if err := d.Decode(v); err != nil {
-			return fmt.Errorf("%s: %w", name, err)
-		}
-	}
-	return nil
-}
-
-// Audience is the claim "aud", which is either a string or a list of strings.
-type Audience []string
-
-// UnmarshalJSON accepts both forms.
-func (a *Audience) UnmarshalJSON(text []byte) error {
-	var one string
-	if json.Unmarshal(text, &one) == nil {
-		*a = Audience{one}
-		return nil
-	}
-	return json.Unmarshal(text, (*[]string)(a))
+	err := input.JSON(raw.Grant, &c.Grant)
+	return c, err
 }
 
 // SignToken returns a token with a new random id. The token becomes valid at the given time and
@@ -142,13 +101,18 @@ func SignToken(
 	if life < time.Second {
 		return "", fmt.Errorf("a life of %v is too short; at least 1s is needed", life)
 	}
-	head, _ := json.Marshal(header{Algorithm: edDSA, Type: "JWT"}) // plain structs always encode
-	body, _ := json.Marshal(Claims{
-		Issuer: ownIssuer, Subject: subject, Audience: Audience{audience}, ID: strings.ToLower(rand.Text()),
+	signer, err := jose.NewSigner(jose.SigningKey{Algorithm: jose.EdDSA, Key: key},
+		new(jose.SignerOptions).WithType("JWT"))
+	if err != nil {
+		return "", err
+	}
+	token, err := jwt.Signed(signer).Claims(Claims{
+		Issuer: ownIssuer, Subject: subject, Audience: jwt.Audience{audience}, ID: strings.ToLower(rand.Text()),
 		IssuedAt: now.Unix(), Expires: now.Add(life).Unix(), Grant: &g,
-	})
-	signed := base64URL.EncodeToString(head) + "." + base64URL.EncodeToString(body)
-	token := signed + "." + base64URL.EncodeToString(ed25519.Sign(key, []byte(signed)))
+	}).Serialize()
+	if err != nil {
+		return "", err
+	}
 	if len(token) > MaxTokenBytes {
 		return "", fmt.Errorf("the token would have %d bytes; the limit is %d", len(token), MaxTokenBytes)
 	}
@@ -164,37 +128,47 @@ func checkSubject(s string) error {
 
 // ParsedToken is a token that has been decoded but not verified. Do not trust its fields.
 type ParsedToken struct {
-	Algorithm string
-	Claims    Claims
+	Claims Claims
 
-	keyID     string
-	signed    string
-	signature []byte
+	jws    *jose.JSONWebSignature
+	header jose.Header
+	signed string // the text that the signature covers
 }
 
 // ParseToken decodes a token. Errors are of type *Refusal, and never quote the token.
 func ParseToken(token string) (*ParsedToken, error) {
-	if len(token) > MaxTokenBytes || strings.Count(token, ".") != 2 || strings.ContainsAny(token, "\r\n") {
+	if len(token) > MaxTokenBytes || strings.Count(token, ".") != 2 || !hasOneSpelling(token) {
 		return nil, Refuse(Malformed, "the token is not a JWT of at most %d bytes", MaxTokenBytes)
 	}
-	parts := strings.Split(token, ".")
-	t := &ParsedToken{signed: token[:strings.LastIndexByte(token, '.')]}
-	var h header
-	for i, into := range []any{&h, &t.Claims} {
-		text, err := base64URL.DecodeString(parts[i])
-		if err == nil {
-			err = json.Unmarshal(text, into)
-		}
-		if err != nil {
-			return nil, Refuse(Malformed, "part %d of the token cannot be decoded: %.100v", i+1, err)
-		}
+	jws, err := jose.ParseSignedCompact(token, algorithms)
+	var other *jose.ErrUnexpectedSignatureAlgorithm
+	if errors.As(err, &other) {
+		return nil, Refuse(Untrusted, "the token's algorithm %.20q is not RS256, ES256 or EdDSA", other.Got)
 	}
-	var err error
-	if t.signature, err = base64URL.DecodeString(parts[2]); err != nil || h.Critical != nil {
-		return nil, Refuse(Malformed, "the token has a malformed signature or an unknown critical extension")
+	if err != nil {
+		return nil, Refuse(Malformed, "part 1 of the token cannot be decoded: %.100v", err)
 	}
-	t.Algorithm, t.keyID = h.Algorithm, keyID(h.KeyID)
+
+	t := &ParsedToken{jws: jws, header: jws.Signatures[0].Header, signed: token[:strings.LastIndexByte(token, '.')]}
+	// The library would follow "b64" (RFC 7797), which a JWT must not use.
+	if extra := t.header.ExtraHeaders; extra["crit"] != nil || extra["b64"] != nil {
+		return nil, Refuse(Malformed, "the token has an unknown critical extension")
+	}
+	if t.Claims, err = parseClaims(jws.UnsafePayloadWithoutVerification()); err != nil {
+		return nil, Refuse(Malformed, "part 2 of the token cannot be decoded: %.100v", err)
+	}
 	return t, nil
+}
+
+// hasOneSpelling reports whether all parts are in canonical base64. The library also verifies other
+// spellings, in which a revoked token would have another ID.
+func hasOneSpelling(token string) bool {
+	for part := range strings.SplitSeq(token, ".") {
+		if _, err := base64URL.DecodeString(part); err != nil {
+			return false
+		}
+	}
+	return !strings.ContainsAny(token, "\r\n")
 }
 
 // ID returns the id by which the token can be revoked. A token without a jti claim is identified by
@@ -207,24 +181,13 @@ func (t *ParsedToken) ID() string {
 	return hex.EncodeToString(sum[:16])
 }
 
-// algorithms maps each supported JWS algorithm (RFC 7518, RFC 8037) to the function that verifies
-// its signatures.
-var algorithms = map[string]func(key crypto.PublicKey, signed, signature []byte) bool{
-	edDSA: func(key crypto.PublicKey, signed, signature []byte) bool {
-		k, ok := key.(ed25519.PublicKey)
-		return ok && len(k) == ed25519.PublicKeySize && ed25519.Verify(k, signed, signature)
-	},
-	"RS256": func(key crypto.PublicKey, signed, signature []byte) bool {
-		k, ok := key.(*rsa.PublicKey)
-		sum := sha256.Sum256(signed)
-		return ok && k.N.BitLen() >= 2048 && rsa.VerifyPKCS1v15(k, crypto.SHA256, sum[:], signature) == nil
-	},
-	"ES256": func(key crypto.PublicKey, signed, signature []byte) bool {
-		k, ok := key.(*ecdsa.PublicKey)
-		sum := sha256.Sum256(signed)
-		return ok && k.Curve == elliptic.P256() && len(signature) == 64 &&
-			ecdsa.Verify(k, sum[:], new(big.Int).SetBytes(signature[:32]), new(big.Int).SetBytes(signature[32:]))
-	},
+// signedBy reports whether the key has signed the token, and is long enough to be trusted.
+func (t *ParsedToken) signedBy(key crypto.PublicKey) bool {
+	if k, ok := key.(*rsa.PublicKey); ok && k.N.BitLen() < 2048 {
+		return false
+	}
+	_, err := t.jws.Verify(key)
+	return err == nil
 }
 
 // TokenRules holds the conditions under which a node accepts a token. A zero field selects its
@@ -249,12 +212,10 @@ func (m *Material) VerifyToken(token string, want TokenRules, now time.Time) (*I
 	if issuer == nil {
 		return nil, Refuse(Untrusted, "the node does not trust tokens of issuer %.100q", c.Issuer)
 	}
-	if t.Algorithm != issuer.Algorithm || !slices.ContainsFunc(issuer.keys, func(k crypto.PublicKey) bool {
-		return algorithms[issuer.Algorithm](k, []byte(t.signed), t.signature)
-	}) {
-		if t.Algorithm == issuer.Algorithm && m.discovers(c.Issuer) &&
-			(t.keyID == "" || !slices.Contains(issuer.keyIDs, t.keyID)) {
-			return nil, &UnknownKey{c.Issuer, t.keyID}
+	if pinned := t.header.Algorithm == issuer.Algorithm; !pinned || !slices.ContainsFunc(issuer.keys, t.signedBy) {
+		keyID := t.header.KeyID
+		if pinned && m.discovers(c.Issuer) && (keyID == "" || !slices.Contains(issuer.keyIDs, keyID)) {
+			return nil, &UnknownKey{c.Issuer, keyID}
 		}
 		return nil, Refuse(Untrusted, "the token is not signed with a key that the node trusts")
 	}

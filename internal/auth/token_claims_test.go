@@ -8,9 +8,9 @@ import (
 func TestATokenHasOnlyOneReading(t *testing.T) {
 	encode := func(text string) string { return base64URL.EncodeToString([]byte(text)) }
 	for claims, refusal := range map[string]string{
-		`{"sub": "a", "Sub": "private", "x": 1, "x": 2}`:         "",
-		`{"sub": "a", "sub": "b"}`:                               "twice",
-		`{"sub": "a", "\u0073ub": "b"}`:                          "twice",
+		`{"sub": "a", "Sub": "private", "x": 1}`:                 "",
+		`{"sub": "a", "sub": "b"}`:                               "duplicate",
+		`{"sub": "a", "\u0073ub": "b"}`:                          "duplicate",
 		`{"sub": "a", "btrlog": {"tenant": "a", "Tenant": "b"}}`: "repeats",
 		`{"sub": "a"} {"sub": "b"}`:                              "cannot be decoded",
 	} {

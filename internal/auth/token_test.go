@@ -26,6 +26,9 @@ var (
 		keys: []crypto.PublicKey{tokenKey.Public()}}}}
 )
 
+// edHeader is the first part of a token, with its dot.
+var edHeader = base64URL.EncodeToString([]byte(`{"alg":"EdDSA"}`)) + "."
+
 type object = map[string]any
 
 func goodClaims() object {
@@ -35,8 +38,8 @@ func goodClaims() object {
 	}
 }
 
-// jwt builds a token without SignToken, so that it can break every rule.
-func jwt(head, claims object, sign func([]byte) []byte) string {
+// byHand builds a token without SignToken, so that it can break every rule.
+func byHand(head, claims object, sign func([]byte) []byte) string {
 	h, _ := json.Marshal(head)
 	c, _ := json.Marshal(claims)
 	signed := base64URL.EncodeToString(h) + "." + base64URL.EncodeToString(c)
@@ -45,10 +48,18 @@ func jwt(head, claims object, sign func([]byte) []byte) string {
 
 func signEd(b []byte) []byte { return ed25519.Sign(tokenKey, b) }
 
+func signRSA(key *rsa.PrivateKey) func([]byte) []byte {
+	return func(b []byte) []byte {
+		sum := sha256.Sum256(b)
+		s, _ := rsa.SignPKCS1v15(nil, key, crypto.SHA256, sum[:])
+		return s
+	}
+}
+
 func changed(change object) string {
 	claims := goodClaims()
 	maps.Copy(claims, change)
-	return jwt(object{"alg": "EdDSA"}, claims, signEd)
+	return byHand(object{"alg": "EdDSA"}, claims, signEd)
 }
 
 func refused(t *testing.T, what string, err error, want Reason) {
@@ -91,27 +102,31 @@ func TestBadTokens(t *testing.T) {
 		token string
 		want  Reason
 	}{
-		"algorithm none": {jwt(object{"alg": "none"}, goodClaims(), func([]byte) []byte { return nil }),
+		"algorithm none": {byHand(object{"alg": "none"}, goodClaims(), func([]byte) []byte { return nil }),
 			Untrusted},
-		"HS256 with the public key": {jwt(object{"alg": "HS256"}, goodClaims(), withPublicKey), Untrusted},
-		"another algorithm's name":  {jwt(object{"alg": "ES256"}, goodClaims(), signEd), Untrusted},
+		"HS256 with the public key": {byHand(object{"alg": "HS256"}, goodClaims(), withPublicKey), Untrusted},
+		"another algorithm's name":  {byHand(object{"alg": "ES256"}, goodClaims(), signEd), Untrusted},
 		"another key": {
-			jwt(object{"alg": "EdDSA"}, goodClaims(), func(b []byte) []byte { return ed25519.Sign(otherKey, b) }),
+			byHand(object{"alg": "EdDSA"}, goodClaims(), func(b []byte) []byte { return ed25519.Sign(otherKey, b) }),
 			Untrusted,
 		},
-		"critical extension": {jwt(object{"alg": "EdDSA", "crit": []string{"b64"}}, goodClaims(), signEd), Malformed},
-		"exchanged claims":   {parts[0] + "." + admin[1] + "." + parts[2], Untrusted},
-		"another audience":   {changed(object{"aud": []string{"staging"}}), Untrusted},
-		"no audience":        {changed(object{"aud": nil}), Untrusted},
-		"another issuer":     {changed(object{"iss": "kubernetes"}), Untrusted},
-		"too long a life":    {changed(object{"exp": noon.Unix() + 25*3600}), Untrusted},
-		"endless":            {changed(object{"exp": int64(1) << 62}), Malformed},
-		"no expiry":          {changed(object{"exp": nil}), Expired},
-		"no time of issue":   {changed(object{"iat": nil}), Malformed},
-		"from the future":    {changed(object{"iat": noon.Unix() + 600}), Expired},
-		"not yet valid":      {changed(object{"nbf": noon.Unix() + 600}), Expired},
-		"no grant":           {changed(object{"btrlog": nil}), Malformed},
-		"admin of a tenant":  {changed(object{"btrlog": object{"tenant": "acme", "ops": "admin"}}), Malformed},
+		"critical extension": {byHand(object{"alg": "EdDSA", "crit": []string{"b64"}}, goodClaims(), signEd),
+			Malformed},
+		"unencoded claims":  {byHand(object{"alg": "EdDSA", "b64": false}, goodClaims(), signEd), Malformed},
+		"spare bits":        {good[:len(good)-1] + string(good[len(good)-1]+1), Malformed},
+		"exchanged claims":  {parts[0] + "." + admin[1] + "." + parts[2], Untrusted},
+		"another audience":  {changed(object{"aud": []string{"staging"}}), Untrusted},
+		"no audience":       {changed(object{"aud": []string{}}), Untrusted},
+		"null audience":     {changed(object{"aud": nil}), Malformed},
+		"another issuer":    {changed(object{"iss": "kubernetes"}), Untrusted},
+		"too long a life":   {changed(object{"exp": noon.Unix() + 25*3600}), Untrusted},
+		"endless":           {changed(object{"exp": int64(1) << 62}), Malformed},
+		"no expiry":         {changed(object{"exp": nil}), Expired},
+		"no time of issue":  {changed(object{"iat": nil}), Malformed},
+		"from the future":   {changed(object{"iat": noon.Unix() + 600}), Expired},
+		"not yet valid":     {changed(object{"nbf": noon.Unix() + 600}), Expired},
+		"no grant":          {changed(object{"btrlog": nil}), Malformed},
+		"admin of a tenant": {changed(object{"btrlog": object{"tenant": "acme", "ops": "admin"}}), Malformed},
 		"foreign prefix": {changed(object{"btrlog": object{"tenant": "a", "prefix": "b.", "ops": "read"}}),
 			Malformed},
 		"misspelled tenant":  {changed(object{"btrlog": object{"tennant": "acme", "ops": "read"}}), Malformed},
@@ -136,14 +151,10 @@ func TestTrustedIssuers(t *testing.T) {
 	point, _ := ecKey.PublicKey.Bytes()
 	b64 := base64URL.EncodeToString
 	keys := fmt.Sprintf(`{"keys":[{"use":"sig","kty":"RSA","kid":"a","alg":"RS256","n":%q,"e":"AQAB"},
-		{"kty":"EC","crv":"P-256","x":%q,"y":%q},{"kty":"oct","k":"AA"}]}`,
+		{"kty":"EC","crv":"P-256","x":%q,"y":%q},{"kty":"oct","k":"AA"},{"kty":"RSA","n":"?"},{"kty":"new"}]}`,
 		b64(rsaKey.N.Bytes()), b64(point[1:33]), b64(point[33:]))
 	signers := map[string]func([]byte) []byte{
-		"RS256": func(b []byte) []byte {
-			sum := sha256.Sum256(b)
-			s, _ := rsa.SignPKCS1v15(nil, rsaKey, crypto.SHA256, sum[:])
-			return s
-		},
+		"RS256": signRSA(rsaKey),
 		"ES256": func(b []byte) []byte {
 			sum := sha256.Sum256(b)
 			r, s, _ := ecdsa.Sign(rand.Reader, ecKey, sum[:])
@@ -158,7 +169,7 @@ func TestTrustedIssuers(t *testing.T) {
 			t.Fatal(err)
 		}
 		verify := func(algorithm, subject string) (*Identity, error) {
-			return (&Material{issuers: issuers}).VerifyToken(jwt(object{"alg": algorithm, "kid": "a"}, object{
+			return (&Material{issuers: issuers}).VerifyToken(byHand(object{"alg": algorithm, "kid": "a"}, object{
 				"iss": "https://k8s", "sub": subject, "aud": []string{"btrlog"}, "kubernetes.io": object{},
 				"iat": noon.Unix(), "nbf": noon.Unix(), "exp": noon.Unix() + 48*3600, "btrlog": object{"ops": "admin"},
 			}, signers[algorithm]), TokenRules{}, noon)
@@ -184,12 +195,23 @@ func TestTrustedIssuers(t *testing.T) {
 	}
 }
 
+func TestShortRSAKeysAreNotTrusted(t *testing.T) {
+	key, err := rsa.GenerateKey(rand.Reader, 1024)
+	if err != nil {
+		t.Fatal(err)
+	}
+	token := byHand(object{"alg": "RS256"}, goodClaims(), signRSA(key))
+	m := &Material{issuers: []Issuer{{Issuer: ownIssuer, Algorithm: "RS256", keys: []crypto.PublicKey{key.Public()}}}}
+	_, err = m.VerifyToken(token, TokenRules{}, noon)
+	refused(t, "a key of 1,024 bits", err, Untrusted)
+}
+
 // The tokens are the worst known inputs for their length.
 func TestParsingTakesBoundedMemory(t *testing.T) {
 	for _, claims := range []string{
 		strings.Repeat("[", 3000), `{"aud":[` + strings.Repeat(`"",`, 990) + `""]}`, strings.Repeat("x", 1<<20),
 	} {
-		token := "e30." + base64URL.EncodeToString([]byte(claims)) + "."
+		token := edHeader + base64URL.EncodeToString([]byte(claims)) + "."
 		var before, after runtime.MemStats
 		runtime.ReadMemStats(&before)
 		for range 100 {
@@ -210,7 +232,7 @@ func FuzzToken(f *testing.F) {
 	keyless := &Material{issuers: []Issuer{{Issuer: ownIssuer, Algorithm: edDSA}}} // fast: it skips the signature
 	f.Fuzz(func(t *testing.T, token string, isClaims bool) {
 		if isClaims { // the fuzzer rarely gets through base64 by itself
-			token = "e30." + base64URL.EncodeToString([]byte(token)) + "."
+			token = edHeader + base64URL.EncodeToString([]byte(token)) + "."
 		}
 		if _, err := keyless.VerifyToken(token, TokenRules{}, noon); !errors.As(err, new(*Refusal)) {
 			t.Fatalf("%q: %v", token, err)

@@ -25,7 +25,7 @@ func (k IssuerKey) private() ed25519.PrivateKey {
 func (k IssuerKey) Token(issuer string) string {
 	now := time.Now()
 	claims, err := json.Marshal(auth.Claims{Issuer: issuer, Subject: "app", IssuedAt: now.Unix(),
-		Audience: auth.Audience{auth.DefaultAudience}, Expires: now.Add(24 * time.Hour).Unix()})
+		Audience: []string{auth.DefaultAudience}, Expires: now.Add(24 * time.Hour).Unix()})
 	check(err)
 	signed := encode(fmt.Appendf(nil, `{"alg":"EdDSA","kid":%q}`, k)) + "." + encode(claims)
 	return signed + "." + encode(ed25519.Sign(k.private(), []byte(signed)))
