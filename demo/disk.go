@@ -1,12 +1,9 @@
 package main
 
 import (
-	"bufio"
-	"fmt"
-	"os"
 	"path/filepath"
-	"strings"
-	"syscall"
+
+	"github.com/moby/sys/mountinfo"
 )
 
 // fileSystem looks up the file system of dir in the kernel's mount table.
@@ -15,24 +12,11 @@ func fileSystem(dir string) string {
 	if err != nil {
 		return "unknown"
 	}
-	f, err := os.Open("/proc/self/mounts")
-	if err != nil {
-		var st syscall.Statfs_t
-		if syscall.Statfs(dir, &st) == nil {
-			return fmt.Sprintf("type 0x%x", st.Type)
-		}
-		return "unknown"
-	}
-	defer f.Close()
+	above, _ := mountinfo.GetMounts(mountinfo.ParentsFilter(abs)) // or none
 	best, name := -1, "unknown"
-	for in := bufio.NewScanner(f); in.Scan(); {
-		p := strings.Fields(in.Text())
-		if len(p) < 3 {
-			continue
-		}
-		point := p[1]
-		if (abs == point || point == "/" || strings.HasPrefix(abs, point+"/")) && len(point) > best {
-			best, name = len(point), fmt.Sprintf("%s on %s", p[2], p[0])
+	for _, m := range above {
+		if len(m.Mountpoint) > best {
+			best, name = len(m.Mountpoint), m.FSType+" on "+m.Source
 		}
 	}
 	return name

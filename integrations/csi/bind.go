@@ -5,8 +5,8 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"strings"
 
+	"github.com/moby/sys/mountinfo"
 	"golang.org/x/sys/unix"
 )
 
@@ -20,20 +20,15 @@ func deviceAt(path string) (device string, _ error) {
 	if err != nil {
 		return "", err
 	}
-	table, err := os.ReadFile("/proc/self/mountinfo")
-	if err != nil {
-		return "", err
-	}
 
-	const deviceField, pathField = 2, 4
-	escape := strings.NewReplacer(" ", `\040`, "\t", `\011`, "\n", `\012`, `\`, `\134`)
-	wanted := escape.Replace(filepath.Join(parent, filepath.Base(path)))
-	for line := range strings.Lines(string(table)) {
-		if fields := strings.Split(line, " "); len(fields) > pathField && fields[pathField] == wanted {
-			device = fields[deviceField]
+	path = filepath.Join(parent, filepath.Base(path))
+	mounts, err := mountinfo.GetMounts(nil)
+	for _, m := range mounts {
+		if m.Mountpoint == path {
+			device = fmt.Sprintf("%d:%d", m.Major, m.Minor)
 		}
 	}
-	return device, nil
+	return device, err
 }
 
 // binding is what a publication's target shows.

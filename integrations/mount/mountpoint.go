@@ -11,6 +11,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/moby/sys/mountinfo"
 	"golang.org/x/sys/unix"
 )
 
@@ -61,11 +62,10 @@ func splitExisting(path string) (existing, missing string, err error) {
 
 // isMounted reports whether the topmost mount at dir is a log.
 func isMounted(dir string) (mounted bool) {
-	table, _ := os.ReadFile("/proc/self/mounts") // Without /proc, the mount fails later.
-	escaped := strings.NewReplacer(" ", `\040`, "\t", `\011`, "\n", `\012`, `\`, `\134`).Replace(dir)
-	for line := range strings.Lines(string(table)) {
-		if fields := strings.Split(line, " "); len(fields) > 2 && fields[1] == escaped {
-			mounted = fields[2] == fsType
+	mounts, _ := mountinfo.GetMounts(nil) // Without /proc, the mount fails later.
+	for _, m := range mounts {
+		if m.Mountpoint == dir {
+			mounted = m.FSType == fsType
 		}
 	}
 	return mounted

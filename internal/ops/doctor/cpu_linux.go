@@ -6,6 +6,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/moby/sys/mountinfo"
 )
 
 // throttledPercent is the share of throttled periods from which a limit is worth a warning. The
@@ -80,7 +82,7 @@ func readThrottling(read func(string) string, dir string) throttling {
 // cpuGroup returns the mount point of the hierarchy with the CPU controller, and the absolute path
 // of the process's group within that mount. On a host with both versions, the controller belongs to
 // version 1 if that lists it.
-func cpuGroup(groups, mountinfo string) (top, group string, ok bool) {
+func cpuGroup(groups, table string) (top, group string, ok bool) {
 	hasCPU := func(list string) bool { return slices.Contains(strings.Split(list, ","), "cpu") }
 	kind := "cgroup2"
 	for line := range strings.Lines(groups) {
@@ -93,15 +95,14 @@ func cpuGroup(groups, mountinfo string) (top, group string, ok bool) {
 			group = f[2]
 		}
 	}
-	for line := range strings.Lines(mountinfo) {
-		before, after, _ := strings.Cut(line, " - ")
-		a, b := strings.Fields(before), strings.Fields(after)
-		if group == "" || len(a) < 5 || len(b) < 3 || b[0] != kind || kind == "cgroup" && !hasCPU(b[2]) {
+	mounts, _ := mountinfo.GetMountsFromReader(strings.NewReader(table), mountinfo.FSTypeFilter(kind)) // or none
+	for _, m := range mounts {
+		if group == "" || kind == "cgroup" && !hasCPU(m.VFSOptions) {
 			continue
 		}
 		// A container may have only its own part of the hierarchy mounted.
-		if rest, below := strings.CutPrefix(group+"/", strings.TrimSuffix(a[3], "/")+"/"); below {
-			return a[4], path.Clean("/" + rest), true
+		if rest, below := strings.CutPrefix(group+"/", strings.TrimSuffix(m.Root, "/")+"/"); below {
+			return m.Mountpoint, path.Clean("/" + rest), true
 		}
 	}
 	return "", "", false

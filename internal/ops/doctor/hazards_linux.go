@@ -39,8 +39,8 @@ func dirHazards(what, dir string, use sharing) []hazard.Found {
 // backingMount is like mountOf, but sees through an overlay that writes to memory.
 func backingMount(mountinfo, dir string) (mount, bool) {
 	m, ok := mountOf(mountinfo, dir)
-	for _, option := range m.options {
-		if upper, is := strings.CutPrefix(option, "upperdir="); is && m.kind == "overlay" {
+	for _, option := range m.options() {
+		if upper, is := strings.CutPrefix(option, "upperdir="); is && m.FSType == "overlay" {
 			// In a container the path is the host's, and leads back to the overlay itself.
 			if below, found := mountOf(mountinfo, upper); found && below.inMemory() {
 				return below, true
@@ -51,7 +51,7 @@ func backingMount(mountinfo, dir string) (mount, bool) {
 }
 
 func (m mount) hazards(use sharing) []hazard.Found {
-	kind, _, _ := strings.Cut(m.kind, ".")
+	kind, _, _ := strings.Cut(m.FSType, ".")
 	var name hazard.Name
 	var why string
 	switch {
@@ -61,10 +61,10 @@ func (m mount) hazards(use sharing) []hazard.Found {
 		name, why = hazard.NoBarrier, "whose option nobarrier or volatile drops flushes, so a power cut loses records"
 	case use == locked && kind != "fuseblk" && slices.Contains(slices.Concat(remoteKinds, networkKinds), kind):
 		name, why = hazard.NFS, "a network or FUSE file system, on which two writers could own one log"
-	case slices.Contains(networkKinds, m.kind):
+	case slices.Contains(networkKinds, m.FSType):
 		name, why = hazard.NFS, "a network file system, so the copies on its server fail together"
 	default:
 		return nil
 	}
-	return []hazard.Found{{Name: name, Why: fmt.Sprintf("on %s, %s", m.kind, why)}}
+	return []hazard.Found{{Name: name, Why: fmt.Sprintf("on %s, %s", m.FSType, why)}}
 }

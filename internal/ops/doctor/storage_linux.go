@@ -4,50 +4,36 @@ import (
 	"fmt"
 	"path/filepath"
 	"slices"
-	"strconv"
 	"strings"
+
+	"github.com/moby/sys/mountinfo"
 )
 
 // mount is one line of /proc/self/mountinfo.
-type mount struct {
-	id, parent          string
-	point, kind, source string
-	device              string   // major:minor
-	options             []string // of the mount and of its file system
-}
+type mount mountinfo.Info
 
 // mountOf finds the mount that holds dir, which must be absolute and free of symbolic links.
-func mountOf(mountinfo, dir string) (found mount, ok bool) {
-	var above []mount // the mounts at dir and at its ancestors
-	for line := range strings.Lines(mountinfo) {
-		before, after, _ := strings.Cut(line, " - ")
-		a, b := strings.Fields(before), strings.Fields(after)
-		if len(a) < 6 || len(b) < 2 {
-			continue
-		}
-		point := a[4]
-		if plain, err := strconv.Unquote(`"` + strings.ReplaceAll(point, `"`, `\"`) + `"`); err == nil {
-			point = plain // the kernel writes a space as \040
-		}
-		if strings.HasPrefix(dir+"/", strings.TrimSuffix(point, "/")+"/") {
-			above = append(above, mount{a[0], a[1], point, b[0], b[1], a[2], strings.Split(a[5]+","+b[len(b)-1], ",")})
-		}
-	}
+func mountOf(table, dir string) (found mount, ok bool) {
+	above, _ := mountinfo.GetMountsFromReader(strings.NewReader(table), mountinfo.ParentsFilter(dir)) // or none
 	// The longest mount point may be hidden by a later mount above it. So descend as the kernel
 	// does: from the root, always into the child that comes first on the path.
-	slices.SortStableFunc(above, func(a, b mount) int { return len(a.point) - len(b.point) })
-	listed := func(id string) bool { return slices.ContainsFunc(above, func(m mount) bool { return m.id == id }) }
-	next := slices.IndexFunc(above, func(m mount) bool { return m.parent == m.id || !listed(m.parent) })
+	type entry = *mountinfo.Info
+	slices.SortStableFunc(above, func(a, b entry) int { return len(a.Mountpoint) - len(b.Mountpoint) })
+	listed := func(id int) bool { return slices.ContainsFunc(above, func(m entry) bool { return m.ID == id }) }
+	next := slices.IndexFunc(above, func(m entry) bool { return m.Parent == m.ID || !listed(m.Parent) })
 	for next >= 0 {
-		found, ok = above[next], true
+		found, ok = mount(*above[next]), true
 		above = slices.Delete(above, next, next+1)
-		next = slices.IndexFunc(above, func(m mount) bool { return m.parent == found.id })
+		next = slices.IndexFunc(above, func(m entry) bool { return m.Parent == found.ID })
 	}
 	return found, ok
 }
 
+// options returns those of the mount and of its file system.
+func (m mount) options() []string { return strings.Split(m.Options+","+m.VFSOptions, ",") }
+
 func (m mount) has(options ...string) bool {
-	return slices.ContainsFunc(options, func(o string) bool { return slices.Contains(m.options, o) })
+	return slices.ContainsFunc(options, func(o string) bool { return slices.Contains(m.options(), o) })
 }
 
 // storage judges whether the file system and the devices below dir pass flushes on. It also reports
@@ -72,16 +58,16 @@ func storage(dir string) (findings []Finding, platter bool) {
 
 // blockDevice returns the sysfs directory of the mount's device.
 func (m mount) blockDevice() (string, error) {
-	device, err := filepath.EvalSymlinks("/sys/dev/block/" + m.device)
-	if err != nil && strings.HasPrefix(m.source, "/dev/") { // Btrfs reports a device number of its own
-		source, _ := filepath.EvalSymlinks(m.source)
+	device, err := filepath.EvalSymlinks(fmt.Sprintf("/sys/dev/block/%d:%d", m.Major, m.Minor))
+	if err != nil && strings.HasPrefix(m.Source, "/dev/") { // Btrfs reports a device number of its own
+		source, _ := filepath.EvalSymlinks(m.Source)
 		device, err = filepath.EvalSymlinks("/sys/class/block/" + filepath.Base(source))
 	}
 	return device, err
 }
 
 func (m mount) inMemory() bool {
-	return slices.Contains([]string{"tmpfs", "ramfs", "devtmpfs", "rootfs", "hugetlbfs"}, m.kind)
+	return slices.Contains([]string{"tmpfs", "ramfs", "devtmpfs", "rootfs", "hugetlbfs"}, m.FSType)
 }
 
 func isRAMDisk(disk string) bool {
@@ -91,8 +77,8 @@ func isRAMDisk(disk string) bool {
 var remoteKinds = []string{"nfs", "nfs4", "cifs", "smb3", "9p", "ceph", "virtiofs", "lustre", "fuse", "fuseblk"}
 
 func (m mount) judge(dir string) []Finding {
-	f := Found(OK, "file_system", "%s is on %s, mounted at %s", dir, m.kind, m.point)
-	kind, _, _ := strings.Cut(m.kind, ".") // as in fuse.sshfs
+	f := Found(OK, "file_system", "%s is on %s, mounted at %s", dir, m.FSType, m.Mountpoint)
+	kind, _, _ := strings.Cut(m.FSType, ".") // as in fuse.sshfs
 	switch {
 	case m.inMemory():
 		f = f.raised(Problem, "it is in memory, so a reboot loses every record").WithFix(otherDisk)
@@ -100,7 +86,7 @@ func (m mount) judge(dir string) []Finding {
 		f = f.raised(Problem, "the option volatile ignores every flush").WithFix(otherDisk)
 	case m.has("nobarrier", "barrier=0"):
 		f = f.raised(Problem, "the option nobarrier keeps flushes from the disk, so a power cut can lose records").
-			WithFix("mount -o remount,barrier %s, and remove the option from /etc/fstab", m.point)
+			WithFix("mount -o remount,barrier %s, and remove the option from /etc/fstab", m.Mountpoint)
 	case kind == "overlay":
 		f = f.raised(Warning, "the records vanish with the container").
 			WithFix("mount a volume at the directory, for example: docker run -v /var/lib/btrlog:%s", dir)
@@ -109,13 +95,13 @@ func (m mount) judge(dir string) []Finding {
 			WithFix(otherDisk)
 	case kind == "zfs":
 		f = f.raised(Unchecked, "a dataset with sync=disabled ignores every flush").
-			WithFix("zfs set sync=standard %s", m.source)
+			WithFix("zfs set sync=standard %s", m.Source)
 	}
-	discard := Found(OK, "discard", "%s is mounted without synchronous discard", m.point)
+	discard := Found(OK, "discard", "%s is mounted without synchronous discard", m.Mountpoint)
 	if m.has("discard", "discard=sync") {
 		discard = Found(Warning, "discard", "%s is mounted with discard; each deleted file can stall all appends",
-			m.point).WithFix("mount -o remount,nodiscard %s && systemctl enable --now fstrim.timer, "+
-			"and remove the option from /etc/fstab", m.point)
+			m.Mountpoint).WithFix("mount -o remount,nodiscard %s && systemctl enable --now fstrim.timer, "+
+			"and remove the option from /etc/fstab", m.Mountpoint)
 	}
 	return []Finding{f, discard}
 }
