@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"net"
 	"os"
 	"os/exec"
 	"os/signal"
@@ -17,6 +16,8 @@ import (
 	"strings"
 	"syscall"
 	"time"
+
+	systemd "github.com/coreos/go-systemd/v22/daemon"
 
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/internal/base/retry"
@@ -381,10 +382,7 @@ func (d *daemon) introduceOwner() {
 
 // notifyReady tells systemd that the directory is mounted, if systemd asks for that.
 func notifyReady() {
-	if socket, err := net.Dial("unixgram", os.Getenv(envNotify)); err == nil {
-		_, _ = socket.Write([]byte("READY=1")) // If this fails, systemd reports a timeout.
-		_ = socket.Close()
-	}
+	_, _ = systemd.SdNotify(false, systemd.SdNotifyReady) // If this fails, systemd reports a timeout.
 }
 
 func (d *daemon) run(ctx context.Context) error {

@@ -6,9 +6,9 @@ import (
 	"io/fs"
 	"math"
 	"os"
-	"syscall"
 	"time"
-	"unsafe"
+
+	"golang.org/x/term"
 
 	"github.com/btrlog/btrlog/internal/base/spool"
 )
@@ -137,16 +137,11 @@ func SizeOf(r io.Reader) int64 {
 	return max(st.Size()-at, 0)
 }
 
-// IsTerminal reports whether w is a terminal. Only terminals support the TCGETS ioctl.
+// IsTerminal reports whether w is a terminal.
 func IsTerminal(w any) bool {
 	if spooled, ok := w.(*spool.Writer); ok {
 		w = spooled.Unwrap()
 	}
 	f, ok := w.(*os.File)
-	if !ok {
-		return false
-	}
-	var settings syscall.Termios
-	_, _, errno := syscall.Syscall(syscall.SYS_IOCTL, f.Fd(), syscall.TCGETS, uintptr(unsafe.Pointer(&settings)))
-	return errno == 0
+	return ok && term.IsTerminal(int(f.Fd()))
 }

@@ -10,6 +10,7 @@ import (
 	"regexp"
 	"strings"
 
+	"github.com/hbollon/go-edlib"
 	"github.com/spf13/cobra"
 
 	"github.com/btrlog/btrlog/internal/base/input"
@@ -168,29 +169,7 @@ func nearest(typed string, names []string) []string {
 
 // editDistance counts the insertions, deletions, substitutions and adjacent swaps that turn a into
 // b.
-func editDistance(a, b string) int {
-	d := make([][]int, len(a)+1)
-	for i := range d {
-		d[i] = make([]int, len(b)+1)
-		d[i][0] = i
-	}
-	for j := range d[0] {
-		d[0][j] = j
-	}
-	for i := 1; i <= len(a); i++ {
-		for j := 1; j <= len(b); j++ {
-			wrong := 1
-			if a[i-1] == b[j-1] {
-				wrong = 0
-			}
-			d[i][j] = min(d[i-1][j]+1, d[i][j-1]+1, d[i-1][j-1]+wrong)
-			if i > 1 && j > 1 && a[i-1] == b[j-2] && a[i-2] == b[j-1] {
-				d[i][j] = min(d[i][j], d[i-2][j-2]+1)
-			}
-		}
-	}
-	return d[len(a)][len(b)]
-}
+func editDistance(a, b string) int { return edlib.OSADamerauLevenshteinDistance(a, b) }
 
 // NoArgs rejects all positional arguments.
 func NoArgs(_ *cobra.Command, args []string) error {

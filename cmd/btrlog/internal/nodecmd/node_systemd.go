@@ -3,10 +3,10 @@ package nodecmd
 import (
 	"context"
 	"log/slog"
-	"net"
 	"os"
-	"strconv"
 	"time"
+
+	"github.com/coreos/go-systemd/v22/daemon"
 
 	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
 )
@@ -19,8 +19,12 @@ func supervise(ctx context.Context, address string, healthy func() error, logger
 	if socket == "" {
 		return
 	}
-	feedWatchdog(ctx, watchdogTimeout(), "STATUS=serving at "+address, healthy, func(state string) {
-		if err := notify(socket, state); err != nil {
+	timeout, err := daemon.SdWatchdogEnabled(false)
+	if err != nil {
+		logger.Warn("cannot feed systemd's watchdog, which may restart the node", "error", err)
+	}
+	feedWatchdog(ctx, timeout, "STATUS=serving at "+address, healthy, func(state string) {
+		if _, err := daemon.SdNotify(false, state); err != nil {
 			logger.Warn("cannot report to systemd, which may restart the node", "socket", socket, "error", err)
 		}
 	})
@@ -49,30 +53,4 @@ func feedWatchdog(ctx context.Context, timeout time.Duration, status string, hea
 			}
 		}
 	}
-}
-
-// watchdogTimeout returns the unit's WatchdogSec, or zero if no watchdog watches this process.
-func watchdogTimeout() time.Duration {
-	if pid := os.Getenv("WATCHDOG_PID"); pid != "" && pid != strconv.Itoa(os.Getpid()) {
-		return 0
-	}
-	micros, err := strconv.ParseUint(os.Getenv("WATCHDOG_USEC"), 10, 48)
-	if err != nil {
-		return 0
-	}
-	return time.Duration(micros) * time.Microsecond
-}
-
-// notify sends one report. It connects each time, because systemd may have replaced the socket.
-func notify(socket, state string) error {
-	conn, err := net.Dial("unixgram", socket)
-	if err != nil {
-		return err
-	}
-	defer conn.Close()
-	if err := conn.SetWriteDeadline(time.Now().Add(5 * time.Second)); err != nil {
-		return err
-	}
-	_, err = conn.Write([]byte(state))
-	return err
 }

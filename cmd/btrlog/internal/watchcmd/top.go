@@ -10,11 +10,10 @@ import (
 	"os"
 	"slices"
 	"strings"
-	"syscall"
 	"time"
-	"unsafe"
 
 	"github.com/spf13/cobra"
+	"golang.org/x/term"
 
 	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
 	"github.com/btrlog/btrlog/internal/cluster/protection"
@@ -171,11 +170,9 @@ func paint(w io.Writer, lines []string) {
 
 // terminalSize returns 80 by 24 if the size is unknown.
 func terminalSize(w io.Writer) (columns, rows int) {
-	var size [4]uint16
 	if f, ok := w.(*os.File); ok {
-		_, _, errno := syscall.Syscall(syscall.SYS_IOCTL, f.Fd(), syscall.TIOCGWINSZ, uintptr(unsafe.Pointer(&size)))
-		if errno == 0 && size[0] > 0 && size[1] > 2 {
-			return int(size[1]), int(size[0])
+		if columns, rows, err := term.GetSize(int(f.Fd())); err == nil && rows > 0 && columns > 2 {
+			return columns, rows
 		}
 	}
 	return 80, 24
