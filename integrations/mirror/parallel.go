@@ -3,6 +3,8 @@ package mirror
 import (
 	"context"
 
+	"golang.org/x/sync/semaphore"
+
 	"github.com/btrlog/btrlog/internal/base/parallel"
 )
 
@@ -17,7 +19,7 @@ const (
 	budgetUnits = 32
 )
 
-// slots is a semaphore.
+// slots is a semaphore on which a select can wait.
 type slots chan struct{}
 
 func (s slots) take(ctx context.Context) error {
@@ -36,28 +38,16 @@ func each[T any](ctx context.Context, items []T, atOnce int, work func(ctx conte
 	return parallel.Each(ctx, atOnce, parallel.Indexes(items), work)
 }
 
-// budget limits memory. Callers take turns, so that two large ones cannot each hold a part.
-type budget struct{ turn, units slots }
+// budget limits memory.
+type budget struct{ units *semaphore.Weighted }
 
-func newBudget() *budget { return &budget{turn: make(slots, 1), units: make(slots, budgetUnits)} }
+func newBudget() *budget { return &budget{semaphore.NewWeighted(budgetUnits)} }
 
 // reserve waits for room. More than the whole budget gets the whole budget.
 func (b *budget) reserve(ctx context.Context, bytes int64) (release func(), err error) {
-	taken := 0
-	release = func() {
-		for range taken {
-			b.units.give()
-		}
+	n := min(bytes/budgetUnit+1, budgetUnits)
+	if b.units.Acquire(ctx, n) != nil {
+		return nil, context.Cause(ctx)
 	}
-	if err := b.turn.take(ctx); err != nil {
-		return nil, err
-	}
-	defer b.turn.give()
-	for ; int64(taken) < min(bytes/budgetUnit+1, budgetUnits); taken++ {
-		if err := b.units.take(ctx); err != nil {
-			release()
-			return nil, err
-		}
-	}
-	return release, nil
+	return func() { b.units.Release(n) }, nil
 }

@@ -7,6 +7,8 @@ import (
 	"iter"
 	"sync"
 
+	"golang.org/x/sync/semaphore"
+
 	"github.com/btrlog/btrlog/internal/base/retry"
 )
 
@@ -19,24 +21,20 @@ func Each[T any](
 	ctx, fail := context.WithCancelCause(ctx)
 	defer fail(nil)
 	calls := retry.HideCause(ctx)
-	running := make(chan struct{}, atOnce)
+	running := semaphore.NewWeighted(int64(atOnce))
 	var all sync.WaitGroup
 
 	for input, err := range inputs {
 		if err != nil {
 			fail(err)
 		}
-		select {
-		case running <- struct{}{}:
-		case <-ctx.Done():
-		}
-		if ctx.Err() != nil {
+		if running.Acquire(ctx, 1) != nil {
 			break
 		}
 
 		all.Go(func() {
 			// The place is free only after fail, so that no further call starts in it.
-			defer func() { <-running }()
+			defer running.Release(1)
 			if err := work(calls, input); err != nil {
 				fail(err)
 			}
