@@ -173,6 +173,9 @@ func ReadFile(path string) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
+	if err := input.NoZeros(text); err != nil {
+		return nil, fmt.Errorf("%s: %w", path, err)
+	}
 	lines := strings.Split(string(text), "\n")
 	for i, line := range lines {
 		lines[i] = input.Trim(line)

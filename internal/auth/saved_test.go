@@ -104,6 +104,10 @@ func TestCredentialsAsPeopleSaveThem(t *testing.T) {
 			t.Errorf("the token file %.20q: %v", text, err)
 		}
 	}
+	_, err = open(strings.Clone, map[string]string{TokenFile: strings.Join(strings.Split(token, ""), "\x00")})
+	if err == nil || !strings.Contains(err.Error(), "UTF-16 without a byte order mark") {
+		t.Errorf("a token in UTF-16 without a mark: %v", err)
+	}
 	_, err = open(strings.Clone, map[string]string{IssuersFile: issuers + issuers})
 	if err == nil || !strings.Contains(err.Error(), "issuers.json: line 4: there is text after") {
 		t.Errorf("two lists of issuers: %v", err)

@@ -121,13 +121,20 @@ func TestText(t *testing.T) {
 		for _, mark := range []string{"", byteOrderMark} {
 			text := mark + strings.ReplaceAll(clean, "\n", end)
 			files := [][]byte{[]byte(text), []byte(text + "\x1a")}
+			var refused [][]byte
 			for _, order := range []binary.ByteOrder{binary.LittleEndian, binary.BigEndian} {
-				for _, units := range []any{utf16.Encode([]rune(text)), []rune(text)} {
-					raw, err := binary.Append(nil, order, units)
-					if err != nil {
-						t.Fatal(err)
-					}
-					files = append(files, raw)
+				utf16File, _ := binary.Append(nil, order, utf16.Encode([]rune(text))) // both are of fixed size
+				utf32File, _ := binary.Append(nil, order, []rune(text))
+				refused = append(refused, utf32File)
+				if mark == "" {
+					refused = append(refused, utf16File)
+				} else {
+					files = append(files, utf16File)
+				}
+			}
+			for _, raw := range refused {
+				if got, err := Text(raw); err != nil || NoZeros(got) == nil {
+					t.Errorf("%q is read as %q, %v, which a parser could accept", raw, got, err)
 				}
 			}
 			for _, raw := range files {
@@ -141,8 +148,7 @@ func TestText(t *testing.T) {
 		text, err := Text([]byte(s))
 		return string(text), err
 	}, map[string]string{
-		"": "", "/caf\xe9": "/caf\xe9", "\ufeffa\n\ufeffb": "a\nb", "\xff\xfea\x00b": "!ends within",
-		"\xff\xfe#\x00\n\x00a = 1\n": "!another encoding",
+		"": "", "/caf\xe9": "/caf\xe9", "\ufeffa\n\ufeffb": "a\nb",
 	})
 }
 
@@ -150,6 +156,7 @@ func TestJSON(t *testing.T) {
 	check(t, func(s string) (v []struct{ A int }, err error) { return v, JSON([]byte(s), &v) }, map[string]string{
 		"[]\n[]": "!line 2: there is text after", "[]]": "!text after", "[\n{},\n]": "!line 3", "[": "!ends before",
 		`[{"B":1}]`: "!unknown field", "[\n{\"A\":\"1\"}]": "!line 2", "[] \n": "[]",
+		"[\x00]\x00": "!UTF-16 without",
 	})
 }
 

@@ -6,7 +6,6 @@ package input
 
 import (
 	"bytes"
-	"encoding/binary"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -15,8 +14,10 @@ import (
 	"strconv"
 	"strings"
 	"unicode"
-	"unicode/utf16"
 	"unicode/utf8"
+
+	encoding "golang.org/x/text/encoding/unicode"
+	"golang.org/x/text/transform"
 )
 
 // MaxFileBytes limits how much is read, in case the user names the wrong file.
@@ -56,69 +57,36 @@ const byteOrderMark = "\ufeff"
 
 var lineEnds = strings.NewReplacer("\r\r\n", "\n", "\r\n", "\n", "\r", "\n")
 
-// Text converts UTF-16 and UTF-32 to UTF-8, ends every line with LF, and drops byte order marks and
-// a final Ctrl-Z. Other bytes stay as they are, because a path need not be UTF-8.
+// Decode drops a byte order mark, and converts UTF-16 with such a mark to UTF-8. Other bytes stay
+// as they are, because a path need not be UTF-8.
+func Decode(raw []byte) ([]byte, error) {
+	text, _, err := transform.Bytes(encoding.BOMOverride(transform.Nop), raw)
+	return text, err
+}
+
+// Text is like [Decode], but also ends every line with LF, and drops a final Ctrl-Z.
 func Text(raw []byte) ([]byte, error) {
-	text := string(raw)
-	if width, order := encodingOf(raw); width > 1 {
-		if len(raw)%width != 0 {
-			return nil, fmt.Errorf("it is UTF-%d that ends within a character; save it as UTF-8", 8*width)
-		}
-		text = decode(raw, width, order)
-		if mixed(raw, width, order) {
-			return nil, fmt.Errorf("it begins as UTF-%d, but goes on in another encoding; save it as UTF-8", 8*width)
-		}
-	}
-	text = strings.TrimSuffix(lineEnds.Replace(text), "\x1a")
+	decoded, err := Decode(raw)
+	text := strings.TrimSuffix(lineEnds.Replace(string(decoded)), "\x1a")
 	// A mark may begin any line, because files are joined with cat.
-	return []byte(strings.ReplaceAll(strings.TrimLeft(text, byteOrderMark), "\n"+byteOrderMark, "\n")), nil
+	return []byte(strings.ReplaceAll(strings.TrimLeft(text, byteOrderMark), "\n"+byteOrderMark, "\n")), err
 }
 
-// encodingOf returns the width of a code unit. Without a mark it relies on the first character,
-// which is ASCII in all of our files.
-func encodingOf(raw []byte) (int, binary.ByteOrder) {
-	for _, width := range []int{4, 2} {
-		for _, order := range []binary.ByteOrder{binary.LittleEndian, binary.BigEndian} {
-			if len(raw) < width {
-				continue
-			}
-			if c := unit(raw, width, order); c == 0xfeff || c >= '\t' && c <= '~' {
-				return width, order
-			}
-		}
+// NoZeros is a rule that all of our grammars share: no line, name or value contains a zero byte.
+func NoZeros[T string | []byte](text T) error {
+	if strings.Contains(string(text), "\x00") {
+		return errors.New("it contains a zero byte, as UTF-32 and UTF-16 without a byte order mark do; " +
+			"save it as UTF-8")
 	}
-	return 1, nil
-}
-
-func unit(raw []byte, width int, order binary.ByteOrder) rune {
-	if width == 2 {
-		return rune(order.Uint16(raw))
-	}
-	return rune(order.Uint32(raw))
-}
-
-func decode(raw []byte, width int, order binary.ByteOrder) string {
-	var runes []rune
-	for ; len(raw) > 0; raw = raw[width:] {
-		c := unit(raw, width, order)
-		if last := len(runes) - 1; last >= 0 && utf16.DecodeRune(runes[last], c) != unicode.ReplacementChar {
-			runes[last] = utf16.DecodeRune(runes[last], c)
-		} else {
-			runes = append(runes, c)
-		}
-	}
-	return string(runes)
-}
-
-// mixed reports whether a line of ASCII was appended, as 'echo >>' does. As UTF-16 it would turn
-// into other characters, and could vanish in a comment.
-func mixed(raw []byte, width int, order binary.ByteOrder) bool {
-	return raw[len(raw)-1] == '\n' && unit(raw[len(raw)-width:], width, order) != '\n'
+	return nil
 }
 
 // JSON decodes exactly one value, and refuses unknown fields, and keys that are repeated in any
 // case. Errors name the line if they can.
 func JSON(text []byte, into any) error {
+	if err := NoZeros(text); err != nil {
+		return err
+	}
 	line := func(offset int64) int { return 1 + bytes.Count(text[:min(offset, int64(len(text)))], []byte("\n")) }
 	d := json.NewDecoder(bytes.NewReader(text))
 	d.DisallowUnknownFields()

@@ -141,9 +141,9 @@ func ParseKeys(text []byte) (*Keys, error) {
 	k, n := &Keys{}, 0
 	for line := range bytes.Lines(text) {
 		n++
-		var err error
+		err := input.NoZeros(line)
 		switch fields := strings.Fields(input.Value(string(line))); {
-		case len(fields) == 0:
+		case err != nil, len(fields) == 0:
 		case k.Ring == 0:
 			err = k.parseHead(fields)
 		default:

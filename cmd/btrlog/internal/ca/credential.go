@@ -102,7 +102,8 @@ func readCredentialFile(path string, stdin io.Reader) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	return input.Text(raw)
+	text, err := input.Text(raw)
+	return text, errors.Join(err, input.NoZeros(text))
 }
 
 func readCertificates(path string) ([]*x509.Certificate, error) {

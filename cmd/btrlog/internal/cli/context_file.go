@@ -49,15 +49,12 @@ const byteOrderMark = "\ufeff"
 // Comments stay. So do the line ends and a byte order mark, because they decide which reading of a
 // path is in use; see paths.go.
 func (c *config) edited(values map[string]string) (string, error) {
-	raw := strings.TrimSuffix(c.raw, "\x1a")
-	if strings.Contains(raw, "\x00") { // UTF-16 is read in the same way as UTF-8 with a mark
-		text, err := input.Text([]byte(c.raw))
-		if err != nil {
-			return "", fmt.Errorf("%s: %w", c.path, err)
-		}
-		raw = byteOrderMark + string(text)
+	text, err := input.Decode([]byte(c.raw))
+	if err != nil {
+		return "", fmt.Errorf("%s: %w", c.path, err)
 	}
-	raw, hasMark := strings.CutPrefix(raw, byteOrderMark)
+	hasMark := string(text) != c.raw // UTF-16 is read in the same way as UTF-8 with a mark
+	raw := strings.TrimSuffix(string(text), "\x1a")
 
 	lineEnd := cmp.Or(rawLine.FindStringSubmatch(raw)[2], "\n")
 	var lines []string

@@ -131,6 +131,9 @@ func parseConfig(text string) ([]entry, error) {
 	first := map[string]int{}
 	for i, line := range strings.Split(text, "\n") {
 		n := i + 1
+		if err := input.NoZeros(line); err != nil {
+			return nil, fmt.Errorf("%d: %w", n, err)
+		}
 		line = input.Trim(line)
 		if line == "" || line[0] == '#' || line[0] == ';' {
 			continue

@@ -100,6 +100,10 @@ func (c *config) borrowStoreKeys(cmd *cobra.Command) {
 	if err != nil {
 		return
 	}
+	if err := input.NoZeros(text); err != nil {
+		warn(cmd, "the store's keys in %s are not used: %v", path, err)
+		return
+	}
 
 	variables := map[string]string{}
 	for line := range strings.Lines(string(text)) {

@@ -117,18 +117,22 @@ func (p *passwordFlag) set(cmd *cobra.Command, store func(password string) error
 		_, err := fmt.Fprintln(cmd.OutOrStdout(), password)
 		return err
 	}
-	var text []byte
+	var raw []byte
 	var err error
 	if *p == "-" {
-		text, err = io.ReadAll(io.LimitReader(cmd.InOrStdin(), 1<<16))
+		raw, err = io.ReadAll(io.LimitReader(cmd.InOrStdin(), 1<<16))
 	} else {
-		text, err = input.ReadFile(string(*p))
+		raw, err = input.ReadRaw(string(*p))
 	}
 	if err != nil {
 		return err
 	}
-	password := strings.TrimRight(strings.TrimPrefix(string(text), "\ufeff"), "\r\n")
-	if password == "" || strings.ContainsAny(password, "\r\n\x00") || strings.TrimSpace(password) != password {
+	text, err := input.Text(raw)
+	if err = errors.Join(err, input.NoZeros(text)); err != nil {
+		return cli.Usagef("--password-file: %w", err)
+	}
+	password := strings.TrimRight(string(text), "\n")
+	if password == "" || strings.Contains(password, "\n") || strings.TrimSpace(password) != password {
 		return cli.Usagef("--password-file must hold one line, with the password and no spaces around it")
 	}
 	return store(password)

@@ -190,6 +190,9 @@ func (o *pgRunOptions) configs(cmd *cobra.Command) (configs []postgres.ReceiverC
 var serverLine = regexp.MustCompile(`^([\w.-]+)((?:\s+--\S+)*)\s+(\w.*)$`)
 
 func parseServerLine(line string, defaults postgres.ReceiverConfig) (config postgres.ReceiverConfig, err error) {
+	if err := input.NoZeros(line); err != nil {
+		return config, err
+	}
 	parts := serverLine.FindStringSubmatch(line)
 	if parts == nil || strings.Contains(strings.Join(strings.Fields(parts[3]), " "), " --") {
 		return config, errors.New("the line must have the form LOG [--flag=value ...] DSN")

@@ -46,6 +46,9 @@ func readText(flag, path string) (string, error) {
 	if err == nil {
 		text, err = input.Text(text)
 	}
+	if err == nil {
+		err = input.NoZeros(text)
+	}
 	if err != nil {
 		return "", fmt.Errorf("--%s: %w", flag, err)
 	}

@@ -10,6 +10,8 @@ import (
 	"strings"
 
 	"github.com/xdg-go/scram"
+
+	"github.com/btrlog/btrlog/internal/base/input"
 )
 
 // iterations is PostgreSQL's default.
@@ -27,8 +29,11 @@ var verifierForm = regexp.MustCompile(`^SCRAM-SHA-256\$(\d+):([^$]+)\$([^:]+):(.
 // the other users out. A line that is probably mistyped gets one too.
 func ParseUsers(text string) (users Users, warnings []string, _ error) {
 	users = Users{}
-	for i, line := range strings.Split(strings.TrimPrefix(text, "\ufeff"), "\n") {
-		if line = strings.TrimSuffix(line, "\r"); strings.TrimSpace(line) == "" || line[0] == '#' {
+	for i, line := range strings.Split(text, "\n") {
+		if err := input.NoZeros(line); err != nil {
+			return nil, nil, fmt.Errorf("line %d: %w", i+1, err)
+		}
+		if strings.TrimSpace(line) == "" || line[0] == '#' {
 			continue
 		}
 		name, secret, _ := strings.Cut(line, ":")
