@@ -121,7 +121,7 @@ func TestConfigSearchPath(t *testing.T) {
 func TestConfigMistakes(t *testing.T) {
 	dir := t.TempDir()
 	for i, c := range []struct{ text, want string }{
-		{"#\x00\n\x00", ":1: it contains a zero byte, as UTF-32 and UTF-16 without a byte order mark do"},
+		{"#\x00\n\x00", ":2: it contains a zero byte, as UTF-32 and UTF-16 without a byte order mark do"},
 		{"nodse = 127.0.0.1:1\n", `:1: unknown key "nodse"; did you mean nodes?`},
 		{"\n# x\nnode.listn = :1\n", `:3: unknown key "node.listn"; did you mean node.listen?`},
 		{"colour = red\n", `:1: unknown key "colour"; 'btrlog config template' prints all keys`},

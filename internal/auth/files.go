@@ -173,7 +173,8 @@ func ReadFile(path string) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := input.NoZeros(text); err != nil {
+	// Programs in C may end a PEM file as they end a string.
+	if err := input.NoZeros(bytes.TrimRight(text, "\x00")); err != nil {
 		return nil, fmt.Errorf("%s: %w", path, err)
 	}
 	lines := strings.Split(string(text), "\n")

@@ -104,6 +104,9 @@ func TestCredentialsAsPeopleSaveThem(t *testing.T) {
 			t.Errorf("the token file %.20q: %v", text, err)
 		}
 	}
+	if _, err := open(strings.Clone, map[string]string{KeyFile: string(key) + "\x00"}); err != nil {
+		t.Errorf("a key that ends with a zero byte: %v", err)
+	}
 	_, err = open(strings.Clone, map[string]string{TokenFile: strings.Join(strings.Split(token, ""), "\x00")})
 	if err == nil || !strings.Contains(err.Error(), "UTF-16 without a byte order mark") {
 		t.Errorf("a token in UTF-16 without a mark: %v", err)

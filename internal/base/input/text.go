@@ -72,7 +72,7 @@ func Text(raw []byte) ([]byte, error) {
 	return []byte(strings.ReplaceAll(strings.TrimLeft(text, byteOrderMark), "\n"+byteOrderMark, "\n")), err
 }
 
-// NoZeros is a rule that all of our grammars share: no line, name or value contains a zero byte.
+// NoZeros is a rule that all of our grammars share: no name or value contains a zero byte.
 func NoZeros[T string | []byte](text T) error {
 	if strings.Contains(string(text), "\x00") {
 		return errors.New("it contains a zero byte, as UTF-32 and UTF-16 without a byte order mark do; " +

@@ -141,8 +141,9 @@ func ParseKeys(text []byte) (*Keys, error) {
 	k, n := &Keys{}, 0
 	for line := range bytes.Lines(text) {
 		n++
-		err := input.NoZeros(line)
-		switch fields := strings.Fields(input.Value(string(line))); {
+		value := input.Value(string(line))
+		err := input.NoZeros(value)
+		switch fields := strings.Fields(value); {
 		case err != nil, len(fields) == 0:
 		case k.Ring == 0:
 			err = k.parseHead(fields)

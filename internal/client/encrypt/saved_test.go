@@ -19,11 +19,14 @@ func TestKeyFileAsPeopleSaveIt(t *testing.T) {
 		"BOM":      "\ufeff" + clean,
 		"UTF-16":   string(wide),
 		"CR":       strings.ReplaceAll(clean, "\n", "\r"),
-		"comments": strings.ReplaceAll(clean, "\n", "  # a note\r\n"),
+		"comments": strings.ReplaceAll(clean, "\n", "  # a\x00note\r\n"),
 		"capitals": strings.ReplaceAll(strings.ToUpper(clean), strings.ToUpper(fileMagic), fileMagic),
 	} {
 		if k, err := ParseKeys([]byte(text)); err != nil || string(k.Text()) != clean {
 			t.Errorf("%s: other keys, or %v", name, err)
 		}
+	}
+	if _, err := ParseKeys(wide[2:]); err == nil || !strings.Contains(err.Error(), "without a byte order mark") {
+		t.Errorf("UTF-16 without a mark: %v", err)
 	}
 }

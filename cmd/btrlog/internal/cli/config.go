@@ -46,9 +46,10 @@ Flags, variables and the file take values in the same forms:
   sockets     /run/csi.sock, unix:///run/csi.sock
   paths       may begin with ~ or $HOME
 
-Text files may be UTF-8 or UTF-16, with any line ends. If a path, store or root already
-holds data with its quotes, ~, comment or spaces taken literally, commands use it and
-warn. If the plain form holds data too, they refuse to choose.`
+Text files may be UTF-8, or UTF-16 with a byte order mark, and have any line ends. If a
+path, store or root already holds data with its quotes, ~, comment or spaces taken
+literally, commands use it and warn. If the plain form holds data too, they refuse to
+choose.`
 
 // ConfigCommand returns the command 'btrlog config'.
 func ConfigCommand() *cobra.Command {

@@ -131,12 +131,12 @@ func parseConfig(text string) ([]entry, error) {
 	first := map[string]int{}
 	for i, line := range strings.Split(text, "\n") {
 		n := i + 1
-		if err := input.NoZeros(line); err != nil {
-			return nil, fmt.Errorf("%d: %w", n, err)
-		}
 		line = input.Trim(line)
 		if line == "" || line[0] == '#' || line[0] == ';' {
 			continue
+		}
+		if err := input.NoZeros(line); err != nil {
+			return nil, fmt.Errorf("%d: %w", n, err)
 		}
 		key, value, ok := strings.Cut(line, "=")
 		key, value = input.Trim(key), input.Trim(value)

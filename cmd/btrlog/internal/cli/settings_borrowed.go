@@ -100,16 +100,16 @@ func (c *config) borrowStoreKeys(cmd *cobra.Command) {
 	if err != nil {
 		return
 	}
-	if err := input.NoZeros(text); err != nil {
-		warn(cmd, "the store's keys in %s are not used: %v", path, err)
-		return
-	}
 
 	variables := map[string]string{}
 	for line := range strings.Lines(string(text)) {
 		name, value, found := strings.Cut(input.Trim(line), "=")
 		if !found || strings.ContainsAny(name, "#;") || strings.HasPrefix(name, EnvPrefix) {
 			continue
+		}
+		if err := input.NoZeros(name); err != nil {
+			warn(cmd, "the store's keys in %s are not used: %v", path, err)
+			return
 		}
 		name = input.Trim(name)
 		if os.Getenv(name) != "" {

@@ -30,11 +30,11 @@ var verifierForm = regexp.MustCompile(`^SCRAM-SHA-256\$(\d+):([^$]+)\$([^:]+):(.
 func ParseUsers(text string) (users Users, warnings []string, _ error) {
 	users = Users{}
 	for i, line := range strings.Split(text, "\n") {
-		if err := input.NoZeros(line); err != nil {
-			return nil, nil, fmt.Errorf("line %d: %w", i+1, err)
-		}
 		if strings.TrimSpace(line) == "" || line[0] == '#' {
 			continue
+		}
+		if err := input.NoZeros(line); err != nil {
+			return nil, nil, fmt.Errorf("line %d: %w", i+1, err)
 		}
 		name, secret, _ := strings.Cut(line, ":")
 		if _, twice := users[name]; name == "" || secret == "" || twice {

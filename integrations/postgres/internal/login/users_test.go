@@ -46,3 +46,10 @@ func TestUsersAsOtherToolsWriteThem(t *testing.T) {
 		}
 	}
 }
+
+func TestUsersInUTF16WithoutAMarkAreRefused(t *testing.T) {
+	users, _, err := ParseUsers("\x00a\x00:\x00b\x00\n")
+	if !strings.Contains(fmt.Sprint(err), "without a byte order mark") {
+		t.Errorf("got %d users, and the error %v", len(users), err)
+	}
+}
