@@ -120,6 +120,11 @@ func TestANarrowedRunDoesNotVouchForTheWhole(t *testing.T) {
 	p.checkRuns("with a setting", "app other")
 	t.Setenv("SOME_TESTS", "")
 	p.checkRuns("without it", "app other")
+	p.table[1].command += "; : ${ITS_FLAGS:-}"
+	t.Setenv("ITS_FLAGS", "-run TestOne")
+	p.checkRuns("with a setting of one stage", "other")
+	t.Setenv("ITS_FLAGS", "")
+	p.checkRuns("without that", "other")
 	t.Setenv("BASE", "main")
 	p.checkRuns("with a base", "")
 }

@@ -1,6 +1,6 @@
-// Command ci runs the project's checks. The tables in stages.go and release.go declare each stage
-// once. race.go adds one for each module, and fuzz.go one for each fuzz target. "make test",
-// "make check", .ci/run and the hosted workflows all select their stages from those.
+// Command ci runs the project's checks. The tables in stages.go, release.go and extra.go declare
+// each stage once. race.go adds one for each module, and fuzz.go one for each fuzz target.
+// "make test", "make check", .ci/run and the hosted workflows all select their stages from those.
 //
 // Call it through .ci/checks, which builds it and starts it in the root of the checkout.
 package main
@@ -25,7 +25,7 @@ const usage = `Usage: .ci/checks COMMAND
   run STAGE...    runs these stages, and fails if the machine lacks what one needs
   GROUP...        runs the stages of these groups, one group after the other: quick is "make test",
                   short is the rest of .ci/run, long is the rest of "make check-all", and nightly
-                  and final are the rest of "make release-check"
+                  and final are the rest of "make release-check"; extra is in none of them
   due             shows the stages of both tiers that have not passed with their present inputs
   changed [BASE]  runs those stages; with BASE, only the ones that the changes since that commit touch
   complete GROUP...
@@ -186,10 +186,10 @@ func names(table []stage) []string {
 }
 
 func list(out io.Writer, table []stage) {
-	const row = "%-16s %-8s %s\n"
+	const row = "%-18s %-8s %s\n"
 	say(out, row, "STAGE", "GROUP", "COMMAND")
 	for _, s := range table {
-		say(out, row, s.name, s.group, s.command)
+		say(out, row, s.name, s.group, strings.ReplaceAll(s.command, "\n", "\n"+strings.Repeat(" ", 28)))
 	}
 }
 

@@ -22,7 +22,7 @@ type shortForm struct {
 // time, memory or allocations, all of which the detector changes.
 var shortForms = map[string]shortForm{
 	"bindings":   {packages: "./internal/guest", tests: "AKindProtectsItsLog AHoleCutsTheTailBehindIt"},
-	"cmd/btrlog": {packages: "./internal/logcmd", flags: tagsFlag("TAGS_VOLUMES")},
+	"cmd/btrlog": {packages: "./internal/logcmd", flags: "-tags $TAGS_VOLUMES"},
 
 	"integrations/csi": {packages: ".", tests: "ASnapshotOutlivesItsVolume AVolumeOutlivesThePlugin", program: true,
 		flags: "-exec 'unshare --mount-proc --pid --fork --kill-child'", needs: []need{root, fuse, namespaces}},
@@ -40,14 +40,11 @@ var shortForms = map[string]shortForm{
 		tests: "FollowersFillWholeBatchesInTurns PlacesHoldsAndTrims ProofsOutlastTrimsAndKeys"},
 
 	"objstore/azure": {packages: ".", tests: "Outcomes List"},
-	"objstore/gcs":   {packages: ".", tests: "Outcomes List", flags: tagsFlag("TAGS_FULL")},
+	"objstore/gcs":   {packages: ".", tests: "Outcomes List", flags: "-tags $TAGS_FULL"},
 	"objstore/s3":    {packages: ".", tests: "Outcomes EmptyPages"},
 
 	"test/drills": {packages: "./torture ./torture/fabric ./torture/history ./powercut/disk"},
 }
-
-// tagsFlag lets the stage's shell read a set of build tags.
-func tagsFlag(set string) string { return fmt.Sprintf(`-tags "$(. %s && echo "$%s")"`, tagSets, set) }
 
 // withoutRaceStage names the modules that get no such stage, and why.
 var withoutRaceStage = map[string]string{
@@ -71,7 +68,7 @@ func (t *tree) raceStages() (stages []stage) {
 func (f shortForm) stage(module string) stage {
 	command := fmt.Sprintf(".ci/race %s %s", module, cmp.Or(f.packages, "./..."))
 	if f.tests != "" {
-		command += fmt.Sprintf(" -run '^Test(%s)$'", strings.ReplaceAll(f.tests, " ", "|"))
+		command += " -run " + only(f.tests)
 	}
 	if f.program {
 		command = "WITH_PROGRAM=1 " + command

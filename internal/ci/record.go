@@ -65,7 +65,7 @@ func (r *record) watch(ctx context.Context, s stage, run func() result) result {
 // digest sums up the command, the version of Go, the settings and the inputs of a stage.
 func (r *record) digest(ctx context.Context, s stage) (string, error) {
 	sum := sha256.New()
-	say(sum, "%q %q %q\n", s.command, runtime.Version(), settings())
+	say(sum, "%q %q %q\n", s.command, runtime.Version(), settings(s))
 
 	in := r.tree.inputsOf(s)
 	files, err := gitList(ctx, "ls-files", "--cached", "--others", "--exclude-standard")
@@ -127,20 +127,21 @@ func describe(out io.Writer, file string) error {
 
 var (
 	makeSetting  = regexp.MustCompile(`(?m)^(\w+) \?=`)
+	stageSetting = regexp.MustCompile(`\$\{(\w+):-`)
 	otherSetting = regexp.MustCompile(
 		`^(BTRLOG\w*|GO(FLAGS|ARCH|OS|EXPERIMENT|DEBUG|WORK)|CC|CFLAGS|CHROMIUM|DETECT_RACES|PLAIN)$`)
 )
 
 // settings returns the variables of the environment that change what a stage does. Without them, a
 // run with KAFKA='-run TestOne' would vouch for all of the gateway's tests.
-func settings() (set []string) {
+func settings(s stage) (set []string) {
 	makefile, _ := os.ReadFile("Makefile") // the stage reports a Makefile that it cannot read
-	ofMake := captures(makeSetting, makefile)
+	known := append(captures(makeSetting, makefile), captures(stageSetting, []byte(s.command))...)
 
 	for _, variable := range os.Environ() {
 		name, value, _ := strings.Cut(variable, "=")
 		// BASE only selects the stages.
-		if value != "" && name != "BASE" && (slices.Contains(ofMake, name) || otherSetting.MatchString(name)) {
+		if value != "" && name != "BASE" && (slices.Contains(known, name) || otherSetting.MatchString(name)) {
 			set = append(set, name+"="+strings.TrimSpace(value))
 		}
 	}

@@ -51,7 +51,8 @@ const killDelay = 10 * time.Second
 // runAll runs the stages, also after one has failed, and prints a summary.
 //
 // The stages that need the machine run first, one at a time, and then the light ones in pairs. All
-// of them often wait, so the background runs beside them.
+// of them often wait, so the background runs beside them. It runs in pairs too, because a linter
+// uses only one core.
 func (r *runner) runAll(ctx context.Context, chosen []stage) error {
 	if err := os.MkdirAll(r.logs, 0o755); err != nil {
 		return err
@@ -71,10 +72,10 @@ func (r *runner) runAll(ctx context.Context, chosen []stage) error {
 	}
 	var others sync.WaitGroup
 	others.Go(func() { drain(background, inBackground) })
+	others.Go(func() { drain(background, inBackground) })
 	drain(alone, inForeground)
 	others.Go(func() { drain(paired, inBackground) })
 	drain(paired, inBackground)
-	drain(background, inBackground)
 	others.Wait()
 	err := r.summarize(results, time.Since(began))
 	return cmp.Or(err, ctx.Err())
@@ -162,7 +163,7 @@ func (r *runner) execute(ctx context.Context, s stage, where place) (cpu time.Du
 	limited, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 
-	cmd := exec.CommandContext(limited, "bash", "-eo", "pipefail", "-c", s.command)
+	cmd := exec.CommandContext(limited, "bash", "-euo", "pipefail", "-c", s.command)
 	cmd.Stdout = output
 	cmd.Stderr = output
 	// In a process group of its own, the stage can be stopped with all that it has started.

@@ -15,9 +15,9 @@ import (
 // seededJobs are what "make soak" runs besides the fuzzers. Each command finds a fresh number in
 // $SEED, and may use the next thousand too. It should take about a minute.
 var seededJobs = []stage{
-	{name: "sim", command: "bin/btrlog-sim sim run --seeds 90 --from $SEED"},
+	{name: "sim", command: buildSim + " && bin/btrlog-sim sim run --seeds 90 --from $SEED"},
 	{name: "world", command: `make world WORLD="-from $SEED -for 1m"`},
-	{name: "tests", command: "BTRLOG_SEED=$SEED make test-fresh-seeds"},
+	{name: "tests", command: steps("export BTRLOG_SEED=$SEED", freshSeeds)},
 }
 
 const (

@@ -9,7 +9,7 @@ import (
 // stage is one check of the project.
 type stage struct {
 	name string
-	// group says who runs it: quick, short, long, nightly or final.
+	// group says who runs it.
 	group string
 	needs []need
 
@@ -19,7 +19,7 @@ type stage struct {
 	// code has the directories whose Go packages the stage tests, separated by spaces. Each ends
 	// where another module begins, and a "!" in front leaves one out again.
 	code string
-	// builds has the further packages that the Makefile or a script compiles for it.
+	// builds has the further packages that its command compiles for it.
 	builds string
 	// paths has the other files and directories that it reads, such as its script. "*.go" stands
 	// for all names with that ending, and a "!" in front leaves files out again.
@@ -28,7 +28,8 @@ type stage struct {
 	clonesHead bool
 
 	// limit ends a stage that hangs. It leaves room for empty caches.
-	limit   time.Duration
+	limit time.Duration
+	// command is a script for bash. commands.go has the parts that several stages share.
 	command string
 	lane    lane
 }
@@ -54,12 +55,10 @@ const (
 	long    = "long"    // make check-all, after the short tier
 	nightly = "nightly" // make release-check, and the hosted workflow of that name
 	final   = "final"   // only make release-check
+	extra   = "extra"   // only .ci/checks run
 )
 
-var groups = []string{quick, short, long, nightly, final}
-
-// lowest precedes a command in the background, so that it takes only CPU time that is left over.
-const lowest = ".ci/idle "
+var groups = []string{quick, short, long, nightly, final, extra}
 
 // product is the code of the modules that the stages "tests" and "scenarios" cover.
 const product = ". cmd/btrlog compress/zstd"
@@ -67,14 +66,21 @@ const product = ". cmd/btrlog compress/zstd"
 // elsewhere leaves out the packages of those modules whose tests only other stages run.
 const elsewhere = "!internal/ci !internal/lint !internal/sim !test/alerts !test/disks !test/hosts !test/upgrade"
 
-// scenarios has the packages of those modules that "make test" leaves to the short tier.
-const scenarios = "cmd/btrlog integrations/mirror test/acktrace test/gate test/heal test/scale test/security " +
-	"test/store test/timed"
+const (
+	backends = "objstore/s3 objstore/gcs objstore/azure"
+	gateways = "integrations/kafka integrations/postgres integrations/streams"
+)
 
 // withServers is the code of the modules whose main tests need outside programs. The short tier
 // only vets them, and runs their other tests.
-const withServers = "objstore/s3 objstore/gcs objstore/azure integrations/kafka integrations/postgres " +
-	"integrations/streams bindings"
+const withServers = backends + " " + gateways + " bindings"
+
+// tools is the code of the modules that are not shipped. The short tier only vets them.
+const tools = "bench bench/peerlogs deploy/release test/drills"
+
+// clientSample has the beginnings of the names of some of the client's tests.
+const clientSample = "AppendSyncRead|TakeoverFences|SyncReceives|LargeRecords|PathThat|LogsShare|CloseEnds|" +
+	"ClientCloseWakes"
 
 // onStores has the tests that run the programs on the server of each backend.
 const onStores = "cmd/btrlog integrations/kafka/test integrations/mount integrations/postgres"
@@ -102,86 +108,108 @@ var linterTools = []need{maven, python, sqlite, rocksDB, program("g++", "g++"),
 
 var regionTools = []need{root, namespaces, fuse, tun, ip, postgres, python, sqlite, program("sqlite3", "sqlite3")}
 
-// stages returns all checks. Each lane runs its stages in this order.
+// stages returns all checks. Each lane runs its stages in this order, so the slowest come first.
 func (t *tree) stages() []stage {
-	return slices.Concat(declared, t.raceStages(), beforeRelease, t.fuzzStages())
+	return slices.Concat(declared, t.raceStages(), beforeRelease, t.fuzzStages(), onRequest)
 }
 
 // declared is the table of both tiers' stages that are not derived from the modules.
 var declared = []stage{
 	{
 		name: "tests", group: quick, limit: 20 * time.Minute,
-		code:    ". compress/zstd " + elsewhere + " !" + strings.ReplaceAll(scenarios, " ", " !"),
-		builds:  theCommand,
-		command: "make check-quick",
+		code:   ". compress/zstd " + elsewhere + " !" + strings.ReplaceAll(scenarios, " ", " !"),
+		builds: theCommand,
+		command: steps(
+			"echo 'compiling; with empty caches it takes a minute'",
+			test+"cmd/btrlog "+
+				importPaths("lst test/e2e test/faults test/client internal/node examples/kv compress/zstd")+" "+
+				allBut(scenarios+" "+ownStages+" "+readTheTree)+inParallel+" -skip "+longTests,
+		),
 	},
 
 	{
-		name: "scenarios", group: short, limit: 45 * time.Minute,
-		code:    scenarios,
-		command: "make check-scenarios",
-	},
-	{
-		name: "fmt", group: short, limit: 2 * time.Minute, lane: paired,
-		paths:   "*.go",
-		command: "make check-fmt",
-	},
-	{
-		name: "lint", group: short, limit: 5 * time.Minute, lane: paired,
-		code:    "internal/lint",
-		paths:   ".",
-		command: "make check-lint",
-	},
-	{
-		// These tests read the whole checkout. Within "tests", they would make any change repeat
-		// it.
-		name: "tree", group: short, limit: 15 * time.Minute, lane: paired,
-		code:    "internal/ci internal/mutate internal/testkit/recipe",
-		paths:   ".",
-		command: "make check-tree",
-	},
-	{
+		// Seeds and explorations run on the production build. The tests of internal/sim/explore
+		// cover the default world, so the command gets a tiny one. A test that needs the tag
+		// btrlog_mutants belongs in a file mutants_test.go, and has "Mutant" in its name.
 		name: "sim", group: short, limit: 30 * time.Minute, lane: background,
-		code:    "internal/sim internal/protocol internal/archive",
-		builds:  theCommand,
-		paths:   sources + " *mutants_test.go",
-		command: lowest + "make check-sim",
-	},
-	{
-		name: "sequential", group: short, limit: 30 * time.Minute, lane: background,
-		code:    "lst",
-		command: lowest + "make check-sequential",
-	},
-	{
-		name: "vet", group: short, limit: 20 * time.Minute, lane: background,
-		code:    product + " " + withServers,
-		command: lowest + "make check-vet",
+		code:   "internal/sim internal/protocol internal/archive",
+		builds: theCommand,
+		paths:  sources + " *mutants_test.go",
+		command: steps(
+			lowest+buildSim,
+			lowest+"make build-mutants",
+			lowest+test+". ./internal/sim ./internal/sim/explore -vet=off -p 2 -timeout 60m",
+			lowest+"bin/btrlog-sim sim run --seeds ${SEEDS:-200} --from ${FROM:-1}",
+			lowest+"bin/btrlog-sim sim explore --nodes 2",
+			lowest+"bin/btrlog-mutants sim mutants | tee .cache/mutants.txt",
+			"export BTRLOG_MUTANTS_REPORT=$PWD/.cache/mutants.txt",
+			lowest+test+". $(find ./internal -name mutants_test.go -exec dirname {} \\;) "+
+				"-vet=off -p 2 -timeout 60m -tags btrlog_mutants -run Mutant",
+		),
 	},
 	{
 		name: "new-code", group: short, limit: 30 * time.Minute, lane: background,
 		needs:   []need{history},
 		paths:   "*.go *.h *go.mod *go.sum *go.work .ci/lint-new",
-		command: lowest + "make check-new-code",
+		command: lowest + ".ci/lint-new",
+	},
+	{
+		name: "sequential", group: short, limit: 30 * time.Minute, lane: background,
+		code:    "lst",
+		command: lowest + test + ". ./lst -vet=off -timeout 60m -run " + longTests,
 	},
 	{
 		name: "linters", group: short, limit: 30 * time.Minute, lane: background,
 		needs:   linterTools,
 		builds:  "bindings/internal/exports",
 		paths:   "bindings *.py *.java *.rs *.toml .ci/linters !*_test.go",
-		command: lowest + "make check-linters",
+		command: lowest + ".ci/linters",
 	},
 	{
 		name: "scripts", group: short, limit: 10 * time.Minute, lane: background,
 		needs:   []need{history, node, program("shellcheck", "shellcheck")},
 		paths:   ".",
-		command: lowest + "make check-scripts",
+		command: lowest + ".ci/lint-scripts",
+	},
+	{
+		// The client and the storage engine also support macOS and Windows.
+		name: "vet", group: short, limit: 20 * time.Minute, lane: background,
+		code: product + " " + withServers + " " + tools,
+		command: steps(slices.Concat(
+			[]string{lowest + "go vet ./..."},
+			forEach("darwin/arm64 darwin/amd64 windows/amd64", "system={}; GOOS=${system%/*} GOARCH=${system#*/} "+
+				lowest+"go vet . ./internal/client/... ./test/client ./internal/network/ring ./lst ./lst/vfs"),
+			forEach("cmd/btrlog compress/zstd integrations/kafka/test/testdata/clients "+backends+" "+gateways,
+				lowest+"go vet -C {} -tags $TAGS_FULL ./..."),
+			forEach(tools, lowest+"go vet -C {} ./..."),
+		)...),
 	},
 	{
 		name: "workflows", group: short, limit: 20 * time.Minute, lane: background,
-		paths:   ".github .ci/again",
-		command: lowest + "make check-workflows",
+		paths: ".github",
+		command: steps(
+			"export GOWORK=off GOBIN=$(.ci/shared actionlint-1.7.12)",
+			`[ -x "$GOBIN/actionlint" ] || `+lowest+
+				".ci/again go install github.com/rhysd/actionlint/cmd/actionlint@v1.7.12",
+			lowest+`"$GOBIN/actionlint" .github/workflows/*.yml`,
+		),
+	},
+	{
+		name: "fmt", group: short, limit: 10 * time.Minute, lane: background,
+		paths: "*.go",
+		command: steps(
+			`gofmt=$(go env GOROOT)/bin/gofmt; [ -x "$gofmt" ] || gofmt=gofmt`,
+			`bad=$(find . \( -path ./.cache -o -path ./.git -o -path ./bin \) -prune -o -name '*.go' -print0 |`,
+			lowest+`xargs -0 "$gofmt" -l)`,
+			`[ -z "$bad" ] || { echo "not formatted, run gofmt -w on:"; echo "$bad"; exit 1; }`,
+		),
 	},
 
+	{
+		name: "scenarios", group: short, limit: 45 * time.Minute,
+		code:    theCommand + " " + scenarios,
+		command: test + "cmd/btrlog ./internal/world . " + importPaths(scenarios) + " ./..." + inParallel,
+	},
 	{
 		name: "demo", group: short, limit: 10 * time.Minute,
 		code:    "demo",
@@ -198,68 +226,85 @@ var declared = []stage{
 		name: "upgrade", group: short, limit: 15 * time.Minute,
 		needs:   []need{history},
 		code:    "test/upgrade",
-		command: "make test-upgrade",
+		command: upgradeTests,
 	},
 	{
 		name: "compat", group: short, limit: 30 * time.Minute,
 		needs:   []need{history, postgres},
 		code:    "test/compat",
-		paths:   "integrations bindings .ci/compat " + sources,
-		command: ".ci/compat",
+		paths:   "integrations bindings " + sources,
+		command: steps(findMounts, compatTests+" ${COMPAT:-}"),
 	},
+
 	{
-		name: "bench", group: short, limit: 30 * time.Minute, lane: paired,
-		code:    "bench bench/peerlogs",
-		command: "make check-bench",
+		// The daemons outlive their plugin, so a namespace ends them.
+		name: "volumes", group: short, limit: 15 * time.Minute, lane: paired,
+		needs: []need{root, fuse, namespaces},
+		code:  "integrations/csi cmd/btrlog/internal/csicmd",
+		command: steps(
+			"go vet -C integrations/csi ./...",
+			test+"integrations/csi . -vet=off -count=1 -timeout 30m "+
+				"-exec 'unshare --mount-proc --pid --fork --kill-child' ${VOLUMES:-}",
+		),
 	},
 	{
 		name: "units", group: short, limit: 20 * time.Minute, lane: paired,
-		code:    withServers,
-		command: "make check-units",
+		code: withServers,
+		command: steps(append(forEach(backends, test+"{} . -vet=off -tags $TAGS_FULL -timeout 300s"),
+			test+"integrations/kafka . ./internal/... -vet=off",
+			test+"integrations/postgres ./internal/login -vet=off",
+			test+"integrations/streams ./files -vet=off",
+			test+"bindings ./internal/guest -vet=off",
+		)...),
+	},
+	{
+		// PEBBLE='-seeds 100' runs more.
+		name: "pebble", group: short, limit: 15 * time.Minute, lane: paired,
+		code: "integrations/pebble",
+		command: steps("go vet -C integrations/pebble ./...",
+			test+"integrations/pebble . -vet=off -timeout 0 ${PEBBLE:-}"),
+	},
+	{
+		// The store is tested with an older release of hashicorp/raft, and with the newest.
+		name: "raft", group: short, limit: 15 * time.Minute, lane: paired,
+		code: "integrations/raft integrations/raft/migrate",
+		command: steps(
+			"go vet -C integrations/raft ./...",
+			test+"integrations/raft ./... -vet=off -timeout 240s",
+			"go test -C integrations/raft -vet=off -run '^$' -bench . -benchtime 20x -timeout 120s .",
+			"go vet -C integrations/raft -modfile newest.mod -tags newest .",
+			test+"integrations/raft . -vet=off -modfile newest.mod -tags newest -timeout 120s "+
+				"-run 'TestCluster|TestConflictingEnd|TestRestoreCommittedLogs'",
+			"go vet -C integrations/raft/migrate ./...",
+			test+"integrations/raft/migrate ./... -vet=off -timeout 120s",
+		),
+	},
+	{
+		name: "tree", group: short, limit: 15 * time.Minute, lane: paired,
+		code:    "internal/ci internal/mutate internal/testkit/recipe",
+		paths:   ".",
+		command: test + ". " + importPaths(readTheTree) + " -vet=off",
+	},
+	{
+		// These tests of the mount need neither root nor FUSE.
+		name: "mount-records", group: short, limit: 10 * time.Minute, lane: paired,
+		code: "integrations/mount",
+		command: steps(
+			"go vet -C integrations/mount ./...",
+			test+"integrations/mount . -vet=off -run 'Golden|Replay|NewerFormats|RewrittenPage'",
+			test+"integrations/mount ./internal/timed -vet=off -tags $TAGS_SIMULATED",
+		),
+	},
+	{
+		name: "lint", group: short, limit: 5 * time.Minute, lane: paired,
+		code:    "internal/lint",
+		paths:   ".",
+		command: test + ". ./internal/lint -vet=off -count=1 -timeout 240s",
 	},
 	{
 		name: "prometheus", group: short, limit: 10 * time.Minute, lane: paired,
 		code:    "integrations/prometheus",
-		command: "make check-prometheus",
-	},
-	{
-		name: "raft", group: short, limit: 15 * time.Minute, lane: paired,
-		code:    "integrations/raft integrations/raft/migrate",
-		command: "make check-raft",
-	},
-	{
-		name: "pebble", group: short, limit: 15 * time.Minute, lane: paired,
-		code:    "integrations/pebble",
-		command: "make check-pebble",
-	},
-	{
-		name: "mount-records", group: short, limit: 10 * time.Minute, lane: paired,
-		code:    "integrations/mount",
-		command: "make check-mount",
-	},
-	{
-		name: "volumes", group: short, limit: 15 * time.Minute, lane: paired,
-		needs:   []need{root, fuse, namespaces},
-		code:    "integrations/csi cmd/btrlog/internal/csicmd",
-		command: "make test-volumes",
-	},
-	{
-		name: "release", group: short, limit: 25 * time.Minute, lane: paired,
-		code:    "deploy/release",
-		builds:  theCommand,
-		paths:   shipped + " bindings/Makefile",
-		command: "make check-release",
-	},
-	{
-		// Only the tests of the tool itself. "make powercut" needs qemu.
-		name: "torture", group: short, limit: 15 * time.Minute, lane: paired,
-		code:    "test/drills/torture test/drills/region",
-		command: "make check-torture",
-	},
-	{
-		name: "powercut", group: short, limit: 10 * time.Minute, lane: paired,
-		code:    "test/drills/powercut",
-		command: "make check-powercut",
+		command: steps("go vet -C integrations/prometheus ./...", test+"integrations/prometheus ./... -vet=off"),
 	},
 
 	{
@@ -268,7 +313,7 @@ var declared = []stage{
 		builds:     theCommand,
 		paths:      sources + " README.md .ci/install",
 		clonesHead: true,
-		command:    "make test-install",
+		command:    ".ci/install",
 	},
 	{
 		name: "tags", group: long, limit: 5 * time.Minute, lane: background,
@@ -277,16 +322,33 @@ var declared = []stage{
 		command:    lowest + ".ci/try-tags",
 	},
 	{
-		// A new report can fail this stage without any change to the code.
+		// A new report can fail this stage without any change to the code. VULNDB=pinned needs
+		// only a module proxy, and MODULES=objstore/s3 limits the scan.
 		name: "vulns", group: long, limit: 30 * time.Minute, lane: background,
-		paths:   sources + " internal/lint/vulnerabilities",
-		command: lowest + "make check-vulnerabilities",
+		paths: sources + " internal/lint/vulnerabilities",
+		command: "GOGC=400 GOMEMLIMIT=4GiB " + lowest +
+			`go run ./internal/lint/vulnerabilities -db "${VULNDB:-auto}" -tags $TAGS_FULL ${MODULES:-}`,
 	},
 
 	{
+		// It has the packages in which the threads of clients and nodes meet, and those files of
+		// the storage engine's tests that start goroutines. A sample of the client's tests follows
+		// with credentials, and with the portable socket that other systems than Linux use.
 		name: "race", group: long, limit: 50 * time.Minute,
-		code:    ". " + elsewhere,
-		command: "make --keep-going check-race check-secure check-portable",
+		code: ". " + elsewhere,
+		command: everyStep(
+			detector+raceFlags+"./test/client ./test/faults ./internal/node ./test/heal ./test/timed ./own "+
+				"./internal/client/... ./internal/network/ring ./internal/network/transport",
+			detector+raceFlags+"./integrations/mirror -run "+
+				only("SwitchesUnderLoadLoseNothing APromotionAndTheWayBack AStandbyTakesOver"),
+			detector+raceFlags+"./lst -skip "+longTests+` -run "^($(grep -lE '^\s*go |\.Go\b' lst/*_test.go |`+
+				` xargs grep -ohE '^func Test\w+' | cut -c 6- | paste -sd '|' -))\$"`,
+			"go test -vet=off -parallel 4 -timeout 600s ./test/client ./test/faults -secure "+
+				"-run '^Test("+clientSample+"|SteadyStateAllocates|Replace|CloseLeaves)'",
+			detector+"-race -vet=off -tags btrlog_portable -timeout 240s ./internal/network/ring",
+			"go test -vet=off -tags btrlog_portable -timeout 240s ./test/client ./test/faults "+
+				"-run '^Test("+clientSample+")'",
+		),
 	},
 	{
 		// Two faults need an idle machine: node-kill limits pauses to 50 ms, and the moves that a
@@ -299,11 +361,19 @@ var declared = []stage{
 			"ARGS='--name ci --seed 1 --only node-kill+takeover,rough-network,duel,wipe+replace'",
 	},
 	{
+		name: "old-releases", group: long, limit: 40 * time.Minute,
+		needs:   []need{history, postgres},
+		code:    "test/compat test/upgrade",
+		paths:   "integrations bindings " + sources,
+		command: steps(findMounts, everyStep(compatTests+" -old-releases", upgradeTests+" -old-releases")),
+	},
+	{
+		// ALERTS='-v -run Faults/scenario/clock' passes flags.
 		name: "alerts", group: long, limit: 20 * time.Minute,
 		needs:   []need{userMounts, program("strace", "strace")},
 		code:    "test/alerts internal/node",
 		paths:   "deploy/monitoring .ci/alerts",
-		command: ".ci/alerts",
+		command: ".ci/alerts ${ALERTS:-}",
 	},
 	{
 		name: "postgres", group: long, limit: 40 * time.Minute,
@@ -318,7 +388,7 @@ var declared = []stage{
 		needs:   []need{micromamba},
 		code:    "integrations/postgres",
 		paths:   ".ci/postgres-versions",
-		command: "make test-pg-chains CHAINS=",
+		command: backupChains,
 	},
 	{
 		name: "patroni", group: long, limit: 15 * time.Minute, lane: paired,
@@ -335,20 +405,26 @@ var declared = []stage{
 		command: ".ci/mount",
 	},
 	{
+		// BAD_DISKS='-v -full' tries every case, and checks the times.
 		name: "doctor", group: long, limit: 15 * time.Minute, lane: paired,
 		needs: []need{root, namespaces, loop, ip, nft, program("mkfs.ext4", "e2fsprogs"),
 			program("losetup", "mount"), program("fstrim", "util-linux"), program("fsfreeze", "util-linux"),
 			btrfs, program("mkfs.btrfs", "btrfs-progs")},
-		code:    "cmd/btrlog lst test/disks",
-		command: "make test-doctor test-disks",
+		code: "cmd/btrlog lst test/disks",
+		command: steps(
+			"unshare -m go test -C cmd/btrlog -count=1 -tags btrlog_root,$TAGS_NO_CLOUDS -run '^TestRoot' .",
+			"unshare -m go test -count=1 -tags disks -run '^TestDisk(Fails|With)' ./lst",
+			"unshare -m go test -count=1 -tags disks -parallel 6 -timeout 1200s ./test/disks ${BAD_DISKS:-}",
+		),
 	},
 	{
+		// HOSTS=-v shows how long each program takes to recover.
 		name: "hosts", group: long, limit: 15 * time.Minute, lane: paired,
 		needs:   []need{root, namespaces, ip, nft, postgres},
 		code:    "test/hosts integrations/kafka integrations/postgres",
 		builds:  theCommand,
 		paths:   ".ci/hosts",
-		command: "make test-hosts",
+		command: ".ci/hosts ${HOSTS:-}",
 	},
 	{
 		name: "drill", group: long, limit: 20 * time.Minute, lane: paired,
@@ -360,10 +436,11 @@ var declared = []stage{
 		command: ".ci/databases",
 	},
 	{
+		// STREAMS='-seeds 200 -duration 5m -kills 100' is the full form.
 		name: "streams", group: long, limit: 20 * time.Minute,
 		code:    "integrations/streams cmd/btrlog/internal/streamcmd",
 		paths:   "docs/STREAMS.md .ci/streams",
-		command: "make test-streams",
+		command: ".ci/streams ${STREAMS:-}",
 	},
 	{
 		name: "bindings", group: long, limit: 30 * time.Minute,
@@ -377,7 +454,7 @@ var declared = []stage{
 		needs:   kafkaTools,
 		code:    "integrations/kafka cmd/btrlog/internal/kafkacmd",
 		paths:   kafkaFiles,
-		command: "make test-kafka",
+		command: ".ci/kafka test",
 	},
 	{
 		// It follows "postgres", "bindings" and "kafka", which compile nearly all that it needs.
@@ -394,7 +471,7 @@ var declared = []stage{
 		code:    "deploy/release",
 		builds:  theCommand,
 		paths:   shipped + " .ci/packages",
-		command: "make test-packages",
+		command: ".ci/packages",
 	},
 	{
 		name: "helm", group: long, limit: 15 * time.Minute, lane: paired,
@@ -403,31 +480,31 @@ var declared = []stage{
 		code:    "deploy/release",
 		builds:  theCommand,
 		paths:   shipped + " .ci/helm",
-		command: "make test-helm",
+		command: ".ci/helm",
 	},
 	{
 		name: "s3", group: long, limit: 40 * time.Minute, lane: paired,
 		code:    "objstore/s3 " + onStores,
 		paths:   ".ci/s3 .ci/servers",
-		command: "make test-s3",
+		command: ".ci/s3",
 	},
 	{
 		name: "gcs", group: long, limit: 20 * time.Minute, lane: paired,
 		code:    "objstore/gcs " + onStores,
 		paths:   ".ci/cloud .ci/servers",
-		command: "make test-gcs",
+		command: ".ci/cloud gcs",
 	},
 	{
 		name: "azure", group: long, limit: 15 * time.Minute, lane: paired,
 		needs:   []need{node},
 		code:    "objstore/azure " + onStores,
 		paths:   ".ci/cloud .ci/servers",
-		command: "make test-azure",
+		command: ".ci/cloud azure",
 	},
 	{
 		name: "fresh-seeds", group: long, limit: 20 * time.Minute, lane: paired,
 		code:    ". compress/zstd cmd/btrlog/internal/world " + elsewhere,
-		command: "make test-fresh-seeds",
+		command: freshSeeds,
 	},
 	{
 		name: "browser", group: long, limit: 15 * time.Minute, lane: paired,
@@ -435,6 +512,34 @@ var declared = []stage{
 		code:    "internal/ops/dashboard",
 		builds:  theCommand,
 		paths:   ".ci/browser",
-		command: "make test-dashboard",
+		command: ".ci/browser/run --test-reporter=spec test.js",
+	},
+	{
+		// It builds a release twice, and compares. RELEASE_TEST=-cold uses no cache for one.
+		name: "release", group: long, limit: 25 * time.Minute, lane: paired,
+		code:   "deploy/release",
+		builds: theCommand,
+		paths:  shipped + " bindings/Makefile",
+		command: test + "deploy/release . -vet=off -count=1 -timeout 30m " +
+			"-skip '^Test(Packages|Chart|Pods|Volumes)' ${RELEASE_TEST:-}",
+	},
+	{
+		name: "bench", group: long, limit: 30 * time.Minute, lane: paired,
+		code: "bench bench/peerlogs",
+		command: steps(
+			test+"bench ./... -vet=off -timeout 240s",
+			test+"bench/peerlogs ./... -vet=off -timeout 120s",
+		),
+	},
+	{
+		// This stage and the next test only the tools themselves.
+		name: "torture", group: long, limit: 15 * time.Minute, lane: paired,
+		code:    "test/drills/torture",
+		command: test + "test/drills ./torture/... -vet=off -count=1",
+	},
+	{
+		name: "powercut", group: long, limit: 10 * time.Minute, lane: paired,
+		code:    "test/drills/powercut",
+		command: test + "test/drills ./powercut/... -vet=off -timeout 120s",
 	},
 }

@@ -3,6 +3,7 @@ package main
 import (
 	"io/fs"
 	"os"
+	"os/exec"
 	"path"
 	"regexp"
 	"slices"
@@ -29,10 +30,6 @@ func mustRead(t *testing.T, files fs.FS) *tree {
 
 func TestTable(t *testing.T) {
 	code := checkout(t)
-	makefile, err := os.ReadFile("Makefile")
-	if err != nil {
-		t.Fatal(err)
-	}
 	seen := map[string]bool{}
 	for _, s := range code.stages() {
 		if seen[s.name] || s.limit == 0 || !slices.Contains(groups, s.group) {
@@ -55,15 +52,49 @@ func TestTable(t *testing.T) {
 				t.Errorf("stage %s: %v", s.name, err)
 			}
 		}
-		_, arguments, _ := strings.Cut(s.command, "make ")
-		arguments, _, _ = strings.Cut(arguments, "'") // the value of a variable
-		for target := range strings.FieldsSeq(arguments) {
-			isTarget := !strings.HasPrefix(target, "-") && !strings.Contains(target, "=")
-			if isTarget && !strings.Contains(string(makefile), "\n"+target+":") {
-				t.Errorf("stage %s: the Makefile has no target %s", s.name, target)
-			}
+		if out, err := exec.Command("bash", "-nc", s.command).CombinedOutput(); err != nil {
+			t.Errorf("stage %s: %s", s.name, out)
 		}
 	}
+}
+
+var (
+	makeTarget = regexp.MustCompile(`(?m)^([a-z-]+):`)
+	// A call is quoted, or begins a line. Elsewhere, "make" is the English word.
+	makeCall  = regexp.MustCompile("(?m)(?:[`'\"]|^(?:\\$ |//\t)?)make ([a-z][a-z0-9-]*)(?:[`'\"]|$| [A-Z#]|  )")
+	stageCall = regexp.MustCompile(`(?:\.ci/checks run|\$\(STAGE\)) ([a-z][a-z0-9-]*)`)
+)
+
+func TestNamedTargetsAndStagesExist(t *testing.T) {
+	table := checkout(t).stages()
+	targets := captures(makeTarget, read(t, "Makefile"))
+	// The changelog tells of former names, this package's tests make up their own, and the bindings
+	// have another Makefile.
+	files, err := gitList(t.Context(), "grep", "-IlE", `make |\.ci/checks`, "--",
+		":!CHANGELOG.md", ":!internal/ci/*_test.go", ":!bindings/Makefile")
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, file := range files {
+		text := read(t, file)
+		for _, target := range captures(makeCall, text) {
+			if !slices.Contains(targets, target) {
+				t.Errorf("%s: the Makefile has no target %s", file, target)
+			}
+		}
+		if _, err := named(table, captures(stageCall, text)); err != nil {
+			t.Errorf("%s: %v", file, err)
+		}
+	}
+}
+
+func read(t *testing.T, file string) []byte {
+	t.Helper()
+	text, err := os.ReadFile(file)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return text
 }
 
 func TestEveryPackageIsInAStage(t *testing.T) {
@@ -131,12 +162,10 @@ func TestShortFormsNameTestsThatExist(t *testing.T) {
 	}
 }
 
-// recipesOf returns what the Makefile runs for the targets in a stage's command.
-func recipesOf(t *testing.T, s stage) (recipes string) {
-	makefile, err := os.ReadFile("Makefile")
-	if err != nil {
-		t.Fatal(err)
-	}
+// recipesOf returns a stage's command, and what the Makefile runs for the targets in it.
+func recipesOf(t *testing.T, s stage) string {
+	recipes := s.command
+	makefile := read(t, "Makefile")
 	_, arguments, _ := strings.Cut(s.command, "make ")
 	for word := range strings.FieldsSeq(arguments) {
 		rule := regexp.MustCompile(`\n` + regexp.QuoteMeta(word) + `:.*((\n\t.*)+)`)
@@ -150,7 +179,7 @@ func TestWhatARecipeUsesIsAnInput(t *testing.T) {
 	for _, s := range code.stages() {
 		recipes := recipesOf(t, s)
 		used := scriptsIn(recipes)
-		if strings.Contains(recipes, "-C cmd/btrlog") || strings.Contains(recipes, "bin/btrlog") {
+		if strings.Contains(recipes, "-C cmd/btrlog ") || strings.Contains(recipes, "bin/btrlog") {
 			used = append(used, "cmd/btrlog/main.go")
 		}
 		for _, file := range used {
@@ -165,7 +194,7 @@ func TestTheShortTierGivesItsTestsASecondRun(t *testing.T) {
 	for _, s := range inGroups(checkout(t).stages(), quick, short) {
 		for line := range strings.Lines(recipesOf(t, s)) {
 			if strings.Contains(line, "go test") && !strings.Contains(line, "-bench") {
-				t.Errorf("stage %s should use $(TEST) in: %s", s.name, line)
+				t.Errorf("stage %s should use .ci/checks test in: %s", s.name, line)
 			}
 		}
 	}

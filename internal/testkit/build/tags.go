@@ -9,7 +9,7 @@ import (
 //go:embed tags.env
 var tagsFile string
 
-// These are sets of build tags. The file tags.env says what each leaves out.
+// These are sets of build tags. The file tags.env explains each.
 var (
 	Full      = tagSet("TAGS_FULL")
 	OnlyS3    = tagSet("TAGS_ONLY_S3")
@@ -17,6 +17,7 @@ var (
 	NoClouds  = tagSet("TAGS_NO_CLOUDS")
 	OnlyKafka = tagSet("TAGS_ONLY_KAFKA")
 	Small     = tagSet("TAGS_SMALL")
+	Simulated = tagSet("TAGS_SIMULATED")
 )
 
 func tagSet(name string) string {

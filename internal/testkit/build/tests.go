@@ -8,10 +8,6 @@ import (
 	"path/filepath"
 )
 
-// Simulated has the tags for a simulated clock. They select the event loop that can use a network
-// in memory, the locks that let time pass, and the planted faults.
-const Simulated = "btrlog_portable,btrlog_synctest,btrlog_mutants"
-
 // RunTestsWith builds the tests of the working directory again with some tags, runs them with this
 // process's arguments, and returns their exit code. A TestMain calls it so that a plain 'go test'
 // works.
