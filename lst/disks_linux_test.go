@@ -1,6 +1,6 @@
 //go:build disks
 
-// These tests mount loop devices. They need root; see "make test-disks".
+// These tests mount loop devices. They need root; see ".ci/checks run doctor".
 
 package lst
 

@@ -21,9 +21,9 @@ const Bucket = "bench"
 const S3Key = "btrlogbench"
 
 // ErrNoVersitygw is the error of FindVersitygw.
-var ErrNoVersitygw = errors.New("there is no versitygw: 'make test-s3' builds it; name another with -versitygw")
+var ErrNoVersitygw = errors.New("there is no versitygw: '.ci/checks run s3' builds it; name another with -versitygw")
 
-// FindVersitygw sets an empty path to that of the versitygw which 'make test-s3' has built.
+// FindVersitygw sets an empty path to that of the versitygw which '.ci/checks run s3' has built.
 func FindVersitygw(path *string) error {
 	if *path != "" {
 		return nil
@@ -62,7 +62,7 @@ func StartVersitygw(ctx context.Context, program, dir string) (_ *process.Proces
 	cmd.Env = append(os.Environ(), "ROOT_ACCESS_KEY="+S3Key, "ROOT_SECRET_KEY="+S3Key)
 	server, err := process.Start(cmd)
 	if err != nil {
-		return nil, "", fmt.Errorf("versitygw: %w; 'make test-s3' builds it, or name it with -versitygw", err)
+		return nil, "", fmt.Errorf("versitygw: %w; '.ci/checks run s3' builds it, or name it with -versitygw", err)
 	}
 	err = server.Await(ctx, "versitygw to listen", func() bool {
 		c, err := net.Dial("tcp", address)

@@ -70,7 +70,7 @@ installed: sqlite | $(BIN)
 	@$(BIN)/jdk/bin/javac -J-XX:TieredStopAtLevel=1 -Xlint:all -Werror -cp $(BIN)/btrlog.jar -d $(BIN) \
 		test/programs/*.java
 
-# "make check-linters" in the root installs the tools in LINTERS, and "make check-new-code" lints the Go code.
+# ".ci/checks run linters" in the root installs the tools in LINTERS, and ".ci/checks run new-code" lints the Go code.
 LINTERS ?= $(shell ../.ci/shared linters)
 # tidy FILES,STEPS limits the analyzer's steps in each function. Test programs get few: their checks branch endlessly.
 tidy = clang-tidy --quiet $(1) 2>/dev/null -- -D_GNU_SOURCE -Ic/include -Icpp/include \

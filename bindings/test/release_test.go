@@ -1,6 +1,7 @@
 //go:build releases
 
-// These tests build the bindings of releases, which takes minutes. "make test-owners" runs them.
+// These tests build the bindings of releases, which takes minutes. ".ci/checks run owners" runs
+// them.
 
 package test
 

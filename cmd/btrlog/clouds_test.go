@@ -21,7 +21,7 @@ import (
 )
 
 // On a server that somebody else wrote: three node processes, a bucket that is there and empty.
-// Each test runs if the variable names a store; make test-s3, test-gcs and test-azure start servers
+// Each test runs if the variable names a store; the stages s3, gcs and azure start servers
 // and set them.
 func TestNodesOnS3(t *testing.T)    { nodesOn(t, named(t, "BTRLOG_S3_NODES_URL")) }
 func TestNodesOnGCS(t *testing.T)   { nodesOn(t, named(t, "BTRLOG_GCS_NODES_URL")) }

@@ -14,7 +14,7 @@ import (
 	"github.com/btrlog/btrlog/internal/testkit/process"
 )
 
-// These tests create the real conditions, so they need root. 'make test-doctor' runs them.
+// These tests create the real conditions, so they need root. '.ci/checks run doctor' runs them.
 
 // shell runs a script and returns its output.
 func shell(t *testing.T, format string, args ...any) string {

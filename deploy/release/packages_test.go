@@ -88,7 +88,7 @@ const allowStore = `install -d -o btrlog -g btrlog /mnt/shared/btrlog
 // TestPackages follows docs/install.md on four machines.
 func TestPackages(t *testing.T) {
 	if os.Getenv(rootVariable) == "" {
-		t.Fatal("this test needs root and a Debian system to boot: run make test-packages")
+		t.Fatal("this test needs root and a Debian system to boot: run .ci/checks run packages")
 	}
 	lab := shell{t: t, dir: t.TempDir()}
 	lab.run("mkdir -m 755 shared releases")

@@ -8,7 +8,7 @@ import (
 	"github.com/btrlog/btrlog/internal/testkit/process"
 )
 
-// make test-s3, test-gcs and test-azure run this on their servers.
+// The stages s3, gcs and azure run this on their servers.
 func TestProgramsOnAStore(t *testing.T) {
 	t.Parallel()
 	nodes := &process.Group{Program: testbed.Program(t), Dir: testbed.TempDir(t),

@@ -14,7 +14,7 @@ import (
 )
 
 // Before version 17, these tests take full backups in place of incremental ones, and compare all
-// the same. "make test-pg-chains" runs them on the versions that have chains.
+// the same. ".ci/checks run long-chains" runs them on the versions that have chains.
 
 func newChainVault(t *testing.T, settings ...string) *vault {
 	// With few buffers, the server would not extend tables in bulk.

@@ -9,7 +9,7 @@ import (
 	"github.com/btrlog/btrlog/internal/testkit/process"
 )
 
-// make test-s3, test-gcs and test-azure run this on their servers.
+// The stages s3, gcs and azure run this on their servers.
 func TestProgramsOnAStore(t *testing.T) {
 	t.Parallel()
 	program, err := pgtest.Binary()

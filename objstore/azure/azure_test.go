@@ -27,12 +27,13 @@ import (
 var containers atomic.Int64
 
 // server returns options for a container on the server that BTRLOG_AZURE_URL names, one of its own
-// for each call: the URL's with a number. `make test-azure` starts a server and sets the variable.
+// for each call: the URL's with a number. `.ci/checks run azure` starts a server and sets the
+// variable.
 func server(t *testing.T) (Options, bool) {
 	t.Helper()
 	raw := os.Getenv("BTRLOG_AZURE_URL")
 	if raw == "" {
-		t.Log("BTRLOG_AZURE_URL is not set: no real server is tested; make test-azure starts one")
+		t.Log("BTRLOG_AZURE_URL is not set: no real server is tested; .ci/checks run azure starts one")
 		return Options{}, false
 	}
 	u, err := url.Parse(raw)

@@ -24,12 +24,12 @@ import (
 var buckets atomic.Int64
 
 // server returns options for a bucket on the server that BTRLOG_GCS_URL names, one of its own for
-// each call: the URL's with a number. `make test-gcs` starts a server and sets the variable.
+// each call: the URL's with a number. `.ci/checks run gcs` starts a server and sets the variable.
 func server(t *testing.T) (Options, bool) {
 	t.Helper()
 	raw := os.Getenv("BTRLOG_GCS_URL")
 	if raw == "" {
-		t.Log("BTRLOG_GCS_URL is not set: no real server is tested; make test-gcs starts one")
+		t.Log("BTRLOG_GCS_URL is not set: no real server is tested; .ci/checks run gcs starts one")
 		return Options{}, false
 	}
 	u, err := url.Parse(raw)

@@ -95,12 +95,12 @@ func TestProbe(t *testing.T) {
 
 // TestRealServer runs the suite on the server that BTRLOG_S3_URL names, in the way of an operator:
 // URL and environment. Each subtest has a bucket of its own, the URL's with a number, and leaves
-// its objects there. BTRLOG_S3_TREE says that it keeps objects in a directory tree. `make test-s3`
-// starts a server and sets the variables.
+// its objects there. BTRLOG_S3_TREE says that it keeps objects in a directory tree.
+// `.ci/checks run s3` starts a server and sets the variables.
 func TestRealServer(t *testing.T) {
 	raw := os.Getenv("BTRLOG_S3_URL")
 	if raw == "" {
-		t.Log("BTRLOG_S3_URL is not set: no server but the one in this process is tested; make test-s3 starts one")
+		t.Log("BTRLOG_S3_URL is not set: no real server is tested; .ci/checks run s3 starts one")
 		return
 	}
 	u, err := url.Parse(raw)

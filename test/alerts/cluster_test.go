@@ -61,7 +61,7 @@ const diskBytes = 200 << 20
 func newDisk(t *testing.T) string {
 	dir := t.TempDir()
 	if err := syscall.Mount("tmpfs", dir, "tmpfs", 0, fmt.Sprintf("size=%d", diskBytes)); err != nil {
-		t.Fatalf("cannot mount a tmpfs: %v; 'make test-alerts' runs this test in a mount namespace", err)
+		t.Fatalf("cannot mount a tmpfs: %v; '.ci/checks run alerts' runs this test in a mount namespace", err)
 	}
 	t.Cleanup(func() { must(t, syscall.Unmount(dir, syscall.MNT_DETACH)) })
 	return dir

@@ -5,5 +5,5 @@
 // times, which last up to a day, are tested separately by promtool.
 //
 // The tests have the build tag alerts. They need Prometheus, strace and a mount namespace. Run them
-// with 'make test-alerts'.
+// with '.ci/checks run alerts'.
 package alerts

@@ -2,5 +2,5 @@
 // with their default timings, and the disk is an ext4 file system on a loop device.
 //
 // The tests have the build tag disks. They need root and a mount namespace. Run them with
-// 'make test-disks'.
+// '.ci/checks run doctor'.
 package disks

@@ -2,5 +2,5 @@
 // connections, and a stop is cut short.
 //
 // The tests have the build tag hosts, as have those of the integrations' own connections. They need
-// root and a network namespace. Run them with 'make test-hosts'.
+// root and a network namespace. Run them with '.ci/checks run hosts'.
 package hosts

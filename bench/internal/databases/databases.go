@@ -1,5 +1,5 @@
 // Package databases reproduces figure 9 of the BtrLog paper: the throughput of a database,
-// depending on where its log is stored. Run it with "make bench-databases". It needs root.
+// depending on where its log is stored. Run it with "make bench WHAT=databases". It needs root.
 //
 // The workloads are pgbench on PostgreSQL, and YCSB-A on Pebble. There is one database for each log
 // location being compared. Each database keeps its other files on the local disk. All databases of

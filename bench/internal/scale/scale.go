@@ -44,7 +44,7 @@ func Main(args []string) error {
 	f := flag.NewFlagSet("scale", flag.ExitOnError)
 	cluster.Flag(f, &o.binary)
 	f.StringVar(&o.versitygw, "versitygw", "",
-		"the binary of versitygw (default: the one that 'make test-s3' has built)")
+		"the binary of versitygw (default: the one that '.ci/checks run s3' has built)")
 	f.StringVar(&o.dir, "dir", "", "directory for the nodes and the store (default: that for temporary files)")
 	f.StringVar(&o.keep, "keep", "",
 		"directory, on the file system of -dir, that keeps the logs for later runs; making them takes most of the time")

@@ -1,5 +1,5 @@
 // Command compare measures each language against the Go client, SlateDB against its own WAL, and
-// YCSB-A with a log for each worker. "make bench-bindings" builds its programs and runs it.
+// YCSB-A with a log for each worker. "make bench WHAT=bindings" builds its programs and runs it.
 package main
 
 import (

@@ -11,7 +11,7 @@ import (
 	"github.com/btrlog/btrlog/internal/testkit/wait"
 )
 
-// make test-s3, test-gcs and test-azure run this on their servers.
+// The stages s3, gcs and azure run this on their servers.
 func TestProgramsOnAStore(t *testing.T) {
 	t.Parallel()
 	l := &lab.Lab{Group: process.Group{Program: must(build.Program(build.NoClouds)), Dir: t.TempDir()}}

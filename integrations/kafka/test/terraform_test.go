@@ -40,7 +40,7 @@ resource "kafka_topic" "orders" {
 `
 )
 
-// "make test-terraform" installs OpenTofu and the provider, and runs this test.
+// ".ci/checks run terraform" installs OpenTofu and the provider, and runs this test.
 func TestTerraformKeepsTheTopic(t *testing.T) {
 	f := startFleet(t, 1)
 	dir := t.TempDir()

@@ -1,5 +1,5 @@
-// These tests use real nodes, in this process or as processes. "make test-streams" installs their
-// tools.
+// These tests use real nodes, in this process or as processes. ".ci/checks run streams" installs
+// their tools.
 package test
 
 import (

@@ -1,7 +1,7 @@
 // Command vulnerabilities scans every shipped module with govulncheck. It fails if a module can
 // reach a known vulnerability in a dependency. It also lists the vulnerabilities of the Go release
 // in use, but does not fail on them, because whoever builds BtrLog chooses that release. Run it
-// with 'make check-vulnerabilities'.
+// with '.ci/checks run vulns'.
 package main
 
 import (

@@ -11,7 +11,7 @@ import (
 	"github.com/btrlog/btrlog/internal/auth"
 )
 
-// 'make test-doctor' mounts real file systems. This test covers those that it cannot mount.
+// '.ci/checks run doctor' mounts real file systems. This test covers those that it cannot mount.
 func TestMounts(t *testing.T) {
 	const mountinfo = `9 1 0:56 / /run rw - tmpfs none rw
 1 0 254:0 / / rw,relatime shared:1 - ext4 /dev/vda rw

@@ -1,6 +1,6 @@
 // Package firewall makes the kernel drop the packets of established TCP connections, as a firewall
 // does that has forgotten them. It needs root, nft and ss, and works only in a network namespace
-// that has nothing but loopback. "make test-hosts" provides that.
+// that has nothing but loopback. ".ci/checks run hosts" provides that.
 package firewall
 
 import (
@@ -70,7 +70,7 @@ func forget(t *testing.T, table string, ports []int) {
 	links, err := net.Interfaces()
 	leadsOut := func(l net.Interface) bool { return l.Flags&(net.FlagUp|net.FlagLoopback) == net.FlagUp }
 	if err != nil || slices.ContainsFunc(links, leadsOut) {
-		t.Fatalf("this is no namespace of the test's own; run 'make test-hosts' (%v)", err)
+		t.Fatalf("this is no namespace of the test's own; run '.ci/checks run hosts' (%v)", err)
 	}
 
 	var pairs []string

@@ -7,7 +7,7 @@ import (
 )
 
 // StoreBelow returns the URL of an empty object store for a test of a program. It is a prefix in
-// the bucket that BTRLOG_PROGRAMS_URL names: make test-s3, test-gcs and test-azure start servers
+// the bucket that BTRLOG_PROGRAMS_URL names: the stages s3, gcs and azure start servers
 // and set that. Without the variable, it is a directory below dir.
 func StoreBelow(dir, prefix string) (string, error) {
 	bucket := os.Getenv("BTRLOG_PROGRAMS_URL")

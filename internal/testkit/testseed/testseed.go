@@ -1,5 +1,5 @@
 // Package testseed gives a test the seed for its random choices. The seed is fixed, so that no
-// change is refused for an old fault that luck has brought out. "make test-fresh-seeds" tries
+// change is refused for an old fault that luck has brought out. ".ci/checks run fresh-seeds" tries
 // others.
 package testseed
 

@@ -1,4 +1,4 @@
-// Command bench checks the gateway's targets. "make bench-kafka" runs it.
+// Command bench checks the gateway's targets. "make bench WHAT=kafka" runs it.
 package main
 
 import (

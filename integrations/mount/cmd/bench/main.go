@@ -1,5 +1,5 @@
 // Command bench measures 'btrlog mount' against its targets, and exits with code 1 if it misses
-// one. It needs root, FUSE and PostgreSQL. 'make bench-mount' runs it at an MTU of 1,500.
+// one. It needs root, FUSE and PostgreSQL. 'make bench WHAT=mount' runs it at an MTU of 1,500.
 package main
 
 import (

@@ -1,7 +1,7 @@
 // Command bench measures "btrlog pg" with real processes, and fails if it misses a target. It needs
 // root, because it runs in a network namespace whose loopback device has an Ethernet MTU.
 //
-//	make bench-pg BENCH_PG='-only commits,bulk -rivals three'
+//	make bench WHAT=pg ARGS='-only commits,bulk -rivals three'
 //
 // The parts are:
 //

@@ -1,4 +1,4 @@
-// Command bench checks the targets of groups and exports. "make bench-streams" runs it.
+// Command bench checks the targets of groups and exports. "make bench WHAT=streams" runs it.
 package main
 
 import (
