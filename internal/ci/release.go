@@ -179,12 +179,14 @@ var beforeRelease = []stage{
 		name: "sweeps", group: final, limit: 180 * time.Minute, lane: paired,
 		code:    "cmd/btrlog/internal/world",
 		builds:  theCommand,
+		paths:   ".ci/world",
 		command: "make test-sweeps",
 	},
 	{
 		name: "long-world", group: final, limit: 30 * time.Minute, lane: paired,
 		code:    "cmd/btrlog/internal/world",
 		builds:  theCommand,
+		paths:   ".ci/world",
 		command: "make world WORLD='-from 5000 -for 10m'",
 	},
 	{

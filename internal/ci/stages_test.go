@@ -68,10 +68,10 @@ var (
 func TestNamedTargetsAndStagesExist(t *testing.T) {
 	table := checkout(t).stages()
 	targets := captures(makeTarget, read(t, "Makefile"))
-	// The changelog tells of former names, this package's tests make up their own, and the bindings
-	// have another Makefile.
+	// The changelog tells of former names, tests make up their own, and the bindings have another
+	// Makefile.
 	files, err := gitList(t.Context(), "grep", "-IlE", `make |\.ci/checks`, "--",
-		":!CHANGELOG.md", ":!internal/ci/*_test.go", ":!bindings/Makefile")
+		":!CHANGELOG.md", ":!*_test.go", ":!bindings")
 	if err != nil {
 		t.Fatal(err)
 	}
