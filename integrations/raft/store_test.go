@@ -8,11 +8,11 @@ import (
 	"strings"
 	"syscall"
 	"testing"
-	"time"
 
 	"github.com/hashicorp/raft"
 
 	"github.com/btrlog/btrlog/integrations/raft/storetest"
+	"github.com/btrlog/btrlog/internal/testkit/wait"
 	"github.com/btrlog/btrlog/lst"
 	"github.com/btrlog/btrlog/lst/vfs"
 )
@@ -384,18 +384,12 @@ func TestFullDisk(t *testing.T) {
 	if err := s.DeleteRange(1, next-20); err != nil {
 		t.Fatal(err)
 	}
-	deadline := time.After(time.Minute)
-	for {
-		err := s.DeleteRange(next-5, next-1) // Raft's leader tries again, too
-		if err == nil {
-			break
+	wait.Until(t, wait.Patience, func() string { // Raft's leader tries again, too
+		if err := s.DeleteRange(next-5, next-1); err != nil {
+			return "the log is compacted, but: " + err.Error()
 		}
-		select {
-		case <-time.After(time.Millisecond):
-		case <-deadline:
-			t.Fatalf("a minute after the log was compacted: %v", err)
-		}
-	}
+		return ""
+	})
 	mustStore(t, s, next-5, next+50, 2)
 	mustHave(t, s, storetest.Entries(next-19, next-6, 1), storetest.Entries(next-5, next+50, 2))
 }

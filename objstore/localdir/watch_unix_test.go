@@ -10,18 +10,13 @@ import (
 	"testing"
 	"time"
 
+	"github.com/btrlog/btrlog/internal/testkit/wait"
 	"github.com/btrlog/btrlog/objstore"
 )
 
 func awaitAbandoned(t *testing.T, s *Store) {
 	t.Helper()
-	for giveUp := time.After(time.Minute); s.abandoned.Load() > 0; {
-		select {
-		case <-time.After(time.Millisecond):
-		case <-giveUp:
-			t.Fatal("abandoned requests are still stuck, although the disk answers again")
-		}
-	}
+	wait.For(t, "the abandoned requests to end", func() bool { return s.abandoned.Load() == 0 })
 }
 
 // Opening a FIFO blocks in the kernel, as opening a file on a hung disk does.

@@ -257,12 +257,11 @@ func TestCloseLeavesNothingBehind(t *testing.T) {
 		for range 5 {
 			use()
 		}
-		deadline := time.Now().Add(5 * time.Second)
-		for descriptors(t) > files && time.Now().Before(deadline) {
-			<-time.After(10 * time.Millisecond)
-		}
+		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
+		err := wait.Poll(ctx, "descriptors to close", func() (bool, error) { return descriptors(t) <= files, nil })
+		cancel()
 		now := descriptors(t)
-		if now <= files {
+		if err == nil || now <= files {
 			break
 		}
 		if round == 4 {
