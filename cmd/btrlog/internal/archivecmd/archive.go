@@ -4,7 +4,6 @@ package archivecmd
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"fmt"
 	"strings"
 	"time"
@@ -255,13 +254,4 @@ func rangeRows(d archivedLog) (rows [][]string) {
 		})
 	}
 	return rows
-}
-
-// MarshalJSON repeats the ranges under the deprecated key "stretches".
-func (d archivedLog) MarshalJSON() ([]byte, error) {
-	type fields archivedLog
-	return json.Marshal(struct {
-		fields
-		Stretches []archivedRange `json:"stretches,omitempty"`
-	}{fields(d), d.Ranges})
 }
