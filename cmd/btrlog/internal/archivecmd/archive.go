@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/cmd/btrlog/internal/archivecheck"
 	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
 	"github.com/btrlog/btrlog/internal/archive"
 	"github.com/btrlog/btrlog/internal/base/timelimit"
@@ -191,7 +192,7 @@ func (f *failures) of(logs int, what string) error {
 
 func describeArchived(info *btrlog.LogInfo, c *archive.Contents, each bool) archivedLog {
 	d := archivedLog{Log: info.Name, ID: cli.LogID(info), Copies: len(c.Stored), Through: btrlog.LSN(c.Through())}
-	d.Gaps = len(missingOf(c, info, c.Through()))
+	d.Gaps = len(archivecheck.Gaps(c, info, c.Through()))
 	for _, s := range c.Stored {
 		d.Bytes += s.Size
 		if s.Packed {

@@ -6,6 +6,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/cmd/btrlog/internal/archivecheck"
 	"github.com/btrlog/btrlog/cmd/btrlog/internal/ca"
 	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
 	"github.com/btrlog/btrlog/internal/archive"
@@ -33,18 +34,17 @@ func scope(c *cli.Connection) (grant *auth.Grant, limited bool) {
 	return grant, grant == nil || !grant.CoversAll()
 }
 
-// archives returns the archive in which to look at one log.
-type archives func(protocol.LogID) (*archive.Archive, error)
-
 // openArchives gives limited credentials the nodes' view of the packs for each log, because a node
 // refuses them the packs themselves. Others share one archive, and with it the cache.
-func openArchives(cmd *cobra.Command, c *cli.Connection, client *btrlog.Client) archives {
+func openArchives(cmd *cobra.Command, c *cli.Connection, client *btrlog.Client) archivecheck.Archives {
 	store, _ := client.ObjectStore()
 	return openArchivesIn(store, cmd, c, client)
 }
 
 // openArchivesIn is like openArchives, for a wrapper of the client's store.
-func openArchivesIn(store objstore.Store, cmd *cobra.Command, c *cli.Connection, client *btrlog.Client) archives {
+func openArchivesIn(
+	store objstore.Store, cmd *cobra.Command, c *cli.Connection, client *btrlog.Client,
+) archivecheck.Archives {
 	_, root := client.ObjectStore()
 	options := archive.Options{Root: strings.TrimSuffix(root, "/")}
 	if _, limited := scope(c); !limited || cli.UsesStore(cmd) {

@@ -6,55 +6,20 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"slices"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/spf13/cobra"
 
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/cmd/btrlog/internal/admin"
+	"github.com/btrlog/btrlog/cmd/btrlog/internal/archivecheck"
 	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
-	"github.com/btrlog/btrlog/internal/archive"
 	"github.com/btrlog/btrlog/internal/auth"
-	"github.com/btrlog/btrlog/internal/base/timelimit"
-	"github.com/btrlog/btrlog/internal/protocol"
 	"github.com/btrlog/btrlog/objstore"
 	"github.com/btrlog/btrlog/own"
 )
-
-// verdict is the result of 'archive verify' for one log.
-type verdict struct {
-	Log            string     `json:"log"`
-	ID             string     `json:"log_id"`
-	Sound          bool       `json:"sound"`
-	Copies         int        `json:"copies"`
-	Bytes          int64      `json:"bytes"`                 // stored size
-	Plain          int64      `json:"plain_bytes,omitempty"` // uncompressed size; only with --deep
-	First          btrlog.LSN `json:"first"`                 // first LSN that must be archived
-	Through        btrlog.LSN `json:"through"`               // last LSN that must be archived
-	Missing        []lsns     `json:"missing"`
-	Pending        []lsns     `json:"not_archived_yet"` // stored on a node and waiting to be archived
-	Unknown        []lsns     `json:"unknown"`          // missing or pending; the silent nodes would know
-	Silent         []string   `json:"silent"`           // nodes that cause Unknown, each with the reason
-	Damaged        []string   `json:"damaged"`
-	Foreign        []string   `json:"foreign"` // unrecognized keys under the log's prefix
-	Duplicates     int        `json:"doubles"`
-	DuplicateBytes int64      `json:"doubled_bytes"`
-	Replaced       int        `json:"replaced"`        // in packs that were merged and will be deleted
-	Read           bool       `json:"read"`            // every byte was read
-	Error          string     `json:"error,omitempty"` // why the check could not run; Sound is then false
-	// Objects is the state of the objects beside the log, if it has any.
-	Objects string `json:"objects,omitempty"`
-}
-
-// lsns is an inclusive range of LSNs.
-type lsns struct {
-	From btrlog.LSN `json:"from"`
-	To   btrlog.LSN `json:"to"`
-}
 
 const archiveVerifyLong = `Check that the archive is complete, for all logs or for the named ones. The check starts
 at the trim point. It ends at the last record found in the archive, or later if a node
@@ -101,46 +66,28 @@ func archiveVerify(c *cli.Connection, formats []own.Format) *cobra.Command {
 	cmd.RunE = c.With(func(ctx context.Context, cmd *cobra.Command, client *btrlog.Client, args []string) error {
 		p := &sharedProgress{line: cli.NewProgress(cmd.ErrOrStderr(), "verified", 0), out: cmd.OutOrStdout()}
 		defer p.line.Done()
-		x := verifier{client: client, deep: deep, progress: p.add}
-		x.doubts.Store, _ = client.ObjectStore()
-		x.open = openArchivesIn(&x.doubts, cmd, c, client)
-		grant, limited := scope(c)
-		x.unasked = limited && grant != nil && grant.Ops&(auth.Monitor|auth.Admin) == 0
-		x.ask = func(ctx context.Context, rep *admin.Report) error {
-			if x.unasked {
-				return nil
-			}
-			registered, err := client.Nodes(ctx)
-			if err != nil {
-				return err
-			}
-			return rep.Ask(ctx, &c.Login, registered, min(c.Timeout, cli.ReplyTimeout))
-		}
-		// Query the nodes first, so that every record they report as archived predates the listing.
-		if err := x.refresh(ctx); limited && grant == nil && c.Files.Current().Token != "" &&
-			errors.Is(err, btrlog.ErrDenied) {
-			x.unasked = true
-			x.cluster.Store(new(admin.Report))
-		} else if err != nil {
+		nodes, ask, err := askFirst(ctx, c, client)
+		if err != nil {
 			return err
 		}
+		x := archivecheck.New(archivecheck.Config{
+			Client:      client,
+			Open:        func(s objstore.Store) archivecheck.Archives { return openArchivesIn(s, cmd, c, client) },
+			Ask:         ask,
+			Formats:     formats,
+			Deep:        deep,
+			Progress:    p.add,
+			ListTimeout: cli.ReplyTimeout,
+		}, nodes)
 		list := cli.NewListing(p, "LOG", "RECORDS", "COPIES", "BYTES", "DUPLICATES", "FOUND")
-		sum := verified{lag: client.ListingLag(), unasked: x.unasked}
+		sum := verified{lag: client.ListingLag(), unasked: ask == nil}
 		limit := parallelListings
 		if deep {
 			limit = parallelReads
 		}
-		objects := &objectChecker{client: client, deep: deep, formats: formats}
-		check := func(ctx context.Context, info *btrlog.LogInfo) (*verdict, error) {
-			v, err := x.log(ctx, info)
-			if err != nil {
-				return nil, err
-			}
-			return v, objects.check(ctx, *info, v)
-		}
-		err := eachLog(ctx, c, client, args, limit, check, func(l *namedLog, v *verdict) error {
+		err = eachLog(ctx, c, client, args, limit, x.Check, func(l *namedLog, v *archivecheck.Verdict) error {
 			if l.err != nil {
-				v = &verdict{Log: l.info.Name, Error: cli.OneLine(cli.Message(l.err))}
+				v = &archivecheck.Verdict{Log: l.info.Name, Error: cli.OneLine(cli.Message(l.err))}
 				if l.info.ID != 0 {
 					v.ID = cli.LogID(&l.info)
 				}
@@ -155,7 +102,7 @@ func archiveVerify(c *cli.Connection, formats []own.Format) *cobra.Command {
 				return list.Add(v.Log, "-", "-", "-", "-", "not checked: "+v.Error)
 			}
 			return list.Add(v.Log, cli.OrElse(v.First <= v.Through, cli.LSNRange(v.First, v.Through), "-"),
-				fmt.Sprint(v.Copies), cli.HumanBytes(v.Bytes), fmt.Sprint(v.Duplicates), v.found())
+				fmt.Sprint(v.Copies), cli.HumanBytes(v.Bytes), fmt.Sprint(v.Duplicates), summaryOf(v))
 		})
 		if err == nil && sum.logs == 0 && !asJSON {
 			err = list.Add()
@@ -163,6 +110,40 @@ func archiveVerify(c *cli.Connection, formats []own.Format) *cobra.Command {
 		return cmp.Or(err, list.Flush(), sum.err())
 	})
 	return cmd
+}
+
+// askFirst queries the nodes, and returns a function that does so again. Both results are nil if
+// the credentials do not allow it.
+func askFirst(
+	ctx context.Context, c *cli.Connection, client *btrlog.Client,
+) (first archivecheck.Nodes, again func(context.Context) (archivecheck.Nodes, error), _ error) {
+	grant, limited := scope(c)
+	if limited && grant != nil && grant.Ops&(auth.Monitor|auth.Admin) == 0 {
+		return nil, nil, nil
+	}
+	again = func(ctx context.Context) (archivecheck.Nodes, error) { return askNodes(ctx, c, client) }
+	first, err := again(ctx)
+	if limited && grant == nil && c.Files.Current().Token != "" && errors.Is(err, btrlog.ErrDenied) {
+		return nil, nil, nil // only the nodes know what another issuer's token allows
+	}
+	return first, again, err
+}
+
+func askNodes(ctx context.Context, c *cli.Connection, client *btrlog.Client) (archivecheck.Nodes, error) {
+	registered, err := client.Nodes(ctx)
+	if err != nil {
+		return nil, err
+	}
+	var rep admin.Report
+	if err := rep.Ask(ctx, &c.Login, registered, min(c.Timeout, cli.ReplyTimeout)); err != nil {
+		return nil, err
+	}
+	nodes := archivecheck.Nodes{}
+	for _, n := range rep.Nodes {
+		nodes[n.Name] = &archivecheck.Node{Incarnation: n.Incarnation, Retired: n.State == "retired",
+			Answers: n.Answers, Problem: n.Problem, LogsByID: n.LogsByID}
+	}
+	return nodes, nil
 }
 
 // sharedProgress sums the progress of concurrent checks. It also passes the command's output on,
@@ -194,10 +175,10 @@ type verified struct {
 	logs, bad, unknown int
 	failed             failures
 	lag                time.Duration // maximum listing lag
-	unasked            bool          // as in verifier
+	unasked            bool          // the credentials do not allow asking the nodes
 }
 
-func (s *verified) add(v *verdict, err error) {
+func (s *verified) add(v *archivecheck.Verdict, err error) {
 	s.logs++
 	if err != nil {
 		s.failed.add(err)
@@ -245,196 +226,10 @@ func (s *verified) err() error {
 	return cli.Hint(errors.New(strings.Join(found, "; ")), strings.Join(hints, "; "))
 }
 
-// verifier checks the archive against the nodes' reports. It can check several logs at once.
-type verifier struct {
-	client   *btrlog.Client
-	open     archives
-	doubts   doubts
-	unasked  bool                                       // the credentials do not allow asking the nodes
-	ask      func(context.Context, *admin.Report) error // queries the nodes
-	deep     bool
-	progress func(records, bytes int64)
-
-	cluster  atomic.Pointer[admin.Report] // the latest report; never modified
-	begun    atomic.Int64                 // number of queries begun
-	asking   sync.Mutex                   // held during a query, because replies can be large
-	answered int64                        // number of the query that produced cluster; guarded by asking
-}
-
-// refresh ensures that x.cluster comes from a query that began after the call. With an older
-// report, records committed in between would count as missing. Concurrent calls share a query.
-func (x *verifier) refresh(ctx context.Context) error {
-	defer timelimit.Pause(ctx)() // these requests have their own timeouts
-	before := x.begun.Load()
-	x.asking.Lock()
-	defer x.asking.Unlock()
-	if x.answered > before {
-		return nil
-	}
-	query, rep := x.begun.Add(1), new(admin.Report)
-	if err := x.ask(ctx, rep); err != nil {
-		return err
-	}
-	x.cluster.Store(rep)
-	x.answered = query
-	return nil
-}
-
-// verifyTries limits how often a log is listed again because a listed object has disappeared.
-const verifyTries = 5
-
-// log checks one log. It retries to rule out two races with a running cluster.
-//
-// First, an object may be merged, trimmed or replaced after the listing. A vanished object counts
-// as damage only if a new listing still shows it.
-//
-// Second, records may be committed and archived out of order after the nodes were queried. A gap
-// among those records counts as missing only if a second query does not find them either.
-func (x *verifier) log(ctx context.Context, info *btrlog.LogInfo) (*verdict, error) {
-	read := make(map[string]readResult)
-	through := protocol.LSN(0)
-	for try := 1; ; try++ {
-		v, l, err := x.listed(ctx, info, through, read)
-		if err != nil || try == verifyTries {
-			return v, err
-		}
-		switch {
-		case l.young && through == 0:
-			// All LSNs up to here are committed before the second query, so its replies cover them.
-			through = protocol.LSN(v.Through)
-			if err := x.refresh(ctx); err != nil {
-				return nil, err
-			}
-		case !l.gone:
-			return v, nil
-		}
-	}
-}
-
-// readResult caches the result of reading one archived range.
-type readResult struct {
-	found error
-	plain int64
-}
-
-// staleness holds the reasons why a verdict may be out of date.
-type staleness struct {
-	gone  bool // a listed object was gone when it was read
-	young bool // a gap is newer than the nodes' reports
-}
-
-// listed checks one listing of the archive up to the LSN through. If through is 0, the check
-// extends to the highest LSN known to be archived.
-func (x *verifier) listed(
-	ctx context.Context, info *btrlog.LogInfo, through protocol.LSN, read map[string]readResult,
-) (v *verdict, l staleness, err error) {
-	// Take the report before the listing. A later one could name records that the listing lacks.
-	cluster := x.cluster.Load()
-	a, err := x.open(protocol.LogID(info.ID))
-	if err != nil {
-		return nil, l, err
-	}
-	c, err := a.Contents(ctx, protocol.LogID(info.ID))
-	if err != nil {
-		return nil, l, err
-	}
-	if err := x.doubts.checkReadable(ctx, c, protocol.LSN(info.TrimBefore)); err != nil {
-		return nil, l, err
-	}
-	if through == 0 {
-		through = max(c.Through(), archivedThrough(cluster, info))
-	}
-	var h holes
-	if gaps := missingOf(c, info, through); len(gaps) > 0 {
-		// Read the metadata again, because a recent trim may explain the gaps. Detecting void
-		// copies also requires every epoch that began before the nodes were queried.
-		now, err := x.client.Info(ctx, info.Name)
-		if err != nil {
-			return nil, l, err
-		}
-		if now.ID != info.ID {
-			return nil, l, errors.New("it was deleted and created again during the check; run the command again")
-		}
-		*info = now
-		h = explain(cluster, info, missingOf(c, info, through))
-		l.young = h.young
-		if x.unasked {
-			h.silent = []string{"asking the nodes needs the monitor operation"}
-		}
-	}
-	v = &verdict{
-		Log:     info.Name,
-		ID:      cli.LogID(info),
-		Copies:  len(c.Stored),
-		First:   max(info.TrimBefore, 1),
-		Through: btrlog.LSN(through),
-		Missing: lsnsOf(h.missing),
-		Pending: lsnsOf(h.pending),
-		Unknown: lsnsOf(h.unknown),
-		Silent:  []string{},
-		Damaged: slices.Clone(c.Broken),
-		Foreign: c.Foreign,
-		Read:    x.deep,
-	}
-	if len(h.unknown) > 0 {
-		v.Silent = h.silent
-	}
-	for i := range c.Stored {
-		s := &c.Stored[i]
-		v.Bytes += s.Size
-		if s.Duplicate {
-			v.Duplicates++
-			v.DuplicateBytes += s.Size
-		}
-		if s.Replaced {
-			v.Replaced++
-		}
-		if !x.deep {
-			continue
-		}
-		at := fmt.Sprintf("%s at %d", s.Name, s.Offset)
-		r, ok := read[at]
-		if !ok || errors.Is(r.found, objstore.ErrNotFound) {
-			r.found = a.Verify(ctx, s)
-			r.plain = s.Content
-			read[at] = r
-			x.progress(int64(s.Key.Last-s.Key.First)+1, s.Size)
-		}
-		found := r.found
-		v.Plain += r.plain
-		l.gone = l.gone || errors.Is(found, objstore.ErrNotFound)
-		switch {
-		case errors.Is(found, archive.ErrDamaged), errors.Is(found, archive.ErrTooNew):
-			v.Damaged = append(v.Damaged, found.Error())
-		case found != nil:
-			return nil, l, found
-		}
-	}
-	v.Sound = len(v.Missing)+len(v.Unknown)+len(v.Damaged) == 0
-	return v, l, nil
-}
-
-func lsnsOf(ranges []protocol.Range) []lsns {
-	out := make([]lsns, 0, len(ranges))
-	for _, r := range ranges {
-		out = append(out, lsns{btrlog.LSN(r.From), btrlog.LSN(r.To)})
-	}
-	return out
-}
-
-func missingOf(c *archive.Contents, info *btrlog.LogInfo, through protocol.LSN) []protocol.Range {
-	var lost protocol.LostRanges
-	for _, l := range info.Lost {
-		lost = append(lost,
-			protocol.Lost{From: protocol.LSN(l.From), To: protocol.LSN(l.To), Epoch: protocol.Epoch(l.Epoch)})
-	}
-	return c.Missing(max(protocol.LSN(info.TrimBefore), 1), through, lost)
-}
-
-// found summarizes the verdict in a few words.
-func (v *verdict) found() string {
+// summaryOf describes a verdict in a few words.
+func summaryOf(v *archivecheck.Verdict) string {
 	var parts []string
-	ranges := func(what string, rs []lsns, why string) {
+	ranges := func(what string, rs []archivecheck.LSNs, why string) {
 		if len(rs) == 0 {
 			return
 		}
@@ -456,7 +251,7 @@ func (v *verdict) found() string {
 	if v.Sound {
 		parts = append(parts, "sound")
 	}
-	if strings.HasPrefix(v.Objects, "not checked") {
+	if v.ObjectsSkipped {
 		parts = append(parts, "objects "+v.Objects)
 	}
 	ranges("not archived yet", v.Pending, "")

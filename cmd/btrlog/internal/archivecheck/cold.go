@@ -1,4 +1,4 @@
-package archivecmd
+package archivecheck
 
 import (
 	"context"

@@ -1,15 +1,25 @@
-package archivecmd
+package archivecheck
 
 import (
 	"cmp"
 	"slices"
 
 	"github.com/btrlog/btrlog"
-	"github.com/btrlog/btrlog/cmd/btrlog/internal/admin"
-	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
 	"github.com/btrlog/btrlog/internal/node"
 	"github.com/btrlog/btrlog/internal/protocol"
 )
+
+// Node is what one registered node has said when it was asked.
+type Node struct {
+	Incarnation string // as it is registered
+	Retired     bool
+	Answers     bool
+	Problem     string                     // empty for a healthy node
+	LogsByID    map[string]*node.LogStatus // nil without a valid reply
+}
+
+// Nodes holds the registered nodes by their names.
+type Nodes map[string]*Node
 
 // holes classifies the LSN ranges that are absent from a log's archive.
 type holes struct {
@@ -21,9 +31,9 @@ type holes struct {
 }
 
 // archivedThrough returns the highest archived-through LSN that any node reports for a log.
-func archivedThrough(rep *admin.Report, info *btrlog.LogInfo) (through protocol.LSN) {
-	id := cli.LogID(info)
-	for _, n := range rep.Nodes {
+func archivedThrough(nodes Nodes, info *btrlog.LogInfo) (through protocol.LSN) {
+	id := protocol.LogID(info.ID).String()
+	for _, n := range nodes {
 		if l := n.LogsByID[id]; l != nil {
 			through = max(through, l.ArchivedThrough)
 		}
@@ -38,15 +48,11 @@ func archivedThrough(rep *admin.Report, info *btrlog.LogInfo) (through protocol.
 // archived-through therefore counts as missing, even if some node still stores the records. Above
 // that point, explain applies a reader's rules: it counts only the log's ensemble and ignores void
 // copies.
-func explain(rep *admin.Report, info *btrlog.LogInfo, gaps []protocol.Range) (h holes) {
-	through := archivedThrough(rep, info)
+func explain(nodes Nodes, info *btrlog.LogInfo, gaps []protocol.Range) (h holes) {
+	through := archivedThrough(nodes, info)
 	var open []protocol.Range // not explained so far
 	h.missing, open = splitRanges(gaps, protocol.Range{From: 1, To: through})
-	nodes := map[string]*admin.NodeReport{}
-	for _, n := range rep.Nodes {
-		nodes[n.Name] = n
-	}
-	id := cli.LogID(info)
+	id := protocol.LogID(info.ID).String()
 	known, answered := through, false
 	var unreported []protocol.Range
 	for _, m := range info.Nodes {
@@ -151,14 +157,14 @@ func joinedRanges(rs []protocol.Range) []protocol.Range {
 
 // memberOf returns the report of ensemble member m. If the node does not count for the log,
 // memberOf returns nil and the reason.
-func memberOf(m btrlog.NodeInfo, nodes map[string]*admin.NodeReport) (*admin.NodeReport, string) {
+func memberOf(m btrlog.NodeInfo, nodes Nodes) (*Node, string) {
 	n := nodes[m.Name]
 	switch {
 	case n == nil:
 		return nil, "is not registered"
-	case n.Incarnation != cli.Incarnation(m.Incarnation):
+	case n.Incarnation != protocol.Incarnation(m.Incarnation).String():
 		return nil, "has a replaced disk"
-	case n.State == "retired":
+	case n.Retired:
 		return nil, "is retired"
 	case !n.Answers:
 		return nil, "does not answer"

@@ -1,13 +1,10 @@
-package archivecmd
+package archivecheck
 
 import (
 	"fmt"
-	"strings"
 	"testing"
 
 	"github.com/btrlog/btrlog"
-	"github.com/btrlog/btrlog/cmd/btrlog/internal/admin"
-	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
 	"github.com/btrlog/btrlog/internal/node"
 	"github.com/btrlog/btrlog/internal/protocol"
 )
@@ -89,12 +86,10 @@ func TestExplainGaps(t *testing.T) {
 			fmt.Sprintf("[{60 %d}] [] [{%d 90}]", 10+protocol.MaxMissing, 11+protocol.MaxMissing), false,
 		},
 	} {
-		rep := admin.Report{}
+		rep := Nodes{}
 		for i, s := range c.nodes {
-			n := &admin.NodeReport{
-				Name:        info.Nodes[i].Name,
-				Incarnation: cli.Incarnation(info.Nodes[i].Incarnation),
-				State:       "active",
+			n := &Node{
+				Incarnation: protocol.Incarnation(info.Nodes[i].Incarnation).String(),
 				Answers:     true,
 				LogsByID:    map[string]*node.LogStatus{},
 			}
@@ -107,11 +102,11 @@ func TestExplainGaps(t *testing.T) {
 				n.Incarnation = "0000000000000001"
 			case none:
 			default:
-				n.LogsByID[cli.LogID(&info)] = s
+				n.LogsByID[protocol.LogID(id).String()] = s
 			}
-			rep.Nodes = append(rep.Nodes, n)
+			rep[info.Nodes[i].Name] = n
 		}
-		h := explain(&rep, &info, c.gaps)
+		h := explain(rep, &info, c.gaps)
 		if got := fmt.Sprint(h.missing, h.pending, h.unknown); got != c.want {
 			t.Errorf("%s: %s, want %s", c.what, got, c.want)
 		}
@@ -121,35 +116,5 @@ func TestExplainGaps(t *testing.T) {
 		if len(h.unknown) > 0 && len(h.silent) == 0 {
 			t.Errorf("%s: it is not said who does not tell", c.what)
 		}
-	}
-}
-
-// What cannot be told is a fault, and reads so; what is not archived yet is none.
-func TestVerdictWords(t *testing.T) {
-	for want, v := range map[string]verdict{
-		"sound":                        {Sound: true, Copies: 1},
-		"sound; no record is archived": {Sound: true},
-		"sound; not archived yet: LSN 3..9 and 1 range more": {Sound: true, Pending: []lsns{{3, 9}, {12, 12}}},
-		"missing: LSN 2; not archived yet: LSN 3":            {Missing: []lsns{{2, 2}}, Pending: []lsns{{3, 3}}},
-		"unknown whether missing or not archived yet: LSN 3..9 (n1 does not answer, n2 does not answer)": {
-			Unknown: []lsns{{3, 9}},
-			Silent:  []string{"n1 does not answer", "n2 does not answer"},
-		},
-	} {
-		if got := v.found(); got != want {
-			t.Errorf("%q, want %q", got, want)
-		}
-	}
-	var s verified
-	s.add(&verdict{Sound: true, Pending: []lsns{{3, 9}}}, nil)
-	if err := s.err(); err != nil {
-		t.Error(err)
-	}
-	s.add(&verdict{Unknown: []lsns{{3, 9}}}, nil)
-	s.add(&verdict{}, fmt.Errorf("log x: the store is on fire"))
-	if err := s.err(); err == nil || !strings.Contains(err.Error(), "1 log of 3 with records that are missing or not "+
-		"archived yet") ||
-		!strings.Contains(err.Error(), "1 log of 3 could not be checked; log x: the store is on fire") {
-		t.Error(err)
 	}
 }

@@ -1,12 +1,12 @@
-package archivecmd
+package archivecheck
 
 import (
 	"context"
 	"errors"
 	"sync"
+	"time"
 
 	"github.com/btrlog/btrlog"
-	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
 	"github.com/btrlog/btrlog/internal/base/timelimit"
 	"github.com/btrlog/btrlog/own"
 )
@@ -17,9 +17,10 @@ const objectTries = 3
 
 // objectChecker checks the objects beside logs. It can check several logs at once.
 type objectChecker struct {
-	client  *btrlog.Client
-	deep    bool
-	formats []own.Format
+	client      *btrlog.Client
+	deep        bool
+	formats     []own.Format
+	listTimeout time.Duration
 
 	looked sync.Once
 	others bool // some log may have objects of a program without a format
@@ -31,7 +32,7 @@ type objectChecker struct {
 func (x *objectChecker) narrow(ctx context.Context) {
 	store, root := x.client.ObjectStore()
 	inUse := func(folder string) bool {
-		ctx, cancel := context.WithTimeout(ctx, cli.ReplyTimeout)
+		ctx, cancel := context.WithTimeout(ctx, x.listTimeout)
 		defer cancel()
 		page, err := store.List(ctx, root+folder+"/", "", 1)
 		return err != nil || len(page.Objects) > 0 // a tenant may list only its own logs' objects
@@ -57,7 +58,7 @@ func (x *objectChecker) narrow(ctx context.Context) {
 }
 
 // check adds the state of a log's objects to its verdict.
-func (x *objectChecker) check(ctx context.Context, info btrlog.LogInfo, v *verdict) error {
+func (x *objectChecker) check(ctx context.Context, info btrlog.LogInfo, v *Verdict) error {
 	defer timelimit.Pause(ctx)() // these requests have their own timeouts
 	x.looked.Do(func() { x.narrow(ctx) })
 	if err := x.checkReadable(ctx, info); err != nil {
@@ -82,10 +83,13 @@ func (x *objectChecker) check(ctx context.Context, info btrlog.LogInfo, v *verdi
 		v.Sound = false
 	case errors.Is(err, btrlog.ErrKey) && info.KeyRing == "":
 		v.Objects = "not checked with a key file, because the log is not encrypted"
+		v.ObjectsSkipped = true
 	case errors.Is(err, btrlog.ErrKey):
 		v.Objects = "not checked, because the log needs its own --key-file"
+		v.ObjectsSkipped = true
 	case !v.Sound:
 		v.Objects = "not checked, because records are missing"
+		v.ObjectsSkipped = true
 	default:
 		return err
 	}
