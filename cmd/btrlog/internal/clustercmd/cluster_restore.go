@@ -14,6 +14,7 @@ import (
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/cmd/btrlog/internal/admin"
 	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
+	"github.com/btrlog/btrlog/cmd/btrlog/internal/restoreplan"
 	"github.com/btrlog/btrlog/internal/base/inorder"
 )
 
@@ -56,7 +57,7 @@ type restorer struct {
 
 	copies  *btrlog.Client // nil without --copies
 	client  *btrlog.Client
-	planner *restorePlanner
+	planner *restoreplan.Planner
 }
 
 // restored is what --json prints for each log that has, or had, a node to replace.
@@ -144,7 +145,7 @@ func (r *restorer) run(ctx context.Context, cmd *cobra.Command, named map[string
 		if err != nil {
 			return err
 		}
-		if late := r.planner.stoppedSince(before); late != "" {
+		if late := r.planner.StoppedSince(before); late != "" {
 			return cli.Hint(fmt.Errorf("nothing was changed: node %s has stopped only during the wait, so the store "+
 				"may not list its last objects yet", late), "run the command again")
 		}
@@ -167,7 +168,7 @@ func (r *restorer) list(ctx context.Context) (names []string, pending int, _ err
 			return nil, 0, err
 		}
 		names = append(names, info.Name)
-		if slices.ContainsFunc(info.Nodes, r.planner.isLost) {
+		if slices.ContainsFunc(info.Nodes, r.planner.IsLost) {
 			pending++
 		}
 	}
@@ -251,7 +252,7 @@ func (r *restorer) attempt(ctx context.Context, name string) (restored, error) {
 		return log, err
 	}
 	var gone []string
-	log.Replace, gone, err = r.planner.plan(info)
+	log.Replace, gone, err = r.planner.Plan(info)
 	if err != nil || len(gone) == 0 {
 		return log, err
 	}

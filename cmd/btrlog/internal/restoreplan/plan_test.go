@@ -1,4 +1,4 @@
-package clustercmd
+package restoreplan
 
 import (
 	"maps"
@@ -8,11 +8,11 @@ import (
 	"github.com/btrlog/btrlog"
 )
 
-func plannerOf(gone []string, running ...btrlog.NodeInfo) *restorePlanner {
-	p := &restorePlanner{gone: gone, running: map[string]btrlog.NodeInfo{}}
+func plannerOf(gone []string, running ...btrlog.NodeInfo) *Planner {
+	p := &Planner{Gone: gone, Running: map[string]btrlog.NodeInfo{}}
 	for _, n := range running {
 		n.State = "active"
-		p.running[n.Name] = n
+		p.Running[n.Name] = n
 	}
 	return p
 }
@@ -28,8 +28,8 @@ func TestRestoreKeepsZonesAndHostsApart(t *testing.T) {
 	}
 	want := map[string]string{"n2": "in-a", "n3": "in-b"}
 	for id := range btrlog.LogID(50) {
-		replace, gone, err := p.plan(btrlog.LogInfo{ID: id, Nodes: members})
-		if err != nil || !maps.Equal(replace, want) || !slices.Equal(gone, p.gone) {
+		replace, gone, err := p.Plan(btrlog.LogInfo{ID: id, Nodes: members})
+		if err != nil || !maps.Equal(replace, want) || !slices.Equal(gone, p.Gone) {
 			t.Fatalf("log %v: want %v, got %v with the lost nodes %v, and %v", id, want, replace, gone, err)
 		}
 	}
@@ -57,10 +57,10 @@ func TestRestoreNoticesANodeThatStopsDuringTheWait(t *testing.T) {
 	gone := []string{"n1", "n2"}
 	up := plannerOf(gone, btrlog.NodeInfo{Name: "n2", Incarnation: 2})
 	down := plannerOf(gone)
-	if got := down.stoppedSince(up); got != "n2" {
+	if got := down.StoppedSince(up); got != "n2" {
 		t.Errorf("want n2, which has stopped, got %q", got)
 	}
-	if got := up.stoppedSince(down) + up.stoppedSince(up); got != "" {
+	if got := up.StoppedSince(down) + up.StoppedSince(up); got != "" {
 		t.Errorf("want no node if none has stopped, got %q", got)
 	}
 }
