@@ -223,7 +223,7 @@ func checkFurtherContext(o operator, west *secureCluster) {
 		return client.Close()
 	}
 	var out strings.Builder
-	if cli.Execute(o.t.Context(), root, []string{"--config", o.file}, nil, &out, &out) != 0 {
+	if code, _ := cli.Execute(o.t.Context(), root, []string{"--config", o.file}, nil, &out, &out); code != 0 {
 		o.t.Error(out.String())
 	}
 }

@@ -15,7 +15,6 @@ import (
 	"os/signal"
 	"syscall"
 
-	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
 	"github.com/btrlog/btrlog/cmd/btrlog/internal/commands"
 )
 
@@ -29,5 +28,5 @@ func main() {
 
 // run executes one command line and returns the exit code. When ctx ends, the command ends cleanly.
 func run(ctx context.Context, args []string, stdin io.Reader, stdout, stderr io.Writer) int {
-	return cli.Execute(ctx, commands.Tree(), args, stdin, stdout, stderr)
+	return commands.Execute(ctx, args, stdin, stdout, stderr)
 }

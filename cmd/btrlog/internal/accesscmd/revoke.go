@@ -64,9 +64,10 @@ func revokeCommand(kind auth.Kind) *cobra.Command {
 		group, show, id = "token", "token inspect", "k3vq7n2xw5tflw2hjojohfmsdq"
 	}
 	cmd := &cobra.Command{
-		Use:   "revoke [PATH ...]",
-		Short: fmt.Sprintf("Revoke %ss, or list and undo revocations", kind),
-		Long:  fmt.Sprintf(revokeLong, kind, show),
+		Use:         "revoke [PATH ...]",
+		Annotations: cli.Traits(cli.Final),
+		Short:       fmt.Sprintf("Revoke %ss, or list and undo revocations", kind),
+		Long:        fmt.Sprintf(revokeLong, kind, show),
 		Example: fmt.Sprintf(`  btrlog %[1]s revoke ./billing --reason 'the laptop was stolen'
   btrlog %[1]s revoke --list
   btrlog %[1]s revoke --undo --id %[2]s

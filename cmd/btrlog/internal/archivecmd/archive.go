@@ -93,8 +93,10 @@ type archivedRange struct {
 func archiveList(c *cli.Connection) *cobra.Command {
 	var asJSON bool
 	cmd := &cobra.Command{
-		Use:   "ls [NAME]",
-		Short: "Summarize the archive, or list the objects of one log",
+		Use:         "ls [NAME]",
+		Aliases:     []string{"list"},
+		Annotations: cli.Traits(cli.SuggestsList),
+		Short:       "Summarize the archive, or list the objects of one log",
 		Long: `Summarize the archive of each log. With NAME, list every archived range of that log. A
 range is either a whole object or part of a pack. A pack is an object that holds short
 ranges of many logs.

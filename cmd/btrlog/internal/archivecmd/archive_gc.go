@@ -59,9 +59,10 @@ type garbageReport struct {
 func archiveGC(c *cli.Connection) *cobra.Command {
 	var asJSON, sure, dryRun bool
 	cmd := &cobra.Command{
-		Use:   "gc",
-		Short: "Show or delete archived objects that are no longer needed",
-		Long:  archiveGCLong,
+		Use:         "gc",
+		Annotations: cli.Traits(cli.Final),
+		Short:       "Show or delete archived objects that are no longer needed",
+		Long:        archiveGCLong,
 		Example: `  btrlog archive gc                 # dry run
   btrlog archive gc --yes
   btrlog archive gc --json | jq -r 'select(.key) | .key'`,

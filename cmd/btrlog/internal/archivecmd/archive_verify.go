@@ -53,9 +53,10 @@ checks of the others.`
 func archiveVerify(c *cli.Connection, formats []own.Format) *cobra.Command {
 	var asJSON, deep bool
 	cmd := &cobra.Command{
-		Use:   "verify [NAME...]",
-		Short: "Check the archive for missing or damaged records",
-		Long:  archiveVerifyLong,
+		Use:         "verify [NAME...]",
+		Annotations: cli.Traits(cli.SuggestsList),
+		Short:       "Check the archive for missing or damaged records",
+		Long:        archiveVerifyLong,
 		Example: `  btrlog archive verify
   btrlog archive verify --deep orders
   btrlog archive verify --json | jq 'select(.sound | not)'`,

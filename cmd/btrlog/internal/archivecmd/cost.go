@@ -82,6 +82,7 @@ func CostCommand() *cobra.Command {
 	f.DurationVar(&w.Retain, "retain", w.Retain, "how long archived records are kept")
 	f.Var(&segment, "segment", "size at which a segment is archived")
 	f.DurationVar(&w.FlushAge, "flush-age", w.FlushAge, "age at which a partial segment is archived; 0 means never")
+	cli.Speaks(f, "flush-age", "0", "never")
 	f.DurationVar(&w.PackEvery, "pack-every", w.PackEvery,
 		"how often the short segments of all logs are archived together in one object; 0 means one object per segment")
 	f.Float64Var(&w.ReadShare, "read", 0, "average number of times that an archived record is read")

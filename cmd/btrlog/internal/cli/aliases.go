@@ -5,9 +5,6 @@ import (
 	"github.com/spf13/pflag"
 )
 
-// commandAliases maps a command's name to the other word for it.
-var commandAliases = map[string]string{"list": "ls", "ls": "list"}
-
 // flagAliases maps a flag's name to the name that other commands have for the same thing. With the
 // alias, that second name works everywhere.
 var flagAliases = map[string]string{
@@ -17,12 +14,9 @@ var flagAliases = map[string]string{
 	"takeover": "takeover-after",
 }
 
-// AddAliases gives a command, and all below it, the other names for themselves and their flags.
+// AddAliases gives a command, and all below it, the other names for their flags.
 // Call it after ReadAllAsTyped, so that an alias reads what its flag does.
 func AddAliases(cmd *cobra.Command) {
-	if alias, ok := commandAliases[cmd.Name()]; ok {
-		cmd.Aliases = append(cmd.Aliases, alias)
-	}
 	for name, alias := range flagAliases {
 		if target := cmd.Flags().Lookup(name); target != nil {
 			cmd.Flags().AddFlag(&pflag.Flag{

@@ -39,9 +39,6 @@ func completeValues(cmd *cobra.Command) {
 		_ = cmd.RegisterFlagCompletionFunc(f.Name, complete) // it fails only if the flag has one
 	})
 
-	if cmd.HasParent() && cmd.Parent().Name() == ContextName && cmd.Name() != "list" {
-		cmd.ValidArgsFunction = completeContexts
-	}
 	for _, sub := range cmd.Commands() {
 		completeValues(sub)
 	}

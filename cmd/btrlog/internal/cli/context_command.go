@@ -50,6 +50,7 @@ func contextList() *cobra.Command {
 	var asJSON bool
 	cmd := &cobra.Command{
 		Use:     "list",
+		Aliases: []string{"ls"},
 		Short:   "List the contexts, and show which are selected",
 		Example: "  btrlog context list",
 		Args:    NoArgs,
@@ -91,8 +92,9 @@ func (c *config) printContexts(cmd *cobra.Command, asJSON bool) (err error) {
 func contextSet() *cobra.Command {
 	var given Context
 	cmd := &cobra.Command{
-		Use:   "set NAME",
-		Short: "Create or change a context",
+		Use:               "set NAME",
+		ValidArgsFunction: completeContexts,
+		Short:             "Create or change a context",
 		Long: `Create or change a context, and create the configuration file if there is none. Settings
 without a flag stay as they are, and an empty value removes one. --nodes and --store replace
 each other. The command does not connect to the cluster.`,
@@ -175,8 +177,9 @@ func (c *config) change(cmd *cobra.Command, values map[string]string, result str
 func contextUse() *cobra.Command {
 	var none bool
 	cmd := &cobra.Command{
-		Use:   "use [NAME[,NAME...]]",
-		Short: "Select the contexts that commands use by default",
+		Use:               "use [NAME[,NAME...]]",
+		ValidArgsFunction: completeContexts,
+		Short:             "Select the contexts that commands use by default",
 		Example: `  btrlog context use east
   btrlog context use east,west
   btrlog context use --none`,
@@ -221,12 +224,14 @@ func useContexts(cmd *cobra.Command, names []string) error {
 
 func contextDelete() *cobra.Command {
 	cmd := &cobra.Command{
-		Use:     "delete NAME",
-		Short:   "Remove a context from the configuration file",
-		Long:    "Remove a context from the configuration file. Its cluster and its credentials stay as they are.",
-		Example: "  btrlog context delete east",
-		Args:    OneArg("the context's name"),
-		RunE:    func(cmd *cobra.Command, args []string) error { return deleteContext(cmd, args[0]) },
+		Use:               "delete NAME",
+		ValidArgsFunction: completeContexts,
+		Annotations:       Traits(Final),
+		Short:             "Remove a context from the configuration file",
+		Long:              "Remove a context from the configuration file. Its cluster and its credentials stay as they are.",
+		Example:           "  btrlog context delete east",
+		Args:              OneArg("the context's name"),
+		RunE:              func(cmd *cobra.Command, args []string) error { return deleteContext(cmd, args[0]) },
 	}
 	editsConfig(cmd)
 	return cmd

@@ -254,17 +254,16 @@ func adviceOnReplaced(e *btrlog.Error) string {
 		"; if they are lost for good, see 'btrlog log recover --help'"
 }
 
-// noSuchLog gives advice for a log that does not exist. Only commands that read or write a log
-// suggest creating it.
+// noSuchLog gives advice for a log that does not exist.
 func noSuchLog(cmd *cobra.Command, err error) string {
 	var e *btrlog.Error
 	if !errors.As(err, &e) || e.Kind != btrlog.ErrNotFound || e.Log == "" || e.From != 0 {
 		return ""
 	}
-	switch cmd.Name() {
-	case "append", "cat", "export", "follow", "info":
+	switch {
+	case SuggestsCreate.of(cmd):
 		return fmt.Sprintf("'btrlog log list' shows the logs, 'btrlog log create %s' creates it", e.Log)
-	case "delete", "fence", "trim", "replace", "recover", "ls", "verify": // ls and verify are archive commands
+	case SuggestsList.of(cmd):
 		return "'btrlog log list' shows the logs"
 	}
 	return ""

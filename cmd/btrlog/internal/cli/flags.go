@@ -33,23 +33,39 @@ var (
 const Auto = -1 << 31
 
 // spoken maps words, such as those that commands print for a missing limit, to the flag's value for
-// them. A key is a flag's name, after the command's name if the commands differ.
+// them. A key is a flag's name. Where the commands differ, they call Speaks.
 var spoken = map[string]map[string]string{
 	"flush-age":             {"never": "-1s"},
-	"cost flush-age":        {"never": "0"},
 	"replace-after":         {"never": "-1s"},
 	"replace-stopped-after": {"never": "-1s"},
 	"expiry":                {"never": "0"},
 	"hold-expiry":           {"never": "0"},
 	"stuck-after":           {"never": "0"},
 	"balance-every":         {"never": "-1s"},
-	"dev collect-every":     {"never": "0"},
 	"archive-cache":         {"none": "0"},
 	"cache-size":            {"none": "0"},
-	"node shards":           {"auto": fmt.Sprint(Auto)},
 	"retain-age":            {"any age": "0", "any": "0"},
-	"create retain":         {"any size": "0", "any": "0"},
-	"set retain":            {"any size": "0", "any": "0"},
+}
+
+// spokenMark names the annotation of Speaks, which holds a value and then its words.
+const spokenMark = "btrlog_spoken"
+
+// Speaks makes one command's flag accept words for a value, in place of those in spoken.
+func Speaks(flags *pflag.FlagSet, name, value string, words ...string) {
+	mark(flags.Lookup(name), spokenMark, append([]string{value}, words...)...)
+}
+
+// spokenOf returns the values of a flag by the words for them.
+func spokenOf(f *pflag.Flag) map[string]string {
+	declared := f.Annotations[spokenMark]
+	if declared == nil {
+		return spoken[f.Name]
+	}
+	values := map[string]string{}
+	for _, word := range declared[1:] {
+		values[word] = declared[0]
+	}
+	return values
 }
 
 // plainValue passes a flag the plain form of what the user typed.
@@ -71,15 +87,15 @@ func (v *plainValue) Set(s string) (err error) {
 
 // ReadAllAsTyped applies ReadAsTyped to a command and to all below it.
 func ReadAllAsTyped(cmd *cobra.Command) {
-	ReadAsTyped(cmd.Name(), cmd.PersistentFlags())
-	ReadAsTyped(cmd.Name(), cmd.Flags())
+	ReadAsTyped(cmd.PersistentFlags())
+	ReadAsTyped(cmd.Flags())
 	for _, sub := range cmd.Commands() {
 		ReadAllAsTyped(sub)
 	}
 }
 
 // ReadAsTyped makes a command's flags accept values as people type them. It may be repeated.
-func ReadAsTyped(command string, flags *pflag.FlagSet) {
+func ReadAsTyped(flags *pflag.FlagSet) {
 	flags.VisitAll(func(f *pflag.Flag) {
 		plain := plainFormOf(f)
 		if ZeroRuleOf(f) == ZeroRefused {
@@ -88,11 +104,7 @@ func ReadAsTyped(command string, flags *pflag.FlagSet) {
 		if _, done := f.Value.(*plainValue); done || plain == nil {
 			return
 		}
-		words := spoken[command+" "+f.Name]
-		if words == nil {
-			words = spoken[f.Name]
-		}
-		f.Value = &plainValue{f.Value, plain, words}
+		f.Value = &plainValue{f.Value, plain, spokenOf(f)}
 		if f.DefValue == "0s" || f.DefValue == "[]" {
 			f.DefValue = "" // pflag hides these defaults only for its own types
 		}

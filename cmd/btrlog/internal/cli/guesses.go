@@ -1,30 +1,32 @@
 package cli
 
 import (
-	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
 )
 
-// foreignWords maps the commands of other tools to ours, relative to where the word was typed.
-var foreignWords = map[string][]string{
-	"tail":     {"follow", "log follow"},
-	"watch":    {"follow", "top"},
-	"consume":  {"follow", "log follow"},
-	"read":     {"cat", "log cat"},
-	"cat":      {"log cat"},
-	"write":    {"append", "log append"},
-	"produce":  {"append", "log append"},
-	"status":   {"info", "cluster status"},
-	"info":     {"status", "show"},
-	"show":     {"info", "status"},
-	"describe": {"info", "status"},
+// guessMark begins the names of the annotations of Guesses.
+const guessMark = "btrlog_guess "
+
+// Guesses tells a root command what to suggest for words that are no commands. Each path is
+// relative to where the word was typed, and is suggested only if it exists there.
+func Guesses(root *cobra.Command, pathsByWord map[string][]string) {
+	if root.Annotations == nil {
+		root.Annotations = map[string]string{}
+	}
+	for word, paths := range pathsByWord {
+		root.Annotations[guessMark+word] = strings.Join(paths, ",")
+	}
 }
 
 // ownWordsFor returns the commands below cmd that do what a word means in other tools.
 func ownWordsFor(cmd *cobra.Command, typed string) (paths []string) {
-	for _, path := range foreignWords[typed] {
+	guesses, known := cmd.Root().Annotations[guessMark+typed]
+	if !known {
+		return nil
+	}
+	for path := range strings.SplitSeq(guesses, ",") {
 		if _, rest, err := cmd.Find(strings.Fields(path)); err == nil && len(rest) == 0 {
 			paths = append(paths, path)
 		}
@@ -32,15 +34,8 @@ func ownWordsFor(cmd *cobra.Command, typed string) (paths []string) {
 	return paths
 }
 
-// finalCommands have no --dry-run, but end a writer or do what cannot be undone.
-var finalCommands = []string{
-	"archive gc", "cert revoke", "cluster finalize", "cluster restore", "cluster retire", "context delete",
-	"group leave", "log fence", "pg promote", "token revoke",
-}
-
 // Destroys reports whether nobody may be led to a command by a guess.
 func Destroys(cmd *cobra.Command) bool {
 	dryRun := cmd.Flags().Lookup("dry-run")
-	path := strings.TrimPrefix(cmd.CommandPath(), cmd.Root().Name()+" ")
-	return dryRun != nil && !IsAlias(dryRun) || slices.Contains(finalCommands, path)
+	return dryRun != nil && !IsAlias(dryRun) || Final.of(cmd)
 }

@@ -231,8 +231,10 @@ func CompletionCommand() *cobra.Command {
 	}
 }
 
-// Execute runs one command line, reports its error, and returns the exit code.
-func Execute(ctx context.Context, root *cobra.Command, args []string, stdin io.Reader, stdout, stderr io.Writer) int {
+// Execute runs one command line, reports its error, and returns the exit code and that error.
+func Execute(
+	ctx context.Context, root *cobra.Command, args []string, stdin io.Reader, stdout, stderr io.Writer,
+) (code int, _ error) {
 	root.SetArgs(args)
 	root.SetIn(stdin)
 	root.SetOut(stdout)
@@ -240,14 +242,7 @@ func Execute(ctx context.Context, root *cobra.Command, args []string, stdin io.R
 	if len(args) > 0 && strings.HasPrefix(args[0], cobra.ShellCompRequestCmd) {
 		completeValues(root) // cobra keeps these functions for ever, so no other command pays for them
 	}
-	if isRestoreCommand(args) {
-		return asRestoreCommand(stderr, func() error {
-			cmd, err := root.ExecuteContextC(ctx)
-			Report(stderr, cmd, err)
-			return err
-		})
-	}
 	cmd, err := root.ExecuteContextC(ctx)
 	defer flushSpools(root.OutOrStdout(), root.ErrOrStderr())
-	return Report(root.ErrOrStderr(), cmd, err)
+	return Report(root.ErrOrStderr(), cmd, err), err
 }

@@ -86,7 +86,7 @@ const storeKeysFile = "node.env"
 // otherwise only systemd reads.
 func (c *config) borrowStoreKeys(cmd *cobra.Command) {
 	// A second store may need other keys, and the variables would hide those.
-	hasSecondStore := cmd.Flags().Lookup("to-store") != nil || cmd.Name() == "export"
+	hasSecondStore := cmd.Flags().Lookup("to-store") != nil || SecondStore.of(cmd)
 	isFromFile := SourceOf(cmd, "store").Place == c.place(c.entries["store"])
 	if !isFromFile || NamesCluster(cmd) || hasSecondStore {
 		return
@@ -94,7 +94,7 @@ func (c *config) borrowStoreKeys(cmd *cobra.Command) {
 
 	path := filepath.Join(filepath.Dir(c.path), storeKeysFile)
 	text, err := input.ReadFile(path)
-	if errors.Is(err, fs.ErrPermission) && cmd.Name() == "doctor" {
+	if errors.Is(err, fs.ErrPermission) && WarnsOfKeys.of(cmd) {
 		warn(cmd, "the store's keys in %s are not readable; to use them, run the command with sudo", path)
 	}
 	if err != nil {

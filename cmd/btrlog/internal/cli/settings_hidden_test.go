@@ -52,7 +52,7 @@ func TestAUsersFileHidesNoKeyFile(t *testing.T) {
 		write(machineConfig, c.machines)
 		write(users, c.users)
 		var said strings.Builder
-		code := Execute(t.Context(), NewTree(), strings.Fields("use "+c.flags), nil, io.Discard, &said)
+		code, _ := Execute(t.Context(), NewTree(), strings.Fields("use "+c.flags), nil, io.Discard, &said)
 		if (code != 0) != c.isRefused || c.isRefused && !strings.Contains(said.String(), "etc.conf:2 sets key-file") {
 			t.Errorf("%+v: exit code %d: %s", c, code, &said)
 		}

@@ -49,8 +49,9 @@ func clusterReplace(c *cli.Connection) *cobra.Command {
 	var wait admin.WaitFlags
 	req := heal.Request{Verb: heal.Replace}
 	cmd := &cobra.Command{
-		Use:   "replace OLD NEW",
-		Short: "Replace a dead node in all its logs now",
+		Use:         "replace OLD NEW",
+		Annotations: cli.Traits(cli.SuggestsList),
+		Short:       "Replace a dead node in all its logs now",
 		Long: `Replace a dead node in all its logs, without waiting for --replace-after. NEW takes each log
 whose profile allows that, and other nodes take the rest. Writers are not interrupted. The
 command changes nothing while OLD answers.
@@ -132,8 +133,9 @@ stay where they are; 'btrlog cluster rebalance' gives the node its share back.`,
 
 func clusterRetire(c *cli.Connection) *cobra.Command {
 	return &cobra.Command{
-		Use:   "retire NODE",
-		Short: "Permanently remove a stopped, unused node from the cluster",
+		Use:         "retire NODE",
+		Annotations: cli.Traits(cli.Final),
+		Short:       "Permanently remove a stopped, unused node from the cluster",
 		Long: `Permanently remove a node from the cluster. No logs are placed on a retired node, and
 'cluster status' no longer queries it. The name of a retired node cannot be reused.
 

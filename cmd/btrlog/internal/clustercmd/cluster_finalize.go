@@ -33,9 +33,10 @@ formats, the command does nothing. It is safe to repeat.`
 func clusterFinalize(c *cli.Connection) *cobra.Command {
 	var skip, asJSON bool
 	cmd := &cobra.Command{
-		Use:   "finalize",
-		Short: "Finalize an upgrade and permanently enable the new formats",
-		Long:  finalizeLong,
+		Use:         "finalize",
+		Annotations: cli.Traits(cli.Final),
+		Short:       "Finalize an upgrade and permanently enable the new formats",
+		Long:        finalizeLong,
 		Example: `  btrlog cluster status      # all nodes run the new release
   btrlog cluster finalize`,
 		Args: cli.NoArgs,

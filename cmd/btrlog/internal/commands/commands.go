@@ -3,6 +3,8 @@
 package commands
 
 import (
+	"context"
+	"io"
 	"slices"
 
 	"github.com/spf13/cobra"
@@ -27,6 +29,26 @@ import (
 
 func init() { cli.NewTree = Tree }
 
+// foreignWords maps the commands of other tools to ours, relative to where the word was typed.
+var foreignWords = map[string][]string{
+	"tail":     {"follow", "log follow"},
+	"watch":    {"follow", "top"},
+	"consume":  {"follow", "log follow"},
+	"read":     {"cat", "log cat"},
+	"cat":      {"log cat"},
+	"write":    {"append", "log append"},
+	"produce":  {"append", "log append"},
+	"status":   {"info", "cluster status"},
+	"info":     {"status", "show"},
+	"show":     {"info", "status"},
+	"describe": {"info", "status"},
+}
+
+// Execute runs one command line, reports its error, and returns the exit code.
+func Execute(ctx context.Context, args []string, stdin io.Reader, stdout, stderr io.Writer) int {
+	return pgcmd.Execute(ctx, Tree(), args, stdin, stdout, stderr)
+}
+
 // Tree returns the tree of all commands.
 func Tree() *cobra.Command {
 	root := cli.BareRoot()
@@ -45,6 +67,7 @@ func Tree() *cobra.Command {
 	cli.Grouped(root, "Inspect, estimate and test", lstcmd.Command(), archivecmd.CostCommand(), simcmd.Command())
 	cli.Grouped(root, "About this program", cli.VersionCommand(), cli.CompletionCommand())
 	root.SetHelpCommandGroupID("About this program")
+	cli.Guesses(root, foreignWords)
 	cli.ReadAllAsTyped(root)
 	cli.AddAliases(root)
 	return root

@@ -219,6 +219,7 @@ func (u *userCommands) password() *cobra.Command {
 func (u *userCommands) delete() *cobra.Command {
 	cmd := aboutOneUser("delete", "Delete a user",
 		"Delete a user, and close its connections. Its topics, groups and ACLs stay.", "delete billing")
+	cmd.Annotations = cli.Traits(cli.SuggestsList)
 	var dryRun bool
 	cli.ForecastFlags(cmd, &dryRun)
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
@@ -280,6 +281,7 @@ func (u *userCommands) list() *cobra.Command {
 	var asJSON bool
 	cmd := &cobra.Command{
 		Use:     "list",
+		Aliases: []string{"ls"},
 		Short:   "Show the users and their rights",
 		Long:    "Show the users, their rights, and when their passwords were set.",
 		Example: "  btrlog kafka user list",

@@ -89,6 +89,7 @@ if the cluster cannot keep that promise, and says what is missing.
 		"whole segments are trimmed every ten minutes (default: keep everything)")
 	f.Var(&retain, "retain", "keep this many archived bytes, such as 100GiB; the oldest segments are trimmed every "+
 		"ten minutes (default: keep everything)")
+	cli.Speaks(f, "retain", "0", "any size", "any")
 	f.BoolVar(&o.Positions, "positions", false,
 		"let the writer give each record a position, such as a byte offset or a timestamp")
 	markFlags(cmd, &mark)
@@ -163,8 +164,9 @@ func logList(c *cli.Connection) *cobra.Command {
 	var asJSON bool
 	var prefix string
 	cmd := &cobra.Command{
-		Use:   "list",
-		Short: "List the logs, by name",
+		Use:     "list",
+		Aliases: []string{"ls"},
+		Short:   "List the logs, by name",
 		Example: `  btrlog log list
   btrlog log list --json | jq -r 'select(.epoch == 0) | .name'    # never opened`,
 		Args: cli.NoArgs,
@@ -203,8 +205,9 @@ func logList(c *cli.Connection) *cobra.Command {
 func logInfo(c *cli.Connection) *cobra.Command {
 	var asJSON bool
 	cmd := &cobra.Command{
-		Use:   "info NAME",
-		Short: "Show a log's nodes, tail, history and options",
+		Use:         "info NAME",
+		Annotations: cli.Traits(cli.SuggestsCreate),
+		Short:       "Show a log's nodes, tail, history and options",
 		Long: `Show a log's nodes, tail, history and options.
 
 The command asks the log's nodes for the tail, which does not disturb the writer. If too

@@ -18,8 +18,9 @@ func logTrim(c *cli.Connection) *cobra.Command {
 	var terms btrlog.Terms
 	var as override
 	cmd := &cobra.Command{
-		Use:   "trim NAME",
-		Short: "Permanently remove the oldest records of a log",
+		Use:         "trim NAME",
+		Annotations: cli.Traits(cli.SuggestsList),
+		Short:       "Permanently remove the oldest records of a log",
 		Long: `Permanently remove all records below an LSN. Only committed records can be trimmed.
 Trimming does not disturb the writer. In the background, the nodes free the disk space and
 delete the archived objects that end below that LSN.
@@ -106,6 +107,7 @@ that would remove records within an hour needs --yes.`,
 	cli.ForecastFlags(cmd, &dryRun)
 	as.flag(cmd)
 	f.Var(&retain, "retain", "keep this many archived bytes, such as 100GiB; 0 means no limit")
+	cli.Speaks(f, "retain", "0", "any size", "any")
 	f.DurationVar(&retainAge, "retain-age", 0, "keep archived records for this long, such as 168h; 0 means no limit")
 	f.DurationVar(&flushAge, "flush-age", 0,
 		"age at which a partial segment is archived, such as 5m; negative means never")
@@ -165,8 +167,9 @@ that would remove records within an hour needs --yes.`,
 func logReplace(c *cli.Connection) *cobra.Command {
 	var pairs []string
 	cmd := &cobra.Command{
-		Use:   "replace NAME",
-		Short: "Move a log to other nodes, or adopt a replaced disk",
+		Use:         "replace NAME",
+		Annotations: cli.Traits(cli.SuggestsList),
+		Short:       "Move a log to other nodes, or adopt a replaced disk",
 		Long: `Replace nodes of a log. The command copies the committed, unarchived records to the new
 nodes and updates the log's metadata. To adopt a node whose disk was replaced, name it on
 both sides, as in n3=n3. Until then, that node does not count toward a quorum.

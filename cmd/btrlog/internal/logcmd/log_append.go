@@ -40,9 +40,10 @@ func logAppend(c *cli.Connection) *cobra.Command {
 	var o appendFlags
 	var as override
 	cmd := &cobra.Command{
-		Use:   "append NAME",
-		Short: "Append records from standard input",
-		Long:  appendLong,
+		Use:         "append NAME",
+		Annotations: cli.Traits(cli.SuggestsCreate),
+		Short:       "Append records from standard input",
+		Long:        appendLong,
 		Example: `  printf 'one\ntwo\n' | btrlog log append orders
   btrlog log append --chunk 64KiB images < disk.img
   btrlog log cat --length-prefixed orders | btrlog log append --length-prefixed copy`,

@@ -35,9 +35,10 @@ type catFlags struct {
 func logCat(c *cli.Connection) *cobra.Command {
 	var o catFlags
 	cmd := &cobra.Command{
-		Use:   "cat NAME",
-		Short: "Print the records of a log",
-		Long:  catLong,
+		Use:         "cat NAME",
+		Annotations: cli.Traits(cli.SuggestsCreate),
+		Short:       "Print the records of a log",
+		Long:        catLong,
 		Example: `  btrlog log cat --lines orders
   btrlog log cat --from 1000 --to 1999 orders > part
   btrlog log cat --json orders | jq -r '.data | @base64d'`,

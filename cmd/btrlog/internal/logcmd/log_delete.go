@@ -28,9 +28,10 @@ func logDelete(c *cli.Connection, formats []own.Format) *cobra.Command {
 	var sure, despiteBoth, dryRun bool
 	var despite cli.Despite
 	cmd := &cobra.Command{
-		Use:   "delete NAME",
-		Short: "Permanently delete a log and all its records",
-		Long:  deleteLong,
+		Use:         "delete NAME",
+		Annotations: cli.Traits(cli.SuggestsList),
+		Short:       "Permanently delete a log and all its records",
+		Long:        deleteLong,
 		Example: `  btrlog log delete --dry-run orders
   btrlog log delete --yes orders`,
 		Args: cli.OneArg("the log's name"), ValidArgsFunction: c.CompleteName,

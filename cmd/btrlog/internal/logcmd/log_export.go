@@ -42,9 +42,10 @@ type exportFlags struct {
 func logExport(c *cli.Connection) *cobra.Command {
 	var o exportFlags
 	cmd := &cobra.Command{
-		Use:   "export NAME",
-		Short: "Copy the records of a log into a file",
-		Long:  logExportLong,
+		Use:         "export NAME",
+		Annotations: cli.Traits(cli.SuggestsCreate, cli.SecondStore),
+		Short:       "Copy the records of a log into a file",
+		Long:        logExportLong,
 		Example: `  btrlog log export --output orders.export orders
   btrlog log export --output orders.export --resume orders
   btrlog log export --from 1000 --to 1999 orders | gzip > part.gz

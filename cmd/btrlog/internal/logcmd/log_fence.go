@@ -26,8 +26,9 @@ type fenceJSON struct {
 func logFence(c *cli.Connection) *cobra.Command {
 	var asJSON bool
 	cmd := &cobra.Command{
-		Use:   "fence NAME",
-		Short: "Fence the writer of a log and determine the log's tail",
+		Use:         "fence NAME",
+		Annotations: cli.Traits(cli.Final, cli.SuggestsList),
+		Short:       "Fence the writer of a log and determine the log's tail",
 		Long: `Fence the current writer of a log. From then on, that writer cannot commit any more
 records. This is true wherever the writer runs, even before the writer notices that it is
 fenced. Appends that were in flight are either committed or discarded. The command prints

@@ -33,9 +33,10 @@ type followFlags struct {
 func logFollow(c *cli.Connection) *cobra.Command {
 	var o followFlags
 	cmd := &cobra.Command{
-		Use:   "follow NAME",
-		Short: "Print the records of a log as they are committed",
-		Long:  followLong,
+		Use:         "follow NAME",
+		Annotations: cli.Traits(cli.SuggestsCreate),
+		Short:       "Print the records of a log as they are committed",
+		Long:        followLong,
 		Example: `  btrlog log follow --lines orders
   btrlog log follow --from 1 --json orders | jq -r .lsn
   btrlog log follow --count 1 orders    # wait for the next record`,

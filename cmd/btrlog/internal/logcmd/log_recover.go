@@ -62,9 +62,10 @@ type recoverFlags struct {
 func logRecover(c *cli.Connection) *cobra.Command {
 	var o recoverFlags
 	cmd := &cobra.Command{
-		Use:   "recover NAME",
-		Short: "Recover a log that has lost nodes, optionally accepting data loss",
-		Long:  recoverLong,
+		Use:         "recover NAME",
+		Annotations: cli.Traits(cli.SuggestsList),
+		Short:       "Recover a log that has lost nodes, optionally accepting data loss",
+		Long:        recoverLong,
 		Example: `  btrlog log recover orders                                       # adopts new disks, loses nothing
   btrlog log recover --accept-loss --gone n2,n3 orders            # n2 and n3 have new disks
   btrlog log recover --accept-loss --gone n2,n3 --node n2=n4 --node n3=n5 orders`,

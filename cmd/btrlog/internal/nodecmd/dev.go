@@ -95,6 +95,7 @@ func DevCommand(gateway Gateway) *cobra.Command {
 	storageFlags(cmd, &o.buffered, &o.segment)
 	f.DurationVar(&o.collect, "collect-every", 10*time.Minute,
 		"interval at which the nodes apply retention and delete garbage from the archive; 0 turns that off")
+	cli.Speaks(f, "collect-every", "0", "never")
 	f.BoolVarP(&o.verbose, "verbose", "v", false, "log routine activity to standard error, in addition to warnings")
 	cli.RefuseZero(f, "kafka-listen")
 	cli.AllowZero(f, "zones", "collect-every")

@@ -104,6 +104,7 @@ func Command() *cobra.Command {
 	f.StringVar(&o.cfg.Zone, "zone", "", "the node's failure domain, used when placing logs")
 	f.IntVar(&o.cfg.Shards, "shards", 1, "number of shards that accept new logs; each has its own thread, port and "+
 		"directory. Each --extra-dir adds one to the default; auto picks one for every two cores, 1 to 4 for each disk")
+	cli.Speaks(f, "shards", fmt.Sprint(cli.Auto), "auto")
 	f.IntVar(&o.cfg.MaxLogs, "max-logs", node.DefaultMaxLogs,
 		"number of logs in one shard from which the node takes no new ones; the healer may still bring more")
 	f.StringVar(&o.store, "store", "", "the cluster's object store, as a URL such as file:///var/lib/btrlog/store "+

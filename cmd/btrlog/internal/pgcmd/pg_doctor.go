@@ -21,8 +21,9 @@ func pgDoctor(o *pgOptions) *cobra.Command {
 	var asJSON bool
 	var patroni string
 	cmd := &cobra.Command{
-		Use:   "doctor [DSN]",
-		Short: "Find the settings that could lose or block commits",
+		Use:         "doctor [DSN]",
+		Annotations: cli.Traits(cli.WarnsOfKeys),
+		Short:       "Find the settings that could lose or block commits",
 		Long: `Check the log, its backups and every server of the DSN, and print each finding with its
 fix. Run the command on each receiver's host, with the receiver's DSN. It needs no
 superuser, and changes nothing on the servers. With Patroni, give --patroni on each member,

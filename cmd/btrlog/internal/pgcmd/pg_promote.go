@@ -41,9 +41,10 @@ func pgPromote(o *pgOptions) *cobra.Command {
 	var config postgres.PromoteConfig
 	var asJSON bool
 	cmd := &cobra.Command{
-		Use:   "promote DIR [DSN]",
-		Short: "Seal the timeline, and bring a standby to its end",
-		Long:  pgPromoteLong,
+		Use:         "promote DIR [DSN]",
+		Annotations: cli.Traits(cli.Final),
+		Short:       "Seal the timeline, and bring a standby to its end",
+		Long:        pgPromoteLong,
 		Example: `  btrlog pg promote /srv/db 'host=localhost user=btrlog' && pg_ctl promote -D /srv/db
   btrlog pg promote /srv/db 'host=localhost user=btrlog' --replace db2:5432`,
 		Args: func(cmd *cobra.Command, args []string) error {

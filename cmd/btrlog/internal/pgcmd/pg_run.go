@@ -203,7 +203,7 @@ func parseServerLine(line string, defaults postgres.ReceiverConfig) (config post
 	f := pflag.NewFlagSet("", pflag.ContinueOnError)
 	f.SetOutput(io.Discard)
 	receiverFlags(f, &config)
-	cli.ReadAsTyped("run", f)
+	cli.ReadAsTyped(f)
 	config = defaults
 	config.Log, config.DSN = parts[1], parts[3]
 	err = f.Parse(strings.Fields(parts[2]))

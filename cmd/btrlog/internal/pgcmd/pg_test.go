@@ -33,7 +33,7 @@ func init() {
 }
 
 func runPG(ctx context.Context, args []string, stdin io.Reader, stdout, stderr io.Writer) int {
-	return cli.Execute(ctx, cli.NewTree(), args, stdin, stdout, stderr)
+	return Execute(ctx, cli.NewTree(), args, stdin, stdout, stderr)
 }
 
 func wantPGUsageError(t *testing.T, want string, args ...string) {

@@ -24,9 +24,10 @@ func pgTrim(o *pgOptions) *cobra.Command {
 	var before string
 	var dryRun bool
 	cmd := &cobra.Command{
-		Use:   "trim",
-		Short: "Remove the WAL before an LSN or an age",
-		Long:  pgTrimLong,
+		Use:         "trim",
+		Annotations: cli.Traits(cli.SuggestsList),
+		Short:       "Remove the WAL before an LSN or an age",
+		Long:        pgTrimLong,
 		Example: `  btrlog pg trim --before 16/B3000028
   btrlog pg trim --older-than 360h`,
 		Args: cobra.NoArgs,

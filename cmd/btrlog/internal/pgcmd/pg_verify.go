@@ -42,11 +42,12 @@ func pgVerify(shared *pgOptions) *cobra.Command {
 	var config postgres.VerifyConfig
 	var asJSON bool
 	cmd := &cobra.Command{
-		Use:     "verify",
-		Short:   "Restore into a scratch directory, and check the database",
-		Long:    pgVerifyLong,
-		Example: `  btrlog pg verify --scratch /var/tmp`,
-		Args:    cobra.NoArgs,
+		Use:         "verify",
+		Annotations: cli.Traits(cli.SuggestsList),
+		Short:       "Restore into a scratch directory, and check the database",
+		Long:        pgVerifyLong,
+		Example:     `  btrlog pg verify --scratch /var/tmp`,
+		Args:        cobra.NoArgs,
 		PreRunE: func(*cobra.Command, []string) error {
 			o.restore.Dir = cli.Absolute(config.Scratch)
 			return cli.AsUsage(cmp.Or(o.parseLists(), o.chooseOwner()))

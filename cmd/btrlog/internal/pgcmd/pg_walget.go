@@ -166,7 +166,7 @@ func (o *walGetOptions) run(ctx context.Context, cmd *cobra.Command, name, path 
 	}
 	switch err := s.GetWAL(ctx, name, path, options); {
 	case errors.Is(err, postgres.ErrNoFile):
-		return cli.AsEndOfWAL(err)
+		return endOfWAL{err}
 	case errors.Is(err, postgres.ErrGap) && !s.EndTime().IsZero():
 		return cli.Hint(err, "use a newer base backup, or add --until LSN to end the recovery before the gap")
 	case err != nil:

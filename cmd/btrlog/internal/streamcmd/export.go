@@ -153,8 +153,9 @@ func exportCommand() *cobra.Command {
 	var limits filter.Limits
 	var decrypt, filterChanged bool
 	cmd := &cobra.Command{
-		Use:   "export LOG...",
-		Short: "Write logs as Parquet or JSON Lines, each record once",
+		Use:         "export LOG...",
+		Annotations: cli.Traits(cli.SuggestsCreate, cli.SecondStore),
+		Short:       "Write logs as Parquet or JSON Lines, each record once",
 		Long: `Write logs as Parquet or JSON Lines, for DuckDB or Spark. Each log gets a folder below
 --to. The command continues where that folder ends, so each record is written once, even
 after a crash or beside a second exporter. The files are never encrypted, so an

@@ -145,8 +145,9 @@ release 0.2.0 refuse a log that has a hold.`,
 
 func groupLeave(c *cli.Connection) *cobra.Command {
 	return &cobra.Command{
-		Use:   "leave GROUP LOG...",
-		Short: "Remove logs from a group",
+		Use:         "leave GROUP LOG...",
+		Annotations: cli.Traits(cli.Final),
+		Short:       "Remove logs from a group",
 		Long: `Order all that the logs have committed, and remove them from the group. Their records keep
 their places, and stay held until 'btrlog group trim' has passed them.`,
 		Example: "  btrlog group leave shop refunds",
@@ -161,8 +162,9 @@ func groupTrim(c *cli.Connection) *cobra.Command {
 	var before uint64
 	var dryRun bool
 	cmd := &cobra.Command{
-		Use:   "trim GROUP",
-		Short: "Give up the oldest places of a group",
+		Use:         "trim GROUP",
+		Annotations: cli.Traits(cli.SuggestsList),
+		Short:       "Give up the oldest places of a group",
 		Long: `Give up the places below a given one, for good. A few more may stay. The command moves the
 group's holds, so that the members' own retention or trims can remove those records. If the
 place is recent, the command first waits until the order log is archived up to it.`,

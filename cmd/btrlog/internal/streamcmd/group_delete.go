@@ -18,8 +18,9 @@ import (
 func groupDelete(c *cli.Connection) *cobra.Command {
 	var sure, dryRun bool
 	cmd := &cobra.Command{
-		Use:   "delete GROUP",
-		Short: "Delete a group's order, and keep its logs",
+		Use:         "delete GROUP",
+		Annotations: cli.Traits(cli.SuggestsList),
+		Short:       "Delete a group's order, and keep its logs",
 		Long: `Delete a group's order for good, and release its holds. Its logs stay. If the command fails
 or is killed, run it again. It then releases the holds that deleted groups have left.`,
 		Example: "  btrlog group delete --yes shop",

@@ -36,11 +36,12 @@ type memberReport struct {
 func groupInfo(c *cli.Connection) *cobra.Command {
 	var asJSON bool
 	cmd := &cobra.Command{
-		Use:     "info GROUP",
-		Short:   "Show a group's places and members",
-		Long:    "Show a group's places and members, and how many committed records wait for a place.",
-		Example: "  btrlog group info shop",
-		Args:    cli.OneArg("the group's name"),
+		Use:         "info GROUP",
+		Annotations: cli.Traits(cli.SuggestsCreate),
+		Short:       "Show a group's places and members",
+		Long:        "Show a group's places and members, and how many committed records wait for a place.",
+		Example:     "  btrlog group info shop",
+		Args:        cli.OneArg("the group's name"),
 		RunE: c.With(func(_ context.Context, cmd *cobra.Command, client *btrlog.Client, args []string) error {
 			return showGroup(cmd, client, args[0], asJSON)
 		}),
@@ -101,8 +102,9 @@ func groupCat(c *cli.Connection) *cobra.Command {
 	var asJSON bool
 	var count uint64
 	cmd := &cobra.Command{
-		Use:   "cat GROUP",
-		Short: "Print a group's records in their order",
+		Use:         "cat GROUP",
+		Annotations: cli.Traits(cli.SuggestsCreate),
+		Short:       "Print a group's records in their order",
 		Long: `Print a group's records in their order. Each line has the place, the log, the LSN and the
 record's bytes, with tabs between them. For records that are not text, use --json.`,
 		Example: "  btrlog group cat --from 1000 --follow shop",

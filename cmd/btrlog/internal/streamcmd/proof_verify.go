@@ -78,8 +78,9 @@ func proofVerify(c *cli.Connection) *cobra.Command {
 	var o proof.AuditOptions
 	var asJSON bool
 	cmd := &cobra.Command{
-		Use:   "verify",
-		Short: "Check a record or a whole log against a checkpoint",
+		Use:         "verify",
+		Annotations: cli.Traits(cli.SuggestsList),
+		Short:       "Check a record or a whole log against a checkpoint",
 		Long: `With --record, check a proof from 'btrlog proof record'. That needs no cluster.
 
 Otherwise, read the log and name each record that is changed, swapped or missing, and a

@@ -83,9 +83,10 @@ func DoctorCommand() *cobra.Command {
 	var e examination
 	var asJSON bool
 	cmd := &cobra.Command{
-		Use:   "doctor",
-		Short: "Check the clocks, disks, network and object store",
-		Long:  doctorLong,
+		Use:         "doctor",
+		Annotations: cli.Traits(cli.WarnsOfKeys),
+		Short:       "Check the clocks, disks, network and object store",
+		Long:        doctorLong,
 		Example: `  btrlog doctor --dir /var/lib/btrlog --store s3://my-bucket/btrlog    # before the first start
   btrlog doctor --nodes 10.0.0.1:4460
   btrlog doctor --json | jq '.findings[] | select(.severity == "problem")'`,

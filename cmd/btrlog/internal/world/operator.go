@@ -12,7 +12,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
 	"github.com/btrlog/btrlog/cmd/btrlog/internal/commands"
 )
 
@@ -234,7 +233,7 @@ func (c *call) execute() int {
 	args = append(args, flag("config", cmp.Or(c.config, os.DevNull)))
 
 	stderr := io.MultiWriter(&c.stderr, c.process)
-	return cli.Execute(c.process.ctx, commands.Tree(), args, strings.NewReader("a line\n"), &c.stdout, stderr)
+	return commands.Execute(c.process.ctx, args, strings.NewReader("a line\n"), &c.stdout, stderr)
 }
 
 // operate runs a command for an oracle, and returns when it has ended.

@@ -1,12 +1,17 @@
-package cli
+package pgcmd
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io"
 	"path/filepath"
 	"runtime/debug"
 	"slices"
+
+	"github.com/spf13/cobra"
+
+	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
 )
 
 // exitAbortRecovery makes PostgreSQL stop. PostgreSQL interprets every code from 1 to 125 as the
@@ -16,8 +21,18 @@ const exitAbortRecovery = 255
 // endOfWAL marks the only error for which restore_command may exit with 1.
 type endOfWAL struct{ error }
 
-// AsEndOfWAL marks err as the end of the WAL.
-func AsEndOfWAL(err error) error { return endOfWAL{err} }
+// Execute is cli.Execute, with the exit codes that PostgreSQL needs if it runs the command line as
+// its restore_command. That must not depend on the line being valid, so it is no hook of wal-get.
+func Execute(ctx context.Context, root *cobra.Command, args []string, stdin io.Reader, stdout, stderr io.Writer) int {
+	if !isRestoreCommand(args) {
+		code, _ := cli.Execute(ctx, root, args, stdin, stdout, stderr) // it has reported the error
+		return code
+	}
+	return asRestoreCommand(stderr, func() error {
+		_, err := cli.Execute(ctx, root, args, stdin, stdout, stderr)
+		return err
+	})
+}
 
 // isRestoreCommand also recognizes a mistyped command, by the paths that PostgreSQL passes.
 func isRestoreCommand(args []string) bool {
@@ -41,9 +56,9 @@ func asRestoreCommand(stderr io.Writer, execute func() error) (code int) {
 	}()
 	switch err := execute(); {
 	case err == nil:
-		return ExitOK
+		return cli.ExitOK
 	case errors.As(err, &endOfWAL{}):
-		return ExitFailure
+		return cli.ExitFailure
 	}
 	return exitAbortRecovery
 }
