@@ -19,6 +19,52 @@
 //	lsn, err := w.Append(ctx, record) // does not wait for the nodes
 //	err = w.Sync(ctx, lsn)            // waits until all records up to lsn are committed
 //
+// # The client's methods, by task
+//
+// Most programs need only the first two groups.
+//
+//   - Write and read: [Client.OpenWriter] and [Client.OpenReader]. [Client.OpenArchiveReader] reads
+//     the archive alone. [Client.AcceptingLag] returns a client whose readers may lag.
+//     [Client.Close] closes the client.
+//   - Manage logs: [Client.Create], [Client.Info], [Client.Logs] and [Client.UpdateLog].
+//     [Client.Activity] tells which of many logs are in use.
+//   - Remove records or logs: see the next section.
+//   - Protect logs from other programs: [Client.SetHold] and [Client.ReleaseHold] keep records.
+//     [Client.As], [Client.SetMark] and [Client.AllowsMarks] reserve a log for one kind of program.
+//   - Check before you act: [Client.CheckRights] and [Client.CheckOpen].
+//   - Use several clusters: [Client.Home] finds the one in which a log can be written, and
+//     [Client.AwaitMove] and [Client.AwaitNewHome] wait for that to change. See also
+//     [Client.Cluster] and [Client.HasSeveralClusters].
+//   - Keep objects beside a log: [Client.ObjectStore] and [Client.ListingLag]. [Client.StoreTime]
+//     and [Client.ClusterTime] tell ages without the host's clock.
+//   - Operate a cluster: [Client.Nodes], [Client.MoveLog] and [Client.RetireNode].
+//   - Observe: [Client.Stats] and [Client.Metrics]. [Client.AuditGateway] adds to the audit log.
+//
+// # Which trim and which deletion
+//
+// A trim removes the oldest records of a log. Each kind has a form for logs with positions.
+//
+//   - The log's writer calls [Writer.Trim] or [Writer.TrimPosition]. They fail once another writer
+//     has taken over.
+//   - Any other program that has read the log to choose the point calls [Client.TrimLog] or
+//     [Client.TrimLogPosition]. They take a [LogInfo], so they spare a new log of the same name.
+//   - [Client.Trim] and [Client.TrimPosition] trim whichever log has the name now.
+//   - To trim by age or size, set the log's retention with [Client.UpdateLog].
+//
+// To delete a log, prefer [Client.DeleteLog]. It takes a [LogInfo] too, so it is safe to repeat.
+// Its [Terms] offer a dry run, further conditions, and ways to pass a hold or a role. The other
+// deletions are short forms.
+//
+//   - [Client.Delete] deletes whichever log has the name now.
+//   - [Client.DeleteHeld] does that even if the log has holds or is read-only.
+//   - [Client.DeleteUnchanged] deletes a log only if nobody has opened it since it was read.
+//
+// [Client.IsDeleted] confirms a deletion. The nodes then remove the objects beside the log;
+// [Client.Sweep] does so at once, and [Client.ForecastSweep] is its dry run.
+//
+// [Client.DiscardLog] and its short form [Client.Discard] give up the newest records instead, such
+// as those that were appended by mistake.
+//
 // # Where records are
 //
 // Four LSNs mark the boundaries between the parts of a log. The highest committed LSN is also
