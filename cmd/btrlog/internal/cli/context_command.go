@@ -224,14 +224,15 @@ func useContexts(cmd *cobra.Command, names []string) error {
 
 func contextDelete() *cobra.Command {
 	cmd := &cobra.Command{
-		Use:               "delete NAME",
+		Use:         "delete NAME",
+		Annotations: Traits(Final),
+		Short:       "Remove a context from the configuration file",
+		Long:        "Remove a context from the configuration file. Its cluster and its credentials stay as they are.",
+		Example:     "  btrlog context delete east",
+		Args:        OneArg("the context's name"),
+		RunE:        func(cmd *cobra.Command, args []string) error { return deleteContext(cmd, args[0]) },
+
 		ValidArgsFunction: completeContexts,
-		Annotations:       Traits(Final),
-		Short:             "Remove a context from the configuration file",
-		Long:              "Remove a context from the configuration file. Its cluster and its credentials stay as they are.",
-		Example:           "  btrlog context delete east",
-		Args:              OneArg("the context's name"),
-		RunE:              func(cmd *cobra.Command, args []string) error { return deleteContext(cmd, args[0]) },
 	}
 	editsConfig(cmd)
 	return cmd
