@@ -211,7 +211,7 @@ func (c *candidate) catchUp(
 			pause = pauses.Next()
 			progress(missing+int64(min(c.replayed, goal)-from), 2*missing)
 		case time.Since(advanced) > patience:
-			return fmt.Errorf("the standby has stood at %v for %v, but must reach %v; "+
+			return fmt.Errorf("the standby has stayed at %v for %v, but must reach %v; "+
 				"its log says why, and a query that blocks the replay is a common cause", c.replayed, patience, goal)
 		case time.Since(woken) > pause:
 			// The server may have put a recycled file in the place of a supplied one.

@@ -221,7 +221,7 @@ func (e *examiner) checkBackups(windows []RestoreWindow) {
 		if failure := w.FailedVerification; failure.Backup == w.Backup.ID {
 			e.add(Warning, "verification", "%s, so restores avoid it and the backups that build on it",
 				failure.describeFailure()).
-				fix("take a full backup, or mend the cause and run 'btrlog pg verify --backup %s'", w.Backup.ID)
+				fix("take a full backup, or fix the cause and run 'btrlog pg verify --backup %s'", w.Backup.ID)
 		}
 		if w.Cold != "" {
 			e.add(Problem, "cold_storage", "backup %s or its WAL is in the cold storage class %s, and cannot be read",

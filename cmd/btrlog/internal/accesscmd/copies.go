@@ -52,7 +52,7 @@ func (r *reach) await(ctx context.Context, cat *meta.Catalog, revision int64, ti
 	}
 	return cli.AsOutcome(cli.Hint(
 		fmt.Errorf("the revocation holds in this cluster, but may not have reached its copies: %w", obstacle),
-		"mend that and repeat this command; or run it in both clusters, with --here-only"))
+		"fix that and repeat this command; or run it in both clusters, with --here-only"))
 }
 
 func obstacleIn(receipts []meta.Receipt, revision int64) error {

@@ -229,7 +229,7 @@ func (r *restorer) restoreAll(ctx context.Context, cmd *cobra.Command, names []s
 	}
 	if failed > 0 {
 		return cli.Hint(fmt.Errorf("%s of %d failed", cli.Plural(int64(failed), "log"), seen),
-			"mend the causes that the report names, and run the command again")
+			"fix the causes that the report names, and run the command again")
 	}
 	return nil
 }

@@ -18,7 +18,7 @@ import (
 
 const statusLong = `Show the mirrors that write to this cluster, and the state, lag and problem of each log
 that they have copied. It needs nothing from the logs' home. Only a log whose state is
-"following" is protected, and each problem names the way on.
+"following" is protected, and each problem names the next step.
 
 The lag is the age of the newest state of the original that a copy is known to have. An idle
 log has none. It grows while the source is silent, and while no mirror runs. A mirror reports

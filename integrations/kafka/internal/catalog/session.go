@@ -251,7 +251,7 @@ func (s *Session) replaceIfSilent(ctx context.Context, g Gateway, r *btrlog.Read
 
 	if err == nil {
 		s.silent.Delete(g.Session)
-		s.catalog.Logger.Warn("a gateway fell silent, and its partitions were dealt out", "silent", g.ID)
+		s.catalog.Logger.Warn("a gateway fell silent, and its partitions were reassigned", "silent", g.ID)
 	} else if !errors.Is(err, btrlog.ErrWriterActive) && !errors.Is(err, btrlog.ErrFenced) && ctx.Err() == nil {
 		s.catalog.Logger.Warn("cannot replace a silent gateway", "silent", g.ID, "error", err)
 	}
