@@ -26,8 +26,7 @@ func (r Rights) String() string { return conn.Ops(r).String() }
 // rights on the named log, which need not exist. Call it before work that a refusal would leave
 // half done. It changes nothing, and rarely needs a request.
 //
-// It returns nil for a client without credentials or with direct access to the object store. It
-// also does so for a token of another issuer if the nodes run release 0.4.0 or an older one. The
+// It returns nil for a client without credentials or with direct access to the object store. The
 // nodes still check each request.
 func (c *Client) CheckRights(ctx context.Context, name string, rights Rights) error {
 	ctx = retry.HideCause(ctx)
@@ -58,7 +57,7 @@ type GatewayEvent struct {
 // needs the right to append to the catalog, and does nothing for a client without credentials.
 //
 // It takes at most five seconds. It fails with [ErrDenied], or with [ErrUnavailable] if no node has
-// taken the event. Nodes before release 0.5.0 take none.
+// taken the event.
 func (c *Client) AuditGateway(ctx context.Context, e GatewayEvent) error {
 	ctx = retry.HideCause(ctx)
 	c, err := c.Home(ctx, e.Catalog)

@@ -187,8 +187,7 @@ func (c *Client) deletion(log LogInfo, t Terms) client.Deletion {
 // Hold keeps a log's records from an LSN on. Retention stops there. A trim or a discard of such a
 // record fails with [ErrHeld], and so does a deletion. A log can have 64 holds.
 //
-// Holds need a cluster at format level 3, and the right to trim. Programs of release 0.2.0 refuse a
-// log while it has one, so a log's first hold fails with [ErrInvalid] if a node runs that release.
+// Holds need the right to trim.
 type Hold struct {
 	// Name follows the rules for the names of logs.
 	Name string
@@ -246,9 +245,6 @@ func (c *Client) SetHold(ctx context.Context, log string, h Hold) error {
 	}
 	ms := func(d time.Duration) int64 { return (d + time.Millisecond - 1).Milliseconds() }
 	return public(c.inner.Change(ctx, "hold", log, func(ctx context.Context) (meta.Log, error) {
-		if err := c.inner.Catalog.AdmitHold(ctx, log); err != nil {
-			return meta.Log{}, err
-		}
 		return c.inner.Catalog.SetHold(ctx, log, protocol.LogID(h.Log),
 			meta.Hold{Name: h.Name, From: protocol.LSN(h.From),
 				ExpiryMS: ms(h.Expiry), StuckAfterMS: ms(h.StuckAfter), Holder: c.inner.Config.Opener})

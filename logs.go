@@ -216,8 +216,8 @@ type Activity struct {
 // commit shows at a write quorum of its log's nodes, and a read that follows those reports finds
 // it. Changes of the metadata alone, such as trims, do not show.
 //
-// A call sends one request to the node, and does not retry. The node must run release 0.4.0 or
-// later. It can fail with [ErrUnavailable] or [ErrClosed].
+// A call sends one request to the node, and does not retry. It can fail with [ErrUnavailable] or
+// [ErrClosed].
 func (c *Client) Activity(ctx context.Context, node, cursor string) (Activity, error) {
 	ctx = retry.HideCause(ctx)
 	if c.several != nil {
@@ -266,10 +266,10 @@ func (c *Client) UpdateLog(ctx context.Context, name string, u LogUpdate) (LogIn
 // writer (P16). If the writer turns out to be alive, it reopens the log by itself and continues
 // with the same LSNs. Its caller sees no error.
 //
-// The nodes call MoveLog to replace a failed or draining node, so programs rarely need it. It needs
-// a cluster at format level 2, but not the keys of an encrypted log. The errors are those of
-// [Client.OpenWriter]. After [ErrWriterActive], the writer has the log: it was not silent, or it
-// took the log back during the move. It is safe to repeat the call.
+// The nodes call MoveLog to replace a failed or draining node, so programs rarely need it. It does
+// not need the keys of an encrypted log. The errors are those of [Client.OpenWriter]. After
+// [ErrWriterActive], the writer has the log: it was not silent, or it took the log back during the
+// move. It is safe to repeat the call.
 func (c *Client) MoveLog(ctx context.Context, name string, to MoveOptions) error {
 	ctx = retry.HideCause(ctx)
 	c, err := c.Home(ctx, name)
@@ -354,8 +354,6 @@ func (c *Client) Discard(ctx context.Context, name string, id LogID, r LostRange
 // Only a client of the same kind can open a marked log for appends, trim it, or give it a retention
 // limit; see [Client.As]. Others get [ErrWrongKind]. Anybody can still read the log, hold it, move
 // it, delete it, and open it with [WriterOptions.NoAppends].
-//
-// Marks need a cluster at format level 4. Programs older than release 0.4.0 refuse a marked log.
 type Mark struct {
 	// Kind names the format of the records, such as "mount". It has up to 64 lower-case letters,
 	// digits, '.' and '-'.
@@ -375,8 +373,7 @@ func (m Mark) String() string { return meta.ProgramMark(m).String() }
 // As returns a client that acts as a program of the mark's kind. It can use the logs of that kind,
 // and those without a mark. Both clients share one connection, so closing either closes both.
 //
-// The logs that it creates get the mark. They get none if [Config.NoMarks] is set, if the cluster
-// is below format level 4, or if a node is older than release 0.4.0. [LogInfo.Mark] tells.
+// The logs that it creates get the mark, unless [Config.NoMarks] is set.
 func (c *Client) As(m Mark) *Client {
 	acting := *c
 	acting.mark = m
@@ -384,12 +381,11 @@ func (c *Client) As(m Mark) *Client {
 }
 
 // AllowsMarks reports whether the logs that this client creates can get a mark; see [Client.As].
-func (c *Client) AllowsMarks(ctx context.Context) (bool, error) {
-	ctx = retry.HideCause(ctx)
+func (c *Client) AllowsMarks(_ context.Context) (bool, error) {
 	if c.several != nil {
 		return false, public(homes.Refuse("check marks"))
 	}
-	allowed, err := c.inner.AllowsMarks(ctx)
+	allowed, err := c.inner.AllowsMarks()
 	return allowed, public(err)
 }
 
@@ -398,9 +394,8 @@ func (c *Client) AllowsMarks(ctx context.Context) (bool, error) {
 //
 // It returns [ErrWrongKind] if the log is marked with another kind; remove that mark first.
 //
-// Stop or upgrade all programs older than release 0.4.0 that use the log first. SetMark returns
-// [ErrInvalid] if the cluster does not allow marks, or if the log has a retention limit and the
-// mark is not Trimmable. It can also fail like [Client.UpdateLog], and is safe to repeat.
+// SetMark returns [ErrInvalid] if the log has a retention limit and the mark is not Trimmable. It
+// can also fail like [Client.UpdateLog], and is safe to repeat.
 func (c *Client) SetMark(ctx context.Context, name string, id LogID, m Mark) error {
 	ctx = retry.HideCause(ctx)
 	c, err := c.Home(ctx, name)

@@ -48,8 +48,7 @@ const (
 // LogOptions configures a new log for [Client.Create]. A zero field selects the default.
 type LogOptions struct {
 	// Survive selects Replicas, WriteQuorum and Zones by the failures that the log must survive.
-	// Leave those three zero. A placement that would break the promise is refused. Profiles need a
-	// cluster at format level 2.
+	// Leave those three zero. A placement that would break the promise is refused.
 	Survive Profile
 	// Replicas is the number of nodes that store the log. The default is 3, or the length of Nodes
 	// if that is set.
@@ -88,8 +87,7 @@ type LogOptions struct {
 	RetainBytes int64
 	// Positions gives every record a [Position]. See [Writer.AppendAt] and [Reader.Seek]. An append
 	// without a position reuses the position of the previous record. Each position takes 8 bytes,
-	// which count towards MaxRecordBytes. The default is false. The option needs a cluster at
-	// format level 2.
+	// which count towards MaxRecordBytes. The default is false.
 	Positions bool
 }
 

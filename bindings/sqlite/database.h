@@ -12,8 +12,7 @@
  * records from base on suffice to restore the file, whose size is given. Times count from 1970. They fall only after
  * one that lay in the future.
  *
- * Version 2 needs format level 4. Only that level allows marks, and they keep earlier releases out, so a log gets
- * version 2 once it has a mark. The package sqlitelog of the command reads the same records. */
+ * A log gets version 2 once it has a mark. The package sqlitelog of the command reads the same records. */
 #ifndef BTRLOG_SQLITE_DATABASE_H
 #define BTRLOG_SQLITE_DATABASE_H
 

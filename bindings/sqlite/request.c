@@ -101,9 +101,7 @@ int choose_settings(Database *db) {
   db->timed = db->facts.marked || db->last.time_ns != 0;
   if (db->timed || (s.history_ms == 0 && s.takeover_ms == 0)) return SQLITE_OK;
   return fail(db, SQLITE_CANTOPEN,
-              "history and standbys need a log that releases before 0.4.0 refuse; finalize the cluster's upgrade, "
-              "and run: btrlog log mark --kind sqlite --yes %s",
-              db->log);
+              "history and standbys need a log with a mark; run: btrlog log mark --kind sqlite --yes %s", db->log);
 }
 
 /* An idle writer without heartbeats looks like a dead one. */

@@ -41,13 +41,27 @@ func TestEnginesOpenWhatReleasesWrote(t *testing.T) {
 }
 
 func testEnginesOf(t *testing.T, release build.Release) {
-	source, _, err := release.Build()
+	source, program, err := release.Build()
 	cluster.Must(t, err)
 	old := t.TempDir()
 	compile := shell(filepath.Join(source, "bindings"), buildRelease,
 		"OUT="+old, "CARGO_TARGET_DIR="+rig.Built("cargo"))
 	if output, err := compile.CombinedOutput(); err != nil {
 		t.Fatalf("%v: %s", err, output)
+	}
+
+	// The release's programs write through its own nodes, which are then upgraded with a stop.
+	startOld := func(t *testing.T) nodes {
+		return startNodes(t, func(_ int, n *process.Node) { n.Program = program })
+	}
+	upgrade := func(t *testing.T, n nodes) {
+		for _, node := range n.Nodes {
+			cluster.Must(t, node.Stop())
+		}
+		for _, node := range n.Nodes {
+			node.Program, node.Listen = n.Program, node.Address
+			node.MustStart(t)
+		}
 	}
 
 	// continues lets a host of the release trim its log, and hosts of this checkout go on.
@@ -58,6 +72,7 @@ func testEnginesOf(t *testing.T, release build.Release) {
 			return strings.Count(p.Stdout(), "\n") > 3 && n.info(t, log).TrimBefore > 1
 		}))
 		p.Kill()
+		upgrade(t, n)
 		next := process.MustStart(t, host())
 		cluster.Must(t, next.Await(t.Context(), "commits", func() bool {
 			return strings.Count(next.Stdout(), "\n") > 3
@@ -68,7 +83,7 @@ func testEnginesOf(t *testing.T, release build.Release) {
 		}
 	}
 	withLog := func(t *testing.T) nodes {
-		n := startNodes(t, nil)
+		n := startOld(t)
 		if release.Version != withoutMarks { // that release creates its log by itself
 			n.createSQLite(t, "db")
 		}
@@ -79,8 +94,9 @@ func testEnginesOf(t *testing.T, release build.Release) {
 		released := rig.Command("sqlite_host", old+"/lib/btrlog_sqlite", n.serviceURI(t.TempDir()+"/db", "db"), "")
 		continues(t, n, "db", released, func() *exec.Cmd { return n.sqliteHost(t.TempDir()+"/db", "db", "") })
 	})
-	t.Run("SQLite beside a writer of the release", func(t *testing.T) {
+	besideItsWriter := func(t *testing.T) {
 		n := withLog(t)
+		upgrade(t, n)
 		dir := t.TempDir()
 		const sum = "SELECT sum(x) FROM t"
 		start := func() sqlDriver {
@@ -104,25 +120,18 @@ func testEnginesOf(t *testing.T, release build.Release) {
 		released.do(written, "0 INSERT INTO t VALUES(8)", "0 .open")
 		equal(t, host.do("1 SELECT btrlog_allow_takeover('db')", written, "0 "+sum), "15")
 		host.do("0 .open")
-
-		if release.Version != withoutMarks {
-			return
-		}
-		// The release sends no heartbeats, and may still have the log when that gets its mark.
-		released.do(written)
-		n.btrlog(t, "log", "mark", "--kind", "sqlite", "--yes", "db")
-		host.refuses("sends no heartbeats", "0 .open "+n.sqliteURI(dir+"/standby", "db")+standby)
-		released.do("0 INSERT INTO t VALUES(16)")
-		equal(t, n.restored(t, "db", sum), "31")
-	})
+	}
+	if release.Version != withoutMarks {
+		t.Run("SQLite beside a writer of the release", besideItsWriter)
+	}
 	t.Run("SlateDB", func(t *testing.T) {
-		n := startNodes(t, nil)
+		n := startOld(t)
 		args := []string{n.list, t.TempDir(), "load"}
 		released := exec.Command(old+"/slatedb_host", args...)
 		continues(t, n, "slatedb.db", released, func() *exec.Cmd { return rig.Command("slatedb_host", args...) })
 	})
 	t.Run("RocksDB", func(t *testing.T) {
-		n := startNodes(t, nil)
+		n := startOld(t)
 		dir := t.TempDir()
 		saved := t.TempDir() + "/checkpoint"
 		commands := []string{"put a 1 --create_if_missing", "checkpoint --checkpoint_dir=" + saved, "put b 2"}
@@ -131,6 +140,7 @@ func testEnginesOf(t *testing.T, release build.Release) {
 			released.Env = process.Environ("LD_PRELOAD=" + old + "/rocksdb/libbtrlog_rocksdb.so")
 			run(t, released)
 		}
+		upgrade(t, n)
 		run(t, n.rocks("ldb", "db", saved, "put", "c", "3"))
 		equal(t, matches(`(\d)`, run(t, n.rocks("ldb", "db", saved, "scan"))), "1 2 3")
 	})

@@ -22,7 +22,7 @@ func TestMarks(t *testing.T) {
 		}
 	}
 	good(t, "1\n2\n", log("append")...)
-	bad(t, run(t, "", log("mark", "--kind", "mount")...), 2, "older than release 0.4.0", "--yes")
+	bad(t, run(t, "", log("mark", "--kind", "mount")...), 2, "a wrong kind would lock", "--yes")
 	bad(t, run(t, "", log("mark", "--kind", "My Mount", "--yes")...), 2, "lower-case")
 	bad(t, run(t, "", log("mark", "--yes")...), 2, "--kind or --remove")
 	good(t, "", log("mark", "--kind", "mount", "--label", "the shop", "--yes")...)

@@ -4,7 +4,7 @@
 # An alert with severity "page" needs a person now. One with severity "ticket" can wait for working hours.
 groups:
   # Every node reports the findings of 'btrlog cluster status'. A node that is cut off takes the others for dead, so the
-  # minimum counts. The nodes' own views stand in while no node has findings, as in release 0.2.0.
+  # minimum counts. The nodes' own views stand in while no node has findings.
   - name: btrlog-protection
     rules:
       - alert: BtrlogDataAtRisk
@@ -121,7 +121,6 @@ groups:
         annotations:
           summary: "The clock of {{ $labels.instance }} differs from the others by {{ $value | humanizeDuration }}."
           runbook_url: https://github.com/btrlog/btrlog/blob/main/docs/runbooks/clock-skew.md
-      # Release 0.1.0 has no version label. The inner count treats that as one more version.
       - alert: BtrlogVersionSkew
         expr: count by (job) (count by (job, version) (btrlog_node_info)) > 1
         for: 24h

@@ -2,7 +2,6 @@ package csi
 
 // A class's Secret may list further clusters, to which a mirror can move its volumes. They are not
 // parameters of the class, because the calls that delete or expand a volume bring only the Secret.
-// A plugin of release 0.5.0 ignores these keys, and refuses a volume that has left its cluster.
 
 import (
 	"context"

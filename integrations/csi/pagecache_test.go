@@ -107,9 +107,9 @@ func TestAWrongPageCacheIsRefused(t *testing.T) {
 	r.wantNothingLeft(m)
 }
 
-func TestVolumesWorkWithTheReleaseThatLacksTheParameter(t *testing.T) {
+func TestVolumesWorkWithTheLastRelease(t *testing.T) {
 	r := newRig(t)
-	old, err := build.ReleaseProgram("0.5.0")
+	old, err := build.LastRelease()
 	must(t, err)
 	m := r.machine("m1")
 	run := func(program string) {
@@ -132,13 +132,13 @@ func TestVolumesWorkWithTheReleaseThatLacksTheParameter(t *testing.T) {
 	must(t, err)
 	r.mountWithCache(m, v, "db", mount.CacheWrites)
 	must(t, m.unpublish(id, "db"))
-	wantContent(t, r.mountWithCache(m, v, "db", mount.CacheNothing), "file", "new")
+	wantContent(t, r.mountWithCache(m, v, "db", mount.CacheWrites), "file", "new")
 	must(t, put(m.pod("db"), "file", "old"))
 	r.dieBefore(checkpointing, r.creating(r.order("pvc-3", id)))
 
-	// The pod keeps its old daemon, and its replacement gets the cache.
+	// The pod keeps its old daemon, and its replacement gets a new one.
 	run("")
-	r.mountWithCache(m, v, "db", mount.CacheNothing)
+	r.mountWithCache(m, v, "db", mount.CacheWrites)
 	must(t, m.unpublish(id, "db"))
 	wantContent(t, r.mountWithCache(m, v, "db", mount.CacheWrites), "file", "old")
 	wantContent(t, r.mount(m, r.create("pvc-3", id), "later"), "file", "old")

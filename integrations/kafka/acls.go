@@ -193,9 +193,6 @@ func (c *call) changeACLs(bindings []binding, adds bool) error {
 	if len(bindings) == 0 {
 		return nil
 	}
-	if err := c.gateway.catalog.CheckExtensible(c.limited(c.ctx, patience)); err != nil {
-		return err
-	}
 	verb := "delete "
 	if adds {
 		verb = "add "

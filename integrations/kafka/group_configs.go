@@ -57,9 +57,6 @@ func (c *call) alterGroup(in kmsg.IncrementalAlterConfigsRequestResource, dryRun
 		}
 	}
 	planned, err := settings.With(changes)
-	if err == nil {
-		err = c.gateway.catalog.CheckExtensible(c.limited(c.ctx, patience))
-	}
 	if err != nil || dryRun {
 		return err
 	}

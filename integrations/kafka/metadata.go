@@ -184,7 +184,9 @@ func (c *call) coordinatorOf(key string, req *kmsg.FindCoordinatorRequest) (g ca
 	switch {
 	case req.CoordinatorType == ofTransactions:
 		slot = catalog.CoordinatorSlot
-		err = c.checkTransactions(key, req.Version)
+		if !c.mayOnTransactions(toDescribe, key) { // the later replies would have no message
+			err = kerr.TransactionalIDAuthorizationFailed
+		}
 	case req.CoordinatorType != ofGroup:
 		err = fmt.Errorf("%w This gateway has no share groups", kerr.UnsupportedVersion)
 	case !c.mayOnGroup(toDescribe, key):
@@ -195,17 +197,4 @@ func (c *call) coordinatorOf(key string, req *kmsg.FindCoordinatorRequest) (g ca
 		err = kerr.CoordinatorNotAvailable
 	}
 	return g, err
-}
-
-// checkTransactions refuses a producer early, because the later replies have no message.
-func (c *call) checkTransactions(id string, version int16) error {
-	if !c.mayOnTransactions(toDescribe, id) {
-		return kerr.TransactionalIDAuthorizationFailed
-	}
-	err := c.gateway.catalog.CheckExtensible(c.limited(c.ctx, patience))
-	if errors.Is(err, kerr.UnsupportedVersion) && version < 3 { // librdkafka repeats this after any other code
-		_, message := c.gateway.explain(err, nil)
-		return fmt.Errorf("%w %s", kerr.TransactionalIDAuthorizationFailed, *message)
-	}
-	return err
 }

@@ -2,7 +2,6 @@ package kafka
 
 import (
 	"cmp"
-	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -19,7 +18,6 @@ import (
 var (
 	errNotAdmin   = fmt.Errorf("%w Only a login with the right admin changes users", kerr.ClusterAuthorizationFailed)
 	errNotMonitor = fmt.Errorf("%w Listing users needs the right monitor", kerr.ClusterAuthorizationFailed)
-	errLevel      = fmt.Errorf("%w Users need format level 4; run 'btrlog cluster finalize'", kerr.UnsupportedVersion)
 )
 
 // describeUsers answers DescribeUserSCRAMCredentials, version 0, with the mechanisms of the named
@@ -150,17 +148,10 @@ func (c *call) alterUser(name string, change *userChange) error {
 	if change.refusal != nil {
 		return change.refusal
 	}
-	err := access.CheckLevel(c.limited(c.ctx, patience), c.gateway.client)
-	if errors.Is(err, btrlog.ErrInvalid) {
-		return errLevel
-	}
-	if err != nil {
-		return err
-	}
 	action, detail := change.describe(c.gateway.catalog.View().Users[name])
 	end := c.announce(btrlog.GatewayEvent{Action: action, User: name, Detail: detail})
 	checked := false // the edit may run again, and find its own deletions
-	err = c.gateway.catalog.EditUser(c.ctx, name, func(l *access.Login) error {
+	err := c.gateway.catalog.EditUser(c.ctx, name, func(l *access.Login) error {
 		for m, v := range change.passwords {
 			if _, has := l.Passwords[m]; v == nil && !has && !checked {
 				return kerr.ResourceNotFound

@@ -139,9 +139,6 @@ func (u Users) check(ctx context.Context, e userEdit) (*catalog.Catalog, error) 
 	if err != nil {
 		return nil, err
 	}
-	if err := access.CheckLevel(ctx, u.Client); err != nil {
-		return nil, err
-	}
 	if err := c.CheckWritable(ctx); err != nil {
 		return nil, err
 	}

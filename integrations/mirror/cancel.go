@@ -60,9 +60,6 @@ func CancelSwitch(ctx context.Context, from, to *btrlog.Client, o Options) ([]st
 
 // planCancel returns the logs that are to be opened again.
 func (l *link) planCancel(ctx context.Context, o *Options) (views []*view, _ error) {
-	if err := errors.Join(l.from.admitRoles(ctx), l.to.admitRoles(ctx)); err != nil {
-		return nil, err
-	}
 	logs, err := l.from.chosen(ctx, o.Logs)
 	if err != nil {
 		return nil, err

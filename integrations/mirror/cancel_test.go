@@ -104,21 +104,3 @@ func TestASwitchThatWasFrozenOpensNothingAfterItWasTakenBack(t *testing.T) {
 	startMirror(t, east.client, west.client)
 	west.awaitState("log", Following)
 }
-
-// A node of 0.3.0 cannot read a log that has a role.
-func TestAnOldNodeStopsASwitchAndItsCancellation(t *testing.T) {
-	east, west := twoRegions(t)
-	ctx := cluster.Patient(t)
-	sealed(t, east, west, "log")
-	west.Stop("n3")
-	must[meta.Node](t)(west.Catalog().UpdateNode(ctx, "n3", func(n *meta.NodeRecord) error {
-		n.Start = "plain"
-		return nil
-	}))
-
-	from, to := east.Client(), west.Client()
-	_, err := CancelSwitch(ctx, from, to, Options{})
-	wantError(t, err, "nothing was changed", "upgrade or retire n3")
-	_, err = Switch(ctx, from, to, Options{})
-	wantError(t, err, "upgrade or retire n3")
-}

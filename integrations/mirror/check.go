@@ -27,7 +27,7 @@ type Readiness struct {
 	// Copies names the chosen logs that have a copy.
 	Copies []string
 	// The other fields list problems, each as a sentence with a next step.
-	Clusters, Logs, Policy []string
+	Logs, Policy []string
 }
 
 // Check finds what would go wrong if the chosen logs had to be promoted now. It changes nothing,
@@ -38,13 +38,6 @@ func Check(ctx context.Context, from, to *btrlog.Client, o Options) (r Readiness
 	l, err := openLink(ctx, from, to, o.Formats)
 	if err != nil {
 		return r, err
-	}
-	for _, c := range []*side{l.from, l.to} {
-		if err := c.admitRoles(ctx); errors.Is(err, btrlog.ErrInvalid) {
-			r.Clusters = append(r.Clusters, err.Error())
-		} else if err != nil {
-			return r, err
-		}
 	}
 
 	logs, err := l.from.chosen(ctx, o.Logs)

@@ -112,10 +112,6 @@ func (m *Mirror) checkName(ctx context.Context) error {
 		case log.Record.ID != 0 && log.Record.Mark.Kind != Kind:
 			return fmt.Errorf("%w: the mirror's name %s is that of a log in %s; choose another name",
 				btrlog.ErrInvalid, m.cfg.Name, c.home)
-		case c == m.link.to && log.Record.ID == 0:
-			// Only a first start needs this. A node of an older release, which may join later, must
-			// not keep the existing copies from their records.
-			return c.admitRoles(ctx)
 		}
 	}
 	return nil

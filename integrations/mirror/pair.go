@@ -81,9 +81,6 @@ func (p *pair) original() *meta.LogRecord { return &p.view.original.Record }
 func (p *pair) replica() *meta.LogRecord  { return &p.view.replica.Record }
 
 func (p *pair) create(ctx context.Context) (err error) {
-	if err := p.link.to.admitRoles(ctx); err != nil {
-		return err
-	}
 	role := p.link.from.copyRole(p.original())
 	role.Term = unsealed(p.view).original.Record.Role.Term
 	role.Broken = meta.Seeding

@@ -19,9 +19,6 @@ func (r *rejoiner) plan(ctx context.Context) ([]Rejoined, error) {
 	if err := names.check(); err != nil {
 		return nil, err
 	}
-	if err := l.to.admitRoles(ctx); err != nil {
-		return nil, err
-	}
 	all, err := l.members(ctx)
 	if err != nil {
 		return nil, err

@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"sync/atomic"
 	"time"
 
 	"github.com/btrlog/btrlog"
@@ -25,8 +24,6 @@ const (
 	requestTimeout = 15 * time.Second
 	// homeNodes is how many addresses describe a cluster.
 	homeNodes = 3
-	// admittedFor is how long a check of a cluster's format level counts.
-	admittedFor = 10 * time.Second
 )
 
 // side is one of the two clusters.
@@ -40,9 +37,8 @@ type side struct {
 	id   string
 	home string // tells a writer in the other cluster where to go
 
-	cache      memberCache
-	clock      storeClock
-	admittedAt atomic.Pointer[time.Time] // see admitRoles
+	cache memberCache
+	clock storeClock
 }
 
 func openSide(ctx context.Context, client *btrlog.Client, formats []own.Format) (*side, error) {
@@ -220,19 +216,6 @@ func (c *side) openReader(ctx context.Context, seen *meta.LogRecord) (*btrlog.Re
 		return nil, fmt.Errorf("%w: log %s was deleted meanwhile", btrlog.ErrFenced, seen.Name)
 	}
 	return reader, err
-}
-
-// admitRoles returns an error unless every node can read a log with a role.
-func (c *side) admitRoles(ctx context.Context) error {
-	if last := c.admittedAt.Load(); last != nil && time.Since(*last) < admittedFor {
-		return nil
-	}
-	began := time.Now()
-	if err := limitedStep(ctx, c.catalog.AdmitRoles); err != nil {
-		return fmt.Errorf("%s: %w", c.home, err)
-	}
-	c.admittedAt.Store(&began)
-	return nil
 }
 
 // setRole replaces the role that the caller has seen.

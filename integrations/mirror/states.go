@@ -178,12 +178,7 @@ func (w *worker) sealDeleted(ctx context.Context, v *view) error {
 func (w *worker) closeFormerHome(
 	ctx context.Context, cause pairs.Cause, v *view, in *side, seal func() (meta.Log, error),
 ) error {
-	// A node of an older release could no longer read a sealed log.
-	var sealed meta.Log
-	err := in.admitRoles(ctx)
-	if err == nil {
-		sealed, err = seal()
-	}
+	sealed, err := seal()
 	if err == nil {
 		err = w.fenceOnce(ctx, in, &sealed.Record)
 	}

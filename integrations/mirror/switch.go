@@ -2,7 +2,6 @@ package mirror
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -39,9 +38,6 @@ func Switch(ctx context.Context, from, to *btrlog.Client, o Options) ([]Switched
 	ctx = retry.HideCause(ctx)
 	l, err := openLink(ctx, from, to, o.Formats)
 	if err != nil {
-		return nil, err
-	}
-	if err := errors.Join(l.from.admitRoles(ctx), l.to.admitRoles(ctx)); err != nil {
 		return nil, err
 	}
 

@@ -67,8 +67,7 @@ type Status struct {
 	ReadOnly     bool      `json:"read_only"`
 	SyncWrites   bool      `json:"sync_writes"`
 	// Mappings is false if the kernel refuses shared mappings.
-	Mappings bool `json:"mappings"`
-	// PageCache is empty if the daemon is of release 0.4.0 or earlier.
+	Mappings  bool      `json:"mappings"`
 	PageCache PageCache `json:"page_cache,omitempty"`
 	// Stored is nil for a log without checkpoints.
 	Stored *StoredStatus `json:"stored,omitempty"`
@@ -81,8 +80,8 @@ type StoredStatus struct {
 	Last       time.Time `json:"last,omitzero"`
 	ChunkBytes int64     `json:"chunk_bytes"`
 	// Archived is whether the last checkpoint would survive the loss of all nodes. It is nil if the
-	// daemon is of release 0.3.0. LastArchived is the time of the newest checkpoint that is known
-	// to, if the mount still keeps it.
+	// daemon does not tell. LastArchived is the time of the newest checkpoint that is known to, if
+	// the mount still keeps it.
 	Archived     *bool     `json:"archived,omitempty"`
 	LastArchived time.Time `json:"last_archived,omitzero"`
 	// TailBytes is what a new host would replay. Running means that a checkpoint is being written.

@@ -81,9 +81,9 @@ type Config struct {
 	// ShortenHistory lets a lower Keep or KeepFor delete what the log has. Without it, such a value
 	// gives a warning, and the stored one stays.
 	ShortenHistory bool
-	// Checkpoints makes the log keep its files in the object store, from now on. Release 0.2.0
-	// refuses such a log. It stores MaxSize and the next four fields, and nil or zero means the
-	// stored value. For a new log, KeepFor, CacheSize and CheckpointEvery imply Checkpoints.
+	// Checkpoints makes the log keep its files in the object store, from now on. The log then
+	// stores MaxSize and the next four fields, and nil or zero means the stored value. For a new
+	// log, KeepFor, CacheSize and CheckpointEvery imply Checkpoints.
 	Checkpoints bool
 	// KeepFor is how long past states stay available, counting only the time while the log is
 	// mounted. The default is DefaultKeepFor.

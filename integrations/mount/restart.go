@@ -29,12 +29,9 @@ const (
 	// handoverVersion must change when an exported field of handover or its parts changes its name
 	// or meaning, or when the guard's messages change.
 	handoverVersion = "btrlog mount handover 1"
-	// withCheckpoints extends handoverVersion for a log with checkpoints. A daemon asks for it, so
-	// that any other log can pass between this release and 0.2.0.
-	withCheckpoints = "+checkpoints"
-	// withSmallFiles follows withCheckpoints if a daemon can pass on shared slots. For a successor
-	// that does not answer to it, the daemon first gives each small file a whole slot.
-	withSmallFiles = "+small"
+	// withCheckpoints extends handoverVersion for a log with checkpoints. A daemon asks for it, and
+	// its successor repeats it.
+	withCheckpoints = "+checkpoints+small"
 	// pauseTimeout limits each wait in the part of a restart when the daemon answers no requests.
 	pauseTimeout = time.Second
 	checkTimeout = 20 * time.Second
@@ -78,25 +75,19 @@ func checkAsSuccessor(ctx context.Context, cfg *Config, asked string) error {
 	if _, err := reader.Read(ctx, 0, nil); errors.Is(err, btrlog.ErrKey) {
 		return err
 	}
-	if asked != withCheckpoints && asked != withCheckpoints+withSmallFiles {
+	if asked != withCheckpoints {
 		asked = ""
 	}
 	_, err = fmt.Println(handoverVersion+asked, info.ID)
 	return err
 }
 
-// checkSuccessor reports whether the new program knows shared slots.
-func (d *daemon) checkSuccessor(ctx context.Context) (small bool, _ error) {
-	if !d.volume.checkpoints {
-		return false, d.askSuccessor(ctx, "")
+// checkSuccessor runs the trial copy of the new program.
+func (d *daemon) checkSuccessor(ctx context.Context) error {
+	asked := ""
+	if d.volume.checkpoints {
+		asked = withCheckpoints
 	}
-	if d.askSuccessor(ctx, withCheckpoints+withSmallFiles) == nil {
-		return true, nil
-	}
-	return false, d.askSuccessor(ctx, withCheckpoints)
-}
-
-func (d *daemon) askSuccessor(ctx context.Context, asked string) error {
 	cmd := exec.CommandContext(ctx, d.program, os.Args[1:]...)
 	var problem strings.Builder
 	cmd.Env, cmd.Stderr, cmd.WaitDelay = append(os.Environ(), envRole+"="+roleCheck+":"+asked), &problem, time.Second
@@ -120,8 +111,7 @@ func (d *daemon) restart(ctx context.Context, request uint64) error {
 	if !v.hasLease() {
 		return errors.New("the log's nodes do not answer")
 	}
-	small, err := d.checkSuccessor(ctx)
-	if err != nil {
+	if err := d.checkSuccessor(ctx); err != nil {
 		return err
 	}
 	h := handover{
@@ -141,11 +131,6 @@ func (d *daemon) restart(ctx context.Context, request uint64) error {
 	defer cancel()
 	if err := cmp.Or(v.writer.Sync(ctx, btrlog.LSN(v.tree.Last)), context.Cause(v.ctx), ctx.Err()); err != nil {
 		return err
-	}
-	if !small {
-		if err := v.unshare(); err != nil {
-			return err
-		}
 	}
 	own := v.writer.Info()
 	h.LogID, h.Epoch = own.ID, own.Epoch

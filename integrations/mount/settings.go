@@ -113,7 +113,7 @@ func (cfg *Config) fits(t *tree) error {
 		return cfg.checkSize()
 	case cfg.tunesCheckpoints() && !cfg.Checkpoints:
 		return fmt.Errorf("%w: log %s has no checkpoints, which --keep-for, --cache-size and --checkpoint-every need; "+
-			"mount it once with --checkpoints, after which release 0.2.0 refuses it", ErrWrongLog, cfg.Log)
+			"mount it once with --checkpoints", ErrWrongLog, cfg.Log)
 	}
 	return nil
 }

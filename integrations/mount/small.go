@@ -1,10 +1,8 @@
 package mount
 
 import (
-	"errors"
 	"fmt"
 	"slices"
-	"syscall"
 )
 
 // In a partial cache, small files share slots. A shared slot is divided into equal places, each
@@ -128,23 +126,6 @@ func (c *cache) enlarge(f *inode, size uint64) error {
 		}
 		if _, err := c.file.WriteAt(block[:], e.position()+offset); err != nil {
 			return fmt.Errorf("writing the cache: %w", err)
-		}
-	}
-	return nil
-}
-
-// unshare gives each small file a whole slot, for a successor that knows no shared ones. Callers
-// hold mu.
-func (v *volume) unshare() error {
-	for _, f := range v.tree.Inodes {
-		if len(f.Extents) == 0 || f.Extents[0].Room == 0 {
-			continue
-		}
-		if err := v.tree.Cache.enlarge(f, extentSize); err != nil {
-			if !errors.Is(err, syscall.ENOSPC) { // the cache may have lost the file's content
-				v.fail(err)
-			}
-			return err
 		}
 	}
 	return nil

@@ -51,8 +51,7 @@ var savedSettings = []string{
 // savedSince18 are limits that PostgreSQL 18 has split off from other settings.
 var savedSince18 = []string{"max_active_replication_origins", "autovacuum_worker_slots"}
 
-// BackupConfig configures TakeBackup. Log is required. Each of Standby, Compress, Incremental,
-// Resume and AllowBadPages selects format version 2, which release 0.2.0 cannot restore or prune.
+// BackupConfig configures TakeBackup. Log is required.
 type BackupConfig struct {
 	// DSN is a libpq connection string or URL. The backup is taken from whichever of its hosts is
 	// the primary.

@@ -143,8 +143,7 @@ func (log logState) blame(ctx context.Context) (cause, fix string) {
 	case err != nil:
 		return err.Error(), checkCluster
 	case silence < DefaultTakeoverAfter:
-		return "the nodes hear from it but store nothing, so they are full, a quota is used up, " +
-				"or it is of release 0.2.0 and has lost TCP to them",
+		return "the nodes hear from it but store nothing, so they are full, or a quota is used up",
 			checkCluster + ", and read the messages of the receiver (" + log.info.Opener + "); " +
 				"if the cluster is healthy, stop that receiver, so that another one takes over"
 	}

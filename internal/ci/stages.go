@@ -365,7 +365,9 @@ var declared = []stage{
 		needs:   []need{history, postgres},
 		code:    "test/compat test/upgrade",
 		paths:   "integrations bindings " + sources,
-		command: steps(findMounts, everyStep(compatTests+" -old-releases", upgradeTests+" -old-releases")),
+		command: steps(findMounts, everyStep(
+			compatTests+" -run '^Test(Stored|CopiesAndRoles)' -old-releases",
+			upgradeTests+" -tags upgrade,releases -skip '^Test(UpgradeAndRollBack|TheLastRelease)'")),
 	},
 	{
 		// ALERTS='-v -run Faults/scenario/clock' passes flags.

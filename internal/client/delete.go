@@ -69,15 +69,12 @@ func (call *deleteCall) run(ctx context.Context) error {
 	if call.request.DryRun {
 		return c.CheckFence(ctx, deleteOp, &log.Record)
 	}
-	if !c.CanFenceGently(&log.Record) || planted.Has(planted.DeletionEndsWriter) {
+	if !open.CanFenceGently(&log.Record) || planted.Has(planted.DeletionEndsWriter) {
 		return call.lastAttempt(ctx, &log)
 	}
 
 	for range open.GentleAttempts {
 		epoch, err := call.attempt(ctx, &log, true)
-		if epoch == 0 && errors.Is(err, failure.ErrDenied) {
-			break // nodes of release 0.4.0 allow maintenance only with the right to append
-		}
 		if !errors.Is(err, errOpenedMeanwhile) {
 			return err
 		}

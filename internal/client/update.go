@@ -127,16 +127,9 @@ func (c *Client) Change(ctx context.Context, op, name string, change func(contex
 }
 
 // AllowsMarks implements btrlog.Client.AllowsMarks.
-func (c *Client) AllowsMarks(ctx context.Context) (bool, error) {
-	const op = "check marks"
+func (c *Client) AllowsMarks() (bool, error) {
 	if c.Closed() {
-		return false, failure.Closed(op, "")
+		return false, failure.Closed("check marks", "")
 	}
-	if c.Config.NoMarks {
-		return false, nil
-	}
-	ctx, done := c.StepsContext(ctx, op, "")
-	defer done()
-	allowed, err := c.Catalog.AllowsMarks(ctx)
-	return allowed, c.Finish(op, "", err)
+	return !c.Config.NoMarks, nil
 }

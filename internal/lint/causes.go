@@ -34,7 +34,8 @@ func Causes(t *Tree, dir string, except []string) []string {
 
 func takesContext(fn *ast.FuncDecl) bool {
 	return slices.ContainsFunc(fn.Type.Params.List, func(p *ast.Field) bool {
-		return types.ExprString(p.Type) == "context.Context"
+		isUnused := len(p.Names) == 1 && p.Names[0].Name == "_"
+		return types.ExprString(p.Type) == "context.Context" && !isUnused
 	})
 }
 

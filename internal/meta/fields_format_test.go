@@ -132,26 +132,13 @@ func TestEveryFieldHasItsVersion(t *testing.T) {
 
 func TestEveryFieldWaitsForItsLevel(t *testing.T) {
 	documented := documentedKeys(t)
-	thisNode := NodeRecord{Start: newWorld(t, 1).catalog(1).StartNonce()}
 	eachField(t, func(t *testing.T, f field) {
 		level := documented[f.key(t)].level
-		if level <= release.Level1 {
+		if level <= release.Oldest {
 			return
 		}
 		if level > release.Newest {
 			t.Fatalf("add level %d to internal/base/release", level)
-		}
-		if level > release.Level2 && (markerNames[level] == "" || level > lastMarked) {
-			t.Fatalf("add level %d to markerNames and lastMarked in level.go", level)
-		}
-
-		// Nodes that lack a level above 2 still start, so they must not be chosen for such a log.
-		needs := f.alone(t).Needs()
-		if needs != level {
-			t.Errorf("let LogRecord.Needs in readers.go return level %d for a record with %s", level, f.path)
-		}
-		if thisNode.Reads() < needs {
-			t.Errorf("let StartNonce and NodeRecord.Reads tell that a node knows level %d", needs)
 		}
 
 		created := newRecord()
@@ -168,7 +155,7 @@ func TestEveryFieldWaitsForItsLevel(t *testing.T) {
 		next := successor(old)
 		f.changeWithParts(t, next)
 		if _, err := review(t, level-1, old, next); err == nil {
-			t.Errorf("a log can get %s below level %d; call requireLevel in reviewer.steps", f.path, level)
+			t.Errorf("a log can get %s below level %d; check that in reviewer.steps", f.path, level)
 		}
 	})
 }

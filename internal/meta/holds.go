@@ -80,9 +80,6 @@ func (r *LogRecord) HeldFrom() protocol.LSN {
 // or else takes the trim point. A non-zero id must match the log's. Errors: ErrTrimmed, and those
 // of Trim.
 func (c *Catalog) SetHold(ctx context.Context, name string, id protocol.LogID, h Hold) (Log, error) {
-	if err := c.requireHolds(ctx); err != nil {
-		return Log{}, err
-	}
 	w := logOperation("hold", name)
 	h.Stamp = c.Nonce()
 	h.Renewed = c.cfg.Now().UTC()

@@ -5,41 +5,21 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/btrlog/btrlog/internal/base/release"
 	"github.com/btrlog/btrlog/internal/meta/placement"
 	"github.com/btrlog/btrlog/internal/protocol"
 )
-
-// HealingLevel is the format level from which logs may have profiles and be moved by maintenance. A
-// writer of an older release would lose its log to maintenance.
-const HealingLevel = release.Level2
-
-// RequireHealing returns ErrInvalid if the cluster is below HealingLevel.
-func (c *Catalog) RequireHealing(ctx context.Context) error {
-	if c.Level() < HealingLevel { // the cluster may have been finalized meanwhile
-		if _, err := c.LoadCluster(ctx); err != nil {
-			return err
-		}
-	}
-	if c.Level() < HealingLevel {
-		return operation{op: "maintain", object: "cluster"}.err(ErrInvalid, fmt.Errorf("this needs format level %d, "+
-			"and the cluster is at %d: upgrade all programs, then run 'btrlog cluster finalize'",
-			HealingLevel, c.Level()))
-	}
-	return nil
-}
 
 // MaintenanceNonce begins the nonce of a maintenance open. It lets the nodes recognize such an
 // open; see protocol.Nonce.Maintenance.
 const MaintenanceNonce = "maintenance-"
 
 // DiscardNonce begins the nonce of a discard's maintenance opens, to which a displaced writer gives
-// way for a moment. To earlier releases, it is a MaintenanceNonce like any other.
+// way for a moment.
 const DiscardNonce = MaintenanceNonce + "discard-"
 
 // ReopenNonce begins the nonce with which a live writer reopens its own log. Only the nodes' events
-// depend on it. To the protocol and to release 0.1.0, it is a nonce like any other. Epoch 1 has no
-// earlier writer, so there it marks an open that only records the nodes of a new log.
+// depend on it. To the protocol, it is a nonce like any other. Epoch 1 has no earlier writer, so
+// there it marks an open that only records the nodes of a new log.
 const ReopenNonce = "reopen-"
 
 // User identifies the last open of a log that was not maintenance (P16).
@@ -109,9 +89,6 @@ func (r *LogRecord) Adopts(n, qw int) placement.Goal {
 // moves the log. Errors are the same as for Trim.
 func (c *Catalog) SetGoal(ctx context.Context, name string, id protocol.LogID, g placement.Goal) (Log, error) {
 	w := logOperation("resize", name)
-	if err := c.RequireHealing(ctx); err != nil {
-		return Log{}, err
-	}
 	if err := g.Validate(); err != nil {
 		return Log{}, w.err(ErrInvalid, err)
 	}
@@ -154,7 +131,7 @@ func (r *LogRecord) followsUser(old *LogRecord) error {
 func (r *NodeRecord) Placement() placement.Node {
 	n := placement.Node{
 		Member: protocol.Member{Node: r.ID, Incarnation: r.Incarnation, Zone: r.Zone},
-		Host:   r.Host, Weight: r.Shards, Successor: r.Successor, Reads: int(r.Reads()),
+		Host:   r.Host, Weight: r.Shards, Successor: r.Successor,
 	}
 	switch {
 	case r.State == Retired:
@@ -169,7 +146,7 @@ func (r *NodeRecord) Placement() placement.Node {
 	return n
 }
 
-// NodeNotes are the fields of a node's record that need HealingLevel.
+// NodeNotes are the fields of a node's record that serve the healer.
 type NodeNotes struct {
 	// Host names the node's machine or rack. Nodes with the same Host count as one failure.
 	Host string `json:"host,omitempty"`
@@ -197,7 +174,7 @@ func (n *NodeNotes) validate() error {
 
 // UpdateNode changes a node's record by compare-and-swap. It may call update several times, and
 // writes nothing if update changes nothing. If update returns an error, UpdateNode returns that
-// error. Below HealingLevel, changes to NodeNotes are dropped.
+// error.
 func (c *Catalog) UpdateNode(ctx context.Context, id protocol.NodeID, update func(*NodeRecord) error) (Node, error) {
 	w := nodeOperation("update", id)
 	if err := CheckName(string(id)); err != nil {
@@ -210,9 +187,6 @@ func (c *Catalog) UpdateNode(ctx context.Context, id protocol.NodeID, update fun
 		next := *old
 		if err := update(&next); err != nil {
 			return nil, err
-		}
-		if c.Level() < HealingLevel {
-			next.NodeNotes = old.NodeNotes
 		}
 		if next == *old {
 			return nil, nil

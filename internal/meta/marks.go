@@ -9,7 +9,6 @@ import (
 	"unicode"
 	"unicode/utf8"
 
-	"github.com/btrlog/btrlog/internal/base/release"
 	"github.com/btrlog/btrlog/internal/protocol"
 )
 
@@ -84,44 +83,11 @@ func (r *LogRecord) wrongKind(op, advice string) error {
 	return logOperation(op, r.Name).err(ErrInvalid, fmt.Errorf("%w, of kind %v: %s", ErrWrongKind, r.Mark, advice))
 }
 
-// RequireMarks returns ErrInvalid while the format level is too low for marks.
-func (c *Catalog) RequireMarks(ctx context.Context) error {
-	return c.requireLevel(ctx, "mark a log of", "marks", release.Level4)
-}
-
-// admitMarks returns ErrInvalid unless every node can read a log with a mark. Level 4 alone does
-// not show that, because older nodes do not see it and may still join.
-func (c *Catalog) admitMarks(ctx context.Context, w operation) error {
-	if err := c.RequireMarks(ctx); err != nil {
-		return err
-	}
-	old, err := c.nodesWithout(ctx, release.Level4)
-	if err != nil || len(old) == 0 {
-		return err
-	}
-	return w.err(ErrInvalid, fmt.Errorf("a node older than release 0.4.0 cannot read a log that has a mark: "+
-		"first upgrade or retire %s", strings.Join(old, ", ")))
-}
-
-// AllowsMarks reports whether CreateMarked would give a log its mark.
-func (c *Catalog) AllowsMarks(ctx context.Context) (bool, error) {
-	err := c.admitMarks(ctx, operation{op: "mark a log of", object: "cluster"})
-	if errors.Is(err, ErrInvalid) {
-		return false, nil
-	}
-	return err == nil, err
-}
-
 // SetMark replaces a log's mark. The zero mark removes it. Errors are those of Trim.
 func (c *Catalog) SetMark(ctx context.Context, name string, id protocol.LogID, mark ProgramMark) (Log, error) {
 	w := logOperation("mark", name)
 	if err := mark.Check(); err != nil {
 		return Log{}, w.err(ErrInvalid, err)
-	}
-	if mark != (ProgramMark{}) {
-		if err := c.admitMarks(ctx, w); err != nil {
-			return Log{}, err
-		}
 	}
 	var refusal error
 	log, err := c.change(ctx, w, name, id, func(next *LogRecord) bool {

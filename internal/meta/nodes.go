@@ -51,8 +51,7 @@ func (r *ClusterRecord) stamp(nonce string, c *Catalog, old *ClusterRecord) {
 	}
 }
 
-// encode writes a level 1 record exactly as release 0.1.0 does. Higher levels use a newer record
-// version, which 0.1.0 rejects.
+// encode writes level 1 only for RestoreCluster. The first version of the record has no level.
 func (r *ClusterRecord) encode() ([]byte, error) {
 	j := clusterJSON{firstVersion, hex64(r.ID), 0, r.Created, r.Write}
 	if r.Level > release.Level1 {
@@ -88,7 +87,7 @@ func (r *ClusterRecord) follows(old *ClusterRecord) error {
 // create it, all of them get the winner's record. Cluster refuses to nest one cluster's root inside
 // another's, because each would treat the other's objects as its own.
 func (c *Catalog) Cluster(ctx context.Context) (ClusterRecord, error) {
-	if r, err := c.LoadLevel(ctx); !errors.Is(err, ErrNotFound) {
+	if r, err := c.LoadCluster(ctx); !errors.Is(err, ErrNotFound) {
 		return r, err
 	}
 	if err := c.checkNotNested(ctx); err != nil {
@@ -169,21 +168,18 @@ func (c *Catalog) cluster(ctx context.Context, id uint64, level release.Level) (
 		if old != nil {
 			return nil, nil
 		}
-		return &ClusterRecord{ID: id, Level: recorded(level)}, nil
+		return &ClusterRecord{ID: id, Level: level}, nil
 	})
 	if err != nil {
 		return ClusterRecord{}, err
 	}
-	if v.Record.ID != id {
-		level = v.Record.Level // another process has founded the cluster
-	}
-	return c.markLevel(ctx, w, v.Record, level)
+	return v.Record, c.admit(w, v.Record.Level)
 }
 
 // RestoreCluster recreates a cluster's lost record and returns the stored result. The caller must
 // have checked that the store belongs to this cluster. The record gets the last format level that
-// this Catalog saw. If the Catalog never saw a level, the cluster must be finalized again to raise
-// its level. Until then, the cluster's programs write older formats that every program can read.
+// this Catalog saw, or else level 1. Nobody knows then which releases still run, so the level must
+// be raised with the usual checks.
 func (c *Catalog) RestoreCluster(ctx context.Context, id uint64) (ClusterRecord, error) {
 	return c.cluster(ctx, id, c.Level())
 }
@@ -211,17 +207,17 @@ func (c *Catalog) RaiseLevel(ctx context.Context, to release.Level) (ClusterReco
 		switch {
 		case old == nil:
 			return nil, w.err(ErrNotFound, nil)
-		case old.Level >= recorded(to):
+		case old.Level >= to:
 			return nil, nil
 		}
 		next := *old
-		next.Level = recorded(to)
+		next.Level = to
 		return &next, nil
 	})
 	if err != nil {
 		return ClusterRecord{}, err
 	}
-	return c.markLevel(ctx, w, v.Record, to)
+	return v.Record, c.admit(w, v.Record.Level)
 }
 
 // admit remembers the cluster's format level, or returns ErrLevel if the level is unsupported.
@@ -238,8 +234,8 @@ func (c *Catalog) admit(w operation, l release.Level) error {
 }
 
 // Level returns the highest format level that this Catalog has seen. Before the cluster's
-// record has been read, it returns release.Oldest.
-func (c *Catalog) Level() release.Level { return max(release.Level(c.level.Load()), release.Oldest) }
+// record has been read, it returns release.Level1.
+func (c *Catalog) Level() release.Level { return max(release.Level(c.level.Load()), release.Level1) }
 
 // NodeState is the administrative state of a node, set by the operator.
 type NodeState string
@@ -384,6 +380,10 @@ func nodeOperation(op string, id protocol.NodeID) operation {
 	return operation{op: op, object: fmt.Sprintf("node %q", id)}
 }
 
+// StartNonce returns a new value for NodeRecord.Start. Release 0.6.0 gives no log a mark or a hold
+// while the nonce of any node lacks the suffix.
+func (c *Catalog) StartNonce() string { return c.Nonce() + "-marks-holds" }
+
 // Registration is the argument of RegisterNode.
 type Registration struct {
 	// Node describes the registering node. Its Start field is a nonce that identifies this run of
@@ -421,9 +421,7 @@ func (c *Catalog) RegisterNode(ctx context.Context, reg Registration) (Node, err
 	n := reg.Node
 	w := nodeOperation("register", n.ID)
 	n.State, n.Updated, n.Revision, n.Write = Active, time.Time{}, 0, ""
-	if n.NodeNotes = (NodeNotes{}); c.Level() >= HealingLevel {
-		n.Host = reg.Node.Host
-	}
+	n.NodeNotes = NodeNotes{Host: n.Host}
 	if err := n.validate(); err != nil {
 		return Node{}, w.err(ErrInvalid, err)
 	}

@@ -7,13 +7,11 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
-	"reflect"
 	"slices"
 	"strconv"
 	"strings"
 	"time"
 
-	"github.com/btrlog/btrlog/internal/base/release"
 	"github.com/btrlog/btrlog/internal/meta/placement"
 	"github.com/btrlog/btrlog/internal/protocol"
 )
@@ -184,21 +182,6 @@ func (o Options) Check() error {
 		return fmt.Errorf("flush age is %v; whole milliseconds, not negative, are allowed", o.FlushAge)
 	}
 	return o.Retention.Check()
-}
-
-// checkLevel rejects newer options that need a higher format level than the cluster has. Each
-// option declares its level in a struct tag.
-func checkLevel(added any, level release.Level) error {
-	v := reflect.ValueOf(added)
-	for i := range v.NumField() {
-		f := v.Type().Field(i)
-		need, err := strconv.Atoi(f.Tag.Get("level"))
-		if !v.Field(i).IsZero() && (err != nil || release.Level(need) > level) {
-			return fmt.Errorf("option %s needs format level %d, and the cluster is at %d: upgrade all programs, "+
-				"then run 'btrlog cluster finalize'", f.Name, need, level)
-		}
-	}
-	return nil
 }
 
 // Check validates the retention settings.

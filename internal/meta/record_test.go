@@ -4,13 +4,10 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"reflect"
-	"strconv"
 	"strings"
 	"testing"
 	"time"
 
-	"github.com/btrlog/btrlog/internal/base/release"
 	"github.com/btrlog/btrlog/internal/protocol"
 	"github.com/btrlog/btrlog/objstore"
 )
@@ -142,34 +139,6 @@ func TestDecodeRefuses(t *testing.T) {
 		err := back.decode([]byte(bad))
 		if err == nil || errors.Is(err, ErrNewer) != (c.kind == ErrNewer) {
 			t.Errorf("%s → %s: %v", c.from, c.to, err)
-		}
-	}
-}
-
-// An added option waits for its format level, since older programs could not open the log.
-func TestAddedOptionsWaitForTheirLevel(t *testing.T) {
-	type added struct {
-		Second uint32 `level:"2"`
-		Third  bool   `level:"3"`
-	}
-	for _, c := range []struct {
-		added added
-		level release.Level
-		ok    bool
-	}{
-		{added{}, 1, true},
-		{added{Second: 1}, 1, false},
-		{added{Second: 1}, 2, true},
-		{added{1, true}, 2, false},
-		{added{1, true}, 10, true},
-	} {
-		if err := checkLevel(c.added, c.level); (err == nil) != c.ok {
-			t.Errorf("%+v at level %d: %v", c.added, c.level, err)
-		}
-	}
-	for _, f := range reflect.VisibleFields(reflect.TypeFor[protocol.AddedOptions]()) {
-		if n, err := strconv.Atoi(f.Tag.Get("level")); err != nil || n < 2 || n > int(release.Newest) {
-			t.Errorf("AddedOptions.%s has no format level: %q", f.Name, f.Tag)
 		}
 	}
 }

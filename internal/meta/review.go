@@ -42,9 +42,6 @@ var classDirs = map[string]Class{
 // Classify returns the class of a path. The path is a key or a listing's prefix, and is relative to
 // the root. Classify also returns the part of the path that follows the class's directory.
 func Classify(path string) (class Class, rest string) {
-	if levelOfMarker(path) != 0 {
-		return ClusterObject, ""
-	}
 	switch path {
 	case clusterName, nameObject:
 		return ClusterObject, ""
@@ -113,9 +110,6 @@ func (c *Catalog) Review(
 	class, file := Classify(path)
 	name, named := RecordName(file)
 	switch {
-	case levelOfMarker(path) != 0:
-		detail := fmt.Sprintf("format level %d", levelOfMarker(path))
-		return adminReview(audit.Finalize, detail), r.immutable(new(levelJSON).decode)
 	case path == nameObject:
 		return r.clusterName()
 	case class == ClusterObject:
@@ -376,30 +370,16 @@ func (r *reviewer) steps(name string, old, next *LogRecord) (steps []Step, err e
 		steps = append(steps, Step{audit.Resize, next.Goal().String(), auth.Append | auth.Create})
 	}
 	if change := holdChanges(old.Holds, next.Holds); change != "" {
-		if err := r.requireHolds(r.ctx); err != nil && len(old.Holds) == 0 {
-			return nil, err
-		}
 		steps = append(steps, Step{audit.ChangeHolds, change, auth.Trim})
 	}
 	if next.Mark != old.Mark {
-		if err := r.RequireMarks(r.ctx); err != nil && old.Mark == (ProgramMark{}) {
-			return nil, err
-		}
 		// A mark locks the log's programs out, or lets strangers in. Either can end its use.
 		steps = append(steps, Step{audit.ChangeMark, next.Mark.String(), auth.Delete})
 	}
 	if next.Role != old.Role {
-		if err := r.requireRoles(r.ctx); err != nil {
-			return nil, err
-		}
 		// Like a mark, a role can lock the log's programs out.
 		detail := fmt.Sprintf("%s in term %d", cmp.Or(next.Role.Kind, "writable"), next.Role.Term)
 		steps = append(steps, Step{audit.ChangeRole, detail, auth.Delete})
-	}
-	if next.version() >= healVersion || next.Options.Survive != old.Options.Survive {
-		if err := r.RequireHealing(r.ctx); err != nil {
-			return nil, err
-		}
 	}
 	if len(steps) == 0 {
 		return nil, r.invalid("it changes nothing")
@@ -437,20 +417,6 @@ func (r *reviewer) creation(tombstone, next *LogRecord) error {
 		} else if !marked {
 			return r.invalid("it would erase the only evidence that log %v was deleted", tombstone.ID)
 		}
-	}
-	if checkLevel(next.Options.AddedOptions, r.Level()) != nil { // the cluster may have been finalized meanwhile
-		if _, err := r.LoadCluster(r.ctx); err != nil {
-			return err
-		}
-	}
-	if err := checkLevel(next.Options.AddedOptions, r.Level()); err != nil {
-		return r.invalid("%w", err)
-	}
-	if next.Role != (Role{}) {
-		return r.requireRoles(r.ctx)
-	}
-	if next.Mark != (ProgramMark{}) {
-		return r.RequireMarks(r.ctx)
 	}
 	return nil
 }

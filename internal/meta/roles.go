@@ -9,7 +9,6 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/btrlog/btrlog/internal/base/release"
 	"github.com/btrlog/btrlog/internal/protocol"
 )
 
@@ -152,27 +151,9 @@ func (r *LogRecord) Retention() Retention {
 	return r.Options.Retention
 }
 
-func (c *Catalog) requireRoles(ctx context.Context) error {
-	return c.requireLevel(ctx, "mirror a log of", "copies and switches", release.Level4)
-}
-
-// AdmitRoles returns ErrInvalid unless every node can read a log with a role.
-func (c *Catalog) AdmitRoles(ctx context.Context) error {
-	if err := c.requireRoles(ctx); err != nil {
-		return err
-	}
-	old, err := c.nodesWithout(ctx, release.Level4)
-	if err != nil || len(old) == 0 {
-		return err
-	}
-	return operation{op: "mirror a log of", object: "cluster"}.err(ErrInvalid, fmt.Errorf(
-		"a node older than release 0.4.0 cannot read a log that has a role: first upgrade or retire %s",
-		strings.Join(old, ", ")))
-}
-
 // CreateCopy creates an empty log with the name, id, options and mark of another cluster's log.
-// The caller has called AdmitRoles. Errors: ErrExists if another log has the name, ErrDeleted if
-// this cluster has deleted a log with that id, and those of Create.
+// Errors: ErrExists if another log has the name, ErrDeleted if this cluster has deleted a log with
+// that id, and those of Create.
 func (c *Catalog) CreateCopy(ctx context.Context, original *LogRecord, role Role) (Log, error) {
 	name, id := original.Name, original.ID
 	w := logOperation("create a copy of", name)

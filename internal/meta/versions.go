@@ -7,7 +7,6 @@ import (
 	"io"
 	"strings"
 
-	"github.com/btrlog/btrlog/internal/base/release"
 	"github.com/btrlog/btrlog/objstore"
 )
 
@@ -96,9 +95,6 @@ func (c *Catalog) LoadIndex(ctx context.Context) ([]byte, error) {
 	return nil, nil
 }
 
-// MayStoreIndex reports whether the cluster's format level allows StoreIndex.
-func (c *Catalog) MayStoreIndex(ctx context.Context) bool { return c.reached(ctx, release.Level4) }
-
 // StoreIndex replaces the stored index. The write is unconditional, because an index of any age is
 // valid. Errors: ErrUnavailable.
 func (c *Catalog) StoreIndex(ctx context.Context, body []byte) error {
@@ -106,12 +102,4 @@ func (c *Catalog) StoreIndex(ctx context.Context, body []byte) error {
 		return operation{op: "store", object: "the index of logs"}.err(ErrUnavailable, err)
 	}
 	return nil
-}
-
-// reached reports whether the cluster is known to be at the given level, if need be after a look.
-func (c *Catalog) reached(ctx context.Context, level release.Level) bool {
-	if c.Level() < level {
-		_, _ = c.LoadLevel(ctx) // after a failure, the known level counts
-	}
-	return c.Level() >= level
 }

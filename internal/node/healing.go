@@ -153,9 +153,6 @@ func (h *healing) noteHeard(inc protocol.Incarnation, firstHand bool) {
 // announceStop marks the node's record, so that the healer does not take the silence for a failure.
 // It runs after the node has closed, because a renewal of the record would remove the mark.
 func (n *Node) announceStop() {
-	if n.catalog.Level() < meta.HealingLevel {
-		return
-	}
 	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Second)
 	defer cancel()
 	own := &n.guard.keeper.Dir

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog/internal/auth"
+	"github.com/btrlog/btrlog/internal/base/release"
 	"github.com/btrlog/btrlog/internal/cluster/events"
 	"github.com/btrlog/btrlog/internal/meta"
 	"github.com/btrlog/btrlog/internal/node/report"
@@ -34,8 +35,8 @@ import (
 // HeartbeatPath serves the node's Identity while all shards are healthy, and status 503 otherwise.
 const HeartbeatPath = "/v1/heartbeat"
 
-// stallsParameter is a parameter of HeartbeatPath. It says that the caller understands a reply with
-// stalls. For any other caller, a node with a stalled shard is down.
+// stallsParameter is a parameter of HeartbeatPath. Without it, a node of release 0.6.0 with a
+// stalled shard replies with an error.
 const stallsParameter = "stalls"
 
 // doubtsHeader marks the heartbeat of a node that has damaged logs, which the healer may have to
@@ -67,6 +68,7 @@ type beat struct {
 	doubts   bool                 // see doubtsHeader
 	opens    uint64               // see opensHeader
 	signs    bool                 // see report.ShowsSigns
+	tooOld   bool                 // see release.IsTooOld
 	overview *overview            // nil unless the node leads the healing of a large cluster
 	at       time.Time            // of the reply
 	hearsay  bool                 // no heartbeat was sent, because the leader says that the node is well
@@ -347,13 +349,14 @@ func (n *Node) heartbeat(ctx context.Context, client *http.Client, r *meta.NodeR
 	n.healing.noteFull(r.ID, resp.Header.Get(fullHeader) != "")
 	n.reporter.NoteSigns(r.ID, resp.Header)
 	n.reporter.NoteClock(r.ID, resp.Header, sent, time.Now())
-	opens, _ := strconv.ParseUint(resp.Header.Get(opensHeader), 10, 64) // earlier releases send none
+	opens, _ := strconv.ParseUint(resp.Header.Get(opensHeader), 10, 64) // only a hint
 	return beat{
 		inc:      protocol.Incarnation(inc),
 		stalls:   who.Stalls,
 		doubts:   resp.Header.Get(doubtsHeader) != "",
 		opens:    opens,
 		signs:    report.ShowsSigns(resp.Header),
+		tooOld:   release.IsTooOld(who.Version),
 		overview: who.Overview,
 		at:       time.Now(),
 	}
@@ -368,10 +371,6 @@ func (n *Node) serveHeartbeat(w http.ResponseWriter, r *http.Request) {
 	query := r.URL.Query()
 	reply.Synced = n.rollback.claim()
 	reply.Heard = n.rollback.answer(query)
-	if reply.Stalls != nil && !query.Has(stallsParameter) {
-		http.Error(w, "a shard is stalled; its disk may hang", http.StatusServiceUnavailable)
-		return
-	}
 	if n.full() {
 		w.Header().Set(fullHeader, "1")
 	}

@@ -26,7 +26,7 @@ import (
 //   - the leader, and the nodes that the overview names as troubled.
 //
 // For the rest, they take the leader's word that all is well. A node that lacks this word, because
-// the leader is silent, older, or knows other records, watches all nodes. So no election and no
+// the leader is silent or knows other records, watches all nodes. So no election and no
 // verdict rests on hearsay about a failure.
 
 const (
@@ -98,7 +98,7 @@ func (h *neighbourhood) makeOverview() *overview {
 		active++
 		b := w.beats[r.ID]
 		silence := time.Duration(w.detector.Silence(r.Incarnation, h.host.now()))
-		if b.inc != r.Incarnation || b.problem != "" || b.stalls != nil || b.signs || b.hearsay ||
+		if b.inc != r.Incarnation || b.problem != "" || b.stalls != nil || b.signs || b.tooOld || b.hearsay ||
 			silence > overviewBeats*h.cfg.PeerInterval {
 			o.Troubled = append(o.Troubled, r.ID)
 		}

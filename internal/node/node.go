@@ -114,12 +114,11 @@ type Node struct {
 	reviewer   reviewer
 	balancing  balancing
 
-	inheritance inheritance
-	hazards     hazardCheck
-	adoption    adoption
-	limit       limitMarker
-	neighbours  neighbourhood
-	packs       packExchange
+	hazards    hazardCheck
+	adoption   adoption
+	limit      limitMarker
+	neighbours neighbourhood
+	packs      packExchange
 
 	relay         *transport.Relay
 	crossedByHTTP atomic.Uint64 // bytes of messages from other zones
@@ -224,11 +223,6 @@ func (n *Node) start(ctx, background context.Context) error {
 	if err := n.hazards.checkDirs(); err != nil {
 		return err
 	}
-	if n.security.inherited {
-		if err := n.inheritance.check(joining); err != nil {
-			return err
-		}
-	}
 	// Bind the sockets first. HTTP can then report the startup's progress, and datagrams that
 	// arrive before the threads run are not lost.
 	if err := n.listen(); err != nil {
@@ -248,6 +242,11 @@ func (n *Node) start(ctx, background context.Context) error {
 		if err := same.run(joining); err != nil {
 			return err
 		}
+	}
+	// A refusal must leave the shards' stores as the older release wrote them.
+	migration := levelMigration{&n.cfg, n.cluster.String(), n.catalog, n.peerTransport(new(http.Transport))}
+	if err := migration.run(joining); err != nil {
+		return err
 	}
 	check := abandonCheck{host: n, dir: n.dir, catalog: n.catalog, stores: &n.stores}
 	if err := check.mayAbandonDisks(ctx); err != nil {

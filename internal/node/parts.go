@@ -4,7 +4,6 @@ import (
 	"context"
 
 	"github.com/btrlog/btrlog/internal/archive"
-	"github.com/btrlog/btrlog/internal/meta"
 	"github.com/btrlog/btrlog/internal/node/contested"
 	"github.com/btrlog/btrlog/internal/protocol"
 )
@@ -47,14 +46,6 @@ func (n *Node) connectParts() {
 		startRecall: func(ctx context.Context) {
 			n.background.Go(func() { n.recall(ctx) })
 		},
-	}
-
-	n.inheritance = inheritance{
-		cfg:        &n.cfg,
-		dir:        n.dir,
-		udp:        &n.udp,
-		probe:      n.probe,
-		newCatalog: func() (*meta.Catalog, error) { return n.newCatalog(n.requests.metadata.Wrap(n.cfg.Store)) },
 	}
 
 	n.hazards = hazardCheck{cfg: &n.cfg, dir: n.dir}

@@ -173,12 +173,12 @@ func (n *Node) addWatch(v *report.Snapshot) {
 		down, _ := v.Living.Down(r.Incarnation)
 		b := w.beats[r.ID]
 		v.Peers[i] = report.Peer{NodeRecord: r, Down: down, Problem: b.problem, Unwell: b.unwell,
-			RTT: w.rtt[r.ID], Hearsay: b.hearsay}
+			RTT: w.rtt[r.ID], Hearsay: b.hearsay, TooOld: b.tooOld}
 	}
 }
 
 func (n *Node) addWork(v *report.Snapshot) {
-	v.Identity = n.identity() // its level before the healer's status, or a finalize could cause a false warning
+	v.Identity = n.identity()
 	v.Heal = n.HealStatus()
 	v.Security = n.securityStatus()
 	v.RoundTrips = &n.watcher.roundTrips

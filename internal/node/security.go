@@ -53,12 +53,11 @@ const (
 
 // security holds a node's credentials, policy and sessions.
 type security struct {
-	mode      AuthMode
-	inherited bool        // the mode is AuthInsecure without Config.Insecure; see security_inherited.go
-	files     *auth.Files // nil without credentials; all fields below are then unused
-	audit     *audit.Log
-	keys      *renew.Renewer
-	verified  atomic.Pointer[auth.Material] // the last version that passed checkOwnCertificate
+	mode     AuthMode
+	files    *auth.Files // nil without credentials; all fields below are then unused
+	audit    *audit.Log
+	keys     *renew.Renewer
+	verified atomic.Pointer[auth.Material] // the last version that passed checkOwnCertificate
 
 	policy   atomic.Pointer[meta.PolicyRecord] // nil until the node has joined its cluster
 	policyAt atomic.Int64                      // when the policy was last read, by Node.clock
@@ -87,8 +86,6 @@ func (s *security) loadCredentials(cfg *Config, listen *net.UDPAddr) (err error)
 			s.mode = AuthInsecure
 		case listen.IP.IsLoopback():
 			s.mode = AuthLoopback
-		case len(cfg.ExtraDirs) == 0 && mayInherit(cfg.Dir):
-			s.mode, s.inherited = AuthInsecure, true
 		default:
 			return fmt.Errorf("node: refusing to listen on %s: %w", cfg.Listen, ErrNoCredentials)
 		}
@@ -169,8 +166,8 @@ func (n *Node) startSecurity(ctx context.Context) (err error) {
 	if err == nil {
 		err = checkPolicyNote(n.dir, s.policy.Load().Revision > 0)
 	}
-	if err == nil {
-		err = n.inheritance.end(ctx, n.catalog, n.security.policy.Load().Revision > 0)
+	if err == nil && s.policy.Load().Revision == 0 {
+		err = n.catalog.CreatePolicy(ctx) // from now on, its absence means that it was lost
 	}
 	if err == nil {
 		err = notePolicy(n.dir)

@@ -9,21 +9,21 @@ import (
 // stored in the log's metadata, sent with Activate, and kept in each node's state value for the
 // log. Adding a field does not require a new version of any format. For example:
 //
-//	SyncEvery uint32 `json:"sync_every,omitempty" level:"2"`
+//	SyncEvery uint32 `json:"sync_every,omitempty"`
 //
 // The order of the fields defines the encoding, so add new fields at the end and never remove one.
 // Each field must have a fixed-size type, such as uint32 or bool. Its zero value must select the
-// behaviour of older programs. The struct tag "level" gives the lowest cluster format level at
-// which logs may set the option (see internal/base/release). If an older program does not know a
-// field, it refuses the logs that set the field but still handles all other logs.
+// behaviour of older programs, and a log may set it only at a new format level (see
+// internal/base/release). If an older program does not know a field, it refuses the logs that set
+// the field but still handles all other logs.
 type AddedOptions struct {
 	// Positions means that every payload begins with a Position.
-	Positions bool `json:"positions,omitempty" level:"2"`
+	Positions bool `json:"positions,omitempty"`
 	// KeyRing, if not zero, means that clients encrypt every record with a key from the key ring
 	// that has this ID.
-	KeyRing KeyRingID `json:"key_ring,omitempty" level:"2"`
+	KeyRing KeyRingID `json:"key_ring,omitempty"`
 	// Survive is the log's profile. Unlike the other options, it can change with the ensemble.
-	Survive Profile `json:"survive,omitempty" level:"2"`
+	Survive Profile `json:"survive,omitempty"`
 }
 
 // AppendAdded appends the options to b as the last field of a message or state value. The encoding

@@ -1,7 +1,6 @@
 package httpstore
 
 import (
-	"errors"
 	"io"
 	"net/http"
 	"strings"
@@ -29,21 +28,5 @@ func TestChangedUploadIsRefused(t *testing.T) {
 	older.Store(true)
 	if _, err := s.Put(t.Context(), "k", []byte("intact"), nil, objstore.IfAbsent()); err != nil {
 		t.Error(err)
-	}
-}
-
-// The messages are those of a node of an earlier release that serves a view of a pack.
-func TestDamageThatAnOlderNodeReports(t *testing.T) {
-	const start = `archive: object damaged or missing: "pack/00/x": objstore s3://b: get "pack/00/x": `
-	for message, lost := range map[string]bool{
-		start + "invalid argument: 400 ExpiredToken: The provided token has expired.": false,
-		start + "object damaged: object has 3 bytes, the listing said 900":            true,
-	} {
-		s := client(t, Options{}, serve(t, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
-			Refuse(w, &objstore.Error{Kind: objstore.ErrDamaged, Err: errors.New(message)})
-		}), false).URL)
-		if _, _, err := s.Get(t.Context(), "k", objstore.Whole); objstore.Lost(err) != lost {
-			t.Error(err)
-		}
 	}
 }

@@ -376,10 +376,6 @@ func (a *response) verdict(write bool) *failure {
 		}
 		message = fmt.Sprintf("HTTP status %d, error %.40q: %s", status, name, message)
 	}
-	if kind == objstore.ErrDamaged && strings.Contains(message, ": "+objstore.ErrInvalid.Error()+": ") {
-		// An older node calls a pack damaged if its store has answered a read with any 400.
-		kind = objstore.ErrUnavailable
-	}
 	if class := readCold(a.resp.Header); class != "" && !write {
 		// Every node would say the same. It calls the read unavailable for older clients' sake.
 		return &failure{kind: objstore.ErrDenied, err: &objstore.ColdError{Class: class}}

@@ -12,7 +12,6 @@ import (
 	"github.com/btrlog/btrlog/internal/auth/authtest"
 	"github.com/btrlog/btrlog/internal/testkit/cluster"
 	"github.com/btrlog/btrlog/internal/testkit/wait"
-	"github.com/btrlog/btrlog/objstore"
 )
 
 // startZones starts the named nodes. The first letter of a name is the node's zone.
@@ -144,15 +143,9 @@ func TestSomeClientsNeverForward(t *testing.T) {
 		"switched off":   func(cfg *btrlog.Config) { cfg.NoForwarding = true },
 		"in that zone":   func(cfg *btrlog.Config) { cfg.Zone = "b" },
 		"without a zone": func(cfg *btrlog.Config) { cfg.Zone = "" },
-		"at level 1":     func(*btrlog.Config) {},
 	} {
 		t.Run(name, func(t *testing.T) {
 			c := cluster.New(t)
-			if name == "at level 1" {
-				record := `{"format": 1, "cluster_id": "0000000000000001", "write": "test"}`
-				_, err := c.NodeStore.Put(cluster.Patient(t), "cluster.json", []byte(record), nil, objstore.Condition{})
-				cluster.Must(t, err)
-			}
 			startZones(c, allOfThree.Nodes...)
 			client := c.Client(inZoneA, change)
 			c.Create(client, "orders", allOfThree)
@@ -160,10 +153,7 @@ func TestSomeClientsNeverForward(t *testing.T) {
 			if n := c.Total("btrlog_node_forwarded_packets_total", ""); n != 0 {
 				t.Errorf("the nodes were asked to forward %.0f packets", n)
 			}
-			// Nodes of release 0.1.0 would drop a packet with a prefix, which is what they count
-			// here.
-			if n := c.Total("btrlog_node_cross_zone_received_bytes_total", ""); (n > 0) != (name != "without a zone" &&
-				name != "at level 1") {
+			if n := c.Total("btrlog_node_cross_zone_received_bytes_total", ""); (n > 0) != (name != "without a zone") {
 				t.Errorf("the nodes count %.0f bytes from other zones", n)
 			}
 		})

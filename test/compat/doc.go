@@ -6,6 +6,7 @@
 //  1. A program that follows the manual of the last release keeps working: the Go API, commands,
 //     flags, defaults, configuration keys, exit codes, JSON, metrics and routes.
 //  2. What any release stored opens whole. An earlier release's programs only write that data.
+//     By default that is the last release, and with the flag -old-releases all others.
 //
 // Nothing is recorded in advance. Each release is built from its commit, and its own code says what
 // it offers and writes the data. The accepted differences are in exceptions.txt.

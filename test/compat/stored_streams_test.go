@@ -42,9 +42,15 @@ func TestStoredKafka(t *testing.T) {
 		gateway := serve(old)
 		handOver(c.shell, old, "integrations/kafka", "kafka", func() {
 			wait.For(t, "a compacted part of the topic", func() bool { return c.hasObjects("kafka.d") })
+			var users string
+			if old.has("cmd/btrlog/internal/kafkacmd/user.go") {
+				c.run(old.btrlog, "kafka user add billing --tenant acme")
+				users = c.run(old.btrlog, "kafka user list --json")
+			}
 			gateway.stop(syscall.SIGKILL)
 			c.upgrade("")
 			serve(head)
+			c.prints(users, head.btrlog, "kafka user list --json")
 		})
 	})
 }

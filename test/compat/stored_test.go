@@ -117,6 +117,9 @@ func TestStoredLogs(t *testing.T) {
 			l.run(head.btrlog, "lst verify "+shard)
 		}
 		l.up(head, "")
+		if record := readFile(t, l.path("store/cluster.json")); !strings.Contains(record, `"level": 5`) {
+			t.Errorf("the nodes have not raised the level: %s", record)
+		}
 		keepsValues(t, "log list", settings, l.run(head.btrlog, "log list --json"))
 		l.readAll(head)
 		for name, want := range records {
@@ -129,7 +132,8 @@ func TestStoredLogs(t *testing.T) {
 		// The old data must also survive this checkout's work on it.
 		names := slices.Sorted(maps.Keys(l.want))
 		l.add(head, 20, names...)
-		l.run(head.btrlog, "cluster finalize")
+		l.run(head.btrlog, "log hold segments audit")
+		l.create(head, "--kind shop --exact-kind", "marked")
 		l.add(head, 1000, names...)
 		l.run(head.btrlog, "archive gc --yes")
 		l.down(syscall.SIGTERM)

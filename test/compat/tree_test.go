@@ -1,6 +1,7 @@
 package compat
 
 import (
+	"flag"
 	"fmt"
 	"io/fs"
 	"os"
@@ -22,12 +23,15 @@ type tree struct {
 }
 
 var (
-	head     *tree
-	releases []*tree // oldest first
-	last     *tree   // the only release whose programs must work beside this checkout's
+	head    *tree
+	earlier []*tree // the releases before the last, oldest first; only with -old-releases
+	last    *tree   // the only release whose programs must work beside this checkout's
 )
 
+var oldReleases = flag.Bool("old-releases", false, "open the data of the earlier releases, not that of the last")
+
 func TestMain(m *testing.M) {
+	flag.Parse()
 	defer build.Cleanup()
 	if err := buildTrees(); err != nil {
 		fmt.Fprintln(os.Stderr, err)
@@ -49,6 +53,10 @@ func buildTrees() error {
 	if err != nil {
 		return err
 	}
+	if !*oldReleases {
+		list = list[len(list)-1:]
+	}
+	var releases []*tree
 	for _, r := range list {
 		tr := &tree{name: r.Commit[:7], version: r.Version}
 		if tr.src, tr.btrlog, err = r.Build(); err != nil {
@@ -56,7 +64,7 @@ func buildTrees() error {
 		}
 		releases = append(releases, tr)
 	}
-	last = releases[len(releases)-1]
+	earlier, last = releases[:len(releases)-1], releases[len(releases)-1]
 	return nil
 }
 
@@ -96,18 +104,23 @@ func (tr *tree) files(t *testing.T, suffix string) (paths []string) {
 	return paths
 }
 
-// eachRelease runs a test of stored data for every release, in parallel.
+// eachRelease runs a test of stored data for the last release, or for every earlier one.
 func eachRelease(t *testing.T, f func(t *testing.T, old *tree)) { eachReleaseWith(t, ".", f) }
 
-// eachReleaseWith runs f for every release that has a page or a module, which stands for a feature.
-// Once a release has it, all later ones are tested, wherever they keep it.
+// eachReleaseWith is like eachRelease, for the releases that have a page or a module, which stands
+// for a feature. Once a release has it, all later ones are tested, wherever they keep it.
 func eachReleaseWith(t *testing.T, path string, f func(t *testing.T, old *tree)) {
 	t.Parallel()
-	first := slices.IndexFunc(releases, func(tr *tree) bool { return tr.has(path) })
-	if first < 0 {
-		t.Fatalf("no release has %s", path)
+	releases := []*tree{last}
+	if *oldReleases {
+		all := append(slices.Clip(earlier), last)
+		first := slices.IndexFunc(all, func(tr *tree) bool { return tr.has(path) })
+		if first < 0 {
+			t.Fatalf("no release has %s", path)
+		}
+		releases = earlier[first:]
 	}
-	for _, old := range releases[first:] {
+	for _, old := range releases {
 		t.Run(old.name, func(t *testing.T) {
 			t.Parallel()
 			f(t, old)

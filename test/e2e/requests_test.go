@@ -135,11 +135,9 @@ func TestRequestsOfATakeover(t *testing.T) {
 		}
 	}
 	// Nodes look after each other, their store and the healer's lease by the clock, however many
-	// appends there are meanwhile. One that has started beside the founder of the cluster may also
-	// still look for the format level.
+	// appends there are meanwhile.
 	byTheClock := func(q bucket.Request) bool {
-		return q.Key == "cluster.json" || q.Key == "healer.json" || strings.HasPrefix(q.Key, "nodes/") ||
-			strings.HasPrefix(q.Key, "level-")
+		return q.Key == "cluster.json" || q.Key == "healer.json" || strings.HasPrefix(q.Key, "nodes/")
 	}
 	meta := matching(c.proxy.Take(), func(q bucket.Request) bool {
 		return q.Method != "LIST" && !segment(q) && !byTheClock(q)

@@ -1,4 +1,4 @@
-//go:build upgrade && unix
+//go:build upgrade && releases && unix
 
 package upgrade
 

@@ -1,4 +1,4 @@
-//go:build upgrade && unix
+//go:build upgrade && releases && unix
 
 package upgrade
 
@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/btrlog/btrlog/internal/testkit/process"
 	"github.com/btrlog/btrlog/internal/testkit/wait"
@@ -18,7 +17,7 @@ import (
 // beforeIndex is the last release without an index of the logs.
 const beforeIndex = "0.3.0"
 
-// The cluster has so many tombstones that its healer stores an index, once the level allows it.
+// The cluster has so many tombstones that its healer stores an index.
 func TestUpgradeWithTombstones(t *testing.T) {
 	group := process.Group{Flags: []string{"--segment-file", "20MiB", "--pack-every", "2s", "--replace-after", "8s"}}
 	c := storedBy(t, beforeIndex, 4, group, func(c *cluster, old string) {
@@ -40,14 +39,8 @@ func TestUpgradeWithTombstones(t *testing.T) {
 
 	c.underLoad(current, "upgrade", func() {
 		c.replaceNodes(current)
-		c.succeed(c.start(current, "cluster status"))
-		if stored() {
-			t.Error("the index was stored before the cluster was finalized")
-		}
-		c.succeed(c.start(current, "cluster finalize"))
 		c.Nodes[2].Kill()
 		wait.Until(t, wait.Patience, func() string {
-			<-time.After(time.Second) // each check starts a program
 			if info := c.succeed(c.start(current, "log info --json steady")); !strings.Contains(info, `"n4"`) {
 				return "the log has not moved: " + info
 			}

@@ -30,32 +30,6 @@ func programs(t *testing.T) (old, current string) {
 	return old, current
 }
 
-// storedBy lets an earlier release fill a cluster, and returns it with the nodes of this checkout.
-func storedBy(
-	t *testing.T, version string, nodes int, group process.Group, fill func(c *cluster, old string),
-) *cluster {
-	old, err := build.ReleaseProgram(version)
-	check(t, err)
-	_, current := programs(t)
-	c := &cluster{t: t, Group: group, clients: []string{old}, want: map[string]string{}}
-	c.Program, c.Dir = old, t.TempDir()
-	c.MustStart(t, nodes)
-	for _, log := range logs {
-		c.succeed(c.start(old, "log create --on n1,n2,n3 --segment 64KiB --flush-age 2s "+log))
-	}
-	c.takeTurns()
-	fill(c, old)
-	for _, n := range c.Nodes {
-		check(t, n.Stop())
-	}
-	c.clients = []string{current}
-	for _, n := range c.Nodes {
-		n.Program = current
-		n.MustStart(t)
-	}
-	return c
-}
-
 func TestUpgradeAndRollBackUnderLoad(t *testing.T) {
 	old, current := programs(t)
 	// This checkout as if it were the next release, with one more format level.

@@ -110,7 +110,7 @@ int btrlog_block_signals(btrlog_error *error);
  *   max_datagram_bytes  by default the path's MTU decides
  *   listing_lag         how late the store may list a new object
  *   kind                names this program. New logs get it as their mark, and logs of other kinds refuse its writes
- *   no_marks            create logs without a mark, so that programs older than release 0.4.0 can use them too
+ *   no_marks            create logs without a mark, so that any program can use them
  *   accept_lag          read a mirror's copy to its end even if it is not following, or is more than a minute behind
  *
  * For logs that a mirror may move, set the first five options for each cluster, as in "cluster.east.nodes". Each call
@@ -197,7 +197,7 @@ int btrlog_archived(btrlog_handle handle, int64_t timeout, uint64_t *lsn, btrlog
 int btrlog_archive(btrlog_handle writer, uint64_t lsn, int64_t timeout, btrlog_error *error);
 
 /* Adds a hold, or replaces the one of the same name. Retention stops at a hold, and a trim past it or a deletion gives
- * BTRLOG_HELD. It needs format level 3 and the right to trim. It fences nobody, and is safe to repeat.
+ * BTRLOG_HELD. It needs the right to trim. It fences nobody, and is safe to repeat.
  *   name         required; like that of a log
  *   from_lsn     the first record to keep; by default a hold stays where it is, and a new one keeps all
  *   expiry       the hold may end if it is not set again for this long

@@ -19,8 +19,8 @@ import (
 	"github.com/btrlog/btrlog/internal/testkit/wait"
 )
 
-func TestAnUpgradeUnderLoadThenKeepsOldGatewaysOut(t *testing.T) {
-	old := must(build.ReleaseProgram("0.4.0"))
+func TestAnUpgradeUnderLoad(t *testing.T) {
+	old := must(build.LastRelease())
 	current := must(build.Program(build.NoClouds))
 	t.Parallel()
 	f := &fleet{t: t, Lab: &lab.Lab{Group: process.Group{Program: old, Dir: t.TempDir()}}}
@@ -35,10 +35,10 @@ func TestAnUpgradeUnderLoadThenKeepsOldGatewaysOut(t *testing.T) {
 		f.gateways = append(f.gateways, must(f.AddGateway(i, nodes, "--takeover=1m")))
 		cluster.Must(t, f.gateways[i].Start(t.Context()))
 	}
-	replace := func(i int, program string) error {
+	replace := func(i int, program string) {
 		cluster.Must(t, f.gateways[i].Stop())
 		f.gateways[i].Args[0] = program
-		return f.gateways[i].Start(t.Context())
+		cluster.Must(t, f.gateways[i].Start(t.Context()))
 	}
 	f.dial(0).create("t", 4)
 	operate(old, "kafka user add billing --tenant acme")
@@ -47,34 +47,21 @@ func TestAnUpgradeUnderLoadThenKeepsOldGatewaysOut(t *testing.T) {
 	awaitCode(t, "a commit", nil, func() int16 { return f.dial(f.dial(0).coordinator("g")).commit(offsets) })
 	load := f.startLoad("t")
 
-	refusal := func() string {
-		find := &kmsg.FindCoordinatorRequest{Version: 3, CoordinatorType: 1, CoordinatorKey: "x"}
-		w := f.dial(0)
-		message := *w.ask(find).(*kmsg.FindCoordinatorResponse).ErrorMessage
-		equal(t, "the refusal of a consumer", *w.beat(firstBeat("new", "m", "t")).ErrorMessage, message)
-		load.advance()
-		return message
-	}
-	cluster.Must(t, replace(0, current))
-	contains(t, refusal(), "btrlog cluster finalize")
+	replace(0, current)
+	f.dial(1).create("spread", 2) // so gateway 1 knows of that
+	find := &kmsg.FindCoordinatorRequest{Version: 3, CoordinatorType: 1, CoordinatorKey: "x"}
+	awaitCode(t, "the old gateway to allow transactions beside the new one", nil, func() int16 {
+		return f.dial(1).ask(find).(*kmsg.FindCoordinatorResponse).ErrorCode
+	})
 	for _, n := range f.Running() {
 		cluster.Must(t, n.Stop())
 		n.Program = current
 		n.MustStart(t)
 		load.advance()
 	}
-	operate(current, "cluster finalize")
-	cluster.Must(t, replace(1, old)) // the level alone keeps nobody out
-	f.dial(0).create("spread", 2)
-	contains(t, refusal(), "upgrade gateway 1")
-
-	cluster.Must(t, replace(1, current))
-	f.dial(0).create("later", 1) // so gateway 0 knows of that
+	replace(1, current)
 	f.kcat("-P -t t -X transactional.id=x", "committed\n")
-	if replace(1, old) == nil {
-		t.Fatal("a gateway of 0.4.0 serves beside transactions")
-	}
-	contains(t, f.gateways[1].Output(), "upgrade this program to release 0.5.0")
+	replace(1, old)
 	load.advance()
 	f.expectOnce("t", append(load.stop(), "committed"))
 	equal(t, "the group's offset", f.dial(0).awaitStableOffset("g", "t"), 7)

@@ -11,58 +11,64 @@
 // To change a format:
 //
 //   - Add a level to the list below.
-//   - Make readers accept both the old and the new format.
+//   - Make readers accept both the old and the new format. They must do so for ever.
 //   - Make writers check the cluster's level (meta.Catalog.Level) and use the old format while the
 //     cluster is below the new level. The level never decreases, so a cached value is safe to use.
+//
+// No writer checks for a level up to Oldest, because a starting node raises its cluster that far.
 //
 // Each format also has its own version number. That number protects data from an old program that
 // was already running when the level was raised.
 package release
 
-import "fmt"
+import (
+	"cmp"
+	"fmt"
+	"slices"
+)
 
-// Version is the release of this program. Between releases, it is the next version with the suffix
-// "-dev". The file .ci/releases lists the commits of each release.
-const Version = "0.7.0-dev"
+const (
+	// Version is the release of this program. Between releases, it is the next version with the
+	// suffix "-dev". The file .ci/releases lists the commits of each release.
+	Version = "0.7.0-dev"
+	// Previous is the oldest release whose programs may run beside this one.
+	Previous = "0.6.0"
+)
 
-// Level is a format level. Zero means that a program reported no level, as is the case for 0.1.0.
+// Name returns the release of a node that reports the given version. Only 0.1.0 reports none.
+func Name(version string) string { return cmp.Or(version, "0.1.0") }
+
+// IsTooOld reports whether a node's version precedes Previous. A suffix such as "-dev" is ignored.
+func IsTooOld(version string) bool { return slices.Compare(numbers(version), numbers(Previous)) < 0 }
+
+func numbers(version string) []int {
+	var major, minor int
+	_, _ = fmt.Sscanf(version, "%d.%d", &major, &minor) // what is missing stays zero
+	return []int{major, minor}
+}
+
+// Level is a format level. docs/format/README.md says what each one has added.
 type Level int
 
-// The format levels. Each comment says which release introduced the level, and which formats the
-// level allows.
+// The format levels.
 const (
-	// Level1 (0.1.0) allows everything that 0.1.0 writes. That release predates levels, but it
-	// still rejects the metadata record of any cluster above Level1.
+	// Level1 is that of a cluster whose record names no level.
 	Level1 Level = 1
-	// Level2 (0.2.0) allows encrypted logs and logs with positions, including their metadata and
-	// archived objects. It also allows profiles, host ids, maintenance and forwarding.
-	Level2 Level = 2
-	// Level3 (0.3.0) allows holds. Release 0.2.0 does not see this level, so it goes on working and
-	// refuses only the logs that have a hold.
-	Level3 Level = 3
-	// Level4 (0.4.0) allows marks, which name the kind of program that owns a log. Earlier releases
-	// do not see this level either, and refuse only the logs that have a mark.
-	Level4 Level = 4
-	// Level5 (0.5.0) allows Kafka's transactions, ACLs and newer groups. Earlier releases do not
-	// see this level, and their gateways refuse only a catalog in which one of those has been used.
+	// Level5 allows all formats of the releases up to 0.7.0.
 	Level5 Level = 5
 
-	// Oldest is the lowest level that this program supports. A cluster below this level must first
-	// be finalized with an earlier release.
-	Oldest = Level1
+	// Oldest is the lowest level at which this program's nodes serve.
+	Oldest = Level5
 	// Newest is the highest level that this program supports.
 	Newest = Level5 + rehearsal
 )
 
-// Check returns an error if this program does not support level l. The message explains what to do.
+// Check returns an error if level l is too high for this program. No level is too low, so that a
+// client can read an old bucket without any node.
 func Check(l Level) error {
-	switch {
-	case l > Newest:
+	if l > Newest {
 		return fmt.Errorf("the cluster is at format level %d, btrlog %s knows up to %d: upgrade this program",
 			l, Version, Newest)
-	case l < Oldest:
-		return fmt.Errorf("the cluster is at format level %d, btrlog %s needs %d or higher: go back to the release "+
-			"before, and run 'btrlog cluster finalize' with it", l, Version, Oldest)
 	}
 	return nil
 }

@@ -33,6 +33,9 @@ func TestVersionIsWrittenDown(t *testing.T) {
 	if len(releases) != len(changes)-1 {
 		t.Fatalf(".ci/releases has %d releases, CHANGELOG.md %d before %s", len(releases), len(changes)-1, Version)
 	}
+	if last := releases[len(releases)-1][1]; last != Previous {
+		t.Errorf("Previous is %s, and the last release %s", Previous, last)
+	}
 	for i, r := range releases {
 		if c := changes[len(changes)-1-i]; c[1] != r[1] {
 			t.Errorf("release %s in .ci/releases is %s in CHANGELOG.md", r[1], c[1])
@@ -41,14 +44,23 @@ func TestVersionIsWrittenDown(t *testing.T) {
 }
 
 func TestCheck(t *testing.T) {
-	for l := Oldest; l <= Newest; l++ {
+	for l := Level1; l <= Newest; l++ {
 		if err := Check(l); err != nil {
 			t.Errorf("level %d: %v", l, err)
 		}
 	}
-	for l, want := range map[Level]string{Newest + 1: "upgrade this program", Oldest - 1: "btrlog cluster finalize"} {
-		if err := Check(l); err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("level %d: %v, want %q", l, err, want)
+	if err := Check(Newest + 1); err == nil || !strings.Contains(err.Error(), "upgrade this program") {
+		t.Errorf("the next level: %v", err)
+	}
+}
+
+func TestIsTooOld(t *testing.T) {
+	for version, want := range map[string]bool{
+		"": true, "0.2.0": true, "0.5.0-dev": true, "0.5.9": true,
+		"0.6.0-dev": false, "0.6.0": false, "0.10.0": false, "1.0.0-rc.1": false, Version: false,
+	} {
+		if IsTooOld(version) != want {
+			t.Errorf("IsTooOld(%q) is %v", version, !want)
 		}
 	}
 }

@@ -34,7 +34,7 @@ const (
 type identity struct {
 	Cluster string `json:"cluster_id"`
 	Root    string
-	Lag     *int64 `json:"listing_lag_ms"` // older nodes omit it
+	Lag     int64 `json:"listing_lag_ms"`
 
 	KeepsCopiesApart bool       `json:"keeps_copies_apart"`
 	Unsafe           hazard.Set `json:"unsafe_names"`
@@ -166,9 +166,9 @@ func (c *Conn) takeRoot(in *introductions) (starting bool, _ error) {
 	for len(in.silent) > 0 {
 		r := in.note(<-in.replies)
 		if r.err == nil {
-			if r.Lag != nil && c.Config.ListingLag == 0 {
-				c.Config.ListingLag = time.Duration(*r.Lag) * time.Millisecond
-				if *r.Lag == 0 {
+			if c.Config.ListingLag == 0 {
+				c.Config.ListingLag = time.Duration(r.Lag) * time.Millisecond
+				if r.Lag == 0 {
 					c.Config.ListingLag = -1 // no lag
 				}
 			}

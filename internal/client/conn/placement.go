@@ -138,7 +138,7 @@ func Sorted(e protocol.Ensemble) (protocol.Ensemble, error) {
 // ForwardingZone returns the zone that the state machines use to choose forwarders. It is empty if
 // all messages must go directly.
 func (c *Conn) ForwardingZone() string {
-	if c.Config.NoForwarding || !c.Transport.ZonesKnown() {
+	if c.Config.NoForwarding {
 		return ""
 	}
 	return c.Config.Zone
@@ -160,10 +160,9 @@ func (c *Conn) FirstLayoutAmong(
 		}
 	}
 	roomy, full := withRoom(records)
-	needs := int(rec.Needs())
-	l, err := placement.ChooseFirst(rec.ID, rec.Goal(), placement.ForLevel(needs, c.describe(roomy)))
+	l, err := placement.ChooseFirst(rec.ID, rec.Goal(), c.describe(roomy))
 	if err != nil && len(full) > 0 { // the log was created in time, so it must open
-		l, err = placement.ChooseFirst(rec.ID, rec.Goal(), placement.ForLevel(needs, c.describe(records)))
+		l, err = placement.ChooseFirst(rec.ID, rec.Goal(), c.describe(records))
 	}
 	if err != nil {
 		return l, &failure.Error{Kind: failure.ErrUnavailable, Log: rec.Name, Retryable: true, Err: err}

@@ -42,8 +42,6 @@ func (e *GatewayEvent) encode() ([]byte, error) {
 // auditor remembers the node that has recorded the last event, so that a hung one delays only one.
 type auditor = atomic.Pointer[string]
 
-var errTooOld = errors.New("it is older than release 0.5.0, and records no events of Kafka")
-
 // AuditGateway implements btrlog.Client.AuditGateway.
 func (c *Conn) AuditGateway(ctx context.Context, e GatewayEvent) error {
 	if c.Credentials == nil {
@@ -81,7 +79,7 @@ func (c *Conn) report(ctx context.Context, e *GatewayEvent) error {
 		return nil
 	}
 	// The nodes' records come last, because reading them needs the object store.
-	if !errors.Is(errors.Join(errs...), errTooOld) && slices.ContainsFunc(c.registeredNodes(ctx), tell) {
+	if slices.ContainsFunc(c.registeredNodes(ctx), tell) {
 		return nil
 	}
 	return errors.Join(errors.New("no node has recorded the event"), errors.Join(errs...))
@@ -101,11 +99,8 @@ func (c *Conn) reportTo(ctx context.Context, address string, event []byte) error
 		return err
 	}
 	defer func() { _ = resp.Body.Close() }() // the status says it all
-	switch resp.StatusCode {
-	case http.StatusOK:
+	if resp.StatusCode == http.StatusOK {
 		return nil
-	case http.StatusNotFound:
-		return errTooOld
 	}
 	return transport.ResponseError(resp)
 }

@@ -62,8 +62,8 @@ func (c *Conn) CheckRights(ctx context.Context, name string, ops auth.Ops) error
 // Require returns an error of the kind ErrDenied unless the client may perform all of ops on the
 // named log. It lets a call with several steps fail before the first one.
 //
-// It returns nil if no node checks the client's writes, or if the nodes are too old to say what a
-// token of another issuer allows. Only such a token costs a request, about once a minute.
+// It returns nil if no node checks the client's writes. Only a token of another issuer costs a
+// request, about once a minute.
 func (c *Conn) Require(ctx context.Context, op, name string, ops auth.Ops) error {
 	if c.Credentials == nil || len(c.Config.Nodes) == 0 {
 		return nil
@@ -133,7 +133,7 @@ func (c *Conn) registeredNodes(ctx context.Context) (addresses []string) {
 }
 
 // askRights asks the nodes concurrently, so that a hung one causes no delay. It returns nil without
-// an error if the only nodes that answer are too old to tell.
+// an error if the only nodes that answer check no credentials.
 func (c *Conn) askRights(ctx context.Context, addresses []string) (*auth.Identity, error) {
 	ctx, cancel := context.WithTimeout(ctx, AskTimeout)
 	defer cancel()
@@ -176,12 +176,9 @@ func (c *Conn) askRightsOf(ctx context.Context, address string) (id *auth.Identi
 		return nil, err
 	}
 	defer func() { _ = resp.Body.Close() }() // the decoder has seen any error
-	switch resp.StatusCode {
-	case http.StatusOK:
+	if resp.StatusCode == http.StatusOK {
 		err = json.NewDecoder(io.LimitReader(resp.Body, 64<<10)).Decode(&id)
 		return id, err
-	case http.StatusNotFound:
-		return nil, nil
 	}
 	return nil, fmt.Errorf("%s: %w", address, transport.ResponseError(resp))
 }

@@ -2,7 +2,6 @@ package conn
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"math"
 	"slices"
@@ -10,7 +9,6 @@ import (
 
 	"github.com/btrlog/btrlog/internal/client/failure"
 	"github.com/btrlog/btrlog/internal/meta"
-	"github.com/btrlog/btrlog/internal/network/transport"
 	"github.com/btrlog/btrlog/internal/network/wire"
 	"github.com/btrlog/btrlog/internal/protocol"
 )
@@ -86,7 +84,7 @@ func (c *Conn) AskSilence(
 			return t.result(), nil
 		case <-ctx.Done():
 			e := failure.Waited("", rec.Name, ctx, "waiting for the nodes to report the writer's silence")
-			e.Missing, e.Incompatible = t.missing, t.tooOld
+			e.Missing = t.missing
 			return Silence{}, e
 		}
 		switch {
@@ -98,8 +96,7 @@ func (c *Conn) AskSilence(
 		}
 	}
 	return Silence{}, &failure.Error{
-		Kind: failure.ErrUnavailable, Log: rec.Name, Retryable: len(t.tooOld) < t.qw,
-		Missing: t.missing, Incompatible: t.tooOld,
+		Kind: failure.ErrUnavailable, Log: rec.Name, Retryable: true, Missing: t.missing,
 		Err: fmt.Errorf("%d of %d nodes reported the writer's silence, %d are needed", len(t.reports), t.nodes, t.qr()),
 	}
 }
@@ -111,24 +108,18 @@ type silenceTally struct {
 	nodes, qw int
 	reports   []time.Duration // ascending
 	missing   []string
-	tooOld    map[string]string
 }
 
 func (t *silenceTally) qr() int { return t.nodes - t.qw + 1 }
 
 func (t *silenceTally) add(r silenceReply) {
-	switch {
-	case r.err == nil:
-		t.reports = append(t.reports, max(0, r.For)) // a negative report would overflow in agreed
-		slices.Sort(t.reports)
-		t.Promised, t.Deleted = max(t.Promised, r.Promised), t.Deleted || r.Deleted
-		t.missing = slices.DeleteFunc(t.missing, func(n string) bool { return n == string(r.node) })
-	case errors.Is(r.err, transport.ErrNoSilence):
-		if t.tooOld == nil {
-			t.tooOld = make(map[string]string)
-		}
-		t.tooOld[string(r.node)] = r.err.Error()
+	if r.err != nil {
+		return
 	}
+	t.reports = append(t.reports, max(0, r.For)) // a negative report would overflow in agreed
+	slices.Sort(t.reports)
+	t.Promised, t.Deleted = max(t.Promised, r.Promised), t.Deleted || r.Deleted
+	t.missing = slices.DeleteFunc(t.missing, func(n string) bool { return n == string(r.node) })
 }
 
 // atLeast returns a lower bound on the silence, by assuming that the nodes that have not replied
@@ -150,9 +141,8 @@ func (t *silenceTally) decides(need time.Duration) bool {
 func (t *silenceTally) result() Silence {
 	t.Duration = t.atLeast()
 	if !t.agreed() {
-		// A node that is down hears nothing. A node of an older release is up, so assume that it
-		// hears the writer.
-		t.Duration = t.reports[min(t.qw-len(t.tooOld), len(t.reports))-1]
+		// A node that is down hears nothing.
+		t.Duration = t.reports[min(t.qw, len(t.reports))-1]
 	}
 	return t.Silence
 }

@@ -23,9 +23,7 @@ const (
 // clockReply is one node's answer about the store's time.
 type clockReply struct {
 	clock meta.StoreClock
-	// own means that the node is of an older release, and has told its own time.
-	own bool
-	err error
+	err   error
 }
 
 // StoreClock implements btrlog.Client.StoreTime. It asks one node after the other, because each
@@ -42,18 +40,18 @@ func (c *Conn) StoreClock(ctx context.Context) (meta.StoreClock, error) {
 		return meta.StoreClock{}, c.Finish(op, "", err)
 	}
 
-	best := c.firstClock(ctx, append(c.givenNodes(), addresses...))
-	if best.err != nil {
-		best.err = &failure.Error{Kind: failure.ErrUnavailable, Retryable: true, Err: best.err}
+	reply := c.firstClock(ctx, append(c.givenNodes(), addresses...))
+	if reply.err != nil {
+		reply.err = &failure.Error{Kind: failure.ErrUnavailable, Retryable: true, Err: reply.err}
 	}
-	return best.clock, c.Finish(op, "", best.err)
+	return reply.clock, c.Finish(op, "", reply.err)
 }
 
-// firstClock takes a node's own time only if no node tells the store's.
+// firstClock returns the first answer, or else the last failure.
 func (c *Conn) firstClock(ctx context.Context, addresses []string) clockReply {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	best := clockReply{err: errors.New("no node is running")}
+	last := clockReply{err: errors.New("no node is running")}
 	replies := make(chan clockReply, len(addresses))
 	for asked, answered := 0, 0; answered < len(addresses); {
 		var next <-chan time.Time
@@ -66,17 +64,14 @@ func (c *Conn) firstClock(ctx context.Context, addresses []string) clockReply {
 
 		select {
 		case <-next:
-		case reply := <-replies: // each request ends with ctx
+		case last = <-replies: // each request ends with ctx
 			answered++
-			if reply.err == nil && !reply.own {
-				return reply
-			}
-			if best.err != nil {
-				best = reply
+			if last.err == nil {
+				return last
 			}
 		}
 	}
-	return best
+	return last
 }
 
 func (c *Conn) askStoreTime(ctx context.Context, address string) clockReply {
@@ -95,18 +90,14 @@ func (c *Conn) askStoreTime(ctx context.Context, address string) clockReply {
 	arrived := time.Now()
 
 	var told wire.StoreTime
-	switch reply.StatusCode {
-	case http.StatusOK:
+	if reply.StatusCode == http.StatusOK {
 		err = json.NewDecoder(io.LimitReader(reply.Body, maxStoreTimeBytes)).Decode(&told)
-	case http.StatusNotFound:
-		told.Earliest, err = http.ParseTime(reply.Header.Get("Date"))
-		told.Latest = told.Earliest.Add(time.Second)
-	default:
+	} else {
 		err = errors.New(reply.Status)
 	}
 	if err != nil {
 		return clockReply{err: fmt.Errorf("the node at %s does not tell the time: %w", address, err)}
 	}
 	clock := meta.StoreClock{At: arrived, Earliest: told.Earliest, Latest: told.Latest.Add(arrived.Sub(sent))}
-	return clockReply{clock: clock, own: reply.StatusCode == http.StatusNotFound}
+	return clockReply{clock: clock}
 }

@@ -111,15 +111,11 @@ func (c *Client) discard(ctx context.Context, d *meta.Destruction, r protocol.Lo
 			return err
 		}
 
-		gently := gentleLeft > 0 && c.CanFenceGently(rec)
-		err = c.attemptDiscard(ctx, d, r, gently)
-		kind, _, _ := failure.KindOf(err)
-		switch {
-		case err == nil:
+		err = c.attemptDiscard(ctx, d, r, gentleLeft > 0 && CanFenceGently(rec))
+		if err == nil {
 			return nil
-		case kind == failure.ErrDenied && gently:
-			gentleLeft = 0 // as proxies, nodes of release 0.4.0 refuse an install that has an heir
-		case kind != failure.ErrFenced || c.hasNewUser(ctx, d.Name):
+		}
+		if kind, _, _ := failure.KindOf(err); kind != failure.ErrFenced || c.hasNewUser(ctx, d.Name) {
 			return err
 		}
 	}

@@ -16,9 +16,7 @@ import (
 const GentleAttempts = 8
 
 // CanFenceGently reports whether maintenance may open a log.
-func (c *Client) CanFenceGently(rec *meta.LogRecord) bool {
-	return rec.Ensemble != "" && c.Catalog.Level() >= meta.HealingLevel
-}
+func CanFenceGently(rec *meta.LogRecord) bool { return rec.Ensemble != "" }
 
 // Reclaimed reports whether the log's last open was a reopen by its writer.
 func (c *Client) Reclaimed(ctx context.Context, name string) bool {

@@ -58,7 +58,7 @@ func (c *Client) Rescue(ctx context.Context, rec *meta.LogRecord) *Options {
 		return nil
 	}
 	candidates := func(asked protocol.Ensemble) []placement.Node {
-		return placement.ForLevel(int(rec.Needs()), withConditions(nodes, dead, asked))
+		return withConditions(nodes, dead, asked)
 	}
 	// What is left needs no copies, so try it first.
 	current := placement.Layout{Ensemble: members, Qw: qw}

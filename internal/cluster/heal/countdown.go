@@ -12,7 +12,7 @@ import (
 func (h *Healer) Countdowns() map[protocol.NodeID]time.Duration {
 	peers := h.host.Peers()
 	left := map[protocol.NodeID]time.Duration{}
-	if h.catalog.Level() < meta.HealingLevel || h.cfg.judge(peers).waiting != "" {
+	if h.cfg.judge(peers).waiting != "" {
 		return left
 	}
 	for _, p := range peers {

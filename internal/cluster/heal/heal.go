@@ -143,8 +143,7 @@ type Usage struct {
 	// Committed is how far the node knows the log to be committed.
 	Committed protocol.LSN
 
-	// Name, Members and Qw are those of the Activated epoch. Releases before 0.3.0 omit the last
-	// two.
+	// Name, Members and Qw are those of the Activated epoch.
 	Name      string
 	Activated protocol.Epoch
 	Members   []protocol.Incarnation
@@ -292,7 +291,7 @@ func (h *Healer) Leader() (holder protocol.NodeID, leads bool) {
 func (h *Healer) elect(ctx context.Context) error {
 	h.leasing.Lock()
 	defer h.leasing.Unlock()
-	if h.ctx.Err() != nil || h.catalog.Level() < meta.HealingLevel {
+	if h.ctx.Err() != nil {
 		return h.ctx.Err()
 	}
 	if len(h.host.Peers()) == 0 {

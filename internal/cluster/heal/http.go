@@ -162,9 +162,6 @@ func (h *Healer) verb(ctx context.Context, req *Request, audit func()) (out Repl
 		}
 		return out, err
 	}
-	if err := h.catalog.RequireHealing(ctx); err != nil {
-		return out, err
-	}
 	lease, l := h.current()
 	if l == nil { // the leader may just have stopped, so do not wait for the next election
 		if err := h.elect(ctx); err != nil {

@@ -123,7 +123,7 @@ func (l *leader) feasible(from *logState, to placement.Layout) error {
 	silent := func(e protocol.Ensemble) []string {
 		return slices.DeleteFunc(slices.Clone(e), func(m protocol.Member) bool {
 			return slices.ContainsFunc(l.peers, func(p Peer) bool {
-				return p.Incarnation == m.Incarnation && p.Answers && !p.stalls(from.id) && int(p.Reads()) >= from.needs
+				return p.Incarnation == m.Incarnation && p.Answers && !p.stalls(from.id)
 			})
 		}).Names()
 

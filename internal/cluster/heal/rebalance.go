@@ -77,11 +77,6 @@ func (l *leader) rebalance(ctx context.Context, start bool) (*Balance, error) {
 		return nil, refuse("the healer moves no logs now: %s", waiting)
 	}
 	balanced := placement.Balance(logs, nodes)
-	for i, s := range states {
-		if !allRead(balanced[i].Ensemble, s.needs, nodes) {
-			balanced[i] = logs[i]
-		}
-	}
 	b := summarize(logs, balanced, nodes)
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -134,13 +129,6 @@ func (l *leader) balanceable() []placement.Node {
 		nodes[i].Full = nodes[i].Full || p.Stalled != nil // a log might land on the disk that hangs
 	}
 	return nodes
-}
-
-// allRead reports whether no member runs a release that lacks a format level.
-func allRead(e protocol.Ensemble, level int, nodes []placement.Node) bool {
-	return !slices.ContainsFunc(nodes, func(n placement.Node) bool {
-		return n.Reads < level && e.Index(n.Incarnation) >= 0
-	})
 }
 
 // possible reports whether all nodes of a move's target are still in service, and its new nodes

@@ -87,9 +87,6 @@ func (w *Work) add(t *task) {
 
 // Status returns the leader's latest status. Leader is empty if that is too old to be trusted.
 func (h *Healer) Status() Status {
-	if h.catalog.Level() < meta.HealingLevel {
-		return Status{Waiting: "healing needs format level 2: upgrade all programs, then run 'btrlog cluster finalize'"}
-	}
 	if _, l := h.current(); l != nil {
 		return l.status()
 	}

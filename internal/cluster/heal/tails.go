@@ -84,7 +84,7 @@ func (w *tailWatch) compare(peers []Peer, reports usageReports) map[protocol.Log
 
 // findUnannouncedTail returns false also if an open could not finish.
 func findUnannouncedTail(id protocol.LogID, log Usage, peers []Peer, reports usageReports) (unannouncedTail, bool) {
-	if log.Qw == 0 || log.Qw > len(log.Members) { // an old release does not say
+	if log.Qw == 0 || log.Qw > len(log.Members) { // no epoch is activated
 		return unannouncedTail{}, false
 	}
 	var ends []protocol.LSN

@@ -38,7 +38,6 @@ type logState struct {
 	epoch    protocol.Epoch
 	opener   string
 	resizing bool
-	needs    int // the format level that a node must know to serve the log
 	// unfinished means that the owner of the epoch has not installed it. byUser means that the
 	// owner is not maintenance. recent means that, by the wall clocks, this open began within the
 	// last hour.
@@ -88,12 +87,7 @@ func (h *Healer) load(ctx context.Context, name string) (logState, error) {
 }
 
 func stateOf(log *index.Log) logState {
-	needs, sure := log.Needs()
-	if !sure {
-		needs = 0 // so that there is an attempt, which begins by reading the record
-	}
 	return logState{
-		needs:      int(needs),
 		name:       log.Name,
 		id:         log.ID,
 		goal:       log.Goal,
@@ -167,7 +161,7 @@ func (l *leader) place(t *task) (to placement.Layout, moves bool, problem string
 		return to, false, "" // its first writer chooses
 	}
 	if p := t.planned; p != nil && t.Equal(p.from) && t.goal.N == len(p.to.Ensemble) {
-		if l.possible(p) && allRead(p.to.Ensemble, t.needs, l.nodes) {
+		if l.possible(p) {
 			return p.to, true, ""
 		}
 		l.drop(t, "a node is silent, full or out of service")
@@ -177,7 +171,7 @@ func (l *leader) place(t *task) (to placement.Layout, moves bool, problem string
 	if len(unwanted) == 0 && missed == nil && !t.resizing && !l.changedZone(t.Ensemble) {
 		return t.Layout, false, ""
 	}
-	to = placement.Improve(t.id, t.goal, t.Layout, placement.ForLevel(t.needs, l.nodesFor(t.id)))
+	to = placement.Improve(t.id, t.goal, t.Layout, l.nodesFor(t.id))
 	switch {
 	case !to.Equal(t.Layout) || t.resizing && missed == nil:
 		return to, true, ""

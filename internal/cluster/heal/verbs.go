@@ -175,7 +175,7 @@ func (l *leader) checkRoom(ctx context.Context, p Peer) error {
 		if s.Ensemble.Index(p.Incarnation) < 0 {
 			continue
 		}
-		to := placement.Improve(s.id, s.goal, s.Layout, placement.ForLevel(s.needs, nodes))
+		to := placement.Improve(s.id, s.goal, s.Layout, nodes)
 		if to.Ensemble.Index(p.Incarnation) >= 0 {
 			stay = append(stay, fmt.Sprintf("%s (%s)", s.name, s.goal))
 		}

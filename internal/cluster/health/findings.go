@@ -88,7 +88,7 @@ func (a *Assessment) addLogs(c *Cluster) {
 		a.add(Warning, LogUnknown, n, "The metadata of %s cannot be read: %s.", logs(n), some(c.Unreadable, 3))
 	}
 	if n := c.Unjudged; n > 0 {
-		a.add(Warning, LogUnknown, n, "The state of %s is unknown, because older nodes need the store to tell it.",
+		a.add(Warning, LogUnknown, n, "The state of %s is unknown, because only the object store can tell it.",
 			logs(n))
 	}
 }

@@ -48,6 +48,7 @@ type Node struct {
 	Zone string // empty: in no zone
 	// Absent, if not empty, says why the node serves no log, for example "does not answer".
 	Absent   string
+	TooOld   bool  // its release is the reason for Absent
 	Spare    Spare // for an absent node
 	Draining bool
 	AtLimit  bool // it takes no new logs
@@ -90,7 +91,7 @@ type Store struct {
 	Fault StoreFault `json:"fault,omitempty"`
 	Why   string     `json:"why,omitempty"`
 	// SlowMS, if not zero, is the least time that one node's latest reads took. Slowness is no
-	// Fault, because older nodes would take any other fault for an outage.
+	// Fault, because a fault counts as an outage.
 	SlowMS int64 `json:"slow_ms,omitempty"`
 }
 

@@ -31,6 +31,7 @@ func (s *Survey) Health() *health.Assessment {
 		n := health.Node{Name: string(r.ID), Zone: r.Zone, Absent: s.nodeAbsence(r), Spare: spares[r.ID],
 			Draining: r.State == meta.Draining, AtLimit: r.AtLimit}
 		if a := s.Answers[r.ID]; a != nil {
+			n.TooOld = a.TooOld
 			n.Store = a.Store
 			n.Warnings = a.Warnings
 			n.Expires = a.Expires
@@ -132,7 +133,7 @@ const (
 )
 
 // noteRefusals collects what the nodes say about each other's credentials. A revocation counts even
-// if the node answers, because older nodes do not notice their own. An expiry is the node's own to
+// if the node answers, because it may not have read the policy yet. An expiry is the node's own to
 // report if it answers, because the peer's clock may be the wrong one.
 func (s *Survey) noteRefusals() {
 	s.refused = map[protocol.NodeID]string{}
@@ -181,11 +182,7 @@ func (s *Survey) judgeOpen(l *Log) {
 			free++
 			continue
 		}
-		waited := c.FencedFor
-		if c.Estimated && s.now != nil && !l.updated.IsZero() {
-			waited = min(waited, s.now().Sub(l.updated))
-		}
-		stuck = stuck || waited >= OpenGrace
+		stuck = stuck || c.FencedFor >= OpenGrace
 	}
 	if !stuck || free >= l.Qw {
 		return

@@ -59,11 +59,6 @@ func TestHealthAsksWhetherALogCanCommit(t *testing.T) {
 			fenced(OpenGrace, false)(s)
 			s.Answers["c"].Store = health.Store{Fault: health.StoreReadOnly}
 		}, down},
-		{"an idle log that older nodes are moving", func(s *Survey) {
-			fenced(time.Hour, true)(s)
-			two(func(_ *Answer, c *Copy) { c.Estimated = true })(s)
-			s.now = func() time.Time { return s.Logs[0].updated.Add(time.Second) }
-		}, "ok: "},
 		{"two of its three zones on one host, without a profile", func(s *Survey) {
 			for i, name := range []protocol.NodeID{"a", "b", "c"} {
 				s.byID[name].Zone = string(name)

@@ -48,9 +48,6 @@ func (s *Survey) readLogs(ctx context.Context, cfg *Config) error {
 		err = s.list(ctx)
 	}
 	if err == nil {
-		err = s.index.ReadAll(ctx, s.mayBeTooNew(), nil)
-	}
-	if err == nil {
 		err = s.index.ReadRoles(ctx)
 	}
 	if err != nil {
@@ -62,18 +59,6 @@ func (s *Survey) readLogs(ctx context.Context, cfg *Config) error {
 		s.add(log)
 	}
 	return nil
-}
-
-// mayBeTooNew names the logs of which the stored index cannot tell whether a member can read them.
-func (s *Survey) mayBeTooNew() (names []string) {
-	for _, log := range s.index.Logs() {
-		needs, sure := log.Needs()
-		tooOld := func(m protocol.Member) bool { return s.byID[m.Node] != nil && s.byID[m.Node].Reads() < needs }
-		if !sure && slices.ContainsFunc(log.Members(), tooOld) {
-			names = append(names, log.Name)
-		}
-	}
-	return names
 }
 
 // readOnly reads one log, which must exist.
@@ -247,7 +232,6 @@ func (s *Survey) outdated(l *Log) bool {
 
 // logOf returns a Log with the facts of the metadata.
 func logOf(log *index.Log) *Log {
-	needs, _ := log.Needs()
 	return &Log{
 		Name:      log.Name,
 		ID:        log.ID.String(),
@@ -260,10 +244,8 @@ func logOf(log *index.Log) *Log {
 		id:        log.ID,
 		ensemble:  log.Members(),
 		input:     inputOf(log),
-		updated:   log.Updated(),
 		holds:     log.Holds,
 		moving:    log.Moving,
-		needs:     needs,
 	}
 }
 

@@ -40,14 +40,14 @@ func (s *Survey) spares() map[protocol.NodeID]health.Spare {
 		if !slices.ContainsFunc(l.ensemble, isAbsent) {
 			continue
 		}
-		kind := fmt.Sprint(l.ensemble, l.Goal, l.Qw, l.needs, l.CanOpen)
+		kind := fmt.Sprint(l.ensemble, l.Goal, l.Qw, l.CanOpen)
 		if judged[kind] {
 			continue
 		}
 		judged[kind] = true
 
 		current := placement.Layout{Ensemble: l.ensemble, Qw: l.Qw}
-		to := placement.Improve(l.id, l.Goal, current, placement.ForLevel(int(l.needs), nodes))
+		to := placement.Improve(l.id, l.Goal, current, nodes)
 		for _, m := range l.ensemble {
 			if isAbsent(m) {
 				spares[m.Node] = l.addSpare(spares[m.Node], m, to, nodes)

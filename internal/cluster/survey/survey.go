@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog/internal/base/hazard"
-	"github.com/btrlog/btrlog/internal/base/release"
 	"github.com/btrlog/btrlog/internal/base/timelimit"
 	"github.com/btrlog/btrlog/internal/cluster/health"
 	"github.com/btrlog/btrlog/internal/cluster/protection"
@@ -37,11 +36,13 @@ type Answer struct {
 	// NotReady says why the node is not ready. It is empty if the node is ready.
 	NotReady string
 	Uptime   time.Duration
-	// Process changes only when the node starts. Release 0.1.0 does not report it.
+	// Process changes only when the node starts.
 	Process string
 
 	// Unfit, if not empty, says why the node's copies do not count although it answers.
 	Unfit string
+	// TooOld means that the node's release is the reason for Unfit.
+	TooOld bool
 	// Refuses names the peers whose credentials the node refuses, with the reason Revoked or
 	// Expired.
 	Refuses map[protocol.NodeID]string
@@ -73,14 +74,11 @@ type Copy struct {
 	Activated protocol.Epoch
 	// BelowFor is how long the node has seen the log's ensemble below its profile, or zero.
 	BelowFor time.Duration
-	// Promised exceeds Activated during an open, and FencedFor is how long it has. Estimated means
-	// that the node is too old to know, and FencedFor is the time since the last append.
+	// Promised exceeds Activated during an open, and FencedFor is how long it has.
 	Promised  protocol.Epoch
 	FencedFor time.Duration
-	Estimated bool
 
-	// The activated epoch's settings stand in for the metadata in FromNodes. Older nodes report
-	// only Name and Start.
+	// The activated epoch's settings stand in for the metadata in FromNodes.
 	Name    string
 	Start   protocol.LSN
 	Peers   []protocol.Incarnation
@@ -111,8 +109,7 @@ type Config struct {
 	// ListedWithin, if not zero, lets the survey of a large cluster use a listing of the logs that
 	// is up to this old; see Survey.ListedAt. It needs Now.
 	ListedWithin time.Duration
-	// Now may be nil. It tells how long an open has lasted on older nodes, and which holds are
-	// stuck.
+	// Now may be nil. It tells which holds are stuck.
 	Now func() time.Time
 }
 
@@ -175,11 +172,9 @@ type Log struct {
 	id       protocol.LogID
 	ensemble protocol.Ensemble
 	input    protection.Log
-	updated  time.Time // of the metadata
-	moving   bool      // the latest open is a move
-	opening  bool      // see health.Log
+	moving   bool // the latest open is a move
+	opening  bool // see health.Log
 	holds    []meta.Hold
-	needs    release.Level // see meta.LogRecord.Needs; zero if only the nodes have told of the log
 }
 
 // recheckDelay is the wait before lagging nodes are queried again. It is longer than the client's
@@ -371,9 +366,6 @@ func (s *Survey) absence(m protocol.Member, l *Log) string {
 	}
 	if why := s.nodeAbsence(n); why != "" {
 		return why
-	}
-	if n.Reads() < l.needs {
-		return "runs a release that cannot read the log's record, and needs an upgrade"
 	}
 	switch _, reported := a.Logs[l.id]; {
 	case reported:

@@ -126,7 +126,7 @@ var (
 // directory is new, Join creates the cluster (ID1).
 func (k *Keeper) Join(ctx context.Context) error {
 	d := &k.Dir
-	c, err := k.Catalog.LoadLevel(ctx)
+	c, err := k.Catalog.LoadCluster(ctx)
 	if errors.Is(err, meta.ErrNotFound) {
 		c, err = k.found(ctx)
 	}
@@ -149,7 +149,7 @@ func (k *Keeper) IsAtHome(ctx context.Context) bool {
 	if k.Dir.Cluster == 0 {
 		return false
 	}
-	c, err := k.Catalog.LoadLevel(ctx)
+	c, err := k.Catalog.LoadCluster(ctx)
 	k.Founded = c.Created
 	return err == nil && c.ID == k.Dir.Cluster && k.Check(ctx) == nil
 }
@@ -170,7 +170,7 @@ func (k *Keeper) found(ctx context.Context) (meta.ClusterRecord, error) {
 	}
 	// Another node may have founded the cluster since the first read, and then written its own
 	// record.
-	c, err := k.Catalog.LoadLevel(ctx)
+	c, err := k.Catalog.LoadCluster(ctx)
 	if errors.Is(err, meta.ErrNotFound) {
 		err = fmt.Errorf("%w: it has records of nodes or logs, but no cluster.json. Start a node of their cluster "+
 			"first: it writes the file again", ErrStoreLost)
@@ -356,7 +356,7 @@ func (k *Keeper) VerifyStore(ctx context.Context) error {
 
 // loadOwn returns the node's record, if the store belongs to the cluster.
 func (k *Keeper) loadOwn(ctx context.Context) (meta.NodeRecord, error) {
-	c, err := k.Catalog.LoadLevel(ctx)
+	c, err := k.Catalog.LoadCluster(ctx)
 	if errors.Is(err, meta.ErrNotFound) {
 		c, err = k.restored(ctx)
 	}

@@ -202,7 +202,7 @@ func (x *Index) put(name string, next slot) *Log {
 	case next.version == 0 && next.log == nil: // no object has this name
 		delete(x.slots, name)
 		return nil
-	case next.log != nil && old.log != nil && old.log.needs == 0 && next.version != 0 && next.version == old.version:
+	case next.log != nil && old.log != nil && !old.log.HasRole && next.version != 0 && next.version == old.version:
 		next.log.change = old.log.change // the record has not changed, but says more than the stored index
 	case next.version != 0 && next.version == old.version:
 		next.log = old.log

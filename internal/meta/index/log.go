@@ -5,7 +5,6 @@ import (
 	"time"
 	"unique"
 
-	"github.com/btrlog/btrlog/internal/base/release"
 	"github.com/btrlog/btrlog/internal/meta"
 	"github.com/btrlog/btrlog/internal/meta/placement"
 	"github.com/btrlog/btrlog/internal/protocol"
@@ -44,7 +43,6 @@ type Log struct {
 	members protocol.Ensemble
 	err     error
 	change  uint64
-	needs   release.Level // zero in an entry from the stored index
 }
 
 // Summarize returns a Log without its members.
@@ -80,22 +78,11 @@ func Summarize(log *meta.Log) *Log {
 		Role:    r.Role.Kind,
 		Source:  source,
 		HasRole: true,
-
-		needs: r.Needs(),
 	}
 }
 
 // Members returns the recorded ensemble, which the caller must not change.
 func (l *Log) Members() protocol.Ensemble { return l.members }
-
-// Needs is like meta.LogRecord.Needs. If sure is false, the level may be too high, until the index
-// has read the record itself.
-func (l *Log) Needs() (level release.Level, sure bool) {
-	if l.needs == 0 {
-		return release.Level4, l.Mark != meta.ProgramMark{}
-	}
-	return l.needs, true
-}
 
 // Err returns why the log's metadata is unusable, or nil. With an error, only Name is set.
 func (l *Log) Err() error { return l.err }

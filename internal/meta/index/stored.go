@@ -44,10 +44,10 @@ type part struct {
 // errWasUnusable stands for the error that the process met which stored the index.
 var errWasUnusable = errors.New("its metadata was unusable when the logs were last listed")
 
-// Store stores the index, if the cluster's format level allows it and it saves more than one page
-// of reads. Errors: meta.ErrUnavailable.
+// Store stores the index, if it saves more than one page of reads.
+// Errors: meta.ErrUnavailable.
 func (x *Index) Store(ctx context.Context) error {
-	if x.prefix != "" || x.Names() <= meta.PageNames || !x.catalog.MayStoreIndex(ctx) {
+	if x.prefix != "" || x.Names() <= meta.PageNames {
 		return nil
 	}
 	if err := x.ReadRoles(ctx); err != nil {

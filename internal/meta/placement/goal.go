@@ -117,8 +117,6 @@ type Node struct {
 	Near bool
 	// Successor, if not empty, is the preferred replacement for this node.
 	Successor protocol.NodeID
-	// Reads is the highest format level whose logs the node can serve; see ForLevel.
-	Reads int
 }
 
 // Check returns an error that says what is missing if the ensemble does not meet the goal. It looks

@@ -3,7 +3,6 @@ package transport
 import (
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"io"
 	"net/http"
@@ -29,9 +28,6 @@ func (t *Transport) AskActivity(ctx context.Context, id protocol.NodeID, cursor 
 		return a, err
 	}
 	resp, err := t.do(n, at, req)
-	if errors.Is(err, errNotFound) {
-		return a, fmt.Errorf("node %s is older than release 0.4.0: upgrade it", id)
-	}
 	if err != nil {
 		t.suspect(n)
 		return a, err

@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog/internal/auth/seal"
-	"github.com/btrlog/btrlog/internal/base/release"
 	"github.com/btrlog/btrlog/internal/network/wire"
 	"github.com/btrlog/btrlog/internal/protocol"
 )
@@ -22,9 +21,6 @@ type hop struct {
 
 // forwardCounts holds the numbers of messages that the machines wanted to have forwarded.
 type forwardCounts struct{ forwarded, direct atomic.Uint64 }
-
-// ZonesKnown reports whether all nodes understand packets that cross zones.
-func (t *Transport) ZonesKnown() bool { return t.catalog.Level() >= release.Level2 }
 
 // PeerBytes returns the number of bytes that each forwarded peer adds to a packet.
 func (t *Transport) PeerBytes() int { return wire.PeerBytes(t.cfg.Credentials != nil) }

@@ -294,7 +294,7 @@ func (t *Transport) setLocation(ctx context.Context, n *Node, r *meta.NodeRecord
 		return false, false, err
 	}
 	at := &location{incarnation: r.Incarnation, addr: ring.AddrFrom(addr), host: r.HTTP, zone: r.Zone}
-	at.crosses = t.cfg.Zone != "" && r.Zone != "" && r.Zone != t.cfg.Zone && t.ZonesKnown()
+	at.crosses = t.cfg.Zone != "" && r.Zone != "" && r.Zone != t.cfg.Zone
 	if at.host == "" {
 		at.host = r.UDP // the admin endpoint has the same port number
 	}

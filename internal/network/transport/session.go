@@ -253,8 +253,6 @@ type deniedError struct{ error }
 func (e *deniedError) Unwrap() error        { return e.error }
 func (e *deniedError) Is(target error) bool { return target == ErrDenied }
 
-var errNotFound = errors.New("it does not serve this path")
-
 // refusal returns the error for a response with an unexpected status. A node refuses a request over
 // its quota with an *httpstore.QuotaError.
 func (n *Node) refusal(resp *http.Response) error {
@@ -271,8 +269,6 @@ func ResponseError(resp *http.Response) error {
 		return Denied(httpstore.RefusalOf(resp))
 	case http.StatusTooManyRequests:
 		return httpstore.RefusalOf(resp)
-	case http.StatusNotFound:
-		return errNotFound
 	case http.StatusMisdirectedRequest:
 		return errOtherCluster
 	}

@@ -3,7 +3,6 @@ package transport
 import (
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"io"
 	"net/http"
@@ -20,9 +19,6 @@ const (
 	maxSilenceBytes = 4 << 10
 )
 
-// ErrNoSilence means that a node's release is too old to answer AskSilence.
-var ErrNoSilence = errors.New("its release cannot report a writer's silence; upgrade the node")
-
 // AskSilence asks a node how long it has gone without hearing from a log's writer. It takes no
 // context, because the query must continue even if the caller gives up. The outcome may still
 // reveal that the node is down or has moved.
@@ -31,7 +27,7 @@ func (t *Transport) AskSilence(m protocol.Member, log protocol.LogID, e protocol
 	defer cancel()
 	n := t.Locate(ctx, m.Node)
 	s, err := t.getSilence(ctx, n, log, e)
-	if err != nil && !errors.Is(err, ErrNoSilence) || err == nil && s.Incarnation != n.Incarnation() {
+	if err != nil || s.Incarnation != n.Incarnation() {
 		n.downUntil.Store(int64(t.Now()) + int64(silenceTimeout))
 		t.suspect(n)
 	} else {
@@ -62,9 +58,6 @@ func (t *Transport) getSilence(
 		return s, err
 	}
 	resp, err := t.do(n, at, req)
-	if errors.Is(err, errNotFound) {
-		err = ErrNoSilence
-	}
 	if err != nil {
 		return s, err
 	}

@@ -9,12 +9,16 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog/internal/auth"
+	"github.com/btrlog/btrlog/internal/base/release"
 	"github.com/btrlog/btrlog/internal/cluster/health"
 	"github.com/btrlog/btrlog/internal/cluster/protection"
 	"github.com/btrlog/btrlog/internal/cluster/survey"
 	"github.com/btrlog/btrlog/internal/meta"
 	"github.com/btrlog/btrlog/internal/protocol"
 )
+
+// tooOld is why a node of an unsupported release counts for no margin.
+const tooOld = "has a release older than " + release.Previous
 
 // Answer converts a status into the input of a survey.
 func (s *Status) Answer() *survey.Answer {
@@ -41,7 +45,7 @@ func (s *Status) Answer() *survey.Answer {
 			if id, ok := l.ID(); ok && l.Deleted {
 				a.Deleted = append(a.Deleted, id)
 			} else if ok {
-				a.Logs[id] = l.copy(d.Core.Full, s.Store == nil)
+				a.Logs[id] = l.copy(d.Core.Full)
 			}
 		}
 		if logs > WalkSlice || d.Problem != "" {
@@ -50,7 +54,7 @@ func (s *Status) Answer() *survey.Answer {
 		for j := range d.LeftLogs {
 			l := &d.LeftLogs[j]
 			if id, ok := l.ID(); ok {
-				a.Left[id] = l.copy(false, false)
+				a.Left[id] = l.copy(false)
 			}
 		}
 	}
@@ -61,16 +65,9 @@ func (s *Status) addReadiness(a *survey.Answer) {
 	if s.Ready != "ready" {
 		a.NotReady = s.Ready
 	}
-	part, why, _ := strings.Cut(s.Ready, ": ")
+	part, _, _ := strings.Cut(s.Ready, ": ")
 	a.OnlyStore = part == "object store" || part == "archive" // these come last
-	switch {
-	case s.Store != nil:
-		a.Store = *s.Store
-	case part == "object store":
-		a.Store = health.Store{Fault: health.StoreDown, Why: why}
-	case part == "archive":
-		a.Store = health.Store{Fault: health.NotArchiving, Why: why}
-	}
+	a.Store = s.Store
 	for _, p := range s.Problems {
 		switch p.Kind {
 		case StoreLatched:
@@ -80,6 +77,12 @@ func (s *Status) addReadiness(a *survey.Answer) {
 		case CredentialsRevoked:
 			a.Unfit = survey.Revoked
 		}
+	}
+	// Such a node was silent when the cluster's level was raised. The rest of its status may have
+	// another meaning, too.
+	if release.IsTooOld(s.Version) {
+		a.TooOld = true
+		a.Unfit = tooOld
 	}
 }
 
@@ -102,9 +105,6 @@ func (s *Status) addCredentials(a *survey.Answer) {
 }
 
 func (s *Status) addHealer(a *survey.Answer) {
-	if s.Level < meta.HealingLevel { // the healer is off, which is no fault
-		return
-	}
 	h := &s.Heal
 	a.Leads = h.Leader == s.Node
 	a.Healer = health.Healer{Waiting: h.Waiting, Blocked: h.Blocked, Stuck: h.Stuck}
@@ -113,18 +113,13 @@ func (s *Status) addHealer(a *survey.Answer) {
 	}
 }
 
-// copy converts the status of a log. An old node is of release 0.2.0 or earlier.
-func (l *LogStatus) copy(full, old bool) survey.Copy {
-	c := survey.Copy{Report: l.report(full), Activated: l.Activated, Promised: l.Promised,
+// copy converts the status of a log.
+func (l *LogStatus) copy(full bool) survey.Copy {
+	return survey.Copy{Report: l.report(full), Activated: l.Activated, Promised: l.Promised,
 		BelowFor:  time.Duration(l.BelowForMS) * time.Millisecond,
-		FencedFor: time.Duration(l.FencedForMS) * time.Millisecond, Estimated: old,
-		Name: l.Name, Start: l.Start, Qw: l.Qw, Profile: l.Profile,
+		FencedFor: time.Duration(l.FencedForMS) * time.Millisecond,
+		Name:      l.Name, Start: l.Start, Peers: l.Members(), Qw: l.Qw, Profile: l.Profile,
 		Memory: strings.HasPrefix(l.Durability, "memory")}
-	if old {
-		c.FencedFor = time.Duration(l.IdleMS) * time.Millisecond
-	}
-	c.Peers = l.Members()
-	return c
 }
 
 // ID returns the log's id, or false if the node has sent a malformed one.
@@ -152,25 +147,10 @@ func parsePeers(peers string) (members []protocol.Incarnation) {
 }
 
 func (l *LogStatus) report(full bool) protection.Report {
-	r := protection.Report{
+	return protection.Report{
 		Committed: l.Committed, Archived: l.ArchivedThrough, Held: l.Held, Partial: l.MoreHeld, Bytes: l.Unarchived,
 		Damaged: l.Damaged, DoubtFrom: l.DoubtFrom, Unsure: l.Unsure, Full: full,
 	}
-	if l.Held != nil {
-		return r
-	}
-	// Release 0.1.0 lists only its holes. Its copies are valid as far as those of its epoch are.
-	from, holes := l.ArchivedThrough+1, l.Missing
-	if r.Partial = len(holes) >= protocol.MaxMissing; !r.Partial {
-		holes = append(slices.Clip(holes), protocol.Range{From: l.Highest + 1})
-	}
-	for _, h := range holes {
-		if from != 0 && from < h.From {
-			r.Held = append(r.Held, protocol.Extent{From: from, To: h.From - 1, Label: l.Activated})
-		}
-		from = h.To + 1
-	}
-	return r
 }
 
 func joinPeers(peers []protocol.Incarnation) string {
@@ -204,8 +184,7 @@ func recordOf(r *meta.NodeRecord) NodeRecord {
 	return NodeRecord{r.Zone, r.UDP, r.HTTP, r.Shards, r.State, r.NodeNotes}
 }
 
-// Registry returns the nodes' records as the node last read them, sorted by name. With release
-// 0.2.0 or earlier, the peers have only a name and an incarnation.
+// Registry returns the nodes' records as the node last read them, sorted by name.
 func (s *Status) Registry() []meta.NodeRecord {
 	record := func(name, incarnation string, r NodeRecord) meta.NodeRecord {
 		return meta.NodeRecord{ID: protocol.NodeID(name), Incarnation: parseIncarnation(incarnation), Zone: r.Zone,

@@ -100,7 +100,7 @@ type assessor struct {
 	mu              sync.Mutex
 	logs            logSigns
 	own             string                     // this node's signs
-	peers           map[protocol.NodeID]string // the others'; empty for an older release
+	peers           map[protocol.NodeID]string // the others'
 	scraped, viewed time.Time
 	latest          *Assessed
 	signs           string        // of the cluster, when the work on latest began
@@ -178,7 +178,7 @@ func (rep *Reporter) NoteWell(peer protocol.NodeID) {
 	delete(rep.alerting.ahead, peer)
 }
 
-// ShowsSigns reports whether a reply to a heartbeat has signs of trouble, or is too old to tell.
+// ShowsSigns reports whether a reply to a heartbeat has signs of trouble.
 func ShowsSigns(reply http.Header) bool { return reply.Get(signsHeader) != noSigns }
 
 // NoteSigns records the signs in a peer's reply to a heartbeat.
@@ -200,8 +200,8 @@ func (a *assessor) clusterSigns(v *Snapshot) (signs string, calm bool) {
 	calm = own == noSigns
 	for i := range v.Peers {
 		if p := &v.Peers[i]; p.State != meta.Retired {
-			fmt.Fprintln(&b, p.Incarnation, p.State, p.Down, p.Problem != "", a.peers[p.ID])
-			calm = calm && !p.Down && p.Problem == "" && a.peers[p.ID] == noSigns
+			fmt.Fprintln(&b, p.Incarnation, p.State, p.Down, p.Problem != "", p.TooOld, a.peers[p.ID])
+			calm = calm && !p.Down && p.Problem == "" && !p.TooOld && a.peers[p.ID] == noSigns
 		}
 	}
 	return b.String(), calm

@@ -14,8 +14,7 @@ import (
 // few numbers. A brief status packs those logs into groups, at about 30 bytes each.
 
 const (
-	// BriefStatusPath serves a brief Status. Releases before 0.4.0 serve the full one, so a caller
-	// must read the logs through ShardStatus.All.
+	// BriefStatusPath serves a brief Status. A caller must read its logs through ShardStatus.All.
 	BriefStatusPath = StatusPath + "?" + briefParameter
 
 	briefParameter = "brief"
@@ -147,7 +146,7 @@ func (l *LogStatus) setPlain(p *plainLog, name string) {
 	l.ArchivedThrough = protocol.LSN(p.archived)
 	l.Highest = protocol.LSN(p.highest)
 	l.Unarchived = p.bytes
-	l.Held = []protocol.Extent{} // nil would mean a node of release 0.1.0
+	l.Held = []protocol.Extent{}
 	if l.Highest > l.ArchivedThrough {
 		l.Held = []protocol.Extent{{From: l.ArchivedThrough + 1, To: l.Highest, Label: protocol.Epoch(p.label)}}
 	}

@@ -182,8 +182,6 @@ func askMember[T any](
 	case err != nil:
 	case resp.TLS != nil && auth.CheckNode(resp.TLS, m.Name) != nil:
 		err = errors.New("another node answers at its address")
-	case resp.StatusCode == http.StatusNotFound:
-		err = errors.New("its release is too old for the dashboard")
 	case resp.StatusCode != http.StatusOK:
 		err = fmt.Errorf("%.200s", strings.TrimSpace(string(body)))
 	default:

@@ -11,7 +11,6 @@ import (
 	"github.com/btrlog/btrlog/internal/base/release"
 	"github.com/btrlog/btrlog/internal/cluster/events"
 	"github.com/btrlog/btrlog/internal/cluster/health"
-	"github.com/btrlog/btrlog/internal/meta"
 	"github.com/btrlog/btrlog/internal/ops/dashboard"
 	"github.com/btrlog/btrlog/internal/protocol"
 	"github.com/btrlog/btrlog/internal/shard"
@@ -152,9 +151,7 @@ func (rep *Reporter) report(ctx context.Context, have dashboard.Have) dashboard.
 	if err := firstOf(rep.unready(snap)); err != nil {
 		r.Problem = health.Brief(err.Error())
 	}
-	var v verdicts
-	r.Protection, v = rep.protectionReport()
-	rep.addShardReports(ctx, &r, v, snap.Living)
+	rep.addShardReports(ctx, &r, rep.currentVerdicts(), snap.Living)
 	snap = rep.host.Snapshot(Everything) // the shards may have taken long, and rates need counts of one moment
 	r.UptimeMS = snap.Uptime.Milliseconds()
 	for s, why := range refusalReasons {
@@ -182,8 +179,8 @@ func (rep *Reporter) report(ctx context.Context, have dashboard.Have) dashboard.
 }
 
 func healingReport(snap *Snapshot) dashboard.Healing {
-	off, s := snap.Identity.Level < meta.HealingLevel, &snap.Heal
-	h := dashboard.Healing{Leader: string(s.Leader), Waiting: s.Waiting, Off: off, Logs: s.Logs, Blocked: s.Blocked}
+	s := &snap.Heal
+	h := dashboard.Healing{Leader: string(s.Leader), Waiting: s.Waiting, Logs: s.Logs, Blocked: s.Blocked}
 	if len(s.Blockers) > 0 {
 		h.Blocker = fmt.Sprintf("%s: %s", s.Blockers[0].Log, health.Brief(s.Blockers[0].Why))
 	}
@@ -209,7 +206,7 @@ func (rep *Reporter) addShardReports(ctx context.Context, r *dashboard.Report, v
 				r.Ranking.Merge(s.ranking)
 			}
 		case <-ctx.Done():
-			if r.Protection.Partial = true; r.Problem == "" {
+			if r.Problem == "" {
 				r.Problem = fmt.Sprintf("shard %d did not answer within %v; its disk may hang", i, reportTimeout)
 			}
 		}

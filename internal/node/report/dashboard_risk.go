@@ -1,8 +1,6 @@
 package report
 
 import (
-	"slices"
-
 	"github.com/btrlog/btrlog/internal/cluster/protection"
 	"github.com/btrlog/btrlog/internal/ops/dashboard"
 	"github.com/btrlog/btrlog/internal/protocol"
@@ -38,33 +36,12 @@ func (t *Shard) riskOf(log protocol.LogID, v verdicts) (dashboard.Risk, bool) {
 	return risk, ok
 }
 
-// addCounts adds the counts of o to those of s. It leaves the margins alone.
-func addCounts(s, o *protection.Summary) {
-	s.Logs, s.Unarchived, s.Below = s.Logs+o.Logs, s.Unarchived+o.Unarchived, s.Below+o.Below
-	s.WithoutQuorum, s.BlockedByZoneLoss = s.WithoutQuorum+o.WithoutQuorum, s.BlockedByZoneLoss+o.BlockedByZoneLoss
-	s.AtRiskBytes += o.AtRiskBytes
-}
-
-// protectionReport condenses the node's view of its logs to a size that does not depend on them.
-func (rep *Reporter) protectionReport() (dashboard.NodeProtection, verdicts) {
-	var p Protection
+// currentVerdicts judges the node's logs by its own view.
+func (rep *Reporter) currentVerdicts() verdicts {
 	// A new sample is cheap if one slice of a walk covers all logs. Otherwise watchProtection's
 	// samples must do.
 	if rep.mostLogs() > WalkSlice {
-		p = rep.sampledProtection()
-	} else {
-		p = rep.Protection()
+		return rep.sampledProtection().verdicts
 	}
-	out := dashboard.NodeProtection{All: p.Summary, Partial: p.partial}
-	for i := range p.Ensembles {
-		e := &p.Ensembles[i]
-		living := slices.DeleteFunc(e.Nodes, func(name string) bool { return slices.Contains(e.Down, name) })
-		if len(living) > 0 && living[0] == string(rep.cfg.ID) {
-			addCounts(&out.Led, &e.Summary)
-		}
-		out.Relied, out.BelowForMS = append(out.Relied, living...), max(out.BelowForMS, e.BelowForMS)
-	}
-	slices.Sort(out.Relied)
-	out.Relied = slices.Compact(out.Relied)
-	return out, p.verdicts
+	return rep.Protection().verdicts
 }

@@ -13,7 +13,6 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog/internal/base/release"
-	"github.com/btrlog/btrlog/internal/meta"
 	"github.com/btrlog/btrlog/internal/network/storecount"
 	"github.com/btrlog/btrlog/internal/network/transport"
 	"github.com/btrlog/btrlog/internal/node/respond"
@@ -487,7 +486,7 @@ func (rep *Reporter) addHealMetrics(l *ours.List, v *Snapshot) {
 	s := &v.Heal
 	leads := truth(s.Leader == rep.cfg.ID)
 	l.Add(mHealLeader, leads)
-	l.Add(mHealWaiting, truth(s.Waiting != "" && v.Identity.Level >= meta.HealingLevel))
+	l.Add(mHealWaiting, truth(s.Waiting != ""))
 	l.Add(mHealPending, float64(s.Logs))
 	l.Add(mHealBlocked, float64(s.Blocked))
 	l.Add(mHealMoves, leads*float64(s.Moves))

@@ -12,7 +12,6 @@ import (
 
 	"github.com/btrlog/btrlog/internal/cluster/health"
 	"github.com/btrlog/btrlog/internal/cluster/protection"
-	"github.com/btrlog/btrlog/internal/meta"
 	"github.com/btrlog/btrlog/internal/meta/placement"
 	"github.com/btrlog/btrlog/internal/node/respond"
 	"github.com/btrlog/btrlog/internal/protocol"
@@ -57,7 +56,6 @@ type Protection struct {
 	Ensembles []EnsembleProtection `json:"ensembles"`
 
 	verdicts verdicts
-	partial  bool // some logs are left out, because a shard or a peer is not known yet
 }
 
 // EnsembleProtection describes the logs that have the same nodes, write quorum and profile. Its
@@ -179,9 +177,9 @@ func (rep *Reporter) sampledProtection() Protection {
 	defer rep.below.mu.Unlock()
 	v := rep.host.Snapshot(Watch)
 	p, now := Protection{Ensembles: []EnsembleProtection{}}, v.Now
-	registry := map[protocol.Incarnation]meta.NodeRecord{v.Self.Incarnation: v.Self}
+	registry := map[protocol.Incarnation]Peer{v.Self.Incarnation: {NodeRecord: v.Self}}
 	for _, peer := range v.Peers {
-		registry[peer.Incarnation] = peer.NodeRecord
+		registry[peer.Incarnation] = peer
 	}
 	ensembles := map[ensembleKey]*EnsembleProtection{}
 	p.verdicts = verdicts{}
@@ -189,14 +187,12 @@ func (rep *Reporter) sampledProtection() Protection {
 	for _, t := range rep.shards {
 		sample := t.metrics.last.Load()
 		if sample == nil {
-			p.partial = true
 			continue
 		}
 		stuck, doubtful = stuck+sample.stuck, doubtful || sample.totals.Damaged > 0
 		for k, x := range sample.exposures {
 			l, ok := rep.model(k, v, registry)
 			if !ok {
-				p.partial = true
 				continue
 			}
 			r := protection.Assess(&l)
@@ -234,7 +230,7 @@ func (rep *Reporter) sampledProtection() Protection {
 // that this node stores, and its second for those that it lacks. The result is false while the node
 // knows nothing about one of the peers.
 func (rep *Reporter) model(
-	k exposureKey, v *Snapshot, registry map[protocol.Incarnation]meta.NodeRecord,
+	k exposureKey, v *Snapshot, registry map[protocol.Incarnation]Peer,
 ) (protection.Log, bool) {
 	l := protection.Log{Goal: placement.GoalOf(k.profile), Qw: int(k.qw)}
 	var top protocol.LSN
@@ -256,6 +252,8 @@ func (rep *Reporter) model(
 			m.Node, m.Zone, m.Held[0].To, m.Full = string(rep.cfg.ID), rep.cfg.Zone, min(top, 1), k.full
 		case down:
 			m.Absent = "is down"
+		case r.TooOld:
+			m.Absent = tooOld
 		case !registered:
 			return l, false
 		}

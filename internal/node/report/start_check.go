@@ -73,8 +73,8 @@ var refusedCredentials = map[string]string{
 
 // forbidLastStops adds the named nodes that could not start again to the verdict. Each checks for
 // itself, because it has its own credentials and its own way to the store. This node's view of the
-// store stands in for a node that is silent or of an earlier release. A node whose credentials are
-// refused cannot be asked, so the refusal stands in for its check.
+// store stands in for a node that is silent. A node whose credentials are refused
+// cannot be asked, so the refusal stands in for its check.
 func (rep *Reporter) forbidLastStops(ctx context.Context, s *survey.Survey, v *survey.Verdict) {
 	own := sync.OnceValue(rep.checkStart)
 	checks := make([]StartCheck, len(v.Nodes))

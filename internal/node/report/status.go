@@ -45,14 +45,14 @@ type Status struct {
 	Security   SecurityStatus `json:"security"`
 	Heal       heal.Status    `json:"heal,omitzero"`
 	// Problems lists all reasons why the node is not ready. Store is the object store as the node
-	// sees it; release 0.2.0 omits it. Record has the rest of the node's record in the metadata.
-	Problems []Problem     `json:"problems,omitempty"`
-	Store    *health.Store `json:"object_store,omitempty"`
-	Record   NodeRecord    `json:"record,omitzero"`
+	// sees it. Record has the rest of the node's record in the metadata.
+	Problems []Problem    `json:"problems,omitempty"`
+	Store    health.Store `json:"object_store"`
+	Record   NodeRecord   `json:"record,omitzero"`
 	// Repairs lists the latest repairs, in which other nodes supplied records for damaged logs.
 	Repairs []Repair      `json:"repairs,omitempty"`
 	Detail  []ShardStatus `json:"shard_status"`
-	// Disks describes the data directories. Release 0.2.0 omits it.
+	// Disks describes the data directories.
 	Disks []datadir.State `json:"disks,omitempty"`
 	// ReplacedFiles hold committed records that their logs have replaced.
 	ReplacedFiles []string `json:"replaced_files,omitempty"`
@@ -301,7 +301,7 @@ func (rep *Reporter) status(q statusQuery) Status {
 			Problem: p.Problem, Record: recordOf(&p.NodeRecord), Hearsay: p.Hearsay})
 	}
 	store := rep.storeOf(v)
-	s.Problems, s.Store, s.Record = rep.unready(v), &store, recordOf(&v.Self)
+	s.Problems, s.Store, s.Record = rep.unready(v), store, recordOf(&v.Self)
 	if err := firstOf(s.Problems); err != nil {
 		s.Ready = err.Error()
 	}
@@ -488,11 +488,11 @@ type Identity struct {
 	// writes.
 	ListingLagMS int64 `json:"listing_lag_ms"`
 	// Version is the node's release, and NewestLevel is the highest format level that it supports.
-	// Level is the cluster's format level as last seen by the node. Release 0.1.0 omits all three.
+	// Level is the cluster's format level as last seen by the node.
 	Version     string        `json:"version"`
 	NewestLevel release.Level `json:"newest_format_level"`
 	Level       release.Level `json:"format_level"`
-	// Auth says how the node treats callers without credentials. Release 0.1.0 omits it.
+	// Auth says how the node treats callers without credentials.
 	Auth AuthMode `json:"auth"`
 	// KeepsCopiesApart asks clients to place no write quorum of a log on the node's machine.
 	KeepsCopiesApart bool `json:"keeps_copies_apart,omitempty"`

@@ -57,10 +57,6 @@ func TestTheHeadlineStatesTheWorstFact(t *testing.T) {
 			h.Logs[7].Appends.Nodes = protection.Gone
 		}, Bad, "1 of 1,200 logs accepts no appends: log7."},
 		{func(_ *collector, h *health.Cluster) { h.Logs[7].Data.Nodes = 0 }, Warning, "would lose data with one node"},
-		{func(c *collector, _ *health.Cluster) {
-			c.peers["b"].reports[0].Healing = Healing{Waiting: "level", Off: true}
-		},
-			Good, "waits: level."},
 		{func(c *collector, _ *health.Cluster) { c.peers["b"].reports[0].Healing.Logs = 2 }, Good,
 			"2 logs have yet to move."},
 	} {

@@ -5,10 +5,8 @@ import "github.com/btrlog/btrlog/internal/cluster/protection"
 // Healing is what the healer does, as far as a node knows.
 type Healing struct {
 	Leader string `json:"leader,omitempty"`
-	// Waiting says why the healer does not act. Off means that the cluster's format level is the
-	// reason, which is no fault.
+	// Waiting says why the healer does not act.
 	Waiting string `json:"waiting,omitempty"`
-	Off     bool   `json:"off,omitempty"`
 	// Logs counts the logs that have yet to move. Blocked counts those whose last move has failed.
 	Logs    int `json:"logs"`
 	Blocked int `json:"blocked"`
@@ -31,9 +29,6 @@ func healingOf(reports []*Report) (h Healing) {
 
 // notes returns the healer's sentences that are no findings. An idle healer has none.
 func (h *Healing) notes() (notes []string) {
-	if h.Off && h.Waiting != "" {
-		notes = append(notes, "The healer waits: "+h.Waiting+".")
-	}
 	if h.Logs == 1 {
 		notes = append(notes, "1 log has yet to move.")
 	} else if h.Logs > 1 {

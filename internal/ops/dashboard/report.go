@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog/internal/cluster/events"
-	"github.com/btrlog/btrlog/internal/cluster/protection"
 	"github.com/btrlog/btrlog/metrics"
 )
 
@@ -43,21 +42,9 @@ type Report struct {
 	StartLists                    uint64 // the same for Lists
 	Stages                        [Stages]Counts
 
-	Ranking    Ranking
-	Protection NodeProtection
-	Healing    Healing        `json:",omitzero"`
-	Events     []events.Event `json:",omitempty"`
-}
-
-// NodeProtection is a node's own view of the protection of its logs. Only a dashboard that release
-// 0.2.0 serves reads it.
-type NodeProtection struct {
-	// All covers every log of the node. Led covers the logs whose first living node is this one, so
-	// that a sum over all nodes counts each log once.
-	All, Led   protection.Summary
-	BelowForMS int64
-	Relied     []string // the nodes that the view takes to be running
-	Partial    bool     // some logs are left out, because a shard or a peer is not known yet
+	Ranking Ranking
+	Healing Healing        `json:",omitzero"`
+	Events  []events.Event `json:",omitempty"`
 }
 
 // Have says what the collector already has from a node, so that the next report can leave it out.

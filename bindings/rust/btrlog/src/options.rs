@@ -83,7 +83,7 @@ options! {
         listing_lag: Duration,
         /// Names this program. New logs get it as their mark, and logs of other kinds refuse its writes.
         kind: &str,
-        /// Creates logs without a mark, so that programs older than release 0.4.0 can use them too.
+        /// Creates logs without a mark, so that any program can use them.
         no_marks: bool,
         /// Reads a mirror's copy to its end even if it is not following, or is more than a minute behind.
         accept_lag: bool,

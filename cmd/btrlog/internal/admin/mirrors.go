@@ -17,7 +17,7 @@ func (rep *Report) askMirrors(ctx context.Context, c *cli.Connection) []health.M
 	var nodes, cutOff []*NodeReport
 	for _, n := range rep.Nodes {
 		switch {
-		case n.status == nil || n.status.Store == nil:
+		case n.status == nil:
 		case n.status.Store.Fault == "":
 			nodes = append(nodes, n)
 		default:
@@ -26,7 +26,7 @@ func (rep *Report) askMirrors(ctx context.Context, c *cli.Connection) []health.M
 	}
 	for _, n := range append(nodes, cutOff...) {
 		var mirrors []health.Mirror
-		if c.GetJSON(ctx, n.Address, report.MirrorsPath, &mirrors) == nil { // older releases lack the path
+		if c.GetJSON(ctx, n.Address, report.MirrorsPath, &mirrors) == nil {
 			return mirrors
 		}
 	}

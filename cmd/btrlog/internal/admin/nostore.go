@@ -16,7 +16,6 @@ import (
 	"github.com/btrlog/btrlog/internal/cluster/survey"
 	"github.com/btrlog/btrlog/internal/meta"
 	"github.com/btrlog/btrlog/internal/node"
-	"github.com/btrlog/btrlog/internal/ops/dashboard"
 )
 
 // Outage is what the nodes know while a command cannot read the metadata.
@@ -115,22 +114,6 @@ func outageAt(ctx context.Context, c *cli.Connection, address string, cause erro
 		}
 		o.Store = health.Store{Fault: health.StoreDown, Why: cli.Message(cause)}
 	}
-	if s.Store != nil {
-		return o
-	}
-	// Release 0.2.0 tells its peers' addresses only on the dashboard.
-	var view dashboard.View
-	if c.GetJSON(ctx, address, dashboard.ViewPath, &view) != nil {
-		return nil
-	}
-	for _, n := range view.Nodes {
-		if i := slices.IndexFunc(o.Nodes, func(r meta.NodeRecord) bool { return string(r.ID) == n.Name }); i >= 0 {
-			o.Nodes[i].Zone = n.Zone
-			o.Nodes[i].UDP = n.Address
-			o.Nodes[i].HTTP = n.Address
-		}
-	}
-	o.Nodes = slices.DeleteFunc(o.Nodes, func(r meta.NodeRecord) bool { return r.HTTP == "" }) // retired
 	return o
 }
 

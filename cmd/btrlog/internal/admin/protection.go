@@ -57,7 +57,6 @@ func (rep *Report) fill(s *survey.Survey) {
 	rep.Logs, rep.Each = len(s.Logs)+s.Unopened+len(s.Unreadable)+s.Unjudged, append(rep.Each, s.Logs...)
 	rep.Protection, rep.Health, rep.Holds = s.Summary, s.Health(), s.Holds()
 	rep.listedAt = s.ListedAt
-	rep.CompareLevels()
 	archived := s.ArchivedByOthers()
 	for _, n := range rep.Nodes {
 		n.archivedByOthers = archived[protocol.NodeID(n.Name)]

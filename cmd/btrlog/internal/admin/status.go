@@ -82,8 +82,7 @@ type NodeReport struct {
 	Unarchived uint64 `json:"unarchived_bytes"`
 	// archivedByOthers is the part of Unarchived that the table leaves out.
 	archivedByOthers uint64
-	// FlushError is the last archiving error, and FlushAgo is its age. Older nodes report it even
-	// after archiving has recovered.
+	// FlushError is the last archiving error, and FlushAgo is its age.
 	FlushError string `json:"flush_error,omitempty"`
 	FlushAgo   int64  `json:"flush_error_ago_ms,omitempty"`
 	// Damage lists the damaged and the repaired records on the node. Repair is automatic.
@@ -118,7 +117,7 @@ func (rep *Report) Ask(ctx context.Context, l *cli.Login, registered []btrlog.No
 			continue
 		}
 		wg.Go(func() {
-			s := &node.Status{Identity: node.Identity{ListingLagMS: notSent}}
+			s := new(node.Status)
 			err := l.GetJSON(ctx, r.Address, cmp.Or(rep.path, node.StatusPath), s)
 			if err == nil {
 				err = s.Check()
@@ -150,10 +149,6 @@ func (rep *Report) Ask(ctx context.Context, l *cli.Login, registered []btrlog.No
 	return nil
 }
 
-// notSent stands in Identity.ListingLagMS if the reply lacks that key. Only the nodes of wire
-// version 1 do not send it, and their status has no other sign of their version.
-const notSent = -1
-
 // setStatus fills in the report from a node's reply.
 func (r *NodeReport) setStatus(s *node.Status) {
 	if string(s.Node) != r.Name || s.Incarnation != r.Incarnation {
@@ -162,16 +157,16 @@ func (r *NodeReport) setStatus(s *node.Status) {
 	}
 	r.Answers, r.Shards, r.Budget, r.FlushError = true, s.Shards, s.DiskBudget, s.Flush.LastError
 	r.SetVersion(&s.Identity)
-	if s.ListingLagMS == notSent { // its copies protect no log, so its status does not count
-		r.Problem = "it speaks wire version 1, so this release cannot exchange records with it; upgrade it"
-		return
-	}
 	r.status = s
 	r.NodeSecurity = SecurityOf(s)
 	if at := s.Flush.LastErrorAt; at != nil {
 		r.FlushAgo = time.Since(*at).Milliseconds()
 	}
 	var problems []string
+	if release.IsTooOld(s.Version) {
+		problems = append(problems, fmt.Sprintf("release %s is older than %s, so its copies do not count; upgrade it",
+			r.Version, release.Previous))
+	}
 	if s.Ready != "ready" {
 		problems = append(problems, s.Ready)
 	}
@@ -386,15 +381,9 @@ func (rep *Report) printUnder(w io.Writer, all bool) error {
 	return err
 }
 
-// beforeVersions is the release shown for nodes that report no version.
-const beforeVersions = "0.1.0"
-
 // SetVersion records which release a node runs.
 func (r *NodeReport) SetVersion(id *node.Identity) {
-	r.Version, r.NewestLevel, r.clusterLevel = id.Version, id.NewestLevel, id.Level
-	if r.Version == "" {
-		r.Version, r.NewestLevel, r.clusterLevel = beforeVersions, release.Level1, release.Level1
-	}
+	r.Version, r.NewestLevel, r.clusterLevel = release.Name(id.Version), id.NewestLevel, id.Level
 }
 
 // CompareLevels determines the cluster's format level and flags nodes that do not support it. Such
@@ -403,16 +392,8 @@ func (rep *Report) CompareLevels() {
 	for _, n := range rep.Nodes {
 		rep.Level = max(rep.Level, n.clusterLevel)
 	}
-	needed := rep.Level
-	marked := slices.ContainsFunc(rep.Each, func(l *survey.Log) bool { return l.Mark.Kind != "" })
-	if needed == release.Level4 && !marked {
-		needed = release.Level3
-	}
-	if needed == release.Level3 && len(rep.Holds) == 0 {
-		needed = release.Level2
-	}
 	for _, n := range rep.Nodes {
-		if n.Answers && n.Problem == "" && n.NewestLevel < needed {
+		if n.Answers && n.Problem == "" && n.NewestLevel < rep.Level {
 			n.Problem = fmt.Sprintf("btrlog %s knows format level %d, the cluster is at %d: upgrade it",
 				n.Version, n.NewestLevel, rep.Level)
 		}

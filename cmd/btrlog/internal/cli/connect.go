@@ -73,7 +73,7 @@ func (c *Connection) Flags(cmd *cobra.Command) {
 		"this program's zone; records then cross into each other zone only once (environment: BTRLOG_ZONE)")
 	f.BoolVar(&c.direct, "no-forwarding", false, "send to every node directly, even with --zone")
 	f.BoolVar(&c.noMarks, "no-marks", false,
-		"create logs without a mark, so that programs older than release 0.4.0 can use them too")
+		"create logs without a mark, so that any program can use them")
 	f.BoolVar(&c.AcceptLag, "accept-lag", false,
 		"read a mirror's copy to its end even if it is not following, or is more than a minute behind")
 	c.Login.Flags(f)

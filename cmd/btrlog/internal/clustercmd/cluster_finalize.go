@@ -21,9 +21,7 @@ const finalizeLong = `Finalize an upgrade by allowing nodes and clients to write
 Until you run this command, nodes and clients write only formats that the previous release
 can read. You can therefore upgrade or roll back one process at a time. Finalizing cannot
 be undone. Afterwards, nodes and clients that do not support the new formats refuse to
-start. Levels 3 to 5 are milder: an older release then refuses only what uses them, such as
-a log with a hold or a mark, or a mirror's copy. docs/UPGRADING.md lists that by level.
-From level 4 on, programs such as the mount mark each log that they create.
+start.
 
 The command queries every node that is not retired. If a node runs an older release or
 does not reply, the command names that node and changes nothing. The command cannot check
@@ -83,7 +81,7 @@ func (f *finalized) print(w io.Writer) error {
 func finalize(
 	ctx context.Context, l *cli.Login, client *btrlog.Client, cat *meta.Catalog, limit time.Duration, skip bool,
 ) (*finalized, error) {
-	cluster, err := cat.LoadLevel(ctx)
+	cluster, err := cat.LoadCluster(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -117,7 +115,7 @@ func allKnow(rep *admin.Report, l release.Level, skipSilent bool) error {
 		case n.State == string(meta.Retired):
 		case !n.Answers:
 			silent = append(silent, n.Name)
-		case n.NewestLevel < l:
+		case n.NewestLevel < l || release.IsTooOld(n.Version):
 			old = append(old, fmt.Sprintf("%s (%s)", n.Name, n.Version))
 		}
 	}

@@ -17,7 +17,7 @@ func TestFinalizeNamesNodes(t *testing.T) {
 		r.SetVersion(&node.Identity{Version: version, NewestLevel: newest, Level: level})
 		return r
 	}
-	fresh, first := outcomeError("n1", "0.9.0", 4, 3), outcomeError("n2", "", 0, 0)
+	fresh, first := outcomeError("n1", "0.9.0", 4, 3), outcomeError("n2", "0.8.0", 2, 2)
 	silent, retired := &admin.NodeReport{Name: "n3", State: "active"}, &admin.NodeReport{Name: "n4", State: "retired"}
 	for _, c := range []struct {
 		nodes []*admin.NodeReport
@@ -27,8 +27,9 @@ func TestFinalizeNamesNodes(t *testing.T) {
 		{nodes: []*admin.NodeReport{fresh, retired}},
 		{nodes: []*admin.NodeReport{fresh, silent}, want: []string{"no answer from n3"}},
 		{nodes: []*admin.NodeReport{fresh, silent}, skip: true},
-		{nodes: []*admin.NodeReport{fresh, first, silent}, want: []string{"too old for format level 4: n2 (0.1.0)"}},
-		{nodes: []*admin.NodeReport{fresh, first}, skip: true, want: []string{"n2 (0.1.0)"}},
+		{nodes: []*admin.NodeReport{fresh, outcomeError("n5", "0.5.0", 5, 3)}, want: []string{"n5 (0.5.0)"}},
+		{nodes: []*admin.NodeReport{fresh, first, silent}, want: []string{"too old for format level 4: n2 (0.8.0)"}},
+		{nodes: []*admin.NodeReport{fresh, first}, skip: true, want: []string{"n2 (0.8.0)"}},
 	} {
 		rep := &admin.Report{Nodes: c.nodes}
 		err := allKnow(rep, 4, c.skip)
@@ -47,7 +48,7 @@ func TestFinalizeNamesNodes(t *testing.T) {
 	rep := &admin.Report{Nodes: []*admin.NodeReport{fresh, first, silent}}
 	rep.CompareLevels()
 	if rep.Level != 3 || fresh.Problem != "" || silent.Problem != "" ||
-		!strings.Contains(first.Problem, "knows format level 1, the cluster is at 3") {
+		!strings.Contains(first.Problem, "knows format level 2, the cluster is at 3") {
 		t.Errorf("level %d; n1: %q, n2: %q, n3: %q", rep.Level, fresh.Problem, first.Problem, silent.Problem)
 	}
 }

@@ -211,7 +211,7 @@ func (t *turn) pending(v *survey.Verdict, now time.Time) string {
 // ago. If the old process passed for a new one, the roll would stop two nodes at once.
 func stillStarting(before, now *survey.Node, elapsed time.Duration) string {
 	old := now.Process == before.Process
-	if before.Process == "" || now.Process == "" { // release 0.1.0, or no answer
+	if before.Process == "" { // it did not answer
 		old = now.UptimeMS >= elapsed.Milliseconds()
 	}
 	switch {

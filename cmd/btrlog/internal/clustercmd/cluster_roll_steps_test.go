@@ -17,7 +17,6 @@ func TestRollWaitsForANewProcess(t *testing.T) {
 		done        bool
 	}{
 		{"a", "a", 1, false}, {"a", "b", 9000, true}, {"a", "", 0, false},
-		{"", "", 9000, false}, {"", "", 0, false}, {"", "", 4000, true}, // release 0.1.0
 		{"", "a", 9000, false}, {"", "b", 4000, true},
 	} {
 		why := stillStarting(&survey.Node{Process: test.before},

@@ -23,7 +23,6 @@ import (
 	"github.com/btrlog/btrlog/internal/node"
 	"github.com/btrlog/btrlog/internal/node/report"
 	"github.com/btrlog/btrlog/internal/planted"
-	"github.com/btrlog/btrlog/internal/protocol"
 )
 
 const okToStopLong = `Check whether the named nodes may be stopped together. The exit code is 0 if they may, and
@@ -154,7 +153,6 @@ func (k *stopChecker) await(
 
 // check gets one verdict and removes the ignored logs from it.
 func (k *stopChecker) check(ctx context.Context, names []string, archive bool) (v *survey.Verdict, err error) {
-	old := false
 	err = errors.New("the cluster has no nodes")
 	for i, address := range k.addresses {
 		v, err = k.ask(ctx, address, names, archive && !k.readOnly)
@@ -165,13 +163,9 @@ func (k *stopChecker) check(ctx context.Context, names []string, archive bool) (
 		reply := new(cli.ReplyError)
 		errors.As(err, &reply)
 		if err == nil || reply.Status == http.StatusBadRequest || errors.Is(err, btrlog.ErrDenied) {
-			k.addresses[0], k.addresses[i], old = address, k.addresses[0], false
+			k.addresses[0], k.addresses[i] = address, k.addresses[0]
 			break
 		}
-		old = old || reply.Status == http.StatusNotFound
-	}
-	if old {
-		v, err = k.checkHere(ctx, names)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("no node could check the logs: %w", err)
@@ -214,19 +208,6 @@ func (k *stopChecker) ask(ctx context.Context, address string, names []string, a
 		return nil, fmt.Errorf("%s sent a verdict on other nodes", address)
 	}
 	return v, nil
-}
-
-// checkHere does the check in this process, because nodes of release 0.1.0 cannot.
-func (k *stopChecker) checkHere(ctx context.Context, names []string) (*survey.Verdict, error) {
-	s, err := new(admin.Report).Take(ctx, k.c, k.client, min(k.c.Timeout, cli.ReplyTimeout), "")
-	if err != nil {
-		return nil, err
-	}
-	ids := make([]protocol.NodeID, len(names))
-	for i, name := range names {
-		ids[i] = protocol.NodeID(name)
-	}
-	return s.OKToStop(ids)
 }
 
 // blockedBy summarizes what forbids a stop. It returns "" if nothing does.

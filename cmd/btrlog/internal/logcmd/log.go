@@ -98,9 +98,6 @@ if the cluster cannot keep that promise, and says what is missing.
 	run := c.With(func(ctx context.Context, cmd *cobra.Command, client *btrlog.Client, args []string) error {
 		o.SegmentBytes, o.RetainBytes = int64(segment), int64(retain.ByteSize)
 		o.Durability = btrlog.Durability(durability)
-		if err := checkMarkable(ctx, cmd, client, args[0], mark); err != nil {
-			return err
-		}
 		info, err := client.As(mark).Create(ctx, args[0], o)
 		if err != nil {
 			return err

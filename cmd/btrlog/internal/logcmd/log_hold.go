@@ -88,10 +88,7 @@ func logHold(c *cli.Connection) *cobra.Command {
 		Short: "Keep a log from being trimmed past an LSN",
 		Long: `Set a named hold, or move and renew it. Retention stops at a hold. A trim or a discard
 of a held record fails, and so does a deletion. The command fails if the LSN is trimmed
-already. A hold that exists keeps its LSN and its times, except for those that you give.
-
-Holds need a cluster at format level 3. Programs of release 0.2.0 refuse a log while it
-has one, so upgrade its writer and its readers first.`,
+already. A hold that exists keeps its LSN and its times, except for those that you give.`,
 		Example: `  btrlog log hold orders audit
   btrlog log hold --from 5000 --expiry 24h --stuck-after 1h orders indexer`,
 		Args: logAndHold, ValidArgsFunction: c.CompleteName,

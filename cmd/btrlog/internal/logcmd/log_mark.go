@@ -21,10 +21,7 @@ fence, move, recover and delete it. Marking a log does not disturb its writer.
 Most programs mark the logs that they create. Use this command for an older log, with the
 kind of its program: group, kafka, mount, pebble, postgres, rocksdb, slatedb or sqlite. Your
 own program may have any other kind. A wrong kind would lock a program out, so the command
-refuses one that nearly spells one of these, or that contradicts what the log holds.
-
-Programs older than release 0.4.0 refuse a marked log, so upgrade them first. Marks need a
-cluster at format level 4.`
+refuses one that nearly spells one of these, or that contradicts what the log holds.`
 
 func logMark(c *cli.Connection, formats []own.Format) *cobra.Command {
 	var mark btrlog.Mark
@@ -39,7 +36,7 @@ func logMark(c *cli.Connection, formats []own.Format) *cobra.Command {
 	}
 	markFlags(cmd, &mark)
 	cmd.Flags().BoolVar(&remove, "remove", false, "remove the mark, so that any program can use the log")
-	cmd.Flags().BoolVar(&sure, "yes", false, "confirm that no program older than release 0.4.0 uses the log")
+	cmd.Flags().BoolVar(&sure, "yes", false, "confirm that the kind is that of the log's program")
 	cmd.Flags().BoolVar(&stranger, "exact-kind", false,
 		"take the kind even if it looks misspelt, or if the log looks like another program's")
 	run := c.With(func(ctx context.Context, cmd *cobra.Command, client *btrlog.Client, args []string) error {
@@ -66,8 +63,8 @@ func logMark(c *cli.Connection, formats []own.Format) *cobra.Command {
 		case remove == (mark.Kind != ""):
 			return cli.Usagef("give either --kind or --remove")
 		case !remove && !sure:
-			return cli.Usagef("log %q was not marked: programs older than release 0.4.0 would refuse it, and so would "+
-				"its own program if the kind is wrong; to confirm, repeat the command with --yes", args[0])
+			return cli.Usagef("log %q was not marked: a wrong kind would lock its own program out; "+
+				"to confirm, repeat the command with --yes", args[0])
 		}
 		return run(cmd, args)
 	}
@@ -81,20 +78,6 @@ func markFlags(cmd *cobra.Command, mark *btrlog.Mark) {
 	f.BoolVar(&mark.Trimmable, "trimmable", false, "let anybody trim the log or limit its retention; needs --kind")
 	cli.RefuseZero(f, "kind")
 	cli.AllowZero(f, "label")
-}
-
-// checkMarkable refuses to create a log that would lack the mark which the user has asked for. Any
-// append or trim could destroy its program's data.
-func checkMarkable(ctx context.Context, cmd *cobra.Command, client *btrlog.Client, name string, m btrlog.Mark) error {
-	if m.Kind == "" || cmd.Flag("no-marks").Value.String() == "true" {
-		return nil
-	}
-	allowed, err := client.AllowsMarks(ctx)
-	if err == nil && !allowed {
-		return cli.Hint(fmt.Errorf("log %q was not created: the cluster cannot mark logs yet", name),
-			"upgrade all nodes and run 'btrlog cluster finalize', or leave --kind out")
-	}
-	return err
 }
 
 // override is the flag --as of the commands that a mark forbids.

@@ -18,8 +18,7 @@ const protectLong = `Keep a log from being deleted, by any command or program. T
 To keep records too, see 'btrlog log hold'.
 
 The protection is a hold named ` + protectHold + `, which keeps no record. Like any hold, it needs
-format level 3 and the right trim, a mirror copies it, and 'btrlog log delete --despite
-holds' overrules it.`
+the right trim, a mirror copies it, and 'btrlog log delete --despite holds' overrules it.`
 
 func logProtect(c *cli.Connection) *cobra.Command {
 	var remove bool

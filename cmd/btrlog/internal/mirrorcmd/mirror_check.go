@@ -22,7 +22,6 @@ import (
 const checkLong = `Find out before a disaster whether the second region could take over. Run the command there,
 with the files that its programs would use. It changes nothing, and checks these things:
 
-  clusters     both are at format level 4 or higher, and all their nodes know roles
   copies       each log has a whole copy that is less than a minute behind, PostgreSQL's base
                backups have arrived, and no log refers to one that is left out
   policy       the logs' tenants have the same limits there, and the same credentials are revoked
@@ -95,7 +94,6 @@ func (c *checking) run(ctx context.Context, cmd *cobra.Command, s sides, logs []
 		return err
 	}
 	findings := []finding{
-		{Check: "clusters", Problems: ready.Clusters},
 		{Check: "copies", Problems: ready.Logs},
 		{Check: "policy", Problems: ready.Policy},
 		{Check: "credentials", Problems: credentials},

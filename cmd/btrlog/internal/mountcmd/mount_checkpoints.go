@@ -31,7 +31,7 @@ var (
 func (o *mountOptions) checkpointFlags(cmd *cobra.Command) {
 	f := cmd.Flags()
 	f.BoolVar(&o.mount.Checkpoints, "checkpoints", false,
-		"keep the files in the object store, from now on; release 0.2.0 then refuses the log")
+		"keep the files in the object store, from now on")
 	f.Var(&o.keepFor, "keep-for", "how long past states stay available (default: as in the previous mount, or 1d)")
 	f.Var(&o.cacheSize, "cache-size",
 		"limit on the cache, at least 2MiB; the files may be larger (default: as in the previous mount, or 0 for none)")
@@ -100,7 +100,7 @@ func printStored(w io.Writer, s mount.Status) {
 		row(".history\thas all files that were deleted since %s", after(s.HistorySince))
 	}
 	if !s.Mappings {
-		row("mappings\tshared ones fail with ENODEV; they need Linux 6.6, and a mount by release 0.3.0")
+		row("mappings\tshared ones fail with ENODEV; they need Linux 6.6")
 	}
 	if s.PageCache != "" && s.PageCache != mount.CacheNothing {
 		row("page cache\t%s", s.PageCache)
@@ -122,8 +122,7 @@ func printStored(w io.Writer, s mount.Status) {
 	row("past states\tsince %s (--keep-for is %s)",
 		cli.OrElse(k.Oldest.IsZero(), "the start of the log", after(k.Oldest)),
 		cli.Millis(k.KeepForMS))
-	used := max(k.UsedBytes, k.CachedBytes) // an older daemon reports only the second
-	row("cache\t%s%s, %s in no checkpoint, %s fetched", cli.HumanBytes(used),
+	row("cache\t%s%s, %s in no checkpoint, %s fetched", cli.HumanBytes(k.UsedBytes),
 		cli.OrElse(k.CacheBytes == 0, "", " of "+cli.HumanBytes(k.CacheBytes)), cli.HumanBytes(k.DirtyBytes),
 		cli.HumanBytes(s.FetchedBytes))
 }

@@ -12,8 +12,7 @@ import (
 
 const nodeSecurityHelp = `With --credentials, the node encrypts its traffic and serves only clients with a valid
 certificate or token; see 'btrlog cert --help'. Without credentials, it listens only on a
-loopback address, unless you give --insecure. The exception is a node of release 0.1.0: it
-keeps its address, with a warning, until it or its cluster gets credentials.
+loopback address, unless you give --insecure.
 
 To secure a running cluster, restart each node with --credentials and --auth transitional.
 Then give every client its credentials. Finally, restart each node without --auth. A

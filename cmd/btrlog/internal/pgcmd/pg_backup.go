@@ -31,10 +31,7 @@ keeps. Once there are as many and as old backups as the flags ask for, it trims 
 before the oldest one. Backups from other tools do not protect WAL from this trim. One
 backup whose WAL is archived always stays, so with --keep 1 the command first waits for
 the new backup's WAL, up to the log's flush age.
-Both flags need the right to trim. Without it, the command refuses before it copies anything.
-
-Each of --compress, --incremental, --resume, --standby and --allow-bad-pages stores a format
-that release 0.2.0 cannot read. Upgrade every host that runs 'btrlog pg' first.`
+Both flags need the right to trim. Without it, the command refuses before it copies anything.`
 
 func pgBackup(o *pgOptions) *cobra.Command {
 	var config postgres.BackupConfig

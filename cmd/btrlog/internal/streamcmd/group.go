@@ -133,8 +133,7 @@ func groupJoin(c *cli.Connection) *cobra.Command {
 		Use:   "join GROUP LOG...",
 		Short: "Add logs to a group",
 		Long: `Add logs to a group, with all their records that have no place yet. The order pauses for
-about a second. Each log gets a hold, which only 'btrlog group trim' moves. Programs of
-release 0.2.0 refuse a log that has a hold.`,
+about a second. Each log gets a hold, which only 'btrlog group trim' moves.`,
 		Example: "  btrlog group join shop refunds",
 		Args:    atLeast(2, "the group and a log"),
 		RunE: onGroup(c, func(ctx context.Context, g *order.Group, logs []string) error {

@@ -136,9 +136,6 @@ func (v *viewer) try(r *http.Request, address string) (*http.Response, error) {
 		return resp, err
 	}
 	defer resp.Body.Close()
-	if resp.StatusCode == http.StatusNotFound {
-		return nil, errors.New("it has no such page; the dashboard needs release 0.2.0 or later")
-	}
 	text, _ := io.ReadAll(io.LimitReader(resp.Body, 512)) // only for the message
 	return nil, fmt.Errorf("%s: %s", resp.Status, cli.Printable(strings.TrimSpace(string(text))))
 }

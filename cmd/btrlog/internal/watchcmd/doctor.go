@@ -364,8 +364,8 @@ func (e *examination) examineNode(ctx context.Context, t doctor.Target) *node.Id
 	return &id
 }
 
-// judgePaths adds the findings about the network. A node that is down or too old already has its
-// finding, so the other nodes' failures to reach it are left out.
+// judgePaths adds the findings about the network. A node that is down already has its finding, so
+// the other nodes' failures to reach it are left out.
 func (e *examination) judgePaths() {
 	slices.SortFunc(e.paths, func(a, b doctor.Path) int {
 		return cmp.Or(cmp.Compare(a.From, b.From), cmp.Compare(a.To, b.To))
@@ -384,7 +384,7 @@ func judgeVersions(identities []*node.Identity) []doctor.Finding {
 	var level, supported release.Level = 0, release.Newest
 	for _, id := range identities {
 		if id != nil {
-			version := cmp.Or(id.Version, "0.1.0") // that release reports neither version nor level
+			version := release.Name(id.Version)
 			programs[version] = append(programs[version], string(id.Node))
 			level, supported = max(level, id.Level), min(supported, id.NewestLevel)
 		}

@@ -16,14 +16,11 @@ const (
 	namedUnmarked = 5
 )
 
-// suggestMarks names some logs that are in use and have no mark, if the cluster allows marks. It is
-// only advice, so it ignores all failures.
+// suggestMarks names some logs that are in use and have no mark. It is only advice, so it
+// ignores all failures.
 func suggestMarks(ctx context.Context, catalog *meta.Catalog) []doctor.Finding {
 	ctx, cancel := context.WithTimeout(ctx, markPatience)
 	defer cancel()
-	if catalog.RequireMarks(ctx) != nil {
-		return nil
-	}
 	var names []string
 	for log, err := range catalog.Logs(ctx, "") {
 		if ctx.Err() != nil || len(names) == namedUnmarked {

@@ -73,28 +73,6 @@ func metadataOf(client *btrlog.Client) (*meta.Catalog, error) {
 	})
 }
 
-// CheckLevel returns an error that wraps [btrlog.ErrInvalid] if the cluster's format level does not
-// allow users.
-func CheckLevel(ctx context.Context, client *btrlog.Client) error {
-	return require(ctx, client, (*meta.Catalog).RequireKafkaUsers)
-}
-
-// CheckExtensions is like CheckLevel, for transactions, ACLs and the newer groups.
-func CheckExtensions(ctx context.Context, client *btrlog.Client) error {
-	return require(ctx, client, (*meta.Catalog).RequireKafkaExtensions)
-}
-
-func require(ctx context.Context, client *btrlog.Client, level func(*meta.Catalog, context.Context) error) error {
-	catalog, err := metadataOf(client)
-	if err != nil {
-		return err
-	}
-	if err = level(catalog, ctx); errors.Is(err, meta.ErrInvalid) {
-		return fmt.Errorf("%w: %w", btrlog.ErrInvalid, err)
-	}
-	return err
-}
-
 // TrustKeys makes the guard use a JWK set that was fetched from an issuer.
 func (g *Guard) TrustKeys(issuer string, set []byte) error {
 	g.files.Reload() // the issuer may have been listed just now

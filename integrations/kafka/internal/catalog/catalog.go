@@ -52,7 +52,6 @@ type View struct {
 	// Extended and HasTransactions say what is allowed; see extend.go.
 	Extended, HasTransactions bool
 
-	able    map[string]*int32
 	orphans map[string]*orphan
 	lsn     btrlog.LSN
 	lostTo  btrlog.LSN // as in table.Table
@@ -171,7 +170,6 @@ func (c *Catalog) reload(ctx context.Context) error {
 		Users:        map[string]*access.Login{},
 		Restrictions: Restrictions{},
 		Groups:       map[string]*GroupSettings{},
-		able:         map[string]*int32{},
 		orphans:      map[string]*orphan{},
 	}
 	return c.publish(empty, t.Values)
@@ -209,8 +207,6 @@ func (v *View) take(key string, value json.RawMessage) error {
 		return set(v.Restrictions, name, value)
 	case groupKey:
 		return set(v.Groups, name, value)
-	case ableKey:
-		return set(v.able, name, value)
 	}
 	return nil
 }
@@ -221,7 +217,6 @@ func (c *Catalog) publish(v View, changes map[string]json.RawMessage) error {
 	v.Users = maps.Clone(v.Users)
 	v.Restrictions = maps.Clone(v.Restrictions)
 	v.Groups = maps.Clone(v.Groups)
-	v.able = maps.Clone(v.able)
 	v.orphans = maps.Clone(v.orphans)
 	v.ByID = map[[16]byte]*Topic{}
 

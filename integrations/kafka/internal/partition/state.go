@@ -20,7 +20,6 @@ const (
 	spanMillis   = 60_000
 	maxSpans     = 512
 	maxProducers = 10_000
-	maxSessions  = 256
 	producerLife = 24 * time.Hour
 	// remembered is how many batches a producer may have in flight.
 	remembered = 5
@@ -36,10 +35,6 @@ type state struct {
 	Spans     []span              `json:"spans,omitempty"`
 	Graves    []grave             `json:"tombstones,omitempty"`
 	Producers map[int64]*producer `json:"producers,omitempty"`
-	// Forgotten has, for the last sessions, an id above that of every producer that has been
-	// dropped. Ids rise with time only within a session, which is their upper half. Only gateways
-	// of release 0.3.0 read it: they refuse any other producer that does not begin with 0.
-	Forgotten map[int64]int64 `json:"forgotten,omitempty"`
 	// Active is the segment that takes new batches; see segments.go.
 	Active segment `json:"active,omitzero"`
 	// Credit is how many bytes compaction may spend on work that no setting demands; see
@@ -213,13 +208,5 @@ func (s *state) forget(now int64) {
 			continue
 		}
 		delete(s.Producers, id)
-		if s.Forgotten == nil {
-			s.Forgotten = map[int64]int64{}
-		}
-		session := id >> 32
-		s.Forgotten[session] = max(s.Forgotten[session], id+1)
-		if len(s.Forgotten) > maxSessions {
-			delete(s.Forgotten, slices.Min(slices.Collect(maps.Keys(s.Forgotten))))
-		}
 	}
 }
