@@ -160,7 +160,6 @@ func (c *Client) Create(ctx context.Context, name string, o LogOptions) (LogInfo
 	if err != nil {
 		return LogInfo{}, err
 	}
-	o.takeDeprecated()
 	shape := Resize{o.Survive, o.Replicas, o.WriteQuorum, o.Zones}
 	return logInfo(c.inner.Create(ctx, name, o.options(), *shape.inner(), o.Nodes, meta.ProgramMark(c.mark)))
 }

@@ -56,12 +56,6 @@ type LogOptions struct {
 	// WriteQuorum is the number of nodes that must acknowledge a record to commit it. The default
 	// is a majority, for example 2 of 3.
 	WriteQuorum int
-	// N and Qw are other names for Replicas and WriteQuorum. [LogInfo.Options] has both, and you
-	// may change either before you pass it to [Client.Create].
-	//
-	// Deprecated: Use Replicas and WriteQuorum.
-	N, Qw    int
-	reported shape // see takeDeprecated
 	// Zones is the minimum number of zones that the nodes must span. Zero means no minimum. When
 	// the client chooses the nodes, it always uses as many zones as it can.
 	Zones int
@@ -142,7 +136,6 @@ func logOptions(r meta.Options) LogOptions {
 	var o LogOptions
 	o.exchange(fromRecord, &r)
 	o.Survive = Profile(r.Survive.String())
-	o.fillDeprecated()
 	if o.FlushAge == 0 {
 		o.FlushAge = -1
 	}
@@ -201,10 +194,6 @@ type WriterOptions struct {
 	// WriteQuorum is the write quorum for the new set of nodes. Zero means the current quorum if
 	// the number of nodes stays the same, and a majority if that number changes.
 	WriteQuorum int
-	// Qw applies if WriteQuorum is zero.
-	//
-	// Deprecated: Use WriteQuorum.
-	Qw int
 	// WindowBytes limits the total size of uncommitted records. Zero means 16 MiB. The window is
 	// also full while the log has its share in flight: several busy logs of a client share up to
 	// 8 MiB for each node, and a node that many clients crowd allows each of them less.
@@ -239,7 +228,6 @@ type WriterOptions struct {
 }
 
 func (o WriterOptions) inner() open.Options {
-	o.takeDeprecated()
 	out := open.Options{
 		Nodes:         o.Nodes,
 		Replace:       o.Replace,

@@ -9,8 +9,7 @@ import (
 
 // An option that exchange lacks would be accepted, and then silently ignored.
 func TestEveryLogOptionReachesTheRecord(t *testing.T) {
-	// Placement reads the first two, and the others are deprecated names.
-	elsewhere := []string{"Survive", "Nodes", "N", "Qw"}
+	elsewhere := []string{"Survive", "Nodes"} // placement reads these
 
 	for _, option := range reflect.VisibleFields(reflect.TypeFor[LogOptions]()) {
 		if !option.IsExported() || slices.Contains(elsewhere, option.Name) {

@@ -65,10 +65,6 @@ type WriterInfo struct {
 	Nodes     []NodeInfo
 	// WriteQuorum is the number of nodes that must acknowledge a record to commit it.
 	WriteQuorum int
-	// Qw equals WriteQuorum.
-	//
-	// Deprecated: Use WriteQuorum.
-	Qw int
 	// Window is the maximum number of uncommitted records.
 	Window int
 	// Durability determines when the nodes acknowledge records.
@@ -96,7 +92,6 @@ func (w *Writer) Info() WriterInfo {
 		Committed:   LSN(in.Committed),
 		Nodes:       memberInfo(cfg.Ensemble),
 		WriteQuorum: cfg.Qw,
-		Qw:          cfg.Qw,
 		Window:      int(cfg.Settings.Window),
 		Durability:  Durability(in.Durability),
 		Opened:      OpenTimes(in.Times),

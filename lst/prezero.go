@@ -60,8 +60,7 @@ func (s *Store) prezeroRange(p *pending, force bool) (off int64, n int) {
 // prezero writes the zeros. It ignores errors, because nothing depends on the zeros and later
 // writes will report a bad disk.
 func prezero(f vfs.File, off int64, n int) {
-	r, _ := vfs.ReadierOf(f) // any other file has no unit
-	_ = r.Ready(off, n)
+	_ = f.(vfs.Readier).Ready(off, n) // any other file has no unit
 }
 
 // prezeroDone allows the next write to get its offset. The caller holds mu and wakes the waiters.

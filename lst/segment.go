@@ -231,7 +231,7 @@ func (s *Store) openSegment(w *writeSegment) error {
 		f, err = s.options.FS.Open(w.path, w.openFlags&^vfs.Direct)
 	}
 	w.file = f
-	if r, ok := vfs.ReadierOf(f); ok && err == nil {
+	if r, ok := f.(vfs.Readier); ok && err == nil {
 		w.units = readyUnits{acknowledged: int64(r.ReadyBytes(false)), forced: int64(r.ReadyBytes(true))}
 	}
 	return err

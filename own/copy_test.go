@@ -69,8 +69,9 @@ func TestACopyInAnotherClusterHasAllOfItsSource(t *testing.T) {
 	}
 	cluster.WantPosition(t, there.Writer(to.As(mark), "copy"), 45)
 
-	remove := func(ctx context.Context, _ string) error { return from.DeleteUnchanged(ctx, source.Info) }
-	cluster.Must(t, own.Delete(ctx, from, "log", remove))
+	if _, err := own.DeleteLog(ctx, from, source.Info, btrlog.Terms{}); err != nil {
+		t.Fatal(err)
+	}
 	for object, err := range objstore.All(ctx, here.Store, "objects/") {
 		t.Errorf("%s is left after the deletion (%v)", object.Key, err)
 	}

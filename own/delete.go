@@ -40,29 +40,6 @@ func DeleteLog(
 	return sweep(ctx, client, log)
 }
 
-// Delete deletes a log, and then its [Objects]. The function remove deletes the log itself, as
-// [btrlog.Client.Delete] does. The nodes remove the objects that a failure leaves.
-//
-// Deprecated: remove gets only a name, which may belong to another log by then. Use [DeleteLog].
-func Delete(
-	ctx context.Context, client *btrlog.Client, name string, remove func(context.Context, string) error,
-) error {
-	// The objects are found by the log's ID, which the name no longer gives after the deletion.
-	log, err := client.Info(ctx, name)
-	if Passes(err) {
-		return err
-	}
-	if err != nil { // remove has the better error, and may need fewer rights
-		return remove(ctx, name)
-	}
-
-	if err := remove(ctx, name); err != nil {
-		return err
-	}
-	_, err = sweep(ctx, client, log)
-	return err
-}
-
 func sweep(ctx context.Context, client *btrlog.Client, log btrlog.LogInfo) (btrlog.Remains, error) {
 	remains, err := despiteRights(client.Sweep(ctx, log.ID))
 	if err != nil {

@@ -4,13 +4,10 @@ import (
 	"context"
 	"encoding/binary"
 	"fmt"
-	"io"
 	"math/rand/v2"
 	"net"
-	"net/http"
 	"os"
 	"path/filepath"
-	"slices"
 	"strconv"
 	"strings"
 	"syscall"
@@ -246,7 +243,6 @@ func TestNodeGarbage(t *testing.T) {
 	}
 }
 
-// The flag and key of the engine, and its deprecated metrics and status keys.
 func TestNodeKeepsEngineNames(t *testing.T) {
 	t.Parallel()
 	conf := writeFile(t, filepath.Join(t.TempDir(), "conf"), "node.engine = uring\n")
@@ -254,21 +250,5 @@ func TestNodeKeepsEngineNames(t *testing.T) {
 		t.Errorf("node.engine is %q", value)
 	}
 	bad(t, run(t, "", "node", "--engine", "steam"), 2, "auto, plain, uring or threads")
-	_, address := nodeProcess(t, "n1", t.TempDir(), storeURL(t), "--config", conf, "--engine", "auto")
-	for path, names := range map[string][]string{
-		"/metrics": {"btrlog_node_ring_submissions_total{", `engine="plain"`, `call="enter"`},
-		"/status":  {`"Enters"`, `"Submissions"`, `"WriteCalls"`},
-	} {
-		wait.For(t, fmt.Sprint(path, " has ", names), func() bool {
-			resp, err := http.Get("http://" + address + path)
-			if err != nil {
-				t.Fatal(err)
-			}
-			defer func() { _ = resp.Body.Close() }()
-			text, err := io.ReadAll(resp.Body)
-			return err == nil && !slices.ContainsFunc(names, func(s string) bool {
-				return !strings.Contains(string(text), s)
-			})
-		})
-	}
+	nodeProcess(t, "n1", t.TempDir(), storeURL(t), "--config", conf, "--engine", "auto")
 }

@@ -30,38 +30,6 @@ func DeleteLog(ctx context.Context, client *btrlog.Client, name string) error {
 	return checkpointsRemain(ctx, client, log, remains)
 }
 
-// DeleteLogWith is like [DeleteLog], with another way to delete the log itself, such as
-// [btrlog.Client.DeleteHeld].
-//
-// Deprecated: remove gets only a name, which may belong to another log by then. Pass [Format] to
-// [own.DeleteLog].
-func DeleteLogWith(
-	ctx context.Context, client *btrlog.Client, name string, remove func(context.Context, string) error,
-) error {
-	log, err := client.Info(ctx, name)
-	if own.IsOutage(err) {
-		return err
-	}
-	if err != nil {
-		return remove(ctx, name)
-	}
-	if err := checkForks(ctx, client, log); err != nil {
-		return err
-	}
-	if err := remove(ctx, name); err != nil {
-		return err
-	}
-
-	remains, err := client.Sweep(ctx, log.ID)
-	if errors.Is(err, btrlog.ErrDenied) { // The nodes sweep too.
-		return nil
-	}
-	if err != nil {
-		return fmt.Errorf("log %s is deleted, but its checkpoints remain until the nodes remove them: %w", name, err)
-	}
-	return checkpointsRemain(ctx, client, log, remains)
-}
-
 // DeleteCheckpoints completes a [DeleteLog] that has ended after it deleted the log itself. It
 // deletes nothing unless the deletion of the log with this ID is on record. It is safe to repeat.
 func DeleteCheckpoints(ctx context.Context, client *btrlog.Client, id btrlog.LogID) error {

@@ -17,7 +17,7 @@ var outsideGate = []string{"objstore", "internal/network/remote", "lst", "intern
 
 // byName maps the calls that find their log by its name to their number of arguments.
 var byName = map[string]int{
-	"DeleteHeld": 2, "DeleteUnchanged": 2, "Trim": 3, "TrimPosition": 3, "Discard": 4, "DeleteLogWith": 4,
+	"DeleteHeld": 2, "DeleteUnchanged": 2, "Trim": 3, "TrimPosition": 3, "Discard": 4,
 }
 
 // demandEvidence are the usual names of an archive and a folders.Sweeper, which check for
@@ -121,7 +121,7 @@ func bypass(call *ast.CallExpr) string {
 		return ""
 	}
 	name, receiver, arguments := method.Sel.Name, types.ExprString(method.X), len(call.Args)
-	if slices.Contains([]string{"own.Delete", "own.WithoutWriter", "mount.DeleteLog"}, receiver+"."+name) {
+	if slices.Contains([]string{"own.WithoutWriter", "mount.DeleteLog"}, receiver+"."+name) {
 		return named
 	}
 	if arguments == 0 || !isContext(call.Args[0]) {

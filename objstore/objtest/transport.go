@@ -22,10 +22,6 @@ type Remote struct {
 	// StripConditions strips conditions from a request, to simulate a server that ignores them. The
 	// two flags, "absent" and "match", select the conditions to strip.
 	StripConditions func(req *http.Request, absent, match bool)
-	// Deaf applies if StripConditions is nil.
-	//
-	// Deprecated: Use StripConditions.
-	Deaf func(req *http.Request, absent, match bool)
 	// Gone opens a store whose bucket does not exist. If Gone is nil, the test for a missing bucket
 	// is skipped.
 	Gone func(t *testing.T) objstore.Store
@@ -307,7 +303,7 @@ func (r Remote) deaf(t *testing.T) {
 	}{{true, false, "create-if-absent"}, {false, true, "replace-if-match"}} {
 		s := r.open(t, func(req *http.Request, next http.RoundTripper) (*http.Response, error) {
 			own := req.Clone(req.Context())
-			r.stripConditions()(own, c.absent, c.match)
+			r.StripConditions(own, c.absent, c.match)
 			return next.RoundTrip(own)
 		})
 		err := objstore.Probe(t.Context(), s, "probe")

@@ -23,9 +23,8 @@ import (
 // The metrics of a node. docs/METRICS.md is written from this table.
 var (
 	mInfo = gauge("btrlog_node_info", "1",
-		"Always 1. The labels give the node's identity, disk write mode and release. "+
-			"The label engine is deprecated, and always plain.", "node",
-		"incarnation", "cluster", "zone", "durability", "version", "engine")
+		"Always 1. The labels give the node's identity, disk write mode and release.", "node",
+		"incarnation", "cluster", "zone", "durability", "version")
 	mUp        = gauge("btrlog_node_uptime_seconds", "seconds", "Time since the node started.")
 	mLive      = gauge("btrlog_node_healthy", "1", "1 if /healthz reports ok.")
 	mRdy       = gauge("btrlog_node_ready", "1", "1 if /readyz reports ok.")
@@ -138,7 +137,7 @@ var (
 	mDatagrams = counter("btrlog_node_datagrams_total", "datagrams",
 		"UDP datagrams received, sent or dropped. Drops are counted by reason.", "shard", "event")
 	mCalls = counter("btrlog_node_system_calls_total", "calls", "System calls by the shard's thread: poll, "+
-		"receive, send and write. Each commit counts as one write. The call enter is deprecated, and always 0.",
+		"receive, send and write. Each commit counts as one write.",
 		"shard", "call")
 	mPerAppend = gauge("btrlog_node_system_calls_per_append", "calls", "Average system calls per append request "+
 		"since startup, including calls made while idle. Before the first append, this is the total number of calls.",
@@ -168,7 +167,7 @@ var Descs = slices.Concat([]*ours.Desc{mInfo, mUp, mLive, mRdy, mStoreLost, mUnr
 	mWaiting, mCredit, mParked, mFlushQueue, mFlushDue, mFlushes, mCollected, mPacks, mHandovers,
 	mHandoverBytes, mHTTP, mHTTPBytes,
 	mHTTPTotal, mBudget, mMemory, mUsed, mFiles, mReclaimable, mPayload, mStreams, mSpare, mFull, mFullChanges,
-	mWritten, mSyncs, mSnapshots, mDropped, mDatagrams, mCalls, mSubmitted, mPerAppend, mForwarded, mLost,
+	mWritten, mSyncs, mSnapshots, mDropped, mDatagrams, mCalls, mPerAppend, mForwarded, mLost,
 	mRSS, mExpected, mHeap, mGCs, mGCPauses, mGCLongest, mGoroutines}, alertDescs, securityDescs, storecount.Descs,
 	healDescs, zoneDescs, protectionDescs, []*ours.Desc{mFindings}, mirrorDescs)
 
@@ -210,7 +209,7 @@ func (rep *Reporter) Metrics() []ours.Family {
 		return l.Families()
 	}
 	l.Add(mInfo, 1, string(rep.cfg.ID), v.Identity.Incarnation, v.Identity.Cluster, rep.cfg.Zone, rep.cfg.Durability,
-		release.Version, plainEngine)
+		release.Version)
 	addWorkMetrics(&l, v)
 	rep.addSecurityMetrics(&l, v)
 	addZoneMetrics(&l, &v.Zones)
@@ -391,7 +390,6 @@ func (p *shardSample) addMetrics(l *ours.List, name string) {
 	} {
 		l.Add(mCalls, float64(k.n), name, k.call)
 	}
-	addDeprecatedMetrics(l, name)
 	l.Add(mCommits, float64(c.ForcedCommits), name, durabilities[0])
 	l.Add(mCommits, float64(c.Commits-c.ForcedCommits), name, durabilities[1])
 	l.Add(mLogs, float64(m.Active), name, "active")

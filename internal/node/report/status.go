@@ -132,7 +132,6 @@ type StoreStatus struct {
 // SocketStatus describes a shard's socket.
 type SocketStatus struct {
 	ring.Stats
-	DeprecatedCalls
 	LastSendError string `json:",omitempty"` // replaces the error, which JSON cannot encode
 }
 

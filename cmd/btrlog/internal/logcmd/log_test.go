@@ -7,11 +7,10 @@ import (
 	"github.com/btrlog/btrlog"
 )
 
-// Only the deprecated options have no key of their own.
 func TestEveryOptionHasAKey(t *testing.T) {
 	for _, option := range reflect.VisibleFields(reflect.TypeFor[btrlog.LogOptions]()) {
 		_, ok := reflect.TypeFor[optionKeys]().FieldByName(option.Name)
-		if !ok && option.IsExported() && option.Name != "N" && option.Name != "Qw" {
+		if !ok && option.IsExported() {
 			t.Errorf("optionKeys lacks %s", option.Name)
 		}
 	}
