@@ -11,6 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/internal/base/retry"
 )
 
 const (
@@ -243,7 +244,7 @@ func (v *volume) rebuild(ctx context.Context, p past, base manifestName, size ui
 		// ErrNotFound means that the last records are not committed yet.
 		if isPassing(err) || errors.Is(err, btrlog.ErrNotFound) {
 			v.warn("a reader of "+historyName+" waits for the log", err)
-			err = sleep(ctx, beatInterval)
+			err = retry.Sleep(ctx, beatInterval)
 		}
 		if err != nil {
 			return nil, errors.Join(fmt.Errorf("LSN %d: %w", next, err), out.Close())

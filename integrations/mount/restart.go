@@ -19,6 +19,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/internal/base/retry"
 	"github.com/btrlog/btrlog/own"
 )
 
@@ -197,7 +198,7 @@ func (d *daemon) resume(ctx context.Context, descriptor string) error {
 	// The old daemon is gone. Waiting is now better than giving up, which would end the database.
 	for err = d.reopen(ctx, &h); isPassing(err); err = d.reopen(ctx, &h) {
 		d.cfg.Logger.Warn("cannot open the log after the restart; all requests wait", "reason", err)
-		if err := sleep(ctx, time.Second); err != nil {
+		if err := retry.Sleep(ctx, time.Second); err != nil {
 			return err
 		}
 	}

@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/internal/base/retry"
 	"github.com/btrlog/btrlog/own"
 )
 
@@ -168,7 +169,7 @@ func (v *volume) renewLease() bool {
 func (v *volume) keepLease(renewed func(end time.Duration)) {
 	go v.followCommits(renewed)
 	for v.renewLease() {
-		if sleep(v.ctx, time.Duration(v.leaseEnd.Load())-Lease+renewInterval-bootClock()) != nil {
+		if retry.Sleep(v.ctx, time.Duration(v.leaseEnd.Load())-Lease+renewInterval-bootClock()) != nil {
 			return
 		}
 	}
@@ -446,13 +447,4 @@ func (v *volume) close(timeout time.Duration) error {
 // they may be renewed in the meantime.
 func isPassing(err error) bool {
 	return own.IsOutage(err) || errors.Is(err, btrlog.ErrDenied)
-}
-
-func sleep(ctx context.Context, d time.Duration) error {
-	select {
-	case <-ctx.Done():
-		return context.Cause(ctx)
-	case <-time.After(d):
-		return nil
-	}
 }

@@ -8,6 +8,8 @@ import (
 	"unsafe"
 
 	"github.com/hanwen/go-fuse/v2/fuse"
+
+	"github.com/btrlog/btrlog/internal/base/retry"
 )
 
 // The kernel's pages of a file are shared by all processes, and it sends each changed page only
@@ -179,7 +181,7 @@ func (fs *fileSystem) noteWriteBack(ino uint64, cause syscall.Errno) syscall.Err
 
 	// Nobody learns of the failure before the file's attributes have expired, so every later read
 	// asks the daemon. With CacheWrites, invalidate has no effect on reads.
-	_ = sleep(fs.ctx, lostAt+2*cachedTimeout-bootClock()) // If the volume has ended, so have all reads.
+	_ = retry.Sleep(fs.ctx, lostAt+2*cachedTimeout-bootClock()) // If the volume has ended, so have all reads.
 	return cause
 }
 

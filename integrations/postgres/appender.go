@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/internal/base/retry"
 	"github.com/btrlog/btrlog/own"
 )
 
@@ -68,7 +69,7 @@ func (a *appender) keepWaiting(ctx context.Context, err error) bool {
 		return false
 	}
 	a.waiting(err)
-	return !overQuota || sleep(ctx, quotaPause)
+	return !overQuota || retry.Sleep(ctx, quotaPause) == nil
 }
 
 func (a *appender) append(ctx context.Context, position btrlog.Position, record []byte) error {

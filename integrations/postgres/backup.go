@@ -250,7 +250,7 @@ func (j *backupJob) findInterrupted(ctx context.Context) (latest string, err err
 		case time.Since(began) < time.Second:
 			j.Logger.Info("waiting to see whether the last backup is still running", "backup", latest)
 		}
-		if !sleep(ctx, time.Second) {
+		if retry.Sleep(ctx, time.Second) != nil {
 			return "", ctx.Err()
 		}
 	}
@@ -273,7 +273,7 @@ func (j *backupJob) run(ctx context.Context) (err error) {
 		if j.Resume {
 			every = resumableRenewEvery
 		}
-		for sleep(ctx, every) {
+		for retry.Sleep(ctx, every) == nil {
 			if err := j.store.update(ctx, j.renew); err != nil {
 				fail(err)
 			}
@@ -536,7 +536,7 @@ func (j *backupJob) awaitLog(ctx context.Context, lsn LSN) error {
 				"a backup needs a running receiver, so start 'btrlog pg run' and try again",
 				ErrGap, j.Log, lsn, j.Timeline, j.store.Patience)
 		}
-		if !sleep(ctx, pause) {
+		if retry.Sleep(ctx, pause) != nil {
 			return context.Cause(ctx)
 		}
 	}

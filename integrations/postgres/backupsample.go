@@ -5,6 +5,8 @@ import (
 	"context"
 	"fmt"
 	"time"
+
+	"github.com/btrlog/btrlog/internal/base/retry"
 )
 
 // A copy of a server has the same identity and timeline. Only its WAL is different. A backup of
@@ -26,7 +28,7 @@ func (j *backupJob) takeSample(ctx context.Context) (walSample, error) {
 		if err == nil {
 			return walSample{span, wal}, nil
 		}
-		if time.Since(began) > j.store.Patience || !sleep(ctx, time.Second) {
+		if time.Since(began) > j.store.Patience || retry.Sleep(ctx, time.Second) != nil {
 			return walSample{}, fmt.Errorf("cannot read the server's WAL, so it may be a copy of the one that "+
 				"the log follows; try again when the server accepts a replication connection: %w", err)
 		}

@@ -15,6 +15,8 @@ import (
 	"strings"
 	"syscall"
 	"time"
+
+	"github.com/btrlog/btrlog/internal/base/retry"
 )
 
 // PostgreSQL starts one process for each WAL file. A background process, the prefetcher, reads the
@@ -121,7 +123,7 @@ func (p Prefetch) takeFrom(ctx context.Context, run, name string) bool {
 		if next.Size() > size {
 			size, grew = next.Size(), time.Now()
 		}
-		if time.Since(grew) > prefetchStall || !runIsLocked(run) || !sleep(ctx, 2*time.Millisecond) {
+		if time.Since(grew) > prefetchStall || !runIsLocked(run) || retry.Sleep(ctx, 2*time.Millisecond) != nil {
 			return false
 		}
 	}
@@ -273,7 +275,7 @@ func (w *runWriter) awaitBelow(limit int64) error {
 			before, changed = ready, time.Now()
 		}
 		idle := time.Since(changed)
-		if idle > prefetchIdle || !sleep(w.ctx, min(2*time.Millisecond+idle/4, tickEvery)) {
+		if idle > prefetchIdle || retry.Sleep(w.ctx, min(2*time.Millisecond+idle/4, tickEvery)) != nil {
 			return errUnwanted
 		}
 	}

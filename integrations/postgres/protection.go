@@ -79,7 +79,7 @@ func (r *Receiver) watchProtection(ctx context.Context, h host) {
 	defer r.update(func(s *ReceiverStats) { s.Unprotected = "" })
 	source := Source{Slot: r.config.Slot, Name: r.config.Name}
 	// The first pause keeps the query out of a takeover, during which commits wait.
-	for pause := tickEvery; sleep(ctx, pause); pause = protectionEvery {
+	for pause := tickEvery; retry.Sleep(ctx, pause) == nil; pause = protectionEvery {
 		view, err := h.commitView(ctx, r.config.Slot)
 		if err != nil {
 			if ctx.Err() == nil {

@@ -241,10 +241,10 @@ func (r *Receiver) receive(ctx context.Context) error {
 		if !expected && r.wasted > maxPause {
 			// The heartbeats of failed attempts have kept the other receivers from taking over.
 			// Give them a chance to do so.
-			sleep(ctx, min(r.config.TakeoverAfter, r.wasted)+maxPause)
+			_ = retry.Sleep(ctx, min(r.config.TakeoverAfter, r.wasted)+maxPause)
 			r.wasted = 0
 		}
-		sleep(ctx, pause/2+rand.N(pause/2))
+		_ = retry.Sleep(ctx, pause/2+rand.N(pause/2))
 	}
 }
 
@@ -331,7 +331,7 @@ func (r *Receiver) findPrimary(ctx context.Context) (*conn, error) {
 	for _, h := range r.hosts {
 		pause := time.Until(r.refused[h.address].until)
 		wg.Go(func() {
-			for next := retryAfter; sleep(ctx, pause); next = min(2*next, 2*tickEvery) {
+			for next := retryAfter; retry.Sleep(ctx, pause) == nil; next = min(2*next, 2*tickEvery) {
 				c, err := h.connectIfPrimary(ctx, modePhysical, r.config.Name)
 				select {
 				case results <- result{h, c, err}:
@@ -367,15 +367,4 @@ func (r *Receiver) findPrimary(ctx context.Context) (*conn, error) {
 
 func isLoginError(err error) bool {
 	return strings.HasPrefix(sqlState(err), stateClassLogin) || sqlState(err) == stateNoPrivilege
-}
-
-// sleep returns false if ctx has ended.
-func sleep(ctx context.Context, d time.Duration) bool {
-	timer := time.NewTimer(d)
-	defer timer.Stop()
-	select {
-	case <-ctx.Done():
-	case <-timer.C:
-	}
-	return ctx.Err() == nil
 }

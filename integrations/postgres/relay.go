@@ -9,6 +9,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/btrlog/btrlog/internal/base/retry"
 )
 
 const (
@@ -126,7 +128,7 @@ func (r *Receiver) resume(ctx context.Context, c *conn) (*walStream, error) {
 }
 
 func (r *Receiver) keepStandbySlot(ctx context.Context, h host, id Identity) {
-	for pause := time.Duration(0); sleep(ctx, pause); pause = standbySlotsEvery {
+	for pause := time.Duration(0); retry.Sleep(ctx, pause) == nil; pause = standbySlotsEvery {
 		err := advanceStandbySlot(ctx, h, id, r.config.Slot, LSN(r.flushed.Load()))
 		if err != nil && ctx.Err() == nil {
 			r.logger.Repeat(slog.LevelWarn, h.address, "cannot advance the slot on a standby", "error", err)

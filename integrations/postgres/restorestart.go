@@ -16,6 +16,8 @@ import (
 	"strings"
 	"syscall"
 	"time"
+
+	"github.com/btrlog/btrlog/internal/base/retry"
 )
 
 // replayStall is how long Launcher.Start waits for recovery to fetch another segment.
@@ -185,7 +187,7 @@ func (l Launcher) Start(ctx context.Context, id Identity) (Promoted, error) {
 				l.Progress(lsn)
 			}
 		}
-		if !sleep(ctx, tickEvery) {
+		if retry.Sleep(ctx, tickEvery) != nil {
 			return Promoted{}, ctx.Err()
 		}
 	}

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/internal/base/retry"
 	"github.com/btrlog/btrlog/own"
 )
 
@@ -221,7 +222,7 @@ func (r *Receiver) freeSlot(ctx context.Context, h host) error {
 		if held, err := control.terminateSlotUser(ctx, r.config.Slot, pid); err != nil || !held {
 			return err
 		}
-		if !sleep(ctx, retryAfter/4) {
+		if retry.Sleep(ctx, retryAfter/4) != nil {
 			return fmt.Errorf("server process %s did not exit: %w", pid, ctx.Err())
 		}
 	}
@@ -257,7 +258,7 @@ func everyTick(f func()) (stop func()) {
 	ctx, cancel := context.WithCancel(context.Background())
 	var wg sync.WaitGroup
 	wg.Go(func() {
-		for f(); sleep(ctx, tickEvery); {
+		for f(); retry.Sleep(ctx, tickEvery) == nil; {
 			f()
 		}
 	})

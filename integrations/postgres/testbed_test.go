@@ -130,7 +130,7 @@ func (b *testbed) load(db *pgtest.DB) {
 	b.Cleanup(wg.Wait)
 	wg.Go(func() {
 		defer c.Close(b.Context())
-		for err == nil && sleep(b.Context(), 5*time.Millisecond) { // The pause saves CPU time.
+		for pace := time.Tick(5 * time.Millisecond); err == nil; <-pace { // The pause saves CPU time.
 			_, err = pgtest.Exec(b.Context(), c, sql)
 		}
 	})

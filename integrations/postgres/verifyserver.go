@@ -13,6 +13,8 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/btrlog/btrlog/internal/base/retry"
 )
 
 // statementTimeout bounds a statement in the scratch server, which may read a huge table.
@@ -75,7 +77,7 @@ func (s scratchServer) connect(ctx context.Context, database string) (scratchSes
 		}
 		restarting := strings.HasPrefix(sqlState(err), "57P") || errors.Is(err, errSessionLost) ||
 			errors.Is(err, syscall.ECONNRESET) || errors.Is(err, syscall.EPIPE) || errors.Is(err, io.ErrUnexpectedEOF)
-		if !restarting || time.Since(began) > DefaultPatience || !sleep(ctx, tickEvery) {
+		if !restarting || time.Since(began) > DefaultPatience || retry.Sleep(ctx, tickEvery) != nil {
 			return scratchSession{}, err
 		}
 	}

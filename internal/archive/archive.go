@@ -39,6 +39,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/btrlog/btrlog/internal/base/retry"
 	"github.com/btrlog/btrlog/internal/protocol"
 	"github.com/btrlog/btrlog/objstore"
 )
@@ -190,7 +191,7 @@ func New(store objstore.Store, o Options) (*Archive, error) {
 	setDefault(&o.MaxObjects, DefaultMaxObjects)
 	setDefault(&o.PackBytes, MaxPackBytes)
 	if o.Sleep == nil {
-		o.Sleep = sleep
+		o.Sleep = retry.Sleep
 	}
 	if o.Rand == nil {
 		o.Rand = rand.Float64
@@ -205,17 +206,6 @@ func New(store objstore.Store, o Options) (*Archive, error) {
 func setDefault(field *int, value int) {
 	if *field == 0 {
 		*field = value
-	}
-}
-
-func sleep(ctx context.Context, d time.Duration) error {
-	t := time.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-ctx.Done():
-		return ctx.Err()
-	case <-t.C:
-		return nil
 	}
 }
 

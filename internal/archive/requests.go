@@ -1,6 +1,7 @@
 package archive
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -9,6 +10,7 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/btrlog/btrlog/internal/base/retry"
 	"github.com/btrlog/btrlog/internal/base/timelimit"
 	"github.com/btrlog/btrlog/internal/protocol"
 	"github.com/btrlog/btrlog/objstore"
@@ -46,7 +48,10 @@ func clsnOf(k Key, meta map[string]string) protocol.LSN {
 // pause backs off before retry i, counting from 1.
 func (a *Archive) pause(ctx context.Context, i int) error {
 	d := min(backoffMin<<min(i-1, 16), backoffMax)
-	return a.options.Sleep(ctx, d/2+time.Duration(a.options.Rand()*float64(d/2)))
+	if err := a.options.Sleep(ctx, d/2+time.Duration(a.options.Rand()*float64(d/2))); err != nil {
+		return cmp.Or(retry.Ended(ctx), err) // the context's cause must not pass for the archive's error
+	}
+	return nil
 }
 
 // transient reports whether a failed read can be retried.

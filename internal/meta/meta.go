@@ -41,6 +41,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/btrlog/btrlog/internal/base/retry"
 	"github.com/btrlog/btrlog/internal/protocol"
 	"github.com/btrlog/btrlog/objstore"
 )
@@ -163,8 +164,7 @@ func (e *Error) Unwrap() []error {
 	return []error{e.Kind, e.Err}
 }
 
-// Config configures a Catalog. Random, Now and Sleep have no defaults, so that tests always control
-// them.
+// Config configures a Catalog. Random and Now have no defaults, so that tests always control them.
 type Config struct {
 	// Root is the key prefix of all records, without a trailing slash; may be empty.
 	Root string
@@ -174,7 +174,7 @@ type Config struct {
 	// Now returns the wall-clock time for the timestamps in records. The timestamps are
 	// informational only.
 	Now func() time.Time
-	// Sleep waits for d or until ctx ends, and then returns ctx's error.
+	// Sleep waits for d or until ctx ends, and then returns an error. Nil means retry.Sleep.
 	Sleep func(ctx context.Context, d time.Duration) error
 	// Ahead is the number of records that Logs and Nodes read concurrently. With 0 or 1, they read
 	// sequentially on the caller's goroutine.
@@ -207,8 +207,11 @@ type shared struct {
 
 // New returns a Catalog on store. It makes no request.
 func New(store objstore.Store, cfg Config) (*Catalog, error) {
-	if cfg.Random == nil || cfg.Now == nil || cfg.Sleep == nil {
-		return nil, fmt.Errorf("metadata: Config lacks Random, Now or Sleep")
+	if cfg.Random == nil || cfg.Now == nil {
+		return nil, fmt.Errorf("metadata: Config lacks Random or Now")
+	}
+	if cfg.Sleep == nil {
+		cfg.Sleep = retry.Sleep
 	}
 	if cfg.Root != "" {
 		if err := objstore.CheckKey(cfg.Root); err != nil {

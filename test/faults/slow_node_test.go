@@ -193,7 +193,12 @@ func TestQuickLiarIsNotBelieved(t *testing.T) {
 func TestSlowNodesAreHeardInTheEnd(t *testing.T) {
 	t.Parallel()
 	c, _ := namedCluster(t)
-	client := gatedClient(c, func(ctx context.Context, _ string) { _ = conn.Sleep(ctx, conn.AskTimeout*11/10) })
+	client := gatedClient(c, func(ctx context.Context, _ string) {
+		select {
+		case <-time.After(conn.AskTimeout * 11 / 10):
+		case <-ctx.Done():
+		}
+	})
 	tailer := c.Reader(client, "orders")
 	tail := make(chan btrlog.LSN, 1)
 	ctx := cluster.Patient(t)

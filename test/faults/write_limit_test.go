@@ -8,7 +8,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/btrlog/btrlog/internal/client/conn"
 	"github.com/btrlog/btrlog/internal/meta"
 	"github.com/btrlog/btrlog/internal/protocol"
 	"github.com/btrlog/btrlog/internal/testkit/cluster"
@@ -22,7 +21,7 @@ func TestTakeoversGetTheirTurnUnderAWriteLimit(t *testing.T) {
 		store := cluster.NewLimitedStore(memory.New(memory.Options{}))
 		catalog := func(seed uint64) *meta.Catalog {
 			c, err := meta.New(store, meta.Config{Random: rand.New(rand.NewPCG(seed, 0)).Uint64, Now: time.Now,
-				Sleep: conn.Sleep, Polls: true})
+				Polls: true})
 			cluster.Must(t, err)
 			return c
 		}

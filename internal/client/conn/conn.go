@@ -150,7 +150,7 @@ func Connect(ctx context.Context, cfg Config) (*Conn, error) {
 		return fail(failure.ErrUnavailable, err)
 	}
 	catalog, err := meta.New(c.Requests.Metadata.Wrap(c.Store),
-		meta.Config{Root: c.Config.Root, Random: random64, Now: time.Now, Sleep: Sleep, Ahead: ReadAhead, Polls: true})
+		meta.Config{Root: c.Config.Root, Random: random64, Now: time.Now, Ahead: ReadAhead, Polls: true})
 	if err != nil {
 		return fail(failure.ErrInvalid, err)
 	}
@@ -384,18 +384,6 @@ func random64() uint64 {
 	var b [8]byte
 	rand.Read(b[:]) // never fails: the program ends instead
 	return binary.LittleEndian.Uint64(b[:])
-}
-
-// Sleep waits for d. If ctx ends first, it returns the error of ctx.
-func Sleep(ctx context.Context, d time.Duration) error {
-	t := time.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-t.C:
-		return nil
-	case <-ctx.Done():
-		return ctx.Err()
-	}
 }
 
 // Finish converts the error of a call to an *Error. The kind is ErrClosed if the client has been

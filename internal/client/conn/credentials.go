@@ -9,6 +9,7 @@ import (
 
 	"github.com/btrlog/btrlog/internal/archive"
 	"github.com/btrlog/btrlog/internal/auth"
+	"github.com/btrlog/btrlog/internal/base/retry"
 	"github.com/btrlog/btrlog/internal/base/timelimit"
 	"github.com/btrlog/btrlog/internal/client/failure"
 	"github.com/btrlog/btrlog/internal/network/transport"
@@ -89,7 +90,7 @@ func (p *Pacer) Wait(ctx context.Context, d time.Duration) bool {
 	}
 	p.Left -= d
 	defer timelimit.Pause(ctx)()
-	return Sleep(ctx, d) == nil
+	return retry.Sleep(ctx, d) == nil
 }
 
 // nodeStore is the object store as the nodes serve it. If a quota refuses a request only briefly,

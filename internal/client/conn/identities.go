@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog/internal/base/hazard"
+	"github.com/btrlog/btrlog/internal/base/retry"
 	"github.com/btrlog/btrlog/internal/client/failure"
 	"github.com/btrlog/btrlog/internal/meta"
 	"github.com/btrlog/btrlog/internal/network/transport"
@@ -152,7 +153,7 @@ func (c *Conn) learnRoot(ctx context.Context, urls []string) (*introductions, er
 			return in, err
 		}
 		waiting = err
-		if Sleep(ctx, startingPause) != nil {
+		if retry.Sleep(ctx, startingPause) != nil {
 			return nil, waiting
 		}
 	}

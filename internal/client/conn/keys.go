@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"time"
 
+	"github.com/btrlog/btrlog/internal/base/retry"
 	"github.com/btrlog/btrlog/internal/client/encrypt"
 	"github.com/btrlog/btrlog/internal/client/failure"
 	"github.com/btrlog/btrlog/internal/meta"
@@ -22,7 +23,7 @@ func (c *Conn) watchKeys() {
 		return
 	}
 	c.Transport.Go(func() {
-		for Sleep(c.Ctx, keyReloadInterval) == nil {
+		for retry.Sleep(c.Ctx, keyReloadInterval) == nil {
 			if err := c.Config.Keys.Reload(); err != nil {
 				c.Log.Repeat(slog.LevelWarn, "keys", "btrlog: cannot reload the key file; keeping the old keys",
 					"error", err)

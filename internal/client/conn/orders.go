@@ -13,6 +13,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/btrlog/btrlog/internal/base/retry"
 	"github.com/btrlog/btrlog/internal/meta"
 	"github.com/btrlog/btrlog/internal/network/transport"
 	"github.com/btrlog/btrlog/internal/network/wire"
@@ -65,7 +66,7 @@ func (c *Conn) FollowOrders() {
 func (c *Conn) pollOrders() {
 	var contacts, claims []string
 	cursor, failures, turn := "", 0, int(random64()>>33)
-	for pause := firstPoll; Sleep(c.Ctx, pause) == nil; {
+	for pause := firstPoll; retry.Sleep(c.Ctx, pause) == nil; {
 		all := slices.Concat(contacts, c.Transport.HTTPAddresses(), c.givenNodes())
 		slices.Sort(all)
 		all = slices.Compact(all) // a silent node must cost only one timeout
@@ -160,7 +161,7 @@ func (c *Conn) CallHealer(ctx context.Context, log string) {
 		return
 	}
 	c.Transport.Go(func() {
-		for pause := time.Second; pause <= lastCallPause && Sleep(c.Ctx, pause) == nil; pause *= 2 {
+		for pause := time.Second; pause <= lastCallPause && retry.Sleep(c.Ctx, pause) == nil; pause *= 2 {
 			if c.tellHealer(c.Ctx, log) {
 				return
 			}

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog/internal/auth"
+	"github.com/btrlog/btrlog/internal/base/retry"
 	"github.com/btrlog/btrlog/internal/client/failure"
 	"github.com/btrlog/btrlog/internal/meta"
 	"github.com/btrlog/btrlog/internal/network/transport"
@@ -110,7 +111,7 @@ func (c *Conn) learnRights(ctx context.Context, m *auth.Material) (*knownRights,
 		if err == nil {
 			return &knownRights{of: m, id: id, asked: time.Now()}, nil
 		}
-		if errors.Is(err, failure.ErrDenied) || Sleep(ctx, pollPause) != nil {
+		if errors.Is(err, failure.ErrDenied) || retry.Sleep(ctx, pollPause) != nil {
 			return nil, err
 		}
 		// The given nodes may have been replaced since the client connected.

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/btrlog/btrlog/internal/base/retry"
 	"github.com/btrlog/btrlog/internal/client/conn"
 	"github.com/btrlog/btrlog/internal/client/failure"
 	"github.com/btrlog/btrlog/internal/meta"
@@ -64,7 +65,7 @@ func (c *Client) CheckFence(ctx context.Context, op string, rec *meta.LogRecord)
 		if answered >= need {
 			return nil
 		}
-		if len(members)-len(e.Replaced) < need || conn.Sleep(ctx, rollCallPause) != nil {
+		if len(members)-len(e.Replaced) < need || retry.Sleep(ctx, rollCallPause) != nil {
 			e.Err = fmt.Errorf("%d of %d recorded nodes answered, need %d", answered, len(members), need)
 			return e
 		}

@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/btrlog/btrlog/internal/client/conn"
+	"github.com/btrlog/btrlog/internal/base/retry"
 	"github.com/btrlog/btrlog/internal/client/failure"
 	"github.com/btrlog/btrlog/internal/client/read"
 	"github.com/btrlog/btrlog/internal/protocol"
@@ -31,8 +31,8 @@ func (c *Client) giveUpLastRecords(
 	if _, err = r.MarkAt(ctx, op, tail, false); !errors.Is(err, failure.ErrDataLoss) {
 		return t, err
 	}
-	if err := conn.Sleep(ctx, time.Until(began.Add(c.ListingLag()))); err != nil {
-		return nil, err
+	if retry.Sleep(ctx, time.Until(began.Add(c.ListingLag()))) != nil {
+		return nil, ctx.Err()
 	}
 	last, err := r.MarkAt(ctx, op, tail, true)
 	if err != nil {

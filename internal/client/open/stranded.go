@@ -7,7 +7,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/btrlog/btrlog/internal/client/conn"
+	"github.com/btrlog/btrlog/internal/base/retry"
 	"github.com/btrlog/btrlog/internal/meta"
 )
 
@@ -25,7 +25,7 @@ func (call *openCall) watchTarget(ctx context.Context, rec *meta.LogRecord, qw i
 	ctx, cancel := context.WithCancel(ctx)
 	var running sync.WaitGroup
 	running.Go(func() {
-		for conn.Sleep(ctx, strandedEvery) == nil {
+		for retry.Sleep(ctx, strandedEvery) == nil {
 			if call.isStranded(ctx, rec, qw) {
 				call.strand()
 				return

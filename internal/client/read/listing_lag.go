@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog/internal/archive"
-	"github.com/btrlog/btrlog/internal/client/conn"
+	"github.com/btrlog/btrlog/internal/base/retry"
 	"github.com/btrlog/btrlog/internal/client/failure"
 	"github.com/btrlog/btrlog/internal/protocol"
 )
@@ -81,7 +81,7 @@ func (r *Reader) awaitListing(ctx context.Context, op string, x protocol.LSN, mi
 	if miss.until.IsZero() {
 		miss.until, _ = ctx.Deadline() // the caller's, or Config.Timeout from now on
 	}
-	if time.Now().Before(miss.until) && conn.Sleep(ctx, min(retryPause<<min(miss.lookups, 10),
+	if time.Now().Before(miss.until) && retry.Sleep(ctx, min(retryPause<<min(miss.lookups, 10),
 		maxListingPause)) == nil {
 		return nil
 	}

@@ -367,7 +367,7 @@ func (r *Reader) fetch(
 			}
 			continue
 		}
-		if conn.Sleep(ctx, retryPause) != nil {
+		if retry.Sleep(ctx, retryPause) != nil {
 			if before != nil {
 				silent = before // the last round was cut short
 			}

@@ -8,7 +8,6 @@ import (
 
 	"github.com/btrlog/btrlog/internal/base/retry"
 	"github.com/btrlog/btrlog/internal/base/timelimit"
-	"github.com/btrlog/btrlog/internal/client/conn"
 	"github.com/btrlog/btrlog/internal/client/failure"
 	"github.com/btrlog/btrlog/internal/protocol"
 )
@@ -395,7 +394,7 @@ func (p *pollState) outage(ctx context.Context, err error) {
 		p.inOutage = true
 		p.reader.client.Log.Warn("btrlog: follower waits for the cluster", "log", p.reader.name, "error", err)
 	}
-	_ = conn.Sleep(ctx, maxPoll) // the caller checks ctx
+	_ = retry.Sleep(ctx, maxPoll) // the caller checks ctx
 }
 
 // wait long-polls one node for records starting at the LSN "next". It sends any records to the sink
@@ -403,7 +402,7 @@ func (p *pollState) outage(ctx context.Context, err error) {
 func (p *pollState) wait(ctx context.Context, next protocol.LSN, out *sink) (protocol.LSN, error) {
 	r := p.reader
 	if r.archiveOnly {
-		_ = conn.Sleep(ctx, reloadInterval) // the caller checks ctx
+		_ = retry.Sleep(ctx, reloadInterval) // the caller checks ctx
 		return next, nil
 	}
 	if err := p.watchMetadata(); err != nil {
@@ -412,7 +411,7 @@ func (p *pollState) wait(ctx context.Context, next protocol.LSN, out *sink) (pro
 	v := r.View()
 	if len(v.Ensemble) == 0 { // no node can hold a poll for a log that was never opened
 		p.unopened.First, p.unopened.Longest = maxPoll, reloadInterval
-		_ = conn.Sleep(ctx, p.unopened.Next()) // the caller checks ctx, and rereads the metadata
+		_ = retry.Sleep(ctx, p.unopened.Next()) // the caller checks ctx, and rereads the metadata
 		return next, nil
 	}
 	poll, cancel := context.WithCancel(ctx)
@@ -448,7 +447,7 @@ func (p *pollState) wait(ctx context.Context, next protocol.LSN, out *sink) (pro
 	// The next call to produce asks the other nodes. Back off if this node replied immediately, to
 	// avoid a busy loop.
 	if time.Since(begin) < p.pause {
-		_ = conn.Sleep(ctx, p.pause)
+		_ = retry.Sleep(ctx, p.pause)
 		p.pause = min(2*p.pause, maxPoll)
 	}
 	return next, nil

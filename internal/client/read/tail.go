@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/btrlog/btrlog/internal/base/retry"
 	"github.com/btrlog/btrlog/internal/client/conn"
 	"github.com/btrlog/btrlog/internal/client/failure"
 	"github.com/btrlog/btrlog/internal/protocol"
@@ -74,7 +75,7 @@ func (r *Reader) tail(ctx context.Context, op string) (protocol.LSN, error) {
 		if why != "" {
 			last.From, last.To, last.Err = tail+1, bound.highest, failure.Reworded(why, failure.ErrUndecided)
 		}
-		if conn.Sleep(ctx, retryPause) != nil {
+		if retry.Sleep(ctx, retryPause) != nil {
 			return 0, last
 		}
 		// An open may have moved the log or decided the remaining LSNs.

@@ -6,8 +6,8 @@ import (
 	"log/slog"
 	"time"
 
+	"github.com/btrlog/btrlog/internal/base/retry"
 	"github.com/btrlog/btrlog/internal/base/timelimit"
-	"github.com/btrlog/btrlog/internal/client/conn"
 	"github.com/btrlog/btrlog/internal/client/failure"
 	"github.com/btrlog/btrlog/internal/client/open"
 	"github.com/btrlog/btrlog/internal/meta"
@@ -108,7 +108,7 @@ func (w *Writer) mend() {
 		if err != nil && (read || !errors.Is(err, context.Canceled)) {
 			w.client.Log.Repeat(slog.LevelWarn, w.name, "btrlog: the writer cannot check or reopen its log; "+
 				"it keeps trying", "log", w.name, "error", err)
-			_ = conn.Sleep(w.ctx, time.Duration(min(try, 20))*100*time.Millisecond) // the loop checks ctx
+			_ = retry.Sleep(w.ctx, time.Duration(min(try, 20))*100*time.Millisecond) // the loop checks ctx
 		}
 	}
 }
@@ -196,7 +196,7 @@ func (w *Writer) moveByItself(from protocol.Epoch, to *open.Options) error {
 // watchTarget gives up a move whose new nodes no longer form a write quorum. The nodes of a zone
 // often fail one after the other, and appends would otherwise wait until the move's deadline.
 func (w *Writer) watchTarget(ctx context.Context, giveUp func(), rec *meta.LogRecord, to *open.Options) {
-	for misses := 0; conn.Sleep(ctx, time.Second) == nil; {
+	for misses := 0; retry.Sleep(ctx, time.Second) == nil; {
 		var e *failure.Error
 		if err := w.opens.Reachable(ctx, "move", rec, to); !errors.As(err, &e) || len(e.Missing) == 0 {
 			misses = 0

@@ -5,7 +5,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/btrlog/btrlog/internal/client/conn"
+	"github.com/btrlog/btrlog/internal/base/retry"
 	"github.com/btrlog/btrlog/internal/meta"
 )
 
@@ -34,5 +34,5 @@ func (y *yielding) wait(ctx context.Context, rec *meta.LogRecord, took time.Dura
 		return false
 	}
 	y.revision = rec.Revision
-	return conn.Sleep(ctx, min(max(yieldReads*took, leastYield), mostYield)) == nil
+	return retry.Sleep(ctx, min(max(yieldReads*took, leastYield), mostYield)) == nil
 }

@@ -29,6 +29,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/btrlog/btrlog/internal/base/retry"
 	"github.com/btrlog/btrlog/internal/base/slowlock"
 	"github.com/btrlog/btrlog/internal/base/sparselog"
 	"github.com/btrlog/btrlog/internal/cluster/events"
@@ -217,7 +218,7 @@ func (h *Healer) Run() {
 	// A node that knows no nodes yet would note in the lease that it has no majority, and the next
 	// node would take the lease away.
 	for end := time.Now().Add(time.Second); len(h.host.Peers()) == 0 && time.Now().Before(end); {
-		if !sleep(h.ctx, 10*time.Millisecond) {
+		if retry.Sleep(h.ctx, 10*time.Millisecond) != nil {
 			break
 		}
 	}
@@ -263,7 +264,7 @@ func (h *Healer) awaitElection() {
 	}
 	answered, seemedDead := answers(), seemsDead()
 	for end := time.Now().Add(h.cfg.term() / 3); time.Now().Before(end); {
-		if !sleep(h.ctx, min(time.Until(end), time.Second)) {
+		if retry.Sleep(h.ctx, min(time.Until(end), time.Second)) != nil {
 			return
 		}
 		now := answers()
@@ -389,16 +390,4 @@ func (h *Healer) connect(ctx context.Context) (Client, error) {
 		h.client = c
 	}
 	return c, err
-}
-
-// sleep reports whether it has waited for d before ctx ended.
-func sleep(ctx context.Context, d time.Duration) bool {
-	t := time.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-t.C:
-		return true
-	case <-ctx.Done():
-		return false
-	}
 }

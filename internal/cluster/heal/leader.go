@@ -12,6 +12,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/btrlog/btrlog/internal/base/retry"
 	"github.com/btrlog/btrlog/internal/base/slowlock"
 	"github.com/btrlog/btrlog/internal/cluster/events"
 	"github.com/btrlog/btrlog/internal/meta"
@@ -146,7 +147,7 @@ func (l *leader) watchNodes() {
 			l.mu.Lock()
 			l.joined = true
 			l.mu.Unlock()
-			sleep(l.ctx, time.Second)
+			_ = retry.Sleep(l.ctx, time.Second)
 		}
 	}
 	l.look()
@@ -169,7 +170,7 @@ func (l *leader) settle() error {
 		errs = append(errs, l.mark(ctx, p))
 	}
 	if len(failed) < len(v.overdue) {
-		sleep(ctx, time.Second) // another node hears it, so do not ask again at once
+		_ = retry.Sleep(ctx, time.Second) // another node hears it, so do not ask again at once
 	}
 	if len(errs) > 0 {
 		errs = append(errs, l.host.Refresh(ctx))

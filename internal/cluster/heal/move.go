@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/btrlog/btrlog/internal/base/retry"
 	"github.com/btrlog/btrlog/internal/base/timelimit"
 	"github.com/btrlog/btrlog/internal/meta/placement"
 	"github.com/btrlog/btrlog/internal/network/wire"
@@ -114,7 +115,7 @@ func (l *leader) pace() bool {
 	}
 	l.nextMove = at.Add(swapsPerMove * time.Second / time.Duration(l.cfg.SwapsPerSecond))
 	l.mu.Unlock()
-	return sleep(l.ctx, time.Until(at))
+	return retry.Sleep(l.ctx, time.Until(at)) == nil
 }
 
 // feasible returns an error unless enough nodes answer for the move to succeed. A move that fails
@@ -144,7 +145,7 @@ func (l *leader) feasible(from *logState, to placement.Layout) error {
 func (l *leader) awaitWriter(ctx context.Context, t *task, epoch protocol.Epoch) (bool, error) {
 	began := time.Now()
 	for pause := 4 * busyTick; ; pause = min(pause+pause/2, time.Second) {
-		if !sleep(ctx, pause) {
+		if retry.Sleep(ctx, pause) != nil {
 			return false, cmp.Or(l.ctx.Err(), l.stillClaimed(t, epoch))
 		}
 		l.mu.Lock()

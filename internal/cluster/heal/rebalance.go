@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/btrlog/btrlog/internal/base/retry"
 	"github.com/btrlog/btrlog/internal/meta"
 	"github.com/btrlog/btrlog/internal/meta/placement"
 	"github.com/btrlog/btrlog/internal/protocol"
@@ -61,7 +62,7 @@ func (l *leader) rebalance(ctx context.Context, start bool) (*Balance, error) {
 	if err != nil {
 		return nil, err
 	}
-	sleep(ctx, time.Second-time.Since(began))
+	_ = retry.Sleep(ctx, time.Second-time.Since(began))
 	apart, second := time.Since(began), l.usage(ctx, nil)
 	if ctx.Err() != nil {
 		return nil, ctx.Err() // the samples are incomplete
@@ -184,7 +185,7 @@ func (l *leader) replanCount() int {
 
 // noteEnd renews the lease when a rebalance has ended, or the next leader would start it again.
 func (l *leader) noteEnd() {
-	for sleep(l.ctx, idleTick) {
+	for retry.Sleep(l.ctx, idleTick) == nil {
 		// Run holds leasing while it waits for this function, so elect runs apart from it.
 		if lease, _ := l.current(); lease.Record.Rebalancing && !l.rebalancing() {
 			done := make(chan error, 1)
@@ -204,7 +205,7 @@ func (l *leader) replanned() bool { return !l.status().Replanning }
 func (l *leader) resumeRebalance() {
 	// A plan leaves out the logs of silent nodes, and the earlier leader may only be restarting.
 	patience := time.Now().Add(l.cfg.term())
-	for pause := busyTick; sleep(l.ctx, pause); {
+	for pause := busyTick; retry.Sleep(l.ctx, pause) == nil; {
 		l.mu.Lock()
 		replanning, waiting := l.replanning, l.waiting
 		silent := len(l.peers) == 0 || slices.ContainsFunc(l.peers, func(p Peer) bool {

@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/btrlog/btrlog/internal/base/retry"
 	"github.com/btrlog/btrlog/internal/base/timelimit"
 	"github.com/btrlog/btrlog/internal/meta"
 	"github.com/btrlog/btrlog/internal/meta/index"
@@ -30,7 +31,7 @@ func (l *leader) scan(number int) {
 	err := l.findTasks()
 	if err != nil && l.ctx.Err() == nil {
 		l.log.Repeat(slog.LevelWarn, "", "the healer cannot list the logs", "error", err)
-		sleep(l.ctx, storeTimeout/2)
+		_ = retry.Sleep(l.ctx, storeTimeout/2)
 	}
 	l.mu.Lock()
 	l.scanning = false

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/btrlog/btrlog/internal/base/retry"
 	"github.com/btrlog/btrlog/internal/cluster/events"
 	"github.com/btrlog/btrlog/internal/meta"
 	"github.com/btrlog/btrlog/internal/meta/placement"
@@ -228,7 +229,7 @@ func (l *leader) replace(ctx context.Context, p Peer, r *Request) error {
 func (l *leader) othersHear(ctx context.Context, p Peer) bool {
 	// The witnesses may have heard a node that has just died. Its next heartbeat is due by then.
 	const margin = 1500 * time.Millisecond
-	sleep(ctx, 2*margin-p.Silence)
+	_ = retry.Sleep(ctx, 2*margin-p.Silence)
 	longAgo := func(_ *Peer, ago time.Duration) bool { return ago > margin }
 	return len(l.unheard(ctx, l.host.Peers(), []Peer{p}, longAgo)) == 0
 }

@@ -384,7 +384,7 @@ func (rep *Reporter) assess(ctx context.Context) *Assessed {
 
 // surveyAnyhow surveys the cluster, if need be without the object store.
 func (rep *Reporter) surveyAnyhow(ctx context.Context, v *Snapshot) (*survey.Survey, error) {
-	cfg := survey.Config{Catalog: rep.catalog, Ask: rep.askLiving, Sleep: sleep, Timeout: storePatience,
+	cfg := survey.Config{Catalog: rep.catalog, Ask: rep.askLiving, Sleep: retry.Sleep, Timeout: storePatience,
 		Memory: &rep.assessor.memory, Index: rep.index, ListedWithin: listEvery, Now: time.Now}
 	fault := rep.storeOf(v)
 	if fault.Fault != health.StoreLost && fault.Fault != health.StoreDown {

@@ -16,8 +16,7 @@ import (
 // A run with a short limit blames a sound disk. A caller who allows more time must not get that
 // result.
 func TestExaminationWithShorterLimitIsNotShared(t *testing.T) {
-	catalog, err := meta.New(memory.New(memory.Options{}), meta.Config{Random: rand.Uint64, Now: time.Now,
-		Sleep: sleep})
+	catalog, err := meta.New(memory.New(memory.Options{}), meta.Config{Random: rand.Uint64, Now: time.Now})
 	if err != nil {
 		t.Fatal(err)
 	}

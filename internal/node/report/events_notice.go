@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog/internal/auth"
+	"github.com/btrlog/btrlog/internal/base/retry"
 	"github.com/btrlog/btrlog/internal/cluster/events"
 	"github.com/btrlog/btrlog/internal/protocol"
 )
@@ -160,7 +161,7 @@ func (rep *Reporter) refusals(s protocol.Status) (total uint64) {
 // noticeEvents records the shards' events until ctx ends.
 func (rep *Reporter) noticeEvents(ctx context.Context) {
 	var s noticer
-	for sleep(ctx, noticeEvery) == nil {
+	for retry.Sleep(ctx, noticeEvery) == nil {
 		rep.notice(&s, time.Now())
 	}
 	rep.notice(&s, time.Now().Add(refusalsEvery)) // report what was held back

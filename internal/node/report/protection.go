@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/btrlog/btrlog/internal/base/retry"
 	"github.com/btrlog/btrlog/internal/cluster/health"
 	"github.com/btrlog/btrlog/internal/cluster/protection"
 	"github.com/btrlog/btrlog/internal/meta/placement"
@@ -144,7 +145,7 @@ func (b *belowSince) get() map[ensembleKey]protocol.Time {
 // its profile even if nobody asks.
 func (rep *Reporter) watchProtection(ctx context.Context) {
 	var seen *protocol.Living
-	for i := 0; sleep(ctx, rep.cfg.PeerInterval) == nil; i++ {
+	for i := 0; retry.Sleep(ctx, rep.cfg.PeerInterval) == nil; i++ {
 		every := quickProtectionEvery
 		if logs := rep.mostLogs(); logs > WalkSlice {
 			every = max(protectionEvery, logs/logsPerInterval)

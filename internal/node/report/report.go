@@ -205,14 +205,3 @@ func (t *Shard) Open(core *shard.Core, dir string, recovery *lst.RecoveryReport)
 	t.makeWalks()
 	return []Walk{&t.statuses, &t.briefs, &t.ids, &t.ranker, &t.samples}
 }
-
-func sleep(ctx context.Context, d time.Duration) error {
-	timer := time.NewTimer(d)
-	defer timer.Stop()
-	select {
-	case <-ctx.Done():
-		return ctx.Err()
-	case <-timer.C:
-		return nil
-	}
-}

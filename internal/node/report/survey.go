@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog/internal/auth"
+	"github.com/btrlog/btrlog/internal/base/retry"
 	"github.com/btrlog/btrlog/internal/cluster/survey"
 	"github.com/btrlog/btrlog/internal/meta"
 	"github.com/btrlog/btrlog/internal/network/hostnet"
@@ -51,7 +52,7 @@ func (rep *Reporter) Survey(ctx context.Context) (*survey.Survey, error) {
 		case <-ctx.Done():
 		}
 	}()
-	return survey.Take(ctx, survey.Config{Catalog: rep.catalog, Ask: rep.askAll, Sleep: sleep, Now: time.Now,
+	return survey.Take(ctx, survey.Config{Catalog: rep.catalog, Ask: rep.askAll, Sleep: retry.Sleep, Now: time.Now,
 		Timeout: SurveyTimeout / 4, Index: rep.index})
 }
 

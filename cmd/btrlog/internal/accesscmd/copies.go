@@ -11,6 +11,7 @@ import (
 
 	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
 	"github.com/btrlog/btrlog/internal/auth"
+	"github.com/btrlog/btrlog/internal/base/retry"
 	"github.com/btrlog/btrlog/internal/meta"
 )
 
@@ -40,7 +41,7 @@ func (r *reach) await(ctx context.Context, cat *meta.Catalog, revision int64, ti
 	ctx, cancel := context.WithTimeout(ctx, max(timeout, carriedWithin))
 	defer cancel()
 	var obstacle error
-	for waits := true; waits; waits = cli.SleepFor(ctx, receiptPoll) == nil {
+	for waits := true; waits; waits = retry.Sleep(ctx, receiptPoll) == nil {
 		receipts, err := cat.Receipts(ctx)
 		if err == nil {
 			if obstacle = obstacleIn(receipts, revision); obstacle == nil {

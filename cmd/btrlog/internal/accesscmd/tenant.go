@@ -19,6 +19,7 @@ import (
 	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
 	"github.com/btrlog/btrlog/internal/auth"
 	"github.com/btrlog/btrlog/internal/base/input"
+	"github.com/btrlog/btrlog/internal/base/retry"
 	"github.com/btrlog/btrlog/internal/meta"
 	"github.com/btrlog/btrlog/internal/node"
 )
@@ -123,7 +124,7 @@ func tenantSet(c *cli.Connection) *cobra.Command {
 			if o.revoke {
 				// A credential's time of issue is in whole seconds. Wait for the next second, so
 				// that a credential issued after this command is valid.
-				_ = cli.SleepFor(ctx, time.Until(now.Add(time.Second))) // the change is done either way
+				_ = retry.Sleep(ctx, time.Until(now.Add(time.Second))) // the change is done either way
 			}
 			err = printTenants(cmd.OutOrStdout(), o.json, &p.Policy, []string{name})
 			if o.revoke {

@@ -12,6 +12,7 @@ import (
 
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
+	"github.com/btrlog/btrlog/internal/base/retry"
 	"github.com/btrlog/btrlog/internal/cluster/health"
 	"github.com/btrlog/btrlog/internal/cluster/survey"
 	"github.com/btrlog/btrlog/internal/meta"
@@ -121,7 +122,7 @@ func outageAt(ctx context.Context, c *cli.Connection, address string, cause erro
 func (o *Outage) Survey(ctx context.Context, c *cli.Connection) (*Report, error) {
 	rep := newReport(c)
 	s, err := survey.FromNodes(ctx, survey.Config{Ask: rep.asker(c, min(c.Timeout, cli.ReplyTimeout)),
-		Sleep: cli.SleepFor, Now: time.Now}, o.Nodes, o.Store)
+		Sleep: retry.Sleep, Now: time.Now}, o.Nodes, o.Store)
 	if err != nil {
 		return nil, err
 	}

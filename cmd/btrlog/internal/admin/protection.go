@@ -14,6 +14,7 @@ import (
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
 	"github.com/btrlog/btrlog/internal/auth"
+	"github.com/btrlog/btrlog/internal/base/retry"
 	"github.com/btrlog/btrlog/internal/cluster/protection"
 	"github.com/btrlog/btrlog/internal/cluster/survey"
 	"github.com/btrlog/btrlog/internal/meta"
@@ -122,7 +123,7 @@ func (rep *Report) Take(
 	if err != nil {
 		return nil, err
 	}
-	s, err := survey.Take(ctx, survey.Config{Catalog: cat, Ask: rep.asker(c, limit), Sleep: cli.SleepFor,
+	s, err := survey.Take(ctx, survey.Config{Catalog: cat, Ask: rep.asker(c, limit), Sleep: retry.Sleep,
 		Timeout: c.Timeout, Only: only, ListedWithin: rep.listedWithin, Now: time.Now})
 	if e := (*meta.Error)(nil); errors.Is(err, meta.ErrUnavailable) && errors.As(err, &e) {
 		failure := &btrlog.Error{Op: e.Op + " " + e.Object, Kind: btrlog.ErrUnavailable, Retryable: true, Err: e.Err}

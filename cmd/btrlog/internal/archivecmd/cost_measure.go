@@ -12,6 +12,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
+	"github.com/btrlog/btrlog/internal/base/retry"
 	"github.com/btrlog/btrlog/internal/ops/cost"
 )
 
@@ -43,7 +44,7 @@ func (m *costMeasure) run(cmd *cobra.Command, p cost.Prices, w cost.Workload, as
 		return err
 	}
 	done := cli.NoticeAfter(cmd.ErrOrStderr(), fmt.Sprintf("counting object store requests for %v", m.time), 0)
-	err = cli.SleepFor(ctx, m.time)
+	err = retry.Sleep(ctx, m.time)
 	done()
 	if err != nil {
 		return cli.ErrInterrupted

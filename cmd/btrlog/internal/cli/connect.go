@@ -16,6 +16,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/internal/base/retry"
 	"github.com/btrlog/btrlog/internal/meta"
 	"github.com/btrlog/btrlog/objstore"
 	"github.com/btrlog/btrlog/objstore/localdir"
@@ -318,18 +319,6 @@ func DaemonLogger(cmd *cobra.Command, verbose, json bool, level slog.Level) *slo
 	return slog.New(slog.NewTextHandler(out, &slog.HandlerOptions{Level: level}))
 }
 
-// SleepFor waits for d. If ctx ends first, it returns the context's error.
-func SleepFor(ctx context.Context, d time.Duration) error {
-	t := time.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-t.C:
-		return nil
-	case <-ctx.Done():
-		return ctx.Err()
-	}
-}
-
 // ReplyTimeout caps the wait for one node's reply, even if --timeout is longer.
 const ReplyTimeout = 5 * time.Second
 
@@ -346,7 +335,7 @@ func HTTPAddress(n btrlog.NodeInfo) string { return cmp.Or(n.HTTP, n.UDP) }
 func OpenCatalog(client *btrlog.Client) (*meta.Catalog, error) {
 	store, prefix := client.ObjectStore()
 	return meta.New(store, meta.Config{
-		Root: strings.TrimSuffix(prefix, "/"), Now: time.Now, Random: Random64, Sleep: SleepFor, Ahead: 128,
+		Root: strings.TrimSuffix(prefix, "/"), Now: time.Now, Random: Random64, Sleep: retry.Sleep, Ahead: 128,
 	})
 }
 

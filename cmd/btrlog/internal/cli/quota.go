@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/internal/base/retry"
 )
 
 // quotaPatience is how long one call may be refused by a quota. A limit on unarchived bytes can
@@ -39,5 +40,5 @@ func (q *QuotaWait) Again(ctx context.Context, err error) bool {
 		}
 	}
 	wait := max(e.RetryAfter, 50*time.Millisecond)
-	return time.Since(q.since)+wait < quotaPatience && SleepFor(ctx, wait) == nil
+	return time.Since(q.since)+wait < quotaPatience && retry.Sleep(ctx, wait) == nil
 }

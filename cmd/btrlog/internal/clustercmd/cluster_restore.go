@@ -16,6 +16,7 @@ import (
 	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
 	"github.com/btrlog/btrlog/cmd/btrlog/internal/restoreplan"
 	"github.com/btrlog/btrlog/internal/base/inorder"
+	"github.com/btrlog/btrlog/internal/base/retry"
 )
 
 const restoreLong = `Move every log off the nodes whose disks are gone for good, and continue it with the
@@ -180,7 +181,7 @@ func awaitListings(ctx context.Context, progress io.Writer, lag time.Duration) e
 		left := time.Until(end)
 		_, _ = fmt.Fprintf(progress, "waiting %v until the store lists the last objects of the lost nodes\n",
 			left.Round(time.Second))
-		if err := cli.SleepFor(ctx, min(left, progressEvery)); err != nil {
+		if err := retry.Sleep(ctx, min(left, progressEvery)); err != nil {
 			return err
 		}
 	}

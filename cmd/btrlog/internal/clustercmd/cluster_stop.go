@@ -19,6 +19,7 @@ import (
 	"github.com/btrlog/btrlog/cmd/btrlog/internal/admin"
 	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
 	"github.com/btrlog/btrlog/internal/auth"
+	"github.com/btrlog/btrlog/internal/base/retry"
 	"github.com/btrlog/btrlog/internal/cluster/survey"
 	"github.com/btrlog/btrlog/internal/node"
 	"github.com/btrlog/btrlog/internal/node/report"
@@ -145,7 +146,7 @@ func (k *stopChecker) await(
 			return v, why, err
 		}
 		tell(why)
-		if err := cli.SleepFor(ctx, min(pollEvery, time.Until(end))); err != nil {
+		if err := retry.Sleep(ctx, min(pollEvery, time.Until(end))); err != nil {
 			return nil, "", err
 		}
 	}

@@ -19,6 +19,7 @@ import (
 	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
 	"github.com/btrlog/btrlog/hostguard"
 	"github.com/btrlog/btrlog/integrations/mirror"
+	"github.com/btrlog/btrlog/internal/base/retry"
 	"github.com/btrlog/btrlog/metrics"
 	"github.com/btrlog/btrlog/own"
 )
@@ -118,7 +119,7 @@ func (r *running) serve(cmd *cobra.Command, logs []string) error {
 		case !warned:
 			r.cfg.Logger.Warn("waiting until both clusters answer", "error", err)
 		}
-		_ = cli.SleepFor(ctx, reconnectPause) // the next attempt checks ctx
+		_ = retry.Sleep(ctx, reconnectPause) // the next attempt checks ctx
 	}
 }
 

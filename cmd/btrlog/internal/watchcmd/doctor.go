@@ -22,6 +22,7 @@ import (
 	"github.com/btrlog/btrlog/cmd/btrlog/internal/admin"
 	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
 	"github.com/btrlog/btrlog/internal/base/release"
+	"github.com/btrlog/btrlog/internal/base/retry"
 	"github.com/btrlog/btrlog/internal/meta"
 	"github.com/btrlog/btrlog/internal/node"
 	"github.com/btrlog/btrlog/internal/ops/doctor"
@@ -194,7 +195,7 @@ func (s *clusterSearch) run(ctx context.Context, cfg btrlog.Config, dir string) 
 		return err
 	}
 	catalog, err := meta.New(s.store.Store,
-		meta.Config{Root: s.store.Root, Now: time.Now, Random: cli.Random64, Sleep: cli.SleepFor, Ahead: 16})
+		meta.Config{Root: s.store.Root, Now: time.Now, Random: cli.Random64, Sleep: retry.Sleep, Ahead: 16})
 	if err != nil {
 		return err
 	}

@@ -13,6 +13,7 @@ import (
 
 	"github.com/btrlog/btrlog/integrations/postgres/internal/drill"
 	"github.com/btrlog/btrlog/integrations/postgres/internal/pgtest"
+	"github.com/btrlog/btrlog/internal/base/retry"
 	"github.com/btrlog/btrlog/internal/testkit/pgserver"
 	"github.com/btrlog/btrlog/internal/testkit/stats"
 )
@@ -89,7 +90,7 @@ func (b *bench) takeover(ctx context.Context, site *drill.Site) error {
 // survive disables the active receiver until the other one confirms commits, and brings it back.
 func survive(ctx context.Context, site *drill.Site, ledger *drill.Clients, inject fault) error {
 	// The random pause varies where the fault falls between two heartbeats.
-	if err := drill.Sleep(ctx, 300*time.Millisecond+rand.N(300*time.Millisecond)); err != nil {
+	if err := retry.Sleep(ctx, 300*time.Millisecond+rand.N(300*time.Millisecond)); err != nil {
 		return err
 	}
 	active, err := site.Active(ctx)
@@ -132,9 +133,9 @@ func (b *bench) calm(ctx context.Context, site *drill.Site) (err error) {
 		const cycles = 10
 		for range cycles {
 			stop := ledger.Start(ctx, site.Server, 4)
-			err := errors.Join(drill.Sleep(ctx, b.calmFor/cycles/2), ledger.AwaitMore(ctx, site, 1))
+			err := errors.Join(retry.Sleep(ctx, b.calmFor/cycles/2), ledger.AwaitMore(ctx, site, 1))
 			stop()
-			if err := errors.Join(err, drill.Sleep(ctx, b.calmFor/cycles/2)); err != nil {
+			if err := errors.Join(err, retry.Sleep(ctx, b.calmFor/cycles/2)); err != nil {
 				return err
 			}
 		}

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog/integrations/postgres/internal/drill"
+	"github.com/btrlog/btrlog/internal/base/retry"
 )
 
 // story kills the active receiver and then a node, slowly enough to watch.
@@ -34,7 +35,7 @@ func (d *demo) story(ctx context.Context) error {
 		if err := d.ledger.AwaitMore(ctx, d.site, 100); err != nil {
 			return err
 		}
-		if err := drill.Sleep(ctx, time.Second); err != nil {
+		if err := retry.Sleep(ctx, time.Second); err != nil {
 			return err
 		}
 		d.say("  %6d commits acknowledged; %s", d.ledger.Acknowledged(), step.outcome)
@@ -52,7 +53,7 @@ func (d *demo) randomFaults(ctx context.Context, random *rand.Rand) error {
 			return err
 		}
 	}
-	pause := func() error { return drill.Sleep(ctx, time.Duration(random.Int64N(int64(500*time.Millisecond)))) }
+	pause := func() error { return retry.Sleep(ctx, time.Duration(random.Int64N(int64(500*time.Millisecond)))) }
 	programs := d.site.Programs()
 	for range random.IntN(4) {
 		if err := pause(); err != nil {

@@ -1,14 +1,12 @@
 package drill
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"os/exec"
 	"slices"
 	"strings"
 	"syscall"
-	"time"
 
 	"github.com/btrlog/btrlog/internal/testkit/pgserver"
 	"github.com/btrlog/btrlog/internal/testkit/process"
@@ -77,13 +75,4 @@ func Kill(programs ...*Program) (err error) {
 		p.Process = nil
 	}
 	return err
-}
-
-// Sleep returns early, with an error, if ctx ends.
-func Sleep(ctx context.Context, d time.Duration) error {
-	select {
-	case <-ctx.Done():
-	case <-time.After(d):
-	}
-	return ctx.Err()
 }
