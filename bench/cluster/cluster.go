@@ -65,8 +65,6 @@ type Config struct {
 // Cluster is a set of running nodes.
 type Cluster struct {
 	process.Group
-	// ClientProgram is the program that client processes run. If it is empty, this program is used.
-	ClientProgram string
 	// Credentials is the directory of the clients' credentials, if the cluster is secure.
 	Credentials string
 
@@ -192,7 +190,7 @@ func (c *Cluster) BatchClient(
 	if c.Credentials != "" {
 		words = append(words, c.Credentials)
 	}
-	return load.StartClientOf(c.ClientProgram, Kind, cpus, words...)
+	return load.StartClient(Kind, cpus, words...)
 }
 
 // StartNode starts node i, which must not be running.

@@ -225,13 +225,7 @@ type Client struct{ *Process }
 
 // StartClient starts this program again as a client.
 func StartClient(kind, cpus string, words ...string) (*Client, error) {
-	return StartClientOf("", kind, cpus, words...)
-}
-
-// StartClientOf starts a program that calls ServeClient. An empty path means this program.
-func StartClientOf(program, kind, cpus string, words ...string) (*Client, error) {
 	cmd := Self(context.Background(), append([]string{ClientRole, kind, cpus}, words...)...)
-	cmd.Path = cmp.Or(program, cmd.Path)
 	p, _, err := StartReady(cmd)
 	if err != nil {
 		return nil, err

@@ -2,7 +2,6 @@ package paper
 
 import (
 	"fmt"
-	"path/filepath"
 	"time"
 
 	"github.com/btrlog/btrlog/bench/cluster"
@@ -14,21 +13,13 @@ import (
 // loadFigure adds logs over time and plots the latency against the rate.
 func (o *options) loadFigure(r *report) error {
 	type curve struct {
-		name, durability, build string
-		point                   **load.Point
+		durability string
+		point      **load.Point
 	}
-	curves := []curve{{"disk", "disk", "", &r.Load}, {"memory", "memory", "", &r.LoadMemory}}
-	if o.before != "" {
-		curves = append(curves, curve{"disk, before", "disk", o.before, new(*load.Point)})
-	}
+	curves := []curve{{"disk", &r.Load}, {"memory", &r.LoadMemory}}
 	var lines []figure.Line
 	for _, x := range curves {
-		cfg, program := nodesFor(x.durability, o.disk), ""
-		if x.build != "" {
-			cfg.Binary, program = filepath.Join(x.build, "btrlog"), filepath.Join(x.build, "load")
-		}
-		err := o.cluster(cfg, func(c *cluster.Cluster) error {
-			c.ClientProgram = program
+		err := o.cluster(nodesFor(x.durability, o.disk), func(c *cluster.Cluster) error {
 			client, err := c.Client(o.cpus, "load-"+x.durability, 2, x.durability)
 			if err != nil {
 				return err
@@ -42,15 +33,14 @@ func (o *options) loadFigure(r *report) error {
 			}
 			pt.NodeCPU = float64(c.CPUTime()-before) / 1e3 / float64(max(1, pt.Completed))
 			*x.point = pt
-			if x.build == "" {
-				r.summarizeLoad(x.durability, pt)
-			}
+			r.summarizeLoad(x.durability, pt)
 			return nil
 		})
 		if err != nil {
 			return err
 		}
-		p50, p99 := figure.Line{Name: x.name + " p50", Dots: true}, figure.Line{Name: x.name + " p99", Dots: true}
+		p50 := figure.Line{Name: x.durability + " p50", Dots: true}
+		p99 := figure.Line{Name: x.durability + " p99", Dots: true}
 		for _, i := range (*x.point).Intervals {
 			if i.Completed > 0 {
 				p50.Add(i.Rate/1e3, i.P50/1e3)

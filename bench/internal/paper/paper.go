@@ -38,7 +38,6 @@ import (
 )
 
 type options struct {
-	before                               string
 	binary, disk, tmpfs, cpus, only, out string
 	figures                              figure.Dir
 	quick, check                         bool
@@ -97,8 +96,6 @@ func Main(args []string) error {
 	f.BoolVar(&o.check, "check", false, "fail if a target is missed")
 	f.StringVar(&o.out, "json", "paper.json", "output file for the JSON results")
 	f.StringVar((*string)(&o.figures), "figures", load.InCheckout(".cache/figures"), "directory for the figures")
-	f.StringVar(&o.before, "before", "",
-		"directory with older builds of btrlog and of this program (named load), for a curve in the load figure")
 	mtu := network.Flag(f)
 	if err := f.Parse(args); err != nil {
 		return err
