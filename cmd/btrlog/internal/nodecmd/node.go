@@ -12,7 +12,6 @@ import (
 	"path/filepath"
 	"runtime/debug"
 	"slices"
-	"sync"
 	"syscall"
 	"time"
 
@@ -257,11 +256,17 @@ func (o *nodeFlags) run(ctx context.Context, cmd *cobra.Command) error {
 	defer stop()
 	go limitMemory(limited, n.ExpectedMemory)
 	go useHugePages(n)
-	var reports sync.WaitGroup
-	reports.Go(func() { supervise(limited, r.Address, n.Healthy, o.cfg.Logger) })
+	reported := make(chan struct{})
+	go func() {
+		defer close(reported)
+		supervise(limited, r.Address, n.Healthy, o.cfg.Logger)
+	}()
 	err = n.Wait(ctx)
 	stop()
-	reports.Wait()
+	select {
+	case <-reported:
+	case <-time.After(cli.ReplyTimeout): // a report blocks while systemd does not read its socket
+	}
 	if err != nil {
 		return err
 	}
