@@ -1,9 +1,7 @@
 package csi
 
-// The page cache is the one parameter of a class that the descriptor lacks, because a controller of
-// release 0.5.0 would drop it there when it expands the volume. It is an attribute of the
-// PersistentVolume instead, which the kubelet brings with each publication. A plugin of that
-// release ignores the attribute, and mounts the volume without the cache, which promises more.
+// The page cache is the one parameter of a class that the descriptor lacks. It is an attribute of
+// the PersistentVolume instead, which the kubelet brings with each publication.
 
 import (
 	"errors"

@@ -86,9 +86,6 @@ type descriptor struct {
 	// Hidden means that it was deleted, and that its log only stays while forks need it.
 	Hidden bool `json:"hidden,omitempty"`
 
-	// Release 0.5.0 ignores the keys below, and drops them when it changes the descriptor. Each
-	// must be safe to lose, or the version must rise.
-
 	// Pending has the names of the logs that calls have begun to make from this one.
 	Pending []string `json:"pending,omitempty"`
 	// Abandoned, which comes with Hidden, means that the log is a leftover that is being deleted.

@@ -93,7 +93,7 @@ func (s *Status) From(words []string) Status {
 	}
 	ids := sources.called(words)
 
-	// A status that was decoded from an older release's JSON has no ids.
+	// The stored report of a mirror of release 0.4.0 has no id.
 	isOther := func(id, description string) bool { return !slices.Contains(ids, id) && !isCalled(description, words) }
 	readsAnother := func(m MirrorStatus) bool { return isOther(m.SourceID, m.Source) }
 	followsAnother := func(log LogStatus) bool { return isOther(log.SourceID, log.Home) }

@@ -66,7 +66,7 @@ func TestNoErrorReplyProvesALoss(t *testing.T) {
 	}
 }
 
-// invalidReads calls every read invalid, as an older node does when its store replies with 400.
+// invalidReads calls every read invalid.
 type invalidReads struct{ objstore.Store }
 
 func (invalidReads) Get(context.Context, string, objstore.Range) (io.ReadCloser, objstore.Info, error) {

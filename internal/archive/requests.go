@@ -167,7 +167,7 @@ func (a *Archive) getRange(ctx context.Context, key string, size, offset, n int6
 }
 
 // explainRefusal finds out why the store has called a read invalid. The range may start past the
-// end of a truncated object. But an older node reports every 400 of its store in the same way, so
+// end of a truncated object. But a store may answer any other fault in the same way, so
 // only the object's size proves damage.
 func (a *Archive) explainRefusal(ctx context.Context, key string, size int64, refusal error) error {
 	info, err := a.head(ctx, key)

@@ -30,7 +30,7 @@ func CheckClusterName(name string) error {
 }
 
 // ClusterName returns "" if the cluster has no usable name. So it does if the caller may not read
-// the name, as through a node of release 0.4.0. Errors: ErrUnavailable.
+// the name. Errors: ErrUnavailable.
 func (c *Catalog) ClusterName(ctx context.Context) (string, error) {
 	var stored nameJSON
 	_, usable, err := c.loadBeside(ctx, c.cfg.Root+nameObject, &stored, &stored.Format)

@@ -251,8 +251,7 @@ func (n *Node) keepRenewing(ctx context.Context) {
 		}
 		doubted := n.requests.health.DoubtsWrites() // a renewal shows whether writes fail
 		due := time.Since(renewed) >= renewEvery || doubted
-		// A renewal is a sign of life. A healer of an earlier release moves the logs of a hung disk
-		// only if their node gives none.
+		// A renewal is a sign of life, and it must write to every disk.
 		if !due || len(n.reporter.Unhealthy()) > 0 || n.disks.hasHungDisk() {
 			continue
 		}

@@ -34,7 +34,7 @@ func (s *Segment) NeedsSync() bool {
 }
 
 // SyncRequest returns a read of a log's state that the node answers only when that state and the
-// records are on its device. A node before release 0.5.0 answers without the sync.
+// records are on its device.
 func SyncRequest(log LogID) *Read { return &Read{Log: log, Raw: true} }
 
 // Syncs reports whether m is a SyncRequest.

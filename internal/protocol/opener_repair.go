@@ -79,8 +79,8 @@ func (o *Opener) awaits(want choice) bool {
 	return false
 }
 
-// onTail keeps the records of a prefetch. If the node refuses the prefetch, as an older node may,
-// the open just stops waiting for it.
+// onTail keeps the records of a prefetch. If the node refuses the prefetch, the open just stops
+// waiting for it.
 func (o *Opener) onTail(c *contact, r *FetchReply) {
 	c.tailPending = false
 	if r.Status == StatusOK && c.tail == nil && o.stage <= StageFetch {

@@ -310,7 +310,7 @@ func (s *Store) List(ctx context.Context, prefix, startAfter string, limit int) 
 	if len(prefix) > objstore.MaxKeyBytes {
 		return objstore.Page{}, nil // no key is that long
 	}
-	// An older node also lists the keys that are invalid.
+	// A node of release 0.6.0 also lists the keys that are invalid.
 	for asked := limit; ; asked = objstore.MaxListLimit {
 		page, err := s.list(ctx, prefix, startAfter, asked)
 		if err != nil || len(page.Objects) == 0 {

@@ -69,7 +69,7 @@ func TestANodeThatCannotAskItsPeersRaisesNoLevel(t *testing.T) {
 	id := atLevel(c, 2)
 
 	c.Configure = nil
-	_, err := node.Start(t.Context(), c.NodeConfig("n2"))
+	err := c.TryStart("n2")
 	if err == nil || !strings.Contains(err.Error(), "n1 at "+c.Address("n1")+" does not tell its release") {
 		t.Fatalf("a start without credentials: %v", err)
 	}

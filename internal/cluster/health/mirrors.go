@@ -25,7 +25,7 @@ type Mirror struct {
 	Broken  int   `json:"broken_copies"`
 	Split   int   `json:"split_logs"` // those that are writable in both regions
 
-	// The nodes of release 0.4.0 tell none of these.
+	// The stored report of a mirror of release 0.4.0 has none of these.
 	SourceID   string   `json:"source_id,omitempty"`
 	Patterns   []string `json:"patterns,omitempty"` // none chooses all logs
 	LagRecords uint64   `json:"lag_records"`

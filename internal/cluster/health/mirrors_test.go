@@ -41,7 +41,7 @@ func TestACopyThatNoMirrorFollowsIsAWarning(t *testing.T) {
 	}{
 		{Mirror{Name: "dr", SourceID: "east"}, true},
 		{Mirror{Name: "acme.dr", SourceID: "east", Patterns: []string{"acme.*"}}, true},
-		{Mirror{Name: "dr"}, true}, // as a node of release 0.4.0 tells it
+		{Mirror{Name: "dr"}, true}, // as a mirror of release 0.4.0 has stored it
 		{Mirror{Name: "dr", SourceID: "north"}, false},
 		{Mirror{Name: "dr", SourceID: "east", Patterns: []string{"users"}}, false},
 		{Mirror{Name: "beta.dr", SourceID: "east"}, false},

@@ -58,8 +58,7 @@ type Node struct {
 	Zone    string `json:"zone,omitempty"`
 	Address string `json:"address"`
 	State   string `json:"state"`
-	// Process changes only when the node starts. It is empty if the node does not answer, or runs
-	// release 0.1.0.
+	// Process changes only when the node starts. It is empty if the node does not answer.
 	Process string `json:"process"`
 	// NotReady says why the node is not ready. It is empty if the node answers and is ready.
 	NotReady string `json:"not_ready,omitempty"`

@@ -98,7 +98,7 @@ public final class Config {
     return set("kind", value);
   }
 
-  /** Creates logs without a mark, so that programs older than release 0.4.0 can use them too. */
+  /** Creates logs without a mark, so that any program can use them. */
   public Config noMarks(boolean value) {
     return set("no_marks", Boolean.toString(value));
   }
