@@ -42,7 +42,8 @@
 //
 // # Which trim and which deletion
 //
-// A trim removes the oldest records of a log. Each kind has a form for logs with positions.
+// A trim removes the records before an LSN, and keeps that one. Each kind also has a form that
+// takes a [Position].
 //
 //   - The log's writer calls [Writer.Trim] or [Writer.TrimPosition]. They fail once another writer
 //     has taken over.
@@ -52,8 +53,8 @@
 //   - To trim by age or size, set the log's retention with [Client.UpdateLog].
 //
 // To delete a log, prefer [Client.DeleteLog]. It takes a [LogInfo] too, so it is safe to repeat.
-// Its [Terms] offer a dry run, further conditions, and ways to pass a hold or a role. The other
-// deletions are short forms.
+// Its [Terms] offer a dry run, further conditions, and ways to override a [Hold] or a read-only
+// [Role]. Each of the other deletions has fixed terms.
 //
 //   - [Client.Delete] deletes whichever log has the name now.
 //   - [Client.DeleteHeld] does that even if the log has holds or is read-only.
