@@ -42,7 +42,8 @@ func (m *levelMigration) run(ctx context.Context) error {
 	}
 	if len(obstacles) > 0 {
 		return fmt.Errorf("node: release %s cannot join nodes older than %s: %s. Stop all such nodes, and then start "+
-			"them with this release. To avoid that stop, first upgrade them one by one to %s. The cluster is unchanged",
+			"them with this release. To avoid that stop, upgrade them release by release to %s. "+
+			"The cluster is unchanged",
 			release.Version, release.Previous, strings.Join(obstacles, "; "), release.Previous)
 	}
 

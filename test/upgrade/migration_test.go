@@ -95,28 +95,38 @@ func TestAnOlderNodeThatReturnsCountsForNoMargin(t *testing.T) {
 	old, err := build.ReleaseProgram("0.5.0")
 	check(t, err)
 	c := runBy(t, old, 3, process.Group{Flags: smallFiles})
-	c.upgradeWithAStop(c.Nodes[:2])
-	current, late := c.clients[0], c.Nodes[2]
+	_, current := programs(t)
+	early := c.start(current, "cluster status")
+	if early.Wait() == nil || !strings.Contains(early.Stderr(), "no node that answers is new enough") {
+		t.Errorf("the status before the upgrade: %s", early.Output())
+	}
+
+	// The old node is the first by name and in the list, so it would be asked for its judgement.
+	c.upgradeWithAStop(c.Nodes[1:])
+	late := c.Nodes[0]
 	late.MustStart(t)
 	c.takeTurns()
 
+	const finding = "Node n1 has a release older than 0.6.0."
 	status := c.start(current, "cluster status --check")
 	c.refused("the status", status.Process)
-	if want := "Node n3 has a release older than 0.6.0."; !strings.Contains(status.Stdout(), want) ||
-		!strings.Contains(status.Stdout(), "Upgrade n3.") {
-		t.Errorf("the status lacks %q, or the next step:\n%s", want, status.Stdout())
+	if !strings.Contains(status.Stdout(), finding+" Upgrade n1.") {
+		t.Errorf("the status lacks the finding, or the next step:\n%s", status.Stdout())
 	}
-	stop := c.start(current, "cluster ok-to-stop n1")
+	stop := c.start(current, "cluster ok-to-stop n2")
 	if stop.Wait() == nil || !strings.Contains(stop.Stdout(), "older") {
-		t.Errorf("n3 counts when n1 is to stop: %s", stop.Output())
+		t.Errorf("n1 counts when n2 is to stop: %s", stop.Output())
 	}
 	const absent = `btrlog_cluster_findings{kind="node_absent"} `
-	wait.For(t, "the finding in the metrics", func() bool { return reports(c.Nodes[0], absent+"1") })
+	wait.For(t, "the finding in the metrics", func() bool { return reports(c.Nodes[1], absent+"1") })
+	wait.For(t, "the finding in top", func() bool {
+		return strings.Contains(c.succeed(c.start(current, "top --once")), finding)
+	})
 
 	check(t, late.Stop())
 	late.Program = current
 	late.MustStart(t)
-	c.succeed(c.start(current, "cluster ok-to-stop --wait 1m n1"))
-	wait.For(t, "the finding to end", func() bool { return reports(c.Nodes[0], absent+"0") })
+	c.succeed(c.start(current, "cluster ok-to-stop --wait 1m n2"))
+	wait.For(t, "the finding to end", func() bool { return reports(c.Nodes[1], absent+"0") })
 	c.readBack(current)
 }

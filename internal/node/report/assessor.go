@@ -359,7 +359,8 @@ func (rep *Reporter) assess(ctx context.Context) *Assessed {
 		path += "?viewer"
 	}
 	earlier := slices.DeleteFunc(slices.Clone(v.Peers), func(p Peer) bool {
-		return p.ID > rep.cfg.ID || p.State == meta.Retired || p.Down || p.Problem != "" || a.peers[p.ID] == ""
+		return p.ID > rep.cfg.ID || p.State == meta.Retired || p.Down || p.Problem != "" || p.TooOld ||
+			a.peers[p.ID] == ""
 	})
 	a.mu.Unlock()
 	for _, p := range earlier {

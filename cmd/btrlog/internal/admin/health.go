@@ -84,7 +84,7 @@ var fixes = map[health.Kind]string{
 	health.LogUnknown:          "run 'btrlog log info' on the log, which names the cause",
 	health.BelowProfile:        "follow docs/runbooks/below-profile.md",
 	health.LacksCopy:           "follow docs/runbooks/below-profile.md",
-	health.NodeAbsent:          "follow docs/runbooks/node-lost.md, or docs/runbooks/zone-lost.md for a whole zone",
+	health.NodeAbsent:          fixAbsence,
 	health.ArchiveDamaged:      "follow docs/runbooks/archive-damaged.md",
 	health.RecordsReplaced:     "follow docs/runbooks/records-replaced.md",
 	health.ObjectsMissing:      "follow docs/runbooks/bucket-lost.md",
@@ -127,3 +127,6 @@ func findingLines(a *health.Assessment, failing bool) (text string) {
 	}
 	return text
 }
+
+const fixAbsence = "follow docs/runbooks/node-lost.md, docs/runbooks/zone-lost.md for a whole zone, " +
+	"or docs/runbooks/upgrade-stuck.md for an old release"

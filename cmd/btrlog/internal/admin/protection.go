@@ -132,6 +132,9 @@ func (rep *Report) Take(
 		}
 		return nil, failure
 	}
+	if err == nil && only == "" {
+		err = rep.checkReleases()
+	}
 	return s, err
 }
 

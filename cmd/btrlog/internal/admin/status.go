@@ -381,6 +381,33 @@ func (rep *Report) printUnder(w io.Writer, all bool) error {
 	return err
 }
 
+// CheckRelease returns an error for a node whose word on the cluster must not be taken. A node of
+// an unsupported release would count itself.
+func CheckRelease(id *node.Identity) error {
+	if !release.IsTooOld(id.Version) {
+		return nil
+	}
+	return fmt.Errorf("node %s runs release %s, which is older than %s; see docs/UPGRADING.md",
+		id.Node, release.Name(id.Version), release.Previous)
+}
+
+// checkReleases refuses to judge a cluster whose upgrade has not begun. None of its nodes would
+// count, although it may be well.
+func (rep *Report) checkReleases() (err error) {
+	for _, n := range rep.Nodes {
+		if n.status == nil {
+			continue
+		}
+		if err = CheckRelease(&n.status.Identity); err == nil {
+			return nil
+		}
+	}
+	if err != nil {
+		return fmt.Errorf("no node that answers is new enough for this command: %w", err)
+	}
+	return nil
+}
+
 // SetVersion records which release a node runs.
 func (r *NodeReport) SetVersion(id *node.Identity) {
 	r.Version, r.NewestLevel, r.clusterLevel = release.Name(id.Version), id.NewestLevel, id.Level

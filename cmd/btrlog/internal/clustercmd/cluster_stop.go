@@ -190,7 +190,11 @@ func (k *stopChecker) ask(ctx context.Context, address string, names []string, a
 	// A survey of many logs takes long, so first make sure that the node does not hang.
 	glance, cancel := context.WithTimeout(ctx, min(k.c.Timeout, cli.ReplyTimeout))
 	defer cancel()
-	if err := k.c.GetJSON(glance, address, node.IdentityPath, new(node.Identity)); err != nil {
+	var id node.Identity
+	if err := k.c.GetJSON(glance, address, node.IdentityPath, &id); err != nil {
+		return nil, err
+	}
+	if err := admin.CheckRelease(&id); err != nil {
 		return nil, err
 	}
 	ctx, cancel = context.WithTimeout(ctx, report.SurveyTimeout+k.c.Timeout)

@@ -24,10 +24,12 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/cmd/btrlog/internal/admin"
 	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
 	"github.com/btrlog/btrlog/hostguard"
 	"github.com/btrlog/btrlog/internal/auth"
 	"github.com/btrlog/btrlog/internal/network/lifesign"
+	"github.com/btrlog/btrlog/internal/node"
 	"github.com/btrlog/btrlog/internal/ops/dashboard"
 	"github.com/btrlog/btrlog/objstore/httpstore"
 )
@@ -50,6 +52,7 @@ type viewer struct {
 
 	mu        sync.Mutex
 	addresses []string // a node that fails moves to the end
+	vetted    sync.Map // the addresses that have passed vet
 }
 
 // maxViewerWait bounds the wait for one node. A node needs less, even if the other nodes hang.
@@ -104,7 +107,10 @@ func (v *viewer) RoundTrip(r *http.Request) (resp *http.Response, first error) {
 	addresses := slices.Clone(v.addresses)
 	v.mu.Unlock()
 	for _, address := range addresses {
-		resp, err := v.try(r, address)
+		err := v.vet(r, address)
+		if err == nil {
+			resp, err = v.try(r, address)
+		}
 		if err == nil || r.Context().Err() != nil {
 			return resp, err
 		}
@@ -116,6 +122,33 @@ func (v *viewer) RoundTrip(r *http.Request) (resp *http.Response, first error) {
 		v.mu.Unlock()
 	}
 	return nil, first
+}
+
+// vet refuses a node of an unsupported release. Any other fault but silence is left to the request
+// that follows, which explains it.
+func (v *viewer) vet(r *http.Request, address string) error {
+	if _, passed := v.vetted.Load(address); passed {
+		return nil
+	}
+	question := r.Clone(r.Context())
+	question.URL, question.Header = &url.URL{Path: node.IdentityPath}, http.Header{}
+	resp, err := v.try(question, address)
+	if errors.Is(err, errSilent) {
+		return err
+	}
+	if err != nil {
+		return nil
+	}
+	defer resp.Body.Close()
+	var id node.Identity
+	if json.NewDecoder(io.LimitReader(resp.Body, 64<<10)).Decode(&id) != nil || id.Node == "" {
+		return nil
+	}
+	if err := admin.CheckRelease(&id); err != nil {
+		return err
+	}
+	v.vetted.Store(address, true)
+	return nil
 }
 
 var errSilent = errors.New("no answer")
