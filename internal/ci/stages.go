@@ -362,9 +362,9 @@ var declared = []stage{
 	},
 	{
 		name: "old-releases", group: long, limit: 40 * time.Minute,
-		needs:   []need{history, postgres},
-		code:    "test/compat test/upgrade",
-		paths:   "integrations bindings " + sources,
+		needs: []need{history, postgres},
+		code:  "test/compat test/upgrade",
+		paths: "integrations bindings " + sources,
 		command: steps(findMounts, everyStep(
 			compatTests+" -run '^Test(Stored|CopiesAndRoles)' -old-releases",
 			upgradeTests+" -tags upgrade,releases -skip '^Test(UpgradeAndRollBack|TheLastRelease)'")),
