@@ -11,11 +11,11 @@ replace (
 )
 
 require (
-	github.com/btrlog/btrlog v0.0.0-20270108140447-9fa5e5353a78
-	github.com/btrlog/btrlog/compress/zstd v0.0.0-20270108140447-9fa5e5353a78
-	github.com/btrlog/btrlog/objstore/azure v0.0.0-20270108140447-9fa5e5353a78
-	github.com/btrlog/btrlog/objstore/gcs v0.0.0-20270108140447-9fa5e5353a78
-	github.com/btrlog/btrlog/objstore/s3 v0.0.0-20270108140447-9fa5e5353a78
+	github.com/btrlog/btrlog v0.0.0-20270108143433-362db2855cca
+	github.com/btrlog/btrlog/compress/zstd v0.0.0-20270108143433-362db2855cca
+	github.com/btrlog/btrlog/objstore/azure v0.0.0-20270108143433-362db2855cca
+	github.com/btrlog/btrlog/objstore/gcs v0.0.0-20270108143433-362db2855cca
+	github.com/btrlog/btrlog/objstore/s3 v0.0.0-20270108143433-362db2855cca
 )
 
 require (
