@@ -18,6 +18,9 @@ func TestVersionIsWrittenDown(t *testing.T) {
 		}
 		return string(body)
 	}
+	if !strings.Contains(read("release.go"), "\nconst Version = \""+Version+"\"\n") {
+		t.Error("the scripts that tag and package a release do not find the version in release.go")
+	}
 	number, unreleased := strings.CutSuffix(Version, "-dev")
 	changes := regexp.MustCompile(`(?m)^## ([0-9.]+)( \(.*\))?$`).
 		FindAllStringSubmatch(read("../../../CHANGELOG.md"), -1)
