@@ -11,11 +11,11 @@ replace (
 )
 
 require (
-	github.com/btrlog/btrlog v0.0.0-20270108143433-362db2855cca
-	github.com/btrlog/btrlog/compress/zstd v0.0.0-20270108143433-362db2855cca
-	github.com/btrlog/btrlog/objstore/azure v0.0.0-20270108143433-362db2855cca
-	github.com/btrlog/btrlog/objstore/gcs v0.0.0-20270108143433-362db2855cca
-	github.com/btrlog/btrlog/objstore/s3 v0.0.0-20270108143433-362db2855cca
+	github.com/btrlog/btrlog v0.0.0-20270108144427-e08675d782f4
+	github.com/btrlog/btrlog/compress/zstd v0.0.0-20270108144427-e08675d782f4
+	github.com/btrlog/btrlog/objstore/azure v0.0.0-20270108144427-e08675d782f4
+	github.com/btrlog/btrlog/objstore/gcs v0.0.0-20270108144427-e08675d782f4
+	github.com/btrlog/btrlog/objstore/s3 v0.0.0-20270108144427-e08675d782f4
 )
 
 require (
