@@ -79,6 +79,8 @@ type LogInfo struct {
 	Mark    Mark   // zero if any program may open the log
 	// TrimmedPosition is the last known position below TrimBefore, in a log with positions.
 	TrimmedPosition Position
+	// Generation is the highest [WriterOptions.Generation] with which the log was opened, or zero.
+	Generation uint64
 	// Role is Writable unless the log's home is another cluster. Home then describes that cluster.
 	Role Role
 	Home string
@@ -117,6 +119,7 @@ func logInfo(l client.Log, err error) (LogInfo, error) {
 		Epoch:      Epoch(r.Epoch),
 		UserEpoch:  Epoch(r.UserEpoch()),
 		Opener:     r.LastUser().Opener,
+		Generation: r.Generation,
 		Options:    logOptions(r.Options),
 		TrimBefore: LSN(r.TrimBefore),
 		Lost:       lostRanges(r.Lost),

@@ -225,6 +225,14 @@ type WriterOptions struct {
 	// the log since. Moves by the cluster do not count, nor do failed opens with the same value.
 	// It needs Log.
 	Resumes Epoch
+	// Generation, if not zero, is a number that rises with each new owner of the log, or of a set
+	// of logs. The log stores the highest one. An open with a lower one fails with ErrFenced and
+	// fences nobody, while an equal one is admitted. A log's generation never falls. Generations
+	// need a cluster of format level 6.
+	Generation uint64
+	// Force lets a writer without a Generation open a log that has one, and the log keeps it.
+	// Otherwise that open fails with ErrInvalid and fences nobody. NoAppends needs no Force.
+	Force bool
 }
 
 func (o WriterOptions) inner() open.Options {
@@ -239,6 +247,8 @@ func (o WriterOptions) inner() open.Options {
 		NoAppends:     o.NoAppends,
 		Log:           protocol.LogID(o.Log),
 		Resumes:       protocol.Epoch(o.Resumes),
+		Generation:    o.Generation,
+		Force:         o.Force,
 	}
 	if a := o.AcceptLoss; a != nil {
 		out.AcceptLoss = &open.AcceptLoss{

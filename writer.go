@@ -24,7 +24,7 @@ type Writer struct {
 // ctx has no deadline, OpenWriter waits at most [Config.Timeout]. The errors are:
 //
 //   - [ErrNotFound]: the log does not exist.
-//   - [ErrFenced]: a newer open has taken over the log.
+//   - [ErrFenced]: a newer open has taken over the log, or the log has a higher generation.
 //   - [ErrWriterActive]: [WriterOptions.IfSilentFor] was not met. Nothing was changed.
 //   - [ErrKey]: [Config.Keys] does not match the log. Nothing was changed.
 //   - [ErrWrongKind]: the log has the [Mark] of another program. Nothing was changed.
@@ -34,7 +34,7 @@ type Writer struct {
 //   - [ErrDataLoss]: the log has positions, and its last record is unreadable. Opening such a log
 //     requires reading that record, from the archive if necessary. With [AcceptLoss], the open can
 //     skip the unreadable record.
-//   - [ErrInvalid] or [ErrClosed].
+//   - [ErrInvalid] or [ErrClosed]. See [WriterOptions.Force] for one cause.
 //
 // It is safe to repeat a failed call. If the call used [AcceptLoss], get the new epoch from
 // [Client.Info] before you repeat it.

@@ -10,6 +10,7 @@ import (
 	"google.golang.org/grpc/codes"
 
 	"github.com/btrlog/btrlog/integrations/mount"
+	"github.com/btrlog/btrlog/internal/base/release"
 	"github.com/btrlog/btrlog/internal/testkit/build"
 	"github.com/btrlog/btrlog/internal/testkit/cluster"
 )
@@ -109,6 +110,7 @@ func TestAWrongPageCacheIsRefused(t *testing.T) {
 
 func TestVolumesWorkWithTheLastRelease(t *testing.T) {
 	r := newRig(t)
+	r.SetLevel(release.Oldest)
 	old, err := build.LastRelease()
 	must(t, err)
 	m := r.machine("m1")

@@ -292,6 +292,7 @@ func (r *LogRecord) asTombstone() *LogRecord {
 	// Without these, any release can reuse the name.
 	next.Mark = ProgramMark{}
 	next.Role = Role{}
+	next.Generation = 0
 	return next
 }
 

@@ -108,6 +108,9 @@ func (r *LogRecord) follows(old *LogRecord) error {
 	if err := r.followsLost(old); err != nil {
 		return err
 	}
+	if err := r.followsGeneration(old); err != nil {
+		return err
+	}
 	if r.Role.Term < old.Role.Term {
 		return fmt.Errorf("term falls from %d to %d", old.Role.Term, r.Role.Term)
 	}
@@ -123,8 +126,9 @@ func (r *LogRecord) isNew() error {
 		return fmt.Errorf("a new log has a state %q, epoch %d, ensemble %q, history of %d entries, trim point %d",
 			r.State, r.Epoch, r.Ensemble, len(r.History), r.TrimBefore)
 	}
-	if r.Opener != "" || r.TrimMark != (protocol.Mark{}) {
-		return fmt.Errorf("a new log has the opener %.80q and the trim mark %+v", r.Opener, r.TrimMark)
+	if r.Opener != "" || r.TrimMark != (protocol.Mark{}) || r.Generation != 0 {
+		return fmt.Errorf("a new log has the opener %.80q, the trim mark %+v and the generation %d",
+			r.Opener, r.TrimMark, r.Generation)
 	}
 	return nil
 }
@@ -137,9 +141,9 @@ func (r *LogRecord) onlyStateChanges(old *LogRecord) error {
 		r.Opener != old.Opener || r.Wanted != old.Wanted {
 		return fmt.Errorf("a deletion changes more than the state")
 	}
-	// Either would keep the releases that do not know it from reusing the name.
-	if r.Mark != (ProgramMark{}) || r.Role != (Role{}) {
-		return fmt.Errorf("a deletion leaves a mark or a role")
+	// Each would keep the releases that do not know it from reusing the name.
+	if r.Mark != (ProgramMark{}) || r.Role != (Role{}) || r.Generation != 0 {
+		return fmt.Errorf("a deletion leaves a mark, a role or a generation")
 	}
 	return nil
 }

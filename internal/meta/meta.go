@@ -57,7 +57,8 @@ import (
 //	4  a log with holds
 //	5  a log with a mark
 //	6  a log with a role
-const FormatVersion = 6
+//	7  a log with a generation
+const FormatVersion = 7
 
 const (
 	firstVersion = 1
@@ -68,6 +69,7 @@ const (
 	holdVersion  = 4
 	markVersion  = 5
 	roleVersion  = 6
+	ownerVersion = 7
 )
 
 // Limits.

@@ -76,6 +76,8 @@ type LogRecord struct {
 	OpenNonce string
 	// Opener is a human-readable description of the client that opened the log.
 	Opener string
+	// Generation is the highest one that an open has carried, or zero. It never falls.
+	Generation uint64
 	// Displaced is the last user if maintenance owns Epoch (P16), and zero otherwise.
 	Displaced User
 	// Wanted is the goal of a pending resize, or zero.
@@ -216,6 +218,7 @@ type logJSON struct {
 	Epoch      protocol.Epoch   `json:"epoch"`
 	OpenNonce  string           `json:"open_nonce"`
 	Opener     string           `json:"opener,omitempty"`
+	Generation uint64           `json:"generation,omitempty,string"` // a string, for the reason of hex64
 	Displaced  User             `json:"last_user,omitzero"`
 	Wanted     placement.Goal   `json:"wanted,omitzero"`
 	Ensemble   string           `json:"ensemble"`
@@ -267,6 +270,8 @@ func (o *optionsJSON) UnmarshalJSON(body []byte) error {
 // version returns the lowest record version that can represent r.
 func (r *LogRecord) version() int {
 	switch {
+	case r.Generation != 0:
+		return ownerVersion
 	case r.Role != Role{}:
 		return roleVersion
 	case r.Mark != ProgramMark{}:
@@ -292,6 +297,7 @@ func (r *LogRecord) encode() ([]byte, error) {
 		Epoch: r.Epoch, OpenNonce: r.OpenNonce, Opener: r.Opener, Displaced: r.Displaced, Wanted: r.Wanted,
 		Ensemble: r.Ensemble, History: r.History, TrimBefore: r.TrimBefore, Created: r.Created, Updated: r.Updated,
 		TrimMark: r.TrimMark, Holds: r.Holds, Mark: r.Mark, Role: r.Role, Revision: r.Revision, Write: r.Write,
+		Generation: r.Generation,
 		Options: optionsJSON{
 			plainOptions(o), o.FlushAge.Milliseconds(), o.Retention.Age.Milliseconds(), o.Retention.Bytes,
 		},
@@ -330,6 +336,7 @@ func (r *LogRecord) decode(body []byte) error {
 		Epoch:      j.Epoch,
 		OpenNonce:  j.OpenNonce,
 		Opener:     j.Opener,
+		Generation: j.Generation,
 		Displaced:  j.Displaced,
 		Wanted:     j.Wanted,
 		Ensemble:   j.Ensemble,

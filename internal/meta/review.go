@@ -322,6 +322,11 @@ func (r *reviewer) steps(name string, old, next *LogRecord) (steps []Step, err e
 		}
 		return []Step{{audit.Delete, detail, auth.Delete}}, nil
 	}
+	if next.Generation != old.Generation {
+		if err := r.RequireGenerations(r.ctx); err != nil {
+			return nil, err
+		}
+	}
 	if next.Epoch != old.Epoch {
 		if next.Epoch != old.nextEpoch() {
 			return nil, r.invalid("the epoch jumps from %d to %d", old.Epoch, next.Epoch)
@@ -335,7 +340,14 @@ func (r *reviewer) steps(name string, old, next *LogRecord) (steps []Step, err e
 		} else if old.Epoch != 0 {
 			open.Action, open.Detail = audit.TakeOver, open.Detail+", from "+old.Opener
 		}
+		if next.Generation != old.Generation {
+			open.Detail += fmt.Sprintf(", with generation %d", next.Generation)
+		}
 		steps = append(steps, open)
+	}
+	if next.Generation != old.Generation && old.Role.Kind != Writable {
+		// It decides who may write after a promotion, so it needs the mirror's rights.
+		steps = append(steps, Step{audit.ChangeRole, fmt.Sprintf("generation %d", next.Generation), auth.Delete})
 	}
 	installs := next.History.Last() != old.History.Last()
 	if installs {

@@ -13,23 +13,7 @@ import (
 	"github.com/btrlog/btrlog/internal/base/release"
 	"github.com/btrlog/btrlog/internal/node"
 	"github.com/btrlog/btrlog/internal/testkit/cluster"
-	"github.com/btrlog/btrlog/objstore"
 )
-
-// atLevel makes the record of a cluster that of an earlier release.
-func atLevel(c *cluster.Cluster, level int) (id uint64) {
-	ctx := cluster.Patient(c.T)
-	r, err := c.Catalog().LoadCluster(ctx)
-	cluster.Must(c.T, err)
-	fields := fmt.Sprintf(`"format": 2, "level": %d`, level)
-	if level == 1 {
-		fields = `"format": 1`
-	}
-	record := fmt.Appendf(nil, `{%s, "cluster_id": "%016x", "write": "old"}`, fields, r.ID)
-	_, err = c.NodeStore.Put(ctx, "cluster.json", record, nil, objstore.Always())
-	cluster.Must(c.T, err)
-	return r.ID
-}
 
 func wantLevel(c *cluster.Cluster, id uint64, level release.Level) {
 	c.T.Helper()
@@ -41,7 +25,7 @@ func wantLevel(c *cluster.Cluster, id uint64, level release.Level) {
 
 // The record of a cluster of level 3 to 5 says 2. test/upgrade has the real nodes of the releases.
 func TestAStartingNodeRaisesTheLevel(t *testing.T) {
-	for _, level := range []int{1, 2} {
+	for _, level := range []release.Level{1, 2} {
 		t.Run(fmt.Sprint("from ", level), func(t *testing.T) {
 			t.Parallel()
 			c := cluster.New(t, "n1", "n2", "n3")
@@ -51,7 +35,7 @@ func TestAStartingNodeRaisesTheLevel(t *testing.T) {
 			cluster.Fill(t, w, 3)
 			c.Stop("n1")
 			c.Stop("n2") // one node answers, and one is silent
-			id := atLevel(c, level)
+			id := c.SetLevel(level)
 
 			c.Start("n1")
 			wantLevel(c, id, release.Oldest)
@@ -66,7 +50,7 @@ func TestANodeThatCannotAskItsPeersRaisesNoLevel(t *testing.T) {
 	ca := authtest.New()
 	c.Configure = func(cfg *node.Config) { cfg.Credentials = ca.Node(t.TempDir(), string(cfg.ID)) }
 	c.Start("n1")
-	id := atLevel(c, 2)
+	id := c.SetLevel(2)
 
 	c.Configure = nil
 	err := c.TryStart("n2")

@@ -229,6 +229,8 @@ func TestADiscardEndsAWriterOfTheLastRelease(t *testing.T) {
 	t.Parallel()
 	old := last
 	l := newLogs(t)
+	l.up(old, "") // a cluster that this checkout founds has a level that the release refuses
+	l.down(syscall.SIGTERM)
 	l.up(head, "")
 	l.create(old, "", "shared")
 	l.add(old, 5, "shared")

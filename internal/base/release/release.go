@@ -53,13 +53,15 @@ type Level int
 const (
 	// Level1 is that of a cluster whose record names no level.
 	Level1 Level = 1
-	// Level5 allows all formats of the releases up to 0.7.0.
+	// Level5 allows all formats of the releases up to 0.6.0.
 	Level5 Level = 5
+	// Level6 (0.7.0) allows a log's record to store the generation of its owner.
+	Level6 Level = 6
 
 	// Oldest is the lowest level at which this program's nodes serve.
 	Oldest = Level5
 	// Newest is the highest level that this program supports.
-	Newest = Level5 + rehearsal
+	Newest = Level6 + rehearsal
 )
 
 // Check returns an error if level l is too high for this program. No level is too low, so that a

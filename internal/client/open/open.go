@@ -70,6 +70,8 @@ type Options struct {
 	NoAppends                  bool
 	Log                        protocol.LogID
 	Resumes                    protocol.Epoch
+	Generation                 uint64
+	Force                      bool
 
 	Kind        string     // of the program that opens; see meta.ProgramMark
 	Automatic   bool       // no user has named the nodes, so they may be below the log's profile
@@ -146,7 +148,7 @@ func (c *Client) takeoverOnce(
 				"use a client's credentials, from 'btrlog cert issue' or 'btrlog token issue'")}
 	}
 	raise := meta.Raise{Nonce: o.noncePrefix() + c.Catalog.Nonce(), Opener: c.Config.Opener, From: o.from,
-		Maintenance: o.Maintenance}
+		Maintenance: o.Maintenance, Generation: o.Generation}
 	raise.Nonce = cmp.Or(o.inherits, raise.Nonce)
 	o.inherits = "" // a further attempt needs an epoch of its own
 	if live == nil {
@@ -285,6 +287,9 @@ func (c *Client) admit(rec *meta.LogRecord, o *Options) error {
 	if o.loses != nil {
 		return o.loses.Decide(rec)
 	}
+	if noAppends && o.Generation != 0 { // it is an owner's, and must not lock another program out
+		return cmp.Or(rec.AdmitOpen(kind), rec.AdmitGeneration(o.Generation, o.Force))
+	}
 	if noAppends && kind == "" {
 		return nil
 	}
@@ -294,7 +299,7 @@ func (c *Client) admit(rec *meta.LogRecord, o *Options) error {
 	if err := rec.AdmitAppends(kind); err != nil || meta.IsMirror(kind) { // it appends stored bytes
 		return err
 	}
-	return c.CheckKeys(rec)
+	return cmp.Or(rec.AdmitGeneration(o.Generation, o.Force), c.CheckKeys(rec))
 }
 
 // checkTakeover checks the options before an epoch is acquired, so that a typo cannot cause the
@@ -303,6 +308,11 @@ func (c *Client) admit(rec *meta.LogRecord, o *Options) error {
 func (c *Client) checkTakeover(
 	ctx context.Context, name string, o *Options, admit func(*meta.LogRecord) error,
 ) (*meta.Log, error) {
+	if o.Generation != 0 { // RaiseEpoch checks this too, but CheckOpen and a standby do not get there
+		if err := c.Catalog.RequireGenerations(ctx); err != nil {
+			return nil, err
+		}
+	}
 	if len(o.Nodes) == 0 && len(o.Replace) == 0 && o.AcceptLoss == nil && o.IfSilentFor == 0 {
 		return nil, nil
 	}

@@ -38,7 +38,8 @@ func (c *Client) giveUpLastRecords(
 	if err != nil {
 		return nil, err
 	}
-	again := Options{NoAppends: o.NoAppends, Kind: o.Kind, Automatic: true, from: t.Metadata.Owner()}
+	again := Options{NoAppends: o.NoAppends, Kind: o.Kind, Automatic: true, from: t.Metadata.Owner(),
+		Generation: o.Generation, Force: o.Force}
 	for x := max(last.LSN+1, r.View().TrimBefore); x <= tail; {
 		l, recorded := r.LostAt(x)
 		if !recorded {

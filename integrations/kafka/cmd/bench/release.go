@@ -7,15 +7,19 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/btrlog/btrlog/internal/base/release"
 	"github.com/btrlog/btrlog/internal/testkit/build"
+	"github.com/btrlog/btrlog/internal/testkit/oldlevel"
 	"github.com/btrlog/btrlog/internal/testkit/stats"
 	"github.com/btrlog/btrlog/internal/testkit/wait"
+	"github.com/btrlog/btrlog/objstore"
 )
 
 // release compares one gateway with one of the last release, on the same nodes and without
 // transactions. The two take turns at going first.
 func (b *bench) release() {
 	const rounds, mebibytes = 12, 128
+	check(oldlevel.Set(ctx, must(objstore.Open(ctx, b.Store)), "", int(release.Oldest)))
 	var producers [2]producer
 	var consumers [2]*kgo.Client
 	for side, program := range []string{b.Program, must(build.LastRelease())} {

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"context"
 	"fmt"
 	"slices"
 	"strings"
@@ -8,7 +9,9 @@ import (
 
 	"github.com/btrlog/btrlog/integrations/mount"
 	"github.com/btrlog/btrlog/integrations/mount/internal/testbed"
+	"github.com/btrlog/btrlog/internal/base/release"
 	"github.com/btrlog/btrlog/internal/testkit/build"
+	"github.com/btrlog/btrlog/internal/testkit/oldlevel"
 	"github.com/btrlog/btrlog/internal/testkit/stats"
 )
 
@@ -73,6 +76,7 @@ func (r *run) mountAt(c *testbed.Cluster, p place, dir string, flags ...string) 
 	c.Create(p.String())
 	cmd := c.Command(append([]string{"mount", p.String(), dir, "--page-cache", string(p.cache)}, flags...)...)
 	if p.isReleased {
+		check(r, oldlevel.Set(context.Background(), c.Store, "", int(release.Oldest)))
 		releases, err := build.Releases()
 		check(r, err)
 		_, cmd.Path, err = releases[len(releases)-1].Build()
