@@ -163,12 +163,7 @@ func (a *writerActor) readHot(tail protocol.LSN) {
 	for _, n := range w.nodes {
 		for _, part := range left() {
 			for pos := part.From; pos <= part.To; {
-				reply := r.ask(n.id, pos, part.To, 0)
-				// The audit of another log may have just restarted the node at another address.
-				for end := w.now + 5*second; reply == nil && w.params.addresses && w.now < end; {
-					a.proc.sleep(50 * millisecond)
-					reply = r.ask(n.id, pos, part.To, 0)
-				}
+				reply := r.reach(n, pos, part.To)
 				if reply == nil || reply.Through < pos {
 					break
 				}
@@ -199,6 +194,18 @@ func (a *writerActor) readHot(tail protocol.LSN) {
 		}
 	}
 	w.check.final(a.log.id, tail, got, "the auditor")
+}
+
+// reach asks until n itself replies. The audit of another log may have just restarted it at another
+// address, and another node at its old one.
+func (r *readerActor) reach(n *node, from, to protocol.LSN) *protocol.ReadReply {
+	w := r.world
+	for end := w.now + 5*second; ; r.proc.sleep(50 * millisecond) {
+		reply := r.ask(n.id, from, to, 0)
+		if reply != nil && reply.Incarnation == n.inc || !w.params.addresses || w.now >= end {
+			return reply
+		}
+	}
 }
 
 // readCold reads the log from the archive alone, and then decodes each of the log's objects.
