@@ -11,6 +11,7 @@ import (
 	"github.com/btrlog/btrlog/internal/client/read"
 	"github.com/btrlog/btrlog/internal/meta"
 	"github.com/btrlog/btrlog/internal/protocol"
+	"github.com/btrlog/btrlog/internal/takeover"
 )
 
 // Terms says under which conditions a call may destroy records. With the zero value, a log's
@@ -56,7 +57,7 @@ func (c *Client) DeleteLog(ctx context.Context, log LogInfo, t Terms) error {
 	if err != nil {
 		return err
 	}
-	return public(c.inner.Delete(ctx, c.deletion(log, t)))
+	return public(c.inner.Delete(ctx, c.deletion(log, t), t.DryRun))
 }
 
 // TrimLog is like [Client.Trim], but trims only the log with the Name and the ID of log.
@@ -176,8 +177,8 @@ func (c *Client) trimmer(log LogInfo, t Terms) read.Trimmer {
 	return read.Trimmer{Destruction: c.destruction(log, t), DryRun: t.DryRun}
 }
 
-func (c *Client) deletion(log LogInfo, t Terms) client.Deletion {
-	d := client.Deletion{Destruction: c.destruction(log, t), Unchanged: t.Unchanged, DryRun: t.DryRun}
+func (c *Client) deletion(log LogInfo, t Terms) takeover.Deletion {
+	d := takeover.Deletion{Destruction: c.destruction(log, t), Unchanged: t.Unchanged}
 	if n := len(log.History); n > 0 {
 		d.Opened = protocol.Epoch(log.History[n-1].Epoch)
 	}
@@ -275,5 +276,6 @@ func (c *Client) DeleteHeld(ctx context.Context, name string) error {
 	if err != nil {
 		return err
 	}
-	return public(c.inner.Delete(ctx, c.deletion(LogInfo{Name: name}, Terms{Despite: DespiteHolds | DespiteRole})))
+	d := c.deletion(LogInfo{Name: name}, Terms{Despite: DespiteHolds | DespiteRole})
+	return public(c.inner.Delete(ctx, d, false))
 }

@@ -9,12 +9,12 @@ import (
 	"github.com/btrlog/btrlog/internal/base/retry"
 	"github.com/btrlog/btrlog/internal/client"
 	"github.com/btrlog/btrlog/internal/client/homes"
-	"github.com/btrlog/btrlog/internal/client/open"
 	"github.com/btrlog/btrlog/internal/client/read"
 	"github.com/btrlog/btrlog/internal/client/write"
 	"github.com/btrlog/btrlog/internal/meta"
 	"github.com/btrlog/btrlog/internal/meta/placement"
 	"github.com/btrlog/btrlog/internal/protocol"
+	"github.com/btrlog/btrlog/internal/takeover"
 )
 
 // LSN is a log sequence number. The records of a log are numbered consecutively from 1. Zero is the
@@ -278,7 +278,8 @@ func (c *Client) MoveLog(ctx context.Context, name string, to MoveOptions) error
 	if err != nil {
 		return err
 	}
-	o := open.Options{Nodes: to.Nodes, WriteQuorum: to.WriteQuorum, IfSilentFor: to.IfSilentFor}
+	o := takeover.Write{IfSilentFor: to.IfSilentFor}
+	o.Nodes, o.WriteQuorum = to.Nodes, to.WriteQuorum
 	return public(write.MoveLog(ctx, c.inner.Client, name, o))
 }
 
@@ -326,7 +327,7 @@ func (c *Client) Delete(ctx context.Context, name string) error {
 	if err != nil {
 		return err
 	}
-	return public(c.inner.Delete(ctx, c.deletion(LogInfo{Name: name}, Terms{})))
+	return public(c.inner.Delete(ctx, c.deletion(LogInfo{Name: name}, Terms{}), false))
 }
 
 // DeleteUnchanged is like [Client.Delete], but returns [ErrFenced] and changes nothing if the log

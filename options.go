@@ -7,6 +7,7 @@ import (
 	"github.com/btrlog/btrlog/internal/client/open"
 	"github.com/btrlog/btrlog/internal/meta"
 	"github.com/btrlog/btrlog/internal/protocol"
+	"github.com/btrlog/btrlog/internal/takeover"
 )
 
 // Durability determines when a node may acknowledge a record.
@@ -222,8 +223,9 @@ type WriterOptions struct {
 	Log LogID
 	// Resumes, if not zero, is the last [WriterInfo.Epoch] of a writer of this program that has
 	// ended. The open then fails with ErrFenced, and fences nobody, if another program has opened
-	// the log since. Moves by the cluster do not count, nor do failed opens with the same value.
-	// It needs Log.
+	// the log since. Moves by the cluster do not count, nor do this Client's opens with the same
+	// value. Another Client's open with that value counts unless it has failed before it could have
+	// committed a record, and no move has followed. Resumes needs Log.
 	Resumes Epoch
 	// Generation, if not zero, is a number that rises with each new owner of the log, or of a set
 	// of logs. The log stores the highest one. An open with a lower one fails with ErrFenced and
@@ -237,21 +239,21 @@ type WriterOptions struct {
 
 func (o WriterOptions) inner() open.Options {
 	out := open.Options{
-		Nodes:         o.Nodes,
-		Replace:       o.Replace,
-		WriteQuorum:   o.WriteQuorum,
+		Write: takeover.Write{
+			Target:      takeover.Target{Nodes: o.Nodes, Replace: o.Replace, WriteQuorum: o.WriteQuorum},
+			IfSilentFor: o.IfSilentFor,
+			NoAppends:   o.NoAppends,
+			Log:         protocol.LogID(o.Log),
+			Resumes:     protocol.Epoch(o.Resumes),
+			Generation:  o.Generation,
+			Force:       o.Force,
+		},
 		WindowBytes:   o.WindowBytes,
 		RetainRecords: o.RetainRecords,
 		RetainBytes:   o.RetainBytes,
-		IfSilentFor:   o.IfSilentFor,
-		NoAppends:     o.NoAppends,
-		Log:           protocol.LogID(o.Log),
-		Resumes:       protocol.Epoch(o.Resumes),
-		Generation:    o.Generation,
-		Force:         o.Force,
 	}
 	if a := o.AcceptLoss; a != nil {
-		out.AcceptLoss = &open.AcceptLoss{
+		out.AcceptLoss = &takeover.AcceptLoss{
 			Log: protocol.LogID(a.Log), Epoch: protocol.Epoch(a.Epoch), Gone: a.Gone, Wait: a.Wait, Waiting: a.Waiting,
 		}
 	}

@@ -329,7 +329,7 @@ func (w *Writer) TrimPosition(ctx context.Context, before Position) error {
 //   - [ErrFenced], [ErrNotFound] or [ErrClosed]: the writer has ended. See [Writer.Err].
 func (w *Writer) Reopen(ctx context.Context, to ReopenOptions) error {
 	ctx = retry.HideCause(ctx)
-	return public(w.inner.Reopen(ctx, to.inner()))
+	return public(w.inner.Reopen(ctx, to.inner().Write))
 }
 
 // Done returns a channel that is closed when the writer ends. [Writer.Err] then returns the reason.

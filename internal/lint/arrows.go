@@ -28,7 +28,7 @@ const lightClient = "the client must stay light for the databases that embed it:
 func belowClient() []string {
 	return []string{"internal/client/failure", "internal/client/encrypt", "internal/protocol", "internal/network",
 		"internal/meta", "internal/meta/placement", "internal/archive", "internal/base", "internal/auth", "metrics",
-		"internal/auth/audit", "internal/planted", "objstore", "internal/base/retry"}
+		"internal/auth/audit", "internal/planted", "objstore", "internal/base/retry", "internal/takeover"}
 }
 
 // Table has a row for each package. A package may import only lower layers.
@@ -38,7 +38,7 @@ var Table = []Row{
 		May: []string{"internal/client", "internal/client/write", "internal/client/open", "internal/client/read",
 			"internal/client/conn", "internal/client/failure", "internal/client/encrypt", "internal/protocol",
 			"internal/client/homes", "internal/meta", "internal/meta/placement", "metrics", "objstore",
-			"internal/base/retry"},
+			"internal/base/retry", "internal/takeover"},
 		Why: "the root only declares the API and converts at its border; the work belongs in internal/client",
 	},
 	{Dir: "internal/client", Why: lightClient,
@@ -49,7 +49,11 @@ var Table = []Row{
 	{Dir: "internal/client/write", Why: lightClient,
 		May: append(belowClient(), "internal/client/conn", "internal/client/read", "internal/client/open")},
 	{Dir: "internal/client/open", May: append(belowClient(), "internal/client/conn", "internal/client/read"),
-		Why: "an open reaches a live writer only through open.Live"},
+		Why: "an open reaches a live writer only through takeover.Live"},
+	{Dir: "internal/takeover", Std: []string{"net", "os", "math/rand"},
+		May: []string{"internal/protocol", "internal/meta", "internal/meta/placement", "internal/archive",
+			"internal/client/failure", "internal/base/timelimit", "internal/planted"},
+		Why: "the client and the simulator both run it; sockets, goroutines and clocks belong in its Host"},
 	{Dir: "internal/client/read", May: append(belowClient(), "internal/client/conn", "internal/meta/pairs"),
 		Why: "a reader reaches a writer only through read.Cache and read.Owner"},
 	{Dir: "internal/client/conn", May: belowClient(), Why: "the connection reaches a writer only through conn.Mover"},
@@ -275,7 +279,7 @@ var Table = []Row{
 			"internal/archive/collect", "internal/meta/identity", "internal/meta", "internal/shard", "lst", "objstore",
 			"internal/sim/explore", "internal/sim/simkit", "internal/shard/archiver/work",
 			"internal/cluster/protection", "internal/cluster/survey", "internal/cluster/health",
-			"internal/testkit/realdata", "internal/testkit/violation"},
+			"internal/testkit/realdata", "internal/testkit/violation", "internal/takeover", "internal/meta/placement"},
 		Why: "the simulator runs the product's code on simulated parts; a real socket or a real node would escape " +
 			"its seed"},
 	{Dir: "test/acktrace", Tests: true,

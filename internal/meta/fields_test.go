@@ -130,7 +130,7 @@ func fullRecord() *LogRecord {
 	r := sampleRecord()
 	r.Ensemble, _, _ = EnsembleID(fullEnsemble()) // those members are valid
 	r.Epoch = 8
-	r.OpenNonce = MaintenanceNonce + "n8"
+	r.OpenNonce = ForMaintenance.Nonce("n8")
 	r.Displaced = User{Epoch: 5, Nonce: "n5", Opener: "host-2"}
 	r.Wanted = placement.Goal{N: 5, Qw: 4, Zones: 1}
 	r.Options.N = 4

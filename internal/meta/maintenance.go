@@ -9,19 +9,6 @@ import (
 	"github.com/btrlog/btrlog/internal/protocol"
 )
 
-// MaintenanceNonce begins the nonce of a maintenance open. It lets the nodes recognize such an
-// open; see protocol.Nonce.Maintenance.
-const MaintenanceNonce = "maintenance-"
-
-// DiscardNonce begins the nonce of a discard's maintenance opens, to which a displaced writer gives
-// way for a moment.
-const DiscardNonce = MaintenanceNonce + "discard-"
-
-// ReopenNonce begins the nonce with which a live writer reopens its own log. Only the nodes' events
-// depend on it. To the protocol, it is a nonce like any other. Epoch 1 has no earlier writer, so
-// there it marks an open that only records the nodes of a new log.
-const ReopenNonce = "reopen-"
-
 // User identifies the last open of a log that was not maintenance (P16).
 type User struct {
 	Epoch  protocol.Epoch `json:"epoch"`

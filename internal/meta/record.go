@@ -9,7 +9,6 @@ import (
 	"io"
 	"slices"
 	"strconv"
-	"strings"
 	"time"
 
 	"github.com/btrlog/btrlog/internal/meta/placement"
@@ -153,7 +152,7 @@ func (o Owner) Short() protocol.Nonce {
 	}
 	sum := sha256.Sum256([]byte(o.Nonce))
 	n := protocol.Nonce(binary.LittleEndian.Uint64(sum[:]))
-	if strings.HasPrefix(o.Nonce, MaintenanceNonce) {
+	if PurposeOf(o.Nonce).IsMaintenance() {
 		return n&^1 | 2 // even, and never zero
 	}
 	return n | 1

@@ -27,10 +27,10 @@ func world(features string) goTest {
 
 var areas = []*area{{
 	name: "gate",
-	files: "internal/meta/gate.go internal/client/delete.go internal/client/open/discard.go " +
+	files: "internal/meta/gate.go internal/takeover/delete.go internal/takeover/discard.go " +
 		"internal/client/read/trim.go",
 	tests: []goTest{
-		in(".", "./internal/client/open"),
+		in(".", "./internal/takeover"),
 		in(".", "./internal/meta ./test/client ./test/timed -run Delet|Discard|Trim|Hold|Mark|Role"),
 		in(".", "./test/gate"),
 		world("trims,deletions,guards,copies"),

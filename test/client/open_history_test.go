@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"github.com/btrlog/btrlog"
-	"github.com/btrlog/btrlog/internal/client/open"
+	"github.com/btrlog/btrlog/internal/takeover"
 	"github.com/btrlog/btrlog/internal/testkit/cluster"
 	"github.com/btrlog/btrlog/internal/testkit/wait"
 )
@@ -19,7 +19,7 @@ func TestTakeoversWhileNothingIsArchived(t *testing.T) {
 	c := cluster.New(t, "n1", "n2", "n3")
 	client := c.Client()
 	const shorten, refuse = 4, 12
-	cluster.Inner(client).History = open.HistoryLimits{Shorten: shorten, Refuse: refuse}
+	cluster.Inner(client).Takeover.History = takeover.HistoryLimits{Shorten: shorten, Refuse: refuse}
 	c.Create(client, "orders", btrlog.LogOptions{Nodes: []string{"n1", "n2", "n3"}, FlushAge: 1_000_000})
 	c.NodeStore.ArchiveDown.Store(true)
 	var last btrlog.LSN

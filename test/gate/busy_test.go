@@ -76,7 +76,7 @@ func runAgainstWriter(t *testing.T, c *call, holdAt int) (v *victim, refusal err
 	var writersTurn sync.Mutex
 	writersTurn.Lock()
 	defer writersTurn.Unlock()
-	waiting := &slowWrites{Store: s.Store, of: meta.ReopenNonce, before: func(int) { writersTurn.Lock() },
+	waiting := &slowWrites{Store: s.Store, of: meta.ForReopen.Nonce(""), before: func(int) { writersTurn.Lock() },
 		after: writersTurn.Unlock}
 	v = newVictim(t, s.Cluster, s.Client(through(waiting)), "log")
 

@@ -69,7 +69,7 @@ func TestADisplacedWriterDoesNotOutliveADiscard(t *testing.T) {
 	ask := sync.OnceFunc(func() { close(asks) })
 	record := sync.OnceFunc(func() { close(recorded) })
 	defer record()
-	v := newVictim(t, s.Cluster, s.Client(through(&slowWrites{Store: s.Store, of: meta.ReopenNonce, before: func(int) {
+	v := newVictim(t, s.Cluster, s.Client(through(&slowWrites{Store: s.Store, of: meta.ForReopen.Nonce(""), before: func(int) {
 		ask()
 		<-recorded
 	}})), "log")

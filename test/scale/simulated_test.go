@@ -372,5 +372,6 @@ func (s *simulation) Move(ctx context.Context, log string, nodes []string, _ int
 		members = append(members, n.Record.Placement().Member)
 	}
 	s.moves.Add(1)
-	return s.open(ctx, log, members, meta.Raise{Nonce: meta.MaintenanceNonce + s.catalog.Nonce(), Maintenance: true})
+	nonce := meta.ForMaintenance.Nonce(s.catalog.Nonce())
+	return s.open(ctx, log, members, meta.Raise{Nonce: nonce, Maintenance: true})
 }

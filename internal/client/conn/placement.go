@@ -107,7 +107,11 @@ func (c *Conn) EnsembleOf(ctx context.Context, names []string) (protocol.Ensembl
 		out = append(out,
 			protocol.Member{Node: rec.Record.ID, Incarnation: rec.Record.Incarnation, Zone: rec.Record.Zone})
 	}
-	return Sorted(out)
+	_, out, err := meta.EnsembleID(out)
+	if err != nil {
+		return nil, &failure.Error{Kind: failure.ErrInvalid, Err: err}
+	}
+	return out, nil
 }
 
 // unregistered returns the error for an unknown node name. The message lists the registered nodes.
@@ -124,15 +128,6 @@ func (c *Conn) unregistered(ctx context.Context, name string) error {
 		return failure.Invalid("", "", "node %q is not registered; %s is", name, known[0])
 	}
 	return failure.Invalid("", "", "node %q is not registered; %s are", name, strings.Join(known, " "))
-}
-
-// Sorted returns the ensemble in the canonical order used for storage and comparison.
-func Sorted(e protocol.Ensemble) (protocol.Ensemble, error) {
-	_, out, err := meta.EnsembleID(e)
-	if err != nil {
-		return nil, &failure.Error{Kind: failure.ErrInvalid, Err: err}
-	}
-	return out, nil
 }
 
 // ForwardingZone returns the zone that the state machines use to choose forwarders. It is empty if

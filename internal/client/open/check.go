@@ -13,29 +13,19 @@ import (
 
 // CheckOpen implements btrlog.Client.CheckOpen.
 func (c *Client) CheckOpen(ctx context.Context, name string, o Options) error {
-	const op = "open writer"
+	const op = WriteOp
 	if c.Closed() {
 		return failure.Closed(op, name)
 	}
 	ctx, done := c.StepsContext(ctx, op, name)
 	defer done()
-	if err := o.Check(op, name); err != nil {
-		return err
-	}
-	if err := c.requireRights(ctx, op, name, &o); err != nil {
-		return err
+	if err := c.Admit(ctx, name, &o); err != nil {
+		return c.Finish(op, name, err)
 	}
 
-	admit := func(rec *meta.LogRecord) error { return c.admit(rec, &o) }
-	log, err := c.checkTakeover(ctx, name, &o, admit)
-	if err == nil && log == nil {
-		log = new(meta.Log)
-		if *log, err = c.Catalog.Load(ctx, name); err == nil {
-			err = admit(&log.Record)
-		}
-	}
+	rec, err := c.Takeover.CheckWrite(ctx, op, name, &o.Write)
 	if err == nil && o.AcceptLoss == nil {
-		err = c.CheckFence(ctx, op, &log.Record)
+		err = c.CheckFence(ctx, op, rec)
 	}
 	return c.Finish(op, name, err)
 }
@@ -52,15 +42,7 @@ func (c *Client) CheckFence(ctx context.Context, op string, rec *meta.LogRecord)
 	}
 	need := len(members) - rec.Options.Qw + 1
 	for {
-		e := &failure.Error{Kind: failure.ErrUnavailable, Op: op, Log: rec.Name, Retryable: true}
-		for i, inc := range c.RollCall(ctx, rec.ID, members, need) {
-			if inc != members[i].Incarnation {
-				e.Missing = append(e.Missing, string(members[i].Node))
-			}
-			if inc != members[i].Incarnation && inc != 0 {
-				e.Replaced = append(e.Replaced, string(members[i].Node))
-			}
-		}
+		e := c.Takeover.Absentees(ctx, op, rec, members, need)
 		answered := len(members) - len(e.Missing)
 		if answered >= need {
 			return nil
@@ -73,17 +55,3 @@ func (c *Client) CheckFence(ctx context.Context, op string, rec *meta.LogRecord)
 }
 
 const rollCallPause = 100 * time.Millisecond
-
-// requireRights precedes the fence. The nodes let a client that may delete acquire an epoch, and
-// one that may append get as far as the loss. They would refuse either only when the writer has
-// ended.
-func (c *Client) requireRights(ctx context.Context, op, name string, o *Options) error {
-	if c.IsNode() {
-		return nil // takeoverOnce has the better error
-	}
-	needs := conn.Append
-	if o.AcceptLoss != nil {
-		needs |= conn.Trim
-	}
-	return c.Require(ctx, op, name, needs)
-}

@@ -6,9 +6,9 @@ import (
 	"strings"
 
 	"github.com/btrlog/btrlog/internal/client/failure"
-	"github.com/btrlog/btrlog/internal/client/open"
 	"github.com/btrlog/btrlog/internal/meta"
 	"github.com/btrlog/btrlog/internal/protocol"
+	"github.com/btrlog/btrlog/internal/takeover"
 )
 
 // A move needs the object store three times: to acquire its epoch, for the nodes to confirm that
@@ -19,19 +19,19 @@ import (
 // progress is how far the writer's reopen has come. The writer's mu guards it.
 type progress struct {
 	to     protocol.Ensemble // of the latest attempt that got as far as the nodes
-	step   open.Step         // of the running attempt
+	step   takeover.Step     // of the running attempt
 	fenced bool              // some attempt has ended the old epoch
 	err    error             // why the latest attempt, or read of the metadata, has failed
 }
 
-// Reached implements open.Live.
-func (w *Writer) Reached(step open.Step, epoch protocol.Epoch, to protocol.Ensemble) {
+// Reached implements takeover.Live.
+func (w *Writer) Reached(step takeover.Step, epoch protocol.Epoch, to protocol.Ensemble) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if p := &w.progress; w.reopening && epoch == w.owner.Epoch && step > p.step { // calls may overtake each other
 		p.to = to
 		p.step = step
-		if step >= open.Fenced {
+		if step >= takeover.Fenced {
 			p.fenced = true
 			p.err = nil
 		}
@@ -62,9 +62,9 @@ func (p *progress) explain(err error, machine *protocol.Writer, reopening bool, 
 	switch {
 	case needsStore(p.err):
 		return fmt.Errorf("%w; %s %s (%v)", err, what, waiting, p.err)
-	case p.step == open.Fencing || p.step == open.Fenced:
+	case p.step == takeover.Fencing || p.step == takeover.Fenced:
 		return fmt.Errorf("%w; %s waits for the nodes, which need the object store too", err, what)
-	case p.err != nil && p.step != open.Installing:
+	case p.err != nil && p.step != takeover.Installing:
 		err = fmt.Errorf("%w; %s has failed (%v)", err, what, p.err)
 		if errors.Is(p.err, protocol.ErrNoSpace) { // the rest of p.err must not decide the kind of err
 			return failure.Reworded(err.Error(), errors.Join(err, protocol.ErrNoSpace))

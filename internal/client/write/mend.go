@@ -9,9 +9,9 @@ import (
 	"github.com/btrlog/btrlog/internal/base/retry"
 	"github.com/btrlog/btrlog/internal/base/timelimit"
 	"github.com/btrlog/btrlog/internal/client/failure"
-	"github.com/btrlog/btrlog/internal/client/open"
 	"github.com/btrlog/btrlog/internal/meta"
 	"github.com/btrlog/btrlog/internal/protocol"
+	"github.com/btrlog/btrlog/internal/takeover"
 )
 
 // A writer that cannot commit finds out why, and helps itself if it can. One goroutine at a time
@@ -145,14 +145,12 @@ func (w *Writer) act(rec *meta.LogRecord, refused bool) error {
 	epoch := w.machine.Epoch()
 	w.advanceAndUnlock()
 
-	var to *open.Options
+	var to takeover.Target
+	var rescues bool
 	if reopens || stuck && owns && !w.maintenance {
-		to = w.opens.Rescue(ctx, rec)
+		to, rescues = w.opens.Rescue(ctx, rec)
 	}
-	if reopens && to == nil {
-		to = &open.Options{Automatic: true}
-	}
-	if to != nil {
+	if reopens || rescues {
 		return w.moveByItself(epoch, to)
 	}
 	w.mu.Lock()
@@ -166,7 +164,7 @@ func (w *Writer) act(rec *meta.LogRecord, refused bool) error {
 const moveTimeout = 30 * time.Second
 
 // moveByItself reopens the log, unless the writer has left the given epoch meanwhile.
-func (w *Writer) moveByItself(from protocol.Epoch, to *open.Options) error {
+func (w *Writer) moveByItself(from protocol.Epoch, to takeover.Target) error {
 	w.reopen <- struct{}{}
 	defer func() { <-w.reopen }()
 	w.mu.Lock()
@@ -178,8 +176,7 @@ func (w *Writer) moveByItself(from protocol.Epoch, to *open.Options) error {
 	}
 	ctx, cancel := timelimit.Transfer(w.ctx, max(w.client.Config.Timeout, moveTimeout))
 	defer cancel()
-	target := *to // the move changes its options
-	w.client.Transport.Go(func() { w.watchTarget(ctx, cancel, &rec, &target) })
+	w.client.Transport.Go(func() { w.watchTarget(ctx, cancel, &rec, to) })
 	err := w.move(ctx, "move", to)
 	w.mu.Lock()
 	if err != nil {
@@ -195,7 +192,7 @@ func (w *Writer) moveByItself(from protocol.Epoch, to *open.Options) error {
 
 // watchTarget gives up a move whose new nodes no longer form a write quorum. The nodes of a zone
 // often fail one after the other, and appends would otherwise wait until the move's deadline.
-func (w *Writer) watchTarget(ctx context.Context, giveUp func(), rec *meta.LogRecord, to *open.Options) {
+func (w *Writer) watchTarget(ctx context.Context, giveUp func(), rec *meta.LogRecord, to takeover.Target) {
 	for misses := 0; retry.Sleep(ctx, time.Second) == nil; {
 		var e *failure.Error
 		if err := w.opens.Reachable(ctx, "move", rec, to); !errors.As(err, &e) || len(e.Missing) == 0 {

@@ -2,7 +2,6 @@ package write
 
 import (
 	"context"
-	"errors"
 
 	"github.com/btrlog/btrlog/internal/client/conn"
 	"github.com/btrlog/btrlog/internal/client/encrypt"
@@ -13,20 +12,21 @@ import (
 	"github.com/btrlog/btrlog/internal/network/transport"
 	"github.com/btrlog/btrlog/internal/network/wire"
 	"github.com/btrlog/btrlog/internal/protocol"
+	"github.com/btrlog/btrlog/internal/takeover"
 )
 
 // Open implements btrlog.Client.OpenWriter.
 func Open(ctx context.Context, c *open.Client, name string, o open.Options) (*Writer, error) {
-	const op = "open writer"
+	const op = open.WriteOp
 	if c.Closed() {
 		return nil, failure.Closed(op, name)
 	}
 	ctx, done := c.StepsContext(ctx, op, name)
 	defer done()
-	if err := o.Check(op, name); err != nil {
-		return nil, err
+	if err := c.Admit(ctx, name, &o); err != nil {
+		return nil, c.Finish(op, name, err)
 	}
-	res, err := c.ForWriter(ctx, op, name, o)
+	res, err := c.Takeover.Write(ctx, op, name, &o.Write)
 	if err != nil {
 		return nil, c.Finish(op, name, err)
 	}
@@ -34,37 +34,31 @@ func Open(ctx context.Context, c *open.Client, name string, o open.Options) (*Wr
 	if err != nil {
 		return nil, c.Finish(op, name, err)
 	}
-	c.Replacing.End(w.id, o.Replace)
+	c.Takeover.EndReplace(w.id, o.Replace)
 	return w, nil
 }
 
 // MoveLog implements btrlog.Client.MoveLog. It uses the nodes, the quorum and the silence of "to".
-func MoveLog(ctx context.Context, c *open.Client, name string, to open.Options) error {
+func MoveLog(ctx context.Context, c *open.Client, name string, to takeover.Write) error {
 	const op = "move"
 	if c.Closed() {
 		return failure.Closed(op, name)
 	}
 	ctx, done := c.StepsContext(ctx, op, name)
 	defer done()
-	o := open.Options{Nodes: to.Nodes, WriteQuorum: to.WriteQuorum, IfSilentFor: to.IfSilentFor, NoAppends: true,
-		Automatic: true, Maintenance: true}
 	if to.IfSilentFor == 0 {
 		return failure.Invalid(op, name, "IfSilentFor is zero; an active writer would take its log back at once")
 	}
-	if err := o.Check(op, name); err != nil {
+	if err := to.Check(op, name); err != nil {
 		return err
 	}
-	res, err := c.Takeover(ctx, op, name, &o, nil)
-	if kind, _, _ := failure.KindOf(err); kind == failure.ErrFenced && c.Reclaimed(ctx, name) {
-		err = &failure.Error{Kind: failure.ErrWriterActive, Log: name, Retryable: true,
-			Err: errors.New("the writer took the log back during the move")}
-	}
+	res, err := c.Takeover.Move(ctx, op, name, to.Target, to.IfSilentFor)
 	if err != nil {
 		return c.Finish(op, name, err)
 	}
 	// Closing tells the nodes that the repaired tail is committed, so that they archive it. The log
 	// has moved even if that fails, and the next open recovers the tail.
-	if w, err := newWriter(ctx, c, name, res, &o); err == nil {
+	if w, err := newWriter(ctx, c, name, res, &open.Options{Write: takeover.Write{NoAppends: true}}); err == nil {
 		ctx, cancel := context.WithTimeout(ctx, conn.AskTimeout)
 		defer cancel()
 		_ = w.Close(ctx)
@@ -72,11 +66,13 @@ func MoveLog(ctx context.Context, c *open.Client, name string, to open.Options) 
 	return nil
 }
 
-func newWriter(ctx context.Context, c *open.Client, name string, t *open.Result, o *open.Options) (*Writer, error) {
-	cfg := t.Result.Config
+func newWriter(ctx context.Context, c *open.Client, name string, t *takeover.Result, o *open.Options) (*Writer, error) {
+	cfg := t.Opened.Config
 	cfg.WindowBytes, cfg.Retain, cfg.RetainBytes = o.WindowBytes, o.RetainRecords, o.RetainBytes
-	cfg.BlockBytes = wire.BlockLimit(t.Limit)
-	if !o.Maintenance {
+	_, limit := open.Paths(t)
+	cfg.BlockBytes = wire.BlockLimit(limit)
+	maintenance := t.Metadata.Purpose().IsMaintenance()
+	if !maintenance {
 		var err error
 		if cfg.Position, err = c.RecoverPosition(ctx, t, o.AcceptLoss != nil); err != nil {
 			return nil, err
@@ -94,20 +90,20 @@ func newWriter(ctx context.Context, c *open.Client, name string, t *open.Result,
 	w := &Writer{
 		noAppends:   o.NoAppends,
 		kind:        o.Kind,
-		maintenance: o.Maintenance,
+		maintenance: maintenance,
 		decrypter:   c.Decrypter(cfg.Log),
 		client:      c.Conn,
-		opens:       c,
+		opens:       c.Takeover,
 		name:        name,
 		id:          cfg.Log,
 		machine:     m,
 		metadata:    t.Metadata,
 		owner:       t.Metadata.Owner(),
-		result:      t.Result,
+		result:      t.Opened,
 		times:       t.Times,
 		firstEpoch:  t.FirstEpoch,
-		armed:       open.Never,
-		nextExpiry:  open.Never,
+		armed:       takeover.Never,
+		nextExpiry:  takeover.Never,
 		reopen:      make(chan struct{}, 1),
 		done:        make(chan struct{}),
 		drained:     make(chan struct{}),
@@ -141,10 +137,11 @@ func newWriter(ctx context.Context, c *open.Client, name string, t *open.Result,
 }
 
 // connect returns the peers of the ensemble that an open has activated.
-func (w *Writer) connect(ctx context.Context, opened *open.Result) []*transport.Peer {
-	peers := w.endpoint.Connect(ctx, w.ctx, opened.Result.Config.Ensemble)
+func (w *Writer) connect(ctx context.Context, opened *takeover.Result) []*transport.Peer {
+	peers := w.endpoint.Connect(ctx, w.ctx, opened.Opened.Config.Ensemble)
+	seen, _ := open.Paths(opened)
 	for _, p := range peers {
-		p.Succeed(opened.Peers[p.Node.ID])
+		p.Succeed(seen[p.Node.ID])
 	}
 	return peers
 }

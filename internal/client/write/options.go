@@ -9,7 +9,7 @@ import (
 
 // refreshOptions rereads the log's options if the cached copy has expired. It runs after the writer
 // has closed a segment because of its age. Logs that are idle or that fill their segments
-// open.Never close one by age, so they cause no such requests. Callers hold mu.
+// never close one by age, so they cause no such requests. Callers hold mu.
 func (w *Writer) refreshOptions(now protocol.Time) {
 	if w.machine.CutByAge() && now-w.optionsAt >= protocol.Time(w.client.OptionsTTL) {
 		w.optionsAt = now

@@ -8,10 +8,10 @@ import (
 	"sync/atomic"
 
 	"github.com/btrlog/btrlog/internal/client/conn"
-	"github.com/btrlog/btrlog/internal/client/open"
 	"github.com/btrlog/btrlog/internal/meta"
 	"github.com/btrlog/btrlog/internal/network/wire"
 	"github.com/btrlog/btrlog/internal/protocol"
+	"github.com/btrlog/btrlog/internal/takeover"
 )
 
 // orderTaker accepts the healer's orders for one writer, one at a time.
@@ -80,7 +80,7 @@ func (w *Writer) obey(o wire.Order) error {
 	if err := checkOrder(rec, o); err != nil {
 		return err
 	}
-	return w.moveByItself(epoch, &open.Options{Nodes: o.Nodes, WriteQuorum: o.Qw, Automatic: true})
+	return w.moveByItself(epoch, takeover.Target{Nodes: o.Nodes, WriteQuorum: o.Qw, ChosenBy: takeover.ByCluster})
 }
 
 // checkOrder refuses an order that would change the log's size or quorum in a way that its metadata

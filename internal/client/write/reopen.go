@@ -4,18 +4,18 @@ import (
 	"context"
 
 	"github.com/btrlog/btrlog/internal/client/failure"
-	"github.com/btrlog/btrlog/internal/client/open"
 	"github.com/btrlog/btrlog/internal/meta"
 	"github.com/btrlog/btrlog/internal/protocol"
+	"github.com/btrlog/btrlog/internal/takeover"
 )
 
 // Reopen implements btrlog.Writer.Reopen.
-func (w *Writer) Reopen(ctx context.Context, to open.Options) error {
+func (w *Writer) Reopen(ctx context.Context, to takeover.Write) error {
 	const op = "reopen"
 	if to.AcceptLoss != nil {
 		return failure.Invalid(op, w.name, "AcceptLoss needs OpenWriter; a live writer has lost no records")
 	}
-	o := open.Options{Nodes: to.Nodes, Replace: to.Replace, WriteQuorum: to.WriteQuorum}
+	o := takeover.Write{Target: to.Target}
 	ctx, done := w.client.StepsContext(ctx, op, w.name)
 	defer done()
 	select {
@@ -39,17 +39,17 @@ func (w *Writer) Reopen(ctx context.Context, to open.Options) error {
 	case closing:
 		return failure.Closed(op, w.name)
 	}
-	err := w.move(ctx, op, &o)
+	err := w.move(ctx, op, o.Target)
 	if err == nil {
-		w.opens.Replacing.End(w.id, to.Replace)
+		w.opens.EndReplace(w.id, to.Replace)
 	}
 	return err
 }
 
 // move reopens the log. If maintenance gets in the way, move starts over (P16). Callers hold
 // w.reopen.
-func (w *Writer) move(ctx context.Context, op string, o *open.Options) error {
-	err := w.moveOnce(ctx, op, o)
+func (w *Writer) move(ctx context.Context, op string, to takeover.Target) error {
+	err := w.moveOnce(ctx, op, to)
 	kind, _, _ := failure.KindOf(err)
 	for kind == failure.ErrFenced {
 		// Only the metadata tells maintenance from a new writer.
@@ -60,7 +60,7 @@ func (w *Writer) move(ctx context.Context, op string, o *open.Options) error {
 		if !displaced {
 			break
 		}
-		err = w.moveOnce(ctx, op, o)
+		err = w.moveOnce(ctx, op, to)
 		kind, _, _ = failure.KindOf(err)
 	}
 	if err == nil {
@@ -71,7 +71,7 @@ func (w *Writer) move(ctx context.Context, op string, o *open.Options) error {
 	if w.err == nil && (kind == failure.ErrFenced || kind == failure.ErrNotFound) {
 		w.fail(err)
 	}
-	w.progress.step, w.progress.err = open.Acquiring, err
+	w.progress.step, w.progress.err = takeover.Acquiring, err
 	if w.reopening && needsStore(err) {
 		w.mendSoon() // the writer goes on when the store does, even if no caller repeats the move
 	}
@@ -82,14 +82,11 @@ func (w *Writer) move(ctx context.Context, op string, o *open.Options) error {
 	return err
 }
 
-func (w *Writer) moveOnce(ctx context.Context, op string, o *open.Options) error {
+func (w *Writer) moveOnce(ctx context.Context, op string, to takeover.Target) error {
 	w.mu.Lock()
 	rec := w.metadata
 	w.mu.Unlock()
-	if err := w.opens.Reachable(ctx, op, &rec, o); err != nil {
-		return err
-	}
-	res, err := w.opens.Takeover(ctx, op, w.name, o, w)
+	res, err := w.opens.Reopen(ctx, op, &rec, to, w)
 	if err != nil {
 		return err
 	}
@@ -103,9 +100,7 @@ func (w *Writer) Raise(r meta.Raise) meta.Raise {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.nonce == "" {
-		if w.nonce = r.Nonce; !r.Maintenance {
-			w.nonce = meta.ReopenNonce + r.Nonce
-		}
+		w.nonce = r.Nonce
 	}
 	if !w.reopening && !w.machine.Displaced() {
 		w.progress.err = nil // it is from an earlier outage
@@ -130,13 +125,13 @@ func (w *Writer) tokenTakenLocked(owner meta.Owner) error {
 	if w.nonce != owner.Nonce {
 		return nil // a read of the metadata has found the token first
 	}
-	w.nonce, w.owner, w.reopening, w.progress.step = "", owner, true, open.Acquiring
+	w.nonce, w.owner, w.reopening, w.progress.step = "", owner, true, takeover.Acquiring
 	w.mending.tokenUntil = w.client.Now() + protocol.Time(moveTimeout)
 	return w.machine.TokenTaken(owner.Epoch)
 }
 
 // resume switches the writer to the new epoch and wakes waiting appends.
-func (w *Writer) resume(ctx context.Context, res *open.Result) error {
+func (w *Writer) resume(ctx context.Context, res *takeover.Result) error {
 	peers := w.connect(ctx, res)
 	w.mu.Lock()
 	if w.err != nil {
@@ -144,12 +139,12 @@ func (w *Writer) resume(ctx context.Context, res *open.Result) error {
 		return w.err
 	}
 	now := w.client.Now()
-	if err := w.machine.Reopened(now, res.Result.Config); err != nil {
+	if err := w.machine.Reopened(now, res.Opened.Config); err != nil {
 		w.mu.Unlock()
 		return err
 	}
-	w.setPeers(peers, res.Result.Config.Qw)
-	w.metadata, w.result, w.times, w.reopening = res.Metadata, res.Result, res.Times, false
+	w.setPeers(peers, res.Opened.Config.Qw)
+	w.metadata, w.result, w.times, w.reopening = res.Metadata, res.Opened, res.Times, false
 	w.sealed, w.mending.unfinished, w.firstEpoch, w.progress = false, false, 0, progress{}
 	w.machine.SetFlushAge(res.Metadata.Settings().FlushAgeMS)
 	w.optionsAt = now

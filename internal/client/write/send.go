@@ -4,11 +4,11 @@ import (
 	"log/slog"
 
 	"github.com/btrlog/btrlog/internal/client/conn"
-	"github.com/btrlog/btrlog/internal/client/open"
 	"github.com/btrlog/btrlog/internal/client/read"
 	"github.com/btrlog/btrlog/internal/network/transport"
 	"github.com/btrlog/btrlog/internal/network/wire"
 	"github.com/btrlog/btrlog/internal/protocol"
+	"github.com/btrlog/btrlog/internal/takeover"
 )
 
 // wideBlock is how many bytes of records a busy writer puts into one message on a stream.
@@ -68,7 +68,7 @@ func (w writerHandler) Advance(now protocol.Time, out *transport.Outbox) {
 func (w writerHandler) Tick(now protocol.Time, out *transport.Outbox) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.armed = open.Never
+	w.armed = takeover.Never
 	for i, p := range w.peers {
 		if x, overdue := w.machine.Overdue(now, i); overdue && p.InTransit(now, x) {
 			w.machine.InTransit(now, i)

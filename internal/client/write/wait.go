@@ -11,9 +11,9 @@ import (
 
 	"github.com/btrlog/btrlog/internal/base/retry"
 	"github.com/btrlog/btrlog/internal/client/failure"
-	"github.com/btrlog/btrlog/internal/client/open"
 	"github.com/btrlog/btrlog/internal/network/transport"
 	"github.com/btrlog/btrlog/internal/protocol"
+	"github.com/btrlog/btrlog/internal/takeover"
 )
 
 // waiter represents a goroutine that waits for a commit or for window space. Waiters are pooled.
@@ -156,7 +156,7 @@ func (q *waitQueue) fail() {
 // startWait gets a waiter from the pool and sets its time limit.
 func (w *Writer) startWait(ctx context.Context, lsn protocol.LSN) *waiter {
 	wt := w.waiters.get()
-	wt.lsn, wt.limit, wt.late = lsn, open.Never, false
+	wt.lsn, wt.limit, wt.late = lsn, takeover.Never, false
 	if _, has := ctx.Deadline(); !has {
 		// The writer's timer enforces the limit, which avoids a timer for each wait.
 		wt.limit = w.client.Now() + protocol.Time(w.client.Config.Timeout)
@@ -166,7 +166,7 @@ func (w *Writer) startWait(ctx context.Context, lsn protocol.LSN) *waiter {
 
 // expireWaiters ends the waits whose limit has passed. Callers hold mu.
 func (w *Writer) expireWaiters(now protocol.Time) {
-	w.nextExpiry = open.Never
+	w.nextExpiry = takeover.Never
 	stalledAt := w.patience.committedAt + protocol.Time(w.client.Config.Timeout)
 	var late []*waiter
 	for _, wt := range w.syncs {

@@ -13,17 +13,17 @@ import (
 	"github.com/btrlog/btrlog/internal/client/conn"
 	"github.com/btrlog/btrlog/internal/client/encrypt"
 	"github.com/btrlog/btrlog/internal/client/failure"
-	"github.com/btrlog/btrlog/internal/client/open"
 	"github.com/btrlog/btrlog/internal/client/read"
 	"github.com/btrlog/btrlog/internal/meta"
 	"github.com/btrlog/btrlog/internal/network/transport"
 	"github.com/btrlog/btrlog/internal/protocol"
+	"github.com/btrlog/btrlog/internal/takeover"
 )
 
 // Writer is the inner form of btrlog.Writer.
 type Writer struct {
 	client   *conn.Conn
-	opens    *open.Client
+	opens    *takeover.Client
 	name     string
 	id       protocol.LogID
 	endpoint *transport.Endpoint
@@ -55,8 +55,8 @@ type Writer struct {
 	owner       meta.Owner // the log's owner as last seen: this writer, or maintenance since
 	nonce       string     // set while a request for a new epoch has an unknown outcome
 	result      *protocol.OpenResult
-	times       open.Times                            // stage durations of the latest open
-	firstEpoch  protocol.Epoch                        // see open.Result
+	times       takeover.Times                        // stage durations of the latest open
+	firstEpoch  protocol.Epoch                        // see takeover.Result
 	peers       []*transport.Peer                     // in the order of the ensemble
 	statuses    [protocol.MaxEnsemble]protocol.Status // the last reply of each peer
 	pauses      [protocol.MaxEnsemble]protocol.Time   // until when each peer has asked for a pause
@@ -99,7 +99,7 @@ type Writer struct {
 type Info struct {
 	Log             string
 	Opened          protocol.OpenResult // of the latest open
-	Times           open.Times
+	Times           takeover.Times
 	Next, Committed protocol.LSN
 	Durability      meta.Durability
 	Lost            []meta.LostRange // declared by this writer's open

@@ -2,7 +2,6 @@ package write
 
 import (
 	"context"
-	"strings"
 	"time"
 
 	"github.com/btrlog/btrlog/internal/base/retry"
@@ -30,7 +29,7 @@ type yielding struct {
 // wait gives a discard time for its next write, and reports whether it has. The record must then be
 // read again. Reading rec took the given time.
 func (y *yielding) wait(ctx context.Context, rec *meta.LogRecord, took time.Duration) bool {
-	if !strings.HasPrefix(rec.OpenNonce, meta.DiscardNonce) || rec.Revision == y.revision {
+	if rec.Purpose() != meta.ForDiscard || rec.Revision == y.revision {
 		return false
 	}
 	y.revision = rec.Revision

@@ -1,7 +1,6 @@
 package index
 
 import (
-	"strings"
 	"time"
 	"unique"
 
@@ -66,8 +65,7 @@ func Summarize(log *meta.Log) *Log {
 		History:  r.History,
 		Resizing: r.Wanted != placement.Goal{},
 		ByUser:   r.UserEpoch() == r.Epoch,
-		Moving: strings.HasPrefix(r.OpenNonce, meta.MaintenanceNonce) ||
-			strings.HasPrefix(r.OpenNonce, meta.ReopenNonce),
+		Moving:   r.Purpose() != meta.ForUser,
 
 		TrimBefore: r.TrimBefore,
 		Lost:       r.LostRanges().Ranges(),

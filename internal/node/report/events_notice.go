@@ -74,7 +74,7 @@ func (t *Shard) NoteActivation(now protocol.Time, m *protocol.Activate) func() {
 			return // refused, retransmitted, or the log's first writer
 		}
 		move := m.Nonce.Maintenance() || t.reopens[m.Log] == m.Epoch
-		unwritten := t.reopens[m.Log] == 1 && m.Start == 1 // see meta.ReopenNonce
+		unwritten := t.reopens[m.Log] == 1 && m.Start == 1 // see meta.ForReopen
 		if t.reopens[m.Log] <= m.Epoch && !(unwritten && move) {
 			delete(t.reopens, m.Log)
 		}

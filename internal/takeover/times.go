@@ -1,4 +1,4 @@
-package open
+package takeover
 
 import (
 	"time"
@@ -16,21 +16,20 @@ type Times struct {
 	Activate time.Duration
 }
 
-// openClock measures the time that an Opener spends in each stage.
-type openClock struct {
+// stageClock measures the time that an Opener spends in each stage.
+type stageClock struct {
 	stage protocol.Stage
-	since time.Time
+	since protocol.Time
 	times Times
 }
 
 // enter records the current stage. Stages can repeat, because an open returns to fencing if the
 // tail differs from what the nodes reported.
-func (c *openClock) enter(stage protocol.Stage) {
+func (c *stageClock) enter(now protocol.Time, stage protocol.Stage) {
 	if stage == c.stage {
 		return
 	}
-	now := time.Now()
-	passed := now.Sub(c.since)
+	passed := time.Duration(now - c.since)
 	switch c.stage {
 	case protocol.StageFence:
 		c.times.Fence += passed
@@ -42,6 +41,7 @@ func (c *openClock) enter(stage protocol.Stage) {
 		c.times.Record += passed
 	case protocol.StageActivate:
 		c.times.Activate += passed
+	case protocol.StageDone, protocol.StageFailed:
 	}
 	c.stage, c.since = stage, now
 }

@@ -1,4 +1,4 @@
-package open
+package takeover
 
 import (
 	"testing"

@@ -1,4 +1,4 @@
-package open
+package takeover
 
 import (
 	"context"
@@ -6,7 +6,6 @@ import (
 	"fmt"
 
 	"github.com/btrlog/btrlog/internal/client/failure"
-	"github.com/btrlog/btrlog/internal/client/read"
 	"github.com/btrlog/btrlog/internal/meta"
 	"github.com/btrlog/btrlog/internal/protocol"
 )
@@ -20,17 +19,17 @@ type HistoryLimits struct{ Shorten, Refuse int }
 // An open can drop only those epochs whose records are all archived, so the history fills up if
 // archiving falls far behind. The open must then fail before it acquires an epoch. A later failure
 // would fence the current writer and leave the log with no writer at all.
-func (c *Client) raise(ctx context.Context, name string, r meta.Raise, o *Options) (meta.Log, error) {
-	if len(o.Nodes) == 0 && len(o.Replace) == 0 && o.AcceptLoss == nil {
-		r.Longest = c.History.Refuse
+func (a *attempt) raise(ctx context.Context, r meta.Raise) (meta.Log, error) {
+	if !a.to.namesNodes() && a.consent == nil {
+		r.Longest = a.History.Refuse
 	}
-	raised, err := c.Catalog.RaiseEpoch(ctx, name, r)
+	raised, err := a.catalog.RaiseEpoch(ctx, a.name, r)
 	if errors.Is(err, meta.ErrLongHistory) {
-		if err := c.mayShorten(ctx, name); err != nil {
+		if err := a.mayShorten(ctx, a.name); err != nil {
 			return meta.Log{}, err
 		}
 		r.Longest = 0
-		raised, err = c.Catalog.RaiseEpoch(ctx, name, r)
+		raised, err = a.catalog.RaiseEpoch(ctx, a.name, r)
 	}
 	return raised, err
 }
@@ -38,7 +37,7 @@ func (c *Client) raise(ctx context.Context, name string, r meta.Raise, o *Option
 // warnLongHistory warns about a long history before opens start to fail.
 func (c *Client) warnLongHistory(rec *meta.LogRecord) {
 	if n := len(rec.History); n >= protocol.LongHistory {
-		c.Log.Warn("btrlog: the log's record lists many takeovers, because later records are not archived yet",
+		c.host.Warn("btrlog: the log's record lists many takeovers, because later records are not archived yet",
 			"log", rec.Name, "takeovers", n, "refused_from", c.History.Refuse)
 	}
 }
@@ -46,12 +45,11 @@ func (c *Client) warnLongHistory(rec *meta.LogRecord) {
 // mayShorten returns an error if the next open could not shorten the history enough. It asks the
 // nodes how far the log is archived, which does not fence the writer.
 func (c *Client) mayShorten(ctx context.Context, name string) error {
-	r, err := read.Load(ctx, c.Conn, name)
+	history, archived, err := c.host.Archived(ctx, name)
 	if err != nil {
 		return err
 	}
-	v, archived := r.View(), r.AskArchived(ctx)
-	if left := len(v.History.Shortened(archived, c.History.Shorten)); left >= c.History.Refuse {
+	if left := len(history.Shortened(archived, c.History.Shorten)); left >= c.History.Refuse {
 		return &failure.Error{Kind: failure.ErrUnavailable, Log: name, Retryable: true,
 			Err: fmt.Errorf("nothing was changed; its record lists %d takeovers after LSN %d, the last one archived, "+
 				"and is almost full. The log can be opened again when its nodes have archived more records "+

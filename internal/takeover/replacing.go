@@ -1,4 +1,4 @@
-package open
+package takeover
 
 import (
 	"maps"
@@ -28,8 +28,9 @@ func (r *replacing) begin(log protocol.LogID, swap map[string]string) {
 	r.of[log] = maps.Clone(swap)
 }
 
-// End forgets the Replace option of a call that has succeeded.
-func (r *replacing) End(log protocol.LogID, swap map[string]string) {
+// EndReplace forgets the Replace option of a call that has succeeded.
+func (c *Client) EndReplace(log protocol.LogID, swap map[string]string) {
+	r := &c.replacing
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if len(swap) > 0 {
