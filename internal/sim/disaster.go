@@ -5,10 +5,11 @@ import (
 	"encoding/binary"
 	"iter"
 	"slices"
+	"time"
 
 	"github.com/btrlog/btrlog/internal/archive"
-	"github.com/btrlog/btrlog/internal/meta"
 	"github.com/btrlog/btrlog/internal/protocol"
+	"github.com/btrlog/btrlog/internal/takeover"
 	"github.com/btrlog/btrlog/lst"
 )
 
@@ -99,60 +100,34 @@ func (w *world) owner(l *simLog) {
 
 // consent builds the owner's acceptance of a loss. It is valid only for the log and epoch that the
 // owner inspected, so that epoch must still be current when the token is acquired.
-func (c *client) consent(l *simLog) (*protocol.AcceptLoss, meta.Owner, error) {
+func (c *client) consent(l *simLog) (_ *takeover.AcceptLoss, gone []protocol.Incarnation, _ error) {
 	w := c.world
 	rec, e, err := c.load(l)
 	if err != nil {
-		return nil, meta.Owner{}, err
+		return nil, nil, err
 	}
-	loss := &protocol.AcceptLoss{Wait: between(c.rng, 50*millisecond, 400*millisecond), Lag: w.params.listLag}
+	consent := &takeover.AcceptLoss{Log: l.id, Epoch: rec.Epoch,
+		Wait: time.Duration(between(c.rng, 50*millisecond, 400*millisecond))}
 	spare := len(w.nodes) - rec.Options.N
 	for _, m := range e {
 		n := w.byID[m.Node]
 		switch {
 		case n.inc != m.Incarnation:
-			loss.Gone = append(loss.Gone, m.Incarnation)
 		case spare > 0 && !w.healed && c.rng.IntN(2) == 0:
 			// Declare a node gone although it is unreachable only for this client. The old writer
 			// may still be using it.
 			w.counters.add(&w.counters.CalledGone)
 			spare--
-			loss.Gone = append(loss.Gone, m.Incarnation)
 			w.net.block(c.endpoint, n.endpoint, w.now+5*second)
 			w.net.block(n.endpoint, c.endpoint, w.now+5*second)
+		default:
+			continue
 		}
+		gone = append(gone, m.Incarnation)
+		consent.Gone = append(consent.Gone, string(m.Node))
 	}
-	return loss, rec.Owner(), nil
-}
-
-// queryArchive performs the opener's pending requests to the archive, and reports whether it had
-// any.
-func (c *client) queryArchive(op *protocol.Opener, l *simLog, epoch protocol.Epoch, deadline protocol.Time) bool {
-	after, list := op.PendingListing()
-	read := op.PendingRead()
-	if !list && read == nil {
-		return false
-	}
-	a := c.world.newArchive(false, c.rng)
-	if list {
-		objects, err := a.ListGenuine(c.proc.context(deadline), l.id, after)
-		op.Listed(c.world.now, objects, err)
-	}
-	if read != nil {
-		reply := &protocol.FetchReply{
-			Log:         l.id,
-			Epoch:       epoch,
-			Req:         read.Fetch.Req,
-			Incarnation: read.Fetch.Incarnation,
-			Status:      protocol.StatusUnavailable,
-		}
-		if err := archive.Answer(c.proc.context(deadline), scanner(a.Reader(l.id)), read, reply); err != nil {
-			c.world.tracef("the archive of log %s gives no answer: %v", l.id, err)
-		}
-		op.Handle(c.world.now, reply)
-	}
-	op.Tick(c.world.now)
-	return true
+	w.tracef("%s: log %s: its owner calls %v gone", c.name, l.name, consent.Gone)
+	return consent, gone, nil
 }
 
 // scanner reads records one at a time. It replaces archive.Reader.Scan, which starts goroutines to
@@ -172,11 +147,9 @@ func scanner(r *archive.Reader) archive.Scan {
 
 // checkGivenUp checks the ranges that an open has just declared lost. The metadata must list these
 // ranges, and the open must not have given up any record of which a copy was available.
-func (c *client) checkGivenUp(
-	l *simLog, epoch protocol.Epoch, loss *protocol.AcceptLoss, members protocol.Ensemble, history protocol.History,
-	lost protocol.LostRanges,
-) {
-	w := c.world
+func (c *link) checkGivenUp(lost protocol.LostRanges) {
+	w, l := c.world, c.intent.log
+	epoch, loss, members, history := c.cfg.Epoch, c.cfg.Loss, c.cfg.Recorded, c.cfg.History
 	trimBefore, recorded := w.onRecord(l.id)
 	for _, r := range lost {
 		if x, ok := recorded.At(r.From); r.To >= trimBefore && (!ok || x.To < r.To) {
@@ -191,7 +164,7 @@ func (c *client) checkGivenUp(
 		for o, err := range w.objects(l.id) {
 			// Ignore objects written after the open began, which the opener could not know about. A
 			// node that was wrongly declared gone may write them.
-			if err == nil && o.modified.Before(c.beganOpen) && o.key.Kind == archive.Committed &&
+			if err == nil && o.modified.Before(c.began) && o.key.Kind == archive.Committed &&
 				o.key.First <= r.To && o.key.Last >= r.From {
 				w.fail("P5", "log %s: LSNs [%d,%d] are given up at epoch %d, and object [%d,%d] has some of them",
 					l.name, r.From, r.To, epoch, o.key.First, o.key.Last)

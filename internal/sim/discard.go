@@ -1,15 +1,13 @@
 package sim
 
 import (
-	"errors"
-
 	"github.com/btrlog/btrlog/internal/meta"
 	"github.com/btrlog/btrlog/internal/protocol"
+	"github.com/btrlog/btrlog/internal/takeover"
 )
 
-// A discard gives up the end of a healthy log. It opens the log twice as maintenance, and the write
-// that records the loss makes its heir the log's user (P16). The simulated kind takes any end that
-// it finds, and the gate often refuses it at the last moment. The nemesis kills it like a writer.
+// A discard gives up the end of a healthy log (P16). The simulated ones name any end, and the gate
+// often refuses them at the last moment. The nemesis kills their clients like writers.
 
 // seedsWithoutDiscards is above the seeds that tests, mutants and seeds.txt rely on.
 const seedsWithoutDiscards = 20_000
@@ -28,16 +26,6 @@ var discardWorld = &focus{name: "discards", adjust: func(p *params) {
 	p.faults = []weighted{{"isolate", 1}, {"powerAfterPromise", 1}}
 }}
 
-// discarding is what the second open of a discard records.
-type discarding struct {
-	lost    protocol.Lost
-	heir    string
-	refused bool
-}
-
-// errPassedToHeir ends the open that has recorded a discard.
-var errPassedToHeir = errors.New("the loss is on record, and the heir has the next epoch")
-
 // startDiscarder starts a process that keeps discarding the end of a log, until the world heals.
 func (w *world) startDiscarder(l *simLog) {
 	c := w.newClient("discarder", func(c *client) {
@@ -52,34 +40,17 @@ func (w *world) startDiscarder(l *simLog) {
 	c.respawn = func() { w.startDiscarder(l) }
 }
 
-// discard makes one attempt. Its opens trace and check their own errors.
+// discard tries once. The attempts trace and check their own errors.
 func (c *client) discard(l *simLog) {
-	w := c.world
-	o := openOptions{maintenance: true, timeout: 4 * second}
-	settled, err := c.open(l, o)
-	if err != nil {
-		return
-	}
-
-	d := &discarding{lost: c.chooseEnd(l, settled.res.Config.Tail), heir: c.catalog.Nonce()}
-	d.refused = c.rng.IntN(2) == 0
-	if d.lost.From > d.lost.To {
-		return
-	}
-	o.from = settled.owner
-	o.discarding = d
-	o.survey = c.rng.IntN(4) == 0 // as in a rescue
-	_, err = c.open(l, o)
-	switch {
-	case errors.Is(err, meta.ErrHeld):
-		w.counters.add(&w.counters.DiscardsRefused)
-	case lostTheRace(err):
-		w.counters.add(&w.counters.DiscardsOvertaken)
-	case errors.Is(err, errPassedToHeir):
-		w.counters.add(&w.counters.Discards)
-		heir := meta.Owner{ID: l.id, Epoch: settled.owner.Epoch + 2, Nonce: d.heir}
-		_, _ = c.open(l, openOptions{from: heir, nonce: d.heir, timeout: o.timeout})
-	}
+	end := c.chooseEnd(l, c.world.check.log(l.id).acked)
+	in := &intent{log: l, discards: true, refused: c.rng.IntN(2) == 0}
+	d := meta.Destruction{Name: l.name, ID: l.id, Reason: func(*meta.LogRecord) error {
+		if in.refused && in.attempt != nil && in.attempt.link != nil { // it has passed all but the install
+			return &meta.Error{Op: "discard", Kind: meta.ErrHeld}
+		}
+		return nil
+	}}
+	_ = c.pursue(in, func(t *takeover.Client) error { return t.Discard(c.context(8*second), d, end) })
 }
 
 // chooseEnd returns the last few records of a log, or LSNs behind them, or both. The range is empty
@@ -90,29 +61,7 @@ func (c *client) chooseEnd(l *simLog, tail protocol.LSN) protocol.Lost {
 	if len(lost) > 0 {
 		from = max(from, lost[len(lost)-1].To+1)
 	}
-	return protocol.Lost{From: max(from, trimBefore), To: tail + pick[protocol.LSN](c.rng, 0, 0, 2, 1000)}
-}
-
-// addTo returns the lost ranges that the opener of a record should see. The receiver may be nil.
-func (d *discarding) addTo(rec *meta.LogRecord) protocol.LostRanges {
-	if d == nil {
-		return rec.LostRanges()
-	}
-	d.lost.Epoch = rec.Epoch
-	return append(rec.LostRanges(), d.lost)
-}
-
-// complete makes an install that of the discard. The receiver may be nil.
-func (d *discarding) complete(in meta.Install, name string) meta.Install {
-	if d == nil {
-		return in
-	}
-	in.Heir = d.heir
-	in.Loses = &meta.Destruction{Act: meta.Discard, Name: name, ID: in.Owner.ID}
-	if d.refused {
-		in.Loses.Reason = func(*meta.LogRecord) error { return &meta.Error{Op: "discard", Kind: meta.ErrHeld} }
-	}
-	return in
+	return protocol.Lost{From: max(from, trimBefore), To: tail + pick[protocol.LSN](c.rng, 0, 2, 1000, 1000)}
 }
 
 // checkNoLossPassed verifies that a writer which goes on in a new epoch has not outlived a loss. It

@@ -6,8 +6,8 @@ import (
 	"slices"
 
 	"github.com/btrlog/btrlog/internal/archive/collect"
-	"github.com/btrlog/btrlog/internal/meta"
 	"github.com/btrlog/btrlog/internal/protocol"
+	"github.com/btrlog/btrlog/internal/takeover"
 	"github.com/btrlog/btrlog/objstore"
 	"github.com/btrlog/btrlog/objstore/memory"
 )
@@ -125,21 +125,15 @@ func (w *world) stray(l *simLog, opens int) {
 		c.catalog = w.catalogOn(store)
 		w.counters.add(&w.counters.Strays)
 		for range opens {
-			raised, err := c.catalog.RaiseEpoch(c.context(2*second), l.name,
-				meta.Raise{Nonce: c.catalog.Nonce(), Opener: c.name})
-			if err != nil || raised.Record.ID != l.id {
-				return // in the copy, the log is deleted or does not exist yet
-			}
-			stage := protocol.StageFence
-			_, err = c.drive(l, raised.Record, openOptions{}, nil, w.now+2*second, &stage)
-			delete(w.targets, c)
-			delete(w.openers, c)
+			err := c.pursue(&intent{log: l, stray: true}, func(t *takeover.Client) error {
+				_, err := t.Write(c.context(2*second), "open", l.name, &takeover.Write{Log: l.id})
+				return err
+			})
 			if errors.Is(err, protocol.ErrNotOnRecord) {
 				w.counters.add(&w.counters.StraysRefused)
 			}
 			if err == nil {
-				w.fail("P2", "log %s: %s has opened it at epoch %d, using another store's metadata", l.name, c.name,
-					raised.Record.Epoch)
+				w.fail("P2", "log %s: %s has opened it, using another store's metadata", l.name, c.name)
 				return
 			}
 		}

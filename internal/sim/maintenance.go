@@ -47,6 +47,7 @@ func (w *world) startMaintainer(l *simLog) {
 func (c *client) maintain(l *simLog, timeout protocol.Time) error {
 	w := c.world
 	o := openOptions{maintenance: true, survey: true, change: c.rng.IntN(2) == 0, timeout: timeout}
+	o.standby = c.rng.IntN(2) == 0
 	if s := pick(c.rng, shapes...); w.params.resizes && s.n <= len(w.nodes) && c.rng.IntN(2) == 0 {
 		o.resize = s
 	}
@@ -84,9 +85,10 @@ func (a *writerActor) checkRecord() {
 	case err != nil || a.writer.Unconfirmed() != unconfirmed: // the read must begin after the refusals
 		a.checkAt = w.now + 100*millisecond
 	default:
+		a.record = *rec
 		if user := rec.LastUser(); user.Nonce == a.nonce {
 			// The writer's own request for an epoch has succeeded, although the reply was lost.
-			a.tokenTaken(meta.Owner{ID: rec.ID, Epoch: user.Epoch, Nonce: user.Nonce})
+			_ = a.TokenTaken(meta.Owner{ID: rec.ID, Epoch: user.Epoch, Nonce: user.Nonce})
 		}
 		if a.writer.RecordSeen(rec.Epoch, rec.UserEpoch(), false); a.writer.Displaced() {
 			a.owner, a.displaced = rec.Owner(), true
@@ -94,12 +96,14 @@ func (a *writerActor) checkRecord() {
 	}
 }
 
-// tokenTaken tells the writer about an epoch that it has acquired for a reopen.
-func (a *writerActor) tokenTaken(owner meta.Owner) {
+// TokenTaken implements takeover.Live. An error stops the writer, and ended checks the reason.
+func (a *writerActor) TokenTaken(owner meta.Owner) error {
 	a.owner, a.user, a.nonce, a.reopening = owner, owner.Nonce, "", true
-	if a.writer.TokenTaken(owner.Epoch) == nil { // an error stops the writer, and ended checks the reason
+	err := a.writer.TokenTaken(owner.Epoch)
+	if err == nil {
 		a.checkNoLossPassed(owner.Epoch)
 	}
+	return err
 }
 
 // mustReclaim reports whether the writer cannot go on without a reopen, and may try one now.

@@ -43,11 +43,6 @@ type Mutant struct {
 	FlushEarly bool
 	// ReuseAfterCancel wrongly reuses the LSNs of cancelled appends (P10).
 	ReuseAfterCancel bool
-	// LostRace treats a failed precondition (HTTP 412) as a lost race even if the client's own
-	// write caused the failure (P1, X3).
-	LostRace bool
-	// InstallUnchecked sends Activate even if the compare-and-swap failed (P7).
-	InstallUnchecked bool
 	// Archiver breaks the rules that decide which node archives a segment, and when.
 	Archiver archiver.Rules
 	// Collect breaks the rules of retention and garbage collection.
@@ -56,9 +51,6 @@ type Mutant struct {
 	Identity identity.Rules
 	// Archive breaks the rules for deleting redundant copies.
 	Archive archive.Rules
-	// DeleteUnchecked writes a tombstone even if another client has opened the log since the
-	// deletion began.
-	DeleteUnchecked bool
 	// KeepAddress keeps using a node's first address and never repeats the lookup (P4).
 	KeepAddress bool
 	// BelieveLists treats archived records as lost if the object store's listings do not show them
@@ -77,8 +69,6 @@ type Mutant struct {
 	RefuseDamage bool
 	// TrustStore takes whatever store a node finds, even none, for the one that it had.
 	TrustStore bool
-	// ForgetLoss installs an epoch without recording the ranges that the open declared lost (P5).
-	ForgetLoss bool
 	// AckNeighbour credits all acks in a shared packet to the log named in the packet's first
 	// message (P9).
 	AckNeighbour bool
@@ -135,7 +125,6 @@ func mutants() []Mutant {
 			IgnoreFull: true, focus: nightWorld},
 		{Name: "health-ignores-moves", Breaks: "health: a log counts as well while its move is stuck",
 			IgnoreFences: true, focus: nightWorld},
-		{Name: "lost-race-412", Breaks: "P1, X3: a 412 after a time-out is treated as a lost race", LostRace: true},
 		r("read-without-fence", "P2: recovery reads without the fence", func(r *protocol.Rules) {
 			r.ReadWithoutFence = true
 		}),
@@ -195,7 +184,6 @@ func mutants() []Mutant {
 		in(zombieDisasters, r("no-loss-skip",
 			"P5: LSNs may be assigned again after an accepted loss",
 			func(r *protocol.Rules) { r.NoLossSkip = true })),
-		{Name: "forget-loss", Breaks: "P5: an accepted loss is not recorded", ForgetLoss: true},
 		r("no-repair", "P6: the tail is not written again", func(r *protocol.Rules) { r.NoRepair = true }),
 		r("repair-keeps-label", "P6: the tail is rewritten under its old labels", func(r *protocol.Rules) {
 			r.RepairKeepsLabel = true
@@ -208,7 +196,6 @@ func mutants() []Mutant {
 		r("activate-before-record", "P7, H1: Activate goes out before the CAS", func(r *protocol.Rules) {
 			r.ActivateBeforeRecord = true
 		}),
-		{Name: "install-unchecked", Breaks: "P7: Activate goes out although the CAS failed", InstallUnchecked: true},
 		r("shorten-unarchived", "P7: an open drops entries of the history whose copies may still be needed",
 			func(r *protocol.Rules) { r.ShortenUnarchived = true }),
 		in(missedEpochs, r("keep-below-floor",
@@ -298,8 +285,6 @@ func mutants() []Mutant {
 			func(r *protocol.Rules) { r.HandOverPart = true })),
 		in(handoverWorld, r("keep-earlier-copy", "SH5: a restart prefers the part of a log that was copied ahead",
 			func(r *protocol.Rules) { r.KeepEarlierCopy = true })),
-		{Name: "delete-unchecked", Breaks: "A5: a log is deleted with an outdated token", DeleteUnchecked: true,
-			focus: contestedDeletions},
 		{
 			Name:    "delete-first",
 			Breaks:  "A4: retention deletes objects before it records the trim point",
@@ -374,11 +359,9 @@ var knownKillers = map[string]uint64{
 	"keep-address":            8,
 	"lose-unasked":            21,
 	"believe-lists":           18,
-	"forget-loss":             21,
 	"no-copy-to-newcomers":    10,
 	"commit-below-quorum":     8,
 	"promise-by-number":       4,
-	"install-unchecked":       15,
 	"label-is-owner":          15,
 	"commit-out-of-order":     33,
 	"ack-neighbour":           9,

@@ -15,7 +15,6 @@ import (
 // rule.
 func TestMutantsAreKilled(t *testing.T) {
 	seeds := map[string]int{
-		"lost-race-412":              10,
 		"read-without-fence":         10,
 		"take-appends-below-promise": 10,
 		"decide-early":               10,
@@ -25,7 +24,6 @@ func TestMutantsAreKilled(t *testing.T) {
 		"repair-keeps-label":         10,
 		"no-copy-to-newcomers":       60,
 		"activate-before-record":     10,
-		"install-unchecked":          20,
 		"label-is-owner":             60,
 		"commit-out-of-order":        60,
 		"commit-below-quorum":        20,
@@ -34,7 +32,6 @@ func TestMutantsAreKilled(t *testing.T) {
 		"drop-before-archived":       10,
 		"sync-left-out":              10,
 		"status-by-highest":          20,
-		"forget-loss":                60,
 		"after-maintenance":          100,
 		"maintenance-appends":        30,
 		"maintenance-fences":         30,

@@ -88,9 +88,10 @@ type params struct {
 	operators   int     // number of processes that run 'archive gc'
 	storeStalls float64 // probability that a garbage collector's request stalls for seconds
 
-	maintainers   int           // processes per log that open it for maintenance
-	maintainEvery protocol.Time // the mean pause of each
-	resizes       bool          // maintenance also changes N and Qw
+	maintainers   int              // processes per log that open it for maintenance
+	maintainEvery protocol.Time    // the mean pause of each
+	survive       protocol.Profile // of all logs
+	resizes       bool             // maintenance also changes N and Qw
 
 	// shareEvery is how often writers send together; see sharedSocket. 0 means that they never do.
 	shareEvery protocol.Time
@@ -467,6 +468,7 @@ type counters struct {
 	Rotten, ClockJumps, Stalls, GarbageRemoved          int
 	LogsDeleted, LateForDeleted                         int
 	Maintained, Reclaims, Resizes                       int // see maintenance.go
+	Abstained, Stranded, Rescues, Resumed               int // see open.go
 	Discards, DiscardsRefused, DiscardsOvertaken        int // see discard.go
 	LogsLeft                                            int // by a node, after a move
 	MovesUnderLoss                                      int

@@ -248,38 +248,6 @@ func (t *store) Delete(ctx context.Context, key string) error {
 func (t *store) String() string { return "mem://sim" }
 func (t *store) Close() error   { return nil }
 
-// raceStore implements the mutant LostRace. It treats every failed precondition as a lost race. It
-// does so even when the outcome of a write was unknown and the retry would fail only because of the
-// client's own write.
-type raceStore struct {
-	*store
-	lost bool
-}
-
-func (t *raceStore) Put(
-	ctx context.Context, key string, body []byte, meta map[string]string, cond objstore.Condition,
-) (objstore.Info, error) {
-	info, err := t.store.Put(ctx, key, body, meta, cond)
-	if tag, ok := cond.Match(); ok && errors.Is(err, objstore.ErrUnknown) {
-		if now, e := t.inner.Head(context.Background(), key); e == nil && now.ETag != tag {
-			t.lost = true
-		}
-	} else if ok && errors.Is(err, objstore.ErrPrecondition) {
-		t.lost = true
-	}
-	return info, err
-}
-
-// takeLost reports whether a race was considered lost since the last call.
-func (t *raceStore) takeLost() bool {
-	if t == nil {
-		return false
-	}
-	was := t.lost
-	t.lost = false
-	return was
-}
-
 // countingStore observes every write that is applied, regardless of the reply that its sender gets.
 type countingStore struct {
 	objstore.Store

@@ -12,6 +12,7 @@ import (
 	"github.com/btrlog/btrlog/internal/archive/collect"
 	"github.com/btrlog/btrlog/internal/meta"
 	"github.com/btrlog/btrlog/internal/protocol"
+	"github.com/btrlog/btrlog/internal/takeover"
 	"github.com/btrlog/btrlog/lst"
 )
 
@@ -86,79 +87,25 @@ func (w *world) deleter(l *simLog) {
 	})
 }
 
-// delete acquires the token, fences a read quorum, and writes the tombstone. Only then does it let
-// the nodes drop their copies.
+// delete reports whether it has deleted the log.
 func (c *client) delete(l *simLog) bool {
-	w := c.world
-	raised, err := c.catalog.RaiseEpoch(c.context(3*second), l.name,
-		meta.Raise{Nonce: c.catalog.Nonce(), Opener: c.name})
-	if errors.Is(err, meta.ErrNotFound) {
-		// An earlier attempt with an unknown outcome has deleted the log.
-		l.deleted = true
-		w.check.deleted(l.id)
-		return true
-	}
-	if err != nil {
+	err := c.pursue(&intent{log: l}, func(t *takeover.Client) error {
+		return t.Delete(c.context(8*second), takeover.Deletion{Destruction: meta.Destruction{Name: l.name, ID: l.id}})
+	})
+	// If the log is not found, an earlier attempt with an unknown outcome has deleted it.
+	if err != nil && !errors.Is(err, meta.ErrNotFound) {
 		return false
 	}
-	rec := &raised.Record
-	var e protocol.Ensemble
-	if rec.Ensemble != "" {
-		if e, err = c.catalog.LoadEnsemble(c.context(3*second), rec.Ensemble); err != nil || !c.fence(rec, e) {
-			return false
-		}
-	}
-	if c.rng.IntN(2) == 0 {
-		c.proc.sleep(between(c.rng, millisecond, 500*millisecond)) // a client may pause at any point
-	}
-	// The fence must precede the tombstone, or an append could be acknowledged after the deletion.
-	// The tombstone must precede Drop, or a crash could leave a live log without its copies.
-	owner := rec.Owner()
-	if w.mutant.DeleteUnchecked {
-		owner = meta.Owner{ID: l.id}
-	}
-	if err := c.catalog.Delete(c.context(3*second), l.name, owner); err != nil && !errors.Is(err, meta.ErrNotFound) {
-		return false
-	}
-	w.tracef("%s: log %s (%s) is deleted", c.name, l.name, l.id)
-	l.deleted = true
-	w.check.deleted(l.id)
-	for _, m := range e {
-		c.send(m.Node, &protocol.Drop{Log: l.id, Epoch: rec.Epoch, Incarnation: m.Incarnation})
-	}
+	c.noteDeleted(l)
 	return true
 }
 
-// fence waits until a read quorum of the recorded nodes has promised.
-func (c *client) fence(rec *meta.LogRecord, e protocol.Ensemble) bool {
-	promised := map[protocol.Incarnation]bool{}
-	for end := c.world.now + 2*second; c.world.now < end; {
-		for _, m := range e {
-			if !promised[m.Incarnation] {
-				c.send(m.Node, &protocol.Open{Log: rec.ID, Epoch: rec.Epoch, Nonce: rec.Owner().Short(),
-					Req: uint64(rec.Epoch), Name: rec.Name})
-			}
-		}
-		for round := c.world.now + 50*millisecond; c.world.now < round; {
-			c.idle(round)
-			for m := c.nextReply(); m != nil; m = c.nextReply() {
-				r, ok := m.(*protocol.OpenReply)
-				if !ok || r.Epoch != rec.Epoch || e.Index(r.Incarnation) < 0 {
-					continue
-				}
-				if r.Status == protocol.StatusFenced {
-					return false
-				}
-				if r.Status == protocol.StatusOK || r.Status == protocol.StatusDeleted {
-					promised[r.Incarnation] = true
-				}
-			}
-			if len(promised) >= rec.Options.Qr() {
-				return true
-			}
-		}
+func (c *client) noteDeleted(l *simLog) {
+	if !l.deleted {
+		c.world.tracef("%s: log %s (%s) is deleted", c.name, l.name, l.id)
+		l.deleted = true
+		c.world.check.deleted(l.id)
 	}
-	return false
 }
 
 // collect runs a node's garbage collection until the process ends.

@@ -10,6 +10,7 @@ import (
 
 	"github.com/btrlog/btrlog/internal/archive"
 	"github.com/btrlog/btrlog/internal/meta"
+	"github.com/btrlog/btrlog/internal/meta/placement"
 	"github.com/btrlog/btrlog/internal/network/wire"
 	"github.com/btrlog/btrlog/internal/protocol"
 	"github.com/btrlog/btrlog/internal/sim/simkit"
@@ -47,10 +48,9 @@ type world struct {
 	healed    bool
 	opening   map[protocol.LogID]int // number of unfinished opens that hold a token
 	targets   map[*client]protocol.Ensemble
-	openers   map[*client]protocol.Ensemble // recorded and target members of each open in progress
-	wipeAt    protocol.Stage                // the next open to reach this stage loses a disk; StageFence: none
-	killAt    protocol.Stage                // the next opener to reach this stage dies; StageFence: none
-	cutAt     moment                        // the power of all nodes fails at the next such moment
+	wipeAt    protocol.Stage // the next open to reach this stage loses a disk; StageFence: none
+	killAt    protocol.Stage // the next opener to reach this stage dies; StageFence: none
+	cutAt     moment         // the power of all nodes fails at the next such moment
 
 	uploads          uploads
 	deletedObjects   map[string]bool // objects that were deleted
@@ -73,6 +73,8 @@ type simLog struct {
 	id   protocol.LogID
 	// deleted is set once the log's tombstone is stored. Another log may then reuse the name.
 	deleted bool
+	users   []userOpen
+	saved   protocol.Epoch // the last epoch of a writer that has ended, from which others resume
 
 	// Only a night sets these (night.go).
 	commits []protocol.Time // when a writer was told of a commit
@@ -96,7 +98,6 @@ func newWorld(seed uint64, m Mutant, verbose bool) *world {
 		ids:            derive(seed, "ids"),
 		opening:        map[protocol.LogID]int{},
 		targets:        map[*client]protocol.Ensemble{},
-		openers:        map[*client]protocol.Ensemble{},
 		deletedObjects: map[string]bool{},
 		copies: copies{
 			of:   map[protocol.LogID][]*archivedCopy{},
@@ -164,6 +165,7 @@ func newWorld(seed uint64, m Mutant, verbose bool) *world {
 func (w *world) logOptions() meta.Options {
 	p, o := w.params, meta.DefaultOptions()
 	o.N, o.Qw, o.Window, o.SegmentBytes = p.n, p.qw, p.window, p.segment
+	o.Survive, o.Zones = p.survive, placement.GoalOf(p.survive).Zones
 	o.FlushAge = time.Duration(p.flushAge / millisecond * millisecond)
 	o.Retention = meta.Retention{Age: time.Duration(p.keepFor), Bytes: p.keepBytes}
 	return o

@@ -1,12 +1,14 @@
 package sim
 
 import (
+	"cmp"
 	"encoding/binary"
 	"errors"
 	"fmt"
 
 	"github.com/btrlog/btrlog/internal/meta"
 	"github.com/btrlog/btrlog/internal/protocol"
+	"github.com/btrlog/btrlog/internal/takeover"
 	"github.com/btrlog/btrlog/internal/testkit/realdata"
 )
 
@@ -17,6 +19,7 @@ type writerActor struct {
 	log      *simLog
 	writer   *protocol.Writer
 	owner    meta.Owner
+	record   meta.LogRecord          // as the writer has last seen it
 	sent     map[protocol.LSN][]byte // appended records not yet known to be committed
 	reported protocol.LSN            // the checker knows of all commits up to this LSN
 	cfg      protocol.WriterConfig
@@ -46,6 +49,8 @@ func (w *world) startWriter(l *simLog) {
 			if err := a.openLog(openOptions{
 				change:  c.rng.IntN(6) == 0,
 				survey:  c.rng.IntN(2) == 0,
+				standby: c.rng.IntN(4) == 0,
+				resumes: pick(c.rng, 0, 0, l.saved),
 				timeout: 4 * second,
 			}); err != nil {
 				if lostTheRace(err) {
@@ -55,6 +60,7 @@ func (w *world) startWriter(l *simLog) {
 				continue
 			}
 			a.write(w.now + between(c.rng, w.params.life/4, 2*w.params.life))
+			l.saved = a.writer.Epoch()
 		}
 	})
 	c.respawn = func() { w.startWriter(l) }
@@ -70,7 +76,7 @@ func (a *writerActor) openLog(o openOptions) error {
 	if err != nil {
 		return err
 	}
-	cfg := op.res.Config
+	cfg := op.Opened.Config
 	p := a.world.params
 	cfg.SegmentAge, cfg.Retain, cfg.RetainBytes, cfg.Flights = p.segmentAge, p.retain, p.retainBytes, p.flights
 	w, err := protocol.NewWriter(cfg, a.world.now)
@@ -78,9 +84,9 @@ func (a *writerActor) openLog(o openOptions) error {
 		a.world.fail("open", "%s: %v", a.name, err)
 		return err
 	}
-	a.cfg = cfg
-	a.writer, a.owner, a.reported, a.sent = w, op.owner, cfg.Tail, map[protocol.LSN][]byte{}
-	a.writing, a.user, a.nonce, a.reopening, a.displaced = w, op.owner.Nonce, "", false, false
+	a.cfg, a.record = cfg, op.Metadata
+	a.writer, a.owner, a.reported, a.sent = w, a.record.Owner(), cfg.Tail, map[protocol.LSN][]byte{}
+	a.writing, a.user, a.nonce, a.reopening, a.displaced = w, a.owner.Nonce, "", false, false
 	return nil
 }
 
@@ -288,11 +294,6 @@ func (a *writerActor) reopen() {
 	if a.writer.Err() != nil {
 		return
 	}
-	if a.nonce == "" {
-		if a.nonce = a.catalog.Nonce(); w.params.night { // the assessment tells reopens by their nonce
-			a.nonce = meta.ReopenNonce + a.nonce
-		}
-	}
 	// The old epoch can commit records until Qr nodes have promised the new one (X5).
 	a.duringOpen = func(m protocol.Reply) {
 		a.writer.Handle(w.now, m)
@@ -307,8 +308,8 @@ func (a *writerActor) reopen() {
 	}
 	defer func() { a.duringOpen = nil }()
 	roams := !w.params.night // there, only the faults move a log
-	op, err := a.open(a.log, openOptions{from: a.owner, change: roams && a.rng.IntN(3) > 0, survey: roams,
-		timeout: 4 * second, committed: a.writer.Committed(), nonce: a.nonce, taken: a.tokenTaken})
+	op, err := a.open(a.log, openOptions{live: a, change: roams && a.rng.IntN(3) > 0, survey: roams,
+		timeout: 4 * second})
 	if err != nil {
 		if lostTheRace(err) {
 			w.counters.add(&w.counters.Fenced)
@@ -317,19 +318,32 @@ func (a *writerActor) reopen() {
 		a.reclaimAt = w.now + between(a.rng, 10*millisecond, 300*millisecond)
 		return
 	}
-	if err := a.writer.Reopened(w.now, op.res.Config); err != nil {
+	if err := a.writer.Reopened(w.now, op.Opened.Config); err != nil {
 		return
 	}
 	if a.displaced {
 		w.counters.add(&w.counters.Reclaims)
 	}
-	a.cfg, a.reopening, a.displaced = op.res.Config, false, false
+	a.cfg, a.record, a.reopening, a.displaced = op.Opened.Config, op.Metadata, false, false
 	w.counters.add(&w.counters.LiveReopens)
 	a.acknowledge()
 	for x := a.writer.Committed() + 1; x < a.writer.Next(); x++ {
 		w.check.assigned(a.log.id, a.writer.Epoch(), x, a.sent[x])
 	}
 }
+
+// Raise implements takeover.Live. The nonce stays the same until a request has succeeded (P1).
+func (a *writerActor) Raise(r meta.Raise) meta.Raise {
+	a.nonce = cmp.Or(a.nonce, r.Nonce)
+	r.Nonce, r.From, r.Known = a.nonce, a.owner, nil
+	return r
+}
+
+// Committed implements takeover.Live.
+func (a *writerActor) Committed() protocol.LSN { return a.writer.Committed() }
+
+// Reached implements takeover.Live. Only the texts of errors depend on it.
+func (*writerActor) Reached(takeover.Step, protocol.Epoch, protocol.Ensemble) {}
 
 // payload is the header of every simulated record. It identifies the append and the record's
 // position in the batch.
