@@ -316,6 +316,11 @@ var declared = []stage{
 		command:    ".ci/install",
 	},
 	{
+		name: "planted", group: long, limit: 20 * time.Minute, lane: background,
+		code:    "internal/takeover internal/sim",
+		command: lowest + test + ". ./internal/takeover -vet=off -tags planted -count=1 -timeout 60m -v -run Planted",
+	},
+	{
 		name: "tags", group: long, limit: 5 * time.Minute, lane: background,
 		paths:      sources + " *.mod .ci/try-tags",
 		clonesHead: true,

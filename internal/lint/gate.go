@@ -20,9 +20,9 @@ var byName = map[string]int{
 	"DeleteHeld": 2, "DeleteUnchanged": 2, "Trim": 3, "TrimPosition": 3, "Discard": 4,
 }
 
-// demandEvidence are the usual names of an archive and a folders.Sweeper, which check for
-// themselves, and of Kafka's users, which are no objects.
-var demandEvidence = []string{"a", "sweeper", "c.cfg.Folders", "users"}
+// demandEvidence are the usual names of an archive, a folders.Sweeper and a takeover.Client, which
+// check for themselves, and of Kafka's users, which are no objects.
+var demandEvidence = []string{"a", "sweeper", "c.cfg.Folders", "c.Takeover", "users"}
 
 // Destroyers lists the files that may destroy by name or delete an object, each with its evidence.
 var Destroyers = map[string]string{

@@ -124,7 +124,7 @@ func TestTheReviewOfAGeneration(t *testing.T) {
 	}
 	byMaintenance := func(next *LogRecord) {
 		next.Epoch++
-		next.OpenNonce = MaintenanceNonce + "n9"
+		next.OpenNonce = ForMaintenance.Nonce("n9")
 	}
 	alone := func(*LogRecord) {}
 	for _, c := range []struct {

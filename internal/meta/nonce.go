@@ -8,7 +8,7 @@ import (
 )
 
 // The beginning of an open's nonce tells the nodes and other clients why the log was opened. Only
-// this file knows these prefixes, and docs/format/README.md lists them.
+// this file knows these prefixes, and docs/format/RECORD.md lists them.
 
 // Purpose is the reason for an open.
 type Purpose uint8

@@ -36,6 +36,13 @@ var areas = []*area{{
 		world("trims,deletions,guards,copies"),
 	},
 }, {
+	name:  "takeover",
+	files: "internal/takeover/*.go",
+	tests: []goTest{
+		in(".", "./internal/takeover ./internal/sim -run Race|Audit|Rescue|Discard"),
+		in(".", "./test/client ./test/faults ./test/heal"),
+	},
+}, {
 	name: "collection",
 	files: "internal/archive/collect/*.go internal/archive/folders/*.go internal/archive/expire.go " +
 		"internal/archive/garbage.go internal/archive/pack_merge.go internal/archive/pack_redundancy.go",

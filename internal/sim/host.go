@@ -101,7 +101,9 @@ const (
 	askFor   = 400 * millisecond
 )
 
-func (h host) RollCall(ctx context.Context, log protocol.LogID, e protocol.Ensemble, enough int) []protocol.Incarnation {
+func (h host) RollCall(
+	ctx context.Context, log protocol.LogID, e protocol.Ensemble, enough int,
+) []protocol.Incarnation {
 	w, p := h.world, procOf(ctx)
 	replied := make([]protocol.Incarnation, len(e))
 	first := h.lastCall + 1

@@ -190,7 +190,7 @@ func TestRaceOnlyOneClientResumes(t *testing.T) {
 	})
 }
 
-// A discard makes two opens, and so four writes.
+// recordingLoss is the last write of a discard's two opens.
 const recordingLoss = 4
 
 func TestRaceADiscardTakesOnlyWhatItHasSeen(t *testing.T) {

@@ -69,8 +69,10 @@ func (s *scene) writer() *player {
 	return p
 }
 
-// The first two writes of an open.
-const raising, installing = 1, 2
+const (
+	raising = 1 + iota // the first write of an open
+	installing
+)
 
 // before runs a cue before the player's nth write of the log's record, counted from now.
 func (p *player) before(n int, cue func()) {

@@ -14,7 +14,7 @@ type readAhead struct {
 	nodes  []meta.NodeRecord // for a log that has none yet
 }
 
-// after returns a check like admit, which begins to read when a record has passed. admit may be nil.
+// after extends admit, which may be nil. The reads begin when a record has passed it.
 func (a *readAhead) after(ctx context.Context, admit func(*meta.LogRecord) error) func(*meta.LogRecord) error {
 	return func(rec *meta.LogRecord) error {
 		if admit != nil {

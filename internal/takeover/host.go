@@ -108,7 +108,7 @@ type Records interface {
 
 // Observer learns what takeovers do.
 type Observer interface {
-	// Attempting is called before an open asks for its epoch, and its result when that attempt ends.
+	// Attempting is called before an open asks for its epoch, and its result at the end.
 	Attempting(nonce string) (ended func(*Result, error))
 	// Rescued says that a log is below its profile now, and needs the healer.
 	Rescued(name string)

@@ -69,7 +69,8 @@ func TestADisplacedWriterDoesNotOutliveADiscard(t *testing.T) {
 	ask := sync.OnceFunc(func() { close(asks) })
 	record := sync.OnceFunc(func() { close(recorded) })
 	defer record()
-	v := newVictim(t, s.Cluster, s.Client(through(&slowWrites{Store: s.Store, of: meta.ForReopen.Nonce(""), before: func(int) {
+	reopens := meta.ForReopen.Nonce("")
+	v := newVictim(t, s.Cluster, s.Client(through(&slowWrites{Store: s.Store, of: reopens, before: func(int) {
 		ask()
 		<-recorded
 	}})), "log")
