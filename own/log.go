@@ -26,10 +26,12 @@ type Log struct {
 	client  *btrlog.Client
 	serving atomic.Bool           // the replay is complete, so Config.Healthy counts
 	gaveUp  atomic.Pointer[error] // why Commit has closed the Writer
+	set     *Set                  // not nil if this is its control log
 }
 
 // Client returns a client of the cluster in which the log was taken over, which acts as the
-// program's kind. Use it for the log's objects, and for the program's other logs.
+// program's kind. Use it for the log's objects. Owning this log does not keep a replaced owner from
+// opening others, so logs that must have the same owner belong in a [Set].
 func (l *Log) Client() *btrlog.Client { return l.client }
 
 func newLog(client *btrlog.Client, w *btrlog.Writer, cfg *Config) *Log {
@@ -107,6 +109,10 @@ func (l *Log) Serve(ctx context.Context, serve func(context.Context) error) erro
 func (l *Log) release(ctx context.Context) {
 	brief, cancel := context.WithTimeout(context.WithoutCancel(ctx), closeTimeout)
 	defer cancel()
+	if l.set != nil {
+		_ = l.set.Close(brief) // see closeTimeout
+		return
+	}
 	_ = l.Close(brief) // see closeTimeout
 }
 

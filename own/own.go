@@ -1,8 +1,9 @@
 // Package own is the building block for a program that owns a log. It stands by, takes the log
 // over, rebuilds the program's state, sends heartbeats, and trims. docs/OWNERS.md is a tutorial,
-// and package owntest checks a program against the disasters that it must survive.
+// and package owntest checks a program against the disasters that it must survive. A program with a
+// log for each worker owns them together, as a [Set].
 //
-// It keeps these rules:
+// It keeps these rules, for a log and for a set:
 //
 //  1. Nobody is fenced before the log has passed all checks, and the program has replayed it. So a
 //     wrong name or an unknown record leaves the present owner in service.
@@ -81,6 +82,8 @@ type Config struct {
 	Writer btrlog.WriterOptions
 	// Logger receives outages and accepted losses. Nil means slog.Default().
 	Logger *slog.Logger
+
+	set *SetConfig // not nil if Log is the control log of a set
 }
 
 // Acquire takes a log over once. It waits until the previous writer has been silent for long

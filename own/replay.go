@@ -63,12 +63,15 @@ type records = iter.Seq2[btrlog.Record, error]
 
 // through replays the committed records up to an LSN.
 func (p *replay) through(ctx context.Context, end btrlog.LSN) error {
-	return p.run(ctx, func(r *btrlog.Reader) records {
-		if end == 0 || p.next > end { // Scan would take 0 for the tail
-			return func(func(btrlog.Record, error) bool) {}
-		}
-		return r.Scan(ctx, p.next, end)
-	})
+	return p.run(ctx, func(r *btrlog.Reader) records { return scan(ctx, r, p.next, end) })
+}
+
+// scan is [btrlog.Reader.Scan] for a range that may be empty.
+func scan(ctx context.Context, r *btrlog.Reader, from, end btrlog.LSN) records {
+	if end == 0 || from > end { // Scan would take 0 for the tail
+		return func(func(btrlog.Record, error) bool) {}
+	}
+	return r.Scan(ctx, from, end)
 }
 
 func (p *replay) Rehearse(ctx context.Context) error {
@@ -155,7 +158,7 @@ func (p *replay) apply(all records) error {
 		}
 		if err := p.cfg.State.Apply(record); err != nil {
 			p.begun = false // the record may be applied in part
-			return fmt.Errorf("LSN %d of log %s: %w", record.LSN, p.cfg.Log, err)
+			return p.cfg.atRecord(record, err)
 		}
 
 		if p.first == 0 {
@@ -171,8 +174,7 @@ func (p *replay) cross(lost btrlog.LostRange) error {
 	if p.hasApplied(lost) {
 		return errAhead
 	}
-	p.cfg.Logger.Warn("crossing records that an operator has given up", "log", p.cfg.Log,
-		"from", uint64(lost.From), "to", uint64(lost.To), "skipped", lost.Skipped)
+	p.cfg.warnOfGap(lost)
 
 	if err := p.cfg.State.Gap(lost); err != nil {
 		p.begun = false
@@ -184,4 +186,14 @@ func (p *replay) cross(lost btrlog.LostRange) error {
 	p.crossed = append(p.crossed, lost.From)
 	p.next = lost.To + 1
 	return nil
+}
+
+func (cfg *Config) warnOfGap(lost btrlog.LostRange) {
+	cfg.Logger.Warn("crossing records that an operator has given up", "log", cfg.Log,
+		"from", uint64(lost.From), "to", uint64(lost.To), "skipped", lost.Skipped)
+}
+
+// atRecord says which record an error is about.
+func (cfg *Config) atRecord(record btrlog.Record, err error) error {
+	return fmt.Errorf("LSN %d of log %s: %w", record.LSN, cfg.Log, err)
 }

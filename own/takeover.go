@@ -16,12 +16,28 @@ type candidate struct {
 	cfg    *Config
 	client *btrlog.Client // acts as the program's kind
 	reader *btrlog.Reader
-	replay Replayer // nil if the program needs no records
+	replay rebuilder // nil if the program needs no records
 }
+
+// rebuilder is a [Replayer] that gets the log which it has won. A set needs that for its members.
+type rebuilder interface {
+	Rehearse(ctx context.Context) error
+	Follow(ctx context.Context) error
+	complete(ctx context.Context, won *Log) error
+}
+
+// oneLog is the rebuilder of a program with one log.
+type oneLog struct{ Replayer }
+
+func (r oneLog) complete(ctx context.Context, won *Log) error { return r.Finish(ctx, won.Info()) }
 
 // newCandidate finds or creates the log, and checks it.
 func newCandidate(ctx context.Context, client *btrlog.Client, cfg *Config) (*candidate, error) {
-	c := &candidate{cfg: cfg, client: client.As(cfg.Mark), reader: cfg.Reader, replay: cfg.Replayer}
+	if cfg.set != nil {
+		return newSetCandidate(ctx, client, cfg)
+	}
+
+	c := &candidate{cfg: cfg, client: client.As(cfg.Mark), reader: cfg.Reader}
 	// Without that right, a program would create a log that it cannot use, or stand by in vain.
 	if err := client.CheckRights(ctx, cfg.Log, btrlog.RightAppend); errors.Is(err, btrlog.ErrDenied) {
 		return nil, err
@@ -33,8 +49,11 @@ func newCandidate(ctx context.Context, client *btrlog.Client, cfg *Config) (*can
 		}
 	}
 
-	if cfg.State != nil {
-		c.replay = &replay{cfg: cfg, client: c.client, reader: c.reader}
+	switch {
+	case cfg.State != nil:
+		c.replay = oneLog{&replay{cfg: cfg, client: c.client, reader: c.reader}}
+	case cfg.Replayer != nil:
+		c.replay = oneLog{cfg.Replayer}
 	}
 	return c, nil
 }
@@ -192,10 +211,6 @@ func (c *candidate) takeOver(ctx context.Context, silentFor time.Duration) (*Log
 		panic("own: a takeover without a silence would fence a healthy owner")
 	}
 
-	options := c.cfg.Writer
-	options.IfSilentFor = silentFor
-	options.Log = c.reader.ID() // a new log of the same name has a writer of its own
-
 	if c.cfg.Permit != nil {
 		if err := c.cfg.Permit(); err != nil {
 			return nil, err
@@ -203,17 +218,16 @@ func (c *candidate) takeOver(ctx context.Context, silentFor time.Duration) (*Log
 	}
 
 	// The open checks the silence again, because the writer may have come back since the wait.
-	w, err := c.client.OpenWriter(ctx, c.cfg.Log, options)
-	if errors.Is(err, btrlog.ErrReplaced) {
-		return nil, c.replaced()
-	}
+	options := c.cfg.Writer
+	options.IfSilentFor = silentFor
+	w, err := c.openWriter(ctx, options)
 	if err != nil {
 		return nil, err
 	}
 
 	// The heartbeats begin at once. Otherwise a long replay would look like a failure.
 	log := newLog(c.client, w, c.cfg)
-	if err := c.catchUp(ctx, w.Info()); err != nil {
+	if err := c.catchUp(ctx, log); err != nil {
 		log.release(ctx)
 		return nil, err
 	}
@@ -223,9 +237,18 @@ func (c *candidate) takeOver(ctx context.Context, silentFor time.Duration) (*Log
 	return log, nil
 }
 
-func (c *candidate) catchUp(ctx context.Context, opened btrlog.WriterInfo) error {
+func (c *candidate) openWriter(ctx context.Context, options btrlog.WriterOptions) (*btrlog.Writer, error) {
+	options.Log = c.reader.ID() // a new log of the same name has a writer of its own
+	w, err := c.client.OpenWriter(ctx, c.cfg.Log, options)
+	if errors.Is(err, btrlog.ErrReplaced) {
+		return nil, c.replaced()
+	}
+	return w, err
+}
+
+func (c *candidate) catchUp(ctx context.Context, won *Log) error {
 	if c.replay == nil {
 		return nil
 	}
-	return c.replay.Finish(ctx, opened)
+	return c.replay.complete(ctx, won)
 }

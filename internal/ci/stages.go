@@ -366,6 +366,14 @@ var declared = []stage{
 			"ARGS='--name ci --seed 1 --only node-kill+takeover,rough-network,duel,wipe+replace'",
 	},
 	{
+		name: "sets", group: long, limit: 30 * time.Minute,
+		code: "own test/timed",
+		command: everyStep(
+			"go test ./test/timed -tags $TAGS_SIMULATED -timeout 30m -v -run Set "+
+				"-set-members 64 -set-strikes 50 -set-stride 1",
+			"go test ./own -tags timing -v -run TakeoverOfASet"),
+	},
+	{
 		name: "old-releases", group: long, limit: 40 * time.Minute,
 		needs: []need{history, postgres},
 		code:  "test/compat test/upgrade",
