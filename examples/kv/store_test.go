@@ -71,13 +71,13 @@ func TestStoreSurvivesEveryDisaster(t *testing.T) {
 	})
 }
 
-func TestTutorialShowsThisProgram(t *testing.T) {
+func TestTutorialsShowTheirPrograms(t *testing.T) {
 	page, err := os.ReadFile("../../docs/OWNERS.md")
 	if err != nil {
 		t.Fatal(err)
 	}
 	var source string
-	for _, name := range []string{"store.go", "store_test.go"} {
+	for _, name := range []string{"store.go", "store_test.go", "../bank/bank.go"} {
 		text, err := os.ReadFile(name)
 		if err != nil {
 			t.Fatal(err)
@@ -91,7 +91,7 @@ func TestTutorialShowsThisProgram(t *testing.T) {
 	for _, rest := range blocks {
 		block, _, _ := strings.Cut(rest, "```")
 		if !strings.Contains(source, block) {
-			t.Errorf("this Go block of docs/OWNERS.md is no part of the program:\n%s", block)
+			t.Errorf("this Go block of docs/OWNERS.md is no part of the programs:\n%s", block)
 		}
 	}
 }
