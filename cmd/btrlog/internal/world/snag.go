@@ -22,9 +22,10 @@ const (
 	gatewayDaemon daemon = "gateway"
 	mountDaemon   daemon = "mount"
 	mergerDaemon  daemon = "merger"
+	setDaemon     daemon = "set-host"
 )
 
-var daemons = []daemon{nodeDaemon, mirrorDaemon, gatewayDaemon, mountDaemon, mergerDaemon}
+var daemons = []daemon{nodeDaemon, mirrorDaemon, gatewayDaemon, mountDaemon, mergerDaemon, setDaemon}
 
 // mishap is what happens to a process at a moment. Each is also the name of a step.
 type mishap string
