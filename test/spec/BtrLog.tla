@@ -1,6 +1,6 @@
 ------------------------------- MODULE BtrLog -------------------------------
 (***************************************************************************)
-(* The replication protocol of BtrLog as implemented: rules P1 to P18 of   *)
+(* The replication protocol of BtrLog as implemented: rules P1 to P19 of   *)
 (* docs/PROTOCOL.md for one log. The model covers record contents,         *)
 (* ensemble changes, restarts, wiped and damaged disks, the archive and    *)
 (* takeovers. README.md maps each action to its rule and its Go function,  *)
@@ -22,6 +22,7 @@ CONSTANTS
   Node,       \* the nodes, interchangeable
   N, Qw,      \* size of an ensemble, and its write quorum
   MaxEpoch, MaxLSN,
+  MaxGeneration,  \* the highest generation that an open may carry (P19)
   MaxCrash, MaxWipe, MaxDamage, MaxLose,  \* how often each may happen in a behaviour
   Change,     \* may an open install other nodes or incarnations (P11)?
   Live,       \* may a live writer re-open its own log (P10)?
@@ -95,7 +96,9 @@ Blank(k) == [inc |-> k, prom |-> 0, act |-> 0, clsn |-> 0, arch |-> 0, cop |-> {
              cut |-> 0, hid |-> {}]
 
 NoOp == [ph |-> "none", cut |-> 0, tgt |-> {}, mt |-> FALSE, lv |-> 0, gv |-> 0, B |-> 0, T |-> 0, fl |-> 0, tail |-> [x \in LSN |-> 0], cp |-> {},
-         rep |-> {}, ack |-> [x \in LSN |-> {}], aack |-> {}, wcl |-> 0, short |-> FALSE]
+         rep |-> {}, ack |-> [x \in LSN |-> {}], aack |-> {}, wcl |-> 0, short |-> FALSE,
+         own |-> 0,   \* the generation of the epoch's owner, or 0 if it has none
+         gen |-> 0]   \* the generation in the metadata while that has this epoch
 
 \* Initially the writer of epoch 1 has opened the log, and at least Qw nodes have activated it.
 Init ==
@@ -103,10 +106,11 @@ Init ==
   /\ obj = {}
   /\ com = <<>>
   /\ used = [c |-> 0, w |-> 0, d |-> 0, l |-> 0]
-  /\ \E E \in {F \in SUBSET Node : Cardinality(F) = N} : \E A \in SUBSET E :
+  /\ \E E \in {F \in SUBSET Node : Cardinality(F) = N} : \E A \in SUBSET E : \E g \in 0..MaxGeneration :
        /\ Cardinality(A) >= Qw
        /\ nd = [n \in Node |-> IF n \in A THEN [Blank(0) EXCEPT !.prom = 1, !.act = 1] ELSE Blank(0)]
-       /\ op = [e \in Epoch |-> IF e = 1 THEN [NoOp EXCEPT !.ph = "open", !.tgt = E \X {0}, !.gv = 1] ELSE NoOp]
+       /\ op = [e \in Epoch |-> IF e = 1 THEN [NoOp EXCEPT !.ph = "open", !.tgt = E \X {0}, !.gv = 1, !.own = g, !.gen = g]
+                                        ELSE NoOp]
 
 -----------------------------------------------------------------------------
 (* Takeover: the client's side. *)
@@ -123,15 +127,27 @@ LiveBases(e) ==
   ELSE IF op[User(e)].ph = "open" THEN {User(e)}
   ELSE {op[User(e)].lv} \ {0}
 
-\* P1, P11, P16: acquire the token by compare-and-swap, and choose the target ensemble.
+\* P19: the generations that the compare-and-swap admits. An open with 0 is forced, or appends nothing.
+Admitted ==
+  LET seen == IF M("GenEarly") THEN 1..tok ELSE {tok}
+  IN {0} \cup {g \in 1..MaxGeneration : \E h \in seen : g >= op[h].gen}
+
+\* P19: the generation that an open leaves in the metadata, if it carries g.
+Stored(g, maintenance) ==
+  IF (M("GenMaintenance") /\ maintenance) \/ (M("GenForced") /\ ~maintenance) THEN g ELSE Max({g, op[tok].gen})
+
+\* P1, P11, P16, P19: acquire the token by compare-and-swap, and choose the target ensemble. Maintenance
+\* and a live reopen carry no generation.
 TakeToken ==
   /\ tok < MaxEpoch
   /\ LET e == tok + 1 IN
      \E t \in {RecEns(e)} \cup (IF Change THEN {{Me(n) : n \in F} : F \in {G \in SUBSET Node : Cardinality(G) = N}} ELSE {}) :
      \E b \in {0} \cup (IF Live THEN LiveBases(e) ELSE {}) :
      \E m \in {FALSE, Maintain /\ b = 0} :
+     \E g \in IF m \/ b /= 0 THEN {0} ELSE Admitted :
        /\ tok' = e
        /\ op' = [op EXCEPT ![e] = [NoOp EXCEPT !.ph = "fence", !.tgt = t, !.lv = b, !.mt = m,
+                                     !.own = IF b = 0 THEN g ELSE op[b].own, !.gen = Stored(g, m),
                                      !.gv = IF b = 0 THEN e ELSE IF M("P10") THEN 10 + e ELSE op[b].gv],
                            \* Forget the replies to an epoch that can no longer be installed.
                            ![tok].rep = IF op[tok].ph = "rep" THEN {} ELSE @,

@@ -62,9 +62,15 @@ S5 == \A e \in RecHist : op[e].ph = "open" => \A x \in 1..op[e].wcl :
 \* S6: every committed, unarchived record is on Qw disks, counting lost disks.
 S6 == \A x \in 1..Len(com) : Proven(x) \/ Cardinality({i \in op[Last].tgt : i \in Lost(op[Last].tgt, x) \/ Holds(i, x)}) >= Qw
 
+\* P19: an owner never gets an epoch after one of a higher generation, so it never fences that one. This
+\* includes a live reopen, which no generation is checked for.
+NoUsurper == \A e, f \in 1..tok : e < f /\ op[f].own /= 0 => op[f].own >= op[e].own
+\* P19: maintenance, reopens and forced opens keep the highest generation in the metadata.
+GenerationKept == op[tok].gen = Max({op[e].own : e \in 1..tok})
+
 \* Copies of one LSN under one label are equal, wherever they are.
 LabelUnique ==
-  LET all == UNION {nd[n].cop : n \in Node} \cup UNION {{<<x, o.l, o.r[x]>> : x \in o.f..o.t} : o \in obj}
+  LET all == (UNION {nd[n].cop : n \in Node}) \cup (UNION {{<<x, o.l, o.r[x]>> : x \in o.f..o.t} : o \in obj})
   IN \A c, d \in all : c[1] = d[1] /\ c[2] = d[2] => c[3] = d[3]
 \* A node keeps nothing that its own history voids.
 NoVoidKept == \A n \in Node : \A c \in nd[n].cop : ~Void(Hist(nd[n].act), c[2], c[1])
