@@ -287,6 +287,9 @@ func (s *assessment) completeness() (covered time.Time, warning string) {
 		return covered, "it was sealed here; if the other cluster has opened it, it lacks all that was written there"
 	case role.Intact != 0:
 		return covered, "it had lost its place, so it ends where that happened"
+	case role.Broken == meta.Seeding && s.claim.Entry.Cause == string(pairs.NoGeneration):
+		return covered, "it lacks its original's generation, so it admits a replaced owner; end all such owners, and " +
+			"run 'btrlog cluster finalize' here"
 	case role.Broken != "":
 		advice := pairs.OfBreakage(role.Broken).Advice(pairs.Places{Kind: s.log.Mark.Kind})
 		return covered, "it may be unusable: " + advice

@@ -61,6 +61,9 @@ const (
 	SharedThere Cause = "shared-there"
 )
 
+// NoGeneration is the cause that lies in the format level of the copy's cluster.
+const NoGeneration Cause = "no-generation"
+
 // The causes that only the copy's side can have, when the source was not read.
 const (
 	SealedHere   Cause = "sealed-here"
@@ -118,6 +121,8 @@ var meanings = map[Cause]meaning{
 	Incomplete: {Seeding, "the copy has lost or trimmed records that the original still has; it is whole again once " +
 		"the original is trimmed past them, as after its next checkpoint, or else, in its home, RENEW"},
 	Unproved: {Seeding, "the mirror has not compared all of the copy with its original yet"},
+	NoGeneration: {Seeding, "the format level of TARGET cannot store the log's generation, so its copy would admit " +
+		"a replaced owner; upgrade all programs there, and then run 'btrlog cluster finalize'"},
 
 	Unfinished: {Moving, "its switch or promotion is unfinished; if that command has ended, repeat it, or repeat " +
 		"a switch with --cancel to take it back"},
