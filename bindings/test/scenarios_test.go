@@ -155,6 +155,25 @@ func TestStandbysFencesAndKills(t *testing.T) {
 	})
 }
 
+func TestGenerations(t *testing.T) {
+	n := startNodes(t, nil)
+	each(t, func(t *testing.T, language string) {
+		const highest = "18446744073709551615"
+		owner := connect(t, n, language)
+		other := connect(t, n, language)
+		owner.do("create @", "writer @ generation 2")
+		other.fails("writer @ generation 1", "fenced", "replaced by generation 2")
+		other.fails("writer @", "invalid", "force")
+		other.fails("writer @ generation -1", "invalid", "not negative")
+		owner.do(appendBytes(1, patiently), syncTo(1, patiently))
+
+		other.do("writer @ force true", appendBytes(2, patiently), syncTo(2, patiently))
+		other.mentions("info @", "generation=2")
+		other.do("writer @ generation " + highest)
+		other.mentions("info @", "generation="+highest)
+	})
+}
+
 func TestUnknownOutcomesAndFullWindows(t *testing.T) {
 	n := startNodes(t, nil)
 	var all []driver

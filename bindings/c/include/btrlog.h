@@ -170,6 +170,7 @@ int btrlog_update(btrlog_handle client, const char *log, btrlog_options options,
 int btrlog_delete(btrlog_handle client, const char *log, int64_t timeout, btrlog_error *error);
 
 /* Lines of "name=value": the options, and id, epoch, opener, trim_before, key_ring, history, holds, lost and created.
+ * generation is the highest one with which the log was opened, or 0.
  * role is empty in the log's home, and else says why it is read-only.
  * retention_refusal is empty unless the log has a retention limit. A program that needs its old records then refuses to
  * write, and shows that text, which names the remedy.
@@ -224,6 +225,9 @@ int btrlog_delete_held(btrlog_handle client, const char *log, int64_t timeout, b
  *   log_id                        the id from btrlog_info; it protects a new log of the same name
  *   resumes                       with log_id, the epoch of this program's last writer: fail with BTRLOG_FENCED if
  *                                 another program has opened the log since
+ *   generation                    a number that rises with each new owner: fail with BTRLOG_FENCED, and fence nobody,
+ *                                 if the log has seen a higher one. From then on, a writer needs a generation or force
+ *   force                         open without a generation; the log keeps its own. With a kind, see below
  *
  * Each of the next options makes the writer an owner; see docs/OWNERS.md. An owner needs a kind, and refuses a log with
  * a retention limit unless it sets "trimmable". The library then sends its heartbeats.

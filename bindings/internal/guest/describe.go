@@ -40,6 +40,7 @@ func logFields(l btrlog.LogInfo) fields {
 		"holds":   join(l.Holds, func(h btrlog.Hold) string { return fmt.Sprintf("%s:%d", h.Name, h.From) }),
 		"lost":    join(l.Lost, rangeText),
 
+		"generation": l.Generation,
 		"role":       l.Role,
 		"lost_ends":  join(own.LostEnds(l), rangeText),
 		"lost_holes": join(own.LostHoles(l), rangeText),

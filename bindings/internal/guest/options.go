@@ -60,6 +60,7 @@ func writerOptions(o *btrlog.WriterOptions) fields {
 	return moveOptions(o).with(fields{
 		"if_silent_for": &o.IfSilentFor, "window_bytes": &o.WindowBytes, "retain_records": &o.RetainRecords,
 		"retain_bytes": &o.RetainBytes, "no_appends": &o.NoAppends, "log_id": &o.Log, "resumes": &o.Resumes,
+		"generation": &o.Generation,
 	})
 }
 
@@ -115,6 +116,9 @@ func set(option string, field any, text string) (want string, err error) {
 	case *int64:
 		*p, want, err = wholeNumber(option, text)
 		return want, err
+	case *uint64:
+		*p, err = input.Uint(text, 64)
+		return "a whole number that is not negative", err
 	case *btrlog.LSN:
 		*(*uint64)(p), err = input.Uint(text, 64)
 		return "an LSN", err

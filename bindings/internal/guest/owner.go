@@ -52,11 +52,16 @@ func (c *client) openWriter(ctx context.Context, op *Op) (Result, error) {
 	if err := all.parse(op.Options); err != nil {
 		return Result{}, err
 	}
+	mark.Kind = cmp.Or(mark.Kind, c.kind)
+	o.Force = owner.force
+	if mark.Kind == "" {
+		owner.force = false // only a program with a kind can be an owner
+	}
+
 	w := &writer{name: op.Text, pulse: pulse{origin: time.Now()}}
 	var home *btrlog.Client
 	var err error
 	if owner != (ownership{}) {
-		mark.Kind = cmp.Or(mark.Kind, c.kind)
 		cfg := own.Config{Log: op.Text, ID: o.Log, Mark: mark, Writer: o}
 		w.Writer, home, err = c.acquire(ctx, cfg, owner, &w.pulse)
 	} else if home, err = c.as(mark).Home(ctx, op.Text); err == nil {

@@ -77,6 +77,32 @@ func TestAStandbyTakesOverOnlyFromAnUnhealthyOwner(t *testing.T) {
 	wait.For(t, "the owner to learn of it", func() bool { return errors.Is(Heartbeat(w), btrlog.ErrFenced) })
 }
 
+func TestOwnersAndPlainWritersHaveGenerations(t *testing.T) {
+	nodes := cluster.NewPlain(t, nil, cluster.Three...)
+	client := connect(t, nodes)
+	force := [2]string{"force", "true"}
+	for _, kind := range []string{"", "shop"} {
+		log := "log" + kind
+		open := func(options ...[2]string) error {
+			options = append(options, [2]string{"kind", kind})
+			return try(Op{Code: opOpenWriter, Handle: client, Text: log, Options: options, Timeout: wait.Patience})
+		}
+		do(t, Op{Code: opCreate, Handle: client, Text: log, Options: [][2]string{{"kind", kind}}})
+		cluster.Must(t, open(force, [2]string{"generation", "2"}))
+		if err := open(force, [2]string{"generation", "1"}); !errors.Is(err, btrlog.ErrFenced) {
+			t.Errorf("kind %q: a replaced owner ends with %v", kind, err)
+		}
+		if err := open(); !errors.Is(err, btrlog.ErrInvalid) {
+			t.Errorf("kind %q: a writer without a generation ends with %v", kind, err)
+		}
+		cluster.Must(t, open(force))
+		info := string(do(t, Op{Code: opInfo, Handle: client, Text: log}).Bytes)
+		if !strings.Contains(info, "\ngeneration=2\n") {
+			t.Errorf("the info lacks the generation:\n%s", info)
+		}
+	}
+}
+
 func TestAHoleCutsTheTailBehindIt(t *testing.T) {
 	lost := []btrlog.LostRange{
 		{From: 3, To: 4, Epoch: 2}, {From: 7, To: 7, Epoch: 3}, {From: 9, To: 20, Epoch: 4, Skipped: true},

@@ -186,7 +186,7 @@ class Client(ClientBase, _Closing):
         _run(operation(Code.DELETE, self._handle, timeout, log))
 
     def info(self, log: str, timeout: float | None = None) -> dict[str, str]:
-        """Returns a log's options, and `id`, `epoch`, `trim_before` and more."""
+        """Returns a log's options, and `id`, `epoch`, `generation`, `trim_before` and more."""
         return _run(operation(Code.INFO, self._handle, timeout, log)).fields()
 
     def logs(self, prefix: str = "", timeout: float | None = None) -> list[str]:

@@ -93,6 +93,7 @@ class WriterOptions(MoveOptions, total=False):
     no_appends: bool
     log_id: str
     resumes: int
+    generation: int
     kind: str
     takeover_after: float | str
     stand_by: bool

@@ -216,7 +216,7 @@ class Client(ClientBase, _Closing):
         await _run(operation(Code.DELETE, self._handle, timeout, log))
 
     async def info(self, log: str, timeout: float | None = None) -> dict[str, str]:
-        """Returns a log's options, and `id`, `epoch`, `trim_before` and more."""
+        """Returns a log's options, and `id`, `epoch`, `generation`, `trim_before` and more."""
         return (await _run(operation(Code.INFO, self._handle, timeout, log))).fields()
 
     async def logs(self, prefix: str = "", timeout: float | None = None) -> list[str]:

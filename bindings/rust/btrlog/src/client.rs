@@ -28,7 +28,7 @@ impl Client {
         Call::new(sys::BTRLOG_OP_DELETE, &self.0, drop).text(log)
     }
 
-    /// Returns a log's options, and `id`, `epoch`, `trim_before` and more.
+    /// Returns a log's options, and `id`, `epoch`, `generation`, `trim_before` and more.
     pub fn info<'a>(&'a self, log: &'a str) -> Call<'a, Fields> {
         Call::new(sys::BTRLOG_OP_INFO, &self.0, Outcome::fields).text(log)
     }

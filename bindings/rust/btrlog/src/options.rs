@@ -143,13 +143,15 @@ options! {
         log_id: &str,
         /// With the id, the epoch of this program's last writer. It fails if another has opened the log since.
         resumes: u64,
+        /// A number that rises with each new owner. The open fails, and fences nobody, if the log has a higher one.
+        generation: u64,
         /// Instead of the client's kind.
         kind: &str,
         /// Opens as an owner, once the previous writer has been silent this long. It fails if that one is alive.
         takeover_after: Duration,
         /// Opens as an owner, however long the previous writer stays alive.
         stand_by: bool,
-        /// Opens as an owner at once.
+        /// Opens at once, and needs no generation. With a kind, it opens as an owner.
         force: bool,
         /// Sends an owner's heartbeats only for this long after each call of `heartbeat`.
         healthy_for: Duration,

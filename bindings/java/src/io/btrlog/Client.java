@@ -69,7 +69,7 @@ public final class Client extends Resource {
     return request(Op.DELETE).text(log).start();
   }
 
-  /** Returns a log's options, and id, epoch, trim_before and more. */
+  /** Returns a log's options, and id, epoch, generation, trim_before and more. */
   public Map<String, String> info(String log) {
     return request(Op.INFO, Result::fields).text(log).run();
   }

@@ -52,6 +52,11 @@ public final class WriterOptions {
     return set("resumes", Long.toUnsignedString(value));
   }
 
+  /** An unsigned number that rises with each new owner. A lower one than the log's fails. */
+  public WriterOptions generation(long value) {
+    return set("generation", Long.toUnsignedString(value));
+  }
+
   /** Instead of the client's kind. */
   public WriterOptions kind(String value) {
     return set("kind", value);
@@ -67,7 +72,7 @@ public final class WriterOptions {
     return set("stand_by", Boolean.toString(value));
   }
 
-  /** Opens as an owner at once. */
+  /** Opens at once, and needs no generation. With a kind, it opens as an owner. */
   public WriterOptions force(boolean value) {
     return set("force", Boolean.toString(value));
   }
