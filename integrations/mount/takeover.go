@@ -33,6 +33,7 @@ func (s *files) ownership() own.Config {
 func (p *replayer) takeOver(ctx context.Context, client *btrlog.Client) (*btrlog.Writer, error) {
 	cfg := p.ownership()
 	cfg.Force = p.cfg.Force
+	cfg.Writer.Force = p.cfg.Force
 	cfg.Judge = (&succession{replayer: p, client: client}).judge
 	if cfg.Force {
 		cfg.Permit = func() error { return p.rehearse(ctx) }

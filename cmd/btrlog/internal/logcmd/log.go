@@ -261,7 +261,8 @@ type description struct {
 	ID         string           `json:"id"`
 	Epoch      uint64           `json:"epoch"`
 	Opener     string           `json:"opener,omitempty"`
-	Tail       *btrlog.LSN      `json:"tail,omitempty"` // omitted if not requested or too few nodes replied
+	Generation uint64           `json:"generation,omitempty,string"` // it may exceed 2⁵³
+	Tail       *btrlog.LSN      `json:"tail,omitempty"`              // omitted if not requested or too few nodes replied
 	TrimBefore btrlog.LSN       `json:"trim_before"`
 	Holds      []hold           `json:"holds,omitempty"`
 	Mark       meta.ProgramMark `json:"mark,omitzero"`
@@ -349,6 +350,7 @@ func describe(i btrlog.LogInfo) description {
 		ID:         i.ID.String(),
 		Epoch:      uint64(i.Epoch),
 		Opener:     i.Opener,
+		Generation: i.Generation,
 		TrimBefore: i.TrimBefore,
 		Holds:      holdsOf(i.Holds),
 		Mark:       meta.ProgramMark(i.Mark),

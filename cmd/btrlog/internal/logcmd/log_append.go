@@ -12,11 +12,13 @@ import (
 
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
+	"github.com/btrlog/btrlog/internal/meta"
 )
 
 const appendLong = `Append records from standard input to an existing log. The command opens the log for
 writing when it has read the first record. This fences the previous writer, if there is
-one. If the input is empty, no writer is fenced.
+one. If the input is empty, no writer is fenced. A log that has a generation belongs to an
+owner, so the command refuses it unless you add --force.
 
 By default, each line is one record, without the newline. Use --chunk or --length-prefixed
 for other formats. Records are sent as soon as they are read, so records from a slow
@@ -33,6 +35,7 @@ keeps refusing the same record for ten minutes.`
 type appendFlags struct {
 	chunk    cli.ByteSize
 	prefixed bool
+	force    bool
 	json     bool
 }
 
@@ -52,6 +55,7 @@ func logAppend(c *cli.Connection) *cobra.Command {
 	f := cmd.Flags()
 	f.Var(&o.chunk, "chunk", "split the input into records of this size (such as 64KiB) instead of at newlines")
 	f.BoolVar(&o.prefixed, "length-prefixed", false, "expect a four-byte big-endian length before each record")
+	f.BoolVar(&o.force, "force", false, "open a log that has a generation, which fences its owner")
 	as.flag(cmd)
 	cli.JSONFlag(cmd, &o.json, "the result as one JSON object")
 	run := c.With(func(ctx context.Context, cmd *cobra.Command, client *btrlog.Client, args []string) error {
@@ -78,7 +82,7 @@ func logAppend(c *cli.Connection) *cobra.Command {
 			fmt.Fprintf(cmd.ErrOrStderr(), "reading %s from the terminal, end with Ctrl-D\n", o.unit())
 		}
 		open := func(ctx context.Context) (*btrlog.Writer, error) {
-			return as.client(client).OpenWriter(ctx, args[0], btrlog.WriterOptions{Log: info.ID})
+			return as.client(client).OpenWriter(ctx, args[0], btrlog.WriterOptions{Log: info.ID, Force: o.force})
 		}
 		a := appender{open: open, log: args[0], durability: info.Options.Durability, timeout: c.Timeout,
 			quota: quota, progress: cli.NewProgress(cmd.ErrOrStderr(), "appended", cli.SizeOf(in))}
@@ -301,6 +305,9 @@ func (a *appender) committed() string {
 // advice says what to do after a failure. Running the command again would repeat every record that
 // has reached the log, and that may include those of unknown outcome.
 func (a *appender) advice(cause error) string {
+	if errors.Is(cause, meta.ErrNoGeneration) {
+		return "only if the log's owner can replay your records, add --force, which fences that owner"
+	}
 	advice := cli.Advice(cause)
 	if a.records == 0 || !strings.Contains(advice, cli.RunAgain) {
 		return advice

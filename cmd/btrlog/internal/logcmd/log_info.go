@@ -40,6 +40,9 @@ func printInfo(w io.Writer, d description) error {
 		} else {
 			row("epoch", "%d, opened by %s", d.Epoch, cli.OrDash(d.Opener))
 		}
+		if d.Generation != 0 {
+			row("generation", "%d", d.Generation)
+		}
 		if d.Tail == nil {
 			row("tail", "unknown")
 		} else {
