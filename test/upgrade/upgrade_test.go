@@ -52,15 +52,26 @@ func TestUpgradeAndRollBackUnderLoad(t *testing.T) {
 	c.readBack(old)
 	c.readBack(current)
 
+	t.Log("nodes to this checkout again, and finalize")
+	c.underLoad(current, "finalize", func() {
+		c.refused("finalize with old nodes", c.start(current, "cluster finalize").Process)
+		c.replaceNodes(current)
+		c.wantLevel(5)
+		c.succeed(c.start(current, "cluster finalize"))
+		c.wantLevel(6)
+	})
+	c.refused("a client of the release", c.start(old, "log list").Process)
+	c.clients = []string{current}
+
 	t.Log("nodes to the next release, and finalize")
-	c.underLoad(next, "finalize", func() {
+	c.underLoad(next, "next finalize", func() {
 		c.refused("finalize with old nodes", c.start(next, "cluster finalize").Process)
 		c.replaceNodes(next)
 		c.succeed(c.start(next, "cluster finalize"))
 	})
 	first := c.Nodes[0]
 	check(t, first.Stop())
-	for _, program := range c.clients {
+	for _, program := range []string{old, current} {
 		list := exec.Command(program, "log", "list", "--store", c.StoreURL())
 		list.Env = process.Environ()
 		c.refused("a client that is too old", process.MustStart(t, list))
@@ -120,6 +131,14 @@ func (c *cluster) refused(what string, p *process.Process) {
 		c.t.Fatalf("%s is not refused with a reason (%v): %s", what, err, p.Tail())
 	}
 	c.t.Logf("%s: %s", what, p.Tail())
+}
+
+func (c *cluster) wantLevel(level int) {
+	c.t.Helper()
+	status := c.succeed(c.start(c.clients[len(c.clients)-1], "cluster status"))
+	if !strings.Contains(status, fmt.Sprint("format level ", level)) {
+		c.t.Fatalf("the cluster is not at level %d:\n%s", level, status)
+	}
 }
 
 // committed ends a 'log append --json', which must have committed all the lines.
