@@ -255,14 +255,15 @@ func tailOf(ctx context.Context, client *btrlog.Client, name string) (btrlog.LSN
 	return r.Tail(ctx)
 }
 
-// description is the JSON form of a log. A key ends with its unit, if it has one.
+// description is the JSON form of a log. A key ends with its unit, if it has one. The generation is
+// a string, because many JSON tools lose the low bits of large numbers.
 type description struct {
 	Name       string           `json:"name"`
 	ID         string           `json:"id"`
 	Epoch      uint64           `json:"epoch"`
 	Opener     string           `json:"opener,omitempty"`
-	Generation uint64           `json:"generation,omitempty,string"` // it may exceed 2⁵³
-	Tail       *btrlog.LSN      `json:"tail,omitempty"`              // omitted if not requested or too few nodes replied
+	Generation uint64           `json:"generation,omitempty,string"`
+	Tail       *btrlog.LSN      `json:"tail,omitempty"` // omitted if not requested or too few nodes replied
 	TrimBefore btrlog.LSN       `json:"trim_before"`
 	Holds      []hold           `json:"holds,omitempty"`
 	Mark       meta.ProgramMark `json:"mark,omitzero"`
