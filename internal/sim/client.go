@@ -32,6 +32,7 @@ type client struct {
 	intent    *intent                              // nil unless the client is taking a log over
 	rollCalls map[uint64]func(*protocol.ReadReply) // by the number of the request
 	lastCall  uint64
+	vanished  protocol.LostRanges // see host.Vanished
 
 	addresses map[protocol.NodeID]*whereabouts         // see address.go
 	nodeOf    map[protocol.Incarnation]protocol.NodeID // the node that each addressed incarnation belongs to

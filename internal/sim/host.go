@@ -156,9 +156,11 @@ func (h host) Ask(_ context.Context, e protocol.Ensemble, request func(int) prot
 		h.idle(end)
 		for m := h.nextReply(); m != nil; m = h.nextReply() {
 			r, ok := m.(*protocol.OpenReply)
-			if ok && r.Epoch == epoch && e.Index(r.Incarnation) >= 0 {
-				replies[e.Index(r.Incarnation)] = r
-				awaited--
+			for i, member := range e {
+				if ok && r.Epoch == epoch && r.Incarnation == w.byID[member.Node].inc {
+					replies[i] = r
+					awaited--
+				}
 			}
 		}
 	}
@@ -194,9 +196,9 @@ func (h host) Tail(_ context.Context, rec *meta.LogRecord) (tail protocol.LSN, k
 	return h.world.check.log(rec.ID).acked, h.rng.IntN(2) == 0
 }
 
-// Vanished finds nothing, because no simulated log has positions.
-func (host) Vanished(context.Context, *meta.LogRecord, protocol.LSN, protocol.Time) (protocol.LostRanges, error) {
-	return nil, nil
+// Vanished finds only what a scene has set, because no simulated log has positions.
+func (h host) Vanished(context.Context, *meta.LogRecord, protocol.LSN, protocol.Time) (protocol.LostRanges, error) {
+	return h.vanished, nil
 }
 
 func (h host) Attempting(nonce string) func(*takeover.Result, error) {

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/btrlog/btrlog/internal/meta"
 	"github.com/btrlog/btrlog/internal/protocol"
 	"github.com/btrlog/btrlog/internal/takeover"
 )
@@ -51,11 +52,45 @@ func (h host) Dial(_ context.Context, members protocol.Ensemble, cfg *protocol.O
 
 	w.tracef("%s: log %s: token for epoch %d, history %v", c.name, in.log.name, cfg.Epoch, cfg.History)
 	c.acquired(cfg.Epoch)
+	l.checkConfig()
 	discards := slices.ContainsFunc(cfg.Lost, func(r protocol.Lost) bool { return r.Epoch == cfg.Epoch })
 	if cfg.Loss != nil || discards && !in.refused {
 		w.check.consented(cfg.Log, cfg.Epoch)
 	}
 	return l
+}
+
+// standing returns the log's record and its nodes, unless another open has replaced this one.
+func (l *link) standing() (_ *meta.LogRecord, _ protocol.Ensemble, ok bool) {
+	catalog, ctx := l.world.newBareCatalog(), context.Background()
+	log, err := catalog.Load(ctx, l.intent.log.name)
+	if rec := &log.Record; err == nil && rec.OpenNonce == l.intent.attempt.nonce && rec.Ensemble != "" {
+		e, err := catalog.LoadEnsemble(ctx, rec.Ensemble)
+		return rec, e, err == nil
+	}
+	return nil, nil, false
+}
+
+// checkConfig verifies what the opener takes on trust. A mistake there loses records only after
+// further faults, which few seeds bring together.
+func (l *link) checkConfig() {
+	w, cfg := l.world, &l.cfg
+	rec, recorded, ok := l.standing()
+	if !ok {
+		return
+	}
+	var committed protocol.LSN
+	if live := l.intent.live; live != nil {
+		committed = live.writer.Committed()
+	}
+	forgetsLoss := slices.ContainsFunc(rec.LostRanges(), func(r protocol.Lost) bool {
+		return !slices.Contains(cfg.Lost, r)
+	})
+	if !cfg.Recorded.Equal(recorded) || cfg.Qw != rec.Options.Qw || cfg.History.Last() != rec.History.Last() ||
+		cfg.Trimmed >= rec.TrimBefore || forgetsLoss || cfg.Committed != committed ||
+		cfg.Loss != nil && (cfg.Loss.Lag != w.params.listLag || cfg.Loss.Repeats) {
+		w.fail("P4", "log %s: %s opens %+v at the watermark %d with %+v", rec.Name, l.name, *rec, committed, *cfg)
+	}
 }
 
 func (l *link) Attach(call *takeover.Call) { l.call = call }
@@ -127,6 +162,10 @@ func (l *link) enterStage() {
 
 func (l *link) checkInstall(in *protocol.Install) {
 	w, cfg := l.world, &l.cfg
+	if rec, e, ok := l.standing(); ok && (!e.Equal(cfg.Target) || rec.Options.N != len(e) ||
+		rec.Options.Qw != cfg.TargetQw || rec.History.Last() != in.History.Last()) {
+		w.fail("P7", "log %s: %s has installed %+v, but the record is %+v", rec.Name, l.name, *in, *rec)
+	}
 	if (shape{len(cfg.Target), cfg.TargetQw}) != (shape{len(cfg.Recorded), cfg.Qw}) {
 		w.counters.add(&w.counters.Resizes)
 	}

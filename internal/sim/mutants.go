@@ -359,7 +359,7 @@ var knownKillers = map[string]uint64{
 	"keep-address":            8,
 	"lose-unasked":            21,
 	"believe-lists":           18,
-	"no-copy-to-newcomers":    10,
+	"no-copy-to-newcomers":    11,
 	"commit-below-quorum":     8,
 	"promise-by-number":       4,
 	"label-is-owner":          15,

@@ -16,13 +16,14 @@ import (
 
 // openOptions say how a log is opened.
 type openOptions struct {
-	change  bool // install another ensemble
-	move    bool // replace as many members as possible
-	survey  bool // replace the members that are gone
-	consent bool // the owner accepts the loss of missing records
-	standby bool // the open requires the owner's silence
-	resumes protocol.Epoch
-	timeout protocol.Time
+	change     bool // install another ensemble
+	move       bool // replace as many members as possible
+	survey     bool // replace the members that are gone
+	consent    bool // the owner accepts the loss of missing records
+	standby    bool // the open requires the owner's silence
+	resumes    protocol.Epoch
+	generation uint64
+	timeout    protocol.Time
 
 	maintenance bool  // the open leaves the log's last user on record (P16)
 	resize      shape // if not zero, the shape to install
@@ -34,6 +35,7 @@ type openOptions struct {
 // intent is one call of package takeover.
 type intent struct {
 	log      *simLog
+	live     *writerActor
 	breakOff *breakOff
 	named    protocol.Ensemble // the nodes of the target
 	resumes  protocol.Epoch
@@ -67,14 +69,16 @@ type abort struct{ err error }
 // open takes over a log.
 func (c *client) open(l *simLog, o openOptions) (res *takeover.Result, err error) {
 	ctx := c.context(o.timeout)
-	err = c.pursue(&intent{log: l, breakOff: o.breakOff, resumes: o.resumes}, func(t *takeover.Client) (err error) {
-		write := takeover.Write{Log: l.id, Resumes: o.resumes}
+	in := &intent{log: l, live: o.live, breakOff: o.breakOff, resumes: o.resumes}
+	err = c.pursue(in, func(t *takeover.Client) (err error) {
+		write := takeover.Write{Log: l.id, Resumes: o.resumes, Generation: o.generation}
+		write.Force = c.world.healed // the auditor is no log's owner
 		var gone []protocol.Incarnation
 		if o.consent {
 			if write.AcceptLoss, gone, err = c.consent(l); err != nil {
 				return err
 			}
-			c.intent.tiedTo = write.AcceptLoss.Epoch + 1
+			in.tiedTo = write.AcceptLoss.Epoch + 1
 		}
 		if write.Target, err = c.target(ctx, &o, gone); err != nil {
 			return err

@@ -492,7 +492,7 @@ var required = []string{"Commits", "Takeovers", "OverlappingTakeovers", "PowerCu
 	"StoreConflicts", "HiddenRetries", "StaleLists", "HotRecords", "ColdRecords", "MergedRecords", "Tails", "Repaired",
 	"Copied", "ArchivedRaised", "Snapshots", "UnprovenObjects", "Packs", "PacksMerged", "PacksDeleted", "Reclaimed",
 	"Trims", "Restarts", "OpenersKilled", "RepairsCutShort", "LeftBehind", "StoreRefusals", "StoreDenials", "Polls",
-	"LiveReopens", "ManyLogs", "StatusEqual", "JudgedDown", "JudgedWell",
+	"LiveReopens", "Resumed", "ManyLogs", "StatusEqual", "JudgedDown", "JudgedWell",
 	"Expired", "Collected", "TrimmedReads", "BroughtBack", "LogsDeleted", "Disasters", "LossesAccepted", "Skips",
 	"LossReads", "HistoriesShortened", "Unlisted", "MovesUnderLoss", "LogsLeft",
 	"Maintained", "Reclaims", "Resizes", "Holds", "HoldsExpired", "TrimsHeld",

@@ -71,6 +71,30 @@ func TestRaceConsentAllowsNoSecondEpoch(t *testing.T) {
 	})
 }
 
+func TestRaceConsentIsForOneEpochOfOneLog(t *testing.T) {
+	play(t, nil, func(s *scene) {
+		s.writer()
+		w, p := s.writer(), s.player()
+		for _, consent := range []takeover.AcceptLoss{{Log: s.log.id, Epoch: 1}, {Log: s.log.id + 1, Epoch: 2}} {
+			s.wantKind(p.pursue(&intent{log: s.log}, func(c *takeover.Client) error {
+				_, err := c.Write(p.context(10*second), "open", s.log.name, &takeover.Write{AcceptLoss: &consent})
+				return err
+			}), failure.ErrInvalid)
+		}
+		w.mustGoOn(true)
+	})
+}
+
+func TestRaceGivingUpTheLastRecordsSparesANewWriter(t *testing.T) {
+	play(t, func(p *params) { p.nodes = 3 }, func(s *scene) {
+		w, p := s.writer(), s.player()
+		p.vanished = protocol.LostRanges{{From: 1, To: 1}}
+		p.before(installing+raising, func() { w = s.writer() })
+		s.wantKind(p.tryOpen(openOptions{consent: true, survey: true}), failure.ErrFenced)
+		w.mustGoOn(true)
+	})
+}
+
 func TestRaceAnOpenOutlastsAMoveButNoWriter(t *testing.T) {
 	play(t, nil, func(s *scene) {
 		s.writer()
@@ -190,6 +214,43 @@ func TestRaceOnlyOneClientResumes(t *testing.T) {
 	})
 }
 
+func TestRaceAReplacedOwnerSparesItsSuccessor(t *testing.T) {
+	play(t, nil, func(s *scene) {
+		if _, err := s.newBareCatalog().Cluster(t.Context()); err != nil {
+			t.Error(err)
+		}
+		replaced, successor := s.player(), s.player()
+		replaced.mustOpen(openOptions{generation: 1})
+		replaced.before(raising, func() {
+			successor.mustOpen(openOptions{generation: 2})
+			successor.reopen()
+			s.move()
+		})
+		s.wantKind(replaced.tryOpen(openOptions{generation: 1}), failure.ErrFenced)
+		s.wantKind(replaced.tryOpen(openOptions{}), failure.ErrInvalid)
+		successor.mustGoOn(true)
+	})
+}
+
+func TestRaceAnOpenSparesANewLogOfTheSameName(t *testing.T) {
+	play(t, nil, func(s *scene) {
+		s.writer()
+		p := s.player()
+		p.before(raising, func() {
+			if !s.player().delete(s.log) {
+				t.Error("the log stays")
+			}
+			if _, err := s.newBareCatalog().Create(t.Context(), s.log.name, s.logOptions()); err != nil {
+				t.Error(err)
+			}
+		})
+		s.wantKind(p.tryOpen(openOptions{}), failure.ErrNotFound)
+		if got := s.record().Epoch; got != 0 {
+			t.Errorf("the new log is at epoch %d", got)
+		}
+	})
+}
+
 // recordingLoss is the last write of a discard's two opens.
 const recordingLoss = 4
 
@@ -252,7 +313,7 @@ func TestRaceADiscardEndsEvenAWriterThatKeepsComingBack(t *testing.T) {
 func TestRaceADiscardsHeirSparesANewWriter(t *testing.T) {
 	play(t, nil, func(s *scene) {
 		w, p := s.writer(), s.player()
-		p.before(recordingLoss+1, func() { w = s.writer() })
+		p.after(recordingLoss, func() { w = s.writer() })
 		if err := p.discardEnd(protocol.Lost{From: 1, To: 1}); err != nil {
 			t.Error(err)
 		}
@@ -266,6 +327,20 @@ func TestRaceADeletionSparesWhatItHasNotFenced(t *testing.T) {
 	for name, interfere := range map[string]func(s *scene, w, deleter *player) *player{
 		"a new writer": func(s *scene, w, deleter *player) *player {
 			deleter.before(burying, func() { *w = *s.writer() })
+			return w
+		},
+		"a new writer that reopens": func(s *scene, w, deleter *player) *player {
+			deleter.before(burying, func() {
+				*w = *s.writer()
+				w.reopen()
+			})
+			return w
+		},
+		"a promise from a new disk": func(s *scene, w, deleter *player) *player {
+			members := s.members(s.log)
+			s.wipe(members[0])
+			s.proc.sleep(5 * second)
+			deleter.cutOff(members[1])
 			return w
 		},
 		"a hold": func(s *scene, w, deleter *player) *player {

@@ -46,6 +46,7 @@ type player struct {
 	t      *testing.T
 	writes int // of the log's record
 	cues   map[int]func()
+	then   map[int]func()
 	// unconfirmed makes the store apply each write of the log's record, and lose its reply.
 	unconfirmed bool
 	refuses     string // the store refuses writes of keys that contain this
@@ -56,6 +57,7 @@ func (s *scene) player() *player {
 	s.proc.sleep(1) // it starts
 	c.proc = s.proc
 	p := &player{writerActor: &writerActor{client: c, log: s.log}, Store: s.store, t: s.t}
+	p.cues, p.then = map[int]func(){}, map[int]func(){}
 	c.catalog = s.catalogOn(p)
 	return p
 }
@@ -75,12 +77,10 @@ const (
 )
 
 // before runs a cue before the player's nth write of the log's record, counted from now.
-func (p *player) before(n int, cue func()) {
-	if p.cues == nil {
-		p.cues = map[int]func(){}
-	}
-	p.cues[p.writes+n] = cue
-}
+func (p *player) before(n int, cue func()) { p.cues[p.writes+n] = cue }
+
+// after runs a cue when that write has been applied.
+func (p *player) after(n int, cue func()) { p.then[p.writes+n] = cue }
 
 func (p *player) Put(
 	ctx context.Context, key string, body []byte, metadata map[string]string, cond objstore.Condition,
@@ -96,6 +96,9 @@ func (p *player) Put(
 		cue()
 	}
 	info, err := p.Store.Put(ctx, key, body, metadata, cond)
+	if cue := p.then[p.writes]; isRecord && cue != nil {
+		cue()
+	}
 	if err == nil && isRecord && p.unconfirmed {
 		return objstore.Info{}, &objstore.Error{Op: "put", Key: key, Kind: objstore.ErrUnknown}
 	}

@@ -93,9 +93,6 @@ func withVanished(rec *meta.LogRecord, vanished protocol.LostRanges) (protocol.L
 // as archived. Only an install may record a loss, so this takes a further epoch.
 func (c *Client) giveUpLastRecords(ctx context.Context, p plan, first *Result, began protocol.Time) (*Result, error) {
 	rec, tail := &first.Metadata, first.Opened.Config.Tail
-	if !rec.Options.Positions || tail == 0 {
-		return first, nil
-	}
 	vanished, err := c.host.Vanished(ctx, rec, tail, began+protocol.Time(c.host.ListingLag()))
 	if err != nil {
 		return nil, err

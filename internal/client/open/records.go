@@ -47,6 +47,9 @@ func (h host) Tail(ctx context.Context, rec *meta.LogRecord) (tail protocol.LSN,
 func (h host) Vanished(
 	ctx context.Context, rec *meta.LogRecord, tail protocol.LSN, listed protocol.Time,
 ) (vanished protocol.LostRanges, _ error) {
+	if !rec.Options.Positions || tail == 0 {
+		return nil, nil
+	}
 	r, err := read.New(ctx, h.Conn, rec)
 	if err != nil {
 		return nil, err
