@@ -38,8 +38,13 @@ func newSecuredBy(t *testing.T, old *tree) *secured {
 	return s
 }
 
+// serve lets the release found the cluster, because its programs refuse the level of a new one.
 func (s *secured) serve(nodes *tree) *secured {
-	s.up(nodes, withCredentials)
+	s.up(s.old, withCredentials)
+	if nodes != s.old {
+		s.down(syscall.SIGTERM)
+		s.up(nodes, withCredentials)
+	}
 	var err error
 	s.store, err = objstore.Open(s.t.Context(), s.nodes.StoreURL())
 	check(s.t, err)
