@@ -223,9 +223,9 @@ type WriterOptions struct {
 	Log LogID
 	// Resumes, if not zero, is the last [WriterInfo.Epoch] of a writer of this program that has
 	// ended. The open then fails with ErrFenced, and fences nobody, if another program has opened
-	// the log since. Moves by the cluster do not count, nor do this Client's opens with the same
-	// value. Another Client's open with that value counts unless it has failed before it could have
-	// committed a record, and no move has followed. Resumes needs Log.
+	// the log since. Moves by the cluster do not count, nor do opens with the same value that this
+	// Client has made, or that have failed in this process. One that has failed in another process
+	// may count. Resumes needs Log.
 	Resumes Epoch
 	// Generation, if not zero, is a number that rises with each new owner of the log, or of a set
 	// of logs. The log stores the highest one. An open with a lower one fails with ErrFenced and

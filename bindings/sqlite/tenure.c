@@ -114,7 +114,7 @@ bool claim_turn(const Database *db, uint64_t *resumes) {
   return may_fence || !is_replaced;
 }
 
-/* The log cannot tell this. It takes all opens that resume one epoch for attempts of the same writer. */
+/* The log cannot tell this. It takes a client's opens that resume one epoch for attempts of the same writer. */
 bool has_successor(const Database *db) {
   const Tenure *own = db->tenure;
   bool found = false;

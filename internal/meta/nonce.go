@@ -58,7 +58,7 @@ type Resumption struct {
 	Client string // from Catalog.Nonce
 }
 
-// Nonce returns the nonce of such an open. Set spent if an earlier one may have been installed.
+// Nonce returns the nonce of such an open. Set spent if an earlier one has succeeded.
 func (r Resumption) Nonce(random string, spent bool) string {
 	if spent {
 		return r.prefix("resumed") + r.Client + "-" + random
@@ -72,7 +72,7 @@ func (r Resumption) Made(nonce string) bool {
 }
 
 // IsUnspent reports whether a nonce is that of any client's open which resumes the same epoch, and
-// before which no such open was installed.
+// before which no such open has succeeded.
 func (r Resumption) IsUnspent(nonce string) bool {
 	return strings.HasPrefix(nonce, r.prefix("resumes"))
 }

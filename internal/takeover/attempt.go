@@ -55,6 +55,9 @@ func (a *attempt) run(ctx context.Context) (*Result, error) {
 	a.began = a.host.Now()
 	ended := a.host.Attempting(request.Nonce)
 	res, err := a.takeOver(ctx, request)
+	if a.resumes != 0 && (a.raised.Record.Epoch != 0 || errors.Is(err, meta.ErrUnknown)) {
+		a.noteResumption(&a.plan, request.Nonce, err)
+	}
 	ended(res, err)
 	return res, err
 }
@@ -269,9 +272,6 @@ func (a *attempt) install(ctx context.Context, in *protocol.Install) (meta.Log, 
 	}
 	if o := rec.Options; o.N != n || o.Qw != qw {
 		request.N, request.Qw, request.Zones = n, qw, min(o.Zones, n)
-	}
-	if a.resumes != 0 {
-		a.resuming.spend(rec.ID, a.resumes)
 	}
 	return a.catalog.Install(ctx, a.name, request)
 }

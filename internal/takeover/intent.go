@@ -14,6 +14,7 @@ import (
 // Client takes logs over for one client of a cluster. It is safe for concurrent use.
 type Client struct {
 	History HistoryLimits
+	Failed  *FailedResumptions
 
 	host    Host
 	catalog *meta.Catalog
@@ -27,6 +28,7 @@ type Client struct {
 func New(host Host, catalog *meta.Catalog, opener string) *Client {
 	return &Client{
 		History: HistoryLimits{Shorten: protocol.DefaultHistoryLimit, Refuse: protocol.RefuseHistory},
+		Failed:  new(FailedResumptions),
 		host:    host,
 		catalog: catalog,
 		opener:  opener,

@@ -25,7 +25,7 @@ var plantedFaults = []plantedFault{
 	{"retry-fences-anybody", "retry.go", "p = p.following(acquired)", "p = p.following(meta.Owner{})"},
 	{"retry-after-any-move", "retry.go", "log.Record.Displaced.Nonce != acquired.Nonce",
 		`log.Record.Displaced.Nonce == ""`},
-	{"resume-after-install", "resume.go", "&& neverInstalled", "&& (neverInstalled || true)"},
+	{"resume-after-install", "resume.go", "(neverInstalled ||", "(neverInstalled || true ||"},
 	{"discard-without-gate", "attempt.go", "Loses:    a.gate,", ""},
 	{"heir-from-any-owner", "discard.go", "from: recorded.Metadata.Owner(),", "log: recorded.Metadata.ID,"},
 	{"last-records-from-any-owner", "loss.go", "p.following(rec.Owner())", "p.following(meta.Owner{})"},

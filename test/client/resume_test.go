@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/internal/protocol"
 	"github.com/btrlog/btrlog/internal/testkit/cluster"
 	"github.com/btrlog/btrlog/internal/testkit/wait"
 )
@@ -73,4 +74,42 @@ func TestAWriterDoesNotResumeAfterAnother(t *testing.T) {
 	if _, err := c.Client().OpenWriter(t.Context(), "orders", resume); !errors.Is(err, btrlog.ErrInvalid) {
 		t.Errorf("without the log's ID: %v", err)
 	}
+}
+
+func TestOnlyOneClientResumesAnEpoch(t *testing.T) {
+	t.Parallel()
+	c := cluster.New(t, "n1", "n2", "n3")
+	resume := endedWriter(t, c)
+	first, err := c.Client().OpenWriter(cluster.Patient(t), "orders", resume)
+	cluster.Must(t, err)
+
+	if _, err := c.Client().OpenWriter(t.Context(), "orders", resume); !errors.Is(err, btrlog.ErrFenced) {
+		t.Errorf("the second client's open returns %v", err)
+	}
+	cluster.Fill(t, first, 1)
+}
+
+// A pool of connections may close its client after a failure.
+func TestANewClientResumesAfterAFailedAttemptAndAMove(t *testing.T) {
+	t.Parallel()
+	c := cluster.New(t, "n1", "n2", "n3", "n4")
+	resume := endedWriter(t, c)
+	client := c.Client()
+	c.Stop("n1")
+	c.Stop("n2")
+	wait.For(t, "an attempt that gets an epoch", func() bool {
+		brief, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond)
+		defer cancel()
+		_, _ = client.OpenWriter(brief, "orders", resume) // no quorum runs
+		log, err := c.Catalog().Load(t.Context(), "orders")
+		return err == nil && protocol.Epoch(resume.Resumes) < log.Record.Epoch
+	})
+	c.Start("n1")
+	c.Start("n2")
+	move := btrlog.MoveOptions{Nodes: []string{"n1", "n2", "n4"}, IfSilentFor: time.Millisecond}
+	wait.For(t, "the move", func() bool { return client.MoveLog(cluster.Patient(t), "orders", move) == nil })
+
+	w, err := c.Client().OpenWriter(cluster.Patient(t), "orders", resume)
+	cluster.Must(t, err)
+	cluster.Fill(t, w, 1)
 }

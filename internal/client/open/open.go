@@ -23,9 +23,13 @@ type Client struct {
 	Takeover *takeover.Client
 }
 
+var failedResumptions takeover.FailedResumptions
+
 // NewClient returns a Client on a connection.
 func NewClient(c *conn.Conn) *Client {
-	return &Client{Conn: c, Takeover: takeover.New(host{c}, c.Catalog, c.Config.Opener)}
+	t := takeover.New(host{c}, c.Catalog, c.Config.Opener)
+	t.Failed = &failedResumptions
+	return &Client{Conn: c, Takeover: t}
 }
 
 // Options is the inner form of btrlog.WriterOptions, which documents the fields.
