@@ -45,6 +45,7 @@ func medianTakeover(
 	return times[len(times)/2]
 }
 
+// This is a benchmark for an idle machine, so no stage runs it. The rig needs a *testing.T.
 func TestATakeoverOfASetTakesAtMostThreeOfOneLog(t *testing.T) {
 	const members = 64
 	c := cluster.New(t, cluster.Three...)

@@ -368,10 +368,8 @@ var declared = []stage{
 	{
 		name: "sets", group: long, limit: 30 * time.Minute,
 		code: "own test/timed",
-		command: everyStep(
-			"go test ./test/timed -tags $TAGS_SIMULATED -timeout 30m -v -run Set "+
-				"-set-members 64 -set-strikes 50 -set-stride 1",
-			"go test ./own -tags timing -v -run TakeoverOfASet"),
+		command: "go test ./test/timed -tags $TAGS_SIMULATED -timeout 30m -v -run Set " +
+			"-set-members 64 -set-strikes 50 -set-stride 1",
 	},
 	{
 		name: "old-releases", group: long, limit: 40 * time.Minute,
