@@ -40,7 +40,8 @@ func (h host) Dial(_ context.Context, members protocol.Ensemble, cfg *protocol.O
 	l := &link{client: c, cfg: *cfg, members: members, began: w.wall()}
 	in.attempt.link = l
 	w.targets[c], c.targetQw = cfg.Target, cfg.TargetQw
-	if w.opening[cfg.Log]++; w.opening[cfg.Log] > 1 {
+	w.opening[cfg.Log]++
+	if w.opening[cfg.Log] > 1 {
 		w.counters.add(&w.counters.OverlappingTakeovers)
 	}
 	if !cfg.Recorded.Equal(cfg.Target) {
@@ -196,7 +197,8 @@ func (l *link) Wait(context.Context) bool {
 			l.call.Handle(l.world.now, m)
 		}
 		l.call.Tick(l.world.now)
-		if l.Push(); l.awake {
+		l.Push()
+		if l.awake {
 			return true
 		}
 	}
@@ -229,7 +231,8 @@ func (c *client) dieRepairing(stage protocol.Stage) {
 	if w.killAfterRepairs == 0 || stage != protocol.StageRepair || c.respawn == nil || w.healed {
 		return
 	}
-	if w.killAfterRepairs--; w.killAfterRepairs > 0 {
+	w.killAfterRepairs--
+	if w.killAfterRepairs > 0 {
 		return
 	}
 	w.counters.add(&w.counters.RepairsCutShort)

@@ -22,7 +22,8 @@ func (a *readAhead) after(ctx context.Context, admit func(*meta.LogRecord) error
 				return err
 			}
 		}
-		if ensemble := rec.Ensemble; a.task == nil {
+		if a.task == nil {
+			ensemble := rec.Ensemble
 			a.task = a.client.host.Beside(ctx, func(ctx context.Context) { a.read(ctx, ensemble) })
 		}
 		return nil

@@ -107,7 +107,8 @@ func (c *Call) result(rec *meta.LogRecord) *Result {
 // drive does the chores until the opener succeeds or fails. It returns the installed record.
 func (c *Call) drive(ctx context.Context) (*meta.LogRecord, error) {
 	rec := &c.attempt.raised.Record
-	for c.link.Push(); ; {
+	c.link.Push()
+	for {
 		todo, over, err := c.takeChores()
 		if over {
 			return rec, err

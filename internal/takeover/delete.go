@@ -216,7 +216,8 @@ func (p *promises) count(replies []protocol.Message) (fenced, elsewhere int) {
 		case isMember && (r.Status == protocol.StatusOK || r.Status == protocol.StatusDeleted):
 			p.given |= 1 << i
 		}
-		if p.replaced &^= 1 << i; !isMember {
+		p.replaced &^= 1 << i
+		if !isMember {
 			p.replaced |= 1 << i
 		}
 	}
