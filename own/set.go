@@ -80,6 +80,8 @@ func (cfg *SetConfig) control() (Config, error) {
 		return control, fmt.Errorf("%w: the mark of a set cannot be Trimmable, because only a checkpoint may trim it",
 			btrlog.ErrInvalid)
 	}
+	// Silence decides who gets the control log. Any generation keeps out a writer without one.
+	control.Writer.Generation = 1
 	control.set = cfg
 	return control, nil
 }
@@ -167,6 +169,9 @@ func (s *Set) Checkpoint(ctx context.Context, through btrlog.Position, snapshot 
 		return err
 	}
 	lsn, err := commitAt(ctx, s.checkpoints, through, s.roster.encode(checkpointRecord, through, snapshot))
+	if errors.Is(err, btrlog.ErrTooLarge) {
+		return fmt.Errorf("store this snapshot as objects, and pass their names instead: %w", err)
+	}
 	if err != nil {
 		return err
 	}

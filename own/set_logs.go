@@ -46,7 +46,7 @@ func newSetCandidate(ctx context.Context, client *btrlog.Client, cfg *Config) (*
 		return err
 	})
 	if errors.Is(err, btrlog.ErrNotFound) {
-		return nil, fmt.Errorf("set %s lacks a log; check the number of members, or restore the log: %w", cfg.Log, err)
+		return nil, explainMissing(ctx, client, cfg, err)
 	}
 	if err != nil {
 		return nil, err
@@ -56,6 +56,28 @@ func newSetCandidate(ctx context.Context, client *btrlog.Client, cfg *Config) (*
 	}
 	c.replay = r
 	return c, nil
+}
+
+// explainMissing tells a wrong number of members from a deleted log, by any checkpoint's roster.
+func explainMissing(ctx context.Context, client *btrlog.Client, cfg *Config, missing error) error {
+	if checkpoints, err := newCandidate(ctx, client, cfg.ofSetLog(cfg.set.Members)); err == nil {
+		stored, _ := checkpoints.reader.Read(ctx, checkpoints.reader.Info().TrimBefore, nil)
+		if first, err := decodeSetRecord(stored); err == nil && first.roster != nil {
+			if err := cfg.checkMembers(first.roster); err != nil {
+				return err
+			}
+		}
+	}
+	return fmt.Errorf("set %s lacks a log, and cannot open without it; keep its other logs, which are still "+
+		"readable: %w", cfg.Log, missing)
+}
+
+func (cfg *Config) checkMembers(recorded roster) error {
+	if members := len(recorded) - 1; members != cfg.set.Members {
+		return fmt.Errorf("%w: set %s has %d members, but SetConfig.Members is %d; the number cannot change",
+			btrlog.ErrInvalid, cfg.Log, members, cfg.set.Members)
+	}
+	return nil
 }
 
 // ofSetLog returns the settings of a member. The log of the checkpoints follows the last of them.
@@ -106,7 +128,8 @@ func (noRecords) Reset(context.Context) (btrlog.LSN, error) { return 0, nil }
 func (noRecords) Gap(btrlog.LostRange) error                { return nil }
 
 func (noRecords) Apply(btrlog.Record) error {
-	return fmt.Errorf("%w: the control log of a set has no records; give the set another name", btrlog.ErrInvalid)
+	return fmt.Errorf("%w: the control log of a set takes no records; check the set's name, or give up a stray "+
+		"record with 'btrlog log discard'", btrlog.ErrInvalid)
 }
 
 // setLog is a member or the log of the checkpoints, as a replay sees it.
@@ -163,9 +186,8 @@ func (l *setLog) decidedEnd(ctx context.Context) (btrlog.LSN, error) {
 
 // checkRoster compares the logs that the program has found with those that a record names.
 func (r *setReplay) checkRoster(recorded roster) error {
-	if len(recorded) != len(r.roster) {
-		return fmt.Errorf("%w: set %s has %d members, but SetConfig.Members is %d; the number cannot change",
-			btrlog.ErrInvalid, r.cfg.Log, len(recorded)-1, len(r.roster)-1)
+	if err := r.cfg.checkMembers(recorded); err != nil {
+		return err
 	}
 	for i, id := range recorded {
 		if id != r.roster[i] {

@@ -42,8 +42,8 @@ func (r roster) encode(kind recordKind, through btrlog.Position, snapshot []byte
 	return append(out, snapshot...)
 }
 
-var errNoSetRecord = fmt.Errorf("%w: this is no record of a set; another program or a newer release has written it",
-	btrlog.ErrInvalid)
+var errNoSetRecord = fmt.Errorf("%w: this is no record of a set; upgrade if a newer release has written it, or "+
+	"give up a stray record with 'btrlog log discard'", btrlog.ErrInvalid)
 
 func decodeSetRecord(stored []byte) (r setRecord, _ error) {
 	if len(stored) == 0 {

@@ -81,6 +81,8 @@ func TestSetOutlivesMistakenCalls(t *testing.T) {
 		wantError(t, err, btrlog.ErrInvalid, "members 0 to 2")
 		wantError(t, owner.Sync(ctx, owner.Last()+1), btrlog.ErrInvalid, "not given out")
 		wantError(t, owner.Checkpoint(ctx, 0, nil), btrlog.ErrInvalid, "before this takeover")
+		err = owner.Checkpoint(ctx, owner.Last(), make([]byte, btrlog.MaxRecordBytes))
+		wantError(t, err, btrlog.ErrTooLarge, "as objects")
 		owner.add(2)
 		forceSet(t, c.Client(), "db", 1, 2)
 	})
@@ -100,7 +102,11 @@ func TestSetRefusalsFenceNobody(t *testing.T) {
 			owner.add(2)
 		}
 		refused("db", 2, btrlog.ErrInvalid, "has 3 members")
-		refused("db", 4, btrlog.ErrNotFound, "db.3")
+		refused("db", 4, btrlog.ErrInvalid, "has 3 members")
+		for _, log := range []string{"db", "db.0", "db.checkpoints"} {
+			_, err := client.As(setMark).OpenWriter(cluster.Patient(t), log, btrlog.WriterOptions{})
+			wantError(t, err, btrlog.ErrInvalid, "no generation")
+		}
 		_, err := own.AcquireSet(cluster.Patient(t), client, setConfig(t, "db", threeMembers, new(numbers)))
 		wantError(t, err, btrlog.ErrWriterActive, "")
 
