@@ -50,7 +50,7 @@ func (c *client) discard(l *simLog) {
 		}
 		return nil
 	}}
-	_ = c.pursue(in, func(t *takeover.Client) error { return t.Discard(c.context(8*second), d, end) })
+	_ = c.pursue(in, func(t *takeover.Client) error { return t.Discard(c.context(destroyWithin), d, end) })
 }
 
 // chooseEnd returns the last few records of a log, or LSNs behind them, or both. The range is empty

@@ -40,6 +40,7 @@ type intent struct {
 	named    protocol.Ensemble // the nodes of the target
 	resumes  protocol.Epoch
 	stray    bool // the client uses a copy of the bucket
+	deletes  bool
 	discards bool
 	refused  bool // the gate refuses the discard at the last moment
 

@@ -3,6 +3,7 @@ package sim
 import (
 	"fmt"
 	"path/filepath"
+	"slices"
 	"sort"
 	"strings"
 	"time"
@@ -41,6 +42,9 @@ const (
 	syncWithin    = 10 * second
 	archiveWithin = 60 * second
 )
+
+// destroyWithin is the deadline of a deletion or a discard.
+const destroyWithin = 8 * second
 
 // maxEvents is far above what any run needs.
 const maxEvents = 2_000_000
@@ -117,7 +121,12 @@ func runSeed(seed uint64, m Mutant, verbose bool) (o outcome) {
 	if w.run(w.now+2*second, failed) {
 		return
 	}
-	w.audit(failed)
+	// A deletion or a discard that a busy writer has held up must not take the auditor's records.
+	isDestroying := func(c *client) bool { return c.intent != nil && (c.intent.deletes || c.intent.discards) }
+	w.run(w.now+2*destroyWithin, func() bool { return failed() || !slices.ContainsFunc(w.actors, isDestroying) })
+	if w.failure == nil {
+		w.audit(failed)
+	}
 	return
 }
 
