@@ -11,11 +11,11 @@ replace (
 )
 
 require (
-	github.com/btrlog/btrlog v0.0.0-20270108144427-e08675d782f4
-	github.com/btrlog/btrlog/compress/zstd v0.0.0-20270108144427-e08675d782f4
-	github.com/btrlog/btrlog/objstore/azure v0.0.0-20270108144427-e08675d782f4
-	github.com/btrlog/btrlog/objstore/gcs v0.0.0-20270108144427-e08675d782f4
-	github.com/btrlog/btrlog/objstore/s3 v0.0.0-20270108144427-e08675d782f4
+	github.com/btrlog/btrlog v0.0.0-20270108172502-f690945d2553
+	github.com/btrlog/btrlog/compress/zstd v0.0.0-20270108172502-f690945d2553
+	github.com/btrlog/btrlog/objstore/azure v0.0.0-20270108172502-f690945d2553
+	github.com/btrlog/btrlog/objstore/gcs v0.0.0-20270108172502-f690945d2553
+	github.com/btrlog/btrlog/objstore/s3 v0.0.0-20270108172502-f690945d2553
 )
 
 require (

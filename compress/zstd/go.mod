@@ -5,6 +5,6 @@ go 1.25.0
 replace github.com/btrlog/btrlog => ../..
 
 require (
-	github.com/btrlog/btrlog v0.0.0-20270108144427-e08675d782f4
+	github.com/btrlog/btrlog v0.0.0-20270108172502-f690945d2553
 	github.com/klauspost/compress v1.20.4
 )
