@@ -90,7 +90,8 @@ func (w *world) deleter(l *simLog) {
 // delete reports whether it has deleted the log.
 func (c *client) delete(l *simLog) bool {
 	err := c.pursue(&intent{log: l, deletes: true}, func(t *takeover.Client) error {
-		return t.Delete(c.context(destroyWithin), takeover.Deletion{Destruction: meta.Destruction{Name: l.name, ID: l.id}})
+		d := meta.Destruction{Name: l.name, ID: l.id}
+		return t.Delete(c.context(destroyWithin), takeover.Deletion{Destruction: d})
 	})
 	// If the log is not found, an earlier attempt with an unknown outcome has deleted it.
 	if err != nil && !errors.Is(err, meta.ErrNotFound) {
