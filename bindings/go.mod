@@ -11,11 +11,11 @@ replace (
 )
 
 require (
-	github.com/btrlog/btrlog v0.0.0-20270108172502-f690945d2553
-	github.com/btrlog/btrlog/compress/zstd v0.0.0-20270108172502-f690945d2553
-	github.com/btrlog/btrlog/objstore/azure v0.0.0-20270108172502-f690945d2553
-	github.com/btrlog/btrlog/objstore/gcs v0.0.0-20270108172502-f690945d2553
-	github.com/btrlog/btrlog/objstore/s3 v0.0.0-20270108172502-f690945d2553
+	github.com/btrlog/btrlog v0.0.0-20270108173233-00e951ab6e1b
+	github.com/btrlog/btrlog/compress/zstd v0.0.0-20270108173233-00e951ab6e1b
+	github.com/btrlog/btrlog/objstore/azure v0.0.0-20270108173233-00e951ab6e1b
+	github.com/btrlog/btrlog/objstore/gcs v0.0.0-20270108173233-00e951ab6e1b
+	github.com/btrlog/btrlog/objstore/s3 v0.0.0-20270108173233-00e951ab6e1b
 )
 
 require (

@@ -8,7 +8,7 @@ require (
 	github.com/Azure/azure-sdk-for-go/sdk/azcore v1.23.3
 	github.com/Azure/azure-sdk-for-go/sdk/azidentity v1.15.0
 	github.com/Azure/azure-sdk-for-go/sdk/storage/azblob v1.8.0
-	github.com/btrlog/btrlog v0.0.0-20270108172502-f690945d2553
+	github.com/btrlog/btrlog v0.0.0-20270108173233-00e951ab6e1b
 )
 
 require (
