@@ -6,7 +6,7 @@ replace github.com/btrlog/btrlog => ../..
 
 require (
 	github.com/anishathalye/porcupine v1.3.1
-	github.com/btrlog/btrlog v0.0.0-20270108173233-00e951ab6e1b
+	github.com/btrlog/btrlog v0.0.0-20270108185500-bc4f4e1d9e7a
 	golang.org/x/sys v0.47.0
 )
 
