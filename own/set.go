@@ -133,6 +133,16 @@ func (s *Set) end(ctx context.Context, cause error) error {
 	return cause
 }
 
+// isEnding is true from the moment at which Done is closed, although watch may not have run yet.
+func (s *Set) isEnding() bool {
+	select {
+	case <-s.Done():
+		return true
+	default:
+		return s.ending.Load()
+	}
+}
+
 // ended returns the cause of an end that has begun. Closing the control log takes a limited time.
 func (s *Set) ended() error {
 	<-s.Done()

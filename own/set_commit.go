@@ -113,7 +113,7 @@ func (s *Set) Append(ctx context.Context, member int, record []byte) (btrlog.Pos
 
 	// This is checked within the turn. After a failed append, the next record would get the LSN
 	// that stands for the empty position.
-	if s.ending.Load() {
+	if s.isEnding() {
 		return 0, s.ended()
 	}
 
