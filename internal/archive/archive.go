@@ -98,6 +98,9 @@ type Options struct {
 	Rand func() float64
 	// Parallel limits the ranged reads that one Scan keeps in flight or buffered.
 	Parallel int
+	// ListTogether makes Read list the objects and the packs at the same time, in two goroutines.
+	// No record can slip between the two, because a copy outlives its replacement's listing lag.
+	ListTogether bool
 	// ReadBytes is the size of one ranged read. A larger record is read whole. One Scan buffers at
 	// most Parallel × max(ReadBytes, one record + 64 KiB) bytes of records. It may need an equal
 	// amount of additional memory for compressed data, plus a few object footers.

@@ -142,15 +142,34 @@ func (x *index) load(ctx context.Context, from, after protocol.LSN, keep []*obje
 			objects, upper = cutObjects(objects, upper, limit)
 		}
 	}
+	// Reload all pack members, even in the settled range, because a merge may have moved them. The
+	// directories are cached.
+	var members []*object
+	var broken error
+	listed := make(chan error, 1)
+	listPacks := func() {
+		var err error
+		broken, err = x.a.packedOf(ctx, x.log, from-1, func(m *member, p *pack) { members = append(members, m.in(p)) })
+		listed <- err
+	}
+	if x.a.options.ListTogether {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithCancel(ctx)
+		defer cancel()
+		go listPacks()
+	}
 	err := x.a.walk(ctx, x.log, after, func(k Key, info objstore.Info) { add(&object{key: k, size: info.Size}) })
 	if err != nil {
 		return nil, fmt.Errorf("archive: listing the objects of log %v: %w", x.log, err)
 	}
-	// Reload all pack members, even in the settled range, because a merge may have moved them. The
-	// directories are cached.
-	broken, err := x.a.packedOf(ctx, x.log, from-1, func(m *member, p *pack) { add(m.in(p)) })
-	if err != nil {
+	if !x.a.options.ListTogether {
+		listPacks()
+	}
+	if err := <-listed; err != nil {
 		return nil, err
+	}
+	for _, o := range members {
+		add(o)
 	}
 	w := newWindow(objects, from, limit)
 	w.broken = broken

@@ -101,19 +101,27 @@ func (r *Reader) Refresh(ctx context.Context) error {
 // Errors: *NotFoundError, ErrDamaged (no copy is readable; the error lists the keys), ErrTooNew,
 // ErrStaleHistory, ErrUnavailable, or a permanent store error.
 func (r *Reader) Read(ctx context.Context, lsn protocol.LSN, wm Watermark, dst []byte) (Record, error) {
-	if err := wm.check(); err != nil {
-		return Record{}, err
-	}
 	var got Record
-	buf := getBuffer()
-	defer buffers.Put(buf)
-	_, err := r.group(ctx, lsn, lsn, wm, buf, func(rec Record) bool {
-		at := len(dst)
-		dst = append(dst, rec.Data...)
-		got, got.Data = rec, dst[at:]
-		return true
+	err := r.ReadGroup(ctx, lsn, wm, func(group []Record) {
+		got = group[lsn-group[0].LSN]
+		got.Data = append(dst, got.Data...)[len(dst):]
 	})
 	return got, err
+}
+
+// ReadGroup is like Read, but passes to use the neighbours that the same request has brought, as
+// far as they may be served too. The records are consecutive, and valid only during that call.
+func (r *Reader) ReadGroup(ctx context.Context, lsn protocol.LSN, wm Watermark, use func([]Record)) error {
+	if err := wm.check(); err != nil {
+		return err
+	}
+	buf := getBuffer()
+	defer buffers.Put(buf)
+	group, err := r.group(ctx, lsn, protocol.MaxLSN, wm, buf)
+	if err == nil {
+		use(group)
+	}
+	return err
 }
 
 // piece is a run [from, to] of LSNs that one object may serve.
@@ -330,48 +338,47 @@ func (r *Reader) next(ctx context.Context, w *window, lsn protocol.LSN, wm Water
 	return best, nil
 }
 
-// group reads from lsn to the end of its group, but not past the LSN "to", and returns the next LSN
-// to read. It calls visit for each record in order. Record.Data is valid only during that call. If
-// an object is unreadable, group tries another.
-func (r *Reader) group(
-	ctx context.Context, lsn, to protocol.LSN, wm Watermark, buf *[]byte, visit func(Record) bool,
-) (protocol.LSN, error) {
+// group reads the group that contains lsn into buf, and returns those of its records up to the LSN
+// "to" that may be served. If an object is unreadable, group tries another.
+func (r *Reader) group(ctx context.Context, lsn, to protocol.LSN, wm Watermark, buf *[]byte) ([]Record, error) {
 	var t attempt
 	for {
 		p, err := r.locate(ctx, lsn, to, wm, &t)
 		if err != nil {
-			return 0, err
+			return nil, err
 		}
-		next, err := r.readGroup(ctx, p, buf, visit)
+		records, err := r.readGroup(ctx, p, buf)
 		if err == nil {
 			if len(t.failed) > 0 {
 				r.a.counts.fallbacks.Add(1)
 			}
-			return next, nil
+			return records, nil
 		}
 		if !unreadable(err) {
-			return 0, err
+			return nil, err
 		}
 		t.fail(p.o, err)
 	}
 }
 
-func (r *Reader) readGroup(ctx context.Context, p piece, buf *[]byte, visit func(Record) bool) (protocol.LSN, error) {
+func (r *Reader) readGroup(ctx context.Context, p piece, buf *[]byte) (records []Record, _ error) {
 	t, whole, err := r.footer(ctx, p.o)
 	if err != nil {
-		return 0, err
+		return nil, err
 	}
 	i := t.groupOf(p.from - p.o.key.First)
 	u := unit{piece: p, tail: t, whole: whole, first: i, last: i}
-	if err := r.fetch(ctx, &u, buf); err != nil {
-		return 0, err
+	if end, known := p.o.provenEnd(); known && end >= p.from {
+		u.from = p.o.key.First // an object that proves a record also proves those before it (A3)
 	}
-	next := p.from
+	if err := r.fetch(ctx, &u, buf); err != nil {
+		return nil, err
+	}
 	err = u.records(*buf, func(rec Record) bool {
-		next = rec.LSN + 1
-		return visit(rec)
+		records = append(records, rec)
+		return true
 	})
-	return next, err
+	return records, err
 }
 
 // footers is a FIFO cache of parsed footers. A footer is an object's index and trailer. The cache

@@ -355,14 +355,16 @@ func (s *scan) fallback(
 	buf := getBuffer()
 	defer buffers.Put(buf)
 	for next = from; next <= to; {
-		n, err := s.r.group(s.ctx, next, to, s.wm, buf, func(rec Record) bool {
-			stopped = !yield(rec, nil)
-			return !stopped
-		})
-		if err != nil || stopped {
-			return next, stopped, err
+		group, err := s.r.group(s.ctx, next, to, s.wm, buf)
+		if err != nil {
+			return next, false, err
 		}
-		next = n
+		for _, rec := range group[next-group[0].LSN:] {
+			if !yield(rec, nil) {
+				return next, true, nil
+			}
+			next++
+		}
 	}
 	return next, false, nil
 }

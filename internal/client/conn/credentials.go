@@ -158,5 +158,5 @@ func (c *Conn) ArchiveOf(
 		store = archive.Views(store, root, log)
 		cache = nil // each log sees other packs under the same names
 	}
-	return archive.New(store, archive.Options{Root: c.Config.Root, Directories: cache})
+	return archive.New(store, archive.Options{Root: c.Config.Root, Directories: cache, ListTogether: true})
 }
