@@ -127,8 +127,16 @@ func (r *Reader) Tail(ctx context.Context) (LSN, error) {
 }
 
 // Read appends the committed record at lsn to dst and returns the extended slice, which the caller
-// owns. If a Writer of the same Client still caches the record, Read sends no request. If ctx has
-// no deadline, Read waits at most [Config.Timeout].
+// owns. If ctx has no deadline, Read waits at most [Config.Timeout].
+//
+// A Reader keeps what Read has fetched, and reads ahead of calls that move through the log in
+// either direction. The Readers of a Client share 64 MiB for that, and free what is not read for
+// 30 seconds. If the Reader or a Writer of the same Client has the record in memory, Read sends no
+// request, and succeeds even if ctx has ended.
+//
+// A trim, discard or deletion by the same Client applies at once. Those of other clients, and a
+// revocation, apply to the records in a Reader's memory within a second. For that, a Reader rereads
+// the log's metadata twice a second while Read is being called.
 //
 // Read returns [ErrNotFound] if the record is not committed yet or the log was deleted. It returns
 // [ErrInvalid] for LSN 0. It can also fail with [ErrTrimmed], [ErrDataLoss], [ErrUnavailable],
@@ -155,8 +163,20 @@ func (r *Reader) Read(ctx context.Context, lsn LSN, dst []byte) ([]byte, error) 
 //   - [ErrUnavailable], [ErrOverloaded] or [ErrClosed].
 func (r *Reader) Scan(ctx context.Context, from, to LSN) iter.Seq2[Record, error] {
 	ctx = retry.HideCause(ctx)
-	return r.records(from, to, func(from protocol.LSN) iter.Seq2[read.Record, error] {
-		return r.inner.Scan(ctx, from, protocol.LSN(to), r.lag)
+	return r.records(from, to, read.Forward, func(from, to protocol.LSN) iter.Seq2[read.Record, error] {
+		return r.inner.Scan(ctx, from, to, r.lag)
+	})
+}
+
+// ScanBackward yields the records that [Reader.Scan] would yield, from the last to the first. It
+// reads ahead by up to 64 MiB.
+//
+// It ends with [ErrTrimmed] or [ErrDataLoss] after the records above the missing range, and a new
+// scan can end below Error.From. If "to" is not committed, it yields only [ErrNotFound].
+func (r *Reader) ScanBackward(ctx context.Context, from, to LSN) iter.Seq2[Record, error] {
+	ctx = retry.HideCause(ctx)
+	return r.records(from, to, read.Backward, func(from, to protocol.LSN) iter.Seq2[read.Record, error] {
+		return r.inner.ScanBackward(ctx, from, to, r.lag)
 	})
 }
 
@@ -164,8 +184,8 @@ func (r *Reader) Scan(ctx context.Context, from, to LSN) iter.Seq2[Record, error
 // or authenticating them. It needs no keys, so a backup job can use it.
 func (r *Reader) ScanStored(ctx context.Context, from, to LSN) iter.Seq2[Record, error] {
 	ctx = retry.HideCause(ctx)
-	return r.records(from, to, func(from protocol.LSN) iter.Seq2[read.Record, error] {
-		return r.inner.ScanStored(ctx, from, protocol.LSN(to), r.lag)
+	return r.records(from, to, read.Forward, func(from, to protocol.LSN) iter.Seq2[read.Record, error] {
+		return r.inner.ScanStored(ctx, from, to, r.lag)
 	})
 }
 
@@ -210,15 +230,15 @@ func (r *Reader) Copies(ctx context.Context, from, to LSN) iter.Seq2[Copy, error
 //   - [ErrClosed].
 func (r *Reader) Follow(ctx context.Context, from LSN) iter.Seq2[Record, error] {
 	ctx = retry.HideCause(ctx)
-	return r.records(from, 0, func(from protocol.LSN) iter.Seq2[read.Record, error] {
+	return r.records(from, 0, read.Forward, func(from, _ protocol.LSN) iter.Seq2[read.Record, error] {
 		return r.inner.Follow(ctx, from)
 	})
 }
 
-// CrossingGaps returns a Reader of the same log whose Scan, ScanStored and Follow go on behind a
-// range that an operator has given up with [AcceptLoss]. They call report with the whole range,
-// after the records before it and before those behind it. If report returns an error, the iteration
-// ends with it. The range has no time. Any other loss still ends the iteration with [ErrDataLoss].
+// CrossingGaps returns a Reader of the same log whose scans and Follow go on beyond a range that an
+// operator has given up with [AcceptLoss]. They call report with the whole range, between the
+// records on its two sides. If report returns an error, the iteration ends with it. The range has
+// no time. Any other loss still ends the iteration with [ErrDataLoss].
 //
 // The gap may cut a transaction, and records in it may have been acknowledged. If the caller has
 // seen one of them, its state is ahead of the log, and it must not append changes on top of that.
@@ -226,13 +246,11 @@ func (r *Reader) CrossingGaps(report func(LostRange) error) *Reader {
 	return &Reader{inner: r.inner, onGap: &report, lag: r.lag}
 }
 
-func (r *Reader) records(
-	from, to LSN, run func(from protocol.LSN) iter.Seq2[read.Record, error],
-) iter.Seq2[Record, error] {
+func (r *Reader) records(from, to LSN, order read.Order, run read.Run) iter.Seq2[Record, error] {
 	if r.onGap == nil {
-		return records(run(protocol.LSN(from)))
+		return records(run(protocol.LSN(from), protocol.LSN(to)))
 	}
-	return records(r.inner.Crossing(protocol.LSN(from), protocol.LSN(to), run, func(l protocol.Lost) error {
+	return records(r.inner.Crossing(protocol.LSN(from), protocol.LSN(to), order, run, func(l protocol.Lost) error {
 		return (*r.onGap)(LostRange{From: LSN(l.From), To: LSN(l.To), Epoch: Epoch(l.Epoch), Skipped: l.Skipped})
 	}))
 }

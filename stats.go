@@ -55,7 +55,7 @@ func (c *Client) Metrics() []metrics.Family {
 	return c.inner.Metrics()
 }
 
-// ReaderStats counts the records that Scan and Follow have read, by source.
+// ReaderStats counts the records that the scans and Follow have read, by source.
 type ReaderStats struct {
 	HotRecords  uint64 // from log nodes
 	ColdRecords uint64 // from the object store

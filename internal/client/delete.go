@@ -34,6 +34,7 @@ func (c *Client) delete(ctx context.Context, d takeover.Deletion, dryRun bool) e
 		return err
 	}
 	if !dryRun {
+		defer c.Records.Void(d.Name)
 		return c.Takeover.Delete(ctx, d)
 	}
 	rec, err := c.Takeover.CheckDelete(ctx, d)

@@ -28,7 +28,8 @@ const lightClient = "the client must stay light for the databases that embed it:
 func belowClient() []string {
 	return []string{"internal/client/failure", "internal/client/encrypt", "internal/protocol", "internal/network",
 		"internal/meta", "internal/meta/placement", "internal/archive", "internal/base", "internal/auth", "metrics",
-		"internal/auth/audit", "internal/planted", "objstore", "internal/base/retry", "internal/takeover"}
+		"internal/auth/audit", "internal/planted", "objstore", "internal/base/retry", "internal/takeover",
+		"internal/client/cache"}
 }
 
 // Table has a row for each package. A package may import only lower layers.
@@ -175,6 +176,8 @@ var Table = []Row{
 			"internal/base/sparselog", "internal/network/hostnet", "internal/network/lifesign",
 			"internal/base/timelimit", "internal/auth", "internal/auth/seal", "internal/base/release", "objstore"},
 		Why: "the transport moves messages for any handler; logs, writers and readers belong in internal/client"},
+	{Dir: "internal/client/cache", May: []string{"internal/protocol"},
+		Why: "it only keeps records; internal/client/read decides what to fetch, and how long to trust it"},
 	{Dir: "internal/client/encrypt", May: []string{"internal/protocol", "internal/base/input"}, Std: []string{"net"},
 		Why: "keys never leave the client's process; internal/client/conn decides which logs use them"},
 	{Dir: "internal/base/release", Std: []string{"net", "os"},

@@ -88,7 +88,8 @@ func TestTrimmedObjectsAreDeleted(t *testing.T) {
 	}
 	wait.For(t, "objects below the trim point are gone", func() bool { return archived(c, w.Info().ID, 33) == 0 })
 	var e *btrlog.Error
-	if _, err := old.Read(t.Context(), 2, nil); !errors.As(err, &e) || e.Kind != btrlog.ErrTrimmed || e.To != 32 {
+	// The reader has not fetched this one, which it could otherwise serve for a second.
+	if _, err := old.Read(t.Context(), 20, nil); !errors.As(err, &e) || e.Kind != btrlog.ErrTrimmed || e.To != 32 {
 		t.Errorf("read of a trimmed record whose object is gone: %v", err)
 	}
 	for _, err := range old.Scan(t.Context(), 1, 0) {

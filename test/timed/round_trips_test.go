@@ -47,3 +47,28 @@ func TestAStartTakesFewSerialRequests(t *testing.T) {
 		store.WantSerial(t, "a restart", 12, func() { c.Start(name) })
 	})
 }
+
+func TestARestartTakesFewSerialRequests(t *testing.T) {
+	for what, most := range map[string]int{"recent": 7, "archived": 11} {
+		t.Run(what, func(t *testing.T) {
+			cluster.Simulate(t, func(t *testing.T) {
+				fill, records := recentLog, 1000 // the nodes keep a window of records after a takeover
+				if what == "archived" {
+					fill, records = agedLog, 6000
+				}
+				l := fill(t, smallRecords(records)...)
+				store := &cluster.DistantStore{Store: l.Store}
+				store.WantSerial(t, "the way to the first record", most, func() {
+					client := l.Client(func(cfg *btrlog.Config) { cfg.Store = store })
+					l.Writer(client, "wal")
+					for record, err := range l.Reader(client, "wal").Scan(t.Context(), 0, 0) {
+						if err != nil || !l.is(1, record.Data) {
+							t.Errorf("the first record has %.40q, %v", record.Data, err)
+						}
+						break
+					}
+				})
+			})
+		})
+	}
+}

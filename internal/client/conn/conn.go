@@ -23,6 +23,7 @@ import (
 	"github.com/btrlog/btrlog/internal/auth"
 	"github.com/btrlog/btrlog/internal/base/sparselog"
 	"github.com/btrlog/btrlog/internal/base/timelimit"
+	"github.com/btrlog/btrlog/internal/client/cache"
 	"github.com/btrlog/btrlog/internal/client/encrypt"
 	"github.com/btrlog/btrlog/internal/client/failure"
 	"github.com/btrlog/btrlog/internal/meta"
@@ -102,6 +103,9 @@ type Conn struct {
 
 	// Directories serves all readers, because each of many small logs may be in any pack.
 	Directories archive.Directories
+
+	Records    cache.Pool   // what the readers have fetched
+	Prefetches atomic.Int32 // the readers' fetches into it that are under way
 
 	KeptBytes atomic.Int64 // what the writers keep beyond their uncommitted records
 
@@ -327,6 +331,7 @@ func (c *Conn) Close() error {
 	c.closeOnce.Do(func() {
 		c.cancel(failure.ErrClosed)
 		c.Transport.Close()
+		c.Records.Close()
 		if c.ownsStore {
 			err = failure.Wrap("close", "", c.Store.Close())
 		}

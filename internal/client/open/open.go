@@ -80,6 +80,7 @@ func (c *Client) Discard(ctx context.Context, d meta.Destruction, r protocol.Los
 		return c.Finish(op, d.Name, err)
 	}
 	if !dryRun {
+		defer c.Records.Void(d.Name)
 		return c.Finish(op, d.Name, c.Takeover.Discard(ctx, d, r))
 	}
 

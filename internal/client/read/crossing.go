@@ -8,17 +8,29 @@ import (
 	"github.com/btrlog/btrlog/internal/protocol"
 )
 
-// Crossing joins the runs of records between accepted losses into one iteration. The function run
-// reads from an LSN on. If to is not zero, the iteration ends at a loss that reaches it.
+// Run is an iteration over the records in [from, to]. Zeros mean what they mean in a scan.
+type Run func(from, to protocol.LSN) iter.Seq2[Record, error]
+
+// Order is the order of a Run.
+type Order bool
+
+// The values of Order.
+const (
+	Forward  Order = false
+	Backward Order = true
+)
+
+// Crossing joins the runs of records between accepted losses into one iteration. It ends at a loss
+// that reaches the end of [from, to].
 //
 // Only the metadata decides that a loss was accepted. Any other missing record stays an error.
 func (r *Reader) Crossing(
-	from, to protocol.LSN, run func(from protocol.LSN) iter.Seq2[Record, error], report func(protocol.Lost) error,
+	from, to protocol.LSN, order Order, run Run, report func(protocol.Lost) error,
 ) iter.Seq2[Record, error] {
 	return func(yield func(Record, error) bool) {
-		for next := from; ; {
+		for left := (extent{from, to}); ; {
 			var ended error
-			for record, err := range run(next) {
+			for record, err := range run(left.from, left.to) {
 				ended = err
 				if err != nil {
 					break
@@ -31,14 +43,17 @@ func (r *Reader) Crossing(
 			if accepted {
 				ended = report(gap)
 			}
-			if ended != nil {
+			switch {
+			case ended != nil:
 				yield(Record{}, ended)
 				return
-			}
-			if !accepted || to != 0 && gap.To >= to {
+			case accepted && order == Forward && (to == 0 || gap.To < to):
+				left.from = gap.To + 1
+			case accepted && order == Backward && gap.From > max(from, 1):
+				left.to = gap.From - 1
+			default:
 				return
 			}
-			next = gap.To + 1
 		}
 	}
 }

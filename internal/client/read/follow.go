@@ -148,7 +148,6 @@ func (p *pollState) wait(ctx context.Context, next protocol.LSN, out *sink) (pro
 		if !out.put(chunk{records: r.records(f.records)}) {
 			return next, context.Cause(ctx)
 		}
-		r.hotRecords.Add(uint64(len(f.records)))
 		return next + protocol.LSN(len(f.records)), nil
 	}
 	if !ok && reply == nil {

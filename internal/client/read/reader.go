@@ -13,6 +13,7 @@ import (
 
 	"github.com/btrlog/btrlog/internal/archive"
 	"github.com/btrlog/btrlog/internal/base/retry"
+	"github.com/btrlog/btrlog/internal/client/cache"
 	"github.com/btrlog/btrlog/internal/client/conn"
 	"github.com/btrlog/btrlog/internal/client/encrypt"
 	"github.com/btrlog/btrlog/internal/client/failure"
@@ -39,6 +40,10 @@ type Reader struct {
 
 	positions   bool // see LogOptions.Positions
 	archiveOnly bool // see OpenArchiveReader
+
+	cache *cache.Cache // for Read
+	lease lease
+	walks walks
 
 	keyErr    error              // why this client may not read record data; see checkKeys
 	decrypter *encrypt.Decrypter // for Read; nil if the client has no keys
@@ -130,6 +135,7 @@ func New(ctx context.Context, c *conn.Conn, rec *meta.LogRecord) (*Reader, error
 	}
 	r := &Reader{client: c, name: rec.Name, id: rec.ID, cold: a.Reader(rec.ID), positions: rec.Options.Positions,
 		listing: protocol.Listing{Lag: protocol.Time(c.ListingLag())}}
+	r.cache, r.lease.began = c.Records.Cache(rec.Name), c.Now()
 	r.keyErr, r.decrypter = c.CheckKeys(rec), c.Decrypter(rec.ID)
 	r.prefer = int(uint64(r.id) % protocol.MaxEnsemble) // readers of different logs begin at different nodes
 	if err := r.adopt(ctx, rec); err != nil {
@@ -167,6 +173,9 @@ func (r *Reader) adopt(ctx context.Context, rec *meta.LogRecord) error {
 	r.client.NoteTrim(r.id, rec.TrimBefore)
 	r.mu.Lock()
 	defer r.mu.Unlock()
+	if v.History.Last() != r.merge.View().History.Last() {
+		r.cache.Empty() // an open may have given records up
+	}
 	// Concurrent reloads must not replace newer metadata with older metadata. Tail needs an
 	// ensemble that is at least as recent as the start of its call.
 	if rec.Revision >= r.revision {
@@ -222,92 +231,6 @@ func (r *Reader) AskArchived(ctx context.Context) protocol.LSN {
 	return through
 }
 
-// Read implements btrlog.Reader.Read.
-func (r *Reader) Read(ctx context.Context, lsn protocol.LSN, dst []byte) ([]byte, error) {
-	const op = "read"
-	if r.client.Closed() {
-		return dst, failure.Closed(op, r.name)
-	}
-	if r.keyErr != nil {
-		return dst, failure.Wrap(op, r.name, r.keyErr)
-	}
-	if lsn == 0 || lsn > protocol.MaxLSN {
-		return dst, failure.Invalid(op, r.name, "LSN %d is out of range", lsn)
-	}
-	if before := r.client.TrimmedBefore(r.id); lsn < before {
-		return dst, r.trimmed(op, lsn, before)
-	}
-	if _, ok := r.LostAt(lsn); ok {
-		ctx, done := r.client.CallContext(retry.HideCause(ctx))
-		defer done()
-		if err := r.lost(ctx, op, lsn); err != nil {
-			return dst, r.client.Finish(op, r.name, err)
-		}
-	}
-	for _, e := range r.client.Transport.EndpointsOf(r.id) {
-		if w, ok := e.Handler().(Cache); ok && !r.archiveOnly {
-			if out, ok := w.Cached(lsn, dst); ok {
-				return out, nil
-			}
-		}
-	}
-	ctx, done := r.client.CallContext(retry.HideCause(ctx))
-	defer done()
-	rec, err := r.readCommitted(ctx, op, lsn, lsn, dst)
-	if err != nil {
-		return dst, r.client.Finish(op, r.name, err)
-	}
-	out := append(dst, rec.Data...) // in place, if the record is in the spare capacity of dst
-	if r.decrypter == nil {
-		return out, nil
-	}
-	plain, err := r.decrypter.InPlace(lsn, rec.Position, out[len(dst):])
-	if err != nil {
-		out, _, err = r.decryptAgain(ctx, r.decrypter, lsn, dst, err)
-		return out, err
-	}
-	return append(out[:len(dst)], plain...), nil
-}
-
-// readCommitted reads record x, and may use the spare capacity of buf for it. If the record is
-// missing, the error describes the gap up to the LSN "to".
-func (r *Reader) readCommitted(ctx context.Context, op string, x, to protocol.LSN, buf []byte) (Record, error) {
-	payload, ok, err := r.readOne(ctx, op, x, to, buf)
-	if err == nil && !ok {
-		// Nodes learn of a commit only with the next append or watermark. Determine the tail before
-		// reporting "not found", so that a read after Sync always finds the record.
-		var tail protocol.LSN
-		if tail, err = r.tail(ctx, op); err == nil && tail >= x {
-			payload, ok, err = r.readOne(ctx, op, x, to, buf)
-		}
-	}
-	if err == nil && !ok {
-		err = &failure.Error{Kind: failure.ErrNotFound, Op: op, Log: r.name, From: x, To: x, Retryable: true,
-			Err: fmt.Errorf("not committed; the log is committed up to %d", r.Committed())}
-	}
-	return r.record(x, payload), err
-}
-
-// readOne reads one payload. It returns false if no node knows that the record is committed.
-func (r *Reader) readOne(ctx context.Context, op string, x, to protocol.LSN, buf []byte) ([]byte, bool, error) {
-	f, err := r.fetch(ctx, op, x, x, 1, nil)
-	for miss := (*coldMiss)(nil); err == nil && f.cold != 0; {
-		lagPassed := r.listingShows(x)
-		var rec archive.Record
-		if rec, err = r.cold.Read(ctx, x, r.coldWatermark(), buf); err == nil {
-			r.served(x)
-			return rec.Data, true, nil
-		}
-		if miss = r.coldMiss(err, x, lagPassed, miss); miss != nil {
-			f, err = r.fetch(ctx, op, x, to, 1, miss)
-		}
-	}
-	if err != nil || len(f.records) == 0 {
-		return nil, false, err
-	}
-	return f.records[0].Data, true, nil
-}
-
 func (r *Reader) trimmed(op string, from protocol.LSN, before protocol.LSN) error {
 	return &failure.Error{Kind: failure.ErrTrimmed, Op: op, Log: r.name, From: from, To: before - 1}
 }
@@ -324,10 +247,12 @@ func (r *Reader) coldWatermark() archive.Watermark {
 	return archive.Watermark{LSN: c, Epoch: e, History: r.merge.View().History}
 }
 
-// fetchResult is the result of fetch. If both fields are zero, the LSN is not committed yet.
+// fetchResult is the result of fetch. If it is zero, the LSN is not committed yet.
 type fetchResult struct {
 	records []protocol.Record // consecutive records, starting at the requested LSN
 	cold    protocol.LSN      // if not zero, the caller should read the archive up to this LSN
+
+	committed protocol.LSN // what the sender of the records claims; it proves nothing
 }
 
 // fetch returns committed records starting at from. It asks the preferred node first, then the
@@ -452,7 +377,7 @@ func (r *Reader) acceptReply(reply *protocol.ReadReply, from protocol.LSN, miss 
 	at, n := r.merge.Prefix(reply, from)
 	r.mu.Unlock()
 	if n > 0 {
-		return fetchResult{records: reply.Records[at : at+n]}, true
+		return fetchResult{records: reply.Records[at : at+n], committed: reply.CLSN}, true
 	}
 	if miss == nil && reply.ArchivedThrough >= from {
 		return fetchResult{cold: reply.ArchivedThrough}, true

@@ -1,6 +1,7 @@
 package read
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"iter"
@@ -9,6 +10,8 @@ import (
 	"github.com/btrlog/btrlog/internal/client/failure"
 	"github.com/btrlog/btrlog/internal/protocol"
 )
+
+const scanOp = "scan"
 
 // chunksAhead is how many chunks a scan reads ahead of its consumer. A chunk has about chunkBytes
 // and chunkRecords at most.
@@ -68,43 +71,53 @@ func (r *Reader) Scan(ctx context.Context, from, to protocol.LSN, lag Lag) iter.
 // ScanStored implements btrlog.Reader.ScanStored.
 func (r *Reader) ScanStored(ctx context.Context, from, to protocol.LSN, lag Lag) iter.Seq2[Record, error] {
 	return r.stream(ctx, func(ctx context.Context, out *sink) error {
-		const op = "scan"
-		first, err := r.oldest(ctx, op, from)
+		all, err := r.bounds(ctx, from, to, lag)
 		if err != nil {
 			return err
 		}
-		last := to
-		if to == 0 {
-			tail, err := r.End(ctx, lag)
-			if err != nil {
-				return err
-			}
-			last = tail
-		}
-		next, err := r.produce(ctx, op, first, last, out)
-		if err == nil && next <= last && ctx.Err() == nil {
-			// The nodes may not know of the latest commits yet. See Read.
-			tail, terr := r.Tail(ctx)
-			if terr != nil {
-				return terr
-			}
-			if tail >= next {
-				next, err = r.produce(ctx, op, next, min(last, tail), out)
-			}
-		}
-		if err == nil && next <= last && ctx.Err() == nil {
-			err = &failure.Error{
-				Kind:      failure.ErrNotFound,
-				Op:        op,
-				Log:       r.name,
-				From:      next,
-				To:        last,
-				Retryable: true,
-				Err:       errors.New("not committed"),
-			}
-		}
-		return err
+		return r.scanRange(ctx, all.from, all.to, out)
 	})
+}
+
+// bounds gives the zeros among the arguments of a scan their meaning.
+func (r *Reader) bounds(ctx context.Context, from, to protocol.LSN, lag Lag) (all extent, err error) {
+	if to == 0 {
+		to, err = r.End(ctx, lag) // it rereads the metadata too
+		return extent{cmp.Or(from, r.View().TrimBefore, 1), to}, err
+	}
+	from, err = r.oldest(ctx, scanOp, from)
+	return extent{from, to}, err
+}
+
+// scanRange sends the records in [first, last] to the sink. It fails if one is not committed.
+func (r *Reader) scanRange(ctx context.Context, first, last protocol.LSN, out *sink) error {
+	const op = scanOp
+	next, err := r.produce(ctx, op, first, last, out)
+	if err == nil && next <= last && ctx.Err() == nil {
+		// The nodes may not know of the latest commits yet. See Read.
+		tail, terr := r.Tail(ctx)
+		if terr != nil {
+			return terr
+		}
+		if tail >= next {
+			next, err = r.produce(ctx, op, next, min(last, tail), out)
+		}
+	}
+	if err == nil && next <= last && ctx.Err() == nil {
+		err = &failure.Error{
+			Kind:      failure.ErrNotFound,
+			Op:        op,
+			Log:       r.name,
+			From:      next,
+			To:        last,
+			Retryable: true,
+			Err:       errors.New("not committed"),
+		}
+	}
+	if err == nil && next <= last {
+		return context.Cause(ctx)
+	}
+	return err
 }
 
 func (r *Reader) oldest(ctx context.Context, op string, from protocol.LSN) (protocol.LSN, error) {
@@ -132,6 +145,7 @@ func (r *Reader) stream(
 		send := func(c chunk) bool {
 			select {
 			case chunks <- c:
+				r.count(c.cold != nil, len(c.records))
 				return true
 			case <-ctx.Done():
 				return false
@@ -172,14 +186,22 @@ func (r *Reader) stream(
 	}
 }
 
+func (r *Reader) count(archived bool, records int) {
+	if archived {
+		r.coldRecords.Add(uint64(records))
+	} else {
+		r.hotRecords.Add(uint64(records))
+	}
+}
+
 // produce sends the committed records in [from, to] to the sink and returns the next LSN.
 func (r *Reader) produce(ctx context.Context, op string, from, to protocol.LSN, out *sink) (protocol.LSN, error) {
 	next := from
 	var miss *coldMiss // set if the archive lacks LSN next
+	nodes := pipeline{reader: r, op: op, to: to}
+	defer nodes.stop()
 	for next <= to && ctx.Err() == nil {
-		step, done := r.client.CallContext(ctx)
-		f, err := r.fetch(step, op, next, to, chunkBytes, miss)
-		done()
+		f, err := nodes.fetch(ctx, next, miss)
 		switch {
 		case err != nil:
 			return next, err
@@ -195,7 +217,6 @@ func (r *Reader) produce(ctx context.Context, op string, from, to protocol.LSN, 
 			if !out.put(chunk{records: r.records(f.records)}) {
 				return next, context.Cause(ctx)
 			}
-			r.hotRecords.Add(uint64(len(f.records)))
 			next += protocol.LSN(len(f.records))
 			miss = nil
 		}
@@ -248,9 +269,7 @@ func (r *Reader) produceCold(
 		defer timelimit.Pause(ctx)() // waiting for the consumer does not count
 		r.served(next - 1)
 		r.fillEpochs(c.records)
-		n := len(c.records)
 		ok := out.put(chunk{records: c.records, cold: c})
-		r.coldRecords.Add(uint64(n))
 		c = out.emptyChunk() // the consumer now owns the previous chunk
 		return ok
 	}

@@ -26,6 +26,9 @@ func Open(ctx context.Context, c *open.Client, name string, o open.Options) (*Wr
 	if err := c.Admit(ctx, name, &o); err != nil {
 		return nil, c.Finish(op, name, err)
 	}
+	if o.AcceptLoss != nil {
+		defer c.Records.Void(name)
+	}
 	res, err := c.Takeover.Write(ctx, op, name, &o.Write)
 	if err != nil {
 		return nil, c.Finish(op, name, err)

@@ -1,0 +1,115 @@
+package read
+
+import (
+	"context"
+	"iter"
+	"slices"
+	"sync"
+
+	"github.com/btrlog/btrlog/internal/client/failure"
+	"github.com/btrlog/btrlog/internal/protocol"
+)
+
+const (
+	// firstWindow is short, because a caller often wants only the last few records.
+	firstWindow = 256
+	// mostWindows hides the latency of an object store.
+	mostWindows = 8
+)
+
+// ScanBackward implements btrlog.Reader.ScanBackward.
+func (r *Reader) ScanBackward(ctx context.Context, from, to protocol.LSN, lag Lag) iter.Seq2[Record, error] {
+	return r.decrypted(ctx, r.stream(ctx, func(ctx context.Context, out *sink) error {
+		all, err := r.bounds(ctx, from, to, lag)
+		if err != nil {
+			return err
+		}
+		d := descent{reader: r, left: all, length: firstWindow, depth: 1, out: out}
+		for d.left.from <= d.left.to && err == nil {
+			err = d.run(ctx)
+		}
+		return err
+	}))
+}
+
+// descent is the state of a backward scan.
+type descent struct {
+	reader *Reader
+	out    *sink
+	left   extent       // the records that the consumer has not got
+	length protocol.LSN // of the next window
+	depth  int          // how many windows may be under way
+}
+
+// run delivers windows until one is oversized. Those below it are then given up too, because their
+// lengths came from the same wrong guess.
+func (d *descent) run(ctx context.Context) error {
+	var loading sync.WaitGroup
+	defer loading.Wait()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+
+	var queue []*window
+	for top := d.left.to; d.left.from <= d.left.to; queue = slices.Delete(queue, 0, 1) {
+		for len(queue) < d.depth && top >= d.left.from {
+			w := newWindow(extent{top - min(d.length-1, top-d.left.from), top})
+			loading.Go(func() {
+				defer close(w.done)
+				w.load(ctx, d.reader.scanRange, d.out.free)
+			})
+			queue = append(queue, w)
+			top = w.from - 1
+		}
+
+		w := queue[0]
+		<-w.done
+		d.length = w.nextLength(d.bytesFor(w))
+		if w.oversized {
+			d.depth = 1
+			return nil
+		}
+		d.depth = min(2*d.depth, mostWindows)
+		if err := d.deliver(ctx, w); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// bytesFor returns the size of the windows below w. Several requests to a node are under way
+// already, so larger ones would gain nothing.
+func (d *descent) bytesFor(w *window) int {
+	if len(w.chunks) > 0 && w.chunks[0].cold != nil {
+		return windowBytes
+	}
+	return chunkBytes / 2
+}
+
+func (d *descent) deliver(ctx context.Context, w *window) error {
+	if w.err != nil {
+		return w.err
+	}
+	for _, c := range slices.Backward(w.chunks) {
+		slices.Reverse(c.records)
+		if !d.out.put(c) {
+			return context.Cause(ctx)
+		}
+	}
+	d.left.to = w.from - 1
+	if missing, isGap := asGap(w.gap); isGap {
+		return d.wholeGap(*missing, w.to)
+	}
+	return nil
+}
+
+// wholeGap extends a gap below the window that has met it, as far as the metadata tells.
+func (d *descent) wholeGap(gap failure.Error, top protocol.LSN) error {
+	gap.To = min(gap.To, top)
+	if lost, recorded := d.reader.LostAt(gap.To); recorded {
+		gap.From = max(lost.From, d.left.from)
+	}
+	if gap.To < d.reader.client.TrimmedBefore(d.reader.id) {
+		gap.From = d.left.from
+	}
+	return &gap
+}

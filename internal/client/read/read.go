@@ -1,0 +1,155 @@
+package read
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/btrlog/btrlog/internal/archive"
+	"github.com/btrlog/btrlog/internal/base/retry"
+	"github.com/btrlog/btrlog/internal/client/cache"
+	"github.com/btrlog/btrlog/internal/client/failure"
+	"github.com/btrlog/btrlog/internal/protocol"
+)
+
+const readOp = "read"
+
+// Read implements btrlog.Reader.Read.
+func (r *Reader) Read(ctx context.Context, lsn protocol.LSN, dst []byte) ([]byte, error) {
+	const op = readOp
+	if r.client.Closed() {
+		return dst, failure.Closed(op, r.name)
+	}
+	if r.keyErr != nil {
+		return dst, failure.Wrap(op, r.name, r.keyErr)
+	}
+	if lsn == 0 || lsn > protocol.MaxLSN {
+		return dst, failure.Invalid(op, r.name, "LSN %d is out of range", lsn)
+	}
+	if before := r.client.TrimmedBefore(r.id); lsn < before {
+		return dst, r.trimmed(op, lsn, before)
+	}
+	if _, ok := r.LostAt(lsn); ok {
+		ctx, done := r.client.CallContext(retry.HideCause(ctx))
+		defer done()
+		if err := r.lost(ctx, op, lsn); err != nil {
+			return dst, r.client.Finish(op, r.name, err)
+		}
+	}
+	for _, e := range r.client.Transport.EndpointsOf(r.id) {
+		if w, ok := e.Handler().(Cache); ok && !r.archiveOnly {
+			if out, ok := w.Cached(lsn, dst); ok {
+				return out, nil
+			}
+		}
+	}
+	rec, err := r.readThroughCache(ctx, lsn, dst)
+	if err != nil {
+		return dst, r.client.Finish(op, r.name, err)
+	}
+	out := append(dst, rec.Data...) // in place, if the record is in the spare capacity of dst
+	if r.decrypter == nil {
+		return out, nil
+	}
+	plain, err := r.decrypter.InPlace(lsn, rec.Position, out[len(dst):])
+	if err != nil {
+		out, _, err = r.decryptAgain(retry.HideCause(ctx), r.decrypter, lsn, dst, err)
+		return out, err
+	}
+	return append(out[:len(dst)], plain...), nil
+}
+
+// readThroughCache is like readCommitted. The record's data must not be modified.
+func (r *Reader) readThroughCache(ctx context.Context, x protocol.LSN, buf []byte) (Record, error) {
+	v, deleted := r.keepLease()
+	hit, ok := r.cache.Get(x)
+	if deleted || ok && !v.covers(hit) {
+		if err := r.awaitLease(ctx); err != nil {
+			return Record{}, err
+		}
+		v, _ = r.keepLease()
+		hit, ok = r.kept(x, v)
+	}
+	if !ok && r.walks.await(ctx, x) {
+		v, _ = r.keepLease()
+		hit, ok = r.kept(x, v)
+	}
+	if ok && x >= r.client.TrimmedBefore(r.id) { // a renewal may just have found a trim
+		r.noteRead(x, len(hit.Data), false, v)
+		return Record{LSN: x, Position: hit.Position, Data: hit.Data}, nil
+	}
+
+	ctx = retry.HideCause(ctx)
+	if ctx.Err() != nil {
+		e := failure.Waited(readOp, r.name, ctx, "reading LSN %d", x)
+		e.From, e.To = x, x
+		return Record{}, e
+	}
+	ctx, done := r.client.CallContext(ctx)
+	defer done()
+	rec, err := r.readCommitted(ctx, readOp, x, x, buf)
+	if err == nil {
+		r.noteRead(x, len(rec.Data), true, v)
+	}
+	return rec, err
+}
+
+// kept returns record x if the cache has it and may serve it.
+func (r *Reader) kept(x protocol.LSN, v validity) (cache.Hit, bool) {
+	hit, ok := r.cache.Get(x)
+	return hit, ok && v.covers(hit)
+}
+
+// readCommitted reads record x, and may use the spare capacity of buf for it. If the record is
+// missing, the error describes the gap up to the LSN "to".
+func (r *Reader) readCommitted(ctx context.Context, op string, x, to protocol.LSN, buf []byte) (Record, error) {
+	payload, ok, err := r.readOne(ctx, op, x, to, buf)
+	if err == nil && !ok {
+		// Nodes learn of a commit only with the next append or watermark. Determine the tail before
+		// reporting "not found", so that a read after Sync always finds the record.
+		var tail protocol.LSN
+		if tail, err = r.tail(ctx, op); err == nil && tail >= x {
+			payload, ok, err = r.readOne(ctx, op, x, to, buf)
+		}
+	}
+	if err == nil && !ok {
+		err = &failure.Error{Kind: failure.ErrNotFound, Op: op, Log: r.name, From: x, To: x, Retryable: true,
+			Err: fmt.Errorf("not committed; the log is committed up to %d", r.Committed())}
+	}
+	return r.record(x, payload), err
+}
+
+// readOne reads one payload, and keeps what it has fetched. It returns false if no node knows that
+// the record is committed.
+func (r *Reader) readOne(ctx context.Context, op string, x, to protocol.LSN, buf []byte) ([]byte, bool, error) {
+	stamp := r.cache.Stamp(r.client.Now())
+	keep := func(first protocol.LSN, n int, payload func(i int) []byte) {
+		r.cache.Put(stamp, first, n, func(i int) (protocol.Position, []byte) {
+			rec := r.record(0, payload(i))
+			return rec.Position, rec.Data
+		})
+	}
+
+	f, err := r.fetch(ctx, op, x, x, 1, nil)
+	for miss := (*coldMiss)(nil); err == nil && f.cold != 0; {
+		lagPassed := r.listingShows(x)
+		var payload []byte
+		err = r.cold.ReadGroup(ctx, x, r.coldWatermark(), func(group []archive.Record) {
+			first, last := group[0].LSN, group[len(group)-1].LSN
+			payload = append(buf[len(buf):], group[x-first].Data...)
+			r.served(last)
+			r.walks.noteArchived(last)
+			keep(first, len(group), func(i int) []byte { return group[i].Data })
+		})
+		if err == nil {
+			return payload, true, nil
+		}
+		if miss = r.coldMiss(err, x, lagPassed, miss); miss != nil {
+			f, err = r.fetch(ctx, op, x, to, 1, miss)
+		}
+	}
+	if err != nil || len(f.records) == 0 {
+		return nil, false, err
+	}
+	keep(x, 1, func(int) []byte { return f.records[0].Data })
+	return f.records[0].Data, true, nil
+}
