@@ -201,10 +201,11 @@ type WriterOptions struct {
 	WindowBytes int
 	// RetainRecords and RetainBytes limit the writer's cache of committed records. The cache serves
 	// local reads and lets slow nodes catch up. A node that is behind by more than either limit
-	// lacks those records until they are archived. The defaults are LogOptions.Window and 8 MiB, or
-	// less if the client has more than a few busy logs. After 30 seconds without an append, the
-	// cache shrinks to at most 16 records and 16 KiB. If a node has not caught up, the writer waits
-	// ten minutes instead of 30 seconds.
+	// lacks those records until they are archived. RetainBytes is 8 MiB by default, or less if the
+	// client has several busy logs. If RetainRecords is zero, only the bytes limit what reads find,
+	// and a node may be behind by LogOptions.Window. After 30 seconds without an append, the cache
+	// shrinks to at most 16 records and 16 KiB. If a node has not caught up, the writer waits ten
+	// minutes instead of 30 seconds.
 	RetainRecords, RetainBytes int
 	// AcceptLoss, if not nil, lets the open continue without records that are permanently lost.
 	// Read the documentation of the AcceptLoss type before you set this field.

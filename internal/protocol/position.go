@@ -78,7 +78,8 @@ func (w *Writer) CommittedPosition() Position { return w.positions.committed }
 
 // CachedPosition returns the position of a record that Cached has just returned.
 func (w *Writer) CachedPosition(x LSN) Position {
-	pos, _ := SplitPosition(w.slot(x).data[:w.positions.bytes])
+	data, _ := w.payload(x)
+	pos, _ := SplitPosition(data[:w.positions.bytes])
 	return pos
 }
 

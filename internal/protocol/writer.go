@@ -45,7 +45,8 @@ type WriterConfig struct {
 	WindowBytes int
 	// Retain is the number of committed LSNs kept for slow nodes, in addition to the window. The
 	// writer drops older records even if a slow node lacks them (P15); the node's peers or the
-	// archive then cover the gap. If Retain is 0, it defaults to the size of the window.
+	// archive then cover the gap. If Retain is 0, it defaults to the size of the window, and the
+	// writer keeps older records for reads too; see RationOlder.
 	Retain int
 	// RetainBytes bounds the payload of the retained records; 0 means 8 MiB, or less after Ration.
 	RetainBytes int
@@ -190,6 +191,9 @@ type Writer struct {
 	slab    []byte // memory for slots that have no buffer yet
 	spare   SpareBuffers
 	ration  int // limit of the spare buffers, and of the retained records; see Ration
+
+	older      olderRecords
+	keepsOlder bool // WriterConfig.Retain was not set
 }
 
 // defaultWindowBytes keeps the disks busy. A larger window would only lengthen the queues, until
@@ -200,6 +204,7 @@ const defaultRetainBytes = 8 << 20
 
 // NewWriter starts the append path after a completed open.
 func NewWriter(cfg WriterConfig, now Time) (*Writer, error) {
+	keepsOlder := cfg.Retain == 0
 	if err := checkWriterConfig(&cfg); err != nil {
 		return nil, err
 	}
@@ -215,6 +220,7 @@ func NewWriter(cfg WriterConfig, now Time) (*Writer, error) {
 		ring:       make([]slot, idleRecords),
 		idle:       true,
 		ration:     defaultRetainBytes,
+		keepsOlder: keepsOlder,
 	}
 	w.inFlight.lastSent = cfg.Tail
 	if cfg.Settings.Positions {
@@ -314,7 +320,11 @@ func (w *Writer) Widen(n int) { w.wideBlockBytes = n }
 
 // Retained returns the number and the total size of the records that the writer keeps in memory.
 func (w *Writer) Retained() (records, bytes int) {
-	return int(w.next - w.low), w.uncommittedBytes + w.retainedBytes
+	for i := range w.older.pages {
+		records += w.older.pages[i].count
+		bytes += w.older.pages[i].used
+	}
+	return records + int(w.next-w.low), bytes + w.uncommittedBytes + w.retainedBytes
 }
 
 // UncommittedBytes returns the size of the records that have an LSN and are not committed.
@@ -465,6 +475,7 @@ func (w *Writer) growOrEvict() {
 		}
 		return
 	}
+	w.older.add(w.low, w.slot(w.low).data)
 	w.evictOldest()
 }
 
@@ -548,12 +559,13 @@ func (w *Writer) FillPush(node int, m *Watermark) {
 }
 
 // Cached returns the payload of x, without its position, if the record is still in the writer's
-// ring buffer. The slice is valid until the next call on w.
+// memory. The slice is valid until the next call on w.
 func (w *Writer) Cached(x LSN) ([]byte, bool) {
-	if x < w.low || x >= w.next {
+	data, ok := w.payload(x)
+	if !ok {
 		return nil, false
 	}
-	return w.slot(x).data[w.positions.bytes:], true
+	return data[w.positions.bytes:], true
 }
 
 // Handle applies a reply.

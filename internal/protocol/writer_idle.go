@@ -44,6 +44,7 @@ func (w *Writer) shrinkIfIdle(now Time) {
 		*w.slot(x) = s
 	}
 	w.outbox, w.slab, w.spare = nil, nil, SpareBuffers{}
+	w.DropOlder()
 }
 
 // Resting reports whether the writer is idle and has freed its memory. The next append ends this

@@ -78,12 +78,12 @@ func (s *SpareBuffers) pop(class int) []byte {
 // commit.
 func (w *Writer) Ration(bytes int) { w.ration = max(bytes/2, leastRetained) }
 
-// Kept returns the size of the memory that Ration limits.
+// Kept returns the size of the memory that Ration and RationOlder limit.
 func (w *Writer) Kept() int {
 	if w.cfg.RetainBytes != 0 {
 		return w.spare.bytes
 	}
-	return w.spare.bytes + w.retainedBytes
+	return w.spare.bytes + w.retainedBytes + len(w.older.pages)*pageBytes
 }
 
 func (w *Writer) retainLimit() int {

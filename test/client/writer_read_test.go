@@ -82,6 +82,30 @@ func TestWriterReadsWaitForThemselvesOnly(t *testing.T) {
 	}
 }
 
+// A rollback of many small records needs neither the nodes nor the store.
+func TestWriterReadsMoreThanItsWindowFromMemory(t *testing.T) {
+	t.Parallel()
+	const records, size = 5000, 128
+	c := cluster.New(t, "n1")
+	client := c.Client()
+	c.Create(client, "orders", btrlog.LogOptions{Replicas: 1})
+	w := c.Writer(client, "orders")
+	for x := btrlog.LSN(1); x <= records; x++ {
+		_, err := w.Append(t.Context(), cluster.Record(x, size))
+		cluster.Must(t, err)
+	}
+	cluster.Must(t, w.Sync(t.Context(), records))
+	c.Stop("n1")
+
+	ended, cancel := context.WithCancel(t.Context())
+	cancel()
+	for x := btrlog.LSN(records); x > 0; x-- {
+		if got, err := w.Read(ended, x, nil); err != nil || !bytes.Equal(got, cluster.Record(x, size)) {
+			t.Fatalf("read of LSN %d: %.20q, %v", x, got, err)
+		}
+	}
+}
+
 // lookupStore does not count the reads of the nodes' records, which a client repeats by itself
 // while a node is down.
 type lookupStore struct{ *cluster.CountingStore }
@@ -99,7 +123,8 @@ func TestWriterReadsWhatIsNotCommitted(t *testing.T) {
 	c := cluster.New(t, "n1", "n2", "n3")
 	client := c.Client(func(cfg *btrlog.Config) { cfg.Store = lookupStore{c.Store} })
 	c.Create(client, "orders", btrlog.LogOptions{SegmentBytes: 64 << 10, Window: 16})
-	w := c.Writer(client, "orders")
+	w, err := client.OpenWriter(t.Context(), "orders", btrlog.WriterOptions{RetainRecords: 16})
+	cluster.Must(t, err)
 	record := func(x btrlog.LSN) []byte { return bytes.Repeat(fmt.Appendf(nil, "%8d.", x), 100) }
 	const n = 400
 	for x := btrlog.LSN(1); x <= n; x++ {

@@ -13,6 +13,9 @@ const (
 	// sharedMemory is the memory of all writers for committed records and spare buffers. A writer
 	// may keep as much as is still free, so n busy writers get a part in n + 1 each.
 	sharedMemory = 96 << 20
+	// olderMemory is the first part of it. Only while that is not used up do writers keep more
+	// records than slow nodes need, so many busy logs take no memory for reads alone.
+	olderMemory = 16 << 20
 	// keptUnit is the step in which that memory is counted.
 	keptUnit = 32 << 10
 	// A log that is beyond its credit, with more than drainAbove in flight, may append one byte for
@@ -191,7 +194,9 @@ func (a *account) shareMemory() {
 		a.client.KeptBytes.Add(int64(kept - a.kept))
 		a.kept = kept
 	}
-	a.machine.Ration(sharedMemory - int(a.client.KeptBytes.Load()))
+	all := int(a.client.KeptBytes.Load())
+	a.machine.Ration(sharedMemory - all)
+	a.machine.RationOlder(olderMemory - all)
 }
 
 // moveTo releases the budgets of the former nodes. The next settle charges the given ones.
@@ -207,4 +212,5 @@ func (a *account) close() {
 	a.closed = true
 	a.settle()
 	a.shareMemory()
+	a.machine.DropOlder()
 }
