@@ -703,6 +703,9 @@ func (w *Writer) sampleRTT(d Time) {
 	w.smoothedRTT += off / 8
 }
 
+// RoundTrip returns the mean time from a send to its ack, or 0 before the first.
+func (w *Writer) RoundTrip() Time { return w.smoothedRTT }
+
 func (w *Writer) baseRTO() Time { return silenceBound(w.smoothedRTT) }
 
 // advance commits, in order, the records that have reached a quorum (P9).

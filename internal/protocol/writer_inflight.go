@@ -24,6 +24,7 @@ package protocol
 //     declares a burst while records come quickly and nobody waits for them (FL7).
 //   - A burst that has waited for its turn on a crowded shard holds back even its first record, for
 //     gatherFor at most. The turn then costs one message and one ack (FL8).
+//   - So does a large group of callers that a commit has released, until they have all run (FL10).
 //
 // This is Minshall's variant of Nagle's algorithm (RFC 896), with K small sends in flight instead
 // of one. A record waits for at most about 1/K of a round trip, and each round trip has at most K
@@ -97,7 +98,7 @@ func (w *Writer) SetBurst(now Time, on bool) {
 	}
 }
 
-// Gather begins a burst whose messages have up to the given size (FL8).
+// Gather begins a burst whose messages have up to the given size (FL8, FL10).
 func (w *Writer) Gather(now Time, bytes int) {
 	w.inFlight.burst = true
 	w.inFlight.gather = bytes

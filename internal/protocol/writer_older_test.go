@@ -24,7 +24,8 @@ var olderNoise = func() []byte {
 
 func newOlderRig(t *testing.T, sizeOf func(LSN) int, change func(*WriterConfig)) *olderRig {
 	w := testWriter(t, 1, 1, func(c *WriterConfig) {
-		c.Settings = Settings{Window: 1024, SegmentBytes: MaxSegmentBytes, Positions: true}
+		c.Settings = Settings{Window: 1024, SegmentBytes: MaxSegmentBytes}
+		c.Settings.Positions = true
 		change(c)
 	})
 	return &olderRig{Writer: w, t: t, ration: 16 << 20, sizeOf: sizeOf, ack: *okAck(1, 0, 0)}

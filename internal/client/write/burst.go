@@ -24,11 +24,8 @@ func (b *burst) note(now protocol.Time) bool {
 	return b.until-now > burstLead
 }
 
-// end is like pause for a caller that waits for its records. What it appends next is no burst.
-func (b *burst) end(machine *protocol.Writer, clock func() protocol.Time) (now protocol.Time, mustSend bool) {
-	b.until = 0
-	return b.pause(machine, clock)
-}
+// end is for a caller that waits for its records. What it appends next is no burst.
+func (b *burst) end() { b.until = 0 }
 
 // pause releases what a burst has held back, because the caller must now wait for a commit. It
 // reads the clock only if there was a burst. The writer must then send, as of the returned time.

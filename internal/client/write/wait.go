@@ -24,6 +24,9 @@ type waiter struct {
 	limit protocol.Time // when Config.Timeout expires; never if the context has a deadline
 	index int           // position in the heap or queue; −1 once removed
 	late  bool          // the wait timed out or was cancelled
+
+	released bool         // a commit has ended the wait, so it counts in group.waking
+	append   queuedAppend // of a wait for space
 }
 
 // waiterPool keeps the waiters of one writer for reuse. A sync.Pool would lose them in garbage
@@ -91,9 +94,12 @@ func (h *waitHeap) Pop() any {
 	return wt
 }
 
-func (h *waitHeap) release(committed protocol.LSN) {
+func (h *waitHeap) release(committed protocol.LSN, g *group) {
 	for len(*h) > 0 && (*h)[0].lsn <= committed {
-		heap.Pop(h).(*waiter).signal()
+		wt := heap.Pop(h).(*waiter)
+		wt.released = true
+		g.waking.Add(1)
+		wt.signal()
 	}
 }
 
@@ -105,7 +111,7 @@ func (h *waitHeap) fail() {
 }
 
 // waitQueue is a FIFO queue of appends that wait for window space. Only the first waiter is woken.
-// After that waiter has appended or given up, it wakes the next one.
+// After that waiter has appended, it admits the others. If it gives up, it wakes the next one.
 type waitQueue struct {
 	waiters []*waiter
 	awake   *waiter // woken, but has not retried yet
@@ -119,7 +125,7 @@ func (q *waitQueue) push(wt *waiter, first bool) {
 		q.awake = nil
 	}
 	if first {
-		q.waiters = append([]*waiter{wt}, q.waiters...)
+		q.waiters = slices.Insert(q.waiters, 0, wt)
 		return
 	}
 	q.waiters = append(q.waiters, wt)
@@ -140,8 +146,7 @@ func (q *waitQueue) wakeFirst() {
 		return
 	}
 	wt := q.waiters[0]
-	q.waiters[0] = nil
-	q.waiters = q.waiters[1:]
+	q.waiters = slices.Delete(q.waiters, 0, 1)
 	q.awake = wt
 	wt.signal()
 }
@@ -157,6 +162,7 @@ func (q *waitQueue) fail() {
 func (w *Writer) startWait(ctx context.Context, lsn protocol.LSN) *waiter {
 	wt := w.waiters.get()
 	wt.lsn, wt.limit, wt.late = lsn, takeover.Never, false
+	wt.released = false
 	if _, has := ctx.Deadline(); !has {
 		// The writer's timer enforces the limit, which avoids a timer for each wait.
 		wt.limit = w.client.Now() + protocol.Time(w.client.Config.Timeout)
@@ -221,8 +227,11 @@ func (w *Writer) Sync(ctx context.Context, lsn protocol.LSN) error {
 		return w.lost(op, lsn)
 	}
 	var out transport.Outbox
-	if now, mustSend := w.burst.end(w.machine, w.client.Now); mustSend {
-		w.sendOrDefer(now, &out)
+	w.burst.end()
+	if w.awaitGroup() {
+		if now, mustSend := w.burst.pause(w.machine, w.client.Now); mustSend {
+			w.sendOrDefer(now, &out)
+		}
 	}
 	w.mu.Unlock()
 	w.client.Transport.Send(&out)
@@ -258,6 +267,9 @@ func (w *Writer) Sync(ctx context.Context, lsn protocol.LSN) error {
 		}
 		w.mu.Unlock()
 		wt.late = true
+	}
+	if wt.released {
+		w.woken()
 	}
 	late := wt.late
 	w.waiters.put(wt)
@@ -320,11 +332,13 @@ func (w *Writer) waitAndAppend(
 	wt := w.startWait(ctx, 0)
 	defer w.waiters.put(wt)
 	began := max(w.client.Now(), 1)
-	for since := protocol.Time(0); ; since = began {
+	a := &wt.append
+	a.set(began, pos, rec, recs)
+	for since := protocol.Time(0); !a.done && !wt.late; since = began {
 		w.mu.Lock()
 		var out transport.Outbox
 		if first, last, err = w.appendLocked(&out, pos, rec, recs, since, waits); err != errNoSpace {
-			w.wakeNext(wt)
+			w.admitQueue(&out, wt)
 			w.mu.Unlock()
 			w.client.Transport.Send(&out)
 			return first, last, err
@@ -334,11 +348,9 @@ func (w *Writer) waitAndAppend(
 		w.nextExpiry = min(w.nextExpiry, wt.limit)
 		w.rearm()
 		w.mu.Unlock()
+
 		select {
 		case <-wt.ch:
-			if !wt.late {
-				continue
-			}
 		case <-ctx.Done():
 			w.mu.Lock()
 			if wt.index >= 0 {
@@ -348,12 +360,16 @@ func (w *Writer) waitAndAppend(
 			}
 			w.wakeNext(wt)
 			w.mu.Unlock()
+			wt.late = true
 		}
-		w.mu.Lock()
-		defer w.mu.Unlock()
-		ctx = retry.HideCause(ctx)
-		return 0, 0, w.addNodeStatus(failure.Waited(op, w.name, ctx, "waiting for space in the append window"))
 	}
+	if a.done { // even if ctx has ended, because the record then has its LSN
+		return a.first, a.last, a.err
+	}
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	ctx = retry.HideCause(ctx)
+	return 0, 0, w.addNodeStatus(failure.Waited(op, w.name, ctx, "waiting for space in the append window"))
 }
 
 // wakeNext wakes the next waiter if it was wt's turn. Callers hold mu.

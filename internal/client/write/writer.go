@@ -76,6 +76,7 @@ type Writer struct {
 	sealed      bool
 	reopening   bool // Reopen has acquired an epoch but not yet activated it
 	burst       burst
+	group       group
 	joining     joining
 	progress    progress
 	mending     mending
@@ -210,8 +211,8 @@ func (w *Writer) append(
 }
 
 // appendLocked appends the batch recs, or the single record rec if recs is nil. The "since"
-// argument is zero on the first attempt. For a caller at the front of the wait queue, it is the
-// time at which the caller began to wait. A nil pos repeats the last position.
+// argument is zero on the first attempt. For an append at the front of the wait queue, it is the
+// time at which its caller began to wait. A nil pos repeats the last position.
 func (w *Writer) appendLocked(
 	out *transport.Outbox, pos *protocol.Position, rec []byte, recs [][]byte, since protocol.Time, by caller,
 ) (first, last protocol.LSN, err error) {
@@ -239,6 +240,8 @@ func (w *Writer) appendLocked(
 		now = w.client.Now()
 		if w.account.granted > 0 && w.account.turn > size && w.wide {
 			w.machine.Gather(now, turnBlock)
+		} else if w.account.turn == 0 {
+			w.group.gather(now, w.machine)
 		}
 	}
 
@@ -262,13 +265,16 @@ func (w *Writer) appendLocked(
 
 	appended.Add(uint64(records))
 	inTurn := w.account.spend(size)
+	inGroup := w.group.goesOn(now)
 	// The rest of a turn is held back like a burst, so that the turn leaves in few messages (FL8).
 	// This follows assign and precedes the send: the append that ends a burst or a turn releases
 	// the held records, and leaves with them.
-	w.machine.SetBurst(now, inBurst || inTurn)
+	w.machine.SetBurst(now, inBurst || inTurn || inGroup)
 	w.account.settle()
 	w.sendOrDefer(now, out)
-	w.joining.begin(now, size, &w.account)
+	if !inGroup { // a group must see the time pass
+		w.joining.begin(now, size, &w.account)
+	}
 	return first, last, nil
 }
 
@@ -316,7 +322,7 @@ func (w *Writer) advance(now protocol.Time, out *transport.Outbox) {
 		}
 		w.committed.Store(c)
 		w.windowFull.Store(false)
-		w.syncs.release(protocol.LSN(c))
+		w.syncs.release(protocol.LSN(c), &w.group)
 		w.space.wakeFirst()
 		w.callbacks.notify()
 		w.patience.note(now)
