@@ -18,12 +18,12 @@ func (t *Target) Flood(ctx context.Context, f load.Flood) (perSecond float64, er
 	// The other logs have callbacks, which tell a writer that somebody waits for every record.
 	options := t.o
 	options.Window = max(options.Window, f.Window/f.Logs)
-	for len(t.flooded) < f.Logs {
-		w, err := t.openWriter(ctx, fmt.Sprintf("%sflood%d", t.prefix, len(t.flooded)), options)
+	for i := len(t.flooded[options.Window]); i < f.Logs; i++ {
+		w, err := t.openWriter(ctx, fmt.Sprintf("%sflood%d-%d", t.prefix, options.Window, i), options)
 		if err != nil {
 			return 0, err
 		}
-		t.flooded = append(t.flooded, w)
+		t.flooded[options.Window] = append(t.flooded[options.Window], w)
 	}
 	record := make([]byte, f.RecordBytes)
 	realdata.Fill(record, realdata.Random, 1)
@@ -32,7 +32,7 @@ func (t *Target) Flood(ctx context.Context, f load.Flood) (perSecond float64, er
 
 	began := time.Now()
 	var flooding sync.WaitGroup
-	for i, w := range t.flooded[:f.Logs] {
+	for i, w := range t.flooded[options.Window][:f.Logs] {
 		flooding.Go(func() {
 			counts[i], errs[i] = flood(ctx, w, record, f.Window/f.Logs, began.Add(f.Length))
 		})

@@ -16,6 +16,7 @@ import (
 
 // Target adapts the BtrLog client to load.Target.
 type Target struct {
+	config btrlog.Config
 	c      *btrlog.Client
 	o      btrlog.LogOptions
 	prefix string
@@ -24,7 +25,7 @@ type Target struct {
 	mu   sync.Mutex
 	logs []*openLog
 
-	flooded []*btrlog.Writer // see Flood
+	flooded map[int][]*btrlog.Writer // by their window; see Flood
 }
 
 // Kind is the name under which Connect is registered with load.ServeClient.
@@ -33,11 +34,15 @@ const Kind = "btrlog"
 // openLog is a writer and its appends in flight. They are kept in a ring that is indexed by LSN and
 // as large as the window.
 type openLog struct {
-	w       *btrlog.Writer
+	w *btrlog.Writer
+	// appending keeps the appends in the order of their LSNs. The commit's callback never takes it,
+	// because an append can lose its processor for milliseconds while it sends.
+	appending sync.Mutex
+
 	mu      sync.Mutex
 	waiting []load.Completion
 	next    btrlog.LSN // lowest LSN not yet reported as complete
-	last    btrlog.LSN
+	last    btrlog.LSN // includes the append that is under way
 	err     error
 }
 
@@ -63,17 +68,20 @@ func Connect(ctx context.Context, words []string) (load.Target, error) {
 	if w == 0 {
 		w = window
 	}
-	c, err := btrlog.Connect(ctx, btrlog.Config{StoreURL: words[0], Opener: "bench", Timeout: time.Minute,
+	config := btrlog.Config{StoreURL: words[0], Opener: "bench", Timeout: time.Minute,
 		Credentials: credentials,
-		Logger:      slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelError}))})
+		Logger:      slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelError}))}
+	c, err := btrlog.Connect(ctx, config)
 	if err != nil {
 		return nil, err
 	}
 	return &Target{
-		c:      c,
-		prefix: words[1],
-		batch:  max(1, b),
-		o:      btrlog.LogOptions{Replicas: n, WriteQuorum: q, Durability: btrlog.Durability(words[4]), Window: w},
+		config:  config,
+		flooded: map[int][]*btrlog.Writer{},
+		c:       c,
+		prefix:  words[1],
+		batch:   max(1, b),
+		o:       btrlog.LogOptions{Replicas: n, WriteQuorum: q, Durability: btrlog.Durability(words[4]), Window: w},
 	}, nil
 }
 
@@ -121,7 +129,8 @@ func (t *Target) open(ctx context.Context, i int) (*openLog, error) {
 	if err != nil {
 		return nil, err
 	}
-	l := &openLog{w: w, waiting: make([]load.Completion, t.o.Window), next: w.Committed() + 1}
+	l := &openLog{w: w, waiting: make([]load.Completion, t.o.Window)}
+	l.restart()
 	w.OnCommit(func(lsn btrlog.LSN) { l.done(lsn, nil) })
 	go func() { // ends with the client
 		<-w.Done()
@@ -132,41 +141,70 @@ func (t *Target) open(ctx context.Context, i int) (*openLog, error) {
 
 func (t *Target) Append(log int, record []byte, c load.Completion) error {
 	l := t.logs[log]
+	l.appending.Lock()
+	defer l.appending.Unlock()
+	if err := l.expect(btrlog.LSN(t.batch), c); err != nil {
+		return err
+	}
+	err := t.appendTo(l.w, record)
+	if err == nil || !l.withdraw(btrlog.LSN(t.batch)) {
+		return nil
+	}
+	if errors.Is(err, btrlog.ErrWindowFull) || errors.Is(err, btrlog.ErrOverloaded) {
+		return load.ErrRefused
+	}
+	return err
+}
+
+// expect notes the completion of the next records. It precedes their append, because they may
+// commit before that returns.
+func (l *openLog) expect(records btrlog.LSN, c load.Completion) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.err != nil {
 		return l.err
 	}
 	n := btrlog.LSN(len(l.waiting))
-	if l.last+btrlog.LSN(t.batch) > l.next+n-1 && l.last != 0 { // the ring is full until the commit callback runs
+	if l.last+records >= l.next+n { // the ring is full until the commit callback runs
 		return load.ErrRefused
 	}
-	first, lsn, err := t.appendTo(l.w, record)
-	if errors.Is(err, btrlog.ErrWindowFull) || errors.Is(err, btrlog.ErrOverloaded) {
-		return load.ErrRefused
-	}
-	if err != nil {
-		return err
-	}
-	if l.next > lsn || l.last == 0 {
-		l.next = first // of ours
-	}
-	l.last = lsn
-	l.waiting[lsn%n] = c
+	l.last += records
+	l.waiting[l.last%n] = c
 	return nil
 }
 
+// withdraw undoes expect. It reports false if the writer's end has completed the append already.
+func (l *openLog) withdraw(records btrlog.LSN) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.next > l.last {
+		return false
+	}
+	l.waiting[l.last%btrlog.LSN(len(l.waiting))] = nil
+	l.last -= records
+	return true
+}
+
+// restart follows appends that have bypassed the ring. None may be in flight.
+func (l *openLog) restart() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.last = l.w.Committed()
+	l.next = l.last + 1
+}
+
 // appendTo appends one record, or a batch of copies. The window must have space for the batch.
-func (t *Target) appendTo(w *btrlog.Writer, record []byte) (first, last btrlog.LSN, err error) {
+func (t *Target) appendTo(w *btrlog.Writer, record []byte) error {
 	if t.batch == 1 {
-		last, err = w.TryAppend(record)
-		return last, last, err
+		_, err := w.TryAppend(record)
+		return err
 	}
 	batch := make([][]byte, t.batch)
 	for i := range batch {
 		batch[i] = record
 	}
-	return w.AppendBatch(context.Background(), batch)
+	_, _, err := w.AppendBatch(context.Background(), batch)
+	return err
 }
 
 // done completes the appends up to lsn.
@@ -177,7 +215,7 @@ func (l *openLog) done(lsn btrlog.LSN, err error) {
 	for ; l.next <= min(lsn, l.last); l.next++ {
 		c := l.waiting[l.next%n]
 		l.waiting[l.next%n] = nil
-		if c != nil { // closed-loop appends have no completion
+		if c != nil { // only the last record of a batch has one
 			c.Done(err)
 		}
 	}
@@ -203,9 +241,7 @@ func (t *Target) Closed(ctx context.Context, count int, record []byte) ([]time.D
 		}
 		return l.w.Sync(ctx, lsn)
 	})
-	l.mu.Lock()
-	l.next, l.last = l.w.Committed()+1, 0
-	l.mu.Unlock()
+	l.restart()
 	return took, err
 }
 

@@ -22,8 +22,11 @@ const askTime = 2 * time.Minute
 
 // target talks to the Java client; see files/Driver.java.
 type target struct {
-	p  *load.Process
-	to *bufio.Writer
+	p *load.Process
+
+	// sending guards the pipe. Completions do not take it, because a write may block.
+	sending sync.Mutex
+	to      *bufio.Writer
 
 	mu      sync.Mutex
 	pending map[uint64]load.Completion
@@ -60,9 +63,9 @@ func (t *target) flush() {
 		case <-t.gone:
 			return
 		}
-		t.mu.Lock()
+		t.sending.Lock()
 		err := t.to.Flush()
-		t.mu.Unlock()
+		t.sending.Unlock()
 		if err != nil {
 			return // receive reports the error
 		}
@@ -70,8 +73,8 @@ func (t *target) flush() {
 }
 
 func (t *target) send(words ...any) error {
-	t.mu.Lock()
-	defer t.mu.Unlock()
+	t.sending.Lock()
+	defer t.sending.Unlock()
 	for _, w := range words {
 		if err := binary.Write(t.to, binary.BigEndian, w); err != nil {
 			return err
@@ -147,14 +150,18 @@ func (t *target) Append(log int, record []byte, c load.Completion) error {
 		return load.ErrRefused
 	}
 	t.next++
-	t.pending[t.next] = c
+	id := t.next
+	t.pending[id] = c
+	t.mu.Unlock()
+
 	head[0] = 'A'
 	binary.BigEndian.PutUint32(head[1:], uint32(log))
-	binary.BigEndian.PutUint64(head[5:], t.next)
+	binary.BigEndian.PutUint64(head[5:], id)
 	binary.BigEndian.PutUint32(head[13:], uint32(len(record)))
+	t.sending.Lock()
 	_, err1 := t.to.Write(head[:])
 	_, err2 := t.to.Write(record)
-	t.mu.Unlock()
+	t.sending.Unlock()
 	select {
 	case t.kick <- struct{}{}:
 	default:
@@ -164,11 +171,24 @@ func (t *target) Append(log int, record []byte, c load.Completion) error {
 
 func (t *target) Closed(ctx context.Context, count int, record []byte) ([]time.Duration, error) {
 	values, err := t.ask(ctx, 'C', uint32(count), uint32(len(record)))
+	return durations(values), err
+}
+
+func (t *target) Deliver(ctx context.Context, d load.Delivery) ([]time.Duration, error) {
+	words := []any{uint32(d.Followers), uint32(d.Records)}
+	for i := range d.Records {
+		words = append(words, uint32(d.Sizes[i%len(d.Sizes)]))
+	}
+	values, err := t.ask(ctx, 'L', words...)
+	return durations(values), err
+}
+
+func durations(values []int64) []time.Duration {
 	took := make([]time.Duration, len(values))
 	for i, ns := range values {
 		took[i] = time.Duration(ns)
 	}
-	return took, err
+	return took
 }
 
 func (t *target) Flood(ctx context.Context, f load.Flood) (float64, error) {

@@ -156,6 +156,7 @@ type Connect func(ctx context.Context, words []string) (Target, error)
 type order struct {
 	Run      *Plan
 	Flood    *Flood
+	Delivery *Delivery
 	ReadBack bool
 	Closed   int // so many appends, one at a time
 	Bytes    int
@@ -204,6 +205,8 @@ func ServeClient(ctx context.Context, args []string, kinds map[string]Connect) (
 			a.Point, err = Run(ctx, t, *o.Run)
 		case o.Flood != nil:
 			a.Rate, err = o.Flood.Run(ctx, t)
+		case o.Delivery != nil:
+			a.Took, err = o.Delivery.Run(ctx, t)
 		case o.ReadBack:
 			if v, ok := t.(Verifier); ok {
 				a.Records, err = v.ReadBack(ctx)
@@ -269,6 +272,15 @@ func (c *Client) Flood(f Flood) (float64, error) {
 		return 0, err
 	}
 	return a.Rate, nil
+}
+
+// Deliver runs d in the client process.
+func (c *Client) Deliver(d Delivery) ([]time.Duration, error) {
+	a, err := c.do(order{Delivery: &d})
+	if err != nil {
+		return nil, err
+	}
+	return a.Took, nil
 }
 
 // ReadBack calls Verifier.ReadBack in the client process. It returns 0 if the target is no

@@ -7,6 +7,7 @@ import java.io.FileInputStream;
 import java.io.FileOutputStream;
 import java.io.IOException;
 import java.nio.ByteBuffer;
+import java.util.ArrayList;
 import java.util.Random;
 import java.util.concurrent.LinkedBlockingQueue;
 import java.util.concurrent.Semaphore;
@@ -23,6 +24,7 @@ import java.util.zip.CRC32C;
  * A u32 log u64 id u32 n, n bytes       append                               D u64 id, u8 1 if it failed
  * C u32 count u32 n                     append to log 0, one at a time       R the nanoseconds of each
  * F u32 logs u32 n u32 window u64 ns    keep the window full for so long     R records, nanoseconds
+ * L u32 k u32 count, count × u32 n      like C, until k followers have each  R the nanoseconds of each delivery
  * V                                     read back all that was appended      R records and checksum: sent, then read
  * </pre>
  */
@@ -39,6 +41,11 @@ abstract class Driver {
 
     /** Passes on every record of this client's logs, as the servers have it. */
     abstract void read(Consumer<ByteBuffer> record) throws Exception;
+
+    /** Starts a follower of log 0 with connections of its own, which calls got for each later record until closed. */
+    AutoCloseable follow(Runnable got) throws Exception {
+        throw new UnsupportedOperationException("this client has no followers");
+    }
 
     /** A client without threads does its work here, and returns whether appends are still in flight. */
     boolean poll() {
@@ -99,6 +106,14 @@ abstract class Driver {
             }
             case 'C' -> answer(closed(in.readInt(), random(in.readInt())));
             case 'F' -> answer(flood(in.readInt(), random(in.readInt()), in.readInt(), in.readLong()));
+            case 'L' -> {
+                int followers = in.readInt();
+                byte[][] records = new byte[in.readInt()][];
+                for (int i = 0; i < records.length; i++) {
+                    records[i] = random(in.readInt());
+                }
+                answer(deliver(followers, records));
+            }
             case 'V' -> {
                 Tally found = new Tally();
                 read(found::add);
@@ -118,6 +133,31 @@ abstract class Driver {
             append(0, record, done);
             acquire(durable, 1);
             took[i] = System.nanoTime() - begin;
+        }
+        return took;
+    }
+
+    private long[] deliver(int followers, byte[][] records) throws Exception {
+        var arrivals = new LinkedBlockingQueue<Long>();
+        var following = new ArrayList<AutoCloseable>();
+        while (following.size() < followers) {
+            following.add(follow(() -> arrivals.add(System.nanoTime())));
+        }
+        long[] took = new long[records.length * followers];
+        int delivered = 0;
+        for (byte[] record : records) {
+            long begin = System.nanoTime();
+            closed(1, record);
+            for (int i = 0; i < followers; i++) {
+                Long at = arrivals.poll(TIMEOUT_NS, TimeUnit.NANOSECONDS);
+                if (at == null) {
+                    throw new IllegalStateException("a record was not delivered within a minute");
+                }
+                took[delivered++] = at - begin;
+            }
+        }
+        for (AutoCloseable follower : following) {
+            follower.close();
         }
         return took;
     }

@@ -9,17 +9,21 @@
 //	go run ./cmd/peers -quick
 //	# another record size, with its own targets
 //	go run ./cmd/peers -bytes 8192 -json pages.json
-//	# a flood of small records
-//	go run ./cmd/peers -targets -flood-bytes 128 -window 16384
+//	# only what needs NATS and Kafka: deliveries, and the flood of small records
+//	go run ./cmd/peers -systems btrlog,nats,kafka,kafka-one -floods 0
 //
 // The command downloads the other systems through the Go module proxy and Maven. If it cannot run a
-// system, it reports why. There are four measurements:
+// system, it reports why. There are five measurements:
 //   - The durability check uses strace to count each node's syncs during sequential appends.
 //   - The latency test alternates between BtrLog and one peer, with one append in flight. No
 //     process is pinned to a CPU. Each client uses its fastest API, which for a peer in Java means
 //     a loop in Java. Nodes that wait busily are frozen during BtrLog's turns.
+//   - The delivery test alternates in the same way with NATS and Kafka. It times each record from
+//     its append until each follower has it. The followers share the appender's process, but have
+//     connections of their own.
 //   - The flood test alternates in the same way, while every log appends random records as fast as
-//     it may. Afterwards, a peer in Java reads back all that it has acknowledged.
+//     it may. Kafka also gets a flood of small records. Afterwards, a peer in Java reads back all
+//     that it has acknowledged.
 //   - The sweep, which -rounds turns on, runs one system at a time. It raises the rate until the
 //     p99 reaches the value of -limit or fewer than 99 % of appends complete. A failed rate is
 //     retried once. Only the client is pinned, to the last CPU. The clients of etcd and NATS send
@@ -43,6 +47,7 @@ import (
 	"github.com/btrlog/btrlog/bench/load"
 	"github.com/btrlog/btrlog/bench/network"
 	"github.com/btrlog/btrlog/internal/testkit/build"
+	"github.com/btrlog/btrlog/internal/testkit/realdata"
 )
 
 type options struct {
@@ -51,6 +56,8 @@ type options struct {
 	blocks, appends, bytes, traced      int
 	logs, refine, rounds                int
 	floods, floodBytes, window          int
+	deliveries, smallFloods             int
+	deliveryBytes                       realdata.Sizes
 	first, factor                       float64
 	length, limit, warm, floodLength    time.Duration
 	quick, keep, brief                  bool
@@ -90,7 +97,7 @@ func role(args []string) error {
 }
 
 func compare(ctx context.Context, args []string) error {
-	var o options
+	o := options{deliveryBytes: realdata.Sizes{smallBytes}}
 	names := make([]string, len(systems))
 	for i, s := range systems {
 		names[i] = s.name
@@ -109,6 +116,9 @@ func compare(ctx context.Context, args []string) error {
 	f.IntVar(&o.traced, "traced", 200, "appends under strace")
 	f.IntVar(&o.bytes, "bytes", smallBytes, "size of a record")
 	f.IntVar(&o.floods, "floods", 3, "turns per system in the flood test; 0 skips the test")
+	f.IntVar(&o.smallFloods, "small-floods", 3, "half-length turns in Kafka's flood of small records; 0 skips it")
+	f.IntVar(&o.deliveries, "deliveries", 10, "blocks per system in the delivery test; 0 skips the test")
+	f.Var(&o.deliveryBytes, "delivery-bytes", "in the delivery test, the "+realdata.SizesUsage)
 	f.IntVar(&o.floodBytes, "flood-bytes", pageBytes, "size of a flood's records; small ones need -window 16384")
 	f.IntVar(&o.window, "window", 2048, "appends in flight in the flood test, over all logs")
 	f.DurationVar(&o.floodLength, "flood-length", 6*time.Second,
@@ -137,9 +147,11 @@ func compare(ctx context.Context, args []string) error {
 		o.blocks, o.appends, o.traced, o.rounds, o.length, o.factor, o.refine, o.limit, o.warm =
 			3, 50, 50, 1, time.Second, 4, 0, time.Second, time.Second
 		o.floods, o.floodLength = 1, 300*time.Millisecond
+		o.smallFloods, o.deliveries = 1, 1
 	}
 	if o.brief {
 		o.rounds, o.appends = 0, min(o.appends, 50)
+		o.smallFloods, o.deliveries = 0, 0
 		if o.only == f.Lookup("systems").DefValue {
 			o.only = contenders
 		}
@@ -173,7 +185,8 @@ func compare(ctx context.Context, args []string) error {
 		return r.Targets.Missed()
 	}
 	conditions, latencies, rates := r.conditions(&o), r.latencies(goalsOf(o.bytes)), r.rates(goalsOf(o.bytes))
-	fmt.Printf("%s\n\n%s\n%s\n%s\n%s", conditions, r.details(), latencies, rates, r.Targets.Table())
+	fmt.Printf("%s\n\n%s\n%s\n%s\n%s\n%s", conditions, r.details(), latencies, r.floods(&o).Markdown(), rates,
+		r.Targets.Table())
 	return r.save(&o)
 }
 

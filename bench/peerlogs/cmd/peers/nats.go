@@ -237,4 +237,31 @@ func (t *natsTarget) Closed(ctx context.Context, count int, record []byte) ([]ti
 	})
 }
 
+// Follow uses an ordered consumer, which sends no acknowledgements and keeps its state in memory.
+func (t *natsTarget) Follow(ctx context.Context, got func(error)) error {
+	conn, err := nats.Connect(t.conn.ConnectedUrl(), nats.NoReconnect())
+	if err != nil {
+		return err
+	}
+	js, err := jetstream.New(conn)
+	var consumer jetstream.Consumer
+	if err == nil {
+		consumer, err = js.OrderedConsumer(ctx, "log0", jetstream.OrderedConsumerConfig{
+			DeliverPolicy: jetstream.DeliverNewPolicy, InactiveThreshold: time.Second})
+	}
+	var consuming jetstream.ConsumeContext
+	if err == nil {
+		consuming, err = consumer.Consume(func(jetstream.Msg) { got(nil) })
+	}
+	if err != nil {
+		conn.Close()
+		return err
+	}
+	context.AfterFunc(ctx, func() {
+		consuming.Stop()
+		conn.Close()
+	})
+	return nil
+}
+
 func (t *natsTarget) Close() error { t.conn.Close(); return nil }

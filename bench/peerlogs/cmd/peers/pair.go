@@ -13,6 +13,12 @@ import (
 // pageBytes is the default size of a record in the flood test: a database's page.
 const pageBytes = 8 << 10
 
+// smallWindow is the number of appends in flight in the flood of small records, over all logs.
+const smallWindow = 16384
+
+// followerCounts are the numbers of followers in the delivery test.
+var followerCounts = []int{1, 10}
+
 // side is a running system with its client.
 type side struct {
 	*running
@@ -51,8 +57,20 @@ func (o *options) pair(ctx context.Context, ours, s *system, out *result) (err e
 	if err := o.lone(ctx, sides, out); err != nil {
 		return err
 	}
+	if o.deliveries > 0 && hasFollowers(s.peer) {
+		if err := o.deliver(ctx, sides, out); err != nil {
+			return err
+		}
+	}
 	if o.floods > 0 && !peer.own {
-		if err := o.flood(ctx, sides, out); err != nil {
+		f := load.Flood{Logs: o.logs, RecordBytes: o.floodBytes, Window: o.window, Length: o.floodLength}
+		if out.Flood, err = flood(ctx, sides, f, o.floods); err != nil {
+			return err
+		}
+	}
+	if o.smallFloods > 0 && s.peer == kafkaPeer {
+		f := load.Flood{Logs: o.logs, RecordBytes: smallBytes, Window: smallWindow, Length: o.floodLength / 2}
+		if out.SmallFlood, err = flood(ctx, sides, f, o.smallFloods); err != nil {
 			return err
 		}
 	}
@@ -95,34 +113,61 @@ func (o *options) lone(ctx context.Context, sides [2]side, out *result) error {
 	return err
 }
 
-// warmUp appends for long enough that a JVM compiles the path of an append. Other systems need
-// much less.
-func (o *options) warmUp(s side) (err error) {
-	length := o.warm
+// deliver compares the times from an append until a follower has its record.
+func (o *options) deliver(ctx context.Context, sides [2]side, out *result) error {
+	out.Delivery = map[int]*stats.Ratio{}
+	for _, followers := range followerCounts {
+		d := load.Delivery{Followers: followers, Records: o.appends, Sizes: o.deliveryBytes}
+		err := alternate(ctx, sides, 1, func(_ int, s side) error {
+			return s.repeat(o.warm/4, func() ([]time.Duration, error) { return s.Deliver(d) })
+		})
+		if err != nil {
+			return err
+		}
+		var p50 [2][]float64
+		err = alternate(ctx, sides, o.deliveries, func(i int, s side) error {
+			took, err := s.Deliver(d)
+			p50[i] = append(p50[i], stats.Median(took).Seconds()*1e6)
+			return err
+		})
+		if err != nil {
+			return err
+		}
+		out.Delivery[followers] = new(stats.Compare(p50[0], p50[1]))
+	}
+	return nil
+}
+
+// warmUp appends for long enough that a JVM compiles the path of an append.
+func (o *options) warmUp(s side) error {
+	return s.repeat(o.warm, func() ([]time.Duration, error) { return s.Closed(50, o.bytes) })
+}
+
+// repeat warms a system in Java up for the given time. Other systems need much less.
+func (s side) repeat(length time.Duration, block func() ([]time.Duration, error)) (err error) {
 	if s.kind != javaKind {
 		length /= 30
 	}
 	for began := time.Now(); err == nil && time.Since(began) < length; {
-		_, err = s.Closed(50, o.bytes)
+		_, err = block()
 	}
 	s.settle()
 	return err
 }
 
 // flood compares the rates of logs that append as fast as they may. The first turn warms up.
-func (o *options) flood(ctx context.Context, sides [2]side, out *result) error {
-	f := load.Flood{Logs: o.logs, RecordBytes: o.floodBytes, Window: o.window, Length: o.floodLength}
+func flood(ctx context.Context, sides [2]side, f load.Flood, turns int) (*stats.Ratio, error) {
 	var rates [2][]float64
-	err := alternate(ctx, sides, 1+o.floods, func(i int, s side) error {
+	err := alternate(ctx, sides, 1+turns, func(i int, s side) error {
 		rate, err := s.Flood(f)
 		rates[i] = append(rates[i], rate*float64(f.RecordBytes)/1e6)
 		s.settle()
 		return err
 	})
-	if err == nil {
-		out.Flood = new(stats.Compare(rates[0][1:], rates[1][1:]))
+	if err != nil {
+		return nil, err
 	}
-	return err
+	return new(stats.Compare(rates[0][1:], rates[1][1:])), nil
 }
 
 // settle lets a system finish the work that it has put off, such as archiving, compiling and

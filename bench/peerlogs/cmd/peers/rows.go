@@ -24,6 +24,11 @@ type result struct {
 	P99 *stats.Ratio `json:"p99_product_over_peer,omitempty"`
 	// Flood divides BtrLog's MB/s by this system's, when all logs append as fast as they may.
 	Flood *stats.Ratio `json:"flood_product_over_peer,omitempty"`
+	// SmallFlood is the same with small records. Only Kafka has it.
+	SmallFlood *stats.Ratio `json:"small_flood_product_over_peer,omitempty"`
+	// Delivery divides BtrLog's p50 from append to delivery by this system's, by the number of
+	// followers.
+	Delivery map[int]*stats.Ratio `json:"delivery_product_over_peer,omitempty"`
 	// ReadBack counts the acknowledged records, which were all read back. It is 0 if the client
 	// cannot read.
 	ReadBack int64 `json:"records_read_back,omitempty"`

@@ -33,7 +33,10 @@ type starter func(ctx context.Context, o *options, p place) (*running, error)
 // place is a system's directory on the disk that is measured, and its directory on tmpfs.
 type place struct{ dir, memory string }
 
-const product, aeronPeer = "btrlog", "Aeron Cluster"
+const product, natsPeer, kafkaPeer, aeronPeer = "btrlog", "NATS R3", "Kafka", "Aeron Cluster"
+
+// hasFollowers reports whether the delivery test includes a peer.
+func hasFollowers(peer string) bool { return peer == natsPeer || peer == kafkaPeer }
 
 // contenders names the configurations that may be a peer's best.
 const contenders = "btrlog,etcd,nats,nats-one,bookkeeper-tuned,kafka,kafka-one,aeron"
@@ -52,9 +55,9 @@ var systems = []*system{
 		}},
 	{name: "etcd", what: "v3, 3 members, put", peer: "etcd",
 		start: func(_ context.Context, o *options, p place) (*running, error) { return startEtcd(o, p.dir) }},
-	{name: "nats", what: "JetStream R3, sync always, a stream for each log", peer: "NATS R3",
+	{name: "nats", what: "JetStream R3, sync always, a stream for each log", peer: natsPeer,
 		start: func(_ context.Context, o *options, p place) (*running, error) { return startNATS(o, p.dir, false) }},
-	{name: "nats-one", what: "JetStream R3, sync always, one stream for all logs", peer: "NATS R3",
+	{name: "nats-one", what: "JetStream R3, sync always, one stream for all logs", peer: natsPeer,
 		start: func(_ context.Context, o *options, p place) (*running, error) { return startNATS(o, p.dir, true) }},
 	{
 		name:    "bookkeeper",
@@ -81,14 +84,14 @@ var systems = []*system{
 	{
 		name:    "kafka",
 		what:    "3 brokers, acks=all, flush.messages=1, a partition for each log",
-		peer:    "Kafka",
+		peer:    kafkaPeer,
 		prepare: fetch("kafka", kafka.Files),
 		start:   startJava("kafka", kafka.Start, "each"),
 	},
 	{
 		name:    "kafka-one",
 		what:    "the same with one partition for all logs, and linger.ms=5",
-		peer:    "Kafka",
+		peer:    kafkaPeer,
 		prepare: fetch("kafka", kafka.Files),
 		start:   startJava("kafka", kafka.Start, "one"),
 	},

@@ -17,13 +17,24 @@ func (r *report) targets(o *options) (rows stats.Rows) {
 	higher := func(a, b float64) bool { return a > b }
 
 	v, name := r.hardest(all, flood, lower)
-	rows.AtLeast(fmt.Sprintf("highest rate of records of %d bytes, %d logs, over the best peer (%s), "+
-		"with BtrLog's archive on tmpfs", o.floodBytes, o.logs, name), v, 1.5, 3)
+	if o.floods > 0 {
+		rows.AtLeast(fmt.Sprintf("highest rate of records of %d bytes, %d logs, over the best peer (%s), "+
+			"with BtrLog's archive on tmpfs", o.floodBytes, o.logs, name), v, 1.5, 3)
+	}
 	v, name = r.hardest(sleeping, p50, higher)
 	rows.AtMost("p50 of a lone durable append over the best of etcd, NATS, BookKeeper and Kafka ("+name+")",
 		v, 0.5, 0.25)
 	v, name = r.hardest(spinning, p50, higher)
 	rows.AtMost("p50 of a lone durable append over Aeron ("+name+")", v, 1.1, 0.7)
+	if o.deliveries == 0 {
+		return rows
+	}
+	followed := func(s *result) bool { return hasFollowers(s.Peer) }
+	for _, n := range followerCounts {
+		v, name = r.hardest(followed, func(s *result) *stats.Ratio { return s.Delivery[n] }, higher)
+		rows.AtMost(fmt.Sprintf("p50 from append to delivery with %d following, over the best of NATS and Kafka "+
+			"(%s): %.0f over %.0f µs", n, name, v.A, v.B), v, 0.5, 0.25)
+	}
 	return rows
 }
 

@@ -8,10 +8,12 @@ import java.util.Properties;
 import java.util.function.Consumer;
 import org.apache.kafka.clients.admin.Admin;
 import org.apache.kafka.clients.admin.NewTopic;
+import org.apache.kafka.clients.consumer.CloseOptions;
 import org.apache.kafka.clients.consumer.KafkaConsumer;
 import org.apache.kafka.clients.producer.KafkaProducer;
 import org.apache.kafka.clients.producer.ProducerRecord;
 import org.apache.kafka.common.TopicPartition;
+import org.apache.kafka.common.errors.WakeupException;
 import org.apache.kafka.common.serialization.ByteArraySerializer;
 import org.apache.kafka.common.serialization.ByteBufferDeserializer;
 
@@ -63,6 +65,29 @@ public final class Peer extends Driver {
     void append(int log, byte[] record, Consumer<Exception> done) {
         String topic = partitions.get(shared ? 0 : log).topic();
         producer.send(new ProducerRecord<>(topic, 0, null, record), (where, cause) -> done.accept(cause));
+    }
+
+    @Override
+    AutoCloseable follow(Runnable got) {
+        var consumer = new KafkaConsumer<>(common, new ByteBufferDeserializer(), new ByteBufferDeserializer());
+        var followed = partitions.subList(0, 1);
+        consumer.assign(followed);
+        consumer.seekToEnd(followed);
+        consumer.position(followed.get(0)); // the seek is lazy
+        Thread polling = new Thread(() -> {
+            try {
+                for (;;) {
+                    consumer.poll(Duration.ofMinutes(1)).forEach(record -> got.run());
+                }
+            } catch (WakeupException closed) {
+                consumer.close(CloseOptions.timeout(Duration.ZERO));
+            }
+        });
+        polling.start();
+        return () -> {
+            consumer.wakeup();
+            polling.join();
+        };
     }
 
     @Override
