@@ -53,7 +53,7 @@ var commands = []command{
 	{"paper", "the experiments of the BtrLog paper", paper.Main},
 	{"profile", "the nodes' CPU profile, which guides the compiler", release.Profile},
 	{"raft", "the store for hashicorp/raft compared with raft-wal and raft-boltdb", raft.Main},
-	{"release", "one log's latency, rate and CPU time compared with the last release", release.Main},
+	{"release", "appends, reads, followers and restarts, compared with each other and the last release", release.Main},
 	{"scale", "idle requests, status, restarts and healing with 100,000 logs or 60 nodes", scale.Main},
 	{"zones", "bytes across zones and latency, with and without forwarding", zones.Main},
 }

@@ -77,16 +77,16 @@ func (p programs) flood() (f flood, err error) {
 		if err == nil {
 			err = client.Ask(b, &o)
 		}
-		return float64(o.Records) / o.Took.Seconds() / 1e6
+		return o.rate() / 1e6
 	}
 	began := time.Now()
-	f.committed = rate(block{Task: "append", Bytes: floodBytes, Records: floodRecords})
+	f.committed = rate(block{Task: "append", Sizes: []int{floodBytes}, Records: floodRecords})
 	rate(block{Task: "archive"})
 	f.archived = floodRecords / time.Since(began).Seconds() / 1e6
 
 	err = errors.Join(err, nodes.Rest(200*time.Millisecond, 20*time.Millisecond))
 	f.archivedScan = rate(block{Task: "scan", Records: floodRecords, Length: time.Second})
-	rate(block{Task: "append", Bytes: floodBytes, Records: hotRecords})
+	rate(block{Task: "append", Sizes: []int{floodBytes}, Records: hotRecords})
 	f.hotScan = rate(block{Task: "scan", Records: hotRecords, Length: 2 * time.Second})
 
 	for _, pid := range nodes.Pids() {

@@ -37,11 +37,11 @@ func Profile(args []string) error {
 		return err
 	}
 	return p.profile(*out,
-		block{Bytes: 128, InFlight: 1, Length: 30 * time.Second},
-		block{Bytes: 128, InFlight: 64, Length: 8 * time.Second},
-		block{Bytes: 128, Length: 4 * time.Second},
-		block{Bytes: 8 << 10, InFlight: 1, Length: 4 * time.Second},
-		block{Bytes: 8 << 10, Length: time.Second})
+		block{Sizes: []int{128}, InFlight: 1, Length: 30 * time.Second},
+		block{Sizes: []int{128}, InFlight: 64, Length: 8 * time.Second},
+		block{Sizes: []int{128}, Length: 4 * time.Second},
+		block{Sizes: []int{8 << 10}, InFlight: 1, Length: 4 * time.Second},
+		block{Sizes: []int{8 << 10}, Length: time.Second})
 }
 
 func (p programs) profile(out string, blocks ...block) (err error) {
@@ -67,7 +67,7 @@ func (p programs) profile(out string, blocks ...block) (err error) {
 	}
 	defer client.Stop()
 	for _, b := range blocks {
-		fmt.Fprintf(os.Stderr, "records of %d bytes for %v\n", b.Bytes, b.Length)
+		fmt.Fprintf(os.Stderr, "records of %d bytes for %v\n", b.Sizes[0], b.Length)
 		if err := client.Ask(b, new(outcome)); err != nil {
 			return err
 		}

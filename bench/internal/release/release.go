@@ -5,6 +5,10 @@
 // Each side has its own three nodes and its own client process, which appends to one log. The sides
 // take turns in blocks, after one block each to warm up. Between two blocks of large records, the
 // nodes finish archiving.
+//
+// The parts "reads", "followers", "restart", "appenders" and "window" mostly compare two uses of
+// this checkout, again in turns. Their nodes are on disk, and their store is in memory behind a
+// proxy that can delay each request.
 package release
 
 import (
@@ -13,13 +17,15 @@ import (
 	"fmt"
 	"os/exec"
 	"path/filepath"
-	"strings"
 	"time"
 
+	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/bench/cluster"
 	"github.com/btrlog/btrlog/bench/load"
 	"github.com/btrlog/btrlog/bench/network"
+	"github.com/btrlog/btrlog/internal/base/input"
 	"github.com/btrlog/btrlog/internal/testkit/build"
+	"github.com/btrlog/btrlog/internal/testkit/realdata"
 	"github.com/btrlog/btrlog/internal/testkit/stats"
 )
 
@@ -34,15 +40,21 @@ type programs struct{ source, node, client string }
 
 // block and outcome are those of the client program.
 type block struct {
-	Task                     string
-	Bytes, InFlight, Records int
-	Length                   time.Duration
+	Task                       string
+	Log                        string `json:",omitempty"`
+	Options                    btrlog.LogOptions
+	Sizes                      []int
+	InFlight, Records, Callers int
+	To                         int
+	Length                     time.Duration
 }
 
 type outcome struct {
 	Records   int
 	Took, P50 time.Duration
 }
+
+func (o outcome) rate() float64 { return float64(o.Records) / o.Took.Seconds() }
 
 // sample is a block's outcome, and the CPU time that it took.
 type sample struct {
@@ -57,15 +69,34 @@ func Main(args []string) error {
 	cluster.Flag(f, &now.node)
 	f.StringVar(&old.source, "old-source", "", "checkout to compare with, instead of the last release")
 	f.StringVar(&old.node, "old-btrlog", "", "the command of -old-source")
-	dir := f.String("dir", "/var/tmp", "directory of the nodes and the store, for large records")
-	only := f.String("only", "small,flood,large", "the parts to run")
-	rounds := f.Int("rounds", 4, "floods, and blocks of large records; there are eight times as many of small ones")
+	dir := f.String("dir", "/var/tmp", "directory of the nodes and the store, on the disk to measure")
+	only := f.String("only", "small,flood,large,reads,followers,restart,appenders,window", "the parts to run")
+	rounds := f.Int("rounds", 4, "floods, and blocks of large records; there are several times as many short blocks")
+	sizes := realdata.Sizes{128}
+	f.Var(&sizes, "bytes", realdata.SizesUsage+"; the parts flood and large have their own")
 	mtu := network.Flag(f)
 	if err := f.Parse(args); err != nil {
 		return err
 	}
 	if *rounds < 1 || (old.source == "") != (old.node == "") {
 		return errors.New("-rounds must be positive, and -old-source and -old-btrlog need each other")
+	}
+	var rows stats.Rows
+	u := uses{dir: *dir, rounds: *rounds, sizes: sizes, rows: &rows}
+	parts := map[string]func() error{
+		"small":     func() error { return smallRows(u.sides, 8**rounds, sizes, &rows) },
+		"flood":     func() error { return floodRows(u.sides, *rounds, &rows) },
+		"large":     func() error { return largeRows(u.sides, *dir, *rounds, &rows) },
+		"reads":     u.part(u.readRows),
+		"followers": u.part(u.followerRows),
+		"restart":   u.part(u.restartRows),
+		"appenders": u.part(u.appenderRows),
+		"window":    u.part(u.windowRows),
+	}
+	for _, name := range input.List(*only) {
+		if parts[name] == nil {
+			return fmt.Errorf("-only: there is no part %q; the parts are %s", name, f.Lookup("only").DefValue)
+		}
 	}
 	// The builds may download modules, so they come before the namespace.
 	if err := errors.Join(old.findRelease(), old.buildClient(), now.buildClient()); err != nil {
@@ -74,24 +105,13 @@ func Main(args []string) error {
 	if err := network.Enter(*mtu); err != nil {
 		return err
 	}
-	var rows stats.Rows
-	sides := [2]programs{now, old}
-	if strings.Contains(*only, "small") {
-		if err := smallRows(sides, 8**rounds, &rows); err != nil {
-			return err
+	u.sides = [2]programs{now, old}
+	for _, name := range input.List(*only) {
+		if err := parts[name](); err != nil {
+			return fmt.Errorf("%s: %w", name, err)
 		}
 	}
-	if strings.Contains(*only, "flood") {
-		if err := floodRows(sides, *rounds, &rows); err != nil {
-			return err
-		}
-	}
-	if strings.Contains(*only, "large") {
-		if err := largeRows(sides, *dir, *rounds, &rows); err != nil {
-			return err
-		}
-	}
-	fmt.Printf("%s\n\nRelative to %s:\n%s", load.Here(*dir), old.source, rows.Table())
+	fmt.Printf("%s\n\nThe last release is %s, and -bytes is %s.\n%s", load.Here(*dir), old.source, sizes, rows.Table())
 	return rows.Missed()
 }
 
@@ -115,9 +135,9 @@ func (p *programs) buildClient() error {
 	return err
 }
 
-func smallRows(sides [2]programs, rounds int, rows *stats.Rows) error {
+func smallRows(sides [2]programs, rounds int, sizes realdata.Sizes, rows *stats.Rows) error {
 	for _, inFlight := range []int{1, 4, 16, 64} {
-		c, err := compare(sides, "/dev/shm", rounds, block{Bytes: 128, InFlight: inFlight, Length: smallBlock})
+		c, err := compare(sides, "/dev/shm", rounds, block{Sizes: sizes, InFlight: inFlight, Length: smallBlock})
 		if err != nil {
 			return err
 		}
@@ -125,14 +145,14 @@ func smallRows(sides [2]programs, rounds int, rows *stats.Rows) error {
 			p50 := c.ratio(func(s sample) float64 { return s.P50.Seconds() * 1e6 })
 			rows.AtMost(fmt.Sprintf("p50 of a lone append on tmpfs: %.0f over %.0f µs", p50.A, p50.B), p50, 1.05, 0.85)
 		}
-		c.cpuRows(fmt.Sprintf("%d of 128 bytes in flight", inFlight), rows)
+		c.cpuRows(fmt.Sprintf("%d in flight", inFlight), rows)
 	}
 	return nil
 }
 
 func largeRows(sides [2]programs, dir string, rounds int, rows *stats.Rows) error {
 	for _, size := range []int{128, 8 << 10, 1 << 20} {
-		c, err := compare(sides, dir, rounds, block{Bytes: size, Length: rateBlock})
+		c, err := compare(sides, dir, rounds, block{Sizes: []int{size}, Length: rateBlock})
 		if err != nil {
 			return err
 		}

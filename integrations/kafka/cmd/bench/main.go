@@ -14,6 +14,7 @@ import (
 
 	"github.com/btrlog/btrlog/integrations/kafka/internal/lab"
 	"github.com/btrlog/btrlog/internal/testkit/build"
+	"github.com/btrlog/btrlog/internal/testkit/realdata"
 	"github.com/btrlog/btrlog/internal/testkit/result"
 	"github.com/btrlog/btrlog/internal/testkit/stats"
 	"github.com/btrlog/btrlog/internal/testkit/wait"
@@ -21,7 +22,7 @@ import (
 
 var (
 	dir  = flag.String("dir", "/var/tmp", "`directory` for the nodes and the brokers")
-	only = flag.String("only", "speed,transactions,release,takeover,idle,archive,failover", "`parts` to run")
+	only = flag.String("only", "speed,transactions,release,takeover,idle,archive,consumer,failover", "`parts` to run")
 	ctx  = context.Background()
 )
 
@@ -36,6 +37,7 @@ func must[T any](value T, err error) T {
 }
 
 func main() {
+	flag.Var(&consumedSizes, "bytes", "in the part consumer, the "+realdata.SizesUsage)
 	flag.Parse()
 	var rows stats.Rows
 	for _, part := range []struct {
@@ -50,6 +52,7 @@ func main() {
 		{name: "takeover", gateways: 3, run: (*bench).takeover},
 		{name: "idle", gateways: 1, run: (*bench).idle},
 		{name: "archive", gateways: 1, farStore: true, run: (*bench).archive},
+		{name: "consumer", gateways: 1, farStore: true, run: (*bench).consumer},
 		{name: "failover", gateways: 2, farStore: true, run: failover(100, 5)},
 		{name: "failover", gateways: 2, farStore: true, run: failover(1000, 15)},
 	} {
