@@ -73,8 +73,9 @@ func (u *uses) backwardRows(now, old *site, log string, to int, must float64) {
 	}
 	got := u.inTurns(2*u.rounds,
 		read(now, "read backwards"), read(old, "scan forward"),
-		read(now, "scan forward"))
+		read(now, "scan backward"), read(now, "scan forward"))
 	u.rateRow("Reads backwards, "+log+", over the last release's Scan", got[0], got[1], must, 0.5)
+	u.rateRow("the backward scan, "+log+", over the forward one", got[2], got[3], 0.5, 0.9)
 }
 
 // followerRows gives each number of followers its own log, because a writer goes on telling the
