@@ -28,41 +28,49 @@ func (s *archiveReads) Get(ctx context.Context, key string, r objstore.Range) (i
 	return s.Store.Get(ctx, key, r)
 }
 
-func TestALaggingConsumerDoesNotWaitForTheStoreInEachFetch(t *testing.T) {
+func TestLaggingConsumersDoNotWaitForTheStoreInEachFetch(t *testing.T) {
 	t.Parallel()
-	const batches, size, fetchBytes = 40, 100 << 10, 256 << 10
+	const topics, batches, size, fetchBytes = 10, 20, 100 << 10, 256 << 10
 	nodes := cluster.New(t, cluster.Three...)
 	store := &archiveReads{Store: nodes.Store.Store}
 	nodes.Store.Store = store
 	l := startOn(nodes, kafka.Config{})
-	l.create("t", 1)
 	value := func(offset int64) string { return fmt.Sprint(offset, strings.Repeat("x", size)) }
-	for offset := range int64(batches) {
-		l.produce("t", batchOf(value(offset)))
+	name := func(topic int) string { return fmt.Sprint("t", topic) }
+	for topic := range topics {
+		l.create(name(topic), 1)
+		for offset := range int64(batches) {
+			l.produce(name(topic), batchOf(value(offset)))
+		}
 	}
 	l.restart()
 	var next int64
-	fetch := func() {
-		got, _ := records(l.fetch("t", next, fetchBytes), 0)
-		if len(got) != 2 {
-			t.Fatalf("a fetch at offset %d has %d records, want the 2 that fit", next, len(got))
-		}
-		for _, r := range got {
-			if r.offset != next || r.value != value(next) {
-				t.Fatalf("at offset %d, a fetch has the wrong record %d", next, r.offset)
+	fetchAll := func() {
+		for topic := range topics {
+			got, _ := records(l.fetch(name(topic), next, fetchBytes), 0)
+			if len(got) != 2 {
+				t.Fatalf("a fetch at offset %d has %d records, want the 2 that fit", next, len(got))
 			}
-			next++
+			for i, r := range got {
+				if want := next + int64(i); r.offset != want || r.value != value(want) {
+					t.Fatalf("at offset %d, a fetch has the wrong record %d", want, r.offset)
+				}
+			}
 		}
+		next += 2
 	}
-	fetch()
-	fetch() // it continues the first
+	fetchAll()
+	fetchAll() // it continues the first
+	// A load may still be sending its few requests.
 	before := store.count.Load()
-	for next < batches/2 {
-		fetch()
+	for next < batches-4 {
+		fetchAll()
 	}
-	equal(t, "the reads of the archive for further fetches", store.count.Load()-before, 0)
+	if reads := store.count.Load() - before; reads > 5 {
+		t.Errorf("further fetches have read the archive %d times", reads)
+	}
 
-	l.ask(deleteRecords("t", next+2))
-	code(t, "fetching deleted records that were read ahead", l.fetch("t", next, fetchBytes).ErrorCode,
+	l.ask(deleteRecords(name(0), next+2))
+	code(t, "fetching deleted records that were read ahead", l.fetch(name(0), next, fetchBytes).ErrorCode,
 		kerr.OffsetOutOfRange)
 }

@@ -3,98 +3,210 @@ package partition
 import (
 	"context"
 	"slices"
-	"sync/atomic"
+	"sync"
 	"time"
 
 	"github.com/btrlog/btrlog/integrations/kafka/internal/batch"
 )
 
-// A consumer that lags reads from the object store, and would wait for the store in every fetch. So
-// if a fetch continues where an earlier one has stopped, the partition reads the batches of many
-// fetches at once, and keeps the rest for the next ones. Committed batches never change, so what is
-// kept cannot become wrong.
+// A consumer that lags reads from the nodes or the object store, and would wait for them in every
+// fetch. So if a fetch continues where an earlier one has stopped, the partition reads the batches
+// of the next fetches in the background. Committed batches never change, so what is kept cannot
+// become wrong.
 
 const (
-	aheadBytes = 16 << 20
 	// aheadFrom is the size of the smallest fetch that reads ahead. A consumer that wants less
 	// would hold the memory for a long time.
 	aheadFrom = 256 << 10
 	// aheadFor is how long batches wait for their consumer's next fetch.
 	aheadFor = 30 * time.Second
-	// mostAheads is how many consumers of a gateway can have batches waiting. More consumers than
-	// that keep the store busy anyway.
-	mostAheads = 8
 )
 
-// AheadMemory bounds what the partitions of one gateway read ahead. The zero value is ready.
-type AheadMemory struct{ used atomic.Int32 }
-
-func (m *AheadMemory) take() bool {
-	if m.used.Add(1) > mostAheads {
-		m.release()
-		return false
-	}
-	return true
-}
-
-func (m *AheadMemory) release() { m.used.Add(-1) }
-
-// ahead holds the batches for one consumer's next fetches. It has taken a place in AheadMemory.
+// ahead holds the batches for one consumer's next fetches. A fetch owns it while it is not in the
+// partition's list.
 type ahead struct {
-	offset  int64 // of the next fetch
-	batches []byte
-	expiry  *time.Timer
+	partition *Partition
+	offset    int64 // of the next fetch
+	expiry    *time.Timer
+	ctx       context.Context // of the loads
+	cancel    context.CancelFunc
+	news      chan struct{} // a piece has come, or a load has ended
+
+	mu      sync.Mutex
+	pieces  []piece
+	charged int64 // to AheadMemory, for the pieces
+	loaded  int64 // the offset behind the last piece
+	loading bool
 }
 
-// aheadAt returns batches for a fetch at an offset, or nil if the fetch must read by itself. The
-// caller owns the result, and passes it to serveAhead.
-func (p *Partition) aheadAt(ctx context.Context, offset, end, about int64) (*ahead, error) {
+// piece has the batches of about one fetch, so that a reply can take it without a copy.
+type piece struct {
+	batches []byte
+	charged int64
+}
+
+// aheadAt returns what was read ahead for a fetch at an offset, or nil if the fetch must read by
+// itself. The caller must call serve.
+func (p *Partition) aheadAt(offset, about int64) *ahead {
 	// What has been compacted since may have aborted records, which the state no longer lists.
 	isWanted := func(a *ahead) bool { return a.offset == offset && offset >= p.state.inLog() }
 	if a := p.removeAhead(isWanted); a != nil {
 		a.expiry.Stop()
-		return a, nil
+		return a
 	}
 
 	_, at, _ := p.locate(offset)
 	continues := at.lsn != 0 && !at.isCached()
-	if !continues || about < aheadFrom || about > aheadBytes/2 || !p.AheadMemory.take() {
-		return nil, nil
-	}
-
-	a := &ahead{offset: offset}
-	err := p.walkForConsumer(ctx, offset, end, aheadBytes, func(b batch.Batch) error {
-		if len(a.batches) > 0 && len(a.batches)+len(b) > aheadBytes {
-			return errEnough
-		}
-		if len(a.batches) >= aheadFrom {
-			a.batches = slices.Grow(a.batches, aheadBytes-len(a.batches))
-		}
-		a.batches = append(a.batches, b...)
+	if !continues || about < aheadFrom || about > mostLoadBytes/2 {
 		return nil
-	})
-
-	if len(a.batches) == 0 {
-		p.AheadMemory.release()
-		return nil, err
 	}
-	return a, nil // a later fetch meets the error
+	a := &ahead{partition: p, offset: offset, loaded: offset, news: make(chan struct{}, 1)}
+	a.ctx, a.cancel = context.WithCancel(context.Background())
+	p.AheadMemory.join()
+	return a
 }
 
-// serveAhead returns as many batches as the fetch takes, and keeps the others.
-func (p *Partition) serveAhead(a *ahead, end int64, take func(bytes int) bool) (out []byte) {
-	taken := 0
-	for b, rest := batch.Split(a.batches); b != nil && b.Base() < end && take(len(b)); b, rest = batch.Split(rest) {
-		taken += len(b)
-		a.offset = b.End()
-	}
-	out = slices.Clone(a.batches[:taken]) // a slow reply must not keep all the others in memory
-	a.batches = a.batches[taken:]
-	if len(a.batches) == 0 {
-		p.AheadMemory.release()
-		return out
+// serve returns as many batches as the fetch takes, and keeps the others. It returns false if it
+// has none, so that the fetch must read by itself, and thus meets any error.
+func (a *ahead) serve(ctx context.Context, end, about int64, take func(bytes int) bool) (out []byte, ok bool) {
+	a.load(end, about)
+	for {
+		batches, loading := a.first()
+		if batches == nil && out == nil && loading {
+			select {
+			case <-a.news:
+				continue
+			case <-ctx.Done():
+			}
+		}
+		if batches == nil {
+			break
+		}
+
+		ok = true
+		taken := 0
+		for b, rest := batch.Split(batches); b != nil && b.Base() < end && take(len(b)); b, rest = batch.Split(rest) {
+			taken += len(b)
+			a.offset = b.End()
+		}
+		if out == nil && taken > 0 {
+			out = batches[:taken:taken]
+		} else {
+			out = append(out, batches[:taken]...)
+		}
+		a.consume(taken)
+		if taken < len(batches) {
+			break
+		}
 	}
 
+	if ok {
+		a.load(end, about)
+	}
+	if batches, loading := a.first(); ok && (batches != nil || loading) {
+		a.partition.keepAhead(a)
+	} else {
+		a.drop()
+	}
+	return out, ok
+}
+
+func (a *ahead) first() (batches []byte, loading bool) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if len(a.pieces) > 0 {
+		batches = a.pieces[0].batches
+	}
+	return batches, a.loading
+}
+
+// consume removes bytes from the front of the first piece.
+func (a *ahead) consume(bytes int) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	first := &a.pieces[0]
+	first.batches = first.batches[bytes:]
+	if len(first.batches) == 0 {
+		a.charged -= first.charged
+		a.partition.AheadMemory.add(-first.charged)
+		a.pieces = slices.Delete(a.pieces, 0, 1)
+	}
+}
+
+func (a *ahead) drop() {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.cancel()
+	a.partition.AheadMemory.add(-a.charged)
+	a.partition.AheadMemory.leave()
+	a.pieces, a.charged = nil, 0
+}
+
+// load starts to read more, unless the consumer has enough waiting or the memory is used up.
+func (a *ahead) load(end, about int64) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if a.loading || a.loaded >= end {
+		return
+	}
+	pieceBytes := min(max(about, aheadFrom), mostLoadBytes/2) // a full reply leaves its last partitions less
+	room := a.partition.AheadMemory.reserve(a.charged, pieceBytes)
+	if room == 0 {
+		return
+	}
+	a.loading = true
+	go a.runLoad(a.loaded, end, room, pieceBytes)
+}
+
+func (a *ahead) runLoad(from, end, room, pieceBytes int64) {
+	var batches []byte
+	// An error ends the load early. The fetch that finds nothing here then reports it.
+	_ = a.partition.walkForConsumer(a.ctx, from, end, room, func(b batch.Batch) error {
+		if len(batches)+len(b) > cap(batches) {
+			room -= a.add(batches, from)
+			size := max(pieceBytes, int64(len(b)))
+			if batches != nil && size > room {
+				batches = nil
+				return errEnough
+			}
+			batches = make([]byte, 0, size)
+		}
+		batches = append(batches, b...)
+		from = b.End()
+		return nil
+	})
+	room -= a.add(batches, from)
+
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.partition.AheadMemory.add(-room)
+	a.loading = false
+	a.announce()
+}
+
+// add queues the batches before an offset, and returns how much of the load's room they keep.
+func (a *ahead) add(batches []byte, before int64) int64 {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if len(batches) == 0 || a.ctx.Err() != nil {
+		return 0
+	}
+	charged := int64(cap(batches))
+	a.pieces = append(a.pieces, piece{batches: batches, charged: charged})
+	a.charged += charged
+	a.loaded = before
+	a.announce()
+	return charged
+}
+
+func (a *ahead) announce() {
+	select {
+	case a.news <- struct{}{}:
+	default:
+	}
+}
+
+func (p *Partition) keepAhead(a *ahead) {
 	// The entry and its timer appear under one lock, because whoever takes the entry stops the
 	// timer.
 	p.mu.Lock()
@@ -102,10 +214,9 @@ func (p *Partition) serveAhead(a *ahead, end int64, take func(bytes int) bool) (
 	p.aheads = append(p.aheads, a)
 	a.expiry = time.AfterFunc(aheadFor, func() {
 		if p.removeAhead(func(other *ahead) bool { return other == a }) != nil {
-			p.AheadMemory.release()
+			a.drop()
 		}
 	})
-	return out
 }
 
 func (p *Partition) removeAhead(wanted func(*ahead) bool) *ahead {

@@ -228,19 +228,18 @@ func (p *Partition) read(ctx context.Context, offset, end, about int64, take fun
 		return nil, nil
 	}
 
-	a, err := p.aheadAt(ctx, offset, end, about)
-	if a != nil {
-		return p.serveAhead(a, end, take), nil
+	if a := p.aheadAt(offset, about); a != nil {
+		if batches, ok := a.serve(ctx, end, about, take); ok {
+			return batches, nil
+		}
 	}
-	if err == nil {
-		err = p.walkForConsumer(ctx, offset, end, about, func(b batch.Batch) error {
-			if !take(len(b)) {
-				return errEnough
-			}
-			out = append(out, b...)
-			return nil
-		})
-	}
+	err = p.walkForConsumer(ctx, offset, end, about, func(b batch.Batch) error {
+		if !take(len(b)) {
+			return errEnough
+		}
+		out = append(out, b...)
+		return nil
+	})
 
 	if err != nil && !suspect && ctx.Err() != context.Canceled {
 		p.failed.Store(time.Now().UnixMilli())
