@@ -71,15 +71,16 @@ func archiveTo(lsn int, timeout time.Duration) string {
 
 // meanings has a sentence for each command whose numbers do not explain themselves.
 var meanings = map[string]string{
-	"append":  "append %s bytes within %s ms",
-	"batch":   "at position %s and within %s ms, append records of %s and %s bytes",
-	"sync":    "wait for the commit of LSN %s for %s ms",
-	"archive": "wait for the archive to have LSN %s for %s ms",
-	"read":    "read LSN %s",
-	"seek":    "find the first LSN from position %s on",
-	"scan":    "scan from LSN %s to %s, where 0 is the log's end on that side",
-	"follow":  "follow from LSN %s for %s records",
-	"trim":    "trim below LSN %s",
+	"append":   "append %s bytes within %s ms",
+	"batch":    "at position %s and within %s ms, append records of %s and %s bytes",
+	"sync":     "wait for the commit of LSN %s for %s ms",
+	"archive":  "wait for the archive to have LSN %s for %s ms",
+	"read":     "read LSN %s",
+	"seek":     "find the first LSN from position %s on",
+	"scan":     "scan from LSN %s to %s, where 0 is the log's end on that side",
+	"backward": "scan from LSN %[2]s down to %[1]s",
+	"follow":   "follow from LSN %s for %s records",
+	"trim":     "trim below LSN %s",
 }
 
 func (d driver) named(text string) string { return strings.ReplaceAll(text, "@", d.language) }

@@ -82,6 +82,7 @@ func appendsAndReads(d driver) {
 		record{lsn: 5, position: 20, size: 0},
 		sixth)
 	d.yieldsAndFails("scan 6 7", "notfound", sixth)
+	d.yields("backward 5 0", sixth, record{lsn: 5, position: 20, size: 0})
 
 	d.do("reopen")
 	d.mentions("state", "epoch=2")

@@ -31,7 +31,7 @@ extern "C" {
 #define BTRLOG_ABI 1
 #define BTRLOG_MAX_RECORD_BYTES 8388608 /* also of a batch; a position takes 8 of them, and encryption 41 */
 #define BTRLOG_MAX_BATCH_RECORDS 4096   /* a batch must also fit in the log's window */
-#define BTRLOG_NO_WAIT 0                /* a timeout for appends, btrlog_sync, btrlog_next and btrlog_close */
+#define BTRLOG_NO_WAIT 0                /* a timeout for appends, reads, btrlog_sync, btrlog_next and btrlog_close */
 #define BTRLOG_DEFAULT (-1)             /* the client's option "timeout" */
 
 typedef uint64_t btrlog_handle;
@@ -279,7 +279,8 @@ int btrlog_publish(btrlog_handle writer, btrlog_words *words, btrlog_error *erro
 int btrlog_open_reader(btrlog_handle client, const char *log, btrlog_options options, int64_t timeout,
                        btrlog_handle *reader, btrlog_error *error);
 
-/* Reads one record from a reader, or from a writer, which also returns those in flight. */
+/* Reads one record from a reader, or from a writer, which also returns those in flight. With BTRLOG_NO_WAIT, it
+ * gives BTRLOG_UNAVAILABLE unless the record is in memory. */
 int btrlog_read(btrlog_handle handle, uint64_t lsn, int64_t timeout, btrlog_bytes *record, btrlog_error *error);
 
 /* The highest committed LSN, or 0. It covers every sync that returned before the call. If only a takeover can tell,
@@ -296,8 +297,9 @@ int btrlog_writer_silence(btrlog_handle reader, int64_t timeout, uint64_t *nanos
 
 enum btrlog_scan_mode {
   BTRLOG_SCAN = 0,
-  BTRLOG_FOLLOW = 1, /* wait for more at the end, across takeovers and outages; "to" must be 0 */
-  BTRLOG_STORED = 2  /* like BTRLOG_SCAN, but leave the records encrypted */
+  BTRLOG_FOLLOW = 1,  /* wait for more at the end, across takeovers and outages; "to" must be 0 */
+  BTRLOG_STORED = 2,  /* like BTRLOG_SCAN, but leave the records encrypted */
+  BTRLOG_BACKWARD = 3 /* like BTRLOG_SCAN, but from "to" down to "from" */
 };
 
 /* Starts to read the records from "from" to "to", both included. 0 means the oldest record, and the present end. */

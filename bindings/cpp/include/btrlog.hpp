@@ -240,6 +240,7 @@ class Reader : public Handle {
   Cursor scan(Lsn from = 0, Lsn to = 0, btrlog_scan_mode mode = BTRLOG_SCAN) const {
     return Cursor(detail::get(btrlog_scan, handle_, from, to, mode), client_);
   }
+  Cursor scan_backward(Lsn from = 0, Lsn to = 0) const { return scan(from, to, BTRLOG_BACKWARD); }
   Cursor follow(Lsn from = 0) const { return scan(from, 0, BTRLOG_FOLLOW); }
   Fields state() const { return detail::fields(detail::text(btrlog_state, handle_)); }
 };

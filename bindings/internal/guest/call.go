@@ -76,7 +76,8 @@ func number[N ~uint64 | ~int64](n N, err error) (Result, error) {
 
 // target returns the object of a valid operation.
 func (op *Op) target() (performer, error) {
-	mayNotWait := op.Code.appends() || op.Code == opSync || op.Code == opClose || op.Code == opAwait
+	mayNotWait := op.Code.appends() || op.Code == opSync || op.Code == opClose || op.Code == opAwait ||
+		op.Code == opRead
 	switch {
 	case op.Code == 0 || op.Code >= opCodes:
 		return nil, Refuse(btrlog.ErrInvalid, "this version of the library has no operation %d", op.Code)
@@ -106,6 +107,12 @@ func Call(op *Op) (Result, error) {
 	o, err := op.target()
 	if err != nil {
 		return Result{}, err
+	}
+	if op.Code == opRead {
+		result, err := o.perform(noTime, op)
+		if err == nil || op.Timeout == 0 {
+			return result, blameClose(o, err)
+		}
 	}
 	// This is loaded before the first slice, so that a Cancel during that slice also ends the rest.
 	waits := o.base().waits.Load()

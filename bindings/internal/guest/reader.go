@@ -76,6 +76,7 @@ const (
 	scan ScanMode = iota
 	follow
 	stored
+	backward
 )
 
 // Record is a btrlog_record.
@@ -109,7 +110,7 @@ func Scan(h Handle, from, to uint64, mode ScanMode) (Handle, error) {
 	if err != nil {
 		return 0, err
 	}
-	if mode < scan || mode > stored || mode == follow && to != 0 {
+	if mode < scan || mode > backward || mode == follow && to != 0 {
 		return 0, Refuse(btrlog.ErrInvalid, "a scan cannot have mode %d and end at %d", mode, to)
 	}
 	ctx, stop := context.WithCancel(context.Background())
@@ -130,6 +131,8 @@ func Scan(h Handle, from, to uint64, mode ScanMode) (Handle, error) {
 		go c.fill(r.Follow(ctx, btrlog.LSN(from)))
 	case stored:
 		go c.fill(r.ScanStored(ctx, btrlog.LSN(from), btrlog.LSN(to)))
+	case backward:
+		go c.fill(r.ScanBackward(ctx, btrlog.LSN(from), btrlog.LSN(to)))
 	}
 	return register(c, r.client)
 }

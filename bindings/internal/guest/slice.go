@@ -9,6 +9,13 @@ import (
 // sliceLength limits how long a host's thread stays in Go, where its signals are blocked.
 const sliceLength = 50 * time.Millisecond
 
+// noTime is a context whose deadline has passed. A read with it succeeds only from memory.
+var noTime = func() context.Context {
+	ctx, cancel := context.WithDeadline(context.Background(), time.Time{})
+	cancel()
+	return ctx
+}()
+
 // slice is a context with a timeout that allocates nothing, for Append and Sync. It serves one
 // goroutine, and its time starts when that goroutine first asks for it. Most calls never do.
 type slice struct {

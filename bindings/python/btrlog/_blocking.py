@@ -90,6 +90,9 @@ class Cursor(CursorBase, _Closing):
 class _Readable(Stateful, _Closing):
     def read(self, lsn: int, timeout: float | None = None) -> bytes:
         """Returns one record. A writer also returns those in flight."""
+        self._turn.share()
+        if (record := self._try_read(lsn)) is not None:
+            return record
         return _run(operation(Code.READ, self._handle, timeout, number=lsn)).data
 
     def archived(self, timeout: float | None = None) -> int:
@@ -115,6 +118,10 @@ class Reader(_Readable):
     def scan(self, first: int = 0, last: int = 0, *, stored: bool = False) -> Cursor:
         """Includes both ends; 0 means the oldest and the newest record. `stored` leaves them encrypted."""
         return Cursor(self, first, last, ScanMode.STORED if stored else ScanMode.SCAN)
+
+    def scan_backward(self, first: int = 0, last: int = 0) -> Cursor:
+        """Is like `scan`, but goes from `last` down to `first`."""
+        return Cursor(self, first, last, ScanMode.BACKWARD)
 
     def follow(self, first: int = 0) -> Cursor:
         """Is like `scan`, but waits for more at the end."""

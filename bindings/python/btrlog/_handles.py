@@ -71,6 +71,13 @@ class Stateful(Handle):
         """Describes this object without a request."""
         return call(operation(Code.STATE, self._handle)).fields()
 
+    def _try_read(self, lsn: int) -> bytes | None:
+        """Returns None unless the record is in memory. The general way then reports any failure."""
+        result = RawResult()
+        if lib.btrlog_call(operation(Code.READ, self._handle, 0, number=lsn), result, None):
+            return None
+        return native.take(result).data
+
 
 class ClientBase(Stateful):
     def metrics(self) -> str:

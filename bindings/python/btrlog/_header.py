@@ -53,6 +53,7 @@ class ScanMode(enum.IntEnum):
     SCAN = 0
     FOLLOW = 1
     STORED = 2
+    BACKWARD = 3
 
 
 class Code(enum.IntEnum):

@@ -72,7 +72,7 @@ def exception(raw: RawError) -> Error:
     return e
 
 
-def _take(raw: RawResult) -> Result:
+def take(raw: RawResult) -> Result:
     """Copies the library's memory and frees it, so call it once."""
     data = b""
     memory = raw.bytes
@@ -87,7 +87,7 @@ def _take(raw: RawResult) -> Result:
 def _outcome(event: Event) -> Result | Exception:
     """Is like `_take`. A copy that fails is the outcome, or the events that follow it would be lost."""
     try:
-        return exception(event.error.contents) if event.error else _take(event.result)
+        return exception(event.error.contents) if event.error else take(event.result)
     except MemoryError as error:
         return error
     finally:
@@ -148,7 +148,7 @@ def call(op: Op) -> Result:
     """Runs an operation that does not wait. Ctrl-C could not end a wait here."""
     result = RawResult()
     check("btrlog_call", op, result)
-    return _take(result)
+    return take(result)
 
 
 class Queue:

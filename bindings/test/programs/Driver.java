@@ -91,6 +91,7 @@ final class Driver {
       case "seek" -> show(reader.seek(number(1)));
       case "silence" -> show(reader.writerSilence().toNanos());
       case "scan" -> scan(reader.scan(number(1), number(2)), -1);
+      case "backward" -> scan(reader.scanBackward(number(1), number(2)), -1);
       case "follow" -> scan(reader.follow(number(1)), number(2));
       case "sync-later" -> await(writer.syncAsync(number(1)));
       case "close-later" -> await(writer.closeAsync());

@@ -84,6 +84,7 @@ static int obey(uint64_t *n, btrlog_bytes *text) {
   if (is("seek")) return btrlog_seek(reader, first, t, n, &e);
   if (is("silence")) return btrlog_writer_silence(reader, t, n, &e);
   if (is("scan")) return scan(first, number(2), BTRLOG_SCAN, UINT64_MAX);
+  if (is("backward")) return scan(first, number(2), BTRLOG_BACKWARD, UINT64_MAX);
   if (is("follow")) return scan(first, 0, BTRLOG_FOLLOW, number(2));
   if (is("block-signals")) return btrlog_block_signals(&e);
   if (is("time")) return timed(first, number(2));

@@ -81,6 +81,7 @@ struct Driver {
     if (c == "seek") cout << reader.seek(Number(1));
     if (c == "silence") cout << reader.writer_silence().count();
     if (c == "scan") Print(reader.scan(Number(1), Number(2)), UINT64_MAX);
+    if (c == "backward") Print(reader.scan_backward(Number(1), Number(2)), UINT64_MAX);
     if (c == "follow") Print(reader.follow(Number(1)), Number(2));
   }
 };

@@ -121,6 +121,7 @@ def obey(held, w):
         "seek": lambda: reader.seek(n[1]),
         "silence": lambda: int(done(reader.writer_silence()) * 1e9),
         "scan": lambda: scan(reader.scan(n[1], n[2]), -1),
+        "backward": lambda: scan(reader.scan_backward(n[1], n[2]), -1),
         "follow": lambda: scan(reader.follow(n[1]), n[2]),
         "sync-later": lambda: done(writer.sync(n[1], 0), unused),
         "close-later": lambda: done(writer.close(), unused),

@@ -37,6 +37,7 @@ pub const BTRLOG_HELD: c_int = 19;
 pub const BTRLOG_SCAN: c_int = 0;
 pub const BTRLOG_FOLLOW: c_int = 1;
 pub const BTRLOG_STORED: c_int = 2;
+pub const BTRLOG_BACKWARD: c_int = 3;
 
 pub const BTRLOG_OP_CONNECT: u64 = 1;
 pub const BTRLOG_OP_CLOSE: u64 = 2;

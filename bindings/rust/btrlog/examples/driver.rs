@@ -105,6 +105,7 @@ impl Driver {
             "seek" => println!("{}", run(reader().seek(n(1)))?),
             "silence" => println!("{}", run(reader().writer_silence())?.as_nanos()),
             "scan" => self.scan(reader().scan(n(1), n(2))?, u64::MAX)?,
+            "backward" => self.scan(reader().scan_backward(n(1), n(2))?, u64::MAX)?,
             "follow" => self.scan(reader().follow(n(1))?, n(2))?,
             "sync-later" => block_on(writer().sync(n(1)).into_future())?,
             "close-later" => block_on(writer().close().into_future())?,

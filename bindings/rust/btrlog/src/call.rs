@@ -156,11 +156,17 @@ impl<'a, T> Call<'a, T> {
         })
     }
 
-    /// An append that finds room ends here, without the queue and its thread.
+    /// An append that finds room, or a read from memory, ends here, without the queue and its thread.
     fn start(&self) -> Pending {
         if matches!(self.code, sys::BTRLOG_OP_APPEND | sys::BTRLOG_OP_APPEND_AT) {
             match self.run(sys::BTRLOG_NO_WAIT) {
                 Err(e) if self.timeout != 0 && matches!(e.kind, ErrorKind::WindowFull | ErrorKind::Overloaded) => {}
+                result => return Pending::Ready(Some(result)),
+            }
+        }
+        if self.code == sys::BTRLOG_OP_READ {
+            match self.run(sys::BTRLOG_NO_WAIT) {
+                Err(_) if self.timeout != 0 => {}
                 result => return Pending::Ready(Some(result)),
             }
         }
@@ -188,7 +194,7 @@ pub struct CallFuture<T> {
 }
 
 thread_local! {
-    /// Began with the first of this thread's appends since one of its calls has waited.
+    /// Began with the first of this thread's appends and reads since one of its calls has waited.
     static TURN: Cell<Turn> = Cell::default();
 }
 

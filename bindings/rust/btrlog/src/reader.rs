@@ -38,6 +38,11 @@ impl Reader {
         self.cursor(from, to, sys::BTRLOG_SCAN)
     }
 
+    /// Is like `scan`, but goes from the last record of the range to the first.
+    pub fn scan_backward(&self, from: Lsn, to: Lsn) -> Result<Cursor> {
+        self.cursor(from, to, sys::BTRLOG_BACKWARD)
+    }
+
     /// Is like `scan`, but leaves the records encrypted.
     pub fn scan_stored(&self, from: Lsn, to: Lsn) -> Result<Cursor> {
         self.cursor(from, to, sys::BTRLOG_STORED)

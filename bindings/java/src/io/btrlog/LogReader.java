@@ -83,6 +83,11 @@ public final class LogReader extends Resource {
     return cursor(from, to, ScanMode.SCAN);
   }
 
+  /** Is like {@link #scan}, but goes from the last record of the range to the first. */
+  public Cursor scanBackward(long from, long to) {
+    return cursor(from, to, ScanMode.BACKWARD);
+  }
+
   /** Is like {@link #scan}, but waits for more at the end. */
   public Cursor follow(long from) {
     return cursor(from, 0, ScanMode.FOLLOW);

@@ -90,9 +90,9 @@ final class Request<T> {
     }
   }
 
-  /** Never blocks. An append that finds room ends here, without the dispatcher. */
+  /** Never blocks. An append that finds room, or a read from memory, needs no dispatcher. */
   CompletableFuture<T> start() {
-    if (op == Op.APPEND || op == Op.APPEND_AT) {
+    if (op == Op.APPEND || op == Op.APPEND_AT || op == Op.READ) {
       try {
         return CompletableFuture.completedFuture(call(Header.BTRLOG_NO_WAIT));
       } catch (BtrLogException e) {

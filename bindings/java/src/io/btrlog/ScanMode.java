@@ -5,4 +5,5 @@ enum ScanMode {
   SCAN,
   FOLLOW,
   STORED,
+  BACKWARD,
 }
