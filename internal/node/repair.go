@@ -206,7 +206,7 @@ func (n *Node) readPeer(
 		text, _ := io.ReadAll(io.LimitReader(resp.Body, 512)) // only for the message
 		return nil, id, fmt.Errorf("node %s: %s: %s", id, resp.Status, bytes.TrimSpace(text))
 	}
-	_, m, err := wire.ReadMessage(timelimit.Metered(ctx, resp.Body), n.cluster, wire.MaxFrameBytes)
+	_, m, err := wire.ReadReply(timelimit.Metered(ctx, resp.Body), n.cluster)
 	if err != nil {
 		return nil, id, fmt.Errorf("node %s: %w", id, err)
 	}

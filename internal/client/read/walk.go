@@ -223,15 +223,20 @@ func (r *Reader) prefetch(w *walk, e extent, mostBytes int) {
 	}
 }
 
+// spareSinks has the buffers of earlier prefetches. No caller has seen them, unlike those of a scan.
+var spareSinks = sync.Pool{New: func() any { return newSink(nil) }}
+
 // loadIntoCache returns the range that it has stored.
 func (r *Reader) loadIntoCache(w *window) (loaded extent) {
 	ctx, done := r.client.CallContext(context.Background())
 	defer done()
+	buffers := spareSinks.Get().(*sink)
+	defer spareSinks.Put(buffers)
 	stamp := r.cache.Stamp(r.client.Now())
 	w.load(ctx, func(ctx context.Context, from, to protocol.LSN, out *sink) error {
 		_, err := r.produce(ctx, readOp, from, to, out)
 		return err
-	}, nil)
+	}, buffers.free)
 
 	for _, c := range w.chunks {
 		if loaded.from == 0 {
@@ -244,6 +249,7 @@ func (r *Reader) loadIntoCache(w *window) (loaded extent) {
 		r.cache.Put(stamp, c.records[0].LSN, len(c.records), func(i int) (protocol.Position, []byte) {
 			return c.records[i].Position, c.records[i].Data
 		})
+		buffers.recycle(c.cold)
 	}
 	return loaded
 }

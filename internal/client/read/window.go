@@ -41,7 +41,7 @@ type rangeReader func(ctx context.Context, from, to protocol.LSN, out *sink) err
 
 func newWindow(e extent) *window { return &window{extent: e, done: make(chan struct{})} }
 
-// load fills the window. It takes the buffers for archived records from free, which may be nil.
+// load fills the window. It takes the buffers for archived records from free.
 func (w *window) load(ctx context.Context, read rangeReader, free chan *coldChunk) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)

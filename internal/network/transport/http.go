@@ -283,7 +283,7 @@ func (t *Transport) roundTrip(
 		return wire.Header{}, nil, timelimit.Why(ctx, err)
 	}
 	defer resp.Body.Close()
-	h, reply, err := wire.ReadMessage(timelimit.Reader(ctx, resp.Body), t.cluster, wire.MaxFrameBytes)
+	h, reply, err := wire.ReadReply(timelimit.Reader(ctx, resp.Body), t.cluster)
 	n.noteOutcome(err)
 	if err == nil && h.Incarnation != at.incarnation {
 		t.suspect(n) // another node answers here, or the node has another disk

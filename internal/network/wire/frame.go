@@ -17,6 +17,9 @@ const FrameMediaType = "application/vnd.btrlog.frame"
 // After that, the buffer grows with the bytes received, not with the announced length.
 const frameStep = 64 << 10
 
+// replyStep replaces frameStep for a frame that the reader has asked for. It holds a scan's reply.
+const replyStep = 2 << 20
+
 // AppendFrame encodes one message as a frame and appends the frame to dst, which may be nil. A
 // frame is a packet prefixed with its length (u32). AppendFrame returns ErrTooLarge if the packet
 // exceeds MaxFrameBytes.
@@ -70,6 +73,16 @@ func WriteMessage(w io.Writer, cluster ClusterID, replyTo uint16, m protocol.Mes
 // within one. After any other error, stop reading the stream. The caller may still reply to a
 // *VersionError with WriteNotice (see Answerable).
 func ReadMessage(r io.Reader, cluster ClusterID, limit int) (Header, protocol.Message, error) {
+	return readFrame(r, cluster, limit, frameStep)
+}
+
+// ReadReply is like ReadMessage without a limit, for the reply to a request of this process. It
+// trusts the announced length further, and so saves copies.
+func ReadReply(r io.Reader, cluster ClusterID) (Header, protocol.Message, error) {
+	return readFrame(r, cluster, MaxFrameBytes, replyStep)
+}
+
+func readFrame(r io.Reader, cluster ClusterID, limit, step int) (Header, protocol.Message, error) {
 	if limit <= 0 || limit > MaxFrameBytes {
 		limit = MaxFrameBytes
 	}
@@ -81,7 +94,7 @@ func ReadMessage(r io.Reader, cluster ClusterID, limit int) (Header, protocol.Me
 	if n < HeaderBytes || uint64(n) > uint64(limit) {
 		return Header{}, nil, fmt.Errorf("%w: frame of %d bytes, want %d to %d", ErrNotOurs, n, HeaderBytes, limit)
 	}
-	packet := make([]byte, 0, min(int(n), frameStep))
+	packet := make([]byte, 0, min(int(n), step))
 	for len(packet) < int(n) {
 		if len(packet) == cap(packet) {
 			packet = append(make([]byte, 0, min(int(n), 2*cap(packet))), packet...)
