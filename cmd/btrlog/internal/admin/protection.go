@@ -119,6 +119,13 @@ func (rep *Report) Take(
 	if _, err := client.Nodes(ctx); err != nil {
 		return nil, err
 	}
+	return rep.survey(ctx, c, client, limit, only)
+}
+
+// survey is Take for a caller that bounds the wait itself, and needs no explanation of a failure.
+func (rep *Report) survey(
+	ctx context.Context, c *cli.Connection, client *btrlog.Client, limit time.Duration, only string,
+) (*survey.Survey, error) {
 	cat, err := cli.OpenCatalog(client)
 	if err != nil {
 		return nil, err
@@ -166,7 +173,7 @@ func ProtectionOf(ctx context.Context, c *cli.Connection, client *btrlog.Client,
 	ctx, cancel := context.WithTimeout(ctx, c.Timeout)
 	defer cancel()
 	rep := &Report{path: report.StatusPath + "?log=" + cli.LogID(info)}
-	s, err := rep.Take(ctx, c, client, min(c.Timeout/3, GlanceTimeout), info.Name)
+	s, err := rep.survey(ctx, c, client, min(c.Timeout/3, GlanceTimeout), info.Name)
 	if err != nil || len(s.Logs) == 0 {
 		return nil
 	}

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"os"
 	"runtime/debug"
+	"sync"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -221,19 +222,26 @@ until you adopt it with 'btrlog log replace'.`,
 	}
 	cli.JSONFlag(cmd, &asJSON, "one JSON object")
 	cmd.RunE = c.With(func(ctx context.Context, cmd *cobra.Command, client *btrlog.Client, args []string) error {
-		info, err := client.Info(ctx, args[0])
+		reader, err := client.AcceptingLag().OpenReader(ctx, args[0])
+		if failed := new(btrlog.Error); errors.As(err, &failed) {
+			failed.Op = "info" // the user knows of no reader
+		}
 		if err != nil {
 			return err
 		}
+		info := reader.Info()
 		d := describe(info)
-		assessed := make(chan *survey.Log, 1) // concurrently, so that a silent node costs one wait
-		go func() { assessed <- admin.ProtectionOf(ctx, c, client, &info) }()
-		tail, tailErr := tailOf(ctx, client, args[0])
-		d.Protection = <-assessed
+
+		var registered []btrlog.NodeInfo
+		var nodesErr error
+		var others sync.WaitGroup // so that a silent node or a slow store costs one wait
+		others.Go(func() { d.Protection = admin.ProtectionOf(ctx, c, client, &info) })
+		others.Go(func() { registered, nodesErr = client.Nodes(ctx) })
+		tail, tailErr := reader.Tail(ctx)
+		others.Wait()
 		if tailErr == nil {
 			d.Tail = &tail
 		}
-		registered, nodesErr := client.Nodes(ctx)
 		if nodesErr == nil {
 			d.compare(registered)
 		}
@@ -245,14 +253,6 @@ until you adopt it with 'btrlog log replace'.`,
 		return errors.Join(err, tailErr, nodesErr)
 	})
 	return cmd
-}
-
-func tailOf(ctx context.Context, client *btrlog.Client, name string) (btrlog.LSN, error) {
-	r, err := client.AcceptingLag().OpenReader(ctx, name)
-	if err != nil {
-		return 0, err
-	}
-	return r.Tail(ctx)
 }
 
 // description is the JSON form of a log. A key ends with its unit, if it has one. The generation is
