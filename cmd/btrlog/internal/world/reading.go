@@ -73,6 +73,47 @@ func scan(ctx context.Context, client *btrlog.Client, name string, entries []ent
 	return nil
 }
 
+// undo reads the entries as a rollback does, by a backward scan and then one by one.
+func undo(ctx context.Context, client *btrlog.Client, name string, entries []entry) error {
+	if len(entries) == 0 {
+		return nil
+	}
+	reader, err := client.OpenReader(ctx, name)
+	if err != nil {
+		return err
+	}
+
+	var records []btrlog.Record
+	first, last := btrlog.LSN(entries[0].lsn), btrlog.LSN(entries[len(entries)-1].lsn)
+	for record, err := range reader.CrossingGaps(acceptGap).ScanBackward(ctx, first, last) {
+		if err != nil {
+			return err
+		}
+		record.Data = bytes.Clone(record.Data)
+		records = append(records, record)
+	}
+	rest := entries
+	for _, record := range slices.Backward(records) {
+		if rest, err = match(record, rest); err != nil {
+			return err
+		}
+	}
+	if len(rest) > 0 {
+		return &misreading{entry: rest[0], what: errOmitted}
+	}
+
+	for _, e := range slices.Backward(entries) {
+		data, err := reader.Read(ctx, btrlog.LSN(e.lsn), nil)
+		if err != nil {
+			return err
+		}
+		if !bytes.Equal(data, e.bytes()) {
+			return &misreading{entry: e, what: errOtherBytes}
+		}
+	}
+	return nil
+}
+
 // match compares a reader's next record with the entries that it has yet to get, and returns the
 // rest. The ledger does not know the records that were never acknowledged.
 func match(record btrlog.Record, entries []entry) ([]entry, error) {
@@ -102,7 +143,7 @@ func (w *world) judgeReading(reader string, at place, id protocol.LogID, err err
 	}
 }
 
-// readLog scans all that a region owes of a log.
+// readLog reads all that a region owes of a log, in both directions.
 func readLog(w *world, l line) {
 	u := w.user(l)
 	at := place{w.region(l.word(1)), l.word(2)}
@@ -113,7 +154,12 @@ func readLog(w *world, l line) {
 
 	ctx, cancel := context.WithTimeout(u.process.ctx, userPatience)
 	defer cancel()
-	if err := scan(ctx, u.client, at.name, w.ledger.owed(at.region, record.ID)); err != nil {
+	owed := w.ledger.owed(at.region, record.ID)
+	err := scan(ctx, u.client, at.name, owed)
+	if err == nil {
+		err = undo(ctx, u.client, at.name, owed)
+	}
+	if err != nil {
 		w.note("  %s: %v", u.process.name, err)
 		w.judgeReading(u.process.name, at, record.ID, err)
 	}
