@@ -76,7 +76,8 @@
 //	ErrTrimmed │ object store │  log nodes  │ in flight  │
 //
 // A [Reader] returns only committed records, wherever they are stored. [Writer.Read] also returns
-// records that are still in flight.
+// records that are still in flight. To roll back, call Read for each record, which reads ahead, or
+// [Reader.ScanBackward].
 //
 // # Cost of a record
 //
