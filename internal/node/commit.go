@@ -3,6 +3,7 @@ package node
 import (
 	"time"
 
+	"github.com/btrlog/btrlog/internal/node/proxy"
 	"github.com/btrlog/btrlog/internal/protocol"
 	"github.com/btrlog/btrlog/internal/shard"
 )
@@ -90,7 +91,7 @@ func (t *thread) answer(b *batch, answers shard.Answers, began protocol.Time) (p
 		}
 		o := &b.origins[a.To-1]
 		a.Ack.RetryAfter = o.by.pause(t.index, now)
-		a.Ack.Followed = t.parkedCount > 0 && len(t.parked[a.Ack.Log]) > 0
+		a.Ack.Followed = t.followed(a.Ack.Log)
 		a.Ack.Credit = t.scheduler.creditor.grant(o.by.tenant(), &t.backlog.senders)
 		if o.call != nil {
 			o.call.ack = a.Ack
@@ -100,12 +101,17 @@ func (t *thread) answer(b *batch, answers shard.Answers, began protocol.Time) (p
 			t.outbox.ack(o.remote, &a.Ack)
 		}
 		if t.parkedCount > 0 {
-			t.unpark(a.Ack.Log, a.Ack.CLSN)
+			t.unpark(a.Ack.Log)
 		}
 	}
 	for i := range answers.Replies {
 		r := &answers.Replies[i]
-		t.reply(b.ended, r, &b.origins[r.To-1])
+		o := &b.origins[r.To-1]
+		if *o == (origin{}) {
+			t.pushFeed(now, r)
+		} else {
+			t.reply(b.ended, r, o)
+		}
 	}
 	// End the HTTP calls that got no reply. Their requests were malformed or rolled back.
 	for i := range b.origins {
@@ -136,6 +142,9 @@ func (t *thread) reply(now protocol.Time, r *protocol.ReplyOut, o *origin) {
 			limit = min(limit, maxDatagramReply)
 		}
 		fillDatagram(t.core.View(), r, limit)
+		if m, ok := r.Msg.(*protocol.ReadReply); ok {
+			o.by.Charge(proxy.ReadBytes, payloadBytes(m))
+		}
 		t.outbox.message(o.remote, r.Msg)
 		return
 	}

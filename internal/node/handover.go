@@ -139,6 +139,7 @@ type handoverHost interface {
 	heardOf(protocol.LogID) *heard
 	dropHeard(protocol.LogID)
 	resume(log protocol.LogID, due func(*parkedRead) bool)
+	resubscribe(protocol.LogID)
 	notify(workReport)
 }
 
@@ -184,6 +185,7 @@ func (s *handoverSide) run(core *shard.Core, log protocol.LogID, h *shard.Handov
 	case shard.StepResume:
 		route()
 		s.host.resume(log, func(*parkedRead) bool { return true })
+		s.host.resubscribe(log)
 		s.backlog.thaw()
 		s.balancing.frozen.Store(0)
 		s.host.dropHeard(log)

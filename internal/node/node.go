@@ -389,6 +389,7 @@ func (n *Node) makeThreads() {
 			hold:     n.cfg.holdFunc(),
 			ended:    make(chan struct{}),
 			maxBatch: int(min(maxBatchBytes, n.cfg.SegmentBytes/4))}
+		t.feeds.byLog = make(map[protocol.LogID]*feed)
 		t.hearing.logs = make(map[protocol.LogID]*heard)
 		t.tracer.every = stagetrace.Interval(n.cfg.TraceEvery)
 		t.inbox.maxItems, t.inbox.maxBytes = n.cfg.InboxMessages, n.cfg.InboxBytes

@@ -42,6 +42,7 @@ type packet struct {
 	to     remote
 	buf    []byte // its memory, kept from batch to batch
 	raw    bool   // buf is the packet
+	shared []byte // if not nil, the packet, which other peers get too
 	sealed []byte
 }
 
@@ -126,6 +127,32 @@ func (o *outbox) raw(to remote, data []byte) {
 	k.buf, k.raw = append(k.buf[:0], data...), true
 }
 
+// encode returns a packet with one message for a stream, or nil if it does not fit.
+func (o *outbox) encode(m protocol.Reply) []byte {
+	frame, err := wire.AppendFrame(nil, o.cluster, o.published, m)
+	if err != nil {
+		o.unsent++
+		return nil
+	}
+	return frame[4:] // the stream adds the length itself
+}
+
+// shared adds a result of encode without copying it.
+func (o *outbox) shared(to remote, packet []byte) {
+	if packet != nil {
+		k := o.next(to)
+		k.shared, k.raw = packet, true
+	}
+}
+
+// socketOf returns the socket at which a peer's request has arrived.
+func (o *outbox) socketOf(to remote) *ring.Socket {
+	if port := to.asked.Port(); port != 0 && port != o.port {
+		return o.sockets[port]
+	}
+	return o.socket
+}
+
 // queue passes all packets to the socket, which sends them during the next Wait or Recv. Their
 // memory remains in use until then.
 func (o *outbox) queue() error {
@@ -141,15 +168,21 @@ func (o *outbox) queue() error {
 			k.buf = k.w.Finish()
 		}
 		data := k.buf
+		if k.shared != nil {
+			data, k.shared = k.shared, nil
+		}
 		if by := k.to.by; by != nil {
 			k.sealed = by.channels[o.shard].Seal(k.sealed[:0], nil, data, k.to.to.IsStream(), o.now)
 			data = k.sealed
 		}
-		if port := k.to.asked.Port(); port == 0 || port == o.port {
+		if socket := o.socketOf(k.to); socket == o.socket {
 			o.socket.SendFrom(k.to.asked, k.to.to, data)
 		} else {
+			if k.raw {
+				_ = o.socket.Flush() // acks must not wait for pushes; the next Wait reports an error
+			}
 			o.detour.AddFrom(k.to.asked, k.to.to, data)
-			_, _ = o.sockets[port].SendBatch(o.detour) // it fails only while the node stops
+			_, _ = socket.SendBatch(o.detour) // it fails only while the node stops
 		}
 	}
 	if len(o.open) > 0 {

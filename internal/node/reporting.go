@@ -277,7 +277,7 @@ func (t *thread) Post(q report.Query) {
 // Local implements report.Thread.
 func (t *thread) Local() report.Local {
 	return report.Local{Port: t.port, Counts: t.counts(), Unsent: t.outbox.unsent, Socket: t.socket.Stats(),
-		Parked: t.parkedCount, Waiting: t.backlog.items}
+		Parked: t.parkedCount + t.feeds.subscribers, Waiting: t.backlog.items}
 }
 
 func (t *thread) counts() report.ShardCounts {

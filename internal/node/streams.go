@@ -10,7 +10,6 @@ import (
 	"strconv"
 	"sync"
 	"syscall"
-	"time"
 
 	"github.com/btrlog/btrlog/internal/auth/seal"
 	"github.com/btrlog/btrlog/internal/base/intake"
@@ -26,7 +25,7 @@ const StreamPath = "/btrlog/v1/stream"
 // streamProtocol is the value of the Upgrade header.
 const streamProtocol = "btrlog-stream"
 
-// maxStreams bounds the streams of a node. A client has up to three to each shard.
+// maxStreams bounds the streams of a node. A client has up to four to each shard.
 const maxStreams = 2048
 
 // streamBacklog bounds the replies that wait for one stream, in bytes. It is small, because a
@@ -127,7 +126,7 @@ func (t *thread) leave(slots *intake.Slots) {
 	t.attached.mu.Lock()
 	defer t.attached.mu.Unlock()
 	for a, from := range t.attached.from {
-		if from.by != nil && t.node.security.policy.Load().Admits(from.by.identity, time.Now()) != nil {
+		if !from.by.admitted() {
 			t.socket.Detach(a)
 		}
 		if !t.socket.Alive(a) {

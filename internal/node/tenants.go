@@ -155,10 +155,7 @@ func (t *thread) spend(now time.Duration, m protocol.Request, by *caller) (wait 
 		if m.From == 0 {
 			return 0 // it asks for no records
 		}
-		if by.channels != nil {
-			return b.reads.Take(maxDatagramReply, now)
-		}
-		return b.reads.Take(0, now) // Node.fill charges the bytes
+		return b.reads.Take(0, now) // the reply is charged for its bytes
 	}
 	return b.lookups.Take(1, now) // Fetch too: a takeover must not wait for the tenant's readers
 }

@@ -91,6 +91,7 @@ type thread struct {
 	relief      relief
 	parked      map[protocol.LogID][]parkedRead
 	parkedCount int
+	feeds       feeds
 	handovers   handoverSide
 
 	nextTick, nextRelease protocol.Time
@@ -212,6 +213,7 @@ func (t *thread) turn() error {
 	for _, w := range t.walks {
 		t.walking = w.Advance(now) || t.walking
 	}
+	t.readForFeeds(now)
 	if now, err = t.commit(now, int(t.counters.messages.Load()-before)); err != nil {
 		return err
 	}
@@ -223,7 +225,7 @@ func (t *thread) turn() error {
 			runtime.Gosched()
 		}
 		// A longer sleep would look like a stall; see longestTurn.
-		if _, err := t.socket.Wait(min(time.Duration(t.nextTick-now), tickEvery)); err != nil {
+		if _, err := t.socket.Wait(min(time.Duration(t.feeds.nextPush(t.nextTick)-now), tickEvery)); err != nil {
 			return err
 		}
 	}
@@ -395,6 +397,10 @@ func (t *thread) step(now protocol.Time, m protocol.Request, from origin) {
 
 // apply passes a request to the shard after the gate has admitted it.
 func (t *thread) apply(now protocol.Time, m protocol.Request, from origin) {
+	stepped := t.noteForFeeds(now, m, from)
+	if stepped == nil {
+		return
+	}
 	t.origins = append(t.origins, from)
 	if _, claims := claimedName(m); claims && t.node.security.files != nil {
 		before, _ := t.core.Machine().Promised(m.LogID())
@@ -403,7 +409,7 @@ func (t *thread) apply(now protocol.Time, m protocol.Request, from origin) {
 	if a, ok := m.(*protocol.Activate); ok {
 		defer t.reporter.NoteActivation(now, a)()
 	}
-	t.core.Step(now, protocol.Peer(len(t.origins)), m)
+	t.core.Step(now, protocol.Peer(len(t.origins)), stepped)
 	t.hear(m) // after the step, which may have promised the epoch of m
 }
 
@@ -450,6 +456,7 @@ func (t *thread) tick(now protocol.Time) {
 		t.releaseIdle(now)
 		t.socket.Reap(time.Now())
 		t.leave(t.node.streams)
+		t.feeds.expire(now)
 		t.shrink()
 		for _, w := range t.walks {
 			w.Forget(now)
@@ -493,12 +500,13 @@ func (t *thread) park(log protocol.LogID, from origin) {
 	t.parkedCount++
 }
 
-// unpark requeues the reads that were waiting for the watermark to reach clsn.
-func (t *thread) unpark(log protocol.LogID, clsn protocol.LSN) {
+// unpark requeues the reads whose wait the log's watermark has ended.
+func (t *thread) unpark(log protocol.LogID) {
 	list := t.parked[log]
 	if len(list) == 0 {
 		return
 	}
+	clsn, _ := t.core.Machine().Readable(log)
 	t.resume(log, func(p *parkedRead) bool { return clsn > p.call.waitAbove })
 }
 

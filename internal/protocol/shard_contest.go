@@ -41,6 +41,7 @@ func (s *Shard) Concede(r *Recorded, out *Out) {
 	}
 	s.applyActivation(l, installed, out)
 	l.watermark = installed.B // what lay above it was about the replaced records
+	l.announced = 0
 }
 
 // contestByArchive reports the records in whose place the archive has those of a later epoch.

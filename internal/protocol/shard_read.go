@@ -58,19 +58,23 @@ func (s *Shard) read(from Peer, m *Read, out *Out) {
 		if m.Syncs() {
 			s.sync(l, out)
 		}
-		r.Activated, r.Start, r.CLSN, r.ArchivedThrough = l.activated, l.start, l.watermark, l.archived
+		watermark := l.readable()
+		if m.Raw {
+			watermark = l.watermark // a SyncRequest asks what is durable
+		}
+		r.Activated, r.Start, r.CLSN, r.ArchivedThrough = l.activated, l.start, watermark, l.archived
 		r.Highest, r.HighestLabel = l.stored.highest()
 		r.End = l.end
-		r.Uncommitted, _ = l.stored.extents(l.watermark, MaxExtents)
-		r.Damaged = l.damagedAbove(l.watermark, s.rules) // a reader that counts copies must not treat these as absent
+		r.Uncommitted, _ = l.stored.extents(watermark, MaxExtents)
+		r.Damaged = l.damagedAbove(watermark, s.rules) // a reader that counts copies must not treat these as absent
 		if m.From > 0 {
-			r.Through = min(m.To, l.watermark)
+			r.Through = min(m.To, watermark)
 			if m.Raw {
 				r.Through = min(m.To, MaxLSN)
 			}
 			if m.From <= r.Through {
 				ro.Refs, r.Through = l.refs(m.From, r.Through, 0)
-				r.Damaged = l.damagedAbove(min(m.From-1, l.watermark), s.rules)
+				r.Damaged = l.damagedAbove(min(m.From-1, watermark), s.rules)
 			}
 		}
 	}

@@ -15,6 +15,7 @@ type nodeLog struct {
 	activated Epoch
 	start     LSN
 	watermark LSN // the stored copies up to here are committed; see committed
+	announced LSN // a watermark that only reads use, and that is not stored; see Shard.Announce
 	archived  LSN
 	sealed    LSN // last LSN of a segment that was cut by age or close, under the activated epoch
 	dropped   LSN // copies up to here are archived and were deleted locally
@@ -330,6 +331,7 @@ func (s *Shard) applyActivation(l *nodeLog, m *Activate, out *Out) {
 	l.contested = 0
 	l.dropEmptied(out)
 	l.activated, l.start = m.Epoch, m.Start
+	l.announced = 0 // it vouched for the copies of another epoch (H9)
 	s.setLeft(l, false)
 	l.history = append(History(nil), m.History...)
 	l.settings = m.Settings
