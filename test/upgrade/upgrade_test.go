@@ -44,11 +44,11 @@ func TestUpgradeAndRollBackUnderLoad(t *testing.T) {
 	}
 
 	t.Log("nodes to this checkout, under load of the release")
-	c.underLoad(old, "upgrade", func() { c.replaceNodes(current) })
+	c.underLoad(old, "upgrade", func() { c.replaceNodes(current) }, current)
 	c.readBack(old)
 
 	t.Log("nodes back to the release, under load of this checkout")
-	c.underLoad(current, "way back", func() { c.replaceNodes(old) })
+	c.underLoad(current, "way back", func() { c.replaceNodes(old) }, old)
 	c.readBack(old)
 	c.readBack(current)
 
@@ -181,10 +181,13 @@ func (c *cluster) takeTurns() {
 }
 
 // underLoad runs work beside a writer of about 2000 lines a second, and a reader that follows the
-// log from its beginning.
-func (c *cluster) underLoad(program, phase string, work func()) {
+// log from its beginning. Each of the other programs follows it too.
+func (c *cluster) underLoad(program, phase string, work func(), others ...string) {
 	writer := c.start(program, "log append --json steady")
-	follower := c.start(program, "log follow --from 1 --lines steady")
+	var followers []client
+	for _, p := range append(others, program) {
+		followers = append(followers, c.start(p, "log follow --from 1 --lines steady"))
+	}
 	var fed strings.Builder
 	stop := make(chan struct{})
 	stopped := make(chan error, 1)
@@ -207,11 +210,13 @@ func (c *cluster) underLoad(program, phase string, work func()) {
 	close(stop)
 	check(c.t, <-stopped)
 	c.committed(writer, "steady", fed.String())
-	check(c.t, follower.Await(c.t.Context(), "the reader under load to get all", func() bool {
-		return len(follower.Stdout()) >= len(c.want["steady"])
-	}))
-	check(c.t, follower.Stop())
-	c.same("the reader under load", "steady", follower.Stdout())
+	for _, follower := range followers {
+		check(c.t, follower.Await(c.t.Context(), "the reader under load to get all", func() bool {
+			return len(follower.Stdout()) >= len(c.want["steady"])
+		}))
+		check(c.t, follower.Stop())
+		c.same("the reader under load", "steady", follower.Stdout())
+	}
 }
 
 // readBack compares the logs with what was appended, and verifies all archived objects.

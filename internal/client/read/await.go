@@ -16,7 +16,8 @@ func (r *Reader) Await(ctx context.Context, lsn protocol.LSN) (protocol.LSN, err
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	defer context.AfterFunc(r.client.Ctx, func() { cancel(failure.ErrClosed) })()
-	p := pollState{reader: r, pause: minPoll}
+	p := follower{reader: r, pause: minPoll}
+	defer p.unsubscribe()
 	nowhere := newSink(func(chunk) bool { return true })
 	for next := lsn; next == lsn && r.Committed() < lsn; {
 		var err error
@@ -25,6 +26,7 @@ func (r *Reader) Await(ctx context.Context, lsn protocol.LSN) (protocol.LSN, err
 			r.awaited.Store(&now)
 		}
 		if !r.awaitedLong() {
+			p.claimed, p.omitted = 0, 0
 			next, err = p.wait(ctx, lsn, nowhere)
 		}
 		switch {

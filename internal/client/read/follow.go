@@ -3,10 +3,12 @@ package read
 import (
 	"context"
 	"iter"
+	"math"
 	"time"
 
 	"github.com/btrlog/btrlog/internal/base/retry"
 	"github.com/btrlog/btrlog/internal/client/failure"
+	"github.com/btrlog/btrlog/internal/network/transport"
 	"github.com/btrlog/btrlog/internal/protocol"
 )
 
@@ -15,6 +17,9 @@ func (r *Reader) Follow(ctx context.Context, from protocol.LSN) iter.Seq2[Record
 	return r.decrypted(ctx, r.followStored(ctx, from))
 }
 
+// followStored takes turns between reading as a scan does, and waiting for one node. Only the reads
+// deal with trims, the archive, losses and refusals. A wait passes on what its node sends, and ends
+// when there is anything else to do.
 func (r *Reader) followStored(ctx context.Context, from protocol.LSN) iter.Seq2[Record, error] {
 	return r.stream(ctx, func(ctx context.Context, out *sink) error {
 		const op = "follow"
@@ -22,15 +27,23 @@ func (r *Reader) followStored(ctx context.Context, from protocol.LSN) iter.Seq2[
 		if err != nil {
 			return err
 		}
-		p := pollState{reader: r, pause: minPoll, more: chunkRecords - 1}
+		p := follower{reader: r, pause: minPoll, more: chunkRecords - 1}
+		defer p.unsubscribe()
+		// The first reads may turn to a node that has heard of the last commit sooner, which is one
+		// that has followers already. So the first wait goes back, or all would gather there.
+		home, settled := r.preferred(math.MaxInt), false
 		movedAt := time.Now() // when a record last came, or was looked for by a count
 		for ctx.Err() == nil {
 			if time.Since(movedAt) >= countAfter {
 				r.countUnannounced(ctx, next)
 				movedAt = time.Now()
 			}
-			at := next
-			next, err = r.produce(ctx, op, next, protocol.MaxLSN, out)
+			at, to := next, protocol.MaxLSN
+			if p.omitted >= next {
+				to = p.omitted
+			}
+			p.omitted = 0
+			next, err = r.produce(ctx, op, next, to, out)
 			if err != nil {
 				if !followerOutlasts(err) {
 					return err
@@ -44,8 +57,12 @@ func (r *Reader) followStored(ctx context.Context, from protocol.LSN) iter.Seq2[
 			if next > at {
 				p.progress()
 			}
+			if !settled && next > at {
+				r.SetPreferred(home)
+			}
+			settled = true
 			// Stay with one node for as long as it delivers new records.
-			for before := next - 1; before < next; {
+			for before := next - 1; before < next && p.omitted < next; {
 				before = next
 				if next, err = p.wait(ctx, next, out); err != nil {
 					return err
@@ -72,26 +89,28 @@ const (
 	maxPoll = 100 * time.Millisecond
 	// countAfter is how long a follower waits for a record before it counts the record's copies.
 	countAfter = time.Second
-	// holdTimeout is longer than any node holds a long poll.
-	holdTimeout = 5 * time.Second
 	// reloadInterval is how often an idle follower rereads the metadata, in case the log has moved
 	// to other nodes.
 	reloadInterval = 2 * time.Second
 )
 
-// pollState tracks the back-off and outage state of one Follow call.
-type pollState struct {
+// follower is the state of one call of Follow or Await.
+type follower struct {
 	reader   *Reader
 	pause    time.Duration // delay before the next poll if the node replies immediately
-	more     protocol.LSN  // records to ask for, behind the next one
+	more     protocol.LSN  // records to ask for, behind the next one; zero for Await
 	claimed  protocol.LSN  // the watermark in the last reply, which no other node has confirmed
 	unopened retry.Backoff // between the reads of the metadata while the log has no nodes
 	inOutage bool
 	refresh  *refresh  // nil once its result has been seen
 	failedAt time.Time // when the last refresh failed; zero if it succeeded
+
+	subscription *transport.Subscription // nil while the follower polls
+	pushes       []*protocol.ReadReply   // the last ones taken from it
+	omitted      protocol.LSN            // the node will push no record up to here
 }
 
-func (p *pollState) progress() {
+func (p *follower) progress() {
 	p.pause = minPoll
 	if p.inOutage {
 		p.inOutage = false
@@ -99,7 +118,7 @@ func (p *pollState) progress() {
 	}
 }
 
-func (p *pollState) outage(ctx context.Context, err error) {
+func (p *follower) outage(ctx context.Context, err error) {
 	if !p.inOutage {
 		p.inOutage = true
 		p.reader.client.Log.Warn("btrlog: follower waits for the cluster", "log", p.reader.name, "error", err)
@@ -107,9 +126,9 @@ func (p *pollState) outage(ctx context.Context, err error) {
 	_ = retry.Sleep(ctx, maxPoll) // the caller checks ctx
 }
 
-// wait long-polls one node for records starting at the LSN "next". It sends any records to the sink
-// and returns the next LSN to read.
-func (p *pollState) wait(ctx context.Context, next protocol.LSN, out *sink) (protocol.LSN, error) {
+// wait waits about a second for one node to send records starting at the LSN "next". It sends any
+// records to the sink and returns the next LSN to read.
+func (p *follower) wait(ctx context.Context, next protocol.LSN, out *sink) (protocol.LSN, error) {
 	r := p.reader
 	if r.archiveOnly {
 		_ = retry.Sleep(ctx, reloadInterval) // the caller checks ctx
@@ -118,46 +137,51 @@ func (p *pollState) wait(ctx context.Context, next protocol.LSN, out *sink) (pro
 	if err := p.watchMetadata(); err != nil {
 		return next, err
 	}
-	v := r.View()
-	if len(v.Ensemble) == 0 { // no node can hold a poll for a log that was never opened
+	e := r.View().Ensemble
+	if len(e) == 0 { // there is no node to wait for, because the log was never opened
 		p.unopened.First, p.unopened.Longest = maxPoll, reloadInterval
 		_ = retry.Sleep(ctx, p.unopened.Next()) // the caller checks ctx, and rereads the metadata
 		return next, nil
 	}
-	poll, cancel := context.WithCancel(ctx)
-	defer cancel()
+	waiting, giveUp := context.WithCancel(ctx)
+	defer giveUp()
 	if p.refresh != nil {
-		defer context.AfterFunc(p.refresh.news, cancel)()
+		defer context.AfterFunc(p.refresh.news, giveUp)()
 	}
-	i := r.preferred(len(v.Ensemble))
-	begin := time.Now()
-	defer r.callWitness(poll, v.Ensemble, i, next, cancel).Stop()
-	read := protocol.Read{Log: r.id, From: next, To: next + p.more, MaxBytes: chunkBytes}
-	read.WaitFor(next)
-	reply := r.ask(poll, v.Ensemble, i, read, holdTimeout)
-	if poll.Err() != nil && ctx.Err() == nil && reply == nil {
-		return next, p.watchMetadata()
+	w := watch{ctx: waiting, giveUp: giveUp, members: e, member: r.preferred(len(e))}
+	var err error
+	if p.subscribe(r.source(e[w.member]), next) {
+		next, err = p.listen(ctx, w, next, out)
+	} else {
+		next, err = p.poll(ctx, w, next, out)
 	}
-	cancel() // the witness is not needed while the consumer is slow
-	if reply != nil {
-		p.claimed = reply.CLSN
+	if err == nil && p.refresh != nil && p.refresh.news.Err() != nil && ctx.Err() == nil {
+		err = p.watchMetadata()
 	}
-	f, ok := r.acceptReply(reply, next, nil)
-	if ok && len(f.records) > 0 {
-		p.progress()
-		if !out.put(chunk{records: r.records(f.records)}) {
-			return next, context.Cause(ctx)
-		}
-		return next + protocol.LSN(len(f.records)), nil
+	return next, err
+}
+
+// watch is one wait for a member of the ensemble.
+type watch struct {
+	ctx     context.Context // ends if the member is late, or the metadata has changed
+	giveUp  func()
+	members protocol.Ensemble
+	member  int
+}
+
+// pass sends a reply's records from the LSN "next" on to the sink, and returns the next LSN.
+func (p *follower) pass(
+	ctx context.Context, reply *protocol.ReadReply, next protocol.LSN, out *sink,
+) (protocol.LSN, error) {
+	r := p.reader
+	p.claimed = reply.CLSN
+	f, _ := r.acceptReply(reply, next, nil)
+	if len(f.records) == 0 {
+		return next, nil
 	}
-	if !ok && reply == nil {
-		r.SetPreferred(i + 1)
+	p.progress()
+	if !out.put(chunk{records: r.records(f.records)}) {
+		return next, context.Cause(ctx)
 	}
-	// The next call to produce asks the other nodes. Back off if this node replied immediately, to
-	// avoid a busy loop.
-	if time.Since(begin) < p.pause {
-		_ = retry.Sleep(ctx, p.pause)
-		p.pause = min(2*p.pause, maxPoll)
-	}
-	return next, nil
+	return next + protocol.LSN(len(f.records)), nil
 }

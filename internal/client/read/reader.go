@@ -57,6 +57,7 @@ type Reader struct {
 	anyLost   atomic.Bool // the metadata lists lost ranges
 	busy      bool        // the latest reply reported overload
 	overQuota error       // see takeRefusal
+	sources   sources
 
 	trimMark   protocol.Mark // from the same metadata as the trim point in merge
 	archiveEnd protocol.LSN  // the highest result of archiveTail
@@ -137,7 +138,8 @@ func New(ctx context.Context, c *conn.Conn, rec *meta.LogRecord) (*Reader, error
 		listing: protocol.Listing{Lag: protocol.Time(c.ListingLag())}}
 	r.cache, r.lease.began = c.Records.Cache(rec.Name), c.Now()
 	r.keyErr, r.decrypter = c.CheckKeys(rec), c.Decrypter(rec.ID)
-	r.prefer = int(uint64(r.id) % protocol.MaxEnsemble) // readers of different logs begin at different nodes
+	// Readers of different logs, and those of different clients, begin at different nodes.
+	r.prefer = int(uint16(r.id) + uint16(c.Transport.Spread()))
 	if err := r.adopt(ctx, rec); err != nil {
 		return nil, err
 	}
@@ -322,6 +324,11 @@ func (r *Reader) round(
 			return fetchResult{}, nil, err
 		}
 		return fetchResult{}, nil, nil
+	}
+	if from == to || maxBytes == 1 {
+		if f, ok := r.acceptReply(r.askQuickly(ctx, v.Ensemble, from), from, miss); ok {
+			return f, nil, nil
+		}
 	}
 	q := r.inquire(ctx, v.Ensemble, protocol.Read{Log: r.id, From: from, To: to, MaxBytes: maxBytes}, limit)
 	var f fetchResult

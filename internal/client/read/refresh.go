@@ -85,7 +85,7 @@ func (r *Reader) tryReload(ctx context.Context) error {
 
 // watchMetadata starts a refresh if one is due, and never waits for it. It returns the error of an
 // earlier refresh, unless that was an outage.
-func (p *pollState) watchMetadata() error {
+func (p *follower) watchMetadata() error {
 	r := p.reader
 	if p.refresh != nil {
 		select {

@@ -9,25 +9,24 @@ import (
 	"github.com/btrlog/btrlog/internal/protocol"
 )
 
-// A node that hangs looks to a long poll like a log that is idle. So a follower whose poll stays
-// open also polls a second node, the witness, for the watermark alone. A second poll for the
-// records would carry all records of a slow log twice.
+// A node that hangs looks to a follower like a log that is idle. So a follower that has heard
+// nothing for a moment also waits at a second node, the witness, for the watermark alone. Asking
+// that one for the records too would carry all records of a slow log twice.
 
-// callWitness watches a poll of member i for LSN next, which ctx belongs to. It calls giveUp if
-// another member has reported that LSN as committed, and member i is late.
-func (r *Reader) callWitness(
-	ctx context.Context, e protocol.Ensemble, i int, next protocol.LSN, giveUp func(),
-) *time.Timer {
-	watch := func() {
-		j := witnessOf(e, i)
+// callWitness starts to look out for LSN next, until the watch ends or the result is called. It
+// gives the watch up if another member has reported that LSN as committed, and the watched member
+// is late. The reader then prefers that other member.
+func (r *Reader) callWitness(w watch, next protocol.LSN) (dismiss context.CancelFunc) {
+	ctx, dismiss := context.WithCancel(w.ctx)
+	r.client.Transport.Go(func() {
+		e, i := w.members, w.member
 		pauses := retry.Backoff{First: minHedge, Longest: maxPoll}
-		poll := protocol.Read{Log: r.id}
-		poll.WaitFor(next)
-		for j != i {
-			reply := r.ask(ctx, e, j, poll, conn.AskTimeout)
+		for j := witnessOf(e, i); j != i; {
+			reply := r.awaitWatermark(ctx, e, j, next)
 			if reply != nil && reply.CLSN >= next {
 				if retry.Sleep(ctx, r.patience()) == nil {
-					giveUp()
+					r.SetPreferred(j)
+					w.giveUp()
 				}
 				return
 			}
@@ -40,8 +39,41 @@ func (r *Reader) callWitness(
 				}
 			}
 		}
+	})
+	return dismiss
+}
+
+// awaitWatermark returns the state of member j once its watermark has reached x, or after about a
+// second. It returns nil if that member sends nothing usable.
+func (r *Reader) awaitWatermark(
+	ctx context.Context, e protocol.Ensemble, j int, x protocol.LSN,
+) (state *protocol.ReadReply) {
+	s := r.source(e[j]).Subscribe(x)
+	if s == nil {
+		poll := protocol.Read{Log: r.id}
+		poll.WaitFor(x)
+		return r.ask(ctx, e, j, poll, conn.AskTimeout)
 	}
-	return time.AfterFunc(minHedge, func() { r.client.Transport.Go(watch) })
+	defer s.Close()
+	timer := time.NewTimer(listenFor)
+	defer timer.Stop()
+	for accepted := true; accepted && (state == nil || state.CLSN < x); {
+		select {
+		case <-ctx.Done():
+			return state
+		case <-timer.C:
+			return state
+		case <-s.Ready():
+		}
+		var pushes []*protocol.ReadReply
+		pushes, accepted = s.Take(nil)
+		for _, push := range pushes {
+			if r.observe(e[j], push) {
+				state = push
+			}
+		}
+	}
+	return state
 }
 
 // witnessOf returns the member that is least likely to hang together with member i. That is i

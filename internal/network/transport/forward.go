@@ -39,14 +39,14 @@ func (t *Transport) ZoneBytes() map[string]uint64 {
 
 // target returns the target of a direct message.
 func (p *Peer) target(at *location, keys *seal.Channels, again bool) target {
-	return target{p.address(at), keys, p.Incarnation, again, p.hop()}
+	return target{p.address(at), keys, p.Incarnation, again, p.endpoint.transport.hop(p.Node)}
 }
 
-func (p *Peer) hop() hop {
-	if p.endpoint.transport.cfg.Zone == "" {
+func (t *Transport) hop(n *Node) hop {
+	if t.cfg.Zone == "" {
 		return hop{}
 	}
-	return hop{node: p.Node}
+	return hop{node: n}
 }
 
 func (h *hop) peers() int {

@@ -52,6 +52,8 @@ type lane struct {
 	// streamed.go describes the other two.
 	bundles, light, bulk stream
 	bundleSent           atomic.Int64 // time of the first bundle since that stream's last reply, or 0
+	// Records for readers have a stream of their own, so that acks never queue behind them.
+	reads stream
 }
 
 // sent counts one send. The log argument is zero if the send carried messages of several logs.

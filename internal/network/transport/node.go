@@ -33,6 +33,8 @@ type Node struct {
 	session  nodeSession
 	budget   budget
 
+	datagramReads, streamedReads readPath
+
 	postedBytes    atomic.Int64 // in the HTTP queues of all peers
 	postedMessages atomic.Int64
 	delay          atomic.Int64 // see noteDelay

@@ -28,6 +28,7 @@ import (
 type receiver struct {
 	waiting                     atomic.Int32  // goroutines that wait for replies without holding the role
 	patient                     atomic.Int32  // those of them that wait for room
+	listening                   atomic.Int32  // those of them that are subscriptions
 	callerSeen                  atomic.Int64  // when a caller last asked for the role, or is expected to
 	wake                        chan struct{} // ends the standby
 	unreadable, unauthenticated atomic.Uint64
@@ -201,13 +202,22 @@ func (t *Transport) asReceiver(done func() bool, receive func(limit protocol.Tim
 func (t *Transport) sleep(limit protocol.Time) error {
 	timeout := min(t.timers.beginSleep(t.Now()), time.Duration(limit))
 	var err error
-	if patient := t.receiver.patient.Load(); patient > 0 && patient >= t.receiver.waiting.Load() {
+	if t.dozes() {
 		_, err = t.socket.Doze(timeout)
 	} else {
 		_, err = t.socket.Wait(timeout)
 	}
 	t.timers.sleepsUntil.Store(0)
 	return err
+}
+
+// dozes reports whether the receiver should wait through Go's poller, because no commit waits for
+// it. A thread that blocks in the kernel keeps its processor until Go's monitor takes that away, so
+// the followers of many clients in one program would have to take turns.
+func (t *Transport) dozes() bool {
+	r := &t.receiver
+	patient, listening := r.patient.Load(), r.listening.Load()
+	return patient+listening >= r.waiting.Load() && (patient > 0 || listening > 0 && t.routes.empty())
 }
 
 // receive processes the packets that have arrived. The caller holds the role.
@@ -281,6 +291,12 @@ func (t *Transport) dispatch(now protocol.Time, packet *ring.Packet) {
 		if foreign && (r.reader.Ack(&r.ack) != nil || r.ack.Status != protocol.StatusWrongIncarnation) {
 			r.unauthenticated.Add(1)
 			return
+		}
+		if r.reader.Kind() == protocol.KindReadReply {
+			if !t.readers.deliver(now, packet.From, &r.reader) {
+				r.unreadable.Add(1)
+			}
+			continue
 		}
 		endpoints := t.routes.get(r.reader.Log())
 		if len(endpoints) > 0 && !r.apply(now, h, endpoints) {

@@ -28,7 +28,7 @@ import (
 )
 
 // A client with credentials seals every packet with the keys of a session. It has one session for
-// each node that it writes to. The client sets up a new session before the old one ends, and uses a
+// each node that it sends to. The client sets up a new session before the old one ends, and uses a
 // new TLS connection for each set-up. While a node has no session, its messages go by HTTP, so no
 // append has to wait for a session.
 
@@ -118,20 +118,24 @@ func (t *sessionTable) publish(now protocol.Time) {
 // has no credentials. The boolean result is false if a session is needed but missing. In that case,
 // a new session is being set up in the background.
 func (p *Peer) keys(now protocol.Time, at *location) (*seal.Channels, bool) {
-	t := p.endpoint.transport
+	port := uint16(0)
+	if l := p.lane.Load(); l != nil {
+		port = l.port
+	}
+	return p.endpoint.transport.keys(now, p.Node, at, port)
+}
+
+// keys is like Peer.keys for the shard at a port. An unknown port stands for the well-known one.
+func (t *Transport) keys(now protocol.Time, n *Node, at *location, port uint16) (*seal.Channels, bool) {
 	if t.cfg.Credentials == nil {
 		return nil, true
 	}
-	s := p.Node.session.current.Load()
+	s := n.session.current.Load()
 	if s == nil || now >= s.expires || s.Incarnation != at.incarnation || s.http != at.http {
-		t.renew(p.Node, s)
+		t.renew(n, s)
 		return nil, false
 	}
-	shard := 0
-	if l := p.lane.Load(); l != nil {
-		shard = max(0, slices.Index(s.Ports, l.port))
-	}
-	return &s.channels[shard], true
+	return &s.channels[max(0, slices.Index(s.Ports, port))], true
 }
 
 // renew replaces the old session, which may be nil, in the background.
@@ -293,7 +297,7 @@ func (t *Transport) keepSessions() {
 			case s == nil:
 			case now >= s.expires:
 				n.session.current.CompareAndSwap(s, nil)
-			case (now >= s.renew || s.material != m) && !t.routes.empty():
+			case (now >= s.renew || s.material != m) && (!t.routes.empty() || t.readers.subscribed()):
 				t.renew(n, s)
 			}
 		}

@@ -8,7 +8,8 @@
 //	   └─── Endpoint ◄── receiver ◄─────────────────────────────┘
 //
 // A Handler is either a writer or an operation that is opening a log. An Endpoint connects the
-// handler to the receiver. The handler has one Peer for each node of its log.
+// handler to the receiver. The handler has one Peer for each node of its log. A reader has a
+// Source for each node instead.
 //
 // The transport may drop, delay, duplicate or reorder any message. The protocol retransmits, so
 // safety never depends on this package. Handlers fill an Outbox under their own lock and send the
@@ -81,6 +82,9 @@ type Transport struct {
 	queue    roomQueue
 	receiver receiver
 	forwards forwardCounts
+
+	readers    readerTable
+	smallReads smallReads
 }
 
 // New returns a Transport. Only its HTTP requests work at first; everything else requires a call to
@@ -88,6 +92,7 @@ type Transport struct {
 func New(ctx context.Context, cfg Config) *Transport {
 	t := &Transport{cfg: cfg, ctx: ctx, began: time.Now()}
 	t.receiver.wake = make(chan struct{}, 1)
+	t.readers.init()
 	t.deferred.timer = timer{index: -1, fire: t.flushAll}
 	t.queue.timer = timer{index: -1, fire: t.serveQueue}
 	t.dialer = &httpstore.Dialer{Through: hostnet.Dial(cfg.Network)}

@@ -15,7 +15,7 @@ import (
 // A fault may keep a reader from a log, but never excuses what the reader gets. So an error may be
 // retried, while a wrong byte or an omitted record fails the run at once.
 
-// followTime limits a follower, because its polls make the long waits of a script slow.
+// followTime limits a follower, because its requests make the long waits of a script slow.
 const followTime = time.Minute
 
 var (
