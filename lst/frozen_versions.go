@@ -85,13 +85,7 @@ func (st *stream) frozenCopy(view uint64) *streamOld {
 			runtime.Gosched()
 			continue
 		}
-		c.trim.Store(st.trim.Load())
-		c.low.Store(st.low.Load())
-		c.gap.Store(st.gap.Load())
-		c.holes.Store(st.holes.Load())
-		c.eof.Store(st.eof.Load())
-		c.bytes.Store(st.bytes.Load())
-		c.leaves.Store(st.leaves.Load())
+		c.copyState(st)
 		if st.ver.Load() == ver {
 			return o
 		}

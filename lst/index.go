@@ -21,6 +21,7 @@ type index struct {
 	files    *fileSet
 	cache    *tailCache
 	attached bool                          // belongs to a Reader, so a writer may drop the files
+	derived  bool                          // byID lacks the streams shared with older indexes; see derivation
 	lock     sync.Locker                   // excludes the writer; readers take it for cold state only
 	cold     atomic.Pointer[coldState]     // the part that is not loaded yet after a restart
 	closed   *atomic.Bool                  // shared by all indexes of a Reader
@@ -47,7 +48,7 @@ type index struct {
 	sealedSlab   []sealedLeaf
 	cached       []*sealedLeaf // leaves whose slots are in memory, oldest first
 	cachedBytes  int
-	loaded       loadedLeaves
+	loaded       *loadedLeaves
 	broken       error // a record could not be indexed, because its leaf is damaged
 	damage       error // first index damage found by a trim; the segment stays pinned
 }
@@ -59,6 +60,7 @@ type sealItem struct {
 
 func newIndex(files *fileSet, cache *tailCache) *index {
 	x := &index{files: files, cache: cache, live: map[uint32]*segLive{}, lock: &sync.Mutex{}, closed: new(atomic.Bool)}
+	x.loaded = new(loadedLeaves)
 	bell := make(chan struct{})
 	x.wakeup.Store(&bell)
 	return x
@@ -85,6 +87,15 @@ func (x *index) liveDrop(seg uint32) {
 	if x.liveSeg == seg {
 		x.liveLast = nil
 	}
+}
+
+// find returns the stream with this id, or nil. It loads nothing.
+func (x *index) find(id *StreamID) *stream {
+	st := x.byID.get(id)
+	if st == nil && x.derived {
+		return x.streams.get(id[:])
+	}
+	return st
 }
 
 func (x *index) stream(id StreamID) *stream {

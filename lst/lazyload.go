@@ -323,7 +323,7 @@ func (x *index) streamOf(id StreamID) (*stream, error) {
 	}
 	c := x.cold.Load()
 	if c == nil {
-		return x.byID.get(&id), nil // loading may have finished since the first lookup
+		return x.find(&id), nil // loading may have finished since the first lookup
 	}
 	return c.stream(id)
 }
@@ -422,6 +422,7 @@ func (r *recovery) readRoot(at pos) (*rootInfo, error) {
 		return nil, r.corrupt(at, err.Error())
 	}
 	root.claim, root.length, root.next = h.claim, frameHeadBytes+int(h.length), h.stamp&stampNext != 0
+	root.crc = h.crc
 	return root, nil
 }
 

@@ -473,6 +473,11 @@ func (m *modelRun) one() {
 }
 
 func runModel(t *testing.T, seed uint64, steps int, sum *modelTotals) *modelRun {
+	return runModelWith(t, seed, steps, sum, func(*modelRun) {})
+}
+
+// runModelWith is like runModel, and calls a function after each step.
+func runModelWith(t *testing.T, seed uint64, steps int, sum *modelTotals, after func(*modelRun)) *modelRun {
 	r := rand.New(rand.NewPCG(seed, 77))
 	m := &modelRun{t: t, r: r, clock: time.Unix(1_700_000_000, 0)}
 	rnd := rand.New(rand.NewPCG(seed, 78))
@@ -518,6 +523,7 @@ func runModel(t *testing.T, seed uint64, steps int, sum *modelTotals) *modelRun 
 			m.open()
 		}
 		m.compareCounters(m.s.View())
+		after(m)
 		if m.step%16 == 0 {
 			if m.s.index.cold.Load() != nil && r.IntN(2) == 0 {
 				if d := m.h.latest.differsNamed(m.s.View()); d != "" {

@@ -20,6 +20,7 @@ type Reader struct {
 	options Options
 	fixed   bool       // stays at one snapshot
 	mu      sync.Mutex // one Refresh at a time
+	trail   *trail     // nil if the next Refresh must load the store anew; guarded by mu
 	closed  atomic.Bool
 	index   atomic.Pointer[index]
 	report  atomic.Pointer[RecoveryReport]
@@ -59,6 +60,12 @@ func readerAttempts(fsys vfs.FS, dir string) iter.Seq[bool] {
 }
 
 // Refresh advances the Reader to the newest state of the store. Existing views keep the old state.
+//
+// Refresh normally reads only what was written since the last call. It loads the whole index, as
+// OpenReadOnly does, if the Reader is far behind, if the directory is a copy, after damage or a
+// salvage, and at most once in a million operations to free memory. It does not read older data
+// again, so damage there shows only when a view reads it. If damage has left more than 64 KiB of
+// zeros in place of the next commit, Refresh may take up to a second to report it.
 func (r *Reader) Refresh() error {
 	if r.fixed {
 		return fmt.Errorf("%w: this reader stays at snapshot %d", ErrInvalid, r.report.Load().Snapshot)
@@ -68,6 +75,15 @@ func (r *Reader) Refresh() error {
 	if r.closed.Load() {
 		return ErrClosed
 	}
+	if r.trail != nil && r.follow(r.trail) == nil {
+		return nil
+	}
+	r.trail = nil
+	return r.load() // if following has failed for a lasting reason, this reports it
+}
+
+// load runs a full recovery. Caller holds mu.
+func (r *Reader) load() error {
 	var err error
 	for range readerAttempts(r.options.FS, r.dir) {
 		ix := newIndex(newFileSet(r.options.FS, r.dir, r.options.MaxOpenFiles), nil)
@@ -81,6 +97,7 @@ func (r *Reader) Refresh() error {
 				old.files.closeAll()
 			}
 			r.report.Store(rep)
+			r.trail = newTrail(rec, start)
 			return nil
 		}
 		ix.files.closeAll()
@@ -98,8 +115,8 @@ func (r *Reader) Refresh() error {
 // View returns a view of the state at the last Refresh.
 func (r *Reader) View() View { return View{index: r.index.Load()} }
 
-// Report returns the recovery report of the last Refresh. Unlike Open, Refresh never removes files
-// during recovery.
+// Report returns the recovery report of the last Refresh. Its counts of records and bytes cover
+// only what that call has read. Unlike Open, Refresh never removes files during recovery.
 func (r *Reader) Report() RecoveryReport { return *r.report.Load() }
 
 // Close closes the Reader's files. All of its views then fail with ErrClosed, including views from

@@ -73,6 +73,10 @@ type recovery struct {
 	gap          *gap   // of a copy; see hideGap
 	gapSearch    int64  // the bytes that hideGap has read
 	keepsGap     bool   // Options.Salvage: a gap counts as damage, so that the frames behind it are kept
+
+	lastFrame frameMark // the last one that the scan has found
+	following bool      // a Reader continues its last scan; see readonly_follow.go
+	narrow    bool      // check only cleanWindow after the end
 }
 
 type recSegment struct {
@@ -248,12 +252,25 @@ func (r *recovery) walk(
 	w := &frameReader{f: f, size: limit, win: r.buf[:0]}
 	defer func() { r.buf = w.win }()
 	block := int64(s.head.block)
+	skipped := int64(0) // where the padding before off begins
 	for off < limit {
 		h, body, ok, err := w.frame(off, limit, s.number, s.head.salt)
 		if err != nil {
 			return off, err
 		}
+		if ok && skipped != 0 && r.readOnly {
+			// A read beside a write may have shown zeros in place of that write's last frames.
+			_, padding, err := r.zeros(f, skipped, skipped+1)
+			if err != nil {
+				return off, err
+			}
+			if !padding {
+				off, skipped, w.win = skipped, 0, w.win[:0]
+				continue
+			}
+		}
 		if ok {
+			skipped = 0
 			r.report.ReplayedBytes += frameHeadBytes + int64(len(body))
 			if err := fn(h, body, mkpos(s.number, off)); err != nil {
 				return off, err
@@ -274,17 +291,13 @@ func (r *recovery) walk(
 				return off, nil
 			}
 		}
-		off = next
+		skipped, off = off, next
 	}
 	return off, nil
 }
 
 // findEnd performs steps 2 and 3. It starts from root, or from the last segment's link if root is
 // nil.
-//
-// It scans one segment at a time. The link of the following segment gives the offset at which the
-// frames must end. If the scan reaches that offset, it continues in the following segment.
-// Otherwise the log ends here, and classifyEnd decides whether that end is acceptable.
 func (r *recovery) findEnd(root *rootInfo) error {
 	start := r.last.claim
 	r.claimed = 0
@@ -309,13 +322,29 @@ func (r *recovery) findEnd(root *rootInfo) error {
 	if start.seg() < first {
 		start = mkpos(first, 0)
 	}
+	r.nextIn, r.lastFrame = 0, frameMark{}
+	if r.closeRootEnd != 0 {
+		r.lastFrame = frameMark{root.at, uint32(root.length - frameHeadBytes), root.crc}
+		if root.next {
+			r.nextIn = root.at.seg()
+		}
+	}
+	return r.scanFrom(start)
+}
+
+// scanFrom collects the operations from a position to the end of the log.
+//
+// It scans one segment at a time. The link of the following segment gives the offset at which the
+// frames must end. If the scan reaches that offset, it continues in the following segment.
+// Otherwise the log ends here, and classifyEnd decides whether that end is acceptable.
+func (r *recovery) scanFrom(start pos) error {
 	r.from, r.framesEnd = start, start
 	r.ops.reset()
-	r.nextIn = 0
-	if r.closeRootEnd != 0 && root.next {
-		r.nextIn = root.at.seg()
-	}
 	note := func(h frameHead, body []byte, at pos) error {
+		if r.following && r.report.ReplayedBytes > followBytes {
+			return errReload
+		}
+		r.lastFrame = frameMark{at, h.length, h.crc}
 		r.claimed, r.framesEnd = max(r.claimed, h.claim), at+frameHeadBytes+pos(h.length)
 		if h.stamp&stampNext != 0 {
 			r.nextIn = at.seg()
@@ -391,6 +420,9 @@ func (r *recovery) classifyEnd(s *recSegment, end int64, next *recSegment) error
 	if err != nil {
 		return err
 	}
+	if !clean && r.following && r.frameAppeared(s, f, end) {
+		return nil
+	}
 	cut := s.size - end
 	claim, claimAt := pos(0), pos(0)
 	see := func(p, at pos) {
@@ -417,6 +449,10 @@ func (r *recovery) classifyEnd(s *recSegment, end int64, next *recSegment) error
 		}
 		_, empty, err := r.zeros(lf, int64(later.head.dataStart), r.checkTo(later, int64(later.head.dataStart)))
 		later.blank = err == nil && empty && (later.head.flags&flagZeroed == 0 || later.size >= int64(later.head.size))
+		entered := err == nil && !empty && r.following && !later.link // perhaps since r.segment
+		if entered && r.frameAppeared(later, lf, int64(later.head.dataStart)) {
+			return lf.Close()
+		}
 		if err == nil && !empty {
 			clean = false
 			cut += later.size - int64(later.head.dataStart)
@@ -462,7 +498,7 @@ func (r *recovery) claims(s *recSegment, f vfs.File, off int64, see func(claim, 
 		}
 		base, step := off, len(b)-frameHeadBytes+1
 		off += int64(step)
-		for i := 0; i < step; i++ {
+		for i := firstByte(b[:step]); i < step; i++ { // no frame begins with a zero
 			at := mkpos(s.number, base+int64(i))
 			if _, ok := readFrameHead(b[i:], at, s.head.salt); !ok {
 				continue

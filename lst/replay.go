@@ -58,7 +58,7 @@ func (c *replayOps) batch(body []byte, at pos) error {
 			return fmt.Errorf("sequence %d is above 2^63", o.seq)
 		}
 		if len(c.ops) == cap(c.ops) {
-			c.ops = slices.Grow(c.ops, max(1024, len(c.ops))) // append alone would copy millions of them five times
+			c.ops = slices.Grow(c.ops, max(16, len(c.ops))) // append alone would copy millions of them five times
 		}
 		c.ops = append(c.ops, o)
 		return nil

@@ -56,6 +56,7 @@ type rootInfo struct {
 	at      pos // of the root frame
 	length  int // of the root frame
 	claim   pos // everything before it was durable when the frame was written
+	crc     uint32
 	number  uint64
 	base    bool
 	replay  pos    // replay starts here

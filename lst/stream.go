@@ -62,6 +62,17 @@ func (st *stream) setEnds(low, contig, eof, count uint64) {
 	st.eof.Store(eof)
 }
 
+// copyState gives st the bounds and the list of leaves of another stream.
+func (st *stream) copyState(from *stream) {
+	st.trim.Store(from.trim.Load())
+	st.low.Store(from.low.Load())
+	st.gap.Store(from.gap.Load())
+	st.holes.Store(from.holes.Load())
+	st.eof.Store(from.eof.Load())
+	st.bytes.Store(from.bytes.Load())
+	st.leaves.Store(from.leaves.Load())
+}
+
 func (st *stream) list() []*leaf {
 	if p := st.leaves.Load(); p != nil {
 		return *p

@@ -28,7 +28,7 @@ const cleanWindow = 64 << 10
 // checkTo returns the offset at which recovery stops checking the tail of s for nonzero bytes.
 func (r *recovery) checkTo(s *recSegment, from int64) int64 {
 	window := int64(zeroWindow)
-	if r.clean {
+	if r.clean || r.narrow {
 		window = cleanWindow
 	}
 	if !r.deferZeros || r.check || s.size-from <= window {

@@ -127,6 +127,31 @@ func (t *trie[T]) del(key []byte) {
 	}
 }
 
+// share makes an empty trie use the nodes of another. Call unshare before each change.
+func (t *trie[T]) share(from *trie[T]) {
+	t.root.Store(from.root.Load())
+	t.n.Store(from.n.Load())
+}
+
+// unshare copies the nodes on the way to key, so that put and del of that key change no other trie.
+// It skips the nodes in own, and adds the copies.
+func (t *trie[T]) unshare(key []byte, own map[*tnode[T]]bool) {
+	at := &t.root
+	for n := at.Load(); n != nil && len(key) > len(n.prefix) && bytes.HasPrefix(key, n.prefix); n = at.Load() {
+		if !own[n] {
+			n = n.with(n.prefix, n.val)
+			own[n] = true
+			at.Store(n)
+		}
+		key = key[len(n.prefix):]
+		i := bytes.IndexByte(n.keys, key[0])
+		if i < 0 {
+			return
+		}
+		at = &n.kids[i]
+	}
+}
+
 func (n *tnode[T]) with(prefix []byte, val *T) *tnode[T] {
 	c := &tnode[T]{prefix: prefix, val: val, keys: n.keys, kids: make([]atomic.Pointer[tnode[T]], len(n.kids))}
 	for i := range n.kids {

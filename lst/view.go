@@ -63,7 +63,7 @@ type Stat struct {
 
 // has reports whether seq is present, by the index alone.
 func (st *stream) has(seq uint64) bool {
-	if seq < st.trim.Load() || st.frozen && seq >= st.eof.Load() {
+	if seq < st.trim.Load() || seq >= st.eof.Load() {
 		return false
 	}
 	l, _ := findLeaf(st.list(), seq)
@@ -73,7 +73,7 @@ func (st *stream) has(seq uint64) bool {
 // slotOf returns the position of a record.
 func (x *index) slotOf(st *stream, seq uint64) (slot, error) {
 	s, err := slot{}, error(ErrNotFound)
-	if seq >= st.trim.Load() && (!st.frozen || seq < st.eof.Load()) {
+	if seq >= st.trim.Load() && seq < st.eof.Load() {
 		if l, _ := findLeaf(st.list(), seq); l != nil {
 			if s, err = x.leafSlot(st, l, int(seq&(leafSlots-1))); err == nil && s.at == 0 {
 				err = ErrNotFound
@@ -200,7 +200,7 @@ func (v View) Has(id StreamID, seq uint64) bool {
 		if st == nil || st.has(seq) {
 			return st != nil && !v.frozen.ended()
 		}
-		if st.frozen || v.index.byID.get(&id) == st {
+		if st.frozen || v.index.find(&id) == st {
 			return false
 		}
 	}
@@ -224,7 +224,7 @@ func (v View) Stat(id StreamID) (s Stat, ok bool) {
 			EOF: st.eof.Load(), Count: st.count(), Bytes: st.bytes.Load(),
 		}
 		// An empty stream may have been deleted and recreated since the lookup.
-		if st.ver.Load() == ver && (s.Count > 0 || st.frozen || v.index.byID.get(&id) == st) {
+		if st.ver.Load() == ver && (s.Count > 0 || st.frozen || v.index.find(&id) == st) {
 			return s, true
 		}
 	}
@@ -254,7 +254,7 @@ func (v View) Extents(id StreamID, dst []Extent) []Extent {
 		if v.frozen.ended() {
 			return dst[:start]
 		}
-		same := st.inner.Load() == inner && (len(dst) > start || st.frozen || v.index.byID.get(&id) == st)
+		same := st.inner.Load() == inner && (len(dst) > start || st.frozen || v.index.find(&id) == st)
 		if same || try == extentTries {
 			return dst
 		}
