@@ -1,6 +1,7 @@
 package lst
 
 import (
+	"encoding/binary"
 	"math"
 	"runtime"
 	"sync/atomic"
@@ -67,14 +68,28 @@ func (e *kvEntry) setAbsent(since uint64) {
 }
 
 func putWords(w []atomic.Uint64, v []byte) {
-	for i := 0; len(v) > 0; i++ {
-		var x uint64
-		n := min(8, len(v))
-		for k := 0; k < n; k++ {
-			x |= uint64(v[k]) << (8 * k)
-		}
-		w[i].Store(x)
-		v = v[n:]
+	whole := len(v) / 8
+	for i := range whole {
+		w[i].Store(binary.LittleEndian.Uint64(v[8*i:]))
+	}
+	var last [8]byte
+	if copy(last[:], v[8*whole:]) > 0 {
+		w[whole].Store(binary.LittleEndian.Uint64(last[:]))
+	}
+}
+
+// getWords fills v with the first bytes of w.
+func getWords(v []byte, w []atomic.Uint64) {
+	for ; len(v) >= 32 && len(w) >= 4; v, w = v[32:], w[4:] {
+		binary.LittleEndian.PutUint64(v, w[0].Load())
+		binary.LittleEndian.PutUint64(v[8:], w[1].Load())
+		binary.LittleEndian.PutUint64(v[16:], w[2].Load())
+		binary.LittleEndian.PutUint64(v[24:], w[3].Load())
+	}
+	for ; len(v) > 0; w = w[1:] {
+		var word [8]byte
+		binary.LittleEndian.PutUint64(word[:], w[0].Load())
+		v = v[copy(v, word[:]):]
 	}
 }
 
@@ -106,12 +121,8 @@ func (e *kvEntry) at(moment uint64, dst []byte) (out []byte, ok bool) {
 		}
 		w, size, out := e.word.Load(), e.size.Load(), dst
 		if w != nil && size != kvAbsent && int(size) <= 8*len(*w) {
-			for i := 0; i*8 < int(size); i++ {
-				x := (*w)[i].Load()
-				for k := 0; k < min(8, int(size)-i*8); k++ {
-					out = append(out, byte(x>>(8*k)))
-				}
-			}
+			out = grow(dst, int(size))
+			getWords(out[len(dst):], *w)
 		}
 		if e.ver.Load() == v {
 			return out, size != kvAbsent
