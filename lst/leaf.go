@@ -66,6 +66,16 @@ func (m *bitmap) next(i int) int {
 	return leafSlots
 }
 
+// end returns the index after the last set bit, or 0.
+func (m *bitmap) end() int {
+	for w := leafWords - 1; w >= 0; w-- {
+		if m[w] != 0 {
+			return w<<6 + bits.Len64(m[w])
+		}
+	}
+	return 0
+}
+
 // nextClear returns the first clear bit at or after i, or leafSlots.
 func (m bitmap) nextClear(i int) int {
 	for w := range m {

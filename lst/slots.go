@@ -117,6 +117,14 @@ func (o *openSlots) has(i int) bool {
 
 // next returns the first slot at or after i with a record, or leafSlots.
 func (o *openSlots) next(i int) int {
+	if o.runs == nil {
+		for ; i < len(o.cells); i++ {
+			if o.cells[i].Load() != 0 {
+				return i
+			}
+		}
+		return leafSlots
+	}
 	for i < leafSlots && !o.has(i) {
 		i++
 	}
@@ -167,9 +175,17 @@ func (o *openSlots) segs(from int, segs []segCount) []segCount {
 			segs = countSeg(segs, slot{mkpos(o.base+uint32(r.delta), 0), r.n}, uint32(int(r.last)-first+1))
 		}
 	}
-	if o.runs == nil {
-		for i := o.next(from); i < len(o.cells); i = o.next(i + 1) {
-			segs = countSeg(segs, o.get(i), 1)
+	last := -1 // the entry of the previous record, which is nearly always the right one
+	for i := from; i < len(o.cells); i++ {
+		s := o.get(i)
+		switch {
+		case s.at == 0:
+		case last >= 0 && segs[last].seg == s.at.seg():
+			segs[last].n++
+			segs[last].bytes += uint64(s.n)
+		default:
+			segs = countSeg(segs, s, 1)
+			last = len(segs) - 1
 		}
 	}
 	return segs
@@ -215,8 +231,18 @@ func (a *slotArena) grown(o *openSlots, n int, seg uint32) *openSlots {
 	if o.far != nil || seg-base > cellReach {
 		c.far = make([]atomic.Uint64, size)
 	}
-	o.all(c.set)
+	if c.far == nil && o.runs == nil {
+		copy(c.plainCells(), o.plainCells())
+	} else {
+		o.all(c.set)
+	}
 	return c
+}
+
+// plainCells returns the cells as ordinary words, which are much faster to store. Only the writer
+// may use them, and it may change them only while no reader can find the slots.
+func (o *openSlots) plainCells() []uint64 {
+	return unsafe.Slice((*uint64)(unsafe.Pointer(unsafe.SliceData(o.cells))), len(o.cells))
 }
 
 // slotsOf builds the slots of a whole leaf. Entries with position 0 have no record.

@@ -200,12 +200,19 @@ func (x *index) loadOpen(r *reader, l *leaf, m bitmap, eof uint64, all bool) {
 		l.sealed.Store(nil)
 	}
 	var c slotCoder
-	for i := m.next(0); i < leafSlots; i = m.next(i + 1) {
+	for i, end := m.next(0), m.end(); i < end; i = m.next(i + 1) {
 		s := c.next(r)
 		if r.bad {
 			return
 		}
-		o = x.slots.put(o, i, s)
+		if !o.fits(end-1, s) {
+			o = x.slots.grown(o, end, s.at.seg())
+		}
+		if o.far == nil {
+			o.plainCells()[i] = cellOf(s, s.at.seg()-o.base) // no reader has the stream yet
+		} else {
+			o.set(i, s)
+		}
 	}
 	l.open.Store(o)
 	l.setClean(eof)
@@ -242,7 +249,11 @@ func (x *index) loadedStream(st *stream) error {
 
 // loadedLeaf returns the live records of a leaf, and their bytes.
 func (x *index) loadedLeaf(st *stream, l *leaf, trim uint64, last bool) (n, bytes uint64) {
-	segs := l.liveSegs(trim)
+	segs := l.segs
+	if o := l.open.Load(); o != nil {
+		var room [16]segCount // saves allocations
+		segs = o.segs(l.below(trim), room[:0])
+	}
 	for _, c := range segs {
 		n += uint64(c.n)
 		bytes += c.bytes

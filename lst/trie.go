@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"slices"
 	"sync/atomic"
+	"unsafe"
 )
 
 // trie is a path-collapsed byte trie with one writer and any number of
@@ -154,10 +155,14 @@ func (t *trie[T]) unshare(key []byte, own map[*tnode[T]]bool) {
 
 func (n *tnode[T]) with(prefix []byte, val *T) *tnode[T] {
 	c := &tnode[T]{prefix: prefix, val: val, keys: n.keys, kids: make([]atomic.Pointer[tnode[T]], len(n.kids))}
-	for i := range n.kids {
-		c.kids[i].Store(n.kids[i].Load())
-	}
+	copy(c.plainKids(), n.plainKids())
 	return c
+}
+
+// plainKids returns the children as ordinary pointers, which are much faster to copy. Only the
+// writer may use them, and it may change them only while no reader can find the node.
+func (n *tnode[T]) plainKids() []*tnode[T] {
+	return unsafe.Slice((**tnode[T])(unsafe.Pointer(unsafe.SliceData(n.kids))), len(n.kids))
 }
 
 func (n *tnode[T]) withChild(b byte, child *tnode[T]) *tnode[T] {
@@ -174,13 +179,8 @@ func (n *tnode[T]) withChild(b byte, child *tnode[T]) *tnode[T] {
 	copy(c.keys, n.keys[:i])
 	c.keys[i] = b
 	copy(c.keys[i+1:], n.keys[i:])
-	for k := range n.kids {
-		d := k
-		if k >= i {
-			d++
-		}
-		c.kids[d].Store(n.kids[k].Load())
-	}
+	copy(c.plainKids(), n.plainKids()[:i])
+	copy(c.plainKids()[i+1:], n.plainKids()[i:])
 	c.kids[i].Store(child)
 	return c
 }
