@@ -26,7 +26,7 @@ func (it *Iterator) readCachedRun(seq uint64, at pos, n int) bool {
 		return false
 	}
 	it.window = slices.Grow(it.window[:0], length)[:length]
-	it.windowAt = at
+	it.windowAt, it.windowUsed = at, 0
 	if !x.cache.read(it.window, at) {
 		it.window = it.window[:0]
 	}

@@ -40,7 +40,8 @@ func (it *Iterator) NextRun(dst [][]byte) [][]byte {
 			break
 		}
 		dst = append(dst, payload)
-		it.seq, it.value, it.last = it.next, payload, s.at+pos(s.n)
+		it.seq, it.value = it.next, payload
+		it.windowUsed += len(raw) + recordSpace
 	}
 
 	if it.view.frozen.ended() {

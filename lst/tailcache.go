@@ -206,7 +206,26 @@ func (c *tailCache) read(p []byte, at pos) bool {
 }
 
 // has reports whether the byte at the given position is cached.
-func (c *tailCache) has(at pos) bool {
-	var p [1]byte
-	return c.read(p[:], at)
+func (c *tailCache) has(at pos) bool { return c.address(at) != nil }
+
+// address returns where the byte at the given position is cached, or nil. It does not load the
+// byte, which would be a cache miss. The chunk may be reused at any time, so the result serves only
+// for a prefetch.
+func (c *tailCache) address(at pos) (p *byte) {
+	if c == nil || len(c.slots) == 0 {
+		return nil
+	}
+	key, off := c.place(at)
+	s := c.slot(key)
+	e := s.Load()
+	if e == nil {
+		return nil
+	}
+	r := &e.readers[off>>7%len(e.readers)]
+	r.n.Add(1)
+	if s.Load() == e && e.key == key && off >= e.from {
+		p = &e.buf[off]
+	}
+	r.n.Add(-1)
+	return p
 }

@@ -366,12 +366,15 @@ type Iterator struct {
 	buf      []byte
 	window   []byte // bytes of the file from windowAt on, read ahead
 	windowAt pos
-	last     pos // end of the previous record
 	back     bool
 	ahead    prefetcher
 	leaf     *leaf
 	nodes    int
 	err      error
+
+	started    bool      // it has read a record
+	windowUsed int       // bytes that the window has served
+	plan       *readPlan // nil until it is needed
 }
 
 // Range returns an iterator over the stream's records in [from, to). The iterator skips holes;
@@ -395,7 +398,7 @@ func (it *Iterator) Next() bool {
 		ver := it.stream.ver.Load()
 		seq, ok := it.find()
 		if !ok {
-			return false
+			break
 		}
 		if it.read(seq, ver) {
 			if it.view.frozen.ended() {
@@ -410,9 +413,10 @@ func (it *Iterator) Next() bool {
 			return true
 		}
 		if it.err != nil {
-			return false
+			break
 		}
 	}
+	it.releasePlan()
 	return false
 }
 
@@ -450,18 +454,15 @@ func (it *Iterator) read(seq uint64, ver uint32) bool {
 	}
 	s, err := it.slot(seq)
 	if err == nil {
-		from, n := s.at-recordCRCBytes, int(s.n)+recordCRCBytes
-		f := x.files.get(s.at.seg())
-		sequential := it.last != 0 && s.at > it.last && s.at-it.last < readAhead/4
-		it.last = s.at + pos(s.n)
-		if f != nil && it.windowed(seq, from, n, sequential) {
-			raw := it.window[from-it.windowAt:][:n]
-			if recordOK(raw, s.at, f.salt(), it.id, seq) {
-				it.value = raw[recordCRCBytes:]
+		if f := x.files.get(s.at.seg()); f != nil {
+			raw := it.buffered(seq, s.at-recordCRCBytes, int(s.n)+recordCRCBytes)
+			if raw != nil && recordOK(raw, s.at, f.salt(), it.id, seq) {
+				it.value, it.started = raw[recordCRCBytes:], true
 				return true
 			}
 		}
 	}
+	it.started = true
 	it.buf, err = x.summedRecord(it.stream, seq, it.buf[:0])
 	it.value = it.buf[min(recordCRCBytes, len(it.buf)):]
 	// Only the index can show that a record was trimmed or truncated. Treating a missing file as a
@@ -472,35 +473,6 @@ func (it *Iterator) read(seq uint64, ver uint32) bool {
 		it.err = err
 	}
 	return err == nil
-}
-
-// windowed reports whether [at, at+n) is in the read-ahead window. It first refills the window if
-// the records so far were adjacent on disk, or if Prefetch has found that the next ones are.
-func (it *Iterator) windowed(seq uint64, at pos, n int, sequential bool) bool {
-	inside := func() bool {
-		return len(it.window) > 0 && at >= it.windowAt && at+pos(n) <= it.windowAt+pos(len(it.window))
-	}
-	if inside() {
-		return true
-	}
-	if it.view.index.cache.has(at) {
-		return it.readCachedRun(seq, at, n)
-	}
-	length := readAhead
-	if it.ahead.wanted {
-		length = min(length, it.runAt(seq, at))
-		sequential = length > n
-	}
-	if !sequential || n > readAhead/2 {
-		return false
-	}
-	if cap(it.window) < readAhead {
-		it.window = make([]byte, readAhead)
-	}
-	it.window = it.window[:length]
-	got := it.view.index.files.readSome(it.window, at)
-	it.window, it.windowAt = it.window[:got], at
-	return inside()
 }
 
 // Seq returns the sequence of the current record.

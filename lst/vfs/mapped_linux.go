@@ -25,7 +25,7 @@ import (
 const (
 	mappedPage = 4096
 	// maxMappedBytes is the size up to which reads and writes go through the mapping, in bytes.
-	maxMappedBytes = 16 << 10
+	maxMappedBytes = SmallRead
 	// mappedAfter is the number of small reads after which a file is mapped.
 	mappedAfter = 64
 	mappedAge   = 10 * time.Second
@@ -104,22 +104,78 @@ func (m *mapping) saw(off, end int64) {
 
 // read fills p from the given offset. If it returns false, the caller must use pread(2).
 func (m *mapping) read(p []byte, off int64) (ok bool) {
-	end := off + int64(len(p))
-	if off < 0 || end > m.end.Load() {
-		return false
-	}
+	m.forgetOld()
+	return m.has(off, len(p)) && m.copy(p, off)
+}
+
+// forgetOld forgets the pages that were read too long ago.
+func (m *mapping) forgetOld() {
 	if now := int64(time.Since(mappedEpoch)); now-m.began.Load() > int64(mappedAge) {
 		m.began.Store(now)
 		for i := range m.seen {
 			m.seen[i].Store(0)
 		}
 	}
+}
+
+// has reports whether n bytes at the given offset may be read through the mapping.
+func (m *mapping) has(off int64, n int) bool {
+	end := off + int64(n)
+	if off < 0 || end > m.end.Load() {
+		return false
+	}
 	for page := off / mappedPage; page*mappedPage < end; page++ {
 		if m.seen[page/32].Load()&(1<<(page%32)) == 0 {
 			return false
 		}
 	}
-	return m.copy(p, off)
+	return true
+}
+
+// Gather implements Gatherer.
+func (o *osFile) Gather(dst []byte, parts []Part) {
+	m := o.small.m.Load()
+	if m == nil {
+		return
+	}
+	m.forgetOld()
+	for i := range parts {
+		p := &parts[i]
+		p.Copied = p.Len > 0 && p.Len <= maxMappedBytes && m.has(p.Off, p.Len)
+	}
+	if _, ok := m.copyParts(dst, parts); !ok {
+		m.end.Store(0)
+		for i := range parts {
+			parts[i].Copied = false
+		}
+	}
+}
+
+// copyParts copies the marked parts. It returns false on a memory fault.
+//
+// It first loads a few bytes of each part in a tight loop, so that the processor waits for all
+// their cache misses at once. The result sum only keeps the compiler from removing those loads.
+//
+//go:noinline
+func (m *mapping) copyParts(dst []byte, parts []Part) (sum byte, ok bool) {
+	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
+	defer func() {
+		if !ok {
+			_ = recover() // it can only be the fault
+		}
+	}()
+	for _, p := range parts {
+		if p.Copied {
+			sum += m.data[p.Off] + m.data[p.Off+int64(p.Len/2)] + m.data[p.Off+int64(p.Len-1)]
+		}
+	}
+	for _, p := range parts {
+		if p.Copied {
+			copy(dst[:p.Len], m.data[p.Off:])
+		}
+		dst = dst[p.Len:]
+	}
+	return sum, true
 }
 
 // copy fills p with the bytes at the given offset. On a fault, it disables the mapping and returns

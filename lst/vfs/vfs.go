@@ -125,6 +125,24 @@ type Rewriter interface {
 	Rewrite(from, to int64) error
 }
 
+// SmallRead is the size of the largest read whose pages a [Gatherer] remembers.
+const SmallRead = 16 << 10
+
+// Part is a range of bytes in a file.
+type Part struct {
+	Off    int64
+	Len    int
+	Copied bool // set by Gather
+}
+
+// Gatherer is a File that can copy scattered parts from memory, with no system call.
+type Gatherer interface {
+	// Gather copies those parts whose pages a small read has recently returned, and marks them.
+	// Each part has its place in dst, one after another. The caller reads the others with ReadAt,
+	// which also reports any error.
+	Gather(dst []byte, parts []Part)
+}
+
 // Warmer is a File that can load data into the page cache asynchronously.
 type Warmer interface {
 	// Warm starts loading n bytes at the given offset. It is only a hint and reports no result.
