@@ -141,6 +141,9 @@ type Config struct {
 	Scale Scale
 	// Seed determines every random choice. 0 is a valid seed.
 	Seed uint64
+	// RecordBytes is the size of the records in the rows range-streams, refresh and open-young, and
+	// of the values in get-kv, where it is at most 8 KiB. 0 means 128 bytes and 1 KiB.
+	RecordBytes int
 	// ChildArgs are the command-line arguments that make this program call Child.
 	ChildArgs []string
 	// Progress, if not nil, is called at the start of each row and each block. If it returns an
@@ -168,10 +171,14 @@ var table = []rowEntry{
 	{"read-cached", readCached},
 	{"read-cold", readCold},
 	{"range-nodes", rangeNodes},
+	{"range-streams", rangeStreams},
+	{"refresh", refresh},
+	{"get-kv", getKV},
 	{"stat", statTime},
 	{"recovery", recovery},
 	{"open-size", openSize},
 	{"open-streams", openStreams},
+	{"open-young", openYoung},
 	{"drop-reads", dropReads},
 	{"drop-carry", dropCarry},
 	{"commit-tail", commitTail},
@@ -222,6 +229,10 @@ func Run(c Config, each func(Result)) ([]Result, error) {
 	}
 	if c.Scale < Small || c.Scale > Large {
 		return nil, fmt.Errorf("lstbench: unknown scale %d", c.Scale)
+	}
+	if c.RecordBytes < 0 || c.RecordBytes > maxRecordBytes {
+		return nil, fmt.Errorf("lstbench: records of %d bytes; the size must be from 1 to %d", c.RecordBytes,
+			maxRecordBytes)
 	}
 	dir, err := os.MkdirTemp(c.Dir, "lstbench-")
 	if err != nil {

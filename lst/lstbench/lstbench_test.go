@@ -129,3 +129,21 @@ func TestCountersSee(t *testing.T) {
 		t.Errorf("%d allocations, %v", n, err)
 	}
 }
+
+// The rows with many streams work even if the records are so large that most streams get none.
+func TestRecordBytes(t *testing.T) {
+	c := Config{Dir: t.TempDir(), Rows: []string{"range-streams", "refresh"}, RecordBytes: 64 << 10}
+	results, err := Run(c, nil)
+	if err != nil || len(results) != 3 {
+		t.Fatalf("%+v, %v", results, err)
+	}
+	for _, r := range results {
+		if r.Value <= 0 || !strings.Contains(strings.Join(r.Notes, "\n"), "of 65536 bytes") {
+			t.Errorf("%+v", r)
+		}
+	}
+	c.RecordBytes = -1
+	if _, err := Run(c, nil); err == nil {
+		t.Error("a negative size is accepted")
+	}
+}

@@ -31,6 +31,8 @@ func Main(args []string) error {
 	rounds := f.Int("rounds", 6, "how many writers of each engine are killed")
 	blocks := f.Int("blocks", 30, "interleaved blocks of each comparison with a peer")
 	seed := f.Uint64("seed", 1, "seed for all random choices")
+	size := f.Int("size", 0, "bytes per record in range-streams, refresh and open-young (default 128), and per "+
+		"value in get-kv (default 1024)")
 	if err := f.Parse(args); err != nil {
 		return err
 	}
@@ -105,7 +107,7 @@ func Main(args []string) error {
 		}
 	}
 	if *rows != "none" {
-		c := lstbench.Config{Dir: tmp, Scale: scale, Seed: *seed, Progress: show}
+		c := lstbench.Config{Dir: tmp, Scale: scale, Seed: *seed, RecordBytes: *size, Progress: show}
 		if *rows != "" {
 			c.Rows = strings.Split(*rows, ",")
 		}

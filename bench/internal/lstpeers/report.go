@@ -51,6 +51,8 @@ var headlines = []struct{ row, phrase, label string }{
 	{"append-streams", "", "append rate with 10,000 streams, relative to one"},
 	{"read-cached", "", "cached read, relative to `pread`"},
 	{"read-cold", "", "cold read, relative to `pread`"},
+	{"range-streams", "", "rate of `Range`, relative to one stream"},
+	{"refresh", "", "`Refresh` with 10,000 streams, relative to an open"},
 	{"peers-reopen", "", "open, first read and first append, relative to bbolt"},
 	{"commit-tail", "", "p99 of a commit during index snapshots, relative to a control that writes as much"},
 	{"recovery", "", "recovery after a kill, million records/s"},
@@ -64,9 +66,10 @@ var headlines = []struct{ row, phrase, label string }{
 
 // variants names the results of each row that has several, in the order of their measurement.
 var variants = map[string][]string{
-	"peers-reopen": {"buffered", "direct"},
-	"commit-tail":  {"disk", "tmpfs"},
-	"space-steady": {"under a disk budget", "with the caller's trims"},
+	"peers-reopen":  {"buffered", "direct"},
+	"range-streams": {"200 streams", "10,000"},
+	"commit-tail":   {"disk", "tmpfs"},
+	"space-steady":  {"under a disk budget", "with the caller's trims"},
 }
 
 func failed(x lstbench.Result) bool {
