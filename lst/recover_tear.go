@@ -145,10 +145,18 @@ func flawOf(head frameHead, at pos) flaw {
 
 func (s *recSegment) grows() bool { return s.head.flags&flagZeroed == 0 }
 
+// sharesSectors reports whether a zero-filled segment is written without direct I/O. Of several
+// writes in flight, a later one can then reach the disk in a sector that lacks the end of an
+// earlier one, or all of it.
+func (s *recSegment) sharesSectors() bool { return !s.grows() && s.head.block < tearBytes }
+
 // headIsTorn judges a frame whose head is invalid.
 func (s *recSegment) headIsTorn(around sectors, off int64) bool {
 	// Without direct I/O, a write shares its first sector with the one before it.
 	if s.head.block < tearBytes && allZero(around.at(off, alignUp(off+1, tearBytes)-off)) {
+		return true
+	}
+	if s.sharesSectors() && (allZero(around.at(off, frameHeadBytes)) || around.lacksEnd(off, off+frameHeadBytes)) {
 		return true
 	}
 	// A hole at the start may be short, because the frame before it was already there.
@@ -177,6 +185,10 @@ func (s *recSegment) bodyIsTorn(f vfs.File, head frameHead, at pos) (bool, error
 	limit := endOfFirstBadRecord(body, head.kind, at+frameHeadBytes, s.head.salt)
 	for _, part := range unverifiedParts(body, head.kind, at+frameHeadBytes, s.head.salt) {
 		if part.from < limit && around.hasEmpty(start+int64(part.from), start+int64(min(part.to, limit))) {
+			return true, nil
+		}
+		inLastSector := start+int64(min(part.to, limit)) > (end-1)&^(tearBytes-1)
+		if s.sharesSectors() && part.from < limit && inLastSector && around.lacksEnd(at.off(), end) {
 			return true, nil
 		}
 	}
@@ -229,6 +241,12 @@ func (s sectors) at(off, n int64) []byte { return s.data[off-s.from:][:n] }
 
 func (s sectors) hasHole(from, to int64) bool {
 	return hasHole(s.data, int(from-s.from), int(to-s.from))
+}
+
+// lacksEnd reports whether [from, to) reaches into a further sector, and is zero in its last one.
+func (s sectors) lacksEnd(from, to int64) bool {
+	last := (to - 1) &^ (tearBytes - 1)
+	return last > from && allZero(s.at(last, to-last))
 }
 
 // hasEmpty reports whether a sector of zeros overlaps [from, to).

@@ -19,7 +19,7 @@ func (m *modelRun) shortWrite(n int) int {
 	switch {
 	case m.opt.Mode == Buffered:
 		return n
-	case m.shape.NoDirect: // its writes begin anywhere in a sector
+	case m.shape.NoDirect || m.s.active.head.block == 1: // such writes begin anywhere in a sector
 		return n / vfs.SectorBytes << 30
 	}
 	return n &^ (vfs.SectorBytes - 1)
@@ -278,6 +278,41 @@ func TestAPartOfABufferedWriteIsATear(t *testing.T) {
 			clear(file[from+hole[0] : from+hole[1]])
 			if _, _, err := Open("/db", w.with(file)); err != nil {
 				t.Fatalf("without the bytes %v of %d: %v", hole, length, err)
+			}
+		}
+	}
+}
+
+// Without direct I/O, writes share sectors. The power fails when the second of two writes is on the
+// disk, and the first one is missing from the sector that they share.
+func TestALaterWriteInTheSameSectorLeavesATear(t *testing.T) {
+	for size := 0; size < 2*tearBytes; size += 13 {
+		for _, before := range []int{0, 320} { // the second one puts the head across two sectors
+			disk := vfs.NewMem(vfs.MemOptions{Seed: 1, NoDirect: true})
+			opt := Options{FS: disk, Mode: Direct, SegmentBytes: minSegmentBytes, Inline: true}
+			s := mustOpen(t, "/db", opt)
+			appendOne(t, s, sid(1), 0, make([]byte, before+30), Forced)
+
+			var writes [2]Write
+			for i := range writes {
+				var b Batch
+				b.Append(sid(2+i), 0, payload(1, 1, size*(1-i)))
+				w, err := s.Prepare(&b)
+				if err != nil {
+					t.Fatal(err)
+				}
+				writes[i] = w
+			}
+			first := writes[0]
+			first.Buffer = first.Buffer[:max(0, writes[1].Offset&^(tearBytes-1)-first.Offset)]
+			if err := errors.Join(writes[1].Execute(), first.Execute()); err != nil {
+				t.Fatal(err)
+			}
+
+			opt.FS = disk.Crash()
+			s, _, err := Open("/db", opt)
+			if err != nil || !s.View().Has(sid(1), 0) {
+				t.Fatalf("%d bytes after %d: %v", size, before, err)
 			}
 		}
 	}
