@@ -223,7 +223,7 @@ func (r *Reader) prefetch(w *walk, e extent, mostBytes int) {
 	}
 }
 
-// spareSinks has the buffers of earlier prefetches. No caller has seen them, unlike those of a scan.
+// spareSinks has the buffers of earlier prefetches, which no caller has seen.
 var spareSinks = sync.Pool{New: func() any { return newSink(nil) }}
 
 // loadIntoCache returns the range that it has stored.
