@@ -33,6 +33,9 @@ const (
 // walks are a reader's recent walks.
 type walks struct {
 	archived atomic.Uint64 // the highest LSN that has come from the archive
+	// spareSinks keeps the buffers of earlier windows. It is not global, because a channel cannot
+	// pass from one simulated clock to the next.
+	spareSinks sync.Pool
 
 	mu    sync.Mutex
 	all   []*walk
@@ -223,15 +226,15 @@ func (r *Reader) prefetch(w *walk, e extent, mostBytes int) {
 	}
 }
 
-// spareSinks has the buffers of earlier prefetches, which no caller has seen.
-var spareSinks = sync.Pool{New: func() any { return newSink(nil) }}
-
 // loadIntoCache returns the range that it has stored.
 func (r *Reader) loadIntoCache(w *window) (loaded extent) {
 	ctx, done := r.client.CallContext(context.Background())
 	defer done()
-	buffers := spareSinks.Get().(*sink)
-	defer spareSinks.Put(buffers)
+	buffers, ok := r.walks.spareSinks.Get().(*sink)
+	if !ok {
+		buffers = newSink(nil)
+	}
+	defer r.walks.spareSinks.Put(buffers)
 	stamp := r.cache.Stamp(r.client.Now())
 	w.load(ctx, func(ctx context.Context, from, to protocol.LSN, out *sink) error {
 		_, err := r.produce(ctx, readOp, from, to, out)
