@@ -117,22 +117,26 @@ func TestReadQuota(t *testing.T) {
 	w := c.Writer(client, "acme.a")
 	last := cluster.AppendSizes(cluster.Patient(t), t, w, 60_000, 60_000)
 	wait.For(t, "the first record is archived", func() bool { return c.ArchivedThrough("n1") >= 1 })
-	cold, err := client.OpenArchiveReader(cluster.Patient(t), "acme.a")
-	if err != nil {
-		t.Fatal(err)
+	var cold, hot []*btrlog.Reader // a reader would serve its second read from its cache
+	for range 30 {
+		r, err := client.OpenArchiveReader(cluster.Patient(t), "acme.a")
+		cluster.Must(t, err)
+		cold, hot = append(cold, r), append(hot, c.Reader(client, "acme.a"))
 	}
 	for _, read := range []struct {
-		what string
-		r    *btrlog.Reader
-		lsn  btrlog.LSN
-	}{{"a cold read", cold, 1}, {"a hot read", c.Reader(client, "acme.a"), last}} {
+		what    string
+		readers []*btrlog.Reader
+		lsn     btrlog.LSN
+	}{{"a cold read", cold, 1}, {"a hot read", hot, last}} {
+		turn := 0
 		// The rate is so low that the reads exceed it on a busy machine too.
 		limit(c, auth.Tenant{Rates: auth.Rates{ReadBytes: 10_000 + int64(read.lsn)}})
 		untilRefused(t, read.what, func(ctx context.Context) error {
-			_, err := read.r.Read(ctx, read.lsn, nil)
+			turn = (turn + 1) % len(read.readers)
+			_, err := read.readers[turn].Read(ctx, read.lsn, nil)
 			return err
 		})
-		if _, err := read.r.Read(cluster.Patient(t), read.lsn, nil); err != nil {
+		if _, err := read.readers[turn].Read(cluster.Patient(t), read.lsn, nil); err != nil {
 			t.Errorf("%s with time to wait: %v", read.what, err)
 		}
 	}
