@@ -84,13 +84,13 @@ type Transport struct {
 	forwards forwardCounts
 
 	readers    readerTable
-	smallReads smallReads
+	smallReads *smallReads // apart, because the runtime keeps a pool alive for a while
 }
 
 // New returns a Transport. Only its HTTP requests work at first; everything else requires a call to
 // Start. Background work stops when ctx ends. The caller must cancel ctx before calling Close.
 func New(ctx context.Context, cfg Config) *Transport {
-	t := &Transport{cfg: cfg, ctx: ctx, began: time.Now()}
+	t := &Transport{cfg: cfg, ctx: ctx, began: time.Now(), smallReads: new(smallReads)}
 	t.receiver.wake = make(chan struct{}, 1)
 	t.readers.init()
 	t.deferred.timer = timer{index: -1, fire: t.flushAll}
