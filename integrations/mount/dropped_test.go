@@ -89,7 +89,8 @@ func TestPostgresStopsAtExpiredWAL(t *testing.T) {
 	m = c.Mount("log", m.Dir, pg.ServerFlags("min_wal_size=2MB", "max_wal_size=2MB")...)
 	pg.AwaitReady()
 	backup := pg.Data + ".backup"
-	pg.Start("pg_basebackup", "--no-sync", "-X", "stream", "-c", "fast", "-D", backup).Succeed()
+	// A stream may bring a part of the next segment, which would look like the end of the WAL.
+	pg.Start("pg_basebackup", "--no-sync", "-X", "fetch", "-c", "fast", "-D", backup).Succeed()
 	pg.Query("select pg_switch_wal()")
 	pg.Query("create table t (v text)")
 	needed := pg.Query("select pg_walfile_name(pg_current_wal_insert_lsn())")
