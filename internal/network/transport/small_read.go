@@ -80,7 +80,8 @@ func (s *Source) Read(ctx context.Context, x protocol.LSN, patience time.Duratio
 		port = at.addr.Port()
 	}
 	streams := n.streamedReads.usable(now)
-	if n.datagramReads.usable(now) && !n.path.blocksUDP() && !(streams && s.large.Load()) {
+	prefersStream := streams && s.large.Load()
+	if !prefersStream && n.datagramReads.usable(now) && !n.path.blocksUDP() {
 		reply := s.readBy(ctx, &n.datagramReads, at, port, at.addr.WithPort(port), x, patience)
 		if reply == nil || !omits(reply, x) {
 			return reply

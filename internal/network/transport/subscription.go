@@ -152,7 +152,8 @@ func (s *Subscription) Close() {
 	defer t.readers.sending.Unlock()
 	t.readers.mu.Lock()
 	rest := slices.DeleteFunc(slices.Clone(t.readers.subscriptions[log]), func(o *Subscription) bool { return o == s })
-	if t.readers.subscriptions[log] = rest; len(rest) == 0 {
+	t.readers.subscriptions[log] = rest
+	if len(rest) == 0 {
 		delete(t.readers.subscriptions, log)
 	}
 	t.readers.mu.Unlock()
