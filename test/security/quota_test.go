@@ -117,8 +117,9 @@ func TestReadQuota(t *testing.T) {
 	w := c.Writer(client, "acme.a")
 	last := cluster.AppendSizes(cluster.Patient(t), t, w, 60_000, 60_000)
 	wait.For(t, "the first record is archived", func() bool { return c.ArchivedThrough("n1") >= 1 })
-	client = c.Client(through(c, token(c, "billing", tenant("acme")))) // without the writer's cache
-	var cold, hot []*btrlog.Reader                                     // a reader would serve its second read from its cache
+	// The writer's client would serve a read from its cache, and so would a reader its second one.
+	client = c.Client(through(c, token(c, "billing", tenant("acme"))))
+	var cold, hot []*btrlog.Reader
 	for range 30 {
 		r, err := client.OpenArchiveReader(cluster.Patient(t), "acme.a")
 		cluster.Must(t, err)
