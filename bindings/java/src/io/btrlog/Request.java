@@ -99,6 +99,11 @@ final class Request<T> {
         if (timeout == Header.BTRLOG_NO_WAIT || !e.retryable()) {
           return CompletableFuture.failedFuture(e);
         }
+      } catch (OutOfMemoryError e) {
+        if (op != Op.READ) {
+          throw e;
+        }
+        return CompletableFuture.failedFuture(e); // as if the record had come from the dispatcher
       }
     }
     try (Arena arena = Arena.ofConfined()) {
