@@ -35,10 +35,12 @@ func TestEachLanguageFindsItsLogsNewHome(t *testing.T) {
 			return failure.Kind != ""
 		})
 		d.fails("tail", "fenced", "its home is cluster west")
+		// An append that came too early would stay undecided, which a dropped writer announces.
 		wait.For(t, "the writer to name the new home", func() bool {
-			_, failure := d.try(appendBytes(1, patiently))
+			_, failure := d.try("trim 1")
 			return strings.Contains(failure.Message, "its home is cluster west")
 		})
+		d.fails(appendBytes(1, patiently), "fenced", "its home is cluster west")
 
 		d.do("writer @", "reader @")
 		d.returnsLSN(appendBytes(200, patiently), 2)
