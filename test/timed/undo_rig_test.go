@@ -71,7 +71,8 @@ func (l *undoLog) wantBackward(records iter.Seq2[btrlog.Record, error], top, bot
 	l.T.Helper()
 	next := top
 	for record, err := range records {
-		if ended = err; err != nil {
+		if err != nil {
+			ended = err
 			break
 		}
 		if record.LSN != next || !l.is(next, record.Data) {

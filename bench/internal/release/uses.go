@@ -80,7 +80,8 @@ func (u *uses) inTurns(rounds int, turns ...turn) [][]outcome {
 	all := make([][]outcome, len(turns))
 	for round := range 1 + rounds {
 		for i, t := range turns {
-			if o := u.ask(t); round > 0 {
+			o := u.ask(t)
+			if round > 0 {
 				all[i] = append(all[i], o)
 			}
 		}
