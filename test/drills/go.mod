@@ -6,7 +6,7 @@ replace github.com/btrlog/btrlog => ../..
 
 require (
 	github.com/anishathalye/porcupine v1.3.1
-	github.com/btrlog/btrlog v0.0.0-20270108185500-bc4f4e1d9e7a
+	github.com/btrlog/btrlog v0.0.0-20270108203728-1955aac84151
 	golang.org/x/sys v0.47.0
 )
 
