@@ -119,7 +119,23 @@ func (rep *Report) Take(
 	if _, err := client.Nodes(ctx); err != nil {
 		return nil, err
 	}
+	if err := rep.readLevel(ctx, c, client); err != nil {
+		return nil, err
+	}
 	return rep.survey(ctx, c, client, limit, only)
+}
+
+// readLevel asks the store, because the nodes learn of 'cluster finalize' only after a moment.
+func (rep *Report) readLevel(ctx context.Context, c *cli.Connection, client *btrlog.Client) error {
+	cat, err := cli.OpenCatalog(client)
+	if err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(ctx, c.Timeout)
+	defer cancel()
+	cluster, err := cat.LoadCluster(ctx)
+	rep.Level = cluster.Level
+	return err
 }
 
 // survey is Take for a caller that bounds the wait itself, and needs no explanation of a failure.

@@ -26,7 +26,7 @@ import (
 // Report is the result of 'cluster status' and its JSON output.
 type Report struct {
 	Cluster string        `json:"cluster_id,omitempty"`   // omitted if no node replied
-	Level   release.Level `json:"format_level,omitempty"` // highest level that a node reported
+	Level   release.Level `json:"format_level,omitempty"` // highest that the store or a node has
 	Nodes   []*NodeReport `json:"nodes"`
 	Logs    int           `json:"logs"`
 	Outage  error         `json:"-"` // see Outage.Err
