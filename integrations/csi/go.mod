@@ -7,8 +7,8 @@ replace github.com/btrlog/btrlog => ../..
 replace github.com/btrlog/btrlog/integrations/mount => ../mount
 
 require (
-	github.com/btrlog/btrlog v0.0.0-20270108203728-1955aac84151
-	github.com/btrlog/btrlog/integrations/mount v0.0.0-20270108203728-1955aac84151
+	github.com/btrlog/btrlog v0.0.0-20270108211153-bb13625c819d
+	github.com/btrlog/btrlog/integrations/mount v0.0.0-20270108211153-bb13625c819d
 	github.com/container-storage-interface/spec v1.14.0
 	github.com/kubernetes-csi/csi-test/v5 v5.6.0
 	github.com/moby/sys/mountinfo v0.7.3

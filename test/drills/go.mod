@@ -6,7 +6,7 @@ replace github.com/btrlog/btrlog => ../..
 
 require (
 	github.com/anishathalye/porcupine v1.3.1
-	github.com/btrlog/btrlog v0.0.0-20270108203728-1955aac84151
+	github.com/btrlog/btrlog v0.0.0-20270108211153-bb13625c819d
 	golang.org/x/sys v0.47.0
 )
 
