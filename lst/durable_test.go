@@ -1,6 +1,7 @@
 package lst_test
 
 import (
+	"bytes"
 	"fmt"
 	"math/rand/v2"
 	"testing"
@@ -73,5 +74,48 @@ func TestOnlyAnOlderCopyEndsBeforeWhatWasDurable(t *testing.T) {
 				_ = s.Close() // it fails after a crash
 			}
 		})
+	}
+}
+
+// A false alarm here would make a node doubt all its logs because of one damaged record.
+func TestASalvagedStoreDoesNotEndBeforeWhatWasDurable(t *testing.T) {
+	t.Parallel()
+	for _, damaged := range []string{"first", "last"} {
+		for _, mode := range []lst.Mode{lst.Direct, lst.Buffered} {
+			disk := vfs.NewMem(vfs.MemOptions{BlockBytes: 512})
+			options := lst.Options{FS: disk, Mode: mode, SegmentBytes: 256 << 10, Salvage: true, Inline: true}
+			s, _, err := lst.Open("store", options)
+			if err != nil {
+				t.Fatal(err)
+			}
+			for seq, text := range []string{"first", "second", "last"} {
+				var b lst.Batch
+				b.Append(lst.StreamID{1}, uint64(seq), bytes.Repeat([]byte(text), 20))
+				if _, err := s.Commit(&b, lst.Forced); err != nil {
+					t.Fatal(err)
+				}
+			}
+			durable := s.Durable()
+			disk = disk.Clone()
+			_ = s.Close()
+
+			const name = "store/00000001.lst"
+			file, err := disk.ReadFile(name)
+			if err != nil {
+				t.Fatal(err)
+			}
+			file[bytes.Index(file, []byte(damaged+damaged))] ^= 1
+			disk.WriteFile(name, file)
+			options.FS = disk
+			s, report, err := lst.Open("store", options)
+			if err != nil {
+				t.Fatal(err)
+			}
+			if len(report.Losses) == 0 || isBefore(report.End, durable) {
+				t.Errorf("in mode %v with the %s record damaged, the store ends at %v with the losses %v, "+
+					"but %v was durable", mode, damaged, report.End, report.Losses, durable)
+			}
+			_ = s.Close()
+		}
 	}
 }

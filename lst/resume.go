@@ -86,6 +86,10 @@ func (s *Store) recover(rep *RecoveryReport, copied bool) error {
 		}
 	}
 	s.applied, s.durable, s.resumedAt = r.end, r.end, r.end
+	rep.End = Location{Segment: r.end.seg(), Offset: r.end.off()}
+	if s.salvaged != 0 { // a salvage ends with a frame, but Durable counts the padding behind it
+		rep.End.Offset = alignUp(rep.End.Offset, int64(r.last.head.block))
+	}
 	if r.clean {
 		s.snapshot.covered = r.end
 	}

@@ -174,7 +174,6 @@ func Open(dir string, opt Options) (*Store, RecoveryReport, error) {
 		// The budget needs exact file sizes. An estimate could drop data too early.
 		s.index.files.measure()
 	}
-	rep.End = Location{Segment: s.resumedAt.seg(), Offset: s.resumedAt.off()}
 	rep.Elapsed = opt.Now().Sub(start)
 	s.snapshot.lastMS = opt.Now().UnixMilli()
 	if isCopy(names) && !rep.Created {
