@@ -32,6 +32,14 @@ type caller struct {
 	channels []seal.Channels
 }
 
+// lapsed returns an error if the caller's credential has expired or was revoked since its check.
+func (by *caller) lapsed() error {
+	if by == nil {
+		return nil
+	}
+	return by.node.security.policy.Load().Admits(by.identity, time.Now())
+}
+
 // needs maps each kind of message to a set of operations. The sender's grant must include at least
 // one of them. The table does not compile if an entry is missing.
 var needs [protocol.KindEnd]auth.Ops = [...]auth.Ops{

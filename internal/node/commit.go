@@ -135,6 +135,16 @@ func (t *thread) answer(b *batch, answers shard.Answers, began protocol.Time) (p
 
 // reply sends one reply, or parks it.
 func (t *thread) reply(now protocol.Time, r *protocol.ReplyOut, o *origin) {
+	// A long poll, or a session that is not swept yet, outlasts the check of its credential.
+	if r.Msg.Answers() == protocol.KindRead {
+		if err := o.by.lapsed(); err != nil {
+			if c := o.call; c != nil {
+				c.refusal, o.call = err, nil
+				c.end(callRefused)
+			}
+			return
+		}
+	}
 	t.metrics.CountReply(r.Msg.Answers(), r.Msg.Outcome())
 	if o.call == nil {
 		limit := t.outbox.limit(o.to)

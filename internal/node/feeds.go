@@ -239,7 +239,7 @@ func (t *thread) pushFeed(now protocol.Time, r *protocol.ReplyOut) {
 				continue
 			}
 			to := remote{key.stream, s.by, key.asked}
-			served := t.outbox.socketOf(to).Alive(to.to) && s.by.admitted()
+			served := t.outbox.socketOf(to).Alive(to.to) && s.by.lapsed() == nil
 			if !served || !wantsRecords {
 				t.feeds.remove(f, key)
 			}
@@ -261,11 +261,6 @@ func (t *thread) pushFeed(now protocol.Time, r *protocol.ReplyOut) {
 		pause = max(2*pause, hurriedPause)
 	}
 	f.pausedUntil, f.hurried = now+min(pause, maxPushPause), false
-}
-
-// admitted reports whether the caller's credential is still valid.
-func (by *caller) admitted() bool {
-	return by == nil || by.node.security.policy.Load().Admits(by.identity, time.Now()) == nil
 }
 
 // paysFor charges pushed records to the caller's tenant, unless that has used up its quota.

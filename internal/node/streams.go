@@ -126,7 +126,7 @@ func (t *thread) leave(slots *intake.Slots) {
 	t.attached.mu.Lock()
 	defer t.attached.mu.Unlock()
 	for a, from := range t.attached.from {
-		if !from.by.admitted() {
+		if from.by.lapsed() != nil {
 			t.socket.Detach(a)
 		}
 		if !t.socket.Alive(a) {
