@@ -84,7 +84,7 @@ func (c *Cluster) Metrics(ctx context.Context, addresses ...string) (map[string]
 // Rest waits for a period of the given length in which the nodes use less CPU time than idle. They
 // have then finished archiving, which would otherwise be charged to the next block.
 func (c *Cluster) Rest(period, idle time.Duration) error {
-	const limit = 30 * time.Second
+	const limit = 2 * time.Minute
 	var busy time.Duration
 	for end := time.Now().Add(limit); time.Now().Before(end); {
 		before := c.CPUTime()

@@ -106,13 +106,14 @@ func Main(args []string) error {
 		return err
 	}
 	u.sides = [2]programs{now, old}
+	var failures []error // a part that fails must not cost the figures of the others
 	for _, name := range input.List(*only) {
 		if err := parts[name](); err != nil {
-			return fmt.Errorf("%s: %w", name, err)
+			failures = append(failures, fmt.Errorf("%s: %w", name, err))
 		}
 	}
 	fmt.Printf("%s\n\nThe last release is %s, and -bytes is %s.\n%s", load.Here(*dir), old.source, sizes, rows.Table())
-	return rows.Missed()
+	return errors.Join(append(failures, rows.Missed())...)
 }
 
 func (p *programs) findRelease() error {
