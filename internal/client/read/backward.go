@@ -15,6 +15,8 @@ const (
 	firstWindow = 256
 	// mostWindows hides the latency of an object store.
 	mostWindows = 8
+	// archivedGrowth is large, because each step costs the latency of an object store.
+	archivedGrowth = 64
 )
 
 // ScanBackward implements btrlog.Reader.ScanBackward.
@@ -63,7 +65,7 @@ func (d *descent) run(ctx context.Context) error {
 
 		w := queue[0]
 		<-w.done
-		d.length = w.nextLength(d.bytesFor(w))
+		d.length = lengthBelow(w)
 		if w.oversized {
 			d.depth = 1
 			return nil
@@ -76,13 +78,13 @@ func (d *descent) run(ctx context.Context) error {
 	return nil
 }
 
-// bytesFor returns the size of the windows below w. Several requests to a node are under way
-// already, so larger ones would gain nothing.
-func (d *descent) bytesFor(w *window) int {
+// lengthBelow returns the length of the windows below w. Several requests to a node are under way
+// already, so larger ones would gain nothing there.
+func lengthBelow(w *window) protocol.LSN {
 	if len(w.chunks) > 0 && w.chunks[0].cold != nil {
-		return windowBytes
+		return w.nextLength(windowBytes, archivedGrowth)
 	}
-	return chunkBytes / 2
+	return w.nextLength(chunkBytes/2, windowGrowth)
 }
 
 func (d *descent) deliver(ctx context.Context, w *window) error {

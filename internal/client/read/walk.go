@@ -216,7 +216,7 @@ func (r *Reader) prefetch(w *walk, e extent, mostBytes int) {
 		r.walks.mu.Lock()
 		defer r.walks.mu.Unlock()
 		w.loading = nil
-		w.loaded, w.length = loaded, loading.nextLength(mostBytes)
+		w.loaded, w.length = loaded, loading.nextLength(mostBytes, windowGrowth)
 		if loaded != e && !loading.oversized { // it has met the end of the log, or a failure
 			w.restart(restSteps)
 		}

@@ -80,13 +80,13 @@ func (w *window) add(c chunk) {
 }
 
 // nextLength returns the number of records that the next window should have, for at most the given
-// bytes.
-func (w *window) nextLength(bytes int) protocol.LSN {
+// bytes, and at most growth times as many as w.
+func (w *window) nextLength(bytes int, growth int64) protocol.LSN {
 	if w.oversized {
 		return protocol.LSN(max(1, w.records/2))
 	}
 	fitting := int64(bytes) * int64(w.records) / int64(max(1, w.bytes))
-	return protocol.LSN(max(1, min(windowGrowth*int64(w.records), fitting)))
+	return protocol.LSN(max(1, min(growth*int64(w.records), fitting)))
 }
 
 // asGap returns the details of an error that says that records are trimmed or lost.
