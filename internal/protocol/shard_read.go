@@ -102,6 +102,9 @@ func (l *nodeLog) refs(from, to LSN, label Epoch) ([]Ref, LSN) {
 			x-- // the loop's increment lands on the next stored LSN
 			continue
 		}
+		if out == nil {
+			out = make([]Ref, 0, min(to-x+1, maxRefs))
+		}
 		if len(out) == maxRefs {
 			return out, x - 1
 		}

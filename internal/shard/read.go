@@ -16,7 +16,15 @@ import (
 //
 // Any goroutine may call FillReply. The view must have been taken after the Commit that returned r.
 // The loaded records own their memory.
-func FillReply(v lst.View, r *protocol.ReplyOut, maxBytes int) { fill(v, r, limit(r, maxBytes), false) }
+func FillReply(v lst.View, r *protocol.ReplyOut, maxBytes int) {
+	fill(v, r, limit(r, maxBytes), false, nil)
+}
+
+// StreamReply is like FillReply, but passes each record to add instead of keeping it in the reply.
+// The record and its payload are valid only during that call, so a scan leaves little garbage.
+func StreamReply(v lst.View, r *protocol.ReplyOut, maxBytes int, add func(*protocol.Record)) {
+	fill(v, r, limit(r, maxBytes), false, add)
+}
 
 // ReplyBytes returns an upper bound on the bytes that FillReply would load. The bound may be far
 // above maxBytes, because FillReply loads the last record whole even if it crosses the limit.
@@ -36,7 +44,7 @@ func ReplyBytes(v lst.View, r *protocol.ReplyOut, maxBytes int) (bytes int) {
 // datagram. If not even the first record fits, FillDatagram sets Through to show that the reply
 // covers no records. The client then repeats the request over TCP.
 func FillDatagram(v lst.View, r *protocol.ReplyOut, maxBytes int) {
-	fill(v, r, limit(r, maxBytes), true)
+	fill(v, r, limit(r, maxBytes), true, nil)
 }
 
 // RunBytes is the overhead that FillDatagram adds to each record's protocol.EncodedSize. It allows
@@ -50,13 +58,17 @@ func limit(r *protocol.ReplyOut, maxBytes int) int {
 	return maxBytes
 }
 
-func fill(v lst.View, r *protocol.ReplyOut, maxBytes int, strict bool) {
+func fill(v lst.View, r *protocol.ReplyOut, maxBytes int, strict bool, add func(*protocol.Record)) {
 	records, damaged, through := r.Msg.Lists()
 	if records == nil {
 		return
 	}
 	used := 0
-	values := refReader{view: v, log: r.Log, refs: r.Refs, maxBytes: maxBytes}
+	values := refReader{view: v, log: r.Log, refs: r.Refs, maxBytes: maxBytes, lends: add != nil}
+	var lent *protocol.Record
+	if add != nil {
+		lent = new(protocol.Record)
+	}
 	for i, ref := range r.Refs {
 		id := streamID(r.Log, ref.Label)
 		if strict {
@@ -84,10 +96,15 @@ func fill(v lst.View, r *protocol.ReplyOut, maxBytes int, strict bool) {
 			used += 16
 			continue
 		}
-		if len(*records) == 0 { // the others are probably as large as the first
-			*records = slices.Grow(*records, min(len(r.Refs), 1+maxBytes/len(value)))
+		if add != nil {
+			*lent = s.Record
+			add(lent)
+		} else {
+			if len(*records) == 0 { // the others are probably as large as the first
+				*records = slices.Grow(*records, min(len(r.Refs), 1+maxBytes/len(value)))
+			}
+			*records = append(*records, s.Record)
 		}
-		*records = append(*records, s.Record)
 		used += protocol.EncodedSize(len(s.Data))
 		if strict {
 			used += RunBytes

@@ -12,14 +12,17 @@ const (
 	shortestRun = 8
 )
 
-// refReader loads the stored values of a reply's records, in order. The values own their memory.
+// refReader loads the stored values of a reply's records, in order.
 type refReader struct {
 	view lst.View
 	log  protocol.LogID
 	refs []protocol.Ref // the records that next has not returned yet
 	// maxBytes is the reply's limit, beyond which reading ahead would be wasted.
 	maxBytes int
+	// lends is set if a value is needed only until the next one. Otherwise values own their memory.
+	lends bool
 
+	lent     []byte        // backs a value that was read alone
 	lastSize int           // of the last value, which the next ones probably resemble; 0 after an error
 	it       *lst.Iterator // nil, or at the record that follows ahead
 	ahead    [][]byte      // the values of the first refs
@@ -34,7 +37,10 @@ func (r *refReader) next() (value []byte, err error) {
 	if len(r.ahead) > 0 {
 		value, r.ahead = r.ahead[0], r.ahead[1:]
 	} else {
-		value, err = r.view.Get(streamID(r.log, r.refs[0].Label), uint64(r.refs[0].LSN), nil)
+		value, err = r.view.Get(streamID(r.log, r.refs[0].Label), uint64(r.refs[0].LSN), r.lent[:0])
+		if r.lends {
+			r.lent = value
+		}
 	}
 
 	r.refs = r.refs[1:]
@@ -62,7 +68,9 @@ func (r *refReader) readAhead() {
 		r.it = nil
 		return
 	}
-	ownMemory(r.run)
+	if !r.lends {
+		ownMemory(r.run)
+	}
 	r.ahead = r.run
 }
 

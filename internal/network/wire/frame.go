@@ -24,12 +24,27 @@ const replyStep = 2 << 20
 // frame is a packet prefixed with its length (u32). AppendFrame returns ErrTooLarge if the packet
 // exceeds MaxFrameBytes.
 func AppendFrame(dst []byte, cluster ClusterID, replyTo uint16, m protocol.Message) ([]byte, error) {
+	return appendFrame(slices.Grow(dst, frameHint(m)), cluster, replyTo, m, nil, 0)
+}
+
+func frameHint(m protocol.Message) int { return 4 + HeaderBytes + sizeHint(m) }
+
+// appendFrame ends the body of m with runs that have the given number of records, if there are any.
+func appendFrame(
+	dst []byte, cluster ClusterID, replyTo uint16, m protocol.Message, runs []byte, records int,
+) ([]byte, error) {
 	n := len(dst)
-	dst = slices.Grow(dst, 4+HeaderBytes+sizeHint(m))
 	w := Writer{}
 	w.Reset(dst[n+4:n+4], MaxFrameBytes, cluster, replyTo) // build the packet in place, after its length
 	if err := w.Message(m); err != nil {
 		return nil, err
+	}
+	if records > 0 {
+		if len(w.buf)+len(runs) > MaxFrameBytes {
+			return nil, ErrTooLarge
+		}
+		w.buf = setBody(append(w.buf, runs...), HeaderBytes)
+		binary.LittleEndian.PutUint32(w.buf[HeaderBytes+countOffset:], uint32(records))
 	}
 	packet := w.Finish()
 	dst = binary.LittleEndian.AppendUint32(dst, uint32(len(packet)))

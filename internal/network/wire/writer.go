@@ -155,6 +155,9 @@ func (w *Writer) fill(inc protocol.Incarnation) {
 // Body returns the bytes after the packet header. The slice aliases the Writer's buffer.
 func (w *Writer) Body() []byte { return w.buf[HeaderBytes:] }
 
+// countOffset is where a message header has its count.
+const countOffset = 12
+
 // appendHead appends a message header whose body length is still to be set.
 func appendHead(
 	b []byte, k protocol.Kind, sub, status byte, count uint32, log protocol.LogID, epoch protocol.Epoch,
