@@ -176,6 +176,7 @@ type Writer struct {
 	smoothedRTT   Time
 	rttDeviation  Time // mean deviation from smoothedRTT
 	lastAppend    Time // time of the last append
+	hurry         hurry
 	err           error
 	token         Epoch // newest epoch acquired by this client, for the writer or for a reopen
 	maintained    Epoch // newest epoch that is known to be maintenance since token (P16)

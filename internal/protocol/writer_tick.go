@@ -157,17 +157,6 @@ func (w *Writer) tickNode(now Time, i int) {
 	}
 }
 
-// TellFollowers sends a new watermark at once to the members at which a reader waits for it. The
-// driver calls it after a batch of acks. The other members get it with the next append or push.
-func (w *Writer) TellFollowers(now Time) {
-	for i := range w.nodes {
-		if n := &w.nodes[i]; now < n.followedUntil && n.watermarkSent < w.committed && w.pushDue(n) {
-			w.outbox = append(w.outbox, Send{Node: i, Kind: SendWatermark})
-			n.watermarkSent = w.committed
-		}
-	}
-}
-
 // StuckOn reports whether a commit is waiting for member i and that member has neither stored nor
 // refused an append for a long time. Its other replies prove nothing, because large appends take
 // another path.
