@@ -52,6 +52,9 @@ type Runs struct {
 // Reset begins the records for a request of the given kind. It keeps the memory of the last ones.
 func (r *Runs) Reset(kind protocol.Kind) { *r = Runs{kind: kind, block: r.block[:0]} }
 
+// Grow makes room for so many more bytes.
+func (r *Runs) Grow(bytes int) { r.block = slices.Grow(r.block, bytes) }
+
 // Add copies one more record. AppendFrame reports a record that cannot be encoded.
 func (r *Runs) Add(rec *protocol.Record) {
 	if r.length == 0 || !follows(&r.last, rec) {
