@@ -46,7 +46,11 @@ func createsAndDescribes(d driver) {
 	d.do("create @ positions true")
 	d.fails("create @", "exists")
 	d.do("update @ retain_age 7200000ms")
-	d.mentions("info @", "retain_age=2h0m0s")
+	if strings.HasPrefix(d.language, "python") {
+		d.mentions("info @", "retain_age=7200.0")
+	} else {
+		d.mentions("info @", "retain_age=2h0m0s")
+	}
 	d.returns("list @", "the list of logs", "@")
 	d.mentions("nodes", "name=n3")
 }

@@ -5,11 +5,13 @@ import sys
 import weakref
 from collections.abc import Sequence
 from ctypes import c_uint64
-from typing import NamedTuple, NoReturn
+from typing import Any, NamedTuple, NoReturn
 
 from . import _native as native
 from ._errors import Error
+from ._fields import typed
 from ._header import BTRLOG_NO_WAIT, Code, Op, RawError, RawRecord, RawResult, Status, Words
+from ._messages import Messages
 from ._native import Data, call, check, lib, operation
 
 # Seconds that a close waits if nobody has asked for it, because Ctrl-C may be the reason.
@@ -67,9 +69,9 @@ class Handle:
 
 
 class Stateful(Handle):
-    def state(self) -> dict[str, str]:
-        """Describes this object without a request."""
-        return call(operation(Code.STATE, self._handle)).fields()
+    def state(self) -> dict[str, Any]:
+        """Describes this object without a request. Figures are numbers."""
+        return typed(call(operation(Code.STATE, self._handle)))
 
     def _try_read(self, lsn: int) -> bytes | None:
         """Returns None unless the record is in memory. The general way then reports any failure."""
@@ -80,13 +82,23 @@ class Stateful(Handle):
 
 
 class ClientBase(Stateful):
+    def __init__(self, handle: int, owner: Handle | None = None) -> None:
+        super().__init__(handle, owner)
+        self._messages = Messages(handle)
+        # The newest finalizer runs first, so this precedes the close of the handle.
+        weakref.finalize(self, self._messages.end).atexit = False
+
+    def _first_close(self) -> bool:
+        self._messages.end()
+        return super()._first_close()
+
     def metrics(self) -> str:
         """Returns the metrics in the text format of Prometheus."""
         return call(operation(Code.METRICS, self._handle)).data.decode()
 
     def messages(self) -> list[str]:
-        """Takes the messages for operators. The client keeps the last 256."""
-        return call(operation(Code.MESSAGES, self._handle)).lines()
+        """Takes the messages for operators, which also go to `logging`. The client keeps the last 256."""
+        return self._messages.take()
 
     def update_keys(self, keys: str) -> None:
         """Replaces the option `keys` after a rotation."""

@@ -174,6 +174,7 @@ FUNCTIONS: dict[str, tuple[type | None, ...]] = {
     "btrlog_free": (None, c_void_p),
     "btrlog_code_name": (c_char_p, c_int),
     "btrlog_before_exit": (None,),
+    "btrlog_block_signals": (c_int, _ERROR),
     "btrlog_call": (c_int, POINTER(Op), POINTER(RawResult), _ERROR),
     "btrlog_close": (c_int, c_uint64, c_int64, _ERROR),
     "btrlog_append": (c_int, c_uint64, c_char_p, c_size_t, c_int64, _OUTPUT, _ERROR),

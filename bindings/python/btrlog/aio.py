@@ -4,9 +4,10 @@ import asyncio
 import itertools
 import weakref
 from collections.abc import Sequence
-from typing import Self, Unpack
+from typing import Any, Self, Unpack
 
 from ._errors import Error, Exists
+from ._fields import typed
 from ._handles import ClientBase, CursorBase, Handle, Record, Stateful, WriterBase, announce, closing_time, is_raised
 from ._header import BTRLOG_NO_WAIT, Code, Op, ScanMode
 from ._native import Data, Queue, Result, lib, operation
@@ -223,9 +224,9 @@ class Client(ClientBase, _Closing):
         """Fences the writer, and removes the log for good."""
         await _run(operation(Code.DELETE, self._handle, timeout, log))
 
-    async def info(self, log: str, timeout: float | None = None) -> dict[str, str]:
-        """Returns a log's options, and `id`, `epoch`, `generation`, `trim_before` and more."""
-        return (await _run(operation(Code.INFO, self._handle, timeout, log))).fields()
+    async def info(self, log: str, timeout: float | None = None) -> dict[str, Any]:
+        """Returns a log's options, and `id`, `epoch`, `generation`, `trim_before` and more. Figures are numbers."""
+        return typed(await _run(operation(Code.INFO, self._handle, timeout, log)))
 
     async def logs(self, prefix: str = "", timeout: float | None = None) -> list[str]:
         """Returns the names of the logs, sorted."""

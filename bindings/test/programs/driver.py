@@ -2,6 +2,7 @@
 
 import asyncio
 import inspect
+import logging
 import signal
 import sys
 import time
@@ -13,6 +14,7 @@ PATTERN = bytes(range(251)) * 33500
 api = btrlog.aio if sys.argv[1:] else btrlog
 runner, unused = asyncio.Runner(), asyncio.Runner()
 unused.get_loop()
+logging.getLogger("btrlog").addHandler(logging.NullHandler())  # no other driver prints its messages
 
 
 def done(value, runner=runner):
