@@ -20,6 +20,7 @@ func TestABackwardScanGoesFromTheNodesIntoTheArchive(t *testing.T) {
 		cluster.Must(t, l.wantBackward(r.ScanBackward(ctx, 317, 4000), 4000, 317))
 		cluster.Must(t, l.wantBackward(r.ScanBackward(ctx, 5, 5), 5, 5))
 		cluster.Must(t, l.wantBackward(r.ScanBackward(ctx, 6, 5), 5, 6))
+		wantError(t, l.wantBackward(r.ScanBackward(ctx, 100, 1), 0, 1), btrlog.ErrInvalid, "lower LSN")
 		wantError(t, l.wantBackward(r.ScanBackward(ctx, 1, l.last+1), 0, 1), btrlog.ErrNotFound, "not committed")
 		for range r.ScanBackward(ctx, 0, 0) {
 			break // the scan must end its requests, or the clock would never stop

@@ -22,6 +22,10 @@ const (
 // ScanBackward implements btrlog.Reader.ScanBackward.
 func (r *Reader) ScanBackward(ctx context.Context, from, to protocol.LSN, lag Lag) iter.Seq2[Record, error] {
 	return r.decrypted(ctx, r.stream(ctx, func(ctx context.Context, out *sink) error {
+		if to != 0 && from > to+1 { // swapped bounds would make an undo do nothing
+			return failure.Invalid(scanOp, r.name, "the range from %d to %d is reversed; name the lower LSN first",
+				from, to)
+		}
 		all, err := r.bounds(ctx, from, to, lag)
 		if err != nil {
 			return err
