@@ -131,12 +131,13 @@ func (r *Reader) Tail(ctx context.Context) (LSN, error) {
 //
 // A Reader keeps what Read has fetched, and reads ahead of calls that move through the log in
 // either direction. The Readers of a Client share 64 MiB for that, and free what is not read for
-// 30 seconds. If the Reader or a Writer of the same Client has the record in memory, Read sends no
-// request, and succeeds even if ctx has ended.
+// 30 seconds. Read also uses the memory of the Client's Writer.
 //
-// A trim, discard or deletion by the same Client applies at once. Those of other clients, and a
-// revocation, apply to the records in a Reader's memory within a second. For that, a Reader rereads
-// the log's metadata twice a second while Read is being called.
+// A trim, discard or deletion by the same Client applies at once. Those of other clients apply to
+// the records in memory within a second, and so does a revocation to those that were fetched. For
+// that, a Reader rereads the log's metadata twice a second while Read is being called. Except for
+// the first call after a pause, a read from memory waits for nothing, and succeeds even if ctx has
+// ended.
 //
 // Read returns [ErrNotFound] if the record is not committed yet or the log was deleted. It returns
 // [ErrInvalid] for LSN 0. It can also fail with [ErrTrimmed], [ErrDataLoss], [ErrUnavailable],
@@ -153,7 +154,8 @@ func (r *Reader) Read(ctx context.Context, lsn LSN, dst []byte) ([]byte, error) 
 //
 // Scan switches between the archive and the nodes automatically. It reads ahead by up to 64 MiB
 // from the archive, and by a few MiB from the nodes. If ctx has no deadline, [Config.Timeout]
-// applies to each read, not to the whole scan.
+// applies to each read, not to the whole scan. Like any read from the nodes or the archive, it may
+// yield records that have been trimmed but are still stored.
 //
 // An error ends the scan after all preceding records have been yielded:
 //
@@ -169,10 +171,11 @@ func (r *Reader) Scan(ctx context.Context, from, to LSN) iter.Seq2[Record, error
 }
 
 // ScanBackward yields the records that [Reader.Scan] would yield, from the last to the first. It
-// reads ahead by up to 64 MiB.
+// reads ahead by up to 64 MiB. The lower LSN comes first here too, and a reversed range is
+// [ErrInvalid].
 //
-// It ends with [ErrTrimmed] or [ErrDataLoss] after the records above the missing range, and a new
-// scan can end below Error.From. If "to" is not committed, it yields only [ErrNotFound].
+// It ends with [ErrTrimmed] or [ErrDataLoss] after the records above the missing range. To go on,
+// pass Error.From-1 as "to". If "to" is not committed, it yields only [ErrNotFound].
 func (r *Reader) ScanBackward(ctx context.Context, from, to LSN) iter.Seq2[Record, error] {
 	ctx = retry.HideCause(ctx)
 	return r.records(from, to, read.Backward, func(from, to protocol.LSN) iter.Seq2[read.Record, error] {

@@ -250,7 +250,8 @@ func (w *Writer) OnCommitPosition(f func(Position)) {
 // still lose them.
 //
 // Uncommitted and recently committed records come from memory (see [WriterOptions.RetainRecords]).
-// For older records, Read calls [Reader.Read] and returns its errors.
+// That memory ignores the trims of other clients, and deletions. For older records, Read calls
+// [Reader.Read] and returns its errors.
 //
 // Read returns [ErrInvalid] if lsn has not been assigned. After the writer has ended, the outcome
 // of uncommitted records is unknown, so reading an uncommitted record returns the error from

@@ -97,10 +97,6 @@ func TestRandomReadsFetchNothingElse(t *testing.T) {
 }
 
 func TestDestroyedRecordsLeaveTheCache(t *testing.T) {
-	type destruction struct {
-		do   func(context.Context, *btrlog.Client, btrlog.LogID) error
-		want error
-	}
 	for what, d := range map[string]destruction{
 		"a trim": {want: btrlog.ErrTrimmed, do: func(ctx context.Context, c *btrlog.Client, _ btrlog.LogID) error {
 			return c.Trim(ctx, "wal", 9)
@@ -113,34 +109,49 @@ func TestDestroyedRecordsLeaveTheCache(t *testing.T) {
 		}},
 	} {
 		for _, by := range []string{"this client", "another, while idle", "another, while busy"} {
-			t.Run(what+" by "+by, func(t *testing.T) {
-				cluster.Simulate(t, func(t *testing.T) {
-					l := recentLog(t, smallRecords(10)...)
-					client, ctx := l.Client(), t.Context()
-					r := l.Reader(client, "wal")
-					l.read(r, 7)
-					destroyer := client
-					if by != "this client" {
-						destroyer = l.Client()
-					}
-					cluster.Must(t, d.do(ctx, destroyer, r.ID()))
-
-					switch by {
-					case "another, while idle":
-						<-time.After(time.Second)
-					case "another, while busy":
-						for range 100 {
-							_, _ = r.Read(ctx, 7, nil) // either result is right
-							<-time.After(10 * time.Millisecond)
-						}
-					}
-					for range 2 {
-						_, err := r.Read(ctx, 7, nil)
-						wantError(t, err, d.want, "")
-					}
+			for _, memory := range []string{"reader", "writer"} {
+				t.Run(what+" by "+by+", in the memory of the "+memory, func(t *testing.T) {
+					cluster.Simulate(t, func(t *testing.T) { d.check(t, by, memory) })
 				})
-			})
+			}
 		}
+	}
+}
+
+type destruction struct {
+	do   func(context.Context, *btrlog.Client, btrlog.LogID) error
+	want error
+}
+
+func (d destruction) check(t *testing.T, by, memory string) {
+	l := recentLog(t, smallRecords(10)...)
+	client, ctx := l.client, t.Context()
+	if memory == "reader" {
+		client = l.Client()
+	}
+	r := l.Reader(client, "wal")
+	if memory == "writer" && !inMemory(r, 7) {
+		t.Fatal("the reader does not use the writer's memory")
+	}
+	l.read(r, 7)
+	destroyer := client
+	if by != "this client" {
+		destroyer = l.Client()
+	}
+	cluster.Must(t, d.do(ctx, destroyer, r.ID()))
+
+	switch by {
+	case "another, while idle":
+		<-time.After(time.Second)
+	case "another, while busy":
+		for range 100 {
+			_, _ = r.Read(ctx, 7, nil) // either result is right
+			<-time.After(10 * time.Millisecond)
+		}
+	}
+	for range 2 {
+		_, err := r.Read(ctx, 7, nil)
+		wantError(t, err, d.want, "")
 	}
 }
 

@@ -16,6 +16,7 @@ import (
 // undoLog is a log on one node, whose record x has sizes[x-1] bytes.
 type undoLog struct {
 	*cluster.Cluster
+	client *btrlog.Client // the writer's
 	writer *btrlog.Writer
 	sizes  []int
 	last   btrlog.LSN
@@ -30,7 +31,8 @@ func newUndoLog(t *testing.T, o btrlog.LogOptions, sizes ...int) *undoLog {
 	client := c.Client()
 	o.Replicas = 1
 	c.Create(client, "wal", o)
-	l := &undoLog{Cluster: c, writer: c.Writer(client, "wal"), sizes: sizes, last: btrlog.LSN(len(sizes))}
+	l := &undoLog{Cluster: c, client: client, writer: c.Writer(client, "wal"), sizes: sizes,
+		last: btrlog.LSN(len(sizes))}
 	for i, size := range sizes {
 		_, err := l.writer.Append(t.Context(), cluster.Record(btrlog.LSN(i+1), size))
 		cluster.Must(t, err)

@@ -177,6 +177,9 @@ func (p *Pool) remove(r *run) {
 
 func (c *Cache) version() uint32 { return c.changes.Load() + c.emptied.Load() }
 
+// Voided counts the calls of Void that have emptied the cache.
+func (c *Cache) Voided() uint32 { return c.changes.Load() }
+
 // Empty forgets all records, and also those whose fetch is under way.
 func (c *Cache) Empty() { c.emptied.Add(1) }
 

@@ -32,6 +32,10 @@ type lease struct {
 	began   protocol.Time // when the last renewal began, or else when the reader was opened
 	running chan struct{} // closed when the renewal ends; nil if none is under way
 	err     error         // of the last renewal that has ended
+
+	// The metadata was last read at checked, when the cache had been voided so often.
+	checked protocol.Time
+	voided  uint32
 }
 
 // validity says which records a cache may serve at one moment.
@@ -60,8 +64,10 @@ func (r *Reader) keepLease() (v validity, deleted bool) {
 func (r *Reader) renewLease() {
 	ctx, done := r.client.CallContext(context.Background())
 	defer done()
+	voided := r.cache.Voided()
 	err := r.reload(ctx)
-	if err == nil {
+	reloaded := err == nil
+	if reloaded {
 		err = r.confirmRight(ctx)
 	}
 	if isDeleted(err) {
@@ -74,9 +80,32 @@ func (r *Reader) renewLease() {
 	if err == nil {
 		l.until = l.began + leaseTime
 	}
+	if reloaded {
+		l.checked, l.voided = l.began, voided
+	}
 	l.err = err
 	close(l.running)
 	l.running = nil
+}
+
+// mayUseWriter reports whether a record in the memory of this client's writer is as good as one from
+// the nodes. A writer hears of no trim, and an idle one of no discard or deletion. So the metadata
+// must be recent, unless it cannot be read, as the nodes do not wait for it either.
+func (r *Reader) mayUseWriter(ctx context.Context) (bool, error) {
+	if _, deleted := r.keepLease(); !deleted && r.knowsMetadata() {
+		return true, nil
+	}
+	if err := r.awaitLease(ctx); err != nil {
+		return false, err
+	}
+	return r.knowsMetadata(), nil
+}
+
+func (r *Reader) knowsMetadata() bool {
+	l := &r.lease
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.voided == r.cache.Voided() && (r.client.Now() < l.checked+leaseTime || l.err != nil)
 }
 
 // confirmRight asks a node, because a client that reaches the store directly can still read the

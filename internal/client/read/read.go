@@ -35,11 +35,14 @@ func (r *Reader) Read(ctx context.Context, lsn protocol.LSN, dst []byte) ([]byte
 			return dst, r.client.Finish(op, r.name, err)
 		}
 	}
-	for _, e := range r.client.Transport.EndpointsOf(r.id) {
-		if w, ok := e.Handler().(Cache); ok && !r.archiveOnly {
-			if out, ok := w.Cached(lsn, dst); ok {
-				return out, nil
-			}
+	if out, ok := r.fromWriter(lsn, dst); ok {
+		usable, err := r.mayUseWriter(ctx)
+		if err != nil {
+			return dst, r.client.Finish(op, r.name, err)
+		}
+		// A renewal may just have found a trim or a discard.
+		if _, lost := r.LostAt(lsn); usable && !lost && lsn >= r.client.TrimmedBefore(r.id) {
+			return out, nil
 		}
 	}
 	rec, err := r.readThroughCache(ctx, lsn, dst)
@@ -56,6 +59,18 @@ func (r *Reader) Read(ctx context.Context, lsn protocol.LSN, dst []byte) ([]byte
 		return out, err
 	}
 	return append(out[:len(dst)], plain...), nil
+}
+
+// fromWriter appends record x to dst if a writer of this client has it in memory.
+func (r *Reader) fromWriter(x protocol.LSN, dst []byte) ([]byte, bool) {
+	for _, e := range r.client.Transport.EndpointsOf(r.id) {
+		if w, ok := e.Handler().(Cache); ok && !r.archiveOnly {
+			if out, ok := w.Cached(x, dst); ok {
+				return out, true
+			}
+		}
+	}
+	return nil, false
 }
 
 // readThroughCache is like readCommitted. The record's data must not be modified.

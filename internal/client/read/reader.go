@@ -137,6 +137,7 @@ func New(ctx context.Context, c *conn.Conn, rec *meta.LogRecord) (*Reader, error
 	r := &Reader{client: c, name: rec.Name, id: rec.ID, cold: a.Reader(rec.ID), positions: rec.Options.Positions,
 		listing: protocol.Listing{Lag: protocol.Time(c.ListingLag())}}
 	r.cache, r.lease.began = c.Records.Cache(rec.Name), c.Now()
+	r.lease.checked, r.lease.voided = r.lease.began, r.cache.Voided()
 	r.keyErr, r.decrypter = c.CheckKeys(rec), c.Decrypter(rec.ID)
 	// Readers of different logs, and those of different clients, begin at different nodes.
 	r.prefer = int(uint16(r.id) + uint16(c.Transport.Spread()))
