@@ -5,7 +5,6 @@ go 1.25.0
 replace github.com/btrlog/btrlog => ..
 
 require (
-	github.com/HdrHistogram/hdrhistogram-go v1.4.0
 	github.com/btrlog/btrlog v0.0.0-20270108211153-bb13625c819d
 	github.com/btrlog/btrlog/integrations/raft v0.0.0-20270108211153-bb13625c819d
 	github.com/cockroachdb/pebble/v2 v2.1.7

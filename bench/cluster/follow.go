@@ -13,7 +13,7 @@ func (t *Target) Follow(ctx context.Context, got func(error)) error {
 		return err
 	}
 	context.AfterFunc(ctx, func() { _ = c.Close() }) // a reader has nothing to lose
-	info := t.logs[0].w.Info()
+	info := t.Writer(0).Info()
 	r, err := c.OpenReader(ctx, info.Log)
 	if err != nil {
 		return err

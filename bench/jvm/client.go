@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog/bench/load"
+	"github.com/btrlog/btrlog/internal/loadgen"
 )
 
 // inFlight limits the appends in flight. Further appends are refused.
@@ -29,7 +30,7 @@ type target struct {
 	to      *bufio.Writer
 
 	mu      sync.Mutex
-	pending map[uint64]load.Completion
+	pending map[uint64]loadgen.Completion
 	next    uint64
 	kick    chan struct{} // there is something to flush
 	answers chan []int64
@@ -37,7 +38,7 @@ type target struct {
 }
 
 // Connect starts a client. Pass it Cluster.Client.
-func Connect(_ context.Context, words []string) (load.Target, error) {
+func Connect(_ context.Context, words []string) (load.Service, error) {
 	p, err := load.Start(exec.Command(words[0], words[1:]...))
 	if err != nil {
 		return nil, err
@@ -45,7 +46,7 @@ func Connect(_ context.Context, words []string) (load.Target, error) {
 	t := &target{
 		p:       p,
 		to:      bufio.NewWriterSize(p.In, 1<<16),
-		pending: map[uint64]load.Completion{},
+		pending: map[uint64]loadgen.Completion{},
 		kick:    make(chan struct{}, 1),
 		answers: make(chan []int64, 1),
 		gone:    make(chan struct{}),
@@ -142,12 +143,12 @@ func (t *target) Open(ctx context.Context, logs int) error {
 	return err
 }
 
-func (t *target) Append(log int, record []byte, c load.Completion) error {
+func (t *target) Append(log int, record []byte, c loadgen.Completion) error {
 	var head [17]byte
 	t.mu.Lock()
 	if len(t.pending) >= inFlight {
 		t.mu.Unlock()
-		return load.ErrRefused
+		return loadgen.ErrRefused
 	}
 	t.next++
 	id := t.next
@@ -191,7 +192,7 @@ func durations(values []int64) []time.Duration {
 	return took
 }
 
-func (t *target) Flood(ctx context.Context, f load.Flood) (float64, error) {
+func (t *target) Flood(ctx context.Context, f loadgen.Flood) (float64, error) {
 	v, err := t.ask(ctx, 'F', uint32(f.Logs), uint32(f.RecordBytes), uint32(f.Window), f.Length)
 	if err != nil {
 		return 0, err

@@ -5,6 +5,8 @@ import (
 	"errors"
 	"slices"
 	"time"
+
+	"github.com/btrlog/btrlog/internal/loadgen"
 )
 
 // Delivery describes a closed loop in which each append to log 0 waits until the one before is
@@ -17,7 +19,7 @@ type Delivery struct {
 
 // Followed is a Target whose log 0 can have followers.
 type Followed interface {
-	Target
+	loadgen.Target
 	// Follow starts a follower with connections of its own, which lasts until ctx ends. It calls
 	// got for each record that is appended after Follow has returned, or with the cause of a
 	// failure.
@@ -33,7 +35,7 @@ type Deliverer interface {
 const warmDeliveries = 10
 
 // Run returns the time from each append's start until each follower has the record.
-func (d Delivery) Run(ctx context.Context, t Target) ([]time.Duration, error) {
+func (d Delivery) Run(ctx context.Context, t loadgen.Target) ([]time.Duration, error) {
 	ctx, cancel := context.WithTimeoutCause(ctx, time.Minute, errors.New("the deliveries took over a minute"))
 	defer cancel()
 	d.Records += warmDeliveries

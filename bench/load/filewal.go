@@ -8,6 +8,8 @@ import (
 	"sync"
 	"syscall"
 	"time"
+
+	"github.com/btrlog/btrlog/internal/loadgen"
 )
 
 // fileWAL is a local log in one preallocated file, written with write and fdatasync. Appends that
@@ -18,7 +20,7 @@ type fileWAL struct {
 	mu   sync.Mutex
 	some *sync.Cond
 	buf  []byte
-	wait []Completion
+	wait []loadgen.Completion
 	stop bool
 	done chan struct{}
 }
@@ -34,7 +36,7 @@ const (
 
 // ConnectFile returns a Target that appends to a local file. The file's directory is given by
 // words[0].
-func ConnectFile(_ context.Context, words []string) (Target, error) {
+func ConnectFile(_ context.Context, words []string) (Service, error) {
 	if len(words) != 1 {
 		return nil, fmt.Errorf("%d words; it is one, a directory", len(words))
 	}
@@ -59,11 +61,11 @@ func ConnectFile(_ context.Context, words []string) (Target, error) {
 
 func (w *fileWAL) Open(context.Context, int) error { return nil }
 
-func (w *fileWAL) Append(_ int, record []byte, c Completion) error {
+func (w *fileWAL) Append(_ int, record []byte, c loadgen.Completion) error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if len(w.wait) >= fileQueue {
-		return ErrRefused
+		return loadgen.ErrRefused
 	}
 	w.buf = append(append(w.buf, make([]byte, fileHeader)...), record...)
 	w.wait = append(w.wait, c)
@@ -86,7 +88,7 @@ func (w *fileWAL) write(b []byte) error {
 func (w *fileWAL) run() {
 	defer close(w.done)
 	var buf []byte
-	var wait []Completion
+	var wait []loadgen.Completion
 	for {
 		w.mu.Lock()
 		for len(w.wait) == 0 && !w.stop {
@@ -108,7 +110,7 @@ func (w *fileWAL) run() {
 
 func (w *fileWAL) Closed(_ context.Context, count int, record []byte) ([]time.Duration, error) {
 	b := append(make([]byte, fileHeader), record...)
-	return ClosedLoop(count, func() error { return w.write(b) })
+	return loadgen.ClosedLoop(count, func() error { return w.write(b) })
 }
 
 func (w *fileWAL) Close() error {

@@ -1,3 +1,5 @@
+// Package load runs the load generator in a separate process (see Client and ServeClient). That
+// process can be pinned to some CPUs, so that it cannot starve the nodes.
 package load
 
 import (
@@ -16,6 +18,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/btrlog/btrlog/internal/loadgen"
 	"github.com/btrlog/btrlog/internal/testkit/process"
 )
 
@@ -150,12 +153,18 @@ func DeviceReads(pid int) (bytes int64, err error) {
 // the target's kind, the CPU list and the target's arguments.
 const ClientRole = "load-client"
 
-// Connect creates a Target from target-specific arguments.
-type Connect func(ctx context.Context, words []string) (Target, error)
+// Service is the client of a service under test, which owns its connections.
+type Service interface {
+	loadgen.Target
+	io.Closer
+}
+
+// Connect creates a Service from its own arguments.
+type Connect func(ctx context.Context, words []string) (Service, error)
 
 type order struct {
-	Run      *Plan
-	Flood    *Flood
+	Run      *loadgen.Plan
+	Flood    *loadgen.Flood
 	Delivery *Delivery
 	ReadBack bool
 	Closed   int // so many appends, one at a time
@@ -165,7 +174,7 @@ type order struct {
 
 type answer struct {
 	Error   string
-	Point   *Point
+	Point   *loadgen.Point
 	Took    []time.Duration
 	Rate    float64
 	Records int64
@@ -202,13 +211,13 @@ func ServeClient(ctx context.Context, args []string, kinds map[string]Connect) (
 	return true, Answer(func(o order) (a answer, err error) {
 		switch {
 		case o.Run != nil:
-			a.Point, err = Run(ctx, t, *o.Run)
+			a.Point, err = loadgen.Run(ctx, t, *o.Run)
 		case o.Flood != nil:
 			a.Rate, err = o.Flood.Run(ctx, t)
 		case o.Delivery != nil:
 			a.Took, err = o.Delivery.Run(ctx, t)
 		case o.ReadBack:
-			if v, ok := t.(Verifier); ok {
+			if v, ok := t.(loadgen.Verifier); ok {
 				a.Records, err = v.ReadBack(ctx)
 			}
 		case o.Closed > 0:
@@ -248,7 +257,7 @@ func (c *Client) do(o order) (*answer, error) {
 }
 
 // Run executes the plan in the client process.
-func (c *Client) Run(p Plan) (*Point, error) {
+func (c *Client) Run(p loadgen.Plan) (*loadgen.Point, error) {
 	a, err := c.do(order{Run: &p})
 	if err != nil {
 		return nil, err
@@ -266,7 +275,7 @@ func (c *Client) Closed(count, bytes int) ([]time.Duration, error) {
 }
 
 // Flood runs f in the client process, and returns the appends per second.
-func (c *Client) Flood(f Flood) (float64, error) {
+func (c *Client) Flood(f loadgen.Flood) (float64, error) {
 	a, err := c.do(order{Flood: &f})
 	if err != nil {
 		return 0, err

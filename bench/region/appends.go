@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog"
-	benchload "github.com/btrlog/btrlog/bench/load"
+	"github.com/btrlog/btrlog/internal/loadgen"
 	"github.com/btrlog/btrlog/internal/testkit/process"
 	"github.com/btrlog/btrlog/internal/testkit/stats"
 	"github.com/btrlog/btrlog/test/drills/region"
@@ -95,12 +95,12 @@ func newReadLog(ctx context.Context, rig *region.Rig, name string, readerArgs []
 // medianAppend wakes the log's reader, and times one block of synced appends in microseconds.
 func (l readLog) medianAppend(ctx context.Context, size int) (float64, error) {
 	l.reader.Resume()
-	defer benchload.Pace()()
+	defer loadgen.Pace()()
 	record := make([]byte, size)
 	var times []float64
 	began := time.Now()
 	for i := range warmAppends + timedAppends {
-		benchload.Sleep(time.Until(began.Add(time.Duration(i) * appendEvery)))
+		loadgen.Sleep(time.Until(began.Add(time.Duration(i) * appendEvery)))
 		sent := time.Now()
 		if err := region.Commit(ctx, l.writer, record); err != nil {
 			return 0, err

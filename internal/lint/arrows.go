@@ -68,6 +68,8 @@ var Table = []Row{
 			"internal/protocol", "internal/auth",
 			"internal/meta/pairs", "internal/base/sparselog", "internal/base/slowlock", "internal/base/parallel"},
 		Why: "it reaches nodes only through the client; flags and files belong in mirrorcmd"},
+	{Dir: "internal/loadgen", May: []string{".", "internal/base/parallel", "internal/base/slowlock"},
+		Why: "it loads any service, and BtrLog through the public client; processes and flags belong to its users"},
 	{Dir: "own/owntest", May: []string{".", "own", "internal/testkit"},
 		Why: "it drives any program through its Program interface, on the nodes of the test rig"},
 	{Dir: "test", Why: "it holds only tests, which may import anything but the simulator"},

@@ -8,12 +8,12 @@ import (
 
 	"github.com/btrlog/btrlog/bench/cluster"
 	"github.com/btrlog/btrlog/bench/floor"
-	"github.com/btrlog/btrlog/bench/load"
+	"github.com/btrlog/btrlog/internal/loadgen"
 	"github.com/btrlog/btrlog/internal/testkit/stats"
 )
 
 // importBlock is long enough to include most of the archiving.
-var importBlock = load.Flood{Logs: 1, RecordBytes: 128 << 10, Window: 32, Length: 3 * time.Second}
+var importBlock = loadgen.Flood{Logs: 1, RecordBytes: 128 << 10, Window: 32, Length: 3 * time.Second}
 
 // importRows compares a log on disk with one plain file for each copy, which includes the archive.
 func (b *bench) importRows(ctx context.Context) (err error) {

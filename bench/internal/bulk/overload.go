@@ -12,6 +12,7 @@ import (
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/bench/cluster"
 	"github.com/btrlog/btrlog/bench/load"
+	"github.com/btrlog/btrlog/internal/loadgen"
 	"github.com/btrlog/btrlog/internal/testkit/stats"
 )
 
@@ -20,7 +21,7 @@ const (
 	overload      = 1.5
 	overloadBlock = 300 * time.Millisecond
 	// timedOneIn keeps the generator cheap. It shares a CPU with the client, and at these rates the
-	// accounts of load.Run would cost more than the appends.
+	// accounts of loadgen.Run would cost more than the appends.
 	timedOneIn = 32
 )
 
@@ -104,9 +105,9 @@ func offer(ctx context.Context, w *btrlog.Writer, rate float64) (perSecond float
 	before, began := w.Committed(), time.Now()
 	go func() {
 		defer close(timed)
-		arrivals := load.Poisson(rand.New(rand.NewPCG(uint64(before), 1)), rate, overloadBlock)
-		sleep := func(d time.Duration) { load.Sleep(max(d, 50*time.Microsecond)) }
-		offered <- load.Offer(ctx, began, arrivals, sleep, func(due, _ time.Duration) error {
+		arrivals := loadgen.Poisson(rand.New(rand.NewPCG(uint64(before), 1)), rate, overloadBlock)
+		sleep := func(d time.Duration) { loadgen.Sleep(max(d, 50*time.Microsecond)) }
+		offered <- loadgen.Offer(ctx, began, arrivals, sleep, func(due, _ time.Duration) error {
 			lsn, err := w.TryAppend(smallRecord)
 			if err == nil && lsn%timedOneIn == 0 {
 				timed <- admitted{lsn: lsn, due: due}

@@ -76,7 +76,7 @@ func (t *testbed) ledgerFS(ctx context.Context, installation jvm.Installation, d
 // ledgerFile is a WAL file whose writes go to BookKeeper. The local file stays empty.
 type ledgerFile struct {
 	vfs.File
-	target  load.Target
+	target  load.Service
 	pending int
 	done    chan error // has room for all appends that the client accepts
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/btrlog/btrlog/bench/cluster"
 	"github.com/btrlog/btrlog/bench/load"
 	"github.com/btrlog/btrlog/bench/network"
+	"github.com/btrlog/btrlog/internal/loadgen"
 	"github.com/btrlog/btrlog/internal/node/engine"
 	"github.com/btrlog/btrlog/internal/testkit/stats"
 )
@@ -156,7 +157,7 @@ func (s *subject) round(seed uint64, length time.Duration, rates []float64) erro
 	s.lone = append(s.lone, float64(stats.Median(took))/1e3)
 	for i, rate := range rates {
 		before := s.nodes.CPUTime()
-		p, err := s.client.Run(load.Plan{Rate: rate, Logs: 1, RecordBytes: recordBytes, Length: length, Seed: seed})
+		p, err := s.client.Run(loadgen.Plan{Rate: rate, Logs: 1, RecordBytes: recordBytes, Length: length, Seed: seed})
 		if err != nil {
 			return err
 		}

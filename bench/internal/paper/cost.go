@@ -6,13 +6,14 @@ import (
 	"github.com/btrlog/btrlog/bench/cluster"
 	"github.com/btrlog/btrlog/bench/figure"
 	"github.com/btrlog/btrlog/bench/load"
+	"github.com/btrlog/btrlog/internal/loadgen"
 )
 
 // costPoint is the cost of an append in one setting.
 type costPoint struct {
-	What  string      `json:"what"`
-	X     float64     `json:"x"`
-	Point *load.Point `json:"point"`
+	What  string         `json:"what"`
+	X     float64        `json:"x"`
+	Point *loadgen.Point `json:"point"`
 }
 
 // costFigure measures CPU time and latency per append while varying one parameter at a time. The
@@ -24,7 +25,7 @@ func (o *options) costFigure(r *report) error {
 	if o.quick {
 		logs, sizes, batches, windows = []int{1, 100}, []int{0, 8 << 10}, []int{1, 16}, []int{4, 1024}
 	}
-	one := func(what string, x float64, c *cluster.Cluster, client *load.Client, p load.Plan) error {
+	one := func(what string, x float64, c *cluster.Cluster, client *load.Client, p loadgen.Plan) error {
 		before := c.CPUTime()
 		pt, err := client.Run(p)
 		if err != nil {
@@ -118,7 +119,7 @@ func (o *options) other(c *cluster.Cluster, window, batch int, f func(*load.Clie
 }
 
 // perRecord converts CPU time per batch to CPU time per record.
-func perRecord(p *load.Point, batch int) {
+func perRecord(p *loadgen.Point, batch int) {
 	p.ClientCPU /= float64(batch)
 	p.NodeCPU /= float64(batch)
 }

@@ -8,7 +8,7 @@ import (
 
 	"github.com/btrlog/btrlog/bench/cluster"
 	"github.com/btrlog/btrlog/bench/figure"
-	"github.com/btrlog/btrlog/bench/load"
+	"github.com/btrlog/btrlog/internal/loadgen"
 	"github.com/btrlog/btrlog/internal/testkit/stats"
 )
 
@@ -29,11 +29,11 @@ const (
 var quantiles = []struct {
 	name  string
 	paper float64 // how much higher it was in the paper with a node killed
-	of    func(load.Interval) float64
+	of    func(loadgen.Interval) float64
 }{
-	{"p50", 0.21, func(i load.Interval) float64 { return i.P50 }},
-	{"p95", 0.13, func(i load.Interval) float64 { return i.P95 }},
-	{"p99", 0.15, func(i load.Interval) float64 { return i.P99 }},
+	{"p50", 0.21, func(i loadgen.Interval) float64 { return i.P50 }},
+	{"p95", 0.13, func(i loadgen.Interval) float64 { return i.P95 }},
+	{"p99", 0.15, func(i loadgen.Interval) float64 { return i.P99 }},
 }
 
 // failureFigure kills a node after a third of the run and restarts it after two thirds. A control
@@ -51,7 +51,7 @@ func (o *options) failureFigure(r *report) error {
 	}
 	bad := r.Failure.Failed + r.Failure.Unanswered + r.Failure.Refused
 	r.Rows.None("appends that failed, were refused or got no reply while a node was killed and restarted", int64(bad))
-	change := func(of func(load.Interval) float64) float64 {
+	change := func(of func(loadgen.Interval) float64) float64 {
 		run := thirdsOf(r.Failure, of)
 		return 100 * (run[killed]/run[whole] - 1)
 	}
@@ -92,7 +92,7 @@ func (o *options) failureFigure(r *report) error {
 
 // failureRun performs one run. If the duration named third is not 0, a node is killed after that
 // time and restarted after twice that time.
-func (o *options) failureRun(p load.Plan, third time.Duration) (pt *load.Point, err error) {
+func (o *options) failureRun(p loadgen.Plan, third time.Duration) (pt *loadgen.Point, err error) {
 	err = o.cluster(cluster.Config{Dir: o.tmpfs, Nodes: 3, Jitter: o.jitter}, func(c *cluster.Cluster) error {
 		client, err := c.Client(o.cpus, "failure", 2, "disk")
 		if err != nil {
@@ -100,7 +100,7 @@ func (o *options) failureRun(p load.Plan, third time.Duration) (pt *load.Point, 
 		}
 		defer client.Stop()
 		type result struct {
-			pt  *load.Point
+			pt  *loadgen.Point
 			err error
 		}
 		done := make(chan result, 1)
@@ -137,7 +137,7 @@ func (o *options) failureRun(p load.Plan, third time.Duration) (pt *load.Point, 
 
 // thirdsOf returns a quantile's median in each phase. It skips the intervals in which the node
 // stops or starts.
-func thirdsOf(pt *load.Point, of func(load.Interval) float64) (m [thirds]float64) {
+func thirdsOf(pt *loadgen.Point, of func(loadgen.Interval) float64) (m [thirds]float64) {
 	var all [thirds][]float64
 	for i, x := range pt.Intervals {
 		if t := i / perThird; t < thirds && (i%perThird > 0 || t == whole) {

@@ -7,6 +7,7 @@ import (
 	"github.com/btrlog/btrlog/bench/cluster"
 	"github.com/btrlog/btrlog/bench/figure"
 	"github.com/btrlog/btrlog/bench/load"
+	"github.com/btrlog/btrlog/internal/loadgen"
 	"github.com/btrlog/btrlog/internal/testkit/stats"
 )
 
@@ -14,7 +15,7 @@ import (
 func (o *options) loadFigure(r *report) error {
 	type curve struct {
 		durability string
-		point      **load.Point
+		point      **loadgen.Point
 	}
 	curves := []curve{{"disk", &r.Load}, {"memory", &r.LoadMemory}}
 	var lines []figure.Line
@@ -26,7 +27,7 @@ func (o *options) loadFigure(r *report) error {
 			}
 			defer client.Stop()
 			before := c.CPUTime()
-			pt, err := client.Run(load.Plan{Rate: o.peak, FirstLogs: 1, Logs: 60, RecordBytes: 128,
+			pt, err := client.Run(loadgen.Plan{Rate: o.peak, FirstLogs: 1, Logs: 60, RecordBytes: 128,
 				Warmup: o.length / 5, Length: 6 * o.length, Seed: o.seed})
 			if err != nil {
 				return err

@@ -34,6 +34,7 @@ import (
 	"github.com/btrlog/btrlog/bench/figure"
 	"github.com/btrlog/btrlog/bench/load"
 	"github.com/btrlog/btrlog/bench/network"
+	"github.com/btrlog/btrlog/internal/loadgen"
 	"github.com/btrlog/btrlog/internal/testkit/stats"
 )
 
@@ -173,6 +174,6 @@ func (o *options) cluster(cfg cluster.Config, f func(*cluster.Cluster) error) (e
 	return f(c)
 }
 
-func (o *options) plan(seed uint64) load.Plan {
-	return load.Plan{Rate: o.rate, Logs: 4, RecordBytes: 128, Warmup: o.length / 5, Length: o.length, Seed: seed}
+func (o *options) plan(seed uint64) loadgen.Plan {
+	return loadgen.Plan{Rate: o.rate, Logs: 4, RecordBytes: 128, Warmup: o.length / 5, Length: o.length, Seed: seed}
 }

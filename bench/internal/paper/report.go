@@ -5,22 +5,23 @@ import (
 	"slices"
 
 	"github.com/btrlog/btrlog/bench/load"
+	"github.com/btrlog/btrlog/internal/loadgen"
 	"github.com/btrlog/btrlog/internal/testkit/result"
 	"github.com/btrlog/btrlog/internal/testkit/stats"
 )
 
 type report struct {
 	load.Machine
-	Minutes        float64      `json:"minutes"`
-	Seed           uint64       `json:"seed"`
-	Jitter         string       `json:"jitter"`
-	ClientCPUs     string       `json:"client_cpus"`
-	Rows           stats.Rows   `json:"rows"`
-	Load           *load.Point  `json:"load,omitempty"`
-	LoadMemory     *load.Point  `json:"load_memory,omitempty"`
-	Failure        *load.Point  `json:"failure,omitempty"`
-	FailureControl *load.Point  `json:"failure_control,omitempty"`
-	Cost           []*costPoint `json:"cost,omitempty"`
+	Minutes        float64        `json:"minutes"`
+	Seed           uint64         `json:"seed"`
+	Jitter         string         `json:"jitter"`
+	ClientCPUs     string         `json:"client_cpus"`
+	Rows           stats.Rows     `json:"rows"`
+	Load           *loadgen.Point `json:"load,omitempty"`
+	LoadMemory     *loadgen.Point `json:"load_memory,omitempty"`
+	Failure        *loadgen.Point `json:"failure,omitempty"`
+	FailureControl *loadgen.Point `json:"failure_control,omitempty"`
+	Cost           []*costPoint   `json:"cost,omitempty"`
 
 	// summary is the table for the document. Each experiment adds its main results.
 	summary *stats.Table
@@ -35,8 +36,8 @@ func (r *report) compare(what string, p50, p99 [2][]float64, p50Most, p99Most fl
 }
 
 // summarizeLoad adds the first and the last interval in which 99 % of the appends were committed.
-func (r *report) summarizeLoad(durability string, pt *load.Point) {
-	served := slices.DeleteFunc(slices.Clone(pt.Intervals), func(v load.Interval) bool {
+func (r *report) summarizeLoad(durability string, pt *loadgen.Point) {
+	served := slices.DeleteFunc(slices.Clone(pt.Intervals), func(v loadgen.Interval) bool {
 		return v.Offered == 0 || float64(v.Completed) < 0.99*float64(v.Offered)
 	})
 	for i, v := range served {

@@ -24,6 +24,7 @@ import (
 	"github.com/btrlog/btrlog/bench/cluster"
 	"github.com/btrlog/btrlog/bench/load"
 	"github.com/btrlog/btrlog/bench/zones"
+	"github.com/btrlog/btrlog/internal/loadgen"
 	"github.com/btrlog/btrlog/internal/testkit/stats"
 )
 
@@ -182,7 +183,7 @@ func serve(store, name, quorum string) error {
 	}
 	return load.Answer(func(o order) ([]time.Duration, error) {
 		record, sent := bytes.Repeat([]byte{mark}, o.Bytes), 0
-		return load.ClosedLoop(o.Records, func() error {
+		return loadgen.ClosedLoop(o.Records, func() error {
 			lsn, err := w.Append(ctx, record)
 			if sent++; err == nil && sent == o.Records {
 				err = w.Sync(ctx, lsn)

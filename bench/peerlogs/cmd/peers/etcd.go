@@ -16,6 +16,7 @@ import (
 
 	"github.com/btrlog/btrlog/bench/load"
 	"github.com/btrlog/btrlog/bench/network"
+	"github.com/btrlog/btrlog/internal/loadgen"
 )
 
 // startEtcd starts three etcd members as separate processes. By default, etcd syncs a put on two
@@ -109,7 +110,7 @@ type etcdTarget struct {
 	pending chan struct{}
 }
 
-func connectEtcd(ctx context.Context, words []string) (load.Target, error) {
+func connectEtcd(ctx context.Context, words []string) (load.Service, error) {
 	c, err := clientv3.New(clientv3.Config{Endpoints: words, DialTimeout: 10 * time.Second})
 	if err != nil {
 		return nil, err
@@ -134,11 +135,11 @@ func (t *etcdTarget) put(ctx context.Context, log int, value string) error {
 	return err
 }
 
-func (t *etcdTarget) Append(log int, record []byte, c load.Completion) error {
+func (t *etcdTarget) Append(log int, record []byte, c loadgen.Completion) error {
 	select {
 	case t.pending <- struct{}{}:
 	default:
-		return load.ErrRefused
+		return loadgen.ErrRefused
 	}
 	value := string(record)
 	go func() {
@@ -151,7 +152,7 @@ func (t *etcdTarget) Append(log int, record []byte, c load.Completion) error {
 
 func (t *etcdTarget) Closed(ctx context.Context, count int, record []byte) ([]time.Duration, error) {
 	value := string(record)
-	return load.ClosedLoop(count, func() error { return t.put(ctx, 0, value) })
+	return loadgen.ClosedLoop(count, func() error { return t.put(ctx, 0, value) })
 }
 
 func (t *etcdTarget) Close() error { return t.c.Close() }

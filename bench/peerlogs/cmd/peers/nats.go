@@ -17,6 +17,7 @@ import (
 
 	"github.com/btrlog/btrlog/bench/load"
 	"github.com/btrlog/btrlog/bench/network"
+	"github.com/btrlog/btrlog/internal/loadgen"
 )
 
 // startNATS starts three JetStream servers as separate processes. Streams have three file replicas
@@ -110,10 +111,10 @@ type natsTarget struct {
 	logs      int
 
 	mu      sync.Mutex
-	pending map[*nats.Msg]load.Completion
+	pending map[*nats.Msg]loadgen.Completion
 }
 
-func connectNATS(ctx context.Context, words []string) (load.Target, error) {
+func connectNATS(ctx context.Context, words []string) (load.Service, error) {
 	if len(words) < 2 {
 		return nil, errors.New("nats wants a bool and URLs")
 	}
@@ -121,7 +122,7 @@ func connectNATS(ctx context.Context, words []string) (load.Target, error) {
 	if err != nil {
 		return nil, err
 	}
-	t := &natsTarget{urls: words[1:], oneStream: one, pending: map[*nats.Msg]load.Completion{}}
+	t := &natsTarget{urls: words[1:], oneStream: one, pending: map[*nats.Msg]loadgen.Completion{}}
 	return t, t.connect(t.urls[0])
 }
 
@@ -212,12 +213,12 @@ func (t *natsTarget) create(ctx context.Context, cfg jetstream.StreamConfig) err
 	}
 }
 
-func (t *natsTarget) Append(log int, record []byte, c load.Completion) error {
+func (t *natsTarget) Append(log int, record []byte, c loadgen.Completion) error {
 	m := &nats.Msg{Subject: fmt.Sprintf("log.%d", log), Data: append([]byte(nil), record...)}
 	t.mu.Lock()
 	if len(t.pending) >= inFlight {
 		t.mu.Unlock()
-		return load.ErrRefused
+		return loadgen.ErrRefused
 	}
 	t.pending[m] = c
 	t.mu.Unlock()
@@ -231,7 +232,7 @@ func (t *natsTarget) Append(log int, record []byte, c load.Completion) error {
 }
 
 func (t *natsTarget) Closed(ctx context.Context, count int, record []byte) ([]time.Duration, error) {
-	return load.ClosedLoop(count, func() error {
+	return loadgen.ClosedLoop(count, func() error {
 		_, err := t.js.Publish(ctx, "log.0", record)
 		return err
 	})

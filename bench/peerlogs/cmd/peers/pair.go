@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog/bench/load"
+	"github.com/btrlog/btrlog/internal/loadgen"
 	"github.com/btrlog/btrlog/internal/testkit/stats"
 )
 
@@ -63,13 +64,13 @@ func (o *options) pair(ctx context.Context, ours, s *system, out *result) (err e
 		}
 	}
 	if o.floods > 0 && !peer.own {
-		f := load.Flood{Logs: o.logs, RecordBytes: o.floodBytes, Window: o.window, Length: o.floodLength}
+		f := loadgen.Flood{Logs: o.logs, RecordBytes: o.floodBytes, Window: o.window, Length: o.floodLength}
 		if out.Flood, err = flood(ctx, sides, f, o.floods); err != nil {
 			return err
 		}
 	}
 	if o.smallFloods > 0 && s.peer == kafkaPeer {
-		f := load.Flood{Logs: o.logs, RecordBytes: smallBytes, Window: smallWindow, Length: o.floodLength / 2}
+		f := loadgen.Flood{Logs: o.logs, RecordBytes: smallBytes, Window: smallWindow, Length: o.floodLength / 2}
 		if out.SmallFlood, err = flood(ctx, sides, f, o.smallFloods); err != nil {
 			return err
 		}
@@ -156,7 +157,7 @@ func (s side) repeat(length time.Duration, block func() ([]time.Duration, error)
 }
 
 // flood compares the rates of logs that append as fast as they may. The first turn warms up.
-func flood(ctx context.Context, sides [2]side, f load.Flood, turns int) (*stats.Ratio, error) {
+func flood(ctx context.Context, sides [2]side, f loadgen.Flood, turns int) (*stats.Ratio, error) {
 	var rates [2][]float64
 	err := alternate(ctx, sides, 1+turns, func(i int, s side) error {
 		rate, err := s.Flood(f)

@@ -8,7 +8,7 @@ import (
 	"path/filepath"
 	"strings"
 
-	"github.com/btrlog/btrlog/bench/load"
+	"github.com/btrlog/btrlog/internal/loadgen"
 	"github.com/btrlog/btrlog/internal/testkit/stats"
 )
 
@@ -33,8 +33,8 @@ type result struct {
 	// cannot read.
 	ReadBack int64 `json:"records_read_back,omitempty"`
 	// Sustained holds, for each round, the highest rate with a p99 below the limit.
-	Sustained []float64       `json:"sustained_per_s,omitempty"`
-	Sweeps    [][]*load.Point `json:"sweeps,omitempty"`
+	Sustained []float64          `json:"sustained_per_s,omitempty"`
+	Sweeps    [][]*loadgen.Point `json:"sweeps,omitempty"`
 }
 
 // begin starts a system in directories of its own. Pass the result to end.
@@ -85,7 +85,9 @@ func (o *options) remove(p place) error {
 
 // sweep raises the rate until the p99 reaches the limit or less than 99 % of the appends complete.
 // It then searches between the last two rates.
-func (o *options) sweep(ctx context.Context, s *system, seed uint64) (points []*load.Point, best float64, err error) {
+func (o *options) sweep(
+	ctx context.Context, s *system, seed uint64,
+) (points []*loadgen.Point, best float64, err error) {
 	r, err := o.begin(ctx, s)
 	if err != nil {
 		return nil, 0, err
@@ -98,10 +100,10 @@ func (o *options) sweep(ctx context.Context, s *system, seed uint64) (points []*
 	if err := o.warmUp(side{r, c}); err != nil {
 		return nil, 0, err
 	}
-	search := load.Search{First: o.first, Factor: o.factor, Failures: 3, Refine: o.refine, Limit: o.limit}
-	best, err = search.Run(func(rate float64) (*load.Point, error) {
+	search := loadgen.Search{First: o.first, Factor: o.factor, Failures: 3, Refine: o.refine, Limit: o.limit}
+	best, err = search.Run(func(rate float64) (*loadgen.Point, error) {
 		before := r.processor()
-		pt, err := c.Run(load.Plan{
+		pt, err := c.Run(loadgen.Plan{
 			Rate: rate, Logs: o.logs, RecordBytes: o.bytes, Warmup: o.length / 4, Length: o.length, Seed: seed,
 		})
 		if err != nil {

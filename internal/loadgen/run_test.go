@@ -1,4 +1,4 @@
-package load
+package loadgen
 
 import (
 	"context"
@@ -30,7 +30,6 @@ func (p *prompt) Append(log int, _ []byte, c Completion) error {
 	return nil
 }
 func (p *prompt) Closed(context.Context, int, []byte) ([]time.Duration, error) { return nil, nil }
-func (p *prompt) Close() error                                                 { return nil }
 
 func TestRunAccountsForEveryAppend(t *testing.T) {
 	plan := Plan{
@@ -108,32 +107,3 @@ func TestRunEndsByAnyOtherError(t *testing.T) {
 type broken struct{ *prompt }
 
 func (broken) Append(int, []byte, Completion) error { return errFail }
-
-func TestFileWAL(t *testing.T) {
-	w, err := ConnectFile(t.Context(), []string{t.TempDir()})
-	if err != nil {
-		t.Fatal(err)
-	}
-	done := make(chan error, 3)
-	for range 3 {
-		if err := w.Append(0, []byte("record"), tell(done)); err != nil {
-			t.Fatal(err)
-		}
-	}
-	for range 3 {
-		if err := <-done; err != nil {
-			t.Error(err)
-		}
-	}
-	took, err := w.Closed(t.Context(), 2, []byte("record"))
-	if err != nil || len(took) != 2 {
-		t.Errorf("%v, %v", took, err)
-	}
-	if err := w.Close(); err != nil {
-		t.Error(err)
-	}
-}
-
-type tell chan error
-
-func (c tell) Done(err error) { c <- err }

@@ -1,9 +1,9 @@
-// Package load is an open-loop load generator for log services. It sends appends on a schedule that
-// does not depend on the replies. Latency is measured from each append's scheduled time.
+// Package loadgen is the load generator of 'btrlog bench' and of the benchmarks. Run is an open
+// loop: it sends appends on a schedule that does not depend on the replies, and measures latency
+// from each append's scheduled time. Flood finds the highest rate.
 //
-// The service under test implements Target. The client runs in a separate process (see Client and
-// ServeClient). That process can be pinned to some CPUs, so that it cannot starve the nodes.
-package load
+// The service under test implements Target. Writers is the Target for BtrLog.
+package loadgen
 
 import (
 	"context"
@@ -27,8 +27,6 @@ type Target interface {
 	// latencies. Each append waits for the previous one. It uses the service's fastest API for a
 	// single caller.
 	Closed(ctx context.Context, count int, record []byte) ([]time.Duration, error)
-	// Close shuts down the client.
-	Close() error
 }
 
 // Verifier is a Target that can check what the service has stored.

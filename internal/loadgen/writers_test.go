@@ -1,6 +1,7 @@
-package cluster
+package loadgen
 
 import (
+	"context"
 	"testing"
 
 	"github.com/btrlog/btrlog"
@@ -16,7 +17,10 @@ func (c completion) Done(err error) { c <- err }
 func TestACommitIsReportedWhileAnAppendIsUnderWay(t *testing.T) {
 	c := cluster.New(t, "n1")
 	client := c.Client()
-	target := &Target{c: client, prefix: "log", batch: 2, o: btrlog.LogOptions{Replicas: 1, Window: 16}}
+	c.Create(client, "log", btrlog.LogOptions{Replicas: 1, Window: 16})
+	target := &Writers{Batch: 2, OpenLog: func(ctx context.Context, _ int) (*btrlog.Writer, error) {
+		return client.OpenWriter(ctx, "log", btrlog.WriterOptions{})
+	}}
 	cluster.Must(t, target.Open(t.Context(), 1))
 	c.Stop("n1")
 

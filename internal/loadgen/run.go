@@ -1,4 +1,4 @@
-package load
+package loadgen
 
 import (
 	"context"
@@ -8,8 +8,6 @@ import (
 	"runtime"
 	"sync"
 	"time"
-
-	"github.com/HdrHistogram/hdrhistogram-go"
 )
 
 // Plan describes one open-loop run.
@@ -28,15 +26,6 @@ type Plan struct {
 	// Interval is the length of each reporting interval. The default is 500 ms.
 	Interval time.Duration `json:"interval_ns"`
 	Seed     uint64        `json:"seed"`
-}
-
-// Quantiles contains latency quantiles in microseconds.
-type Quantiles struct {
-	P50  float64 `json:"p50_us"`
-	P95  float64 `json:"p95_us"`
-	P99  float64 `json:"p99_us"`
-	P999 float64 `json:"p999_us"`
-	Max  float64 `json:"max_us"`
 }
 
 // Counts summarizes the outcomes of all appends that were scheduled in one period. Offered equals
@@ -94,8 +83,8 @@ type run struct {
 	outstanding int
 	idle        chan struct{} // closed when the loop has ended and nothing is in flight
 	ended       bool
-	all         *hdrhistogram.Histogram
-	parts       []*hdrhistogram.Histogram
+	all         *histogram
+	parts       []*histogram
 	counts      []Counts // by interval
 	firstErr    error
 
@@ -138,9 +127,8 @@ func (r *run) finish(due, at time.Duration, err error) {
 	if at <= r.plan.Length+inTime {
 		r.counts[k].InTime++
 	}
-	took := min(max(int64(at-due), lowest), highest)
-	_ = r.all.RecordValue(took)
-	_ = r.parts[k].RecordValue(took)
+	r.all.add(at - due)
+	r.parts[k].add(at - due)
 }
 
 // interval returns the reporting interval in which an append was due, or -1 during the warm-up.
@@ -150,9 +138,6 @@ func (r *run) interval(due time.Duration) int {
 	}
 	return min(int(due/r.plan.Interval), len(r.counts)-1)
 }
-
-// lowest and highest bound the histograms, in nanoseconds. Values outside are clamped.
-const lowest, highest = int64(time.Microsecond), int64(time.Minute)
 
 // Run generates the planned load and waits for the replies. Each log's appends arrive as a Poisson
 // process: Run schedules appends at the total rate and assigns each one to a random log.
@@ -170,10 +155,10 @@ func Run(ctx context.Context, t Target, p Plan) (*Point, error) {
 	if err := t.Open(ctx, p.Logs); err != nil {
 		return nil, err
 	}
-	r := &run{plan: p, idle: make(chan struct{}), all: hdrhistogram.New(lowest, highest, 3)}
+	r := &run{plan: p, idle: make(chan struct{}), all: new(histogram)}
 	r.ops.New = func() any { return &op{r: r} }
 	for range int((p.Length + p.Interval - 1) / p.Interval) {
-		r.parts = append(r.parts, hdrhistogram.New(lowest, highest, 3))
+		r.parts = append(r.parts, new(histogram))
 	}
 	r.counts = make([]Counts, len(r.parts))
 	runtime.GC()
@@ -208,11 +193,11 @@ const (
 )
 
 // offer sends each append when it is due, regardless of replies.
-func (r *run) offer(ctx context.Context, t Target) (*hdrhistogram.Histogram, error) {
+func (r *run) offer(ctx context.Context, t Target) (*histogram, error) {
 	p := &r.plan
 	rng := rand.New(rand.NewPCG(p.Seed, 1))
 	record := make([]byte, p.RecordBytes)
-	late := hdrhistogram.New(lowest, highest, 3)
+	late := new(histogram)
 	logs := p.FirstLogs
 	rate := func() float64 { return p.Rate * float64(logs) / float64(p.Logs) }
 	arrivals := func(yield func(time.Duration) bool) {
@@ -240,7 +225,7 @@ func (r *run) offer(ctx context.Context, t Target) (*hdrhistogram.Histogram, err
 }
 
 // send starts one append and accounts for it.
-func (r *run) send(t Target, log int, record []byte, due time.Duration, late *hdrhistogram.Histogram) error {
+func (r *run) send(t Target, log int, record []byte, due time.Duration, late *histogram) error {
 	o := r.ops.Get().(*op)
 	o.due = due
 	r.mu.Lock()
@@ -258,7 +243,7 @@ func (r *run) send(t Target, log int, record []byte, due time.Duration, late *hd
 		r.ops.Put(o)
 	}
 	if k := r.interval(due); k >= 0 {
-		_ = late.RecordValue(min(max(int64(at-due), lowest), highest))
+		late.add(at - due)
 		if r.counts[k].Offered++; err == nil {
 			r.counts[k].Sent++
 		} else {
@@ -274,14 +259,14 @@ func (r *run) change(logs int) time.Duration {
 	return p.Length * time.Duration(logs-p.FirstLogs+1) / time.Duration(p.Logs-p.FirstLogs+1)
 }
 
-func (r *run) point(late *hdrhistogram.Histogram, cpu time.Duration) *Point {
+func (r *run) point(late *histogram, cpu time.Duration) *Point {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	pt := &Point{
 		Plan:      r.plan,
 		Seconds:   r.plan.Length.Seconds(),
-		Quantiles: quantiles(r.all),
-		LateP99:   micro(late.ValueAtQuantile(99)),
+		Quantiles: r.all.quantiles(),
+		LateP99:   late.quantiles().P99,
 	}
 	logs := r.plan.FirstLogs
 	for k, c := range r.counts {
@@ -296,7 +281,7 @@ func (r *run) point(late *hdrhistogram.Histogram, cpu time.Duration) *Point {
 			Logs:      logs,
 			Rate:      float64(c.Completed) / length,
 			Counts:    c,
-			Quantiles: quantiles(r.parts[k]),
+			Quantiles: r.parts[k].quantiles(),
 		})
 		pt.Offered += c.Offered
 		pt.Sent += c.Sent
@@ -310,7 +295,7 @@ func (r *run) point(late *hdrhistogram.Histogram, cpu time.Duration) *Point {
 		pt.Achieved = float64(pt.InTime) / float64(pt.Offered)
 	}
 	if pt.Completed > 0 {
-		pt.ClientCPU = micro(int64(cpu)) / float64(pt.Completed)
+		pt.ClientCPU = Micros(cpu) / float64(pt.Completed)
 	}
 	if r.firstErr != nil {
 		pt.FirstErr = r.firstErr.Error()
@@ -318,14 +303,8 @@ func (r *run) point(late *hdrhistogram.Histogram, cpu time.Duration) *Point {
 	return pt
 }
 
-func quantiles(h *hdrhistogram.Histogram) Quantiles {
-	return Quantiles{
-		micro(h.ValueAtQuantile(50)), micro(h.ValueAtQuantile(95)), micro(h.ValueAtQuantile(99)),
-		micro(h.ValueAtQuantile(99.9)), micro(h.Max()),
-	}
-}
-
-func micro(ns int64) float64 { return float64(ns) / 1e3 }
-
 // achievedLeast is the fraction of offered appends that must complete in time.
 const achievedLeast = 0.99
+
+// KeptUp reports whether the target has completed nearly all appends in time.
+func (p *Point) KeptUp() bool { return p.Achieved >= achievedLeast }

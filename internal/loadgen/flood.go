@@ -1,13 +1,12 @@
-package load
+package loadgen
 
 import (
 	"context"
+	"crypto/rand"
 	"errors"
 	"sync"
 	"sync/atomic"
 	"time"
-
-	"github.com/btrlog/btrlog/internal/testkit/realdata"
 )
 
 // Flood describes a closed loop in which every log appends random records as fast as it may.
@@ -39,8 +38,7 @@ func (f Flood) Run(ctx context.Context, t Target) (perSecond float64, err error)
 	}
 	ctx, fail := context.WithCancelCause(ctx)
 	defer fail(nil)
-	record := make([]byte, f.RecordBytes)
-	realdata.Fill(record, realdata.Random, 1)
+	record := RandomRecord(f.RecordBytes)
 	var completed atomic.Int64
 	var wg sync.WaitGroup
 	began := time.Now()
@@ -63,6 +61,13 @@ func (f Flood) Run(ctx context.Context, t Target) (perSecond float64, err error)
 	}
 	wg.Wait()
 	return float64(completed.Load()) / time.Since(began).Seconds(), context.Cause(ctx)
+}
+
+// RandomRecord returns a record that cannot be compressed.
+func RandomRecord(size int) []byte {
+	record := make([]byte, size)
+	_, _ = rand.Read(record) // it never fails
+	return record
 }
 
 // window is one log's share of the appends in flight.

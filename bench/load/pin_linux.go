@@ -6,33 +6,8 @@ import (
 	"runtime"
 	"strconv"
 	"syscall"
-	"time"
 	"unsafe"
 )
-
-const prSetTimerslack = 29
-
-// Pace prepares the calling goroutine for Sleep. The returned function releases its thread.
-func Pace() func() {
-	runtime.LockOSThread()
-	_, _, _ = syscall.RawSyscall(syscall.SYS_PRCTL, prSetTimerslack, 1, 0) // wakes in time; without it some 50 µs late
-	return runtime.UnlockOSThread
-}
-
-// Sleep sleeps in the kernel, because the runtime's timers are up to a millisecond late.
-func Sleep(d time.Duration) {
-	ts := syscall.NsecToTimespec(int64(d))
-	_ = syscall.Nanosleep(&ts, nil) // an early wake sends early by a little
-}
-
-// OwnCPUTime returns the CPU time of this process.
-func OwnCPUTime() time.Duration {
-	var u syscall.Rusage
-	if syscall.Getrusage(syscall.RUSAGE_SELF, &u) != nil {
-		return 0
-	}
-	return time.Duration(u.Utime.Nano() + u.Stime.Nano())
-}
 
 // Pin binds all current and future threads of a process to the given CPUs.
 func Pin(pid int, cpus ...int) error {

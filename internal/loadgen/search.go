@@ -1,4 +1,4 @@
-package load
+package loadgen
 
 import "time"
 
@@ -21,7 +21,7 @@ func (s Search) Run(measure func(rate float64) (*Point, error)) (best float64, e
 			if p, err = measure(rate); err != nil {
 				return false
 			}
-			if p.Achieved >= achievedLeast && p.P99 < micro(int64(s.Limit)) {
+			if p.KeptUp() && p.P99 < Micros(s.Limit) {
 				best = max(best, float64(p.Completed)/p.Seconds)
 				return true
 			}
