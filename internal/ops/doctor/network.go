@@ -12,6 +12,8 @@ const (
 	// zone, it is shorter than farRTT.
 	nearRTT = 150 * time.Microsecond
 	farRTT  = 500 * time.Microsecond
+	// A round trip above slowRTT is longer than those within a region.
+	slowRTT = 5 * time.Millisecond
 	// A skew above warnSkew makes the logs of different hosts hard to compare. Above maxSkew, nodes
 	// refuse new credentials.
 	warnSkew = time.Second
@@ -51,14 +53,7 @@ func (p *Path) judge() []Finding {
 			"nft add rule inet filter input udp dport '{ %s }' accept", ports))
 	}
 	if p.RTT > 0 {
-		f := Found(OK, "udp", "a round trip from %s takes %v at best and %v in the median; %d of %d echoes were lost",
-			from, brief(p.RTT), brief(p.MedianRTT), p.Lost, p.Sent)
-		f.Measured = map[string]int64{"rtt_us": p.RTT.Microseconds(), "lost": int64(p.Lost), "sent": int64(p.Sent)}
-		if p.Lost > 1 {
-			f = f.raised(Warning, "each loss delays an append").
-				WithFix("find the drops with 'nstat -az UdpRcvbufErrors' and 'ip -s link' on both hosts")
-		}
-		findings = append(findings, f)
+		findings = append(findings, p.judgeRoundTrip(from))
 	}
 	if p.MTU > 0 {
 		findings = append(findings, p.judgeMTU(from))
@@ -68,6 +63,25 @@ func (p *Path) judge() []Finding {
 			from, cmp.Or(p.Incomplete, errSilent.Error())))
 	}
 	return findings
+}
+
+func (p *Path) judgeRoundTrip(from string) Finding {
+	f := Found(OK, "udp", "a round trip from %s takes %v at best and %v in the median, which is added to each "+
+		"commit from there that needs this node; %d of %d echoes were lost",
+		from, brief(p.RTT), brief(p.MedianRTT), p.Lost, p.Sent)
+	f.Measured = map[string]int64{"rtt_us": p.RTT.Microseconds(), "lost": int64(p.Lost), "sent": int64(p.Sent)}
+	var fixes []string
+	if p.From == "" && p.RTT > slowRTT { // between nodes, the check of the zones judges the distance
+		f = f.raised(Warning, fmt.Sprintf("one at a time, at most %.0f such commits per second are possible",
+			1/p.RTT.Seconds()))
+		fixes = append(fixes, "run the writer nearer to the nodes, or find the slow link with 'mtr "+p.Address+
+			"'; 'btrlog bench' measures the commits")
+	}
+	if p.Lost > 1 {
+		f = f.raised(Warning, "each loss delays an append")
+		fixes = append(fixes, "find the drops with 'nstat -az UdpRcvbufErrors' and 'ip -s link' on both hosts")
+	}
+	return f.WithFix("%s", strings.Join(fixes, "; "))
 }
 
 func (p *Path) judgeMTU(from string) Finding {

@@ -81,6 +81,7 @@ func TestPathFindings(t *testing.T) {
 		"black hole":   {farEnd{mtu: 1337}, Problem, "mtu", "ip link set dev DEVICE mtu 1337 "},
 		"way back":     {farEnd{returnMTU: 1301}, Problem, "mtu", "replies above 1301 bytes"},
 		"loss":         {farEnd{loseEvery: 5}, Warning, "udp", "of 20 echoes were lost"},
+		"far":          {farEnd{delay: 20 * time.Millisecond}, Warning, "udp", "commits per second"},
 		"same time":    {farEnd{delay: time.Millisecond}, OK, "clock_skew", "give or take"},
 		"clock ahead":  {farEnd{skew: 30 * time.Second}, Warning, "clock_skew", "ahead of"},
 		"clock behind": {farEnd{skew: -time.Hour}, Problem, "clock_skew", "behind"},
@@ -89,6 +90,15 @@ func TestPathFindings(t *testing.T) {
 			t.Parallel()
 			expect(t, Network([]Path{c.end.measure(t, MaxLimit)}), c.severity, c.check, c.text)
 		})
+	}
+}
+
+func TestAPathSaysWhatItCostsEachCommit(t *testing.T) {
+	p := Path{To: "n1", RTT: time.Millisecond, MedianRTT: 2 * time.Millisecond}
+	expect(t, Network([]Path{p}), OK, "udp", "2ms in the median, which is added to each commit")
+	p.RTT, p.Lost = 20*time.Millisecond, 2
+	for _, text := range []string{"at most 50 such commits per second", "nearer to the nodes", "find the drops"} {
+		expect(t, Network([]Path{p}), Warning, "udp", text)
 	}
 }
 
