@@ -27,6 +27,7 @@ import (
 	"github.com/btrlog/btrlog/bench/internal/raft"
 	"github.com/btrlog/btrlog/bench/internal/release"
 	"github.com/btrlog/btrlog/bench/internal/scale"
+	"github.com/btrlog/btrlog/bench/internal/selfcheck"
 	"github.com/btrlog/btrlog/bench/internal/zones"
 	"github.com/btrlog/btrlog/bench/load"
 	"github.com/btrlog/btrlog/bench/peers"
@@ -55,6 +56,7 @@ var commands = []command{
 	{"raft", "the store for hashicorp/raft compared with raft-wal and raft-boltdb", raft.Main},
 	{"release", "appends, reads, followers and restarts, compared with each other and the last release", release.Main},
 	{"scale", "idle requests, status, restarts and healing with 100,000 logs or 60 nodes", scale.Main},
+	{"selfcheck", "what 'btrlog bench' reports with a slow network and with slow disks", selfcheck.Main},
 	{"zones", "bytes across zones and latency, with and without forwarding", zones.Main},
 }
 

@@ -8,6 +8,8 @@ import (
 	"runtime"
 	"sync"
 	"time"
+
+	"github.com/btrlog/btrlog/internal/base/retry"
 )
 
 // Plan describes one open-loop run.
@@ -26,6 +28,9 @@ type Plan struct {
 	// Interval is the length of each reporting interval. The default is 500 ms.
 	Interval time.Duration `json:"interval_ns"`
 	Seed     uint64        `json:"seed"`
+	// Patient repeats a refused append until the run ends. Otherwise the latencies would leave out
+	// most appends that are due during a stall.
+	Patient bool `json:"patient,omitempty"`
 }
 
 // Counts summarizes the outcomes of all appends that were scheduled in one period. Offered equals
@@ -215,17 +220,28 @@ func (r *run) offer(ctx context.Context, t Target) (*histogram, error) {
 		if rate() >= manyRate {
 			d = max(d, manyWake)
 		}
-		Sleep(d)
+		sleepOrEnd(ctx, d)
 	}
 	defer Pace()()
 	r.began = time.Now().Add(p.Warmup)
 	return late, Offer(ctx, r.began, arrivals, sleep, func(due, _ time.Duration) error {
-		return r.send(t, rng.IntN(logs), record, due, late)
+		return r.send(ctx, t, rng.IntN(logs), record, due, late)
 	})
 }
 
+// sleepOrEnd is like Sleep, but a long one ends with ctx.
+func sleepOrEnd(ctx context.Context, d time.Duration) {
+	const exact = 50 * time.Millisecond
+	end := time.Now().Add(d)
+	if d <= exact {
+		Sleep(d)
+	} else if retry.Sleep(ctx, d-exact) == nil {
+		Sleep(max(time.Until(end), 0))
+	}
+}
+
 // send starts one append and accounts for it.
-func (r *run) send(t Target, log int, record []byte, due time.Duration, late *histogram) error {
+func (r *run) send(ctx context.Context, t Target, log int, record []byte, due time.Duration, late *histogram) error {
 	o := r.ops.Get().(*op)
 	o.due = due
 	r.mu.Lock()
@@ -233,6 +249,11 @@ func (r *run) send(t Target, log int, record []byte, due time.Duration, late *hi
 	r.mu.Unlock()
 	err := t.Append(log, record, o)
 	at := time.Since(r.began)
+	for r.plan.Patient && errors.Is(err, ErrRefused) && at < r.plan.Length+inTime && ctx.Err() == nil {
+		Sleep(manyWake)
+		err = t.Append(log, record, o)
+		at = time.Since(r.began)
+	}
 	if err != nil && !errors.Is(err, ErrRefused) {
 		return err
 	}

@@ -26,18 +26,7 @@ func (w *Writer) Confirm(ctx context.Context) error {
 			return err
 		}
 
-		// The log may have moved since the last round.
-		w.mu.Lock()
-		opened := &w.result.Config
-		poll := promisePoll{
-			client:  w.client,
-			log:     w.id,
-			epoch:   opened.Epoch,
-			members: opened.Ensemble,
-			quorum:  opened.Qw,
-		}
-		w.mu.Unlock()
-
+		poll := w.promisePoll() // the log may have moved since the last round
 		if planted.Has(planted.ConfirmAsksNobody) || poll.stillPromised(ctx) {
 			return nil
 		}
@@ -57,15 +46,26 @@ type promisePoll struct {
 	quorum  int
 }
 
+func (w *Writer) promisePoll() promisePoll {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	opened := &w.result.Config
+	return promisePoll{client: w.client, log: w.id, epoch: opened.Epoch, members: opened.Ensemble, quorum: opened.Qw}
+}
+
 // stillPromised asks each node once.
 func (p promisePoll) stillPromised(ctx context.Context) bool {
+	return p.quorumAgrees(ctx, func(m protocol.Member) bool {
+		s, err := p.client.Transport.AskSilence(m, p.log, p.epoch)
+		return err == nil && s.Promised == p.epoch && !s.Deleted
+	})
+}
+
+// quorumAgrees asks all nodes at once, and returns as soon as the outcome is known.
+func (p promisePoll) quorumAgrees(ctx context.Context, ask func(protocol.Member) bool) bool {
 	votes := make(chan bool, len(p.members))
 	for _, m := range p.members {
-		ask := func() {
-			s, err := p.client.Transport.AskSilence(m, p.log, p.epoch)
-			votes <- err == nil && s.Promised == p.epoch && !s.Deleted
-		}
-		if !p.client.Transport.Go(ask) {
+		if !p.client.Transport.Go(func() { votes <- ask(m) }) {
 			return false
 		}
 	}

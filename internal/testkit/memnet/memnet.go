@@ -33,6 +33,7 @@ type Network struct {
 	ports     map[netip.Addr]uint16 // ephemeral ports used so far
 	published map[netip.AddrPort]netip.AddrPort
 	rates     map[netip.Addr]int // see SetRate
+	lag       time.Duration      // see SetLag
 }
 
 // New returns a network in which every host reaches every other.
@@ -65,6 +66,13 @@ func (n *Network) SetRate(from netip.Addr, bytesPerSecond int) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.rates[from] = bytesPerSecond
+}
+
+// SetLag adds a time to each round trip.
+func (n *Network) SetLag(lag time.Duration) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.lag = lag
 }
 
 // Silence makes all open connections lose what is sent on them from now on, as a firewall does that

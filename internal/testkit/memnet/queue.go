@@ -47,7 +47,7 @@ func (q *queue) add(from netip.AddrPort, data []byte) {
 	if q.closed || q.silenced {
 		return
 	}
-	due := time.Now().Add(Delay)
+	due := time.Now().Add(Delay + q.network.lag/2)
 	if rate := q.network.rates[from.Addr()]; rate > 0 {
 		if last := len(q.packets) - 1; last >= 0 && q.packets[last].due.After(due) {
 			due = q.packets[last].due

@@ -100,26 +100,34 @@ func (l *Login) Warnings() (lines []string) {
 // Lacks reports whether the user's credential shows that it does not allow op. A command can then
 // leave out an optional request, whose refusal would end up in the nodes' audit logs.
 func (l *Login) Lacks(op auth.Ops) bool {
+	grant := l.Grant()
+	return grant != nil && !grant.Has(op)
+}
+
+// Grant returns the rights that the credentials state, or nil if they state none.
+func (l *Login) Grant() *auth.Grant {
 	if l.Files == nil {
-		return false
+		return nil
 	}
 	switch m := l.Files.Current(); {
 	case m.Token != "":
-		t, err := auth.ParseToken(m.Token)
-		return err == nil && t.Claims.Grant != nil && !t.Claims.Grant.Has(op)
+		if t, err := auth.ParseToken(m.Token); err == nil {
+			return t.Claims.Grant
+		}
 	case m.Certificate != nil && m.Certificate.Leaf != nil:
-		id, err := auth.IdentityOf(m.Certificate.Leaf)
-		return err == nil && !id.Has(op)
+		if id, err := auth.IdentityOf(m.Certificate.Leaf); err == nil {
+			return &id.Grant
+		}
 	}
-	return false
+	return nil
 }
 
 // Has reports whether the credentials state an operation, or there are none. A token of another
 // issuer states none.
 func (l *Login) Has(op auth.Ops) bool {
 	if l.Files != nil && l.Files.Current().Token != "" {
-		t, err := auth.ParseToken(l.Files.Current().Token)
-		return err == nil && t.Claims.Grant != nil && t.Claims.Grant.Has(op)
+		grant := l.Grant()
+		return grant != nil && grant.Has(op)
 	}
 	return !l.Lacks(op)
 }

@@ -11,6 +11,7 @@ import (
 
 	"github.com/btrlog/btrlog/cmd/btrlog/internal/accesscmd"
 	"github.com/btrlog/btrlog/cmd/btrlog/internal/archivecmd"
+	"github.com/btrlog/btrlog/cmd/btrlog/internal/benchcmd"
 	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
 	"github.com/btrlog/btrlog/cmd/btrlog/internal/clustercmd"
 	"github.com/btrlog/btrlog/cmd/btrlog/internal/csicmd"
@@ -64,7 +65,8 @@ func Tree() *cobra.Command {
 		accesscmd.AuditCommand())
 	cli.Grouped(root, "Order, export and prove", streamcmd.Commands()...)
 	cli.Grouped(root, "Encrypt records", logcmd.KeyCommand())
-	cli.Grouped(root, "Inspect, estimate and test", lstcmd.Command(), archivecmd.CostCommand(), simcmd.Command())
+	cli.Grouped(root, "Inspect, estimate and test", benchcmd.Command(), lstcmd.Command(), archivecmd.CostCommand(),
+		simcmd.Command())
 	cli.Grouped(root, "About this program", cli.VersionCommand(), cli.CompletionCommand())
 	root.SetHelpCommandGroupID("About this program")
 	cli.Guesses(root, foreignWords)

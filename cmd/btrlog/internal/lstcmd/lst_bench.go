@@ -4,7 +4,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -59,9 +58,9 @@ The rows are:
 		} else if large {
 			scale = lstbench.Large
 		}
-		out, line := cmd.OutOrStdout(), newStatusLine(cmd.ErrOrStderr())
+		out, line := cmd.OutOrStdout(), cli.NewStatusLine(cmd.ErrOrStderr())
 		report := func(r lstbench.Result) {
-			if line.clear(); !asJSON {
+			if line.Clear(); !asJSON {
 				fmt.Fprint(out, resultText(r))
 			}
 		}
@@ -75,11 +74,11 @@ The rows are:
 			Seed:      seed,
 			ChildArgs: []string{"lst", "bench"},
 			Progress: func(row string, done, total int) error {
-				line.show(row, done, total)
+				line.Show(row, done, total)
 				return cmd.Context().Err()
 			},
 		}, report)
-		line.clear()
+		line.Clear()
 		if errors.Is(err, lstbench.ErrRow) {
 			return cli.AsUsage(err)
 		}
@@ -132,36 +131,4 @@ func resultText(r lstbench.Result) string {
 		fmt.Fprintf(&b, "         %s\n", n)
 	}
 	return b.String()
-}
-
-// statusLine shows the running benchmark, but only on a terminal.
-type statusLine struct {
-	w     io.Writer
-	drawn bool
-}
-
-func newStatusLine(w io.Writer) *statusLine {
-	if !cli.IsTerminal(w) {
-		return &statusLine{}
-	}
-	return &statusLine{w: w}
-}
-
-func (s *statusLine) show(row string, done, total int) {
-	if s.w == nil {
-		return
-	}
-	s.drawn = true
-	if total == 0 {
-		fmt.Fprintf(s.w, "\r%s\x1b[K", row)
-		return
-	}
-	fmt.Fprintf(s.w, "\r%s %d of %d\x1b[K", row, done, total)
-}
-
-func (s *statusLine) clear() {
-	if s.drawn {
-		fmt.Fprint(s.w, "\r\x1b[K")
-		s.drawn = false
-	}
 }

@@ -29,7 +29,8 @@ With --once or --json, or if the output is not a terminal, the command prints th
 once. That takes about a second, because rates need two samples. The exit code does not
 depend on the cluster's state; for a health check, use 'btrlog cluster status'.
 
-Rates and latencies cover the last 10 seconds. Set NO_COLOR to turn colours off.`
+Rates and latencies cover the last 10 seconds. The nodes cannot see a writer's path to them,
+so use 'btrlog bench' for the time of a whole commit. Set NO_COLOR to turn colours off.`
 
 type topFlags struct {
 	cli.Connection
@@ -218,15 +219,7 @@ func columns(rows [][]string) []string {
 	return strings.Split(strings.TrimRight(b.String(), "\n"), "\n")
 }
 
-func micros(us int64) string {
-	switch {
-	case us == 0:
-		return "-"
-	case us < 1000:
-		return fmt.Sprintf("%dµs", us)
-	}
-	return fmt.Sprintf("%.1fms", float64(us)/1000)
-}
+func quantiles(q dashboard.Quantiles) string { return cli.Micros(q[0]) + "/" + cli.Micros(q[1]) }
 
 func oldest(ms int64) string { return cli.OrElse(ms > 0, cli.Millis((ms+999)/1000*1000), "-") }
 
@@ -245,7 +238,9 @@ func (s *screen) figures() []string {
 	}
 	var stages []string
 	for i, q := range s.Latency.Stages {
-		stages = append(stages, fmt.Sprintf("%s %s/%s", dashboard.StageNames[i], micros(q[0]), micros(q[1])))
+		if dashboard.Stage(i) >= dashboard.Shard {
+			stages = append(stages, dashboard.StageNames[i]+" "+quantiles(q))
+		}
 	}
 	var lines []string
 	for _, l := range b.Lines {
@@ -258,8 +253,10 @@ func (s *screen) figures() []string {
 		{"archive", fmt.Sprintf("%s behind, oldest record %s; at risk %s", cli.HumanBytes(int64(n.UnarchivedBytes)),
 			oldest(n.OldestMS), risk)},
 		{"load", fmt.Sprintf("%.0f appends/s, %.1f refused/s", n.AppendsPerSecond, n.RefusedPerSecond)},
-		{"p50/p99", strings.Join(stages[:dashboard.Shard], "  ")},
-		{"", strings.Join(stages[dashboard.Shard:], "  ")},
+		{"on a node", "p50/p99 " + quantiles(s.Latency.Stages[dashboard.Total]) +
+			"; a commit adds the writer's round trip"},
+		{"", strings.Join(stages, "  ")},
+		{"heartbeat", "p50/p99 " + quantiles(s.Latency.Stages[dashboard.Network]) + " between nodes"},
 		{"bill", fmt.Sprintf("about %.4f %s so far, %.4f per hour, %.4f per million appends", b.Total, b.Currency,
 			b.PerHour, b.PerMillion)},
 		{"per hour", strings.Join(lines, ", ")},
@@ -279,7 +276,7 @@ func (s *screen) nodeLines() []string {
 		row := []string{n.Name, cli.OrDash(n.Zone), levelMarks[n.Level] + " " + n.State, "-", "-", "-", "-", "-"}
 		if n.Answers {
 			row = append(row[:3], n.Version, fmt.Sprintf("%.0f", n.RecordsPerSecond), cli.HumanBytes(n.DiskBytes),
-				fmt.Sprint(n.Queue), micros(n.RTTMicros))
+				fmt.Sprint(n.Queue), cli.Micros(n.RTTMicros))
 		}
 		rows = append(rows, row)
 	}

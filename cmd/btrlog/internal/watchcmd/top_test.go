@@ -19,3 +19,15 @@ func TestTopFitsItsListsToTheTerminal(t *testing.T) {
 		}
 	}
 }
+
+// With a slow path to its writer, a commit takes far longer than any node sees.
+func TestTopLabelsTheTimeOfANodeAsSuch(t *testing.T) {
+	s := screen{View: new(dashboard.View)}
+	s.Latency.Stages[dashboard.Total] = dashboard.Quantiles{745, 1200}
+	s.Latency.Stages[dashboard.Network] = dashboard.Quantiles{300, 400}
+	text := strings.Join(strings.Fields(strings.Join(s.lines(0), " ")), " ")
+	if strings.Contains(text, "total") || !strings.Contains(text, "on a node p50/p99 745µs/1.2ms; a commit adds") ||
+		!strings.Contains(text, "300µs/400µs between nodes") {
+		t.Errorf("the screen is: %s", text)
+	}
+}

@@ -17,8 +17,8 @@ var (
 		"pack-bytes", "regions", "size", "times",
 	}
 	otherFlags = []string{
-		"abort", "after", "aside", "clocks", "encrypted", "from", "hold-back", "how", "killed", "latency",
-		"no-restore", "once", "open", "secure", "stable", "to", "twice",
+		"abort", "after", "aside", "clocks", "disk-lag", "encrypted", "from", "hold-back", "how", "killed", "latency",
+		"network-lag", "no-restore", "once", "open", "secure", "stable", "to", "twice",
 	}
 )
 

@@ -5,6 +5,7 @@ import (
 	"path/filepath"
 	"strings"
 	"sync"
+	"time"
 
 	"github.com/btrlog/btrlog/lst/vfs"
 )
@@ -12,7 +13,8 @@ import (
 // disk is a disk in memory that can hang.
 type disk struct {
 	dir string
-	mem *vfs.Mem // replaced while no node runs
+	mem *vfs.Mem      // replaced while no node runs
+	lag time.Duration // of each synced write
 
 	mu     sync.Mutex
 	thawed chan struct{} // nil unless the disk hangs
@@ -77,32 +79,46 @@ func (m mounts) Remove(name string) error            { return m.changing(name).R
 func (m mounts) SyncDir(dir string) error            { return m.changing(dir).SyncDir(dir) }
 
 func (m mounts) Create(name string, flag vfs.Flag) (vfs.File, error) {
-	return m.of(name).wrap(m.changing(name).Create(name, flag))
+	return m.of(name).wrap(flag)(m.changing(name).Create(name, flag))
 }
 
 func (m mounts) Open(name string, flag vfs.Flag) (vfs.File, error) {
 	d := m.of(name)
-	return d.wrap(d.files.Open(name, flag))
+	return d.wrap(flag)(d.files.Open(name, flag))
 }
 
-func (d *disk) wrap(f vfs.File, err error) (vfs.File, error) {
-	if err != nil {
-		return nil, err
+func (d *disk) wrap(flag vfs.Flag) func(vfs.File, error) (vfs.File, error) {
+	return func(f vfs.File, err error) (vfs.File, error) {
+		if err != nil {
+			return nil, err
+		}
+		return file{File: f, disk: d, synced: flag&vfs.DSync != 0}, nil
 	}
-	return file{f, d}, nil
+}
+
+// sync takes the time of a synced write.
+func (d *disk) sync() {
+	if d.lag > 0 {
+		<-time.After(d.lag)
+	}
 }
 
 type file struct {
 	vfs.File
-	disk *disk
+	disk   *disk
+	synced bool // each write is
 }
 
 func (f file) WriteAt(p []byte, off int64) (int, error) {
 	f.disk.await()
+	if f.synced {
+		f.disk.sync()
+	}
 	return f.File.WriteAt(p, off)
 }
 
 func (f file) Sync() error {
 	f.disk.await()
+	f.disk.sync()
 	return f.File.Sync()
 }

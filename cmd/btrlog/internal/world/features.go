@@ -82,7 +82,7 @@ func features() []feature {
 		userFeatures(), logFeatures(), clusterFeatures(), faultFeatures(), regionFeatures(),
 		accessFeatures(), ownerFeatures(), streamFeatures(), mountFeatures(), volumeFeatures(), kafkaFeatures(),
 		transactionFeatures(), hostFeatures(), readerFeatures(), homeFeatures(), consumerFeatures(),
-		spoilageFeatures(), setFeatures(),
+		spoilageFeatures(), setFeatures(), benchFeatures(),
 	)
 }
 

@@ -50,7 +50,7 @@ type machine struct {
 func newMachine(w *world, r *region, index int, ca *authtest.CA) *machine {
 	m := &machine{world: w, region: r, name: nodeName(r.name, index), addr: r.address(nodeKind, index+1)}
 	for i := range w.disks {
-		m.disks = append(m.disks, &disk{dir: w.path(m.name, fmt.Sprint("disk", i+1))})
+		m.disks = append(m.disks, &disk{dir: w.path(m.name, fmt.Sprint("disk", i+1)), lag: w.diskLag})
 	}
 	m.replaceDisks()
 	if ca != nil {

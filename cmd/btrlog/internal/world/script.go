@@ -96,6 +96,8 @@ type setup struct {
 	// latency is the time that the store takes for a request.
 	latency time.Duration
 	secure  bool
+	// networkLag is added to each round trip, and diskLag to each synced write.
+	networkLag, diskLag time.Duration
 	// packBytes is the size at which nodes close a pack. Zero means their default.
 	packBytes int
 	// clocks is how far the first bucket's clock is ahead of the hosts'. The second one's is behind
@@ -117,5 +119,8 @@ func parseSetup(l line) setup {
 		packBytes: l.number("pack-bytes", 0),
 		clocks:    l.duration("clocks"),
 		luck:      l.number("luck", 0),
+
+		networkLag: l.duration("network-lag"),
+		diskLag:    l.duration("disk-lag"),
 	}
 }

@@ -162,6 +162,7 @@ func (w *world) run(script Script, phases int) {
 	defer w.reportMalformed()
 
 	w.setup = parseSetup(parseLine(script[0]))
+	w.network.SetLag(w.networkLag)
 	w.build()
 	stopSamples := w.sampleLag()
 	for _, step := range script[1:] {

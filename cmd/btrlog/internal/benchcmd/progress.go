@@ -1,0 +1,32 @@
+package benchcmd
+
+import (
+	"fmt"
+	"time"
+
+	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
+)
+
+// progress shows on a terminal what the command is doing.
+type progress struct{ line *cli.StatusLine }
+
+// during runs work, and shows its time so far. The expected time is zero if it is unknown.
+func (p progress) during(doing string, expected time.Duration, work func() error) error {
+	done := make(chan error, 1)
+	go func() { done <- work() }()
+	defer p.line.Clear()
+	ticker := time.NewTicker(time.Second)
+	defer ticker.Stop()
+	for spent := time.Duration(0); ; spent += time.Second {
+		text := fmt.Sprintf("%s: %v", doing, spent)
+		if expected > 0 {
+			text += fmt.Sprintf(" of about %v", expected)
+		}
+		p.line.Show(text, 0, 0)
+		select {
+		case err := <-done:
+			return err
+		case <-ticker.C:
+		}
+	}
+}
