@@ -88,8 +88,7 @@ func (c *Catalog) namesAndOthers(
 // listPage lists one page, with retries.
 func (c *Catalog) listPage(ctx context.Context, w operation, prefix, after string, limit int) (objstore.Page, error) {
 	for try := 1; ; try++ {
-		c.lists.Add(1)
-		page, err := c.store.List(ctx, prefix, after, limit)
+		page, err := c.readPage(ctx, prefix, after, limit)
 		if err == nil {
 			return page, nil
 		}

@@ -48,11 +48,10 @@ func load[T any, P recordOf[T]](
 	ctx context.Context, c *Catalog, w operation, key string,
 ) (v Versioned[T], ok bool, err error) {
 	for try := 1; ; try++ {
-		c.reads.Add(1)
-		body, info, err := objstore.ReadAll(ctx, c.store, key, P(&v.Record).limit())
+		read, err := c.readObject(ctx, key, P(&v.Record).limit())
 		if err == nil {
-			v.ETag = info.ETag
-			if err := P(&v.Record).decode(body); err != nil {
+			v.ETag = read.etag
+			if err := P(&v.Record).decode(read.body); err != nil {
 				kind := ErrCorrupt
 				if errors.Is(err, ErrNewer) {
 					kind = ErrNewer

@@ -10,6 +10,7 @@ import (
 	"github.com/btrlog/btrlog/internal/base/retry"
 	"github.com/btrlog/btrlog/internal/client/conn"
 	"github.com/btrlog/btrlog/internal/client/failure"
+	"github.com/btrlog/btrlog/internal/meta"
 	"github.com/btrlog/btrlog/internal/protocol"
 )
 
@@ -35,6 +36,7 @@ func (r *Reader) tail(ctx context.Context, op string) (protocol.LSN, error) {
 	if r.archiveOnly {
 		return r.archiveTail(ctx)
 	}
+	ctx = meta.Again(ctx) // from here on, only a sign of a change leads to a reload
 	var bound tailBound
 	limit := conn.AskTimeout
 	var last *failure.Error // the reason for the latest retry

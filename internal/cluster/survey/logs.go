@@ -31,6 +31,9 @@ const (
 // readLogs sets s.Logs. The nodes must have answered.
 func (s *Survey) readLogs(ctx context.Context, cfg *Config) error {
 	if cfg.Only != "" {
+		if s.overtaken(s.index.Find(cfg.Only)) {
+			ctx = meta.Again(ctx)
+		}
 		log, err := s.readOnly(ctx, cfg.Only)
 		if err == nil {
 			s.add(log)
@@ -59,6 +62,16 @@ func (s *Survey) readLogs(ctx context.Context, cfg *Config) error {
 		s.add(log)
 	}
 	return nil
+}
+
+// overtaken reports whether a node knows of an open that the log's history lacks.
+func (s *Survey) overtaken(log *index.Log) bool {
+	for _, a := range s.Answers {
+		if c := a.Logs[log.ID]; max(c.Activated, c.Promised) > log.History.Last().Epoch {
+			return true
+		}
+	}
+	return false
 }
 
 // readOnly reads one log, which must exist.
@@ -195,7 +208,7 @@ func (s *Survey) rereadOutdated(ctx context.Context, cfg *Config) (err error) {
 		}
 	}
 	if cfg.Only != "" {
-		err = s.index.ReadAll(ctx, names, nil)
+		err = s.index.ReadAll(meta.Again(ctx), names, nil)
 	} else {
 		err = s.reread(ctx, names)
 	}

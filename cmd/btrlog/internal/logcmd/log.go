@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"os"
 	"runtime/debug"
-	"sync"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -222,35 +221,17 @@ until you adopt it with 'btrlog log replace'.`,
 	}
 	cli.JSONFlag(cmd, &asJSON, "one JSON object")
 	cmd.RunE = c.With(func(ctx context.Context, cmd *cobra.Command, client *btrlog.Client, args []string) error {
-		reader, err := client.AcceptingLag().OpenReader(ctx, args[0])
-		if failed := new(btrlog.Error); errors.As(err, &failed) {
-			failed.Op = "info" // the user knows of no reader
+		d, incomplete := inspect(ctx, c, client, args[0])
+		if d == nil {
+			return incomplete
 		}
-		if err != nil {
-			return err
-		}
-		info := reader.Info()
-		d := describe(info)
-
-		var registered []btrlog.NodeInfo
-		var nodesErr error
-		var others sync.WaitGroup // so that a silent node or a slow store costs one wait
-		others.Go(func() { d.Protection = admin.ProtectionOf(ctx, c, client, &info) })
-		others.Go(func() { registered, nodesErr = client.Nodes(ctx) })
-		tail, tailErr := reader.Tail(ctx)
-		others.Wait()
-		if tailErr == nil {
-			d.Tail = &tail
-		}
-		if nodesErr == nil {
-			d.compare(registered)
-		}
+		var err error
 		if asJSON {
 			err = cli.PrintJSON(cmd.OutOrStdout(), d)
 		} else {
-			err = printInfo(cmd.OutOrStdout(), d)
+			err = printInfo(cmd.OutOrStdout(), *d)
 		}
-		return errors.Join(err, tailErr, nodesErr)
+		return errors.Join(err, incomplete)
 	})
 	return cmd
 }
