@@ -24,7 +24,7 @@ GO := CGO_ENABLED=1 CC='$(CC)' GOARCH=$(if $(filter aarch64,$(ARCH)),arm64,amd64
 TAGS := -tags 'netgo,osusergo$(if $(CLOUDS),$(shell echo ,clouds,disable_grpc_modules))'
 
 .PHONY: library static sqlite install packages always
-library: static $(TREE)/lib/libbtrlog.so.1
+library: static $(TREE)/lib/libbtrlog.so.1 $(WORK)/libbtrlog-jni.so
 static: $(TREE)/lib/libbtrlog.a $(TREE)/share/doc/libbtrlog/third-party-notices
 	@install -pDm 644 -t $(TREE)/include c/include/btrlog.h cpp/include/btrlog.hpp
 	@install -pDm 644 -t $(TREE)/lib/pkgconfig c/btrlog.pc
@@ -63,11 +63,19 @@ $(WORK)/btrlog.o $(WORK)/checked.o: $(WORK)/go.o $(wildcard c/*.[ch] c/include/*
 $(TREE)/lib/libbtrlog.a: $(WORK)/btrlog.o
 	@mkdir -p $(@D) && rm -f $@ && $(CROSS)ar rcsD $@ $<
 
-# Go's threads never end, so their code must never be unloaded.
-$(TREE)/lib/libbtrlog.so.1: $(WORK)/btrlog.o c/btrlog.map
+$(WORK)/jni.o: c/jni.c c/include/btrlog.h
+	@mkdir -p $(@D) && $(COMPILE) -c $< -o $@
+
+# Go's threads never end, so their code must never be unloaded. c/jni.c relies on that too.
+LINK = $(CC) -shared -s -pthread -Wl,-z,nodelete,-z,defs,--version-script,c/btrlog.map $(LDFLAGS)
+$(TREE)/lib/libbtrlog.so.1: $(WORK)/btrlog.o $(WORK)/jni.o c/btrlog.map
 	@mkdir -p $(@D)
-	@$(CC) -shared -s -pthread -Wl,-z,nodelete,-z,defs,-soname,$(@F),--version-script,c/btrlog.map $(LDFLAGS) $< -o $@
+	@$(LINK) -Wl,-soname,$(@F) $(filter %.o,$^) -o $@
 	@ln -sf $(@F) $(@D)/libbtrlog.so
+
+# The jar loads this if it knows the library only by its name; see Loader.java.
+$(WORK)/libbtrlog-jni.so: $(WORK)/jni.o $(TREE)/lib/libbtrlog.so.1
+	@$(LINK) $< -L$(TREE)/lib -lbtrlog -o $@
 
 $(TREE)/share/doc/libbtrlog/third-party-notices: $(WORK)/go.a
 	@install -Dm 644 -t $(@D) ../LICENSE

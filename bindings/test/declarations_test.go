@@ -18,8 +18,7 @@ import (
 func TestDeclarationsMatchTheHeader(t *testing.T) {
 	t.Parallel()
 	python := run(t, rig.Command("declarations.py"))
-	java := run(t, rig.Command("jdk/bin/java", "-XX:TieredStopAtLevel=1", "-cp",
-		rig.Built("programs")+":"+rig.Built("programs/btrlog.jar"), "io.btrlog.Declarations"))
+	java := run(t, rig.Java("java", "-XX:TieredStopAtLevel=1", "io.btrlog.Declarations"))
 	compare := func(t *testing.T, text string) map[string]string {
 		h := compileHeader(t, text)
 		return map[string]string{
@@ -167,9 +166,7 @@ func differencesInRust(t *testing.T, h header) (report string) {
 func assertionsForRust(h header) (code string) {
 	add := func(format string, args ...any) { code += fmt.Sprintf("const _: "+format+";\n", args...) }
 	for name, value := range h.macros {
-		if name != "POLLIN" {
-			add("() = assert!(%s as i128 == %d)", name, value)
-		}
+		add("() = assert!(%s as i128 == %d)", name, value)
 	}
 	for _, enum := range h.enums {
 		for _, member := range enum.Val {
@@ -180,9 +177,6 @@ func assertionsForRust(h header) (code string) {
 		add("fn(&%s) -> &%s = |same| same", name, inRust(c))
 	}
 	for name, s := range h.structs {
-		if name == "pollfd" {
-			continue
-		}
 		add("() = assert!(size_of::<%s>() == %d)", name, s.Size())
 		fields := ""
 		for _, f := range s.Field {
@@ -197,10 +191,8 @@ func assertionsForRust(h header) (code string) {
 		add("fn(%[1]s) = |%[1]s { %[2]s}| ()", name, fields) // it fails if the crate has more fields
 	}
 	for name, f := range h.functions {
-		if name != "poll" {
-			result := strings.TrimSuffix(" -> "+inRust(f.ReturnType), " -> c_void")
-			add(`unsafe extern "C" fn(%s)%s = %s`, spellAll(f.ParamType, inRust), result, name)
-		}
+		result := strings.TrimSuffix(" -> "+inRust(f.ReturnType), " -> c_void")
+		add(`unsafe extern "C" fn(%s)%s = %s`, spellAll(f.ParamType, inRust), result, name)
 	}
 	return code
 }

@@ -47,10 +47,11 @@ func matches(pattern, text string) string {
 
 func TestOnlyTheHeadersSymbolsAreVisible(t *testing.T) {
 	want := matches(`(btrlog_\w+)\(`, source(t, "c/include/btrlog.h"))
-	for file, flag := range map[string]string{"libbtrlog.so": "-D", "libbtrlog.a": "-g"} {
-		equal(t, matches(` [B-Z] ([^@\s]+)`, run(t, exec.Command("nm", flag, "--defined-only", rig.Library(file)))),
-			want)
+	symbols := func(file, flag string) string {
+		return matches(` [B-Z] ([^@\s]+)`, run(t, exec.Command("nm", flag, "--defined-only", rig.Library(file))))
 	}
+	equal(t, symbols("libbtrlog.a", "-g"), want)
+	equal(t, symbols("libbtrlog.so", "-D"), "JNI_OnLoad "+want)
 	equal(t, matches(`fn (\w+)`, source(t, "rust/btrlog-sys/src/lib.rs")), want)
 }
 

@@ -11,7 +11,7 @@ import (
 	"github.com/btrlog/btrlog/internal/testkit/cluster"
 )
 
-// header is btrlog.h as the C compiler understands it, with the parts of poll.h that Java repeats.
+// header is btrlog.h as the C compiler understands it.
 type header struct {
 	macros    map[string]int64
 	enums     map[string]*dwarf.EnumType
@@ -24,11 +24,11 @@ const macroPrefix, functionPrefix = "macro_", "function_"
 
 // probe adds a type for each macro and prototype, which the debugging information would leave out.
 func probe(text string) string {
-	code := "#include <poll.h>\n" + text
-	for name := range strings.FieldsSeq(matches(`#define (BTRLOG_\w+) +\S`, text) + " POLLIN") {
+	code := text
+	for name := range strings.FieldsSeq(matches(`#define (BTRLOG_\w+) +\S`, text)) {
 		code += fmt.Sprintf("enum %[1]s%[2]s { %[1]svalue_%[2]s = %[2]s };\n", macroPrefix, name)
 	}
-	for name := range strings.FieldsSeq(matches(`(btrlog_\w+)\(`, text) + " poll") {
+	for name := range strings.FieldsSeq(matches(`(btrlog_\w+)\(`, text)) {
 		code += fmt.Sprintf("typedef __typeof__(%[2]s) %[1]s%[2]s;\n", functionPrefix, name)
 	}
 	return code
@@ -69,7 +69,7 @@ func (h header) add(declared dwarf.Type) {
 			h.enums[d.EnumName] = d
 		}
 	case *dwarf.StructType:
-		if strings.HasPrefix(d.StructName, "btrlog_") || d.StructName == "iovec" || d.StructName == "pollfd" {
+		if strings.HasPrefix(d.StructName, "btrlog_") || d.StructName == "iovec" {
 			h.structs[d.StructName] = d
 		}
 	case *dwarf.TypedefType:

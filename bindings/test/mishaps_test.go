@@ -26,11 +26,12 @@ func (n nodes) fillMixed(t *testing.T) string {
 	return string(bytes.TrimSpace(all))
 }
 
-// java runs a class in a heap that is quickly filled.
-func java(class string, args ...string) *exec.Cmd {
-	options := []string{"--enable-native-access=ALL-UNNAMED", "-Xmx16m", "-XX:+UseSerialGC",
-		"-cp", rig.Built("programs") + ":" + rig.Built("programs/btrlog.jar"), class}
-	return rig.Command("jdk/bin/java", append(options, args...)...)
+// andJava adds a class for each JDK, in a heap that is quickly filled.
+func andJava(commands map[string]*exec.Cmd, args ...string) map[string]*exec.Cmd {
+	for _, language := range javas {
+		commands[language] = rig.Java(language, append([]string{"-Xmx16m", "-XX:+UseSerialGC"}, args...)...)
+	}
+	return commands
 }
 
 // Each program denies its cursor the memory for a record, checks that the call fails, and repeats
@@ -38,13 +39,12 @@ func java(class string, args ...string) *exec.Cmd {
 func TestAFailedCopySkipsNoRecord(t *testing.T) {
 	n := startNodes(t, nil)
 	want := n.fillMixed(t)
-	for name, cmd := range map[string]*exec.Cmd{
+	for name, cmd := range andJava(map[string]*exec.Cmd{
 		"cpp":          rig.Command("short_of_memory", n.list),
 		"python":       rig.Command("short_of_memory.py", n.list, "cursor"),
 		"python-async": rig.Command("short_of_memory.py", n.list, "async-cursor"),
 		"rust":         rig.Command("guest-rust", n.list, "cursor"),
-		"java":         java("FullHeap", n.list, "cursor"),
-	} {
+	}, "FullHeap", n.list, "cursor") {
 		t.Run(name, func(t *testing.T) { equal(t, run(t, cmd), want) })
 	}
 }
@@ -52,21 +52,19 @@ func TestAFailedCopySkipsNoRecord(t *testing.T) {
 func TestAMishapFailsOnlyItsOwnFuture(t *testing.T) {
 	n := startNodes(t, nil)
 	n.fillMixed(t)
-	for name, cmd := range map[string]*exec.Cmd{
+	for name, cmd := range andJava(map[string]*exec.Cmd{
 		"python": rig.Command("short_of_memory.py", n.list, "futures"),
 		"rust":   rig.Command("guest-rust", n.list, "waker"),
-		"java":   java("FullHeap", n.list, "futures"),
-	} {
+	}, "FullHeap", n.list, "futures") {
 		t.Run(name, func(t *testing.T) { equal(t, run(t, cmd), "") })
 	}
 }
 
 func TestNothingIsLeftWhenAllIsClosed(t *testing.T) {
 	n := startNodes(t, nil)
-	for name, cmd := range map[string]*exec.Cmd{
+	for name, cmd := range andJava(map[string]*exec.Cmd{
 		"rust": rig.Command("guest-rust", n.list, "leftovers"),
-		"java": java("Redeploy", n.list),
-	} {
+	}, "Redeploy", n.list) {
 		t.Run(name, func(t *testing.T) { equal(t, run(t, cmd), "") })
 	}
 }

@@ -38,8 +38,10 @@ func TestPackagesRunTheirExamples(t *testing.T) {
 			"\npython shop.py", pythonOutput, pythonExamples(t)},
 		{"java", lastLine(recipe.Take(t, "bindings/java/README.md", "java --enable")), "2 again",
 			map[string]string{"Hello.java": recipe.Take(t, "bindings/java/README.md", "void main")}},
+		{"java17", oldestJava + lastLine(recipe.Take(t, "bindings/java/README.md", "java --enable")), "2 again",
+			map[string]string{"Hello.java": recipe.Take(t, "bindings/java/README.md", "void main")}},
 		// Maven takes seconds to start, so one run does both commands.
-		{"maven", ownMavenRepository + recipe.Take(t, "bindings/java/README.md", "install-file",
+		{"maven", oldestJava + ownMavenRepository + recipe.Take(t, "bindings/java/README.md", "install-file",
 			"\nmvn -q compile", " compile"), "2 again",
 			map[string]string{
 				"src/main/java/Hello.java": recipe.Take(t, "bindings/java/README.md", "void main"),
@@ -87,6 +89,9 @@ const (
 )
 
 func lastLine(text string) string { return text[strings.LastIndexByte(text, '\n')+1:] }
+
+// oldestJava selects the JDK that lies beside the newest.
+const oldestJava = "export JAVA_HOME=${JAVA_HOME}17 PATH=${JAVA_HOME}17/bin:$PATH\n"
 
 // ownMavenRepository leaves the user's repository alone, and removes the jar of an earlier run.
 const ownMavenRepository = `rm -rf "$MAVEN_REPOSITORY/io/btrlog"

@@ -62,12 +62,18 @@ rocksdb-plugin: library
 $(BIN)/rocksdb_host: rocksdb_host.cc | rocksdb-plugin $(BIN)
 	@$(COMPILE_CXX) -fsanitize=address $< -L$(OUT)/rocksdb -Wl,-rpath,$(OUT)/rocksdb -lbtrlog_rocksdb -lrocksdb -o $@
 
+# The library as releases before 0.7.0 have linked it.
+$(BIN)/without-jni.so: $(WORK)/btrlog.o | $(BIN)
+	@$(LINK) -Wl,-soname,libbtrlog.so.1 $< -o $@
+
 # The drivers of Python and Java use the packages.
-installed: sqlite | $(BIN)
+installed: sqlite $(BIN)/without-jni.so | $(BIN)
 	@OUT=$(OUT) VERSION=$(VERSION) ARCHES=$(ARCH) QUICK=1 ./package c rust python java >/dev/null
 	@rm -rf $(BIN)/btrlog && python3 -m zipfile -e $(OUT)/packages/*.whl $(BIN) && cp test/programs/*.py $(BIN)
-	@cp $(OUT)/packages/*.jar $(BIN)/btrlog.jar && ln -sfn "$$(java/find-jdk)" $(BIN)/jdk
-	@$(BIN)/jdk/bin/javac -J-XX:TieredStopAtLevel=1 -Xlint:all -Werror -cp $(BIN)/btrlog.jar -d $(BIN) \
+	@cp $(OUT)/packages/*.jar $(BIN)/btrlog.jar
+	@home=$$(java/find-jdk 25) && ln -sfn "$$home" $(BIN)/jdk
+	@for old in 17 21; do home=$$(java/find-jdk $$old $$old); ln -sfn "$$home" $(BIN)/jdk$$old; done
+	@$(BIN)/jdk/bin/javac -J-XX:TieredStopAtLevel=1 --release 17 -Xlint:all -Werror -cp $(BIN)/btrlog.jar -d $(BIN) \
 		test/programs/*.java
 
 # ".ci/checks run linters" in the root installs the tools in LINTERS, and ".ci/checks run new-code" lints the Go code.
@@ -93,9 +99,9 @@ lint-rust: library
 lint-python:
 	@ruff check --quiet --no-cache . && ruff format --quiet --no-cache --check python/*/ test
 	@mypy --strict --no-error-summary --cache-dir $(OUT)/mypy python/btrlog python/build_backend
-lint-java: JDK = $(shell java/find-jdk)
+lint-java: JDK = $(shell java/find-jdk 25)
 lint-java:
-	@'$(JDK)/bin/javac' -J-XX:TieredStopAtLevel=1 --release 22 -Xlint:all -Werror -d $(OUT)/linted-classes \
+	@'$(JDK)/bin/javac' -J-XX:TieredStopAtLevel=1 --release 17 -Xlint:all -Werror -d $(OUT)/linted-classes \
 		java/src/io/btrlog/*.java test/programs/*.java
 	@'$(JDK)/bin/java' -XX:TieredStopAtLevel=1 -Dorg.checkstyle.google.severity=error -cp '$(LINTERS)/checkstyle/*' \
 		com.puppycrawl.tools.checkstyle.Main -c /google_checks.xml java/src test/programs/*.java

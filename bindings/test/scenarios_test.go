@@ -15,7 +15,8 @@ import (
 	"github.com/btrlog/btrlog/internal/testkit/wait"
 )
 
-var languages = strings.Fields("c cpp cpp-async rust rust-async python python-async java java-async")
+var languages = strings.Fields("c cpp cpp-async rust rust-async python python-async " +
+	"java java-async java17 java21 java21-async")
 
 func each(t *testing.T, scenario func(t *testing.T, language string)) {
 	for _, language := range languages {
@@ -267,7 +268,7 @@ func TestCredentialsKeysAndQuotas(t *testing.T) {
 func TestHostsWithRuntimes(t *testing.T) {
 	n := startNodes(t, nil)
 	equal(t, run(t, rig.Command("guest.py", n.list)), "")
-	for _, language := range []string{"java", "java-async"} {
+	for _, language := range append([]string{"java-async", "java21-async"}, javas...) {
 		d := connect(t, n, language)
 		d.do("create @ window 2", "writer @")
 		d.returns("faults", "the number of faults that Java has caught, and whether its appends kept their order",
@@ -291,7 +292,7 @@ func TestCtrlCSkipsNoRecord(t *testing.T) {
 // The commands that end with "-later" need a new queue, and there is no descriptor for one.
 func TestWaitsWithoutAQueue(t *testing.T) {
 	n := startNodes(t, nil)
-	for _, language := range []string{"rust", "python", "python-async", "java"} {
+	for _, language := range append([]string{"rust", "python", "python-async"}, javas...) {
 		t.Run(language, func(t *testing.T) {
 			d := connect(t, n, language)
 			d.do("create @")

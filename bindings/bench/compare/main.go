@@ -24,7 +24,11 @@ var (
 	disk   = flag.String("disk", "/var/tmp", "`directory` for the nodes that the engines use")
 	blocks = flag.Int("blocks", 21, "interleaved blocks for each language")
 	only   = flag.String("only", "", "measure one `part`: blocking, pipelined or engines")
+
+	otherJar = flag.String("jar", "", "only compare Java's client with the one in this `file`")
 )
+
+const warmUp = 10 // blocks, for Java's compiler
 
 func main() {
 	flag.Parse()
@@ -33,8 +37,12 @@ func main() {
 		os.Exit(2)
 	}
 	var rows stats.Rows
-	err := withNodes(*tmpfs, &rows, languages)
-	if err == nil && wanted("engines") {
+	measure := languages
+	if *otherJar != "" {
+		measure = jars
+	}
+	err := withNodes(*tmpfs, &rows, measure)
+	if err == nil && *otherJar == "" && wanted("engines") {
 		err = withNodes(*disk, &rows, engines)
 	}
 	build.Cleanup()
@@ -122,18 +130,14 @@ func pipelined(g *process.Group, w *btrlog.Writer, rows *stats.Rows) error {
 func interleave(
 	g *process.Group, w *btrlog.Writer, language string, rounds, appends int, setup ...string,
 ) (other, own []float64, _ error) {
-	const warmUp = 10 // blocks, for Java's compiler
 	fmt.Println("measuring", language)
 	d, err := rig.Start(language)
 	if err != nil {
 		return nil, nil, err
 	}
 	defer d.Kill()
-	log := fmt.Sprint(language, d.Pid)
-	for _, command := range append(setup, "connect nodes "+g.Nodes[0].Address, "create "+log, "writer "+log) {
-		if _, err := d.Do(command); err != nil {
-			return nil, nil, err
-		}
+	if err := openLog(g, d, fmt.Sprint(language, d.Pid), setup...); err != nil {
+		return nil, nil, err
 	}
 	for range warmUp + *blocks {
 		text, err1 := d.Do(fmt.Sprint("time ", rounds, appends))
@@ -145,6 +149,16 @@ func interleave(
 		own = append(own, float64(stats.Median(times)))
 	}
 	return other[warmUp:], own[warmUp:], nil
+}
+
+// openLog gives a driver a writer on a new log, after some other commands.
+func openLog(g *process.Group, d rig.Driver, log string, setup ...string) error {
+	for _, command := range append(setup, "connect nodes "+g.Nodes[0].Address, "create "+log, "writer "+log) {
+		if _, err := d.Do(command); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 func timeGo(w *btrlog.Writer, rounds, appends int) (times []time.Duration, err error) {

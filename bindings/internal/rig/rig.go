@@ -48,6 +48,14 @@ func Command(program string, args ...string) *exec.Cmd {
 	return cmd
 }
 
+// Java returns a command for a JVM that finds the jar and the programs. The language "java" has the
+// newest JDK, and "java17" and "java21" have those versions.
+func Java(language string, args ...string) *exec.Cmd {
+	path := Built("programs") + ":" + Built("programs/btrlog.jar")
+	return Command(strings.Replace(language, "java", "jdk", 1)+"/bin/java",
+		append([]string{"--enable-native-access=ALL-UNNAMED", "-cp", path}, args...)...)
+}
+
 // Driver is the process of one language.
 type Driver struct{ *process.Process }
 
@@ -55,12 +63,11 @@ type Driver struct{ *process.Process }
 func Start(language string) (Driver, error) {
 	words := strings.Split(language, "-")
 	cmd := Command("driver-" + words[0])
-	switch words[0] {
-	case "python":
+	switch {
+	case words[0] == "python":
 		cmd = Command("driver.py")
-	case "java":
-		cmd = Command("jdk/bin/java", "--enable-native-access=ALL-UNNAMED", "-cp",
-			Built("programs")+":"+Built("programs/btrlog.jar"), "Driver")
+	case strings.HasPrefix(words[0], "java"):
+		cmd = Java(words[0], "Driver")
 	}
 	cmd.Args = append(cmd.Args, words[1:]...)
 	p, err := process.Options{Pipes: true}.Start(cmd)

@@ -2,16 +2,18 @@ package io.btrlog;
 
 import static java.util.stream.Collectors.joining;
 
-import java.lang.foreign.FunctionDescriptor;
-import java.lang.foreign.MemoryLayout;
-import java.lang.foreign.SequenceLayout;
-import java.lang.foreign.StructLayout;
 import java.lang.reflect.Field;
+import java.lang.reflect.Method;
 import java.lang.reflect.Modifier;
 import java.util.Arrays;
+import java.util.Locale;
+import java.util.Map;
 
 /** Prints what the jar repeats from C, in the form that declarations_test.go compares. */
 final class Declarations {
+  private static final Map<Class<?>, String> TYPES =
+      Map.of(void.class, "void", int.class, "i32", long.class, "i64");
+
   private Declarations() {}
 
   public static void main(String[] args) throws IllegalAccessException {
@@ -23,11 +25,15 @@ final class Declarations {
       Object value = Modifier.isPrivate(field.getModifiers()) ? null : field.get(null);
       if (value instanceof Number) {
         System.out.println(field.getName() + " = " + value);
-      } else if (value instanceof StructLayout struct) {
+      } else if (value instanceof Layout struct) {
         printStruct(struct);
       }
     }
-    Header.FUNCTIONS.forEach(Declarations::printFunction);
+    for (Method method : Native.class.getDeclaredMethods()) {
+      if (method.getName().startsWith("btrlog")) {
+        printFunction(method);
+      }
+    }
   }
 
   private static void printEnum(String name, String prefix, Enum<?>[] members) {
@@ -36,28 +42,27 @@ final class Declarations {
     }
   }
 
-  private static void printStruct(StructLayout struct) {
-    String name = struct.name().orElseThrow();
-    System.out.println(name + " has " + struct.byteSize() + " bytes");
-    for (MemoryLayout member : struct.memberLayouts()) {
-      String field = member.name().orElseThrow();
-      long offset = Header.offset(struct, field);
-      System.out.println(name + " " + field + " " + spell(member) + " at " + offset);
+  private static void printStruct(Layout struct) {
+    String name = struct.name();
+    System.out.println(name + " has " + struct.size() + " bytes");
+    for (Layout field : struct.fields()) {
+      int offset = struct.offset(field.name());
+      System.out.println(name + " " + field.name() + " " + spell(field) + " at " + offset);
     }
   }
 
-  private static void printFunction(String name, FunctionDescriptor type) {
-    var arguments = type.argumentLayouts().stream().map(Declarations::spell);
-    String result = type.returnLayout().map(Declarations::spell).orElse("void");
+  private static void printFunction(Method method) {
+    String name = method.getName().replaceAll("[A-Z]", "_$0").toLowerCase(Locale.ROOT);
+    var arguments = Arrays.stream(method.getParameterTypes()).map(TYPES::get);
+    String result = TYPES.get(method.getReturnType());
     System.out.println(name + " (" + arguments.collect(joining(", ")) + ") " + result);
   }
 
-  private static String spell(MemoryLayout type) {
-    return switch (type) {
-      case SequenceLayout array -> "[" + array.elementCount() + "]" + spell(array.elementLayout());
-      case StructLayout struct ->
-          struct.memberLayouts().stream().map(Declarations::spell).collect(joining(",", "{", "}"));
-      default -> "i" + Byte.SIZE * type.byteSize();
-    };
+  /** A field that is larger than any number holds text. */
+  private static String spell(Layout type) {
+    if (!type.fields().isEmpty()) {
+      return type.fields().stream().map(Declarations::spell).collect(joining(",", "{", "}"));
+    }
+    return type.size() > Long.BYTES ? "[" + type.size() + "]i8" : "i" + Byte.SIZE * type.size();
   }
 }

@@ -9,6 +9,7 @@ import io.btrlog.LogRecord;
 import io.btrlog.LogWriter;
 import io.btrlog.WriterOptions;
 import java.time.Duration;
+import java.util.ArrayDeque;
 import java.util.ArrayList;
 import java.util.Arrays;
 import java.util.List;
@@ -16,6 +17,7 @@ import java.util.Map;
 import java.util.Scanner;
 import java.util.concurrent.CompletableFuture;
 import java.util.function.BiConsumer;
+import java.util.function.ObjLongConsumer;
 
 /** Obeys the commands that internal/rig describes. On a virtual thread, every call is a future. */
 final class Driver {
@@ -25,8 +27,16 @@ final class Driver {
   private LogWriter writer;
   private LogReader reader;
 
-  public static void main(String[] args) throws InterruptedException {
-    (args.length > 0 ? Thread.ofVirtual() : Thread.ofPlatform()).start(new Driver()::run).join();
+  public static void main(String[] args) throws Exception {
+    Runnable task = new Driver()::run;
+    Thread thread = new Thread(task);
+    if (args.length == 0) {
+      thread.start();
+    } else { // This must also compile for Java 17.
+      thread =
+          (Thread) Thread.class.getMethod("startVirtualThread", Runnable.class).invoke(null, task);
+    }
+    thread.join();
   }
 
   private void run() {
@@ -95,7 +105,8 @@ final class Driver {
       case "follow" -> scan(reader.follow(number(1)), number(2));
       case "sync-later" -> await(writer.syncAsync(number(1)));
       case "close-later" -> await(writer.closeAsync());
-      case "time" -> time();
+      case "time" -> time(this::commit);
+      case "time-futures" -> time(this::commitWithFutures);
       case "faults" -> faults();
       default -> throw new IllegalArgumentException(words[0]);
     }
@@ -131,12 +142,34 @@ final class Driver {
     return text.length() + descend(text);
   }
 
-  private void time() {
+  private void commit(byte[] record, long appends) {
+    long lsn = 0;
+    for (long i = 0; i < appends; i++) {
+      lsn = writer.append(record);
+    }
+    writer.sync(lsn);
+  }
+
+  /** Each record has its own future for its commit, and a limited number are in flight. */
+  private void commitWithFutures(byte[] record, long appends) {
+    final int inFlight = 256;
+    ArrayDeque<CompletableFuture<Void>> commits = new ArrayDeque<>();
+    for (long i = 0; i < appends; i++) {
+      if (commits.size() == inFlight) {
+        commits.remove().join();
+      }
+      commits.add(writer.appendAsync(record).thenCompose(writer::syncAsync));
+    }
+    commits.forEach(CompletableFuture::join);
+  }
+
+  private void time(ObjLongConsumer<byte[]> commit) {
+    long appends = number(2);
     byte[] record = Arrays.copyOf(pattern, 128);
     StringBuilder times = new StringBuilder();
     for (long i = number(1); i > 0; i--) {
       long began = System.nanoTime();
-      writer.sync(writer.append(record));
+      commit.accept(record, appends);
       times.append(System.nanoTime() - began).append(' ');
     }
     show(times);
@@ -177,10 +210,12 @@ final class Driver {
   }
 
   private static void show(Object value) {
-    switch (value) {
-      case List<?> list -> list.forEach(Driver::show);
-      case Map<?, ?> map -> map.entrySet().forEach(Driver::show);
-      default -> System.out.println(value);
+    if (value instanceof List<?> list) {
+      list.forEach(Driver::show);
+    } else if (value instanceof Map<?, ?> map) {
+      map.entrySet().forEach(Driver::show);
+    } else {
+      System.out.println(value);
     }
   }
 }

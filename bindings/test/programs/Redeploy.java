@@ -12,7 +12,10 @@ import java.util.ArrayList;
 import java.util.List;
 import java.util.function.Consumer;
 
-/** "Redeploy NODES" gives each of its deployments a class loader, as an application server does. */
+/**
+ * "Redeploy NODES" gives each of its deployments a class loader, as an application server does.
+ * With the further argument "shared", they use the server's copy of the jar.
+ */
 public final class Redeploy {
   private Redeploy() {}
 
@@ -31,14 +34,37 @@ public final class Redeploy {
     }
   }
 
+  /** Lets a deployment see the classes of the server's jar, and no others of the server. */
+  private static final class OnlyTheJar extends ClassLoader {
+    OnlyTheJar() {
+      super(getPlatformClassLoader());
+    }
+
+    @Override
+    protected Class<?> findClass(String name) throws ClassNotFoundException {
+      return name.startsWith("io.btrlog.") ? Class.forName(name) : super.findClass(name);
+    }
+  }
+
   /** Fails unless the class loaders, the threads and the queues go. */
   public static void main(String[] args) throws Exception {
+    if (args.length == 1) {
+      redeploy(args[0], ClassLoader.getPlatformClassLoader(), 1);
+      return;
+    }
+    // This client keeps the thread and the queue that the first deployment starts.
+    Client client = Client.connect(new Config().nodes(args[0]));
+    redeploy(args[0], new OnlyTheJar(), Integer.MAX_VALUE);
+    client.close();
+  }
+
+  private static void redeploy(String nodes, ClassLoader parent, int limit) throws Exception {
     List<WeakReference<ClassLoader>> loaders = new ArrayList<>();
     for (int i = 0; i < 3; i++) {
-      loaders.add(deploy(args[0]));
+      loaders.add(deploy(nodes, parent));
     }
     Instant deadline = Instant.now().plusSeconds(60);
-    while (loaders.stream().anyMatch(loader -> !loader.refersTo(null)) || eventDescriptors() > 1) {
+    while (loaders.stream().anyMatch(one -> !one.refersTo(null)) || eventDescriptors() > limit) {
       if (Instant.now().isAfter(deadline)) {
         throw new AssertionError("class loaders or queues are left: " + eventDescriptors());
       }
@@ -62,12 +88,12 @@ public final class Redeploy {
   }
 
   @SuppressWarnings("unchecked")
-  private static WeakReference<ClassLoader> deploy(String nodes) throws Exception {
+  private static WeakReference<ClassLoader> deploy(String nodes, ClassLoader parent)
+      throws Exception {
     List<URL> path = new ArrayList<>();
     for (String entry : System.getProperty("java.class.path").split(":")) {
       path.add(Path.of(entry).toUri().toURL());
     }
-    ClassLoader parent = ClassLoader.getPlatformClassLoader();
     try (URLClassLoader loader = new URLClassLoader(path.toArray(URL[]::new), parent)) {
       Object job = loader.loadClass("Redeploy$Job").getConstructor().newInstance();
       Thread.currentThread().setContextClassLoader(loader);

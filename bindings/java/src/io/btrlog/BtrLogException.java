@@ -1,7 +1,8 @@
 package io.btrlog;
 
-import java.lang.foreign.MemorySegment;
-import java.lang.foreign.ValueLayout;
+import java.nio.ByteBuffer;
+import java.nio.ByteOrder;
+import java.nio.charset.StandardCharsets;
 import java.time.Duration;
 import java.util.List;
 
@@ -9,16 +10,16 @@ import java.util.List;
 public final class BtrLogException extends RuntimeException {
   private static final long serialVersionUID = 1;
 
-  private static final long CODE_AT = Header.offset(Header.ERROR, "code");
-  private static final long UNKNOWN_AT = Header.offset(Header.ERROR, "unknown");
-  private static final long RETRYABLE_AT = Header.offset(Header.ERROR, "retryable");
-  private static final long DENIED_AT = Header.offset(Header.ERROR, "denied");
-  private static final long OP_AT = Header.offset(Header.ERROR, "op");
-  private static final long LOG_AT = Header.offset(Header.ERROR, "log");
-  private static final long MISSING_AT = Header.offset(Header.ERROR, "missing");
-  private static final long REPLACED_AT = Header.offset(Header.ERROR, "replaced");
-  private static final long INCOMPATIBLE_AT = Header.offset(Header.ERROR, "incompatible");
-  private static final long MESSAGE_AT = Header.offset(Header.ERROR, "message");
+  private static final int CODE_AT = Header.ERROR.offset("code");
+  private static final int UNKNOWN_AT = Header.ERROR.offset("unknown");
+  private static final int RETRYABLE_AT = Header.ERROR.offset("retryable");
+  private static final int DENIED_AT = Header.ERROR.offset("denied");
+  private static final int OP_AT = Header.ERROR.offset("op");
+  private static final int LOG_AT = Header.ERROR.offset("log");
+  private static final int MISSING_AT = Header.ERROR.offset("missing");
+  private static final int REPLACED_AT = Header.ERROR.offset("replaced");
+  private static final int INCOMPATIBLE_AT = Header.ERROR.offset("incompatible");
+  private static final int MESSAGE_AT = Header.ERROR.offset("message");
   private static final Word RETRY_AFTER_NS = new Word(Header.ERROR, "retry_after_ns");
   private static final Word FROM = new Word(Header.ERROR, "from");
   private static final Word TO = new Word(Header.ERROR, "to");
@@ -67,23 +68,29 @@ public final class BtrLogException extends RuntimeException {
   /** A copy of the btrlog_error. */
   private final long[] raw;
 
-  BtrLogException(MemorySegment error) {
-    super(error.getString(MESSAGE_AT));
-    raw = error.asSlice(0, Header.ERROR).toArray(ValueLayout.JAVA_LONG);
+  private BtrLogException(ByteBuffer error) {
+    super(text(error, MESSAGE_AT));
+    raw = new long[Header.ERROR.size() / Long.BYTES];
+    error.asLongBuffer().get(raw);
+  }
+
+  /** Copies the btrlog_error at an address. */
+  static BtrLogException at(long address) {
+    return new BtrLogException(Native.at(address, Header.ERROR.size()));
   }
 
   /** Returns this failure as that of a sync up to an LSN, or of a close. */
   BtrLogException inDoubt(Op op, long lsn) {
-    MemorySegment copy = MemorySegment.ofArray(raw.clone());
-    copy.set(ValueLayout.JAVA_BOOLEAN, UNKNOWN_AT, true);
-    copy.set(ValueLayout.JAVA_BOOLEAN, RETRYABLE_AT, op == Op.SYNC && retryable());
-    TO.set(copy, lsn);
+    ByteBuffer copy = copy();
+    copy.put(UNKNOWN_AT, (byte) 1);
+    copy.put(RETRYABLE_AT, (byte) (op == Op.SYNC && retryable() ? 1 : 0));
+    TO.set(copy, 0, lsn);
     return new BtrLogException(copy);
   }
 
   /** Returns what went wrong. */
   public Kind kind() {
-    int code = MemorySegment.ofArray(raw).get(ValueLayout.JAVA_INT, CODE_AT);
+    int code = copy().getInt(CODE_AT);
     if (code >= Code.values().length) {
       return Kind.OTHER;
     }
@@ -147,38 +154,50 @@ public final class BtrLogException extends RuntimeException {
 
   /** Returns the operation. */
   public String op() {
-    return text(OP_AT);
+    return text(copy(), OP_AT);
   }
 
   /** Returns the log's name. */
   public String log() {
-    return text(LOG_AT);
+    return text(copy(), LOG_AT);
   }
 
   /** Returns the nodes that did not reply. */
   public List<String> missing() {
-    return text(MISSING_AT).replace(',', '\n').lines().toList();
+    return text(copy(), MISSING_AT).replace(',', '\n').lines().toList();
   }
 
   /** Returns those of them that have lost their disk. */
   public List<String> replaced() {
-    return text(REPLACED_AT).replace(',', '\n').lines().toList();
+    return text(copy(), REPLACED_AT).replace(',', '\n').lines().toList();
   }
 
   /** Returns those that never will reply, as {@code node=reason}. */
   public List<String> incompatible() {
-    return text(INCOMPATIBLE_AT).lines().toList();
+    return text(copy(), INCOMPATIBLE_AT).lines().toList();
+  }
+
+  private ByteBuffer copy() {
+    ByteBuffer copy = ByteBuffer.allocate(Header.ERROR.size()).order(ByteOrder.nativeOrder());
+    copy.asLongBuffer().put(raw);
+    return copy;
   }
 
   private long number(Word field) {
-    return field.get(MemorySegment.ofArray(raw));
+    return field.get(copy(), 0);
   }
 
-  private boolean flag(long offset) {
-    return MemorySegment.ofArray(raw).get(ValueLayout.JAVA_BYTE, offset) != 0;
+  private boolean flag(int offset) {
+    return copy().get(offset) != 0;
   }
 
-  private String text(long offset) {
-    return MemorySegment.ofArray(raw).getString(offset);
+  private static String text(ByteBuffer error, int offset) {
+    int length = 0;
+    while (error.get(offset + length) != 0) {
+      length++;
+    }
+    byte[] text = new byte[length];
+    error.get(offset, text);
+    return new String(text, StandardCharsets.UTF_8);
   }
 }

@@ -1,10 +1,7 @@
 package io.btrlog;
 
-import static java.lang.foreign.ValueLayout.JAVA_BYTE;
-import static java.lang.foreign.ValueLayout.JAVA_LONG;
-
-import java.lang.foreign.Arena;
-import java.lang.foreign.MemorySegment;
+import java.lang.ref.Reference;
+import java.nio.ByteBuffer;
 import java.time.Duration;
 import java.util.Iterator;
 import java.util.NoSuchElementException;
@@ -13,7 +10,7 @@ import java.util.concurrent.CompletableFuture;
 
 /** Records for one consumer. Closing the cursor from another thread ends a wait. */
 public final class Cursor extends Resource implements Iterable<LogRecord> {
-  private static final long RECORDS = 128;
+  private static final int RECORDS = 128;
   private static final Word LSN = new Word(Header.RECORD, "lsn");
   private static final Word EPOCH = new Word(Header.RECORD, "epoch");
   private static final Word POSITION = new Word(Header.RECORD, "position");
@@ -21,12 +18,14 @@ public final class Cursor extends Resource implements Iterable<LogRecord> {
   private static final Word SIZE = new Word(Header.RECORD, "size");
 
   // The library writes straight into these three, so no failure of ours can lose what it gave.
-  private final MemorySegment records = Arena.ofAuto().allocate(Header.RECORD, RECORDS);
-  private final MemorySegment count = Arena.ofAuto().allocate(JAVA_LONG);
-  private MemorySegment buffer = Arena.ofAuto().allocate(1 << 16);
+  private final ByteBuffer records = Native.lasting(RECORDS * Header.RECORD.size());
+  private final ByteBuffer count = Native.lasting(Long.BYTES);
+  private ByteBuffer buffer = Native.lasting(1 << 16);
+
+  private long bufferAddress = Native.addressOf(buffer);
 
   /** The records at the front that the consumer has. Nothing that can fail follows its increase. */
-  private long taken;
+  private int taken;
 
   private boolean ended;
 
@@ -85,14 +84,15 @@ public final class Cursor extends Resource implements Iterable<LogRecord> {
   }
 
   private boolean hasRecord() {
-    return taken < count.get(JAVA_LONG, 0);
+    return taken < count.getLong(0);
   }
 
   private LogRecord copyNext() {
-    MemorySegment raw = records.asSlice(taken * Header.RECORD.byteSize());
-    long offset = DATA.get(raw) - buffer.address();
-    byte[] data = buffer.asSlice(offset, SIZE.get(raw)).toArray(JAVA_BYTE);
-    return new LogRecord(LSN.get(raw), EPOCH.get(raw), POSITION.get(raw), data);
+    int at = taken * Header.RECORD.size();
+    byte[] data = new byte[(int) SIZE.get(records, at)];
+    buffer.get((int) (DATA.get(records, at) - bufferAddress), data);
+    long position = POSITION.get(records, at);
+    return new LogRecord(LSN.get(records, at), EPOCH.get(records, at), position, data);
   }
 
   /** Tells whether a record or the end is there. */
@@ -100,24 +100,26 @@ public final class Cursor extends Resource implements Iterable<LogRecord> {
     if (ended || hasRecord()) {
       return true;
     }
-    count.set(JAVA_LONG, 0, 0);
+    count.putLong(0, 0);
     taken = 0;
-    try (Arena arena = Arena.ofConfined()) {
-      Native.check(arena, this::take);
+    try (Scratch memory = Scratch.take(0)) {
+      memory.check(take(memory.error));
     }
     return ended || hasRecord();
   }
 
   /** Calls btrlog_next without a wait, and grows the buffer if the next record needs that. */
-  private int take(long error) throws Throwable {
-    long data = buffer.address();
-    long size = buffer.byteSize();
-    long list = records.address();
-    long out = count.address();
+  private int take(long error) {
+    int size = buffer.capacity();
+    long list = Native.addressOf(records);
+    long out = Native.addressOf(count);
     long now = Header.BTRLOG_NO_WAIT;
-    int code = (int) Native.NEXT.invokeExact(handle, data, size, list, RECORDS, now, out, error);
+    int code = Native.btrlogNext(handle, bufferAddress, size, list, RECORDS, now, out, error);
+    Reference.reachabilityFence(this); // The collector must not free the buffers during the call.
     if (code == Code.SHORT_BUFFER.ordinal()) {
-      buffer = Arena.ofAuto().allocate(Math.max(2 * size, SIZE.get(records)));
+      ByteBuffer larger = Native.lasting(Math.max(2 * size, (int) SIZE.get(records, 0)));
+      bufferAddress = Native.addressOf(larger);
+      buffer = larger;
       return take(error);
     }
     ended = code == Code.END.ordinal();

@@ -1,11 +1,7 @@
 package io.btrlog;
 
-import static java.lang.foreign.ValueLayout.JAVA_LONG;
-import static java.lang.foreign.ValueLayout.JAVA_SHORT;
-
-import java.lang.foreign.Arena;
-import java.lang.foreign.MemorySegment;
 import java.lang.invoke.MethodHandles;
+import java.nio.ByteBuffer;
 import java.util.Map;
 import java.util.Set;
 import java.util.concurrent.ConcurrentHashMap;
@@ -15,7 +11,7 @@ import java.util.concurrent.ConcurrentHashMap;
  * and no client is left, because the thread would keep the class loader alive.
  */
 final class Dispatcher {
-  private static final long EVENTS = 64;
+  private static final int EVENTS = 64;
   private static final Word TAG = new Word(Header.EVENT, "tag");
 
   /** How often an idle thread looks whether the last client is gone. */
@@ -33,33 +29,35 @@ final class Dispatcher {
       MethodHandles.lookup().ensureInitialized(Cursor.class);
       MethodHandles.lookup().ensureInitialized(LogWriter.class);
       MethodHandles.lookup().ensureInitialized(Pending.class);
+      MethodHandles.lookup().ensureInitialized(Pool.class);
       MethodHandles.lookup().ensureInitialized(Result.class);
+      MethodHandles.lookup().ensureInitialized(Threads.class);
     } catch (IllegalAccessException e) {
       throw new AssertionError(e);
     }
   }
 
   private final Map<Long, Pending<?>> pending = new ConcurrentHashMap<>();
-  private final MemorySegment pollfd = Arena.ofAuto().allocate(Header.POLLFD);
-  private final MemorySegment events = Arena.ofAuto().allocate(Header.EVENT, EVENTS);
-  private final MemorySegment count = Arena.ofAuto().allocate(JAVA_LONG);
+  private final ByteBuffer events = Native.lasting(EVENTS * Header.EVENT.size());
+  private final ByteBuffer count = Native.lasting(Long.BYTES);
+  private final long eventsAddress = Native.addressOf(events);
+  private final long countAddress = Native.addressOf(count);
   private final long queue;
+  private final int descriptor;
 
   /** The events at the front that are dealt with. */
-  private long dispatched;
+  private int dispatched;
 
   private Dispatcher() {
-    try (Arena arena = Arena.ofConfined()) {
-      MemorySegment handle = arena.allocate(JAVA_LONG);
-      long descriptor = pollfd.address() + Header.offset(Header.POLLFD, "fd");
-      Native.check(arena, e -> (int) Native.QUEUE_NEW.invokeExact(handle.address(), descriptor, e));
-      queue = handle.get(JAVA_LONG, 0);
+    try (Scratch memory = Scratch.take(Long.BYTES + Integer.BYTES)) {
+      ByteBuffer outputs = memory.bytes();
+      long at = memory.address;
+      memory.check(Native.btrlogQueueNew(at, at + Long.BYTES, memory.error));
+      queue = outputs.getLong(0);
+      descriptor = outputs.getInt(Long.BYTES);
     }
     try {
-      pollfd.set(JAVA_SHORT, Header.offset(Header.POLLFD, "events"), Header.POLLIN);
-      // The thread may outlive the deployment that starts it, and must keep nothing of that.
-      Thread.Builder builder = Thread.ofPlatform().daemon().inheritInheritableThreadLocals(false);
-      builder.name("btrlog").start(this::run);
+      Threads.startDaemon("btrlog", this::run);
     } catch (VirtualMachineError e) {
       Native.discard(queue);
       throw e;
@@ -87,10 +85,9 @@ final class Dispatcher {
     return instance;
   }
 
-  void submit(Arena arena, long op, Pending<?> waiter) {
-    long tag = waiter.tag;
+  void submit(Scratch op, Pending<?> waiter) {
     try {
-      Native.check(arena, error -> (int) Native.SUBMIT.invokeExact(queue, op, tag, error));
+      op.check(Native.btrlogSubmit(queue, op.address, waiter.tag, op.error));
     } catch (RuntimeException | Error e) {
       pending.remove(waiter.tag);
       throw e;
@@ -106,8 +103,8 @@ final class Dispatcher {
           Pending.awaitMemory();
           failed = false;
         }
-        if (dispatched < count.get(JAVA_LONG, 0)) {
-          dispatch(events.asSlice(dispatched * Header.EVENT.byteSize()));
+        if (dispatched < count.getLong(0)) {
+          dispatch(dispatched * Header.EVENT.size());
           dispatched++;
         } else if (retire()) {
           Native.discard(queue);
@@ -132,19 +129,15 @@ final class Dispatcher {
   }
 
   private void takeEvents() {
-    count.set(JAVA_LONG, 0, 0);
+    count.putLong(0, 0);
     dispatched = 0;
-    Native.code(
-        0,
-        unused ->
-            (int) Native.AWAIT_DESCRIPTOR.invokeExact(pollfd.address(), 1L, IDLE_MILLISECONDS));
-    Native.code(
-        0, e -> (int) Native.POLL.invokeExact(queue, events.address(), EVENTS, count.address(), e));
+    Native.awaitReadable(descriptor, IDLE_MILLISECONDS);
+    Native.btrlogPoll(queue, eventsAddress, EVENTS, countAddress, 0);
   }
 
-  private void dispatch(MemorySegment event) {
-    Pending<?> waiter = pending.get(TAG.get(event));
-    waiter.receive(event);
+  private void dispatch(int event) {
+    Pending<?> waiter = pending.get(TAG.get(events, event));
+    waiter.receive(events, event);
     waiter.completeSoon();
     pending.remove(waiter.tag);
   }

@@ -1,9 +1,6 @@
 package io.btrlog;
 
-import static java.lang.foreign.ValueLayout.JAVA_LONG;
-
-import java.lang.foreign.Arena;
-import java.lang.foreign.MemorySegment;
+import java.nio.ByteBuffer;
 import java.time.Duration;
 import java.util.Map;
 import java.util.concurrent.CompletableFuture;
@@ -101,11 +98,10 @@ public final class LogReader extends Resource {
   private Cursor cursor(long from, long to, ScanMode scanMode) {
     Request.unsigned(Math.min(from, to));
     int mode = scanMode.ordinal();
-    try (Arena arena = Arena.ofConfined()) {
-      MemorySegment out = arena.allocate(JAVA_LONG);
-      Native.check(
-          arena, e -> (int) Native.SCAN.invokeExact(handle, from, to, mode, out.address(), e));
-      return new Cursor(out.get(JAVA_LONG, 0));
+    try (Scratch memory = Scratch.take(Long.BYTES)) {
+      ByteBuffer output = memory.bytes();
+      memory.check(Native.btrlogScan(handle, from, to, mode, memory.address, memory.error));
+      return new Cursor(output.getLong(0));
     }
   }
 }

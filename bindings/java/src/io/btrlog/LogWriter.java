@@ -1,7 +1,5 @@
 package io.btrlog;
 
-import java.lang.foreign.Arena;
-import java.lang.foreign.MemorySegment;
 import java.time.Duration;
 import java.util.List;
 import java.util.Map;
@@ -145,16 +143,15 @@ public final class LogWriter extends Resource {
 
   /** Keeps standbys away; call it about every 100 ms. It throws if the writer has ended. */
   public void heartbeat() {
-    try (Arena arena = Arena.ofConfined()) {
-      Native.check(arena, error -> (int) Native.HEARTBEAT.invokeExact(handle, error));
+    try (Scratch memory = Scratch.take(0)) {
+      memory.check(Native.btrlogHeartbeat(handle, memory.error));
     }
   }
 
   private long progress(Word field) {
-    try (Arena arena = Arena.ofConfined()) {
-      MemorySegment words = arena.allocate(Header.WORDS);
-      Native.check(arena, e -> (int) Native.PROGRESS.invokeExact(handle, words.address(), e));
-      return field.get(words);
+    try (Scratch words = Scratch.take(Header.WORDS.size())) {
+      words.check(Native.btrlogProgress(handle, words.address, words.error));
+      return field.get(words.bytes(), 0);
     }
   }
 }

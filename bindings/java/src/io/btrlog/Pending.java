@@ -1,6 +1,6 @@
 package io.btrlog;
 
-import java.lang.foreign.MemorySegment;
+import java.nio.ByteBuffer;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.atomic.AtomicLong;
 import java.util.concurrent.locks.LockSupport;
@@ -9,7 +9,7 @@ import java.util.function.Function;
 /** An operation in the queue. Its future completes even if the heap is full for a while. */
 final class Pending<T> {
   private static final Word ERROR = new Word(Header.EVENT, "error");
-  private static final long RESULT_AT = Header.offset(Header.EVENT, "result");
+  private static final int RESULT_AT = Header.EVENT.offset("result");
   private static final long PAUSE_NANOSECONDS = 10_000_000;
   private static final AtomicLong TAGS = new AtomicLong();
 
@@ -34,26 +34,26 @@ final class Pending<T> {
   }
 
   /** Copies the outcome, and frees the library's memory. After an error, call it again. */
-  void receive(MemorySegment event) {
-    MemorySegment raw = event.asSlice(RESULT_AT);
+  void receive(ByteBuffer events, int event) {
+    long error = ERROR.get(events, event);
     if (result == null && failure == null) {
-      copy(ERROR.get(event), raw);
+      copy(error, events, event + RESULT_AT);
     }
-    Result.free(raw);
-    Native.free(ERROR.get(event));
-    ERROR.set(event, 0);
+    Result.free(events, event + RESULT_AT);
+    Native.free(error);
+    ERROR.set(events, event, 0);
   }
 
-  private void copy(long error, MemorySegment raw) {
+  private void copy(long error, ByteBuffer events, int at) {
     if (error != 0) {
-      failure = new BtrLogException(Native.at(error, Header.ERROR.byteSize()));
+      failure = BtrLogException.at(error);
       return;
     }
     try {
-      result = Result.copy(raw);
+      result = Result.copy(events, at);
     } catch (OutOfMemoryError e) {
       // A record may never fit, and can be read again. An append's LSN is worth the wait.
-      if (!Result.hasBytes(raw)) {
+      if (!Result.hasBytes(events, at)) {
         throw e;
       }
       failure = e;
@@ -62,9 +62,16 @@ final class Pending<T> {
 
   /** Completes on another thread, so that a stage which waits for a second future cannot hang. */
   void completeSoon() {
-    Thread thread = Thread.ofVirtual().unstarted(this::complete);
+    Threads.runSoon(this::completeForCaller);
+  }
+
+  /** The thread may serve other deployments later, and must not keep this one's class loader. */
+  private void completeForCaller() {
+    Thread thread = Thread.currentThread();
+    ClassLoader own = thread.getContextClassLoader();
     thread.setContextClassLoader(callersLoader);
-    thread.start();
+    complete();
+    thread.setContextClassLoader(own);
   }
 
   private void complete() {
@@ -96,7 +103,7 @@ final class Pending<T> {
       future.completeExceptionally(failure);
     }
     boolean opened = result != null && result.handle() != 0;
-    if (opened && (future.isCompletedExceptionally() || future.resultNow() != value)) {
+    if (opened && (future.isCompletedExceptionally() || future.getNow(null) != value)) {
       Native.discard(result.handle()); // It has reached nobody, so nobody would close it.
       Dispatcher.closed(result.handle());
     }

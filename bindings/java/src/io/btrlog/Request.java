@@ -1,11 +1,9 @@
 package io.btrlog;
 
-import static java.lang.foreign.ValueLayout.JAVA_BYTE;
-import static java.lang.foreign.ValueLayout.JAVA_LONG;
-
-import java.lang.foreign.Arena;
-import java.lang.foreign.MemorySegment;
+import java.nio.ByteBuffer;
+import java.nio.charset.StandardCharsets;
 import java.time.Duration;
+import java.util.ArrayList;
 import java.util.List;
 import java.util.Map;
 import java.util.concurrent.CompletableFuture;
@@ -25,6 +23,12 @@ final class Request<T> {
   private static final Word COUNT = new Word(Header.OP, "count");
   private static final Word IOV_BASE = new Word(Header.IOVEC, "iov_base");
   private static final Word IOV_LEN = new Word(Header.IOVEC, "iov_len");
+
+  // A call's memory has the operation, its result, its records' vectors, the list of options, and
+  // then the bytes of the records and the texts.
+  private static final int RESULT_AT = Header.OP.size();
+  private static final int VECTORS_AT = RESULT_AT + Header.RESULT.size();
+  private static final byte[][] NONE = {};
 
   private final Op op;
   private final long handle;
@@ -77,7 +81,7 @@ final class Request<T> {
 
   /** Blocks. A virtual thread waits for a future, because a native call would pin it. */
   T run() {
-    if (!Thread.currentThread().isVirtual()) {
+    if (!Threads.onVirtualThread()) {
       return call(timeout);
     }
     try {
@@ -106,10 +110,9 @@ final class Request<T> {
         return CompletableFuture.failedFuture(e); // as if the record had come from the dispatcher
       }
     }
-    try (Arena arena = Arena.ofConfined()) {
-      long raw = encode(arena, timeout);
+    try (Scratch memory = encode(timeout)) {
       Pending<T> waiter = new Pending<>(convert);
-      dispatcher(waiter).submit(arena, raw, waiter);
+      dispatcher(waiter).submit(memory, waiter);
       return waiter.future;
     } catch (BtrLogException e) {
       return CompletableFuture.failedFuture(e);
@@ -129,48 +132,90 @@ final class Request<T> {
   }
 
   private T call(long limit) {
-    try (Arena arena = Arena.ofConfined()) {
-      long raw = encode(arena, limit);
-      MemorySegment result = arena.allocate(Header.RESULT);
-      Native.check(arena, error -> (int) Native.CALL.invokeExact(raw, result.address(), error));
-      return convert.apply(Result.take(result));
+    try (Scratch memory = encode(limit)) {
+      memory.check(Native.btrlogCall(memory.address, memory.address + RESULT_AT, memory.error));
+      return convert.apply(Result.take(memory.bytes(), RESULT_AT));
     }
   }
 
-  private long encode(Arena arena, long limit) {
-    // One block holds the operation, its records' vectors, and the list of options. The last word
-    // stays zero, and ends that list.
-    int count = records.size();
-    long vectorsAt = Header.OP.byteSize();
-    long optionsAt = vectorsAt + Header.IOVEC.byteSize() * count;
-    long size = optionsAt + (2L * options.size() + 1) * Long.BYTES;
-    MemorySegment block = arena.allocate(size, Header.OP.byteAlignment());
-    CODE.set(block, op.ordinal());
-    HANDLE.set(block, handle);
-    TIMEOUT.set(block, limit);
-    NUMBER.set(block, number);
-    TEXT.set(block, text == null ? 0 : string(arena, text));
-    OPTIONS.set(block, block.address() + optionsAt);
-    RECORDS.set(block, block.address() + vectorsAt);
-    COUNT.set(block, count);
-    for (int i = 0; i < count; i++) {
-      byte[] record = records.get(i);
-      MemorySegment vector = block.asSlice(vectorsAt + Header.IOVEC.byteSize() * i);
-      IOV_BASE.set(vector, arena.allocateFrom(JAVA_BYTE, record).address());
-      IOV_LEN.set(vector, record.length);
+  /** Returns memory that begins with the operation. */
+  private Scratch encode(long limit) {
+    byte[][] batch = records.toArray(NONE);
+    byte[][] texts = texts();
+    long optionsAt = VECTORS_AT + (long) Header.IOVEC.size() * batch.length;
+    long dataAt = optionsAt + (long) Long.BYTES * Math.max(1, texts.length);
+    Scratch memory = Scratch.take(dataAt + size(batch) + size(texts));
+    try {
+      ByteBuffer raw = memory.bytes();
+      CODE.set(raw, 0, op.ordinal());
+      HANDLE.set(raw, 0, handle);
+      TIMEOUT.set(raw, 0, limit);
+      NUMBER.set(raw, 0, number);
+      OPTIONS.set(raw, 0, memory.address + optionsAt);
+      RECORDS.set(raw, 0, memory.address + VECTORS_AT);
+      COUNT.set(raw, 0, batch.length);
+      putTexts(memory, texts, Math.toIntExact(optionsAt), putRecords(memory, batch, dataAt));
+      return memory;
+    } catch (RuntimeException | Error e) {
+      memory.close();
+      throw e;
     }
-    long at = optionsAt / Long.BYTES;
+  }
+
+  /** Returns where their bytes end. */
+  private static long putRecords(Scratch memory, byte[][] batch, long dataAt) {
+    int vector = VECTORS_AT;
+    for (byte[] record : batch) {
+      IOV_BASE.set(memory.bytes(), vector, memory.put(dataAt, record));
+      IOV_LEN.set(memory.bytes(), vector, record.length);
+      vector += Header.IOVEC.size();
+      dataAt += record.length;
+    }
+    return dataAt;
+  }
+
+  /** The first of the texts is the operation's own. A null pointer ends the list of the others. */
+  private static void putTexts(Scratch memory, byte[][] texts, int listAt, long dataAt) {
+    TEXT.set(memory.bytes(), 0, 0);
+    for (int i = 0; i < texts.length; i++) {
+      long address = memory.put(dataAt, texts[i]);
+      dataAt += texts[i].length;
+      if (i == 0) {
+        TEXT.set(memory.bytes(), 0, address);
+      } else {
+        memory.bytes().putLong(listAt, address);
+        listAt += Long.BYTES;
+      }
+    }
+    memory.bytes().putLong(listAt, 0);
+  }
+
+  /** Returns the operation's text, and the names and values of its options, or nothing at all. */
+  private byte[][] texts() {
+    if (text == null && options.isEmpty()) {
+      return NONE;
+    }
+    List<byte[]> all = new ArrayList<>();
+    all.add(string(text == null ? "" : text));
     for (var option : options.entrySet()) {
-      block.setAtIndex(JAVA_LONG, at++, string(arena, option.getKey()));
-      block.setAtIndex(JAVA_LONG, at++, string(arena, option.getValue()));
+      all.add(string(option.getKey()));
+      all.add(string(option.getValue()));
     }
-    return block.address();
+    return all.toArray(NONE);
   }
 
-  private static long string(Arena arena, String value) {
+  private static byte[] string(String value) {
     if (value.indexOf(0) >= 0) {
       throw new IllegalArgumentException("a name or an option has a zero byte");
     }
-    return arena.allocateFrom(value).address();
+    return value.concat("\0").getBytes(StandardCharsets.UTF_8);
+  }
+
+  private static long size(byte[][] parts) {
+    long size = 0;
+    for (byte[] part : parts) {
+      size += part.length;
+    }
+    return size;
   }
 }

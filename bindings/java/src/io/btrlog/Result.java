@@ -1,7 +1,6 @@
 package io.btrlog;
 
-import java.lang.foreign.MemorySegment;
-import java.lang.foreign.ValueLayout;
+import java.nio.ByteBuffer;
 import java.nio.charset.StandardCharsets;
 import java.util.Arrays;
 import java.util.List;
@@ -12,35 +11,36 @@ import java.util.TreeMap;
 record Result(long number, long handle, byte[] bytes) {
   private static final Word NUMBER = new Word(Header.RESULT, "number");
   private static final Word HANDLE = new Word(Header.RESULT, "handle");
-  private static final long BYTES_AT = Header.offset(Header.RESULT, "bytes");
-  private static final Word DATA = new Word(BYTES_AT + Header.offset(Header.BYTES, "data"));
-  private static final Word SIZE = new Word(BYTES_AT + Header.offset(Header.BYTES, "size"));
+  private static final int BYTES_AT = Header.RESULT.offset("bytes");
+  private static final Word DATA = new Word(BYTES_AT + Header.BYTES.offset("data"));
+  private static final Word SIZE = new Word(BYTES_AT + Header.BYTES.offset("size"));
 
-  /** Copies the library's memory, and frees it even if that fails. */
-  static Result take(MemorySegment raw) {
+  /** Copies the result at an index, and frees the library's memory even if that fails. */
+  static Result take(ByteBuffer memory, int at) {
     try {
-      return copy(raw);
+      return copy(memory, at);
     } finally {
-      free(raw);
+      free(memory, at);
     }
   }
 
-  static Result copy(MemorySegment raw) {
+  static Result copy(ByteBuffer memory, int at) {
     byte[] bytes = null;
-    if (hasBytes(raw)) {
-      bytes = Native.at(DATA.get(raw), SIZE.get(raw)).toArray(ValueLayout.JAVA_BYTE);
+    if (hasBytes(memory, at)) {
+      bytes = new byte[Math.toIntExact(SIZE.get(memory, at))];
+      Native.at(DATA.get(memory, at), bytes.length).get(bytes);
     }
-    return new Result(NUMBER.get(raw), HANDLE.get(raw), bytes);
+    return new Result(NUMBER.get(memory, at), HANDLE.get(memory, at), bytes);
   }
 
-  static boolean hasBytes(MemorySegment raw) {
-    return DATA.get(raw) != 0;
+  static boolean hasBytes(ByteBuffer memory, int at) {
+    return DATA.get(memory, at) != 0;
   }
 
   /** It may be repeated. */
-  static void free(MemorySegment raw) {
-    Native.free(DATA.get(raw));
-    DATA.set(raw, 0);
+  static void free(ByteBuffer memory, int at) {
+    Native.free(DATA.get(memory, at));
+    DATA.set(memory, at, 0);
   }
 
   Void nothing() {

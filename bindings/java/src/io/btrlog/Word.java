@@ -1,21 +1,19 @@
 package io.btrlog;
 
-import static java.lang.foreign.ValueLayout.JAVA_LONG;
-
-import java.lang.foreign.MemorySegment;
-import java.lang.foreign.StructLayout;
+import java.nio.ByteBuffer;
 
 /** A field of a struct that holds a pointer or a number of 64 bits. */
-record Word(long offset) {
-  Word(StructLayout struct, String field) {
-    this(Header.offset(struct, field));
+record Word(int offset) {
+  Word(Layout struct, String field) {
+    this(struct.offset(field));
   }
 
-  long get(MemorySegment struct) {
-    return struct.get(JAVA_LONG, offset);
+  /** Reads it in the struct that begins at an index of the memory. */
+  long get(ByteBuffer memory, int struct) {
+    return memory.getLong(struct + offset);
   }
 
-  void set(MemorySegment struct, long value) {
-    struct.set(JAVA_LONG, offset, value);
+  void set(ByteBuffer memory, int struct, long value) {
+    memory.putLong(struct + offset, value);
   }
 }
