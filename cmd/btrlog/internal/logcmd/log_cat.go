@@ -22,14 +22,18 @@ this before it prints anything. Without these flags, it prints all records that 
 it starts. If the log is empty, there is no output. To wait for new records, use 'btrlog
 log follow'.
 
+Of those records, --last selects the last ones, and --count then the first ones. If there
+are fewer, all are printed. Both count records, so they may cut a batch.
+
 If the command fails or is interrupted, its output ends with a complete record. The error
 message gives the LSN of that record.`
 
 type catFlags struct {
-	from, to uint64
-	position uint64
-	seek     bool // --from-position was given
-	form     recordForm
+	from, to    uint64
+	last, count uint64 // zero unless given
+	position    uint64
+	seek        bool // --from-position was given
+	form        recordForm
 }
 
 func logCat(c *cli.Connection) *cobra.Command {
@@ -40,6 +44,7 @@ func logCat(c *cli.Connection) *cobra.Command {
 		Short:       "Print the records of a log",
 		Long:        catLong,
 		Example: `  btrlog log cat --lines orders
+  btrlog log cat --lines --last 10 orders
   btrlog log cat --from 1000 --to 1999 orders > part
   btrlog log cat --json orders | jq -r '.data | @base64d'`,
 		Args: cli.OneArg("the log's name"), ValidArgsFunction: c.CompleteName,
@@ -48,6 +53,9 @@ func logCat(c *cli.Connection) *cobra.Command {
 	f.Uint64Var(&o.from, "from", 0, "LSN of the first record (default: the first one that is not trimmed)")
 	f.Uint64Var(&o.position, "from-position", 0, "start at the first record whose position is at least this")
 	f.Uint64Var(&o.to, "to", 0, "LSN of the last record (default: the tail)")
+	f.Uint64Var(&o.last, "last", 0, "print only this many records from the end (default: no limit)")
+	f.Uint64Var(&o.count, "count", 0, "stop after this many records (default: no limit)")
+	cli.RefuseZero(f, "last", "count")
 	o.form.flags(cmd)
 	run := c.With(func(ctx context.Context, cmd *cobra.Command, client *btrlog.Client, args []string) error {
 		return o.run(ctx, client, args[0], cmd.OutOrStdout(), cli.NewProgress(cmd.ErrOrStderr(), "read", 0))
@@ -92,6 +100,7 @@ func (o *catFlags) run(ctx context.Context, client *btrlog.Client, name string, 
 	if err != nil || to < from {
 		return err
 	}
+	from, to = o.narrow(from, to)
 	if cli.IsTerminal(w) {
 		p = nil // the progress line would mix with the records
 	}
@@ -116,6 +125,19 @@ func (o *catFlags) run(ctx context.Context, client *btrlog.Client, name string, 
 		err = fmt.Errorf("log %q: the records ended with LSN %d, but %d was requested", name, next-1, to)
 	}
 	return printed(ctx, out, err, from)
+}
+
+// narrow applies --last and --count to a range that is not empty. LSNs are consecutive, so it need
+// not read. A lost range counts too: the scan must report it, and not pass older records off as the
+// last ones.
+func (o *catFlags) narrow(from, to btrlog.LSN) (btrlog.LSN, btrlog.LSN) {
+	if last := btrlog.LSN(o.last); last != 0 && last <= to-from {
+		from = to - last + 1
+	}
+	if count := btrlog.LSN(o.count); count != 0 && count <= to-from {
+		to = from + count - 1
+	}
+	return from, to
 }
 
 // findPosition converts --from-position to --from.
