@@ -42,26 +42,15 @@ type Retention struct {
 func (a *Archive) Expired(
 	ctx context.Context, log protocol.LogID, trimBefore protocol.LSN, r Retention,
 ) (protocol.LSN, error) {
-	var objects []expiring
-	err := a.walk(ctx, log, trimBefore-1, func(k Key, info objstore.Info) {
-		objects = append(objects,
-			expiring{k.First, k.Last, info.Size, r.young(info.Modified), k.Kind == Committed, &k})
-	})
+	objects, err := a.expiringObjects(ctx, log, trimBefore, &r)
+	var members []expiring
 	if err == nil {
-		err = a.packed(ctx, log, trimBefore-1, func(m *member, p *pack) {
-			since := p.modified
-			if m.since != 0 {
-				since = time.Unix(m.since, 0)
-			}
-			objects = append(objects, expiring{m.key.First, m.key.Last, m.size, r.young(since), true, nil})
-		})
+		members, err = a.expiringMembers(ctx, log, trimBefore, &r)
 	}
 	if err != nil {
 		return 0, fmt.Errorf("archive: retention of log %v: %w", log, err)
 	}
-	slices.SortFunc(objects, func(a, b expiring) int {
-		return cmp.Or(cmp.Compare(a.first, b.first), cmp.Compare(b.last, a.last))
-	})
+	objects = inOrder(objects, members)
 	for {
 		point, proof := r.point(objects, trimBefore)
 		if point == trimBefore || proof.key == nil {
@@ -89,14 +78,46 @@ type expiring struct {
 	key         *Key // nil for a pack member
 }
 
-// point returns the trim point for the sorted objects, and the first object that extends up to that
-// point.
-func (r *Retention) point(objects []expiring, trimBefore protocol.LSN) (point protocol.LSN, proof expiring) {
-	// Find the proven prefix without gaps. Skip objects that lie within others, so that their bytes
-	// are not counted twice.
-	proven := r.skipLost(trimBefore - 1)
-	var bytes int64
-	once := objects[:0:0]
+// expiringObjects lists the log's own objects that have untrimmed records.
+func (a *Archive) expiringObjects(
+	ctx context.Context, log protocol.LogID, trimBefore protocol.LSN, r *Retention,
+) (objects []expiring, _ error) {
+	err := a.walk(ctx, log, trimBefore-1, func(k Key, info objstore.Info) {
+		objects = append(objects,
+			expiring{k.First, k.Last, info.Size, r.young(info.Modified), k.Kind == Committed, &k})
+	})
+	return objects, err
+}
+
+// expiringMembers is like expiringObjects, for the log's parts of packs.
+func (a *Archive) expiringMembers(
+	ctx context.Context, log protocol.LogID, trimBefore protocol.LSN, r *Retention,
+) (members []expiring, _ error) {
+	err := a.packed(ctx, log, trimBefore-1, func(m *member, p *pack) {
+		since := p.modified
+		if m.since != 0 {
+			since = time.Unix(m.since, 0)
+		}
+		members = append(members, expiring{m.key.First, m.key.Last, m.size, r.young(since), true, nil})
+	})
+	return members, err
+}
+
+// inOrder joins both kinds. Of those that begin at one LSN, the longest comes first.
+func inOrder(objects, members []expiring) []expiring {
+	all := slices.Concat(objects, members)
+	slices.SortFunc(all, func(a, b expiring) int {
+		return cmp.Or(cmp.Compare(a.first, b.first), cmp.Compare(b.last, a.last))
+	})
+	return all
+}
+
+// prefix finds the proven prefix without gaps in the sorted objects. It skips objects that lie
+// within others, so that their bytes are not counted twice.
+func (r *Retention) prefix(
+	objects []expiring, trimBefore protocol.LSN,
+) (once []expiring, proven protocol.LSN, bytes int64) {
+	proven = r.skipLost(trimBefore - 1)
 	for _, o := range objects {
 		if !o.proves || o.last <= proven {
 			continue
@@ -108,7 +129,13 @@ func (r *Retention) point(objects []expiring, trimBefore protocol.LSN) (point pr
 		bytes += o.size
 		once = append(once, o)
 	}
+	return once, proven, bytes
+}
 
+// point returns the trim point for the sorted objects, and the first object that extends up to that
+// point.
+func (r *Retention) point(objects []expiring, trimBefore protocol.LSN) (point protocol.LSN, proof expiring) {
+	once, proven, bytes := r.prefix(objects, trimBefore)
 	point = trimBefore
 	if r.Bytes > 0 {
 		for _, o := range once {

@@ -204,11 +204,16 @@ func logInfo(c *cli.Connection) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:         "info NAME",
 		Annotations: cli.Traits(cli.SuggestsCreate),
-		Short:       "Show a log's nodes, tail, history and options",
-		Long: `Show a log's nodes, tail, history and options.
+		Short:       "Show a log's nodes, tail, size, history and options",
+		Long: `Show a log's nodes, tail, size, history and options.
 
 The command asks the log's nodes for the tail, which does not disturb the writer. If too
 few nodes reply, it shows the tail as unknown, prints the reason, and exits with code 1.
+
+The records up to the archived LSN are in the object store, or trimmed. The size is that of
+one copy of the untrimmed records, as they are stored. An archived segment counts whole,
+and after any compression. A size that cannot be found within --timeout is shown as
+unknown, with the reason, and does not change the exit code.
 
 If you are allowed the monitor operation, the command also shows how many nodes or zones
 may fail without losing data, and without stopping appends.
@@ -220,8 +225,8 @@ until you adopt it with 'btrlog log replace'.`,
 		Args: cli.OneArg("the log's name"), ValidArgsFunction: c.CompleteName,
 	}
 	cli.JSONFlag(cmd, &asJSON, "one JSON object")
-	cmd.RunE = c.With(func(ctx context.Context, cmd *cobra.Command, client *btrlog.Client, args []string) error {
-		d, incomplete := inspect(ctx, c, client, args[0])
+	cmd.RunE = c.With(func(_ context.Context, cmd *cobra.Command, client *btrlog.Client, args []string) error {
+		d, incomplete := inspect(cmd, c, client, args[0])
 		if d == nil {
 			return incomplete
 		}
@@ -262,6 +267,11 @@ type description struct {
 	Updated time.Time    `json:"updated"`
 	// Protection is omitted if the log has no nodes yet, or if the user may not monitor the nodes.
 	Protection *survey.Log `json:"protection,omitempty"`
+	// Archived and Size are omitted if they were not requested, or are unknown. SizeUnknown then
+	// says why.
+	Archived    *btrlog.LSN `json:"archived,omitempty"`
+	Size        *int64      `json:"size_bytes,omitempty"`
+	SizeUnknown string      `json:"size_unknown,omitempty"`
 }
 
 // optionKeys is btrlog.LogOptions with JSON keys. TestEveryOptionHasAKey fails if an option is

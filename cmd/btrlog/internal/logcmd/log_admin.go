@@ -131,7 +131,7 @@ that would remove records within an hour needs --yes.`,
 				return as.explain(err)
 			}
 		}
-		viaSecureNodes := c.Files != nil && !cli.UsesStore(cmd)
+		viaSecureNodes := usesSecureNodes(cmd, c)
 		if !dryRun && !shape.sure {
 			if err := refuseLossToRetention(ctx, as.client(client), args[0], u, viaSecureNodes); err != nil {
 				return as.explain(err)

@@ -48,10 +48,23 @@ func printInfo(w io.Writer, d description) error {
 		} else {
 			row("tail", "%d", *d.Tail)
 		}
+		switch {
+		case d.Archived == nil:
+			row("archived", "unknown")
+		case *d.Archived == 0:
+			row("archived", "nothing")
+		default:
+			row("archived", "up to LSN %d", *d.Archived)
+		}
 		if d.TrimBefore > 1 {
 			row("trimmed", "LSN 1..%d", d.TrimBefore-1)
 		} else {
 			row("trimmed", "nothing")
+		}
+		if d.Size == nil {
+			row("size", "unknown: %s", d.SizeUnknown)
+		} else {
+			row("size", "%s", cli.HumanBytes(*d.Size))
 		}
 		for _, h := range d.Holds {
 			row("hold", "%s", h.words(d.Tail))

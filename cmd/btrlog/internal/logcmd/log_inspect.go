@@ -3,7 +3,10 @@ package logcmd
 import (
 	"context"
 	"errors"
+	"fmt"
 	"sync"
+
+	"github.com/spf13/cobra"
 
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/cmd/btrlog/internal/admin"
@@ -13,10 +16,10 @@ import (
 
 // inspect gathers what 'log info' shows. It asks for all parts at once, so that a silent node or a
 // slow store costs one wait. With a description, the error says which part of it is missing.
-func inspect(ctx context.Context, c *cli.Connection, client *btrlog.Client, name string) (*description, error) {
+func inspect(cmd *cobra.Command, c *cli.Connection, client *btrlog.Client, name string) (*description, error) {
 	var others sync.WaitGroup
 	defer others.Wait()
-	ctx, cancel := context.WithCancel(meta.Once(ctx))
+	ctx, cancel := context.WithCancel(meta.Once(cmd.Context()))
 	defer cancel()
 
 	var registered []btrlog.NodeInfo
@@ -32,14 +35,49 @@ func inspect(ctx context.Context, c *cli.Connection, client *btrlog.Client, name
 	info := reader.Info()
 	d := describe(info)
 
+	defer cli.SlowNotice(cmd.ErrOrStderr(), "asking the nodes, and listing the archive")()
+	size := scale{client: client, reader: reader, log: info, viaSecureNodes: usesSecureNodes(cmd, c)}
+	var sizeErr, tailErr error
+	others.Go(func() { sizeErr = withinTimeout(ctx, c, size.list) })
 	others.Go(func() { d.Protection = admin.ProtectionOf(ctx, c, client, &info) })
-	tail, tailErr := reader.Tail(ctx)
+	others.Go(func() { d.Archived, _ = known(reader.Archived(ctx)) }) // the tail's error has the cause
+	d.Tail, tailErr = known(reader.Tail(ctx))
 	others.Wait()
-	if tailErr == nil {
-		d.Tail = &tail
-	}
 	if nodesErr == nil {
 		d.compare(registered)
 	}
+	if sizeErr == nil {
+		sizeErr = withinTimeout(ctx, c, func(ctx context.Context) (err error) {
+			d.Size, err = known(size.weigh(ctx, &d))
+			return err
+		})
+	}
+	if sizeErr != nil {
+		d.SizeUnknown = cli.OneLine(cli.Message(sizeErr))
+	}
 	return &d, errors.Join(tailErr, nodesErr)
+}
+
+// known returns nil for the result of a call that has failed.
+func known[T any](value T, err error) (*T, error) {
+	if err != nil {
+		return nil, err
+	}
+	return &value, nil
+}
+
+// withinTimeout limits a step towards the size even while it makes progress. In an emergency, a
+// large archive must not hold up the rest of the report.
+func withinTimeout(ctx context.Context, c *cli.Connection, step func(context.Context) error) error {
+	ctx, cancel := context.WithTimeout(ctx, c.Timeout)
+	defer cancel()
+	err := step(ctx)
+	if err != nil && errors.Is(ctx.Err(), context.DeadlineExceeded) {
+		return fmt.Errorf("it was not found within the --timeout of %v", c.Timeout)
+	}
+	return err
+}
+
+func usesSecureNodes(cmd *cobra.Command, c *cli.Connection) bool {
+	return c.Files != nil && !cli.UsesStore(cmd)
 }

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -123,23 +122,16 @@ func firstRetained(
 		return belowHolds(pending.last+1, log), nil
 	}
 
-	var limits archive.Retention
+	limits := archive.Retention{Lost: lostOf(log)}
 	if o.RetainBytes > 0 {
 		limits.Bytes = max(o.RetainBytes-pending.bytes, 1)
-	}
-	for _, lost := range log.Lost {
-		limits.Lost = append(limits.Lost, protocol.Lost{From: protocol.LSN(lost.From), To: protocol.LSN(lost.To)})
 	}
 	if o.RetainAge > 0 {
 		limits.Now = time.Now().Add(horizon)
 		limits.Before = limits.Now.Add(-o.RetainAge)
 		limits.Aged = func(archived protocol.LSN) protocol.LSN { return archived }
 	}
-	store, root := client.ObjectStore()
-	if viaSecureNodes { // a tenant sees only its own part of a pack
-		store = archive.Views(store, root, protocol.LogID(log.ID))
-	}
-	a, err := archive.New(store, archive.Options{Root: strings.TrimSuffix(root, "/")})
+	a, err := archiveOf(client, log.ID, viaSecureNodes)
 	if err != nil {
 		return 0, err
 	}
@@ -177,12 +169,6 @@ func findUnarchived(ctx context.Context, client *btrlog.Client, log btrlog.LogIn
 	if log.Options.RetainBytes == 0 {
 		return u, nil
 	}
-	skip := func(btrlog.LostRange) error { return nil }
-	for record, err := range reader.CrossingGaps(skip).ScanStored(ctx, archived+1, tail) {
-		u.bytes += int64(len(record.Data))
-		if err != nil || u.bytes > log.Options.RetainBytes {
-			return u, err
-		}
-	}
-	return u, nil
+	u.bytes, err = countStored(ctx, reader, archived+1, tail, log.Options.RetainBytes, 0)
+	return u, err
 }
