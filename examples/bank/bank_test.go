@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"net/http"
 	"net/http/httptest"
 	"sync"
@@ -9,16 +10,19 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog"
-	"github.com/btrlog/btrlog/internal/testkit/cluster"
+	"github.com/btrlog/btrlog/btrlogtest"
 	"github.com/btrlog/btrlog/internal/testkit/wait"
 	"github.com/btrlog/btrlog/own"
 )
 
+// patient suits a busy machine.
+var patient = btrlog.Config{Timeout: time.Minute}
+
 // start runs a host until stop is called.
-func start(t *testing.T, c *cluster.Cluster) (b *bank, stop func()) {
+func start(t *testing.T, c *btrlogtest.Cluster) (b *bank, stop func()) {
 	t.Helper()
 	b = newBank()
-	client := c.Client()
+	client := c.Connect(patient)
 	ctx, cancel := context.WithCancel(t.Context())
 	var running sync.WaitGroup
 	running.Go(func() {
@@ -53,7 +57,7 @@ func awaitBalance(t *testing.T, b *bank, account, want string) {
 }
 
 func TestTransfersSurviveATakeoverAndACheckpoint(t *testing.T) {
-	c := cluster.New(t, cluster.Three...)
+	c, _ := btrlogtest.Start(t)
 	first, stopFirst := start(t, c)
 	awaitBalance(t, first, "ann", "0")
 	second, stopSecond := start(t, c)
@@ -84,11 +88,15 @@ func TestTransfersSurviveATakeoverAndACheckpoint(t *testing.T) {
 
 	third := newBank()
 	control := own.Config{Log: "bank", Mark: btrlog.Mark{Kind: "bank-tutorial"}, Force: true}
-	set, err := own.AcquireSet(cluster.Patient(t), c.Client(),
-		own.SetConfig{Config: control, Members: workers, State: third})
-	cluster.Must(t, err)
-	cluster.Must(t, third.checkpoint(cluster.Patient(t), set))
-	cluster.Must(t, set.Close(cluster.Patient(t)))
+	ctx, cancel := context.WithTimeout(t.Context(), wait.Patience)
+	defer cancel()
+	set, err := own.AcquireSet(ctx, c.Connect(patient), own.SetConfig{Config: control, Members: workers, State: third})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := errors.Join(third.checkpoint(ctx, set), set.Close(ctx)); err != nil {
+		t.Fatal(err)
+	}
 
 	fourth, _ := start(t, c)
 	awaitBalance(t, fourth, "ann", "50")

@@ -1,12 +1,14 @@
 package main
 
 import (
+	"context"
 	"strings"
 	"testing"
 	"testing/iotest"
+	"time"
 
 	"github.com/btrlog/btrlog"
-	"github.com/btrlog/btrlog/internal/testkit/cluster"
+	"github.com/btrlog/btrlog/btrlogtest"
 )
 
 // A second relay resumes where the first one ended, and the log holds the stream exactly once.
@@ -17,9 +19,11 @@ func TestRelayResumes(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	ctx, c := t.Context(), cluster.New(t, "n1")
-	client := c.Client()
-	c.Create(client, "stream", btrlog.LogOptions{Replicas: 1, Positions: true})
+	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute) // for a busy machine
+	defer cancel()
+	_, client := btrlogtest.Start(t)
+	_, err := client.Create(ctx, "stream", btrlog.LogOptions{Positions: true})
+	must(err)
 
 	for _, run := range []struct{ input, first, last string }{
 		{"hello, ", "resume 0\n", "ack 7\n"},

@@ -178,7 +178,8 @@ var declared = []stage{
 		command: steps(slices.Concat(
 			[]string{lowest + "go vet ./..."},
 			forEach("darwin/arm64 darwin/amd64 windows/amd64", "system={}; GOOS=${system%/*} GOARCH=${system#*/} "+
-				lowest+"go vet . ./internal/client/... ./test/client ./internal/network/ring ./lst ./lst/vfs"),
+				lowest+"go vet . ./btrlogtest ./internal/client/... ./test/client "+
+				"./internal/network/ring ./lst ./lst/vfs"),
 			forEach("cmd/btrlog compress/zstd integrations/kafka/test/testdata/clients "+backends+" "+gateways,
 				lowest+"go vet -C {} -tags $TAGS_FULL ./..."),
 			forEach(tools, lowest+"go vet -C {} ./..."),
@@ -348,7 +349,7 @@ var declared = []stage{
 				only("SwitchesUnderLoadLoseNothing APromotionAndTheWayBack AStandbyTakesOver"),
 			detector+raceFlags+"./lst -skip "+longTests+` -run "^($(grep -lE '^\s*go |\.Go\b' lst/*_test.go |`+
 				` xargs grep -ohE '^func Test\w+' | cut -c 6- | paste -sd '|' -))\$"`,
-			"go test -vet=off -parallel 4 -timeout 600s ./test/client ./test/faults -secure "+
+			"BTRLOG_TEST_SECURE=1 go test -vet=off -parallel 4 -timeout 600s ./test/client ./test/faults "+
 				"-run '^Test("+clientSample+"|SteadyStateAllocates|Replace|CloseLeaves)'",
 			detector+"-race -vet=off -tags btrlog_portable -timeout 240s ./internal/network/ring",
 			"go test -vet=off -tags btrlog_portable -timeout 240s ./test/client ./test/faults "+
@@ -434,9 +435,9 @@ var declared = []stage{
 		// HOSTS=-v shows how long each program takes to recover.
 		name: "hosts", group: long, limit: 15 * time.Minute, lane: paired,
 		needs:   []need{root, namespaces, ip, nft, postgres},
-		code:    "test/hosts integrations/kafka integrations/postgres",
+		code:    "test/hosts btrlogtest integrations/kafka integrations/postgres",
 		builds:  theCommand,
-		paths:   ".ci/hosts",
+		paths:   ".ci/hosts btrlogtest/testdata",
 		command: ".ci/hosts ${HOSTS:-}",
 	},
 	{

@@ -6,8 +6,10 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/btrlogtest"
 	"github.com/btrlog/btrlog/internal/testkit/cluster"
 	"github.com/btrlog/btrlog/internal/testkit/violation"
 	"github.com/btrlog/btrlog/internal/testkit/wait"
@@ -16,7 +18,8 @@ import (
 // fixture is a cluster, the processes of the program, and a ledger of what they have confirmed.
 // Only the goroutine of the test uses it.
 type fixture struct {
-	*cluster.Cluster
+	*btrlogtest.Cluster
+	*disasters
 	operator   *btrlog.Client // of no kind
 	newProgram func(Host) Program
 	processes  []*process
@@ -27,6 +30,9 @@ type fixture struct {
 	confirmed []int // ascending
 }
 
+// disasters is the rig behind the cluster. It also loses disks and buckets, and recovers from that.
+type disasters = cluster.Cluster
+
 type process struct {
 	Program
 	crash func() // ends it without an orderly close
@@ -35,8 +41,16 @@ type process struct {
 }
 
 func newFixture(t *testing.T, setUp func(*testing.T) func(Host) Program) *fixture {
-	c := cluster.New(t, cluster.Three...)
-	return &fixture{Cluster: c, operator: c.Client(), newProgram: setUp(t), name: "owned"}
+	c, _ := btrlogtest.Start(t)
+	f := &fixture{Cluster: c, disasters: *cluster.Private[*disasters](c, "rig"), name: "owned"}
+	f.operator = f.connect(nil)
+	f.newProgram = setUp(t)
+	return f
+}
+
+// connect returns a client that is patient enough for a busy machine. The keys may be nil.
+func (f *fixture) connect(keys *btrlog.KeyRing) *btrlog.Client {
+	return f.Connect(btrlog.Config{Opener: f.T.Name(), Timeout: time.Minute, Keys: keys})
 }
 
 // start starts a process with a client of its own.
@@ -60,11 +74,7 @@ func (f *fixture) start() *process {
 }
 
 func (f *fixture) host(client *btrlog.Client) Host {
-	var addresses []string
-	for _, name := range cluster.Three {
-		addresses = append(addresses, f.Address(name))
-	}
-	return Host{Client: client, Nodes: strings.Join(addresses, ","), Log: f.name, KeyFile: f.keyFile}
+	return Host{Client: client, Nodes: strings.Join(f.Addresses(), ","), Log: f.name, KeyFile: f.keyFile}
 }
 
 func (f *fixture) crashAll() {
@@ -194,7 +204,7 @@ func (f *fixture) archive() {
 func (f *fixture) acceptLoss(gone ...string) {
 	f.T.Helper()
 	f.AcceptLoss(gone...)
-	f.operator = f.Client() // the old one remembers trims that an older bucket lacks
+	f.operator = f.connect(nil) // the old one remembers trims that an older bucket lacks
 }
 
 // entryLog returns the name of the log that gets the entries.
@@ -218,9 +228,9 @@ func (f *fixture) newKeys() {
 
 func (f *fixture) newClient() *btrlog.Client {
 	if f.keyFile == "" {
-		return f.Client()
+		return f.connect(nil)
 	}
 	keys, err := btrlog.LoadKeyRing(f.keyFile)
 	cluster.Must(f.T, err)
-	return f.Client(func(cfg *btrlog.Config) { cfg.Keys = keys })
+	return f.connect(keys)
 }

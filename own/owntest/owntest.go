@@ -1,5 +1,5 @@
-// Package owntest checks that a program which owns a log survives mistakes and disasters. It starts
-// real nodes in the process of the test, and needs Linux. The program need not use package own.
+// Package owntest checks that a program which owns a log survives mistakes and disasters. It runs
+// on the cluster of package btrlogtest, and so needs Linux. The program need not use package own.
 package owntest
 
 import (
@@ -149,8 +149,8 @@ func undecidedTail(f *fixture) {
 	f.add(3)
 	log := f.entryLog()
 	next := f.tail() + 1
-	f.Stop("n2")
-	f.Stop("n3")
+	f.StopNode("n2")
+	f.StopNode("n3")
 	entry := f.newEntry()
 	added := make(chan error, 1)
 	go func() { added <- first.Add(cluster.Patient(f.T), entry) }()
@@ -159,7 +159,7 @@ func undecidedTail(f *fixture) {
 	if <-added == nil {
 		f.T.Fatal(violation.Errorf("the program has confirmed an entry that only one node has"))
 	}
-	f.Start("n2")
+	f.StartNode("n2")
 	f.start()
 	f.start()
 	f.add(3)
@@ -185,7 +185,7 @@ func (lost diskLoss) run(f *fixture) {
 	}
 	f.NodeStore.ArchiveDown.Store(true)
 	if lost.tail {
-		f.Stop("n1")
+		f.StopNode("n1")
 		f.add(3)
 	}
 	f.LoseDisks("n2", "n3")
@@ -193,7 +193,7 @@ func (lost diskLoss) run(f *fixture) {
 		first.crash()
 	}
 	if lost.tail {
-		f.Start("n1")
+		f.StartNode("n1")
 	}
 	f.acceptLoss("n2", "n3")
 	f.wantPrefix(safe)

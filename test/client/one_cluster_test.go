@@ -100,7 +100,7 @@ func TestAClientStaysWithItsCluster(t *testing.T) {
 	cluster.Must(t, err)
 }
 
-// plainAt starts one node without credentials, even with the flag -secure.
+// plainAt starts one node without credentials, even with BTRLOG_TEST_SECURE.
 func plainAt(t *testing.T, root, name string) *cluster.Cluster {
 	c := cluster.NewAt(t, root)
 	c.CA = nil

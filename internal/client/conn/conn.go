@@ -133,7 +133,7 @@ func Connect(ctx context.Context, cfg Config) (*Conn, error) {
 	c.Requests.Archive = storecount.New("archive", &c.Requests.Health)
 	c.Transport = transport.New(c.Ctx, transport.Config{
 		Log: c.Log, Timeout: cfg.Timeout, MaxDatagramBytes: cfg.MaxDatagramBytes, Credentials: credentials,
-		Zone: cfg.Zone, LookupIP: cfg.LookupIP, Network: hostnet.Of(ctx),
+		Zone: cfg.Zone, LookupIP: cfg.LookupIP, Network: hostnet.Of(ctx), Plug: hostnet.PlugOf(ctx),
 	})
 	fail := func(kind error, err error) (*Conn, error) {
 		c.cancel(failure.ErrClosed)

@@ -39,11 +39,22 @@ func Of(ctx context.Context) Network {
 	return n
 }
 
+// Dialer opens a connection, as net.Dialer.DialContext does.
+type Dialer = func(ctx context.Context, network, address string) (net.Conn, error)
+
 // Dial returns the function with which a network connects. For the real one it is nil, which the
 // transports and dialers take as their default.
-func Dial(n Network) func(ctx context.Context, network, address string) (net.Conn, error) {
+func Dial(n Network) Dialer {
 	if n == nil {
 		return nil
+	}
+	return n.DialContext
+}
+
+// dialerOf is like Dial, but never returns nil.
+func dialerOf(n Network) Dialer {
+	if n == nil {
+		return new(net.Dialer).DialContext
 	}
 	return n.DialContext
 }

@@ -228,6 +228,9 @@ func (t *Transport) sendBundle(b *buffers, k *bundle) {
 }
 
 func (t *Transport) sendPacket(b *buffers, to *target, head, body []byte) {
+	if t.cfg.Plug.IsPulled() {
+		return
+	}
 	// Each node gets its own sealed copy. Send each large copy before making the next one, so that
 	// the copy is still in the CPU cache and the buffer stays small.
 	if b.batch.Len() == batchPackets || len(b.sealed) > 0 && len(b.sealed)+len(body) > keepBytes/2 {

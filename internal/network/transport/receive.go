@@ -266,6 +266,9 @@ func (t *Transport) fireTimers(now protocol.Time, out *Outbox) {
 // dispatch passes the messages of one packet to their handlers. It drops and counts unreadable
 // packets, since the network could have lost them too.
 func (t *Transport) dispatch(now protocol.Time, packet *ring.Packet) {
+	if t.cfg.Plug.IsPulled() {
+		return
+	}
 	r := &t.receiver
 	data, from, ok := t.unseal(now, packet)
 	if !ok {

@@ -52,6 +52,8 @@ type Config struct {
 	LookupIP func(ctx context.Context, network, host string) ([]netip.Addr, error)
 	// Network, if not nil, replaces the host's.
 	Network hostnet.Network
+	// Plug, if not nil, lets a test cut the transport off.
+	Plug *hostnet.Plug
 }
 
 // Transport connects one client to one cluster. All methods may be called concurrently.
@@ -95,7 +97,7 @@ func New(ctx context.Context, cfg Config) *Transport {
 	t.readers.init()
 	t.deferred.timer = timer{index: -1, fire: t.flushAll}
 	t.queue.timer = timer{index: -1, fire: t.serveQueue}
-	t.dialer = &httpstore.Dialer{Through: hostnet.Dial(cfg.Network)}
+	t.dialer = &httpstore.Dialer{Through: cfg.Plug.Dial(cfg.Network)}
 	t.http = newHTTPClient(t.dialer, cfg.Credentials)
 	var id [8]byte
 	rand.Read(id[:]) // never fails: the program ends instead

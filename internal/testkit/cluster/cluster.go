@@ -5,10 +5,10 @@ package cluster
 import (
 	"context"
 	"errors"
-	"flag"
 	"fmt"
 	"io"
 	"log/slog"
+	"os"
 	"path/filepath"
 	"runtime"
 	"strings"
@@ -32,7 +32,9 @@ import (
 // Cluster is a set of real nodes in this process, over a store in memory and directories that end
 // with the test.
 type Cluster struct {
+	// T is nil in a benchmark, which can use only the methods that package btrlogtest needs.
 	T         *testing.T
+	tb        testing.TB
 	Store     *CountingStore // of the clients
 	NodeStore *CountingStore // of the nodes
 	Nodes     map[string]*node.Node
@@ -53,11 +55,15 @@ type Cluster struct {
 	portOffset int // sets its ports apart from those of the other clusters on that network
 }
 
-var secure bool
+// secureVariable, if set, gives the clusters of all tests authentication. It is no flag, because
+// users' tests import this package through btrlogtest, and have flags of their own.
+const secureVariable = "BTRLOG_TEST_SECURE"
+
+// LargeFileBytes is a size of a node's files that holds records of any size.
+const LargeFileBytes = 16 << 20
 
 func init() {
-	if testing.Testing() { // some programs use this package too, and have flags of their own
-		flag.BoolVar(&secure, "secure", false, "run the clusters of all tests with authentication")
+	if testing.Testing() { // some programs use this package too
 		// On a busy machine, two threads that wait for a CPU would take all of Go's processors, and
 		// stall the other nodes and the clients in this process.
 		runtime.GOMAXPROCS(max(8, runtime.GOMAXPROCS(0)))
@@ -124,7 +130,7 @@ func New(t *testing.T, names ...string) *Cluster {
 	return NewAt(t, "", names...)
 }
 
-// NewPlain starts nodes without credentials, even with the flag -secure.
+// NewPlain starts nodes without credentials, even with BTRLOG_TEST_SECURE.
 func NewPlain(t *testing.T, change func(*node.Config), names ...string) *Cluster {
 	c := New(t)
 	c.CA, c.Configure = nil, change
@@ -137,7 +143,7 @@ func NewPlain(t *testing.T, change func(*node.Config), names ...string) *Cluster
 // NewForLargeRecords starts three nodes whose files can hold records of any size.
 func NewForLargeRecords(t *testing.T) *Cluster {
 	c := New(t)
-	c.Configure = func(cfg *node.Config) { cfg.SegmentBytes = 16 << 20 }
+	c.Configure = func(cfg *node.Config) { cfg.SegmentBytes = LargeFileBytes }
 	for _, name := range []string{"n1", "n2", "n3"} {
 		c.Start(name)
 	}
@@ -147,20 +153,30 @@ func NewForLargeRecords(t *testing.T) *Cluster {
 // NewAt is like New, with a prefix for the keys in the store.
 func NewAt(t *testing.T, root string, names ...string) *Cluster {
 	t.Helper()
+	c := NewEmpty(t)
+	c.Root = root
+	for _, n := range names {
+		c.Start(n)
+	}
+	return c
+}
+
+// NewEmpty returns a cluster without nodes, for a test or a benchmark.
+func NewEmpty(t testing.TB) *Cluster {
 	base := memory.New(memory.Options{Now: time.Now})
 	c := &Cluster{
-		T:         t,
+		tb:        t,
 		Store:     &CountingStore{Store: base},
 		NodeStore: &CountingStore{Store: base},
 		Nodes:     map[string]*node.Node{},
 		Dirs:      map[string]string{},
 		Ports:     map[string]int{},
 		Zones:     map[string]string{},
-		Root:      root,
 		network:   networkForClock(),
 	}
+	c.T, _ = t.(*testing.T)
 	t.TempDir() // the first call decides when all are removed: behind the end of the nodes
-	if secure {
+	if os.Getenv(secureVariable) != "" {
 		c.CA = authtest.New()
 	}
 	t.Cleanup(func() {
@@ -177,30 +193,27 @@ func NewAt(t *testing.T, root string, names ...string) *Cluster {
 			release()
 		}
 	})
-	for _, n := range names {
-		c.Start(n)
-	}
 	return c
 }
 
 // Start starts a node on the directory and port that it had before.
 func (c *Cluster) Start(name string) {
-	c.T.Helper()
+	c.tb.Helper()
 	if err := c.TryStart(name); err != nil {
-		c.T.Fatalf("start node %s: %v", name, err)
+		c.tb.Fatalf("start node %s: %v", name, err)
 	}
 }
 
 // TryStart is like Start, but returns the error of a node that does not start.
 func (c *Cluster) TryStart(name string) error {
 	if c.Dirs[name] == "" {
-		c.Dirs[name] = c.T.TempDir()
+		c.Dirs[name] = c.tb.TempDir()
 	}
 	if c.Ports[name] == 0 {
 		c.Ports[name] = c.reservePort()
 	}
 	cfg := c.NodeConfig(name)
-	n, err := node.Start(c.on(c.T.Context(), cfg.Listen), cfg)
+	n, err := node.Start(c.on(c.tb.Context(), cfg.Listen), cfg)
 	if err != nil {
 		return err
 	}
@@ -223,7 +236,7 @@ func (c *Cluster) NodeConfig(name string) node.Config {
 		SegmentBytes: 2 << 20, // small, because a node fills its files with zeros when it starts
 		FlushGrace:   100 * time.Millisecond,
 		CollectEvery: c.CollectEvery,
-		Logger:       Logger(c.T),
+		Logger:       Logger(c.tb),
 
 		EqualPriority: true,
 	}
@@ -247,37 +260,43 @@ func (c *Cluster) Stop(name string) {
 	n := c.Nodes[name]
 	delete(c.Nodes, name)
 	if err := n.Close(); err != nil {
-		c.T.Errorf("close node %s: %v", name, err)
+		c.tb.Errorf("close node %s: %v", name, err)
 	}
 }
 
 // Wipe makes the stopped node start with an empty directory the next time.
-func (c *Cluster) Wipe(name string) { c.Dirs[name] = c.T.TempDir() }
+func (c *Cluster) Wipe(name string) { c.Dirs[name] = c.tb.TempDir() }
 
 // Admin returns credentials with all rights, or none if the cluster needs none.
 func (c *Cluster) Admin() btrlog.Credentials {
 	if c.CA == nil {
 		return btrlog.Credentials{}
 	}
-	return btrlog.Credentials{Dir: c.CA.Client(c.T.TempDir(), "admin", auth.Grant{Ops: auth.Admin})}
+	return btrlog.Credentials{Dir: c.CA.Client(c.tb.TempDir(), "admin", auth.Grant{Ops: auth.Admin})}
 }
 
 // Client connects through Store, as an administrator. The client closes when the test ends.
 func (c *Cluster) Client(change ...func(*btrlog.Config)) *btrlog.Client {
-	c.T.Helper()
-	cfg := btrlog.Config{Store: c.Store, Opener: c.T.Name(), Logger: Logger(c.T),
+	c.tb.Helper()
+	return c.ClientIn(Patient(c.tb), change...)
+}
+
+// ClientIn is like Client, but connects with the given context.
+func (c *Cluster) ClientIn(ctx context.Context, change ...func(*btrlog.Config)) *btrlog.Client {
+	c.tb.Helper()
+	cfg := btrlog.Config{Store: c.Store, Opener: c.tb.Name(), Logger: Logger(c.tb),
 		Timeout: time.Minute} // for busy machines
 	cfg.Credentials = c.Admin()
 	for _, f := range change {
 		f(&cfg)
 	}
-	client, err := btrlog.Connect(c.on(Patient(c.T), clientAddress), cfg)
+	client, err := btrlog.Connect(c.on(ctx, clientAddress), cfg)
 	if err != nil {
-		c.T.Fatal(err)
+		c.tb.Fatal(err)
 	}
-	c.T.Cleanup(func() {
+	c.tb.Cleanup(func() {
 		if err := client.Close(); err != nil {
-			c.T.Errorf("close client: %v", err)
+			c.tb.Errorf("close client: %v", err)
 		}
 	})
 	return client
@@ -314,7 +333,7 @@ func (c *Cluster) Reader(client *btrlog.Client, name string) *btrlog.Reader {
 }
 
 // Logger writes warnings and worse to the test's log.
-func Logger(t *testing.T) *slog.Logger {
+func Logger(t testing.TB) *slog.Logger {
 	return slog.New(slog.NewTextHandler(t.Output(), &slog.HandlerOptions{Level: slog.LevelWarn}))
 }
 
@@ -364,7 +383,7 @@ func Check(t *testing.T, r *btrlog.Reader, from, to btrlog.LSN) {
 }
 
 // Patient returns a context for a call that must finish. Its deadline overrides Config.Timeout.
-func Patient(t *testing.T) context.Context {
+func Patient(t testing.TB) context.Context {
 	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
 	t.Cleanup(cancel)
 	return ctx

@@ -81,7 +81,7 @@ func (c *Cluster) reservePort() int {
 		const first, perNode = 4000, 100 // each shard has a port
 		return first + c.portOffset + perNode*len(c.Ports)
 	}
-	port, release := testport.Reserve(c.T)
+	port, release := testport.Reserve(c.tb)
 	c.releases = append(c.releases, release)
 	return port
 }
