@@ -17,6 +17,7 @@ import (
 	"github.com/btrlog/btrlog/internal/base/hazard"
 	"github.com/btrlog/btrlog/internal/cluster/heal"
 	"github.com/btrlog/btrlog/internal/meta"
+	"github.com/btrlog/btrlog/internal/network/hostnet"
 	"github.com/btrlog/btrlog/internal/node/engine"
 	"github.com/btrlog/btrlog/internal/node/report"
 	"github.com/btrlog/btrlog/internal/ops/cost"
@@ -43,6 +44,8 @@ type Config struct {
 	// Advertise is the host, or host:port, at which clients reach the node. It defaults to Listen,
 	// and is required if Listen is a wildcard address.
 	Advertise string
+	// Shortcuts is for nodes that share the inside of a port mapping. It may be nil.
+	Shortcuts hostnet.Shortcuts
 	// Zone is the node's failure domain, used to place logs. It may be empty.
 	Zone string
 	// Host names the node's machine or rack. Nodes that share it count as one. It may be empty.

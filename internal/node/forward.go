@@ -29,7 +29,8 @@ type zoneCounters struct {
 }
 
 func (n *Node) startRelay() {
-	cfg := transport.Config{Log: n.log, Timeout: n.cfg.PeerTimeout, Credentials: n.security.files, Network: n.network}
+	cfg := transport.Config{Log: n.log, Timeout: n.cfg.PeerTimeout, Credentials: n.security.files, Network: n.network,
+		Shortcuts: n.cfg.Shortcuts}
 	n.relay = transport.NewRelay(cfg, n.cluster, n.catalog)
 }
 

@@ -21,7 +21,6 @@ import (
 	"github.com/btrlog/btrlog/internal/base/retry"
 	"github.com/btrlog/btrlog/internal/base/timelimit"
 	"github.com/btrlog/btrlog/internal/meta"
-	"github.com/btrlog/btrlog/internal/network/hostnet"
 	"github.com/btrlog/btrlog/internal/network/lifesign"
 	"github.com/btrlog/btrlog/internal/network/storecount"
 	"github.com/btrlog/btrlog/internal/node/report"
@@ -365,7 +364,7 @@ func (n *Node) serveAudit(w http.ResponseWriter, _ *http.Request) {
 
 // peerTransport adds the node's certificate to requests for other nodes.
 func (n *Node) peerTransport(base *http.Transport) peerTransport {
-	base.DialContext = hostnet.Dial(n.network)
+	base.DialContext = n.cfg.Shortcuts.Dial(n.network)
 	lifesign.Require(base)
 	p := peerTransport{node: n, plain: base}
 	if n.security.files != nil {

@@ -134,6 +134,7 @@ func Connect(ctx context.Context, cfg Config) (*Conn, error) {
 	c.Transport = transport.New(c.Ctx, transport.Config{
 		Log: c.Log, Timeout: cfg.Timeout, MaxDatagramBytes: cfg.MaxDatagramBytes, Credentials: credentials,
 		Zone: cfg.Zone, LookupIP: cfg.LookupIP, Network: hostnet.Of(ctx), Plug: hostnet.PlugOf(ctx),
+		Shortcuts: hostnet.ShortcutsOf(ctx),
 	})
 	fail := func(kind error, err error) (*Conn, error) {
 		c.cancel(failure.ErrClosed)

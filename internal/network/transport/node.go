@@ -291,7 +291,7 @@ func (t *Transport) setLocation(ctx context.Context, n *Node, r *meta.NodeRecord
 	if old != nil {
 		last = old.addr.AddrPort().Addr()
 	}
-	addr, listed, err := t.resolve(ctx, r.UDP, last, old != nil)
+	addr, listed, err := t.resolve(ctx, t.cfg.Shortcuts.To(r.UDP), last, old != nil)
 	if err != nil {
 		return false, false, err
 	}
@@ -302,7 +302,7 @@ func (t *Transport) setLocation(ctx context.Context, n *Node, r *meta.NodeRecord
 	}
 	// Resolve the name now. Otherwise, after the name has moved to another address, a connection to
 	// the old one would stay in use.
-	admin, _, err := t.resolve(ctx, at.host, addr.Addr(), false)
+	admin, _, err := t.resolve(ctx, t.cfg.Shortcuts.To(at.host), addr.Addr(), false)
 	if err != nil {
 		return false, false, err
 	}

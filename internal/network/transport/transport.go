@@ -54,6 +54,8 @@ type Config struct {
 	Network hostnet.Network
 	// Plug, if not nil, lets a test cut the transport off.
 	Plug *hostnet.Plug
+	// Shortcuts replaces addresses in the nodes' records. It may be nil.
+	Shortcuts hostnet.Shortcuts
 }
 
 // Transport connects one client to one cluster. All methods may be called concurrently.

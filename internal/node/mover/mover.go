@@ -10,6 +10,7 @@ import (
 
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/internal/cluster/heal"
+	"github.com/btrlog/btrlog/internal/network/hostnet"
 	"github.com/btrlog/btrlog/internal/node"
 )
 
@@ -20,8 +21,9 @@ func Enable(cfg *node.Config) {
 		Store: cfg.Store, Root: cfg.Root, Logger: cfg.Logger, Opener: fmt.Sprintf("the healer on node %s", cfg.ID),
 		Credentials: btrlog.Credentials{Dir: cfg.Credentials},
 	}
+	shortcuts := cfg.Shortcuts
 	cfg.Heal.Connect = func(ctx context.Context) (heal.Client, error) {
-		inner, err := btrlog.Connect(ctx, c)
+		inner, err := btrlog.Connect(hostnet.WithShortcuts(ctx, shortcuts), c)
 		return client{inner}, err
 	}
 }

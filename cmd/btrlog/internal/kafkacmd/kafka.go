@@ -154,14 +154,16 @@ func explain(err error, secureFlag, listenFlag string) error {
 }
 
 // Dev runs the gateway of a development cluster until ctx ends.
-func Dev(ctx context.Context, to btrlog.Config, listen string, insecure bool, nodes int, ready func(string)) error {
+func Dev(
+	ctx context.Context, to btrlog.Config, listen, advertise string, insecure bool, nodes int, ready func(string),
+) error {
 	to.Logger = slog.New(quiet{to.Logger.Handler()})
 	client, err := btrlog.Connect(ctx, to)
 	if err != nil {
 		return err
 	}
 	cfg := kafka.Config{Listen: listen, Credentials: to.Credentials.Dir, Insecure: insecure, Logger: to.Logger,
-		Replicas: cli.OrElse(nodes < 3, nodes, 0), MaintainEvery: 10 * time.Second, Ready: ready}
+		Replicas: cli.OrElse(nodes < 3, nodes, 0), MaintainEvery: 10 * time.Second, Ready: ready, Advertise: advertise}
 	err = explain(kafka.Run(ctx, client, cfg), "--secure", "--kafka-listen")
 	return errors.Join(err, client.Close())
 }

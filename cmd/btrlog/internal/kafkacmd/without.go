@@ -21,7 +21,9 @@ func Command() *cobra.Command {
 }
 
 // Dev explains why this build lacks a gateway.
-func Dev(context.Context, btrlog.Config, string, bool, int, func(string)) error { return errLeftOut }
+func Dev(context.Context, btrlog.Config, string, string, bool, int, func(string)) error {
+	return errLeftOut
+}
 
 // Formats returns none, so this build refuses to copy a log with such objects.
 func Formats() []own.Format { return nil }

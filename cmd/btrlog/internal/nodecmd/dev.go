@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
-	"net"
 	"net/url"
 	"os"
 	"os/signal"
@@ -46,7 +45,13 @@ process and one disk, however, so use this cluster only for development and test
 
 By default, the cluster has no authentication, so it listens only on a loopback address.
 With --secure, it creates a CA in the subdirectory ca, requires credentials, and prints how
-to connect. You can issue more credentials from that CA.`
+to connect. You can issue more credentials from that CA.
+
+In a container, give --insecure, a wildcard address in --listen, and in --advertise the
+address at which clients reach the first node. Map one port for each shard of each node,
+in the same order, for both TCP and UDP. Whoever reaches those ports can read, change and
+delete every log. The gateway of --kafka advertises the same host if --kafka-listen is a
+wildcard address, and its port must be the same on both sides.`
 
 type devFlags struct {
 	nodes    int
@@ -62,6 +67,9 @@ type devFlags struct {
 	verbose  bool
 	json     bool
 	kafka    devKafka
+
+	advertise    string
+	inner, outer portRun // from listen and advertise; outer is zero without that flag
 }
 
 const devDefaultNodes = 3
@@ -77,7 +85,8 @@ func DevCommand(gateway Gateway) *cobra.Command {
   btrlog dev --nodes 5 --dir /tmp/five --listen 127.0.0.1:0
   btrlog dev --nodes 6 --zones 3
   btrlog dev --kafka
-  btrlog dev --secure`,
+  btrlog dev --secure
+  btrlog dev --insecure --listen 0.0.0.0:4460 --advertise 127.0.0.1:5460    # in a container`,
 		Args: cli.NoArgs,
 	}
 	f := cmd.Flags()
@@ -87,6 +96,8 @@ func DevCommand(gateway Gateway) *cobra.Command {
 	f.StringVar(&o.dir, "dir", "./btrlog-dev", "directory of the cluster; created if missing")
 	f.StringVar(&o.listen, "listen", cli.DefaultListen,
 		"host:port of the first node; the other nodes use consecutive ports; port 0 picks free ports")
+	f.StringVar(&o.advertise, "advertise", "",
+		"`host` or host:port at which clients reach the first node, if that is not --listen")
 	f.IntVar(&o.shards, "shards", 1, "number of shards that each node uses for new logs")
 	f.BoolVar(&o.secure, "secure", false, "create certificates, encrypt all traffic, and require credentials")
 	f.BoolVar(&o.insecure, "insecure", false, "run without credentials even if other hosts can reach --listen")
@@ -98,7 +109,7 @@ func DevCommand(gateway Gateway) *cobra.Command {
 	cli.Speaks(f, "collect-every", "0", "never")
 	f.BoolVarP(&o.verbose, "verbose", "v", false, "log routine activity to standard error, in addition to warnings")
 	cli.RefuseZero(f, "kafka-listen")
-	cli.AllowZero(f, "zones", "collect-every")
+	cli.AllowZero(f, "zones", "collect-every", "advertise")
 	cli.Configurable(f, "dev")
 	cli.JSONFlag(cmd, &o.json, "the connection details as one JSON object")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error { return o.run(cmd.Context(), cmd) }
@@ -133,6 +144,7 @@ func (o *devFlags) run(ctx context.Context, cmd *cobra.Command) error {
 		Shards:       o.shards,
 		Store:        store,
 		Insecure:     o.insecure,
+		Shortcuts:    o.shortcuts(),
 		Buffered:     o.buffered,
 		SegmentBytes: int64(o.segment),
 		CollectEvery: cmp.Or(o.collect, -1),
@@ -190,21 +202,10 @@ func (o *devFlags) check(cmd *cobra.Command) error {
 	if err := cli.CheckHostPort(o.kafka.listen); err != nil {
 		return cli.Usagef("--kafka-listen: %w", err)
 	}
-	if err := cli.CheckHostPort(o.listen); err != nil {
-		return cli.Usagef("--listen: %w", err)
-	}
-	host, port, _ := net.SplitHostPort(o.listen) // it was just checked
-	if ip := net.ParseIP(host); host == "" || (ip != nil && ip.IsUnspecified()) {
-		return cli.Usagef("--listen %s is a wildcard address; give a specific one, because clients connect to it",
-			o.listen)
-	}
-	if first, _ := strconv.Atoi(port); first > 0 && first+max(o.nodes, o.zones, devDefaultNodes)*o.shards > 1<<16 {
-		return cli.Usagef("--listen %s leaves no room for the ports of the other nodes", o.listen)
-	}
 	if o.secure && o.insecure {
 		return cli.Usagef("--secure and --insecure cannot be combined")
 	}
-	return nil
+	return o.readAddresses()
 }
 
 func (o *devFlags) authority() *ca.Authority {
@@ -285,14 +286,6 @@ func (o *devFlags) claim(chosen bool) (io.Closer, error) {
 
 // start starts all nodes concurrently. If one fails, start stops the others.
 func (o *devFlags) start(ctx context.Context, base node.Config) ([]*node.Node, []readiness, error) {
-	host, port, err := net.SplitHostPort(o.listen)
-	if err != nil {
-		return nil, nil, err
-	}
-	first, err := strconv.Atoi(port)
-	if err != nil {
-		return nil, nil, err
-	}
 	nodes, ready, errs := make([]*node.Node, o.nodes), make([]readiness, o.nodes), make([]error, o.nodes)
 	var wg sync.WaitGroup
 	for i := range nodes {
@@ -308,11 +301,10 @@ func (o *devFlags) start(ctx context.Context, base node.Config) ([]*node.Node, [
 			cfg.Zone = string(rune('a' + i%o.zones))
 		}
 		mover.Enable(&cfg)
-		at := 0
-		if first != 0 {
-			at = first + i*o.shards
+		cfg.Listen = o.inner.of(i)
+		if o.advertise != "" {
+			cfg.Advertise = o.outer.of(i)
 		}
-		cfg.Listen = net.JoinHostPort(host, strconv.Itoa(at))
 		wg.Go(func() {
 			if nodes[i], errs[i] = node.Start(ctx, cfg); errs[i] == nil {
 				ready[i] = readinessOf(nodes[i], &cfg)

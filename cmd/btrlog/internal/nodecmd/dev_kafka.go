@@ -1,6 +1,7 @@
 package nodecmd
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"net"
@@ -11,12 +12,14 @@ import (
 	"github.com/btrlog/btrlog/cmd/btrlog/internal/ca"
 	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
 	"github.com/btrlog/btrlog/internal/auth"
+	"github.com/btrlog/btrlog/internal/network/hostnet"
 	"github.com/btrlog/btrlog/internal/node"
 )
 
 // Gateway runs a gateway for Kafka's clients until ctx ends. It calls ready with its address.
 type Gateway func(
-	ctx context.Context, to btrlog.Config, listen string, insecure bool, nodes int, ready func(address string),
+	ctx context.Context, to btrlog.Config, listen, advertise string, insecure bool, nodes int,
+	ready func(address string),
 ) error
 
 type devKafka struct {
@@ -40,22 +43,24 @@ func (o *devFlags) startKafka(ctx context.Context, base node.Config, failed chan
 		return func() {}, nil
 	}
 	to := btrlog.Config{Store: base.Store, Keys: o.kafka.keys, Logger: base.Logger.With("gateway", 0)}
+	host, _, _ := net.SplitHostPort(o.kafka.listen)
+	advertise := cli.OrElse(isWildcard(host), o.outer.host, "")
 	if o.secure {
-		host, _, _ := net.SplitHostPort(o.kafka.listen)
 		to.Credentials.Dir = o.authority().Path(ca.ClientsDir, "kafka")
 		request := auth.Request{Subject: "kafka", Grant: auth.Grant{Ops: auth.GatewayOps},
-			Hosts: []string{host, "localhost"},
+			Hosts: []string{cmp.Or(advertise, host), "localhost"},
 			Life:  ca.DefaultCertLife}
 		if _, err := o.authority().Issue(to.Credentials.Dir, request); err != nil {
 			return nil, err
 		}
 	}
-	ctx, cancel := context.WithCancel(ctx)
+	ctx, cancel := context.WithCancel(hostnet.WithShortcuts(ctx, base.Shortcuts))
 	ready := make(chan string, 1)
 	ended := make(chan error, 1)
 	go func() {
 		defer cancel()
-		err := o.kafka.run(ctx, to, o.kafka.listen, o.insecure, o.nodes, func(address string) { ready <- address })
+		err := o.kafka.run(ctx, to, o.kafka.listen, advertise, o.insecure, o.nodes,
+			func(address string) { ready <- address })
 		ended <- err
 		if ctx.Err() == nil {
 			failed <- err
