@@ -207,11 +207,11 @@ func (n *Node) Silence(inc protocol.Incarnation) (time.Duration, bool) {
 		return 0, true
 	}
 	n.watcher.mu.Lock()
-	silence := n.watcher.detector.Silence(inc, n.now())
+	silence := n.watcher.silence(&n.cfg, inc, n.now())
 	n.watcher.mu.Unlock()
 	n.healing.mu.Lock()
 	defer n.healing.mu.Unlock()
-	return time.Duration(silence), n.healing.heard[inc]
+	return silence, n.healing.heard[inc]
 }
 
 // Refresh implements heal.Host.

@@ -88,6 +88,7 @@ type watcher struct {
 
 	mu       sync.Mutex
 	detector *protocol.Detector
+	round    protocol.Time     // when the latest heartbeats were sent; zero before the first
 	nodes    []meta.NodeRecord // the other nodes
 	self     meta.NodeRecord
 	vouched  bool                              // by the leader's overview; see neighbours.go
@@ -121,7 +122,6 @@ func (n *Node) watch(ctx context.Context) {
 	var all sync.WaitGroup
 	defer all.Wait()
 	reading := make(chan struct{}, 1)
-	last := n.now()
 	for i := 0; ; i++ {
 		sharing := n.reporter.Neighbours()
 		w.mu.Lock()
@@ -152,17 +152,14 @@ func (n *Node) watch(ctx context.Context) {
 			w.asked[r.ID] = true
 			all.Go(func() { n.askPeer(ctx, r) })
 		}
-		// After this process was suspended or starved of CPU, the latest replies of all nodes look
-		// old. Without this correction, it would consider every node down and write a failure
-		// snapshot of every log.
 		now := n.now()
-		if late := now - last - protocol.Time(n.cfg.PeerInterval); late > protocol.Time(n.cfg.PeerTimeout)/4 {
+		if late := w.stall(&n.cfg, now); late > 0 {
 			w.detector.Stalled(late, now)
 			if late > protocol.Time(n.cfg.PeerTimeout) {
 				n.ReviewLogs() // to the others, this node was down
 			}
 		}
-		last = now
+		w.round = now
 		before, living := w.living.Load(), w.detector.Living(now)
 		w.living.Store(living)
 		if wasCutOff(w.nodes, before, living) {
@@ -190,6 +187,23 @@ func (n *Node) watch(ctx context.Context) {
 		case <-ticker.C:
 		}
 	}
+}
+
+// stall returns for how long this process has been suspended or starved of CPU since the latest
+// round, or zero. The replies of all nodes look old then. If that time counted, this node would
+// consider every other down, and write a failure snapshot of every log. Callers hold mu.
+func (w *watcher) stall(cfg *Config, now protocol.Time) protocol.Time {
+	late := now - w.round - protocol.Time(cfg.PeerInterval)
+	if w.round == 0 || late <= protocol.Time(cfg.PeerTimeout)/4 {
+		return 0
+	}
+	return late
+}
+
+// silence returns for how long this node has listened to another in vain. The detector learns of a
+// stall only in the next round, and other goroutines may wake up before that. Callers hold mu.
+func (w *watcher) silence(cfg *Config, inc protocol.Incarnation, now protocol.Time) time.Duration {
+	return time.Duration(max(0, w.detector.Silence(inc, now)-w.stall(cfg, now)))
 }
 
 // seek starts monitoring a node that a log depends on. That node may have joined the cluster after

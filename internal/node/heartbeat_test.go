@@ -3,6 +3,7 @@ package node
 import (
 	"net/http"
 	"testing"
+	"time"
 
 	"github.com/btrlog/btrlog/internal/meta"
 	"github.com/btrlog/btrlog/internal/protocol"
@@ -35,5 +36,26 @@ func TestHeartbeatFromAnotherAddress(t *testing.T) {
 	asker.cluster++
 	if asker.heartbeat(t.Context(), w.client, &b).inc != 0 {
 		t.Error("a node of another cluster gives a sign of life")
+	}
+}
+
+// The healer may ask before the watcher has run again. It would then count a failure for each node.
+func TestANodeThatWasSuspendedDoesNotFindTheOthersSilent(t *testing.T) {
+	const peer, suspended = 7, time.Hour
+	n := &Node{cfg: Config{PeerInterval: time.Second, PeerTimeout: 5 * time.Second}, base: time.Now(),
+		dir: startNode(t, testConfig(t, "a", newStore())).dir}
+	n.watcher.detector = protocol.NewDetector(protocol.Time(n.cfg.PeerTimeout))
+	n.watcher.round = n.now()
+	n.watcher.detector.Heard(peer, n.watcher.round)
+
+	n.base = n.base.Add(-suspended)
+	if silence, _ := n.Silence(peer); silence != n.cfg.PeerInterval {
+		t.Errorf("after a suspension, the peer has been silent for %v", silence)
+	}
+
+	n.cfg.PeerInterval = suspended // so that a busy machine is no stall
+	n.watcher.round = n.now()
+	if silence, _ := n.Silence(peer); silence < suspended {
+		t.Errorf("after an hour of heartbeats without a reply, the peer has been silent for %v", silence)
 	}
 }
