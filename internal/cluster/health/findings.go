@@ -35,8 +35,9 @@ var logRules = []logRule{
 		func(l *Log) bool { return l.Below == "" && l.Copies < len(l.Members) }},
 	{ZoneLossBlocks, Notice, "would stop with a zone", "",
 		func(l *Log) bool { return l.BlockedByZoneLoss(l.Goal) && !l.Down() }},
+	// An archived log counts too, because its next commit is as exposed.
 	{SingleCopy, Notice, "would lose data with one node", "",
-		func(l *Log) bool { return l.Below == "" && !l.Archived && l.Data.Nodes == 0 }},
+		func(l *Log) bool { return l.Below == "" && l.Guaranteed.Nodes == 0 }},
 	{HoldStuck, Notice, "has a hold that is stuck", "have a hold that is stuck",
 		func(l *Log) bool { return l.HoldStuck }},
 }
@@ -58,7 +59,7 @@ func (a *Assessment) addLogs(c *Cluster) {
 				worst = cmp.Or(worst, rule)
 			}
 		}
-		if worst != nil && worst.severity.Fails() {
+		if worst != nil {
 			why := l.Why()
 			if l.Below == "" && worst.kind != LacksCopy {
 				why = strings.TrimSuffix(worst.one+"; "+why, "; ")
@@ -91,6 +92,30 @@ func (a *Assessment) addLogs(c *Cluster) {
 		a.add(Warning, LogUnknown, n, "The state of %s is unknown, because only the object store can tell it.",
 			logs(n))
 	}
+}
+
+// frailNames lists some of the logs that can spare no node.
+func frailNames(all []Log) string {
+	var names []string
+	for i := range all {
+		if all[i].Frail() {
+			names = append(names, all[i].Name)
+		}
+	}
+	return some(names, 3)
+}
+
+// UnopenedSentence counts the logs that no margin covers, or returns "" if there are none.
+func (a *Assessment) UnopenedSentence() string {
+	if a.Unopened == 0 {
+		return ""
+	}
+	count := protection.Grouped(a.Unopened)
+	if a.Protection.Logs > 0 {
+		count += " more"
+	}
+	return count + agree(a.Unopened, " log was never opened, and has", " logs were never opened, and have") +
+		" no nodes yet."
 }
 
 func (a *Assessment) summarize(l *Log) {

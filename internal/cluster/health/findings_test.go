@@ -1,6 +1,7 @@
 package health
 
 import (
+	"slices"
 	"strings"
 	"testing"
 
@@ -61,5 +62,31 @@ func TestALostArchiveIsNoMargin(t *testing.T) {
 	c.Nodes[0].Missing = []string{"the archive of log orders at LSN 1"}
 	if got := Assess(&c).Margins; got != "" {
 		t.Errorf("with a lost archive: %q", got)
+	}
+}
+
+func TestAFrailLogAmongSoundOnesIsNamed(t *testing.T) {
+	one, none := protection.Margin{Nodes: 1}, protection.Margin{}
+	for _, test := range []struct {
+		data, appends     protection.Margin
+		headline, margins string
+	}{
+		{one, one, "Nothing is at risk.", "All 56 logs can lose 1 node without losing data, and 1 node without"},
+		{none, none, "1 of 56 logs would lose data with one node: odd.",
+			"The weakest of 56 logs (odd) can lose no node without losing data, and no node without"},
+		{one, none, "Nothing is at risk.",
+			"The weakest of 56 logs (odd) can lose 1 node without losing data, and no node without"},
+	} {
+		log := func(name string, data, appends protection.Margin) Log {
+			r := protection.Result{CanOpen: true, Archived: true, Data: one, Guaranteed: data, Appends: appends}
+			return Log{Name: name, Result: &r}
+		}
+		logs := append(slices.Repeat([]Log{log("sound", one, one)}, 55), log("odd", test.data, test.appends))
+		a := Assess(&Cluster{Logs: logs})
+		if a.Headline() != test.headline || !strings.HasPrefix(a.Margins, test.margins) ||
+			len(a.Worst) != len(a.Findings) {
+			t.Errorf("%s %s The worst logs: %v\nwant %s %s", a.Headline(), a.Margins, a.Worst, test.headline,
+				test.margins)
+		}
 	}
 }

@@ -26,6 +26,8 @@ import (
 type Cluster struct {
 	Nodes []Node // without the retired ones
 	Logs  []Log  // those that have nodes
+	// Unopened counts the other logs.
+	Unopened int
 	// Unreadable names the logs whose metadata is damaged. Unjudged counts the logs about which the
 	// nodes tell too little, while the metadata cannot be read.
 	Unreadable []string
@@ -214,6 +216,8 @@ type Assessment struct {
 	Protection protection.Summary `json:"protection"`
 	BelowForMS int64              `json:"below_profile_for_ms,omitempty"` // the longest of any log
 	Store      Store              `json:"store"`
+	// Unopened counts the logs that have no nodes yet, and so are not in Protection.
+	Unopened int `json:"logs_never_opened,omitempty"`
 	// FromNodes means that the list of logs could not be read, so logs may be missing.
 	FromNodes bool `json:"from_nodes,omitempty"`
 	// CredentialsExpire is when the first credential of a node ends. It is zero without
@@ -229,7 +233,7 @@ type Assessment struct {
 // Assess judges a cluster. It does not modify or retain c.
 func Assess(c *Cluster) *Assessment {
 	a := &Assessment{Severity: OK, Findings: []Finding{}, Worst: []Trouble{}, FromNodes: c.Store.Fault != "",
-		ByNode: map[string]*protection.Summary{}}
+		ByNode: map[string]*protection.Summary{}, Unopened: c.Unopened}
 	a.addNodes(c.Nodes)
 	a.addLogs(c)
 	a.addHazards(c)
@@ -248,7 +252,7 @@ func Assess(c *Cluster) *Assessment {
 		a.Lead = leadOf(c, a.Findings[0])
 	}
 	if c.Unjudged == 0 && (a.Protection.Logs > 0 || !a.FromNodes) && !a.LacksObjects() {
-		a.Margins = a.Protection.Margins()
+		a.Margins = a.Protection.Margins(frailNames(c.Logs))
 	}
 	return a
 }

@@ -28,6 +28,8 @@ type Summary struct {
 	AtRiskBytes       uint64 `json:"bytes_below_quorum"`
 	// Zoned means that some log has a node in a zone. Otherwise the margins in zones mean nothing.
 	Zoned bool `json:"zoned,omitempty"`
+
+	frail int // counts the logs that are Frail
 }
 
 // Add adds n logs that have the same goal and result. r.AtRiskBytes is their total.
@@ -56,8 +58,14 @@ func (s *Summary) Add(g placement.Goal, r *Result, n int) {
 	if r.BlockedByZoneLoss(g) {
 		s.BlockedByZoneLoss += n
 	}
+	if r.Frail() {
+		s.frail += n
+	}
 	s.Zoned = s.Zoned || r.Zoned
 }
+
+// Frail reports whether one failed node could lose the log's data or stop its appends.
+func (r *Result) Frail() bool { return r.Guaranteed.Nodes <= 0 || r.Appends.Nodes <= 0 }
 
 // BlockedByZoneLoss reports whether a log with this goal should keep accepting appends after the
 // loss of any one zone, and would not.
@@ -90,15 +98,16 @@ func (s *Summary) Sentence() string {
 	if s.Logs > 0 && s.Data.Nodes == Gone {
 		return strings.Join(append(parts, "Some committed records may be on no node that answers."), " ")
 	}
-	return strings.Join(append(parts, s.Margins()), " ")
+	return strings.Join(append(parts, s.Margins("")), " ")
 }
 
 const allArchived = "All records so far are archived, so no failure of nodes can lose those."
 
 // Margins says what further failures would do, or returns "" if records may be lost already. While
 // logs are in trouble, each margin has a sentence of its own, because the two may stem from
-// different logs. The margin for data is the guaranteed one.
-func (s *Summary) Margins() string {
+// different logs. The margin for data is the guaranteed one. If the caller knows the logs that are
+// Frail, it names them.
+func (s *Summary) Margins(frailNames string) string {
 	var data string
 	switch {
 	case s.Logs == 0:
@@ -106,7 +115,7 @@ func (s *Summary) Margins() string {
 	case s.Data.Nodes == Gone:
 		return ""
 	case s.WithoutQuorum == 0 && s.Below == 0:
-		return s.allWell()
+		return s.allWell(frailNames)
 	case s.Unarchived == 0 && s.WithoutQuorum > 0:
 		data = allArchived
 	case s.Guaranteed.Nodes <= 0 && s.Appends.Nodes == 0:
@@ -126,10 +135,16 @@ func (s *Summary) Margins() string {
 }
 
 // allWell is the sentence for logs that all meet their profile.
-func (s *Summary) allWell() string {
+func (s *Summary) allWell(frailNames string) string {
 	all, appends := "All "+count(s.Logs, "log"), s.Appends.Words(false)+" without stopping appends."
-	if s.Logs == 1 {
+	switch {
+	case s.Logs == 1:
 		all = "The only log"
+	case s.frail == 0 || s.frail == s.Logs:
+	case frailNames == "":
+		all = "The weakest of " + count(s.Logs, "log")
+	default:
+		all = fmt.Sprintf("The weakest of %s (%s)", count(s.Logs, "log"), frailNames)
 	}
 	switch {
 	case s.Zoned && s.Guaranteed.Nodes > 0 && s.Guaranteed.Zones == 0:

@@ -21,6 +21,7 @@ func (s *Survey) Health() *health.Assessment {
 	c.Mirrors = s.Mirrors
 	c.Copies = s.Copies
 	c.Unrecorded = s.Unrecorded
+	c.Unopened = s.Unopened
 	spares := s.spares()
 	led := false
 	for i := range s.Nodes {

@@ -56,7 +56,9 @@ func TestTheHeadlineStatesTheWorstFact(t *testing.T) {
 			kill(c, h)
 			h.Logs[7].Appends.Nodes = protection.Gone
 		}, Bad, "1 of 1,200 logs accepts no appends: log7."},
-		{func(_ *collector, h *health.Cluster) { h.Logs[7].Data.Nodes = 0 }, Warning, "would lose data with one node"},
+		{func(_ *collector, h *health.Cluster) { h.Logs[7].Guaranteed.Nodes = 0 }, Warning,
+			"would lose data with one node: log7."},
+		{func(_ *collector, h *health.Cluster) { h.Unopened = 2 }, Good, "2 more logs were never opened"},
 		{func(c *collector, _ *health.Cluster) { c.peers["b"].reports[0].Healing.Logs = 2 }, Good,
 			"2 logs have yet to move."},
 	} {

@@ -83,6 +83,9 @@ func (v *View) present(a *health.Assessment) {
 	if !silent && a.Margins != "" {
 		h.Notes = append(h.Notes, a.Margins)
 	}
+	if a.Unopened > 0 {
+		h.Notes = append(h.Notes, a.UnopenedSentence())
+	}
 	if a.BelowForMS >= 1000 {
 		h.Notes = append(h.Notes, fmt.Sprintf("The first log fell below its profile %v ago.",
 			time.Duration(a.BelowForMS/1000)*time.Second))

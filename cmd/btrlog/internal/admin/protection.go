@@ -72,13 +72,14 @@ func (rep *Report) fill(s *survey.Survey) {
 			}
 		}
 	}
-	rep.Sentence = s.Summary.Sentence() + otherCounts(s, len(rep.Under)) + unopened(s)
+	unopened := " " + rep.Health.UnopenedSentence()
+	rep.Sentence = strings.TrimSpace(s.Summary.Sentence() + otherCounts(s, len(rep.Under)) + unopened)
 	if rep.Health.FromNodes && len(s.Logs) == 0 {
 		rep.Sentence = "The nodes can assess no log without the object store."
 	} else if rep.Health.LacksObjects() {
 		rep.Sentence = "The bucket has lost objects, so records may be lost whatever the nodes have."
 	}
-	rep.margins = strings.TrimSpace(rep.Health.Margins + unopened(s))
+	rep.margins = strings.TrimSpace(rep.Health.Margins + unopened)
 	// Compare copies relative to the quorum, because ensembles differ in size.
 	slices.SortStableFunc(rep.Under, func(a, b *survey.Log) int {
 		return cmp.Or(cmp.Compare(min(a.Appends.Nodes, 0), min(b.Appends.Nodes, 0)), // those that are down
@@ -100,14 +101,6 @@ func otherCounts(s *survey.Survey, under int) (text string) {
 	}
 	add(len(s.Unreadable), "more log cannot be read", "more logs cannot be read")
 	return text
-}
-
-func unopened(s *survey.Survey) string {
-	if len(s.Logs) == 0 || s.Unopened == 0 {
-		return ""
-	}
-	return fmt.Sprintf(" %d more %s no nodes yet.", s.Unopened,
-		cli.OrElse(s.Unopened == 1, "log was never opened, and has", "logs were never opened, and have"))
 }
 
 // Take runs a survey of one log, or of all logs if only is empty. It fills in rep.Nodes.
