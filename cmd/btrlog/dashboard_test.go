@@ -34,6 +34,10 @@ func TestEventsAndTopShowTheWholeCluster(t *testing.T) {
 		return strings.Contains(good(t, "", on("top")...), "● Nothing is at risk.\n  The only log")
 	})
 	hasAll(t, good(t, "", on("top", "--log", "orders")...), "n1 ", "n3 ", "committed 3", "3 from LSN 3", "shard-0/")
+	var info struct{ Opener string }
+	noError(t, json.Unmarshal([]byte(good(t, "", on("log", "info", "orders", "--json")...)), &info))
+	hasAll(t, good(t, "", on("top", "--log", "orders", "--json")...), `"`+info.Opener+`"`)
+	hasAll(t, follower.Stdout(), "; opened by "+info.Opener)
 	bad(t, run(t, "", on("top", "--log", "order")...), 1, `no log "order"`)
 	bad(t, run(t, "", on("top", "--sort", "size")...), 2, "risk, lag, rate")
 	bad(t, run(t, "", on("events", "--kind", "takeovers")...), 2, "takeover ")

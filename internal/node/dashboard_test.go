@@ -4,6 +4,7 @@ import (
 	"bufio"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"net/http"
@@ -14,6 +15,7 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog/internal/cluster/events"
+	"github.com/btrlog/btrlog/internal/meta"
 	"github.com/btrlog/btrlog/internal/node/report"
 	"github.com/btrlog/btrlog/internal/ops/dashboard"
 	"github.com/btrlog/btrlog/internal/protocol"
@@ -129,5 +131,58 @@ func TestTheStreamSendsAViewThenDeltasThenItsEnd(t *testing.T) {
 	}
 	if len(kinds) < 3 || kinds[0] != "view" || kinds[len(kinds)-1] != "stopped" {
 		t.Errorf("the stream had %v", kinds)
+	}
+}
+
+// detailOf asks the dashboard for a log.
+func detailOf(t *testing.T, n *Node, name string) (reply dashboard.LogReply) {
+	t.Helper()
+	eventually(t, "the node has searched all names", func() bool {
+		reply = dashboard.LogReply{}
+		_, text := httpGet(t, n, dashboard.LogPath+"?name="+name)
+		return json.Unmarshal([]byte(text), &reply) == nil && (reply.Missing == nil || !reply.Missing.Unfinished)
+	})
+	return reply
+}
+
+func TestASearchFindsPartsOfNames(t *testing.T) {
+	n := startNode(t, testConfig(t, "a", newStore()))
+	for _, name := range strings.Fields("eu-Orders orders-1 t1 t2 t3 t4 t5 t6 t7 t8 t9") {
+		if _, err := n.catalog.Create(t.Context(), name, meta.DefaultOptions()); err != nil {
+			t.Fatal(err)
+		}
+	}
+	for part, want := range map[string]string{
+		"orders": "[orders-1 eu-Orders] false",
+		"-":      "[eu-Orders orders-1] false",
+		"t":      "[t1 t2 t3 t4 t5 t6 t7 t8] true",
+		"a/b":    "[] false",
+	} {
+		if got := detailOf(t, n, part).Missing; fmt.Sprint(got.Similar, got.More) != want {
+			t.Errorf("%s: %+v, want %s", part, *got, want)
+		}
+	}
+}
+
+func TestTheDashboardBlamesAnEmptiedStore(t *testing.T) {
+	for _, path := range []string{dashboard.LogPath + "?name=orders", dashboard.ViewPath} {
+		store := newStore()
+		cfg := testConfig(t, "a", store)
+		cfg.IdentityCheckEvery = time.Hour // only the dashboard can notice
+		n := startNode(t, cfg)
+		page, err := store.List(t.Context(), "", "", 0)
+		for _, o := range page.Objects {
+			err = errors.Join(err, store.Delete(t.Context(), o.Key))
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+		eventually(t, path+" names the cause", func() bool {
+			_, text := httpGet(t, n, path)
+			if strings.Contains(text, `"missing"`) || strings.Contains(text, "No log has been written") {
+				t.Fatalf("%s: %s", path, text)
+			}
+			return strings.Contains(text, "The object store does not hold this cluster")
+		})
 	}
 }

@@ -105,7 +105,7 @@ func (f *found) apply(t *thread, now protocol.Time) {
 	}
 	if f.err == nil {
 		t.core.Begins(log, f.record)
-		t.reporter.NoteReopen(log, f.record)
+		t.reporter.NoteRecord(log, f.record)
 	}
 	t.gate.Found(log, f.record, f.err != nil, func(k protocol.Kept[origin], v protocol.Verdict) {
 		if !t.authorize(k.Msg, k.From, f.record.Name) {

@@ -85,6 +85,7 @@ func (n *Node) reportConfig() report.Config {
 		Durability: c.durability(), Buffered: c.Buffered, DiskBudget: c.DiskBudgetBytes, StoreGrace: c.StoreGrace,
 		PeerInterval: c.PeerInterval, Credentials: n.security.files, Logger: c.Logger, Sparse: n.log, Stopping: n.done,
 		CheckStart:         n.checkStart,
+		ConfirmStore:       n.confirm,
 		WaitingCredentials: func() error { return storecount.WaitingCredentials(c.Store) },
 		ReadStoreClock: func(ctx context.Context) (meta.StoreClock, error) {
 			return meta.ReadStoreClock(ctx, n.requests.probe.Wrap(c.Store), c.Root, c.ID)

@@ -22,6 +22,7 @@ type OnRecord struct {
 	New    bool
 	Reopen bool   // the previous writer itself has acquired Epoch; no decision depends on this
 	Name   string // of a live log
+	Opener string // describes the client that has acquired Epoch; no decision depends on this
 
 	// Installed is the last entry of the history. No epoch between it and Epoch can ever follow.
 	Installed HistoryEntry

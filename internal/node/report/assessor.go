@@ -390,13 +390,20 @@ func (rep *Reporter) surveyAnyhow(ctx context.Context, v *Snapshot) (*survey.Sur
 	fault := rep.storeOf(v)
 	if fault.Fault != health.StoreLost && fault.Fault != health.StoreDown {
 		s, err := survey.Take(ctx, cfg)
-		if err == nil {
+		var lost error
+		if err == nil && len(s.Nodes) == 0 { // an emptied store must not look like a cluster without logs
+			lost = rep.cfg.ConfirmStore(ctx)
+		}
+		switch {
+		case lost != nil:
+			fault = health.Store{Fault: health.StoreLost, Why: lost.Error()}
+		case err == nil:
 			rep.host.SawNodes(len(s.Nodes))
 			return s, nil
-		}
-		fault = health.Store{Fault: health.StoreDown, Why: err.Error()}
-		if !errors.Is(err, meta.ErrUnavailable) {
-			fault.Fault = health.StoreDamaged
+		case errors.Is(err, meta.ErrUnavailable):
+			fault = health.Store{Fault: health.StoreDown, Why: err.Error()}
+		default:
+			fault = health.Store{Fault: health.StoreDamaged, Why: err.Error()}
 		}
 	}
 	self := v.Self

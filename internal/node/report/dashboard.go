@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"iter"
 	"net/http"
 	"net/url"
 	"slices"
@@ -43,8 +44,10 @@ const (
 	membersWait = 500 * time.Millisecond
 	// maxPeerReply bounds the reply of another node.
 	maxPeerReply = 8 << 20
-	// detailRows bounds the epochs and the similar names in a dashboard.Detail.
+	// detailRows bounds the epochs of a dashboard.Detail, and the names of a dashboard.NoLog.
 	detailRows = 8
+	// searchTimeout bounds the search for those names.
+	searchTimeout = 2 * time.Second
 )
 
 // board is the dashboard.Source of a node.
@@ -81,7 +84,7 @@ func (rep *Reporter) startDashboard(ctx context.Context, cluster wire.ClusterID)
 	})
 }
 
-// ServeDashboard serves the paths below dashboard.Path.
+// ServeDashboard serves the data below dashboard.Path.
 func (rep *Reporter) ServeDashboard(w http.ResponseWriter, r *http.Request) {
 	rep.board.server.ServeHTTP(w, r)
 }
@@ -206,10 +209,16 @@ func (b *board) Events(ctx context.Context, m dashboard.Member, after uint64) ([
 
 // Detail implements dashboard.Source.
 func (b *board) Detail(ctx context.Context, name string) (*dashboard.Detail, error) {
+	if s := b.rep.storeOf(b.rep.host.Snapshot(Readiness)); s.Fault == health.StoreDown {
+		return nil, errors.New(s.Sentence())
+	}
 	catalog := b.rep.catalog
 	l, err := catalog.Load(ctx, name)
 	if errors.Is(err, meta.ErrNotFound) || errors.Is(err, meta.ErrInvalid) || errors.Is(err, meta.ErrDeleted) {
-		return nil, b.similar(ctx, name)
+		if err := b.rep.cfg.ConfirmStore(ctx); err != nil { // an emptied store has no logs either
+			return nil, errors.New(health.Store{Fault: health.StoreLost, Why: err.Error()}.Sentence())
+		}
+		return nil, b.search(ctx, name)
 	}
 	if err != nil {
 		return nil, err
@@ -223,7 +232,8 @@ func (b *board) Detail(ctx context.Context, name string) (*dashboard.Detail, err
 	}
 	d := &dashboard.Detail{Name: r.Name, ID: r.ID.String(), Epoch: uint64(r.Epoch), Nodes: r.Options.N,
 		Quorum: r.Options.Qw, TrimBefore: uint64(r.TrimBefore), Epochs: []dashboard.Epoch{},
-		Copies: make([]dashboard.Copy, len(ensemble)), Kind: r.Mark.Kind, Label: r.Mark.Label}
+		Copies: make([]dashboard.Copy, len(ensemble)), Kind: r.Mark.Kind, Label: r.Mark.Label,
+		Opener: r.LastUser().Opener}
 	for _, h := range r.Holds {
 		hold := dashboard.Hold{Name: h.Name, From: uint64(h.From), Holder: h.Holder, Renewed: h.Renewed}
 		d.Holds = append(d.Holds, hold)
@@ -237,24 +247,33 @@ func (b *board) Detail(ctx context.Context, name string) (*dashboard.Detail, err
 		wg.Go(func() { d.Copies[i] = b.copyAt(ctx, members, e, r.ID) })
 	}
 	wg.Wait()
-	for _, c := range d.Copies {
-		d.Archived, d.Committed = max(d.Archived, c.Archived), max(d.Committed, c.Committed)
-		if c.Activated == uint64(r.History.Last().Epoch) { // the tail of an older epoch may be void
-			d.Tail = max(d.Tail, c.Highest)
-		}
-	}
-	d.Tail = max(d.Tail, d.Committed)
+	d.FindOffsets()
 	return d, nil
 }
 
-// similar returns the error for an unknown name, with the first logs whose names begin with it.
-func (b *board) similar(ctx context.Context, name string) error {
-	missing := &dashboard.NoLog{Name: name, Similar: []string{}}
-	for l, err := range b.rep.catalog.Logs(ctx, name) {
-		if err != nil && !meta.Unusable(err) || len(missing.Similar) == detailRows {
-			break
+// search returns the error for an unknown name, with the first logs whose names contain it. Those
+// that begin with it come first, because the store finds them quickly among any number of logs.
+func (b *board) search(ctx context.Context, part string) *dashboard.NoLog {
+	ctx, cancel := context.WithTimeout(ctx, searchTimeout)
+	defer cancel()
+	missing := &dashboard.NoLog{Name: part, Similar: []string{}}
+	lower := strings.ToLower(part)
+	others := b.rep.catalog.LogsThatMatch(ctx, "", func(name string) bool {
+		return strings.Contains(strings.ToLower(name), lower) && !strings.HasPrefix(name, part)
+	})
+	lists := []iter.Seq2[meta.Log, error]{others}
+	if meta.CheckName(part+"x") == nil { // a store may refuse a prefix that no name can have
+		lists = slices.Insert(lists, 0, b.rep.catalog.Logs(ctx, part))
+	}
+	for _, list := range lists {
+		for l, err := range list {
+			missing.Unfinished = err != nil && !meta.Unusable(err)
+			missing.More = !missing.Unfinished && len(missing.Similar) == detailRows
+			if missing.Unfinished || missing.More {
+				return missing
+			}
+			missing.Similar = append(missing.Similar, l.Record.Name)
 		}
-		missing.Similar = append(missing.Similar, l.Record.Name)
 	}
 	return missing
 }

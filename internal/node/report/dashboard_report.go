@@ -244,6 +244,9 @@ func (rep *Reporter) copyOf(ctx context.Context, id uint64) dashboard.Copy {
 	if !s.known {
 		return dashboard.Copy{Problem: "it does not know the log"}
 	}
+	if s.Unsure {
+		return dashboard.Copy{Problem: "it has lost state, and is reading the log's metadata"}
+	}
 	c := dashboard.Copy{Activated: uint64(s.Activated), Archived: uint64(s.ArchivedThrough), Committed: uint64(s.CLSN),
 		Highest: uint64(s.Highest), Gaps: len(s.Missing) + len(s.Damaged)}
 	for _, run := range s.runs {

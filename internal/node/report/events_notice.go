@@ -26,14 +26,14 @@ const (
 	// stormEvery and refusalsEvery are the shortest intervals between two summaries of one kind.
 	stormEvery    = 10 * time.Second
 	refusalsEvery = 30 * time.Second
-	// maxReopens bounds the reopens that a shard remembers until their activation.
-	maxReopens = 1 << 14
+	// maxOpens bounds the opens of each kind that a shard remembers until their activation.
+	maxOpens = 1 << 14
 )
 
 // takeover is the activation of a log by a new writer, after another writer.
 type takeover struct {
 	log             protocol.LogID
-	name            string
+	name, opener    string // the opener is empty if it is unknown
 	epoch, previous protocol.Epoch
 	start           protocol.LSN
 	known           bool // this node held the log before
@@ -52,16 +52,28 @@ type takeovers struct {
 	moved string // the name of the latest such log
 }
 
-// NoteReopen remembers that an epoch belongs to the log's previous writer. Only the metadata, which
-// the gate reads for each new epoch, says so.
-func (t *Shard) NoteReopen(log protocol.LogID, r protocol.OnRecord) {
-	if !r.Reopen {
-		return
+// opener is the client that has acquired an epoch.
+type opener struct {
+	epoch protocol.Epoch
+	name  string
+}
+
+// NoteRecord remembers who has acquired an epoch, and whether that is the log's previous writer.
+// Only the metadata, which the gate reads for each new epoch, says so.
+func (t *Shard) NoteRecord(log protocol.LogID, r protocol.OnRecord) {
+	switch {
+	case r.Reopen:
+		remember(&t.reopens, log, r.Epoch)
+	case !r.New:
+		remember(&t.openers, log, opener{r.Epoch, r.Opener})
 	}
-	if t.reopens == nil || len(t.reopens) >= maxReopens { // some opens never activate this node
-		t.reopens = make(map[protocol.LogID]protocol.Epoch)
+}
+
+func remember[T any](opens *map[protocol.LogID]T, log protocol.LogID, value T) {
+	if *opens == nil || len(*opens) >= maxOpens { // some opens never activate this node
+		*opens = make(map[protocol.LogID]T)
 	}
-	t.reopens[log] = r.Epoch
+	(*opens)[log] = value
 }
 
 // NoteActivation runs before the shard processes an Activate. Call the result afterwards.
@@ -70,6 +82,13 @@ func (t *Shard) NoteActivation(now protocol.Time, m *protocol.Activate) func() {
 	moved := known && !slices.Equal(before.Peers, m.Settings.Peers)
 	return func() {
 		after, _ := t.core.Machine().Glance(m.Log, now)
+		by := t.openers[m.Log]
+		if by.epoch <= after.Activated {
+			delete(t.openers, m.Log)
+		}
+		if by.epoch != m.Epoch {
+			by = opener{}
+		}
 		if after.Activated != m.Epoch || before.Activated == m.Epoch || !known && len(m.History) < 2 {
 			return // refused, retransmitted, or the log's first writer
 		}
@@ -87,7 +106,7 @@ func (t *Shard) NoteActivation(now protocol.Time, m *protocol.Activate) func() {
 		if move {
 			l.moves, l.moved = l.moves+1, after.Name
 		} else if l.count++; len(l.list) < namedTakeovers {
-			l.list = append(l.list, takeover{m.Log, after.Name, m.Epoch, before.Activated, m.Start, known,
+			l.list = append(l.list, takeover{m.Log, after.Name, by.name, m.Epoch, before.Activated, m.Start, known,
 				before.Closed, moved, time.Now()})
 		}
 	}
@@ -104,6 +123,9 @@ func (o *takeover) event() events.Event {
 		reason += "; the previous writer had closed the log"
 	default:
 		reason += fmt.Sprintf("; the writer of epoch %d had not closed the log and is fenced", o.previous)
+	}
+	if o.opener != "" { // it comes last, because the journal cuts a long reason
+		reason += "; opened by " + o.opener
 	}
 	return events.Event{Time: o.at, Kind: events.Takeover, Log: o.name, Reason: reason,
 		Key: fmt.Sprintf("%v/%d", o.log, o.epoch)}

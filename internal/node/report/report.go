@@ -43,6 +43,9 @@ type Config struct {
 	CheckStart func(context.Context) StartCheck
 	// WaitingCredentials returns why the store's changed credentials are not in use, or nil.
 	WaitingCredentials func() error
+	// ConfirmStore checks now whether the object store is still the cluster's. It returns nil if
+	// the store does not answer.
+	ConfirmStore func(context.Context) error
 	// ReadStoreClock writes to the object store, to learn its time.
 	ReadStoreClock func(context.Context) (meta.StoreClock, error)
 
@@ -180,7 +183,8 @@ type Shard struct {
 	ids      logWalk[ShardStatus]
 	samples  logWalk[*shardSample]
 	ranker   ranker
-	reopens  map[protocol.LogID]protocol.Epoch // see NoteReopen
+	reopens  map[protocol.LogID]protocol.Epoch // see NoteRecord
+	openers  map[protocol.LogID]opener         // see NoteRecord
 	fences   map[protocol.LogID]fence          // see fencedFor
 
 	earlierRecords uint64 // written to stores that were replaced

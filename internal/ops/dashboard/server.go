@@ -3,14 +3,10 @@ package dashboard
 import (
 	"bytes"
 	"context"
-	"embed"
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io/fs"
-	"mime"
 	"net/http"
-	"path"
 	"strconv"
 	"strings"
 	"sync"
@@ -37,9 +33,8 @@ const (
 	EventsPath = Path + "events"
 )
 
-// Policy is the page's content security policy.
-const Policy = "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; img-src 'self' data:; " +
-	"base-uri 'none'; form-action 'none'; frame-ancestors 'none'"
+// StatusNoMetadata is the status of LogPath if the node works, but cannot read the log's metadata.
+const StatusNoMetadata = http.StatusFailedDependency
 
 const (
 	// maxStreams bounds the streams of one node. Further pages poll ViewPath.
@@ -53,9 +48,6 @@ const (
 	// A viewer that polls then gets rates too.
 	lingerTicks = 3
 )
-
-//go:embed page
-var page embed.FS
 
 // Source gives a Server access to the cluster. Its methods are called concurrently.
 type Source interface {
@@ -75,7 +67,10 @@ type Source interface {
 // NoLog is the error for a name that no log has.
 type NoLog struct {
 	Name    string   `json:"name"`
-	Similar []string `json:"similar"` // some logs whose names begin with Name
+	Similar []string `json:"similar"` // some logs whose names contain Name, in any case
+	// More means that further names contain it, and Unfinished that not all names were searched.
+	More       bool `json:"more,omitempty"`
+	Unfinished bool `json:"unfinished,omitempty"`
 }
 
 func (e *NoLog) Error() string { return fmt.Sprintf("there is no log %.80q", e.Name) }
@@ -92,7 +87,8 @@ type Config struct {
 	Tick time.Duration
 }
 
-// Server serves the paths below Path. The caller checks the method and the credentials.
+// Server serves the data below Path; see WithPage. The caller checks the method and the
+// credentials.
 type Server struct {
 	cfg              Config
 	ctx              context.Context
@@ -137,11 +133,7 @@ func (s *Server) Close() {
 
 // ServeHTTP serves one request.
 func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	h := w.Header()
-	h.Set("Content-Security-Policy", Policy)
-	h.Set("X-Content-Type-Options", "nosniff")
-	h.Set("Referrer-Policy", "no-referrer")
-	h.Set("Cache-Control", "no-store")
+	protect(w.Header())
 	extendDeadline(w)
 	switch r.URL.Path {
 	case ViewPath:
@@ -153,17 +145,7 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case EventsPath:
 		limited(w, s.queries, func() { s.serveEvents(w, r) })
 	default:
-		name := strings.TrimPrefix(r.URL.Path, Path)
-		if name == "" {
-			name = "index.html"
-		}
-		text, err := fs.ReadFile(page, "page/"+name)
-		if err != nil {
-			http.NotFound(w, r)
-			return
-		}
-		h.Set("Content-Type", mime.TypeByExtension(path.Ext(name)))
-		_, _ = w.Write(text) // fails only if the viewer has left
+		http.NotFound(w, r)
 	}
 }
 
@@ -344,7 +326,7 @@ func (s *Server) serveLog(w http.ResponseWriter, r *http.Request) {
 	var err error
 	if reply.Log, err = s.cfg.Source.Detail(ctx, r.URL.Query().Get("name")); err != nil &&
 		!errors.As(err, &reply.Missing) {
-		http.Error(w, "cannot read the log's metadata: "+err.Error(), http.StatusServiceUnavailable)
+		http.Error(w, "cannot read the log's metadata: "+err.Error(), StatusNoMetadata)
 		return
 	}
 	writeJSON(w, reply)

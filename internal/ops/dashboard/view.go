@@ -141,7 +141,7 @@ type LogRow struct {
 	UnarchivedBytes uint64  `json:"unarchived_bytes"`
 	OldestMS        int64   `json:"oldest_unarchived_ms"`
 	Rate            float64 `json:"appends_per_second"`
-	Risk            Risk    `json:"risk,omitzero"` // zero if the log meets its profile
+	Risk            Risk    `json:"risk,omitzero"` // zero if no finding is about the log
 }
 
 // Bill estimates the cost of requests and transfer since the nodes started. It leaves out machines,
@@ -170,12 +170,13 @@ type Detail struct {
 	Name       string  `json:"name"`
 	ID         string  `json:"id"`
 	Epoch      uint64  `json:"epoch"`
+	Opener     string  `json:"opener,omitempty"` // the last client that opened the log, except for maintenance
 	Nodes      int     `json:"n"`
 	Quorum     int     `json:"qw"`
 	TrimBefore uint64  `json:"trim_before"`
-	Archived   uint64  `json:"archived_through"` // this and the next two: the highest that a node reports
-	Committed  uint64  `json:"committed"`
-	Tail       uint64  `json:"tail"`
+	Archived   Offset  `json:"archived_through"` // this and the next two: see FindOffsets
+	Committed  Offset  `json:"committed"`
+	Tail       Offset  `json:"tail"`
 	Epochs     []Epoch `json:"epochs"` // the latest, newest first
 	Copies     []Copy  `json:"ensemble"`
 	Kind       string  `json:"kind,omitempty"` // this and Label are from the log's mark

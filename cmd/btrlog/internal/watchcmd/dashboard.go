@@ -10,6 +10,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"iter"
 	"log"
 	"net"
 	"net/http"
@@ -37,8 +38,8 @@ import (
 const dashboardLong = `Open the cluster's dashboard to a browser on this machine. Every node serves the dashboard
 at /dashboard/, but a browser cannot easily present your credentials to a secure cluster.
 This command listens on a loopback address, and passes the browser's requests to a node
-with your credentials. They must allow the monitor operation. If that node stops, the
-command uses another.
+with your credentials. They must allow the monitor operation. If that node stops or
+hangs, the command uses another.
 
 The printed URL contains a random secret, which keeps out other users of this machine and
 other web pages. The command passes on only GET requests for the dashboard, so the URL
@@ -51,12 +52,16 @@ type viewer struct {
 	timeout   time.Duration // for one node to begin its reply
 
 	mu        sync.Mutex
-	addresses []string // a node that fails moves to the end
-	vetted    sync.Map // the addresses that have passed vet
+	addresses []string // a node that serves moves to the front, and one that fails to the end
 }
 
-// maxViewerWait bounds the wait for one node. A node needs less, even if the other nodes hang.
-const maxViewerWait = 6 * time.Second
+const (
+	// maxViewerWait bounds the wait for one node. A node needs less, even if the other nodes hang.
+	// The page waits longer than this and headStart together, so that it learns the outcome.
+	maxViewerWait = 6 * time.Second
+	// headStart is how long a node may be silent before the others are asked too.
+	headStart = time.Second
+)
 
 func newViewer(ctx context.Context, c *cli.Connection, cmd *cobra.Command) (*viewer, error) {
 	cfg, err := c.Config(cmd)
@@ -102,34 +107,77 @@ func (v *viewer) learn(addresses ...string) {
 
 // RoundTrip sends a GET request to the nodes in turn, until one serves or refuses it. It ignores
 // the host in the request's URL.
-func (v *viewer) RoundTrip(r *http.Request) (resp *http.Response, first error) {
-	v.mu.Lock()
-	addresses := slices.Clone(v.addresses)
-	v.mu.Unlock()
-	for _, address := range addresses {
-		err := v.vet(r, address)
+func (v *viewer) RoundTrip(r *http.Request) (resp *http.Response, cause error) {
+	for address, err := range v.candidates(r) {
 		if err == nil {
 			resp, err = v.try(r, address)
 		}
-		if err == nil || r.Context().Err() != nil {
+		if r.Context().Err() != nil {
 			return resp, err
 		}
-		if first == nil || errors.Is(err, errSilent) && !errors.Is(first, errSilent) {
-			first = fmt.Errorf("%s: %w", address, err)
+		v.reorder(address, err)
+		switch {
+		case err == nil:
+			return resp, nil
+		case lacksMetadata(err) && lacksMetadata(cause):
+			return nil, cause // two nodes agree, and each further one may wait for the store again
+		case lacksMetadata(err):
+			cause = err
+		case lacksMetadata(cause):
+		case cause == nil || errors.Is(err, errSilent) && !errors.Is(cause, errSilent):
+			cause = fmt.Errorf("%s: %w", address, err)
 		}
-		v.mu.Lock()
-		v.addresses = append(slices.DeleteFunc(v.addresses, func(a string) bool { return a == address }), address)
-		v.mu.Unlock()
 	}
-	return nil, first
+	return nil, cause
+}
+
+// reorder notes the outcome of a request to a node.
+func (v *viewer) reorder(address string, outcome error) {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	others := slices.DeleteFunc(v.addresses, func(a string) bool { return a == address })
+	v.addresses = slices.Insert(others, cli.OrElse(outcome == nil, 0, len(others)), address)
+}
+
+// candidates yields each node's address with the result of vet. A real request may rightly take
+// seconds, so only the quick question of vet can tell in time that a node hangs. The nodes are
+// asked in turn until one is slow, and then all at once.
+func (v *viewer) candidates(r *http.Request) iter.Seq2[string, error] {
+	return func(yield func(string, error) bool) {
+		v.mu.Lock()
+		addresses := slices.Clone(v.addresses)
+		v.mu.Unlock()
+		ctx, cancel := context.WithCancel(r.Context())
+		defer cancel()
+		type result struct {
+			address string
+			err     error
+		}
+		results, asked := make(chan result, len(addresses)), 0
+		askUpTo := func(count int) {
+			for ; asked < count; asked++ {
+				address := addresses[asked]
+				go func() { results <- result{address, v.vet(r.WithContext(ctx), address)} }()
+			}
+		}
+		for done := 0; done < len(addresses); {
+			askUpTo(done + 1)
+			select {
+			case got := <-results:
+				if !yield(got.address, got.err) {
+					return
+				}
+				done++
+			case <-time.After(headStart):
+				askUpTo(len(addresses))
+			}
+		}
+	}
 }
 
 // vet refuses a node of an unsupported release. Any other fault but silence is left to the request
 // that follows, which explains it.
 func (v *viewer) vet(r *http.Request, address string) error {
-	if _, passed := v.vetted.Load(address); passed {
-		return nil
-	}
 	question := r.Clone(r.Context())
 	question.URL, question.Header = &url.URL{Path: node.IdentityPath}, http.Header{}
 	resp, err := v.try(question, address)
@@ -144,14 +192,15 @@ func (v *viewer) vet(r *http.Request, address string) error {
 	if json.NewDecoder(io.LimitReader(resp.Body, 64<<10)).Decode(&id) != nil || id.Node == "" {
 		return nil
 	}
-	if err := admin.CheckRelease(&id); err != nil {
-		return err
-	}
-	v.vetted.Store(address, true)
-	return nil
+	return admin.CheckRelease(&id)
 }
 
 var errSilent = errors.New("no answer")
+
+// noMetadataError is the reply of a node that works, but cannot read a log's metadata.
+type noMetadataError struct{ error }
+
+func lacksMetadata(err error) bool { return errors.As(err, new(noMetadataError)) }
 
 func (v *viewer) try(r *http.Request, address string) (*http.Response, error) {
 	ctx, cancel := context.WithCancel(r.Context()) // it also ends with the request
@@ -170,7 +219,11 @@ func (v *viewer) try(r *http.Request, address string) (*http.Response, error) {
 	}
 	defer resp.Body.Close()
 	text, _ := io.ReadAll(io.LimitReader(resp.Body, 512)) // only for the message
-	return nil, fmt.Errorf("%s: %s", resp.Status, cli.Printable(strings.TrimSpace(string(text))))
+	why := cli.Printable(strings.TrimSpace(string(text)))
+	if resp.StatusCode == dashboard.StatusNoMetadata {
+		return nil, noMetadataError{errors.New(why)}
+	}
+	return nil, fmt.Errorf("%s: %s", resp.Status, why)
 }
 
 // get decodes the JSON at a path.
@@ -184,6 +237,9 @@ func (v *viewer) get(ctx context.Context, path string, into any) error {
 	resp, err := v.RoundTrip(req)
 	if refusal := (*auth.Refusal)(nil); errors.As(err, &refusal) || errors.Is(err, auth.ErrNoTLS) {
 		return err // the advice on access applies
+	}
+	if lacksMetadata(err) {
+		return cli.Hint(err, "'btrlog cluster status' shows the state of the object store")
 	}
 	if err != nil {
 		return cli.Hint(fmt.Errorf("no node answers: %w", err),
@@ -287,8 +343,13 @@ func (v *viewer) proxy(secret string) http.Handler {
 			r.Out.Body, r.Out.ContentLength, r.Out.TransferEncoding = nil, 0, nil
 		},
 		ErrorHandler: func(w http.ResponseWriter, _ *http.Request, err error) {
-			http.Error(w, "no node answers: "+err.Error(), http.StatusBadGateway)
+			if lacksMetadata(err) {
+				http.Error(w, err.Error(), dashboard.StatusNoMetadata)
+			} else {
+				http.Error(w, "no node answers: "+err.Error(), http.StatusBadGateway)
+			}
 		}}
+	serve := dashboard.WithPage(dashboard.FromCommand, proxy.ServeHTTP)
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		dir, name := path.Split(r.URL.Path)
 		switch {
@@ -298,7 +359,7 @@ func (v *viewer) proxy(secret string) http.Handler {
 			w.Header().Set("Allow", http.MethodGet)
 			http.Error(w, "the dashboard is read-only", http.StatusMethodNotAllowed)
 		default:
-			proxy.ServeHTTP(w, r)
+			serve(w, r)
 		}
 	})
 }

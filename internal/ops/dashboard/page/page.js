@@ -5,10 +5,13 @@ import {age, bytes, count, h, histogram, icon, lines, micros, money, patch, plur
 
 const $ = id => document.getElementById(id);
 const historyPoints = 120, worstLogs = 20, fewRows = 8;
-const silenceMS = 4000, pollMS = 2000, detailMS = 3000;
+const silenceMS = 4000, pollMS = 2000, reconnectMS = 500, detailMS = 3000;
+const patienceMS = 12000; // for a reply; 'btrlog dashboard' needs seconds to find that no node or no store answers
+const viaCommand = document.documentElement.dataset.origin === 'command';
 
 let view = null;
-let trouble = 'Connecting to the cluster.'; // why the view is not live; empty while it is
+const connecting = ['Connecting to the cluster.'];
+let trouble = connecting; // why the view is not live, as a sentence and its notes; null while it is live
 let detail = null, shownLogs = [];
 const choice = {local: false, paused: false, table: false, order: 'risk', allLogs: false, allEvents: false};
 
@@ -22,11 +25,32 @@ function lose(why) {
 }
 
 const server = () => view ? `The server of this page, ${view.served_by},` : 'The server of this page';
-const unreachable = () => trouble.endsWith('has stopped.') || lose(`${server()} has stopped or cannot be reached.`);
+const returns = 'The page reconnects by itself.';
+const elsewhere = `${returns} Every other node serves it too.`;
+const sentence = text => `${text[0].toUpperCase()}${text.slice(1).trim().replace(/\.$/, '')}.`;
+
+// unreachable is the trouble if the browser gets no reply at all.
+const unreachable = () => viaCommand
+  ? ["The command 'btrlog dashboard' has ended or cannot be reached.",
+    'If it has ended, run it again and open the new URL that it prints.']
+  : [`${server()} has stopped or cannot be reached.`, elsewhere];
+
+// refusal is the trouble for a reply with an error. A reverse proxy's own error pages say nothing of use.
+async function refusal(reply) {
+  const text = reply.headers.get('Content-Type')?.startsWith('text/plain') && await reply.text();
+  if (!text) return unreachable();
+  if (reply.status === 403) return ['The node refuses your credentials.', sentence(text)];
+  if (!viaCommand) return [`${server()} is not ready.`, sentence(text), elsewhere];
+  return reply.status === 404
+    ? ["The command 'btrlog dashboard' was started again.", 'Open the new URL that it has printed.']
+    : ['No node answers.', sentence(`The command reports: ${text.replace('no node answers: ', '')}`), returns];
+}
 
 function receive(next) {
+  const listed = v => v?.logs.some(l => l.name === openLog());
+  if (detail?.missing && listed(next) && !listed(view)) loadDetail();
   view = next;
-  trouble = '';
+  trouble = null;
   expect();
   draw();
 }
@@ -34,10 +58,15 @@ function receive(next) {
 // expect notices a server that hangs, or a network that drops everything. Neither causes an error.
 function expect() {
   clearTimeout(watchdog);
-  watchdog = setTimeout(() => {
-    unreachable();
-    connect();
-  }, silenceMS);
+  watchdog = setTimeout(interrupt, silenceMS);
+}
+
+// interrupt gives the stream up. A stream never tells why it has failed, so a probe must find that out.
+function interrupt() {
+  disconnect();
+  lose(viaCommand ? ['The page gets no news from the cluster.', 'It is looking for a node that answers.']
+    : unreachable());
+  probe(round);
 }
 
 function disconnect() {
@@ -56,34 +85,51 @@ function connect() {
     const {points = [], ...changed} = JSON.parse(e.data);
     receive({...view, ...changed, history: [...view.history ?? [], ...points].slice(-historyPoints)});
   });
-  stream.addEventListener('stopped', () => lose(`${server()} has stopped.`));
-  // The browser reconnects by itself, unless the server has refused the stream.
-  stream.onerror = () => stream.readyState === EventSource.CLOSED ? poll(round, 15) : unreachable();
+  stream.addEventListener('stopped', () => {
+    if (viaCommand) return interrupt();
+    disconnect();
+    const stopped = [`${server()} has stopped.`, elsewhere];
+    lose(stopped);
+    retry = setTimeout(probe, pollMS, round, stopped);
+  });
+  // A server that has refused the stream may only have too many viewers.
+  stream.onerror = () => stream.readyState === EventSource.CLOSED ? poll(round, 15) : interrupt();
 }
 
-async function poll(mine, times) {
+// fetchView returns the view, or else the trouble. Without any reply, that is the given one.
+async function fetchView(silence) {
   try {
-    const reply = await fetch('view', {signal: AbortSignal.timeout(silenceMS)});
-    const next = reply.ok && await reply.json();
-    if (mine !== round) return;
-    if (next) receive(next);
-    else if (reply.status === 403) lose(`${server()} refuses your credentials.`);
-    else unreachable();
-    if (!next) clearTimeout(watchdog);
+    const reply = await fetch('view', {signal: AbortSignal.timeout(patienceMS)});
+    return reply.ok ? {next: await reply.json()} : {why: await refusal(reply)};
   } catch {
-    if (mine !== round) return;
-    unreachable();
+    return {why: silence};
   }
-  retry = setTimeout(() => times > 1 && !trouble ? poll(mine, times - 1) : connect(), pollMS);
+}
+
+// probe shows why there is no view until there is one, and then returns to the stream.
+async function probe(mine, silence = unreachable()) {
+  const {why} = await fetchView(silence);
+  if (mine !== round) return;
+  if (why) lose(why);
+  retry = why ? setTimeout(probe, pollMS, mine, silence) : setTimeout(connect, reconnectMS);
+}
+
+// poll does without the stream so many times, and then tries it again.
+async function poll(mine, times) {
+  const {next} = await fetchView();
+  if (mine !== round) return;
+  if (!next) return interrupt();
+  receive(next);
+  retry = setTimeout(() => times > 1 ? poll(mine, times - 1) : connect(), pollMS);
 }
 
 // follow connects only while somebody can see the page, so that a forgotten tab costs nothing.
 function follow() {
   if (choice.paused || document.hidden) {
     disconnect();
-    lose('This page is paused.');
+    lose(['This page is paused.']);
   } else {
-    lose('Connecting to the cluster.');
+    lose(connecting);
     connect();
   }
 }
@@ -106,9 +152,9 @@ const more = (name, all, total) => total > fewRows &&
   h('button.more', {type: 'button', 'data-toggle': name}, all ? 'Show fewer' : `Show all ${total}`);
 
 function draw() {
-  const headline = !trouble ? view.headline : {level: 'unknown', sentence: trouble, notes: !view ? [] : [
-    `The state of the cluster is unknown. The figures below are from ${clock(view.time, true)}.`,
-    !choice.paused && 'The page reconnects by itself. Every other node serves it too.'].filter(Boolean)};
+  const headline = !trouble ? view.headline : {level: 'unknown', sentence: trouble[0], notes: [...trouble.slice(1),
+    view && `The state of the cluster is unknown. The figures below are from ${clock(view.time, true)}.`]
+    .filter(Boolean)};
   document.body.className = trouble ? 'stale' : '';
   document.title = `BtrLog: ${headline.sentence}`;
   $('headline').className = headline.level;
@@ -193,8 +239,9 @@ function numbers() {
         : `${(total[0] / device[0]).toFixed(2)} × the floor, which is the device's write`),
     tile('Refused', n.measured ? rate(n.refused_per_second) : '–', 'per second',
       n.measured ? `the load is ${rate(n.appends_per_second)} appends per second` : 'measuring'),
-    tile('Archive lag', bytes(n.unarchived_bytes), '',
-      n.oldest_unarchived_ms ? `the oldest record has waited ${age(n.oldest_unarchived_ms)}` : 'nothing waits'),
+    dark ? tile('Archive lag', 'unknown', '', 'records may be on no node that answers')
+      : tile('Archive lag', bytes(n.unarchived_bytes), '',
+        n.oldest_unarchived_ms ? `the oldest record has waited ${age(n.oldest_unarchived_ms)}` : 'nothing waits'),
   ];
 }
 
@@ -260,12 +307,14 @@ function logs() {
   }
   const protection = ({risk}) => risk ? state(live(risk.level), risk.why)
     : h('span.soft', null, view.protection.known && !trouble ? 'none' : 'unknown');
+  const unarchived = l => l.risk?.down && !l.epoch ? 'unknown' : bytes(l.unarchived_bytes); // no node reports it
   return [
     table('The worst logs', ['Log', 'Risk', '>At risk', '>Not archived', '>Oldest', '>Appends/s', '>Epoch'],
       shownLogs.slice(0, choice.allLogs ? worstLogs : fewRows).map(l => [link(l.name), protection(l),
-        l.risk?.bytes ? bytes(l.risk.bytes) : '–', bytes(l.unarchived_bytes), age(l.oldest_unarchived_ms),
+        l.risk?.bytes ? bytes(l.risk.bytes) : '–', unarchived(l), age(l.oldest_unarchived_ms),
         rate(l.appends_per_second), l.epoch || '–'])),
-    more('allLogs', choice.allLogs, shownLogs.length)];
+    more('allLogs', choice.allLogs, shownLogs.length),
+    filter && h('p.foot', null, 'Only the worst logs are listed. Press Enter to search all logs by name.')];
 }
 
 function bill() {
@@ -292,25 +341,29 @@ function events() {
 // One log
 
 const openLog = () => new URLSearchParams(location.hash.slice(1)).get('log');
-let detailTimer = 0;
+let detailTimer = 0, detailRound = 0;
 
+async function fetchDetail(name) {
+  try {
+    const reply = await fetch(`log?name=${encodeURIComponent(name)}`, {signal: AbortSignal.timeout(patienceMS)});
+    if (reply.ok) return await reply.json();
+    return {problem: reply.status === 424 ? sentence(await reply.text()) : (await refusal(reply))[0]};
+  } catch {
+    return {problem: unreachable()[0]};
+  }
+}
+
+// loadDetail repeats itself, except for a search, which lists all logs.
 async function loadDetail() {
   clearTimeout(detailTimer);
-  const name = openLog();
+  const name = openLog(), mine = ++detailRound;
   if (!name) return;
   if (!choice.paused && !document.hidden) {
-    let got;
-    try {
-      const reply = await fetch(`log?name=${encodeURIComponent(name)}`, {signal: AbortSignal.timeout(2 * silenceMS)});
-      got = reply.ok ? await reply.json() : {problem: await reply.text()};
-    } catch {
-      got = {problem: 'The server of this page does not answer.'};
-    }
-    if (name !== openLog()) return;
+    const got = await fetchDetail(name);
+    if (mine !== detailRound) return;
     detail = got;
     drawDetail();
   }
-  clearTimeout(detailTimer);
   if (!detail?.missing) detailTimer = setTimeout(loadDetail, detailMS);
 }
 
@@ -318,35 +371,53 @@ function drawDetail() {
   const name = openLog();
   $('log').hidden = !name;
   if (!name) return patch($('detail'));
-  patch($('h-log'), `Log ${name}`);
+  patch($('h-log'), `${detail?.missing ? 'Search for' : 'Log'} ${name}`);
   // A link can carry any name, so only the server's own text is offered as a command.
   patch($('log-command'), detail?.log ? `btrlog log info ${detail.log.name}` : 'btrlog log list');
-  const similar = detail?.missing?.similar ?? [];
-  patch($('detail'), detail?.log ? describe(detail.log) : [
-    h('p.soft', null, !detail ? 'Loading.' : detail.problem ??
-      `No log has this name.${similar.length ? ' These names begin with it:' : ''}`),
-    h('ul', null, similar.map(s => h('li.more', null, link(s))))]);
+  patch($('detail'), detail?.log ? describe(detail.log) : detail?.missing ? matches(detail.missing)
+    : h('p.soft', null, detail?.problem ?? 'Loading.'));
+}
+
+function matches({similar, more, unfinished}) {
+  const rest = more ? 'More logs match. Type more of the name to find them.'
+    : unfinished && 'Not all names could be searched, so more logs may match.';
+  return [
+    h('p.soft', null, similar.length ? 'These logs have it in their names:'
+      : unfinished ? 'No log has this name.' : 'No log has this name, or a name that contains it.'),
+    h('ul', null, similar.map(s => h('li.more', null, link(s)))),
+    rest && h('p.foot', null, rest)];
+}
+
+// offsets shows how far a log is trimmed, archived, committed and written. An unknown LSN is null.
+function offsets(l) {
+  const trimmed = l.trim_before - 1, atLeast = (lsn, floor) => lsn === null ? null : Math.max(lsn, floor);
+  const archived = atLeast(l.archived_through, trimmed);
+  const committed = atLeast(l.committed, archived), tail = atLeast(l.tail, committed);
+  const parts = [['trimmed', 'Trimmed through', trimmed], ['archived', 'Archived through', archived],
+    ['committed', 'Committed through', committed], ['tail', 'Tail', tail]];
+  const bar = ([kind, , end]) =>
+    h(`rect.${tail ? kind : 'trimmed'}`, {width: tail ? 100 * end / tail : 100, height: 1});
+  return [
+    tail === null ? h('p.gap', null, state('unknown', "Too few of the log's nodes answer to tell where it ends."))
+      : h('svg.offsets', {viewBox: '0 0 100 1', preserveAspectRatio: 'none', 'aria-hidden': true},
+        parts.toReversed().map(bar)),
+    h('dl.marks', null, parts.map(([kind, name, end]) => plain([
+      h('svg.swatch', {viewBox: '0 0 1 1', 'aria-hidden': true}, h(`rect.${kind}`, {width: 1, height: 1})), name],
+    end === null ? 'unknown' : `LSN ${count(end)}`)))];
 }
 
 function describe(l) {
-  const trimmed = l.trim_before - 1, archived = Math.max(trimmed, l.archived_through);
-  const committed = Math.max(archived, l.committed), tail = Math.max(committed, l.tail);
-  const parts = [['trimmed', 'Trimmed through', trimmed], ['archived', 'Archived through', archived],
-    ['committed', 'Committed through', committed], ['tail', 'Tail', tail]];
+  const writer = !l.epoch ? 'It was never opened.' : `Epoch ${l.epoch}${l.opener ? `, opened by ${l.opener}` : ''}.`;
   const copy = c => c.problem ? [state('unknown', c.problem), '–', '–', '–', '–'] : [
     c.gaps ? state(live('warning'), `has ${plural(c.gaps, 'gap')}`) : state(live('good'), 'answers'),
     ...[c.activated, c.archived_through, c.committed, c.highest].map(count)];
   const segments = l.ensemble.flatMap(c => (c.segments ?? []).map(s =>
     [c.node, h('span.mono', null, `${s.file}:${s.offset}`), s.epoch, count(s.first), count(s.last)]));
   return [
-    h('p.soft', null, `Epoch ${l.epoch}. A record is committed when ${l.qw} of ${plural(l.n, 'node')} have it. ` +
-      `The id is ${l.id}.`),
+    h('p', null, writer),
+    h('p.soft', null, `A record is committed when ${l.qw} of ${plural(l.n, 'node')} have it. The id is ${l.id}.`),
     Boolean(l.kind) && h('p', null, `It belongs to a program of kind ${l.kind}${l.label ? `: ${l.label}` : ''}.`),
-    h('svg.offsets', {viewBox: '0 0 100 1', preserveAspectRatio: 'none', 'aria-hidden': true}, parts.toReversed()
-      .map(([kind, , end]) => h(`rect.${tail ? kind : 'trimmed'}`, {width: tail ? 100 * end / tail : 100, height: 1}))),
-    h('dl.marks', null, parts.map(([kind, name, end]) => plain([
-      h('svg.swatch', {viewBox: '0 0 1 1', 'aria-hidden': true}, h(`rect.${kind}`, {width: 1, height: 1})), name],
-    `LSN ${count(end)}`))),
+    offsets(l),
     l.holds?.length > 0 && table('Holds', ['Name', 'Set by', 'Last set', '>First LSN'],
       l.holds.map(x => [x.name, x.holder, new Date(x.renewed).toLocaleString(), count(x.from)]), true),
     l.ensemble.length > 0 && table('Ensemble',
@@ -394,8 +465,12 @@ on('order', b => {
 for (const id of ['logs', 'events']) on(id, ({dataset: {toggle}}) => toggle && (choice[toggle] = !choice[toggle]));
 $('filter').addEventListener('input', draw);
 $('filter').addEventListener('keydown', ({key, target}) => {
-  if (key === 'Enter' && target.value.trim()) location.hash = `log=${encodeURIComponent(target.value.trim())}`;
+  const name = target.value.trim();
+  if (key !== 'Enter' || !name) return;
+  if (name === openLog()) navigate(); // the same address causes no hashchange
+  else location.hash = `log=${encodeURIComponent(name)}`;
 });
+document.addEventListener('click', ({target}) => openLog() && target.hash === location.hash && navigate());
 $('log').addEventListener('keydown', e => e.key === 'Escape' && closeLog());
 addEventListener('hashchange', navigate);
 document.addEventListener('visibilitychange', follow);
