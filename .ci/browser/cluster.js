@@ -48,9 +48,12 @@ export async function stop(child, signal) {
 
 export const stopAll = () => Promise.all([...children].map(child => stop(child, 'SIGKILL')));
 
-export const startNode = (name, zone, address = '127.0.0.1:0', ...flags) => serve('node', '--id', name,
-  '--zone', zone, '--host-id', name, '--listen', address, '--dir', join(dir, name), '--store', `file://${dir}/store`,
-  '--segment-file', '20MiB', '--accept-unsafe', 'tmpfs', ...flags);
+// nodeArguments returns the command line of a node. The nodes below one home are one cluster.
+export const nodeArguments = (home, name, zone, address = '127.0.0.1:0', ...flags) => ['node', '--id', name,
+  '--zone', zone, '--host-id', name, '--listen', address, '--dir', join(home, name), '--store', `file://${home}/store`,
+  '--segment-file', '20MiB', '--accept-unsafe', 'tmpfs', ...flags];
+
+export const startNode = (...node) => serve(...nodeArguments(dir, ...node));
 
 // write appends about the given number of records per second until the result is stopped.
 export function write(address, log, perSecond, size, ...flags) {

@@ -526,7 +526,7 @@ var declared = []stage{
 		code:    "internal/ops/dashboard",
 		builds:  theCommand,
 		paths:   ".ci/browser",
-		command: ".ci/browser/run --test-reporter=spec test.js",
+		command: ".ci/browser/run --test --test-concurrency=1 --test-reporter=spec test.js faults.js",
 	},
 	{
 		// It builds a release twice, and compares. RELEASE_TEST=-cold uses no cache for one.
