@@ -1,8 +1,8 @@
 package protocol
 
 const (
-	// hurriedGap is the time within which a writer in a hurry appends after a commit. One that waits
-	// for a follower takes longer.
+	// hurriedGap is the time within which a writer in a hurry appends after a commit. One that
+	// waits for a follower takes longer.
 	hurriedGap = Millisecond / 8
 	// hurriedCommits in a row keep chance from delaying the followers of a paced writer.
 	hurriedCommits = 8
