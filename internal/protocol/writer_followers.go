@@ -35,7 +35,8 @@ type hurry struct {
 // follow takes the writer's state after a step, and reports whether it is in a hurry.
 func (h *hurry) follow(now Time, committed LSN, lastAppend Time) bool {
 	if committed > h.committed {
-		if h.streak++; lastAppend-h.committedAt > hurriedGap {
+		h.streak++
+		if lastAppend-h.committedAt > hurriedGap {
 			h.streak = 0
 		}
 		h.committed, h.committedAt = committed, now

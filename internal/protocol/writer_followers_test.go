@@ -39,7 +39,8 @@ func TestOnlyAWriterInAHurryLeavesItsCommitsUnannounced(t *testing.T) {
 		}
 	}
 	last := w.NextTick()
-	if w.Tick(last); last > now+pushDelay || !announced() {
+	w.Tick(last)
+	if last > now+pushDelay || !announced() {
 		t.Errorf("the last commit is not announced after %d ns", last-now)
 	}
 	if !commit(pushDelay) {

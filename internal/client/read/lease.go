@@ -88,9 +88,9 @@ func (r *Reader) renewLease() {
 	l.running = nil
 }
 
-// mayUseWriter reports whether a record in the memory of this client's writer is as good as one from
-// the nodes. A writer hears of no trim, and an idle one of no discard or deletion. So the metadata
-// must be recent, unless it cannot be read, as the nodes do not wait for it either.
+// mayUseWriter reports whether a record in the memory of this client's writer is as good as one
+// from the nodes. A writer hears of no trim, and an idle one of no discard or deletion. So the
+// metadata must be recent, unless it cannot be read, as the nodes do not wait for it either.
 func (r *Reader) mayUseWriter(ctx context.Context) (bool, error) {
 	if _, deleted := r.keepLease(); !deleted && r.knowsMetadata() {
 		return true, nil
