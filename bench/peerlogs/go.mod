@@ -9,8 +9,8 @@ replace (
 )
 
 require (
-	github.com/btrlog/btrlog v0.0.0-20270108211153-bb13625c819d
-	github.com/btrlog/btrlog/bench v0.0.0-20270108211153-bb13625c819d
+	github.com/btrlog/btrlog v0.0.0-20270109015051-c5e2d36c510b
+	github.com/btrlog/btrlog/bench v0.0.0-20270109015051-c5e2d36c510b
 	github.com/nats-io/nats-server/v2 v2.15.2
 	github.com/nats-io/nats.go v1.55.0
 	go.etcd.io/etcd/client/v3 v3.7.3

@@ -6,7 +6,7 @@ replace github.com/btrlog/btrlog => ../..
 
 require (
 	github.com/anishathalye/porcupine v1.3.1
-	github.com/btrlog/btrlog v0.0.0-20270108211153-bb13625c819d
+	github.com/btrlog/btrlog v0.0.0-20270109015051-c5e2d36c510b
 	golang.org/x/sys v0.47.0
 )
 
