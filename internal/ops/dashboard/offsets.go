@@ -12,9 +12,9 @@ type Offset struct{ lsn *uint64 }
 // Format prints the LSN, or "unknown".
 func (o Offset) Format(f fmt.State, _ rune) {
 	if o.lsn == nil {
-		fmt.Fprint(f, "unknown")
+		_, _ = fmt.Fprint(f, "unknown") // f is a buffer
 	} else {
-		fmt.Fprint(f, *o.lsn)
+		_, _ = fmt.Fprint(f, *o.lsn)
 	}
 }
 
