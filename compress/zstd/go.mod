@@ -5,6 +5,6 @@ go 1.25.0
 replace github.com/btrlog/btrlog => ../..
 
 require (
-	github.com/btrlog/btrlog v0.0.0-20270109015051-c5e2d36c510b
+	github.com/btrlog/btrlog v0.0.0-20270109023255-1214af0a9db2
 	github.com/klauspost/compress v1.20.4
 )
