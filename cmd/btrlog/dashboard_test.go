@@ -37,6 +37,7 @@ func TestEventsAndTopShowTheWholeCluster(t *testing.T) {
 	var info struct{ Opener string }
 	noError(t, json.Unmarshal([]byte(good(t, "", on("log", "info", "orders", "--json")...)), &info))
 	hasAll(t, good(t, "", on("top", "--log", "orders", "--json")...), `"`+info.Opener+`"`)
+	hasAll(t, good(t, "", on("top", "--log", "orders")...), "epoch 3, opened by "+info.Opener)
 	hasAll(t, follower.Stdout(), "; opened by "+info.Opener)
 	bad(t, run(t, "", on("top", "--log", "order")...), 1, `no log "order"`)
 	bad(t, run(t, "", on("top", "--sort", "size")...), 2, "risk, lag, rate")

@@ -84,6 +84,12 @@ func TestALogWhoseNodesAreAllDarkIsDownEverywhere(t *testing.T) {
 		return strings.Contains(out, "■ Node n1 does not answer. "+down) && strings.Contains(out, "Bring n1 back") &&
 			!strings.Contains(out, "the healer replaces")
 	})
+	for _, args := range [][]string{on("top"), on("top", "--log", "dark")} {
+		if out := good(t, "", args...); !regexp.MustCompile(`(?m)^archive +lag unknown;`).MatchString(out) ||
+			regexp.MustCompile(`(?m)^dark +0 B`).MatchString(out) {
+			t.Errorf("no node can tell what the log has not archived, but %v prints:\n%s", args, out)
+		}
+	}
 	bad(t, run(t, "", on("cluster", "status", "--check")...), 1, "accepts no appends", "unknown amount not archived")
 	wait.Until(t, wait.Patience, func() string {
 		res := run(t, "", on("doctor", "--timeout", "1m")...)

@@ -12,6 +12,7 @@ import (
 
 	"github.com/btrlog/btrlog/internal/cluster/events"
 	"github.com/btrlog/btrlog/internal/cluster/health"
+	"github.com/btrlog/btrlog/internal/cluster/protection"
 	"github.com/btrlog/btrlog/internal/ops/cost"
 )
 
@@ -159,7 +160,19 @@ func (c *collector) assemble(now time.Time, a *health.Assessment) *View {
 		v.Numbers.AppendsPerSecond = 0 // whatever the nodes store, nothing commits
 	}
 	v.present(a)
+	v.Numbers.LagUnknown = v.mayMissRecords()
 	return v
+}
+
+// mayMissRecords reports whether some committed records may be on no node that has answered.
+func (v *View) mayMissRecords() bool {
+	p := &v.Protection
+	if p.Logs > 0 && p.Data.Nodes == protection.Gone {
+		return true
+	}
+	// Without the store's list of logs, an assessment misses those whose nodes are all silent.
+	isVouchedFor := p.Known && !v.Health.FromNodes
+	return !isVouchedFor && slices.ContainsFunc(v.Nodes, func(n NodeView) bool { return !n.Answers })
 }
 
 // describe returns the state of a node. r is nil if the node does not answer.
@@ -244,6 +257,7 @@ func worstLogs(reports []*Report, a *health.Assessment) []LogRow {
 			rows[t.Log].Risk = Risk{cmp.Or(levels[t.Severity], Warning), t.Down, t.Why, t.AtRiskBytes}
 			if t.Down { // a ranking may be older than the assessment
 				rows[t.Log].Rate = 0
+				rows[t.Log].LagUnknown = rows[t.Log].Epoch == 0
 			}
 		}
 	}

@@ -89,6 +89,38 @@ func TestNoCountdownWithoutASpareNode(t *testing.T) {
 	}
 }
 
+func TestTheLagIsUnknownIfSilentNodesMayHideRecords(t *testing.T) {
+	for _, test := range []struct {
+		name    string
+		change  func(*health.Cluster, *health.Assessment) *health.Assessment
+		unknown bool
+	}{
+		{"no assessment", func(*health.Cluster, *health.Assessment) *health.Assessment { return nil }, true},
+		{"one that counts on the node", func(*health.Cluster, *health.Assessment) *health.Assessment {
+			return health.Assess(healthy())
+		}, true},
+		{"one without the store", func(_ *health.Cluster, a *health.Assessment) *health.Assessment {
+			a.FromNodes = true
+			return a
+		}, true},
+		{"a dark log", func(c *health.Cluster, _ *health.Assessment) *health.Assessment {
+			c.Logs[7].Data.Nodes = protection.Gone
+			return health.Assess(c)
+		}, true},
+		{"other copies", func(_ *health.Cluster, a *health.Assessment) *health.Assessment { return a }, false},
+	} {
+		c, cluster := three(), healthy()
+		c.peers["c"].err = errors.New("refused")
+		cluster.Nodes[2].Absent = "does not answer"
+		if n := c.assemble(epoch, test.change(cluster, health.Assess(cluster))).Numbers; n.LagUnknown != test.unknown {
+			t.Errorf("%s: %+v", test.name, n)
+		}
+	}
+	if three().assemble(epoch, nil).Numbers.LagUnknown {
+		t.Error("the lag is unknown although all nodes answer")
+	}
+}
+
 // healthy returns the nodes of three with 1,200 logs.
 func healthy() *health.Cluster {
 	c := &health.Cluster{Nodes: []health.Node{{Name: "a"}, {Name: "b"}, {Name: "c"}}}

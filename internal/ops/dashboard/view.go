@@ -69,6 +69,9 @@ type Numbers struct {
 	// UnarchivedBytes estimates the size of the records that are not archived, counting each once.
 	UnarchivedBytes uint64 `json:"unarchived_bytes"`
 	OldestMS        int64  `json:"oldest_unarchived_ms"`
+	// LagUnknown means that those two may be far too low, because they leave out the records that
+	// only silent nodes have.
+	LagUnknown bool `json:"lag_unknown,omitempty"`
 }
 
 // NodeView is one node.
@@ -141,7 +144,8 @@ type LogRow struct {
 	UnarchivedBytes uint64  `json:"unarchived_bytes"`
 	OldestMS        int64   `json:"oldest_unarchived_ms"`
 	Rate            float64 `json:"appends_per_second"`
-	Risk            Risk    `json:"risk,omitzero"` // zero if no finding is about the log
+	Risk            Risk    `json:"risk,omitzero"`         // zero if no finding is about the log
+	LagUnknown      bool    `json:"lag_unknown,omitempty"` // the log is down, and no node reports it
 }
 
 // Bill estimates the cost of requests and transfer since the nodes started. It leaves out machines,

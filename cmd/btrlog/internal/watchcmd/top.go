@@ -236,6 +236,10 @@ func (s *screen) figures() []string {
 	if p.Logs > 0 && p.Data.Nodes == protection.Gone {
 		risk = "unknown"
 	}
+	lag := fmt.Sprintf("%s behind, oldest record %s", cli.HumanBytes(int64(n.UnarchivedBytes)), oldest(n.OldestMS))
+	if n.LagUnknown {
+		lag = "lag unknown"
+	}
 	var stages []string
 	for i, q := range s.Latency.Stages {
 		if dashboard.Stage(i) >= dashboard.Shard {
@@ -250,8 +254,7 @@ func (s *screen) figures() []string {
 	return columns([][]string{
 		{"may fail", spare},
 		{"store", s.store()},
-		{"archive", fmt.Sprintf("%s behind, oldest record %s; at risk %s", cli.HumanBytes(int64(n.UnarchivedBytes)),
-			oldest(n.OldestMS), risk)},
+		{"archive", lag + "; at risk " + risk},
 		{"load", fmt.Sprintf("%.0f appends/s, %.1f refused/s", n.AppendsPerSecond, n.RefusedPerSecond)},
 		{"on a node", "p50/p99 " + quantiles(s.Latency.Stages[dashboard.Total]) +
 			"; a commit adds the writer's round trip"},
@@ -292,12 +295,12 @@ func (s *screen) logLines() []string {
 	}
 	rows := [][]string{{"LOG", "UNARCHIVED", "OLDEST", "APPENDS/S", "RISK"}}
 	for _, l := range s.Logs[:min(len(s.Logs), dashboard.WorstLogs)] {
-		risk := "-"
+		risk := cli.OrElse(s.Protection.Known, "-", "unknown")
 		if l.Risk.Level != "" {
 			risk = levelMarks[l.Risk.Level] + " " + l.Risk.Why
 		}
-		rows = append(rows, []string{l.Name, cli.HumanBytes(int64(l.UnarchivedBytes)), oldest(l.OldestMS),
-			fmt.Sprintf("%.0f", l.Rate), risk})
+		unarchived := cli.OrElse(l.LagUnknown, "unknown", cli.HumanBytes(int64(l.UnarchivedBytes)))
+		rows = append(rows, []string{l.Name, unarchived, oldest(l.OldestMS), fmt.Sprintf("%.0f", l.Rate), risk})
 	}
 	return columns(rows)
 }
@@ -321,6 +324,7 @@ func detailLines(d *dashboard.Detail) []string {
 	return append([]string{
 		fmt.Sprintf("log %s: trimmed through %d, archived %d, committed %d, tail %d", d.Name, max(d.TrimBefore, 1)-1,
 			d.Archived, d.Committed, d.Tail),
+		cli.OrElse(d.Epoch == 0, "never opened", fmt.Sprintf("epoch %d, opened by %s", d.Epoch, cli.OrDash(d.Opener))),
 		fmt.Sprintf("quorum %d of %d; epochs: %s", d.Quorum, d.Nodes, cli.OrDash(strings.Join(epochs, ", "))),
 	}, columns(rows)...)
 }

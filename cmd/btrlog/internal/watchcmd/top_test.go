@@ -31,3 +31,10 @@ func TestTopLabelsTheTimeOfANodeAsSuch(t *testing.T) {
 		t.Errorf("the screen is: %s", text)
 	}
 }
+
+func TestTopCallsNoLogSafeWithoutAnAssessment(t *testing.T) {
+	s := screen{View: &dashboard.View{Logs: []dashboard.LogRow{{Name: "orders"}}}}
+	if row := s.logLines()[1]; !strings.HasSuffix(row, " unknown") {
+		t.Errorf("the row is %q", row)
+	}
+}

@@ -239,7 +239,7 @@ function numbers() {
         : `${(total[0] / device[0]).toFixed(2)} × the floor, which is the device's write`),
     tile('Refused', n.measured ? rate(n.refused_per_second) : '–', 'per second',
       n.measured ? `the load is ${rate(n.appends_per_second)} appends per second` : 'measuring'),
-    dark ? tile('Archive lag', 'unknown', '', 'records may be on no node that answers')
+    n.lag_unknown ? tile('Archive lag', 'unknown', '', 'records may be on no node that answers')
       : tile('Archive lag', bytes(n.unarchived_bytes), '',
         n.oldest_unarchived_ms ? `the oldest record has waited ${age(n.oldest_unarchived_ms)}` : 'nothing waits'),
   ];
@@ -307,7 +307,7 @@ function logs() {
   }
   const protection = ({risk}) => risk ? state(live(risk.level), risk.why)
     : h('span.soft', null, view.protection.known && !trouble ? 'none' : 'unknown');
-  const unarchived = l => l.risk?.down && !l.epoch ? 'unknown' : bytes(l.unarchived_bytes); // no node reports it
+  const unarchived = l => l.lag_unknown ? 'unknown' : bytes(l.unarchived_bytes);
   return [
     table('The worst logs', ['Log', 'Risk', '>At risk', '>Not archived', '>Oldest', '>Appends/s', '>Epoch'],
       shownLogs.slice(0, choice.allLogs ? worstLogs : fewRows).map(l => [link(l.name), protection(l),
