@@ -4,7 +4,6 @@ import (
 	"bufio"
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"io"
 	"net/http"
@@ -170,13 +169,7 @@ func TestTheDashboardBlamesAnEmptiedStore(t *testing.T) {
 		cfg := testConfig(t, "a", store)
 		cfg.IdentityCheckEvery = time.Hour // only the dashboard can notice
 		n := startNode(t, cfg)
-		page, err := store.List(t.Context(), "", "", 0)
-		for _, o := range page.Objects {
-			err = errors.Join(err, store.Delete(t.Context(), o.Key))
-		}
-		if err != nil {
-			t.Fatal(err)
-		}
+		deleteBelow(t, store, "")
 		eventually(t, path+" names the cause", func() bool {
 			_, text := httpGet(t, n, path)
 			if strings.Contains(text, `"missing"`) || strings.Contains(text, "No log has been written") {

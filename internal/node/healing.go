@@ -120,6 +120,13 @@ func (h *healing) noteRegistry(all []meta.NodeRecord, began time.Time) {
 	h.registry, h.readAt = all, began
 }
 
+// records returns the latest records of all nodes. The caller must not change them.
+func (h *healing) records() []meta.NodeRecord {
+	h.lock()
+	defer h.mu.Unlock()
+	return h.registry
+}
+
 // lastRecord returns the latest readable record of a node.
 func (h *healing) lastRecord(id protocol.NodeID) (meta.NodeRecord, bool) {
 	h.lock()

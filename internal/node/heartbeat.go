@@ -5,7 +5,6 @@ import (
 	"context"
 	"encoding/json"
 	"io"
-	"log/slog"
 	"net/http"
 	"slices"
 	"strconv"
@@ -222,27 +221,21 @@ func (w *watcher) seek(inc protocol.Incarnation, now protocol.Time) {
 func (n *Node) readRegistry(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, registryEvery*n.cfg.PeerInterval+n.cfg.PeerTimeout)
 	defer cancel()
-	var all, nodes []meta.NodeRecord
-	var self meta.NodeRecord
 	began := time.Now()
-	for r, err := range n.catalog.Nodes(ctx) {
-		if meta.Unusable(err) {
-			// One damaged record must not hide the other nodes.
-			n.log.Repeat(slog.LevelWarn, string(r.Record.ID), "a node's record cannot be used", "error", err)
-			var known bool
-			if r.Record, known = n.healing.lastRecord(r.Record.ID); !known {
-				continue
-			}
-		} else if err != nil {
-			n.watcher.mu.Lock()
-			n.watcher.finder.LookupDone(n.now(), false)
-			n.watcher.mu.Unlock()
-			return err
-		}
-		if all = append(all, r.Record); r.Record.ID != n.cfg.ID {
-			nodes = append(nodes, r.Record)
+	all, err := n.listNodes(ctx)
+	if err != nil {
+		n.watcher.mu.Lock()
+		n.watcher.finder.LookupDone(n.now(), false)
+		n.watcher.mu.Unlock()
+		return err
+	}
+	var nodes []meta.NodeRecord
+	var self meta.NodeRecord
+	for _, r := range all {
+		if r.ID != n.cfg.ID {
+			nodes = append(nodes, r)
 		} else {
-			self = r.Record
+			self = r
 		}
 	}
 	if why := whyUseless(n.advertise, nodes); why != "" && !n.watcher.warnedOfAddress.Swap(true) {
@@ -255,6 +248,7 @@ func (n *Node) readRegistry(ctx context.Context) error {
 	defer n.watcher.mu.Unlock()
 	n.neighbours.digest = digest
 	n.neighbours.beside = beside
+	nodes = n.watcher.withUnrecorded(nodes)
 	n.watcher.finder.LookupDone(n.now(), !slices.EqualFunc(n.watcher.nodes, nodes, sameButRenewed))
 	n.watcher.nodes, n.watcher.self = nodes, self
 	n.setZonePeers(nodes)

@@ -391,12 +391,14 @@ func (rep *Reporter) surveyAnyhow(ctx context.Context, v *Snapshot) (*survey.Sur
 	if fault.Fault != health.StoreLost && fault.Fault != health.StoreDown {
 		s, err := survey.Take(ctx, cfg)
 		var lost error
-		if err == nil && len(s.Nodes) == 0 { // an emptied store must not look like a cluster without logs
+		if err == nil && !v.isAmong(s.Nodes) { // an emptied store must not look like a cluster without logs
 			lost = rep.cfg.ConfirmStore(ctx)
 		}
 		switch {
 		case lost != nil:
 			fault = health.Store{Fault: health.StoreLost, Why: lost.Error()}
+		case err == nil && len(s.Nodes) == 0:
+			fault = health.Store{Fault: health.StoreDamaged, Why: "its listing of nodes/ is empty"}
 		case err == nil:
 			rep.host.SawNodes(len(s.Nodes))
 			return s, nil
@@ -416,6 +418,11 @@ func (rep *Reporter) surveyAnyhow(ctx context.Context, v *Snapshot) (*survey.Sur
 	}
 	slices.SortFunc(nodes, func(a, b meta.NodeRecord) int { return cmp.Compare(a.ID, b.ID) })
 	return survey.FromNodes(ctx, cfg, nodes, fault)
+}
+
+// isAmong reports whether a listing has this node. If not, it may be that of another cluster.
+func (v *Snapshot) isAmong(nodes []meta.NodeRecord) bool {
+	return slices.ContainsFunc(nodes, func(r meta.NodeRecord) bool { return r.Incarnation == v.Incarnation })
 }
 
 // askLiving is like askAll, but does not wait for the nodes that ignore heartbeats.

@@ -152,6 +152,9 @@ func (b *board) readNodes() {
 		}
 		records = append(records, r.Record)
 	}
+	if !b.rep.host.Snapshot(Vitals).isAmong(records) {
+		records = nil
+	}
 	b.rep.host.SawNodes(len(records))
 	b.mu.Lock()
 	defer b.mu.Unlock()
