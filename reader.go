@@ -45,6 +45,10 @@ func recordOf(r read.Record) Record {
 
 // OpenReader opens a log for reading. It can fail with [ErrNotFound], [ErrUnavailable] or
 // [ErrClosed]. Opening needs no encryption keys, but Read, Scan and Follow check [Config.Keys].
+//
+// A reader that directly follows this client's [Client.OpenWriter], before any append, begins with
+// the metadata that the takeover has written. It sees what another client has trimmed or changed
+// since then within a second. The end of the log is never outdated.
 func (c *Client) OpenReader(ctx context.Context, name string) (*Reader, error) {
 	ctx = retry.HideCause(ctx)
 	c, err := c.Home(ctx, name)

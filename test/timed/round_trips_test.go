@@ -1,6 +1,7 @@
 package timed_test
 
 import (
+	"iter"
 	"testing"
 
 	"github.com/btrlog/btrlog"
@@ -49,7 +50,7 @@ func TestAStartTakesFewSerialRequests(t *testing.T) {
 }
 
 func TestARestartTakesFewSerialRequests(t *testing.T) {
-	for what, most := range map[string]int{"recent": 7, "archived": 11} {
+	for what, most := range map[string]int{"recent": 5, "archived": 8} {
 		t.Run(what, func(t *testing.T) {
 			cluster.Simulate(t, func(t *testing.T) {
 				fill, records := recentLog, 1000 // the nodes keep a window of records after a takeover
@@ -61,11 +62,10 @@ func TestARestartTakesFewSerialRequests(t *testing.T) {
 				store.WantSerial(t, "the way to the first record", most, func() {
 					client := l.Client(func(cfg *btrlog.Config) { cfg.Store = store })
 					l.Writer(client, "wal")
-					for record, err := range l.Reader(client, "wal").Scan(t.Context(), 0, 0) {
-						if err != nil || !l.is(1, record.Data) {
-							t.Errorf("the first record has %.40q, %v", record.Data, err)
-						}
-						break
+					next, stop := iter.Pull2(l.Reader(client, "wal").Scan(t.Context(), 0, 0))
+					t.Cleanup(stop)
+					if record, err, _ := next(); err != nil || !l.is(1, record.Data) {
+						t.Errorf("the first record has %.40q, %v", record.Data, err)
 					}
 				})
 			})

@@ -94,6 +94,7 @@ type Conn struct {
 	orders  orders
 	rights  rights
 	auditor auditor
+	opening atomic.Pointer[Opening]
 
 	crowdsAccepted atomic.Pointer[time.Time] // when a node last did; see crowding.go
 	setUpFoundSafe atomic.Pointer[time.Time] // see hazards.go

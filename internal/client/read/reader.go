@@ -72,6 +72,8 @@ type Reader struct {
 	awaited atomic.Pointer[time.Time]
 	vouched atomic.Pointer[voucher] // the last verdict that a copy is in order, or nil
 
+	opening atomic.Pointer[conn.Opening] // see replay
+
 	metadata *meta.LogRecord // the metadata that merge uses; guarded by mu, and never modified
 }
 
@@ -109,7 +111,10 @@ func Open(ctx context.Context, c *conn.Conn, name string) (*Reader, error) {
 	}
 	ctx, done := c.StepsContext(ctx, op, name)
 	defer done()
-	r, err := Load(ctx, c, name)
+	r, err := afterOpening(ctx, c, name)
+	if r == nil && err == nil {
+		r, err = Load(ctx, c, name)
+	}
 	if err != nil {
 		return nil, c.Finish(op, name, err)
 	}

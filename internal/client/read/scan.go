@@ -71,6 +71,14 @@ func (r *Reader) Scan(ctx context.Context, from, to protocol.LSN, lag Lag) iter.
 // ScanStored implements btrlog.Reader.ScanStored.
 func (r *Reader) ScanStored(ctx context.Context, from, to protocol.LSN, lag Lag) iter.Seq2[Record, error] {
 	return r.stream(ctx, func(ctx context.Context, out *sink) error {
+		from := from // the sequence may run again
+		if to == 0 {
+			next, complete, err := r.replay(ctx, from, out)
+			if complete || err != nil {
+				return err
+			}
+			from = next
+		}
 		all, err := r.bounds(ctx, from, to, lag)
 		if err != nil {
 			return err

@@ -38,6 +38,7 @@ func Open(ctx context.Context, c *open.Client, name string, o open.Options) (*Wr
 		return nil, c.Finish(op, name, err)
 	}
 	c.Takeover.EndReplace(w.id, o.Replace)
+	c.NoteOpening(res.Metadata)
 	attachProbe(ctx, w)
 	return w, nil
 }

@@ -98,6 +98,13 @@ func (w *Writer) Cached(x protocol.LSN, dst []byte) ([]byte, bool) {
 	return out, err == nil // the ordinary read reports a key that was removed
 }
 
+// IsUnused implements conn.Opener.
+func (w *Writer) IsUnused(since protocol.HistoryEntry) bool {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.err == nil && w.owner.Epoch == since.Epoch && w.machine.Next() == since.Start
+}
+
 // decryptCached decrypts record lsn, which the writer has copied to buf[at:]. The plain text takes
 // its place.
 func (w *Writer) decryptCached(lsn protocol.LSN, pos protocol.Position, buf []byte, at int) ([]byte, error) {

@@ -22,8 +22,9 @@ type writerHandler struct{ *Writer }
 
 // The lower packages find a log's writer among the transport's handlers, by these interfaces.
 var (
-	_ conn.Mover = writerHandler{}
-	_ read.Cache = writerHandler{}
+	_ conn.Mover  = writerHandler{}
+	_ conn.Opener = writerHandler{}
+	_ read.Cache  = writerHandler{}
 )
 
 func (w writerHandler) OnAck(now protocol.Time, h wire.Header, a *protocol.Ack) {
