@@ -167,6 +167,11 @@ func (f *fetching) readAll(ctx context.Context) {
 			due = append(due, p)
 		}
 	}
+	if len(due) > 1 {
+		for _, p := range due {
+			p.partition.Expect(p.next, f.endOf(p), min(p.room, f.limit))
+		}
+	}
 	// Partitions go one by one until the reply has a batch, because only that one may exceed the
 	// limits. Clients rotate their partitions, so each gets to be first.
 	for len(due) > 0 && f.bytes == 0 {

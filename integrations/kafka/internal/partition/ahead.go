@@ -10,9 +10,8 @@ import (
 )
 
 // A consumer that lags reads from the nodes or the object store, and would wait for them in every
-// fetch. So if a fetch continues where an earlier one has stopped, the partition reads the batches
-// of the next fetches in the background. Committed batches never change, so what is kept cannot
-// become wrong.
+// fetch. So the partition reads the batches of its next fetches in the background. Committed
+// batches never change, so what is kept cannot become wrong.
 
 const (
 	// aheadFrom is the size of the smallest fetch that reads ahead. A consumer that wants less
@@ -20,6 +19,8 @@ const (
 	aheadFrom = 256 << 10
 	// aheadFor is how long batches wait for their consumer's next fetch.
 	aheadFor = 30 * time.Second
+	// firstPieces limits the load for a consumer's first fetch, which may be its only one.
+	firstPieces = 4
 )
 
 // ahead holds the batches for one consumer's next fetches. A fetch owns it while it is not in the
@@ -27,6 +28,7 @@ const (
 type ahead struct {
 	partition *Partition
 	offset    int64 // of the next fetch
+	isFirst   bool  // that fetch continues no earlier one
 	expiry    *time.Timer
 	ctx       context.Context // of the loads
 	cancel    context.CancelFunc
@@ -55,15 +57,37 @@ func (p *Partition) aheadAt(offset, about int64) *ahead {
 		return a
 	}
 
-	_, at, _ := p.locate(offset)
-	continues := at.lsn != 0 && !at.isCached()
-	if !continues || about < aheadFrom || about > mostLoadBytes/2 {
+	object, at, _ := p.locate(offset)
+	if object != "" || at.isCached() || about < aheadFrom || about > mostPieceBytes {
 		return nil
 	}
-	a := &ahead{partition: p, offset: offset, loaded: offset, news: make(chan struct{}, 1)}
+	isFirst := at.lsn == 0
+	if isFirst && (p.isSuspect() || p.bytesFrom(offset) < aheadFrom) {
+		return nil
+	}
+	a := &ahead{partition: p, offset: offset, loaded: offset, isFirst: isFirst, news: make(chan struct{}, 1)}
 	a.ctx, a.cancel = context.WithCancel(context.Background())
 	p.AheadMemory.join()
 	return a
+}
+
+// bytesFrom returns about how much the log has from an offset on.
+func (p *Partition) bytesFrom(offset int64) int64 {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return size(after(p.state.Spans, offset))
+}
+
+// Expect begins to load what a fetch is about to read, so that its partitions do not wait for the
+// object store one after the other.
+func (p *Partition) Expect(offset, end, about int64) {
+	if offset < p.Start() || offset >= end {
+		return
+	}
+	if a := p.aheadAt(offset, about); a != nil {
+		a.load(end, about)
+		a.keepOrDrop()
+	}
 }
 
 // serve returns as many batches as the fetch takes, and keeps the others. It returns false if it
@@ -100,15 +124,24 @@ func (a *ahead) serve(ctx context.Context, end, about int64, take func(bytes int
 		}
 	}
 
-	if ok {
+	if !ok {
+		a.drop()
+		return nil, false
+	}
+	if !a.isFirst {
 		a.load(end, about)
 	}
-	if batches, loading := a.first(); ok && (batches != nil || loading) {
+	a.isFirst = a.isFirst && out == nil
+	a.keepOrDrop()
+	return out, true
+}
+
+func (a *ahead) keepOrDrop() {
+	if batches, loading := a.first(); batches != nil || loading {
 		a.partition.keepAhead(a)
 	} else {
 		a.drop()
 	}
-	return out, ok
 }
 
 func (a *ahead) first() (batches []byte, loading bool) {
@@ -146,11 +179,15 @@ func (a *ahead) drop() {
 func (a *ahead) load(end, about int64) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if a.loading || a.loaded >= end {
+	if a.loading || a.loaded >= end || a.isFirst && len(a.pieces) > 0 {
 		return
 	}
-	pieceBytes := min(max(about, aheadFrom), mostLoadBytes/2) // a full reply leaves its last partitions less
-	room := a.partition.AheadMemory.reserve(a.charged, pieceBytes)
+	pieceBytes := min(max(about, aheadFrom), mostPieceBytes) // a full reply leaves its last partitions less
+	most := int64(mostLoadBytes)
+	if a.isFirst {
+		most = min(most, firstPieces*pieceBytes)
+	}
+	room := a.partition.AheadMemory.reserve(a.charged, pieceBytes, most)
 	if room == 0 {
 		return
 	}

@@ -5,7 +5,9 @@ import "sync"
 const (
 	aheadBudget = 128 << 20
 	// mostLoadBytes is how much is read at once for one consumer. It keeps the object store busy.
-	mostLoadBytes = 16 << 20
+	mostLoadBytes = 32 << 20
+	// mostPieceBytes is the size of the largest fetch that reads ahead.
+	mostPieceBytes = 8 << 20
 )
 
 // AheadMemory bounds what the partitions of one gateway read ahead, and shares that evenly among
@@ -37,10 +39,10 @@ func (m *AheadMemory) add(bytes int64) {
 // reserve returns the room for the next load of a consumer that has some bytes waiting. That is
 // zero, or else at least one piece. A consumer's share has room for two loads, so that it can use
 // one while the other is under way.
-func (m *AheadMemory) reserve(waiting, pieceBytes int64) int64 {
+func (m *AheadMemory) reserve(waiting, pieceBytes, most int64) int64 {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	load := max(min(aheadBudget/m.consumers/2, mostLoadBytes), pieceBytes)
+	load := max(min(aheadBudget/m.consumers/2, most), pieceBytes)
 	room := min(load, aheadBudget-m.used)
 	if waiting > load || room < pieceBytes {
 		return 0

@@ -12,7 +12,7 @@ func TestLaggingConsumersShareOneBudget(t *testing.T) {
 		waiting := make([]int64, consumers)
 		for range 5 {
 			for i := range waiting {
-				waiting[i] += memory.reserve(waiting[i], piece)
+				waiting[i] += memory.reserve(waiting[i], piece, mostLoadBytes)
 			}
 		}
 		if memory.used != want || consumers == 32 && waiting[31] != waiting[0] {

@@ -31,6 +31,8 @@ const maxHints = 64
 // would otherwise wait for each timeout of the object store.
 const suspectMillis = 60_000
 
+func (p *Partition) isSuspect() bool { return time.Now().UnixMilli()-p.failed.Load() < suspectMillis }
+
 // place says that a scan from an LSN on finds the batch with an offset first.
 type place struct {
 	offset  int64
@@ -214,7 +216,7 @@ func (p *Partition) Read(ctx context.Context, offset, about int64, take func(byt
 
 // read returns no batch from the offset end on.
 func (p *Partition) read(ctx context.Context, offset, end, about int64, take func(int) bool) (out []byte, err error) {
-	suspect := time.Now().UnixMilli()-p.failed.Load() < suspectMillis
+	suspect := p.isSuspect()
 	if suspect {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, time.Second)
