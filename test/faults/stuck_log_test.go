@@ -30,12 +30,24 @@ func TestLogThatCannotCommitLeavesTheBudgetToItsNeighbour(t *testing.T) {
 	}
 	d.awaitProblem(report.DiskHung, d.b)
 
-	// The sound disk pauses during each attempt, so only the log's room decides how much it takes.
 	wait.For(t, "the sound disk's log gets more than half of the budget", func() bool {
+		cluster.Fill(t, sound, 1) // shows the client that only one shard of n1 has stopped
+
+		// The sound disk pauses, so only the log's room decides how much it takes.
 		thaw := fs.hang(t, d.a)
 		records := fillWindow(sound, record)
 		thaw()
 		cluster.Must(t, sound.Sync(cluster.Patient(t), sound.Info().Next-1))
-		return records > 128
+		if records > 128 {
+			return true
+		}
+
+		// On a busy machine, that commit was slow and has lowered the budget. Quick ones restore it.
+		for range 256 {
+			lsn, err := sound.Append(cluster.Patient(t), record)
+			cluster.Must(t, err)
+			cluster.Must(t, sound.Sync(cluster.Patient(t), lsn))
+		}
+		return false
 	})
 }
