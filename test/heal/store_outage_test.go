@@ -79,10 +79,13 @@ func (o *outage) end() {
 func moveInto(t *testing.T, o *outage, w *btrlog.Writer, writes int64) {
 	o.writes.Store(writes)
 	order := wire.Order{Log: o.log, Epoch: protocol.Epoch(w.Info().Epoch), Nodes: []string{"n2", "n3", "n4"}, Qw: 2}
-	if !cluster.Inner(o.client).Obey(order) {
-		t.Fatal("the writer does not claim the order")
-	}
-	wait.For(t, "the move meets the outage", o.began.Load)
+	// Like the healer, repeat the order. The writer drops it if the nodes answer its roll call late.
+	wait.For(t, "the move meets the outage", func() bool {
+		if !o.began.Load() && !cluster.Inner(o.client).Obey(order) {
+			t.Fatal("the writer does not claim the order")
+		}
+		return o.began.Load()
+	})
 }
 
 // goesOn checks that the writer commits again, and that the log is whole.
