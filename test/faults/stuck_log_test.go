@@ -42,7 +42,7 @@ func TestLogThatCannotCommitLeavesTheBudgetToItsNeighbour(t *testing.T) {
 			return true
 		}
 
-		// On a busy machine, that commit was slow and has lowered the budget. Quick ones restore it.
+		// On a busy machine, that commit has lowered the budget. Quick ones restore it.
 		for range 256 {
 			lsn, err := sound.Append(cluster.Patient(t), record)
 			cluster.Must(t, err)

@@ -79,7 +79,7 @@ func (o *outage) end() {
 func moveInto(t *testing.T, o *outage, w *btrlog.Writer, writes int64) {
 	o.writes.Store(writes)
 	order := wire.Order{Log: o.log, Epoch: protocol.Epoch(w.Info().Epoch), Nodes: []string{"n2", "n3", "n4"}, Qw: 2}
-	// Like the healer, repeat the order. The writer drops it if the nodes answer its roll call late.
+	// Like the healer, repeat the order. The writer drops it if the nodes miss its roll call.
 	wait.For(t, "the move meets the outage", func() bool {
 		if !o.began.Load() && !cluster.Inner(o.client).Obey(order) {
 			t.Fatal("the writer does not claim the order")
