@@ -29,6 +29,13 @@ func readFile(t *testing.T, path string) []byte {
 // changes nothing, and the log lives on the other nodes.
 func TestDamagedNode(t *testing.T) {
 	t.Parallel()
+	t.Run("after a crash", func(t *testing.T) { damagedNode(t, syscall.SIGKILL) })
+	// A stop writes a snapshot of the index, so the store's recovery does not read the record.
+	t.Run("after a stop", func(t *testing.T) { damagedNode(t, syscall.SIGTERM) })
+}
+
+func damagedNode(t *testing.T, end syscall.Signal) {
+	t.Parallel()
 	dir, store := t.TempDir(), storeURL(t)
 	procs := make([]*background, 3)
 	for i := range procs {
@@ -74,7 +81,7 @@ func TestDamagedNode(t *testing.T) {
 		wait.For(t, "the first node has "+line, func() bool { return has(line) })
 	}
 	w.end(syscall.SIGKILL)
-	procs[0].end(syscall.SIGKILL)
+	procs[0].end(end)
 
 	identity := filepath.Join(mine, "node.json")
 	whole := readFile(t, segment)

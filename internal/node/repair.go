@@ -130,6 +130,10 @@ func (n *Node) logLosses() {
 			n.cfg.Logger.Warn("damaged disk: lost data is repaired from the other nodes", "shard", i,
 				"loss", l.String())
 		}
+		if err := t.core.Corruption(); err != nil {
+			n.cfg.Logger.Warn("damaged disk: unreadable records are repaired from the other nodes", "shard", i,
+				"first", err)
+		}
 		if more := len(losses) - maxLossLines; more > 0 {
 			n.cfg.Logger.Warn("damaged disk: more losses", "shard", i, "number", more)
 		}

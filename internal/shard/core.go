@@ -77,6 +77,8 @@ type Core struct {
 	trims       map[lst.StreamID]uint64 // new trim points
 	activations int                     // number of activations that drain has seen
 	voided      bool                    // an activation may have voided records of this batch
+
+	corruption error // see Corruption
 }
 
 // Stats holds a shard's counters since Open.

@@ -126,6 +126,10 @@ func (c *Core) restoreDamaged(inc protocol.Incarnation, now protocol.Time, repor
 	return err
 }
 
+// Corruption describes the first record that the shard has newly found unreadable while it restored
+// its logs, or is nil. The store's recovery sees only the writes after its last snapshot.
+func (c *Core) Corruption() error { return c.corruption }
+
 // recordCut notes in every log's state value that the store has cut off its last writes (D7). The
 // note only delays an open, so a full store keeps it in memory and saves its reserve for promises.
 func (c *Core) recordCut() error {

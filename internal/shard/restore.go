@@ -62,6 +62,9 @@ func (c *Core) restore(inc protocol.Incarnation, now protocol.Time, losses []lst
 		if u.to != 0 {
 			c.unread = append(c.unread, u)
 		}
+		if c.corruption == nil {
+			c.corruption = d.cause
+		}
 	}
 	d.reportTo(m)
 	// The listings above silently skip damaged parts of the index. If that happened, the shard must
@@ -235,7 +238,7 @@ func restoreStream(v lst.View, m *protocol.Shard, id lst.StreamID, now protocol.
 				at = e.To
 			case errors.As(err, &bad):
 				if m.Misses(log, label, protocol.LSN(at)) {
-					d.add(label, protocol.LSN(at))
+					d.add(label, protocol.LSN(at), bad)
 				}
 				u.add(protocol.LSN(at))
 				at++
@@ -259,17 +262,21 @@ type damageList struct {
 	known  []protocol.Range
 	before protocol.Epoch
 	lsns   []protocol.LSN
+	cause  error // of the first of lsns
 }
 
 // add notes an unreadable copy, unless the damage is already known. If the copy is newer than the
 // known damage, the record was stored again and then lost again, so this is a new loss. The state
 // machine must learn of it. Otherwise activating the newer copy's epoch would clear the old damage,
 // and the node would report an acknowledged record as absent (D3).
-func (d *damageList) add(label protocol.Epoch, lsn protocol.LSN) {
+func (d *damageList) add(label protocol.Epoch, lsn protocol.LSN, cause error) {
 	known := label <= d.before &&
 		slices.ContainsFunc(d.known, func(r protocol.Range) bool { return r.From <= lsn && lsn <= r.To })
 	if lsn > d.above && !known {
 		d.lsns = append(d.lsns, lsn)
+		if d.cause == nil {
+			d.cause = cause
+		}
 	}
 }
 

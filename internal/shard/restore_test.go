@@ -328,10 +328,10 @@ func TestDamageListJoinsWhatIsTooMuch(t *testing.T) {
 	m.Step(1, 1, newWriter(testLog).open(1), &out)
 	d := damageList{log: testLog, above: 10}
 	for lsn := protocol.LSN(3 * maxDamage); lsn > 0; lsn -= 3 {
-		d.add(1, lsn)
+		d.add(1, lsn, nil)
 	}
 	for lsn := protocol.LSN(1 << 40); lsn < 1<<40+100; lsn++ {
-		d.add(1, lsn)
+		d.add(1, lsn, nil)
 	}
 	d.reportTo(m)
 	st, _ := m.Log(testLog)
