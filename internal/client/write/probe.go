@@ -3,6 +3,9 @@ package write
 import (
 	"cmp"
 	"context"
+	"maps"
+	"slices"
+	"sync"
 	"time"
 
 	"github.com/btrlog/btrlog/internal/network/transport"
@@ -14,6 +17,9 @@ import (
 type Probe struct {
 	w       *Writer
 	sources map[protocol.Member]*transport.Source
+
+	mu       sync.Mutex // requests may outlast Measure
+	shortest map[protocol.Member]time.Duration
 }
 
 type probeKey struct{}
@@ -21,7 +27,7 @@ type probeKey struct{}
 // WithProbe returns a context for one open, and a Probe that works once that has succeeded. The
 // probe travels in the context, so that no public type names it.
 func WithProbe(ctx context.Context) (context.Context, *Probe) {
-	p := new(Probe)
+	p := &Probe{shortest: map[protocol.Member]time.Duration{}}
 	return context.WithValue(ctx, probeKey{}, p), p
 }
 
@@ -38,6 +44,9 @@ type RoundTrips struct {
 	Direct time.Duration
 	// Shard and Host go by HTTP, which is slower. Only Shard waits for the shards.
 	Shard, Host time.Duration
+	// Best is what Direct would be if each node answered as quickly as it ever has. It has next to
+	// no waits for a CPU, from which a whole quorum is seldom free at once.
+	Best time.Duration
 }
 
 // probeTimeout is the time after which a request counts as lost.
@@ -50,7 +59,14 @@ func (p *Probe) Measure(ctx context.Context) (_ RoundTrips, answered bool) {
 	poll := p.w.promisePoll()
 	sources := p.sourcesOf(poll.members)
 	// A heartbeat would take the same way, but its ack does not say which one it answers.
-	readState := func(m protocol.Member) bool { return sources[m].Read(ctx, 0, probeTimeout) != nil }
+	readState := func(m protocol.Member) bool {
+		sent := time.Now()
+		if sources[m].Read(ctx, 0, probeTimeout) == nil {
+			return false
+		}
+		p.note(m, time.Since(sent))
+		return true
+	}
 
 	began := time.Now()
 	answered = poll.quorumAgrees(ctx, readState)
@@ -58,7 +74,28 @@ func (p *Probe) Measure(ctx context.Context) (_ RoundTrips, answered bool) {
 	answered = answered && poll.stillPromised(ctx)
 	afterShard := time.Now()
 	answered = answered && poll.quorumAgrees(ctx, p.askHost)
-	return RoundTrips{afterDirect.Sub(began), afterShard.Sub(afterDirect), time.Since(afterShard)}, answered
+	return RoundTrips{
+		Direct: afterDirect.Sub(began), Shard: afterShard.Sub(afterDirect), Host: time.Since(afterShard),
+		Best: p.best(poll.quorum),
+	}, answered
+}
+
+func (p *Probe) note(m protocol.Member, took time.Duration) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if old, known := p.shortest[m]; !known || took < old {
+		p.shortest[m] = took
+	}
+}
+
+// best returns zero until a quorum has answered.
+func (p *Probe) best(quorum int) time.Duration {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if quorum < 1 || len(p.shortest) < quorum {
+		return 0
+	}
+	return slices.Sorted(maps.Values(p.shortest))[quorum-1]
 }
 
 // sourcesOf keeps the sources, which learn the port of the log's shard. It changes no map that it

@@ -91,7 +91,10 @@ func (r *report) rows() [][]string {
 
 func micros(us float64) string { return cli.Micros(int64(math.Ceil(us))) }
 
-var causeWords = map[cause]string{causeNetwork: "the network", causeDisk: "the disks", causeSize: "the record's size"}
+var causeWords = map[cause]string{
+	causeNetwork: "the network", causeDisk: "the disks", causeSize: "the record's size",
+	causeWaiting: "busy CPUs or an uneven network",
+}
 
 func (r *report) explainLone() string {
 	s := r.Lone.Split
@@ -104,8 +107,11 @@ func (r *report) explainLone() string {
 		share := fmt.Sprintf("%.0f%%", 100*us/r.Lone.P50)
 		rows = append(rows, []string{"  " + string(part), micros(us), share, meaning})
 	}
-	add(causeNetwork, s.Network, "the round trip to a write quorum")
-	add(causeDisk, s.Disk, "the write, and the nodes' own work")
+	add(causeNetwork, s.Network, "the round trip to a write quorum, at best")
+	add(causeDisk, s.Disk, cli.OrElse(s.Disk > 0, "the write, and the nodes' own work", "too little to measure"))
+	if s.Waiting > 0 {
+		add(causeWaiting, s.Waiting, "for a CPU here or on the nodes, or in the network's queues")
+	}
 	if r.RecordBytes > datagramBytes {
 		add(causeSize, s.Size, fmt.Sprintf("sending and writing more than %d bytes", smallBytes))
 	}
