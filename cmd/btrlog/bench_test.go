@@ -1,8 +1,11 @@
 package main_test
 
 import (
+	"bufio"
 	"context"
 	"encoding/json"
+	"os"
+	"regexp"
 	"slices"
 	"strings"
 	"syscall"
@@ -23,12 +26,33 @@ func benchCluster(t *testing.T) (c *cluster, logs func() string) {
 	return c, func() string { return good(t, "", "log", "list", "--json", "--store", c.Store) }
 }
 
+var benchProgress = regexp.MustCompile(`(?m)^(creating|measuring|deleting|if this command) .*\n`)
+
+func withoutProgress(res result) result {
+	res.err = benchProgress.ReplaceAllString(res.err, "")
+	return res
+}
+
+// benchOutput demands success, and nothing but progress on standard error.
+func benchOutput(t *testing.T, res result) string {
+	t.Helper()
+	if res.code != 0 || withoutProgress(res).err != "" {
+		t.Fatalf("%+v", res)
+	}
+	return res.out
+}
+
+func goodBench(t *testing.T, args ...string) string {
+	t.Helper()
+	return benchOutput(t, run(t, "", args...))
+}
+
 func TestBenchReportsAndLeavesNothing(t *testing.T) {
 	t.Parallel()
 	c, logs := benchCluster(t)
 	before := logs()
 
-	text := good(t, "", append(strings.Fields(briefBench), "--nodes", c.nodes(), "--size", "8KiB")...)
+	text := goodBench(t, append(strings.Fields(briefBench), "--nodes", c.nodes(), "--size", "8KiB")...)
 	hasAll(t, text, "records of 8 KiB", "lone commit", "under load", "top rate", "P99.9", "network", "disk", "size")
 
 	type latency struct {
@@ -47,7 +71,7 @@ func TestBenchReportsAndLeavesNothing(t *testing.T) {
 			Bytes   float64 `json:"bytes_per_s"`
 		}
 	}
-	text = good(t, "", append(strings.Fields(briefBench), "--store", c.Store, "--json")...)
+	text = goodBench(t, append(strings.Fields(briefBench), "--store", c.Store, "--json")...)
 	noError(t, json.Unmarshal([]byte(text), &r))
 	if r.Logs != 2 || r.Lone.P50 <= 0 || r.Lone.P99 < r.Lone.P50 || r.Load.P50 <= 0 || r.Load.Completed == 0 ||
 		r.Load.Completed > r.Load.Offered || r.Top.Appends <= 0 || r.Top.Bytes != 128*r.Top.Appends {
@@ -61,7 +85,8 @@ func TestBenchReportsAndLeavesNothing(t *testing.T) {
 		"--prefix a/b":    "name",
 		"--survive moon":  "moon",
 	} {
-		bad(t, run(t, "", append(strings.Fields(briefBench+" "+flags), "--store", c.Store)...), 2, want)
+		res := run(t, "", append(strings.Fields(briefBench+" "+flags), "--store", c.Store)...)
+		bad(t, withoutProgress(res), 2, want)
 	}
 	if after := logs(); after != before {
 		t.Errorf("the logs were\n%sand are now\n%s", before, after)
@@ -117,8 +142,10 @@ func TestBenchAfterAFailureLeavesOnlyWhatTheGateKeeps(t *testing.T) {
 	good(t, "", "log", "protect", "--store", c.Store, own[0].Name)
 	good(t, "", "log", "delete", "--yes", "--store", c.Store, own[1].Name)
 
-	awaitFailure(t, p.wait(), screen, "'btrlog log list --prefix "+strings.TrimSuffix(own[0].Name, "1")+"'")
-	hasAll(t, screen.String(), "measuring under load", own[1].Name, "1 log may be left")
+	awaitFailure(t, p.wait(), screen, "1 log may be left")
+	advice := "'btrlog log list --prefix " + strings.TrimSuffix(own[0].Name, "1") + "'"
+	wait.For(t, "the advice to be repeated", func() bool { return strings.Count(screen.String(), advice) == 2 })
+	hasAll(t, screen.String(), "measuring under load", own[1].Name)
 	if left := list(); !slices.Equal(left, own[:1]) {
 		t.Errorf("the logs %v are left of %v", left, own)
 	}
@@ -130,10 +157,11 @@ func TestBenchWithLimitedCredentials(t *testing.T) {
 	const all = "append,create,delete"
 	c.good("cert", "issue", "--client", "app", "--prefix", "app-", "--ops", all)
 	app := c.path("clients/app")
-	hasAll(t, c.do(app, briefBench), "top rate", "the round trip to a write quorum")
-	hasAll(t, c.do(c.token("acme", "--tenant", "acme", "--ops", all), briefBench+" --only lone"), "lone commit")
+	hasAll(t, benchOutput(t, c.try(app, briefBench)), "top rate", "the round trip to a write quorum")
+	tenant := c.token("acme", "--tenant", "acme", "--ops", all)
+	hasAll(t, benchOutput(t, c.try(tenant, briefBench+" --only lone")), "lone commit")
 	direct := append(strings.Fields(briefBench), "--only", "lone", "--store", c.store, "--credentials")
-	hasAll(t, good(t, "", append(direct, app, "--prefix", "app-x.")...), "lone commit")
+	hasAll(t, goodBench(t, append(direct, app, "--prefix", "app-x.")...), "lone commit")
 
 	keeper := c.token("keeper", "--ops", "append,create")
 	bad(t, c.try(keeper, briefBench), 1, "delete")
@@ -142,5 +170,58 @@ func TestBenchWithLimitedCredentials(t *testing.T) {
 	bad(t, run(t, "", append(direct, app, "--prefix", "other-")...), 1, "nothing was measured")
 	if left := c.do(c.admin, "log list --json"); left != "" {
 		t.Errorf("these logs are left: %s", left)
+	}
+}
+
+func TestBenchDeletesItsLogsAfterAHangup(t *testing.T) {
+	t.Parallel()
+	c, logs := benchCluster(t)
+	before := logs()
+	p, screen := startBench(t, "under load", "--nodes", c.nodes(), "--only", "load", "--rate", "10")
+	awaitFailure(t, p.end(syscall.SIGHUP), screen, "btrlog: interrupted")
+	if after := logs(); after != before {
+		t.Errorf("the logs were\n%sand are now\n%s", before, after)
+	}
+}
+
+func TestAKilledBenchHasNamedItsLogs(t *testing.T) {
+	t.Parallel()
+	c, _ := benchCluster(t)
+	p, screen := startBench(t, "under load", "--nodes", c.nodes(), "--only", "load", "--rate", "10")
+	p.end(syscall.SIGKILL)
+	advice := regexp.MustCompile(`'btrlog log list --prefix (\S+)'.*'btrlog log delete'`)
+	said := advice.FindStringSubmatch(screen.String())
+	if said == nil {
+		t.Fatalf("the screen is %q", screen)
+	}
+	left := good(t, "", "log", "list", "--json", "--store", c.Store, "--prefix", said[1])
+	if strings.Count(left, "\n") != 3 {
+		t.Errorf("the prefix %s finds\n%s", said[1], left)
+	}
+}
+
+// The reader of the progress also leaves, which must not end the command before it has cleaned up.
+func TestAnInterruptedBenchPrintsItsFinishedParts(t *testing.T) {
+	t.Parallel()
+	c, logs := benchCluster(t)
+	before := logs()
+	progress, stderr, err := os.Pipe()
+	noError(t, err)
+	cmd := command(context.Background(), "bench", "--for", "2s", "--rate", "10", "--size", "1", "--nodes", c.nodes())
+	cmd.Stderr = stderr
+	p := mustStart(t, cmd)
+	noError(t, stderr.Close())
+	for lines := bufio.NewScanner(progress); !strings.HasPrefix(lines.Text(), "measuring under load"); {
+		if !lines.Scan() {
+			t.Fatal("no progress was shown")
+		}
+	}
+	noError(t, progress.Close())
+	res := p.end(syscall.SIGINT)
+	if !strings.Contains(res.out, "lone commit") || strings.Contains(res.out, "top rate") {
+		t.Errorf("%+v", res)
+	}
+	if after := logs(); after != before {
+		t.Errorf("the logs were\n%sand are now\n%s", before, after)
 	}
 }

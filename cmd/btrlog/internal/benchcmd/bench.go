@@ -2,6 +2,7 @@
 package benchcmd
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"time"
@@ -19,14 +20,14 @@ parts, and each lasts as long as --for:
   load  appends at --rate, at random times; latency counts from when an append was due
   top   appends as fast as the logs' windows allow; this slows the cluster's other logs
 
-The part lone also says how much of a commit is network. That is the round trip to a write
-quorum of a request that writes nothing. The rest counts as disk, and includes the nodes'
-own work and their writes for other logs. What a record above 1 KiB adds to a small one is
-shown apart, because both cause it.
+The part lone also says how much of a commit is network. That is the shortest round trip
+to a write quorum that writes nothing. What a commit adds counts as disk, including the
+nodes' own work and other logs' writes. The rest is waiting, for a CPU or in the network.
+What a record above 1 KiB adds is shown apart.
 
-The command creates logs of its own, of the kind bench, and deletes them at the end, also
-after a failure or Ctrl-C. If it is killed, delete them with 'btrlog log delete'. Your
-credentials must allow create, append and delete.`
+The command creates logs of the kind bench. Even after a failure, Ctrl-C or SIGHUP, it
+deletes them and prints the finished parts. Your credentials must allow create, append
+and delete.`
 
 // The parts of a benchmark.
 const (
@@ -120,12 +121,15 @@ func (o *options) run(ctx context.Context, cmd *cobra.Command, client *btrlog.Cl
 	}
 
 	// Nothing goes to standard output while the logs exist, because a closed pipe ends the process.
-	status := progress{cli.NewStatusLine(cmd.ErrOrStderr())}
+	ctx, release := cli.OutlastTerminal(ctx)
+	status := newProgress(cmd.ErrOrStderr())
+	cmd.PrintErrln("if this command is killed, " + logs.advice())
 	r, err := o.measure(ctx, logs, status)
 	err = cli.Interrupted(ctx, err)
 	left := status.during("deleting the logs", 0, func() error { return logs.remove(context.WithoutCancel(ctx)) })
-	if err == nil {
-		err = r.print(cmd.OutOrStdout(), o.json)
+	release()
+	if r.Lone != nil || r.Load != nil || r.Top != nil {
+		err = cmp.Or(err, r.print(cmd.OutOrStdout(), o.json))
 	}
 	if left != nil {
 		return logs.leftBehind(err, left)

@@ -148,6 +148,9 @@ func (s *scratchLogs) leftBehind(ofRun, ofRemove error) error {
 	if ofRun != nil {
 		text = cli.Message(ofRun) + "; " + text
 	}
-	advice := "'btrlog log list --prefix " + s.stem + "' shows what is left, and 'btrlog log delete' deletes it"
-	return cli.AsOutcome(cli.Hint(errors.New(text), advice))
+	return cli.AsOutcome(cli.Hint(errors.New(text), s.advice()))
+}
+
+func (s *scratchLogs) advice() string {
+	return "'btrlog log list --prefix " + s.stem + "' shows what is left, and 'btrlog log delete' deletes it"
 }

@@ -1,6 +1,7 @@
 package benchcmd
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -14,13 +15,13 @@ import (
 func (o *options) warmup() time.Duration { return min(o.length/10, time.Second) }
 
 // measure creates the logs, and runs the parts. The top rate comes last, because the nodes go on
-// archiving its records.
-func (o *options) measure(ctx context.Context, logs *scratchLogs, status progress) (*report, error) {
+// archiving its records. After a failure, the report has the parts that have finished.
+func (o *options) measure(ctx context.Context, logs *scratchLogs, status progress) (report, error) {
 	if err := status.during("creating the logs", 0, func() error { return logs.create(ctx, o.shape) }); err != nil {
-		return nil, err
+		return report{}, err
 	}
 	shape := logs.logs[0].Options
-	r := &report{
+	r := report{
 		Replicas: shape.Replicas, WriteQuorum: shape.WriteQuorum, RecordBytes: int(o.size), Logs: o.logs,
 		Seconds: o.length.Seconds(),
 	}
@@ -37,13 +38,15 @@ func (o *options) measure(ctx context.Context, logs *scratchLogs, status progres
 			continue
 		}
 		err := status.during(part.doing, o.length, func() error {
-			if err := part.run(ctx, logs, r); err != nil {
+			longer := r
+			if err := cmp.Or(part.run(ctx, logs, &longer), ctx.Err()); err != nil {
 				return err
 			}
+			r = longer
 			return logs.closeWriters(ctx)
 		})
 		if err != nil {
-			return nil, fmt.Errorf("%s: %w", part.doing, err)
+			return r, fmt.Errorf("%s: %w", part.doing, err)
 		}
 	}
 	return r, nil

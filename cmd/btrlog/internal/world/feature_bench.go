@@ -56,7 +56,8 @@ func judgeBenchLogs(w *world, c *call) {
 			continue
 		}
 		stem := strings.TrimRight(made.name, "0123456789")
-		if c.code == 0 || !strings.Contains(c.stderr.String(), stem) || w.calmSince(c.began) && c.wasAlone() {
+		_, said, _ := strings.Cut(c.stderr.String(), "may be left") // every run begins by naming its logs
+		if c.code == 0 || !strings.Contains(said, stem) || w.calmSince(c.began) && c.wasAlone() {
 			w.fail(Truth, "%s has left the log %s", c.process.name, made.name)
 		}
 	}
