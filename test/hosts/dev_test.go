@@ -20,6 +20,7 @@ import (
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/internal/node"
 	"github.com/btrlog/btrlog/internal/node/report"
+	"github.com/btrlog/btrlog/internal/ops/doctor"
 	"github.com/btrlog/btrlog/internal/testkit/build"
 	"github.com/btrlog/btrlog/internal/testkit/cluster"
 	"github.com/btrlog/btrlog/internal/testkit/process"
@@ -97,11 +98,43 @@ func get(t *testing.T, url string) []byte {
 	return body
 }
 
+// outputOf returns all that a command prints, whatever its exit code.
+func outputOf(t *testing.T, line ...string) string {
+	t.Helper()
+	return shell(t, "", append([]string{"sh", "-c", `"$@" || true`, "sh"}, line...)...)
+}
+
+// checkDoctorFromOutside demands that every path answers on the UDP ports of all shards.
+func checkDoctorFromOutside(t *testing.T, program, address string) {
+	var found struct{ Paths []doctor.Path }
+	output := outputOf(t, program, "doctor", "--json", "--nodes", address)
+	cluster.Must(t, json.NewDecoder(strings.NewReader(output)).Decode(&found))
+	silent := func(p doctor.Path) bool { return p.Error != "" || len(p.SilentPorts) > 0 }
+	if len(found.Paths) != 9 || slices.ContainsFunc(found.Paths, silent) {
+		t.Errorf("the doctor finds the paths %+v", found.Paths)
+	}
+}
+
+// checkClientsInside demands the true cause from commands that cannot reach the advertised ports.
+func (c *container) checkClientsInside(program string) {
+	const cause = "node n1 answers at 127.0.0.1:4460, but not at 127.0.0.1:15460, which it advertises"
+	for _, words := range []string{"log append log1 --timeout 2s", "cluster status"} {
+		line := slices.Concat([]string{program}, strings.Fields(words), []string{"--nodes", "127.0.0.1:4460"})
+		output := outputOf(c.t, c.inside(append([]string{"sh", "-c", `echo record | "$@"`, "sh"}, line...)...)...)
+		if !strings.Contains(output, cause) || strings.Contains(output, "start the missing nodes") ||
+			strings.Contains(output, "critical") {
+			c.t.Errorf("inside, %s prints\n%s", words, output)
+		}
+		c.t.Log(output)
+	}
+}
+
 // It is not parallel, because the other tests want a namespace with nothing but loopback.
 func TestDevBehindMappedPorts(t *testing.T) {
 	program, err := build.Program(build.OnlyS3)
 	cluster.Must(t, err)
-	line := newContainer(t).inside(program, "dev", "--dir", t.TempDir(), "--segment-file", "20MiB", "--shards", "2",
+	box := newContainer(t)
+	line := box.inside(program, "dev", "--dir", t.TempDir(), "--segment-file", "20MiB", "--shards", "2",
 		"--json", "--insecure", "--listen", "0.0.0.0:4460", "--advertise", "127.0.0.1:15460",
 		"--kafka", "--kafka-listen", "0.0.0.0:9092")
 	cmd := exec.Command(line[0], line[1:]...)
@@ -140,6 +173,9 @@ func TestDevBehindMappedPorts(t *testing.T) {
 		cluster.Must(t, err)
 		cluster.Check(t, r, 1, 10)
 	}
+
+	checkDoctorFromOutside(t, program, ready.Addresses[0])
+	box.checkClientsInside(program)
 
 	// The nodes must hear each other, and the healer must be able to move a log.
 	for _, address := range ready.Addresses {

@@ -77,6 +77,14 @@ type Path struct {
 	SkewError time.Duration `json:"skew_error_ns"`
 }
 
+type shortcutsKey struct{}
+
+// WithShortcuts returns a context in which Measure sends its echoes not to a node's advertised
+// address, but to the one that it is mapped to.
+func WithShortcuts(ctx context.Context, inner map[string]string) context.Context {
+	return context.WithValue(ctx, shortcutsKey{}, inner)
+}
+
 // Measure tests the path from this host to a node. It returns within the limit, or within MaxLimit.
 func Measure(ctx context.Context, get GetJSON, to Target, limit time.Duration) Path {
 	limit = min(limit, MaxLimit)
@@ -86,9 +94,11 @@ func Measure(ctx context.Context, get GetJSON, to Target, limit time.Duration) P
 	began := time.Now()
 	ticket, reached, err := fetchTicket(ctx, get, to.HTTP)
 	var addr netip.AddrPort
+	shortcuts, _ := ctx.Value(shortcutsKey{}).(map[string]string)
+	udp := cmp.Or(shortcuts[to.UDP], to.UDP)
 	if err == nil {
 		p.noteClock(began, time.Since(began), ticket.Time)
-		addr, err = resolve(ctx, to.UDP, reached)
+		addr, err = resolve(ctx, udp, reached)
 	}
 	if err != nil {
 		if p.Error = err.Error(); ctx.Err() != nil {
@@ -98,8 +108,12 @@ func Measure(ctx context.Context, get GetJSON, to Target, limit time.Duration) P
 	}
 	p.Address = addr.Addr().String()
 	ports := []int{int(addr.Port())} // the first shard's port may be advertised under another number
-	if len(ticket.Ports) > 1 {
-		ports = append(ports, ticket.Ports[1:]...)
+	for i := 1; i < len(ticket.Ports); i++ {
+		port := ticket.Ports[i]
+		if udp != to.UDP { // a mapping keeps the order of the ports
+			port += ports[0] - ticket.Ports[0]
+		}
+		ports = append(ports, port)
 	}
 	errs := make([]error, len(ports))
 	var wg sync.WaitGroup

@@ -22,6 +22,9 @@ import (
 func Assess(cmd *cobra.Command, c *cli.Connection, f Freshness) (rep *Report, err error) {
 	err = WithOrWithoutStore(cmd, c, func(client *btrlog.Client) (err error) {
 		rep, err = SurveyCluster(cmd.Context(), c, client, f)
+		if err == nil && !slices.ContainsFunc(rep.Nodes, func(n *NodeReport) bool { return n.Answers }) {
+			rep.OutOfReach = c.AdviceOnAdvertised(cmd, client)
+		}
 		return err
 	}, func(o *Outage) (err error) {
 		rep, err = o.Survey(cmd.Context(), c)
@@ -62,6 +65,10 @@ func DoctorFindings(rep *Report, err error) (findings []doctor.Finding) {
 	}
 	severities := map[health.Severity]doctor.Severity{
 		health.Critical: doctor.Problem, health.Warning: doctor.Warning, health.Notice: doctor.Note,
+	}
+	if rep.OutOfReach != "" { // the other findings would blame the nodes
+		return []doctor.Finding{doctor.Found(doctor.Problem, check, "the logs were not assessed").
+			WithFix("%s", rep.OutOfReach)}
 	}
 	for _, f := range rep.Health.Findings {
 		findings = append(findings,

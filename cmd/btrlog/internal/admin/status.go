@@ -30,6 +30,8 @@ type Report struct {
 	Nodes   []*NodeReport `json:"nodes"`
 	Logs    int           `json:"logs"`
 	Outage  error         `json:"-"` // see Outage.Err
+	// OutOfReach says why no node answers, if that is due to this host's way to them.
+	OutOfReach string `json:"-"`
 	// Health is the cluster's assessment.
 	Health *health.Assessment `json:"health,omitempty"`
 	// Sentence says in plain words what Protection says in numbers.

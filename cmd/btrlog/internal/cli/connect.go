@@ -268,7 +268,7 @@ func (c *Connection) With(
 			return Interrupted(ctx, err)
 		}
 		defer client.Close() // only closing the store can fail, which does not affect the result
-		return Interrupted(ctx, f(ctx, cmd, client, args))
+		return Interrupted(ctx, c.explainMissing(cmd, client, f(ctx, cmd, client, args)))
 	}
 }
 

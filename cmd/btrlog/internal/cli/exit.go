@@ -162,6 +162,8 @@ var plainKinds = []error{meta.ErrNotFound, meta.ErrExists, meta.ErrInvalid, meta
 // safe to repeat looks for it, and adds a warning.
 const RunAgain = "run the command again"
 
+const adviceOnMissing = "start the missing nodes, then " + RunAgain
+
 // Advice suggests what the user can do about a client error.
 func Advice(err error) string {
 	var h *hinted
@@ -217,7 +219,7 @@ func Advice(err error) string {
 			return "'btrlog cluster status' shows whose disk is full and why nothing is archived; " +
 				RunAgain + " when there is space"
 		case len(e.Missing) > 0:
-			return "start the missing nodes, then " + RunAgain
+			return adviceOnMissing
 		case silent:
 			return RunAgain + " when the nodes and the object store answer; " +
 				"'btrlog cluster status' shows their state"

@@ -85,6 +85,9 @@ func clusterStatus(c *cli.Connection) *cobra.Command {
 		if err != nil {
 			return err
 		}
+		if rep.OutOfReach != "" { // the report would call a healthy cluster critical
+			return cli.Hint(errors.New("the cluster cannot be assessed from this host"), rep.OutOfReach)
+		}
 		if asJSON {
 			err = cli.PrintJSON(cmd.OutOrStdout(), rep)
 		} else {

@@ -47,11 +47,11 @@ By default, the cluster has no authentication, so it listens only on a loopback 
 With --secure, it creates a CA in the subdirectory ca, requires credentials, and prints how
 to connect. You can issue more credentials from that CA.
 
-In a container, give --insecure, a wildcard address in --listen, and in --advertise the
-address at which clients reach the first node. Map one port for each shard of each node,
-in the same order, for both TCP and UDP. Whoever reaches those ports can read, change and
-delete every log. The gateway of --kafka advertises the same host if --kafka-listen is a
-wildcard address, and its port must be the same on both sides.`
+In a container, give --insecure, a wildcard --listen, and in --advertise the first node's
+outer address. Map one port per shard and node, in order, for TCP and UDP. Clients inside
+the container work only if the ports are equal on both sides. Whoever reaches those ports
+can read, change and delete every log. With a wildcard --kafka-listen, the gateway
+advertises the same host, and its ports must be equal.`
 
 type devFlags struct {
 	nodes    int
@@ -86,7 +86,7 @@ func DevCommand(gateway Gateway) *cobra.Command {
   btrlog dev --nodes 6 --zones 3
   btrlog dev --kafka
   btrlog dev --secure
-  btrlog dev --insecure --listen 0.0.0.0:4460 --advertise 127.0.0.1:5460    # in a container`,
+  btrlog dev --insecure --listen 0.0.0.0:4460 --advertise 127.0.0.1:4460    # in a container`,
 		Args: cli.NoArgs,
 	}
 	f := cmd.Flags()
