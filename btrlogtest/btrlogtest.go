@@ -26,6 +26,7 @@ import (
 	"maps"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"testing"
 
 	"github.com/btrlog/btrlog"
@@ -41,6 +42,8 @@ import (
 type Cluster struct {
 	t     testing.TB
 	store *faulty.Store
+	// storeFails is set from FailStore until RepairStore.
+	storeFails atomic.Bool
 
 	mu  sync.Mutex // guards the nodes of rig
 	rig *cluster.Cluster
@@ -72,7 +75,7 @@ func (c *Cluster) Connect(cfg btrlog.Config) *btrlog.Client {
 	if cfg.Store != nil || cfg.StoreURL != "" || cfg.Root != "" || len(cfg.Nodes) > 0 || len(cfg.Clusters) > 0 {
 		c.t.Fatal("btrlogtest: Connect chooses the cluster; leave Store, StoreURL, Root, Nodes and Clusters out")
 	}
-	l := newLink(c.rig.Store)
+	l := c.newLink()
 	return c.rig.ClientIn(hostnet.WithPlug(cluster.Patient(c.t), l.plug), func(usual *btrlog.Config) {
 		cfg.Store = l
 		cfg.Credentials = cmp.Or(cfg.Credentials, usual.Credentials)
@@ -114,6 +117,9 @@ func (c *Cluster) StartNode(name string) {
 	if c.rig.Nodes[name] != nil {
 		c.t.Fatalf("btrlogtest: cannot start node %q, which is running", name)
 	}
+	if c.storeFails.Load() {
+		c.t.Fatalf("btrlogtest: cannot start node %q while the object store fails; call RepairStore first", name)
+	}
 	c.rig.Start(name)
 }
 
@@ -138,23 +144,33 @@ func (c *Cluster) plugOf(client *btrlog.Client) *hostnet.Plug {
 	if !ok {
 		c.t.Fatal("btrlogtest: only a client from Start or Cluster.Connect can be cut off")
 	}
+	if l.cluster != c {
+		c.t.Fatal("btrlogtest: the client belongs to another cluster; call that cluster's method")
+	}
 	return l.plug
 }
 
 // FailStore makes the object store refuse all requests of nodes and clients, until
 // [Cluster.RepairStore]. Open writers still commit, but no log can be created, opened or archived.
-func (c *Cluster) FailStore() { c.store.Add(faulty.Rule{Fault: faulty.Unavailable}) }
+func (c *Cluster) FailStore() {
+	c.storeFails.Store(true)
+	c.store.Add(faulty.Rule{Fault: faulty.Unavailable})
+}
 
 // RepairStore undoes [Cluster.FailStore]. The store has lost nothing.
-func (c *Cluster) RepairStore() { c.store.Heal() }
+func (c *Cluster) RepairStore() {
+	c.store.Heal()
+	c.storeFails.Store(false)
+}
 
 // link is one client's way to the object store. It fails while that client's plug is pulled.
 type link struct {
 	objstore.Store
-	plug *hostnet.Plug
+	plug    *hostnet.Plug
+	cluster *Cluster
 }
 
-func newLink(store objstore.Store) *link {
+func (c *Cluster) newLink() *link {
 	plug := new(hostnet.Plug)
 	check := func(context.Context, faulty.Op, string) error {
 		if plug.IsPulled() {
@@ -162,7 +178,7 @@ func newLink(store objstore.Store) *link {
 		}
 		return nil
 	}
-	return &link{Store: faulty.New(store, faulty.Config{Delay: check}), plug: plug}
+	return &link{Store: faulty.New(c.rig.Store, faulty.Config{Delay: check}), plug: plug, cluster: c}
 }
 
 // ListsPromptly declares that a store in memory has no listing lag.

@@ -193,7 +193,13 @@ func TestMistakesEndTheTestWithTheirCause(t *testing.T) {
 	rig.Must(t, err)
 	defer func() { rig.Must(t, foreign.Close()) }()
 
+	_, neighbour := btrlogtest.Start(t)
+	cluster.FailStore()
+	defer cluster.RepairStore()
+
 	for want, mistake := range map[string]func(){
+		"belongs to another cluster":       func() { cluster.CutOff(neighbour) },
+		"call RepairStore first":           func() { cluster.StartNode("n4") },
 		"the running nodes are [n1 n2 n3]": func() { cluster.StopNode("node1") },
 		`"n1", which is running`:           func() { cluster.StartNode("n1") },
 		"only a client from Start":         func() { cluster.CutOff(foreign) },
