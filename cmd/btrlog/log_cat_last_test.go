@@ -49,7 +49,8 @@ func TestCatLastAndCount(t *testing.T) {
 	}
 	s.wantCode(2, "log cat a --last 0", "--last")
 	s.wantCode(2, "log cat a --count 0", "--count")
-	s.wantCode(2, "log cat a --last -1", "--last")
+	s.wantCode(2, "log cat a --last -1", "--last", "must be more than 0")
+	s.wantCode(2, "log cat a --count x", "--count", "a whole number is needed")
 
 	rig.Must(t, w.Trim(ctx, 8))
 	s.wantRecords("a --last 5", 8, 10)

@@ -19,10 +19,12 @@ var flagAliases = map[string]string{
 func AddAliases(cmd *cobra.Command) {
 	for name, alias := range flagAliases {
 		if target := cmd.Flags().Lookup(name); target != nil {
+			value := &aliasValue{Value: target.Value, target: target}
+			cmd.Args = value.refusingConflict(alias, cmd.Args)
 			cmd.Flags().AddFlag(&pflag.Flag{
 				Name:        alias,
 				Usage:       "alias of --" + name,
-				Value:       aliasValue{Value: target.Value, target: target},
+				Value:       value,
 				NoOptDefVal: target.NoOptDefVal,
 			})
 		}
@@ -34,17 +36,40 @@ func AddAliases(cmd *cobra.Command) {
 
 // IsAlias reports whether a flag only sets another one.
 func IsAlias(f *pflag.Flag) bool {
-	_, ok := f.Value.(aliasValue)
+	_, ok := f.Value.(*aliasValue)
 	return ok
 }
 
 type aliasValue struct {
 	pflag.Value
 	target *pflag.Flag
+	// before is the value given under the flag's own name, ahead of the alias. after is the
+	// last one given under the alias. Either may be nil.
+	before, after *string
 }
 
 // Set marks the target as given, so that neither a setting nor a default replaces the value.
-func (v aliasValue) Set(text string) error {
+func (v *aliasValue) Set(text string) error {
+	if before := v.String(); v.target.Changed && (v.after == nil || *v.after != before) {
+		v.before = &before
+	}
 	v.target.Changed = true
-	return v.Value.Set(text)
+	err := v.Value.Set(text)
+	after := v.String()
+	v.after = &after
+	return err
+}
+
+// refusingConflict adds to a command's check of its arguments, which may be nil, that both names of
+// the flag agree.
+func (v *aliasValue) refusingConflict(alias string, check cobra.PositionalArgs) cobra.PositionalArgs {
+	return func(cmd *cobra.Command, args []string) error {
+		if v.after != nil && (*v.after != v.String() || v.before != nil && *v.before != *v.after) {
+			return Usagef("--%s and --%s mean the same, but have different values; give only one", v.target.Name, alias)
+		}
+		if check == nil {
+			return nil
+		}
+		return check(cmd, args)
+	}
 }

@@ -49,8 +49,16 @@ func AllowZero(flags *pflag.FlagSet, names ...string) {
 func refusingZero(f *pflag.Flag, plain func(string) (string, error)) func(string) (string, error) {
 	kind := f.Value.Type()
 	return func(s string) (_ string, err error) {
+		typed := s
 		if plain != nil {
 			s, err = plain(s)
+		}
+		if err != nil && strings.HasPrefix(kind, "uint") { // that error would offer 0
+			if n, notWhole := input.Int(typed, 64); notWhole != nil {
+				err = notWhole
+			} else if n <= 0 {
+				s, err = "0", nil
+			}
 		}
 		if err != nil {
 			return "", err

@@ -66,6 +66,9 @@ func (o *devFlags) readAdvertised(nodes int) error {
 	switch {
 	case portErr != nil || notNumber == nil || isWildcard(host):
 		return cli.Usagef("--advertise %s is no address that clients can reach; write HOST or HOST:PORT", o.advertise)
+	case err == nil && first == 0 && o.inner.first != 0:
+		return cli.Usagef("--advertise %s: no client can reach port 0; give the outer port, or only the host "+
+			"to advertise the port of --listen", o.advertise)
 	case first != 0 && o.inner.first == 0:
 		return cli.Usagef("--advertise %s has a port, so --listen needs the port that it is mapped to", o.advertise)
 	case !o.outer.holds(nodes):

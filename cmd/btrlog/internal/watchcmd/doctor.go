@@ -407,20 +407,23 @@ func judgeVersions(identities []*node.Identity) []doctor.Finding {
 	return findings
 }
 
-// print writes the findings, the worst first. Nodes with the same finding share a line.
+// print writes the findings, the worst first. Nodes with the same finding share a line, which
+// counts once.
 func (d *diagnosis) print(w io.Writer) error {
 	var b strings.Builder
 	type line struct{ severity, check, message, fix string }
 	var lines []line
 	places := map[line][]string{}
+	counts := map[doctor.Severity]int64{}
 	for _, f := range d.Findings {
 		l := line{cli.Printable(string(f.Severity)), cli.Printable(f.Check), f.Message, f.Fix}
 		if places[l] == nil {
 			lines = append(lines, l)
+			counts[f.Severity]++
 		}
 		places[l] = append(places[l], cmp.Or(cli.Printable(f.Node), "this host"))
 	}
-	total := cli.Plural(d.Problems, "problem") + ", " + cli.Plural(d.Warnings, "warning")
+	total := cli.Plural(counts[doctor.Problem], "problem") + ", " + cli.Plural(counts[doctor.Warning], "warning")
 	wrong := d.Problems+d.Warnings > 0
 	if wrong {
 		b.WriteString(total + ":\n")
