@@ -30,8 +30,8 @@ func (c *Conn) NoteOpening(rec meta.LogRecord) {
 	c.opening.Store(&Opening{Metadata: rec, at: c.Now(), swaps: c.Catalog.Requests().Swaps})
 }
 
-// TakeOpening returns the latest open if it is of the named log and current, and otherwise nil. Only
-// one caller gets it.
+// TakeOpening returns the latest open if it is of the named log and current, and otherwise nil.
+// Only one caller gets it.
 func (c *Conn) TakeOpening(name string) *Opening {
 	o := c.opening.Load()
 	if o == nil || o.Metadata.Name != name || !c.opening.CompareAndSwap(o, nil) || !c.IsCurrent(o) {
