@@ -25,10 +25,14 @@ const (
 // recordsIn returns how many records fill so many bytes of a segment.
 func (u *uses) recordsIn(bytes int) int { return bytes / protocol.EncodedSize(u.sizes.Mean()) }
 
-// fill creates the logs "recent" and "archived".
-func (u *uses) fill(s *site) {
+func (u *uses) fillArchived(s *site) {
 	u.ask(turn{s, block{Task: "append", Log: "archived", Records: u.recordsIn(archivedBytes)}})
 	u.ask(turn{s, block{Task: "archive", Log: "archived", To: u.recordsIn(archivedBytes - 20<<20)}})
+}
+
+// fill creates the logs "recent" and "archived".
+func (u *uses) fill(s *site) {
+	u.fillArchived(s)
 	u.ask(turn{s, block{Task: "append", Log: "recent", Records: u.recordsIn(recentBytes),
 		Options: btrlog.LogOptions{SegmentBytes: 2 * recentBytes, FlushAge: -1}}})
 }
@@ -111,7 +115,9 @@ func (u *uses) followerRows(now, old *site) {
 func (u *uses) restartRows(now, old *site) {
 	const request = 200 * time.Millisecond
 	for _, s := range []*site{now, old} {
-		u.fill(s)
+		u.fillArchived(s)
+		// Each turn's takeover has the log archived, after which the nodes keep only a window of it.
+		u.ask(turn{s, block{Task: "append", Log: "recent", Records: 100}})
 		s.store.SetDistance(bucket.Distance{Request: request})
 	}
 	for _, t := range []struct {
