@@ -52,7 +52,7 @@ type RoundTrips struct {
 // probeTimeout is the time after which a request counts as lost.
 const probeTimeout = 2 * time.Second
 
-// Measure sends each kind of request once. It reports false if a quorum has not answered all.
+// Measure times each kind of request once. It reports false if a quorum has not answered all.
 func (p *Probe) Measure(ctx context.Context) (_ RoundTrips, answered bool) {
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
@@ -71,11 +71,14 @@ func (p *Probe) Measure(ctx context.Context) (_ RoundTrips, answered bool) {
 	began := time.Now()
 	answered = poll.quorumAgrees(ctx, readState)
 	afterDirect := time.Now()
+	// Cores that have slept make the next request slow, which would pass for a wait for the shards.
+	answered = answered && poll.quorumAgrees(ctx, p.askHost)
+	awake := time.Now()
 	answered = answered && poll.stillPromised(ctx)
 	afterShard := time.Now()
 	answered = answered && poll.quorumAgrees(ctx, p.askHost)
 	return RoundTrips{
-		Direct: afterDirect.Sub(began), Shard: afterShard.Sub(afterDirect), Host: time.Since(afterShard),
+		Direct: afterDirect.Sub(began), Shard: afterShard.Sub(awake), Host: time.Since(afterShard),
 		Best: p.best(poll.quorum),
 	}, answered
 }

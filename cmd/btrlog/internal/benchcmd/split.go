@@ -84,8 +84,9 @@ func (s *loneSamples) roundTrips() []time.Duration {
 	}
 	direct, host := median(directs), median(hosts)
 	// A request by HTTP waits for half of a write on average. A direct one also waits for that of
-	// its own batch, and so about three times as long.
-	if wait := median(shards) - host; host < direct && 5*wait > direct-host {
+	// its own batch, and so about three times as long. A wait below the time of the request itself
+	// proves nothing, because a busy host needs that long to wake the shard's thread.
+	if wait := median(shards) - host; host < direct && wait > host && 5*wait > direct-host {
 		return hosts
 	}
 	return directs

@@ -20,6 +20,7 @@ func TestSplit(t *testing.T) {
 		"slow disks":       {2300, 0, 50, 300, 200, split{50, 2250, 0, 0, causeDisk}},
 		"busy disks":       {3200, 0, 3000, 1200, 200, split{200, 3000, 0, 0, causeDisk}},
 		"only UDP is slow": {2300, 0, 2050, 250, 200, split{2050, 250, 0, 0, causeNetwork}},
+		"and a busy host":  {5850, 0, 3990, 2690, 1580, split{3990, 1860, 0, 0, causeNetwork}},
 		"large records":    {9000, 300, 50, 300, 200, split{50, 250, 8700, 0, causeSize}},
 		"noise":            {2000, 2100, 2050, 2300, 2200, split{2000, 0, 0, 0, causeNetwork}},
 	} {
