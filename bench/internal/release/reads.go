@@ -116,7 +116,7 @@ func (u *uses) restartRows(now, old *site) {
 	const request = 200 * time.Millisecond
 	for _, s := range []*site{now, old} {
 		u.fillArchived(s)
-		// Each turn's takeover has the log archived, after which the nodes keep only a window of it.
+		// Each turn's takeover has the log archived, after which the nodes keep only its end.
 		u.ask(turn{s, block{Task: "append", Log: "recent", Records: 100}})
 		s.store.SetDistance(bucket.Distance{Request: request})
 	}
