@@ -6,7 +6,7 @@ replace github.com/btrlog/btrlog => ../..
 
 require (
 	cloud.google.com/go/storage v1.68.0
-	github.com/btrlog/btrlog v0.0.0-20270109023255-1214af0a9db2
+	github.com/btrlog/btrlog v0.0.0-20270109100531-6e8c2f78a4fb
 	github.com/googleapis/gax-go/v2 v2.23.0
 	golang.org/x/oauth2 v0.36.0
 	google.golang.org/api v0.287.1

@@ -6,7 +6,7 @@ replace github.com/btrlog/btrlog => ../..
 
 require (
 	github.com/anishathalye/porcupine v1.3.1
-	github.com/btrlog/btrlog v0.0.0-20270109023255-1214af0a9db2
+	github.com/btrlog/btrlog v0.0.0-20270109100531-6e8c2f78a4fb
 	golang.org/x/sys v0.47.0
 )
 
