@@ -89,8 +89,11 @@ func TestPostgresStopsAtExpiredWAL(t *testing.T) {
 	m = c.Mount("log", m.Dir, pg.ServerFlags("min_wal_size=2MB", "max_wal_size=2MB")...)
 	pg.AwaitReady()
 	backup := pg.Data + ".backup"
+	// The slot keeps a checkpoint from removing the backup's segment before it is fetched.
+	pg.Query("select pg_create_physical_replication_slot('backup', true)")
 	// A stream may bring a part of the next segment, which would look like the end of the WAL.
 	pg.Start("pg_basebackup", "--no-sync", "-X", "fetch", "-c", "fast", "-D", backup).Succeed()
+	pg.Query("select pg_drop_replication_slot('backup')")
 	pg.Query("select pg_switch_wal()")
 	pg.Query("create table t (v text)")
 	needed := pg.Query("select pg_walfile_name(pg_current_wal_insert_lsn())")
