@@ -5,6 +5,6 @@ go 1.25.0
 replace github.com/btrlog/btrlog => ../..
 
 require (
-	github.com/btrlog/btrlog v0.0.0-20270109100531-6e8c2f78a4fb
+	github.com/btrlog/btrlog v0.0.0-20270109150844-8dec77364f9f
 	github.com/klauspost/compress v1.20.4
 )

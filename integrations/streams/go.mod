@@ -5,7 +5,7 @@ go 1.26.0
 replace github.com/btrlog/btrlog => ../..
 
 require (
-	github.com/btrlog/btrlog v0.0.0-20270109100531-6e8c2f78a4fb
+	github.com/btrlog/btrlog v0.0.0-20270109150844-8dec77364f9f
 	github.com/klauspost/compress v1.20.4
 	github.com/parquet-go/parquet-go v0.32.1
 	github.com/tetratelabs/wazero v1.12.0

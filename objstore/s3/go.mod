@@ -10,7 +10,7 @@ require (
 	github.com/aws/aws-sdk-go-v2/credentials v1.21.0
 	github.com/aws/aws-sdk-go-v2/service/s3 v1.114.10
 	github.com/aws/smithy-go v1.28.9
-	github.com/btrlog/btrlog v0.0.0-20270109100531-6e8c2f78a4fb
+	github.com/btrlog/btrlog v0.0.0-20270109150844-8dec77364f9f
 	github.com/johannesboyne/gofakes3 v1.2.0
 )
 
