@@ -84,8 +84,12 @@ func TestRequestsOfATakeover(t *testing.T) {
 	if err := w.Sync(c.ctx, acked); err != nil {
 		t.Fatal(err)
 	}
+	// A node reads a segment that another has stored, to check it before it drops its own copy.
+	const inFullSegments = 4 * 63
 	for _, n := range c.nodes {
-		c.await("node "+n.ID+" to archive something", func() bool { return n.archived(c.ctx, "moved") > 0 })
+		c.await("node "+n.ID+" to know all full segments archived", func() bool {
+			return n.archived(c.ctx, "moved") >= inFullSegments
+		})
 	}
 
 	// Both a refused watermark and the healer's first scan would read the log's record.
