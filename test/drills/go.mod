@@ -6,7 +6,7 @@ replace github.com/btrlog/btrlog => ../..
 
 require (
 	github.com/anishathalye/porcupine v1.3.1
-	github.com/btrlog/btrlog v0.0.0-20270109150844-8dec77364f9f
+	github.com/btrlog/btrlog v0.0.0-20270109163313-39c768f0414b
 	golang.org/x/sys v0.47.0
 )
 
