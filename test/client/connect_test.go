@@ -3,9 +3,12 @@ package client_test
 import (
 	"context"
 	"errors"
+	"io"
+	"net"
 	"net/http"
 	"net/http/httptest"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -45,5 +48,38 @@ func TestConnectWaitsForStartingNode(t *testing.T) {
 	})
 	if !errors.Is(err, btrlog.ErrUnavailable) || !strings.Contains(err.Error(), "the node is starting: recovering") {
 		t.Errorf("with a deadline: %v", err)
+	}
+}
+
+// hangsOnce accepts its first connection as the kernel does for a process that hangs, until the
+// client gives that connection up.
+type hangsOnce struct {
+	net.Listener
+	once sync.Once
+}
+
+func (l *hangsOnce) Accept() (net.Conn, error) {
+	l.once.Do(func() {
+		if conn, err := l.Listener.Accept(); err == nil {
+			_, _ = io.Copy(io.Discard, conn)
+			_ = conn.Close()
+		}
+	})
+	return l.Listener.Accept()
+}
+
+func TestConnectWaitsForANodeThatMissesItsPings(t *testing.T) {
+	t.Parallel()
+	srv := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		http.Error(w, "awake again", http.StatusTeapot)
+	}))
+	srv.Listener = &hangsOnce{Listener: srv.Listener}
+	srv.Config.Protocols = new(http.Protocols)
+	srv.Config.Protocols.SetUnencryptedHTTP2(true)
+	srv.Start()
+	defer srv.Close()
+	config := btrlog.Config{Nodes: []string{srv.Listener.Addr().String()}, Timeout: 2 * time.Minute}
+	if _, err := btrlog.Connect(cluster.Patient(t), config); !cluster.Mentions("awake again")(err) {
+		t.Errorf("Connect did not wait for the node's answer: %v", err)
 	}
 }

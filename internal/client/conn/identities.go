@@ -149,7 +149,7 @@ func (c *Conn) learnRoot(ctx context.Context, urls []string) (*introductions, er
 		if ctx.Err() != nil && waiting != nil {
 			return nil, waiting // more informative than the timeout
 		}
-		if err == nil || !starting && !errors.Is(err, context.DeadlineExceeded) {
+		if err == nil || !starting && !unanswered(err) {
 			return in, err
 		}
 		waiting = err
@@ -157,6 +157,12 @@ func (c *Conn) learnRoot(ctx context.Context, urls []string) (*introductions, er
 			return nil, waiting
 		}
 	}
+}
+
+// unanswered reports whether a request failed because its node was silent. A request also fails
+// when its connection misses a ping, and net/http has no type for that error.
+func unanswered(err error) bool {
+	return errors.Is(err, context.DeadlineExceeded) || strings.Contains(err.Error(), "http2: client connection lost")
 }
 
 // takeRoot uses the first successful reply, so a hung node causes no delay. If all fail, starting
