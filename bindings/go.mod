@@ -11,11 +11,11 @@ replace (
 )
 
 require (
-	github.com/btrlog/btrlog v0.0.0-20270109163313-39c768f0414b
-	github.com/btrlog/btrlog/compress/zstd v0.0.0-20270109163313-39c768f0414b
-	github.com/btrlog/btrlog/objstore/azure v0.0.0-20270109163313-39c768f0414b
-	github.com/btrlog/btrlog/objstore/gcs v0.0.0-20270109163313-39c768f0414b
-	github.com/btrlog/btrlog/objstore/s3 v0.0.0-20270109163313-39c768f0414b
+	github.com/btrlog/btrlog v0.0.0-20270109170125-bfaa25886ed8
+	github.com/btrlog/btrlog/compress/zstd v0.0.0-20270109170125-bfaa25886ed8
+	github.com/btrlog/btrlog/objstore/azure v0.0.0-20270109170125-bfaa25886ed8
+	github.com/btrlog/btrlog/objstore/gcs v0.0.0-20270109170125-bfaa25886ed8
+	github.com/btrlog/btrlog/objstore/s3 v0.0.0-20270109170125-bfaa25886ed8
 )
 
 require (

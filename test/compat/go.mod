@@ -5,7 +5,7 @@ go 1.26.0
 replace github.com/btrlog/btrlog => ../..
 
 require (
-	github.com/btrlog/btrlog v0.0.0-20270109163313-39c768f0414b
+	github.com/btrlog/btrlog v0.0.0-20270109170125-bfaa25886ed8
 	golang.org/x/exp v0.0.0-20261211212107-2c960c75c82f
 )
 

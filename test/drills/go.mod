@@ -6,7 +6,7 @@ replace github.com/btrlog/btrlog => ../..
 
 require (
 	github.com/anishathalye/porcupine v1.3.1
-	github.com/btrlog/btrlog v0.0.0-20270109163313-39c768f0414b
+	github.com/btrlog/btrlog v0.0.0-20270109170125-bfaa25886ed8
 	golang.org/x/sys v0.47.0
 )
 
