@@ -29,10 +29,10 @@ import (
 
 // Version is the release of this program. Between releases, it is the next version with the suffix
 // "-dev". The file .ci/releases lists the commits of each release. Scripts read the line below.
-const Version = "0.7.0-dev"
+const Version = "0.8.0-dev"
 
 // Previous is the oldest release whose programs may run beside this one.
-const Previous = "0.6.0"
+const Previous = "0.7.0"
 
 // Name returns the release of a node that reports the given version. Only 0.1.0 reports none.
 func Name(version string) string { return cmp.Or(version, "0.1.0") }

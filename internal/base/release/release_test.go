@@ -59,8 +59,8 @@ func TestCheck(t *testing.T) {
 
 func TestIsTooOld(t *testing.T) {
 	for version, want := range map[string]bool{
-		"": true, "0.2.0": true, "0.5.0-dev": true, "0.5.9": true,
-		"0.6.0-dev": false, "0.6.0": false, "0.10.0": false, "1.0.0-rc.1": false, Version: false,
+		"": true, "0.2.0": true, "0.5.0-dev": true, "0.6.9": true,
+		"0.7.0-dev": false, "0.7.0": false, "0.10.0": false, "1.0.0-rc.1": false, Version: false,
 	} {
 		if IsTooOld(version) != want {
 			t.Errorf("IsTooOld(%q) is %v", version, !want)
