@@ -19,9 +19,10 @@ const (
 
 // keepCushion gives the store a cushion, if its files need one.
 func (s *Store) keepCushion() {
-	size := min(s.options.SegmentBytes/2, mostCushionBytes)
-	s.options.FS, s.cushion = vfs.WithCushion(s.options.FS, filepath.Join(s.dir, cushionName), size)
+	s.options.FS, s.cushion = vfs.WithCushion(s.options.FS, filepath.Join(s.dir, cushionName), s.cushionBytes())
 }
+
+func (s *Store) cushionBytes() int64 { return min(s.options.SegmentBytes/2, mostCushionBytes) }
 
 // sparesCushion refuses a class of writes that must not use up the cushion.
 func (s *Store) sparesCushion(class roomClass) error {

@@ -10,6 +10,10 @@ import (
 	"time"
 )
 
+// fillDisk is a script that takes all free space in the directory fs.
+const fillDisk = `for size in 256k 4k; do
+	sync -f fs; dd if=/dev/urandom of=$(mktemp fs/fillerXXXX) bs=$size oflag=dsync 2>/dev/null || true; done`
+
 // Another program fills a file system that copies on write. The store keeps its records, takes
 // key-value pairs, opens again, and goes on when there is space.
 func TestDiskWithCopyOnWriteFillsUp(t *testing.T) {
@@ -20,7 +24,7 @@ func TestDiskWithCopyOnWriteFillsUp(t *testing.T) {
 	}
 }
 
-// fillBtrfs copies the files first if asked to. The copies are copied on write, as all are on ZFS.
+// fillBtrfs copies the files first if asked to. The copies have no reserved space, like all on ZFS.
 func fillBtrfs(t *testing.T, mode Mode, copied bool) {
 	top := t.TempDir()
 	sh := shellIn(t, top)
@@ -44,8 +48,6 @@ func fillBtrfs(t *testing.T, mode Mode, copied bool) {
 		reopen("cp -r fs/store store; rm -r fs/store; cp -r --sparse=never store fs/store")
 	}
 
-	const fill = `for size in 256k 4k; do
-		sync -f fs; dd if=/dev/urandom of=$(mktemp fs/fillerXXXX) bs=$size oflag=dsync 2>/dev/null || true; done`
 	end := uint64(1)
 	add := func() error {
 		var b Batch
@@ -59,7 +61,7 @@ func fillBtrfs(t *testing.T, mode Mode, copied bool) {
 		return err
 	}
 	for round := range byte(3) {
-		sh(fill)
+		sh(fillDisk)
 		for err := add(); err == nil; {
 			err = add()
 		}

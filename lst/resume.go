@@ -181,13 +181,20 @@ func (s *Store) resume(r *recovery) error {
 	}
 	next := r.segs[last.number+1]
 	erasable := r.torn && s.salvaged == 0 && (next == nil || next.reason != "")
+	unprotected, err := s.lacksChecksums(last.path)
+	if err != nil {
+		return err
+	}
 	cut := r.torn && !erasable || (s.options.Mode == Direct) != (last.head.flags&flagZeroed != 0) ||
-		int64(w.file.BlockSize()) > block || s.nextOffset > w.size
+		int64(w.file.BlockSize()) > block || s.nextOffset > w.size || unprotected
 	if cut {
 		s.cutEnd, s.nextOffset = r.end, w.size
 	}
 	if err := s.adoptSpare(r); err != nil {
 		return err
+	}
+	if unprotected {
+		return s.prepareToLeave()
 	}
 	if !cut && (erasable || block > 1 && s.sectorOf(w.file, int64(w.head.size)) > block) {
 		if cut = s.leaveActive(r.end); !cut && erasable && s.err == nil {
@@ -222,6 +229,9 @@ func (s *Store) adoptSpare(r *recovery) error {
 	sp := r.segs[n]
 	if s.salvaged != 0 || !r.exists(n) || sp == nil || !sp.blank {
 		return nil
+	}
+	if lacks, err := s.lacksChecksums(sp.path); lacks || err != nil {
+		return err
 	}
 	size, block := int64(sp.head.size), int64(sp.head.block)
 	if sp.head.version != formatVersion || sp.head.storeID != s.storeID ||

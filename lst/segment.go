@@ -115,6 +115,9 @@ func (s *Store) createSegment(number uint32, size int64) (*writeSegment, error) 
 		return nil, err
 	}
 	if head != nil {
+		if used, err = s.renewUnused(path, head, used); err != nil {
+			return nil, err
+		}
 		return s.buildSegment(path, number, size, head, used)
 	}
 	if err := s.options.FS.Remove(path); err != nil && !errors.Is(err, fs.ErrNotExist) {

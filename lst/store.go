@@ -39,6 +39,9 @@ type Store struct {
 
 	cushion *vfs.Cushion // see cushion.go
 
+	checksummer vfs.Checksummer // nil unless a file may lack checksums; see checksums.go
+	replacing   sync.WaitGroup  // the goroutine that replaces such files
+
 	// mu guards the fields below.
 	mu             slowlock.Mutex
 	cond           *sync.Cond
@@ -162,6 +165,7 @@ func Open(dir string, opt Options) (*Store, RecoveryReport, error) {
 		wake: make(chan struct{}, 1), stop: make(chan struct{}), finished: make(chan struct{}),
 	}
 	s.cond = sync.NewCond(&s.mu)
+	s.findChecksummer()
 	s.keepCushion()
 	s.index = s.newIndex()
 	if err := s.recover(&rep, isCopy(names)); err != nil {
@@ -186,6 +190,7 @@ func Open(dir string, opt Options) (*Store, RecoveryReport, error) {
 	} else {
 		go s.runBackground()
 	}
+	s.startReplacing()
 	return s, rep, nil
 }
 
@@ -221,8 +226,8 @@ func (s *Store) wakeBackground() {
 	}
 }
 
-// runBackground is the store's only goroutine. It keeps slow work out of commits: it preallocates
-// the next segment, syncs snapshots, and reclaims space when the budget is used up.
+// runBackground is the store's only permanent goroutine. It keeps slow work out of commits: it
+// preallocates the next segment, syncs snapshots, and reclaims space when the budget is used up.
 func (s *Store) runBackground() {
 	defer close(s.finished)
 	s.delayBackground()
@@ -372,6 +377,7 @@ func (s *Store) Close() error {
 	s.mu.Unlock()
 	close(s.stop)
 	<-s.finished
+	s.replacing.Wait()
 	s.index.closed.Store(true)
 	s.index.notifyAll()
 	// Wait for a running Reclaim. It must not unlink files after another writer opens the

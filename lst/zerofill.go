@@ -53,6 +53,9 @@ type fillLoad struct {
 
 // skipsFill reports whether the segment that is being created should only be reserved.
 func (s *Store) skipsFill() bool {
+	if s.cushion.ReservesOnce() {
+		return true
+	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.options.Inline { // its behaviour must not depend on time
@@ -77,7 +80,7 @@ func reservedBlock(deviceBlock, segmentBytes int64) int64 {
 
 // fillDue reports whether commits would benefit from filling the active segment. Caller holds mu.
 func (s *Store) fillDue() bool {
-	return s.active.reserved && s.avgWriteBytes < smallWrite && !s.options.Inline
+	return s.active.reserved && s.avgWriteBytes < smallWrite && !s.options.Inline && !s.cushion.ReservesOnce()
 }
 
 // fillReserved fills the next part of the active segment, if that is due, and reports whether

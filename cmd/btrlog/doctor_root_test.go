@@ -74,6 +74,24 @@ func TestRootLeavesForeignStoreAlone(t *testing.T) {
 	}
 }
 
+// A file with the attribute C has no checksums, and new files inherit it from their directory.
+func TestRootNodeAndStoreKeepTheChecksumsOfBtrfs(t *testing.T) {
+	image := t.TempDir() + "/image"
+	shell(t, "truncate -s 1G %s; mkfs.btrfs -q %[1]s", image)
+	top := mounted(t, "-o loop "+image)
+	shell(t, "chattr +C %s; mkdir %[1]s/store", top)
+	p, _ := nodeProcess(t, "n1", top+"/n1", "file://"+top+"/store")
+	p.end(syscall.SIGTERM)
+	// Btrfs keeps a file of up to 2 KiB among its metadata, which always has checksums.
+	files := shell(t, "cd %s; find . -type f ! -name CUSHION '(' -size +2k -o -name '*.json' ')' | xargs lsattr", top)
+	hasAll(t, files, "n1/node.json", "00000001.lst", "./store/")
+	for line := range strings.Lines(files) {
+		if flags, _, _ := strings.Cut(line, " "); strings.Contains(flags, "C") {
+			t.Errorf("no checksums: %s", line)
+		}
+	}
+}
+
 func TestRootBlockDevice(t *testing.T) {
 	device := shell(t, "cd %s; truncate -s 64M image; mkfs.ext4 -q image; losetup -f --show image", t.TempDir())
 	cache := "/sys/block/" + strings.TrimPrefix(device, "/dev/") + "/queue/write_cache"

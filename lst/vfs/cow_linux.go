@@ -4,28 +4,10 @@ import (
 	"os"
 	"syscall"
 	"time"
-
-	"golang.org/x/sys/unix"
 )
 
 // btrfsMagic, zfsMagic and bcachefsMagic are the types of the file systems that copy on write.
 const btrfsMagic, zfsMagic, bcachefsMagic uint32 = 0x9123683e, 0x2fc12fc1, 0xca451a4e
-
-// noCopyOnWrite is FS_NOCOW_FL, the attribute C of chattr.
-const noCopyOnWrite = 0x00800000
-
-// overwriteInPlace asks btrfs to keep the blocks of an empty file where they are, so that space
-// which is reserved or zeroed stays the file's. If that fails, the cushion must do.
-func overwriteInPlace(f *os.File) {
-	var fs syscall.Statfs_t
-	fd := int(f.Fd())
-	if syscall.Fstatfs(fd, &fs) != nil || uint32(fs.Type) != btrfsMagic {
-		return
-	}
-	if flags, err := unix.IoctlGetUint32(fd, unix.FS_IOC_GETFLAGS); err == nil {
-		_ = unix.IoctlSetPointerInt(fd, unix.FS_IOC_SETFLAGS, int(flags|noCopyOnWrite))
-	}
-}
 
 // cushionKindFor reports whether the files in a directory need a cushion.
 func cushionKindFor(dir string) (kind cushionKind, needed bool) {
@@ -38,9 +20,7 @@ func cushionKindFor(dir string) (kind cushionKind, needed bool) {
 		// ZFS frees space with its next transaction group, by default within five seconds.
 		return cushionKind{take: writeNoise, freesWithin: 6 * time.Second}, true
 	case btrfsMagic:
-		// A copied file lacks the attribute of overwriteInPlace, and even with that, a buffered
-		// write may need space.
-		return cushionKind{take: allocateSlice, freesWithin: 2 * retryEvery}, true
+		return cushionKind{take: allocateSlice, freesWithin: 2 * retryEvery, reservesOnce: true}, true
 	}
 	return kind, false
 }

@@ -42,6 +42,8 @@ type cushionKind struct {
 	take func(f *os.File, off int64) error
 	// freesWithin is how long space may stay occupied after such a cut.
 	freesWithin time.Duration
+	// reservesOnce is the result of ReservesOnce.
+	reservesOnce bool
 }
 
 // WithCushion returns a file system on which writes to the files that Open opens may use a cushion
@@ -66,6 +68,16 @@ func WithCushion(fsys FS, name string, size int64) (FS, *Cushion) {
 // Short reports whether the cushion lacks some of its space. The disk is then full, and the owner
 // should make only the writes that it cannot do without.
 func (c *Cushion) Short() bool { return c != nil && c.short.Load() }
+
+// ReservesOnce reports whether space from File.Allocate serves only the first write to each block.
+// Filling such a file with zeros would use up its reservation.
+func (c *Cushion) ReservesOnce() bool { return c != nil && c.kind.reservesOnce }
+
+// Spend calls create, which needs about the given space. If the disk is full, it frees that much of
+// the cushion, and calls create again.
+func (c *Cushion) Spend(bytes int64, create func() error) error {
+	return c.repeat(create(), int(bytes), create)
+}
 
 // Refill tries to give a short cushion its space back. It does nothing if it has just tried.
 func (c *Cushion) Refill() {

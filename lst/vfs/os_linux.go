@@ -10,6 +10,8 @@ import (
 	"syscall"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/btrlog/btrlog/internal/base/btrfs"
 )
 
 // ext4Magic, xfsMagic and tmpfsMagic are file system types, as statfs reports them.
@@ -38,7 +40,9 @@ func openOS(name string, mode int, flag Flag) (File, error) {
 		return nil, err
 	}
 	if mode&os.O_CREATE != 0 {
-		overwriteInPlace(f)
+		if err := btrfs.EnableChecksums(f); err != nil {
+			return nil, errors.Join(err, f.Close(), os.Remove(name))
+		}
 	}
 	o := &osFile{f: f, fd: int(f.Fd()), block: 1}
 	if flag&Direct != 0 {

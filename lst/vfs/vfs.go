@@ -74,6 +74,20 @@ type GradualRemover interface {
 	RemoveGradually(name string, pause func(time.Duration) bool) error
 }
 
+// Checksummer is an FS that keeps checksums of the contents of files, but on which a file may lack
+// them. That is so for a file with the attribute C on btrfs. No file from Create has it.
+type Checksummer interface {
+	// MayLackChecksums reports whether the other methods apply to the files in dir.
+	MayLackChecksums(dir string) bool
+	// LacksChecksums reports whether a file must be written anew to get checksums.
+	LacksChecksums(name string) (bool, error)
+	// Replace atomically puts another file in the place of the named one. That is durable only
+	// after SyncDir.
+	Replace(name, with string) error
+	// FreeBytes returns the space that is left for such a file.
+	FreeBytes(dir string) (int64, error)
+}
+
 // File is an open file. ReadAt and WriteAt may be called concurrently.
 type File interface {
 	io.ReaderAt

@@ -47,6 +47,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/btrlog/btrlog/internal/base/btrfs"
 	"github.com/btrlog/btrlog/objstore"
 )
 
@@ -426,6 +427,9 @@ func (s *Store) writeTemp(ctx context.Context, temp string, h *header, body []by
 		return nil, err
 	}
 	if _, err := tryLock(f); err != nil {
+		return fail(err)
+	}
+	if err := btrfs.EnableChecksums(f); err != nil {
 		return fail(err)
 	}
 	s.step("temp-created")

@@ -16,6 +16,7 @@ import (
 	"sync/atomic"
 
 	"github.com/btrlog/btrlog/internal/auth/seal"
+	"github.com/btrlog/btrlog/internal/base/btrfs"
 	"github.com/btrlog/btrlog/internal/base/timelimit"
 	"github.com/btrlog/btrlog/internal/meta/identity"
 	"github.com/btrlog/btrlog/internal/protocol"
@@ -222,7 +223,9 @@ func (d *Disk) writeFile(name string, body []byte) error {
 	temp := path + ".tmp"
 	f, err := os.OpenFile(temp, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
 	if err == nil {
-		_, err = f.Write(body)
+		if err = btrfs.EnableChecksums(f); err == nil {
+			_, err = f.Write(body)
+		}
 		// Sync before renaming. Otherwise a power cut could leave an empty node.json, and the
 		// directory would have no owner.
 		err = errors.Join(err, f.Sync(), f.Close())

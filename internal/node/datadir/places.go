@@ -13,6 +13,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/btrlog/btrlog/internal/base/btrfs"
 	"github.com/btrlog/btrlog/lst/vfs"
 )
 
@@ -226,7 +227,9 @@ func copyFile(from, to string) error {
 	if err != nil {
 		return err
 	}
-	_, err = io.Copy(out, in)
+	if err = btrfs.EnableChecksums(out); err == nil {
+		_, err = io.Copy(out, in)
+	}
 	return errors.Join(err, out.Sync(), out.Close())
 }
 

@@ -22,6 +22,7 @@ func TestMounts(t *testing.T) {
 6 1 0:54 / /ssh rw - fuse.sshfs host:/ rw
 7 1 8:1 / /srv/logs rw - xfs /dev/sda1 rw
 8 1 0:55 / /srv rw - tmpfs none rw
+10 1 0:57 / /bare rw - btrfs /dev/sdc rw,nodatasum,nodatacow
 `
 	for _, c := range []struct {
 		dir         string
@@ -31,6 +32,7 @@ func TestMounts(t *testing.T) {
 		{"/mnt/a b/n1", Warning, "file_system", "nfs4, mounted at /mnt/a b"},
 		{"/data", OK, "file_system", "btrfs"},
 		{"/data/n1", OK, "discard", "/data"},
+		{"/bare", Warning, "file_system", "remount,datasum /bare"},
 		{"/database", OK, "file_system", "ext4"},
 		{"/tank/n1", Unchecked, "file_system", "zfs set sync=standard tank/logs"},
 		{"/ssh", Warning, "file_system", "a server decides"},

@@ -93,6 +93,9 @@ func (m mount) judge(dir string) []Finding {
 	case slices.Contains(remoteKinds, kind):
 		f = f.raised(Warning, "a server decides what a flush means, and nodes that share it fail together").
 			WithFix(otherDisk)
+	case kind == "btrfs" && m.has("nodatasum"): // the kernel also shows it for nodatacow
+		f = f.raised(Warning, "without checksums, a mirror whose disk was away returns stale records").
+			WithFix("mount -o remount,datasum %s, and remove nodatacow and nodatasum from /etc/fstab", m.Mountpoint)
 	case kind == "zfs":
 		f = f.raised(Unchecked, "a dataset with sync=disabled ignores every flush").
 			WithFix("zfs set sync=standard %s", m.Source)
