@@ -102,6 +102,9 @@ func (p *prober) run() error {
 		p.replaceAbsent,
 		func() error { return p.replace(replaced) },
 	}
+	for _, key := range p.orderKeys() {
+		steps = append(steps, func() error { return p.mustPut(key, "first", IfAbsent()) })
+	}
 	for round := range probeRounds {
 		contested := p.key(fmt.Sprintf("race%d", round))
 		given := p.key(fmt.Sprintf("swap%d", round))

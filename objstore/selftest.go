@@ -41,8 +41,9 @@ func SelfTest(ctx context.Context, s Store, prefix string) ([]*Lack, error) {
 	metadata := &property{name: "storing metadata", run: p.metadata}
 	listing := &property{name: "listing by prefix, in key order", needed: true, run: p.listing}
 	pages := &property{name: "listing in pages, after a given key", needed: true, run: p.pages}
+	slashes := &property{name: "listing a slash in byte order", needed: true, run: p.slashOrder}
 	// A sound store passes at the first attempt, so only the repetitions take turns.
-	_ = together(absence.attempt, ranges.attempt, metadata.attempt, listing.attempt, pages.attempt)
+	_ = together(absence.attempt, ranges.attempt, metadata.attempt, listing.attempt, pages.attempt, slashes.attempt)
 
 	var lacks []*Lack
 	test := func(t *property) bool {
@@ -57,6 +58,7 @@ func SelfTest(ctx context.Context, s Store, prefix string) ([]*Lack, error) {
 	test(metadata)
 	if test(listing) {
 		test(pages)
+		test(slashes)
 		test(&property{name: "listing an object's own ETag", run: p.etags})
 	}
 	test(&property{name: "deleting", run: p.deletion})
@@ -250,8 +252,9 @@ func (p *prober) etags() error {
 // deletion removes the scratch objects.
 func (p *prober) deletion() error {
 	var wg sync.WaitGroup
-	failed := make([]error, len(p.keys))
-	for i, k := range p.keys {
+	keys := slices.Concat(p.keys, p.orderKeys())
+	failed := make([]error, len(keys))
+	for i, k := range keys {
 		wg.Go(func() { failed[i] = p.s.Delete(p.ctx, k) })
 	}
 	wg.Wait()

@@ -57,6 +57,11 @@ func (s flawed) List(ctx context.Context, prefix, after string, limit int) (objs
 	switch s.flaw {
 	case "lists without order":
 		slices.Reverse(page.Objects)
+	case "sorts a slash first", "sorts a slash last":
+		slash := map[string]string{"sorts a slash first": "\x00", "sorts a slash last": "\xff"}[s.flaw]
+		slices.SortFunc(page.Objects, func(a, b objstore.Info) int {
+			return strings.Compare(strings.ReplaceAll(a.Key, "/", slash), strings.ReplaceAll(b.Key, "/", slash))
+		})
 	case "lists no sizes":
 		page.Objects[0].Size = 0
 	case "lists other ETags":
@@ -84,6 +89,8 @@ func TestSelfTestNamesWhatIsLacking(t *testing.T) {
 		{"ignores ranges", "reading a range", true},
 		{"lists without order", "listing by prefix", true},
 		{"lists no sizes", "listing by prefix", true},
+		{"sorts a slash first", "listing a slash", true},
+		{"sorts a slash last", "listing a slash", true},
 		{"ignores the start", "listing in pages", true},
 		{"refuses a start", "listing in pages", true},
 		{"hides further pages", "listing in pages", true},
