@@ -248,7 +248,7 @@ func (s *store) Put(
 	}
 	s.rights.Wrote(key)
 	if match {
-		s.rights.Removed() // Google lets only those replace an object who may delete it
+		s.rights.Removed(key) // Google lets only those replace an object who may delete it
 	}
 	return objstore.Info{Key: key, Size: a.Size, ETag: etagOf(a.Generation), Modified: a.Updated}, nil
 }
@@ -400,7 +400,7 @@ func (s *store) Delete(ctx context.Context, key string) error {
 			return err
 		}
 	}
-	s.rights.Removed()
+	s.rights.Removed(key)
 	return nil
 }
 

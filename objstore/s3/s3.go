@@ -417,7 +417,7 @@ func (s *store) Delete(ctx context.Context, key string) error {
 			return err
 		}
 	}
-	s.rights.Removed()
+	s.rights.Removed(key)
 	return nil
 }
 

@@ -1,12 +1,8 @@
 package remote
 
 import (
-	"cmp"
 	"context"
-	"crypto/rand"
 	"errors"
-	"path"
-	"strings"
 	"sync"
 
 	"github.com/btrlog/btrlog/objstore"
@@ -20,12 +16,14 @@ type Rights struct {
 	used usage
 }
 
+// usage has the places of the requests, because a policy may differ from one folder to the next.
 type usage struct {
-	hasListed  bool
-	listed     string // the shortest prefix
-	read       string // the latest key
-	scratch    string // a key of the trials, in the highest folder that was written to
-	hasRemoved bool
+	hasListed bool
+	listed    string // the shortest prefix
+	lastRead  string // a key
+	read      folders
+	written   folders
+	removed   folders
 }
 
 // Listed notes a listing that has succeeded.
@@ -41,62 +39,65 @@ func (r *Rights) Listed(prefix string) {
 func (r *Rights) Read(key string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.used.read = key
+	r.used.lastRead = key
+	r.used.read.add(key)
 }
 
 // Wrote notes a Put that has succeeded.
 func (r *Rights) Wrote(key string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.used.scratch == "" || strings.Count(key, "/") < strings.Count(r.used.scratch, "/") {
-		// No record has such a name, and the readers of exported tables skip it.
-		r.used.scratch = path.Join(path.Dir(key), ".probe-"+rand.Text())
-	}
+	r.used.written.add(key)
 }
 
-// Removed notes a request that has needed the right to delete.
-func (r *Rights) Removed() {
+// Removed notes a request that has needed the right to delete a key.
+func (r *Rights) Removed(key string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.used.hasRemoved = true
+	r.used.removed.add(key)
 }
 
-// Try repeats each kind of request on a store that has other credentials, and returns the first
-// failure. It changes only a scratch object. Its key stays the same, so trials of credentials that
-// cannot delete leave at most that one behind.
+// Try repeats each kind of request on a store that has other credentials, in the folders where the
+// work has made it, and returns the first failure. It changes only scratch objects. Their keys stay
+// the same, so trials leave at most one behind in a folder where they cannot delete.
 func (r *Rights) Try(ctx context.Context, candidate objstore.Store) error {
 	r.mu.Lock()
 	used := r.used
 	r.mu.Unlock()
 
-	if used.hasListed || used == (usage{}) {
+	if isUnused := len(used.read)+len(used.written)+len(used.removed) == 0; used.hasListed || isUnused {
 		if _, err := candidate.List(ctx, used.listed, "", 1); err != nil {
 			return err
 		}
 	}
 	// An older object may have another encryption key than a new one.
-	if used.read != "" {
-		if err := tryRead(ctx, candidate, used.read); err != nil {
+	if used.lastRead != "" {
+		if err := tryRead(ctx, candidate, used.lastRead); err != nil {
 			return err
 		}
 	}
-	if used.scratch == "" {
-		return nil
+	// A store checks the rights before it looks for the object, so these need not exist. They come
+	// first, so that credentials which fail here leave nothing behind.
+	for _, f := range used.removed {
+		if err := candidate.Delete(ctx, f.scratch); err != nil {
+			return err
+		}
 	}
-
-	// A store checks the rights before the condition.
-	_, _, err := objstore.Create(ctx, candidate, used.scratch, []byte("trial"), nil)
-	if err != nil {
-		return err
+	for _, f := range used.written {
+		// A store also checks the rights before the condition.
+		_, _, err := objstore.Create(ctx, candidate, f.scratch, []byte("trial"), nil)
+		if err != nil {
+			return err
+		}
+		if used.read.covers(f.scratch) {
+			err = tryRead(ctx, candidate, f.scratch)
+		}
+		_ = candidate.Delete(ctx, f.scratch) // the work may not need that right here
+		if err != nil {
+			return err
+		}
 	}
-	if used.read != "" {
-		err = tryRead(ctx, candidate, used.scratch)
-	}
-	removal := candidate.Delete(ctx, used.scratch)
-	if used.hasRemoved {
-		return cmp.Or(err, removal)
-	}
-	return err
+	return nil
 }
 
 // tryRead accepts an object that has gone or changed since, because the store has then answered.

@@ -1,6 +1,7 @@
 package remote_test
 
 import (
+	"fmt"
 	"testing"
 
 	"github.com/btrlog/btrlog/internal/network/remote"
@@ -8,6 +9,36 @@ import (
 	"github.com/btrlog/btrlog/objstore/faulty"
 	"github.com/btrlog/btrlog/objstore/memory"
 )
+
+func TestATrialAsksForEachRightWhereItWasUsed(t *testing.T) {
+	mount := new(remote.Rights)
+	mount.Read("root/logs/db.json")
+	mount.Wrote("root/logs/db.json")
+	for i := range 100 {
+		mount.Wrote(fmt.Sprintf("root/mount/1/%d/pages", i))
+	}
+	mount.Wrote("root/mount/1/checkpoint")
+	mount.Removed("root/mount/1/checkpoint")
+
+	for _, c := range []struct {
+		denied faulty.Op
+		prefix string
+		passes bool
+	}{
+		{faulty.Delete, "root/logs/", true},
+		{faulty.Get, "root/mount/", true},
+		{faulty.Get, "root/logs/", false},
+		{faulty.PutIfAbsent, "root/logs/", false},
+		{faulty.PutIfAbsent, "root/mount/", false},
+		{faulty.Delete, "root/mount/", false},
+	} {
+		candidate := faulty.New(memory.New(memory.Options{}), faulty.Config{})
+		candidate.Add(faulty.Rule{Ops: c.denied, Prefix: c.prefix, Fault: faulty.Denied})
+		if err := mount.Try(t.Context(), candidate); (err == nil) != c.passes {
+			t.Errorf("without the right to %v in %s: %v", c.denied, c.prefix, err)
+		}
+	}
+}
 
 func TestATrialNeedsTheRightsThatWereUsed(t *testing.T) {
 	reader, writer, node := new(remote.Rights), new(remote.Rights), new(remote.Rights)
@@ -18,7 +49,7 @@ func TestATrialNeedsTheRightsThatWereUsed(t *testing.T) {
 	writer.Wrote("root/logs/a.json")
 	node.Wrote("root/arch/1/2")
 	node.Wrote("root/cluster.json")
-	node.Removed()
+	node.Removed("root/arch/1/2")
 
 	for _, c := range []struct {
 		denied               faulty.Op
