@@ -31,6 +31,7 @@ var mutantSeeds = flag.Int("mutant-seeds", 4000, "how many seeds the search for 
 //   - The rules against a lying node need one: TestLiarKillsMutants.
 //   - The rules about maintenance and leaving a log: the scripts h20 to h23, internal/sim.
 //   - LoseUnlisted needs a lagging listing: script loss_unlisted, internal/sim.
+//   - AnnounceBeforeActivate needs a driver with subscriptions: internal/sim.
 //   - NoCarry needs a real store that is full: internal/sim.
 //   - KeepEarlierCopy and HandOverPart need a node with several shards: internal/sim.
 //   - KeepSpareCopies and SpareByOwnHistory need a driver that reads the metadata: internal/sim.
@@ -44,8 +45,8 @@ var simKills = map[string]bool{
 	"FlushUncommitted":    false, "NeverSealCut": false, "WatermarkFalls": false, "NoLossSkip": false,
 	"KeepLostCopies": false, "LoseUnasked": false, "LoseUnlisted": false,
 	"TakeAppendsBelowPromise": true, "FetchWithoutPromise": false, "VoidFromStartOnly": true,
-	"WatermarkBeforeActivate": false,
-	"BlankNodesVote":          true, "IgnoreRecordedStart": true, "ActivateBeforeRecord": true,
+	"WatermarkBeforeActivate": false, "AnnounceBeforeActivate": false,
+	"BlankNodesVote": true, "IgnoreRecordedStart": true, "ActivateBeforeRecord": true,
 	"NoCopyToNewcomers": true,
 	"NoRepair":          true,
 	"ShortenUnarchived": true, "FreeByAnyQuorum": false, "KeepBelowFloor": false, "JudgeBelowFloor": true,

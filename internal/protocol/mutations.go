@@ -74,6 +74,9 @@ type Rules struct {
 	// WatermarkBeforeActivate breaks P7 as in H9: a node accepts a watermark from an epoch that it
 	// has promised but not yet activated.
 	WatermarkBeforeActivate bool
+	// AnnounceBeforeActivate breaks P7 as in H9: Shard.Announce takes the watermark of an epoch that
+	// the node has not activated.
+	AnnounceBeforeActivate bool
 	// BlankNodesVote breaks P4: "absent" counts even from an incarnation that is not on record.
 	BlankNodesVote bool
 	// IgnoreRecordedStart breaks P5 as in H2: the computation of B ignores the start LSNs in the

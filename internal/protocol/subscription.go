@@ -37,7 +37,11 @@ func (l *nodeLog) readable() LSN { return max(l.watermark, l.announced) }
 // append or when it is idle, and the node stores it then.
 func (s *Shard) Announce(m *Watermark) bool {
 	l := s.logs[m.Log]
-	if s.check(l, m.Incarnation, m.Epoch) != StatusOK || l.unreachable(m.CLSN) {
+	status := s.check(l, m.Incarnation, m.Epoch)
+	if Mutated(s.rules.AnnounceBeforeActivate) && status == StatusNotActivated && l != nil {
+		status = StatusOK
+	}
+	if status != StatusOK || l.unreachable(m.CLSN) {
 		return false
 	}
 	if m.CLSN <= l.readable() || m.CLSN > MaxLSN || m.Sealed > l.sealed || m.End > l.end {

@@ -166,6 +166,11 @@ var (
 		p.writers = 0
 		p.chaos = 10 * second
 	}}
+	staleFollowed = &focus{name: "stale-followed", plot: (*writerActor).announceToStale, adjust: func(p *params) {
+		p.followers = true
+		p.writers = 0
+		p.readers = 0
+	}}
 	lateUploads = &focus{name: "late-uploads", plot: (*writerActor).uploadLate, adjust: func(p *params) {
 		p.writers = 0
 		p.readers = 0

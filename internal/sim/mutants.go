@@ -210,6 +210,8 @@ func mutants() []Mutant {
 		explored(explore.Options{Nodes: 3, Qw: 2, Writers: 2, Records: 2, Opened: true},
 			r("watermark-before-activate", "P7, H9: a node accepts a watermark before activation",
 				func(r *protocol.Rules) { r.WatermarkBeforeActivate = true })),
+		in(staleFollowed, r("announce-before-activate", "P7, H9: a node serves up to a watermark that a later "+
+			"epoch has announced", func(r *protocol.Rules) { r.AnnounceBeforeActivate = true })),
 		r("label-is-owner", "P8, H6: copies are void unless their label is the epoch that owns the LSN",
 			func(r *protocol.Rules) { r.LabelIsOwner = true }),
 		r("commit-out-of-order", "P9: the watermark skips gaps", func(r *protocol.Rules) { r.CommitOutOfOrder = true }),

@@ -39,6 +39,7 @@ type node struct {
 	inbox       []packet
 	tasks       []func()
 	parked      []parkedRead
+	feeds       []*feed
 	busy        bool
 	collector   *proc
 	archiving                 // reset at each boot
@@ -231,7 +232,7 @@ func (n *node) stop() {
 	}
 	delete(n.world.net.hosts, n.endpoint)
 	n.life++
-	n.hung, n.refusedAt = false, 0
+	n.hung, n.refusedAt, n.feeds = false, 0, nil
 	n.creditor.Reset(n.world.now)
 	n.core, n.inbox, n.tasks, n.outbox, n.parked, n.busy, n.doomed = nil, nil, nil, nil, nil, false, false
 	if n.state == nodeUp {
@@ -368,6 +369,7 @@ func (n *node) batch() {
 		f()
 	}
 	n.polls()
+	n.pushFeeds()
 	n.lookUp()
 	n.steerCredit()
 	if n.writes != nil && n.overlap() || !n.land(0) {
@@ -518,7 +520,7 @@ func (n *node) step(from endpoint, m protocol.Message) {
 		return
 	}
 	if r, ok := m.(*protocol.Read); ok && r.WaitAbove != 0 {
-		if st, ok := n.core.Log(r.Log); ok && st.CLSN <= r.WaitAbove && !st.Deleted {
+		if st, ok := n.core.Log(r.Log); ok && n.readable(r.Log) <= r.WaitAbove && !st.Deleted {
 			n.parked = append(n.parked, parkedRead{from, r, n.world.now + 20*millisecond})
 			life := n.life
 			n.world.after(20*millisecond, func() {
@@ -534,7 +536,10 @@ func (n *node) step(from endpoint, m protocol.Message) {
 		n.world.fail("wire", "%s got %T from a client", n.id, m)
 		return
 	}
-	if !n.hold(from, request) {
+	if n.hold(from, request) {
+		return
+	}
+	if request = n.noteForFeeds(from, request); request != nil {
 		n.core.Step(n.world.now, protocol.Peer(from), request)
 	}
 }
@@ -545,8 +550,15 @@ func (n *node) due() bool {
 }
 
 func (n *node) ready(p parkedRead) bool {
-	st, ok := n.core.Log(p.read.Log)
-	return !ok || st.CLSN > p.read.WaitAbove || n.world.now >= p.until
+	_, ok := n.core.Log(p.read.Log)
+	return !ok || n.readable(p.read.Log) > p.read.WaitAbove || n.world.now >= p.until
+}
+
+// readable returns a log's watermark, stored or announced.
+func (n *node) readable(log protocol.LogID) protocol.LSN {
+	st, _ := n.core.Log(log)
+	announced, _ := n.core.Machine().Readable(log)
+	return max(st.CLSN, announced)
 }
 
 func (n *node) polls() {
@@ -581,6 +593,7 @@ func (n *node) encode(a shard.Answers) []outgoing {
 			case protocol.StatusConflict:
 				n.conflict(&a.Acks[i].Ack)
 			}
+			a.Acks[i].Ack.Followed = n.followed(a.Acks[i].Ack.Log)
 			a.Acks[i].Ack.Credit = uint32(n.creditor.Credit())
 			err := w.Ack(&a.Acks[i].Ack)
 			if !w.Empty() && (errors.Is(err, wire.ErrTooLarge) || errors.Is(err, wire.ErrMixed)) {

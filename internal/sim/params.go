@@ -100,6 +100,8 @@ type params struct {
 	zones int
 	// discards means that each log has a process that discards its end; see discard.go.
 	discards bool
+	// followers makes readers subscribe, and writers announce their commits (feeds.go).
+	followers bool
 
 	// Only a focus sets these (focus.go).
 	handovers    bool // nodes have two shards, and keep handing logs from one to the other
@@ -270,6 +272,7 @@ func draw(seed uint64) *params {
 	if !p.calm && seed > plainSeeds && slices.Contains([]uint64{0, 2, 5, 9, 14, 18, 30, 37}, seed%41) {
 		p.faults = append(p.faults, policyFaults...)
 	}
+	p.followers = !p.calm && derive(seed, "followers").IntN(3) == 0
 	p.holds = (p.trims || p.keepFor > 0 || p.keepBytes > 0) && p.logs <= 3 && derive(seed, "holds").IntN(4) == 0
 	return p
 }
@@ -425,6 +428,7 @@ type counters struct {
 	CarriedBytes                                     int // in crowded worlds
 	CreditLimits                                     int // in flooded worlds
 	Handovers, HandoversAborted, CopiesSettled       int // in worlds with handovers
+	Announcements, PushedRecords                     int // in worlds with followers
 	WindowFull                                       int
 	Opens, OpensDone, OpensFailed, OpensKilled       int
 	Takeovers, OverlappingTakeovers                  int
@@ -497,7 +501,8 @@ var required = []string{"Commits", "Takeovers", "OverlappingTakeovers", "PowerCu
 	"LossReads", "HistoriesShortened", "Unlisted", "MovesUnderLoss", "LogsLeft",
 	"Maintained", "Reclaims", "Resizes", "Holds", "HoldsExpired", "TrimsHeld",
 	"RecordLookups", "StraysRefused", "Clones", "TwinsRefused", "TwinsEnded", "BucketsEmptied",
-	"Rotten", "ClockJumps", "Stalls", "GarbageRemoved", "DamagesAtOnce", "FilesLost", "Scars", "Mended"}
+	"Rotten", "ClockJumps", "Stalls", "GarbageRemoved", "DamagesAtOnce", "FilesLost", "Scars", "Mended",
+	"Announcements", "PushedRecords"}
 
 // table returns the counters by name.
 func (c *counters) table() map[string]int {

@@ -201,6 +201,9 @@ func (w *world) startClients(l *simLog) {
 		w.hotReader(l, true)
 		w.coldReader(l)
 		w.mergeReader(l)
+		if w.params.followers {
+			w.follower(l, nil)
+		}
 	}
 }
 

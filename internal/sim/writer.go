@@ -192,6 +192,9 @@ func (a *writerActor) pump(until protocol.Time) {
 		}
 		a.acknowledge()
 		a.writer.Tick(w.now)
+		if w.params.followers {
+			a.writer.TellFollowers(w.now)
+		}
 		a.flush()
 		if a.mustCheckRecord() {
 			a.checkRecord()
