@@ -9,6 +9,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/btrlog/btrlog/internal/ops/doctor"
 	"github.com/btrlog/btrlog/internal/testkit/process"
 	"github.com/btrlog/btrlog/internal/testkit/wait"
 )
@@ -72,6 +73,34 @@ func TestAWriteQuorumOnOneMachineIsRefused(t *testing.T) {
 	bad(t, run(t, "", "log", "replace", "old", "--node", "n4=n2", "--nodes", n3.Address), 2, "share one machine")
 }
 
+func TestBothChecksFailWhileADefaultLogIsRefused(t *testing.T) {
+	t.Parallel()
+	const disks = "tmpfs,nobarrier,nfs"
+	store := storeURL(t)
+	n1 := strictNode(t, "n1", t.TempDir(), store, disks, "--host-id", "shared")
+	refused := func(why string) {
+		t.Helper()
+		if res := run(t, "", "log", "create", "new", "--timeout", "2s", "--nodes", n1.Address); res.code == 0 {
+			t.Fatal("the log was created")
+		}
+		wantFinding(t, n1.Address, "No log with the default options can be created", why)
+		doctorUnder(t, nil, "--nodes", n1.Address).has(doctor.Problem, doctor.Health, "", why)
+	}
+	refused("3 nodes are needed, 1 are registered")
+	good(t, "", "log", "create", "small", "--n", "1", "--nodes", n1.Address)
+	good(t, "", "cluster", "status", "--check", "--nodes", n1.Address)
+
+	n2 := strictNode(t, "n2", t.TempDir(), store, disks, "--host-id", "shared")
+	strictNode(t, "n3", t.TempDir(), store, disks, "--host-id", "h3")
+	refused("n1, n2 share one machine")
+
+	restartWith(t, n2, "--accept-unsafe", disks, "--host-id", "h2")
+	wait.For(t, "a healthy cluster", func() bool {
+		return run(t, "", "cluster", "status", "--check", "--nodes", n1.Address).code == 0
+	})
+	good(t, "", "log", "create", "new", "--nodes", n1.Address)
+}
+
 func TestMemoryIsRefusedForWhatIsNew(t *testing.T) {
 	t.Parallel()
 	memory, err := os.MkdirTemp("/dev/shm", "btrlog-test-") //nolint:usetesting // it must be in memory
@@ -85,6 +114,7 @@ func TestMemoryIsRefusedForWhatIsNew(t *testing.T) {
 	bad(t, run(t, "", append(start, "--accept-unsafe", "nfs")...), 1, dir+" is on tmpfs", "--accept-unsafe tmpfs")
 
 	n := strictNode(t, "n1", dir, store, "tmpfs")
+	good(t, "", "log", "create", "old", "--n", "1", "--nodes", n.Address)
 	good(t, "", "cluster", "status", "--check", "--nodes", n.Address)
 	restartWith(t, n, "--accept-unsafe", "nfs")
 	wantFinding(t, n.Address, "n1 is set up unsafely", "is on tmpfs")

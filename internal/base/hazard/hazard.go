@@ -3,6 +3,7 @@
 package hazard
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -71,4 +72,20 @@ func (n Name) Advice() string {
 type Found struct {
 	Name Name   `json:"name"`
 	Why  string `json:"why"` // what is unsafe, and what it would cost
+	// Step, if not empty, takes the place of the name's advice.
+	Step string `json:"step,omitempty"`
+}
+
+// Advice gives the safe next step.
+func (f Found) Advice() string { return cmp.Or(f.Step, f.Name.Advice()) }
+
+// Barring returns the names of the findings that keep new logs off a node. A node reports
+// OneMachine only if it cannot tell its machine, and may well be alone there.
+func Barring(found []Found) (names Set) {
+	for _, f := range found {
+		if f.Name != OneMachine && !names.Has(f.Name) {
+			names = append(names, f.Name)
+		}
+	}
+	return names
 }

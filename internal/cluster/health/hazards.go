@@ -23,15 +23,15 @@ func (a *Assessment) addHazards(c *Cluster) {
 	}
 	for _, name := range hazard.All() {
 		var nodes []string
-		why := ""
+		var first hazard.Found
 		for i := range c.Nodes {
 			if f, ok := findHazard(c.Nodes[i].Hazards, name); ok {
-				nodes, why = append(nodes, c.Nodes[i].Name), cmp.Or(why, f.Why)
+				nodes, first = append(nodes, c.Nodes[i].Name), cmp.Or(first, f)
 			}
 		}
 		if len(nodes) > 0 {
 			a.add(Warning, Unsafe, len(nodes), "%s%s; %s.", nodesThat(nodes, "is set up unsafely"),
-				because(nodes, why), name.Advice())
+				because(nodes, first.Why), first.Advice())
 		}
 	}
 }

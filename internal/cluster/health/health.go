@@ -42,6 +42,8 @@ type Cluster struct {
 	Mirrors []Mirror
 	// Copies lists the logs that one of them should follow.
 	Copies []Copy
+	// NewLog is zero if nobody has asked whether a log could be created.
+	NewLog Refusal
 }
 
 // Node is the state of one node.
@@ -244,9 +246,10 @@ func Assess(c *Cluster) *Assessment {
 	a.addMirrors(c.Mirrors)
 	a.addUnfollowed(c.Copies, c.Mirrors)
 	slices.SortStableFunc(a.Findings, func(x, y Finding) int {
-		return cmp.Or(cmp.Compare(x.Severity.rank(), y.Severity.rank()),
-			cmp.Compare(slices.Index(Kinds, x.Kind), slices.Index(Kinds, y.Kind)))
+		return cmp.Compare(slices.Index(Kinds, x.Kind), slices.Index(Kinds, y.Kind))
 	})
+	a.addRefusal(c.NewLog) // its cause, if that is a finding too, comes first
+	slices.SortStableFunc(a.Findings, func(x, y Finding) int { return x.Severity.rank() - y.Severity.rank() })
 	if len(a.Findings) > 0 {
 		a.Severity = a.Findings[0].Severity
 		a.Lead = leadOf(c, a.Findings[0])

@@ -21,6 +21,7 @@ func (s *Survey) Health() *health.Assessment {
 	c.Mirrors = s.Mirrors
 	c.Copies = s.Copies
 	c.Unrecorded = s.Unrecorded
+	c.NewLog = s.NewLog
 	c.Unopened = s.Unopened
 	spares := s.spares()
 	led := false
@@ -56,7 +57,7 @@ func (s *Survey) Health() *health.Assessment {
 	for _, l := range s.Logs {
 		h := l.Health()
 		h.HoldStuck = slices.ContainsFunc(s.holdsOf(l), func(h Hold) bool { return h.Stuck })
-		h.Crowd = s.crowdOf(l, strict)
+		h.Crowd = s.crowdOf(placement.Layout{Ensemble: l.ensemble, Qw: l.Qw}, strict)
 		c.Logs = append(c.Logs, h)
 	}
 	return health.Assess(&c)
@@ -92,14 +93,14 @@ func (s *Survey) strictHosts() map[string]bool {
 }
 
 // crowdOf returns the value of health.Log.Crowd.
-func (s *Survey) crowdOf(l *Log, strict map[string]bool) (names []string) {
+func (s *Survey) crowdOf(l placement.Layout, strict map[string]bool) (names []string) {
 	hostOf := func(id protocol.NodeID) string {
 		if n := s.byID[id]; n != nil && strict[n.Host] {
 			return n.Host
 		}
 		return ""
 	}
-	for _, id := range placement.CrowdOf(placement.Layout{Ensemble: l.ensemble, Qw: l.Qw}, hostOf) {
+	for _, id := range placement.CrowdOf(l, hostOf) {
 		names = append(names, string(id))
 	}
 	return names

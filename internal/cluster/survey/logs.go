@@ -90,6 +90,7 @@ func (s *Survey) add(log *index.Log) {
 	if log.Source != "" {
 		s.Copies = append(s.Copies, health.Copy{Name: log.Name, Source: log.Source})
 	}
+	s.widest = max(s.widest, log.Goal.N)
 	switch {
 	case log.Err() != nil:
 		s.Unreadable[log.Name] = log.Err()

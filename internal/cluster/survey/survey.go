@@ -131,6 +131,9 @@ type Survey struct {
 	// Unrecorded is as in health.Cluster.
 	Unrecorded []string
 	Summary    protection.Summary
+	// NewLog is for the caller to set, from JudgeNewLog.
+	NewLog health.Refusal
+	widest int // the most nodes that any log asks for
 	// ListedAt is zero if the survey has listed the logs. Otherwise it is the time of an earlier
 	// listing, and the survey may lack later changes of which no node hears: holds, resizes, logs
 	// without nodes, and damaged records.

@@ -43,6 +43,10 @@ func Diagnose(ctx context.Context, c *cli.Connection, client *btrlog.Client, log
 	down := err == nil && slices.ContainsFunc(rep.Each, func(l *survey.Log) bool {
 		return l.Name == log && l.Appends.Nodes == protection.Gone
 	})
+	if err == nil { // that log exists already
+		rep.Health.Findings = slices.DeleteFunc(rep.Health.Findings,
+			func(f health.Finding) bool { return f.Kind == health.NoNewLogs })
+	}
 	findings := DoctorFindings(rep, err)
 	for i := range findings {
 		if f := &findings[i]; f.Severity == doctor.Problem && !down {
@@ -71,8 +75,11 @@ func DoctorFindings(rep *Report, err error) (findings []doctor.Finding) {
 			WithFix("%s", rep.OutOfReach)}
 	}
 	for _, f := range rep.Health.Findings {
-		findings = append(findings,
-			doctor.Found(severities[f.Severity], check, "%s", f.Text).WithFix("%s", fixOf(f.Kind, rep.Health)))
+		severity := severities[f.Severity]
+		if f.Kind == health.NoNewLogs && f.Severity.Fails() {
+			severity = doctor.Problem // the cluster cannot do its work
+		}
+		findings = append(findings, doctor.Found(severity, check, "%s", f.Text).WithFix("%s", fixOf(f.Kind, rep.Health)))
 	}
 	if len(findings) == 0 {
 		findings = append(findings, doctor.Found(doctor.OK, check, "%s %s", rep.Health.Headline(), rep.Health.Margins))
@@ -105,6 +112,7 @@ var fixes = map[health.Kind]string{
 	health.SingleCopy:          "give the log more nodes, unless it may lose its unarchived records",
 	health.HoldStuck:           "follow docs/runbooks/hold-stuck.md",
 	health.NodeAtLimit:         "add nodes or shards, or delete logs and wait for their garbage collection",
+	health.NoNewLogs:           "give the cluster three nodes on separate machines, with room for logs",
 	health.NodeDraining:        "wait until the node has no logs; 'btrlog cluster status' shows the progress",
 	health.MirrorSplit:         "stop the writers in the old region; follow docs/runbooks/region-lost.md",
 	health.MirrorBroken:        "follow docs/runbooks/mirror-behind.md",

@@ -42,6 +42,7 @@ func SurveyCluster(ctx context.Context, c *cli.Connection, client *btrlog.Client
 		return nil, err
 	}
 	s.Mirrors = rep.askMirrors(ctx, c)
+	s.NewLog = s.JudgeNewLog()
 	rep.fill(s)
 	return rep, nil
 }
