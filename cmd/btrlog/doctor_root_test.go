@@ -83,12 +83,51 @@ func TestRootNodeAndStoreKeepTheChecksumsOfBtrfs(t *testing.T) {
 	p, _ := nodeProcess(t, "n1", top+"/n1", "file://"+top+"/store")
 	p.end(syscall.SIGTERM)
 	// Btrfs keeps a file of up to 2 KiB among its metadata, which always has checksums.
-	files := shell(t, "cd %s; find . -type f ! -name CUSHION '(' -size +2k -o -name '*.json' ')' | xargs lsattr", top)
+	// The cushion and the ballast only take space.
+	files := shell(t, "cd %s; find . -type f ! -name CUSHION ! -name ballast '(' -size +2k -o -name '*.json' ')' | "+
+		"xargs lsattr", top)
 	hasAll(t, files, "n1/node.json", "00000001.lst", "./store/")
 	for line := range strings.Lines(files) {
 		if flags, _, _ := strings.Cut(line, " "); strings.Contains(flags, "C") {
 			t.Errorf("no checksums: %s", line)
 		}
+	}
+}
+
+// Containers of one machine differ in such a boot id, and would count as separate machines.
+func TestRootNodeAsksForItsHostInAContainer(t *testing.T) {
+	const random, disks = "/proc/sys/kernel/random", "tmpfs,nobarrier,nfs"
+	for name, script := range map[string]string{
+		"replaced": "cat uuid >$0/id; mount --bind $0/id boot_id",
+		"changing": "mount --bind uuid boot_id",
+		"hidden":   "mount --bind /dev/null boot_id",
+		// As in gVisor, the id is on procfs, and the kernel's other files are missing.
+		"imitated": "touch $0/boot_id; mount --bind boot_id $0/boot_id; mount --rbind $0 " + random,
+	} {
+		t.Run(name, func(t *testing.T) {
+			container := []string{"unshare", "--mount", "sh", "-ec", "(cd " + random + "; " + script + `); exec "$@"`,
+				t.TempDir()}
+			dir, store := t.TempDir()+"/n1", storeURL(t)
+			res := mustStart(t, wrapped(t, container, "node", "--id", "n1", "--dir", dir, "--store", store,
+				"--listen", "127.0.0.1:0", "--accept-unsafe", disks))
+			if line, err := res.firstLine(); err == nil {
+				t.Fatalf("a new node starts: %s", line)
+			}
+			bad(t, res.wait(), 2, "cannot tell which machine", "--host-id")
+			if _, err := os.Stat(dir); err == nil {
+				t.Error("the refusal has left the directory behind")
+			}
+
+			n := &process.Node{ID: "n1", Dir: dir, Store: store, Listen: closedPort(t), Wrapper: container,
+				Flags: []string{"--segment-file", "20MiB", "--buffered", "--accept-unsafe", disks, "--host-id", "h1"}}
+			mustServe(t, n)
+			good(t, "", "log", "create", "old", "--n", "1", "--nodes", n.Address)
+			good(t, "", "cluster", "status", "--check", "--nodes", n.Address)
+
+			restartWith(t, n, "--accept-unsafe", disks)
+			wantFinding(t, n.Address, "cannot tell which machine", "the same for all nodes there")
+			good(t, "", "log", "create", "new", "--n", "1", "--nodes", n.Address)
+		})
 	}
 }
 

@@ -50,6 +50,8 @@ type Config struct {
 	Zone string
 	// Host names the node's machine or rack. Nodes that share it count as one. It may be empty.
 	Host string
+	// HostDoubt, if not zero, says why nodes of one machine may differ in Host. It becomes a finding.
+	HostDoubt hazard.Found
 	// Refuse lists the hazards that the operator has not accepted; see hazards.go.
 	Refuse hazard.Set
 	// Heal configures the node's part in healing. Without Heal.Connect, the node takes no part; see

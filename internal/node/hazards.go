@@ -19,6 +19,9 @@ type hazardCheck struct {
 
 // checkDirs must run before the directories get their identity.
 func (c *hazardCheck) checkDirs() error {
+	if doubt := c.cfg.HostDoubt; doubt.Name != "" {
+		c.note(doubt)
+	}
 	for _, dir := range c.dir.Working() {
 		if err := c.judge(doctor.DataHazards(dir), !Claimed(dir)); err != nil {
 			return err
@@ -32,16 +35,6 @@ func (c *hazardCheck) checkStore() error {
 	return c.judge(doctor.StoreHazards(c.cfg.Store), c.dir.Cluster == 0)
 }
 
-// names returns the kinds of the hazards that were found.
-func (c *hazardCheck) names() (names hazard.Set) {
-	for _, f := range c.found {
-		if !names.Has(f.Name) {
-			names = append(names, f.Name)
-		}
-	}
-	return names
-}
-
 func (c *hazardCheck) judge(found []hazard.Found, isNew bool) error {
 	for _, f := range found {
 		switch {
@@ -49,9 +42,13 @@ func (c *hazardCheck) judge(found []hazard.Found, isNew bool) error {
 		case isNew:
 			return fmt.Errorf("node: %s; %s", f.Why, f.Name.Advice())
 		default:
-			c.found = append(c.found, f)
-			c.cfg.Logger.Warn("the node's set-up is unsafe", "reason", f.Why, "next_step", f.Name.Advice())
+			c.note(f)
 		}
 	}
 	return nil
+}
+
+func (c *hazardCheck) note(f hazard.Found) {
+	c.found = append(c.found, f)
+	c.cfg.Logger.Warn("the node's set-up is unsafe", "reason", f.Why, "next_step", f.Advice())
 }

@@ -1,18 +1,12 @@
 package nodecmd
 
 import (
-	"cmp"
-	"crypto/sha256"
-	"fmt"
-	"os"
-	"strings"
 	"time"
 
 	"github.com/spf13/pflag"
 
 	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
 	"github.com/btrlog/btrlog/internal/cluster/heal"
-	"github.com/btrlog/btrlog/internal/meta"
 	"github.com/btrlog/btrlog/internal/node"
 )
 
@@ -45,23 +39,5 @@ func checkHealFlags(cfg *node.Config) error {
 		return cli.Usagef("--max-failed is %d and --heal-rate is %d; both must be positive",
 			cfg.Heal.MaxFailed, cfg.Heal.SwapsPerSecond)
 	}
-	if cfg.Host = cmp.Or(cfg.Host, machineID()); cfg.Host != "" {
-		if err := meta.CheckName(cfg.Host); err != nil {
-			return cli.Usagef("--host-id: %w", err)
-		}
-	}
-	return nil
-}
-
-// machineID identifies the running kernel, which all containers of a machine share. Host names
-// differ between containers, and cloned images share /etc/machine-id, so both would mislead. The id
-// changes at a reboot, but then all nodes of the machine register again.
-func machineID() string {
-	boot, _ := os.ReadFile("/proc/sys/kernel/random/boot_id")
-	name, _ := os.Hostname()
-	if id := cmp.Or(strings.TrimSpace(string(boot)), name); id != "" {
-		sum := sha256.Sum256([]byte(id))
-		return fmt.Sprintf("machine-%x", sum[:6])
-	}
-	return ""
+	return settleHost(cfg)
 }
