@@ -35,7 +35,6 @@ func (w *bucketWatch) missing() []string {
 
 // run makes rounds until ctx ends.
 func (w *bucketWatch) run(ctx context.Context, n *Node) {
-	n.runInBackground()
 	every := n.cfg.PresenceEvery
 	if every < 0 {
 		return

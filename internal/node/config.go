@@ -128,9 +128,6 @@ type Config struct {
 	// many logs in one object. Packing delays a range by at most this interval. Default 40 s. If
 	// PackEvery is negative, each range gets its own object.
 	PackEvery time.Duration
-	// EqualPriority gives background work the priority of the shards. It is for a node that shares
-	// its process, because Go's collector makes the whole process wait for the slowest thread.
-	EqualPriority bool
 	// Compression selects how archived records are compressed. The codec must be linked into the
 	// node and into every reader, because objects are passed on to readers still compressed. The
 	// nodes of a cluster may use different settings.

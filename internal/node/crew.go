@@ -26,7 +26,6 @@ type crewHost interface {
 	newWorker(*crew) *work.Worker
 	packing() bool
 	packLoop(context.Context, *crew, *work.Worker)
-	runInBackground()
 }
 
 // crewPool runs the crews of all disks, and lends them spare workers.
@@ -35,7 +34,6 @@ type crewPool struct {
 	cfg          *Config
 	log          *sparselog.Logger
 	flusher      *flusher
-	urgency      *urgency
 	storeLatency func() time.Duration
 	spawn        func(func()) // starts a goroutine for which Close waits
 
@@ -80,16 +78,8 @@ func (p *crewPool) tasks() (tasks []task) {
 	return tasks
 }
 
-// runInBackground lowers the priority of the calling goroutine for good, unless that is turned off.
-func (n *Node) runInBackground() {
-	if !n.cfg.EqualPriority {
-		lowerPriority()
-	}
-}
-
 // flushLoop carries out a crew's jobs until ctx ends.
 func (p *crewPool) flushLoop(ctx context.Context, c *crew, w *work.Worker) {
-	p.host.runInBackground()
 	for {
 		select {
 		case <-ctx.Done():
@@ -105,11 +95,8 @@ func (p *crewPool) carryOut(ctx context.Context, w *work.Worker, j job) {
 	f.running.Add(1)
 	began := time.Now()
 	w.Archive.Expect(j.Segment, j.sums)
-	var r work.Result
-	p.urgency.atFittingPriority(func() {
-		objects, err := w.Do(ctx, j.Job, j.view)
-		r = work.ResultOfJob(&j.Job, objects, err)
-	})
+	objects, err := w.Do(ctx, j.Job, j.view)
+	r := work.ResultOfJob(&j.Job, objects, err)
 	f.running.Add(-1)
 	f.note(p.log, &r)
 	p.link.noteEnded(uploadBytes(&j.Job), time.Since(began), r.Outcome == archiver.Done)

@@ -86,7 +86,6 @@ func (n *Node) newCollector() *collect.Collector {
 // collectLoop collects garbage until ctx ends. Each node starts its rounds at a different offset
 // within the interval.
 func (n *Node) collectLoop(ctx context.Context) {
-	n.runInBackground()
 	every := n.cfg.CollectEvery
 	if every < 0 {
 		return

@@ -27,7 +27,6 @@ func (n *Node) packing() bool { return n.cfg.PackEvery > 0 }
 
 // packLoop packs for one crew until ctx ends.
 func (n *Node) packLoop(ctx context.Context, c *crew, w *work.Worker) {
-	n.runInBackground()
 	p := work.Packer{Worker: w, Owner: n.owner, Wall: time.Now, Nearby: n.packs.nearby, Wrote: func(ranges int) {
 		n.packer.packs.Add(1)
 		n.packer.packed.Add(uint64(ranges))
@@ -60,8 +59,7 @@ func (n *Node) packLoop(ctx context.Context, c *crew, w *work.Worker) {
 func (n *Node) packRound(ctx context.Context, p *work.Packer) (now protocol.Time, more bool, pause protocol.Time) {
 	n.flusher.running.Add(1)
 	defer n.flusher.running.Add(-1)
-	var err error
-	n.urgency.atFittingPriority(func() { more, err = p.Round(ctx) })
+	more, err := p.Round(ctx)
 	if err != nil && ctx.Err() == nil {
 		n.log.Repeat(slog.LevelWarn, "", "short ranges of records not archived, will be tried again", "error", err)
 		pause = protocol.Time(packRetry)

@@ -31,7 +31,6 @@ func (n *Node) connectParts() {
 		cfg:          &n.cfg,
 		log:          n.log,
 		flusher:      &n.flusher,
-		urgency:      &n.urgency,
 		storeLatency: n.guard.latency,
 		spawn:        n.background.Go,
 		byDisk:       newCrews(n.dir.Disks()),

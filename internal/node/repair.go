@@ -84,7 +84,6 @@ type repairResult struct {
 
 // repairLoop is one worker. It makes repair requests until ctx ends.
 func (n *Node) repairLoop(ctx context.Context) {
-	n.runInBackground()
 	for {
 		select {
 		case <-ctx.Done():
@@ -99,7 +98,6 @@ func (n *Node) repairLoop(ctx context.Context) {
 // them, which could take months. During that time the logs would be one copy short, and the next
 // disk failure would cost them another copy.
 func (n *Node) recall(ctx context.Context) {
-	n.runInBackground()
 	for pause := time.Second; ; pause = min(2*pause, time.Hour) {
 		asOf := n.changes.announced.Load()
 		err := n.catalog.EachRecorded(ctx, func(log protocol.LogID, r protocol.Recorded) {

@@ -79,7 +79,6 @@ func (r *reviewer) take(passing bool) (id protocol.LogID, all bool) {
 
 // reviewLoop carries out the reviews, one log at a time, until ctx ends.
 func (n *Node) reviewLoop(ctx context.Context) {
-	n.runInBackground()
 	var pass []collect.Known // the rest of a pass over all logs
 	untilAsk := 0
 	for ctx.Err() == nil {

@@ -3,7 +3,6 @@ package node
 import (
 	"context"
 	"slices"
-	"sync"
 	"sync/atomic"
 	"time"
 
@@ -55,7 +54,7 @@ func (t *thread) wakeReclaimer() {
 	}
 }
 
-// urgency sets the priority of archiving. Any goroutine may use it.
+// urgency says whether archiving gives way to other threads. Any goroutine may use it.
 type urgency struct {
 	now   func() protocol.Time
 	until atomic.Int64 // a protocol.Time
@@ -65,7 +64,7 @@ type urgency struct {
 func (u *urgency) raise(now protocol.Time) { u.until.Store(int64(now + urgentFor)) }
 
 // urgent reports whether appends wait for archiving or soon will, or whether unread records are
-// about to leave a cache. Archiving must then get its full share of the CPU. In the background, on
+// about to leave a cache. Archiving must then get its full share of the CPU. If it keeps yielding on
 // a busy host, it takes many seconds to free a file.
 func (u *urgency) urgent() bool { return u.now() < protocol.Time(u.until.Load()) }
 
@@ -73,18 +72,6 @@ func (u *urgency) yieldUnlessUrgent() {
 	if !u.urgent() {
 		yieldCPU()
 	}
-}
-
-// atFittingPriority calls archive for a background thread. Only a privileged thread can regain its
-// priority, so urgent work moves to another one.
-func (u *urgency) atFittingPriority(archive func()) {
-	if !u.urgent() {
-		archive()
-		return
-	}
-	var wg sync.WaitGroup
-	wg.Go(archive)
-	wg.Wait()
 }
 
 // tailAsker has the other nodes archive the records that this node lacks.

@@ -108,7 +108,6 @@ func (p *crewPool) lendSpares(ctx context.Context, c *crew, w *work.Worker) {
 
 // workAsSpare carries out jobs until none waits, or the link turns out to be slow.
 func (p *crewPool) workAsSpare(ctx context.Context, c *crew, w *work.Worker) {
-	p.host.runInBackground()
 	for ctx.Err() == nil && p.link.hasRoom() {
 		select {
 		case j := <-c.jobs:

@@ -3,34 +3,21 @@ package node
 import (
 	"fmt"
 	"os"
-	"runtime"
 	"syscall"
 
 	"golang.org/x/sys/unix"
 )
 
-// backgroundNice is added to the nice value of background threads.
-const backgroundNice = 10
-
-// lowerPriority locks the calling goroutine to its own OS thread for good and lowers that thread's
-// priority. Under contention, the thread gets about a tenth of a CPU.
-//
-// Hashing, compressing and signing a segment can take tens of milliseconds at a time. A shard's
-// thread must not wait for that work. With few CPUs, it would be the largest delay in an append.
-func lowerPriority() {
-	runtime.LockOSThread() // and never unlocked: the thread ends with the goroutine
-	// Neither call fails for the calling thread. A failure would only leave the priority unchanged.
-	if raw, err := syscall.Getpriority(syscall.PRIO_PROCESS, 0); err == nil {
-		nice := 20 - raw // the system call returns 20 - nice to avoid negative results
-		_ = syscall.Setpriority(syscall.PRIO_PROCESS, 0, min(nice+backgroundNice, 19))
-	}
-}
-
 // yieldCPU yields the CPU to any waiting thread. The kernel reschedules only every few
 // milliseconds, and a shard that has just woken up would otherwise wait that long. Shorter time
 // slices for the shard (sched_setattr) do not help, because a slice ends only at a tick.
+//
+// This is the only way in which background work gives way. A lower priority would freeze the whole
+// node on a busy host, because each pause of the garbage collector waits for all threads that run
+// Go code. For the same reason, the call is not a raw one: the runtime must know that it need not
+// wait for this thread.
 func yieldCPU() {
-	_, _, _ = syscall.RawSyscall(syscall.SYS_SCHED_YIELD, 0, 0, 0) // it cannot fail
+	_, _, _ = syscall.Syscall(syscall.SYS_SCHED_YIELD, 0, 0, 0) // it cannot fail
 }
 
 // maxCPUs is the size of the affinity mask, in bits.

@@ -13,9 +13,6 @@ import (
 // pin is for Linux only.
 func pin(int) error { return errors.New("threads can be pinned to processors on Linux only") }
 
-// lowerPriority does nothing, so background work competes with the shards.
-func lowerPriority() {}
-
 // yieldCPU lets other goroutines run, but not other threads.
 func yieldCPU() { runtime.Gosched() }
 

@@ -53,8 +53,6 @@ func testConfig(t testing.TB, id string, store objstore.Store) Config {
 		StartTimeout: waitFor,
 		PackEvery:    -1,
 		hold:         holdNothing,
-		// On a busy machine, threads of a lower priority can stand still for many seconds.
-		EqualPriority: true,
 	}
 }
 

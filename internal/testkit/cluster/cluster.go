@@ -237,8 +237,6 @@ func (c *Cluster) NodeConfig(name string) node.Config {
 		FlushGrace:   100 * time.Millisecond,
 		CollectEvery: c.CollectEvery,
 		Logger:       Logger(c.tb),
-
-		EqualPriority: true,
 	}
 	if c.CA != nil {
 		cfg.Credentials = c.CA.Node(c.Dirs[name]+"-credentials", name)

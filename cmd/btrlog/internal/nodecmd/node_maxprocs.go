@@ -9,9 +9,8 @@ import (
 //
 // While a shard sleeps in the kernel, the Go runtime lends its P (scheduler slot) to other work.
 // Archiving, for example, can compute for tens of milliseconds. If all Ps are busy when the shard
-// wakes, the shard must wait. The runtime preempts only after 10 ms, and the low priority of the
-// archiving threads makes the wait even longer. With spare Ps, only the kernel decides which thread
-// runs, and it favours threads that have slept. An unused P costs nothing.
+// wakes, the shard must wait. The runtime preempts only after 10 ms. With spare Ps, only the kernel
+// decides which thread runs, and it favours threads that have slept. An unused P costs nothing.
 func raiseMaxProcs(more int) {
 	if os.Getenv("GOMAXPROCS") == "" {
 		runtime.GOMAXPROCS(runtime.GOMAXPROCS(0) + more)

@@ -124,22 +124,21 @@ func (m *machine) newProcess() *process {
 
 func (m *machine) runNode(booted context.Context, p *process, files mounts, served func()) error {
 	cfg := node.Config{
-		Dir:           m.disks[0].dir,
-		FS:            files,
-		ID:            protocol.NodeID(m.name),
-		Listen:        m.address(),
-		Store:         p.store(m.region),
-		Credentials:   m.credentials,
-		MaxLogs:       m.world.maxLogs,
-		SegmentBytes:  1 << 20,
-		Engine:        engine.Plain,
-		EqualPriority: true,
-		CollectEvery:  collectEvery,
-		PackEvery:     packEvery,
-		PackSettled:   collectEvery,
-		PackBytes:     m.world.packBytes,
-		Heal:          heal.Config{ReplaceAfter: replaceAfter},
-		Logger:        p.logger(),
+		Dir:          m.disks[0].dir,
+		FS:           files,
+		ID:           protocol.NodeID(m.name),
+		Listen:       m.address(),
+		Store:        p.store(m.region),
+		Credentials:  m.credentials,
+		MaxLogs:      m.world.maxLogs,
+		SegmentBytes: 1 << 20,
+		Engine:       engine.Plain,
+		CollectEvery: collectEvery,
+		PackEvery:    packEvery,
+		PackSettled:  collectEvery,
+		PackBytes:    m.world.packBytes,
+		Heal:         heal.Config{ReplaceAfter: replaceAfter},
+		Logger:       p.logger(),
 	}
 	for _, d := range m.disks[1:] {
 		cfg.ExtraDirs = append(cfg.ExtraDirs, d.dir)
