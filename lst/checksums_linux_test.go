@@ -33,7 +33,9 @@ func newBtrfsRig(t *testing.T, mode Mode) *btrfsRig {
 
 func (r *btrfsRig) await(what string, done func() bool) {
 	r.Helper()
-	for deadline := time.Now().Add(time.Minute); !done(); time.Sleep(10 * time.Millisecond) {
+	poll := time.NewTicker(10 * time.Millisecond)
+	defer poll.Stop()
+	for deadline := time.Now().Add(time.Minute); !done(); <-poll.C {
 		if time.Now().After(deadline) {
 			r.Fatalf("waited in vain until %s; these files have the attribute C: %v", what, r.unprotected())
 		}

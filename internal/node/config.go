@@ -50,7 +50,7 @@ type Config struct {
 	Zone string
 	// Host names the node's machine or rack. Nodes that share it count as one. It may be empty.
 	Host string
-	// HostDoubt, if not zero, says why nodes of one machine may differ in Host. It becomes a finding.
+	// HostDoubt, if not zero, says why nodes of one machine may differ in Host. It is a finding.
 	HostDoubt hazard.Found
 	// Refuse lists the hazards that the operator has not accepted; see hazards.go.
 	Refuse hazard.Set

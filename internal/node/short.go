@@ -64,7 +64,7 @@ type urgency struct {
 func (u *urgency) raise(now protocol.Time) { u.until.Store(int64(now + urgentFor)) }
 
 // urgent reports whether appends wait for archiving or soon will, or whether unread records are
-// about to leave a cache. Archiving must then get its full share of the CPU. If it keeps yielding on
+// about to leave a cache. Archiving must then get its full share of the CPU. If it yields on
 // a busy host, it takes many seconds to free a file.
 func (u *urgency) urgent() bool { return u.now() < protocol.Time(u.until.Load()) }
 

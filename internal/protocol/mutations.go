@@ -74,8 +74,8 @@ type Rules struct {
 	// WatermarkBeforeActivate breaks P7 as in H9: a node accepts a watermark from an epoch that it
 	// has promised but not yet activated.
 	WatermarkBeforeActivate bool
-	// AnnounceBeforeActivate breaks P7 as in H9: Shard.Announce takes the watermark of an epoch that
-	// the node has not activated.
+	// AnnounceBeforeActivate breaks P7 as in H9: Shard.Announce takes the watermark of an epoch
+	// that the node has not activated.
 	AnnounceBeforeActivate bool
 	// BlankNodesVote breaks P4: "absent" counts even from an incarnation that is not on record.
 	BlankNodesVote bool

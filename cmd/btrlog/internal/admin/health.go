@@ -79,7 +79,8 @@ func DoctorFindings(rep *Report, err error) (findings []doctor.Finding) {
 		if f.Kind == health.NoNewLogs && f.Severity.Fails() {
 			severity = doctor.Problem // the cluster cannot do its work
 		}
-		findings = append(findings, doctor.Found(severity, check, "%s", f.Text).WithFix("%s", fixOf(f.Kind, rep.Health)))
+		findings = append(findings,
+			doctor.Found(severity, check, "%s", f.Text).WithFix("%s", fixOf(f.Kind, rep.Health)))
 	}
 	if len(findings) == 0 {
 		findings = append(findings, doctor.Found(doctor.OK, check, "%s %s", rep.Health.Headline(), rep.Health.Margins))

@@ -22,7 +22,7 @@ func bootID() (id, doubt string) {
 	case id == "":
 		return "", path + " is hidden"
 	case syscall.Statfs(path, &fs) != nil || fs.Type != procMagic || string(again) != string(text):
-		// LXC and systemd-nspawn mount a file there. The kernel's file "uuid" changes with each read.
+		// LXC and systemd-nspawn mount a file there. One that changes is no id either.
 		return id, "its container has replaced " + path
 	case noPool != nil:
 		// Every Linux has that file. gVisor imitates /proc without it, and makes up the id.
