@@ -168,7 +168,7 @@ func (f *frozen) get(id StreamID, seq uint64, dst []byte) ([]byte, error) {
 	if err != nil {
 		return dst, err
 	}
-	out, err := f.index.record(st, seq, dst)
+	out, err := f.index.summedRecord(st, seq, dst)
 	if f.closed.Load() {
 		return dst, ErrClosed
 	}

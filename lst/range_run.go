@@ -17,6 +17,14 @@ import "encoding/binary"
 // An unreadable record ends a run, and the next call reports it through Err. An iterator that runs
 // backwards takes one record at a time.
 func (it *Iterator) NextRun(dst [][]byte) [][]byte {
+	if it.view.frozen == nil {
+		return it.nextRun(dst)
+	}
+	it.run = it.nextRun(it.run[:0]) // not dst, because a view that is closed meanwhile takes the run back
+	return append(dst, it.run...)
+}
+
+func (it *Iterator) nextRun(dst [][]byte) [][]byte {
 	if !it.Next() {
 		return dst
 	}

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"math"
 	"runtime"
+	"sync"
 )
 
 // View reads a store. Its methods may be called from any goroutine. They take no lock and never
@@ -125,8 +126,31 @@ func (x *index) dropped(err error, at pos) error {
 
 // Get appends the payload of record seq to dst. It returns ErrNotFound if the record is absent,
 // ErrTrimmed if it was trimmed, and a *Corruption if it is damaged. On error, dst is returned
-// unchanged.
+// unchanged. Get changes no byte behind the slice that it returns.
 func (v View) Get(id StreamID, seq uint64, dst []byte) ([]byte, error) {
+	if len(dst) == cap(dst) {
+		out, err := v.summed(id, seq, dst)
+		if err != nil {
+			return dst, err
+		}
+		return append(out[:len(dst)], out[len(dst)+recordCRCBytes:]...), nil
+	}
+	buf := spareBuffers.Get().(*[]byte)
+	defer spareBuffers.Put(buf)
+	out, err := v.summed(id, seq, (*buf)[:0])
+	if err != nil {
+		return dst, err
+	}
+	*buf = out
+	return append(dst, out[recordCRCBytes:]...), nil
+}
+
+// spareBuffers hold a result until it is certain. The spare capacity of the caller's slice cannot,
+// because it may hold the results of other calls.
+var spareBuffers = sync.Pool{New: func() any { return new([]byte) }}
+
+// summed is like Get, but leaves the checksum before the payload, and uses dst as scratch space.
+func (v View) summed(id StreamID, seq uint64, dst []byte) ([]byte, error) {
 	if v.frozen != nil {
 		return v.frozen.get(id, seq, dst)
 	}
@@ -138,7 +162,7 @@ func (v View) Get(id StreamID, seq uint64, dst []byte) ([]byte, error) {
 		if st == nil {
 			return dst, ErrNotFound
 		}
-		out, err := v.index.record(st, seq, dst)
+		out, err := v.index.summedRecord(st, seq, dst)
 		if err == nil {
 			return out, nil
 		}
@@ -149,16 +173,7 @@ func (v View) Get(id StreamID, seq uint64, dst []byte) ([]byte, error) {
 	}
 }
 
-// record appends the payload of record seq of st to dst.
-func (x *index) record(st *stream, seq uint64, dst []byte) ([]byte, error) {
-	out, err := x.summedRecord(st, seq, dst)
-	if err != nil {
-		return dst, err
-	}
-	return append(out[:len(dst)], out[len(dst)+recordCRCBytes:]...), nil
-}
-
-// summedRecord is like record, but leaves the checksum before the payload, which saves moving it.
+// summedRecord appends the checksum and the payload of record seq of st to dst.
 func (x *index) summedRecord(st *stream, seq uint64, dst []byte) ([]byte, error) {
 	for try := 0; ; try++ {
 		s, err := x.slotOf(st, seq)
@@ -239,36 +254,37 @@ const extentTries = 8
 // hole in the stream. If that keeps happening, Extents stops retrying, and the result may omit some
 // of the newly committed records.
 func (v View) Extents(id StreamID, dst []Extent) []Extent {
-	start := len(dst)
+	var few [8]Extent
+	found := few[:0] // not dst, because a retry may find fewer
 	for try := 1; ; try++ {
 		st, _ := v.streamOf(id)
 		if st == nil {
-			return dst[:start]
+			return dst
 		}
 		inner := st.inner.Load()
 		trim, eof, ls := st.bounds()
-		dst = dst[:start]
+		found = found[:0]
 		for _, l := range ls {
-			dst = l.extents(st.presentIn(l), trim, eof, dst, start)
+			found = l.extents(st.presentIn(l), trim, eof, found)
 		}
 		if v.frozen.ended() {
-			return dst[:start]
-		}
-		same := st.inner.Load() == inner && (len(dst) > start || st.frozen || v.index.find(&id) == st)
-		if same || try == extentTries {
 			return dst
+		}
+		same := st.inner.Load() == inner && (len(found) > 0 || st.frozen || v.index.find(&id) == st)
+		if same || try == extentTries {
+			return append(dst, found...)
 		}
 	}
 }
 
 // extents appends the runs of present sequences in [from, to), given the leaf's presence bitmap m.
-// dst[start:] contains the runs of the preceding leaves.
-func (l *leaf) extents(m bitmap, from, to uint64, dst []Extent, start int) []Extent {
+// dst contains the runs of the preceding leaves.
+func (l *leaf) extents(m bitmap, from, to uint64, dst []Extent) []Extent {
 	m = m.below(l.below(to))
 	for i := m.next(l.below(from)); i < leafSlots; {
 		end := m.nextClear(i)
 		e := Extent{l.base + uint64(i), l.base + uint64(end)}
-		if k := len(dst); k > start && dst[k-1].To == e.From {
+		if k := len(dst); k > 0 && dst[k-1].To == e.From {
 			dst[k-1].To = e.To
 		} else {
 			dst = append(dst, e)
@@ -306,14 +322,22 @@ func (v View) GetKV(key, dst []byte) ([]byte, error) {
 	if v.frozen != nil {
 		moment = v.frozen.moment
 	}
-	out, ok := e.at(moment, dst)
+	var small [128]byte
+	value := small[:0]
+	if size := e.size.Load(); size != kvAbsent && int(size) > len(small) {
+		buf := spareBuffers.Get().(*[]byte)
+		defer spareBuffers.Put(buf)
+		*buf = grow((*buf)[:0], int(size))
+		value = (*buf)[:0]
+	}
+	value, ok := e.at(moment, value) // a retry may find a shorter value
 	if v.frozen.ended() {
 		return dst, ErrClosed
 	}
 	if !ok {
 		return dst, ErrNotFound
 	}
-	return out, nil
+	return append(dst, value...), nil
 }
 
 // KVRange is like KVs, but visits the keys in [from, to). A nil upper bound means no limit.
@@ -364,7 +388,8 @@ type Iterator struct {
 	seq      uint64
 	value    []byte
 	buf      []byte
-	window   []byte // bytes of the file from windowAt on, read ahead
+	run      [][]byte // see NextRun
+	window   []byte   // bytes of the file from windowAt on, read ahead
 	windowAt pos
 	back     bool
 	ahead    prefetcher
