@@ -137,11 +137,16 @@ func (r *Reader) Tail(ctx context.Context) (LSN, error) {
 // either direction. The Readers of a Client share 64 MiB for that, and free what is not read for
 // 30 seconds. Read also uses the memory of the Client's Writer.
 //
-// A trim, discard or deletion by the same Client applies at once. Those of other clients apply to
-// the records in memory within a second, and so does a revocation to those that were fetched. For
-// that, a Reader rereads the log's metadata twice a second while Read is being called. Except for
-// the first call after a pause, a read from memory waits for nothing, and succeeds even if ctx has
-// ended.
+// Read changes no byte behind the slice that it returns, even if it fails.
+//
+// A trim, discard, accepted loss or deletion by the same Client applies at once, and one by another
+// client within a second. That holds for every record that Read, a scan or Follow returns, even if
+// it was read ahead. A revocation applies to the fetched records of Read within a second too. For
+// that, a Reader rereads the log's metadata twice a second while it is in use. Except for the first
+// call after a pause, a read from memory waits for nothing, and succeeds even if ctx has ended.
+//
+// If the object store takes more than half a second, a Reader goes on with the metadata that it
+// has. After a discard, accepted loss or deletion by the same Client, it waits instead.
 //
 // Read returns [ErrNotFound] if the record is not committed yet or the log was deleted. It returns
 // [ErrInvalid] for LSN 0. It can also fail with [ErrTrimmed], [ErrDataLoss], [ErrUnavailable],
@@ -158,8 +163,8 @@ func (r *Reader) Read(ctx context.Context, lsn LSN, dst []byte) ([]byte, error) 
 //
 // Scan switches between the archive and the nodes automatically. It reads ahead by up to 64 MiB
 // from the archive, and by a few MiB from the nodes. If ctx has no deadline, [Config.Timeout]
-// applies to each read, not to the whole scan. Like any read from the nodes or the archive, it may
-// yield records that have been trimmed but are still stored.
+// applies to each read, not to the whole scan. Records that are destroyed during the scan end it,
+// as [Reader.Read] describes.
 //
 // An error ends the scan after all preceding records have been yielded:
 //
@@ -176,7 +181,7 @@ func (r *Reader) Scan(ctx context.Context, from, to LSN) iter.Seq2[Record, error
 
 // ScanBackward yields the records that [Reader.Scan] would yield, from the last to the first. It
 // reads ahead by up to 64 MiB. The lower LSN comes first here too, and a reversed range is
-// [ErrInvalid].
+// [ErrInvalid]. If "to" is math.MaxInt64 or more, it means the end of the log, as zero does.
 //
 // It ends with [ErrTrimmed] or [ErrDataLoss] after the records above the missing range. To go on,
 // pass Error.From-1 as "to". If "to" is not committed, it yields only [ErrNotFound].

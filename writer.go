@@ -250,8 +250,10 @@ func (w *Writer) OnCommitPosition(f func(Position)) {
 // still lose them.
 //
 // Uncommitted and recently committed records come from memory (see [WriterOptions.RetainRecords]).
-// That memory ignores the trims of other clients, and deletions. For older records, Read calls
-// [Reader.Read] and returns its errors.
+// Trims, discards, accepted losses and deletions apply to committed ones as for [Reader.Read], so a
+// call may wait up to 0.5 s for the log's metadata, even if ctx has ended. It does not if its
+// record was committed in the last 0.4 s. For older records, Read calls [Reader.Read] and returns
+// its errors. It changes no byte behind the slice that it returns.
 //
 // Read returns [ErrInvalid] if lsn has not been assigned. After the writer has ended, the outcome
 // of uncommitted records is unknown, so reading an uncommitted record returns the error from

@@ -87,7 +87,9 @@ func appendsAndReads(d driver) {
 		record{lsn: 5, position: 20, size: 0},
 		sixth)
 	d.yieldsAndFails("scan 6 7", "notfound", sixth)
-	d.yields("backward 5 0", sixth, record{lsn: 5, position: 20, size: 0})
+	for _, end := range []string{"0", "9223372036854775807"} {
+		d.yields("backward 5 "+end, sixth, record{lsn: 5, position: 20, size: 0})
+	}
 
 	d.do("reopen")
 	d.mentions("state", "epoch=2")

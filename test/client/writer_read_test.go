@@ -60,12 +60,18 @@ func TestWriterReadsWaitForThemselvesOnly(t *testing.T) {
 	if err := w.Sync(t.Context(), 64); err != nil {
 		t.Fatal(err)
 	}
+	// After its own discard, a client reads nothing without new metadata.
+	cluster.Must(t, client.Discard(t.Context(), "orders", w.Info().ID, btrlog.LostRange{From: 64, To: 64}))
 	s.silent.Store(true)
 	patient, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()
 	first := make(chan error, 1)
 	go func() { _, err := w.Read(patient, 1, nil); first <- err }()
-	<-s.waiting
+	select {
+	case <-s.waiting:
+	case err := <-first:
+		t.Fatalf("the read has not asked the store, and ends with %v", err)
+	}
 	hasty, stop := context.WithTimeout(t.Context(), 50*time.Millisecond)
 	defer stop()
 	if _, err := w.Read(hasty, 1, nil); err == nil {
@@ -82,7 +88,7 @@ func TestWriterReadsWaitForThemselvesOnly(t *testing.T) {
 	}
 }
 
-// A rollback of many small records needs neither the nodes nor the store.
+// A rollback of many small records needs no node, and works although its context has ended.
 func TestWriterReadsMoreThanItsWindowFromMemory(t *testing.T) {
 	t.Parallel()
 	const records, size = 5000, 128
@@ -148,8 +154,9 @@ func TestWriterReadsWhatIsNotCommitted(t *testing.T) {
 			t.Fatalf("read of LSN %d: %.20q, %v", x, got, err)
 		}
 	}
-	// A stalled writer reads the metadata, but at most once a second.
-	if got := c.Store.Requests.Load(); got-before > int64(time.Since(began)/time.Second) {
+	// A stalled writer reads the metadata at most once a second. The committed records share one
+	// more read for each half second, which shows that nobody has destroyed them.
+	if got := c.Store.Requests.Load(); got-before > 1+int64(3*time.Since(began)/time.Second) {
 		t.Errorf("reads of the writer's own tail made %d requests of the store", got-before)
 	}
 	if w.Committed() != n {

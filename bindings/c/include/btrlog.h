@@ -299,7 +299,7 @@ enum btrlog_scan_mode {
   BTRLOG_SCAN = 0,
   BTRLOG_FOLLOW = 1,  /* wait for more at the end, across takeovers and outages; "to" must be 0 */
   BTRLOG_STORED = 2,  /* like BTRLOG_SCAN, but leave the records encrypted */
-  BTRLOG_BACKWARD = 3 /* like BTRLOG_SCAN, but from "to" down to "from" */
+  BTRLOG_BACKWARD = 3 /* like BTRLOG_SCAN, but from "to" down to "from"; a "to" of INT64_MAX or more is the end */
 };
 
 /* Starts to read the records from "from" to "to", both included. 0 means the oldest record, and the present end. */

@@ -4,10 +4,11 @@ package cache
 
 import (
 	"container/list"
-	"hash/crc32"
+	"maps"
 	"sync"
 	"sync/atomic"
 	"time"
+	"weak"
 
 	"github.com/btrlog/btrlog/internal/protocol"
 )
@@ -29,20 +30,27 @@ const (
 
 // Pool is the memory of one client's caches. Its zero value is ready for use.
 type Pool struct {
-	// changes counts the calls of Void, by a hash of the name. A collision costs only misses.
-	changes [1024]atomic.Uint32
-
 	mu      sync.Mutex
 	bytes   int
 	runs    list.List   // of *run, beginning with the one that was used last
 	sweeper *time.Timer // nil while there are no runs
 	closed  bool
+
+	// changes counts the calls of Void for each name, for as long as a cache of that name exists.
+	changes map[string]weak.Pointer[counter]
+	pruneAt int // the size at which changes is searched for counters that have gone
+}
+
+// counter is too large to share a block of the allocator, which would keep it alive.
+type counter struct {
+	atomic.Uint32
+	_ [12]byte
 }
 
 // Cache holds the records of one reader. It is safe for concurrent use, and need not be closed.
 type Cache struct {
 	pool    *Pool
-	changes *atomic.Uint32
+	changes *counter
 	emptied atomic.Uint32
 	blocks  map[protocol.LSN]*run // guarded by the pool's mu
 }
@@ -82,8 +90,22 @@ func (p *Pool) Cache(log string) *Cache { return &Cache{pool: p, changes: p.chan
 // Void empties every cache of the named log.
 func (p *Pool) Void(log string) { p.changesOf(log).Add(1) }
 
-func (p *Pool) changesOf(log string) *atomic.Uint32 {
-	return &p.changes[int(crc32.ChecksumIEEE([]byte(log)))%len(p.changes)]
+func (p *Pool) changesOf(log string) *counter {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if known := p.changes[log].Value(); known != nil {
+		return known
+	}
+	if p.changes == nil {
+		p.changes = make(map[string]weak.Pointer[counter])
+	}
+	if len(p.changes) >= p.pruneAt {
+		maps.DeleteFunc(p.changes, func(_ string, c weak.Pointer[counter]) bool { return c.Value() == nil })
+		p.pruneAt = 2 * len(p.changes)
+	}
+	created := new(counter)
+	p.changes[log] = weak.Make(created)
+	return created
 }
 
 // Bytes returns how much of the budget is in use.

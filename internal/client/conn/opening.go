@@ -15,7 +15,7 @@ const openingLasts = protocol.Time(time.Second / 2)
 // log next, and need not fetch that again.
 type Opening struct {
 	Metadata meta.LogRecord
-	at       protocol.Time
+	At       protocol.Time
 	swaps    int64 // of the catalog; a further one may have changed the metadata
 }
 
@@ -27,7 +27,7 @@ type Opener interface {
 
 // NoteOpening remembers the client's latest open, in place of any earlier one.
 func (c *Conn) NoteOpening(rec meta.LogRecord) {
-	c.opening.Store(&Opening{Metadata: rec, at: c.Now(), swaps: c.Catalog.Requests().Swaps})
+	c.opening.Store(&Opening{Metadata: rec, At: c.Now(), swaps: c.Catalog.Requests().Swaps})
 }
 
 // TakeOpening returns the latest open if it is of the named log and current, and otherwise nil.
@@ -43,7 +43,7 @@ func (c *Conn) TakeOpening(name string) *Opening {
 // IsCurrent reports whether an open is recent, and this client has since changed neither any
 // metadata nor the log.
 func (c *Conn) IsCurrent(o *Opening) bool {
-	if c.Now()-o.at > openingLasts || c.Catalog.Requests().Swaps != o.swaps {
+	if c.Now()-o.At > openingLasts || c.Catalog.Requests().Swaps != o.swaps {
 		return false
 	}
 	for _, e := range c.Transport.EndpointsOf(o.Metadata.ID) {

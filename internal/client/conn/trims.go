@@ -2,6 +2,7 @@ package conn
 
 import (
 	"sync"
+	"sync/atomic"
 
 	"github.com/btrlog/btrlog/internal/protocol"
 )
@@ -10,6 +11,7 @@ import (
 type trims struct {
 	mu     sync.Mutex
 	before map[protocol.LogID]protocol.LSN
+	count  atomic.Uint32
 }
 
 // NoteTrim remembers a trim point, unless a higher one is known.
@@ -21,6 +23,7 @@ func (c *Conn) NoteTrim(id protocol.LogID, before protocol.LSN) {
 	}
 	if before > c.trims.before[id] && before > 1 {
 		c.trims.before[id] = before
+		c.trims.count.Add(1)
 	}
 }
 
@@ -30,3 +33,6 @@ func (c *Conn) TrimmedBefore(id protocol.LogID) protocol.LSN {
 	defer c.trims.mu.Unlock()
 	return c.trims.before[id]
 }
+
+// Trims counts how often the trim point of any log has risen. It takes no lock.
+func (c *Conn) Trims() uint32 { return c.trims.count.Load() }

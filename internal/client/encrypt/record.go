@@ -175,6 +175,45 @@ func (d *Decrypter) Append(dst []byte, x protocol.LSN, pos protocol.Position, st
 	return out, nil
 }
 
+// buffers hold records for the length of a call.
+var buffers = sync.Pool{New: func() any { return new([]byte) }}
+
+// AppendOrKeep is like Append, but a failure leaves the spare capacity of dst as it was. AES-GCM
+// writes there before it has checked the tag.
+func (d *Decrypter) AppendOrKeep(dst []byte, x protocol.LSN, pos protocol.Position, stored []byte) ([]byte, error) {
+	if cap(dst)-len(dst) < len(stored)-Overhead {
+		return d.Append(dst, x, pos, stored) // it needs a new array anyway
+	}
+	buf := buffers.Get().(*[]byte)
+	defer buffers.Put(buf)
+	plain, err := d.Append((*buf)[:0], x, pos, stored)
+	if err != nil {
+		return dst, err
+	}
+	*buf = plain
+	return append(dst, plain...), nil
+}
+
+// Copy is a copy of a stored record, so that its source can be unlocked before the decryption.
+type Copy struct{ buf *[]byte }
+
+// NewCopy copies a stored record. It rarely allocates.
+func NewCopy(stored []byte) Copy {
+	buf := buffers.Get().(*[]byte)
+	*buf = append((*buf)[:0], stored...)
+	return Copy{buf}
+}
+
+// AppendCopy is like AppendOrKeep. It uses the copy up.
+func (d *Decrypter) AppendCopy(dst []byte, x protocol.LSN, pos protocol.Position, c Copy) ([]byte, error) {
+	defer buffers.Put(c.buf)
+	plain, err := d.InPlace(x, pos, *c.buf)
+	if err != nil {
+		return dst, err
+	}
+	return append(dst, plain...), nil
+}
+
 // InPlace is like Append, but decrypts within the slice that holds the stored record. That slice is
 // overwritten even if decryption fails. The result is a part of that slice.
 func (d *Decrypter) InPlace(x protocol.LSN, pos protocol.Position, stored []byte) ([]byte, error) {

@@ -16,6 +16,9 @@ func (r *Reader) Await(ctx context.Context, lsn protocol.LSN) (protocol.LSN, err
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	defer context.AfterFunc(r.client.Ctx, func() { cancel(failure.ErrClosed) })()
+	if err := r.exists(ctx); err != nil && !followerOutlasts(err) {
+		return 0, r.client.Finish(op, r.name, err)
+	}
 	p := follower{reader: r, pause: minPoll}
 	defer p.unsubscribe()
 	nowhere := newSink(func(chunk) bool { return true })

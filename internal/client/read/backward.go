@@ -21,7 +21,10 @@ const (
 
 // ScanBackward implements btrlog.Reader.ScanBackward.
 func (r *Reader) ScanBackward(ctx context.Context, from, to protocol.LSN, lag Lag) iter.Seq2[Record, error] {
-	return r.decrypted(ctx, r.stream(ctx, func(ctx context.Context, out *sink) error {
+	if to >= protocol.MaxLSN { // no log gets that far, so it can only mean the end
+		to = 0
+	}
+	return r.decrypted(ctx, r.stream(ctx, scanOp, from, Backward, func(ctx context.Context, out *sink) error {
 		if to != 0 && from > to+1 { // swapped bounds would make an undo do nothing
 			return failure.Invalid(scanOp, r.name, "the range from %d to %d is reversed; name the lower LSN first",
 				from, to)
@@ -103,19 +106,20 @@ func (d *descent) deliver(ctx context.Context, w *window) error {
 	}
 	d.left.to = w.from - 1
 	if missing, isGap := asGap(w.gap); isGap {
-		return d.wholeGap(*missing, w.to)
+		return d.reader.wholeGap(*missing, extent{d.left.from, w.to})
 	}
 	return nil
 }
 
-// wholeGap extends a gap below the window that has met it, as far as the metadata tells.
-func (d *descent) wholeGap(gap failure.Error, top protocol.LSN) error {
-	gap.To = min(gap.To, top)
-	if lost, recorded := d.reader.LostAt(gap.To); recorded {
-		gap.From = max(lost.From, d.left.from)
+// wholeGap extends a gap downwards within the range that a backward scan has left, as far as the
+// metadata tells.
+func (r *Reader) wholeGap(gap failure.Error, left extent) error {
+	gap.To = min(gap.To, left.to)
+	if lost, recorded := r.LostAt(gap.To); recorded {
+		gap.From = max(lost.From, left.from)
 	}
-	if gap.To < d.reader.client.TrimmedBefore(d.reader.id) {
-		gap.From = d.left.from
+	if gap.To < r.client.TrimmedBefore(r.id) {
+		gap.From = left.from
 	}
 	return &gap
 }

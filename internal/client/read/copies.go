@@ -144,13 +144,23 @@ func (c *copies) cold(ctx context.Context, e extent) (runs []extent, _ error) {
 	if len(v.History) > 0 {
 		wm = archive.Watermark{LSN: e.to, Epoch: v.History.Last().Epoch, History: v.History}
 	}
+	s := sieve{reader: r, op: copiesOp}
+	defer s.stop()
 	for found, err := range r.cold.Copies(ctx, max(e.from, v.TrimBefore), e.to, wm) {
 		if err != nil {
 			return nil, timelimit.Why(ctx, err)
 		}
-		switch _, lost := v.Lost.At(found.LSN); {
-		case lost:
+		if !s.passes(found.LSN) {
+			if _, lost := r.LostAt(found.LSN); lost || found.LSN < r.View().TrimBefore {
+				continue
+			}
+			err = s.admit(ctx, found.LSN)
+		}
+		switch _, isGap := asGap(err); {
+		case isGap:
 			continue
+		case err != nil:
+			return nil, err
 		case r.archiveOnly && !found.Proven: // only other readers get it
 		case len(runs) > 0 && runs[len(runs)-1].to+1 == found.LSN:
 			runs[len(runs)-1].to++

@@ -23,11 +23,11 @@ func (r *Reader) decryptAgain(
 	first := r.preferred(max(n, 1))
 	for i := 0; i < n && !r.archiveOnly; i++ {
 		r.SetPreferred(first + i) // the node that has a good copy stays preferred
-		rec, err := r.readCommitted(ctx, "read", x, x, nil)
+		rec, err := r.readCommitted(ctx, "read", x, x)
 		if err != nil {
 			break
 		}
-		if out, err := d.Append(dst, x, rec.Position, rec.Data); err == nil {
+		if out, err := d.AppendOrKeep(dst, x, rec.Position, rec.Data); err == nil {
 			r.client.Log.Repeat(slog.LevelWarn, r.name, "btrlog: a copy of a record is not authentic; using another",
 				"log", r.name, "lsn", uint64(lsn), "error", cause)
 			return out, rec.Position, nil

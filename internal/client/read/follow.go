@@ -21,14 +21,18 @@ func (r *Reader) Follow(ctx context.Context, from protocol.LSN) iter.Seq2[Record
 // deal with trims, the archive, losses and refusals. A wait passes on what its node sends, and ends
 // when there is anything else to do.
 func (r *Reader) followStored(ctx context.Context, from protocol.LSN) iter.Seq2[Record, error] {
-	return r.stream(ctx, func(ctx context.Context, out *sink) error {
-		const op = "follow"
+	const op = "follow"
+	return r.stream(ctx, op, from, Forward, func(ctx context.Context, out *sink) error {
+		if from > protocol.MaxLSN {
+			return failure.Invalid(op, r.name, "LSN %d is out of range", from)
+		}
 		next, err := r.oldest(ctx, op, from)
 		if err != nil {
 			return err
 		}
 		p := follower{reader: r, pause: minPoll, more: chunkRecords - 1}
 		defer p.unsubscribe()
+		out = p.dating(out)
 		// The first reads may turn to a node that has heard of the last commit sooner, which is one
 		// that has followers already. So the first wait goes back, or all would gather there.
 		home, settled := r.preferred(math.MaxInt), false
@@ -56,6 +60,9 @@ func (r *Reader) followStored(ctx context.Context, from protocol.LSN) iter.Seq2[
 			}
 			if next > at {
 				p.progress()
+			}
+			if to == protocol.MaxLSN {
+				p.caughtUp = r.client.Now()
 			}
 			if !settled && next > at {
 				r.SetPreferred(home)
@@ -108,6 +115,32 @@ type follower struct {
 	subscription *transport.Subscription // nil while the follower polls
 	pushes       []*protocol.ReadReply   // the last ones taken from it
 	omitted      protocol.LSN            // the node will push no record up to here
+
+	// caughtUp is when the follower last had every record, or zero. A later record cannot have been
+	// destroyed before that, so a follower at the end of its log does not wait for the object store.
+	caughtUp protocol.Time
+}
+
+// dating returns a sink that tells "out" how new the records are.
+func (p *follower) dating(out *sink) *sink {
+	return &sink{free: out.free, put: func(c chunk) bool {
+		r := p.reader
+		r.mu.Lock()
+		if c.cold == nil && !r.merge.NeedsRecord() { // an unknown open may have given old records up
+			c.seen = p.caughtUp
+		}
+		r.mu.Unlock()
+		return out.put(c)
+	}}
+}
+
+// waited takes note that a node had nothing to send from the given time until now, which it returns.
+func (p *follower) waited(since protocol.Time) protocol.Time {
+	now := p.reader.client.Now()
+	if p.caughtUp != 0 {
+		p.caughtUp += now - since
+	}
+	return now
 }
 
 func (p *follower) progress() {

@@ -15,7 +15,7 @@ const holdTimeout = 5 * time.Second
 // and at a node that declines its subscription, as release 0.6 does.
 func (p *follower) poll(ctx context.Context, w watch, next protocol.LSN, out *sink) (protocol.LSN, error) {
 	r := p.reader
-	begin := time.Now()
+	begin, asked := time.Now(), r.client.Now()
 	defer time.AfterFunc(minHedge, func() { r.callWitness(w, next) }).Stop()
 	read := protocol.Read{Log: r.id, From: next, To: next + p.more, MaxBytes: chunkBytes}
 	read.WaitFor(next)
@@ -26,8 +26,15 @@ func (p *follower) poll(ctx context.Context, w watch, next protocol.LSN, out *si
 	w.giveUp() // the witness is not needed while the consumer is slow
 	if reply == nil {
 		r.SetPreferred(w.member + 1)
-	} else if after, err := p.pass(ctx, reply, next, out); after > next || err != nil {
-		return after, err
+	} else {
+		answered := p.waited(asked)
+		after, err := p.pass(ctx, reply, next, out)
+		if after > reply.CLSN {
+			p.caughtUp = answered
+		}
+		if after > next || err != nil {
+			return after, err
+		}
 	}
 	// The next call to produce asks the other nodes. Back off if this node replied immediately, to
 	// avoid a busy loop.

@@ -41,7 +41,7 @@ func (p *follower) listen(ctx context.Context, w watch, next protocol.LSN, out *
 	end, awaited := time.Now().Add(listenFor), next
 	timer := time.NewTimer(minHedge)
 	defer timer.Stop()
-	movedAt := time.Now()
+	movedAt, idleSince := time.Now(), p.reader.client.Now()
 	var dismiss context.CancelFunc // the witness; nil if there is none
 	for {
 		select {
@@ -59,6 +59,7 @@ func (p *follower) listen(ctx context.Context, w watch, next protocol.LSN, out *
 			}
 			timer.Reset(left)
 		case <-p.subscription.Ready():
+			taken := p.waited(idleSince)
 			accepted := p.takePushes(w.members[w.member])
 			if dismiss != nil && p.omitted >= next {
 				dismiss() // before the consumer, which may be slow, gets anything
@@ -77,6 +78,10 @@ func (p *follower) listen(ctx context.Context, w watch, next protocol.LSN, out *
 			if !accepted || p.omitted >= next || p.more == 0 && p.claimed >= awaited {
 				return next, nil
 			}
+			if len(p.pushes) > 0 {
+				p.caughtUp = taken
+			}
+			idleSince = p.reader.client.Now()
 		}
 	}
 }

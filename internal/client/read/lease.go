@@ -12,9 +12,8 @@ import (
 	"github.com/btrlog/btrlog/internal/protocol"
 )
 
-// Nobody tells a reader that another client has trimmed, discarded or deleted records, or that its
-// credentials were revoked. A record in its cache is therefore good for only a short time after its
-// fetch, or after a renewal has found none of that.
+// Nobody tells a reader that its credentials were revoked. A record in its cache is therefore good
+// for only a short time after its fetch, or after a renewal has confirmed the right to read.
 
 const (
 	leaseTime = protocol.Time(time.Second)
@@ -32,10 +31,6 @@ type lease struct {
 	began   protocol.Time // when the last renewal began, or else when the reader was opened
 	running chan struct{} // closed when the renewal ends; nil if none is under way
 	err     error         // of the last renewal that has ended
-
-	// The metadata was last read at checked, when the cache had been voided so often.
-	checked protocol.Time
-	voided  uint32
 }
 
 // validity says which records a cache may serve at one moment.
@@ -46,32 +41,28 @@ type validity struct {
 
 func (v validity) covers(hit cache.Hit) bool { return v.leased || hit.Fetched > v.expired }
 
-// keepLease starts a renewal if one is due, and reports whether the last one found no log.
-func (r *Reader) keepLease() (v validity, deleted bool) {
-	now := r.client.Now()
+// keepLease starts a renewal if one is due.
+func (r *Reader) keepLease(now protocol.Time) validity {
 	l := &r.lease
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.running == nil && now-l.began >= renewAfter {
 		l.began, l.running = now, make(chan struct{})
-		if !r.client.Transport.Go(r.renewLease) {
+		metadata := r.startRefresh()
+		if !r.client.Transport.Go(func() { r.renewLease(metadata) }) {
 			l.running = nil
 		}
 	}
-	return validity{leased: now < l.until, expired: now - leaseTime}, isDeleted(l.err)
+	return validity{leased: now < l.until, expired: now - leaseTime}
 }
 
-func (r *Reader) renewLease() {
-	ctx, done := r.client.CallContext(context.Background())
-	defer done()
-	voided := r.cache.Voided()
-	err := r.reload(ctx)
-	reloaded := err == nil
-	if reloaded {
+func (r *Reader) renewLease(metadata *refresh) {
+	<-metadata.done
+	err := metadata.err
+	if err == nil {
+		ctx, done := r.client.CallContext(context.Background())
+		defer done()
 		err = r.confirmRight(ctx)
-	}
-	if isDeleted(err) {
-		r.cache.Empty()
 	}
 
 	l := &r.lease
@@ -80,32 +71,9 @@ func (r *Reader) renewLease() {
 	if err == nil {
 		l.until = l.began + leaseTime
 	}
-	if reloaded {
-		l.checked, l.voided = l.began, voided
-	}
 	l.err = err
 	close(l.running)
 	l.running = nil
-}
-
-// mayUseWriter reports whether a record in the memory of this client's writer is as good as one
-// from the nodes. A writer hears of no trim, and an idle one of no discard or deletion. So the
-// metadata must be recent, unless it cannot be read, as the nodes do not wait for it either.
-func (r *Reader) mayUseWriter(ctx context.Context) (bool, error) {
-	if _, deleted := r.keepLease(); !deleted && r.knowsMetadata() {
-		return true, nil
-	}
-	if err := r.awaitLease(ctx); err != nil {
-		return false, err
-	}
-	return r.knowsMetadata(), nil
-}
-
-func (r *Reader) knowsMetadata() bool {
-	l := &r.lease
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.voided == r.cache.Voided() && (r.client.Now() < l.checked+leaseTime || l.err != nil)
 }
 
 // confirmRight asks a node, because a client that reaches the store directly can still read the
@@ -123,25 +91,16 @@ func (r *Reader) confirmRight(ctx context.Context) error {
 	return nil
 }
 
-// awaitLease waits for the renewal that is under way. It returns an error only if the log was
-// deleted. It does not wait long, nor in an outage, because the nodes serve records without the
-// object store.
-func (r *Reader) awaitLease(ctx context.Context) error {
+// awaitLease waits for the renewal that is under way. It does not wait long, nor in an outage,
+// because the nodes serve records without the object store.
+func (r *Reader) awaitLease(ctx context.Context) {
 	l := &r.lease
 	l.mu.Lock()
-	running, patience := l.running, l.began+renewAfter-r.client.Now()
-	outage := l.err != nil && !isDeleted(l.err)
+	running, patience, outage := l.running, l.began+renewAfter-r.client.Now(), l.err != nil
 	l.mu.Unlock()
 	if running != nil && !outage {
 		awaitBriefly(ctx, running, time.Duration(patience))
 	}
-
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if isDeleted(l.err) {
-		return l.err
-	}
-	return nil
 }
 
 func isDeleted(err error) bool {

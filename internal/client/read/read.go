@@ -1,6 +1,7 @@
 package read
 
 import (
+	"bytes"
 	"context"
 	"fmt"
 
@@ -25,40 +26,47 @@ func (r *Reader) Read(ctx context.Context, lsn protocol.LSN, dst []byte) ([]byte
 	if lsn == 0 || lsn > protocol.MaxLSN {
 		return dst, failure.Invalid(op, r.name, "LSN %d is out of range", lsn)
 	}
-	if before := r.client.TrimmedBefore(r.id); lsn < before {
-		return dst, r.trimmed(op, lsn, before)
+	now := r.client.Now()
+	v := r.keepLease(now)
+	// The checks come first, because a call that fails must leave the array of dst as it was.
+	admitted := now-r.knownAt() < leaseTime
+	err := r.refuse(ctx, op, lsn)
+	if err == nil && !admitted && r.inWriter(lsn) {
+		admitted, err = true, r.Admit(ctx, op, lsn, 0)
 	}
-	if _, ok := r.LostAt(lsn); ok {
-		ctx, done := r.client.CallContext(retry.HideCause(ctx))
-		defer done()
-		if err := r.lost(ctx, op, lsn); err != nil {
-			return dst, r.client.Finish(op, r.name, err)
-		}
-	}
-	if out, ok := r.fromWriter(lsn, dst); ok {
-		usable, err := r.mayUseWriter(ctx)
-		if err != nil {
-			return dst, r.client.Finish(op, r.name, err)
-		}
-		// A renewal may just have found a trim or a discard.
-		if _, lost := r.LostAt(lsn); usable && !lost && lsn >= r.client.TrimmedBefore(r.id) {
-			return out, nil
-		}
-	}
-	rec, err := r.readThroughCache(ctx, lsn, dst)
 	if err != nil {
 		return dst, r.client.Finish(op, r.name, err)
 	}
-	out := append(dst, rec.Data...) // in place, if the record is in the spare capacity of dst
-	if r.decrypter == nil {
-		return out, nil
+	if admitted {
+		if out, ok := r.fromWriter(lsn, dst); ok {
+			return out, nil
+		}
 	}
-	plain, err := r.decrypter.InPlace(lsn, rec.Position, out[len(dst):])
+	rec, waited, err := r.readThroughCache(ctx, lsn, v)
+	if err == nil && (waited || !admitted) {
+		err = r.Admit(ctx, op, lsn, 0)
+	}
+	if err != nil {
+		return dst, r.client.Finish(op, r.name, err)
+	}
+	if r.decrypter == nil {
+		return append(dst, rec.Data...), nil
+	}
+	out, err := r.decrypter.AppendOrKeep(dst, lsn, rec.Position, rec.Data)
 	if err != nil {
 		out, _, err = r.decryptAgain(retry.HideCause(ctx), r.decrypter, lsn, dst, err)
-		return out, err
 	}
-	return append(out[:len(dst)], plain...), nil
+	return out, err
+}
+
+// inWriter reports whether a writer of this client has record x in memory.
+func (r *Reader) inWriter(x protocol.LSN) bool {
+	for _, e := range r.client.Transport.EndpointsOf(r.id) {
+		if w, ok := e.Handler().(Cache); ok && !r.archiveOnly && w.Holds(x) {
+			return true
+		}
+	}
+	return false
 }
 
 // fromWriter appends record x to dst if a writer of this client has it in memory.
@@ -74,38 +82,39 @@ func (r *Reader) fromWriter(x protocol.LSN, dst []byte) ([]byte, bool) {
 }
 
 // readThroughCache is like readCommitted. The record's data must not be modified.
-func (r *Reader) readThroughCache(ctx context.Context, x protocol.LSN, buf []byte) (Record, error) {
-	v, deleted := r.keepLease()
+func (r *Reader) readThroughCache(ctx context.Context, x protocol.LSN, v validity) (_ Record, waited bool, _ error) {
 	hit, ok := r.cache.Get(x)
-	if deleted || ok && !v.covers(hit) {
-		if err := r.awaitLease(ctx); err != nil {
-			return Record{}, err
-		}
-		v, _ = r.keepLease()
+	waited = !ok || !v.covers(hit)
+	if ok && waited {
+		r.awaitLease(ctx)
+		v = r.keepLease(r.client.Now())
 		hit, ok = r.kept(x, v)
 	}
 	if !ok && r.walks.await(ctx, x) {
-		v, _ = r.keepLease()
+		v = r.keepLease(r.client.Now())
 		hit, ok = r.kept(x, v)
 	}
-	if ok && x >= r.client.TrimmedBefore(r.id) { // a renewal may just have found a trim
+	if ok {
 		r.noteRead(x, len(hit.Data), false, v)
-		return Record{LSN: x, Position: hit.Position, Data: hit.Data}, nil
+		return Record{LSN: x, Position: hit.Position, Data: hit.Data}, waited, nil
 	}
 
 	ctx = retry.HideCause(ctx)
 	if ctx.Err() != nil {
 		e := failure.Waited(readOp, r.name, ctx, "reading LSN %d", x)
 		e.From, e.To = x, x
-		return Record{}, e
+		return Record{}, true, e
 	}
 	ctx, done := r.client.CallContext(ctx)
 	defer done()
-	rec, err := r.readCommitted(ctx, readOp, x, x, buf)
+	if err := r.refuse(ctx, readOp, x); err != nil { // the renewal may have found that
+		return Record{}, true, err
+	}
+	rec, err := r.readCommitted(ctx, readOp, x, x)
 	if err == nil {
 		r.noteRead(x, len(rec.Data), true, v)
 	}
-	return rec, err
+	return rec, true, err
 }
 
 // kept returns record x if the cache has it and may serve it.
@@ -114,16 +123,16 @@ func (r *Reader) kept(x protocol.LSN, v validity) (cache.Hit, bool) {
 	return hit, ok && v.covers(hit)
 }
 
-// readCommitted reads record x, and may use the spare capacity of buf for it. If the record is
-// missing, the error describes the gap up to the LSN "to".
-func (r *Reader) readCommitted(ctx context.Context, op string, x, to protocol.LSN, buf []byte) (Record, error) {
-	payload, ok, err := r.readOne(ctx, op, x, to, buf)
+// readCommitted reads record x. If the record is missing, the error describes the gap up to the
+// LSN "to".
+func (r *Reader) readCommitted(ctx context.Context, op string, x, to protocol.LSN) (Record, error) {
+	payload, ok, err := r.readOne(ctx, op, x, to)
 	if err == nil && !ok {
 		// Nodes learn of a commit only with the next append or watermark. Determine the tail before
 		// reporting "not found", so that a read after Sync always finds the record.
 		var tail protocol.LSN
 		if tail, err = r.tail(ctx, op); err == nil && tail >= x {
-			payload, ok, err = r.readOne(ctx, op, x, to, buf)
+			payload, ok, err = r.readOne(ctx, op, x, to)
 		}
 	}
 	if err == nil && !ok {
@@ -135,7 +144,7 @@ func (r *Reader) readCommitted(ctx context.Context, op string, x, to protocol.LS
 
 // readOne reads one payload, and keeps what it has fetched. It returns false if no node knows that
 // the record is committed.
-func (r *Reader) readOne(ctx context.Context, op string, x, to protocol.LSN, buf []byte) ([]byte, bool, error) {
+func (r *Reader) readOne(ctx context.Context, op string, x, to protocol.LSN) ([]byte, bool, error) {
 	stamp := r.cache.Stamp(r.client.Now())
 	keep := func(first protocol.LSN, n int, payload func(i int) []byte) {
 		r.cache.Put(stamp, first, n, func(i int) (protocol.Position, []byte) {
@@ -150,7 +159,7 @@ func (r *Reader) readOne(ctx context.Context, op string, x, to protocol.LSN, buf
 		var payload []byte
 		err = r.cold.ReadGroup(ctx, x, r.coldWatermark(), func(group []archive.Record) {
 			first, last := group[0].LSN, group[len(group)-1].LSN
-			payload = append(buf[len(buf):], group[x-first].Data...)
+			payload = bytes.Clone(group[x-first].Data)
 			r.served(last)
 			r.walks.noteArchived(last)
 			keep(first, len(group), func(i int) []byte { return group[i].Data })

@@ -42,6 +42,7 @@ type Reader struct {
 	archiveOnly bool // see OpenArchiveReader
 
 	cache *cache.Cache // for Read
+	known knowledge
 	lease lease
 	walks walks
 
@@ -64,6 +65,7 @@ type Reader struct {
 	sighted    protocol.LSN  // the highest LSN that a reply has listed since countUnannounced
 
 	refreshing *refresh // the one that is under way
+	refreshed  *refresh // the last one that has ended
 	unseen     *refresh // one whose result tryReload did not wait for
 
 	hotRecords, coldRecords atomic.Uint64
@@ -88,6 +90,8 @@ type Record struct {
 
 // Cache is the transport's handler of a writer that keeps recent records in memory.
 type Cache interface {
+	// Holds reports whether Cached would find record x.
+	Holds(x protocol.LSN) bool
 	// Cached appends record x to dst if the record is committed and still in the writer's memory.
 	Cached(x protocol.LSN, dst []byte) ([]byte, bool)
 }
@@ -126,34 +130,50 @@ func Open(ctx context.Context, c *conn.Conn, name string) (*Reader, error) {
 
 // Load returns a reader as a step of another call, which words the error.
 func Load(ctx context.Context, c *conn.Conn, name string) (*Reader, error) {
+	moment := Before(c, name)
 	log, err := c.Catalog.Load(ctx, name)
 	if err != nil {
 		return nil, err
 	}
-	return New(ctx, c, &log.Record)
+	return NewAt(ctx, c, &log.Record, moment)
 }
 
-// New is like Load, for a caller that has the metadata.
+// New is like Load, for a caller that has just read or written the metadata.
 func New(ctx context.Context, c *conn.Conn, rec *meta.LogRecord) (*Reader, error) {
+	return NewAt(ctx, c, rec, Before(c, rec.Name))
+}
+
+// NewAt is like New, for metadata that may be as old as the given moment.
+func NewAt(ctx context.Context, c *conn.Conn, rec *meta.LogRecord, m Moment) (*Reader, error) {
 	a, err := c.ArchiveOf(c.Requests.Archive.Wrap(c.Store), rec.ID, &c.Directories)
 	if err != nil {
 		return nil, err
 	}
 	r := &Reader{client: c, name: rec.Name, id: rec.ID, cold: a.Reader(rec.ID), positions: rec.Options.Positions,
 		listing: protocol.Listing{Lag: protocol.Time(c.ListingLag())}}
-	r.cache, r.lease.began = c.Records.Cache(rec.Name), c.Now()
-	r.lease.checked, r.lease.voided = r.lease.began, r.cache.Voided()
+	r.cache, r.lease.began = m.cache, m.at
+	r.learn(m, nil)
 	r.keyErr, r.decrypter = c.CheckKeys(rec), c.Decrypter(rec.ID)
 	// Readers of different logs, and those of different clients, begin at different nodes.
 	r.prefer = int(uint16(r.id) + uint16(c.Transport.Spread()))
 	if err := r.adopt(ctx, rec); err != nil {
 		return nil, err
 	}
+	r.loadedAt = c.Transport.Began().Add(time.Duration(m.at))
 	return r, nil
 }
 
 // reload rereads the log's metadata.
 func (r *Reader) reload(ctx context.Context) error {
+	moment := momentOf(r.client, r.cache)
+	err := r.load(ctx)
+	if err == nil || isDeleted(err) {
+		r.learn(moment, err)
+	}
+	return err
+}
+
+func (r *Reader) load(ctx context.Context) error {
 	log, err := r.client.Catalog.Load(ctx, r.name)
 	if err != nil {
 		return err
@@ -191,6 +211,9 @@ func (r *Reader) adopt(ctx context.Context, rec *meta.LogRecord) error {
 		r.trimMark = rec.TrimMark
 		r.metadata = rec
 		r.anyLost.Store(len(v.Lost) > 0)
+		if rec.Revision > r.revision {
+			r.known.changes.Add(1)
+		}
 		r.revision, r.loadedAt = rec.Revision, time.Now()
 	}
 	return nil

@@ -3,6 +3,8 @@ package read
 import (
 	"context"
 	"time"
+
+	"github.com/btrlog/btrlog/internal/protocol"
 )
 
 // storePatience is how long a read waits for metadata that it may be able to do without.
@@ -11,6 +13,9 @@ const storePatience = 100 * time.Millisecond
 // refresh is a reload in the background. It keeps the object store out of the path of records that
 // the nodes have.
 type refresh struct {
+	began    protocol.Time
+	inOutage bool // the one before it has just failed
+
 	done  chan struct{}
 	err   error     // valid once done is closed
 	ended time.Time // guarded by the reader's mu; zero while it runs
@@ -26,14 +31,17 @@ func (r *Reader) startRefresh() *refresh {
 		return r.refreshing
 	}
 	news, announce := context.WithCancel(context.Background())
-	f := &refresh{done: make(chan struct{}), news: news}
+	f := &refresh{began: r.client.Now(), done: make(chan struct{}), news: news}
+	if last := r.refreshed; last != nil && last.err != nil && !isDeleted(last.err) {
+		f.inOutage = time.Since(last.ended) < time.Duration(leaseTime)
+	}
 	before := r.merge.View().Ensemble
 	run := func() {
 		ctx, done := r.client.CallContext(context.Background())
 		defer done()
 		f.err = r.reload(ctx)
 		r.mu.Lock()
-		r.refreshing = nil
+		r.refreshing, r.refreshed = nil, f
 		f.ended = time.Now()
 		moved := !r.merge.View().Ensemble.Equal(before)
 		r.mu.Unlock()
@@ -47,6 +55,18 @@ func (r *Reader) startRefresh() *refresh {
 		go run() // the client is closed, so it ends at once
 	}
 	return f
+}
+
+// refreshIfDue is like startRefresh, but returns nil if the metadata, or the last attempt to read
+// it, is recent.
+func (r *Reader) refreshIfDue(now protocol.Time) *refresh {
+	r.mu.Lock()
+	running, last := r.refreshing, r.refreshed
+	r.mu.Unlock()
+	if running != nil || now-r.knownAt() < renewAfter || last != nil && now-last.began < renewAfter {
+		return running
+	}
+	return r.startRefresh()
 }
 
 // unseenAt returns the refresh that an earlier tryReload has not waited for, unless it is outdated.
@@ -108,7 +128,7 @@ func (p *follower) watchMetadata() error {
 		}
 	}
 	r.mu.Lock()
-	due := time.Since(r.loadedAt) > reloadInterval || r.merge.NeedsRecord()
+	due := time.Since(r.loadedAt) > reloadInterval || r.merge.NeedsRecord() || r.isVoid()
 	r.mu.Unlock()
 	if due && time.Since(p.failedAt) > maxPoll {
 		p.refresh = r.startRefresh()

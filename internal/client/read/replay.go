@@ -17,11 +17,13 @@ import (
 
 // afterOpening returns a reader with the metadata of this client's latest takeover, or nil.
 func afterOpening(ctx context.Context, c *conn.Conn, name string) (*Reader, error) {
+	moment := Before(c, name)
 	o := c.TakeOpening(name)
 	if o == nil || o.Metadata.Role.Kind != meta.Writable { // the end of a copy needs checkCopy
 		return nil, nil
 	}
-	r, err := New(ctx, c, &o.Metadata)
+	moment.at = o.At
+	r, err := NewAt(ctx, c, &o.Metadata, moment)
 	if err == nil {
 		r.opening.Store(o)
 	}

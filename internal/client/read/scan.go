@@ -22,6 +22,8 @@ type chunk struct {
 	records []Record
 	err     error
 	cold    *coldChunk // backs the records if they come from the archive
+	// seen is a time at which the records were certainly not gone, or zero. See follower.caughtUp.
+	seen protocol.Time
 }
 
 // coldChunk is a reusable buffer for archived records. It is refilled once the consumer has moved
@@ -70,7 +72,7 @@ func (r *Reader) Scan(ctx context.Context, from, to protocol.LSN, lag Lag) iter.
 
 // ScanStored implements btrlog.Reader.ScanStored.
 func (r *Reader) ScanStored(ctx context.Context, from, to protocol.LSN, lag Lag) iter.Seq2[Record, error] {
-	return r.stream(ctx, func(ctx context.Context, out *sink) error {
+	return r.stream(ctx, scanOp, from, Forward, func(ctx context.Context, out *sink) error {
 		from := from // the sequence may run again
 		if to == 0 {
 			next, complete, err := r.replay(ctx, from, out)
@@ -130,7 +132,8 @@ func (r *Reader) scanRange(ctx context.Context, first, last protocol.LSN, out *s
 
 func (r *Reader) oldest(ctx context.Context, op string, from protocol.LSN) (protocol.LSN, error) {
 	if from != 0 {
-		return from, nil
+		r.refreshIfDue(r.client.Now()) // the first record will need it
+		return from, r.exists(ctx)
 	}
 	ctx, done := r.client.CallContext(ctx)
 	defer done()
@@ -141,9 +144,11 @@ func (r *Reader) oldest(ctx context.Context, op string, from protocol.LSN) (prot
 }
 
 // stream runs produce in a goroutine, up to chunksAhead chunks ahead of the consumer. When the
-// iteration ends, stream cancels the goroutine and waits for it.
+// iteration ends, stream cancels the goroutine and waits for it. "from" is the lower bound as the
+// caller has named it.
 func (r *Reader) stream(
-	ctx context.Context, produce func(ctx context.Context, out *sink) error,
+	ctx context.Context, op string, from protocol.LSN, order Order,
+	produce func(ctx context.Context, out *sink) error,
 ) iter.Seq2[Record, error] {
 	return func(yield func(Record, error) bool) {
 		ctx, cancel := context.WithCancelCause(ctx)
@@ -176,17 +181,17 @@ func (r *Reader) stream(
 			for range chunks {
 			}
 		}()
+		s := sieve{reader: r, op: op, order: order, first: from}
+		defer s.stop()
 		for c := range chunks {
-			for _, rec := range c.records {
-				if !yield(rec, nil) {
-					return
-				}
+			more, err := s.deliver(ctx, c, yield)
+			if err != nil {
+				yield(Record{}, r.client.Finish("read", r.name, err))
 			}
-			out.recycle(c.cold)
-			if c.err != nil {
-				yield(Record{}, r.client.Finish("read", r.name, c.err))
+			if !more {
 				return
 			}
+			out.recycle(c.cold)
 		}
 		if ctx.Err() != nil { // an interrupted stream must not appear complete
 			yield(Record{}, r.client.Finish("read", r.name, failure.Waited("read", r.name, ctx, "reading")))
@@ -204,8 +209,8 @@ func (r *Reader) count(archived bool, records int) {
 
 // produce sends the committed records in [from, to] to the sink and returns the next LSN.
 func (r *Reader) produce(ctx context.Context, op string, from, to protocol.LSN, out *sink) (protocol.LSN, error) {
-	next := from
-	var miss *coldMiss // set if the archive lacks LSN next
+	next, to := from, min(to, protocol.MaxLSN) // the nodes know no higher LSNs, and sums would wrap
+	var miss *coldMiss                         // set if the archive lacks LSN next
 	nodes := pipeline{reader: r, op: op, to: to}
 	defer nodes.stop()
 	for next <= to && ctx.Err() == nil {

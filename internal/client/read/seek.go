@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/btrlog/btrlog/internal/client/conn"
 	"github.com/btrlog/btrlog/internal/client/failure"
@@ -47,7 +48,6 @@ type search struct {
 	below   protocol.Mark // the last record known to be below the target; it may be trimmed
 	found   protocol.LSN  // the first record known to reach the target, or 0
 	gap     error         // an undeclared loss between below and found
-	buf     []byte
 }
 
 func (r *Reader) newSearch(op string, reached func(protocol.Position) bool) *search {
@@ -144,9 +144,8 @@ func (s *search) probe(ctx context.Context, x, last protocol.LSN) (m protocol.Ma
 			x = l.To + 1
 			continue
 		}
-		rec, err := r.readCommitted(ctx, s.op, x, last, s.buf[:0])
+		rec, err := r.readCommitted(ctx, s.op, x, last)
 		if err == nil {
-			s.buf = rec.Data
 			return protocol.Mark{LSN: x, Position: rec.Position}, gap, nil
 		}
 		var e *failure.Error
@@ -225,6 +224,7 @@ func (r *Reader) FirstCopy(ctx context.Context, x protocol.LSN) (protocol.Positi
 
 // record converts a stored payload to a Record without an epoch.
 func (r *Reader) record(x protocol.LSN, payload []byte) Record {
+	payload = slices.Clip(payload) // the next record may lie behind it, and the caller may append
 	if !r.positions {
 		return Record{LSN: x, Data: payload}
 	}

@@ -7,6 +7,7 @@ import (
 	"github.com/btrlog/btrlog/internal/client/encrypt"
 	"github.com/btrlog/btrlog/internal/client/failure"
 	"github.com/btrlog/btrlog/internal/client/open"
+	"github.com/btrlog/btrlog/internal/client/read"
 	"github.com/btrlog/btrlog/internal/meta"
 	"github.com/btrlog/btrlog/internal/network/stagetrace"
 	"github.com/btrlog/btrlog/internal/network/transport"
@@ -26,10 +27,10 @@ func Open(ctx context.Context, c *open.Client, name string, o open.Options) (*Wr
 	if err := c.Admit(ctx, name, &o); err != nil {
 		return nil, c.Finish(op, name, err)
 	}
-	if o.AcceptLoss != nil {
-		defer c.Records.Void(name)
-	}
 	res, err := c.Takeover.Write(ctx, op, name, &o.Write)
+	if o.AcceptLoss != nil {
+		c.Records.Void(name)
+	}
 	if err != nil {
 		return nil, c.Finish(op, name, err)
 	}
@@ -72,6 +73,7 @@ func MoveLog(ctx context.Context, c *open.Client, name string, to takeover.Write
 }
 
 func newWriter(ctx context.Context, c *open.Client, name string, t *takeover.Result, o *open.Options) (*Writer, error) {
+	opened := read.Before(c.Conn, name)
 	cfg := t.Opened.Config
 	cfg.WindowBytes, cfg.Retain, cfg.RetainBytes = o.WindowBytes, o.RetainRecords, o.RetainBytes
 	_, limit := open.Paths(t)
@@ -113,6 +115,7 @@ func newWriter(ctx context.Context, c *open.Client, name string, t *takeover.Res
 		done:        make(chan struct{}),
 		drained:     make(chan struct{}),
 	}
+	w.reader.opened = opened
 	w.endpoint = c.Transport.NewEndpoint(w.id, writerHandler{w})
 	w.account = account{
 		client:   c.Conn,

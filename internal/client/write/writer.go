@@ -76,6 +76,7 @@ type Writer struct {
 	sealed      bool
 	reopening   bool // Reopen has acquired an epoch but not yet activated it
 	burst       burst
+	commits     commits
 	group       group
 	joining     joining
 	progress    progress
@@ -320,6 +321,7 @@ func (w *Writer) advance(now protocol.Time, out *transport.Outbox) {
 			// reflects the synced record.
 			w.position.Store(uint64(pos))
 		}
+		w.commits.note(w.Committed(), now)
 		w.committed.Store(c)
 		w.windowFull.Store(false)
 		w.syncs.release(protocol.LSN(c), &w.group)
