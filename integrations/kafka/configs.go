@@ -141,16 +141,14 @@ func (c *call) alter(kind kmsg.ConfigResourceType, name string, dryRun bool, edi
 // that the request leaves out return to their defaults.
 func (c *call) alterConfigs(req *kmsg.AlterConfigsRequest) *kmsg.AlterConfigsResponse {
 	r := kmsg.NewPtrAlterConfigsResponse()
+	keyOf := func(in kmsg.AlterConfigsRequestResource) resource { return resource{in.ResourceType, in.ResourceName} }
+	_, repeated := distinct(req.Resources, keyOf)
 	for _, in := range req.Resources {
-		err := c.alter(in.ResourceType, in.ResourceName, req.ValidateOnly, func(s catalog.Settings) error {
-			clear(s)
-			for _, setting := range in.Configs {
-				if err := s.Set(setting.Name, setting.Value); err != nil {
-					return err
-				}
-			}
-			return nil
-		})
+		err := refuseRepeats(repeated[keyOf(in)], in.Configs,
+			func(s kmsg.AlterConfigsRequestResourceConfig) string { return s.Name })
+		if err == nil {
+			err = c.alterAll(in, req.ValidateOnly)
+		}
 		out := kmsg.AlterConfigsResponseResource{ResourceType: in.ResourceType, ResourceName: in.ResourceName}
 		out.ErrorCode, out.ErrorMessage = c.gateway.explain(err, kerr.RequestTimedOut)
 		r.Resources = append(r.Resources, out)
@@ -158,12 +156,32 @@ func (c *call) alterConfigs(req *kmsg.AlterConfigsRequest) *kmsg.AlterConfigsRes
 	return r
 }
 
+func (c *call) alterAll(in kmsg.AlterConfigsRequestResource, dryRun bool) error {
+	return c.alter(in.ResourceType, in.ResourceName, dryRun, func(s catalog.Settings) error {
+		clear(s)
+		for _, setting := range in.Configs {
+			if err := s.Set(setting.Name, setting.Value); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+}
+
 // incrementalAlterConfigs answers IncrementalAlterConfigs, versions 0 to 1. It changes only the
 // settings that the request names, and for each topic or group either all of them or none.
 func (c *call) incrementalAlterConfigs(req *kmsg.IncrementalAlterConfigsRequest) *kmsg.IncrementalAlterConfigsResponse {
 	r := kmsg.NewPtrIncrementalAlterConfigsResponse()
+	keyOf := func(in kmsg.IncrementalAlterConfigsRequestResource) resource {
+		return resource{in.ResourceType, in.ResourceName}
+	}
+	_, repeated := distinct(req.Resources, keyOf)
 	for _, in := range req.Resources {
-		err := c.alterSome(in, req.ValidateOnly)
+		err := refuseRepeats(repeated[keyOf(in)], in.Configs,
+			func(s kmsg.IncrementalAlterConfigsRequestResourceConfig) string { return s.Name })
+		if err == nil {
+			err = c.alterSome(in, req.ValidateOnly)
+		}
 		out := kmsg.IncrementalAlterConfigsResponseResource{ResourceType: in.ResourceType,
 			ResourceName: in.ResourceName}
 		out.ErrorCode, out.ErrorMessage = c.gateway.explain(err, kerr.RequestTimedOut)

@@ -16,6 +16,7 @@ const maxNewTopics = 1000
 
 var (
 	errManyTopics = fmt.Errorf("%w A request creates at most %d topics", kerr.PolicyViolation, maxNewTopics)
+	errNameOrID   = fmt.Errorf("%w A topic needs either its name or its id", kerr.InvalidRequest)
 	errAssignment = fmt.Errorf("%w The gateways choose the leaders", kerr.InvalidReplicaAssignment)
 	errPartitions = fmt.Errorf("%w A topic has 1 to %d partitions, and can only grow", kerr.InvalidPartitions,
 		catalog.MaxPartitions)
@@ -108,12 +109,21 @@ func (c *call) plan(in kmsg.CreateTopicsRequestTopic) (*catalog.Topic, error) {
 // The logs are at least as safe as the request asks. An assignment of replicas is refused.
 func (c *call) createTopics(req *kmsg.CreateTopicsRequest) *kmsg.CreateTopicsResponse {
 	r := kmsg.NewPtrCreateTopicsResponse()
-	for i, in := range req.Topics {
+	topics, repeated := distinct(req.Topics, func(in kmsg.CreateTopicsRequestTopic) string { return in.Topic })
+	for i, in := range topics {
 		out := kmsg.NewCreateTopicsResponseTopic()
 		out.Topic = in.Topic
-		if i >= maxNewTopics {
-			out.ErrorCode, out.ErrorMessage = c.gateway.explain(errManyTopics, nil)
-		} else if t, err := c.createTopic(in, req.ValidateOnly); err != nil {
+		var t *catalog.Topic
+		var err error
+		switch {
+		case repeated[in.Topic]:
+			err = errTopicTwice
+		case i >= maxNewTopics:
+			err = errManyTopics
+		default:
+			t, err = c.createTopic(in, req.ValidateOnly)
+		}
+		if err != nil {
 			out.ErrorCode, out.ErrorMessage = c.gateway.explain(err, kerr.RequestTimedOut)
 		} else {
 			out.TopicID = t.ID
@@ -171,8 +181,13 @@ func (c *call) grow(in kmsg.CreatePartitionsRequestTopic, dryRun bool) error {
 // number of partitions. An assignment of replicas is refused.
 func (c *call) createPartitions(req *kmsg.CreatePartitionsRequest) *kmsg.CreatePartitionsResponse {
 	r := kmsg.NewPtrCreatePartitionsResponse()
-	for _, in := range req.Topics {
-		code, message := c.gateway.explain(c.grow(in, req.ValidateOnly), kerr.RequestTimedOut)
+	topics, repeated := distinct(req.Topics, func(in kmsg.CreatePartitionsRequestTopic) string { return in.Topic })
+	for _, in := range topics {
+		err := errTopicTwice
+		if !repeated[in.Topic] {
+			err = c.grow(in, req.ValidateOnly)
+		}
+		code, message := c.gateway.explain(err, kerr.RequestTimedOut)
 		r.Topics = append(r.Topics,
 			kmsg.CreatePartitionsResponseTopic{Topic: in.Topic, ErrorCode: code, ErrorMessage: message})
 	}
@@ -186,21 +201,72 @@ func (c *call) deleteTopics(req *kmsg.DeleteTopicsRequest) *kmsg.DeleteTopicsRes
 	for _, name := range req.TopicNames { // before version 6
 		req.Topics = append(req.Topics, kmsg.DeleteTopicsRequestTopic{Topic: &name})
 	}
-	for _, in := range req.Topics {
-		t, err := c.topicByID(in.TopicID, toDelete)
-		if in.Topic != nil {
-			t, err = c.topic(*in.Topic, toDelete)
+	// A name and an id may mean the same topic, so nothing is deleted until all are looked up.
+	var found []deletion
+	entries, repeated := distinct(req.Topics, referenceOf)
+	for _, in := range entries {
+		found = append(found, c.lookUp(in, repeated[referenceOf(in)]))
+	}
+	found, repeated = distinct(found, deletion.target)
+	for _, d := range found {
+		if t := d.topic; t != nil {
+			d.Topic, d.TopicID = &t.Name, t.ID // the reply has both the name and the id
+			d.err = errTopicTwice
+			if !repeated[d.target()] {
+				end := c.announceTopic(actionDeleteTopic, t, "logs "+t.Logs+"*")
+				d.err = end(c.gateway.catalog.Delete(c.ctx, t))
+			}
 		}
-		if err == nil {
-			in.Topic = &t.Name // the reply has both the name and the id
-			in.TopicID = t.ID
-			end := c.announceTopic(actionDeleteTopic, t, "logs "+t.Logs+"*")
-			err = end(c.gateway.catalog.Delete(c.ctx, t))
-		}
-		code, message := c.gateway.explain(err, kerr.RequestTimedOut)
+		code, message := c.gateway.explain(d.err, kerr.RequestTimedOut)
 		r.Topics = append(r.Topics,
-			kmsg.DeleteTopicsResponseTopic{Topic: in.Topic, TopicID: in.TopicID, ErrorCode: code,
-				ErrorMessage: message})
+			kmsg.DeleteTopicsResponseTopic{Topic: d.Topic, TopicID: d.TopicID, ErrorCode: code, ErrorMessage: message})
 	}
 	return r
+}
+
+// reference is the way in which a request names a topic.
+type reference struct {
+	name    string
+	id      [16]byte
+	isNamed bool
+}
+
+func referenceOf(in kmsg.DeleteTopicsRequestTopic) reference {
+	if in.Topic == nil {
+		return reference{id: in.TopicID}
+	}
+	return reference{*in.Topic, in.TopicID, true}
+}
+
+// deletion is one entry of DeleteTopics, with its topic or else the reason why it has none.
+type deletion struct {
+	kmsg.DeleteTopicsRequestTopic
+	topic *catalog.Topic
+	err   error
+}
+
+// target is the same for the entries that mean the same topic.
+func (d deletion) target() reference {
+	if d.topic != nil {
+		return reference{id: d.topic.ID}
+	}
+	return referenceOf(d.DeleteTopicsRequestTopic)
+}
+
+func (c *call) lookUp(in kmsg.DeleteTopicsRequestTopic, isRepeated bool) deletion {
+	d := deletion{DeleteTopicsRequestTopic: in}
+	switch hasID := in.TopicID != [16]byte{}; {
+	case hasID == (in.Topic != nil):
+		d.err = errNameOrID
+	case isRepeated:
+		d.err = errTopicTwice
+	case hasID:
+		d.topic, d.err = c.topicByID(in.TopicID, toDelete)
+	default:
+		d.topic, d.err = c.topic(*in.Topic, toDelete)
+	}
+	if d.err != nil {
+		d.topic = nil
+	}
+	return d
 }
