@@ -5,7 +5,9 @@
  * the library of another release, so the table of natives is part of BTRLOG_ABI. */
 #include <btrlog.h>
 #include <poll.h>
+#include <stdio.h>
 #include <stdlib.h>
+#include <string.h>
 
 /* The library builds without a JDK. JNI's specification fixes the index of each function, which these structs repeat.
  * A reference to a Java object is a void pointer here. */
@@ -22,11 +24,19 @@ struct environment_functions {
   void *(*FindClass)(environment *, const char *name);
   void *from_7[10];
   void (*ExceptionClear)(environment *);
-  void *from_18[126];
+  void *from_18[95];
+  void *(*GetStaticMethodID)(environment *, void *type, const char *name, const char *signature);
+  void *(*CallStaticObjectMethod)(environment *, void *type, void *method, ...);
+  void *from_115[29];
   void *(*GetStaticFieldID)(environment *, void *type, const char *name, const char *signature);
   void *from_145[1];
   uint8_t (*GetStaticBooleanField)(environment *, void *type, void *field);
-  void *from_147[68];
+  void *from_147[20];
+  void *(*NewStringUTF)(environment *, const char *text);
+  void *from_168[1];
+  const char *(*GetStringUTFChars)(environment *, void *string, uint8_t *is_copy);
+  void (*ReleaseStringUTFChars)(environment *, void *string, const char *text);
+  void *from_171[44];
   int32_t (*RegisterNatives)(environment *, void *type, const native_method *methods, int32_t count);
   void *from_216[13];
   void *(*NewDirectByteBuffer)(environment *, void *address, int64_t size);
@@ -111,9 +121,34 @@ static const native_method natives[] = {
     NATIVE("btrlogPoll", "(JJJJJ)I", java_poll),
 };
 
+/* Returns a system property of Java, or NULL. */
+static void *property(environment *java, const char *name) {
+  void *system = (*java)->FindClass(java, "java/lang/System");
+  void *get =
+      system ? (*java)->GetStaticMethodID(java, system, "getProperty", "(Ljava/lang/String;)Ljava/lang/String;") : NULL;
+  void *key = get ? (*java)->NewStringUTF(java, name) : NULL;
+  void *value = key ? (*java)->CallStaticObjectMethod(java, system, get, key) : NULL;
+  (*java)->ExceptionClear(java);
+  return value;
+}
+
+/* Finds a class of the jar. A build may have relocated its package, so the jar says where it is while it loads. */
+static void *class_of_the_jar(environment *java, const char *name) {
+  void *told = property(java, "btrlog.loading");
+  const char *prefix = told ? (*java)->GetStringUTFChars(java, told, NULL) : "io/btrlog/";
+  if (!prefix) return NULL;
+  size_t size = strlen(prefix) + strlen(name) + 1;
+  char *path = malloc(size);
+  if (path) (void)snprintf(path, size, "%s%s", prefix, name);
+  if (told) (*java)->ReleaseStringUTFChars(java, told, prefix);
+  void *type = path ? (*java)->FindClass(java, path) : NULL;
+  free(path);
+  return type;
+}
+
 /* Java also calls JNI_OnLoad for a program that has a binding of its own, whose load must succeed. */
 static int is_loaded_by_the_jar(environment *java) {
-  void *loader = (*java)->FindClass(java, "io/btrlog/Loader");
+  void *loader = class_of_the_jar(java, "Loader");
   void *loading = loader ? (*java)->GetStaticFieldID(java, loader, "loading", "Z") : NULL;
   (*java)->ExceptionClear(java);
   return loading && (*java)->GetStaticBooleanField(java, loader, loading);
@@ -127,7 +162,7 @@ int32_t JNI_OnLoad(machine *vm, __attribute__((unused)) void *reserved) {
   if ((*vm)->GetEnv(vm, &java, JNI_VERSION_1_2) != JNI_OK || !is_loaded_by_the_jar(java)) return JNI_VERSION_1_2;
 
   /* If either fails, Java throws the cause. */
-  void *type = (*java)->FindClass(java, "io/btrlog/Native");
+  void *type = class_of_the_jar(java, "Native");
   if (type) (*java)->RegisterNatives(java, type, natives, sizeof natives / sizeof *natives);
   return JNI_ERR;
 }

@@ -19,6 +19,9 @@ final class Loader {
   private static final String PROPERTY = "btrlog.library";
   private static final String NAME = "libbtrlog.so.1";
 
+  /** It tells JNI_OnLoad where these classes are, since a build may have relocated them. */
+  private static final String LOCATION = "btrlog.loading";
+
   /** JNI_OnLoad reads it. The lock of the system's properties guards it. */
   private static boolean loading;
 
@@ -54,7 +57,7 @@ final class Loader {
 
   private static void loadBundled(String library) {
     String arch = System.getProperty("os.arch").replace("amd64", "x86_64");
-    try (InputStream bundled = Loader.class.getResourceAsStream(library + "-" + arch + ".so")) {
+    try (InputStream bundled = resource(library + "-" + arch + ".so")) {
       if (bundled == null || !System.getProperty("os.name").equals("Linux")) {
         throw new UnsatisfiedLinkError("no libbtrlog for this system; set -Dbtrlog.library");
       }
@@ -74,9 +77,21 @@ final class Loader {
     }
   }
 
+  /**
+   * Some builds relocate the classes but not the resources. They would rewrite the original path
+   * too, if it were one string.
+   */
+  private static InputStream resource(String name) {
+    InputStream beside = Loader.class.getResourceAsStream(name);
+    String original = String.join("/", "", "io", "btrlog", name);
+    return beside != null ? beside : Loader.class.getResourceAsStream(original);
+  }
+
   /** A load that binds the methods then fails on purpose; c/jni.c says why. */
   @SuppressWarnings("restricted")
   private static void loadFile(Path file) {
+    String name = Loader.class.getName().replace('.', '/');
+    System.setProperty(LOCATION, name.substring(0, name.length() - "Loader".length()));
     loading = true;
     try {
       System.load(file.toString());
@@ -86,6 +101,7 @@ final class Loader {
       }
     } finally {
       loading = false;
+      System.clearProperty(LOCATION);
     }
   }
 
