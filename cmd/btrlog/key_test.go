@@ -31,6 +31,7 @@ func TestKeyCommands(t *testing.T) {
 		{"key rotate --prepare", "current next "},
 		{"key rotate --prepare", "current next "},
 		{"key rotate", "old current "},
+		{"key rotate", "old current next "},
 		{"key rotate", "old old current "},
 		{"key show", "old old current "},
 	} {
@@ -63,7 +64,8 @@ func TestEncryptedLog(t *testing.T) {
 	prints("encrypted with key ring", "", "create", "--positions", "--key-file", keys, name)
 	deleteAfter(t, name)
 	good(t, "first marker\n", onShared(t, "append", "--key-file", keys, name)...)
-	good(t, "", "key", "rotate", keys)
+	hasAll(t, good(t, "", "key", "rotate", keys), "not in use yet", "Copy "+keys)
+	hasAll(t, good(t, "", "key", "rotate", keys), "is in use")
 	good(t, "second marker\n", onShared(t, "append", "--key-file", keys, name)...)
 	const both = "first markersecond marker"
 	if res := runEnv(t, []string{"BTRLOG_KEY_FILE=" + keys}, "", onShared(t, "cat", name)...); res.out != both {

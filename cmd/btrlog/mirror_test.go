@@ -107,6 +107,7 @@ func checkReadiness(t *testing.T, east, west *secureCluster, keys string) {
 	if err := os.Link(keys, stale); err != nil {
 		t.Fatal(err)
 	}
+	good(t, "", "key", "rotate", "--prepare", keys)
 	good(t, "", "key", "rotate", keys)
 	wantProblems("--program-credentials "+east.token("shop", "--tenant", "acme"), "policy ok", "credentials PROBLEM")
 	wantProblems("--program-credentials "+west.token("shop", "--tenant", "other"), "none of the credentials")

@@ -152,7 +152,9 @@ func TestEncryptionAndNewKeys(t *testing.T) {
 	}
 	id := encrypted("pvc-1", "")
 	must(t, put(r.mount(m, id, "db"), "old", "the first confidence"))
-	_, err := encrypt.RotateFile(keys, time.Now())
+	_, err := encrypt.PrepareFile(keys, time.Now())
+	must(t, err)
+	_, err = encrypt.RotateFile(keys, time.Now())
 	must(t, err)
 	r.secret["keys"] = content(t, keys)
 	must(t, put(r.mount(m, id, "db"), "new", "the second confidence"))

@@ -44,6 +44,8 @@ func TestKeysCoverBackupsAndWAL(t *testing.T) {
 	if leaks(v.backup().ID) {
 		t.Error("the backup of an encrypted log contains the marker")
 	}
+	_, err = encrypt.PrepareFile(file, time.Now())
+	v.check(err)
 	_, err = encrypt.RotateFile(file, time.Now()) // as root, this must keep the file's owner
 	v.check(err)
 	v.insert(2)

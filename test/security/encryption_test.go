@@ -266,7 +266,9 @@ func TestResentRecordsKeepTheirBytes(t *testing.T) {
 		}
 	}
 	lsn, sent := inFlight("n3")
-	_, err := encrypt.RotateFile(path, time.Now())
+	_, err := encrypt.PrepareFile(path, time.Now())
+	cluster.Must(t, err)
+	_, err = encrypt.RotateFile(path, time.Now())
 	cluster.Must(t, err)
 	cluster.Must(t, w.Reopen(ctx, btrlog.ReopenOptions{Replace: map[string]string{"n3": "n4"}}))
 	cluster.Must(t, w.Sync(ctx, lsn))
@@ -299,6 +301,8 @@ func TestRotationUnderAnOpenWriter(t *testing.T) {
 	w, r := c.Writer(client, "orders"), c.Reader(c.Client(keys), "orders")
 	stale := c.Reader(c.Client(func(cfg *btrlog.Config) { cfg.Keys = copied }), "orders")
 	cluster.Fill(t, w, 3)
+	_, err := encrypt.PrepareFile(path, time.Now())
+	cluster.Must(t, err)
 	rotated, err := encrypt.RotateFile(path, time.Now())
 	cluster.Must(t, err)
 	newID := rotated.In(encrypt.Current).ID.String()

@@ -123,6 +123,11 @@ func TestFileRotation(t *testing.T) {
 	writer, reader := must(Load(path)), must(Load(path))
 	e, d := writer.Encrypter(Records(1)), reader.Decrypter(Records(1))
 	before := e.Append(nil, 1, 0, []byte("x"))
+	must(RotateFile(link, time.Now()))
+	check(t, writer.Reload())
+	if !bytes.Equal(before[:saltAt], e.Append(nil, 1, 0, nil)[:saltAt]) {
+		t.Error("the first step of a rotation has changed the key")
+	}
 	_, err = RotateFile(link, time.Now())
 	check(t, errors.Join(err, writer.Reload()))
 	after := e.Append(nil, 1, 0, []byte("x"))

@@ -93,18 +93,13 @@ func PrepareFile(path string, now time.Time) (*Keys, error) {
 	return rewrite(path, func(k *Keys) *Keys { return k.Prepared(now) })
 }
 
-// RotateFile makes the file's next key current. If the file has no next key, RotateFile adds one
-// first.
+// RotateFile takes one step of a rotation. It makes the file's next key current, or adds a next key
+// if there is none. Between the two, the file must reach every reader and the backup, or the loss
+// of this host would take the only key of acknowledged records with it.
 func RotateFile(path string, now time.Time) (*Keys, error) {
-	// Make the key durable before making it current. If one rewrite did both, a writer could use
-	// the key before the rename was durable. A power cut could then lose the key and make that
-	// writer's records unreadable.
-	if _, err := PrepareFile(path, now); err != nil {
-		return nil, err
-	}
 	return rewrite(path, func(k *Keys) *Keys {
 		if k.In(Next) == nil {
-			return k // a concurrent rotation has made the key current
+			return k.Prepared(now)
 		}
 		return k.Rotated()
 	})
@@ -134,8 +129,9 @@ func rewrite(path string, change func(*Keys) *Keys) (*Keys, error) {
 		}
 		err = errors.Join(err, copyOwner(f, info), f.Chmod(info.Mode().Perm()), f.Sync())
 	}
-	// The content is durable before the rename. Otherwise a power cut could lose every key.
-	if err = errors.Join(err, f.Close()); err == nil {
+	// The content is durable before the rename. Otherwise a power cut could lose every key. So is
+	// the rename of an earlier call that was killed, because writers may use its key at once.
+	if err = errors.Join(err, f.Close(), syncDir(path)); err == nil {
 		err = os.Rename(f.Name(), path)
 	}
 	if err != nil {

@@ -57,24 +57,28 @@ func keyRotate() *cobra.Command {
 	var prepare bool
 	cmd := onKeyFile(&cobra.Command{
 		Use:   "rotate FILE",
-		Short: "Switch to a new key, and keep the old ones for reading",
-		Long: `Make a new key the current one. Running programs notice within about a second. Existing
-records keep their keys, so the old keys stay in the file.
+		Short: "Add a new key, and on the second call switch to it",
+		Long: `Rotate the keys in two calls. The first adds the next key, which encrypts nothing yet. Copy
+the file to your backup, and to every host that reads or writes the logs. The second call
+makes that key the current one, and running programs notice within about a second. Then
+copy the file again, so that the other writers switch too.
 
-If several hosts have copies of the file, rotate in two steps. First add the key with
---prepare, and copy the file to every host. Then rotate, and copy the file again. If you
-rotate in one step, a reader may find a record before it has that record's key.`,
-		Example: `  btrlog key rotate team.keys
-  btrlog key rotate --prepare team.keys    # the next rotation will use this key`,
+Existing records keep their keys, so the old keys stay in the file.`,
+		Example: `  btrlog key rotate team.keys    # adds the next key; now copy the file
+  btrlog key rotate team.keys    # encrypts with that key`,
 	}, func(path string) (*encrypt.Keys, string, error) {
+		step := encrypt.RotateFile
 		if prepare {
-			keys, err := encrypt.PrepareFile(path, time.Now())
-			return keys, "Copy the file to every reader and to your backup. Then rotate without --prepare.", err
+			step = encrypt.PrepareFile
 		}
-		keys, err := encrypt.RotateFile(path, time.Now())
-		return keys, "Update every copy of the file, including your backup.", err
+		keys, err := step(path, time.Now())
+		if err == nil && keys.In(encrypt.Next) != nil {
+			return keys, fmt.Sprintf("The next key is not in use yet. Copy %s to your backup, and to every host "+
+				"that reads or writes the logs.\nThen run 'btrlog key rotate' on the file again.", path), nil
+		}
+		return keys, "The new key is in use. Copy the file again, so that all writers switch to it.", err
 	})
-	cmd.Flags().BoolVar(&prepare, "prepare", false, "add the next key, but do not encrypt with it yet")
+	cmd.Flags().BoolVar(&prepare, "prepare", false, "take only the first step, even if it was taken before")
 	return cmd
 }
 
@@ -103,6 +107,9 @@ func onKeyFile(cmd *cobra.Command, f func(path string) (keys *encrypt.Keys, note
 		case err != nil:
 			return err
 		case asJSON:
+			if cmd.Name() == "rotate" { // a script's author must learn that one call is not enough
+				fmt.Fprintln(cmd.ErrOrStderr(), note)
+			}
 			return cli.PrintJSON(cmd.OutOrStdout(), describeKeys(keys))
 		}
 		return cli.Table(cmd.OutOrStdout(), func(w io.Writer) {
