@@ -45,7 +45,7 @@ func TestANearMissOfAVariableIsRefused(t *testing.T) {
 		"BTRLOG_KEYFILE": "KEY_FILE", "btrlog_key_file": "KEY_FILE", "BTLROG_KEY_FILE": "KEY_FILE",
 		"BTRLOG_KEYS": "KEY_FILE", "BTRLOG_KEY_PATH": "KEY_FILE", "BTRLOG_KEYRING": "KEY_FILE",
 		"BTRLOG_KAFKA_KEY_FILE": "KEY_FILE", "BTRLOG_ENCRYPTION_KEY": "KEY_FILE", "BTRLOG_CREDENTIAL": "CREDENTIALS",
-		"BTRLOG_CONFIG_FILE": "CONFIG", "BTRLOG_CONTXT": "CONTEXT", "BTRLOG_NODE_HOSTID": "NODE_HOST_ID",
+		"BTRLOG_CONTXT": "CONTEXT", "BTRLOG_NODE_HOSTID": "NODE_HOST_ID",
 	} {
 		bad(t, o.try("log create never-made", typed+"=x"), 2, typed, "BTRLOG_"+meant)
 	}
@@ -59,6 +59,29 @@ func TestANearMissOfAVariableIsRefused(t *testing.T) {
 		others = append(others, "BTRLOG_"+name+"=1")
 	}
 	o.do("log list", others...)
+}
+
+func TestANearMissPassesIfItsSettingIsGiven(t *testing.T) {
+	t.Parallel()
+	nodes := sharedNodes(t)
+	o := operatorWith(t, "nodes = "+nodes+"\ntimeout = 1m\nnode.id = n9")
+	o.do("log list", "BTRLOG_NODE_IP=10.0.0.1", "BTRLOG_NODE_ID=n1")
+	o.do("config show", "BTRLOG_NODE_IP=10.0.0.1", "BTRLOG_NODE_ID=n1")
+	o.do("log list --timeout 1m", "BTRLOG_TIMEOUTS=5")
+	for _, line := range []string{"log list", "config show"} { // the file does not count
+		bad(t, o.try(line, "BTRLOG_TIMEOUTS=5"), 2, "BTRLOG_TIMEOUT?")
+		bad(t, o.try(line, "BTRLOG_NODE_IP=10.0.0.1", "BTRLOG_NODE_ID="), 2, "BTRLOG_NODE_ID?")
+	}
+	bad(t, o.try("log list --timeout 1m", "BTRLOG_TIMEOUTS=5", "BTRLOG_KEYFILE=x"), 2, "BTRLOG_KEY_FILE?")
+
+	withDir := func(config string, args ...string) result {
+		env := []string{"BTRLOG_CONFIG_DIR=/etc/shop", "BTRLOG_CONFIG=" + config}
+		return runEnv(t, env, "", append([]string{"log", "list", "--nodes", nodes}, args...)...)
+	}
+	bad(t, withDir(""), 2, "BTRLOG_CONFIG?")
+	if byVariable, byFlag := withDir(o.file), withDir("", "--config", o.file); byVariable.code+byFlag.code != 0 {
+		t.Errorf("with the variable: %+v; with the flag: %+v", byVariable, byFlag)
+	}
 }
 
 func TestASizeThatDestroysNeedsAUnit(t *testing.T) {

@@ -80,7 +80,8 @@ func configShow() *cobra.Command {
 		Short: "Show every setting, its value, and where it comes from",
 		Long: `Show the value of each setting when no flag overrides it. Each value comes from the
 configuration file, an environment variable, or the default. Unknown variables that start
-with BTRLOG_ are listed at the end. The command fails if one is close to a setting.`,
+with BTRLOG_ are listed at the end. Every command fails if one is close to a setting,
+unless a flag or the setting's own variable gives that setting.`,
 		Example: `  btrlog config show
   btrlog config show --json | jq -r '.settings[] | select(.from != "default") | .key'`,
 		Args:        NoArgs,

@@ -13,7 +13,9 @@ import (
 )
 
 // A misspelt variable leaves its setting at the default, which for a key file means plain text. So
-// a near miss is refused. Other variables with our prefix pass, because they may be the user's own.
+// a near miss is refused, unless a flag or the right variable gives that setting. A value in the
+// file does not count, because the variable may be meant to override it. Other variables with our
+// prefix pass, because they may be the user's own.
 
 // injected matches the variables that Kubernetes and Docker set for a service whose name begins
 // with btrlog.
@@ -49,11 +51,24 @@ func refuseNearMisses(cmd *cobra.Command) error {
 		return nil
 	}
 	for _, s := range strangers(names, Settings()) {
-		if len(s.meant) > 0 {
-			return Usagef("%s Correct its name, or unset it", s)
+		if slices.ContainsFunc(s.meant, func(variable string) bool { return !isGiven(cmd, variable) }) {
+			return Usagef("%s Correct its name, or unset it. If it is your own, set the setting's variable too", s)
 		}
 	}
 	return nil
+}
+
+// isGiven reports whether a setting has a value from its variable, or from the command line.
+func isGiven(cmd *cobra.Command, variable string) bool {
+	given := input.Value(os.Getenv(variable)) != ""
+	cmd.Flags().Visit(func(f *pflag.Flag) { // it leaves out the flags that ApplySettings fills in
+		key := KeyOf(f)
+		if f.Name == ConfigName {
+			key = ConfigName
+		}
+		given = given || key != "" && Variable(key) == variable && input.Trim(f.Value.String()) != ""
+	})
+	return given
 }
 
 // variablesForUs returns the sorted names of the variables that have a value and more or less our
