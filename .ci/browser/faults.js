@@ -1,7 +1,7 @@
 // Tests that the dashboard tells the truth while things fail. Each test has a cluster of its own.
 
 import assert from 'node:assert/strict';
-import {mkdtempSync, renameSync} from 'node:fs';
+import {mkdirSync, mkdtempSync, renameSync} from 'node:fs';
 import {join} from 'node:path';
 import {after, before, test} from 'node:test';
 import {setTimeout as sleep} from 'node:timers/promises';
@@ -47,8 +47,8 @@ function scenario(name, size, body) {
   });
 }
 
-async function until(what, condition) {
-  for (const end = performance.now() + 60e3; !await condition(); await sleep(100)) {
+async function until(what, condition, patience = 60e3) {
+  for (const end = performance.now() + patience; !await condition(); await sleep(100)) {
     assert.ok(performance.now() < end, `waited in vain until ${what}`);
   }
 }
@@ -207,4 +207,87 @@ scenario('a node that was frozen is one failure', 4, async c => {
     assert.doesNotMatch(await c.text('#headline'), /failures at once|nodes answer, so/);
     assert.deepEqual(await events('heal-waiting'), earlier);
   }
+});
+
+// finish ends a writer's input, so that it closes its log.
+async function finish(writer) {
+  writer.stdin.end();
+  await writer.ended;
+}
+
+scenario('nothing waits for the archive when a node returns after a failure snapshot', 3, async c => {
+  const writer = await written(c, 'orders', '--flush-age', '1h');
+  await c.page.goto(pageOf(c.nodes[0]));
+  await c.shows('#numbers div', /Archive lag.*the oldest record has waited/);
+  await stop(c.nodes[2], 'SIGKILL');
+  await finish(writer);
+  await c.shows('#events li', 'Snapshot');
+  await c.shows('#numbers div', /Archive lag0 Bnothing waits/);
+  await serve(...c.again(2));
+  await c.shows('#sentence', 'Nothing is at risk');
+  await sleep(3000); // the returned node ranks its logs
+  await c.shows('#numbers div', /Archive lag0 Bnothing waits/);
+  await c.shows('#logs', 'No log is at risk, behind with its archive');
+  assert.match(await c.btrlog('top'), /0 B behind/);
+});
+
+for (const [what, rest] of [['the pointer', link => link.hover()], ['the focus', link => link.press('Shift')]]) {
+  scenario(`rows keep their places under ${what}, and their risk clears`, 3, async c => {
+    for (const log of ['a', 'b']) await opened(c, log);
+    await stop(c.nodes[2], 'SIGKILL');
+    await c.page.goto(pageOf(c.nodes[0]));
+    await c.shows('#logs tr', /^b.*n3/);
+    await rest(c.page.locator('#logs a').last());
+    await serve(...c.again(2));
+    await c.shows('#sentence', 'Nothing is at risk');
+    await c.shows('#logs tbody', /^anone.*bnone/);
+    assert.doesNotMatch(await c.text('#logs'), /n3/);
+  });
+}
+
+scenario('a log that is fully archived shows its last LSN on each node', 3, async c => {
+  await finish(await written(c, 'orders', '--flush-age', '1s'));
+  const {tail} = await info(c.btrlog, 'orders');
+  await c.page.goto(`${pageOf(c.nodes[0])}#log=orders`);
+  await c.shows('#detail', 'Latest segments on disk');
+  await until('the nodes have dropped their copies', async () => !/Latest segments/.test(await c.text('#detail')), 180e3);
+  const highest = c.page.locator('[aria-label=Ensemble] tbody td:last-child');
+  assert.deepEqual(await highest.allInnerTexts(), Array(3).fill(tail.toLocaleString('en-US')));
+  assert.match(await c.btrlog('top', '--log', 'orders'), new RegExp(`^n1 +z1 +\\d+ +${tail} +${tail} +${tail}\\b`, 'm'));
+});
+
+for (const emptied of [false, true]) {
+  scenario(`a store that is ${emptied ? 'replaced' : 'gone'} gets one short, steady instruction`, 3, async c => {
+    await written(c, 'orders');
+    await c.page.goto(pageOf(c.nodes[0]));
+    await c.shows('#sentence', 'Nothing is at risk');
+    renameSync(join(c.home, 'store'), join(c.home, 'away'));
+    if (emptied) mkdirSync(join(c.home, 'store'));
+    await c.shows('#sentence', /^The object store is down\./);
+    await c.shows('#numbers div', emptied ? 'another directory' : 'no such file');
+    const sentences = new Set();
+    for (let i = 0; i < 40; i++, await sleep(250)) sentences.add(await c.text('#sentence')); // the fault lasts
+    assert.deepEqual([...sentences], ['The object store is down. No log can be opened, and nothing is archived. ' +
+      'Restore access to it, and do not restart nodes or writers.']);
+    assert.equal((await c.text('body')).match(/restart/gi).length, 1);
+  });
+}
+
+scenario('the advice moves on with a replacement', 4, async c => {
+  await written(c, 'orders');
+  const members = (await info(c.btrlog, 'orders')).nodes.map(n => n.name);
+  const dead = c.nodes.slice(1).find(n => members.includes(n.ready.node)), name = dead.ready.node;
+  await c.page.goto(pageOf(c.nodes[0]));
+  await stop(dead, 'SIGKILL');
+  const follow = async verb => {
+    const advice = new RegExp(`'btrlog (cluster ${verb} ${name}[^']*)'`);
+    await c.shows('#headline', advice);
+    return (await c.text('#headline')).match(advice)[1].split(' ');
+  };
+  await c.shows(`[data-node=${name}] .state`, 'down');
+  await c.btrlog(...await follow('replace'));
+  const retire = await follow('retire');
+  assert.doesNotMatch(await c.text('#headline'), /cluster replace|healer replaces/);
+  await c.btrlog(...retire);
+  await c.shows('#sentence', 'Nothing is at risk');
 });

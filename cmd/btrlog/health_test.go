@@ -130,7 +130,8 @@ func TestAFormerMemberDoesNotPage(t *testing.T) {
 		`btrlog_cluster_findings{kind="log_down"} 0`, "btrlog_node_logs_without_quorum 0")
 	wait.For(t, "top counts the log once", func() bool {
 		a := shownHealth(t, on("top")...)
-		return a.Protection.Logs == 1 && a.Headline() == "Node n2 does not answer. Bring n2 back, or retire it."
+		return a.Protection.Logs == 1 && a.Headline() == "Node n2 does not answer. "+
+			"Bring n2 back, or run 'btrlog cluster retire n2'."
 	})
 }
 

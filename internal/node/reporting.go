@@ -241,6 +241,10 @@ func (h host) SawNodes(count int) {
 
 func (h host) ReviewLogs(ids ...protocol.LogID) { h.n.ReviewLogs(ids...) }
 
+func (h host) Overtaken(log protocol.LogID, archived protocol.LSN) {
+	h.n.threads[h.n.owner(log)].notify(logOvertaken{log, archived})
+}
+
 func (h host) CapsTenants() bool { return h.n.security.tenants.capped.Load() }
 
 func (h host) EachRefusal(visit func(tenant, limit string, refused uint64)) {

@@ -83,6 +83,18 @@ func (r tailWanted) apply(t *thread, _ protocol.Time) {
 	t.plan.ArchiveTail(r.log, t.core.Machine().Highest(r.log))
 }
 
+// logOvertaken says that other nodes have archived a log up to an LSN.
+type logOvertaken struct {
+	log      protocol.LogID
+	archived protocol.LSN
+}
+
+func (r logOvertaken) about() protocol.LogID { return r.log }
+
+func (r logOvertaken) apply(t *thread, _ protocol.Time) {
+	t.core.Machine().Overtaken(r.log, r.archived)
+}
+
 // logDeleted says that a log is deleted.
 type logDeleted struct{ log protocol.LogID }
 

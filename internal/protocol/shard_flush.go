@@ -155,7 +155,7 @@ func (l *nodeLog) flushable(inc Incarnation, now Time, from, limit LSN, rules Ru
 }
 
 // Behind visits the logs for which the driver must list the archive to advance archived-through.
-// There are four cases:
+// There are five cases:
 //
 //   - The next record to archive is committed but not stored here. Another node has archived it, or
 //     the log was trimmed past it.
@@ -165,11 +165,12 @@ func (l *nodeLog) flushable(inc Incarnation, now Time, from, limit LSN, rules Ru
 //     The damaged records may now exist only in the archive.
 //   - The shard is full, and the log stores only records that are not known to be committed. If the
 //     log has moved to other nodes, no writer will tell this node what became of those records.
+//   - Other nodes have archived the log without this one; see Overtaken.
 //
-// The "blank" flag means that the driver should list at once. It is always set in the third case.
-// In the first two cases, it is set if the node stores no unarchived record at or below the
-// watermark. A node in that state, such as one that has just replaced another, has nothing to wait
-// for. It also cannot report archived-through until it has listed the archive.
+// The "blank" flag means that the driver should list at once. It is always set in the third and the
+// fifth case. In the first two cases, it is set if the node stores no unarchived record at or below
+// the watermark. A node in that state, such as one that has just replaced another, has nothing to
+// wait for. It also cannot report archived-through until it has listed the archive.
 func (s *Shard) Behind(visit func(log LogID, archived LSN, blank bool)) {
 	for _, l := range s.logs {
 		l.behind(s.space != SpaceFree, visit)
@@ -180,6 +181,16 @@ func (s *Shard) Behind(visit func(log LogID, archived LSN, blank bool)) {
 func (s *Shard) BehindOf(log LogID, visit func(log LogID, archived LSN, blank bool)) {
 	if l := s.logs[log]; l != nil {
 		l.behind(s.space != SpaceFree, visit)
+	}
+}
+
+// Overtaken tells the shard that another node reports a log as archived up to x. A node that was
+// down meanwhile would otherwise count its copies as unarchived until they are due. The report only
+// causes a listing of the archive, so a wrong one loses nothing.
+func (s *Shard) Overtaken(log LogID, x LSN) {
+	if l := s.logs[log]; l != nil && x > max(l.archived, l.overtaken) {
+		l.overtaken = x
+		s.touch(l)
 	}
 }
 
@@ -206,7 +217,7 @@ func (l *nodeLog) behind(full bool, visit func(log LogID, archived LSN, blank bo
 		return
 	}
 	missed := l.promised > l.activated
-	dropped := l.peerArchived > l.archived && l.isDamaged()
+	dropped := l.peerArchived > l.archived && l.isDamaged() || l.overtaken > l.archived
 	if full && !missed && l.awaitsWatermark() {
 		visit(l.id, l.archived, false)
 		return

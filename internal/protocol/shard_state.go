@@ -35,6 +35,7 @@ type nodeLog struct {
 	loss      uint32 // the last loss of the shard that this state value has taken into account
 	// peerArchived is the highest archived-through that a peer has reported during repair.
 	peerArchived LSN
+	overtaken    LSN // see Shard.Overtaken
 	// contested is the lowest LSN of the activated epoch that a Contest has named, or zero.
 	contested LSN
 

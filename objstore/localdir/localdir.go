@@ -179,8 +179,8 @@ func (s *Store) shared(mode fs.FileMode) fs.FileMode {
 func (s *Store) checkSameDir() error {
 	at, err := os.Stat(s.dir)
 	if err == nil && !os.SameFile(at, s.self) {
-		return fmt.Errorf("another directory is in the place of %s: mount or move the store back, "+
-			"or restart the process", s.dir)
+		return fmt.Errorf("another directory is in the place of %s: mount or move the store back; "+
+			"a running process cannot use a copy of it", s.dir)
 	}
 	if err == nil {
 		_, err = os.Stat(filepath.Join(s.dir, markerName))

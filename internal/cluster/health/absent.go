@@ -14,6 +14,8 @@ import (
 type Spare struct {
 	// Takes means that at least one of them can move to another node.
 	Takes bool
+	// Heir names one such node.
+	Heir string
 	// Obstacle is the worst one of any log. Where completes "add a node", and may be empty.
 	Obstacle Obstacle
 	Where    string
@@ -41,13 +43,14 @@ func absentByReason(nodes []Node) (reasons []string, groups map[string][]Node) {
 	return slices.Sorted(maps.Keys(groups)), groups
 }
 
-func (a *Assessment) addAbsent(nodes []Node) {
+func (a *Assessment) addAbsent(c *Cluster) {
+	nodes := c.Nodes
 	reasons, groups := absentByReason(nodes)
 	for _, why := range reasons {
 		group := groups[why]
-		a.add(Warning, NodeAbsent, len(group), "%s %s", absence(nodes, group), nextStep(group))
+		a.add(Warning, NodeAbsent, len(group), "%s %s", absence(nodes, group), nextStep(c, group))
 		for _, n := range group {
-			if n.Spare.Takes {
+			if n.Spare.Takes && !n.Draining {
 				a.Replaceable = append(a.Replaceable, n.Name)
 			}
 		}
@@ -64,7 +67,7 @@ func absence(all, group []Node) string {
 }
 
 // nextStep tells the operator what to do about some absent nodes.
-func nextStep(absent []Node) string {
+func nextStep(c *Cluster, absent []Node) string {
 	if !slices.ContainsFunc(absent, func(n Node) bool { return !n.TooOld }) {
 		return fmt.Sprintf("Upgrade %s.", agree(len(absent), absent[0].Name, "those nodes"))
 	}
@@ -80,10 +83,38 @@ func nextStep(absent []Node) string {
 		return fmt.Sprintf("The spare nodes share a zone or a host with the logs' other nodes, so bring %s back or %s.",
 			them, add)
 	}
-	if worst.Spare.Takes {
-		return fmt.Sprintf("Bring %s back, or move the logs to a spare node with 'btrlog cluster replace'.", them)
+	var names []string
+	for _, n := range absent {
+		if n.Spare.Takes && !n.Draining && !n.Failed {
+			return fmt.Sprintf("Bring %s back, or move the logs to a spare node with 'btrlog cluster replace %s %s'.",
+				them, n.Name, cmp.Or(n.Spare.Heir, "NEW"))
+		}
+		names = append(names, n.Name)
 	}
-	return fmt.Sprintf("Bring %s back, or retire %s.", them, agree(len(absent), "it", "them"))
+	const retire = "Bring %s back, or run 'btrlog cluster retire %s'."
+	if slices.ContainsFunc(absent, func(n Node) bool { return n.Draining || n.Failed }) {
+		return afterLeaving(c, names, retire)
+	}
+	return fmt.Sprintf(retire, them, names[0])
+}
+
+// afterLeaving gives the progress of the logs' moves off some nodes, and then the next step. That is
+// a format, which gets words for all the nodes, and the name of the first.
+func afterLeaving(c *Cluster, names []string, step string) string {
+	left := 0
+	for i := range c.Logs {
+		if slices.ContainsFunc(c.Logs[i].Members, func(m string) bool { return slices.Contains(names, m) }) {
+			left++
+		}
+	}
+	them := agree(len(names), names[0], "those nodes")
+	switch {
+	case left > 0:
+		return fmt.Sprintf("%s %s yet to move off %s.", logs(left), agree(left, "has", "have"), them)
+	case c.Store.Fault != "" || len(c.Unreadable) > 0:
+		return fmt.Sprintf("It is unknown whether a log still uses %s.", them)
+	}
+	return fmt.Sprintf("No log uses %s. ", them) + fmt.Sprintf(step, agree(len(names), "it", "them"), names[0])
 }
 
 // effectsOfAbsence are the findings that an absent node can explain.
@@ -121,5 +152,5 @@ func leadOf(c *Cluster, worst Finding) string {
 	case worst.Kind != NodeAbsent:
 		sentences = append(sentences, worst.Text)
 	}
-	return strings.Join(append(sentences, nextStep(absent)), " ")
+	return strings.Join(append(sentences, nextStep(c, absent)), " ")
 }

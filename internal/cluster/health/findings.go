@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"maps"
+	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -134,7 +135,8 @@ func (a *Assessment) summarize(l *Log) {
 	}
 }
 
-func (a *Assessment) addNodes(nodes []Node) {
+func (a *Assessment) addNodes(c *Cluster) {
+	nodes := c.Nodes
 	var unready, warned, draining, lost, replaced, full []string
 	var whyUnready, warning string // of the first node
 	for i := range nodes {
@@ -167,7 +169,7 @@ func (a *Assessment) addNodes(nodes []Node) {
 			a.CredentialsExpire = n.Expires
 		}
 	}
-	a.addAbsent(nodes)
+	a.addAbsent(c)
 	if len(unready) > 0 {
 		a.add(Warning, NodeNotReady, len(unready), "%s%s.", nodesThat(unready, "is not ready"),
 			because(unready, whyUnready))
@@ -188,7 +190,9 @@ func (a *Assessment) addNodes(nodes []Node) {
 			nodesThat(full, "has reached --max-logs"))
 	}
 	if len(draining) > 0 {
-		a.add(Notice, NodeDraining, len(draining), "%s.", nodesThat(draining, "is draining"))
+		a.add(Notice, NodeDraining, len(draining), "%s. %s", nodesThat(draining, "is draining"),
+			afterLeaving(c, draining, "Stop %s, and run 'btrlog cluster retire %s'; "+
+				"'btrlog cluster undrain %[2]s' uses it again."))
 	}
 }
 
@@ -227,9 +231,35 @@ var storeWords = []struct {
 
 const (
 	noOpens   = " No log can be opened, and nothing is archived."
-	writersGo = " Open writers continue until the disks are full."
-	noRestart = " Restore access to the store, and do not restart nodes or writers: they cannot start without it."
+	noRestart = " Restore access to it, and do not restart nodes or writers."
+	// A store in a directory stops for good after a failed sync. Its error then has these words.
+	needsRestart = "restart the process"
+	doRestart    = " Repair its disk, and then restart the nodes, one at a time."
 )
+
+// request matches the part of a store's error that names the request, which changes all the time.
+var request = regexp.MustCompile(`\b(get|head|put|list|delete) "[^"]*": `)
+
+// StoreNotes returns the sentences that add to the finding about a fault of the object store, except
+// for its cause. The finding itself stays short, because it says what to do.
+func (a *Assessment) StoreNotes() (notes []string) {
+	stopsOpens := a.Store.Fault == StoreLost || a.Store.Fault == StoreDown || a.Store.Fault == StoreReadOnly
+	if stopsOpens && a.Count(LogDown) == 0 {
+		notes = append(notes, "Open writers continue until the disks are full.")
+	}
+	if a.FromNodes {
+		notes = append(notes, "Without the store, a log is not shown if none of its nodes answers.")
+	}
+	return notes
+}
+
+// StoreDetails returns the cause of the object store's fault and the StoreNotes, or "" if it has none.
+func (a *Assessment) StoreDetails() string {
+	if a.Store.Fault == "" {
+		return ""
+	}
+	return strings.Join(append([]string{"The cause: " + a.Store.Why + "."}, a.StoreNotes()...), " ")
+}
 
 // Sentence names the fault and its cause.
 func (s Store) Sentence() string {
@@ -242,7 +272,6 @@ func (s Store) Sentence() string {
 }
 
 // addStore reports the worst fault. Nodes write seldom, so one that cannot write speaks for all.
-// It needs the findings about logs.
 func (a *Assessment) addStore(c *Cluster) {
 	for _, w := range storeWords {
 		var seenBy []string
@@ -271,24 +300,19 @@ func (a *Assessment) addStore(c *Cluster) {
 			severity = Warning
 			effect = ""
 		}
-		if effect == noOpens && a.Count(LogDown) == 0 {
-			effect += writersGo
-		}
 		next := ""
-		if w.effect == noOpens {
+		if strings.Contains(found.Why, needsRestart) {
+			next = doRestart
+		} else if w.effect == noOpens {
 			next = noRestart
 		}
-		if a.FromNodes {
-			effect += " This is what the nodes know; a log may be missing if none of its nodes answers."
-		}
-		a.Store = Store{Fault: found.Fault, Why: Brief(found.Why)}
+		a.Store = Store{Fault: found.Fault, Why: Brief(request.ReplaceAllString(found.Why, ""))}
 		if where != "" && w.fault == StoreDown {
-			a.add(severity, StoreFailing, len(seenBy), "%s %s cannot reach the object store. The cause: %s.%s",
-				agree(len(seenBy), "Node", "Nodes"), some(seenBy, 6), a.Store.Why, next)
+			a.add(severity, StoreFailing, len(seenBy), "%s %s cannot reach the object store.%s",
+				agree(len(seenBy), "Node", "Nodes"), some(seenBy, 6), next)
 			return
 		}
-		a.add(severity, StoreFailing, max(1, len(seenBy)), "The object store %s%s.%s The cause: %s.%s", w.is, where,
-			effect, a.Store.Why, next)
+		a.add(severity, StoreFailing, max(1, len(seenBy)), "The object store %s%s.%s%s", w.is, where, effect, next)
 		return
 	}
 	a.addSlowStore(c)

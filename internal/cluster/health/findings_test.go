@@ -16,7 +16,10 @@ func TestTheStoreFindingHasTheCauseTheEffectAndTheNextStep(t *testing.T) {
 		var text string
 		for _, f := range a.Findings {
 			if f.Kind == StoreFailing {
-				text = f.Text
+				text = f.Text + " " + a.StoreDetails()
+				if len(f.Text) > 140 {
+					t.Errorf("the instruction is long: %s", f.Text)
+				}
 			}
 		}
 		if !strings.Contains(text, "operation error S3: ü") || !strings.Contains(text, "connection refused.") ||

@@ -55,6 +55,7 @@ type Node struct {
 	TooOld   bool  // its release is the reason for Absent
 	Spare    Spare // for an absent node
 	Draining bool
+	Failed   bool // the healer has given it up
 	AtLimit  bool // it takes no new logs
 	// NotReady says why the node should get no work, unless the reason is in Store.
 	NotReady string
@@ -236,7 +237,7 @@ type Assessment struct {
 func Assess(c *Cluster) *Assessment {
 	a := &Assessment{Severity: OK, Findings: []Finding{}, Worst: []Trouble{}, FromNodes: c.Store.Fault != "",
 		ByNode: map[string]*protection.Summary{}, Unopened: c.Unopened}
-	a.addNodes(c.Nodes)
+	a.addNodes(c)
 	a.addLogs(c)
 	a.addHazards(c)
 	a.addSpoilt(c.Nodes)

@@ -31,7 +31,7 @@ func (s *Survey) Health() *health.Assessment {
 			continue
 		}
 		n := health.Node{Name: string(r.ID), Zone: r.Zone, Absent: s.nodeAbsence(r), Spare: spares[r.ID],
-			Draining: r.State == meta.Draining, AtLimit: r.AtLimit}
+			Draining: r.State == meta.Draining, Failed: r.Failed, AtLimit: r.AtLimit}
 		if a := s.Answers[r.ID]; a != nil {
 			n.TooOld = a.TooOld
 			n.Store = a.Store
@@ -225,6 +225,28 @@ func (s *Survey) ArchivedByOthers() map[protocol.NodeID]uint64 {
 		}
 	})
 	return bytes
+}
+
+// Overtaken returns, for each node, some logs that other nodes have archived to their end while it
+// still counts records as unarchived. It gives each log's archived-through.
+func (s *Survey) Overtaken(most int) map[protocol.NodeID]map[protocol.LogID]protocol.LSN {
+	archived := map[protocol.LogID]protocol.LSN{}
+	s.eachCopy(func(_ protocol.NodeID, l *Log, c *Copy) {
+		if l.Archived {
+			archived[l.id] = max(archived[l.id], c.Archived)
+		}
+	})
+	overtaken := map[protocol.NodeID]map[protocol.LogID]protocol.LSN{}
+	s.eachCopy(func(node protocol.NodeID, l *Log, c *Copy) {
+		if c.Bytes == 0 || c.Archived >= archived[l.id] || len(overtaken[node]) >= most {
+			return
+		}
+		if overtaken[node] == nil {
+			overtaken[node] = map[protocol.LogID]protocol.LSN{}
+		}
+		overtaken[node][l.id] = archived[l.id]
+	})
+	return overtaken
 }
 
 // eachCopy visits what the nodes have said about s.Logs, in no particular order.

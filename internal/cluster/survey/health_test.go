@@ -69,7 +69,7 @@ func TestHealthAsksWhetherALogCanCommit(t *testing.T) {
 			"warning: Nodes a, b have credentials that need attention. On a: soon."},
 		{"one node without the store", func(s *Survey) {
 			s.Answers["c"].Store = health.Store{Fault: health.StoreDown, Why: "why"}
-		}, "warning: Node c cannot reach the object store. The cause: why."},
+		}, "warning: Node c cannot reach the object store. Restore access to it"},
 		{"one node with a slow store", func(s *Survey) { s.Answers["c"].Store.SlowMS = 2000 },
 			"warning: The object store is slow for node c: a read takes 2s."},
 		{"a slow store", func(s *Survey) {

@@ -71,6 +71,12 @@ func (l *Log) addSpare(
 		obstacle = health.WrongPlace
 	}
 	spare.Takes = spare.Takes || obstacle < health.NoSpare
+	for _, m := range to.Ensemble {
+		isNew := l.ensemble.Index(m.Incarnation) < 0
+		if obstacle < health.NoSpare && isNew && (spare.Heir == "" || m.Zone == member.Zone) {
+			spare.Heir = string(m.Node)
+		}
+	}
 	if obstacle <= spare.Obstacle {
 		return spare
 	}

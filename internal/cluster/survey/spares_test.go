@@ -25,7 +25,9 @@ func TestStatusPromisesOnlyAReplacementThatCanHappen(t *testing.T) {
 	}{
 		{name: "three nodes", want: noSpare},
 		{name: "a spare", spare: &meta.NodeRecord{Zone: "z2"}, replaceable: true,
-			want: effect + "Bring c back, or move the logs to a spare node"},
+			want: effect + "Bring c back, or move the logs to a spare node with 'btrlog cluster replace c d'."},
+		{name: "after that command", spare: &meta.NodeRecord{Zone: "z2"}, want: effect + "1 log has yet to move off c.",
+			change: func(s *Survey) { s.Nodes[2].State = meta.Draining }},
 		{name: "a spare without a zone", spare: &meta.NodeRecord{}, want: noSpare},
 		{name: "a draining spare", spare: &meta.NodeRecord{Zone: "z2", State: meta.Draining}, want: noSpare},
 		{name: "a spare in a used zone", spare: &meta.NodeRecord{Zone: "z0"}, replaceable: true, want: badPlace},

@@ -55,6 +55,8 @@ const (
 	overdue = time.Minute
 	// maxFormer bounds the logs that one assessment asks a node to review.
 	maxFormer = 100
+	// maxOvertaken bounds the logs whose archive one assessment asks a node to list.
+	maxOvertaken = 500
 	// listEvery is how often the surveys of a large cluster list its logs while all nodes answer.
 	listEvery = time.Hour
 )
@@ -65,6 +67,8 @@ type Assessed struct {
 	By protocol.NodeID `json:"by"`
 	// Former lists logs that have left each node, of which it still has copies.
 	Former map[protocol.NodeID][]protocol.LogID `json:"former,omitempty"`
+	// Overtaken says for each node how far some logs are archived, which it does not know yet.
+	Overtaken map[protocol.NodeID]map[protocol.LogID]protocol.LSN `json:"overtaken,omitempty"`
 	// Outdated means that the signs have changed since the survey began.
 	Outdated bool `json:"outdated,omitempty"`
 }
@@ -336,6 +340,9 @@ func (rep *Reporter) keepAssessing(ctx context.Context) {
 		if former := next.Former[rep.cfg.ID]; len(former) > 0 && (next.By == rep.cfg.ID || !next.Outdated) {
 			rep.host.ReviewLogs(former...)
 		}
+		for log, archived := range next.Overtaken[rep.cfg.ID] {
+			rep.host.Overtaken(log, archived)
+		}
 		a.mu.Lock()
 		close(a.renewed)
 		a.latest = next
@@ -380,7 +387,8 @@ func (rep *Reporter) assess(ctx context.Context) *Assessed {
 		return nil
 	}
 	s.Mirrors = rep.mirrorsToAssess(ctx, viewed, len(s.Copies) > 0)
-	return &Assessed{Assessment: s.Health(), By: rep.cfg.ID, Former: s.Former(maxFormer)}
+	return &Assessed{Assessment: s.Health(), By: rep.cfg.ID, Former: s.Former(maxFormer),
+		Overtaken: s.Overtaken(maxOvertaken)}
 }
 
 // surveyAnyhow surveys the cluster, if need be without the object store.

@@ -213,13 +213,13 @@ func (b *board) Events(ctx context.Context, m dashboard.Member, after uint64) ([
 // Detail implements dashboard.Source.
 func (b *board) Detail(ctx context.Context, name string) (*dashboard.Detail, error) {
 	if s := b.rep.storeOf(b.rep.host.Snapshot(Readiness)); s.Fault == health.StoreDown {
-		return nil, errors.New(s.Sentence())
+		return nil, errors.New("the object store is down")
 	}
 	catalog := b.rep.catalog
 	l, err := catalog.Load(ctx, name)
 	if errors.Is(err, meta.ErrNotFound) || errors.Is(err, meta.ErrInvalid) || errors.Is(err, meta.ErrDeleted) {
 		if err := b.rep.cfg.ConfirmStore(ctx); err != nil { // an emptied store has no logs either
-			return nil, errors.New(health.Store{Fault: health.StoreLost, Why: err.Error()}.Sentence())
+			return nil, errors.New("the object store is down, or does not hold this cluster")
 		}
 		return nil, b.search(ctx, name)
 	}
@@ -296,6 +296,7 @@ func (b *board) copyAt(
 	if err != nil {
 		c = dashboard.Copy{Problem: err.Error()}
 	}
+	c.Highest = max(c.Highest, c.Archived) // a node drops the records that are archived
 	c.Node, c.Zone = string(e.Node), e.Zone
 	return c
 }

@@ -148,8 +148,12 @@ func (rep *Reporter) report(ctx context.Context, have dashboard.Have) dashboard.
 	r := dashboard.Report{Node: string(rep.cfg.ID), Cluster: snap.Cluster.String(),
 		Incarnation: snap.Incarnation.String(),
 		Version:     release.Version, Process: rep.cfg.Process, DiskBudget: rep.cfg.DiskBudget}
-	if err := firstOf(rep.unready(snap)); err != nil {
-		r.Problem = health.Brief(err.Error())
+	switch ps := rep.unready(snap); {
+	case len(ps) == 0:
+	case ps[0].Kind == StoreLost || ps[0].Kind == StoreUnreachable || ps[0].Kind == NotArchiving:
+		r.Problem = "it cannot use the object store" // the page gives the cause once, not for each node
+	default:
+		r.Problem = health.Brief(firstOf(ps).Error())
 	}
 	rep.addShardReports(ctx, &r, rep.currentVerdicts(), snap.Living)
 	snap = rep.host.Snapshot(Everything) // the shards may have taken long, and rates need counts of one moment

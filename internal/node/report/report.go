@@ -70,6 +70,8 @@ type Host interface {
 	SawNodes(count int)
 	// ReviewLogs has the node check whether the logs have moved to other nodes.
 	ReviewLogs(...protocol.LogID)
+	// Overtaken has the node check whether others have archived a log up to the given LSN.
+	Overtaken(protocol.LogID, protocol.LSN)
 	// CapsTenants reports whether any tenant has a limit on its unarchived bytes.
 	CapsTenants() bool
 	// EachRefusal visits the nonzero counts of requests that exceeded a tenant's limit.

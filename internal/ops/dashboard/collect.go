@@ -23,6 +23,8 @@ const (
 	askTimeout = 2500 * time.Millisecond
 	// historyPoints is the length of View.History.
 	historyPoints = 120
+	// causeStays is how long the cause of a store's fault stays as it is.
+	causeStays = time.Minute
 )
 
 // collector asks the nodes for their reports, and keeps what successive views need.
@@ -30,6 +32,8 @@ type collector struct {
 	cfg     *Config
 	asking  sync.WaitGroup
 	history []Point
+	store   health.Store // as shown since storeAt
+	storeAt time.Time
 
 	mu    sync.Mutex
 	peers map[string]*peer
@@ -160,8 +164,20 @@ func (c *collector) assemble(now time.Time, a *health.Assessment) *View {
 		v.Numbers.AppendsPerSecond = 0 // whatever the nodes store, nothing commits
 	}
 	v.present(a)
+	if v.Health != nil {
+		c.steady(&v.Health.Store, now)
+	}
 	v.Numbers.LagUnknown = v.mayMissRecords()
 	return v
+}
+
+// steady lets a reader finish the cause. Each failed request words it differently, with its own
+// ports and ids.
+func (c *collector) steady(s *health.Store, now time.Time) {
+	if s.Fault != c.store.Fault || now.Sub(c.storeAt) > causeStays {
+		c.store, c.storeAt = *s, now
+	}
+	s.Why = c.store.Why
 }
 
 // mayMissRecords reports whether some committed records may be on no node that has answered.

@@ -80,6 +80,7 @@ func (v *View) present(a *health.Assessment) {
 			h.Notes = append(h.Notes, f.Text)
 		}
 	}
+	h.Notes = append(h.Notes, a.StoreNotes()...)
 	if !silent && a.Margins != "" {
 		h.Notes = append(h.Notes, a.Margins)
 	}

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -79,6 +80,9 @@ func DoctorFindings(rep *Report, err error) (findings []doctor.Finding) {
 		if f.Kind == health.NoNewLogs && f.Severity.Fails() {
 			severity = doctor.Problem // the cluster cannot do its work
 		}
+		if f.Kind == health.StoreFailing {
+			f.Text = strings.TrimSpace(f.Text + " " + rep.Health.StoreDetails())
+		}
 		findings = append(findings,
 			doctor.Found(severity, check, "%s", f.Text).WithFix("%s", fixOf(f.Kind, rep.Health)))
 	}
@@ -139,6 +143,9 @@ func findingLines(a *health.Assessment, failing bool) (text string) {
 	for _, f := range a.Findings {
 		if f.Severity.Fails() == failing {
 			text += fmt.Sprintf("%-9s %s\n", f.Severity, f.Text)
+			if details := a.StoreDetails(); f.Kind == health.StoreFailing && details != "" {
+				text += fmt.Sprintf("%-9s %s\n", "", details)
+			}
 		}
 	}
 	return text

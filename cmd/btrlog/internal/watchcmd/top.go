@@ -270,7 +270,10 @@ func (s *screen) store() string {
 	if s.Health == nil {
 		return "unknown"
 	}
-	return cmp.Or(string(s.Health.Store.Fault), "works")
+	if store := s.Health.Store; store.Fault != "" {
+		return fmt.Sprintf("%s: %s", store.Fault, store.Why)
+	}
+	return "works"
 }
 
 func (s *screen) nodeLines() []string {

@@ -189,7 +189,7 @@ const span = ms => ms < 2 * 86400e3 ? age(ms) : `${count(Math.floor(ms / 86400e3
 function storeTile() {
   const name = 'Object store', f = finding('store_failing');
   return !view.health ? tile(name, 'unknown', '', 'waiting for the assessment')
-    : f ? tile(name, view.health.store.fault, '', 'the summary has the cause',
+    : f ? tile(name, view.health.store.fault ?? 'slow', '', view.health.store.why,
       f.severity === 'critical' ? 'bad' : 'warning')
       : tile(name, 'works', '', 'no node reports a failure');
 }
@@ -295,24 +295,31 @@ const orders = {
 };
 const link = name => h('a', {href: `#log=${encodeURIComponent(name)}`}, name);
 
+// unlisted is the row of a log that has left the lists of the worst. Only a full list can hide a figure.
+function unlisted({name, epoch}) {
+  const full = has => view.logs.filter(has).length >= worstLogs;
+  return {name, epoch, unarchived_bytes: 0, risk_unknown: full(l => l.risk), lag_unknown: full(l => l.unarchived_bytes),
+    appends_per_second: full(l => l.appends_per_second) ? null : 0};
+}
+
 function logs() {
   const filter = $('filter').value.trim().toLowerCase();
   // Rows must not move away under the pointer or the keyboard's focus.
   shownLogs = $('logs').querySelector('a:hover, a:focus-visible')
-    ? shownLogs.map(old => view.logs.find(l => l.name === old.name) ?? old)
+    ? shownLogs.map(old => view.logs.find(l => l.name === old.name) ?? unlisted(old))
     : view.logs.filter(l => l.name.toLowerCase().includes(filter)).sort(orders[choice.order]).slice(0, worstLogs);
   if (!shownLogs.length) {
     return h('p.soft', null, filter ? 'None of the worst logs matches. Press Enter to search all logs by name.'
       : 'No log is at risk, behind with its archive, or being written.');
   }
-  const protection = ({risk}) => risk ? state(live(risk.level), risk.why)
-    : h('span.soft', null, view.protection.known && !trouble ? 'none' : 'unknown');
+  const protection = ({risk, risk_unknown: hidden}) => risk ? state(live(risk.level), risk.why)
+    : h('span.soft', null, view.protection.known && !trouble && !hidden ? 'none' : 'unknown');
   const unarchived = l => l.lag_unknown ? 'unknown' : bytes(l.unarchived_bytes);
   return [
     table('The worst logs', ['Log', 'Risk', '>At risk', '>Not archived', '>Oldest', '>Appends/s', '>Epoch'],
       shownLogs.slice(0, choice.allLogs ? worstLogs : fewRows).map(l => [link(l.name), protection(l),
         l.risk?.bytes ? bytes(l.risk.bytes) : '–', unarchived(l), age(l.oldest_unarchived_ms),
-        rate(l.appends_per_second), l.epoch || '–'])),
+        l.appends_per_second === null ? 'unknown' : rate(l.appends_per_second), l.epoch || '–'])),
     more('allLogs', choice.allLogs, shownLogs.length),
     filter && h('p.foot', null, 'Only the worst logs are listed. Press Enter to search all logs by name.')];
 }
