@@ -107,10 +107,7 @@ func onKeyFile(cmd *cobra.Command, f func(path string) (keys *encrypt.Keys, note
 		case err != nil:
 			return err
 		case asJSON:
-			if cmd.Name() == "rotate" { // a script's author must learn that one call is not enough
-				fmt.Fprintln(cmd.ErrOrStderr(), note)
-			}
-			return cli.PrintJSON(cmd.OutOrStdout(), describeKeys(keys))
+			return cli.PrintJSON(cmd.OutOrStdout(), describeKeys(keys, note))
 		}
 		return cli.Table(cmd.OutOrStdout(), func(w io.Writer) {
 			fmt.Fprintf(w, "%s holds key ring %v\nKEY\tSTATE\tCREATED\n", args[0], keys.Ring)
@@ -128,6 +125,7 @@ func onKeyFile(cmd *cobra.Command, f func(path string) (keys *encrypt.Keys, note
 type keyRingJSON struct {
 	Ring string    `json:"key_ring"`
 	Keys []keyJSON `json:"keys"`
+	Step string    `json:"next_step,omitempty"`
 }
 
 type keyJSON struct {
@@ -136,8 +134,8 @@ type keyJSON struct {
 	Created time.Time     `json:"created"`
 }
 
-func describeKeys(keys *encrypt.Keys) keyRingJSON {
-	out := keyRingJSON{Ring: keys.Ring.String()}
+func describeKeys(keys *encrypt.Keys, step string) keyRingJSON {
+	out := keyRingJSON{Ring: keys.Ring.String(), Step: step}
 	for _, k := range keys.All {
 		out.Keys = append(out.Keys, keyJSON{k.ID.String(), k.State, k.Created})
 	}
