@@ -220,8 +220,8 @@ scenario('nothing waits for the archive when a node returns after a failure snap
   await c.page.goto(pageOf(c.nodes[0]));
   await c.shows('#numbers div', /Archive lag.*the oldest record has waited/);
   await stop(c.nodes[2], 'SIGKILL');
+  await c.shows('#events li', 'Snapshot'); // after the close, a pack could come before it
   await finish(writer);
-  await c.shows('#events li', 'Snapshot');
   await c.shows('#numbers div', /Archive lag0 Bnothing waits/);
   await serve(...c.again(2));
   await c.shows('#sentence', 'Nothing is at risk');
