@@ -48,7 +48,7 @@ func TestCallsWithTheHighestNumbers(t *testing.T) {
 	})
 }
 
-// The nodes serve records without the object store, but none of these is a reason to skip the check.
+// The nodes serve records without the object store, but none of these is a reason to do so.
 func TestNoCircumstanceBringsADiscardedRecordBack(t *testing.T) {
 	discard := func(l *undoLog, by *btrlog.Client) {
 		cluster.Must(l.T, by.Discard(l.T.Context(), "wal", l.writer.Info().ID, btrlog.LostRange{From: 5, To: 10}))

@@ -57,7 +57,8 @@ func TestSettingsThatAreNamedTwiceStayAsTheyAre(t *testing.T) {
 		for _, r := range resources {
 			whole := kmsg.AlterConfigsRequestResource{ResourceType: r.ResourceType, ResourceName: r.ResourceName}
 			for _, s := range r.Configs {
-				whole.Configs = append(whole.Configs, kmsg.AlterConfigsRequestResourceConfig{Name: s.Name, Value: s.Value})
+				whole.Configs = append(whole.Configs,
+					kmsg.AlterConfigsRequestResourceConfig{Name: s.Name, Value: s.Value})
 			}
 			all.Resources = append(all.Resources, whole)
 		}

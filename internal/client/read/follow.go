@@ -117,7 +117,7 @@ type follower struct {
 	omitted      protocol.LSN            // the node will push no record up to here
 
 	// caughtUp is when the follower last had every record, or zero. A later record cannot have been
-	// destroyed before that, so a follower at the end of its log does not wait for the object store.
+	// destroyed before that, so a follower at the end of its log does not wait for the store.
 	caughtUp protocol.Time
 }
 
@@ -134,7 +134,7 @@ func (p *follower) dating(out *sink) *sink {
 	}}
 }
 
-// waited takes note that a node had nothing to send from the given time until now, which it returns.
+// waited takes note that a node had nothing to send since the given time. It returns the present.
 func (p *follower) waited(since protocol.Time) protocol.Time {
 	now := p.reader.client.Now()
 	if p.caughtUp != 0 {

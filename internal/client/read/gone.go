@@ -81,7 +81,7 @@ func (r *Reader) Admit(ctx context.Context, op string, x protocol.LSN, seen prot
 }
 
 // awaitRefresh does not wait long, nor in an outage, because the nodes serve records without the
-// object store. A caller's short deadline does not shorten the wait, or it would switch the check off.
+// object store. A caller's short deadline does not shorten the wait, or it would end the check.
 func (r *Reader) awaitRefresh(ctx context.Context, op string, f *refresh) error {
 	patience := time.Duration(f.began + renewAfter - r.client.Now())
 	if f.inOutage || patience <= 0 {

@@ -98,8 +98,8 @@ func nextStep(c *Cluster, absent []Node) string {
 	return fmt.Sprintf(retire, them, names[0])
 }
 
-// afterLeaving gives the progress of the logs' moves off some nodes, and then the next step. That is
-// a format, which gets words for all the nodes, and the name of the first.
+// afterLeaving gives the progress of the logs' moves off some nodes, and then the next step. That
+// is a format, which gets words for all the nodes, and the name of the first.
 func afterLeaving(c *Cluster, names []string, step string) string {
 	left := 0
 	for i := range c.Logs {

@@ -240,8 +240,8 @@ const (
 // request matches the part of a store's error that names the request, which changes all the time.
 var request = regexp.MustCompile(`\b(get|head|put|list|delete) "[^"]*": `)
 
-// StoreNotes returns the sentences that add to the finding about a fault of the object store, except
-// for its cause. The finding itself stays short, because it says what to do.
+// StoreNotes returns the sentences that add to the finding about a fault of the object store,
+// except for its cause. The finding itself stays short, because it says what to do.
 func (a *Assessment) StoreNotes() (notes []string) {
 	stopsOpens := a.Store.Fault == StoreLost || a.Store.Fault == StoreDown || a.Store.Fault == StoreReadOnly
 	if stopsOpens && a.Count(LogDown) == 0 {
@@ -253,7 +253,7 @@ func (a *Assessment) StoreNotes() (notes []string) {
 	return notes
 }
 
-// StoreDetails returns the cause of the object store's fault and the StoreNotes, or "" if it has none.
+// StoreDetails returns the cause of the store's fault and the StoreNotes, or "" if it has none.
 func (a *Assessment) StoreDetails() string {
 	if a.Store.Fault == "" {
 		return ""

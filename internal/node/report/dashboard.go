@@ -199,6 +199,9 @@ func askMember[T any](
 // Report implements dashboard.Source.
 func (b *board) Report(ctx context.Context, m dashboard.Member, have dashboard.Have) (*dashboard.Report, error) {
 	path := fmt.Sprint(DashboardReportPath, "?after=", have.Seq, "&ranked=", have.Stamp)
+	if a := b.rep.assessor.current(); a != nil && len(a.Overtaken[protocol.NodeID(m.Name)]) > 0 {
+		path += "&overtaken"
+	}
 	r, err := askMember(ctx, b, m, path, func() (dashboard.Report, error) { return b.rep.report(ctx, have), nil })
 	return &r, err
 }
@@ -327,6 +330,9 @@ func (rep *Reporter) ServeCopy(w http.ResponseWriter, r *http.Request) {
 
 // ServeReport serves DashboardReportPath.
 func (rep *Reporter) ServeReport(w http.ResponseWriter, r *http.Request) {
+	if r.URL.Query().Has("overtaken") { // the assessment names the logs, and nobody else may ask for it here
+		rep.assessment(r.Context(), true, 0)
+	}
 	stamp, _ := decimal(r.URL.Query(), "ranked") // a wrong stamp only makes the report longer
 	serveNumbered("after", func(ctx context.Context, seq uint64) dashboard.Report {
 		return rep.report(ctx, dashboard.Have{Seq: seq, Stamp: stamp})
