@@ -387,6 +387,7 @@ func TestWeakNodesAreNamed(t *testing.T) {
 			`"security_warnings":["the certificate in`)
 		hasAll(t, good(t, "", append(args, "--credentials", ca.path("admin"))...), "n1: the node does not use TLS")
 	}
+	good(t, "", "log", "create", "--n", "2", "small", "--store", store) // or two nodes would fail the check
 	check := func() result { return run(t, "", "cluster", "status", "--check", "--nodes", address) }
 	bad(t, check(), 1, "credentials of 1 node need attention")
 	ca.good("cert", "renew", ca.path("nodes/n2"))
