@@ -1,6 +1,7 @@
 package objstore
 
 import (
+	"errors"
 	"fmt"
 	"path"
 	"slices"
@@ -27,6 +28,11 @@ func (p *prober) orderKeys() []string {
 func (p *prober) slashOrder() error {
 	missing, last := p.orderKeys(), ""
 	for o, err := range All(p.ctx, p.s, p.orderPrefix()) {
+		// A backend that notices the disorder refuses the listing. No right is lacking, because the
+		// test of the other keys has passed.
+		if refusal := (*Error)(nil); errors.As(err, &refusal) && errors.Is(err, ErrDenied) && refusal.Err != nil {
+			return refusal.Err
+		}
 		if err != nil {
 			return err
 		}
