@@ -22,7 +22,8 @@ func distinct[T any, K comparable](items []T, keyOf func(T) K) (firsts []T, repe
 	for _, item := range items {
 		key := keyOf(item)
 		_, seen := repeated[key]
-		if repeated[key] = seen; !seen {
+		repeated[key] = seen
+		if !seen {
 			firsts = append(firsts, item)
 		}
 	}

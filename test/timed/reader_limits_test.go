@@ -49,13 +49,11 @@ func TestCallsWithTheHighestNumbers(t *testing.T) {
 }
 
 // The nodes serve records without the object store, but none of these is a reason to do so.
-func TestNoCircumstanceBringsADiscardedRecordBack(t *testing.T) {
-	discard := func(l *undoLog, by *btrlog.Client) {
-		cluster.Must(l.T, by.Discard(l.T.Context(), "wal", l.writer.Info().ID, btrlog.LostRange{From: 5, To: 10}))
-	}
+func TestNoCircumstanceBringsADestroyedRecordBack(t *testing.T) {
+	trim := func(l *undoLog) { cluster.Must(l.T, l.client.Trim(l.T.Context(), "wal", 9)) }
 	for what, prepare := range map[string]func(*undoLog, *btrlog.Client, *mutedStore, *btrlog.Reader) time.Duration{
 		"a short deadline": func(l *undoLog, _ *btrlog.Client, _ *mutedStore, _ *btrlog.Reader) time.Duration {
-			discard(l, l.client)
+			trim(l)
 			<-time.After(time.Second)
 			return 20 * time.Millisecond
 		},
@@ -65,12 +63,12 @@ func TestNoCircumstanceBringsADiscardedRecordBack(t *testing.T) {
 			l.read(r, 7)
 			<-time.After(5 * time.Minute)
 			s.muted.Store(false)
-			discard(l, l.client)
+			trim(l)
 			<-time.After(time.Second)
 			return time.Minute
 		},
 		"an outage after its own": func(l *undoLog, own *btrlog.Client, s *mutedStore, _ *btrlog.Reader) time.Duration {
-			discard(l, own)
+			cluster.Must(l.T, own.Discard(l.T.Context(), "wal", l.writer.Info().ID, btrlog.LostRange{From: 5, To: 10}))
 			s.muted.Store(true)
 			return time.Minute
 		},
@@ -86,7 +84,7 @@ func TestNoCircumstanceBringsADiscardedRecordBack(t *testing.T) {
 				ctx, done := context.WithTimeout(t.Context(), prepare(l, client, store, r))
 				defer done()
 				if data, err := r.Read(ctx, 7, nil); err == nil {
-					t.Errorf("the discarded record reads as %.20q", data)
+					t.Errorf("the destroyed record reads as %.20q", data)
 				}
 			})
 		})

@@ -39,7 +39,8 @@ func (s *sieve) deliver(ctx context.Context, c chunk, yield func(Record, error) 
 				return false, err
 			}
 		}
-		if s.begun = true; !yield(rec, nil) {
+		s.begun = true
+		if !yield(rec, nil) {
 			return false, nil
 		}
 	}
