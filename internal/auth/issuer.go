@@ -11,6 +11,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 
@@ -115,15 +116,37 @@ func parseKeySet(text []byte) (keys []crypto.PublicKey, ids []string, err error)
 	}
 	for _, member := range set.Keys {
 		// RFC 7517 says to ignore a key that is malformed or unsupported, so each is decoded alone.
-		var k jose.JSONWebKey
-		if k.UnmarshalJSON(member) == nil && (k.Use == "" || k.Use == "sig") && isSupported(k.Public().Key) {
-			keys, ids = append(keys, k.Public().Key), append(ids, k.KeyID)
+		if k, err := parseKey(member); err == nil && (k.Use == "" || k.Use == "sig") && isSupported(k.Key) {
+			keys, ids = append(keys, k.Key), append(ids, k.KeyID)
 		}
 	}
 	if len(keys) == 0 {
 		return nil, nil, errors.New("it holds no RSA, P-256 or Ed25519 signing key")
 	}
 	return keys, ids, nil
+}
+
+// publicMembers has the members that make up the public key, for each type of JWK.
+var publicMembers = map[string][]string{"RSA": {"n", "e"}, "EC": {"crv", "x", "y"}, "OKP": {"crv", "x"}}
+
+// parseKey shows the library only the members that a node uses. It would refuse the whole key for a
+// flaw in any other, such as a certificate with a negative serial number.
+func parseKey(text []byte) (k jose.JSONWebKey, _ error) {
+	var members map[string]any
+	if err := json.Unmarshal(text, &members); err != nil {
+		return k, err
+	}
+	kind, _ := members["kty"].(string)
+	maps.DeleteFunc(members, func(name string, value any) bool {
+		_, isText := value.(string)
+		isUsed := name == "kty" || name == "use" || name == "kid" && isText || slices.Contains(publicMembers[kind], name)
+		return !isUsed
+	})
+	used, err := json.Marshal(members)
+	if err == nil {
+		err = k.UnmarshalJSON(used)
+	}
+	return k, err
 }
 
 func isSupported(key crypto.PublicKey) bool {

@@ -2,7 +2,9 @@ package auth
 
 import (
 	"crypto"
+	"crypto/ecdsa"
 	"crypto/ed25519"
+	"crypto/elliptic"
 	"crypto/rand"
 	"crypto/rsa"
 	"crypto/sha256"
@@ -12,6 +14,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"math/big"
 	"slices"
 	"strings"
 	"time"
@@ -130,45 +133,56 @@ func checkSubject(s string) error {
 type ParsedToken struct {
 	Claims Claims
 
-	jws    *jose.JSONWebSignature
-	header jose.Header
-	signed string // the text that the signature covers
+	header    header
+	signed    string // the text that the signature covers
+	signature []byte
+}
+
+// header has the members of a token's header that decide anything. The library's parser would also
+// refuse a token for a flaw in a certificate or a key that the header carries along.
+type header struct {
+	Algorithm string `json:"alg"`
+	KeyID     string `json:"kid"`
+	Critical  any    `json:"crit"`
+	Unencoded any    `json:"b64"` // RFC 7797, which a JWT must not use
 }
 
 // ParseToken decodes a token. Errors are of type *Refusal, and never quote the token.
 func ParseToken(token string) (*ParsedToken, error) {
-	if len(token) > MaxTokenBytes || strings.Count(token, ".") != 2 || !hasOneSpelling(token) {
+	parts, ok := decodeParts(token)
+	if !ok {
 		return nil, Refuse(Malformed, "the token is not a JWT of at most %d bytes", MaxTokenBytes)
 	}
-	jws, err := jose.ParseSignedCompact(token, algorithms)
-	var other *jose.ErrUnexpectedSignatureAlgorithm
-	if errors.As(err, &other) {
-		return nil, Refuse(Untrusted, "the token's algorithm %.20q is not RS256, ES256 or EdDSA", other.Got)
-	}
-	if err != nil {
+	t := &ParsedToken{signed: token[:strings.LastIndexByte(token, '.')], signature: parts[2]}
+	err := josejson.Unmarshal(parts[0], &t.header)
+	switch {
+	case err != nil:
 		return nil, Refuse(Malformed, "part 1 of the token cannot be decoded: %.100v", err)
-	}
-
-	t := &ParsedToken{jws: jws, header: jws.Signatures[0].Header, signed: token[:strings.LastIndexByte(token, '.')]}
-	// The library would follow "b64" (RFC 7797), which a JWT must not use.
-	if extra := t.header.ExtraHeaders; extra["crit"] != nil || extra["b64"] != nil {
+	case !slices.Contains(algorithms, jose.SignatureAlgorithm(t.header.Algorithm)):
+		return nil, Refuse(Untrusted, "the token's algorithm %.20q is not RS256, ES256 or EdDSA", t.header.Algorithm)
+	case t.header.Critical != nil || t.header.Unencoded != nil:
 		return nil, Refuse(Malformed, "the token has an unknown critical extension")
 	}
-	if t.Claims, err = parseClaims(jws.UnsafePayloadWithoutVerification()); err != nil {
+	if t.Claims, err = parseClaims(parts[1]); err != nil {
 		return nil, Refuse(Malformed, "part 2 of the token cannot be decoded: %.100v", err)
 	}
 	return t, nil
 }
 
-// hasOneSpelling reports whether all parts are in canonical base64. The library also verifies other
-// spellings, in which a revoked token would have another ID.
-func hasOneSpelling(token string) bool {
-	for part := range strings.SplitSeq(token, ".") {
-		if _, err := base64URL.DecodeString(part); err != nil {
-			return false
-		}
+// decodeParts accepts only canonical base64. In another spelling, a revoked token would have
+// another ID.
+func decodeParts(token string) (parts [][]byte, ok bool) {
+	if len(token) > MaxTokenBytes || strings.Count(token, ".") != 2 || strings.ContainsAny(token, "\r\n") {
+		return nil, false
 	}
-	return !strings.ContainsAny(token, "\r\n")
+	for text := range strings.SplitSeq(token, ".") {
+		part, err := base64URL.DecodeString(text)
+		if err != nil {
+			return nil, false
+		}
+		parts = append(parts, part)
+	}
+	return parts, true
 }
 
 // ID returns the id by which the token can be revoked. A token without a jti claim is identified by
@@ -183,11 +197,20 @@ func (t *ParsedToken) ID() string {
 
 // signedBy reports whether the key has signed the token, and is long enough to be trusted.
 func (t *ParsedToken) signedBy(key crypto.PublicKey) bool {
-	if k, ok := key.(*rsa.PublicKey); ok && k.N.BitLen() < 2048 {
-		return false
+	algorithm, sum := jose.SignatureAlgorithm(t.header.Algorithm), sha256.Sum256([]byte(t.signed))
+	switch key := key.(type) {
+	case *rsa.PublicKey:
+		return algorithm == jose.RS256 && key.N.BitLen() >= 2048 &&
+			rsa.VerifyPKCS1v15(key, crypto.SHA256, sum[:], t.signature) == nil
+	case *ecdsa.PublicKey:
+		const half = 32 // the signature is two numbers of this many bytes
+		return algorithm == jose.ES256 && key.Curve == elliptic.P256() && len(t.signature) == 2*half &&
+			ecdsa.Verify(key, sum[:], new(big.Int).SetBytes(t.signature[:half]), new(big.Int).SetBytes(t.signature[half:]))
+	case ed25519.PublicKey:
+		return algorithm == jose.EdDSA && len(key) == ed25519.PublicKeySize &&
+			ed25519.Verify(key, []byte(t.signed), t.signature)
 	}
-	_, err := t.jws.Verify(key)
-	return err == nil
+	return false
 }
 
 // TokenRules holds the conditions under which a node accepts a token. A zero field selects its
