@@ -17,6 +17,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/internal/base/input"
 )
 
 const (
@@ -53,7 +54,7 @@ func (s secret) checkClusters() error {
 		case name == localCluster:
 			return status.Errorf(codes.FailedPrecondition,
 				"the Secret has the key %q, but %q is the driver's own cluster; list only the others", key, name)
-		case strings.TrimSpace(s[clusterPrefix+name+"."+nodesFile]) == "":
+		case s.text(clusterPrefix+name+"."+nodesFile) == "":
 			return status.Errorf(codes.FailedPrecondition, "the Secret has the key %q, but not cluster.%s.nodes",
 				key, name)
 		}
@@ -109,7 +110,7 @@ func (c Cluster) listed(dir string) ([]btrlog.Cluster, error) {
 	all := []btrlog.Cluster{local}
 	for _, name := range names {
 		own := filepath.Join(dir, clusterPrefix+name)
-		nodes, err := os.ReadFile(filepath.Join(own, nodesFile))
+		nodes, err := input.ReadFile(filepath.Join(own, nodesFile))
 		if errors.Is(err, os.ErrNotExist) {
 			continue
 		}

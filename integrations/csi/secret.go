@@ -14,6 +14,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/internal/base/input"
 )
 
 // The keys of a Secret, beside those in credentialFiles and those of further clusters (homes.go).
@@ -28,9 +29,15 @@ var credentialFiles = []string{"ca.crt", "tls.crt", "tls.key", "token"}
 // secret is the content of a tenant's Secret. It is empty for a cluster without credentials.
 type secret map[string]string
 
+// text returns the value of a key, which may have come from a file.
+func (s secret) text(key string) string {
+	text, _ := input.Text([]byte(s[key])) // the nodes refuse a name that is still garbled
+	return strings.TrimSpace(string(text))
+}
+
 // prefix returns what the names of the tenant's logs begin with.
 func (s secret) prefix() string {
-	if tenant := strings.TrimSpace(s[tenantKey]); tenant != "" {
+	if tenant := s.text(tenantKey); tenant != "" {
 		return tenant + "."
 	}
 	return ""

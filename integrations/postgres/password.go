@@ -15,6 +15,8 @@ import (
 	"strings"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/btrlog/btrlog/internal/base/input"
 )
 
 // ensurePassword returns the password in a password file, and creates the file if it is missing.
@@ -49,7 +51,7 @@ func readPassword(path, role string) (string, error) {
 	}
 	entry := passwordEntry(role)
 	info, statErr := os.Stat(path)
-	text, err := os.ReadFile(path)
+	text, err := input.ReadFile(path)
 	if err := cmp.Or(statErr, err); err != nil {
 		return "", err
 	}

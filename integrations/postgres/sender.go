@@ -21,6 +21,7 @@ import (
 
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/integrations/postgres/internal/login"
+	"github.com/btrlog/btrlog/internal/auth"
 	"github.com/btrlog/btrlog/internal/base/input"
 	"github.com/btrlog/btrlog/internal/base/retry"
 	"github.com/btrlog/btrlog/internal/base/sparselog"
@@ -112,7 +113,12 @@ func (s *Sender) readUsers() (login.Users, error) {
 }
 
 func (s *Sender) readCertificate() (*tls.Certificate, error) {
-	certificate, err := tls.LoadX509KeyPair(s.config.CertFile, s.config.KeyFile)
+	chain, chainErr := auth.ReadFile(s.config.CertFile)
+	key, keyErr := auth.ReadFile(s.config.KeyFile)
+	if err := cmp.Or(chainErr, keyErr); err != nil {
+		return nil, err
+	}
+	certificate, err := tls.X509KeyPair(chain, key)
 	if err != nil {
 		return nil, fmt.Errorf("%s and %s: %w", s.config.CertFile, s.config.KeyFile, err)
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"net"
+	"os"
 	"strings"
 	"testing"
 
@@ -58,4 +59,15 @@ func TestCommandServeRefusesOtherHostsWithoutTLS(t *testing.T) {
 			t.Errorf("with %s: got %v and %s, want a refusal with %q", flag, err, output, want)
 		}
 	}
+}
+
+func TestSenderReadsACertificateThatWindowsHasSaved(t *testing.T) {
+	certificate, key := writeCertificate(t, t.TempDir(), "localhost")
+	for _, path := range []string{certificate, key} {
+		text, err := os.ReadFile(path)
+		pgtest.Check(t, err)
+		pgtest.Check(t, os.WriteFile(path, []byte("\ufeff"+strings.ReplaceAll(string(text), "\n", "\r\n")), 0o600))
+	}
+	_, err := NewSender(SenderConfig{Insecure: true, CertFile: certificate, KeyFile: key})
+	pgtest.Check(t, err)
 }

@@ -5,13 +5,13 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"os"
 	"path/filepath"
 	"slices"
 	"syscall"
 	"time"
 
 	"github.com/btrlog/btrlog/internal/auth"
+	"github.com/btrlog/btrlog/internal/base/input"
 )
 
 // replacedFile lists the unexpired credentials that a directory has held before its present one. A
@@ -22,7 +22,7 @@ const replacedFile = "replaced.json"
 // It returns none for the path of a file.
 func Replaced(dir string, kind auth.Kind) (earlier []*Credential, _ error) {
 	path := filepath.Join(dir, replacedFile)
-	text, err := os.ReadFile(path)
+	text, err := input.ReadFile(path)
 	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ENOTDIR) {
 		return nil, nil
 	}

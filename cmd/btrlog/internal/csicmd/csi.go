@@ -11,6 +11,7 @@ import (
 
 	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
 	"github.com/btrlog/btrlog/integrations/csi"
+	"github.com/btrlog/btrlog/internal/base/input"
 )
 
 const csiLong = `Be a storage class of Kubernetes, by the Container Storage Interface. Each volume is a log
@@ -197,7 +198,7 @@ func (o *nodeOptions) run(cmd *cobra.Command, _ []string) error {
 
 func (o *nodeOptions) daemons(logger *slog.Logger) (csi.Daemons, error) {
 	if o.podTemplate != "" {
-		template, err := os.ReadFile(o.podTemplate)
+		template, err := input.ReadFile(o.podTemplate)
 		if err != nil {
 			return nil, err
 		}

@@ -12,6 +12,8 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/xdg-go/stringprep"
+
+	"github.com/btrlog/btrlog/internal/base/input"
 )
 
 var (
@@ -44,7 +46,7 @@ func password(dsn string, c *pgconn.Config) string {
 		return given.Password
 	}
 	home, _ := os.UserHomeDir() // Without one, there is no file.
-	text, _ := os.ReadFile(cmp.Or(keyword(dsn, "passfile"), os.Getenv("PGPASSFILE"), filepath.Join(home, ".pgpass")))
+	text, _ := input.ReadFile(cmp.Or(keyword(dsn, "passfile"), os.Getenv("PGPASSFILE"), filepath.Join(home, ".pgpass")))
 	for _, database := range []string{c.Database, "replication"} {
 		if found := search(string(text), c, database); found != "" {
 			return found
