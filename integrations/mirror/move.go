@@ -32,6 +32,9 @@ const (
 //	sealed     writable    the new home is open
 //	copy       writable    done
 type move struct {
+	// displaces means that the copy of a deleted log has the name in the other cluster.
+	displaces bool
+
 	link     *link
 	name     string
 	view     view
@@ -98,6 +101,9 @@ func (m *move) check(ctx context.Context) (flows bool, _ error) {
 func (m *move) plan(ctx context.Context) (Planned, error) {
 	flows, err := m.check(ctx)
 	cause := m.link.classify(&m.view)
+	if m.displaces = causeOf(err) == pairs.NameOfOrphan; m.displaces {
+		return m.planDisplacing(ctx)
+	}
 	if flows && !m.isPaused() {
 		cause, _, err = m.link.examine(ctx, &m.view)
 		if err == nil && (!cause.Flows() || cause == pairs.Incomplete) {
@@ -139,6 +145,30 @@ func (m *move) plan(ctx context.Context) (Planned, error) {
 	return p, err
 }
 
+// planDisplacing is plan for a log whose name the copy of a deleted log has in the other cluster.
+func (m *move) planDisplacing(ctx context.Context) (Planned, error) {
+	p := planned(m.name, pairs.NameOfOrphan, ActionMove)
+	p.Loss = "the last copy of the deleted log that had this name"
+	err := m.link.checkRights(ctx, m.name, changesHome, changesHome|btrlog.RightCreate)
+	if err != nil && !own.IsOutage(err) {
+		p.refuse(err)
+		return p, nil
+	}
+	return p, err
+}
+
+// deleteOrphan frees the name for such a log.
+func (m *move) deleteOrphan(ctx context.Context) error {
+	orphan, err := m.link.to.amendRole(ctx, m.replica(), func(role *meta.Role) { role.Orphan = true })
+	if err == nil {
+		err = m.link.deleteOrphan(ctx, &orphan.Record)
+	}
+	if isGone(err) { // the mirror's delay has just ended
+		return nil
+	}
+	return err
+}
+
 // waitingLoss describes what the copy keeps only for the mirror's delay, or returns "". A switch
 // removes that, because the former home could otherwise never be a whole copy.
 func (m *move) waitingLoss(ctx context.Context) (string, error) {
@@ -173,7 +203,10 @@ func (m *move) waitingLoss(ctx context.Context) (string, error) {
 }
 
 var errWaitingLoss = stuckf("only its copy still has what was trimmed or deleted within the mirror's delay, and a " +
-	"switch removes that; save what you need with 'btrlog log copy' there, and add --accept-loss")
+	"switch removes that; save what you need with 'btrlog log copy --accept-lag' there, and add --yes")
+
+var errLastCopy = stuckf("the other cluster has the last copy of a deleted log of that name, and a switch removes " +
+	"it; save what you need with 'btrlog log copy --accept-lag' there, and add --yes")
 
 var errPromotedInstead = stuckf("its copy was promoted instead; make this side a copy with 'btrlog mirror rejoin'")
 

@@ -7,19 +7,15 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"sync/atomic"
 	"time"
 
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/internal/meta"
 	"github.com/btrlog/btrlog/internal/meta/pairs"
-	"github.com/btrlog/btrlog/own"
 )
 
 // promotion finds out what [Promote] is to do. It changes nothing.
 type promotion struct {
-	sourceSilent atomic.Bool // see worksAtSource
-
 	side    *side
 	options *Options
 	reports reportSet
@@ -27,7 +23,8 @@ type promotion struct {
 	set     []*member
 	source  string // the id of the former home, or "" for any
 	notices []string
-	toSeal  []sealing // see promote_rest.go
+	toSeal  []sealing        // see promote_rest.go
+	working map[string]error // see askHomes
 }
 
 // plan returns the logs that are to be writable afterwards.
@@ -50,11 +47,12 @@ func (p *promotion) plan(ctx context.Context) (taken []assessment, err error) {
 		return nil, err
 	}
 
+	p.working = p.askHomes(ctx, assessments)
 	now := time.Now()
 	var plan []Planned
 	foreign := map[string][]string{} // the logs of other sources, by their descriptions
 	for _, s := range assessments {
-		if p.source != "" && s.source() != p.source && s.source() != "" {
+		if !p.isOfSource(&s) {
 			if role := s.log.Role; role.Kind != meta.Writable {
 				foreign[role.Home] = append(foreign[role.Home], s.log.Name)
 			}
@@ -86,6 +84,10 @@ func (p *promotion) plan(ctx context.Context) (taken []assessment, err error) {
 	p.noteForeign(foreign)
 	p.noteUnseen()
 	return taken, p.options.announce(plan, p.notices...)
+}
+
+func (p *promotion) isOfSource(s *assessment) bool {
+	return p.source == "" || s.source() == p.source || s.source() == ""
 }
 
 // choose returns the chosen logs, and those in this cluster that belong with them.
@@ -183,35 +185,13 @@ func (p *promotion) planLog(ctx context.Context, s *assessment, now time.Time) P
 		_, warning := s.completeness()
 		p.limitLoss(&row, s.covered, warning, now)
 	}
-	if s.cause.State() == pairs.Following && p.worksAtSource(ctx, s.log) {
-		row.refuse(stuckf("its home answers, and would go on as a second one; 'btrlog mirror switch' moves it " +
-			"without a loss, and --accept-loss promotes it all the same"))
+	if refusal := p.working[s.log.Name]; refusal != nil {
+		row.refuse(refusal)
 	}
 	if err := p.side.checkRights(ctx, s.log.Name, changesHome); err != nil {
 		row.refuse(err)
 	}
 	return row
-}
-
-// sourcePatience is how long a promotion waits for a sign of life from the former home.
-const sourcePatience = 2 * time.Second
-
-// worksAtSource reports whether Options.Source is the log's home, and enough of its nodes answer.
-// After the first silence it asks no more, because a disaster must not wait for each log in turn.
-func (p *promotion) worksAtSource(ctx context.Context, log *meta.LogRecord) bool {
-	if p.options.Source == nil || p.sourceSilent.Load() {
-		return false
-	}
-	ctx, cancel := context.WithTimeout(ctx, sourcePatience)
-	defer cancel()
-	reader, err := p.options.Source.OpenReader(ctx, log.Name)
-	if err == nil {
-		_, err = reader.AcceptingLag().Tail(ctx)
-	}
-	if own.IsOutage(err) {
-		p.sourceSilent.Store(true)
-	}
-	return err == nil && reader.ID() == btrlog.LogID(log.ID) && reader.Info().Role == btrlog.Writable
 }
 
 func (p *promotion) planMissing(claim pairs.Claim, now time.Time) Planned {

@@ -130,10 +130,17 @@ func (d descriptions) called(words []string) (ids []string) {
 // isCalled reports whether any of the words is the id, the name or an address in a description.
 func isCalled(description string, words []string) bool {
 	name, rest, _ := strings.Cut(strings.TrimPrefix(description, "the cluster "), " (")
-	id, addresses, _ := strings.Cut(strings.TrimSuffix(rest, ")"), "nodes ")
+	id, _, _ := strings.Cut(rest, "nodes ")
 	id = strings.TrimSuffix(strings.TrimPrefix(id, "id "), ", ")
-	known := append(strings.Split(addresses, ","), id, name)
+	known := append(addressesIn(description), id, name)
 	return slices.ContainsFunc(words, func(word string) bool { return word != "" && slices.Contains(known, word) })
+}
+
+// addressesIn returns those of the nodes in a description.
+func addressesIn(description string) []string {
+	_, details, _ := strings.Cut(strings.TrimSuffix(description, ")"), " (")
+	_, addresses, _ := strings.Cut(details, "nodes ")
+	return strings.FieldsFunc(addresses, func(r rune) bool { return r == ',' })
 }
 
 func random64() uint64 {

@@ -28,8 +28,9 @@ type Switched struct {
 
 // Switch moves the home of logs to the cluster that has their copies, and loses nothing. It brings
 // the copies up to date while the writers go on. Then it seals and fences the originals, copies the
-// rest, and makes the copies writable and the originals copies. Trims and deletions of objects that
-// still wait for a mirror's delay happen now. At no time do both clusters admit a writer.
+// rest, and makes the copies writable and the originals copies. Trims and deletions that still
+// wait for a mirror's delay happen now; see [Options.AcceptLoss]. At no time do both clusters admit
+// a writer.
 //
 // Switch needs no running mirror, but all rights on the logs in both clusters. If it fails after
 // the seal, the logs have no writer until it is repeated, or taken back with [CancelSwitch]. Both
@@ -54,6 +55,13 @@ func Switch(ctx context.Context, from, to *btrlog.Client, o Options) ([]Switched
 	isHere := func(m *move) bool { return m.original().ID != 0 && m.original().Role.Kind != meta.Copy }
 	if o.DryRun || !slices.ContainsFunc(checked, isHere) {
 		return s.forecast(ctx, checked)
+	}
+
+	displacing := slices.DeleteFunc(checked, func(m *move) bool { return !m.displaces })
+	if err := each(ctx, displacing, logsAtOnce, func(ctx context.Context, i int) error {
+		return about(displacing[i].name, displacing[i].deleteOrphan(ctx))
+	}); err != nil {
+		return nil, s.outcome(err)
 	}
 
 	// The bulk is copied before the seal, so that the writers pause only for the rest.
@@ -131,8 +139,12 @@ func (s *switcher) check(ctx context.Context, logs []meta.Log) ([]*move, error) 
 	s.wasPaused = slices.ContainsFunc(moves, func(m *move) bool { return m.isPaused() && !m.replaced })
 
 	for i := range plan {
-		// The writers of a switch that was begun must not wait for a second consent.
-		if plan[i].Loss != "" && plan[i].Action == ActionMove && !s.options.AcceptLoss && !s.wasPaused {
+		switch {
+		case plan[i].Loss == "" || plan[i].Action != ActionMove || s.options.AcceptLoss:
+		case moves[i].displaces:
+			plan[i].refuse(errLastCopy)
+		case s.wasPaused: // the writers of a switch that was begun must not wait for a second consent
+		case moves[i].original().Mark.Kind == "":
 			plan[i].refuse(errWaitingLoss)
 		}
 	}
@@ -167,7 +179,7 @@ func (s *switcher) forecast(ctx context.Context, moves []*move) ([]Switched, err
 			done[i].Next = max(btrlog.LSN(replica.Role.Next), 1)
 			return nil
 		}
-		if replica.ID != 0 && replica.TrimBefore < original.TrimBefore {
+		if replica.ID == original.ID && replica.TrimBefore < original.TrimBefore {
 			done[i].Trims = btrlog.LSN(original.TrimBefore)
 		}
 		_, end, err := s.link.from.endOf(ctx, original)

@@ -14,6 +14,7 @@ import (
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
 	"github.com/btrlog/btrlog/integrations/mirror"
+	"github.com/btrlog/btrlog/own"
 )
 
 const promoteLong = `Make the copies in this cluster writable, when their home is gone. The command needs nothing
@@ -21,7 +22,9 @@ from that home. Each log loses the records that the mirror had not copied, and g
 their place, as after a restore. The plan, which --dry-run prints alone, says how much each
 log may lose, and names the logs that have no copy. That time includes all since the home fell
 silent, because it may be only cut off. With --max-loss, the command refuses a larger or
-unknown loss, and also a log that still works in the context --from.
+unknown loss. It also asks the home, through the context --from or at the addresses that the
+copies remember, and refuses a log that may still work there. A home that is silent for three
+seconds counts as lost. --accept-loss does not ask.
 
 If the cluster has several sources, name the lost one with --from. The command also takes
 the logs that belong with the chosen ones, such as the parent of a fork.
@@ -73,8 +76,8 @@ func (g *group) promote() *cobra.Command {
 			return err
 		}
 		if !accept {
-			if p.options.Source = g.answeringSource(ctx, cmd); p.options.Source != nil {
-				defer func() { _ = p.options.Source.Close() }() // it has only read
+			p.options.Connect = func(ctx context.Context, nodes []string) (*btrlog.Client, error) {
+				return g.connectHome(ctx, cmd, nodes)
 			}
 		}
 		return promote(ctx, p, client)
@@ -89,18 +92,24 @@ func (g *group) promote() *cobra.Command {
 	return cmd
 }
 
-// sourcePatience is how long a lost region delays a promotion.
-const sourcePatience = 2 * time.Second
-
-// answeringSource returns a client of the context --from, or nil if no such context answers.
-func (g *group) answeringSource(ctx context.Context, cmd *cobra.Command) *btrlog.Client {
-	if g.fromContext == "" {
-		return nil
+// connectHome uses the context --from. Without a usable one, it takes the given nodes and the
+// credentials of this cluster.
+func (g *group) connectHome(ctx context.Context, cmd *cobra.Command, nodes []string) (*btrlog.Client, error) {
+	if known, _ := cli.LookUpContext(cmd, g.fromContext); known != nil { // sourceNames has seen any error
+		client, err := g.conn.ConnectContext(ctx, cmd, g.fromContext, "--from")
+		if err == nil || own.IsOutage(err) || errors.Is(err, btrlog.ErrDenied) || ctx.Err() != nil {
+			return client, err
+		}
 	}
-	ctx, cancel := context.WithTimeout(ctx, sourcePatience)
-	defer cancel()
-	client, _ := g.conn.ConnectContext(ctx, cmd, g.fromContext, "--from") // a failure is the usual case
-	return client
+	cfg, err := g.conn.Config(cmd)
+	if err != nil {
+		return nil, err
+	}
+	if len(nodes) == 0 {
+		return nil, btrlog.ErrUnavailable
+	}
+	cfg.StoreURL, cfg.Root, cfg.Nodes = "", "", nodes
+	return btrlog.Connect(ctx, cfg)
 }
 
 func promote(ctx context.Context, p *planned, client *btrlog.Client) error {

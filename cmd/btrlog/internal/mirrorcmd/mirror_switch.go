@@ -23,17 +23,18 @@ new home. It copies the last records, opens the copies, and makes the originals 
 those. Programs that list both clusters then go on by themselves; start the others in the new
 home.
 
-Trims and deletions that still wait for the mirror's delay must happen now. The copies have
-the last of that data, so the command refuses such logs without --accept-loss.
+Trims and deletions that still wait for the mirror's delay must happen now, and the plan lists
+them. Those of a log with a mark are its program's, and need no consent. The command needs --yes
+for those of other logs, and to delete the last copy of a log whose name a new one has.
 
 Logs that refer to each other, such as those of Kafka or a mount and its forks, move together
 or not at all. The command needs the rights read, append, trim and delete in both clusters,
-and create in the new home for a log that has no copy yet. If it fails or is killed, run it
-again. Or add --cancel, which opens the logs in their old home again, as long as the new one
-has not been opened.`
+create in the new home for a log that has no copy yet, and mirror for Kafka's logs. If it fails
+or is killed, run it again. Or add --cancel, which opens the logs in their old home again, as
+long as the new one has not been opened.`
 
 func (g *group) switchOver() *cobra.Command {
-	var cancel, accept bool
+	var cancel, yes, accept bool
 	cmd := &cobra.Command{
 		Use:               "switch [LOG...]",
 		Short:             "Move the home of logs to the other cluster, without loss",
@@ -43,8 +44,8 @@ func (g *group) switchOver() *cobra.Command {
 		Args:              cobra.ArbitraryArgs,
 	}
 	cmd.Flags().BoolVar(&cancel, "cancel", false, "take an unfinished switch back; name the clusters as before")
-	cmd.Flags().BoolVar(&accept, "accept-loss", false,
-		"give up the trimmed records and deleted objects that the copies keep for the mirror's delay")
+	cmd.Flags().BoolVar(&yes, "yes", false, "give up all that the copies keep only for the mirror's delay")
+	cmd.Flags().BoolVar(&accept, "accept-loss", false, "the same as --yes")
 	g.other.ClusterFlags(cmd)
 	g.planFlags(cmd)
 	cmd.RunE = g.withBoth(func(ctx context.Context, cmd *cobra.Command, s sides, logs []string) error {
@@ -52,7 +53,7 @@ func (g *group) switchOver() *cobra.Command {
 			return cancelSwitch(ctx, g.plan(cmd, logs), s)
 		}
 		p := g.plan(cmd, logs)
-		p.options.AcceptLoss = accept
+		p.options.AcceptLoss = yes || accept
 		return switchOver(ctx, p, s)
 	})
 	return cmd
