@@ -84,6 +84,9 @@ func checkMirrorPods(lab shell) {
 	lab.await(`[ "$(kubectl get deploy btrlog-mirror-from-east -o jsonpath='{.status.readyReplicas}')" = 2 ]`)
 	lab.await("admin log cat --lines shop | grep -x tea")
 
+	source.run("btrlog cert issue --ca east-ca --client laptop --tenant acme")
+	source.run("btrlog cert revoke --ca east-ca east-ca/clients/laptop")
+
 	lab.run("kubectl delete pods" + mirrors)
 	source.run("echo cake | btrlog log append shop")
 	lab.await("admin log cat --lines shop | grep -x cake")
@@ -99,8 +102,8 @@ func checkMirrorUnit(operator, n shell) {
 	home := operator
 	home.setup += "\ncd" // the directory of the release is read-only
 	source := startSource(home, "10.0.0.100:4460")
-	source.run(`btrlog cert issue --ca east-ca --client mirror --ops read --out /mnt/shared/mirror/east
-		btrlog cert issue --ca ~/btrlog-ca --client mirror --ops read,append,create,trim,delete \
+	source.run(`btrlog cert issue --ca east-ca --client mirror --ops mirror --out /mnt/shared/mirror/east
+		btrlog cert issue --ca ~/btrlog-ca --client mirror --ops admin \
 			--out /mnt/shared/mirror/west`)
 	n.prints("systemctl is-active btrlog-mirror || systemctl is-enabled btrlog-mirror || true", "inactive\ndisabled")
 	n.run(`cp -r /mnt/shared/mirror /etc/btrlog; chgrp -R btrlog /etc/btrlog/mirror; chmod -R g+rX /etc/btrlog/mirror

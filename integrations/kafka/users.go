@@ -30,6 +30,9 @@ func (r Rights) grant() (_ *auth.Grant, err error) {
 	if g.Ops, err = auth.ParseOps(r.Ops); err == nil {
 		err = g.Check()
 	}
+	if g.Ops&auth.Mirror != 0 {
+		err = errors.New("a Kafka user cannot have the operation mirror, because the nodes accept no password")
+	}
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", btrlog.ErrInvalid, err)
 	}

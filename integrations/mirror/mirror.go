@@ -34,9 +34,9 @@ var ErrOtherCluster = errors.New("a cluster was replaced")
 
 // Config describes a mirror. Only From and To are required.
 type Config struct {
-	// From is the logs' home, where the mirror needs the right to read. To gets the copies, and the
-	// mirror needs all five rights on logs there. To carry revocations, it also needs the right
-	// admin there. Neither client should have keys.
+	// From is the logs' home, where the mirror needs the right "mirror". To gets the copies, and
+	// the mirror needs the right "admin" there. With only "mirror" and the five rights on logs, it
+	// copies, but carries no revocations. Neither client should have keys.
 	From, To *btrlog.Client
 	// Logs are names or patterns, as in [path.Match]. None chooses all logs.
 	Logs []string

@@ -1,6 +1,7 @@
 package mirror
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -25,6 +26,11 @@ const (
 	deniedPause = time.Minute
 )
 
+// unheardProblem is a problem although the revocations arrive. If the mirror stopped, a revocation
+// would succeed and leave the copies readable.
+const unheardProblem = "the source refuses the mirror's receipts, so a revocation there does not wait for it; " +
+	"give the mirror a credential with the right mirror there"
+
 // carrier brings the source's revocations to the cluster of the copies.
 type carrier struct {
 	link *link
@@ -34,6 +40,8 @@ type carrier struct {
 	// left is the last receipt, which needs no new attempt before renewAt.
 	left    meta.Receipt
 	renewAt time.Time
+	// unheard means that the source has refused that receipt.
+	unheard bool
 }
 
 // carried is the result of one attempt.
@@ -48,7 +56,7 @@ func (c *carrier) carry(ctx context.Context) (carried, error) {
 	source, err := limited(ctx, from.catalog.LoadRevocations)
 	if errors.Is(err, btrlog.ErrDenied) {
 		return carried{problem: "the source does not show the mirror its revocations; check the mirror's credentials " +
-			"there, and upgrade the source's nodes"}, nil
+			"there"}, nil
 	}
 	if err != nil || source.Revision == 0 {
 		return carried{}, err
@@ -110,9 +118,9 @@ func (c *carrier) leave(ctx context.Context, id protocol.LogID, receipt meta.Rec
 	})
 	switch {
 	case err == nil:
-		c.left, c.renewAt = receipt, time.Now().Add(receiptEvery)
+		c.left, c.renewAt, c.unheard = receipt, time.Now().Add(receiptEvery), false
 	case errors.Is(err, btrlog.ErrDenied):
-		c.left, c.renewAt = receipt, time.Now().Add(deniedPause)
+		c.left, c.renewAt, c.unheard = receipt, time.Time{}, true
 	}
 	return err
 }
@@ -130,15 +138,18 @@ func (l *leader) keepCarrying(ctx context.Context, tried func()) {
 	for {
 		result, err := c.carry(ctx)
 		tried()
-		if err == nil {
-			l.noteCarried(result)
-		}
 		if result.revision != 0 {
 			receipt := meta.Receipt{Mirror: l.cfg.Name, Target: l.link.to.id, Place: l.link.to.home,
 				Revision: result.revision, Problem: result.problem}
 			if err := c.leave(ctx, l.id, receipt); err != nil {
 				l.warn(ctx, "receipt", "cannot tell the source which revocations have reached the copies", err)
 			}
+		}
+		if c.unheard {
+			result.problem = cmp.Or(result.problem, unheardProblem)
+		}
+		if err == nil {
+			l.noteCarried(result)
 		}
 
 		pause := min(meta.MirrorReportEvery, l.cfg.ScanEvery)

@@ -63,7 +63,7 @@ func TestRevocationsAndTheirEndsReachTheCopiesBothWays(t *testing.T) {
 		p.Tenants["leaky"] = auth.Tenant{RevokedThrough: time.Now()}
 	})
 	west.changePolicy(func(p *auth.Policy) { p.Tokens["local"] = auth.Revocation{At: time.Now()} })
-	startMirror(t, east.granted(auth.Grant{Ops: auth.Read}), west.granted(auth.Grant{Ops: auth.Admin}))
+	startMirror(t, east.granted(auth.Grant{Ops: auth.Mirror}), west.granted(auth.Grant{Ops: auth.Admin}))
 	startMirror(t, west.client, east.client)
 	settle := func(refused ...string) {
 		t.Helper()
@@ -85,7 +85,7 @@ func TestRevocationsAndTheirEndsReachTheCopiesBothWays(t *testing.T) {
 func TestARevocationThatCannotBeCarriedIsAProblemAndStopsNoRecord(t *testing.T) {
 	east, west := twoSecureRegions(t)
 	w := east.fill("orders", 1)
-	startMirror(t, east.granted(auth.Grant{Ops: auth.Read}), west.granted(auth.Grant{Ops: auth.AnyOnLog}))
+	startMirror(t, east.granted(auth.Grant{Ops: auth.Mirror}), west.granted(auth.Grant{Ops: auth.AnyOnLog | auth.Mirror}))
 	east.awaitReceipt("")
 	awaitOrder := func(want bool) {
 		t.Helper()
@@ -116,4 +116,17 @@ func TestCopiesWithoutCredentialsCannotRefuseAnybody(t *testing.T) {
 	east.changePolicy(func(p *auth.Policy) { p.Tokens["job"] = auth.Revocation{At: time.Now()} })
 	startMirror(t, east.Client(), west.client)
 	east.awaitReceipt("checks no credentials")
+}
+
+// If such a mirror stopped, a revocation would succeed and leave the copies readable.
+func TestAMirrorWhoseReceiptsAreRefusedIsAProblem(t *testing.T) {
+	east, west := twoSecureRegions(t)
+	east.fill("orders", 1)
+	m := startMirror(t, east.granted(auth.Grant{Ops: auth.Read}), west.client)
+	m.awaitReport(t, "the advice", func(r meta.MirrorReport) bool { return strings.Contains(r.Unrevoked, "right mirror") })
+	awaitCopy(t, east, west, "orders")
+	wait.For(t, "a status that is not in order", func() bool {
+		s := must[Status](t)(ReadStatus(t.Context(), west.client, nil))
+		return len(s.Logs) == 1 && s.Logs[0].State == Following && !s.InOrder()
+	})
 }

@@ -2,6 +2,7 @@ package mirror
 
 import (
 	"errors"
+	"strings"
 	"testing"
 	"time"
 
@@ -124,7 +125,7 @@ func TestASwitchNeedsConsentToRemoveWhatTheDelayKeeps(t *testing.T) {
 
 	for _, name := range []string{"trimmed", "swept"} {
 		_, err := Switch(ctx, east.client, west.client, Options{Logs: []string{name}})
-		wantError(t, err, "--accept-loss")
+		wantError(t, err, "--yes")
 		if east.record(name).Role.Kind != meta.Writable || west.record(name).TrimBefore != 1 {
 			t.Errorf("the refused switch has changed log %s", name)
 		}
@@ -132,16 +133,61 @@ func TestASwitchNeedsConsentToRemoveWhatTheDelayKeeps(t *testing.T) {
 	must[[]Switched](t)(Switch(ctx, east.client, west.client, Options{AcceptLoss: true}))
 }
 
-func TestAPromotionRefusesALogThatWorksInItsHome(t *testing.T) {
+func TestASwitchAppliesTheTrimsOfAProgram(t *testing.T) {
 	east, west := twoRegions(t)
-	east.fill("orders", 1)
-	startMirror(t, east.client, west.client)
-	west.awaitState("orders", Following)
-	o := Options{Source: east.client, MaxLoss: time.Hour}
-	_, err := Promote(cluster.Patient(t), west.client, o)
-	wantError(t, err, "its home answers")
+	ctx := cluster.Patient(t)
+	program := east.client.As(btrlog.Mark{Kind: "shop"})
+	east.Create(program, "orders", btrlog.LogOptions{})
+	cluster.Fill(t, east.Writer(program, "orders"), 5)
+	m := startMirror(t, east.client, west.client)
+	awaitCopy(t, east, west, "orders")
+	m.stop()
+	cluster.Must(t, program.Trim(ctx, "orders", 4))
+	west.put("orders", "state", "checkpoint", "a replaced one")
 
-	east.Stop("n1")
-	east.Stop("n2")
-	must[[]Promoted](t)(Promote(cluster.Patient(t), west.client, o))
+	var plan Plan
+	must[[]Switched](t)(Switch(ctx, east.client, west.client, Options{Plan: func(p Plan) { plan = p }}))
+	if loss := plan.Logs[0].Loss; !strings.Contains(loss, "trim below LSN 4") || !strings.Contains(loss, "objects") {
+		t.Errorf("the plan says %q", loss)
+	}
+	wantSame(t, west, east, "orders")
+}
+
+func TestASwitchNeedsConsentToDeleteTheLastCopyOfALog(t *testing.T) {
+	east, west := twoRegions(t)
+	ctx := cluster.Patient(t)
+	east.fill("orders", 5)
+	m := startMirror(t, east.client, west.client)
+	awaitCopy(t, east, west, "orders")
+	m.stop()
+	deleted := east.record("orders").ID
+	cluster.Must(t, east.client.Delete(ctx, "orders"))
+	program := east.client.As(btrlog.Mark{Kind: "shop"})
+	east.Create(program, "orders", btrlog.LogOptions{})
+	cluster.Fill(t, east.Writer(program, "orders"), 2)
+
+	_, err := Switch(ctx, east.client, west.client, Options{})
+	wantError(t, err, "last copy", "--yes")
+	must[[]Switched](t)(Switch(ctx, east.client, west.client, Options{AcceptLoss: true, DryRun: true}))
+	if west.record("orders").ID != deleted {
+		t.Fatal("the copy of the deleted log is gone without consent")
+	}
+	must[[]Switched](t)(Switch(ctx, east.client, west.client, Options{AcceptLoss: true}))
+	wantSame(t, west, east, "orders")
+}
+
+func TestASwitchOfKafkasLogsChangesNothingWithoutItsRight(t *testing.T) {
+	east, west := twoSecureRegions(t)
+	ctx := cluster.Patient(t)
+	east.fill("orders", 1)
+	east.Create(east.client.As(btrlog.Mark{Kind: auth.GatewayMark}), "kafka-groups-0", btrlog.LogOptions{})
+	for _, clients := range [][2]*btrlog.Client{
+		{east.granted(auth.Grant{Ops: auth.AnyOnLog}), west.client},
+		{east.client, west.granted(auth.Grant{Ops: auth.AnyOnLog})},
+	} {
+		_, err := Switch(ctx, clients[0], clients[1], Options{})
+		wantError(t, err, "operation mirror", "has stopped no writer")
+	}
+	all := auth.Grant{Ops: auth.AnyOnLog | auth.Mirror}
+	must[[]Switched](t)(Switch(ctx, east.granted(all), west.granted(all), Options{}))
 }

@@ -579,8 +579,8 @@ func TestTheFewestRightsWork(t *testing.T) {
 	east.put("acme.log", "mount", "chunk", "pages")
 	secret := east.fill("other.log", 1)
 	named := func(cfg *Config) { cfg.Name = "acme.mirror" }
-	reader := as(east, auth.Read)
-	m := startMirror(t, reader, as(west, all), named)
+	reader := as(east, auth.Mirror)
+	m := startMirror(t, reader, as(west, all|auth.Mirror), named)
 	awaitCopy(t, east, west, "acme.log")
 	cursor := must[btrlog.Activity](t)(reader.Activity(ctx, "n1", "")).Cursor
 	cluster.Fill(t, secret, 1)

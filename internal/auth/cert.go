@@ -16,6 +16,7 @@ import (
 	"fmt"
 	"net"
 	"net/url"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -220,6 +221,9 @@ func IdentityOf(c *x509.Certificate) (*Identity, error) {
 	if err := id.parseURI(uri); err != nil {
 		return nil, Refuse(Malformed, "the certificate's URI %.200q is invalid: %v", uri, err)
 	}
+	// Some CAs let every certificate serve, so a gateway is known by its rights too.
+	id.Gateway = !id.Node && id.Has(Monitor) && id.Has(Append) &&
+		slices.Contains(c.ExtKeyUsage, x509.ExtKeyUsageServerAuth)
 	return id, nil
 }
 

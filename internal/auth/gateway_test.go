@@ -16,3 +16,21 @@ func TestNoPrefixReachesTheCatalog(t *testing.T) {
 		t.Error(err)
 	}
 }
+
+func TestGatewayStem(t *testing.T) {
+	const topic = "0123456789abcdef0123456789abcdef"
+	for log, want := range map[string]string{
+		"kafka-catalog": "kafka", "a-b-transactions": "a-b", "k-groups-11": "k", "k-gateway-7": "k",
+		"k-" + topic + "-0": "k*", "k-acme-" + topic + "-12": "k-acme*",
+		"catalog": "", "-catalog": "", "acme.k-catalog": "", "orders-7": "", "groups-1": "", "k-groups-": "",
+		"k-groups-1x": "", topic + "-0": "", "k-" + topic[1:] + "-0": "", "": "",
+	} {
+		got, hasTenant, ok := GatewayStem(log)
+		if hasTenant {
+			got += "*"
+		}
+		if ok != (want != "") || ok && got != want {
+			t.Errorf("GatewayStem(%q) is %q, %t; want %q", log, got, ok, want)
+		}
+	}
+}

@@ -45,12 +45,15 @@ const (
 	// Admin includes all other operations. It also allows changing the cluster and its Policy, and
 	// reading the audit log.
 	Admin
+	// Mirror allows the other operations on the logs of Kafka's gateways too, and writing a mirror's
+	// receipts and reports. It includes Read.
+	Mirror
 
 	// AnyOnLog is the set of operations that concern a log.
 	AnyOnLog = Read | Append | Create | Trim | Delete
 )
 
-var opNames = []string{"read", "append", "create", "trim", "delete", "monitor", "admin"}
+var opNames = []string{"read", "append", "create", "trim", "delete", "monitor", "admin", "mirror"}
 
 // ParseOps parses a comma-separated list of operations, such as "read,append".
 func ParseOps(list string) (ops Ops, err error) {
@@ -144,7 +147,7 @@ func TenantOf(log string) string { return log[:max(0, strings.IndexByte(log, '.'
 
 // Has reports whether the grant includes at least one of ops.
 func (g *Grant) Has(ops Ops) bool {
-	return g.Ops&(ops|Admin) != 0 || ops&Read != 0 && g.Ops&(Append|Trim) != 0
+	return g.Ops&(ops|Admin) != 0 || ops&Read != 0 && g.Ops&(Append|Trim|Mirror) != 0
 }
 
 // CoversAll reports whether the grant applies to every log.
@@ -195,7 +198,9 @@ type Identity struct {
 	Subject string `json:"subject"`
 	// Node is set for a log node. Only a certificate can identify its holder as a node.
 	Node bool `json:"node,omitempty"`
-	Kind Kind `json:"kind"`
+	// Gateway is set for the certificate of a Kafka gateway.
+	Gateway bool `json:"-"`
+	Kind    Kind `json:"kind"`
 	// ID identifies the credential for revocation: a token's jti or a certificate's serial number.
 	ID      string    `json:"id"`
 	Issued  time.Time `json:"issued"`

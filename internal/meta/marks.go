@@ -10,6 +10,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/btrlog/btrlog/internal/protocol"
+	"github.com/btrlog/btrlog/objstore"
 )
 
 const (
@@ -138,4 +139,23 @@ func (c *Catalog) SetOptionsAs(
 		return true
 	})
 	return log, cmp.Or(err, refusal)
+}
+
+// ReadWithoutLabel reads the object of a log's record. If the log's mark is of the given kind, it
+// leaves the label out. Errors are those of the store.
+func ReadWithoutLabel(ctx context.Context, store objstore.Store, key, kind string) ([]byte, objstore.Info, error) {
+	var record LogRecord
+	body, info, err := objstore.ReadAll(ctx, store, key, record.limit())
+	if err != nil {
+		return nil, info, err
+	}
+	if err := record.decode(body); err != nil {
+		return nil, info, fmt.Errorf("%w: %w", objstore.ErrDamaged, err)
+	}
+	if record.Mark.Kind == kind {
+		record.Mark.Label = ""
+		body, err = record.encode()
+		info.Size = int64(len(body))
+	}
+	return body, info, err
 }

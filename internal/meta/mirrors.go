@@ -173,8 +173,8 @@ func (r *MirrorReport) turnBack(by time.Duration) {
 	}
 }
 
-// validate keeps control characters from an operator's terminal. Any client that may append to a
-// log can write an object in this place.
+// validate keeps control characters from an operator's terminal. Below level 7, any client that
+// may append to a log can write an object in this place.
 func (r *MirrorReport) validate() error {
 	texts := slices.Concat([]string{r.Holder, r.Source, r.Home, r.Unrevoked}, r.Logs, r.Unmatched)
 	for _, log := range r.Behind {

@@ -20,7 +20,7 @@ const (
 	// RevocationsName is a key that no store has. A node that checks credentials answers it with
 	// the revocations of its policy, to all who may read some log.
 	RevocationsName = "revocations.json"
-	// MaxReceiptBytes limits a receipt, which any reader may write.
+	// MaxReceiptBytes limits a receipt.
 	MaxReceiptBytes = 4 << 10
 	// ReceiptLasts is how long a mirror counts after its last receipt.
 	ReceiptLasts = 7 * 24 * time.Hour
@@ -43,6 +43,9 @@ type Receipt struct {
 	// does.
 	Revision int64  `json:"revision"`
 	Problem  string `json:"problem,omitempty"`
+	// Scope is the prefix of the logs that the mirror's credential covers. From level 7 on, the node
+	// fills it in, so that the mirror of one tenant cannot answer for another's.
+	Scope string `json:"scope,omitempty"`
 
 	Stored time.Time `json:"-"` // on the store's clock, or zero
 }
@@ -58,7 +61,7 @@ func (c *Catalog) StoreReceipt(ctx context.Context, id protocol.LogID, r Receipt
 // Receipts returns the latest receipt of each mirror that reads this cluster. Through a node it
 // needs the right "admin". Errors: ErrUnavailable.
 func (c *Catalog) Receipts(ctx context.Context) (all []Receipt, _ error) {
-	at := map[[2]string]int{}
+	at := map[[3]string]int{}
 	for object, err := range objstore.All(ctx, c.store, c.cfg.Root+receiptDir) {
 		if err != nil {
 			return nil, operation{op: "list", object: "the mirrors' receipts"}.err(ErrUnavailable, err)
@@ -74,7 +77,7 @@ func (c *Catalog) Receipts(ctx context.Context) (all []Receipt, _ error) {
 			continue
 		}
 		// A mirror whose own log was deleted and created again has two.
-		mirror := [2]string{r.Mirror, r.Target}
+		mirror := [3]string{r.Mirror, r.Target, r.Scope}
 		if i, seen := at[mirror]; !seen {
 			at[mirror] = len(all)
 			all = append(all, r)

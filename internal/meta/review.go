@@ -92,6 +92,8 @@ type Review struct {
 	// and for ensembles.
 	Log   string
 	Steps []Step
+	// Kind is that of the log's mark after the write.
+	Kind string
 	// ReadOnly means that the write could change the records of a read-only log. That is for the
 	// mirror, so the caller must also be authorized to delete.
 	ReadOnly bool
@@ -293,7 +295,7 @@ func (r *reviewer) log(name string) (Review, error) {
 	}
 	steps, err := r.steps(name, old, next)
 	readOnly := old != nil && slices.ContainsFunc(steps, old.Role.reserves)
-	return Review{Log: name, Steps: steps, ReadOnly: readOnly}, err
+	return Review{Log: name, Steps: steps, Kind: next.Mark.Kind, ReadOnly: readOnly}, err
 }
 
 // reserves reports whether the role leaves a step to the mirror. That includes maintenance, because

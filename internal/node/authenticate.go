@@ -126,6 +126,7 @@ func (n *Node) authenticate(r *http.Request) (*caller, error) {
 	if err := policy.Admits(p.identity, time.Now()); err != nil {
 		return nil, err
 	}
+	s.reserved.Seen(p.identity)
 	by.account = s.tenants.account(&p.identity.Grant, len(n.threads), n.clock())
 	return by, nil
 }

@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"time"
@@ -8,6 +9,7 @@ import (
 	"github.com/btrlog/btrlog/internal/auth"
 	"github.com/btrlog/btrlog/internal/auth/audit"
 	"github.com/btrlog/btrlog/internal/auth/seal"
+	"github.com/btrlog/btrlog/internal/node/reserved"
 	"github.com/btrlog/btrlog/internal/protocol"
 	"github.com/btrlog/btrlog/objstore/httpstore"
 )
@@ -74,21 +76,32 @@ func (t *thread) authorize(m protocol.Request, from origin, recorded string) boo
 	}
 	name, known := t.core.Machine().Name(m.LogID())
 	claimed, claims := claimedName(m)
+	anyName := by.identity.CoversAll() && !t.node.security.reserved.Restricts(by.identity)
+	isClaimed := false // the gate will check the name
 	switch {
 	case recorded != "":
 		name, known = recorded, true
 	case name != "":
-	case claims && (!known || by.identity.CoversAll() || t.core.Machine().NeedsLookup(m)):
-		name, known = claimed, true
-	case known && !by.identity.CoversAll():
+	case claims && (!known || anyName || t.core.Machine().NeedsLookup(m)):
+		name, known, isClaimed = claimed, true, true
+	case known && !anyName:
 		// The disk has lost the log's name, so the request cannot be checked and may be legitimate.
 		// The repair will restore the name.
 		t.refuse(m, from, protocol.Verdict{Status: protocol.StatusUnavailable})
 		return false
 	}
 	reason := auth.Forbidden
-	if by.identity.Has(needs[m.MessageKind()]) && (!known || by.identity.Covers(name)) && !t.exceedsNode(m, by) &&
-		(!claims || claimed == name && name != "") {
+	granted := by.identity.Has(needs[m.MessageKind()]) && (!known || by.identity.Covers(name)) &&
+		!t.exceedsNode(m, by) && (!claims || claimed == name && name != "")
+	var refusal error
+	if granted && !isClaimed {
+		refusal = t.node.security.reserved.TryLog(by.identity, name, m.LogID())
+	}
+	if errors.Is(refusal, reserved.ErrPending) {
+		t.refuse(m, from, protocol.Verdict{Status: protocol.StatusUnavailable})
+		return false
+	}
+	if granted && refusal == nil {
 		if t.core.Machine().Bind(m, by.client) {
 			return true
 		}
@@ -98,7 +111,7 @@ func (t *thread) authorize(m protocol.Request, from origin, recorded string) boo
 	// A packet gets no reply. Its sender repeats the request over HTTP, where a reply can explain
 	// the refusal.
 	if c := from.call; c != nil {
-		c.refusal = by.identity.Forbid(fmt.Sprintf("send %v to log %v", m.MessageKind(), m.LogID()))
+		c.refusal = cmp.Or(refusal, by.identity.Forbid(fmt.Sprintf("send %v to log %v", m.MessageKind(), m.LogID())))
 		if reason == auth.OtherWriter {
 			c.refusal = errors.New("another client is using this epoch of the log; open the log again")
 		}

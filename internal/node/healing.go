@@ -91,7 +91,10 @@ func (n *Node) healRoutes(mux *http.ServeMux) {
 					n.deny(w, r, by.identity.Forbid("speak as a node"))
 					return
 				}
-				c.Covers = func(log string) bool { return by.identity.Allows(auth.Append|auth.Create, log) }
+				c.Covers = func(log string) bool {
+					return by.identity.Allows(auth.Append|auth.Create, log) &&
+						n.security.reserved.CheckLog(r.Context(), by.identity, log, 0) == nil
+				}
 				c.Audit = func(action, detail string) { by.Audit(audit.Event{Action: action, Detail: detail}) }
 			}
 			route.Serve(n.healing.healer, w, r, c)

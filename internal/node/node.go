@@ -228,6 +228,11 @@ func (n *Node) start(ctx, background context.Context) error {
 	if err := n.listen(); err != nil {
 		return err
 	}
+	var err error
+	if n.catalog, err = n.newCatalog(n.requests.metadata.Wrap(n.cfg.Store)); err != nil {
+		return err
+	}
+	n.security.reserved = n.newReservedGuard(background)
 	if err := n.serve(); err != nil {
 		return err
 	}
@@ -354,9 +359,6 @@ const indexReadAhead = 64
 // directory from another cluster. It retries an unreachable store until the startup deadline.
 func (n *Node) joinCluster(ctx context.Context) error {
 	var err error
-	if n.catalog, err = n.newCatalog(n.requests.metadata.Wrap(n.cfg.Store)); err != nil {
-		return err
-	}
 	n.index = index.New(n.catalog.WithAhead(indexReadAhead), "")
 	n.archive, err = archive.New(ownStore{n.requests.archive.Wrap(n.cfg.Store), n}, archive.Options{Root: n.cfg.Root,
 		Sleep: retry.Sleep, Rand: mathrand.Float64, Compression: n.cfg.Compression, Elapsed: n.elapsed,

@@ -33,7 +33,8 @@ func serveReport(w http.ResponseWriter, r *http.Request) {
 	if by == nil { // nothing that an anonymous caller does is audited
 		return
 	}
-	if _, ok := auth.GatewayOf(e.Log); !ok || !by.identity.AsClient().Allows(auth.Append, e.Log) {
+	if _, ok := auth.GatewayOf(e.Log); !ok || !by.identity.AsClient().Allows(auth.Append, e.Log) ||
+		by.node.security.reserved.RequireGateway(by.identity, e.Log) != nil {
 		refusal := by.identity.Forbid(fmt.Sprintf("report a change of the catalog %.80q", e.Log))
 		by.Refused(refusal)
 		httpstore.Refuse(w, proxy.Refusal(objstore.ErrDenied, refusal))

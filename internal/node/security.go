@@ -18,12 +18,14 @@ import (
 	"github.com/btrlog/btrlog/internal/auth/audit"
 	"github.com/btrlog/btrlog/internal/auth/renew"
 	"github.com/btrlog/btrlog/internal/auth/seal"
+	"github.com/btrlog/btrlog/internal/base/release"
 	"github.com/btrlog/btrlog/internal/base/retry"
 	"github.com/btrlog/btrlog/internal/base/timelimit"
 	"github.com/btrlog/btrlog/internal/meta"
 	"github.com/btrlog/btrlog/internal/network/lifesign"
 	"github.com/btrlog/btrlog/internal/network/storecount"
 	"github.com/btrlog/btrlog/internal/node/report"
+	"github.com/btrlog/btrlog/internal/node/reserved"
 )
 
 // docs/SECURITY.md describes the model. On a node it has these parts:
@@ -32,6 +34,7 @@ import (
 //	renewal.go        how peers get the node's new certificate
 //	sessions.go       who sent a packet
 //	authorize.go      what a sender may do to a log, on the shard's thread
+//	package reserved  what needs the right "mirror"
 //	tenants.go        quotas
 //	package proxy     what a sender may do to the object store
 
@@ -56,6 +59,7 @@ type security struct {
 	files    *auth.Files // nil without credentials; all fields below are then unused
 	audit    *audit.Log
 	keys     *renew.Renewer
+	reserved *reserved.Guard
 	verified atomic.Pointer[auth.Material] // the last version that passed checkOwnCertificate
 
 	policy   atomic.Pointer[meta.PolicyRecord] // nil until the node has joined its cluster
@@ -119,6 +123,20 @@ func (n *Node) newKeyRenewer() *renew.Renewer {
 	saved, _ := os.ReadFile(filepath.Join(n.dir.Home, issuerKeysName)) // without it, the issuers must answer
 	return renew.New(renew.Config{Files: n.security.files, Fetch: fetch, Saved: saved, Logger: n.cfg.Logger,
 		Save: func(text []byte) error { return n.dir.WriteFile(issuerKeysName, text) }})
+}
+
+func (n *Node) newReservedGuard(background context.Context) *reserved.Guard {
+	spawn := func(read func(context.Context)) {
+		if background.Err() != nil {
+			return
+		}
+		n.background.Go(func() {
+			ctx, cancel := n.storeContext(background, lookupTimeout+maxLookupExtra)
+			defer cancel()
+			read(ctx)
+		})
+	}
+	return reserved.New(reserved.Config{Catalog: n.catalog, Now: time.Now, Spawn: spawn})
 }
 
 // checkOwnCertificate returns an error unless the node's own CA bundle accepts its certificate.
@@ -247,6 +265,9 @@ func (n *Node) watchPolicy(ctx context.Context) {
 	for retry.Sleep(ctx, n.cfg.PolicyEvery) == nil {
 		read, cancel := context.WithTimeout(ctx, policyTimeout)
 		err := n.readPolicy(read)
+		if err == nil && n.catalog.Level() < release.Newest { // finalizing changes what the node refuses
+			_, err = n.catalog.LoadCluster(read)
+		}
 		cancel()
 		if err != nil && ctx.Err() == nil {
 			n.log.Repeat(slog.LevelWarn, "", "cannot read the access policy; the last one stays in force",
@@ -438,6 +459,7 @@ func (n *Node) securityStatus() report.SecurityStatus {
 		var stale []string
 		stale, out.KeyFetchFailures = s.keys.Status()
 		out.Warnings = append(out.Warnings, stale...)
+		out.LackingMirror = s.reserved.Tolerated()
 		out.PolicyRevision, out.PolicyAgeMS = s.policy.Load().Revision, n.policyAge().Milliseconds()
 		for _, e := range s.files.Current().Expiries() {
 			out.Expires[e.What] = e.Until

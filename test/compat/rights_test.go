@@ -20,8 +20,9 @@ import (
 // programs gets only the rights that its manual names.
 type secured struct {
 	*logs
-	old   *tree
-	store objstore.Store
+	old    *tree
+	store  objstore.Store
+	broker string // the gateway's address
 }
 
 const (
@@ -202,14 +203,20 @@ func TestStoredMountWithItsRights(t *testing.T) {
 }
 
 // gateway starts one with a gateway's certificate, and waits until it listens.
-func (s *secured) gateway(tr *tree) {
+func (s *secured) gateway(tr *tree) *daemon {
 	port, release := testport.Reserve(s.t)
 	s.t.Cleanup(release)
-	broker := fmt.Sprint("127.0.0.1:", port)
-	s.env = append(s.env, "BROKER="+broker)
+	s.broker = fmt.Sprint("127.0.0.1:", port)
+	s.env = append(s.env, "BROKER="+s.broker)
 	s.run(s.old.btrlog, "cert issue --gateway k1=127.0.0.1 --out k1")
-	d := s.start(tr.btrlog, "kafka --credentials k1 --maintain-every 100ms --listen "+broker)
+	return s.restartGateway(tr)
+}
+
+// restartGateway starts it again, after it was stopped.
+func (s *secured) restartGateway(tr *tree) *daemon {
+	d := s.start(tr.btrlog, "kafka --credentials k1 --maintain-every 100ms --listen "+s.broker)
 	check(s.t, d.Await(s.t.Context(), "the gateway", func() bool { return strings.Contains(d.Output(), "serves") }))
+	return d
 }
 
 func TestRightsOfGateways(t *testing.T) {

@@ -48,11 +48,7 @@ func (s *secured) awaitProtected(names ...string) {
 		}) {
 			s.t.Fatal(res.stdout)
 		}
-		// The nodes of 0.6.0 hide their revocations. The mirror reports that, and goes on copying.
-		waitsForNodes := s.nodes.Program != head.btrlog && strings.Count(res.stdout, "PROBLEM:") == 1 &&
-			strings.Contains(res.stdout, "upgrade the source's nodes") &&
-			strings.Count(res.stdout, " following ") == len(names)
-		if res.code != 0 && !waitsForNodes {
+		if res.code != 0 {
 			return res.stdout + res.stderr
 		}
 		return ""

@@ -135,7 +135,10 @@ func TestReportsCannotBeForged(t *testing.T) {
 	own := btrlog.GatewayEvent{Catalog: "acme.own-catalog", Action: audit.KafkaAddUser}
 	wantDenied(t, "a report about a tenant's log", intruder.AuditGateway(ctx, own), "may not report")
 
-	dir := token(c, "gateway", auth.Grant{Ops: auth.GatewayOps})
+	client := c.Client(through(c, token(c, "client", auth.Grant{Ops: auth.AnyOnLog})))
+	wantDenied(t, "the report of a client of all logs", client.AuditGateway(ctx, event), "may not report")
+
+	dir := token(c, "gateway", auth.Grant{Ops: auth.Append | auth.Mirror})
 	for body, want := range map[string]int{
 		`{"action": "delete", "log": "kafka-catalog"}`:                               http.StatusBadRequest,
 		`{"action": "kafka-delete-user", "log": "kafka-catalog", "subject": "root"}`: http.StatusOK,

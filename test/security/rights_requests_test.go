@@ -59,7 +59,7 @@ const descriptor = `{"value": {"salt": "salt", "compression": "zstd", "streams":
 var (
 	chunks  = []string{"mount/01-02-c1", "mount/01-02-m0", "kafka/1-abc-0", "proofs/1/tile/12/0/000"}
 	indexes = []string{"mount/index.json", "pg/backups.json", "pg/verifications.json", "proofs/checkpoint",
-		"proofs/1/checkpoint", "mirror/report.json"}
+		"proofs/1/checkpoint"}
 	programs  = []string{"objects/data/shop/state", "objects/plain/shop/state"}
 	completed = []string{
 		"pg/2030a/base.tar.00000000", "pg/2030a/contents.json",

@@ -107,7 +107,7 @@ func TestAnOlderNodeThatReturnsCountsForNoMargin(t *testing.T) {
 	late.MustStart(t)
 	c.takeTurns()
 
-	const finding = "Node n1 has a release older than 0.6.0."
+	const finding = "Node n1 has a release older than 0.7.0."
 	status := c.start(current, "cluster status --check")
 	c.refused("the status", status.Process)
 	if !strings.Contains(status.Stdout(), finding+" Upgrade n1.") {

@@ -56,9 +56,9 @@ func TestUpgradeAndRollBackUnderLoad(t *testing.T) {
 	c.underLoad(current, "finalize", func() {
 		c.refused("finalize with old nodes", c.start(current, "cluster finalize").Process)
 		c.replaceNodes(current)
-		c.wantLevel(5)
-		c.succeed(c.start(current, "cluster finalize"))
 		c.wantLevel(6)
+		c.succeed(c.start(current, "cluster finalize"))
+		c.wantLevel(7)
 	})
 	c.refused("a client of the release", c.start(old, "log list").Process)
 	c.clients = []string{current}

@@ -57,11 +57,16 @@ const (
 	Level5 Level = 5
 	// Level6 (0.7.0) allows a log's record to store the generation of its owner.
 	Level6 Level = 6
+	// Level7 (0.8.0) makes the nodes reserve the logs of Kafka's gateways, and the receipts and
+	// reports of mirrors, for credentials with the right "mirror".
+	Level7 Level = 7
 
 	// Oldest is the lowest level at which this program's nodes serve.
 	Oldest = Level5
+	// Unmixed is the lowest level at which no node older than Previous starts.
+	Unmixed = Level6
 	// Newest is the highest level that this program supports.
-	Newest = Level6 + rehearsal
+	Newest = Level7 + rehearsal
 )
 
 // Check returns an error if level l is too high for this program. No level is too low, so that a

@@ -9,7 +9,6 @@ import (
 	"io"
 	"strings"
 
-	"github.com/btrlog/btrlog/internal/auth"
 	"github.com/btrlog/btrlog/internal/meta"
 	"github.com/btrlog/btrlog/internal/meta/pairs"
 	"github.com/btrlog/btrlog/internal/protocol"
@@ -39,17 +38,6 @@ func (r *request) revocations() (meta.Revocations, error) {
 		return strings.HasPrefix(tenant+".", scope) || strings.HasPrefix(scope, tenant+".")
 	}
 	return meta.Revocations{Policy: p.Revocations(shows), Revision: p.Revision}, err
-}
-
-// mayLeaveReceipt checks the only write of a mirror to its source.
-func (r *request) mayLeaveReceipt(body []byte) error {
-	if err := r.need(auth.Read); err != nil {
-		return err
-	}
-	if len(body) > meta.MaxReceiptBytes {
-		return r.id.Forbid("store a receipt of that size")
-	}
-	return r.by.Take(Opens, 1)
 }
 
 func (r *request) reportsAbout(id protocol.LogID) ([]meta.MirrorReport, error) {

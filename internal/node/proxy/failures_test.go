@@ -20,7 +20,7 @@ func TestFailuresOfTheStoreAreUnavailable(t *testing.T) {
 	}
 	store := faulty.New(w.raw, faulty.Config{})
 	a := must(archive.New(store, archive.Options{Root: root, Attempts: 1}))
-	proxy := New(store, root, catalogOf(w.raw, 3), a)
+	proxy := New(store, root, catalogOf(w.raw, 3), a, guardOf(w.raw))
 	a.FlushPack(ctx, []archive.PackPlan{{
 		Plan:   protocol.Segment{Log: w.mine.ID, Label: 1, SegStart: 1, First: 1, Last: 1, CLSN: 1},
 		Source: func(yield func(archive.Record, error) bool) { yield(archive.Record{LSN: 1, Label: 1}, nil) },
@@ -47,6 +47,6 @@ func TestFailuresOfTheStoreAreUnavailable(t *testing.T) {
 	}
 
 	w.put(fmt.Sprintf("ids/%v.json", w.mine.ID), "damaged")
-	_, _, err := New(store, root, catalogOf(w.raw, 4), a).Get(ctx, segment, objstore.Whole)
+	_, _, err := New(store, root, catalogOf(w.raw, 4), a, guardOf(w.raw)).Get(ctx, segment, objstore.Whole)
 	want("the object that names the log is damaged", err)
 }

@@ -171,6 +171,9 @@ func (o *object) write(
 	if err := o.admit(auth.Append); err != nil {
 		return nil, o.unchecked(err)
 	}
+	if err := o.mayWriteStatus(); err != nil {
+		return nil, o.fail(err)
+	}
 	if err := o.by.Take(WrittenBytes, int64(len(body))); err != nil {
 		return nil, o.fail(err)
 	}

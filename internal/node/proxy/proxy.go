@@ -6,17 +6,18 @@
 //	cluster.json, nodes/       anyone                   admin: format level, node state
 //	access.json                monitor                  admin
 //	revocations.json           read; see excerpts.go    nobody
-//	receipts/                  admin                    read: the receipt of a mirror
+//	receipts/                  admin                    mirror: its receipt
 //	ensembles/                 anyone                   append: a valid new ensemble
 //	logs/, ids/, deleted/      any operation on the log the operation that the write amounts to
 //	index/                     as for all of logs/      nobody
 //	arch/<id>/                 read on the log          nobody
-//	pack/                      read on all logs         nobody
+//	pack/                      mirror on all logs       nobody
 //	view/<id>/pack/            read on the log          nobody
 //	<other directory>/<id>/    read on the log          append adds, trim destroys; see objects.go
 //	anything else              admin                    admin, except for the nodes' own objects
 //
-// No client may delete metadata or archived objects. The nodes garbage-collect them.
+// No client may delete metadata or archived objects. The nodes garbage-collect them. The logs of
+// Kafka's gateways also need the operation mirror; see gateways.go.
 package proxy
 
 import (
@@ -34,6 +35,7 @@ import (
 	"github.com/btrlog/btrlog/internal/auth"
 	"github.com/btrlog/btrlog/internal/auth/audit"
 	"github.com/btrlog/btrlog/internal/meta"
+	"github.com/btrlog/btrlog/internal/node/reserved"
 	"github.com/btrlog/btrlog/internal/protocol"
 	"github.com/btrlog/btrlog/objstore"
 )
@@ -76,10 +78,11 @@ func WithCaller(ctx context.Context, c Caller) context.Context {
 // Store is an object store that enforces its callers' grants. It is safe for concurrent use.
 type Store struct {
 	objstore.Store
-	root    string // empty, or ends in a slash
-	catalog *meta.Catalog
-	archive *archive.Archive
-	census  *census
+	root     string // empty, or ends in a slash
+	catalog  *meta.Catalog
+	archive  *archive.Archive
+	census   *census
+	reserved *reserved.Guard
 
 	mu       sync.Mutex
 	names    map[protocol.LogID]string // a cache, or nil; an id never changes its name
@@ -96,11 +99,11 @@ const (
 
 // New returns a Store for the cluster at root. The catalog and the archive must use the same store
 // and root.
-func New(store objstore.Store, root string, catalog *meta.Catalog, a *archive.Archive) *Store {
+func New(store objstore.Store, root string, catalog *meta.Catalog, a *archive.Archive, guard *reserved.Guard) *Store {
 	if root != "" {
 		root += "/"
 	}
-	return &Store{Store: ownStore{store}, root: root, catalog: catalog, archive: a,
+	return &Store{Store: ownStore{store}, root: root, catalog: catalog, archive: a, reserved: guard,
 		creating: map[string]chan struct{}{}, census: newCensus(catalog)}
 }
 
@@ -173,6 +176,14 @@ func anyOf(ops auth.Ops) string { return strings.ReplaceAll(ops.String(), ",", "
 // needOn is like need, but checks the operations on one log. The log's id is at the start of the
 // argument rest.
 func (r *request) needOn(ops auth.Ops, rest string) error {
+	if err := r.needGrantOn(ops, rest); err != nil {
+		return err
+	}
+	return r.checkGateways(rest)
+}
+
+// needGrantOn is like needOn, but does not ask whose log it is.
+func (r *request) needGrantOn(ops auth.Ops, rest string) error {
 	if err := r.need(ops); err != nil || r.id.CoversAll() {
 		return err
 	}
@@ -240,12 +251,13 @@ func (r *request) mayRead() error {
 		}
 		return r.id.Forbid(fmt.Sprintf("use log %q", name))
 	case meta.ClaimObject, meta.DeletedObject:
-		return r.needOn(auth.AnyOnLog, rest)
+		return r.needGrantOn(auth.AnyOnLog, rest)
 	}
 	if r.path == meta.RevocationsName && r.op == "get" {
-		return r.need(auth.Read)
+		return r.mayReadRevocations()
 	}
-	if strings.HasPrefix(r.path, meta.IndexDir) && r.id.Has(auth.AnyOnLog|auth.Monitor) && r.id.CoversAll() {
+	if strings.HasPrefix(r.path, meta.IndexDir) && r.id.Has(auth.AnyOnLog|auth.Monitor) && r.id.CoversAll() &&
+		r.seesTopics() {
 		return nil
 	}
 	if _, ok := logOf(rest); ok || isArchive(r.path) {
@@ -293,6 +305,8 @@ func (s *Store) Get(ctx context.Context, key string, rng objstore.Range) (io.Rea
 	var info objstore.Info
 	if excerpt := r.excerpt(); excerpt != nil {
 		body, info, err = r.serve(excerpt, rng)
+	} else if r.hidesTopic() {
+		body, info, err = r.getWithoutTopic(rng)
 	} else if log, pack, ok := r.view(); !ok {
 		body, info, err = s.Store.Get(ctx, key, rng)
 	} else if body, info, err = s.archive.GetPackView(ctx, pack, log, rng); err != nil {
@@ -438,8 +452,9 @@ func (s *Store) Put(
 		added, err := o.write(body, metadata, cond, put)
 		return *cmp.Or(added, &info), err
 	}
+	sent := int64(len(body))
 	if meta.IsReceipt(r.path) {
-		err = r.mayLeaveReceipt(body)
+		body, err = r.admitReceipt(body)
 	} else {
 		err = r.mayChange()
 	}
@@ -447,6 +462,7 @@ func (s *Store) Put(
 		return info, r.fail(err)
 	}
 	err = put()
+	info.Size = sent // the client checks that all has arrived, and a receipt may have grown
 	return info, err
 }
 
@@ -467,6 +483,9 @@ func (r *request) change(body []byte, cond objstore.Condition, put func() error)
 		return r.id.Forbid(fmt.Sprintf("use log %q", log))
 	})
 	if err != nil {
+		return r.fail(err)
+	}
+	if err := r.checkGatewaysChange(review); err != nil {
 		return r.fail(err)
 	}
 	var events []audit.Event

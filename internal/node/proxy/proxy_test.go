@@ -18,6 +18,7 @@ import (
 	"github.com/btrlog/btrlog/internal/auth/audit"
 	"github.com/btrlog/btrlog/internal/meta"
 	"github.com/btrlog/btrlog/internal/meta/placement"
+	"github.com/btrlog/btrlog/internal/node/reserved"
 	"github.com/btrlog/btrlog/internal/protocol"
 	"github.com/btrlog/btrlog/objstore"
 	"github.com/btrlog/btrlog/objstore/memory"
@@ -70,7 +71,8 @@ func catalogOf(s objstore.Store, seed uint64) *meta.Catalog {
 
 func newWorld(t testing.TB) *world {
 	w, ctx := &world{TB: t, raw: memory.New(memory.Options{})}, context.Background()
-	w.proxy = New(w.raw, root, catalogOf(w.raw, 1), must(archive.New(w.raw, archive.Options{Root: root})))
+	w.proxy = New(w.raw, root, catalogOf(w.raw, 1), must(archive.New(w.raw, archive.Options{Root: root})),
+		guardOf(w.raw))
 	w.catalog = catalogOf(w.proxy, 2)
 	must(w.catalog.Cluster(ctx))
 	must(w.catalog.UpdatePolicy(ctx, func(p *auth.Policy) error { p.Tenants["x"] = auth.Tenant{Logs: 1}; return nil }))
@@ -439,4 +441,9 @@ func TestMaintenanceAndResizeAreAudited(t *testing.T) {
 	if want := []string{"maintain acme.a", "resize acme.a"}; !slices.Equal(by.events, want) {
 		t.Errorf("the audit log has %q, want %q", by.events, want)
 	}
+}
+
+func guardOf(s objstore.Store) *reserved.Guard {
+	spawn := func(read func(context.Context)) { read(context.Background()) }
+	return reserved.New(reserved.Config{Catalog: catalogOf(s, 9), Now: time.Now, Spawn: spawn})
 }

@@ -520,6 +520,9 @@ const (
 type SecurityStatus struct {
 	// Warnings lists what an operator must fix, such as a certificate that expires soon.
 	Warnings []string `json:"warnings,omitempty"`
+	// LackingMirror has the subjects that will need the right "mirror" at format level 7, and when
+	// each has last done what needs it.
+	LackingMirror map[string]time.Time `json:"lacking_mirror,omitempty"`
 	// Expires holds the expiry times of the node's certificate (key "certificate") and of its
 	// longest-lived CA (key "ca").
 	Expires        map[string]time.Time `json:"expires,omitempty"`

@@ -33,11 +33,13 @@ type NodeSecurity struct {
 	Expires map[string]time.Time `json:"credentials_expire,omitempty"`
 	// Anonymous counts what a transitional node has accepted without credentials.
 	Anonymous uint64 `json:"accepted_without_credentials,omitempty"`
+	// LackingMirror is as in the node's status.
+	LackingMirror map[string]time.Time `json:"lacking_mirror,omitempty"`
 }
 
 // SecurityOf extracts a node's security from its status.
 func SecurityOf(s *node.Status) NodeSecurity {
-	return NodeSecurity{s.Auth, s.Security.Warnings, s.Security.Expires, s.Security.Anonymous}
+	return NodeSecurity{s.Auth, s.Security.Warnings, s.Security.Expires, s.Security.Anonymous, s.Security.LackingMirror}
 }
 
 // Notes returns one line for each weakness.

@@ -326,7 +326,7 @@ func (rep *Report) Print(w io.Writer, all bool) error {
 				n.Name, (time.Duration(n.FlushAgo) * time.Millisecond).Round(time.Second), cli.OneLine(n.FlushError))
 		}
 	}
-	for _, u := range slices.Concat(rep.Unreadable, rep.Crowded, rep.Own) {
+	for _, u := range slices.Concat(rep.Unreadable, rep.Crowded, rep.Own, rep.reissueLines()) {
 		fmt.Fprintln(&b, u)
 	}
 	if b.WriteString(findingLines(rep.Health, false) + "\n"); rep.margins != "" {
@@ -431,3 +431,6 @@ func (rep *Report) CompareLevels() {
 
 // GlanceTimeout is the longest that 'btrlog nodes' waits for a node that is down.
 const GlanceTimeout = 2 * time.Second
+
+// ClusterLevel returns the cluster's format level as the node knows it.
+func (r *NodeReport) ClusterLevel() release.Level { return r.clusterLevel }

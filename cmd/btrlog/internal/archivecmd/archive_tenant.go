@@ -34,8 +34,8 @@ func scope(c *cli.Connection) (grant *auth.Grant, limited bool) {
 	return grant, grant == nil || !grant.CoversAll()
 }
 
-// openArchives gives limited credentials the nodes' view of the packs for each log, because a node
-// refuses them the packs themselves. Others share one archive, and with it the cache.
+// openArchives gives credentials that do not reach every log the nodes' view of the packs for each
+// log, because a node refuses them the packs themselves. Others share one archive, and its cache.
 func openArchives(cmd *cobra.Command, c *cli.Connection, client *btrlog.Client) archivecheck.Archives {
 	store, _ := client.ObjectStore()
 	return openArchivesIn(store, cmd, c, client)
@@ -47,7 +47,7 @@ func openArchivesIn(
 ) archivecheck.Archives {
 	_, root := client.ObjectStore()
 	options := archive.Options{Root: strings.TrimSuffix(root, "/")}
-	if _, limited := scope(c); !limited || cli.UsesStore(cmd) {
+	if grant, limited := scope(c); !limited && (grant == nil || grant.Has(auth.Mirror)) || cli.UsesStore(cmd) {
 		a, err := archive.New(store, options)
 		return func(protocol.LogID) (*archive.Archive, error) { return a, err }
 	}

@@ -15,6 +15,7 @@ With --tenant or --prefix, --ops defaults to the first five of these operations:
   create   create logs
   trim     trim a log and change its retention; includes read
   delete   delete logs
+  mirror   for mirrors and exporters: also reach the logs of Kafka's gateways; includes read
   monitor  read the status, metrics and traces of nodes
   admin    all of the above; also change the cluster and its rights, and read audit logs`
 

@@ -1,9 +1,12 @@
 package clustercmd
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
+	"maps"
+	"slices"
 	"strings"
 	"time"
 
@@ -13,7 +16,9 @@ import (
 	"github.com/btrlog/btrlog/cmd/btrlog/internal/admin"
 	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
 	"github.com/btrlog/btrlog/internal/base/release"
+	"github.com/btrlog/btrlog/internal/base/retry"
 	"github.com/btrlog/btrlog/internal/meta"
+	"github.com/btrlog/btrlog/internal/node"
 )
 
 const finalizeLong = `Finalize an upgrade by allowing nodes and clients to write the new release's formats.
@@ -25,8 +30,9 @@ start.
 
 The command queries every node that is not retired. If a node runs an older release or
 does not reply, the command names that node and changes nothing. The command cannot check
-clients, so first upgrade all programs that embed the client. If the release has no new
-formats, the command does nothing. It is safe to repeat.`
+clients, so first upgrade all programs that embed the client, and reissue the credentials
+that 'btrlog cluster status' names. If the release has no new formats, the command does
+nothing. It is safe to repeat.`
 
 func clusterFinalize(c *cli.Connection) *cobra.Command {
 	var skip, asJSON bool
@@ -64,6 +70,8 @@ type finalized struct {
 	Before  release.Level `json:"format_level_before"`
 	Level   release.Level `json:"format_level"`
 	Version string        `json:"version"` // release of this program
+	// Refused has the clients that have needed the right "mirror" without having it.
+	Refused []string `json:"lacking_mirror,omitempty"`
 }
 
 func (f *finalized) print(w io.Writer) error {
@@ -72,6 +80,10 @@ func (f *finalized) print(w io.Writer) error {
 	if f.Before != f.Level {
 		text = fmt.Sprintf("the cluster is now at format level %d; it was at %d, and cannot go back\n",
 			f.Level, f.Before)
+	}
+	for _, subject := range f.Refused {
+		text += fmt.Sprintf("client %q lacks the right mirror; if it is a mirror or an exporter, "+
+			"reissue its credential with that right\n", subject)
 	}
 	_, err := io.WriteString(w, text)
 	return err
@@ -103,8 +115,23 @@ func finalize(
 	if cluster, err = cat.RaiseLevel(ctx, release.Newest); err != nil {
 		return nil, err
 	}
-	res.Level = cluster.Level
+	res.Level, res.Refused = cluster.Level, slices.Sorted(maps.Keys(rep.LackingMirror()))
+	for !allEnforce(rep, res.Level) {
+		if err := cmp.Or(retry.Sleep(ctx, levelPoll), rep.Ask(ctx, l, nodes, limit)); err != nil {
+			return nil, cli.Hint(fmt.Errorf("the cluster is at format level %d, but not all nodes have noticed it: %w",
+				res.Level, err), "check their access to the object store with 'btrlog cluster status'")
+		}
+	}
 	return res, nil
+}
+
+const levelPoll = 250 * time.Millisecond
+
+// allEnforce reports whether the nodes that check credentials refuse what a level forbids.
+func allEnforce(rep *admin.Report, l release.Level) bool {
+	return !slices.ContainsFunc(rep.Nodes, func(n *admin.NodeReport) bool {
+		return n.Answers && n.Auth == node.AuthRequired && n.ClusterLevel() < l
+	})
 }
 
 // allKnow returns an error that names the nodes that do not support level l or did not reply.

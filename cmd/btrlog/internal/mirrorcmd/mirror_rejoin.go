@@ -30,7 +30,7 @@ log, it saves the same, and the mirror deletes the log after its delay. It names
 log that only the former home has. It exits with 1 if such a log is in the way of a copy.
 
 It needs the right to read in the new home, and the rights read, append, trim and delete in the
-other. If it fails or is killed, run it again.`
+other. Kafka's logs also need the right mirror. If it fails or is killed, run it again.`
 
 // rejoined is a result in JSON.
 type rejoined struct {

@@ -29,9 +29,9 @@ stored bytes. New logs are picked up by themselves. The objects that records nee
 before those records. Trims and deletions reach the copies only after --delay.
 
 Run the mirror in the region of the copies, on two machines: they stand by for each other.
-It needs the right to read in the logs' home, and never holds up a writer there. In the other
-cluster it needs the rights read, append, create, trim and delete. With the right admin there,
-it also carries the home's revocations over. Without it, you must repeat each one there.
+It needs the right mirror in the logs' home, and never holds up a writer there. In the other
+cluster it needs the right admin, to carry the home's revocations over. It also copies with the
+rights mirror, append, create, trim and delete, but you must then repeat each revocation there.
 
 A mirror copies only the logs whose home is its source. So run one in each direction, and a
 switch reverses the flow by itself. With --both-ways, this process does both.

@@ -25,13 +25,16 @@ import (
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/integrations/kafka/internal/access"
 	"github.com/btrlog/btrlog/integrations/kafka/internal/table"
+	"github.com/btrlog/btrlog/internal/auth"
 	"github.com/btrlog/btrlog/internal/base/retry"
 	"github.com/btrlog/btrlog/objstore"
 	"github.com/btrlog/btrlog/own"
 )
 
 // Kind is the kind in the mark of all logs of a gateway. The mark's label tells them apart.
-const Kind = "kafka"
+const Kind = auth.GatewayMark
+
+const catalogLabel = "catalog"
 
 // The keys of the catalog's table.
 const (
@@ -112,7 +115,21 @@ func (c *Catalog) Open(ctx context.Context) (err error) {
 	if err != nil && !errors.Is(err, btrlog.ErrFenced) {
 		return err
 	}
+	if err := c.mark(ctx); err != nil {
+		return err
+	}
 	return c.reload(ctx)
+}
+
+// mark marks a catalog from a release without marks. The nodes keep clients from the gateways' logs
+// only if it has its mark.
+func (c *Catalog) mark(ctx context.Context) error {
+	log := c.reader.Info()
+	if log.Mark.Kind != "" {
+		return nil
+	}
+	isLimited := log.Options.RetainBytes != 0 || log.Options.RetainAge != 0
+	return c.Client.SetMark(ctx, log.Name, log.ID, btrlog.Mark{Kind: Kind, Label: catalogLabel, Trimmable: isLimited})
 }
 
 // Read is like Open, for a program that is no gateway. It founds nothing, and fences nobody.
@@ -144,7 +161,7 @@ func (c *Catalog) found(ctx context.Context, log string) (*btrlog.Reader, error)
 		return nil, err
 	}
 
-	if err := c.create(ctx, log, "catalog", c.Options); err != nil {
+	if err := c.create(ctx, log, catalogLabel, c.Options); err != nil {
 		return nil, err
 	}
 	return c.Client.OpenReader(ctx, log)
