@@ -73,9 +73,9 @@ type Options struct {
 	// by its wait for a turn. Without one, each export has its own batches and read-ahead.
 	Budget *Budget
 	// Hold, if it has a name, is kept at the first record that the sink lacks. It stays when Run
-	// returns. Without one, a trim that overtakes the exporter ends it with [btrlog.ErrTrimmed].
-	// Only progress, the end of the log, a wait for its turn or a change of its times renews it; a
-	// restart does not.
+	// returns, unless the sink has refused the log. Without one, a trim that overtakes the exporter
+	// ends it with [btrlog.ErrTrimmed]. Only progress, the end of the log, a wait for its turn or a
+	// change of its times renews it; a restart does not.
 	Hold btrlog.Hold
 	// CrossGaps goes on behind a range that an operator has given up, and warns of it. The sink
 	// gets the range as a batch that is Lost. Otherwise the export ends with [btrlog.ErrDataLoss].
@@ -135,7 +135,7 @@ func Run(ctx context.Context, client *btrlog.Client, log string, sink Sink, o Op
 		case err == nil || ctx.Err() != nil:
 			return err
 		case !passes(err) && !refused:
-			return err
+			return errors.Join(err, e.undoHold(ctx))
 		case !o.Follow && failures == maxResumes:
 			return err
 		}
@@ -161,6 +161,9 @@ type exporter struct {
 	next    btrlog.LSN // the first that the sink lacks, or 0 until the sink has said
 	renewed time.Time  // when this exporter last set the hold
 	began   bool       // the hold was there once; if it expires, only progress sets it again
+	// replaced is the hold that this exporter has replaced before it asked the sink. It has no name
+	// if the log had none, and is nil if the exporter has changed nothing.
+	replaced *btrlog.Hold
 }
 
 // info returns the log's metadata. It fails if the name now belongs to another log.
@@ -189,6 +192,12 @@ func (e *exporter) resume(ctx context.Context) (btrlog.LSN, error) {
 	info, err := e.info(ctx)
 	// The hold first. Otherwise a new sink could choose a beginning that a trim is about to pass.
 	if err == nil && !e.began && e.Hold.Name != "" && e.heldFrom(info) == 0 {
+		if e.replaced == nil {
+			e.replaced = new(btrlog.Hold)
+			if i := slices.IndexFunc(info.Holds, func(h btrlog.Hold) bool { return h.Name == e.Hold.Name }); i >= 0 {
+				*e.replaced = info.Holds[i]
+			}
+		}
 		if err = e.hold(ctx); err == nil {
 			info, err = e.info(ctx)
 		}
@@ -244,6 +253,19 @@ func (e *exporter) hold(ctx context.Context) error {
 		e.renewed = time.Now()
 	}
 	return err
+}
+
+// undoHold takes back the hold of an export that its sink has refused. Nobody would ever move that
+// hold, so it would keep the whole log.
+func (e *exporter) undoHold(ctx context.Context) error {
+	switch {
+	case e.replaced == nil || e.next != 0 || !e.began:
+		return nil
+	case e.replaced.Name == "":
+		return e.client.ReleaseHold(ctx, e.reader.Name(), e.Hold)
+	}
+	e.replaced.Log = e.reader.ID()
+	return e.client.SetHold(ctx, e.reader.Name(), *e.replaced)
 }
 
 // holdIsDue spares the log's metadata, which some stores let change only once a second.

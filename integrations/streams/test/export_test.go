@@ -169,3 +169,21 @@ func TestAnExportRefusesGapsAndStrangers(t *testing.T) {
 	add(t, client, "log", "1", "2", "3")
 	fails(t, to(files.Parquet), nil, "another log or format")
 }
+
+func TestARefusedExportLeavesTheHoldsAsTheyWere(t *testing.T) {
+	t.Parallel()
+	client := cluster.New(t, cluster.Three...).Client()
+	folder, ctx := files.InDirectory(t.TempDir()), cluster.Patient(t)
+	to := func(format files.Format, hold btrlog.Hold) error {
+		return export.Run(ctx, client, "log", files.New(folder, format), export.Options{Hold: hold})
+	}
+	add(t, client, "log", "1", "2")
+	cluster.Must(t, to(files.Parquet, btrlog.Hold{Name: "lake"}))
+	for _, hold := range []btrlog.Hold{{Name: "other"}, {Name: "lake", Expiry: time.Hour}} {
+		fails(t, to(files.JSONLines, hold), nil, "another log or format")
+		holds := must(client.Info(ctx, "log"))(t).Holds
+		if len(holds) != 1 || holds[0].Name != "lake" || holds[0].From != 3 || holds[0].Expiry != 0 {
+			t.Errorf("the refused export with the hold %s has left %+v", hold.Name, holds)
+		}
+	}
+}
