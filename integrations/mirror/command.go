@@ -39,14 +39,15 @@ type Options struct {
 	// committed until that long ago. The time since the former home fell silent counts too.
 	MaxLoss time.Duration
 	// Source, if not nil, is a client of the former home. [Promote] then refuses a log that works
-	// there, whatever the state of its copy. A home that is silent for three seconds counts as lost.
+	// there, whatever the state of its copy. A home that is silent for three seconds counts as
+	// lost.
 	Source *btrlog.Client
 	// Connect, if not nil, stands in for Source. It gets the addresses of the home's nodes as the
 	// copies remember them. [Promote] closes the client that it returns.
 	Connect func(ctx context.Context, nodes []string) (*btrlog.Client, error)
 	// AcceptLoss lets [Switch] remove what only the copies still have, because it waits for the
-	// mirror's delay: what was trimmed from a log without a mark, and the copy of a deleted log whose
-	// name a new one has. The trims of a marked log are its program's, and need no consent.
+	// mirror's delay: what was trimmed from a log without a mark, and the copy of a deleted log
+	// whose name a new one has. The trims of a marked log are its program's, and need no consent.
 	AcceptLoss bool
 	// Overrule lets [Rejoin] decide between two homes of which neither is the newer one.
 	Overrule bool

@@ -16,7 +16,8 @@ import (
 // state cannot tell these apart, so a promotion asks the home itself.
 
 const (
-	// homePatience is how long a promotion waits for one answer of the home. Silence counts as loss.
+	// homePatience is how long a promotion waits for one answer of the home. Silence counts as
+	// loss.
 	homePatience = 3 * time.Second
 	// homesPatience bounds the sum of those waits, because a disaster must not wait for each log.
 	homesPatience = 15 * time.Second

@@ -85,7 +85,8 @@ func TestRevocationsAndTheirEndsReachTheCopiesBothWays(t *testing.T) {
 func TestARevocationThatCannotBeCarriedIsAProblemAndStopsNoRecord(t *testing.T) {
 	east, west := twoSecureRegions(t)
 	w := east.fill("orders", 1)
-	startMirror(t, east.granted(auth.Grant{Ops: auth.Mirror}), west.granted(auth.Grant{Ops: auth.AnyOnLog | auth.Mirror}))
+	startMirror(t, east.granted(auth.Grant{Ops: auth.Mirror}),
+		west.granted(auth.Grant{Ops: auth.AnyOnLog | auth.Mirror}))
 	east.awaitReceipt("")
 	awaitOrder := func(want bool) {
 		t.Helper()
@@ -123,7 +124,9 @@ func TestAMirrorWhoseReceiptsAreRefusedIsAProblem(t *testing.T) {
 	east, west := twoSecureRegions(t)
 	east.fill("orders", 1)
 	m := startMirror(t, east.granted(auth.Grant{Ops: auth.Read}), west.client)
-	m.awaitReport(t, "the advice", func(r meta.MirrorReport) bool { return strings.Contains(r.Unrevoked, "right mirror") })
+	m.awaitReport(t, "the advice", func(r meta.MirrorReport) bool {
+		return strings.Contains(r.Unrevoked, "right mirror")
+	})
 	awaitCopy(t, east, west, "orders")
 	wait.For(t, "a status that is not in order", func() bool {
 		s := must[Status](t)(ReadStatus(t.Context(), west.client, nil))

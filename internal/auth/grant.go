@@ -45,8 +45,8 @@ const (
 	// Admin includes all other operations. It also allows changing the cluster and its Policy, and
 	// reading the audit log.
 	Admin
-	// Mirror allows the other operations on the logs of Kafka's gateways too, and writing a mirror's
-	// receipts and reports. It includes Read.
+	// Mirror allows the other operations on the logs of Kafka's gateways too, and writing a
+	// mirror's receipts and reports. It includes Read.
 	Mirror
 
 	// AnyOnLog is the set of operations that concern a log.

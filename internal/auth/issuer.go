@@ -139,8 +139,8 @@ func parseKey(text []byte) (k jose.JSONWebKey, _ error) {
 	kind, _ := members["kty"].(string)
 	maps.DeleteFunc(members, func(name string, value any) bool {
 		_, isText := value.(string)
-		isUsed := name == "kty" || name == "use" || name == "kid" && isText || slices.Contains(publicMembers[kind], name)
-		return !isUsed
+		describes := name == "kty" || name == "use" || name == "kid" && isText
+		return !describes && !slices.Contains(publicMembers[kind], name)
 	})
 	used, err := json.Marshal(members)
 	if err == nil {

@@ -204,8 +204,11 @@ func (t *ParsedToken) signedBy(key crypto.PublicKey) bool {
 			rsa.VerifyPKCS1v15(key, crypto.SHA256, sum[:], t.signature) == nil
 	case *ecdsa.PublicKey:
 		const half = 32 // the signature is two numbers of this many bytes
-		return algorithm == jose.ES256 && key.Curve == elliptic.P256() && len(t.signature) == 2*half &&
-			ecdsa.Verify(key, sum[:], new(big.Int).SetBytes(t.signature[:half]), new(big.Int).SetBytes(t.signature[half:]))
+		if algorithm != jose.ES256 || key.Curve != elliptic.P256() || len(t.signature) != 2*half {
+			return false
+		}
+		r, s := new(big.Int).SetBytes(t.signature[:half]), new(big.Int).SetBytes(t.signature[half:])
+		return ecdsa.Verify(key, sum[:], r, s)
 	case ed25519.PublicKey:
 		return algorithm == jose.EdDSA && len(key) == ed25519.PublicKeySize &&
 			ed25519.Verify(key, []byte(t.signed), t.signature)

@@ -43,8 +43,8 @@ type Receipt struct {
 	// does.
 	Revision int64  `json:"revision"`
 	Problem  string `json:"problem,omitempty"`
-	// Scope is the prefix of the logs that the mirror's credential covers. From level 7 on, the node
-	// fills it in, so that the mirror of one tenant cannot answer for another's.
+	// Scope is the prefix of the logs that the mirror's credential covers. From level 7 on, the
+	// node fills it in, so that the mirror of one tenant cannot answer for another's.
 	Scope string `json:"scope,omitempty"`
 
 	Stored time.Time `json:"-"` // on the store's clock, or zero

@@ -19,10 +19,10 @@ import (
 // levelMigration raises a cluster to release.Oldest. All programs write the formats of that level
 // without asking, so it must be done before this node serves. Only the cluster's record changes.
 //
-// Releases before release.Previous are not tested beside this one, and some cannot read all of those
-// formats. So none of them may answer, in any cluster whose level would let them run. A silent node
-// counts as stopped, or a cluster with a dead node could never be upgraded. If it returns, the
-// survey does not count it.
+// Releases before release.Previous are not tested beside this one, and some cannot read all of
+// those formats. So none of them may answer, in any cluster whose level would let them run. A
+// silent node counts as stopped, or a cluster with a dead node could never be upgraded. If it
+// returns, the survey does not count it.
 type levelMigration struct {
 	cfg       *Config
 	cluster   string // its id

@@ -33,6 +33,13 @@ func (s *secured) awaitNamed(want ...string) {
 	})
 }
 
+func (s *secured) tailOf(log string) int {
+	var info struct{ Tail int }
+	shown := s.run(head.btrlog, "log info --json --credentials btrlog-ca/admin "+log)
+	check(s.t, json.Unmarshal([]byte(shown), &info))
+	return info.Tail
+}
+
 // The steps are those of docs/UPGRADING.md and the changelog.
 func TestARollingUpgradeWithCredentialsAGatewayAndAMirror(t *testing.T) {
 	t.Parallel()
@@ -59,10 +66,9 @@ func TestARollingUpgradeWithCredentialsAGatewayAndAMirror(t *testing.T) {
 	awaitCopies := func() {
 		load()
 		far.awaitProtected("steady", "kafka-catalog", partition)
-		end := func(s *secured) string {
-			return s.try("", head.btrlog, "log cat --last 1 --json --credentials btrlog-ca/admin "+partition).stdout
-		}
-		wait.For(t, "the end of the topic in its copy", func() bool { return end(home) != "" && end(far) == end(home) })
+		end := home.tailOf(partition)
+		atLeast(t, 1, end, "records of the topic")
+		wait.For(t, "the end of the topic in its copy", func() bool { return far.tailOf(partition) >= end })
 	}
 	revoke := func(name string) {
 		home.run(head.btrlog, "cert issue --ops read --client "+name)

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -85,6 +86,16 @@ func usesOf(client *btrlog.Client, name string, id btrlog.LogID) []func(context.
 	}
 }
 
+// withoutArchive makes a client read records from the nodes.
+type withoutArchive struct{ objstore.Store }
+
+func (s withoutArchive) List(ctx context.Context, prefix, after string, limit int) (objstore.Page, error) {
+	if strings.HasPrefix(prefix, archive.SegmentDir) {
+		return objstore.Page{}, nil
+	}
+	return withoutPacks(s).List(ctx, prefix, after, limit)
+}
+
 func isDenied(err error) bool {
 	return errors.Is(err, btrlog.ErrDenied) || errors.Is(err, objstore.ErrDenied)
 }
@@ -118,13 +129,27 @@ func TestAClientDoesNotReachTheLogsOfKafka(t *testing.T) {
 			t.Errorf("the metadata of %s: %+v, %v", name, info.Mark, err)
 		}
 	}
+	_, err := everything.OpenReader(ctx, unmarked)
+	wantDenied(t, "a reader, before it waits for any node", err, "belongs to Kafka's gateways")
+
+	// This client gets the metadata from the store itself, so only the shards can refuse it.
+	trusting := c.Client(func(cfg *btrlog.Config) {
+		cfg.Credentials.Dir = token(c, "reports", auth.Grant{Ops: auth.Read})
+		cfg.Store = withoutArchive{c.Store}
+	})
+	reader := c.Reader(trusting, unmarked)
+	cluster.TimesOut(t, time.Second, cluster.Mentions("belongs to Kafka's gateways"), func(ctx context.Context) error {
+		_, err := reader.Read(ctx, 1, nil)
+		return err
+	})
 	store, root := everything.ObjectStore()
 	if _, err := store.List(ctx, root+archive.PackDir, "", 0); !isDenied(err) {
 		t.Errorf("the packs: got %v, want a denial", err)
 	}
 
-	// The gateways would take a planted log for their own, and a false catalog would lock users out.
-	_, err := everything.As(btrlog.Mark{}).Create(ctx, "my-bus-transactions", btrlog.LogOptions{})
+	// The gateways would take a planted log for their own, and a false catalog would lock users
+	// out.
+	_, err = everything.As(btrlog.Mark{}).Create(ctx, "my-bus-transactions", btrlog.LogOptions{})
 	wantDenied(t, "a log that the gateways will use", err, "operation mirror")
 	_, err = everything.Create(ctx, "bank-catalog", btrlog.LogOptions{})
 	wantDenied(t, "a catalog", err, "operation mirror")

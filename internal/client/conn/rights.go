@@ -11,12 +11,15 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/btrlog/btrlog/internal/archive"
 	"github.com/btrlog/btrlog/internal/auth"
 	"github.com/btrlog/btrlog/internal/base/retry"
 	"github.com/btrlog/btrlog/internal/client/failure"
 	"github.com/btrlog/btrlog/internal/meta"
 	"github.com/btrlog/btrlog/internal/network/transport"
 	"github.com/btrlog/btrlog/internal/network/wire"
+	"github.com/btrlog/btrlog/internal/protocol"
+	"github.com/btrlog/btrlog/objstore"
 )
 
 // Ops is a set of operations. Package btrlog converts it to its Rights.
@@ -82,6 +85,24 @@ func (c *Conn) Require(ctx context.Context, op, name string, ops auth.Ops) error
 		return &failure.Error{Kind: failure.ErrDenied, Op: op, Log: name, Err: err}
 	}
 	return nil
+}
+
+// RequireRecords returns a node's refusal if a log belongs to Kafka's gateways, and the client may
+// not read it. A read itself would repeat its request until its timeout. Only a node can tell, so
+// this costs a request, but only for a log that has such a name.
+func (c *Conn) RequireRecords(ctx context.Context, name string, log protocol.LogID) error {
+	if _, _, mayBeTheirs := auth.GatewayStem(name); !mayBeTheirs || c.Credentials == nil || len(c.Config.Nodes) == 0 {
+		return nil
+	}
+	if id := c.Credentials.Current().Stated(); id != nil && id.ReachesGateways() {
+		return nil
+	}
+	store, root := c.ObjectStore()
+	_, err := store.List(ctx, root+archive.SegmentDir+log.String()+"/", "", 1)
+	if errors.Is(err, objstore.ErrDenied) {
+		return err
+	}
+	return nil // the nodes can serve records without the store
 }
 
 // settles reports whether k answers the question. A refusal is never repeated from memory, because

@@ -119,6 +119,9 @@ func Open(ctx context.Context, c *conn.Conn, name string) (*Reader, error) {
 	if r == nil && err == nil {
 		r, err = Load(ctx, c, name)
 	}
+	if err == nil {
+		err = c.RequireRecords(ctx, name, r.id)
+	}
 	if err != nil {
 		return nil, c.Finish(op, name, err)
 	}
