@@ -301,7 +301,7 @@ func TestRotationUnderAnOpenWriter(t *testing.T) {
 	w, r := c.Writer(client, "orders"), c.Reader(c.Client(keys), "orders")
 	stale := c.Reader(c.Client(func(cfg *btrlog.Config) { cfg.Keys = copied }), "orders")
 	cluster.Fill(t, w, 3)
-	_, err := encrypt.PrepareFile(path, time.Now())
+	_, err = encrypt.PrepareFile(path, time.Now())
 	cluster.Must(t, err)
 	rotated, err := encrypt.RotateFile(path, time.Now())
 	cluster.Must(t, err)
