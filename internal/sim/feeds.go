@@ -80,7 +80,8 @@ func (n *node) subscribe(from endpoint, m *protocol.Read) *protocol.Read {
 		n.feeds = append(n.feeds, f)
 	}
 	f.until = n.world.now + protocol.SubscriptionLife
-	if f.remove(from, m.To); m.To == 0 || m.To > watermark {
+	f.remove(from, m.To)
+	if m.To == 0 || m.To > watermark {
 		f.subscribers = append(f.subscribers, subscriber{from, m.To, f.until})
 	}
 	return f.read(f.pushed + 1)

@@ -18,7 +18,8 @@ func (s *Survey) JudgeNewLog() health.Refusal {
 	var all, roomy []placement.Node
 	for i := range s.Nodes {
 		r := &s.Nodes[i]
-		if all = append(all, r.Placement()); !r.AtLimit || r.State != meta.Active {
+		all = append(all, r.Placement())
+		if !r.AtLimit || r.State != meta.Active {
 			roomy = append(roomy, r.Placement())
 		}
 	}
