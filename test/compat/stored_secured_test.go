@@ -83,6 +83,7 @@ func TestStoredEncryptedLogs(t *testing.T) {
 		l.readAll(head)
 		l.prints(exported, head.btrlog, "log export --read whole.export")
 		l.refuses("log cat --key-file other.keys archived", "key")
+		l.run(head.btrlog, "key rotate team.keys") // this one only prepares
 		l.run(head.btrlog, "key rotate team.keys")
 		l.add(head, 100, "archived", "nodes-only")
 		l.readAll(head)
