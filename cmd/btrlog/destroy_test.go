@@ -223,7 +223,7 @@ func TestAChangeOfHomeHasADryRunAndReportsHolds(t *testing.T) {
 
 	unchanged(func() {
 		east.do("mirror switch --accept-loss --dry-run"+toWest, "move", "the trim below LSN 3")
-		west.do("mirror promote --dry-run", "orders  6 ", "gap: export", "nothing was changed")
+		west.do("mirror promote --accept-loss --dry-run", "orders  6 ", "gap: export", "nothing was changed")
 	}, east, west)
 
 	// A reader of the copy needs what the switch would trim.
