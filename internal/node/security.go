@@ -171,7 +171,7 @@ func (n *Node) startSecurity(ctx context.Context) (err error) {
 		n.cfg.Logger.Warn("authentication is transitional: callers without credentials can still do anything")
 	}
 	if s.files == nil {
-		return nil
+		return n.refuseSecuredCluster(ctx)
 	}
 	path := n.cfg.AuditLog
 	if path == "" {
@@ -188,6 +188,23 @@ func (n *Node) startSecurity(ctx context.Context) (err error) {
 	}
 	if err == nil {
 		err = notePolicy(n.dir)
+	}
+	if err != nil {
+		return fmt.Errorf("node: %w", err)
+	}
+	return nil
+}
+
+// refuseSecuredCluster keeps a new node without credentials out of a cluster that has had some. It
+// would serve all logs to every local user. A node that has served goes on, because a cluster gets
+// its credentials one node at a time.
+func (n *Node) refuseSecuredCluster(ctx context.Context) error {
+	if n.security.mode != AuthLoopback || n.guard.keeper.Dir.Start != "" {
+		return nil
+	}
+	policy, err := n.catalog.LoadPolicy(ctx)
+	if err == nil && policy.Revision > 0 {
+		err = fmt.Errorf("the cluster has a policy for credentials, and this new node has none: %w", ErrNoCredentials)
 	}
 	if err != nil {
 		return fmt.Errorf("node: %w", err)

@@ -506,4 +506,8 @@ func TestNodeKeepsItsIdentity(t *testing.T) {
 	if _, err := node.Start(t.Context(), cfg); !errors.Is(err, node.ErrNoCredentials) {
 		t.Errorf("a restart on loopback without credentials: %v", err)
 	}
+	cfg.Dir, cfg.ID = t.TempDir(), "n4"
+	if n, err := node.Start(t.Context(), cfg); !errors.Is(err, node.ErrNoCredentials) {
+		t.Errorf("a new node on loopback without credentials: %v", errors.Join(err, n.Close()))
+	}
 }

@@ -386,8 +386,9 @@ func explainStart(err error) error {
 	var damage *lst.Corruption
 	switch {
 	case errors.Is(err, node.ErrNoCredentials):
-		return cli.Hint(err, "'btrlog cert init' and 'btrlog cert issue --node NAME' create a directory for "+
-			"--credentials; on a trusted network, --insecure runs without")
+		return cli.Hint(err, "give --credentials a directory from 'btrlog cert issue --node NAME', with the cluster's "+
+			"own CA; only a cluster without one needs 'btrlog cert init' first; on a trusted network, --insecure "+
+			"runs without")
 	case errors.Is(err, syscall.EADDRINUSE):
 		return cli.Hint(err, "stop the process that has the port, or choose another with --listen")
 	case errors.Is(err, syscall.EADDRNOTAVAIL):
