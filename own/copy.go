@@ -113,7 +113,7 @@ func (c *Copying) inspect(ctx context.Context, client *btrlog.Client, source, na
 	if id := c.options.Source; id != 0 && id != c.From.Info.ID {
 		return format, errReplaced(source)
 	}
-	if _, err := c.From.Reader.EncryptObject("", nil); err != nil { // the keys are wrong
+	if _, err := c.From.Reader.EncryptObject("the copy", nil); err != nil { // the keys are wrong
 		return format, err
 	}
 	if c.From.Info.Mark.Kind == unfinished {

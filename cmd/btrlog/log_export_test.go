@@ -20,6 +20,9 @@ func TestExport(t *testing.T) {
 	good(t, lines.String(), onShared(t, "append", name)...)
 	good(t, "one\n", onShared(t, "append", other)...)
 	file := filepath.Join(t.TempDir(), "export")
+	if refused := run(t, "", onShared(t, "export", "--to", "9999", "--output", file, name)...); refused.code == 0 {
+		t.Errorf("an export beyond the end says %q", refused.out)
+	}
 	if out := good(t, "", onShared(t, "export", "--output", file, name)...); !strings.Contains(out,
 		"holds 400 records") {
 		t.Errorf("%q", out)

@@ -82,6 +82,7 @@ func usesOf(client *btrlog.Client, name string, id btrlog.LogID) []func(context.
 			return err
 		},
 		func(ctx context.Context) error { return client.SetMark(ctx, name, id, btrlog.Mark{}) },
+		func(ctx context.Context) error { return client.CheckRights(ctx, name, btrlog.RightTrim) },
 		func(ctx context.Context) error { return client.Delete(ctx, name) },
 	}
 }
@@ -118,7 +119,7 @@ func TestAClientDoesNotReachTheLogsOfKafka(t *testing.T) {
 	byPrefix := holder(c, "reports", auth.Grant{Ops: auth.AnyOnLog, Prefix: "my"}).As(gatewayMark)
 	for name, id := range logs {
 		for i, use := range slices.Concat(usesOf(everything, name, id), usesOf(byPrefix, name, id)) {
-			if name == unmarked && i%9 == 7 { // removing no mark is no request
+			if name == unmarked && i%10 == 7 { // removing no mark is no request
 				continue
 			}
 			if err := use(ctx); !isDenied(err) {

@@ -73,7 +73,7 @@ type Options struct {
 	// by its wait for a turn. Without one, each export has its own batches and read-ahead.
 	Budget *Budget
 	// Hold, if it has a name, is kept at the first record that the sink lacks. It stays when Run
-	// returns, unless the sink has refused the log. Without one, a trim that overtakes the exporter
+	// returns, unless the export cannot even begin. Without one, a trim that overtakes the exporter
 	// ends it with [btrlog.ErrTrimmed]. Only progress, the end of the log, a wait for its turn or a
 	// change of its times renews it; a restart does not.
 	Hold btrlog.Hold
@@ -119,6 +119,11 @@ func Run(ctx context.Context, client *btrlog.Client, log string, sink Sink, o Op
 	if err != nil {
 		return err
 	}
+	// A missing key must show before the sink and the hold are prepared for records that never
+	// come.
+	if _, err := reader.EncryptObject("the export", nil); err != nil && !o.Stored {
+		return err
+	}
 	o.Logger = cmp.Or(o.Logger, slog.Default())
 	e := &exporter{Options: o, client: client, reader: reader, sink: sink}
 	pauses := retry.Backoff{First: 100 * time.Millisecond, Longest: 12800 * time.Millisecond}
@@ -161,6 +166,7 @@ type exporter struct {
 	next    btrlog.LSN // the first that the sink lacks, or 0 until the sink has said
 	renewed time.Time  // when this exporter last set the hold
 	began   bool       // the hold was there once; if it expires, only progress sets it again
+	resumed bool       // the sink has accepted the log, which still had its next record
 	// replaced is the hold that this exporter has replaced before it asked the sink. It has no name
 	// if the log had none, and is nil if the exporter has changed nothing.
 	replaced *btrlog.Hold
@@ -255,11 +261,11 @@ func (e *exporter) hold(ctx context.Context) error {
 	return err
 }
 
-// undoHold takes back the hold of an export that its sink has refused. Nobody would ever move that
-// hold, so it would keep the whole log.
+// undoHold takes back the hold of an export that cannot begin. Nobody would ever move that hold, so
+// it would keep the whole log.
 func (e *exporter) undoHold(ctx context.Context) error {
 	switch {
-	case e.replaced == nil || e.next != 0 || !e.began:
+	case e.replaced == nil || e.resumed || !e.began:
 		return nil
 	case e.replaced.Name == "":
 		return e.client.ReleaseHold(ctx, e.reader.Name(), e.Hold)
@@ -283,6 +289,7 @@ func (e *exporter) run(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	e.resumed = true
 	err = e.deliver(ctx, tail)
 	// Another exporter may have moved the sink and the hold. To ask the sink during the delivery
 	// would be to wait for the budget with a claim on it.

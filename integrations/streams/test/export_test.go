@@ -187,3 +187,26 @@ func TestARefusedExportLeavesTheHoldsAsTheyWere(t *testing.T) {
 		}
 	}
 }
+
+func TestAnExportThatCannotBeginLeavesNothing(t *testing.T) {
+	t.Parallel()
+	c, ctx := cluster.New(t, cluster.Three...), cluster.Patient(t)
+	client, owner := c.Client(), c.Client(func(cfg *btrlog.Config) { cfg.Keys = cluster.NewKeys(t) })
+	dir := t.TempDir()
+	run := func(log, hold string) error {
+		sink := files.New(files.InDirectory(dir+"/"+log), files.Parquet)
+		return export.Run(ctx, client, log, sink, export.Options{Hold: btrlog.Hold{Name: hold}})
+	}
+	add(t, owner, "secret", "1")
+	fails(t, run("secret", "lake"), btrlog.ErrKey)
+	equal(t, len(must(os.ReadDir(dir))(t)), 0)
+
+	add(t, client, "overtaken", "1")
+	cluster.Must(t, run("overtaken", ""))
+	add(t, client, "overtaken", "2", "3")
+	cluster.Must(t, client.Trim(ctx, "overtaken", 3))
+	fails(t, run("overtaken", "lake"), btrlog.ErrTrimmed)
+	for _, log := range []string{"secret", "overtaken"} {
+		equal(t, len(must(client.Info(ctx, log))(t).Holds), 0)
+	}
+}

@@ -66,8 +66,8 @@ func (c *Conn) CheckRights(ctx context.Context, name string, ops auth.Ops) error
 // Require returns an error of the kind ErrDenied unless the client may perform all of ops on the
 // named log. It lets a call with several steps fail before the first one.
 //
-// It returns nil if no node checks the client's writes. Only a token of another issuer costs a
-// request, about once a minute.
+// It returns nil if no node checks the client's writes. A token of another issuer costs a request
+// about once a minute, and a log that is named like one of Kafka's costs two for each call.
 func (c *Conn) Require(ctx context.Context, op, name string, ops auth.Ops) error {
 	if c.Credentials == nil || len(c.Config.Nodes) == 0 {
 		return nil
@@ -84,17 +84,30 @@ func (c *Conn) Require(ctx context.Context, op, name string, ops auth.Ops) error
 	if err := known.require(name, ops); err != nil {
 		return &failure.Error{Kind: failure.ErrDenied, Op: op, Log: name, Err: err}
 	}
-	return nil
+	if known.id == nil || !known.id.Has(Read) || !c.mayBeRefused(name) {
+		return nil
+	}
+	log, err := c.Catalog.Load(ctx, name)
+	if err != nil {
+		return nil // the caller reads the metadata too, and knows what a failure means
+	}
+	return c.Finish(op, name, c.RequireRecords(ctx, name, log.Record.ID))
+}
+
+// mayBeRefused reports whether the nodes may keep this client from a log as one of Kafka's.
+func (c *Conn) mayBeRefused(name string) bool {
+	if _, _, mayBeTheirs := auth.GatewayStem(name); !mayBeTheirs || c.Credentials == nil || len(c.Config.Nodes) == 0 {
+		return false
+	}
+	id := c.Credentials.Current().Stated()
+	return id == nil || !id.ReachesGateways()
 }
 
 // RequireRecords returns a node's refusal if a log belongs to Kafka's gateways, and the client may
 // not read it. A read itself would repeat its request until its timeout. Only a node can tell, so
 // this costs a request, but only for a log that has such a name.
 func (c *Conn) RequireRecords(ctx context.Context, name string, log protocol.LogID) error {
-	if _, _, mayBeTheirs := auth.GatewayStem(name); !mayBeTheirs || c.Credentials == nil || len(c.Config.Nodes) == 0 {
-		return nil
-	}
-	if id := c.Credentials.Current().Stated(); id != nil && id.ReachesGateways() {
+	if !c.mayBeRefused(name) {
 		return nil
 	}
 	store, root := c.ObjectStore()

@@ -90,5 +90,6 @@ func (s sources) checkUndo(r auth.Revocation) error {
 		return nil
 	}
 	return cli.Hint(fmt.Errorf("a mirror has brought that revocation from %s; nothing was changed", home),
-		"run this command in that cluster, and the mirror lifts the revocation here too")
+		"run this command in that cluster, and the mirror lifts the revocation here too; if the mirror "+
+			"itself is locked out here, repeat this command when 'btrlog mirror status' shows it as stopped")
 }

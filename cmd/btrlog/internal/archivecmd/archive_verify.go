@@ -119,7 +119,7 @@ func askFirst(
 	ctx context.Context, c *cli.Connection, client *btrlog.Client,
 ) (first archivecheck.Nodes, again func(context.Context) (archivecheck.Nodes, error), _ error) {
 	grant, limited := scope(c)
-	if limited && grant != nil && grant.Ops&(auth.Monitor|auth.Admin) == 0 {
+	if grant != nil && !grant.Has(auth.Monitor) {
 		return nil, nil, nil
 	}
 	again = func(ctx context.Context) (archivecheck.Nodes, error) { return askNodes(ctx, c, client) }

@@ -63,7 +63,8 @@ the file to your backup, and to every host that reads or writes the logs. The se
 makes that key the current one, and running programs notice within about a second. Then
 copy the file again, so that the other writers switch too.
 
-Existing records keep their keys, so the old keys stay in the file.`,
+Rotate only one copy of the file, or each copy gets keys that the others lack. Existing
+records keep their keys, so the old keys stay in the file.`,
 		Example: `  btrlog key rotate team.keys    # adds the next key; now copy the file
   btrlog key rotate team.keys    # encrypts with that key`,
 	}, func(path string) (*encrypt.Keys, string, error) {

@@ -120,6 +120,9 @@ func (o *exportFlags) run(ctx context.Context, cmd *cobra.Command, client *btrlo
 	if serr := errors.Join(file.Sync(), file.Close()); err == nil {
 		err = serr
 	}
+	if err != nil && !o.resume && have.ID == 0 {
+		_ = os.Remove(o.output) // it is empty, and would stop the corrected command
+	}
 	if err != nil {
 		return err
 	}
