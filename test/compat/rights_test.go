@@ -156,7 +156,7 @@ func TestRightsOfReceiversAndBackups(t *testing.T) {
 	if len(s.keys(first[0], "")) > 0 {
 		t.Error("retention with the right to trim has kept the first backup")
 	}
-	s.with("read").run(old.btrlog, "pg restore copy --no-start")
+	s.with("read").run(old.btrlog, "pg restore copy --copy --no-start")
 }
 
 // This test needs root and FUSE. Its name lets .ci/compat leave it out.
@@ -182,7 +182,7 @@ func TestStoredMountWithItsRights(t *testing.T) {
 		check(t, os.WriteFile(mounted+"/file", []byte(want), 0o600))
 		s.run(old.btrlog, "mount --checkpoint-now --wait "+mounted)
 	}
-	s.with("append,trim,create")
+	s.with("append,trim,create").run(old.btrlog, "log create --kind mount files")
 	session("files", func() {
 		rewrite()
 		s.awaitRemoval("mount/", "-c", rewrite)

@@ -70,6 +70,9 @@ func continueMount(t *testing.T, old *tree, withCheckpoint bool) {
 			says(tr, "mount --checkpoint-now "+mounted, "in chunks")
 		}, "--checkpoints")
 	}
+	if old.has("internal/meta/generation.go") { // before 0.7.0, a mount has created its log
+		c.run(old.btrlog, "log create --kind mount files")
+	}
 	session(old, change("first"))
 	if withCheckpoint {
 		checkpoint(old, "saved")

@@ -117,8 +117,13 @@ func TestStoredLogs(t *testing.T) {
 			l.run(head.btrlog, "lst verify "+shard)
 		}
 		l.up(head, "")
-		if record := readFile(t, l.path("store/cluster.json")); !strings.Contains(record, `"level": 5`) {
-			t.Errorf("the nodes have not raised the level: %s", record)
+		level := 5 // of the releases before 0.7.0, which the nodes raise that far
+		if old.has("internal/meta/generation.go") {
+			level = 6
+		}
+		record := readFile(t, l.path("store/cluster.json"))
+		if !strings.Contains(record, fmt.Sprint(`"level": `, level)) {
+			t.Errorf("the cluster is not at level %d: %s", level, record)
 		}
 		keepsValues(t, "log list", settings, l.run(head.btrlog, "log list --json"))
 		l.readAll(head)

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"log"
 	"os"
+	"reflect"
 	"strconv"
 	"time"
 
@@ -18,7 +19,12 @@ import (
 const first, perRound = 101, 600
 
 func main() {
-	store, err := raftlst.Open("raft", raftlst.Options{})
+	var options raftlst.Options
+	// The releases before 0.7.0 lack that field, and create a missing store anyway.
+	if create := reflect.ValueOf(&options).Elem().FieldByName("Create"); create.IsValid() {
+		create.SetBool(os.Args[len(os.Args)-1] == "0")
+	}
+	store, err := raftlst.Open("raft", options)
 	must(err)
 	if os.Args[1] == "read" {
 		read(store)
