@@ -175,7 +175,7 @@ func TestTheDashboardBlamesAnEmptiedStore(t *testing.T) {
 			if strings.Contains(text, `"missing"`) || strings.Contains(text, "No log has been written") {
 				t.Fatalf("%s: %s", path, text)
 			}
-			return strings.Contains(text, "The object store does not hold this cluster")
+			return strings.Contains(text, "object store does not hold this cluster")
 		})
 	}
 }

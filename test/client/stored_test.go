@@ -52,7 +52,7 @@ func TestANodeThatCannotAskItsPeersRaisesNoLevel(t *testing.T) {
 	c.Start("n1")
 	id := c.SetLevel(2)
 
-	c.Configure = nil
+	c.Configure = func(cfg *node.Config) { cfg.Insecure = true }
 	err := c.TryStart("n2")
 	if err == nil || !strings.Contains(err.Error(), "n1 at "+c.Address("n1")+" does not tell its release") {
 		t.Fatalf("a start without credentials: %v", err)

@@ -221,8 +221,11 @@ func (b *board) Detail(ctx context.Context, name string) (*dashboard.Detail, err
 	catalog := b.rep.catalog
 	l, err := catalog.Load(ctx, name)
 	if errors.Is(err, meta.ErrNotFound) || errors.Is(err, meta.ErrInvalid) || errors.Is(err, meta.ErrDeleted) {
-		if err := b.rep.cfg.ConfirmStore(ctx); err != nil { // an emptied store has no logs either
-			return nil, errors.New("the object store is down, or does not hold this cluster")
+		switch err := b.rep.cfg.ConfirmStore(ctx); {
+		case errors.Is(err, meta.ErrUnavailable):
+			return nil, errors.New("the object store is down")
+		case err != nil: // an emptied store has no logs either
+			return nil, errors.New("the object store does not hold this cluster")
 		}
 		return nil, b.search(ctx, name)
 	}
