@@ -39,6 +39,8 @@ type Record struct {
 	More bool
 }
 
+func init() { read.Public = public }
+
 func recordOf(r read.Record) Record {
 	return Record{LSN: LSN(r.LSN), Epoch: Epoch(r.Epoch), Position: Position(r.Position), Data: r.Data, More: r.More}
 }

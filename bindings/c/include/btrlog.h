@@ -312,7 +312,11 @@ typedef struct btrlog_record {
 } btrlog_record;
 
 /* Takes up to max records, and copies their data into the buffer. *count is 0 if none came in time. BTRLOG_END or an
- * error follows the last record. BTRLOG_SHORT_BUFFER takes nothing, and sets records[0].size to what is needed. */
+ * error follows the last record. BTRLOG_SHORT_BUFFER takes nothing, and sets records[0].size to what is needed.
+ *
+ * A record that was trimmed, discarded or deleted ends the cursor with that error, even if it was read ahead: at once
+ * if the same client did it, and else within a second. So after a pause, the next record waits for the log's metadata,
+ * and BTRLOG_NO_WAIT may give none although the log has more. If you keep a batch for long, see BTRLOG_OP_RECALLS. */
 int btrlog_next(btrlog_handle cursor, void *buffer, size_t capacity, btrlog_record *records, size_t max,
                 int64_t timeout, size_t *count, btrlog_error *error);
 
@@ -353,7 +357,12 @@ enum btrlog_op_code {
   /* On a client of one cluster, or on a reader. */
   BTRLOG_OP_CLUSTER_TIME = 31, /* the result's number is the nodes' time, in nanoseconds since 1970, to a second */
   /* On a writer. It appends nothing. */
-  BTRLOG_OP_CONFIRM = 32 /* succeeds only if no other writer had taken the log over when it began */
+  BTRLOG_OP_CONFIRM = 32, /* succeeds only if no other writer had taken the log over when it began */
+  /* On a cursor, for a caller that hands out a batch of btrlog_next record by record. Neither waits. Load the word
+   * atomically before btrlog_next, and again before each record but the first. If it has changed, the rest of the batch
+   * may be gone: put it back, and call btrlog_next. That fetches nothing again. */
+  BTRLOG_OP_RECALLS = 33, /* the result's number is the address of that word, a uint64_t that is never freed */
+  BTRLOG_OP_PUT_BACK = 34 /* the next btrlog_next begins at the LSN in number, which the last one has returned */
 };
 
 typedef struct btrlog_op {

@@ -182,6 +182,7 @@ class Cursor : public Handle {
   using Handle::Handle;
   // Returns nothing at the end, and if no record came in time.
   std::optional<Record> next(Timeout t = {}) {
+    if (taken_ < count_ && recalls() != recalled_) put_back();
     if (taken_ == count_) fill(t);
     if (taken_ == count_) return std::nullopt;
     const btrlog_record& r = records_[taken_++];
@@ -205,10 +206,30 @@ class Cursor : public Handle {
   End end() const { return {}; }
 
  private:
+  uint64_t recalls() const noexcept { return __atomic_load_n(recalls_, __ATOMIC_ACQUIRE); }
+
+  // An older library lacks the operation, and recalls nothing.
+  const uint64_t* find_recalls() const noexcept {
+    static const uint64_t never = 0;
+    const btrlog_op op{BTRLOG_OP_RECALLS, handle_, BTRLOG_NO_WAIT, 0, nullptr, nullptr, nullptr, 0};
+    btrlog_result result{};
+    if (btrlog_call(&op, &result, nullptr) != BTRLOG_OK) return &never;
+    return reinterpret_cast<const uint64_t*>(result.number);  // NOLINT(performance-no-int-to-ptr)
+  }
+
+  // The rest of the batch may have been destroyed, which the library decides.
+  void put_back() {
+    const btrlog_op op{BTRLOG_OP_PUT_BACK, handle_, BTRLOG_NO_WAIT, records_[taken_].lsn, nullptr, nullptr, nullptr, 0};
+    detail::get<btrlog_result>(btrlog_call, &op);
+    count_ = taken_;
+  }
+
   // Overwrites the buffer, and with it the data of all records so far.
   void fill(Timeout t) {
     btrlog_error error;
     taken_ = count_ = 0;
+    if (!recalls_) recalls_ = find_recalls();
+    recalled_ = recalls();
     for (;;) {
       int code = btrlog_next(handle_, buffer_.data(), buffer_.size(), records_.data(), records_.size(), detail::ns(t),
                              &count_, &error);
@@ -222,6 +243,8 @@ class Cursor : public Handle {
   std::vector<char> buffer_ = std::vector<char>(1 << 16);
   std::vector<btrlog_record> records_ = std::vector<btrlog_record>(256);
   size_t taken_ = 0, count_ = 0;
+  const uint64_t* recalls_ = nullptr;
+  uint64_t recalled_ = 0;  // as the word was before the batch
   bool ended_ = false;
 };
 

@@ -46,10 +46,18 @@ const (
 	opArchive
 	opClusterTime
 	opConfirm
+	opRecalls
+	opPutBack
 	opCodes
 )
 
 func (c OpCode) appends() bool { return c == opAppend || c == opAppendAt }
+
+func (c OpCode) destroys() bool {
+	return c == opTrim || c == opTrimPosition || c == opDelete || c == opDeleteHeld
+}
+
+func (c OpCode) neverWaits() bool { return c == opRecalls || c == opPutBack }
 
 // Op is a btrlog_op. No function keeps it, or its records.
 type Op struct {
@@ -77,7 +85,7 @@ func number[N ~uint64 | ~int64](n N, err error) (Result, error) {
 // target returns the object of a valid operation.
 func (op *Op) target() (performer, error) {
 	mayNotWait := op.Code.appends() || op.Code == opSync || op.Code == opClose || op.Code == opAwait ||
-		op.Code == opRead
+		op.Code == opRead || op.Code.neverWaits()
 	switch {
 	case op.Code == 0 || op.Code >= opCodes:
 		return nil, Refuse(btrlog.ErrInvalid, "this version of the library has no operation %d", op.Code)
@@ -107,6 +115,9 @@ func Call(op *Op) (Result, error) {
 	o, err := op.target()
 	if err != nil {
 		return Result{}, err
+	}
+	if c, isCursor := o.(*cursor); isCursor && op.Code.neverWaits() {
+		return c.perform(noTime, op)
 	}
 	if op.Code == opRead {
 		result, err := o.perform(noTime, op)
@@ -201,6 +212,9 @@ func start(ctx context.Context, o performer, borrowed *Op, done func(Result, err
 			err = blameClose(o, err)
 		}
 		place.leave()
+		if op.Code.destroys() {
+			recalls.now() // even after an error, which may hide a success
+		}
 		if err != nil {
 			result = Result{}
 		}

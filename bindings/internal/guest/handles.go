@@ -3,7 +3,8 @@
 //
 // A call passes through c/api.c and package exports, and arrives here as an [Op].
 //
-//  1. The host holds no Go pointer, only a [Handle]. So a call after a close cannot crash.
+//  1. The host holds no pointer to an object, only a [Handle]. So a call after a close cannot
+//     crash.
 //  2. The host's memory is borrowed until the call returns. Only [Publish] keeps a pointer to it.
 //  3. The host's signals are blocked while its thread is in Go. So [Call] returns after one slice
 //     of time, and api.c comes back through [Resume] until the operation has ended.

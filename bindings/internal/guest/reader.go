@@ -10,6 +10,7 @@ import (
 	"unsafe"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/internal/client/read"
 	"github.com/btrlog/btrlog/own"
 )
 
@@ -85,23 +86,41 @@ type Record struct {
 	Data, Size           uintptr
 }
 
-// aheadBytes and aheadRecords stop a cursor from reading ahead, until the host has taken
-// everything.
+// aheadBytes and aheadRecords stop a cursor from reading ahead, until the host has taken the
+// records before these.
 const aheadBytes, aheadRecords = 256 << 10, 4096
 
+// held is a record that a cursor has read ahead. Its Data is an offset in that of its shelf.
+type held struct {
+	Record
+	seen int64 // see read.Holder
+}
+
+type shelf struct {
+	records []held
+	data    []byte
+}
+
+func (s *shelf) empty() { s.records, s.data = s.records[:0], s.data[:0] }
+
 // cursor lets the host pull records from an iterator. A goroutine runs fill, and Next copies from
-// what it has read ahead. mu guards the fields below it.
+// what it has read ahead, unless that is gone by then; see gone.go. mu guards the fields below it.
 type cursor struct {
 	common
-	stop    context.CancelFunc
+	stop    context.CancelFunc // ends the iteration
 	explain func(error) error
+	holder  read.Holder
+	admit   func(held) error // may wait, until the cursor is closed
+	end     context.CancelFunc
 
 	mu      sync.Mutex
 	changed sync.Cond // wakes the goroutine when there is room, and the host when there is a record
-	records []Record  // Data is an offset in data
-	data    []byte
-	taken   int   // the records at the front that the host has
-	err     error // follows the records
+	// Next takes from the front while fill adds to the back. So the host's last batch is still in
+	// the front, and can be put back.
+	front, back shelf
+	taken       int   // the records of the front that the host has
+	err         error // follows the records
+	checks
 }
 
 // Scan implements btrlog_scan.
@@ -113,9 +132,13 @@ func Scan(h Handle, from, to uint64, mode ScanMode) (Handle, error) {
 	if mode < scan || mode > backward || mode == follow && to != 0 {
 		return 0, Refuse(btrlog.ErrInvalid, "a scan cannot have mode %d and end at %d", mode, to)
 	}
-	ctx, stop := context.WithCancel(context.Background())
-	c := &cursor{stop: stop, explain: func(err error) error { return r.orMoved(ctx, err) }}
+	open, end := context.WithCancel(context.Background())
+	ctx, stop := context.WithCancel(open)
+	c := &cursor{stop: stop, end: end, explain: func(err error) error { return r.orMoved(ctx, err) }}
+	c.admit = func(h held) error { return c.holder.Admit(open, h.LSN, h.seen) }
+	c.seeksOldest = from == 0 && mode != backward
 	c.changed.L = &c.mu
+	ctx = c.holder.Attach(ctx)
 	if r.home.Cluster().Name != "" { // a cursor may outlive its reader
 		go func() {
 			if moved := own.AwaitLoss(ctx, r.home, r.Name()); moved != nil {
@@ -139,35 +162,52 @@ func Scan(h Handle, from, to uint64, mode ScanMode) (Handle, error) {
 
 func (c *cursor) fill(records iter.Seq2[btrlog.Record, error]) {
 	defer c.stop()
+	for again := true; again; {
+		again = c.iterate(records)
+	}
+}
+
+// iterate reports whether the iteration must begin anew, because a trim has overtaken it before the
+// host has got its oldest record.
+func (c *cursor) iterate(records iter.Seq2[btrlog.Record, error]) (again bool) {
+	begun := false
 	for r, err := range records {
 		if err != nil {
+			c.mu.Lock()
+			again = begun && c.skip(err)
+			c.mu.Unlock()
+			if again {
+				return true
+			}
 			err = c.explain(err)
 		}
 		if !c.add(r, err) {
-			return
+			return false
 		}
+		begun = true
 	}
 	c.add(btrlog.Record{}, errEnd)
+	return false
 }
 
 // add adds a record or the final error, and reports whether more may follow. A record waits for
 // room. The first error stays.
 func (c *cursor) add(r btrlog.Record, err error) (more bool) {
 	c.mu.Lock()
-	for err == nil && c.err == nil && (len(c.data) >= aheadBytes || len(c.records) >= aheadRecords) {
+	for err == nil && c.err == nil && (len(c.back.data) >= aheadBytes || len(c.back.records) >= aheadRecords) {
 		c.changed.Wait()
 	}
-	news := !c.ready()
+	news := c.head() == nil && c.err == nil
 	if c.err == nil {
 		c.err = err
 	}
 	more = c.err == nil
 	if more {
-		c.records = append(c.records, Record{
+		c.back.records = append(c.back.records, held{seen: c.holder.Seen(), Record: Record{
 			LSN: uint64(r.LSN), Epoch: uint64(r.Epoch), Position: uint64(r.Position),
-			Data: uintptr(len(c.data)), Size: uintptr(len(r.Data)),
-		})
-		c.data = append(c.data, r.Data...)
+			Data: uintptr(len(c.back.data)), Size: uintptr(len(r.Data)),
+		}})
+		c.back.data = append(c.back.data, r.Data...)
 	}
 	c.changed.Broadcast()
 	c.mu.Unlock()
@@ -177,22 +217,51 @@ func (c *cursor) add(r btrlog.Record, err error) (more bool) {
 	return more
 }
 
-func (c *cursor) ready() bool { return len(c.records) > 0 || c.err != nil }
+// head returns the record that the host gets next, or nil.
+func (c *cursor) head() *held {
+	switch {
+	case c.taken < len(c.front.records):
+		return &c.front.records[c.taken]
+	case len(c.back.records) > 0:
+		return &c.back.records[0]
+	}
+	return nil
+}
+
+// ready reports whether Next would return something.
+func (c *cursor) ready() bool {
+	if c.head() == nil {
+		return c.err != nil
+	}
+	_, granted := c.check()
+	return granted
+}
 
 func (c *cursor) watched() { c.notify(Event{Kind: readable}) }
 
 func (c *cursor) release(context.Context) error {
-	c.add(btrlog.Record{}, errClosed)
-	c.stop()
+	c.mu.Lock()
+	c.cut(errClosed)
+	c.mu.Unlock()
+	c.end()
 	return nil
 }
 
-// perform waits until Next would return something, and then gives the number 1. A timeout is no
-// error, and gives 0.
 func (c *cursor) perform(ctx context.Context, op *Op) (Result, error) {
-	if op.Code != opAwait {
-		return Result{}, errWrongKind
+	switch op.Code {
+	case opAwait:
+		return c.await(ctx)
+	case opRecalls:
+		return Result{Number: recalls.address()}, nil
+	case opPutBack:
+		return Result{}, c.putBack(op.Number)
 	}
+	return Result{}, errWrongKind
+}
+
+// await waits until Next would return something, and then gives the number 1. A timeout is no
+// error, and gives 0.
+func (c *cursor) await(ctx context.Context) (Result, error) {
 	// A condition cannot wait for a context, so the context's end wakes it.
 	stop := context.AfterFunc(ctx, func() {
 		c.mu.Lock()
@@ -222,29 +291,37 @@ func Next(h Handle, buffer []byte, records []Record) (n int, err error) {
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if len(c.records) == 0 {
+	if c.head() == nil {
 		return 0, c.err
 	}
-	for _, r := range c.records[c.taken:] {
-		if n == len(records) || int(r.Size) > len(buffer) {
+	permit, granted := c.check()
+	c.owed = !granted
+	if !granted {
+		return 0, nil
+	}
+	if c.taken == len(c.front.records) {
+		c.front, c.back, c.taken = c.back, c.front, 0
+		c.back.empty()
+		c.changed.Broadcast()
+	}
+	left := c.front.records[c.taken:]
+	for _, r := range left {
+		permitted := permit.From <= r.LSN && r.LSN <= permit.To && r.seen >= left[0].seen
+		if n == len(records) || int(r.Size) > len(buffer) || !permitted {
 			break
 		}
-		records[n] = r
+		records[n] = r.Record
 		records[n].Data = uintptr(unsafe.Pointer(unsafe.SliceData(buffer)))
-		copy(buffer, c.data[r.Data:][:r.Size])
+		copy(buffer, c.front.data[r.Data:][:r.Size])
 		buffer = buffer[r.Size:]
 		n++
 	}
 	if n == 0 {
-		records[0] = Record{Size: c.records[c.taken].Size} // the host learns how much it needs
+		records[0] = Record{Size: left[0].Size} // the host learns how much it needs
 		return 0, errShort
 	}
 	c.taken += n
-	if c.taken == len(c.records) {
-		c.records = c.records[:0]
-		c.data = c.data[:0]
-		c.taken = 0
-		c.changed.Broadcast()
-	}
+	c.seeksOldest = false
+	recalls.within(permit.Lasts)
 	return n, nil
 }

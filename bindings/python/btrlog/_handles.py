@@ -157,14 +157,23 @@ class CursorBase(Handle):
         self._count = c_uint64()
         self._taken = 0
         self.ended = False
+        word = RawResult()
+        too_old = lib.btrlog_call(operation(Code.RECALLS, self._handle, 0), word, None)  # it then recalls nothing
+        self._recalls = c_uint64() if too_old else c_uint64.from_address(word.number)
+        self._recalled = 0  # as the word was before the batch
 
     def _take(self) -> Record | None:
         """Ctrl-C can strike after any call, so the library writes straight into this object, and no call may stand
         between the counting of a record and its arrival at the consumer."""
+        if self._recalls.value != self._recalled and self._taken < self._count.value:
+            # The rest of the batch may have been destroyed, which the library decides.
+            call(operation(Code.PUT_BACK, self._handle, 0, number=self._records[self._taken].lsn))
+            self._count.value = 0
         while self._taken >= self._count.value:
             if self.ended:
                 return None
             self._count.value = self._taken = 0
+            self._recalled = self._recalls.value
             buffer = self._buffer
             error = RawError()
             code = lib.btrlog_next(
@@ -179,6 +188,7 @@ class CursorBase(Handle):
             elif not self._count.value:
                 return None
         raw = self._records[self._taken]
-        record = Record(raw.lsn, raw.epoch, raw.position, ctypes.string_at(raw.data, raw.size))
+        # Record's own constructor would cost one more call.
+        record = tuple.__new__(Record, (raw.lsn, raw.epoch, raw.position, ctypes.string_at(raw.data, raw.size)))
         self._taken += 1
         return record

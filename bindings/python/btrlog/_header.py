@@ -91,6 +91,8 @@ class Code(enum.IntEnum):
     ARCHIVE = 30
     CLUSTER_TIME = 31
     CONFIRM = 32
+    RECALLS = 33
+    PUT_BACK = 34
 
 
 class RawError(Structure):

@@ -26,6 +26,7 @@ final class Driver {
   private Client client;
   private LogWriter writer;
   private LogReader reader;
+  private Cursor paused;
 
   public static void main(String[] args) throws Exception {
     Runnable task = new Driver()::run;
@@ -103,6 +104,8 @@ final class Driver {
       case "scan" -> scan(reader.scan(number(1), number(2)), -1);
       case "backward" -> scan(reader.scanBackward(number(1), number(2)), -1);
       case "follow" -> scan(reader.follow(number(1)), number(2));
+      case "cursor" -> paused = open(number(1));
+      case "next" -> take(paused, number(1));
       case "sync-later" -> await(writer.syncAsync(number(1)));
       case "close-later" -> await(writer.closeAsync());
       case "time" -> time(this::commit);
@@ -177,13 +180,25 @@ final class Driver {
 
   private void scan(Cursor cursor, long limit) {
     try (cursor) {
-      for (LogRecord r : cursor) {
-        show(r.lsn() + ":" + r.position() + ":" + checked(r.data()));
-        if (--limit == 0) {
-          break;
-        }
+      take(cursor, limit);
+    }
+  }
+
+  private void take(Cursor cursor, long limit) {
+    for (LogRecord r : cursor) {
+      show(r.lsn() + ":" + r.position() + ":" + checked(r.data()));
+      if (--limit == 0) {
+        break;
       }
     }
+  }
+
+  private Cursor open(long mode) {
+    return switch ((int) mode) {
+      case 0 -> reader.scan(0, 0);
+      case 1 -> reader.follow(0);
+      default -> reader.scanBackward(0, 0);
+    };
   }
 
   private <T> T options(int from, T options, BiConsumer<String, String> set) {

@@ -18,7 +18,7 @@ static void bad_arguments(void) {
   OK(queue_new, &queue, &descriptor);
   const btrlog_handle bad[] = {0, 1, UINT64_MAX, writer + 1000000, queue};
   for (size_t i = 0; i < sizeof bad / sizeof *bad; i++) {
-    for (uint64_t code = BTRLOG_OP_STATE; code < BTRLOG_OP_CONFIRM + 3; code++) {
+    for (uint64_t code = BTRLOG_OP_STATE; code < BTRLOG_OP_PUT_BACK + 3; code++) {
       GIVES(INVALID, call, (&(btrlog_op){.code = code, .handle = bad[i], .timeout = T}), &(btrlog_result){0});
     }
     GIVES(INVALID, heartbeat, bad[i]);

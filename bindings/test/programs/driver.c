@@ -5,7 +5,7 @@
 #include <string.h>
 #include <time.h>
 
-static btrlog_handle client, writer, reader;
+static btrlog_handle client, writer, reader, paused;
 static btrlog_error e;
 static char pattern[BTRLOG_MAX_RECORD_BYTES + 1];
 static const char *word[64];
@@ -21,11 +21,10 @@ static int64_t now(void) {
 
 static long checked(const char *data, size_t size) { return memcmp(data, pattern, size) == 0 ? (long)size : -1; }
 
-static int scan(uint64_t from, uint64_t to, int mode, uint64_t limit) {
-  btrlog_handle cursor = 0;
+static int take(btrlog_handle cursor, uint64_t limit) {
   static char buffer[BTRLOG_MAX_RECORD_BYTES];
   size_t capacity = 0;
-  int code = btrlog_scan(reader, from, to, mode, &cursor, &e);
+  int code = BTRLOG_OK;
   while (limit && (!code || code == BTRLOG_SHORT_BUFFER)) {
     btrlog_record r[8];
     size_t count = 0;
@@ -34,8 +33,15 @@ static int scan(uint64_t from, uint64_t to, int mode, uint64_t limit) {
     for (size_t i = 0; i < count; i++) printf("%lu:%lu:%ld ", r[i].lsn, r[i].position, checked(r[i].data, r[i].size));
     limit -= count;
   }
-  btrlog_close(cursor, BTRLOG_DEFAULT, NULL);
   return code == BTRLOG_END ? BTRLOG_OK : code;
+}
+
+static int scan(uint64_t from, uint64_t to, int mode, uint64_t limit) {
+  btrlog_handle cursor = 0;
+  int code = btrlog_scan(reader, from, to, mode, &cursor, &e);
+  if (!code) code = take(cursor, limit);
+  btrlog_close(cursor, BTRLOG_DEFAULT, NULL);
+  return code;
 }
 
 static int timed(uint64_t rounds, uint64_t appends) {
@@ -86,6 +92,8 @@ static int obey(uint64_t *n, btrlog_bytes *text) {
   if (is("scan")) return scan(first, number(2), BTRLOG_SCAN, UINT64_MAX);
   if (is("backward")) return scan(first, number(2), BTRLOG_BACKWARD, UINT64_MAX);
   if (is("follow")) return scan(first, 0, BTRLOG_FOLLOW, number(2));
+  if (is("cursor")) return btrlog_scan(reader, 0, 0, (int)first, &paused, &e);
+  if (is("next")) return take(paused, first);
   if (is("block-signals")) return btrlog_block_signals(&e);
   if (is("time")) return timed(first, number(2));
   if (is("batch")) {

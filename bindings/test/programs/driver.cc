@@ -15,6 +15,7 @@ struct Driver {
   std::optional<btrlog::Queue> queue;
   btrlog::Writer writer;
   btrlog::Reader reader;
+  btrlog::Cursor paused;
 
   uint64_t Number(size_t i) { return std::stoull(w.at(i)); }
   std::chrono::nanoseconds Limit() { return std::chrono::milliseconds(Number(2)); }
@@ -33,7 +34,8 @@ struct Driver {
   static void Print(const std::vector<T>& all) {
     for (const auto& item : all) Print(item);
   }
-  void Print(btrlog::Cursor cursor, uint64_t limit) {
+  void Print(btrlog::Cursor cursor, uint64_t limit) { Take(cursor, limit); }
+  void Take(btrlog::Cursor& cursor, uint64_t limit) {
     for (const auto& r : cursor) {
       cout << r.lsn << ":" << r.position << ":" << Checked(r.data) << " ";
       if (--limit == 0) break;
@@ -83,6 +85,8 @@ struct Driver {
     if (c == "scan") Print(reader.scan(Number(1), Number(2)), UINT64_MAX);
     if (c == "backward") Print(reader.scan_backward(Number(1), Number(2)), UINT64_MAX);
     if (c == "follow") Print(reader.follow(Number(1)), Number(2));
+    if (c == "cursor") paused = reader.scan(0, 0, static_cast<btrlog_scan_mode>(Number(1)));
+    if (c == "next") Take(paused, Number(1));
   }
 };
 

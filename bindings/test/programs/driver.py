@@ -44,13 +44,17 @@ def show(value):
         print(value)
 
 
-def scan(cursor, limit):
+def take(cursor, limit):
     async def step():
         return await anext(cursor, None)
 
     while limit and (r := next(cursor, None) if api is btrlog else done(step())):
         print(f"{r.lsn}:{r.position}:{checked(r.data)}")
         limit -= 1
+
+
+def scan(cursor, limit):
+    take(cursor, limit)
     return cursor.close()
 
 
@@ -125,6 +129,8 @@ def obey(held, w):
         "scan": lambda: scan(reader.scan(n[1], n[2]), -1),
         "backward": lambda: scan(reader.scan_backward(n[1], n[2]), -1),
         "follow": lambda: scan(reader.follow(n[1]), n[2]),
+        "cursor": lambda: {0: reader.scan, 1: reader.follow, 3: reader.scan_backward}[n[1]](0),
+        "next": lambda: take(held["cursor"], n[1]),
         "sync-later": lambda: done(writer.sync(n[1], 0), unused),
         "close-later": lambda: done(writer.close(), unused),
         "restless-scan": lambda: scan_with_interrupts(reader),
@@ -142,7 +148,7 @@ def main():
         try:
             signal.setitimer(signal.ITIMER_REAL, 0.2 if line.startswith("interrupted") else 0)
             result = done(obey(held, words))
-            if words[0] in ("connect", "connect-both", "writer", "reader"):
+            if words[0] in ("connect", "connect-both", "writer", "reader", "cursor"):
                 held[words[0].removesuffix("-both")] = result
             else:
                 show(result)

@@ -83,8 +83,8 @@ func (r *Reader) Admit(ctx context.Context, op string, x protocol.LSN, seen prot
 // awaitRefresh does not wait long, nor in an outage, because the nodes serve records without the
 // object store. A caller's short deadline does not shorten the wait, or it would end the check.
 func (r *Reader) awaitRefresh(ctx context.Context, op string, f *refresh) error {
-	patience := time.Duration(f.began + renewAfter - r.client.Now())
-	if f.inOutage || patience <= 0 {
+	patience := f.patience(r.client.Now())
+	if patience <= 0 {
 		return nil
 	}
 	timer := time.NewTimer(patience)
@@ -96,6 +96,14 @@ func (r *Reader) awaitRefresh(ctx context.Context, op string, f *refresh) error 
 		return failure.Waited(op, r.name, retry.HideCause(ctx), "reading the log's metadata")
 	}
 	return nil
+}
+
+// patience returns how much longer a record waits for the refresh.
+func (f *refresh) patience(now protocol.Time) time.Duration {
+	if f.inOutage {
+		return 0
+	}
+	return time.Duration(f.began + renewAfter - now)
 }
 
 // refuse returns an error if record x is known to be gone, or this client has destroyed it.

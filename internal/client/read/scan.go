@@ -183,6 +183,7 @@ func (r *Reader) stream(
 		}()
 		s := sieve{reader: r, op: op, order: order, first: from}
 		defer s.stop()
+		s.introduce(ctx)
 		for c := range chunks {
 			more, err := s.deliver(ctx, c, yield)
 			if err != nil {

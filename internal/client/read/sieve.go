@@ -61,16 +61,22 @@ func (s *sieve) passes(x protocol.LSN) bool {
 func (s *sieve) admit(ctx context.Context, x protocol.LSN) error {
 	r := s.reader
 	s.intact, s.changes = extent{}, r.changes()
-	if err := r.Admit(ctx, s.op, x, s.seen); err != nil {
-		if gap, isGap := asGap(err); isGap && s.order == Backward {
-			return r.wholeGap(*gap, extent{max(s.first, 1), x})
-		}
+	if err := s.judge(ctx, x, s.seen); err != nil {
 		return err
 	}
 	if s.setAlarm(max(s.seen, r.knownAt()) + renewAfter) {
 		s.intact = r.intactAround(x)
 	}
 	return nil
+}
+
+// judge is Reader.Admit with the error that suits the iteration's order.
+func (s *sieve) judge(ctx context.Context, x protocol.LSN, seen protocol.Time) error {
+	err := s.reader.Admit(ctx, s.op, x, seen)
+	if gap, isGap := asGap(err); isGap && s.order == Backward {
+		return s.reader.wholeGap(*gap, extent{max(s.first, 1), x})
+	}
+	return err
 }
 
 // skips reports whether the error is about a record before the start of an iteration that begins

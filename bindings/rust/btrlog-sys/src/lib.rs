@@ -71,6 +71,8 @@ pub const BTRLOG_OP_ARCHIVED: u64 = 29;
 pub const BTRLOG_OP_ARCHIVE: u64 = 30;
 pub const BTRLOG_OP_CLUSTER_TIME: u64 = 31;
 pub const BTRLOG_OP_CONFIRM: u64 = 32;
+pub const BTRLOG_OP_RECALLS: u64 = 33;
+pub const BTRLOG_OP_PUT_BACK: u64 = 34;
 
 pub const BTRLOG_DONE: u64 = 1;
 pub const BTRLOG_COMMITTED: u64 = 2;

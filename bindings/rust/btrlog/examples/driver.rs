@@ -46,6 +46,7 @@ struct Driver {
     client: Option<Client>,
     writer: Option<Writer>,
     reader: Option<Reader>,
+    paused: Option<Cursor>,
 }
 
 impl Driver {
@@ -53,7 +54,7 @@ impl Driver {
         if self.pattern.starts_with(data) { data.len() as i64 } else { -1 }
     }
 
-    fn scan(&self, mut cursor: Cursor, limit: u64) -> Result<()> {
+    fn scan(&self, cursor: &mut Cursor, limit: u64) -> Result<()> {
         for _ in 0..limit {
             let next = if futures() { block_on(cursor.next_async()) } else { cursor.next().transpose() };
             let Some(r) = next? else { break };
@@ -104,9 +105,22 @@ impl Driver {
             "abandon-close" => drop(writer().close().timeout(Duration::ZERO).into_future()),
             "seek" => println!("{}", run(reader().seek(n(1)))?),
             "silence" => println!("{}", run(reader().writer_silence())?.as_nanos()),
-            "scan" => self.scan(reader().scan(n(1), n(2))?, u64::MAX)?,
-            "backward" => self.scan(reader().scan_backward(n(1), n(2))?, u64::MAX)?,
-            "follow" => self.scan(reader().follow(n(1))?, n(2))?,
+            "scan" => self.scan(&mut reader().scan(n(1), n(2))?, u64::MAX)?,
+            "backward" => self.scan(&mut reader().scan_backward(n(1), n(2))?, u64::MAX)?,
+            "follow" => self.scan(&mut reader().follow(n(1))?, n(2))?,
+            "cursor" => {
+                self.paused = Some(match n(1) {
+                    0 => reader().scan(0, 0)?,
+                    1 => reader().follow(0)?,
+                    _ => reader().scan_backward(0, 0)?,
+                })
+            }
+            "next" => {
+                let mut cursor = self.paused.take().unwrap();
+                let result = self.scan(&mut cursor, n(1));
+                self.paused = Some(cursor);
+                result?
+            }
             "sync-later" => block_on(writer().sync(n(1)).into_future())?,
             "close-later" => block_on(writer().close().into_future())?,
             "abandon" => {

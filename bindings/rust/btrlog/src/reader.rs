@@ -1,3 +1,4 @@
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::{collections::VecDeque, ffi::c_int, future::poll_fn, ops::Range, sync::Arc, time::Duration};
 
 use crate::call::{Handle, Outcome, copy, nanoseconds, room_for};
@@ -64,7 +65,18 @@ impl Reader {
         check(|e| unsafe { sys::btrlog_scan(self.0.raw, from, to, mode, &mut raw, e) })?;
         let handle = Handle { raw, owner: Some(self.0.clone()) }.into();
         let ready = VecDeque::with_capacity(RECORDS);
-        Ok(Cursor { handle, buffer: vec![0; 1 << 16], ready, waiting: None, turn: Turn::default(), ended: false })
+        let (recalls, buffer) = (find_recalls(&handle), vec![0; 1 << 16]);
+        Ok(Cursor { handle, buffer, ready, recalls, recalled: 0, waiting: None, turn: Turn::default(), ended: false })
+    }
+}
+
+/// An older library lacks the operation, and recalls nothing.
+fn find_recalls(cursor: &Arc<Handle>) -> &'static AtomicU64 {
+    static NEVER: AtomicU64 = AtomicU64::new(0);
+    match Call::new(sys::BTRLOG_OP_RECALLS, cursor, |o| o.number).wait() {
+        // SAFETY: the word is aligned and never freed, and the library changes it atomically.
+        Ok(address) => unsafe { AtomicU64::from_ptr(address as *mut u64) },
+        Err(_) => &NEVER,
     }
 }
 
@@ -99,6 +111,9 @@ pub struct Cursor {
     handle: Arc<Handle>,
     buffer: Vec<u8>,
     ready: VecDeque<Buffered>,
+    recalls: &'static AtomicU64,
+    /// What `recalls` was before the records in `ready` were taken.
+    recalled: u64,
     /// It outlives a dropped `next_async`, so that the next call continues this wait and starts no second one.
     waiting: Option<CallFuture<()>>,
     turn: Turn,
@@ -133,16 +148,28 @@ impl Cursor {
 
     /// A record leaves `ready` only when its copy exists.
     fn fetch(&mut self, timeout: i64) -> Result<Option<Record>> {
+        if self.recalls.load(Ordering::Acquire) != self.recalled {
+            self.put_back()?;
+        }
         self.fill(timeout)?;
         let Some(next) = self.ready.front() else { return Ok(None) };
         let data = copy(&self.buffer[next.data.clone()])?;
         Ok(self.ready.pop_front().map(|r| Record { lsn: r.lsn, epoch: r.epoch, position: r.position, data }))
     }
 
+    /// The rest of the batch may have been destroyed, which the library decides.
+    #[cold]
+    fn put_back(&mut self) -> Result<()> {
+        let Some(lsn) = self.ready.front().map(|r| r.lsn) else { return Ok(()) };
+        self.ready.clear();
+        Call::new(sys::BTRLOG_OP_PUT_BACK, &self.handle, drop).number(lsn).wait().inspect_err(|_| self.ended = true)
+    }
+
     fn fill(&mut self, timeout: i64) -> Result<()> {
         while self.ready.is_empty() && !self.ended {
             let mut records = [sys::btrlog_record::default(); RECORDS];
             let mut count = 0;
+            self.recalled = self.recalls.load(Ordering::Acquire);
             let buffer = self.buffer.as_mut_ptr();
             let size = self.buffer.len();
             // SAFETY: both buffers have the given lengths.

@@ -1,5 +1,6 @@
 package io.btrlog;
 
+import java.lang.invoke.VarHandle;
 import java.lang.ref.Reference;
 import java.nio.ByteBuffer;
 import java.time.Duration;
@@ -29,8 +30,15 @@ public final class Cursor extends Resource implements Iterable<LogRecord> {
 
   private boolean ended;
 
+  /** The word of BTRLOG_OP_RECALLS. */
+  private final ByteBuffer recalls;
+
+  /** What that word was before the batch. */
+  private long recalled;
+
   Cursor(long handle) {
     super(handle);
+    recalls = findRecalls();
   }
 
   /** Returns nothing at the end, and if no record came in time. Zero does not wait. */
@@ -52,6 +60,7 @@ public final class Cursor extends Resource implements Iterable<LogRecord> {
    * so a future that is abandoned loses none.
    */
   public CompletableFuture<Void> readyAsync() {
+    putBackIfRecalled();
     return hasRecord() ? CompletableFuture.completedFuture(null) : request(Op.AWAIT).start();
   }
 
@@ -83,6 +92,29 @@ public final class Cursor extends Resource implements Iterable<LogRecord> {
     };
   }
 
+  private ByteBuffer findRecalls() {
+    try {
+      return Native.at(request(Op.RECALLS, Result::number).now(), Long.BYTES);
+    } catch (BtrLogException e) {
+      return ByteBuffer.allocate(Long.BYTES); // An older library recalls nothing.
+    }
+  }
+
+  /** The fence keeps the compiler from moving the load out of the consumer's loop. */
+  private long recalls() {
+    long word = recalls.getLong(0);
+    VarHandle.acquireFence();
+    return word;
+  }
+
+  /** The rest of the batch may have been destroyed, which the library decides. */
+  private void putBackIfRecalled() {
+    if (recalls() != recalled && hasRecord()) {
+      request(Op.PUT_BACK).number(LSN.get(records, taken * Header.RECORD.size())).now();
+      count.putLong(0, 0);
+    }
+  }
+
   private boolean hasRecord() {
     return taken < count.getLong(0);
   }
@@ -97,11 +129,13 @@ public final class Cursor extends Resource implements Iterable<LogRecord> {
 
   /** Tells whether a record or the end is there. */
   private boolean fill() {
+    putBackIfRecalled();
     if (ended || hasRecord()) {
       return true;
     }
     count.putLong(0, 0);
     taken = 0;
+    recalled = recalls();
     try (Scratch memory = Scratch.take(0)) {
       memory.check(take(memory.error));
     }

@@ -35,4 +35,6 @@ enum Op {
   ARCHIVE,
   CLUSTER_TIME,
   CONFIRM,
+  RECALLS,
+  PUT_BACK,
 }

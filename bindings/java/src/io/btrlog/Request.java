@@ -94,6 +94,11 @@ final class Request<T> {
     }
   }
 
+  /** Runs an operation that never waits, on any kind of thread. */
+  T now() {
+    return call(Header.BTRLOG_NO_WAIT);
+  }
+
   /** Never blocks. An append that finds room, or a read from memory, needs no dispatcher. */
   CompletableFuture<T> start() {
     if (op == Op.APPEND || op == Op.APPEND_AT || op == Op.READ) {
