@@ -36,7 +36,8 @@ func (r *request) admitReceipt(body []byte) ([]byte, error) {
 	if err := r.by.Take(Opens, 1); err != nil {
 		return nil, err
 	}
-	if receipt.Scope = ""; r.reserved.Enforces() {
+	receipt.Scope = ""
+	if r.reserved.Enforces() {
 		receipt.Scope = r.id.Scope()
 	}
 	return json.Marshal(receipt)
