@@ -20,7 +20,7 @@ func TestGetChangesNothingBehindItsResult(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer frozen.Close()
+	defer func() { _ = frozen.Close() }() // it was only read
 
 	for _, view := range []View{s.View(), frozen.View} {
 		page := make([]byte, records*size)

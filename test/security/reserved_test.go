@@ -139,10 +139,14 @@ func TestAClientDoesNotReachTheLogsOfKafka(t *testing.T) {
 		cfg.Store = withoutArchive{c.Store}
 	})
 	reader := c.Reader(trusting, unmarked)
-	cluster.TimesOut(t, time.Second, cluster.Mentions("belongs to Kafka's gateways"), func(ctx context.Context) error {
+	isRefusal := cluster.Mentions("belongs to Kafka's gateways")
+	err = cluster.TimesOut(t, time.Second, isRefusal, func(ctx context.Context) error {
 		_, err := reader.Read(ctx, 1, nil)
 		return err
 	})
+	if err == nil || !isRefusal(err) {
+		t.Errorf("a read from the shards: %v", err)
+	}
 	store, root := everything.ObjectStore()
 	if _, err := store.List(ctx, root+archive.PackDir, "", 0); !isDenied(err) {
 		t.Errorf("the packs: got %v, want a denial", err)
