@@ -5,7 +5,7 @@ go 1.26.0
 replace github.com/btrlog/btrlog => ../..
 
 require (
-	github.com/btrlog/btrlog v0.0.0-20270110001405-7c58c26680ed
+	github.com/btrlog/btrlog v0.0.0-20270110011511-3482ef319324
 	golang.org/x/exp v0.0.0-20261211212107-2c960c75c82f
 )
 
