@@ -30,7 +30,9 @@
 //     [Client.Activity] tells which of many logs are in use.
 //   - Remove records or logs: see the next section.
 //   - Protect logs from other programs: [Client.SetHold] and [Client.ReleaseHold] keep records.
-//     [Client.As], [Client.SetMark] and [Client.AllowsMarks] reserve a log for one kind of program.
+//     [Client.As] and [Client.SetMark] reserve a log for one kind of program.
+//   - [Writer.Declare] and [Client.CheckDeclare] say what belongs to a log, and [Client.Belongings]
+//     finds that out. [Client.NameOf] finds a log by its ID.
 //   - Check before you act: [Client.CheckRights] and [Client.CheckOpen].
 //   - Use several clusters: [Client.Home] finds the one in which a log can be written, and
 //     [Client.AwaitMove] and [Client.AwaitNewHome] wait for that to change. See also

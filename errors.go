@@ -76,6 +76,10 @@ var ErrReplaced = meta.ErrReplaced
 // never the Kind of an error. Nothing was changed, and nobody was fenced.
 var ErrWrongKind = meta.ErrWrongKind
 
+// ErrNotFinalized matches an [ErrInvalid] for what the cluster's format level does not allow yet.
+// It is never the Kind of an error.
+var ErrNotFinalized = meta.ErrNotFinalized
+
 // ErrReadOnly matches an [ErrInvalid] for a log whose [Role] is not Writable, and the [ErrFenced]
 // of a writer whose log has moved to another cluster. It is never the Kind of an error. The message
 // names the log's home. It also matches the [ErrUnavailable] of [Client.Home] during a switch.

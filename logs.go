@@ -77,6 +77,8 @@ type LogInfo struct {
 	Updated time.Time
 	Holds   []Hold // sorted by name
 	Mark    Mark   // zero if any program may open the log
+	// Declared is what the log itself says. [Client.Belongings] finds out what counts.
+	Declared Declaration
 	// TrimmedPosition is the last known position below TrimBefore, in a log with positions.
 	TrimmedPosition Position
 	// Generation is the highest [WriterOptions.Generation] with which the log was opened, or zero.
@@ -125,6 +127,7 @@ func logInfo(l client.Log, err error) (LogInfo, error) {
 		Lost:       lostRanges(r.Lost),
 		Holds:      holdsOf(r),
 		Mark:       Mark(r.Mark),
+		Declared:   declarationOf(r.Declared),
 		Created:    r.Created,
 		Updated:    r.Updated,
 	}
@@ -376,24 +379,16 @@ func (m Mark) String() string { return meta.ProgramMark(m).String() }
 // As returns a client that acts as a program of the mark's kind. It can use the logs of that kind,
 // and those without a mark. Both clients share one connection, so closing either closes both.
 //
-// The logs that it creates get the mark, unless [Config.NoMarks] is set.
+// The logs that it creates get the mark. [Writer.Declare] gives it to a log that has none.
 func (c *Client) As(m Mark) *Client {
 	acting := *c
 	acting.mark = m
 	return &acting
 }
 
-// AllowsMarks reports whether the logs that this client creates can get a mark; see [Client.As].
-func (c *Client) AllowsMarks(_ context.Context) (bool, error) {
-	if c.several != nil {
-		return false, public(homes.Refuse("check marks"))
-	}
-	allowed, err := c.inner.AllowsMarks()
-	return allowed, public(err)
-}
-
 // SetMark replaces the mark of an existing log, and the zero Mark removes it. It fences nobody, and
-// needs the right to delete the log. If id is not zero, it must be the log's.
+// needs the right to delete the log, or to append to one without a mark. If id is not zero, it must
+// be the log's.
 //
 // It returns [ErrWrongKind] if the log is marked with another kind; remove that mark first.
 //

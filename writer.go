@@ -14,6 +14,7 @@ import (
 // A Writer is safe for concurrent use. Concurrent appends get their LSNs in an unspecified order.
 type Writer struct {
 	inner               *write.Writer
+	mark                Mark    // of its client
 	full, ended, closed lasting // the errors of TryAppend, Err and Close
 }
 
@@ -50,7 +51,7 @@ func (c *Client) OpenWriter(ctx context.Context, name string, o WriterOptions) (
 	if err != nil {
 		return nil, public(err)
 	}
-	return &Writer{inner: w}, nil
+	return &Writer{inner: w, mark: c.mark}, nil
 }
 
 // WriterInfo describes an open log.

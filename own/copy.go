@@ -28,7 +28,7 @@ type CopyOptions struct {
 	// Formats are the kinds of programs whose records or objects need more than a plain copy.
 	Formats []Format
 	// Fence ends the source's writer first, and returns only when the copy is archived. The result
-	// then lets [btrlog.Client.DeleteUnchanged] delete the source. Without Fence, the copy has the
+	// then lets [DeleteWhole] delete the source if it is unchanged. Without Fence, the copy has the
 	// records and the objects that the source had at one moment during the call.
 	Fence bool
 	// Source, if not zero, must be the source's ID.
@@ -46,6 +46,8 @@ type Copying struct {
 	// From and To have the same Tail.
 	From, To Site
 	options  CopyOptions
+	name     string // of To
+	format   Format
 	out      Transcript // of To
 	written  hash.Hash  // of all that was appended
 	// hasRecords means that the copy may have some.
@@ -70,6 +72,9 @@ func (c *Copying) CopyObject(ctx context.Context, from, to Objects, name string)
 // another, and reads it back. The two clients may have other clusters and other keys. The copy has
 // a new ID, and neither holds nor proofs. Copy returns the source as it was copied.
 //
+// A log with parts, such as a [Set], is copied as a whole. In the names of the parts, the copy's
+// name takes the place of the source's. A part alone is refused with [ErrPart].
+//
 // It returns [btrlog.ErrExists] if the name is taken. After any other failure, it tries to delete
 // the copy. It never changes the source, except as [CopyOptions.Fence] says.
 func Copy(
@@ -83,26 +88,16 @@ func Copy(
 		o.Step = func(string) {}
 	}
 
-	c := &Copying{options: o, written: sha256.New()}
-	format, err := c.inspect(ctx, from, source, name)
-	if err != nil {
+	var w wholeCopy
+	if err := w.plan(ctx, from, source, to, name, o); err != nil {
 		return Site{}, err
 	}
-	if err := c.check(ctx, to, name); err != nil {
-		return Site{}, err
+	if !o.DryRun {
+		if err := w.run(ctx, to); err != nil {
+			return Site{}, w.abandon(ctx, err)
+		}
 	}
-	if o.DryRun {
-		return c.From, nil
-	}
-
-	// The copy comes before the fence, so that a cluster without room leaves the writer alone.
-	if err := c.create(ctx, to, name); err != nil {
-		return Site{}, err
-	}
-	if err := c.run(ctx, format); err != nil {
-		return Site{}, c.abandon(ctx, format, err)
-	}
-	return c.From, nil
+	return w.source(), nil
 }
 
 // inspect finds what would make the copy fail from the start.
@@ -151,23 +146,16 @@ func (c *Copying) check(ctx context.Context, to *btrlog.Client, name string) err
 		}
 	}
 
-	needs := btrlog.RightCreate | btrlog.RightAppend
+	needs := btrlog.RightCreate | btrlog.RightAppend | btrlog.RightDelete // its mark changes at the end
 	retains := source.Options.RetainAge != 0 || source.Options.RetainBytes != 0
 	if source.TrimBefore > 1 || len(source.Lost) > 0 || retains {
 		needs |= btrlog.RightTrim
-	}
-	marked, err := to.AllowsMarks(ctx)
-	if err != nil {
-		return err
-	}
-	if marked { // the copy's mark changes when it is finished
-		needs |= btrlog.RightDelete
 	}
 	if err := to.CheckRights(ctx, name, needs); err != nil {
 		return err
 	}
 
-	_, err = to.Info(ctx, name)
+	_, err := to.Info(ctx, name)
 	switch {
 	case err == nil:
 		return &btrlog.Error{Kind: btrlog.ErrExists, Op: "create", Log: name}
@@ -205,8 +193,9 @@ func (c *Copying) openTarget(ctx context.Context) (err error) {
 	return nil
 }
 
-func (c *Copying) run(ctx context.Context, format Format) error {
-	defer c.out.Close(ctx)
+// run copies and verifies one log. Its format may replace the given Rewrite.
+func (c *Copying) run(ctx context.Context, rewrite Rewrite) error {
+	format := c.format
 	if err := c.openTarget(ctx); err != nil {
 		return err
 	}
@@ -219,7 +208,6 @@ func (c *Copying) run(ctx context.Context, format Format) error {
 	}
 	c.To.Tail = c.From.Tail
 
-	rewrite := func(r btrlog.Record) ([]byte, error) { return r.Data, nil }
 	if format.Copy != nil {
 		special, err := format.Copy(ctx, c)
 		if err != nil {
@@ -241,7 +229,8 @@ func (c *Copying) run(ctx context.Context, format Format) error {
 	if err := c.verify(ctx, format); err != nil {
 		return err
 	}
-	return c.finish(ctx)
+	c.out.Close(ctx) // that ends the last segment
+	return nil
 }
 
 // settleSource decides where the copy ends.
@@ -361,15 +350,22 @@ func (c *Copying) verify(ctx context.Context, format Format) error {
 	return Verify(ctx, c.To, []Format{format}, true)
 }
 
-// finish makes the copy as safe as its source, and hands it to the source's program.
-func (c *Copying) finish(ctx context.Context) error {
-	from, to := c.From.Info, c.To.Info
+// secure makes the copy as safe as its source. A set is known by its generations until it is
+// declared, so the logs of a whole keep theirs.
+func (c *Copying) secure(ctx context.Context, keepsGeneration bool) error {
+	if generation := c.From.Info.Generation; keepsGeneration && generation != 0 {
+		o := btrlog.WriterOptions{NoAppends: true, Log: c.To.Info.ID, Generation: generation}
+		w, err := c.To.Client.OpenWriter(ctx, c.name, o)
+		if err != nil {
+			return err
+		}
+		_ = w.Close(ctx) // it has no records
+	}
 
 	// The caller may delete the source next, so the nodes must not have the only copy. The wait
 	// precedes the new mark, with which abandon would no longer delete a copy that has failed.
 	if c.options.Fence {
 		c.options.Step("waiting until the copy is archived")
-		c.out.Close(ctx) // that ends the last segment
 		patient, cancel := objstore.WithStallTimeout(ctx, archivePatience)
 		defer cancel()
 		if last := c.To.lastRecord(); last != 0 {
@@ -378,19 +374,23 @@ func (c *Copying) finish(ctx context.Context) error {
 			}
 		}
 	}
+	return nil
+}
 
-	if to.Mark.Kind != "" {
-		// One kind cannot replace another, so the mark is removed first.
-		if err := c.To.Client.SetMark(ctx, to.Name, to.ID, btrlog.Mark{}); err != nil {
-			return err
-		}
-		mark := from.Mark
-		if to.KeyRing != "" {
-			mark.Label = "" // it is not encrypted
-		}
-		if err := c.To.Client.SetMark(ctx, to.Name, to.ID, mark); err != nil {
-			return err
-		}
+// handOver gives the copy to the source's program.
+func (c *Copying) handOver(ctx context.Context) error {
+	from, to := c.From.Info, c.To.Info
+
+	// One kind cannot replace another, so the mark is removed first.
+	if err := c.To.Client.SetMark(ctx, to.Name, to.ID, btrlog.Mark{}); err != nil {
+		return err
+	}
+	mark := from.Mark
+	if to.KeyRing != "" {
+		mark.Label = "" // it is not encrypted
+	}
+	if err := c.To.Client.SetMark(ctx, to.Name, to.ID, mark); err != nil {
+		return err
 	}
 
 	if from.Options.RetainAge == 0 && from.Options.RetainBytes == 0 {
@@ -401,8 +401,8 @@ func (c *Copying) finish(ctx context.Context) error {
 	return err
 }
 
-// abandon deletes an unfinished copy, and returns why it has failed.
-func (c *Copying) abandon(ctx context.Context, format Format, cause error) error {
+// abandon deletes an unfinished copy.
+func (c *Copying) abandon(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), defaultPatience)
 	defer cancel()
 
@@ -413,14 +413,14 @@ func (c *Copying) abandon(ctx context.Context, format Format, cause error) error
 		}
 		return nil
 	}
-	_, err := DeleteLog(ctx, c.To.Client, created, btrlog.Terms{Reason: stillUnfinished})
+	_, err := deleteOne(ctx, c.To.Client, created, btrlog.Terms{Reason: stillUnfinished})
 
 	// A sweep spares a folder whose index is missing. But no fork comes from a log without records.
-	if err == nil && format.Folder != "" && !c.hasRecords {
-		_, err = PlainObjects(c.To.Client, created.ID, format.Folder).Sweep(ctx, "", nil)
+	if err == nil && c.format.Folder != "" && !c.hasRecords {
+		_, err = PlainObjects(c.To.Client, created.ID, c.format.Folder).Sweep(ctx, "", nil)
 	}
-	if err != nil && !errors.Is(err, btrlog.ErrNotFound) {
-		return fmt.Errorf("%w; delete the unfinished copy %s before you try again", cause, created.Name)
+	if errors.Is(err, btrlog.ErrNotFound) {
+		return nil
 	}
-	return cause
+	return err
 }

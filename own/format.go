@@ -67,6 +67,8 @@ type Site struct {
 	Info   btrlog.LogInfo
 	Reader *btrlog.Reader
 	Tail   btrlog.LSN
+	// Parts has the log's parts as they were copied. Only the result of [Copy] has them.
+	Parts []btrlog.LogInfo
 }
 
 // openSite leaves the tail to its caller.
@@ -101,6 +103,21 @@ func (s Site) Objects(folder string) Objects { return ObjectsOf(s.Client, s.Read
 
 // otherFolders returns the encrypted and the plain objects of all programs but BtrLog's own.
 func (s Site) otherFolders() []Objects { return []Objects{s.Objects(""), s.Objects("").Plain()} }
+
+// HasObjects reports whether a program has stored objects beside the log. Proofs and the notes of a
+// mirror do not count. It does not use s.Tail, and needs no keys.
+func (s Site) HasObjects(ctx context.Context) (bool, error) {
+	folders := s.otherFolders()
+	for _, folder := range ownersFolders {
+		folders = append(folders, s.Objects(folder))
+	}
+	for _, folder := range folders {
+		if empty, err := folder.Empty(ctx); err != nil || !empty {
+			return err == nil, err
+		}
+	}
+	return false, nil
+}
 
 // Records yields all records, and passes the accepted losses between them to gap.
 func (s Site) Records(ctx context.Context, gap func(btrlog.LostRange) error) iter.Seq2[btrlog.Record, error] {

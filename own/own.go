@@ -44,6 +44,9 @@ type Config struct {
 	// Mark names the kind of the program. A log that is marked with another kind is refused. So is
 	// a log with a retention limit, unless the mark is Trimmable.
 	Mark btrlog.Mark
+	// Declares says what belongs to the log. When the program has won the log, that is stored, and
+	// a log without a mark gets one; see [btrlog.Writer.Declare]. A set declares its parts itself.
+	Declares btrlog.Declaration
 	// Create, if not nil, has the options with which a missing log is created.
 	Create *btrlog.LogOptions
 	// ID, if not zero, must be the log's. It keeps the program from a new log of the same name.

@@ -14,6 +14,8 @@ import (
 // MaxMembers is the most [SetConfig.Members].
 const MaxMembers = 1024
 
+const checkpointsSuffix = ".checkpoints"
+
 // SetConfig describes a program with a set of logs. The set NAME consists of the control log NAME,
 // the members NAME.0, NAME.1 and so on, and the log NAME.checkpoints.
 type SetConfig struct {
@@ -76,6 +78,8 @@ func (cfg *SetConfig) control() (Config, error) {
 	case cfg.State == nil || control.State != nil || control.Replayer != nil || control.Reader != nil:
 		return control, fmt.Errorf("%w: a set needs SetConfig.State, and takes no Config.State, Replayer or Reader",
 			btrlog.ErrInvalid)
+	case control.Declares.Parts != nil || control.Declares.Whole != btrlog.Ref{}:
+		return control, fmt.Errorf("%w: a set declares its own parts, and is no part of another log", btrlog.ErrInvalid)
 	case control.Mark.Trimmable:
 		return control, fmt.Errorf("%w: the mark of a set cannot be Trimmable, because only a checkpoint may trim it",
 			btrlog.ErrInvalid)

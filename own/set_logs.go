@@ -82,12 +82,12 @@ func (cfg *Config) checkMembers(recorded roster) error {
 
 // ofSetLog returns the settings of a member. The log of the checkpoints follows the last of them.
 func (cfg *Config) ofSetLog(index int) *Config {
-	suffix := "checkpoints"
+	suffix := checkpointsSuffix
 	if index < cfg.set.Members {
-		suffix = strconv.Itoa(index)
+		suffix = "." + strconv.Itoa(index)
 	}
 	return &Config{
-		Log: cfg.Log + "." + suffix, Mark: cfg.Mark, OnCopy: cfg.OnCopy, Writer: cfg.Writer, Logger: cfg.Logger,
+		Log: cfg.Log + suffix, Mark: cfg.Mark, OnCopy: cfg.OnCopy, Writer: cfg.Writer, Logger: cfg.Logger,
 	}
 }
 

@@ -3,6 +3,7 @@ package own
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strconv"
@@ -39,6 +40,9 @@ func (r *setReplay) complete(ctx context.Context, control *Log) error {
 	}
 
 	if err := r.finish(ctx, logs); err != nil {
+		return err
+	}
+	if err := r.declare(ctx, control, logs); err != nil {
 		return err
 	}
 	if s.began, err = r.begin(ctx, logs); err != nil {
@@ -127,6 +131,26 @@ func (r *setReplay) finish(ctx context.Context, logs []*Log) error {
 		r.begun = false
 	}
 	return r.run(ctx, func() error { return r.merge(ctx, fenced, r.upTo(ends)) })
+}
+
+// declare follows the replay, which has checked the roster. The parts come first, so that a whole
+// never lists a log that does not name it.
+func (r *setReplay) declare(ctx context.Context, control *Log, logs []*Log) error {
+	whole := btrlog.Ref{Name: r.cfg.Log, ID: control.Info().ID}
+	parts := make([]string, len(r.logs))
+	early := make([]bool, len(r.logs))
+	err := atOnce(ctx, r.logs, func(ctx context.Context, i int) error {
+		parts[i] = r.logs[i].cfg.Log
+		err := logs[i].Declare(ctx, btrlog.Declaration{Whole: whole})
+		if early[i] = errors.Is(err, btrlog.ErrNotFinalized); early[i] {
+			return nil // the tools then know the set by its layout
+		}
+		return err
+	})
+	if err != nil || slices.Contains(early, true) {
+		return err
+	}
+	return control.Declare(ctx, btrlog.Declaration{Parts: parts})
 }
 
 // mayHaveLost reports whether the state may have records that the log lacks (rule 3). With memory

@@ -43,6 +43,10 @@ func newCandidate(ctx context.Context, client *btrlog.Client, cfg *Config) (*can
 		return nil, err
 	}
 
+	if err := client.CheckDeclare(ctx, cfg.Log, cfg.Declares); err != nil {
+		return nil, err
+	}
+
 	if c.reader == nil {
 		if err := c.openReader(ctx); err != nil {
 			return nil, err
@@ -247,8 +251,11 @@ func (c *candidate) openWriter(ctx context.Context, options btrlog.WriterOptions
 }
 
 func (c *candidate) catchUp(ctx context.Context, won *Log) error {
-	if c.replay == nil {
-		return nil
+	if c.replay != nil {
+		if err := c.replay.complete(ctx, won); err != nil {
+			return err
+		}
 	}
-	return c.replay.complete(ctx, won)
+	// Only the replay shows that the log is this program's. A wrong mark would lock its owner out.
+	return won.Declare(ctx, c.cfg.Declares)
 }

@@ -85,9 +85,10 @@ func TestSQLiteGoesOnBehindAStrayRecordAndOpensFromTheBucket(t *testing.T) {
 	n := startNodes(t, nil)
 	dir := t.TempDir()
 	const query = "SELECT sum(x) FROM t"
-	run(t, n.sqlite(dir+"/db", "db&no_marks=true", "CREATE TABLE t AS SELECT 1 x"))
+	run(t, n.sqlite(dir+"/db", "db", "CREATE TABLE t AS SELECT 1 x"))
 	client := n.client(t)
 	ctx := cluster.Patient(t)
+	cluster.Must(t, client.SetMark(ctx, "db", 0, btrlog.Mark{}))
 	w, err := client.OpenWriter(ctx, "db", btrlog.WriterOptions{})
 	cluster.Must(t, err)
 	stray := cluster.Fill(t, w, 1)

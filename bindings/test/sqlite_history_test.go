@@ -238,6 +238,7 @@ func TestSQLiteReadsEachVersionOfItsRecords(t *testing.T) {
 	run(t, n.sqlite(dir+"/db", "version1", "INSERT INTO t VALUES(8)"))
 	untimed := n.history(t, "version1").Newest
 	equal(t, untimed.Time.IsZero(), true)
+	n.btrlog(t, "log", "mark", "--remove", "version1") // the open has marked it
 	before := time.Now()
 	epoch := n.info(t, "version1").Epoch
 	for _, parameter := range []string{"history=1h", "takeover_after=5s", "standby=true"} {

@@ -153,8 +153,8 @@ func (s *session) discardLeftover(ctx context.Context, name string) (volume, err
 // isLeftover judges a log that no call has finished. It is none if somebody else has made, used,
 // held or forked it.
 func (s *session) isLeftover(ctx context.Context, log btrlog.LogInfo) (bool, error) {
-	if looksRight, err := s.looksLikeOurs(ctx, log); err != nil || !looksRight {
-		return false, err
+	if !looksLikeOurs(log) {
+		return false, nil
 	}
 
 	// Release 0.5.0 opens its forks under no name of its own. One without files is of no use to
@@ -176,15 +176,8 @@ func (s *session) isLeftover(ctx context.Context, log btrlog.LogInfo) (bool, err
 }
 
 // looksLikeOurs reports whether a log has the role and the mark that the controller gives.
-func (s *session) looksLikeOurs(ctx context.Context, log btrlog.LogInfo) (bool, error) {
-	switch {
-	case log.Role != btrlog.Writable:
-		return false, nil
-	case log.Mark.Kind != "":
-		return log.Mark.Kind == mount.Kind, nil
-	}
-	wouldBeMarked, err := s.client.AllowsMarks(ctx)
-	return !wouldBeMarked, err
+func looksLikeOurs(log btrlog.LogInfo) bool {
+	return log.Role == btrlog.Writable && log.Mark.Kind == mount.Kind
 }
 
 // awaitRest returns when nobody has worked on a log for a while. Another controller may be about

@@ -97,6 +97,7 @@ func TestForeignRecordInTheLog(t *testing.T) {
 	m.Stop()
 
 	// A record of an unknown kind is not foreign if a mount has written after it.
+	check(t, c.Client().SetMark(t.Context(), "log", 0, btrlog.Mark{})) // the mount has marked it again
 	w, err = c.Client().OpenWriter(t.Context(), "log", btrlog.WriterOptions{})
 	check(t, err)
 	const unknownKind, unmountKind = 13, 12

@@ -37,11 +37,12 @@ type replayer struct {
 
 	unmounted bool // the last owner has unmounted cleanly
 
-	from   mark      // the checkpoint at which the replay has started, if any
-	loaded *manifest // of that checkpoint, until its record
-	floor  uint64    // the checkpoints before it are dead, even if a hold keeps their records
-	before uint64    // if set, search for a checkpoint before this LSN
-	damage error     // about the last manifest that was unreadable
+	from    mark      // the checkpoint at which the replay has started, if any
+	loaded  *manifest // of that checkpoint, until its record
+	floor   uint64    // the checkpoints before it are dead, even if a hold keeps their records
+	parents []uint64  // as in the index
+	before  uint64    // if set, search for a checkpoint before this LSN
+	damage  error     // about the last manifest that was unreadable
 	// ahead is a checkpoint record that this replay could not apply, and tried the last such record
 	// at which it has started again.
 	ahead, tried uint64

@@ -37,6 +37,7 @@ func (p *replayer) standBy(ctx context.Context, client *btrlog.Client, ready fun
 	if err != nil {
 		return nil, err
 	}
+	p.declareOlderFork(ctx, log)
 	return log.Writer, nil
 }
 

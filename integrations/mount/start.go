@@ -95,7 +95,7 @@ func markOf(lsn btrlog.LSN, data []byte) mark {
 // the zero mark if that LSN is gone or holds another record.
 func (p *replayer) hinted(ctx context.Context) (mark, error) {
 	x, err := p.objects.readIndex(ctx)
-	p.floor = x.Floor
+	p.floor, p.parents = x.Floor, x.Parents
 	if err != nil || x.Latest == 0 {
 		return mark{}, err
 	}

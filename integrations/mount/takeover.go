@@ -20,6 +20,7 @@ func (s *files) ownership() own.Config {
 	return own.Config{
 		Log:           s.objects.reader.Name(),
 		Mark:          btrlog.Mark{Kind: Kind},
+		Declares:      btrlog.Declaration{Objects: true},
 		Reader:        s.objects.reader,
 		TakeoverAfter: TakeoverAfter,
 		Healthy:       func() bool { return s.ctx.Err() == nil },
@@ -42,6 +43,7 @@ func (p *replayer) takeOver(ctx context.Context, client *btrlog.Client) (*btrlog
 	if err != nil {
 		return nil, err
 	}
+	p.declareOlderFork(ctx, log)
 	return log.Writer, nil
 }
 

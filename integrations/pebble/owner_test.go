@@ -200,7 +200,8 @@ func TestADirectoryAheadOfItsLogNamesTheChoice(t *testing.T) {
 			check(t, err)
 			fill(t, db, 10, 20)
 			check(t, errors.Join(db.Flush(), db.Close(), fs.Close(c.context())))
-			check(t, c.client.Discard(c.context(), logName, reader.ID(), btrlog.LostRange{From: safe + 1, To: 1000}))
+			operator := c.client.As(btrlog.Mark{Kind: pebblewal.Kind})
+			check(t, operator.Discard(c.context(), logName, reader.ID(), btrlog.LostRange{From: safe + 1, To: 1000}))
 
 			refused := func(disk vfs.FS, want error) {
 				t.Helper()

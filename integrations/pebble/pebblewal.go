@@ -281,6 +281,9 @@ func (p *opening) finish(ctx context.Context, writer *btrlog.Writer) (*FS, error
 	if err == nil {
 		err = fs.adopt(ctx, p.info.ID, p.marked && !fs.superseded(p.directory), p.local)
 	}
+	if err == nil {
+		err = writer.Declare(ctx, btrlog.Declaration{})
+	}
 	if err != nil {
 		fs.end()
 		return nil, errors.Join(err, writer.Close(ctx))

@@ -133,7 +133,7 @@ func TestTrimByAnOperatorIsNoticed(t *testing.T) {
 	old := checkpoint(t, db, disk)
 	fill(t, db, 10, 200)
 	check(t, db.Close())
-	check(t, c.client.Trim(t.Context(), logName, 5))
+	check(t, c.client.As(btrlog.Mark{Kind: pebblewal.Kind}).Trim(t.Context(), logName, 5))
 	if _, err := pebble.Open("db", options(c.fs(old))); !errors.Is(err, pebblewal.ErrStale) {
 		t.Fatalf("opening a checkpoint whose WAL file is partly trimmed: %v, want ErrStale", err)
 	}

@@ -119,7 +119,7 @@ func TestSealOutlastsTheWALOfACandidateThatWasAhead(t *testing.T) {
 	standby.Promote()
 
 	// A receiver stops after the first bytes of the new primary.
-	w, err := b.client.OpenWriter(b.ctx(), testbedLog, btrlog.WriterOptions{})
+	w, err := asPostgres(b.client).OpenWriter(b.ctx(), testbedLog, btrlog.WriterOptions{})
 	b.check(err)
 	r := resumption{Receiver: &Receiver{config: ReceiverConfig{Slot: DefaultName}}}
 	r.log, err = newAppender(b.ctx(), b.client, w)

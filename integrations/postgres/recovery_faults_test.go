@@ -70,7 +70,7 @@ func TestRestoreAcceptsEachRegularEnd(t *testing.T) {
 
 	v.unfollow()
 	v.db.SQL("SET synchronous_commit = local", "SELECT pg_logical_emit_message(true, '', repeat('x', 99999))")
-	w, err := v.client.OpenWriter(v.ctx, vaultLog, btrlog.WriterOptions{})
+	w, err := asPostgres(v.client).OpenWriter(v.ctx, vaultLog, btrlog.WriterOptions{})
 	v.check(err)
 	a, err := newAppender(v.ctx, v.client, w)
 	v.check(err)

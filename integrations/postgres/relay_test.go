@@ -268,7 +268,8 @@ func TestNodeIsReplacedInMidSegment(t *testing.T) {
 	b.nodes.Configs[0].Listen = "127.0.0.1:0"
 	b.nodes.StartNode(0)
 	pgtest.Eventually(t, "the log to move", func() bool {
-		_, err := b.client.OpenWriter(b.ctx(), testbedLog, btrlog.WriterOptions{Nodes: []string{"n2", "n3", "n4"}})
+		to := btrlog.WriterOptions{Nodes: []string{"n2", "n3", "n4"}, NoAppends: true}
+		_, err := b.client.OpenWriter(b.ctx(), testbedLog, to)
 		return err == nil
 	})
 	b.commit(b.db)

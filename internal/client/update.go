@@ -125,11 +125,3 @@ func (c *Client) Change(ctx context.Context, op, name string, change func(contex
 	_, err := change(ctx)
 	return c.Finish(op, name, err)
 }
-
-// AllowsMarks implements btrlog.Client.AllowsMarks.
-func (c *Client) AllowsMarks() (bool, error) {
-	if c.Closed() {
-		return false, failure.Closed("check marks", "")
-	}
-	return !c.Config.NoMarks, nil
-}

@@ -19,7 +19,7 @@ const keysPage = "../../docs/format/RECORD.md"
 
 // keysOfVersion counts the keys of each version of the record, without the added options. A release
 // takes an unknown key in a version that it knows for corruption, so a released count never grows.
-var keysOfVersion = map[int]int{1: 25, 2: 5, 3: 7, 4: 7, 5: 3, 6: 12, 7: 1}
+var keysOfVersion = map[int]int{1: 25, 2: 5, 3: 7, 4: 7, 5: 3, 6: 12, 7: 1, 8: 6}
 
 // documentedKey is a row of keysPage.
 type documentedKey struct {

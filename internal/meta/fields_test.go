@@ -140,6 +140,7 @@ func fullRecord() *LogRecord {
 	r.Lost = []LostRange{{Lost: protocol.Lost{From: 9, To: 12, Epoch: 3}, At: r.Created}}
 	r.Holds = []Hold{{Name: "backup", From: 15, Renewed: r.Created, Stamp: "s1"}}
 	r.Mark = ProgramMark{Kind: "mount"}
+	r.Declared = Declaration{Whole: RefTo("whole", 1), Parts: []string{"part"}, Needs: []Ref{RefTo("needed", 2)}}
 	r.Role = Role{Kind: Copy, Seed: r.TrimMark}
 	return &r
 }

@@ -293,6 +293,7 @@ func (r *LogRecord) asTombstone() *LogRecord {
 	next.Mark = ProgramMark{}
 	next.Role = Role{}
 	next.Generation = 0
+	next.Declared = Declaration{}
 	return next
 }
 

@@ -43,16 +43,20 @@ func (r *LogRecord) AdmitGeneration(generation uint64, force bool) error {
 // level allows generations. Once it does, the call sends no request. Other errors are those of
 // LoadCluster.
 func (c *Catalog) RequireGenerations(ctx context.Context) error {
-	if c.Level() >= release.Level6 {
+	return c.requireLevel(ctx, release.Level6, "generation")
+}
+
+func (c *Catalog) requireLevel(ctx context.Context, level release.Level, what string) error {
+	if c.Level() >= level {
 		return nil
 	}
 	// The cluster may have been finalized since its record was read.
 	cluster, err := c.LoadCluster(ctx)
-	if err != nil || cluster.Level >= release.Level6 {
+	if err != nil || cluster.Level >= level {
 		return err
 	}
-	w := operation{op: "store a generation in", object: "cluster"}
-	return w.err(ErrInvalid, fmt.Errorf("generations need format level %d: %w", release.Level6, ErrNotFinalized))
+	w := operation{op: "store a " + what + " in", object: "cluster"}
+	return w.err(ErrInvalid, fmt.Errorf("%ss need format level %d: %w", what, level, ErrNotFinalized))
 }
 
 // followsGeneration lets a generation rise only with a user's open, which ends the writer of the

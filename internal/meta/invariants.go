@@ -31,6 +31,9 @@ func (r *LogRecord) validate() error {
 	if err := r.Mark.Check(); err != nil {
 		return err
 	}
+	if err := r.Declared.Check(r.Name); err != nil {
+		return err
+	}
 	if err := r.Role.validate(); err != nil {
 		return err
 	}
@@ -130,6 +133,9 @@ func (r *LogRecord) isNew() error {
 		return fmt.Errorf("a new log has the opener %.80q, the trim mark %+v and the generation %d",
 			r.Opener, r.TrimMark, r.Generation)
 	}
+	if !r.Declared.IsZero() {
+		return fmt.Errorf("a new log has a declaration")
+	}
 	return nil
 }
 
@@ -142,8 +148,8 @@ func (r *LogRecord) onlyStateChanges(old *LogRecord) error {
 		return fmt.Errorf("a deletion changes more than the state")
 	}
 	// Each would keep the releases that do not know it from reusing the name.
-	if r.Mark != (ProgramMark{}) || r.Role != (Role{}) || r.Generation != 0 {
-		return fmt.Errorf("a deletion leaves a mark, a role or a generation")
+	if r.Mark != (ProgramMark{}) || r.Role != (Role{}) || r.Generation != 0 || !r.Declared.IsZero() {
+		return fmt.Errorf("a deletion leaves a mark, a role, a generation or a declaration")
 	}
 	return nil
 }

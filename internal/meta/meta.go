@@ -58,7 +58,8 @@ import (
 //	5  a log with a mark
 //	6  a log with a role
 //	7  a log with a generation
-const FormatVersion = 7
+//	8  a log with a declaration
+const FormatVersion = 8
 
 const (
 	firstVersion = 1
@@ -70,6 +71,7 @@ const (
 	markVersion  = 5
 	roleVersion  = 6
 	ownerVersion = 7
+	wholeVersion = 8
 )
 
 // Limits.

@@ -54,6 +54,9 @@ type MirrorReport struct {
 
 	// Unmatched has the patterns that choose no log. Releases before 0.6.0 lack it.
 	Unmatched []string `json:"unmatched,omitempty"`
+	// Taken has those of Logs that the mirror was not given. Each maps to the log that it belongs
+	// to.
+	Taken map[string]string `json:"taken,omitempty"`
 	// Unrevoked, if not empty, says why this cluster may admit credentials that the source refuses.
 	Unrevoked string `json:"unrevoked,omitempty"`
 
@@ -87,6 +90,11 @@ func (r *MirrorReport) Find(name string) (MirroredLog, bool) {
 		return MirroredLog{}, false
 	}
 	return r.Behind[i], true
+}
+
+// Given returns the patterns that the mirror was started with.
+func (r *MirrorReport) Given() []string {
+	return slices.DeleteFunc(append([]string{}, r.Logs...), func(pattern string) bool { return r.Taken[pattern] != "" })
 }
 
 // Stopped reports whether the mirror has ceased to report.

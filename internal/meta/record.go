@@ -96,6 +96,7 @@ type LogRecord struct {
 	Lost             []LostRange
 	Holds            []Hold      // sorted by name; none is below the trim point
 	Mark             ProgramMark // zero if any program may open the log
+	Declared         Declaration // what belongs to the log
 	Role             Role        // zero if the log was never in another cluster
 	Created, Updated time.Time
 	Revision         int64  // number of writes of this object
@@ -228,6 +229,7 @@ type logJSON struct {
 	Lost       []lostJSON       `json:"lost,omitempty"`
 	Holds      []Hold           `json:"holds,omitempty"`
 	Mark       ProgramMark      `json:"mark,omitzero"`
+	Declared   Declaration      `json:"declared,omitzero"`
 	Role       Role             `json:"role,omitzero"`
 	Created    time.Time        `json:"created"`
 	Updated    time.Time        `json:"updated"`
@@ -269,6 +271,8 @@ func (o *optionsJSON) UnmarshalJSON(body []byte) error {
 // version returns the lowest record version that can represent r.
 func (r *LogRecord) version() int {
 	switch {
+	case !r.Declared.IsZero():
+		return wholeVersion
 	case r.Generation != 0:
 		return ownerVersion
 	case r.Role != Role{}:
@@ -296,7 +300,7 @@ func (r *LogRecord) encode() ([]byte, error) {
 		Epoch: r.Epoch, OpenNonce: r.OpenNonce, Opener: r.Opener, Displaced: r.Displaced, Wanted: r.Wanted,
 		Ensemble: r.Ensemble, History: r.History, TrimBefore: r.TrimBefore, Created: r.Created, Updated: r.Updated,
 		TrimMark: r.TrimMark, Holds: r.Holds, Mark: r.Mark, Role: r.Role, Revision: r.Revision, Write: r.Write,
-		Generation: r.Generation,
+		Generation: r.Generation, Declared: r.Declared,
 		Options: optionsJSON{
 			plainOptions(o), o.FlushAge.Milliseconds(), o.Retention.Age.Milliseconds(), o.Retention.Bytes,
 		},
@@ -344,6 +348,7 @@ func (r *LogRecord) decode(body []byte) error {
 		TrimMark:   j.TrimMark,
 		Holds:      j.Holds,
 		Mark:       j.Mark,
+		Declared:   j.Declared,
 		Role:       j.Role,
 		Created:    j.Created,
 		Updated:    j.Updated,
@@ -383,6 +388,7 @@ func (r *LogRecord) stamp(nonce string, c *Catalog, old *LogRecord) {
 func (r *LogRecord) clone() *LogRecord {
 	n := *r
 	n.History, n.Lost, n.Holds = slices.Clone(r.History), slices.Clone(r.Lost), slices.Clone(r.Holds)
+	n.Declared = r.Declared.clone()
 	return &n
 }
 

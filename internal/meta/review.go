@@ -128,7 +128,7 @@ func (c *Catalog) Review(
 		if err := covers(name); err != nil {
 			return Review{}, err
 		}
-		return r.log(name)
+		return r.log(name, covers)
 	}
 	return r.claim(class, name, covers)
 }
@@ -288,10 +288,19 @@ func (r *reviewer) isMarked(id protocol.LogID) (bool, error) {
 	return marked, err
 }
 
-func (r *reviewer) log(name string) (Review, error) {
+func (r *reviewer) log(name string, covers func(string) error) (Review, error) {
 	old, next, err := transition[LogRecord](r)
 	if err != nil {
 		return Review{}, err
+	}
+	// A switch moves what a log needs, so nobody may claim a log that is not theirs to use.
+	for _, need := range next.Declared.Needs {
+		if old != nil && slices.Contains(old.Declared.Needs, need) {
+			continue
+		}
+		if err := covers(need.Prefix()); err != nil {
+			return Review{}, err
+		}
 	}
 	steps, err := r.steps(name, old, next)
 	readOnly := old != nil && slices.ContainsFunc(steps, old.Role.reserves)
@@ -302,7 +311,7 @@ func (r *reviewer) log(name string) (Review, error) {
 // its epoch lets a client append like any other. Nodes heal a copy without a review.
 func (r Role) reserves(s Step) bool {
 	switch s.Action {
-	case audit.FirstOpen, audit.TakeOver, audit.Maintain, audit.AcceptLoss, audit.Trim:
+	case audit.FirstOpen, audit.TakeOver, audit.Maintain, audit.AcceptLoss, audit.Trim, audit.ChangeMark, audit.Declare:
 		return r.Kind != Writable
 	case audit.Install:
 		// An open that the seal has overtaken may finish. The switch then fences it.
@@ -387,8 +396,19 @@ func (r *reviewer) steps(name string, old, next *LogRecord) (steps []Step, err e
 		steps = append(steps, Step{audit.ChangeHolds, change, auth.Trim})
 	}
 	if next.Mark != old.Mark {
-		// A mark locks the log's programs out, or lets strangers in. Either can end its use.
-		steps = append(steps, Step{audit.ChangeMark, next.Mark.String(), auth.Delete})
+		// A mark locks the log's programs out, or lets strangers in. Either can end its use. But
+		// whoever may append to a log without a mark may claim it, as a database does.
+		needs := auth.Delete
+		if old.Mark.Kind == "" {
+			needs |= auth.Append
+		}
+		steps = append(steps, Step{audit.ChangeMark, next.Mark.String(), needs})
+	}
+	if !next.Declared.Equal(old.Declared) {
+		if err := r.RequireDeclarations(r.ctx); err != nil {
+			return nil, err
+		}
+		steps = append(steps, Step{audit.Declare, next.Declared.String(), auth.Append | auth.Delete})
 	}
 	if next.Role != old.Role {
 		// Like a mark, a role can lock the log's programs out.

@@ -245,6 +245,9 @@ func mirroredHolds(holds []Hold) []Hold {
 func (r *LogRecord) imitate(original *LogRecord) bool {
 	before := r.clone()
 	r.Mark = original.Mark
+	if !original.Declared.IsZero() { // its cluster's level may allow none
+		r.Declared = original.Declared.clone()
+	}
 	r.Generation = max(r.Generation, original.Generation)
 	r.Options.Retention = original.Options.Retention
 	r.Options.FlushAge = original.Options.FlushAge
@@ -260,16 +263,20 @@ func (r *LogRecord) imitate(original *LogRecord) bool {
 	}
 	slices.SortFunc(r.Holds, func(a, b Hold) int { return cmp.Compare(a.Name, b.Name) })
 	return r.Mark != before.Mark || r.Generation != before.Generation || r.Options != before.Options ||
-		holdChanges(before.Holds, r.Holds) != ""
+		holdChanges(before.Holds, r.Holds) != "" || !r.Declared.Equal(before.Declared)
 }
 
-// Imitate gives a copy the mark, the generation, the holds, the retention limits and the flush age
-// of its original. It sends no request if the copy had them when it was seen. Errors are those of
-// SetRole.
+// Imitate gives a copy the mark, the declaration, the generation, the holds, the retention limits
+// and the flush age of its original. It sends no request if the copy had them when it was seen.
+// Errors are those of SetRole.
 //
 // If this cluster's level allows no generation, the copy gets all the rest, so that its records go
 // on arriving. The caller must report that it lacks the generation.
 func (c *Catalog) Imitate(ctx context.Context, seen Log, original *LogRecord) (Log, error) {
+	original, err := c.storable(ctx, original)
+	if err != nil {
+		return Log{}, err
+	}
 	if original.Generation > seen.Record.Generation {
 		switch err := c.RequireGenerations(ctx); {
 		case errors.Is(err, ErrNotFinalized):

@@ -207,8 +207,14 @@ func (f *fixture) acceptLoss(gone ...string) {
 	f.operator = f.connect(nil) // the old one remembers trims that an older bucket lacks
 }
 
-// entryLog returns the name of the log that gets the entries.
+// entryLog returns the name of a log that gets entries.
 func (f *fixture) entryLog() string {
+	f.T.Helper()
+	return f.entryLogs()[0]
+}
+
+// entryLogs returns the logs that may get the next entry, the likeliest first.
+func (f *fixture) entryLogs() []string {
 	f.T.Helper()
 	name := f.name
 	if _, many := feature[ManyLogs](f.processes[0].Program); many {
@@ -217,8 +223,27 @@ func (f *fixture) entryLog() string {
 			name, err = logs.EntryLog(ctx)
 			return err
 		})
+		return []string{name}
 	}
-	return name
+	info, err := f.operator.Info(cluster.Patient(f.T), name)
+	cluster.Must(f.T, err)
+	b, err := f.operator.Belongings(cluster.Patient(f.T), info)
+	cluster.Must(f.T, err)
+	return append(b.Parts(), name)
+}
+
+// tails returns the ends of those of the entries' logs that have records.
+func (f *fixture) tails() map[string]btrlog.LSN {
+	f.T.Helper()
+	tails := map[string]btrlog.LSN{}
+	for _, log := range f.entryLogs() {
+		tail, err := f.Reader(f.operator, log).Tail(cluster.Patient(f.T))
+		cluster.Must(f.T, err)
+		if tail > 0 {
+			tails[log] = tail
+		}
+	}
+	return tails
 }
 
 // newKeys makes all further processes use a new key ring.

@@ -31,7 +31,8 @@ type Program interface {
 	Checkpoint(ctx context.Context) error
 }
 
-// ManyLogs is a Program with several logs. Their names all begin with the one that it was given.
+// ManyLogs is a Program with several logs. Their names all begin with the one that it was given. A
+// program with a set, or with other declared parts, need not implement it.
 type ManyLogs interface {
 	// FirstLog names the log that Run opens before any other.
 	FirstLog() string
@@ -147,14 +148,20 @@ func hold(f *fixture) {
 func undecidedTail(f *fixture) {
 	first := f.start()
 	f.add(3)
-	log := f.entryLog()
-	next := f.tail() + 1
+	tails := f.tails()
 	f.StopNode("n2")
 	f.StopNode("n3")
 	entry := f.newEntry()
 	added := make(chan error, 1)
 	go func() { added <- first.Add(cluster.Patient(f.T), entry) }()
-	wait.For(f.T, "n1 to have the record", func() bool { return f.HoldsOf("n1", log, next) })
+	wait.For(f.T, "n1 to have the record", func() bool {
+		for log, tail := range tails {
+			if f.HoldsOf("n1", log, tail+1) {
+				return true
+			}
+		}
+		return false
+	})
 	first.crash()
 	if <-added == nil {
 		f.T.Fatal(violation.Errorf("the program has confirmed an entry that only one node has"))
@@ -176,9 +183,9 @@ func (lost diskLoss) run(f *fixture) {
 	f.add(3)
 	f.checkpoint()
 	f.add(2)
-	log := f.entryLog()
-	tail := f.tail()
-	wait.For(f.T, "n1 to have all records", func() bool { return f.HoldsOf("n1", log, tail) })
+	for log, tail := range f.tails() {
+		wait.For(f.T, "n1 to have all records", func() bool { return f.HoldsOf("n1", log, tail) })
+	}
 	safe := len(f.confirmed)
 	if lost.host {
 		f.start()
@@ -236,7 +243,7 @@ func olderBucket(f *fixture) {
 	f.wantWritesToLast()
 }
 
-// newKeyRing does what the recipe for a leaked key does, with each log.
+// newKeyRing does what the recipe for a leaked key does, with each whole.
 func newKeyRing(f *fixture) {
 	f.newKeys()
 	p := f.start()
@@ -253,8 +260,16 @@ func newKeyRing(f *fixture) {
 	f.name = "copied"
 	to := f.newClient()
 	ctx := cluster.Patient(f.T)
+	var wholes []btrlog.LogInfo
 	for log, err := range from.Logs(ctx, oldName) {
 		cluster.Must(f.T, err)
+		b, err := from.Belongings(ctx, log)
+		cluster.Must(f.T, err)
+		if b.Logs[0].ID == log.ID { // its parts go with it
+			wholes = append(wholes, log)
+		}
+	}
+	for _, log := range wholes {
 		name := f.name + strings.TrimPrefix(log.Name, oldName)
 		if cluster.ByRunbooks() {
 			f.ReplaceKeysByRunbook(log.Name, oldKeys, name, f.keyFile)
@@ -262,7 +277,8 @@ func newKeyRing(f *fixture) {
 		}
 		source, err := own.Copy(ctx, from, log.Name, to, name, options)
 		cluster.Must(f.T, err)
-		_, err = own.DeleteLog(ctx, from, source.Info, btrlog.Terms{Unchanged: true}, options.Formats...)
+		_, err = own.DeleteWhole(ctx, from, append([]btrlog.LogInfo{source.Info}, source.Parts...),
+			btrlog.Terms{Unchanged: true}, options.Formats...)
 		cluster.Must(f.T, err)
 	}
 	f.start()

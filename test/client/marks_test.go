@@ -69,12 +69,9 @@ func TestMarkOfAnExistingLog(t *testing.T) {
 	c := cluster.New(t, cluster.Three...)
 	plain := c.Client()
 	mark := btrlog.Mark{Kind: "shop"}
-	unmarking := c.Client(func(cfg *btrlog.Config) { cfg.NoMarks = true }).As(mark)
-	if got := c.Create(unmarking, "orders", btrlog.LogOptions{RetainBytes: 1 << 30}).Mark; got != (btrlog.Mark{}) {
-		t.Fatalf("want no mark with NoMarks, got %v", got)
-	}
+	c.Create(plain, "orders", btrlog.LogOptions{RetainBytes: 1 << 30})
 	cluster.Fill(t, c.Writer(plain, "orders"), 2)
-	w := c.Writer(unmarking, "orders")
+	w := c.Writer(c.Client().As(mark), "orders")
 
 	if err := plain.SetMark(ctx, "orders", 0, mark); !errors.Is(err, btrlog.ErrInvalid) {
 		t.Errorf("want ErrInvalid for a mark beside a retention limit, got %v", err)

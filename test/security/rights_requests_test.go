@@ -111,6 +111,14 @@ func withRecords(s *scene) {
 	cluster.Must(s.T, w.Close(s.ctx))
 }
 
+func markAs(kind string) func(*scene, *btrlog.Client) error {
+	return func(s *scene, c *btrlog.Client) error {
+		return c.SetMark(s.ctx, s.log.Name, s.log.ID, btrlog.Mark{Kind: kind})
+	}
+}
+
+func withMark(s *scene) { cluster.Must(s.T, markAs("shop")(s, s.admin)) }
+
 func asCopy(s *scene) {
 	withRecords(s)
 	cluster.Must(s.T, setRole(s, s.admin))
@@ -292,10 +300,9 @@ var requests = map[string]request{
 	"discard records": {prepare: withRecords, stepwise: true, do: func(s *scene, c *btrlog.Client) error {
 		return c.Discard(s.ctx, s.log.Name, s.log.ID, btrlog.LostRange{From: 3, To: 3})
 	}},
-	"change a mark": {do: func(s *scene, c *btrlog.Client) error {
-		return c.SetMark(s.ctx, s.log.Name, s.log.ID, btrlog.Mark{Kind: "shop"})
-	}},
-	"change a role": {do: setRole},
+	"mark a log without a mark": {do: markAs("shop")},
+	"change a mark":             {prepare: withMark, do: markAs("")},
+	"change a role":             {do: setRole},
 	"delete a log": {prepare: withRecords, stepwise: true, do: func(s *scene, c *btrlog.Client) error {
 		return c.Delete(s.ctx, s.log.Name)
 	}},

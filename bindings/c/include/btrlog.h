@@ -110,7 +110,6 @@ int btrlog_block_signals(btrlog_error *error);
  *   max_datagram_bytes  by default the path's MTU decides
  *   listing_lag         how late the store may list a new object
  *   kind                names this program. New logs get it as their mark, and logs of other kinds refuse its writes
- *   no_marks            create logs without a mark, so that any program can use them
  *   accept_lag          read a mirror's copy to its end even if it is not following, or is more than a minute behind
  *
  * For logs that a mirror may move, set the first five options for each cluster, as in "cluster.east.nodes". Each call
@@ -221,7 +220,9 @@ int btrlog_delete_held(btrlog_handle client, const char *log, int64_t timeout, b
  *   retain_records, retain_bytes  the cache of committed records
  *   no_appends                    only fence or move the log
  *   nodes, replace, write_quorum  move the log; replace is a list of old=new
- *   kind                          instead of the client's
+ *   kind                          instead of the client's. A log without a mark gets it, unless no_appends is set
+ *   whole, parts, needs, objects  declare what belongs to the log; see docs/OWNERS.md. parts and needs are lists of
+ *                                 names, and objects is true or false
  *   log_id                        the id from btrlog_info; it protects a new log of the same name
  *   resumes                       with log_id, the epoch of this program's last writer: fail with BTRLOG_FENCED if
  *                                 another program has opened the log since

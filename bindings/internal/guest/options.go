@@ -22,8 +22,7 @@ func clientOptions(c *btrlog.Config, keyFile, keys **string) fields {
 		"nodes": &c.Nodes, "store": &c.StoreURL, "root": &c.Root, "credentials": &c.Credentials.Dir,
 		"token_file": &c.Credentials.TokenFile, "key_file": keyFile, "keys": keys, "zone": &c.Zone,
 		"no_forwarding": &c.NoForwarding, "opener": &c.Opener, "timeout": &c.Timeout,
-		"max_datagram_bytes": &c.MaxDatagramBytes, "listing_lag": &c.ListingLag, "no_marks": &c.NoMarks,
-		"accept_lag": &c.AcceptLag,
+		"max_datagram_bytes": &c.MaxDatagramBytes, "listing_lag": &c.ListingLag, "accept_lag": &c.AcceptLag,
 	}
 }
 

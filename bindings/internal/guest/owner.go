@@ -48,11 +48,20 @@ func (c *client) openWriter(ctx context.Context, op *Op) (Result, error) {
 	var o btrlog.WriterOptions
 	var mark btrlog.Mark
 	var owner ownership
-	all := writerOptions(&o).with(owner.fields()).with(fields{"kind": &mark.Kind, "trimmable": &mark.Trimmable})
+	var d btrlog.Declaration
+	var needs []string
+	all := writerOptions(&o).with(owner.fields()).with(fields{"kind": &mark.Kind, "trimmable": &mark.Trimmable,
+		"whole": &d.Whole.Name, "parts": &d.Parts, "needs": &needs, "objects": &d.Objects})
 	if err := all.parse(op.Options); err != nil {
 		return Result{}, err
 	}
 	mark.Kind = cmp.Or(mark.Kind, c.kind)
+	if needs != nil {
+		d.Needs = make([]btrlog.Ref, len(needs))
+	}
+	for i, name := range needs {
+		d.Needs[i].Name = name
+	}
 	o.Force = owner.force
 	if mark.Kind == "" {
 		owner.force = false // only a program with a kind can be an owner
@@ -62,10 +71,10 @@ func (c *client) openWriter(ctx context.Context, op *Op) (Result, error) {
 	var home *btrlog.Client
 	var err error
 	if owner != (ownership{}) {
-		cfg := own.Config{Log: op.Text, ID: o.Log, Mark: mark, Writer: o}
+		cfg := own.Config{Log: op.Text, ID: o.Log, Mark: mark, Declares: d, Writer: o}
 		w.Writer, home, err = c.acquire(ctx, cfg, owner, &w.pulse)
 	} else if home, err = c.as(mark).Home(ctx, op.Text); err == nil {
-		w.Writer, err = home.OpenWriter(ctx, op.Text, o)
+		w.Writer, err = openAndDeclare(ctx, home, op.Text, o, d)
 	}
 	if err == nil {
 		// The context has ended, so this waits for nothing. The host's close reports what is in
@@ -78,6 +87,24 @@ func (c *client) openWriter(ctx context.Context, op *Op) (Result, error) {
 		w.enrol()
 	}
 	return result, err
+}
+
+// openAndDeclare does for a plain writer what package own does for an owner.
+func openAndDeclare(
+	ctx context.Context, home *btrlog.Client, name string, o btrlog.WriterOptions, d btrlog.Declaration,
+) (*btrlog.Writer, error) {
+	if err := home.CheckDeclare(ctx, name, d); err != nil {
+		return nil, err
+	}
+	w, err := home.OpenWriter(ctx, name, o)
+	if err != nil || o.NoAppends && d.IsZero() { // whoever only fences a log does not own it
+		return w, err
+	}
+	if err := w.Declare(ctx, d); err != nil {
+		_ = w.Close(ctx) // it has no records
+		return nil, err
+	}
+	return w, nil
 }
 
 func (c *client) acquire(

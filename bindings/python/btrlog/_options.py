@@ -29,7 +29,6 @@ class ClusterOptions(Cluster, total=False):
     opener: str
     max_datagram_bytes: int | str
     listing_lag: float | str
-    no_marks: bool
     accept_lag: bool
 
 
@@ -100,6 +99,10 @@ class WriterOptions(MoveOptions, total=False):
     force: bool
     healthy_for: float | str
     trimmable: bool
+    whole: str
+    parts: Sequence[str]
+    needs: Sequence[str]
+    objects: bool
 
 
 _DURATIONS = {"timeout", "listing_lag", "flush_age", "retain_age", "if_silent_for", "expiry", "stuck_after"}

@@ -238,7 +238,25 @@ func (g *Group) commitChange(ctx context.Context, w *btrlog.Writer, last cut, ed
 		_ = g.releaseFailedJoins(brief, first) // the next owner tries again
 		return err
 	}
+	if err := declare(ctx, w, second); err != nil {
+		return err
+	}
 	return commit(ctx, w, second)
+}
+
+// declare tells the tools which logs are members, before a cut orders their records.
+func declare(ctx context.Context, w *btrlog.Writer, c cut) error {
+	needs := []btrlog.Ref{}
+	for _, m := range c.members {
+		if !m.Left {
+			needs = append(needs, btrlog.Ref{Name: m.Name, ID: m.ID})
+		}
+	}
+	err := w.Declare(ctx, btrlog.Declaration{Needs: needs})
+	if errors.Is(err, btrlog.ErrNotFinalized) { // a mirror then knows the members by their holds
+		return nil
+	}
+	return err
 }
 
 // forgetDeleted removes the entries of logs that have left and were deleted since. An entry stays

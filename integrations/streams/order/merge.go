@@ -77,6 +77,9 @@ func (g *Group) mergeHere(ctx context.Context, o MergeOptions) error {
 		if err != nil {
 			return err
 		}
+		if err := declare(ctx, log.Writer, c); err != nil {
+			return err
+		}
 		o.Logger.Info("merging", "places", c.last, "members", len(c.members))
 		defer o.Logger.Info("standing by")
 		return g.merge(ctx, log.Writer, c, o)

@@ -24,6 +24,7 @@ var (
 	Resize        = action("resize")
 	ChangeHolds   = action("change-holds")
 	ChangeMark    = action("change-mark")
+	Declare       = action("declare")
 	ChangeRole    = action("change-role")
 	Delete        = action("delete")
 	ReplaceObject = action("replace-object")

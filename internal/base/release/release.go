@@ -58,7 +58,8 @@ const (
 	// Level6 (0.7.0) allows a log's record to store the generation of its owner.
 	Level6 Level = 6
 	// Level7 (0.8.0) makes the nodes reserve the logs of Kafka's gateways, and the receipts and
-	// reports of mirrors, for credentials with the right "mirror".
+	// reports of mirrors, for credentials with the right "mirror". It also allows a log's record
+	// to declare what belongs to the log.
 	Level7 Level = 7
 
 	// Oldest is the lowest level at which this program's nodes serve.

@@ -63,7 +63,6 @@ type Config struct {
 	Credentials      Credentials
 	Zone             string
 	NoForwarding     bool
-	NoMarks          bool
 	Opener           string
 	Timeout          time.Duration
 	MaxDatagramBytes int

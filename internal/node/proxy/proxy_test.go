@@ -252,7 +252,7 @@ func TestOperations(t *testing.T) {
 		check(t, "hold "+log, allowed("trim"), func(ctx context.Context, w *world) error {
 			return only(w.catalog.SetHold(ctx, log, 0, meta.Hold{Name: "reader"}))
 		})
-		check(t, "mark "+log, allowed("delete"), func(ctx context.Context, w *world) error {
+		check(t, "mark "+log, allowed("append delete"), func(ctx context.Context, w *world) error {
 			return only(w.catalog.SetMark(ctx, log, 0, meta.ProgramMark{Kind: "mount"}))
 		})
 		check(t, "delete "+log, allowed("delete"), func(ctx context.Context, w *world) error {

@@ -83,8 +83,6 @@ options! {
         listing_lag: Duration,
         /// Names this program. New logs get it as their mark, and logs of other kinds refuse its writes.
         kind: &str,
-        /// Creates logs without a mark, so that any program can use them.
-        no_marks: bool,
         /// Reads a mirror's copy to its end even if it is not following, or is more than a minute behind.
         accept_lag: bool,
     }
@@ -157,6 +155,14 @@ options! {
         healthy_for: Duration,
         /// Lets an owner open a log with a retention limit.
         trimmable: bool,
+        /// Declares the log a part of that one, which must list it among its parts.
+        whole: &str,
+        /// Declares the logs that are mirrored, copied, protected and deleted with this one.
+        parts: &[&str],
+        /// Declares the logs that a mirror takes along with this one.
+        needs: &[&str],
+        /// Declares that the records are useless without the objects beside the log.
+        objects: bool,
         /// Moves the log to these nodes.
         nodes: &[&str],
         /// Replaces nodes; each item is `old=new`.

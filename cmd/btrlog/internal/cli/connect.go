@@ -44,7 +44,6 @@ type Connection struct {
 	KeyFile string
 	zone    string
 	direct  bool
-	noMarks bool
 	// AcceptLag is as in btrlog.Config.
 	AcceptLag bool
 	// Lag is the maximum listing lag of the object store. If it is 0, the store or the nodes supply
@@ -73,8 +72,6 @@ func (c *Connection) Flags(cmd *cobra.Command) {
 	f.StringVar(&c.zone, "zone", "",
 		"this program's zone; records then cross into each other zone only once (environment: BTRLOG_ZONE)")
 	f.BoolVar(&c.direct, "no-forwarding", false, "send to every node directly, even with --zone")
-	f.BoolVar(&c.noMarks, "no-marks", false,
-		"create logs without a mark, so that any program can use them")
 	f.BoolVar(&c.AcceptLag, "accept-lag", false,
 		"read a mirror's copy to its end even if it is not following, or is more than a minute behind")
 	c.Login.Flags(f)
@@ -130,7 +127,7 @@ func (c *Connection) Config(cmd *cobra.Command) (btrlog.Config, error) {
 // clientConfig returns the part of a configuration that is the same for every cluster.
 func (c *Connection) clientConfig(cmd *cobra.Command) (btrlog.Config, error) {
 	cfg := btrlog.Config{Timeout: c.Timeout, ListingLag: c.Lag, Zone: c.zone, NoForwarding: c.direct,
-		NoMarks: c.noMarks, AcceptLag: c.AcceptLag, Logger: cmp.Or(c.Logger, logger(cmd, c.Verbose))}
+		AcceptLag: c.AcceptLag, Logger: cmp.Or(c.Logger, logger(cmd, c.Verbose))}
 	if c.Timeout <= 0 {
 		return cfg, Usagef("--timeout is %v; it must be positive", c.Timeout)
 	}

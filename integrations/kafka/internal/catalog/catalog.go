@@ -118,6 +118,9 @@ func (c *Catalog) Open(ctx context.Context) (err error) {
 	if err := c.mark(ctx); err != nil {
 		return err
 	}
+	if err := c.declare(ctx); err != nil {
+		return err
+	}
 	return c.reload(ctx)
 }
 

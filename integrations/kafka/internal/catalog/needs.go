@@ -2,6 +2,7 @@ package catalog
 
 import (
 	"context"
+	"errors"
 	"regexp"
 	"strings"
 
@@ -15,6 +16,26 @@ var groupLog = regexp.MustCompile(`^(.+)-groups-\d+$`)
 
 // partitionSuffix matches the end of the name of a partition's log.
 var partitionSuffix = regexp.MustCompile(`-[0-9a-f]{32}-\d+$`)
+
+// declare tells the tools that the catalog needs the gateways' other logs. They are no parts of it,
+// because a topic is deleted and copied by itself.
+func (c *Catalog) declare(ctx context.Context) error {
+	if c.writer == nil { // the gateway that has fenced this one does it
+		return nil
+	}
+	const number = "-[0-9]*"
+	partition := strings.Repeat("[0-9a-f]", 32) + number
+	var needs []btrlog.Ref // all are patterns, because no such log need exist
+	for _, rest := range []string{"groups" + number, "gateway" + number, "transaction[s]", partition,
+		"*-" + partition} {
+		needs = append(needs, btrlog.Ref{Name: c.Name + "-" + rest})
+	}
+	err := c.writer.Declare(ctx, btrlog.Declaration{Needs: needs})
+	if errors.Is(err, btrlog.ErrNotFinalized) || errors.Is(err, btrlog.ErrFenced) {
+		return nil
+	}
+	return err
+}
 
 // Needs tells a mirror the order of the gateways' logs. An offset must not arrive before its topic,
 // its records and its transaction's decision. A decision must not arrive before its records, and a

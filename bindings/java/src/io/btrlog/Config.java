@@ -98,11 +98,6 @@ public final class Config {
     return set("kind", value);
   }
 
-  /** Creates logs without a mark, so that any program can use them. */
-  public Config noMarks(boolean value) {
-    return set("no_marks", Boolean.toString(value));
-  }
-
   /** Reads a mirror's copy to its end even if it is not following, or is over a minute behind. */
   public Config acceptLag(boolean value) {
     return set("accept_lag", Boolean.toString(value));

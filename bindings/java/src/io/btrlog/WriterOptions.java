@@ -87,6 +87,26 @@ public final class WriterOptions {
     return set("trimmable", Boolean.toString(value));
   }
 
+  /** Declares the log a part of that one, which must list it among its parts. */
+  public WriterOptions whole(String value) {
+    return set("whole", value);
+  }
+
+  /** Declares the logs that are mirrored, copied, protected and deleted with this one. */
+  public WriterOptions parts(String... value) {
+    return set("parts", String.join(",", value));
+  }
+
+  /** Declares the logs that a mirror takes along with this one. */
+  public WriterOptions needs(String... value) {
+    return set("needs", String.join(",", value));
+  }
+
+  /** Declares that the records are useless without the objects beside the log. */
+  public WriterOptions objects(boolean value) {
+    return set("objects", Boolean.toString(value));
+  }
+
   /** Moves the log to these nodes. */
   public WriterOptions nodes(String... value) {
     return set("nodes", String.join(",", value));
