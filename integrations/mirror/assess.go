@@ -161,6 +161,28 @@ func (t *reportSet) uncopied(logs []meta.Log, wanted func(meta.MirroredLog) bool
 	return claims
 }
 
+// reaches reports whether a log is chosen, or a mirror has taken it for the sake of a chosen one.
+func (t *reportSet) reaches(chosen func(name string) bool, name string) bool {
+	for seen := map[string]bool{"": true}; !seen[name]; name = t.takerOf(name) {
+		if chosen(name) {
+			return true
+		}
+		seen[name] = true
+	}
+	return false
+}
+
+func (t *reportSet) takerOf(name string) string {
+	for _, r := range t.all {
+		for pattern, by := range r.Taken {
+			if (choice{pattern}).has(name) {
+				return by
+			}
+		}
+	}
+	return ""
+}
+
 // isUncopied takes the log that has the entry's name here, or nil. A report of release 0.4.0 has no
 // ids.
 func isUncopied(entry meta.MirroredLog, here *meta.LogRecord) bool {

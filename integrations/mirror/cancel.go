@@ -60,7 +60,7 @@ func CancelSwitch(ctx context.Context, from, to *btrlog.Client, o Options) ([]st
 
 // planCancel returns the logs that are to be opened again.
 func (l *link) planCancel(ctx context.Context, o *Options) (views []*view, _ error) {
-	logs, err := l.from.chosen(ctx, o.Logs)
+	logs, _, err := l.from.chosenWhole(ctx, o.Logs)
 	if err != nil {
 		return nil, err
 	}

@@ -40,7 +40,7 @@ func Check(ctx context.Context, from, to *btrlog.Client, o Options) (r Readiness
 		return r, err
 	}
 
-	logs, err := l.from.chosen(ctx, o.Logs)
+	logs, names, err := l.from.chosenWhole(ctx, o.Logs)
 	if err != nil {
 		return r, err
 	}
@@ -52,7 +52,7 @@ func Check(ctx context.Context, from, to *btrlog.Client, o Options) (r Readiness
 		return r, err
 	}
 
-	left, err := l.leftOut(ctx, o.Logs)
+	left, err := l.leftOut(ctx, names)
 	if err != nil {
 		return r, err
 	}

@@ -18,7 +18,8 @@
 //     It learns from the source's nodes which logs need a round (watch.go), and from listings which
 //     have other changes (scan.go). Both feed one table (table.go), which has the state of each
 //     busy log (progress.go). Its report claims how old each copy is (report.go).
-//   - The commands find the logs that belong together (sets.go), make a [Plan], and only then act.
+//   - A name stands for a log with its parts and needs (belongings.go, reach.go). The commands find
+//     the logs that must have one home (sets.go), make a [Plan], and only then act.
 //     [Switch] runs the rounds itself. [ReadStatus] and [Promote] need only the copies' cluster,
 //     and test the report against each copy (assess.go).
 //

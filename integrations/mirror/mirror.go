@@ -38,7 +38,8 @@ type Config struct {
 	// the mirror needs the right "admin" there. With only "mirror" and the five rights on logs, it
 	// copies, but carries no revocations. Neither client should have keys.
 	From, To *btrlog.Client
-	// Logs are names or patterns, as in [path.Match]. None chooses all logs.
+	// Logs are names or patterns, as in [path.Match]. None chooses all logs. The mirror also copies
+	// the parts of those logs, and what they need; see [btrlog.Declaration].
 	Logs []string
 	// Formats tell which logs refer to others.
 	Formats []own.Format
@@ -174,6 +175,7 @@ type leader struct {
 	scans       slots // its one slot is held during a scan
 
 	table      *table
+	widening   *widening
 	unmatched  atomic.Pointer[[]string]  // the patterns without a log, as of the last scan
 	unrevoked  atomic.Pointer[string]    // see meta.MirrorReport
 	reportedAt atomic.Pointer[time.Time] // nil until a report is stored
@@ -193,6 +195,7 @@ func (m *Mirror) lead(ctx context.Context, own *own.Log) error {
 		comparisons: make(slots, transfersAtOnce),
 		scans:       make(slots, 1),
 		table:       newTable(),
+		widening:    newWidening(m.cfg.Logs),
 	}
 	l.delay = delay{length: m.cfg.Delay, mirror: l.id.String(), origin: l.started}
 	l.unmatched.Store(new([]string))

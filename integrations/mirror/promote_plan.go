@@ -81,6 +81,7 @@ func (p *promotion) plan(ctx context.Context) (taken []assessment, err error) {
 			plan = append(plan, p.planMissing(claim, now))
 		}
 	}
+	plan = p.planLacks(ctx, plan, logs, now)
 	p.noteForeign(foreign)
 	p.noteUnseen()
 	return taken, p.options.announce(plan, p.notices...)
@@ -121,9 +122,36 @@ func (p *promotion) choose(ctx context.Context) ([]meta.Log, error) {
 func (p *promotion) wants(entry meta.MirroredLog) bool {
 	id, _ := strconv.ParseUint(entry.ID, 16, 64) // a report of release 0.4.0 has none
 	info := btrlog.LogInfo{Name: entry.Name, ID: btrlog.LogID(id)}
-	return choice(p.options.Logs).has(entry.Name) || slices.ContainsFunc(p.set, func(m *member) bool {
-		return refersTo(m.info.Name, m.need, info)
-	})
+	isChosen := func(name string) bool {
+		return choice(p.options.Logs).has(name) ||
+			slices.ContainsFunc(p.set, func(m *member) bool { return m.info.Name == name })
+	}
+	return p.reports.reaches(isChosen, entry.Name) ||
+		slices.ContainsFunc(p.set, func(m *member) bool { return m.refersTo(&member{info: info}) })
+}
+
+// planLacks adds what the promoted logs declare, and neither this cluster nor a report has.
+func (p *promotion) planLacks(ctx context.Context, plan []Planned, logs []meta.Log, now time.Time) []Planned {
+	rows := map[string]bool{}
+	for _, row := range plan {
+		rows[row.Log] = true
+	}
+	lacks, err := p.side.lacksOf(ctx, logs)
+	if err != nil { // as in choose
+		p.notices = append(p.notices, "Further logs may be missing: "+err.Error())
+	}
+	for _, l := range lacks {
+		switch {
+		case rows[l.name] || !rows[l.of.Name]:
+		case l.isPart:
+			row := p.planMissing(pairs.Claim{Entry: meta.MirroredLog{Name: l.name}}, now)
+			row.Problem = "it is a part of " + l.of.Name + " and has no copy in this cluster, so that may not open"
+			plan = append(plan, row)
+		default: // it may have been deleted on purpose
+			p.notices = append(p.notices, fmt.Sprintf("Log %s needs %s, which has no copy here.", l.of.Name, l.name))
+		}
+	}
+	return plan
 }
 
 // chooseSource keeps a promotion from the logs of a second home, which may be well.

@@ -49,7 +49,8 @@ func (l *leader) recall(ctx context.Context) error {
 	l.table.earlier = &previous
 	l.unrevoked.Store(&previous.Unrevoked)
 	l.started = earlier(l.started, previous.Covered)
-	if slices.Equal(previous.Logs, l.cfg.Logs) { // a restart must not end a finding
+	if slices.Equal(previous.Given(), l.cfg.Logs) { // a restart must not end a finding
+		l.widening.resume(l.reach().with(previous.Taken))
 		l.unmatched.Store(&previous.Unmatched)
 	}
 	return nil
@@ -134,6 +135,7 @@ func limitClaims(r *meta.MirrorReport, to time.Time) {
 
 func (l *leader) report() meta.MirrorReport {
 	host, _ := os.Hostname() // it is only shown
+	claimed := l.widening.claimed.Load()
 	r := meta.MirrorReport{
 		Name:   l.cfg.Name,
 		Holder: fmt.Sprintf("%s, process %d", host, os.Getpid()),
@@ -141,7 +143,8 @@ func (l *leader) report() meta.MirrorReport {
 		Home:   l.link.from.home,
 		Target: l.link.to.id,
 		RanMS:  l.delay.stamp(time.Now()),
-		Logs:   l.cfg.Logs,
+		Logs:   claimed.all(),
+		Taken:  claimed.taken,
 
 		Unmatched: *l.unmatched.Load(),
 		Unrevoked: *l.unrevoked.Load(),

@@ -42,5 +42,5 @@ func (c choice) covers(other *meta.MirrorReport) bool {
 	if len(other.Logs) == 0 {
 		return !isDropped("*")
 	}
-	return !slices.ContainsFunc(other.Logs, isDropped)
+	return !slices.ContainsFunc(other.Given(), isDropped)
 }

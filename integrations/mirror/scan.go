@@ -38,7 +38,7 @@ func (l *leader) keepScanning(ctx context.Context) {
 func (l *leader) awaitScan(ctx context.Context, pause time.Duration) {
 	for end := time.Now().Add(pause); time.Now().Before(end); {
 		step := eagerScan + time.Duration(l.table.size()/meta.PageNames)*time.Second
-		awaitsLog := len(*l.unmatched.Load()) > 0
+		awaitsLog := len(*l.unmatched.Load())+len(l.widening.incompleteWholes()) > 0
 		if retry.Sleep(ctx, min(step, time.Until(end))) != nil || awaitsLog || l.table.awaitsOperator() {
 			return
 		}
@@ -46,7 +46,7 @@ func (l *leader) awaitScan(ctx context.Context, pause time.Duration) {
 }
 
 func (l *leader) scan(ctx context.Context) error {
-	prefix := choice(l.cfg.Logs).prefix()
+	prefix := l.reach().all().prefix()
 	// A promotion must be noticed while the source is unreachable.
 	copies := l.scanCopies(ctx, prefix)
 	if err := l.scanOriginals(ctx, prefix); err != nil {
@@ -57,7 +57,7 @@ func (l *leader) scan(ctx context.Context) error {
 	}
 
 	l.table.noteScanned()
-	return copies
+	return errors.Join(copies, l.takeLateParts(ctx))
 }
 
 func (l *leader) scanCopies(ctx context.Context, prefix string) error {
@@ -65,7 +65,7 @@ func (l *leader) scanCopies(ctx context.Context, prefix string) error {
 		if err != nil {
 			return err
 		}
-		if choice(l.cfg.Logs).has(listed.Name) {
+		if l.reach().has(listed.Name) {
 			l.table.noteListedCopy(listed)
 		}
 	}
@@ -86,7 +86,7 @@ func (l *leader) scanOriginals(ctx context.Context, prefix string) error {
 		if err != nil {
 			return err
 		}
-		if !choice(l.cfg.Logs).has(listed.Name) {
+		if !l.reach().has(listed.Name) {
 			continue
 		}
 		if e := l.table.noteListedOriginal(listed, began, quietScans*l.cfg.ScanEvery); e != nil {

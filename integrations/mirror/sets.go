@@ -10,12 +10,13 @@ import (
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/internal/meta"
 	"github.com/btrlog/btrlog/internal/meta/pairs"
+	"github.com/btrlog/btrlog/internal/protocol"
 	"github.com/btrlog/btrlog/own"
 )
 
-// Logs that refer to each other form a set, which must have one home. Sets are never stored: they
-// follow from both clusters' lists and own.Format.Needs, so they include a fork that was made
-// during a cut.
+// Logs that refer to each other form a set, which must have one home. Sets follow from both
+// clusters' lists, the logs' declarations and own.Format.Needs, so they include a fork that was
+// made during a cut.
 
 // member is what a set must know about a log. It is immutable.
 type member struct {
@@ -25,6 +26,14 @@ type member struct {
 	role    meta.Role
 	need    *own.Need // nil if it refers to no log, or was not asked
 	asked   bool
+	// declared has the needs of its declaration, and its whole if it is a part.
+	declared []meta.Ref
+}
+
+// refersTo reports whether the two logs must have the same home for this one's sake.
+func (m *member) refersTo(other *member) bool {
+	isMeant := func(ref meta.Ref) bool { return ref.Matches(other.info.Name, protocol.LogID(other.info.ID)) }
+	return m.needs(other) || slices.ContainsFunc(m.declared, isMeant)
 }
 
 func (m *member) needs(other *member) bool { return refersTo(m.info.Name, m.need, other.info) }
@@ -87,6 +96,7 @@ func (c *side) relist(ctx context.Context) error {
 		members[listed.Name] = m
 	}
 
+	records := make([]*meta.LogRecord, len(changed))
 	err := each(ctx, changed, logsAtOnce, func(ctx context.Context, i int) error {
 		m := changed[i]
 		log, err := c.load(ctx, m.info.Name)
@@ -96,8 +106,16 @@ func (c *side) relist(ctx context.Context) error {
 		}
 		m.info = summarize(&log.Record).info(m.info.Name)
 		m.role = log.Record.Role
+		m.declared = log.Record.Declared.Needs
+		records[i] = &log.Record
 		return err
 	})
+
+	if err == nil {
+		err = each(ctx, changed, logsAtOnce, func(ctx context.Context, i int) error {
+			return c.findWhole(ctx, changed[i], records[i])
+		})
+	}
 
 	// The cache changes only if all was read. A member that has its version but not its record
 	// would never be read again.
@@ -106,6 +124,27 @@ func (c *side) relist(ctx context.Context) error {
 		c.cache.began = began
 	}
 	return err
+}
+
+// findWhole ties a new member to its whole. The record is nil if it is unusable.
+func (c *side) findWhole(ctx context.Context, m *member, log *meta.LogRecord) error {
+	if log == nil || log.ID == 0 {
+		return nil
+	}
+	whole, err := limited(ctx, func(ctx context.Context) (*meta.LogRecord, error) {
+		return c.catalog.WholeOf(ctx, log)
+	})
+	switch {
+	case meta.Unusable(err):
+		m.version = 0
+	case err != nil:
+		return err
+	case whole != nil && whole.ID != log.ID:
+		m.declared = append(m.declared, whole.Ref())
+	case whole == nil && log.Declared.Whole != meta.Ref{}: // its whole may yet list it
+		m.version = 0
+	}
+	return nil
 }
 
 // withNeed returns a copy of a member that has its need. After an error, it returns the member.
@@ -165,7 +204,7 @@ func setsOf(all []*member, chosen func(name string) bool) []*member {
 	}
 	for _, m := range all {
 		byID[m.info.ID] = append(byID[m.info.ID], m)
-		if m.need != nil {
+		if m.need != nil || len(m.declared) > 0 {
 			needy = append(needy, m)
 		}
 		if chosen(m.info.Name) {
@@ -179,15 +218,15 @@ func setsOf(all []*member, chosen func(name string) bool) []*member {
 			join(twin)
 		}
 		for _, other := range needy {
-			if !joined[other] && other.needs(m) {
+			if !joined[other] && other.refersTo(m) {
 				join(other)
 			}
 		}
-		if m.need == nil {
+		if m.need == nil && len(m.declared) == 0 {
 			continue
 		}
 		for _, other := range all {
-			if !joined[other] && m.needs(other) {
+			if !joined[other] && m.refersTo(other) {
 				join(other)
 			}
 		}

@@ -27,6 +27,9 @@ func (w *worker) open(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	// The parts of a log that has been promoted elsewhere must be sealed too. But a failure to find
+	// them must not keep this log from its seal.
+	notTaken := l.takeBelongings(ctx, &v.original)
 	cause := l.link.classify(v)
 	// The reports notice a rebuilt source only after seconds. A role that got the former id
 	// meanwhile would name a cluster that never had the log, and no mirror would follow it.
@@ -52,6 +55,9 @@ func (w *worker) open(ctx context.Context) error {
 		return w.halt(ctx, cause, v)
 	}
 
+	if notTaken != nil {
+		return notTaken
+	}
 	w.log.entry.fenced = nil
 	w.pair, err = l.link.openPair(ctx, v)
 	if isStuck(err) { // no trim may reach the records that only the copy has

@@ -111,7 +111,7 @@ func ReadStatus(ctx context.Context, client *btrlog.Client, patterns []string) (
 	if err != nil {
 		return Status{}, err
 	}
-	logs, err := c.chosen(ctx, patterns)
+	logs, names, err := c.chosenWhole(ctx, patterns)
 	if err != nil && !errors.Is(err, btrlog.ErrNotFound) { // a report may say why a copy is missing
 		return Status{}, err
 	}
@@ -140,8 +140,13 @@ func ReadStatus(ctx context.Context, client *btrlog.Client, patterns []string) (
 			s.Logs = append(s.Logs, assessments[i].status(c, now))
 		}
 	}
-	isChosen := func(entry meta.MirroredLog) bool { return choice(patterns).has(entry.Name) }
+	isChosen := func(entry meta.MirroredLog) bool { return reports.reaches(names.has, entry.Name) }
 	s.addUncopied(reports.uncopied(logs, isChosen))
+	lacks, err := c.lacksOf(ctx, logs)
+	if err != nil {
+		return Status{}, err
+	}
+	s.addMissingParts(lacks)
 	slices.SortFunc(s.Logs, func(a, b LogStatus) int { return cmp.Compare(a.Name, b.Name) })
 	if len(s.Logs) > 0 {
 		return s, nil
@@ -155,7 +160,7 @@ func mirrorStatus(r *meta.MirrorReport, now time.Time) MirrorStatus {
 		Source:     r.Home,
 		SourceID:   r.Source,
 		Holder:     r.Holder,
-		Patterns:   append([]string{}, r.Logs...),
+		Patterns:   r.Given(),
 		Reported:   r.Written,
 		Stopped:    r.Stopped(now),
 		LagSeconds: pairs.Lag(r, r.Covered, now).Seconds(),
@@ -208,6 +213,18 @@ func (s *Status) addUncopied(claims []pairs.Claim) {
 			LagRecords: claim.Entry.Records,
 			Problem:    cmp.Or(claim.Entry.Problem, "the mirror has not copied it yet"),
 		})
+	}
+}
+
+// addMissingParts gives a row to each part without a copy, unless it has one.
+func (s *Status) addMissingParts(lacks []lack) {
+	for _, l := range lacks {
+		if !l.isPart || slices.ContainsFunc(s.Logs, func(log LogStatus) bool { return log.Name == l.name }) {
+			continue
+		}
+		s.Logs = append(s.Logs, LogStatus{Name: l.name, Role: "missing", State: Uncopied, Home: l.of.Role.Home,
+			SourceID: l.of.Role.Cluster, Problem: "it is a part of " + l.of.Name + ", and has no copy yet; " +
+				"if that lasts, see 'btrlog log info " + l.of.Name + "' in its home"})
 	}
 }
 

@@ -34,7 +34,8 @@ type Switched struct {
 //
 // Switch needs no running mirror, but all rights on the logs in both clusters. If it fails after
 // the seal, the logs have no writer until it is repeated, or taken back with [CancelSwitch]. Both
-// are safe, also after a crash. It refuses to separate logs that refer to each other.
+// are safe, also after a crash. It takes the parts of the chosen logs and what they declare to
+// need, and refuses to separate any other logs that refer to each other.
 func Switch(ctx context.Context, from, to *btrlog.Client, o Options) ([]Switched, error) {
 	ctx = retry.HideCause(ctx)
 	l, err := openLink(ctx, from, to, o.Formats)
@@ -91,6 +92,7 @@ type switcher struct {
 	link      *link
 	options   *Options
 	transfers slots
+	names     choice // those of the options, and of what belongs to them
 	moves     []*move
 	reports   []meta.MirrorReport // of the mirrors that run in the switch's direction
 	// listed has the versions at the start, so that the pause need not read each tombstone again.
@@ -111,11 +113,9 @@ func (s *switcher) choose(ctx context.Context) ([]meta.Log, error) {
 		s.listed[listed.Name] = listed.Version
 	}
 
-	logs, err := s.link.from.chosen(ctx, s.options.Logs)
-	if err != nil {
-		return nil, err
-	}
-	return logs, nil
+	logs, names, err := s.link.from.chosenWhole(ctx, s.options.Logs)
+	s.names = names
+	return logs, err
 }
 
 // check looks at all logs before any of them is changed, and announces the plan.
@@ -151,7 +151,7 @@ func (s *switcher) check(ctx context.Context, logs []meta.Log) ([]*move, error) 
 	if err := s.link.refuseSharers(ctx, plan); err != nil {
 		return nil, err
 	}
-	left, err := s.link.leftOut(ctx, s.options.Logs)
+	left, err := s.link.leftOut(ctx, s.names)
 	if err != nil {
 		return nil, err
 	}
@@ -240,7 +240,7 @@ func (s *switcher) add(ctx context.Context, logs []meta.Log) error {
 // sealAll ends the writers. A writer may have created another log just before, so it looks again.
 func (s *switcher) sealAll(ctx context.Context) error {
 	s.options.step("sealing the logs; their writers must now move")
-	names := choice(s.options.Logs)
+	names := s.names
 	for sealed := 0; sealed < len(s.moves); {
 		if err := s.eachMove(ctx, s.moves[sealed:], (*move).seal); err != nil {
 			return err

@@ -114,13 +114,13 @@ func (t *table) awaitsOperator() bool {
 }
 
 // noteActivity takes a node's reply to a poll that was sent at the given time.
-func (t *table) noteActivity(node protocol.NodeID, sent time.Time, activity btrlog.Activity, chosen choice) {
+func (t *table) noteActivity(node protocol.NodeID, sent time.Time, activity btrlog.Activity, chosen func() *reach) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 
 	// The logs come first, so that they keep the time that was covered without this report.
 	for _, name := range activity.Logs {
-		if chosen.has(name) {
+		if chosen().has(name) {
 			_, opened := slices.BinarySearch(activity.Opened, name)
 			t.noteUse(t.entryOf(name), opened)
 		}
@@ -139,6 +139,16 @@ func (t *table) noteActivity(node protocol.NodeID, sent time.Time, activity btrl
 		blind.resume(now)
 	}
 	t.announce()
+}
+
+// noteTaken gives logs a round that the mirror has not watched so far. Nothing is known of their
+// copies, whatever the nodes have reported.
+func (t *table) noteTaken(names []string) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for _, name := range names {
+		t.enqueue(t.entryOf(name)).progress.fellBehind(time.Time{})
+	}
 }
 
 // noteListedCopy takes a line of the target's listing.

@@ -54,7 +54,7 @@ func canMatch(pattern string) bool {
 
 // addTypos fills in what is wrong with a mirror's list.
 func (m *MirrorStatus) addTypos(r *meta.MirrorReport) {
-	for _, pattern := range r.Logs {
+	for _, pattern := range r.Given() {
 		switch {
 		case !canMatch(pattern):
 			m.Problems = append(m.Problems, fmt.Sprintf("%q cannot be the name of a log; "+

@@ -57,7 +57,7 @@ func (l *leader) keepPolling(polling context.Context, node string) {
 		if err == nil {
 			cursor = activity.Cursor
 			pauses.Reset()
-			l.table.noteActivity(protocol.NodeID(node), sent, activity, l.cfg.Logs)
+			l.table.noteActivity(protocol.NodeID(node), sent, activity, l.reach)
 		} else {
 			l.warn(polling, "node "+node, "a node of the source does not answer", err, "node", node)
 		}

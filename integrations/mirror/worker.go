@@ -119,12 +119,20 @@ func (w *worker) round(ctx context.Context, began time.Time, haveTail func()) er
 	if err := w.leader.describe(ctx, w.log.entry, &p.view.original, began); err != nil {
 		return err
 	}
+	if err := w.leader.takeBelongings(ctx, &p.view.original); err != nil {
+		return err
+	}
 	w.noteTail(seen.tail)
 
 	var next *tailPrefetch
 	hooks := roundHooks{await: func(waiting context.Context, need *own.Need, isNew bool) error {
 		w.log.update((*progress).foundDependent)
 		next = prefetchTail(waiting, p, began.Add(w.leader.cfg.Interval))
+		if len(p.original().Declared.Needs) == 0 && (isNew || need.Unopened) {
+			if err := w.leader.takeNeeded(waiting, w.log.entry.name, need); err != nil {
+				return err
+			}
+		}
 		b := barrier{leader: w.leader, self: w.log.entry, need: need, at: seen.at}
 		return b.await(waiting, isNew)
 	}}

@@ -175,7 +175,7 @@ func (m *mirrors) current() []health.Mirror {
 			Split:   r.Split,
 
 			SourceID:   r.Source,
-			Patterns:   r.Logs,
+			Patterns:   r.Given(),
 			LagRecords: r.Records,
 			Unmatched:  r.Unmatched,
 			Unrevoked:  r.Unrevoked,
