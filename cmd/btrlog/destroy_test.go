@@ -165,9 +165,6 @@ func TestAMarkDoesNotLockAProgramOut(t *testing.T) {
 
 	s.fill("stranger")
 	s.do("log mark --yes --kind shop stranger")
-	s.fill("database", "pg")
-	s.wantCode(2, "log mark --yes --kind sqlite database", "kind postgres")
-	s.do("log mark --yes --kind postgres database")
 }
 
 // mirrored returns once the west has a copy of each log, and no mirror runs any more.
@@ -252,7 +249,8 @@ func TestALimitThatTakesRecordsAtOnceNeedsConsent(t *testing.T) {
 		s.wantCode(2, "log set --retain 1B orders", "was not changed", "LSN 1..6", "--yes")
 		s.wantCode(2, "log set --retain-age 1ms orders", "was not changed", "--yes")
 	}, s)
-	s.do("log set --retain 1GiB --retain-age 30d orders")
+	s.wantCode(2, "log set --retain 1GiB --retain-age 30d orders", "it has no mark", "--yes")
+	s.do("log set --retain 1GiB --retain-age 30d --yes orders")
 	s.do("log set --retain 1B --yes orders")
 	s.do("log set --retain 2B orders")
 
@@ -260,6 +258,7 @@ func TestALimitThatTakesRecordsAtOnceNeedsConsent(t *testing.T) {
 	s.wantCode(2, "log set --retain 9B unarchived", "LSN 1..6", "--yes")
 	s.wantCode(2, "log set --retain-age 6m unarchived", "LSN 1..6", "--yes")
 	s.do("log set --dry-run --retain-age 6m unarchived", "would lose LSN 1..6")
+	s.do("log mark --kind shop --trimmable --yes unarchived")
 	s.do("log set --retain 1MiB --retain-age 2h unarchived")
 }
 

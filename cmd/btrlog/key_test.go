@@ -89,7 +89,7 @@ func TestEncryptedLog(t *testing.T) {
 	prints("is fenced", "", "fence", name)
 	prints("since epoch 4", "", "replace", "--node", "n1=n1", name)
 	good(t, "", onShared(t, "recover", name)...)
-	good(t, "", onShared(t, "set", "--retain-age", "100h", name)...)
+	good(t, "", onShared(t, "set", "--retain-age", "100h", "--yes", name)...)
 	good(t, "", onShared(t, "trim", "--before", "2", name)...)
 	good(t, "", "archive", "verify", "--deep", "--nodes", sharedNodes(t), name)
 	prints("with key ring", "", "info", name)

@@ -13,7 +13,7 @@ import (
 func TestResumeCutsOffOnlyWhatTheLogCanReplace(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
-	s.fill("orders", "shop")
+	s.fill("orders")
 	path := filepath.Join(t.TempDir(), "orders.export")
 	resume := "log export --resume --output " + path + " orders"
 	read := func() []byte {

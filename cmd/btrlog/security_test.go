@@ -83,7 +83,7 @@ func TestSecureSetUp(t *testing.T) {
 		{"log cat --lines acme.orders", "a b c"},
 		{"log follow --lines --from 2 --count 2 acme.orders", "b c"},
 		{"log export acme.orders --output " + filepath.Join(t.TempDir(), "export"), ""},
-		{"log set --retain 1GiB acme.orders", "1 GiB"},
+		{"log set --retain 1GiB --yes acme.orders", "1 GiB"},
 		{"log trim --before 2 acme.orders", "LSN 1"},
 		{"log fence acme.orders", "tail is LSN 3"},
 		{"log replace --node n3=n3 acme.orders", "is on n1, n2, n3"},

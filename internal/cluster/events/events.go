@@ -43,6 +43,8 @@ type Event struct {
 	Kind Kind      `json:"kind"`
 	Node string    `json:"node,omitempty"` // the node that the event is about
 	Log  string    `json:"log,omitempty"`  // the name of the log that the event is about
+	// Whole names the log of which Log is a part. Only the dashboard sets it.
+	Whole string `json:"whole,omitempty"`
 	// Reason says in one short sentence what happened and why.
 	Reason string `json:"reason"`
 	// Count is the number of occurrences, if the event stands for several.
@@ -121,6 +123,15 @@ func Latest(list []Event, n int) []Event {
 		kept[i] = list[at]
 	}
 	return kept
+}
+
+// FoldParts leaves out the takeovers of parts that belong to a takeover of their whole.
+func FoldParts(list []Event) []Event {
+	return slices.DeleteFunc(slices.Clone(list), func(part Event) bool {
+		return part.Kind == Takeover && part.Whole != "" && slices.ContainsFunc(list, func(e Event) bool {
+			return e.Kind == Takeover && e.Log == part.Whole && e.Time.Sub(part.Time).Abs() <= SameWithin
+		})
+	})
 }
 
 // Merge returns the given events in order of time, with each occurrence once. It keeps the earliest

@@ -56,6 +56,7 @@ type board struct {
 	ctx       context.Context
 	server    *dashboard.Server
 	transport http.RoundTripper
+	wholes    wholes
 
 	mu      sync.Mutex
 	records []meta.NodeRecord
@@ -73,7 +74,7 @@ func (rep *Reporter) startDashboard(ctx context.Context, cluster wire.ClusterID)
 	b := &rep.board
 	b.rep, b.ctx, b.transport = rep, ctx, transport
 	b.server = dashboard.NewServer(dashboard.Config{Source: b, Cluster: cluster.String(), Node: string(rep.cfg.ID),
-		Prices: prices, Allowed: func(r *http.Request) bool {
+		Prices: prices, Wholes: b.Wholes, Allowed: func(r *http.Request) bool {
 			known, _ := rep.host.Access(r)
 			return known
 		}})
@@ -243,6 +244,13 @@ func (b *board) Detail(ctx context.Context, name string) (*dashboard.Detail, err
 		Quorum: r.Options.Qw, TrimBefore: uint64(r.TrimBefore), Epochs: []dashboard.Epoch{},
 		Copies: make([]dashboard.Copy, len(ensemble)), Kind: r.Mark.Kind, Label: r.Mark.Label,
 		Opener: r.LastUser().Opener}
+	// The log is worth a look even if the others cannot be read.
+	if whole, err := catalog.BelongingsOf(ctx, r); err == nil && len(whole.Logs)+len(whole.Missing) > 1 {
+		d.Whole, d.Missing = whole.Logs[0].Name, whole.Missing
+		for _, part := range whole.Logs[1:] {
+			d.Parts = append(d.Parts, part.Name)
+		}
+	}
 	for _, h := range r.Holds {
 		hold := dashboard.Hold{Name: h.Name, From: uint64(h.From), Holder: h.Holder, Renewed: h.Renewed}
 		d.Holds = append(d.Holds, hold)

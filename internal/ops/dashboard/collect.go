@@ -89,8 +89,11 @@ func (c *collector) view(ctx context.Context) *View {
 		}
 	}
 	c.mu.Lock()
-	defer c.mu.Unlock()
-	return c.assemble(time.Now(), a)
+	v := c.assemble(time.Now(), a)
+	c.mu.Unlock()
+	c.cfg.nameWholes(ctx, v.Events, v.Logs)
+	v.Events = events.FoldParts(v.Events)
+	return v
 }
 
 func (c *collector) ask(ctx context.Context, p *peer, m Member, have Have) {

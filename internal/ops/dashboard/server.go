@@ -77,6 +77,10 @@ func (e *NoLog) Error() string { return fmt.Sprintf("there is no log %.80q", e.N
 
 // Config configures a Server.
 type Config struct {
+	// Wholes, if not nil, maps those of the logs that are parts to their wholes. It waits briefly
+	// at most.
+	Wholes func(ctx context.Context, logs []string) map[string]string
+
 	Source        Source
 	Cluster, Node string
 	Prices        cost.Prices
@@ -369,6 +373,7 @@ func (s *Server) serveEvents(w http.ResponseWriter, r *http.Request) {
 		})
 	}
 	wg.Wait()
+	s.cfg.nameWholes(r.Context(), list.Events, nil)
 	writeJSON(w, list)
 }
 

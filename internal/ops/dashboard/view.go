@@ -140,6 +140,7 @@ type Point struct {
 // LogRow is one of the worst logs.
 type LogRow struct {
 	Name            string  `json:"name"`
+	Whole           string  `json:"whole,omitempty"` // of which the log is a part
 	Epoch           uint64  `json:"epoch"`
 	UnarchivedBytes uint64  `json:"unarchived_bytes"`
 	OldestMS        int64   `json:"oldest_unarchived_ms"`
@@ -186,6 +187,10 @@ type Detail struct {
 	Kind       string  `json:"kind,omitempty"` // this and Label are from the log's mark
 	Label      string  `json:"label,omitempty"`
 	Holds      []Hold  `json:"holds,omitempty"`
+	// Whole names the log that has the Parts. It is empty if this log stands alone.
+	Whole   string   `json:"whole,omitempty"`
+	Parts   []string `json:"parts,omitempty"`
+	Missing []string `json:"missing_parts,omitempty"`
 }
 
 // Hold keeps a log's records from an LSN on.

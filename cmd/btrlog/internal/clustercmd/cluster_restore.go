@@ -73,7 +73,9 @@ type restored struct {
 	Copied btrlog.LSN      `json:"copied_through,omitempty"`
 	Lost   []admin.Lost    `json:"lost"`
 	Holds  admin.LostHolds `json:"holds,omitempty"`
-	Error  string          `json:"error,omitempty"`
+	// Missing names the logs that belong with this one, and that the bucket lacks.
+	Missing []string `json:"missing,omitempty"`
+	Error   string   `json:"error,omitempty"`
 }
 
 func clusterRestore(c *cli.Connection) *cobra.Command {
@@ -252,6 +254,7 @@ func (r *restorer) attempt(ctx context.Context, name string) (restored, error) {
 	if err != nil {
 		return log, err
 	}
+	log.Missing = r.missing(ctx, info)
 	var gone []string
 	log.Replace, gone, err = r.planner.Plan(info)
 	if err != nil || len(gone) == 0 {
@@ -289,10 +292,34 @@ func (r *restorer) attempt(ctx context.Context, name string) (restored, error) {
 	return log, nil
 }
 
+// missing names the parts and needs of a log that the bucket lacks. That is no reason to leave the
+// log unrestored, so neither is a failure to find out.
+func (r *restorer) missing(ctx context.Context, log btrlog.LogInfo) []string {
+	if log.Declared.Whole.Name != "" { // its whole speaks for it, if that is there
+		_, err := r.client.Info(ctx, log.Declared.Whole.Name)
+		return cli.OrElse(errors.Is(err, btrlog.ErrNotFound), []string{log.Declared.Whole.Name}, nil)
+	}
+	b, err := r.client.Belongings(ctx, log)
+	if err != nil || b.Logs[0].ID != log.ID {
+		return nil
+	}
+	missing := b.Missing
+	for _, need := range b.Needs {
+		if need.IsPattern() {
+			continue
+		}
+		found, err := r.client.Info(ctx, need.Name)
+		if errors.Is(err, btrlog.ErrNotFound) || err == nil && !need.Matches(found) {
+			missing = append(missing, need.Name)
+		}
+	}
+	return missing
+}
+
 // print reports a log. The losses of earlier runs appear too, because such a run may have been
 // killed before it could print them.
 func (r *restorer) print(out io.Writer, log restored) error {
-	if log.Error == "" && len(log.Replace) == 0 && len(log.Lost) == 0 {
+	if log.Error == "" && len(log.Replace) == 0 && len(log.Lost)+len(log.Missing) == 0 {
 		return nil
 	}
 	if r.asJSON {
@@ -307,6 +334,8 @@ func (r *restorer) print(out io.Writer, log restored) error {
 	switch {
 	case log.Error != "":
 		fmt.Fprintf(&text, "log %s FAILED: %s\n", log.Log, log.Error)
+	case len(moves)+len(log.Lost) == 0:
+		fmt.Fprintf(&text, "log %s needs no restore\n", log.Log)
 	case len(moves) == 0:
 		fmt.Fprintf(&text, "log %s was restored before\n", log.Log)
 	case log.Archived != nil && *log.Archived == 0:
@@ -317,13 +346,16 @@ func (r *restorer) print(out io.Writer, log restored) error {
 			log.Log, strings.Join(moves, " "), *log.Archived)
 	default:
 		fmt.Fprintf(&text, "log %s has moved (%s)%s\n",
-			log.Log, strings.Join(moves, " "), cli.OrElse(len(log.Lost) == 0, "; nothing is lost", ""))
+			log.Log, strings.Join(moves, " "), cli.OrElse(len(log.Lost)+len(log.Missing) == 0, "; nothing is lost", ""))
 	}
 	if log.Kind != "" {
 		fmt.Fprintf(&text, "  owner: %v\n", btrlog.Mark{Kind: log.Kind, Label: log.Label})
 	}
 	for _, lost := range log.Lost {
 		fmt.Fprintf(&text, "  %v\n", lost)
+	}
+	if len(log.Missing) > 0 {
+		fmt.Fprintf(&text, "  these logs belong with it, and are missing: %s\n", cli.SomeOf(log.Missing))
 	}
 	if log.Copied != 0 {
 		fmt.Fprintf(&text, "  its copy in %s has more, up to LSN %d; 'btrlog mirror promote' keeps those records "+

@@ -2,11 +2,13 @@
 package logcmd
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"os"
 	"runtime/debug"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -35,10 +37,10 @@ where 'btrlog dev' listens.`,
 	c.LogOf = cli.FirstArgument
 	cli.Grouped(cmd, "Logs", logCreate(&c), logList(&c), logInfo(&c), logCopy(&c, formats),
 		logDelete(&c, formats))
-	cli.Grouped(cmd, "Records", logAppend(&c), logCat(&c), logExport(&c), logFollow(&c), logTrim(&c),
-		logSet(&c, formats))
+	cli.Grouped(cmd, "Records", logAppend(&c), logCat(&c), logExport(&c, formats), logFollow(&c), logTrim(&c),
+		logSet(&c))
 	cli.Grouped(cmd, "Holds", logHold(&c), logRelease(&c), logProtect(&c))
-	cli.Grouped(cmd, "Ownership and placement", logMark(&c, formats), logFence(&c), logReplace(&c), logRecover(&c),
+	cli.Grouped(cmd, "Ownership and placement", logMark(&c), logFence(&c), logReplace(&c), logRecover(&c),
 		logDiscard(&c))
 	return cmd
 }
@@ -164,6 +166,8 @@ func logList(c *cli.Connection) *cobra.Command {
 		Use:     "list",
 		Aliases: []string{"ls"},
 		Short:   "List the logs, by name",
+		Long: `List the logs, by name. A log with parts, such as a set, has one row. To see its parts, give
+--prefix with its name and a dot, or --json.`,
 		Example: `  btrlog log list
   btrlog log list --json | jq -r 'select(.epoch == 0) | .name'    # never opened`,
 		Args: cli.NoArgs,
@@ -178,20 +182,23 @@ func logList(c *cli.Connection) *cobra.Command {
 		}
 		// A log with unreadable metadata does not stop the listing.
 		list := cli.NewListing(cmd.OutOrStdout(), "NAME", "ID", "EPOCH", "NODES", "QUORUM", "DURABILITY", "CREATED",
-			"KIND", "HOLDS", "LABEL")
+			"KIND", "HOLDS", "PARTS", "LABEL")
+		wholes := wholeFinder{}
 		var failed error
 		for info, err := range client.Logs(ctx, prefix) {
-			switch {
-			case err == nil && asJSON:
-				if err := cli.PrintJSON(list.Out, describe(info)); err != nil {
-					return err
-				}
-			case err == nil:
-				if err := list.Add(logRow(describe(info))...); err != nil {
-					return err
-				}
-			case failed == nil:
-				failed = err
+			if err != nil {
+				failed = cmp.Or(failed, err)
+				continue
+			}
+			d := describe(info)
+			d.belongings = wholes.find(ctx, client, info)
+			if asJSON {
+				err = cli.PrintJSON(list.Out, d)
+			} else if d.Whole == "" || !strings.HasPrefix(d.Whole, prefix) {
+				err = list.Add(logRow(d)...)
+			}
+			if err != nil {
+				return err
 			}
 		}
 		return errors.Join(list.Flush(), failed)
@@ -257,6 +264,7 @@ type description struct {
 	Home       string           `json:"home,omitempty"`
 	Nodes      []member         `json:"nodes"`
 	KeyRing    string           `json:"key_ring,omitempty"` // omitted if the log is not encrypted
+	belongings
 	optionKeys
 	FlushAge  int64        `json:"flush_age_ms"` // -1: never
 	RetainAge int64        `json:"retain_age_ms"`

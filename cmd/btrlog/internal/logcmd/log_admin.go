@@ -10,7 +10,6 @@ import (
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/cmd/btrlog/internal/admin"
 	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
-	"github.com/btrlog/btrlog/own"
 )
 
 func logTrim(c *cli.Connection) *cobra.Command {
@@ -75,7 +74,7 @@ of the log removes all records.`,
 	return cmd
 }
 
-func logSet(c *cli.Connection, formats []own.Format) *cobra.Command {
+func logSet(c *cli.Connection) *cobra.Command {
 	var retain cli.KeptSize
 	var retainAge, flushAge time.Duration
 	var shape resizeFlags
@@ -96,7 +95,8 @@ them within half an hour. A writer rereads the flush age when it cuts a segment 
 most once every ten minutes.
 
 Retention removes records permanently. The nodes trim only whole, archived segments. A limit
-that would remove records within an hour needs --yes.`,
+needs --yes if it would remove records within an hour, or if the log has records but no mark,
+because those may be a database's. The logs of a set take no limit.`,
 		Example: `  btrlog log set --survive zone+node orders
   btrlog log set --retain 100GiB orders
   btrlog log set --retain-age 168h --retain 0 orders    # keep a week, regardless of size`,
@@ -126,8 +126,9 @@ that would remove records within an hour needs --yes.`,
 		if f.Changed("flush-age") {
 			u.FlushAge = &flushAge
 		}
+		inDoubt := false
 		if as.kind == "" && (retain.ByteSize > 0 || retainAge > 0) {
-			if err := refuseLimitOnDatabase(ctx, client, args[0], formats); err != nil {
+			if inDoubt, err = guardLimit(ctx, client, args[0], u); err != nil {
 				return as.explain(err)
 			}
 		}
@@ -135,6 +136,10 @@ that would remove records within an hour needs --yes.`,
 		if !dryRun && !shape.sure {
 			if err := refuseLossToRetention(ctx, as.client(client), args[0], u, viaSecureNodes); err != nil {
 				return as.explain(err)
+			}
+			if inDoubt {
+				return cli.Usagef("log %q was not changed: it has no mark, so its records may be those of a database, "+
+					"which a limit would destroy; if no program needs them all, repeat the command with --yes", args[0])
 			}
 		}
 		info, err := as.client(client).UpdateLog(ctx, args[0], u)

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -16,6 +17,9 @@ const copyLong = `Copy a log to another name, another key ring or another cluste
 gets the source's options, mark, LSNs, positions and gaps, and the objects beside it, such
 as checkpoints and base backups. It has a new id, and neither holds nor proofs. The copy of
 a mount's fork no longer needs the parent.
+
+A log with parts, such as a set, is copied as a whole. In the names of the parts, COPY takes
+the place of SOURCE. The command refuses a part alone.
 
 The --to flags describe the copy. Whatever they leave out is as for the source.
 
@@ -42,6 +46,7 @@ func logCopy(c *cli.Connection, formats []own.Format) *cobra.Command {
 		Short: "Copy a whole log to another name, key ring or cluster",
 		Long:  copyLong,
 		Example: `  btrlog log copy orders orders-test
+  btrlog log copy --context east --to-context west --delete-source bank bank
   btrlog log copy --to-nodes 10.0.1.1:4460 --to-credentials other-cluster orders orders
   btrlog log copy --key-file old.keys --to-key-file new.keys --delete-source orders orders2`,
 		ValidArgsFunction: c.CompleteName,
@@ -53,9 +58,16 @@ func logCopy(c *cli.Connection, formats []own.Format) *cobra.Command {
 		},
 	}
 	o.to.Flags(cmd)
+	cmd.Flags().String("to-context", "", "`name` of the other cluster's context")
+	cli.RefuseZero(cmd.Flags(), "to-context")
 	cmd.Flags().BoolVar(&o.move, "delete-source", false, "fence the source first, and delete it once it is copied")
 	cli.ForecastFlags(cmd, &o.dryRun)
 	cmd.RunE = c.With(func(ctx context.Context, cmd *cobra.Command, from *btrlog.Client, args []string) error {
+		if cmd.Flags().Changed("to-context") {
+			if err := o.to.UseContext(cmd, "to-context"); err != nil {
+				return err
+			}
+		}
 		to, err := c.ConnectElsewhere(ctx, cmd, o.to)
 		if err != nil {
 			return fmt.Errorf("the copy's side: %w", err)
@@ -100,19 +112,30 @@ func (o *copying) run(
 	if err != nil {
 		return err
 	}
+	logs := append([]btrlog.LogInfo{copied.Info}, copied.Parts...)
 	if o.dryRun {
-		step := cli.Step{Action: "copy", Name: source, Affects: []string{name}}
-		err = cli.Forecast(cmd, step, "copy log %s to %s", source, name)
+		step := cli.Step{Action: "copy", Name: source}
+		for _, log := range logs {
+			rest, isNamedAfter := strings.CutPrefix(log.Name, source)
+			step.Affects = append(step.Affects, cli.OrElse(isNamedAfter, name+rest, log.Name))
+		}
+		err = cli.Forecast(cmd, step, "copy log %s to %s", cli.WithParts(logs), name)
 	} else {
-		_, err = fmt.Fprintf(cmd.OutOrStdout(), "copied log %s to %s and verified it: %s, %s; the next LSN is %d\n",
-			source, name, cli.Plural(records, "record"), cli.HumanBytes(bytes), copied.Tail+1)
+		next := cli.OrElse(len(logs) == 1, fmt.Sprintf("; the next LSN is %d", copied.Tail+1), "")
+		_, err = fmt.Fprintf(cmd.OutOrStdout(), "copied log %s to %s and verified it: %s, %s%s\n",
+			cli.WithParts(logs), name, cli.Plural(records, "record"), cli.HumanBytes(bytes), next)
+	}
+	if needs := belongingsOf(copied.Info, btrlog.Belongings{}).Needs; err == nil && len(needs) > 0 &&
+		copied.Info.Mark.Kind != "mount" { // the copy of a fork has the chunks that it has shared
+		_, err = fmt.Fprintf(cmd.OutOrStdout(), "it needs these logs, which are not copied with it: %s\n",
+			cli.SomeOf(needs))
 	}
 	if err != nil || !o.move {
 		return err
 	}
 
 	terms := btrlog.Terms{Unchanged: true, DryRun: o.dryRun}
-	err = deleteLog(ctx, cmd, from, copied.Info, terms, o.formats)
+	err = deleteLogs(ctx, cmd, from, logs, terms, o.formats)
 	if errors.Is(err, btrlog.ErrFenced) {
 		return cli.Hint(err, "the source is kept, and may have records that the copy lacks; stop its program, "+
 			"delete the copy, and try again")
@@ -129,7 +152,14 @@ func (o *copying) checkDeletable(ctx context.Context, client *btrlog.Client, sou
 	if err != nil {
 		return log, err
 	}
-	_, err = own.DeleteLog(ctx, client, log, btrlog.Terms{DryRun: true}, o.formats...)
+	b, err := own.WholeOf(ctx, client, log)
+	if err != nil {
+		return log, err
+	}
+	if err := own.CheckWhole("move", log, b); err != nil {
+		return log, err
+	}
+	_, err = own.DeleteWhole(ctx, client, b.Logs, btrlog.Terms{DryRun: true}, o.formats...)
 	if holds := log.HoldsThrough(btrlog.BeyondEnd - 1); errors.Is(err, btrlog.ErrHeld) && len(holds) > 0 {
 		step := cli.OrElse(cli.IsGroupsHold(holds[0]), "see 'btrlog group leave' and 'btrlog group delete'",
 			"end its reader, and run 'btrlog log release "+source+" "+holds[0]+"'")

@@ -1,8 +1,10 @@
 package logcmd
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -17,12 +19,16 @@ so no further appends are acknowledged. The nodes delete the archived objects in
 background. You can then reuse the name for a new, unrelated log. The objects beside the
 log go too, such as base backups and checkpoints, but its proofs stay.
 
+A log with parts, such as a set, is deleted with them, and a part alone is refused. Logs that
+it merely needs stay, such as the parent of a fork or the members of a group.
+
 The command refuses a log that has a hold, and a mirror's copy. On Linux, it also refuses a
 mount while a fork shares its checkpoints, if the credentials may read those. A refusal
 leaves the writer running.
 
 Deletion cannot be undone, so the command requires --yes. If it fails or is killed, the log
-is either whole or deleted. The nodes remove any objects that it has left.`
+is either whole or deleted. The nodes remove any objects that it has left. Parts that it has
+left stand alone, so delete each of them.`
 
 func logDelete(c *cli.Connection, formats []own.Format) *cobra.Command {
 	var sure, despiteBoth, dryRun bool
@@ -46,11 +52,18 @@ func logDelete(c *cli.Connection, formats []own.Format) *cobra.Command {
 		if err != nil {
 			return err
 		}
+		b, err := own.WholeOf(ctx, client, log)
+		if err != nil {
+			return err
+		}
+		if err := own.CheckWhole("delete", log, b); err != nil {
+			return err
+		}
 		terms := btrlog.Terms{DryRun: dryRun, Despite: despite.Lifted}
 		if despiteBoth {
 			terms.Despite = btrlog.DespiteHolds | btrlog.DespiteRole
 		}
-		return withOverride(deleteLog(ctx, cmd, client, log, terms, formats))
+		return withOverride(deleteLogs(ctx, cmd, client, b.Logs, terms, formats))
 	})
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		if !sure && !dryRun {
@@ -75,29 +88,34 @@ func withOverride(err error) error {
 	return err
 }
 
-// deleteLog deletes a log with its objects, and reports that.
-func deleteLog(
-	ctx context.Context, cmd *cobra.Command, client *btrlog.Client, log btrlog.LogInfo, t btrlog.Terms,
+// deleteLogs deletes a whole with its parts and their objects, and reports that.
+func deleteLogs(
+	ctx context.Context, cmd *cobra.Command, client *btrlog.Client, logs []btrlog.LogInfo, t btrlog.Terms,
 	formats []own.Format,
 ) error {
-	remains, err := own.DeleteLog(ctx, client, log, t, formats...)
+	remains, err := own.DeleteWhole(ctx, client, logs, t, formats...)
 	if err != nil {
 		return err
 	}
 
+	log := logs[0]
 	notes := remains.Spared
 	mayRead := client.CheckRights(ctx, log.Name, btrlog.RightRead) == nil
 	if t.DryRun && !mayRead {
 		notes = nil
 	}
-	if holds := log.HoldsThrough(btrlog.BeyondEnd); len(holds) > 0 {
-		notes = append(notes, "that overrules these holds: "+strings.Join(holds, ", "))
+	var holds []string
+	for _, log := range logs {
+		holds = append(holds, log.HoldsThrough(btrlog.BeyondEnd)...)
+	}
+	if slices.Sort(holds); len(holds) > 0 {
+		notes = append(notes, "that overrules these holds: "+strings.Join(slices.Compact(holds), ", "))
 	}
 	if !mayRead && log.Mark.Kind == "mount" {
 		notes = append(notes, "these credentials may not look for forks; any fork keeps the chunks it shares")
 	}
 	if !t.DryRun {
-		return cli.PrintWithNotes(cmd, "deleted log "+log.Name, notes)
+		return cli.PrintWithNotes(cmd, "deleted log "+cli.WithParts(logs), notes)
 	}
 
 	step, records := describeDeletion(ctx, client, log)
@@ -107,8 +125,13 @@ func deleteLog(
 		step.Objects = remains.Objects
 		objects = cli.Plural(remains.Objects, "object") + " beside it (" + cli.HumanBytes(remains.Bytes) + ")"
 	}
-	return cli.Forecast(cmd, step, "delete log %s (id %v, kind %v) with %s, and %s", log.Name, log.ID, log.Mark,
+	err = cli.Forecast(cmd, step, "delete log %s (id %v, kind %v) with %s, and %s", log.Name, log.ID, log.Mark,
 		records, objects)
+	for _, part := range logs[1:] {
+		step, records := describeDeletion(ctx, client, part)
+		err = cmp.Or(err, cli.Forecast(cmd, step, "delete its part %s (id %v) with %s", part.Name, part.ID, records))
+	}
+	return err
 }
 
 // describeDeletion also works for a caller that may not read, and while the nodes are down.

@@ -18,6 +18,7 @@ import (
 	"github.com/btrlog/btrlog/internal/archive/export"
 	"github.com/btrlog/btrlog/internal/client/encrypt"
 	"github.com/btrlog/btrlog/internal/protocol"
+	"github.com/btrlog/btrlog/own"
 )
 
 const logExportLong = `Copy the committed records of a log, with their LSNs, epochs and positions, into a file.
@@ -29,6 +30,10 @@ Like 'btrlog log cat', the command first checks that the requested LSNs exist. W
 interrupted export, truncates it after the last complete record, and continues from there.
 Without --resume, it never overwrites an existing file.
 
+A file has the records of one log. So without --from, the command refuses the logs of a set,
+and a log that needs other logs or the objects beside it. See 'btrlog log copy' and 'btrlog
+mirror' for those.
+
 An encrypted log stays encrypted, so exporting it needs no key. To print the records of
 such an export, use --read with --key-file.`
 
@@ -37,10 +42,11 @@ type exportFlags struct {
 	output         string
 	resume, asJSON bool
 	read           string
+	formats        []own.Format
 }
 
-func logExport(c *cli.Connection) *cobra.Command {
-	var o exportFlags
+func logExport(c *cli.Connection, formats []own.Format) *cobra.Command {
+	o := exportFlags{formats: formats}
 	cmd := &cobra.Command{
 		Use:         "export NAME",
 		Annotations: cli.Traits(cli.SuggestsCreate, cli.SecondStore),
@@ -103,6 +109,11 @@ func (o *exportFlags) run(ctx context.Context, cmd *cobra.Command, client *btrlo
 	info, err := client.Info(ctx, name)
 	if err != nil {
 		return err
+	}
+	if !cmd.Flags().Changed("from") {
+		if err := checkStandsAlone(ctx, client, info, o.formats); err != nil {
+			return err
+		}
 	}
 	if o.output == "" {
 		return o.write(ctx, cmd, client, &info, cmd.OutOrStdout(), &export.Scan{})

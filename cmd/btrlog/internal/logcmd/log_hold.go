@@ -88,7 +88,10 @@ func logHold(c *cli.Connection) *cobra.Command {
 		Short: "Keep a log from being trimmed past an LSN",
 		Long: `Set a named hold, or move and renew it. Retention stops at a hold. A trim or a discard
 of a held record fails, and so does a deletion. The command fails if the LSN is trimmed
-already. A hold that exists keeps its LSN and its times, except for those that you give.`,
+already. A hold that exists keeps its LSN and its times, except for those that you give.
+
+The name of a set, or of any of its parts, stands for them all. Only --from holds one part
+alone, because each has LSNs of its own.`,
 		Example: `  btrlog log hold orders audit
   btrlog log hold --from 5000 --expiry 24h --stuck-after 1h orders indexer`,
 		Args: logAndHold, ValidArgsFunction: c.CompleteName,
@@ -110,13 +113,29 @@ already. A hold that exists keeps its LSN and its times, except for those that y
 		if err := checkHoldIsMeant(ctx, cmd, client, args[0], h.Name); err != nil {
 			return err
 		}
-		if err := keepTimes(ctx, client, args[0], &h, f.Changed); err != nil {
+		log, b, err := cli.WholeFor(ctx, client, "hold", args[0])
+		if err != nil {
 			return err
 		}
-		if err := client.SetHold(ctx, args[0], h); err != nil {
+		logs := b.Logs
+		if h.From != 0 {
+			if b.HasParts() && logs[0].ID == log.ID {
+				return cli.Usagef("log %q was not held: %s, each with LSNs of its own; leave out --from to hold them "+
+					"all, or name one part", log.Name, cli.DescribeWhole(log, b))
+			}
+			logs = []btrlog.LogInfo{log}
+		}
+		// The checkpoints of a set come last, and are held first. Records without the checkpoint
+		// that they follow would be of no use.
+		backward := slices.Clone(logs)
+		slices.Reverse(backward)
+		err = changeEach(ctx, client, backward, func(log btrlog.LogInfo) error {
+			return client.SetHold(ctx, log.Name, keepingTimes(log, h, f.Changed))
+		})
+		if err != nil {
 			return err
 		}
-		_, err := fmt.Fprintf(cmd.OutOrStdout(), "log %s has the hold %s\n%s", args[0], h.Name,
+		_, err = fmt.Fprintf(cmd.OutOrStdout(), "log %s has the hold %s\n%s", cli.WithParts(logs), h.Name,
 			recordedHold(ctx, client, args[0], h.Name))
 		return err
 	})
@@ -138,16 +157,33 @@ func recordedHold(ctx context.Context, client *btrlog.Client, log, name string) 
 	return ""
 }
 
-// keepTimes gives h the times of the hold that it replaces, except those whose flags are given.
-func keepTimes(ctx context.Context, client *btrlog.Client, log string, h *btrlog.Hold, given func(string) bool) error {
-	info, err := cli.InfoFor(ctx, client, "hold", log)
-	if err != nil {
-		return err
+// changeEach changes the holds of a whole and its parts. It checks the rights first, so that a
+// refusal changes none.
+func changeEach(
+	ctx context.Context, client *btrlog.Client, logs []btrlog.LogInfo, change func(btrlog.LogInfo) error,
+) error {
+	for _, log := range logs[1:] {
+		if err := client.CheckRights(ctx, log.Name, btrlog.RightTrim); err != nil {
+			return err
+		}
 	}
+	for i, log := range logs {
+		if err := change(log); err != nil && i > 0 {
+			return cli.Halfway(fmt.Errorf("only %d of %d logs were changed, so repeat the command: %w",
+				i, len(logs), err))
+		} else if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// keepingTimes gives h the times of the hold that it replaces, except those whose flags are given.
+func keepingTimes(info btrlog.LogInfo, h btrlog.Hold, given func(string) bool) btrlog.Hold {
 	h.Log = info.ID
 	i := slices.IndexFunc(info.Holds, func(old btrlog.Hold) bool { return old.Name == h.Name })
 	if i < 0 {
-		return nil
+		return h
 	}
 	if !given("expiry") {
 		h.Expiry = info.Holds[i].Expiry
@@ -155,7 +191,7 @@ func keepTimes(ctx context.Context, client *btrlog.Client, log string, h *btrlog
 	if !given("stuck-after") {
 		h.StuckAfter = info.Holds[i].StuckAfter
 	}
-	return nil
+	return h
 }
 
 func logRelease(c *cli.Connection) *cobra.Command {
@@ -164,25 +200,36 @@ func logRelease(c *cli.Connection) *cobra.Command {
 		Use:   "release NAME HOLD",
 		Short: "Remove a hold",
 		Long: `Remove a hold; 'btrlog log info' lists them. Retention and trims may then remove records
-that the hold's owner has yet to read. An exporter that is running sets its hold again.`,
+that the hold's owner has yet to read. An exporter that is running sets its hold again.
+
+The name of a set stands for all its parts, and that of a part only for itself.`,
 		Example: "  btrlog log release orders audit",
 		Args:    logAndHold, ValidArgsFunction: c.CompleteName,
 		RunE: c.With(func(ctx context.Context, cmd *cobra.Command, client *btrlog.Client, args []string) error {
-			info, err := cli.InfoFor(ctx, client, "release", args[0])
+			info, b, err := cli.WholeFor(ctx, client, "release", args[0])
 			if err != nil {
 				return err
 			}
-			i := slices.IndexFunc(info.Holds, func(h btrlog.Hold) bool { return h.Name == args[1] })
-			if i < 0 {
+			logs := b.Logs
+			if logs[0].ID != info.ID { // the readers of other parts may have holds of the same name
+				logs = []btrlog.LogInfo{info}
+			}
+			held := slices.DeleteFunc(slices.Clone(logs), func(log btrlog.LogInfo) bool {
+				return !slices.Contains(log.HoldsThrough(btrlog.BeyondEnd), args[1])
+			})
+			if len(held) == 0 {
 				return cli.Hint(fmt.Errorf("log %s has no hold %q", info.Name, args[1]), "'btrlog log info' lists them")
 			}
 			if err := refuseGroupsHold(info.Name, args[1], sure); err != nil {
 				return err
 			}
-			if err := client.ReleaseHold(ctx, info.Name, info.Holds[i]); err != nil {
+			err = changeEach(ctx, client, held, func(log btrlog.LogInfo) error {
+				return client.ReleaseHold(ctx, log.Name, btrlog.Hold{Name: args[1], Log: log.ID})
+			})
+			if err != nil {
 				return err
 			}
-			_, err = fmt.Fprintf(cmd.OutOrStdout(), "released the hold %s of log %s\n", args[1], info.Name)
+			_, err = fmt.Fprintf(cmd.OutOrStdout(), "released the hold %s of log %s\n", args[1], cli.WithParts(logs))
 			return err
 		}),
 	}

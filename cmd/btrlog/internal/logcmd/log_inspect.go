@@ -41,6 +41,7 @@ func inspect(cmd *cobra.Command, c *cli.Connection, client *btrlog.Client, name 
 	others.Go(func() { sizeErr = withinTimeout(ctx, c, size.list) })
 	others.Go(func() { d.Protection = admin.ProtectionOf(ctx, c, client, &info) })
 	others.Go(func() { d.Archived, _ = known(reader.Archived(ctx)) }) // the tail's error has the cause
+	others.Go(func() { d.belongings = wholeFinder{}.find(ctx, client, info) })
 	d.Tail, tailErr = known(reader.Tail(ctx))
 	others.Wait()
 	if nodesErr == nil {

@@ -51,6 +51,41 @@ func forecastOptions(
 	return cli.Forecast(cmd, trim, "lose %s to retention", cli.LSNRange(log.TrimBefore, kept-1))
 }
 
+// guardLimit does what a mark would do, for a log without one. A database checks for a limit only
+// when it opens its log, so one that runs would not notice. It refuses a limit on the logs of a
+// set, and reports whether any other log has records that may be a database's.
+func guardLimit(ctx context.Context, client *btrlog.Client, name string, u btrlog.LogUpdate) (inDoubt bool, _ error) {
+	u.DryRun = true
+	planned, err := client.UpdateLog(ctx, name, u)
+	if err != nil || planned.Mark.Kind != "" { // a mark has had its say
+		return false, err
+	}
+	log, b, err := cli.WholeFor(ctx, client, "update", name)
+	if err != nil {
+		return false, err
+	}
+	was, will := log.Options, planned.Options
+	switch {
+	case !isTighter(will.RetainAge, was.RetainAge) && !isTighter(will.RetainBytes, was.RetainBytes):
+		return false, nil
+	case b.HasParts():
+		return false, cli.Usagef("log %q was not changed: %s, and only their program knows which records it needs; "+
+			"let it trim them", name, cli.DescribeWhole(log, b))
+	}
+	return log.Epoch != 0 && !isKnownEmpty(ctx, client, name), nil
+}
+
+func isKnownEmpty(ctx context.Context, client *btrlog.Client, name string) bool {
+	ctx, cancel := context.WithTimeout(ctx, cli.ReplyTimeout)
+	defer cancel()
+	reader, err := client.OpenReader(ctx, name)
+	if err != nil {
+		return false
+	}
+	tail, err := reader.Tail(ctx)
+	return err == nil && tail == 0
+}
+
 // refuseLossToRetention refuses new limits that take records which the present limits keep. A slip
 // in a unit, such as 6m for six months, would otherwise cost the log's history.
 func refuseLossToRetention(

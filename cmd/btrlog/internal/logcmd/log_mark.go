@@ -11,19 +11,18 @@ import (
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
 	"github.com/btrlog/btrlog/internal/meta"
-	"github.com/btrlog/btrlog/own"
 )
 
 const markLong = `Say which kind of program owns a log. From then on, other programs cannot open the log for
 appends, trim it, or give it a retention limit. They can still read it, and you can still
 fence, move, recover and delete it. Marking a log does not disturb its writer.
 
-Most programs mark the logs that they create. Use this command for an older log, with the
-kind of its program: group, kafka, mount, pebble, postgres, rocksdb, slatedb or sqlite. Your
-own program may have any other kind. A wrong kind would lock a program out, so the command
-refuses one that nearly spells one of these, or that contradicts what the log holds.`
+A database marks its log when it opens it. Use this command for a log that no program has
+marked, with the kind of its program: group, kafka, mount, pebble, postgres, rocksdb, slatedb
+or sqlite. Your own program may have any other kind. A wrong kind would lock a program out,
+so the command refuses one that nearly spells one of these.`
 
-func logMark(c *cli.Connection, formats []own.Format) *cobra.Command {
+func logMark(c *cli.Connection) *cobra.Command {
 	var mark btrlog.Mark
 	var remove, sure, stranger bool
 	cmd := &cobra.Command{
@@ -37,17 +36,15 @@ func logMark(c *cli.Connection, formats []own.Format) *cobra.Command {
 	markFlags(cmd, &mark)
 	cmd.Flags().BoolVar(&remove, "remove", false, "remove the mark, so that any program can use the log")
 	cmd.Flags().BoolVar(&sure, "yes", false, "confirm that the kind is that of the log's program")
-	cmd.Flags().BoolVar(&stranger, "exact-kind", false,
-		"take the kind even if it looks misspelt, or if the log looks like another program's")
+	cmd.Flags().BoolVar(&stranger, "exact-kind", false, "take the kind even if it looks misspelt")
 	run := c.With(func(ctx context.Context, cmd *cobra.Command, client *btrlog.Client, args []string) error {
 		log, err := cli.InfoFor(ctx, client, "mark", args[0])
 		if err != nil {
 			return err
 		}
-		if !remove && !stranger {
-			if err := checkKind(ctx, client, log, mark.Kind, formats); err != nil {
-				return err
-			}
+		if meant := meantKind(mark.Kind); meant != "" && !stranger && log.Mark.Kind == "" {
+			return cli.Usagef("log %q was not marked: did you mean --kind %s? That program could not open a log of "+
+				"kind %s; if this is your own program's kind, add --exact-kind", log.Name, meant, mark.Kind)
 		}
 		if err := client.SetMark(ctx, args[0], log.ID, mark); err != nil {
 			return err
@@ -133,6 +130,9 @@ func goesWith(c *cli.Connection, cmd *cobra.Command, name string) string {
 	lost := atStake[info.Mark.Kind]
 	if lost == "" {
 		lost = "that program's data"
+	}
+	if b, err := client.Belongings(ctx, info); err == nil && b.HasParts() {
+		lost += "; " + cli.DescribeWhole(info, b)
 	}
 	return fmt.Sprintf("it belongs to a program of kind %v, and holds %s; ", info.Mark, lost)
 }

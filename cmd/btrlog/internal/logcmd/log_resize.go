@@ -33,7 +33,7 @@ func (o *resizeFlags) flags(cmd *cobra.Command) {
 	f.IntVar(&o.to.WriteQuorum, "qw", 0, "write quorum (default with --n: a majority)")
 	f.IntVar(&o.to.Zones, "zones", 0, "minimum number of zones that the nodes must span")
 	f.BoolVar(&o.sure, "yes", false,
-		"allow a limit that removes existing records, the removal of a profile, or a write quorum of 1")
+		"allow a limit that may remove needed records, the removal of a profile, or a write quorum of 1")
 	f.BoolVar(&o.noWait, "no-wait", false, "do not wait until the log has its new nodes")
 }
 

@@ -39,12 +39,6 @@ type Commit struct {
 	History time.Duration
 }
 
-// IsRecord reports whether the extension has written a record.
-func IsRecord(lsn btrlog.LSN, record []byte) bool {
-	_, _, err := parse(lsn, record)
-	return err == nil
-}
-
 // parse returns the transaction of a record, and the record's extents.
 func parse(lsn btrlog.LSN, record []byte) (c Commit, extents []byte, err error) {
 	number := func(at int) uint64 { return binary.LittleEndian.Uint64(record[at:]) }

@@ -9,6 +9,7 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
+	"slices"
 	"sync"
 	"time"
 
@@ -25,6 +26,7 @@ import (
 	"github.com/btrlog/btrlog/internal/base/timelimit"
 	"github.com/btrlog/btrlog/internal/network/storecount"
 	"github.com/btrlog/btrlog/objstore"
+	"github.com/btrlog/btrlog/own"
 )
 
 // running holds the flags of a command that runs exporters.
@@ -160,7 +162,8 @@ func exportCommand() *cobra.Command {
 --to. The command continues where that folder ends, so each record is written once, even
 after a crash or beside a second exporter. The files are never encrypted, so an
 encrypted log needs --decrypt to go to an object store. The command warns of records that
-an operator has given up, and goes on behind them.
+an operator has given up, and goes on behind them. The name of a set stands for all its
+parts, and the command refuses some of them without the others.
 
 A filter is a WebAssembly module that changes or drops records; see docs/STREAMS.md. If it
 fails, the export stops before that record. For a copy that can be appended to a log
@@ -191,6 +194,9 @@ again, see 'btrlog log export'.`,
 		}
 		to, err := cli.ReadDestination(cmd, "to")
 		if err != nil {
+			return err
+		}
+		if logs, err = withParts(ctx, client, logs); err != nil {
 			return err
 		}
 		if to.Directory == "" && !decrypt {
@@ -225,6 +231,35 @@ again, see 'btrlog log export'.`,
 		})
 	})
 	return cmd
+}
+
+// withParts adds the parts of each whole. It refuses a part without the others, whose records the
+// output would silently lack.
+func withParts(ctx context.Context, client *btrlog.Client, names []string) ([]string, error) {
+	all := slices.Clone(names)
+	covered := map[string]bool{}
+	for _, name := range names {
+		if covered[name] {
+			continue
+		}
+		log, b, err := cli.WholeFor(ctx, client, "export", name)
+		if errors.Is(err, btrlog.ErrNotFound) { // the export reports that, after the checks of its flags
+			continue
+		}
+		if err != nil {
+			return nil, err
+		}
+		for _, part := range b.Parts() {
+			switch covered[part] = true; {
+			case slices.Contains(all, part):
+			case slices.Contains(names, b.Logs[0].Name):
+				all = append(all, part)
+			default:
+				return nil, own.CheckWhole("export", log, b)
+			}
+		}
+	}
+	return all, nil
 }
 
 // refuseEncrypted keeps plain text from a bucket, whose readers are whom the key was meant to keep

@@ -21,7 +21,7 @@ import (
 const eventsLong = `Show what happened in the cluster, and why: takeovers, replacements, drains, failure
 snapshots, refusals, and nodes that went down or came back. The oldest event comes first.
 An event that several nodes saw is shown once. Your credentials must allow the monitor
-operation.
+operation. The takeover of a set is shown once too, and its name stands for all its parts.
 
 Each node keeps its latest 200 events of each kind, also across restarts. The times come
 from the nodes' clocks. Frequent events are combined into one line with a count.
@@ -130,8 +130,12 @@ func (o *eventsFlags) run(ctx context.Context, cmd *cobra.Command, v *viewer) er
 
 func (o *eventsFlags) print(w io.Writer, list []events.Event) (err error) {
 	list = slices.DeleteFunc(list, func(e events.Event) bool {
-		return e.Time.Before(o.since.Time) || o.kind != "" && string(e.Kind) != o.kind || o.log != "" && e.Log != o.log
+		isOthers := o.log != "" && e.Log != o.log && e.Whole != o.log
+		return e.Time.Before(o.since.Time) || o.kind != "" && string(e.Kind) != o.kind || isOthers
 	})
+	if !o.json {
+		list = events.FoldParts(list)
+	}
 	if len(list) == 0 && !o.json && !o.follow {
 		_, err = fmt.Fprintln(w, "no events")
 	}
@@ -147,6 +151,9 @@ func (o *eventsFlags) print(w io.Writer, list []events.Event) (err error) {
 
 func eventLine(e *events.Event) string {
 	line := fmt.Sprintf("%s  %-12s  ", cli.Stamp(e.Time), e.Kind)
+	if e.Whole != "" {
+		line += e.Whole + ", part "
+	}
 	if subject := cmp.Or(e.Log, e.Node); subject != "" {
 		line += subject + ": "
 	}

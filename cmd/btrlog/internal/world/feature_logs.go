@@ -206,15 +206,22 @@ func consentToDiscard(l line) []consent {
 	return []consent{given}
 }
 
-func consentToDelete(l line) []consent { return []consent{named(l, erase)} }
+func consentToDelete(l line) []consent { return withParts(named(l, erase)) }
+
+// withParts adds the parts of a set to a consent for its name.
+func withParts(given consent) []consent {
+	parts := given
+	parts.log += ".*"
+	return []consent{given, parts}
+}
 
 // consentToCopy lets the command give its own new log the source's gaps, and take that log back.
 func consentToCopy(l line) (all []consent) {
 	for _, a := range []act{trim, lose, erase} {
-		all = append(all, consent{act: a, log: l.word(3), unused: true})
+		all = append(all, withParts(consent{act: a, log: l.word(3), unused: true})...)
 	}
 	if l.has("delete-source") {
-		all = append(all, named(l, erase))
+		all = append(all, consentToDelete(l)...)
 	}
 	return all
 }

@@ -62,12 +62,20 @@ func (h *history) noteStamps(record *meta.LogRecord) {
 // consentToRelease is for the commands that name a log and then a hold. One that sets a hold anew
 // may move it.
 func consentToRelease(l line) []consent {
-	return []consent{{act: release, store: l.flags["store"], log: l.word(2), hold: l.word(3)}}
+	return forWhole(consent{act: release, store: l.flags["store"], log: l.word(2), hold: l.word(3)})
 }
 
 func consentToProtection(l line) []consent {
 	if !l.has("remove") {
 		return nil
 	}
-	return []consent{{act: release, store: l.flags["store"], log: l.word(2), hold: "protect"}}
+	return forWhole(consent{act: release, store: l.flags["store"], log: l.word(2), hold: "protect"})
+}
+
+// forWhole is withParts for a command that also takes a part's name for the set.
+func forWhole(given consent) []consent {
+	if slices.Contains(tallyLogs, given.log) {
+		given.log = tallySet
+	}
+	return withParts(given)
 }

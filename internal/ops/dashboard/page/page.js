@@ -317,7 +317,7 @@ function logs() {
   const unarchived = l => l.lag_unknown ? 'unknown' : bytes(l.unarchived_bytes);
   return [
     table('The worst logs', ['Log', 'Risk', '>At risk', '>Not archived', '>Oldest', '>Appends/s', '>Epoch'],
-      shownLogs.slice(0, choice.allLogs ? worstLogs : fewRows).map(l => [link(l.name), protection(l),
+      shownLogs.slice(0, choice.allLogs ? worstLogs : fewRows).map(l => [within(l.whole, l.name), protection(l),
         l.risk?.bytes ? bytes(l.risk.bytes) : '–', unarchived(l), age(l.oldest_unarchived_ms),
         l.appends_per_second === null ? 'unknown' : rate(l.appends_per_second), l.epoch || '–'])),
     more('allLogs', choice.allLogs, shownLogs.length),
@@ -334,13 +334,18 @@ function bill() {
     h('p.foot', null, `An estimate since each node started, without machines and storage. Prices: ${b.prices}.`)];
 }
 
+function within(whole, name) {
+  return whole ? h('span', null, link(whole), ' › ', link(name)) : link(name);
+}
+
 function events() {
   if (!view.events.length) return h('p.soft', null, 'Nothing has happened yet.');
   const title = e => e.kind[0].toUpperCase() + e.kind.slice(1).replace('-', ' ');
   return [
     h('ul', null, view.events.toReversed().slice(0, choice.allEvents ? undefined : fewRows).map(e => h('li', null,
       h('time', {datetime: e.time, title: `${e.time}\n${new Date(e.time)}`}, clock(e.time)),
-      h('div', null, h('b', null, title(e)), ' ', e.log ? link(e.log) : e.node, e.count > 1 && ` × ${count(e.count)}`,
+      h('div', null, h('b', null, title(e)), ' ', e.log ? within(e.whole, e.log) : e.node,
+        e.count > 1 && ` × ${count(e.count)}`,
         h('p.soft', null, e.reason))))),
     more('allEvents', choice.allEvents, view.events.length)];
 }
@@ -424,6 +429,9 @@ function describe(l) {
     h('p', null, writer),
     h('p.soft', null, `A record is committed when ${l.qw} of ${plural(l.n, 'node')} have it. The id is ${l.id}.`),
     Boolean(l.kind) && h('p', null, `It belongs to a program of kind ${l.kind}${l.label ? `: ${l.label}` : ''}.`),
+    Boolean(l.whole) && h('p', null, ...(l.whole === l.name ? ['It has'] : ['It is a part of ', link(l.whole), ', with']),
+      ' the parts', ...(l.parts ?? []).flatMap((part, i) => [i ? ', ' : ' ', link(part)]), '.',
+      l.missing_parts?.length > 0 && ` These parts are missing: ${l.missing_parts.join(', ')}.`),
     offsets(l),
     l.holds?.length > 0 && table('Holds', ['Name', 'Set by', 'Last set', '>First LSN'],
       l.holds.map(x => [x.name, x.holder, new Date(x.renewed).toLocaleString(), count(x.from)]), true),
