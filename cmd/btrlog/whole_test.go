@@ -1,0 +1,148 @@
+//go:build !nostreams && !nomount && !nokafka
+
+package main
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/internal/base/release"
+	rig "github.com/btrlog/btrlog/internal/testkit/cluster"
+	"github.com/btrlog/btrlog/internal/testkit/violation"
+	"github.com/btrlog/btrlog/internal/testkit/wait"
+	"github.com/btrlog/btrlog/own"
+)
+
+func newSetCell(t *testing.T, encrypted bool, level release.Level) *cell {
+	isSet := func(p tableProgram) bool { return p.name == "set" }
+	return newCell(t, tablePrograms[slices.IndexFunc(tablePrograms, isSet)], encrypted, level)
+}
+
+// direct runs a command without the flag --store.
+func direct(t *testing.T, line string) (code int, output string) {
+	var out, errs strings.Builder
+	code = run(rig.Patient(t), strings.Fields(line), strings.NewReader(""), &out, &errs)
+	return code, out.String() + errs.String()
+}
+
+func TestSetMovesToAContextUnderLoad(t *testing.T) {
+	t.Parallel()
+	c := newSetCell(t, true, release.Newest)
+	to, keyFile := c.newSite(), rig.NewKeyFile(t)
+	config := " --config " + filepath.Join(t.TempDir(), "btrlog.conf")
+	rig.Must(t, os.WriteFile(strings.Fields(config)[1], nil, 0o600))
+	for name, s := range map[string]*site{"east": c.home, "west": to} {
+		if code, output := direct(t, "context set "+name+" --nodes "+s.Address("n1")+config); code != 0 {
+			t.Fatal(output)
+		}
+	}
+
+	ctx := rig.Patient(t)
+	set := must(own.AcquireSet(ctx, c.connect(c.home), setConfig(t, "db", new(ledger))))(t)
+	done := make(chan []string)
+	go func() {
+		acked := slices.Clone(entries)
+		pace := time.NewTicker(5 * time.Millisecond)
+		defer pace.Stop()
+		for range pace.C {
+			entry := fmt.Sprint("entry-", len(acked)+1)
+			position, err := set.Append(ctx, len(acked)%2, []byte(entry))
+			if err != nil || set.Sync(ctx, position) != nil {
+				break
+			}
+			acked = append(acked, entry)
+		}
+		done <- acked
+	}()
+
+	// The first copy leaves the owner alone.
+	c.do("log copy db snapshot%s", c.keys())
+	if got := readSet(t, c.connect(c.home), "snapshot"); len(got) < len(entries) || set.Err() != nil {
+		t.Fatalf("the copy has the entries %v, and the owner has the error %v", got, set.Err())
+	}
+	code, output := direct(t, "log copy --context east --to-context west --timeout 1m --delete-source db db"+
+		" --to-key-file "+keyFile+c.keys()+config)
+	if code != 0 {
+		t.Fatal(output)
+	}
+	acked := <-done
+	c.keyFile = keyFile
+	if got := readSet(t, c.connect(to), "db"); len(got) < len(acked) || !slices.Equal(got[:len(acked)], acked) {
+		t.Fatal(violation.Errorf("the moved set has the entries %v, want %v", got, acked))
+	}
+}
+
+func TestStrangerIsNoPartOfASet(t *testing.T) {
+	t.Parallel()
+	for _, level := range []release.Level{release.Level6, release.Level7} {
+		c := newSetCell(t, false, level)
+		c.do("log create --positions --kind %s db.2", ownerKind)
+		c.do("log delete --yes db")
+		if left := c.logs(); len(left) != 1 || left[0].Name != "db.2" {
+			t.Fatal(violation.Errorf("at level %d, the deletion has left %v", level, left))
+		}
+	}
+}
+
+func TestSetWithoutMarksTakesNoLimit(t *testing.T) {
+	t.Parallel()
+	c := newSetCell(t, false, release.Level6)
+	for _, log := range c.whole() {
+		c.do("log mark --remove %s", log)
+	}
+	for _, log := range c.whole() {
+		if refusal := c.try("log set --retain 1GiB --yes %s", log); !strings.Contains(refusal, "db.checkpoints") {
+			t.Errorf("want a limit on %s to be refused with the names of the parts, got %q", log, refusal)
+		}
+	}
+
+	c.home.SetLevel(release.Level7)
+	readSet(t, c.connect(c.home), "db")
+	for _, log := range c.logs() {
+		if log.Mark.Kind != ownerKind || log.Declared.IsZero() {
+			t.Errorf("after an open, log %s has the mark %v and declares %+v", log.Name, log.Mark, log.Declared)
+		}
+	}
+}
+
+func TestMissingPartIsNamed(t *testing.T) {
+	t.Parallel()
+	c := newSetCell(t, false, release.Newest)
+	lost := must(c.home.client.Info(rig.Patient(t), "db.1"))(t)
+	rig.Must(t, c.home.client.DeleteLog(rig.Patient(t), lost, btrlog.Terms{}))
+
+	if refusal := c.try("log copy --delete-source db new"); !strings.Contains(refusal, "lacks its parts db.1") {
+		t.Errorf("want the copy to miss the part, got %q", refusal)
+	}
+	c.do("log copy db.0 saved")
+
+	c.home.LoseDisks(rig.Three...)
+	for _, node := range rig.Three {
+		c.home.Start(node)
+	}
+	if plan := c.do("cluster restore --gone n1,n2,n3 --dry-run"); !strings.Contains(plan, "are missing: db.1") {
+		t.Errorf("the restore does not name the missing part:\n%s", plan)
+	}
+}
+
+func TestEventsShowASetOnce(t *testing.T) {
+	t.Parallel()
+	c := newSetCell(t, false, release.Newest)
+	readSet(t, c.connect(c.home), "db")
+	line := "events --kind takeover --log db --nodes " + c.home.Address("n1")
+	wait.Until(t, wait.Patience, func() string {
+		_, all := direct(t, line+" --json")
+		_, folded := direct(t, line)
+		if !strings.Contains(all, `"log":"db.1","whole":"db"`) || !strings.Contains(folded, " db: ") ||
+			strings.Contains(folded, "db.1") {
+			return "the takeover of the set, and that of its part only in JSON:\n" + all + folded
+		}
+		return ""
+	})
+}
