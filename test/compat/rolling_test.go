@@ -40,6 +40,23 @@ func (s *secured) tailOf(log string) int {
 	return info.Tail
 }
 
+// logLabelled finds a log by its mark. A topic's name is not in those of its logs, and the gateway
+// has an empty topic of its own.
+func (s *secured) logLabelled(label string) string {
+	for line := range strings.Lines(s.run(head.btrlog, "log list --json --credentials btrlog-ca/admin")) {
+		var log struct {
+			Name string
+			Mark struct{ Label string }
+		}
+		check(s.t, json.Unmarshal([]byte(line), &log))
+		if log.Mark.Label == label {
+			return log.Name
+		}
+	}
+	s.t.Fatalf("no log has the label %q", label)
+	return ""
+}
+
 // The steps are those of docs/UPGRADING.md and the changelog.
 func TestARollingUpgradeWithCredentialsAGatewayAndAMirror(t *testing.T) {
 	t.Parallel()
@@ -81,11 +98,7 @@ func TestARollingUpgradeWithCredentialsAGatewayAndAMirror(t *testing.T) {
 		}
 	}
 	load()
-	for _, key := range home.keys("logs/kafka-", "-0.json") {
-		if !strings.Contains(key, "groups") && !strings.Contains(key, "gateway") {
-			partition = strings.TrimSuffix(strings.TrimPrefix(key, "logs/"), ".json")
-		}
-	}
+	partition = home.logLabelled("topic table, partition 0")
 
 	t.Log("the nodes, beside the release's writer, gateway and mirror")
 	home.roll(load)
