@@ -10,6 +10,7 @@ package timelimit
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"sync"
@@ -123,6 +124,17 @@ func Why(ctx context.Context, err error) error {
 		return context.Cause(ctx)
 	}
 	return err
+}
+
+// WhyAfterRetries is [Why] for work that repeats failed requests. A limit that expires between two
+// attempts only says that they took too long, so the result also has the text of the last failure.
+func WhyAfterRetries(ctx context.Context, err error) error {
+	why := Why(ctx, err)
+	isEcho := errors.Is(err, context.Canceled) || errors.Is(err, context.DeadlineExceeded)
+	if isEcho || !errors.As(why, new(*stalled)) {
+		return why
+	}
+	return fmt.Errorf("%w, after this error: %s", why, err.Error())
 }
 
 // stalled is the error for an expired limit.

@@ -72,7 +72,7 @@ func (h *Healer) refreshIndex(ctx context.Context) error {
 	}
 	ctx, done := timelimit.WithoutProgress(ctx, storeTimeout, "the listing brought no log")
 	defer done()
-	return timelimit.Why(ctx, h.index.Refresh(ctx, index.NewListing(time.Now(), nodes)))
+	return timelimit.WhyAfterRetries(ctx, h.index.Refresh(ctx, index.NewListing(time.Now(), nodes)))
 }
 
 // storeIndex saves the next leader, and each 'cluster status', from reading every record.
@@ -145,7 +145,7 @@ func (l *leader) askSurvivors(unwanted []protocol.Incarnation) error {
 	}
 	ctx, done := timelimit.WithoutProgress(l.ctx, storeTimeout, "the store returned no log")
 	defer done()
-	return timelimit.Why(ctx, l.index.ReadAll(ctx, names, l.consider))
+	return timelimit.WhyAfterRetries(ctx, l.index.ReadAll(ctx, names, l.consider))
 }
 
 // shape is what decides whether a log is in the right place, unless something else is going on.

@@ -191,7 +191,7 @@ func Take(ctx context.Context, cfg Config) (*Survey, error) {
 	defer done()
 	s, err := take(limited, cfg)
 	if err != nil && limited.Err() != nil && ctx.Err() == nil {
-		err = &meta.Error{Op: "list", Object: "logs", Kind: meta.ErrUnavailable, Err: context.Cause(limited)}
+		err = &meta.Error{Op: "list", Object: "logs", Kind: meta.ErrUnavailable, Err: timelimit.WhyAfterRetries(limited, err)}
 	}
 	return s, err
 }

@@ -115,7 +115,7 @@ func (o *auditFlags) fetch(ctx context.Context, n btrlog.NodeInfo) (events []aud
 	defer stop()
 	resp, err := o.Get(ctx, cli.HTTPAddress(n), node.AuditPath)
 	if err != nil {
-		return nil, timelimit.Why(ctx, err)
+		return nil, timelimit.WhyAfterRetries(ctx, err)
 	}
 	defer resp.Body.Close()
 	if resp.TLS != nil {
@@ -132,7 +132,7 @@ func (o *auditFlags) fetch(ctx context.Context, n btrlog.NodeInfo) (events []aud
 		case err == io.EOF:
 			return events, nil
 		case err != nil:
-			return events, timelimit.Why(ctx, err)
+			return events, timelimit.WhyAfterRetries(ctx, err)
 		case o.matches(&e):
 			e.Node = n.Name // a node must not be able to speak for another
 			events = append(events, e)

@@ -56,9 +56,8 @@ func whyEnded(work context.Context, err error) error {
 	if err == nil || work.Err() == nil {
 		return err
 	}
-	return cli.Hint(
-		timelimit.Why(work, err), "run the command again when the object store answers; --timeout gives it more time",
-	)
+	return cli.Hint(timelimit.WhyAfterRetries(work, err),
+		"run the command again when the object store answers; --timeout gives it more time")
 }
 
 // archivedLog is the output of 'archive ls' for one log.
