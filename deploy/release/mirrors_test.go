@@ -68,7 +68,8 @@ func TestChartMirrors(t *testing.T) {
 func startSource(place shell, address string) shell {
 	place.run("btrlog cert init --ca east-ca; btrlog cert issue --ca east-ca --node e1; mkdir east-store")
 	place.serve("the mirror's source", "exec btrlog node --id e1 --dir east-node --store file://$PWD/east-store "+
-		"--credentials east-ca/nodes/e1 --accept-unsafe tmpfs --segment-file 20MiB --listen "+address, syscall.SIGTERM)
+		"--credentials east-ca/nodes/e1 --accept-unsafe tmpfs --segment-file 20MiB --host-id east --listen "+address,
+		syscall.SIGTERM)
 	place.setup += "\nexport BTRLOG_CREDENTIALS=east-ca/admin BTRLOG_NODES=" + address
 	place.await("btrlog log create --n 1 --qw 1 shop")
 	place.run("echo tea | btrlog log append shop")
