@@ -139,7 +139,7 @@ func (c *cell) runTools(tools []tableTool) {
 		passed := c.row.Run(tool.name, func(t *testing.T) {
 			c.T = t
 			before := c.state()
-			refusal, reason := tool.run(c), tool.refuses[c.tableProgram.name]
+			refusal, reason := tool.run(c), tool.refuses[c.name]
 			if (refusal == "") != (reason == "") || !strings.Contains(refusal, reason) {
 				t.Fatalf("want the refusal %q, got %q", reason, refusal)
 			}

@@ -108,7 +108,8 @@ func deleteLogs(
 	for _, log := range logs {
 		holds = append(holds, log.HoldsThrough(btrlog.BeyondEnd)...)
 	}
-	if slices.Sort(holds); len(holds) > 0 {
+	slices.Sort(holds)
+	if len(holds) > 0 {
 		notes = append(notes, "that overrules these holds: "+strings.Join(slices.Compact(holds), ", "))
 	}
 	if !mayRead && log.Mark.Kind == "mount" {

@@ -20,7 +20,7 @@ func logRow(d description) []string {
 	return []string{
 		d.Name, d.ID, strconv.FormatUint(d.Epoch, 10), cli.OrDash(memberNames(d.Nodes, ",")),
 		fmt.Sprintf("%d/%d", d.WriteQuorum, d.Replicas), string(d.Durability), cli.Stamp(d.Created),
-		cli.OrDash(d.Mark.Kind), cli.OrDash(strings.Join(holds, ",")), d.belongings.cell(), cli.OrDash(d.Mark.Label),
+		cli.OrDash(d.Mark.Kind), cli.OrDash(strings.Join(holds, ",")), d.partsCell(), cli.OrDash(d.Mark.Label),
 	}
 }
 
@@ -32,7 +32,7 @@ func printInfo(w io.Writer, d description) error {
 		if d.Mark.Kind != "" {
 			row("kind", "%v%s", d.Mark, cli.OrElse(d.Mark.Trimmable, "; anybody may trim it", ""))
 		}
-		d.belongings.print(row)
+		d.printBelongings(row)
 		if d.Role != "" {
 			row("role", "%s, read-only%s", d.Role, cli.OrElse(d.Home != "", "; its home is "+d.Home, ""))
 		}

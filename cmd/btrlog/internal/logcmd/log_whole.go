@@ -32,7 +32,7 @@ func belongingsOf(log btrlog.LogInfo, b btrlog.Belongings) belongings {
 	return d
 }
 
-func (b belongings) print(row func(key, format string, args ...any)) {
+func (b belongings) printBelongings(row func(key, format string, args ...any)) {
 	if b.Whole != "" {
 		row("part of", "%s", b.Whole)
 	}
@@ -50,8 +50,8 @@ func (b belongings) print(row func(key, format string, args ...any)) {
 	}
 }
 
-// cell returns the column PARTS of 'log list'. It is one word, like the other columns.
-func (b belongings) cell() string {
+// partsCell returns the column PARTS of 'log list'. It is one word, like the other columns.
+func (b belongings) partsCell() string {
 	switch {
 	case b.Whole != "":
 		return "of:" + b.Whole

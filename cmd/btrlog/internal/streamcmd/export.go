@@ -250,7 +250,8 @@ func withParts(ctx context.Context, client *btrlog.Client, names []string) ([]st
 			return nil, err
 		}
 		for _, part := range b.Parts() {
-			switch covered[part] = true; {
+			covered[part] = true
+			switch {
 			case slices.Contains(all, part):
 			case slices.Contains(names, b.Logs[0].Name):
 				all = append(all, part)
