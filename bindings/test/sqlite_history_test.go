@@ -235,10 +235,11 @@ func TestSQLiteReadsEachVersionOfItsRecords(t *testing.T) {
 
 	// Until the log has a mark, earlier releases may use it, and so it must keep version 1.
 	dir := t.TempDir()
+	n.btrlog(t, "log", "mark", "--remove", "version1") // each open for writing marks it
 	run(t, n.sqlite(dir+"/db", "version1", "INSERT INTO t VALUES(8)"))
 	untimed := n.history(t, "version1").Newest
 	equal(t, untimed.Time.IsZero(), true)
-	n.btrlog(t, "log", "mark", "--remove", "version1") // the open has marked it
+	n.btrlog(t, "log", "mark", "--remove", "version1")
 	before := time.Now()
 	epoch := n.info(t, "version1").Epoch
 	for _, parameter := range []string{"history=1h", "takeover_after=5s", "standby=true"} {
