@@ -29,10 +29,10 @@ func TestVolumesSwitchRegions(t *testing.T) {
 	must(t, err)
 
 	ctx := cluster.Patient(t)
-	options := mirror.Options{Logs: []string{"acme.snapshot-1"}, Formats: []own.Format{mount.Format()}}
+	options := mirror.Options{Logs: []string{"acme.pvc-1"}, Formats: []own.Format{mount.Format()}}
 	_, err = mirror.Switch(ctx, east.Client(), west.Client(), options)
-	if err == nil || !strings.Contains(err.Error(), "acme.pvc-1") {
-		t.Fatalf("a switch of a fork without its parent: %v", err)
+	if err == nil || !strings.Contains(err.Error(), "acme.snapshot-1") {
+		t.Fatalf("a switch of a parent without its fork: %v", err)
 	}
 	options.Logs = nil
 	_, err = mirror.Switch(ctx, east.Client(), west.Client(), options)
