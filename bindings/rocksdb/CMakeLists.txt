@@ -7,7 +7,7 @@ find_package(btrlog REQUIRED)
 find_path(ROCKSDB_HEADERS rocksdb/db.h REQUIRED)
 find_library(ROCKSDB_LIBRARY rocksdb REQUIRED)
 
-add_library(btrlog_rocksdb SHARED file_system.cc mirror.cc)
+add_library(btrlog_rocksdb SHARED file_system.cc mirror.cc view.cc)
 target_include_directories(btrlog_rocksdb SYSTEM PUBLIC ${CMAKE_CURRENT_SOURCE_DIR} ${ROCKSDB_HEADERS})
 target_link_libraries(btrlog_rocksdb PUBLIC ${ROCKSDB_LIBRARY} PRIVATE btrlog::btrlog)
 # A release build of RocksDB may lack the type information of its classes.

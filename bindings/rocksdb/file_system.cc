@@ -7,6 +7,7 @@
 #include "btrlog_rocksdb.h"
 #include "ingestions.h"
 #include "mirror.h"
+#include "view.h"
 
 namespace btrlog_rocksdb {
 namespace {
@@ -28,6 +29,15 @@ IOStatus Guard(Work work) {
 }
 
 bool IsManifest(const Path& file) { return file.filename().string().starts_with("MANIFEST-"); }
+
+// RocksDB asks for special options before it replays a manifest or a WAL, so those can carry a note. A backup or a
+// checkpoint only copies the files, and its reads have none.
+constexpr const char* kReplays = "btrlog.replays";
+
+FileOptions ForReplay(FileOptions options) {
+  options.io_options.property_bag[kReplays] = "true";
+  return options;
+}
 
 IOStatus SkipsLog() {
   return IOStatus::NotSupported(
@@ -152,15 +162,38 @@ class LogFileSystem : public FileSystemWrapper {
     return target()->UnlockFile(lock, o, d);
   }
 
-  // An open for reading takes no lock, and begins with CURRENT. A checkpoint or a backup reads the last WAL.
+  FileOptions OptimizeForManifestRead(const FileOptions& o) const override {
+    return ForReplay(target()->OptimizeForManifestRead(o));
+  }
+  FileOptions OptimizeForLogRead(const FileOptions& o) const override {
+    return ForReplay(target()->OptimizeForLogRead(o));
+  }
+
+  // An open for reading takes no lock, and begins with the manifest. A checkpoint or a backup reads the last WAL.
   IOStatus NewSequentialFile(const std::string& name, const FileOptions& o, std::unique_ptr<FSSequentialFile>* file,
                              IODebugContext* d) override {
     if (Unopened(name)) return SkipsLog();
     IOStatus s;
-    if (!open_ && name.ends_with("/CURRENT")) s = Guard([&] { log_.CatchUp(Path(name).parent_path()); });
+    bool replays = o.io_options.property_bag.contains(kReplays);
+    if (replays && IsManifest(name) && !MirrorOf(name)) s = Guard([&] { views_.Begin(Path(name).parent_path()); });
+    auto view = replays && !MirrorOf(name) ? views_.WithWal(name) : nullptr;
+    if (view) return Guard([&] { *file = view->Open(WalNumber(name)); });
     if (auto mirror = WalNumber(name) ? MirrorOf(name) : nullptr) s = Guard([&] { mirror->Sync(); });
     ingestions_->NoteRead();
     return s.ok() ? target()->NewSequentialFile(name, o, file, d) : s;
+  }
+
+  // A secondary instance lists its directory each time that it catches up.
+  IOStatus GetChildren(const std::string& directory, const IOOptions& o, std::vector<std::string>* names,
+                       IODebugContext* d) override {
+    IOStatus s = target()->GetChildren(directory, o, names, d);
+    auto view = s.ok() ? views_.Of(directory) : nullptr;
+    return view && !MirrorOf(Path(directory) / "CURRENT") ? Guard([&] { view->List(names); }) : s;
+  }
+
+  IOStatus GetFileSize(const std::string& name, const IOOptions& o, uint64_t* size, IODebugContext* d) override {
+    auto view = WalNumber(name) && !MirrorOf(name) ? views_.WithWal(name) : nullptr;
+    return view ? Guard([&] { *size = view->Size(WalNumber(name)); }) : target()->GetFileSize(name, o, size, d);
   }
 
   IOStatus NewWritableFile(const std::string& name, const FileOptions& o, Writable* file, IODebugContext* d) override {
@@ -231,6 +264,7 @@ class LogFileSystem : public FileSystemWrapper {
   IOStatus DeleteFile(const std::string& name, const IOOptions& o, IODebugContext* d) override {
     IOStatus s;
     if (log_.destroy) s = OpenBeside(name);
+    if (s.ok() && views_.WithWal(name) && target()->FileExists(name, o, d).IsNotFound()) return s;
     if (s.ok()) s = target()->DeleteFile(name, o, d);
     if (s.ok() && name.ends_with("/CURRENT")) s = Guard([&] { Unmark(Path(name).parent_path()); });
     auto mirror = MirrorOf(name);
@@ -292,6 +326,7 @@ class LogFileSystem : public FileSystemWrapper {
     IOStatus s = Guard([&] {
       Attach(std::make_shared<Mirror>(log_, std::filesystem::canonical(file.parent_path())));
       Forget(lock);
+      views_.End(file.parent_path());
     });
     if (!s.ok()) open_ = nullptr;
     return s;
@@ -328,6 +363,7 @@ class LogFileSystem : public FileSystemWrapper {
   }
 
   const Target log_;
+  Views views_{log_};
   const std::shared_ptr<Ingestions> ingestions_ = std::make_shared<Ingestions>();
   std::atomic<FileLock*> open_ = nullptr;  // of the directory that has the mirror
   std::atomic<bool> has_wal_ = false, has_table_ = false;

@@ -56,7 +56,7 @@ void Check(const rocksdb::Status& status) {
   if (!status.ok()) throw std::runtime_error(status.ToString());
 }
 
-// Held while WALs are replaced. RocksDB's own lock will not do, because an open for reading must not fail a writer.
+// Held while WALs are replaced or compared. RocksDB's own lock will not do, because an open for reading must not fail a writer.
 class DirectoryLock {
  public:
   explicit DirectoryLock(const Path& directory) : fd_(open(directory.c_str(), O_RDONLY | O_CLOEXEC)) {
@@ -99,10 +99,11 @@ std::map<uint64_t, Path> WalsOf(const Path& directory) {
   return wals;
 }
 
-// Calls use with the pieces of a file's first bytes.
+// Calls use with the pieces of a range of a file.
 template <class Use>
-void Read(const Path& file, uint64_t size, Use use) {
+void ReadFrom(const Path& file, uint64_t offset, uint64_t size, Use use) {
   std::ifstream in(file, std::ios::binary);
+  in.seekg(static_cast<std::streamoff>(offset));
   for (std::string block; size > 0; size -= block.size()) {
     block.resize(std::min<uint64_t>(size, kBlockBytes));
     Check(in.read(block.data(), static_cast<std::streamsize>(block.size())), file);
@@ -110,31 +111,11 @@ void Read(const Path& file, uint64_t size, Use use) {
   }
 }
 
-// Returns the end of the last whole record in a WAL or a manifest.
-uint64_t WholeRecords(const Path& file) {
-  // A fragment's header has a checksum in 4 bytes, the length in 2 and the type in 1. In a recyclable file, the WAL's
-  // number follows in 4 more. A record that spans blocks has first and middle fragments before its last.
-  uint64_t start = 0;
-  uint64_t end = 0;
-  Read(file, fs::file_size(file), [&](const std::string& block) {
-    auto byte = [&](size_t at) -> size_t { return static_cast<unsigned char>(block[at]); };
-    for (size_t at = 0; at + 7 <= block.size() && byte(at + 6) != 0;) {
-      size_t type = byte(at + 6);
-      bool recyclable = (type >= 5 && type <= 8) || (type > 10 && type % 2 == 1);
-      at += (recyclable ? 11 : 7) + byte(at + 4) + 256 * byte(at + 5);
-      bool continues = type == 2 || type == 3 || type == 6 || type == 7;
-      if (at <= block.size() && !continues) end = start + at;
-    }
-    start += block.size();
-  });
-  return end;
-}
-
 std::optional<Fingerprint> FingerprintOf(const Path& directory) {
   std::string name = FirstWord(directory / "CURRENT");
   if (name.empty()) return std::nullopt;
   Fingerprint result;
-  Read(directory / name, WholeRecords(directory / name), [&](const std::string& block) { result.Add(block); });
+  ReadFrom(directory / name, 0, WholeRecords(directory / name), [&](const std::string& block) { result.Add(block); });
   return result;
 }
 
@@ -298,10 +279,7 @@ class Survey {
   btrlog::Lsn proven = 0;  // the last record without which the directory would be refused
 
  private:
-  Path Name(uint64_t wal, const char* suffix) const {
-    std::string digits = std::to_string(wal);
-    return directory_ / (std::string(6 - std::min<size_t>(6, digits.size()), '0') + digits + suffix);
-  }
+  Path Name(uint64_t wal, const char* suffix) const { return (directory_ / WalName(wal)).replace_extension(suffix); }
 
   bool HasOtherOwner() const { return fingerprint && !owner_.empty() && owner_ != LogId(); }
 
@@ -400,6 +378,30 @@ uint64_t WalNumber(const Path& file) {
   return std::string_view(std::from_chars(name.data(), name.data() + name.size(), number).ptr) == ".log" ? number : 0;
 }
 
+std::string WalName(uint64_t wal) {
+  std::string digits = std::to_string(wal);
+  return std::string(6 - std::min<size_t>(6, digits.size()), '0') + digits + ".log";
+}
+
+uint64_t WholeRecords(const Path& file, uint64_t known) {
+  // A fragment's header has a checksum in 4 bytes, the length in 2 and the type in 1. In a recyclable file, the WAL's
+  // number follows in 4 more. A record that spans blocks has first and middle fragments before its last.
+  uint64_t start = known - known % kBlockBytes;
+  uint64_t end = known;
+  ReadFrom(file, start, fs::file_size(file) - start, [&](const std::string& block) {
+    auto byte = [&](size_t at) -> size_t { return static_cast<unsigned char>(block[at]); };
+    for (size_t at = 0; at + 7 <= block.size() && byte(at + 6) != 0;) {
+      size_t type = byte(at + 6);
+      bool recyclable = (type >= 5 && type <= 8) || (type > 10 && type % 2 == 1);
+      at += (recyclable ? 11 : 7) + byte(at + 4) + 256 * byte(at + 5);
+      bool continues = type == 2 || type == 3 || type == 6 || type == 7;
+      if (at <= block.size() && !continues) end = std::max(end, start + at);
+    }
+    start += block.size();
+  });
+  return end;
+}
+
 std::string FirstWord(const Path& file) {
   std::string word;
   if (fs::exists(file) && !(std::ifstream(file) >> word)) {
@@ -430,13 +432,31 @@ Target::Target(const std::string& uri) {
   client.emplace(options, std::chrono::seconds(10));
 }
 
-void Target::CatchUp(const Path& directory) const {
-  if (!fs::exists(directory / "CURRENT")) return;  // first, because a new database gets its mark before that file
+WalFeed Target::Follow(const Path& directory) const {
+  if (!fs::exists(directory / "CURRENT")) return {};  // first, because a new database gets its mark before that file
   DirectoryLock lock(directory);
-  if (fs::exists(directory / kOpened) || (adopt && !HasLog(*this))) return;
-  Survey survey(*this, directory);
-  survey.ReadTo(survey.Tail());
-  if (survey.needed) survey.Restore();
+  if (fs::exists(directory / kOpened) || (adopt && !HasLog(*this))) return {};
+  auto survey = std::make_shared<Survey>(*this, directory);
+  btrlog::Lsn end = survey->Tail();
+  survey->ReadTo(end);
+  if (!survey->needed) return {};
+
+  return [survey, directory, end, next = survey->needed, is_first = true](const auto& use) mutable {
+    if (!std::exchange(is_first, false)) {
+      DirectoryLock lock(directory);
+      if (fs::exists(directory / kOpened)) {
+        throw std::runtime_error(directory.string() + " has been opened for writing; open this reader again");
+      }
+      end = survey->Tail();
+      survey->ReadTo(end);
+    }
+    survey->history().Scan(next, end, [&](const btrlog::Record& record) {
+      Entry e = Entry::Of(record);
+      if (e.kind == Kind::kCreate || e.kind == Kind::kData) use(e);
+      next = record.lsn + 1;
+      return true;
+    });
+  };
 }
 
 void Target::Trim(const Path& checkpoint, const Progress& progress) const {
@@ -506,7 +526,7 @@ void Mirror::Mark() const {
 void Mirror::Adopt(const Fingerprint& fingerprint) {
   for (const auto& wal : WalsOf(directory_)) {
     Create(wal.first);
-    Read(wal.second, WholeRecords(wal.second), [&](const std::string& block) { Write(wal.first, block); });
+    ReadFrom(wal.second, 0, WholeRecords(wal.second), [&](const std::string& block) { Write(wal.first, block); });
   }
   Manifest(fingerprint);
   Occupy();

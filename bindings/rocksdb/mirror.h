@@ -1,4 +1,4 @@
-// Keeps a database's WAL files in a log. The local ones are copies, which every open writes anew.
+// Keeps a database's WAL files in a log. The local ones are copies, which every open for writing writes anew.
 //
 //  1. The log has a WAL's creation before the directory has the file. No later host can then reuse its number.
 //  2. The log has a manifest's fingerprint before the directory has those bytes. No table then holds a write that the
@@ -6,7 +6,7 @@
 //     where its replay begins. So the plugin need not understand manifests, whose format changes.
 //  3. Young databases have equal manifests. So a directory must also name no other log, and its WALs must agree with
 //     the log's. For that, the log has a WAL's bytes before a checkpoint has them.
-//  4. A directory is marked before RocksDB writes to it, and an open for reading replaces no WAL in a marked one.
+//  4. A directory is marked before RocksDB writes to it, and a reader of a marked one uses its own WALs.
 //  5. A checkpoint opens only with the records of rules 2 and 3. So the archive has them before a trim gives up older
 //     checkpoints. Otherwise the loss of the nodes would leave none that opens.
 //  6. The log notes an ingestion before it is acknowledged, and a directory from before it is refused.
@@ -15,6 +15,7 @@
 #define BTRLOG_ROCKSDB_MIRROR_H
 
 #include <filesystem>
+#include <functional>
 #include <mutex>
 
 #include "btrlog_rocksdb.h"
@@ -30,17 +31,26 @@ constexpr size_t kBlockBytes = 32768;
 // Returns the number in the name of a WAL, or 0.
 uint64_t WalNumber(const Path& file);
 
+// Returns the name of a WAL.
+std::string WalName(uint64_t wal);
+
+// Returns the end of the last whole record in a WAL or a manifest. It reads on from an earlier result.
+uint64_t WholeRecords(const Path& file, uint64_t known = 0);
+
 // Returns "" if the file is missing.
 std::string FirstWord(const Path& file);
 
 // Removes the mark of rule 4, when the database is gone.
 void Unmark(const Path& directory);
 
+// Each call passes on the creations and the data of WALs that the log has got since the last one.
+using WalFeed = std::function<void(const std::function<void(const Entry&)>& use)>;
+
 // A parsed URI, and its client. Here and below, failures throw.
 struct Target {
   explicit Target(const std::string& uri);
-  // Writes the WAL files of a checkpoint that has never been opened, and fences nobody.
-  void CatchUp(const Path& directory) const;
+  // Returns what a checkpoint lacks, and fences nobody. The result is empty for any other directory.
+  WalFeed Follow(const Path& directory) const;
   void Trim(const Path& checkpoint, const Progress& progress) const;
 
   std::string log;

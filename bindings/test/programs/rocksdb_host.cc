@@ -1,11 +1,13 @@
 // Does what RocksDB's stock tools cannot: rocksdb_host URI DIRECTORY STEP...
 #include <rocksdb/db.h>
 #include <rocksdb/sst_file_writer.h>
+#include <rocksdb/utilities/backup_engine.h>
 #include <rocksdb/utilities/checkpoint.h>
 #include <sys/stat.h>
 
 #include <cstdio>
 #include <iostream>
+#include <utility>
 
 #include "../../rocksdb/btrlog_rocksdb.h"
 
@@ -69,6 +71,20 @@ void Save(const std::string& directory) {
   Check(std::unique_ptr<Checkpoint>(checkpoint)->CreateCheckpoint(directory, UINT64_MAX));
 }
 
+void BackUp(const std::string& directory) {
+  BackupEngine* engine = nullptr;
+  Check(BackupEngine::Open(BackupEngineOptions(directory), options->env, &engine));
+  Check(std::unique_ptr<BackupEngine>(engine)->CreateNewBackup(db));
+}
+
+void VerifyAndRestore(const std::string& directory, const std::string& to) {
+  BackupEngineReadOnly* opened = nullptr;
+  Check(BackupEngineReadOnly::Open(BackupEngineOptions(directory), options->env, &opened));
+  const std::unique_ptr<BackupEngineReadOnly> engine(opened);
+  Check(engine->VerifyBackup(1, true));
+  Check(engine->RestoreDBFromLatestBackup(to, to));
+}
+
 void ExpectRefusal(const std::string& call, const std::string& file, const IOStatus& status) {
   if (!status.IsNotSupported())
     std::fprintf(stderr, "%s of %s: %s\n", call.c_str(), file.c_str(), status.ToString().c_str());
@@ -118,13 +134,16 @@ void PutAtExit() {
   std::_Exit(0);
 }
 
-// Answers the commands "add KEY", "checkpoint DIRECTORY" and "list" with "ok", and the last one with all keys too.
+// Answers the commands "add KEY", "checkpoint DIRECTORY", "flush", "catch-up" and "list" with "ok", and the last one
+// with all keys too.
 void Serve() {
   for (std::string line; std::getline(std::cin, line);) {
     const std::string argument = line.substr(line.find(' ') + 1);
     std::string answer = "ok";
     if (line.rfind("add ", 0) == 0) Put(argument.c_str());
     if (line.rfind("checkpoint ", 0) == 0) Save(argument);
+    if (line == "flush") Check(db->Flush({}));
+    if (line == "catch-up") Check(db->TryCatchUpWithPrimary());
     if (line == "list") {
       const std::unique_ptr<Iterator> keys(db->NewIterator({}));
       for (keys->SeekToFirst(); keys->Valid(); keys->Next()) answer += " " + keys->key().ToString();
@@ -143,6 +162,12 @@ void Obey(const std::string& step, const std::string& directory) {
   if (step == "repair") Check(RepairDB(directory, *options));
   if (step == "destroy-saved") Check(DestroyDB(directory + ".saved", *options));
   if (step == "open") Open(directory);
+  if (step == "open-to-read") Check(DB::OpenForReadOnly(*options, directory, &db));
+  if (step == "open-secondary") Check(DB::OpenAsSecondary(*options, directory, directory + ".secondary", &db));
+  if (step == "close") delete std::exchange(db, nullptr);
+  if (step == "destroy") Check(DestroyDB(directory, *options));
+  if (step == "back-up") BackUp(directory + ".backups");
+  if (step == "verify-and-restore") VerifyAndRestore(directory + ".backups", directory + ".restored");
   if (step == "put") Put("key");
   if (step == "put-unsynced") Check(db->Put({}, "key", "value"));
   if (step == "ingest-copy" || step == "ingest-link") Ingest(directory + ".sst", how);
