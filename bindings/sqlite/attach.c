@@ -54,6 +54,7 @@ static int begin_log(Database *db, Local *local) {
 static int synchronize(Database *db) {
   Local local;
   int rc = read_marker(db, &local.marker, &local.file);
+  if (!db->reader) db->claim = local.marker.claim; /* later attempts know better than the marker */
   if (rc == SQLITE_OK && !db->reader) rc = open_log(db, local.marker.id != 0);
   if (rc != SQLITE_OK) return rc;
   if (db->facts.in_memory && (db->role == REPLICA || db->role == STANDBY)) {
@@ -138,7 +139,8 @@ int attach(Database *db) {
   if (rc == SQLITE_OK && !set_guard(db->file, true)) rc = system_failure(db, "write the file");
   if (rc == SQLITE_OK) rc = mark_in_use(db, true);
   if (rc == SQLITE_OK) rc = begin_role(db);
-  if (rc == SQLITE_OK) return SQLITE_OK;
+  db->is_attached = rc == SQLITE_OK;
+  if (db->is_attached) return SQLITE_OK;
   db->health = BROKEN;
   detach(db);
   return rc;
@@ -156,7 +158,13 @@ void detach(Database *db) {
   btrlog_error known; /* records are in flight only after a commit that SQLite has reported as failed */
   bool is_sound = db->health == SOUND;
   if (db->writer) btrlog_close(db->writer, is_sound ? BTRLOG_DEFAULT : BTRLOG_NO_WAIT, &known);
-  if (is_sound && !db->torn && db->extent_count == 0 && !has_journal(db)) mark_closed(db, epoch);
+  bool has_written = db->role == WRITER && db->is_attached;
+  if (has_written) db->claim.reach = db->lsn > db->undecided ? db->lsn : db->undecided;
+  if (is_sound && !db->torn && db->extent_count == 0 && !has_journal(db)) {
+    mark_closed(db, epoch);
+  } else if (has_written) {
+    save_claim(db); /* after a failure, the file knows as little as after a crash */
+  }
   leave_tenure(db);
   unlock_file(db);
   unlock_marker(db);

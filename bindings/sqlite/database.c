@@ -48,14 +48,17 @@ static Client *shared_client(const char *key, Client *offer) {
 
 /* All other parameters are the client's options, so a misspelled key_file is an error. */
 static int connect_for(const Database *db, const char *name, Client **client) {
-  const char *options[66] = {"kind", "sqlite"}, *parameter;
+  Opener opener = name_opener(sqlite3_uri_parameter(name, "opener"));
+  const char *options[68] = {"kind", "sqlite", "opener", opener.text}, *parameter;
   sqlite3_str *key = sqlite3_str_new(NULL);
   sqlite3_str_appendall(key, "?");
-  for (int i = 0, n = 2; n < 64 && (parameter = sqlite3_uri_key(name, i)); i++) {
+  for (int i = 0, n = 4; n < 66 && (parameter = sqlite3_uri_key(name, i)); i++) {
     if (is_own_parameter(parameter)) continue;
+    const char *value = sqlite3_uri_parameter(name, parameter);
+    sqlite3_str_appendf(key, "%Q=%Q", parameter, value);
+    if (strcmp(parameter, "opener") == 0) continue;
     options[n++] = parameter;
-    options[n++] = sqlite3_uri_parameter(name, parameter);
-    sqlite3_str_appendf(key, "%Q=%Q", parameter, options[n - 1]);
+    options[n++] = value;
   }
   char *text = sqlite3_str_finish(key);
   Client *offer = sqlite3_malloc(sizeof *offer);

@@ -100,12 +100,24 @@ typedef struct {
   _Atomic uint64_t oldest; /* the first LSN that is not trimmed */
   uint64_t epoch;          /* of the last open */
   uint64_t started_epoch;  /* of the last open that was completed; lost_ends has all losses up to it */
+  uint64_t token;          /* of the last opener, or 0; see claim.c */
   bool marked, in_memory;
   bool foreign; /* it has the mark of another kind of program */
   bool is_copy; /* a mirror writes it, and its home is another cluster */
   Ranges lost_ends; /* see next_lost_end */
   uint64_t doubted; /* see check_base */
 } LogFacts;
+
+/* What a file knows of its time as the log's writer; see claim.c. */
+typedef struct {
+  uint64_t held;   /* the token of the last process that has had the log through this file, or 0 */
+  uint64_t wanted; /* that of the last one that has reached for it, and may have got it just before a crash */
+  uint64_t reach;  /* the records after this LSN are another host's */
+} Claim;
+
+typedef struct {
+  char text[256];
+} Opener;
 
 /* The content of PATH-btrlog; see marker.c. */
 typedef struct {
@@ -120,6 +132,10 @@ typedef struct {
   uint64_t epoch; /* of this host's writer, or 0 */
   uint64_t expiry_due_ns;
   Header last;
+
+  /* Release 0.7.0 leaves the rest as it is, so that counts only if the sum is that of all fields above. */
+  uint64_t sum;
+  Claim claim;
 } Marker;
 
 typedef struct {
@@ -231,6 +247,8 @@ typedef struct Database {
   Snapshots snapshots;
   Follower *follower; /* guarded by opening */
   Tenure *tenure;     /* or NULL */
+  Claim claim;        /* guarded by opening, or the follower's */
+  bool is_attached;   /* guarded by opening; the last attach has succeeded */
   bool is_watched;    /* guarded by opening */
   Watch watch;
   _Atomic int64_t lease_end_ns; /* by the steady clock */
@@ -288,10 +306,18 @@ bool enter_tenure(Database *db);         /* it fails if memory is short */
 void leave_tenure(Database *db);
 void note_writer(const Database *db); /* after it was opened */
 void note_epoch(const Database *db);  /* before the writer is closed */
-/* Fails if another file of this process has replaced this one, and is still open. An epoch of 0 may fence anybody. */
-bool claim_turn(const Database *db, uint64_t *resumes);
+bool may_take_over(const Database *db); /* the program has asked for that */
+bool process_had_log(const Database *db);
+bool take_turn(const Database *db, bool by_force); /* it fails if an open file of this process has replaced this one */
 bool has_successor(const Database *db); /* among the files of this process */
-void allow_takeover(const char *log);
+bool allow_takeover(const char *log);   /* it fails if memory is short */
+
+/* claim.c */
+Opener name_opener(const char *given); /* which may be NULL */
+uint64_t token_of(const char *opener); /* which ends with its line; or 0 */
+bool is_replaced(const Database *db, bool process_had_log);
+bool want_log(Database *db); /* it returns whether the marker must have the claim before the log is opened */
+void hold_log(Database *db);
 
 /* clock.c */
 int64_t steady_ns(void);
@@ -381,6 +407,7 @@ int lock_marker(Database *db);
 void unlock_marker(Database *db);
 void close_marker(Database *db);
 int read_marker(const Database *db, Marker *marker, struct stat *file);
+int save_claim(const Database *db);
 int mark_in_use(const Database *db, bool guarded);
 void mark_closed(const Database *db, uint64_t epoch);
 int check_file(const Database *db, const struct stat *file, const Marker *marker);

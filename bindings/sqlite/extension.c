@@ -34,10 +34,10 @@ static void sql_ask(sqlite3_context *context, int count, sqlite3_value **values)
 static void sql_allow_takeover(sqlite3_context *context, int count, sqlite3_value **values) {
   (void)count;
   const unsigned char *log = sqlite3_value_text(values[0]);
-  if (log) {
-    allow_takeover((const char *)log);
-  } else {
+  if (!log) {
     sqlite3_result_error(context, "btrlog_allow_takeover takes the name of a log", -1);
+  } else if (!allow_takeover((const char *)log)) {
+    sqlite3_result_error_nomem(context);
   }
 }
 

@@ -158,6 +158,10 @@ static int promote(Follower *f) {
   if (rc == SQLITE_OK) rc = check_alone(db, end);
   if (rc == SQLITE_OK) rc = choose_settings(db);
   if (rc == SQLITE_OK) {
+    hold_log(db);
+    rc = save_claim(db);
+  }
+  if (rc == SQLITE_OK) {
     db->lsn = end;
     db->sweep_from = 0;
     rc = announce_settings(db);

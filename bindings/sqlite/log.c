@@ -107,6 +107,7 @@ static int learn_facts(Database *db) {
   facts->oldest = number_of(&lines, "\ntrim_before=");
   facts->epoch = number_of(&lines, "\nepoch=");
   facts->started_epoch = last_epoch(value_of(&lines, "\nhistory="));
+  facts->token = token_of(value_of(&lines, "\nopener="));
   facts->marked = strstr(lines.data, "\nkind=sqlite\n") != NULL;
   facts->foreign = !facts->marked && strcspn(value_of(&lines, "\nkind="), "\n") > 0;
   facts->is_copy = strcspn(value_of(&lines, "\nrole="), "\n") > 0;

@@ -1,5 +1,6 @@
 /* The marker, PATH-btrlog, says that the file is a copy of the log and may be overwritten. Its lock admits one process.
- * After a clean close it also says how far the copy goes, and the next open replays only the rest. */
+ * After a clean close it also says how far the copy goes, and the next open replays only the rest. It also keeps
+ * the file's claim to the log. */
 #include <fcntl.h>
 #include <stddef.h>
 #include <string.h>
@@ -30,23 +31,46 @@ void close_marker(Database *db) {
   if (marker >= 0) close(marker);
 }
 
-/* The marker of an empty file means nothing, and is returned as zeros. */
-int read_marker(const Database *db, Marker *marker, struct stat *file) {
-  *marker = (Marker){0};
-  if (fstat(db->file, file) != 0) return system_failure(db, "read the file");
-  if (file->st_size > 0 && pread(db->marker, marker, sizeof *marker, 0) < 0) {
-    return system_failure(db, "read the marker");
+/* This is FNV-1a. */
+static uint64_t sum_of(const Marker *marker) {
+  uint64_t sum = UINT64_C(14695981039346656037);
+  for (size_t i = 0; i < offsetof(Marker, sum); i++) {
+    sum = (sum ^ ((const unsigned char *)marker)[i]) * UINT64_C(1099511628211);
   }
+  return sum;
+}
+
+static int load_marker(const Database *db, Marker *marker) {
+  *marker = (Marker){0};
+  return pread(db->marker, marker, sizeof *marker, 0) < 0 ? system_failure(db, "read the marker") : SQLITE_OK;
+}
+
+/* An empty file is a new host, so its marker is returned as zeros. It keeps only the token of its last process, because
+ * that may have had an empty database. */
+int read_marker(const Database *db, Marker *marker, struct stat *file) {
+  int rc = load_marker(db, marker);
+  if (rc != SQLITE_OK) return rc;
+  if (fstat(db->file, file) != 0) return system_failure(db, "read the file");
+  if (marker->sum != sum_of(marker)) marker->claim = (Claim){0};
+  if (file->st_size == 0) *marker = (Marker){.claim.wanted = marker->claim.wanted};
   size_t extension = offsetof(Marker, extended_ns);
   if (!marker->lsn || marker->extended_ns != marker->modified_ns) {
-    memset((char *)marker + extension, 0, sizeof *marker - extension);
+    memset((char *)marker + extension, 0, offsetof(Marker, sum) - extension);
   }
   return SQLITE_OK;
 }
 
-static int write_marker(const Database *db, const Marker *marker) {
+static int write_marker(const Database *db, Marker *marker) {
+  marker->sum = sum_of(marker);
+  marker->claim = db->claim;
   bool written = pwrite(db->marker, marker, sizeof *marker, 0) == sizeof *marker && fsync(db->marker) == 0;
   return written ? SQLITE_OK : system_failure(db, "write the marker");
+}
+
+int save_claim(const Database *db) {
+  Marker marker;
+  int rc = load_marker(db, &marker);
+  return rc == SQLITE_OK ? write_marker(db, &marker) : rc;
 }
 
 /* Says that the file may be changing. If an open finds that, it replays everything. */

@@ -39,34 +39,57 @@ static int open_writer(Database *db, uint64_t resumes, btrlog_error *e) {
   int code = btrlog_open_writer(db->client, db->log, options, BTRLOG_DEFAULT, &writer, e);
   db->writer = writer;
   db->beats = takeover_ms && code == BTRLOG_OK;
-  if (code == BTRLOG_OK) note_writer(db);
+  if (code != BTRLOG_OK) return code;
+  note_writer(db);
+  hold_log(db);
   return code;
 }
 
 static int stay_fenced(const Database *db) {
   return fail(db, SQLITE_CANTOPEN,
-              "this process was fenced, by another host or a move of the log; stop it, or to take the log back, first "
+              "this host was fenced, and another has the database; stop this program, or to take the log back, first "
               "run: SELECT btrlog_allow_takeover('%s')",
               db->log);
 }
 
-/* A standby gets no writer if the present one is alive, or is in another cluster. */
-int take_log(Database *db) {
-  if (db->role == STANDBY && db->facts.is_copy) return SQLITE_OK;
-  uint64_t resumes = 0;
-  bool may_fence = db->role == WRITER && !db->facts.is_copy; /* the refusal of a copy names the log's home */
-  if (may_fence && !claim_turn(db, &resumes)) return stay_fenced(db);
+/* Refuses a host that was replaced. Otherwise it gives the epoch on which that verdict rests, or 0 if any will do. */
+static int admit_host(Database *db, uint64_t *resumes) {
+  bool by_force = may_take_over(db);
+  bool had_log = process_had_log(db);
+  if (!by_force && is_replaced(db, had_log)) {
+    bool is_news = db->claim.reach != 0;
+    db->claim.reach = 0;         /* a recovery or a switch would hide the other host's token */
+    if (is_news) save_claim(db); /* the refusal matters more than this failure */
+    return stay_fenced(db);
+  }
+  *resumes = !by_force && (had_log || db->claim.held) ? db->facts.epoch : 0;
+  return take_turn(db, by_force) ? SQLITE_OK : stay_fenced(db);
+}
+
+static int open_as_asked(Database *db, uint64_t resumes) {
   btrlog_error e;
   int code = open_writer(db, resumes, &e);
   bool is_taken = code == BTRLOG_WRITER_ACTIVE || code == BTRLOG_FENCED;
   if (code == BTRLOG_OK || (db->role == STANDBY && is_taken)) return SQLITE_OK;
-  return code == BTRLOG_FENCED && resumes ? stay_fenced(db) : log_failure(db, SQLITE_CANTOPEN, &e);
+  if (code != BTRLOG_FENCED || !resumes) return log_failure(db, SQLITE_CANTOPEN, &e);
+  int rc = renew_reader(db);
+  return rc == SQLITE_OK ? overtaken(db, e.message) : rc;
+}
+
+/* A standby gets no writer if the present one is alive, or is in another cluster. */
+int take_log(Database *db) {
+  uint64_t resumes = 0;
+  bool may_fence = db->role == WRITER && !db->facts.is_copy; /* the refusal of a copy names the log's home */
+  int rc = may_fence ? admit_host(db, &resumes) : SQLITE_OK;
+  if (rc == SQLITE_OK && want_log(db)) rc = save_claim(db);
+  if (rc != SQLITE_OK || (db->role == STANDBY && db->facts.is_copy)) return rc;
+  return open_as_asked(db, resumes);
 }
 
 /* Only the takeover has shown that the log's settings demand heartbeats. */
 int take_log_again(Database *db) {
   drop_writer(db);
-  int rc = take_log(db);
+  int rc = open_as_asked(db, db->former_epoch);
   return rc == SQLITE_OK ? overtaken(db, "the log's settings have changed") : rc;
 }
 

@@ -1,8 +1,7 @@
-/* Remembers the last epoch in which this process has written each log, for as long as the process lives.
+/* Remembers which of this process's files have written each log, and which takeovers the program has allowed.
  *
- * A pool closes and opens its connections when it likes, so only the first open of a log may fence another host. Each
- * later one resumes that epoch, which the log itself refuses if anybody has opened it since. A log is known by its id
- * and its name, which do not depend on how a URI spells the file or the nodes. */
+ * claim.c tells hosts apart, but all files of a process have the same token. A log is known by its id and its name,
+ * which do not depend on how a URI spells the file or the nodes. */
 #include <stdlib.h>
 #include <string.h>
 
@@ -17,13 +16,19 @@ struct Tenure {
   btrlog_handle writer; /* it may have a later epoch, or be closed */
   uint64_t turn;        /* the file that has reached for the log last has the highest */
   bool is_open;
-  bool may_fence; /* the program has asked for that */
 };
+
+/* It lasts until the process next gets a log of this name. */
+typedef struct Permission {
+  struct Permission *next;
+  char log[];
+} Permission;
 
 enum { BUCKETS = 1024 };
 static pthread_mutex_t mutex = PTHREAD_MUTEX_INITIALIZER;
 static Tenure *buckets[BUCKETS];
 static uint64_t turns;
+static Permission *permissions;
 
 uint64_t epoch_of(btrlog_handle writer) {
   static const char name[] = "\nepoch=";
@@ -87,31 +92,50 @@ void note_epoch(const Database *db) {
   pthread_mutex_unlock(&mutex);
 }
 
+/* Returns the link to a log's permission, which points to NULL if there is none. */
+static Permission **permission_for(const char *log) {
+  Permission **link = &permissions;
+  while (*link && strcmp((*link)->log, log) != 0) link = &(*link)->next;
+  return link;
+}
+
 void note_writer(const Database *db) {
   pthread_mutex_lock(&mutex);
   db->tenure->writer = db->writer;
   db->tenure->turn = ++turns;
   update(db->tenure);
-  for (Tenure *t = first(db); t; t = of_log(db, t->next)) t->may_fence = false;
+  Permission **link = permission_for(db->log);
+  Permission *spent = *link;
+  if (spent) *link = spent->next;
+  free(spent);
   pthread_mutex_unlock(&mutex);
 }
 
-bool claim_turn(const Database *db, uint64_t *resumes) {
-  Tenure *own = db->tenure;
-  bool may_fence = false;
-  bool is_replaced = false;
-  *resumes = 0;
+bool may_take_over(const Database *db) {
   pthread_mutex_lock(&mutex);
-  for (Tenure *t = first(db); t; t = of_log(db, t->next)) {
-    if (t->is_open) update(t);
-    if (t->epoch > *resumes) *resumes = t->epoch;
-    may_fence = may_fence || t->may_fence;
-    is_replaced = is_replaced || (own->epoch && t->is_open && t->turn > own->turn);
-  }
-  if (may_fence) *resumes = 0;
-  if (may_fence || !is_replaced) own->turn = ++turns;
+  bool may = *permission_for(db->log) != NULL;
   pthread_mutex_unlock(&mutex);
-  return may_fence || !is_replaced;
+  return may;
+}
+
+bool process_had_log(const Database *db) {
+  pthread_mutex_lock(&mutex);
+  Tenure *t = first(db);
+  while (t && !t->epoch) t = of_log(db, t->next);
+  pthread_mutex_unlock(&mutex);
+  return t != NULL;
+}
+
+bool take_turn(const Database *db, bool by_force) {
+  Tenure *own = db->tenure;
+  bool yields = false;
+  pthread_mutex_lock(&mutex);
+  for (Tenure *t = first(db); t && !by_force; t = of_log(db, t->next)) {
+    yields = yields || (own->epoch && t->is_open && t->turn > own->turn);
+  }
+  if (!yields) own->turn = ++turns;
+  pthread_mutex_unlock(&mutex);
+  return !yields;
 }
 
 /* The log cannot tell this. It takes a client's opens that resume one epoch for attempts of the same writer. */
@@ -126,23 +150,26 @@ bool has_successor(const Database *db) {
   return found;
 }
 
-/* Reports whether a file in the bucket writes this log, as far as the process knows. */
-static bool is_held(const Tenure *t, uint64_t id) {
-  for (; t; t = t->next) {
-    btrlog_words words = {0};
-    if (t->id != id || !t->is_open || !t->writer) continue;
-    if (btrlog_progress(t->writer, &words, NULL) == BTRLOG_OK && !words.ended) return true;
+/* Reports whether a file writes a log of this name, as far as the process knows. */
+static bool is_held(const char *log) {
+  for (int i = 0; i < BUCKETS; i++) {
+    for (const Tenure *t = buckets[i]; t; t = t->next) {
+      btrlog_words words = {0};
+      if (!t->is_open || !t->writer || strcmp(t->log, log) != 0) continue;
+      if (btrlog_progress(t->writer, &words, NULL) == BTRLOG_OK && !words.ended) return true;
+    }
   }
   return false;
 }
 
 /* A permission for a log that the process still has would wait for the next failover, and let a pool undo it. */
-void allow_takeover(const char *log) {
+bool allow_takeover(const char *log) {
+  size_t size = strlen(log) + 1;
   pthread_mutex_lock(&mutex);
-  for (int i = 0; i < BUCKETS; i++) {
-    for (Tenure *t = buckets[i]; t; t = t->next) {
-      if (strcmp(t->log, log) == 0 && !is_held(buckets[i], t->id)) t->may_fence = true;
-    }
-  }
+  Permission **link = permission_for(log);
+  bool is_done = *link || is_held(log);
+  if (!is_done) *link = calloc(1, sizeof **link + size);
+  if (!is_done && *link) is_done = memcpy((*link)->log, log, size) != NULL;
   pthread_mutex_unlock(&mutex);
+  return is_done;
 }

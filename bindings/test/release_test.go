@@ -118,7 +118,7 @@ func testEnginesOf(t *testing.T, release build.Release) {
 		host.do(written, "0 INSERT INTO t VALUES(4)", "0 .open")
 		released = start()
 		released.do(written, "0 INSERT INTO t VALUES(8)", "0 .open")
-		equal(t, host.do("1 SELECT btrlog_allow_takeover('db')", written, "0 "+sum), "15")
+		equal(t, host.do(written, "0 "+sum), "15")
 		host.do("0 .open")
 	}
 	if release.Version != withoutMarks {

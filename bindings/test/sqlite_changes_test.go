@@ -66,7 +66,8 @@ func TestSQLiteCopiesHaveTheWritersPages(t *testing.T) {
 			for round := range 2 * *sqlRounds {
 				file := dirs[round%2] + "/db"
 				host := startSQL(t, "newest")
-				host.do("0 .open "+n.sqliteURI(file, mode),
+				host.do("0 .open :memory:", "0 SELECT btrlog_allow_takeover('"+mode+"')",
+					"0 .open "+n.sqliteURI(file, mode),
 					"0 CREATE TABLE IF NOT EXISTS t(id INTEGER PRIMARY KEY, stamp, size, body)")
 				if round == 0 {
 					replica.do("0 .open " + n.sqliteURI(t.TempDir()+"/db", mode+"&mode=ro&follow=true"))

@@ -22,9 +22,10 @@ func TestSQLiteLogsEachCommitOfAWAL(t *testing.T) {
 			host.do("0 INSERT INTO t VALUES(1)")
 		}
 		host.Kill()
-		for _, file := range []string{"/new", "/db"} {
+		for _, file := range []string{"/db", "/new"} {
 			next := startSQL(t, version)
 			equal(t, next.do("0 .open "+n.sqliteURI(dir+file, version), "0 SELECT count(*) FROM t"), "10")
+			next.Kill()
 		}
 	})
 }

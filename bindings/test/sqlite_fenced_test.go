@@ -129,7 +129,7 @@ func TestSQLiteKeepsNoPermissionForALaterFailover(t *testing.T) {
 
 	startSQL(t, "newest").do("0 .open "+n.sqliteURI(t.TempDir()+"/db", "db"), "0 INSERT INTO t VALUES(4)")
 	old.awaitRefusal("has lost the log", "0 "+sumOfT)
-	old.refuses("this process was fenced", open)
+	old.refuses("this host was fenced", open)
 	equal(t, old.do(allow, open, "0 "+sumOfT), "10")
 }
 
@@ -139,6 +139,6 @@ func TestSQLiteFilesOfOneProcessDoNotTakeTheLogBack(t *testing.T) {
 	first := "0 .open " + n.sqliteURI(t.TempDir()+"/db", "db")
 	host.do(first, "0 CREATE TABLE t(x)", "1 .open "+n.sqliteURI(t.TempDir()+"/db", "db"))
 	host.awaitRefusal("by opening another", "0 "+sumOfT)
-	host.refuses("this process was fenced", first)
+	host.refuses("this host was fenced", first)
 	equal(t, host.do("1 INSERT INTO t VALUES(1)", "1 .open", first, "0 "+sumOfT), "1")
 }

@@ -213,9 +213,13 @@ func TestSQLiteKeepsItsFilesIfTheLogIsUnreadable(t *testing.T) {
 	cluster.Must(t, errors.Join(err, w.Close(cluster.Patient(t))))
 	for _, file := range []string{"closed", "crashed"} {
 		t.Run(file, func(t *testing.T) {
-			before := checksums(t, dir, "*")
-			refused(t, "of db is not from this version", n.sqlite(dir+"/"+file, "db", "SELECT * FROM t"))
-			equal(t, checksums(t, dir, "*"), before)
+			// The last 32 bytes of a marker have the claim, which an open renews.
+			const sums = `for f in *; do case $f in *-btrlog) head -c -32 $f ;; *) cat $f ;; esac | cksum; done`
+			before := run(t, shell(dir, sums))
+			host := startSQL(t, "newest")
+			host.do("0 .open :memory:", "0 "+allowTakeover)
+			host.refuses("of db is not from this version", "0 .open "+n.sqliteURI(dir+"/"+file, "db"))
+			equal(t, run(t, shell(dir, sums)), before)
 		})
 	}
 }

@@ -84,7 +84,7 @@ def _require_log(connection: sqlite3.Connection) -> None:
 def connect(path: str | os.PathLike[str], *, log: str, **options: Unpack[ConnectOptions]) -> sqlite3.Connection:
     """Opens the database in a log, with its local copy at `path`. It restores a missing file.
 
-    Unless it is read-only or a standby, the first connection of a process fences the previous host. A process that was
+    Unless it is read-only or a standby, the first connection to a new file fences the previous host. A file that was
     fenced itself stays so until `allow_takeover`. If the open fails, the error says why.
     """
     ours: dict[str, Any] = {name: value for name, value in options.items() if name in Options.__optional_keys__}
@@ -122,7 +122,7 @@ def uri(path: str | os.PathLike[str], *, log: str, **options: Unpack[Options]) -
 
 
 def allow_takeover(log: str) -> None:
-    """Lets the next open of this log fence its present host, although that has replaced this process.
+    """Lets the next open of this log fence its present host, although that has replaced this one.
 
     It holds for one takeover, and does nothing while this process still has the log. Close all connections to the
     database first.

@@ -5,6 +5,7 @@ import contextlib
 import os
 import re
 import sqlite3
+import subprocess
 import sys
 import threading
 import unittest
@@ -93,9 +94,10 @@ def an_open_neither_creates_nor_takes_back() -> None:
         connect("turns.db", log="turns", nodes=NODES)
     with contextlib.closing(connect("turns.db", log="turns", nodes=NODES, create=True)) as db:
         fill(db)
-    with btrlog.connect(nodes=NODES, kind="sqlite") as client:
-        client.open_writer("turns").close()
-    with check.assertRaisesRegex(sqlite3.OperationalError, "this process was fenced"):
+    other = f"import btrlog.sqlite; btrlog.sqlite.connect('other.db', log='turns', nodes={NODES!r}).close()"
+    environment = os.environ | {"PYTHONPATH": os.pathsep.join(sys.path)}
+    subprocess.run([sys.executable, "-c", other], check=True, env=environment)
+    with check.assertRaisesRegex(sqlite3.OperationalError, "this host was fenced"):
         connect("turns.db", log="turns", nodes=NODES)
     allow_takeover("turns")
     with contextlib.closing(connect("turns.db", log="turns", nodes=NODES)) as db:
