@@ -125,11 +125,6 @@ func (c *candidate) check(ctx context.Context, s *Snapshot) error {
 	if err := c.checkHistory(ctx, s); err != nil {
 		return err
 	}
-	if row, err := c.queryRow(ctx, 1, "SELECT pg_catalog.pg_is_wal_replay_paused()"); err != nil {
-		return err
-	} else if row[0] == "t" {
-		return errors.New("the standby's replay is paused; run SELECT pg_wal_replay_resume(), and try again")
-	}
 	last := s.end.last()
 	stored, _, err := s.Coverage(ctx, last.Timeline)
 	if err != nil {

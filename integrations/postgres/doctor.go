@@ -190,7 +190,7 @@ func (e *examiner) checkLog(ctx context.Context, client *btrlog.Client) *Snapsho
 	}
 	if seal, ok := status.snapshot.Seal(); ok {
 		e.add(Problem, "seal", "%s: %v, and no receiver has followed it yet", commitsBlocked, seal).
-			fix("promote that standby, or run 'btrlog pg promote --replace %s' on another one",
+			fix("promote that server and start a receiver for it, or run 'btrlog pg promote --replace %s' on a standby",
 				ShellLine(seal.Candidate))
 		return status.snapshot // The last writer was promote, not a receiver.
 	}

@@ -82,6 +82,9 @@ func (e *serverExam) probe(ctx context.Context, h host, mode connMode, log logSt
 		e.checkStandbyHistory(ctx, c, log.Snapshot)
 	}
 	if e.view != nil && e.primary {
+		if mode == modeControl && log.reader != nil {
+			e.checkBinding(ctx, c, log.Snapshot)
+		}
 		e.checkCopy(ctx, c)
 		e.checkProgress(ctx, c, log)
 	}

@@ -22,6 +22,9 @@ type InitConfig struct {
 	Role string
 	// PasswordFile is where a new role's password is saved. It is needed only to create the role.
 	PasswordFile string
+	// Move binds the server to the log even if it is bound to another, whose receivers it then
+	// refuses. If the log is a copy of that one, it gets the WAL that has come since.
+	Move bool
 }
 
 // Check validates the configuration. It sends no request.
@@ -36,6 +39,8 @@ type InitResult struct {
 	CreatedLog  bool     `json:"created_log"`
 	CreatedRole bool     `json:"created_role"`
 	CreatedSlot bool     `json:"created_slot"`
+	// MovedFrom is the name of the log from which Move has taken the server, if any.
+	MovedFrom string `json:"moved_from,omitempty"`
 	// PasswordFile is empty if the role already existed and there is no password file.
 	PasswordFile string `json:"password_file,omitempty"`
 	// DSN is the connection string for receivers. It contains no password.
@@ -48,8 +53,8 @@ type InitResult struct {
 	Findings []Finding `json:"findings"`
 }
 
-// Init creates the log, the role and the slot, unless they exist. It changes no existing role and
-// no setting. It is safe to call again, also after a failure.
+// Init creates the log, the role and the slot, unless they exist, and binds the server to the log.
+// It changes no password, privilege or setting. It is safe to call again, also after a failure.
 //
 // If the log does not suit the server, Init changes nothing and returns ErrWrongServer or
 // ErrWrongLog. That includes an empty log that was opened before, because Init fences no writer.
@@ -88,6 +93,9 @@ type initializer struct {
 	view            *serverView
 	hasLog, hasRole bool
 	bound           bool // the log is reserved for the server already
+	timeline        Timeline
+	former          binding // to another log, or zero
+	yields          func(binding) bool
 	result          InitResult
 }
 
@@ -97,14 +105,14 @@ func (in *initializer) inspect(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	in.result.Identity = server.Identity
+	in.result.Identity, in.timeline = server.Identity, server.timeline
 	if in.view, err = in.conn.view(ctx, in.config.Slot); err != nil {
 		return err
 	}
 	streamed := false
+	s := &Snapshot{info: btrlog.LogInfo{Name: in.config.Log}}
 	if _, err := in.client.Info(ctx, in.config.Log); err == nil {
-		s, err := OpenSnapshot(ctx, in.client, in.config.Log)
-		if err != nil {
+		if s, err = OpenSnapshot(ctx, in.client, in.config.Log); err != nil {
 			return err
 		}
 		if err := cmp.Or(s.Identity().Admits(server.Identity), own.CheckRetention(s.info)); err != nil {
@@ -115,7 +123,10 @@ func (in *initializer) inspect(ctx context.Context) error {
 	} else if !errors.Is(err, btrlog.ErrNotFound) {
 		return err
 	}
-	if slot := in.view.Slot; slot != nil && (!slot.Physical || slot.PID != 0 && !streamed) {
+	if err := in.checkBinding(ctx, s); err != nil {
+		return err
+	}
+	if slot := in.view.Slot; slot != nil && (!slot.Physical || slot.PID != 0 && !streamed && !in.config.Move) {
 		return fmt.Errorf("slot %q on %s belongs to another program or log; choose another --slot and --name",
 			in.config.Slot, in.conn.host.address)
 	}
@@ -144,6 +155,9 @@ func (in *initializer) create(ctx context.Context) (err error) {
 			return fmt.Errorf("create role %q: %w", in.config.Role, err)
 		}
 		in.result.CreatedRole = true
+	}
+	if err := in.bindServer(ctx); err != nil {
+		return err
 	}
 	// The slot comes last. Otherwise a failure could leave behind a slot that fills the disk.
 	_, in.result.CreatedSlot, err = in.conn.ensureSlot(ctx, in.config.Slot)

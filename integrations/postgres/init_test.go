@@ -74,11 +74,12 @@ func TestInitChangesNothingIfItRefuses(t *testing.T) {
 	for _, c := range []struct{ log, slot, role, want string }{
 		{"foreign", "fresh", "fresh", ErrWrongServer.Error()},
 		{"plain", "fresh", "fresh", ErrWrongLog.Error()},
-		{"fresh", "btrlog", "fresh", "belongs to another program or log"},
+		{"fresh", "btrlog", "fresh", "bound to another log"},
 		{"fresh", "fresh", "plain", "may not replicate"},
 		{"fresh", "fresh", "x'y", "role name"},
 	} {
-		config := InitConfig{Source{DSN: s.db.DSN(), Log: c.log, Slot: c.slot}, c.role, s.admin.PasswordFile + "2"}
+		config := InitConfig{Source: Source{DSN: s.db.DSN(), Log: c.log, Slot: c.slot, Name: c.slot}, Role: c.role,
+			PasswordFile: s.admin.PasswordFile + "2"}
 		if _, err := Init(ctx, s.client, config); err == nil || !strings.Contains(err.Error(), c.want) {
 			t.Errorf("%+v: got %v", c, err)
 		}

@@ -11,7 +11,7 @@ import (
 // something behind.
 func (in *initializer) checkSteps(ctx context.Context) error {
 	rights := btrlog.RightRead
-	if !in.bound {
+	if !in.bound || in.config.Move {
 		rights |= btrlog.RightAppend
 	}
 	if !in.hasLog {

@@ -3,12 +3,9 @@ package postgres
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"log/slog"
 	"os"
-	"strings"
-	"sync"
 	"time"
 
 	"github.com/btrlog/btrlog"
@@ -31,7 +28,7 @@ type PromoteConfig struct {
 	// for any seal of at least this age. Receivers refuse a replaced candidate that is promoted.
 	Replace      string
 	ReplaceAfter time.Duration
-	// AcceptUnprotected skips the check of the settings, and so accepts that commits may be lost.
+	// AcceptUnprotected accepts the loss of commits that a living primary or another standby has.
 	AcceptUnprotected bool
 	// AcceptOtherScope lets the candidate replace a living primary of another Patroni scope.
 	AcceptOtherScope bool
@@ -61,9 +58,10 @@ type Promotion struct {
 // repeated, and works only on Linux. For a server that was promoted without it, Promote only seals
 // the log, provided that the server has every commit.
 //
-// It refuses a standby that cannot reach the end of the log with ErrDiverged or ErrGap, and unsafe
-// settings with ErrUnprotected. These checks also run before the seal, so such a call leaves a
-// working primary alone. So does ErrWrongServer, for a standby of another Patroni scope than a
+// It refuses a standby that cannot reach the end of the log with ErrDiverged or ErrGap. It returns
+// ErrUnprotected if a living primary or another standby may have commits that the log lacks. These
+// checks also run before the seal, so such a call leaves a working primary alone. So does
+// ErrWrongServer, for a standby that is bound to another log, or is of another Patroni scope than a
 // primary that is alive. ErrSealed means that another candidate was faster.
 func Promote(ctx context.Context, client *btrlog.Client, config PromoteConfig) (Promotion, error) {
 	hosts, err := parseHosts(config.DSN)
@@ -75,8 +73,8 @@ func Promote(ctx context.Context, client *btrlog.Client, config PromoteConfig) (
 	if config.Progress == nil {
 		config.Progress = func(int64, int64) {}
 	}
-	peerProblems := make(chan []Finding, 1)
-	go func() { peerProblems <- examinePeers(ctx, hosts[1:], config.Source) }()
+	peers := make(chan []peer, 1)
+	go func() { peers <- findPrimaries(ctx, hosts[1:], config.Slot) }()
 	c, err := openCandidate(ctx, hosts[0], config.Dir)
 	if err != nil {
 		return Promotion{}, err
@@ -98,9 +96,9 @@ func Promote(ctx context.Context, client *btrlog.Client, config PromoteConfig) (
 		return Promotion{}, err
 	}
 	if !c.isStandby() {
-		return p.adopt(ctx, s, peerProblems)
+		return p.adopt(ctx, s, peers)
 	}
-	if err := p.checkCandidate(ctx, s, peerProblems); err != nil {
+	if err := p.checkCandidate(ctx, s, peers); err != nil {
 		return Promotion{}, err
 	}
 	return p.run(ctx, s)
@@ -113,12 +111,18 @@ type promoter struct {
 }
 
 // checkCandidate refuses a server whose settings or scope speak against a seal.
-func (p *promoter) checkCandidate(ctx context.Context, s *Snapshot, peers <-chan []Finding) error {
+func (p *promoter) checkCandidate(ctx context.Context, s *Snapshot, peers <-chan []peer) error {
 	view, err := p.candidate.view(ctx, p.Slot)
 	if err != nil {
 		return err
 	}
-	if err := p.checkSettings(view, peers); err != nil {
+	if err := p.checkBinding(ctx, s); err != nil {
+		return err
+	}
+	if err := p.checkReplay(ctx, s, view); err != nil {
+		return err
+	}
+	if err := p.checkSettings(ctx, s, view, <-peers); err != nil {
 		return err
 	}
 	return p.checkScope(ctx, s, view.scope())
@@ -188,50 +192,4 @@ func (p *promoter) decide(ctx context.Context, s *Snapshot) (Seal, error) {
 		return old, nil
 	}
 	return Seal{timeline, end, p.Candidate, max(next, s.NextTimeline()), time.Now().UTC().Truncate(time.Second)}, nil
-}
-
-// checkSettings looks for ways in which commits do not wait for the log. The old primary is usually
-// gone, so the candidate's settings stand in for its own.
-func (p *promoter) checkSettings(view *serverView, peers <-chan []Finding) error {
-	if p.candidate.isStandby() && view.number("recovery_min_apply_delay") > 0 {
-		return errors.New("the standby delays its replay; set recovery_min_apply_delay = 0, reload, and try again")
-	}
-	var reasons []string
-	for _, f := range append(commitProblems(view, p.candidate.host, p.Source), <-peers...) {
-		reasons = append(reasons, fmt.Sprintf("%s on %s: %s", f.Check, f.Server, f.Message))
-	}
-	if len(reasons) == 0 {
-		return nil
-	}
-	if p.AcceptUnprotected {
-		p.Logger.Warn("commits that did not wait for the log may be lost", "settings", strings.Join(reasons, "; "))
-		return nil
-	}
-	return fmt.Errorf("%w: %s; give every server the settings that 'btrlog pg doctor' asks for, "+
-		"or make sure that the old primary has stopped and add --accept-unprotected",
-		ErrUnprotected, strings.Join(reasons, "; "))
-}
-
-// examinePeers returns the commitProblems of the hosts that answer as primaries.
-func examinePeers(ctx context.Context, hosts []host, source Source) (problems []Finding) {
-	ctx, cancel := context.WithTimeout(ctx, peerPatience)
-	defer cancel()
-	var mu sync.Mutex
-	var wg sync.WaitGroup
-	for _, h := range hosts {
-		wg.Go(func() {
-			c, err := h.connectIfPrimary(ctx, modeControl, toolName)
-			if err != nil {
-				return
-			}
-			defer c.close()
-			if view, err := c.view(ctx, source.Slot); err == nil {
-				mu.Lock()
-				defer mu.Unlock()
-				problems = append(problems, commitProblems(view, h, source)...)
-			}
-		})
-	}
-	wg.Wait()
-	return problems
 }

@@ -121,7 +121,7 @@ func TestSealOutlastsTheWALOfACandidateThatWasAhead(t *testing.T) {
 	// A receiver stops after the first bytes of the new primary.
 	w, err := asPostgres(b.client).OpenWriter(b.ctx(), testbedLog, btrlog.WriterOptions{})
 	b.check(err)
-	r := resumption{Receiver: &Receiver{config: ReceiverConfig{Slot: DefaultName}}}
+	r := resumption{Receiver: &Receiver{config: ReceiverConfig{Slot: DefaultName, Name: DefaultName}}}
 	r.log, err = newAppender(b.ctx(), b.client, w)
 	b.check(err)
 	r.conn, err = connectPrimary(b.ctx(), standby.DSN(), modePhysical)
@@ -234,8 +234,8 @@ func TestPromoteRefusesWithoutStoppingThePrimary(t *testing.T) {
 	pgtest.Eventually(t, "the primary's own setting to be found", func() bool {
 		hosts, err := parseHosts(pgtest.DSN(standby.Port, b.db.Port))
 		b.check(err)
-		problems := examinePeers(b.ctx(), hosts, Source{}.withDefaults())
-		return len(problems) == 1 && strings.Contains(problems[0].Message, "local")
+		primaries := findPrimaries(b.ctx(), hosts, DefaultName)
+		return len(primaries) == 1 && primaries[0].view.serverLevel().value == "local"
 	})
 
 	standby.SQL("SELECT pg_wal_replay_pause()")
@@ -244,6 +244,43 @@ func TestPromoteRefusesWithoutStoppingThePrimary(t *testing.T) {
 	b.refusesPromotion(standby, ErrWrongServer, "does not run in", func(c *PromoteConfig) { c.Dir = b.db.Dir })
 	b.refusesPromotion(standby, nil, "no server is running", func(c *PromoteConfig) { c.Dir = pgtest.TempDir(t) })
 	b.commit(b.db)
+}
+
+func TestPromoteRefusesNothingThatCannotSaveACommit(t *testing.T) {
+	t.Parallel()
+	b := newTestbed(t)
+	standby := b.candidate(b.db.Port)
+	b.db.SQL("CREATE ROLE nightly", "ALTER ROLE nightly SET synchronous_commit = off",
+		"CREATE ROLE reports", "ALTER ROLE reports SET synchronous_commit = remote_apply",
+		"CREATE DATABASE bulk TEMPLATE postgres", "ALTER DATABASE bulk SET synchronous_commit = local")
+	b.record(b.db)
+	standby.CatchUp(b.db)
+
+	// No receiver runs, so only the standby's stream shows that the primary lives.
+	standby.Set("synchronous_standby_names", "")
+	b.refusesPromotion(standby, ErrUnprotected, "the old primary is alive")
+	b.db.Kill()
+	standby.Await("SELECT count(*) FROM pg_stat_wal_receiver WHERE status = 'streaming'", "0")
+	standby.Set("synchronous_standby_names", "other")
+	b.refusesPromotion(standby, ErrUnprotected, "another standby may have commits")
+
+	standby.Set("synchronous_standby_names", "")
+	standby.Set("recovery_min_apply_delay", "1h")
+	standby.SQL("SELECT pg_wal_replay_pause()")
+	b.mustPromote(standby)
+	standby.Promote()
+	b.equal("the rows", b.rows(standby), "1")
+}
+
+func TestPromoteRefusesAPausedStandbyThatLacksCommits(t *testing.T) {
+	t.Parallel()
+	b := newTestbed(t)
+	standby := b.candidate(b.db.Port)
+	b.detach(standby)
+	b.record(b.db)
+	b.db.Kill()
+	standby.SQL("SELECT pg_wal_replay_pause()")
+	b.refusesPromotion(standby, nil, "paused")
 }
 
 func TestPromoteRefusesAStandbyOfAnotherHistory(t *testing.T) {
@@ -291,7 +328,7 @@ func TestPromoteCommand(t *testing.T) {
 		}
 		return stdout + stderr
 	}
-	standby.Set("synchronous_standby_names", "")
+	standby.Set("synchronous_standby_names", "ANY 1 (btrlog, other)")
 	promote(9)
 	if out := promote(0, "--accept-unprotected", "--candidate=a"); !strings.Contains(out, "pg_ctl promote -D") {
 		t.Errorf("no next step in %q", out)

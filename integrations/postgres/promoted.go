@@ -11,7 +11,7 @@ import (
 // wait, because the receivers stay with the old primary for as long as that one lives.
 
 // adopt makes a candidate that is a primary already the log's primary, if that loses no commit.
-func (p *promoter) adopt(ctx context.Context, s *Snapshot, peers <-chan []Finding) (Promotion, error) {
+func (p *promoter) adopt(ctx context.Context, s *Snapshot, peers <-chan []peer) (Promotion, error) {
 	c := p.candidate
 	decide := func(s *Snapshot) (Seal, error) { return p.decidePromoted(ctx, s) }
 	seal, err := decide(s)

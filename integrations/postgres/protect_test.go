@@ -64,7 +64,8 @@ func TestProtectMakesCommitsWaitOnEveryServer(t *testing.T) {
 func TestProtectTakesNoOtherLogsReceiverForItsOwn(t *testing.T) {
 	s := newSite(t)
 	s.init()
-	s.exits(0, "", "init", "--log=other", s.db.DSN())
+	s.exits(3, "--move", "init", "--log=other", s.db.DSN())
+	s.exits(0, "", "init", "--log=other", "--slot=other", "--name=other", s.db.DSN())
 	s.receive()
 	s.exits(9, `to log "other"`, "protect", "--log=other", "--wait=300ms", s.db.DSN())
 	s.createForeignLog()

@@ -31,7 +31,8 @@ func (r *Receiver) stream(ctx context.Context, c *conn) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	began := time.Now()
-	stream, err := r.resume(ctx, c)
+	resuming := &resumption{Receiver: r, log: r.owned, conn: c}
+	stream, err := r.resume(ctx, resuming)
 	if err != nil {
 		r.wasted += time.Since(began)
 		if r.owned.writer.Err() == nil && !isRefusal(err) && !errors.Is(err, errSlotFreed) {
@@ -60,6 +61,11 @@ func (r *Receiver) stream(ctx context.Context, c *conn) error {
 			background.Go(func() { r.keepStandbySlot(ctx, h, id) })
 		}
 	}
+	background.Go(func() {
+		if err := resuming.binding.insist(ctx); err != nil {
+			cancel(err)
+		}
+	})
 	if !r.config.Asynchronous {
 		background.Go(func() { r.watchProtection(ctx, c.host) })
 	}
@@ -77,7 +83,8 @@ func (r *Receiver) stream(ctx context.Context, c *conn) error {
 }
 
 // resume starts a stream that continues the log.
-func (r *Receiver) resume(ctx context.Context, c *conn) (*walStream, error) {
+func (r *Receiver) resume(ctx context.Context, resuming *resumption) (_ *walStream, err error) {
+	c := resuming.conn
 	r.resuming.Store(true)
 	defer r.resuming.Store(false)
 	// If the end cannot be read, the receiver keeps the log. Another open would not help.
@@ -91,13 +98,14 @@ func (r *Receiver) resume(ctx context.Context, c *conn) (*walStream, error) {
 	}
 	// Ask the server after the takeover. An earlier answer could be behind the log, because the
 	// previous receiver may have appended since.
-	server, err := c.identify(ctx)
-	if err != nil {
+	if resuming.server, err = c.identify(ctx); err != nil {
 		return nil, err
 	}
-	resuming := &resumption{Receiver: r, log: r.owned, conn: c, server: server}
 	next, err := resuming.plan(ctx)
-	if isRefusal(err) {
+	if err == nil {
+		err = resuming.binding.bind(ctx)
+	}
+	if isRefusal(err) && r.owned.Identity() != (Identity{}) { // A catalog needs an identity.
 		// A fenced receiver has an outdated view of the log, so its refusal would mean nothing.
 		err = cmp.Or(r.owned.commitCatalog(ctx, resuming.refusal()), err)
 	}
@@ -124,7 +132,16 @@ func (r *Receiver) resume(ctx context.Context, c *conn) (*walStream, error) {
 			return nil, errors.Join(err, other.dropSlot(ctx, r.config.Slot))
 		}
 	}
-	return stream, err
+	if err != nil {
+		return nil, err
+	}
+	// A move disconnects the slot's user after it has changed the binding. So a receiver that has
+	// the slot, and still finds its own log there, cannot outlast a move.
+	if err := resuming.binding.look(ctx); err != nil {
+		stream.close()
+		return nil, err
+	}
+	return stream, nil
 }
 
 func (r *Receiver) keepStandbySlot(ctx context.Context, h host, id Identity) {

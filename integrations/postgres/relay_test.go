@@ -139,6 +139,7 @@ func TestUnconfirmedCommitsBecomeVisibleAfterCancelOrCrash(t *testing.T) {
 	c, err := pgconn.ConnectConfig(b.ctx(), config)
 	b.check(err)
 	defer c.Close(b.ctx())
+	warnings = nil // Without template0, the login tells of the long name in the role's binding.
 	canceled := c.Exec(b.ctx(), "INSERT INTO t VALUES (1)")
 	b.db.Await("SELECT pg_cancel_backend(pid) FROM pg_stat_activity WHERE wait_event = 'SyncRep'", "t")
 	b.check(canceled.Close())

@@ -86,6 +86,7 @@ type restoreJob struct {
 //
 // Unless the server is a copy or a standby, Restore returns ErrPrimaryAlive while a receiver
 // streams from the old primary. It waits a few seconds for one that has just died to fall silent.
+// The server later seals the old primary out, for which it needs the right to append.
 //
 // After an error, the directories are empty again. If Restore is killed, PostgreSQL refuses to
 // start in the directory.
@@ -114,7 +115,7 @@ func (s *Snapshot) Restore(ctx context.Context, plan RestorePlan, c RestoreConfi
 		if c.Standby || plan.Copy {
 			return nil
 		}
-		return s.checkPrimaryGone(ctx)
+		return s.checkReplacement(ctx)
 	}
 	if c.Check != nil {
 		settings := map[string]string{}

@@ -134,3 +134,28 @@ func TestRestoreNamesDebiansWayToStart(t *testing.T) {
 	v.check(err)
 	v.says(string(output), fmt.Sprintf("pg_ctlcluster %d shop start", v.snapshot().Identity().Major))
 }
+
+func TestRestoreMovesTablespacesWhosePathsHaveEqualsSigns(t *testing.T) {
+	v := newVault(t, pgtest.Options{})
+	home := pgtest.TempDir(t)
+	moves := map[string]string{home + "/disk": home + "/to=1", home + "/disk=2": home + "/to=/2"}
+	var flags []string
+	for from, to := range moves {
+		v.check(os.Mkdir(from, 0o700))
+		v.check(pgserver.Chown(from))
+		v.db.SQL(fmt.Sprintf("CREATE TABLESPACE %q LOCATION '%s'", filepath.Base(from), from))
+		flags = append(flags, "--tablespace", from+"="+to)
+	}
+	v.db.SQL(`ALTER TABLE t SET TABLESPACE "disk=2"`)
+	v.insert(1)
+	v.backup()
+	db, _ := v.unpack(flags...)
+	v.recovers(db, "1")
+	for from, to := range moves {
+		got := db.SQL("SELECT pg_tablespace_location(oid) FROM pg_tablespace WHERE spcname = '" +
+			filepath.Base(from) + "'")
+		if got != to {
+			t.Errorf("%s has moved to %s, want %s", from, got, to)
+		}
+	}
+}

@@ -2,6 +2,7 @@ package postgres
 
 import (
 	"cmp"
+	"context"
 	"fmt"
 	"io/fs"
 	"maps"
@@ -9,6 +10,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"time"
 )
 
 const walDir = "pg_wal"
@@ -31,6 +33,33 @@ func (p place) blame(err error) error {
 		return err
 	}
 	return fmt.Errorf("%w (%s)", err, p.advice)
+}
+
+// MapTablespaces turns texts of the form OLDDIR=NEWDIR into RestoreConfig.Tablespaces. Either path
+// may contain an equals sign, so the locations in the plan's backup decide where OLDDIR ends.
+func (s *Snapshot) MapTablespaces(
+	ctx context.Context, plan RestorePlan, pairs []string, patience time.Duration,
+) (map[string]string, error) {
+	moves := map[string]string{}
+	if len(pairs) == 0 {
+		return moves, nil
+	}
+	contents, err := s.backupStore(patience).readContents(ctx, plan.Backup)
+	if err != nil {
+		return nil, err
+	}
+	for _, pair := range pairs {
+		from, to, _ := strings.Cut(pair, "=") // If no location fits, Restore names this one.
+		for i := range len(pair) - 1 {
+			for _, stream := range contents.Streams {
+				if pair[i] == '=' && stream.Location == filepath.Clean(pair[:i]) {
+					from, to = pair[:i], pair[i+1:]
+				}
+			}
+		}
+		moves[filepath.Clean(from)] = to
+	}
+	return moves, nil
 }
 
 // planPlaces returns the directories of a restore, the data directory first. It checks them all,

@@ -17,7 +17,8 @@ import (
 
 // A server that replaces the primary must be the only one, and must have all of the log. Restore
 // checks the first before it writes anything. The old primary may come back later, and the server
-// may be started days later, so GetWAL checks both at the last moment before the promotion.
+// may be started days later, so GetWAL checks both at the last moment before the promotion. It
+// then seals the timeline, so that the old primary stays out.
 
 // ErrPrimaryAlive means that a restore would leave two primaries.
 var ErrPrimaryAlive = errors.New("the old primary is still streaming to a receiver")
@@ -65,10 +66,21 @@ func (s *Snapshot) checkPrimaryGone(ctx context.Context) error {
 		"to replace it, stop it first; to run a server beside it, add --copy or --standby", ErrPrimaryAlive)
 }
 
-// checkPromotion runs when a recovery of a timeline has ended, and the server looks for a free
-// timeline number. It has not yet changed its history, so it recovers further if it is stopped and
-// started again. The directory wal is its pg_wal.
-func (s *Snapshot) checkPromotion(ctx context.Context, replaces Timeline, wal string) error {
+// checkReplacement refuses a restore that could not end the old primary.
+func (s *Snapshot) checkReplacement(ctx context.Context) error {
+	if !s.archiveOnly {
+		if err := s.permits(ctx, btrlog.RightAppend); err != nil {
+			return fmt.Errorf("%w; the restored server must seal the old primary out, so use the receivers' "+
+				"credentials, or add --copy or --standby", err)
+		}
+	}
+	return s.checkPrimaryGone(ctx)
+}
+
+// replacePrimary runs when a recovery of a timeline has ended, and the server has found the free
+// timeline number next. It has not yet changed its history, so it recovers further if it is stopped
+// and started again. The directory wal is its pg_wal.
+func (s *Snapshot) replacePrimary(ctx context.Context, replaces, next Timeline, wal string) error {
 	if !s.archiveOnly {
 		alive, err := s.primaryIsAlive(ctx)
 		if alive {
@@ -82,6 +94,28 @@ func (s *Snapshot) checkPromotion(ctx context.Context, replaces Timeline, wal st
 			return err
 		}
 	}
+	// Without the nodes, or with a log that is cut, no receiver can confirm a commit either.
+	if err := s.checkRecovered(ctx, replaces, wal); err != nil || s.archiveOnly || s.Cut() != nil {
+		return err
+	}
+	host, _ := os.Hostname() // The word alone is a name too.
+	_, err := commitSeal(ctx, s.client, s.info.Name, func(s *Snapshot) (Seal, error) {
+		if s.NextTimeline() > next {
+			return Seal{}, fmt.Errorf("%w: another server has just taken timeline %d; keep that one, or stop it "+
+				"and start this server again", ErrSealed, next)
+		}
+		timeline, end := s.End()
+		seal := Seal{timeline, end, host + ":restored", next, time.Now().UTC().Truncate(time.Second)}
+		return seal, s.checkRecovered(ctx, replaces, wal)
+	})
+	if err != nil {
+		return fmt.Errorf("this server must not open before it has sealed the old primary out: %w", err)
+	}
+	return nil
+}
+
+// checkRecovered returns an error unless a server has fetched the end of the log.
+func (s *Snapshot) checkRecovered(ctx context.Context, replaces Timeline, wal string) error {
 	timeline, end := s.End()
 	if timeline != replaces {
 		return fmt.Errorf("%w: this server was restored to replace the primary of timeline %d, but the log has "+

@@ -75,3 +75,30 @@ func TestRestoredServerStopsIfItsRecoveryEndsEarly(t *testing.T) {
 	v.check(db.WriteFile(autoConf, conf))
 	v.recovers(db, "1")
 }
+
+func TestRestoredServerSealsTheOldPrimaryOut(t *testing.T) {
+	v := newVault(t, pgtest.Options{})
+	v.backup()
+	v.insert(1)
+	v.unfollow()
+	v.db.Kill()
+	v.restores("1", "--copy")
+	v.restores("", "--to", "immediate")
+	first, _ := v.unpack()
+	if seal, sealed := v.snapshot().Seal(); sealed {
+		t.Fatalf("before any replacement has opened, %v", seal)
+	}
+
+	// The second replacement shuts the first one out too.
+	v.recovers(first, "1")
+	second, _ := v.unpack()
+	v.recovers(second, "1")
+	v.db.Start()
+	b := &testbed{T: t, client: v.client, db: v.db}
+	for db, phrase := range map[*pgtest.DB]string{v.db: "was sealed", first: "starts timeline 3"} {
+		b.run(v.client, ReceiverConfig{DSN: db.DSN(), Log: vaultLog}).awaitFailure(0, ErrDiverged, phrase)
+	}
+	v.follow(second)
+	v.insert(2)
+	v.restores("1 2")
+}

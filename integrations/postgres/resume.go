@@ -18,15 +18,18 @@ const maxInspectBytes = 64 << 20
 //  1. The server has the log's identity.
 //  2. Its timeline is not an outdated one, and its history agrees with the log's.
 //  3. No seal excludes its timeline, and that timeline abandons no commit that is in the log.
-//  4. It has written at least as far as the log, and the last bytes are equal.
-//  5. It still has the next byte.
+//  4. It is not bound to another log.
+//  5. It has written at least as far as the log, and the last bytes are equal.
+//  6. It still has the next byte.
 type resumption struct {
 	*Receiver
 	log     *appender
 	conn    *conn
 	server  serverState
-	lineage Lineage // of the server
-	overlap chunk   // the log's WAL before the starting point, if there is any
+	lineage Lineage       // of the server
+	overlap chunk         // the log's WAL before the starting point, if there is any
+	binding *bindingCheck // nil until plan has made it
+	moving  bool          // the operator replaces its binding
 }
 
 // plan returns the catalog whose last extent the stream must extend. It does not change the log.
@@ -36,6 +39,12 @@ func (r *resumption) plan(ctx context.Context) (catalog, error) {
 	}
 	if err := r.checkTimeline(ctx); err != nil {
 		return catalog{}, err
+	}
+	if !r.moving {
+		r.binding = r.newBindingCheck(ctx)
+		if err := r.binding.look(ctx); err != nil {
+			return catalog{}, err
+		}
 	}
 	from, err := r.startingPoint(ctx)
 	if err != nil {
@@ -295,7 +304,7 @@ func (r *resumption) lastBytes(ctx context.Context, end LSN) (start LSN, wal []b
 func (r *resumption) fetch(ctx context.Context, from, to LSN) ([]byte, error) {
 	ctx, cancel := context.WithTimeout(ctx, connectTimeout+queryTimeout)
 	defer cancel()
-	c, err := r.conn.host.connect(ctx, modePhysical, toolName)
+	c, err := r.conn.host.connect(ctx, r.conn.mode, toolName)
 	if err != nil {
 		return nil, err
 	}

@@ -115,7 +115,7 @@ func TestStaleStandbyIsRefusedUntilAccepted(t *testing.T) {
 	standby.Promote()
 	commit := b.beginCommit(standby, "on")
 	b.refuses(ReceiverConfig{DSN: standby.DSN(), AcceptTimeline: 3, AcceptGaps: true},
-		ErrDiverged, "contains commits (1)", "--accept-timeline 2")
+		ErrDiverged, "contains commits (2)", "--accept-timeline 2") // One of them has bound the server.
 	b.equal("waiting commits", b.waitingCommits(standby), "1")
 	b.equal("slots on a refused server", standby.SQL("TABLE pg_replication_slots"), "")
 

@@ -89,6 +89,7 @@ func TestRetentionWithoutTheRightToTrimIsRefusedFirst(t *testing.T) {
 	g.exits(7, auth.Read, backUp...)
 	g.exits(0, auth.Read, "backup", "--list")
 	g.exits(0, auth.Read, "restore", "--no-start", "--copy", pgtest.TempDir(t))
+	g.exits(7, auth.Read, "restore", "--no-start", pgtest.TempDir(t))
 	g.equal("the state after the refusals", g.state(), before)
 	g.commit(g.db)
 

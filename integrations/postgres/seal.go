@@ -9,7 +9,6 @@ import (
 
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/internal/base/retry"
-	"github.com/btrlog/btrlog/own"
 )
 
 // Fencing alone does not end a primary, because receivers reopen a silent log. A seal does:
@@ -21,12 +20,12 @@ import (
 //     supplies the rest of the sealed timeline, and the old primary must not continue from there.
 //  4. A catalog with a seal has a prefix of its own, so that a release without seals stops.
 
-// Seal ends a timeline, in favor of one standby.
+// Seal ends a timeline, in favor of one standby or restored server.
 type Seal struct {
 	// Timeline and End describe the log's last WAL at the time of the seal.
 	Timeline Timeline `json:"timeline"`
 	End      LSN      `json:"end"`
-	// Candidate names the standby, and Next is the timeline that its promotion will start.
+	// Candidate names that server, and Next is the timeline that its promotion will start.
 	Candidate string    `json:"candidate"`
 	Next      Timeline  `json:"next"`
 	Time      time.Time `json:"time"`
@@ -54,8 +53,8 @@ func (r *resumption) checkSeal() error {
 			"stop this server, and make it a standby of that one with pg_rewind", ErrDiverged, timeline, seal,
 			seal.Next)
 	}
-	return fmt.Errorf("%w: %v; promote that standby, or if it is gone, run 'btrlog pg promote --replace %s' on "+
-		"another standby, which may be this server after a restart with standby.signal",
+	return fmt.Errorf("%w: %v; go on with that server, or if it is gone, run 'btrlog pg promote --replace %s' on "+
+		"a standby, which may be this server after a restart with standby.signal",
 		ErrDiverged, seal, ShellLine(seal.Candidate))
 }
 
@@ -76,24 +75,29 @@ func commitSeal(
 func trySeal(
 	ctx context.Context, client *btrlog.Client, log string, decide func(*Snapshot) (Seal, error),
 ) (*Snapshot, error) {
-	reader, err := client.OpenReader(ctx, log)
+	a, err := seize(ctx, client, log)
 	if err != nil {
 		return nil, err
 	}
-	cfg := ownership(reader)
-	cfg.Force = true
-	owned, err := own.Acquire(ctx, client, cfg)
-	if err != nil {
-		return nil, err
-	}
-	defer closeWriter(owned.Writer)
-	a, err := newAppender(ctx, client, owned.Writer)
-	if err != nil {
-		return nil, err
-	}
+	defer closeWriter(a.writer)
 	next := a.end.catalog
 	if next.Seal, err = decide(&a.Snapshot); err != nil {
 		return nil, err
 	}
 	return &a.Snapshot, a.commitCatalog(ctx, next)
+}
+
+// seize fences the log's writer. Unlike a receiver, it accepts a retention limit, because a refusal
+// would only hold up a failover.
+func seize(ctx context.Context, client *btrlog.Client, log string) (*appender, error) {
+	w, err := asPostgres(client).OpenWriter(ctx, log, btrlog.WriterOptions{WindowBytes: windowBytes})
+	if err != nil {
+		return nil, err
+	}
+	a, err := newAppender(ctx, client, w)
+	if err != nil {
+		closeWriter(w)
+		return nil, err
+	}
+	return a, nil
 }

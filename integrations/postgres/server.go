@@ -96,6 +96,7 @@ const (
 type conn struct {
 	*pgconn.PgConn
 	host host
+	mode connMode
 }
 
 func (h host) connect(ctx context.Context, mode connMode, name string) (*conn, error) {
@@ -114,7 +115,7 @@ func (h host) connect(ctx context.Context, mode connMode, name string) (*conn, e
 	if err != nil {
 		return nil, &connectError{h, err}
 	}
-	return &conn{c, h}, nil
+	return &conn{c, h, mode}, nil
 }
 
 // connectError describes a failed connection in one line. The driver prints a line per attempt,

@@ -34,7 +34,7 @@ type Status struct {
 	Freshness
 	// Cut is the message of Snapshot.Cut, if there is one.
 	Cut string `json:"cut,omitempty"`
-	// Seal is set while the log waits for the promotion of a standby.
+	// Seal is set while the log waits for a promoted or restored server.
 	Seal Seal `json:"seal,omitzero"`
 	// Role is empty in the log's home. Otherwise the log is a read-only copy that may be behind,
 	// and Home says where its home is.

@@ -215,11 +215,16 @@ func (r *Receiver) freeSlot(ctx context.Context, h host) error {
 		return err
 	}
 	r.warn("disconnecting the previous user of the slot", "slot", r.config.Slot, "pid", pid)
+	return control.evict(ctx, r.config.Slot, pid)
+}
+
+// evict returns once a process has released a slot.
+func (c *conn) evict(ctx context.Context, slot, pid string) error {
 	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
 	defer cancel()
 	// One signal is not enough if the process blocks while it sends its last error message.
 	for {
-		if held, err := control.terminateSlotUser(ctx, r.config.Slot, pid); err != nil || !held {
+		if held, err := c.terminateSlotUser(ctx, slot, pid); err != nil || !held {
 			return err
 		}
 		if retry.Sleep(ctx, retryAfter/4) != nil {

@@ -56,7 +56,8 @@ func TestVerifyPassesWhateverStandsInItsWay(t *testing.T) {
 	v.sqlIn("closed", "BEGIN; LOCK t; CREATE ROLE r; PREPARE TRANSACTION 'it''s'")
 	v.sqlIn("odd", "CREATE FUNCTION no() RETURNS event_trigger LANGUAGE plpgsql AS 'BEGIN RAISE ''no''; END'",
 		"CREATE EVENT TRIGGER no ON ddl_command_start EXECUTE FUNCTION no()")
-	v.db.SQL("ALTER DATABASE closed ALLOW_CONNECTIONS false",
+	v.db.SQL("CREATE EXTENSION amcheck VERSION '1.2'", "CREATE EXTENSION pg_visibility VERSION '1.1'",
+		"ALTER DATABASE closed ALLOW_CONNECTIONS false",
 		"ALTER DATABASE odd SET session_preload_libraries = absent",
 		"ALTER DATABASE odd SET default_transaction_read_only = on", "ALTER DATABASE odd SET role = pg_monitor")
 	if v.snapshot().Identity().Major < 17 { // Later versions refuse to build such an index.

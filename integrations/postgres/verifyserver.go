@@ -119,9 +119,10 @@ func (s scratchSession) rollBackPrepared(ctx context.Context) error {
 }
 
 // install returns the quoted schema of an extension, which the database may have in any schema.
+// It updates the extension, because pg_upgrade keeps old versions, which lack some checks.
 func (s scratchSession) install(ctx context.Context, extension string) (string, error) {
 	rows, err := s.run(ctx, fmt.Sprintf(`UPDATE pg_event_trigger SET evtenabled = 'D'; COMMIT;
-		CREATE EXTENSION IF NOT EXISTS %[1]s SCHEMA pg_catalog;
+		CREATE EXTENSION IF NOT EXISTS %[1]s SCHEMA pg_catalog; ALTER EXTENSION %[1]s UPDATE;
 		SELECT extnamespace::regnamespace FROM pg_extension WHERE extname = '%[1]s'`, extension))
 	if err != nil {
 		return "", err

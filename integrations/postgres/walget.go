@@ -42,7 +42,8 @@ type WALOptions struct {
 	SkipRefused bool
 	// Replaces, if not zero, is the timeline whose primary the server is to replace. It must be the
 	// number in recovery_target_timeline. GetWAL then fails at the end of the recovery if that
-	// primary is alive, or if the server lacks the end of the log.
+	// primary is alive, or if the server lacks the end of the log. Otherwise it seals the timeline.
+	// Replaces implies SkipRefused.
 	Replaces Timeline
 }
 
@@ -124,8 +125,9 @@ func (s *Snapshot) GetWAL(ctx context.Context, name, path string, o WALOptions) 
 		if err := pgdata.DropReservations(filepath.Dir(filepath.Dir(path))); err != nil {
 			return err
 		}
-		if o.Replaces != 0 && Timeline(nameField(name, 0)) == o.Replaces+1 {
-			if err := s.checkPromotion(ctx, o.Replaces, filepath.Dir(path)); err != nil {
+		// The server takes the first number for which it gets no file.
+		if next := Timeline(nameField(name, 0)); o.Replaces != 0 && next >= s.NextTimeline() {
+			if err := s.replacePrimary(ctx, o.Replaces, next, filepath.Dir(path)); err != nil {
 				return err
 			}
 		}
@@ -220,7 +222,7 @@ func (s *Snapshot) servedFrom(name string, o WALOptions) (Span, error) {
 
 func (s *Snapshot) getHistory(name, path string, o WALOptions) error {
 	timeline, highest := Timeline(nameField(name, 0)), slices.Max(s.Timelines())
-	if o.SkipRefused {
+	if o.SkipRefused || o.Replaces != 0 {
 		highest = s.NextTimeline() - 1
 	}
 	if timeline <= 1 || timeline > highest {

@@ -26,7 +26,8 @@ PG* environment variables apply. A DSN on the command line must not contain a pa
 Use a password file (~/.pgpass or PGPASSFILE) or PGPASSWORD instead.
 
 Additional exit codes of these commands, except wal-get:
-  3  the log belongs to another database cluster, or the server is too old
+  3  the log belongs to another database cluster, or the server is bound to another log
+     or is too old
   4  the log is missing, is not a PostgreSQL log, or needs other keys
   5  the server's WAL has diverged from the log
   6  a range of WAL is missing

@@ -29,11 +29,17 @@ the lines for pg_hba.conf, and the commands to run next. If the role does not ex
 you must connect as a superuser.
 
 A new role gets a random password, which is saved in a private file. The command changes
-no existing role and no server setting, so you can run it again at any time.
+no password, privilege or server setting, so you can run it again at any time.
+
+The server is bound to the log, and the receivers of other logs refuse it. With --move,
+the command takes the server from its former log, and disconnects that log's receivers.
+If the new log is a copy of the former one, it also gets the WAL that has come since.
+Commits then wait until a receiver of the new log runs.
 
 The slot retains WAL on the server from now on. Start 'btrlog pg run' soon afterwards.`,
 		Example: `  btrlog pg init 'host=db1 user=postgres'
-  btrlog pg init --log orders --passfile orders.pgpass 'host=db1,db2 user=postgres'`,
+  btrlog pg init --log orders --passfile orders.pgpass 'host=db1,db2 user=postgres'
+  btrlog pg init --log moved --move 'host=db1,db2 user=postgres'`,
 		Args: optionalDSN, ValidArgsFunction: cobra.NoFileCompletions,
 	}
 	f := cmd.Flags()
@@ -41,6 +47,7 @@ The slot retains WAL on the server from now on. Start 'btrlog pg run' soon after
 	f.StringVar(&config.Role, "role", postgres.DefaultName, "`name` of the role for receivers and backups")
 	f.StringVar(&config.PasswordFile, "passfile", "",
 		"`file` to create for a new role's password (default ~/.config/btrlog/LOG.pgpass)")
+	f.BoolVar(&config.Move, "move", false, "take the server from the log that it is bound to")
 	cli.JSONFlag(cmd, &asJSON, "one JSON object")
 	cmd.PreRunE = func(_ *cobra.Command, args []string) error {
 		config.DSN, config.Log = dsnOf(args), o.log
@@ -67,11 +74,14 @@ The slot retains WAL on the server from now on. Start 'btrlog pg run' soon after
 
 func initSummary(config postgres.InitConfig, r *postgres.InitResult) string {
 	verb := func(created bool) string { return cli.OrElse(created, "created", "kept") }
+	moved := fmt.Sprintf("moved the server from log %s, which gets no more commits; "+
+		"name the new log in every job and hook\n", r.MovedFrom)
 	return fmt.Sprintf("%s log %s for %v\n", verb(r.CreatedLog), config.Log, r.Identity) +
 		fmt.Sprintf("%s role %s; its password is %s\n", verb(r.CreatedRole), config.Role,
 			cli.OrElse(r.CreatedRole, "in "+r.PasswordFile, "unchanged")) +
 		fmt.Sprintf("%s slot %s on %s; it retains WAL until a receiver has stored it\n",
 			verb(r.CreatedSlot), config.Slot, r.Server) +
+		cli.OrElse(r.MovedFrom != "", moved, "") +
 		fmt.Sprintf("the receivers' DSN is: %s\n", r.DSN)
 }
 

@@ -23,9 +23,10 @@ even if it is alive and well. It then writes the WAL that the standby lacks into
 and waits until the standby has replayed it. You may repeat the command. But once another
 server has become the primary, the command begins a new failover.
 
-The DSN names the standby first, with the receivers' role. The command refuses if commits
-do not have to wait for the log, by the standby's settings or by those of a primary among
-the DSN's other hosts. It changes nothing if it refuses the settings or the standby.
+The DSN names the standby first, with the receivers' role. If commits do not have to wait
+for the log, the command refuses while the old primary is alive, or if other standbys can
+confirm them. It goes by the standby's settings, and by those of a primary among the DSN's
+other hosts. It changes nothing if it refuses the settings or the standby.
 It also refuses a member of another Patroni scope than that of a primary that is alive.
 
 For a server that was promoted without this command, it only seals the timeline. It refuses if
@@ -92,7 +93,7 @@ func pgPromote(o *pgOptions) *cobra.Command {
 	f.DurationVar(&config.ReplaceAfter, "replace-after", 0,
 		"take the seal from any candidate that has held it this long without becoming the primary")
 	f.BoolVar(&config.AcceptUnprotected, "accept-unprotected", false,
-		"go on although commits did not have to wait for the log; such commits may be lost")
+		"go on although a living primary or another standby may have commits that the log lacks")
 	f.BoolVar(&config.AcceptOtherScope, "accept-other-scope", false,
 		"seal the timeline even if its primary is alive, and belongs to another Patroni scope")
 	f.DurationVar(&config.Patience, "wait", postgres.DefaultPatience, "how long the standby's replay may stand still")

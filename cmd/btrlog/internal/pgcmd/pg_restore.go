@@ -28,8 +28,9 @@ import (
 const pgRestoreLong = `Turn an absent or empty directory into a running primary. The command picks the newest
 backup that reaches the target, downloads it, starts PostgreSQL, and waits for the end of
 recovery. Without --to, it restores every acknowledged commit, and refuses while the old
-primary still streams to a receiver. A backup that is damaged, or has failed
-'btrlog pg verify', is used only if --backup names it.
+primary still streams to a receiver. Before the server opens, it seals the timeline, so
+that the old primary can never acknowledge a commit again. That needs the right to append.
+A backup that is damaged, or has failed 'btrlog pg verify', is used only if --backup names it.
 
 With --copy, --to, an earlier --timeline or a mirror's copy of the log, the server is a
 copy, which may run beside the primary. It runs no subscription, archiving or background
@@ -173,13 +174,12 @@ func (o *pgRestoreOptions) parseTarget(cmd *cobra.Command) (err error) {
 }
 
 func (o *pgRestoreOptions) parseLists() error {
-	o.restore.Tablespaces, o.restore.Settings = map[string]string{}, map[string]string{}
+	o.restore.Settings = map[string]string{}
 	for _, pair := range o.tablespaces {
 		from, to, _ := strings.Cut(pair, "=")
 		if !filepath.IsAbs(from) || to == "" {
 			return cli.Usagef("--tablespace %q is not /old/directory=/new/directory", pair)
 		}
-		o.restore.Tablespaces[filepath.Clean(from)] = to
 	}
 	for _, pair := range o.settings {
 		if !pgSettingForm.MatchString(pair) {
@@ -272,6 +272,9 @@ func (o *pgRestoreOptions) run(ctx context.Context, cmd *cobra.Command, client *
 	planned := cli.SlowNotice(stderr, "looking for the target in the WAL")
 	plan, err := s.PlanRestore(ctx, o.target)
 	if planned(); err != nil {
+		return err
+	}
+	if o.restore.Tablespaces, err = s.MapTablespaces(ctx, plan, o.tablespaces, o.restore.Patience); err != nil {
 		return err
 	}
 	if o.launcher.PgCtl, err = postgres.FindPgCtl(ctx, o.pgBin, s.Identity().Major); err != nil && !o.noStart {

@@ -122,7 +122,7 @@ func pgWALGet(shared *pgOptions) *cobra.Command {
 		"make the server start a timeline above the refused ones; recovery_target_timeline must be a number")
 	f.StringVar(&o.until, "until", "", "end the WAL at this `LSN`, to recover to a target just before a gap")
 	f.Uint32Var(&o.replaces, "replaces", 0,
-		"stop the server instead of leaving two primaries; give the `number` in recovery_target_timeline")
+		"seal the old primary out, or stop if it is alive; give the `number` in recovery_target_timeline")
 	cli.RefuseZero(f, "replaces")
 	f.Var(&o.prefetch, "prefetch", "disk space for the next segments; 0 turns prefetching off")
 	return cmd
