@@ -60,6 +60,8 @@ type Status struct {
 	LastLSN      uint64 `json:"last_lsn"`
 	CommittedLSN uint64 `json:"committed_lsn"`
 	HistoryFiles int    `json:"history_files"`
+	// Holds is what the mount treats the log as. A daemon of release 0.7.0 leaves it empty.
+	Holds Contents `json:"holds,omitempty"`
 	// KeepsAll means that all removed files stay, because no mount has chosen KeepBytes.
 	KeepsAll bool `json:"keeps_all,omitempty"`
 	// HistorySince is a time after which every removed file is under .history. Zero means always.
@@ -291,7 +293,7 @@ func (d *daemon) status() Status {
 		HistorySince: timeOf(t.History.Since), ReadOnly: v.writer == nil, SyncWrites: v.settings.SyncWrites,
 		Mappings: d.conn.hasMappings(), PageCache: cmp.Or(d.conn.fs.pageCache, CacheNothing), Stored: v.storedStatus(),
 		Waiting: v.whyRequestsWait(), StoreError: clipped(v.trouble.describe()),
-		FailedFile: fmt.Sprintf("%.80s", d.conn.fs.failedFile), KeepsAll: t.keepsAll(),
+		FailedFile: fmt.Sprintf("%.80s", d.conn.fs.failedFile), KeepsAll: v.keepsAll(), Holds: v.contents(),
 	}
 }
 

@@ -75,9 +75,14 @@ type Config struct {
 	MaxSize int64
 	// Keep is the minimum number of recent bytes that the log retains, so that old files stay
 	// readable under .history. The setting is stored in the log. Nil means the stored value. A new
-	// log without checkpoints drops no deleted file until a mount sets Keep, unless it holds the
-	// whole directory of a known database; that keeps DefaultKeep.
+	// log without checkpoints drops no deleted file until a mount sets Keep, unless it holds a
+	// WholeDirectory; that keeps DefaultKeep.
 	Keep *int64
+	// Holds says what the log holds, and the log remembers it. Until a mount has set it, the log
+	// counts as OnlyWAL, unless it has checkpoints and no mount has set BackupTime.
+	Holds Contents
+	// ChangeHolds lets Holds replace another value. Without it, Run returns [ErrWrongLog].
+	ChangeHolds bool
 	// ShortenHistory lets a lower Keep or KeepFor delete what the log has. Without it, such a value
 	// gives a warning, and the stored one stays.
 	ShortenHistory bool

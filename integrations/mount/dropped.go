@@ -32,7 +32,7 @@ type restoreWatch struct {
 func (v *volume) mayLackWAL() bool {
 	t := v.tree
 	since := t.History.Since
-	return since != 0 && since >= v.restore.backup && (t.layout() == walLayout || t.holdsOnlyWAL())
+	return since != 0 && since >= v.restore.backup && v.contents() == OnlyWAL
 }
 
 // missing returns the error for a name that a directory lacks. Callers hold mu.

@@ -71,7 +71,7 @@ func TestWALThatHasExpiredWithItsDirectory(t *testing.T) {
 
 // A fork has none of its parent's deleted files.
 func TestWALThatAForkLacks(t *testing.T) {
-	c, m := mounted(t)
+	c, m := mounted(t, "--holds=wal")
 	check(t, errors.Join(put(m.Path("000004.log"), nil), os.Remove(m.Path("000004.log"))))
 	check(t, put(m.Path("000007.log"), nil))
 	testbed.Start(t, c.Command("mount", "fork", "log", "fork")).Succeed()

@@ -2,6 +2,7 @@ package mount
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"maps"
@@ -78,7 +79,7 @@ func (p *replayer) forkInto(ctx context.Context, client *btrlog.Client, info btr
 		}
 		return w.Sync(ctx, lsn)
 	}
-	s := p.cfg.settings(p.tree)
+	s, holds := p.cfg.settings(p.tree), p.tree.stored()
 	if w.Info().Recovered != 0 {
 		return fmt.Errorf("another program has appended to log %s", info.Name)
 	}
@@ -128,6 +129,12 @@ func (p *replayer) forkInto(ctx context.Context, client *btrlog.Client, info btr
 	}
 	if err := commit(record{kind: kindCheckpoint, checkpoint: checkpoint{Time: now, Manifest: name}}); err != nil {
 		return err
+	}
+	if holds.isKnown() {
+		body, _ := json.Marshal(note{Holds: holds}) // This type always encodes.
+		if err := commit(record{kind: kindCarry, body: body}); err != nil {
+			return err
+		}
 	}
 	return commit(record{kind: kindUnmount})
 }

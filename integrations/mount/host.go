@@ -1,6 +1,7 @@
 package mount
 
 import (
+	"cmp"
 	"crypto/rand"
 	"crypto/sha256"
 	"fmt"
@@ -71,11 +72,11 @@ func (p *replayer) checkHost() error {
 	defer p.mu.Unlock()
 	cfg, t := p.cfg, p.tree
 	n := t.note()
-	if len(n.Hosts) == 0 || !t.holdsOnlyWAL() {
-		return nil
+	if err := cfg.checkContents(t); err != nil {
+		return err
 	}
-	mayBeWhole := t.layout() == unknownLayout
-	if mayBeWhole && cfg.Checkpoints {
+	said := cmp.Or(cfg.Holds, t.stored())
+	if len(n.Hosts) == 0 || !t.holdsOnlyWAL(said, cfg.hasCheckpoints(t)) {
 		return nil
 	}
 
@@ -102,8 +103,10 @@ func (p *replayer) checkHost() error {
 	}
 
 	problem += "; if the data directory has all commits of the log's last mount, give --backup-time 1s"
-	if mayBeWhole {
-		problem += "; if the log holds the database's whole directory, add --checkpoints"
+	holds, correction := "may hold", "--holds directory"
+	if said == OnlyWAL {
+		holds, correction = "holds", "--holds directory --yes"
 	}
-	return fmt.Errorf("%w: log %s holds only a write-ahead log, and %s", ErrWrongLog, cfg.Log, problem)
+	return fmt.Errorf("%w: log %s %s only a write-ahead log, and %s; if the log holds the database's whole directory, "+
+		"mount it once with %s", ErrWrongLog, cfg.Log, holds, problem, correction)
 }

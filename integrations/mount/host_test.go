@@ -56,13 +56,11 @@ func TestFormerHostIsRefused(t *testing.T) {
 		file          string
 		flags, second []string
 	}{
-		"postgres":    {file: segment(1)},
-		"mariadb":     {file: "binlog.000001"},
-		"etcd":        {file: "0000000000000000-0000000000000000.wal"},
-		"rocksdb":     {file: "000004.log"},
-		"keep":        {file: "journal", flags: []string{"--keep=1GiB"}},
-		"restored":    {file: "journal", second: []string{"--backup-time=1h"}},
-		"checkpoints": {file: segment(1), flags: []string{"--checkpoints"}, second: []string{"--backup-time=1h"}},
+		"told":        {file: "orders.000001", flags: []string{"--holds=wal"}},
+		"untold":      {file: "orders.000001"},
+		"whole names": {file: "PG_VERSION", flags: []string{"--keep=1GiB"}},
+		"restored":    {file: "journal", flags: []string{"--checkpoints"}, second: []string{"--backup-time=1h"}},
+		"checkpoints": {file: "journal", flags: []string{"--checkpoints", "--holds=wal"}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			a, b, _ := machines(t)
@@ -77,7 +75,7 @@ func TestFormerHostIsRefused(t *testing.T) {
 				m.Checkpoint()
 			}
 			a.wantRefusal("restore the data directory", "--force")
-			a.wantRefusal("restore the data directory", "--standby")
+			a.wantRefusal("restore the data directory", "--standby", "--holds=wal")
 			check(t, put(m.Path(log.file), []byte("not fenced")))
 			m.Stop()
 
@@ -127,7 +125,7 @@ func TestHostIsKnownByItsCache(t *testing.T) {
 
 func TestStandbyMakesTheActiveHostAFormerOne(t *testing.T) {
 	a, b, _ := machines(t)
-	m := a.mount()
+	m := a.mount("--holds=wal")
 	check(t, put(m.Path(segment(1)), nil))
 	waiting := b.start("--standby", "--exec", "true")
 	await(t, "the standby", func() bool { return strings.Contains(waiting.Output(), "standing by") })
@@ -141,26 +139,46 @@ func TestWholeDirectoryMovesBackAndForth(t *testing.T) {
 		files string
 		flags []string
 	}{
-		"plain":       {"data", nil},
-		"redis":       {"appendonly.aof.manifest", []string{"--keep=50GiB", "--backup-time=1h"}},
-		"postgres":    {"PG_VERSION " + segment(1), []string{"--keep=50GiB"}},
-		"checkpoints": {"data", []string{"--checkpoints", "--keep=50GiB", "--backup-time=1h"}},
+		"plain":       {"20300131.log", []string{"--holds=directory"}},
+		"restored":    {segment(1), []string{"--holds=directory", "--keep=50GiB", "--backup-time=1h"}},
+		"checkpoints": {"data", []string{"--holds=directory", "--checkpoints", "--backup-time=1h"}},
 		"volume":      {segment(1), []string{"--checkpoints"}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			a, b, _ := machines(t)
-			for _, h := range []*machine{a, b, a, b} {
-				h.write(log.files, log.flags...)
+			a.write(log.files, log.flags...)
+			for _, h := range []*machine{b, a, b} {
+				h.write(log.files)
 			}
+			a.start("--standby", "--exec", "true").Succeed()
 		})
 	}
 }
 
-func TestCheckpointsDeclareAWholeDirectory(t *testing.T) {
+func TestUntoldLogAsksWhatItHolds(t *testing.T) {
 	a, b, _ := machines(t)
-	a.write("data", "--keep=1GiB")
+	m := a.mount()
+	b.wantRefusal("add --holds directory", "--standby")
+	check(t, put(m.Path("data"), nil))
+	m.Stop()
 	b.write("data")
-	a.wantRefusal("add --checkpoints")
-	a.write("data", "--checkpoints")
+	a.wantRefusal("once with --holds directory")
+	a.write("data", "--holds=directory")
 	b.write("data")
+}
+
+func TestOnlyConsentChangesWhatALogHolds(t *testing.T) {
+	a, b, _ := machines(t)
+	a.write("data", "--holds=wal")
+	b.write("data")
+	a.wantRefusal("remembers --holds wal", "--holds=directory")
+	a.wantRefusal("--holds directory --yes", "--checkpoints")
+	a.write("data", "--holds=directory", "--yes")
+
+	m := b.mount("--checkpoints")
+	m.Checkpoint()
+	m.MustRestart()
+	wantExit(t, testbed.Start(t, b.c.Command("mount", "--status", m.Dir)), 0, "a whole directory")
+	m.Stop()
+	a.wantRefusal("remembers --holds directory", "--holds=wal")
 }

@@ -5,6 +5,9 @@ import (
 	"slices"
 )
 
+// Release 0.7.0 has guessed from the names of the files what a log holds. Its logs keep the verdict
+// of their first mount by a later release, which stores it.
+
 // layout is what the names of the files say about a mount.
 type layout int
 
@@ -57,15 +60,13 @@ func (t *tree) layout() layout {
 	return found
 }
 
-// holdsOnlyWAL reports whether the files are of use only with a data directory outside the mount.
-// Where their names do not tell, the settings do that only such a log needs.
-func (t *tree) holdsOnlyWAL() bool {
-	n := t.note()
-	if t.Cache.Partial { // A volume may hold a WAL too, but its data directory moves with it.
-		return n.Restored && t.layout() == walLayout
+// inheritedContents returns the verdict of release 0.7.0.
+func (t *tree) inheritedContents() Contents {
+	switch l := t.layout(); {
+	case l == walLayout:
+		return OnlyWAL
+	case l == wholeLayout, t.Cache.Partial:
+		return WholeDirectory
 	}
-	if l := t.layout(); l != unknownLayout {
-		return l == walLayout
-	}
-	return n.Restored || n.FromStart && n.KeepChosen && t.KeepBytes > 0
+	return unrecognized
 }

@@ -13,6 +13,8 @@ const maxFormerHosts = 32
 // note follows each snapshot, so every replay meets one.
 type note struct {
 	SyncWrites bool `json:"sync_writes,omitempty"`
+	// Holds is empty in the notes of release 0.7.0.
+	Holds Contents `json:"holds,omitempty"`
 	// FromStart means that the log has had notes since before its first file.
 	FromStart bool `json:"from_start,omitempty"`
 	// KeepChosen means that a mount has set Config.Keep, and Restored that one has set
@@ -35,13 +37,14 @@ func (t *tree) note() note {
 }
 
 // takeNote prepares the note of a mount that has won the log. A log with checkpoints has its
-// settings in its snapshots, so it needs a note only after a restore.
+// settings in its snapshots, so it needs a note only after a restore, or to say what it holds.
 func (v *volume) takeNote(cfg *Config) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	n := v.tree.note()
 	n.Restored = n.Restored || !cfg.BackupTime.IsZero()
-	if v.checkpoints && !n.Restored {
+	n.Holds = v.holds
+	if v.checkpoints && !n.Restored && v.holds == untold {
 		return
 	}
 

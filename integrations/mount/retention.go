@@ -56,17 +56,17 @@ func (v *volume) sparePast(cfg *Config) {
 
 // keepsAll reports whether a backup may need the log's deleted files, and nobody has said how much
 // to keep.
-func (t *tree) keepsAll() bool {
-	n := t.note()
-	return !t.Cache.Partial && n.FromStart && !n.KeepChosen && t.layout() != wholeLayout
+func (v *volume) keepsAll() bool {
+	n := v.tree.note()
+	return !v.tree.Cache.Partial && n.FromStart && !n.KeepChosen && v.holds != WholeDirectory
 }
 
 // awaitsKeep reports whether trimming must wait, because it could drop such files. Callers hold mu.
 func (v *volume) awaitsKeep() bool {
-	if v.tree.History.Count == 0 || !v.tree.keepsAll() {
+	if v.tree.History.Count == 0 || !v.keepsAll() {
 		return false
 	}
 	v.warn("the log is not trimmed, and grows", errors.New("a backup may need its deleted files; mount it with "+
-		"--keep, or with --checkpoints if it holds the database's whole directory"))
+		"--keep, or with --holds directory if it holds the database's whole directory"))
 	return true
 }

@@ -15,12 +15,15 @@ import (
 func TestNewLogDropsNothingWithoutKeep(t *testing.T) {
 	t.Parallel()
 	c := testbed.NewCluster(t, testbed.TempDir(t))
-	for log, file := range map[string]string{"postgres": segment(9), "unknown": "journal", "redis": "appendonly.aof"} {
+	for log, holds := range map[string]mount.Contents{
+		"wal": mount.OnlyWAL, "untold": "", "redis": mount.WholeDirectory,
+	} {
 		c.Create(log)
-		m, err := mount.OpenUnattached(t.Context(), c.Client(), mount.Config{Log: log, CacheDir: t.TempDir()})
+		cfg := mount.Config{Log: log, CacheDir: t.TempDir(), Holds: holds}
+		m, err := mount.OpenUnattached(t.Context(), c.Client(), cfg)
 		check(t, err)
 		m.ShrinkDefaultKeep()
-		check(t, m.Create(file, nil))
+		check(t, m.Create("appendonly.aof", nil))
 		for i := range 8 {
 			name := fmt.Sprint("gone", i)
 			check(t, errors.Join(m.Create(name, noise(uint64(i), 1<<20)), m.Remove(name)))

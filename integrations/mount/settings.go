@@ -61,9 +61,12 @@ func (cfg *Config) Check() error {
 	switch {
 	case cfg.Standby && cfg.Force:
 		return fmt.Errorf("a standby never replaces a live mount; use only one of --standby and --force")
-	case cfg.readOnly() && (cfg.Standby || cfg.Force || cfg.Keep != nil || cfg.KeepFor != nil):
+	case cfg.readOnly() && (cfg.Standby || cfg.Force || cfg.Keep != nil || cfg.KeepFor != nil || cfg.Holds != ""):
 		return fmt.Errorf("a read-only mount changes nothing, so it takes none of " +
-			"--standby, --force, --keep and --keep-for")
+			"--standby, --force, --holds, --keep and --keep-for")
+	}
+	if err := cfg.Holds.check(); err != nil {
+		return err
 	}
 	if err := cfg.PageCache.check(cfg.SyncWrites != nil && *cfg.SyncWrites); err != nil {
 		return err

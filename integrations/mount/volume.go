@@ -1,6 +1,7 @@
 package mount
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -70,6 +71,7 @@ type volume struct {
 	compacting    bool          // another checkpoint would free chunks that are mostly dead
 	note          []byte        // nil if the log needs none
 	noteDue       bool
+	holds         Contents
 	restore       restoreWatch
 	pending       record // reused by every change, like the buffers
 	encoded       []byte
@@ -96,6 +98,7 @@ func (v *volume) configure(cfg *Config) {
 	t := v.tree
 	v.keep, v.settings, v.checkpoints = t.KeepBytes, cfg.settings(t), t.Cache.Partial
 	v.kept = t.Last
+	v.holds = cmp.Or(cfg.Holds, t.stored())
 	if !cfg.BackupTime.IsZero() {
 		v.restore.backup = nanos(cfg.BackupTime)
 	}

@@ -23,6 +23,44 @@ func TestStoredMount(t *testing.T) {
 	})
 }
 
+// A log keeps the role that the last release has given it, whatever files it gets later.
+func TestStoredMountKeepsItsRole(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t)
+	c.up(last, "")
+	for log, role := range map[string]struct {
+		first, later string
+		isWAL        bool
+	}{
+		"wal":     {"000004.log", "MANIFEST-1", true},
+		"redis":   {"appendonly.aof", "20300131.log", false},
+		"unknown": {"data", "20300131.log", false},
+	} {
+		mounted := c.path(log)
+		check(t, os.Mkdir(mounted, 0o755))
+		t.Cleanup(func() { _ = syscall.Unmount(mounted, syscall.MNT_DETACH) }) // needed only after a failure
+		// mount returns whether a host gets the log, to which it then adds a file.
+		mount := func(tr *tree, host, file string, flags ...string) bool {
+			cache := c.path(log + "-" + host)
+			check(t, os.MkdirAll(cache, 0o755))
+			d := c.start(tr.btrlog, strings.Join(append([]string{"mount --cache", cache, log, mounted,
+				"--exec :>" + filepath.Join(mounted, file)}, flags...), " "))
+			wait.For(t, "the end of the mount", d.Exited)
+			return strings.Contains(d.Output(), "msg=mounted")
+		}
+		c.run(last.btrlog, "log create --kind mount "+log)
+		if !mount(last, "a", role.first) || !mount(head, "b", role.later) {
+			t.Fatalf("log %s does not mount", log)
+		}
+		if mount(head, "a", role.later) == role.isWAL {
+			t.Errorf("log %s refuses its former host: got %v, want %v", log, !role.isWAL, role.isWAL)
+		}
+		if !mount(head, "a", role.later, "--holds directory --yes") || !mount(head, "b", role.later) {
+			t.Errorf("log %s cannot become a whole directory", log)
+		}
+	}
+}
+
 func continueMount(t *testing.T, old *tree, withCheckpoint bool) {
 	c := newCluster(t)
 	c.up(old, "")

@@ -36,12 +36,13 @@ readable under DIR/.history until the log is trimmed.
 A --standby in a second region follows the log's copy there, and mounts it after a switch or
 a promotion. With several contexts, it follows the log to each new home instead.
 
-For a whole database, use --checkpoints. A new host then serves at once, and fetches blocks
-on demand. Such a log remembers its sizes and times. Every log remembers --keep and
---sync-writes.
+For a whole database, use --holds directory and --checkpoints. A new host then serves at
+once, and fetches blocks on demand. Such a log remembers its sizes and times. Every log
+remembers --holds, --keep and --sync-writes.
 
-For a write-ahead log alone, use --keep, and mount with --backup-time for a restore. A host
-that another one has replaced is refused until it restores, because its data is out of date.
+For a write-ahead log alone, use --holds wal and --keep, and mount with --backup-time for a
+restore. A host that another one has replaced is refused until it restores, because its data
+is out of date. That also applies to a log without checkpoints that was never given --holds.
 
 'btrlog mount fork LOG NEW' creates the log NEW as a writable copy of LOG, as it is now or
 was at the time of --at. It shares the stored data, and fences nobody.
@@ -55,7 +56,7 @@ If the --exec command fails, mount exits with that command's code. Additional ex
   3  the log is mounted elsewhere, or another writer is active
   4  the log was taken over or deleted while it was mounted, or does not exist
   5  the log is not a mount's log, something else has trimmed it, it lacks the asked history,
-     or this host must restore first`
+     it contradicts --holds or needs it, or this host must restore first`
 
 // The exit codes in mountLong.
 const (
@@ -94,10 +95,10 @@ func Command() *cobra.Command {
 		Short: "Serve a log as a directory, for any database",
 		Long:  mountLong,
 		Example: `  btrlog log create --kind mount orders
-  btrlog mount orders /mnt/db --checkpoints --background
+  btrlog mount orders /mnt/db --holds directory --checkpoints --background
   btrlog mount orders /mnt/before --at 10m --background
   btrlog mount fork orders orders-test
-  btrlog mount etcd /mnt/wal --keep 4GiB --exec 'etcd --wal-dir /mnt/wal/etcd'
+  btrlog mount etcd /mnt/wal --holds wal --keep 4GiB --exec 'etcd --wal-dir /mnt/wal/etcd'
   btrlog mount --status /mnt/wal
   btrlog mount --restart /mnt/wal`,
 		Args: o.checkArgs,
@@ -112,7 +113,7 @@ func Command() *cobra.Command {
 		"a log with checkpoints remembers it")
 	f.Var(&o.keep, "keep", "how much of the log to keep for .history; without checkpoints, at least three times "+
 		"the size of the files is always kept (default: as in the previous mount; a new log keeps all deleted "+
-		"files, or 1GiB of a known database's whole directory, or 0 with checkpoints)")
+		"files, or 1GiB with --holds directory, or 0 with checkpoints)")
 	o.checkpointFlags(cmd)
 	f.BoolVar(&o.mount.Force, "force", false, "take the log over even if another mount is alive")
 	f.BoolVar(&o.mount.Background, "background", false, "return once DIR is mounted, and leave the daemon running")
@@ -271,6 +272,9 @@ func (o *mountOptions) control(cmd *cobra.Command, dir string) error {
 		}
 		fmt.Fprintf(w, "daemon\tprocess %d, version %s, %s\n", s.PID, s.Version, cli.Plural(int64(s.Restarts),
 			"restart"))
+		if s.Holds != "" {
+			fmt.Fprintf(w, "holds\t%s\n", cli.OrElse(s.Holds == mount.OnlyWAL, "only a WAL", "a whole directory"))
+		}
 		fmt.Fprintf(w, "files\t%s of at most %s\n", cli.HumanBytes(s.FileBytes), cli.HumanBytes(s.MaxBytes))
 		keep := cli.OrElse(s.KeepsAll, "not set, so deleted files stay", cli.HumanBytes(s.KeepBytes))
 		fmt.Fprintf(w, "kept\t%s (--keep is %s), LSN %d to %d, %s in .history\n", cli.HumanBytes(s.LogBytes),

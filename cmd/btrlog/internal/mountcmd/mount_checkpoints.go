@@ -24,7 +24,7 @@ var (
 	}
 	mountFlags = append([]string{
 		"force", "no-create", "skip-foreign", "exec", "stop-signal", "stop-timeout", "background", "read-only",
-		"standby", "backup-time", "page-cache", "yes",
+		"standby", "backup-time", "page-cache", "yes", "holds",
 	}, forkFlags...)
 )
 
@@ -49,8 +49,11 @@ func (o *mountOptions) checkpointFlags(cmd *cobra.Command) {
 	f.BoolVar(&o.mount.Standby, "standby", false, "follow the log, and mount it when the active mount falls silent")
 	f.Var(&o.backupTime, "backup-time",
 		"for a restore: when its backup began; fails if .history may lack a file that was deleted since then")
-	f.BoolVar(&o.mount.ShortenHistory, "yes", false, "let a lower --keep or --keep-for delete what the log has")
-	cli.RefuseZero(f, "keep-for", "checkpoint-every", "at", "backup-time", "page-cache")
+	f.BoolVar(&o.mount.ShortenHistory, "yes", false,
+		"let a lower --keep or --keep-for delete what the log has, or --holds replace what it remembers")
+	f.StringVar((*string)(&o.mount.Holds), "holds", "",
+		"`what` the log holds: a database's whole directory, or only its wal; the log remembers it")
+	cli.RefuseZero(f, "keep-for", "checkpoint-every", "at", "backup-time", "page-cache", "holds")
 	cli.AllowZero(f, "cache-size")
 }
 
@@ -59,6 +62,7 @@ func (o *mountOptions) config(cmd *cobra.Command) mount.Config {
 	cfg := o.mount
 	given := cmd.Flags().Changed
 	cfg.At = o.at.Time
+	cfg.ChangeHolds = cfg.ShortenHistory
 	cfg.BackupTime, cfg.BackupAge = o.backupTime.Time, o.backupTime.Age
 	cfg.MaxSize = cli.OrElse(given("max-size") || o.maxSize != mount.DefaultMaxSize, int64(o.maxSize), 0)
 	cfg.Keep = cli.OrElse(given("keep"), (*int64)(&o.keep.ByteSize), nil)
