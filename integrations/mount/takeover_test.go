@@ -98,7 +98,7 @@ func TestForceChecksBeforeItFences(t *testing.T) {
 
 // The old mount keeps writing and trimming while the new one replays.
 func TestForceDuringWritesAndTrims(t *testing.T) {
-	c, m := mounted(t, "--keep", "0")
+	c, m := mounted(t, "--holds=directory", "--keep", "0")
 	var last uint64
 	writer := background(func() error {
 		for put(m.Path("f"), noise(last+1, 200<<10)) == nil {
