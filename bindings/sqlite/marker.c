@@ -33,10 +33,10 @@ void close_marker(Database *db) {
 
 /* This is FNV-1a. */
 static uint64_t sum_of(const Marker *marker) {
+  unsigned char bytes[offsetof(Marker, sum)];
+  memcpy(bytes, marker, sizeof bytes);
   uint64_t sum = UINT64_C(14695981039346656037);
-  for (size_t i = 0; i < offsetof(Marker, sum); i++) {
-    sum = (sum ^ ((const unsigned char *)marker)[i]) * UINT64_C(1099511628211);
-  }
+  for (size_t i = 0; i < sizeof bytes; i++) sum = (sum ^ bytes[i]) * UINT64_C(1099511628211);
   return sum;
 }
 

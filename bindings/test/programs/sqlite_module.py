@@ -49,7 +49,7 @@ def any_path_and_option_arrive_unchanged() -> None:
             fill(db)
         check.assertGreater(os.path.getsize(path), 0)
     with btrlog.connect(nodes=NODES) as client:
-        check.assertEqual(client.info("odd0")["opener"], text)
+        check.assertEqual(client.info("odd0")["opener"].rpartition(", SQLite ")[0], text)
     check.assertEqual(len(set(re.findall(r"/\S*libbtrlog\S*", Path("/proc/self/maps").read_text("latin-1")))), 1)
 
 
