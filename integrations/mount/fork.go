@@ -120,11 +120,14 @@ func (p *replayer) forkInto(ctx context.Context, client *btrlog.Client, info btr
 	if err != nil {
 		return err
 	}
-	_, err = u.to.updateIndex(ctx, func(x *index) error {
+	stored, err := u.to.updateIndex(ctx, func(x *index) error {
 		x.Latest = 2 // the LSN that the checkpoint's record is about to get
 		return nil
 	})
 	if err != nil {
+		return err
+	}
+	if err := declareParents(ctx, client, w, stored.Parents); err != nil {
 		return err
 	}
 	if err := commit(record{kind: kindCheckpoint, checkpoint: checkpoint{Time: now, Manifest: name}}); err != nil {

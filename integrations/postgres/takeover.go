@@ -20,6 +20,7 @@ func ownership(reader *btrlog.Reader) own.Config {
 	return own.Config{
 		Log:           reader.Name(),
 		Mark:          btrlog.Mark{Kind: Kind},
+		Declares:      btrlog.Declaration{Objects: true},
 		Reader:        reader,
 		TakeoverAfter: DefaultTakeoverAfter,
 		Writer:        btrlog.WriterOptions{WindowBytes: windowBytes},
