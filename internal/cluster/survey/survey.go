@@ -191,7 +191,8 @@ func Take(ctx context.Context, cfg Config) (*Survey, error) {
 	defer done()
 	s, err := take(limited, cfg)
 	if err != nil && limited.Err() != nil && ctx.Err() == nil {
-		err = &meta.Error{Op: "list", Object: "logs", Kind: meta.ErrUnavailable, Err: timelimit.WhyAfterRetries(limited, err)}
+		err = timelimit.WhyAfterRetries(limited, err)
+		err = &meta.Error{Op: "list", Object: "logs", Kind: meta.ErrUnavailable, Err: err}
 	}
 	return s, err
 }
