@@ -70,6 +70,8 @@ type assessment struct {
 	// covered and proved are the results of pairs.Pair.Covered.
 	covered time.Time
 	proved  bool
+	// isEmpty means that a copy is known never to have had a record.
+	isEmpty bool
 }
 
 // assess judges logs. It reads each copy's end last, so a claim that is true cannot be ahead.
@@ -114,6 +116,11 @@ func (s *assessment) judge(p *pairs.Pair) {
 	s.claim = p.Claim
 	s.cause = pairs.Classify(p)
 	s.covered, s.proved = p.Covered()
+	records := p.Copy.End
+	for _, gap := range s.log.Lost {
+		records -= min(records, gap.To-gap.From+1)
+	}
+	s.isEmpty = p.Copy.HasEnd && records == 0
 }
 
 // source returns the id of the cluster from which the log has its records, or "".

@@ -113,3 +113,16 @@ func (c *side) lacksOf(ctx context.Context, logs []meta.Log) (lacks []lack, _ er
 	}
 	return lacks, nil
 }
+
+// leftBehind returns a part for each copy that is like a set's control log, if its mirror takes no
+// parts and was not told to. Nothing in this cluster shows what else the home has.
+func leftBehind(assessments []assessment) (lacks []lack) {
+	for i := range assessments {
+		s := &assessments[i]
+		part, report := s.log.CheckpointsIfSet(), s.claim.Report
+		if part != "" && s.isEmpty && report != nil && !report.TakesParts && !choice(report.Logs).has(part) {
+			lacks = append(lacks, lack{name: part, of: s.log, isPart: true})
+		}
+	}
+	return lacks
+}

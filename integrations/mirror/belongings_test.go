@@ -162,3 +162,32 @@ func TestWholeIsRejoined(t *testing.T) {
 		}
 	}
 }
+
+// That mirror copies only the logs of its list, and its report calls them all protected.
+func TestControlLogThatAMirrorOfTheLastReleaseHasCopiedAlone(t *testing.T) {
+	east, west := twoRegions(t)
+	ctx := cluster.Patient(t)
+	for _, name := range []string{"set", "plain"} {
+		east.Create(east.client, name, btrlog.LogOptions{})
+		writer := must[*btrlog.Writer](t)(east.client.OpenWriter(ctx, name, btrlog.WriterOptions{Generation: 1}))
+		if name == "plain" {
+			cluster.Fill(t, writer, 1)
+		}
+		cluster.Must(t, writer.Close(ctx))
+	}
+	m := startMirror(t, east.client, west.client, only("set", "plain"))
+	awaitCopy(t, east, west, "plain")
+	west.awaitOrder(true) // this mirror would have found any parts
+	m.stop()
+	west.rewriteReport(m, func(r *meta.MirrorReport) { r.TakesParts = false })
+
+	s := must[Status](t)(ReadStatus(ctx, west.client, []string{"set"}))
+	if !slices.ContainsFunc(s.Logs, func(l LogStatus) bool { return l.Name == "set.checkpoints" && l.Problem != "" }) {
+		t.Errorf("the status does not name a missing part: %+v", s)
+	}
+	_, err := Promote(ctx, west.client, Options{Logs: []string{"set"}, MaxLoss: time.Hour, DryRun: true})
+	if err == nil || !strings.Contains(err.Error(), "set.checkpoints") {
+		t.Errorf("want a promotion within a limit to miss a part, got %v", err)
+	}
+	must[[]Promoted](t)(Promote(ctx, west.client, Options{Logs: []string{"plain"}, MaxLoss: time.Hour, DryRun: true}))
+}

@@ -81,7 +81,7 @@ func (p *promotion) plan(ctx context.Context) (taken []assessment, err error) {
 			plan = append(plan, p.planMissing(claim, now))
 		}
 	}
-	plan = p.planLacks(ctx, plan, logs, now)
+	plan = p.planLacks(ctx, plan, logs, assessments, now)
 	p.noteForeign(foreign)
 	p.noteUnseen()
 	return taken, p.options.announce(plan, p.notices...)
@@ -131,7 +131,9 @@ func (p *promotion) wants(entry meta.MirroredLog) bool {
 }
 
 // planLacks adds what the promoted logs declare, and neither this cluster nor a report has.
-func (p *promotion) planLacks(ctx context.Context, plan []Planned, logs []meta.Log, now time.Time) []Planned {
+func (p *promotion) planLacks(
+	ctx context.Context, plan []Planned, logs []meta.Log, assessments []assessment, now time.Time,
+) []Planned {
 	rows := map[string]bool{}
 	for _, row := range plan {
 		rows[row.Log] = true
@@ -140,7 +142,7 @@ func (p *promotion) planLacks(ctx context.Context, plan []Planned, logs []meta.L
 	if err != nil { // as in choose
 		p.notices = append(p.notices, "Further logs may be missing: "+err.Error())
 	}
-	for _, l := range lacks {
+	for _, l := range append(lacks, leftBehind(assessments)...) {
 		switch {
 		case rows[l.name] || !rows[l.of.Name]:
 		case l.isPart:

@@ -146,6 +146,8 @@ func (l *leader) report() meta.MirrorReport {
 		Logs:   claimed.all(),
 		Taken:  claimed.taken,
 
+		TakesParts: true,
+
 		Unmatched: *l.unmatched.Load(),
 		Unrevoked: *l.unrevoked.Load(),
 	}

@@ -146,7 +146,7 @@ func ReadStatus(ctx context.Context, client *btrlog.Client, patterns []string) (
 	if err != nil {
 		return Status{}, err
 	}
-	s.addMissingParts(lacks)
+	s.addMissingParts(append(lacks, leftBehind(assessments)...))
 	slices.SortFunc(s.Logs, func(a, b LogStatus) int { return cmp.Compare(a.Name, b.Name) })
 	if len(s.Logs) > 0 {
 		return s, nil
@@ -224,7 +224,7 @@ func (s *Status) addMissingParts(lacks []lack) {
 		}
 		s.Logs = append(s.Logs, LogStatus{Name: l.name, Role: "missing", State: Uncopied, Home: l.of.Role.Home,
 			SourceID: l.of.Role.Cluster, Problem: "it is a part of " + l.of.Name + ", and has no copy yet; " +
-				"if that lasts, see 'btrlog log info " + l.of.Name + "' in its home"})
+				"if that lasts, upgrade the mirror, and see 'btrlog log info " + l.of.Name + "' in its home"})
 	}
 }
 

@@ -131,11 +131,21 @@ func (c *Catalog) declaredParts(ctx context.Context, whole *LogRecord) (Belongin
 // by what docs/format/SETS.md prescribes for its records: the names, the control log's generation,
 // and the positions. Only the set's own records prove it, so whoever destroys must check those.
 
+// CheckpointsIfSet names the log of the checkpoints, if this one could be the control log of an
+// undeclared set. Otherwise it returns "".
+func (r *LogRecord) CheckpointsIfSet() string {
+	if r.Generation != 1 || len(r.Declared.Parts) > 0 || r.Declared.Whole != (Ref{}) {
+		return ""
+	}
+	return r.Name + checkpointsSuffix
+}
+
 func (c *Catalog) isUndeclaredSet(ctx context.Context, control *LogRecord) (bool, error) {
-	if control.Generation != 1 || len(control.Declared.Parts) > 0 || control.Declared.Whole != (Ref{}) {
+	name := control.CheckpointsIfSet()
+	if name == "" {
 		return false, nil
 	}
-	checkpoints, err := c.loadIfAny(ctx, control.Name+checkpointsSuffix)
+	checkpoints, err := c.loadIfAny(ctx, name)
 	if errors.Is(err, objstore.ErrDenied) { // a set's program could not use it either
 		return false, nil
 	}

@@ -54,6 +54,9 @@ type MirrorReport struct {
 
 	// Unmatched has the patterns that choose no log. Releases before 0.6.0 lack it.
 	Unmatched []string `json:"unmatched,omitempty"`
+	// TakesParts means that the mirror copies what belongs to the logs of its list. One of release
+	// 0.7.0 does not.
+	TakesParts bool `json:"takes_parts,omitempty"`
 	// Taken has those of Logs that the mirror was not given. Each maps to the log that it belongs
 	// to.
 	Taken map[string]string `json:"taken,omitempty"`
