@@ -155,8 +155,10 @@ func (c *Copying) check(ctx context.Context, to *btrlog.Client, name string) err
 		return err
 	}
 
-	_, err := to.Info(ctx, name)
+	taken, err := to.Info(ctx, name)
 	switch {
+	case err == nil && taken.Mark.Kind == unfinished:
+		return errUnfinished
 	case err == nil:
 		return &btrlog.Error{Kind: btrlog.ErrExists, Op: "create", Log: name}
 	case errors.Is(err, btrlog.ErrNotFound):

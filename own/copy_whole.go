@@ -56,10 +56,24 @@ func (w *wholeCopy) plan(
 			return err
 		}
 	}
+	return w.checkNames(ctx, to)
+}
+
+var errUnfinished = errors.New("another copy has the name")
+
+// checkNames names all that a killed copy has left, because those logs may not be declared yet.
+func (w *wholeCopy) checkNames(ctx context.Context, to *btrlog.Client) error {
+	var left []string
 	for _, c := range w.logs {
-		if err := c.check(ctx, to, c.name); err != nil {
+		if err := c.check(ctx, to, c.name); errors.Is(err, errUnfinished) {
+			left = append(left, c.name)
+		} else if err != nil {
 			return err
 		}
+	}
+	if len(left) > 0 {
+		return fmt.Errorf("%w: an unfinished copy has the logs %s; if no other copy is under way, delete them, "+
+			"and try again", btrlog.ErrExists, someOf(left))
 	}
 	return nil
 }

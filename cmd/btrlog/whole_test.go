@@ -146,3 +146,40 @@ func TestEventsShowASetOnce(t *testing.T) {
 		return ""
 	})
 }
+
+// The set's program would refuse to start, so not even its kind may give it a limit.
+func TestSetTakesNoLimitAsItsOwnKind(t *testing.T) {
+	t.Parallel()
+	c := newSetCell(t, false, release.Newest)
+	for _, log := range c.whole() {
+		for _, as := range []string{"", "--as " + ownerKind} {
+			refusal := c.try("log set --retain 1GiB --yes %s %s", as, log)
+			if !strings.Contains(refusal, "db.checkpoints") || strings.Contains(refusal, "--as") {
+				t.Errorf("want a limit on %s to be refused for good, got %q", log, refusal)
+			}
+		}
+	}
+}
+
+func TestExportOfASetPointsToLogsWithRecords(t *testing.T) {
+	t.Parallel()
+	c := newSetCell(t, false, release.Newest)
+	if refusal := c.try("log export db"); strings.Contains(refusal, "--from 1") || !strings.Contains(refusal, "--from") {
+		t.Errorf("the control log has no LSN 1, but the advice is %q", refusal)
+	}
+}
+
+func TestCopyNamesTheRemainsOfAKilledOne(t *testing.T) {
+	t.Parallel()
+	c := newSetCell(t, false, release.Newest)
+	for _, log := range []string{"copy", "copy.0"} {
+		c.do("log create --kind unfinished-copy %s", log)
+	}
+	refusal := c.try("log copy db copy")
+	if !strings.Contains(refusal, "unfinished") || !strings.Contains(refusal, "copy, copy.0") {
+		t.Fatalf("want the refusal to name all that is left, got %q", refusal)
+	}
+	c.do("log delete --yes copy")
+	c.do("log delete --yes copy.0")
+	c.do("log copy db copy")
+}

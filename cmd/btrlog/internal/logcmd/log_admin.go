@@ -127,9 +127,9 @@ because those may be a database's. The logs of a set take no limit.`,
 			u.FlushAge = &flushAge
 		}
 		inDoubt := false
-		if as.kind == "" && (retain.ByteSize > 0 || retainAge > 0) {
+		if retain.ByteSize > 0 || retainAge > 0 {
 			if inDoubt, err = guardLimit(ctx, client, args[0], u); err != nil {
-				return as.explain(err)
+				return err
 			}
 		}
 		viaSecureNodes := usesSecureNodes(cmd, c)

@@ -12,10 +12,10 @@ import (
 // checkStandsAlone refuses to export a log whose records are not all of its data, because the file
 // would pass for a backup.
 func checkStandsAlone(ctx context.Context, client *btrlog.Client, log btrlog.LogInfo, formats []own.Format) error {
+	alone := fmt.Sprintf("for this log's records alone, give --from %d", log.TrimBefore)
 	refuse := func(why, instead string) error {
 		return cli.Hint(fmt.Errorf("log %q was not exported: %s, and the file would lack those", log.Name, why),
-			fmt.Sprintf("to save all of it, use %s; for this log's records alone, give --from %d",
-				instead, log.TrimBefore))
+			"to save all of it, use "+instead+"; "+alone)
 	}
 	b, err := client.Belongings(ctx, log)
 	if err != nil {
@@ -23,6 +23,9 @@ func checkStandsAlone(ctx context.Context, client *btrlog.Client, log btrlog.Log
 	}
 	byCopy := "'btrlog log copy " + b.Logs[0].Name + " COPY'"
 	if b.HasParts() {
+		if b.Logs[0].ID == log.ID { // the control log of a set has no records
+			alone = "for the records of one of these logs, give its name and --from"
+		}
 		return refuse(cli.DescribeWhole(log, b), byCopy)
 	}
 

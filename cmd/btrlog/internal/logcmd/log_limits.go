@@ -51,28 +51,27 @@ func forecastOptions(
 	return cli.Forecast(cmd, trim, "lose %s to retention", cli.LSNRange(log.TrimBefore, kept-1))
 }
 
-// guardLimit does what a mark would do, for a log without one. A database checks for a limit only
-// when it opens its log, so one that runs would not notice. It refuses a limit on the logs of a
-// set, and reports whether any other log has records that may be a database's.
+// guardLimit refuses a tighter limit on the logs of a set, and reports whether any other log without
+// a mark has records that may be a database's. A database checks for a limit only when it opens its
+// log, so one that runs would not notice.
 func guardLimit(ctx context.Context, client *btrlog.Client, name string, u btrlog.LogUpdate) (inDoubt bool, _ error) {
-	u.DryRun = true
-	planned, err := client.UpdateLog(ctx, name, u)
-	if err != nil || planned.Mark.Kind != "" { // a mark has had its say
+	log, err := cli.InfoFor(ctx, client, "update", name)
+	if err != nil || log.Mark.Trimmable {
 		return false, err
 	}
-	log, b, err := cli.WholeFor(ctx, client, "update", name)
+	if (u.RetainAge == nil || !isTighter(*u.RetainAge, log.Options.RetainAge)) &&
+		(u.RetainBytes == nil || !isTighter(*u.RetainBytes, log.Options.RetainBytes)) {
+		return false, nil
+	}
+	b, err := client.Belongings(ctx, log)
 	if err != nil {
 		return false, err
 	}
-	was, will := log.Options, planned.Options
-	switch {
-	case !isTighter(will.RetainAge, was.RetainAge) && !isTighter(will.RetainBytes, was.RetainBytes):
-		return false, nil
-	case b.HasParts():
+	if b.HasParts() {
 		return false, cli.Usagef("log %q was not changed: %s, and only their program knows which records it needs; "+
 			"let it trim them", name, cli.DescribeWhole(log, b))
 	}
-	return log.Epoch != 0 && !isKnownEmpty(ctx, client, name), nil
+	return log.Mark.Kind == "" && log.Epoch != 0 && !isKnownEmpty(ctx, client, name), nil
 }
 
 func isKnownEmpty(ctx context.Context, client *btrlog.Client, name string) bool {
