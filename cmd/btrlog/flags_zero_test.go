@@ -90,6 +90,9 @@ func TestPathsAndAddressesHaveTheirParsers(t *testing.T) {
 		if f.Name == "to-store" || name == "context set --store" {
 			return
 		}
+		if name == "mount --holds" { // "directory" is one of its two values
+			return
+		}
 		_, help := pflag.UnquoteUsage(f)
 		words := strings.FieldsFunc(strings.ToLower(f.Name+" "+help), func(r rune) bool {
 			return strings.ContainsRune(" -,;()", r)
