@@ -164,7 +164,8 @@ func TestSetTakesNoLimitAsItsOwnKind(t *testing.T) {
 func TestExportOfASetPointsToLogsWithRecords(t *testing.T) {
 	t.Parallel()
 	c := newSetCell(t, false, release.Newest)
-	if refusal := c.try("log export db"); strings.Contains(refusal, "--from 1") || !strings.Contains(refusal, "--from") {
+	refusal := c.try("log export db")
+	if strings.Contains(refusal, "--from 1") || !strings.Contains(refusal, "--from") {
 		t.Errorf("the control log has no LSN 1, but the advice is %q", refusal)
 	}
 }

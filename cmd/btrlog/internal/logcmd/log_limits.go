@@ -51,9 +51,9 @@ func forecastOptions(
 	return cli.Forecast(cmd, trim, "lose %s to retention", cli.LSNRange(log.TrimBefore, kept-1))
 }
 
-// guardLimit refuses a tighter limit on the logs of a set, and reports whether any other log without
-// a mark has records that may be a database's. A database checks for a limit only when it opens its
-// log, so one that runs would not notice.
+// guardLimit refuses a tighter limit on the logs of a set, and reports whether an unmarked log has
+// records that may be a database's. A database checks for a limit only when it opens its log, so
+// one that runs would not notice.
 func guardLimit(ctx context.Context, client *btrlog.Client, name string, u btrlog.LogUpdate) (inDoubt bool, _ error) {
 	log, err := cli.InfoFor(ctx, client, "update", name)
 	if err != nil || log.Mark.Trimmable {
