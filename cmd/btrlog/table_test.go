@@ -52,7 +52,7 @@ var tableTools = []tableTool{
 	{name: "export", commands: []string{"export"}, run: (*cell).exportFolders,
 		refuses: map[string]string{"group": "it is a group"}},
 	{name: "retention", commands: []string{"log set"}, run: (*cell).limit, refuses: map[string]string{
-		"plain": "it has no mark", "owner": byItsMark, "set": byItsMark, "whole": byItsMark, "mount": byItsMark,
+		"plain": "it has no mark", "owner": byItsMark, "set": hasParts, "whole": hasParts, "mount": byItsMark,
 		"fork": byItsMark, "kafka": byItsMark,
 	}},
 	{name: "protect", commands: []string{"log protect"}, run: (*cell).protect},
