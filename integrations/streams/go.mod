@@ -5,7 +5,7 @@ go 1.26.0
 replace github.com/btrlog/btrlog => ../..
 
 require (
-	github.com/btrlog/btrlog v0.0.0-20270110035028-ac180bb1d77a
+	github.com/btrlog/btrlog v0.0.0-20270110041158-e5d74bec736e
 	github.com/klauspost/compress v1.20.4
 	github.com/parquet-go/parquet-go v0.32.1
 	github.com/tetratelabs/wazero v1.12.0

@@ -8,7 +8,7 @@ require (
 	github.com/Azure/azure-sdk-for-go/sdk/azcore v1.23.3
 	github.com/Azure/azure-sdk-for-go/sdk/azidentity v1.15.0
 	github.com/Azure/azure-sdk-for-go/sdk/storage/azblob v1.8.0
-	github.com/btrlog/btrlog v0.0.0-20270110035028-ac180bb1d77a
+	github.com/btrlog/btrlog v0.0.0-20270110041158-e5d74bec736e
 )
 
 require (

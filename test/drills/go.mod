@@ -6,7 +6,7 @@ replace github.com/btrlog/btrlog => ../..
 
 require (
 	github.com/anishathalye/porcupine v1.3.1
-	github.com/btrlog/btrlog v0.0.0-20270110035028-ac180bb1d77a
+	github.com/btrlog/btrlog v0.0.0-20270110041158-e5d74bec736e
 	golang.org/x/sys v0.47.0
 )
 
