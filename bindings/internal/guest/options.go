@@ -38,6 +38,29 @@ func markOptions(m *btrlog.Mark) fields {
 	return fields{"kind": &m.Kind, "label": &m.Label, "trimmable": &m.Trimmable}
 }
 
+// declaring has the options of btrlog_open_writer that say what belongs to the log.
+type declaring struct {
+	whole        string
+	parts, needs []string
+	objects      bool
+}
+
+func (d *declaring) fields() fields {
+	return fields{"whole": &d.whole, "parts": &d.parts, "needs": &d.needs, "objects": &d.objects}
+}
+
+// declaration keeps the difference between a list that is empty and one that is not given.
+func (d *declaring) declaration() btrlog.Declaration {
+	declared := btrlog.Declaration{Whole: btrlog.Ref{Name: d.whole}, Parts: d.parts, Objects: d.objects}
+	if d.needs != nil {
+		declared.Needs = make([]btrlog.Ref, len(d.needs))
+	}
+	for i, name := range d.needs {
+		declared.Needs[i].Name = name
+	}
+	return declared
+}
+
 func updateOptions(u *btrlog.LogUpdate) fields {
 	return fields{
 		"flush_age": &u.FlushAge, "retain_age": &u.RetainAge, "retain_bytes": &u.RetainBytes, "zones": &u.Resize.Zones,

@@ -48,20 +48,14 @@ func (c *client) openWriter(ctx context.Context, op *Op) (Result, error) {
 	var o btrlog.WriterOptions
 	var mark btrlog.Mark
 	var owner ownership
-	var d btrlog.Declaration
-	var needs []string
-	all := writerOptions(&o).with(owner.fields()).with(fields{"kind": &mark.Kind, "trimmable": &mark.Trimmable,
-		"whole": &d.Whole.Name, "parts": &d.Parts, "needs": &needs, "objects": &d.Objects})
+	var declares declaring
+	all := writerOptions(&o).with(owner.fields()).with(declares.fields()).
+		with(fields{"kind": &mark.Kind, "trimmable": &mark.Trimmable})
 	if err := all.parse(op.Options); err != nil {
 		return Result{}, err
 	}
 	mark.Kind = cmp.Or(mark.Kind, c.kind)
-	if needs != nil {
-		d.Needs = make([]btrlog.Ref, len(needs))
-	}
-	for i, name := range needs {
-		d.Needs[i].Name = name
-	}
+	d := declares.declaration()
 	o.Force = owner.force
 	if mark.Kind == "" {
 		owner.force = false // only a program with a kind can be an owner
