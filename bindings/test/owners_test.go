@@ -83,12 +83,12 @@ type sqliteEngine struct {
 	file string
 }
 
-func TestSQLiteSurvivesEveryDisaster(t *testing.T) {
-	runEngine(t, func(t *testing.T) func(owntest.Host) owntest.Engine {
-		return func(h owntest.Host) owntest.Engine {
-			return &sqliteEngine{dialogue: dialogue{Host: h}, t: t, file: t.TempDir() + "/db"}
-		}
-	})
+func TestSQLiteSurvivesEveryDisaster(t *testing.T) { runEngine(t, sqliteHosts) }
+
+func sqliteHosts(t *testing.T) func(owntest.Host) owntest.Engine {
+	return func(h owntest.Host) owntest.Engine {
+		return &sqliteEngine{dialogue: dialogue{Host: h}, t: t, file: t.TempDir() + "/db"}
+	}
 }
 
 func (e *sqliteEngine) Start(ctx context.Context) error {
@@ -151,13 +151,13 @@ type rocksEngine struct {
 	saved *[]string // the checkpoints of all hosts, from the oldest
 }
 
-func TestRocksDBSurvivesEveryDisaster(t *testing.T) {
-	runEngine(t, func(t *testing.T) func(owntest.Host) owntest.Engine {
-		var saved []string
-		return func(h owntest.Host) owntest.Engine {
-			return &rocksEngine{dialogue: dialogue{Host: h}, t: t, saved: &saved}
-		}
-	})
+func TestRocksDBSurvivesEveryDisaster(t *testing.T) { runEngine(t, rocksHosts) }
+
+func rocksHosts(t *testing.T) func(owntest.Host) owntest.Engine {
+	var saved []string
+	return func(h owntest.Host) owntest.Engine {
+		return &rocksEngine{dialogue: dialogue{Host: h}, t: t, saved: &saved}
+	}
 }
 
 func (e *rocksEngine) uri() string {
@@ -242,11 +242,11 @@ type slateEngine struct {
 	store string // SlateDB's own, which no disaster touches
 }
 
-func TestSlateDBSurvivesEveryDisaster(t *testing.T) {
-	runEngine(t, func(t *testing.T) func(owntest.Host) owntest.Engine {
-		store := t.TempDir()
-		return func(h owntest.Host) owntest.Engine { return &slateEngine{dialogue: dialogue{Host: h}, store: store} }
-	})
+func TestSlateDBSurvivesEveryDisaster(t *testing.T) { runEngine(t, slateHosts) }
+
+func slateHosts(t *testing.T) func(owntest.Host) owntest.Engine {
+	store := t.TempDir()
+	return func(h owntest.Host) owntest.Engine { return &slateEngine{dialogue: dialogue{Host: h}, store: store} }
 }
 
 func (e *slateEngine) FirstLog() string { return e.Log + ".db" }

@@ -14,6 +14,7 @@ import (
 
 	"github.com/btrlog/btrlog/cmd/btrlog/internal/commands"
 	rig "github.com/btrlog/btrlog/internal/testkit/cluster"
+	"github.com/btrlog/btrlog/internal/testkit/table"
 )
 
 const (
@@ -45,10 +46,7 @@ var besideTheTable = map[string]string{
 var takesName = regexp.MustCompile(`\b(NAME|LOG|SOURCE|PATTERN|GROUP)`)
 
 func TestEveryCommandThatTakesALogIsInTheTable(t *testing.T) {
-	var inside []string
-	for _, tool := range tableTools {
-		inside = append(inside, tool.commands...)
-	}
+	inside := table.Commands()
 	var walk func(*cobra.Command)
 	walk = func(cmd *cobra.Command) {
 		path := strings.TrimPrefix(cmd.CommandPath(), "btrlog ")
@@ -57,7 +55,7 @@ func TestEveryCommandThatTakesALogIsInTheTable(t *testing.T) {
 			return
 		}
 		if takesLog && !slices.Contains(inside, path) {
-			t.Errorf("'%s' takes a log; add it to tableTools, or give a reason in besideTheTable", path)
+			t.Errorf("'%s' takes a log; add it to package table, or give a reason in besideTheTable", path)
 		}
 		for _, sub := range cmd.Commands() {
 			walk(sub)
@@ -83,9 +81,9 @@ func kindsOfPrograms(t *testing.T) (kinds []string) {
 		return nil
 	}))
 
-	_, table, _ := strings.Cut(string(must(os.ReadFile("../../docs/OWNERS.md"))(t)), "| program | kind |")
-	table, _, _ = strings.Cut(table, "\n\n")
-	rows := strings.Split(table, "\n")
+	_, text, _ := strings.Cut(string(must(os.ReadFile("../../docs/OWNERS.md"))(t)), "| program | kind |")
+	text, _, _ = strings.Cut(text, "\n\n")
+	rows := strings.Split(text, "\n")
 	if len(rows) < 3 {
 		t.Fatal("docs/OWNERS.md has no table of kinds")
 	}
@@ -98,11 +96,26 @@ func kindsOfPrograms(t *testing.T) (kinds []string) {
 	return kinds
 }
 
+// rowsElsewhere names the test of each kind whose engine only another module has.
+var rowsElsewhere = map[string]string{
+	"pebble":   "integrations/pebble/table_test.go",
+	"postgres": "integrations/postgres/table_test.go",
+	"rocksdb":  "bindings/test/table_test.go",
+	"slatedb":  "bindings/test/table_test.go",
+	"sqlite":   "bindings/test/table_test.go",
+}
+
+// kindsWithoutRow gives the reason for each.
+var kindsWithoutRow = map[string]string{"mirror": "its log only elects a leader, and no tool copies it"}
+
 func TestEveryKindIsInTheTable(t *testing.T) {
 	for _, kind := range kindsOfPrograms(t) {
-		hasRow := slices.ContainsFunc(tablePrograms, func(p tableProgram) bool { return p.kind == kind })
-		if !hasRow && kindsElsewhere[kind] == "" {
-			t.Errorf("add a program of kind %s to tablePrograms, or give a reason in kindsElsewhere", kind)
+		hasRow := slices.ContainsFunc(tablePrograms, func(p table.Program) bool { return p.Kind == kind })
+		if file := rowsElsewhere[kind]; file != "" {
+			hasRow = strings.Contains(string(must(os.ReadFile("../../"+file))(t)), `Kind: "`+kind+`"`)
+		}
+		if !hasRow && kindsWithoutRow[kind] == "" {
+			t.Errorf("add a program of kind %s to tablePrograms or rowsElsewhere, or a reason to kindsWithoutRow", kind)
 		}
 	}
 }

@@ -17,52 +17,50 @@ import (
 	"github.com/btrlog/btrlog/integrations/mount"
 	"github.com/btrlog/btrlog/integrations/streams/order"
 	rig "github.com/btrlog/btrlog/internal/testkit/cluster"
+	"github.com/btrlog/btrlog/internal/testkit/table"
 	"github.com/btrlog/btrlog/own"
+	"github.com/btrlog/btrlog/own/owntest"
 )
 
-// entries is what each program of the table has acknowledged. One that can take a checkpoint does
-// so after the early ones.
+var early, late, entries = table.Early, table.Late, table.Entries
+
+var tablePrograms = []table.Program{
+	{Label: "plain", Main: "db", Fill: filling(fillPlain), Read: reading(readRecords),
+		Refusals: map[string]string{"retention": "it has no mark"}},
+	{Label: "owner", Kind: ownerKind, Main: "db", Fill: filling(fillOwner), Read: reading(readOwner),
+		Refusals: table.OfObjects},
+	{Label: "set", Kind: ownerKind, Main: "db", Parts: []string{"db.0", "db.1", "db.checkpoints"},
+		Fill: filling(fillSet), Read: reading(readSet), Refusals: ofParts},
+	{Label: "whole", Kind: ownerKind, Main: "db", Parts: []string{"db-late"},
+		Fill: filling(fillWhole), Read: reading(readWhole), Refusals: ofParts},
+	{Label: "group", Kind: "group", Main: "db", Needs: []string{"early", "late"},
+		Fill: filling(fillGroup), Read: reading(readGroup),
+		Refusals: map[string]string{"log export": needsOthers, "export": "it is a group", "move": "hold"}},
+	{Label: "mount", Kind: mount.Kind, Main: "db", Fill: filling(fillMount), Read: reading(readMount),
+		Refusals: table.OfObjects},
+	{Label: "fork", Kind: mount.Kind, Main: "db", Needs: []string{"parent"},
+		Fill: filling(fillFork), Read: reading(readMount), Refusals: ofNeeds},
+	{Label: "kafka", Kind: "kafka", Main: "db-catalog", Needs: []string{"db-groups-0"},
+		Fill: filling(fillKafka), Read: reading(readKafka), Refusals: ofNeeds},
+}
+
+const (
+	hasParts    = "it has the parts"
+	needsOthers = "it needs"
+)
+
 var (
-	early   = []string{"entry-1", "entry-2", "entry-3"}
-	late    = []string{"entry-4", "entry-5", "entry-6"}
-	entries = append(early[:len(early):len(early)], late...)
+	ofParts = map[string]string{"log export": hasParts, "retention": hasParts}
+	ofNeeds = map[string]string{"log export": needsOthers, "retention": table.ByItsMark}
 )
 
-// tableProgram is a row of the table. Both of its functions end the program before they return.
-type tableProgram struct {
-	name, kind string
-	// log is the one name that its operator knows.
-	log string
-	// parts and needs are the other logs that it is known to have.
-	parts, needs []string
-	// fill stores the entries, and read opens the program and returns those that it has.
-	fill func(t *testing.T, client *btrlog.Client)
-	read func(t *testing.T, client *btrlog.Client, log string) []string
+func filling(fill func(*testing.T, *btrlog.Client)) func(*testing.T, owntest.Host) {
+	return func(t *testing.T, h owntest.Host) { fill(t, h.Client) }
 }
 
-var tablePrograms = []tableProgram{
-	{name: "plain", log: "db", fill: fillPlain, read: readRecords},
-	{name: "owner", kind: ownerKind, log: "db", fill: fillOwner, read: readOwner},
-	{name: "set", kind: ownerKind, log: "db", parts: []string{"db.0", "db.1", "db.checkpoints"},
-		fill: fillSet, read: readSet},
-	{name: "whole", kind: ownerKind, log: "db", parts: []string{"db-late"}, fill: fillWhole, read: readWhole},
-	{name: "group", kind: "group", log: "db", needs: []string{"early", "late"}, fill: fillGroup, read: readGroup},
-	{name: "mount", kind: mount.Kind, log: "db", fill: fillMount, read: readMount},
-	{name: "fork", kind: mount.Kind, log: "db", needs: []string{"parent"}, fill: fillFork, read: readMount},
-	{name: "kafka", kind: "kafka", log: "db-catalog", needs: []string{"db-groups-0"}, fill: fillKafka, read: readKafka},
+func reading(read func(*testing.T, *btrlog.Client, string) []string) func(*testing.T, owntest.Host) []string {
+	return func(t *testing.T, h owntest.Host) []string { return read(t, h.Client, h.Log) }
 }
-
-// kindsElsewhere gives the reason for each kind that has no row.
-var kindsElsewhere = map[string]string{
-	"mirror":   "its log only elects a leader, and no tool copies it",
-	"pebble":   oneLogOfAnEngine,
-	"postgres": oneLogOfAnEngine,
-	"rocksdb":  oneLogOfAnEngine,
-	"slatedb":  oneLogOfAnEngine,
-	"sqlite":   oneLogOfAnEngine,
-}
-
-const oneLogOfAnEngine = "it has one log, like the row 'owner', and needs its engine; owntest moves and restores it"
 
 const ownerKind = "table"
 

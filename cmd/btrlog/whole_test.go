@@ -14,14 +14,15 @@ import (
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/internal/base/release"
 	rig "github.com/btrlog/btrlog/internal/testkit/cluster"
+	"github.com/btrlog/btrlog/internal/testkit/table"
 	"github.com/btrlog/btrlog/internal/testkit/violation"
 	"github.com/btrlog/btrlog/internal/testkit/wait"
 	"github.com/btrlog/btrlog/own"
 )
 
-func newSetCell(t *testing.T, encrypted bool, level release.Level) *cell {
-	isSet := func(p tableProgram) bool { return p.name == "set" }
-	return newCell(t, tablePrograms[slices.IndexFunc(tablePrograms, isSet)], encrypted, level)
+func newSetCell(t *testing.T, encrypted bool, level release.Level) *table.Cell {
+	isSet := func(p table.Program) bool { return p.Label == "set" }
+	return table.NewCell(t, inProcess, tablePrograms[slices.IndexFunc(tablePrograms, isSet)], encrypted, level)
 }
 
 // direct runs a command without the flag --store.
@@ -34,20 +35,20 @@ func direct(t *testing.T, line string) (code int, output string) {
 func TestSetMovesToAContextUnderLoad(t *testing.T) {
 	t.Parallel()
 	c := newSetCell(t, true, release.Newest)
-	to, keyFile := c.newSite(), rig.NewKeyFile(t)
+	to, keyFile := c.NewSite(), rig.NewKeyFile(t)
 	config := " --config " + filepath.Join(t.TempDir(), "btrlog.conf")
 	rig.Must(t, os.WriteFile(strings.Fields(config)[1], nil, 0o600))
-	for name, s := range map[string]*site{"east": c.home, "west": to} {
+	for name, s := range map[string]*table.Site{"east": c.Home, "west": to} {
 		if code, output := direct(t, "context set "+name+" --nodes "+s.Address("n1")+config); code != 0 {
 			t.Fatal(output)
 		}
 	}
 
 	ctx := rig.Patient(t)
-	set := must(own.AcquireSet(ctx, c.connect(c.home), setConfig(t, "db", new(ledger))))(t)
+	set := must(own.AcquireSet(ctx, c.Connect(c.Home), setConfig(t, "db", new(ledger))))(t)
 	done := make(chan []string)
 	go func() {
-		acked := slices.Clone(entries)
+		acked := slices.Clone(table.Entries)
 		pace := time.NewTicker(5 * time.Millisecond)
 		defer pace.Stop()
 		for range pace.C {
@@ -62,18 +63,18 @@ func TestSetMovesToAContextUnderLoad(t *testing.T) {
 	}()
 
 	// The first copy leaves the owner alone.
-	c.do("log copy db snapshot%s", c.keys())
-	if got := readSet(t, c.connect(c.home), "snapshot"); len(got) < len(entries) || set.Err() != nil {
+	c.Do("log copy db snapshot%s", c.Keys())
+	if got := readSet(t, c.Connect(c.Home), "snapshot"); len(got) < len(table.Entries) || set.Err() != nil {
 		t.Fatalf("the copy has the entries %v, and the owner has the error %v", got, set.Err())
 	}
 	code, output := direct(t, "log copy --context east --to-context west --timeout 1m --delete-source db db"+
-		" --to-key-file "+keyFile+c.keys()+config)
+		" --to-key-file "+keyFile+c.Keys()+config)
 	if code != 0 {
 		t.Fatal(output)
 	}
 	acked := <-done
-	c.keyFile = keyFile
-	if got := readSet(t, c.connect(to), "db"); len(got) < len(acked) || !slices.Equal(got[:len(acked)], acked) {
+	c.KeyFile = keyFile
+	if got := readSet(t, c.Connect(to), "db"); len(got) < len(acked) || !slices.Equal(got[:len(acked)], acked) {
 		t.Fatal(violation.Errorf("the moved set has the entries %v, want %v", got, acked))
 	}
 }
@@ -82,9 +83,9 @@ func TestStrangerIsNoPartOfASet(t *testing.T) {
 	t.Parallel()
 	for _, level := range []release.Level{release.Level6, release.Level7} {
 		c := newSetCell(t, false, level)
-		c.do("log create --positions --kind %s db.2", ownerKind)
-		c.do("log delete --yes db")
-		if left := c.logs(); len(left) != 1 || left[0].Name != "db.2" {
+		c.Do("log create --positions --kind %s db.2", ownerKind)
+		c.Do("log delete --yes db")
+		if left := c.Logs(); len(left) != 1 || left[0].Name != "db.2" {
 			t.Fatal(violation.Errorf("at level %d, the deletion has left %v", level, left))
 		}
 	}
@@ -93,18 +94,18 @@ func TestStrangerIsNoPartOfASet(t *testing.T) {
 func TestSetWithoutMarksTakesNoLimit(t *testing.T) {
 	t.Parallel()
 	c := newSetCell(t, false, release.Level6)
-	for _, log := range c.whole() {
-		c.do("log mark --remove %s", log)
+	for _, log := range c.Whole() {
+		c.Do("log mark --remove %s", log)
 	}
-	for _, log := range c.whole() {
-		if refusal := c.try("log set --retain 1GiB --yes %s", log); !strings.Contains(refusal, "db.checkpoints") {
+	for _, log := range c.Whole() {
+		if refusal := c.Try("log set --retain 1GiB --yes %s", log); !strings.Contains(refusal, "db.checkpoints") {
 			t.Errorf("want a limit on %s to be refused with the names of the parts, got %q", log, refusal)
 		}
 	}
 
-	c.home.SetLevel(release.Level7)
-	readSet(t, c.connect(c.home), "db")
-	for _, log := range c.logs() {
+	c.Home.SetLevel(release.Level7)
+	readSet(t, c.Connect(c.Home), "db")
+	for _, log := range c.Logs() {
 		if log.Mark.Kind != ownerKind || log.Declared.IsZero() {
 			t.Errorf("after an open, log %s has the mark %v and declares %+v", log.Name, log.Mark, log.Declared)
 		}
@@ -114,19 +115,19 @@ func TestSetWithoutMarksTakesNoLimit(t *testing.T) {
 func TestMissingPartIsNamed(t *testing.T) {
 	t.Parallel()
 	c := newSetCell(t, false, release.Newest)
-	lost := must(c.home.client.Info(rig.Patient(t), "db.1"))(t)
-	rig.Must(t, c.home.client.DeleteLog(rig.Patient(t), lost, btrlog.Terms{}))
+	lost := must(c.Home.Operator.Info(rig.Patient(t), "db.1"))(t)
+	rig.Must(t, c.Home.Operator.DeleteLog(rig.Patient(t), lost, btrlog.Terms{}))
 
-	if refusal := c.try("log copy --delete-source db new"); !strings.Contains(refusal, "lacks its parts db.1") {
+	if refusal := c.Try("log copy --delete-source db new"); !strings.Contains(refusal, "lacks its parts db.1") {
 		t.Errorf("want the copy to miss the part, got %q", refusal)
 	}
-	c.do("log copy db.0 saved")
+	c.Do("log copy db.0 saved")
 
-	c.home.LoseDisks(rig.Three...)
+	c.Home.LoseDisks(rig.Three...)
 	for _, node := range rig.Three {
-		c.home.Start(node)
+		c.Home.Start(node)
 	}
-	if plan := c.do("cluster restore --gone n1,n2,n3 --dry-run"); !strings.Contains(plan, "are missing: db.1") {
+	if plan := c.Do("cluster restore --gone n1,n2,n3 --dry-run"); !strings.Contains(plan, "are missing: db.1") {
 		t.Errorf("the restore does not name the missing part:\n%s", plan)
 	}
 }
@@ -134,8 +135,8 @@ func TestMissingPartIsNamed(t *testing.T) {
 func TestEventsShowASetOnce(t *testing.T) {
 	t.Parallel()
 	c := newSetCell(t, false, release.Newest)
-	readSet(t, c.connect(c.home), "db")
-	line := "events --kind takeover --log db --nodes " + c.home.Address("n1")
+	readSet(t, c.Connect(c.Home), "db")
+	line := "events --kind takeover --log db --nodes " + c.Home.Address("n1")
 	wait.Until(t, wait.Patience, func() string {
 		_, all := direct(t, line+" --json")
 		_, folded := direct(t, line)
@@ -151,9 +152,9 @@ func TestEventsShowASetOnce(t *testing.T) {
 func TestSetTakesNoLimitAsItsOwnKind(t *testing.T) {
 	t.Parallel()
 	c := newSetCell(t, false, release.Newest)
-	for _, log := range c.whole() {
+	for _, log := range c.Whole() {
 		for _, as := range []string{"", "--as " + ownerKind} {
-			refusal := c.try("log set --retain 1GiB --yes %s %s", as, log)
+			refusal := c.Try("log set --retain 1GiB --yes %s %s", as, log)
 			if !strings.Contains(refusal, "db.checkpoints") || strings.Contains(refusal, "--as") {
 				t.Errorf("want a limit on %s to be refused for good, got %q", log, refusal)
 			}
@@ -164,7 +165,7 @@ func TestSetTakesNoLimitAsItsOwnKind(t *testing.T) {
 func TestExportOfASetPointsToLogsWithRecords(t *testing.T) {
 	t.Parallel()
 	c := newSetCell(t, false, release.Newest)
-	refusal := c.try("log export db")
+	refusal := c.Try("log export db")
 	if strings.Contains(refusal, "--from 1") || !strings.Contains(refusal, "--from") {
 		t.Errorf("the control log has no LSN 1, but the advice is %q", refusal)
 	}
@@ -174,13 +175,13 @@ func TestCopyNamesTheRemainsOfAKilledOne(t *testing.T) {
 	t.Parallel()
 	c := newSetCell(t, false, release.Newest)
 	for _, log := range []string{"copy", "copy.0"} {
-		c.do("log create --kind unfinished-copy %s", log)
+		c.Do("log create --kind unfinished-copy %s", log)
 	}
-	refusal := c.try("log copy db copy")
+	refusal := c.Try("log copy db copy")
 	if !strings.Contains(refusal, "unfinished") || !strings.Contains(refusal, "copy, copy.0") {
 		t.Fatalf("want the refusal to name all that is left, got %q", refusal)
 	}
-	c.do("log delete --yes copy")
-	c.do("log delete --yes copy.0")
-	c.do("log copy db copy")
+	c.Do("log delete --yes copy")
+	c.Do("log delete --yes copy.0")
+	c.Do("log copy db copy")
 }

@@ -40,10 +40,12 @@ type ownerHost struct {
 func TestPostgreSQLSurvivesEveryDisaster(t *testing.T) {
 	t.Parallel()
 	sample := owntest.Sample{Checks: *disasters, Seed: *disasterSeed}
-	owntest.RunEngine(t, sample, func(t *testing.T) func(owntest.Host) owntest.Engine {
-		var founded bool
-		return func(h owntest.Host) owntest.Engine { return &ownerHost{Host: h, t: t, founded: &founded} }
-	})
+	owntest.RunEngine(t, sample, ownerHosts)
+}
+
+func ownerHosts(t *testing.T) func(owntest.Host) owntest.Engine {
+	var founded bool
+	return func(h owntest.Host) owntest.Engine { return &ownerHost{Host: h, t: t, founded: &founded} }
 }
 
 func (*ownerHost) Format() own.Format { return Format() }

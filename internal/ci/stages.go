@@ -412,6 +412,13 @@ var declared = []stage{
 		command: "make demo-pg-failover FAILOVER=-all",
 	},
 	{
+		name: "pebble-table", group: long, limit: 15 * time.Minute, lane: paired,
+		code:   "integrations/pebble",
+		builds: theCommand,
+		command: steps("go build -C cmd/btrlog -tags $TAGS_NO_CLOUDS -o $PWD/.cache/btrlog-table .",
+			test+"integrations/pebble . -tags table -run WithEveryTool -timeout 10m -btrlog $PWD/.cache/btrlog-table"),
+	},
+	{
 		name: "mount", group: long, limit: 30 * time.Minute,
 		needs:   []need{root, fuse, postgres, fusermount, python},
 		code:    "integrations/mount cmd/btrlog/internal/mountcmd",

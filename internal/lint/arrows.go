@@ -105,6 +105,8 @@ var Table = []Row{
 	{Dir: "internal/testkit/wait", Tests: true, Why: "the tests of any package may use it"},
 	{Dir: "internal/testkit/bucket", May: []string{".", "objstore", "internal/testkit"},
 		Why: "it serves a faulty bucket, and observes the programs on it from outside"},
+	{Dir: "internal/testkit/table", May: []string{".", "own/owntest", "objstore", "internal/base", "internal/testkit"},
+		Why: "it runs the tools on the programs of any module, and knows none of those"},
 	{Dir: "internal/testkit/oldlevel", May: []string{"objstore"}, Why: "it writes a record as an earlier release did"},
 	{Dir: "internal/testkit/firewall", Tests: true, Why: "it silences the connections of any program"},
 	{Dir: "internal/testkit/build", Tests: true, Why: "it compiles the command, and knows nothing else of it"},
