@@ -1,6 +1,7 @@
 package postgres
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -24,6 +25,8 @@ type binding struct {
 	LogID string `json:"log_id"`
 	// Timeline tells a binding that the server has made from one that it has inherited.
 	Timeline Timeline `json:"timeline"`
+	// From is the ID of the log from which the server was moved, or empty.
+	From string `json:"from,omitempty"`
 
 	place string // "ROLE IN DATABASE NAME", quoted for SQL
 }
@@ -47,7 +50,7 @@ type bindings []binding
 func (all bindings) has(wanted binding) bool {
 	_, contested := all.rival(wanted, nil)
 	return !contested && slices.ContainsFunc(all, func(b binding) bool {
-		b.place = ""
+		b.place, b.From = "", ""
 		return b == wanted
 	})
 }
@@ -129,6 +132,9 @@ func (c *conn) setBinding(ctx context.Context, wanted binding, role string, yiel
 		// Another role's binding to the same log does no harm, and may be beyond this role's reach.
 		if b.overlaps(wanted) && (b.place == wanted.place || b.LogID != wanted.LogID) {
 			changed[b.place] = true
+			if b.LogID == wanted.LogID {
+				wanted.From = cmp.Or(wanted.From, b.From)
+			}
 		} else {
 			kept[b.place] = append(kept[b.place], b)
 		}

@@ -163,3 +163,72 @@ func (b *testbed) hasProcess(title string) bool {
 		return strings.Contains(string(status), "\nPPid:\t"+pid+"\n") && strings.Contains(string(line), title)
 	})
 }
+
+func TestReceiverWithoutADatabaseConfirmsNothing(t *testing.T) {
+	t.Parallel()
+	b := newTestbed(t)
+	b.record(b.db)
+	b.copyLog()
+	b.db.SQL("SET synchronous_commit = local", "CREATE ROLE narrow LOGIN REPLICATION")
+	const lines = "host all,replication postgres all trust\nhost replication narrow all trust\n"
+	b.check(b.db.WriteFile("pg_hba.conf", lines))
+	b.db.Set("jit", "off") // Set waits for the reload.
+
+	r := b.run(b.client, ReceiverConfig{DSN: b.db.DSN() + " user=narrow", Log: copiedLog})
+	pgtest.Eventually(t, "the receiver to stream or to give its reason", func() bool {
+		return r.Stats().Streams > 0 || strings.Contains(r.Stats().Problem, "btrlog pg doctor")
+	})
+	b.equal("the streams of the wrong log", r.Stats().Streams, 0)
+}
+
+// The receivers leave the note if the former log is in another cluster, or has other keys.
+func TestALogThatItsServerHasLeftReplacesNoPrimary(t *testing.T) {
+	for _, by := range []string{"init", "receiver"} {
+		t.Run(by, func(t *testing.T) {
+			v := newVault(t, pgtest.Options{})
+			v.backup()
+			v.insert(1)
+			v.unfollow()
+			b := &testbed{T: t, client: v.client, db: v.db}
+			client := v.client
+			if by == "receiver" {
+				client = pgtest.NewCluster(t).Client()
+			}
+			result, err := Init(v.ctx, client, InitConfig{Source: Source{DSN: v.db.DSN(), Log: "new"},
+				Role: "postgres", Move: true})
+			v.check(err)
+			b.equal("that the former log knows of the move", result.FormerLogKnows, by == "init")
+			if by == "receiver" {
+				b.run(v.client, ReceiverConfig{Log: vaultLog}).awaitFailure(0, ErrWrongServer, "bound to another log")
+			}
+			moved := b.run(client, ReceiverConfig{Log: "new"}).awaitState(Streaming)
+			v.db.SQL("INSERT INTO t VALUES (2)")
+			moved.stop()
+
+			output := v.exits(3, "/", "pg", "restore", filepath.Join(v.db.Home, "restored"), "--no-start")
+			v.says(output, `moved to log "new"`)
+			old, _ := v.unpack("--copy")
+			v.recovers(old, "1")
+		})
+	}
+}
+
+func TestALogThatItsServerReturnsToIsWholeAgain(t *testing.T) {
+	t.Parallel()
+	b := newTestbed(t)
+	standby := b.candidate(b.db.Port)
+	b.record(b.db)
+	standby.CatchUp(b.db)
+	b.copyLog()
+	isLeft := func(log string) bool {
+		s, err := OpenSnapshot(b.ctx(), b.client, log)
+		b.check(err)
+		return s.checkNotLeft() != nil
+	}
+	_, err := b.initLog(copiedLog, true)
+	b.check(err)
+	b.refusesPromotion(standby, ErrWrongServer, copiedLog)
+	_, err = b.initLog(testbedLog, true)
+	b.check(err)
+	b.equal("which logs are left", [2]bool{isLeft(testbedLog), isLeft(copiedLog)}, [2]bool{false, true})
+}

@@ -1,6 +1,7 @@
 package postgres
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -49,7 +50,8 @@ type bindingCheck struct {
 	wanted   binding
 	yields   func(binding) bool
 
-	missing bool // the server has yet to store the wanted binding
+	rival   binding // that has refused the receiver, or zero
+	missing bool    // the server has yet to store the wanted binding
 	// blind means that the server has not answered. The receiver then streams, and asks again. It
 	// cannot wait, because a commit that waits for it may hold the lock that keeps it out of the
 	// database, as that of CREATE DATABASE does.
@@ -76,8 +78,11 @@ func (b *bindingCheck) ask(ctx context.Context, f func(context.Context, *conn) e
 		defer c.close()
 		err = f(brief, c)
 	}
-	isLate := (errors.Is(err, context.DeadlineExceeded) || pgconn.Timeout(err)) && ctx.Err() == nil
-	if b.blind = isLate || isLoginError(err) || sqlState(err) == stateNoDatabase; b.blind {
+	if isLoginError(err) || sqlState(err) == stateNoDatabase {
+		return fmt.Errorf("cannot tell whether the server is bound to another log: %w; "+
+			"admit the role to the DSN's database, as 'btrlog pg doctor' shows", err)
+	}
+	if b.blind = (errors.Is(err, context.DeadlineExceeded) || pgconn.Timeout(err)) && ctx.Err() == nil; b.blind {
 		b.receiver.warn("cannot tell whether the server is bound to another log; run 'btrlog pg doctor'", "error", err)
 		return nil
 	}
@@ -92,6 +97,7 @@ func (b *bindingCheck) look(ctx context.Context) error {
 			return err
 		}
 		b.missing = !all.has(b.wanted)
+		b.rival, _ = all.rival(b.wanted, b.yields)
 		return all.admit(b.wanted, b.yields)
 	})
 }
@@ -144,12 +150,12 @@ func (e *serverExam) checkBinding(ctx context.Context, c *conn, log *Snapshot) {
 // commits, so it cannot tell whether the candidate has them all.
 func (p *promoter) checkBinding(ctx context.Context, s *Snapshot) error {
 	if _, end := s.End(); p.candidate.replayed <= end {
-		return nil // What the candidate knows may be out of date.
+		return s.checkNotLeft() // What the candidate knows may be out of date.
 	}
 	all, err := p.candidate.bindings(ctx)
 	if b, found := all.rival(newBinding(p.Source, s, 0), s.yielding(ctx, 0, 0)); found {
 		return fmt.Errorf("%w: this server is ahead of log %q, and is bound to another log, %q with the ID %s; "+
 			"repeat this command with that log and its cluster", ErrWrongServer, p.Log, b.Log, b.LogID)
 	}
-	return err
+	return cmp.Or(err, s.checkNotLeft())
 }

@@ -103,6 +103,8 @@ type catalog struct {
 	Seal    Seal             `json:"seal,omitzero"`
 	// Scope is the Patroni scope of the last server that a receiver has accepted, if it is known.
 	Scope string `json:"scope,omitempty"`
+	// MovedTo is zero unless the server has left this log.
+	MovedTo departure `json:"moved_to,omitzero"`
 }
 
 func (c *catalog) encode() ([]byte, error) {

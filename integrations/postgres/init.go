@@ -41,6 +41,8 @@ type InitResult struct {
 	CreatedSlot bool     `json:"created_slot"`
 	// MovedFrom is the name of the log from which Move has taken the server, if any.
 	MovedFrom string `json:"moved_from,omitempty"`
+	// FormerLogKnows is false if the receivers of that log have yet to record the move there.
+	FormerLogKnows bool `json:"former_log_knows,omitempty"`
 	// PasswordFile is empty if the role already existed and there is no password file.
 	PasswordFile string `json:"password_file,omitempty"`
 	// DSN is the connection string for receivers. It contains no password.
@@ -95,6 +97,8 @@ type initializer struct {
 	bound           bool // the log is reserved for the server already
 	timeline        Timeline
 	former          binding // to another log, or zero
+	leaves          string  // the ID of that log, if the server has streamed to it and is moved
+	reachesFormer   bool    // Init can record the move in that log
 	yields          func(binding) bool
 	result          InitResult
 }

@@ -23,12 +23,18 @@ func (in *initializer) checkBinding(ctx context.Context, log *Snapshot) error {
 	if err != nil {
 		return err
 	}
-	in.yields = func(b binding) bool {
-		hasSlot := slices.ContainsFunc(rows, func(row []string) bool { return row[0] == b.Slot })
-		return in.config.Move || !hasSlot || b.isVoid(ctx, in.client)
+	hasSlot := func(b binding) bool {
+		return slices.ContainsFunc(rows, func(row []string) bool { return row[0] == b.Slot })
 	}
+	in.yields = func(b binding) bool { return in.config.Move || !hasSlot(b) || b.isVoid(ctx, in.client) }
 	wanted := newBinding(in.config.Source, log, 0)
 	in.former, _ = all.rival(wanted, nil)
+	if in.config.Move && hasSlot(in.former) && !in.former.isVoid(ctx, in.client) {
+		in.leaves = in.former.LogID
+	}
+	if in.reachesFormer, err = in.findFormerLog(ctx); err != nil {
+		return err
+	}
 	return all.admit(wanted, in.yields)
 }
 
@@ -42,7 +48,7 @@ func (in *initializer) bindServer(ctx context.Context) error {
 		return err
 	}
 	// The first round proves that the log can continue, while the former one still works.
-	if err := in.catchUp(ctx, log); errors.Is(err, ErrGap) {
+	if err := in.catchUp(ctx, log, false); errors.Is(err, ErrGap) {
 		return fmt.Errorf("%w: log %q ends before the WAL that the server still has, so the server was not moved; "+
 			"stop the receivers and copy the old log again, or move to a new log and take a base backup",
 			ErrGap, in.config.Log)
@@ -55,10 +61,11 @@ func (in *initializer) bindServer(ctx context.Context) error {
 		role = in.config.Role
 	}
 	wanted := newBinding(in.config.Source, log, in.timeline)
+	wanted.From = in.leaves
 	if err := in.conn.setBinding(ctx, wanted, role, in.yields); err != nil || !in.config.Move {
 		return err
 	}
-	in.result.MovedFrom = in.former.Log
+	in.result.MovedFrom, in.result.FormerLogKnows = in.former.Log, in.leaves == ""
 
 	// A receiver looks at the binding after it has got its slot, so no later one confirms anything.
 	for _, slot := range slices.Compact([]string{in.config.Slot, in.former.Slot}) {
@@ -70,7 +77,10 @@ func (in *initializer) bindServer(ctx context.Context) error {
 			return fmt.Errorf("a receiver of the former log may still confirm commits: %w; repeat this command", err)
 		}
 	}
-	if err := in.catchUp(ctx, log); err != nil {
+	if in.reachesFormer { // The new log must get its commits whatever the former one does.
+		in.result.FormerLogKnows = in.recordDeparture(ctx, wanted) == nil
+	}
+	if err := in.catchUp(ctx, log, true); err != nil {
 		return fmt.Errorf("the server is bound to the log, which still lacks commits: %w; repeat this command", err)
 	}
 	return nil
@@ -78,7 +88,7 @@ func (in *initializer) bindServer(ctx context.Context) error {
 
 // catchUp gives a copy of the former log the WAL that has come since. Otherwise a restore from the
 // copy would silently lack commits until its first receiver runs.
-func (in *initializer) catchUp(ctx context.Context, log *Snapshot) error {
+func (in *initializer) catchUp(ctx context.Context, log *Snapshot, isBound bool) error {
 	if !in.config.Move || len(log.Timelines()) == 0 {
 		return nil
 	}
@@ -96,6 +106,9 @@ func (in *initializer) catchUp(ctx context.Context, log *Snapshot) error {
 		next, err := r.plan(ctx)
 		if err != nil {
 			return err
+		}
+		if isBound {
+			next.MovedTo = departure{}
 		}
 		if err := a.commitCatalog(ctx, next); err != nil {
 			return err

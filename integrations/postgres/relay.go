@@ -107,7 +107,7 @@ func (r *Receiver) resume(ctx context.Context, resuming *resumption) (_ *walStre
 	}
 	if isRefusal(err) && r.owned.Identity() != (Identity{}) { // A catalog needs an identity.
 		// A fenced receiver has an outdated view of the log, so its refusal would mean nothing.
-		err = cmp.Or(r.owned.commitCatalog(ctx, resuming.refusal()), err)
+		err = cmp.Or(r.owned.commitCatalog(ctx, resuming.refusal(ctx)), err)
 	}
 	if err != nil {
 		return nil, err

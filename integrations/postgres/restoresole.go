@@ -68,6 +68,9 @@ func (s *Snapshot) checkPrimaryGone(ctx context.Context) error {
 
 // checkReplacement refuses a restore that could not end the old primary.
 func (s *Snapshot) checkReplacement(ctx context.Context) error {
+	if err := s.checkNotLeft(); err != nil {
+		return err
+	}
 	if !s.archiveOnly {
 		if err := s.permits(ctx, btrlog.RightAppend); err != nil {
 			return fmt.Errorf("%w; the restored server must seal the old primary out, so use the receivers' "+
@@ -116,6 +119,9 @@ func (s *Snapshot) replacePrimary(ctx context.Context, replaces, next Timeline, 
 
 // checkRecovered returns an error unless a server has fetched the end of the log.
 func (s *Snapshot) checkRecovered(ctx context.Context, replaces Timeline, wal string) error {
+	if err := s.checkNotLeft(); err != nil {
+		return err
+	}
 	timeline, end := s.End()
 	if timeline != replaces {
 		return fmt.Errorf("%w: this server was restored to replace the primary of timeline %d, but the log has "+

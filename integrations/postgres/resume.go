@@ -52,6 +52,11 @@ func (r *resumption) plan(ctx context.Context) (catalog, error) {
 	}
 	next := r.log.end.catalog
 	next.Identity = r.server.Identity
+	if r.binding != nil && !r.binding.blind { // The server has returned, if it had left.
+		next.MovedTo = departure{}
+	} else if err := r.log.checkNotLeft(); err != nil && !r.moving {
+		return catalog{}, err
+	}
 	if last := next.last(); last.Timeline == from.Timeline && last.End == from.Start {
 		return next, nil
 	}
@@ -78,8 +83,9 @@ func (r *resumption) plan(ctx context.Context) (catalog, error) {
 // refusal returns the catalog that remembers the refused server's timeline. If a restore took the
 // same number, the two servers would look alike to pg_rewind and to a standby, and the refused one
 // could rejoin with different data.
-func (r *resumption) refusal() catalog {
+func (r *resumption) refusal(ctx context.Context) catalog {
 	next := r.log.end.catalog
+	next.MovedTo = r.departure(ctx)
 	if len(r.lineage) > 1 && len(next.Extents) > 0 && r.server.timeline > slices.Max(r.log.Timelines()) {
 		next.Refused = map[Timeline]LSN{}
 		maps.Copy(next.Refused, r.log.end.Refused)

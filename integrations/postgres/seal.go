@@ -58,22 +58,32 @@ func (r *resumption) checkSeal() error {
 		ErrDiverged, seal, ShellLine(seal.Candidate))
 }
 
-// commitSeal fences the log and commits the seal that decide returns for the log's final state. It
-// starts again if a receiver or another candidate fences it in turn.
+// commitSeal commits the seal that decide returns for the log's final state.
 func commitSeal(
 	ctx context.Context, client *btrlog.Client, log string, decide func(*Snapshot) (Seal, error),
 ) (*Snapshot, error) {
+	return amendCatalog(ctx, client, log, func(s *Snapshot, next *catalog) (err error) {
+		next.Seal, err = decide(s)
+		return err
+	})
+}
+
+// amendCatalog fences the log and commits a changed catalog. It starts again if a receiver or
+// another command fences it in turn.
+func amendCatalog(
+	ctx context.Context, client *btrlog.Client, log string, amend func(*Snapshot, *catalog) error,
+) (*Snapshot, error) {
 	pauses := retry.Backoff{First: retryAfter, Longest: maxPause}
 	for {
-		s, err := trySeal(ctx, client, log, decide)
+		s, err := tryAmend(ctx, client, log, amend)
 		if !errors.Is(err, btrlog.ErrFenced) || retry.Sleep(ctx, rand.N(pauses.Next())) != nil {
 			return s, err
 		}
 	}
 }
 
-func trySeal(
-	ctx context.Context, client *btrlog.Client, log string, decide func(*Snapshot) (Seal, error),
+func tryAmend(
+	ctx context.Context, client *btrlog.Client, log string, amend func(*Snapshot, *catalog) error,
 ) (*Snapshot, error) {
 	a, err := seize(ctx, client, log)
 	if err != nil {
@@ -81,7 +91,7 @@ func trySeal(
 	}
 	defer closeWriter(a.writer)
 	next := a.end.catalog
-	if next.Seal, err = decide(&a.Snapshot); err != nil {
+	if err := amend(&a.Snapshot, &next); err != nil {
 		return nil, err
 	}
 	return &a.Snapshot, a.commitCatalog(ctx, next)

@@ -133,8 +133,11 @@ func (r *Receiver) judgeAgain(ctx context.Context, c *conn) error {
 		return err
 	}
 	again := resumption{Receiver: r, log: &appender{Snapshot: *s}, conn: c, server: server}
-	if _, err = again.plan(ctx); isRefusal(err) && !maps.Equal(again.refusal().Refused, s.end.Refused) {
-		return nil // The log must remember this timeline.
+	if _, err = again.plan(ctx); !isRefusal(err) {
+		return err
+	}
+	if next := again.refusal(ctx); !maps.Equal(next.Refused, s.end.Refused) || next.MovedTo != s.end.MovedTo {
+		return nil // The log must remember this timeline, or the move.
 	}
 	return err
 }

@@ -76,6 +76,10 @@ func initSummary(config postgres.InitConfig, r *postgres.InitResult) string {
 	verb := func(created bool) string { return cli.OrElse(created, "created", "kept") }
 	moved := fmt.Sprintf("moved the server from log %s, which gets no more commits; "+
 		"name the new log in every job and hook\n", r.MovedFrom)
+	if !r.FormerLogKnows {
+		moved += "could not record the move in that log; its receiver does so before it exits, " +
+			"so start one if none was running, or delete that log\n"
+	}
 	return fmt.Sprintf("%s log %s for %v\n", verb(r.CreatedLog), config.Log, r.Identity) +
 		fmt.Sprintf("%s role %s; its password is %s\n", verb(r.CreatedRole), config.Role,
 			cli.OrElse(r.CreatedRole, "in "+r.PasswordFile, "unchanged")) +
