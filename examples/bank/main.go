@@ -31,16 +31,23 @@ func main() {
 	node := flag.String("node", "127.0.0.1:4460", "the address of a log node")
 	name := flag.String("set", "bank", "the name of the set")
 	listen := flag.String("listen", "127.0.0.1:8080", "the address for HTTP")
+	keyFile := flag.String("key-file", "", "the key ring, if the set is encrypted")
 	flag.Parse()
-	if err := run(*node, *name, *listen); err != nil {
+	if err := run(*node, *name, *listen, *keyFile); err != nil {
 		log.Fatal(err)
 	}
 }
 
-func run(node, name, listen string) (err error) {
+func run(node, name, listen, keyFile string) (err error) {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
 	defer stop()
-	client, err := btrlog.Connect(ctx, btrlog.Config{Nodes: []string{node}})
+	cfg := btrlog.Config{Nodes: []string{node}}
+	if keyFile != "" {
+		if cfg.Keys, err = btrlog.LoadKeyRing(keyFile); err != nil {
+			return err
+		}
+	}
+	client, err := btrlog.Connect(ctx, cfg)
 	if err != nil {
 		return err
 	}
