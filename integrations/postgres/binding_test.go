@@ -207,7 +207,10 @@ func TestALogThatItsServerHasLeftReplacesNoPrimary(t *testing.T) {
 
 			output := v.exits(3, "/", "pg", "restore", filepath.Join(v.db.Home, "restored"), "--no-start")
 			v.says(output, `moved to log "new"`)
-			old, _ := v.unpack("--copy")
+			v.says(v.exits(3, "/", "pg", "verify"), `moved to log "new"`)
+			v.says(v.exits(0, "/", "pg", "status", v.db.DSN()), `moved to log "new"`)
+			old, output := v.unpack("--copy")
+			v.says(output, `moved to log "new"`)
 			v.recovers(old, "1")
 		})
 	}
@@ -231,4 +234,28 @@ func TestALogThatItsServerReturnsToIsWholeAgain(t *testing.T) {
 	_, err = b.initLog(testbedLog, true)
 	b.check(err)
 	b.equal("which logs are left", [2]bool{isLeft(testbedLog), isLeft(copiedLog)}, [2]bool{false, true})
+}
+
+func TestAReplacedPrimaryCannotMove(t *testing.T) {
+	t.Parallel()
+	b := newTestbed(t)
+	standby := b.standby()
+	b.record(b.db)
+	b.copyLog()
+	standby.CatchUp(b.db)
+	standby.Promote()
+	b.receive(standby.Port).stop()
+
+	for _, move := range []bool{true, false} {
+		_, err := b.initLog(copiedLog, move)
+		if !errors.Is(err, ErrDiverged) || !strings.Contains(err.Error(), "pg_drop_replication_slot") {
+			t.Fatalf("with Move = %t, init of the replaced primary returns %v", move, err)
+		}
+	}
+	b.db.SQL("SELECT pg_drop_replication_slot('btrlog')")
+	_, err := b.initLog("separate", false)
+	b.check(err)
+	s, err := OpenSnapshot(b.ctx(), b.client, testbedLog)
+	b.check(err)
+	b.check(s.checkNotLeft())
 }

@@ -97,10 +97,15 @@ func (b *bindingCheck) look(ctx context.Context) error {
 			return err
 		}
 		b.missing = !all.has(b.wanted)
-		b.rival, _ = all.rival(b.wanted, b.yields)
+		if b.rival, _ = all.rival(b.wanted, b.yields); b.isLeft() {
+			return fmt.Errorf("%w: the server was moved from this log, and is bound to another log, %q with the ID %s; "+
+				"run the receivers of that one", ErrWrongServer, b.rival.Log, b.rival.LogID)
+		}
 		return all.admit(b.wanted, b.yields)
 	})
 }
+
+func (b *bindingCheck) isLeft() bool { return b.rival.From == b.wanted.LogID }
 
 // bind is for a server that has passed all checks.
 func (b *bindingCheck) bind(ctx context.Context) error {

@@ -178,6 +178,9 @@ func (e *examiner) checkLog(ctx context.Context, client *btrlog.Client) *Snapsho
 	e.checkBackups(status.windows)
 	e.checkParts(ctx, status)
 	e.checkFreshness(status.Freshness)
+	if status.Moved != "" {
+		e.add(Problem, "log", "%s", status.Moved).fix("name that log and its cluster in every job and hook")
+	}
 	if status.Cut != "" {
 		reason, remedy, _ := strings.Cut(status.Cut, "; ")
 		e.add(Problem, "log", "%s", reason).fix("%s", remedy)

@@ -97,7 +97,7 @@ type initializer struct {
 	bound           bool // the log is reserved for the server already
 	timeline        Timeline
 	former          binding // to another log, or zero
-	leaves          string  // the ID of that log, if the server has streamed to it and is moved
+	leaves          string  // the ID of that log, if the server takes its later commits elsewhere
 	reachesFormer   bool    // Init can record the move in that log
 	yields          func(binding) bool
 	result          InitResult

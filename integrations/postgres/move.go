@@ -29,11 +29,10 @@ func (in *initializer) checkBinding(ctx context.Context, log *Snapshot) error {
 	in.yields = func(b binding) bool { return in.config.Move || !hasSlot(b) || b.isVoid(ctx, in.client) }
 	wanted := newBinding(in.config.Source, log, 0)
 	in.former, _ = all.rival(wanted, nil)
-	if in.config.Move && hasSlot(in.former) && !in.former.isVoid(ctx, in.client) {
-		in.leaves = in.former.LogID
-	}
-	if in.reachesFormer, err = in.findFormerLog(ctx); err != nil {
-		return err
+	if hasSlot(in.former) && !in.former.isVoid(ctx, in.client) {
+		if err := in.askFormerLog(ctx); err != nil {
+			return err
+		}
 	}
 	return all.admit(wanted, in.yields)
 }

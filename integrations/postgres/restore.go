@@ -144,6 +144,9 @@ func (s *Snapshot) Restore(ctx context.Context, plan RestorePlan, c RestoreConfi
 		return nil, err
 	}
 	j.reportChoice()
+	if moved := s.describeDeparture(); moved != "" {
+		j.notify("%s", moved)
+	}
 	if err := j.claimAll(places); err != nil {
 		return nil, err
 	}

@@ -34,6 +34,8 @@ type Status struct {
 	Freshness
 	// Cut is the message of Snapshot.Cut, if there is one.
 	Cut string `json:"cut,omitempty"`
+	// Moved says to which log the server has moved, if it has left this one.
+	Moved string `json:"moved,omitempty"`
 	// Seal is set while the log waits for a promoted or restored server.
 	Seal Seal `json:"seal,omitzero"`
 	// Role is empty in the log's home. Otherwise the log is a read-only copy that may be behind,
@@ -151,6 +153,7 @@ func readLogStatus(ctx context.Context, client *btrlog.Client, log string) (*Sta
 	if s.Cut() != nil {
 		status.Cut = s.Cut().Error()
 	}
+	status.Moved = s.describeDeparture()
 	if status.Role == btrlog.Writable {
 		silence, err := s.reader.WriterSilence(ctx)
 		if err != nil {

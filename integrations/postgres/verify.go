@@ -96,6 +96,10 @@ var isolation = map[string]string{
 // Inconclusive. The scratch server is reachable only by its own user.
 func (s *Snapshot) Verify(ctx context.Context, config VerifyConfig) (Verification, error) {
 	ctx = retry.HideCause(ctx)
+	if moved := s.describeDeparture(); moved != "" && config.Backup == "" { // A forgotten job must not pass.
+		return Verification{}, fmt.Errorf("%w: %s; verify that log, or choose a backup of this one with --backup",
+			ErrWrongServer, moved)
+	}
 	v := verifier{VerifyConfig: config, log: s}
 	if v.Progress == nil {
 		v.Progress = func(string, int64, int64) {}

@@ -3,6 +3,7 @@
 package pgcmd
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -100,8 +101,8 @@ func printPGStatus(w io.Writer, s *postgres.Status) {
 	for _, span := range s.Missing {
 		row("missing", "%v", span)
 	}
-	if s.Cut != "" {
-		row("missing", "everything after the end: %s", s.Cut)
+	if after := cmp.Or(s.Cut, s.Moved); after != "" {
+		row("missing", "everything after the end: %s", after)
 	} else if len(s.Missing) == 0 {
 		row("missing", "nothing")
 	}
