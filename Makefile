@@ -95,7 +95,7 @@ clean: ## Remove bin, dist and .cache
 
 ## Check a change
 
-test: ## Test the log, the storage engine and the command; a few minutes
+test: ## Test the log and the storage engine, and drive the command from end to end; a few minutes
 	@.ci/checks quick
 
 BASE ?=
@@ -125,7 +125,7 @@ endif
 
 ## Search for faults
 
-# docs/WORLD.md explains the world and the flags for WORLD.
+# docs/TESTING.md explains the world and the flags for WORLD.
 WORLD ?=
 SCRIPT ?=
 world: ## Run generated scripts against the whole product; WORLD='-from 5000 -for 10m', or SCRIPT=file

@@ -10,7 +10,7 @@ import (
 // Rights is a set of the operations that a credential can allow on a log. Combine them with |.
 type Rights uint8
 
-// The rights on a log. docs/reference/SECURITY.md lists what each allows.
+// The rights on a log. docs/SECURITY.md lists what each allows.
 const (
 	RightRead   = Rights(conn.Read)
 	RightAppend = Rights(conn.Append)
@@ -42,7 +42,7 @@ func (c *Client) CheckRights(ctx context.Context, name string, rights Rights) er
 type GatewayEvent struct {
 	// Catalog names the log of the gateways' catalog.
 	Catalog string
-	// Action is one of those in docs/reference/SECURITY.md that begin with "kafka-".
+	// Action is one of those in docs/SECURITY.md that begin with "kafka-".
 	Action string
 	// Detail says more in words. Failure is set in a second event if the change has not clearly
 	// succeeded. Both are cut to 1 KiB.

@@ -27,7 +27,7 @@ const (
 )
 
 // Profile names the failures that a log must survive. Every profile puts the log's nodes on
-// different hosts. See docs/AVAILABILITY.md.
+// different hosts. See docs/OPERATIONS.md.
 type Profile string
 
 const (

@@ -1,5 +1,5 @@
 // Package notation reads sizes, shares, durations, booleans and sockets as all of BtrLog does, so
-// that a program's own settings can take the same forms. docs/VALUES.md describes them.
+// that a program's own settings can take the same forms. docs/OPERATIONS.md describes them.
 //
 // Spaces around a value do not count. Errors do not repeat the value; the caller knows where it
 // stands, and checks its range.

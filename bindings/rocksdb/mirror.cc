@@ -20,7 +20,7 @@ namespace {
 namespace fs = std::filesystem;
 using btrlog::detail::split;
 
-// Reads a boolean as docs/VALUES.md describes it. An option that is absent or empty is false.
+// Reads a boolean as docs/OPERATIONS.md describes it. An option that is absent or empty is false.
 bool ReadFlag(const std::string& name, const std::string& text) {
   const char* spaces = " \t\r\n";
   size_t first = text.find_first_not_of(spaces);

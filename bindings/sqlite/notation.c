@@ -1,5 +1,5 @@
-/* Reads durations and booleans as docs/VALUES.md describes them. The tests hold this file and Go's package notation to
- * one table of examples. Nothing here depends on the locale, which belongs to the host. */
+/* Reads durations and booleans as docs/OPERATIONS.md describes them. The tests hold this file and Go's package
+ * notation to one table of examples. Nothing here depends on the locale, which belongs to the host. */
 #include <string.h>
 
 #include "database.h"

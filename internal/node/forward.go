@@ -15,7 +15,7 @@ import (
 	"github.com/btrlog/btrlog/internal/protocol"
 )
 
-// A node plays two parts in hierarchical replication (docs/AVAILABILITY.md). As a forwarder, it
+// A node plays two parts in hierarchical replication (docs/OPERATIONS.md). As a forwarder, it
 // passes a client's packet to peers in its zone, and never replies for them. As a peer, it handles
 // the packet as if the client had sent it, and replies to the client.
 //

@@ -51,7 +51,7 @@ func (n *Node) Healthy() error { return n.reporter.Healthy() }
 // it, except a shard's thread, because the logger may block.
 func (n *Node) Record(e events.Event) { n.reporter.Record(e) }
 
-// The parts of ExpectedMemory, in bytes. docs/reference/OPERATIONS.md lists them for the operator.
+// The parts of ExpectedMemory, in bytes. docs/OPERATIONS.md lists them for the operator.
 const (
 	baseMemory = 160 << 20 // the program, its buffers, and garbage that is not collected yet
 	logMemory  = 8 << 10   // an idle log

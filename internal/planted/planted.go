@@ -1,4 +1,4 @@
-// Package planted has the deliberate bugs that the world must notice; see docs/WORLD.md. Unlike
+// Package planted has the deliberate bugs that the world must notice; see docs/TESTING.md. Unlike
 // protocol.Rules, they apply to the whole process, because they must reach into command lines.
 package planted
 

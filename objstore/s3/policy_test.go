@@ -15,7 +15,7 @@ import (
 
 // manualsPolicy returns a function that says whether the manual's policy allows a request.
 func manualsPolicy(t *testing.T) func(*http.Request) bool {
-	manual, err := os.ReadFile("../../docs/reference/SECURITY.md")
+	manual, err := os.ReadFile("../../docs/SECURITY.md")
 	if err != nil {
 		t.Fatal(err)
 	}

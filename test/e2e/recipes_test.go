@@ -153,16 +153,16 @@ func (o *operator) works(nodes string) {
 func TestRecipesToAcceptALoss(t *testing.T) {
 	o := newOperator(t, "1s")
 	o.awaitArchive()
-	o.run(recipe.Take(t, "docs/runbooks/accept-loss.md", "btrlog log info"))
-	steps := strings.Split(recipe.Take(t, "docs/OPERATIONS.md", "--gone n2,n3", "--gone", shortWait), "\n")
+	firstCommands := recipe.Take(t, "docs/runbooks/accept-loss.md", "btrlog log info")
+	o.run(firstCommands)
 	o.down(2, 3)
 	o.up(2, 3)
-	o.refused("BTRLOG_TIMEOUT=3s "+steps[0], "unavailable")
-	o.run(steps[1])
+	o.refused("BTRLOG_TIMEOUT=3s "+strings.Split(firstCommands, "\n")[2], "unavailable")
+	o.run(recipe.Take(t, "docs/runbooks/accept-loss.md", "n2,n3 orders", "--gone", shortWait))
 	o.works("n1 n2 n3")
 	o.up(4, 5)
 	o.down(2, 3)
-	o.run(steps[2])
+	o.run(recipe.Take(t, "docs/runbooks/accept-loss.md", "--node n2=n4", "--gone", shortWait))
 	o.works("n1 n4 n5")
 }
 
@@ -188,20 +188,20 @@ func TestRecipesToReplaceANode(t *testing.T) {
 	o := newOperator(t, "1h")
 	o.down(3)
 	o.up(3)
-	o.run(recipe.Take(t, "docs/OPERATIONS.md", "replace n3 n3"))
+	o.run(recipe.Take(t, "docs/runbooks/node-lost.md", "replace n3 n3"))
 	o.works("n1 n2 n3")
 
 	o.up(4)
 	o.down(3)
 	retire := recipe.Take(t, "docs/OPERATIONS.md", "retire n3")
 	o.refused(retire, "orders")
-	o.run(recipe.Take(t, "docs/OPERATIONS.md", "replace n3 n4"))
+	o.run(recipe.Take(t, "docs/runbooks/node-lost.md", "replace n3 n4"))
 	o.run(retire)
 	o.works("n1 n2 n4")
 
 	o.up(5)
 	o.down(4)
-	o.run(recipe.Take(t, "docs/OPERATIONS.md", "log replace orders", "n3=n4", "n4=n5"))
+	o.run(recipe.Take(t, "docs/runbooks/node-lost.md", "log replace orders", "n3=n4", "n4=n5"))
 	o.works("n1 n2 n5")
 }
 
@@ -245,7 +245,7 @@ func TestRecipeToReplaceALeakedKey(t *testing.T) {
 
 func TestRecipesToTryADeletionAndToPreventIt(t *testing.T) {
 	o := newOperator(t, "1s")
-	plan := o.run(recipe.Take(t, "docs/DELETING.md", "log trim --dry-run", "orders", "shop"))
+	plan := o.run(recipe.Take(t, "docs/OPERATIONS.md", "log trim --dry-run", "orders", "shop"))
 	for _, want := range []string{"would trim LSN 1..50 of log shop", "would delete log shop"} {
 		if !strings.Contains(plan, want) {
 			t.Errorf("the dry runs do not say %q:\n%s", want, plan)
@@ -255,7 +255,7 @@ func TestRecipesToTryADeletionAndToPreventIt(t *testing.T) {
 		t.Errorf("after the dry runs, the log has %q", got)
 	}
 
-	steps := strings.Split(recipe.Take(t, "docs/DELETING.md", "log protect --remove"), "\n")
+	steps := strings.Split(recipe.Take(t, "docs/OPERATIONS.md", "log protect --remove"), "\n")
 	o.run(steps[0])
 	o.refused("btrlog log delete --yes orders", "protect")
 	o.works("n1 n2 n3")

@@ -21,7 +21,7 @@ import (
 
 // manualTable returns the first two cells of each row of the table in SECURITY.md with that header.
 func manualTable(t *testing.T, header string) map[string]string {
-	text, err := os.ReadFile("../../docs/reference/SECURITY.md")
+	text, err := os.ReadFile("../../docs/SECURITY.md")
 	cluster.Must(t, err)
 	_, table, found := strings.Cut(string(text), header+"\n|---|---|\n")
 	if !found {

@@ -5,7 +5,7 @@
 //
 // Writers are processes of their own, and append records of 8 KiB. Each part ends by reading back
 // every acknowledged record. The command fails with a list of the targets that were missed.
-// docs/AVAILABILITY.md describes the parts.
+// docs/OPERATIONS.md describes the parts.
 package heal
 
 import (

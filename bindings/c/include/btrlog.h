@@ -11,7 +11,7 @@
  * Timeouts  are nanoseconds. One that expires gives BTRLOG_UNAVAILABLE, and undoes nothing.
  * Options   are NULL, or names and values that end with NULL: {"nodes", "a:4460,b:4460", "timeout", "5s", NULL}.
  *           Lists have commas, durations have a unit ("1.5s", "7d"), sizes may have one ("64MiB"), and flags are
- *           "true" or "false". The manual's VALUES.md has all forms. An unknown name is an error.
+ *           "true" or "false". The manual's OPERATIONS.md has all forms. An unknown name is an error.
  *
  * The library starts its threads in the first call. It never calls back, and prints only what btrlog_close says. A
  * signal handler must not call it. Within one BTRLOG_ABI, functions, codes and options are only added, and no struct

@@ -24,7 +24,7 @@ import (
 	"github.com/btrlog/btrlog/internal/testkit/wait"
 )
 
-// The world has the checker of transactions; see docs/WORLD.md. These are the cases that it lacks.
+// The world has the checker of transactions; see docs/TESTING.md. These cases are not in it.
 
 func TestAbortsHoldInTheArchiveAndUnderRetention(t *testing.T) {
 	l := startLocal(t)

@@ -1,6 +1,6 @@
 package audit
 
-// Actions lists the values of Event.Action. docs/reference/SECURITY.md explains them.
+// Actions lists the values of Event.Action. docs/SECURITY.md explains them.
 var Actions []string
 
 // action declares an action, so that none can be missing from Actions.

@@ -1,6 +1,6 @@
 // Package audit keeps a node's audit log: a bounded series of files with one JSON object per line.
 // It tells an operator who changed a log or the cluster, and when. The node decides what to record,
-// and 'btrlog audit' merges the lines of all nodes. docs/reference/SECURITY.md lists the actions.
+// and 'btrlog audit' merges the lines of all nodes. docs/SECURITY.md lists the actions.
 //
 //	Write → path → path.1 → path.2 → path.3 → overwritten
 //

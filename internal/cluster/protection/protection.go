@@ -1,6 +1,6 @@
 // Package protection computes how many failures a log can survive right now. It is pure: the
 // cluster survey, the nodes and the simulator give it a log's metadata and what the log's nodes
-// report. docs/AVAILABILITY.md explains the results for operators.
+// report. docs/MONITORING.md explains the results for operators.
 //
 // The results are never better than the truth:
 //

@@ -16,8 +16,8 @@ import (
 	"github.com/btrlog/btrlog/internal/testkit/testport"
 )
 
-// This file runs clusters on the clock of the world; see docs/WORLD.md. There a timer costs no real
-// time, and a busy machine cannot make it fire early.
+// This file runs clusters on the clock of the world; see docs/TESTING.md. There a timer costs no
+// real time, and a busy machine cannot make it fire early.
 
 const clientAddress = "127.0.1.1:0"
 

@@ -1,5 +1,5 @@
-// Package spellings is the one table of examples for docs/VALUES.md. Each place where a user types
-// a value has a test with "Spellings" in its name, which reads the table there.
+// Package spellings is the one table of examples for docs/OPERATIONS.md. Each place where a user
+// types a value has a test with "Spellings" in its name, which reads the table there.
 //
 // The values lie within the range of every option, so that no test needs to leave one out.
 package spellings

@@ -22,7 +22,7 @@ func ForecastFlags(cmd *cobra.Command, dryRun *bool) {
 	})
 }
 
-// Step is one thing that a command would do. docs/VALUES.md explains its keys.
+// Step is one thing that a command would do. docs/OPERATIONS.md explains its keys.
 type Step struct {
 	Action  string   `json:"action"`
 	Name    string   `json:"name"`

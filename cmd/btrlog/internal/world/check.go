@@ -32,7 +32,7 @@ func (s Script) mistakes() (all []string) {
 		_, known := findAction(l.all[0])
 		found := flagMistakes(l)
 		if i > 0 && !known {
-			found = []string{"there is no such step; docs/WORLD.md lists them"}
+			found = []string{"there is no such step; docs/TESTING.md lists them"}
 		}
 		for _, mistake := range found {
 			all = append(all, fmt.Sprintf("%q: %s", step, mistake))

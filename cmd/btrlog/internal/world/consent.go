@@ -16,7 +16,7 @@ import (
 )
 
 // This file says again, and without the product's gate, who may destroy what. Its source is
-// docs/DELETING.md.
+// docs/OPERATIONS.md.
 
 // act is a way to destroy records.
 type act string

@@ -1,5 +1,5 @@
 // Package world runs the whole product in one process, on the clock of testing/synctest, and lets
-// generated scripts attack it. docs/WORLD.md is its manual. It needs the build tags of
+// generated scripts attack it. docs/TESTING.md is its manual. It needs the build tags of
 // build.Simulated.
 //
 //	seed ──► Generate ──► Script ──► Run ──► Failure ──► Shrink ──► testdata/*.txt

@@ -13,7 +13,7 @@ import (
 	"github.com/btrlog/btrlog/own"
 )
 
-// The list is the smallest program that owns a log. It is also the example of docs/WORLD.md.
+// The list is the smallest program that owns a log. It is also the example of docs/TESTING.md.
 const (
 	listLog  = "list"
 	listKind = "world-list"

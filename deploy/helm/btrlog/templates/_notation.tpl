@@ -1,5 +1,5 @@
 {{/*
-The chart takes values as docs/VALUES.md describes them, and the schema checks their forms. These templates convert
+The chart takes values as docs/OPERATIONS.md describes them, and the schema checks their forms. These templates convert
 the values that the chart itself or Kubernetes must understand.
 */}}
 
