@@ -3,7 +3,6 @@ package release
 import (
 	"os"
 	"regexp"
-	"slices"
 	"strings"
 	"testing"
 )
@@ -32,17 +31,12 @@ func TestVersionIsWrittenDown(t *testing.T) {
 	}
 	releases := regexp.MustCompile(`(?m)^([0-9.]+) [0-9a-f]{40}$`).
 		FindAllStringSubmatch(read("../../../.ci/releases"), -1)
-	releases = slices.CompactFunc(releases, func(a, b []string) bool { return a[1] == b[1] }) // builds of one release
-	if len(releases) != len(changes)-1 {
-		t.Fatalf(".ci/releases has %d releases, CHANGELOG.md %d before %s", len(releases), len(changes)-1, Version)
-	}
 	if last := releases[len(releases)-1][1]; last != Previous {
 		t.Errorf("Previous is %s, and the last release %s", Previous, last)
 	}
-	for i, r := range releases {
-		if c := changes[len(changes)-1-i]; c[1] != r[1] {
-			t.Errorf("release %s in .ci/releases is %s in CHANGELOG.md", r[1], c[1])
-		}
+	if len(changes) != 2 || changes[1][1] != Previous {
+		t.Errorf("CHANGELOG.md has %q, want %s and %s; move older steps to docs/UPGRADING.md",
+			changes, number, Previous)
 	}
 }
 
