@@ -34,7 +34,7 @@ func newDjangoProject(t *testing.T, c *testbed.Cluster) *djangoProject {
 	if _, err := exec.LookPath("gunicorn"); err != nil {
 		t.Fatalf("%v; .ci/mount installs it", err)
 	}
-	c.Create("shop")
+	c.Create("shopfs")
 	home := testbed.TempDir(t)
 	check(t, os.Symlink(testbed.Program(t), filepath.Join(home, "btrlog")))
 	p := &djangoProject{t: t, dir: testbed.TempDir(t)}
