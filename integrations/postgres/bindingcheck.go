@@ -98,8 +98,8 @@ func (b *bindingCheck) look(ctx context.Context) error {
 		}
 		b.missing = !all.has(b.wanted)
 		if b.rival, _ = all.rival(b.wanted, b.yields); b.isLeft() {
-			return fmt.Errorf("%w: the server was moved from this log, and is bound to another log, %q with the ID %s; "+
-				"run the receivers of that one", ErrWrongServer, b.rival.Log, b.rival.LogID)
+			return fmt.Errorf("%w: the server was moved from this log, and is bound to another log, %q with the "+
+				"ID %s; run the receivers of that one", ErrWrongServer, b.rival.Log, b.rival.LogID)
 		}
 		return all.admit(b.wanted, b.yields)
 	})
