@@ -132,6 +132,9 @@ func testEnginesOf(t *testing.T, release build.Release) {
 	})
 	t.Run("RocksDB", func(t *testing.T) {
 		n := startOld(t)
+		if release.Version != withoutMarks {
+			n.createRocks(t, "db")
+		}
 		dir := t.TempDir()
 		saved := t.TempDir() + "/checkpoint"
 		commands := []string{"put a 1 --create_if_missing", "checkpoint --checkpoint_dir=" + saved, "put b 2"}
