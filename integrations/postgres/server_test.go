@@ -71,8 +71,10 @@ func TestLoginFailureEndsOnlyNewReceiver(t *testing.T) {
 	t.Parallel()
 	b := newTestbed(t)
 	config := ReceiverConfig{DSN: b.db.DSN() + b.plainRole()}
-	b.db.SQL("REVOKE CONNECT ON DATABASE postgres FROM PUBLIC") // Streaming needs no database.
-	r := b.run(b.client, config).awaitState(Streaming)
+	b.db.SQL("REVOKE CONNECT ON DATABASE postgres FROM PUBLIC") // The receiver waits for its binding.
+	r := b.run(b.client, config).awaitProblem("cannot tell whether the server is bound")
+	b.db.SQL("SET synchronous_commit = local", "GRANT CONNECT ON DATABASE postgres TO plain")
+	r.awaitState(Streaming)
 	b.db.SQL("ALTER ROLE plain NOREPLICATION", b.sender("pg_terminate_backend(pid)"))
 	r.awaitProblem(stateNoPrivilege)
 	b.run(b.client, config).awaitFailure(0, nil, stateNoPrivilege)
