@@ -97,7 +97,8 @@ func (b *bindingCheck) look(ctx context.Context) error {
 			return err
 		}
 		b.missing = !all.has(b.wanted)
-		if b.rival, _ = all.rival(b.wanted, b.yields); b.isLeft() {
+		b.rival, _ = all.rival(b.wanted, b.yields)
+		if b.isLeft() {
 			return fmt.Errorf("%w: the server was moved from this log, and is bound to another log, %q with the "+
 				"ID %s; run the receivers of that one", ErrWrongServer, b.rival.Log, b.rival.LogID)
 		}
