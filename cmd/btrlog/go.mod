@@ -4,16 +4,16 @@ go 1.26.0
 
 // "go install" refuses replace directives here, so they are in go.work.
 require (
-	github.com/btrlog/btrlog v0.0.0-20270110041158-e5d74bec736e
-	github.com/btrlog/btrlog/compress/zstd v0.0.0-20270110041158-e5d74bec736e
-	github.com/btrlog/btrlog/integrations/csi v0.0.0-20270110041158-e5d74bec736e
-	github.com/btrlog/btrlog/integrations/kafka v0.0.0-20270110041158-e5d74bec736e
-	github.com/btrlog/btrlog/integrations/mount v0.0.0-20270110041158-e5d74bec736e
-	github.com/btrlog/btrlog/integrations/postgres v0.0.0-20270110041158-e5d74bec736e
-	github.com/btrlog/btrlog/integrations/streams v0.0.0-20270110041158-e5d74bec736e
-	github.com/btrlog/btrlog/objstore/azure v0.0.0-20270110041158-e5d74bec736e
-	github.com/btrlog/btrlog/objstore/gcs v0.0.0-20270110041158-e5d74bec736e
-	github.com/btrlog/btrlog/objstore/s3 v0.0.0-20270110041158-e5d74bec736e
+	github.com/btrlog/btrlog v0.0.0-20270110074722-e4c919866b03
+	github.com/btrlog/btrlog/compress/zstd v0.0.0-20270110074722-e4c919866b03
+	github.com/btrlog/btrlog/integrations/csi v0.0.0-20270110074722-e4c919866b03
+	github.com/btrlog/btrlog/integrations/kafka v0.0.0-20270110074722-e4c919866b03
+	github.com/btrlog/btrlog/integrations/mount v0.0.0-20270110074722-e4c919866b03
+	github.com/btrlog/btrlog/integrations/postgres v0.0.0-20270110074722-e4c919866b03
+	github.com/btrlog/btrlog/integrations/streams v0.0.0-20270110074722-e4c919866b03
+	github.com/btrlog/btrlog/objstore/azure v0.0.0-20270110074722-e4c919866b03
+	github.com/btrlog/btrlog/objstore/gcs v0.0.0-20270110074722-e4c919866b03
+	github.com/btrlog/btrlog/objstore/s3 v0.0.0-20270110074722-e4c919866b03
 	github.com/container-storage-interface/spec v1.14.0
 	github.com/coreos/go-oidc/v3 v3.22.0
 	github.com/coreos/go-systemd/v22 v22.7.0

@@ -7,8 +7,8 @@ replace github.com/btrlog/btrlog => ../..
 replace github.com/btrlog/btrlog/integrations/mount => ../mount
 
 require (
-	github.com/btrlog/btrlog v0.0.0-20270110041158-e5d74bec736e
-	github.com/btrlog/btrlog/integrations/mount v0.0.0-20270110041158-e5d74bec736e
+	github.com/btrlog/btrlog v0.0.0-20270110074722-e4c919866b03
+	github.com/btrlog/btrlog/integrations/mount v0.0.0-20270110074722-e4c919866b03
 	github.com/container-storage-interface/spec v1.14.0
 	github.com/kubernetes-csi/csi-test/v5 v5.6.0
 	github.com/moby/sys/mountinfo v0.7.3

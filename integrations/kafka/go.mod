@@ -5,7 +5,7 @@ go 1.26.0
 replace github.com/btrlog/btrlog => ../..
 
 require (
-	github.com/btrlog/btrlog v0.0.0-20270110041158-e5d74bec736e
+	github.com/btrlog/btrlog v0.0.0-20270110074722-e4c919866b03
 	github.com/klauspost/compress v1.20.4
 	github.com/pierrec/lz4/v4 v4.1.33
 	github.com/twmb/franz-go v1.22.3

@@ -5,7 +5,7 @@ go 1.25.0
 replace github.com/btrlog/btrlog => ../..
 
 require (
-	github.com/btrlog/btrlog v0.0.0-20270110041158-e5d74bec736e
+	github.com/btrlog/btrlog v0.0.0-20270110074722-e4c919866b03
 	github.com/coreos/go-systemd/v22 v22.7.0
 	github.com/hanwen/go-fuse/v2 v2.12.1
 	github.com/klauspost/compress v1.20.4

@@ -5,7 +5,7 @@ go 1.25.0
 replace github.com/btrlog/btrlog => ../..
 
 require (
-	github.com/btrlog/btrlog v0.0.0-20270110041158-e5d74bec736e
+	github.com/btrlog/btrlog v0.0.0-20270110074722-e4c919866b03
 	github.com/jackc/pgx/v5 v5.13.0
 	github.com/klauspost/compress v1.20.4
 	github.com/xdg-go/scram v1.4.1

@@ -5,7 +5,7 @@ go 1.26.0
 replace github.com/btrlog/btrlog => ../..
 
 require (
-	github.com/btrlog/btrlog v0.0.0-20270110041158-e5d74bec736e
+	github.com/btrlog/btrlog v0.0.0-20270110074722-e4c919866b03
 	github.com/klauspost/compress v1.20.4
 	github.com/parquet-go/parquet-go v0.32.1
 	github.com/tetratelabs/wazero v1.12.0

@@ -5,7 +5,7 @@ go 1.26.0
 replace github.com/btrlog/btrlog => ../..
 
 require (
-	github.com/btrlog/btrlog v0.0.0-20270110041158-e5d74bec736e
+	github.com/btrlog/btrlog v0.0.0-20270110074722-e4c919866b03
 	golang.org/x/exp v0.0.0-20261211212107-2c960c75c82f
 )
 
