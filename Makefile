@@ -1,5 +1,5 @@
 # Building needs Go, git and make, and downloads only the modules listed in go.sum. "make test" also needs a C compiler,
-# for the race detector. This file has the commands that people type. All other checks are stages in internal/ci, which
+# for the race detector. This file has the commands that people type. All other checks are stages in lab/ci, which
 # ".ci/checks list" shows and ".ci/checks run NAME" runs.
 
 SHELL := bash
@@ -75,19 +75,19 @@ demo-pg: ## Destroy a PostgreSQL server under load, restore it and find every co
 	@go build -C integrations/postgres -o ../../bin/demo-pg ./cmd/demo
 	@BTRLOG_BIN=bin/btrlog-pg bin/demo-pg $(DEMO_PG)
 
-# FAILOVER='-rounds 50 -seed 7' passes flags. Without -rounds, .ci/patroni installs Patroni and etcd if need be.
+# FAILOVER='-rounds 50 -seed 7' passes flags. Without -rounds, integrations/postgres/ci/patroni installs Patroni and etcd if need be.
 FAILOVER ?=
 demo-pg-failover: ## Kill the primary of a Patroni cluster while its replica lags, and find every commit
 	$(call command,btrlog-pg,$(TAGS_NO_CLOUDS))
 	@go build -C integrations/postgres -o ../../bin/demo-pg-failover ./cmd/failover
-	@tools=$$($(if $(filter -rounds%,$(FAILOVER)),true,.ci/patroni)) && \
+	@tools=$$($(if $(filter -rounds%,$(FAILOVER)),true,integrations/postgres/ci/patroni)) && \
 		BTRLOG_BIN=bin/btrlog-pg bin/demo-pg-failover $$tools $(FAILOVER)
 
-# bench/run has the list of benchmarks. ARGS='-quick -only curve' passes flags to one.
+# lab/bench/run has the list of benchmarks. ARGS='-quick -only curve' passes flags to one.
 WHAT ?=
 ARGS ?=
 bench: ## List the benchmarks; WHAT=name runs one, and ARGS='...' passes flags
-	@bench/run $(WHAT) $(ARGS)
+	@lab/bench/run $(WHAT) $(ARGS)
 
 clean: ## Remove bin, dist and .cache
 	@chmod -R u+w .cache 2>/dev/null || true
@@ -153,7 +153,7 @@ soak: ## Run fresh seeds and the fuzzers at idle priority until stopped; keeps w
 
 MUTATE ?=
 mutate: ## Measure the tests by small changes to the code that guards data; MUTATE='-seed 7 -count 40'
-	@go run ./internal/mutate $(MUTATE)
+	@go run ./lab/mutate $(MUTATE)
 
 # ARGS='--seed 7 --json' passes flags.
 DURATION ?= 10m
@@ -162,7 +162,7 @@ torture: ## Run real processes under seeded faults for DURATION; needs root; SEC
 	@[ "$$(id -u)" = 0 ] || { echo "make torture needs root: it makes network namespaces and mounts tmpfs"; exit 1; }
 	@type ip nft >/dev/null || { echo "make torture needs ip and nft: install iproute2 and nftables"; exit 1; }
 	@$(MAKE) build
-	@go build -C test/drills -o ../../.cache/torture-program ./torture
+	@go build -C lab/drills -o ../../.cache/torture-program ./torture
 	.cache/torture-program --duration $(DURATION) $(if $(filter-out 0,$(SECURE)),--secure) $(ARGS)
 
 # POWERCUT='-seed 7 -fs xfs' passes flags.
@@ -173,14 +173,14 @@ powercut: ## Cut the power of nodes in a virtual machine and verify the acknowle
 # The drill needs FUSE, PostgreSQL and SQLite, which ".ci/checks prepare region" installs. REGION='-seed 7' passes flags.
 REGION ?=
 test-region: ## Switch and lose regions under the load of all programs, with kills; needs root; 8 minutes
-	@test/drills/region/run $(REGION)
+	@lab/drills/region/run $(REGION)
 
-# The drill needs FUSE, and the servers that ".ci/databases install" installs. DRILL='-only etcd -seed 7' passes flags.
+# The drill needs FUSE, and the servers that "integrations/mount/ci/databases install" installs. DRILL='-only etcd -seed 7' passes flags.
 # AS_ROOT=sudo builds without root.
 DRILL ?=
 AS_ROOT ?=
 drill-databases: build ## Destroy the hosts of nine databases 20 times each; needs root
-	@go build -o .cache/drill-databases ./test/databases
+	@go build -o .cache/drill-databases ./integrations/mount/cmd/drill
 	$(AS_ROOT) .cache/drill-databases -btrlog bin/btrlog $(DRILL)
 
 ## Test with other programs
@@ -204,7 +204,7 @@ test-pg: ## Test btrlog pg on real PostgreSQL servers; PG_BIN=DIR selects the ve
 # MOUNT='-run TestRandomOperations -operations 1000000 -seed 7' passes flags.
 MOUNT ?=
 test-mount: ## Test btrlog mount; needs root and FUSE, and installs the rest
-	@.ci/mount $(MOUNT)
+	@integrations/mount/ci/test $(MOUNT)
 
 # VOLUMES='-v -rounds 200 -volumes 50 -sharers 20' is the full form.
 test-volumes: ## Test the storage class for Kubernetes over its sockets; needs root and FUSE
@@ -213,7 +213,7 @@ test-volumes: ## Test the storage class for Kubernetes over its sockets; needs r
 # KAFKA='-v -duration 10m -scale 10' is the full form. DETECT_RACES=1 repeats some tests under the race detector.
 KAFKA ?=
 test-kafka: ## Test the Kafka gateway; needs root, and installs Kafka and its clients
-	@.ci/kafka test $(KAFKA)
+	@integrations/kafka/ci/test test $(KAFKA)
 
 # BINDINGS='-v -run SQLite -rounds 20' passes flags. See bindings/README.md.
 BINDINGS ?=
@@ -237,7 +237,7 @@ pin: ## Commit the module versions that go install builds; the last step before 
 	@.ci/pin
 
 profile: ## Renew cmd/btrlog/default.pgo, the CPU profile that guides the compiler; needs root; 2 minutes
-	go run -C bench . profile
+	go run -C lab/bench . profile
 
 release-check: ## Run both tiers, and then the long forms, real faults, formal models and fuzzers; many hours
 	@SECOND_RUN=0 .ci/checks complete quick short long nightly final

@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/btrlog/btrlog/internal/testkit/realdata"
+	"github.com/btrlog/btrlog/lab/rig/realdata"
 	"github.com/btrlog/btrlog/lst/vfs"
 )
 

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"syscall"
 
-	"github.com/btrlog/btrlog/internal/testkit/realdata"
+	"github.com/btrlog/btrlog/lab/rig/realdata"
 	"github.com/btrlog/btrlog/lst/vfs"
 )
 

@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"testing"
 
-	"github.com/btrlog/btrlog/internal/testkit/realdata"
+	"github.com/btrlog/btrlog/lab/rig/realdata"
 	"github.com/btrlog/btrlog/lst/vfs"
 )
 

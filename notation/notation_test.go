@@ -3,7 +3,7 @@ package notation_test
 import (
 	"testing"
 
-	"github.com/btrlog/btrlog/internal/testkit/spellings"
+	"github.com/btrlog/btrlog/lab/rig/spellings"
 	"github.com/btrlog/btrlog/notation"
 )
 

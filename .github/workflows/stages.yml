@@ -1,4 +1,4 @@
-# Runs one job for each stage in the given groups. internal/ci/stages.go is the table of stages.
+# Runs one job for each stage in the given groups. lab/ci/stages.go is the table of stages.
 name: stages
 
 on:

@@ -9,7 +9,7 @@ import (
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/bindings/internal/rig"
 	"github.com/btrlog/btrlog/internal/testkit/cluster"
-	"github.com/btrlog/btrlog/internal/testkit/process"
+	"github.com/btrlog/btrlog/lab/rig/process"
 )
 
 func (n nodes) client(t *testing.T) *btrlog.Client {

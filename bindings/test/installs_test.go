@@ -9,8 +9,8 @@ import (
 	"github.com/btrlog/btrlog/bindings/internal/rig"
 	"github.com/btrlog/btrlog/internal/base/release"
 	"github.com/btrlog/btrlog/internal/testkit/cluster"
-	"github.com/btrlog/btrlog/internal/testkit/process"
 	"github.com/btrlog/btrlog/internal/testkit/recipe"
+	"github.com/btrlog/btrlog/lab/rig/process"
 )
 
 const unoptimized = "CFLAGS=-O0" // Go's cache does not depend on it

@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"github.com/btrlog/btrlog/bindings/internal/rig"
-	"github.com/btrlog/btrlog/internal/testkit/process"
+	"github.com/btrlog/btrlog/lab/rig/process"
 )
 
 // A Python from pyenv lacks load_extension, and that of a distribution has it.

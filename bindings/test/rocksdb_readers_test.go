@@ -4,7 +4,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/btrlog/btrlog/internal/testkit/process"
+	"github.com/btrlog/btrlog/lab/rig/process"
 )
 
 func allChecksums(t *testing.T, dir string) string {

@@ -11,8 +11,8 @@ import (
 	"github.com/btrlog/btrlog/bindings/internal/rig"
 	"github.com/btrlog/btrlog/internal/auth"
 	"github.com/btrlog/btrlog/internal/auth/authtest"
-	"github.com/btrlog/btrlog/internal/testkit/process"
 	"github.com/btrlog/btrlog/internal/testkit/wait"
+	"github.com/btrlog/btrlog/lab/rig/process"
 )
 
 var languages = strings.Fields("c cpp cpp-async rust rust-async python python-async " +

@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/btrlog/btrlog/internal/testkit/spellings"
+	"github.com/btrlog/btrlog/lab/rig/spellings"
 )
 
 func TestSQLiteSpellings(t *testing.T) {

@@ -16,8 +16,8 @@ import (
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/bindings/internal/rig"
 	"github.com/btrlog/btrlog/internal/testkit/cluster"
-	"github.com/btrlog/btrlog/internal/testkit/process"
 	"github.com/btrlog/btrlog/internal/testkit/wait"
+	"github.com/btrlog/btrlog/lab/rig/process"
 )
 
 var sqlPoints = flag.Int("sql-points", 12, "past states that each journal mode restores")

@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"github.com/btrlog/btrlog/internal/testkit/build"
-	cross "github.com/btrlog/btrlog/internal/testkit/table"
+	cross "github.com/btrlog/btrlog/lab/rig/table"
 	"github.com/btrlog/btrlog/own/owntest"
 )
 

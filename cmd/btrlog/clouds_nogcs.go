@@ -2,6 +2,6 @@
 
 package main
 
-import "github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
+import "github.com/btrlog/btrlog/internal/cli"
 
 func init() { cli.LeftOut["gs"] = "nogcs" }

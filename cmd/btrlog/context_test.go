@@ -13,10 +13,10 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
-	"github.com/btrlog/btrlog/internal/testkit/process"
+	"github.com/btrlog/btrlog/internal/cli"
 	"github.com/btrlog/btrlog/internal/testkit/recipe"
 	"github.com/btrlog/btrlog/internal/testkit/wait"
+	"github.com/btrlog/btrlog/lab/rig/process"
 )
 
 // operator runs commands with a configuration file of its own.
@@ -228,7 +228,7 @@ func checkFurtherContext(o operator, west *secureCluster) {
 	}
 }
 
-// The rig in test/drills/region has a producer and a consumer behind such a gateway.
+// The rig in lab/drills/region has a producer and a consumer behind such a gateway.
 func TestGatewayKeepsItsPortAndUsesTheCredentialsOfItsHome(t *testing.T) {
 	t.Parallel()
 	east, west := startSecure(t), startSecure(t)

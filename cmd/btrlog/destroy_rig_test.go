@@ -11,7 +11,7 @@ import (
 	"testing"
 
 	"github.com/btrlog/btrlog"
-	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
+	"github.com/btrlog/btrlog/internal/cli"
 	rig "github.com/btrlog/btrlog/internal/testkit/cluster"
 	"github.com/btrlog/btrlog/objstore"
 	"github.com/btrlog/btrlog/own"

@@ -16,8 +16,8 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
-	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
 	"github.com/btrlog/btrlog/cmd/btrlog/internal/commands"
+	"github.com/btrlog/btrlog/internal/cli"
 )
 
 var rewrite = flag.Bool("rewrite", false, "write docs/CLI.md and docs/btrlog.1 anew")

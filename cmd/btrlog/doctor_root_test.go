@@ -11,7 +11,7 @@ import (
 	"testing"
 
 	"github.com/btrlog/btrlog/internal/ops/doctor"
-	"github.com/btrlog/btrlog/internal/testkit/process"
+	"github.com/btrlog/btrlog/lab/rig/process"
 )
 
 // These tests create the real conditions, so they need root. '.ci/checks run doctor' runs them.

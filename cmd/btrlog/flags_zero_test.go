@@ -9,8 +9,8 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
-	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
 	"github.com/btrlog/btrlog/cmd/btrlog/internal/commands"
+	"github.com/btrlog/btrlog/internal/cli"
 )
 
 // eachFlag calls visit with each flag that takes a value, and its name after its command's.

@@ -9,8 +9,8 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
-	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
 	"github.com/btrlog/btrlog/cmd/btrlog/internal/commands"
+	"github.com/btrlog/btrlog/internal/cli"
 )
 
 // writeManual writes the manual page, in the macros of man(7), from the same tree as the help.

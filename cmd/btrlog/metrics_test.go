@@ -54,7 +54,7 @@ func writeMetrics(w io.Writer) {
 	metricsTable(w, btrlog.MetricDescs())
 	fmt.Fprint(w, "\n## PostgreSQL metrics\n\n"+
 		"`btrlog pg run --metrics ADDRESS` serves these metrics and the client metrics at `/metrics`.\n"+
-		"[POSTGRESQL.md](POSTGRESQL.md#monitoring) suggests alerts.\n\n")
+		"[The guide](../integrations/postgres/README.md#monitoring) suggests alerts.\n\n")
 	metricsTable(w, postgres.MetricDescs())
 	fmt.Fprint(w, "\n## Metrics of the mirror\n\n"+
 		"`btrlog mirror run --metrics ADDRESS` serves these metrics at `/metrics`. The nodes of the second\n"+
@@ -63,7 +63,7 @@ func writeMetrics(w io.Writer) {
 	fmt.Fprint(w, "\n## Metrics of the Kafka gateway\n\n"+
 		"`btrlog kafka --metrics ADDRESS` serves these metrics and the client metrics at `/metrics`. Only the\n"+
 		"gateway that coordinates the transactions counts them.\n"+
-		"[KAFKA.md](KAFKA.md) says who may scrape a gateway.\n\n")
+		"[The guide](../integrations/kafka/README.md) says who may scrape a gateway.\n\n")
 	metricsTable(w, kafka.MetricDescs())
 }
 

@@ -7,8 +7,8 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/btrlog/btrlog/internal/testkit/process"
 	"github.com/btrlog/btrlog/internal/testkit/wait"
+	"github.com/btrlog/btrlog/lab/rig/process"
 )
 
 func TestNodeWithSeveralDisks(t *testing.T) {

@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/btrlog/btrlog/internal/testkit/process"
+	"github.com/btrlog/btrlog/lab/rig/process"
 )
 
 func TestNodeReportsToSystemd(t *testing.T) {

@@ -15,8 +15,8 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog/internal/network/wire"
-	"github.com/btrlog/btrlog/internal/testkit/process"
 	"github.com/btrlog/btrlog/internal/testkit/wait"
+	"github.com/btrlog/btrlog/lab/rig/process"
 	"github.com/btrlog/btrlog/objstore"
 )
 

@@ -10,8 +10,8 @@ import (
 	"testing"
 
 	"github.com/btrlog/btrlog/internal/ops/doctor"
-	"github.com/btrlog/btrlog/internal/testkit/process"
 	"github.com/btrlog/btrlog/internal/testkit/wait"
+	"github.com/btrlog/btrlog/lab/rig/process"
 )
 
 // strictNode starts a node that accepts only the named hazards.

@@ -5,8 +5,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/btrlog/btrlog/internal/testkit/process"
 	"github.com/btrlog/btrlog/internal/testkit/wait"
+	"github.com/btrlog/btrlog/lab/rig/process"
 )
 
 // Each group of commands reaches the store by its URL, without a node in between. The mount, the

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
+	"github.com/btrlog/btrlog/internal/cli"
 	"github.com/btrlog/btrlog/internal/node"
 )
 

@@ -14,7 +14,7 @@ import (
 
 	"github.com/btrlog/btrlog/cmd/btrlog/internal/commands"
 	rig "github.com/btrlog/btrlog/internal/testkit/cluster"
-	"github.com/btrlog/btrlog/internal/testkit/table"
+	"github.com/btrlog/btrlog/lab/rig/table"
 )
 
 const (

@@ -17,7 +17,7 @@ import (
 	"github.com/btrlog/btrlog/integrations/mount"
 	"github.com/btrlog/btrlog/integrations/streams/order"
 	rig "github.com/btrlog/btrlog/internal/testkit/cluster"
-	"github.com/btrlog/btrlog/internal/testkit/table"
+	"github.com/btrlog/btrlog/lab/rig/table"
 	"github.com/btrlog/btrlog/own"
 	"github.com/btrlog/btrlog/own/owntest"
 )

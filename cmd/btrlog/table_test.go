@@ -7,7 +7,7 @@ import (
 
 	"github.com/btrlog/btrlog/internal/base/release"
 	rig "github.com/btrlog/btrlog/internal/testkit/cluster"
-	"github.com/btrlog/btrlog/internal/testkit/table"
+	"github.com/btrlog/btrlog/lab/rig/table"
 )
 
 // inProcess runs the commands in the test's process, on stores in memory.

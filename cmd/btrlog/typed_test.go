@@ -12,7 +12,7 @@ import (
 	"unicode/utf16"
 
 	"github.com/btrlog/btrlog"
-	"github.com/btrlog/btrlog/internal/testkit/process"
+	"github.com/btrlog/btrlog/lab/rig/process"
 )
 
 func TestTypedValues(t *testing.T) {

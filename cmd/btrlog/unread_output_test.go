@@ -10,8 +10,8 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/btrlog/btrlog/internal/testkit/process"
 	"github.com/btrlog/btrlog/internal/testkit/wait"
+	"github.com/btrlog/btrlog/lab/rig/process"
 )
 
 // fullPipe returns the write end of a pipe that is full, and that nobody reads.

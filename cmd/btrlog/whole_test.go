@@ -14,9 +14,9 @@ import (
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/internal/base/release"
 	rig "github.com/btrlog/btrlog/internal/testkit/cluster"
-	"github.com/btrlog/btrlog/internal/testkit/table"
 	"github.com/btrlog/btrlog/internal/testkit/violation"
 	"github.com/btrlog/btrlog/internal/testkit/wait"
+	"github.com/btrlog/btrlog/lab/rig/table"
 	"github.com/btrlog/btrlog/own"
 )
 

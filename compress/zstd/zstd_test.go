@@ -15,7 +15,7 @@ import (
 
 	"github.com/btrlog/btrlog/internal/archive"
 	"github.com/btrlog/btrlog/internal/protocol"
-	"github.com/btrlog/btrlog/internal/testkit/testseed"
+	"github.com/btrlog/btrlog/lab/rig/testseed"
 	"github.com/btrlog/btrlog/objstore"
 	"github.com/btrlog/btrlog/objstore/memory"
 )

@@ -7,8 +7,8 @@ import (
 	"path/filepath"
 	"strings"
 
-	"github.com/btrlog/btrlog/internal/testkit/process"
 	"github.com/btrlog/btrlog/internal/testkit/testport"
+	"github.com/btrlog/btrlog/lab/rig/process"
 )
 
 // region is a cluster, and the mirror that copies logs into it.

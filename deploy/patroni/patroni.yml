@@ -1,4 +1,4 @@
-# One member of a Patroni 4 cluster whose commits wait for BtrLog. See docs/POSTGRESQL.md.
+# One member of a Patroni 4 cluster whose commits wait for BtrLog. See integrations/postgres/README.md.
 #
 # For each member, change its name db1 and its address 10.0.0.11. Give Patroni's environment BTRLOG_NODES, and a PATH
 # with btrlog in it. "make demo-pg-failover" runs this file.

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/btrlog/btrlog/internal/testkit/spellings"
+	"github.com/btrlog/btrlog/lab/rig/spellings"
 	"github.com/btrlog/btrlog/notation"
 )
 

@@ -34,7 +34,7 @@ func freePorts(t *testing.T, n int) (ports []int) {
 func chartLab(t *testing.T) shell {
 	dir := t.TempDir()
 	check(t, os.WriteFile(filepath.Join(dir, "values.yaml"),
-		[]byte(block(t, "KUBERNETES.md", "Installing", "yaml")), 0o644))
+		[]byte(block(t, "docs/KUBERNETES.md", "Installing", "yaml")), 0o644))
 	return shell{t: t, dir: dir, setup: "export HOME=$PWD KUBECONFIG=$PWD/kubeconfig PATH=$PWD/bin:$PATH"}
 }
 
@@ -214,7 +214,7 @@ func TestChart(t *testing.T) {
 	unpackRelease(lab, k)
 	port := freePorts(t, 1)[0]
 	lab.run(addMachines + "\n" + fmt.Sprintf(testValues, port))
-	lab.run(block(t, "KUBERNETES.md", "Installing", "sh") + claimStore)
+	lab.run(block(t, "docs/KUBERNETES.md", "Installing", "sh") + claimStore)
 	k.start()
 	awaitReady(lab, 3)
 	lab.prints(pods("{.metadata.name} {.spec.nodeName} {.status.qosClass}")+" | sed 's/c[12]/c/'",
@@ -254,7 +254,7 @@ func TestChart(t *testing.T) {
 
 // addAdminPod adds the admin pod, and returns a shell that has the function "admin".
 func addAdminPod(lab shell) shell {
-	commands := block(lab.t, "KUBERNETES.md", "Running commands", "sh")
+	commands := block(lab.t, "docs/KUBERNETES.md", "Running commands", "sh")
 	lab.run(commands)
 	lab.setup += "\n" + regexp.MustCompile(`admin\(\).*`).FindString(commands)
 	lab.prints("admin log cat --lines hello", "first")
@@ -267,7 +267,7 @@ func checkUpgrade(lab, admin shell) {
 	advance()
 	before := lab.run(pods("{.metadata.uid}"))
 	lab.run("printf 'replaceAfter: 30m\nshards: 2\n' >>values.yaml")
-	helm, roll, _ := strings.Cut(block(lab.t, "KUBERNETES.md", "Upgrading", "sh"), "\n")
+	helm, roll, _ := strings.Cut(block(lab.t, "docs/KUBERNETES.md", "Upgrading", "sh"), "\n")
 	lab.run(helm + " | grep 'restarted no node'")
 	lab.await(`[ "$(kubectl get statefulsets -o jsonpath='{..status.observedGeneration}')" = '2 2 2' ]`)
 	advance()
@@ -278,7 +278,7 @@ func checkUpgrade(lab, admin shell) {
 	advance()
 
 	lab.run("sed -i 's/^replaceAfter: 30m/replaceAfter: 31m/' values.yaml\n" +
-		block(lab.t, "KUBERNETES.md", "With kubectl alone", "sh"))
+		block(lab.t, "docs/KUBERNETES.md", "With kubectl alone", "sh"))
 	lab.prints(pods("{.spec.containers[0].env}")+" | grep -c 31m", "3")
 	advance()
 	stop()
@@ -288,7 +288,7 @@ func checkUpgrade(lab, admin shell) {
 func checkReplacement(lab shell) {
 	const volume = "kubectl get pvc data-btrlog-c-0 -o jsonpath='{.spec.volumeName}'"
 	lost := lab.run(volume)
-	lab.run(block(lab.t, "KUBERNETES.md", "Replacing a lost machine", "sh"))
+	lab.run(block(lab.t, "docs/KUBERNETES.md", "Replacing a lost machine", "sh"))
 	if lab.run(volume) == lost {
 		lab.t.Fatalf("the node still has the volume %s", lost)
 	}
@@ -296,7 +296,7 @@ func checkReplacement(lab shell) {
 
 	const certificate = `kubectl get secret btrlog-a-0-credentials -o jsonpath='{.data.tls\.crt}'`
 	old := lab.run(certificate)
-	lab.run(block(lab.t, "KUBERNETES.md", "Renewing the certificates", "sh"))
+	lab.run(block(lab.t, "docs/KUBERNETES.md", "Renewing the certificates", "sh"))
 	if lab.run(certificate) == old {
 		lab.t.Fatal("the Secret still has the old certificate")
 	}

@@ -9,7 +9,7 @@ const probeGateway = `ready() {
 
 // checkGatewayPods adds two gateways, and removes them again.
 func checkGatewayPods(lab shell) {
-	lab.run(block(lab.t, "KUBERNETES.md", "Kafka gateways", "sh"))
+	lab.run(block(lab.t, "docs/KUBERNETES.md", "Kafka gateways", "sh"))
 	for _, pod := range []string{"btrlog-kafka-0", "btrlog-kafka-1"} {
 		lab.await(probeGateway + "address=$(kubectl get pod " + pod + " -o jsonpath='{.status.podIP}')\n" +
 			"ready ${address:?}:9093 " + pod + ".btrlog-kafka.btrlog.svc btrlog-ca/ca.crt")

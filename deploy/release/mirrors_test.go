@@ -81,7 +81,7 @@ func checkMirrorPods(lab shell) {
 	const mirrors = " -l app.kubernetes.io/name=btrlog-mirror"
 	address := fmt.Sprint("127.0.0.1:", freePorts(lab.t, 1)[0])
 	source := startSource(lab, address)
-	lab.run(strings.ReplaceAll(block(lab.t, "KUBERNETES.md", "Mirrors", "sh"), "east-1:4460", address))
+	lab.run(strings.ReplaceAll(block(lab.t, "docs/KUBERNETES.md", "Mirrors", "sh"), "east-1:4460", address))
 	lab.await(`[ "$(kubectl get deploy btrlog-mirror-from-east -o jsonpath='{.status.readyReplicas}')" = 2 ]`)
 	lab.await("admin log cat --lines shop | grep -x tea")
 

@@ -110,16 +110,16 @@ func (l *ledger) awaitAllCopies() {
 }
 
 func deleteByForce(l *ledger) {
-	l.cutOff("the pod is deleted by force", block(l.lab.t, "VOLUMES.md", "Moving a database by hand", "sh"))
+	l.cutOff("the pod is deleted by force", block(l.lab.t, volumesGuide, "Moving a database by hand", "sh"))
 	l.lab.run("kubectl -n shop get events | grep VolumeStarting")
 }
 
 func markOutOfService(l *ledger) {
-	l.cutOff("the machine is marked", block(l.lab.t, "VOLUMES.md", "Marking a machine out of service", "sh"))
+	l.cutOff("the machine is marked", block(l.lab.t, volumesGuide, "Marking a machine out of service", "sh"))
 }
 
 func enableFailover(l *ledger) {
-	l.lab.run(block(l.lab.t, "VOLUMES.md", "When a machine fails", "sh") +
+	l.lab.run(block(l.lab.t, volumesGuide, "When a machine fails", "sh") +
 		"kubectl -n btrlog-csi rollout status --timeout 5m deploy/btrlog-failover")
 }
 

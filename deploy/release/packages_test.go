@@ -97,7 +97,7 @@ func TestPackages(t *testing.T) {
 		echo '# new' >>deploy/package/btrlog.conf; commit 2026-01-02T00:00:00Z
 		%[1]s; mv dist %[2]s/new`, makeRelease, filepath.Join(lab.dir, "releases")))
 	operator, nodes := bootCluster(lab)
-	step := func(heading string) string { return block(t, "install.md", heading, "sh") }
+	step := func(heading string) string { return block(t, "docs/install.md", heading, "sh") }
 	operator.setup += "\ncd /srv/old\n" + step("1. Describe the cluster") +
 		"ARCH=$(dpkg --print-architecture) STORE=file:///mnt/shared/btrlog"
 

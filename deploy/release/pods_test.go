@@ -97,7 +97,7 @@ func startCluster(lab shell) map[string]*exec.Cmd {
 	})
 	lab.await("kubectl wait --timeout 0 --for condition=Ready node/{a,b,c}1")
 
-	lab.run(podValues + "\n" + block(t, "KUBERNETES.md", "Installing", "sh") +
+	lab.run(podValues + "\n" + block(t, "docs/KUBERNETES.md", "Installing", "sh") +
 		"kubectl create secret generic bucket --from-literal=AWS_{{ACCESS_KEY_ID,SECRET_ACCESS_KEY}=test," +
 		"EC2_METADATA_DISABLED=true}")
 	awaitReady(lab, 3)

@@ -127,14 +127,14 @@ func read(t *testing.T, path ...string) []byte {
 	return content
 }
 
-// block returns the first code block in a language under a heading of a page in docs.
+// block returns the first code block in a language under a heading of a page.
 func block(t *testing.T, page, heading, language string) string {
 	t.Helper()
-	_, section, _ := strings.Cut(string(read(t, "../..", "docs", page)), "# "+heading+"\n")
+	_, section, _ := strings.Cut(string(read(t, "../..", page)), "# "+heading+"\n")
 	section, _, _ = strings.Cut(section, "\n##")
 	m := regexp.MustCompile("(?s)```" + language + "\n(.*?)```").FindStringSubmatch(section)
 	if m == nil {
-		t.Fatalf("docs/%s has no %s block under %q", page, language, heading)
+		t.Fatalf("%s has no %s block under %q", page, language, heading)
 	}
 	return m[1]
 }

@@ -11,6 +11,8 @@ import (
 	"time"
 )
 
+const volumesGuide = "integrations/csi/README.md"
+
 var scale = flag.Int("scale", 68, "pgbench's scale in TestVolumes; 68 is 1 GB")
 
 // aboutDatabase defines what the scripts below ask about the pod db-0.
@@ -19,8 +21,8 @@ db() { kubectl -n shop get pod db-0 -o jsonpath="{.$1}"; }
 export PGUSER=postgres PGCONNECT_TIMEOUT=2 PGPASSWORD=$(cat password)
 sql() { psql -h "$(db status.podIP)" -XAtq -v ON_ERROR_STOP=1 -c "$1"; }`
 
-// TestVolumes follows docs/VOLUMES.md on three machines. A ledger follows PostgreSQL through each
-// failure.
+// TestVolumes follows integrations/csi/README.md on three machines. A ledger follows PostgreSQL
+// through each failure.
 func TestVolumes(t *testing.T) {
 	lab := podLab(t)
 	lab.run(must(filepath.Abs("testdata/images")) + " $BTRLOG_SIDECARS")
@@ -38,10 +40,10 @@ func TestVolumes(t *testing.T) {
 		}
 	})
 	lab = addAdminPod(lab)
-	lab.run(block(t, "VOLUMES.md", "Installing", "sh"))
-	manifest := block(t, "VOLUMES.md", "PostgreSQL on a volume", "yaml")
+	lab.run(block(t, volumesGuide, "Installing", "sh"))
+	manifest := block(t, volumesGuide, "PostgreSQL on a volume", "yaml")
 	check(t, os.WriteFile(filepath.Join(lab.dir, "postgres.yaml"), []byte(manifest), 0o644))
-	lab.run(block(t, "VOLUMES.md", "PostgreSQL on a volume", "sh"))
+	lab.run(block(t, volumesGuide, "PostgreSQL on a volume", "sh"))
 	lab.run("kubectl -n shop get secret db -o jsonpath='{.data.password}' | base64 -d >password")
 	lab.setup += "\n" + aboutDatabase
 	checkDatabaseIsConfined(lab)
@@ -159,7 +161,7 @@ func upgradeUnderLoad(l *ledger) {
 }
 
 func growVolume(l *ledger) {
-	l.lab.run(block(l.lab.t, "VOLUMES.md", "Growing a volume", "sh"))
+	l.lab.run(block(l.lab.t, volumesGuide, "Growing a volume", "sh"))
 	l.lab.await("kubectl -n shop get pvc data-db-0 -o jsonpath='{.status.capacity.storage}' | grep -x 20Gi")
 	l.lab.await("kubectl get --raw /api/v1/nodes/" + l.machine + "/proxy/metrics >metrics\n" +
 		"grep '^kubelet_volume_stats_capacity_bytes.*data-db-0.* 2.147483648e+10$' metrics")
@@ -182,11 +184,11 @@ func addSecondPod(l *ledger) {
 
 func restoreSnapshot(l *ledger) {
 	l.underLoad(func() {
-		l.lab.run("cat acked.* >before\n" + block(l.lab.t, "VOLUMES.md", "Snapshots and clones", "sh"))
+		l.lab.run("cat acked.* >before\n" + block(l.lab.t, volumesGuide, "Snapshots and clones", "sh"))
 	})
 	const claimed = "kubectl -n shop get pvc data-db-0 -o jsonpath='{.spec.volumeName}'"
 	original := l.lab.run(claimed)
-	remove, restore, _ := strings.Cut(block(l.lab.t, "VOLUMES.md", "Restoring a snapshot", "sh"), "pvc data-db-0\n")
+	remove, restore, _ := strings.Cut(block(l.lab.t, volumesGuide, "Restoring a snapshot", "sh"), "pvc data-db-0\n")
 	l.lab.run(remove + "pvc data-db-0; kubectl wait --for delete --timeout 5m pv/" + original)
 	l.replace("the snapshot is restored", "rm acked.*; mv before acked.before\n"+restore)
 	l.lab.run("pg_amcheck -h $(db status.podIP) --install-missing --heapallindexed postgres")
@@ -194,7 +196,7 @@ func restoreSnapshot(l *ledger) {
 }
 
 func usePastState(l *ledger) {
-	l.lab.run("time=$(date -u +%FT%TZ)\n" + block(l.lab.t, "VOLUMES.md", "An existing log as a volume", "sh"))
+	l.lab.run("time=$(date -u +%FT%TZ)\n" + block(l.lab.t, volumesGuide, "An existing log as a volume", "sh"))
 	l.lab.run(`sed 's/claimName: data-db-0/claimName: undo/' second.yaml | kubectl -n shop apply -f -
 		kubectl -n shop rollout status statefulset/second --timeout 5m
 		[ "$(kubectl -n shop exec second-0 -- psql -U postgres -Atc 'select count(*) from ledger')" -gt 100 ]

@@ -4,7 +4,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/btrlog/btrlog/internal/testkit/spellings"
+	"github.com/btrlog/btrlog/lab/rig/spellings"
 )
 
 func TestSpellingsInAStorageClass(t *testing.T) {

@@ -1,5 +1,5 @@
 // Package csi makes logs the volumes of Kubernetes' pods, by the Container Storage Interface. It is
-// the library behind 'btrlog csi', and needs Linux. docs/VOLUMES.md is the guide.
+// the library behind 'btrlog csi', and needs Linux. README.md is the guide.
 //
 // A volume is a log that package mount serves, with checkpoints. A snapshot or a clone is a fork.
 // The [Controller] creates and deletes those. On each machine, a [Node] starts one daemon for each

@@ -1,6 +1,6 @@
 // Package kafka is a gateway that speaks Kafka's protocol, and keeps everything in BtrLog. One
 // partition is one log, and an acknowledgement means that a quorum has the batch on disk. Any
-// number of gateways share the partitions, and take over from each other by fencing. docs/KAFKA.md
+// number of gateways share the partitions, and take over from each other by fencing. README.md
 // says what is supported. A program needs only [Run].
 //
 // # The path of a produce

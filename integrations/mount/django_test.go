@@ -32,7 +32,7 @@ type djangoProject struct {
 
 func newDjangoProject(t *testing.T, c *testbed.Cluster) *djangoProject {
 	if _, err := exec.LookPath("gunicorn"); err != nil {
-		t.Fatalf("%v; .ci/mount installs it", err)
+		t.Fatalf("%v; integrations/mount/ci/test installs it", err)
 	}
 	c.Create("shopfs")
 	home := testbed.TempDir(t)
@@ -72,8 +72,8 @@ var listening = regexp.MustCompile(`Listening at: (http://\S+)`)
 // serve follows the recipe on a new host, which has a mount point and a cache of its own.
 func (p *djangoProject) serve(flags string) (_ *testbed.Mount, url string) {
 	t, dir := p.t, testbed.Mountpoint(p.t)
-	p.write("shop/settings.py", p.settings+recipe.Take(t, "docs/DATABASES.md", "django.db.backends", "/mnt/db", dir))
-	script := recipe.Take(t, "docs/DATABASES.md", "gunicorn --workers 3", "/mnt/db", dir+flags, ":8000", ":0")
+	p.write("shop/settings.py", p.settings+recipe.Take(t, guide, "django.db.backends", "/mnt/db", dir))
+	script := recipe.Take(t, guide, "gunicorn --workers 3", "/mnt/db", dir+flags, ":8000", ":0")
 	m := testbed.StartMount(t, dir, p.command("exec "+script))
 	check(t, m.Await(t.Context(), "gunicorn", func() bool { return listening.MatchString(m.Output()) }))
 	return m, listening.FindStringSubmatch(m.Output())[1]

@@ -1,5 +1,5 @@
 // Package mount serves a log as a directory, through FUSE. It is the library behind 'btrlog mount'
-// and needs Linux. docs/DATABASES.md is the guide, and docs/format/MOUNT.md describes the records.
+// and needs Linux. README.md is the guide, and FORMAT.md describes the records.
 //
 // The design rests on these rules:
 //

@@ -107,7 +107,7 @@ func TestPostgresStopsAtExpiredWAL(t *testing.T) {
 	check(t, errors.Join(os.RemoveAll(pg.Data), os.Rename(backup, pg.Data)))
 	check(t, os.Rename(pg.Data+"/pg_wal", pg.Data+"/own_wal"))
 	check(t, errors.Join(os.Symlink(m.Path("pg"), pg.Data+"/pg_wal"), put(pg.Data+"/recovery.signal", nil)))
-	setting := recipe.Take(t, "docs/DATABASES.md", "restore_command = ", " = ", "=", "/mnt/wal", m.Dir,
+	setting := recipe.Take(t, guide, "restore_command = ", " = ", "=", "/mnt/wal", m.Dir,
 		"'cp ", "'cp own_wal/%f %p || cp ")
 	m = c.Mount("log", m.Dir, append(pg.ServerFlags(setting), "--force")...)
 	isReady := func() bool { return strings.Contains(m.Output(), "ready to accept connections") }

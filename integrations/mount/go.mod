@@ -4,17 +4,25 @@ go 1.25.0
 
 replace github.com/btrlog/btrlog => ../..
 
+replace github.com/btrlog/btrlog/internal/cli => ../../internal/cli
+
 require (
 	github.com/btrlog/btrlog v0.0.0-20270110074722-e4c919866b03
+	github.com/btrlog/btrlog/internal/cli v0.0.0-20270110074722-e4c919866b03
 	github.com/coreos/go-systemd/v22 v22.7.0
 	github.com/hanwen/go-fuse/v2 v2.12.1
 	github.com/klauspost/compress v1.20.4
 	github.com/moby/sys/mountinfo v0.7.3
+	github.com/spf13/cobra v1.10.2
 	golang.org/x/sys v0.47.0
 )
 
 require (
 	github.com/go-jose/go-jose/v4 v4.1.8 // indirect
+	github.com/hbollon/go-edlib v1.8.0 // indirect
+	github.com/inconshreveable/mousetrap v1.1.0 // indirect
+	github.com/spf13/pflag v1.0.9 // indirect
 	golang.org/x/sync v0.22.0 // indirect
+	golang.org/x/term v0.45.0 // indirect
 	golang.org/x/text v0.41.0 // indirect
 )

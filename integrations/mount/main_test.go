@@ -12,6 +12,8 @@ import (
 	"github.com/btrlog/btrlog/integrations/mount/internal/testbed"
 )
 
+const guide = "integrations/mount/README.md"
+
 func TestMain(m *testing.M) {
 	if dir := os.Getenv(envWorker); dir != "" {
 		work(dir)

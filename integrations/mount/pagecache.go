@@ -26,7 +26,7 @@ import (
 // PageCache says what the kernel may keep in its page cache.
 type PageCache string
 
-// The values of [Config.PageCache]. docs/reference/DATABASES.md says what each gives up.
+// The values of [Config.PageCache]. REFERENCE.md says what each gives up.
 const (
 	// CacheNothing passes each read and write to the daemon. It is the default.
 	CacheNothing PageCache = "off"

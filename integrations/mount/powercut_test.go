@@ -17,7 +17,7 @@ import (
 	"github.com/btrlog/btrlog/integrations/mount/internal/testbed"
 	"github.com/btrlog/btrlog/internal/node"
 	"github.com/btrlog/btrlog/internal/testkit/cluster"
-	"github.com/btrlog/btrlog/internal/testkit/process"
+	"github.com/btrlog/btrlog/lab/rig/process"
 	"github.com/btrlog/btrlog/lst/vfs"
 )
 

@@ -20,7 +20,7 @@ func TestPjdfstest(t *testing.T) {
 	_, m := mounted(t)
 	program, err := exec.LookPath("pjdfstest")
 	if err != nil {
-		t.Fatalf("%v; .ci/mount installs it", err)
+		t.Fatalf("%v; integrations/mount/ci/test installs it", err)
 	}
 	config, _ := filepath.Abs("testdata/pjdfstest.toml")
 	p := testbed.Start(t, exec.Command(program, "-c", config, "-p", m.Dir, "-s", testbed.TempDir(t)))
@@ -110,7 +110,7 @@ func TestPostgres(t *testing.T) {
 	check(t, put(pg.Data+"/recovery.signal", nil))
 	m.Stop()
 	m = c.Mount("log", m.Dir,
-		pg.ServerFlags(recipe.Take(t, "docs/DATABASES.md", "restore_command = ", " = ", "=", "/mnt/wal", m.Dir))...)
+		pg.ServerFlags(recipe.Take(t, guide, "restore_command = ", " = ", "=", "/mnt/wal", m.Dir))...)
 	if pg.AwaitReady(); rows() != want || !strings.Contains(m.Output(), "restored log file") {
 		t.Fatalf("%d rows after the restore, want %d", rows(), want)
 	}

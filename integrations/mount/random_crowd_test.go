@@ -13,8 +13,8 @@ import (
 	"testing"
 
 	"github.com/btrlog/btrlog/integrations/mount"
-	"github.com/btrlog/btrlog/internal/testkit/process"
 	"github.com/btrlog/btrlog/internal/testkit/violation"
+	"github.com/btrlog/btrlog/lab/rig/process"
 )
 
 const (

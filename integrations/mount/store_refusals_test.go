@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"github.com/btrlog/btrlog/integrations/mount/internal/testbed"
-	"github.com/btrlog/btrlog/internal/testkit/bucket"
+	"github.com/btrlog/btrlog/lab/rig/bucket"
 )
 
 func TestRefusalsOfCheckpoints(t *testing.T) {

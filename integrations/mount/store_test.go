@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"github.com/btrlog/btrlog/integrations/mount/internal/testbed"
-	"github.com/btrlog/btrlog/internal/testkit/process"
+	"github.com/btrlog/btrlog/lab/rig/process"
 )
 
 // The stages s3, gcs and azure run this on their servers.

@@ -145,16 +145,16 @@ func TestRecipesToMountAndFailOver(t *testing.T) {
 		return pid
 	}
 	old, next := testbed.Mountpoint(t), testbed.Mountpoint(t)
-	failover := recipe.Take(t, "docs/DATABASES.md", "/mnt/log --backup-time", "/mnt/log", next) +
+	failover := recipe.Take(t, guide, "/mnt/log --backup-time", "/mnt/log", next) +
 		"\ncat " + next + "/f"
 	wantExit(t, shell(failover), 4, "check the name")
 
-	shell(recipe.Take(t, "docs/DATABASES.md", "--keep 50GiB", "/mnt/log", old, "postgres", "nobody") +
+	shell(recipe.Take(t, guide, "--keep 50GiB", "/mnt/log", old, "postgres", "nobody") +
 		"\necho acknowledged >" + old + "/f; sync " + old + "/f").Succeed()
 	pid := daemon(old)
 	(&testbed.Mount{Process: shell("true"), Dir: old}).MustRestart()
 	c.WipeNode(2)
-	wantExit(t, shell(recipe.Take(t, "docs/DATABASES.md", "mount --replace", "n3=n4", "n3=n3", "/mnt/wal", old)), 0,
+	wantExit(t, shell(recipe.Take(t, guide, "mount --replace", "n3=n4", "n3=n3", "/mnt/wal", old)), 0,
 		"on n")
 
 	check(t, syscall.Kill(pid, syscall.SIGKILL))
@@ -166,12 +166,12 @@ func TestRecipesToMountAndFailOver(t *testing.T) {
 	await(t, "the unmount", func() bool { return !isAttached(next) })
 
 	before, undo := testbed.Mountpoint(t), testbed.Mountpoint(t)
-	shell(recipe.Take(t, "docs/DATABASES.md", "--max-size 100GiB", "/mnt/db", next, "postgres", "nobody")).Succeed()
+	shell(recipe.Take(t, guide, "--max-size 100GiB", "/mnt/db", next, "postgres", "nobody")).Succeed()
 	pid = daemon(next)
 	check(t, put(next+"/f", []byte("right")))
 	at := now()
 	check(t, put(next+"/f", []byte("wrong")))
-	shell(recipe.Take(t, "docs/DATABASES.md", "mount fork shop", "10m", at, "/mnt/before", before,
+	shell(recipe.Take(t, guide, "mount fork shop", "10m", at, "/mnt/before", before,
 		"/mnt/undo", undo)).Succeed()
 	for _, dir := range []string{before, undo} {
 		daemon(dir)
@@ -179,7 +179,7 @@ func TestRecipesToMountAndFailOver(t *testing.T) {
 	}
 
 	check(t, syscall.Kill(pid, syscall.SIGKILL))
-	shell(recipe.Take(t, "docs/DATABASES.md", "db --page-cache reads --background", "/mnt/db", next)).Succeed()
+	shell(recipe.Take(t, guide, "db --page-cache reads --background", "/mnt/db", next)).Succeed()
 	daemon(next)
 	wantContent(t, next+"/f", []byte("wrong"))
 }

@@ -12,7 +12,7 @@ import (
 
 	"github.com/btrlog/btrlog/integrations/mount"
 	"github.com/btrlog/btrlog/integrations/mount/internal/testbed"
-	"github.com/btrlog/btrlog/internal/testkit/process"
+	"github.com/btrlog/btrlog/lab/rig/process"
 )
 
 // outageScene is a mount with one shared file, whose nodes can be cut off.

@@ -13,7 +13,7 @@ import (
 )
 
 func TestRecipesRestoreALostHost(t *testing.T) {
-	recipe.Copied(t, recipe.Take(t, "docs/DATABASES.md", "pebblewal.Open("), "recipes_test.go")
+	recipe.Copied(t, recipe.Take(t, "integrations/mount/README.md", "pebblewal.Open("), "recipes_test.go")
 	recipe.Copied(t, recipe.Take(t, "integrations/pebble/README.md", "pebblewal.Open("), "recipes_test.go")
 	c := newCluster(t)
 	ctx := c.context()

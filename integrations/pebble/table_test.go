@@ -11,8 +11,8 @@ import (
 
 	"github.com/btrlog/btrlog"
 	pebblewal "github.com/btrlog/btrlog/integrations/pebble"
-	"github.com/btrlog/btrlog/internal/testkit/table"
 	"github.com/btrlog/btrlog/internal/testkit/wait"
+	"github.com/btrlog/btrlog/lab/rig/table"
 	"github.com/btrlog/btrlog/own/owntest"
 )
 

@@ -16,7 +16,7 @@ import (
 	"github.com/btrlog/btrlog/own"
 )
 
-// One object, the index, says which backups exist (docs/format/POSTGRESQL.md). It changes only by
+// One object, the index, says which backups exist (FORMAT.md). It changes only by
 // conditional writes. It would be simpler to store one object per backup and list them. But a
 // listing may lag, and retention would then miss a backup and trim the WAL that the backup needs.
 const (

@@ -15,7 +15,7 @@ import (
 	"github.com/btrlog/btrlog/own"
 )
 
-// The log has two kinds of record (docs/format/POSTGRESQL.md). A chunk contains WAL. A catalog
+// The log has two kinds of record (FORMAT.md). A chunk contains WAL. A catalog
 // describes all chunks before it. Each chunk points to the latest catalog, so two reads are enough
 // to learn what the log contains.
 //

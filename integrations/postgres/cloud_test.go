@@ -5,8 +5,8 @@ import (
 	"testing"
 
 	"github.com/btrlog/btrlog/integrations/postgres/internal/pgtest"
-	"github.com/btrlog/btrlog/internal/testkit/pgserver"
-	"github.com/btrlog/btrlog/internal/testkit/process"
+	"github.com/btrlog/btrlog/lab/rig/pgserver"
+	"github.com/btrlog/btrlog/lab/rig/process"
 )
 
 // The stages s3, gcs and azure run this on their servers.

@@ -15,7 +15,7 @@ import (
 
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/integrations/postgres/internal/pgtest"
-	"github.com/btrlog/btrlog/internal/testkit/pgserver"
+	"github.com/btrlog/btrlog/lab/rig/pgserver"
 )
 
 func (s *site) spawn(cmd *exec.Cmd) *pgserver.Process {
@@ -72,7 +72,7 @@ func TestCommandsThatInitPrintsProtectAServer(t *testing.T) {
 	s.db.SQL("CREATE TABLE t ()")
 	pgtest.Eventually(t, "doctor to succeed", func() bool { return shell(steps[5]).Wait() == nil })
 
-	// The drill of docs/POSTGRESQL.md: the same receiver must protect the restored server.
+	// The drill of README.md: the same receiver must protect the restored server.
 	s.db.Kill()
 	pgtest.Check(t, os.RemoveAll(s.db.Dir))
 	s.exits(0, "", "restore", "--log=orders", "--no-start", s.db.Dir)

@@ -15,7 +15,7 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog/integrations/postgres/internal/pgtest"
-	"github.com/btrlog/btrlog/internal/testkit/pgserver"
+	"github.com/btrlog/btrlog/lab/rig/pgserver"
 )
 
 // writeCertificate writes a self-signed certificate that has only a common name, as the recipe in

@@ -6,7 +6,7 @@ import (
 	"context"
 	"testing"
 
-	"github.com/btrlog/btrlog/internal/testkit/firewall"
+	"github.com/btrlog/btrlog/lab/rig/firewall"
 )
 
 func TestSilentConnectionsToTheServerAreReplaced(t *testing.T) {

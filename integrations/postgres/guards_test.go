@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"github.com/btrlog/btrlog/integrations/postgres/internal/pgtest"
-	"github.com/btrlog/btrlog/internal/testkit/pgserver"
+	"github.com/btrlog/btrlog/lab/rig/pgserver"
 )
 
 // The primary has crashed with WAL that the log lacks, and recovers in its own directory.

@@ -16,7 +16,7 @@ import (
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/integrations/postgres/internal/pgtest"
 	"github.com/btrlog/btrlog/internal/testkit/cluster"
-	"github.com/btrlog/btrlog/internal/testkit/pgserver"
+	"github.com/btrlog/btrlog/lab/rig/pgserver"
 	"github.com/btrlog/btrlog/own"
 	"github.com/btrlog/btrlog/own/owntest"
 )

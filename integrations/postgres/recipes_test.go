@@ -12,10 +12,12 @@ import (
 	"testing"
 
 	"github.com/btrlog/btrlog/integrations/postgres/internal/pgtest"
-	"github.com/btrlog/btrlog/internal/testkit/pgserver"
 	"github.com/btrlog/btrlog/internal/testkit/recipe"
+	"github.com/btrlog/btrlog/lab/rig/pgserver"
 	"github.com/btrlog/btrlog/objstore/httpstore"
 )
+
+const guide = "integrations/postgres/README.md"
 
 // terminal is an operator's shell. PostgreSQL's programs address the server db in it.
 type terminal struct {
@@ -72,15 +74,15 @@ func (m terminal) awaits(sql, want string) {
 func TestRecipesToBackUpAndRestore(t *testing.T) {
 	v := newVault(t, pgtest.Options{})
 	v.db.SQL("CHECKPOINT") // The recipes wait for a slow checkpoint.
-	v.terminal(v.db).run(recipe.Take(t, "docs/POSTGRESQL.md", "--keep 2", "host=db1,db2 user=btrlog", v.db.DSN(),
+	v.terminal(v.db).run(recipe.Take(t, guide, "--keep 2", "host=db1,db2 user=btrlog", v.db.DSN(),
 		"/var/tmp", pgtest.TempDir(t)))
-	v.terminal(v.db).run(recipe.Take(t, "docs/POSTGRESQL.md", "backup --fast"))
+	v.terminal(v.db).run(recipe.Take(t, guide, "backup --fast"))
 	v.hasBackups(2)
 	v.insert(1)
 	xid := v.db.SQL("INSERT INTO t VALUES (2) RETURNING pg_current_xact_id()")
 
 	old := pgtest.BlankDB(t)
-	v.terminal(old).run(recipe.Take(t, "docs/POSTGRESQL.md", "/srv/copy",
+	v.terminal(old).run(recipe.Take(t, guide, "/srv/copy",
 		"/srv/copy", old.Dir, "7351", xid, "5433", fmt.Sprint(old.Port)))
 	old.SQL("INSERT INTO t VALUES (99)")
 	v.hasRows(old, "1 99")
@@ -88,7 +90,7 @@ func TestRecipesToBackUpAndRestore(t *testing.T) {
 
 	// The disaster drill. The receiver reconnects by itself.
 	drill := v.terminal(v.db)
-	output := drill.run(recipe.Take(t, "docs/POSTGRESQL.md", "CREATE TABLE drill", "/srv/test-db", v.db.Dir,
+	output := drill.run(recipe.Take(t, guide, "CREATE TABLE drill", "/srv/test-db", v.db.Dir,
 		`doctor "$DSN"`, `doctor "$DSN" || [ $? = 9 ]`)) // This server does not sync.
 	v.says(output, "survived")
 	v.db.SQL("INSERT INTO t VALUES (4)")
@@ -96,13 +98,13 @@ func TestRecipesToBackUpAndRestore(t *testing.T) {
 	v.unfollow()
 
 	next := v.terminal(pgtest.BlankDB(t))
-	next.run(recipe.Take(t, "docs/POSTGRESQL.md", "host=db2",
+	next.run(recipe.Take(t, guide, "host=db2",
 		"/var/lib/postgresql/restored", next.db.Dir, "host=db2 user=btrlog", next.db.DSN()))
 	next.db.SQL("INSERT INTO t VALUES (5)")
 	v.hasRows(next.db, "1 2 3 4 5")
 
 	first := v.terminal(pgtest.BlankDB(t))
-	first.run(recipe.Take(t, "docs/POSTGRESQL.md", "--timeline 1",
+	first.run(recipe.Take(t, guide, "--timeline 1",
 		"/srv/old", first.db.Dir, "5434", fmt.Sprint(first.db.Port)))
 	v.hasRows(first.db, "1 2 3")
 }
@@ -116,7 +118,7 @@ func TestRecipesOfTheOverviews(t *testing.T) {
 		},
 		"DATABASES": func(s *site) string {
 			s.init()
-			return recipe.Take(s.t, "docs/DATABASES.md", "btrlog pg restore",
+			return recipe.Take(s.t, "integrations/mount/README.md", "btrlog pg restore",
 				"host=db1 user=postgres", s.db.DSN(), "/srv/db", s.db.Dir)
 		},
 	} {
@@ -146,7 +148,7 @@ func TestRecipeToRestoreFromTheArchive(t *testing.T) {
 	store := httptest.NewServer(httpstore.Handler(v.Store, "", httpstore.HandlerOptions{}))
 	defer store.Close()
 	db := pgtest.BlankDB(t)
-	v.terminal(db).run("unset BTRLOG_NODES\n" + recipe.Take(t, "docs/POSTGRESQL.md", "s3://bucket",
+	v.terminal(db).run("unset BTRLOG_NODES\n" + recipe.Take(t, guide, "s3://bucket",
 		"/var/lib/postgresql/restored", db.Dir, "s3://bucket", store.URL+" --root "+vaultRoot))
 	v.hasRows(db, "1")
 }
@@ -154,8 +156,8 @@ func TestRecipeToRestoreFromTheArchive(t *testing.T) {
 func TestRecipesForOtherBackups(t *testing.T) {
 	v := newVault(t, pgtest.Options{})
 	lines := []string{
-		recipe.Take(t, "docs/POSTGRESQL.md", "EXIT; btrlog pg wal-get %f %p"),
-		recipe.Take(t, "docs/POSTGRESQL.md", "wal-get --nodes",
+		recipe.Take(t, guide, "EXIT; btrlog pg wal-get %f %p"),
+		recipe.Take(t, guide, "wal-get --nodes",
 			"10.0.0.1:4460,10.0.0.2:4460,10.0.0.3:4460", v.Addresses()),
 	}
 	backups := []*pgtest.DB{v.plainBackup(), v.plainBackup(), v.plainBackup()}
@@ -164,7 +166,7 @@ func TestRecipesForOtherBackups(t *testing.T) {
 	name := v.snapshot().Identity().SegmentName(1, v.insert(1))
 	v.db.SQL("SELECT pg_switch_wal()")
 	v.tool("/bin/cp", filepath.Join(v.db.Dir, "pg_wal", name), archive)
-	lines = append(lines, recipe.Take(t, "docs/POSTGRESQL.md", "pgbackrest",
+	lines = append(lines, recipe.Take(t, guide, "pgbackrest",
 		"pgbackrest --stanza=main archive-get ", "cp "+archive+"/"))
 	v.insert(2)
 	for i, db := range backups {
@@ -176,7 +178,7 @@ func TestRecipesForOtherBackups(t *testing.T) {
 	v.db.Set("synchronous_standby_names", "")
 	v.unfollow()
 	v.db.Await("SELECT active FROM pg_replication_slots", "f")
-	v.db.SQL(recipe.Take(t, "docs/POSTGRESQL.md", "pg_drop_replication_slot"), "INSERT INTO t VALUES (3)")
+	v.db.SQL(recipe.Take(t, guide, "pg_drop_replication_slot"), "INSERT INTO t VALUES (3)")
 	v.db.Await("SELECT count(*) FROM pg_replication_slots", "0")
 }
 
@@ -199,7 +201,7 @@ func TestRecipeToPromoteAStandby(t *testing.T) {
 				standby.SQL("CHECKPOINT") // It can no longer start without that WAL.
 			}
 			v.db.Kill()
-			v.terminal(standby).run(recipe.Take(t, "docs/POSTGRESQL.md", "pg_ctl promote",
+			v.terminal(standby).run(recipe.Take(t, guide, "pg_ctl promote",
 				"/srv/db", standby.Dir, "host=localhost,db1 user=btrlog", pgtest.DSN(standby.Port, v.db.Port)))
 			v.says(standby.SQL("SELECT pg_is_in_recovery()"), "f")
 			v.hasRows(standby, "1 2")
@@ -209,7 +211,7 @@ func TestRecipeToPromoteAStandby(t *testing.T) {
 
 func TestRecipeToStreamFromTheLog(t *testing.T) {
 	v := newVault(t, pgtest.Options{})
-	v.terminal(v.db).run(recipe.Take(t, "docs/POSTGRESQL.md", "backup --fast"))
+	v.terminal(v.db).run(recipe.Take(t, guide, "backup --fast"))
 	replica := v.terminal(pgtest.BlankDB(t))
 	certificate, key := writeCertificate(t, replica.db.Home, "localhost")
 	users := filepath.Join(replica.db.Home, "users")
@@ -217,7 +219,7 @@ func TestRecipeToStreamFromTheLog(t *testing.T) {
 	pgtest.Check(t, pgserver.Chown(replica.db.Home))
 	port, err := pgtest.FreePort()
 	pgtest.Check(t, err)
-	serve, restore, _ := strings.Cut(recipe.Take(t, "docs/POSTGRESQL.md", "serve --listen",
+	serve, restore, _ := strings.Cut(recipe.Take(t, guide, "serve --listen",
 		":5440", fmt.Sprint("127.0.0.1:", port), "/etc/btrlog/pg-users", users, "tls.crt", certificate, "tls.key", key,
 		"/srv/replica", fmt.Sprint(replica.db.Dir, " --port ", replica.db.Port),
 		"host=log1 port=5440", fmt.Sprint("host=localhost port=", port, " sslrootcert=", certificate)), "\n")

@@ -18,9 +18,9 @@ func restoreCommands(t *testing.T) map[string]bool {
 	forms := map[string]bool{}
 	for _, conf := range []string{
 		j.recoverySettings(),
-		recipe.Take(t, "docs/POSTGRESQL.md", "EXIT; btrlog pg wal-get %f %p"),
-		recipe.Take(t, "docs/POSTGRESQL.md", "wal-get --nodes"),
-		recipe.Take(t, "docs/POSTGRESQL.md", "pgbackrest", "pgbackrest", "false"),
+		recipe.Take(t, guide, "EXIT; btrlog pg wal-get %f %p"),
+		recipe.Take(t, guide, "wal-get --nodes"),
+		recipe.Take(t, guide, "pgbackrest", "pgbackrest", "false"),
 	} {
 		forms[assignments([]byte(conf))["restore_command"]] = false
 	}

@@ -16,7 +16,7 @@ const quietSettings = "SELECT concat_ws(' ', current_setting('archive_mode'), " 
 // activate does what the restore's output says.
 func (v *vault) activate(db *pgtest.DB) {
 	v.t.Helper()
-	line := recipe.Take(v.t, "docs/POSTGRESQL.md", "SHOW btrlog.activate")
+	line := recipe.Take(v.t, guide, "SHOW btrlog.activate")
 	if output := v.terminal(db).run(line); line != ActivateCopy || strings.Contains(output, "ERROR") {
 		v.t.Fatalf("%s: %s", line, output)
 	}

@@ -13,7 +13,7 @@ import (
 	"github.com/btrlog/btrlog/internal/auth"
 	"github.com/btrlog/btrlog/internal/auth/authtest"
 	"github.com/btrlog/btrlog/internal/node"
-	"github.com/btrlog/btrlog/internal/testkit/pgserver"
+	"github.com/btrlog/btrlog/lab/rig/pgserver"
 	"github.com/btrlog/btrlog/objstore"
 )
 

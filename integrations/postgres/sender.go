@@ -21,7 +21,6 @@ import (
 
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/integrations/postgres/internal/login"
-	"github.com/btrlog/btrlog/internal/auth"
 	"github.com/btrlog/btrlog/internal/base/input"
 	"github.com/btrlog/btrlog/internal/base/retry"
 	"github.com/btrlog/btrlog/internal/base/sparselog"
@@ -113,8 +112,8 @@ func (s *Sender) readUsers() (login.Users, error) {
 }
 
 func (s *Sender) readCertificate() (*tls.Certificate, error) {
-	chain, chainErr := auth.ReadFile(s.config.CertFile)
-	key, keyErr := auth.ReadFile(s.config.KeyFile)
+	chain, chainErr := input.ReadCredentials(s.config.CertFile)
+	key, keyErr := input.ReadCredentials(s.config.KeyFile)
 	if err := cmp.Or(chainErr, keyErr); err != nil {
 		return nil, err
 	}

@@ -4,7 +4,7 @@ import (
 	"testing"
 
 	"github.com/btrlog/btrlog/integrations/postgres/internal/pgtest"
-	"github.com/btrlog/btrlog/internal/testkit/table"
+	"github.com/btrlog/btrlog/lab/rig/table"
 )
 
 func TestPostgreSQLWithEveryTool(t *testing.T) {

@@ -10,7 +10,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/btrlog/btrlog/internal/testkit/pgserver"
+	"github.com/btrlog/btrlog/lab/rig/pgserver"
 )
 
 // writeVariedWAL covers every kind of commit, a segment switch and a record that a crash cut short.

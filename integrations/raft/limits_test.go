@@ -7,7 +7,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/btrlog/btrlog/internal/testkit/realdata"
+	"github.com/btrlog/btrlog/lab/rig/realdata"
 	"github.com/btrlog/btrlog/lst"
 	"github.com/btrlog/btrlog/lst/vfs"
 )

@@ -166,26 +166,8 @@ func (m *Material) changed() bool {
 	return false
 }
 
-// ReadFile returns the text of a file of credentials. It drops the spaces around each line, which
-// text from YAML or a mail brings along, and which would hide a PEM block.
-func ReadFile(path string) ([]byte, error) {
-	text, err := input.ReadFile(path)
-	if err != nil {
-		return nil, err
-	}
-	// Programs in C may end a PEM file as they end a string.
-	if err := input.NoZeros(bytes.TrimRight(text, "\x00")); err != nil {
-		return nil, fmt.Errorf("%s: %w", path, err)
-	}
-	lines := strings.Split(string(text), "\n")
-	for i, line := range lines {
-		lines[i] = input.Trim(line)
-	}
-	return []byte(strings.Join(lines, "\n")), nil
-}
-
 func readFile(path string) ([]byte, error) {
-	text, err := ReadFile(path)
+	text, err := input.ReadCredentials(path)
 	if err == nil && len(bytes.TrimSpace(text)) == 0 {
 		err = fmt.Errorf("%s is empty", path)
 	}

@@ -27,9 +27,9 @@ func GatewayOf(log string) (name string, ok bool) {
 // covers. Any other holder has to go through a gateway, which applies the ACLs.
 func (id *Identity) ReachesGateways() bool { return id.Node || id.Gateway || id.Has(Mirror) }
 
-// GatewayStem reports whether gateways could give a log this name; see docs/format/KAFKA.md. The
-// stem is the name of those gateways. If hasTenant is set, a hyphen and a tenant may follow it.
-// The function does not allocate.
+// GatewayStem reports whether gateways could give a log this name; see
+// integrations/kafka/FORMAT.md. The stem is the name of those gateways. If hasTenant is set, a
+// hyphen and a tenant may follow it. The function does not allocate.
 func GatewayStem(log string) (stem string, hasTenant, ok bool) {
 	stem, last := cutLastWord(log)
 	switch {

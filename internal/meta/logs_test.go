@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog/internal/protocol"
-	"github.com/btrlog/btrlog/internal/testkit/testseed"
+	"github.com/btrlog/btrlog/lab/rig/testseed"
 	"github.com/btrlog/btrlog/objstore"
 	"github.com/btrlog/btrlog/objstore/faulty"
 	"github.com/btrlog/btrlog/objstore/localdir"

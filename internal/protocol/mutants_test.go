@@ -13,28 +13,28 @@ var mutantSeeds = flag.Int("mutant-seeds", 4000, "how many seeds the search for 
 // simKills lists the mutants that the simulation must find by searching over seeds. The others need
 // targeted tests:
 //
-//   - FreeByAnyQuorum loses no data and only stalls a move: TestMoveUnderLoss, internal/sim.
-//   - RefusalIsGone needs nodes that change address: TestNodesTradeAddresses, internal/sim.
+//   - FreeByAnyQuorum loses no data and only stalls a move: TestMoveUnderLoss, lab/sim.
+//   - RefusalIsGone needs nodes that change address: TestNodesTradeAddresses, lab/sim.
 //   - FetchWithoutPromise needs a request that an Opener never sends: TestFetchNeedsPromise.
 //   - WatermarkBeforeActivate shows in about one seed of 30,000: script h09.
 //   - KeepBelowFloor needs a node that misses a fully archived epoch: script h08_shortened_history.
 //   - QuorumOfAbsents drops only uncommitted records: script x01, TestPaperOneCopyIsEnough.
 //   - CountAnyIncarnation needs an ack that a Shard never sends: TestAckOfForeignIncarnation.
 //   - DamagedIsAbsent, KeepPartialBatch, LabelIsOwner, ArchivedNotDurable, FlushUncommitted,
-//     NeverSealCut and WatermarkFalls need the real readers, disks and flushers: internal/sim.
-//   - PromiseByNumber and AckUncompared need a second metadata store: internal/sim,
+//     NeverSealCut and WatermarkFalls need the real readers, disks and flushers: lab/sim.
+//   - PromiseByNumber and AckUncompared need a second metadata store: lab/sim,
 //     TestPromiseNeedsRecord, TestAppendIsCompared.
 //   - KeepForgottenPromise needs a fenced writer to coincide with a loss: script h18.
 //   - DoubtWithoutWindow needs a late append to coincide with a loss and a repair: script h19.
 //   - NoLossSkip, KeepLostCopies and LoseUnasked: TestLossSimulationKillsMutants.
-//   - AckForPeers needs zones: script forward_own_ack, internal/sim, internal/sim/explore.
+//   - AckForPeers needs zones: script forward_own_ack, lab/sim, lab/sim/explore.
 //   - The rules against a lying node need one: TestLiarKillsMutants.
-//   - The rules about maintenance and leaving a log: the scripts h20 to h23, internal/sim.
-//   - LoseUnlisted needs a lagging listing: script loss_unlisted, internal/sim.
-//   - AnnounceBeforeActivate needs a driver with subscriptions: internal/sim.
-//   - NoCarry needs a real store that is full: internal/sim.
-//   - KeepEarlierCopy and HandOverPart need a node with several shards: internal/sim.
-//   - KeepSpareCopies and SpareByOwnHistory need a driver that reads the metadata: internal/sim.
+//   - The rules about maintenance and leaving a log: the scripts h20 to h23, lab/sim.
+//   - LoseUnlisted needs a lagging listing: script loss_unlisted, lab/sim.
+//   - AnnounceBeforeActivate needs a driver with subscriptions: lab/sim.
+//   - NoCarry needs a real store that is full: lab/sim.
+//   - KeepEarlierCopy and HandOverPart need a node with several shards: lab/sim.
+//   - KeepSpareCopies and SpareByOwnHistory need a driver that reads the metadata: lab/sim.
 var simKills = map[string]bool{
 	"RefusalIsGone": false, "AckForPeers": false,
 	"ReadWithoutFence": true, "PromiseNotDurable": true, "DecideEarly": true, "DamagedIsAbsent": false,

@@ -4,7 +4,7 @@ import (
 	"net/url"
 	"testing"
 
-	"github.com/btrlog/btrlog/internal/testkit/spellings"
+	"github.com/btrlog/btrlog/lab/rig/spellings"
 )
 
 func TestSpellingsInAURL(t *testing.T) {

@@ -22,8 +22,8 @@ import (
 	"github.com/btrlog/btrlog/internal/network/wire"
 	"github.com/btrlog/btrlog/internal/protocol"
 	"github.com/btrlog/btrlog/internal/testkit/build"
-	"github.com/btrlog/btrlog/internal/testkit/process"
 	"github.com/btrlog/btrlog/internal/testkit/violation"
+	"github.com/btrlog/btrlog/lab/rig/process"
 )
 
 const records = 400

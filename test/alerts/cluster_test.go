@@ -16,7 +16,7 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog"
-	"github.com/btrlog/btrlog/internal/testkit/process"
+	"github.com/btrlog/btrlog/lab/rig/process"
 	"github.com/btrlog/btrlog/metrics"
 	"github.com/btrlog/btrlog/objstore/faulty"
 	"github.com/btrlog/btrlog/objstore/httpstore"

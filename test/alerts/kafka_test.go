@@ -11,7 +11,7 @@ import (
 	"os/exec"
 	"time"
 
-	"github.com/btrlog/btrlog/internal/testkit/process"
+	"github.com/btrlog/btrlog/lab/rig/process"
 )
 
 // gateway is 'btrlog kafka'. Its clients here need only three requests, which are written out

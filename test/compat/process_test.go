@@ -13,9 +13,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/btrlog/btrlog/internal/testkit/process"
 	"github.com/btrlog/btrlog/internal/testkit/violation"
 	"github.com/btrlog/btrlog/internal/testkit/wait"
+	"github.com/btrlog/btrlog/lab/rig/process"
 )
 
 // shell runs programs in a directory of its own, without the user's settings.

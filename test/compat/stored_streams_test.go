@@ -43,7 +43,7 @@ func TestStoredKafka(t *testing.T) {
 		handOver(c.shell, old, "integrations/kafka", "kafka", func() {
 			wait.For(t, "a compacted part of the topic", func() bool { return c.hasObjects("kafka.d") })
 			var users string
-			if old.has("cmd/btrlog/internal/kafkacmd/user.go") {
+			if old.has("integrations/kafka/users.go") {
 				c.run(old.btrlog, "kafka user add billing --tenant acme")
 				users = c.run(old.btrlog, "kafka user list --json")
 			}

@@ -28,7 +28,7 @@ import (
 	"github.com/btrlog/btrlog/internal/archive"
 	"github.com/btrlog/btrlog/internal/node"
 	"github.com/btrlog/btrlog/internal/protocol"
-	"github.com/btrlog/btrlog/internal/testkit/testseed"
+	"github.com/btrlog/btrlog/lab/rig/testseed"
 	"github.com/btrlog/btrlog/objstore"
 	"github.com/btrlog/btrlog/objstore/httpstore"
 	"github.com/btrlog/btrlog/objstore/localdir"

@@ -11,8 +11,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/btrlog/btrlog/internal/testkit/process"
 	"github.com/btrlog/btrlog/internal/testkit/recipe"
+	"github.com/btrlog/btrlog/lab/rig/process"
 )
 
 // operator types the documentation's recipes. The store is a directory, because an accepted loss

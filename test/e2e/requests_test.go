@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog"
-	"github.com/btrlog/btrlog/internal/testkit/bucket"
 	"github.com/btrlog/btrlog/internal/testkit/violation"
+	"github.com/btrlog/btrlog/lab/rig/bucket"
 )
 
 // TestOnePutForEachSegment: N full segments on three healthy nodes are N objects and N PUT

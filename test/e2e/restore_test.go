@@ -12,7 +12,7 @@ import (
 
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/internal/base/inorder"
-	"github.com/btrlog/btrlog/internal/testkit/process"
+	"github.com/btrlog/btrlog/lab/rig/process"
 )
 
 var restoreLogs = flag.Int("restore-logs", 6, "the number of logs in TestRestoreOfManyLogs")

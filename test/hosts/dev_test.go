@@ -23,8 +23,8 @@ import (
 	"github.com/btrlog/btrlog/internal/ops/doctor"
 	"github.com/btrlog/btrlog/internal/testkit/build"
 	"github.com/btrlog/btrlog/internal/testkit/cluster"
-	"github.com/btrlog/btrlog/internal/testkit/process"
 	"github.com/btrlog/btrlog/internal/testkit/wait"
+	"github.com/btrlog/btrlog/lab/rig/process"
 )
 
 // container is a network namespace behind the test's own, which maps its loopback ports from 15460

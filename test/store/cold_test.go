@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/btrlog/btrlog/internal/testkit/bucket"
+	"github.com/btrlog/btrlog/lab/rig/bucket"
 	"github.com/btrlog/btrlog/objstore/faulty"
 	"github.com/btrlog/btrlog/own"
 )

@@ -10,11 +10,11 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/btrlog/btrlog/internal/testkit/bucket"
 	"github.com/btrlog/btrlog/internal/testkit/build"
-	"github.com/btrlog/btrlog/internal/testkit/process"
 	"github.com/btrlog/btrlog/internal/testkit/violation"
 	"github.com/btrlog/btrlog/internal/testkit/wait"
+	"github.com/btrlog/btrlog/lab/rig/bucket"
+	"github.com/btrlog/btrlog/lab/rig/process"
 	"github.com/btrlog/btrlog/objstore"
 )
 

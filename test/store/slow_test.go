@@ -7,8 +7,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/btrlog/btrlog/internal/testkit/bucket"
-	"github.com/btrlog/btrlog/internal/testkit/process"
+	"github.com/btrlog/btrlog/lab/rig/bucket"
+	"github.com/btrlog/btrlog/lab/rig/process"
 )
 
 func TestOneNodeWithABadPathToTheStore(t *testing.T) {

@@ -19,8 +19,8 @@ import (
 	"github.com/btrlog/btrlog/internal/network/hostnet"
 	"github.com/btrlog/btrlog/internal/testkit/cluster"
 	"github.com/btrlog/btrlog/internal/testkit/memnet"
-	"github.com/btrlog/btrlog/internal/testkit/testseed"
 	"github.com/btrlog/btrlog/internal/testkit/wait"
+	"github.com/btrlog/btrlog/lab/rig/testseed"
 	"github.com/btrlog/btrlog/own"
 )
 

@@ -9,8 +9,8 @@ import (
 	"testing"
 
 	"github.com/btrlog/btrlog/internal/testkit/build"
-	"github.com/btrlog/btrlog/internal/testkit/process"
 	"github.com/btrlog/btrlog/internal/testkit/wait"
+	"github.com/btrlog/btrlog/lab/rig/process"
 )
 
 // runBy returns a running cluster of an earlier release, with some records.

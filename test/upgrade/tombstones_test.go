@@ -8,8 +8,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/btrlog/btrlog/internal/testkit/process"
 	"github.com/btrlog/btrlog/internal/testkit/wait"
+	"github.com/btrlog/btrlog/lab/rig/process"
 	"github.com/btrlog/btrlog/objstore"
 	_ "github.com/btrlog/btrlog/objstore/localdir" // file://
 )

@@ -13,8 +13,8 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog/internal/testkit/build"
-	"github.com/btrlog/btrlog/internal/testkit/process"
 	"github.com/btrlog/btrlog/internal/testkit/violation"
+	"github.com/btrlog/btrlog/lab/rig/process"
 )
 
 func TestMain(m *testing.M) {

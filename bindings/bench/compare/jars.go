@@ -4,8 +4,8 @@ import (
 	"fmt"
 
 	"github.com/btrlog/btrlog/bindings/internal/rig"
-	"github.com/btrlog/btrlog/internal/testkit/process"
-	"github.com/btrlog/btrlog/internal/testkit/stats"
+	"github.com/btrlog/btrlog/lab/rig/process"
+	"github.com/btrlog/btrlog/lab/rig/stats"
 )
 
 // jarLoads are commands of Java's driver, which prints the time of each round.

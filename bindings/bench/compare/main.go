@@ -14,9 +14,9 @@ import (
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/bindings/internal/rig"
 	"github.com/btrlog/btrlog/internal/testkit/build"
-	"github.com/btrlog/btrlog/internal/testkit/process"
-	"github.com/btrlog/btrlog/internal/testkit/result"
-	"github.com/btrlog/btrlog/internal/testkit/stats"
+	"github.com/btrlog/btrlog/lab/rig/process"
+	"github.com/btrlog/btrlog/lab/rig/result"
+	"github.com/btrlog/btrlog/lab/rig/stats"
 )
 
 var (

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog/bindings/internal/rig"
-	"github.com/btrlog/btrlog/internal/testkit/stats"
+	"github.com/btrlog/btrlog/lab/rig/stats"
 )
 
 // leastShare is how much of the baseline's rate each load must keep.

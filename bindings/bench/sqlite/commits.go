@@ -7,7 +7,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/btrlog/btrlog/internal/testkit/stats"
+	"github.com/btrlog/btrlog/lab/rig/stats"
 )
 
 // Litestream uploads once a second, so a block spans several uploads and ends anywhere between two.

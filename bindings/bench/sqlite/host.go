@@ -13,7 +13,7 @@ import (
 	"unsafe"
 
 	"github.com/btrlog/btrlog/bindings/internal/rig"
-	"github.com/btrlog/btrlog/internal/testkit/process"
+	"github.com/btrlog/btrlog/lab/rig/process"
 )
 
 // client is a process of sqlite_client.cc, which lists the commands.

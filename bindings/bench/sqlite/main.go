@@ -15,8 +15,8 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog/internal/testkit/build"
-	"github.com/btrlog/btrlog/internal/testkit/result"
-	"github.com/btrlog/btrlog/internal/testkit/stats"
+	"github.com/btrlog/btrlog/lab/rig/result"
+	"github.com/btrlog/btrlog/lab/rig/stats"
 )
 
 var (

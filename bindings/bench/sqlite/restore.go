@@ -5,7 +5,7 @@ import (
 	"os/exec"
 	"syscall"
 
-	"github.com/btrlog/btrlog/internal/testkit/stats"
+	"github.com/btrlog/btrlog/lab/rig/stats"
 )
 
 // measureRestores restores databases that have grown by commits, with each system in turn.

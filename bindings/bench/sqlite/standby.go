@@ -7,7 +7,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/btrlog/btrlog/internal/testkit/stats"
+	"github.com/btrlog/btrlog/lab/rig/stats"
 )
 
 const silence = time.Second

@@ -12,8 +12,8 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog/bindings/internal/rig"
-	"github.com/btrlog/btrlog/internal/testkit/bucket"
-	"github.com/btrlog/btrlog/internal/testkit/process"
+	"github.com/btrlog/btrlog/lab/rig/bucket"
+	"github.com/btrlog/btrlog/lab/rig/process"
 )
 
 // system is a way to run SQLite.

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog"
-	"github.com/btrlog/btrlog/internal/testkit/spellings"
+	"github.com/btrlog/btrlog/lab/rig/spellings"
 )
 
 // readerOf returns a function that sets an option, and returns what its field then holds.

@@ -16,8 +16,8 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog/internal/testkit/build"
-	"github.com/btrlog/btrlog/internal/testkit/process"
 	"github.com/btrlog/btrlog/internal/testkit/wait"
+	"github.com/btrlog/btrlog/lab/rig/process"
 )
 
 // Source returns a path within the directory of the bindings.

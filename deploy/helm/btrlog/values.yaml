@@ -134,7 +134,7 @@ nodeSelector: {}
 tolerations: []
 priorityClassName: ""
 
-# Volumes for databases, whose files are logs. docs/VOLUMES.md is the guide.
+# Volumes for databases, whose files are logs. integrations/csi/README.md is the guide.
 csi:
   enabled: false
   # The driver's pods are privileged, so they get a namespace of their own. The default is NAMESPACE-csi.

@@ -13,8 +13,8 @@ import (
 
 	"github.com/btrlog/btrlog/integrations/kafka/internal/lab"
 	"github.com/btrlog/btrlog/internal/testkit/cluster"
-	"github.com/btrlog/btrlog/internal/testkit/process"
 	"github.com/btrlog/btrlog/internal/testkit/wait"
+	"github.com/btrlog/btrlog/lab/rig/process"
 )
 
 // TestFranzGo runs that client's own tests. Some leave themselves out: they need share groups,

@@ -14,8 +14,8 @@ import (
 
 	"github.com/btrlog/btrlog/integrations/kafka/internal/lab"
 	"github.com/btrlog/btrlog/internal/testkit/cluster"
-	"github.com/btrlog/btrlog/internal/testkit/process"
 	"github.com/btrlog/btrlog/internal/testkit/wait"
+	"github.com/btrlog/btrlog/lab/rig/process"
 )
 
 // In these comparisons, a request depends on ids that each side has given out. So both play the

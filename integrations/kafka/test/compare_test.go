@@ -16,7 +16,8 @@ import (
 	"github.com/btrlog/btrlog/internal/testkit/wait"
 )
 
-// ownFields differ between any two clusters, or as "Differences from Kafka" in docs/KAFKA.md says.
+// ownFields differ between any two clusters, or as "Differences from Kafka" in
+// integrations/kafka/README.md says.
 var ownFields = strings.Fields("ErrorMessage TopicID ClusterID Port MemberID LeaderID UnknownTags")
 
 // plain removes those fields, and everything beside an error.

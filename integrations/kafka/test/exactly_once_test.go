@@ -10,8 +10,8 @@ import (
 
 	"github.com/btrlog/btrlog/integrations/kafka/internal/lab"
 	"github.com/btrlog/btrlog/internal/testkit/cluster"
-	"github.com/btrlog/btrlog/internal/testkit/process"
 	"github.com/btrlog/btrlog/internal/testkit/wait"
+	"github.com/btrlog/btrlog/lab/rig/process"
 )
 
 // results returns a topic's committed values, as librdkafka reads them. That sees the end only in

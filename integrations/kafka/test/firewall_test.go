@@ -10,8 +10,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"github.com/btrlog/btrlog/internal/testkit/firewall"
 	"github.com/btrlog/btrlog/internal/testkit/testport"
+	"github.com/btrlog/btrlog/lab/rig/firewall"
 )
 
 func TestSilentConnectionsBetweenGatewaysAreReplaced(t *testing.T) {

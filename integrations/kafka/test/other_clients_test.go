@@ -9,8 +9,8 @@ import (
 	"testing"
 
 	"github.com/btrlog/btrlog/internal/testkit/cluster"
-	"github.com/btrlog/btrlog/internal/testkit/process"
 	"github.com/btrlog/btrlog/internal/testkit/wait"
+	"github.com/btrlog/btrlog/lab/rig/process"
 )
 
 // driven is a client's program in testdata. It takes commands on its standard input:

@@ -12,8 +12,8 @@ import (
 
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/internal/testkit/cluster"
-	"github.com/btrlog/btrlog/internal/testkit/realdata"
 	"github.com/btrlog/btrlog/internal/testkit/wait"
+	"github.com/btrlog/btrlog/lab/rig/realdata"
 )
 
 func TestFetchInsideABatchReturnsItWholeDespiteTheLimit(t *testing.T) {

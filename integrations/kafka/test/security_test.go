@@ -20,10 +20,10 @@ import (
 
 	"github.com/btrlog/btrlog/internal/testkit/build"
 	"github.com/btrlog/btrlog/internal/testkit/cluster"
-	"github.com/btrlog/btrlog/internal/testkit/process"
 	"github.com/btrlog/btrlog/internal/testkit/recipe"
 	"github.com/btrlog/btrlog/internal/testkit/testport"
 	"github.com/btrlog/btrlog/internal/testkit/wait"
+	"github.com/btrlog/btrlog/lab/rig/process"
 )
 
 // dev is 'btrlog dev', and a shell that is set up for it.
@@ -91,11 +91,11 @@ func (d *dev) login(name, flags string) *wire {
 
 func TestTheManualsFirstSteps(t *testing.T) {
 	d := startDev(t, "--kafka")
-	first := recipe.Take(t, "docs/KAFKA.md", "-G kitchen", "127.0.0.1:9092", d.Kafka)
+	first := recipe.Take(t, "integrations/kafka/README.md", "-G kitchen", "127.0.0.1:9092", d.Kafka)
 	equal(t, "what the manual's consumer prints", d.run(first), "tea\ncake")
-	second := d.serve(recipe.Take(t, "docs/KAFKA.md", "--listen 127.0.0.1:9093", ":9093", ":0"))
+	second := d.serve(recipe.Take(t, "integrations/kafka/README.md", "--listen 127.0.0.1:9093", ":9093", ":0"))
 	contains(t, d.run(first), "tea\ncake")
-	contains(t, d.run(recipe.Take(t, "docs/TRANSACTIONS.md", "-P -t ledger", "127.0.0.1:9092", d.Kafka)),
+	contains(t, d.run(recipe.Take(t, "integrations/kafka/TRANSACTIONS.md", "-P -t ledger", "127.0.0.1:9092", d.Kafka)),
 		"debit\ncredit")
 	cluster.Must(t, second.Stop())
 	cluster.Must(t, d.Stop())
@@ -106,13 +106,13 @@ func TestTheManualsCredentialsWithEncryption(t *testing.T) {
 	metrics := testport.Address(t)
 	d.Kafka = testport.Address(t)
 	_, port, _ := net.SplitHostPort(d.Kafka)
-	issue, serve, _ := strings.Cut(recipe.Take(t, "docs/KAFKA.md", "--gateway k1", "9093", port), "\n")
+	issue, serve, _ := strings.Cut(recipe.Take(t, "integrations/kafka/README.md", "--gateway k1", "9093", port), "\n")
 	d.run(issue + "; btrlog cert renew k1; btrlog key new keys")
 	contains(t, d.run("! btrlog kafka --listen 127.0.0.1:0 2>&1"), "--gateway NAME=HOST")
 	d.serve(strings.TrimSpace(serve) + " --key-file keys --maintain-every 100ms --metrics " + metrics)
 	d.env = append(d.env, "BTRLOG_KEY_FILE=keys")
-	d.run(recipe.Take(t, "docs/KAFKA.md", "sasl.password", "9093", port))
-	d.run(recipe.Take(t, "docs/KAFKA.md", "ssl.key.location", "9093", port))
+	d.run(recipe.Take(t, "integrations/kafka/README.md", "sasl.password", "9093", port))
+	d.run(recipe.Take(t, "integrations/kafka/README.md", "ssl.key.location", "9093", port))
 	w := d.login("other", "--tenant acme")
 	equal(t, "the records of the manual's producers", w.readAll("acme.orders"),
 		[]record{{offset: 0, value: "tea"}, {offset: 1, value: "cake"}})

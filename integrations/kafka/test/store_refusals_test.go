@@ -5,10 +5,10 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/btrlog/btrlog/internal/testkit/bucket"
-	"github.com/btrlog/btrlog/internal/testkit/process"
 	"github.com/btrlog/btrlog/internal/testkit/testport"
 	"github.com/btrlog/btrlog/internal/testkit/wait"
+	"github.com/btrlog/btrlog/lab/rig/bucket"
+	"github.com/btrlog/btrlog/lab/rig/process"
 )
 
 // Compaction replaces records with objects, so it must not take a refused object for a stored one.

@@ -10,7 +10,7 @@ import (
 	"testing"
 
 	"github.com/btrlog/btrlog/internal/testkit/cluster"
-	"github.com/btrlog/btrlog/internal/testkit/process"
+	"github.com/btrlog/btrlog/lab/rig/process"
 )
 
 const (

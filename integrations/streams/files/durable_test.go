@@ -8,7 +8,7 @@ import (
 	"path/filepath"
 	"testing"
 
-	"github.com/btrlog/btrlog/internal/testkit/realdata"
+	"github.com/btrlog/btrlog/lab/rig/realdata"
 )
 
 func TestASyncedFileIsWholeAndReplacesNothing(t *testing.T) {

@@ -2,7 +2,7 @@
 //
 // A file is named by the LSN that follows the last row of the file before it, and is created only
 // if neither it nor a later one exists. So the files form one chain, to which neither a repeat nor
-// a stale exporter can add a record twice. docs/format/STREAMS.md has the details.
+// a stale exporter can add a record twice. integrations/streams/FORMAT.md has the details.
 package files
 
 import (

@@ -34,7 +34,8 @@ func (m Member) first() btrlog.LSN { return m.Ordered - m.count + 1 }
 // on. For example, if the cut before ends at place 10, and this one has two records of a and one of
 // b, then a's get the places 11 and 12, and b's gets 13.
 //
-// A cut lists all members, so a reader can begin at any cut. docs/format/STREAMS.md has the format.
+// A cut lists all members, so a reader can begin at any cut. integrations/streams/FORMAT.md has the
+// format.
 type cut struct {
 	lsn     btrlog.LSN
 	last    Place // the record's position

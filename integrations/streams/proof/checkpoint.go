@@ -3,7 +3,7 @@
 // log, or that the archive is what was signed.
 //
 // Nothing in the object store is trusted. A rollback can be seen only against a checkpoint that was
-// kept elsewhere. docs/format/STREAMS.md has the formats.
+// kept elsewhere. integrations/streams/FORMAT.md has the formats.
 package proof
 
 import (

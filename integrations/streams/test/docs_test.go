@@ -11,19 +11,21 @@ import (
 	"github.com/btrlog/btrlog/internal/testkit/recipe"
 )
 
+const guide = "integrations/streams/README.md"
+
 func TestTheManualsExamples(t *testing.T) {
 	n := startNodes(t)
 	const verify = "btrlog proof verify --public-key audit.key.pub --checkpoint "
 	for _, step := range [][2]string{
-		{recipe.Take(t, "docs/STREAMS.md", "btrlog group create"), "\torders\t3\tcake 7\n"},
-		{recipe.Take(t, "docs/STREAMS.md", "btrlog log release"), "log payments: hold audit of"},
-		{recipe.Take(t, "docs/STREAMS.md", "import duckdb"), "[(1, 'tea 4'), (2, '# a note'), (3, 'cake 7')]"},
-		{recipe.Take(t, "docs/STREAMS.md", "GOOS=wasip1", "integrations/", must(build.Root())(t)+"/integrations/"),
+		{recipe.Take(t, guide, "btrlog group create"), "\torders\t3\tcake 7\n"},
+		{recipe.Take(t, guide, "btrlog log release"), "log payments: hold audit of"},
+		{recipe.Take(t, guide, "import duckdb"), "[(1, 'tea 4'), (2, '# a note'), (3, 'cake 7')]"},
+		{recipe.Take(t, guide, "GOOS=wasip1", "integrations/", must(build.Root())(t)+"/integrations/"),
 			`"tea *","base64":null}` + "\n" + `{"lsn":3,`},
 		{"! btrlog export --to masked --format jsonl orders 2>&1", "with and without a filter"},
 		{"! btrlog export --to lake shop 2>&1", "it is a group"},
 		{"! btrlog log append shop <<<oops 2>&1", "is a group"},
-		{recipe.Take(t, "docs/STREAMS.md", "btrlog proof key"), "LSN 3 of log orders is as signed"},
+		{recipe.Take(t, guide, "btrlog proof key"), "LSN 3 of log orders is as signed"},
 		{`{ printf '\xef\xbb\xbf'; sed 's/$/\r/' orders.checkpoint; echo; } >mailed; ` + verify + "mailed",
 			"is as signed"},
 		{"sed s/Y2Fr/Y2Fs/ cake.json >forged; ! " + verify + "mailed --record forged 2>&1", "not what was signed"},

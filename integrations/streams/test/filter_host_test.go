@@ -15,8 +15,8 @@ import (
 	"github.com/btrlog/btrlog/integrations/streams/files"
 	"github.com/btrlog/btrlog/integrations/streams/filter"
 	"github.com/btrlog/btrlog/internal/testkit/cluster"
-	"github.com/btrlog/btrlog/internal/testkit/process"
 	"github.com/btrlog/btrlog/internal/testkit/wait"
+	"github.com/btrlog/btrlog/lab/rig/process"
 )
 
 // buildGuest compiles testdata/guest, and returns the module's path.

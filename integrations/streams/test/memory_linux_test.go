@@ -12,8 +12,8 @@ import (
 
 	"github.com/btrlog/btrlog/integrations/streams/files"
 	"github.com/btrlog/btrlog/internal/testkit/cluster"
-	"github.com/btrlog/btrlog/internal/testkit/process"
-	"github.com/btrlog/btrlog/internal/testkit/realdata"
+	"github.com/btrlog/btrlog/lab/rig/process"
+	"github.com/btrlog/btrlog/lab/rig/realdata"
 )
 
 // The peak comes from /proc, because the one that wait reports includes the parent's memory.

@@ -16,8 +16,8 @@ import (
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/integrations/streams/order"
 	"github.com/btrlog/btrlog/internal/testkit/cluster"
-	"github.com/btrlog/btrlog/internal/testkit/process"
 	"github.com/btrlog/btrlog/internal/testkit/wait"
+	"github.com/btrlog/btrlog/lab/rig/process"
 )
 
 var members = strings.Fields("w0 w1 w2 w3 w4 w5 w6 w7")

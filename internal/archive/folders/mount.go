@@ -14,7 +14,7 @@ import (
 )
 
 // A fork shares the chunks of its ancestors. Before it uses them, it sets a pin in each ancestor's
-// index, by a conditional write. docs/format/MOUNT.md describes the index.
+// index, by a conditional write. integrations/mount/FORMAT.md describes the index.
 
 const (
 	mountFolder  = "mount"

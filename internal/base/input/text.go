@@ -135,3 +135,21 @@ func Escape(s string) string {
 	}
 	return b.String() + s[done:]
 }
+
+// ReadCredentials returns the text of a file of credentials. It drops the spaces around each line,
+// which text from YAML or a mail brings along, and which would hide a PEM block.
+func ReadCredentials(path string) ([]byte, error) {
+	text, err := ReadFile(path)
+	if err != nil {
+		return nil, err
+	}
+	// Programs in C may end a PEM file as they end a string.
+	if err := NoZeros(bytes.TrimRight(text, "\x00")); err != nil {
+		return nil, fmt.Errorf("%s: %w", path, err)
+	}
+	lines := strings.Split(string(text), "\n")
+	for i, line := range lines {
+		lines[i] = Trim(line)
+	}
+	return []byte(strings.Join(lines, "\n")), nil
+}

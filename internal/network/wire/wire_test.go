@@ -15,7 +15,7 @@ import (
 	"testing"
 
 	"github.com/btrlog/btrlog/internal/protocol"
-	"github.com/btrlog/btrlog/internal/testkit/testseed"
+	"github.com/btrlog/btrlog/lab/rig/testseed"
 )
 
 var (

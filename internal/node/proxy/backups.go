@@ -15,8 +15,8 @@ import (
 )
 
 // A base backup writes its parts into a directory, and then a descriptor that lists them
-// (docs/format/POSTGRESQL.md). The descriptor therefore shows that a backup is complete. The index
-// cannot, because whoever may append may replace it.
+// (integrations/postgres/FORMAT.md). The descriptor therefore shows that a backup is complete. The
+// index cannot, because whoever may append may replace it.
 
 // maxDescriptorBytes has room for the parts of about 7 TB.
 const maxDescriptorBytes = 32 << 20

@@ -4,7 +4,7 @@ package violation
 
 import "fmt"
 
-// Word begins the text of every violation. internal/ci looks for it in the output of a failed test.
+// Word begins the text of every violation. lab/ci looks for it in the output of a failed test.
 const Word = "VIOLATION"
 
 // Errorf is like [fmt.Errorf], and marks the error as a violation.

@@ -9,9 +9,9 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/btrlog/btrlog/cmd/btrlog/internal/ca"
-	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
 	"github.com/btrlog/btrlog/internal/auth"
+	"github.com/btrlog/btrlog/internal/cli"
+	"github.com/btrlog/btrlog/internal/cli/ca"
 )
 
 // printCredentials prints the details of each credential. It fails if one does not verify.

@@ -9,9 +9,9 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
 	"github.com/btrlog/btrlog/internal/auth"
 	"github.com/btrlog/btrlog/internal/base/retry"
+	"github.com/btrlog/btrlog/internal/cli"
 	"github.com/btrlog/btrlog/internal/meta"
 )
 

@@ -9,10 +9,10 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/btrlog/btrlog/cmd/btrlog/internal/ca"
-	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
-	"github.com/btrlog/btrlog/cmd/btrlog/internal/discover"
 	"github.com/btrlog/btrlog/internal/auth"
+	"github.com/btrlog/btrlog/internal/cli"
+	"github.com/btrlog/btrlog/internal/cli/ca"
+	"github.com/btrlog/btrlog/internal/cli/discover"
 )
 
 // TokenCommand returns the command 'btrlog token'.

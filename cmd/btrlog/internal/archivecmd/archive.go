@@ -12,9 +12,9 @@ import (
 
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/cmd/btrlog/internal/archivecheck"
-	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
 	"github.com/btrlog/btrlog/internal/archive"
 	"github.com/btrlog/btrlog/internal/base/timelimit"
+	"github.com/btrlog/btrlog/internal/cli"
 	"github.com/btrlog/btrlog/internal/protocol"
 	"github.com/btrlog/btrlog/own"
 )

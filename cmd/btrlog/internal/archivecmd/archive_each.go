@@ -7,9 +7,9 @@ import (
 	"iter"
 
 	"github.com/btrlog/btrlog"
-	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
 	"github.com/btrlog/btrlog/internal/base/inorder"
 	"github.com/btrlog/btrlog/internal/base/timelimit"
+	"github.com/btrlog/btrlog/internal/cli"
 )
 
 // These limits say how many logs the archive commands work on at once. Reading holds a whole object

@@ -13,10 +13,10 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/btrlog/btrlog"
-	"github.com/btrlog/btrlog/cmd/btrlog/internal/admin"
 	"github.com/btrlog/btrlog/cmd/btrlog/internal/archivecheck"
-	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
 	"github.com/btrlog/btrlog/internal/auth"
+	"github.com/btrlog/btrlog/internal/cli"
+	"github.com/btrlog/btrlog/internal/cli/admin"
 	"github.com/btrlog/btrlog/objstore"
 	"github.com/btrlog/btrlog/own"
 )

@@ -11,8 +11,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
 	"github.com/btrlog/btrlog/internal/base/retry"
+	"github.com/btrlog/btrlog/internal/cli"
 	"github.com/btrlog/btrlog/internal/ops/cost"
 )
 

@@ -8,10 +8,10 @@ import (
 	"slices"
 
 	"github.com/btrlog/btrlog"
-	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
 	"github.com/btrlog/btrlog/internal/auth"
 	"github.com/btrlog/btrlog/internal/base/parallel"
-	"github.com/btrlog/btrlog/internal/loadgen"
+	"github.com/btrlog/btrlog/internal/cli"
+	"github.com/btrlog/btrlog/lab/loadgen"
 )
 
 // kind marks the logs, so that no program appends to one, and operators know what a kill has left.

@@ -6,7 +6,7 @@ import (
 
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/internal/client/write"
-	"github.com/btrlog/btrlog/internal/loadgen"
+	"github.com/btrlog/btrlog/lab/loadgen"
 )
 
 const (

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog"
-	"github.com/btrlog/btrlog/internal/loadgen"
+	"github.com/btrlog/btrlog/lab/loadgen"
 )
 
 // warmup returns how long a part runs before it measures.

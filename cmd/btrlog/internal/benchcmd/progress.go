@@ -5,7 +5,7 @@ import (
 	"io"
 	"time"
 
-	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
+	"github.com/btrlog/btrlog/internal/cli"
 )
 
 // progress shows what the command is doing.

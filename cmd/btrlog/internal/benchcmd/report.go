@@ -6,8 +6,8 @@ import (
 	"math"
 	"strings"
 
-	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
-	"github.com/btrlog/btrlog/internal/loadgen"
+	"github.com/btrlog/btrlog/internal/cli"
+	"github.com/btrlog/btrlog/lab/loadgen"
 )
 
 // report is the result of 'btrlog bench' and its JSON output. A part that has not run is nil.

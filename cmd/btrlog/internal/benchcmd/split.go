@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/btrlog/btrlog/internal/loadgen"
+	"github.com/btrlog/btrlog/lab/loadgen"
 )
 
 // cause names a part of a commit's time.

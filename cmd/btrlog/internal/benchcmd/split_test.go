@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog/internal/client/write"
-	"github.com/btrlog/btrlog/internal/loadgen"
+	"github.com/btrlog/btrlog/lab/loadgen"
 )
 
 func TestSplit(t *testing.T) {

@@ -8,8 +8,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/btrlog/btrlog/cmd/btrlog/internal/admin"
-	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
+	"github.com/btrlog/btrlog/internal/cli"
+	"github.com/btrlog/btrlog/internal/cli/admin"
 )
 
 const clusterStatusLong = `Query all registered nodes, and assess every log. The findings come first, in the same words

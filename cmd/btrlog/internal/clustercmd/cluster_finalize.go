@@ -13,10 +13,10 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/btrlog/btrlog"
-	"github.com/btrlog/btrlog/cmd/btrlog/internal/admin"
-	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
 	"github.com/btrlog/btrlog/internal/base/release"
 	"github.com/btrlog/btrlog/internal/base/retry"
+	"github.com/btrlog/btrlog/internal/cli"
+	"github.com/btrlog/btrlog/internal/cli/admin"
 	"github.com/btrlog/btrlog/internal/meta"
 	"github.com/btrlog/btrlog/internal/node"
 )

@@ -4,8 +4,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/btrlog/btrlog/cmd/btrlog/internal/admin"
 	"github.com/btrlog/btrlog/internal/base/release"
+	"github.com/btrlog/btrlog/internal/cli/admin"
 	"github.com/btrlog/btrlog/internal/node"
 )
 

@@ -12,11 +12,11 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/btrlog/btrlog"
-	"github.com/btrlog/btrlog/cmd/btrlog/internal/admin"
-	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
 	"github.com/btrlog/btrlog/cmd/btrlog/internal/restoreplan"
 	"github.com/btrlog/btrlog/internal/base/inorder"
 	"github.com/btrlog/btrlog/internal/base/retry"
+	"github.com/btrlog/btrlog/internal/cli"
+	"github.com/btrlog/btrlog/internal/cli/admin"
 )
 
 const restoreLong = `Move every log off the nodes whose disks are gone for good, and continue it with the

@@ -10,7 +10,7 @@ import (
 	"io"
 
 	"github.com/btrlog/btrlog"
-	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
+	"github.com/btrlog/btrlog/internal/cli"
 )
 
 // splitter cuts an input into records.

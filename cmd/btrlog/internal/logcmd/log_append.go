@@ -11,7 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/btrlog/btrlog"
-	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
+	"github.com/btrlog/btrlog/internal/cli"
 	"github.com/btrlog/btrlog/internal/meta"
 )
 
@@ -73,7 +73,7 @@ func logAppend(c *cli.Connection) *cobra.Command {
 			return err
 		}
 		for _, h := range info.Holds {
-			if h.Name == "order" && info.Options.Positions { // see docs/format/STREAMS.md
+			if h.Name == "order" && info.Options.Positions { // see integrations/streams/FORMAT.md
 				return cli.Usagef("%s is a group; append to one of its members", args[0])
 			}
 		}

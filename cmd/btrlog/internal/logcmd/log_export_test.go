@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"github.com/btrlog/btrlog"
-	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
+	"github.com/btrlog/btrlog/internal/cli"
 )
 
 // To repeat the command is proposed where it helps, and as it helps.

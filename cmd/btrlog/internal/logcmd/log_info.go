@@ -6,9 +6,9 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/btrlog/btrlog/cmd/btrlog/internal/admin"
-	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
 	"github.com/btrlog/btrlog/internal/base/input"
+	"github.com/btrlog/btrlog/internal/cli"
+	"github.com/btrlog/btrlog/internal/cli/admin"
 )
 
 // logRow returns the cells that 'log list' prints for a log.

@@ -7,8 +7,8 @@ import (
 	"strings"
 
 	"github.com/btrlog/btrlog"
-	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
 	"github.com/btrlog/btrlog/internal/archive"
+	"github.com/btrlog/btrlog/internal/cli"
 	"github.com/btrlog/btrlog/internal/cluster/survey"
 	"github.com/btrlog/btrlog/internal/protocol"
 )

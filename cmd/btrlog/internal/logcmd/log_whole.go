@@ -5,7 +5,7 @@ import (
 	"fmt"
 
 	"github.com/btrlog/btrlog"
-	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
+	"github.com/btrlog/btrlog/internal/cli"
 )
 
 // belongings is the part of a description that says what belongs to the log.

@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"github.com/btrlog/btrlog"
-	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
+	"github.com/btrlog/btrlog/internal/cli"
 )
 
 // gate is an output whose writes wait until they are let through.

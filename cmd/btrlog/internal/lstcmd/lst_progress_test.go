@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
+	"github.com/btrlog/btrlog/internal/cli"
 	"github.com/btrlog/btrlog/lst"
 )
 

@@ -9,8 +9,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
 	"github.com/btrlog/btrlog/internal/base/input"
+	"github.com/btrlog/btrlog/internal/cli"
 	"github.com/btrlog/btrlog/lst"
 )
 

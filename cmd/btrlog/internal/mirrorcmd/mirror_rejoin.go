@@ -11,8 +11,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/btrlog/btrlog"
-	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
 	"github.com/btrlog/btrlog/integrations/mirror"
+	"github.com/btrlog/btrlog/internal/cli"
 )
 
 const rejoinLong = `Make the former home of promoted logs a copy of their new home. --from names the new home, and

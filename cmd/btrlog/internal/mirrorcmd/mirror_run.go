@@ -16,10 +16,10 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
 	"github.com/btrlog/btrlog/hostguard"
 	"github.com/btrlog/btrlog/integrations/mirror"
 	"github.com/btrlog/btrlog/internal/base/retry"
+	"github.com/btrlog/btrlog/internal/cli"
 	"github.com/btrlog/btrlog/metrics"
 	"github.com/btrlog/btrlog/own"
 )

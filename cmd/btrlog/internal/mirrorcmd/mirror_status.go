@@ -12,8 +12,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/btrlog/btrlog"
-	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
 	"github.com/btrlog/btrlog/integrations/mirror"
+	"github.com/btrlog/btrlog/internal/cli"
 )
 
 const statusLong = `Show the mirrors that write to this cluster, and the state, lag and problem of each log

@@ -10,8 +10,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/btrlog/btrlog"
-	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
 	"github.com/btrlog/btrlog/integrations/mirror"
+	"github.com/btrlog/btrlog/internal/cli"
 )
 
 const switchLong = `Move the home of logs to the cluster that has their copies. No record of a log is lost, and

@@ -12,10 +12,10 @@ import (
 	"slices"
 	"sync"
 
-	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
 	"github.com/btrlog/btrlog/integrations/mirror"
 	"github.com/btrlog/btrlog/internal/archive/export"
 	"github.com/btrlog/btrlog/internal/base/wholefile"
+	"github.com/btrlog/btrlog/internal/cli"
 	"github.com/btrlog/btrlog/internal/protocol"
 )
 

@@ -9,8 +9,8 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/btrlog/btrlog/cmd/btrlog/internal/ca"
-	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
+	"github.com/btrlog/btrlog/internal/cli"
+	"github.com/btrlog/btrlog/internal/cli/ca"
 )
 
 // devZones is a directory with the file "count", which holds the number of zones. It is a

@@ -8,9 +8,9 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
 	"github.com/btrlog/btrlog/internal/auth/seal"
 	"github.com/btrlog/btrlog/internal/base/input"
+	"github.com/btrlog/btrlog/internal/cli"
 )
 
 const nodeDisksHelp = `With several disks, give the first with --dir and each other one with --extra-dir. Their

@@ -9,9 +9,9 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
 	"github.com/btrlog/btrlog/internal/base/input"
-	"github.com/btrlog/btrlog/internal/sim"
+	"github.com/btrlog/btrlog/internal/cli"
+	"github.com/btrlog/btrlog/lab/sim"
 )
 
 // Command returns the command 'btrlog sim'.

@@ -10,8 +10,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/btrlog/btrlog"
-	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
 	"github.com/btrlog/btrlog/cmd/btrlog/internal/sqlitelog"
+	"github.com/btrlog/btrlog/internal/cli"
 )
 
 const historyLong = `Show the oldest and the newest state that 'btrlog sqlite restore' can write. The state

@@ -12,9 +12,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/btrlog/btrlog"
-	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
 	"github.com/btrlog/btrlog/cmd/btrlog/internal/sqlitelog"
 	"github.com/btrlog/btrlog/internal/base/wholefile"
+	"github.com/btrlog/btrlog/internal/cli"
 )
 
 const restoreLong = `Write a state of a database to a new file, which any SQLite can open. The command fences

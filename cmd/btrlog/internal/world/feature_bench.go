@@ -5,8 +5,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/btrlog/btrlog/internal/loadgen"
 	"github.com/btrlog/btrlog/internal/testkit/memnet"
+	"github.com/btrlog/btrlog/lab/loadgen"
 )
 
 // briefBench keeps a benchmark small. Appends take no time here, so the top rate is enormous.

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/btrlog/btrlog/cmd/btrlog/internal/admin"
+	"github.com/btrlog/btrlog/internal/cli/admin"
 	"github.com/btrlog/btrlog/internal/cluster/survey"
 	"github.com/btrlog/btrlog/internal/meta"
 	"github.com/btrlog/btrlog/internal/protocol"

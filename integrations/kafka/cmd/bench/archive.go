@@ -7,9 +7,9 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"github.com/btrlog/btrlog/internal/testkit/bucket"
-	"github.com/btrlog/btrlog/internal/testkit/stats"
 	"github.com/btrlog/btrlog/internal/testkit/wait"
+	"github.com/btrlog/btrlog/lab/rig/bucket"
+	"github.com/btrlog/btrlog/lab/rig/stats"
 	"github.com/btrlog/btrlog/objstore"
 	_ "github.com/btrlog/btrlog/objstore/localdir" // file://
 )

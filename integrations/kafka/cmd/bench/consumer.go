@@ -7,8 +7,8 @@ import (
 	"strings"
 
 	"github.com/btrlog/btrlog/integrations/kafka/internal/lab"
-	"github.com/btrlog/btrlog/internal/testkit/realdata"
-	"github.com/btrlog/btrlog/internal/testkit/stats"
+	"github.com/btrlog/btrlog/lab/rig/realdata"
+	"github.com/btrlog/btrlog/lab/rig/stats"
 )
 
 var (

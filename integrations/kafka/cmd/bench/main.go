@@ -14,10 +14,10 @@ import (
 
 	"github.com/btrlog/btrlog/integrations/kafka/internal/lab"
 	"github.com/btrlog/btrlog/internal/testkit/build"
-	"github.com/btrlog/btrlog/internal/testkit/realdata"
-	"github.com/btrlog/btrlog/internal/testkit/result"
-	"github.com/btrlog/btrlog/internal/testkit/stats"
 	"github.com/btrlog/btrlog/internal/testkit/wait"
+	"github.com/btrlog/btrlog/lab/rig/realdata"
+	"github.com/btrlog/btrlog/lab/rig/result"
+	"github.com/btrlog/btrlog/lab/rig/stats"
 )
 
 var (

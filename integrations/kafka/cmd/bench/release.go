@@ -10,8 +10,8 @@ import (
 	"github.com/btrlog/btrlog/internal/base/release"
 	"github.com/btrlog/btrlog/internal/testkit/build"
 	"github.com/btrlog/btrlog/internal/testkit/oldlevel"
-	"github.com/btrlog/btrlog/internal/testkit/stats"
 	"github.com/btrlog/btrlog/internal/testkit/wait"
+	"github.com/btrlog/btrlog/lab/rig/stats"
 	"github.com/btrlog/btrlog/objstore"
 )
 

@@ -10,8 +10,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"github.com/btrlog/btrlog/internal/testkit/stats"
 	"github.com/btrlog/btrlog/internal/testkit/wait"
+	"github.com/btrlog/btrlog/lab/rig/stats"
 )
 
 // syncedTransactions makes Kafka as durable as the gateway, in the log of its coordinator too. It

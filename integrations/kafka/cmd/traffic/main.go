@@ -1,4 +1,4 @@
-// Command traffic is the Kafka client of test/drills/region. It is a program of its own, so
+// Command traffic is the Kafka client of lab/drills/region. It is a program of its own, so
 // that the benchmarks' module needs no library for Kafka.
 //
 //	traffic ADDRESS create    create the topics

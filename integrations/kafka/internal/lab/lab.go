@@ -9,8 +9,8 @@ import (
 	"path/filepath"
 	"strings"
 
-	"github.com/btrlog/btrlog/internal/testkit/process"
 	"github.com/btrlog/btrlog/internal/testkit/testport"
+	"github.com/btrlog/btrlog/lab/rig/process"
 )
 
 // Lab is nodes and the servers beside them. It is not safe for concurrent use.

@@ -11,7 +11,7 @@ import (
 	"github.com/btrlog/btrlog/integrations/kafka/internal/table"
 )
 
-// An entry is a batch or a state, in one or more records; see docs/format/KAFKA.md.
+// An entry is a batch or a state, in one or more records; see integrations/kafka/FORMAT.md.
 const (
 	kindBatch = 1
 	kindState = 2

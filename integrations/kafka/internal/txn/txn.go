@@ -1,6 +1,6 @@
 // Package txn has what the coordinator of transactions and their participants tell each other. A
 // participant is a partition, or a shard of consumer groups. Much of this is also stored; see
-// docs/format/KAFKA.md.
+// integrations/kafka/FORMAT.md.
 //
 // Older clients use one epoch for many transactions. So the coordinator gives each transaction a
 // serial, by which every message here may be late or repeated without harm.

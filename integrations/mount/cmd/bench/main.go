@@ -9,8 +9,8 @@ import (
 	"strings"
 
 	"github.com/btrlog/btrlog/integrations/mount/internal/testbed"
-	"github.com/btrlog/btrlog/internal/testkit/result"
-	"github.com/btrlog/btrlog/internal/testkit/stats"
+	"github.com/btrlog/btrlog/lab/rig/result"
+	"github.com/btrlog/btrlog/lab/rig/stats"
 )
 
 var (

@@ -12,7 +12,7 @@ import (
 	"github.com/btrlog/btrlog/internal/base/release"
 	"github.com/btrlog/btrlog/internal/testkit/build"
 	"github.com/btrlog/btrlog/internal/testkit/oldlevel"
-	"github.com/btrlog/btrlog/internal/testkit/stats"
+	"github.com/btrlog/btrlog/lab/rig/stats"
 )
 
 const (

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog/integrations/mount/internal/testbed"
-	"github.com/btrlog/btrlog/internal/testkit/stats"
+	"github.com/btrlog/btrlog/lab/rig/stats"
 )
 
 // postgres starts a server under a mount whose log is as short as possible.

@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog/integrations/mount/internal/testbed"
-	"github.com/btrlog/btrlog/internal/testkit/stats"
+	"github.com/btrlog/btrlog/lab/rig/stats"
 )
 
 // duringCheckpoint keeps committing, and sorts the times by whether one of the mount's own

@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog/integrations/postgres/internal/drill"
-	"github.com/btrlog/btrlog/internal/testkit/pgserver"
-	"github.com/btrlog/btrlog/internal/testkit/stats"
+	"github.com/btrlog/btrlog/lab/rig/pgserver"
+	"github.com/btrlog/btrlog/lab/rig/stats"
 )
 
 // backupTool takes and restores full backups with zstd's fastest level and two jobs.

@@ -12,8 +12,8 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog/integrations/postgres/internal/pgtest"
-	"github.com/btrlog/btrlog/internal/testkit/pgserver"
-	"github.com/btrlog/btrlog/internal/testkit/stats"
+	"github.com/btrlog/btrlog/lab/rig/pgserver"
+	"github.com/btrlog/btrlog/lab/rig/stats"
 )
 
 const (

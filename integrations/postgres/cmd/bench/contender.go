@@ -11,7 +11,7 @@ import (
 
 	"github.com/btrlog/btrlog/integrations/postgres/internal/drill"
 	"github.com/btrlog/btrlog/integrations/postgres/internal/pgtest"
-	"github.com/btrlog/btrlog/internal/testkit/pgserver"
+	"github.com/btrlog/btrlog/lab/rig/pgserver"
 )
 
 // targetRival is the rival that the targets refer to. Like BtrLog, it waits for 2 of 3 copies.

@@ -13,8 +13,8 @@ import (
 	"github.com/btrlog/btrlog/integrations/postgres/internal/drill"
 	"github.com/btrlog/btrlog/integrations/postgres/internal/pgtest"
 	"github.com/btrlog/btrlog/internal/base/retry"
-	"github.com/btrlog/btrlog/internal/testkit/pgserver"
-	"github.com/btrlog/btrlog/internal/testkit/stats"
+	"github.com/btrlog/btrlog/lab/rig/pgserver"
+	"github.com/btrlog/btrlog/lab/rig/stats"
 )
 
 // standbyOf starts a copy of the site's server that streams from a port.

@@ -30,8 +30,8 @@ import (
 
 	"github.com/btrlog/btrlog/integrations/postgres/internal/drill"
 	"github.com/btrlog/btrlog/integrations/postgres/internal/pgtest"
-	"github.com/btrlog/btrlog/internal/testkit/result"
-	"github.com/btrlog/btrlog/internal/testkit/stats"
+	"github.com/btrlog/btrlog/lab/rig/result"
+	"github.com/btrlog/btrlog/lab/rig/stats"
 )
 
 var parts = map[string]func(*bench, context.Context) error{

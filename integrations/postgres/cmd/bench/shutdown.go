@@ -15,8 +15,8 @@ import (
 	"github.com/btrlog/btrlog/integrations/postgres"
 	"github.com/btrlog/btrlog/integrations/postgres/internal/drill"
 	"github.com/btrlog/btrlog/integrations/postgres/internal/pgtest"
-	"github.com/btrlog/btrlog/internal/testkit/pgserver"
-	"github.com/btrlog/btrlog/internal/testkit/stats"
+	"github.com/btrlog/btrlog/lab/rig/pgserver"
+	"github.com/btrlog/btrlog/lab/rig/stats"
 )
 
 func (b *bench) shutdown(ctx context.Context, site *drill.Site) error {

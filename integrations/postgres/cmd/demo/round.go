@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog/integrations/postgres/internal/drill"
-	"github.com/btrlog/btrlog/internal/testkit/pgserver"
+	"github.com/btrlog/btrlog/lab/rig/pgserver"
 )
 
 const ledgerClients = 4

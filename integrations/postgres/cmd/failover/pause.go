@@ -8,7 +8,7 @@ import (
 	"strings"
 	"syscall"
 
-	"github.com/btrlog/btrlog/internal/testkit/pgserver"
+	"github.com/btrlog/btrlog/lab/rig/pgserver"
 )
 
 // A paused Patroni runs no hook when an operator promotes a server by hand, and leaves the old

@@ -9,7 +9,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/btrlog/btrlog/integrations/postgres/internal/pgtest"
-	"github.com/btrlog/btrlog/internal/testkit/ledger"
+	"github.com/btrlog/btrlog/lab/rig/ledger"
 )
 
 // CreateTable creates the table that Clients write to.

@@ -14,8 +14,8 @@ import (
 	"strings"
 
 	"github.com/btrlog/btrlog/integrations/postgres/internal/pgtest"
-	"github.com/btrlog/btrlog/internal/testkit/pgserver"
-	"github.com/btrlog/btrlog/internal/testkit/process"
+	"github.com/btrlog/btrlog/lab/rig/pgserver"
+	"github.com/btrlog/btrlog/lab/rig/process"
 )
 
 // Site is a server whose commits wait for BtrLog.

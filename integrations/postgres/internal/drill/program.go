@@ -8,8 +8,8 @@ import (
 	"strings"
 	"syscall"
 
-	"github.com/btrlog/btrlog/internal/testkit/pgserver"
-	"github.com/btrlog/btrlog/internal/testkit/process"
+	"github.com/btrlog/btrlog/lab/rig/pgserver"
+	"github.com/btrlog/btrlog/lab/rig/process"
 )
 
 // Program is a background process that can be killed and started again.

@@ -15,7 +15,7 @@ import (
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/internal/node"
 	"github.com/btrlog/btrlog/internal/protocol"
-	"github.com/btrlog/btrlog/internal/testkit/pgserver"
+	"github.com/btrlog/btrlog/lab/rig/pgserver"
 	"github.com/btrlog/btrlog/objstore"
 	"github.com/btrlog/btrlog/objstore/faulty"
 	"github.com/btrlog/btrlog/objstore/memory"

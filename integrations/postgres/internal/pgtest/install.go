@@ -18,8 +18,8 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog/internal/testkit/build"
-	"github.com/btrlog/btrlog/internal/testkit/pgserver"
 	"github.com/btrlog/btrlog/internal/testkit/wait"
+	"github.com/btrlog/btrlog/lab/rig/pgserver"
 )
 
 // Patience limits every wait. It is long enough for a very busy machine.

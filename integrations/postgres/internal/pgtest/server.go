@@ -13,7 +13,7 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"github.com/btrlog/btrlog/internal/testkit/pgserver"
+	"github.com/btrlog/btrlog/lab/rig/pgserver"
 )
 
 // Options configures a new server.

@@ -9,10 +9,10 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/btrlog/btrlog/internal/testkit/process"
-	"github.com/btrlog/btrlog/internal/testkit/realdata"
-	"github.com/btrlog/btrlog/internal/testkit/stats"
 	"github.com/btrlog/btrlog/internal/testkit/wait"
+	"github.com/btrlog/btrlog/lab/rig/process"
+	"github.com/btrlog/btrlog/lab/rig/realdata"
+	"github.com/btrlog/btrlog/lab/rig/stats"
 )
 
 const recordBytes = 1000

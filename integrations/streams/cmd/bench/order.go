@@ -8,8 +8,8 @@ import (
 
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/integrations/streams/order"
-	"github.com/btrlog/btrlog/internal/testkit/process"
-	"github.com/btrlog/btrlog/internal/testkit/stats"
+	"github.com/btrlog/btrlog/lab/rig/process"
+	"github.com/btrlog/btrlog/lab/rig/stats"
 )
 
 // writers is eight logs. Their group is nil if they are plain.
