@@ -15,8 +15,8 @@ import (
 	"github.com/btrlog/btrlog/internal/testkit/wait"
 )
 
-// glance is how long a call gets that must not succeed.
-const glance = 300 * time.Millisecond
+// shortWait is how long a call gets that must not succeed.
+const shortWait = 300 * time.Millisecond
 
 func open(t *testing.T, client *btrlog.Client) *btrlog.Writer {
 	t.Helper()
@@ -38,7 +38,7 @@ func reader(t *testing.T, client *btrlog.Client) *btrlog.Reader {
 
 func wantUnavailable(t *testing.T, what string, call func(context.Context) error) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), glance)
+	ctx, cancel := context.WithTimeout(t.Context(), shortWait)
 	defer cancel()
 	if err := call(ctx); !errors.Is(err, btrlog.ErrUnavailable) {
 		t.Fatalf("%s gives %v, want ErrUnavailable", what, err)
@@ -148,7 +148,7 @@ func TestAFollowerThatIsCutOffMissesNothing(t *testing.T) {
 	select {
 	case lsn := <-delivered:
 		t.Fatalf("the follower gets LSN %d while it is cut off", lsn)
-	case <-time.After(glance):
+	case <-time.After(shortWait):
 	}
 	cluster.Reconnect(follower)
 	want(missed)

@@ -85,11 +85,11 @@ func TestAStarvedCacheIsReported(t *testing.T) {
 	dir := r.mount(m, id, "db")
 
 	keepBusy(t, dir, strings.Repeat("x", 4<<20), func() string {
-		if m.ailment(id) != "VolumeDegraded" {
+		if m.condition(id) != "VolumeDegraded" {
 			return "the volume counts as well"
 		}
 		return ""
 	})
 	must(t, os.Remove(filepath.Join(disk, "other")))
-	wait.For(t, "the recovery", func() bool { return m.ailment(id) == "" })
+	wait.For(t, "the recovery", func() bool { return m.condition(id) == "" })
 }

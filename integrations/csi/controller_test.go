@@ -193,7 +193,7 @@ func TestRenewedCredentialsReachTheDaemon(t *testing.T) {
 	for _, node := range cluster.Three {
 		r.Start(node)
 	}
-	wait.For(t, "the report", func() bool { return m.ailment(id) == "VolumeWaits" })
+	wait.For(t, "the report", func() bool { return m.condition(id) == "VolumeWaits" })
 	r.as(r.tenant("acme")).mount(m, id, "db")
 	l.advance()
 	must(t, l.stop())

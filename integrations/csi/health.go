@@ -62,22 +62,22 @@ func ask[T any](ctx context.Context, all *questions, key string, put func() (T, 
 	}
 }
 
-// ailment is what is wrong with a volume. The zero value means that it is well.
-type ailment struct {
+// condition is what is wrong with a volume. The zero value means that it is well.
+type condition struct {
 	kind            spec.VolumeHealthErrorType
 	reason, message string
 }
 
-func inaccessible(reason, message string) ailment {
-	return ailment{kind: spec.VolumeHealthErrorType_INACCESSIBLE, reason: reason, message: message}
+func inaccessible(reason, message string) condition {
+	return condition{kind: spec.VolumeHealthErrorType_INACCESSIBLE, reason: reason, message: message}
 }
 
-func degraded(message string) ailment {
-	return ailment{kind: spec.VolumeHealthErrorType_DEGRADED, reason: "VolumeDegraded", message: message}
+func degraded(message string) condition {
+	return condition{kind: spec.VolumeHealthErrorType_DEGRADED, reason: "VolumeDegraded", message: message}
 }
 
 // examine asks the daemon of a published volume.
-func (n *node) examine(ctx context.Context, p *publication) ailment {
+func (n *node) examine(ctx context.Context, p *publication) condition {
 	switch state, r, err := p.daemon(); {
 	case err == nil && state == ended:
 		return inaccessible(lostReason, r.why())
@@ -104,7 +104,7 @@ func (n *node) examine(ctx context.Context, p *publication) ailment {
 		return degraded(fmt.Sprintf("the caches' disk leaves this one only %d MiB, so it is slow; free that disk",
 			s.Stored.UsedBytes>>20))
 	}
-	return ailment{}
+	return condition{}
 }
 
 func (n *node) NodeGetVolumeHealth(
@@ -118,7 +118,7 @@ func (n *node) NodeGetVolumeHealth(
 		return nil, err
 	}
 	health := &spec.VolumeHealth{VolumeId: r.GetVolumeId()}
-	if a := n.examine(ctx, p); a != (ailment{}) {
+	if a := n.examine(ctx, p); a != (condition{}) {
 		health.HealthStatuses = []*spec.VolumeHealth_VolumeHealthEntry{
 			{Status: a.kind, Reason: a.reason, Message: a.message},
 		}

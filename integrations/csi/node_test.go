@@ -89,7 +89,7 @@ func TestAVolumeOutlivesThePlugin(t *testing.T) {
 		(&hazard{T: t}).succeed("publish", func() error { return r.publish(cluster.Patient(t), m, id, "db") })
 	}
 	must(t, l.stop())
-	if got := m.ailment(id); got != "" {
+	if got := m.condition(id); got != "" {
 		t.Errorf("the volume is %s", got)
 	}
 }
@@ -103,7 +103,7 @@ func TestADeadDaemonNeverShowsAnEmptyDirectory(t *testing.T) {
 	if l.end() == nil {
 		t.Fatal("the load has not noticed")
 	}
-	wait.For(t, "the volume to be lost", func() bool { return m.ailment(id) == "VolumeLost" })
+	wait.For(t, "the volume to be lost", func() bool { return m.condition(id) == "VolumeLost" })
 	if entries, err := os.ReadDir(r.mount(m, id, "db")); !errors.Is(err, syscall.ENOTCONN) {
 		t.Fatalf("the pod sees %v, %v", entries, err)
 	}
@@ -146,7 +146,7 @@ func TestOneWriter(t *testing.T) {
 		t.Fatal("the old writer has not failed")
 	}
 	wantCommits(t, second.pod("db"), l.commits.Load())
-	wait.For(t, "the old volume to be lost", func() bool { return first.ailment(id) == "VolumeLost" })
+	wait.For(t, "the old volume to be lost", func() bool { return first.condition(id) == "VolumeLost" })
 }
 
 func TestAnOutageIsReported(t *testing.T) {
@@ -156,11 +156,11 @@ func TestAnOutageIsReported(t *testing.T) {
 	l := startLoad(t, r.mount(m, id, "db"))
 	r.Stop("n1")
 	r.Stop("n2")
-	wait.For(t, "the report", func() bool { return m.ailment(id) == "VolumeWaits" })
+	wait.For(t, "the report", func() bool { return m.condition(id) == "VolumeWaits" })
 	r.Start("n1")
 	l.advance()
 	must(t, l.stop())
-	wait.For(t, "the recovery", func() bool { return m.ailment(id) == "" })
+	wait.For(t, "the recovery", func() bool { return m.condition(id) == "" })
 }
 
 func TestAVolumeFillsAndGrows(t *testing.T) {

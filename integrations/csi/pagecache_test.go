@@ -158,7 +158,7 @@ func TestAVolumeWithAFailedFileIsDegraded(t *testing.T) {
 	if f.Close() == nil {
 		t.Fatal("the volume has taken more than its capacity")
 	}
-	if got := m.ailment(v.GetVolumeId()); got != "VolumeDegraded" {
-		t.Errorf("the volume's ailment is %q", got)
+	if got := m.condition(v.GetVolumeId()); got != "VolumeDegraded" {
+		t.Errorf("the volume's condition is %q", got)
 	}
 }

@@ -69,7 +69,7 @@ func TestAClassOfTwoClustersFollowsItsVolumes(t *testing.T) {
 	options := mirror.Options{Formats: []own.Format{mount.Format()}}
 	_, err := mirror.Switch(ctx, east.Client(), west.Client(), options)
 	must(t, err)
-	wait.For(t, "the running mount to end", func() bool { return m.ailment(id) != "" })
+	wait.For(t, "the running mount to end", func() bool { return m.condition(id) != "" })
 	must(t, m.unpublish(id, "db"))
 
 	dir := both.mount(m, id, "next")

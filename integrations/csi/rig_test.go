@@ -346,8 +346,8 @@ func (m *machine) unpublish(id, pod string) error {
 	return err
 }
 
-// ailment returns the reason why a volume is not well, or "".
-func (m *machine) ailment(id string) string {
+// condition returns the reason why a volume is not well, or "".
+func (m *machine) condition(id string) string {
 	m.t.Helper()
 	reply, err := m.NodeGetVolumeHealth(cluster.Patient(m.t), &spec.NodeGetVolumeHealthRequest{VolumeId: id})
 	must(m.t, err)

@@ -66,7 +66,7 @@ type supervisor struct {
 	node *node
 	p    *publication
 
-	known       ailment // what the pod's owner has been told
+	known       condition // what the pod's owner has been told
 	hangsSince  time.Time
 	hasReplaced bool // the pod
 	askedForPod time.Time
@@ -200,7 +200,7 @@ func (s *supervisor) killIfHopeless(ctx context.Context) {
 	p.awaitEnd(ctx, stopPatience)
 }
 
-func (n *node) announce(ctx context.Context, p *publication, a ailment) {
+func (n *node) announce(ctx context.Context, p *publication, a condition) {
 	switch a.reason {
 	case "":
 		n.Logger.Info("the volume serves again", "volume", p.Volume, "pod", p.Pod.Name)

@@ -21,7 +21,7 @@ func TestAHungDaemonIsKilled(t *testing.T) {
 	id := r.create("pvc-1", "")
 	l := startLoad(t, r.mount(m, id, "db"))
 	m.signal(t, syscall.SIGSTOP)
-	wait.For(t, "the report", func() bool { return m.ailment(id) == "VolumeHangs" })
+	wait.For(t, "the report", func() bool { return m.condition(id) == "VolumeHangs" })
 	if l.end() == nil {
 		t.Fatal("the load has not noticed")
 	}
@@ -42,7 +42,7 @@ func TestAnUnpublishWaitsForTheLastWrites(t *testing.T) {
 	must(t, errors.Join(err, f.Close()))
 
 	wantRefusal(t, m.unpublish(id, "db"), codes.Unavailable, "wait for a quorum")
-	if got := m.ailment(id); got != "VolumeWaits" {
+	if got := m.condition(id); got != "VolumeWaits" {
 		t.Errorf("the volume is %q", got)
 	}
 	r.Start("n1")
@@ -69,7 +69,7 @@ func TestAStaleTargetIsReplaced(t *testing.T) {
 
 	wantContent(t, r.mount(m, id, "db"), "file", "kept")
 	must(t, syscall.Unmount(m.pod("db"), 0))
-	if got := m.ailment(id); got != "VolumeUnbound" {
+	if got := m.condition(id); got != "VolumeUnbound" {
 		t.Errorf("an unmounted volume is %q", got)
 	}
 }

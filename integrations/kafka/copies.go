@@ -146,7 +146,7 @@ func (g *gateway) askNodes(nodes []btrlog.NodeInfo) map[string]uint64 {
 	return working
 }
 
-// watchNodes is a chore, so that the first request after a quiet time gets no old answer.
+// watchNodes is a background task, so that the first request after a quiet time gets no old answer.
 func (g *gateway) watchNodes(context.Context) error {
 	for _, t := range g.catalog.View().ByID {
 		if t.Replicas > 1 {

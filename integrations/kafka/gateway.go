@@ -242,7 +242,7 @@ func (g *gateway) run(ctx context.Context) (err error) {
 		err = g.stayMember(ctx, self)
 	}
 
-	// The deferred wait ends only when the chores and the connections have been stopped.
+	// The deferred wait ends only when the tasks and the connections have been stopped.
 	g.stop(err)
 	if ctx.Err() != nil {
 		return nil

@@ -12,11 +12,11 @@ import (
 
 const (
 	opensAtOnce = 160
-	// opensAhead applies to each of the two chores below. That leaves room for requests.
+	// opensAhead applies to each of the two tasks below. That leaves room for requests.
 	opensAhead = 64
 )
 
-// openAhead tells the chores below what to open.
+// openAhead tells the tasks below what to open.
 type openAhead struct {
 	wanted   chan *catalog.Topic
 	takeover chan struct{}

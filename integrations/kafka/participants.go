@@ -186,8 +186,8 @@ func (g *gateway) unfinished() (serials []int64, hasGap bool) {
 	return serials, hasGap
 }
 
-// watchCoordinator returns a chore that keeps the coordinator open for its timeouts, and asks for a
-// recovery when a log has a gap, or a transaction that the coordinator does not know.
+// watchCoordinator returns a background task that keeps the coordinator open for its timeouts, and
+// asks for a recovery when a log has a gap, or a transaction that the coordinator does not know.
 func (g *gateway) watchCoordinator() func(context.Context) error {
 	var looked time.Time
 	return func(ctx context.Context) error {

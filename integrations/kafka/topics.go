@@ -195,7 +195,7 @@ func (c *call) createPartitions(req *kmsg.CreatePartitionsRequest) *kmsg.CreateP
 }
 
 // deleteTopics answers DeleteTopics, versions 1 to 6. It removes topics from the catalog, and a
-// chore deletes their logs later. Version 6 may name a topic by its id.
+// background task deletes their logs later. Version 6 may name a topic by its id.
 func (c *call) deleteTopics(req *kmsg.DeleteTopicsRequest) *kmsg.DeleteTopicsResponse {
 	r := kmsg.NewPtrDeleteTopicsResponse()
 	for _, name := range req.TopicNames { // before version 6

@@ -87,13 +87,13 @@ func (h *handing) subscribers() (n int) {
 func TestWhatASubscriberGets(t *testing.T) {
 	h := startHanding(t)
 	h.commit(1, 100)
-	follower, witness := h.openFeedStream(), h.openFeedStream()
+	follower, hedge := h.openFeedStream(), h.openFeedStream()
 	follower.request(h.w.log+1, protocol.SubscribeReq, 0)
 	if r := follower.take(); r.Req != protocol.SubscribeReq {
 		t.Errorf("a subscription to an unknown log is not declined: %+v", r)
 	}
 	follower.subscribe(0)
-	witness.subscribe(h.w.cLSN + 4)
+	hedge.subscribe(h.w.cLSN + 4)
 
 	if !h.commit(3, 100).Followed {
 		t.Error("the writer is not told of the followers")
@@ -101,7 +101,7 @@ func TestWhatASubscriberGets(t *testing.T) {
 	follower.wantPush(h.w.cLSN, 3)
 	h.commit(1, 100)
 	follower.wantPush(h.w.cLSN, 1)
-	witness.wantPush(h.w.cLSN, 0)
+	hedge.wantPush(h.w.cLSN, 0)
 
 	follower.subscribe(0)
 	h.commit(maxPushRecords+1, 10)

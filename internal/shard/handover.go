@@ -57,8 +57,8 @@ const (
 	// one more is accepted, up to maxRounds.
 	patientRounds = 8
 	maxRounds     = 32
-	// maxParcelBytes bounds the records of one Store, because the target's appends wait for it.
-	maxParcelBytes = 2 << 20
+	// maxChunkBytes bounds the records of one Store, because the target's appends wait for it.
+	maxChunkBytes = 2 << 20
 )
 
 // Handover passes a log from one shard of a node to another while it is written. A node runs one at
@@ -79,7 +79,7 @@ type Handover struct {
 	state      *protocol.Portable
 	copied     protocol.Copied
 	todo       []protocol.Extent // of this round
-	parcel     parcel
+	chunk      chunk
 	bytes      uint64
 
 	rounds, stores int  // stores counts within the round
@@ -89,19 +89,19 @@ type Handover struct {
 	decided        bool // it does
 }
 
-// parcel holds stored values on their way from one store to the other.
-type parcel struct {
-	records []parcelRecord
+// chunk holds stored values on their way from one store to the other.
+type chunk struct {
+	records []chunkRecord
 	data    []byte
 }
 
-type parcelRecord struct {
+type chunkRecord struct {
 	label protocol.Epoch
 	lsn   protocol.LSN
 	end   int // in data
 }
 
-func (p *parcel) size() int { return len(p.data) + len(p.records)*recordOverhead }
+func (p *chunk) size() int { return len(p.data) + len(p.records)*recordOverhead }
 
 // NewHandover returns a handover of a log.
 func NewHandover(log protocol.LogID) *Handover { return &Handover{log: log, copied: protocol.Copied{}} }
@@ -232,11 +232,11 @@ func (h *Handover) list() error {
 	return nil
 }
 
-// read fills the parcel. The source may have archived and dropped listed records meanwhile. That is
+// read fills the chunk. The source may have archived and dropped listed records meanwhile. That is
 // an error only in the last round, whose list the target is going to vouch for.
 func (h *Handover) read() error {
-	p := &h.parcel
-	limit := min(maxParcelBytes, int(h.from.full.half/2))
+	p := &h.chunk
+	limit := min(maxChunkBytes, int(h.from.full.half/2))
 	p.records = p.records[:0]
 	p.data = p.data[:0]
 	for ; len(h.todo) > 0; h.todo = h.todo[1:] {
@@ -251,7 +251,7 @@ func (h *Handover) read() error {
 				return nil
 			}
 			p.data = append(p.data, it.Value()...)
-			p.records = append(p.records, parcelRecord{e.Label, lsn, len(p.data)})
+			p.records = append(p.records, chunkRecord{e.Label, lsn, len(p.data)})
 			h.copied.Add(e.Label, lsn)
 			e.From = lsn + 1
 		}
@@ -262,10 +262,10 @@ func (h *Handover) read() error {
 	return nil
 }
 
-// store adds the parcel to the target's batch. With the last one, the copy becomes whole.
+// store adds the chunk to the target's batch. With the last one, the copy becomes whole.
 func (h *Handover) store() error {
 	c := h.to
-	p := &h.parcel
+	p := &h.chunk
 	if _, known := c.machine.Name(h.log); known {
 		return ErrUnsettled
 	}

@@ -27,7 +27,7 @@ type pair struct {
 
 const handedBytes = 30 << 10
 
-// newPair stores records under two labels, with void copies and a hole: several parcels in all.
+// newPair stores records under two labels, with void copies and a hole: several chunks in all.
 func newPair(t *testing.T, mode lst.Mode, seed uint64) *pair {
 	p := &pair{t: t, mode: mode, w: newWriter(testLog), acked: map[protocol.LSN]protocol.Epoch{}}
 	p.w.set.Window = 2

@@ -26,13 +26,13 @@ type plan struct {
 	generation uint64
 	log        protocol.LogID // if not zero, the id that admit requires
 	resumes    protocol.Epoch
-	inherits   string // the heir of an earlier open, whose epoch this one uses
+	inherits   string // the successor of an earlier open, whose epoch this one uses
 
 	// These are about records that the open gives up.
-	consent  *AcceptLoss
-	vanished protocol.LostRanges // to be recorded as lost
-	gate     *meta.Destruction   // if not nil, it decides on that loss
-	heir     string              // see meta.Install; the open ends with that write
+	consent   *AcceptLoss
+	vanished  protocol.LostRanges // to be recorded as lost
+	gate      *meta.Destruction   // if not nil, it decides on that loss
+	successor string              // see meta.Install.Heir; the open ends with that write
 }
 
 // attempt is the part of an open that has one epoch.
@@ -266,7 +266,7 @@ func (a *attempt) install(ctx context.Context, in *protocol.Install) (meta.Log, 
 		Floor:    in.History.Floor(),
 		Lost:     in.Lost,
 		Loses:    a.gate,
-		Heir:     a.heir,
+		Heir:     a.successor,
 		Adopts:   rec.Adopts(n, qw),
 		Known:    &a.raised,
 	}

@@ -18,7 +18,7 @@ import (
 const Never = protocol.Time(math.MaxInt64)
 
 // Call runs the opener of one attempt. Its Link delivers replies and ticks, from any goroutine. The
-// caller of the open meanwhile does the chores, which are the steps that block.
+// caller of the open meanwhile makes the requests to the store, which block.
 type Call struct {
 	attempt  *attempt
 	link     Link
@@ -28,7 +28,7 @@ type Call struct {
 	mu        sync.Mutex
 	opener    *protocol.Opener
 	sends     []protocol.OpenSend
-	chores    chores
+	requests  storeRequests
 	installed *protocol.Install
 	clock     stageClock
 	abstained abstentions
@@ -38,8 +38,8 @@ type Call struct {
 	closed    bool   // the call has ended, and must send nothing more
 }
 
-// chores are the opener's pending requests to the object store.
-type chores struct {
+// storeRequests are the opener's pending requests to the object store.
+type storeRequests struct {
 	install   *protocol.Install
 	listAfter *protocol.LSN
 	read      *protocol.ArchiveRead
@@ -104,16 +104,16 @@ func (c *Call) result(rec *meta.LogRecord) *Result {
 	return &Result{Metadata: *rec, Opened: c.opener.Result(), Times: c.clock.times, Link: c.link}
 }
 
-// drive does the chores until the opener succeeds or fails. It returns the installed record.
+// drive makes the requests until the opener succeeds or fails. It returns the installed record.
 func (c *Call) drive(ctx context.Context) (*meta.LogRecord, error) {
 	rec := &c.attempt.raised.Record
 	c.link.Push()
 	for {
-		todo, over, err := c.takeChores()
+		todo, over, err := c.takeRequests()
 		if over {
 			return rec, err
 		}
-		if todo == (chores{}) {
+		if todo == (storeRequests{}) {
 			if !c.link.Wait(ctx) {
 				return nil, c.expire(ctx)
 			}
@@ -126,8 +126,8 @@ func (c *Call) drive(ctx context.Context) (*meta.LogRecord, error) {
 		}
 		if todo.install != nil {
 			installed, ok := c.install(ctx, todo.install)
-			if ok && c.attempt.heir != "" {
-				return installed, nil // this epoch is over, so only the heir can tell the nodes
+			if ok && c.attempt.successor != "" {
+				return installed, nil // this epoch is over, so only the successor can tell the nodes
 			}
 			if ok {
 				rec = installed
@@ -137,10 +137,10 @@ func (c *Call) drive(ctx context.Context) (*meta.LogRecord, error) {
 	}
 }
 
-func (c *Call) takeChores() (todo chores, over bool, _ error) {
+func (c *Call) takeRequests() (todo storeRequests, over bool, _ error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	todo, c.chores = c.chores, chores{}
+	todo, c.requests = c.requests, storeRequests{}
 	switch {
 	case c.opener.Err() != nil, c.opener.Result() != nil:
 		return todo, true, c.opener.Err()
@@ -184,7 +184,7 @@ func (c *Call) install(ctx context.Context, in *protocol.Install) (_ *meta.LogRe
 	if err == nil {
 		c.installed = in
 	}
-	if err != nil || a.heir == "" {
+	if err != nil || a.successor == "" {
 		c.opener.Installed(a.host.Now(), err)
 	}
 	return &log.Record, err == nil
@@ -219,7 +219,7 @@ func (c *Call) checkRecord(ctx context.Context) {
 }
 
 // queryArchive lists and reads what the opener needs to check a node's report or to declare a loss.
-func (c *Call) queryArchive(ctx context.Context, todo chores) {
+func (c *Call) queryArchive(ctx context.Context, todo storeRequests) {
 	if todo.listAfter == nil && todo.read == nil {
 		return
 	}
@@ -295,7 +295,7 @@ func (c *Call) Advance(now protocol.Time, send func(sends []protocol.OpenSend, t
 	}
 	send(c.sends, tick)
 	clear(c.sends)
-	wake = over || c.chores != chores{}
+	wake = over || c.requests != storeRequests{}
 	c.mu.Unlock()
 
 	if stage == protocol.StageFetch || stage == protocol.StageRepair {
@@ -306,15 +306,15 @@ func (c *Call) Advance(now protocol.Time, send func(sends []protocol.OpenSend, t
 
 func (c *Call) collectChores() {
 	if in := c.opener.PendingInstall(); in != nil {
-		c.chores.install = in
+		c.requests.install = in
 	}
 	if after, ok := c.opener.PendingListing(); ok {
-		c.chores.listAfter = &after
+		c.requests.listAfter = &after
 	}
 	if r := c.opener.PendingRead(); r != nil {
-		c.chores.read = r
+		c.requests.read = r
 	}
-	c.chores.check = c.opener.NeedsRecordCheck() || c.chores.check
+	c.requests.check = c.opener.NeedsRecordCheck() || c.requests.check
 }
 
 func (c *Call) reached(step Step) {

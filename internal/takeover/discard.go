@@ -127,15 +127,15 @@ func (c *Client) giveUpEnd(ctx context.Context, p plan, r protocol.Lost, settled
 		return nil
 	}
 	if p.purpose.IsMaintenance() {
-		p.heir = c.catalog.Nonce()
+		p.successor = c.catalog.Nonce()
 	}
 	recorded, _, err := c.open(ctx, p)
-	if err != nil || p.heir == "" {
+	if err != nil || p.successor == "" {
 		return err
 	}
 
 	// The discard has happened, and the nodes learn of it from the next open, whoever makes that.
-	_, _, err = c.open(ctx, plan{op: p.op, name: p.name, from: recorded.Metadata.Owner(), inherits: p.heir})
+	_, _, err = c.open(ctx, plan{op: p.op, name: p.name, from: recorded.Metadata.Owner(), inherits: p.successor})
 	if isFenced(err) {
 		return nil
 	}

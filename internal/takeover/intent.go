@@ -38,7 +38,7 @@ func New(host Host, catalog *meta.Catalog, opener string) *Client {
 // Result is the outcome of a successful open.
 type Result struct {
 	Metadata meta.LogRecord
-	Opened   *protocol.OpenResult // nil if the open has passed the log to an heir
+	Opened   *protocol.OpenResult // nil if the open has passed the log to a successor
 	Times    Times
 	Link     Link // closed, but it knows the paths to the nodes
 	// FirstEpoch is not zero if the open has recorded a loss in an earlier epoch of its own.

@@ -27,7 +27,7 @@ var plantedFaults = []plantedFault{
 		`log.Record.Displaced.Nonce == ""`},
 	{"resume-after-install", "resume.go", "(neverInstalled ||", "(neverInstalled || true ||"},
 	{"discard-without-gate", "attempt.go", "Loses:    a.gate,", ""},
-	{"heir-from-any-owner", "discard.go", "from: recorded.Metadata.Owner(),", "log: recorded.Metadata.ID,"},
+	{"successor-from-any-owner", "discard.go", "from: recorded.Metadata.Owner(),", "log: recorded.Metadata.ID,"},
 	{"last-records-from-any-owner", "loss.go", "p.following(rec.Owner())", "p.following(meta.Owner{})"},
 	{"discard-from-any-owner", "discard.go", "p = p.following(rec.Owner())", ""},
 }

@@ -16,12 +16,12 @@ import (
 // mostFlaky is how many failed tests can get a second run. More than that point to a common cause.
 const mostFlaky = 3
 
-// graveSigns show a fault that counts even if it never repeats. The last is violation.Word, which
+// seriousSigns show a fault that counts even if it never repeats. The last is violation.Word, which
 // this program must not import.
-var graveSigns = regexp.MustCompile(`DATA RACE|race detected|\bpanic:|\bfatal error:|VIOLATION`)
+var seriousSigns = regexp.MustCompile(`DATA RACE|race detected|\bpanic:|\bfatal error:|VIOLATION`)
 
-// graveSign returns the first of those signs in the output of a test, or "".
-func graveSign(output string) string { return graveSigns.FindString(output) }
+// seriousSign returns the first of those signs in the output of a test, or "".
+func seriousSign(output string) string { return seriousSigns.FindString(output) }
 
 // goTest runs "go test", and can give each failed test a second run.
 type goTest struct {
@@ -94,7 +94,7 @@ func (g *goTest) run(ctx context.Context) error {
 // whyNoSecondRun returns "" if the failed tests may be flaky.
 func (g *goTest) whyNoSecondRun(first *report) string {
 	for _, test := range first.failed {
-		if sign := graveSign(test.output); sign != "" {
+		if sign := seriousSign(test.output); sign != "" {
 			return fmt.Sprintf("%s has printed %q", test.name, sign)
 		}
 	}

@@ -147,7 +147,7 @@ func (l *packageLog) end(e event, found *report, out io.Writer) {
 	case e.Action == "skip": // the package has no tests
 	case e.Action == "pass":
 		say(out, "ok    %-44s %4d tests %5.0f s\n", shortName(l.path), l.passed, e.Elapsed)
-	case l.failed == 0 || graveSign(outside) != "":
+	case l.failed == 0 || seriousSign(outside) != "":
 		l.breaks("it has failed outside its tests", found, out)
 	case !reachedEnd:
 		l.breaks("it has ended before all of its tests had run", found, out)

@@ -354,7 +354,7 @@ var Table = []Row{
 		Why: "it keeps a CA directory; flags and help belong in accesscmd"},
 	{Dir: commands + "sqlitelog", Tests: true, May: []string{".", "own"},
 		Why: "it knows only the records of the SQLite extension; flags and advice belong in sqlitecmd"},
-	{Dir: cli + "/discover", Tests: true, May: []string{"internal/auth"},
+	{Dir: cli + "/discover", Tests: true, May: []string{"internal/auth", "internal/base/input"},
 		Why: "it fetches keys once; internal/auth/renew decides when"},
 	{Dir: commands + "archivecheck", Tests: true, May: []string{".", "own", "objstore", "internal"},
 		Why: "it judges an archive; flags, credentials and output belong in archivecmd"},

@@ -310,7 +310,7 @@ func TestRaceADiscardEndsEvenAWriterThatKeepsComingBack(t *testing.T) {
 	}
 }
 
-func TestRaceADiscardsHeirSparesANewWriter(t *testing.T) {
+func TestRaceADiscardsSuccessorSparesANewWriter(t *testing.T) {
 	play(t, nil, func(s *scene) {
 		w, p := s.writer(), s.player()
 		p.after(recordingLoss, func() { w = s.writer() })

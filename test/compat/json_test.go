@@ -44,13 +44,13 @@ func lostKeys(was, is []*object) (differences []string) {
 		if !old.tagged {
 			continue
 		}
-		heirs := slices.DeleteFunc(slices.Clone(is), func(o *object) bool { return o.name != old.name || !o.tagged })
-		if len(heirs) == 0 || strings.HasSuffix(old.name, ".struct") {
-			heirs = is
+		later := slices.DeleteFunc(slices.Clone(is), func(o *object) bool { return o.name != old.name || !o.tagged })
+		if len(later) == 0 || strings.HasSuffix(old.name, ".struct") {
+			later = is
 		}
 		keys := slices.Sorted(maps.Keys(old.keys))
 		lost := keys
-		for _, o := range heirs {
+		for _, o := range later {
 			if l := o.lacks(keys); len(l) < len(lost) {
 				lost = l
 			}

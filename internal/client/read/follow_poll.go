@@ -16,14 +16,14 @@ const holdTimeout = 5 * time.Second
 func (p *follower) poll(ctx context.Context, w watch, next protocol.LSN, out *sink) (protocol.LSN, error) {
 	r := p.reader
 	begin, asked := time.Now(), r.client.Now()
-	defer time.AfterFunc(minHedge, func() { r.callWitness(w, next) }).Stop()
+	defer time.AfterFunc(minHedge, func() { r.startHedge(w, next) }).Stop()
 	read := protocol.Read{Log: r.id, From: next, To: next + p.more, MaxBytes: chunkBytes}
 	read.WaitFor(next)
 	reply := r.ask(w.ctx, w.members, w.member, read, holdTimeout)
 	if w.ctx.Err() != nil && ctx.Err() == nil && reply == nil {
 		return next, nil
 	}
-	w.giveUp() // the witness is not needed while the consumer is slow
+	w.giveUp() // the hedge is not needed while the consumer is slow
 	if reply == nil {
 		r.SetPreferred(w.member + 1)
 	} else {

@@ -36,13 +36,13 @@ func (p *follower) unsubscribe() {
 // record itself.
 //
 // A busy log costs no timer for each push. The one timer finds out whether a push came since it was
-// set, and calls the witness if not.
+// set, and starts the hedge if not.
 func (p *follower) listen(ctx context.Context, w watch, next protocol.LSN, out *sink) (protocol.LSN, error) {
 	end, awaited := time.Now().Add(listenFor), next
 	timer := time.NewTimer(minHedge)
 	defer timer.Stop()
 	movedAt, idleSince := time.Now(), p.reader.client.Now()
-	var dismiss context.CancelFunc // the witness; nil if there is none
+	var dismiss context.CancelFunc // the hedge; nil if there is none
 	for {
 		select {
 		case <-w.ctx.Done():
@@ -55,7 +55,7 @@ func (p *follower) listen(ctx context.Context, w watch, next protocol.LSN, out *
 			case quiet < minHedge:
 				left = min(left, minHedge-quiet)
 			case dismiss == nil:
-				dismiss = p.reader.callWitness(w, next)
+				dismiss = p.reader.startHedge(w, next)
 			}
 			timer.Reset(left)
 		case <-p.subscription.Ready():

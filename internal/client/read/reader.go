@@ -72,7 +72,7 @@ type Reader struct {
 	latency                 atomic.Int64 // duration of the last successful read from a node
 	// awaited is since when calls of Await have waited in vain, or nil.
 	awaited atomic.Pointer[time.Time]
-	vouched atomic.Pointer[voucher] // the last verdict that a copy is in order, or nil
+	vouched atomic.Pointer[verdict] // the last verdict that a copy is in order, or nil
 
 	opening atomic.Pointer[conn.Opening] // see replay
 

@@ -30,8 +30,8 @@ const (
 // vouchedFor is how long a reader goes by one verdict, which costs several requests.
 const vouchedFor = time.Second
 
-// voucher says that a copy with a role was in order at a time.
-type voucher struct {
+// verdict says that a copy with a role was in order at a time.
+type verdict struct {
 	role meta.Role
 	at   time.Time
 }
@@ -84,7 +84,7 @@ func (r *Reader) checkCopy(ctx context.Context, op string, undecided error) erro
 		return &failure.Error{Kind: failure.ErrUnavailable, Op: op, Log: r.name, Retryable: log.Role.Kind != meta.Copy,
 			Err: fmt.Errorf("%w; %s; %s", failure.ErrStaleCopy, way, why)}
 	}
-	r.vouched.Store(&voucher{role: log.Role, at: pair.Now})
+	r.vouched.Store(&verdict{role: log.Role, at: pair.Now})
 	return nil
 }
 

@@ -14,8 +14,8 @@ import (
 type Spare struct {
 	// Takes means that at least one of them can move to another node.
 	Takes bool
-	// Heir names one such node.
-	Heir string
+	// Replacement names one such node.
+	Replacement string
 	// Obstacle is the worst one of any log. Where completes "add a node", and may be empty.
 	Obstacle Obstacle
 	Where    string
@@ -87,7 +87,7 @@ func nextStep(c *Cluster, absent []Node) string {
 	for _, n := range absent {
 		if n.Spare.Takes && !n.Draining && !n.Failed {
 			return fmt.Sprintf("Bring %s back, or move the logs to a spare node with 'btrlog cluster replace %s %s'.",
-				them, n.Name, cmp.Or(n.Spare.Heir, "NEW"))
+				them, n.Name, cmp.Or(n.Spare.Replacement, "NEW"))
 		}
 		names = append(names, n.Name)
 	}

@@ -73,8 +73,8 @@ func (l *Log) addSpare(
 	spare.Takes = spare.Takes || obstacle < health.NoSpare
 	for _, m := range to.Ensemble {
 		isNew := l.ensemble.Index(m.Incarnation) < 0
-		if obstacle < health.NoSpare && isNew && (spare.Heir == "" || m.Zone == member.Zone) {
-			spare.Heir = string(m.Node)
+		if obstacle < health.NoSpare && isNew && (spare.Replacement == "" || m.Zone == member.Zone) {
+			spare.Replacement = string(m.Node)
 		}
 	}
 	if obstacle <= spare.Obstacle {

@@ -73,7 +73,7 @@ func TestReplacementsAreSpreadButNear(t *testing.T) {
 	nodes := spreadOver("abc", 99)
 	failed := slices.Clone(nodes)
 	failed[0].Condition = Dead
-	heirs := map[protocol.NodeID]int{}
+	replacements := map[protocol.NodeID]int{}
 	moved := 0
 	for log := range protocol.LogID(6000) {
 		before := Layout{Ensemble: arrange(log+1, zone, zone.N, nil, nodes), Qw: zone.Qw}
@@ -83,14 +83,14 @@ func TestReplacementsAreSpreadButNear(t *testing.T) {
 		moved++
 		for _, m := range Improve(log+1, zone, before, failed).Ensemble {
 			if before.Ensemble.Index(m.Incarnation) < 0 {
-				heirs[m.Node]++
+				replacements[m.Node]++
 			}
 		}
 	}
-	if len(heirs) < reach-1 || len(heirs) > strides*reach {
-		t.Errorf("%d nodes take the logs of one: %v", len(heirs), heirs)
+	if len(replacements) < reach-1 || len(replacements) > strides*reach {
+		t.Errorf("%d nodes take the logs of one: %v", len(replacements), replacements)
 	}
-	for id, n := range heirs {
+	for id, n := range replacements {
 		if n > moved/4 {
 			t.Errorf("node %s takes %d of %d logs", id, n, moved)
 		}

@@ -10,9 +10,9 @@ import (
 	"testing"
 )
 
-// grave matches the commands that restore, promote or delete. A command without its operands is
+// dangerous matches the commands that restore, promote or delete. A command without its operands is
 // only a mention.
-var grave = regexp.MustCompile(`(?m)` + strings.Join([]string{
+var dangerous = regexp.MustCompile(`(?m)` + strings.Join([]string{
 	`btrlog pg (restore \S|backup .*--keep)`, `restore_command ?=`,
 	`btrlog log (recover|delete|trim|replace) (.* )?[^- ]\S*( +#.*)?$`, `btrlog log replace \w`,
 	`btrlog log set .*--retain`, `btrlog archive gc .*--yes`, `btrlog cluster (replace|retire) \w`,
@@ -27,8 +27,8 @@ var (
 	blockCall = regexp.MustCompile(`\bblock\([\w.]+, "([^"]+)", "([^"]+)", "(\w+)"\)`)
 )
 
-// unrun returns the grave recipes of a page that no test takes. A code span also counts as taken if
-// a taken recipe has the same line.
+// unrun returns the dangerous recipes of a page that no test takes. A code span also counts as
+// taken if a taken recipe has the same line.
 func unrun(page string, taken []string) (missing []string) {
 	var lines []string
 	for line := range strings.Lines(strings.Join(taken, "\n")) {
@@ -37,7 +37,7 @@ func unrun(page string, taken []string) (missing []string) {
 	}
 	for _, s := range snippets(page) {
 		run := slices.Contains(taken, s.text) || !s.block && slices.Contains(lines, s.text)
-		if !run && grave.MatchString(s.text) {
+		if !run && dangerous.MatchString(s.text) {
 			missing = append(missing, s.text)
 		}
 	}

@@ -260,9 +260,9 @@ func (l *ledger) owed(r *region, id protocol.LogID) []entry {
 	return l.kept(r, id, func(e *entry) bool { return slices.Contains(e.owedBy, r) })
 }
 
-// witness runs a request to a region's bucket. If that touches the metadata of a log, it notes
+// observe runs a request to a region's bucket. If that touches the metadata of a log, it notes
 // which log the process has seen, and judges the change.
-func (l *ledger) witness(p *process, r *region, key string, request func() error) error {
+func (l *ledger) observe(p *process, r *region, key string, request func() error) error {
 	name, isLog := logOfKey(key)
 	if !isLog || name == "" {
 		return request()

@@ -29,7 +29,7 @@ func (l *link) request(ctx context.Context, op, key string, size int, effect fun
 		return &objstore.Error{Store: l.String(), Op: op, Key: key, Kind: kind, Err: cause}
 	}
 	if isAuditor(l.process.host.Addr) {
-		return l.witness(ctx, op, key, effect)
+		return l.observe(ctx, op, key, effect)
 	}
 
 	l.process.requests.Add(1)
@@ -43,7 +43,7 @@ func (l *link) request(ctx context.Context, op, key string, size int, effect fun
 	case op == "get" && slices.Contains(l.bucket.present().denied, key):
 		return failure(objstore.ErrDenied, errRefused)
 	}
-	result := l.witness(ctx, op, key, effect)
+	result := l.observe(ctx, op, key, effect)
 	if op == "put" && strings.HasSuffix(key, "/index.json") { // A mount's index has the pins of its forks.
 		l.process.world.ledger.noteDecisive(l.process)
 	}
@@ -80,17 +80,17 @@ func (l *link) travel(ctx context.Context, op, key string, back bool) error {
 	return nil
 }
 
-// witness shows a request to the ledger. What a node does for an HTTP request, it does as the proxy
+// observe shows a request to the ledger. What a node does for an HTTP request, it does as the proxy
 // of the one process that has no access to the bucket. But it reads the store's clock for
 // everybody.
-func (l *link) witness(ctx context.Context, op, key string, request func() error) error {
+func (l *link) observe(ctx context.Context, op, key string, request func() error) error {
 	w := l.process.world
 	proxied := w.proxied.Load()
 	if proxied == nil || ctx.Value(http.LocalAddrContextKey) == nil || strings.HasSuffix(key, "@now") {
-		return w.ledger.witness(l.process, l.bucket.region, key, request)
+		return w.ledger.observe(l.process, l.bucket.region, key, request)
 	}
 	return proxied.moments.Also(l).Around(op, key, func() error {
-		return w.ledger.witness(proxied, l.bucket.region, key, request)
+		return w.ledger.observe(proxied, l.bucket.region, key, request)
 	})
 }
 

@@ -24,8 +24,9 @@ const (
 	readsPerCredit = 16
 )
 
-// grave says that the tombstones in a range of offsets have been in chunks since some time.
-type grave struct {
+// tombstoneRange says that the tombstones in a range of offsets have been in chunks since some
+// time.
+type tombstoneRange struct {
 	From  int64 `json:"from,omitempty"`
 	End   int64 `json:"end"`
 	Since int64 `json:"since"`
@@ -42,32 +43,32 @@ func digestOf(key []byte) digest {
 // compaction is one run. It works on a view of the state.
 type compaction struct {
 	*state
-	expired []grave          // whose tombstones it drops
-	graves  []grave          // those that remain afterwards
+	expired []tombstoneRange // whose tombstones it drops
+	ranges  []tombstoneRange // those that remain afterwards
 	latest  map[digest]int64 // each key's last offset among the dirty batches that it takes
 	aborts  abortIndex       // among those batches
 	end     int64            // of those batches
 	taken   int64            // their bytes
 }
 
-// expiredGraves returns the graves whose tombstones should be dropped now.
+// expiredTombstones returns the ranges whose tombstones should be dropped now.
 //
-// A chunk may have the tombstones of many graves. So the first ones wait for the others, for up to
+// A chunk may have the tombstones of many ranges. So the first ones wait for the others, for up to
 // another period, and the chunk is not written again for each.
-func (s *state) expiredGraves(keep, now int64) []grave {
-	graves := s.Graves
+func (s *state) expiredTombstones(keep, now int64) []tombstoneRange {
+	ranges := s.Tombstones
 	// Consumers wait for a record with the last offset, so that one stays.
-	for len(graves) > 0 && graves[len(graves)-1].End == s.End {
-		graves = graves[:len(graves)-1]
+	for len(ranges) > 0 && ranges[len(ranges)-1].End == s.End {
+		ranges = ranges[:len(ranges)-1]
 	}
 	n := 0
-	for n < len(graves) && now-graves[n].Since >= keep {
+	for n < len(ranges) && now-ranges[n].Since >= keep {
 		n++
 	}
-	if n < len(graves) && (now-graves[0].Since)/2 < keep {
+	if n < len(ranges) && (now-ranges[0].Since)/2 < keep {
 		return nil
 	}
-	return graves[:n]
+	return ranges[:n]
 }
 
 // dirtyEnd returns the offset up to which dirty batches should be compacted now, or 0.
@@ -90,8 +91,8 @@ func (p *Partition) compact(ctx context.Context, policy Policy, now int64) error
 	began := time.Now()
 	stable := p.Stable() // first, so that the view has all aborts before it
 	c := &compaction{state: p.view(), latest: map[digest]int64{}}
-	c.expired = c.expiredGraves(policy.KeepTombstones, now)
-	c.graves = slices.Clone(c.Graves[len(c.expired):])
+	c.expired = c.expiredTombstones(policy.KeepTombstones, now)
+	c.ranges = slices.Clone(c.Tombstones[len(c.expired):])
 	c.end = c.inLog()
 
 	upTo := min(c.dirtyEnd(policy, len(c.expired) > 0, now), stable)
@@ -140,15 +141,15 @@ func (p *Partition) compact(ctx context.Context, policy Policy, now int64) error
 			return
 		}
 		s.Chunks = out.chunks
-		s.Graves = c.graves
+		s.Tombstones = c.ranges
 		s.Credit = min(max(credit, 0), creditPerByte*size(out.chunks))
 	})
 }
 
 // findLatest takes dirty batches up to an offset, and notes their keys and tombstones.
 func (p *Partition) findLatest(ctx context.Context, c *compaction, upTo, minLag, now int64) error {
-	earlier := grave{From: -1, Since: now} // all tombstones but a last one
-	last := grave{Since: now}              // one at the end of the partition, which expires later
+	earlier := tombstoneRange{From: -1, Since: now} // all tombstones but a last one
+	last := tombstoneRange{Since: now}              // one at the end of the partition, which expires later
 	err := p.walk(ctx, c.end, upTo, math.MaxInt32, func(b batch.Batch) error {
 		if len(c.latest) >= maxKeys || minLag > 0 && now-b.MaxTime() < minLag {
 			return errEnough
@@ -177,9 +178,9 @@ func (p *Partition) findLatest(ctx context.Context, c *compaction, upTo, minLag,
 			return nil
 		})
 	})
-	for _, g := range []grave{earlier, last} {
+	for _, g := range []tombstoneRange{earlier, last} {
 		if g.End > 0 {
-			c.graves = append(c.graves, g)
+			c.ranges = append(c.ranges, g)
 		}
 	}
 	return err
@@ -224,7 +225,7 @@ func (c *compaction) needs(b batch.Batch) bool {
 
 // mayChange reports whether the compaction can remove a record from the chunk with these offsets.
 func (c *compaction) mayChange(from, end int64) bool {
-	overlaps := func(g grave) bool { return g.From < end && g.End > from }
+	overlaps := func(g tombstoneRange) bool { return g.From < end && g.End > from }
 	return len(c.latest) > 0 || slices.ContainsFunc(c.expired, overlaps)
 }
 

@@ -31,10 +31,10 @@ type state struct {
 	End   int64 `json:"end"`
 	// Chunks are the compacted offsets, in the object store. Spans are those behind them, in the
 	// log.
-	Chunks    []span              `json:"chunks,omitempty"`
-	Spans     []span              `json:"spans,omitempty"`
-	Graves    []grave             `json:"tombstones,omitempty"`
-	Producers map[int64]*producer `json:"producers,omitempty"`
+	Chunks     []span              `json:"chunks,omitempty"`
+	Spans      []span              `json:"spans,omitempty"`
+	Tombstones []tombstoneRange    `json:"tombstones,omitempty"`
+	Producers  map[int64]*producer `json:"producers,omitempty"`
 	// Active is the segment that takes new batches; see segments.go.
 	Active segment `json:"active,omitzero"`
 	// Credit is how many bytes compaction may spend on work that no setting demands; see

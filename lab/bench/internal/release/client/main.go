@@ -356,7 +356,7 @@ func (b *block) restart(ctx context.Context, c *btrlog.Client, began time.Time) 
 }
 
 // crash closes the writer's client, which sends nothing more, at a moment when the window is full.
-func (b *block) crash(ctx context.Context, victim, heir *btrlog.Client) (o outcome, _ error) {
+func (b *block) crash(ctx context.Context, victim, successor *btrlog.Client) (o outcome, _ error) {
 	w, err := victim.OpenWriter(ctx, b.Log, btrlog.WriterOptions{})
 	for i := 0; err == nil && i < b.Records; i++ {
 		_, err = w.Append(ctx, b.record(i))
@@ -372,7 +372,7 @@ func (b *block) crash(ctx context.Context, victim, heir *btrlog.Client) (o outco
 	}
 
 	began := time.Now()
-	if w, err = heir.OpenWriter(ctx, b.Log, btrlog.WriterOptions{}); err != nil {
+	if w, err = successor.OpenWriter(ctx, b.Log, btrlog.WriterOptions{}); err != nil {
 		return o, err
 	}
 	o = outcome{Records: w.Info().Repaired, Took: time.Since(began)}

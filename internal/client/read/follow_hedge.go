@@ -10,18 +10,18 @@ import (
 )
 
 // A node that hangs looks to a follower like a log that is idle. So a follower that has heard
-// nothing for a moment also waits at a second node, the witness, for the watermark alone. Asking
+// nothing for a moment also waits at a second node, as a hedge, for the watermark alone. Asking
 // that one for the records too would carry all records of a slow log twice.
 
-// callWitness starts to look out for LSN next, until the watch ends or the result is called. It
+// startHedge starts to look out for LSN next, until the watch ends or the result is called. It
 // gives the watch up if another member has reported that LSN as committed, and the watched member
 // is late. The reader then prefers that other member.
-func (r *Reader) callWitness(w watch, next protocol.LSN) (dismiss context.CancelFunc) {
+func (r *Reader) startHedge(w watch, next protocol.LSN) (dismiss context.CancelFunc) {
 	ctx, dismiss := context.WithCancel(w.ctx)
 	r.client.Transport.Go(func() {
 		e, i := w.members, w.member
 		pauses := retry.Backoff{First: minHedge, Longest: maxPoll}
-		for j := witnessOf(e, i); j != i; {
+		for j := hedgeMember(e, i); j != i; {
 			reply := r.awaitWatermark(ctx, e, j, next)
 			if reply != nil && reply.CLSN >= next {
 				if retry.Sleep(ctx, r.patience()) == nil {
@@ -76,9 +76,9 @@ func (r *Reader) awaitWatermark(
 	return state
 }
 
-// witnessOf returns the member that is least likely to hang together with member i. That is i
+// hedgeMember returns the member that is least likely to hang together with member i. That is i
 // itself only if there is no other.
-func witnessOf(e protocol.Ensemble, i int) int {
+func hedgeMember(e protocol.Ensemble, i int) int {
 	for k := 1; k < len(e); k++ {
 		if j := (i + k) % len(e); e[j].Zone != e[i].Zone {
 			return j

@@ -17,10 +17,10 @@ const policyEvery = 3 * time.Second
 
 // startChores runs the work that no request asks for.
 func (g *gateway) startChores(work *sync.WaitGroup) {
-	every := func(interval time.Duration, failure string, chore func(context.Context) error) {
+	every := func(interval time.Duration, failure string, task func(context.Context) error) {
 		work.Go(func() {
 			for retry.Sleep(g.ctx, interval) == nil {
-				g.warn(failure, chore(g.ctx))
+				g.warn(failure, task(g.ctx))
 			}
 		})
 	}
@@ -67,8 +67,8 @@ func (g *gateway) followChanges() {
 	}
 }
 
-// watchSession returns a chore that keeps clients away while this gateway is cut off or replaced.
-// They then look for the new leaders at once, instead of after their own timeouts.
+// watchSession returns a background task that keeps clients away while this gateway is cut off or
+// replaced. They then look for the new leaders at once, instead of after their own timeouts.
 func (g *gateway) watchSession() func(context.Context) error {
 	open := func() context.CancelFunc {
 		ctx, cancel := context.WithCancel(g.ctx)
