@@ -36,7 +36,9 @@ func TestChangesSelectStages(t *testing.T) {
 	selects("an edited page", "HEAD", "lint", "tests race kafka sim")
 
 	write(t, "integrations/kafka/new.go", "")
-	selects("a new file of the gateway", "HEAD", "kafka race-kafka fmt new-code", "sequential pebble raft")
+	selects("a new file of the gateway", "HEAD", "kafka kafka-units race-kafka scenarios fmt new-code",
+		"tests sequential pebble raft sim planted postgres postgres-units postgres-chains demo-pg patroni "+
+			"race-postgres mount mount-records race-mount drill volumes race-csi streams")
 
 	shell(t, "commit")
 	selects("the last commit", "HEAD~1", "kafka", "raft")
@@ -61,13 +63,15 @@ func TestAStageFollowsTheImportsOfThisProject(t *testing.T) {
 		{file: "integrations/mount/record.go", want: "mount volumes drill race-csi", spared: "pebble"},
 		{file: "internal/protocol/opener.go", want: "sim torture-run", spared: "sequential"},
 		{file: "internal/base/release/release.go", want: "release"},
+		{file: "integrations/mount/mountcmd/mount.go", want: "mount postgres volumes scenarios", spared: "kafka"},
+		{file: "internal/cli/exit.go", want: "tests scenarios kafka mount postgres"},
 		{file: "objstore/objtest/objtest.go", want: "s3 gcs azure"},
 		{file: "bindings/rust/Cargo.toml", want: "bindings", spared: "tests"},
 		{file: "cmd/btrlog/internal/nodecmd/node.go", want: "kafka mount bindings alerts helm browser s3 sim"},
 		{file: "cmd/btrlog/main_test.go", want: "scenarios s3", spared: "tests kafka upgrade compat sim"},
 		{file: "deploy/monitoring/alerts.yml", want: "scenarios alerts torture", spared: "kafka"},
 		{file: "deploy/patroni/patroni.yml", want: "postgres", spared: "tests"},
-		{file: "integrations/mount/README.md", want: "pebble postgres mount drill", spared: "kafka"},
+		{file: "integrations/mount/README.md", want: "pebble postgres mount drill", spared: "kafka volumes"},
 		{file: ".ci/jars", want: "kafka linters", spared: "tests mount"},
 		{file: ".ci/tools/requirements.txt", want: "linters", spared: "bindings"},
 		{file: "lab/ci/stages.go", want: "tree", spared: "tests race kafka"},

@@ -103,10 +103,6 @@ if [ "$(id -u)" != 0 ] || [ ! -c /dev/fuse ]; then
 	without_mounts='-skip TestStoredMount'
 fi`
 
-// backupChains compares restores of incremental backups with their originals. It takes flags.
-const backupChains = "integrations/postgres/ci/versions '17 18' " +
-	"go test -C integrations/postgres -vet=off -count=1 -parallel 3 -timeout 1500s -run 'Chain|Incremental' ."
-
 // roleModels checks the TLA+ models of the mirror and its commands, with a mutant for each modelled
 // rule.
 var roleModels = steps(

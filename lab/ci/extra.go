@@ -42,20 +42,6 @@ var onRequest = []stage{
 				"go test -count=1 -v ./test/e2e -run RestoreOfManyLogs -restore-logs 1000")...)),
 	},
 	{
-		name: "pebble-upstream", group: extra, limit: time.Hour,
-		code:    "integrations/pebble",
-		builds:  theCommand,
-		command: steps("make build", "integrations/pebble/testdata/upstream/run"),
-	},
-	{
-		name: "terraform", group: extra, limit: time.Hour,
-		needs:   kafkaTools,
-		code:    "integrations/kafka",
-		builds:  theCommand,
-		paths:   kafkaFiles,
-		command: "integrations/kafka/ci/test terraform ${KAFKA:-}",
-	},
-	{
 		// The stage "models" includes it.
 		name: "role-models", group: extra, limit: time.Hour,
 		needs:   []need{tlc},

@@ -11,6 +11,10 @@ import (
 // tagSets has the sets of build tags.
 const tagSets = "internal/testkit/build/tags.env"
 
+// allCommands links every adapter's commands into the program. They do nothing there unless they
+// are run, and the stage "scenarios" notices if one keeps the program from building or starting.
+const allCommands = theCommand + "/internal/commands"
+
 // everyStageReads has the files that start any stage, or judge it. The table of stages is not among
 // them, so that a change to one row leaves the other stages alone.
 const everyStageReads = "Makefile .ci/checks .ci/debian .ci/idle " + tagSets + " " +
@@ -65,7 +69,13 @@ func (in *inputs) compile(dir string) {
 	}
 	in.compiled[dir] = true
 	in.modules[in.tree.moduleOf(dir)] = true
-	in.follow(p.uses)
+	u := p.uses
+	if dir == allCommands {
+		u.packages = slices.DeleteFunc(slices.Clone(u.packages), func(p string) bool {
+			return isWithin(p, "integrations")
+		})
+	}
+	in.follow(u)
 }
 
 func (in *inputs) follow(u uses) {
@@ -82,7 +92,7 @@ func (in *inputs) read(files []string) {
 			continue
 		}
 		in.named[file] = true
-		if isWithin(file, ".ci") {
+		if scriptPath.MatchString(file) {
 			text, _ := fs.ReadFile(in.tree.files, file) // a directory calls nothing
 			in.read(scriptsIn(string(text)))
 		}
@@ -90,7 +100,7 @@ func (in *inputs) read(files []string) {
 }
 
 var (
-	scriptPath   = regexp.MustCompile(`\.ci(/[\w-]+(\.\w+)*)+`)
+	scriptPath   = regexp.MustCompile(`(\.|integrations/\w+/)ci(/[\w-]+(\.\w+)*)+`)
 	shellComment = regexp.MustCompile(`(?m)^\s*#.*`)
 )
 
@@ -119,7 +129,8 @@ func (in *inputs) hasCode(file string) bool {
 	}
 
 	owner := in.tree.packageOf(file)
-	onlyForTests := strings.HasSuffix(file, "_test.go") || strings.Contains(file, "/testdata/")
+	onlyForTests := strings.HasSuffix(file, "_test.go") || strings.Contains(file, "/testdata/") ||
+		path.Ext(file) == ".md" || scriptPath.MatchString(file)
 	if slices.Contains(in.tested, owner) || in.compiled[owner] && !onlyForTests {
 		return true
 	}

@@ -1,6 +1,7 @@
 // Command ci runs the project's checks. The tables in stages.go, release.go and extra.go declare
-// each stage once. race.go adds one for each module, and fuzz.go one for each fuzz target.
-// "make test", "make check", .ci/run and the hosted workflows all select their stages from those.
+// each stage once, and each adapter declares its own in ci/stages.json. race.go adds one for each
+// module, and fuzz.go one for each fuzz target. "make test", "make check", .ci/run and the hosted
+// workflows all select their stages from those.
 //
 // Call it through .ci/checks, which builds it and starts it in the root of the checkout.
 package main

@@ -13,8 +13,9 @@ const countsOfKills = " | grep -e kills -e '^--- ' -e '^ok' -e FAIL"
 var beforeRelease = []stage{
 	{
 		name: "stress", group: nightly, limit: 80 * time.Minute,
-		code:  product + " " + elsewhere,
-		paths: ".ci/stress",
+		code:   product + " " + elsewhere,
+		builds: wholeCommand,
+		paths:  ".ci/stress",
 		command: ".ci/stress ${ROUNDS:-3} test cmd/btrlog -skip " + longTests + " " +
 			importPaths("cmd/btrlog test/faults test/client lst internal/node test/e2e test/store test/heal "+
 				"test/timed test/scale test/security examples/kv own"),
@@ -23,25 +24,14 @@ var beforeRelease = []stage{
 		// It leaves out the packages that start no goroutines, in which the detector would find
 		// nothing and take ten times as long.
 		name: "race-all", group: nightly, limit: 80 * time.Minute,
-		needs: kafkaTools,
-		code:  product + " integrations/streams integrations/kafka",
-		paths: kafkaFiles + " integrations/streams/README.md integrations/streams/ci/test",
+		code:   product,
+		builds: wholeCommand,
 		command: everyStep(
 			detector+raceFlags+"-skip "+longTests+" ./lst "+allBut(ownStages+" demo/pgwal internal/shard/archiver "+
 				"internal/ops/cost internal/protocol internal/shard internal/network/wire"),
 			detector+raceFlags+"-run '^TestSeeds$' ./lab/sim",
-			detector+"-C cmd/btrlog"+raceFlags+"-tags $TAGS_ONLY_S3 ./...",
-			"DETECT_RACES=1 integrations/streams/ci/test",
-			"DETECT_RACES=1 integrations/kafka/ci/test test",
+			detector+"-C cmd/btrlog"+raceFlags+"-tags $TAGS_ONLY_S3 ./... "+importPaths("internal/cli/..."),
 		),
-	},
-	{
-		name: "exactly-once", group: nightly, limit: 40 * time.Minute,
-		needs:   kafkaTools,
-		code:    "integrations/kafka",
-		builds:  theCommand,
-		paths:   kafkaFiles,
-		command: "integrations/kafka/ci/test frameworks ${KAFKA:-}",
 	},
 	{
 		// 240 kills, 100 past states, replicas of a bank, and 1,000 open databases.
@@ -54,17 +44,10 @@ var beforeRelease = []stage{
 			"-mishaps 20 -sql-rounds 20 -sql-points 50 -bank-hosts 12 -databases 1000 ${BINDINGS:-}",
 	},
 	{
-		name: "long-mount", group: nightly, limit: 60 * time.Minute,
-		needs:   []need{root, fuse, postgres, fusermount, python},
-		code:    "integrations/mount",
-		paths:   "integrations/mount/ci/test",
-		command: "integrations/mount/ci/test -run 'RandomOperations|OneFileExercise|PowerCuts' -operations 300000",
-	},
-	{
 		name: "long-region", group: nightly, limit: 60 * time.Minute,
 		needs:   regionTools,
 		code:    "lab/drills/region",
-		builds:  theCommand,
+		builds:  wholeCommand,
 		paths:   "bindings lab/drills/region",
 		command: "lab/drills/region/run",
 	},
@@ -108,40 +91,16 @@ var beforeRelease = []stage{
 		name: "pods", group: final, limit: 90 * time.Minute,
 		needs:   kubeletTools,
 		code:    "deploy/release",
-		builds:  theCommand,
+		builds:  wholeCommand,
 		paths:   shipped + " .ci/pods .ci/sidecars .ci/servers",
 		command: ".ci/pods",
-	},
-	{
-		name: "postgres-17", group: final, limit: 60 * time.Minute,
-		needs:   []need{micromamba},
-		code:    "integrations/postgres",
-		builds:  theCommand,
-		paths:   "integrations/postgres/ci/versions integrations/postgres/ci/patroni",
-		command: "integrations/postgres/ci/versions 17 make test-pg",
-	},
-	{
-		name: "postgres-18", group: final, limit: 60 * time.Minute,
-		needs:   []need{micromamba},
-		code:    "integrations/postgres",
-		builds:  theCommand,
-		paths:   "integrations/postgres/ci/versions integrations/postgres/ci/patroni",
-		command: "integrations/postgres/ci/versions 18 make test-pg",
-	},
-	{
-		name: "long-chains", group: final, limit: 60 * time.Minute,
-		needs:   []need{micromamba},
-		code:    "integrations/postgres",
-		builds:  theCommand,
-		paths:   "integrations/postgres/ci/versions",
-		command: backupChains + " ${CHAINS:--v -chain-seed 1 -chain-seeds 12 -chain-backups 10}",
 	},
 	{
 		// Each program that writes objects meets each refusal of a bucket.
 		name: "refusals", group: final, limit: 40 * time.Minute,
 		needs:  []need{root, fuse, fusermount, postgres},
 		code:   "test/store integrations/kafka integrations/mount integrations/postgres",
-		builds: theCommand,
+		builds: wholeCommand,
 		command: steps(append([]string{"go test -count=1 -parallel 5 -v ./test/store -refuse-for 30s"},
 			forEach("kafka/test mount postgres",
 				"go test -C integrations/{} -count=1 -parallel 5 -v -run TestRefusalsOf . -refuse-for 30s")...)...),
@@ -149,8 +108,9 @@ var beforeRelease = []stage{
 	{
 		// It disturbs each call that destroys data, and kills each such command, at every request.
 		name: "gate", group: final, limit: 60 * time.Minute,
-		needs: []need{postgres},
-		code:  "test/gate cmd/btrlog integrations/postgres",
+		needs:  []need{postgres},
+		code:   "test/gate cmd/btrlog integrations/postgres",
+		builds: wholeCommand,
 		command: steps(
 			"go test -vet=off -count=1 ./test/gate",
 			"go test -C cmd/btrlog -vet=off -tags $TAGS_ONLY_S3 -count=1 -parallel 4 -timeout 30m -v "+
@@ -178,14 +138,14 @@ var beforeRelease = []stage{
 	{
 		name: "sweeps", group: final, limit: 180 * time.Minute, lane: paired,
 		code:    "cmd/btrlog/internal/world",
-		builds:  theCommand,
+		builds:  wholeCommand,
 		paths:   ".ci/world",
 		command: "make test-sweeps",
 	},
 	{
 		name: "long-world", group: final, limit: 30 * time.Minute, lane: paired,
 		code:    "cmd/btrlog/internal/world",
-		builds:  theCommand,
+		builds:  wholeCommand,
 		paths:   ".ci/world",
 		command: "make world WORLD='-from 5000 -for 10m'",
 	},

@@ -19,7 +19,8 @@ type stage struct {
 	// code has the directories whose Go packages the stage tests, separated by spaces. Each ends
 	// where another module begins, and a "!" in front leaves one out again.
 	code string
-	// builds has the further packages that its command compiles for it.
+	// builds has the further packages that its command compiles for it. The command btrlog counts
+	// without the adapters' commands, so a stage that runs one names it here, or in code.
 	builds string
 	// paths has the other files and directories that it reads, such as its script. "*.go" stands
 	// for all names with that ending, and a "!" in front leaves files out again.
@@ -61,22 +62,19 @@ const (
 var groups = []string{quick, short, long, nightly, final, extra}
 
 // product is the code of the modules that the stages "tests" and "scenarios" cover.
-const product = ". cmd/btrlog compress/zstd"
+const product = ". cmd/btrlog internal/cli compress/zstd"
 
 // elsewhere leaves out the packages of those modules whose tests only other stages run.
 const elsewhere = "!lab/ci !lab/lint !lab/sim !test/alerts !test/disks !test/hosts !test/upgrade"
 
-const (
-	backends = "objstore/s3 objstore/gcs objstore/azure"
-	gateways = "integrations/kafka integrations/postgres integrations/streams"
-)
+const backends = "objstore/s3 objstore/gcs objstore/azure"
 
 // withServers is the code of the modules whose main tests need outside programs. The short tier
 // only vets them, and runs their other tests.
-const withServers = backends + " " + gateways + " bindings"
+const withServers = backends + " bindings"
 
 // tools is the code of the modules that are not shipped. The short tier only vets them.
-const tools = "bench lab/bench/peerlogs deploy/release lab/drills"
+const tools = "lab/bench lab/bench/peerlogs deploy/release lab/drills"
 
 // clientSample has the beginnings of the names of some of the client's tests.
 const clientSample = "AppendSyncRead|TakeoverFences|SyncReceives|LargeRecords|PathThat|LogsShare|CloseEnds|" +
@@ -87,17 +85,16 @@ const onStores = "cmd/btrlog integrations/kafka/test integrations/mount integrat
 
 const theCommand = "cmd/btrlog"
 
+// wholeCommand is for the stages that run the commands of every adapter, or ship them.
+const wholeCommand = theCommand + " integrations/csi/csicmd integrations/kafka/kafkacmd " +
+	"integrations/mount/mountcmd integrations/postgres/pgcmd integrations/streams/streamcmd"
+
 // sources are the paths of a stage that reads the Go code of all modules, but none of their tests.
 const sources = "*.go *go.mod *go.sum *go.work !*_test.go"
 
 // shipped has the files that go into a release beside the programs, and the pages that its tests
 // follow.
-const shipped = "deploy docs LICENSE .gitignore"
-
-const kafkaFiles = "integrations/kafka/README.md integrations/kafka/TRANSACTIONS.md integrations/kafka/ci/test .ci/jars"
-
-var kafkaTools = []need{namespaces, ip, maven, python, program("kcat", "kcat"),
-	program("javac", "default-jdk-headless"), node}
+const shipped = "deploy docs integrations/csi/README.md LICENSE .gitignore"
 
 var bindingTools = []need{ip, maven, python, sqlite, rocksDB, program("g++", "g++"), program("cmake", "cmake"),
 	program("pkg-config", "pkg-config"), program("musl-gcc", "musl-tools"), program("sqlite3", "sqlite3"),
@@ -110,10 +107,10 @@ var regionTools = []need{root, namespaces, fuse, tun, ip, postgres, python, sqli
 
 // stages returns all checks. Each lane runs its stages in this order, so the slowest come first.
 func (t *tree) stages() []stage {
-	return slices.Concat(declared, t.raceStages(), beforeRelease, t.fuzzStages(), onRequest)
+	return slices.Concat(declared, t.ofAdapters, t.raceStages(), beforeRelease, t.fuzzStages(), onRequest)
 }
 
-// declared is the table of both tiers' stages that are not derived from the modules.
+// declared is the table of both tiers' stages, without those of the adapters and the race detector.
 var declared = []stage{
 	{
 		name: "tests", group: quick, limit: 20 * time.Minute,
@@ -134,7 +131,7 @@ var declared = []stage{
 		name: "sim", group: short, limit: 30 * time.Minute, lane: background,
 		code:   "lab/sim internal/protocol internal/archive",
 		builds: theCommand,
-		paths:  sources + " *mutants_test.go",
+		paths:  "*mutants_test.go",
 		command: steps(
 			lowest+buildSim,
 			lowest+"make build-mutants",
@@ -162,7 +159,7 @@ var declared = []stage{
 		name: "linters", group: short, limit: 30 * time.Minute, lane: background,
 		needs:   linterTools,
 		builds:  "bindings/internal/exports",
-		paths:   "bindings *.py *.java *.rs *.toml .ci/linters !*_test.go",
+		paths:   "bindings *.py *.java *.rs *.toml *ci/lint .ci/jars .ci/linters !*_test.go",
 		command: lowest + ".ci/linters",
 	},
 	{
@@ -180,8 +177,7 @@ var declared = []stage{
 			forEach("darwin/arm64 darwin/amd64 windows/amd64", "system={}; GOOS=${system%/*} GOARCH=${system#*/} "+
 				lowest+"go vet . ./btrlogtest ./internal/client/... ./test/client "+
 				"./internal/network/ring ./lst ./lst/vfs"),
-			forEach("cmd/btrlog compress/zstd integrations/kafka/test/testdata/clients "+backends+" "+gateways,
-				lowest+"go vet -C {} -tags $TAGS_FULL ./..."),
+			forEach("cmd/btrlog internal/cli compress/zstd "+backends, lowest+"go vet -C {} -tags $TAGS_FULL ./..."),
 			forEach(tools, lowest+"go vet -C {} ./..."),
 		)...),
 	},
@@ -208,20 +204,16 @@ var declared = []stage{
 
 	{
 		name: "scenarios", group: short, limit: 45 * time.Minute,
-		code:    theCommand + " " + scenarios,
-		command: test + "cmd/btrlog ./internal/world . " + importPaths(scenarios) + " ./..." + inParallel,
+		code:   theCommand + " internal/cli " + scenarios,
+		builds: wholeCommand,
+		command: test + "cmd/btrlog ./internal/world . " + importPaths(scenarios+" internal/cli/...") + " ./..." +
+			inParallel,
 	},
 	{
 		name: "demo", group: short, limit: 10 * time.Minute,
 		code:    "demo",
 		builds:  theCommand,
 		command: "make demo",
-	},
-	{
-		name: "demo-pg", group: short, limit: 15 * time.Minute,
-		needs:   []need{postgres},
-		code:    "integrations/postgres integrations/postgres/pgcmd",
-		command: "make demo-pg DEMO_PG='-rounds 2'",
 	},
 	{
 		name: "upgrade", group: short, limit: 15 * time.Minute,
@@ -238,47 +230,11 @@ var declared = []stage{
 	},
 
 	{
-		// The daemons outlive their plugin, so a namespace ends them.
-		name: "volumes", group: short, limit: 15 * time.Minute, lane: paired,
-		needs: []need{root, fuse, namespaces},
-		code:  "integrations/csi integrations/csi/csicmd",
-		command: steps(
-			"go vet -C integrations/csi ./...",
-			test+"integrations/csi . -vet=off -count=1 -timeout 30m "+
-				"-exec 'unshare --mount-proc --pid --fork --kill-child' ${VOLUMES:-}",
-		),
-	},
-	{
 		name: "units", group: short, limit: 20 * time.Minute, lane: paired,
 		code: withServers,
 		command: steps(append(forEach(backends, test+"{} . -vet=off -tags $TAGS_FULL -timeout 300s"),
-			test+"integrations/kafka . ./internal/... -vet=off",
-			test+"integrations/postgres ./internal/login -vet=off",
-			test+"integrations/streams ./files -vet=off",
 			test+"bindings ./internal/guest -vet=off",
 		)...),
-	},
-	{
-		// PEBBLE='-seeds 100' runs more.
-		name: "pebble", group: short, limit: 15 * time.Minute, lane: paired,
-		code: "integrations/pebble",
-		command: steps("go vet -C integrations/pebble ./...",
-			test+"integrations/pebble . -vet=off -timeout 0 ${PEBBLE:-}"),
-	},
-	{
-		// The store is tested with an older release of hashicorp/raft, and with the newest.
-		name: "raft", group: short, limit: 15 * time.Minute, lane: paired,
-		code: "integrations/raft integrations/raft/migrate",
-		command: steps(
-			"go vet -C integrations/raft ./...",
-			test+"integrations/raft ./... -vet=off -timeout 240s",
-			"go test -C integrations/raft -vet=off -run '^$' -bench . -benchtime 20x -timeout 120s .",
-			"go vet -C integrations/raft -modfile newest.mod -tags newest .",
-			test+"integrations/raft . -vet=off -modfile newest.mod -tags newest -timeout 120s "+
-				"-run 'TestCluster|TestConflictingEnd|TestRestoreCommittedLogs'",
-			"go vet -C integrations/raft/migrate ./...",
-			test+"integrations/raft/migrate ./... -vet=off -timeout 120s",
-		),
 	},
 	{
 		name: "tree", group: short, limit: 15 * time.Minute, lane: paired,
@@ -287,25 +243,10 @@ var declared = []stage{
 		command: test + ". " + importPaths(readTheTree) + " -vet=off",
 	},
 	{
-		// These tests of the mount need neither root nor FUSE.
-		name: "mount-records", group: short, limit: 10 * time.Minute, lane: paired,
-		code: "integrations/mount",
-		command: steps(
-			"go vet -C integrations/mount ./...",
-			test+"integrations/mount . -vet=off -run 'Golden|Replay|NewerFormats|RewrittenPage'",
-			test+"integrations/mount ./internal/timed -vet=off -tags $TAGS_SIMULATED",
-		),
-	},
-	{
 		name: "lint", group: short, limit: 5 * time.Minute, lane: paired,
 		code:    "lab/lint",
 		paths:   ".",
 		command: test + ". ./lab/lint -vet=off -count=1 -timeout 240s",
-	},
-	{
-		name: "prometheus", group: short, limit: 10 * time.Minute, lane: paired,
-		code:    "integrations/prometheus",
-		command: steps("go vet -C integrations/prometheus ./...", test+"integrations/prometheus ./... -vet=off"),
 	},
 
 	{
@@ -386,44 +327,9 @@ var declared = []stage{
 		name: "alerts", group: long, limit: 20 * time.Minute,
 		needs:   []need{userMounts, program("strace", "strace")},
 		code:    "test/alerts internal/node",
+		builds:  "integrations/kafka/kafkacmd",
 		paths:   "deploy/monitoring .ci/alerts",
 		command: ".ci/alerts ${ALERTS:-}",
-	},
-	{
-		name: "postgres", group: long, limit: 40 * time.Minute,
-		needs:   []need{postgres},
-		code:    "integrations/postgres integrations/postgres/pgcmd",
-		paths:   "integrations/postgres/ci/patroni",
-		command: "make test-pg",
-	},
-	{
-		// Debian's PostgreSQL may be too old for incremental backups.
-		name: "postgres-chains", group: long, limit: 15 * time.Minute,
-		needs:   []need{micromamba},
-		code:    "integrations/postgres",
-		paths:   "integrations/postgres/ci/versions",
-		command: backupChains,
-	},
-	{
-		name: "patroni", group: long, limit: 15 * time.Minute, lane: paired,
-		needs:   []need{sudo, postgres},
-		code:    "integrations/postgres integrations/postgres/pgcmd",
-		paths:   "integrations/postgres/ci/patroni",
-		command: "make demo-pg-failover FAILOVER=-all",
-	},
-	{
-		name: "pebble-table", group: long, limit: 15 * time.Minute, lane: paired,
-		code:   "integrations/pebble",
-		builds: theCommand,
-		command: steps("go build -C cmd/btrlog -tags $TAGS_NO_CLOUDS -o $PWD/.cache/btrlog-table .",
-			test+"integrations/pebble . -tags table -run WithEveryTool -timeout 10m -btrlog $PWD/.cache/btrlog-table"),
-	},
-	{
-		name: "mount", group: long, limit: 30 * time.Minute,
-		needs:   []need{root, fuse, postgres, fusermount, python},
-		code:    "integrations/mount integrations/mount/mountcmd",
-		paths:   "integrations/mount/README.md integrations/mount/ci/test",
-		command: "integrations/mount/ci/test",
 	},
 	{
 		// BAD_DISKS='-v -full' tries every case, and checks the times.
@@ -448,37 +354,14 @@ var declared = []stage{
 		command: ".ci/hosts ${HOSTS:-}",
 	},
 	{
-		name: "drill", group: long, limit: 20 * time.Minute, lane: paired,
-		needs: []need{sudo, fuse, postgres, fusermount, ip, etcd, program("etcdctl", "etcd-client"),
-			program("mariadbd", "mariadb-server"), program("redis-server", "redis-server")},
-		code:    "integrations/mount integrations/mount/cmd/drill",
-		builds:  theCommand,
-		paths:   "integrations/mount/README.md integrations/mount/ci/databases",
-		command: "integrations/mount/ci/databases",
-	},
-	{
-		// STREAMS='-seeds 200 -duration 5m -kills 100' is the full form.
-		name: "streams", group: long, limit: 20 * time.Minute,
-		code:    "integrations/streams integrations/streams/streamcmd",
-		paths:   "integrations/streams/README.md integrations/streams/ci/test",
-		command: "integrations/streams/ci/test ${STREAMS:-}",
-	},
-	{
 		name: "bindings", group: long, limit: 30 * time.Minute,
 		needs:   bindingTools,
 		code:    "bindings",
+		builds:  "integrations/streams/streamcmd",
 		paths:   "LICENSE .ci/bindings",
 		command: "make test-bindings",
 	},
 	{
-		name: "kafka", group: long, limit: 20 * time.Minute,
-		needs:   kafkaTools,
-		code:    "integrations/kafka integrations/kafka/kafkacmd",
-		paths:   kafkaFiles,
-		command: "integrations/kafka/ci/test test",
-	},
-	{
-		// It follows "postgres", "bindings" and "kafka", which compile nearly all that it needs.
 		name: "region", group: long, limit: 10 * time.Minute, lane: paired,
 		needs:   regionTools,
 		code:    "demo/region cmd/btrlog/internal/mirrorcmd",
@@ -490,7 +373,7 @@ var declared = []stage{
 		needs: []need{root, apt, ip, program("systemd-nspawn", "systemd-container"),
 			program("mmdebstrap", "mmdebstrap"), program("pgrep", "procps")},
 		code:    "deploy/release",
-		builds:  theCommand,
+		builds:  wholeCommand,
 		paths:   shipped + " .ci/packages",
 		command: ".ci/packages",
 	},
@@ -499,19 +382,21 @@ var declared = []stage{
 		needs: []need{kubernetes, etcd, program("skopeo", "skopeo"), program("umoci", "umoci"),
 			program("bwrap", "bubblewrap"), program("openssl", "openssl")},
 		code:    "deploy/release",
-		builds:  theCommand,
+		builds:  wholeCommand,
 		paths:   shipped + " .ci/helm",
 		command: ".ci/helm",
 	},
 	{
 		name: "s3", group: long, limit: 40 * time.Minute, lane: paired,
 		code:    "objstore/s3 " + onStores,
+		builds:  "integrations/streams/streamcmd",
 		paths:   ".ci/s3 .ci/servers",
 		command: ".ci/s3",
 	},
 	{
 		name: "gcs", group: long, limit: 20 * time.Minute, lane: paired,
 		code:    "objstore/gcs " + onStores,
+		builds:  "integrations/streams/streamcmd",
 		paths:   ".ci/cloud .ci/servers",
 		command: ".ci/cloud gcs",
 	},
@@ -519,12 +404,14 @@ var declared = []stage{
 		name: "azure", group: long, limit: 15 * time.Minute, lane: paired,
 		needs:   []need{node},
 		code:    "objstore/azure " + onStores,
+		builds:  "integrations/streams/streamcmd",
 		paths:   ".ci/cloud .ci/servers",
 		command: ".ci/cloud azure",
 	},
 	{
 		name: "fresh-seeds", group: long, limit: 20 * time.Minute, lane: paired,
 		code:    ". compress/zstd cmd/btrlog/internal/world " + elsewhere,
+		builds:  wholeCommand,
 		command: freshSeeds,
 	},
 	{
@@ -539,16 +426,16 @@ var declared = []stage{
 		// It builds a release twice, and compares. RELEASE_TEST=-cold uses no cache for one.
 		name: "release", group: long, limit: 25 * time.Minute, lane: paired,
 		code:   "deploy/release",
-		builds: theCommand,
+		builds: wholeCommand,
 		paths:  shipped + " bindings/Makefile",
 		command: test + "deploy/release . -vet=off -count=1 -timeout 30m " +
 			"-skip '^Test(Packages|Chart|Pods|Volumes)' ${RELEASE_TEST:-}",
 	},
 	{
 		name: "bench", group: long, limit: 30 * time.Minute, lane: paired,
-		code: "bench lab/bench/peerlogs",
+		code: "lab/bench lab/bench/peerlogs",
 		command: steps(
-			test+"bench ./... -vet=off -timeout 240s",
+			test+"lab/bench ./... -vet=off -timeout 240s",
 			test+"lab/bench/peerlogs ./... -vet=off -timeout 120s",
 		),
 	},

@@ -100,7 +100,7 @@ func read(t *testing.T, file string) []byte {
 func TestEveryPackageIsInAStage(t *testing.T) {
 	code := checkout(t)
 	tested := map[string]bool{}
-	for _, s := range inGroups(declared, quick, short, long) {
+	for _, s := range inGroups(slices.Concat(declared, code.ofAdapters), quick, short, long) {
 		for _, p := range code.inputsOf(s).tested {
 			tested[p] = true
 		}
@@ -143,9 +143,9 @@ func TestShortFormsNameTestsThatExist(t *testing.T) {
 			t.Errorf("there is no module %s", module)
 		}
 	}
-	for module, form := range shortForms {
+	for module, form := range code.shortForms {
 		var have []string
-		for dir := range strings.FieldsSeq(form.packages) {
+		for dir := range strings.FieldsSeq(form.Packages) {
 			p := code.packages[path.Join(module, dir)]
 			if p == nil || len(p.tests) == 0 {
 				t.Fatalf("module %s has no tests in %s", module, dir)
@@ -154,9 +154,9 @@ func TestShortFormsNameTestsThatExist(t *testing.T) {
 				have = append(have, f.name)
 			}
 		}
-		for name := range strings.FieldsSeq(form.tests) {
+		for name := range strings.FieldsSeq(form.Tests) {
 			if !slices.Contains(have, "Test"+name) {
-				t.Errorf("module %s has no Test%s in %s", module, name, form.packages)
+				t.Errorf("module %s has no Test%s in %s", module, name, form.Packages)
 			}
 		}
 	}

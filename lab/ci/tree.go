@@ -22,6 +22,9 @@ type tree struct {
 	files    fs.FS
 	modules  []string
 	packages map[string]*goPackage
+
+	ofAdapters []stage
+	shortForms map[string]shortForm // of all modules
 }
 
 // goPackage is a directory with Go files.
@@ -65,7 +68,10 @@ func readTree(checkout fs.FS) (*tree, error) {
 		}
 		return nil
 	})
-	return t, err
+	if err != nil {
+		return nil, err
+	}
+	return t, t.readAdapters()
 }
 
 // hasNoPackages follows the go command.

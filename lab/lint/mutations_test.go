@@ -1,4 +1,4 @@
-package sim
+package lint
 
 import (
 	"go/ast"
