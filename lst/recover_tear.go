@@ -7,17 +7,69 @@ import (
 	"github.com/btrlog/btrlog/lst/vfs"
 )
 
-// No later frame claims that the last writes were durable, but they may have been acknowledged. In
-// a zero-filled segment, the bytes themselves often tell a tear from damage. A power failure leaves
-// each sector either whole or as it was, which is zero. So a bad frame is torn only if it overlaps
-// a sector of zeros (FR7).
+// # Tear and damage
 //
-// Data has such sectors too, and then the two cases look alike. They count as a tear, because a
-// store must open after every power failure. For the same reason, it does not matter here whether
-// one flipped bit would explain a body's checksum: it explains some tears too.
+// Recovery scans frames until one is invalid, and must then choose between two explanations. A tear
+// is a write that a crash interrupted. It was never reported as durable, so it must be cut off
+// without an operator, or a store would not open after a power failure. Damage is a change to bytes
+// that were durable. Cutting there would silently drop acknowledged commits, and all that follow
+// them (LC2). A checksum fails in the same way for both, so the store needs other evidence.
+//
+// # The evidence of later frames
+//
+// Every frame carries a claim, the position up to which the store was durable when the frame was
+// encoded (FR4). When the scan stops and more than zeros follows, [recovery.classifyEnd] searches
+// the rest byte by byte for valid frames ([recovery.claims]). A claim above the end of the scan
+// proves damage. A valid frame alone proves nothing, because a device may keep a later write and
+// lose an earlier one (OV1). Checksums are bound to file and offset, so neither stale bytes nor a
+// payload can pass for such a frame (FR1).
+//
+// # The evidence of the bytes
+//
+// No later frame claims the last writes, but they may have been acknowledged. [recovery.checkTorn]
+// therefore divides what would be cut off into parts, and [recovery.examine] asks of each bad part
+// whether a power failure can have left it (FR7).
+//
+// In a zero-filled segment, a power failure leaves each sector either whole or as it was, which is
+// zero. So a bad frame is torn only if it overlaps a sector of zeros. [recSegment.headIsTorn]
+// judges a frame whose head is invalid, and [recSegment.bodyIsTorn] any other. Zeros do not count
+// inside a record whose own checksum matches, nor behind the first record that fails its checksum.
+// Without direct I/O, writes share sectors, and only the frame's own part of one need be zero.
+//
+// Data contains sectors of zeros too, and then the two cases look alike. They count as a tear,
+// because a store must open after every power failure. For the same reason, it does not matter here
+// whether one flipped bit would explain a body's checksum: it explains some tears too.
 //
 // In a growing file, a crash can also leave smaller holes, or a deleted file's blocks. There a bad
-// frame is damage only if, in addition, one flipped bit explains it.
+// frame is damage only if, in addition, one flipped bit explains it. Read-only opens and copies may
+// have met a write in progress, so for them a small hole counts as a tear in any file
+// (recover_hole.go). Finally, [recovery.lastDamage] allows any cut that takes no batch, because the
+// index can be rebuilt.
+//
+// # What follows the verdict
+//
+// After a tear, [RecoveryReport] names the cut. The store does not append there, because new frames
+// could lead up to a valid old one behind the tear and bring it back. It continues in the next
+// segment, whose link says where the torn one ends (LC1). If the disk lacks space for that,
+// [Store.eraseTear] zeroes the remains, in an order that still looks like a tear after another
+// crash.
+//
+// After damage, [Open] returns a [Corruption] with file and offset. With [Options.Salvage], it
+// instead skips to the next valid frame and reports what is lost. [salvage.claimDamage] applies the
+// same test to the last writes, so both ways of opening draw the same line (SV2).
+//
+// A log node salvages. It answers "unknown" for the LSNs that damage may have taken, because
+// "absent" could make a takeover end the log before a committed record (P3, D1). It cannot do that
+// after every tear, or a log would not open after a power failure with one node dead. It marks its
+// replies instead, and an open waits briefly for the other nodes before it believes them (D7).
+//
+// # The limit
+//
+// Damage to the last writes that looks like a tear is cut off like one (S6). That concerns one
+// write, or those that were in flight together in a [Pipeline]. A further synced write after each
+// commit, to claim it, would close that gap, but every commit would then wait for the disk twice.
+// Nor does a restart verify what precedes its scan. Damage there is found by the read that meets
+// it, which returns an error and never "not found" (LS3).
 
 // flaw is what a closer look at a bad part shows.
 type flaw struct {

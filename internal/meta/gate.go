@@ -12,14 +12,69 @@ import (
 	"github.com/btrlog/btrlog/internal/protocol"
 )
 
-// This file is the gate. No other one moves a trim point, records a loss or writes a tombstone, and
-// the project's lint keeps it so.
+// # The gate
 //
-//   - Destruction.Decide allows or refuses each such write, on the version of the record that the
-//     write replaces (GA1). What a caller has read earlier decides nothing.
-//   - A destruction names its log by id, so it never reaches a later log of the same name (GA2).
-//   - Decide changes nothing. Callers also run it before their first step, and as a dry run (GA3).
-//   - Objects are deleted only after the write, which is final (GA4).
+// Four acts destroy records for good: a trim, a discard of a log's end, the acceptance of a loss,
+// and a deletion. Many programs ask for them, among them writers, retention, the mirror and
+// operators' commands, and several things may forbid them. If each caller checked for itself, one
+// would forget a rule, and all would leave a window between the check and the act, in which
+// somebody sets a hold or gives the name to a new log.
+//
+// So there is one decision, and it is part of the write. All that can forbid an act stands in the
+// log's [LogRecord], and each act takes effect by a compare-and-swap of that same record. No other
+// file moves a trim point, records a loss or writes a tombstone. The project's lint keeps it so: it
+// also refuses calls that destroy by name, and lists each file that may delete an object.
+// ([protocol.Gate] is a different thing, which checks a node's requests against the metadata.)
+//
+// A [Destruction] describes the request: the [Act], the log, the kind of program that asks, and
+// what it may overrule. [Destruction.Decide] tests it against one version of the record, in this
+// order:
+//
+//  1. The id. The record must belong to the log that the caller means, and be no tombstone.
+//  2. The caller's own condition, [Destruction.Reason], such as that nobody has opened the log
+//     since.
+//  3. The [Role] and the [ProgramMark]. A read-only copy takes changes only from its mirror, and a
+//     marked log is protected from programs of other kinds.
+//  4. The holds. A [Hold] stops a trim or a discard that would take its records, and any deletion.
+//
+// The table at Decide says which checks apply to which act. [Catalog.TrimAsDecided],
+// [Catalog.DeleteAsDecided] and [recordLoss] call it from within [swap]. If the record has changed
+// meanwhile, the write fails, and swap reads the record and decides again.
+//
+// # The path of a deletion
+//
+// Package takeover first calls Decide on the record as it stands, which is also all that a dry run
+// does. It raises the epoch, with Decide as the condition, and collects the promises of a read
+// quorum. The fence must precede the tombstone, or the writer could get acks for a deleted log.
+// DeleteAsDecided then decides once more and writes the tombstone, provided that the deletion still
+// owns the epoch. Only then are the nodes told to drop their records. Objects are swept afterwards,
+// and anybody can finish that, because it needs only the tombstone ([Catalog.IsDeleted]).
+//
+// That last decision may still refuse, and the process may be killed before it. The fence therefore
+// counts as maintenance, after which a live writer takes its log back (P16). Only if the writer
+// wins that race again and again does a last attempt end it first. A discard fences in the same
+// way. Its write gives the next epoch to a new user, so the writer notices it like any takeover
+// (H24). A trim needs no fence, because it takes only committed records.
+//
+// # Invariants
+//
+//   - Decide allows or refuses each such write, on the version of the record that the write
+//     replaces (GA1). What a caller has read earlier decides nothing.
+//   - A destruction names its log by id, so it never reaches a later log of the same name (GA2). A
+//     call that takes a name resolves it once.
+//   - Decide changes nothing. Callers also run it before their first step, so that a request that
+//     is bound to fail fences nobody (GA3).
+//   - Objects are deleted only after the write (GA4). In the other order, a crash would leave a gap
+//     that readers report as a loss. The objects beside a log go with it only if its deletion is on
+//     record. A missing record proves nothing, because the log's creation may be in progress, or
+//     the bucket may be incomplete.
+//
+// The mirror's [Replace] is the one act that writes no record, so the gate cannot close its window.
+// The mirror asks again right before each batch (MR19).
+//
+// There is deliberately no way back. Collectors act late and without locks, which is safe only
+// because a trim point never falls and a deletion is final (AD1). To undo a deletion, the cluster
+// would also have to keep healing the unarchived tail, and keep the name and the forks' pins.
 
 // ErrReplaced is the cause of an ErrNotFound for a log whose name belongs to another log.
 var ErrReplaced = errors.New("its name belongs to another log now")

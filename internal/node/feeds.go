@@ -11,19 +11,66 @@ import (
 	"github.com/btrlog/btrlog/internal/shard"
 )
 
-// This file pushes committed records to the streams of followers.
+// # Subscriptions
 //
-// A log has one position for all its subscribers. When its watermark rises, the thread adds one
-// read to the batch, encodes the reply once, and sends it to each of them after the batch's acks.
-// The node keeps nothing for a subscriber that is slow, and never sends a push again: a stream
-// drops what exceeds its backlog, and the follower reads what it has missed.
+// A follower wants each record as soon as it is committed. With long polls, every follower costs
+// the node a request and a read for each commit. With a subscription, the node reads new records
+// once and pushes them to all followers. That work falls on the shard's thread, which appends need
+// too, so a subscription promises little: a push may be lost or leave records out, and the follower
+// reads what it lacks.
 //
-// Pushes take the time of the shard's thread, which appends need too. So each push is followed by a
-// pause that is several times its cost, and the next one carries all that was committed meanwhile.
-// If that is much, it carries only the watermark. Followers then read by HTTP, beside the thread.
+// To the state machine, a subscription is only a series of ordinary reads that the thread makes on
+// the followers' behalf. [feeds] holds a [feed] for each followed log, with one position for all
+// its subscribers. A [subscriber] is a TCP stream, which the followers of one client share. In the
+// client, transport.Subscription queues the pushes, and the follower of package read consumes them.
 //
-// The pause is longer if the writer has appended again before its last commit was pushed. Such a
-// writer is in a hurry, and is not waiting for a follower.
+// # The path of a record
+//
+//  1. A follower that has read to the end of the log sends one node a read with
+//     [protocol.SubscribeReq]. [thread.subscribe] registers it, and replies with the feed's
+//     position, up to which the follower must read for itself.
+//  2. The node's acks now tell the writer that the log is followed. A node would otherwise learn of
+//     a commit only with the next append, or when the writer is idle. The writer announces each
+//     commit to this node at once ([protocol.Writer.TellFollowers]), unless its appends follow so
+//     closely that they carry the news anyway.
+//  3. [thread.noteForFeeds] passes the announcement to [protocol.Shard.Announce], which keeps it in
+//     memory. Storing it would make the writer's next append wait for that write.
+//  4. At the end of the turn, [thread.readForFeeds] adds one read to the batch for each feed whose
+//     watermark has risen.
+//  5. After the batch's acks, [thread.pushFeed] encodes the reply once and sends it to each
+//     subscriber. It checks that the subscriber's credential is still valid, and charges its quota.
+//  6. The follower accepts the push as it would the reply to any read. Each push names the last LSN
+//     that no later one will carry. If the follower is not that far, it fetches the gap as a scan
+//     does. Only such reads deal with trims, losses and the archive.
+//
+// Each push is followed by a pause that is several times its cost, and the next one carries all
+// that was committed meanwhile. If that is much, it carries only the watermark, and the followers
+// read by HTTP, beside the thread. The pause is longer if the writer has appended again before its
+// last commit was pushed. Such a writer is in a hurry, and is not waiting for a follower.
+//
+// # Invariants
+//
+//   - A push contains only what a read at that moment would return, so it shows no uncommitted or
+//     void record (S4). A node takes an announcement only in its activated epoch (P7).
+//   - Acks, opens and archiving use only the stored watermark (P9). A restart may forget an
+//     announcement, but the records that were served under it were committed.
+//   - The node keeps nothing for a subscriber that is slow, and never sends a push again. A stream
+//     drops what exceeds its backlog (ST1), so no follower can delay an append by not reading.
+//   - A subscription ends after [protocol.SubscriptionLife] unless it is renewed, so a dead client
+//     leaves nothing behind. When a log changes shards, [thread.resubscribe] passes its
+//     subscriptions on.
+//
+// # When a node does not push
+//
+// A node that hangs looks like a log that is idle. A follower that hears nothing for a moment
+// therefore also subscribes at a second node, preferably in another zone, as a hedge. It asks that
+// node only for one push, without records, when the watermark reaches the awaited LSN. If that push
+// comes and the first node stays silent, the follower changes nodes. Subscribing to the records at
+// both would carry every record of a slow log twice.
+//
+// A shard declines a subscription to a log that it has not activated, and any beyond
+// [maxSubscribers]. The follower then uses long polls, as it does while it lacks a stream to the
+// node.
 
 const (
 	// maxSubscribers bounds the subscriptions of one shard. Further followers use long polls.

@@ -12,6 +12,73 @@ import (
 	"github.com/btrlog/btrlog/internal/protocol"
 )
 
+// # The takeover
+//
+// A log takes appends from one writer, which may die, hang or be cut off at any moment. Whoever
+// wants the log next must make sure that the old writer commits nothing more, and must find every
+// record that it has committed, although no node need store them all and the nodes' watermarks lag.
+// The same procedure replaces nodes and records losses, so there is no separate protocol for
+// changes of membership (P11).
+//
+// Two things make that possible. The log's metadata changes only by compare-and-swap, which puts
+// all opens in one order. And any read quorum of nodes overlaps every write quorum. Once a read
+// quorum refuses the old epoch, too few nodes are left to commit in it, and each committed record
+// is on one of those that replied, or in the archive. docs/PROTOCOL.md works through an example.
+//
+// An intent, such as [Client.Write], [Client.Reopen] or [Client.Move], describes the open as a
+// [plan]. [Client.open] carries it out in an [attempt], which owns one epoch. The decisions about
+// records are made by [protocol.Opener], a pure state machine. A [Call] feeds it the replies and
+// timeouts of a [Link], from any goroutine, while the caller's own goroutine makes the requests to
+// the object store, which block ([Call.drive]).
+//
+// # The steps of an attempt
+//
+//  1. Check. [attempt.request] verifies the nodes that the caller names, the consent to a loss and
+//     the old writer's silence. It comes first, so that a typo fences nobody.
+//  2. Acquire. [attempt.acquire] raises the epoch in the metadata, together with a nonce by which
+//     the open recognizes its own write after a lost reply (P1). The old writer can still commit.
+//     [attempt.chooseNodes] then settles the ensemble of the new epoch.
+//  3. Fence. The opener asks the old and the new nodes to promise the epoch. A node makes its
+//     promise durable, and replies with its watermark and the LSNs that it stores (P2).
+//  4. Decide. Above the highest LSN known to be committed, a record stays if any reply lists a
+//     valid copy, because it may have been acknowledged. The log ends before the first LSN that
+//     lacks a copy and that a read quorum reports as absent (P5).
+//  5. Repair. The opener fetches that uncertain tail, and writes it to a write quorum with the new
+//     epoch as its label. If the ensemble changes, it also copies the committed records that are
+//     not archived yet (P6).
+//  6. Install. [Call.install] makes a second compare-and-swap, which records the ensemble and the
+//     epoch's first LSN. From that LSN on, copies with older labels are void (P7, P8).
+//  7. Activate. The nodes learn the result and drop their void copies. When a write quorum
+//     confirms, the caller gets a [Result], from which a writer starts.
+//
+// # Why in this order
+//
+// The fence precedes the decision, or an append could commit after the replies and then be cut off.
+// The repair precedes the install, because the install voids the old copies, which may be the only
+// ones. The install precedes the activation, or a node would drop records for an epoch that never
+// takes effect (H1). The repair overwrites nothing, since each label is stored apart (H6).
+//
+// An opener may therefore die after any step, and leaves nothing that must be undone. The next open
+// takes a higher epoch and finds every committed record again. Of two concurrent opens, the one
+// with the lower epoch is refused by the nodes or fails its install, unless it has completed.
+//
+// # What it does not do
+//
+// It never guesses. A node with a damaged disk answers "unknown", and a wiped node does not count
+// (P3, P4). If the replies do not decide an LSN, the open waits, and fails at its deadline with an
+// error that says what is missing. Only [AcceptLoss] lets it give such records up.
+//
+// It takes no lease and trusts no clock. A writer's silence decides whether a standby begins, but
+// fencing a live writer is as safe as fencing a dead one. An open for maintenance even expects that
+// writer to come back, and leaves it the right to reopen the log with its LSNs (P16).
+//
+// It does not fight for the log. [Client.open] takes at most [furtherEpochs] more epochs, and only
+// if a new one helps: when nodes that have lost data abstain from this one ([ErrAbstained]), or
+// when other nodes would form the quorum that the chosen ones do not ([ErrStranded]). A further
+// epoch names the previous one as the owner that it replaces, so it fences nobody who came in
+// between. A new writer that was fenced by maintenance alone starts over ([Client.openAsUser]),
+// because it lost to no other user.
+
 // plan describes one open. Only a retry changes it, in its own copy.
 type plan struct {
 	op, name string

@@ -12,6 +12,69 @@ import (
 	"github.com/btrlog/btrlog/internal/protocol"
 )
 
+// # The reader's cache and read-ahead
+//
+// A database that rolls a transaction back reads its records one by one, usually backwards. Each
+// would cost a round trip to a node, or a far slower request to the object store. So the reader
+// keeps what it has fetched, and fetches ahead of a caller whose direction it can guess. A
+// committed record never changes, so a cached one cannot be wrong. But it can be trimmed, discarded
+// or deleted, and the caller's right to read it can be revoked, and nobody tells the reader.
+//
+// Each [Reader] owns a [cache.Cache] of runs of consecutive records. All caches of a client share a
+// [cache.Pool], which evicts the run that was used least recently, and frees those that nobody
+// reads, because a reader need not be closed. Records are cached as the log stores them, so
+// encrypted ones stay encrypted.
+//
+// # The path of a read
+//
+// [Reader.Read] first refuses an LSN that is known to be gone ([Reader.refuse]). It then tries
+// these sources in order:
+//
+//  1. The window of a writer of the same client, which keeps recent records ([Reader.fromWriter]).
+//  2. The cache, if the record is recent enough to be served ([validity.covers]).
+//  3. A read-ahead that is under way and includes the record ([walks.await]).
+//  4. The nodes, and then the archive ([Reader.readOne]). A node returns the one record. The
+//     archive returns the group of records around it, and all of them go into the cache.
+//
+// # Read-ahead
+//
+// [Reader.noteRead] assigns each read to the nearest [walk], a series of reads in one direction. A
+// reader tells several walks apart, because concurrent transactions interleave their reads. After
+// [stepsToWalk] steps, [Reader.prefetch] loads a [window] of the records ahead into the cache, in
+// the background, and the next one before the walk runs out. Nobody knows the sizes of records in
+// advance, so each window takes its length from the last one, and grows at most fourfold. Windows
+// from the archive are larger, because each request takes longer.
+//
+// Read-ahead is only a guess, so it reports no error: the read that needs a missing record will. A
+// walk rests for some steps if a window meets the end of the log or fails, if its records are
+// evicted before their use, or if the client is loading too many windows already.
+//
+// Scans need no guess, and bypass the cache, where they would only evict what others use.
+// [Reader.stream] runs a producer a few chunks ahead of the caller. Forwards, a [pipeline] keeps up
+// to three requests under way at the nodes. Nodes and archive deliver only in ascending order, so a
+// backward scan is a [descent], which loads several windows at once and reverses each.
+//
+// # Invariants
+//
+//   - Only committed records enter the cache. They come through [Reader.fetch] or the archive,
+//     which apply the rule for void copies (P8). The cache never remembers that a record is
+//     missing.
+//   - A cached record is served for [leaseTime] after its fetch began, or while the reader's
+//     [lease] holds. A renewal rereads the metadata and, if the client uses credentials, asks a
+//     node, since a client that reaches the store directly can read the metadata even after a
+//     revocation. A reader in use renews in the background, at half time, so its hits do not wait.
+//   - Only the metadata says that a record is gone. [Reader.Admit] checks each record against it
+//     when the caller gets the record, however long that has waited in a buffer. A [sieve] does so
+//     for scans. If the metadata is older than leaseTime, the check waits for a new copy, but only
+//     briefly and not in an outage, because the nodes must serve reads without the object store.
+//   - A reader empties its cache when it learns of a new epoch, because the open may have given
+//     records up, or of the log's deletion. A discard by the same client empties it at once. Each
+//     fetch takes a [cache.Stamp] before it begins, and its records are not kept if the cache was
+//     emptied meanwhile.
+//
+// Nodes deliberately keep no list of readers to notify. A reader may therefore see a record for
+// about a second after another client has destroyed it, and for longer while the store is away.
+
 const readOp = "read"
 
 // Read implements btrlog.Reader.Read.
