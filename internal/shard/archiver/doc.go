@@ -35,9 +35,9 @@ package archiver
 //
 // A job that fails is planned again after a growing pause. A transfer gets no fixed deadline, which
 // would assume a rate that a shared link may not reach: its progress restarts the time limits
-// around it. While the store is away, records stay on the disk, and a full node refuses appends
-// (A7). A shard that is short of space stops waiting for flush ages (short.go), and one whose peers
-// are down archives the endangered tails at once (snapshot.go, P12).
+// around it (timelimit.Moved). While the store is away, records stay on the disk, and a full node
+// refuses appends (A7). A shard that is short of space stops waiting for flush ages (short.go), and
+// one whose peers are down archives the endangered tails at once (snapshot.go, P12).
 //
 // # Packs
 //
