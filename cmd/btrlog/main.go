@@ -1,11 +1,16 @@
 // Command btrlog is BtrLog's only binary. It runs log nodes and development clusters, and provides
 // the tools to read, write and administer logs.
 //
-// Each group of commands is a package in internal whose name ends in cmd. Source files are named
-// after their commands: logcmd/log_append.go implements 'btrlog log append'. No such package
-// imports another; what they share is in cli, admin, ca and export. Commands return their errors,
-// and cli/exit.go turns each error into one line and an exit code. A test generates docs/CLI.md and
-// the manual page from the help texts. The tests that run the built program are in this directory.
+// Each group of commands is a package whose name ends in cmd, and package commands links them all.
+// The log's own groups are in this module's internal directory, and so is the world, the test that
+// runs them all in one process. An adapter's group lies with the adapter, such as
+// integrations/postgres/pgcmd. Source files are named after their commands: logcmd/log_append.go
+// implements 'btrlog log append'.
+//
+// No group imports another. What they all share is the module internal/cli at the root of the
+// repository. Commands return their errors, and cli/exit.go turns each error into one line and an
+// exit code. A test generates docs/CLI.md and the manual page from the help texts. The tests that
+// run the built program are in this directory.
 package main
 
 import (
