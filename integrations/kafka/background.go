@@ -15,8 +15,8 @@ import (
 // policyEvery leaves time for the read, so that a revocation takes effect within five seconds.
 const policyEvery = 3 * time.Second
 
-// startChores runs the work that no request asks for.
-func (g *gateway) startChores(work *sync.WaitGroup) {
+// startTasks runs the work that no request asks for.
+func (g *gateway) startTasks(work *sync.WaitGroup) {
 	every := func(interval time.Duration, failure string, task func(context.Context) error) {
 		work.Go(func() {
 			for retry.Sleep(g.ctx, interval) == nil {

@@ -234,7 +234,7 @@ func (g *gateway) run(ctx context.Context) (err error) {
 	err = g.join(ctx, self)
 	if err == nil {
 		g.reserveOffsetsTopic(ctx)
-		g.startChores(&work) // sets g.online, which connections need
+		g.startTasks(&work) // sets g.online, which connections need
 		work.Go(func() { g.accept(listener) })
 		if cfg.Ready != nil {
 			cfg.Ready(net.JoinHostPort(self.Host, fmt.Sprint(self.Port)))

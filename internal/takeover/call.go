@@ -286,7 +286,7 @@ func (c *Call) Advance(now protocol.Time, send func(sends []protocol.OpenSend, t
 		c.moved()
 	}
 	c.sends = c.opener.Sends(c.sends[:0])
-	c.collectChores()
+	c.collectRequests()
 
 	tick := c.opener.NextTick()
 	over := c.opener.Result() != nil || c.opener.Err() != nil || c.stranded || c.abstained.tooMany(now)
@@ -304,7 +304,7 @@ func (c *Call) Advance(now protocol.Time, send func(sends []protocol.OpenSend, t
 	return wake
 }
 
-func (c *Call) collectChores() {
+func (c *Call) collectRequests() {
 	if in := c.opener.PendingInstall(); in != nil {
 		c.requests.install = in
 	}

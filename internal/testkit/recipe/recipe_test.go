@@ -25,6 +25,8 @@ var (
 	takeCall = regexp.MustCompile(`recipe\.(?:Take\([\w.]+, |Find\()"([^"]+)",\s+"([^"]+)"`)
 	// blockCall matches the way in which the tests of releases take a block, by its heading.
 	blockCall = regexp.MustCompile(`\bblock\([\w.]+, "([^"]+)", "([^"]+)", "(\w+)"\)`)
+	// guideConstant matches the constant by which an adapter's tests name its guide.
+	guideConstant = regexp.MustCompile(`\b(guide|volumesGuide),`)
 )
 
 // unrun returns the dangerous recipes of a page that no test takes. A code span also counts as
@@ -44,6 +46,16 @@ func unrun(page string, taken []string) (missing []string) {
 	return missing
 }
 
+// guideOf returns the value of that constant in a file, in quotes.
+func guideOf(file string) string {
+	rest, isAdapter := strings.CutPrefix(file, "integrations/")
+	if !isAdapter {
+		rest = "csi"
+	}
+	adapter, _, _ := strings.Cut(rest, "/")
+	return `"integrations/` + adapter + `/README.md"`
+}
+
 func TestEveryRecipeIsRun(t *testing.T) {
 	top, err := root()
 	if err != nil {
@@ -61,7 +73,7 @@ func TestEveryRecipeIsRun(t *testing.T) {
 			if ext == ".md" {
 				pages[path] = string(text)
 			} else if strings.Contains(string(text), "recipe.") || strings.HasPrefix(path, "deploy/release/") {
-				code += string(text)
+				code += guideConstant.ReplaceAllString(string(text), guideOf(path)+",")
 			}
 		}
 		return err
@@ -74,7 +86,7 @@ func TestEveryRecipeIsRun(t *testing.T) {
 		taken = append(taken, Take(t, m[1], m[2]))
 	}
 	for _, m := range blockCall.FindAllStringSubmatch(code, -1) {
-		_, section, _ := strings.Cut(pages["docs/"+m[1]], "# "+m[2]+"\n")
+		_, section, _ := strings.Cut(pages[m[1]], "# "+m[2]+"\n")
 		if at := strings.Index(section, "```"+m[3]); at >= 0 {
 			taken = append(taken, snippets(section[at:])[0].text)
 		}
