@@ -230,8 +230,7 @@ type WriterOptions struct {
 	Resumes Epoch
 	// Generation, if not zero, is a number that rises with each new owner of the log, or of a set
 	// of logs. The log stores the highest one. An open with a lower one fails with ErrFenced and
-	// fences nobody, while an equal one is admitted. A log's generation never falls. Generations
-	// need a cluster of format level 6.
+	// fences nobody, while an equal one is admitted. A log's generation never falls.
 	Generation uint64
 	// Force lets a writer without a Generation open a log that has one, and the log keeps it.
 	// Otherwise that open fails with ErrInvalid and fences nobody. NoAppends needs no Force.

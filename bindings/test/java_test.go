@@ -53,11 +53,6 @@ func TestJavaLoadsAnInstalledLibrary(t *testing.T) {
 		cmd.Env = append(cmd.Env, "LD_LIBRARY_PATH="+filepath.Dir(library))
 		equal(t, run(t, cmd), "")
 	})
-	t.Run("of a release without JNI, by a relative path", func(t *testing.T) {
-		cmd := rig.Java(oldest, option+"./without-jni.so", "Redeploy", n.list)
-		cmd.Dir = rig.Built("programs")
-		equal(t, run(t, cmd), "")
-	})
 	t.Run("that is missing", func(t *testing.T) {
 		refused(t, "/missing.so); check the path", rig.Java(oldest, option+"/missing.so", "Redeploy", n.list))
 	})

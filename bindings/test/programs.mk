@@ -62,12 +62,8 @@ rocksdb-plugin: library
 $(BIN)/rocksdb_host: rocksdb_host.cc | rocksdb-plugin $(BIN)
 	@$(COMPILE_CXX) -fsanitize=address $< -L$(OUT)/rocksdb -Wl,-rpath,$(OUT)/rocksdb -lbtrlog_rocksdb -lrocksdb -o $@
 
-# The library as releases before 0.7.0 have linked it.
-$(BIN)/without-jni.so: $(WORK)/btrlog.o | $(BIN)
-	@$(LINK) -Wl,-soname,libbtrlog.so.1 $< -o $@
-
 # The drivers of Python and Java use the packages.
-installed: sqlite $(BIN)/without-jni.so | $(BIN)
+installed: sqlite | $(BIN)
 	@OUT=$(OUT) VERSION=$(VERSION) ARCHES=$(ARCH) QUICK=1 ./package c rust python java >/dev/null
 	@rm -rf $(BIN)/btrlog && python3 -m zipfile -e $(OUT)/packages/*.whl $(BIN) && cp test/programs/*.py $(BIN)
 	@cp $(OUT)/packages/*.jar $(BIN)/btrlog.jar

@@ -46,6 +46,5 @@ func TestARelocatedJarWorks(t *testing.T) {
 	jar := shade(t, "")
 	works("bundled", jar)
 	works("installed", jar, "-Dbtrlog.library="+rig.Library("libbtrlog.so"))
-	works("without-jni", jar, "-Dbtrlog.library="+rig.Built("programs/without-jni.so"))
 	works("resources-stay", shade(t, "<excludes><exclude>io/btrlog/libbtrlog*</exclude></excludes>"))
 }

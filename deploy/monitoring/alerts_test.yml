@@ -32,7 +32,7 @@ tests:
       - {eval_time: 11m, expr: 'count by (alertstate) (ALERTS{alertname="BtrlogQuorumLost"})',
          exp_samples: [{labels: '{alertstate="firing"}', value: 1}]}
 
-  # n1 is cut off, and n3 is an older node with a log that has moved away. Only n2's findings are true.
+  # n1 is cut off, and n3 has no findings, but a log that has moved away. Only n2's findings are true.
   - name: BtrlogQuorumLost follows the assessment
     interval: 1m
     input_series:

@@ -36,7 +36,7 @@ const (
 // announce records a change that is about to be made. The caller passes the outcome to the returned
 // function, which records a failure too.
 //
-// If no node takes an event, it goes to the ordinary log and the change goes on. Otherwise older
+// If no node takes an event, it goes to the ordinary log and the change goes on. Otherwise silent
 // nodes would keep an operator from deleting a user.
 func announce(ctx context.Context, c *catalog.Catalog, e btrlog.GatewayEvent) (end func(error) error) {
 	e.Catalog = c.Log()

@@ -223,8 +223,7 @@ func (m *move) isTakenOver(end protocol.LSN) bool {
 	return end <= m.replica().Role.Shared && !pairs.Lacks(m.replica(), m.original())
 }
 
-// checkPermitted finds the missing rights, the format level and the holds that would stop the move
-// halfway.
+// checkPermitted finds the missing rights and the holds that would stop the move halfway.
 func (m *move) checkPermitted(ctx context.Context) error {
 	original, replica := m.original(), m.replica()
 	there := changesHome
@@ -233,15 +232,6 @@ func (m *move) checkPermitted(ctx context.Context) error {
 	}
 	if err := m.link.checkRights(ctx, m.name, changesHome, there); err != nil {
 		return err
-	}
-	if pairs.LacksGeneration(original, replica) {
-		err := limitedStep(ctx, m.link.to.catalog.RequireGenerations)
-		if errors.Is(err, meta.ErrNotFinalized) {
-			return m.link.stuckBy(pairs.NoGeneration, &m.view)
-		}
-		if err != nil {
-			return err
-		}
 	}
 	if replica.Role.Kind != meta.Copy {
 		return nil

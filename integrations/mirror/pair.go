@@ -170,19 +170,12 @@ func (p *pair) reconcile(ctx context.Context, opening bool) (err error) {
 	return p.imitate(ctx, original)
 }
 
-// imitate gives the copy its original's settings. If its cluster cannot store the generation yet,
-// the records go on arriving, but the copy is not whole. That is noted before the new owner's first
-// record, so that a promotion knows of it without the mirror.
+// imitate gives the copy its original's settings.
 func (p *pair) imitate(ctx context.Context, original *meta.LogRecord) (err error) {
 	to := p.link.to
 	p.view.replica, err = limited(ctx, func(ctx context.Context) (meta.Log, error) {
 		return to.catalog.Imitate(ctx, p.view.replica, original)
 	})
-	if err == nil && pairs.LacksGeneration(original, p.replica()) && p.replica().Role.Broken == "" {
-		p.view.replica, err = to.amendRole(ctx, p.replica(), func(role *meta.Role) {
-			role.Broken = cmp.Or(role.Broken, meta.Seeding)
-		})
-	}
 	p.breakage = p.replica().Role.Broken
 	return err
 }

@@ -131,9 +131,6 @@ func (p *progress) scanFoundChange(covered time.Time) {
 
 func (p *progress) scanFoundChangedCopy() { p.round.copyChanged = true }
 
-// upkeepMissedGeneration lets the next round reconcile the two records again.
-func (p *progress) upkeepMissedGeneration() { p.round.copyChanged = true }
-
 // roundWanted asks for a round, although the copy is not known to lack anything.
 func (p *progress) roundWanted() { p.demand = cmp.Or(p.demand, urgentDemand) }
 

@@ -298,8 +298,7 @@ func (s *assessment) completeness() (covered time.Time, warning string) {
 	case role.Intact != 0:
 		return covered, "it had lost its place, so it ends where that happened"
 	case role.Broken == meta.Seeding && s.claim.Entry.Cause == string(pairs.NoGeneration):
-		return covered, "it lacks its original's generation, so it admits a replaced owner; end all such owners, and " +
-			"run 'btrlog cluster finalize' here"
+		return covered, "it lacks its original's generation, so it admits a replaced owner; end all such owners"
 	case role.Broken != "":
 		advice := pairs.OfBreakage(role.Broken).Advice(pairs.Places{Kind: s.log.Mark.Kind})
 		return covered, "it may be unusable: " + advice

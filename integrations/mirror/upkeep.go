@@ -145,7 +145,7 @@ func (u *upkeep) isEqual(ctx context.Context, o, there object) (bool, error) {
 }
 
 // finish writes the indexes, declares the copy whole, and does the trims and deletions that are
-// due. A copy that lacks the generation gets all the rest, and is then reported.
+// due.
 func (u *upkeep) finish(ctx context.Context, p *pass) error {
 	replica, err := u.link.to.reload(ctx, &p.replica.Record)
 	if err != nil {
@@ -185,21 +185,13 @@ func (u *upkeep) finish(ctx context.Context, p *pass) error {
 	if err := u.trimDue(ctx, p); err != nil {
 		return err
 	}
-	if err := u.deleteDue(ctx, &replica.Record); err != nil || !p.lacksGeneration() {
-		return err
-	}
-	return u.link.stuckBy(pairs.NoGeneration, &view{original: p.original, replica: p.replica})
-}
-
-func (p *pass) lacksGeneration() bool {
-	return pairs.LacksGeneration(&p.original.Record, &p.replica.Record)
+	return u.deleteDue(ctx, &replica.Record)
 }
 
 // mend declares a broken copy whole, if it has all that the original had at the look.
 func (u *upkeep) mend(ctx context.Context, p *pass, replica meta.Log) (meta.Log, error) {
 	original := &p.original.Record
-	if replica.Record.Role.Broken == "" || pairs.Lacks(original, &replica.Record) ||
-		pairs.LacksGeneration(original, &replica.Record) {
+	if replica.Record.Role.Broken == "" || pairs.Lacks(original, &replica.Record) {
 		return replica, nil
 	}
 	role := replica.Record.Role

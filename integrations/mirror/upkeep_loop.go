@@ -124,10 +124,6 @@ func (u *upkeepLoop) pass(ctx context.Context) (meta.Breakage, error) {
 		return "", err
 	}
 
-	if p.lacksGeneration() { // the copy's cluster may have been finalized, which changes no record
-		u.log.update((*progress).upkeepMissedGeneration)
-	}
-
 	// The indexes that the look has read may name records that the copy lacks. Only a round that
 	// begins after it is sure to bring those.
 	if err := u.log.awaitRound(ctx); err != nil {

@@ -162,10 +162,6 @@ func ArchivedCheckpoint(ctx context.Context, dir string) (Status, error) {
 	if err != nil {
 		return s, err
 	}
-	if s.Stored.Archived == nil {
-		return s, fmt.Errorf("the checkpoint is taken, but the daemon of version %s cannot wait for the bucket; "+
-			"upgrade it with 'btrlog mount --restart'", s.Version)
-	}
 	return ask(ctx, dir, controlArchive, nil)
 }
 

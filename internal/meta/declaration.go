@@ -125,9 +125,20 @@ func (d Declaration) String() string {
 	return fmt.Sprintf("whole %q, %d parts, %d needs, objects %t", d.Whole.Name, len(d.Parts), len(d.Needs), d.Objects)
 }
 
-// RequireDeclarations is like RequireGenerations, for declarations.
+// RequireDeclarations returns an ErrInvalid with the cause ErrNotFinalized unless the cluster's
+// level allows declarations. Once it does, the call sends no request. Other errors are those of
+// LoadCluster.
 func (c *Catalog) RequireDeclarations(ctx context.Context) error {
-	return c.requireLevel(ctx, release.Level7, "declaration")
+	if c.Level() >= release.Level7 {
+		return nil
+	}
+	// The cluster may have been finalized since its record was read.
+	cluster, err := c.LoadCluster(ctx)
+	if err != nil || cluster.Level >= release.Level7 {
+		return err
+	}
+	w := operation{op: "store a declaration in", object: "cluster"}
+	return w.err(ErrInvalid, fmt.Errorf("declarations need format level %d: %w", release.Level7, ErrNotFinalized))
 }
 
 // Declare gives a log the mark if it has none, and adds to its declaration as Declaration.With

@@ -1,11 +1,8 @@
 package meta
 
 import (
-	"context"
 	"errors"
 	"fmt"
-
-	"github.com/btrlog/btrlog/internal/base/release"
 )
 
 // Epochs order the opens of one log, and whoever opens last wins. A generation orders the owners
@@ -37,26 +34,6 @@ func (r *LogRecord) AdmitGeneration(generation uint64, force bool) error {
 	}
 	return w.err(ErrInvalid, fmt.Errorf("%w, and the log belongs to an owner of generation %d: nobody was fenced; "+
 		"open it with that generation or a higher one, or force the open", ErrNoGeneration, r.Generation))
-}
-
-// RequireGenerations returns an ErrInvalid with the cause ErrNotFinalized unless the cluster's
-// level allows generations. Once it does, the call sends no request. Other errors are those of
-// LoadCluster.
-func (c *Catalog) RequireGenerations(ctx context.Context) error {
-	return c.requireLevel(ctx, release.Level6, "generation")
-}
-
-func (c *Catalog) requireLevel(ctx context.Context, level release.Level, what string) error {
-	if c.Level() >= level {
-		return nil
-	}
-	// The cluster may have been finalized since its record was read.
-	cluster, err := c.LoadCluster(ctx)
-	if err != nil || cluster.Level >= level {
-		return err
-	}
-	w := operation{op: "store a " + what + " in", object: "cluster"}
-	return w.err(ErrInvalid, fmt.Errorf("%ss need format level %d: %w", what, level, ErrNotFinalized))
 }
 
 // followsGeneration lets a generation rise only with a user's open, which ends the writer of the

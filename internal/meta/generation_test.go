@@ -93,29 +93,6 @@ func TestTheSwapOfTheEpochChecksTheGeneration(t *testing.T) {
 	}
 }
 
-func TestAGenerationWaitsForTheFinalize(t *testing.T) {
-	ctx := t.Context()
-	w := newWorld(t, 1)
-	c := w.catalogAt(release.Level5)
-	raise := Raise{Nonce: "owner", Generation: 1}
-	_, err := c.RaiseEpoch(ctx, "a", raise)
-	wantKind(t, "at level 5", err, ErrInvalid)
-	if !strings.Contains(err.Error(), "btrlog cluster finalize") || mustLoad(t, c, "a").Record.Epoch != 0 {
-		t.Errorf("the refusal lacks its next step, or has raised the epoch: %v", err)
-	}
-
-	if _, err := w.catalog(2).RaiseLevel(ctx, release.Level6); err != nil {
-		t.Fatal(err)
-	}
-	if _, err := c.RaiseEpoch(ctx, "a", raise); err != nil {
-		t.Errorf("after another process has finalized: %v", err)
-	}
-	before := c.Requests()
-	if err := c.RequireGenerations(ctx); err != nil || c.Requests() != before {
-		t.Errorf("a known level is read again, or refused: %v", err)
-	}
-}
-
 func TestTheReviewOfAGeneration(t *testing.T) {
 	byUser := func(next *LogRecord) {
 		next.Epoch++

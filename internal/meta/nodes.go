@@ -380,10 +380,6 @@ func nodeOperation(op string, id protocol.NodeID) operation {
 	return operation{op: op, object: fmt.Sprintf("node %q", id)}
 }
 
-// StartNonce returns a new value for NodeRecord.Start. Release 0.6.0 gives no log a mark or a hold
-// while the nonce of any node lacks the suffix.
-func (c *Catalog) StartNonce() string { return c.Nonce() + "-marks-holds" }
-
 // Registration is the argument of RegisterNode.
 type Registration struct {
 	// Node describes the registering node. Its Start field is a nonce that identifies this run of

@@ -333,11 +333,6 @@ func (r *reviewer) steps(name string, old, next *LogRecord) (steps []Step, err e
 		}
 		return []Step{{audit.Delete, detail, auth.Delete}}, nil
 	}
-	if next.Generation != old.Generation {
-		if err := r.RequireGenerations(r.ctx); err != nil {
-			return nil, err
-		}
-	}
 	if next.Epoch != old.Epoch {
 		if next.Epoch != old.nextEpoch() {
 			return nil, r.invalid("the epoch jumps from %d to %d", old.Epoch, next.Epoch)

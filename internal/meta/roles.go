@@ -269,22 +269,10 @@ func (r *LogRecord) imitate(original *LogRecord) bool {
 // Imitate gives a copy the mark, the declaration, the generation, the holds, the retention limits
 // and the flush age of its original. It sends no request if the copy had them when it was seen.
 // Errors are those of SetRole.
-//
-// If this cluster's level allows no generation, the copy gets all the rest, so that its records go
-// on arriving. The caller must report that it lacks the generation.
 func (c *Catalog) Imitate(ctx context.Context, seen Log, original *LogRecord) (Log, error) {
 	original, err := c.storable(ctx, original)
 	if err != nil {
 		return Log{}, err
-	}
-	if original.Generation > seen.Record.Generation {
-		switch err := c.RequireGenerations(ctx); {
-		case errors.Is(err, ErrNotFinalized):
-			original = original.clone()
-			original.Generation = 0
-		case err != nil:
-			return Log{}, err
-		}
 	}
 	if !seen.Record.clone().imitate(original) {
 		return seen, nil

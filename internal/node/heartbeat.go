@@ -13,7 +13,6 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog/internal/auth"
-	"github.com/btrlog/btrlog/internal/base/release"
 	"github.com/btrlog/btrlog/internal/cluster/events"
 	"github.com/btrlog/btrlog/internal/meta"
 	"github.com/btrlog/btrlog/internal/node/report"
@@ -33,10 +32,6 @@ import (
 
 // HeartbeatPath serves the node's Identity while all shards are healthy, and status 503 otherwise.
 const HeartbeatPath = "/v1/heartbeat"
-
-// stallsParameter is a parameter of HeartbeatPath. Without it, a node of release 0.6.0 with a
-// stalled shard replies with an error.
-const stallsParameter = "stalls"
 
 // doubtsHeader marks the heartbeat of a node that has damaged logs, which the healer may have to
 // open.
@@ -67,7 +62,6 @@ type beat struct {
 	doubts   bool                 // see doubtsHeader
 	opens    uint64               // see opensHeader
 	signs    bool                 // see report.ShowsSigns
-	tooOld   bool                 // see release.IsTooOld
 	overview *overview            // nil unless the node leads the healing of a large cluster
 	at       time.Time            // of the reply
 	hearsay  bool                 // no heartbeat was sent, because the leader says that the node is well
@@ -316,7 +310,7 @@ func (w *watcher) noteBeat(r *meta.NodeRecord, b beat) {
 func (n *Node) heartbeat(ctx context.Context, client *http.Client, r *meta.NodeRecord) beat {
 	ctx, cancel := context.WithTimeout(ctx, n.cfg.PeerTimeout)
 	defer cancel()
-	address := "http://" + r.HTTP + HeartbeatPath + "?" + stallsParameter + n.rollback.question(r.ID)
+	address := "http://" + r.HTTP + HeartbeatPath + n.rollback.question(r.ID)
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, address, nil)
 	if err != nil {
 		return beat{problem: err.Error()}
@@ -364,7 +358,6 @@ func (n *Node) heartbeat(ctx context.Context, client *http.Client, r *meta.NodeR
 		doubts:   resp.Header.Get(doubtsHeader) != "",
 		opens:    opens,
 		signs:    report.ShowsSigns(resp.Header),
-		tooOld:   release.IsTooOld(who.Version),
 		overview: who.Overview,
 		at:       time.Now(),
 	}

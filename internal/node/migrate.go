@@ -19,10 +19,9 @@ import (
 // levelMigration raises a cluster to release.Oldest. All programs write the formats of that level
 // without asking, so it must be done before this node serves. Only the cluster's record changes.
 //
-// Releases before release.Previous are not tested beside this one, and some cannot read all of
-// those formats. So none of them may answer, in any cluster whose level would let them run. A
-// silent node counts as stopped, or a cluster with a dead node could never be upgraded. If it
-// returns, the survey does not count it.
+// Releases before release.Previous cannot read all of those formats, and a running node does not
+// stop when the level rises. So none of them may answer. A silent node counts as stopped, or a
+// cluster with a dead node could never be upgraded. The level keeps it from starting again.
 type levelMigration struct {
 	cfg       *Config
 	cluster   string // its id
@@ -33,7 +32,7 @@ type levelMigration struct {
 // run needs a catalog that has read the cluster's record.
 func (m *levelMigration) run(ctx context.Context) error {
 	before := m.catalog.Level()
-	if before >= release.Unmixed {
+	if before >= release.Oldest {
 		return nil
 	}
 
@@ -48,9 +47,6 @@ func (m *levelMigration) run(ctx context.Context) error {
 			release.Version, release.Previous, strings.Join(obstacles, "; "), release.Previous)
 	}
 
-	if before >= release.Oldest {
-		return nil
-	}
 	if _, err := m.catalog.RaiseLevel(ctx, release.Oldest); err != nil {
 		return fmt.Errorf("node: %w", err)
 	}

@@ -98,7 +98,7 @@ func (h *neighbourhood) makeOverview() *overview {
 		active++
 		b := w.beats[r.ID]
 		silence := w.silence(h.cfg, r.Incarnation, h.host.now())
-		if b.inc != r.Incarnation || b.problem != "" || b.stalls != nil || b.signs || b.tooOld || b.hearsay ||
+		if b.inc != r.Incarnation || b.problem != "" || b.stalls != nil || b.signs || b.hearsay ||
 			silence > overviewBeats*h.cfg.PeerInterval {
 			o.Troubled = append(o.Troubled, r.ID)
 		}

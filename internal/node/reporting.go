@@ -174,7 +174,7 @@ func (n *Node) addWatch(v *report.Snapshot) {
 		down, _ := v.Living.Down(r.Incarnation)
 		b := w.beats[r.ID]
 		v.Peers[i] = report.Peer{NodeRecord: r, Down: down, Problem: b.problem, Unwell: b.unwell,
-			RTT: w.rtt[r.ID], Hearsay: b.hearsay, TooOld: b.tooOld}
+			RTT: w.rtt[r.ID], Hearsay: b.hearsay}
 	}
 }
 

@@ -23,7 +23,7 @@ import (
 
 const (
 	// heardParameter is a parameter of HeartbeatPath. It names an incarnation, and asks what the
-	// node has heard from it. Earlier releases ignore it.
+	// node has heard from it.
 	heardParameter = "heard"
 	// lastRenewalPatience bounds the wait of a stopping node for a store that does not answer.
 	lastRenewalPatience = 2 * time.Second
@@ -77,12 +77,12 @@ func (g *rollbackGuard) answer(query url.Values) []witness.Claim {
 	return g.memory.Of(protocol.Incarnation(incarnation))
 }
 
-// question returns what to add to the query of a heartbeat. It is empty once the peer has answered.
+// question returns the query of a heartbeat. It is empty once the peer has answered.
 func (g *rollbackGuard) question(peer protocol.NodeID) string {
 	if !g.claims.Awaits(peer) {
 		return ""
 	}
-	return "&" + heardParameter + "=" + g.node.dir.Inc.String()
+	return "?" + heardParameter + "=" + g.node.dir.Inc.String()
 }
 
 // noteReply takes a good heartbeat's reply.
@@ -111,7 +111,7 @@ func (g *rollbackGuard) askEarly(ctx context.Context) {
 }
 
 func (g *rollbackGuard) ask(ctx context.Context, client *http.Client, peer *meta.NodeRecord) {
-	address := "http://" + peer.HTTP + HeartbeatPath + "?" + stallsParameter + g.question(peer.ID)
+	address := "http://" + peer.HTTP + HeartbeatPath + g.question(peer.ID)
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, address, nil)
 	if err != nil {
 		return

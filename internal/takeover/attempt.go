@@ -168,11 +168,6 @@ func (a *attempt) nonce() string {
 
 // check finds what would refuse a plan, and fences nobody.
 func (c *Client) check(ctx context.Context, p *plan) (*meta.Log, error) {
-	if p.generation != 0 { // RaiseEpoch checks this too, but a dry run and a standby do not get there
-		if err := c.catalog.RequireGenerations(ctx); err != nil {
-			return nil, err
-		}
-	}
 	log, err := c.catalog.Load(ctx, p.name)
 	rec := &log.Record
 	if err == nil && p.admit != nil {

@@ -112,7 +112,7 @@ func (n *node) format() {
 func (n *node) register() {
 	_, err := n.world.newBareCatalog().RegisterNode(context.Background(), meta.Registration{Force: true,
 		Node: meta.NodeRecord{ID: n.id, Incarnation: n.inc, UDP: fmt.Sprintf("127.0.0.1:%d", n.address+1), Shards: 1,
-			Zone: n.zone(), Start: fmt.Sprintf("start-%d-marks-holds", n.life)}})
+			Zone: n.zone(), Start: fmt.Sprintf("start-%d", n.life)}})
 	if err != nil {
 		panic(fmt.Sprintf("register node: %v", err))
 	}

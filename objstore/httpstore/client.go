@@ -310,22 +310,6 @@ func (s *Store) List(ctx context.Context, prefix, startAfter string, limit int) 
 	if len(prefix) > objstore.MaxKeyBytes {
 		return objstore.Page{}, nil // no key is that long
 	}
-	// A node of release 0.6.0 also lists the keys that are invalid.
-	for asked := limit; ; asked = objstore.MaxListLimit {
-		page, err := s.list(ctx, prefix, startAfter, asked)
-		if err != nil || len(page.Objects) == 0 {
-			return page, err
-		}
-		startAfter = page.Objects[len(page.Objects)-1].Key
-		valid := slices.DeleteFunc(page.Objects, func(o objstore.Info) bool { return objstore.CheckKey(o.Key) != nil })
-		if len(valid) > 0 || !page.More {
-			return objstore.Page{Objects: valid[:min(limit, len(valid))], More: page.More || len(valid) > limit}, nil
-		}
-	}
-}
-
-// list fetches one page as the node sends it.
-func (s *Store) list(ctx context.Context, prefix, startAfter string, limit int) (objstore.Page, error) {
 	// Bytes beyond the maximum key length cannot affect a comparison with a key.
 	startAfter = startAfter[:min(len(startAfter), objstore.MaxKeyBytes+1)]
 	query := "?prefix=" + escape(prefix, "") + "&after=" + escape(startAfter, "") + "&limit=" + strconv.Itoa(limit)
@@ -364,7 +348,7 @@ func readPage(a *response, prefix, after string, limit int) (objstore.Page, erro
 	}
 	page := objstore.Page{More: r.More}
 	for _, o := range r.Objects {
-		if !strings.HasPrefix(o.Key, prefix) || o.Key <= after || o.Size < 0 {
+		if !strings.HasPrefix(o.Key, prefix) || o.Key <= after || o.Size < 0 || objstore.CheckKey(o.Key) != nil {
 			return objstore.Page{}, fmt.Errorf("%q of %d bytes cannot follow %q in a listing of %q",
 				o.Key, o.Size, after, prefix)
 		}

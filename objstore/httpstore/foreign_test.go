@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"maps"
-	"slices"
 	"testing"
 
 	"github.com/btrlog/btrlog/objstore"
@@ -12,14 +11,8 @@ import (
 	"github.com/btrlog/btrlog/objstore/memory"
 )
 
-// copied is a bucket that a tool has copied, as a node of an earlier release shows it.
+// copied is a bucket that a tool has copied.
 type copied struct{ objstore.Store }
-
-func (copied) List(_ context.Context, _, after string, _ int) (objstore.Page, error) {
-	keys := []string{"a/", "a/b/", "a/b/c", "d/", "e/"}
-	next := slices.IndexFunc(keys, func(key string) bool { return key > after })
-	return objstore.Page{Objects: []objstore.Info{{Key: keys[next]}}, More: next+1 < len(keys)}, nil
-}
 
 func (copied) Head(_ context.Context, key string) (objstore.Info, error) {
 	return objstore.Info{Key: key, Metadata: map[string]string{"clsn": "1", "copied_by": "a tool"}}, nil
@@ -28,16 +21,6 @@ func (copied) Head(_ context.Context, key string) (objstore.Info, error) {
 func TestWhatACopyingToolAddsSpoilsNothing(t *testing.T) {
 	bucket := copied{memory.New(memory.Options{})}
 	s := client(t, Options{}, serve(t, Handler(bucket, "", HandlerOptions{}), true).URL)
-	var keys []string
-	for o, err := range objstore.All(t.Context(), s, "") {
-		if err != nil {
-			t.Error(err)
-		}
-		keys = append(keys, o.Key)
-	}
-	if !slices.Equal(keys, []string{"a/b/c"}) {
-		t.Errorf("listed %q", keys)
-	}
 	info, err := s.Head(t.Context(), "a/b/c")
 	if err != nil || !maps.Equal(info.Metadata, map[string]string{"clsn": "1"}) {
 		t.Errorf("%+v, %v", info, err)

@@ -59,14 +59,11 @@ const (
 	headerSize     = "Btrlog-Size"     // bytes of the whole object
 	headerLength   = "Btrlog-Length"   // bytes of this body
 	headerModified = "Btrlog-Modified" // RFC 3339 with nanoseconds; absent if the store has no clock
-	// headerCold holds the escaped class of Info.Cold, or of the ColdError in an error. Older nodes
-	// omit it.
+	// headerCold holds the escaped class of Info.Cold, or of the ColdError in an error.
 	headerCold = "Btrlog-Cold"
-	// headerChecksum holds the CRC-32C of a PUT's body. Older clients omit it, and older nodes
-	// ignore it.
+	// headerChecksum holds the CRC-32C of a PUT's body. It is optional.
 	headerChecksum = "Btrlog-Checksum"
-	// headerProgress asks for an interim reply, with status 102, while a large body moves. Older
-	// nodes ignore it.
+	// headerProgress asks for an interim reply, with status 102, while a large body moves.
 	headerProgress = "Btrlog-Progress"
 	// headerRetryAfter holds QuotaError.RetryAfter as a Go duration. Retry-After has only seconds.
 	headerRetryAfter = "Btrlog-Retry-After"

@@ -7,8 +7,6 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog"
-	"github.com/btrlog/btrlog/internal/auth/authtest"
-	"github.com/btrlog/btrlog/internal/base/release"
 	"github.com/btrlog/btrlog/internal/testkit/cluster"
 	"github.com/btrlog/btrlog/internal/testkit/wait"
 )
@@ -111,26 +109,4 @@ func TestMovesAndRecoveriesKeepTheGeneration(t *testing.T) {
 	client = c.Client()
 	wantGeneration(t, c, client, 5)
 	cluster.Fill(t, openOrders(t, client, btrlog.WriterOptions{Generation: 5}), 1)
-}
-
-// The client writes through the nodes, and all of them have seen the old level.
-func TestGenerationsBeginWithTheFinalize(t *testing.T) {
-	t.Parallel()
-	c := cluster.New(t)
-	c.CA = authtest.New()
-	c.SetLevel(release.Level5)
-	for _, name := range cluster.Three {
-		c.Start(name)
-	}
-	client := c.Client(func(cfg *btrlog.Config) { cfg.Store, cfg.Nodes = nil, []string{c.Address("n1")} })
-	c.Create(client, "orders", btrlog.LogOptions{})
-	earlier := c.Writer(client, "orders")
-	owner := btrlog.WriterOptions{Generation: 5}
-	wantRefusedOpen(t, client, owner, btrlog.ErrInvalid, "btrlog cluster finalize")
-	cluster.Fill(t, earlier, 1)
-
-	_, err := c.Catalog().RaiseLevel(cluster.Patient(t), release.Level6)
-	cluster.Must(t, err)
-	cluster.Fill(t, openOrders(t, client, owner), 1)
-	wantGeneration(t, c, client, 5)
 }

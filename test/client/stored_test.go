@@ -23,9 +23,9 @@ func wantLevel(c *cluster.Cluster, id uint64, level release.Level) {
 	}
 }
 
-// The record of a cluster of level 3 to 5 says 2. test/upgrade has the real nodes of the releases.
+// Up to release 0.6.0, a cluster's record says at most 2. test/upgrade has the real old nodes.
 func TestAStartingNodeRaisesTheLevel(t *testing.T) {
-	for _, level := range []release.Level{1, 2} {
+	for _, level := range []release.Level{1, 2, 5} {
 		t.Run(fmt.Sprint("from ", level), func(t *testing.T) {
 			t.Parallel()
 			c := cluster.New(t, "n1", "n2", "n3")

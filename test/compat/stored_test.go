@@ -117,13 +117,8 @@ func TestStoredLogs(t *testing.T) {
 			l.run(head.btrlog, "lst verify "+shard)
 		}
 		l.up(head, "")
-		level := 5 // of the releases before 0.7.0, which the nodes raise that far
-		if old.has("internal/meta/generation.go") {
-			level = 6
-		}
-		record := readFile(t, l.path("store/cluster.json"))
-		if !strings.Contains(record, fmt.Sprint(`"level": `, level)) {
-			t.Errorf("the cluster is not at level %d: %s", level, record)
+		if record := readFile(t, l.path("store/cluster.json")); !strings.Contains(record, `"level": 6`) {
+			t.Errorf("the cluster is not at level 6: %s", record)
 		}
 		keepsValues(t, "log list", settings, l.run(head.btrlog, "log list --json"))
 		l.readAll(head)

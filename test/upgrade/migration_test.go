@@ -37,10 +37,10 @@ func storedBy(
 	return c
 }
 
-// upgradeWithAStop stops all nodes, and starts the given ones with this checkout.
+// upgradeWithAStop stops the nodes, and then starts them with this checkout.
 func (c *cluster) upgradeWithAStop(nodes []*process.Node) {
 	_, current := programs(c.t)
-	for _, n := range c.Nodes {
+	for _, n := range nodes {
 		check(c.t, n.Stop())
 	}
 	c.clients = []string{current}
@@ -84,15 +84,16 @@ func TestANodeDoesNotStartBesideAnOlderRelease(t *testing.T) {
 			first.MustStart(t)
 			c.takeTurns()
 			c.upgradeWithAStop(c.Nodes)
+			c.wantLevel(6)
 			c.takeTurns()
 			c.readBack(current)
 		})
 	}
 }
 
-// Release 0.5.0 knows level 5, so nothing keeps its nodes from starting.
-func TestAnOlderNodeThatReturnsCountsForNoMargin(t *testing.T) {
-	old, err := build.ReleaseProgram("0.5.0")
+// A node that is frozen during the migration counts as stopped. Release 0.6.0 knows level 5.
+func TestAnOlderNodeThatWasSilentIsNamedAndCannotRestart(t *testing.T) {
+	old, err := build.ReleaseProgram("0.6.0")
 	check(t, err)
 	c := runBy(t, old, 3, process.Group{Flags: smallFiles})
 	_, current := programs(t)
@@ -101,32 +102,36 @@ func TestAnOlderNodeThatReturnsCountsForNoMargin(t *testing.T) {
 		t.Errorf("the status before the upgrade: %s", early.Output())
 	}
 
-	// The old node is the first by name and in the list, so it would be asked for its judgement.
-	c.upgradeWithAStop(c.Nodes[1:])
 	late := c.Nodes[0]
-	late.MustStart(t)
-	c.takeTurns()
-
-	const finding = "Node n1 has a release older than 0.7.0."
-	status := c.start(current, "cluster status --check")
-	c.refused("the status", status.Process)
-	if !strings.Contains(status.Stdout(), finding+" Upgrade n1.") {
-		t.Errorf("the status lacks the finding, or the next step:\n%s", status.Stdout())
-	}
-	stop := c.start(current, "cluster ok-to-stop n2")
-	if stop.Wait() == nil || !strings.Contains(stop.Stdout(), "older") {
-		t.Errorf("n1 counts when n2 is to stop: %s", stop.Output())
-	}
-	const absent = `btrlog_cluster_findings{kind="node_absent"} `
-	wait.For(t, "the finding in the metrics", func() bool { return reports(c.Nodes[1], absent+"1") })
-	wait.For(t, "the finding in top", func() bool {
-		return strings.Contains(c.succeed(c.start(current, "top --once")), finding)
+	late.Pause()
+	c.upgradeWithAStop(c.Nodes[1:])
+	late.Resume()
+	wait.For(t, "the status to name the old node", func() bool {
+		status := c.start(current, "cluster status --check")
+		return status.Wait() != nil && strings.Contains(status.Output(), "the cluster is at 6: upgrade it")
 	})
 
 	check(t, late.Stop())
+	late.MustLaunch(t)
+	c.refused("a restart of the old node", late.Process)
 	late.Program = current
 	late.MustStart(t)
-	c.succeed(c.start(current, "cluster ok-to-stop --wait 1m n2"))
-	wait.For(t, "the finding to end", func() bool { return reports(c.Nodes[1], absent+"0") })
+	c.takeTurns()
 	c.readBack(current)
+}
+
+// The last release leaves a cluster of its predecessor at level 5, until somebody finalizes it.
+func TestARollingUpgradeRaisesAnUnfinalizedCluster(t *testing.T) {
+	older, err := build.ReleaseProgram("0.6.0")
+	check(t, err)
+	last, current := programs(t)
+	c := runBy(t, older, 3, process.Group{Flags: smallFiles})
+	c.replaceNodes(last)
+	c.clients = []string{current, last}
+	c.wantLevel(5)
+
+	c.underLoad(last, "upgrade", func() { c.replaceNodes(current) }, current)
+	c.wantLevel(6)
+	c.underLoad(current, "way back", func() { c.replaceNodes(last) }, last)
+	c.readBack(last)
 }

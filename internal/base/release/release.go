@@ -53,8 +53,6 @@ type Level int
 const (
 	// Level1 is that of a cluster whose record names no level.
 	Level1 Level = 1
-	// Level5 allows all formats of the releases up to 0.6.0.
-	Level5 Level = 5
 	// Level6 (0.7.0) allows a log's record to store the generation of its owner.
 	Level6 Level = 6
 	// Level7 (0.8.0) makes the nodes reserve the logs of Kafka's gateways, and the receipts and
@@ -62,10 +60,9 @@ const (
 	// to declare what belongs to the log.
 	Level7 Level = 7
 
-	// Oldest is the lowest level at which this program's nodes serve.
-	Oldest = Level5
-	// Unmixed is the lowest level at which no node older than Previous starts.
-	Unmixed = Level6
+	// Oldest is the lowest level at which this program's nodes serve. No program older than
+	// Previous starts at it.
+	Oldest = Level6
 	// Newest is the highest level that this program supports.
 	Newest = Level7 + rehearsal
 )

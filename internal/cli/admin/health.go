@@ -151,5 +151,4 @@ func findingLines(a *health.Assessment, failing bool) (text string) {
 	return text
 }
 
-const fixAbsence = "follow docs/runbooks/node-lost.md, docs/runbooks/zone-lost.md for a whole zone, " +
-	"or docs/runbooks/upgrade-stuck.md for an old release"
+const fixAbsence = "follow docs/runbooks/node-lost.md, or docs/runbooks/zone-lost.md for a whole zone"

@@ -165,10 +165,6 @@ func (r *NodeReport) setStatus(s *node.Status) {
 		r.FlushAgo = time.Since(*at).Milliseconds()
 	}
 	var problems []string
-	if release.IsTooOld(s.Version) {
-		problems = append(problems, fmt.Sprintf("release %s is older than %s, so its copies do not count; upgrade it",
-			r.Version, release.Previous))
-	}
 	if s.Ready != "ready" {
 		problems = append(problems, s.Ready)
 	}
@@ -383,8 +379,8 @@ func (rep *Report) printUnder(w io.Writer, all bool) error {
 	return err
 }
 
-// CheckRelease returns an error for a node whose word on the cluster must not be taken. A node of
-// an unsupported release would count itself.
+// CheckRelease returns an error for a node whose word on the cluster must not be taken. The reports
+// of an unsupported release may have another meaning.
 func CheckRelease(id *node.Identity) error {
 	if !release.IsTooOld(id.Version) {
 		return nil
@@ -393,8 +389,7 @@ func CheckRelease(id *node.Identity) error {
 		id.Node, release.Name(id.Version), release.Previous)
 }
 
-// checkReleases refuses to judge a cluster whose upgrade has not begun. None of its nodes would
-// count, although it may be well.
+// checkReleases refuses to judge a cluster whose upgrade has not begun.
 func (rep *Report) checkReleases() (err error) {
 	for _, n := range rep.Nodes {
 		if n.status == nil {

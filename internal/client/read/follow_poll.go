@@ -12,7 +12,7 @@ import (
 const holdTimeout = 5 * time.Second
 
 // poll waits with one long poll by HTTP. A follower needs that while it has no stream to the node,
-// and at a node that declines its subscription, as release 0.6 does.
+// and at a node that declines its subscription.
 func (p *follower) poll(ctx context.Context, w watch, next protocol.LSN, out *sink) (protocol.LSN, error) {
 	r := p.reader
 	begin, asked := time.Now(), r.client.Now()

@@ -149,8 +149,6 @@ func whyStale(pair *pairs.Pair) string {
 	switch {
 	case log.Role.Orphan:
 		return "it was deleted in its home, " + home
-	case cause == pairs.Hidden:
-		return "these nodes do not tell these credentials its lag, so upgrade the nodes; its home is " + home
 	case cause.State() != pairs.Following:
 		places := pairs.Places{Source: home, Target: "this cluster", Home: "another cluster", Kind: log.Mark.Kind}
 		return fmt.Sprintf("it is %s: %s; its home is %s", cause.State(), cause.Advice(places), home)

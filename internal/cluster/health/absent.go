@@ -68,9 +68,6 @@ func absence(all, group []Node) string {
 
 // nextStep tells the operator what to do about some absent nodes.
 func nextStep(c *Cluster, absent []Node) string {
-	if !slices.ContainsFunc(absent, func(n Node) bool { return !n.TooOld }) {
-		return fmt.Sprintf("Upgrade %s.", agree(len(absent), absent[0].Name, "those nodes"))
-	}
 	worst := slices.MaxFunc(absent, func(a, b Node) int { return cmp.Compare(a.Spare.Obstacle, b.Spare.Obstacle) })
 	them := agree(len(absent), worst.Name, "those nodes")
 	add := strings.TrimSpace("add a node " + worst.Spare.Where)

@@ -52,7 +52,6 @@ type Node struct {
 	Zone string // empty: in no zone
 	// Absent, if not empty, says why the node serves no log, for example "does not answer".
 	Absent   string
-	TooOld   bool  // its release is the reason for Absent
 	Spare    Spare // for an absent node
 	Draining bool
 	Failed   bool // the healer has given it up

@@ -33,7 +33,6 @@ func (s *Survey) Health() *health.Assessment {
 		n := health.Node{Name: string(r.ID), Zone: r.Zone, Absent: s.nodeAbsence(r), Spare: spares[r.ID],
 			Draining: r.State == meta.Draining, Failed: r.Failed, AtLimit: r.AtLimit}
 		if a := s.Answers[r.ID]; a != nil {
-			n.TooOld = a.TooOld
 			n.Store = a.Store
 			n.Warnings = a.Warnings
 			n.Expires = a.Expires

@@ -41,8 +41,6 @@ type Answer struct {
 
 	// Unfit, if not empty, says why the node's copies do not count although it answers.
 	Unfit string
-	// TooOld means that the node's release is the reason for Unfit.
-	TooOld bool
 	// Refuses names the peers whose credentials the node refuses, with the reason Revoked or
 	// Expired.
 	Refuses map[protocol.NodeID]string

@@ -306,7 +306,7 @@ func (k *Keeper) write(ctx context.Context, n meta.NodeRecord, known *meta.Node,
 	// Write to the directory first. If the metadata record were written first, a crash between the
 	// two writes would make the directory look like an older copy of itself, and it would be
 	// refused.
-	n.Start = k.Catalog.StartNonce()
+	n.Start = k.Catalog.Nonce()
 	err := k.save(func(d *Directory) {
 		d.Previous = recorded
 		d.Start = n.Start

@@ -61,7 +61,7 @@ const (
 	SharedThere Cause = "shared-there"
 )
 
-// NoGeneration is the cause that lies in the format level of the copy's cluster.
+// NoGeneration is in the report of a mirror of release 0.7.0 whose copies lie below format level 6.
 const NoGeneration Cause = "no-generation"
 
 // The causes that only the copy's side can have, when the source was not read.
@@ -70,7 +70,6 @@ const (
 	Unfollowed   Cause = "unfollowed"
 	Hidden       Cause = "hidden"
 	Stopped      Cause = "stopped"
-	OldMirror    Cause = "old-mirror"
 	Unchecked    Cause = "unchecked"
 	Undated      Cause = "undated"
 	Contradicted Cause = "contradicted"
@@ -122,7 +121,7 @@ var meanings = map[Cause]meaning{
 		"the original is trimmed past them, as after its next checkpoint, or else, in its home, RENEW"},
 	Unproved: {Seeding, "the mirror has not compared all of the copy with its original yet"},
 	NoGeneration: {Seeding, "the format level of TARGET cannot store the log's generation, so its copy would admit " +
-		"a replaced owner; upgrade all programs there, and then run 'btrlog cluster finalize'"},
+		"a replaced owner; upgrade the nodes there"},
 
 	Unfinished: {Moving, "its switch or promotion is unfinished; if that command has ended, repeat it, or repeat " +
 		"a switch with --cancel to take it back"},
@@ -165,7 +164,6 @@ var meanings = map[Cause]meaning{
 	Hidden: {Unknown, "these credentials may not read the report of its mirror; ask the cluster's operator, or " +
 		"use credentials that may read the mirror's own log"},
 	Stopped:   {Unknown, "its mirror has stopped; start it again with 'btrlog mirror run'"},
-	OldMirror: {Unknown, "its mirror is of release 0.4.0, which does not prove a copy; upgrade the mirror"},
 	Unchecked: {Unknown, "its mirror has not reached its original yet; if that lasts, read the mirror's output"},
 	Undated: {Unknown, "its nodes do not answer, or cannot write to the store, so the age of its mirror's report is " +
 		"unknown; see 'btrlog cluster status'"},

@@ -150,8 +150,6 @@ func (p *Pair) byTrust() Cause {
 		return Undated
 	case report.Stopped(p.Now):
 		return Stopped
-	case report.Target == "" && p.Copy.Log.Role.Broken == "":
-		return OldMirror
 	}
 	cause := p.wholeness()
 	switch {

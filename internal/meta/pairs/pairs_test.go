@@ -90,7 +90,6 @@ func TestAClaimIsTestedAgainstTheCopy(t *testing.T) {
 		"another term":      {func(p *Pair) { p.Copy.Log.Role.Term = 1 }, Unproved, false},
 		"another log":       {func(p *Pair) { p.Claim.Entry.ID = protocol.LogID(8).String() }, Unchecked, false},
 		"an earlier report": {func(p *Pair) { p.Note.Since = p.Now.Add(time.Second) }, Unchecked, false},
-		"release 0.4.0":     {func(p *Pair) { p.Claim.Report.Target = "" }, OldMirror, false},
 		"no clock":          {func(p *Pair) { p.Claim.Undated = true }, Undated, false},
 		"a later release":   {func(p *Pair) { p.Claim.Entry.Cause = "new" }, "new", false},
 	} {

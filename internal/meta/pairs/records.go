@@ -122,8 +122,3 @@ func SurplusOfDeleted(deletion meta.Deletion, former *meta.LogRecord, end protoc
 	}
 	return from
 }
-
-// LacksGeneration reports whether a copy would admit an owner that its original refuses.
-func LacksGeneration(original, replica *meta.LogRecord) bool {
-	return replica.Generation < original.Generation
-}

@@ -77,7 +77,7 @@ func newWorld(t testing.TB) *world {
 	must(w.catalog.Cluster(ctx))
 	must(w.catalog.UpdatePolicy(ctx, func(p *auth.Policy) error { p.Tenants["x"] = auth.Tenant{Logs: 1}; return nil }))
 	w.put("nodes/n1.json", `{"format":1,"node":"n1","incarnation":"0000000000000001","udp":"a:1","http":"a:1",
-		"shards":1,"state":"active","start":"s-marks-holds","revision":1,"write":"w"}`)
+		"shards":1,"state":"active","start":"s","revision":1,"write":"w"}`)
 	w.ensemble, _, _ = w.catalog.PutEnsemble(ctx, protocol.Ensemble{{Node: "n1", Incarnation: 1}})
 	for name, into := range map[string]*meta.LogRecord{"acme.a": &w.mine, "other.a": &w.theirs} {
 		must(w.create(ctx, name))

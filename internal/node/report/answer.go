@@ -9,16 +9,12 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog/internal/auth"
-	"github.com/btrlog/btrlog/internal/base/release"
 	"github.com/btrlog/btrlog/internal/cluster/health"
 	"github.com/btrlog/btrlog/internal/cluster/protection"
 	"github.com/btrlog/btrlog/internal/cluster/survey"
 	"github.com/btrlog/btrlog/internal/meta"
 	"github.com/btrlog/btrlog/internal/protocol"
 )
-
-// tooOld is why a node of an unsupported release counts for no margin.
-const tooOld = "has a release older than " + release.Previous
 
 // Answer converts a status into the input of a survey.
 func (s *Status) Answer() *survey.Answer {
@@ -77,12 +73,6 @@ func (s *Status) addReadiness(a *survey.Answer) {
 		case CredentialsRevoked:
 			a.Unfit = survey.Revoked
 		}
-	}
-	// Such a node was silent when the cluster's level was raised. The rest of its status may have
-	// another meaning, too.
-	if release.IsTooOld(s.Version) {
-		a.TooOld = true
-		a.Unfit = tooOld
 	}
 }
 

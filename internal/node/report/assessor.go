@@ -204,8 +204,8 @@ func (a *assessor) clusterSigns(v *Snapshot) (signs string, calm bool) {
 	calm = own == noSigns
 	for i := range v.Peers {
 		if p := &v.Peers[i]; p.State != meta.Retired {
-			fmt.Fprintln(&b, p.Incarnation, p.State, p.Down, p.Problem != "", p.TooOld, a.peers[p.ID])
-			calm = calm && !p.Down && p.Problem == "" && !p.TooOld && a.peers[p.ID] == noSigns
+			fmt.Fprintln(&b, p.Incarnation, p.State, p.Down, p.Problem != "", a.peers[p.ID])
+			calm = calm && !p.Down && p.Problem == "" && a.peers[p.ID] == noSigns
 		}
 	}
 	return b.String(), calm
@@ -366,8 +366,7 @@ func (rep *Reporter) assess(ctx context.Context) *Assessed {
 		path += "?viewer"
 	}
 	earlier := slices.DeleteFunc(slices.Clone(v.Peers), func(p Peer) bool {
-		return p.ID > rep.cfg.ID || p.State == meta.Retired || p.Down || p.Problem != "" || p.TooOld ||
-			a.peers[p.ID] == ""
+		return p.ID > rep.cfg.ID || p.State == meta.Retired || p.Down || p.Problem != "" || a.peers[p.ID] == ""
 	})
 	a.mu.Unlock()
 	for _, p := range earlier {

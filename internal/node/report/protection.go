@@ -253,8 +253,6 @@ func (rep *Reporter) model(
 			m.Node, m.Zone, m.Held[0].To, m.Full = string(rep.cfg.ID), rep.cfg.Zone, min(top, 1), k.full
 		case down:
 			m.Absent = "is down"
-		case r.TooOld:
-			m.Absent = tooOld
 		case !registered:
 			return l, false
 		}

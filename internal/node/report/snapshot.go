@@ -136,7 +136,6 @@ type Peer struct {
 	Unwell  bool          // it has answered that heartbeat with the status 503
 	RTT     time.Duration // smoothed
 	Hearsay bool          // see PeerStatus
-	TooOld  bool          // see release.IsTooOld
 }
 
 // Zones counts the traffic between and within zones.

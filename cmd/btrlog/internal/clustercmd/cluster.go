@@ -17,7 +17,7 @@ as in 'btrlog top' and the doctors. While the object store is down, the command 
 the nodes know; that needs --nodes. While no node answers, it needs --store.
 
 A node that does not reply within the timeout is reported as unresponsive. A node whose
-release is too old is reported as unhealthy, and its copies do not count.
+release is too old is reported as unhealthy.
 
 A summary says how many nodes or zones may fail at once without losing data, and how many
 without stopping appends. The weakest log decides, and nodes of one host count as one.

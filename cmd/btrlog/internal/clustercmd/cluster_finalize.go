@@ -142,7 +142,7 @@ func allKnow(rep *admin.Report, l release.Level, skipSilent bool) error {
 		case n.State == string(meta.Retired):
 		case !n.Answers:
 			silent = append(silent, n.Name)
-		case n.NewestLevel < l || release.IsTooOld(n.Version):
+		case n.NewestLevel < l:
 			old = append(old, fmt.Sprintf("%s (%s)", n.Name, n.Version))
 		}
 	}

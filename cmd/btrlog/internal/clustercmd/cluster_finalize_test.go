@@ -27,7 +27,6 @@ func TestFinalizeNamesNodes(t *testing.T) {
 		{nodes: []*admin.NodeReport{fresh, retired}},
 		{nodes: []*admin.NodeReport{fresh, silent}, want: []string{"no answer from n3"}},
 		{nodes: []*admin.NodeReport{fresh, silent}, skip: true},
-		{nodes: []*admin.NodeReport{fresh, outcomeError("n5", "0.5.0", 5, 3)}, want: []string{"n5 (0.5.0)"}},
 		{nodes: []*admin.NodeReport{fresh, first, silent}, want: []string{"too old for format level 4: n2 (0.8.0)"}},
 		{nodes: []*admin.NodeReport{fresh, first}, skip: true, want: []string{"n2 (0.8.0)"}},
 	} {

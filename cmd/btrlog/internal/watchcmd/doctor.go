@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"io"
 	"maps"
-	"net/http"
 	"net/url"
 	"os"
 	"slices"
@@ -346,11 +345,8 @@ func (e *examination) examineNode(ctx context.Context, t doctor.Target) *node.Id
 	if err := ask(2*limit+cli.ReplyTimeout, doctor.ReportPath+"?limit="+limit.String(), &report); err != nil {
 		f := doctor.Found(doctor.Problem, "node", "the node did not examine itself: %v", err).
 			WithFix("read the node's log, and follow docs/runbooks/node-lost.md")
-		var reply *cli.ReplyError
 		if errors.Is(err, btrlog.ErrDenied) {
 			f.Severity, f.Fix = doctor.Unchecked, "give --credentials that allow the monitor operation"
-		} else if errors.As(err, &reply) && reply.Status == http.StatusNotFound {
-			f.Severity, f.Fix = doctor.Unchecked, "upgrade the node, or run 'btrlog doctor --dir DIR' on its host"
 		}
 		e.add(f.On(t.Name))
 		return &id

@@ -17,9 +17,6 @@ const (
 	extendedKey = topicKey + "(these gateways use transactions, ACLs or the newer consumer groups, which need " +
 		"format level 5: upgrade this program to release 0.5.0 or later)"
 	transactionsKey = "transactions"
-	// ableKey and a gateway's id hold its last session. A gateway of release 0.6.0 does not extend
-	// the catalog while a member lacks that entry.
-	ableKey = "able/"
 
 	transactionsSuffix = "-transactions"
 	// CoordinatorSlot is the slot of the log of transactions.

@@ -91,12 +91,7 @@ func (c *Catalog) Join(ctx context.Context, g Gateway, silence time.Duration) (*
 
 func (c *Catalog) replace(ctx context.Context, g Gateway, joins bool) error {
 	return c.change(ctx, func(v *View) (table.Changes, error) {
-		roster := v.replace(g, joins)
-		changes := table.Changes{rosterKey: roster}
-		if roster.Sessions > v.Sessions {
-			changes[fmt.Sprint(ableKey, g.ID)] = roster.Sessions
-		}
-		return changes, nil
+		return table.Changes{rosterKey: v.replace(g, joins)}, nil
 	})
 }
 

@@ -11,9 +11,9 @@ import java.nio.file.Path;
  * Binds the methods of {@link Native}. A process has one runtime of Go, so all class loaders share
  * one libbtrlog.
  *
- * <p>Loading the library's file binds them. If the library is known only by its name, or lacks
- * c/jni.c, loading the jar's small copy of c/jni.c does. That copy asks the dynamic linker for the
- * library by name, and so gets the one that the process has.
+ * <p>Loading the library's file binds them. If the library is known only by its name, loading the
+ * jar's small copy of c/jni.c does. That copy asks the dynamic linker for the library by name, and
+ * so gets the one that the process has.
  */
 final class Loader {
   private static final String PROPERTY = "btrlog.library";
@@ -48,7 +48,7 @@ final class Loader {
     try {
       loadFile(file);
     } catch (UnsatisfiedLinkError e) {
-      // A library that lacks c/jni.c belongs to the first class loader that has loaded it.
+      // A library that another binding has loaded belongs to the class loader of that binding.
       if (!String.valueOf(e.getMessage()).contains("another classloader")) {
         throw advice("check the path in -Dbtrlog.library", e);
       }
