@@ -205,7 +205,7 @@ func TestACopyIsDeletedOnlyDespiteItsRole(t *testing.T) {
 		west.wantCode(1, "log delete --yes --despite role shop-member", "--despite holds")
 	}, west)
 	west.do("log delete --yes --despite role plain")
-	west.do("log delete --yes --despite-holds shop-member")
+	west.do("log delete --yes --despite holds,role shop-member")
 }
 
 func TestAChangeOfHomeHasADryRunAndReportsHolds(t *testing.T) {

@@ -138,7 +138,6 @@ func (d *daemon) run() error {
 		PageCache:   d.PageCache,
 		MaxSize:     v.Capacity,
 		Checkpoints: true,
-		NoCreate:    true,
 		NoControl:   true,
 		Resizes:     resizes,
 		Mounted:     func() { go d.finishStart(stop) },

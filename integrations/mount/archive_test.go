@@ -70,7 +70,7 @@ func TestArchivedStateStaysUntilALaterOneIsArchived(t *testing.T) {
 			}
 			m.Kill()
 			loseAllNodes(t, c)
-			m = c.Mount("log", m.Dir, "--force", "--no-create")
+			m = c.Mount("log", m.Dir, "--force")
 			wantContent(t, m.Path("old"), old)
 			last = m.Status().LastLSN
 			moveOn()
@@ -96,7 +96,7 @@ func TestCheckpointNowWaitsForTheBucket(t *testing.T) {
 	wantExit(t, waiting, 0, "survives the loss of all nodes")
 	m.Kill()
 	loseAllNodes(t, c)
-	wantContent(t, c.Mount("log", m.Dir, "--force", "--no-create").Path("f"), noise(1, 100_000))
+	wantContent(t, c.Mount("log", m.Dir, "--force").Path("f"), noise(1, 100_000))
 }
 
 func TestStatusSaysWhyWritesWait(t *testing.T) {

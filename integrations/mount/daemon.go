@@ -132,8 +132,6 @@ type Config struct {
 	// Background serves the mount from a copy of the program. Run returns once the directory is
 	// mounted. If the copy fails before that, this process exits with the copy's code.
 	Background bool
-	// NoCreate says that a missing log is an error, which it is in any case.
-	NoCreate bool
 	// SkipForeign allows mounting a log that ends with records from another program. The mount
 	// ignores those records. The log remembers this, so later mounts ignore those records too.
 	SkipForeign bool

@@ -70,10 +70,10 @@ func (p *djangoProject) write(name, text string) {
 var listening = regexp.MustCompile(`Listening at: (http://\S+)`)
 
 // serve follows the recipe on a new host, which has a mount point and a cache of its own.
-func (p *djangoProject) serve(flags string) (_ *testbed.Mount, url string) {
+func (p *djangoProject) serve() (_ *testbed.Mount, url string) {
 	t, dir := p.t, testbed.Mountpoint(p.t)
 	p.write("shop/settings.py", p.settings+recipe.Take(t, guide, "django.db.backends", "/mnt/db", dir))
-	script := recipe.Take(t, guide, "gunicorn --workers 3", "/mnt/db", dir+flags, ":8000", ":0")
+	script := recipe.Take(t, guide, "gunicorn --workers 3", "/mnt/db", dir, ":8000", ":0")
 	m := testbed.StartMount(t, dir, p.command("exec "+script))
 	check(t, m.Await(t.Context(), "gunicorn", func() bool { return listening.MatchString(m.Output()) }))
 	return m, listening.FindStringSubmatch(m.Output())[1]
@@ -139,7 +139,7 @@ func TestDjango(t *testing.T) {
 	c := testbed.NewCluster(t, testbed.TempDir(t))
 	project := newDjangoProject(t, c)
 	ledger := new(bankLedger)
-	m, url := project.serve("")
+	m, url := project.serve()
 	for host := range *hosts {
 		clients := startBankClients(t, url, ledger)
 		t.Cleanup(func() { clients.endWith(m.Kill) })
@@ -162,7 +162,7 @@ func TestDjango(t *testing.T) {
 			}
 		}
 
-		m, url = project.serve(" --no-create")
+		m, url = project.serve()
 		wantLedger(t, url, ledger, column)
 	}
 	m.Stop()

@@ -454,7 +454,7 @@ func TestBadArguments(t *testing.T) {
 		{[]string{"log", dir, "--cache", full + "/f"}, 1, "creating the cache"},
 		{[]string{"--status", dir}, 1, "no log is mounted"},
 		{[]string{"--status", "log"}, 1, "not the log's name"},
-		{[]string{"log", dir, "--no-create"}, 4, "check the name"},
+		{[]string{"log", dir}, 4, "check the name"},
 		{[]string{"log", dir, "--exec", "true"}, 4, "btrlog log create --kind mount log"},
 		{[]string{"log", dir, "--checkpoints", "--force", "--background"}, 4, "btrlog log create --kind mount log"},
 		{[]string{"--exec", "true", "--", "status", dir}, 4, "btrlog log create --kind mount status"},

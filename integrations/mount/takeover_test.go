@@ -26,7 +26,7 @@ func isAttached(dir string) bool {
 // waits for the file f.
 func startStalled(t *testing.T, c *testbed.Cluster, log, dir string) (daemon, cat *testbed.Process, resume func()) {
 	c.SignalNodes(syscall.SIGSTOP)
-	daemon = testbed.Start(t, c.Command("mount", log, dir, "--no-create", "--timeout=2m"))
+	daemon = testbed.Start(t, c.Command("mount", log, dir, "--timeout=2m"))
 	await(t, "the directory to be attached", func() bool { return isAttached(dir) })
 	cat = testbed.Start(t, exec.Command("cat", dir+"/f"))
 	waiting := waitingRequests(t, dir)
@@ -48,7 +48,7 @@ func TestProgramsWaitDuringATakeover(t *testing.T) {
 func TestFailedMountExposesTheDirectoryToNoProgram(t *testing.T) {
 	t.Parallel()
 	c, dir := testbed.NewCluster(t, testbed.TempDir(t)), testbed.Mountpoint(t)
-	wantExit(t, testbed.Start(t, c.Command("mount", "typo", dir, "--no-create")), 4, "check the name")
+	wantExit(t, testbed.Start(t, c.Command("mount", "typo", dir)), 4, "check the name")
 	if isAttached(dir) {
 		t.Fatal("the directory is blocked, although nobody has used it")
 	}
@@ -56,7 +56,7 @@ func TestFailedMountExposesTheDirectoryToNoProgram(t *testing.T) {
 	resume()
 	wantExit(t, daemon, 4, "stays blocked")
 	wantExit(t, cat, 1, "cat: ")
-	wantExit(t, testbed.Start(t, c.Command("mount", "typo", dir, "--no-create")), 4, "stays blocked")
+	wantExit(t, testbed.Start(t, c.Command("mount", "typo", dir)), 4, "stays blocked")
 	wantError(t, "a write below the mount", put(dir+"/f", nil), syscall.ENOTCONN)
 }
 

@@ -117,7 +117,6 @@ func Command() *cobra.Command {
 	o.checkpointFlags(cmd)
 	f.BoolVar(&o.mount.Force, "force", false, "take the log over even if another mount is alive")
 	f.BoolVar(&o.mount.Background, "background", false, "return once DIR is mounted, and leave the daemon running")
-	f.BoolVar(&o.mount.NoCreate, "no-create", false, "fail if the log does not exist, as every mount does")
 	f.BoolVar(&o.mount.SkipForeign, "skip-foreign", false,
 		"ignore records that another program has appended to the log; later mounts ignore them too")
 	f.StringVar(&o.mount.Exec, "exec", "", "shell `command` to run once DIR is mounted; unmounts when it exits")

@@ -23,7 +23,7 @@ var (
 		"cache", "max-size", "keep", "checkpoints", "keep-for", "cache-size", "checkpoint-every", "sync-writes", "at",
 	}
 	mountFlags = append([]string{
-		"force", "no-create", "skip-foreign", "exec", "stop-signal", "stop-timeout", "background", "read-only",
+		"force", "skip-foreign", "exec", "stop-signal", "stop-timeout", "background", "read-only",
 		"standby", "backup-time", "page-cache", "yes", "holds",
 	}, forkFlags...)
 )

@@ -39,7 +39,7 @@ func TestTheManualsExamples(t *testing.T) {
 		{"btrlog proof sign --key audit.key --restart-at-gap 4 orders; " + verify + "orders.checkpoint",
 			"1 record, up to LSN 6"},
 		{verify + "orders.checkpoint.1-3 --record cake.json", "is as signed"},
-		{"btrlog log info orders; btrlog log delete --yes --despite-holds orders", "lake keeps 0 records from LSN 7"},
+		{"btrlog log info orders; btrlog log delete --yes --despite holds orders", "lake keeps 0 records from LSN 7"},
 	} {
 		cmd := exec.Command("bash", "-euo", "pipefail", "-c", step[0])
 		cmd.Dir = n.Dir

@@ -16,7 +16,7 @@ var dangerous = regexp.MustCompile(`(?m)` + strings.Join([]string{
 	`btrlog pg (restore \S|backup .*--keep)`, `restore_command ?=`,
 	`btrlog log (recover|delete|trim|replace) (.* )?[^- ]\S*( +#.*)?$`, `btrlog log replace \w`,
 	`btrlog log set .*--retain`, `btrlog archive gc .*--yes`, `btrlog cluster (replace|retire) \w`,
-	`btrlog mount .*--(force|no-create|replace|skip-foreign)`,
+	`btrlog mount .*--(force|replace|skip-foreign)`,
 	`\brm +\S`, `kubectl .*\bdelete \w`, `pg_ctl promote`, `pg_promote\(`, `pg_drop_replication_slot\(`,
 	`pg_rewind .*(-D|--target-pgdata)`, `^#.*\brestore\b`, `pebblewal\.Open\(`,
 }, "|"))

@@ -40,7 +40,7 @@ func (m *mount) create(ctx context.Context) error {
 }
 
 func (m *mount) resume(ctx context.Context, _ arrival) (string, error) {
-	if err := m.serve(ctx, mountLog, "--no-create"); err != nil {
+	if err := m.serve(ctx, mountLog); err != nil {
 		return "", err
 	}
 	return m.sqliteRows(ctx, m.database())
@@ -60,7 +60,7 @@ func (m *mount) readCopy(ctx context.Context) (string, error) {
 	if err := m.region.Does("log", "copy", "--key-file", m.region.keyFile(), mountLog, log)(ctx); err != nil {
 		return "", err
 	}
-	if err := m.serve(ctx, log, "--no-create"); err != nil {
+	if err := m.serve(ctx, log); err != nil {
 		return "", err
 	}
 	rows, err := m.sqliteRows(ctx, m.database())

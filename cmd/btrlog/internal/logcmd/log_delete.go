@@ -31,7 +31,7 @@ is either whole or deleted. The nodes remove any objects that it has left. Parts
 left stand alone, so delete each of them.`
 
 func logDelete(c *cli.Connection, formats []own.Format) *cobra.Command {
-	var sure, despiteBoth, dryRun bool
+	var sure, dryRun bool
 	var despite cli.Despite
 	cmd := &cobra.Command{
 		Use:         "delete NAME",
@@ -44,7 +44,6 @@ func logDelete(c *cli.Connection, formats []own.Format) *cobra.Command {
 	}
 	cmd.Flags().BoolVar(&sure, "yes", false, "confirm the deletion; required")
 	despite.Flag(cmd, "lift a `check`: holds deletes a log that has holds, and role a mirror's copy", "holds", "role")
-	cmd.Flags().BoolVar(&despiteBoth, "despite-holds", false, "alias of --despite holds,role")
 	cli.ForecastFlags(cmd, &dryRun)
 
 	run := c.With(func(ctx context.Context, cmd *cobra.Command, client *btrlog.Client, args []string) error {
@@ -60,9 +59,6 @@ func logDelete(c *cli.Connection, formats []own.Format) *cobra.Command {
 			return err
 		}
 		terms := btrlog.Terms{DryRun: dryRun, Despite: despite.Lifted}
-		if despiteBoth {
-			terms.Despite = btrlog.DespiteHolds | btrlog.DespiteRole
-		}
 		return withOverride(deleteLogs(ctx, cmd, client, b.Logs, terms, formats))
 	})
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
