@@ -66,7 +66,7 @@ func TestExportDestinationAsTyped(t *testing.T) {
 		to       string // DIR stands for the working directory
 		existing string // a directory to which release 0.3.0 has exported
 		want     string // where the files go
-		says     string // the refusal or the warning
+		says     string // the refusal
 	}{
 		{to: "lake-12:00", want: "lake-12:00"},
 		{to: "~/lake", want: "home/lake"},
@@ -84,20 +84,22 @@ func TestExportDestinationAsTyped(t *testing.T) {
 		{to: "s3:bucket", says: "s3://bucket/prefix"},
 		{to: "s3a://bucket/lake", says: "written s3://"},
 		{to: "hdfs://host/lake", says: "no backend"},
-		{to: "~/lake", existing: "~/lake", want: "~/lake", says: "which is in use"},
-		{to: "file://lake", existing: "lake", want: "lake", says: "which is in use"},
+		{to: "~/lake", existing: "~/lake", says: "holds data, but the value means"},
+		{to: "file://lake", existing: "lake", says: "holds data, but the value looks like a URL"},
+		{to: "DIR/~/lake", existing: "~/lake", want: "~/lake"},
 	} {
 		dir := t.TempDir()
 		if err := os.MkdirAll(filepath.Join(dir, c.existing), 0o777); err != nil {
 			t.Fatal(err)
 		}
+		before, _ := os.ReadDir(dir)
 		to := strings.ReplaceAll(c.to, "DIR", dir)
 		res := runIn(t, dir, "export", "--nodes", sharedNodes(t), "--format", "jsonl", "--to", to, log)
 		if !strings.Contains(res.err, c.says) || c.says == "" && res.err != "" {
 			t.Errorf("--to %q says %q, want %q", to, res.err, c.says)
 		}
 		if c.want == "" {
-			if made, _ := os.ReadDir(dir); res.code != 2 || len(made) > 0 {
+			if made, _ := os.ReadDir(dir); res.code != 2 || len(made) > len(before) {
 				t.Errorf("--to %q ended with code %d and made %v; want code 2 and nothing", to, res.code, made)
 			}
 			continue

@@ -6,6 +6,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"strconv"
 	"strings"
 	"syscall"
 	"testing"
@@ -129,12 +130,12 @@ func (n typedNode) rename(from, to string) {
 }
 
 // same demands that res comes from the same disk as first did.
-func (n typedNode) same(what string, first, res result, warns bool) {
+func (n typedNode) same(what string, first, res result) {
 	n.Helper()
 	_, rest, _ := strings.Cut(first.out, "incarnation ")
 	incarnation, _, _ := strings.Cut(rest, ",")
 	if res.code != 0 || incarnation == "" || !strings.Contains(res.out, incarnation) ||
-		strings.Contains(res.err, "btrlog: warning: ") != warns {
+		strings.Contains(res.err, "btrlog: warning: ") {
 		n.Fatalf("%q: %+v; the first start: %+v", what, res, first)
 	}
 }
@@ -154,9 +155,15 @@ func TestNodeFindsItsDirectory(t *testing.T) {
 		{"", data + " ", "data "},
 	} {
 		start := func() result { return n.start(store+c.conf, "BTRLOG_NODE_DIR="+c.env) }
-		n.same(c.conf+c.env, first, start(), false)
+		n.same(c.conf+c.env, first, start())
 		n.rename("data", c.literal)
-		n.same(c.literal, first, start(), true)
+		bad(t, start(), 2, "holds data", "Move the data there", "full path")
+		if _, err := os.Stat(data); err == nil {
+			t.Fatalf("%q: the refused node has made %s", c.literal, data)
+		}
+		if literal := filepath.Join(n.dir, c.literal); !strings.Contains(literal, "\r") {
+			n.same(literal, first, n.start(store+"node.dir = "+strconv.Quote(literal)))
+		}
 		writeFile(t, data+"/node.json", "{}")
 		bad(t, start(), 2, "both ", "hold data")
 		if err := os.RemoveAll(data); err != nil {
@@ -166,6 +173,15 @@ func TestNodeFindsItsDirectory(t *testing.T) {
 	}
 	bad(t, n.start(store+"node.dir = $DATA/n1"), 2, "conf:2", "write the full path")
 	bad(t, n.start(store, "BTRLOG_NODE_DIR="+data+" # the disk"), 2, "BTRLOG_NODE_DIR", "cannot have a comment")
+	n.rename("data", "$DATA/n1")
+	bad(t, n.start(store+"node.dir = $DATA/n1"), 2, "conf:2", n.dir+"/$DATA/n1", "holds data")
+}
+
+func TestNodeRefusesAnAudienceThatItCannotTell(t *testing.T) {
+	t.Parallel()
+	n := typedNode{t, t.TempDir()}
+	bad(t, n.start("store = file://"+n.dir+"/store\nnode.token-audience = 'prod'"), 2,
+		"conf:2", `may be "'prod'" or "prod"`)
 }
 
 func TestNodeFindsItsCluster(t *testing.T) {
@@ -175,40 +191,36 @@ func TestNodeFindsItsCluster(t *testing.T) {
 		{"store = URL\nroot = 'prod'", "store = URL\nroot = prod/", "store = URL\nroot = \"'prod'\""},
 		{"store = URL\nroot = ''", "store = URL", "store = URL\nroot = \"''\""},
 	} {
-		for _, literal := range []bool{false, true} {
+		for _, used := range []string{c.meant, c.literal} {
 			n := typedNode{t, t.TempDir()}
 			start := func(conf string, env ...string) result {
 				return n.start(strings.Replace(conf, "URL", "file://"+n.dir+"/store", 1), env...)
 			}
-			used := c.meant
-			other := c.literal
-			if literal {
-				used, other = other, used
-			}
 			first := start(used)
-			n.same(c.typed, first, start(c.typed), literal)
-			if c.meant == "store = URL" && strings.Contains(c.literal, "root") {
-				continue // one cluster's root cannot lie inside another's
+			if used == c.meant {
+				n.same(c.typed, first, start(c.typed))
+				continue
 			}
-			if res := start(other, "BTRLOG_NODE_DIR=other"); res.code != 0 {
-				t.Fatalf("%q: %+v", other, res)
+
+			// A node with a new directory would found a new cluster.
+			bad(t, start(c.typed, "BTRLOG_NODE_DIR=other"), 2, "holds a cluster", "double quotes")
+			if _, err := os.Stat(n.dir + "/other"); err == nil {
+				t.Errorf("%q: the refused node has made a directory", c.typed)
 			}
-			bad(t, start(c.typed), 2, "both ", "hold a cluster")
+			n.same(c.literal, first, start(c.literal))
 		}
 	}
 }
 
-// Without the store, only the nodes can tell which reading of the root is in use.
-func TestClientFindsLiteralRoot(t *testing.T) {
+// Without the store, only the nodes can tell that the literal root is in use.
+func TestClientRefusesLiteralRoot(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	_, address := nodeProcess(t, "n1", filepath.Join(dir, "n1"), storeURL(t), "--config",
 		writeFile(t, filepath.Join(dir, "node.conf"), `root = "'prod'"`))
 	conf := writeFile(t, filepath.Join(dir, "conf"), "root = 'prod'\nnodes = "+address)
-	if res := run(t, "", "nodes", "--config", conf); res.code != 0 || !strings.Contains(res.out, address) ||
-		!strings.Contains(res.err, `warning: using root "'prod'"`) {
-		t.Errorf("%+v", res)
-	}
+	bad(t, run(t, "", "nodes", "--config", conf), 2, "conf:1", `root "'prod'" holds a cluster`, "double quotes")
+	good(t, "", "nodes", "--config", writeFile(t, conf, "root = \"'prod'\"\nnodes = "+address))
 }
 
 func TestShownValueCanBeTypedBack(t *testing.T) {

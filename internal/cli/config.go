@@ -48,8 +48,7 @@ Flags, variables and the file take values in the same forms:
 
 Text files may be UTF-8, or UTF-16 with a byte order mark, and have any line ends. If a
 path, store or root already holds data with its quotes, ~, comment or spaces taken
-literally, commands use it and warn. If the plain form holds data too, they refuse to
-choose.`
+literally, commands refuse to run.`
 
 // ConfigCommand returns the command 'btrlog config'.
 func ConfigCommand() *cobra.Command {
@@ -104,7 +103,7 @@ unless a flag or the setting's own variable gives that setting.`,
 				return Usagef("%s: %s", from.Place, badValue(value, err))
 			}
 			if IsPath(f) {
-				if value, err = SettlePath(cmd, f.Name, c.Reading(KeyOf(f), f.DefValue)); err != nil {
+				if value, err = SettlePath(f.Name, c.Reading(KeyOf(f), f.DefValue)); err != nil {
 					return err
 				}
 			}

@@ -210,11 +210,12 @@ func (c *Connection) Connect(ctx context.Context, cmd *cobra.Command) (*btrlog.C
 	client, err := btrlog.Connect(ctx, cfg)
 	if literal := cmd.Flag("root").Annotations[literalMark]; err != nil && ctx.Err() == nil &&
 		len(literal) == 1 && literal[0] != cfg.Root && objstore.CheckKey(literal[0]) == nil {
+		meant := clusterPlace{root: cfg.Root}
 		cfg.Root = literal[0]
 		if other, otherErr := btrlog.Connect(ctx, cfg); otherErr == nil {
-			warn(cmd, "using root %q, which holds the cluster, although the value seems to mean %q", cfg.Root, c.root)
-			c.root = cfg.Root
-			return other, nil
+			_ = other.Close() // it has only connected
+			where := cmp.Or(SourceOf(cmd, "root").Place, "--root")
+			return nil, refuseLiteralCluster(where, clusterPlace{root: cfg.Root}, meant)
 		}
 	}
 	if len(cfg.Nodes) > 0 && errors.Is(err, btrlog.ErrUnavailable) && ctx.Err() == nil {

@@ -46,8 +46,8 @@ var rawLine = regexp.MustCompile(`([^\r\n]*)(\r\r\n|\r\n|\r|\n|$)`)
 const byteOrderMark = "\ufeff"
 
 // edited returns the file's text with new values for some keys. An empty value removes its key.
-// Comments stay. So do the line ends and a byte order mark, because they decide which reading of a
-// path is in use; see paths.go.
+// Comments stay. So do the line ends and a byte order mark, because they decide what a path is
+// when taken literally; see paths.go.
 func (c *config) edited(values map[string]string) (string, error) {
 	text, err := input.Decode([]byte(c.raw))
 	if err != nil {

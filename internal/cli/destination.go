@@ -50,9 +50,8 @@ func ReadDestination(cmd *cobra.Command, flag string) (Destination, error) {
 	if looksLikeURL(r.meant) {
 		err := CheckStoreURL(r.meant)
 		if err != nil && Exists(r.literal) && !strings.Contains(r.literal, "://") {
-			warn(cmd, "--%s: using the directory %q, which is in use, although the value looks like a URL",
-				flag, Absolute(r.literal))
-			return Destination{Directory: r.literal}, nil
+			return Destination{}, Usagef("--%s: %q holds data, but the value looks like a URL; nothing was changed. "+
+				"Give the directory's full path", flag, Absolute(r.literal))
 		}
 		if err != nil {
 			return Destination{}, Usagef("--%s: %w", flag, err)
@@ -63,6 +62,6 @@ func ReadDestination(cmd *cobra.Command, flag string) (Destination, error) {
 		}
 		r.meant = u.Path
 	}
-	directory, err := SettlePath(cmd, flag, r)
+	directory, err := SettlePath(flag, r)
 	return Destination{Directory: directory}, err
 }

@@ -20,12 +20,11 @@ import (
 	"github.com/btrlog/btrlog/objstore/localdir"
 )
 
-// A path, a store and a root each have two readings. The meant one has no quotes, comment or spaces
-// around it, and its ~ is the home directory. The literal one keeps all of that, and a release may
-// have put data there. The literal reading wins if it is in use, or else a node would start empty
-// under its old name. If both readings hold data, only the user can choose.
+// A path, a store and a root mean their value without the quotes, comment or spaces around it, and
+// with the home directory for ~. A release that took the value literally may have put data at that
+// other place. A command then refuses, or else a node would start empty under its old name.
 
-// reading is a value both ways.
+// reading is what a value means, and its literal text.
 type reading struct {
 	literal, meant string
 	from           source
@@ -43,8 +42,8 @@ func IsPath(f *pflag.Flag) bool {
 // signsOfData lists, by flag, the entries that show that a directory is in use.
 var signsOfData = map[string][]string{"dir": {"node.json", DevStore, "n1"}, "ca": {CAKeyFile}}
 
-// SettlePath chooses between the readings of a path, and warns if it chooses the literal one.
-func SettlePath(cmd *cobra.Command, flag string, r reading) (string, error) {
+// SettlePath returns the path that a value means. It refuses if the literal path is in use.
+func SettlePath(flag string, r reading) (string, error) {
 	meant, err := input.Path(r.meant)
 	if err == nil && meant == r.literal || SecretText.MatchString(r.literal) { // checkNoSecrets reports that
 		return r.literal, nil
@@ -64,23 +63,21 @@ func SettlePath(cmd *cobra.Command, flag string, r reading) (string, error) {
 		return "", Usagef("%s: %s", r.from.Place, badValue(r.literal, err))
 	case !inUse(r.literal), err == nil && sameFile(r.literal, meant):
 		return meant, nil
-	case err == nil && signs != nil && inUse(meant):
+	case err != nil:
+		return "", Usagef("%s: %q holds data, but the value does not name it; nothing was changed. Give its full "+
+			"path in double quotes", r.from.Place, Absolute(r.literal))
+	case inUse(meant):
 		return "", Usagef("%s: both %q and %q hold data; nothing was changed. Give the full path of the right one, "+
 			"and move the other away", r.from.Place, Absolute(r.literal), Absolute(meant))
 	}
-	warn(cmd, "%s: using %q, which is in use, although the value seems to mean %q; move it there while "+
-		"nothing uses it", r.from.Place, Absolute(r.literal), OrElse(err == nil, meant, r.meant))
-	return r.literal, nil
+	return "", Usagef("%s: %q holds data, but the value means %q; nothing was changed. Move the data there while "+
+		"nothing uses it, or give its full path in double quotes", r.from.Place, Absolute(r.literal), Absolute(meant))
 }
 
 func sameFile(a, b string) bool {
 	x, errA := os.Stat(a)
 	y, errB := os.Stat(b)
 	return errA == nil && errB == nil && os.SameFile(x, y)
-}
-
-func warn(cmd *cobra.Command, format string, args ...any) {
-	_, _ = fmt.Fprintf(cmd.ErrOrStderr(), "btrlog: warning: %s\n", OneLine(fmt.Sprintf(format, args...)))
 }
 
 var pathArgument = regexp.MustCompile(`^\[?(DIR|FILE|PATH)\b`)
@@ -90,7 +87,7 @@ func settleArguments(cmd *cobra.Command, args []string) (err error) {
 	names := slices.DeleteFunc(strings.Fields(cmd.Use)[1:], func(s string) bool { return s == "...]" })
 	for i := 0; i < len(args) && len(names) > 0 && err == nil; i++ {
 		if name := pathArgument.FindStringSubmatch(names[min(i, len(names)-1)]); name != nil {
-			args[i], err = SettleArgument(cmd, name[1], args[i])
+			args[i], err = SettleArgument(name[1], args[i])
 		}
 	}
 	return err
@@ -98,16 +95,16 @@ func settleArguments(cmd *cobra.Command, args []string) (err error) {
 
 // SettleArgument settles a path among the arguments. A command needs it only if its usage line has
 // another name at that place.
-func SettleArgument(cmd *cobra.Command, name, typed string) (string, error) {
-	return SettlePath(cmd, "", reading{typed, input.Unquote(typed), source{FromFlag, name}})
+func SettleArgument(name, typed string) (string, error) {
+	return SettlePath("", reading{typed, input.Unquote(typed), source{FromFlag, name}})
 }
 
 // clusterPlace is where the metadata of a cluster is.
 type clusterPlace struct{ store, root string }
 
-// settleCluster chooses between the readings of a store and a root. They count together, because
-// either can lead to another cluster.
-func settleCluster(cmd *cobra.Command, store, root reading) (clusterPlace, error) {
+// settleCluster returns the place that a store and a root mean. It refuses if the literal place
+// holds a cluster. The two count together, because either can lead to another cluster.
+func settleCluster(store, root reading) (clusterPlace, error) {
 	literal := clusterPlace{store.literal, root.literal}
 	meant := clusterPlace{store.meant, strings.Trim(root.meant, "/")}
 	if literal == meant || CheckStoreURL(literal.store) != nil ||
@@ -118,27 +115,26 @@ func settleCluster(cmd *cobra.Command, store, root reading) (clusterPlace, error
 	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
 	defer cancel()
 	inLiteral, err := literal.holdsCluster(ctx, meant)
-	inMeant := false
-	if inLiteral {
-		inMeant, err = meant.holdsCluster(ctx, literal)
-	}
 	switch {
 	case err != nil:
 		return meant, fmt.Errorf("%s: cannot tell whether the cluster is at %v or at %v; remove the quotes, "+
 			"spaces or comment, or try again: %w", where, literal, meant, err)
-	case !inLiteral:
-		return meant, nil
-	case inMeant:
-		return meant, Usagef("%s: both %v and %v hold a cluster; nothing was changed. For the second, remove the "+
-			"quotes, spaces or comment; for the first, put it in double quotes in the configuration file",
-			where, literal, meant)
+	case inLiteral:
+		return meant, refuseLiteralCluster(where, literal, meant)
 	}
-	warn(cmd, "%s: using %v, which holds the cluster, although the value seems to mean %v; to keep it without "+
-		"this warning, put it in double quotes in the configuration file", where, literal, meant)
-	return literal, nil
+	return meant, nil
+}
+
+func refuseLiteralCluster(where string, literal, meant clusterPlace) error {
+	return Usagef("%s: %v holds a cluster, but the value means %v; nothing was changed. For the first, put the "+
+		"value in double quotes in the configuration file; for the second, remove the quotes, spaces or comment",
+		where, literal, meant)
 }
 
 func (p clusterPlace) String() string {
+	if p.store == "" { // the nodes have it
+		return fmt.Sprintf("root %q", p.root)
+	}
 	store := OrElse(strings.HasPrefix(p.store, "file:"), p.store, BareURL(p.store))
 	return fmt.Sprintf("store %q", store) + OrElse(p.root != "", fmt.Sprintf(", root %q", p.root), "")
 }
@@ -162,7 +158,7 @@ func (p clusterPlace) holdsCluster(ctx context.Context, other clusterPlace) (boo
 	return err == nil, err
 }
 
-// settle chooses the reading of every flag that has two. The configuration may be nil.
+// settle gives each path, store and root the value that it means. The configuration may be nil.
 func settle(cmd *cobra.Command, c *config) (err error) {
 	cmd.Flags().VisitAll(func(f *pflag.Flag) {
 		if err != nil || f.Name == ConfigName || IsAlias(f) || f.Value.Type() != "string" {
@@ -170,14 +166,14 @@ func settle(cmd *cobra.Command, c *config) (err error) {
 		}
 		switch r := c.readingOf(cmd, f); {
 		case IsPath(f):
-			if r.meant, err = SettlePath(cmd, f.Name, r); err == nil && r.meant != f.Value.String() {
+			if r.meant, err = SettlePath(f.Name, r); err == nil && r.meant != f.Value.String() {
 				err = f.Value.Set(r.meant)
 			}
 		case strings.HasSuffix(f.Name, "audience") && r.literal != r.meant && r.from.Rank != FromFlag &&
 			r.literal != f.DefValue && input.Trim(r.literal) != "":
 			// Tokens that are in use may carry the literal name, and nothing here can tell.
-			warn(cmd, "%s: the audience is %q; if you mean %q, write just that", r.from.Place, r.literal, r.meant)
-			err = f.Value.Set(r.literal)
+			err = Usagef("%s: the audience may be %q or %q; write the one that the tokens have in double quotes in "+
+				"the configuration file", r.from.Place, r.literal, r.meant)
 		}
 	})
 	store := cmd.Flags().Lookup("store")
@@ -188,10 +184,10 @@ func settle(cmd *cobra.Command, c *config) (err error) {
 	storeReading := c.readingOf(cmd, store)
 	rootReading := c.readingOf(cmd, root)
 	if SourceOf(cmd, "nodes").Rank > storeReading.from.Rank || storeReading.meant == "" {
-		mark(root, literalMark, rootReading.literal) // only the nodes can tell; see connection.connect
+		mark(root, literalMark, rootReading.literal) // only the nodes can tell; see Connection.Connect
 		return root.Value.Set(strings.Trim(rootReading.meant, "/"))
 	}
-	p, err := settleCluster(cmd, storeReading, rootReading)
+	p, err := settleCluster(storeReading, rootReading)
 	return errors.Join(err, store.Value.Set(p.store), root.Value.Set(p.root))
 }
 

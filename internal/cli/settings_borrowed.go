@@ -2,6 +2,7 @@ package cli
 
 import (
 	"errors"
+	"fmt"
 	"io/fs"
 	"maps"
 	"os"
@@ -138,4 +139,8 @@ func ChildEnviron() []string {
 		name, _, _ := strings.Cut(entry, "=")
 		return slices.Contains(borrowed, name)
 	})
+}
+
+func warn(cmd *cobra.Command, format string, args ...any) {
+	_, _ = fmt.Fprintf(cmd.ErrOrStderr(), "btrlog: warning: %s\n", OneLine(fmt.Sprintf(format, args...)))
 }

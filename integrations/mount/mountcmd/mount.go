@@ -163,7 +163,7 @@ func (o *mountOptions) checkArgs(cmd *cobra.Command, args []string) error {
 
 func (o *mountOptions) run(cmd *cobra.Command, args []string) error {
 	if o.controls() {
-		dir, err := cli.SettleArgument(cmd, "DIR", args[0])
+		dir, err := cli.SettleArgument("DIR", args[0])
 		if err != nil {
 			return err
 		}

@@ -74,8 +74,8 @@ func (g *group) check() *cobra.Command {
 }
 
 func (c *checking) run(ctx context.Context, cmd *cobra.Command, s sides, logs []string) error {
-	if err := cmp.Or(settle(cmd, "--program-credentials", c.credentials),
-		settle(cmd, "--program-key-file", c.keyFiles)); err != nil {
+	if err := cmp.Or(settle("--program-credentials", c.credentials),
+		settle("--program-key-file", c.keyFiles)); err != nil {
 		return err
 	}
 	if len(logs) == 0 {
@@ -109,9 +109,9 @@ func (c *checking) run(ctx context.Context, cmd *cobra.Command, s sides, logs []
 }
 
 // settle reads each value of a repeated flag as any other path is read.
-func settle(cmd *cobra.Command, flag string, paths []string) (err error) {
+func settle(flag string, paths []string) (err error) {
 	for i, path := range paths {
-		if paths[i], err = cli.SettleArgument(cmd, flag, path); err != nil {
+		if paths[i], err = cli.SettleArgument(flag, path); err != nil {
 			return err
 		}
 	}

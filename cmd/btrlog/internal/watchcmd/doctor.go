@@ -134,7 +134,7 @@ func (e *examination) open(ctx context.Context, cmd *cobra.Command) error {
 		if err != nil {
 			return err
 		}
-		if e.dir, err = cli.SettlePath(cmd, "dir", c.Reading("node.dir", "")); err != nil {
+		if e.dir, err = cli.SettlePath("dir", c.Reading("node.dir", "")); err != nil {
 			return err
 		}
 	} else if e.Connection.Store == "" && len(e.Nodes) == 0 {
