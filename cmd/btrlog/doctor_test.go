@@ -165,7 +165,7 @@ func TestDoctorBesideNodes(t *testing.T) {
 	}
 	near := min(d.Paths[2].RTT, d.Paths[3].RTT).Microseconds() < 150 // not on a very slow machine
 	d.has(map[bool]doctor.Severity{true: doctor.Warning, false: doctor.OK}[near], "zones", "", "")
-	hasAll(t, run(t, "", "doctor", "--store", store, "--timeout", "1m").out,
+	hasAll(t, run(t, "", "doctor", "--all", "--store", store, "--timeout", "1m").out,
 		"ok mtu on n1, n2: ", "FROM ZONE n1 n2 this host - ", " problem")
 
 	// The node's store was emptied, or its file system is not mounted.

@@ -56,7 +56,8 @@ func TestProgramsOnAStore(t *testing.T) {
 		expect(step[0], step[1])
 	}
 	// The doctor may find fault with this machine, but must reach the store.
-	if res := runIn(t, dir, "doctor", "--store", store); !strings.Contains(res.out, "enforced create-if-absent") {
+	res := runIn(t, dir, "doctor", "--all", "--store", store)
+	if !strings.Contains(res.out, "enforced create-if-absent") {
 		t.Errorf("the doctor has not tested the store: %+v", res)
 	}
 

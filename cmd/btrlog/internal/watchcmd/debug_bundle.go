@@ -187,7 +187,7 @@ func (b *bundle) collect(ctx context.Context, cmd *cobra.Command) {
 	d := b.diagnose(ctx)
 	b.putJSON("doctor.json", d)
 	var text bytes.Buffer
-	err := d.print(&text)
+	err := d.print(&text, true)
 	b.put("doctor.txt", text.Bytes(), err)
 }
 

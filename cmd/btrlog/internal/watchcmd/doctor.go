@@ -30,7 +30,8 @@ import (
 
 const doctorLong = `Check this host, a data directory, the object store and every node of the cluster. Each
 finding says what was measured, what is wrong, and how to fix it. What is wrong comes
-first, beginning with the findings of 'btrlog cluster status'.
+first, beginning with the findings of 'btrlog cluster status'. The passed checks, the notes
+that suggest nothing, and the table of round trips appear only with --all or --json.
 
 Before a node is installed, give --dir, --store or both. With --dir alone, the command
 contacts no cluster. It is safe beside a running node: it opens none of the node's files.
@@ -81,7 +82,7 @@ func (e *examination) flags(cmd *cobra.Command) {
 // DoctorCommand returns the command 'btrlog doctor'.
 func DoctorCommand() *cobra.Command {
 	var e examination
-	var asJSON bool
+	var all, asJSON bool
 	cmd := &cobra.Command{
 		Use:         "doctor",
 		Annotations: cli.Traits(cli.WarnsOfKeys),
@@ -93,6 +94,7 @@ func DoctorCommand() *cobra.Command {
 		Args: cli.NoArgs,
 	}
 	e.flags(cmd)
+	cmd.Flags().BoolVar(&all, "all", false, "also show what needs no attention, such as the passed checks")
 	cli.JSONFlag(cmd, &asJSON, "one JSON object")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		ctx := cmd.Context()
@@ -105,7 +107,7 @@ func DoctorCommand() *cobra.Command {
 		if err == nil && asJSON {
 			err = cli.PrintJSON(cmd.OutOrStdout(), d)
 		} else if err == nil {
-			err = d.print(cmd.OutOrStdout())
+			err = d.print(cmd.OutOrStdout(), all)
 		}
 		if err == nil && d.Problems > 0 {
 			return &cli.ExitError{Code: exitDiagnosed}
@@ -287,7 +289,7 @@ func (e *examination) diagnose(ctx context.Context) *diagnosis {
 	e.add(judgeVersions(identities)...)
 	e.judgePaths()
 	if e.dir == "" {
-		e.add(doctor.Found(doctor.Note, "directory", "no disk of this host was examined; --dir selects one"))
+		e.add(doctor.Found(doctor.Note, "directory", "no disk of this host was examined").WithFix("give --dir"))
 	}
 	if slices.ContainsFunc(e.findings, func(f doctor.Finding) bool { return f.Check == "file_system" }) {
 		e.add(doctor.Found(doctor.Unchecked, "power_cut", "a disk or a hypervisor can acknowledge a flush that it "+
@@ -404,8 +406,8 @@ func judgeVersions(identities []*node.Identity) []doctor.Finding {
 }
 
 // print writes the findings, the worst first. Nodes with the same finding share a line, which
-// counts once.
-func (d *diagnosis) print(w io.Writer) error {
+// counts once. Unless all is set, it leaves out what needs no attention.
+func (d *diagnosis) print(w io.Writer, all bool) error {
 	var b strings.Builder
 	type line struct{ severity, check, message, fix string }
 	var lines []line
@@ -414,8 +416,10 @@ func (d *diagnosis) print(w io.Writer) error {
 	for _, f := range d.Findings {
 		l := line{cli.Printable(string(f.Severity)), cli.Printable(f.Check), f.Message, f.Fix}
 		if places[l] == nil {
-			lines = append(lines, l)
 			counts[f.Severity]++
+			if all || needsAttention(f) {
+				lines = append(lines, l)
+			}
 		}
 		places[l] = append(places[l], cmp.Or(cli.Printable(f.Node), "this host"))
 	}
@@ -435,14 +439,22 @@ func (d *diagnosis) print(w io.Writer) error {
 			fmt.Fprintf(&b, "%-10s fix: %s\n", "", l.fix)
 		}
 	}
-	if len(d.Paths) > 0 {
+	if all && len(d.Paths) > 0 {
 		b.WriteString("\nshortest round trip in ms / MTU in bytes\n")
 		if err := cli.PrintRows(&b, pathMatrix(d.Paths)); err != nil {
 			return err
 		}
 	}
-	_, err := fmt.Fprintf(w, "%s\n%s\n", b.String(), total)
+	if b.Len() > 0 {
+		b.WriteString("\n")
+	}
+	_, err := fmt.Fprintf(w, "%s%s, %s passed%s\n", b.String(), total, cli.Plural(counts[doctor.OK], "check"),
+		cli.OrElse(all, "", "; --all shows the rest"))
 	return err
+}
+
+func needsAttention(f doctor.Finding) bool {
+	return f.Severity != doctor.OK && (f.Severity != doctor.Note || f.Fix != "")
 }
 
 // pathMatrix has a row for each sender and a column for each node. The paths are sorted by sender.
