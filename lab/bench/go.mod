@@ -62,8 +62,8 @@ require (
 	github.com/benbjohnson/immutable v0.4.0 // indirect
 	github.com/beorn7/perks v1.0.1 // indirect
 	github.com/btrlog/btrlog/integrations/pebble v0.0.0-20270110074722-e4c919866b03
-	github.com/btrlog/btrlog/objstore/s3 v0.0.0-20270110074722-e4c919866b03
 	github.com/btrlog/btrlog/lab/drills v0.0.0-20270110074722-e4c919866b03
+	github.com/btrlog/btrlog/objstore/s3 v0.0.0-20270110074722-e4c919866b03
 	github.com/cespare/xxhash/v2 v2.3.0 // indirect
 	github.com/cockroachdb/crlib v0.0.0-20241112164430-1264a2edc35b // indirect
 	github.com/cockroachdb/errors v1.11.3 // indirect

@@ -15,20 +15,15 @@ import (
 	"github.com/btrlog/btrlog/internal/testkit/build"
 	"github.com/btrlog/btrlog/lab/bench/cluster"
 	"github.com/btrlog/btrlog/lab/bench/floor"
-	"github.com/btrlog/btrlog/lab/bench/internal/bulk"
-	"github.com/btrlog/btrlog/lab/bench/internal/crowd"
 	"github.com/btrlog/btrlog/lab/bench/internal/databases"
 	"github.com/btrlog/btrlog/lab/bench/internal/failover"
-	"github.com/btrlog/btrlog/lab/bench/internal/heal"
 	"github.com/btrlog/btrlog/lab/bench/internal/latency"
 	"github.com/btrlog/btrlog/lab/bench/internal/lstpeers"
-	"github.com/btrlog/btrlog/lab/bench/internal/overlap"
 	"github.com/btrlog/btrlog/lab/bench/internal/page"
 	"github.com/btrlog/btrlog/lab/bench/internal/paper"
 	"github.com/btrlog/btrlog/lab/bench/internal/raft"
 	"github.com/btrlog/btrlog/lab/bench/internal/release"
 	"github.com/btrlog/btrlog/lab/bench/internal/scale"
-	"github.com/btrlog/btrlog/lab/bench/internal/selfcheck"
 	"github.com/btrlog/btrlog/lab/bench/internal/zones"
 	"github.com/btrlog/btrlog/lab/bench/load"
 	"github.com/btrlog/btrlog/lab/bench/peers"
@@ -42,21 +37,16 @@ type command struct {
 }
 
 var commands = []command{
-	{"bulk", "an import, an overload and a cold scan of one log", bulk.Main},
-	{"crowd", "rate and fairness of many client processes, and a lone commit beside them", crowd.Main},
 	{"databases", "pgbench and YCSB-A, by where the database's log is", databases.Main},
 	{"failover", "each stage of a takeover, compared with its floor", failover.Main},
-	{"heal", "a zone outage, a dead node, drains and idle writers", heal.Main},
 	{"latency", "one append compared with the hardware floor", latency.Main},
 	{"lstpeers", "the storage engine against its targets and against other engines", lstpeers.Main},
-	{"overlap", "latency with several writes in flight, for each engine", overlap.Main},
 	{"page", "all that the page of benchmarks shows, which it then writes", page.Main},
 	{"paper", "the experiments of the BtrLog paper", paper.Main},
 	{"profile", "the nodes' CPU profile, which guides the compiler", release.Profile},
 	{"raft", "the store for hashicorp/raft compared with raft-wal and raft-boltdb", raft.Main},
 	{"release", "appends, reads, followers and restarts, compared with each other and the last release", release.Main},
 	{"scale", "idle requests, status, restarts and healing with 100,000 logs or 60 nodes", scale.Main},
-	{"selfcheck", "what 'btrlog bench' reports with a slow network and with slow disks", selfcheck.Main},
 	{"zones", "bytes across zones and latency, with and without forwarding", zones.Main},
 }
 
@@ -64,8 +54,7 @@ var commands = []command{
 // first argument. That argument is no subcommand, so that another build can take the role in a
 // comparison.
 var children = []func(args []string) (mine bool, err error){
-	floor.Serve, cluster.ServeNode, serveClient,
-	crowd.Child, heal.Child, latency.Child, zones.Child,
+	floor.Serve, cluster.ServeNode, serveClient, latency.Child, zones.Child,
 }
 
 func serveClient(args []string) (mine bool, err error) {

@@ -7,15 +7,6 @@ import (
 	"time"
 )
 
-// Poisson returns the arrivals of a Poisson process, at a rate per second.
-func Poisson(rng *rand.Rand, rate float64, length time.Duration) iter.Seq[time.Duration] {
-	return func(yield func(time.Duration) bool) {
-		for due := poissonGap(rng, rate); due <= length && yield(due); {
-			due += poissonGap(rng, rate)
-		}
-	}
-}
-
 func poissonGap(rng *rand.Rand, rate float64) time.Duration {
 	return time.Duration(rng.ExpFloat64() / rate * 1e9)
 }

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"iter"
-	"math/rand/v2"
 	"slices"
 	"testing"
 	"testing/synctest"
@@ -52,12 +51,5 @@ func TestOfferEndsWithItsContext(t *testing.T) {
 	})
 	if sent != 3 || !errors.Is(err, context.Canceled) {
 		t.Errorf("%d were sent, %v", sent, err)
-	}
-}
-
-func TestPoissonHasItsRate(t *testing.T) {
-	dues := slices.Collect(Poisson(rand.New(rand.NewPCG(1, 1)), 10_000, time.Second))
-	if n := len(dues); n < 9700 || n > 10_300 || !slices.IsSorted(dues) || dues[n-1] > time.Second {
-		t.Errorf("%d arrivals, the last at %v", n, dues[n-1])
 	}
 }

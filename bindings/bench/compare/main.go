@@ -1,5 +1,5 @@
-// Command compare measures each language against the Go client, SlateDB against its own WAL, and
-// YCSB-A with a log for each worker. "make bench WHAT=bindings" builds its programs and runs it.
+// Command compare measures each language against the Go client, and YCSB-A with a log for each
+// worker. "make bench WHAT=bindings" builds its programs and runs it.
 package main
 
 import (
@@ -21,29 +21,23 @@ import (
 
 var (
 	tmpfs  = flag.String("tmpfs", "/dev/shm", "`directory` for the nodes that the languages use")
-	disk   = flag.String("disk", "/var/tmp", "`directory` for the nodes that the engines use")
+	disk   = flag.String("disk", "/var/tmp", "`directory` for the nodes that YCSB-A uses")
 	blocks = flag.Int("blocks", 21, "interleaved blocks for each language")
-	only   = flag.String("only", "", "measure one `part`: blocking, pipelined or engines")
-
-	otherJar = flag.String("jar", "", "only compare Java's client with the one in this `file`")
+	only   = flag.String("only", "", "measure one `part`: blocking, pipelined or ycsb")
 )
 
 const warmUp = 10 // blocks, for Java's compiler
 
 func main() {
 	flag.Parse()
-	if !wanted("blocking") && !wanted("pipelined") && !wanted("engines") {
-		fmt.Fprintln(os.Stderr, "compare: -only takes blocking, pipelined or engines")
+	if !wanted("blocking") && !wanted("pipelined") && !wanted("ycsb") {
+		fmt.Fprintln(os.Stderr, "compare: -only takes blocking, pipelined or ycsb")
 		os.Exit(2)
 	}
 	var rows stats.Rows
-	measure := languages
-	if *otherJar != "" {
-		measure = jars
-	}
-	err := withNodes(*tmpfs, &rows, measure)
-	if err == nil && *otherJar == "" && wanted("engines") {
-		err = withNodes(*disk, &rows, engines)
+	err := withNodes(*tmpfs, &rows, languages)
+	if err == nil && wanted("ycsb") {
+		err = withNodes(*disk, &rows, ycsb)
 	}
 	build.Cleanup()
 	fmt.Print(rows.Table())
@@ -197,16 +191,17 @@ func inTurn(program string, runs ...[]string) (stats.Ratio, error) {
 	return stats.Compare(sides[0], sides[1]), nil
 }
 
-func engines(g *process.Group, rows *stats.Rows) error {
+func ycsb(g *process.Group, rows *stats.Rows) error {
 	nodes := strings.Join(g.Addresses(), ",")
-	r, err := inTurn("slatedb_host", []string{nodes, g.Dir, "time"})
-	rows.AtMost(fmt.Sprintf("SlateDB's durable write over its own WAL: %.2f and %.1f ms", r.A/1e6, r.B/1e6), r, 0.1, 0)
-	for workers := 1; workers <= 64 && err == nil; workers *= 4 {
+	for workers := 1; workers <= 64; workers *= 4 {
 		logs := []string{fmt.Sprint(workers), "2", "btrlog", nodes}
 		files := []string{fmt.Sprint(workers), "2", "files", g.Dir}
-		r, err = inTurn("ycsb", logs, files, logs, files, logs, files)
+		r, err := inTurn("ycsb", logs, files, logs, files, logs, files)
+		if err != nil {
+			return err
+		}
 		rows.Printed(fmt.Sprintf("YCSB-A, %d workers, over local files: %.0f and %.0f a second", workers, r.A, r.B),
 			r.Ratio)
 	}
-	return err
+	return nil
 }

@@ -4,7 +4,6 @@
 package cluster
 
 import (
-	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -42,9 +41,6 @@ type Config struct {
 	Nodes int
 	// Jitter applies to all nodes. Node i uses the seed Seed + i.
 	Jitter Jitter
-	// Delay is added to each synced write (vfs.Delayed). It cannot be combined with Jitter or
-	// Secure.
-	Delay time.Duration
 	// Engine is the nodes' --engine; empty means the default.
 	Engine engine.Kind
 	// RTT, if not empty, is the injected round-trip time between the client and each node.
@@ -58,8 +54,6 @@ type Config struct {
 	// Secure gives certificates to the nodes and to the clients of Tenant; see Cluster.Credentials.
 	// Secure cannot be combined with Jitter.
 	Secure bool
-	// Stderr receives the nodes' messages. Nil means os.Stderr.
-	Stderr *os.File
 }
 
 // Cluster is a set of running nodes.
@@ -125,7 +119,7 @@ func Start(cfg Config) (*Cluster, error) {
 
 func (c *Cluster) configure(i int, n *process.Node) {
 	n.Prepare = func(cmd *exec.Cmd) {
-		cmd.Stderr = cmp.Or(c.cfg.Stderr, os.Stderr)
+		cmd.Stderr = os.Stderr
 		cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	}
 	if c.cfg.Secure {
@@ -155,7 +149,7 @@ func (c *Cluster) AddNode() error {
 		}
 		c.relays, n.Flags = append(c.relays, r), append(n.Flags, "--advertise", advertise)
 	}
-	if j := (slowDisk{c.cfg.Jitter, c.cfg.Delay, c.cfg.Engine}); j.Mean > 0 || j.Constant > 0 || j.Delay > 0 {
+	if j := (slowDisk{c.cfg.Jitter, c.cfg.Engine}); j.Mean > 0 || j.Constant > 0 {
 		j.Seed += uint64(i)
 		text, err := json.Marshal(j)
 		if err != nil {
@@ -168,12 +162,6 @@ func (c *Cluster) AddNode() error {
 	}
 	return c.StartNode(i)
 }
-
-// NodeName returns the name of node i.
-func (c *Cluster) NodeName(i int) string { return c.Nodes[i].ID }
-
-// DataDir returns the data directory of node i.
-func (c *Cluster) DataDir(i int) string { return c.Nodes[i].Dir }
 
 // Client starts a client process. The names of its logs begin with prefix.
 func (c *Cluster) Client(cpus, prefix string, quorum int, durability string) (*load.Client, error) {
@@ -240,7 +228,6 @@ const NodeRole = "jitter-node"
 // slowDisk is the argument of NodeRole.
 type slowDisk struct {
 	Jitter
-	Delay  time.Duration
 	Engine engine.Kind
 }
 
@@ -268,9 +255,6 @@ func ServeNode(args []string) (mine bool, err error) {
 		FS:        newJitterFS(vfs.OS, j.Jitter),
 		Engine:    j.Engine,
 		Logger:    slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelError})),
-	}
-	if j.Delay > 0 {
-		cfg.FS = vfs.Delayed(j.Delay)
 	}
 	runtime.GOMAXPROCS(runtime.GOMAXPROCS(0) + 4) // as 'btrlog node' does for one shard
 	n, err := node.Start(ctx, cfg)

@@ -140,15 +140,6 @@ func Memory(pid int) (resident, peak int64, err error) {
 	return resident << 10, peak << 10, err
 }
 
-// DeviceReads returns how many bytes a process has read from block devices.
-func DeviceReads(pid int) (bytes int64, err error) {
-	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/io", pid))
-	for line := range strings.Lines(string(text)) {
-		_, _ = fmt.Sscanf(line, "read_bytes: %d", &bytes) // other lines do not match
-	}
-	return bytes, err
-}
-
 // ClientRole is the command-line argument that makes a process run as a client. It is followed by
 // the target's kind, the CPU list and the target's arguments.
 const ClientRole = "load-client"

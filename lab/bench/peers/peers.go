@@ -316,13 +316,9 @@ type tidwallLog struct {
 	batch tidwal.Batch
 }
 
-func openTidwall(dir string, forced bool) (Log, error) { return openTidwallCopy(dir, forced, true) }
-
-// openTidwallCopy opens a tidwall/wal log. If copies is false, reads return the engine's own
-// memory.
-func openTidwallCopy(dir string, forced, copies bool) (Log, error) {
+func openTidwall(dir string, forced bool) (Log, error) {
 	opt := *tidwal.DefaultOptions
-	opt.NoSync, opt.NoCopy = !forced, !copies
+	opt.NoSync = !forced
 	w, err := tidwal.Open(dir, &opt)
 	if err != nil {
 		return nil, err

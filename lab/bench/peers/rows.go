@@ -2,7 +2,6 @@ package peers
 
 import (
 	"fmt"
-	"math/rand/v2"
 	"os"
 	"path/filepath"
 	"sync"
@@ -186,76 +185,4 @@ func (b *Bench) Forced() ([]lstbench.Result, error) {
 		all = append(all, res)
 	}
 	return fastest(all, 1), nil
-}
-
-// Tail compares lst with tidwall/wal on reads of recent records from memory. By default, both
-// engines return a copy of the record. Tail also measures tidwall/wal with its NoCopy option.
-func (b *Bench) Tail() ([]lstbench.Result, error) {
-	var all []lstbench.Result
-	for _, copies := range []bool{true, false} {
-		res, err := b.tail(copies)
-		if err != nil {
-			return all, err
-		}
-		all = append(all, res)
-	}
-	return all, nil
-}
-
-func (b *Bench) tail(copies bool) (lstbench.Result, error) {
-	const written, ops = 50_000, 20_000
-	e := Engine{Name: "tidwall/wal", Open: func(dir string, forced bool) (Log, error) {
-		return openTidwallCopy(dir, forced, copies)
-	}}
-	res := lstbench.Result{
-		Row:    "peers-tail",
-		What:   "point read of 128 bytes from the cached tail, relative to tidwall/wal's cached read",
-		Must:   &lstbench.Limit{Value: 2},
-		Device: b.Device,
-		Mode:   "lst: tail cache; tidwall/wal: newest segment in memory, default options",
-		Counted: "the engines take turns reading at random from 50,000 freshly written records. " +
-			"Both engines return a copy, " +
-			"and lst also checks the CRC32C. The value is the ratio of the medians",
-	}
-	if !copies {
-		res.What += " with NoCopy"
-		res.Mode = "lst: tail cache; tidwall/wal: newest segment in memory, NoCopy"
-		res.Counted = "the same as the previous row, but tidwall/wal does not copy the record"
-		res.Must = nil
-	}
-	err := b.pair(e, false, func(ours, theirs Log) error {
-		recs := records(batchRecords)
-		for n := uint64(0); n < written; n += batchRecords {
-			for i := range recs {
-				Record(recs[i], n+1+uint64(i))
-			}
-			for _, l := range []Log{ours, theirs} {
-				if err := l.Append(recs); err != nil {
-					return err
-				}
-			}
-		}
-		random := rand.New(rand.NewPCG(b.Seed, 3))
-		side := func(l Log) lstbench.Side {
-			return func(int) (time.Duration, error) {
-				want := make([]uint64, ops)
-				for i := range want {
-					want[i] = 1 + random.Uint64N(written)
-				}
-				begin := time.Now()
-				for _, i := range want {
-					p, err := l.Read(i)
-					if err != nil || len(p) != recordBytes {
-						return 0, fmt.Errorf("record %d: %d bytes, %w", i, len(p), err)
-					}
-				}
-				return time.Since(begin), nil
-			}
-		}
-		x, err := lstbench.Interleave(b.Blocks, side(ours), side(theirs), b.progress("tail read"))
-		res.SetRatio(x, "lst", "tidwall/wal", ops)
-		return err
-	})
-	res.Judge()
-	return res, err
 }

@@ -1,8 +1,8 @@
-// Package zones runs a cluster in several zones on one machine, for benchmarks and outage drills.
-// It needs root, /dev/net/tun and iproute2.
+// Package zones runs a cluster in several zones on one machine. It needs root, /dev/net/tun and
+// iproute2.
 //
 // Every node, and one client host in each zone, is a host of a fabric.Network. The object store is
-// a directory, which every host can still reach while it is cut off.
+// a directory.
 package zones
 
 import (
@@ -26,8 +26,6 @@ type Config struct {
 	Zones, NodesPerZone int
 	// Between is the round trip between zones, and Inside is the round trip within a zone.
 	Between, Inside time.Duration
-	// Flags, if not nil, returns extra arguments for a node.
-	Flags func(*fabric.Host) []string
 }
 
 // Cluster is a set of running nodes and the network between them. It is not safe for concurrent
@@ -39,10 +37,8 @@ type Cluster struct {
 	// Clients has one host for clients in each zone.
 	Clients map[string]*fabric.Host
 
-	cfg  Config
-	net  *fabric.Network
-	cut  map[*fabric.Host]bool
-	dark map[string]bool // zones
+	cfg Config
+	net *fabric.Network
 }
 
 // Start builds the network and starts the nodes. The caller must stop the cluster.
@@ -66,7 +62,7 @@ func Start(cfg Config) (_ *Cluster, err error) {
 	if c.net, err = fabric.Connect(context.Background(), 1, hosts); err != nil {
 		return nil, err
 	}
-	c.Heal()
+	c.setLinks()
 	c.Cluster, err = cluster.Start(cluster.Config{Binary: cfg.Binary, Dir: cfg.Dir, Nodes: len(c.Hosts),
 		Configure: c.place})
 	if err != nil {
@@ -81,13 +77,7 @@ func (c *Cluster) place(i int, n *process.Node) {
 	h := c.Hosts[i]
 	n.ID, n.Listen, n.Options.Launch = h.Name, h.Address(), h.Launch
 	n.Flags = append(n.Flags, "--zone", h.Zone, "--host-id", h.Name, "--insecure")
-	if c.cfg.Flags != nil {
-		n.Flags = append(n.Flags, c.cfg.Flags(h)...)
-	}
 }
-
-// Host returns the host with the given name, or nil.
-func (c *Cluster) Host(name string) *fabric.Host { return c.net.Host(name) }
 
 // Stop kills the nodes, stops the switch and removes the directory.
 func (c *Cluster) Stop() error {
@@ -95,31 +85,12 @@ func (c *Cluster) Stop() error {
 	return c.Cluster.Stop()
 }
 
-// CutZone drops all frames between a zone and the other zones. The hosts of the zone still reach
-// each other.
-func (c *Cluster) CutZone(zone string) {
-	c.dark[zone] = true
-	c.setLinks()
-}
-
-// CutHost drops all frames to and from a host.
-func (c *Cluster) CutHost(h *fabric.Host) {
-	c.cut[h] = true
-	c.setLinks()
-}
-
-// Heal ends all cuts.
-func (c *Cluster) Heal() {
-	c.cut, c.dark = map[*fabric.Host]bool{}, map[string]bool{}
-	c.setLinks()
-}
-
 func (c *Cluster) setLinks() {
 	for _, from := range c.net.Hosts {
 		for _, to := range c.net.Hosts {
-			link := fabric.Conditions{Delay: c.cfg.Inside / 2, Cut: c.cut[from] || c.cut[to]}
+			link := fabric.Conditions{Delay: c.cfg.Inside / 2}
 			if from.Zone != to.Zone {
-				link.Delay, link.Cut = c.cfg.Between/2, link.Cut || c.dark[from.Zone] || c.dark[to.Zone]
+				link.Delay = c.cfg.Between / 2
 			}
 			c.net.Set(from, to, link)
 		}

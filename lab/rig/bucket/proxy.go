@@ -19,10 +19,6 @@ import (
 type Distance struct {
 	// Request is added to each request.
 	Request time.Duration
-	// UploadBytesPerSecond, if not zero, limits each upload on its own.
-	UploadBytesPerSecond float64
-	// LinkBytesPerSecond, if not zero, limits all downloads together.
-	LinkBytesPerSecond float64
 }
 
 // Request is an attempt that has reached a Proxy, whether or not the store has accepted it.
@@ -46,7 +42,6 @@ type Proxy struct {
 	mu       sync.Mutex
 	distance Distance
 	requests []Request
-	linkFree time.Time // when the link will have carried all that it has been given
 }
 
 // NewProxy serves a handler that speaks S3 or the protocol of package httpstore. The caller must
@@ -110,10 +105,7 @@ func (p *Proxy) serve(w http.ResponseWriter, r *http.Request) {
 	d := p.distance
 	p.mu.Unlock()
 
-	pause(r, d.Request+transferTime(request.Bytes, d.UploadBytesPerSecond))
-	if d.LinkBytesPerSecond > 0 {
-		w = download{ResponseWriter: w, request: r, proxy: p, bytesPerSecond: d.LinkBytesPerSecond}
-	}
+	pause(r, d.Request)
 	p.behind.ServeHTTP(w, r)
 }
 
@@ -146,37 +138,3 @@ func pause(r *http.Request, d time.Duration) {
 		panic(http.ErrAbortHandler)
 	}
 }
-
-func transferTime(bytes int64, bytesPerSecond float64) time.Duration {
-	if bytesPerSecond == 0 {
-		return 0
-	}
-	return time.Duration(float64(bytes) / bytesPerSecond * float64(time.Second))
-}
-
-// download is a reply that shares the link with all others.
-type download struct {
-	http.ResponseWriter
-	request        *http.Request
-	proxy          *Proxy
-	bytesPerSecond float64
-}
-
-// linkQueue is how far a reply may run ahead of the link. Timers fire late, and the link would be
-// idle meanwhile if nothing were queued.
-const linkQueue = 5 * time.Millisecond
-
-// Write waits for its turn on the link.
-func (d download) Write(b []byte) (int, error) {
-	p := d.proxy
-	p.mu.Lock()
-	wait := max(time.Until(p.linkFree), 0) + transferTime(int64(len(b)), d.bytesPerSecond)
-	p.linkFree = time.Now().Add(wait)
-	p.mu.Unlock()
-
-	pause(d.request, wait-linkQueue)
-	return d.ResponseWriter.Write(b)
-}
-
-// Unwrap lets the handler set deadlines on the connection.
-func (d download) Unwrap() http.ResponseWriter { return d.ResponseWriter }

@@ -1,4 +1,4 @@
-//! A database host for the tests and the benchmark: host NODES STORE-DIRECTORY COMMAND [PREFIX KEY-FILE].
+//! A database host for the tests: host NODES STORE-DIRECTORY COMMAND [PREFIX KEY-FILE].
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -7,10 +7,9 @@ use btrlog::{Client, Config, Hold, LogOptions, WriterOptions};
 use btrlog_slatedb::{Wal, Wals};
 use slatedb::admin::{AdminBuilder, CloneSourceSpec};
 use slatedb::config::{CheckpointOptions, CheckpointScope, FlushOptions, FlushType, GarbageCollectorOptions};
-use slatedb::object_store::throttle::{ThrottleConfig, ThrottledStore};
 use slatedb::object_store::{ObjectStore, local::LocalFileSystem, memory::InMemory};
 use slatedb::wal::{WalAdmin, WalGc, WalReader};
-use slatedb::{Db, DbReader, Settings, WriteBatch};
+use slatedb::{DbReader, Settings, WriteBatch};
 
 type Result<T = ()> = std::result::Result<T, Box<dyn std::error::Error>>;
 type Store = Arc<dyn ObjectStore>;
@@ -173,30 +172,6 @@ async fn eager_collector(client: Client, wal: Wal, store: Store) -> Result {
     Ok(db.close().await?)
 }
 
-/// Prints the nanoseconds of durable writes, in turn with this WAL and with SlateDB's own.
-async fn time(wals: Wals) -> Result {
-    let wait = Duration::from_millis(20);
-    let slow = ThrottleConfig {
-        wait_put_per_call: wait,
-        wait_get_per_call: wait,
-        wait_list_per_call: wait,
-        ..Default::default()
-    };
-    let store: Store = Arc::new(ThrottledStore::new(InMemory::new(), slow));
-    wals.at("ours").create().await?;
-    let ours = wals.at("ours").db_builder(store.clone(), Settings::default()).build().await?;
-    let eager = Settings { flush_interval: Some(Duration::from_millis(1)), ..Default::default() };
-    let own = Db::builder("own", store).with_settings(eager).build().await?;
-    for i in 0..200 {
-        for db in [&ours, &own] {
-            let began = Instant::now();
-            db.put(i.to_string(), [1; 128]).await?.await_durable().await?;
-            println!("{}", began.elapsed().as_nanos());
-        }
-    }
-    Ok(())
-}
-
 #[tokio::main]
 async fn main() -> Result {
     let args = Vec::from_iter(std::env::args());
@@ -213,6 +188,6 @@ async fn main() -> Result {
         "traits" => traits(client, wals, Arc::new(InMemory::new())).await,
         "refusals" => refusals(client, wals, Arc::new(InMemory::new())).await,
         "collector" => eager_collector(client, wals.at("db"), Arc::new(InMemory::new())).await,
-        _ => time(wals).await,
+        other => Err(format!("there is no command {other}").into()),
     }
 }

@@ -5,16 +5,30 @@ import (
 	"fmt"
 	"os"
 	"strings"
+	"time"
 
 	"github.com/btrlog/btrlog/integrations/kafka/internal/lab"
+	"github.com/btrlog/btrlog/lab/rig/bucket"
 	"github.com/btrlog/btrlog/lab/rig/realdata"
 	"github.com/btrlog/btrlog/lab/rig/stats"
+	"github.com/btrlog/btrlog/objstore"
+	_ "github.com/btrlog/btrlog/objstore/localdir" // file://
 )
 
 var (
 	consumedSizes     = realdata.Sizes{128}
 	consumedMebibytes = flag.Int("mebibytes", 144, "size of each topic in the part consumer")
 )
+
+// storeDelay is the time that each request to a distant object store takes.
+const storeDelay = 30 * time.Millisecond
+
+// distant serves a store over HTTP, with storeDelay.
+func distant(url string) *bucket.Proxy {
+	proxy := bucket.NewStoreProxy(must(objstore.Open(ctx, url)))
+	proxy.SetDistance(bucket.Distance{Request: storeDelay})
+	return proxy
+}
 
 // consumer compares Java's consumer on one gateway and on one broker of Kafka, which serves from
 // its page cache. The two take turns at reading a whole topic.

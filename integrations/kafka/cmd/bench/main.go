@@ -22,7 +22,7 @@ import (
 
 var (
 	dir  = flag.String("dir", "/var/tmp", "`directory` for the nodes and the brokers")
-	only = flag.String("only", "speed,transactions,release,takeover,idle,archive,consumer,failover", "`parts` to run")
+	only = flag.String("only", "speed,consumer", "`parts` to run")
 	ctx  = context.Background()
 )
 
@@ -47,14 +47,7 @@ func main() {
 		run      func(*bench)
 	}{
 		{name: "speed", gateways: 3, run: (*bench).speed},
-		{name: "transactions", gateways: 3, run: (*bench).transactions},
-		{name: "release", run: (*bench).release},
-		{name: "takeover", gateways: 3, run: (*bench).takeover},
-		{name: "idle", gateways: 1, run: (*bench).idle},
-		{name: "archive", gateways: 1, farStore: true, run: (*bench).archive},
 		{name: "consumer", gateways: 1, farStore: true, run: (*bench).consumer},
-		{name: "failover", gateways: 2, farStore: true, run: failover(100, 5)},
-		{name: "failover", gateways: 2, farStore: true, run: failover(1000, 15)},
 	} {
 		if strings.Contains(*only, part.name) {
 			(&bench{rows: &rows, farStore: part.farStore}).run(part.gateways, part.run)
@@ -71,7 +64,6 @@ func main() {
 // bench is three nodes on disk, with their archive on tmpfs, and gateways.
 type bench struct {
 	lab.Lab
-	gateways []*lab.Gateway
 	seeds    []string
 	rows     *stats.Rows
 	farStore bool // see storeDelay
@@ -97,7 +89,6 @@ func (b *bench) run(gateways int, part func(*bench)) {
 	for i := range gateways {
 		g := must(b.AddGateway(i, "--store", b.Store))
 		check(g.Start(ctx))
-		b.gateways = append(b.gateways, g)
 		b.seeds = append(b.seeds, g.Address)
 	}
 	part(b)

@@ -27,6 +27,8 @@ const (
 	segmentSize  = 16 << 20
 )
 
+var random = rand.NewChaCha8([32]byte{})
+
 // emptyFS has one file under every name, and discards what is written. It runs on go-fuse's own
 // server, in a process of its own.
 type emptyFS struct{ fuse.RawFileSystem }
@@ -139,25 +141,4 @@ func fsync(r *run) {
 				[]float64{1.2, 1.5}[i])
 		}
 	}
-}
-
-// replay measures the time from the start of the command to a mounted directory.
-func replay(r *run) {
-	c := r.cluster()
-	m := c.Mount("log", testbed.Mountpoint(r))
-	f, err := os.Create(m.Path("f"))
-	check(r, err)
-	data := make([]byte, 2048)
-	for offset := int64(0); offset < 512<<20; offset += int64(len(data)) {
-		_, _ = random.Read(data) // It never fails.
-		_, err := f.WriteAt(data, offset%(128<<20))
-		check(r, err)
-	}
-	check(r, errors.Join(f.Sync(), f.Close()))
-	m.Kill()
-	began := time.Now()
-	m = c.Mount("log", m.Dir, "--force")
-	took, s := time.Since(began), m.Status()
-	fmt.Printf("mount of a log of %d MiB in %d records, with %d MiB of files\n  %v, peak memory %.0f MiB\n",
-		s.LogBytes>>20, s.LastLSN-s.FirstLSN+1, s.FileBytes>>20, took.Round(time.Millisecond), r.peakMiB(m))
 }

@@ -1,12 +1,11 @@
-// Command bench measures 'btrlog mount' against its targets, and exits with code 1 if it misses
-// one. It needs root, FUSE and PostgreSQL. 'make bench WHAT=mount' runs it at an MTU of 1,500.
+// Command bench measures a synced write on 'btrlog mount', and exits with code 1 if it misses a
+// target. It needs root and FUSE. 'make bench WHAT=mount' runs it at an MTU of 1,500.
 package main
 
 import (
 	"flag"
 	"fmt"
 	"os"
-	"strings"
 
 	"github.com/btrlog/btrlog/integrations/mount/internal/testbed"
 	"github.com/btrlog/btrlog/lab/rig/result"
@@ -14,16 +13,13 @@ import (
 )
 
 var (
-	only = flag.String("only", "fsync,bytes,restart,replay,large,cold,files,checkpoint,whole,cache,pgbench",
-		"parts to run")
 	nodesDir = flag.String("nodes-dir", "/var/tmp", "`directory` for the nodes and the object store")
-	samples  = flag.Int("samples", 10_000, "fsync: samples for each size and path")
-	maxWAL   = flag.String("max-wal-size", "64MB", "bytes: PostgreSQL's max_wal_size; its default of 1GB takes long")
+	samples  = flag.Int("samples", 10_000, "samples for each size and path")
 )
 
 var check = testbed.Check
 
-// run is one part of the benchmark. It implements testbed.T.
+// run is one run of the benchmark. It implements testbed.T.
 type run struct {
 	cleanups []func()
 	failed   bool
@@ -68,20 +64,9 @@ func main() {
 		serveEmpty(dir)
 	}
 	flag.Parse()
-	parts := map[string]func(*run){
-		"fsync": fsync, "bytes": walBytes, "restart": restart, "replay": replay,
-		"large": large, "cold": coldRead, "files": manyFiles, "checkpoint": duringCheckpoint, "whole": wholeDirectory,
-		"cache": pageCache, "pgbench": cachedCommits,
-	}
 	var r run
-	for name := range strings.SplitSeq(*only, ",") {
-		if parts[name] == nil {
-			r.Fatalf("-only: there is no part %q", name)
-		}
-		parts[name](&r)
-		r.cleanUp()
-		fmt.Println("finished", name)
-	}
+	fsync(&r)
+	r.cleanUp()
 	testbed.Cleanup()
 	fmt.Printf("\n%s", r.rows.Table())
 	check(&r, result.Result{Rows: r.rows}.Save())

@@ -33,34 +33,10 @@ func PostgresProgram(t T, name string) string {
 func InitPostgres(t T, m *Mount, flags ...string) *Postgres {
 	Check(t, os.Chown(m.Dir, Nobody, Nobody))
 	home := TempDir(t)
-	return initPostgres(t, home, filepath.Join(home, "data"), append(flags, "-X", m.Path("pg"))...)
-}
-
-// InitWholePostgres creates a database cluster whose data directory is in the mount too.
-func InitWholePostgres(t T, m *Mount, flags ...string) *Postgres {
-	Check(t, os.Chown(m.Dir, Nobody, Nobody))
-	return initPostgres(t, TempDir(t), m.Path("pg"), flags...)
-}
-
-// StartLocalPostgres runs a new server without a mount, in a directory below parent.
-func StartLocalPostgres(t T, parent string, settings ...string) *Postgres {
-	home, err := os.MkdirTemp(parent, "btrlog-postgres-")
-	Check(t, err)
-	t.Cleanup(func() { Check(t, os.RemoveAll(home)) })
-	pg := initPostgres(t, home, filepath.Join(home, "data"))
-	for _, s := range settings {
-		pg.server.Args = append(pg.server.Args, "-c", s)
-	}
-	t.Cleanup(func() { Check(t, pg.server.Stop()) })
-	Check(t, pg.server.Start(context.Background()))
-	return pg
-}
-
-func initPostgres(t T, home, data string, flags ...string) *Postgres {
 	Check(t, pgserver.Chown(home))
-	server := &pgserver.Server{Home: home, Dir: data}
-	Check(t, server.Init(context.Background(), flags...))
-	return &Postgres{Data: data, server: server, t: t}
+	server := &pgserver.Server{Home: home, Dir: filepath.Join(home, "data")}
+	Check(t, server.Init(context.Background(), append(flags, "-X", m.Path("pg"))...))
+	return &Postgres{Data: server.Dir, server: server, t: t}
 }
 
 // ServerFlags returns the flags of 'btrlog mount' that run the server with the given settings.
@@ -96,6 +72,3 @@ func (pg *Postgres) Number(sql string) int64 {
 	Check(pg.t, err)
 	return n
 }
-
-// WALBytes returns the position of the end of the flushed WAL.
-func (pg *Postgres) WALBytes() int64 { return pg.Number("select pg_current_wal_flush_lsn() - '0/0'") }

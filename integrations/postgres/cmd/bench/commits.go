@@ -22,14 +22,9 @@ const (
 	insertRow = "INSERT INTO load VALUES (1, repeat('x', 100))"
 )
 
-// insertMiB returns a statement that writes slightly more than the given amount of WAL.
-func insertMiB(n int) string {
-	return fmt.Sprintf("INSERT INTO load SELECT generate_series(1, %d), repeat('x', 960)", n<<10)
-}
-
 // block is the result of one short measurement.
 type block struct {
-	units float64 // commits or megabytes
+	units float64 // commits
 	took  time.Duration
 	p99   float64 // in microseconds
 }
@@ -38,7 +33,6 @@ type block struct {
 type series struct {
 	rate, p99 []float64
 	cpu       []float64 // the standby's microseconds for each unit
-	written   []float64 // the machine's disk writes, in megabytes for each unit
 	busy      []float64 // the machine's CPU usage, in percent
 }
 
@@ -47,7 +41,7 @@ type series struct {
 // A standby runs only during its own blocks. Work that it defers, such as archiving or replay,
 // therefore slows its own next block and never a rival's.
 func (b *bench) interleave(
-	ctx context.Context, all []*contender, measure func(*pgtest.Server) (block, error), between ...string,
+	ctx context.Context, all []*contender, measure func(*pgtest.Server) (block, error),
 ) ([]series, error) {
 	results := make([]series, len(all))
 	for turn := range b.blocks + 1 {
@@ -72,10 +66,7 @@ func (b *bench) interleave(
 			if turn > 0 {
 				s.rate, s.p99 = append(s.rate, result.units/result.took.Seconds()), append(s.p99, result.p99)
 				s.cpu = append(s.cpu, float64((cpuTime(c.pids)-cpu).Microseconds())/result.units)
-				s.written, s.busy = append(s.written, used.writtenMB/result.units), append(s.busy, used.percentBusy())
-			}
-			if _, err := c.primary.Query(ctx, between...); err != nil {
-				return nil, err
+				s.busy = append(s.busy, used.percentBusy())
 			}
 		}
 	}
@@ -153,38 +144,4 @@ func commitBlock(ctx context.Context, server *pgtest.Server, scratch string, cli
 	}
 	n := float64(len(latencies))
 	return block{n, time.Duration(n / rate * float64(time.Second)), stats.At(latencies, 0.99)}, os.Remove(logs[0])
-}
-
-func (b *bench) bulk(ctx context.Context) error {
-	fmt.Printf("one transaction inserts %d MiB, timed until its commit; medians of %d blocks\n", b.bulkMiB, b.blocks)
-	return b.withContenders(ctx, func(all []*contender) error {
-		results, err := b.interleave(ctx, all, func(s *pgtest.Server) (block, error) { return b.bulkBlock(ctx, s) },
-			"SET synchronous_commit = local", "TRUNCATE load", "CHECKPOINT")
-		if err != nil {
-			return err
-		}
-		t := stats.NewTable("\tWAL MB/s\tstandby CPU µs/MB\tCPUs busy\tdisk MB written/MB")
-		for i, s := range results {
-			t.Add("%s\t%.0f\t%.0f\t%.0f%%\t%.1f",
-				all[i].name, stats.Median(s.rate), stats.Median(s.cpu), stats.Median(s.busy), stats.Median(s.written))
-		}
-		fmt.Print(t)
-		for i := 1; i < len(all); i++ {
-			rate := stats.Compare(results[0].rate, results[i].rate)
-			b.rows.AtLeast("bulk load over "+all[i].name, rate, targetFor(all[i], 0.9), 0)
-		}
-		return nil
-	})
-}
-
-func (b *bench) bulkBlock(ctx context.Context, server *pgtest.Server) (block, error) {
-	began := time.Now()
-	megabytes, err := server.Query(ctx, "SELECT set_config('bench.start', pg_current_wal_lsn()::text, false)",
-		insertMiB(b.bulkMiB), "SELECT (pg_current_wal_lsn() - current_setting('bench.start')::pg_lsn) / 1e6")
-	if err != nil {
-		return block{}, err
-	}
-	result := block{took: time.Since(began)}
-	result.units, err = strconv.ParseFloat(megabytes, 64)
-	return result, err
 }

@@ -71,21 +71,16 @@ func cpuTime(pids []int) (sum time.Duration) {
 
 // usage is what the whole machine has used.
 type usage struct {
-	busy, idle        time.Duration // summed over all CPUs
-	readMB, writtenMB float64       // summed over all disks
+	busy, idle time.Duration // summed over all CPUs
 }
 
 func readUsage() (u usage, err error) {
 	cpus, errCPUs := os.ReadFile("/proc/stat")
-	memory, errMemory := os.ReadFile("/proc/vmstat")
 	var user, nice, system, idle, waiting, irq, softIRQ time.Duration
 	_, errTimes := fmt.Sscan(string(cpus), new(string), &user, &nice, &system, &idle, &waiting, &irq, &softIRQ)
-	var readKiB, writtenKiB float64
-	_, disks, _ := strings.Cut(string(memory), "\npgpgin ")
-	_, errDisks := fmt.Sscanf(disks, "%f\npgpgout %f", &readKiB, &writtenKiB)
-	const tick, kib = 10 * time.Millisecond, 1024 / 1e6
-	u = usage{(user + nice + system + irq + softIRQ) * tick, (idle + waiting) * tick, readKiB * kib, writtenKiB * kib}
-	return u, errors.Join(errCPUs, errMemory, errTimes, errDisks)
+	const tick = 10 * time.Millisecond
+	u = usage{(user + nice + system + irq + softIRQ) * tick, (idle + waiting) * tick}
+	return u, errors.Join(errCPUs, errTimes)
 }
 
 // usageDuring returns what the whole machine uses while f runs.
@@ -93,8 +88,7 @@ func usageDuring(f func() error) (usage, error) {
 	a, errBefore := readUsage()
 	err := f()
 	b, errAfter := readUsage()
-	return usage{b.busy - a.busy, b.idle - a.idle, b.readMB - a.readMB, b.writtenMB - a.writtenMB},
-		errors.Join(err, errBefore, errAfter)
+	return usage{b.busy - a.busy, b.idle - a.idle}, errors.Join(err, errBefore, errAfter)
 }
 
 func (u usage) percentBusy() float64 { return 100 * float64(u.busy) / float64(u.busy+u.idle) }

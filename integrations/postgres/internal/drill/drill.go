@@ -137,11 +137,7 @@ func (s *Site) Receive(ctx context.Context, receivers int) error {
 	}
 	for i := range receivers {
 		receiver := NewProgram(fmt.Sprint("receiver ", i+1), func() *exec.Cmd {
-			cmd := s.Btrlog(ctx, "pg", "run", s.DSN())
-			if user := cmd.SysProcAttr.Credential; user != nil {
-				user.Gid = ReceiverGroup(i)
-			}
-			return cmd
+			return s.Btrlog(ctx, "pg", "run", s.DSN())
 		})
 		s.Receivers = append(s.Receivers, receiver)
 		if err := receiver.Start(); err != nil {
@@ -153,10 +149,6 @@ func (s *Site) Receive(ctx context.Context, receivers int) error {
 	}
 	return nil
 }
-
-// ReceiverGroup returns the group ID that a receiver runs with when the drill runs as root. A
-// firewall rule can use this ID to select that receiver's packets.
-func ReceiverGroup(index int) uint32 { return 64000 + uint32(index) }
 
 // Synchronize sets synchronous_standby_names and waits for the given number of standbys.
 func Synchronize(ctx context.Context, server *pgtest.Server, names string, standbys int) error {

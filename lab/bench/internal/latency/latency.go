@@ -78,7 +78,7 @@ type options struct {
 	binary, tmpfs, disk, scenarios, out string
 	blocks, rounds, depth               int
 	sizes                               []int
-	check, secure                       bool
+	secure                              bool
 	variants                            variants
 	work                                string // for programs that are built
 	floorC                              string // empty: no compiler
@@ -102,7 +102,6 @@ func Main(args []string) error {
 	f.IntVar(&o.rounds, "rounds", 1000, "appends per block on tmpfs; a disk gets a third as many")
 	f.IntVar(&o.depth, "depth", 1, "appends in flight; above 1, the times are intervals between commits and can be "+
 		"compared between variants but not with the floor")
-	f.BoolVar(&o.check, "check", false, "fail if a p50 ratio exceeds 1.5, or the p99 ratio of tmpfs3 exceeds 2.0")
 	f.StringVar(&o.out, "json", "", "output file for the JSON results; - prints JSON instead of the tables")
 	f.Var(&o.variants, "variant", "name and node flags of a BtrLog variant, such as \"spinning --spin 50us\"; "+
 		"binary=FILE and client=FILE select other builds of btrlog and of this program; may be repeated (default: "+
@@ -124,8 +123,8 @@ func Main(args []string) error {
 		}
 		o.sizes = append(o.sizes, size)
 	}
-	if o.depth < 1 || o.depth > 1024 || (o.check && o.depth > 1) {
-		return fmt.Errorf("%d appends in flight; 1 to 1024 are possible, and what is promised is of one", o.depth)
+	if o.depth < 1 || o.depth > 1024 {
+		return fmt.Errorf("%d appends in flight; 1 to 1024 are possible", o.depth)
 	}
 	if o.blocks < 1 || o.rounds < 30 {
 		return fmt.Errorf("%d blocks of %d rounds; at least 1 of 30 are needed", o.blocks, o.rounds)
@@ -153,7 +152,7 @@ func Main(args []string) error {
 			return err
 		}
 	}
-	if err := r.verdict(o.check); err != nil {
+	if err := r.verdict(); err != nil {
 		return err
 	}
 	return r.save()

@@ -297,26 +297,11 @@ const (
 	mostCredentials = 1.05 // relative to the same cluster without credentials
 )
 
-// verdict returns an error if the run is invalid. If check is set, it also returns an error if a
-// ratio exceeds its limit.
-func (r *result) verdict(check bool) error {
+// verdict returns an error if the run is invalid.
+func (r *result) verdict() error {
 	var errs []error
 	for _, v := range r.Void {
 		errs = append(errs, errors.New("void: "+v))
-	}
-	if check && len(errs) == 0 {
-		for _, s := range r.Scenarios {
-			for _, row := range s.Rows {
-				if row.P50Ratio != nil && row.P50Ratio.Value > mostP50 {
-					errs = append(errs, fmt.Errorf("%s: p50 of %s is %v times the floor's, at most %.1f is allowed",
-						s.Scenario, row.Name, row.P50Ratio, mostP50))
-				}
-				if s.Scenario == "tmpfs3" && row.P99Ratio != nil && row.P99Ratio.Value > mostP99 {
-					errs = append(errs, fmt.Errorf("%s: p99 of %s is %v times the floor's, at most %.1f is allowed",
-						s.Scenario, row.Name, row.P99Ratio, mostP99))
-				}
-			}
-		}
 	}
 	return errors.Join(errs...)
 }

@@ -26,7 +26,7 @@ func Main(args []string) error {
 	quick := f.Bool("quick", false, "use less data")
 	large := f.Bool("large", false, "use the full data sizes; needs 14 GB of disk")
 	rows := f.String("rows", "", "comma-separated lst benchmarks to run; 'none' skips them")
-	with := f.String("peers", "unforced,forced,tail,reopen",
+	with := f.String("peers", "unforced,forced,reopen",
 		"comma-separated comparisons with other engines; 'none' skips them")
 	rounds := f.Int("rounds", 6, "how many writers of each engine are killed")
 	blocks := f.Int("blocks", 30, "interleaved blocks of each comparison with a peer")
@@ -89,7 +89,6 @@ func Main(args []string) error {
 	comparisons := map[string]func() ([]lstbench.Result, error){
 		"unforced": func() ([]lstbench.Result, error) { return b.Unforced(rep.Proofs) },
 		"forced":   b.Forced,
-		"tail":     b.Tail,
 		"reopen":   func() ([]lstbench.Result, error) { return b.Reopen() },
 		"none":     func() ([]lstbench.Result, error) { return nil, nil },
 	}

@@ -53,7 +53,7 @@ var parts = []part{
 	},
 	{
 		benchmark: "pg", section: adapters,
-		flags:      "-only commits -rivals three",
+		flags:      "-rivals three",
 		quickFlags: "-blocks 1",
 		headline: &headline{
 			adapter: "[PostgreSQL](../integrations/postgres/README.md)",
@@ -63,7 +63,6 @@ var parts = []part{
 	},
 	{
 		benchmark: "mount", section: adapters,
-		flags:      "-only fsync",
 		quickFlags: "-samples 200",
 		headline: &headline{
 			adapter: "[the mount](../integrations/mount/README.md)",
@@ -73,7 +72,7 @@ var parts = []part{
 	},
 	{
 		benchmark: "sqlite", section: adapters,
-		flags:      "-only floor -blocks 7",
+		flags:      "-blocks 7",
 		quickFlags: "-blocks 1",
 		headline: &headline{
 			adapter: "[SQLite](../bindings/sqlite/README.md)",

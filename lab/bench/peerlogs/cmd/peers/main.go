@@ -4,8 +4,6 @@
 //
 //	# prints tables, and writes peers.json
 //	go run ./cmd/peers
-//	# only the targets against the best peer
-//	go run ./cmd/peers -targets
 //	# a smoke test of a few seconds per system
 //	go run ./cmd/peers -quick
 //	# another record size, with its own targets
@@ -14,7 +12,7 @@
 //	go run ./cmd/peers -systems btrlog,nats,kafka,kafka-one -floods 0
 //
 // The command downloads the other systems through the Go module proxy and Maven. If it cannot run a
-// system, it reports why. There are five measurements:
+// system, it reports why. There are four measurements:
 //   - The durability check uses strace to count each node's syncs during sequential appends.
 //   - The latency test alternates between BtrLog and one peer, with one append in flight. No
 //     process is pinned to a CPU. Each client uses its fastest API, which for a peer in Java means
@@ -25,10 +23,6 @@
 //   - The flood test alternates in the same way, while every log appends random records as fast as
 //     it may. Kafka also gets a flood of small records. Afterwards, a peer in Java reads back all
 //     that it has acknowledged.
-//   - The sweep, which -rounds turns on, runs one system at a time. It raises the rate until the
-//     p99 reaches the value of -limit or fewer than 99 % of appends complete. A failed rate is
-//     retried once. Only the client is pinned, to the last CPU. The clients of etcd and NATS send
-//     each record by itself, whereas BtrLog's joins them, so the sweep does not rank the systems.
 package main
 
 import (
@@ -52,17 +46,15 @@ import (
 )
 
 type options struct {
-	binary, dir, cache, cpus, out, only string
-	self, memory                        string
-	blocks, appends, bytes, traced      int
-	logs, refine, rounds                int
-	floods, floodBytes, window          int
-	deliveries, smallFloods             int
-	deliveryBytes                       realdata.Sizes
-	first, factor                       float64
-	length, limit, warm, floodLength    time.Duration
-	quick, keep, brief                  bool
-	seed                                uint64
+	binary, dir, cache, out, only  string
+	self, memory                   string
+	blocks, appends, bytes, traced int
+	logs                           int
+	floods, floodBytes, window     int
+	deliveries, smallFloods        int
+	deliveryBytes                  realdata.Sizes
+	warm, floodLength              time.Duration
+	quick, keep                    bool
 }
 
 func main() {
@@ -109,8 +101,6 @@ func compare(ctx context.Context, args []string) error {
 	f.StringVar(&o.memory, "tmpfs", "/dev/shm", "directory on tmpfs, for BtrLog's archive and Aeron's buffers")
 	f.StringVar(&o.cache, "cache", load.InCheckout(".cache/peers"), "directory for downloads")
 	f.StringVar(&o.only, "systems", strings.Join(names, ","), "comma-separated configurations to run")
-	f.StringVar(&o.cpus, "client-cpus", load.LastCPU(),
-		"CPUs to pin open-loop clients to, such as 1; all disables pinning")
 	f.IntVar(&o.blocks, "blocks", 24, "blocks per system in the latency test; 0 skips the test")
 	f.IntVar(&o.appends, "appends", 300, "appends per block")
 	f.DurationVar(&o.warm, "warm", time.Minute, "length of the warm-up of a peer in Java; others get a thirtieth")
@@ -124,17 +114,8 @@ func compare(ctx context.Context, args []string) error {
 	f.IntVar(&o.window, "window", 2048, "appends in flight in the flood test, over all logs")
 	f.DurationVar(&o.floodLength, "flood-length", 6*time.Second,
 		"length of a turn in the flood test; it should fill several segments of each log")
-	f.IntVar(&o.rounds, "rounds", 0, "rate sweeps per system; each takes two minutes")
-	f.IntVar(&o.logs, "logs", 8, "number of logs in a sweep or a flood")
-	f.IntVar(&o.refine, "refine", 2, "number of rates to try between the last sustained rate and the first failed one")
-	f.Float64Var(&o.first, "first", 500, "first rate of a sweep, appends per second")
-	f.Float64Var(&o.factor, "factor", 1.6, "factor between successive rates")
-	f.DurationVar(&o.length, "length", 3*time.Second, "time spent at each rate")
-	f.DurationVar(&o.limit, "limit", 50*time.Millisecond,
-		"highest p99 at which a rate counts as sustained; it must lie above the host's own pauses")
-	f.Uint64Var(&o.seed, "seed", 1, "seed of the arrivals")
+	f.IntVar(&o.logs, "logs", 8, "number of logs in a flood")
 	f.BoolVar(&o.quick, "quick", false, "run a short smoke test; the results are not meaningful")
-	f.BoolVar(&o.brief, "targets", false, "skip the sweeps and the configurations that are never the best")
 	f.BoolVar(&o.keep, "keep", false, "keep each system's directory and error output")
 	f.StringVar(&o.out, "json", "peers.json", "output file for the JSON results")
 	mtu := network.Flag(f)
@@ -145,21 +126,9 @@ func compare(ctx context.Context, args []string) error {
 		return err
 	}
 	if o.quick {
-		o.blocks, o.appends, o.traced, o.rounds, o.length, o.factor, o.refine, o.limit, o.warm =
-			3, 50, 50, 1, time.Second, 4, 0, time.Second, time.Second
+		o.blocks, o.appends, o.traced, o.warm = 3, 50, 50, time.Second
 		o.floods, o.floodLength = 1, 300*time.Millisecond
 		o.smallFloods, o.deliveries = 1, 1
-	}
-	if o.brief {
-		o.rounds, o.appends = 0, min(o.appends, 50)
-		o.smallFloods, o.deliveries = 0, 0
-		if o.only == f.Lookup("systems").DefValue {
-			o.only = contenders
-		}
-	}
-	if o.factor <= 1 || o.first <= 0 {
-		return fmt.Errorf("-first %g and -factor %g: the first must be positive, and the other above 1",
-			o.first, o.factor)
 	}
 	var err error
 	if o.self, err = os.Executable(); err != nil {
@@ -181,18 +150,13 @@ func compare(ctx context.Context, args []string) error {
 	if err := load.WriteJSON(o.out, r); err != nil {
 		return err
 	}
-	if o.brief {
-		fmt.Printf("%s; a lone append has %d bytes.\n\n%s\n%s", r.Machine, o.bytes, r.details(), r.Targets.Table())
-		return r.Targets.Missed()
-	}
-	conditions, latencies, rates := r.conditions(&o), r.latencies(goalsOf(o.bytes)), r.rates(goalsOf(o.bytes))
-	fmt.Printf("%s\n\n%s\n%s\n%s\n%s\n%s", conditions, r.details(), latencies, r.floods(&o).Markdown(), rates,
-		r.Targets.Table())
+	fmt.Printf("%s; a lone append has %d bytes.\n\n%s\n%s\n%s\n%s", r.Machine, o.bytes, r.details(),
+		r.latencies(goalsOf(o.bytes)), r.floods(&o).Markdown(), r.Targets.Table())
 	return r.save(&o)
 }
 
 func (o *options) measure(ctx context.Context) (*report, error) {
-	r := &report{Machine: load.Here(o.dir), Seed: o.seed, Logs: o.logs, ClientCPUs: o.cpus}
+	r := &report{Machine: load.Here(o.dir)}
 	begin := time.Now()
 	var chosen []*system
 	for _, s := range systems {
@@ -224,23 +188,6 @@ func (o *options) measure(ctx context.Context) (*report, error) {
 		}
 		if ctx.Err() != nil {
 			return nil, context.Cause(ctx)
-		}
-	}
-	for round := range o.rounds {
-		for i, s := range chosen {
-			out := r.Results[i]
-			if out.Error != "" {
-				continue
-			}
-			say("%s: sweep %d", s.name, round+1)
-			points, best, err := o.sweep(ctx, s, o.seed+uint64(round))
-			if err != nil {
-				out.Error = err.Error()
-			}
-			out.Sweeps, out.Sustained = append(out.Sweeps, points), append(out.Sustained, best)
-			if ctx.Err() != nil {
-				return nil, context.Cause(ctx)
-			}
 		}
 	}
 	r.Minutes = time.Since(begin).Minutes()

@@ -37,7 +37,7 @@ func (o *options) pair(ctx context.Context, ours, s *system, out *result) (err e
 		return err
 	}
 	defer func() { err = errors.Join(err, o.end(peer)) }()
-	b, err := peer.client("all")
+	b, err := peer.client()
 	if err != nil {
 		return err
 	}
@@ -50,7 +50,7 @@ func (o *options) pair(ctx context.Context, ours, s *system, out *result) (err e
 		return err
 	}
 	defer func() { err = errors.Join(err, o.end(own)) }()
-	a, err := own.client("all")
+	a, err := own.client()
 	if err != nil {
 		return err
 	}

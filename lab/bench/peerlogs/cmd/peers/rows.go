@@ -8,7 +8,6 @@ import (
 	"path/filepath"
 	"strings"
 
-	"github.com/btrlog/btrlog/lab/loadgen"
 	"github.com/btrlog/btrlog/lab/rig/stats"
 )
 
@@ -32,9 +31,6 @@ type result struct {
 	// ReadBack counts the acknowledged records, which were all read back. It is 0 if the client
 	// cannot read.
 	ReadBack int64 `json:"records_read_back,omitempty"`
-	// Sustained holds, for each round, the highest rate with a p99 below the limit.
-	Sustained []float64          `json:"sustained_per_s,omitempty"`
-	Sweeps    [][]*loadgen.Point `json:"sweeps,omitempty"`
 }
 
 // begin starts a system in directories of its own. Pass the result to end.
@@ -82,39 +78,3 @@ func (o *options) remove(p place) error {
 	}
 	return errors.Join(os.RemoveAll(p.dir), os.RemoveAll(p.memory))
 }
-
-// sweep raises the rate until the p99 reaches the limit or less than 99 % of the appends complete.
-// It then searches between the last two rates.
-func (o *options) sweep(
-	ctx context.Context, s *system, seed uint64,
-) (points []*loadgen.Point, best float64, err error) {
-	r, err := o.begin(ctx, s)
-	if err != nil {
-		return nil, 0, err
-	}
-	defer func() { err = errors.Join(err, o.end(r)) }()
-	c, err := r.client(o.cpus)
-	if err != nil {
-		return nil, 0, err
-	}
-	if err := o.warmUp(side{r, c}); err != nil {
-		return nil, 0, err
-	}
-	search := loadgen.Search{First: o.first, Factor: o.factor, Failures: 3, Refine: o.refine, Limit: o.limit}
-	best, err = search.Run(func(rate float64) (*loadgen.Point, error) {
-		before := r.processor()
-		pt, err := c.Run(loadgen.Plan{
-			Rate: rate, Logs: o.logs, RecordBytes: o.bytes, Warmup: o.length / 4, Length: o.length, Seed: seed,
-		})
-		if err != nil {
-			return nil, err
-		}
-		pt.NodeCPU = float64(r.processor()-before) / 1e3 / float64(max(1, pt.Completed))
-		points = append(points, pt)
-		return pt, ctx.Err()
-	})
-	return points, best, err
-}
-
-// limitOf describes the pass criterion of a sweep.
-func (o *options) limitOf() string { return fmt.Sprintf("p99 < %v, 99 %% achieved", o.limit) }

@@ -38,9 +38,6 @@ const product, natsPeer, kafkaPeer, aeronPeer = "btrlog", "NATS R3", "Kafka", "A
 // hasFollowers reports whether the delivery test includes a peer.
 func hasFollowers(peer string) bool { return peer == natsPeer || peer == kafkaPeer }
 
-// contenders names the configurations that may be a peer's best.
-const contenders = "btrlog,etcd,nats,nats-one,bookkeeper-tuned,kafka,kafka-one,aeron"
-
 var systems = []*system{
 	{
 		name:    product,
@@ -186,7 +183,8 @@ func (r *running) node(dir, name string, env []string, args ...string) error {
 	return err
 }
 
-func (r *running) client(cpus string) (*load.Client, error) {
+func (r *running) client() (*load.Client, error) {
+	const cpus = "all"
 	var c *load.Client
 	var err error
 	if r.product != nil {
